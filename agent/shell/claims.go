@@ -32,7 +32,7 @@ func (m *Members) mergeClaims(merge func([]boundary.Claim, time.Time) []boundary
 	if len(news) == 0 {
 		return
 	}
-	m.tell()
+	m.signalChange()
 	for some := range slices.Chunk(news, claimsPerMessage) {
 		m.queueClaims(some)
 	}

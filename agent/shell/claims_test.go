@@ -30,21 +30,21 @@ func TestGossipOfAnIsolatedNode(t *testing.T) {
 		time.Sleep(time.Second) // virtual time, so this cannot flake: the claim spreads
 		g.Expect(n3.last().Claims).To(ConsistOf(first))
 
-		w.plug("n1", false)
+		w.setConnected("n1", false)
 		time.Sleep(2 * time.Second) // virtual time, so this cannot flake: the others declare n1 dead
-		n2.counts("n2 n3")
+		n2.expectAlive("n2 n3")
 		second := boundary.Claim{IP: first.IP, Holder: "n2", Term: 2}
 		n2.Claim([]boundary.Claim{second})
 		time.Sleep(5 * time.Minute) // virtual time, so this cannot flake: far longer than the timeout
 		g.Expect(n1.last().Isolated).To(BeTrue())
-		before := len(n1.told)
+		before := len(n1.joinedEvents)
 
-		w.plug("n1", true)
+		w.setConnected("n1", true)
 		time.Sleep(5 * time.Second) // virtual time, so this cannot flake: n1 rejoins and learns the claims
-		n1.alwaysCounted("n1 n2 n3")
-		n3.counts("n1 n2 n3")
+		n1.expectAlwaysAlive("n1 n2 n3")
+		n3.expectAlive("n1 n2 n3")
 		g.Expect(n1.last().Isolated).To(BeFalse())
-		for _, e := range n1.told[before:] {
+		for _, e := range n1.joinedEvents[before:] {
 			g.Expect(e).To(Or(HaveField("Isolated", true), HaveField("Claims", ConsistOf(second))))
 		}
 
@@ -56,17 +56,17 @@ func TestGossipOfAnIsolatedNode(t *testing.T) {
 }
 
 // Of two nodes, the one that reaches its router takes over.
-func TestGossipAsksAWitness(t *testing.T) {
+func TestGossipProbesAWitness(t *testing.T) {
 	onNetwork(t, 2, func(w *network) {
 		var replies atomic.Bool
 		replies.Store(true)
 		n1 := w.start("n1", shell.MembersConfig{Witness: router(new(atomic.Bool))})
 		n2 := w.start("n2", shell.MembersConfig{Witness: router(&replies)})
 		time.Sleep(time.Second) // virtual time, so this cannot flake: the agents join
-		w.plug("n1", false)
+		w.setConnected("n1", false)
 		time.Sleep(time.Minute) // virtual time, so this cannot flake: far longer than the timeout
-		n1.alwaysCounted("n1 n2")
-		n2.counts("n2")
+		n1.expectAlwaysAlive("n1 n2")
+		n2.expectAlive("n2")
 	})
 }
 
@@ -74,14 +74,14 @@ func TestGossipAsksAWitness(t *testing.T) {
 // releases for them.
 func TestGossipAwaitsAgentsThatStartLater(t *testing.T) {
 	onNetwork(t, 3, func(w *network) {
-		w.answersPings("n3", false)
+		w.setAnswersPings("n3", false)
 		n1 := w.start("n1", shell.MembersConfig{})
 		time.Sleep(10 * time.Second) // virtual time, so this cannot flake: less than the timeout
-		n1.alwaysCounted("n1 n2")
+		n1.expectAlwaysAlive("n1 n2")
 		g := NewWithT(w.t)
 		g.Expect(n1.last()).To(And(HaveField("WithoutClaims", false), HaveField("Readiness", HaveKey("n2"))))
 		time.Sleep(10 * time.Second) // virtual time, so this cannot flake: the timeout passes
-		n1.counts("n1")
+		n1.expectAlive("n1")
 		g.Expect(n1.last().Unattended).To(ConsistOf("n2"))
 	})
 }
@@ -110,13 +110,13 @@ func TestGossipWaitsWhileTheNetworkRecovers(t *testing.T) {
 		n1 := w.start("n1", shell.MembersConfig{Witness: router(&replies)})
 		w.start("n2", shell.MembersConfig{})
 		time.Sleep(time.Second) // virtual time, so this cannot flake: the agents join
-		w.plug("n1", false)
+		w.setConnected("n1", false)
 		time.Sleep(time.Minute) // virtual time, so this cannot flake: n1 becomes isolated
 		replies.Store(true)
 		time.Sleep(2 * time.Second) // virtual time, so this cannot flake: only the router replies so far
-		w.plug("n1", true)
+		w.setConnected("n1", true)
 		time.Sleep(5 * time.Second) // virtual time, so this cannot flake: n1 rejoins
-		n1.alwaysCounted("n1 n2")
+		n1.expectAlwaysAlive("n1 n2")
 	})
 }
 
@@ -128,13 +128,13 @@ func TestGossipForgetsDeletedNodes(t *testing.T) {
 			w.start(name, shell.MembersConfig{})
 		}
 		time.Sleep(time.Second) // virtual time, so this cannot flake: the agents join
-		w.plug("n2", false)
-		w.plug("n3", false)
+		w.setConnected("n2", false)
+		w.setConnected("n3", false)
 		time.Sleep(time.Minute) // virtual time, so this cannot flake: far longer than the timeout
-		n1.counts("n1 n2 n3")
+		n1.expectAlive("n1 n2 n3")
 		n1.SetPeers(map[string]netip.Addr{"n1": w.peers["n1"]})
 		time.Sleep(time.Minute) // virtual time, so this cannot flake: n1 surveys the nodes again
-		n1.counts("n1")
+		n1.expectAlive("n1")
 		NewWithT(w.t).Expect(n1.last().Isolated).To(BeFalse())
 	})
 }

@@ -11,18 +11,18 @@ import (
 // probes of agents that gossip in clear text and refutes their suspicions, so that they go on counting this node. It
 // learns nothing: whatever clear text says of other nodes is dropped, and nobody reads its list.
 func newCleartext(m *Members) (*memberlist.Memberlist, error) {
-	c := m.config(cleartextTransport{m.port.cleartext})
+	c := m.baseConfig(cleartextTransport{m.port.cleartext})
 	c.ProbeInterval = 0
 	c.GossipInterval = 0
 	c.PushPullInterval = 0
-	c.Alive = only(m.cfg.Node)
+	c.Alive = singleNodeFilter(m.cfg.Node)
 	return memberlist.Create(c)
 }
 
-// only is a memberlist.AliveDelegate that admits one node.
-type only string
+// singleNodeFilter is a memberlist.AliveDelegate that admits one node.
+type singleNodeFilter string
 
-func (name only) NotifyAlive(n *memberlist.Node) error {
+func (name singleNodeFilter) NotifyAlive(n *memberlist.Node) error {
 	if n.Name != string(name) {
 		return errors.New("clear text is not believed")
 	}
@@ -34,7 +34,7 @@ func (name only) NotifyAlive(n *memberlist.Node) error {
 type cleartextTransport struct{ *listener }
 
 func (t cleartextTransport) WriteTo(b []byte, to string) (time.Time, error) {
-	if !t.m.speaksCleartext(hostOf(to)) {
+	if !t.m.isCleartextPeer(hostOf(to)) {
 		return time.Now(), nil
 	}
 	return t.listener.WriteTo(b, to)

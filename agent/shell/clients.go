@@ -38,8 +38,8 @@ const (
 	pingTimeout = 5 * time.Second
 )
 
-// pingSoon tells client-go, which reads it from the environment. What is set there already counts.
-func pingSoon() error {
+// setHTTP2PingTimeouts tells client-go, which reads it from the environment. What is set there already counts.
+func setHTTP2PingTimeouts() error {
 	for name, d := range map[string]time.Duration{"HTTP2_READ_IDLE_TIMEOUT_SECONDS": pingAfter,
 		"HTTP2_PING_TIMEOUT_SECONDS": pingTimeout} {
 		if _, set := os.LookupEnv(name); !set {
@@ -93,7 +93,7 @@ func Connect(kubeconfig, component, host string) (*Clients, error) {
 	c.Config.Burst = apiBurst
 	c.Config.Dial = (&net.Dialer{Timeout: dialTimeout, KeepAlive: pingAfter}).DialContext
 	c.Config.Wrap(func(next http.RoundTripper) http.RoundTripper { return bufferedWatches{next} })
-	if err := pingSoon(); err != nil {
+	if err := setHTTP2PingTimeouts(); err != nil {
 		return nil, err
 	}
 	if c.Kube, err = kubernetes.NewForConfig(c.Config); err != nil {

@@ -32,43 +32,45 @@ import (
 	"towtank/sim/kube/clients"
 )
 
-// willing is a node that takes whatever its agent writes, and remembers it.
-type willing struct {
-	post func(func())
-	mu   sync.Mutex
-	has  map[datapath.Key]datapath.Object
+// fakeNode is a node that takes whatever its agent writes, and remembers it.
+type fakeNode struct {
+	post    func(func())
+	mu      sync.Mutex
+	objects map[datapath.Key]datapath.Object
 }
 
-func (w *willing) Features() datapath.Features { return datapath.Features{Datapath: "netdev"} }
+func (w *fakeNode) Features() datapath.Features { return datapath.Features{Datapath: "netdev"} }
 
-func (w *willing) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
+func (w *fakeNode) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
 	w.mu.Lock()
 	for _, op := range ops {
 		if op.New != nil {
-			w.has[op.New.Key()] = op.New
+			w.objects[op.New.Key()] = op.New
 		} else {
-			delete(w.has, op.Old.Key())
+			delete(w.objects, op.Old.Key())
 		}
 	}
 	w.mu.Unlock()
 	w.post(func() { done(datapath.AllResults(len(ops), datapath.Done, nil)) })
 }
 
-func (w *willing) Dump(done func([]datapath.Object, error)) { w.post(func() { done(nil, nil) }) }
+func (w *fakeNode) Dump(done func([]datapath.Object, error)) { w.post(func() { done(nil, nil) }) }
 
-func (w *willing) FlushConntrack(_ []datapath.Tuple, done func(error)) { w.post(func() { done(nil) }) }
+func (w *fakeNode) FlushConntrack(_ []datapath.Tuple, done func(error)) { w.post(func() { done(nil) }) }
 
-func (w *willing) ResolveTunnel(_ []netip.Addr, done func(error)) { w.post(func() { done(nil) }) }
+func (w *fakeNode) ResolveTunnel(_ []netip.Addr, done func(error)) { w.post(func() { done(nil) }) }
 
-func (w *willing) Announce(_ []datapath.Announcement, done func(error)) { w.post(func() { done(nil) }) }
+func (w *fakeNode) Announce(_ []datapath.Announcement, done func(error)) {
+	w.post(func() { done(nil) })
+}
 
-func (w *willing) Check(_ datapath.Object, done func(error)) { w.post(func() { done(nil) }) }
+func (w *fakeNode) Check(_ datapath.Object, done func(error)) { w.post(func() { done(nil) }) }
 
 // wrote reports whether an object has a text.
-func (w *willing) wrote(text string) bool {
+func (w *fakeNode) wrote(text string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, o := range w.has {
+	for _, o := range w.objects {
 		if strings.Contains(o.String(), text) {
 			return true
 		}
@@ -76,22 +78,22 @@ func (w *willing) wrote(text string) bool {
 	return false
 }
 
-type willingSwitch struct{ *willing }
+type fakeSwitch struct{ *fakeNode }
 
-func (w willingSwitch) DumpConntrack(_ []uint16, done func([]datapath.ConntrackEntry, error)) {
+func (w fakeSwitch) DumpConntrack(_ []uint16, done func([]datapath.ConntrackEntry, error)) {
 	w.post(func() { done(nil, nil) })
 }
 
-type willingHost struct{ *willing }
+type fakeHost struct{ *fakeNode }
 
-func (w willingHost) DumpConntrack(done func([]datapath.ConntrackEntry, error)) {
+func (w fakeHost) DumpConntrack(done func([]datapath.ConntrackEntry, error)) {
 	w.post(func() { done(nil, nil) })
 }
 
-type alone struct{}
+type noMembers struct{}
 
-func (alone) SetPeers(map[string]netip.Addr) {}
-func (alone) Leave()                         {}
+func (noMembers) SetPeers(map[string]netip.Addr) {}
+func (noMembers) Leave()                         {}
 
 // The production shell runs on client-go's fake clientset: what is written there reaches the agent by its informers,
 // and what the agent has to say is there afterwards.
@@ -111,14 +113,14 @@ func TestAgentOnFakeClientset(t *testing.T) {
 	q := shell.NewQueue()
 	var loop *agent.Loop
 	seam := shell.NewCluster(q, api.Kubernetes, api.CRD, record.NewFakeRecorder(1000), func(ev any) { loop.Handle(ev) }, klog.Background())
-	w := &willing{post: q.Post, has: map[datapath.Key]datapath.Object{}}
+	w := &fakeNode{post: q.Post, objects: map[datapath.Key]datapath.Object{}}
 	cfg := config.Config{
 		NodeName: "n1", TransportV4: netip.MustParsePrefix("172.18.0.11/16"), PodCIDRs: node.PodCIDRs,
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")}, Traffic: config.Encap, MaxEgressIPsPerNode: 255,
 	}
 	journal := shell.NewJournal(func(unit string) []string { return loop.About(unit) })
 	loop, err = agent.New(&cfg, agent.Seams{
-		Switch: willingSwitch{w}, Host: willingHost{w}, Cluster: journal.Cluster(seam), IPAM: shell.NewIPAM(q, t.TempDir(), node.PodCIDRs), Members: alone{}, Clock: shell.NewClock(q), Post: q.Post, Log: klog.Background(),
+		Switch: fakeSwitch{w}, Host: fakeHost{w}, Cluster: journal.Cluster(seam), IPAM: shell.NewIPAM(q, t.TempDir(), node.PodCIDRs), Members: noMembers{}, Clock: shell.NewClock(q), Post: q.Post, Log: klog.Background(),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -204,10 +206,10 @@ func TestAgentOnFakeClientset(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = closeServer() }()
-	var said string
+	var metrics string
 	defer func() {
 		if t.Failed() {
-			t.Log(said)
+			t.Log(metrics)
 		}
 	}()
 	for _, line := range []string{
@@ -224,8 +226,8 @@ func TestAgentOnFakeClientset(t *testing.T) {
 			}
 			defer func() { _ = resp.Body.Close() }()
 			body, err := io.ReadAll(resp.Body)
-			said = string(body)
-			return err == nil && strings.Contains(said, "\n"+shell.AgentMetrics+"_"+line+"\n")
+			metrics = string(body)
+			return err == nil && strings.Contains(metrics, "\n"+shell.AgentMetrics+"_"+line+"\n")
 		})
 	}
 	// How often is up to how busy this machine is.
@@ -234,14 +236,14 @@ func TestAgentOnFakeClientset(t *testing.T) {
 		`sync_proxy_rules_duration_seconds_bucket{ip_family="IPv4",le="16.384"} `,
 		`api_requests_total{kind="Egress",result="ok",verb="update status"} `,
 	} {
-		if _, n, found := strings.Cut(said, some); !found || strings.HasPrefix(n, "0\n") {
+		if _, n, found := strings.Cut(metrics, some); !found || strings.HasPrefix(n, "0\n") {
 			t.Errorf("%s: found none", some)
 		}
 	}
 }
 
 // The controller gives addresses by what its lists say: it asks for none that may be old.
-func TestControllerAsksForNewLists(t *testing.T) {
+func TestControllerRequestsConsistentLists(t *testing.T) {
 	cluster, err := kube.New(kube.Config{Now: time.Now, IPv4: true})
 	if err != nil {
 		t.Fatal(err)

@@ -34,22 +34,22 @@ import (
 // apiTimeout bounds one request to the API.
 const apiTimeout = 10 * time.Second
 
-// apiWriters is how many requests to the API run at once.
-const apiWriters = 4
+// maxConcurrentRequests is how many requests to the API run at once.
+const maxConcurrentRequests = 4
 
 // Cluster is boundary.Cluster on an API server, and the reflectors that tell the loop of objects.
 type Cluster struct {
-	q        *Queue
-	kube     kubernetes.Interface
-	crd      clientset.Interface
-	recorder record.EventRecorder
-	handle   func(any)
-	slots    chan struct{}
-	log      klog.Logger
+	q            *Queue
+	kube         kubernetes.Interface
+	crd          clientset.Interface
+	recorder     record.EventRecorder
+	handle       func(any)
+	requestSlots chan struct{}
+	log          klog.Logger
 	// known are the objects that the loop was told of, by kind and key. It is the queue's goroutine's.
-	known  map[string]map[string]knownObject
-	calls  sync.WaitGroup
-	outage *outage
+	known    map[string]map[string]knownObject
+	inFlight sync.WaitGroup
+	outage   *outageTracker
 	// Lacks, if set, tells people of kinds that the API server does not know or does not let the agent read.
 	Lacks *Lacks
 }
@@ -58,13 +58,13 @@ type Cluster struct {
 func NewCluster(q *Queue, kube kubernetes.Interface, crd clientset.Interface, recorder record.EventRecorder,
 	handle func(any), log klog.Logger) *Cluster {
 	return &Cluster{q: q, kube: kube, crd: crd, recorder: recorder, handle: handle,
-		slots: make(chan struct{}, apiWriters), log: log, known: map[string]map[string]knownObject{},
-		outage: &outage{log: log}}
+		requestSlots: make(chan struct{}, maxConcurrentRequests), log: log, known: map[string]map[string]knownObject{},
+		outage: &outageTracker{log: log}}
 }
 
 // WatchAgent starts the reflectors of a node's agent; with byGroup it reads EgressGroups, too.
 func (c *Cluster) WatchAgent(ctx context.Context, node string, byGroup bool) error {
-	return c.run(ctx, boundary.AgentKinds(byGroup), func(kind string, o *metav1.ListOptions) {
+	return c.startReflectors(ctx, boundary.AgentKinds(byGroup), func(kind string, o *metav1.ListOptions) {
 		if kind == boundary.KindPod {
 			o.FieldSelector = fields.OneTermEqualSelector("spec.nodeName", node).String()
 		}
@@ -78,19 +78,19 @@ func (c *Cluster) WatchAgent(ctx context.Context, node string, byGroup bool) err
 // computed from. An API server may answer the first list of a reflector from memory, which may be old. The controller
 // would give an address again that somebody has by now: it asks for a list that is not.
 func (c *Cluster) WatchController(ctx context.Context, groups bool) error {
-	return c.run(ctx, boundary.ControllerKinds(groups), func(_ string, o *metav1.ListOptions) {
+	return c.startReflectors(ctx, boundary.ControllerKinds(groups), func(_ string, o *metav1.ListOptions) {
 		if o.ResourceVersion == "0" {
 			o.ResourceVersion = ""
 		}
 	})
 }
 
-// source lists and watches a kind; narrow limits what it asks for.
-func (c *Cluster) source(kind string, k apiKind, narrow func(string, *metav1.ListOptions)) cache.ListerWatcher {
+// listerWatcher lists and watches a kind; narrow limits what it asks for.
+func (c *Cluster) listerWatcher(kind string, k apiKind, narrow func(string, *metav1.ListOptions)) cache.ListerWatcher {
 	lw := &cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
 			narrow(kind, &o)
-			objects, err := answered(ctx, c.outage, kind, func() (runtime.Object, error) { return k.list(ctx, c, o) })
+			objects, err := retryUntilAnswered(ctx, c.outage, kind, func() (runtime.Object, error) { return k.list(ctx, c, o) })
 			switch {
 			case apierrors.IsNotFound(err):
 				c.Lacks.Say("KindNotInstalled", "The API server does not know the kind "+kind+
@@ -102,7 +102,7 @@ func (c *Cluster) source(kind string, k apiKind, narrow func(string, *metav1.Lis
 		},
 		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
 			narrow(kind, &o)
-			return answered(ctx, c.outage, kind, func() (watch.Interface, error) { return k.watch(ctx, c, o) })
+			return retryUntilAnswered(ctx, c.outage, kind, func() (watch.Interface, error) { return k.watch(ctx, c, o) })
 		},
 	}
 	if kind == boundary.KindNode { // one kind is enough, because the process then restarts
@@ -112,55 +112,55 @@ func (c *Cluster) source(kind string, k apiKind, narrow func(string, *metav1.Lis
 	return cache.ToListWatcherWithWatchListSemantics(lw, c.kube)
 }
 
-// run starts reflectors; each posts its objects, and after those that existed at the start that the kind is synced.
-func (c *Cluster) run(ctx context.Context, kinds []string, narrow func(kind string, o *metav1.ListOptions)) error {
+// startReflectors starts reflectors; each posts its objects, and after those that existed at the start that the kind is synced.
+func (c *Cluster) startReflectors(ctx context.Context, kinds []string, narrow func(kind string, o *metav1.ListOptions)) error {
 	for _, kind := range kinds {
 		k, ok := apiKinds[kind]
 		if !ok {
 			return fmt.Errorf("watch %s: no client is known for the kind", kind)
 		}
-		c.reflect(ctx, kind, c.source(kind, k, narrow), k.example)
+		c.startReflector(ctx, kind, c.listerWatcher(kind, k, narrow), k.example)
 	}
 	return nil
 }
 
-// reflect starts a reflector. The loop hears nothing of it once ctx has ended.
-func (c *Cluster) reflect(ctx context.Context, kind string, source cache.ListerWatcher, example runtime.Object) {
-	r := cache.NewReflectorWithOptions(source, example, told{c, kind, ctx}, cache.ReflectorOptions{})
+// startReflector starts a reflector. The loop hears nothing of it once ctx has ended.
+func (c *Cluster) startReflector(ctx context.Context, kind string, source cache.ListerWatcher, example runtime.Object) {
+	r := cache.NewReflectorWithOptions(source, example, eventStore{c, kind, ctx}, cache.ReflectorOptions{})
 	go func() {
 		r.RunWithContext(ctx)
-		c.outage.ends(kind)
+		c.outage.markUp(kind)
 	}()
 }
 
-// told is a cache.ReflectorStore that tells the loop what a reflector hears of a kind. It stores nothing: the loop's
+// eventStore is a cache.ReflectorStore that tells the loop what a reflector hears of a kind. It stores nothing: the loop's
 // tables have the objects.
-type told struct {
+type eventStore struct {
 	c    *Cluster
 	kind string
 	ctx  context.Context
 }
 
-func (t told) Add(o any) error    { return t.changed(o, false) }
-func (t told) Update(o any) error { return t.changed(o, false) }
-func (t told) Delete(o any) error { return t.changed(o, true) }
-func (t told) Resync() error      { return nil }
+func (t eventStore) Add(o any) error    { return t.postChange(o, false) }
+func (t eventStore) Update(o any) error { return t.postChange(o, false) }
+func (t eventStore) Delete(o any) error { return t.postChange(o, true) }
+func (t eventStore) Resync() error      { return nil }
 
 // Transformer keeps a reflector from holding whole objects while it streams its first list.
-func (t told) Transformer() cache.TransformFunc {
+func (t eventStore) Transformer() cache.TransformFunc {
 	if t.kind != boundary.KindPeerPod {
 		return nil
 	}
 	return func(o any) (any, error) { return t.slim(o), nil }
 }
 
-func (t told) changed(o any, gone bool) error {
+func (t eventStore) postChange(o any, deleted bool) error {
 	slimmed := t.slim(o)
-	t.post(func() { t.c.tell(t.kind, slimmed, gone) })
+	t.post(func() { t.c.deliver(t.kind, slimmed, deleted) })
 	return nil
 }
 
-func (t told) post(f func()) {
+func (t eventStore) post(f func()) {
 	t.c.q.Post(func() {
 		if t.ctx.Err() == nil {
 			f()
@@ -169,7 +169,7 @@ func (t told) post(f func()) {
 }
 
 // Replace takes all objects that there are: at the start, and after a watch that could not be resumed.
-func (t told) Replace(list []any, resourceVersion string) error {
+func (t eventStore) Replace(list []any, resourceVersion string) error {
 	c := t.c
 	for i, o := range list {
 		list[i] = t.slim(o)
@@ -188,8 +188,8 @@ func (t told) Replace(list []any, resourceVersion string) error {
 			obj := o.(object)
 			key := keyOf(obj)
 			delete(missing, key)
-			if k, ok := known[key]; !ok || k.version == 0 || k != knownAs(obj) {
-				c.tell(t.kind, obj, false)
+			if k, ok := known[key]; !ok || k.version == 0 || k != knownObjectOf(obj) {
+				c.deliver(t.kind, obj, false)
 			}
 		}
 		for _, key := range slices.Sorted(maps.Keys(missing)) {
@@ -208,7 +208,7 @@ func (t told) Replace(list []any, resourceVersion string) error {
 
 // slim drops from an object of a watch what nobody reads and what is most of its size. An update without managedFields
 // leaves them as they are; of a Node only the conditions are written.
-func (t told) slim(whole any) object {
+func (t eventStore) slim(whole any) object {
 	o := whole.(object) // the reflector passes on nothing else
 	switch x := o.(type) {
 	case *corev1.Node:
@@ -217,22 +217,22 @@ func (t told) slim(whole any) object {
 		}
 	case *corev1.Pod:
 		if t.kind == boundary.KindPeerPod {
-			return peer(x)
+			return slimPeerPod(x)
 		}
 	case *networkingv1.NetworkPolicy:
 		x.Annotations = nil // kubectl apply keeps a copy there
 	case *unstructured.Unstructured:
 		o = clusterPolicy(x)
 	case *v1beta1.Egress:
-		noteAllocated(x)
+		fixAllocatedAnnotation(x)
 	}
 	o.SetManagedFields(nil)
 	return o
 }
 
-// noteAllocated corrects v1beta1.AnnotationAllocated by the managers of an Egress's addresses. Earlier controllers and
+// fixAllocatedAnnotation corrects v1beta1.AnnotationAllocated by the managers of an Egress's addresses. Earlier controllers and
 // Antrea's do not write the annotation. And a user may have pinned a chosen address with server-side apply.
-func noteAllocated(eg *v1beta1.Egress) {
+func fixAllocatedAnnotation(eg *v1beta1.Egress) {
 	byController := false
 	byUser := false
 	for _, f := range eg.ManagedFields {
@@ -266,17 +266,17 @@ type object interface {
 	metav1.Object
 }
 
-func knownAs(o object) knownObject { return knownObject{boundary.VersionOf(o), o.GetUID()} }
+func knownObjectOf(o object) knownObject { return knownObject{boundary.VersionOf(o), o.GetUID()} }
 
 func keyOf(o object) string { return cache.NewObjectName(o.GetNamespace(), o.GetName()).String() }
 
-func (c *Cluster) tell(kind string, o object, gone bool) {
+func (c *Cluster) deliver(kind string, o object, deleted bool) {
 	e := boundary.ObjectEvent{Kind: kind, Key: keyOf(o), Object: o, Version: boundary.VersionOf(o)}
-	if gone {
+	if deleted {
 		e.Object = nil
 		delete(c.knownOf(kind), e.Key)
 	} else {
-		c.knownOf(kind)[e.Key] = knownAs(o)
+		c.knownOf(kind)[e.Key] = knownObjectOf(o)
 	}
 	c.handle(e)
 }
@@ -314,11 +314,11 @@ func (c *Cluster) Known() map[string]Known {
 	return out
 }
 
-// do makes a request on a goroutine of its own, at most apiWriters at once, and posts the answer.
-func (c *Cluster) do(call func(ctx context.Context) (runtime.Object, error), done func(runtime.Object, error)) {
-	c.calls.Go(func() {
-		c.slots <- struct{}{}
-		defer func() { <-c.slots }()
+// runRequest makes a request on a goroutine of its own, at most maxConcurrentRequests at once, and posts the answer.
+func (c *Cluster) runRequest(call func(ctx context.Context) (runtime.Object, error), done func(runtime.Object, error)) {
+	c.inFlight.Go(func() {
+		c.requestSlots <- struct{}{}
+		defer func() { <-c.requestSlots }()
 		ctx, cancel := context.WithTimeout(context.Background(), apiTimeout)
 		defer cancel()
 		o, err := call(ctx)
@@ -327,33 +327,33 @@ func (c *Cluster) do(call func(ctx context.Context) (runtime.Object, error), don
 }
 
 // Wait waits until no request is under way, for a loop that has ended.
-func (c *Cluster) Wait() { c.calls.Wait() }
+func (c *Cluster) Wait() { c.inFlight.Wait() }
 
 func (c *Cluster) UpdateStatus(obj runtime.Object, done func(runtime.Object, error)) {
-	c.on(kindOf(obj), func(ctx context.Context, k apiKind) (runtime.Object,
+	c.requestForKind(kindOf(obj), func(ctx context.Context, k apiKind) (runtime.Object,
 		error) {
 		return k.updateStatus(ctx, c, obj)
 	}, done)
 }
 
 func (c *Cluster) Update(obj runtime.Object, done func(runtime.Object, error)) {
-	c.on(kindOf(obj), func(ctx context.Context, k apiKind) (runtime.Object, error) { return k.update(ctx, c, obj) },
+	c.requestForKind(kindOf(obj), func(ctx context.Context, k apiKind) (runtime.Object, error) { return k.update(ctx, c, obj) },
 		done)
 }
 
 func (c *Cluster) Create(obj runtime.Object, done func(runtime.Object, error)) {
-	c.on(kindOf(obj), func(ctx context.Context, k apiKind) (runtime.Object, error) { return k.create(ctx, c, obj) },
+	c.requestForKind(kindOf(obj), func(ctx context.Context, k apiKind) (runtime.Object, error) { return k.create(ctx, c, obj) },
 		done)
 }
 
 func (c *Cluster) Get(kind, namespace, name string, done func(runtime.Object, error)) {
-	c.on(kind, func(ctx context.Context, k apiKind) (runtime.Object, error) { return k.get(ctx, c, namespace, name) },
+	c.requestForKind(kind, func(ctx context.Context, k apiKind) (runtime.Object, error) { return k.get(ctx, c, namespace, name) },
 		done)
 }
 
-func (c *Cluster) on(kind string, request func(context.Context, apiKind) (runtime.Object, error),
+func (c *Cluster) requestForKind(kind string, request func(context.Context, apiKind) (runtime.Object, error),
 	done func(runtime.Object, error)) {
-	c.do(func(ctx context.Context) (runtime.Object, error) {
+	c.runRequest(func(ctx context.Context) (runtime.Object, error) {
 		k, ok := apiKinds[kind]
 		if !ok {
 			return nil, fmt.Errorf("kind %s: neither read nor written", kind)

@@ -15,14 +15,14 @@ import (
 
 // A watch that could not be resumed brings all objects again: the loop is told only of what is new, and of what went
 // meanwhile.
-func TestSecondList(t *testing.T) {
+func TestRelistDeliversOnlyChanges(t *testing.T) {
 	q := NewQueue()
-	var heard []string
+	var received []string
 	c := NewCluster(q, nil, nil, nil, func(ev any) {
 		if e, ok := ev.(boundary.ObjectEvent); ok {
-			heard = append(heard, fmt.Sprint(e.Key, " ", e.Object != nil, " ", e.Version))
+			received = append(received, fmt.Sprint(e.Key, " ", e.Object != nil, " ", e.Version))
 		} else {
-			heard = append(heard, fmt.Sprintf("%+v", ev))
+			received = append(received, fmt.Sprintf("%+v", ev))
 		}
 	}, klog.Background())
 	service := func(name, uid, version string) any {
@@ -31,7 +31,7 @@ func TestSecondList(t *testing.T) {
 		}}
 	}
 	go q.Run(t.Context())
-	services := told{c, boundary.KindService, t.Context()}
+	services := eventStore{c, boundary.KindService, t.Context()}
 	for _, x := range []struct {
 		list    []any
 		version string
@@ -44,13 +44,13 @@ func TestSecondList(t *testing.T) {
 		// The version of a list tells the loop that an object which it has read live, and which the list lacks, is gone.
 		{[]any{service("a", "1", "10")}, "30", []string{"default/b false 0", "{Kind:Service Version:30}"}},
 	} {
-		heard = nil
+		received = nil
 		if err := services.Replace(x.list, x.version); err != nil {
 			t.Fatal(err)
 		}
 		q.Do(t.Context(), func() {})
-		if !slices.Equal(heard, x.want) {
-			t.Errorf("heard %q, want %q", heard, x.want)
+		if !slices.Equal(received, x.want) {
+			t.Errorf("heard %q, want %q", received, x.want)
 		}
 	}
 }

@@ -17,8 +17,8 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// logEvery and countEvery are how often the flow log is written, and how often the meters are read.
-const logEvery, countEvery = 250 * time.Millisecond, time.Second
+// flowLogInterval and meterReadInterval are how often the flow log is written, and how often the meters are read.
+const flowLogInterval, meterReadInterval = 250 * time.Millisecond, time.Second
 
 // Connections brings the switch's packets to the loop, and the loop's records to their readers.
 type Connections struct {
@@ -38,8 +38,8 @@ func NewConnections(q *Queue, loop func() *agent.Loop) *Connections {
 }
 
 func (c *Connections) handle(ev any) {
-	if denied, is := ev.(packetin.Denied); is && c.Drops != nil {
-		c.Drops.note(denied.Drop, time.Now())
+	if denied, ok := ev.(packetin.Denied); ok && c.Drops != nil {
+		c.Drops.record(denied.Drop, time.Now())
 	}
 	c.loop().Handle(ev)
 }
@@ -55,29 +55,29 @@ func (c *Connections) Hold(in *openflow.PacketIn, send func([]openflow.Action)) 
 // CountLosses reads the meters once a second until ctx ends, unless the node is not observed and nothing is reported.
 // read calls its argument on the queue's goroutine.
 func (c *Connections) CountLosses(ctx context.Context, read func(done func([]openflow.MeterCount, error))) {
-	var reading, known, observed bool // the queue's goroutine has them
+	var reading, hasBaseline, observed bool // the queue's goroutine has them
 	done := func(meters []openflow.MeterCount, err error) {
 		reading = false
 		if err != nil {
 			return // the switch is down, and the next reading shows the same losses
 		}
 		c.Inbox.CountLosses(meters)
-		known = true
+		hasBaseline = true
 	}
 	start := func() {
 		changed := c.Inbox.TakeReported() || observed // one more reading shows that the meter is gone
 		observed = c.loop().Observed()
-		if !reading && (!known || changed || observed) {
+		if !reading && (!hasBaseline || changed || observed) {
 			reading = true
 			read(done)
 		}
 	}
-	for c.q.Do(ctx, start) && pause(ctx, countEvery) {
+	for c.q.Do(ctx, start) && sleep(ctx, meterReadInterval) {
 	}
 }
 
-// pause returns false if ctx ends before the time has passed.
-func pause(ctx context.Context, d time.Duration) bool {
+// sleep returns false if ctx ends before the time has passed.
+func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():
 		return false
@@ -93,7 +93,7 @@ func (c *Connections) Log(ctx context.Context, w io.Writer, all bool) {
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	writeLog(w, all, func(q seen.Query) (seen.Page, bool) {
 		page := make(chan seen.Page, 1)
-		if !pause(ctx, logEvery) || !c.q.Do(ctx, func() { page <- c.loop().Connections(q) }) {
+		if !sleep(ctx, flowLogInterval) || !c.q.Do(ctx, func() { page <- c.loop().Connections(q) }) {
 			return seen.Page{}, false
 		}
 		return <-page, true
@@ -142,16 +142,16 @@ func (i *Inspector) serveConnections(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	page := make(chan seen.Page, 1)
-	if err := i.ask(r.Context(), func() { page <- i.Connections.loop().Connections(q) }); err != nil {
-		reply(w, nil, err)
+	if err := i.runOnLoop(r.Context(), func() { page <- i.Connections.loop().Connections(q) }); err != nil {
+		writeJSON(w, nil, err)
 		return
 	}
-	reply(w, <-page, nil)
+	writeJSON(w, <-page, nil)
 }
 
 func (c *Connections) sample(s *sample) {
 	p := c.loop().Connections(seen.Query{Last: -1})
-	s.gauge("connections_observed", "1 while allowed connections are recorded.", yes(p.Recording))
+	s.gauge("connections_observed", "1 while allowed connections are recorded.", boolToInt(p.Recording))
 	s.counter("connection_records_total", "Records of new connections.", p.Next)
 	const help = "Reports of new connections that did not reach the agent."
 	s.counter("connection_reports_lost_total", help, p.Lost, "verdict", "allowed")

@@ -8,13 +8,13 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// failing is a standard output whose second write fails.
-type failing struct {
+// failingWriter is a standard output whose second write fails.
+type failingWriter struct {
 	strings.Builder
 	writes int
 }
 
-func (f *failing) Write(b []byte) (int, error) {
+func (f *failingWriter) Write(b []byte) (int, error) {
 	f.writes++
 	if f.writes == 2 {
 		return 0, errors.New("no space left on device")
@@ -40,7 +40,7 @@ func TestFlowLogResumes(t *testing.T) {
 			{Next: 44, Records: []seen.Record{record(4, seen.Dropped)}, Overwritten: 40, Lost: 5, LostDenied: 2},
 			{Next: 44, Lost: 5, LostDenied: 2},
 		}
-		out := &failing{}
+		out := &failingWriter{}
 		after := uint64(0)
 		writeLog(out, c.all, func(q seen.Query) (p seen.Page, more bool) {
 			if q.After != after {

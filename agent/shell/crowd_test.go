@@ -12,10 +12,10 @@ import (
 
 // Sleeps here are on virtual time: each is how long the agents are given.
 
-const crowd = 40
+const clusterSize = 40
 
-// startCrowd starts the agents of the first nodes, one after the other.
-func (w *network) startCrowd(agents int) (all []*member) {
+// startAgents starts the agents of the first nodes, one after the other.
+func (w *network) startAgents(agents int) (all []*member) {
 	for i := range agents {
 		all = append(all, w.start(fmt.Sprint("n", i+1), shell.MembersConfig{}))
 		time.Sleep(10 * time.Millisecond)
@@ -27,11 +27,11 @@ func (w *network) startCrowd(agents int) (all []*member) {
 // An agent that starts hears of all members from a few of them, and tells its loop once. Nor do all of them turn to a
 // new Node.
 func TestGossipJoinsAFew(t *testing.T) {
-	onNetwork(t, crowd, func(w *network) {
-		last := fmt.Sprint("n", crowd)
+	onNetwork(t, clusterSize, func(w *network) {
+		last := fmt.Sprint("n", clusterSize)
 		addr := w.peers[last]
 		delete(w.peers, last)
-		all := w.startCrowd(crowd - 1)
+		all := w.startAgents(clusterSize - 1)
 		w.peers[last] = addr
 		w.dialled.take(addr)
 		m := w.start(last, shell.MembersConfig{})
@@ -41,8 +41,8 @@ func TestGossipJoinsAFew(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		for _, o := range append(all, m) {
-			if got := len(o.last().Alive); got != crowd {
-				t.Errorf("%s counts %d members, want %d", o.name, got, crowd)
+			if got := len(o.last().Alive); got != clusterSize {
+				t.Errorf("%s counts %d members, want %d", o.name, got, clusterSize)
 			}
 		}
 		if got := w.dialled.take(addr); got > 5 {
@@ -59,8 +59,8 @@ func TestGossipJoinsAFew(t *testing.T) {
 // While an agent is away, the others take turns to ping its node. When the node is switched off, all know within a
 // second all the same: else two of them might hold one address.
 func TestGossipPingsInTurns(t *testing.T) {
-	onNetwork(t, crowd, func(w *network) {
-		all := w.startCrowd(crowd)
+	onNetwork(t, clusterSize, func(w *network) {
+		all := w.startAgents(clusterSize)
 		all[0].Close()
 		time.Sleep(3 * time.Second)
 		w.pinged.take(w.peers["n1"])
@@ -78,26 +78,26 @@ func TestGossipPingsInTurns(t *testing.T) {
 			}
 		}
 		counted(true)
-		w.answersPings("n1", false)
+		w.setAnswersPings("n1", false)
 		time.Sleep(500 * time.Millisecond) // real pings take another 0.4 s to fail
 		counted(false)
 	})
 }
 
-// tally counts by address.
-type tally struct {
+// addrCounter counts by address.
+type addrCounter struct {
 	w *network
 	n map[netip.Addr]int
 }
 
-func (t tally) add(a netip.Addr) {
+func (t addrCounter) add(a netip.Addr) {
 	t.w.mu.Lock()
 	defer t.w.mu.Unlock()
 	t.n[a]++
 }
 
 // take returns a count, and begins anew.
-func (t tally) take(a netip.Addr) int {
+func (t addrCounter) take(a netip.Addr) int {
 	t.w.mu.Lock()
 	defer t.w.mu.Unlock()
 	defer delete(t.n, a)

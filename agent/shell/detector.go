@@ -10,42 +10,42 @@ import (
 	"towtank/internal/plugin/membership"
 )
 
-// pingsAtOnce limits the pings that are under way, because each has a socket.
-const pingsAtOnce = 64
+// maxConcurrentPings limits the pings that are under way, because each has a socket.
+const maxConcurrentPings = 64
 
-// noAnswer begins a warning; the name of the node follows.
-const noAnswer = "no answer "
+// noAnswerPrefix begins a warning; the name of the node follows.
+const noAnswerPrefix = "no answer "
 
 // detectorSeams connects the failure detector to the real clock and network. The detector runs under mu.
 func (m *Members) detectorSeams() membership.Seams {
 	return membership.Seams{
-		Now: time.Now, Random: rand.IntN, Changed: m.tell,
-		After: func(d time.Duration, f func()) { time.AfterFunc(d, func() { m.locked(f) }) },
+		Now: time.Now, Random: rand.IntN, Changed: m.signalChange,
+		After: func(d time.Duration, f func()) { time.AfterFunc(d, func() { m.runLocked(f) }) },
 		Ping: func(name string, done func(bool)) {
 			addr := m.addressOf(name)
 			go func() {
-				m.pinging <- struct{}{}
+				m.pingSlots <- struct{}{}
 				replied := !m.stopped() && m.cfg.Ping(addr)
-				<-m.pinging
-				m.locked(func() { done(replied) })
+				<-m.pingSlots
+				m.runLocked(func() { done(replied) })
 			}()
 		},
 		Witness: func(done func(membership.Testimony)) {
 			go func() {
-				testimony := m.askWitness()
-				m.locked(func() { done(testimony) })
+				testimony := m.probeWitnesses()
+				m.runLocked(func() { done(testimony) })
 			}()
 		},
 		Join: func(name string) {
 			if addr, known := m.peers[name]; known && m.list != nil {
 				// It fails at once if no agent listens there; one that is only late is asked again.
-				go func() { _, _ = m.list.Join([]string{m.portOf(addr)}) }()
+				go func() { _, _ = m.list.Join([]string{m.gossipAddress(addr)}) }()
 			}
 		},
 		Warn:    func(name string) { go m.warnAll(name) },
-		Sharing: func() int { return len(m.sharing) },
+		Sharing: func() int { return len(m.sharesPings) },
 		Dead: func(name string) {
-			delete(m.strangers, name)
+			delete(m.incompatible, name)
 			if _, known := m.peers[name]; !known {
 				m.forget(name)
 			}
@@ -53,8 +53,8 @@ func (m *Members) detectorSeams() membership.Seams {
 	}
 }
 
-// locked runs f under mu, unless this agent is ending.
-func (m *Members) locked(f func()) {
+// runLocked runs f under mu, unless this agent is ending.
+func (m *Members) runLocked(f func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.stopped() {
@@ -64,7 +64,7 @@ func (m *Members) locked(f func()) {
 
 // addressOf returns where a node was heard last, or else where its Node says that it is. The caller holds mu.
 func (m *Members) addressOf(name string) netip.Addr {
-	if addr, heard := m.heardAt[name]; heard {
+	if addr, heard := m.lastAddr[name]; heard {
 		return addr
 	}
 	return m.peers[name]
@@ -72,14 +72,14 @@ func (m *Members) addressOf(name string) netip.Addr {
 
 // forget drops what is known about a node that is neither a peer nor a member. The caller holds mu.
 func (m *Members) forget(name string) {
-	delete(m.earlier, name)
+	delete(m.levelless, name)
 	delete(m.readiness, name)
 	delete(m.claimless, name)
-	delete(m.heardAt, name)
+	delete(m.lastAddr, name)
 	m.claims.Forget(name)
 }
 
-func (m *Members) askWitness() membership.Testimony {
+func (m *Members) probeWitnesses() membership.Testimony {
 	if m.cfg.Witness == nil {
 		return membership.NoWitness
 	}
@@ -99,14 +99,14 @@ func (m *Members) askWitness() membership.Testimony {
 func (m *Members) warnAll(name string) {
 	var to []memberlist.Address
 	m.mu.Lock()
-	for other := range m.sharing {
+	for other := range m.sharesPings {
 		if addr, known := m.peers[other]; known && other != m.cfg.Node {
-			to = append(to, memberlist.Address{Addr: m.portOf(addr), Name: other})
+			to = append(to, memberlist.Address{Addr: m.gossipAddress(addr), Name: other})
 		}
 	}
 	m.mu.Unlock()
 	for _, a := range to {
-		_ = m.list.SendToAddress(a, []byte(noAnswer+name)) // the others whose turn it is send it, too
+		_ = m.list.SendToAddress(a, []byte(noAnswerPrefix+name)) // the others whose turn it is send it, too
 	}
 }
 

@@ -40,11 +40,11 @@ func TestGossipTakesNobodyForDead(t *testing.T) {
 		}
 		for end := time.Now().Add(length); time.Now().Before(end); {
 			// Sleep until the next pause: all agents run for up to a minute.
-			time.Sleep(time.Duration(w.chance(60)) * time.Second)
-			pause(names[w.chance(len(names))], time.Duration(w.chance(3000))*time.Millisecond)
+			time.Sleep(time.Duration(w.randomInt(60)) * time.Second)
+			pause(names[w.randomInt(len(names))], time.Duration(w.randomInt(3000))*time.Millisecond)
 		}
 		for _, m := range all {
-			m.alwaysCounted("n1 n2 n3 n4 n5")
+			m.expectAlwaysAlive("n1 n2 n3 n4 n5")
 		}
 	})
 }

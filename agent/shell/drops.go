@@ -37,29 +37,29 @@ type Drop struct {
 	Packets  uint64    `json:"packets"`
 	Last     time.Time `json:"last"`
 
-	explained time.Time
+	explainedAt time.Time
 }
 
 // Print writes a drop for people.
 func (d *Drop) Print(w io.Writer) {
-	end := func(a netip.Addr, pod string) string { return strings.TrimSuffix(a.String()+" ("+pod+")", " ()") }
-	what := "dropped"
+	endpoint := func(a netip.Addr, pod string) string { return strings.TrimSuffix(a.String()+" ("+pod+")", " ()") }
+	verdict := "dropped"
 	port := "another protocol"
 	if d.Audit {
-		what = "would drop"
+		verdict = "would drop"
 	}
 	if d.Protocol != "" {
 		port = fmt.Sprintf("%s %d", d.Protocol, d.Port)
 	}
-	fmt.Fprintf(w, "%s  %s -> %s, %s: %s %d on %s, by %s\n  %s\n", d.Last.Format(time.TimeOnly), end(d.From, d.FromPod),
-		end(d.To, cmp.Or(d.ToPod, d.Name)), port, what, d.Packets, d.Direction,
+	fmt.Fprintf(w, "%s  %s -> %s, %s: %s %d on %s, by %s\n  %s\n", d.Last.Format(time.TimeOnly), endpoint(d.From, d.FromPod),
+		endpoint(d.To, cmp.Or(d.ToPod, d.Name)), port, verdict, d.Packets, d.Direction,
 		cmp.Or(strings.Join(d.Policies, ", "), "no policy"), d.Why)
 }
 
 // Limits of Drops.
 const (
-	mostDrops   = 1000 // that are kept, twice; that wait for the loop; and policies that are counted by name
-	explainAnew = 10 * time.Second
+	maxDrops        = 1000 // that are kept, twice; that wait for the loop; and policies that are counted by name
+	explainInterval = 10 * time.Second
 )
 
 // Drops keeps what the switch reports of policies. But for PacketIn it is the queue's goroutine's.
@@ -86,18 +86,18 @@ func NewDrops(q *Queue, loop func() *agent.Loop) *Drops {
 // PacketIn takes a packet of the switch, on any goroutine, and reports whether it is one that policies deny. It is
 // for a Drops that is not part of a Connections.
 func (d *Drops) PacketIn(in *openflow.PacketIn) bool {
-	drop, is := pipeline.Denied(in)
-	if is && d.queued.Load() < mostDrops {
+	drop, denied := pipeline.Denied(in)
+	if denied && d.queued.Load() < maxDrops {
 		d.queued.Add(1)
 		d.q.Post(func() {
 			d.queued.Add(-1)
-			d.note(drop, time.Now())
+			d.record(drop, time.Now())
 		})
 	}
-	return is
+	return denied
 }
 
-func (d *Drops) note(key rule.Drop, now time.Time) {
+func (d *Drops) record(key rule.Drop, now time.Time) {
 	env := d.loop().Env()
 	judge := state.Of(env).Judge
 	if judge == nil {
@@ -106,33 +106,33 @@ func (d *Drops) note(key rule.Drop, now time.Time) {
 	if judge.Early(key) {
 		return
 	}
-	x := cmp.Or(d.recent[key], d.older[key], &Drop{
+	drop := cmp.Or(d.recent[key], d.older[key], &Drop{
 		Direction: key.Direction.String(), From: key.From, To: key.To, Protocol: rule.ProtocolName(key.Proto),
 		Port: key.Port, Audit: env.Cfg.NetworkPolicy == config.PolicyAudit,
 	})
 	delete(d.older, key)
-	if d.recent[key] == nil && len(d.recent) == mostDrops {
+	if d.recent[key] == nil && len(d.recent) == maxDrops {
 		d.recent, d.older = map[rule.Drop]*Drop{}, d.recent
 	}
-	d.recent[key] = x
-	x.Last = now
-	x.Packets = x.Packets + 1
-	if now.Sub(x.explained) >= explainAnew {
-		r := judge.Explain(key)
-		x.FromPod = r.From
-		x.ToPod = r.To
-		x.Policies = r.Policies
-		x.Why = r.Why
-		x.explained = now
-		x.Name = r.Name
-		env.Log.V(2).Info("Policies deny a connection", "audit", x.Audit, "direction", x.Direction, "from", x.From,
-			"to", x.To, "protocol", x.Protocol, "port", x.Port, "policies", x.Policies, "why", x.Why)
+	d.recent[key] = drop
+	drop.Last = now
+	drop.Packets = drop.Packets + 1
+	if now.Sub(drop.explainedAt) >= explainInterval {
+		reason := judge.Explain(key)
+		drop.FromPod = reason.From
+		drop.ToPod = reason.To
+		drop.Policies = reason.Policies
+		drop.Why = reason.Why
+		drop.explainedAt = now
+		drop.Name = reason.Name
+		env.Log.V(2).Info("Policies deny a connection", "audit", drop.Audit, "direction", drop.Direction, "from", drop.From,
+			"to", drop.To, "protocol", drop.Protocol, "port", drop.Port, "policies", drop.Policies, "why", drop.Why)
 	}
 	count := dropCount{direction: key.Direction}
-	if len(x.Policies) > 0 {
-		count.policy = x.Policies[0]
+	if len(drop.Policies) > 0 {
+		count.policy = drop.Policies[0]
 	}
-	if d.counts[count] == 0 && len(d.counts) >= mostDrops {
+	if d.counts[count] == 0 && len(d.counts) >= maxDrops {
 		count.policy = ""
 	}
 	d.counts[count]++

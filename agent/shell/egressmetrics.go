@@ -12,17 +12,17 @@ import (
 	"towtank/datapath"
 )
 
-// natUsageEvery limits how often scrapes read conntrack, which can have a million entries.
-const natUsageEvery = 15 * time.Second
+// natUsageMaxAge limits how often scrapes read conntrack, which can have a million entries.
+const natUsageMaxAge = 15 * time.Second
 
 // NATUsage reads the usage of the Egress IPs for the metrics.
 type NATUsage struct {
 	Read func() (datapath.NATUsage, error)
 
-	mu   sync.Mutex
-	last datapath.NATUsage
-	err  error
-	at   time.Time
+	mu     sync.Mutex
+	last   datapath.NATUsage
+	err    error
+	readAt time.Time
 }
 
 // sample must not run on the queue. It reads nothing on a node that holds no Egress IP.
@@ -32,9 +32,9 @@ func (u *NATUsage) sample(s *sample, held []netip.Addr) {
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if time.Since(u.at) > natUsageEvery {
+	if time.Since(u.readAt) > natUsageMaxAge {
 		u.last, u.err = u.Read()
-		u.at = time.Now()
+		u.readAt = time.Now()
 	}
 	if u.err != nil {
 		return
@@ -51,7 +51,7 @@ func (u *NATUsage) sample(s *sample, held []netip.Addr) {
 func sampleEgresses(s *sample, loop *agent.Loop) {
 	env := loop.Env()
 	without := 0
-	ofEgress := map[netip.Addr]bool{}
+	isEgressIP := map[netip.Addr]bool{}
 	for _, eg := range env.Egresses {
 		if serviceip.IsService(eg) {
 			continue
@@ -60,9 +60,9 @@ func sampleEgresses(s *sample, loop *agent.Loop) {
 			without++
 		}
 		for _, ip := range state.EgressAddresses(eg) {
-			ofEgress[ip] = true
+			isEgressIP[ip] = true
 		}
 	}
 	s.gauge("egresses_without_holder", "Egresses that lack an address, or a healthy holder for one.", without)
-	s.egressIPs = slices.DeleteFunc(env.Marks.All(), func(ip netip.Addr) bool { return !ofEgress[ip] })
+	s.egressIPs = slices.DeleteFunc(env.Marks.All(), func(ip netip.Addr) bool { return !isEgressIP[ip] })
 }

@@ -21,7 +21,7 @@ func sampleEncryption(s *sample, e *agent.Encryption) {
 	if e == nil {
 		return
 	}
-	s.gauge("encryption_key_published", "1 if the Node has the node's public key in its annotation.", yes(e.Published),
+	s.gauge("encryption_key_published", "1 if the Node has the node's public key in its annotation.", boolToInt(e.Published),
 		"mode", e.Mode)
 	for state, n := range peersByState(e) {
 		s.gauge("encryption_peers", "Other nodes by the state of WireGuard towards them.", n, "state", state)
@@ -32,7 +32,7 @@ func printEncryption(w io.Writer, e *agent.Encryption) {
 	if e == nil {
 		return
 	}
-	fmt.Fprintf(w, "encryption\t%s, public key: %s, published: %s\n", e.Mode, e.PublicKey, word(e.Published))
+	fmt.Fprintf(w, "encryption\t%s, public key: %s, published: %s\n", e.Mode, e.PublicKey, yesNo(e.Published))
 	for _, p := range e.Peers {
 		fmt.Fprintf(w, "peer\t%s: %s", p.Node, p.State)
 		if !p.LastHandshake.IsZero() {

@@ -9,17 +9,17 @@ import (
 	"towtank/agent"
 )
 
-type fixed []prometheus.Metric
+type fixedCollector []prometheus.Metric
 
-func (fixed) Describe(chan<- *prometheus.Desc) {}
+func (fixedCollector) Describe(chan<- *prometheus.Desc) {}
 
-func (f fixed) Collect(out chan<- prometheus.Metric) {
+func (f fixedCollector) Collect(out chan<- prometheus.Metric) {
 	for _, m := range f {
 		out <- m
 	}
 }
 
-func TestPeerWithoutHandshakeIsShown(t *testing.T) {
+func TestPeerWithoutHandshakeIsReported(t *testing.T) {
 	e := &agent.Encryption{Mode: "required", Peers: []agent.EncryptionPeer{{Node: "n2", State: agent.PeerNoHandshake}}}
 	var text strings.Builder
 	printEncryption(&text, e)
@@ -28,7 +28,7 @@ func TestPeerWithoutHandshakeIsShown(t *testing.T) {
 	}
 	s, registry := &sample{prefix: AgentMetrics}, prometheus.NewRegistry()
 	sampleEncryption(s, e)
-	registry.MustRegister(fixed(s.metrics))
+	registry.MustRegister(fixedCollector(s.metrics))
 	families, err := registry.Gather()
 	if err != nil {
 		t.Fatal(err)

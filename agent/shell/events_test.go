@@ -36,10 +36,10 @@ func TestEventsAreFoundByTheirObject(t *testing.T) {
 		boundary.KindExternalIPPool: &v1beta1.ExternalIPPool{ObjectMeta: global},
 		boundary.KindIPPool:         &v1beta1.IPPool{ObjectMeta: global},
 	} {
-		q.Post(func() { c.tell(kind, o, false) })
-		told := make(chan *corev1.ObjectReference)
-		q.Post(func() { told <- c.reference(boundary.Ref{Kind: kind, Namespace: o.GetNamespace(), Name: o.GetName()}) })
-		got := <-told
+		q.Post(func() { c.deliver(kind, o, false) })
+		refs := make(chan *corev1.ObjectReference)
+		q.Post(func() { refs <- c.reference(boundary.Ref{Kind: kind, Namespace: o.GetNamespace(), Name: o.GetName()}) })
+		got := <-refs
 		want, err := reference.GetReference(scheme, o)
 		if err != nil {
 			t.Fatal(err)

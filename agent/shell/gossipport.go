@@ -13,11 +13,11 @@ import (
 
 // First bytes of TCP streams at the gossip port.
 const (
-	// greeting asks who listens, and is also the answer of an agent that counts strangers. memberlist has no such type
+	// greetingByte asks who listens, and is also the answer of an agent that counts strangers. memberlist has no such type
 	// of message.
-	greeting = 'T'
-	// encrypted is memberlist's encryptMsg.
-	encrypted = 10
+	greetingByte = 'T'
+	// encryptedByte is memberlist's encryptMsg.
+	encryptedByte = 10
 )
 
 // gossipPort hands what arrives at the gossip port to whom it is for:
@@ -70,7 +70,7 @@ func (p *gossipPort) serve() {
 		select {
 		case packet := <-p.PacketCh():
 			to := p.members
-			if p.m.speaksCleartext(hostOf(packet.From.String())) {
+			if p.m.isCleartextPeer(hostOf(packet.From.String())) {
 				to = p.cleartext
 			}
 			select {
@@ -94,19 +94,19 @@ func (p *gossipPort) accept(c net.Conn) {
 	}
 	from := hostOf(c.RemoteAddr().String())
 	to := p.members
-	go p.m.calledBy(from)
+	go p.m.checkCaller(from)
 	switch {
-	case first[0] == greeting:
+	case first[0] == greetingByte:
 		if !p.m.stopped() {
 			_, _ = c.Write(first)
 		}
 		_ = c.Close()
 		return
-	case first[0] != encrypted && p.m.speaksCleartext(from):
+	case first[0] != encryptedByte && p.m.isCleartextPeer(from):
 		to = p.cleartext
 	}
 	select {
-	case to.streams <- peeked{c, io.MultiReader(bytes.NewReader(first), c)}:
+	case to.streams <- peekedConn{c, io.MultiReader(bytes.NewReader(first), c)}:
 	case <-p.m.down:
 		_ = c.Close()
 	}
@@ -114,13 +114,13 @@ func (p *gossipPort) accept(c net.Conn) {
 
 // greet returns the first byte of the answer to a greeting. The error is io.EOF if somebody listens and has none.
 func (p *gossipPort) greet(to string) (byte, error) {
-	c, err := p.DialTimeout(to, greetTimeout)
+	c, err := p.DialTimeout(to, greetDialTimeout)
 	if err != nil {
 		return 0, err
 	}
 	defer func() { _ = c.Close() }()
 	_ = c.SetDeadline(time.Now().Add(streamTimeout))
-	b := []byte{greeting}
+	b := []byte{greetingByte}
 	if _, err := c.Write(b); err != nil {
 		return 0, err
 	}
@@ -134,13 +134,13 @@ func (p *gossipPort) close() error {
 	return p.Shutdown()
 }
 
-// peeked is a connection of which the first byte was read and put back.
-type peeked struct {
+// peekedConn is a connection of which the first byte was read and put back.
+type peekedConn struct {
 	net.Conn
 	r io.Reader
 }
 
-func (c peeked) Read(b []byte) (int, error) { return c.r.Read(b) }
+func (c peekedConn) Read(b []byte) (int, error) { return c.r.Read(b) }
 
 // hostOf returns the address of "host:port"; it is not valid if that is something else.
 func hostOf(addr string) netip.Addr {

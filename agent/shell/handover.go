@@ -16,8 +16,8 @@ import (
 // an Attempt come packed after the rest. Older agents never ask for such an answer.
 const handoverPrefix = "handover "
 
-// handoversAtOnce limits the TCP connections of a node that asks all members.
-const handoversAtOnce = 64
+// maxConcurrentHandovers limits the TCP connections of a node that asks all members.
+const maxConcurrentHandovers = 64
 
 // SendHandover is agent.Seams.SendHandover. It sends only to the address of a Node.
 func (m *Members) SendHandover(node string, h boundary.Handover) {
@@ -32,8 +32,8 @@ func (m *Members) SendHandover(node string, h boundary.Handover) {
 		return
 	}
 	go func() {
-		m.handing <- struct{}{}
-		defer func() { <-m.handing }()
+		m.handoverSlots <- struct{}{}
+		defer func() { <-m.handoverSlots }()
 		b, err := encodeHandover(h)
 		if err == nil {
 			to := &memberlist.Node{Name: node, Addr: addr.AsSlice(), Port: m.cfg.Bind.Port()}

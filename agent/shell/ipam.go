@@ -17,8 +17,8 @@ import (
 	"towtank/agent/config"
 )
 
-// network is the name under which host-local keeps the addresses.
-const network = "towtank"
+// ipamNetworkName is the name under which host-local keeps the addresses.
+const ipamNetworkName = "towtank"
 
 // IPAM is boundary.IPAM by host-local: its files on disk are the only store.
 type IPAM struct {
@@ -43,13 +43,13 @@ func rangeSet(c netip.Prefix) (*allocator.RangeSet, error) {
 	return &allocator.RangeSet{r}, nil
 }
 
-func (i *IPAM) with(f func(*disk.Store) error) error {
+func (i *IPAM) withStore(f func(*disk.Store) error) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if err := os.MkdirAll(i.dir, 0o755); err != nil {
 		return fmt.Errorf("IPAM directory: %w", err)
 	}
-	s, err := disk.New(network, i.dir)
+	s, err := disk.New(ipamNetworkName, i.dir)
 	if err != nil {
 		return fmt.Errorf("IPAM in %s: %w", i.dir, err)
 	}
@@ -61,10 +61,10 @@ func (i *IPAM) with(f func(*disk.Store) error) error {
 func (i *IPAM) Add(a boundary.Attachment, done func([]netip.Prefix, error)) {
 	go func() {
 		var out []netip.Prefix
-		err := i.with(func(s *disk.Store) error {
+		err := i.withStore(func(s *disk.Store) error {
 			have := s.GetByID(a.ContainerID, a.Ifname)
 			for n, c := range i.cidrs {
-				ip, err := i.one(s, a, c, n, have)
+				ip, err := i.allocate(s, a, c, n, have)
 				if err != nil {
 					return err
 				}
@@ -76,26 +76,26 @@ func (i *IPAM) Add(a boundary.Attachment, done func([]netip.Prefix, error)) {
 	}()
 }
 
-// lookedUp is a store in which the addresses of an attachment were looked up already. That reads the files of all Pods,
+// cachedLookupStore is a store in which the addresses of an attachment were looked up already. That reads the files of all Pods,
 // and the allocator would do it again for each family.
-type lookedUp struct {
+type cachedLookupStore struct {
 	*disk.Store
-	have []net.IP
+	addresses []net.IP
 }
 
-func (s lookedUp) GetByID(string, string) []net.IP { return s.have }
+func (s cachedLookupStore) GetByID(string, string) []net.IP { return s.addresses }
 
-func (i *IPAM) one(s *disk.Store, a boundary.Attachment, c netip.Prefix, n int, have []net.IP) (netip.Addr, error) {
+func (i *IPAM) allocate(s *disk.Store, a boundary.Attachment, cidr netip.Prefix, rangeIndex int, have []net.IP) (netip.Addr, error) {
 	for _, h := range have {
-		if ip, ok := netip.AddrFromSlice(h); ok && c.Contains(ip.Unmap()) {
+		if ip, ok := netip.AddrFromSlice(h); ok && cidr.Contains(ip.Unmap()) {
 			return ip.Unmap(), nil
 		}
 	}
-	set, err := rangeSet(c)
+	set, err := rangeSet(cidr)
 	if err != nil {
 		return netip.Addr{}, err
 	}
-	got, err := allocator.NewIPAllocator(set, lookedUp{s, have}, n).Get(a.ContainerID, a.Ifname, nil)
+	got, err := allocator.NewIPAllocator(set, cachedLookupStore{s, have}, rangeIndex).Get(a.ContainerID, a.Ifname, nil)
 	if err != nil {
 		return netip.Addr{}, err
 	}
@@ -108,7 +108,7 @@ func (i *IPAM) one(s *disk.Store, a boundary.Attachment, c netip.Prefix, n int, 
 
 func (i *IPAM) Del(a boundary.Attachment, done func(error)) {
 	go func() {
-		err := i.with(func(s *disk.Store) error {
+		err := i.withStore(func(s *disk.Store) error {
 			if err := s.Lock(); err != nil {
 				return err
 			}
@@ -122,13 +122,13 @@ func (i *IPAM) Del(a boundary.Attachment, done func(error)) {
 // GC implements boundary.IPAM. Addresses of keepIPs stay whoever has them.
 func (i *IPAM) GC(keep []boundary.Attachment, keepIPs []netip.Addr, done func(error)) {
 	go func() {
-		err := i.with(func(s *disk.Store) error {
+		err := i.withStore(func(s *disk.Store) error {
 			var list []cnitypes.GCAttachment
 			for _, a := range keep {
 				list = append(list, cnitypes.GCAttachment{ContainerID: a.ContainerID, IfName: a.Ifname})
 			}
 			for _, ip := range keepIPs {
-				if a, ok := i.holder(ip); ok {
+				if a, ok := i.attachmentOf(ip); ok {
 					list = append(list, a)
 				}
 			}
@@ -142,9 +142,9 @@ func (i *IPAM) GC(keep []boundary.Attachment, keepIPs []netip.Addr, done func(er
 	}()
 }
 
-// holder reads who has an address: the file that is named after it has container id and interface.
-func (i *IPAM) holder(ip netip.Addr) (cnitypes.GCAttachment, bool) {
-	data, err := os.ReadFile(disk.GetEscapedPath(filepath.Join(i.dir, network), ip.String()))
+// attachmentOf reads who has an address: the file that is named after it has container id and interface.
+func (i *IPAM) attachmentOf(ip netip.Addr) (cnitypes.GCAttachment, bool) {
+	data, err := os.ReadFile(disk.GetEscapedPath(filepath.Join(i.dir, ipamNetworkName), ip.String()))
 	if err != nil {
 		return cnitypes.GCAttachment{}, false
 	}

@@ -19,13 +19,13 @@ func TestCollectionKeepsAddressesOfPods(t *testing.T) {
 	go q.Run(ctx)
 	for cidr, free := range map[string]int{"10.10.1.0/29": 5, "fd00:10:1::/125": 6} {
 		t.Run(cidr, func(t *testing.T) {
-			collect(t, shell.NewIPAM(q, t.TempDir(), []netip.Prefix{netip.MustParsePrefix(cidr)}), free)
+			testGC(t, shell.NewIPAM(q, t.TempDir(), []netip.Prefix{netip.MustParsePrefix(cidr)}), free)
 		})
 	}
 }
 
-// collect does so with an IPAM of that many addresses.
-func collect(t *testing.T, ipam *shell.IPAM, free int) {
+// testGC does so with an IPAM of that many addresses.
+func testGC(t *testing.T, ipam *shell.IPAM, free int) {
 	add := func(id string) netip.Prefix {
 		t.Helper()
 		type answer struct {

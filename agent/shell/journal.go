@@ -49,17 +49,17 @@ const maxWrites = 10_000
 // Journal sits in the agent's seams: it counts what goes through them, and has the last writes. All of it is
 // the loop's: it is called on the queue's goroutine only.
 type Journal struct {
-	about  func(unit string) []string
-	writes []Write
-	number uint64
-	counts map[writeKey]uint64
-	ops    map[opKey]uint64
-	calls  map[callKey]uint64
-	// callTime is by verb.
-	callTime map[boundary.CNIVerb]*agent.Histogram
+	about       func(unit string) []string
+	writes      []Write
+	lastNumber  uint64
+	writeCounts map[writeKey]uint64
+	opCounts    map[opKey]uint64
+	callCounts  map[callKey]uint64
+	// callDurations is by verb.
+	callDurations map[boundary.CNIVerb]*agent.Histogram
 	// openCalls and openRequests were not answered yet.
 	openCalls, openRequests int
-	requests                map[requestKey]uint64
+	requestCounts           map[requestKey]uint64
 }
 
 type writeKey struct {
@@ -84,19 +84,19 @@ type requestKey struct {
 // NewJournal returns an empty journal; about says what a unit is about, as agent.Loop.About does.
 func NewJournal(about func(unit string) []string) *Journal {
 	return &Journal{
-		about: about, counts: map[writeKey]uint64{}, ops: map[opKey]uint64{}, calls: map[callKey]uint64{},
-		callTime: map[boundary.CNIVerb]*agent.Histogram{}, requests: map[requestKey]uint64{},
+		about: about, writeCounts: map[writeKey]uint64{}, opCounts: map[opKey]uint64{}, callCounts: map[callKey]uint64{},
+		callDurations: map[boundary.CNIVerb]*agent.Histogram{}, requestCounts: map[requestKey]uint64{},
 	}
 }
 
 // After returns the writes after a number, the oldest first; complete is false if older ones of them are not
 // there any more.
 func (j *Journal) After(number uint64) (writes []Write, complete bool) {
-	first := j.number - uint64(len(j.writes)) // before the oldest
+	first := j.lastNumber - uint64(len(j.writes)) // before the oldest
 	if number < first {
 		return slices.Clone(j.writes), false
 	}
-	if number >= j.number {
+	if number >= j.lastNumber {
 		return nil, true
 	}
 	return slices.Clone(j.writes[number-first:]), true
@@ -105,17 +105,17 @@ func (j *Journal) After(number uint64) (writes []Write, complete bool) {
 // Writes returns how many writes there were by seam.
 func (j *Journal) Writes() map[string]uint64 {
 	out := map[string]uint64{SeamSwitch: 0, SeamHost: 0, SeamAPI: 0}
-	for k, n := range j.counts {
+	for k, n := range j.writeCounts {
 		out[k.seam] += n
 	}
 	return out
 }
 
-// write counts a write.
-func (j *Journal) write(seam string, class datapath.Class, units []string) {
-	j.number++
-	j.counts[writeKey{seam, class}]++
-	w := Write{Number: j.number, At: time.Now(), Seam: seam, Class: class, Units: units}
+// recordWrite counts a write.
+func (j *Journal) recordWrite(seam string, class datapath.Class, units []string) {
+	j.lastNumber++
+	j.writeCounts[writeKey{seam, class}]++
+	w := Write{Number: j.lastNumber, At: time.Now(), Seam: seam, Class: class, Units: units}
 	for _, u := range units {
 		w.About = append(w.About, j.about(u)...)
 	}
@@ -127,17 +127,17 @@ func (j *Journal) write(seam string, class datapath.Class, units []string) {
 	j.writes = append(j.writes, w)
 }
 
-// apply counts the writes that ops are, and returns a done that counts their results.
-func (j *Journal) apply(seam string, ops []datapath.Op, done func([]datapath.OpResult)) func([]datapath.OpResult) {
+// recordOps counts the writes that ops are, and returns a done that counts their results.
+func (j *Journal) recordOps(seam string, ops []datapath.Op, done func([]datapath.OpResult)) func([]datapath.OpResult) {
 	for rest := ops; len(rest) > 0; {
 		var part []datapath.Op
 		part, rest = datapath.Part(rest)
-		j.write(seam, datapath.ClassOf(part[0].Kind()), unitsOf(part))
+		j.recordWrite(seam, datapath.ClassOf(part[0].Kind()), unitsOf(part))
 	}
 	return func(r []datapath.OpResult) {
 		for i := range r {
 			if i < len(ops) {
-				j.ops[opKey{datapath.ClassOf(ops[i].Kind()), r[i].Outcome}]++
+				j.opCounts[opKey{datapath.ClassOf(ops[i].Kind()), r[i].Outcome}]++
 			}
 		}
 		done(r)
@@ -165,17 +165,17 @@ type journalSwitch struct {
 }
 
 func (s journalSwitch) Apply(stage datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
-	s.Switch.Apply(stage, ops, s.j.apply(SeamSwitch, ops, done))
+	s.Switch.Apply(stage, ops, s.j.recordOps(SeamSwitch, ops, done))
 }
 
 func (s journalSwitch) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
-	s.j.write(SeamSwitch, datapath.ClassFlush, nil)
+	s.j.recordWrite(SeamSwitch, datapath.ClassFlush, nil)
 	s.Switch.FlushConntrack(tuples, done)
 }
 
 // ResolveTunnel implements datapath.Switch. It writes nothing that stays.
 func (s journalSwitch) ResolveTunnel(peers []netip.Addr, done func(error)) {
-	s.j.counts[writeKey{"", datapath.ClassResolve}]++
+	s.j.writeCounts[writeKey{"", datapath.ClassResolve}]++
 	s.Switch.ResolveTunnel(peers, done)
 }
 
@@ -188,17 +188,17 @@ type journalHost struct {
 }
 
 func (h journalHost) Apply(stage datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
-	h.Host.Apply(stage, ops, h.j.apply(SeamHost, ops, done))
+	h.Host.Apply(stage, ops, h.j.recordOps(SeamHost, ops, done))
 }
 
 func (h journalHost) Announce(a []datapath.Announcement, done func(error)) {
-	h.j.write(SeamHost, datapath.ClassAnnounce, nil)
+	h.j.recordWrite(SeamHost, datapath.ClassAnnounce, nil)
 	h.Host.Announce(a, done)
 }
 
 // FlushConntrack implements datapath.Host. As in the simulator it is counted with the switch's.
 func (h journalHost) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
-	h.j.write(SeamSwitch, datapath.ClassFlush, nil)
+	h.j.recordWrite(SeamSwitch, datapath.ClassFlush, nil)
 	h.Host.FlushConntrack(tuples, done)
 }
 
@@ -211,12 +211,12 @@ type journalIPAM struct {
 }
 
 func (i journalIPAM) Add(a boundary.Attachment, done func([]netip.Prefix, error)) {
-	i.j.write(SeamHost, ClassIPAM, []string{unit.Sandbox.Of(a)})
+	i.j.recordWrite(SeamHost, ClassIPAM, []string{unit.Sandbox.Of(a)})
 	i.IPAM.Add(a, done)
 }
 
 func (i journalIPAM) Del(a boundary.Attachment, done func(error)) {
-	i.j.write(SeamHost, ClassIPAM, []string{unit.Sandbox.Of(a)})
+	i.j.recordWrite(SeamHost, ClassIPAM, []string{unit.Sandbox.Of(a)})
 	i.IPAM.Del(a, done)
 }
 
@@ -229,35 +229,35 @@ type journalCluster struct {
 }
 
 func (c journalCluster) UpdateStatus(o runtime.Object, done func(runtime.Object, error)) {
-	c.j.write(SeamAPI, ClassAPIStatus, objectUnits(o))
-	c.Cluster.UpdateStatus(o, c.j.request(kindOf(o), "update status", done))
+	c.j.recordWrite(SeamAPI, ClassAPIStatus, objectUnits(o))
+	c.Cluster.UpdateStatus(o, c.j.trackRequest(kindOf(o), "update status", done))
 }
 
 func (c journalCluster) Update(o runtime.Object, done func(runtime.Object, error)) {
-	c.j.write(SeamAPI, ClassAPIStatus, objectUnits(o))
-	c.Cluster.Update(o, c.j.request(kindOf(o), "update", done))
+	c.j.recordWrite(SeamAPI, ClassAPIStatus, objectUnits(o))
+	c.Cluster.Update(o, c.j.trackRequest(kindOf(o), "update", done))
 }
 
 func (c journalCluster) Create(o runtime.Object, done func(runtime.Object, error)) {
-	c.j.write(SeamAPI, ClassAPIStatus, objectUnits(o))
-	c.Cluster.Create(o, c.j.request(kindOf(o), "create", done))
+	c.j.recordWrite(SeamAPI, ClassAPIStatus, objectUnits(o))
+	c.Cluster.Create(o, c.j.trackRequest(kindOf(o), "create", done))
 }
 
 func (c journalCluster) Get(kind, namespace, name string, done func(runtime.Object, error)) {
-	c.Cluster.Get(kind, namespace, name, c.j.request(kind, "get", done))
+	c.Cluster.Get(kind, namespace, name, c.j.trackRequest(kind, "get", done))
 }
 
 func (c journalCluster) Record(ref boundary.Ref, eventType, reason, message string) {
-	c.j.write(SeamAPI, ClassRecord, []string{ref.Kind + "/" + ref.Namespace + "/" + ref.Name})
+	c.j.recordWrite(SeamAPI, ClassRecord, []string{ref.Kind + "/" + ref.Namespace + "/" + ref.Name})
 	c.Cluster.Record(ref, eventType, reason, message)
 }
 
-// request counts a request that is open, and its result.
-func (j *Journal) request(kind, verb string, done func(runtime.Object, error)) func(runtime.Object, error) {
+// trackRequest counts a request that is open, and its result.
+func (j *Journal) trackRequest(kind, verb string, done func(runtime.Object, error)) func(runtime.Object, error) {
 	j.openRequests++
 	return func(o runtime.Object, err error) {
 		j.openRequests--
-		j.requests[requestKey{kind, verb, resultOf(err)}]++
+		j.requestCounts[requestKey{kind, verb, resultOf(err)}]++
 		done(o, err)
 	}
 }
@@ -282,12 +282,12 @@ func objectUnits(o runtime.Object) []string {
 	return []string{kindOf(o) + "/" + m.GetNamespace() + "/" + m.GetName()}
 }
 
-var verbs = []boundary.CNIVerb{boundary.CNIAdd, boundary.CNIDel, boundary.CNICheck, boundary.CNIGC, boundary.CNIStatus}
+var cniVerbs = []boundary.CNIVerb{boundary.CNIAdd, boundary.CNIDel, boundary.CNICheck, boundary.CNIGC, boundary.CNIStatus}
 
 // Call counts a CNI call that is handed to the loop, and its answer.
 func (j *Journal) Call(req *boundary.CNIRequest) {
 	reply, began, verb := req.Reply, time.Now(), req.Verb
-	if !slices.Contains(verbs, verb) {
+	if !slices.Contains(cniVerbs, verb) {
 		verb = "other" // whatever the caller wrote
 	}
 	j.openCalls++
@@ -297,11 +297,11 @@ func (j *Journal) Call(req *boundary.CNIRequest) {
 		if r.Err != nil {
 			code = r.Err.Code
 		}
-		j.calls[callKey{verb, code}]++
-		h := j.callTime[verb]
+		j.callCounts[callKey{verb, code}]++
+		h := j.callDurations[verb]
 		if h == nil {
 			h = &agent.Histogram{}
-			j.callTime[verb] = h
+			j.callDurations[verb] = h
 		}
 		h.Observe(time.Since(began))
 		reply(r)

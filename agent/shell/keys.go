@@ -15,33 +15,33 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// keys are those of the gossip, in a directory as a Secret is mounted: each file is one, of 16, 24 or 32 bytes. The
+// gossipKeys are those of the gossip, in a directory as a Secret is mounted: each file is one, of 16, 24 or 32 bytes. The
 // first by name encrypts, all are understood. The kubelets of a cluster bring a change one after the other, so a key
 // that was removed is understood for a while.
-type keys struct {
+type gossipKeys struct {
 	dir string
-	// fixed is set if a key was given beside the directory: that one encrypts, whatever the directory has.
-	fixed bool
-	ring  *memberlist.Keyring
-	log   klog.Logger
-	read  [][]byte // what was in the directory last
-	said  string   // the last error
-	// wait is until when the key that encrypts stays, as all keys are new: other nodes may not have them yet.
-	wait time.Time
+	// hasFixedKey is set if a key was given beside the directory: that one encrypts, whatever the directory has.
+	hasFixedKey bool
+	ring        *memberlist.Keyring
+	log         klog.Logger
+	lastRead    [][]byte // what was in the directory last
+	lastError   string   // the last error
+	// keepPrimaryUntil is until when the key that encrypts stays, as all keys are new: other nodes may not have them yet.
+	keepPrimaryUntil time.Time
 }
 
 const (
-	readKeysEvery = 10 * time.Second
-	keepKeys      = 5 * time.Minute
-	bringKeys     = 3 * time.Minute // until every kubelet has brought a change
+	defaultKeyReloadInterval = 10 * time.Second
+	removedKeyGrace          = 5 * time.Minute
+	keyPropagationTime       = 3 * time.Minute // until every kubelet has brought a change
 )
 
-// newKeys returns a ring with a key, the keys of a directory, or both. As long as there is none, the ring has one that
+// newGossipKeys returns a ring with a key, the keys of a directory, or both. As long as there is none, the ring has one that
 // nobody else knows: this node is a stranger to all.
-func newKeys(dir string, key []byte, log klog.Logger) (*keys, error) {
-	k := &keys{dir: dir, fixed: key != nil, log: log}
+func newGossipKeys(dir string, key []byte, log klog.Logger) (*gossipKeys, error) {
+	k := &gossipKeys{dir: dir, hasFixedKey: key != nil, log: log}
 	var err error
-	if !k.fixed {
+	if !k.hasFixedKey {
 		key = make([]byte, 32)
 		_, err = rand.Read(key)
 	}
@@ -52,52 +52,52 @@ func newKeys(dir string, key []byte, log klog.Logger) (*keys, error) {
 		return nil, fmt.Errorf("a key for the gossip: %w", err)
 	}
 	if dir != "" {
-		k.update()
+		k.reload()
 	}
 	return k, nil
 }
 
-// update reads the directory again; it reports whether another key encrypts now. What it cannot use is logged once. If
+// reload reads the directory again; it reports whether another key encrypts now. What it cannot use is logged once. If
 // nothing is left, the keys stay as they are.
-func (k *keys) update() bool {
-	now, err := readKeys(k.dir)
-	said := fmt.Sprint(err)
-	if err != nil && said != k.said {
-		k.log.Error(err, "Gossip keys that cannot be used are passed over", "directory", k.dir, "usable", len(now))
+func (k *gossipKeys) reload() bool {
+	current, err := readKeys(k.dir)
+	errText := fmt.Sprint(err)
+	if err != nil && errText != k.lastError {
+		k.log.Error(err, "Gossip keys that cannot be used are passed over", "directory", k.dir, "usable", len(current))
 	}
-	k.said = said
-	if len(now) == 0 {
+	k.lastError = errText
+	if len(current) == 0 {
 		return false
 	}
-	for _, key := range now {
+	for _, key := range current {
 		if err := k.ring.AddKey(key); err != nil {
 			k.log.Error(err, "A key of the gossip cannot be used")
 			return false
 		}
 	}
-	if len(k.read) > 0 && !slices.ContainsFunc(now, func(key []byte) bool { return has(k.read, key) }) {
-		k.wait = time.Now().Add(bringKeys)
+	if len(k.lastRead) > 0 && !slices.ContainsFunc(current, func(key []byte) bool { return containsKey(k.lastRead, key) }) {
+		k.keepPrimaryUntil = time.Now().Add(keyPropagationTime)
 	}
-	for _, key := range k.read {
-		if !has(now, key) {
-			time.AfterFunc(keepKeys, func() { k.forget(key) })
+	for _, key := range k.lastRead {
+		if !containsKey(current, key) {
+			time.AfterFunc(removedKeyGrace, func() { k.removeIfUnused(key) })
 		}
 	}
-	k.read = now
-	if k.fixed || time.Now().Before(k.wait) {
+	k.lastRead = current
+	if k.hasFixedKey || time.Now().Before(k.keepPrimaryUntil) {
 		return false
 	}
 	before := k.ring.GetPrimaryKey()
-	if err := k.ring.UseKey(now[0]); err != nil {
+	if err := k.ring.UseKey(current[0]); err != nil {
 		k.log.Error(err, "A key of the gossip cannot be used")
 		return false
 	}
-	return !bytes.Equal(before, now[0])
+	return !bytes.Equal(before, current[0])
 }
 
-// forget removes a key, unless it is there again.
-func (k *keys) forget(key []byte) {
-	if now, _ := readKeys(k.dir); len(now) == 0 || has(now, key) {
+// removeIfUnused removes a key, unless it is there again.
+func (k *gossipKeys) removeIfUnused(key []byte) {
+	if current, _ := readKeys(k.dir); len(current) == 0 || containsKey(current, key) {
 		return
 	}
 	if err := k.ring.RemoveKey(key); err != nil {
@@ -105,13 +105,13 @@ func (k *keys) forget(key []byte) {
 	}
 }
 
-func has(keys [][]byte, key []byte) bool {
+func containsKey(keys [][]byte, key []byte) bool {
 	return slices.ContainsFunc(keys, func(k []byte) bool { return bytes.Equal(k, key) })
 }
 
 // readKeys returns the keys in a directory by the names of their files, and what is wrong with the others. Kubelet has
 // its own files there: they begin with two dots.
-func readKeys(dir string) (keys [][]byte, wrong error) {
+func readKeys(dir string) (keys [][]byte, problems error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, err
@@ -125,13 +125,13 @@ func readKeys(dir string) (keys [][]byte, wrong error) {
 			err = fmt.Errorf("key %s: found %d bytes, allowed: 16, 24 or 32", e.Name(), len(key))
 		}
 		if err != nil {
-			wrong = errors.Join(wrong, err)
+			problems = errors.Join(problems, err)
 			continue
 		}
 		keys = append(keys, key)
 	}
-	if len(keys) == 0 && wrong == nil {
-		wrong = errors.New("no key is there yet")
+	if len(keys) == 0 && problems == nil {
+		problems = errors.New("no key is there yet")
 	}
-	return keys, wrong
+	return keys, problems
 }

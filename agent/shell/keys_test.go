@@ -18,7 +18,7 @@ func key(b byte) []byte { return bytes.Repeat([]byte{b}, 32) }
 func TestGossipKeysAreReplaced(t *testing.T) {
 	onNetwork(t, 2, func(w *network) {
 		dir := t.TempDir()
-		put(t, dir, "0", []byte("too short"))
+		writeKeyFile(t, dir, "0", []byte("too short"))
 		n1 := w.start("n1", shell.MembersConfig{Keys: dir})
 		n2 := w.startFirstRelease("n2", key(1))
 		understood := func(when string, want bool) {
@@ -32,14 +32,14 @@ func TestGossipKeysAreReplaced(t *testing.T) {
 			}
 		}
 		understood("without a key", false)
-		n1.alwaysCounted("n2")
-		put(t, dir, "1", key(1))
+		n1.expectAlwaysAlive("n2")
+		writeKeyFile(t, dir, "1", key(1))
 		understood("with the key", true)
-		put(t, dir, "2", key(2))
+		writeKeyFile(t, dir, "2", key(2))
 		understood("with a second key", true)
-		remove(t, dir, "1")
-		remove(t, dir, "2")
-		put(t, dir, "3", key(3))
+		removeKeyFile(t, dir, "1")
+		removeKeyFile(t, dir, "2")
+		writeKeyFile(t, dir, "3", key(3))
 		understood("all keys are new, and other nodes may not have them yet", true)
 		time.Sleep(3 * time.Minute)
 		understood("the new key encrypts", false)
@@ -55,22 +55,22 @@ func TestGossipUnderstandsAllKeys(t *testing.T) {
 	onNetwork(t, 2, func(w *network) {
 		first := t.TempDir()
 		second := t.TempDir()
-		put(t, first, "2", key(2))
-		put(t, second, "1", key(1))
-		put(t, second, "2", key(2))
+		writeKeyFile(t, first, "2", key(2))
+		writeKeyFile(t, second, "1", key(1))
+		writeKeyFile(t, second, "2", key(2))
 		n1 := w.start("n1", shell.MembersConfig{Key: key(1), Keys: first})
 		n2 := w.start("n2", shell.MembersConfig{Keys: second})
 		time.Sleep(time.Second)
-		remove(t, second, "1")
+		removeKeyFile(t, second, "1")
 		time.Sleep(time.Minute)
-		n1.alwaysCounted("n1 n2")
+		n1.expectAlwaysAlive("n1 n2")
 		n2.Leave()
 		time.Sleep(time.Second)
-		n1.counts("n1")
+		n1.expectAlive("n1")
 	})
 }
 
-func put(t *testing.T, dir, name string, key []byte) {
+func writeKeyFile(t *testing.T, dir, name string, key []byte) {
 	t.Helper()
 	whole := filepath.Join(dir, ".new")
 	if err := os.WriteFile(whole, key, 0o600); err != nil {
@@ -81,7 +81,7 @@ func put(t *testing.T, dir, name string, key []byte) {
 	}
 }
 
-func remove(t *testing.T, dir, name string) {
+func removeKeyFile(t *testing.T, dir, name string) {
 	t.Helper()
 	if err := os.Remove(filepath.Join(dir, name)); err != nil {
 		t.Fatal(err)

@@ -27,43 +27,43 @@ import (
 // apiKinds are the kinds that agents and the controller read and write, each with its typed client. What they may do
 // with them is in the manifests of deploy.
 var apiKinds = map[string]apiKind{
-	boundary.KindService: of(func(c *Cluster,
+	boundary.KindService: newAPIKind(func(c *Cluster,
 		ns string) typedcorev1.ServiceInterface {
 		return c.kube.CoreV1().Services(ns)
 	}, &corev1.Service{}),
-	boundary.KindEndpointSlice: of(func(c *Cluster, ns string) typeddiscoveryv1.EndpointSliceInterface {
+	boundary.KindEndpointSlice: newAPIKind(func(c *Cluster, ns string) typeddiscoveryv1.EndpointSliceInterface {
 		return c.kube.DiscoveryV1().EndpointSlices(ns)
 	}, &discoveryv1.EndpointSlice{}),
 	boundary.KindNode: nodeKind(),
-	boundary.KindPod: of(func(c *Cluster, ns string) typedcorev1.PodInterface { return c.kube.CoreV1().Pods(ns) },
+	boundary.KindPod: newAPIKind(func(c *Cluster, ns string) typedcorev1.PodInterface { return c.kube.CoreV1().Pods(ns) },
 		&corev1.Pod{}),
-	boundary.KindNamespace: of(func(c *Cluster,
+	boundary.KindNamespace: newAPIKind(func(c *Cluster,
 		_ string) typedcorev1.NamespaceInterface {
 		return c.kube.CoreV1().Namespaces()
 	}, &corev1.Namespace{}),
-	boundary.KindNetworkPolicy: of(func(c *Cluster, ns string) typednetworkingv1.NetworkPolicyInterface {
+	boundary.KindNetworkPolicy: newAPIKind(func(c *Cluster, ns string) typednetworkingv1.NetworkPolicyInterface {
 		return c.kube.NetworkingV1().NetworkPolicies(ns)
 	}, &networkingv1.NetworkPolicy{}),
-	boundary.KindEgress: of(func(c *Cluster, _ string) clientset.EgressInterface { return c.crd.Egresses() },
+	boundary.KindEgress: newAPIKind(func(c *Cluster, _ string) clientset.EgressInterface { return c.crd.Egresses() },
 		&v1beta1.Egress{}),
-	boundary.KindExternalIPPool: of(func(c *Cluster,
+	boundary.KindExternalIPPool: newAPIKind(func(c *Cluster,
 		_ string) clientset.ExternalIPPoolInterface {
 		return c.crd.ExternalIPPools()
 	}, &v1beta1.ExternalIPPool{}),
-	boundary.KindEgressGroup: of(func(c *Cluster,
+	boundary.KindEgressGroup: newAPIKind(func(c *Cluster,
 		_ string) clientset.EgressGroupInterface {
 		return c.crd.EgressGroups()
 	}, &v1beta1.EgressGroup{}),
-	boundary.KindIPPool: of(func(c *Cluster, _ string) clientset.IPPoolInterface { return c.crd.IPPools() },
+	boundary.KindIPPool: newAPIKind(func(c *Cluster, _ string) clientset.IPPoolInterface { return c.crd.IPPools() },
 		&v1beta1.IPPool{}),
-	boundary.KindStatefulSet: of(func(c *Cluster, ns string) typedappsv1.StatefulSetInterface {
+	boundary.KindStatefulSet: newAPIKind(func(c *Cluster, ns string) typedappsv1.StatefulSetInterface {
 		return c.kube.AppsV1().StatefulSets(ns)
 	}, &appsv1.StatefulSet{}),
 }
 
 // nodeKind writes of a Node only the conditions and the public key: an update would drop the fields of newer versions.
 func nodeKind() apiKind {
-	k := of(func(c *Cluster, _ string) typedcorev1.NodeInterface { return c.kube.CoreV1().Nodes() }, &corev1.Node{})
+	k := newAPIKind(func(c *Cluster, _ string) typedcorev1.NodeInterface { return c.kube.CoreV1().Nodes() }, &corev1.Node{})
 	k.updateStatus = func(ctx context.Context, c *Cluster, o runtime.Object) (runtime.Object, error) {
 		node := o.(*corev1.Node)
 		annotations := map[string]any{boundary.PublicKeyAnnotation: nil} // null removes it
@@ -93,8 +93,8 @@ type apiKind struct {
 	create, update, updateStatus func(ctx context.Context, c *Cluster, o runtime.Object) (runtime.Object, error)
 }
 
-// client is the typed client of a kind.
-type client[T, L runtime.Object] interface {
+// typedClient is the typed client of a kind.
+type typedClient[T, L runtime.Object] interface {
 	Create(context.Context, T, metav1.CreateOptions) (T, error)
 	Update(context.Context, T, metav1.UpdateOptions) (T, error)
 	Get(context.Context, string, metav1.GetOptions) (T, error)
@@ -102,26 +102,26 @@ type client[T, L runtime.Object] interface {
 	Watch(context.Context, metav1.ListOptions) (watch.Interface, error)
 }
 
-func of[C client[T, L], T, L runtime.Object](in func(c *Cluster, namespace string) C, example T) apiKind {
+func newAPIKind[C typedClient[T, L], T, L runtime.Object](clientFor func(c *Cluster, namespace string) C, example T) apiKind {
 	return apiKind{
 		example: example,
 		get: func(ctx context.Context, c *Cluster, namespace, name string) (runtime.Object, error) {
-			return in(c, namespace).Get(ctx, name, metav1.GetOptions{})
+			return clientFor(c, namespace).Get(ctx, name, metav1.GetOptions{})
 		},
 		list: func(ctx context.Context, c *Cluster, o metav1.ListOptions) (runtime.Object, error) {
-			return in(c, "").List(ctx, o)
+			return clientFor(c, "").List(ctx, o)
 		},
 		watch: func(ctx context.Context, c *Cluster, o metav1.ListOptions) (watch.Interface, error) {
-			return in(c, "").Watch(ctx, o)
+			return clientFor(c, "").Watch(ctx, o)
 		},
 		create: func(ctx context.Context, c *Cluster, o runtime.Object) (runtime.Object, error) {
-			return in(c, namespaceOf(o)).Create(ctx, o.(T), metav1.CreateOptions{})
+			return clientFor(c, namespaceOf(o)).Create(ctx, o.(T), metav1.CreateOptions{})
 		},
 		update: func(ctx context.Context, c *Cluster, o runtime.Object) (runtime.Object, error) {
-			return in(c, namespaceOf(o)).Update(ctx, o.(T), metav1.UpdateOptions{})
+			return clientFor(c, namespaceOf(o)).Update(ctx, o.(T), metav1.UpdateOptions{})
 		},
 		updateStatus: func(ctx context.Context, c *Cluster, o runtime.Object) (runtime.Object, error) {
-			w, ok := any(in(c, namespaceOf(o))).(interface {
+			w, ok := any(clientFor(c, namespaceOf(o))).(interface {
 				UpdateStatus(context.Context, T, metav1.UpdateOptions) (T, error)
 			})
 			if !ok {

@@ -15,23 +15,23 @@ type Lacks struct {
 	recorder record.EventRecorder
 	node     *corev1.ObjectReference
 
-	mu   sync.Mutex
-	each map[string]*lack // by reason
+	mu       sync.Mutex
+	byReason map[string]*missingPrerequisite // by reason
 }
 
-type lack struct{ since, last, told time.Time }
+type missingPrerequisite struct{ firstSeen, lastSeen, lastReported time.Time }
 
 // Times of an Event: what is missing for a moment only while a node starts is not told.
 const (
-	toldAfter = 5 * time.Second
-	toldEvery = time.Minute
-	overAfter = 90 * time.Second // without a word about it
+	firstEventDelay    = 5 * time.Second
+	eventInterval      = time.Minute
+	prerequisiteExpiry = 90 * time.Second // without a word about it
 )
 
 // NewLacks returns what tells of a Node. A kubelet's Events have the name in place of the UID, too.
 func NewLacks(recorder record.EventRecorder, node string) *Lacks {
 	ref := &corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: node, UID: types.UID(node)}
-	return &Lacks{recorder: recorder, node: ref, each: map[string]*lack{}}
+	return &Lacks{recorder: recorder, node: ref, byReason: map[string]*missingPrerequisite{}}
 }
 
 // Say is called each time that something is found missing.
@@ -42,14 +42,14 @@ func (l *Lacks) Say(reason, message string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
-	x := l.each[reason]
-	if x == nil || now.Sub(x.last) > overAfter {
-		x = &lack{since: now}
-		l.each[reason] = x
+	missing := l.byReason[reason]
+	if missing == nil || now.Sub(missing.lastSeen) > prerequisiteExpiry {
+		missing = &missingPrerequisite{firstSeen: now}
+		l.byReason[reason] = missing
 	}
-	x.last = now
-	if now.Sub(x.since) >= toldAfter && now.Sub(x.told) >= toldEvery {
-		x.told = now
+	missing.lastSeen = now
+	if now.Sub(missing.firstSeen) >= firstEventDelay && now.Sub(missing.lastReported) >= eventInterval {
+		missing.lastReported = now
 		l.recorder.Event(l.node, corev1.EventTypeWarning, reason, message)
 	}
 }

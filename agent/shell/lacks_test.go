@@ -11,8 +11,8 @@ import (
 	"towtank/agent/shell"
 )
 
-// TestLacksAreToldOnceAMinute has something be missing for a moment, which is no news, and then for minutes.
-func TestLacksAreToldOnceAMinute(t *testing.T) {
+// TestLacksAreReportedOnceAMinute has something be missing for a moment, which is no news, and then for minutes.
+func TestLacksAreReportedOnceAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		recorder := record.NewFakeRecorder(100)
 		lacks := shell.NewLacks(recorder, "n1")

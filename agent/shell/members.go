@@ -60,38 +60,38 @@ type Members struct {
 	log    klog.Logger
 	port   *gossipPort
 	// keys and cleartext are nil if the gossip is not encrypted.
-	keys      *keys
+	keys      *gossipKeys
 	cleartext *memberlist.Memberlist
 
-	news    chan struct{} // there may be something to tell
-	retry   chan struct{} // see Rejoin
-	pinging chan struct{} // has an element for each ping that is under way
-	handing chan struct{} // likewise for the messages of SendHandover
-	asking  chan struct{} // likewise for the joins of identify
+	changed        chan struct{} // there may be something to tell
+	rejoinRequests chan struct{} // see Rejoin
+	pingSlots      chan struct{} // has an element for each ping that is under way
+	handoverSlots  chan struct{} // likewise for the messages of SendHandover
+	identifySlots  chan struct{} // likewise for the joins of identify
 
-	mu      sync.Mutex
-	peers   map[string]netip.Addr
-	named   map[netip.Addr][]string // the peers by address: a Node and its replacement may have the same
-	joined  bool                    // the peers were tried
-	leaving bool
-	// owed is set if the next MembersEvent is due even if it is like the last.
-	owed       bool
-	detector   *membership.Detector
-	claims     membership.Claims
-	broadcasts *memberlist.TransmitLimitedQueue
-	heardAt    map[string]netip.Addr // where members and strangers have answered last
-	claimless  map[string]bool       // members, also silent ones, whose agents have a level without claims
-	members    map[string]bool       // as memberlist has notified
-	sharing    map[string]bool       // members that take turns to ping, see membership.Detector
-	earlier    map[string]bool       // members, also silent ones, whose agents have no level
+	mu          sync.Mutex
+	peers       map[string]netip.Addr
+	peersByAddr map[netip.Addr][]string // the peers by address: a Node and its replacement may have the same
+	joined      bool                    // the peers were tried
+	leaving     bool
+	// forceEvent is set if the next MembersEvent is due even if it is like the last.
+	forceEvent  bool
+	detector    *membership.Detector
+	claims      membership.Claims
+	broadcasts  *memberlist.TransmitLimitedQueue
+	lastAddr    map[string]netip.Addr // where members and strangers have answered last
+	claimless   map[string]bool       // members, also silent ones, whose agents have a level without claims
+	members     map[string]bool       // as memberlist has notified
+	sharesPings map[string]bool       // members that take turns to ping, see membership.Detector
+	levelless   map[string]bool       // members, also silent ones, whose agents have no level
 	// readiness is what the members, also silent ones, have reported last. It lacks the agents that report none.
-	readiness map[string]boundary.Readiness
-	own       boundary.Readiness
-	strangers map[string]stranger
-	meeting   map[string]bool // see meetSoon
-	stop      chan struct{}   // closed when this agent begins to end
-	down      chan struct{}   // closed when its memberlists have ended
-	once      sync.Once
+	readiness      map[string]boundary.Readiness
+	ownReadiness   boundary.Readiness
+	incompatible   map[string]incompatiblePeer
+	checkScheduled map[string]bool // see meetSoon
+	stop           chan struct{}   // closed when this agent begins to end
+	down           chan struct{}   // closed when its memberlists have ended
+	stopOnce       sync.Once
 }
 
 // leaveTimeout bounds how long the word that this node leaves may take.
@@ -104,11 +104,11 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 	}
 	m := &Members{
 		q: q, cfg: cfg, handle: handle, log: log, stop: make(chan struct{}), claimless: map[string]bool{},
-		heardAt: map[string]netip.Addr{}, members: map[string]bool{}, strangers: map[string]stranger{},
-		sharing: map[string]bool{}, news: make(chan struct{}, 1), pinging: make(chan struct{}, pingsAtOnce),
-		asking: make(chan struct{}, askAtOnce), retry: make(chan struct{}, 1),
-		meeting: map[string]bool{}, earlier: map[string]bool{}, down: make(chan struct{}),
-		readiness: map[string]boundary.Readiness{}, own: cfg.Readiness, handing: make(chan struct{}, handoversAtOnce),
+		lastAddr: map[string]netip.Addr{}, members: map[string]bool{}, incompatible: map[string]incompatiblePeer{},
+		sharesPings: map[string]bool{}, changed: make(chan struct{}, 1), pingSlots: make(chan struct{}, maxConcurrentPings),
+		identifySlots: make(chan struct{}, maxConcurrentIdentifyJoins), rejoinRequests: make(chan struct{}, 1),
+		checkScheduled: map[string]bool{}, levelless: map[string]bool{}, down: make(chan struct{}),
+		readiness: map[string]boundary.Readiness{}, ownReadiness: cfg.Readiness, handoverSlots: make(chan struct{}, maxConcurrentHandovers),
 	}
 	m.detector = membership.NewDetector(cfg.Node, cfg.timeout(), m.detectorSeams())
 	m.broadcasts = &memberlist.TransmitLimitedQueue{RetransmitMult: claimRetransmits, NumNodes: func() int {
@@ -119,11 +119,11 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 	if err := m.start(); err != nil {
 		return nil, fmt.Errorf("membership on %s: %w", cfg.Bind, err)
 	}
-	go m.tellChanges()
-	go m.rejoin()
-	go m.watchStrangers()
+	go m.postEvents()
+	go m.rejoinLoop()
+	go m.watchIncompatiblePeers()
 	if cfg.Keys != "" {
-		go m.renewKeys()
+		go m.reloadKeysLoop()
 	}
 	return m, nil
 }
@@ -131,7 +131,7 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 // start opens the port and makes the memberlists.
 func (m *Members) start() (err error) {
 	if m.cfg.Keys != "" || m.cfg.Key != nil {
-		if m.keys, err = newKeys(m.cfg.Keys, m.cfg.Key, m.log); err != nil {
+		if m.keys, err = newGossipKeys(m.cfg.Keys, m.cfg.Key, m.log); err != nil {
 			return err
 		}
 	}
@@ -139,10 +139,10 @@ func (m *Members) start() (err error) {
 		return err
 	}
 	go m.port.serve()
-	c := m.config(m.port.members)
-	detect(c)
-	c.Events = notify{m, c}
-	c.Delegate = metadata{m}
+	c := m.baseConfig(m.port.members)
+	configureFastDetection(c)
+	c.Events = eventDelegate{m, c}
+	c.Delegate = gossipDelegate{m}
 	// A node that comes back under another address takes its name back at once.
 	c.DeadNodeReclaimTime = 10 * time.Millisecond
 	if m.keys != nil {
@@ -166,8 +166,8 @@ func (m *Members) start() (err error) {
 // SYN after 1 s.
 const streamTimeout = 2 * time.Second
 
-// config returns what all memberlists of this node have in common.
-func (m *Members) config(t memberlist.Transport) *memberlist.Config {
+// baseConfig returns what all memberlists of this node have in common.
+func (m *Members) baseConfig(t memberlist.Transport) *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name = m.cfg.Node
 	c.BindAddr, c.BindPort = m.cfg.Bind.Addr().String(), int(m.cfg.Bind.Port())
@@ -189,10 +189,10 @@ func (cfg *MembersConfig) timeout() time.Duration {
 	return cfg.Timeout
 }
 
-// detect has memberlist give up a member that is silent within 0.6 s: each is probed by somebody in every interval, is
+// configureFastDetection has memberlist give up a member that is silent within 0.6 s: each is probed by somebody in every interval, is
 // suspected at the end of the next one, and has a third one to object. In clusters of more than ten nodes that last one
 // grows with the logarithm of their number.
-func detect(c *memberlist.Config) {
+func configureFastDetection(c *memberlist.Config) {
 	const probe = 150 * time.Millisecond
 	c.ProbeInterval = probe
 	c.ProbeTimeout = probe / 2
@@ -201,49 +201,49 @@ func detect(c *memberlist.Config) {
 	c.GossipInterval = probe / 3
 }
 
-// notify is memberlist's way to tell of changes.
-type notify struct {
+// eventDelegate is memberlist's way to tell of changes.
+type eventDelegate struct {
 	m *Members
 	c *memberlist.Config
 }
 
-// note records a member that came, changed or went. While members without a level are there, a suspect has the whole
+// record records a member that came, changed or went. While members without a level are there, a suspect has the whole
 // timeout to refute: agents of the first release take a member's addresses as soon as anybody declares it dead, though
 // its agent only restarts. Those of the second declare a death quickly themselves. memberlist reads SuspicionMult under
 // the lock that it holds while it notifies.
-func (n notify) note(o *memberlist.Node, member bool) {
+func (n eventDelegate) record(node *memberlist.Node, isMember bool) {
 	m := n.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	defer m.tell()
+	defer m.signalChange()
 	switch {
-	case member:
-		m.heardAt[o.Name] = addrOf(o)
-		m.detector.Heard(o.Name)
-	case string(o.Meta) == leaving:
-		m.detector.Left(o.Name)
+	case isMember:
+		m.lastAddr[node.Name] = addrOf(node)
+		m.detector.Heard(node.Name)
+	case string(node.Meta) == leavingMetadata:
+		m.detector.Left(node.Name)
 	default:
-		m.detector.Lost(o.Name)
+		m.detector.Lost(node.Name)
 	}
-	if meta := string(o.Meta); member && meta != "" && meta != levelAlone && meta != leaving {
-		m.sharing[o.Name] = true
+	if meta := string(node.Meta); isMember && meta != "" && meta != levelPingsAlone && meta != leavingMetadata {
+		m.sharesPings[node.Name] = true
 	} else {
-		delete(m.sharing, o.Name)
+		delete(m.sharesPings, node.Name)
 	}
-	if member {
-		m.members[o.Name] = true
-		delete(m.strangers, o.Name)
+	if isMember {
+		m.members[node.Name] = true
+		delete(m.incompatible, node.Name)
 	} else {
-		delete(m.members, o.Name)
+		delete(m.members, node.Name)
 	}
-	if len(o.Meta) == 0 {
-		m.earlier[o.Name] = true
+	if len(node.Meta) == 0 {
+		m.levelless[node.Name] = true
 	} else {
-		delete(m.earlier, o.Name)
+		delete(m.levelless, node.Name)
 	}
-	m.noteReadiness(o.Name, string(o.Meta))
+	m.recordReadiness(node.Name, string(node.Meta))
 	n.c.SuspicionMult = 1
-	for name := range m.earlier {
+	for name := range m.levelless {
 		if m.members[name] {
 			n.c.SuspicionMult = max(1, int(m.cfg.timeout()/n.c.ProbeInterval))
 			break
@@ -251,89 +251,89 @@ func (n notify) note(o *memberlist.Node, member bool) {
 	}
 }
 
-func (n notify) NotifyJoin(o *memberlist.Node) { n.note(o, true) }
+func (n eventDelegate) NotifyJoin(o *memberlist.Node) { n.record(o, true) }
 
-func (n notify) NotifyLeave(o *memberlist.Node) {
-	n.note(o, false)
-	if string(o.Meta) != leaving {
-		n.m.meetSoon(o.Name) // its agent may run with another key now
+func (n eventDelegate) NotifyLeave(o *memberlist.Node) {
+	n.record(o, false)
+	if string(o.Meta) != leavingMetadata {
+		n.m.schedulePeerCheck(o.Name) // its agent may run with another key now
 	}
 }
 
 // NotifyUpdate is how an agent shows that was replaced, by another release, before anybody missed it.
-func (n notify) NotifyUpdate(o *memberlist.Node) { n.note(o, true) }
+func (n eventDelegate) NotifyUpdate(o *memberlist.Node) { n.record(o, true) }
 
-// tell has the loop told who is alive, if that has changed. It does not wait: memberlist holds its lock while it
+// signalChange has the loop told who is alive, if that has changed. It does not wait: memberlist holds its lock while it
 // notifies.
-func (m *Members) tell() {
+func (m *Members) signalChange() {
 	select {
-	case m.news <- struct{}{}:
+	case m.changed <- struct{}{}:
 	default:
 	}
 }
 
-// tellGap is how long, for each member, the next event waits after one: 0.1 s among 5,000. An event costs the loop as
+// eventDelayPerMember is how long, for each member, the next event waits after one: 0.1 s among 5,000. An event costs the loop as
 // much as there are members, and thousands may join at once.
-const tellGap = 20 * time.Microsecond
+const eventDelayPerMember = 20 * time.Microsecond
 
-// tellChanges posts MembersEvents until the memberlists have ended.
-func (m *Members) tellChanges() {
+// postEvents posts MembersEvents until the memberlists have ended.
+func (m *Members) postEvents() {
 	var last boundary.MembersEvent
 	for {
 		select {
-		case <-m.news:
+		case <-m.changed:
 		case <-m.down:
 			return
 		}
-		e, owed := m.takeEvent()
-		if owed || e.Missed || !reflect.DeepEqual(e, last) {
+		e, force := m.takeEvent()
+		if force || e.Missed || !reflect.DeepEqual(e, last) {
 			last = e
 			last.Missed = false
 			m.q.Post(func() { m.handle(e) })
-			time.Sleep(time.Duration(len(e.Alive)) * tellGap)
+			time.Sleep(time.Duration(len(e.Alive)) * eventDelayPerMember)
 		}
 	}
 }
 
 // takeEvent returns who is alive now.
-func (m *Members) takeEvent() (e boundary.MembersEvent, owed bool) {
+func (m *Members) takeEvent() (e boundary.MembersEvent, force bool) {
 	m.mu.Lock()
-	e = boundary.MembersEvent{Alive: m.strangersOf(deaf), Joined: m.joined, Claims: m.claims.All(),
-		FirstRelease: len(m.strangersOf(cleartext)) > 0}
+	e = boundary.MembersEvent{Alive: m.incompatibleOf(legacyKeyPeer), Joined: m.joined, Claims: m.claims.All(),
+		FirstRelease: len(m.incompatibleOf(cleartextPeer)) > 0}
 	m.detector.Describe(&e)
 	if len(e.Alive) == 0 {
-		e.Alive = append(m.detector.Silent(), m.strangersOf(counting, cleartext)...)
+		e.Alive = append(m.detector.Silent(), m.incompatibleOf(greetingPeer, cleartextPeer)...)
 		e.Alive = slices.AppendSeq(e.Alive, maps.Keys(m.members))
 	}
-	e.EarlierRelease = e.FirstRelease || slices.ContainsFunc(e.Alive, func(n string) bool { return m.earlier[n] })
+	e.EarlierRelease = e.FirstRelease || slices.ContainsFunc(e.Alive, func(n string) bool { return m.levelless[n] })
 	e.Readiness, e.HashOnly = m.readinessOf(e.Alive)
 	e.WithoutClaims = e.HashOnly || slices.ContainsFunc(e.Alive, func(n string) bool { return m.claimless[n] })
-	owed, m.owed = m.owed, false
+	force, m.forceEvent = m.forceEvent, false
 	m.mu.Unlock()
 	slices.Sort(e.Alive)
 	e.Alive = slices.Compact(e.Alive)
-	return e, owed
+	return e, force
 }
 
-// renewKeys follows the keys of the gossip, and joins the others once it has theirs.
-func (m *Members) renewKeys() {
+// reloadKeysLoop follows the keys of the gossip, and joins the others once it has theirs.
+func (m *Members) reloadKeysLoop() {
 	every := m.cfg.ReadKeys
 	if every <= 0 {
-		every = readKeysEvery
+		every = defaultKeyReloadInterval
 	}
 	t := time.NewTicker(every)
 	defer t.Stop()
 	for {
 		select {
 		case <-t.C:
-			if !m.keys.update() {
+			if !m.keys.reload() {
 				continue
 			}
 			m.mu.Lock()
 			known := m.peers != nil
 			m.mu.Unlock()
 			if known { // else SetPeers does it
-				m.tryPeers()
+				m.initialJoin()
 			}
 		case <-m.stop:
 			return
@@ -341,13 +341,13 @@ func (m *Members) renewKeys() {
 	}
 }
 
-// portOf returns the gossip port of a peer as memberlist takes it.
-func (m *Members) portOf(addr netip.Addr) string {
+// gossipAddress returns the gossip port of a peer as memberlist takes it.
+func (m *Members) gossipAddress(addr netip.Addr) string {
 	return netip.AddrPortFrom(addr, m.cfg.Bind.Port()).String()
 }
 
 func (m *Members) Leave() {
-	m.once.Do(func() {
+	m.stopOnce.Do(func() {
 		close(m.stop)
 		m.mu.Lock()
 		m.leaving = true
@@ -360,7 +360,7 @@ func (m *Members) Leave() {
 
 // Close ends the membership without a word: the process is replaced.
 func (m *Members) Close() {
-	m.once.Do(func() {
+	m.stopOnce.Do(func() {
 		close(m.stop)
 		if err := m.shutdown(); err != nil {
 			m.log.Error(err, "Ending the membership failed")

@@ -27,7 +27,7 @@ func TestGossipWaitsForPeersThatStart(t *testing.T) {
 		time.Sleep(500 * time.Millisecond)
 		w.start("n2", shell.MembersConfig{})
 		time.Sleep(5 * time.Second)
-		n1.alwaysCounted("n1 n2")
+		n1.expectAlwaysAlive("n1 n2")
 	})
 }
 
@@ -42,10 +42,10 @@ func TestGossipDoesNotMissAReplacedMember(t *testing.T) {
 		n2.Close()
 		n2 = w.start("n2", cfg)
 		time.Sleep(3 * time.Second)
-		n1.alwaysCounted("n1 n2")
+		n1.expectAlwaysAlive("n1 n2")
 		n2.Leave()
 		time.Sleep(time.Second)
-		n1.counts("n1")
+		n1.expectAlive("n1")
 	})
 }
 
@@ -60,27 +60,27 @@ func TestGossipNoticesADeadNodeAtOnce(t *testing.T) {
 		time.Sleep(time.Second)
 		n2.Close()
 		time.Sleep(5 * time.Second)
-		n1.alwaysCounted("n1 n2 n3")
-		w.answersPings("n2", false)
+		n1.expectAlwaysAlive("n1 n2 n3")
+		w.setAnswersPings("n2", false)
 		time.Sleep(time.Second)
-		n1.counts("n1 n3")
+		n1.expectAlive("n1 n3")
 	})
 }
 
 // A node that boots lets pings in after its agent has joined. When it is off, this is noticed at once all the same.
 func TestGossipWithANodeThatAnswersPingsLater(t *testing.T) {
 	onNetwork(t, 2, func(w *network) {
-		w.answersPings("n2", false)
+		w.setAnswersPings("n2", false)
 		n1 := w.start("n1", shell.MembersConfig{Timeout: time.Minute})
 		n2 := w.start("n2", shell.MembersConfig{})
 		time.Sleep(500 * time.Millisecond)
-		w.answersPings("n2", true)
+		w.setAnswersPings("n2", true)
 		time.Sleep(2 * time.Second)
-		n1.alwaysCounted("n1 n2")
-		w.answersPings("n2", false)
+		n1.expectAlwaysAlive("n1 n2")
+		w.setAnswersPings("n2", false)
 		n2.Close()
 		time.Sleep(time.Second)
-		n1.counts("n1")
+		n1.expectAlive("n1")
 	})
 }
 
@@ -91,15 +91,15 @@ func TestGossipRejoinsOnRequest(t *testing.T) {
 		n1 := w.start("n1", cfg)
 		n2 := w.start("n2", cfg)
 		time.Sleep(time.Second)
-		w.plug("n2", false)
+		w.setConnected("n2", false)
 		time.Sleep(16 * time.Minute)
-		w.plug("n2", true)
+		w.setConnected("n2", true)
 		time.Sleep(5 * time.Second)
-		n1.counts("n1")
+		n1.expectAlive("n1")
 		n2.Rejoin()
 		time.Sleep(2 * time.Second)
-		n1.counts("n1 n2")
-		n2.counts("n1 n2")
+		n1.expectAlive("n1 n2")
+		n2.expectAlive("n1 n2")
 	})
 }
 

@@ -8,47 +8,47 @@ import (
 	"towtank/agent/boundary"
 )
 
-// metadata is what a member tells the others of itself: "LEVEL:READINESS", or that it is leaving. memberlist knows who
+// gossipDelegate is what a member tells the others of itself: "LEVEL:READINESS", or that it is leaving. memberlist knows who
 // left, and does not say.
-type metadata struct{ m *Members }
+type gossipDelegate struct{ m *Members }
 
 const (
-	leaving = "leaving"
-	// level counts the changes of what agents rely on in each other. Earlier releases have no metadata. From levelAlone
+	leavingMetadata = "leaving"
+	// currentLevel counts the changes of what agents rely on in each other. Earlier releases have no metadata. From levelPingsAlone
 	// on they place shared addresses alike, and after it they take turns to ping. Level 3 adds the readiness,
 	// and level 4 the claims.
-	level          = "4"
-	levelClaimless = "3"
-	levelAlone     = "1"
+	currentLevel    = "4"
+	levelClaimless  = "3"
+	levelPingsAlone = "1"
 )
 
-func metadataOf(r boundary.Readiness) string { return level + ":" + string(r) }
+func metadataOf(r boundary.Readiness) string { return currentLevel + ":" + string(r) }
 
-func (w metadata) NodeMeta(int) []byte {
+func (w gossipDelegate) NodeMeta(int) []byte {
 	w.m.mu.Lock()
 	defer w.m.mu.Unlock()
 	if w.m.leaving {
-		return []byte(leaving)
+		return []byte(leavingMetadata)
 	}
-	return []byte(metadataOf(w.m.own))
+	return []byte(metadataOf(w.m.ownReadiness))
 }
 
 // SetReadiness is agent.Seams.SetReadiness.
 func (m *Members) SetReadiness(r boundary.Readiness) {
 	m.mu.Lock()
-	m.own = r
+	m.ownReadiness = r
 	m.mu.Unlock()
 	if !m.stopped() {
 		_ = m.list.UpdateNode(time.Nanosecond) // the only error is that the broadcast is still under way
 	}
 }
 
-// noteReadiness reads the metadata of a member. The caller holds mu.
-func (m *Members) noteReadiness(name, meta string) {
-	if its, readiness, reported := strings.Cut(meta, ":"); reported {
+// recordReadiness reads the metadata of a member. The caller holds mu.
+func (m *Members) recordReadiness(name, meta string) {
+	if level, readiness, reported := strings.Cut(meta, ":"); reported {
 		m.readiness[name] = boundary.Readiness(readiness)
-		m.claimless[name] = its == levelClaimless
-	} else if meta != leaving {
+		m.claimless[name] = level == levelClaimless
+	} else if meta != leavingMetadata {
 		delete(m.readiness, name)
 	}
 }
@@ -70,34 +70,34 @@ func (m *Members) readinessOf(alive []string) (notReady map[string]boundary.Read
 	return notReady, false
 }
 
-// strangerGrace is how long a stranger is assumed to be of this release. A stall or a slow join makes an agent a
+// incompatibleGrace is how long a stranger is assumed to be of this release. A stall or a slow join makes an agent a
 // stranger for a moment, which must move no address.
-const strangerGrace = 3 * time.Second
+const incompatibleGrace = 3 * time.Second
 
 // forgetReadinessSoon forgets what a member has reported, if it remains a stranger.
 func (m *Members) forgetReadinessSoon(name string) {
-	time.AfterFunc(strangerGrace, func() {
+	time.AfterFunc(incompatibleGrace, func() {
 		m.mu.Lock()
-		if m.strangers[name].kind != noStranger {
+		if m.incompatible[name].kind != notIncompatible {
 			delete(m.readiness, name)
 		}
 		m.mu.Unlock()
-		m.tell()
+		m.signalChange()
 	})
 }
 
 // NotifyMsg takes what SendHandover, warnAll and mergeClaims send.
-func (w metadata) NotifyMsg(b []byte) {
+func (w gossipDelegate) NotifyMsg(b []byte) {
 	if data, ok := bytes.CutPrefix(b, []byte(handoverPrefix)); ok {
 		w.m.receiveHandover(data)
-	} else if name, ok := strings.CutPrefix(string(b), noAnswer); ok {
-		w.m.locked(func() { w.m.detector.Warned(name) })
+	} else if name, ok := strings.CutPrefix(string(b), noAnswerPrefix); ok {
+		w.m.runLocked(func() { w.m.detector.Warned(name) })
 	} else if text, ok := strings.CutPrefix(string(b), claimsPrefix); ok {
 		w.m.receiveClaims(text)
 	}
 }
 
-func (w metadata) GetBroadcasts(overhead, limit int) [][]byte {
+func (w gossipDelegate) GetBroadcasts(overhead, limit int) [][]byte {
 	return w.m.broadcasts.GetBroadcasts(overhead, limit)
 }
 
@@ -110,7 +110,7 @@ const unattendedPrefix = "unattended:"
 //	NAME=METADATA NAME   a member that is silent and still counts
 //	unattended:NAME      see boundary.MembersEvent
 //	claims:JSON          all claims
-func (w metadata) LocalState(bool) []byte {
+func (w gossipDelegate) LocalState(bool) []byte {
 	w.m.mu.Lock()
 	defer w.m.mu.Unlock()
 	words := []string{encodeClaims(w.m.claims.All())}
@@ -130,7 +130,7 @@ func (w metadata) LocalState(bool) []byte {
 
 // MergeRemoteState takes the claims. Only an agent that starts takes the members: later it hears itself who falls
 // silent.
-func (w metadata) MergeRemoteState(state []byte, _ bool) {
+func (w gossipDelegate) MergeRemoteState(state []byte, _ bool) {
 	m := w.m
 	for word := range strings.FieldsSeq(string(state)) {
 		if text, ok := strings.CutPrefix(word, claimsPrefix); ok {
@@ -139,15 +139,15 @@ func (w metadata) MergeRemoteState(state []byte, _ bool) {
 		}
 		word, unattended := strings.CutPrefix(word, unattendedPrefix)
 		name, meta, hasMeta := strings.Cut(word, "=")
-		m.locked(func() {
+		m.runLocked(func() {
 			if _, known := m.peers[name]; !known || m.joined || m.members[name] {
 				return
 			}
 			if hasMeta {
-				m.noteReadiness(name, meta)
+				m.recordReadiness(name, meta)
 			}
 			m.detector.Adopt(name, unattended)
 		})
 	}
-	m.locked(m.detector.Exchanged)
+	m.runLocked(m.detector.Exchanged)
 }

@@ -20,8 +20,8 @@ import (
 func TestGossipSpreadsReadiness(t *testing.T) {
 	onNetwork(t, 4, func(w *network) {
 		g := NewWithT(w.t)
-		w.answersPings("n3", false) // otherwise their agents would be awaited
-		w.answersPings("n4", false)
+		w.setAnswersPings("n3", false) // otherwise their agents would be awaited
+		w.setAnswersPings("n4", false)
 		n1 := w.start("n1", shell.MembersConfig{})
 		n2 := w.start("n2", shell.MembersConfig{Readiness: boundary.Recovering})
 		time.Sleep(4 * time.Second)

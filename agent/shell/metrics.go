@@ -63,7 +63,7 @@ func (collector) Describe(chan<- *prometheus.Desc) {}
 
 func (c collector) Collect(out chan<- prometheus.Metric) {
 	s := &sample{prefix: c.prefix}
-	if err := c.i.ask(context.Background(), func() { c.i.sample(s) }); err != nil {
+	if err := c.i.runOnLoop(context.Background(), func() { c.i.sample(s) }); err != nil {
 		out <- prometheus.NewInvalidMetric(prometheus.NewDesc(c.prefix, "The state machine did not answer.", nil, nil),
 			err)
 		return
@@ -107,7 +107,7 @@ func (s *sample) histogram(name, help string, h *agent.Histogram, labels ...stri
 	s.metrics = append(s.metrics, prometheus.MustNewConstHistogram(d, n, sum, buckets, values...))
 }
 
-func yes(b bool) int {
+func boolToInt(b bool) int {
 	if b {
 		return 1
 	}
@@ -118,12 +118,12 @@ func yes(b bool) int {
 func (i *Inspector) sample(s *sample) {
 	s.gauge("build_info", "Always 1, with the version of the program.", 1, "version", version.Source())
 	s.gauge("ready", "1 if Pods can start and nothing is refused, of a controller if every source was heard.",
-		yes(i.Subject.Ready()))
+		boolToInt(i.Subject.Ready()))
 	for kind, k := range i.Cluster.Known() {
 		s.gauge("api_objects", "Objects of the Kubernetes API that are known.", k.Objects, "kind", kind)
 	}
 	outdated := 0
-	if o := i.Cluster.outage.now(); o != nil {
+	if o := i.Cluster.outage.oldest(); o != nil {
 		outdated = int(time.Since(o.Since).Seconds())
 	}
 	s.gauge("api_outdated_seconds", "For how long the API server has not answered: what is known of the cluster is as old.", outdated)
@@ -133,29 +133,29 @@ func (i *Inspector) sample(s *sample) {
 	case *agent.Loop:
 		i.sampleLoop(s, t)
 	case interface{ Leading() bool }:
-		s.gauge("leading", "1 if this controller leads.", yes(t.Leading()))
+		s.gauge("leading", "1 if this controller leads.", boolToInt(t.Leading()))
 	}
 }
 
 // sample takes what went through the seams.
 func (j *Journal) sample(s *sample) {
-	for k, n := range j.counts {
+	for k, n := range j.writeCounts {
 		s.counter("writes_total", "Writes by seam and class: bundles, transactions, restores, requests.", n, "seam",
 			k.seam, "class", string(k.class))
 	}
-	for k, n := range j.ops {
+	for k, n := range j.opCounts {
 		s.counter("ops_total", "Objects made, changed or deleted on the node, by outcome.", n, "class", string(k.class),
 			"outcome", k.outcome.String())
 	}
-	for k, n := range j.requests {
+	for k, n := range j.requestCounts {
 		s.counter("api_requests_total", "Requests to the API by result.", n, "kind", k.kind, "verb", k.verb, "result",
 			k.result)
 	}
-	for k, n := range j.calls {
+	for k, n := range j.callCounts {
 		s.counter("cni_requests_total", "CNI calls that were answered, by error code; 0 is success.", n, "verb",
 			string(k.verb), "code", strconv.Itoa(k.code))
 	}
-	for verb, h := range j.callTime {
+	for verb, h := range j.callDurations {
 		s.histogram("cni_request_duration_seconds", "From a CNI call to its answer.", h, "verb", string(verb))
 	}
 }
@@ -163,7 +163,7 @@ func (j *Journal) sample(s *sample) {
 // sampleLoop takes what only an agent has.
 func (i *Inspector) sampleLoop(s *sample, loop *agent.Loop) {
 	st := loop.Status()
-	s.gauge("switch_connected", "1 if the agent is connected to Open vSwitch.", yes(st.Connected))
+	s.gauge("switch_connected", "1 if the agent is connected to Open vSwitch.", boolToInt(st.Connected))
 	s.gauge("members",
 		"Nodes taken for alive; this one is missing while earlier agents have another gossip key.", len(st.Alive))
 	s.gauge("cni_requests_open", "CNI calls without an answer yet.", i.Journal.openCalls)
@@ -177,7 +177,7 @@ func (i *Inspector) sampleLoop(s *sample, loop *agent.Loop) {
 		i.Drops.sample(s, loop.Env().Cfg.NetworkPolicy)
 	}
 	byKind := func(name, help string, units []string) {
-		for kind, n := range unitKinds(loop, units) {
+		for kind, n := range countUnitsByKind(loop, units) {
 			s.gauge(name, help, n, "kind", kind)
 		}
 	}
@@ -198,8 +198,8 @@ func (i *Inspector) sampleLoop(s *sample, loop *agent.Loop) {
 	sampleStats(s, loop.Stats())
 }
 
-// unitKinds counts units by kind, every kind that there can be included.
-func unitKinds(loop *agent.Loop, units []string) map[string]int {
+// countUnitsByKind counts units by kind, every kind that there can be included.
+func countUnitsByKind(loop *agent.Loop, units []string) map[string]int {
 	n := map[string]int{}
 	for _, k := range loop.Kinds() {
 		n[k] = 0

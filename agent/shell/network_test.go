@@ -36,14 +36,14 @@ type network struct {
 	at        map[netip.Addr]*link
 	off       map[netip.Addr]bool // nodes that answer no pings
 	unplugged map[string]bool     // nodes whose own pings are lost
-	ends      []func()
+	cleanups  []func()
 	// pinged counts the pings to a node, dialled the connections from it.
-	pinged, dialled tally
+	pinged, dialled addrCounter
 }
 
 const (
-	gossipPort = 10351
-	delayMost  = 20 // ms
+	gossipPort     = 10351
+	maxDelayMillis = 20 // ms
 )
 
 // onNetwork runs a test with some nodes, on which no agent runs yet.
@@ -52,12 +52,12 @@ func onNetwork(t *testing.T, nodes int, test func(w *network)) {
 		w := &network{t: t, random: rand.New(rand.NewPCG(1, 2)), at: map[netip.Addr]*link{},
 			peers: map[string]netip.Addr{}, off: map[netip.Addr]bool{}, unplugged: map[string]bool{},
 			log: klog.Background()}
-		w.pinged, w.dialled = tally{w, map[netip.Addr]int{}}, tally{w, map[netip.Addr]int{}}
+		w.pinged, w.dialled = addrCounter{w, map[netip.Addr]int{}}, addrCounter{w, map[netip.Addr]int{}}
 		for i := range byte(nodes) {
 			w.peers[fmt.Sprint("n", i+1)] = netip.AddrFrom4([4]byte{10, 0, 0, i + 1})
 		}
 		defer func() {
-			for _, end := range w.ends {
+			for _, end := range w.cleanups {
 				end()
 			}
 			// Sleep until what they have begun has ended: the clock stops with this function, and they would hang.
@@ -70,10 +70,10 @@ func onNetwork(t *testing.T, nodes int, test func(w *network)) {
 // member is a running agent, and all that it was told once it had tried its peers.
 type member struct {
 	*shell.Members
-	t    *testing.T
-	name string
-	mu   sync.Mutex
-	told []boundary.MembersEvent
+	t            *testing.T
+	name         string
+	mu           sync.Mutex
+	joinedEvents []boundary.MembersEvent
 	// events counts those before, too.
 	events    int
 	handovers []boundary.Handover
@@ -103,13 +103,13 @@ func (w *network) start(name string, cfg shell.MembersConfig) *member {
 		}
 		m.events++
 		if e := ev.(boundary.MembersEvent); e.Joined {
-			m.told = append(m.told, e)
+			m.joinedEvents = append(m.joinedEvents, e)
 		}
 	}, w.log)
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	w.ends = append(w.ends, m.Close, cancel)
+	w.cleanups = append(w.cleanups, m.Close, cancel)
 	m.SetPeers(w.peers)
 	return m
 }
@@ -125,7 +125,7 @@ func (w *network) startFirstRelease(name string, key []byte) *memberlist.Memberl
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	w.ends = append(w.ends, func() { _ = list.Shutdown() })
+	w.cleanups = append(w.cleanups, func() { _ = list.Shutdown() })
 	for _, addr := range w.peers {
 		_, _ = list.Join([]string{netip.AddrPortFrom(addr, gossipPort).String()})
 	}
@@ -135,27 +135,27 @@ func (w *network) startFirstRelease(name string, key []byte) *memberlist.Memberl
 func (m *member) last() boundary.MembersEvent {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(m.told) == 0 {
+	if len(m.joinedEvents) == 0 {
 		return boundary.MembersEvent{}
 	}
-	return m.told[len(m.told)-1]
+	return m.joinedEvents[len(m.joinedEvents)-1]
 }
 
-// counts fails unless the agent counts these nodes as alive now.
-func (m *member) counts(want string) {
+// expectAlive fails unless the agent counts these nodes as alive now.
+func (m *member) expectAlive(want string) {
 	m.t.Helper()
 	if got := strings.Join(m.last().Alive, " "); got != want {
 		m.t.Errorf("%s counts %q as alive, want %q", m.name, got, want)
 	}
 }
 
-// alwaysCounted fails unless the agent has never counted other nodes than these.
-func (m *member) alwaysCounted(want string) {
+// expectAlwaysAlive fails unless the agent has never counted other nodes than these.
+func (m *member) expectAlwaysAlive(want string) {
 	m.t.Helper()
-	m.counts(want)
+	m.expectAlive(want)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, e := range m.told {
+	for _, e := range m.joinedEvents {
 		if got := strings.Join(e.Alive, " "); got != want {
 			m.t.Errorf("%s once counted %q as alive, want always %q", m.name, got, want)
 			return
@@ -163,7 +163,7 @@ func (m *member) alwaysCounted(want string) {
 	}
 }
 
-func (w *network) chance(n int) int {
+func (w *network) randomInt(n int) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.random.IntN(n)
@@ -177,15 +177,15 @@ func (w *network) ping(addr netip.Addr) bool {
 	return !w.off[addr]
 }
 
-func (w *network) answersPings(name string, answers bool) {
+func (w *network) setAnswersPings(name string, answers bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.off[w.peers[name]] = !answers
 }
 
-// plug connects a node to the network, or disconnects it.
-func (w *network) plug(name string, in bool) {
-	w.answersPings(name, in)
+// setConnected connects a node to the network, or disconnects it.
+func (w *network) setConnected(name string, in bool) {
+	w.setAnswersPings(name, in)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.unplugged[name] = !in
@@ -229,11 +229,11 @@ func (l *link) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 
 func (l *link) WriteTo(b []byte, to string) (time.Time, error) {
 	dest := l.w.linkTo(to)
-	if dest == nil || l.paused.Load() || l.w.chance(100) < l.w.lossPercent {
+	if dest == nil || l.paused.Load() || l.w.randomInt(100) < l.w.lossPercent {
 		return time.Now(), nil
 	}
 	p := &memberlist.Packet{Buf: slices.Clone(b), From: &net.UDPAddr{IP: l.addr.AsSlice(), Port: gossipPort}}
-	time.AfterFunc(time.Duration(l.w.chance(delayMost))*time.Millisecond, func() {
+	time.AfterFunc(time.Duration(l.w.randomInt(maxDelayMillis))*time.Millisecond, func() {
 		if dest.paused.Load() {
 			return
 		}
@@ -261,7 +261,7 @@ func (l *link) DialTimeout(to string, timeout time.Duration) (net.Conn, error) {
 	}
 	here, there := net.Pipe()
 	select {
-	case dest.streams <- accepted{there, l.addr}:
+	case dest.streams <- acceptedConn{there, l.addr}:
 		return here, nil
 	case <-dest.done:
 		return nil, syscall.ECONNREFUSED
@@ -270,13 +270,13 @@ func (l *link) DialTimeout(to string, timeout time.Duration) (net.Conn, error) {
 	}
 }
 
-// accepted is a connection that says where it came from.
-type accepted struct {
+// acceptedConn is a connection that says where it came from.
+type acceptedConn struct {
 	net.Conn
 	from netip.Addr
 }
 
-func (c accepted) RemoteAddr() net.Addr { return &net.TCPAddr{IP: c.from.AsSlice(), Port: 40000} }
+func (c acceptedConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: c.from.AsSlice(), Port: 40000} }
 
 func (l *link) StreamCh() <-chan net.Conn { return l.streams }
 

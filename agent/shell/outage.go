@@ -18,21 +18,21 @@ type Outage struct {
 	Error string    `json:"error"`
 }
 
-// outage knows for which kinds the API server does not answer. Informers use it on goroutines of their own.
-type outage struct {
+// outageTracker knows for which kinds the API server does not answer. Informers use it on goroutines of their own.
+type outageTracker struct {
 	log klog.Logger
 
-	mu   sync.Mutex
-	away map[string]Outage
-	back chan struct{} // closed when the outage of a kind ends
+	mu        sync.Mutex
+	byKind    map[string]Outage
+	recovered chan struct{} // closed when the outage of a kind ends
 }
 
-// now returns the oldest outage of any kind, nil if there is none.
-func (o *outage) now() *Outage {
+// oldest returns the oldest outage of any kind, nil if there is none.
+func (o *outageTracker) oldest() *Outage {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	var first *Outage
-	for _, x := range o.away {
+	for _, x := range o.byKind {
 		if first == nil || x.Since.Before(first.Since) {
 			first = &x
 		}
@@ -40,57 +40,57 @@ func (o *outage) now() *Outage {
 	return first
 }
 
-// begins returns what is closed when any kind is answered again.
-func (o *outage) begins(kind string, err error) (back <-chan struct{}) {
+// markDown returns what is closed when any kind is answered again.
+func (o *outageTracker) markDown(kind string, err error) (recovered <-chan struct{}) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.back == nil {
-		o.back = make(chan struct{})
+	if o.recovered == nil {
+		o.recovered = make(chan struct{})
 	}
-	if _, known := o.away[kind]; known {
-		return o.back
+	if _, known := o.byKind[kind]; known {
+		return o.recovered
 	}
-	if len(o.away) == 0 {
+	if len(o.byKind) == 0 {
 		o.log.Error(err, "The API server does not answer: working with what is known of the cluster")
 	}
-	if o.away == nil {
-		o.away = map[string]Outage{}
+	if o.byKind == nil {
+		o.byKind = map[string]Outage{}
 	}
-	o.away[kind] = Outage{time.Now(), err.Error()}
-	return o.back
+	o.byKind[kind] = Outage{time.Now(), err.Error()}
+	return o.recovered
 }
 
-func (o *outage) ends(kind string) {
+func (o *outageTracker) markUp(kind string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	was, known := o.away[kind]
-	if known && o.back != nil {
-		close(o.back)
-		o.back = nil
+	was, known := o.byKind[kind]
+	if known && o.recovered != nil {
+		close(o.recovered)
+		o.recovered = nil
 	}
-	delete(o.away, kind)
-	if known && len(o.away) == 0 {
+	delete(o.byKind, kind)
+	if known && len(o.byKind) == 0 {
 		o.log.Info("The API server answers again", "after", time.Since(was.Since).Round(time.Second))
 	}
 }
 
-// untilAnswered is how often a list or watch is tried that gets no answer. A reflector's own back-off goes up to a
+// unreachableBackoff is how often a list or watch is tried that gets no answer. A reflector's own back-off goes up to a
 // minute: so long an agent would not know that the server is back.
-var untilAnswered = wait.Backoff{Duration: 200 * time.Millisecond, Factor: 2, Jitter: 0.5, Steps: 5,
+var unreachableBackoff = wait.Backoff{Duration: 200 * time.Millisecond, Factor: 2, Jitter: 0.5, Steps: 5,
 	Cap: 3 * time.Second}
 
-// untilWell is how often it is tried while the server says that it fails: each request adds to its trouble. The first
+// serverErrorBackoff is how often it is tried while the server says that it fails: each request adds to its trouble. The first
 // kind that is answered again wakes the others, so an agent is back long before the longest wait is over.
-var untilWell = wait.Backoff{Duration: 200 * time.Millisecond, Factor: 2, Jitter: 1, Steps: 10, Cap: 30 * time.Second}
+var serverErrorBackoff = wait.Backoff{Duration: 200 * time.Millisecond, Factor: 2, Jitter: 1, Steps: 10, Cap: 30 * time.Second}
 
-// answered repeats a call until the API server answers it, with an error or without.
-func answered[T any](ctx context.Context, o *outage, kind string, call func() (T, error)) (T, error) {
-	unanswered := untilAnswered
-	unwell := untilWell
+// retryUntilAnswered repeats a call until the API server answers it, with an error or without.
+func retryUntilAnswered[T any](ctx context.Context, o *outageTracker, kind string, call func() (T, error)) (T, error) {
+	unanswered := unreachableBackoff
+	failing := serverErrorBackoff
 	for {
 		v, err := call()
-		if err == nil || isAnswer(err) {
-			o.ends(kind)
+		if err == nil || isDefinitiveError(err) {
+			o.markUp(kind)
 			return v, err
 		}
 		if ctx.Err() != nil {
@@ -98,10 +98,10 @@ func answered[T any](ctx context.Context, o *outage, kind string, call func() (T
 		}
 		next := &unanswered
 		if status := apierrors.APIStatus(nil); errors.As(err, &status) {
-			next = &unwell
+			next = &failing
 		}
 		select {
-		case <-o.begins(kind, err):
+		case <-o.markDown(kind, err):
 		case <-ctx.Done():
 			return v, err
 		case <-time.After(next.Step()):
@@ -109,11 +109,11 @@ func answered[T any](ctx context.Context, o *outage, kind string, call func() (T
 	}
 }
 
-// isAnswer reports whether an error is what an API server says that works. Client-go has to see that a resource version
+// isDefinitiveError reports whether an error is what an API server says that works. Client-go has to see that a resource version
 // is too large, whose reason is Timeout: the server's data was restored from a backup, and only a new list finds what
 // is there now. It also has to see that there are too many requests: it waits longer each time, and does not press a
 // server that is overloaded.
-func isAnswer(err error) bool {
+func isDefinitiveError(err error) bool {
 	if apierrors.HasStatusCause(err, metav1.CauseTypeResourceVersionTooLarge) {
 		return true
 	}

@@ -18,49 +18,49 @@ import (
 
 // A call without an answer is made again, soon however long the server has been away; meanwhile it is known since when.
 // An error that the server says is handed on.
-func TestAnswered(t *testing.T) {
-	o := &outage{log: klog.Background()}
+func TestRetryUntilAnswered(t *testing.T) {
+	o := &outageTracker{log: klog.Background()}
 	calls := 0
-	v, err := answered(t.Context(), o, "Service", func() (int, error) {
+	v, err := retryUntilAnswered(t.Context(), o, "Service", func() (int, error) {
 		calls++
 		switch calls {
 		case 1:
 			return 0, errors.New("connection refused")
 		case 2:
-			if x := o.now(); x == nil || x.Error != "connection refused" {
+			if x := o.oldest(); x == nil || x.Error != "connection refused" {
 				t.Errorf("outage: %v", x)
 			}
 			return 0, apierrors.NewServiceUnavailable("starting")
 		}
 		return 7, nil
 	})
-	if v != 7 || err != nil || calls != 3 || o.now() != nil {
-		t.Errorf("got %d, %v after %d calls, outage %v", v, err, calls, o.now())
+	if v != 7 || err != nil || calls != 3 || o.oldest() != nil {
+		t.Errorf("got %d, %v after %d calls, outage %v", v, err, calls, o.oldest())
 	}
 	restored := apierrors.NewTimeoutError("Too large resource version: 900, current: 100", 1)
 	restored.ErrStatus.Details.Causes = []metav1.StatusCause{{Type: metav1.CauseTypeResourceVersionTooLarge}}
-	for _, says := range []error{
+	for _, serverErr := range []error{
 		apierrors.NewNotFound(schema.GroupResource{Resource: "egresses"}, ""),
 		restored,
 		apierrors.NewTooManyRequests("overloaded", 1),
 	} {
 		calls := 0
-		_, err := answered(t.Context(), o, "Egress", func() (int, error) {
+		_, err := retryUntilAnswered(t.Context(), o, "Egress", func() (int, error) {
 			calls++
 			if calls > 1 {
 				return 0, nil
 			}
-			return 0, says
+			return 0, serverErr
 		})
-		if !errors.Is(err, says) || o.now() != nil {
-			t.Errorf("want the server's answer %q, got %v after %d calls, outage %v", says, err, calls, o.now())
+		if !errors.Is(err, serverErr) || o.oldest() != nil {
+			t.Errorf("want the server's answer %q, got %v after %d calls, outage %v", serverErr, err, calls, o.oldest())
 		}
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	if _, err := answered(ctx, o, "Egress", func() (int, error) { cancel(); return 0, errors.New("away") }); err == nil {
+	if _, err := retryUntilAnswered(ctx, o, "Egress", func() (int, error) { cancel(); return 0, errors.New("away") }); err == nil {
 		t.Error("want the error when nobody waits any more")
 	}
-	b := untilAnswered
+	b := unreachableBackoff
 	for range 50 {
 		if d := b.Step(); d > 5*time.Second {
 			t.Fatalf("waits for %s", d)
@@ -69,23 +69,23 @@ func TestAnswered(t *testing.T) {
 }
 
 // A server that answers 500, 503 or 504 is asked less and less. Once one kind is answered, all are asked at once.
-func TestFailingServerIsAskedLessAndLess(t *testing.T) {
-	for _, says := range []error{apierrors.NewInternalError(errors.New("etcd")),
+func TestFailingServerIsRetriedWithBackoff(t *testing.T) {
+	for _, serverErr := range []error{apierrors.NewInternalError(errors.New("etcd")),
 		apierrors.NewServiceUnavailable("busy"), apierrors.NewTimeoutError("slow", 0)} {
 		synctest.Test(t, func(t *testing.T) {
-			o := &outage{log: klog.Background()}
+			o := &outageTracker{log: klog.Background()}
 			var calls atomic.Int32
-			var well atomic.Bool
+			var healthy atomic.Bool
 			kinds := boundary.AgentKinds(false)
 			back := make(chan time.Time)
 			for _, kind := range kinds {
 				go func() {
-					_, _ = answered(t.Context(), o, kind, func() (int, error) {
+					_, _ = retryUntilAnswered(t.Context(), o, kind, func() (int, error) {
 						calls.Add(1)
-						if well.Load() {
+						if healthy.Load() {
 							return 0, nil
 						}
-						return 0, says
+						return 0, serverErr
 					})
 					back <- time.Now()
 				}()
@@ -94,13 +94,13 @@ func TestFailingServerIsAskedLessAndLess(t *testing.T) {
 			calls.Store(0)
 			time.Sleep(10 * time.Minute)
 			if perSecond := float64(calls.Load()) / 600; perSecond > 0.3 {
-				t.Errorf("%v: asked %.2f times a second", says, perSecond)
+				t.Errorf("%v: asked %.2f times a second", serverErr, perSecond)
 			}
-			well.Store(true)
+			healthy.Store(true)
 			first := <-back
 			for range len(kinds) - 1 {
 				if late := (<-back).Sub(first); late > 0 {
-					t.Errorf("%v: a kind is back %s after the first", says, late)
+					t.Errorf("%v: a kind is back %s after the first", serverErr, late)
 				}
 			}
 		})

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	pingEvery  = 10 * time.Millisecond // until there is an answer
-	pingWithin = 200 * time.Millisecond
+	pingInterval = 10 * time.Millisecond // until there is an answer
+	pingWindow   = 200 * time.Millisecond
 	// pingID is that of all echo requests: conntrack has an entry for each id between two nodes.
 	pingID = DefaultGossipPort
 )
@@ -41,9 +41,9 @@ func Ping(to netip.Addr) bool {
 		}
 	}()
 	b := make([]byte, 1500)
-	return answers(func() bool {
+	return pingUntilReply(func() bool {
 		var err error
-		next := time.Now().Add(pingEvery)
+		next := time.Now().Add(pingInterval)
 		if c == nil {
 			c, err = net.DialIP(network, nil, &net.IPAddr{IP: to.AsSlice(), Zone: to.Zone()})
 		}
@@ -51,12 +51,12 @@ func Ping(to netip.Addr) bool {
 			_, err = c.Write(message)
 		}
 		if err == nil {
-			err = c.SetReadDeadline(time.Now().Add(pingEvery))
+			err = c.SetReadDeadline(time.Now().Add(pingInterval))
 		}
 		for err == nil {
 			var n int
 			n, _, err = c.ReadFrom(b)
-			if got, bad := icmp.ParseMessage(proto, b[:n]); bad == nil && got.Type == reply {
+			if got, parseErr := icmp.ParseMessage(proto, b[:n]); parseErr == nil && got.Type == reply {
 				if echo, ok := got.Body.(*icmp.Echo); ok && echo.ID == pingID {
 					return true
 				}
@@ -68,9 +68,9 @@ func Ping(to netip.Addr) bool {
 	})
 }
 
-// answers pings until there is an answer, or until all pings were in vain.
-func answers(ping func() bool) bool {
-	for range int(pingWithin / pingEvery) { // not by the clock: this process may have been paused
+// pingUntilReply pings until there is an answer, or until all pings were in vain.
+func pingUntilReply(ping func() bool) bool {
+	for range int(pingWindow / pingInterval) { // not by the clock: this process may have been paused
 		if ping() {
 			return true
 		}

@@ -22,7 +22,7 @@ import (
 // WatchPolicies starts the reflector of ClusterNetworkPolicies; without a client there are none. It returns
 // agent.Seams.WatchPeers.
 func (c *Cluster) WatchPolicies(ctx context.Context, client dynamic.Interface) (watchPeers func(on bool)) {
-	c.reflect(ctx, boundary.KindClusterNetworkPolicy, &clusterPolicies{c: c, ctx: ctx, client: client},
+	c.startReflector(ctx, boundary.KindClusterNetworkPolicy, &clusterPolicySource{c: c, ctx: ctx, client: client},
 		&unstructured.Unstructured{})
 	stop := func() {}
 	return func(on bool) {
@@ -35,8 +35,8 @@ func (c *Cluster) WatchPolicies(ctx context.Context, client dynamic.Interface) (
 		watching, stop = context.WithCancel(ctx)
 		pods := apiKinds[boundary.KindPod]
 		pods.list = listPeers
-		all := c.source(boundary.KindPeerPod, pods, func(string, *metav1.ListOptions) {})
-		c.reflect(watching, boundary.KindPeerPod, all, &corev1.Pod{})
+		all := c.listerWatcher(boundary.KindPeerPod, pods, func(string, *metav1.ListOptions) {})
+		c.startReflector(watching, boundary.KindPeerPod, all, &corev1.Pod{})
 	}
 }
 
@@ -54,7 +54,7 @@ func listPeers(ctx context.Context, c *Cluster, _ metav1.ListOptions) (runtime.O
 			return nil, err
 		}
 		for i := range page.Items {
-			all.Items = append(all.Items, peer(&page.Items[i]))
+			all.Items = append(all.Items, slimPeerPod(&page.Items[i]))
 		}
 		if page.Continue == "" {
 			all.ResourceVersion = page.ResourceVersion // all pages have the same
@@ -64,19 +64,19 @@ func listPeers(ctx context.Context, c *Cluster, _ metav1.ListOptions) (runtime.O
 	}
 }
 
-// lookForKindEvery is how often an API server that lacks ClusterNetworkPolicies is asked for them again.
-const lookForKindEvery = 30 * time.Second
+// kindRetryInterval is how often an API server that lacks ClusterNetworkPolicies is asked for them again.
+const kindRetryInterval = 30 * time.Second
 
-// clusterPolicies lists and watches ClusterNetworkPolicies in the newest version that the API server has. Their
+// clusterPolicySource lists and watches ClusterNetworkPolicies in the newest version that the API server has. Their
 // definition is installed apart from Kubernetes and from us, at any time or never.
-type clusterPolicies struct {
+type clusterPolicySource struct {
 	c      *Cluster
 	ctx    context.Context
 	client dynamic.Interface
 	served dynamic.ResourceInterface // as of the last list; nil: no version is
 }
 
-func (p *clusterPolicies) List(o metav1.ListOptions) (runtime.Object, error) {
+func (p *clusterPolicySource) List(o metav1.ListOptions) (runtime.Object, error) {
 	p.served = nil
 	for _, version := range []string{"v1beta1", "v1alpha2"} {
 		if p.client == nil {
@@ -84,7 +84,7 @@ func (p *clusterPolicies) List(o metav1.ListOptions) (runtime.Object, error) {
 		}
 		r := p.client.Resource(schema.GroupVersionResource{
 			Group: policyv1beta1.GroupName, Version: version, Resource: "clusternetworkpolicies"})
-		list, err := answered(p.ctx, p.c.outage, boundary.KindClusterNetworkPolicy,
+		list, err := retryUntilAnswered(p.ctx, p.c.outage, boundary.KindClusterNetworkPolicy,
 			func() (runtime.Object, error) { return r.List(p.ctx, o) })
 		if apierrors.IsForbidden(err) {
 			p.c.Lacks.Say("RightsMissing", err.Error())
@@ -97,22 +97,22 @@ func (p *clusterPolicies) List(o metav1.ListOptions) (runtime.Object, error) {
 	return &unstructured.UnstructuredList{}, nil
 }
 
-func (p *clusterPolicies) Watch(o metav1.ListOptions) (watch.Interface, error) {
+func (p *clusterPolicySource) Watch(o metav1.ListOptions) (watch.Interface, error) {
 	if p.served != nil {
-		return answered(p.ctx, p.c.outage, boundary.KindClusterNetworkPolicy,
+		return retryUntilAnswered(p.ctx, p.c.outage, boundary.KindClusterNetworkPolicy,
 			func() (watch.Interface, error) { return p.served.Watch(p.ctx, o) })
 	}
 	select {
 	case <-p.ctx.Done():
-	case <-time.After(lookForKindEvery):
+	case <-time.After(kindRetryInterval):
 	}
 	return nil, apierrors.NewResourceExpired("the kind may be installed by now") // a reflector lists anew, silently
 }
 
 // IsWatchListSemanticsUnSupported has the reflector begin with a list, which finds the version.
-func (*clusterPolicies) IsWatchListSemanticsUnSupported() bool { return true }
+func (*clusterPolicySource) IsWatchListSemanticsUnSupported() bool { return true }
 
-var _ cache.ListerWatcher = (*clusterPolicies)(nil)
+var _ cache.ListerWatcher = (*clusterPolicySource)(nil)
 
 // clusterPolicy returns a ClusterNetworkPolicy of either version: they have one schema. What does not fit it is left
 // empty, and its rule fails closed.
@@ -122,8 +122,8 @@ func clusterPolicy(u *unstructured.Unstructured) object {
 	return cnp
 }
 
-// peer returns what policies need of a Pod.
-func peer(pod *corev1.Pod) object {
+// slimPeerPod returns what policies need of a Pod.
+func slimPeerPod(pod *corev1.Pod) object {
 	withPorts := func(all []corev1.Container) (some []corev1.Container) {
 		for i := range all {
 			if c := &all[i]; len(c.Ports) > 0 {

@@ -42,16 +42,16 @@ func TestClusterPoliciesAreInstalledLater(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			q := NewQueue()
-			heard := make(chan any, 10)
+			received := make(chan any, 10)
 			go q.Run(ctx)
-			NewCluster(q, nil, nil, nil, func(ev any) { heard <- ev }, klog.Background()).WatchPolicies(ctx, client)
-			if ev := <-heard; ev != (boundary.SyncedEvent{Kind: boundary.KindClusterNetworkPolicy}) {
+			NewCluster(q, nil, nil, nil, func(ev any) { received <- ev }, klog.Background()).WatchPolicies(ctx, client)
+			if ev := <-received; ev != (boundary.SyncedEvent{Kind: boundary.KindClusterNetworkPolicy}) {
 				t.Fatalf("without the kind the agent hears %+v", ev)
 			}
 			time.Sleep(time.Hour) // virtual: the retries are at their slowest by then
 			installed.Store(true)
 			began := time.Now()
-			cnp, _ := (<-heard).(boundary.ObjectEvent).Object.(*policyv1beta1.ClusterNetworkPolicy)
+			cnp, _ := (<-received).(boundary.ObjectEvent).Object.(*policyv1beta1.ClusterNetworkPolicy)
 			if took := time.Since(began); cnp == nil || cnp.Spec.Priority != 7 || took > 90*time.Second {
 				t.Errorf("%s after %s was installed the agent hears %+v", took, version, cnp)
 			}

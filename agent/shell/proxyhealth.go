@@ -19,35 +19,35 @@ import (
 // clouds ask there which nodes are to get traffic of Services with externalTrafficPolicy Cluster.
 const ProxyHealthAddress = ":10256"
 
-// removedTaint is on a Node that the cluster autoscaler is about to remove.
-const removedTaint = "ToBeDeletedByClusterAutoscaler"
+// autoscalerRemovalTaint is on a Node that the cluster autoscaler is about to remove.
+const autoscalerRemovalTaint = "ToBeDeletedByClusterAutoscaler"
 
 // ServeProxyHealth answers GET /healthz on a TCP address in place of kube-proxy, until the context ends: 200 if the node
 // serves Services, else 503. /livez is the same, but for a node that is about to be removed. While somebody else
 // listens there, such as a kube-proxy that is still to be removed, it tries again.
 func (i *Inspector) ServeProxyHealth(ctx context.Context, address string, retry time.Duration, log klog.Logger) {
-	serves := func(draining bool) http.HandlerFunc {
+	handler := func(draining bool) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			why, err := i.notServing(r.Context(), draining)
 			if err == nil && why != "" {
 				err = errors.New(why)
 			}
-			probe(w, err)
+			writeProbeResult(w, err)
 		}
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /healthz", serves(true))
-	mux.HandleFunc("GET /livez", serves(false))
+	mux.HandleFunc("GET /healthz", handler(true))
+	mux.HandleFunc("GET /livez", handler(false))
 	server := httplimit.Server(mux)
 	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 	defer stop()
-	for said := false; ctx.Err() == nil; said = true {
+	for logged := false; ctx.Err() == nil; logged = true {
 		l, err := net.Listen("tcp", address)
 		if err == nil {
 			_ = server.Serve(l) // ends with Close
 			return
 		}
-		if !said {
+		if !logged {
 			log.Error(err, "Load balancers that check kube-proxy's port do not hear of this agent yet")
 		}
 		select {
@@ -59,7 +59,7 @@ func (i *Inspector) ServeProxyHealth(ctx context.Context, address string, retry 
 
 // notServing says why new connections to Services should go to other nodes, "" if they may come.
 func (i *Inspector) notServing(ctx context.Context, draining bool) (why string, err error) {
-	err = i.ask(ctx, func() {
+	err = i.runOnLoop(ctx, func() {
 		loop, ok := i.Subject.(*agent.Loop)
 		if !ok {
 			why = i.Subject.Unready()
@@ -70,7 +70,7 @@ func (i *Inspector) notServing(ctx context.Context, draining bool) (why string, 
 			return
 		}
 		node := loop.Env().ThisNode()
-		if node != nil && slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == removedTaint }) {
+		if node != nil && slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == autoscalerRemovalTaint }) {
 			why = "the cluster autoscaler is about to remove this node"
 		}
 	})

@@ -13,12 +13,12 @@ import (
 	"towtank/agent/shell"
 )
 
-// starting is an agent that may still wait for something.
-type starting struct{ why string }
+// fakeSubject is an agent that may still wait for something.
+type fakeSubject struct{ why string }
 
-func (*starting) Status() agent.Status { return agent.Status{} }
-func (s *starting) Ready() bool        { return s.why == "" }
-func (s *starting) Unready() string    { return s.why }
+func (*fakeSubject) Status() agent.Status { return agent.Status{} }
+func (s *fakeSubject) Ready() bool        { return s.why == "" }
+func (s *fakeSubject) Unready() string    { return s.why }
 
 // A load balancer asks at the port of kube-proxy, which is still there at first. Then the agent answers: 503 until it is
 // ready.
@@ -31,7 +31,7 @@ func TestProxyHealth(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	q := shell.NewQueue()
-	subject := &starting{why: "waiting for EndpointSlices to sync"}
+	subject := &fakeSubject{why: "waiting for EndpointSlices to sync"}
 	go q.Run(ctx)
 	i := &shell.Inspector{Queue: q, Subject: subject}
 	ended := make(chan struct{})

@@ -93,15 +93,15 @@ type Inspector struct {
 	Snapshot http.Handler
 }
 
-// queryLimit bounds how long a question waits for the loop: one that takes longer is not alive.
-const queryLimit = 5 * time.Second
+// queryTimeout bounds how long a question waits for the loop: one that takes longer is not alive.
+const queryTimeout = 5 * time.Second
 
 // errBusy is the answer if the loop does not answer.
-var errBusy = fmt.Errorf("the loop has not answered within %s", queryLimit)
+var errBusy = fmt.Errorf("the loop has not answered within %s", queryTimeout)
 
-// ask runs f on the loop's goroutine.
-func (i *Inspector) ask(ctx context.Context, f func()) error {
-	ctx, cancel := context.WithTimeout(ctx, queryLimit)
+// runOnLoop runs f on the loop's goroutine.
+func (i *Inspector) runOnLoop(ctx context.Context, f func()) error {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	if !i.Queue.Do(ctx, f) {
 		return errBusy
@@ -111,11 +111,11 @@ func (i *Inspector) ask(ctx context.Context, f func()) error {
 
 // Report answers what the agent is busy with.
 func (i *Inspector) Report(ctx context.Context) (r Report, err error) {
-	err = i.ask(ctx, func() {
+	err = i.runOnLoop(ctx, func() {
 		r = Report{
 			Node: i.Node, Status: i.Subject.Status(), Kinds: i.Cluster.Known(), Calls: i.Journal.openCalls,
 			Requests: i.Journal.openRequests,
-			Due:      i.Clock.Due(), Writes: i.Journal.Writes(), LastWrite: i.Journal.number,
+			Due:      i.Clock.Due(), Writes: i.Journal.Writes(), LastWrite: i.Journal.lastNumber,
 		}
 		if i.Refused != nil {
 			r.Refused = i.Refused()
@@ -123,7 +123,7 @@ func (i *Inspector) Report(ctx context.Context) (r Report, err error) {
 		if i.Drops != nil {
 			r.Denied = i.Drops.total
 		}
-		r.Outdated = i.Cluster.outage.now()
+		r.Outdated = i.Cluster.outage.oldest()
 		r.Settled = r.Idle && r.Calls == 0 && r.Requests == 0
 	})
 	if err == nil && i.Offloaded != nil {
@@ -134,7 +134,7 @@ func (i *Inspector) Report(ctx context.Context) (r Report, err error) {
 
 // Unready says what the agent waits for, "" if it is ready.
 func (i *Inspector) Unready(ctx context.Context) (why string, err error) {
-	err = i.ask(ctx, func() { why = i.Subject.Unready() })
+	err = i.runOnLoop(ctx, func() { why = i.Subject.Unready() })
 	return why, err
 }
 
@@ -145,7 +145,7 @@ func (i *Inspector) Handler() http.Handler {
 	i.Probes(mux)
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, r *http.Request) {
 		v, err := i.Report(r.Context())
-		reply(w, v, err)
+		writeJSON(w, v, err)
 	})
 	mux.HandleFunc("GET /writes", func(w http.ResponseWriter, r *http.Request) {
 		after, err := strconv.ParseUint(r.FormValue("after"), 10, 64)
@@ -154,8 +154,8 @@ func (i *Inspector) Handler() http.Handler {
 			return
 		}
 		var list WriteList
-		err = i.ask(r.Context(), func() { list.Writes, list.Complete = i.Journal.After(after) })
-		reply(w, list, err)
+		err = i.runOnLoop(r.Context(), func() { list.Writes, list.Complete = i.Journal.After(after) })
+		writeJSON(w, list, err)
 	})
 	if i.Snapshot != nil {
 		mux.Handle("GET /node", i.Snapshot)
@@ -164,17 +164,17 @@ func (i *Inspector) Handler() http.Handler {
 		mux.HandleFunc("GET /connections", i.serveConnections)
 	}
 	if loop, ok := i.Subject.(*agent.Loop); ok {
-		i.ofLoop(mux, loop)
+		i.addAgentRoutes(mux, loop)
 	}
 	return mux
 }
 
-// ofLoop adds what only an agent answers.
-func (i *Inspector) ofLoop(mux *http.ServeMux, loop *agent.Loop) {
+// addAgentRoutes adds what only an agent answers.
+func (i *Inspector) addAgentRoutes(mux *http.ServeMux, loop *agent.Loop) {
 	mux.HandleFunc("GET /store", func(w http.ResponseWriter, r *http.Request) {
 		var v []inspect.Unit
-		err := i.ask(r.Context(), func() { v = inspect.Units(loop) })
-		reply(w, v, err)
+		err := i.runOnLoop(r.Context(), func() { v = inspect.Units(loop) })
+		writeJSON(w, v, err)
 	})
 	mux.HandleFunc("GET /service", func(w http.ResponseWriter, r *http.Request) {
 		question, err := inspect.ParseQuestion(r.FormValue("of"))
@@ -190,16 +190,16 @@ func (i *Inspector) ofLoop(mux *http.ServeMux, loop *agent.Loop) {
 			}
 		}
 		var v inspect.Service
-		err = i.ask(r.Context(), func() { v = question.Ask(loop, client) })
-		reply(w, v, err)
+		err = i.runOnLoop(r.Context(), func() { v = question.Ask(loop, client) })
+		writeJSON(w, v, err)
 	})
 	mux.HandleFunc("GET /drops", func(w http.ResponseWriter, r *http.Request) {
 		var v []Drop
-		err := i.ask(r.Context(), func() { v = cmp.Or(i.Drops, &Drops{}).list() })
-		reply(w, v, err)
+		err := i.runOnLoop(r.Context(), func() { v = cmp.Or(i.Drops, &Drops{}).list() })
+		writeJSON(w, v, err)
 	})
 	mux.HandleFunc("POST /audit", func(w http.ResponseWriter, r *http.Request) {
-		if err := i.ask(r.Context(), loop.Audit); err != nil {
+		if err := i.runOnLoop(r.Context(), loop.Audit); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		}
 	})
@@ -209,18 +209,18 @@ func (i *Inspector) ofLoop(mux *http.ServeMux, loop *agent.Loop) {
 func (i *Inspector) Probes(mux *http.ServeMux) {
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, r *http.Request) {
 		_, err := i.Unready(r.Context())
-		probe(w, err)
+		writeProbeResult(w, err)
 	})
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
 		why, err := i.Unready(r.Context())
 		if err == nil && why != "" {
 			err = errors.New(why)
 		}
-		probe(w, err)
+		writeProbeResult(w, err)
 	})
 }
 
-func probe(w http.ResponseWriter, err error) {
+func writeProbeResult(w http.ResponseWriter, err error) {
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
@@ -228,7 +228,7 @@ func probe(w http.ResponseWriter, err error) {
 	_, _ = io.WriteString(w, "ok\n") // who asked is gone if this fails
 }
 
-func reply(w http.ResponseWriter, v any, err error) {
+func writeJSON(w http.ResponseWriter, v any, err error) {
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
@@ -289,7 +289,7 @@ func Ask(ctx context.Context, socket, path string, into any) error {
 	return nil
 }
 
-func word(b bool) string {
+func yesNo(b bool) string {
 	if b {
 		return "yes"
 	}
@@ -299,8 +299,8 @@ func word(b bool) string {
 // Print writes a report for people.
 func (r Report) Print(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "node\t%s\nready\t%s\nsettled\t%s\nconnected\t%s\nrestoring\t%s\n", r.Node, word(r.Ready),
-		word(r.Settled), word(r.Connected), word(r.Restoring))
+	fmt.Fprintf(w, "node\t%s\nready\t%s\nsettled\t%s\nconnected\t%s\nrestoring\t%s\n", r.Node, yesNo(r.Ready),
+		yesNo(r.Settled), yesNo(r.Connected), yesNo(r.Restoring))
 	if r.Waiting != "" {
 		fmt.Fprintf(w, "waits\t%s\n", r.Waiting)
 	}
@@ -312,7 +312,7 @@ func (r Report) Print(out io.Writer) error {
 		fmt.Fprintf(w, "offload\t%s\n", r.Offload)
 	}
 	fmt.Fprintf(w, "wanted\t%d objects of %d units\n", r.Objects, r.Units)
-	fmt.Fprintf(w, "in flight\tChange: %s, links: %d, API requests: %d, CNI calls: %d\n", word(r.InFlight.Change),
+	fmt.Fprintf(w, "in flight\tChange: %s, links: %d, API requests: %d, CNI calls: %d\n", yesNo(r.InFlight.Change),
 		r.InFlight.Links, r.Requests, r.Calls)
 	fmt.Fprintf(w, "writes\tswitch: %d, host: %d, api: %d\n", r.Writes[SeamSwitch], r.Writes[SeamHost],
 		r.Writes[SeamAPI])

@@ -44,7 +44,7 @@ func TestAsk(t *testing.T) {
 }
 
 // What may ask the agent for Pods and addresses is root alone, also if a Pod has the directory of the socket mounted.
-func TestSocketIsRootsOwn(t *testing.T) {
+func TestSocketIsOwnerOnly(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "agent.sock")
 	end, err := shell.ServeLocal(socket, http.NotFoundHandler())
 	if err != nil {
@@ -82,10 +82,10 @@ func TestServeFails(t *testing.T) {
 	}
 }
 
-// noCluster answers every write with an error.
-type noCluster struct{ boundary.Cluster }
+// failingCluster answers every write with an error.
+type failingCluster struct{ boundary.Cluster }
 
-func (noCluster) UpdateStatus(_ runtime.Object, done func(runtime.Object, error)) {
+func (failingCluster) UpdateStatus(_ runtime.Object, done func(runtime.Object, error)) {
 	done(nil, errors.New("no"))
 }
 
@@ -94,7 +94,7 @@ func TestJournal(t *testing.T) {
 	j := shell.NewJournal(func(unit string) []string { return []string{"egress/" + unit} })
 	egress := &v1beta1.Egress{}
 	egress.Name = "e"
-	j.Cluster(noCluster{}).UpdateStatus(egress, func(_ runtime.Object, err error) {
+	j.Cluster(failingCluster{}).UpdateStatus(egress, func(_ runtime.Object, err error) {
 		if err == nil {
 			t.Error("the answer got lost")
 		}
@@ -107,7 +107,7 @@ func TestJournal(t *testing.T) {
 		t.Errorf("counts: %v", n)
 	}
 	for range 30_000 {
-		j.Cluster(noCluster{}).UpdateStatus(egress, func(runtime.Object, error) {})
+		j.Cluster(failingCluster{}).UpdateStatus(egress, func(runtime.Object, error) {})
 	}
 	writes, complete = j.After(1)
 	if complete || len(writes) < 10_000 || writes[len(writes)-1].Number != 30_001 {

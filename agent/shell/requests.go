@@ -10,8 +10,8 @@ import (
 	"towtank/agent/cnicall"
 )
 
-// maxCall is how long a call may be, in bytes.
-const maxCall = 1 << 20
+// maxCallBytes is how long a call may be, in bytes.
+const maxCallBytes = 1 << 20
 
 // Requests serves CNI calls on a unix socket.
 type Requests struct {
@@ -41,7 +41,7 @@ func (r *Requests) Close() error { return r.server.Close() }
 
 func (r *Requests) serve(w http.ResponseWriter, req *http.Request) {
 	var call cnicall.Request
-	if err := json.NewDecoder(http.MaxBytesReader(w, req.Body, maxCall)).Decode(&call); err != nil {
+	if err := json.NewDecoder(http.MaxBytesReader(w, req.Body, maxCallBytes)).Decode(&call); err != nil {
 		http.Error(w, "the call is not understood: "+err.Error(), http.StatusBadRequest)
 		return
 	}

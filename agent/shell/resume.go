@@ -16,11 +16,11 @@ import (
 // was restored from a backup accepts a watch from a version that it has not reached, and then sends nothing. The error
 // makes the reflector list again.
 func resumeIfCurrent(list cache.ListWithContextFunc, start cache.WatchFuncWithContext) cache.WatchFuncWithContext {
-	outage := false
+	lastFailed := false
 	return func(ctx context.Context, o metav1.ListOptions) (w watch.Interface, err error) {
-		defer func() { outage = err != nil }()
+		defer func() { lastFailed = err != nil }()
 		from, _ := strconv.ParseUint(o.ResourceVersion, 10, 64) // 0 if the watch begins anew
-		if !outage || from == 0 || o.SendInitialEvents != nil {
+		if !lastFailed || from == 0 || o.SendInitialEvents != nil {
 			return start(ctx, o)
 		}
 		page, err := list(ctx, metav1.ListOptions{Limit: 1})

@@ -24,16 +24,16 @@ const MaxQueued = 1_000_000
 
 // Queue is the way onto the loop's goroutine.
 type Queue struct {
-	mu     sync.Mutex
-	todo   []func()
-	wake   chan struct{}
-	full   chan struct{}
-	closed bool
+	mu       sync.Mutex
+	pending  []func()
+	wake     chan struct{}
+	overflow chan struct{}
+	closed   bool
 }
 
 // NewQueue returns an empty queue.
 func NewQueue() *Queue {
-	return &Queue{wake: make(chan struct{}, 1), full: make(chan struct{})}
+	return &Queue{wake: make(chan struct{}, 1), overflow: make(chan struct{})}
 }
 
 // Post appends f. It never blocks; after Run has ended it does nothing.
@@ -43,10 +43,10 @@ func (q *Queue) Post(f func()) {
 		q.mu.Unlock()
 		return
 	}
-	q.todo = append(q.todo, f)
-	if len(q.todo) > MaxQueued {
+	q.pending = append(q.pending, f)
+	if len(q.pending) > MaxQueued {
 		q.closed = true
-		close(q.full)
+		close(q.overflow)
 	}
 	q.mu.Unlock()
 	select {
@@ -56,7 +56,7 @@ func (q *Queue) Post(f func()) {
 }
 
 // Overflow is closed when more than MaxQueued functions waited.
-func (q *Queue) Overflow() <-chan struct{} { return q.full }
+func (q *Queue) Overflow() <-chan struct{} { return q.overflow }
 
 // Do runs f on the loop's goroutine and waits for it; false if the loop ended first.
 func (q *Queue) Do(ctx context.Context, f func()) bool {
@@ -82,8 +82,8 @@ func (q *Queue) Run(ctx context.Context) {
 	}()
 	for {
 		q.mu.Lock()
-		batch := q.todo
-		q.todo = nil
+		batch := q.pending
+		q.pending = nil
 		q.mu.Unlock()
 		for _, f := range batch {
 			if ctx.Err() != nil {
@@ -105,24 +105,24 @@ func (q *Queue) Run(ctx context.Context) {
 // Clock is boundary.Clock on real time: timers fire as events of the queue. Its methods are called on the queue's
 // goroutine.
 type Clock struct {
-	q    *Queue
-	work map[*timer]time.Time // work timers that run, and when they are due
+	q             *Queue
+	workDeadlines map[*timer]time.Time // work timers that run, and when they are due
 }
 
 // NewClock returns a clock whose timers fire on the queue.
-func NewClock(q *Queue) *Clock { return &Clock{q: q, work: map[*timer]time.Time{}} }
+func NewClock(q *Queue) *Clock { return &Clock{q: q, workDeadlines: map[*timer]time.Time{}} }
 
 func (*Clock) Now() time.Time { return time.Now() }
 
 func (c *Clock) AfterFunc(d time.Duration, class boundary.TimerClass, f func()) boundary.Timer {
 	t := &timer{c: c}
 	if class == boundary.Work {
-		c.work[t] = time.Now().Add(d)
+		c.workDeadlines[t] = time.Now().Add(d)
 	}
 	t.t = time.AfterFunc(d, func() {
 		c.q.Post(func() {
 			if !t.stopped {
-				delete(c.work, t)
+				delete(c.workDeadlines, t)
 				f()
 			}
 		})
@@ -132,7 +132,7 @@ func (c *Clock) AfterFunc(d time.Duration, class boundary.TimerClass, f func()) 
 
 // Due returns when the work timers that run are due, the next first.
 func (c *Clock) Due() []time.Time {
-	return slices.SortedFunc(maps.Values(c.work), time.Time.Compare)
+	return slices.SortedFunc(maps.Values(c.workDeadlines), time.Time.Compare)
 }
 
 // timer is stopped by the loop's goroutine, which is also where it fires.
@@ -145,5 +145,5 @@ type timer struct {
 func (t *timer) Stop() {
 	t.stopped = true
 	t.t.Stop()
-	delete(t.c.work, t)
+	delete(t.c.workDeadlines, t)
 }

@@ -12,11 +12,11 @@ import (
 // way. Pauses of agents don't matter: kernels answer. A node is taken for dead if not one of its pings is answered.
 func TestPingsAreNotAllLost(t *testing.T) {
 	pings := 0
-	if answers(func() bool { pings++; return false }) {
+	if pingUntilReply(func() bool { pings++; return false }) {
 		t.Error("a node that is off answers")
 	}
 	last := pings
-	if !answers(func() bool { last--; return last == 0 }) {
+	if !pingUntilReply(func() bool { last--; return last == 0 }) {
 		t.Error("an answer to the last ping is not heard")
 	}
 	hours := 1000
@@ -29,7 +29,7 @@ func TestPingsAreNotAllLost(t *testing.T) {
 	most := 0
 	for range hours * silences {
 		tries := 0
-		if !answers(func() bool {
+		if !pingUntilReply(func() bool {
 			tries++
 			r := random.Uint64()
 			return uint32(r)%100 >= lossPercent && uint32(r>>32)%100 >= lossPercent

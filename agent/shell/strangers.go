@@ -24,184 +24,184 @@ import (
 //	an encrypted error     deaf        never                       takes no address of a pool: the deaf may have them
 //
 // A stranger that stops answering is silent like a member, see membership.Detector, and keeps its kind meanwhile.
-type stranger struct {
+type incompatiblePeer struct {
 	addr netip.Addr
-	kind strangerKind
+	kind peerKind
 }
 
-type strangerKind int
+type peerKind int
 
 const (
-	noStranger strangerKind = iota
-	counting
-	cleartext
-	deaf
+	notIncompatible peerKind = iota
+	greetingPeer
+	cleartextPeer
+	legacyKeyPeer
 )
 
-var strangerMessages = map[strangerKind]string{
+var peerKindMessages = map[peerKind]string{
 	// The greeting is not encrypted, so it says nothing about keys.
-	counting: "An agent answers over TCP but not by gossip, and counts as alive. This is normal for a moment after a " +
+	greetingPeer: "An agent answers over TCP but not by gossip, and counts as alive. This is normal for a moment after a " +
 		"stall; if it lasts, compare the agents' gossip keys",
-	cleartext: "An agent gossips in clear text: it is told that this node is alive, and nothing it says is believed",
-	deaf: "An agent of an earlier release does not share a gossip key with this one, and takes this node for dead: " +
+	cleartextPeer: "An agent gossips in clear text: it is told that this node is alive, and nothing it says is believed",
+	legacyKeyPeer: "An agent of an earlier release does not share a gossip key with this one, and takes this node for dead: " +
 		"this node holds no addresses of pools until the keys agree",
 }
 
 const (
-	greetTimeout = 500 * time.Millisecond // to connect
-	greetEvery   = 500 * time.Millisecond // each stranger, if there are few
-	greetGap     = 20 * time.Millisecond  // between two greetings on average, if there are many
-	askAtOnce    = 2                      // agents of earlier releases that are asked for their key, which takes a join
-	// joinTime is how long a caller has to become a member before it is greeted.
-	joinTime = 100 * time.Millisecond
+	greetDialTimeout           = 500 * time.Millisecond // to connect
+	minGreetInterval           = 500 * time.Millisecond // each stranger, if there are few
+	greetIntervalPerPeer       = 20 * time.Millisecond  // between two greetings on average, if there are many
+	maxConcurrentIdentifyJoins = 2                      // agents of earlier releases that are asked for their key, which takes a join
+	// peerCheckDelay is how long a caller has to become a member before it is greeted.
+	peerCheckDelay = 100 * time.Millisecond
 )
 
 // identify finds out what listens at the gossip port of a peer.
-func (m *Members) identify(name string, addr netip.Addr) strangerKind {
-	to := []string{m.portOf(addr)}
+func (m *Members) identify(name string, addr netip.Addr) peerKind {
+	to := []string{m.gossipAddress(addr)}
 	answer, err := m.port.greet(to[0])
 	switch {
-	case err == nil && answer == greeting:
-		return counting
-	case err == nil && answer == encrypted:
-		m.asking <- struct{}{}
-		defer func() { <-m.asking }()
+	case err == nil && answer == greetingByte:
+		return greetingPeer
+	case err == nil && answer == encryptedByte:
+		m.identifySlots <- struct{}{}
+		defer func() { <-m.identifySlots }()
 		if m.isMember(name) { // one that was asked before has told of it
-			return noStranger
+			return notIncompatible
 		}
 		// memberlist has no types for its errors. A timeout must not count: the key may be the same.
 		if _, err := m.list.Join(to); err != nil && strings.Contains(err.Error(), "crypt") {
-			return deaf
+			return legacyKeyPeer
 		}
 	case errors.Is(err, io.EOF) && m.cleartext != nil:
 		m.mu.Lock()
-		verified := m.strangers[name].kind == cleartext && !m.detector.IsWatched(name)
+		verified := m.incompatible[name].kind == cleartextPeer && !m.detector.IsWatched(name)
 		m.mu.Unlock()
 		if verified {
-			return cleartext
+			return cleartextPeer
 		}
 		// The first exchange tells this node that it is suspected, the second carries the refutation.
 		if n, _ := m.cleartext.Join(slices.Repeat(to, 2)); n > 0 {
-			return cleartext
+			return cleartextPeer
 		}
 	}
-	return noStranger
+	return notIncompatible
 }
 
-// meet notes whether a peer that is no member is a stranger.
-func (m *Members) meet(name string, addr netip.Addr) {
+// checkPeer notes whether a peer that is no member is a stranger.
+func (m *Members) checkPeer(name string, addr netip.Addr) {
 	kind := m.identify(name, addr)
 	m.mu.Lock()
 	_, isPeer := m.peers[name]
-	was, silent := m.strangers[name].kind, m.detector.IsWatched(name)
+	previous, watched := m.incompatible[name].kind, m.detector.IsWatched(name)
 	if m.members[name] || !isPeer {
-		delete(m.strangers, name)
-		if !m.members[name] && was != noStranger {
+		delete(m.incompatible, name)
+		if !m.members[name] && previous != notIncompatible {
 			m.detector.Left(name)
 		}
 		m.mu.Unlock()
-		if was != noStranger {
-			m.tell()
+		if previous != notIncompatible {
+			m.signalChange()
 		}
 		return
 	}
-	if kind != noStranger {
-		m.strangers[name] = stranger{addr, kind}
-		m.heardAt[name] = addr
+	if kind != notIncompatible {
+		m.incompatible[name] = incompatiblePeer{addr, kind}
+		m.lastAddr[name] = addr
 		m.detector.Heard(name)
-		delete(m.earlier, name)
-		if _, reported := m.readiness[name]; !reported && kind == counting && was == noStranger && m.joined {
+		delete(m.levelless, name)
+		if _, reported := m.readiness[name]; !reported && kind == greetingPeer && previous == notIncompatible && m.joined {
 			m.readiness[name] = boundary.Recovering // it is probably about to join
 		}
-	} else if was != noStranger {
+	} else if previous != notIncompatible {
 		m.detector.Lost(name)
 	}
 	m.mu.Unlock()
-	if kind != noStranger && (kind != was || silent) {
-		m.log.Info(strangerMessages[kind], "peer", name)
+	if kind != notIncompatible && (kind != previous || watched) {
+		m.log.Info(peerKindMessages[kind], "peer", name)
 		m.forgetReadinessSoon(name)
-		m.tell()
+		m.signalChange()
 	}
 }
 
-// meetSoon meets a peer after it had time to join, unless that is under way.
-func (m *Members) meetSoon(name string) {
+// schedulePeerCheck meets a peer after it had time to join, unless that is under way.
+func (m *Members) schedulePeerCheck(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.meeting[name] {
+	if m.checkScheduled[name] {
 		return
 	}
-	m.meeting[name] = true
-	time.AfterFunc(joinTime, func() {
+	m.checkScheduled[name] = true
+	time.AfterFunc(peerCheckDelay, func() {
 		m.mu.Lock()
 		addr, isPeer := m.peers[name]
 		wanted := isPeer && !m.members[name]
 		m.mu.Unlock()
 		if wanted && !m.stopped() {
-			m.meet(name, addr)
+			m.checkPeer(name, addr)
 		}
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		delete(m.meeting, name)
+		delete(m.checkScheduled, name)
 	})
 }
 
-// meetMissing meets all peers that are no members, and reports whether each of them is a stranger.
-func (m *Members) meetMissing() (all bool) {
-	var met sync.WaitGroup
-	for name, addr := range m.missing() {
-		met.Go(func() { m.meet(name, addr) })
+// checkMissingPeers meets all peers that are no members, and reports whether each of them is a stranger.
+func (m *Members) checkMissingPeers() (all bool) {
+	var checks sync.WaitGroup
+	for name, addr := range m.missingPeers() {
+		checks.Go(func() { m.checkPeer(name, addr) })
 	}
-	met.Wait()
-	return len(m.absent()) == 0
+	checks.Wait()
+	return len(m.absentPeers()) == 0
 }
 
-// absent returns the peers that are neither members nor strangers.
-func (m *Members) absent() map[string]netip.Addr {
-	absent := m.missing()
+// absentPeers returns the peers that are neither members nor strangers.
+func (m *Members) absentPeers() map[string]netip.Addr {
+	absent := m.missingPeers()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	maps.DeleteFunc(absent, func(name string, _ netip.Addr) bool { return m.strangers[name].kind != noStranger })
+	maps.DeleteFunc(absent, func(name string, _ netip.Addr) bool { return m.incompatible[name].kind != notIncompatible })
 	return absent
 }
 
-// calledBy meets the peer from whose address a connection came, if this node does not know that its agent runs.
-func (m *Members) calledBy(from netip.Addr) {
+// checkCaller meets the peer from whose address a connection came, if this node does not know that its agent runs.
+func (m *Members) checkCaller(from netip.Addr) {
 	m.mu.Lock()
-	callers := slices.DeleteFunc(slices.Clone(m.named[from]), func(name string) bool {
-		return m.members[name] || (m.strangers[name].kind != noStranger && !m.detector.IsWatched(name))
+	callers := slices.DeleteFunc(slices.Clone(m.peersByAddr[from]), func(name string) bool {
+		return m.members[name] || (m.incompatible[name].kind != notIncompatible && !m.detector.IsWatched(name))
 	})
 	m.mu.Unlock()
 	for _, name := range callers {
-		m.meetSoon(name)
+		m.schedulePeerCheck(name)
 	}
 }
 
-// watchStrangers greets the strangers again and again, and tries to make members of them.
-func (m *Members) watchStrangers() {
+// watchIncompatiblePeers greets the strangers again and again, and tries to make members of them.
+func (m *Members) watchIncompatiblePeers() {
 	for {
 		m.mu.Lock()
-		strangers := maps.Clone(m.strangers)
+		peers := maps.Clone(m.incompatible)
 		m.mu.Unlock()
-		for name, s := range strangers {
+		for name, s := range peers {
 			go func() {
-				if s.kind == counting {
-					m.locked(func() { m.detector.JoinByTurn(name) })
+				if s.kind == greetingPeer {
+					m.runLocked(func() { m.detector.JoinByTurn(name) })
 				}
-				m.meet(name, s.addr)
+				m.checkPeer(name, s.addr)
 			}()
 		}
 		select {
-		case <-time.After(max(greetEvery, time.Duration(len(strangers))*greetGap)):
+		case <-time.After(max(minGreetInterval, time.Duration(len(peers))*greetIntervalPerPeer)):
 		case <-m.stop:
 			return
 		}
 	}
 }
 
-// strangersOf returns the strangers of some kinds. The caller holds mu.
-func (m *Members) strangersOf(kinds ...strangerKind) (names []string) {
-	for name, s := range m.strangers {
+// incompatibleOf returns the strangers of some kinds. The caller holds mu.
+func (m *Members) incompatibleOf(kinds ...peerKind) (names []string) {
+	for name, s := range m.incompatible {
 		if slices.Contains(kinds, s.kind) {
 			names = append(names, name)
 		}
@@ -209,10 +209,10 @@ func (m *Members) strangersOf(kinds ...strangerKind) (names []string) {
 	return names
 }
 
-// speaksCleartext reports whether an address is that of a stranger which gossips in clear text.
-func (m *Members) speaksCleartext(addr netip.Addr) bool {
+// isCleartextPeer reports whether an address is that of a stranger which gossips in clear text.
+func (m *Members) isCleartextPeer(addr netip.Addr) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return slices.ContainsFunc(m.named[addr],
-		func(name string) bool { return m.strangers[name] == stranger{addr, cleartext} })
+	return slices.ContainsFunc(m.peersByAddr[addr],
+		func(name string) bool { return m.incompatible[name] == incompatiblePeer{addr, cleartextPeer} })
 }

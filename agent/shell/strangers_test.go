@@ -17,10 +17,10 @@ import (
 
 // Sleeps here are on virtual time: each is how long the agents are given.
 
-const four = "n1 n2 n3 n4"
+const allFourNodes = "n1 n2 n3 n4"
 
-// keepsCounting lets time pass, in which agents of the first release have to count all four nodes.
-func keepsCounting(t *testing.T, lists map[string]*memberlist.Memberlist, length time.Duration) {
+// expectAllAliveFor lets time pass, in which agents of the first release have to count all four nodes.
+func expectAllAliveFor(t *testing.T, lists map[string]*memberlist.Memberlist, length time.Duration) {
 	t.Helper()
 	for end := time.Now().Add(length); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 		for name, list := range lists {
@@ -29,7 +29,7 @@ func keepsCounting(t *testing.T, lists map[string]*memberlist.Memberlist, length
 				alive = append(alive, n.Name)
 			}
 			slices.Sort(alive)
-			if strings.Join(alive, " ") != four {
+			if strings.Join(alive, " ") != allFourNodes {
 				t.Fatalf("%s, of the first release, counts %v", name, alive)
 			}
 		}
@@ -46,7 +46,7 @@ func TestGossipInARollingUpdate(t *testing.T) {
 
 func rollOutAndBack(t *testing.T, cfg shell.MembersConfig) {
 	onNetwork(t, 4, func(w *network) {
-		t, names, shipped := w.t, strings.Fields(four), cfg.Keys != ""
+		t, names, shipped := w.t, strings.Fields(allFourNodes), cfg.Keys != ""
 		old := map[string]*memberlist.Memberlist{}
 		updated := map[string]*member{}
 		for _, name := range names {
@@ -56,24 +56,24 @@ func rollOutAndBack(t *testing.T, cfg shell.MembersConfig) {
 		for _, name := range names {
 			_ = old[name].Shutdown()
 			delete(old, name)
-			keepsCounting(t, old, 3*time.Second)
+			expectAllAliveFor(t, old, 3*time.Second)
 			updated[name] = w.start(name, cfg)
-			keepsCounting(t, old, 20*time.Second)
+			expectAllAliveFor(t, old, 20*time.Second)
 			if got, want := updated["n1"].last().FirstRelease, shipped && len(old) > 0; got != want {
 				t.Errorf("with %d agents of the first release n1 says FirstRelease: %t", len(old), got)
 			}
 			if shipped && name == "n2" {
-				put(t, cfg.Keys, "1", key(1))
+				writeKeyFile(t, cfg.Keys, "1", key(1))
 			}
 		}
 		for _, name := range names {
-			updated[name].alwaysCounted(four)
+			updated[name].expectAlwaysAlive(allFourNodes)
 			updated[name].Close()
-			keepsCounting(t, old, 3*time.Second)
+			expectAllAliveFor(t, old, 3*time.Second)
 			list := w.startFirstRelease(name, cfg.Key)
-			keepsCounting(t, old, 3*time.Second) // that long it tries its peers before it takes addresses
+			expectAllAliveFor(t, old, 3*time.Second) // that long it tries its peers before it takes addresses
 			old[name] = list
-			keepsCounting(t, old, 20*time.Second)
+			expectAllAliveFor(t, old, 20*time.Second)
 		}
 	})
 }
@@ -87,8 +87,8 @@ func TestGossipDoesNotBelieveClearText(t *testing.T) {
 		w.start("n2", cfg)
 		w.startFirstRelease("n3", nil)
 		time.Sleep(20 * time.Second)
-		n1.counts("n1 n2 n3")
-		n1.told = nil
+		n1.expectAlive("n1 n2 n3")
+		n1.joinedEvents = nil
 		for _, claims := range []string{"n2", "n4"} {
 			c := memberlist.DefaultLANConfig()
 			c.Name = claims
@@ -110,12 +110,12 @@ func TestGossipDoesNotBelieveClearText(t *testing.T) {
 		}
 		n1.SetPeers(w.peers)
 		time.Sleep(5 * time.Second)
-		n1.alwaysCounted("n1 n2 n3")
+		n1.expectAlwaysAlive("n1 n2 n3")
 	})
 }
 
 // Two halves with two keys, an agent without one and an agent in clear text count each other, and miss who dies.
-func TestGossipCountsStrangers(t *testing.T) {
+func TestGossipCountsIncompatiblePeers(t *testing.T) {
 	for name, n4cfg := range map[string]shell.MembersConfig{
 		"two keys": {Key: key(2)}, "no key yet": {Keys: t.TempDir()}, "clear text": {},
 	} {
@@ -133,17 +133,17 @@ func TestGossipCountsStrangers(t *testing.T) {
 				all[2] = w.start("n3", two)
 				time.Sleep(20 * time.Second)
 				for _, m := range all {
-					m.alwaysCounted(four)
+					m.expectAlwaysAlive(allFourNodes)
 				}
 				all[3].Close()
-				w.answersPings("n4", false)
+				w.setAnswersPings("n4", false)
 				time.Sleep(2 * time.Second)
-				all[0].counts("n1 n2 n3")
+				all[0].expectAlive("n1 n2 n3")
 				time.Sleep(20 * time.Second)
-				w.answersPings("n4", true)
+				w.setAnswersPings("n4", true)
 				w.start("n4", n4cfg)
 				time.Sleep(time.Second)
-				all[0].counts(four)
+				all[0].expectAlive(allFourNodes)
 			})
 		})
 	}
@@ -151,21 +151,21 @@ func TestGossipCountsStrangers(t *testing.T) {
 
 // An earlier agent with another key takes the others for dead and takes every address, so they take none: also while
 // it is replaced, as its node still has them. With the same key it is a member.
-func TestGossipYieldsToDeafAgents(t *testing.T) {
+func TestGossipYieldsToLegacyAgentsWithAnotherKey(t *testing.T) {
 	onNetwork(t, 4, func(w *network) {
 		cfg := shell.MembersConfig{Key: key(1)}
 		n3 := w.startFirstRelease("n3", key(1))
-		deaf := w.startFirstRelease("n4", key(2))
+		legacy := w.startFirstRelease("n4", key(2))
 		n1 := w.start("n1", cfg)
 		n2 := w.start("n2", shell.MembersConfig{Key: key(1), Keys: t.TempDir()})
 		time.Sleep(20 * time.Second)
-		_ = deaf.Shutdown()
+		_ = legacy.Shutdown()
 		time.Sleep(5 * time.Second)
-		n1.alwaysCounted("n4")
-		n2.alwaysCounted("n4")
+		n1.expectAlwaysAlive("n4")
+		n2.expectAlwaysAlive("n4")
 		n4 := w.start("n4", cfg)
 		time.Sleep(time.Second)
-		n1.counts(four)
+		n1.expectAlive(allFourNodes)
 		if !n1.last().EarlierRelease {
 			t.Error("n1 does not say that n3 is of an earlier release")
 		}
@@ -178,8 +178,8 @@ func TestGossipYieldsToDeafAgents(t *testing.T) {
 		n4.Close()
 		w.startFirstRelease("n4", key(2))
 		time.Sleep(2 * time.Second) // it takes addresses after 3 s
-		n1.counts("n4")
-		n2.counts("n4")
+		n1.expectAlive("n4")
+		n2.expectAlive("n4")
 	})
 }
 
@@ -195,7 +195,7 @@ func TestGossipDoesNotBlameKeysAfterAStall(t *testing.T) {
 				w.t.Error(line)
 			}
 		}, funcr.Options{})
-		for name := range strings.FieldsSeq(four) {
+		for name := range strings.FieldsSeq(allFourNodes) {
 			w.start(name, shell.MembersConfig{Key: key(1)})
 		}
 		// n1 stalls until an agent gives up on its gossip, which shows in a ping. Gossip may then be faster than the

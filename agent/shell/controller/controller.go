@@ -62,8 +62,8 @@ func (o *Options) defaults() {
 	}
 }
 
-// errLost ends a controller that led and does not any more: what it knows may be out of date, so it starts anew.
-var errLost = errors.New("another controller leads, or the Lease could not be renewed")
+// errLeadershipLost ends a controller that led and does not any more: what it knows may be out of date, so it starts anew.
+var errLeadershipLost = errors.New("another controller leads, or the Lease could not be renewed")
 
 // controller is the state machine with what is around it.
 type controller struct {
@@ -122,7 +122,7 @@ func Run(ctx context.Context, o Options) error {
 	}()
 	c.q.Run(work)
 	c.stop()
-	if err = context.Cause(work); !errors.Is(err, errLost) {
+	if err = context.Cause(work); !errors.Is(err, errLeadershipLost) {
 		c.cluster.Wait()
 		resign()
 		<-elected
@@ -139,7 +139,7 @@ func (c *controller) elect(election, work context.Context, stop context.CancelCa
 	begin := func() {
 		c.o.Log.Info("Allocating addresses of pools", "identity", c.o.Identity)
 		c.q.Post(func() { c.leading = true })
-		go c.giveGossipKeys(work)
+		go c.ensureGossipKeyLoop(work)
 		if err := c.cluster.WatchController(work, c.o.Groups); err != nil {
 			stop(err)
 		}
@@ -159,7 +159,7 @@ func (c *controller) elect(election, work context.Context, stop context.CancelCa
 		ReleaseOnCancel: true, Name: LeaseName,
 		Callbacks: leaderelection.LeaderCallbacks{
 			OnStartedLeading: func(context.Context) {
-				go c.endWithLease(le, work, stop)
+				go c.stopWhenLeaseIsLost(le, work, stop)
 				begin()
 			},
 			OnStoppedLeading: func() {},
@@ -182,9 +182,9 @@ func (c *controller) elect(election, work context.Context, stop context.CancelCa
 	le.Run(wait)
 }
 
-// endWithLease ends the work before another controller may begin. client-go says that the Lease is lost only after it
+// stopWhenLeaseIsLost ends the work before another controller may begin. client-go says that the Lease is lost only after it
 // has tried to give it back: that can take RenewDeadline once more.
-func (c *controller) endWithLease(le *leaderelection.LeaderElector, work context.Context,
+func (c *controller) stopWhenLeaseIsLost(le *leaderelection.LeaderElector, work context.Context,
 	stop context.CancelCauseFunc) {
 	t := time.NewTicker(c.o.RetryPeriod / 2)
 	defer t.Stop()
@@ -195,7 +195,7 @@ func (c *controller) endWithLease(le *leaderelection.LeaderElector, work context
 			return
 		}
 	}
-	stop(errLost)
+	stop(errLeadershipLost)
 }
 
 func (c *controller) handle(ev any) {
@@ -215,7 +215,7 @@ func (c *controller) stop() {
 }
 
 func (c *controller) Status() agent.Status {
-	s := agent.Status{Ready: c.leading && c.heard(), Idle: c.leading && c.pools.Idle() && c.owners.Idle(),
+	s := agent.Status{Ready: c.leading && c.hasSynced(), Idle: c.leading && c.pools.Idle() && c.owners.Idle(),
 		Connected: true, Pending: append(c.pools.Writing(), c.owners.Writing()...)}
 	if c.groups != nil {
 		s.Idle = s.Idle && c.groups.Idle()
@@ -224,7 +224,7 @@ func (c *controller) Status() agent.Status {
 	return s
 }
 
-func (c *controller) heard() bool {
+func (c *controller) hasSynced() bool {
 	return c.pools.Ready() && c.owners.Ready() && (c.groups == nil || c.groups.Ready())
 }
 
@@ -232,7 +232,7 @@ func (c *controller) heard() bool {
 func (c *controller) Leading() bool { return c.leading }
 
 // Ready implements shell.Subject: one that waits to lead is as ready as it can be.
-func (c *controller) Ready() bool { return !c.leading || c.heard() }
+func (c *controller) Ready() bool { return !c.leading || c.hasSynced() }
 
 func (c *controller) Unready() string {
 	if c.Ready() {

@@ -135,7 +135,7 @@ func egress(name string) string {
 	return fmt.Sprintf("{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: %s}, spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}}", name)
 }
 
-func (c *cluster) hasAddress(t *testing.T, name, ip string) {
+func (c *cluster) awaitAddress(t *testing.T, name, ip string) {
 	t.Helper()
 	eventually(t, name+" has "+ip, func() bool {
 		e := c.egress(t, name)
@@ -175,12 +175,12 @@ func TestAllocates(t *testing.T) {
 			func(a apiserver.Access) bool { return a.Verb == "get" && a.Resource == "egresses" })
 	})
 	c.ClearFaults(sim.ControllerName)
-	c.hasAddress(t, "a", "172.18.0.50")
+	c.awaitAddress(t, "a", "172.18.0.50")
 	eventually(t, "it has settled", settled) // else the next fault would double a backoff
 	c.AddFault(sim.ControllerName, effects.Fault{Effect: effects.APIStatus, Mode: effects.LostReply})
 	for i, name := range []string{"b", "c"} {
 		c.apply(t, egress(name))
-		c.hasAddress(t, name, fmt.Sprintf("172.18.0.5%d", i+1))
+		c.awaitAddress(t, name, fmt.Sprintf("172.18.0.5%d", i+1))
 	}
 	c.apply(t, egress("d"))
 	eventually(t, "the fourth of three is told that there is none", func() bool {
@@ -223,16 +223,16 @@ func TestHandsOver(t *testing.T) {
 	c.apply(t, pool)
 	first := c.start(t, "one", nil)
 	c.apply(t, egress("a"))
-	c.hasAddress(t, "a", "172.18.0.50")
+	c.awaitAddress(t, "a", "172.18.0.50")
 	second := c.start(t, "two", nil)
 	c.apply(t, egress("b"))
-	c.hasAddress(t, "b", "172.18.0.51")
+	c.awaitAddress(t, "b", "172.18.0.51")
 	if j := c.Journal("two"); len(j) > 0 {
 		t.Errorf("who does not lead writes: %v", j)
 	}
 	first.end(t)
 	c.apply(t, egress("c"))
-	c.hasAddress(t, "c", "172.18.0.52")
+	c.awaitAddress(t, "c", "172.18.0.52")
 	if j := c.Journal("two"); len(j) == 0 {
 		t.Error("the other one wrote nothing")
 	}
@@ -242,8 +242,8 @@ func TestHandsOver(t *testing.T) {
 	second.end(t)
 }
 
-// silentAt returns a client whose requests to some paths are not answered while a flag is set.
-func (c *cluster) silentAt(t *testing.T, name, path string, silent *atomic.Bool) kubernetes.Interface {
+// clientHangingAt returns a client whose requests to some paths are not answered while a flag is set.
+func (c *cluster) clientHangingAt(t *testing.T, name, path string, silent *atomic.Bool) kubernetes.Interface {
 	t.Helper()
 	rest := c.RESTConfig(name, c.url)
 	rest.Wrap(func(next http.RoundTripper) http.RoundTripper {

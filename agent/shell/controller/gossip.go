@@ -12,24 +12,24 @@ import (
 // GossipSecret is the name of the Secret with the keys of the agents' gossip.
 const GossipSecret = "towtank-gossip"
 
-// giveGossipKeys puts a first key into the Secret of the gossip whenever that is there and has none: a cluster is
+// ensureGossipKeyLoop puts a first key into the Secret of the gossip whenever that is there and has none: a cluster is
 // installed with one command, and has a key that nobody else has. The Secret may come later, or be made anew.
-func (c *controller) giveGossipKeys(ctx context.Context) {
-	said := ""
+func (c *controller) ensureGossipKeyLoop(ctx context.Context) {
+	lastError := ""
 	wait.UntilWithContext(ctx, func(ctx context.Context) {
-		err := c.giveGossipKey(ctx)
+		err := c.ensureGossipKey(ctx)
 		switch {
 		case err == nil || apierrors.IsNotFound(err):
-			said = ""
-		case ctx.Err() == nil && err.Error() != said:
-			said = err.Error()
+			lastError = ""
+		case ctx.Err() == nil && err.Error() != lastError:
+			lastError = err.Error()
 			c.o.Log.Error(err, "The Secret with the agents' gossip keys could not be read or written", "secret",
 				c.o.Namespace+"/"+GossipSecret)
 		}
 	}, c.o.GossipPeriod)
 }
 
-func (c *controller) giveGossipKey(ctx context.Context) error {
+func (c *controller) ensureGossipKey(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, c.o.GossipPeriod)
 	defer cancel()
 	secrets := c.o.Kube.CoreV1().Secrets(c.o.Namespace)

@@ -32,13 +32,13 @@ func TestGossipKey(t *testing.T) {
 	c.apply(t, emptySecret)
 	first := c.start(t, "one", nil)
 	eventually(t, "the Secret has a key", func() bool { return len(c.gossipKey(t)) == 32 })
-	had := c.gossipKey(t)
+	oldKey := c.gossipKey(t)
 	first.end(t)
 	c.apply(t, pool)
 	c.apply(t, egress("a"))
 	c.start(t, "two", nil)
-	c.hasAddress(t, "a", "172.18.0.50") // it leads
-	if !bytes.Equal(c.gossipKey(t), had) {
+	c.awaitAddress(t, "a", "172.18.0.50") // it leads
+	if !bytes.Equal(c.gossipKey(t), oldKey) {
 		t.Error("the second controller replaced the key")
 	}
 }
@@ -52,14 +52,14 @@ func TestGossipKeyComesLate(t *testing.T) {
 	var silent atomic.Bool
 	silent.Store(true)
 	c.start(t, "one", func(o *controller.Options) {
-		o.Kube = c.silentAt(t, "one", "/secrets/", &silent)
+		o.Kube = c.clientHangingAt(t, "one", "/secrets/", &silent)
 		o.GossipPeriod = 200 * time.Millisecond
 	})
-	c.hasAddress(t, "a", "172.18.0.50") // it leads
+	c.awaitAddress(t, "a", "172.18.0.50") // it leads
 	time.AfterFunc(500*time.Millisecond, func() { silent.Store(false) })
 	eventually(t, "the Secret has a key", func() bool { return len(c.gossipKey(t)) == 32 })
 
-	had := c.gossipKey(t)
+	oldKey := c.gossipKey(t)
 	c.Do(func(k *kube.Cluster) {
 		if err := k.Delete("Secret", "kube-system", controller.GossipSecret); err != nil {
 			t.Fatal(err)
@@ -67,7 +67,7 @@ func TestGossipKeyComesLate(t *testing.T) {
 	})
 	c.apply(t, emptySecret)
 	eventually(t, "the new Secret has a key", func() bool { return len(c.gossipKey(t)) == 32 })
-	if bytes.Equal(c.gossipKey(t), had) {
+	if bytes.Equal(c.gossipKey(t), oldKey) {
 		t.Error("the new Secret has the old key")
 	}
 }

@@ -46,7 +46,7 @@ func TestEndsBeforeLease(t *testing.T) {
 			return l.Spec
 		}
 		var silent atomic.Bool
-		first := run("one", unanswered{api, &silent})
+		first := run("one", hangingClient{api, &silent})
 		run("two", api)
 		silent.Store(true)
 		select {
@@ -69,31 +69,31 @@ func TestEndsBeforeLease(t *testing.T) {
 	})
 }
 
-// unanswered is a client whose requests for Leases get no answer while a flag is set.
-type unanswered struct {
+// hangingClient is a client whose requests for Leases get no answer while a flag is set.
+type hangingClient struct {
 	*fake.Clientset
 	silent *atomic.Bool
 }
 
-type unansweredGroup struct {
+type hangingGroup struct {
 	coordination.CoordinationV1Interface
 	silent *atomic.Bool
 }
 
-type unansweredLeases struct {
+type hangingLeases struct {
 	coordination.LeaseInterface
 	silent *atomic.Bool
 }
 
-func (u unanswered) CoordinationV1() coordination.CoordinationV1Interface {
-	return unansweredGroup{u.Clientset.CoordinationV1(), u.silent}
+func (u hangingClient) CoordinationV1() coordination.CoordinationV1Interface {
+	return hangingGroup{u.Clientset.CoordinationV1(), u.silent}
 }
 
-func (u unansweredGroup) Leases(namespace string) coordination.LeaseInterface {
-	return unansweredLeases{u.CoordinationV1Interface.Leases(namespace), u.silent}
+func (u hangingGroup) Leases(namespace string) coordination.LeaseInterface {
+	return hangingLeases{u.CoordinationV1Interface.Leases(namespace), u.silent}
 }
 
-func (u unansweredLeases) Update(ctx context.Context, l *coordinationv1.Lease, o metav1.UpdateOptions) (
+func (u hangingLeases) Update(ctx context.Context, l *coordinationv1.Lease, o metav1.UpdateOptions) (
 	*coordinationv1.Lease, error,
 ) {
 	if u.silent.Load() {

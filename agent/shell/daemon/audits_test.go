@@ -16,8 +16,8 @@ import (
 // auditEvery is longer than a benchmark, and no other timer of the agent has this length.
 const auditEvery = 77 * time.Hour
 
-// audits lets a benchmark fire the timer of the agent's periodic audit. Its methods for the agent run on the queue.
-type audits struct {
+// auditTrigger lets a benchmark fire the timer of the agent's periodic audit. Its methods for the agent run on the queue.
+type auditTrigger struct {
 	boundary.Clock
 	datapath.Host
 	queue   *shell.Queue
@@ -28,9 +28,9 @@ type audits struct {
 
 type wrapper = func(context.Context, *shell.Queue, agent.Seams, func(any)) (agent.Seams, func(any))
 
-// newAudits sets the options of a node's agent. It keeps another wrapper of the seams.
-func newAudits(node *realNode, other wrapper) *audits {
-	a := &audits{ended: make(chan time.Time, 1)}
+// newAuditTrigger sets the options of a node's agent. It keeps another wrapper of the seams.
+func newAuditTrigger(node *realNode, other wrapper) *auditTrigger {
+	a := &auditTrigger{ended: make(chan time.Time, 1)}
 	node.options.Settings.AuditEvery = auditEvery.String()
 	node.options.Wrap = func(ctx context.Context, q *shell.Queue, s agent.Seams, h func(any)) (agent.Seams, func(any)) {
 		a.queue = q
@@ -43,7 +43,7 @@ func newAudits(node *realNode, other wrapper) *audits {
 	return a
 }
 
-func (a *audits) AfterFunc(d time.Duration, class boundary.TimerClass, f func()) boundary.Timer {
+func (a *auditTrigger) AfterFunc(d time.Duration, class boundary.TimerClass, f func()) boundary.Timer {
 	if d == auditEvery {
 		a.timer = f
 	}
@@ -51,7 +51,7 @@ func (a *audits) AfterFunc(d time.Duration, class boundary.TimerClass, f func())
 }
 
 // Dump is the last read of an audit.
-func (a *audits) Dump(done func([]datapath.Object, error)) {
+func (a *auditTrigger) Dump(done func([]datapath.Object, error)) {
 	a.Host.Dump(func(objects []datapath.Object, err error) {
 		done(objects, err)
 		if a.running {
@@ -61,7 +61,7 @@ func (a *audits) Dump(done func([]datapath.Object, error)) {
 	})
 }
 
-func (a *audits) begin() {
+func (a *auditTrigger) begin() {
 	a.queue.Post(func() {
 		a.running = true
 		a.timer()
@@ -69,7 +69,7 @@ func (a *audits) begin() {
 }
 
 // end waits for the audit, and returns when it ended.
-func (a *audits) end(tb testing.TB) time.Time {
+func (a *auditTrigger) end(tb testing.TB) time.Time {
 	select {
 	case at := <-a.ended:
 		return at

@@ -39,17 +39,17 @@ import (
 	"towtank/sim/kube"
 )
 
-// bundles tells of every bundle that the agent's switch has committed.
-type bundles struct {
+// bundleRecorder tells of every bundle that the agent's switch has committed.
+type bundleRecorder struct {
 	datapath.Switch
-	done  chan []datapath.Op
-	mu    sync.Mutex
-	last  time.Time // when one was committed last
-	heard time.Time // when the agent heard of an EndpointSlice last
-	ops   int
+	done     chan []datapath.Op
+	mu       sync.Mutex
+	last     time.Time // when one was committed last
+	received time.Time // when the agent heard of an EndpointSlice last
+	ops      int
 }
 
-func (b *bundles) Apply(stage datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
+func (b *bundleRecorder) Apply(stage datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
 	b.Switch.Apply(stage, ops, func(r []datapath.OpResult) {
 		if stage == datapath.StageBundle {
 			b.mu.Lock()
@@ -65,13 +65,13 @@ func (b *bundles) Apply(stage datapath.Stage, ops []datapath.Op, done func([]dat
 	})
 }
 
-func (b *bundles) wrap(_ context.Context, _ *shell.Queue, s agent.Seams, handle func(any)) (agent.Seams, func(any)) {
+func (b *bundleRecorder) wrap(_ context.Context, _ *shell.Queue, s agent.Seams, handle func(any)) (agent.Seams, func(any)) {
 	b.Switch = s.Switch
 	s.Switch = b
 	return s, func(ev any) {
 		if o, ok := ev.(boundary.ObjectEvent); ok && o.Kind == boundary.KindEndpointSlice {
 			b.mu.Lock()
-			b.heard = time.Now()
+			b.received = time.Now()
 			b.mu.Unlock()
 		}
 		handle(ev)
@@ -109,11 +109,11 @@ func benchSlice(i, endpoints int) *discoveryv1.EndpointSlice {
 func BenchmarkServiceUpdate(b *testing.B) {
 	node := newNode(b, "bench")
 	createServices(b, node)
-	watched := &bundles{done: make(chan []datapath.Op, 1)}
-	audits := newAudits(node, watched.wrap)
+	watched := &bundleRecorder{done: make(chan []datapath.Op, 1)}
+	audits := newAuditTrigger(node, watched.wrap)
 	began := time.Now()
 	defer start(b, node.options)()
-	cold := watched.quiet(b).Sub(began)
+	cold := watched.awaitIdle(b).Sub(began)
 	bare, err := ovs.Connect(ovs.Config{
 		Bridge: node.options.Bridge, Database: node.options.Database, OpenFlow: node.options.OpenFlow, Control: node.options.Control, Post: func(f func()) { f() },
 	})
@@ -131,7 +131,7 @@ func BenchmarkServiceUpdate(b *testing.B) {
 		time.Sleep(1100 * time.Millisecond) // see below
 		done, _ := watched.change(b, admin, benchSlice(777, benchEndpoints+1-changes%2))
 		changes++
-		calm = append(calm, done.Sub(watched.heard))
+		calm = append(calm, done.Sub(watched.received))
 		// The golden ratio spreads the changes evenly over the phases of an audit.
 		_, phase := math.Modf(float64(len(heard)) * math.Phi)
 		for delay := time.Duration(phase * float64(length)); ; delay /= 2 {
@@ -142,8 +142,8 @@ func BenchmarkServiceUpdate(b *testing.B) {
 			began := time.Now()
 			done, ops := watched.change(b, admin, benchSlice(777, benchEndpoints+1-changes%2))
 			changes++
-			if audits.end(b).After(watched.heard) {
-				written, heard = append(written, done.Sub(began)), append(heard, done.Sub(watched.heard))
+			if audits.end(b).After(watched.received) {
+				written, heard = append(written, done.Sub(began)), append(heard, done.Sub(watched.received))
 				floor = append(floor, commit(b, bare, inverse(ops)), commit(b, bare, ops))
 				break
 			}
@@ -174,8 +174,8 @@ func BenchmarkServiceUpdate(b *testing.B) {
 	b.ReportMetric(at(written, 99)/at(floor, 99), "written/floor-p99")
 }
 
-// quiet waits until every Service is in OVS and nothing was committed for a while, and returns when that was.
-func (b *bundles) quiet(tb testing.TB) time.Time {
+// awaitIdle waits until every Service is in OVS and nothing was committed for a while, and returns when that was.
+func (b *bundleRecorder) awaitIdle(tb testing.TB) time.Time {
 	var last time.Time
 	gomega.NewWithT(tb).Eventually(func() bool {
 		b.mu.Lock()
@@ -187,7 +187,7 @@ func (b *bundles) quiet(tb testing.TB) time.Time {
 }
 
 // change writes an EndpointSlice, and returns when OVS had committed the bundle for it.
-func (b *bundles) change(tb testing.TB, admin kubernetes.Interface, s *discoveryv1.EndpointSlice) (time.Time, []datapath.Op) {
+func (b *bundleRecorder) change(tb testing.TB, admin kubernetes.Interface, s *discoveryv1.EndpointSlice) (time.Time, []datapath.Op) {
 	select {
 	case <-b.done: // of before
 	default:
@@ -374,8 +374,8 @@ func coldStart(b *testing.B, program string, args func(node *realNode, kubeconfi
 		readServices(b, node)
 		kubeconfig := node.serveAPI(b)
 		c := exec.Command(path, args(node, kubeconfig)...)
-		var said bytes.Buffer
-		c.Stderr = &said
+		var stderr bytes.Buffer
+		c.Stderr = &stderr
 		goruntime.GC() // of making the objects: else it takes a processor from the program
 		b.StartTimer()
 		began := time.Now()
@@ -385,11 +385,11 @@ func coldStart(b *testing.B, program string, args func(node *realNode, kubeconfi
 			}
 		})
 		// Sleep and ask the node again, as kube-proxy tells nobody when it is done; for 3 minutes at the most.
-		for end := began.Add(3 * time.Minute); !ready(node); time.Sleep(pause(began)) {
+		for end := began.Add(3 * time.Minute); !ready(node); time.Sleep(pollInterval(began)) {
 			if time.Now().After(end) || c.Process.Signal(syscall.Signal(0)) != nil {
 				_ = c.Process.Kill()
 				_ = c.Wait()
-				b.Fatalf("%s is not ready after %s\n%s", path, time.Since(began), said.String())
+				b.Fatalf("%s is not ready after %s\n%s", path, time.Since(began), stderr.String())
 			}
 		}
 		took = append(took, time.Since(began))
@@ -448,9 +448,11 @@ func sameBundle(tb testing.TB, of, to *realNode) time.Duration {
 	return commit(tb, sw, ops)
 }
 
-// pause is how long to wait before a program is asked again whether it is ready. Asking costs time, too: so the result
+// pollInterval is how long to wait before a program is asked again whether it is ready. Asking costs time, too: so the result
 // is exact to 2 %, or 10 ms.
-func pause(began time.Time) time.Duration { return max(10*time.Millisecond, time.Since(began)/50) }
+func pollInterval(began time.Time) time.Duration {
+	return max(10*time.Millisecond, time.Since(began)/50)
+}
 
 // serveAPI has the API server listen in the namespace too, and returns a kubeconfig for it.
 func (node *realNode) serveAPI(tb testing.TB) string {

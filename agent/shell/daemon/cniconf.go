@@ -14,16 +14,16 @@ import (
 	"towtank/agent/shell"
 )
 
-// lookEvery is how often it is looked whether the container runtime takes our network configuration.
-const lookEvery = 30 * time.Second
+// cniConfigCheckInterval is how often it is looked whether the container runtime takes our network configuration.
+const cniConfigCheckInterval = 30 * time.Second
 
-// tellOfRuntime says, as long as it is so, that the container runtime takes another network configuration than ours, or
+// reportCNIConfigProblems says, as long as it is so, that the container runtime takes another network configuration than ours, or
 // finds none.
-func tellOfRuntime(ctx context.Context, o Options, lacks *shell.Lacks) {
-	t := time.NewTicker(lookEvery)
+func reportCNIConfigProblems(ctx context.Context, o Options, lacks *shell.Lacks) {
+	t := time.NewTicker(cniConfigCheckInterval)
 	defer t.Stop()
 	for found := false; ; {
-		if file := otherPlugin(o.CNIConfDir); file != "" {
+		if file := otherPluginConfig(o.CNIConfDir); file != "" {
 			lacks.Say("OtherCNIPlugin", "Pods of this node are wired by another plugin: the container runtime takes "+
 				"the first file of its directory, and that is "+file)
 		}
@@ -41,7 +41,7 @@ func tellOfRuntime(ctx context.Context, o Options, lacks *shell.Lacks) {
 			continue
 		}
 		var message string
-		found, message = configFound(node)
+		found, message = runtimeFoundConfig(node)
 		if message != "" {
 			lacks.Say("CNIConfigNotFound", "The container runtime does not find the network configuration of Towtank: "+
 				"it looks into another directory. Write that into the DaemonSet towtank-agent, as the hostPath of the "+
@@ -50,9 +50,9 @@ func tellOfRuntime(ctx context.Context, o Options, lacks *shell.Lacks) {
 	}
 }
 
-// configFound reads from a Node whether the container runtime has found a network configuration; if not, the message
+// runtimeFoundConfig reads from a Node whether the container runtime has found a network configuration; if not, the message
 // says it. With neither the node is not ready for another reason.
-func configFound(node *corev1.Node) (found bool, message string) {
+func runtimeFoundConfig(node *corev1.Node) (found bool, message string) {
 	for _, c := range node.Status.Conditions {
 		if c.Type != corev1.NodeReady {
 			continue
@@ -67,8 +67,8 @@ func configFound(node *corev1.Node) (found bool, message string) {
 	return false, ""
 }
 
-// otherPlugin returns the network configuration that the container runtime takes, "" if our plugin is in it.
-func otherPlugin(dir string) string {
+// otherPluginConfig returns the network configuration that the container runtime takes, "" if our plugin is in it.
+func otherPluginConfig(dir string) string {
 	files, err := libcni.ConfFiles(dir, []string{".conf", ".conflist", ".json"}) // sorted by name
 	if err != nil || len(files) == 0 {
 		return ""

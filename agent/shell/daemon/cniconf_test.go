@@ -38,7 +38,7 @@ func TestRuntimeFindsNoConfiguration(t *testing.T) {
 			kube := fake.NewClientset(ready(corev1.ConditionFalse, message))
 			recorder := record.NewFakeRecorder(100)
 			o := Options{Node: "n1", CNIConfDir: t.TempDir(), Kube: kube}
-			go tellOfRuntime(ctx, o, shell.NewLacks(recorder, "n1"))
+			go reportCNIConfigProblems(ctx, o, shell.NewLacks(recorder, "n1"))
 			// Sleep until it is looked at again; by synctest's clock that takes no time.
 			time.Sleep(59 * time.Second)
 			if n := len(recorder.Events); n != 0 {
@@ -80,7 +80,7 @@ func TestOtherPluginComesFirst(t *testing.T) {
 	}
 	is := func(want string) {
 		t.Helper()
-		if got := otherPlugin(dir); got != want {
+		if got := otherPluginConfig(dir); got != want {
 			t.Errorf("found %q, want %q", got, want)
 		}
 	}

@@ -19,14 +19,14 @@ func tuneConntrack(o Options) {
 		return
 	}
 	const files = sysctlFiles("/proc/sys/net/netfilter")
-	err := inNamespace(o.Netns, func() error { return conntrack.Tune(files, processors("/sys/devices/system/cpu")) })
+	err := inNamespace(o.Netns, func() error { return conntrack.Tune(files, countCPUs("/sys/devices/system/cpu")) })
 	if err != nil {
 		o.Log.Info("Some conntrack sysctls keep their values; set them on the machine if you need them", "err", err)
 	}
 }
 
-// processors counts those of the node in a directory of sysfs. The agent's container may be confined to fewer.
-func processors(dir string) int {
+// countCPUs counts those of the node in a directory of sysfs. The agent's container may be confined to fewer.
+func countCPUs(dir string) int {
 	all, _ := filepath.Glob(filepath.Join(dir, "cpu[0-9]*", "topology")) // only those that are online have it
 	return max(len(all), runtime.NumCPU())
 }

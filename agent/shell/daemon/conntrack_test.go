@@ -53,5 +53,5 @@ func TestProcessorsOfTheNode(t *testing.T) {
 		g.Expect(os.MkdirAll(filepath.Join(dir, fmt.Sprint("cpu", i), "topology"), 0o700)).To(gomega.Succeed())
 	}
 	g.Expect(os.Mkdir(filepath.Join(dir, fmt.Sprint("cpu", online)), 0o700)).To(gomega.Succeed())
-	g.Expect(processors(dir)).To(gomega.Equal(online))
+	g.Expect(countCPUs(dir)).To(gomega.Equal(online))
 }

@@ -80,14 +80,14 @@ func startAmong(b *testing.B, nodes int) (cost startCost) {
 			}
 		}
 	})
-	c := newCrowd(b, others)
+	c := newFakeMembers(b, others)
 	defer c.close()
 	own := c.listen(netip.MustParseAddr("172.18.0.11"))
 	var counted atomic.Bool
 	node.options.Wrap = func(ctx context.Context, q *shell.Queue, s agent.Seams,
 		handle func(any)) (agent.Seams, func(any)) {
 		m, err := shell.NewMembers(q, shell.MembersConfig{
-			Node: "n1", Bind: own.addr, Key: crowdKey, Transport: own, Ping: func(netip.Addr) bool { return true },
+			Node: "n1", Bind: own.addr, Key: benchGossipKey, Transport: own, Ping: func(netip.Addr) bool { return true },
 		}, func(ev any) {
 			e := ev.(boundary.MembersEvent)
 			counted.Store(e.Joined && len(e.Alive) == nodes)
@@ -98,7 +98,7 @@ func startAmong(b *testing.B, nodes int) (cost startCost) {
 			return s, handle
 		}
 		context.AfterFunc(ctx, m.Close)
-		s.Members, s.Switch = m, resolved{s.Switch}
+		s.Members, s.Switch = m, noResolveSwitch{s.Switch}
 		return s, handle
 	}
 	goruntime.GC()
@@ -141,32 +141,32 @@ func processorTime(b *testing.B) time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// resolved is a switch that need not ask for the neighbours of tunnels, as with the kernel's datapath.
-type resolved struct{ datapath.Switch }
+// noResolveSwitch is a switch that need not ask for the neighbours of tunnels, as with the kernel's datapath.
+type noResolveSwitch struct{ datapath.Switch }
 
-func (resolved) ResolveTunnel(_ []netip.Addr, done func(error)) { done(nil) }
+func (noResolveSwitch) ResolveTunnel(_ []netip.Addr, done func(error)) { done(nil) }
 
-var crowdKey = bytes.Repeat([]byte{1}, 32)
+var benchGossipKey = bytes.Repeat([]byte{1}, 32)
 
-// crowd is the other members. Each is a memberlist that knows only itself and answers probes. One of them knows all,
+// fakeMembers is the other members. Each is a memberlist that knows only itself and answers probes. One of them knows all,
 // and takes the connections to any.
-type crowd struct {
+type fakeMembers struct {
 	at    sync.Map // "host:port" to *port
 	first *port
 	lists []*memberlist.Memberlist
 }
 
-func newCrowd(b *testing.B, members map[string]netip.Addr) *crowd {
-	c := &crowd{}
+func newFakeMembers(b *testing.B, members map[string]netip.Addr) *fakeMembers {
+	c := &fakeMembers{}
 	first := ""
 	for name, addr := range members {
 		p := c.listen(addr)
 		cfg := memberlist.DefaultLANConfig()
 		cfg.Name = name
 		cfg.Transport = p
-		cfg.SecretKey = crowdKey
+		cfg.SecretKey = benchGossipKey
 		cfg.LogOutput = io.Discard
-		cfg.Delegate = current{}
+		cfg.Delegate = levelDelegate{}
 		cfg.ProbeInterval = 0
 		cfg.GossipInterval = 0
 		cfg.PushPullInterval = 0
@@ -176,7 +176,7 @@ func newCrowd(b *testing.B, members map[string]netip.Addr) *crowd {
 			p.in = make(chan *memberlist.Packet, len(members))
 			cfg.HandoffQueueDepth = len(members)
 		} else {
-			cfg.Alive = only(name)
+			cfg.Alive = singleNodeFilter(name)
 		}
 		list, err := memberlist.Create(cfg)
 		if err != nil {
@@ -190,41 +190,41 @@ func newCrowd(b *testing.B, members map[string]netip.Addr) *crowd {
 	return c
 }
 
-func (c *crowd) close() {
+func (c *fakeMembers) close() {
 	for _, list := range c.lists {
 		_ = list.Shutdown()
 	}
 }
 
-// only admits one member.
-type only string
+// singleNodeFilter admits one member.
+type singleNodeFilter string
 
-func (name only) NotifyAlive(n *memberlist.Node) error {
+func (name singleNodeFilter) NotifyAlive(n *memberlist.Node) error {
 	if n.Name != string(name) {
 		return errors.New("another member")
 	}
 	return nil
 }
 
-// current is what an agent of this release says of itself.
-type current struct{}
+// levelDelegate is what an agent of this release says of itself.
+type levelDelegate struct{}
 
-func (current) NodeMeta(int) []byte             { return []byte("2") }
-func (current) NotifyMsg([]byte)                {}
-func (current) GetBroadcasts(int, int) [][]byte { return nil }
-func (current) LocalState(bool) []byte          { return nil }
-func (current) MergeRemoteState([]byte, bool)   {}
+func (levelDelegate) NodeMeta(int) []byte             { return []byte("2") }
+func (levelDelegate) NotifyMsg([]byte)                {}
+func (levelDelegate) GetBroadcasts(int, int) [][]byte { return nil }
+func (levelDelegate) LocalState(bool) []byte          { return nil }
+func (levelDelegate) MergeRemoteState([]byte, bool)   {}
 
 // port is the memberlist.Transport of one member, which counts what that sends.
 type port struct {
-	c                                *crowd
+	c                                *fakeMembers
 	addr                             netip.AddrPort
 	in                               chan *memberlist.Packet
 	streams                          chan net.Conn
 	packets, sent, dialled, streamed atomic.Int64
 }
 
-func (c *crowd) listen(addr netip.Addr) *port {
+func (c *fakeMembers) listen(addr netip.Addr) *port {
 	p := &port{c: c, addr: netip.AddrPortFrom(addr, shell.DefaultGossipPort), in: make(chan *memberlist.Packet, 16),
 		streams: make(chan net.Conn, 16)}
 	c.at.Store(p.addr.String(), p)
@@ -252,26 +252,26 @@ func (p *port) DialTimeout(string, time.Duration) (net.Conn, error) {
 	p.dialled.Add(1)
 	here, there := net.Pipe()
 	p.c.first.streams <- there
-	return metered{here, &p.streamed}, nil
+	return meteredConn{here, &p.streamed}, nil
 }
 
 func (p *port) PacketCh() <-chan *memberlist.Packet { return p.in }
 func (p *port) StreamCh() <-chan net.Conn           { return p.streams }
 func (p *port) Shutdown() error                     { return nil }
 
-// metered counts the bytes of both directions.
-type metered struct {
+// meteredConn counts the bytes of both directions.
+type meteredConn struct {
 	net.Conn
 	bytes *atomic.Int64
 }
 
-func (c metered) Read(b []byte) (int, error) {
+func (c meteredConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	c.bytes.Add(int64(n))
 	return n, err
 }
 
-func (c metered) Write(b []byte) (int, error) {
+func (c meteredConn) Write(b []byte) (int, error) {
 	n, err := c.Conn.Write(b)
 	c.bytes.Add(int64(n))
 	return n, err

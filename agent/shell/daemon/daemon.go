@@ -78,45 +78,45 @@ type Options struct {
 	Ready func()
 }
 
-// retryEvery is how often the start tries again to get what is not there yet.
-const retryEvery = time.Second
+// retryInterval is how often the start tries again to get what is not there yet.
+const retryInterval = time.Second
 
 // Run runs the agent until ctx ends; what is on the node stays as it is, but for what others take over if it leaves. It
 // returns nil if ctx ended it. After any other error, such as a change of the node's address, call it again.
 func Run(ctx context.Context, o Options) error {
 	lacks := shell.NewLacks(o.Recorder, o.Node)
 	if o.CNIConfDir != "" {
-		go tellOfRuntime(ctx, o, lacks)
+		go reportCNIConfigProblems(ctx, o, lacks)
 	}
-	if err := awaitKernel(ctx, o, lacks, kernelLacks); err != nil {
-		return ifRunning(ctx, err)
+	if err := awaitKernel(ctx, o, lacks, checkKernel); err != nil {
+		return unlessCancelled(ctx, err)
 	}
 	cfg, nodeVersion, err := nodeConfig(ctx, o, lacks)
 	if err != nil {
-		return ifRunning(ctx, err)
+		return unlessCancelled(ctx, err)
 	}
-	told := ctx
-	ctx, cancel := context.WithCancelCause(context.WithoutCancel(told))
+	parent := ctx
+	ctx, cancel := context.WithCancelCause(context.WithoutCancel(parent))
 	defer cancel(nil)
 
-	n := &node{o: o, q: shell.NewQueue(), mostLearned: pipeline.MostLearned, lacks: lacks, stop: cancel,
-		runs: make(chan struct{}), nodeVersion: nodeVersion}
+	n := &node{o: o, q: shell.NewQueue(), maxLearnedFlows: pipeline.MostLearned, lacks: lacks, stop: cancel,
+		running: make(chan struct{}), nodeVersion: nodeVersion}
 	loop := func() *agent.Loop { return n.loop }
 	n.connections = shell.NewConnections(n.q, loop)
 	n.connections.Drops = shell.NewDrops(n.q, loop)
 	n.connections.Inbox.Encryption = cfg.Encryption
 	defer n.close()
-	defer context.AfterFunc(told, func() {
+	defer context.AfterFunc(parent, func() {
 		n.leave()
 		cancel(context.Canceled)
 	})()
 	n.q.Post(func() { n.loop.Start() })
 	if err := n.open(ctx, cfg.Uplink); err != nil {
-		return ifRunning(ctx, err)
+		return unlessCancelled(ctx, err)
 	}
 	tuneConntrack(o)
 	cfg.UsePorts(n.sw.Ports())
-	if err := n.join(cfg); err != nil {
+	if err := n.startMembership(cfg); err != nil {
 		return err
 	}
 	go n.witnesses.watchRouters(ctx)
@@ -141,7 +141,7 @@ func Run(ctx context.Context, o Options) error {
 	if o.Ready != nil {
 		n.q.Post(o.Ready)
 	}
-	close(n.runs)
+	close(n.running)
 	n.q.Run(ctx)
 	n.loop.Stop()
 	if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {
@@ -152,29 +152,29 @@ func Run(ctx context.Context, o Options) error {
 
 // node is the loop with what is around it.
 type node struct {
-	o    Options
-	q    *shell.Queue
-	loop *agent.Loop
-	hear func(ev any)    // the loop's Handle, or what is between
-	stop func(err error) // ends the process
+	o        Options
+	q        *shell.Queue
+	loop     *agent.Loop
+	dispatch func(ev any)    // the loop's Handle, or what is between
+	stop     func(err error) // ends the process
 	// connections is nil during an uninstall. outlet is sw for other goroutines, and nil until that is connected.
-	connections *shell.Connections
-	outlet      atomic.Pointer[ovs.Switch]
-	lacks       *shell.Lacks
-	sw          *ovs.Switch
+	connections  *shell.Connections
+	sharedSwitch atomic.Pointer[ovs.Switch]
+	lacks        *shell.Lacks
+	sw           *ovs.Switch
 
-	mostLearned int // see ovs.Config
-	kernel      *linux.Host
-	localRoutes []netip.Prefix          // as the loop was told last
-	wireGuard   datapath.WireGuardEvent // the same
-	members     boundary.Members
-	witnesses   *witnesses
-	cluster     *shell.Cluster
-	clock       *shell.Clock
-	journal     *shell.Journal
-	runs        chan struct{} // closed when the queue runs
-	nodeVersion uint64        // of the Node from which the configuration comes
-	restarts    bool          // the agent stops only to start again, so it keeps its addresses
+	maxLearnedFlows int // see ovs.Config
+	kernel          *linux.Host
+	localRoutes     []netip.Prefix          // as the loop was told last
+	wireGuard       datapath.WireGuardEvent // the same
+	members         boundary.Members
+	witnesses       *witnesses
+	cluster         *shell.Cluster
+	clock           *shell.Clock
+	journal         *shell.Journal
+	running         chan struct{} // closed when the queue runs
+	nodeVersion     uint64        // of the Node from which the configuration comes
+	restarting      bool          // the agent stops only to start again, so it keeps its addresses
 	// closers are called in the opposite order.
 	closers []func()
 }
@@ -185,14 +185,14 @@ func (n *node) close() {
 	}
 }
 
-// leaveTime is how long an agent that leaves has to give up what others take over.
-const leaveTime = 2 * time.Second
+// leaveTimeout is how long an agent that leaves has to give up what others take over.
+const leaveTimeout = 2 * time.Second
 
 // leave tells the others that this node goes, if the settings say so, and waits until it has given up what they take
 // over: two nodes with one Egress IP would both answer for it.
 func (n *node) leave() {
 	select {
-	case <-n.runs:
+	case <-n.running:
 	default:
 		return // it has not begun
 	}
@@ -200,9 +200,9 @@ func (n *node) leave() {
 		return
 	}
 	n.members.Leave()
-	ctx, cancel := context.WithTimeout(context.Background(), leaveTime)
+	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
-	n.q.Do(ctx, func() { n.hear(n.loop.Leaving()) })
+	n.q.Do(ctx, func() { n.dispatch(n.loop.Leaving()) })
 	// Sleep and ask again: the node says only by its events that an address is gone, and the loop alone hears those.
 	for left := false; ctx.Err() == nil && !left; time.Sleep(5 * time.Millisecond) {
 		n.q.Do(ctx, func() { left = n.loop.Left() })
@@ -210,10 +210,10 @@ func (n *node) leave() {
 }
 
 // handle hands an event to the loop. It runs on the queue, which is run when the loop is there.
-func (n *node) handle(ev any) { n.hear(ev) }
+func (n *node) handle(ev any) { n.dispatch(ev) }
 
-// synced tells the loop that what there was of kinds of facts at the start has been told.
-func (n *node) synced(facts ...string) {
+// postSynced tells the loop that what there was of kinds of facts at the start has been told.
+func (n *node) postSynced(facts ...string) {
 	n.q.Post(func() {
 		for _, f := range facts {
 			n.handle(boundary.SyncedEvent{Kind: f})
@@ -226,13 +226,13 @@ func (n *node) open(ctx context.Context, uplink string) (err error) {
 	if err := n.openSwitch(ctx, uplink); err != nil {
 		return err
 	}
-	err = awaitKernel(ctx, n.o, n.lacks, func() error { return datapathLacks(n.o.Settings, n.sw.Features()) })
+	err = awaitKernel(ctx, n.o, n.lacks, func() error { return checkDatapath(n.o.Settings, n.sw.Features()) })
 	if err != nil {
 		return err
 	}
 	// The kernel's lists may have gaps for as long as links come and go, as when many Pods start.
 	for {
-		if err := n.openKernel(); !errors.Is(err, netlink.ErrDumpInterrupted) || !wait(ctx) {
+		if err := n.openKernel(); !errors.Is(err, netlink.ErrDumpInterrupted) || !waitToRetry(ctx) {
 			return err
 		}
 	}
@@ -243,7 +243,7 @@ func (n *node) openSwitch(ctx context.Context, uplink string) (err error) {
 		return err
 	}
 	n.closers = append(n.closers, n.sw.Close)
-	n.synced(tables.FactPorts)
+	n.postSynced(tables.FactPorts)
 	return nil
 }
 
@@ -265,20 +265,20 @@ func (n *node) openKernel() (err error) {
 		return err
 	}
 	n.closers = append(n.closers, n.kernel.Close)
-	n.synced(tables.FactLinks, tables.FactAddresses)
+	n.postSynced(tables.FactLinks, tables.FactAddresses)
 	return nil
 }
 
-// join joins the other nodes.
-func (n *node) join(cfg *config.Config) (err error) {
+// startMembership joins the other nodes.
+func (n *node) startMembership(cfg *config.Config) (err error) {
 	cfg.GossipPort = n.o.GossipPort
 	n.witnesses = newWitnesses(n.o, cfg)
 	var closeMembers func()
-	if n.members, closeMembers, err = n.membership(cfg); err != nil {
+	if n.members, closeMembers, err = n.newMembers(cfg); err != nil {
 		return err
 	}
 	n.closers = append(n.closers, closeMembers, func() {
-		if n.o.Settings.LeaveOnStop && !n.restarts {
+		if n.o.Settings.LeaveOnStop && !n.restarting {
 			n.members.Leave()
 		}
 	})
@@ -291,10 +291,10 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 	n.cluster.Lacks = n.lacks
 	n.journal = shell.NewJournal(func(unit string) []string { return n.loop.About(unit) })
 	seams := agent.Seams{
-		Switch: kernelFlushes{n.sw, n.kernel}, Host: n.kernel, Cluster: n.cluster,
+		Switch: hostFlushSwitch{n.sw, n.kernel}, Host: n.kernel, Cluster: n.cluster,
 		IPAM: shell.NewIPAM(n.q, n.o.AddressDir, cfg.PodCIDRs), Members: n.members, Clock: n.clock,
 		Post: n.q.Post, Log: n.o.Log, AntreaProtections: n.antreaProtections(ctx, cfg),
-		PacketOut: n.packetOut, Random: unguessable,
+		PacketOut: n.packetOut, Random: secureRandom,
 	}
 	if gossip, ok := n.members.(*shell.Members); ok {
 		seams.SetReadiness = gossip.SetReadiness
@@ -306,18 +306,18 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 	if cfg.HasPolicies() {
 		seams.WatchPeers = n.cluster.WatchPolicies(ctx, n.o.Dynamic)
 	}
-	n.hear = func(ev any) { n.loop.Handle(ev) }
+	n.dispatch = func(ev any) { n.loop.Handle(ev) }
 	if n.o.Wrap != nil {
-		seams, n.hear = n.o.Wrap(ctx, n.q, seams, n.hear)
+		seams, n.dispatch = n.o.Wrap(ctx, n.q, seams, n.dispatch)
 	}
 	seams.Switch, seams.Host = n.journal.Switch(seams.Switch), n.journal.Host(seams.Host)
 	seams.Cluster, seams.IPAM = n.journal.Cluster(seams.Cluster), n.journal.IPAM(seams.IPAM)
-	var calls uncalled
+	var calls cniWatchdog
 	if n.o.CNIConfDir != "" {
 		go calls.report(ctx, n.lacks)
 	}
-	loop := n.whileCurrent(cfg, n.hear)
-	n.hear = func(ev any) {
+	loop := n.restartOnChange(cfg, n.dispatch)
+	n.dispatch = func(ev any) {
 		calls.observe(ev)
 		n.witnesses.observe(ev)
 		loop(ev)
@@ -336,7 +336,7 @@ func (n *node) serve(ctx context.Context) (closeServers func() error, err error)
 		Refused: n.connections.Inbox.Refused, Drops: n.connections.Drops, Connections: n.connections,
 		Snapshot: http.HandlerFunc(n.serveSnapshot), NATUsage: &shell.NATUsage{Read: n.kernel.NATUsage},
 	}
-	if sw := n.outlet.Load(); sw != nil && n.o.Settings.HardwareOffload {
+	if sw := n.sharedSwitch.Load(); sw != nil && n.o.Settings.HardwareOffload {
 		inspector.Offloaded = sw.Offloaded
 	}
 	// Questions first: whoever sees that calls are taken may ask.
@@ -360,16 +360,16 @@ func (n *node) serve(ctx context.Context) (closeServers func() error, err error)
 	return func() error { return errors.Join(requests.Close(), closeInspector()) }, nil
 }
 
-// ifRunning returns nil if the context ended: then an error is only how that shows.
-func ifRunning(ctx context.Context, err error) error {
+// unlessCancelled returns nil if the context ended: then an error is only how that shows.
+func unlessCancelled(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil
 	}
 	return err
 }
 
-// wait waits before the next try; it returns false if ctx ends first.
-func wait(ctx context.Context) bool { return sleep(ctx, retryEvery) }
+// waitToRetry waits before the next try; it returns false if ctx ends first.
+func waitToRetry(ctx context.Context) bool { return sleep(ctx, retryInterval) }
 
 // sleep returns false if ctx ends before the time has passed.
 func sleep(ctx context.Context, length time.Duration) bool {
@@ -384,11 +384,11 @@ func sleep(ctx context.Context, length time.Duration) bool {
 // connect connects to Open vSwitch, as soon as it is there.
 func (n *node) connect(ctx context.Context, uplink string) (*ovs.Switch, error) {
 	o := &n.o
-	said := ""
+	lastError := ""
 	for {
 		sw, err := ovs.ConnectContext(ctx, ovs.Config{
 			Bridge: o.Bridge, Database: o.Database, OpenFlow: o.OpenFlow, Control: o.Control, Post: n.q.Post,
-			Offload: o.Settings.HardwareOffload, ChecksWindows: checksWindows(),
+			Offload: o.Settings.HardwareOffload, ChecksWindows: kernelChecksTCPWindows(),
 			Port:       func(e datapath.PortEvent) { n.handle(e) },
 			Disconnect: func(e datapath.DisconnectEvent) { n.handle(e) },
 			PacketIn:   n.packetIn,
@@ -396,38 +396,38 @@ func (n *node) connect(ctx context.Context, uplink string) (*ovs.Switch, error) 
 				o.Log.Error(err, "Entries of conntrack are not understood: connections of UDP and SCTP among them "+
 					"are not flushed")
 			},
-			LearnedTables: []uint8{pipeline.TableAffinity}, MostLearned: n.mostLearned,
+			LearnedTables: []uint8{pipeline.TableAffinity}, MostLearned: n.maxLearnedFlows,
 			// The device of the node's address is the local port of the bridge that tunnels leave by, of the same name.
-			Neighbour: (&neighbours{ns: o.Netns, uplink: uplink}).find, NeighbourBridge: uplink,
+			Neighbour: (&neighbourResolver{ns: o.Netns, uplink: uplink}).find, NeighbourBridge: uplink,
 		})
 		if err == nil {
-			n.outlet.Store(sw)
+			n.sharedSwitch.Store(sw)
 			return sw, nil
 		}
-		if err.Error() != said { // once, and not with every try
+		if err.Error() != lastError { // once, and not with every try
 			o.Log.Error(err, "Waiting for Open vSwitch", "bridge", o.Bridge)
-			said = err.Error()
+			lastError = err.Error()
 		}
 		n.lacks.Say("OpenVSwitchMissing", "Open vSwitch does not answer, or has no bridge "+o.Bridge+": "+err.Error())
-		if !wait(ctx) {
+		if !waitToRetry(ctx) {
 			return nil, err
 		}
 	}
 }
 
-func unguessable() uint32 {
+func secureRandom() uint32 {
 	var b [4]byte
 	_, _ = rand.Read(b[:]) // it never fails
 	return binary.BigEndian.Uint32(b[:])
 }
 
-// membership joins the others; end stops the gossip without telling them.
-func (n *node) membership(cfg *config.Config) (m boundary.Members, end func(), err error) {
+// newMembers joins the others; end stops the gossip without telling them.
+func (n *node) newMembers(cfg *config.Config) (m boundary.Members, end func(), err error) {
 	o := n.o
 	q := n.q
 	handle := n.handle
 	if o.GossipPort == 0 {
-		return alone(func() {
+		return singleNodeMembers(func() {
 			q.Post(func() {
 				handle(boundary.MembersEvent{Alive: []string{o.Node},
 					Joined: true})
@@ -444,7 +444,7 @@ func (n *node) membership(cfg *config.Config) (m boundary.Members, end func(), e
 	}
 	list, err := shell.NewMembers(q, shell.MembersConfig{
 		Node: o.Node, Bind: netip.AddrPortFrom(addr, o.GossipPort), Key: o.GossipKey, Keys: o.GossipKeys,
-		Timeout: timeout, Rejoin: rejoin, Readiness: boundary.Recovering, Witness: n.witnesses.ask,
+		Timeout: timeout, Rejoin: rejoin, Readiness: boundary.Recovering, Witness: n.witnesses.probe,
 	}, handle, o.Log)
 	if err != nil {
 		return nil, nil, err
@@ -452,14 +452,14 @@ func (n *node) membership(cfg *config.Config) (m boundary.Members, end func(), e
 	return list, func() { list.Close() }, nil
 }
 
-// alone is the membership of a node without others: it posts that this node is alive.
-type alone func()
+// singleNodeMembers is the membership of a node without others: it posts that this node is alive.
+type singleNodeMembers func()
 
-func (tell alone) SetPeers(map[string]netip.Addr) { tell() }
+func (postEvent singleNodeMembers) SetPeers(map[string]netip.Addr) { postEvent() }
 
-func (alone) Leave() {}
+func (singleNodeMembers) Leave() {}
 
-func handle(ns string) (*netlink.Handle, error) {
+func netlinkHandle(ns string) (*netlink.Handle, error) {
 	if ns == "" {
 		return netlink.NewHandle(unix.NETLINK_ROUTE)
 	}

@@ -125,7 +125,7 @@ func (th *thread) serve(t testing.TB, addr, name string) {
 }
 
 // dial connects and returns what the server says.
-func (th *thread) dial(addr string) (c net.Conn, said string, err error) {
+func (th *thread) dial(addr string) (c net.Conn, greeting string, err error) {
 	th.do(func() { c, err = (&net.Dialer{Timeout: 3 * time.Second}).Dial("tcp", addr) })
 	if err != nil {
 		return nil, "", err
@@ -144,12 +144,12 @@ func (th *thread) eventually(t testing.TB, addr, want string) net.Conn {
 	t.Helper()
 	var answered net.Conn
 	gomega.NewWithT(t).Eventually(func() (string, error) {
-		c, said, err := th.dial(addr)
-		if err == nil && said != want {
+		c, greeting, err := th.dial(addr)
+		if err == nil && greeting != want {
 			_ = c.Close()
 		}
 		answered = c
-		return said, err
+		return greeting, err
 	}, "2m", "50ms").Should(gomega.Equal(want), "%s to %s", th.name, addr)
 	return answered
 }

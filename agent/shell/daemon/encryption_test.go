@@ -20,7 +20,7 @@ func TestEncryptionIsRefused(t *testing.T) {
 		"needs trafficMode encap":              hybrid.file().Validate(),
 		"needs clusterCIDRs":                   (&Settings{Encryption: "required"}).file().Validate(),
 		"hardwareOffload":                      offloaded.file().Validate(),
-		"found the datapath netdev":            datapathLacks(required, datapath.Features{Datapath: "netdev"}),
+		"found the datapath netdev":            checkDatapath(required, datapath.Features{Datapath: "netdev"}),
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want an error with %q", err, want)

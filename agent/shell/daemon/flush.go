@@ -4,14 +4,14 @@ package daemon
 
 import "towtank/datapath"
 
-// kernelFlushes is a switch whose conntrack, if it is the kernel's, is flushed by the host. ovs-vswitchd would read the
+// hostFlushSwitch is a switch whose conntrack, if it is the kernel's, is flushed by the host. ovs-vswitchd would read the
 // whole table for each tuple, in its main thread, and answer nobody meanwhile. And it flushes no SCTP there.
-type kernelFlushes struct {
+type hostFlushSwitch struct {
 	datapath.Switch
 	host datapath.Host
 }
 
-func (s kernelFlushes) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
+func (s hostFlushSwitch) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
 	if s.Features().Datapath == "system" {
 		s.host.FlushConntrack(tuples, done)
 	} else {

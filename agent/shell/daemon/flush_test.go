@@ -33,7 +33,7 @@ func (h *flushingHost) FlushConntrack(t []datapath.Tuple, done func(error)) {
 }
 
 // ovs-vswitchd is left with what the host cannot select: the userspace datapath's entries.
-func TestWhoFlushesTheSwitch(t *testing.T) {
+func TestHostFlushesKernelDatapath(t *testing.T) {
 	pod := netip.MustParseAddr("10.10.1.2")
 	service := netip.MustParseAddrPort("10.96.0.10:53")
 	tuples := []datapath.Tuple{{Zone: 1, Proto: 6, Source: pod}, {Zone: 1, Proto: 132, Source: pod},
@@ -42,7 +42,7 @@ func TestWhoFlushesTheSwitch(t *testing.T) {
 		sw := &flushingSwitch{kind: kind}
 		host := &flushingHost{}
 		answers := 0
-		kernelFlushes{sw, host}.FlushConntrack(tuples, func(error) { answers++ })
+		hostFlushSwitch{sw, host}.FlushConntrack(tuples, func(error) { answers++ })
 		if sw.tuples != want || host.tuples != len(tuples)-want || answers != 1 {
 			t.Errorf("%s: %d tuples to the switch, %d to the host, %d answers", kind, sw.tuples, host.tuples, answers)
 		}

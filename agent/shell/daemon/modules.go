@@ -13,24 +13,24 @@ import (
 // The kernel loads a module when it is asked about it, and one that is built in has no file. So modules are looked for
 // by netlink requests that change nothing.
 
-// extension is a match or a target of iptables.
-type extension struct {
+// iptablesExtension is a match or a target of iptables.
+type iptablesExtension struct {
 	module, name string
 	target       bool
 }
 
-// extensions are those in the rules of every node.
-var extensions = []extension{
+// requiredExtensions are those in the rules of every node.
+var requiredExtensions = []iptablesExtension{
 	{"xt_addrtype", "addrtype", false}, {"xt_conntrack", "conntrack", false}, {"xt_mark", "mark", false},
 	{"xt_set", "set", false}, {"xt_connmark", "CONNMARK", true}, {"xt_nat", "SNAT", true},
 	{"xt_MASQUERADE", "MASQUERADE", true}, {"xt_multiport", "multiport", false},
 }
 
 // notrack keeps the kernel's tunnels out of conntrack.
-var notrack = extension{"xt_CT", "CT", true}
+var notrack = iptablesExtension{"xt_CT", "CT", true}
 
-// lacking returns an error if the kernel does not have the extension.
-func (e extension) lacking() error {
+// check returns an error if the kernel does not have the extension.
+func (e iptablesExtension) check() error {
 	const get = unix.NFNL_SUBSYS_NFT_COMPAT << 8 // NFNL_MSG_COMPAT_GET
 	r := nl.NewNetlinkRequest(get, 0)
 	r.AddData(&nl.Nfgenmsg{NfgenFamily: unix.NFPROTO_IPV4, Version: unix.NFNETLINK_V0})
@@ -59,9 +59,9 @@ func iptablesIsLegacy() bool {
 	return err == nil && strings.Contains(string(version), "legacy")
 }
 
-// tunnelLacking returns an error if the kernel has no devices of a kind, geneve or vxlan. It asks for one without the
+// checkTunnelModule returns an error if the kernel has no devices of a kind, geneve or vxlan. It asks for one without the
 // attributes that both require: a driver refuses that as invalid.
-func tunnelLacking(kind string) error {
+func checkTunnelModule(kind string) error {
 	r := nl.NewNetlinkRequest(unix.RTM_NEWLINK, unix.NLM_F_CREATE|unix.NLM_F_EXCL|unix.NLM_F_ACK)
 	r.AddData(nl.NewIfInfomsg(unix.AF_UNSPEC))
 	info := nl.NewRtAttr(unix.IFLA_LINKINFO, nil)

@@ -16,44 +16,44 @@ import (
 
 // Preflight says what the node lacks for an agent, and writes nothing. It waits for Open vSwitch until ctx ends.
 func Preflight(ctx context.Context, o Options) error {
-	if err := kernelLacks(); err != nil {
+	if err := checkKernel(); err != nil {
 		return err
 	}
-	var why error
+	var lastErr error
 	for {
 		sw, err := ovs.ConnectContext(ctx, ovs.Config{Bridge: o.Bridge, Database: o.Database, OpenFlow: o.OpenFlow,
 			Control: o.Control, Post: func(func()) {}})
 		if err == nil {
 			defer sw.Close()
-			return datapathLacks(o.Settings, sw.Features())
+			return checkDatapath(o.Settings, sw.Features())
 		}
-		if why == nil || ctx.Err() == nil {
-			why = err
+		if lastErr == nil || ctx.Err() == nil {
+			lastErr = err
 		}
-		if !wait(ctx) {
-			return fmt.Errorf("bridge %s of Open vSwitch, which needs the module openvswitch: %w", o.Bridge, why)
+		if !waitToRetry(ctx) {
+			return fmt.Errorf("bridge %s of Open vSwitch, which needs the module openvswitch: %w", o.Bridge, lastErr)
 		}
 	}
 }
 
 // awaitKernel returns when the kernel has what the agent needs: somebody may load a module.
 func awaitKernel(ctx context.Context, o Options, lacks *shell.Lacks, check func() error) error {
-	for said := false; ; said = true {
+	for logged := false; ; logged = true {
 		err := check()
 		if err == nil {
 			return nil
 		}
-		if !said {
+		if !logged {
 			o.Log.Error(err, "This node cannot run the agent")
 		}
 		lacks.Say("KernelUnfit", "This node cannot run the agent: "+err.Error())
-		if !wait(ctx) {
+		if !waitToRetry(ctx) {
 			return err
 		}
 	}
 }
 
-func kernelLacks() error {
+func checkKernel() error {
 	var u unix.Utsname
 	if err := unix.Uname(&u); err != nil {
 		return fmt.Errorf("the version of Linux: %w", err)
@@ -64,16 +64,16 @@ func kernelLacks() error {
 	if _, _, err := netlink.IpsetProtocol(); err != nil { // the kernel loads the module for the question
 		return fmt.Errorf("the module ip_set does not answer: %w", err)
 	}
-	for _, e := range extensions {
-		if err := e.lacking(); err != nil {
+	for _, e := range requiredExtensions {
+		if err := e.check(); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// checksWindows reports whether Linux is older than 5.11, see ovs.Config.
-func checksWindows() bool {
+// kernelChecksTCPWindows reports whether Linux is older than 5.11, see ovs.Config.
+func kernelChecksTCPWindows() bool {
 	var u unix.Utsname
 	var major, minor int
 	if err := unix.Uname(&u); err != nil {
@@ -83,14 +83,14 @@ func checksWindows() bool {
 	return err != nil || major < 5 || (major == 5 && minor < 11)
 }
 
-// datapathLacks says what the kernel lacks for the tunnels of its own datapath. Without settings, the defaults count.
-func datapathLacks(s *Settings, f datapath.Features) error {
+// checkDatapath says what the kernel lacks for the tunnels of its own datapath. Without settings, the defaults count.
+func checkDatapath(s *Settings, f datapath.Features) error {
 	c, err := cmp.Or(s, &Settings{}).file().Config()
 	if err != nil {
 		return err
 	}
 	if c.Encrypts() {
-		if err := encryptionLacks(f); err != nil {
+		if err := checkEncryption(f); err != nil {
 			return fmt.Errorf("encryption %s: %w", c.Encryption, err)
 		}
 	}
@@ -98,11 +98,11 @@ func datapathLacks(s *Settings, f datapath.Features) error {
 	if f.Datapath != "system" || !c.HasTunnel() {
 		return nil
 	}
-	return errors.Join(notrack.lacking(), tunnelLacking(c.Tunnel))
+	return errors.Join(notrack.check(), checkTunnelModule(c.Tunnel))
 }
 
-// encryptionLacks says why the node cannot encrypt its tunnels.
-func encryptionLacks(f datapath.Features) error {
+// checkEncryption says why the node cannot encrypt its tunnels.
+func checkEncryption(f datapath.Features) error {
 	if f.Datapath != "system" {
 		return fmt.Errorf("found the datapath %s of Open vSwitch, need the kernel's (system)", f.Datapath)
 	}

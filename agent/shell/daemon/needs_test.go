@@ -21,7 +21,7 @@ func TestReleasesOfLinux(t *testing.T) {
 }
 
 func TestPreflightNamesTheBridge(t *testing.T) {
-	if err := kernelLacks(); err != nil {
+	if err := checkKernel(); err != nil {
 		t.Skip(err) // without root
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -37,13 +37,13 @@ func TestMissingModulesAreNamed(t *testing.T) {
 	if _, _, err := netlink.IpsetProtocol(); err != nil {
 		t.Skip(err) // without root
 	}
-	if err := kernelLacks(); err != nil {
+	if err := checkKernel(); err != nil {
 		t.Errorf("a kernel that runs agents: %v", err)
 	}
 	for module, err := range map[string]error{
-		"xt_nomatch":  extension{"xt_nomatch", "nomatch", false}.lacking(),
-		"xt_NOTARGET": extension{"xt_NOTARGET", "NOTARGET", true}.lacking(),
-		"notunnel":    tunnelLacking("notunnel"),
+		"xt_nomatch":  iptablesExtension{"xt_nomatch", "nomatch", false}.check(),
+		"xt_NOTARGET": iptablesExtension{"xt_NOTARGET", "NOTARGET", true}.check(),
+		"notunnel":    checkTunnelModule("notunnel"),
 	} {
 		if want := "the module " + module + " is missing"; err == nil || err.Error() != want {
 			t.Errorf("%v, want %s", err, want)

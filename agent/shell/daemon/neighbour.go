@@ -12,8 +12,8 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// neighbours finds the Ethernet addresses of the other ends of tunnels, by the kernel's neighbour table.
-type neighbours struct{ ns, uplink string }
+// neighbourResolver finds the Ethernet addresses of the other ends of tunnels, by the kernel's neighbour table.
+type neighbourResolver struct{ ns, uplink string }
 
 // Times of one question.
 const (
@@ -25,16 +25,16 @@ const (
 // useEntry has the kernel resolve an entry as if a packet had used it (NTF_USE, linux/neighbour.h).
 const useEntry = 0x01
 
-// usable are the states in which the kernel itself would send to the address.
-const usable = netlink.NUD_REACHABLE | netlink.NUD_STALE | netlink.NUD_DELAY | netlink.NUD_PROBE | netlink.NUD_PERMANENT | netlink.NUD_NOARP
+// usableStates are the states in which the kernel itself would send to the address.
+const usableStates = netlink.NUD_REACHABLE | netlink.NUD_STALE | netlink.NUD_DELAY | netlink.NUD_PROBE | netlink.NUD_PERMANENT | netlink.NUD_NOARP
 
 // find asks for the Ethernet address by which another node is reached, and returns whose it is: the node's own, or a
 // router's. It waits for the answer: so it is called from a goroutine that may wait.
 //
 // An Egress IP may just have moved, so the kernel's entry is confirmed by a request to that MAC alone. A broadcast is
 // the last resort, because the old holder may reply to it too, and Open vSwitch believes the last reply that it sees.
-func (n *neighbours) find(ip netip.Addr) (hop netip.Addr, mac openflow.MAC, found bool) {
-	h, err := handle(n.ns)
+func (n *neighbourResolver) find(ip netip.Addr) (hop netip.Addr, mac openflow.MAC, found bool) {
+	h, err := netlinkHandle(n.ns)
 	if err != nil {
 		return ip, openflow.MAC{}, false
 	}
@@ -52,22 +52,22 @@ func (n *neighbours) find(ip netip.Addr) (hop netip.Addr, mac openflow.MAC, foun
 	trusted := netlink.NUD_PERMANENT | netlink.NUD_NOARP
 	if router, ok := routerTo(h, ip); ok {
 		ip = router
-		trusted = usable
+		trusted = usableStates
 	}
-	if mac, ok := known(table, index, ip, trusted); ok {
+	if mac, ok := lookupNeighbour(table, index, ip, trusted); ok {
 		return ip, mac, true
 	}
 	entry := netlink.Neigh{LinkIndex: index, Family: netlink.FAMILY_V4, State: netlink.NUD_NONE, IP: ip.AsSlice()}
 	if ip.Is6() {
 		entry.Family = netlink.FAMILY_V6
 	}
-	if mac, ok := known(table, index, ip, usable); ok {
+	if mac, ok := lookupNeighbour(table, index, ip, usableStates); ok {
 		probe := entry
 		probe.State = netlink.NUD_PROBE
 		probe.HardwareAddr = mac[:]
 		if h.NeighSet(&probe) == nil {
 			// A reply or a gratuitous ARP ends the probe.
-			if mac, ok := await(table, index, ip, usable&^netlink.NUD_PROBE, confirmWait); ok {
+			if mac, ok := awaitNeighbour(table, index, ip, usableStates&^netlink.NUD_PROBE, confirmWait); ok {
 				return ip, mac, true
 			}
 		}
@@ -77,19 +77,19 @@ func (n *neighbours) find(ip netip.Addr) (hop netip.Addr, mac openflow.MAC, foun
 	if err := h.NeighSet(&entry); err != nil {
 		return ip, openflow.MAC{}, false
 	}
-	mac, found = await(table, index, ip, usable, neighbourWait)
+	mac, found = awaitNeighbour(table, index, ip, usableStates, neighbourWait)
 	return ip, mac, found
 }
 
-// await waits until an entry is in one of some states.
-func await(table *linux.NeighbourTable, link int, ip netip.Addr, states int, wait time.Duration) (openflow.MAC, bool) {
+// awaitNeighbour waits until an entry is in one of some states.
+func awaitNeighbour(table *linux.NeighbourTable, link int, ip netip.Addr, states int, wait time.Duration) (openflow.MAC, bool) {
 	// Sleep and look again: the kernel asks on the wire, and tells nobody when the answer to this one entry is there.
 	for end := time.Now().Add(wait); time.Now().Before(end); time.Sleep(neighbourPoll) {
-		if mac, ok := known(table, link, ip, states); ok {
+		if mac, ok := lookupNeighbour(table, link, ip, states); ok {
 			return mac, true
 		}
 	}
-	return known(table, link, ip, states)
+	return lookupNeighbour(table, link, ip, states)
 }
 
 // routerTo returns the router through which an address is reached, if there is one.
@@ -102,8 +102,8 @@ func routerTo(h *netlink.Handle, ip netip.Addr) (netip.Addr, bool) {
 	return router.Unmap(), ok
 }
 
-// known asks for the one entry: a node has as many as it has neighbours, and all of them may be asked about at once.
-func known(table *linux.NeighbourTable, link int, ip netip.Addr, states int) (openflow.MAC, bool) {
+// lookupNeighbour asks for the one entry: a node has as many as it has neighbours, and all of them may be asked about at once.
+func lookupNeighbour(table *linux.NeighbourTable, link int, ip netip.Addr, states int) (openflow.MAC, bool) {
 	mac, state, ok, err := table.Get(link, ip)
 	if err != nil || !ok || state&states == 0 {
 		return openflow.MAC{}, false

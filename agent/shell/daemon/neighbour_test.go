@@ -57,7 +57,7 @@ func TestNeighbourBehindARouter(t *testing.T) {
 		gomega.NewWithT(t).Eventually(end.Run).WithArguments("ip", "link", "show", "eth0").WithTimeout(time.Minute).
 			Should(gomega.ContainSubstring("state UP"))
 	}
-	n := &neighbours{ns: name, uplink: "eth0"}
+	n := &neighbourResolver{ns: name, uplink: "eth0"}
 	for _, ip := range []string{"172.18.0.1", "172.19.0.12", "172.19.0.13"} {
 		hop, mac, ok := n.find(netip.MustParseAddr(ip))
 		if !ok || hop != netip.MustParseAddr("172.18.0.1") || mac.String() != "02:00:00:00:00:fe" {

@@ -28,15 +28,15 @@ func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Con
 		return nil, 0, err
 	}
 	var cidrs []netip.Prefix
-	for failures, asked := 0, false; ; {
+	for failures, haveCIDRs := 0, false; ; {
 		node, err := o.Kube.CoreV1().Nodes().Get(ctx, o.Node, metav1.GetOptions{})
-		if err == nil && !asked {
+		if err == nil && !haveCIDRs {
 			cidrs, err = serviceCIDRs(ctx, o, nodeconfig.InternalIPs(node))
-			asked = err == nil
+			haveCIDRs = err == nil
 		}
 		if err == nil {
 			var c *config.Config
-			if c, err = configOf(o.Settings, node, o.find); err == nil {
+			if c, err = configOf(o.Settings, node, o.findAddress); err == nil {
 				c.ServiceCIDRs = cidrs
 				c.Thresholds = o.Thresholds
 				return c, boundary.VersionOf(node), nil
@@ -52,7 +52,7 @@ func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Con
 			failures = 0
 		}
 		for range 1 << failures {
-			if !wait(ctx) {
+			if !waitToRetry(ctx) {
 				return nil, 0, err
 			}
 		}
@@ -72,9 +72,9 @@ func configOf(s *Settings, node *corev1.Node, find nodeconfig.Find) (*config.Con
 	return c, c.Validate()
 }
 
-// find is nodeconfig.Find for the node's network namespace.
-func (o *Options) find(ip netip.Addr) ([]nodeconfig.Place, error) {
-	h, err := handle(o.Netns)
+// findAddress is nodeconfig.Find for the node's network namespace.
+func (o *Options) findAddress(ip netip.Addr) ([]nodeconfig.Place, error) {
+	h, err := netlinkHandle(o.Netns)
 	if err != nil {
 		return nil, err
 	}
@@ -100,19 +100,19 @@ func (o *Options) find(ip netip.Addr) ([]nodeconfig.Place, error) {
 	return places, nil
 }
 
-// whileCurrent returns a function that passes events to handle. It stops the agent with restart.ErrNeeded instead if
+// restartOnChange returns a function that passes events to handle. It stops the agent with restart.ErrNeeded instead if
 // the node has changed, or if the API server was restored from a backup.
-func (n *node) whileCurrent(cfg *config.Config, handle func(any)) func(any) {
-	again := func(err error) {
-		n.restarts = true
+func (n *node) restartOnChange(cfg *config.Config, handle func(any)) func(any) {
+	requestRestart := func(err error) {
+		n.restarting = true
 		n.stop(err)
 	}
-	watcher := &nodeconfig.Watcher{Config: cfg, Version: n.nodeVersion, Find: n.o.find, Clock: n.clock, Restart: again}
+	watcher := &nodeconfig.Watcher{Config: cfg, Version: n.nodeVersion, Find: n.o.findAddress, Clock: n.clock, Restart: requestRestart}
 	var versions restart.Versions
 	return func(ev any) {
 		if err := versions.Check(ev); err != nil {
-			again(err)
-		} else if !n.restarts && watcher.Handle(ev) {
+			requestRestart(err)
+		} else if !n.restarting && watcher.Handle(ev) {
 			handle(ev)
 		}
 	}

@@ -26,7 +26,7 @@ func (n *node) packetOut(port uint32, actions []openflow.Action, frame []byte) {
 }
 
 func (n *node) send(port uint32, actions []openflow.Action, frame []byte) error {
-	if sw := n.outlet.Load(); sw != nil {
+	if sw := n.sharedSwitch.Load(); sw != nil {
 		return sw.PacketOut(port, actions, frame)
 	}
 	return nil

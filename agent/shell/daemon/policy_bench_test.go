@@ -112,13 +112,13 @@ func BenchmarkPolicyChange(b *testing.B) {
 	node := newNode(b, "policies")
 	node.createPolicies(b, 30000, 30000)
 	node.withPolicies("enforce")
-	watched := &bundles{done: make(chan []datapath.Op, 1)}
+	watched := &bundleRecorder{done: make(chan []datapath.Op, 1)}
 	node.options.Wrap = func(ctx context.Context, q *shell.Queue, s agent.Seams, h func(any)) (agent.Seams, func(any)) {
 		s, _ = watched.wrap(ctx, q, s, h)
 		return s, func(ev any) {
 			if _, is := ev.(boundary.ObjectEvent); is {
 				watched.mu.Lock()
-				watched.heard = time.Now()
+				watched.received = time.Now()
 				watched.mu.Unlock()
 			}
 			h(ev)
@@ -147,7 +147,7 @@ func BenchmarkPolicyChange(b *testing.B) {
 		}
 		ops := <-watched.done
 		watched.mu.Lock()
-		took[what] = append(took[what], watched.last.Sub(watched.heard))
+		took[what] = append(took[what], watched.last.Sub(watched.received))
 		watched.mu.Unlock()
 		commit(b, bare, inverse(ops))
 		time.Sleep(20 * time.Millisecond) // the floor finds the switch as idle as the agent did

@@ -65,7 +65,7 @@ spec:
 	pods["web"].serve(t, ":8080", "web")
 	node.serve(t, ":9090", "node")
 	web := net.JoinHostPort(ips["web"], "8080")
-	says := func(texts ...string) {
+	expectDrops := func(texts ...string) {
 		t.Helper()
 		g := gomega.NewWithT(t)
 		for _, text := range texts {
@@ -83,7 +83,7 @@ spec:
 
 	pods["client"].eventually(t, web, "web "+ips["client"]).Close()
 	pods["client"].eventually(t, "172.18.0.11:9090", "node "+ips["client"]).Close()
-	says(ips["client"]+" (default/client) -> "+ips["web"]+" (default/web), TCP 8080: would drop 1 on ingress, "+
+	expectDrops(ips["client"]+" (default/client) -> "+ips["web"]+" (default/web), TCP 8080: would drop 1 on ingress, "+
 		"by NetworkPolicy default/web\n  default/web is isolated, and the connection matches none of: "+
 		"default/web ingress[0]: from Pods app=front in namespace default, TCP 8080\n",
 		"-> 172.18.0.11, TCP 9090: would drop 1 on egress, by ClusterNetworkPolicy no-node\n"+
@@ -103,6 +103,6 @@ spec:
 		}
 		return err
 	}, "1m").Should(gomega.MatchError(gomega.ContainSubstring("timeout")))
-	says("TCP 8080: dropped ")
+	expectDrops("TCP 8080: dropped ")
 	scrape(t, node.options.MetricsAddress, "towtank_agent_network_policies_not_enforced 0")
 }

@@ -17,7 +17,7 @@ import (
 // serviceCIDRs returns those of the settings or, for an empty list, of the cluster's ServiceCIDR objects. Kubernetes
 // before 1.33 has none, and the role of an earlier release may not read them: Services work without. One that has an
 // address of the node is left out, as the machines in it could not be reached.
-func serviceCIDRs(ctx context.Context, o Options, own []netip.Addr) ([]netip.Prefix, error) {
+func serviceCIDRs(ctx context.Context, o Options, nodeIPs []netip.Addr) ([]netip.Prefix, error) {
 	if set := o.Settings.ServiceCIDRs; set == nil || len(set) > 0 {
 		return set, nil
 	}
@@ -33,7 +33,7 @@ func serviceCIDRs(ctx context.Context, o Options, own []netip.Addr) ([]netip.Pre
 		for _, text := range item.Spec.CIDRs {
 			switch p, err := boundary.ParsePrefix(text); {
 			case err != nil || slices.Contains(found, p.Masked()):
-			case slices.ContainsFunc(own, p.Contains):
+			case slices.ContainsFunc(nodeIPs, p.Contains):
 				o.Log.Info("A Service CIDR has this node's address, and is left out", "cidr", p)
 			default:
 				found = append(found, p.Masked())

@@ -20,8 +20,8 @@ func (n *node) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 	var taken *snapshot.Node
 	done := make(chan error, 1)
 	n.q.Post(func() {
-		n.sw.DumpAll(func(t ovs.Tables, ports []*ovsdb.Port, ofSwitch error) {
-			n.kernel.Dump(func(onHost []datapath.Object, ofHost error) {
+		n.sw.DumpAll(func(t ovs.Tables, ports []*ovsdb.Port, switchErr error) {
+			n.kernel.Dump(func(onHost []datapath.Object, hostErr error) {
 				objects := appendAll(appendAll(appendAll(appendAll(nil, t.Flows), t.Groups), t.Meters), ports)
 				taken = snapshot.Of(n.loop.Env().Tables, append(objects, onHost...))
 				if n.loop.Observed() { // a dry run of the agent then wants the same flows
@@ -34,7 +34,7 @@ func (n *node) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 				for _, err := range t.Strange {
 					taken.Unreadable = append(taken.Unreadable, err.Error())
 				}
-				done <- errors.Join(ofSwitch, ofHost)
+				done <- errors.Join(switchErr, hostErr)
 			})
 		})
 	})

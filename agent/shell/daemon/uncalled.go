@@ -11,49 +11,49 @@ import (
 	"towtank/agent/shell"
 )
 
-// uncalled detects a container runtime that looks for CNI plugins in another directory. The node is Ready then, and the
+// cniWatchdog detects a container runtime that looks for CNI plugins in another directory. The node is Ready then, and the
 // only sign that the agent gets is that Pods wait while no CNI call arrives.
-type uncalled struct {
+type cniWatchdog struct {
 	mu sync.Mutex
-	// works is set by the first CNI call, or by a Pod that has an address from before the agent started.
-	works   bool
-	waiting map[string]bool // Pods without an address, by NAMESPACE/NAME
+	// pluginWorks is set by the first CNI call, or by a Pod that has an address from before the agent started.
+	pluginWorks bool
+	waitingPods map[string]bool // Pods without an address, by NAMESPACE/NAME
 }
 
 // observe takes each event of the loop.
-func (u *uncalled) observe(ev any) {
+func (u *cniWatchdog) observe(ev any) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.works {
+	if u.pluginWorks {
 		return
 	}
 	switch e := ev.(type) {
 	case *boundary.CNIRequest:
-		u.works = true
+		u.pluginWorks = true
 	case boundary.ObjectEvent:
 		if e.Kind != boundary.KindPod {
 			return
 		}
-		delete(u.waiting, e.Key)
+		delete(u.waitingPods, e.Key)
 		switch pod, _ := e.Object.(*corev1.Pod); {
 		case pod == nil || pod.Spec.HostNetwork:
 		case pod.Status.PodIP != "":
-			u.works = true
+			u.pluginWorks = true
 		case pod.Status.Phase == corev1.PodPending:
-			if u.waiting == nil {
-				u.waiting = map[string]bool{}
+			if u.waitingPods == nil {
+				u.waitingPods = map[string]bool{}
 			}
-			u.waiting[e.Key] = true
+			u.waitingPods[e.Key] = true
 		}
 	}
 }
 
 // report records an Event each minute while Pods wait, until the plugin is known to work.
-func (u *uncalled) report(ctx context.Context, lacks *shell.Lacks) {
+func (u *cniWatchdog) report(ctx context.Context, lacks *shell.Lacks) {
 	for sleep(ctx, time.Minute) {
 		u.mu.Lock()
-		works := u.works
-		waiting := len(u.waiting)
+		works := u.pluginWorks
+		waiting := len(u.waitingPods)
 		u.mu.Unlock()
 		if works {
 			return

@@ -32,7 +32,7 @@ func TestRuntimeFindsNoPlugin(t *testing.T) {
 		"another Pod started":   {[]any{waiting, pod("web", "10.10.1.2", false)}, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			var u uncalled
+			var u cniWatchdog
 			recorder := record.NewFakeRecorder(10)
 			go u.report(t.Context(), shell.NewLacks(recorder, "n1"))
 			for _, ev := range c.events {

@@ -19,20 +19,20 @@ import (
 // in the next round.
 const uninstallRounds = 5
 
-// switchPatience is how long an uninstall waits for Open vSwitch.
-const switchPatience = 10 * time.Second
+// uninstallConnectTimeout is how long an uninstall waits for Open vSwitch.
+const uninstallConnectTimeout = 10 * time.Second
 
 // Uninstall removes from the node what agents made there: flows, ports, routes, rules, addresses, and the state files.
 // Pods that are still wired lose their network. No agent may run. It returns what could not be removed.
 func Uninstall(ctx context.Context, o Options) error {
 	o.Settings = &Settings{} // what is on the node is removed, whatever they were
-	n := &node{o: o, q: shell.NewQueue(), hear: func(any) {}}
+	n := &node{o: o, q: shell.NewQueue(), dispatch: func(any) {}}
 	defer n.close()
-	patience, cancel := context.WithTimeout(ctx, switchPatience)
+	connectCtx, cancel := context.WithTimeout(ctx, uninstallConnectTimeout)
 	defer cancel()
-	if err := n.openSwitch(patience, ""); err != nil {
+	if err := n.openSwitch(connectCtx, ""); err != nil {
 		// Where it never ran, or was removed first, there is only the rest to remove.
-		if _, there := os.Stat(o.Database); !errors.Is(there, fs.ErrNotExist) {
+		if _, statErr := os.Stat(o.Database); !errors.Is(statErr, fs.ErrNotExist) {
 			return fmt.Errorf("connect to Open vSwitch: %w", err)
 		}
 		o.Log.Info("Open vSwitch does not run: what its database has stays there", "bridge", o.Bridge)
@@ -45,16 +45,16 @@ func Uninstall(ctx context.Context, o Options) error {
 	go n.q.Run(ctx)
 	var failed error
 	for range uninstallRounds {
-		objs, err := n.ours(ctx)
+		objs, err := n.ownedObjects(ctx)
 		if err != nil {
 			return err
 		}
 		if len(objs) == 0 {
-			return errors.Join(empty(o.StateDir), empty(o.AddressDir))
+			return errors.Join(emptyDir(o.StateDir), emptyDir(o.AddressDir))
 		}
 		o.Log.Info("Removing what is on the node", "objects", len(objs))
 		failed = n.remove(ctx, objs)
-		if failed != nil && !wait(ctx) {
+		if failed != nil && !waitToRetry(ctx) {
 			break
 		}
 	}
@@ -64,8 +64,8 @@ func Uninstall(ctx context.Context, o Options) error {
 	return fmt.Errorf("what is on the node was not removed: %w", failed)
 }
 
-// empty removes what is in a directory, which may be a mount.
-func empty(dir string) error {
+// emptyDir removes what is in a directory, which may be a mount.
+func emptyDir(dir string) error {
 	files, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -76,15 +76,15 @@ func empty(dir string) error {
 	return err
 }
 
-// ours returns the objects of agents on the node.
-func (n *node) ours(ctx context.Context) ([]datapath.Object, error) {
+// ownedObjects returns the objects of agents on the node.
+func (n *node) ownedObjects(ctx context.Context) ([]datapath.Object, error) {
 	var all []datapath.Object
 	dumps := []func(func([]datapath.Object, error)){n.kernel.Dump}
 	if n.sw != nil {
 		dumps = append(dumps, n.sw.Dump)
 	}
 	for _, dump := range dumps {
-		objs, err := answer(ctx, dump)
+		objs, err := awaitResult(ctx, dump)
 		if err != nil {
 			return nil, fmt.Errorf("reading the node: %w", err)
 		}
@@ -114,7 +114,7 @@ func (n *node) remove(ctx context.Context, objs []datapath.Object) error {
 		if stage != datapath.StageHostDelete {
 			apply = n.sw.Apply
 		}
-		results, err := answer(ctx, func(done func([]datapath.OpResult, error)) {
+		results, err := awaitResult(ctx, func(done func([]datapath.OpResult, error)) {
 			apply(stage, ops, func(r []datapath.OpResult) { done(r, nil) })
 		})
 		if err != nil {
@@ -129,14 +129,14 @@ func (n *node) remove(ctx context.Context, objs []datapath.Object) error {
 	return failed
 }
 
-// answer waits for what a seam answers.
-func answer[T any](ctx context.Context, ask func(done func(T, error))) (T, error) {
+// awaitResult waits for what a seam answers.
+func awaitResult[T any](ctx context.Context, start func(done func(T, error))) (T, error) {
 	type result struct {
 		value T
 		err   error
 	}
 	c := make(chan result, 1)
-	ask(func(v T, err error) { c <- result{v, err} })
+	start(func(v T, err error) { c <- result{v, err} })
 	select {
 	case r := <-c:
 		return r.value, r.err

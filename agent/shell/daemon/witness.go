@@ -24,13 +24,13 @@ import (
 // API servers.
 type witnesses struct {
 	netns, uplink string
-	services      []netip.Prefix
+	serviceCIDRs  []netip.Prefix
 
 	mu sync.Mutex
 	// servers are the endpoints of the Service kubernetes, and dialled is the address that the agent's client uses.
-	servers []netip.AddrPort
-	dialled netip.AddrPort
-	nodes   map[string][]netip.Addr
+	servers         []netip.AddrPort
+	clientServer    netip.AddrPort
+	addressesByNode map[string][]netip.Addr
 	// routerReplies is set if a router has replied to a recent ping. Some never do. isolated is as in the last
 	// boundary.MembersEvent.
 	routerReplies, isolated bool
@@ -39,13 +39,13 @@ type witnesses struct {
 const (
 	// dialTimeout allows for an API server in another region.
 	dialTimeout = 400 * time.Millisecond
-	// A router stops being a witness after mostMissed pings without a reply, one every routerEvery.
-	routerEvery, mostMissed = 30 * time.Second, 2
+	// A router stops being a witness after maxMissedPings pings without a reply, one every routerPingInterval.
+	routerPingInterval, maxMissedPings = 30 * time.Second, 2
 )
 
 func newWitnesses(o Options, cfg *config.Config) *witnesses {
-	return &witnesses{netns: o.Netns, uplink: cfg.Uplink, services: cfg.ServiceCIDRs, dialled: o.APIServer,
-		nodes: map[string][]netip.Addr{}}
+	return &witnesses{netns: o.Netns, uplink: cfg.Uplink, serviceCIDRs: cfg.ServiceCIDRs, clientServer: o.APIServer,
+		addressesByNode: map[string][]netip.Addr{}}
 }
 
 // watchRouters keeps routerReplies up to date until ctx ends. Pings during an isolation say nothing about the router.
@@ -57,9 +57,9 @@ func (w *witnesses) watchRouters(ctx context.Context) {
 		if replied || w.isolated {
 			missed = 0
 		}
-		w.routerReplies = replied || (w.routerReplies && missed < mostMissed)
+		w.routerReplies = replied || (w.routerReplies && missed < maxMissedPings)
 		w.mu.Unlock()
-		if !sleep(ctx, routerEvery) {
+		if !sleep(ctx, routerPingInterval) {
 			return
 		}
 	}
@@ -80,7 +80,7 @@ func (w *witnesses) observe(ev any) {
 	defer w.mu.Unlock()
 	switch o := e.Object.(type) {
 	case *corev1.Node:
-		w.nodes[e.Key] = tables.NodeAddresses(o)
+		w.addressesByNode[e.Key] = tables.NodeAddresses(o)
 	case *discoveryv1.EndpointSlice:
 		w.servers = nil
 		for _, endpoint := range o.Endpoints {
@@ -91,12 +91,12 @@ func (w *witnesses) observe(ev any) {
 			}
 		}
 	default:
-		delete(w.nodes, e.Key)
+		delete(w.addressesByNode, e.Key)
 	}
 }
 
-// ask is shell.MembersConfig.Witness.
-func (w *witnesses) ask() shell.Witnesses {
+// probe is shell.MembersConfig.Witness.
+func (w *witnesses) probe() shell.Witnesses {
 	routers := w.routers()
 	servers := w.outsideServers()
 	replies := make(chan bool, len(routers)+len(servers))
@@ -127,22 +127,22 @@ func (w *witnesses) ask() shell.Witnesses {
 func (w *witnesses) outsideServers() []netip.AddrPort {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return slices.DeleteFunc(append(slices.Clone(w.servers), w.dialled), func(server netip.AddrPort) bool {
+	return slices.DeleteFunc(append(slices.Clone(w.servers), w.clientServer), func(server netip.AddrPort) bool {
 		ip := server.Addr()
-		for _, addresses := range w.nodes {
+		for _, addresses := range w.addressesByNode {
 			if slices.Contains(addresses, ip) {
 				return true
 			}
 		}
-		here, _ := (&Options{Netns: w.netns}).find(ip)
+		here, _ := (&Options{Netns: w.netns}).findAddress(ip)
 		return !ip.IsGlobalUnicast() || len(here) > 0 ||
-			slices.ContainsFunc(w.services, func(p netip.Prefix) bool { return p.Contains(ip) })
+			slices.ContainsFunc(w.serviceCIDRs, func(p netip.Prefix) bool { return p.Contains(ip) })
 	})
 }
 
 // routers returns the next hops of the default routes that use the uplink.
 func (w *witnesses) routers() (routers []netip.Addr) {
-	h, err := handle(w.netns)
+	h, err := netlinkHandle(w.netns)
 	if err != nil {
 		return nil
 	}
