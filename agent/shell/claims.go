@@ -10,8 +10,8 @@ import (
 	"towtank/agent/boundary"
 )
 
-// claimsPrefix begins a list of boundary.Claim in JSON. It is a gossip message, or a word of LocalState. Earlier
-// releases ignore both.
+// claimsPrefix starts a JSON list of boundary.Claim, which is sent as a gossip message or as a word of LocalState.
+// Releases without claims ignore both.
 const claimsPrefix = "claims:"
 
 // claimsPerMessage keeps a message within one UDP packet if node names have a usual length.
@@ -21,10 +21,12 @@ const claimsPerMessage = 6
 // with the default about one message in 250 would miss one of three nodes until the next exchange of states.
 const claimRetransmits = 8
 
-// Claim is agent.Seams.Claim.
+// Claim records the address claims of this node, and gossips the new ones to the other agents. It implements
+// agent.Seams.Claim.
 func (m *Members) Claim(claims []boundary.Claim) { m.mergeClaims(m.claims.Own, claims) }
 
-// mergeClaims records claims, and passes the news on by gossip.
+// mergeClaims calls merge on claims while holding mu. If merge returns any changed claims, mergeClaims notifies the
+// loop and queues them for gossip.
 func (m *Members) mergeClaims(merge func([]boundary.Claim, time.Time) []boundary.Claim, claims []boundary.Claim) {
 	m.mu.Lock()
 	news := merge(claims, time.Now())
@@ -38,6 +40,7 @@ func (m *Members) mergeClaims(merge func([]boundary.Claim, time.Time) []boundary
 	}
 }
 
+// queueClaims queues claims for broadcast. It splits the list until each message fits in a packet or has one claim.
 func (m *Members) queueClaims(claims []boundary.Claim) {
 	const largest = 1100 // memberlist's packets have 1,400 bytes, and a larger message would never be sent
 	if text := encodeClaims(claims); len(text) <= largest || len(claims) == 1 {
@@ -48,13 +51,14 @@ func (m *Members) queueClaims(claims []boundary.Claim) {
 	m.queueClaims(claims[len(claims)/2:])
 }
 
-// encodeClaims returns a text without spaces.
+// encodeClaims returns claimsPrefix followed by claims in JSON. The result has no spaces, so it can be one word of
+// LocalState.
 func encodeClaims(claims []boundary.Claim) string {
 	data, _ := json.Marshal(claims) // it cannot fail for these types
 	return claimsPrefix + string(data)
 }
 
-// receiveClaims takes the text that follows claimsPrefix.
+// receiveClaims decodes and merges the claims of another agent. text is the JSON that follows claimsPrefix.
 func (m *Members) receiveClaims(text string) {
 	var claims []boundary.Claim
 	if err := json.Unmarshal([]byte(text), &claims); err != nil {
@@ -64,7 +68,7 @@ func (m *Members) receiveClaims(text string) {
 	m.mergeClaims(m.claims.Merge, claims)
 }
 
-// broadcast is a memberlist.UniqueBroadcast.
+// broadcast is a gossip message that never replaces another queued message. It implements memberlist.UniqueBroadcast.
 type broadcast string
 
 func (b broadcast) Message() []byte                     { return []byte(b) }

@@ -7,9 +7,9 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// newCleartext returns a second memberlist, without encryption, that has this node as its only member. It answers the
-// probes of agents that gossip in clear text and refutes their suspicions, so that they go on counting this node. It
-// learns nothing: whatever clear text says of other nodes is dropped, and nobody reads its list.
+// newCleartext returns a second, unencrypted memberlist whose only member is this node. It answers the probes of agents
+// that gossip in clear text and refutes their suspicions, so that they keep treating this node as alive. It ignores
+// clear-text messages about other nodes, and its member list is never read.
 func newCleartext(m *Members) (*memberlist.Memberlist, error) {
 	c := m.baseConfig(cleartextTransport{m.port.cleartext})
 	c.ProbeInterval = 0
@@ -19,7 +19,7 @@ func newCleartext(m *Members) (*memberlist.Memberlist, error) {
 	return memberlist.Create(c)
 }
 
-// singleNodeFilter is a memberlist.AliveDelegate that admits one node.
+// singleNodeFilter is a memberlist.AliveDelegate that rejects every node except the one with this name.
 type singleNodeFilter string
 
 func (name singleNodeFilter) NotifyAlive(n *memberlist.Node) error {
@@ -29,8 +29,8 @@ func (name singleNodeFilter) NotifyAlive(n *memberlist.Node) error {
 	return nil
 }
 
-// cleartextTransport sends packets to verified clear-text strangers alone: a forged request for an indirect probe may
-// name any address.
+// cleartextTransport is the transport of the unencrypted memberlist. It drops outgoing packets unless the destination
+// is a verified clear-text peer, because a forged request for an indirect probe could name any address.
 type cleartextTransport struct{ *listener }
 
 func (t cleartextTransport) WriteTo(b []byte, to string) (time.Time, error) {

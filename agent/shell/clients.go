@@ -23,22 +23,24 @@ import (
 	"towtank/agent/apis/kubernetes"
 )
 
-// Requests a second, and at once, that a process sends to the API server: as a kubelet's. With client-go's defaults (5
-// and 10) the statuses of many Egresses would wait.
+// The client-side rate limit for API requests, which is the same as a kubelet's. With client-go's defaults (5 and 10),
+// status updates for many Egresses would be throttled.
 const (
 	apiQPS   = 50
 	apiBurst = 100
 )
 
-// A connection to the API server on which nothing comes is asked after pingAfter and given up pingTimeout later; with
-// client-go's defaults (30 and 15 s) a server that was away would be heard of a minute after it is back.
+// Timeouts of connections to the API server. An idle connection gets an HTTP/2 ping after pingAfter, and is closed if
+// no reply arrives within pingTimeout. With client-go's defaults (30 s and 15 s), the client could take a minute to
+// notice that the server is back after an outage.
 const (
 	dialTimeout = 3 * time.Second
 	pingAfter   = 10 * time.Second
 	pingTimeout = 5 * time.Second
 )
 
-// setHTTP2PingTimeouts tells client-go, which reads it from the environment. What is set there already counts.
+// setHTTP2PingTimeouts passes pingAfter and pingTimeout to client-go, which reads them from environment variables.
+// Variables that are already set keep their values.
 func setHTTP2PingTimeouts() error {
 	for name, d := range map[string]time.Duration{"HTTP2_READ_IDLE_TIMEOUT_SECONDS": pingAfter,
 		"HTTP2_PING_TIMEOUT_SECONDS": pingTimeout} {
@@ -51,8 +53,8 @@ func setHTTP2PingTimeouts() error {
 	return nil
 }
 
-// bufferedWatches reads watches in large pieces. client-go reads one event at a time, and HTTP/2 then sends a window
-// update for every 4 KB: thousands of packets when an agent starts.
+// bufferedWatches is an http.RoundTripper that reads watch responses through a large buffer. client-go reads one event
+// at a time, and HTTP/2 then sends a window update for every 4 KB: thousands of packets when an agent starts.
 type bufferedWatches struct{ next http.RoundTripper }
 
 const watchBufferBytes = 128 << 10
@@ -68,10 +70,10 @@ func (t bufferedWatches) RoundTrip(req *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
-// WrappedRoundTripper lets client-go find the connections.
+// WrappedRoundTripper returns the inner transport, so that client-go can reach its connections.
 func (t bufferedWatches) WrappedRoundTripper() http.RoundTripper { return t.next }
 
-// Clients are a process's ways to the API server.
+// Clients holds the API clients and the Event recorder of a process.
 type Clients struct {
 	Config   *rest.Config
 	Kube     kubernetes.Interface
@@ -81,8 +83,9 @@ type Clients struct {
 	events   record.EventBroadcaster
 }
 
-// Connect makes the clients of a component that runs on a host, from a kubeconfig file or, without one, from the
-// Pod's service account. It does not ask the API server: that may come later. Close ends them.
+// Connect creates the API clients from a kubeconfig file or, if kubeconfig is empty, from the Pod's service account.
+// component and host are the source of recorded Events. Connect sends no request, so the API server need not be up yet.
+// The caller must call Close.
 func Connect(kubeconfig, component, host string) (*Clients, error) {
 	c := &Clients{}
 	var err error

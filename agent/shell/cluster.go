@@ -34,10 +34,11 @@ import (
 // apiTimeout bounds one request to the API.
 const apiTimeout = 10 * time.Second
 
-// maxConcurrentRequests is how many requests to the API run at once.
+// maxConcurrentRequests limits how many of the loop's API requests run at once. Lists and watches do not count.
 const maxConcurrentRequests = 4
 
-// Cluster is boundary.Cluster on an API server, and the reflectors that tell the loop of objects.
+// Cluster implements boundary.Cluster with a real API server. It also runs the reflectors that send watch events to the
+// loop.
 type Cluster struct {
 	q            *Queue
 	kube         kubernetes.Interface
@@ -46,11 +47,12 @@ type Cluster struct {
 	handle       func(any)
 	requestSlots chan struct{}
 	log          klog.Logger
-	// known are the objects that the loop was told of, by kind and key. It is the queue's goroutine's.
+	// known has the version and UID of each object that was delivered to the loop, by kind and key. It is used only on
+	// the queue's goroutine.
 	known    map[string]map[string]knownObject
 	inFlight sync.WaitGroup
 	outage   *outageTracker
-	// Lacks, if set, tells people of kinds that the API server does not know or does not let the agent read.
+	// Lacks, if set, records an Event when the API server does not know a kind, or forbids the agent to list it.
 	Lacks *Lacks
 }
 
@@ -62,7 +64,8 @@ func NewCluster(q *Queue, kube kubernetes.Interface, crd clientset.Interface, re
 		outage: &outageTracker{log: log}}
 }
 
-// WatchAgent starts the reflectors of a node's agent; with byGroup it reads EgressGroups, too.
+// WatchAgent starts the reflectors that the agent of the given node needs. If byGroup is set, it also watches
+// EgressGroups.
 func (c *Cluster) WatchAgent(ctx context.Context, node string, byGroup bool) error {
 	return c.startReflectors(ctx, boundary.AgentKinds(byGroup), func(kind string, o *metav1.ListOptions) {
 		if kind == boundary.KindPod {
@@ -74,9 +77,9 @@ func (c *Cluster) WatchAgent(ctx context.Context, node string, byGroup bool) err
 	})
 }
 
-// WatchController starts the reflectors of the controller: of the pool allocation, and with groups of what they are
-// computed from. An API server may answer the first list of a reflector from memory, which may be old. The controller
-// would give an address again that somebody has by now: it asks for a list that is not.
+// WatchController starts the reflectors that the controller needs to allocate pool addresses and, if groups is set, to
+// compute EgressGroups. It lists with resourceVersion "" instead of "0". With "0" the API server may answer from its
+// cache, and a stale list could make the controller allocate an address twice.
 func (c *Cluster) WatchController(ctx context.Context, groups bool) error {
 	return c.startReflectors(ctx, boundary.ControllerKinds(groups), func(_ string, o *metav1.ListOptions) {
 		if o.ResourceVersion == "0" {
@@ -85,7 +88,8 @@ func (c *Cluster) WatchController(ctx context.Context, groups bool) error {
 	})
 }
 
-// listerWatcher lists and watches a kind; narrow limits what it asks for.
+// listerWatcher returns a ListerWatcher for kind that retries while the API server is down. narrow adjusts the options
+// of each request, for example by adding a selector.
 func (c *Cluster) listerWatcher(kind string, k apiKind, narrow func(string, *metav1.ListOptions)) cache.ListerWatcher {
 	lw := &cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
@@ -108,11 +112,12 @@ func (c *Cluster) listerWatcher(kind string, k apiKind, narrow func(string, *met
 	if kind == boundary.KindNode { // one kind is enough, because the process then restarts
 		lw.WatchFuncWithContext = resumeIfCurrent(lw.ListWithContextFunc, lw.WatchFuncWithContext)
 	}
-	// A client that cannot stream lists, such as a fake one, says so.
+	// This lets the reflector detect a client that cannot stream lists, such as a fake one.
 	return cache.ToListWatcherWithWatchListSemantics(lw, c.kube)
 }
 
-// startReflectors starts reflectors; each posts its objects, and after those that existed at the start that the kind is synced.
+// startReflectors starts one reflector for each kind. Each posts its initial objects to the loop, then a SyncedEvent,
+// and then all changes.
 func (c *Cluster) startReflectors(ctx context.Context, kinds []string, narrow func(kind string, o *metav1.ListOptions)) error {
 	for _, kind := range kinds {
 		k, ok := apiKinds[kind]
@@ -124,7 +129,7 @@ func (c *Cluster) startReflectors(ctx context.Context, kinds []string, narrow fu
 	return nil
 }
 
-// startReflector starts a reflector. The loop hears nothing of it once ctx has ended.
+// startReflector starts a reflector for kind. Once ctx has ended, the loop receives no more events from it.
 func (c *Cluster) startReflector(ctx context.Context, kind string, source cache.ListerWatcher, example runtime.Object) {
 	r := cache.NewReflectorWithOptions(source, example, eventStore{c, kind, ctx}, cache.ReflectorOptions{})
 	go func() {
@@ -133,8 +138,8 @@ func (c *Cluster) startReflector(ctx context.Context, kind string, source cache.
 	}()
 }
 
-// eventStore is a cache.ReflectorStore that tells the loop what a reflector hears of a kind. It stores nothing: the loop's
-// tables have the objects.
+// eventStore is a cache.ReflectorStore that posts the watch events of one kind to the agent's loop. It stores nothing,
+// because the loop's tables hold the objects.
 type eventStore struct {
 	c    *Cluster
 	kind string
@@ -146,7 +151,8 @@ func (t eventStore) Update(o any) error { return t.postChange(o, false) }
 func (t eventStore) Delete(o any) error { return t.postChange(o, true) }
 func (t eventStore) Resync() error      { return nil }
 
-// Transformer keeps a reflector from holding whole objects while it streams its first list.
+// Transformer returns a function that slims peer Pods as they arrive, so that the reflector does not hold whole Pods
+// while it streams its first list. It returns nil for other kinds.
 func (t eventStore) Transformer() cache.TransformFunc {
 	if t.kind != boundary.KindPeerPod {
 		return nil
@@ -168,7 +174,9 @@ func (t eventStore) post(f func()) {
 	})
 }
 
-// Replace takes all objects that there are: at the start, and after a watch that could not be resumed.
+// Replace receives the complete list of objects, at the start and after a watch that could not be resumed. It sends the
+// loop only the objects that are new, changed or deleted, followed by the list's version and, the first time, a
+// SyncedEvent.
 func (t eventStore) Replace(list []any, resourceVersion string) error {
 	c := t.c
 	for i, o := range list {
@@ -194,7 +202,7 @@ func (t eventStore) Replace(list []any, resourceVersion string) error {
 		}
 		for _, key := range slices.Sorted(maps.Keys(missing)) {
 			delete(known, key)
-			c.handle(boundary.ObjectEvent{Kind: t.kind, Key: key}) // in which version it went is not known
+			c.handle(boundary.ObjectEvent{Kind: t.kind, Key: key}) // the version of the deletion is unknown
 		}
 		if version, err := strconv.ParseUint(resourceVersion, 10, 64); err == nil {
 			c.handle(boundary.ListedEvent{Kind: t.kind, Version: version})
@@ -206,8 +214,9 @@ func (t eventStore) Replace(list []any, resourceVersion string) error {
 	return nil
 }
 
-// slim drops from an object of a watch what nobody reads and what is most of its size. An update without managedFields
-// leaves them as they are; of a Node only the conditions are written.
+// slim saves memory by dropping the large fields of a watched object that the agent never reads. It may modify its
+// argument. Writing the result back loses nothing: an update without managedFields leaves them unchanged, and a Node's
+// status is written with a patch that has only the conditions.
 func (t eventStore) slim(whole any) object {
 	o := whole.(object) // the reflector passes on nothing else
 	switch x := o.(type) {
@@ -230,8 +239,9 @@ func (t eventStore) slim(whole any) object {
 	return o
 }
 
-// fixAllocatedAnnotation corrects v1beta1.AnnotationAllocated by the managers of an Egress's addresses. Earlier controllers and
-// Antrea's do not write the annotation. And a user may have pinned a chosen address with server-side apply.
+// fixAllocatedAnnotation uses the managedFields of eg to correct v1beta1.AnnotationAllocated in memory. It adds the
+// annotation if a controller set the Egress IPs without it, as earlier releases and Antrea do. It removes the
+// annotation if a user has pinned the IPs with server-side apply.
 func fixAllocatedAnnotation(eg *v1beta1.Egress) {
 	byController := false
 	byUser := false
@@ -254,13 +264,13 @@ func fixAllocatedAnnotation(eg *v1beta1.Egress) {
 	metav1.SetMetaDataAnnotation(&eg.ObjectMeta, v1beta1.AnnotationAllocated, strings.Join(ips, ","))
 }
 
-// knownObject is what is kept of an object that the loop was told of.
+// knownObject identifies the last revision of an object that was delivered to the loop.
 type knownObject struct {
 	version uint64
 	uid     types.UID
 }
 
-// object is an object of the API.
+// object is a Kubernetes API object with metadata.
 type object interface {
 	runtime.Object
 	metav1.Object
@@ -270,6 +280,7 @@ func knownObjectOf(o object) knownObject { return knownObject{boundary.VersionOf
 
 func keyOf(o object) string { return cache.NewObjectName(o.GetNamespace(), o.GetName()).String() }
 
+// deliver sends the loop an ObjectEvent for o, and updates c.known. It runs on the queue's goroutine.
 func (c *Cluster) deliver(kind string, o object, deleted bool) {
 	e := boundary.ObjectEvent{Kind: kind, Key: keyOf(o), Object: o, Version: boundary.VersionOf(o)}
 	if deleted {
@@ -288,20 +299,21 @@ func (c *Cluster) knownOf(kind string) map[string]knownObject {
 	return c.known[kind]
 }
 
-// Known is how much the loop was told of a kind: how many objects, and the highest resource version of them.
-// Two of them of what is told in order are of the same objects if they are equal: a write raises the version,
-// and what goes lowers the count.
+// Known summarises the objects of one kind that the loop has received: their number, and their highest resource
+// version. Because watch events arrive in order, two equal summaries describe the same objects: a write raises the
+// version, and a deletion lowers the count.
 type Known struct {
 	Objects int    `json:"objects"`
 	Version uint64 `json:"resourceVersion,string"`
 }
 
-// String returns the state for people.
+// String returns a human-readable summary.
 func (k Known) String() string {
 	return fmt.Sprintf("%d objects up to version %d", k.Objects, k.Version)
 }
 
-// Known returns what the loop was told, by kind. It is called on the queue's goroutine.
+// Known returns a summary of the objects that the loop has received, by kind. It must be called on the queue's
+// goroutine.
 func (c *Cluster) Known() map[string]Known {
 	out := map[string]Known{}
 	for kind, objects := range c.known {
@@ -314,7 +326,8 @@ func (c *Cluster) Known() map[string]Known {
 	return out
 }
 
-// runRequest makes a request on a goroutine of its own, at most maxConcurrentRequests at once, and posts the answer.
+// runRequest runs call on a new goroutine, with the timeout apiTimeout, and posts done with the result. At most
+// maxConcurrentRequests calls run at once.
 func (c *Cluster) runRequest(call func(ctx context.Context) (runtime.Object, error), done func(runtime.Object, error)) {
 	c.inFlight.Go(func() {
 		c.requestSlots <- struct{}{}
@@ -326,9 +339,10 @@ func (c *Cluster) runRequest(call func(ctx context.Context) (runtime.Object, err
 	})
 }
 
-// Wait waits until no request is under way, for a loop that has ended.
+// Wait blocks until all API requests have finished. Call it after the loop has stopped.
 func (c *Cluster) Wait() { c.inFlight.Wait() }
 
+// UpdateStatus writes the status of obj in the background, and calls done on the queue's goroutine.
 func (c *Cluster) UpdateStatus(obj runtime.Object, done func(runtime.Object, error)) {
 	c.requestForKind(kindOf(obj), func(ctx context.Context, k apiKind) (runtime.Object,
 		error) {
@@ -336,16 +350,19 @@ func (c *Cluster) UpdateStatus(obj runtime.Object, done func(runtime.Object, err
 	}, done)
 }
 
+// Update writes obj in the background, and calls done on the queue's goroutine.
 func (c *Cluster) Update(obj runtime.Object, done func(runtime.Object, error)) {
 	c.requestForKind(kindOf(obj), func(ctx context.Context, k apiKind) (runtime.Object, error) { return k.update(ctx, c, obj) },
 		done)
 }
 
+// Create creates obj in the background, and calls done on the queue's goroutine.
 func (c *Cluster) Create(obj runtime.Object, done func(runtime.Object, error)) {
 	c.requestForKind(kindOf(obj), func(ctx context.Context, k apiKind) (runtime.Object, error) { return k.create(ctx, c, obj) },
 		done)
 }
 
+// Get reads an object from the API server in the background, and calls done on the queue's goroutine.
 func (c *Cluster) Get(kind, namespace, name string, done func(runtime.Object, error)) {
 	c.requestForKind(kind, func(ctx context.Context, k apiKind) (runtime.Object, error) { return k.get(ctx, c, namespace, name) },
 		done)
@@ -362,11 +379,13 @@ func (c *Cluster) requestForKind(kind string, request func(context.Context, apiK
 	}, done)
 }
 
+// Record records a Kubernetes Event for the object ref. It must be called on the queue's goroutine.
 func (c *Cluster) Record(ref boundary.Ref, eventType, reason, message string) {
 	c.recorder.Event(c.reference(ref), eventType, reason, message)
 }
 
-// reference names an object as "kubectl describe" looks for its Events: by its UID, and of a Node by its name.
+// reference converts ref to the ObjectReference by which "kubectl describe" finds Events. That includes the object's
+// UID; for a Node, kubectl expects the name in place of the UID.
 func (c *Cluster) reference(ref boundary.Ref) *corev1.ObjectReference {
 	version := v1beta1.SchemeGroupVersion.String()
 	switch ref.Kind {

@@ -17,12 +17,13 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// flowLogInterval and meterReadInterval are how often the flow log is written, and how often the meters are read.
+// flowLogInterval is how often the flow log is written, and meterReadInterval is how often the meters are read.
 const flowLogInterval, meterReadInterval = 250 * time.Millisecond, time.Second
 
-// Connections brings the switch's packets to the loop, and the loop's records to their readers.
+// Connections passes the packets that the switch sends to the agent (packet-ins) to the loop. It also publishes the
+// loop's connection records, in the flow log and at GET /connections.
 type Connections struct {
-	// Inbox takes the packets. Drops, if set, is told of the denied ones.
+	// Inbox receives the packets. Drops, if set, records the packets that policies deny.
 	Inbox *agent.Inbox
 	Drops *Drops
 
@@ -30,7 +31,8 @@ type Connections struct {
 	loop func() *agent.Loop
 }
 
-// NewConnections returns a Connections without reports. loop is called on the queue's goroutine.
+// NewConnections returns a Connections that posts its events to q. loop returns the agent's loop, and is called only on
+// the queue's goroutine.
 func NewConnections(q *Queue, loop func() *agent.Loop) *Connections {
 	c := &Connections{q: q, loop: loop}
 	c.Inbox = &agent.Inbox{Post: q.Post, Handle: c.handle}
@@ -44,18 +46,21 @@ func (c *Connections) handle(ev any) {
 	c.loop().Handle(ev)
 }
 
-// PacketIn takes a DNS answer or the report of a connection, on any goroutine. Inbox.Take takes all kinds of packets.
+// PacketIn handles a packet that carries a DNS answer or reports a connection. It may be called on any goroutine. Use
+// Inbox.Take to handle every kind of packet.
 func (c *Connections) PacketIn(in *openflow.PacketIn) { c.Inbox.Note(in) }
 
-// Hold takes a denied packet that the loop may allow in a moment, on any goroutine. It calls send once.
+// Hold handles a denied packet that the loop may allow shortly. It calls send exactly once, and may be called on any
+// goroutine.
 func (c *Connections) Hold(in *openflow.PacketIn, send func([]openflow.Action)) {
 	c.Inbox.Hold(in, send)
 }
 
-// CountLosses reads the meters once a second until ctx ends, unless the node is not observed and nothing is reported.
-// read calls its argument on the queue's goroutine.
+// CountLosses polls the switch's meters once a second until ctx ends, to count the packet-ins that they dropped. After
+// the first successful reading, it skips a poll if the node's connections are not being observed and no packet has
+// arrived. read must call done on the queue's goroutine.
 func (c *Connections) CountLosses(ctx context.Context, read func(done func([]openflow.MeterCount, error))) {
-	var reading, hasBaseline, observed bool // the queue's goroutine has them
+	var reading, hasBaseline, observed bool // used only on the queue's goroutine
 	done := func(meters []openflow.MeterCount, err error) {
 		reading = false
 		if err != nil {
@@ -76,7 +81,7 @@ func (c *Connections) CountLosses(ctx context.Context, read func(done func([]ope
 	}
 }
 
-// sleep returns false if ctx ends before the time has passed.
+// sleep waits for d and returns true. It returns false as soon as ctx ends.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():
@@ -86,8 +91,9 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// Log writes records as JSON lines until ctx ends: all of them, or those of connections that are not allowed. It reads
-// the ring as any client does, so a slow writer delays nothing else. A line of type seen.Loss says what it has missed.
+// Log writes connection records to w as JSON lines until ctx ends. If all is false, it omits allowed connections. It
+// polls the loop's ring buffer like any other client, so a slow writer delays nothing else. A seen.Loss line reports
+// how many records were missed.
 func (c *Connections) Log(ctx context.Context, w io.Writer, all bool) {
 	// Without a handler, a closed standard output would stop the agent.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
@@ -100,7 +106,8 @@ func (c *Connections) Log(ctx context.Context, w io.Writer, all bool) {
 	})
 }
 
-// writeLog writes the pages that next returns, until it returns false.
+// writeLog writes the records of each page that next returns as JSON lines, until next returns false. Records that
+// could not be written are reported in the next seen.Loss line.
 func writeLog(w io.Writer, all bool, next func(seen.Query) (seen.Page, bool)) {
 	var last seen.Page
 	var lost uint64
@@ -134,7 +141,7 @@ func writeLog(w io.Writer, all bool, next func(seen.Query) (seen.Page, bool)) {
 	}
 }
 
-// serveConnections answers GET /connections, whose parameters are those of a seen.Query.
+// serveConnections handles GET /connections. The URL parameters are parsed as a seen.Query.
 func (i *Inspector) serveConnections(w http.ResponseWriter, r *http.Request) {
 	q, err := seen.ParseQuery(r.URL.RawQuery)
 	if err != nil {
@@ -149,6 +156,7 @@ func (i *Inspector) serveConnections(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, <-page, nil)
 }
 
+// sample adds the metrics about connection records and DNS answers to s.
 func (c *Connections) sample(s *sample) {
 	p := c.loop().Connections(seen.Query{Last: -1})
 	s.gauge("connections_observed", "1 while allowed connections are recorded.", boolToInt(p.Recording))

@@ -10,10 +10,10 @@ import (
 	"towtank/internal/plugin/membership"
 )
 
-// maxConcurrentPings limits the pings that are under way, because each has a socket.
+// maxConcurrentPings limits the pings in flight, because each needs its own socket.
 const maxConcurrentPings = 64
 
-// noAnswerPrefix begins a warning; the name of the node follows.
+// noAnswerPrefix starts the message that warnAll sends. The name of the unresponsive node follows.
 const noAnswerPrefix = "no answer "
 
 // detectorSeams connects the failure detector to the real clock and network. The detector runs under mu.
@@ -38,7 +38,7 @@ func (m *Members) detectorSeams() membership.Seams {
 		},
 		Join: func(name string) {
 			if addr, known := m.peers[name]; known && m.list != nil {
-				// It fails at once if no agent listens there; one that is only late is asked again.
+				// Join fails at once if no agent listens there. An agent that is only late is tried again later.
 				go func() { _, _ = m.list.Join([]string{m.gossipAddress(addr)}) }()
 			}
 		},
@@ -53,7 +53,7 @@ func (m *Members) detectorSeams() membership.Seams {
 	}
 }
 
-// runLocked runs f under mu, unless this agent is ending.
+// runLocked runs f while holding mu. It skips f if the agent is shutting down.
 func (m *Members) runLocked(f func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -62,7 +62,8 @@ func (m *Members) runLocked(f func()) {
 	}
 }
 
-// addressOf returns where a node was heard last, or else where its Node says that it is. The caller holds mu.
+// addressOf returns the address from which a node's agent last answered, or else the address in its Node object. The
+// caller holds mu.
 func (m *Members) addressOf(name string) netip.Addr {
 	if addr, heard := m.lastAddr[name]; heard {
 		return addr
@@ -70,7 +71,7 @@ func (m *Members) addressOf(name string) netip.Addr {
 	return m.peers[name]
 }
 
-// forget drops what is known about a node that is neither a peer nor a member. The caller holds mu.
+// forget drops the state kept about a node that is no longer a peer or a member. The caller holds mu.
 func (m *Members) forget(name string) {
 	delete(m.levelless, name)
 	delete(m.readiness, name)
@@ -79,6 +80,7 @@ func (m *Members) forget(name string) {
 	m.claims.Forget(name)
 }
 
+// probeWitnesses calls MembersConfig.Witness, and converts its result for the failure detector.
 func (m *Members) probeWitnesses() membership.Testimony {
 	if m.cfg.Witness == nil {
 		return membership.NoWitness
@@ -94,8 +96,8 @@ func (m *Members) probeWitnesses() membership.Testimony {
 	return membership.NoWitness
 }
 
-// warnAll tells the agents that take turns that a node does not answer pings any more. Gossip would take longer, and
-// pass by agents of earlier releases, which drop it.
+// warnAll reports to the other agents that share the pinging that the named node has stopped answering pings. It sends
+// to each agent directly, because gossip is slower and would be dropped by agents of earlier releases.
 func (m *Members) warnAll(name string) {
 	var to []memberlist.Address
 	m.mu.Lock()
@@ -106,7 +108,7 @@ func (m *Members) warnAll(name string) {
 	}
 	m.mu.Unlock()
 	for _, a := range to {
-		_ = m.list.SendToAddress(a, []byte(noAnswerPrefix+name)) // the others whose turn it is send it, too
+		_ = m.list.SendToAddress(a, []byte(noAnswerPrefix+name)) // a loss is harmless: other pingers warn too
 	}
 }
 

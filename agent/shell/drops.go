@@ -18,19 +18,21 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Drop is what policies have dropped between two addresses and to one port, or would have with audit: GET /drops.
+// Drop summarises the packets from one address to one address and port that network policies have dropped, or would
+// have dropped in audit mode. GET /drops returns a list of them.
 type Drop struct {
 	Direction string     `json:"direction"`
 	From      netip.Addr `json:"from"`
-	To        netip.Addr `json:"to"` // through a Service: its endpoint
-	// FromPod and ToPod have the addresses, as far as the agent knows.
+	To        netip.Addr `json:"to"` // for a Service, the endpoint's address
+	// FromPod and ToPod name the Pods that have the addresses From and To, if the agent knows them.
 	FromPod string `json:"fromPod,omitempty"`
 	ToPod   string `json:"toPod,omitempty"`
 	// Name is the domain name for which the client has received the address To.
 	Name     string `json:"name,omitempty"`
 	Protocol string `json:"protocol,omitempty"` // TCP, UDP or SCTP; "" for others
 	Port     uint16 `json:"port,omitempty"`
-	// Policies are each a kind and a name. Why says what would have to match.
+	// Policies has the kind and name of each policy that denied the packets. Why explains the decision, for example by
+	// listing the rules that did not match.
 	Policies []string  `json:"policies"`
 	Why      string    `json:"why"`
 	Audit    bool      `json:"audit"`
@@ -40,7 +42,7 @@ type Drop struct {
 	explainedAt time.Time
 }
 
-// Print writes a drop for people.
+// Print writes d to w in human-readable form.
 func (d *Drop) Print(w io.Writer) {
 	endpoint := func(a netip.Addr, pod string) string { return strings.TrimSuffix(a.String()+" ("+pod+")", " ()") }
 	verdict := "dropped"
@@ -58,16 +60,18 @@ func (d *Drop) Print(w io.Writer) {
 
 // Limits of Drops.
 const (
-	maxDrops        = 1000 // that are kept, twice; that wait for the loop; and policies that are counted by name
+	maxDrops = 1000 // limits each generation of drops, the queued packets, and the counters by policy
+	// explainInterval is how long the explanation of a drop is reused before it is computed again.
 	explainInterval = 10 * time.Second
 )
 
-// Drops keeps what the switch reports of policies. But for PacketIn it is the queue's goroutine's.
+// Drops records the packets that the switch reports as denied by network policies. Except for PacketIn, it must be used
+// only on the queue's goroutine.
 type Drops struct {
 	q      *Queue
 	loop   func() *agent.Loop
 	queued atomic.Int32
-	// When recent is full it becomes older, whose drops are forgotten.
+	// The drops are kept in two generations. When recent is full it replaces older, whose drops are discarded.
 	recent, older map[rule.Drop]*Drop
 	counts        map[dropCount]uint64
 	total         uint64
@@ -78,13 +82,14 @@ type dropCount struct {
 	policy    string
 }
 
-// NewDrops returns an empty record. loop is called on the queue's goroutine.
+// NewDrops returns an empty Drops. loop returns the agent's loop, and is called only on the queue's goroutine.
 func NewDrops(q *Queue, loop func() *agent.Loop) *Drops {
 	return &Drops{q: q, loop: loop, recent: map[rule.Drop]*Drop{}, counts: map[dropCount]uint64{}}
 }
 
-// PacketIn takes a packet of the switch, on any goroutine, and reports whether it is one that policies deny. It is
-// for a Drops that is not part of a Connections.
+// PacketIn reports whether policies denied the packet in, and if so queues it to be recorded, unless too many are
+// waiting. It may be called on any goroutine. Use it only if d is not part of a Connections, which records the drops
+// itself.
 func (d *Drops) PacketIn(in *openflow.PacketIn) bool {
 	drop, denied := pipeline.Denied(in)
 	if denied && d.queued.Load() < maxDrops {
@@ -97,11 +102,12 @@ func (d *Drops) PacketIn(in *openflow.PacketIn) bool {
 	return denied
 }
 
+// record counts one denied packet. It also refreshes the explanation of the drop, at most once per explainInterval.
 func (d *Drops) record(key rule.Drop, now time.Time) {
 	env := d.loop().Env()
 	judge := state.Of(env).Judge
 	if judge == nil {
-		return // the flows of an agent with another setting
+		return // policies are off; an earlier agent with another setting left these flows
 	}
 	if judge.Early(key) {
 		return
@@ -139,7 +145,7 @@ func (d *Drops) record(key rule.Drop, now time.Time) {
 	d.total++
 }
 
-// list returns the drops that are kept, the latest last.
+// list returns copies of the recorded drops, ordered by the time of their last packet, oldest first.
 func (d *Drops) list() []Drop {
 	list := []Drop{}
 	for _, kept := range []map[rule.Drop]*Drop{d.older, d.recent} {

@@ -12,10 +12,10 @@ import (
 	"towtank/datapath"
 )
 
-// natUsageMaxAge limits how often scrapes read conntrack, which can have a million entries.
+// natUsageMaxAge is how long a reading of conntrack is cached between scrapes. The table can have a million entries.
 const natUsageMaxAge = 15 * time.Second
 
-// NATUsage reads the usage of the Egress IPs for the metrics.
+// NATUsage provides the metrics about the conntrack entries of Egress IPs. It caches the result of Read.
 type NATUsage struct {
 	Read func() (datapath.NATUsage, error)
 
@@ -25,7 +25,8 @@ type NATUsage struct {
 	readAt time.Time
 }
 
-// sample must not run on the queue. It reads nothing on a node that holds no Egress IP.
+// sample adds the conntrack metrics to s. held has the Egress IPs of this node; if it is empty, conntrack is not read.
+// sample can be slow, so it must not run on the queue's goroutine.
 func (u *NATUsage) sample(s *sample, held []netip.Addr) {
 	if u == nil || len(held) == 0 {
 		return
@@ -47,7 +48,8 @@ func (u *NATUsage) sample(s *sample, held []netip.Addr) {
 		"Packets that conntrack could not add, mostly because no source port was free.", u.last.Clashes)
 }
 
-// sampleEgresses counts the Egresses that lack a holder, and notes the Egress IPs of this node for NATUsage.
+// sampleEgresses adds the number of Egresses without a holder to s, and stores this node's Egress IPs in s.egressIPs
+// for NATUsage.
 func sampleEgresses(s *sample, loop *agent.Loop) {
 	env := loop.Env()
 	without := 0

@@ -8,7 +8,7 @@ import (
 	"towtank/agent"
 )
 
-// peersByState counts the peers in each state that there can be.
+// peersByState counts the WireGuard peers in each state. States without peers are included with a count of 0.
 func peersByState(e *agent.Encryption) map[string]int {
 	n := map[string]int{agent.PeerEncrypted: 0, agent.PeerNoKey: 0, agent.PeerNoHandshake: 0}
 	for _, p := range e.Peers {

@@ -13,18 +13,19 @@ import (
 
 // First bytes of TCP streams at the gossip port.
 const (
-	// greetingByte asks who listens, and is also the answer of an agent that counts strangers. memberlist has no such type
-	// of message.
+	// greetingByte tests which kind of agent listens at the port. An agent that keeps track of incompatible peers
+	// replies with the same byte. memberlist has no message type with this value.
 	greetingByte = 'T'
-	// encryptedByte is memberlist's encryptMsg.
+	// encryptedByte is memberlist's encryptMsg, which starts an encrypted stream.
 	encryptedByte = 10
 )
 
-// gossipPort hands what arrives at the gossip port to whom it is for:
+// gossipPort shares one TCP and UDP port between the encrypted and the clear-text memberlist. It dispatches incoming
+// traffic as follows:
 //
-//	a greeting                                     is answered here
-//	clear text of a verified clear-text stranger   cleartext, see newCleartext
-//	all else                                       members, whose memberlist drops what it cannot decrypt
+//	a greeting                                   answered by gossipPort itself
+//	clear text from a verified clear-text peer   the listener cleartext; see newCleartext
+//	everything else                              the listener members, whose memberlist drops what it cannot decrypt
 type gossipPort struct {
 	memberlist.Transport
 	m                  *Members
@@ -32,7 +33,8 @@ type gossipPort struct {
 	closed             chan struct{}
 }
 
-// listener is the port as one memberlist sees it.
+// listener is the memberlist.Transport of one memberlist. It sends through the shared gossipPort, and receives only the
+// packets and streams that the port dispatches to it.
 type listener struct {
 	*gossipPort
 	packets chan *memberlist.Packet
@@ -42,10 +44,11 @@ type listener struct {
 func (l *listener) PacketCh() <-chan *memberlist.Packet { return l.packets }
 func (l *listener) StreamCh() <-chan net.Conn           { return l.streams }
 
-// Shutdown does nothing: the port outlives both memberlists, see close.
+// Shutdown does nothing, because the shared port outlives both memberlists. gossipPort.close closes it.
 func (l *listener) Shutdown() error { return nil }
 
-// openGossipPort listens; nothing is read before serve.
+// openGossipPort binds the gossip port, or uses MembersConfig.Transport if that is set. Incoming traffic is not
+// dispatched until serve is called.
 func openGossipPort(m *Members) (*gossipPort, error) {
 	p := &gossipPort{Transport: m.cfg.Transport, m: m, closed: make(chan struct{})}
 	if p.Transport == nil {
@@ -64,7 +67,7 @@ func openGossipPort(m *Members) (*gossipPort, error) {
 	return p, nil
 }
 
-// serve reads the port until it is closed.
+// serve dispatches incoming packets and streams until the port is closed.
 func (p *gossipPort) serve() {
 	for {
 		select {
@@ -85,6 +88,7 @@ func (p *gossipPort) serve() {
 	}
 }
 
+// accept reads the first byte of a new stream, and either answers a greeting or hands the stream to a memberlist.
 func (p *gossipPort) accept(c net.Conn) {
 	first := make([]byte, 1)
 	_ = c.SetDeadline(time.Now().Add(streamTimeout))
@@ -112,7 +116,8 @@ func (p *gossipPort) accept(c net.Conn) {
 	}
 }
 
-// greet returns the first byte of the answer to a greeting. The error is io.EOF if somebody listens and has none.
+// greet sends greetingByte over TCP to the "host:port" in to, and returns the first byte of the reply. It returns
+// io.EOF if the peer accepts the connection and closes it without a reply.
 func (p *gossipPort) greet(to string) (byte, error) {
 	c, err := p.DialTimeout(to, greetDialTimeout)
 	if err != nil {
@@ -128,13 +133,14 @@ func (p *gossipPort) greet(to string) (byte, error) {
 	return b[0], err
 }
 
-// close ends serve after the transport, whose goroutines end only if they are read from.
+// close shuts down the transport and then stops serve. The order matters, because the transport's goroutines exit only
+// while serve reads from their channels.
 func (p *gossipPort) close() error {
 	defer close(p.closed)
 	return p.Shutdown()
 }
 
-// peekedConn is a connection of which the first byte was read and put back.
+// peekedConn is a connection whose first byte was read and put back.
 type peekedConn struct {
 	net.Conn
 	r io.Reader
@@ -142,7 +148,7 @@ type peekedConn struct {
 
 func (c peekedConn) Read(b []byte) (int, error) { return c.r.Read(b) }
 
-// hostOf returns the address of "host:port"; it is not valid if that is something else.
+// hostOf returns the IP address in addr, which has the form "ip:port". It returns the zero Addr if addr does not parse.
 func hostOf(addr string) netip.Addr {
 	a, _ := netip.ParseAddrPort(addr)
 	return a.Addr().Unmap()

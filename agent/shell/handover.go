@@ -11,15 +11,16 @@ import (
 	"towtank/agent/boundary"
 )
 
-// handoverPrefix begins a message of memberlist that carries a boundary.Handover, which follows in gob's encoding.
-// memberlist encrypts it with the gossip key, and limits it to 20 MB. gob is slow, so the connections of an answer with
-// an Attempt come packed after the rest. Older agents never ask for such an answer.
+// handoverPrefix starts a memberlist message that carries a gob-encoded boundary.Handover. memberlist encrypts the
+// message with the gossip key, and limits it to 20 MB. gob is slow, so if an answer has an Attempt, its connections
+// follow the gob data in the format of pack. Older agents never request such an answer.
 const handoverPrefix = "handover "
 
-// maxConcurrentHandovers limits the TCP connections of a node that asks all members.
+// maxConcurrentHandovers limits the TCP connections that are open at once when a node sends a request to all members.
 const maxConcurrentHandovers = 64
 
-// SendHandover is agent.Seams.SendHandover. It sends only to the address of a Node.
+// SendHandover sends h to the agent of node over TCP, in the background. A message for this node is posted directly to
+// the loop, and a message for a node that is not a known peer is dropped. It implements agent.Seams.SendHandover.
 func (m *Members) SendHandover(node string, h boundary.Handover) {
 	if node == m.cfg.Node {
 		m.q.Post(func() { m.handle(h) })
@@ -45,7 +46,8 @@ func (m *Members) SendHandover(node string, h boundary.Handover) {
 	}()
 }
 
-// receiveHandover posts a message of a member.
+// receiveHandover decodes a handover message and posts it to the loop. It drops the message if it is malformed, or if
+// its sender is not a member.
 func (m *Members) receiveHandover(data []byte) {
 	if h, err := decodeHandover(data); err == nil && m.isMember(h.From) {
 		m.q.Post(func() { m.handle(h) })

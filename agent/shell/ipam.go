@@ -17,10 +17,11 @@ import (
 	"towtank/agent/config"
 )
 
-// ipamNetworkName is the name under which host-local keeps the addresses.
+// ipamNetworkName is the CNI network name under which host-local stores its allocations.
 const ipamNetworkName = "towtank"
 
-// IPAM is boundary.IPAM by host-local: its files on disk are the only store.
+// IPAM implements boundary.IPAM with the library of the host-local CNI plugin. The files of host-local are the only
+// record of the allocations.
 type IPAM struct {
 	q     *Queue
 	dir   string
@@ -57,7 +58,8 @@ func (i *IPAM) withStore(f func(*disk.Store) error) error {
 	return f(s)
 }
 
-// Add implements boundary.IPAM. An attachment that has addresses keeps them.
+// Add allocates one address from each Pod CIDR to the attachment a, in the background, and calls done on the queue's
+// goroutine. An attachment that already has addresses keeps them.
 func (i *IPAM) Add(a boundary.Attachment, done func([]netip.Prefix, error)) {
 	go func() {
 		var out []netip.Prefix
@@ -76,8 +78,8 @@ func (i *IPAM) Add(a boundary.Attachment, done func([]netip.Prefix, error)) {
 	}()
 }
 
-// cachedLookupStore is a store in which the addresses of an attachment were looked up already. That reads the files of all Pods,
-// and the allocator would do it again for each family.
+// cachedLookupStore is a disk.Store whose GetByID returns the result of an earlier lookup. A lookup reads the files of
+// all Pods, and the allocator would otherwise repeat it for each IP family.
 type cachedLookupStore struct {
 	*disk.Store
 	addresses []net.IP
@@ -85,6 +87,7 @@ type cachedLookupStore struct {
 
 func (s cachedLookupStore) GetByID(string, string) []net.IP { return s.addresses }
 
+// allocate returns the address in have that lies in cidr, or else allocates a new one for the attachment a.
 func (i *IPAM) allocate(s *disk.Store, a boundary.Attachment, cidr netip.Prefix, rangeIndex int, have []net.IP) (netip.Addr, error) {
 	for _, h := range have {
 		if ip, ok := netip.AddrFromSlice(h); ok && cidr.Contains(ip.Unmap()) {
@@ -106,6 +109,7 @@ func (i *IPAM) allocate(s *disk.Store, a boundary.Attachment, cidr netip.Prefix,
 	return ip.Unmap(), nil
 }
 
+// Del releases the addresses of the attachment a in the background, and calls done on the queue's goroutine.
 func (i *IPAM) Del(a boundary.Attachment, done func(error)) {
 	go func() {
 		err := i.withStore(func(s *disk.Store) error {
@@ -119,7 +123,8 @@ func (i *IPAM) Del(a boundary.Attachment, done func(error)) {
 	}()
 }
 
-// GC implements boundary.IPAM. Addresses of keepIPs stay whoever has them.
+// GC releases all addresses except those of the attachments in keep, and of any attachment that has an address in
+// keepIPs. It runs in the background, and calls done on the queue's goroutine.
 func (i *IPAM) GC(keep []boundary.Attachment, keepIPs []netip.Addr, done func(error)) {
 	go func() {
 		err := i.withStore(func(s *disk.Store) error {
@@ -142,7 +147,8 @@ func (i *IPAM) GC(keep []boundary.Attachment, keepIPs []netip.Addr, done func(er
 	}()
 }
 
-// attachmentOf reads who has an address: the file that is named after it has container id and interface.
+// attachmentOf returns the attachment to which ip is allocated. host-local stores the container ID and the interface
+// name in a file named after the address.
 func (i *IPAM) attachmentOf(ip netip.Addr) (cnitypes.GCAttachment, bool) {
 	data, err := os.ReadFile(disk.GetEscapedPath(filepath.Join(i.dir, ipamNetworkName), ip.String()))
 	if err != nil {

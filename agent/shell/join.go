@@ -11,22 +11,26 @@ import (
 	"towtank/agent/boundary"
 )
 
-// To join a peer is to exchange the state of all members with it. So an agent that starts joins a few, and then only
-// those of whom these did not tell; and of the agents that run, only a few turn to a new Node.
+// Joining a peer exchanges the state of all members with it, which is expensive. A starting agent therefore joins a few
+// peers, and after that only the peers that are still not members. Likewise, only a few of the running agents contact a
+// new Node.
 
-// initialJoinTimeout bounds how long the peers are tried before this node goes by what it knows: each that is off takes
-// memberlist 2 s, and one whose agent is being replaced, too, refuses at once and is there a moment later.
+// initialJoinTimeout bounds how long a starting agent tries to join its peers before it proceeds with the members that
+// it has found. A node that is off costs memberlist 2 s. A peer whose agent is also being replaced refuses at once, but
+// is up a moment later.
 const (
 	initialJoinTimeout    = 3 * time.Second
-	minJoinRetryDelay     = 100 * time.Millisecond // between two rounds, if few are missing
-	joinRetryDelayPerPeer = 2 * time.Millisecond   // for each one, if many are
-	minJoinStagger        = 100 * time.Millisecond // until the next peer is tried beside one that takes long
-	joinStaggerPerPeer    = 200 * time.Microsecond // for each peer, if there are many: their state takes time, too
-	// minJoinedPeers peers are joined though they are members by then: the first may tell this node that it was declared
-	// dead, the others hear the refutation.
+	minJoinRetryDelay     = 100 * time.Millisecond // between two rounds of joins
+	joinRetryDelayPerPeer = 2 * time.Millisecond   // per missing peer, if that gives a longer delay
+	minJoinStagger        = 100 * time.Millisecond // wait for a slow join before starting the next in parallel
+	joinStaggerPerPeer    = 200 * time.Microsecond // per peer, if that gives a longer wait: the state is larger
+	// minJoinedPeers is how many peers are joined even if they have become members meanwhile. The first may report that
+	// this node was declared dead, and the others then receive the refutation.
 	minJoinedPeers = 3
 )
 
+// SetPeers sets the cluster's nodes and their addresses, by name. The first call starts joining them. Later calls
+// contact new peers, and forget removed peers that are not members. It implements boundary.Members.
 func (m *Members) SetPeers(peers map[string]netip.Addr) {
 	peersByAddr := make(map[netip.Addr][]string, len(peers))
 	for name, addr := range peers {
@@ -63,7 +67,8 @@ func (m *Members) SetPeers(peers map[string]netip.Addr) {
 	}
 }
 
-// contactNewPeer tries a new peer. If its agent does not run yet, that will try this node.
+// contactNewPeer schedules a check of a new peer, and joins it if this agent is one of the few chosen at random. If the
+// peer's agent is not running yet, it will join this node when it starts.
 func (m *Members) contactNewPeer(name string, addr netip.Addr) {
 	m.mu.Lock()
 	turn := m.detector.IsMyTurn()
@@ -74,29 +79,31 @@ func (m *Members) contactNewPeer(name string, addr netip.Addr) {
 	}
 }
 
-// initialJoin joins the peers, and tells who is alive.
+// initialJoin tries to join all peers for up to initialJoinTimeout, and then calls finishInitialJoin. It runs at the
+// start, and again when the gossip key that encrypts changes.
 func (m *Members) initialJoin() {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		for end := time.Now().Add(initialJoinTimeout); time.Now().Before(end) && !m.joinMissing(); {
-			// Sleep and try again: a peer whose agent starts at the same time refuses until it listens, and cannot say
-			// when.
+			// Poll, because a peer whose agent is also starting refuses connections until it listens, and gives no
+			// signal when it does.
 			time.Sleep(max(minJoinRetryDelay, time.Duration(len(m.missingPeers()))*joinRetryDelayPerPeer))
 		}
 	}()
 	select {
 	case <-done:
 	case <-time.After(initialJoinTimeout):
-		m.checkMissingPeers() // peers that are off may have kept join from getting to the strangers
+		m.checkMissingPeers() // slow joins of dead nodes may have kept joinMissing from this check
 	case <-m.stop:
 		return
 	}
 	m.runLocked(m.finishInitialJoin)
 }
 
-// finishInitialJoin tells the loop who is alive. A ready member has told this agent which members are silent. Without one, or among
-// strangers, the detector must find that out. The caller holds mu.
+// finishInitialJoin sends the loop a MembersEvent with Joined set, once this agent knows which nodes are alive. If it
+// has joined a ready member, that member has already reported the silent nodes. If there is no ready member, or there
+// are incompatible peers, the detector first pings the missing nodes. The caller holds mu.
 func (m *Members) finishInitialJoin() {
 	done := func() {
 		m.joined = true
@@ -120,7 +127,8 @@ func (m *Members) finishInitialJoin() {
 	}
 }
 
-// Rejoin tries the missing peers now, and not only at the next interval. It does not wait for them.
+// Rejoin triggers an attempt to join the missing peers now, instead of at the next interval. It does not wait for the
+// result.
 func (m *Members) Rejoin() {
 	select {
 	case m.rejoinRequests <- struct{}{}:
@@ -128,6 +136,7 @@ func (m *Members) Rejoin() {
 	}
 }
 
+// rejoinLoop tries to join the missing peers at every MembersConfig.Rejoin interval, and whenever Rejoin is called.
 func (m *Members) rejoinLoop() {
 	every := m.cfg.Rejoin
 	if every <= 0 {
@@ -147,8 +156,9 @@ func (m *Members) rejoinLoop() {
 	}
 }
 
-// joinMissing tries the peers that are not members; it returns whether all are members or strangers now. That a peer answered
-// is not enough: one that has just begun to listen does not yet count itself as a member.
+// joinMissing tries to join the peers that are not members, in random order. It reports whether every peer is now a
+// member or a known incompatible peer. A successful join alone is not enough, because an agent that has just begun to
+// listen does not yet list itself as a member.
 func (m *Members) joinMissing() bool {
 	missing := m.missingPeers()
 	if len(missing) == 0 {
@@ -200,7 +210,7 @@ func (m *Members) isMember(name string) bool {
 	return m.members[name]
 }
 
-// missingPeers returns the peers that are not members.
+// missingPeers returns the addresses of the peers that are not members, by node name.
 func (m *Members) missingPeers() map[string]netip.Addr {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -16,14 +16,14 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// The seams that writes are counted for.
+// The seams by which writes are counted. A seam is an interface between the agent and the outside.
 const (
 	SeamSwitch = "switch"
 	SeamHost   = "host"
 	SeamAPI    = "api"
 )
 
-// The classes of writes that no object of a node is behind.
+// The classes of writes that do not correspond to a datapath object.
 const (
 	ClassIPAM      datapath.Class = "ipam"
 	ClassAPIStatus datapath.Class = "api-status" // statuses, addresses of Egresses, groups
@@ -31,23 +31,24 @@ const (
 	ClassRecord    datapath.Class = "record" // Events
 )
 
-// Write is one write of the agent: a bundle, a transaction, a restore, a request.
+// Write is a journal entry for one write by the agent, such as an OpenFlow bundle, an OVSDB transaction, an
+// iptables-restore or an API request.
 type Write struct {
-	// Number counts all writes of the process from 1.
+	// Number is the sequence number of the write in this process, starting at 1.
 	Number uint64         `json:"number"`
 	At     time.Time      `json:"at"`
 	Seam   string         `json:"seam"`
 	Class  datapath.Class `json:"class"`
-	// Units are those it is for, About the Kubernetes objects that those are about: pod/NAMESPACE/NAME.
+	// Units are the units that caused the write. About names their Kubernetes objects, such as pod/NAMESPACE/NAME.
 	Units []string `json:"units,omitempty"`
 	About []string `json:"about,omitempty"`
 }
 
-// maxWrites is how many of the last writes the journal has.
+// maxWrites is how many recent writes the journal retains at least. The list is trimmed when it is twice as long.
 const maxWrites = 10_000
 
-// Journal sits in the agent's seams: it counts what goes through them, and has the last writes. All of it is
-// the loop's: it is called on the queue's goroutine only.
+// Journal wraps the agent's seams to count the writes and requests that pass through them, and keeps a list of the most
+// recent writes. It has no lock, and must be used only on the queue's goroutine.
 type Journal struct {
 	about       func(unit string) []string
 	writes      []Write
@@ -55,9 +56,9 @@ type Journal struct {
 	writeCounts map[writeKey]uint64
 	opCounts    map[opKey]uint64
 	callCounts  map[callKey]uint64
-	// callDurations is by verb.
+	// callDurations has a latency histogram for each CNI verb.
 	callDurations map[boundary.CNIVerb]*agent.Histogram
-	// openCalls and openRequests were not answered yet.
+	// openCalls and openRequests count the CNI calls and the API requests that have no reply yet.
 	openCalls, openRequests int
 	requestCounts           map[requestKey]uint64
 }
@@ -81,7 +82,8 @@ type requestKey struct {
 	kind, verb, result string
 }
 
-// NewJournal returns an empty journal; about says what a unit is about, as agent.Loop.About does.
+// NewJournal returns an empty journal. about maps a unit to the names of its Kubernetes objects, as agent.Loop.About
+// does.
 func NewJournal(about func(unit string) []string) *Journal {
 	return &Journal{
 		about: about, writeCounts: map[writeKey]uint64{}, opCounts: map[opKey]uint64{}, callCounts: map[callKey]uint64{},
@@ -89,8 +91,8 @@ func NewJournal(about func(unit string) []string) *Journal {
 	}
 }
 
-// After returns the writes after a number, the oldest first; complete is false if older ones of them are not
-// there any more.
+// After returns the retained writes whose Number is greater than number, oldest first. complete is false if some of the
+// requested writes were already discarded.
 func (j *Journal) After(number uint64) (writes []Write, complete bool) {
 	first := j.lastNumber - uint64(len(j.writes)) // before the oldest
 	if number < first {
@@ -102,7 +104,7 @@ func (j *Journal) After(number uint64) (writes []Write, complete bool) {
 	return slices.Clone(j.writes[number-first:]), true
 }
 
-// Writes returns how many writes there were by seam.
+// Writes returns the total number of writes through each seam.
 func (j *Journal) Writes() map[string]uint64 {
 	out := map[string]uint64{SeamSwitch: 0, SeamHost: 0, SeamAPI: 0}
 	for k, n := range j.writeCounts {
@@ -111,7 +113,7 @@ func (j *Journal) Writes() map[string]uint64 {
 	return out
 }
 
-// recordWrite counts a write.
+// recordWrite counts one write and appends it to the list of recent writes.
 func (j *Journal) recordWrite(seam string, class datapath.Class, units []string) {
 	j.lastNumber++
 	j.writeCounts[writeKey{seam, class}]++
@@ -127,7 +129,8 @@ func (j *Journal) recordWrite(seam string, class datapath.Class, units []string)
 	j.writes = append(j.writes, w)
 }
 
-// recordOps counts the writes that ops are, and returns a done that counts their results.
+// recordOps records one write for each batch into which datapath.Part splits ops. It returns a wrapper of done that
+// also counts the outcome of each op.
 func (j *Journal) recordOps(seam string, ops []datapath.Op, done func([]datapath.OpResult)) func([]datapath.OpResult) {
 	for rest := ops; len(rest) > 0; {
 		var part []datapath.Op
@@ -144,11 +147,11 @@ func (j *Journal) recordOps(seam string, ops []datapath.Op, done func([]datapath
 	}
 }
 
-// unitsOf returns the units of ops, each once, sorted.
+// unitsOf returns the units of ops, sorted and without duplicates.
 func unitsOf(ops []datapath.Op) []string {
 	var out []string
 	for i := range ops {
-		if i == 0 || !slices.Equal(ops[i].Units, ops[i-1].Units) { // those of a unit mostly follow each other
+		if i == 0 || !slices.Equal(ops[i].Units, ops[i-1].Units) { // the ops of a unit are mostly adjacent
 			out = append(out, ops[i].Units...)
 		}
 	}
@@ -173,7 +176,8 @@ func (s journalSwitch) FlushConntrack(tuples []datapath.Tuple, done func(error))
 	s.Switch.FlushConntrack(tuples, done)
 }
 
-// ResolveTunnel implements datapath.Switch. It writes nothing that stays.
+// ResolveTunnel implements datapath.Switch. It changes nothing permanent, so it is counted under no seam and is not
+// added to the list of writes.
 func (s journalSwitch) ResolveTunnel(peers []netip.Addr, done func(error)) {
 	s.j.writeCounts[writeKey{"", datapath.ClassResolve}]++
 	s.Switch.ResolveTunnel(peers, done)
@@ -196,13 +200,14 @@ func (h journalHost) Announce(a []datapath.Announcement, done func(error)) {
 	h.Host.Announce(a, done)
 }
 
-// FlushConntrack implements datapath.Host. As in the simulator it is counted with the switch's.
+// FlushConntrack implements datapath.Host. As in the simulator, the flush counts as a write to the switch.
 func (h journalHost) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
 	h.j.recordWrite(SeamSwitch, datapath.ClassFlush, nil)
 	h.Host.FlushConntrack(tuples, done)
 }
 
-// IPAM returns an address management whose writes are counted. A GC is not: as a rule it finds nothing to free.
+// IPAM wraps i so that the journal counts its Add and Del calls as writes. GC is not counted, because it usually frees
+// nothing.
 func (j *Journal) IPAM(i boundary.IPAM) boundary.IPAM { return journalIPAM{i, j} }
 
 type journalIPAM struct {
@@ -220,7 +225,7 @@ func (i journalIPAM) Del(a boundary.Attachment, done func(error)) {
 	i.IPAM.Del(a, done)
 }
 
-// Cluster returns an API whose requests are counted.
+// Cluster wraps c so that the journal counts its API requests and Events.
 func (j *Journal) Cluster(c boundary.Cluster) boundary.Cluster { return journalCluster{c, j} }
 
 type journalCluster struct {
@@ -252,7 +257,8 @@ func (c journalCluster) Record(ref boundary.Ref, eventType, reason, message stri
 	c.Cluster.Record(ref, eventType, reason, message)
 }
 
-// trackRequest counts a request that is open, and its result.
+// trackRequest counts an API request as open. It returns a wrapper of done that marks the request as finished and
+// counts its result.
 func (j *Journal) trackRequest(kind, verb string, done func(runtime.Object, error)) func(runtime.Object, error) {
 	j.openRequests++
 	return func(o runtime.Object, err error) {
@@ -262,7 +268,8 @@ func (j *Journal) trackRequest(kind, verb string, done func(runtime.Object, erro
 	}
 }
 
-// resultOf names the result of a request: ok, the reason of the API, or error.
+// resultOf returns the metric label for the result of an API request: "ok", the API's status reason (such as
+// "Conflict"), or "error".
 func resultOf(err error) string {
 	var st apierrors.APIStatus
 	switch {
@@ -284,11 +291,12 @@ func objectUnits(o runtime.Object) []string {
 
 var cniVerbs = []boundary.CNIVerb{boundary.CNIAdd, boundary.CNIDel, boundary.CNICheck, boundary.CNIGC, boundary.CNIStatus}
 
-// Call counts a CNI call that is handed to the loop, and its answer.
+// Call counts req as an open CNI call, and wraps req.Reply to record the call's error code and duration. Call it before
+// passing req to the loop.
 func (j *Journal) Call(req *boundary.CNIRequest) {
 	reply, began, verb := req.Reply, time.Now(), req.Verb
 	if !slices.Contains(cniVerbs, verb) {
-		verb = "other" // whatever the caller wrote
+		verb = "other" // the caller chooses the verb, so bound the label values
 	}
 	j.openCalls++
 	req.Reply = func(r boundary.CNIReply) {

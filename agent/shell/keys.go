@@ -15,29 +15,30 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// gossipKeys are those of the gossip, in a directory as a Secret is mounted: each file is one, of 16, 24 or 32 bytes. The
-// first by name encrypts, all are understood. The kubelets of a cluster bring a change one after the other, so a key
-// that was removed is understood for a while.
+// gossipKeys keeps memberlist's keyring in sync with a directory, usually a mounted Secret. Each file is one key of 16,
+// 24 or 32 bytes. The first key by file name encrypts, and all keys can decrypt. Kubelets update the Secret at
+// different times, so a removed key stays in the ring for removedKeyGrace.
 type gossipKeys struct {
 	dir string
-	// hasFixedKey is set if a key was given beside the directory: that one encrypts, whatever the directory has.
+	// hasFixedKey is set if a key was configured directly. That key always encrypts, whatever the directory contains.
 	hasFixedKey bool
 	ring        *memberlist.Keyring
 	log         klog.Logger
-	lastRead    [][]byte // what was in the directory last
-	lastError   string   // the last error
-	// keepPrimaryUntil is until when the key that encrypts stays, as all keys are new: other nodes may not have them yet.
+	lastRead    [][]byte // the keys last found in the directory
+	lastError   string   // so that the same error is logged only once
+	// keepPrimaryUntil delays the switch to a new encryption key after all keys were replaced at once, because other
+	// nodes may not have the new keys yet.
 	keepPrimaryUntil time.Time
 }
 
 const (
 	defaultKeyReloadInterval = 10 * time.Second
 	removedKeyGrace          = 5 * time.Minute
-	keyPropagationTime       = 3 * time.Minute // until every kubelet has brought a change
+	keyPropagationTime       = 3 * time.Minute // until every kubelet has updated the Secret
 )
 
-// newGossipKeys returns a ring with a key, the keys of a directory, or both. As long as there is none, the ring has one that
-// nobody else knows: this node is a stranger to all.
+// newGossipKeys returns a keyring with key, the keys in dir, or both. Until a key is available, the ring encrypts with
+// a random key, so that no other agent can gossip with this one.
 func newGossipKeys(dir string, key []byte, log klog.Logger) (*gossipKeys, error) {
 	k := &gossipKeys{dir: dir, hasFixedKey: key != nil, log: log}
 	var err error
@@ -57,8 +58,8 @@ func newGossipKeys(dir string, key []byte, log klog.Logger) (*gossipKeys, error)
 	return k, nil
 }
 
-// reload reads the directory again; it reports whether another key encrypts now. What it cannot use is logged once. If
-// nothing is left, the keys stay as they are.
+// reload reads the directory again, and reports whether the key that encrypts has changed. It skips invalid files, and
+// logs the same error only once. If the directory has no valid key, the ring stays unchanged.
 func (k *gossipKeys) reload() bool {
 	current, err := readKeys(k.dir)
 	errText := fmt.Sprint(err)
@@ -95,7 +96,7 @@ func (k *gossipKeys) reload() bool {
 	return !bytes.Equal(before, current[0])
 }
 
-// removeIfUnused removes a key, unless it is there again.
+// removeIfUnused removes key from the ring, unless the key is back in the directory or the directory has no valid key.
 func (k *gossipKeys) removeIfUnused(key []byte) {
 	if current, _ := readKeys(k.dir); len(current) == 0 || containsKey(current, key) {
 		return
@@ -109,8 +110,8 @@ func containsKey(keys [][]byte, key []byte) bool {
 	return slices.ContainsFunc(keys, func(k []byte) bool { return bytes.Equal(k, key) })
 }
 
-// readKeys returns the keys in a directory by the names of their files, and what is wrong with the others. Kubelet has
-// its own files there: they begin with two dots.
+// readKeys returns the valid keys in dir, sorted by file name. problems describes the invalid files, or the absence of
+// any key. Names that start with a dot are skipped, because kubelet keeps its own files there.
 func readKeys(dir string) (keys [][]byte, problems error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

@@ -24,8 +24,8 @@ import (
 	"towtank/agent/boundary"
 )
 
-// apiKinds are the kinds that agents and the controller read and write, each with its typed client. What they may do
-// with them is in the manifests of deploy.
+// apiKinds has the client functions for each kind that the agent or the controller reads or writes. The RBAC rules in
+// deploy/ decide which of these operations each program may use.
 var apiKinds = map[string]apiKind{
 	boundary.KindService: newAPIKind(func(c *Cluster,
 		ns string) typedcorev1.ServiceInterface {
@@ -61,7 +61,8 @@ var apiKinds = map[string]apiKind{
 	}, &appsv1.StatefulSet{}),
 }
 
-// nodeKind writes of a Node only the conditions and the public key: an update would drop the fields of newer versions.
+// nodeKind returns the apiKind for Nodes. Its updateStatus patches only the conditions and the public key annotation,
+// because a full update would drop the fields that newer Kubernetes versions have added.
 func nodeKind() apiKind {
 	k := newAPIKind(func(c *Cluster, _ string) typedcorev1.NodeInterface { return c.kube.CoreV1().Nodes() }, &corev1.Node{})
 	k.updateStatus = func(ctx context.Context, c *Cluster, o runtime.Object) (runtime.Object, error) {
@@ -83,7 +84,7 @@ func nodeKind() apiKind {
 	return k
 }
 
-// apiKind is how objects of a kind are read and written.
+// apiKind holds the functions that read and write API objects of one kind, and an empty example object of its Go type.
 type apiKind struct {
 	example runtime.Object
 	get     func(ctx context.Context, c *Cluster, namespace, name string) (runtime.Object, error)
@@ -93,7 +94,7 @@ type apiKind struct {
 	create, update, updateStatus func(ctx context.Context, c *Cluster, o runtime.Object) (runtime.Object, error)
 }
 
-// typedClient is the typed client of a kind.
+// typedClient is the part of a generated client that newAPIKind needs. T is the object type, and L is the list type.
 type typedClient[T, L runtime.Object] interface {
 	Create(context.Context, T, metav1.CreateOptions) (T, error)
 	Update(context.Context, T, metav1.UpdateOptions) (T, error)
@@ -102,6 +103,7 @@ type typedClient[T, L runtime.Object] interface {
 	Watch(context.Context, metav1.ListOptions) (watch.Interface, error)
 }
 
+// newAPIKind builds an apiKind from clientFor, which returns the typed client for a namespace.
 func newAPIKind[C typedClient[T, L], T, L runtime.Object](clientFor func(c *Cluster, namespace string) C, example T) apiKind {
 	return apiKind{
 		example: example,
@@ -134,7 +136,7 @@ func newAPIKind[C typedClient[T, L], T, L runtime.Object](clientFor func(c *Clus
 
 func namespaceOf(o runtime.Object) string { return o.(metav1.Object).GetNamespace() }
 
-// kindOf names the kind of an object, "other" if it is none of apiKinds.
+// kindOf returns the key in apiKinds that matches the Go type of o, or "other" if there is none.
 func kindOf(o runtime.Object) string {
 	for kind, k := range apiKinds {
 		if reflect.TypeOf(k.example) == reflect.TypeOf(o) {

@@ -9,8 +9,8 @@ import (
 	"k8s.io/client-go/tools/record"
 )
 
-// Lacks tells people what an agent cannot begin without, in Events of its Node: nobody reads the log of an agent that
-// was just installed.
+// Lacks reports missing prerequisites of the agent, such as a kernel module or an RBAC permission, as Warning Events on
+// its Node. Users rarely read the log of an agent that they have just installed.
 type Lacks struct {
 	recorder record.EventRecorder
 	node     *corev1.ObjectReference
@@ -19,22 +19,25 @@ type Lacks struct {
 	byReason map[string]*missingPrerequisite // by reason
 }
 
+// missingPrerequisite has the times that rate-limit the Events with one reason.
 type missingPrerequisite struct{ firstSeen, lastSeen, lastReported time.Time }
 
-// Times of an Event: what is missing for a moment only while a node starts is not told.
+// The rate limits of the Events. firstEventDelay hides problems that last only a moment while a node starts.
 const (
 	firstEventDelay    = 5 * time.Second
 	eventInterval      = time.Minute
-	prerequisiteExpiry = 90 * time.Second // without a word about it
+	prerequisiteExpiry = 90 * time.Second // a problem not seen for this long counts as solved
 )
 
-// NewLacks returns what tells of a Node. A kubelet's Events have the name in place of the UID, too.
+// NewLacks returns a Lacks that records Events for the named Node. Like the kubelet, it uses the Node's name as the
+// UID.
 func NewLacks(recorder record.EventRecorder, node string) *Lacks {
 	ref := &corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: node, UID: types.UID(node)}
 	return &Lacks{recorder: recorder, node: ref, byReason: map[string]*missingPrerequisite{}}
 }
 
-// Say is called each time that something is found missing.
+// Say notes that a prerequisite is missing; call it each time a check fails. It records a Warning Event once the same
+// reason has persisted for 5 seconds, and then at most once a minute. It does nothing if l or its recorder is nil.
 func (l *Lacks) Say(reason, message string) {
 	if l == nil || l.recorder == nil {
 		return

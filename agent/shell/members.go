@@ -19,39 +19,45 @@ import (
 	"towtank/internal/plugin/membership"
 )
 
-// MembersConfig says how a node takes part in the membership.
+// MembersConfig configures how a node gossips with the other agents and detects their failures.
 type MembersConfig struct {
 	Node string
 	Bind netip.AddrPort // transport address and gossip port
-	// Key encrypts the gossip: 16, 24 or 32 bytes. Keys is a directory of keys, of which the first encrypts if there is
-	// no Key; without both, the gossip is clear text. ReadKeys is how often the directory is read; 0: 10 s.
+	// Key encrypts the gossip, and has 16, 24 or 32 bytes. Keys is a directory with one key in each file; the first by
+	// name encrypts if Key is nil. If neither is set, the gossip is clear text. ReadKeys is how often the directory is
+	// read (default 10 s).
 	Key      []byte
 	Keys     string
 	ReadKeys time.Duration
-	// Timeout is how long an agent may be away while its node answers pings; 0: 15 s. A node that does not is taken for
-	// dead within a second.
+	// Timeout is how long a node stays alive while its agent is down but the node answers pings (default 15 s). A node
+	// that stops answering pings too is declared dead within a second.
 	Timeout time.Duration
-	// Ping reports whether a node answers; nil: Ping. Transport carries the gossip; nil: TCP and UDP.
+	// Ping reports whether a node answers pings; the default is the function Ping. Transport carries the gossip; the
+	// default is TCP and UDP sockets at Bind.
 	Ping      func(netip.Addr) bool
 	Transport memberlist.Transport
-	// Witness tests whether the node reaches machines that are no nodes. It may block for a moment. If it is nil, there
-	// are none.
+	// Witness tests whether this node can reach machines other than nodes, such as its router or the API server. It may
+	// block briefly. If it is nil, the node has no witnesses.
 	Witness func() Witnesses
-	// Rejoin is how often members that are missing are joined again; 0: a minute.
+	// Rejoin is how often the agent tries to join the peers that are not members (default one minute).
 	Rejoin time.Duration
-	// Readiness is what the node reports until SetReadiness is called.
+	// Readiness is the readiness that the node advertises until SetReadiness is called.
 	Readiness boundary.Readiness
 }
 
-// Witnesses is the result of MembersConfig.Witness.
+// Witnesses is the result of probing the machines outside the nodes, which shows whether this node still has a network.
+// MembersConfig.Witness returns it.
 type Witnesses struct {
-	// Replied is set if any of them has replied.
+	// Replied is set if at least one router or API server has replied.
 	Replied bool
 	// HasRouter is set if the node has a router that usually replies, and HasServer if it knows an API server.
 	HasRouter, HasServer bool
 }
 
-// Members is boundary.Members over hashicorp/memberlist.
+// Members implements boundary.Members with hashicorp/memberlist. It finds out which nodes are alive, posts them to the
+// loop as MembersEvents, and carries claims and handovers between agents.
+//
+// A peer is any Node given to SetPeers. A member is a peer whose agent is in this agent's memberlist.
 type Members struct {
 	q      *Queue
 	cfg    MembersConfig
@@ -63,41 +69,43 @@ type Members struct {
 	keys      *gossipKeys
 	cleartext *memberlist.Memberlist
 
-	changed        chan struct{} // there may be something to tell
-	rejoinRequests chan struct{} // see Rejoin
-	pingSlots      chan struct{} // has an element for each ping that is under way
-	handoverSlots  chan struct{} // likewise for the messages of SendHandover
-	identifySlots  chan struct{} // likewise for the joins of identify
+	changed        chan struct{} // wakes postEvents
+	rejoinRequests chan struct{} // wakes rejoinLoop
+	pingSlots      chan struct{} // semaphore for pings
+	handoverSlots  chan struct{} // semaphore for SendHandover
+	identifySlots  chan struct{} // semaphore for the joins of identify
 
 	mu          sync.Mutex
 	peers       map[string]netip.Addr
-	peersByAddr map[netip.Addr][]string // the peers by address: a Node and its replacement may have the same
-	joined      bool                    // the peers were tried
+	peersByAddr map[netip.Addr][]string // a Node and its replacement may share an address
+	joined      bool                    // the initial join has finished
 	leaving     bool
-	// forceEvent is set if the next MembersEvent is due even if it is like the last.
+	// forceEvent is set if the next MembersEvent must be posted even if it equals the previous one.
 	forceEvent  bool
 	detector    *membership.Detector
 	claims      membership.Claims
 	broadcasts  *memberlist.TransmitLimitedQueue
-	lastAddr    map[string]netip.Addr // where members and strangers have answered last
-	claimless   map[string]bool       // members, also silent ones, whose agents have a level without claims
-	members     map[string]bool       // as memberlist has notified
-	sharesPings map[string]bool       // members that take turns to ping, see membership.Detector
-	levelless   map[string]bool       // members, also silent ones, whose agents have no level
-	// readiness is what the members, also silent ones, have reported last. It lacks the agents that report none.
+	lastAddr    map[string]netip.Addr // where each member or incompatible peer last answered
+	claimless   map[string]bool       // members, including silent ones, at levelClaimless
+	members     map[string]bool       // the current members, according to memberlist
+	sharesPings map[string]bool       // members that take turns to ping; see membership.Detector
+	levelless   map[string]bool       // members, including silent ones, that advertise no level
+	// readiness is the last readiness that each member advertised, including silent members. Agents that advertise none
+	// have no entry.
 	readiness      map[string]boundary.Readiness
 	ownReadiness   boundary.Readiness
 	incompatible   map[string]incompatiblePeer
-	checkScheduled map[string]bool // see meetSoon
-	stop           chan struct{}   // closed when this agent begins to end
-	down           chan struct{}   // closed when its memberlists have ended
+	checkScheduled map[string]bool // peers with a pending schedulePeerCheck
+	stop           chan struct{}   // closed when shutdown begins
+	down           chan struct{}   // closed when the memberlists have shut down
 	stopOnce       sync.Once
 }
 
-// leaveTimeout bounds how long the word that this node leaves may take.
+// leaveTimeout bounds each of the two broadcasts with which Leave announces that this node leaves.
 const leaveTimeout = 2 * time.Second
 
-// NewMembers joins nobody yet: SetPeers says whom.
+// NewMembers opens the gossip port and starts the background goroutines. It joins no peer until SetPeers is called.
+// handle receives the events, on the goroutine of q.
 func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) (*Members, error) {
 	if cfg.Ping == nil {
 		cfg.Ping = Ping
@@ -128,7 +136,8 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 	return m, nil
 }
 
-// start opens the port and makes the memberlists.
+// start loads the keys, opens the gossip port, and creates the memberlist. With encryption it also creates the
+// clear-text memberlist.
 func (m *Members) start() (err error) {
 	if m.cfg.Keys != "" || m.cfg.Key != nil {
 		if m.keys, err = newGossipKeys(m.cfg.Keys, m.cfg.Key, m.log); err != nil {
@@ -162,11 +171,11 @@ func (m *Members) start() (err error) {
 	return nil
 }
 
-// streamTimeout is how long joining an agent that does not answer takes before it is tried anew. Linux repeats a lost
-// SYN after 1 s.
+// streamTimeout bounds a TCP exchange with another agent, such as a join. It allows for one lost SYN, which Linux
+// retransmits after 1 s.
 const streamTimeout = 2 * time.Second
 
-// baseConfig returns what all memberlists of this node have in common.
+// baseConfig returns the settings that the encrypted and the clear-text memberlist share, with t as the transport.
 func (m *Members) baseConfig(t memberlist.Transport) *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name = m.cfg.Node
@@ -179,7 +188,7 @@ func (m *Members) baseConfig(t memberlist.Transport) *memberlist.Config {
 	return c
 }
 
-// defaultTimeout is how long an agent may be away.
+// defaultTimeout is the default of MembersConfig.Timeout.
 const defaultTimeout = 15 * time.Second
 
 func (cfg *MembersConfig) timeout() time.Duration {
@@ -189,9 +198,9 @@ func (cfg *MembersConfig) timeout() time.Duration {
 	return cfg.Timeout
 }
 
-// configureFastDetection has memberlist give up a member that is silent within 0.6 s: each is probed by somebody in every interval, is
-// suspected at the end of the next one, and has a third one to object. In clusters of more than ten nodes that last one
-// grows with the logarithm of their number.
+// configureFastDetection tunes memberlist to declare an unresponsive member dead within 0.6 s. In each probe interval,
+// some agent probes the member. The member is suspected at the end of the next interval, and has a third interval to
+// refute that. With more than ten nodes, this last period grows with the logarithm of their number.
 func configureFastDetection(c *memberlist.Config) {
 	const probe = 150 * time.Millisecond
 	c.ProbeInterval = probe
@@ -201,16 +210,19 @@ func configureFastDetection(c *memberlist.Config) {
 	c.GossipInterval = probe / 3
 }
 
-// eventDelegate is memberlist's way to tell of changes.
+// eventDelegate is the memberlist.EventDelegate that records joins, leaves and metadata updates in Members.
 type eventDelegate struct {
 	m *Members
 	c *memberlist.Config
 }
 
-// record records a member that came, changed or went. While members without a level are there, a suspect has the whole
-// timeout to refute: agents of the first release take a member's addresses as soon as anybody declares it dead, though
-// its agent only restarts. Those of the second declare a death quickly themselves. memberlist reads SuspicionMult under
-// the lock that it holds while it notifies.
+// record updates Members and the failure detector after node has joined or changed (isMember is true), or has left.
+//
+// It also adjusts memberlist's suspicion time. While any member advertises no level, a suspected member gets the whole
+// timeout to refute. The reason is that agents of the first release take over a member's addresses as soon as any agent
+// declares it dead, even if its agent is only restarting. Agents of the second release declare deaths quickly
+// themselves. Writing SuspicionMult here is safe, because memberlist reads it under the lock that it holds while it
+// notifies.
 func (n eventDelegate) record(node *memberlist.Node, isMember bool) {
 	m := n.m
 	m.mu.Lock()
@@ -260,11 +272,12 @@ func (n eventDelegate) NotifyLeave(o *memberlist.Node) {
 	}
 }
 
-// NotifyUpdate is how an agent shows that was replaced, by another release, before anybody missed it.
+// NotifyUpdate records a member's new metadata. This is also how an agent shows up that was replaced by another release
+// before any member noticed its absence.
 func (n eventDelegate) NotifyUpdate(o *memberlist.Node) { n.record(o, true) }
 
-// signalChange has the loop told who is alive, if that has changed. It does not wait: memberlist holds its lock while it
-// notifies.
+// signalChange wakes postEvents, which posts a MembersEvent if the membership has changed. It never blocks, because
+// memberlist holds its lock while it calls the delegates.
 func (m *Members) signalChange() {
 	select {
 	case m.changed <- struct{}{}:
@@ -272,11 +285,12 @@ func (m *Members) signalChange() {
 	}
 }
 
-// eventDelayPerMember is how long, for each member, the next event waits after one: 0.1 s among 5,000. An event costs the loop as
-// much as there are members, and thousands may join at once.
+// eventDelayPerMember rate-limits MembersEvents: after each event, postEvents waits this long for each live node, which
+// is 0.1 s with 5,000 nodes. The loop's cost for an event is proportional to the number of members, and thousands may
+// join at once.
 const eventDelayPerMember = 20 * time.Microsecond
 
-// postEvents posts MembersEvents until the memberlists have ended.
+// postEvents posts a MembersEvent to the loop whenever the membership changes, until the memberlists have shut down.
 func (m *Members) postEvents() {
 	var last boundary.MembersEvent
 	for {
@@ -295,7 +309,7 @@ func (m *Members) postEvents() {
 	}
 }
 
-// takeEvent returns who is alive now.
+// takeEvent builds a MembersEvent from the current state. It also returns and clears m.forceEvent.
 func (m *Members) takeEvent() (e boundary.MembersEvent, force bool) {
 	m.mu.Lock()
 	e = boundary.MembersEvent{Alive: m.incompatibleOf(legacyKeyPeer), Joined: m.joined, Claims: m.claims.All(),
@@ -315,7 +329,8 @@ func (m *Members) takeEvent() (e boundary.MembersEvent, force bool) {
 	return e, force
 }
 
-// reloadKeysLoop follows the keys of the gossip, and joins the others once it has theirs.
+// reloadKeysLoop periodically reloads the gossip keys until the agent stops. When the key that encrypts changes, it
+// joins the peers again.
 func (m *Members) reloadKeysLoop() {
 	every := m.cfg.ReadKeys
 	if every <= 0 {
@@ -332,7 +347,7 @@ func (m *Members) reloadKeysLoop() {
 			m.mu.Lock()
 			known := m.peers != nil
 			m.mu.Unlock()
-			if known { // else SetPeers does it
+			if known { // otherwise the first SetPeers starts the join
 				m.initialJoin()
 			}
 		case <-m.stop:
@@ -341,11 +356,13 @@ func (m *Members) reloadKeysLoop() {
 	}
 }
 
-// gossipAddress returns the gossip port of a peer as memberlist takes it.
+// gossipAddress returns the "ip:port" at which the peer with address addr gossips.
 func (m *Members) gossipAddress(addr netip.Addr) string {
 	return netip.AddrPortFrom(addr, m.cfg.Bind.Port()).String()
 }
 
+// Leave announces to the other agents that this node leaves on purpose, and shuts down the gossip. It does nothing
+// after an earlier Leave or Close.
 func (m *Members) Leave() {
 	m.stopOnce.Do(func() {
 		close(m.stop)
@@ -358,7 +375,8 @@ func (m *Members) Leave() {
 	})
 }
 
-// Close ends the membership without a word: the process is replaced.
+// Close shuts down the gossip without announcing it, so that the other agents keep this node alive while its agent
+// restarts.
 func (m *Members) Close() {
 	m.stopOnce.Do(func() {
 		close(m.stop)
@@ -387,10 +405,10 @@ func (m *Members) shutdown() (err error) {
 	return errors.Join(err, m.port.close())
 }
 
-// DefaultGossipPort is where members talk, TCP and UDP.
+// DefaultGossipPort is the default TCP and UDP port on which agents gossip.
 const DefaultGossipPort = 10351
 
-// ParsePort reads a port number.
+// ParsePort parses a decimal port number from 1 to 65535.
 func ParsePort(s string) (uint16, error) {
 	n, err := strconv.ParseUint(s, 10, 16)
 	if err != nil || n == 0 {

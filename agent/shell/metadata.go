@@ -8,15 +8,17 @@ import (
 	"towtank/agent/boundary"
 )
 
-// gossipDelegate is what a member tells the others of itself: "LEVEL:READINESS", or that it is leaving. memberlist knows who
-// left, and does not say.
+// gossipDelegate is the memberlist.Delegate of Members. It provides this node's metadata, and exchanges messages and
+// state with other agents. The metadata is "LEVEL:READINESS", or leavingMetadata, because memberlist does not expose
+// whether a member left on purpose or failed.
 type gossipDelegate struct{ m *Members }
 
 const (
 	leavingMetadata = "leaving"
-	// currentLevel counts the changes of what agents rely on in each other. Earlier releases have no metadata. From levelPingsAlone
-	// on they place shared addresses alike, and after it they take turns to ping. Level 3 adds the readiness,
-	// and level 4 the claims.
+	// currentLevel is the protocol level of this release. The level increases when agents begin to rely on a new
+	// behaviour of their peers; the earliest releases advertise no level. From level 1 (levelPingsAlone), agents place
+	// shared addresses in the same way. From level 2, they take turns to ping. Level 3 (levelClaimless) adds readiness,
+	// and level 4 adds claims.
 	currentLevel    = "4"
 	levelClaimless  = "3"
 	levelPingsAlone = "1"
@@ -33,7 +35,8 @@ func (w gossipDelegate) NodeMeta(int) []byte {
 	return []byte(metadataOf(w.m.ownReadiness))
 }
 
-// SetReadiness is agent.Seams.SetReadiness.
+// SetReadiness advertises r as this node's readiness to the other agents, without waiting for the broadcast. It
+// implements agent.Seams.SetReadiness.
 func (m *Members) SetReadiness(r boundary.Readiness) {
 	m.mu.Lock()
 	m.ownReadiness = r
@@ -43,7 +46,8 @@ func (m *Members) SetReadiness(r boundary.Readiness) {
 	}
 }
 
-// recordReadiness reads the metadata of a member. The caller holds mu.
+// recordReadiness stores the readiness in a member's metadata, and whether the member's level lacks claims. If meta has
+// no readiness, the stored one is deleted, unless the member is leaving. The caller holds mu.
 func (m *Members) recordReadiness(name, meta string) {
 	if level, readiness, reported := strings.Cut(meta, ":"); reported {
 		m.readiness[name] = boundary.Readiness(readiness)
@@ -53,7 +57,9 @@ func (m *Members) recordReadiness(name, meta string) {
 	}
 }
 
-// readinessOf returns two fields of a boundary.MembersEvent. The caller holds mu.
+// readinessOf returns the readiness of each node in alive that is not Ready. If any node in alive has reported no
+// readiness, it returns nil and true instead. The results are the fields Readiness and HashOnly of a
+// boundary.MembersEvent. The caller holds mu.
 func (m *Members) readinessOf(alive []string) (notReady map[string]boundary.Readiness, hashOnly bool) {
 	for _, name := range alive {
 		r, reported := m.readiness[name]
@@ -70,11 +76,12 @@ func (m *Members) readinessOf(alive []string) (notReady map[string]boundary.Read
 	return notReady, false
 }
 
-// incompatibleGrace is how long a stranger is assumed to be of this release. A stall or a slow join makes an agent a
-// stranger for a moment, which must move no address.
+// incompatibleGrace is how long an incompatible peer keeps its last readiness, and so is assumed to run this release. A
+// stall or a slow join makes an agent look incompatible for a moment, which must not move any address.
 const incompatibleGrace = 3 * time.Second
 
-// forgetReadinessSoon forgets what a member has reported, if it remains a stranger.
+// forgetReadinessSoon deletes the stored readiness of the named peer after incompatibleGrace, if the peer is still
+// incompatible then.
 func (m *Members) forgetReadinessSoon(name string) {
 	time.AfterFunc(incompatibleGrace, func() {
 		m.mu.Lock()
@@ -86,7 +93,7 @@ func (m *Members) forgetReadinessSoon(name string) {
 	})
 }
 
-// NotifyMsg takes what SendHandover, warnAll and mergeClaims send.
+// NotifyMsg dispatches a message from another agent by its prefix: a handover, a warning from warnAll, or claims.
 func (w gossipDelegate) NotifyMsg(b []byte) {
 	if data, ok := bytes.CutPrefix(b, []byte(handoverPrefix)); ok {
 		w.m.receiveHandover(data)
@@ -101,13 +108,14 @@ func (w gossipDelegate) GetBroadcasts(overhead, limit int) [][]byte {
 	return w.m.broadcasts.GetBroadcasts(overhead, limit)
 }
 
-// unattendedPrefix begins a word of LocalState.
+// unattendedPrefix starts a word of LocalState that names an unattended node: one that answers pings, but whose agent
+// has been down for longer than the timeout.
 const unattendedPrefix = "unattended:"
 
-// LocalState has what memberlist does not tell another agent, as words. Releases ignore the words that they do not
-// know.
+// LocalState returns the state that memberlist does not exchange itself, as words separated by spaces. Each release
+// ignores the words that it does not know.
 //
-//	NAME=METADATA NAME   a member that is silent and still counts
+//	NAME=METADATA NAME   a member that is silent but still counts as alive
 //	unattended:NAME      see boundary.MembersEvent
 //	claims:JSON          all claims
 func (w gossipDelegate) LocalState(bool) []byte {
@@ -128,8 +136,8 @@ func (w gossipDelegate) LocalState(bool) []byte {
 	return []byte(strings.Join(words, " "))
 }
 
-// MergeRemoteState takes the claims. Only an agent that starts takes the members: later it hears itself who falls
-// silent.
+// MergeRemoteState merges the LocalState of another agent. It always merges the claims. It adopts silent and unattended
+// nodes only until the initial join has finished; after that, this agent detects them itself.
 func (w gossipDelegate) MergeRemoteState(state []byte, _ bool) {
 	m := w.m
 	for word := range strings.FieldsSeq(string(state)) {

@@ -24,7 +24,7 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// The prefixes of the names of metrics.
+// The prefixes of the metric names of the two programs.
 const (
 	AgentMetrics      = "towtank_agent"
 	ControllerMetrics = "towtank_controller"
@@ -52,13 +52,14 @@ func (i *Inspector) registry(prefix string) *prometheus.Registry {
 	return r
 }
 
-// collector has the state machine count for each scrape: between two events, so that what it says fits together.
+// collector is a prometheus.Collector that samples the metrics on the loop's goroutine for each scrape. It runs between
+// two events, so the values are consistent with each other.
 type collector struct {
 	prefix string
 	i      *Inspector
 }
 
-// Describe implements prometheus.Collector: which metrics there are follows from what happened.
+// Describe implements prometheus.Collector. It describes no metrics, because the set of metrics changes at run time.
 func (collector) Describe(chan<- *prometheus.Desc) {}
 
 func (c collector) Collect(out chan<- prometheus.Metric) {
@@ -74,11 +75,11 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-// sample is what one scrape gets. Labels are pairs of name and value.
+// sample accumulates the metrics of one scrape. Its methods take labels as alternating names and values.
 type sample struct {
 	prefix  string
 	metrics []prometheus.Metric
-	// egressIPs are those that the node holds.
+	// egressIPs are the Egress IPs that this node holds.
 	egressIPs []netip.Addr
 }
 
@@ -114,7 +115,8 @@ func boolToInt(b bool) int {
 	return 0
 }
 
-// sample takes all metrics. It runs on the queue's goroutine.
+// sample adds the metrics of the agent or controller to s, except for those of NATUsage. It runs on the queue's
+// goroutine.
 func (i *Inspector) sample(s *sample) {
 	s.gauge("build_info", "Always 1, with the version of the program.", 1, "version", version.Source())
 	s.gauge("ready", "1 if Pods can start and nothing is refused, of a controller if every source was heard.",
@@ -137,7 +139,7 @@ func (i *Inspector) sample(s *sample) {
 	}
 }
 
-// sample takes what went through the seams.
+// sample adds the journal's metrics to s: writes, op outcomes, API requests and CNI calls.
 func (j *Journal) sample(s *sample) {
 	for k, n := range j.writeCounts {
 		s.counter("writes_total", "Writes by seam and class: bundles, transactions, restores, requests.", n, "seam",
@@ -160,7 +162,7 @@ func (j *Journal) sample(s *sample) {
 	}
 }
 
-// sampleLoop takes what only an agent has.
+// sampleLoop adds the metrics that only the agent has, and not the controller, to s.
 func (i *Inspector) sampleLoop(s *sample, loop *agent.Loop) {
 	st := loop.Status()
 	s.gauge("switch_connected", "1 if the agent is connected to Open vSwitch.", boolToInt(st.Connected))
@@ -198,7 +200,7 @@ func (i *Inspector) sampleLoop(s *sample, loop *agent.Loop) {
 	sampleStats(s, loop.Stats())
 }
 
-// countUnitsByKind counts units by kind, every kind that there can be included.
+// countUnitsByKind counts units by kind. Kinds without units are included with a count of 0.
 func countUnitsByKind(loop *agent.Loop, units []string) map[string]int {
 	n := map[string]int{}
 	for _, k := range loop.Kinds() {
@@ -210,7 +212,8 @@ func countUnitsByKind(loop *agent.Loop, units []string) map[string]int {
 	return n
 }
 
-// sampleTables takes what people ask for by the names of Kubernetes.
+// sampleTables adds the gauges that count Kubernetes objects to s: Pods, Services, endpoints, NetworkPolicies and
+// Egresses.
 func sampleTables(s *sample, loop *agent.Loop) {
 	env := loop.Env()
 	s.gauge("pods", "Sandboxes of Pods that are wired.", len(env.Sandboxes))
@@ -221,7 +224,7 @@ func sampleTables(s *sample, loop *agent.Loop) {
 			ports[familyOf(unit.ServicePort.Key(u).V6)]++
 		}
 	}
-	// Users of the first release select these two by the label family.
+	// These two gauges also have the label "family", which queries written for the first release use.
 	for family, n := range ports {
 		s.gauge("service_ports", "Service ports that are served.", n, "ip_family", family, "family", family)
 	}
@@ -258,7 +261,7 @@ func familyOf(v6 bool) string {
 	return "IPv4"
 }
 
-// sampleStats takes what the loop counted.
+// sampleStats adds the loop's own counters and histograms in st to s.
 func sampleStats(s *sample, st agent.Stats) {
 	s.counter("turns_total", "Turns of the loop.", st.Turns)
 	s.counter("renders_total", "Units rendered.", st.Renders)
@@ -274,7 +277,7 @@ func sampleStats(s *sample, st agent.Stats) {
 		s.histogram("unit_duration_seconds",
 			"From an event that touches a unit until everything that it wants is on the node.", h, "kind", kind)
 	}
-	// These have the names of kube-proxy's.
+	// These metrics have the same names as in kube-proxy.
 	for family, h := range st.ServiceTime {
 		s.histogram("sync_proxy_rules_duration_seconds",
 			"From an event that touches a Service port until it is on the node so.", h,
@@ -290,7 +293,8 @@ func sampleStats(s *sample, st agent.Stats) {
 	}
 }
 
-// Serve answers questions where the options say: on a unix socket and on a TCP address, each "" for not at all.
+// Serve serves Handler on the unix socket at the path socket, and the metrics and probes on the TCP address. An empty
+// socket or address disables that server. prefix starts the metric names. closeAll stops both servers.
 func (i *Inspector) Serve(socket, address, prefix string) (closeAll func() error, err error) {
 	var closers []func() error
 	closeAll = func() error {

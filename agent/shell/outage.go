@@ -12,13 +12,14 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// Outage is since when the API server does not answer.
+// Outage describes an ongoing failure of requests to the API server: when it began, and the first error.
 type Outage struct {
 	Since time.Time `json:"since"`
 	Error string    `json:"error"`
 }
 
-// outageTracker knows for which kinds the API server does not answer. Informers use it on goroutines of their own.
+// outageTracker records the kinds whose lists or watches currently fail because the API server is down. The reflectors
+// call it concurrently.
 type outageTracker struct {
 	log klog.Logger
 
@@ -27,7 +28,7 @@ type outageTracker struct {
 	recovered chan struct{} // closed when the outage of a kind ends
 }
 
-// oldest returns the oldest outage of any kind, nil if there is none.
+// oldest returns the ongoing outage that began first, or nil if there is none.
 func (o *outageTracker) oldest() *Outage {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -40,7 +41,8 @@ func (o *outageTracker) oldest() *Outage {
 	return first
 }
 
-// markDown returns what is closed when any kind is answered again.
+// markDown records an outage for kind, unless there is one already. It returns a channel that is closed when the outage
+// of any kind ends.
 func (o *outageTracker) markDown(kind string, err error) (recovered <-chan struct{}) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -60,6 +62,7 @@ func (o *outageTracker) markDown(kind string, err error) (recovered <-chan struc
 	return o.recovered
 }
 
+// markUp ends the outage of kind, if there is one, and wakes the requests that are waiting to retry.
 func (o *outageTracker) markUp(kind string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -74,16 +77,18 @@ func (o *outageTracker) markUp(kind string) {
 	}
 }
 
-// unreachableBackoff is how often a list or watch is tried that gets no answer. A reflector's own back-off goes up to a
-// minute: so long an agent would not know that the server is back.
+// unreachableBackoff paces the retries of a list or watch while the API server is unreachable. A reflector's own
+// backoff grows to a minute, which would delay noticing that the server is back by that long.
 var unreachableBackoff = wait.Backoff{Duration: 200 * time.Millisecond, Factor: 2, Jitter: 0.5, Steps: 5,
 	Cap: 3 * time.Second}
 
-// serverErrorBackoff is how often it is tried while the server says that it fails: each request adds to its trouble. The first
-// kind that is answered again wakes the others, so an agent is back long before the longest wait is over.
+// serverErrorBackoff paces the retries while the API server returns server errors. It grows further than
+// unreachableBackoff, because each request adds load. The first kind that succeeds wakes the others, so an agent
+// recovers long before the longest delay has passed.
 var serverErrorBackoff = wait.Backoff{Duration: 200 * time.Millisecond, Factor: 2, Jitter: 1, Steps: 10, Cap: 30 * time.Second}
 
-// retryUntilAnswered repeats a call until the API server answers it, with an error or without.
+// retryUntilAnswered repeats call with backoff until it succeeds, fails with a definitive error (see
+// isDefinitiveError), or ctx ends. While it retries, o has an outage for kind.
 func retryUntilAnswered[T any](ctx context.Context, o *outageTracker, kind string, call func() (T, error)) (T, error) {
 	unanswered := unreachableBackoff
 	failing := serverErrorBackoff
@@ -109,10 +114,12 @@ func retryUntilAnswered[T any](ctx context.Context, o *outageTracker, kind strin
 	}
 }
 
-// isDefinitiveError reports whether an error is what an API server says that works. Client-go has to see that a resource version
-// is too large, whose reason is Timeout: the server's data was restored from a backup, and only a new list finds what
-// is there now. It also has to see that there are too many requests: it waits longer each time, and does not press a
-// server that is overloaded.
+// isDefinitiveError reports whether err comes from a working API server, and so must be returned to the reflector
+// instead of retried. Network errors, timeouts and server errors are not definitive.
+//
+// "Resource version too large" is definitive although its reason is Timeout: the server was restored from a backup, and
+// the reflector must list again. "Too many requests" is definitive too, so that client-go backs off from an overloaded
+// server.
 func isDefinitiveError(err error) bool {
 	if apierrors.HasStatusCause(err, metav1.CauseTypeResourceVersionTooLarge) {
 		return true

@@ -8,18 +8,18 @@ import (
 	"towtank/agent/boundary"
 )
 
-// A packed connection has a byte of these flags, the protocol, the seconds, and then the addresses and ports of Pod,
-// Server and As. Numbers are in network byte order.
+// The flags of a packed connection. A packed connection consists of the flags byte, the protocol, Seconds, and then the
+// address and port of Pod, Server and As. Numbers are in network byte order.
 const (
 	packedReplied = 1 << iota
 	packedClosing
 	packedIPv6
 )
 
-// packedSize returns the size of a packed connection.
+// packedSize returns the size in bytes of one packed connection whose addresses have addressSize bytes.
 func packedSize(addressSize int) int { return 6 + 3*(addressSize+2) }
 
-// pack appends connections. The addresses of each must be of one family.
+// pack appends the binary encoding of list to b. All addresses of one connection must have the same IP family.
 func pack(b []byte, list []boundary.EgressConnection) []byte {
 	for i := range list {
 		c := &list[i]
@@ -44,7 +44,8 @@ func pack(b []byte, list []boundary.EgressConnection) []byte {
 	return b
 }
 
-// unpack is the reverse of pack.
+// unpack decodes the output of pack. It fails if b is truncated, or has more than boundary.MaxHandoverConnections
+// connections.
 func unpack(b []byte) ([]boundary.EgressConnection, error) {
 	list := make([]boundary.EgressConnection, 0, min(len(b)/packedSize(4), boundary.MaxHandoverConnections))
 	for len(b) > 0 {

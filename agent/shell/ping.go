@@ -11,9 +11,10 @@ import (
 )
 
 const (
-	pingInterval = 10 * time.Millisecond // until there is an answer
+	pingInterval = 10 * time.Millisecond // between echo requests
 	pingWindow   = 200 * time.Millisecond
-	// pingID is that of all echo requests: conntrack has an entry for each id between two nodes.
+	// pingID is the ICMP identifier of all echo requests. It is fixed because conntrack creates an entry for each
+	// identifier between two nodes.
 	pingID = DefaultGossipPort
 )
 
@@ -68,9 +69,10 @@ func Ping(to netip.Addr) bool {
 	})
 }
 
-// pingUntilReply pings until there is an answer, or until all pings were in vain.
+// pingUntilReply calls ping until it returns true, at most pingWindow/pingInterval times. It reports whether any call
+// succeeded.
 func pingUntilReply(ping func() bool) bool {
-	for range int(pingWindow / pingInterval) { // not by the clock: this process may have been paused
+	for range int(pingWindow / pingInterval) { // count tries, not time: the process may be paused
 		if ping() {
 			return true
 		}

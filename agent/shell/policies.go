@@ -19,8 +19,8 @@ import (
 	"towtank/agent/boundary"
 )
 
-// WatchPolicies starts the reflector of ClusterNetworkPolicies; without a client there are none. It returns
-// agent.Seams.WatchPeers.
+// WatchPolicies starts the reflector for ClusterNetworkPolicies. If client is nil, the list of policies is empty. The
+// returned function implements agent.Seams.WatchPeers: it starts or stops the watch of all Pods in the cluster.
 func (c *Cluster) WatchPolicies(ctx context.Context, client dynamic.Interface) (watchPeers func(on bool)) {
 	c.startReflector(ctx, boundary.KindClusterNetworkPolicy, &clusterPolicySource{c: c, ctx: ctx, client: client},
 		&unstructured.Unstructured{})
@@ -64,16 +64,17 @@ func listPeers(ctx context.Context, c *Cluster, _ metav1.ListOptions) (runtime.O
 	}
 }
 
-// kindRetryInterval is how often an API server that lacks ClusterNetworkPolicies is asked for them again.
+// kindRetryInterval is how long the agent waits before it checks again whether the ClusterNetworkPolicy CRD is
+// installed.
 const kindRetryInterval = 30 * time.Second
 
-// clusterPolicySource lists and watches ClusterNetworkPolicies in the newest version that the API server has. Their
-// definition is installed apart from Kubernetes and from us, at any time or never.
+// clusterPolicySource lists and watches ClusterNetworkPolicies in the newest API version that the server has. Their CRD
+// is not part of Kubernetes or Towtank, so it may be installed at any time, or never.
 type clusterPolicySource struct {
 	c      *Cluster
 	ctx    context.Context
 	client dynamic.Interface
-	served dynamic.ResourceInterface // as of the last list; nil: no version is
+	served dynamic.ResourceInterface // the version found by the last List; nil if none
 }
 
 func (p *clusterPolicySource) List(o metav1.ListOptions) (runtime.Object, error) {
@@ -106,23 +107,24 @@ func (p *clusterPolicySource) Watch(o metav1.ListOptions) (watch.Interface, erro
 	case <-p.ctx.Done():
 	case <-time.After(kindRetryInterval):
 	}
-	return nil, apierrors.NewResourceExpired("the kind may be installed by now") // a reflector lists anew, silently
+	// makes the reflector list again, silently
+	return nil, apierrors.NewResourceExpired("the kind may be installed by now")
 }
 
-// IsWatchListSemanticsUnSupported has the reflector begin with a list, which finds the version.
+// IsWatchListSemanticsUnSupported makes the reflector start with List, which finds the served API version.
 func (*clusterPolicySource) IsWatchListSemanticsUnSupported() bool { return true }
 
 var _ cache.ListerWatcher = (*clusterPolicySource)(nil)
 
-// clusterPolicy returns a ClusterNetworkPolicy of either version: they have one schema. What does not fit it is left
-// empty, and its rule fails closed.
+// clusterPolicy converts u to a typed ClusterNetworkPolicy. Both API versions have the same schema. Fields that cannot
+// be converted stay empty, and their rule fails closed.
 func clusterPolicy(u *unstructured.Unstructured) object {
 	cnp := &policyv1beta1.ClusterNetworkPolicy{}
 	_ = runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, cnp)
 	return cnp
 }
 
-// slimPeerPod returns what policies need of a Pod.
+// slimPeerPod returns a copy of pod with only the fields that network policies need.
 func slimPeerPod(pod *corev1.Pod) object {
 	withPorts := func(all []corev1.Container) (some []corev1.Container) {
 		for i := range all {

@@ -15,16 +15,17 @@ import (
 	"towtank/internal/ground/httplimit"
 )
 
-// ProxyHealthAddress is where kube-proxy says whether its node serves (--healthz-bind-address). Load balancers of
-// clouds ask there which nodes are to get traffic of Services with externalTrafficPolicy Cluster.
+// ProxyHealthAddress is the address of kube-proxy's health endpoint (--healthz-bind-address). Cloud load balancers
+// probe it to choose the nodes for Services with externalTrafficPolicy Cluster.
 const ProxyHealthAddress = ":10256"
 
-// autoscalerRemovalTaint is on a Node that the cluster autoscaler is about to remove.
+// autoscalerRemovalTaint marks a Node that the cluster autoscaler is about to remove.
 const autoscalerRemovalTaint = "ToBeDeletedByClusterAutoscaler"
 
-// ServeProxyHealth answers GET /healthz on a TCP address in place of kube-proxy, until the context ends: 200 if the node
-// serves Services, else 503. /livez is the same, but for a node that is about to be removed. While somebody else
-// listens there, such as a kube-proxy that is still to be removed, it tries again.
+// ServeProxyHealth serves kube-proxy's health endpoints on a TCP address until ctx ends. GET /healthz returns 200 if
+// the node serves Services, and otherwise 503. GET /livez does the same, but does not fail when the cluster autoscaler
+// is about to remove the node. While the address is in use, for example by a kube-proxy that is still running,
+// ServeProxyHealth tries to listen again after each retry interval.
 func (i *Inspector) ServeProxyHealth(ctx context.Context, address string, retry time.Duration, log klog.Logger) {
 	handler := func(draining bool) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
@@ -57,7 +58,8 @@ func (i *Inspector) ServeProxyHealth(ctx context.Context, address string, retry 
 	}
 }
 
-// notServing says why new connections to Services should go to other nodes, "" if they may come.
+// notServing returns the reason why this node should not receive new connections to Services, or "" if it can serve
+// them. If draining is set, the cluster autoscaler's removal taint also counts as a reason.
 func (i *Inspector) notServing(ctx context.Context, draining bool) (why string, err error) {
 	err = i.runOnLoop(ctx, func() {
 		loop, ok := i.Subject.(*agent.Loop)

@@ -2,10 +2,10 @@ package shell
 
 import "towtank/agent/internal/packetin"
 
-// Refuse returns the frame that refuses a frame in the name of the address that it was sent to: a RST for TCP, and port
-// unreachable for the rest. mac is the sender. It returns nil for a frame that is never answered.
+// Refuse builds the reply that rejects frame on behalf of its destination IP: a TCP RST, or ICMP port unreachable for
+// other protocols. mac is the source MAC of the reply. Refuse returns nil if frame must not be answered.
 func Refuse(frame []byte, mac [6]byte) []byte { return packetin.Refuse(frame, mac) }
 
-// Fragment reports whether a frame carries a fragment of an IP packet. For the first one of a UDP datagram it returns a
-// datagram without data and with the same addresses and ports, which can stand in for it.
+// Fragment reports whether frame carries a fragment of an IP packet. For the first fragment of a UDP datagram, it also
+// returns opener: an empty datagram with the same addresses and ports, which can stand in for the fragmented one.
 func Fragment(frame []byte) (opener []byte, is bool) { return packetin.Fragment(frame) }

@@ -24,82 +24,84 @@ import (
 	"towtank/agent/inspect"
 )
 
-// DefaultStatusSocket is where the agent answers questions about itself.
+// DefaultStatusSocket is the default path of the unix socket on which the agent serves Inspector.Handler.
 const DefaultStatusSocket = "/run/towtank/agent.sock"
 
-// Report is what an agent says of itself: GET /status.
+// Report is the status of an agent or a controller, as returned by GET /status.
 type Report struct {
 	Node string `json:"node,omitempty"`
 	agent.Status
-	// Settled: idle, and no call or request is open. Together with Kinds it says that the agent has done
-	// everything that it was told.
+	// Settled is set if the loop is idle, and no CNI call or API request is open. The agent has then processed all the
+	// objects that Kinds describes.
 	Settled bool `json:"settled"`
-	// Kinds is what the loop was told of each kind.
+	// Kinds summarises the API objects that the loop has received, by kind.
 	Kinds map[string]Known `json:"kinds"`
-	// Calls are CNI calls, Requests those to the API, that were not answered yet.
+	// Calls and Requests count the CNI calls and the API requests that have no reply yet.
 	Calls    int `json:"calls"`
 	Requests int `json:"requests"`
-	// Due is when the timers that settling waits for (retries, pacing) fire, the next first.
+	// Due has the deadlines of the active work timers, such as retries and rate limits, earliest first.
 	Due []time.Time `json:"due,omitempty"`
-	// Writes of this process by seam: switch, host, api. LastWrite is the number of the last one (GET
-	// /writes?after=NUMBER).
+	// Writes counts the writes of this process by seam: switch, host and api. LastWrite is the number of the latest
+	// write, for use in GET /writes?after=NUMBER.
 	Writes    map[string]uint64 `json:"writes"`
 	LastWrite uint64            `json:"lastWrite"`
-	// Refused are the packets that were answered for the pipeline.
+	// Refused counts the packets that the agent has rejected with a TCP RST or an ICMP error.
 	Refused uint64 `json:"refused"`
-	// Denied are the packets that policies have dropped, or would have with audit.
+	// Denied counts the packets that policies have dropped, or would have dropped in audit mode.
 	Denied uint64 `json:"denied"`
-	// Offload says whether network cards take flows, "" if they are not to.
+	// Offload describes the state of hardware offload. It is empty if offload is not enabled.
 	Offload string `json:"offload,omitempty"`
-	// Outdated is since when the API server does not answer: the agent works with what it knew then.
+	// Outdated is set while the API server is down. The agent then works with the objects that it had when the outage
+	// began.
 	Outdated *Outage `json:"outdated,omitempty"`
 }
 
-// WriteList is what GET /writes answers.
+// WriteList is the response of GET /writes.
 type WriteList struct {
-	// Complete is false if older writes are not there any more.
+	// Complete is false if some of the requested writes were already discarded.
 	Complete bool    `json:"complete"`
 	Writes   []Write `json:"writes"`
 }
 
-// Subject is a state machine that questions are about: an agent's loop, or the pool allocation.
+// Subject is the state machine whose status an Inspector serves: an agent's loop, or the controller.
 type Subject interface {
 	Status() agent.Status
-	// Ready is what the readiness probe answers; Unready says why not.
+	// Ready is the result of the readiness probe. Unready returns the reason why Ready is false, or "".
 	Ready() bool
 	Unready() string
 }
 
-// Inspector answers questions about an agent or the pool allocation. Each is answered by the state machine
-// itself, between two events.
+// Inspector serves the status, probes and metrics of an agent or the controller over HTTP. It reads their state on the
+// queue's goroutine, between two events.
 type Inspector struct {
-	Node    string // of an agent
+	Node    string // empty for the controller
 	Queue   *Queue
 	Subject Subject
 	Cluster *Cluster
 	Clock   *Clock
 	Journal *Journal
-	// Refused returns how many packets were answered for the pipeline; nil: none.
+	// Refused, if set, returns the value of Report.Refused.
 	Refused func() uint64
-	// Offloaded returns Report.Offload; nil: it is not asked for.
+	// Offloaded, if set, returns the value of Report.Offload.
 	Offloaded func() string
-	// Drops are those of policies; nil: there are none.
+	// Drops, if set, provides GET /drops and the metrics about denied packets.
 	Drops *Drops
-	// Connections answers /connections; nil: nobody does.
+	// Connections, if set, provides GET /connections and the metrics about connections.
 	Connections *Connections
-	// NATUsage adds the metrics that need conntrack; nil: there are none.
+	// NATUsage, if set, provides the metrics that are read from conntrack.
 	NATUsage *NATUsage
-	// Snapshot answers GET /node; nil: nobody does.
+	// Snapshot, if set, handles GET /node.
 	Snapshot http.Handler
 }
 
-// queryTimeout bounds how long a question waits for the loop: one that takes longer is not alive.
+// queryTimeout bounds how long an HTTP request waits for the loop. A loop that takes longer fails the liveness probe.
 const queryTimeout = 5 * time.Second
 
-// errBusy is the answer if the loop does not answer.
+// errBusy is returned if the loop does not run a query within queryTimeout.
 var errBusy = fmt.Errorf("the loop has not answered within %s", queryTimeout)
 
-// runOnLoop runs f on the loop's goroutine.
+// runOnLoop runs f on the loop's goroutine and waits for it. It returns errBusy if ctx ends or queryTimeout passes
+// first.
 func (i *Inspector) runOnLoop(ctx context.Context, f func()) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
@@ -109,7 +111,7 @@ func (i *Inspector) runOnLoop(ctx context.Context, f func()) error {
 	return nil
 }
 
-// Report answers what the agent is busy with.
+// Report returns the current status of the subject. It returns an error if the loop does not respond in time.
 func (i *Inspector) Report(ctx context.Context) (r Report, err error) {
 	err = i.runOnLoop(ctx, func() {
 		r = Report{
@@ -132,14 +134,16 @@ func (i *Inspector) Report(ctx context.Context) (r Report, err error) {
 	return r, err
 }
 
-// Unready says what the agent waits for, "" if it is ready.
+// Unready returns the reason why the subject is not ready, or "" if it is ready. It returns an error if the loop does
+// not respond in time.
 func (i *Inspector) Unready(ctx context.Context) (why string, err error) {
 	err = i.runOnLoop(ctx, func() { why = i.Subject.Unready() })
 	return why, err
 }
 
-// Handler answers GET /status and /writes?after=NUMBER in JSON, /healthz and /readyz; of an agent also /store,
-// /service?of=…, /drops, /connections, and POST /audit, which has the node read and repaired now.
+// Handler returns the HTTP handler of the status socket. It serves GET /status and /writes?after=NUMBER as JSON, and
+// /healthz and /readyz. For an agent it also serves GET /store, /service?of=…, /drops, /connections and /node, and POST
+// /audit, which makes the agent read and repair the node now.
 func (i *Inspector) Handler() http.Handler {
 	mux := http.NewServeMux()
 	i.Probes(mux)
@@ -169,7 +173,7 @@ func (i *Inspector) Handler() http.Handler {
 	return mux
 }
 
-// addAgentRoutes adds what only an agent answers.
+// addAgentRoutes adds the routes that only the agent has, and not the controller, to mux.
 func (i *Inspector) addAgentRoutes(mux *http.ServeMux, loop *agent.Loop) {
 	mux.HandleFunc("GET /store", func(w http.ResponseWriter, r *http.Request) {
 		var v []inspect.Unit
@@ -205,7 +209,8 @@ func (i *Inspector) addAgentRoutes(mux *http.ServeMux, loop *agent.Loop) {
 	})
 }
 
-// Probes adds /healthz (the loop answers) and /readyz (Pods can start) to a mux.
+// Probes adds two routes to mux. GET /healthz succeeds if the loop responds. GET /readyz succeeds if the subject is
+// also ready, which for an agent means that Pods can start.
 func (i *Inspector) Probes(mux *http.ServeMux) {
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, r *http.Request) {
 		_, err := i.Unready(r.Context())
@@ -225,7 +230,7 @@ func writeProbeResult(w http.ResponseWriter, err error) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	_, _ = io.WriteString(w, "ok\n") // who asked is gone if this fails
+	_, _ = io.WriteString(w, "ok\n") // fails only if the client is gone
 }
 
 func writeJSON(w http.ResponseWriter, v any, err error) {
@@ -234,11 +239,11 @@ func writeJSON(w http.ResponseWriter, v any, err error) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(v) // who asked is gone if this fails
+	_ = json.NewEncoder(w).Encode(v) // fails only if the client is gone
 }
 
-// ServeLocal answers on a unix socket until the returned function is called. A socket that is left from an
-// earlier process is replaced. Only root may ask.
+// ServeLocal serves h on a unix socket at path until closeServer is called. It replaces a socket left by an earlier
+// process. Only the owner, normally root, may connect.
 func ServeLocal(path string, h http.Handler) (closeServer func() error, err error) {
 	l, err := listenUnix(path)
 	if err != nil {
@@ -264,7 +269,8 @@ func listenUnix(path string) (net.Listener, error) {
 	return l, nil
 }
 
-// Ask asks the agent behind a socket: path is /status, /store or /writes?after=NUMBER, into what it answers.
+// Ask sends a GET request to the status socket of an agent or controller, and decodes the JSON response into the value
+// that into points to. path is a route such as /status, /store or /writes?after=NUMBER.
 func Ask(ctx context.Context, socket, path string, into any) error {
 	u, err := url.Parse("http://agent" + path)
 	if err != nil {
@@ -280,7 +286,7 @@ func Ask(ctx context.Context, socket, path string, into any) error {
 	}
 	defer resp.Body.Close() //nolint:errcheck // nothing can be done about it
 	if resp.StatusCode != http.StatusOK {
-		text, _ := io.ReadAll(io.LimitReader(resp.Body, 1000)) // as far as it can be read
+		text, _ := io.ReadAll(io.LimitReader(resp.Body, 1000)) // best effort
 		return fmt.Errorf("the agent at %s: %s: %s", socket, resp.Status, text)
 	}
 	if err := json.NewDecoder(resp.Body).Decode(into); err != nil {
@@ -296,7 +302,7 @@ func yesNo(b bool) string {
 	return "no"
 }
 
-// Print writes a report for people.
+// Print writes r to out as a human-readable table.
 func (r Report) Print(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(w, "node\t%s\nready\t%s\nsettled\t%s\nconnected\t%s\nrestoring\t%s\n", r.Node, yesNo(r.Ready),

@@ -10,7 +10,7 @@ import (
 	"towtank/agent/cnicall"
 )
 
-// maxCallBytes is how long a call may be, in bytes.
+// maxCallBytes limits the body of a CNI request.
 const maxCallBytes = 1 << 20
 
 // Requests serves CNI calls on a unix socket.
@@ -21,9 +21,10 @@ type Requests struct {
 	path   string
 }
 
-// ServeRequests listens on the socket. A socket that is left from an earlier process is replaced.
+// ServeRequests listens for CNI calls on a unix socket at path, and passes each to handle as a *boundary.CNIRequest, on
+// the goroutine of q. It replaces a socket left by an earlier process.
 func ServeRequests(q *Queue, path string, handle func(any)) (*Requests, error) {
-	// Who can make calls can rewire every Pod of the node.
+	// Only the owner may use the socket, because a caller can reconfigure the network of every Pod on the node.
 	l, err := listenUnix(path)
 	if err != nil {
 		return nil, fmt.Errorf("CNI %w", err)
@@ -36,7 +37,7 @@ func ServeRequests(q *Queue, path string, handle func(any)) (*Requests, error) {
 	return r, nil
 }
 
-// Close ends the server; calls that are under way are cut.
+// Close stops the server and aborts the calls in progress.
 func (r *Requests) Close() error { return r.server.Close() }
 
 func (r *Requests) serve(w http.ResponseWriter, req *http.Request) {

@@ -12,14 +12,15 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// resumeIfCurrent returns a watch function that checks the server's resource version after each outage. A server that
-// was restored from a backup accepts a watch from a version that it has not reached, and then sends nothing. The error
-// makes the reflector list again.
+// resumeIfCurrent wraps the watch function start to detect an API server that was restored from a backup. Such a server
+// accepts a watch from a resource version that it has not reached, and then sends nothing. So after a failed attempt,
+// the wrapper first reads the server's version with list. If that version is older than the watch's, it returns a
+// ResourceExpired error, which makes the reflector list again.
 func resumeIfCurrent(list cache.ListWithContextFunc, start cache.WatchFuncWithContext) cache.WatchFuncWithContext {
 	lastFailed := false
 	return func(ctx context.Context, o metav1.ListOptions) (w watch.Interface, err error) {
 		defer func() { lastFailed = err != nil }()
-		from, _ := strconv.ParseUint(o.ResourceVersion, 10, 64) // 0 if the watch begins anew
+		from, _ := strconv.ParseUint(o.ResourceVersion, 10, 64) // 0 for a watch that does not resume
 		if !lastFailed || from == 0 || o.SendInitialEvents != nil {
 			return start(ctx, o)
 		}

@@ -1,11 +1,14 @@
-// Package shell runs the agent's loop in production: it has the goroutines, the clock and the sockets
-// that the loop has not. Each of them only posts: what happens to the agent's state happens on one
-// goroutine, in the order in which it was posted.
+// Package shell runs the agent's loop in production. The loop has no goroutines, clock or sockets, so this package
+// provides them. These inputs never change the agent's state directly. They post functions to a Queue, which runs them
+// on one goroutine, in the order in which they were posted.
 //
 //	reflectors  CNI socket   memberlist   netlink   OpenFlow, OVSDB   timers
 //	    └───────────┴────────────┴────┬─────┴───────────┴───────────────┘
 //	                                  ▼ Post
 //	                       queue ──▶ one goroutine ──▶ agent.Loop
+//
+// Start reading at Queue. Cluster connects the loop to the API server, Members to the other agents, and Requests to the
+// CNI plugin. Inspector serves status and metrics. Package daemon assembles these parts into a running agent.
 package shell
 
 import (
@@ -18,11 +21,11 @@ import (
 	"towtank/agent/boundary"
 )
 
-// MaxQueued is how many posted functions may wait; the agent that cannot keep up with that many is
-// better started anew, from what is there, than fed from memory.
+// MaxQueued is the maximum number of posted functions that may wait in a Queue. An agent that falls this far behind
+// should restart and read the current state, instead of working through the backlog.
 const MaxQueued = 1_000_000
 
-// Queue is the way onto the loop's goroutine.
+// Queue is a FIFO of functions that run on a single goroutine, the loop's. Any goroutine may post to it.
 type Queue struct {
 	mu       sync.Mutex
 	pending  []func()
@@ -55,10 +58,12 @@ func (q *Queue) Post(f func()) {
 	}
 }
 
-// Overflow is closed when more than MaxQueued functions waited.
+// Overflow returns a channel that is closed when more than MaxQueued functions are waiting. From then on, Post drops
+// its argument.
 func (q *Queue) Overflow() <-chan struct{} { return q.overflow }
 
-// Do runs f on the loop's goroutine and waits for it; false if the loop ended first.
+// Do posts f and waits until it has run on the loop's goroutine. It returns false if ctx ends first; f may then still
+// run later.
 func (q *Queue) Do(ctx context.Context, f func()) bool {
 	done := make(chan struct{})
 	q.Post(func() {
@@ -73,7 +78,7 @@ func (q *Queue) Do(ctx context.Context, f func()) bool {
 	}
 }
 
-// Run runs what is posted, one after the other, until ctx ends.
+// Run calls the posted functions one at a time, in order, until ctx ends.
 func (q *Queue) Run(ctx context.Context) {
 	defer func() {
 		q.mu.Lock()
@@ -102,18 +107,20 @@ func (q *Queue) Run(ctx context.Context) {
 	}
 }
 
-// Clock is boundary.Clock on real time: timers fire as events of the queue. Its methods are called on the queue's
-// goroutine.
+// Clock implements boundary.Clock with real time. Timer callbacks run on the queue's goroutine, and the methods of
+// Clock must be called there too.
 type Clock struct {
 	q             *Queue
-	workDeadlines map[*timer]time.Time // work timers that run, and when they are due
+	workDeadlines map[*timer]time.Time // of the active timers of class boundary.Work
 }
 
 // NewClock returns a clock whose timers fire on the queue.
 func NewClock(q *Queue) *Clock { return &Clock{q: q, workDeadlines: map[*timer]time.Time{}} }
 
+// Now returns the current wall-clock time.
 func (*Clock) Now() time.Time { return time.Now() }
 
+// AfterFunc runs f on the queue's goroutine after d, unless the returned timer is stopped first.
 func (c *Clock) AfterFunc(d time.Duration, class boundary.TimerClass, f func()) boundary.Timer {
 	t := &timer{c: c}
 	if class == boundary.Work {
@@ -130,12 +137,12 @@ func (c *Clock) AfterFunc(d time.Duration, class boundary.TimerClass, f func()) 
 	return t
 }
 
-// Due returns when the work timers that run are due, the next first.
+// Due returns the deadlines of the active work timers, earliest first.
 func (c *Clock) Due() []time.Time {
 	return slices.SortedFunc(maps.Values(c.workDeadlines), time.Time.Compare)
 }
 
-// timer is stopped by the loop's goroutine, which is also where it fires.
+// timer implements boundary.Timer. It is stopped and fired on the loop's goroutine, so it needs no lock.
 type timer struct {
 	c       *Clock
 	t       *time.Timer

@@ -13,22 +13,24 @@ import (
 	"towtank/agent/boundary"
 )
 
-// A stranger is an agent that runs and is no member: it has another gossip key, none yet, or gossips in clear text.
-// Agents place an Egress IP on the same node only if they count the same nodes as alive, so a stranger must not be
-// taken for dead. This agent finds out what it is by a TCP connection of its own to the Node's address. What others
-// send can only make it look.
+// An incompatiblePeer is an agent that runs but is not a member: it has another gossip key, has no key yet, or gossips
+// in clear text. Agents place an Egress IP on the same node only if they agree on which nodes are alive, so such a peer
+// must not be treated as dead. This agent classifies the peer by opening its own TCP connection to the Node's address
+// and sending a greeting. Incoming traffic can only trigger that check.
 //
-//	answer to a greeting   kind        it counts this node         so this node
-//	a greeting             counting    by the same rule            counts it
-//	none, and it joins     cleartext   as long as it hears of it   counts it, and answers its probes in clear text
-//	an encrypted error     deaf        never                       takes no address of a pool: the deaf may have them
+//	reply to the greeting    kind            peer treats this node as alive   this node
+//	a greeting               greetingPeer    yes, by the same check           treats it as alive
+//	none, and a join works   cleartextPeer   while its probes are answered    treats it as alive, answers in clear text
+//	an encrypted error       legacyKeyPeer   never                            leaves all pool addresses to such peers
 //
-// A stranger that stops answering is silent like a member, see membership.Detector, and keeps its kind meanwhile.
+// An incompatible peer that stops answering becomes silent like a member (see membership.Detector), and keeps its kind
+// meanwhile.
 type incompatiblePeer struct {
 	addr netip.Addr
 	kind peerKind
 }
 
+// peerKind classifies a peer that is not a member. See incompatiblePeer for the kinds.
 type peerKind int
 
 const (
@@ -39,7 +41,7 @@ const (
 )
 
 var peerKindMessages = map[peerKind]string{
-	// The greeting is not encrypted, so it says nothing about keys.
+	// The greeting is not encrypted, so it does not show whether the keys differ.
 	greetingPeer: "An agent answers over TCP but not by gossip, and counts as alive. This is normal for a moment after a " +
 		"stall; if it lasts, compare the agents' gossip keys",
 	cleartextPeer: "An agent gossips in clear text: it is told that this node is alive, and nothing it says is believed",
@@ -48,15 +50,16 @@ var peerKindMessages = map[peerKind]string{
 }
 
 const (
-	greetDialTimeout           = 500 * time.Millisecond // to connect
-	minGreetInterval           = 500 * time.Millisecond // each stranger, if there are few
-	greetIntervalPerPeer       = 20 * time.Millisecond  // between two greetings on average, if there are many
-	maxConcurrentIdentifyJoins = 2                      // agents of earlier releases that are asked for their key, which takes a join
-	// peerCheckDelay is how long a caller has to become a member before it is greeted.
+	greetDialTimeout           = 500 * time.Millisecond
+	minGreetInterval           = 500 * time.Millisecond // between two greetings of the same peer
+	greetIntervalPerPeer       = 20 * time.Millisecond  // per incompatible peer, if that gives a longer interval
+	maxConcurrentIdentifyJoins = 2                      // joins that test the key of an earlier release's agent
+	// peerCheckDelay gives a peer time to become a member before it is greeted.
 	peerCheckDelay = 100 * time.Millisecond
 )
 
-// identify finds out what listens at the gossip port of a peer.
+// identify greets the gossip port of a peer and classifies the agent by its reply. It may also try to join the peer. It
+// returns notIncompatible if the agent is down or can be a normal member.
 func (m *Members) identify(name string, addr netip.Addr) peerKind {
 	to := []string{m.gossipAddress(addr)}
 	answer, err := m.port.greet(to[0])
@@ -66,10 +69,10 @@ func (m *Members) identify(name string, addr netip.Addr) peerKind {
 	case err == nil && answer == encryptedByte:
 		m.identifySlots <- struct{}{}
 		defer func() { <-m.identifySlots }()
-		if m.isMember(name) { // one that was asked before has told of it
+		if m.isMember(name) { // it became a member through another join meanwhile
 			return notIncompatible
 		}
-		// memberlist has no types for its errors. A timeout must not count: the key may be the same.
+		// memberlist has no typed errors, so match the text. A timeout must not count, because the keys may be equal.
 		if _, err := m.list.Join(to); err != nil && strings.Contains(err.Error(), "crypt") {
 			return legacyKeyPeer
 		}
@@ -80,7 +83,8 @@ func (m *Members) identify(name string, addr netip.Addr) peerKind {
 		if verified {
 			return cleartextPeer
 		}
-		// The first exchange tells this node that it is suspected, the second carries the refutation.
+		// Join twice: in the first exchange this node learns that it is suspected, and the second carries its
+		// refutation.
 		if n, _ := m.cleartext.Join(slices.Repeat(to, 2)); n > 0 {
 			return cleartextPeer
 		}
@@ -88,7 +92,8 @@ func (m *Members) identify(name string, addr netip.Addr) peerKind {
 	return notIncompatible
 }
 
-// checkPeer notes whether a peer that is no member is a stranger.
+// checkPeer calls identify, and updates m.incompatible and the failure detector with the result. It removes the entry
+// of a node that has become a member or is no longer a peer.
 func (m *Members) checkPeer(name string, addr netip.Addr) {
 	kind := m.identify(name, addr)
 	m.mu.Lock()
@@ -124,7 +129,8 @@ func (m *Members) checkPeer(name string, addr netip.Addr) {
 	}
 }
 
-// schedulePeerCheck meets a peer after it had time to join, unless that is under way.
+// schedulePeerCheck calls checkPeer after peerCheckDelay, if the peer has not become a member by then. It does nothing
+// if a check of this peer is already pending.
 func (m *Members) schedulePeerCheck(name string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -146,7 +152,8 @@ func (m *Members) schedulePeerCheck(name string) {
 	})
 }
 
-// checkMissingPeers meets all peers that are no members, and reports whether each of them is a stranger.
+// checkMissingPeers calls checkPeer in parallel for all peers that are not members. It reports whether every peer is
+// then a member or a known incompatible peer.
 func (m *Members) checkMissingPeers() (all bool) {
 	var checks sync.WaitGroup
 	for name, addr := range m.missingPeers() {
@@ -156,7 +163,7 @@ func (m *Members) checkMissingPeers() (all bool) {
 	return len(m.absentPeers()) == 0
 }
 
-// absentPeers returns the peers that are neither members nor strangers.
+// absentPeers returns the peers that are neither members nor known incompatible peers.
 func (m *Members) absentPeers() map[string]netip.Addr {
 	absent := m.missingPeers()
 	m.mu.Lock()
@@ -165,7 +172,8 @@ func (m *Members) absentPeers() map[string]netip.Addr {
 	return absent
 }
 
-// checkCaller meets the peer from whose address a connection came, if this node does not know that its agent runs.
+// checkCaller is called for each incoming gossip connection. It schedules a check of the peers with the source address
+// from, unless their agents are already known to be running.
 func (m *Members) checkCaller(from netip.Addr) {
 	m.mu.Lock()
 	callers := slices.DeleteFunc(slices.Clone(m.peersByAddr[from]), func(name string) bool {
@@ -177,7 +185,8 @@ func (m *Members) checkCaller(from netip.Addr) {
 	}
 }
 
-// watchIncompatiblePeers greets the strangers again and again, and tries to make members of them.
+// watchIncompatiblePeers periodically checks each incompatible peer until the agent stops. It also tries to join the
+// peers of kind greetingPeer, which may have become compatible.
 func (m *Members) watchIncompatiblePeers() {
 	for {
 		m.mu.Lock()
@@ -199,7 +208,7 @@ func (m *Members) watchIncompatiblePeers() {
 	}
 }
 
-// incompatibleOf returns the strangers of some kinds. The caller holds mu.
+// incompatibleOf returns the names of the incompatible peers that have one of the given kinds. The caller holds mu.
 func (m *Members) incompatibleOf(kinds ...peerKind) (names []string) {
 	for name, s := range m.incompatible {
 		if slices.Contains(kinds, s.kind) {
@@ -209,7 +218,7 @@ func (m *Members) incompatibleOf(kinds ...peerKind) (names []string) {
 	return names
 }
 
-// isCleartextPeer reports whether an address is that of a stranger which gossips in clear text.
+// isCleartextPeer reports whether addr belongs to a peer that identify has found to gossip in clear text.
 func (m *Members) isCleartextPeer(addr netip.Addr) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

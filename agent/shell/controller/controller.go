@@ -1,5 +1,6 @@
-// Package controller runs the pool allocation, and with membership=egressgroup the groups, in production: with
-// client-go, and as one of several of which one leads, as Kubernetes' own controllers do.
+// Package controller runs towtank-controller in production. The controller allocates the addresses of pools and, with
+// membership=egressgroup, computes EgressGroups. This package connects that logic to client-go, and elects a leader
+// among the replicas as Kubernetes' own controllers do. Start reading at Run.
 package controller
 
 import (
@@ -26,28 +27,29 @@ import (
 // LeaseName is the name of the Lease that the leader holds.
 const LeaseName = "towtank-controller"
 
-// Options say where the controller finds what it needs.
+// Options configures Run.
 type Options struct {
 	Kube     kubernetes.Interface
 	CRD      clientset.Interface
 	Recorder record.EventRecorder
 	Log      klog.Logger
 
-	// Groups has it compute EgressGroups, too.
+	// Groups makes the controller also compute EgressGroups.
 	Groups bool
 
-	// Elect has the controller do nothing until it leads. Identity tells it from the others; Namespace is where
-	// the Lease is.
+	// Elect enables leader election: the controller does nothing until it holds the Lease. Identity is the unique name
+	// of this replica. Namespace contains the Lease and the gossip Secret.
 	Elect               bool
 	Identity, Namespace string
-	// LeaseDuration is how long the others wait for a leader that says nothing, RenewDeadline how long the leader
-	// tries to say something, RetryPeriod how often. 0: 15 s, 10 s and 2 s, as kube-controller-manager has them.
+	// LeaseDuration is how long the other replicas wait for a leader that does not renew the Lease. RenewDeadline is
+	// how long the leader tries to renew it, and RetryPeriod is the time between attempts. If LeaseDuration is 0, they
+	// are 15 s, 10 s and 2 s, as in kube-controller-manager.
 	LeaseDuration, RenewDeadline, RetryPeriod time.Duration
-	// GossipPeriod is how often the leader looks whether the agents have a key for their gossip. 0: 10 s.
+	// GossipPeriod is how often the leader checks that the gossip Secret has a key (default 10 s).
 	GossipPeriod time.Duration
 
-	// StatusSocket is where it answers questions about itself (shell.Inspector), MetricsAddress the TCP address of its
-	// metrics and probes (shell.ServeMetrics); "": nowhere.
+	// StatusSocket is the unix socket for status requests (see shell.Inspector). MetricsAddress is the TCP address for
+	// metrics and probes (see shell.ServeMetrics). An empty value disables that server.
 	StatusSocket, MetricsAddress string
 }
 
@@ -62,22 +64,22 @@ func (o *Options) defaults() {
 	}
 }
 
-// errLeadershipLost ends a controller that led and does not any more: what it knows may be out of date, so it starts anew.
+// errLeadershipLost stops a controller that has lost the Lease. Its state may be stale, so it must restart.
 var errLeadershipLost = errors.New("another controller leads, or the Lease could not be renewed")
 
-// controller is the state machine with what is around it.
+// controller holds the state machines for pools and groups, with the queue and the API access that drive them.
 type controller struct {
 	o       Options
 	q       *shell.Queue
 	cluster *shell.Cluster
 	pools   *pools.Controller
 	owners  *pools.Owners
-	groups  *groups.Controller // nil: not wanted
-	leading bool               // the queue's goroutine's
+	groups  *groups.Controller // nil unless Options.Groups is set
+	leading bool               // used only on the queue's goroutine
 }
 
-// Run runs the controller until ctx ends, then it returns nil; or until it does not lead any more, or the API
-// server was restored from a backup.
+// Run runs the controller until ctx ends, and then returns nil. It returns an error earlier if the controller loses the
+// leadership, if the API server was restored from a backup, or if the event queue overflows.
 func Run(ctx context.Context, o Options) error {
 	o.defaults()
 	c := &controller{o: o, q: shell.NewQueue()}
@@ -105,7 +107,7 @@ func Run(ctx context.Context, o Options) error {
 	if err != nil {
 		return err
 	}
-	// The Lease is held a little longer than the work lasts, so that nobody else begins before it has ended.
+	// The election outlives the work, so that no other replica starts before this one has finished its writes.
 	election, resign := context.WithCancel(context.WithoutCancel(ctx))
 	defer resign()
 	elected := make(chan struct{})
@@ -133,8 +135,8 @@ func Run(ctx context.Context, o Options) error {
 	return errors.Join(err, closeInspector())
 }
 
-// elect begins the work once this controller leads, and ends it when it does not any more. Without election it
-// begins at once.
+// elect runs the leader election until the context election ends, and starts the watches once this replica leads. It
+// calls stop if the Lease is lost. Without Options.Elect, it starts the watches at once.
 func (c *controller) elect(election, work context.Context, stop context.CancelCauseFunc) {
 	begin := func() {
 		c.o.Log.Info("Allocating addresses of pools", "identity", c.o.Identity)
@@ -173,7 +175,7 @@ func (c *controller) elect(election, work context.Context, stop context.CancelCa
 	wait, cancel := context.WithCancel(election)
 	defer cancel()
 	go func() {
-		// Who does not lead when the work is to end has nothing to wait for.
+		// A replica that does not lead has no Lease to hold during shutdown, so it leaves the election at once.
 		<-work.Done()
 		if !le.IsLeader() {
 			cancel()
@@ -182,8 +184,8 @@ func (c *controller) elect(election, work context.Context, stop context.CancelCa
 	le.Run(wait)
 }
 
-// stopWhenLeaseIsLost ends the work before another controller may begin. client-go says that the Lease is lost only after it
-// has tried to give it back: that can take RenewDeadline once more.
+// stopWhenLeaseIsLost polls the leader elector, and calls stop before another replica can acquire the Lease.
+// client-go's own callback comes too late: it first tries to release the Lease, which can take another RenewDeadline.
 func (c *controller) stopWhenLeaseIsLost(le *leaderelection.LeaderElector, work context.Context,
 	stop context.CancelCauseFunc) {
 	t := time.NewTicker(c.o.RetryPeriod / 2)
@@ -231,7 +233,8 @@ func (c *controller) hasSynced() bool {
 // Leading reports whether this controller leads.
 func (c *controller) Leading() bool { return c.leading }
 
-// Ready implements shell.Subject: one that waits to lead is as ready as it can be.
+// Ready implements shell.Subject. A leader is ready once its watches have synced, and a standby replica is always
+// ready.
 func (c *controller) Ready() bool { return !c.leading || c.hasSynced() }
 
 func (c *controller) Unready() string {

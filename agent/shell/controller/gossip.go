@@ -9,11 +9,11 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 )
 
-// GossipSecret is the name of the Secret with the keys of the agents' gossip.
+// GossipSecret is the name of the Secret that holds the agents' gossip keys.
 const GossipSecret = "towtank-gossip"
 
-// ensureGossipKeyLoop puts a first key into the Secret of the gossip whenever that is there and has none: a cluster is
-// installed with one command, and has a key that nobody else has. The Secret may come later, or be made anew.
+// ensureGossipKeyLoop calls ensureGossipKey every GossipPeriod until ctx ends. In this way each cluster gets its own
+// key without an extra installation step. It keeps polling because the Secret may be created later, or recreated.
 func (c *controller) ensureGossipKeyLoop(ctx context.Context) {
 	lastError := ""
 	wait.UntilWithContext(ctx, func(ctx context.Context) {
@@ -29,6 +29,7 @@ func (c *controller) ensureGossipKeyLoop(ctx context.Context) {
 	}, c.o.GossipPeriod)
 }
 
+// ensureGossipKey writes a random key into the gossip Secret, if the Secret exists and is empty.
 func (c *controller) ensureGossipKey(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, c.o.GossipPeriod)
 	defer cancel()

@@ -12,7 +12,8 @@ import (
 	"towtank/internal/plugin/antrea"
 )
 
-// antreaProtections returns the seam agent.Seams.AntreaProtections.
+// antreaProtections returns the implementation of agent.Seams.AntreaProtections. That function looks in the background
+// for Antrea's security features, such as encryption, that a takeover would disable, and posts the list to done.
 func (n *node) antreaProtections(ctx context.Context, cfg *config.Config) func(done func([]string, error)) {
 	return func(done func([]string, error)) {
 		o := antrea.Options{Namespace: metav1.NamespaceSystem, Limit: 5,
@@ -21,7 +22,7 @@ func (n *node) antreaProtections(ctx context.Context, cfg *config.Config) func(d
 			ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 			defer cancel()
 			found, err := antrea.Protections(ctx, n.o.Kube, o)
-			// The node itself shows IPsec, wherever Antrea's ConfigMap is.
+			// IPsec ports on the bridge reveal encryption even if Antrea's ConfigMap is in another namespace.
 			for _, p := range n.sw.Ports() {
 				if p.Role() == "ipsec-tunnel" || p.Option("psk") != "" || p.Option("remote_name") != "" {
 					found = append(found, "encryption (the IPsec port "+p.Name()+")")

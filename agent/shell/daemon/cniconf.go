@@ -14,11 +14,11 @@ import (
 	"towtank/agent/shell"
 )
 
-// cniConfigCheckInterval is how often it is looked whether the container runtime takes our network configuration.
+// cniConfigCheckInterval is how often the agent checks that the container runtime uses Towtank's CNI configuration.
 const cniConfigCheckInterval = 30 * time.Second
 
-// reportCNIConfigProblems says, as long as it is so, that the container runtime takes another network configuration than ours, or
-// finds none.
+// reportCNIConfigProblems periodically checks the CNI configuration until ctx ends. It records Events while the
+// container runtime uses the configuration of another plugin, or finds no configuration.
 func reportCNIConfigProblems(ctx context.Context, o Options, lacks *shell.Lacks) {
 	t := time.NewTicker(cniConfigCheckInterval)
 	defer t.Stop()
@@ -32,10 +32,10 @@ func reportCNIConfigProblems(ctx context.Context, o Options, lacks *shell.Lacks)
 		case <-ctx.Done():
 			return
 		}
-		if found { // it looks at the same directory for ever
+		if found { // the runtime's directory does not change, so one success is enough
 			continue
 		}
-		// The kubelet has had time to say it.
+		// By now the kubelet has had time to update the Node's Ready condition.
 		node, err := o.Kube.CoreV1().Nodes().Get(ctx, o.Node, metav1.GetOptions{})
 		if err != nil {
 			continue
@@ -50,14 +50,15 @@ func reportCNIConfigProblems(ctx context.Context, o Options, lacks *shell.Lacks)
 	}
 }
 
-// runtimeFoundConfig reads from a Node whether the container runtime has found a network configuration; if not, the message
-// says it. With neither the node is not ready for another reason.
+// runtimeFoundConfig infers from the Node's Ready condition whether the container runtime has found a CNI
+// configuration. found is true if the Node is Ready. message is the condition's message if that reports a missing
+// configuration. If the Node is not Ready for another reason, both results are zero.
 func runtimeFoundConfig(node *corev1.Node) (found bool, message string) {
 	for _, c := range node.Status.Conditions {
 		if c.Type != corev1.NodeReady {
 			continue
 		}
-		// As containerd and CRI-O say it.
+		// These are the messages of containerd and CRI-O.
 		if strings.Contains(c.Message, "cni plugin not initialized") ||
 			strings.Contains(c.Message, "CNI configuration file in") {
 			return false, c.Message
@@ -67,14 +68,15 @@ func runtimeFoundConfig(node *corev1.Node) (found bool, message string) {
 	return false, ""
 }
 
-// otherPluginConfig returns the network configuration that the container runtime takes, "" if our plugin is in it.
+// otherPluginConfig returns the path of the first CNI configuration file in dir, which the container runtime uses, if
+// that file does not mention Towtank. Otherwise, or if no file can be read, it returns "".
 func otherPluginConfig(dir string) string {
 	files, err := libcni.ConfFiles(dir, []string{".conf", ".conflist", ".json"}) // sorted by name
 	if err != nil || len(files) == 0 {
 		return ""
 	}
 	data, err := os.ReadFile(files[0])
-	if err != nil || bytes.Contains(data, []byte("towtank")) { // Multus names only our file
+	if err != nil || bytes.Contains(data, []byte("towtank")) { // Multus has only our file's name, not the plugin's
 		return ""
 	}
 	return files[0]

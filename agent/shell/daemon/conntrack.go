@@ -12,8 +12,9 @@ import (
 	"towtank/internal/plugin/conntrack"
 )
 
-// tuneConntrack does for conntrack what kube-proxy would do, if the agent replaces it. A failure is only logged: in a
-// container, as with kind, the size of the table belongs to the machine and is read-only.
+// tuneConntrack sets the conntrack sysctls that kube-proxy would set, if the agent replaces kube-proxy and tuning is
+// not disabled. A failure is only logged: in a container, as with kind, the size of the table belongs to the machine
+// and is read-only.
 func tuneConntrack(o Options) {
 	if !o.Settings.ProxyAll || (o.Settings.TuneConntrack != nil && !*o.Settings.TuneConntrack) {
 		return
@@ -25,13 +26,14 @@ func tuneConntrack(o Options) {
 	}
 }
 
-// countCPUs counts those of the node in a directory of sysfs. The agent's container may be confined to fewer.
+// countCPUs returns the number of online CPUs of the node, from the sysfs directory dir. runtime.NumCPU is only a lower
+// bound, because the agent's container may be confined to fewer CPUs.
 func countCPUs(dir string) int {
-	all, _ := filepath.Glob(filepath.Join(dir, "cpu[0-9]*", "topology")) // only those that are online have it
+	all, _ := filepath.Glob(filepath.Join(dir, "cpu[0-9]*", "topology")) // only online CPUs have "topology"
 	return max(len(all), runtime.NumCPU())
 }
 
-// sysctlFiles is the directory that has the sysctls of conntrack.
+// sysctlFiles reads and writes the net.netfilter sysctls as files in the directory that it names.
 type sysctlFiles string
 
 func (dir sysctlFiles) path(name string) string {
@@ -47,7 +49,7 @@ func (dir sysctlFiles) SetSysctl(name, value string) error {
 	return os.WriteFile(dir.path(name), []byte(value), 0o644)
 }
 
-// inNamespace calls f in a named network namespace; "" is that of the process.
+// inNamespace calls f in the named network namespace. An empty name means the namespace of the process.
 func inNamespace(name string, f func() error) error {
 	if name == "" {
 		return f()

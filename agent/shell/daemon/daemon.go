@@ -1,7 +1,8 @@
 //go:build linux
 
-// Package daemon puts the production agent of a node together: the loop, Open vSwitch, the kernel, the API
-// server, the CNI socket, membership and address management.
+// Package daemon assembles the production agent of a node. It connects the agent's loop to Open vSwitch, the kernel,
+// the API server, the CNI socket, the gossip and the IP address management. Start reading at Run. Preflight checks a
+// node's prerequisites, and Uninstall removes the agent's state from a node.
 package daemon
 
 import (
@@ -38,51 +39,58 @@ import (
 	"towtank/datapath/ovs"
 )
 
-// Options say where the agent finds what it needs.
+// Options configures Run, Preflight and Uninstall.
 type Options struct {
 	Node     string
 	Settings *Settings
-	// Netns is the node's network namespace, "" for the one of the process.
+	// Netns names the node's network namespace. If it is empty, the namespace of the process is used.
 	Netns string
-	// Bridge exists already. Database, OpenFlow and Control are paths of sockets, see ovs.Config.
+	// Bridge is the OVS bridge, which the agent does not create. Database, OpenFlow and Control are the paths of the
+	// OVS sockets; see ovs.Config.
 	Bridge, Database, OpenFlow, Control string
-	// Socket is where the CNI plugin calls. StatusSocket is where the agent answers questions about itself
-	// (shell.Inspector); "": nowhere.
+	// Socket is the unix socket for calls from the CNI plugin. StatusSocket is the unix socket for status requests (see
+	// shell.Inspector), and may be empty to disable them.
 	Socket, StatusSocket string
-	// MetricsAddress is the TCP address of the metrics and probes (shell.ServeMetrics); "": nowhere.
+	// MetricsAddress is the TCP address for metrics and probes (see shell.ServeMetrics). An empty value disables them.
 	MetricsAddress string
-	// StateDir is below /run: its contents are of no use after a boot. AddressDir outlives boots.
+	// StateDir holds state that is invalid after a reboot, and so belongs under /run. AddressDir holds the allocations
+	// of Pod addresses, and survives reboots.
 	StateDir, AddressDir string
-	// CNIConfDir is where the container runtime finds network configurations; "": nobody looks whether ours is used.
+	// CNIConfDir is the container runtime's directory of CNI configurations. If it is set, the agent records Events
+	// when the runtime does not use Towtank.
 	CNIConfDir string
-	// GossipPort of the membership; 0: none, this node alone is alive.
+	// GossipPort is the port on which agents gossip. 0 disables gossip, and the agent treats only its own node as
+	// alive.
 	GossipPort uint16
-	// GossipKey is its key, GossipKeys the directory with its keys (shell.MembersConfig).
+	// GossipKey is a fixed gossip key, and GossipKeys is a directory of keys; see shell.MembersConfig.
 	GossipKey  []byte
 	GossipKeys string
 
-	// APIServer is where the clients connect to, if that is known as an IP address.
+	// APIServer is the address to which the API clients connect, if it is known as an IP address. The agent probes it
+	// to tell whether the node has a network.
 	APIServer netip.AddrPort
 
 	Kube     kubernetes.Interface
 	CRD      clientset.Interface
-	Dynamic  dynamic.Interface // nil: there are no ClusterNetworkPolicies
+	Dynamic  dynamic.Interface // if nil, ClusterNetworkPolicies are not watched
 	Recorder record.EventRecorder
 	Log      klog.Logger
-	// Wrap, if set, puts something between the loop and its seams, and between events and the loop: tests have effects
-	// fail there. What it starts ends with ctx.
+	// Wrap, if set, may replace the loop's seams and its event handler. Tests use it to inject faults. Goroutines that
+	// it starts must end with ctx.
 	Wrap func(ctx context.Context, q *shell.Queue, s agent.Seams, handle func(any)) (agent.Seams, func(any))
-	// Thresholds are for tests, like Wrap.
+	// Thresholds sets the agent's config.Thresholds. It is meant for tests.
 	Thresholds config.Thresholds
-	// Ready is called once what was on the node has been read and calls are taken. nil: nobody hears.
+	// Ready, if set, is called on the loop's goroutine once the initial ports, links and addresses have been read and
+	// the CNI socket accepts calls.
 	Ready func()
 }
 
-// retryInterval is how often the start tries again to get what is not there yet.
+// retryInterval is how long the agent waits before it checks a missing prerequisite again.
 const retryInterval = time.Second
 
-// Run runs the agent until ctx ends; what is on the node stays as it is, but for what others take over if it leaves. It
-// returns nil if ctx ended it. After any other error, such as a change of the node's address, call it again.
+// Run runs the agent until ctx ends, and then returns nil. The node's configuration stays in place, except that with
+// Settings.LeaveOnStop the agent first releases the addresses that other nodes take over. If Run returns an error, for
+// example because the node's address has changed, call it again.
 func Run(ctx context.Context, o Options) error {
 	lacks := shell.NewLacks(o.Recorder, o.Node)
 	if o.CNIConfDir != "" {
@@ -150,14 +158,15 @@ func Run(ctx context.Context, o Options) error {
 	return errors.Join(err, closeServers())
 }
 
-// node is the loop with what is around it.
+// node holds the agent's loop, with the drivers, clients and queue that connect it to a real node.
 type node struct {
 	o        Options
 	q        *shell.Queue
 	loop     *agent.Loop
-	dispatch func(ev any)    // the loop's Handle, or what is between
-	stop     func(err error) // ends the process
-	// connections is nil during an uninstall. outlet is sw for other goroutines, and nil until that is connected.
+	dispatch func(ev any)    // the loop's Handle, with its wrappers
+	stop     func(err error) // makes Run return err
+	// connections is nil during an uninstall. sharedSwitch is sw for use on other goroutines, and is nil until the
+	// switch is connected.
 	connections  *shell.Connections
 	sharedSwitch atomic.Pointer[ovs.Switch]
 	lacks        *shell.Lacks
@@ -165,17 +174,17 @@ type node struct {
 
 	maxLearnedFlows int // see ovs.Config
 	kernel          *linux.Host
-	localRoutes     []netip.Prefix          // as the loop was told last
-	wireGuard       datapath.WireGuardEvent // the same
+	localRoutes     []netip.Prefix          // from the last LocalRoutesEvent
+	wireGuard       datapath.WireGuardEvent // the last such event
 	members         boundary.Members
 	witnesses       *witnesses
 	cluster         *shell.Cluster
 	clock           *shell.Clock
 	journal         *shell.Journal
-	running         chan struct{} // closed when the queue runs
-	nodeVersion     uint64        // of the Node from which the configuration comes
+	running         chan struct{} // closed when the queue starts to run
+	nodeVersion     uint64        // resource version of the Node that the configuration came from
 	restarting      bool          // the agent stops only to start again, so it keeps its addresses
-	// closers are called in the opposite order.
+	// closers are called in reverse order by close.
 	closers []func()
 }
 
@@ -185,16 +194,16 @@ func (n *node) close() {
 	}
 }
 
-// leaveTimeout is how long an agent that leaves has to give up what others take over.
+// leaveTimeout bounds how long a leaving agent waits until it has released the addresses that other nodes take over.
 const leaveTimeout = 2 * time.Second
 
-// leave tells the others that this node goes, if the settings say so, and waits until it has given up what they take
-// over: two nodes with one Egress IP would both answer for it.
+// leave announces to the other agents that this node leaves, if Settings.LeaveOnStop is set. It then waits, for at most
+// leaveTimeout, until the node has released its addresses. Otherwise two nodes could answer for the same Egress IP.
 func (n *node) leave() {
 	select {
 	case <-n.running:
 	default:
-		return // it has not begun
+		return // the loop has not started
 	}
 	if !n.o.Settings.LeaveOnStop {
 		return
@@ -203,16 +212,17 @@ func (n *node) leave() {
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
 	n.q.Do(ctx, func() { n.dispatch(n.loop.Leaving()) })
-	// Sleep and ask again: the node says only by its events that an address is gone, and the loop alone hears those.
+	// Poll, because only the loop receives the events that confirm the removal of an address.
 	for left := false; ctx.Err() == nil && !left; time.Sleep(5 * time.Millisecond) {
 		n.q.Do(ctx, func() { left = n.loop.Left() })
 	}
 }
 
-// handle hands an event to the loop. It runs on the queue, which is run when the loop is there.
+// handle passes an event to the loop. It runs on the queue, which starts only after assemble has set n.dispatch.
 func (n *node) handle(ev any) { n.dispatch(ev) }
 
-// postSynced tells the loop that what there was of kinds of facts at the start has been told.
+// postSynced posts a SyncedEvent for each kind of fact, such as ports or links. The event tells the loop that it has
+// received all the initial facts of that kind.
 func (n *node) postSynced(facts ...string) {
 	n.q.Post(func() {
 		for _, f := range facts {
@@ -230,7 +240,7 @@ func (n *node) open(ctx context.Context, uplink string) (err error) {
 	if err != nil {
 		return err
 	}
-	// The kernel's lists may have gaps for as long as links come and go, as when many Pods start.
+	// Retry, because netlink dumps are interrupted while links are being added or removed, as when many Pods start.
 	for {
 		if err := n.openKernel(); !errors.Is(err, netlink.ErrDumpInterrupted) || !waitToRetry(ctx) {
 			return err
@@ -269,7 +279,7 @@ func (n *node) openKernel() (err error) {
 	return nil
 }
 
-// startMembership joins the other nodes.
+// startMembership creates n.members and n.witnesses, and registers the functions that stop the gossip.
 func (n *node) startMembership(cfg *config.Config) (err error) {
 	cfg.GossipPort = n.o.GossipPort
 	n.witnesses = newWitnesses(n.o, cfg)
@@ -285,7 +295,7 @@ func (n *node) startMembership(cfg *config.Config) (err error) {
 	return nil
 }
 
-// assemble makes the loop, and has it told of the objects of the API.
+// assemble creates the agent's loop with its seams, and starts the API watches that feed it.
 func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 	n.cluster, n.clock = shell.NewCluster(n.q, n.o.Kube, n.o.CRD, n.o.Recorder, n.handle, n.o.Log), shell.NewClock(n.q)
 	n.cluster.Lacks = n.lacks
@@ -329,7 +339,7 @@ func (n *node) assemble(ctx context.Context, cfg *config.Config) (err error) {
 	return n.cluster.WatchAgent(ctx, n.o.Node, cfg.ByGroup())
 }
 
-// serve takes calls of the CNI plugin, and questions.
+// serve starts the servers for status, metrics and CNI calls, and with ProxyAll the kube-proxy health endpoint.
 func (n *node) serve(ctx context.Context) (closeServers func() error, err error) {
 	inspector := &shell.Inspector{
 		Node: n.o.Node, Queue: n.q, Subject: n.loop, Cluster: n.cluster, Clock: n.clock, Journal: n.journal,
@@ -339,7 +349,7 @@ func (n *node) serve(ctx context.Context) (closeServers func() error, err error)
 	if sw := n.sharedSwitch.Load(); sw != nil && n.o.Settings.HardwareOffload {
 		inspector.Offloaded = sw.Offloaded
 	}
-	// Questions first: whoever sees that calls are taken may ask.
+	// Start the status server first, so that it is available to any client that sees the CNI socket.
 	closeInspector, err := inspector.Serve(n.o.StatusSocket, n.o.MetricsAddress, shell.AgentMetrics)
 	if err != nil {
 		return nil, err
@@ -360,7 +370,7 @@ func (n *node) serve(ctx context.Context) (closeServers func() error, err error)
 	return func() error { return errors.Join(requests.Close(), closeInspector()) }, nil
 }
 
-// unlessCancelled returns nil if the context ended: then an error is only how that shows.
+// unlessCancelled returns err, or nil if ctx has ended, because the error is then only a result of the shutdown.
 func unlessCancelled(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil
@@ -368,10 +378,10 @@ func unlessCancelled(ctx context.Context, err error) error {
 	return err
 }
 
-// waitToRetry waits before the next try; it returns false if ctx ends first.
+// waitToRetry sleeps for retryInterval. It returns false if ctx ends first.
 func waitToRetry(ctx context.Context) bool { return sleep(ctx, retryInterval) }
 
-// sleep returns false if ctx ends before the time has passed.
+// sleep waits for length and returns true. It returns false as soon as ctx ends.
 func sleep(ctx context.Context, length time.Duration) bool {
 	select {
 	case <-ctx.Done():
@@ -381,7 +391,7 @@ func sleep(ctx context.Context, length time.Duration) bool {
 	}
 }
 
-// connect connects to Open vSwitch, as soon as it is there.
+// connect connects to Open vSwitch, retrying until it succeeds or ctx ends.
 func (n *node) connect(ctx context.Context, uplink string) (*ovs.Switch, error) {
 	o := &n.o
 	lastError := ""
@@ -397,14 +407,15 @@ func (n *node) connect(ctx context.Context, uplink string) (*ovs.Switch, error) 
 					"are not flushed")
 			},
 			LearnedTables: []uint8{pipeline.TableAffinity}, MostLearned: n.maxLearnedFlows,
-			// The device of the node's address is the local port of the bridge that tunnels leave by, of the same name.
+			// Tunnel traffic leaves through a bridge whose local port has the node's address, so the bridge has the
+			// same name as the uplink.
 			Neighbour: (&neighbourResolver{ns: o.Netns, uplink: uplink}).find, NeighbourBridge: uplink,
 		})
 		if err == nil {
 			n.sharedSwitch.Store(sw)
 			return sw, nil
 		}
-		if err.Error() != lastError { // once, and not with every try
+		if err.Error() != lastError { // log each error once, not on every try
 			o.Log.Error(err, "Waiting for Open vSwitch", "bridge", o.Bridge)
 			lastError = err.Error()
 		}
@@ -421,7 +432,8 @@ func secureRandom() uint32 {
 	return binary.BigEndian.Uint32(b[:])
 }
 
-// newMembers joins the others; end stops the gossip without telling them.
+// newMembers starts the gossip, or returns a singleNodeMembers if GossipPort is 0. end stops the gossip without
+// announcing it to the other agents.
 func (n *node) newMembers(cfg *config.Config) (m boundary.Members, end func(), err error) {
 	o := n.o
 	q := n.q
@@ -452,13 +464,16 @@ func (n *node) newMembers(cfg *config.Config) (m boundary.Members, end func(), e
 	return list, func() { list.Close() }, nil
 }
 
-// singleNodeMembers is the membership of a node without others: it posts that this node is alive.
+// singleNodeMembers implements boundary.Members when gossip is disabled. It is a function that posts a MembersEvent in
+// which only this node is alive, and SetPeers calls it.
 type singleNodeMembers func()
 
 func (postEvent singleNodeMembers) SetPeers(map[string]netip.Addr) { postEvent() }
 
 func (singleNodeMembers) Leave() {}
 
+// netlinkHandle opens a netlink handle in the named network namespace, or in the namespace of the process if ns is
+// empty.
 func netlinkHandle(ns string) (*netlink.Handle, error) {
 	if ns == "" {
 		return netlink.NewHandle(unix.NETLINK_ROUTE)

@@ -4,8 +4,9 @@ package daemon
 
 import "towtank/datapath"
 
-// hostFlushSwitch is a switch whose conntrack, if it is the kernel's, is flushed by the host. ovs-vswitchd would read the
-// whole table for each tuple, in its main thread, and answer nobody meanwhile. And it flushes no SCTP there.
+// hostFlushSwitch wraps a datapath.Switch so that, with the kernel datapath, the host driver flushes conntrack instead
+// of OVS. ovs-vswitchd would read the whole table for each tuple, blocking its main thread, and does not flush SCTP
+// entries in the kernel.
 type hostFlushSwitch struct {
 	datapath.Switch
 	host datapath.Host

@@ -10,23 +10,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The kernel loads a module when it is asked about it, and one that is built in has no file. So modules are looked for
-// by netlink requests that change nothing.
+// This file detects kernel modules with netlink requests that change nothing. Looking for files would not work, because
+// a built-in module has none. The request also makes the kernel load the module on demand.
 
-// iptablesExtension is a match or a target of iptables.
+// iptablesExtension is an iptables match or target, with the kernel module that provides it.
 type iptablesExtension struct {
 	module, name string
 	target       bool
 }
 
-// requiredExtensions are those in the rules of every node.
+// requiredExtensions are the iptables extensions that the agent's rules use on every node.
 var requiredExtensions = []iptablesExtension{
 	{"xt_addrtype", "addrtype", false}, {"xt_conntrack", "conntrack", false}, {"xt_mark", "mark", false},
 	{"xt_set", "set", false}, {"xt_connmark", "CONNMARK", true}, {"xt_nat", "SNAT", true},
 	{"xt_MASQUERADE", "MASQUERADE", true}, {"xt_multiport", "multiport", false},
 }
 
-// notrack keeps the kernel's tunnels out of conntrack.
+// notrack is the iptables target that exempts the tunnel traffic of the kernel datapath from conntrack.
 var notrack = iptablesExtension{"xt_CT", "CT", true}
 
 // check returns an error if the kernel does not have the extension.
@@ -41,13 +41,13 @@ func (e iptablesExtension) check() error {
 		kind = 1
 	}
 	r.AddData(nl.NewRtAttr(unix.NFTA_COMPAT_TYPE, nl.BEUint32Attr(kind)))
-	r.Flags |= unix.NLM_F_ACK // the reply is marked as one of several, and no NLMSG_DONE follows
+	r.Flags |= unix.NLM_F_ACK // the reply is marked as multipart, but no NLMSG_DONE follows
 	switch _, err := r.Execute(unix.NETLINK_NETFILTER, 0); {
-	case err == nil || errors.Is(err, unix.EPROTONOSUPPORT): // it has other revisions
+	case err == nil || errors.Is(err, unix.EPROTONOSUPPORT): // it exists, but not in revision 0
 		return nil
 	case errors.Is(err, unix.ENOENT):
 		return fmt.Errorf("the module %s is missing", e.module)
-	case iptablesIsLegacy(): // which needs no nft_compat
+	case iptablesIsLegacy(): // legacy iptables does not need nft_compat
 		return nil
 	default:
 		return fmt.Errorf("the module nft_compat does not answer: %w", err)
@@ -59,8 +59,8 @@ func iptablesIsLegacy() bool {
 	return err == nil && strings.Contains(string(version), "legacy")
 }
 
-// checkTunnelModule returns an error if the kernel has no devices of a kind, geneve or vxlan. It asks for one without the
-// attributes that both require: a driver refuses that as invalid.
+// checkTunnelModule returns an error if the kernel does not support links of the given kind, geneve or vxlan. It
+// requests a link without the mandatory attributes, so nothing is created: EINVAL shows that the driver exists.
 func checkTunnelModule(kind string) error {
 	r := nl.NewNetlinkRequest(unix.RTM_NEWLINK, unix.NLM_F_CREATE|unix.NLM_F_EXCL|unix.NLM_F_ACK)
 	r.AddData(nl.NewIfInfomsg(unix.AF_UNSPEC))

@@ -14,7 +14,8 @@ import (
 	"towtank/datapath/ovs"
 )
 
-// Preflight says what the node lacks for an agent, and writes nothing. It waits for Open vSwitch until ctx ends.
+// Preflight returns an error if the node lacks a prerequisite of the agent, such as a kernel module. It changes nothing
+// on the node. It waits for Open vSwitch until ctx ends.
 func Preflight(ctx context.Context, o Options) error {
 	if err := checkKernel(); err != nil {
 		return err
@@ -36,7 +37,8 @@ func Preflight(ctx context.Context, o Options) error {
 	}
 }
 
-// awaitKernel returns when the kernel has what the agent needs: somebody may load a module.
+// awaitKernel repeats check until it passes, because an administrator may still load a missing module. Meanwhile it
+// reports the failure through lacks. If ctx ends first, it returns the last error.
 func awaitKernel(ctx context.Context, o Options, lacks *shell.Lacks, check func() error) error {
 	for logged := false; ; logged = true {
 		err := check()
@@ -53,6 +55,7 @@ func awaitKernel(ctx context.Context, o Options, lacks *shell.Lacks, check func(
 	}
 }
 
+// checkKernel returns an error if Linux is too old, or lacks ipset or a required iptables extension.
 func checkKernel() error {
 	var u unix.Utsname
 	if err := unix.Uname(&u); err != nil {
@@ -61,7 +64,7 @@ func checkKernel() error {
 	if err := checkRelease(unix.ByteSliceToString(u.Release[:])); err != nil {
 		return err
 	}
-	if _, _, err := netlink.IpsetProtocol(); err != nil { // the kernel loads the module for the question
+	if _, _, err := netlink.IpsetProtocol(); err != nil { // this request also loads the module
 		return fmt.Errorf("the module ip_set does not answer: %w", err)
 	}
 	for _, e := range requiredExtensions {
@@ -72,7 +75,8 @@ func checkKernel() error {
 	return nil
 }
 
-// kernelChecksTCPWindows reports whether Linux is older than 5.11, see ovs.Config.
+// kernelChecksTCPWindows reports whether the kernel datapath treats TCP packets outside the window as invalid, as Linux
+// does before 5.11. It returns true if the version is unknown. See ovs.Config.ChecksWindows.
 func kernelChecksTCPWindows() bool {
 	var u unix.Utsname
 	var major, minor int
@@ -83,7 +87,8 @@ func kernelChecksTCPWindows() bool {
 	return err != nil || major < 5 || (major == 5 && minor < 11)
 }
 
-// checkDatapath says what the kernel lacks for the tunnels of its own datapath. Without settings, the defaults count.
+// checkDatapath returns an error if the node cannot provide the encryption that s requests or, with the kernel
+// datapath, lacks a module for the tunnels. A nil s means the default settings.
 func checkDatapath(s *Settings, f datapath.Features) error {
 	c, err := cmp.Or(s, &Settings{}).file().Config()
 	if err != nil {
@@ -101,18 +106,19 @@ func checkDatapath(s *Settings, f datapath.Features) error {
 	return errors.Join(notrack.check(), checkTunnelModule(c.Tunnel))
 }
 
-// checkEncryption says why the node cannot encrypt its tunnels.
+// checkEncryption returns an error unless the node has the kernel datapath and the wireguard module.
 func checkEncryption(f datapath.Features) error {
 	if f.Datapath != "system" {
 		return fmt.Errorf("found the datapath %s of Open vSwitch, need the kernel's (system)", f.Datapath)
 	}
-	if _, err := netlink.GenlFamilyGet("wireguard"); err != nil { // the kernel loads the module for the question
+	if _, err := netlink.GenlFamilyGet("wireguard"); err != nil { // this request also loads the module
 		return fmt.Errorf("the module wireguard is missing: %w", err)
 	}
 	return nil
 }
 
-// checkRelease refuses a release of Linux that is too old. One that cannot be read may try.
+// checkRelease returns an error if release is a Linux version older than 5.10. It accepts a string that it cannot
+// parse.
 func checkRelease(release string) error {
 	var major, minor int
 	if _, err := fmt.Sscanf(release, "%d.%d", &major, &minor); err == nil && (major < 5 || (major == 5 && minor < 10)) {

@@ -12,27 +12,28 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// neighbourResolver finds the Ethernet addresses of the other ends of tunnels, by the kernel's neighbour table.
+// neighbourResolver finds the MAC address of the next hop to a tunnel endpoint, using the kernel's neighbour table.
 type neighbourResolver struct{ ns, uplink string }
 
-// Times of one question.
+// The timing of one lookup: the wait for a unicast probe, the wait for a full resolution, and the polling interval.
 const (
 	confirmWait   = 200 * time.Millisecond
 	neighbourWait = 500 * time.Millisecond
 	neighbourPoll = 2 * time.Millisecond
 )
 
-// useEntry has the kernel resolve an entry as if a packet had used it (NTF_USE, linux/neighbour.h).
+// useEntry is the flag NTF_USE of linux/neighbour.h. It makes the kernel resolve an entry as if a packet had used it.
 const useEntry = 0x01
 
-// usableStates are the states in which the kernel itself would send to the address.
+// usableStates are the states of a neighbour entry in which the kernel itself would send to its MAC address.
 const usableStates = netlink.NUD_REACHABLE | netlink.NUD_STALE | netlink.NUD_DELAY | netlink.NUD_PROBE | netlink.NUD_PERMANENT | netlink.NUD_NOARP
 
-// find asks for the Ethernet address by which another node is reached, and returns whose it is: the node's own, or a
-// router's. It waits for the answer: so it is called from a goroutine that may wait.
+// find returns the next hop to ip, which is ip itself or a router, and the MAC address of that hop. It blocks while the
+// kernel resolves the address, so it must not run on the loop's goroutine.
 //
-// An Egress IP may just have moved, so the kernel's entry is confirmed by a request to that MAC alone. A broadcast is
-// the last resort, because the old holder may reply to it too, and Open vSwitch believes the last reply that it sees.
+// An Egress IP may just have moved, so an existing entry is first confirmed by a unicast request to its MAC. A
+// broadcast is the last resort, because the old holder may reply to it too, and Open vSwitch believes the last reply
+// that it sees.
 func (n *neighbourResolver) find(ip netip.Addr) (hop netip.Addr, mac openflow.MAC, found bool) {
 	h, err := netlinkHandle(n.ns)
 	if err != nil {
@@ -81,9 +82,10 @@ func (n *neighbourResolver) find(ip netip.Addr) (hop netip.Addr, mac openflow.MA
 	return ip, mac, found
 }
 
-// awaitNeighbour waits until an entry is in one of some states.
+// awaitNeighbour polls the neighbour entry of ip until it is in one of states, a bit mask, and returns its MAC address.
+// It returns false if that does not happen within wait.
 func awaitNeighbour(table *linux.NeighbourTable, link int, ip netip.Addr, states int, wait time.Duration) (openflow.MAC, bool) {
-	// Sleep and look again: the kernel asks on the wire, and tells nobody when the answer to this one entry is there.
+	// Poll, because no notification arrives here when the kernel has resolved this entry.
 	for end := time.Now().Add(wait); time.Now().Before(end); time.Sleep(neighbourPoll) {
 		if mac, ok := lookupNeighbour(table, link, ip, states); ok {
 			return mac, true
@@ -102,7 +104,9 @@ func routerTo(h *netlink.Handle, ip netip.Addr) (netip.Addr, bool) {
 	return router.Unmap(), ok
 }
 
-// lookupNeighbour asks for the one entry: a node has as many as it has neighbours, and all of them may be asked about at once.
+// lookupNeighbour returns the MAC address of ip on link, if its neighbour entry is in one of states, a bit mask. It
+// gets the single entry instead of dumping the table, because all neighbours of a large cluster may be looked up at
+// once.
 func lookupNeighbour(table *linux.NeighbourTable, link int, ip netip.Addr, states int) (openflow.MAC, bool) {
 	mac, state, ok, err := table.Get(link, ip)
 	if err != nil || !ok || state&states == 0 {

@@ -21,8 +21,9 @@ import (
 	"towtank/internal/plugin/restart"
 )
 
-// nodeConfig waits until the Node has Pod CIDRs and addresses that are on the machine's links. Settings that are not
-// allowed are not waited for. It also returns the resource version of the Node.
+// nodeConfig returns the agent's configuration, and the resource version of the Node that it was derived from. It
+// retries until the Node has Pod CIDRs and an address that is on a local link. Invalid settings and authorization
+// errors fail at once.
 func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Config, uint64, error) {
 	if err := o.Settings.file().Validate(); err != nil {
 		return nil, 0, err
@@ -47,7 +48,7 @@ func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Con
 		o.Log.Error(err, "The node is not ready to be configured", "node", o.Node)
 		lacks.Say("NodeNotReady", "The node's network cannot be configured: "+err.Error())
 		if status := apierrors.APIStatus(nil); errors.As(err, &status) && status.Status().Code >= 500 {
-			failures = min(failures+1, 5) // a server that fails is asked less and less, down to once in 32 s
+			failures = min(failures+1, 5) // back off from a failing server, up to 32 s
 		} else {
 			failures = 0
 		}
@@ -59,7 +60,8 @@ func nodeConfig(ctx context.Context, o Options, lacks *shell.Lacks) (*config.Con
 	}
 }
 
-// configOf returns the configuration of a node.
+// configOf builds and validates the agent's configuration from the settings s and the Node. find locates the Node's
+// addresses on local links.
 func configOf(s *Settings, node *corev1.Node, find nodeconfig.Find) (*config.Config, error) {
 	c, err := s.file().Config()
 	if err != nil {
@@ -72,7 +74,8 @@ func configOf(s *Settings, node *corev1.Node, find nodeconfig.Find) (*config.Con
 	return c, c.Validate()
 }
 
-// findAddress is nodeconfig.Find for the node's network namespace.
+// findAddress returns the links that have ip in the node's network namespace, ordered by link index. It implements
+// nodeconfig.Find.
 func (o *Options) findAddress(ip netip.Addr) ([]nodeconfig.Place, error) {
 	h, err := netlinkHandle(o.Netns)
 	if err != nil {
@@ -100,8 +103,8 @@ func (o *Options) findAddress(ip netip.Addr) ([]nodeconfig.Place, error) {
 	return places, nil
 }
 
-// restartOnChange returns a function that passes events to handle. It stops the agent with restart.ErrNeeded instead if
-// the node has changed, or if the API server was restored from a backup.
+// restartOnChange wraps the event handler handle. The wrapper stops the agent with restart.ErrNeeded if cfg no longer
+// matches the node, or if the API server was restored from a backup. After that, it drops all events.
 func (n *node) restartOnChange(cfg *config.Config, handle func(any)) func(any) {
 	requestRestart := func(err error) {
 		n.restarting = true

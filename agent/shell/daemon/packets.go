@@ -4,7 +4,8 @@ package daemon
 
 import "towtank/datapath/openflow"
 
-// packetIn takes a packet of the switch, on the driver's goroutine.
+// packetIn passes a packet from the switch to the inbox, which may send a packet in response. It runs on the OVS
+// driver's goroutine.
 func (n *node) packetIn(in *openflow.PacketIn) {
 	if n.connections == nil {
 		return
@@ -18,7 +19,7 @@ func (n *node) packetIn(in *openflow.PacketIn) {
 	}
 }
 
-// packetOut sends a packet whose loss is made up for by a retransmission.
+// packetOut sends frame through the switch. A failure is only logged, because a retransmission makes up for the loss.
 func (n *node) packetOut(port uint32, actions []openflow.Action, frame []byte) {
 	if err := n.send(port, actions, frame); err != nil {
 		n.o.Log.V(2).Info("A packet that the agent sent was lost", "port", port, "err", err)

@@ -14,9 +14,12 @@ import (
 	"towtank/agent/boundary"
 )
 
-// serviceCIDRs returns those of the settings or, for an empty list, of the cluster's ServiceCIDR objects. Kubernetes
-// before 1.33 has none, and the role of an earlier release may not read them: Services work without. One that has an
-// address of the node is left out, as the machines in it could not be reached.
+// serviceCIDRs returns the Service CIDRs from the settings or, if the setting is an empty but non-nil list, from the
+// cluster's ServiceCIDR objects. It skips a discovered CIDR that contains one of nodeIPs, because the machines in that
+// range would become unreachable.
+//
+// Kubernetes before 1.33 has no ServiceCIDR objects, and the role of an earlier release may not list them. Neither is
+// an error, because Services work without the CIDRs.
 func serviceCIDRs(ctx context.Context, o Options, nodeIPs []netip.Addr) ([]netip.Prefix, error) {
 	if set := o.Settings.ServiceCIDRs; set == nil || len(set) > 0 {
 		return set, nil

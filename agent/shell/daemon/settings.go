@@ -7,19 +7,19 @@ import (
 	"towtank/internal/plugin/settings"
 )
 
-// Settings is the configuration file, the same for all nodes. What is left out has the default of
-// config.Config.
+// Settings is the content of the agent's configuration file, which is the same on all nodes. Omitted fields get the
+// defaults of config.Config.
 type Settings settings.File[Mode]
 
-// Mode is a setting of which one value is off.
+// Mode is a string setting that can have the value "off".
 type Mode string
 
-// UnmarshalJSON reads a text, or false, which is how YAML reads off without quotes.
+// UnmarshalJSON accepts a string, or false, because YAML parses an unquoted off as false.
 func (m *Mode) UnmarshalJSON(data []byte) error { return (*settings.Mode)(m).UnmarshalJSON(data) }
 
 func (s *Settings) file() *settings.File[Mode] { return (*settings.File[Mode])(s) }
 
-// ReadSettings reads the file; a field that it does not know is an error. "" is an empty file.
+// ReadSettings parses the settings file at path. Unknown fields are an error. An empty path gives empty settings.
 func ReadSettings(path string) (*Settings, error) {
 	if path == "" {
 		return &Settings{}, nil

@@ -14,8 +14,8 @@ import (
 	"towtank/internal/plugin/snapshot"
 )
 
-// serveSnapshot answers GET /node. It reads the bridge and the host anew, and the loop does not hear of it: nothing is
-// repaired by looking.
+// serveSnapshot handles GET /node. It dumps the bridge and the host, and returns them with the loop's tables as a
+// snapshot.Node. The dump bypasses the loop, so taking a snapshot never triggers a repair.
 func (n *node) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 	var taken *snapshot.Node
 	done := make(chan error, 1)
@@ -24,7 +24,7 @@ func (n *node) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 			n.kernel.Dump(func(onHost []datapath.Object, hostErr error) {
 				objects := appendAll(appendAll(appendAll(appendAll(nil, t.Flows), t.Groups), t.Meters), ports)
 				taken = snapshot.Of(n.loop.Env().Tables, append(objects, onHost...))
-				if n.loop.Observed() { // a dry run of the agent then wants the same flows
+				if n.loop.Observed() { // so that a dry run of the agent renders the same flows
 					taken.Config.FlowLog = config.FlowLogAll
 				}
 				taken.LocalRoutes = n.localRoutes
@@ -46,7 +46,7 @@ func (n *node) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(taken) // who asked is gone if this fails
+		_ = json.NewEncoder(w).Encode(taken) // fails only if the client is gone
 	}
 }
 

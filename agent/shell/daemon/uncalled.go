@@ -11,8 +11,8 @@ import (
 	"towtank/agent/shell"
 )
 
-// cniWatchdog detects a container runtime that looks for CNI plugins in another directory. The node is Ready then, and the
-// only sign that the agent gets is that Pods wait while no CNI call arrives.
+// cniWatchdog detects a container runtime that looks for CNI plugins in the wrong directory. The Node is Ready in that
+// case, and the only symptom that the agent sees is that Pods are pending while no CNI call arrives.
 type cniWatchdog struct {
 	mu sync.Mutex
 	// pluginWorks is set by the first CNI call, or by a Pod that has an address from before the agent started.
@@ -20,7 +20,8 @@ type cniWatchdog struct {
 	waitingPods map[string]bool // Pods without an address, by NAMESPACE/NAME
 }
 
-// observe takes each event of the loop.
+// observe is called with each event of the loop. It tracks the pending Pods until it sees evidence that the plugin
+// works.
 func (u *cniWatchdog) observe(ev any) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -15,23 +15,24 @@ import (
 	"towtank/datapath"
 )
 
-// uninstallRounds is how often a node is read and cleaned: what was refused because something else was in its way goes
-// in the next round.
+// uninstallRounds limits how often Uninstall reads and cleans the node. A deletion that another object blocks is
+// retried in the next round.
 const uninstallRounds = 5
 
-// uninstallConnectTimeout is how long an uninstall waits for Open vSwitch.
+// uninstallConnectTimeout is how long Uninstall waits for Open vSwitch.
 const uninstallConnectTimeout = 10 * time.Second
 
-// Uninstall removes from the node what agents made there: flows, ports, routes, rules, addresses, and the state files.
-// Pods that are still wired lose their network. No agent may run. It returns what could not be removed.
+// Uninstall removes everything that agents have created on the node: flows, ports, routes, rules, addresses and state
+// files. Running Pods lose their network. No agent may be running. The error lists the objects that could not be
+// removed.
 func Uninstall(ctx context.Context, o Options) error {
-	o.Settings = &Settings{} // what is on the node is removed, whatever they were
+	o.Settings = &Settings{} // the cleanup does not depend on the settings
 	n := &node{o: o, q: shell.NewQueue(), dispatch: func(any) {}}
 	defer n.close()
 	connectCtx, cancel := context.WithTimeout(ctx, uninstallConnectTimeout)
 	defer cancel()
 	if err := n.openSwitch(connectCtx, ""); err != nil {
-		// Where it never ran, or was removed first, there is only the rest to remove.
+		// If OVS never ran or was removed first, continue and clean up only the host.
 		if _, statErr := os.Stat(o.Database); !errors.Is(statErr, fs.ErrNotExist) {
 			return fmt.Errorf("connect to Open vSwitch: %w", err)
 		}
@@ -64,7 +65,7 @@ func Uninstall(ctx context.Context, o Options) error {
 	return fmt.Errorf("what is on the node was not removed: %w", failed)
 }
 
-// emptyDir removes what is in a directory, which may be a mount.
+// emptyDir removes the contents of dir, but not dir itself, which may be a mount point.
 func emptyDir(dir string) error {
 	files, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -76,7 +77,7 @@ func emptyDir(dir string) error {
 	return err
 }
 
-// ownedObjects returns the objects of agents on the node.
+// ownedObjects returns the objects that agents have created on the host and, if OVS is connected, on the switch.
 func (n *node) ownedObjects(ctx context.Context) ([]datapath.Object, error) {
 	var all []datapath.Object
 	dumps := []func(func([]datapath.Object, error)){n.kernel.Dump}
@@ -93,7 +94,7 @@ func (n *node) ownedObjects(ctx context.Context) ([]datapath.Object, error) {
 	return all, nil
 }
 
-// remove deletes objects stage by stage, as a Change does, and returns what was refused.
+// remove deletes objs in the same stages as a Change. It returns the errors of all deletions that failed.
 func (n *node) remove(ctx context.Context, objs []datapath.Object) error {
 	slices.SortStableFunc(objs, func(a, b datapath.Object) int {
 		return cmp.Compare(datapath.Rank(b.Kind()),
@@ -129,7 +130,8 @@ func (n *node) remove(ctx context.Context, objs []datapath.Object) error {
 	return failed
 }
 
-// awaitResult waits for what a seam answers.
+// awaitResult turns an asynchronous call into a blocking one: it calls start, and waits until start's callback runs or
+// ctx ends.
 func awaitResult[T any](ctx context.Context, start func(done func(T, error))) (T, error) {
 	type result struct {
 		value T

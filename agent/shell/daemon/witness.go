@@ -20,26 +20,28 @@ import (
 	"towtank/agent/tables"
 )
 
-// witnesses are the machines besides the nodes by which an agent tells whether it has a network: its routers, and the
-// API servers.
+// witnesses tracks the machines other than nodes that the agent probes to tell whether its node has a network: the
+// default routers and the API servers.
 type witnesses struct {
 	netns, uplink string
 	serviceCIDRs  []netip.Prefix
 
 	mu sync.Mutex
-	// servers are the endpoints of the Service kubernetes, and dialled is the address that the agent's client uses.
+	// servers are the endpoints of the Service default/kubernetes. clientServer is the address that the agent's API
+	// client uses.
 	servers         []netip.AddrPort
 	clientServer    netip.AddrPort
 	addressesByNode map[string][]netip.Addr
-	// routerReplies is set if a router has replied to a recent ping. Some never do. isolated is as in the last
-	// boundary.MembersEvent.
+	// routerReplies is set if a router has replied to a recent ping; some routers never do. isolated is copied from the
+	// last boundary.MembersEvent.
 	routerReplies, isolated bool
 }
 
 const (
 	// dialTimeout allows for an API server in another region.
 	dialTimeout = 400 * time.Millisecond
-	// A router stops being a witness after maxMissedPings pings without a reply, one every routerPingInterval.
+	// Routers are pinged every routerPingInterval, and stop being witnesses after maxMissedPings rounds without a
+	// reply.
 	routerPingInterval, maxMissedPings = 30 * time.Second, 2
 )
 
@@ -48,7 +50,8 @@ func newWitnesses(o Options, cfg *config.Config) *witnesses {
 		addressesByNode: map[string][]netip.Addr{}}
 }
 
-// watchRouters keeps routerReplies up to date until ctx ends. Pings during an isolation say nothing about the router.
+// watchRouters pings the routers periodically and updates routerReplies, until ctx ends. Pings that fail while the node
+// is isolated are not counted as missed.
 func (w *witnesses) watchRouters(ctx context.Context) {
 	for missed := 0; ; {
 		replied := slices.ContainsFunc(w.routers(), shell.Ping)
@@ -65,7 +68,8 @@ func (w *witnesses) watchRouters(ctx context.Context) {
 	}
 }
 
-// observe follows the members, the Nodes and the endpoints of the API server.
+// observe is called with each event of the loop. It tracks whether the node is isolated, the addresses of all Nodes,
+// and the endpoints of the API server.
 func (w *witnesses) observe(ev any) {
 	if e, ok := ev.(boundary.MembersEvent); ok {
 		w.mu.Lock()
@@ -95,7 +99,8 @@ func (w *witnesses) observe(ev any) {
 	}
 }
 
-// probe is shell.MembersConfig.Witness.
+// probe pings the routers and dials the external API servers in parallel, and returns as soon as one replies or all
+// have failed. It implements shell.MembersConfig.Witness.
 func (w *witnesses) probe() shell.Witnesses {
 	routers := w.routers()
 	servers := w.outsideServers()
@@ -122,8 +127,9 @@ func (w *witnesses) probe() shell.Witnesses {
 	return shell.Witnesses{HasRouter: w.routerReplies, HasServer: len(servers) > 0}
 }
 
-// outsideServers returns the API servers that run on no node. Nodes are asked anyway, and this node's own API server
-// would reply without a network. So might a ClusterIP, a local proxy, or a virtual address that this node holds.
+// outsideServers returns the API server addresses that can serve as witnesses. It omits the addresses of nodes, which
+// the failure detector pings anyway. It also omits addresses that could reply without a network: a ClusterIP, a local
+// proxy, or a virtual address that this node holds.
 func (w *witnesses) outsideServers() []netip.AddrPort {
 	w.mu.Lock()
 	defer w.mu.Unlock()
