@@ -15,8 +15,8 @@ import (
 // These tests run in a synctest bubble. A sleep advances its virtual clock, and its length is the time that the agents
 // are allowed.
 
-// A holder loses its network for much longer than the timeout. It declares nobody dead. When it is back, it has the
-// claim of its successor before it stops being isolated.
+// A holder loses its network for much longer than the timeout, and declares no node dead. After it reconnects, it
+// receives its successor's claim before it stops being isolated.
 func TestGossipOfAnIsolatedNode(t *testing.T) {
 	onNetwork(t, 3, func(w *network) {
 		g := NewWithT(w.t)
@@ -55,7 +55,7 @@ func TestGossipOfAnIsolatedNode(t *testing.T) {
 	})
 }
 
-// Of two nodes, the one that reaches its router takes over.
+// When two nodes lose contact, only the node that still reaches its router declares the other dead.
 func TestGossipProbesAWitness(t *testing.T) {
 	onNetwork(t, 2, func(w *network) {
 		var replies atomic.Bool
@@ -102,8 +102,8 @@ func TestGossipSpreadsManyClaims(t *testing.T) {
 	})
 }
 
-// After an outage, the neighbours become reachable one by one. A node that reaches its router first must not take the
-// others for dead.
+// After an outage, the neighbours become reachable one by one. A node that reaches its router first must not declare
+// the other nodes dead.
 func TestGossipWaitsWhileTheNetworkRecovers(t *testing.T) {
 	onNetwork(t, 2, func(w *network) {
 		var replies atomic.Bool

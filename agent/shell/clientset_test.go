@@ -32,7 +32,7 @@ import (
 	"towtank/sim/kube/clients"
 )
 
-// fakeNode is a node that takes whatever its agent writes, and remembers it.
+// fakeNode is a switch and host that accept every write, and store the written objects.
 type fakeNode struct {
 	post    func(func())
 	mu      sync.Mutex

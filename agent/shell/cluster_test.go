@@ -13,8 +13,8 @@ import (
 	"towtank/agent/boundary"
 )
 
-// A watch that could not be resumed brings all objects again: the loop is told only of what is new, and of what went
-// meanwhile.
+// After a watch that could not be resumed, the reflector lists all objects again. The loop receives only the objects
+// that have changed or were deleted meanwhile.
 func TestRelistDeliversOnlyChanges(t *testing.T) {
 	q := NewQueue()
 	var received []string
@@ -41,7 +41,8 @@ func TestRelistDeliversOnlyChanges(t *testing.T) {
 			[]string{"default/a true 10", "default/b true 11", "default/c true 12", "{Kind:Service}"}},
 		{[]any{service("a", "1", "10"), service("b", "2", "20")}, "",
 			[]string{"default/b true 20", "default/c false 0"}},
-		// The version of a list tells the loop that an object which it has read live, and which the list lacks, is gone.
+		// The list's version lets the loop conclude that an object is gone, if it read that object with a Get and the
+		// list lacks it.
 		{[]any{service("a", "1", "10")}, "30", []string{"default/b false 0", "{Kind:Service Version:30}"}},
 	} {
 		received = nil

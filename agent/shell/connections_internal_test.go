@@ -8,7 +8,7 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// failingWriter is a standard output whose second write fails.
+// failingWriter is a writer whose second write fails.
 type failingWriter struct {
 	strings.Builder
 	writes int

@@ -10,11 +10,11 @@ import (
 	"towtank/agent/shell"
 )
 
-// Sleeps here are on virtual time: each is how long the agents are given.
+// Sleeps in this file use virtual time. Each is the time that the agents are allowed.
 
 const clusterSize = 40
 
-// startAgents starts the agents of the first nodes, one after the other.
+// startAgents starts the given number of agents on n1, n2 and so on, and waits until they have joined.
 func (w *network) startAgents(agents int) (all []*member) {
 	for i := range agents {
 		all = append(all, w.start(fmt.Sprint("n", i+1), shell.MembersConfig{}))
@@ -24,8 +24,7 @@ func (w *network) startAgents(agents int) (all []*member) {
 	return all
 }
 
-// An agent that starts hears of all members from a few of them, and tells its loop once. Nor do all of them turn to a
-// new Node.
+// A starting agent learns all members by joining only a few of them, and posts only a few events to its loop.
 func TestGossipJoinsAFew(t *testing.T) {
 	onNetwork(t, clusterSize, func(w *network) {
 		last := fmt.Sprint("n", clusterSize)
@@ -56,8 +55,8 @@ func TestGossipJoinsAFew(t *testing.T) {
 	})
 }
 
-// While an agent is away, the others take turns to ping its node. When the node is switched off, all know within a
-// second all the same: else two of them might hold one address.
+// While an agent is down, the other agents take turns to ping its node. When the node is switched off, all must still
+// notice within a second, or two of them might hold the same address.
 func TestGossipPingsInTurns(t *testing.T) {
 	onNetwork(t, clusterSize, func(w *network) {
 		all := w.startAgents(clusterSize)
@@ -84,7 +83,7 @@ func TestGossipPingsInTurns(t *testing.T) {
 	})
 }
 
-// addrCounter counts by address.
+// addrCounter counts events by IP address.
 type addrCounter struct {
 	w *network
 	n map[netip.Addr]int
@@ -96,7 +95,7 @@ func (t addrCounter) add(a netip.Addr) {
 	t.n[a]++
 }
 
-// take returns a count, and begins anew.
+// take returns the count for a, and resets it.
 func (t addrCounter) take(a netip.Addr) int {
 	t.w.mu.Lock()
 	defer t.w.mu.Unlock()

@@ -9,9 +9,9 @@ import (
 	"towtank/agent/shell"
 )
 
-// Five agents talk for ten minutes of virtual time (two in a short run), or TOWTANK_HOURS, over a network that loses
-// one packet in ten and delays the others. Each agent is paused now and then for up to 3 s, as by a busy machine. No
-// node dies, and nobody may say so: its Egress IPs would move for nothing.
+// Five agents gossip for ten minutes of virtual time (two with -short, or TOWTANK_HOURS hours), over a network that
+// loses one packet in ten and delays the others. Each agent is paused now and then for up to 3 s, as on a busy machine.
+// No node dies, so none may be declared dead: its Egress IPs would move needlessly.
 func TestGossipTakesNobodyForDead(t *testing.T) {
 	length := 10 * time.Minute
 	if testing.Short() {

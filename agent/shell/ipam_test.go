@@ -10,8 +10,8 @@ import (
 	"towtank/agent/shell"
 )
 
-// TestCollectionKeepsAddressesOfPods collects with nothing but an address to keep, as an agent does that finds no
-// sandbox on its bridge but running Pods in the API: that address is not given again, the others are.
+// TestCollectionKeepsAddressesOfPods runs GC with one address to keep and no attachments, like an agent that finds
+// running Pods in the API but no sandbox on its bridge. The kept address is not allocated again, and the other is.
 func TestCollectionKeepsAddressesOfPods(t *testing.T) {
 	q := shell.NewQueue()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -24,7 +24,7 @@ func TestCollectionKeepsAddressesOfPods(t *testing.T) {
 	}
 }
 
-// testGC does so with an IPAM of that many addresses.
+// testGC runs the test on ipam, which has free allocatable addresses.
 func testGC(t *testing.T, ipam *shell.IPAM, free int) {
 	add := func(id string) netip.Prefix {
 		t.Helper()

@@ -13,8 +13,8 @@ import (
 
 func key(b byte) []byte { return bytes.Repeat([]byte{b}, 32) }
 
-// The keys are replaced while an agent of the first release, which counts members alone, has only the one that
-// encrypts. A key that cannot be used does not hide the others. Sleeps are on virtual time.
+// The keys are rotated while the peer, an agent of the first release, has a single key and counts only members as
+// alive. An invalid key file does not hide the valid keys. Sleeps use virtual time.
 func TestGossipKeysAreReplaced(t *testing.T) {
 	onNetwork(t, 2, func(w *network) {
 		dir := t.TempDir()
@@ -49,8 +49,8 @@ func TestGossipKeysAreReplaced(t *testing.T) {
 	})
 }
 
-// Of two members one encrypts with the next key before the other does. They stay members, which shows in that the one
-// is missed at once when it leaves: a stranger would be waited for.
+// One of two members switches to the next key before the other. They remain members: when n2 leaves, n1 notices at
+// once, whereas it would wait for an incompatible peer.
 func TestGossipUnderstandsAllKeys(t *testing.T) {
 	onNetwork(t, 2, func(w *network) {
 		first := t.TempDir()

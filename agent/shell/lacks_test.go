@@ -11,14 +11,14 @@ import (
 	"towtank/agent/shell"
 )
 
-// TestLacksAreReportedOnceAMinute has something be missing for a moment, which is no news, and then for minutes.
+// A prerequisite that is missing for three seconds causes no Event. If it stays missing, there is one Event a minute.
 func TestLacksAreReportedOnceAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		recorder := record.NewFakeRecorder(100)
 		lacks := shell.NewLacks(recorder, "n1")
 		for range 3 {
 			lacks.Say("OpenVSwitchMissing", "no socket")
-			// Sleep until it is said again; by synctest's clock that takes no time.
+			// Virtual time: wait until the next check.
 			time.Sleep(time.Second)
 		}
 		if n := len(recorder.Events); n != 0 {
@@ -26,7 +26,7 @@ func TestLacksAreReportedOnceAMinute(t *testing.T) {
 		}
 		for range 180 {
 			lacks.Say("OpenVSwitchMissing", "no socket")
-			// Sleep until it is said again; by synctest's clock that takes no time.
+			// Virtual time: wait until the next check.
 			time.Sleep(time.Second)
 		}
 		if n := len(recorder.Events); n != 3 {

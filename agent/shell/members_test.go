@@ -17,10 +17,10 @@ import (
 	"towtank/agent/shell"
 )
 
-// Sleeps in the tests on a network are on virtual time: each is how long the agents are given.
+// Sleeps in tests that call onNetwork use virtual time. Each is the time that the agents are allowed.
 
-// A peer refuses connections at first, as one whose agent is replaced at the same time does: nobody may be told that
-// this node knows who is alive before it is there.
+// A peer refuses connections at first, as if its agent were being replaced at the same time. The loop must not receive
+// an event with Joined set until that peer is a member.
 func TestGossipWaitsForPeersThatStart(t *testing.T) {
 	onNetwork(t, 2, func(w *network) {
 		n1 := w.start("n1", shell.MembersConfig{})
@@ -31,8 +31,8 @@ func TestGossipWaitsForPeersThatStart(t *testing.T) {
 	})
 }
 
-// A member ends without a word and comes back within the timeout, as the agent of a node does in a rolling update: the
-// others never hear that it was gone. One that leaves is missed at once.
+// A member stops without leaving and comes back within the timeout, as in a rolling update. The other agents treat it
+// as alive throughout. A member that calls Leave is removed at once.
 func TestGossipDoesNotMissAReplacedMember(t *testing.T) {
 	onNetwork(t, 2, func(w *network) {
 		cfg := shell.MembersConfig{Timeout: 2 * time.Second}
@@ -49,8 +49,8 @@ func TestGossipDoesNotMissAReplacedMember(t *testing.T) {
 	})
 }
 
-// A member ends without a word. As long as its node answers pings it may come back; when the node does not, either,
-// the others hear of it within a second.
+// A member stops without leaving. It counts as alive while its node answers pings. When the pings fail too, the other
+// agents notice within a second.
 func TestGossipNoticesADeadNodeAtOnce(t *testing.T) {
 	onNetwork(t, 3, func(w *network) {
 		cfg := shell.MembersConfig{}
@@ -67,7 +67,7 @@ func TestGossipNoticesADeadNodeAtOnce(t *testing.T) {
 	})
 }
 
-// A node that boots lets pings in after its agent has joined. When it is off, this is noticed at once all the same.
+// A booting node starts to answer pings only after its agent has joined. Its failure is still noticed at once.
 func TestGossipWithANodeThatAnswersPingsLater(t *testing.T) {
 	onNetwork(t, 2, func(w *network) {
 		w.setAnswersPings("n2", false)
@@ -103,7 +103,7 @@ func TestGossipRejoinsOnRequest(t *testing.T) {
 	})
 }
 
-// Members and all kinds of strangers find each other over real sockets, too, and under the race detector.
+// Members and incompatible peers also find each other over real sockets. This test also runs under the race detector.
 func TestMembersOnLoopback(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

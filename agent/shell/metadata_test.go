@@ -15,8 +15,8 @@ import (
 
 // Sleeps in these tests are on virtual time.
 
-// All agents hear the readiness of a member, also one that starts while that member's agent is restarting. They all
-// ignore it once an agent of an earlier release is there.
+// All agents receive a member's readiness, even an agent that starts while that member's agent is restarting. They all
+// ignore readiness once an agent of an earlier release joins.
 func TestGossipSpreadsReadiness(t *testing.T) {
 	onNetwork(t, 4, func(w *network) {
 		g := NewWithT(w.t)
@@ -52,7 +52,8 @@ func TestGossipSpreadsReadiness(t *testing.T) {
 	})
 }
 
-// The largest handover arrives, and none from an agent with another key, even in the name of a member.
+// A handover of the maximum size arrives. A handover from an agent with another key does not, even if it names a member
+// as its sender.
 func TestGossipAuthenticatesHandovers(t *testing.T) {
 	onNetwork(t, 3, func(w *network) {
 		withKey := func(b byte) shell.MembersConfig { return shell.MembersConfig{Key: bytes.Repeat([]byte{b}, 32)} }

@@ -24,7 +24,8 @@ import (
 	"towtank/agent/shell"
 )
 
-// network carries the gossip of agents on virtual time: no sleep in a test on it takes any. Node nK is at 10.0.0.K.
+// network is an in-memory network that carries the gossip of agents. It runs on virtual time, so sleeps are instant.
+// Node nK has the address 10.0.0.K.
 type network struct {
 	t           *testing.T
 	peers       map[string]netip.Addr
@@ -46,7 +47,7 @@ const (
 	maxDelayMillis = 20 // ms
 )
 
-// onNetwork runs a test with some nodes, on which no agent runs yet.
+// onNetwork runs test on a network with the given number of nodes. No agent runs on them yet.
 func onNetwork(t *testing.T, nodes int, test func(w *network)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &network{t: t, random: rand.New(rand.NewPCG(1, 2)), at: map[netip.Addr]*link{},
@@ -60,21 +61,22 @@ func onNetwork(t *testing.T, nodes int, test func(w *network)) {
 			for _, end := range w.cleanups {
 				end()
 			}
-			// Sleep until what they have begun has ended: the clock stops with this function, and they would hang.
+			// Let the agents' goroutines finish. The virtual clock stops when this function returns, and they would
+			// hang.
 			time.Sleep(10 * time.Minute)
 		}()
 		test(w)
 	})
 }
 
-// member is a running agent, and all that it was told once it had tried its peers.
+// member is a running agent, with the MembersEvents that it has posted since its initial join.
 type member struct {
 	*shell.Members
 	t            *testing.T
 	name         string
 	mu           sync.Mutex
 	joinedEvents []boundary.MembersEvent
-	// events counts those before, too.
+	// events counts all MembersEvents, including those before the initial join.
 	events    int
 	handovers []boundary.Handover
 }
@@ -114,7 +116,7 @@ func (w *network) start(name string, cfg shell.MembersConfig) *member {
 	return m
 }
 
-// startFirstRelease starts what the agent of the first release gossips with; a nil key is clear text.
+// startFirstRelease starts a memberlist configured like the agent of the first release. A nil key means clear text.
 func (w *network) startFirstRelease(name string, key []byte) *memberlist.Memberlist {
 	w.t.Helper()
 	c := memberlist.DefaultLANConfig()
@@ -141,7 +143,7 @@ func (m *member) last() boundary.MembersEvent {
 	return m.joinedEvents[len(m.joinedEvents)-1]
 }
 
-// expectAlive fails unless the agent counts these nodes as alive now.
+// expectAlive fails the test unless the agent's last event lists exactly the nodes in want as alive.
 func (m *member) expectAlive(want string) {
 	m.t.Helper()
 	if got := strings.Join(m.last().Alive, " "); got != want {
@@ -149,7 +151,7 @@ func (m *member) expectAlive(want string) {
 	}
 }
 
-// expectAlwaysAlive fails unless the agent has never counted other nodes than these.
+// expectAlwaysAlive fails the test unless every event in joinedEvents lists exactly the nodes in want as alive.
 func (m *member) expectAlwaysAlive(want string) {
 	m.t.Helper()
 	m.expectAlive(want)
@@ -171,7 +173,7 @@ func (w *network) randomInt(n int) int {
 
 func (w *network) ping(addr netip.Addr) bool {
 	w.pinged.add(addr)
-	time.Sleep(time.Millisecond) // there and back
+	time.Sleep(time.Millisecond) // round trip
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return !w.off[addr]
@@ -192,7 +194,7 @@ func (w *network) setConnected(name string, in bool) {
 	w.at[w.peers[name]].paused.Store(!in)
 }
 
-// link is memberlist.Transport of one agent.
+// link is the memberlist.Transport of one agent.
 type link struct {
 	w       *network
 	addr    netip.Addr
@@ -214,8 +216,8 @@ func (w *network) listenAt(addr netip.Addr) *link {
 	return l
 }
 
-// linkTo returns what listens at "host:port", nil if nothing ever did. It may be no address: an agent without a key
-// takes an encrypted packet, now and then, for a request to probe "<nil>".
+// linkTo returns the link at the "host:port" in to, or nil if there never was one. to may be invalid: an agent without
+// a key occasionally misreads an encrypted packet as a request to probe "<nil>".
 func (w *network) linkTo(to string) *link {
 	addr, _ := netip.ParseAddrPort(to)
 	w.mu.Lock()
@@ -255,7 +257,7 @@ func (l *link) DialTimeout(to string, timeout time.Duration) (net.Conn, error) {
 		return nil, syscall.ECONNREFUSED
 	}
 	if l.paused.Load() || dest.paused.Load() {
-		// Sleep until the caller gives up, as TCP does with somebody who does not answer.
+		// Block until the timeout, as TCP does when the peer does not answer.
 		time.Sleep(timeout)
 		return nil, os.ErrDeadlineExceeded
 	}
@@ -270,7 +272,7 @@ func (l *link) DialTimeout(to string, timeout time.Duration) (net.Conn, error) {
 	}
 }
 
-// acceptedConn is a connection that says where it came from.
+// acceptedConn is a connection whose RemoteAddr is the address of the dialling node.
 type acceptedConn struct {
 	net.Conn
 	from netip.Addr

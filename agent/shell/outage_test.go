@@ -16,8 +16,8 @@ import (
 	"towtank/agent/boundary"
 )
 
-// A call without an answer is made again, soon however long the server has been away; meanwhile it is known since when.
-// An error that the server says is handed on.
+// A failed call is retried, with a short delay however long the outage lasts, and the outage is tracked meanwhile. A
+// definitive error is returned to the caller.
 func TestRetryUntilAnswered(t *testing.T) {
 	o := &outageTracker{log: klog.Background()}
 	calls := 0
@@ -68,7 +68,7 @@ func TestRetryUntilAnswered(t *testing.T) {
 	}
 }
 
-// A server that answers 500, 503 or 504 is asked less and less. Once one kind is answered, all are asked at once.
+// Requests to a server that returns 500, 503 or 504 back off. Once one kind succeeds, all kinds are retried at once.
 func TestFailingServerIsRetriedWithBackoff(t *testing.T) {
 	for _, serverErr := range []error{apierrors.NewInternalError(errors.New("etcd")),
 		apierrors.NewServiceUnavailable("busy"), apierrors.NewTimeoutError("slow", 0)} {

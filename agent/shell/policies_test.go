@@ -19,8 +19,8 @@ import (
 	"towtank/agent/boundary"
 )
 
-// An API server without ClusterNetworkPolicies has none. When their definition comes, in either version, the agent
-// finds it.
+// Without the ClusterNetworkPolicy CRD, the kind syncs with an empty list. When the CRD is installed later, in either
+// version, the agent finds the policies.
 func TestClusterPoliciesAreInstalledLater(t *testing.T) {
 	for _, version := range []string{"v1alpha2", "v1beta1"} {
 		synctest.Test(t, func(t *testing.T) {

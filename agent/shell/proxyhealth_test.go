@@ -13,15 +13,15 @@ import (
 	"towtank/agent/shell"
 )
 
-// fakeSubject is an agent that may still wait for something.
+// fakeSubject is a shell.Subject that is ready if why is empty.
 type fakeSubject struct{ why string }
 
 func (*fakeSubject) Status() agent.Status { return agent.Status{} }
 func (s *fakeSubject) Ready() bool        { return s.why == "" }
 func (s *fakeSubject) Unready() string    { return s.why }
 
-// A load balancer asks at the port of kube-proxy, which is still there at first. Then the agent answers: 503 until it is
-// ready.
+// kube-proxy still holds the health port at first. Once the port is free, the agent serves it, and returns 503 until it
+// is ready.
 func TestProxyHealth(t *testing.T) {
 	kubeProxy, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -17,8 +17,8 @@ import (
 	"towtank/agent/shell"
 )
 
-// A status socket answers for whoever asks, also if the last process left one behind; a server that is not
-// there is an error that names the socket.
+// A status socket serves requests even if an earlier process left the socket file behind. If no server listens, the
+// error names the socket.
 func TestAsk(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "agent.sock")
 	h := http.NewServeMux()
@@ -43,7 +43,7 @@ func TestAsk(t *testing.T) {
 	}
 }
 
-// What may ask the agent for Pods and addresses is root alone, also if a Pod has the directory of the socket mounted.
+// Only the owner may use the agent's sockets, even if a Pod has mounted their directory.
 func TestSocketIsOwnerOnly(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "agent.sock")
 	end, err := shell.ServeLocal(socket, http.NotFoundHandler())
@@ -60,17 +60,17 @@ func TestSocketIsOwnerOnly(t *testing.T) {
 	}
 }
 
-// A loop that hangs fails its liveness probe, rather than to leave it waiting.
+// A hung loop fails its liveness probe, instead of blocking it.
 func TestProbeOfHangingLoop(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	i := &shell.Inspector{Queue: shell.NewQueue()} // nobody runs it
+	i := &shell.Inspector{Queue: shell.NewQueue()} // the queue is never run
 	if _, err := i.Unready(ctx); err == nil {
 		t.Error("a loop that does not run is alive")
 	}
 }
 
-// An address that cannot be listened on is an error, and closes what was opened before it.
+// If Serve cannot listen on the address, it returns an error and closes the socket that it has already opened.
 func TestServeFails(t *testing.T) {
 	i := &shell.Inspector{Queue: shell.NewQueue()}
 	socket := filepath.Join(t.TempDir(), "agent.sock")
@@ -82,14 +82,14 @@ func TestServeFails(t *testing.T) {
 	}
 }
 
-// failingCluster answers every write with an error.
+// failingCluster fails every UpdateStatus.
 type failingCluster struct{ boundary.Cluster }
 
 func (failingCluster) UpdateStatus(_ runtime.Object, done func(runtime.Object, error)) {
 	done(nil, errors.New("no"))
 }
 
-// The journal numbers what goes through the seams, keeps the last of it, and says when older is missing.
+// The journal numbers the writes, keeps the most recent ones, and reports when older ones were discarded.
 func TestJournal(t *testing.T) {
 	j := shell.NewJournal(func(unit string) []string { return []string{"egress/" + unit} })
 	egress := &v1beta1.Egress{}

@@ -7,9 +7,10 @@ import (
 	"testing"
 )
 
-// TestPingsAreNotAllLost has a node pinged as often as memberlist hears nothing of a member in a thousand hours of five
-// agents, or in TOWTANK_HOURS: 2,000 times an hour, as in TestNobodyIsTakenForDead. One packet in ten is lost on each
-// way. Pauses of agents don't matter: kernels answer. A node is taken for dead if not one of its pings is answered.
+// TestPingsAreNotAllLost checks that packet loss alone never makes a node look dead. It simulates the pings of five
+// agents over 1,000 hours (or TOWTANK_HOURS), with 2,000 silences an hour, as in TestGossipTakesNobodyForDead. One
+// packet in ten is lost in each direction. Pauses of agents do not matter, because kernels answer pings. A node is
+// declared dead if none of its pings is answered.
 func TestPingsAreNotAllLost(t *testing.T) {
 	pings := 0
 	if pingUntilReply(func() bool { pings++; return false }) {

@@ -15,11 +15,11 @@ import (
 	"towtank/agent/shell"
 )
 
-// Sleeps here are on virtual time: each is how long the agents are given.
+// Sleeps in this file use virtual time. Each is the time that the agents are allowed.
 
 const allFourNodes = "n1 n2 n3 n4"
 
-// expectAllAliveFor lets time pass, in which agents of the first release have to count all four nodes.
+// expectAllAliveFor lets length pass, and fails the test if any of lists does not have all four nodes meanwhile.
 func expectAllAliveFor(t *testing.T, lists map[string]*memberlist.Memberlist, length time.Duration) {
 	t.Helper()
 	for end := time.Now().Add(length); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
@@ -36,9 +36,9 @@ func expectAllAliveFor(t *testing.T, lists map[string]*memberlist.Memberlist, le
 	}
 }
 
-// Agents of the first release are replaced one by one, and back; each is away for 3 s. As shipped they gossip in clear
-// text, and the first new ones have no key yet, as the controller has not filled the Secret. Everybody counts everybody
-// all along, so no Egress IP moves or is on two nodes.
+// Agents of the first release are upgraded one by one, and then rolled back; each is down for 3 s. By default they
+// gossip in clear text, and the first new agents have no key yet, because the controller has not filled the Secret. All
+// agents treat all nodes as alive throughout, so no Egress IP moves or is on two nodes.
 func TestGossipInARollingUpdate(t *testing.T) {
 	t.Run("as shipped", func(t *testing.T) { rollOutAndBack(t, shell.MembersConfig{Keys: t.TempDir()}) })
 	t.Run("with one key", func(t *testing.T) { rollOutAndBack(t, shell.MembersConfig{Key: key(1)}) })
@@ -71,15 +71,15 @@ func rollOutAndBack(t *testing.T, cfg shell.MembersConfig) {
 			updated[name].Close()
 			expectAllAliveFor(t, old, 3*time.Second)
 			list := w.startFirstRelease(name, cfg.Key)
-			expectAllAliveFor(t, old, 3*time.Second) // that long it tries its peers before it takes addresses
+			expectAllAliveFor(t, old, 3*time.Second) // it joins for this long before it takes addresses
 			old[name] = list
 			expectAllAliveFor(t, old, 20*time.Second)
 		}
 	})
 }
 
-// Clear text says that a dead node is alive and that a live one is dead. Neither is believed, whether it comes from a
-// node whose agent gossips in clear text or from a machine that is no node.
+// Clear-text gossip claims that a dead node is alive, and that a live node is dead. The agent ignores both, whether
+// they come from a clear-text peer or from a machine that is not a node.
 func TestGossipDoesNotBelieveClearText(t *testing.T) {
 	onNetwork(t, 4, func(w *network) {
 		cfg := shell.MembersConfig{Key: key(1)}
@@ -114,7 +114,7 @@ func TestGossipDoesNotBelieveClearText(t *testing.T) {
 	})
 }
 
-// Two halves with two keys, an agent without one and an agent in clear text count each other, and miss who dies.
+// Agents with different keys, without a key, or in clear text treat each other as alive, and notice when a node dies.
 func TestGossipCountsIncompatiblePeers(t *testing.T) {
 	for name, n4cfg := range map[string]shell.MembersConfig{
 		"two keys": {Key: key(2)}, "no key yet": {Keys: t.TempDir()}, "clear text": {},
@@ -124,7 +124,8 @@ func TestGossipCountsIncompatiblePeers(t *testing.T) {
 				one, two := shell.MembersConfig{Key: key(1)}, shell.MembersConfig{Key: key(2)}
 				all := []*member{w.start("n1", one), w.start("n2", one), w.start("n3", two), w.start("n4", n4cfg)}
 				time.Sleep(20 * time.Second)
-				// Two agents are replaced at once, and one is slow: only strangers could tell the other of it.
+				// Two agents are replaced at once, and one starts late. Only incompatible peers know that the late one
+				// is still alive.
 				all[2].Close()
 				all[3].Close()
 				time.Sleep(2 * time.Second)
@@ -149,8 +150,9 @@ func TestGossipCountsIncompatiblePeers(t *testing.T) {
 	}
 }
 
-// An earlier agent with another key takes the others for dead and takes every address, so they take none: also while
-// it is replaced, as its node still has them. With the same key it is a member.
+// An agent of an earlier release with another key treats the other nodes as dead and takes every address, so they must
+// take none. That also holds while it is being replaced, because its node still has the addresses. With the same key it
+// is a normal member.
 func TestGossipYieldsToLegacyAgentsWithAnotherKey(t *testing.T) {
 	onNetwork(t, 4, func(w *network) {
 		cfg := shell.MembersConfig{Key: key(1)}

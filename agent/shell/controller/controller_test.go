@@ -31,7 +31,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// cluster is an API server with what the tests ask of it.
+// cluster is a test API server with helper methods.
 type cluster struct {
 	*apiserver.Server
 	url string
@@ -71,7 +71,7 @@ type process struct {
 	ended chan error
 }
 
-// start runs a controller that is known to the server by a name.
+// start runs a controller that the API server knows by name. change, if not nil, adjusts its options.
 func (c *cluster) start(t *testing.T, name string, change func(*controller.Options)) *process {
 	t.Helper()
 	rest := c.RESTConfig(name, c.url)
@@ -143,8 +143,8 @@ func (c *cluster) awaitAddress(t *testing.T, name, ip string) {
 	})
 }
 
-// A controller without rivals gives addresses, through conflicts, refusals and lost answers, and says when it has
-// done so.
+// A controller without leader election allocates addresses despite conflicts and lost replies, and then reports that it
+// has settled.
 func TestAllocates(t *testing.T) {
 	c := newCluster(t)
 	c.apply(t, pool)
@@ -199,7 +199,8 @@ func TestAllocates(t *testing.T) {
 	}
 	for _, line := range []string{
 		"towtank_controller_leading 1", "towtank_controller_ready 1", `towtank_controller_api_objects{kind="Egress"} 4`,
-		`towtank_controller_api_requests_total{kind="Egress",result="Conflict",verb="update"} `, // how many depends on who is first
+		// the count depends on timing
+		`towtank_controller_api_requests_total{kind="Egress",result="Conflict",verb="update"} `,
 	} {
 		if !strings.Contains(string(metrics), "\n"+line) {
 			t.Errorf("no line %s in\n%s", line, metrics)
@@ -216,8 +217,8 @@ func TestAllocates(t *testing.T) {
 	}
 }
 
-// Of two one leads. When it ends it gives the Lease back, which would last an hour, and the other one goes on with what
-// is there.
+// One of two controllers leads. When it stops, it releases the Lease, which would otherwise last an hour, and the other
+// controller continues from the existing allocations.
 func TestHandsOver(t *testing.T) {
 	c := newCluster(t)
 	c.apply(t, pool)
@@ -242,7 +243,7 @@ func TestHandsOver(t *testing.T) {
 	second.end(t)
 }
 
-// clientHangingAt returns a client whose requests to some paths are not answered while a flag is set.
+// clientHangingAt returns a client whose requests hang while silent is set, if their URL path contains path.
 func (c *cluster) clientHangingAt(t *testing.T, name, path string, silent *atomic.Bool) kubernetes.Interface {
 	t.Helper()
 	rest := c.RESTConfig(name, c.url)
@@ -266,7 +267,7 @@ type transport func(*http.Request) (*http.Response, error)
 
 func (f transport) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// With groups it also writes which Pods each Egress applies to.
+// With Options.Groups, the controller also writes the EgressGroup that lists the Pods of each Egress.
 func TestGroups(t *testing.T) {
 	c := newCluster(t)
 	c.apply(t, pool)

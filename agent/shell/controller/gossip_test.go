@@ -26,7 +26,7 @@ func (c *cluster) gossipKey(t *testing.T) (key []byte) {
 	return key
 }
 
-// The first controller that leads gives the agents a key; those after it leave that alone.
+// The first leader generates the gossip key, and later leaders keep it.
 func TestGossipKey(t *testing.T) {
 	c := newCluster(t)
 	c.apply(t, emptySecret)
@@ -43,7 +43,7 @@ func TestGossipKey(t *testing.T) {
 	}
 }
 
-// The agents have a key also if the API server did not answer when the leader began, and if their Secret is made anew.
+// The key is also generated if the API server did not answer when the leader started, and if the Secret is recreated.
 func TestGossipKeyComesLate(t *testing.T) {
 	c := newCluster(t)
 	c.apply(t, emptySecret)

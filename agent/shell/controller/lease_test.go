@@ -20,8 +20,8 @@ import (
 	"towtank/agent/shell/controller"
 )
 
-// A leader whose renewals are not answered has ended before its Lease does, also if its other requests are: there are
-// never two. Sleeps are on virtual time.
+// A leader whose Lease renewals hang stops before the Lease expires, even if its other requests succeed. So there are
+// never two leaders. Sleeps use virtual time.
 func TestEndsBeforeLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		api := fake.NewSimpleClientset()
@@ -69,7 +69,7 @@ func TestEndsBeforeLease(t *testing.T) {
 	})
 }
 
-// hangingClient is a client whose requests for Leases get no answer while a flag is set.
+// hangingClient is a client whose Lease updates hang while silent is set.
 type hangingClient struct {
 	*fake.Clientset
 	silent *atomic.Bool

@@ -68,7 +68,7 @@ func TestTakeoverWaitsForTheSetting(t *testing.T) {
 			g.Expect(ofctl("dump-flows")).NotTo(ContainSubstring("priority=999"))
 			stop()
 
-			// A node that was taken over needs the setting no more.
+			// A node that was taken over no longer needs the setting.
 			node.options.Settings.DropAntreaProtection = false
 			start(t, node.options)
 			settled(t, node.options.StatusSocket, node.api)

@@ -16,7 +16,8 @@ import (
 // auditEvery is longer than a benchmark, and no other timer of the agent has this length.
 const auditEvery = 77 * time.Hour
 
-// auditTrigger lets a benchmark fire the timer of the agent's periodic audit. Its methods for the agent run on the queue.
+// auditTrigger lets a benchmark fire the timer of the agent's periodic audit. The agent calls its Clock and Host
+// methods on the queue.
 type auditTrigger struct {
 	boundary.Clock
 	datapath.Host
@@ -28,7 +29,7 @@ type auditTrigger struct {
 
 type wrapper = func(context.Context, *shell.Queue, agent.Seams, func(any)) (agent.Seams, func(any))
 
-// newAuditTrigger sets the options of a node's agent. It keeps another wrapper of the seams.
+// newAuditTrigger installs an auditTrigger in the options of node. other is a further wrapper of the seams.
 func newAuditTrigger(node *realNode, other wrapper) *auditTrigger {
 	a := &auditTrigger{ended: make(chan time.Time, 1)}
 	node.options.Settings.AuditEvery = auditEvery.String()

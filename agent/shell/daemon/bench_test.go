@@ -39,13 +39,13 @@ import (
 	"towtank/sim/kube"
 )
 
-// bundleRecorder tells of every bundle that the agent's switch has committed.
+// bundleRecorder wraps the agent's switch, and records each OpenFlow bundle that it commits.
 type bundleRecorder struct {
 	datapath.Switch
 	done     chan []datapath.Op
 	mu       sync.Mutex
-	last     time.Time // when one was committed last
-	received time.Time // when the agent heard of an EndpointSlice last
+	last     time.Time // when the last bundle was committed
+	received time.Time // when the agent received the last measured watch event
 	ops      int
 }
 
@@ -58,7 +58,7 @@ func (b *bundleRecorder) Apply(stage datapath.Stage, ops []datapath.Op, done fun
 			b.mu.Unlock()
 			select {
 			case b.done <- ops:
-			default: // nobody measures
+			default: // the benchmark is not waiting
 			}
 		}
 		done(r)
@@ -99,13 +99,17 @@ func benchSlice(i, endpoints int) *discoveryv1.EndpointSlice {
 	return s
 }
 
-// BenchmarkServiceUpdate measures, on a real Open vSwitch with 10,000 Services of 2 endpoints, the time from the change
-// of an EndpointSlice at the API server to the bundle that OVS has committed for it (written), and from when the agent
-// hears of it (heard): what is between is the API server's and the client library's. The floor is the same bundle sent
-// by a client that does nothing else, in turn with the agent: first what takes the change back, then the change again.
-// Each of these changes meets an audit, and the floor meets none. Calm is heard for a change without an audit. Cold is
-// the start of the agent until the last Service is in OVS. Run it with -benchtime 200x: between two changes it waits
-// for the agent's pacing.
+// BenchmarkServiceUpdate measures how long a change of an EndpointSlice takes to be committed in a real Open vSwitch
+// with 10,000 Services of 2 endpoints. It reports:
+//
+//   - written: from the update at the API server, during an audit.
+//   - heard: from when the agent receives the watch event, during an audit. This excludes the API server and client-go.
+//   - calm: like heard, but without an audit.
+//   - floor: the same bundle from an otherwise idle client, without an audit. That client first undoes the change and
+//     then repeats it.
+//   - cold: from the start of the agent until the last Service is in OVS.
+//
+// Run it with -benchtime 200x, because it waits for the agent's rate limit between changes.
 func BenchmarkServiceUpdate(b *testing.B) {
 	node := newNode(b, "bench")
 	createServices(b, node)
@@ -174,7 +178,8 @@ func BenchmarkServiceUpdate(b *testing.B) {
 	b.ReportMetric(at(written, 99)/at(floor, 99), "written/floor-p99")
 }
 
-// awaitIdle waits until every Service is in OVS and nothing was committed for a while, and returns when that was.
+// awaitIdle waits until every Service is in OVS and no bundle was committed for 3 s. It returns the time of the last
+// commit.
 func (b *bundleRecorder) awaitIdle(tb testing.TB) time.Time {
 	var last time.Time
 	gomega.NewWithT(tb).Eventually(func() bool {
@@ -189,7 +194,7 @@ func (b *bundleRecorder) awaitIdle(tb testing.TB) time.Time {
 // change writes an EndpointSlice, and returns when OVS had committed the bundle for it.
 func (b *bundleRecorder) change(tb testing.TB, admin kubernetes.Interface, s *discoveryv1.EndpointSlice) (time.Time, []datapath.Op) {
 	select {
-	case <-b.done: // of before
+	case <-b.done: // discard an earlier bundle
 	default:
 	}
 	if _, err := admin.DiscoveryV1().EndpointSlices(s.Namespace).Update(tb.Context(), s, metav1.UpdateOptions{}); err != nil {
@@ -206,7 +211,7 @@ func (b *bundleRecorder) change(tb testing.TB, admin kubernetes.Interface, s *di
 	}
 }
 
-// commit has a client that does nothing else commit a bundle.
+// commit sends ops to sw as one bundle, and returns how long that took.
 func commit(tb testing.TB, sw *ovs.Switch, ops []datapath.Op) time.Duration {
 	done := make(chan []datapath.OpResult, 1)
 	began := time.Now()
@@ -221,7 +226,7 @@ func commit(tb testing.TB, sw *ovs.Switch, ops []datapath.Op) time.Duration {
 	return took
 }
 
-// inverse returns the ops that take ops back.
+// inverse returns the ops that undo ops.
 func inverse(ops []datapath.Op) []datapath.Op {
 	out := make([]datapath.Op, len(ops))
 	for i, op := range ops {
@@ -247,8 +252,8 @@ func createServices(tb testing.TB, node *realNode) {
 	})
 }
 
-// readServices watches all Services and EndpointSlices once. The API server has encoded them then: in a cluster it does
-// that on another machine.
+// readServices watches all Services and EndpointSlices once, so that the API server has already encoded them. In a real
+// cluster, that work happens on another machine.
 func readServices(tb testing.TB, node *realNode) {
 	client, _ := clients(tb, node.api.RESTConfig("reader", node.url))
 	services, err := client.CoreV1().Services("").Watch(tb.Context(), metav1.ListOptions{})
@@ -278,7 +283,8 @@ func BenchmarkColdStart(b *testing.B) {
 			return []string{"--node", "n1", "--settings", node.file(b, "settings.yaml", "serviceCIDRs: [10.96.0.0/16]"), "--kubeconfig", kubeconfig, "--ovs-run-dir", filepath.Dir(node.options.Database),
 				"--cni-socket", node.options.Socket, "--status-socket", node.options.StatusSocket, "--state-dir", node.options.StateDir, "--address-dir", node.options.AddressDir}
 		}, func(node *realNode) bool {
-			// Its status names all units that wait, which slows it down: it is asked when the switch has the flows.
+			// The status lists all pending units, which slows the agent down. So request it only once the switch has
+			// the flows.
 			if node.flows(b) < benchServices*(benchEndpoints+2) {
 				return false
 			}
@@ -293,7 +299,7 @@ func BenchmarkColdStart(b *testing.B) {
 		coldStart(b, "TOWTANK_KUBE_PROXY", func(node *realNode, kubeconfig string) []string {
 			return []string{"--config=" + node.file(b, "kube-proxy.yaml", fmt.Sprintf(kubeProxyConfig, kubeconfig, metrics))}
 		}, func(node *realNode) bool {
-			// Everything it was told of has been written.
+			// kube-proxy has written all the changes that it has received.
 			text := node.get("http://" + metrics + "/metrics")
 			return strings.Contains(text, "kubeproxy_sync_proxy_rules_last_timestamp_seconds{ip_family=\"IPv4\"} 1.") &&
 				strings.Contains(text, "\nkubeproxy_sync_proxy_rules_endpoint_changes_pending 0\n") &&
@@ -303,7 +309,7 @@ func BenchmarkColdStart(b *testing.B) {
 	})
 }
 
-// kubeProxyConfig has kube-proxy write as soon as it can, and leave the machine's conntrack alone.
+// kubeProxyConfig makes kube-proxy write as soon as it can, and leave the machine's conntrack settings alone.
 const kubeProxyConfig = `
 apiVersion: kubeproxy.config.k8s.io/v1alpha1
 kind: KubeProxyConfiguration
@@ -315,7 +321,7 @@ conntrack: {maxPerCore: 0, tcpEstablishedTimeout: 0s, tcpCloseWaitTimeout: 0s}
 nftables: {syncPeriod: 1h, minSyncPeriod: 0s}
 `
 
-// flows counts the flows of Open vSwitch, which takes it no time.
+// flows returns the number of flows in Open vSwitch, using a cheap query.
 func (node *realNode) flows(tb testing.TB) (n int) {
 	c, err := unixctl.Dial(node.options.Control)
 	if err != nil {
@@ -339,7 +345,7 @@ func (node *realNode) elements() (n int) {
 	return n
 }
 
-// get returns what a server in the namespace says, "" if it says nothing.
+// get returns the body of url, fetched from the node's namespace, or "" if the request fails.
 func (node *realNode) get(url string) (text string) {
 	node.do(func() {
 		out, err := exec.Command("curl", "-s", url).Output()
@@ -350,7 +356,7 @@ func (node *realNode) get(url string) (text string) {
 	return text
 }
 
-// file writes a file that goes with the test.
+// file writes a temporary file and returns its path.
 func (node *realNode) file(tb testing.TB, name, text string) string {
 	path := filepath.Join(tb.TempDir(), name)
 	if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
@@ -359,8 +365,8 @@ func (node *realNode) file(tb testing.TB, name, text string) string {
 	return path
 }
 
-// coldStart starts a program on a new node until it is ready, as often as the benchmark says; served must then be all
-// Services.
+// coldStart measures how long a program takes on a new node until ready returns true. program names the environment
+// variable with the program's path. After each start, served must count all Services.
 func coldStart(b *testing.B, program string, args func(node *realNode, kubeconfig string) []string, ready func(*realNode) bool, served func(*realNode) int) {
 	path := os.Getenv(program)
 	if path == "" {
@@ -376,7 +382,7 @@ func coldStart(b *testing.B, program string, args func(node *realNode, kubeconfi
 		c := exec.Command(path, args(node, kubeconfig)...)
 		var stderr bytes.Buffer
 		c.Stderr = &stderr
-		goruntime.GC() // of making the objects: else it takes a processor from the program
+		goruntime.GC() // collect the setup's garbage now, or the GC takes a CPU from the program
 		b.StartTimer()
 		began := time.Now()
 		node.do(func() {
@@ -384,7 +390,7 @@ func coldStart(b *testing.B, program string, args func(node *realNode, kubeconfi
 				b.Fatal(err)
 			}
 		})
-		// Sleep and ask the node again, as kube-proxy tells nobody when it is done; for 3 minutes at the most.
+		// Poll for at most 3 minutes, because kube-proxy does not signal when it is done.
 		for end := began.Add(3 * time.Minute); !ready(node); time.Sleep(pollInterval(began)) {
 			if time.Now().After(end) || c.Process.Signal(syscall.Signal(0)) != nil {
 				_ = c.Process.Kill()
@@ -413,7 +419,8 @@ func coldStart(b *testing.B, program string, args func(node *realNode, kubeconfi
 	}
 }
 
-// sameBundle returns how long the empty switch of a node takes for the flows and groups of another, as one bundle.
+// sameBundle copies the flows and groups of the node of to the empty switch of the node to, as one bundle. It returns
+// how long the commit took.
 func sameBundle(tb testing.TB, of, to *realNode) time.Duration {
 	connect := func(node *realNode) *ovs.Switch {
 		o := node.options
@@ -448,8 +455,8 @@ func sameBundle(tb testing.TB, of, to *realNode) time.Duration {
 	return commit(tb, sw, ops)
 }
 
-// pollInterval is how long to wait before a program is asked again whether it is ready. Asking costs time, too: so the result
-// is exact to 2 %, or 10 ms.
+// pollInterval returns the time until the next readiness check. Checks cost time too, so the interval grows, and the
+// result is accurate to 2 % or 10 ms.
 func pollInterval(began time.Time) time.Duration {
 	return max(10*time.Millisecond, time.Since(began)/50)
 }

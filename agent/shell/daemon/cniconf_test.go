@@ -17,8 +17,8 @@ import (
 	"towtank/agent/shell"
 )
 
-// TestRuntimeFindsNoConfiguration has the kubelet say for minutes what it says where the runtime looks into another
-// directory; then it looks into ours.
+// For some minutes, the kubelet reports that the runtime finds no CNI configuration, and the agent records Events. They
+// stop when the Node becomes Ready.
 func TestRuntimeFindsNoConfiguration(t *testing.T) {
 	ready := func(status corev1.ConditionStatus, message string) *corev1.Node {
 		return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}, Status: corev1.NodeStatus{
@@ -39,12 +39,12 @@ func TestRuntimeFindsNoConfiguration(t *testing.T) {
 			recorder := record.NewFakeRecorder(100)
 			o := Options{Node: "n1", CNIConfDir: t.TempDir(), Kube: kube}
 			go reportCNIConfigProblems(ctx, o, shell.NewLacks(recorder, "n1"))
-			// Sleep until it is looked at again; by synctest's clock that takes no time.
+			// Virtual time: one check passes, which is too early for an Event.
 			time.Sleep(59 * time.Second)
 			if n := len(recorder.Events); n != 0 {
 				t.Errorf("%s: %d Events within a minute", message, n)
 			}
-			// Sleep over the next two looks: each of them has to be told.
+			// Wait for further checks, which record one Event a minute.
 			time.Sleep(2*time.Minute + 2*time.Second)
 			if n := len(recorder.Events); n != want {
 				t.Errorf("%s: %d Events in three minutes, want %d", message, n, want)
@@ -59,7 +59,7 @@ func TestRuntimeFindsNoConfiguration(t *testing.T) {
 			if _, err := kube.CoreV1().Nodes().Update(ctx, now, metav1.UpdateOptions{}); err != nil {
 				t.Fatal(err)
 			}
-			// Sleep over several looks, none of which may be told.
+			// Wait for several checks, none of which may record an Event.
 			time.Sleep(5 * time.Minute)
 			if n := len(recorder.Events); n != 0 {
 				t.Errorf("%s: %d Events after the runtime found it", message, n)

@@ -33,8 +33,8 @@ import (
 )
 
 // BenchmarkStartAmongNodes starts the agent, with a real Open vSwitch and kernel, among 500 and among 5,000 Nodes that
-// are all members. It fails if ten times the nodes cost more than 13 times the processor time, or if /healthz takes a
-// second. The time is that of this process, so it has the API server's and the other members' answers in it.
+// are all members. It fails if ten times the nodes cost more than 13 times the CPU time, or if /healthz takes over a
+// second. It measures the whole process, which includes the API server and the other members.
 func BenchmarkStartAmongNodes(b *testing.B) {
 	for b.Loop() {
 		few := startAmong(b, 500)
@@ -55,8 +55,8 @@ func BenchmarkStartAmongNodes(b *testing.B) {
 	}
 }
 
-// startCost is what a start took. streams and streamed are the gossip's connections and their bytes; packets and sent
-// what the agent sends by UDP in a second after that.
+// startCost is the cost of one start of the agent. streams and streamed are the number of gossip connections and their
+// bytes. packets and sent are the UDP packets and bytes per second that the agent sends afterwards.
 type startCost struct {
 	cpu, wall, healthz               time.Duration
 	streams, streamed, packets, sent float64
@@ -105,7 +105,7 @@ func startAmong(b *testing.B, nodes int) (cost startCost) {
 	began := time.Now()
 	before := processorTime(b)
 	defer start(b, node.options)()
-	// Sleep and ask again, as kubelet does. The status costs as much as there are units: it is asked for last.
+	// Poll /healthz as the kubelet does. /status costs time for each unit, so it is requested only near the end.
 	for r := (shell.Report{}); !r.Settled; time.Sleep(20 * time.Millisecond) {
 		asked := time.Now()
 		resp, err := http.Get("http://" + node.options.MetricsAddress + "/healthz")
@@ -128,7 +128,7 @@ func startAmong(b *testing.B, nodes int) (cost startCost) {
 	cost.streams, cost.streamed = float64(own.dialled.Load()), float64(own.streamed.Load())
 	packets := own.packets.Load()
 	sent := own.sent.Load()
-	time.Sleep(2 * time.Second) // to count for
+	time.Sleep(2 * time.Second) // the measurement window
 	cost.packets, cost.sent = float64(own.packets.Load()-packets)/2, float64(own.sent.Load()-sent)/2
 	return cost
 }
@@ -141,15 +141,15 @@ func processorTime(b *testing.B) time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// noResolveSwitch is a switch that need not ask for the neighbours of tunnels, as with the kernel's datapath.
+// noResolveSwitch is a switch that skips resolving tunnel neighbours, as with the kernel datapath.
 type noResolveSwitch struct{ datapath.Switch }
 
 func (noResolveSwitch) ResolveTunnel(_ []netip.Addr, done func(error)) { done(nil) }
 
 var benchGossipKey = bytes.Repeat([]byte{1}, 32)
 
-// fakeMembers is the other members. Each is a memberlist that knows only itself and answers probes. One of them knows all,
-// and takes the connections to any.
+// fakeMembers simulates the other members. Each is a memberlist that knows only itself and answers probes. The first
+// one knows all members, and accepts the TCP connections to any of them.
 type fakeMembers struct {
 	at    sync.Map // "host:port" to *port
 	first *port
@@ -183,7 +183,7 @@ func newFakeMembers(b *testing.B, members map[string]netip.Addr) *fakeMembers {
 			b.Fatal(err)
 		}
 		c.lists = append(c.lists, list)
-		// A probe carries the word that its sender is alive.
+		// The probe also carries the message that its sender is alive.
 		_, _ = list.Ping(first, net.UDPAddrFromAddrPort(c.first.addr))
 	}
 	gomega.NewWithT(b).Eventually(c.lists[0].NumMembers, "20s", "10ms").Should(gomega.Equal(len(members)))
@@ -206,7 +206,7 @@ func (name singleNodeFilter) NotifyAlive(n *memberlist.Node) error {
 	return nil
 }
 
-// levelDelegate is what an agent of this release says of itself.
+// levelDelegate is a memberlist.Delegate that advertises protocol level 2.
 type levelDelegate struct{}
 
 func (levelDelegate) NodeMeta(int) []byte             { return []byte("2") }
@@ -215,7 +215,7 @@ func (levelDelegate) GetBroadcasts(int, int) [][]byte { return nil }
 func (levelDelegate) LocalState(bool) []byte          { return nil }
 func (levelDelegate) MergeRemoteState([]byte, bool)   {}
 
-// port is the memberlist.Transport of one member, which counts what that sends.
+// port is the memberlist.Transport of one member. It counts the member's traffic.
 type port struct {
 	c                                *fakeMembers
 	addr                             netip.AddrPort

@@ -45,19 +45,20 @@ import (
 	"towtank/sim/kube"
 )
 
-// thread is an OS thread inside a network namespace of the test's own. What it starts is in there too.
+// thread is an OS thread in a network namespace that the test has created. Processes that it starts run in that
+// namespace too.
 type thread struct {
 	name string
 	work chan func()
 }
 
-// namespace makes a network namespace that goes with the test.
+// namespace creates a network namespace that is deleted when the test ends.
 func namespace(t testing.TB, name string) *thread {
 	t.Helper()
 	th := &thread{name, make(chan func())}
 	made := make(chan error)
 	go func() {
-		runtime.LockOSThread() // for good: the thread ends with the goroutine
+		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		made <- testns.AddAndEnter(name)
 		for f := range th.work {
 			f()
@@ -96,8 +97,8 @@ func (th *thread) run(t testing.TB, args ...string) string {
 	return string(out)
 }
 
-// serve answers every connection with a name and the address that it comes from, and every line after
-// that with the line.
+// serve starts a TCP server at addr. It greets each client with name and the client's address, and then echoes its
+// input.
 func (th *thread) serve(t testing.TB, addr, name string) {
 	t.Helper()
 	var l net.Listener
@@ -124,7 +125,7 @@ func (th *thread) serve(t testing.TB, addr, name string) {
 	}()
 }
 
-// dial connects and returns what the server says.
+// dial connects to addr and returns the server's greeting.
 func (th *thread) dial(addr string) (c net.Conn, greeting string, err error) {
 	th.do(func() { c, err = (&net.Dialer{Timeout: 3 * time.Second}).Dial("tcp", addr) })
 	if err != nil {
@@ -138,8 +139,7 @@ func (th *thread) dial(addr string) (c net.Conn, greeting string, err error) {
 	return c, strings.TrimSpace(string(b)), nil
 }
 
-// eventually dials until the server says what it should. It waits between tries: only packets tell when the
-// agent is done.
+// eventually dials addr until the server's greeting is want, and returns that connection.
 func (th *thread) eventually(t testing.TB, addr, want string) net.Conn {
 	t.Helper()
 	var answered net.Conn
@@ -229,7 +229,7 @@ func newNode(t testing.TB, name string) *realNode {
 			t.Fatalf("%v %v", results, err)
 		}
 	})
-	// As in a cluster it may do what its manifest gives it.
+	// As in a cluster, the agent has only the permissions in its manifest.
 	roles, err := apiserver.ReadRoles(deploy.Agent)
 	if err == nil {
 		err = api.Restrict("n1", deploy.AgentAccount, roles)
@@ -248,8 +248,8 @@ func newNode(t testing.TB, name string) *realNode {
 	}}
 }
 
-// TestFaultsOnRealOVS has effects of the production agent fail on a real node, as scenarios do: the Pod is wired
-// in the end, and its ADD is not answered before it is.
+// TestFaultsOnRealOVS injects faults into the writes of the production agent on a real node, as scenarios do. The Pod
+// gets its network in the end, and the ADD does not return before that.
 func TestFaultsOnRealOVS(t *testing.T) {
 	node := newNode(t, "faults")
 	i, err := faults.New(node.api.RESTConfig("n1", node.url), klog.Background())
@@ -287,11 +287,11 @@ func TestFaultsOnRealOVS(t *testing.T) {
 	stop()
 }
 
-// endpointSlice is where the EndpointSlice begins in objects: the address in it is known later.
+// endpointSlice marks where the EndpointSlice starts in objects. It is created later, when the Pod's address is known.
 const endpointSlice = "---\napiVersion: discovery"
 
-// TestPodsOnRealOVS runs the production agent on a node that is a network namespace with a real Open vSwitch
-// in userspace, and has the packets of real Pods decide.
+// TestPodsOnRealOVS runs the production agent in a network namespace with a real userspace Open vSwitch, and checks it
+// with real traffic between Pods.
 func TestPodsOnRealOVS(t *testing.T) {
 	node := newNode(t, "pods")
 	name := node.name
@@ -351,7 +351,7 @@ func TestPodsOnRealOVS(t *testing.T) {
 		`towtank_agent_api_objects{kind="Pod"} 2`, `towtank_agent_units_pending{kind="sandbox"} 0`, `towtank_agent_switch_connected 1`,
 		`towtank_agent_ops_total{class="link",outcome="done"} 3`)
 
-	// An agent that ends and starts again takes over what is there; connections do not notice.
+	// A restarted agent adopts the node's state, and open connections are not affected.
 	stop()
 	echo(t, running, "without an agent")
 	stop = start(t, options)
@@ -366,7 +366,7 @@ func TestPodsOnRealOVS(t *testing.T) {
 		t.Errorf("CHECK: %+v", a)
 	}
 
-	// A Service without endpoints refuses, rather than to let people wait.
+	// A Service without endpoints rejects connections, instead of letting them time out.
 	if err := admin.DiscoveryV1().EndpointSlices("default").Delete(t.Context(), "web-1", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
@@ -393,10 +393,10 @@ func TestPodsOnRealOVS(t *testing.T) {
 	stop()
 }
 
-// hairpin is where a Pod's connection to itself by its Service comes from.
+// hairpin is the source address of a Pod's connection to itself through a Service.
 const hairpin = "169.254.0.253"
 
-// freeAddress returns an address of loopback on which nobody listens.
+// freeAddress returns a loopback address with an unused port.
 func freeAddress(t testing.TB) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -407,7 +407,7 @@ func freeAddress(t testing.TB) string {
 	return l.Addr().String()
 }
 
-// scrape asks for the metrics, which must have the lines and be named as Prometheus wants it, and for the probes.
+// scrape checks that both probes succeed, and that the metrics contain lines and pass Prometheus' linter.
 func scrape(t testing.TB, address string, lines ...string) {
 	t.Helper()
 	get := func(path string) string {
@@ -442,8 +442,7 @@ func scrape(t testing.TB, address string, lines ...string) {
 	}
 }
 
-// settled waits until the agent has done everything that was written to the API, and returns what it says
-// then.
+// settled waits until the agent has processed every object in the API server, and returns its report.
 func settled(t testing.TB, socket string, api *apiserver.Server) shell.Report {
 	t.Helper()
 	var r shell.Report
@@ -532,7 +531,7 @@ func echo(t testing.TB, c net.Conn, text string) {
 	}
 }
 
-// The API server does not send the agent the EndpointSlices of headless Services, of which it makes nothing.
+// The agent's watch excludes the EndpointSlices of headless Services, because it does not use them.
 func TestHeadlessSlicesAreNotWatched(t *testing.T) {
 	node := newNode(t, "headless")
 	headless := benchSlice(1, 1)

@@ -32,7 +32,7 @@ func (h *flushingHost) FlushConntrack(t []datapath.Tuple, done func(error)) {
 	done(nil)
 }
 
-// ovs-vswitchd is left with what the host cannot select: the userspace datapath's entries.
+// The host flushes the kernel's conntrack. ovs-vswitchd flushes only the entries of the userspace datapath.
 func TestHostFlushesKernelDatapath(t *testing.T) {
 	pod := netip.MustParseAddr("10.10.1.2")
 	service := netip.MustParseAddrPort("10.96.0.10:53")

@@ -15,7 +15,7 @@ import (
 	"towtank/e2e/space"
 )
 
-// A node in another network is reached through a router: its Ethernet address is asked for, and not the node's.
+// A node in another subnet is reached through a router, so find resolves the router's MAC address.
 func TestNeighbourBehindARouter(t *testing.T) {
 	if os.Getuid() != 0 {
 		if os.Getenv("TOWTANK_ROOT") == "1" {
@@ -70,7 +70,7 @@ func TestNeighbourBehindARouter(t *testing.T) {
 			t.Fatal(out, err)
 		}
 	}
-	// The address moves: the kernel hears its new holder, and the old one still replies to ARP requests.
+	// The address moves: the kernel has learned its new holder, but the old holder still replies to ARP requests.
 	run(router, "ip link add holder link eth0 address 02:00:00:00:00:fd up type macvlan")
 	run(router, "ip addr add 172.18.0.1/24 dev holder")
 	run(router, "sysctl -w net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.holder.rp_filter=0")

@@ -52,8 +52,8 @@ const (
 	v6 = "fd00:10:1::/64"
 )
 
-// The uplink is the link of the first InternalIP that is there, and both transport addresses are on it. Pods' packets
-// fit into the tunnel that they take.
+// The uplink is the link of the first InternalIP that is on the machine, and both transport addresses are on that link.
+// The MTU leaves room for the tunnel headers.
 func TestUplinkAndMTU(t *testing.T) {
 	for _, c := range []struct {
 		name, cidrs, ips, mode string
@@ -107,8 +107,8 @@ func TestUplinkAndMTU(t *testing.T) {
 	}
 }
 
-// A Node that is registered anew with another Pod CIDR, or has another address, is noticed; heartbeats, other nodes and
-// a Node that has neither yet are not.
+// The agent restarts if its Node gets another Pod CIDR or address. It ignores heartbeats, other Nodes, and a Node that
+// has neither yet.
 func TestOutdated(t *testing.T) {
 	c := &config.Config{
 		NodeName: "n1", PodCIDRs: []netip.Prefix{netip.MustParsePrefix(v4)},
@@ -153,7 +153,7 @@ func TestOutdated(t *testing.T) {
 	}
 }
 
-// Settings that are not allowed end the start: nobody waits for them to become so.
+// Invalid settings fail the start at once, without retries.
 func TestSettingsAreCheckedFirst(t *testing.T) {
 	for _, c := range []struct {
 		s    Settings

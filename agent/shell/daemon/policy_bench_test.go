@@ -105,9 +105,9 @@ func (node *realNode) addPods(tb testing.TB) (pods []*thread, ips []string) {
 }
 
 // BenchmarkPolicyChange measures, on a real Open vSwitch among 30,000 Pods and policies, the time from when the agent
-// hears of a peer's new label, or of a policy's new port, until the switch has committed the bundle. The floor is the
-// same bundle from a client that does nothing else. Then it counts the megaflows of 50 established connections, with
-// the policies and without. Run it with -benchtime 200x.
+// receives a peer's new label, or a policy's new port, until the switch has committed the bundle. The floor is the same
+// bundle from an otherwise idle client. Then it counts the megaflows of 50 established connections, with and without
+// the policies. Run it with -benchtime 200x.
 func BenchmarkPolicyChange(b *testing.B) {
 	node := newNode(b, "policies")
 	node.createPolicies(b, 30000, 30000)
@@ -193,7 +193,8 @@ func BenchmarkPolicyChange(b *testing.B) {
 	b.ReportMetric(with/node.megaflows(b, open), "megaflows/without")
 }
 
-// megaflows returns how many the switch caches for what connections send now.
+// megaflows purges the datapath's flow cache, sends data on each connection in open, and returns the number of cached
+// IPv4 flows.
 func (node *realNode) megaflows(tb testing.TB, open []net.Conn) float64 {
 	c, err := unixctl.Dial(node.options.Control)
 	if err != nil {
@@ -213,9 +214,9 @@ func (node *realNode) megaflows(tb testing.TB, open []net.Conn) float64 {
 	return float64(strings.Count(text, "eth_type(0x0800)"))
 }
 
-// BenchmarkPolicyColdStart starts the program TOWTANK_AGENT on a node with 110 Pods and an empty switch, until all is
-// in force, and reads the most memory that it had. The floor is a client that only receives the same objects.
-// They take turns, and the results are medians.
+// BenchmarkPolicyColdStart starts the program TOWTANK_AGENT on a node with 110 Pods and an empty switch. It measures
+// the time until the policies are enforced, and the peak memory. The floor is a client that only receives the same
+// objects. The two take turns, and the results are medians.
 func BenchmarkPolicyColdStart(b *testing.B) {
 	program := os.Getenv("TOWTANK_AGENT")
 	if program == "" {
@@ -230,7 +231,7 @@ func BenchmarkPolicyColdStart(b *testing.B) {
 			stop := start(b, node.options)
 			node.addPods(b)
 			stop()
-			node.receive(b, size[0], size[1]) // the API server has encoded them then
+			node.receive(b, size[0], size[1]) // warms the API server's cache of encoded objects
 			kubeconfig := node.serveAPI(b)
 			results := map[string][]float64{} // by unit
 			for b.Loop() {

@@ -15,7 +15,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// withPolicies has the agent of a node enforce or audit.
+// withPolicies sets the networkPolicy mode of the node's agent.
 func (node *realNode) withPolicies(mode string) {
 	node.options.Settings.NetworkPolicy = daemon.Mode(mode)
 	node.options.Dynamic = dynamic.NewForConfigOrDie(node.api.RESTConfig("n1", node.url))
@@ -29,8 +29,8 @@ func (node *realNode) apply(tb testing.TB, text string) {
 	})
 }
 
-// The production agent says of a connection that policies deny which one did it, and what would have to match. With
-// audit it says the same, and the connection is made.
+// For a denied connection, the production agent reports the policy and the rules that did not match. In audit mode it
+// reports the same, but allows the connection.
 func TestDropsAreExplained(t *testing.T) {
 	node := newNode(t, "drops")
 	node.apply(t, `

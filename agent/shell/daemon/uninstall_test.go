@@ -34,7 +34,7 @@ func TestUninstallLeavesTheNodeAsItWas(t *testing.T) {
 		}
 		return out.String()
 	}
-	for _, table := range []string{"mangle", "nat", "filter"} { // who uses one first makes its empty chains
+	for _, table := range []string{"mangle", "nat", "filter"} { // the first use of a table creates its empty chains
 		node.run(t, "iptables", "-t", table, "-P", "OUTPUT", "ACCEPT")
 	}
 	before := look()
@@ -57,7 +57,7 @@ func TestUninstallLeavesTheNodeAsItWas(t *testing.T) {
 	}
 }
 
-// Somebody removes Open vSwitch first, or it never ran: the uninstall ends all the same, and the rest is removed.
+// If Open vSwitch was removed first or never ran, Uninstall still succeeds and cleans up the host.
 func TestUninstallWithoutOpenVSwitch(t *testing.T) {
 	node := newNode(t, "uninstall-late")
 	stop := start(t, node.options)
