@@ -66,7 +66,7 @@ func (w *fakeNode) Announce(_ []datapath.Announcement, done func(error)) {
 
 func (w *fakeNode) Check(_ datapath.Object, done func(error)) { w.post(func() { done(nil) }) }
 
-// wrote reports whether an object has a text.
+// wrote reports whether the text of any stored object contains text.
 func (w *fakeNode) wrote(text string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -95,8 +95,8 @@ type noMembers struct{}
 func (noMembers) SetPeers(map[string]netip.Addr) {}
 func (noMembers) Leave()                         {}
 
-// The production shell runs on client-go's fake clientset: what is written there reaches the agent by its informers,
-// and what the agent has to say is there afterwards.
+// The production shell runs on client-go's fake clientset: the agent receives the objects created there, and writes
+// statuses back.
 func TestAgentOnFakeClientset(t *testing.T) {
 	cluster, err := kube.New(kube.Config{Now: time.Now, IPv4: true})
 	if err != nil {
@@ -188,14 +188,14 @@ func TestAgentOnFakeClientset(t *testing.T) {
 		return err == nil && eg.Status.EgressNode == "n1"
 	})
 
-	// The metrics tell of all that, in the names and buckets of kube-proxy where it has them.
+	// The metrics reflect these changes, with kube-proxy's names and buckets where it has the same metric.
 	if _, err := api.Kubernetes.DiscoveryV1().EndpointSlices("default").Create(ctx, &discoveryv1.EndpointSlice{
 		ObjectMeta:  metav1.ObjectMeta{Name: "web-1", Labels: map[string]string{discoveryv1.LabelServiceName: "web"}},
 		AddressType: discoveryv1.AddressTypeIPv4, Endpoints: []discoveryv1.Endpoint{{Addresses: []string{"10.10.1.9"}}},
 	}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0") // for a port that is free
+	l, err := net.Listen("tcp", "127.0.0.1:0") // to find a free port
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -230,7 +230,7 @@ func TestAgentOnFakeClientset(t *testing.T) {
 			return err == nil && strings.Contains(metrics, "\n"+shell.AgentMetrics+"_"+line+"\n")
 		})
 	}
-	// How often is up to how busy this machine is.
+	// These counts depend on the machine's load, so only check that they are not zero.
 	for _, some := range []string{
 		`unit_duration_seconds_count{kind="egressip"} `,
 		`sync_proxy_rules_duration_seconds_bucket{ip_family="IPv4",le="16.384"} `,
@@ -242,7 +242,7 @@ func TestAgentOnFakeClientset(t *testing.T) {
 	}
 }
 
-// The controller gives addresses by what its lists say: it asks for none that may be old.
+// The controller allocates addresses based on its lists, so it must never request a list that may be stale.
 func TestControllerRequestsConsistentLists(t *testing.T) {
 	cluster, err := kube.New(kube.Config{Now: time.Now, IPv4: true})
 	if err != nil {
@@ -268,7 +268,7 @@ func TestControllerRequestsConsistentLists(t *testing.T) {
 	check(<-asked)
 	cancel()
 	seam.Wait()
-	for len(asked) > 0 { // a list that was begun may still come: the channel stays open
+	for len(asked) > 0 { // a list in flight may still arrive, so the channel stays open
 		check(<-asked)
 	}
 }

@@ -18,10 +18,10 @@ import (
 // must not be treated as dead. This agent classifies the peer by opening its own TCP connection to the Node's address
 // and sending a greeting. Incoming traffic can only trigger that check.
 //
-//	reply to the greeting    kind            peer treats this node as alive   this node
-//	a greeting               greetingPeer    yes, by the same check           treats it as alive
-//	none, and a join works   cleartextPeer   while its probes are answered    treats it as alive, answers in clear text
-//	an encrypted error       legacyKeyPeer   never                            leaves all pool addresses to such peers
+//	reply to the greeting    kind            it treats this node as alive    this node
+//	a greeting               greetingPeer    yes, by the same check          treats it as alive
+//	none, and a join works   cleartextPeer   while its probes are answered   treats it as alive, answers its probes
+//	an encrypted error       legacyKeyPeer   never                           leaves all pool addresses to such peers
 //
 // An incompatible peer that stops answering becomes silent like a member (see membership.Detector), and keeps its kind
 // meanwhile.

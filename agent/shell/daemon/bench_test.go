@@ -461,7 +461,7 @@ func pollInterval(began time.Time) time.Duration {
 	return max(10*time.Millisecond, time.Since(began)/50)
 }
 
-// serveAPI has the API server listen in the namespace too, and returns a kubeconfig for it.
+// serveAPI makes the API server also listen in the node's namespace, and returns the path of a kubeconfig for it.
 func (node *realNode) serveAPI(tb testing.TB) string {
 	var l net.Listener
 	var err error
