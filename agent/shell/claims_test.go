@@ -90,7 +90,9 @@ func TestGossipAwaitsAgentsThatStartLater(t *testing.T) {
 func TestGossipSpreadsManyClaims(t *testing.T) {
 	onNetwork(t, 3, func(w *network) {
 		cfg := shell.MembersConfig{}
-		n1, _, n3 := w.start("n1", cfg), w.start("n2", cfg), w.start("n3", cfg)
+		n1 := w.start("n1", cfg)
+		w.start("n2", cfg)
+		n3 := w.start("n3", cfg)
 		time.Sleep(time.Second) // virtual time, so this cannot flake: the agents join
 		var claims []boundary.Claim
 		for ip := netip.MustParseAddr("10.1.0.0"); len(claims) < 255; ip = ip.Next() {

@@ -102,7 +102,11 @@ func TestAgentOnFakeClientset(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	node := kube.NodeConfig{Name: "n1", IPs: []netip.Addr{netip.MustParseAddr("172.18.0.11")}, PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.10.1.0/24")}}
+	node := kube.NodeConfig{
+		Name:     "n1",
+		IPs:      []netip.Addr{netip.MustParseAddr("172.18.0.11")},
+		PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.10.1.0/24")},
+	}
 	if err := cluster.CreateNode(node); err != nil {
 		t.Fatal(err)
 	}
@@ -112,15 +116,19 @@ func TestAgentOnFakeClientset(t *testing.T) {
 
 	q := shell.NewQueue()
 	var loop *agent.Loop
-	seam := shell.NewCluster(q, api.Kubernetes, api.CRD, record.NewFakeRecorder(1000), func(ev any) { loop.Handle(ev) }, klog.Background())
+	handle := func(ev any) { loop.Handle(ev) }
+	seam := shell.NewCluster(q, api.Kubernetes, api.CRD, record.NewFakeRecorder(1000), handle, klog.Background())
 	w := &fakeNode{post: q.Post, objects: map[datapath.Key]datapath.Object{}}
 	cfg := config.Config{
 		NodeName: "n1", TransportV4: netip.MustParsePrefix("172.18.0.11/16"), PodCIDRs: node.PodCIDRs,
-		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")}, Traffic: config.Encap, MaxEgressIPsPerNode: 255,
+		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")},
+		Traffic:      config.Encap, MaxEgressIPsPerNode: 255,
 	}
 	journal := shell.NewJournal(func(unit string) []string { return loop.About(unit) })
 	loop, err = agent.New(&cfg, agent.Seams{
-		Switch: fakeSwitch{w}, Host: fakeHost{w}, Cluster: journal.Cluster(seam), IPAM: shell.NewIPAM(q, t.TempDir(), node.PodCIDRs), Members: noMembers{}, Clock: shell.NewClock(q), Post: q.Post, Log: klog.Background(),
+		Switch: fakeSwitch{w}, Host: fakeHost{w}, Cluster: journal.Cluster(seam),
+		IPAM: shell.NewIPAM(q, t.TempDir(), node.PodCIDRs), Members: noMembers{},
+		Clock: shell.NewClock(q), Post: q.Post, Log: klog.Background(),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -128,9 +136,13 @@ func TestAgentOnFakeClientset(t *testing.T) {
 	q.Post(loop.Start)
 	q.Post(func() {
 		for _, ev := range []any{
-			datapath.PortEvent{Name: cfg.ToHost.Name, OFPort: 2, Up: true}, datapath.PortEvent{Name: cfg.ToNodes.Name, OFPort: 1, Up: true},
-			datapath.LinkEvent{Name: cfg.ToHost.Name, Up: true, Present: true}, boundary.MembersEvent{Alive: []string{"n1"}, Joined: true},
-			boundary.SyncedEvent{Kind: tables.FactPorts}, boundary.SyncedEvent{Kind: tables.FactLinks}, boundary.SyncedEvent{Kind: tables.FactAddresses},
+			datapath.PortEvent{Name: cfg.ToHost.Name, OFPort: 2, Up: true},
+			datapath.PortEvent{Name: cfg.ToNodes.Name, OFPort: 1, Up: true},
+			datapath.LinkEvent{Name: cfg.ToHost.Name, Up: true, Present: true},
+			boundary.MembersEvent{Alive: []string{"n1"}, Joined: true},
+			boundary.SyncedEvent{Kind: tables.FactPorts},
+			boundary.SyncedEvent{Kind: tables.FactLinks},
+			boundary.SyncedEvent{Kind: tables.FactAddresses},
 		} {
 			loop.Handle(ev)
 		}
@@ -150,7 +162,8 @@ func TestAgentOnFakeClientset(t *testing.T) {
 	}()
 	until := func(what string, holds func() bool) {
 		t.Helper()
-		if err := wait.PollUntilContextCancel(ctx, 10*time.Millisecond, true, func(context.Context) (bool, error) { return holds(), nil }); err != nil {
+		condition := func(context.Context) (bool, error) { return holds(), nil }
+		if err := wait.PollUntilContextCancel(ctx, 10*time.Millisecond, true, condition); err != nil {
 			t.Fatalf("%s: not within a minute", what)
 		}
 	}
@@ -175,7 +188,10 @@ func TestAgentOnFakeClientset(t *testing.T) {
 	if _, err := egresses.Create(ctx, &v1beta1.Egress{
 		ObjectMeta: metav1.ObjectMeta{Name: "out"},
 		Spec: v1beta1.EgressSpec{
-			EgressIP: "172.18.0.50", AppliedTo: v1beta1.AppliedTo{PodSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}},
+			EgressIP: "172.18.0.50",
+			AppliedTo: v1beta1.AppliedTo{
+				PodSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}},
+			},
 		},
 	}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
@@ -201,7 +217,8 @@ func TestAgentOnFakeClientset(t *testing.T) {
 	}
 	address := l.Addr().String()
 	_ = l.Close()
-	closeServer, err := shell.ServeMetrics(address, shell.AgentMetrics, &shell.Inspector{Queue: q, Subject: loop, Cluster: seam, Journal: journal})
+	inspector := &shell.Inspector{Queue: q, Subject: loop, Cluster: seam, Journal: journal}
+	closeServer, err := shell.ServeMetrics(address, shell.AgentMetrics, inspector)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -213,8 +230,10 @@ func TestAgentOnFakeClientset(t *testing.T) {
 		}
 	}()
 	for _, line := range []string{
-		`sync_proxy_rules_service_changes_total{ip_family="IPv4"} 2`, `sync_proxy_rules_service_changes_total{ip_family="IPv6"} 0`,
-		`sync_proxy_rules_endpoint_changes_total{ip_family="IPv4"} 1`, `sync_proxy_rules_endpoint_changes_total{ip_family="IPv6"} 0`,
+		`sync_proxy_rules_service_changes_total{ip_family="IPv4"} 2`,
+		`sync_proxy_rules_service_changes_total{ip_family="IPv6"} 0`,
+		`sync_proxy_rules_endpoint_changes_total{ip_family="IPv4"} 1`,
+		`sync_proxy_rules_endpoint_changes_total{ip_family="IPv6"} 0`,
 		`sync_proxy_rules_duration_seconds_bucket{ip_family="IPv6",le="0.001"} 0`,
 		`service_ports{family="IPv4",ip_family="IPv4"} 1`, `service_endpoints{family="IPv4",ip_family="IPv4"} 1`,
 		`egresses 1`, `egress_ips 1`,
@@ -256,7 +275,8 @@ func TestControllerRequestsConsistentLists(t *testing.T) {
 		return false, nil, nil
 	})
 	ctx, cancel := context.WithCancel(t.Context())
-	seam := shell.NewCluster(shell.NewQueue(), core, api.CRD, record.NewFakeRecorder(1000), func(any) {}, klog.Background())
+	recorder := record.NewFakeRecorder(1000)
+	seam := shell.NewCluster(shell.NewQueue(), core, api.CRD, recorder, func(any) {}, klog.Background())
 	if err := seam.WatchController(ctx, false); err != nil {
 		t.Fatal(err)
 	}

@@ -94,7 +94,8 @@ func (c *Cluster) listerWatcher(kind string, k apiKind, narrow func(string, *met
 	lw := &cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
 			narrow(kind, &o)
-			objects, err := retryUntilAnswered(ctx, c.outage, kind, func() (runtime.Object, error) { return k.list(ctx, c, o) })
+			list := func() (runtime.Object, error) { return k.list(ctx, c, o) }
+			objects, err := retryUntilAnswered(ctx, c.outage, kind, list)
 			switch {
 			case apierrors.IsNotFound(err):
 				c.Lacks.Say("KindNotInstalled", "The API server does not know the kind "+kind+
@@ -106,7 +107,8 @@ func (c *Cluster) listerWatcher(kind string, k apiKind, narrow func(string, *met
 		},
 		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
 			narrow(kind, &o)
-			return retryUntilAnswered(ctx, c.outage, kind, func() (watch.Interface, error) { return k.watch(ctx, c, o) })
+			startWatch := func() (watch.Interface, error) { return k.watch(ctx, c, o) }
+			return retryUntilAnswered(ctx, c.outage, kind, startWatch)
 		},
 	}
 	if kind == boundary.KindNode { // one kind is enough, because the process then restarts
@@ -118,7 +120,7 @@ func (c *Cluster) listerWatcher(kind string, k apiKind, narrow func(string, *met
 
 // startReflectors starts one reflector for each kind. Each posts its initial objects to the loop, then a SyncedEvent,
 // and then all changes.
-func (c *Cluster) startReflectors(ctx context.Context, kinds []string, narrow func(kind string, o *metav1.ListOptions)) error {
+func (c *Cluster) startReflectors(ctx context.Context, kinds []string, narrow func(string, *metav1.ListOptions)) error {
 	for _, kind := range kinds {
 		k, ok := apiKinds[kind]
 		if !ok {
@@ -344,28 +346,30 @@ func (c *Cluster) Wait() { c.inFlight.Wait() }
 
 // UpdateStatus writes the status of obj in the background, and calls done on the queue's goroutine.
 func (c *Cluster) UpdateStatus(obj runtime.Object, done func(runtime.Object, error)) {
-	c.requestForKind(kindOf(obj), func(ctx context.Context, k apiKind) (runtime.Object,
-		error) {
+	c.requestForKind(kindOf(obj), func(ctx context.Context, k apiKind) (runtime.Object, error) {
 		return k.updateStatus(ctx, c, obj)
 	}, done)
 }
 
 // Update writes obj in the background, and calls done on the queue's goroutine.
 func (c *Cluster) Update(obj runtime.Object, done func(runtime.Object, error)) {
-	c.requestForKind(kindOf(obj), func(ctx context.Context, k apiKind) (runtime.Object, error) { return k.update(ctx, c, obj) },
-		done)
+	c.requestForKind(kindOf(obj), func(ctx context.Context, k apiKind) (runtime.Object, error) {
+		return k.update(ctx, c, obj)
+	}, done)
 }
 
 // Create creates obj in the background, and calls done on the queue's goroutine.
 func (c *Cluster) Create(obj runtime.Object, done func(runtime.Object, error)) {
-	c.requestForKind(kindOf(obj), func(ctx context.Context, k apiKind) (runtime.Object, error) { return k.create(ctx, c, obj) },
-		done)
+	c.requestForKind(kindOf(obj), func(ctx context.Context, k apiKind) (runtime.Object, error) {
+		return k.create(ctx, c, obj)
+	}, done)
 }
 
 // Get reads an object from the API server in the background, and calls done on the queue's goroutine.
 func (c *Cluster) Get(kind, namespace, name string, done func(runtime.Object, error)) {
-	c.requestForKind(kind, func(ctx context.Context, k apiKind) (runtime.Object, error) { return k.get(ctx, c, namespace, name) },
-		done)
+	c.requestForKind(kind, func(ctx context.Context, k apiKind) (runtime.Object, error) {
+		return k.get(ctx, c, namespace, name)
+	}, done)
 }
 
 func (c *Cluster) requestForKind(kind string, request func(context.Context, apiKind) (runtime.Object, error),

@@ -72,7 +72,8 @@ func (c *Connections) CountLosses(ctx context.Context, read func(done func([]ope
 	start := func() {
 		changed := c.Inbox.TakeReported() || observed // one more reading shows that the meter is gone
 		observed = c.loop().Observed()
-		if !reading && (!hasBaseline || changed || observed) {
+		needsReading := !hasBaseline || changed || observed
+		if !reading && needsReading {
 			reading = true
 			read(done)
 		}

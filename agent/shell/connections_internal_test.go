@@ -48,7 +48,9 @@ func TestFlowLogResumes(t *testing.T) {
 			}
 			more = len(pages) > 0
 			if more {
-				p, pages, after = pages[0], pages[1:], pages[0].Next
+				p = pages[0]
+				pages = pages[1:]
+				after = p.Next
 			}
 			return p, more
 		})

@@ -53,9 +53,11 @@ func (d *Drop) Print(w io.Writer) {
 	if d.Protocol != "" {
 		port = fmt.Sprintf("%s %d", d.Protocol, d.Port)
 	}
-	fmt.Fprintf(w, "%s  %s -> %s, %s: %s %d on %s, by %s\n  %s\n", d.Last.Format(time.TimeOnly), endpoint(d.From, d.FromPod),
-		endpoint(d.To, cmp.Or(d.ToPod, d.Name)), port, verdict, d.Packets, d.Direction,
-		cmp.Or(strings.Join(d.Policies, ", "), "no policy"), d.Why)
+	from := endpoint(d.From, d.FromPod)
+	to := endpoint(d.To, cmp.Or(d.ToPod, d.Name))
+	policies := cmp.Or(strings.Join(d.Policies, ", "), "no policy")
+	fmt.Fprintf(w, "%s  %s -> %s, %s: %s %d on %s, by %s\n  %s\n",
+		d.Last.Format(time.TimeOnly), from, to, port, verdict, d.Packets, d.Direction, policies, d.Why)
 }
 
 // Limits of Drops.
@@ -87,7 +89,7 @@ func NewDrops(q *Queue, loop func() *agent.Loop) *Drops {
 	return &Drops{q: q, loop: loop, recent: map[rule.Drop]*Drop{}, counts: map[dropCount]uint64{}}
 }
 
-// PacketIn reports whether policies denied the packet in, and if so queues it to be recorded, unless too many are
+// PacketIn reports whether policies denied the packet, and if so queues it to be recorded, unless too many are
 // waiting. It may be called on any goroutine. Use it only if d is not part of a Connections, which records the drops
 // itself.
 func (d *Drops) PacketIn(in *openflow.PacketIn) bool {
@@ -122,7 +124,7 @@ func (d *Drops) record(key rule.Drop, now time.Time) {
 	}
 	d.recent[key] = drop
 	drop.Last = now
-	drop.Packets = drop.Packets + 1
+	drop.Packets++
 	if now.Sub(drop.explainedAt) >= explainInterval {
 		reason := judge.Explain(key)
 		drop.FromPod = reason.From
@@ -131,8 +133,9 @@ func (d *Drops) record(key rule.Drop, now time.Time) {
 		drop.Why = reason.Why
 		drop.explainedAt = now
 		drop.Name = reason.Name
-		env.Log.V(2).Info("Policies deny a connection", "audit", drop.Audit, "direction", drop.Direction, "from", drop.From,
-			"to", drop.To, "protocol", drop.Protocol, "port", drop.Port, "policies", drop.Policies, "why", drop.Why)
+		env.Log.V(2).Info("Policies deny a connection", "audit", drop.Audit, "direction", drop.Direction,
+			"from", drop.From, "to", drop.To, "protocol", drop.Protocol, "port", drop.Port,
+			"policies", drop.Policies, "why", drop.Why)
 	}
 	count := dropCount{direction: key.Direction}
 	if len(drop.Policies) > 0 {

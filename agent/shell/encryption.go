@@ -21,8 +21,8 @@ func sampleEncryption(s *sample, e *agent.Encryption) {
 	if e == nil {
 		return
 	}
-	s.gauge("encryption_key_published", "1 if the Node has the node's public key in its annotation.", boolToInt(e.Published),
-		"mode", e.Mode)
+	s.gauge("encryption_key_published", "1 if the Node has the node's public key in its annotation.",
+		boolToInt(e.Published), "mode", e.Mode)
 	for state, n := range peersByState(e) {
 		s.gauge("encryption_peers", "Other nodes by the state of WireGuard towards them.", n, "state", state)
 	}

@@ -88,7 +88,9 @@ type cachedLookupStore struct {
 func (s cachedLookupStore) GetByID(string, string) []net.IP { return s.addresses }
 
 // allocate returns the address in have that lies in cidr, or else allocates a new one for the attachment a.
-func (i *IPAM) allocate(s *disk.Store, a boundary.Attachment, cidr netip.Prefix, rangeIndex int, have []net.IP) (netip.Addr, error) {
+func (i *IPAM) allocate(
+	s *disk.Store, a boundary.Attachment, cidr netip.Prefix, rangeIndex int, have []net.IP,
+) (netip.Addr, error) {
 	for _, h := range have {
 		if ip, ok := netip.AddrFromSlice(h); ok && cidr.Contains(ip.Unmap()) {
 			return ip.Unmap(), nil

@@ -33,7 +33,8 @@ func testGC(t *testing.T, ipam *shell.IPAM, free int) {
 			err error
 		}
 		c := make(chan answer, 1)
-		ipam.Add(boundary.Attachment{ContainerID: id, Ifname: "eth0"}, func(got []netip.Prefix, err error) { c <- answer{got, err} })
+		attachment := boundary.Attachment{ContainerID: id, Ifname: "eth0"}
+		ipam.Add(attachment, func(got []netip.Prefix, err error) { c <- answer{got, err} })
 		a := <-c
 		if a.err != nil || len(a.got) != 1 {
 			t.Fatalf("ADD %s: %v, %v, want an address", id, a.got, a.err)

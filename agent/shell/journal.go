@@ -86,8 +86,12 @@ type requestKey struct {
 // does.
 func NewJournal(about func(unit string) []string) *Journal {
 	return &Journal{
-		about: about, writeCounts: map[writeKey]uint64{}, opCounts: map[opKey]uint64{}, callCounts: map[callKey]uint64{},
-		callDurations: map[boundary.CNIVerb]*agent.Histogram{}, requestCounts: map[requestKey]uint64{},
+		about:         about,
+		writeCounts:   map[writeKey]uint64{},
+		opCounts:      map[opKey]uint64{},
+		callCounts:    map[callKey]uint64{},
+		callDurations: map[boundary.CNIVerb]*agent.Histogram{},
+		requestCounts: map[requestKey]uint64{},
 	}
 }
 
@@ -289,12 +293,16 @@ func objectUnits(o runtime.Object) []string {
 	return []string{kindOf(o) + "/" + m.GetNamespace() + "/" + m.GetName()}
 }
 
-var cniVerbs = []boundary.CNIVerb{boundary.CNIAdd, boundary.CNIDel, boundary.CNICheck, boundary.CNIGC, boundary.CNIStatus}
+var cniVerbs = []boundary.CNIVerb{
+	boundary.CNIAdd, boundary.CNIDel, boundary.CNICheck, boundary.CNIGC, boundary.CNIStatus,
+}
 
 // Call counts req as an open CNI call, and wraps req.Reply to record the call's error code and duration. Call it before
 // passing req to the loop.
 func (j *Journal) Call(req *boundary.CNIRequest) {
-	reply, began, verb := req.Reply, time.Now(), req.Verb
+	reply := req.Reply
+	began := time.Now()
+	verb := req.Verb
 	if !slices.Contains(cniVerbs, verb) {
 		verb = "other" // the caller chooses the verb, so bound the label values
 	}

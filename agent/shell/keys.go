@@ -76,7 +76,8 @@ func (k *gossipKeys) reload() bool {
 			return false
 		}
 	}
-	if len(k.lastRead) > 0 && !slices.ContainsFunc(current, func(key []byte) bool { return containsKey(k.lastRead, key) }) {
+	wasKnown := func(key []byte) bool { return containsKey(k.lastRead, key) }
+	if len(k.lastRead) > 0 && !slices.ContainsFunc(current, wasKnown) {
 		k.keepPrimaryUntil = time.Now().Add(keyPropagationTime)
 	}
 	for _, key := range k.lastRead {

@@ -27,18 +27,17 @@ import (
 // apiKinds has the client functions for each kind that the agent or the controller reads or writes. The RBAC rules in
 // deploy/ decide which of these operations each program may use.
 var apiKinds = map[string]apiKind{
-	boundary.KindService: newAPIKind(func(c *Cluster,
-		ns string) typedcorev1.ServiceInterface {
+	boundary.KindService: newAPIKind(func(c *Cluster, ns string) typedcorev1.ServiceInterface {
 		return c.kube.CoreV1().Services(ns)
 	}, &corev1.Service{}),
 	boundary.KindEndpointSlice: newAPIKind(func(c *Cluster, ns string) typeddiscoveryv1.EndpointSliceInterface {
 		return c.kube.DiscoveryV1().EndpointSlices(ns)
 	}, &discoveryv1.EndpointSlice{}),
 	boundary.KindNode: nodeKind(),
-	boundary.KindPod: newAPIKind(func(c *Cluster, ns string) typedcorev1.PodInterface { return c.kube.CoreV1().Pods(ns) },
-		&corev1.Pod{}),
-	boundary.KindNamespace: newAPIKind(func(c *Cluster,
-		_ string) typedcorev1.NamespaceInterface {
+	boundary.KindPod: newAPIKind(func(c *Cluster, ns string) typedcorev1.PodInterface {
+		return c.kube.CoreV1().Pods(ns)
+	}, &corev1.Pod{}),
+	boundary.KindNamespace: newAPIKind(func(c *Cluster, _ string) typedcorev1.NamespaceInterface {
 		return c.kube.CoreV1().Namespaces()
 	}, &corev1.Namespace{}),
 	boundary.KindNetworkPolicy: newAPIKind(func(c *Cluster, ns string) typednetworkingv1.NetworkPolicyInterface {
@@ -46,12 +45,10 @@ var apiKinds = map[string]apiKind{
 	}, &networkingv1.NetworkPolicy{}),
 	boundary.KindEgress: newAPIKind(func(c *Cluster, _ string) clientset.EgressInterface { return c.crd.Egresses() },
 		&v1beta1.Egress{}),
-	boundary.KindExternalIPPool: newAPIKind(func(c *Cluster,
-		_ string) clientset.ExternalIPPoolInterface {
+	boundary.KindExternalIPPool: newAPIKind(func(c *Cluster, _ string) clientset.ExternalIPPoolInterface {
 		return c.crd.ExternalIPPools()
 	}, &v1beta1.ExternalIPPool{}),
-	boundary.KindEgressGroup: newAPIKind(func(c *Cluster,
-		_ string) clientset.EgressGroupInterface {
+	boundary.KindEgressGroup: newAPIKind(func(c *Cluster, _ string) clientset.EgressGroupInterface {
 		return c.crd.EgressGroups()
 	}, &v1beta1.EgressGroup{}),
 	boundary.KindIPPool: newAPIKind(func(c *Cluster, _ string) clientset.IPPoolInterface { return c.crd.IPPools() },
@@ -64,7 +61,9 @@ var apiKinds = map[string]apiKind{
 // nodeKind returns the apiKind for Nodes. Its updateStatus patches only the conditions and the public key annotation,
 // because a full update would drop the fields that newer Kubernetes versions have added.
 func nodeKind() apiKind {
-	k := newAPIKind(func(c *Cluster, _ string) typedcorev1.NodeInterface { return c.kube.CoreV1().Nodes() }, &corev1.Node{})
+	k := newAPIKind(func(c *Cluster, _ string) typedcorev1.NodeInterface {
+		return c.kube.CoreV1().Nodes()
+	}, &corev1.Node{})
 	k.updateStatus = func(ctx context.Context, c *Cluster, o runtime.Object) (runtime.Object, error) {
 		node := o.(*corev1.Node)
 		annotations := map[string]any{boundary.PublicKeyAnnotation: nil} // null removes it
@@ -104,7 +103,9 @@ type typedClient[T, L runtime.Object] interface {
 }
 
 // newAPIKind builds an apiKind from clientFor, which returns the typed client for a namespace.
-func newAPIKind[C typedClient[T, L], T, L runtime.Object](clientFor func(c *Cluster, namespace string) C, example T) apiKind {
+func newAPIKind[C typedClient[T, L], T, L runtime.Object](
+	clientFor func(c *Cluster, namespace string) C, example T,
+) apiKind {
 	return apiKind{
 		example: example,
 		get: func(ctx context.Context, c *Cluster, namespace, name string) (runtime.Object, error) {

@@ -111,12 +111,26 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 		cfg.Ping = Ping
 	}
 	m := &Members{
-		q: q, cfg: cfg, handle: handle, log: log, stop: make(chan struct{}), claimless: map[string]bool{},
-		lastAddr: map[string]netip.Addr{}, members: map[string]bool{}, incompatible: map[string]incompatiblePeer{},
-		sharesPings: map[string]bool{}, changed: make(chan struct{}, 1), pingSlots: make(chan struct{}, maxConcurrentPings),
-		identifySlots: make(chan struct{}, maxConcurrentIdentifyJoins), rejoinRequests: make(chan struct{}, 1),
-		checkScheduled: map[string]bool{}, levelless: map[string]bool{}, down: make(chan struct{}),
-		readiness: map[string]boundary.Readiness{}, ownReadiness: cfg.Readiness, handoverSlots: make(chan struct{}, maxConcurrentHandovers),
+		q:              q,
+		cfg:            cfg,
+		handle:         handle,
+		log:            log,
+		changed:        make(chan struct{}, 1),
+		rejoinRequests: make(chan struct{}, 1),
+		pingSlots:      make(chan struct{}, maxConcurrentPings),
+		handoverSlots:  make(chan struct{}, maxConcurrentHandovers),
+		identifySlots:  make(chan struct{}, maxConcurrentIdentifyJoins),
+		lastAddr:       map[string]netip.Addr{},
+		claimless:      map[string]bool{},
+		members:        map[string]bool{},
+		sharesPings:    map[string]bool{},
+		levelless:      map[string]bool{},
+		readiness:      map[string]boundary.Readiness{},
+		ownReadiness:   cfg.Readiness,
+		incompatible:   map[string]incompatiblePeer{},
+		checkScheduled: map[string]bool{},
+		stop:           make(chan struct{}),
+		down:           make(chan struct{}),
 	}
 	m.detector = membership.NewDetector(cfg.Node, cfg.timeout(), m.detectorSeams())
 	m.broadcasts = &memberlist.TransmitLimitedQueue{RetransmitMult: claimRetransmits, NumNodes: func() int {

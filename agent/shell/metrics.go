@@ -128,7 +128,8 @@ func (i *Inspector) sample(s *sample) {
 	if o := i.Cluster.outage.oldest(); o != nil {
 		outdated = int(time.Since(o.Since).Seconds())
 	}
-	s.gauge("api_outdated_seconds", "For how long the API server has not answered: what is known of the cluster is as old.", outdated)
+	s.gauge("api_outdated_seconds",
+		"For how long the API server has not answered: what is known of the cluster is as old.", outdated)
 	s.gauge("api_requests_open", "Requests to the API without an answer yet.", i.Journal.openRequests)
 	i.Journal.sample(s)
 	switch t := i.Subject.(type) {

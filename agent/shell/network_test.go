@@ -87,7 +87,9 @@ func (w *network) start(name string, cfg shell.MembersConfig) *member {
 	q := shell.NewQueue()
 	ctx, cancel := context.WithCancel(w.t.Context())
 	go q.Run(ctx)
-	cfg.Node, cfg.Bind, cfg.Transport = name, netip.AddrPortFrom(w.peers[name], gossipPort), w.listen(name)
+	cfg.Node = name
+	cfg.Bind = netip.AddrPortFrom(w.peers[name], gossipPort)
+	cfg.Transport = w.listen(name)
 	cfg.Ping = func(to netip.Addr) bool {
 		replied := w.ping(to)
 		w.mu.Lock()
@@ -120,7 +122,10 @@ func (w *network) start(name string, cfg shell.MembersConfig) *member {
 func (w *network) startFirstRelease(name string, key []byte) *memberlist.Memberlist {
 	w.t.Helper()
 	c := memberlist.DefaultLANConfig()
-	c.Name, c.SecretKey, c.Transport, c.LogOutput = name, key, w.listen(name), io.Discard
+	c.Name = name
+	c.SecretKey = key
+	c.Transport = w.listen(name)
+	c.LogOutput = io.Discard
 	c.SuspicionMult = 12
 	c.SuspicionMaxTimeoutMult = 1
 	list, err := memberlist.Create(c)

@@ -79,13 +79,16 @@ func (o *outageTracker) markUp(kind string) {
 
 // unreachableBackoff paces the retries of a list or watch while the API server is unreachable. A reflector's own
 // backoff grows to a minute, which would delay noticing that the server is back by that long.
-var unreachableBackoff = wait.Backoff{Duration: 200 * time.Millisecond, Factor: 2, Jitter: 0.5, Steps: 5,
-	Cap: 3 * time.Second}
+var unreachableBackoff = wait.Backoff{
+	Duration: 200 * time.Millisecond, Factor: 2, Jitter: 0.5, Steps: 5, Cap: 3 * time.Second,
+}
 
 // serverErrorBackoff paces the retries while the API server returns server errors. It grows further than
 // unreachableBackoff, because each request adds load. The first kind that succeeds wakes the others, so an agent
 // recovers long before the longest delay has passed.
-var serverErrorBackoff = wait.Backoff{Duration: 200 * time.Millisecond, Factor: 2, Jitter: 1, Steps: 10, Cap: 30 * time.Second}
+var serverErrorBackoff = wait.Backoff{
+	Duration: 200 * time.Millisecond, Factor: 2, Jitter: 1, Steps: 10, Cap: 30 * time.Second,
+}
 
 // retryUntilAnswered repeats call with backoff until it succeeds, fails with a definitive error (see
 // isDefinitiveError), or ctx ends. While it retries, o has an outage for kind.

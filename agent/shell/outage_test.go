@@ -57,7 +57,11 @@ func TestRetryUntilAnswered(t *testing.T) {
 		}
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	if _, err := retryUntilAnswered(ctx, o, "Egress", func() (int, error) { cancel(); return 0, errors.New("away") }); err == nil {
+	cancelAndFail := func() (int, error) {
+		cancel()
+		return 0, errors.New("away")
+	}
+	if _, err := retryUntilAnswered(ctx, o, "Egress", cancelAndFail); err == nil {
 		t.Error("want the error when nobody waits any more")
 	}
 	b := unreachableBackoff

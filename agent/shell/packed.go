@@ -32,7 +32,7 @@ func pack(b []byte, list []boundary.EgressConnection) []byte {
 			flags |= packedClosing
 		}
 		if c.As.Addr().Is6() {
-			flags = flags | packedIPv6
+			flags |= packedIPv6
 			from = 0
 		}
 		b = binary.BigEndian.AppendUint32(append(b, flags, c.Proto), c.Seconds)

@@ -72,7 +72,8 @@ func (i *Inspector) notServing(ctx context.Context, draining bool) (why string, 
 			return
 		}
 		node := loop.Env().ThisNode()
-		if node != nil && slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == autoscalerRemovalTaint }) {
+		isRemoval := func(t corev1.Taint) bool { return t.Key == autoscalerRemovalTaint }
+		if node != nil && slices.ContainsFunc(node.Spec.Taints, isRemoval) {
 			why = "the cluster autoscaler is about to remove this node"
 		}
 	})

@@ -45,7 +45,8 @@ func TestProxyHealth(t *testing.T) {
 	answers := func(path string, want int) {
 		t.Helper()
 		got := 0
-		for end := time.Now().Add(10 * time.Second); got != want && time.Now().Before(end); time.Sleep(time.Millisecond) {
+		end := time.Now().Add(10 * time.Second)
+		for ; got != want && time.Now().Before(end); time.Sleep(time.Millisecond) {
 			if resp, err := http.Get("http://" + address + path); err == nil {
 				got = resp.StatusCode
 				_ = resp.Body.Close()

@@ -22,8 +22,12 @@ import (
 func TestAsk(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "agent.sock")
 	h := http.NewServeMux()
-	h.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(`{"node":"n1"}`)) })
-	h.HandleFunc("GET /store", func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "busy", http.StatusServiceUnavailable) })
+	h.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = w.Write([]byte(`{"node":"n1"}`))
+	})
+	h.HandleFunc("GET /store", func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "busy", http.StatusServiceUnavailable)
+	})
 	for range 2 {
 		end, err := shell.ServeLocal(socket, h)
 		if err != nil {
@@ -38,7 +42,8 @@ func TestAsk(t *testing.T) {
 		}
 		defer func() { _ = end() }()
 	}
-	if err := shell.Ask(t.Context(), socket+"2", "/status", nil); err == nil || !strings.Contains(err.Error(), "agent.sock2") {
+	err := shell.Ask(t.Context(), socket+"2", "/status", nil)
+	if err == nil || !strings.Contains(err.Error(), "agent.sock2") {
 		t.Errorf("asked nobody: %v", err)
 	}
 }
@@ -74,7 +79,8 @@ func TestProbeOfHangingLoop(t *testing.T) {
 func TestServeFails(t *testing.T) {
 	i := &shell.Inspector{Queue: shell.NewQueue()}
 	socket := filepath.Join(t.TempDir(), "agent.sock")
-	if _, err := i.Serve(socket, "127.0.0.1:no-port", shell.AgentMetrics); err == nil || !strings.Contains(err.Error(), "metrics") {
+	_, err := i.Serve(socket, "127.0.0.1:no-port", shell.AgentMetrics)
+	if err == nil || !strings.Contains(err.Error(), "metrics") {
 		t.Errorf("a port that is none: %v", err)
 	}
 	if err := shell.Ask(t.Context(), socket, "/status", nil); err == nil {
@@ -100,7 +106,8 @@ func TestJournal(t *testing.T) {
 		}
 	})
 	writes, complete := j.After(0)
-	if len(writes) != 1 || !complete || writes[0].Class != shell.ClassAPIStatus || writes[0].Units[0] != "Egress//e" || writes[0].About[0] != "egress/Egress//e" {
+	if len(writes) != 1 || !complete || writes[0].Class != shell.ClassAPIStatus ||
+		writes[0].Units[0] != "Egress//e" || writes[0].About[0] != "egress/Egress//e" {
 		t.Errorf("writes: %+v, %v", writes, complete)
 	}
 	if n := j.Writes(); n["api"] != 1 || n["switch"] != 0 {

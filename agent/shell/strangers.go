@@ -42,11 +42,12 @@ const (
 
 var peerKindMessages = map[peerKind]string{
 	// The greeting is not encrypted, so it does not show whether the keys differ.
-	greetingPeer: "An agent answers over TCP but not by gossip, and counts as alive. This is normal for a moment after a " +
-		"stall; if it lasts, compare the agents' gossip keys",
-	cleartextPeer: "An agent gossips in clear text: it is told that this node is alive, and nothing it says is believed",
-	legacyKeyPeer: "An agent of an earlier release does not share a gossip key with this one, and takes this node for dead: " +
-		"this node holds no addresses of pools until the keys agree",
+	greetingPeer: "An agent answers over TCP but not by gossip, and counts as alive. " +
+		"This is normal for a moment after a stall; if it lasts, compare the agents' gossip keys",
+	cleartextPeer: "An agent gossips in clear text: " +
+		"it is told that this node is alive, and nothing it says is believed",
+	legacyKeyPeer: "An agent of an earlier release does not share a gossip key with this one, " +
+		"and takes this node for dead: this node holds no addresses of pools until the keys agree",
 }
 
 const (
@@ -115,7 +116,8 @@ func (m *Members) checkPeer(name string, addr netip.Addr) {
 		m.lastAddr[name] = addr
 		m.detector.Heard(name)
 		delete(m.levelless, name)
-		if _, reported := m.readiness[name]; !reported && kind == greetingPeer && previous == notIncompatible && m.joined {
+		_, reported := m.readiness[name]
+		if !reported && kind == greetingPeer && previous == notIncompatible && m.joined {
 			m.readiness[name] = boundary.Recovering // it is probably about to join
 		}
 	} else if previous != notIncompatible {
@@ -168,7 +170,9 @@ func (m *Members) absentPeers() map[string]netip.Addr {
 	absent := m.missingPeers()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	maps.DeleteFunc(absent, func(name string, _ netip.Addr) bool { return m.incompatible[name].kind != notIncompatible })
+	maps.DeleteFunc(absent, func(name string, _ netip.Addr) bool {
+		return m.incompatible[name].kind != notIncompatible
+	})
 	return absent
 }
 

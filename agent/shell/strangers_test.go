@@ -46,7 +46,9 @@ func TestGossipInARollingUpdate(t *testing.T) {
 
 func rollOutAndBack(t *testing.T, cfg shell.MembersConfig) {
 	onNetwork(t, 4, func(w *network) {
-		t, names, shipped := w.t, strings.Fields(allFourNodes), cfg.Keys != ""
+		t := w.t
+		names := strings.Fields(allFourNodes)
+		shipped := cfg.Keys != ""
 		old := map[string]*memberlist.Memberlist{}
 		updated := map[string]*member{}
 		for _, name := range names {

@@ -84,7 +84,8 @@ func (c *cluster) start(t *testing.T, name string, change func(*controller.Optio
 		t.Fatal(err)
 	}
 	o := controller.Options{
-		Kube: k, CRD: crd, Recorder: record.NewFakeRecorder(1000), Log: klog.Background(), Elect: true, Identity: name, Namespace: "kube-system",
+		Kube: k, CRD: crd, Recorder: record.NewFakeRecorder(1000), Log: klog.Background(),
+		Elect: true, Identity: name, Namespace: "kube-system",
 		LeaseDuration: time.Hour, RenewDeadline: 30 * time.Minute, RetryPeriod: 100 * time.Millisecond,
 	}
 	if change != nil {
@@ -132,14 +133,16 @@ spec:
 `
 
 func egress(name string) string {
-	return fmt.Sprintf("{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: %s}, spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}}", name)
+	return fmt.Sprintf("{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: %s}, "+
+		"spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}}", name)
 }
 
 func (c *cluster) awaitAddress(t *testing.T, name, ip string) {
 	t.Helper()
 	eventually(t, name+" has "+ip, func() bool {
 		e := c.egress(t, name)
-		return e.Spec.EgressIP == ip && len(e.Status.Conditions) == 1 && e.Status.Conditions[0].Status == corev1.ConditionTrue
+		conditions := e.Status.Conditions
+		return e.Spec.EgressIP == ip && len(conditions) == 1 && conditions[0].Status == corev1.ConditionTrue
 	})
 }
 
@@ -297,7 +300,8 @@ spec: {nodeName: n1, containers: [{name: c, image: c}]}
 		return g != nil && g.Has("default", "web") && g.Of(c.egress(t, "a"))
 	})
 	p.end(t)
-	if !slices.Contains(c.Accesses(sim.ControllerName), apiserver.Access{Verb: "create", Group: v1beta1.GroupName, Resource: "egressgroups"}) {
+	createGroup := apiserver.Access{Verb: "create", Group: v1beta1.GroupName, Resource: "egressgroups"}
+	if !slices.Contains(c.Accesses(sim.ControllerName), createGroup) {
 		t.Error("it created no group")
 	}
 }

@@ -12,7 +12,8 @@ import (
 	"towtank/sim/kube"
 )
 
-const emptySecret = "{apiVersion: v1, kind: Secret, metadata: {name: " + controller.GossipSecret + ", namespace: kube-system}}"
+const emptySecret = "{apiVersion: v1, kind: Secret, " +
+	"metadata: {name: " + controller.GossipSecret + ", namespace: kube-system}}"
 
 func (c *cluster) gossipKey(t *testing.T) (key []byte) {
 	t.Helper()

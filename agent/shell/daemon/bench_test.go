@@ -54,7 +54,7 @@ func (b *bundleRecorder) Apply(stage datapath.Stage, ops []datapath.Op, done fun
 		if stage == datapath.StageBundle {
 			b.mu.Lock()
 			b.last = time.Now()
-			b.ops = b.ops + len(ops)
+			b.ops += len(ops)
 			b.mu.Unlock()
 			select {
 			case b.done <- ops:
@@ -65,7 +65,9 @@ func (b *bundleRecorder) Apply(stage datapath.Stage, ops []datapath.Op, done fun
 	})
 }
 
-func (b *bundleRecorder) wrap(_ context.Context, _ *shell.Queue, s agent.Seams, handle func(any)) (agent.Seams, func(any)) {
+func (b *bundleRecorder) wrap(
+	_ context.Context, _ *shell.Queue, s agent.Seams, handle func(any),
+) (agent.Seams, func(any)) {
 	b.Switch = s.Switch
 	s.Switch = b
 	return s, func(ev any) {
@@ -87,13 +89,20 @@ const (
 func benchSlice(i, endpoints int) *discoveryv1.EndpointSlice {
 	name := fmt.Sprintf("s%05d", i)
 	s := &discoveryv1.EndpointSlice{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name + "-x", Labels: map[string]string{discoveryv1.LabelServiceName: name}}, AddressType: discoveryv1.AddressTypeIPv4,
-		Ports: []discoveryv1.EndpointPort{{Name: ptr.To(""), Port: ptr.To(int32(8080)), Protocol: ptr.To(corev1.ProtocolTCP)}},
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: "default", Name: name + "-x", Labels: map[string]string{discoveryv1.LabelServiceName: name},
+		},
+		AddressType: discoveryv1.AddressTypeIPv4,
+		Ports: []discoveryv1.EndpointPort{
+			{Name: ptr.To(""), Port: ptr.To(int32(8080)), Protocol: ptr.To(corev1.ProtocolTCP)},
+		},
 	}
 	for e := range endpoints {
 		k := i*4 + e
 		s.Endpoints = append(s.Endpoints, discoveryv1.Endpoint{
-			Addresses: []string{fmt.Sprintf("10.%d.%d.%d", 100+k>>16, k>>8&0xff, k&0xff)}, Conditions: discoveryv1.EndpointConditions{Ready: ptr.To(true)}, NodeName: ptr.To("n2"),
+			Addresses:  []string{fmt.Sprintf("10.%d.%d.%d", 100+k>>16, k>>8&0xff, k&0xff)},
+			Conditions: discoveryv1.EndpointConditions{Ready: ptr.To(true)},
+			NodeName:   ptr.To("n2"),
 		})
 	}
 	return s
@@ -119,7 +128,8 @@ func BenchmarkServiceUpdate(b *testing.B) {
 	defer start(b, node.options)()
 	cold := watched.awaitIdle(b).Sub(began)
 	bare, err := ovs.Connect(ovs.Config{
-		Bridge: node.options.Bridge, Database: node.options.Database, OpenFlow: node.options.OpenFlow, Control: node.options.Control, Post: func(f func()) { f() },
+		Bridge: node.options.Bridge, Database: node.options.Database, OpenFlow: node.options.OpenFlow,
+		Control: node.options.Control, Post: func(f func()) { f() },
 	})
 	if err != nil {
 		b.Fatal(err)
@@ -192,12 +202,15 @@ func (b *bundleRecorder) awaitIdle(tb testing.TB) time.Time {
 }
 
 // change writes an EndpointSlice, and returns when OVS had committed the bundle for it.
-func (b *bundleRecorder) change(tb testing.TB, admin kubernetes.Interface, s *discoveryv1.EndpointSlice) (time.Time, []datapath.Op) {
+func (b *bundleRecorder) change(
+	tb testing.TB, admin kubernetes.Interface, s *discoveryv1.EndpointSlice,
+) (time.Time, []datapath.Op) {
 	select {
 	case <-b.done: // discard an earlier bundle
 	default:
 	}
-	if _, err := admin.DiscoveryV1().EndpointSlices(s.Namespace).Update(tb.Context(), s, metav1.UpdateOptions{}); err != nil {
+	client := admin.DiscoveryV1().EndpointSlices(s.Namespace)
+	if _, err := client.Update(tb.Context(), s, metav1.UpdateOptions{}); err != nil {
 		tb.Fatal(err)
 	}
 	select {
@@ -241,7 +254,9 @@ func createServices(tb testing.TB, node *realNode) {
 		for i := range benchServices {
 			svc := &corev1.Service{
 				ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: fmt.Sprintf("s%05d", i)},
-				Spec:       corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(8080)}}},
+				Spec: corev1.ServiceSpec{
+					Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(8080)}},
+				},
 			}
 			for _, o := range []runtime.Object{svc, benchSlice(i, benchEndpoints)} {
 				if _, err := c.Create(o); err != nil {
@@ -280,8 +295,16 @@ func readServices(tb testing.TB, node *realNode) {
 func BenchmarkColdStart(b *testing.B) {
 	b.Run("agent", func(b *testing.B) {
 		coldStart(b, "TOWTANK_AGENT", func(node *realNode, kubeconfig string) []string {
-			return []string{"--node", "n1", "--settings", node.file(b, "settings.yaml", "serviceCIDRs: [10.96.0.0/16]"), "--kubeconfig", kubeconfig, "--ovs-run-dir", filepath.Dir(node.options.Database),
-				"--cni-socket", node.options.Socket, "--status-socket", node.options.StatusSocket, "--state-dir", node.options.StateDir, "--address-dir", node.options.AddressDir}
+			return []string{
+				"--node", "n1",
+				"--settings", node.file(b, "settings.yaml", "serviceCIDRs: [10.96.0.0/16]"),
+				"--kubeconfig", kubeconfig,
+				"--ovs-run-dir", filepath.Dir(node.options.Database),
+				"--cni-socket", node.options.Socket,
+				"--status-socket", node.options.StatusSocket,
+				"--state-dir", node.options.StateDir,
+				"--address-dir", node.options.AddressDir,
+			}
 		}, func(node *realNode) bool {
 			// The status lists all pending units, which slows the agent down. So request it only once the switch has
 			// the flows.
@@ -289,15 +312,18 @@ func BenchmarkColdStart(b *testing.B) {
 				return false
 			}
 			var r shell.Report
-			return shell.Ask(b.Context(), node.options.StatusSocket, "/status", &r) == nil && r.Settled && len(node.api.Behind("n1", r.Kinds)) == 0
+			err := shell.Ask(b.Context(), node.options.StatusSocket, "/status", &r)
+			return err == nil && r.Settled && len(node.api.Behind("n1", r.Kinds)) == 0
 		}, func(node *realNode) int {
-			return strings.Count(node.run(b, "ovs-ofctl", "-O", "OpenFlow15", "dump-groups", node.options.OpenFlow), "group_id=")
+			groups := node.run(b, "ovs-ofctl", "-O", "OpenFlow15", "dump-groups", node.options.OpenFlow)
+			return strings.Count(groups, "group_id=")
 		})
 	})
 	b.Run("kube-proxy", func(b *testing.B) {
 		const metrics = "127.0.0.1:10249"
 		coldStart(b, "TOWTANK_KUBE_PROXY", func(node *realNode, kubeconfig string) []string {
-			return []string{"--config=" + node.file(b, "kube-proxy.yaml", fmt.Sprintf(kubeProxyConfig, kubeconfig, metrics))}
+			config := fmt.Sprintf(kubeProxyConfig, kubeconfig, metrics)
+			return []string{"--config=" + node.file(b, "kube-proxy.yaml", config)}
 		}, func(node *realNode) bool {
 			// kube-proxy has written all the changes that it has received.
 			text := node.get("http://" + metrics + "/metrics")
@@ -339,7 +365,8 @@ func (node *realNode) flows(tb testing.TB) (n int) {
 // elements counts the Services that kube-proxy serves.
 func (node *realNode) elements() (n int) {
 	node.do(func() {
-		out, _ := exec.Command("nft", "list", "map", "ip", "kube-proxy", "service-ips").Output() // not there before the first write
+		// The map does not exist before kube-proxy's first write.
+		out, _ := exec.Command("nft", "list", "map", "ip", "kube-proxy", "service-ips").Output()
 		n = strings.Count(string(out), "goto ")
 	})
 	return n
@@ -367,7 +394,10 @@ func (node *realNode) file(tb testing.TB, name, text string) string {
 
 // coldStart measures how long a program takes on a new node until ready returns true. program names the environment
 // variable with the program's path. After each start, served must count all Services.
-func coldStart(b *testing.B, program string, args func(node *realNode, kubeconfig string) []string, ready func(*realNode) bool, served func(*realNode) int) {
+func coldStart(
+	b *testing.B, program string, args func(node *realNode, kubeconfig string) []string,
+	ready func(*realNode) bool, served func(*realNode) int,
+) {
 	path := os.Getenv(program)
 	if path == "" {
 		b.Skipf("%s does not say which program to measure", program)

@@ -87,7 +87,8 @@ func startAmong(b *testing.B, nodes int) (cost startCost) {
 	node.options.Wrap = func(ctx context.Context, q *shell.Queue, s agent.Seams,
 		handle func(any)) (agent.Seams, func(any)) {
 		m, err := shell.NewMembers(q, shell.MembersConfig{
-			Node: "n1", Bind: own.addr, Key: benchGossipKey, Transport: own, Ping: func(netip.Addr) bool { return true },
+			Node: "n1", Bind: own.addr, Key: benchGossipKey, Transport: own,
+			Ping: func(netip.Addr) bool { return true },
 		}, func(ev any) {
 			e := ev.(boundary.MembersEvent)
 			counted.Store(e.Joined && len(e.Alive) == nodes)

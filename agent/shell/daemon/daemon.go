@@ -266,7 +266,10 @@ func (n *node) openKernel() (err error) {
 			n.wireGuard = e
 			n.handle(e)
 		},
-		LocalRoutes: func(e datapath.LocalRoutesEvent) { n.localRoutes = e.Dsts; n.handle(e) },
+		LocalRoutes: func(e datapath.LocalRoutesEvent) {
+			n.localRoutes = e.Dsts
+			n.handle(e)
+		},
 		Foreign: func(what string) {
 			n.o.Log.Info("An ipset has a name of ours and is not ours: it is left alone", "ipset", what)
 		},
@@ -441,8 +444,7 @@ func (n *node) newMembers(cfg *config.Config) (m boundary.Members, end func(), e
 	if o.GossipPort == 0 {
 		return singleNodeMembers(func() {
 			q.Post(func() {
-				handle(boundary.MembersEvent{Alive: []string{o.Node},
-					Joined: true})
+				handle(boundary.MembersEvent{Alive: []string{o.Node}, Joined: true})
 			})
 		}), func() {}, nil
 	}

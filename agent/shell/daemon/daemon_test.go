@@ -240,10 +240,12 @@ func newNode(t testing.TB, name string) *realNode {
 	mine, crd := clients(t, api.RESTConfig("n1", url))
 	dir := t.TempDir()
 	return &realNode{node, api, url, daemon.Options{
-		Node: "n1", Settings: &daemon.Settings{ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")}}, Netns: name, Bridge: "br-int",
+		Node: "n1", Netns: name, Bridge: "br-int",
+		Settings: &daemon.Settings{ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")}},
 		Database: server.Database(), OpenFlow: server.OpenFlow("br-int"), Control: server.Control(),
-		Socket: filepath.Join(dir, "cni.sock"), StatusSocket: filepath.Join(dir, "agent.sock"), MetricsAddress: freeAddress(t),
-		StateDir: filepath.Join(dir, "run"), AddressDir: filepath.Join(dir, "addresses"),
+		Socket: filepath.Join(dir, "cni.sock"), StatusSocket: filepath.Join(dir, "agent.sock"),
+		MetricsAddress: freeAddress(t),
+		StateDir:       filepath.Join(dir, "run"), AddressDir: filepath.Join(dir, "addresses"),
 		Kube: mine, CRD: crd, Recorder: record.NewFakeRecorder(1000), Log: klog.Background(),
 	}}
 }
@@ -321,10 +323,12 @@ func TestPodsOnRealOVS(t *testing.T) {
 	node.eventually(t, net.JoinHostPort(ips["web"], "8080"), "web 10.10.1.1").Close()
 
 	endpoints := &discoveryv1.EndpointSlice{}
-	if err := yaml.UnmarshalStrict([]byte("apiVersion: discovery"+strings.Replace(slice, "WEB", ips["web"], 1)), endpoints); err != nil {
+	manifest := "apiVersion: discovery" + strings.Replace(slice, "WEB", ips["web"], 1)
+	if err := yaml.UnmarshalStrict([]byte(manifest), endpoints); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := admin.DiscoveryV1().EndpointSlices("default").Create(t.Context(), endpoints, metav1.CreateOptions{}); err != nil {
+	endpointSlices := admin.DiscoveryV1().EndpointSlices("default")
+	if _, err := endpointSlices.Create(t.Context(), endpoints, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	running := pods["client"].eventually(t, "10.96.0.10:80", "web "+ips["client"])
@@ -338,7 +342,8 @@ func TestPodsOnRealOVS(t *testing.T) {
 	for _, of := range []string{"10.96.0.10:80/tcp", "default/web", "10.96.0.10:80/udp"} {
 		var s inspect.Service
 		err := shell.Ask(t.Context(), options.StatusSocket, "/service?of="+url.QueryEscape(of), &s)
-		if known := len(s.Objects) > 0 && s.Name == "default/web" && s.Objects[0].Known; err != nil || known != !strings.HasSuffix(of, "udp") {
+		known := len(s.Objects) > 0 && s.Name == "default/web" && s.Objects[0].Known
+		if err != nil || known != !strings.HasSuffix(of, "udp") {
 			t.Errorf("what there is for %s: %+v, %v", of, s, err)
 		}
 	}
@@ -348,7 +353,8 @@ func TestPodsOnRealOVS(t *testing.T) {
 		`towtank_agent_service_endpoints{family="IPv4",ip_family="IPv4"} 1`,
 		`towtank_agent_service_ports{family="IPv4",ip_family="IPv4"} 1`,
 		`towtank_agent_cni_requests_total{code="0",verb="ADD"} 2`, `towtank_agent_units{kind="sandbox"} 2`,
-		`towtank_agent_api_objects{kind="Pod"} 2`, `towtank_agent_units_pending{kind="sandbox"} 0`, `towtank_agent_switch_connected 1`,
+		`towtank_agent_api_objects{kind="Pod"} 2`, `towtank_agent_units_pending{kind="sandbox"} 0`,
+		`towtank_agent_switch_connected 1`,
 		`towtank_agent_ops_total{class="link",outcome="done"} 3`)
 
 	// A restarted agent adopts the node's state, and open connections are not affected.
@@ -358,7 +364,8 @@ func TestPodsOnRealOVS(t *testing.T) {
 	echo(t, running, "after the restart")
 	var written shell.WriteList
 	settled(t, options.StatusSocket, api)
-	if err := shell.Ask(t.Context(), options.StatusSocket, "/writes?after=0", &written); err != nil || len(written.Writes) > 0 || !written.Complete {
+	err := shell.Ask(t.Context(), options.StatusSocket, "/writes?after=0", &written)
+	if err != nil || len(written.Writes) > 0 || !written.Complete {
 		t.Errorf("an agent that starts where everything is there writes: %+v, %v", written, err)
 	}
 	pods["web"].eventually(t, "10.96.0.10:80", "web "+hairpin).Close()
@@ -367,7 +374,7 @@ func TestPodsOnRealOVS(t *testing.T) {
 	}
 
 	// A Service without endpoints rejects connections, instead of letting them time out.
-	if err := admin.DiscoveryV1().EndpointSlices("default").Delete(t.Context(), "web-1", metav1.DeleteOptions{}); err != nil {
+	if err := endpointSlices.Delete(t.Context(), "web-1", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	refused := error(nil)
@@ -514,7 +521,8 @@ func call(socket, verb string, pod *thread, name string, prev *cnicall.Answer) *
 	ctx, cancel := context.WithTimeout(context.Background(), 40*time.Second)
 	defer cancel()
 	return cnicall.Send(ctx, socket, cnicall.Request{
-		Command: verb, ContainerID: "c-" + name, Netns: "/run/netns/" + pod.name, Ifname: "eth0", PodNamespace: "default", PodName: name, Prev: prev,
+		Command: verb, ContainerID: "c-" + name, Netns: "/run/netns/" + pod.name, Ifname: "eth0",
+		PodNamespace: "default", PodName: name, Prev: prev,
 	})
 }
 

@@ -13,7 +13,7 @@ type hostFlushSwitch struct {
 }
 
 func (s hostFlushSwitch) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
-	if s.Features().Datapath == "system" {
+	if s.Features().Datapath == kernelDatapath {
 		s.host.FlushConntrack(tuples, done)
 	} else {
 		s.Switch.FlushConntrack(tuples, done)

@@ -31,9 +31,9 @@ func reportKubeProxy(ctx context.Context, listTables func() ([]byte, error), lac
 		if len(commands) == 0 {
 			return
 		}
-		lacks.Say("KubeProxyLeftovers", "This node has nftables rules of kube-proxy. Once kube-proxy has stopped, they "+
-			"drop the node's connections to newer Services. Remove kube-proxy, then run on the node: "+
-			strings.Join(commands, "; "))
+		lacks.Say("KubeProxyLeftovers", "This node has nftables rules of kube-proxy. "+
+			"Once kube-proxy has stopped, they drop the node's connections to newer Services. "+
+			"Remove kube-proxy, then run on the node: "+strings.Join(commands, "; "))
 		if !sleep(ctx, time.Minute) {
 			return
 		}

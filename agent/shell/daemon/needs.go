@@ -14,6 +14,9 @@ import (
 	"towtank/datapath/ovs"
 )
 
+// kernelDatapath is the value of datapath.Features.Datapath for the kernel datapath of Open vSwitch.
+const kernelDatapath = "system"
+
 // Preflight returns an error if the node lacks a prerequisite of the agent, such as a kernel module. It changes nothing
 // on the node. It waits for Open vSwitch until ctx ends.
 func Preflight(ctx context.Context, o Options) error {
@@ -84,7 +87,8 @@ func kernelChecksTCPWindows() bool {
 		return true
 	}
 	_, err := fmt.Sscanf(unix.ByteSliceToString(u.Release[:]), "%d.%d", &major, &minor)
-	return err != nil || major < 5 || (major == 5 && minor < 11)
+	isOld := major < 5 || (major == 5 && minor < 11)
+	return err != nil || isOld
 }
 
 // checkDatapath returns an error if the node cannot provide the encryption that s requests or, with the kernel
@@ -100,7 +104,7 @@ func checkDatapath(s *Settings, f datapath.Features) error {
 		}
 	}
 	c.Defaults()
-	if f.Datapath != "system" || !c.HasTunnel() {
+	if f.Datapath != kernelDatapath || !c.HasTunnel() {
 		return nil
 	}
 	return errors.Join(notrack.check(), checkTunnelModule(c.Tunnel))
@@ -108,7 +112,7 @@ func checkDatapath(s *Settings, f datapath.Features) error {
 
 // checkEncryption returns an error unless the node has the kernel datapath and the wireguard module.
 func checkEncryption(f datapath.Features) error {
-	if f.Datapath != "system" {
+	if f.Datapath != kernelDatapath {
 		return fmt.Errorf("found the datapath %s of Open vSwitch, need the kernel's (system)", f.Datapath)
 	}
 	if _, err := netlink.GenlFamilyGet("wireguard"); err != nil { // this request also loads the module
@@ -121,7 +125,9 @@ func checkEncryption(f datapath.Features) error {
 // parse.
 func checkRelease(release string) error {
 	var major, minor int
-	if _, err := fmt.Sscanf(release, "%d.%d", &major, &minor); err == nil && (major < 5 || (major == 5 && minor < 10)) {
+	_, err := fmt.Sscanf(release, "%d.%d", &major, &minor)
+	tooOld := major < 5 || (major == 5 && minor < 10)
+	if err == nil && tooOld {
 		return fmt.Errorf("found Linux %s, need 5.10 or later", release)
 	}
 	return nil

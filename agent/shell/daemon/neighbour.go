@@ -26,7 +26,8 @@ const (
 const useEntry = 0x01
 
 // usableStates are the states of a neighbour entry in which the kernel itself would send to its MAC address.
-const usableStates = netlink.NUD_REACHABLE | netlink.NUD_STALE | netlink.NUD_DELAY | netlink.NUD_PROBE | netlink.NUD_PERMANENT | netlink.NUD_NOARP
+const usableStates = netlink.NUD_REACHABLE | netlink.NUD_STALE | netlink.NUD_DELAY | netlink.NUD_PROBE |
+	netlink.NUD_PERMANENT | netlink.NUD_NOARP
 
 // find returns the next hop to ip, which is ip itself or a router, and the MAC address of that hop. It blocks while the
 // kernel resolves the address, so it must not run on the loop's goroutine.
@@ -84,7 +85,9 @@ func (n *neighbourResolver) find(ip netip.Addr) (hop netip.Addr, mac openflow.MA
 
 // awaitNeighbour polls the neighbour entry of ip until it is in one of states, a bit mask, and returns its MAC address.
 // It returns false if that does not happen within wait.
-func awaitNeighbour(table *linux.NeighbourTable, link int, ip netip.Addr, states int, wait time.Duration) (openflow.MAC, bool) {
+func awaitNeighbour(
+	table *linux.NeighbourTable, link int, ip netip.Addr, states int, wait time.Duration,
+) (openflow.MAC, bool) {
 	// Poll, because no notification arrives here when the kernel has resolved this entry.
 	for end := time.Now().Add(wait); time.Now().Before(end); time.Sleep(neighbourPoll) {
 		if mac, ok := lookupNeighbour(table, link, ip, states); ok {

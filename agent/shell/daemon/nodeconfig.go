@@ -110,7 +110,9 @@ func (n *node) restartOnChange(cfg *config.Config, handle func(any)) func(any) {
 		n.restarting = true
 		n.stop(err)
 	}
-	watcher := &nodeconfig.Watcher{Config: cfg, Version: n.nodeVersion, Find: n.o.findAddress, Clock: n.clock, Restart: requestRestart}
+	watcher := &nodeconfig.Watcher{
+		Config: cfg, Version: n.nodeVersion, Find: n.o.findAddress, Clock: n.clock, Restart: requestRestart,
+	}
 	var versions restart.Versions
 	return func(ev any) {
 		if err := versions.Check(ev); err != nil {

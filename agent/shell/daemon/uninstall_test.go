@@ -19,7 +19,8 @@ func TestUninstallLeavesTheNodeAsItWas(t *testing.T) {
 		var out strings.Builder
 		vsctl := "ovs-vsctl --db=unix:" + node.options.Database
 		for _, command := range []string{
-			"ip -o link", "ip -o addr", "ip route show table all", "ip -6 route show table all", "ip rule", "ip -6 rule",
+			"ip -o link", "ip -o addr", "ip route show table all", "ip -6 route show table all",
+			"ip rule", "ip -6 rule",
 			"iptables-save", "ip6tables-save", "ipset list -n", "nft list tables", vsctl + " list-ports br-int",
 			vsctl + " get Bridge br-int flow_tables",
 			"sysctl net.ipv4.ip_forward net.ipv4.conf.eth0.rp_filter net.ipv6.conf.all.forwarding",

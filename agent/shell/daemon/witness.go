@@ -77,7 +77,11 @@ func (w *witnesses) observe(ev any) {
 		w.mu.Unlock()
 	}
 	e, ok := ev.(boundary.ObjectEvent)
-	if !ok || (e.Kind != boundary.KindNode && (e.Kind != boundary.KindEndpointSlice || e.Key != "default/kubernetes")) {
+	if !ok {
+		return
+	}
+	isAPIServerSlice := e.Kind == boundary.KindEndpointSlice && e.Key == "default/kubernetes"
+	if e.Kind != boundary.KindNode && !isAPIServerSlice {
 		return
 	}
 	w.mu.Lock()
