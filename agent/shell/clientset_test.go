@@ -32,43 +32,45 @@ import (
 	"towtank/sim/kube/clients"
 )
 
-// willing is a node that takes whatever its agent writes, and remembers it.
-type willing struct {
-	post func(func())
-	mu   sync.Mutex
-	has  map[datapath.Key]datapath.Object
+// fakeNode is a switch and host that accept every write, and store the written objects.
+type fakeNode struct {
+	post    func(func())
+	mu      sync.Mutex
+	objects map[datapath.Key]datapath.Object
 }
 
-func (w *willing) Features() datapath.Features { return datapath.Features{Datapath: "netdev"} }
+func (w *fakeNode) Features() datapath.Features { return datapath.Features{Datapath: "netdev"} }
 
-func (w *willing) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
+func (w *fakeNode) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
 	w.mu.Lock()
 	for _, op := range ops {
 		if op.New != nil {
-			w.has[op.New.Key()] = op.New
+			w.objects[op.New.Key()] = op.New
 		} else {
-			delete(w.has, op.Old.Key())
+			delete(w.objects, op.Old.Key())
 		}
 	}
 	w.mu.Unlock()
 	w.post(func() { done(datapath.AllResults(len(ops), datapath.Done, nil)) })
 }
 
-func (w *willing) Dump(done func([]datapath.Object, error)) { w.post(func() { done(nil, nil) }) }
+func (w *fakeNode) Dump(done func([]datapath.Object, error)) { w.post(func() { done(nil, nil) }) }
 
-func (w *willing) FlushConntrack(_ []datapath.Tuple, done func(error)) { w.post(func() { done(nil) }) }
+func (w *fakeNode) FlushConntrack(_ []datapath.Tuple, done func(error)) { w.post(func() { done(nil) }) }
 
-func (w *willing) ResolveTunnel(_ []netip.Addr, done func(error)) { w.post(func() { done(nil) }) }
+func (w *fakeNode) ResolveTunnel(_ []netip.Addr, done func(error)) { w.post(func() { done(nil) }) }
 
-func (w *willing) Announce(_ []datapath.Announcement, done func(error)) { w.post(func() { done(nil) }) }
+func (w *fakeNode) Announce(_ []datapath.Announcement, done func(error)) {
+	w.post(func() { done(nil) })
+}
 
-func (w *willing) Check(_ datapath.Object, done func(error)) { w.post(func() { done(nil) }) }
+func (w *fakeNode) Check(_ datapath.Object, done func(error)) { w.post(func() { done(nil) }) }
 
-// wrote reports whether an object has a text.
-func (w *willing) wrote(text string) bool {
+// wrote reports whether the text of any stored object contains text.
+func (w *fakeNode) wrote(text string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, o := range w.has {
+	for _, o := range w.objects {
 		if strings.Contains(o.String(), text) {
 			return true
 		}
@@ -76,31 +78,35 @@ func (w *willing) wrote(text string) bool {
 	return false
 }
 
-type willingSwitch struct{ *willing }
+type fakeSwitch struct{ *fakeNode }
 
-func (w willingSwitch) DumpConntrack(_ []uint16, done func([]datapath.ConntrackEntry, error)) {
+func (w fakeSwitch) DumpConntrack(_ []uint16, done func([]datapath.ConntrackEntry, error)) {
 	w.post(func() { done(nil, nil) })
 }
 
-type willingHost struct{ *willing }
+type fakeHost struct{ *fakeNode }
 
-func (w willingHost) DumpConntrack(done func([]datapath.ConntrackEntry, error)) {
+func (w fakeHost) DumpConntrack(done func([]datapath.ConntrackEntry, error)) {
 	w.post(func() { done(nil, nil) })
 }
 
-type alone struct{}
+type noMembers struct{}
 
-func (alone) SetPeers(map[string]netip.Addr) {}
-func (alone) Leave()                         {}
+func (noMembers) SetPeers(map[string]netip.Addr) {}
+func (noMembers) Leave()                         {}
 
-// The production shell runs on client-go's fake clientset: what is written there reaches the agent by its informers,
-// and what the agent has to say is there afterwards.
+// The production shell runs on client-go's fake clientset: the agent receives the objects created there, and writes
+// statuses back.
 func TestAgentOnFakeClientset(t *testing.T) {
 	cluster, err := kube.New(kube.Config{Now: time.Now, IPv4: true})
 	if err != nil {
 		t.Fatal(err)
 	}
-	node := kube.NodeConfig{Name: "n1", IPs: []netip.Addr{netip.MustParseAddr("172.18.0.11")}, PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.10.1.0/24")}}
+	node := kube.NodeConfig{
+		Name:     "n1",
+		IPs:      []netip.Addr{netip.MustParseAddr("172.18.0.11")},
+		PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.10.1.0/24")},
+	}
 	if err := cluster.CreateNode(node); err != nil {
 		t.Fatal(err)
 	}
@@ -110,15 +116,19 @@ func TestAgentOnFakeClientset(t *testing.T) {
 
 	q := shell.NewQueue()
 	var loop *agent.Loop
-	seam := shell.NewCluster(q, api.Kubernetes, api.CRD, record.NewFakeRecorder(1000), func(ev any) { loop.Handle(ev) }, klog.Background())
-	w := &willing{post: q.Post, has: map[datapath.Key]datapath.Object{}}
+	handle := func(ev any) { loop.Handle(ev) }
+	seam := shell.NewCluster(q, api.Kubernetes, api.CRD, record.NewFakeRecorder(1000), handle, klog.Background())
+	w := &fakeNode{post: q.Post, objects: map[datapath.Key]datapath.Object{}}
 	cfg := config.Config{
 		NodeName: "n1", TransportV4: netip.MustParsePrefix("172.18.0.11/16"), PodCIDRs: node.PodCIDRs,
-		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")}, Traffic: config.Encap, MaxEgressIPsPerNode: 255,
+		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")},
+		Traffic:      config.Encap, MaxEgressIPsPerNode: 255,
 	}
 	journal := shell.NewJournal(func(unit string) []string { return loop.About(unit) })
 	loop, err = agent.New(&cfg, agent.Seams{
-		Switch: willingSwitch{w}, Host: willingHost{w}, Cluster: journal.Cluster(seam), IPAM: shell.NewIPAM(q, t.TempDir(), node.PodCIDRs), Members: alone{}, Clock: shell.NewClock(q), Post: q.Post, Log: klog.Background(),
+		Switch: fakeSwitch{w}, Host: fakeHost{w}, Cluster: journal.Cluster(seam),
+		IPAM: shell.NewIPAM(q, t.TempDir(), node.PodCIDRs), Members: noMembers{},
+		Clock: shell.NewClock(q), Post: q.Post, Log: klog.Background(),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -126,9 +136,13 @@ func TestAgentOnFakeClientset(t *testing.T) {
 	q.Post(loop.Start)
 	q.Post(func() {
 		for _, ev := range []any{
-			datapath.PortEvent{Name: cfg.ToHost.Name, OFPort: 2, Up: true}, datapath.PortEvent{Name: cfg.ToNodes.Name, OFPort: 1, Up: true},
-			datapath.LinkEvent{Name: cfg.ToHost.Name, Up: true, Present: true}, boundary.MembersEvent{Alive: []string{"n1"}, Joined: true},
-			boundary.SyncedEvent{Kind: tables.FactPorts}, boundary.SyncedEvent{Kind: tables.FactLinks}, boundary.SyncedEvent{Kind: tables.FactAddresses},
+			datapath.PortEvent{Name: cfg.ToHost.Name, OFPort: 2, Up: true},
+			datapath.PortEvent{Name: cfg.ToNodes.Name, OFPort: 1, Up: true},
+			datapath.LinkEvent{Name: cfg.ToHost.Name, Up: true, Present: true},
+			boundary.MembersEvent{Alive: []string{"n1"}, Joined: true},
+			boundary.SyncedEvent{Kind: tables.FactPorts},
+			boundary.SyncedEvent{Kind: tables.FactLinks},
+			boundary.SyncedEvent{Kind: tables.FactAddresses},
 		} {
 			loop.Handle(ev)
 		}
@@ -148,7 +162,8 @@ func TestAgentOnFakeClientset(t *testing.T) {
 	}()
 	until := func(what string, holds func() bool) {
 		t.Helper()
-		if err := wait.PollUntilContextCancel(ctx, 10*time.Millisecond, true, func(context.Context) (bool, error) { return holds(), nil }); err != nil {
+		condition := func(context.Context) (bool, error) { return holds(), nil }
+		if err := wait.PollUntilContextCancel(ctx, 10*time.Millisecond, true, condition); err != nil {
 			t.Fatalf("%s: not within a minute", what)
 		}
 	}
@@ -173,7 +188,10 @@ func TestAgentOnFakeClientset(t *testing.T) {
 	if _, err := egresses.Create(ctx, &v1beta1.Egress{
 		ObjectMeta: metav1.ObjectMeta{Name: "out"},
 		Spec: v1beta1.EgressSpec{
-			EgressIP: "172.18.0.50", AppliedTo: v1beta1.AppliedTo{PodSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}}},
+			EgressIP: "172.18.0.50",
+			AppliedTo: v1beta1.AppliedTo{
+				PodSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "web"}},
+			},
 		},
 	}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
@@ -186,33 +204,36 @@ func TestAgentOnFakeClientset(t *testing.T) {
 		return err == nil && eg.Status.EgressNode == "n1"
 	})
 
-	// The metrics tell of all that, in the names and buckets of kube-proxy where it has them.
+	// The metrics reflect these changes, with kube-proxy's names and buckets where it has the same metric.
 	if _, err := api.Kubernetes.DiscoveryV1().EndpointSlices("default").Create(ctx, &discoveryv1.EndpointSlice{
 		ObjectMeta:  metav1.ObjectMeta{Name: "web-1", Labels: map[string]string{discoveryv1.LabelServiceName: "web"}},
 		AddressType: discoveryv1.AddressTypeIPv4, Endpoints: []discoveryv1.Endpoint{{Addresses: []string{"10.10.1.9"}}},
 	}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0") // for a port that is free
+	l, err := net.Listen("tcp", "127.0.0.1:0") // to find a free port
 	if err != nil {
 		t.Fatal(err)
 	}
 	address := l.Addr().String()
 	_ = l.Close()
-	closeServer, err := shell.ServeMetrics(address, shell.AgentMetrics, &shell.Inspector{Queue: q, Subject: loop, Cluster: seam, Journal: journal})
+	inspector := &shell.Inspector{Queue: q, Subject: loop, Cluster: seam, Journal: journal}
+	closeServer, err := shell.ServeMetrics(address, shell.AgentMetrics, inspector)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = closeServer() }()
-	var said string
+	var metrics string
 	defer func() {
 		if t.Failed() {
-			t.Log(said)
+			t.Log(metrics)
 		}
 	}()
 	for _, line := range []string{
-		`sync_proxy_rules_service_changes_total{ip_family="IPv4"} 2`, `sync_proxy_rules_service_changes_total{ip_family="IPv6"} 0`,
-		`sync_proxy_rules_endpoint_changes_total{ip_family="IPv4"} 1`, `sync_proxy_rules_endpoint_changes_total{ip_family="IPv6"} 0`,
+		`sync_proxy_rules_service_changes_total{ip_family="IPv4"} 2`,
+		`sync_proxy_rules_service_changes_total{ip_family="IPv6"} 0`,
+		`sync_proxy_rules_endpoint_changes_total{ip_family="IPv4"} 1`,
+		`sync_proxy_rules_endpoint_changes_total{ip_family="IPv6"} 0`,
 		`sync_proxy_rules_duration_seconds_bucket{ip_family="IPv6",le="0.001"} 0`,
 		`service_ports{family="IPv4",ip_family="IPv4"} 1`, `service_endpoints{family="IPv4",ip_family="IPv4"} 1`,
 		`egresses 1`, `egress_ips 1`,
@@ -224,24 +245,24 @@ func TestAgentOnFakeClientset(t *testing.T) {
 			}
 			defer func() { _ = resp.Body.Close() }()
 			body, err := io.ReadAll(resp.Body)
-			said = string(body)
-			return err == nil && strings.Contains(said, "\n"+shell.AgentMetrics+"_"+line+"\n")
+			metrics = string(body)
+			return err == nil && strings.Contains(metrics, "\n"+shell.AgentMetrics+"_"+line+"\n")
 		})
 	}
-	// How often is up to how busy this machine is.
+	// These counts depend on the machine's load, so only check that they are not zero.
 	for _, some := range []string{
 		`unit_duration_seconds_count{kind="egressip"} `,
 		`sync_proxy_rules_duration_seconds_bucket{ip_family="IPv4",le="16.384"} `,
 		`api_requests_total{kind="Egress",result="ok",verb="update status"} `,
 	} {
-		if _, n, found := strings.Cut(said, some); !found || strings.HasPrefix(n, "0\n") {
+		if _, n, found := strings.Cut(metrics, some); !found || strings.HasPrefix(n, "0\n") {
 			t.Errorf("%s: found none", some)
 		}
 	}
 }
 
-// The controller gives addresses by what its lists say: it asks for none that may be old.
-func TestControllerAsksForNewLists(t *testing.T) {
+// The controller allocates addresses based on its lists, so it must never request a list that may be stale.
+func TestControllerRequestsConsistentLists(t *testing.T) {
 	cluster, err := kube.New(kube.Config{Now: time.Now, IPv4: true})
 	if err != nil {
 		t.Fatal(err)
@@ -254,7 +275,8 @@ func TestControllerAsksForNewLists(t *testing.T) {
 		return false, nil, nil
 	})
 	ctx, cancel := context.WithCancel(t.Context())
-	seam := shell.NewCluster(shell.NewQueue(), core, api.CRD, record.NewFakeRecorder(1000), func(any) {}, klog.Background())
+	recorder := record.NewFakeRecorder(1000)
+	seam := shell.NewCluster(shell.NewQueue(), core, api.CRD, recorder, func(any) {}, klog.Background())
 	if err := seam.WatchController(ctx, false); err != nil {
 		t.Fatal(err)
 	}
@@ -266,7 +288,7 @@ func TestControllerAsksForNewLists(t *testing.T) {
 	check(<-asked)
 	cancel()
 	seam.Wait()
-	for len(asked) > 0 { // a list that was begun may still come: the channel stays open
+	for len(asked) > 0 { // a list in flight may still arrive, so the channel stays open
 		check(<-asked)
 	}
 }

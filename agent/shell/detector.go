@@ -10,42 +10,42 @@ import (
 	"towtank/internal/plugin/membership"
 )
 
-// pingsAtOnce limits the pings that are under way, because each has a socket.
-const pingsAtOnce = 64
+// maxConcurrentPings limits the pings in flight, because each needs its own socket.
+const maxConcurrentPings = 64
 
-// noAnswer begins a warning; the name of the node follows.
-const noAnswer = "no answer "
+// noAnswerPrefix starts the message that warnAll sends. The name of the unresponsive node follows.
+const noAnswerPrefix = "no answer "
 
 // detectorSeams connects the failure detector to the real clock and network. The detector runs under mu.
 func (m *Members) detectorSeams() membership.Seams {
 	return membership.Seams{
-		Now: time.Now, Random: rand.IntN, Changed: m.tell,
-		After: func(d time.Duration, f func()) { time.AfterFunc(d, func() { m.locked(f) }) },
+		Now: time.Now, Random: rand.IntN, Changed: m.signalChange,
+		After: func(d time.Duration, f func()) { time.AfterFunc(d, func() { m.runLocked(f) }) },
 		Ping: func(name string, done func(bool)) {
 			addr := m.addressOf(name)
 			go func() {
-				m.pinging <- struct{}{}
+				m.pingSlots <- struct{}{}
 				replied := !m.stopped() && m.cfg.Ping(addr)
-				<-m.pinging
-				m.locked(func() { done(replied) })
+				<-m.pingSlots
+				m.runLocked(func() { done(replied) })
 			}()
 		},
 		Witness: func(done func(membership.Testimony)) {
 			go func() {
-				testimony := m.askWitness()
-				m.locked(func() { done(testimony) })
+				testimony := m.probeWitnesses()
+				m.runLocked(func() { done(testimony) })
 			}()
 		},
 		Join: func(name string) {
 			if addr, known := m.peers[name]; known && m.list != nil {
-				// It fails at once if no agent listens there; one that is only late is asked again.
-				go func() { _, _ = m.list.Join([]string{m.portOf(addr)}) }()
+				// Join fails at once if no agent listens there. An agent that is only late is tried again later.
+				go func() { _, _ = m.list.Join([]string{m.gossipAddress(addr)}) }()
 			}
 		},
 		Warn:    func(name string) { go m.warnAll(name) },
-		Sharing: func() int { return len(m.sharing) },
+		Sharing: func() int { return len(m.sharesPings) },
 		Dead: func(name string) {
-			delete(m.strangers, name)
+			delete(m.incompatible, name)
 			if _, known := m.peers[name]; !known {
 				m.forget(name)
 			}
@@ -53,8 +53,8 @@ func (m *Members) detectorSeams() membership.Seams {
 	}
 }
 
-// locked runs f under mu, unless this agent is ending.
-func (m *Members) locked(f func()) {
+// runLocked runs f while holding mu. It skips f if the agent is shutting down.
+func (m *Members) runLocked(f func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.stopped() {
@@ -62,24 +62,26 @@ func (m *Members) locked(f func()) {
 	}
 }
 
-// addressOf returns where a node was heard last, or else where its Node says that it is. The caller holds mu.
+// addressOf returns the address from which a node's agent last answered, or else the address in its Node object. The
+// caller holds mu.
 func (m *Members) addressOf(name string) netip.Addr {
-	if addr, heard := m.heardAt[name]; heard {
+	if addr, heard := m.lastAddr[name]; heard {
 		return addr
 	}
 	return m.peers[name]
 }
 
-// forget drops what is known about a node that is neither a peer nor a member. The caller holds mu.
+// forget drops the state kept about a node that is no longer a peer or a member. The caller holds mu.
 func (m *Members) forget(name string) {
-	delete(m.earlier, name)
+	delete(m.levelless, name)
 	delete(m.readiness, name)
 	delete(m.claimless, name)
-	delete(m.heardAt, name)
+	delete(m.lastAddr, name)
 	m.claims.Forget(name)
 }
 
-func (m *Members) askWitness() membership.Testimony {
+// probeWitnesses calls MembersConfig.Witness, and converts its result for the failure detector.
+func (m *Members) probeWitnesses() membership.Testimony {
 	if m.cfg.Witness == nil {
 		return membership.NoWitness
 	}
@@ -94,19 +96,19 @@ func (m *Members) askWitness() membership.Testimony {
 	return membership.NoWitness
 }
 
-// warnAll tells the agents that take turns that a node does not answer pings any more. Gossip would take longer, and
-// pass by agents of earlier releases, which drop it.
+// warnAll reports to the other agents that share the pinging that the named node has stopped answering pings. It sends
+// to each agent directly, because gossip is slower and would be dropped by agents of earlier releases.
 func (m *Members) warnAll(name string) {
 	var to []memberlist.Address
 	m.mu.Lock()
-	for other := range m.sharing {
+	for other := range m.sharesPings {
 		if addr, known := m.peers[other]; known && other != m.cfg.Node {
-			to = append(to, memberlist.Address{Addr: m.portOf(addr), Name: other})
+			to = append(to, memberlist.Address{Addr: m.gossipAddress(addr), Name: other})
 		}
 	}
 	m.mu.Unlock()
 	for _, a := range to {
-		_ = m.list.SendToAddress(a, []byte(noAnswer+name)) // the others whose turn it is send it, too
+		_ = m.list.SendToAddress(a, []byte(noAnswerPrefix+name)) // a loss is harmless: other pingers warn too
 	}
 }
 

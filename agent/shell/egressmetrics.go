@@ -12,29 +12,30 @@ import (
 	"towtank/datapath"
 )
 
-// natUsageEvery limits how often scrapes read conntrack, which can have a million entries.
-const natUsageEvery = 15 * time.Second
+// natUsageMaxAge is how long a reading of conntrack is cached between scrapes. The table can have a million entries.
+const natUsageMaxAge = 15 * time.Second
 
-// NATUsage reads the usage of the Egress IPs for the metrics.
+// NATUsage provides the metrics about the conntrack entries of Egress IPs. It caches the result of Read.
 type NATUsage struct {
 	Read func() (datapath.NATUsage, error)
 
-	mu   sync.Mutex
-	last datapath.NATUsage
-	err  error
-	at   time.Time
+	mu     sync.Mutex
+	last   datapath.NATUsage
+	err    error
+	readAt time.Time
 }
 
-// sample must not run on the queue. It reads nothing on a node that holds no Egress IP.
+// sample adds the conntrack metrics to s. held has the Egress IPs of this node; if it is empty, conntrack is not read.
+// sample can be slow, so it must not run on the queue's goroutine.
 func (u *NATUsage) sample(s *sample, held []netip.Addr) {
 	if u == nil || len(held) == 0 {
 		return
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if time.Since(u.at) > natUsageEvery {
+	if time.Since(u.readAt) > natUsageMaxAge {
 		u.last, u.err = u.Read()
-		u.at = time.Now()
+		u.readAt = time.Now()
 	}
 	if u.err != nil {
 		return
@@ -47,9 +48,12 @@ func (u *NATUsage) sample(s *sample, held []netip.Addr) {
 		"Packets that conntrack could not add, mostly because no source port was free.", u.last.Clashes)
 }
 
-// sampleEgresses counts the Egresses that lack a holder, and notes the Egress IPs of this node for NATUsage.
+// sampleEgresses adds the number of Egresses without a holder to s, and stores this node's Egress IPs in s.egressIPs
+// for NATUsage.
 func sampleEgresses(s *sample, loop *agent.Loop) {
-	env, without, ofEgress := loop.Env(), 0, map[netip.Addr]bool{}
+	env := loop.Env()
+	without := 0
+	isEgressIP := map[netip.Addr]bool{}
 	for _, eg := range env.Egresses {
 		if serviceip.IsService(eg) {
 			continue
@@ -58,9 +62,9 @@ func sampleEgresses(s *sample, loop *agent.Loop) {
 			without++
 		}
 		for _, ip := range state.EgressAddresses(eg) {
-			ofEgress[ip] = true
+			isEgressIP[ip] = true
 		}
 	}
 	s.gauge("egresses_without_holder", "Egresses that lack an address, or a healthy holder for one.", without)
-	s.egressIPs = slices.DeleteFunc(env.Marks.All(), func(ip netip.Addr) bool { return !ofEgress[ip] })
+	s.egressIPs = slices.DeleteFunc(env.Marks.All(), func(ip netip.Addr) bool { return !isEgressIP[ip] })
 }

@@ -8,7 +8,7 @@ import (
 	"towtank/agent"
 )
 
-// peersByState counts the peers in each state that there can be.
+// peersByState counts the WireGuard peers in each state. States without peers are included with a count of 0.
 func peersByState(e *agent.Encryption) map[string]int {
 	n := map[string]int{agent.PeerEncrypted: 0, agent.PeerNoKey: 0, agent.PeerNoHandshake: 0}
 	for _, p := range e.Peers {
@@ -21,8 +21,8 @@ func sampleEncryption(s *sample, e *agent.Encryption) {
 	if e == nil {
 		return
 	}
-	s.gauge("encryption_key_published", "1 if the Node has the node's public key in its annotation.", yes(e.Published),
-		"mode", e.Mode)
+	s.gauge("encryption_key_published", "1 if the Node has the node's public key in its annotation.",
+		boolToInt(e.Published), "mode", e.Mode)
 	for state, n := range peersByState(e) {
 		s.gauge("encryption_peers", "Other nodes by the state of WireGuard towards them.", n, "state", state)
 	}
@@ -32,7 +32,7 @@ func printEncryption(w io.Writer, e *agent.Encryption) {
 	if e == nil {
 		return
 	}
-	fmt.Fprintf(w, "encryption\t%s, public key: %s, published: %s\n", e.Mode, e.PublicKey, word(e.Published))
+	fmt.Fprintf(w, "encryption\t%s, public key: %s, published: %s\n", e.Mode, e.PublicKey, yesNo(e.Published))
 	for _, p := range e.Peers {
 		fmt.Fprintf(w, "peer\t%s: %s", p.Node, p.State)
 		if !p.LastHandshake.IsZero() {

@@ -10,8 +10,8 @@ import (
 	"towtank/agent/shell"
 )
 
-// TestCollectionKeepsAddressesOfPods collects with nothing but an address to keep, as an agent does that finds no
-// sandbox on its bridge but running Pods in the API: that address is not given again, the others are.
+// TestCollectionKeepsAddressesOfPods runs GC with one address to keep and no attachments, like an agent that finds
+// running Pods in the API but no sandbox on its bridge. The kept address is not allocated again, and the other is.
 func TestCollectionKeepsAddressesOfPods(t *testing.T) {
 	q := shell.NewQueue()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -19,13 +19,13 @@ func TestCollectionKeepsAddressesOfPods(t *testing.T) {
 	go q.Run(ctx)
 	for cidr, free := range map[string]int{"10.10.1.0/29": 5, "fd00:10:1::/125": 6} {
 		t.Run(cidr, func(t *testing.T) {
-			collect(t, shell.NewIPAM(q, t.TempDir(), []netip.Prefix{netip.MustParsePrefix(cidr)}), free)
+			testGC(t, shell.NewIPAM(q, t.TempDir(), []netip.Prefix{netip.MustParsePrefix(cidr)}), free)
 		})
 	}
 }
 
-// collect does so with an IPAM of that many addresses.
-func collect(t *testing.T, ipam *shell.IPAM, free int) {
+// testGC runs the test on ipam, which has free allocatable addresses.
+func testGC(t *testing.T, ipam *shell.IPAM, free int) {
 	add := func(id string) netip.Prefix {
 		t.Helper()
 		type answer struct {
@@ -33,14 +33,16 @@ func collect(t *testing.T, ipam *shell.IPAM, free int) {
 			err error
 		}
 		c := make(chan answer, 1)
-		ipam.Add(boundary.Attachment{ContainerID: id, Ifname: "eth0"}, func(got []netip.Prefix, err error) { c <- answer{got, err} })
+		attachment := boundary.Attachment{ContainerID: id, Ifname: "eth0"}
+		ipam.Add(attachment, func(got []netip.Prefix, err error) { c <- answer{got, err} })
 		a := <-c
 		if a.err != nil || len(a.got) != 1 {
 			t.Fatalf("ADD %s: %v, %v, want an address", id, a.got, a.err)
 		}
 		return a.got[0]
 	}
-	kept, lost := add("kept"), add("lost")
+	kept := add("kept")
+	lost := add("lost")
 	collected := make(chan error, 1)
 	ipam.GC(nil, []netip.Addr{kept.Addr()}, func(err error) { collected <- err })
 	if err := <-collected; err != nil {

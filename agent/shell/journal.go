@@ -16,14 +16,14 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// The seams that writes are counted for.
+// The seams by which writes are counted. A seam is an interface between the agent and the outside.
 const (
 	SeamSwitch = "switch"
 	SeamHost   = "host"
 	SeamAPI    = "api"
 )
 
-// The classes of writes that no object of a node is behind.
+// The classes of writes that do not correspond to a datapath object.
 const (
 	ClassIPAM      datapath.Class = "ipam"
 	ClassAPIStatus datapath.Class = "api-status" // statuses, addresses of Egresses, groups
@@ -31,35 +31,36 @@ const (
 	ClassRecord    datapath.Class = "record" // Events
 )
 
-// Write is one write of the agent: a bundle, a transaction, a restore, a request.
+// Write is a journal entry for one write by the agent, such as an OpenFlow bundle, an OVSDB transaction, an
+// iptables-restore or an API request.
 type Write struct {
-	// Number counts all writes of the process from 1.
+	// Number is the sequence number of the write in this process, starting at 1.
 	Number uint64         `json:"number"`
 	At     time.Time      `json:"at"`
 	Seam   string         `json:"seam"`
 	Class  datapath.Class `json:"class"`
-	// Units are those it is for, About the Kubernetes objects that those are about: pod/NAMESPACE/NAME.
+	// Units are the units that caused the write. About names their Kubernetes objects, such as pod/NAMESPACE/NAME.
 	Units []string `json:"units,omitempty"`
 	About []string `json:"about,omitempty"`
 }
 
-// maxWrites is how many of the last writes the journal has.
+// maxWrites is how many recent writes the journal retains at least. The list is trimmed when it is twice as long.
 const maxWrites = 10_000
 
-// Journal sits in the agent's seams: it counts what goes through them, and has the last writes. All of it is
-// the loop's: it is called on the queue's goroutine only.
+// Journal wraps the agent's seams to count the writes and requests that pass through them, and keeps a list of the most
+// recent writes. It has no lock, and must be used only on the queue's goroutine.
 type Journal struct {
-	about  func(unit string) []string
-	writes []Write
-	number uint64
-	counts map[writeKey]uint64
-	ops    map[opKey]uint64
-	calls  map[callKey]uint64
-	// callTime is by verb.
-	callTime map[boundary.CNIVerb]*agent.Histogram
-	// openCalls and openRequests were not answered yet.
+	about       func(unit string) []string
+	writes      []Write
+	lastNumber  uint64
+	writeCounts map[writeKey]uint64
+	opCounts    map[opKey]uint64
+	callCounts  map[callKey]uint64
+	// callDurations has a latency histogram for each CNI verb.
+	callDurations map[boundary.CNIVerb]*agent.Histogram
+	// openCalls and openRequests count the CNI calls and the API requests that have no reply yet.
 	openCalls, openRequests int
-	requests                map[requestKey]uint64
+	requestCounts           map[requestKey]uint64
 }
 
 type writeKey struct {
@@ -81,41 +82,46 @@ type requestKey struct {
 	kind, verb, result string
 }
 
-// NewJournal returns an empty journal; about says what a unit is about, as agent.Loop.About does.
+// NewJournal returns an empty journal. about maps a unit to the names of its Kubernetes objects, as agent.Loop.About
+// does.
 func NewJournal(about func(unit string) []string) *Journal {
 	return &Journal{
-		about: about, counts: map[writeKey]uint64{}, ops: map[opKey]uint64{}, calls: map[callKey]uint64{},
-		callTime: map[boundary.CNIVerb]*agent.Histogram{}, requests: map[requestKey]uint64{},
+		about:         about,
+		writeCounts:   map[writeKey]uint64{},
+		opCounts:      map[opKey]uint64{},
+		callCounts:    map[callKey]uint64{},
+		callDurations: map[boundary.CNIVerb]*agent.Histogram{},
+		requestCounts: map[requestKey]uint64{},
 	}
 }
 
-// After returns the writes after a number, the oldest first; complete is false if older ones of them are not
-// there any more.
+// After returns the retained writes whose Number is greater than number, oldest first. complete is false if some of the
+// requested writes were already discarded.
 func (j *Journal) After(number uint64) (writes []Write, complete bool) {
-	first := j.number - uint64(len(j.writes)) // before the oldest
+	first := j.lastNumber - uint64(len(j.writes)) // before the oldest
 	if number < first {
 		return slices.Clone(j.writes), false
 	}
-	if number >= j.number {
+	if number >= j.lastNumber {
 		return nil, true
 	}
 	return slices.Clone(j.writes[number-first:]), true
 }
 
-// Writes returns how many writes there were by seam.
+// Writes returns the total number of writes through each seam.
 func (j *Journal) Writes() map[string]uint64 {
 	out := map[string]uint64{SeamSwitch: 0, SeamHost: 0, SeamAPI: 0}
-	for k, n := range j.counts {
+	for k, n := range j.writeCounts {
 		out[k.seam] += n
 	}
 	return out
 }
 
-// write counts a write.
-func (j *Journal) write(seam string, class datapath.Class, units []string) {
-	j.number++
-	j.counts[writeKey{seam, class}]++
-	w := Write{Number: j.number, At: time.Now(), Seam: seam, Class: class, Units: units}
+// recordWrite counts one write and appends it to the list of recent writes.
+func (j *Journal) recordWrite(seam string, class datapath.Class, units []string) {
+	j.lastNumber++
+	j.writeCounts[writeKey{seam, class}]++
+	w := Write{Number: j.lastNumber, At: time.Now(), Seam: seam, Class: class, Units: units}
 	for _, u := range units {
 		w.About = append(w.About, j.about(u)...)
 	}
@@ -127,28 +133,29 @@ func (j *Journal) write(seam string, class datapath.Class, units []string) {
 	j.writes = append(j.writes, w)
 }
 
-// apply counts the writes that ops are, and returns a done that counts their results.
-func (j *Journal) apply(seam string, ops []datapath.Op, done func([]datapath.OpResult)) func([]datapath.OpResult) {
+// recordOps records one write for each batch into which datapath.Part splits ops. It returns a wrapper of done that
+// also counts the outcome of each op.
+func (j *Journal) recordOps(seam string, ops []datapath.Op, done func([]datapath.OpResult)) func([]datapath.OpResult) {
 	for rest := ops; len(rest) > 0; {
 		var part []datapath.Op
 		part, rest = datapath.Part(rest)
-		j.write(seam, datapath.ClassOf(part[0].Kind()), unitsOf(part))
+		j.recordWrite(seam, datapath.ClassOf(part[0].Kind()), unitsOf(part))
 	}
 	return func(r []datapath.OpResult) {
 		for i := range r {
 			if i < len(ops) {
-				j.ops[opKey{datapath.ClassOf(ops[i].Kind()), r[i].Outcome}]++
+				j.opCounts[opKey{datapath.ClassOf(ops[i].Kind()), r[i].Outcome}]++
 			}
 		}
 		done(r)
 	}
 }
 
-// unitsOf returns the units of ops, each once, sorted.
+// unitsOf returns the units of ops, sorted and without duplicates.
 func unitsOf(ops []datapath.Op) []string {
 	var out []string
 	for i := range ops {
-		if i == 0 || !slices.Equal(ops[i].Units, ops[i-1].Units) { // those of a unit mostly follow each other
+		if i == 0 || !slices.Equal(ops[i].Units, ops[i-1].Units) { // the ops of a unit are mostly adjacent
 			out = append(out, ops[i].Units...)
 		}
 	}
@@ -165,17 +172,18 @@ type journalSwitch struct {
 }
 
 func (s journalSwitch) Apply(stage datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
-	s.Switch.Apply(stage, ops, s.j.apply(SeamSwitch, ops, done))
+	s.Switch.Apply(stage, ops, s.j.recordOps(SeamSwitch, ops, done))
 }
 
 func (s journalSwitch) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
-	s.j.write(SeamSwitch, datapath.ClassFlush, nil)
+	s.j.recordWrite(SeamSwitch, datapath.ClassFlush, nil)
 	s.Switch.FlushConntrack(tuples, done)
 }
 
-// ResolveTunnel implements datapath.Switch. It writes nothing that stays.
+// ResolveTunnel implements datapath.Switch. It changes nothing permanent, so it is counted under no seam and is not
+// added to the list of writes.
 func (s journalSwitch) ResolveTunnel(peers []netip.Addr, done func(error)) {
-	s.j.counts[writeKey{"", datapath.ClassResolve}]++
+	s.j.writeCounts[writeKey{"", datapath.ClassResolve}]++
 	s.Switch.ResolveTunnel(peers, done)
 }
 
@@ -188,21 +196,22 @@ type journalHost struct {
 }
 
 func (h journalHost) Apply(stage datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
-	h.Host.Apply(stage, ops, h.j.apply(SeamHost, ops, done))
+	h.Host.Apply(stage, ops, h.j.recordOps(SeamHost, ops, done))
 }
 
 func (h journalHost) Announce(a []datapath.Announcement, done func(error)) {
-	h.j.write(SeamHost, datapath.ClassAnnounce, nil)
+	h.j.recordWrite(SeamHost, datapath.ClassAnnounce, nil)
 	h.Host.Announce(a, done)
 }
 
-// FlushConntrack implements datapath.Host. As in the simulator it is counted with the switch's.
+// FlushConntrack implements datapath.Host. As in the simulator, the flush counts as a write to the switch.
 func (h journalHost) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
-	h.j.write(SeamSwitch, datapath.ClassFlush, nil)
+	h.j.recordWrite(SeamSwitch, datapath.ClassFlush, nil)
 	h.Host.FlushConntrack(tuples, done)
 }
 
-// IPAM returns an address management whose writes are counted. A GC is not: as a rule it finds nothing to free.
+// IPAM wraps i so that the journal counts its Add and Del calls as writes. GC is not counted, because it usually frees
+// nothing.
 func (j *Journal) IPAM(i boundary.IPAM) boundary.IPAM { return journalIPAM{i, j} }
 
 type journalIPAM struct {
@@ -211,16 +220,16 @@ type journalIPAM struct {
 }
 
 func (i journalIPAM) Add(a boundary.Attachment, done func([]netip.Prefix, error)) {
-	i.j.write(SeamHost, ClassIPAM, []string{unit.Sandbox.Of(a)})
+	i.j.recordWrite(SeamHost, ClassIPAM, []string{unit.Sandbox.Of(a)})
 	i.IPAM.Add(a, done)
 }
 
 func (i journalIPAM) Del(a boundary.Attachment, done func(error)) {
-	i.j.write(SeamHost, ClassIPAM, []string{unit.Sandbox.Of(a)})
+	i.j.recordWrite(SeamHost, ClassIPAM, []string{unit.Sandbox.Of(a)})
 	i.IPAM.Del(a, done)
 }
 
-// Cluster returns an API whose requests are counted.
+// Cluster wraps c so that the journal counts its API requests and Events.
 func (j *Journal) Cluster(c boundary.Cluster) boundary.Cluster { return journalCluster{c, j} }
 
 type journalCluster struct {
@@ -229,40 +238,42 @@ type journalCluster struct {
 }
 
 func (c journalCluster) UpdateStatus(o runtime.Object, done func(runtime.Object, error)) {
-	c.j.write(SeamAPI, ClassAPIStatus, objectUnits(o))
-	c.Cluster.UpdateStatus(o, c.j.request(kindOf(o), "update status", done))
+	c.j.recordWrite(SeamAPI, ClassAPIStatus, objectUnits(o))
+	c.Cluster.UpdateStatus(o, c.j.trackRequest(kindOf(o), "update status", done))
 }
 
 func (c journalCluster) Update(o runtime.Object, done func(runtime.Object, error)) {
-	c.j.write(SeamAPI, ClassAPIStatus, objectUnits(o))
-	c.Cluster.Update(o, c.j.request(kindOf(o), "update", done))
+	c.j.recordWrite(SeamAPI, ClassAPIStatus, objectUnits(o))
+	c.Cluster.Update(o, c.j.trackRequest(kindOf(o), "update", done))
 }
 
 func (c journalCluster) Create(o runtime.Object, done func(runtime.Object, error)) {
-	c.j.write(SeamAPI, ClassAPIStatus, objectUnits(o))
-	c.Cluster.Create(o, c.j.request(kindOf(o), "create", done))
+	c.j.recordWrite(SeamAPI, ClassAPIStatus, objectUnits(o))
+	c.Cluster.Create(o, c.j.trackRequest(kindOf(o), "create", done))
 }
 
 func (c journalCluster) Get(kind, namespace, name string, done func(runtime.Object, error)) {
-	c.Cluster.Get(kind, namespace, name, c.j.request(kind, "get", done))
+	c.Cluster.Get(kind, namespace, name, c.j.trackRequest(kind, "get", done))
 }
 
 func (c journalCluster) Record(ref boundary.Ref, eventType, reason, message string) {
-	c.j.write(SeamAPI, ClassRecord, []string{ref.Kind + "/" + ref.Namespace + "/" + ref.Name})
+	c.j.recordWrite(SeamAPI, ClassRecord, []string{ref.Kind + "/" + ref.Namespace + "/" + ref.Name})
 	c.Cluster.Record(ref, eventType, reason, message)
 }
 
-// request counts a request that is open, and its result.
-func (j *Journal) request(kind, verb string, done func(runtime.Object, error)) func(runtime.Object, error) {
+// trackRequest counts an API request as open. It returns a wrapper of done that marks the request as finished and
+// counts its result.
+func (j *Journal) trackRequest(kind, verb string, done func(runtime.Object, error)) func(runtime.Object, error) {
 	j.openRequests++
 	return func(o runtime.Object, err error) {
 		j.openRequests--
-		j.requests[requestKey{kind, verb, resultOf(err)}]++
+		j.requestCounts[requestKey{kind, verb, resultOf(err)}]++
 		done(o, err)
 	}
 }
 
-// resultOf names the result of a request: ok, the reason of the API, or error.
+// resultOf returns the metric label for the result of an API request: "ok", the API's status reason (such as
+// "Conflict"), or "error".
 func resultOf(err error) string {
 	var st apierrors.APIStatus
 	switch {
@@ -282,13 +293,18 @@ func objectUnits(o runtime.Object) []string {
 	return []string{kindOf(o) + "/" + m.GetNamespace() + "/" + m.GetName()}
 }
 
-var verbs = []boundary.CNIVerb{boundary.CNIAdd, boundary.CNIDel, boundary.CNICheck, boundary.CNIGC, boundary.CNIStatus}
+var cniVerbs = []boundary.CNIVerb{
+	boundary.CNIAdd, boundary.CNIDel, boundary.CNICheck, boundary.CNIGC, boundary.CNIStatus,
+}
 
-// Call counts a CNI call that is handed to the loop, and its answer.
+// Call counts req as an open CNI call, and wraps req.Reply to record the call's error code and duration. Call it before
+// passing req to the loop.
 func (j *Journal) Call(req *boundary.CNIRequest) {
-	reply, began, verb := req.Reply, time.Now(), req.Verb
-	if !slices.Contains(verbs, verb) {
-		verb = "other" // whatever the caller wrote
+	reply := req.Reply
+	began := time.Now()
+	verb := req.Verb
+	if !slices.Contains(cniVerbs, verb) {
+		verb = "other" // the caller chooses the verb, so bound the label values
 	}
 	j.openCalls++
 	req.Reply = func(r boundary.CNIReply) {
@@ -297,11 +313,11 @@ func (j *Journal) Call(req *boundary.CNIRequest) {
 		if r.Err != nil {
 			code = r.Err.Code
 		}
-		j.calls[callKey{verb, code}]++
-		h := j.callTime[verb]
+		j.callCounts[callKey{verb, code}]++
+		h := j.callDurations[verb]
 		if h == nil {
 			h = &agent.Histogram{}
-			j.callTime[verb] = h
+			j.callDurations[verb] = h
 		}
 		h.Observe(time.Since(began))
 		reply(r)

@@ -9,32 +9,35 @@ import (
 	"k8s.io/client-go/tools/record"
 )
 
-// Lacks tells people what an agent cannot begin without, in Events of its Node: nobody reads the log of an agent that
-// was just installed.
+// Lacks reports missing prerequisites of the agent, such as a kernel module or an RBAC permission, as Warning Events on
+// its Node. Users rarely read the log of an agent that they have just installed.
 type Lacks struct {
 	recorder record.EventRecorder
 	node     *corev1.ObjectReference
 
-	mu   sync.Mutex
-	each map[string]*lack // by reason
+	mu       sync.Mutex
+	byReason map[string]*missingPrerequisite // by reason
 }
 
-type lack struct{ since, last, told time.Time }
+// missingPrerequisite has the times that rate-limit the Events with one reason.
+type missingPrerequisite struct{ firstSeen, lastSeen, lastReported time.Time }
 
-// Times of an Event: what is missing for a moment only while a node starts is not told.
+// The rate limits of the Events. firstEventDelay hides problems that last only a moment while a node starts.
 const (
-	toldAfter = 5 * time.Second
-	toldEvery = time.Minute
-	overAfter = 90 * time.Second // without a word about it
+	firstEventDelay    = 5 * time.Second
+	eventInterval      = time.Minute
+	prerequisiteExpiry = 90 * time.Second // a problem not seen for this long counts as solved
 )
 
-// NewLacks returns what tells of a Node. A kubelet's Events have the name in place of the UID, too.
+// NewLacks returns a Lacks that records Events for the named Node. Like the kubelet, it uses the Node's name as the
+// UID.
 func NewLacks(recorder record.EventRecorder, node string) *Lacks {
 	ref := &corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: node, UID: types.UID(node)}
-	return &Lacks{recorder: recorder, node: ref, each: map[string]*lack{}}
+	return &Lacks{recorder: recorder, node: ref, byReason: map[string]*missingPrerequisite{}}
 }
 
-// Say is called each time that something is found missing.
+// Say notes that a prerequisite is missing; call it each time a check fails. It records a Warning Event once the same
+// reason has persisted for 5 seconds, and then at most once a minute. It does nothing if l or its recorder is nil.
 func (l *Lacks) Say(reason, message string) {
 	if l == nil || l.recorder == nil {
 		return
@@ -42,14 +45,14 @@ func (l *Lacks) Say(reason, message string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
-	x := l.each[reason]
-	if x == nil || now.Sub(x.last) > overAfter {
-		x = &lack{since: now}
-		l.each[reason] = x
+	missing := l.byReason[reason]
+	if missing == nil || now.Sub(missing.lastSeen) > prerequisiteExpiry {
+		missing = &missingPrerequisite{firstSeen: now}
+		l.byReason[reason] = missing
 	}
-	x.last = now
-	if now.Sub(x.since) >= toldAfter && now.Sub(x.told) >= toldEvery {
-		x.told = now
+	missing.lastSeen = now
+	if now.Sub(missing.firstSeen) >= firstEventDelay && now.Sub(missing.lastReported) >= eventInterval {
+		missing.lastReported = now
 		l.recorder.Event(l.node, corev1.EventTypeWarning, reason, message)
 	}
 }

@@ -19,39 +19,45 @@ import (
 	"towtank/internal/plugin/membership"
 )
 
-// MembersConfig says how a node takes part in the membership.
+// MembersConfig configures how a node gossips with the other agents and detects their failures.
 type MembersConfig struct {
 	Node string
 	Bind netip.AddrPort // transport address and gossip port
-	// Key encrypts the gossip: 16, 24 or 32 bytes. Keys is a directory of keys, of which the first encrypts if there is
-	// no Key; without both, the gossip is clear text. ReadKeys is how often the directory is read; 0: 10 s.
+	// Key encrypts the gossip, and has 16, 24 or 32 bytes. Keys is a directory with one key in each file; the first by
+	// name encrypts if Key is nil. If neither is set, the gossip is clear text. ReadKeys is how often the directory is
+	// read (default 10 s).
 	Key      []byte
 	Keys     string
 	ReadKeys time.Duration
-	// Timeout is how long an agent may be away while its node answers pings; 0: 15 s. A node that does not is taken for
-	// dead within a second.
+	// Timeout is how long a node stays alive while its agent is down but the node answers pings (default 15 s). A node
+	// that stops answering pings too is declared dead within a second.
 	Timeout time.Duration
-	// Ping reports whether a node answers; nil: Ping. Transport carries the gossip; nil: TCP and UDP.
+	// Ping reports whether a node answers pings; the default is the function Ping. Transport carries the gossip; the
+	// default is TCP and UDP sockets at Bind.
 	Ping      func(netip.Addr) bool
 	Transport memberlist.Transport
-	// Witness tests whether the node reaches machines that are no nodes. It may block for a moment. If it is nil, there
-	// are none.
+	// Witness tests whether this node can reach machines other than nodes, such as its router or the API server. It may
+	// block briefly. If it is nil, the node has no witnesses.
 	Witness func() Witnesses
-	// Rejoin is how often members that are missing are joined again; 0: a minute.
+	// Rejoin is how often the agent tries to join the peers that are not members (default one minute).
 	Rejoin time.Duration
-	// Readiness is what the node reports until SetReadiness is called.
+	// Readiness is the readiness that the node advertises until SetReadiness is called.
 	Readiness boundary.Readiness
 }
 
-// Witnesses is the result of MembersConfig.Witness.
+// Witnesses is the result of probing the machines outside the nodes, which shows whether this node still has a network.
+// MembersConfig.Witness returns it.
 type Witnesses struct {
-	// Replied is set if any of them has replied.
+	// Replied is set if at least one router or API server has replied.
 	Replied bool
 	// HasRouter is set if the node has a router that usually replies, and HasServer if it knows an API server.
 	HasRouter, HasServer bool
 }
 
-// Members is boundary.Members over hashicorp/memberlist.
+// Members implements boundary.Members with hashicorp/memberlist. It finds out which nodes are alive, posts them to the
+// loop as MembersEvents, and carries claims and handovers between agents.
+//
+// A peer is any Node given to SetPeers. A member is a peer whose agent is in this agent's memberlist.
 type Members struct {
 	q      *Queue
 	cfg    MembersConfig
@@ -60,55 +66,71 @@ type Members struct {
 	log    klog.Logger
 	port   *gossipPort
 	// keys and cleartext are nil if the gossip is not encrypted.
-	keys      *keys
+	keys      *gossipKeys
 	cleartext *memberlist.Memberlist
 
-	news    chan struct{} // there may be something to tell
-	retry   chan struct{} // see Rejoin
-	pinging chan struct{} // has an element for each ping that is under way
-	handing chan struct{} // likewise for the messages of SendHandover
-	asking  chan struct{} // likewise for the joins of identify
+	changed        chan struct{} // wakes postEvents
+	rejoinRequests chan struct{} // wakes rejoinLoop
+	pingSlots      chan struct{} // semaphore for pings
+	handoverSlots  chan struct{} // semaphore for SendHandover
+	identifySlots  chan struct{} // semaphore for the joins of identify
 
-	mu      sync.Mutex
-	peers   map[string]netip.Addr
-	named   map[netip.Addr][]string // the peers by address: a Node and its replacement may have the same
-	joined  bool                    // the peers were tried
-	leaving bool
-	// owed is set if the next MembersEvent is due even if it is like the last.
-	owed       bool
-	detector   *membership.Detector
-	claims     membership.Claims
-	broadcasts *memberlist.TransmitLimitedQueue
-	heardAt    map[string]netip.Addr // where members and strangers have answered last
-	claimless  map[string]bool       // members, also silent ones, whose agents have a level without claims
-	members    map[string]bool       // as memberlist has notified
-	sharing    map[string]bool       // members that take turns to ping, see membership.Detector
-	earlier    map[string]bool       // members, also silent ones, whose agents have no level
-	// readiness is what the members, also silent ones, have reported last. It lacks the agents that report none.
-	readiness map[string]boundary.Readiness
-	own       boundary.Readiness
-	strangers map[string]stranger
-	meeting   map[string]bool // see meetSoon
-	stop      chan struct{}   // closed when this agent begins to end
-	down      chan struct{}   // closed when its memberlists have ended
-	once      sync.Once
+	mu          sync.Mutex
+	peers       map[string]netip.Addr
+	peersByAddr map[netip.Addr][]string // a Node and its replacement may share an address
+	joined      bool                    // the initial join has finished
+	leaving     bool
+	// forceEvent is set if the next MembersEvent must be posted even if it equals the previous one.
+	forceEvent  bool
+	detector    *membership.Detector
+	claims      membership.Claims
+	broadcasts  *memberlist.TransmitLimitedQueue
+	lastAddr    map[string]netip.Addr // where each member or incompatible peer last answered
+	claimless   map[string]bool       // members, including silent ones, at levelClaimless
+	members     map[string]bool       // the current members, according to memberlist
+	sharesPings map[string]bool       // members that take turns to ping; see membership.Detector
+	levelless   map[string]bool       // members, including silent ones, that advertise no level
+	// readiness is the last readiness that each member advertised, including silent members. Agents that advertise none
+	// have no entry.
+	readiness      map[string]boundary.Readiness
+	ownReadiness   boundary.Readiness
+	incompatible   map[string]incompatiblePeer
+	checkScheduled map[string]bool // peers with a pending schedulePeerCheck
+	stop           chan struct{}   // closed when shutdown begins
+	down           chan struct{}   // closed when the memberlists have shut down
+	stopOnce       sync.Once
 }
 
-// leaveTimeout bounds how long the word that this node leaves may take.
+// leaveTimeout bounds each of the two broadcasts with which Leave announces that this node leaves.
 const leaveTimeout = 2 * time.Second
 
-// NewMembers joins nobody yet: SetPeers says whom.
+// NewMembers opens the gossip port and starts the background goroutines. It joins no peer until SetPeers is called.
+// handle receives the events, on the goroutine of q.
 func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) (*Members, error) {
 	if cfg.Ping == nil {
 		cfg.Ping = Ping
 	}
 	m := &Members{
-		q: q, cfg: cfg, handle: handle, log: log, stop: make(chan struct{}), claimless: map[string]bool{},
-		heardAt: map[string]netip.Addr{}, members: map[string]bool{}, strangers: map[string]stranger{},
-		sharing: map[string]bool{}, news: make(chan struct{}, 1), pinging: make(chan struct{}, pingsAtOnce),
-		asking: make(chan struct{}, askAtOnce), retry: make(chan struct{}, 1),
-		meeting: map[string]bool{}, earlier: map[string]bool{}, down: make(chan struct{}),
-		readiness: map[string]boundary.Readiness{}, own: cfg.Readiness, handing: make(chan struct{}, handoversAtOnce),
+		q:              q,
+		cfg:            cfg,
+		handle:         handle,
+		log:            log,
+		changed:        make(chan struct{}, 1),
+		rejoinRequests: make(chan struct{}, 1),
+		pingSlots:      make(chan struct{}, maxConcurrentPings),
+		handoverSlots:  make(chan struct{}, maxConcurrentHandovers),
+		identifySlots:  make(chan struct{}, maxConcurrentIdentifyJoins),
+		lastAddr:       map[string]netip.Addr{},
+		claimless:      map[string]bool{},
+		members:        map[string]bool{},
+		sharesPings:    map[string]bool{},
+		levelless:      map[string]bool{},
+		readiness:      map[string]boundary.Readiness{},
+		ownReadiness:   cfg.Readiness,
+		incompatible:   map[string]incompatiblePeer{},
+		checkScheduled: map[string]bool{},
+		stop:           make(chan struct{}),
+		down:           make(chan struct{}),
 	}
 	m.detector = membership.NewDetector(cfg.Node, cfg.timeout(), m.detectorSeams())
 	m.broadcasts = &memberlist.TransmitLimitedQueue{RetransmitMult: claimRetransmits, NumNodes: func() int {
@@ -119,19 +141,20 @@ func NewMembers(q *Queue, cfg MembersConfig, handle func(any), log klog.Logger) 
 	if err := m.start(); err != nil {
 		return nil, fmt.Errorf("membership on %s: %w", cfg.Bind, err)
 	}
-	go m.tellChanges()
-	go m.rejoin()
-	go m.watchStrangers()
+	go m.postEvents()
+	go m.rejoinLoop()
+	go m.watchIncompatiblePeers()
 	if cfg.Keys != "" {
-		go m.renewKeys()
+		go m.reloadKeysLoop()
 	}
 	return m, nil
 }
 
-// start opens the port and makes the memberlists.
+// start loads the keys, opens the gossip port, and creates the memberlist. With encryption it also creates the
+// clear-text memberlist.
 func (m *Members) start() (err error) {
 	if m.cfg.Keys != "" || m.cfg.Key != nil {
-		if m.keys, err = newKeys(m.cfg.Keys, m.cfg.Key, m.log); err != nil {
+		if m.keys, err = newGossipKeys(m.cfg.Keys, m.cfg.Key, m.log); err != nil {
 			return err
 		}
 	}
@@ -139,9 +162,10 @@ func (m *Members) start() (err error) {
 		return err
 	}
 	go m.port.serve()
-	c := m.config(m.port.members)
-	detect(c)
-	c.Events, c.Delegate = notify{m, c}, metadata{m}
+	c := m.baseConfig(m.port.members)
+	configureFastDetection(c)
+	c.Events = eventDelegate{m, c}
+	c.Delegate = gossipDelegate{m}
 	// A node that comes back under another address takes its name back at once.
 	c.DeadNodeReclaimTime = 10 * time.Millisecond
 	if m.keys != nil {
@@ -161,21 +185,24 @@ func (m *Members) start() (err error) {
 	return nil
 }
 
-// streamTimeout is how long joining an agent that does not answer takes before it is tried anew. Linux repeats a lost
-// SYN after 1 s.
+// streamTimeout bounds a TCP exchange with another agent, such as a join. It allows for one lost SYN, which Linux
+// retransmits after 1 s.
 const streamTimeout = 2 * time.Second
 
-// config returns what all memberlists of this node have in common.
-func (m *Members) config(t memberlist.Transport) *memberlist.Config {
+// baseConfig returns the settings that the encrypted and the clear-text memberlist share, with t as the transport.
+func (m *Members) baseConfig(t memberlist.Transport) *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name = m.cfg.Node
 	c.BindAddr, c.BindPort = m.cfg.Bind.Addr().String(), int(m.cfg.Bind.Port())
-	c.AdvertiseAddr, c.AdvertisePort = c.BindAddr, c.BindPort
-	c.LogOutput, c.Transport, c.TCPTimeout = io.Discard, t, streamTimeout
+	c.AdvertiseAddr = c.BindAddr
+	c.AdvertisePort = c.BindPort
+	c.LogOutput = io.Discard
+	c.Transport = t
+	c.TCPTimeout = streamTimeout
 	return c
 }
 
-// defaultTimeout is how long an agent may be away.
+// defaultTimeout is the default of MembersConfig.Timeout.
 const defaultTimeout = 15 * time.Second
 
 func (cfg *MembersConfig) timeout() time.Duration {
@@ -185,59 +212,64 @@ func (cfg *MembersConfig) timeout() time.Duration {
 	return cfg.Timeout
 }
 
-// detect has memberlist give up a member that is silent within 0.6 s: each is probed by somebody in every interval, is
-// suspected at the end of the next one, and has a third one to object. In clusters of more than ten nodes that last one
-// grows with the logarithm of their number.
-func detect(c *memberlist.Config) {
+// configureFastDetection tunes memberlist to declare an unresponsive member dead within 0.6 s. In each probe interval,
+// some agent probes the member. The member is suspected at the end of the next interval, and has a third interval to
+// refute that. With more than ten nodes, this last period grows with the logarithm of their number.
+func configureFastDetection(c *memberlist.Config) {
 	const probe = 150 * time.Millisecond
-	c.ProbeInterval, c.ProbeTimeout = probe, probe/2
-	c.SuspicionMult, c.SuspicionMaxTimeoutMult = 1, 1
+	c.ProbeInterval = probe
+	c.ProbeTimeout = probe / 2
+	c.SuspicionMult = 1
+	c.SuspicionMaxTimeoutMult = 1
 	c.GossipInterval = probe / 3
 }
 
-// notify is memberlist's way to tell of changes.
-type notify struct {
+// eventDelegate is the memberlist.EventDelegate that records joins, leaves and metadata updates in Members.
+type eventDelegate struct {
 	m *Members
 	c *memberlist.Config
 }
 
-// note records a member that came, changed or went. While members without a level are there, a suspect has the whole
-// timeout to refute: agents of the first release take a member's addresses as soon as anybody declares it dead, though
-// its agent only restarts. Those of the second declare a death quickly themselves. memberlist reads SuspicionMult under
-// the lock that it holds while it notifies.
-func (n notify) note(o *memberlist.Node, member bool) {
+// record updates Members and the failure detector after node has joined or changed (isMember is true), or has left.
+//
+// It also adjusts memberlist's suspicion time. While any member advertises no level, a suspected member gets the whole
+// timeout to refute. The reason is that agents of the first release take over a member's addresses as soon as any agent
+// declares it dead, even if its agent is only restarting. Agents of the second release declare deaths quickly
+// themselves. Writing SuspicionMult here is safe, because memberlist reads it under the lock that it holds while it
+// notifies.
+func (n eventDelegate) record(node *memberlist.Node, isMember bool) {
 	m := n.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	defer m.tell()
+	defer m.signalChange()
 	switch {
-	case member:
-		m.heardAt[o.Name] = addrOf(o)
-		m.detector.Heard(o.Name)
-	case string(o.Meta) == leaving:
-		m.detector.Left(o.Name)
+	case isMember:
+		m.lastAddr[node.Name] = addrOf(node)
+		m.detector.Heard(node.Name)
+	case string(node.Meta) == leavingMetadata:
+		m.detector.Left(node.Name)
 	default:
-		m.detector.Lost(o.Name)
+		m.detector.Lost(node.Name)
 	}
-	if meta := string(o.Meta); member && meta != "" && meta != levelAlone && meta != leaving {
-		m.sharing[o.Name] = true
+	if meta := string(node.Meta); isMember && meta != "" && meta != levelPingsAlone && meta != leavingMetadata {
+		m.sharesPings[node.Name] = true
 	} else {
-		delete(m.sharing, o.Name)
+		delete(m.sharesPings, node.Name)
 	}
-	if member {
-		m.members[o.Name] = true
-		delete(m.strangers, o.Name)
+	if isMember {
+		m.members[node.Name] = true
+		delete(m.incompatible, node.Name)
 	} else {
-		delete(m.members, o.Name)
+		delete(m.members, node.Name)
 	}
-	if len(o.Meta) == 0 {
-		m.earlier[o.Name] = true
+	if len(node.Meta) == 0 {
+		m.levelless[node.Name] = true
 	} else {
-		delete(m.earlier, o.Name)
+		delete(m.levelless, node.Name)
 	}
-	m.noteReadiness(o.Name, string(o.Meta))
+	m.recordReadiness(node.Name, string(node.Meta))
 	n.c.SuspicionMult = 1
-	for name := range m.earlier {
+	for name := range m.levelless {
 		if m.members[name] {
 			n.c.SuspicionMult = max(1, int(m.cfg.timeout()/n.c.ProbeInterval))
 			break
@@ -245,89 +277,92 @@ func (n notify) note(o *memberlist.Node, member bool) {
 	}
 }
 
-func (n notify) NotifyJoin(o *memberlist.Node) { n.note(o, true) }
+func (n eventDelegate) NotifyJoin(o *memberlist.Node) { n.record(o, true) }
 
-func (n notify) NotifyLeave(o *memberlist.Node) {
-	n.note(o, false)
-	if string(o.Meta) != leaving {
-		n.m.meetSoon(o.Name) // its agent may run with another key now
+func (n eventDelegate) NotifyLeave(o *memberlist.Node) {
+	n.record(o, false)
+	if string(o.Meta) != leavingMetadata {
+		n.m.schedulePeerCheck(o.Name) // its agent may run with another key now
 	}
 }
 
-// NotifyUpdate is how an agent shows that was replaced, by another release, before anybody missed it.
-func (n notify) NotifyUpdate(o *memberlist.Node) { n.note(o, true) }
+// NotifyUpdate records a member's new metadata. This is also how an agent shows up that was replaced by another release
+// before any member noticed its absence.
+func (n eventDelegate) NotifyUpdate(o *memberlist.Node) { n.record(o, true) }
 
-// tell has the loop told who is alive, if that has changed. It does not wait: memberlist holds its lock while it
-// notifies.
-func (m *Members) tell() {
+// signalChange wakes postEvents, which posts a MembersEvent if the membership has changed. It never blocks, because
+// memberlist holds its lock while it calls the delegates.
+func (m *Members) signalChange() {
 	select {
-	case m.news <- struct{}{}:
+	case m.changed <- struct{}{}:
 	default:
 	}
 }
 
-// tellGap is how long, for each member, the next event waits after one: 0.1 s among 5,000. An event costs the loop as
-// much as there are members, and thousands may join at once.
-const tellGap = 20 * time.Microsecond
+// eventDelayPerMember rate-limits MembersEvents: after each event, postEvents waits this long for each live node, which
+// is 0.1 s with 5,000 nodes. The loop's cost for an event is proportional to the number of members, and thousands may
+// join at once.
+const eventDelayPerMember = 20 * time.Microsecond
 
-// tellChanges posts MembersEvents until the memberlists have ended.
-func (m *Members) tellChanges() {
+// postEvents posts a MembersEvent to the loop whenever the membership changes, until the memberlists have shut down.
+func (m *Members) postEvents() {
 	var last boundary.MembersEvent
 	for {
 		select {
-		case <-m.news:
+		case <-m.changed:
 		case <-m.down:
 			return
 		}
-		e, owed := m.takeEvent()
-		if owed || e.Missed || !reflect.DeepEqual(e, last) {
+		e, force := m.takeEvent()
+		if force || e.Missed || !reflect.DeepEqual(e, last) {
 			last = e
 			last.Missed = false
 			m.q.Post(func() { m.handle(e) })
-			time.Sleep(time.Duration(len(e.Alive)) * tellGap)
+			time.Sleep(time.Duration(len(e.Alive)) * eventDelayPerMember)
 		}
 	}
 }
 
-// takeEvent returns who is alive now.
-func (m *Members) takeEvent() (e boundary.MembersEvent, owed bool) {
+// takeEvent builds a MembersEvent from the current state. It also returns and clears m.forceEvent.
+func (m *Members) takeEvent() (e boundary.MembersEvent, force bool) {
 	m.mu.Lock()
-	e = boundary.MembersEvent{Alive: m.strangersOf(deaf), Joined: m.joined, Claims: m.claims.All(),
-		FirstRelease: len(m.strangersOf(cleartext)) > 0}
+	e = boundary.MembersEvent{Alive: m.incompatibleOf(legacyKeyPeer), Joined: m.joined, Claims: m.claims.All(),
+		FirstRelease: len(m.incompatibleOf(cleartextPeer)) > 0}
 	m.detector.Describe(&e)
 	if len(e.Alive) == 0 {
-		e.Alive = append(m.detector.Silent(), m.strangersOf(counting, cleartext)...)
+		e.Alive = append(m.detector.Silent(), m.incompatibleOf(greetingPeer, cleartextPeer)...)
 		e.Alive = slices.AppendSeq(e.Alive, maps.Keys(m.members))
 	}
-	e.EarlierRelease = e.FirstRelease || slices.ContainsFunc(e.Alive, func(n string) bool { return m.earlier[n] })
+	e.EarlierRelease = e.FirstRelease || slices.ContainsFunc(e.Alive, func(n string) bool { return m.levelless[n] })
 	e.Readiness, e.HashOnly = m.readinessOf(e.Alive)
 	e.WithoutClaims = e.HashOnly || slices.ContainsFunc(e.Alive, func(n string) bool { return m.claimless[n] })
-	owed, m.owed = m.owed, false
+	force, m.forceEvent = m.forceEvent, false
 	m.mu.Unlock()
 	slices.Sort(e.Alive)
 	e.Alive = slices.Compact(e.Alive)
-	return e, owed
+	return e, force
 }
 
-// renewKeys follows the keys of the gossip, and joins the others once it has theirs.
-func (m *Members) renewKeys() {
+// reloadKeysLoop periodically reloads the gossip keys until the agent stops. When the key that encrypts changes, it
+// joins the peers again.
+func (m *Members) reloadKeysLoop() {
 	every := m.cfg.ReadKeys
 	if every <= 0 {
-		every = readKeysEvery
+		every = defaultKeyReloadInterval
 	}
 	t := time.NewTicker(every)
 	defer t.Stop()
 	for {
 		select {
 		case <-t.C:
-			if !m.keys.update() {
+			if !m.keys.reload() {
 				continue
 			}
 			m.mu.Lock()
 			known := m.peers != nil
 			m.mu.Unlock()
-			if known { // else SetPeers does it
-				m.tryPeers()
+			if known { // otherwise the first SetPeers starts the join
+				m.initialJoin()
 			}
 		case <-m.stop:
 			return
@@ -335,13 +370,15 @@ func (m *Members) renewKeys() {
 	}
 }
 
-// portOf returns the gossip port of a peer as memberlist takes it.
-func (m *Members) portOf(addr netip.Addr) string {
+// gossipAddress returns the "ip:port" at which the peer with address addr gossips.
+func (m *Members) gossipAddress(addr netip.Addr) string {
 	return netip.AddrPortFrom(addr, m.cfg.Bind.Port()).String()
 }
 
+// Leave announces to the other agents that this node leaves on purpose, and shuts down the gossip. It does nothing
+// after an earlier Leave or Close.
 func (m *Members) Leave() {
-	m.once.Do(func() {
+	m.stopOnce.Do(func() {
 		close(m.stop)
 		m.mu.Lock()
 		m.leaving = true
@@ -352,9 +389,10 @@ func (m *Members) Leave() {
 	})
 }
 
-// Close ends the membership without a word: the process is replaced.
+// Close shuts down the gossip without announcing it, so that the other agents keep this node alive while its agent
+// restarts.
 func (m *Members) Close() {
-	m.once.Do(func() {
+	m.stopOnce.Do(func() {
 		close(m.stop)
 		if err := m.shutdown(); err != nil {
 			m.log.Error(err, "Ending the membership failed")
@@ -381,10 +419,10 @@ func (m *Members) shutdown() (err error) {
 	return errors.Join(err, m.port.close())
 }
 
-// DefaultGossipPort is where members talk, TCP and UDP.
+// DefaultGossipPort is the default TCP and UDP port on which agents gossip.
 const DefaultGossipPort = 10351
 
-// ParsePort reads a port number.
+// ParsePort parses a decimal port number from 1 to 65535.
 func ParsePort(s string) (uint16, error) {
 	n, err := strconv.ParseUint(s, 10, 16)
 	if err != nil || n == 0 {

@@ -17,67 +17,70 @@ import (
 	"towtank/agent/shell"
 )
 
-// Sleeps in the tests on a network are on virtual time: each is how long the agents are given.
+// Sleeps in tests that call onNetwork use virtual time. Each is the time that the agents are allowed.
 
-// A peer refuses connections at first, as one whose agent is replaced at the same time does: nobody may be told that
-// this node knows who is alive before it is there.
+// A peer refuses connections at first, as if its agent were being replaced at the same time. The loop must not receive
+// an event with Joined set until that peer is a member.
 func TestGossipWaitsForPeersThatStart(t *testing.T) {
 	onNetwork(t, 2, func(w *network) {
 		n1 := w.start("n1", shell.MembersConfig{})
 		time.Sleep(500 * time.Millisecond)
 		w.start("n2", shell.MembersConfig{})
 		time.Sleep(5 * time.Second)
-		n1.alwaysCounted("n1 n2")
+		n1.expectAlwaysAlive("n1 n2")
 	})
 }
 
-// A member ends without a word and comes back within the timeout, as the agent of a node does in a rolling update: the
-// others never hear that it was gone. One that leaves is missed at once.
+// A member stops without leaving and comes back within the timeout, as in a rolling update. The other agents treat it
+// as alive throughout. A member that calls Leave is removed at once.
 func TestGossipDoesNotMissAReplacedMember(t *testing.T) {
 	onNetwork(t, 2, func(w *network) {
 		cfg := shell.MembersConfig{Timeout: 2 * time.Second}
-		n1, n2 := w.start("n1", cfg), w.start("n2", cfg)
+		n1 := w.start("n1", cfg)
+		n2 := w.start("n2", cfg)
 		time.Sleep(time.Second)
 		n2.Close()
 		n2 = w.start("n2", cfg)
 		time.Sleep(3 * time.Second)
-		n1.alwaysCounted("n1 n2")
+		n1.expectAlwaysAlive("n1 n2")
 		n2.Leave()
 		time.Sleep(time.Second)
-		n1.counts("n1")
+		n1.expectAlive("n1")
 	})
 }
 
-// A member ends without a word. As long as its node answers pings it may come back; when the node does not, either,
-// the others hear of it within a second.
+// A member stops without leaving. It counts as alive while its node answers pings. When the pings fail too, the other
+// agents notice within a second.
 func TestGossipNoticesADeadNodeAtOnce(t *testing.T) {
 	onNetwork(t, 3, func(w *network) {
 		cfg := shell.MembersConfig{}
-		n1, n2 := w.start("n1", cfg), w.start("n2", cfg)
+		n1 := w.start("n1", cfg)
+		n2 := w.start("n2", cfg)
 		w.start("n3", cfg)
 		time.Sleep(time.Second)
 		n2.Close()
 		time.Sleep(5 * time.Second)
-		n1.alwaysCounted("n1 n2 n3")
-		w.answersPings("n2", false)
+		n1.expectAlwaysAlive("n1 n2 n3")
+		w.setAnswersPings("n2", false)
 		time.Sleep(time.Second)
-		n1.counts("n1 n3")
+		n1.expectAlive("n1 n3")
 	})
 }
 
-// A node that boots lets pings in after its agent has joined. When it is off, this is noticed at once all the same.
+// A booting node starts to answer pings only after its agent has joined. Its failure is still noticed at once.
 func TestGossipWithANodeThatAnswersPingsLater(t *testing.T) {
 	onNetwork(t, 2, func(w *network) {
-		w.answersPings("n2", false)
-		n1, n2 := w.start("n1", shell.MembersConfig{Timeout: time.Minute}), w.start("n2", shell.MembersConfig{})
+		w.setAnswersPings("n2", false)
+		n1 := w.start("n1", shell.MembersConfig{Timeout: time.Minute})
+		n2 := w.start("n2", shell.MembersConfig{})
 		time.Sleep(500 * time.Millisecond)
-		w.answersPings("n2", true)
+		w.setAnswersPings("n2", true)
 		time.Sleep(2 * time.Second)
-		n1.alwaysCounted("n1 n2")
-		w.answersPings("n2", false)
+		n1.expectAlwaysAlive("n1 n2")
+		w.setAnswersPings("n2", false)
 		n2.Close()
 		time.Sleep(time.Second)
-		n1.counts("n1")
+		n1.expectAlive("n1")
 	})
 }
 
@@ -85,21 +88,22 @@ func TestGossipWithANodeThatAnswersPingsLater(t *testing.T) {
 func TestGossipRejoinsOnRequest(t *testing.T) {
 	onNetwork(t, 2, func(w *network) {
 		cfg := shell.MembersConfig{Rejoin: time.Hour}
-		n1, n2 := w.start("n1", cfg), w.start("n2", cfg)
+		n1 := w.start("n1", cfg)
+		n2 := w.start("n2", cfg)
 		time.Sleep(time.Second)
-		w.plug("n2", false)
+		w.setConnected("n2", false)
 		time.Sleep(16 * time.Minute)
-		w.plug("n2", true)
+		w.setConnected("n2", true)
 		time.Sleep(5 * time.Second)
-		n1.counts("n1")
+		n1.expectAlive("n1")
 		n2.Rejoin()
 		time.Sleep(2 * time.Second)
-		n1.counts("n1 n2")
-		n2.counts("n1 n2")
+		n1.expectAlive("n1 n2")
+		n2.expectAlive("n1 n2")
 	})
 }
 
-// Members and all kinds of strangers find each other over real sockets, too, and under the race detector.
+// Members and incompatible peers also find each other over real sockets. This test also runs under the race detector.
 func TestMembersOnLoopback(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -114,7 +118,10 @@ func TestMembersOnLoopback(t *testing.T) {
 		peers[name] = netip.AddrFrom4([4]byte{127, 0, 0, byte(i + 1)})
 	}
 	c := memberlist.DefaultLANConfig()
-	c.Name, c.BindAddr, c.BindPort, c.LogOutput = "n4", "127.0.0.4", int(port), io.Discard
+	c.Name = "n4"
+	c.BindAddr = "127.0.0.4"
+	c.BindPort = int(port)
+	c.LogOutput = io.Discard
 	c.AdvertisePort = c.BindPort
 	cleartext, err := memberlist.Create(c)
 	if err != nil {

@@ -15,13 +15,13 @@ import (
 
 // Sleeps in these tests are on virtual time.
 
-// All agents hear the readiness of a member, also one that starts while that member's agent is restarting. They all
-// ignore it once an agent of an earlier release is there.
+// All agents receive a member's readiness, even an agent that starts while that member's agent is restarting. They all
+// ignore readiness once an agent of an earlier release joins.
 func TestGossipSpreadsReadiness(t *testing.T) {
 	onNetwork(t, 4, func(w *network) {
 		g := NewWithT(w.t)
-		w.answersPings("n3", false) // otherwise their agents would be awaited
-		w.answersPings("n4", false)
+		w.setAnswersPings("n3", false) // otherwise their agents would be awaited
+		w.setAnswersPings("n4", false)
 		n1 := w.start("n1", shell.MembersConfig{})
 		n2 := w.start("n2", shell.MembersConfig{Readiness: boundary.Recovering})
 		time.Sleep(4 * time.Second)
@@ -52,11 +52,14 @@ func TestGossipSpreadsReadiness(t *testing.T) {
 	})
 }
 
-// The largest handover arrives, and none from an agent with another key, even in the name of a member.
+// A handover of the maximum size arrives. A handover from an agent with another key does not, even if it names a member
+// as its sender.
 func TestGossipAuthenticatesHandovers(t *testing.T) {
 	onNetwork(t, 3, func(w *network) {
 		withKey := func(b byte) shell.MembersConfig { return shell.MembersConfig{Key: bytes.Repeat([]byte{b}, 32)} }
-		n1, n2, n3 := w.start("n1", withKey(1)), w.start("n2", withKey(1)), w.start("n3", withKey(2))
+		n1 := w.start("n1", withKey(1))
+		n2 := w.start("n2", withKey(1))
+		n3 := w.start("n3", withKey(2))
 		time.Sleep(4 * time.Second)
 		end := netip.MustParseAddrPort("[2001:db8::1]:443")
 		c := boundary.EgressConnection{Proto: 6, Replied: true, Pod: end, Server: end, As: end}

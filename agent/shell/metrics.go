@@ -24,7 +24,7 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// The prefixes of the names of metrics.
+// The prefixes of the metric names of the two programs.
 const (
 	AgentMetrics      = "towtank_agent"
 	ControllerMetrics = "towtank_controller"
@@ -52,18 +52,19 @@ func (i *Inspector) registry(prefix string) *prometheus.Registry {
 	return r
 }
 
-// collector has the state machine count for each scrape: between two events, so that what it says fits together.
+// collector is a prometheus.Collector that samples the metrics on the loop's goroutine for each scrape. It runs between
+// two events, so the values are consistent with each other.
 type collector struct {
 	prefix string
 	i      *Inspector
 }
 
-// Describe implements prometheus.Collector: which metrics there are follows from what happened.
+// Describe implements prometheus.Collector. It describes no metrics, because the set of metrics changes at run time.
 func (collector) Describe(chan<- *prometheus.Desc) {}
 
 func (c collector) Collect(out chan<- prometheus.Metric) {
 	s := &sample{prefix: c.prefix}
-	if err := c.i.ask(context.Background(), func() { c.i.sample(s) }); err != nil {
+	if err := c.i.runOnLoop(context.Background(), func() { c.i.sample(s) }); err != nil {
 		out <- prometheus.NewInvalidMetric(prometheus.NewDesc(c.prefix, "The state machine did not answer.", nil, nil),
 			err)
 		return
@@ -74,18 +75,19 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-// sample is what one scrape gets. Labels are pairs of name and value.
+// sample accumulates the metrics of one scrape. Its methods take labels as alternating names and values.
 type sample struct {
 	prefix  string
 	metrics []prometheus.Metric
-	// egressIPs are those that the node holds.
+	// egressIPs are the Egress IPs that this node holds.
 	egressIPs []netip.Addr
 }
 
 func (s *sample) desc(name, help string, labels []string) (d *prometheus.Desc, values []string) {
 	var names []string
 	for i := 0; i+1 < len(labels); i += 2 {
-		names, values = append(names, labels[i]), append(values, labels[i+1])
+		names = append(names, labels[i])
+		values = append(values, labels[i+1])
 	}
 	return prometheus.NewDesc(s.prefix+"_"+name, help, names, nil), values
 }
@@ -106,63 +108,65 @@ func (s *sample) histogram(name, help string, h *agent.Histogram, labels ...stri
 	s.metrics = append(s.metrics, prometheus.MustNewConstHistogram(d, n, sum, buckets, values...))
 }
 
-func yes(b bool) int {
+func boolToInt(b bool) int {
 	if b {
 		return 1
 	}
 	return 0
 }
 
-// sample takes all metrics. It runs on the queue's goroutine.
+// sample adds the metrics of the agent or controller to s, except for those of NATUsage. It runs on the queue's
+// goroutine.
 func (i *Inspector) sample(s *sample) {
 	s.gauge("build_info", "Always 1, with the version of the program.", 1, "version", version.Source())
 	s.gauge("ready", "1 if Pods can start and nothing is refused, of a controller if every source was heard.",
-		yes(i.Subject.Ready()))
+		boolToInt(i.Subject.Ready()))
 	for kind, k := range i.Cluster.Known() {
 		s.gauge("api_objects", "Objects of the Kubernetes API that are known.", k.Objects, "kind", kind)
 	}
 	outdated := 0
-	if o := i.Cluster.outage.now(); o != nil {
+	if o := i.Cluster.outage.oldest(); o != nil {
 		outdated = int(time.Since(o.Since).Seconds())
 	}
-	s.gauge("api_outdated_seconds", "For how long the API server has not answered: what is known of the cluster is as old.", outdated)
+	s.gauge("api_outdated_seconds",
+		"For how long the API server has not answered: what is known of the cluster is as old.", outdated)
 	s.gauge("api_requests_open", "Requests to the API without an answer yet.", i.Journal.openRequests)
 	i.Journal.sample(s)
 	switch t := i.Subject.(type) {
 	case *agent.Loop:
 		i.sampleLoop(s, t)
 	case interface{ Leading() bool }:
-		s.gauge("leading", "1 if this controller leads.", yes(t.Leading()))
+		s.gauge("leading", "1 if this controller leads.", boolToInt(t.Leading()))
 	}
 }
 
-// sample takes what went through the seams.
+// sample adds the journal's metrics to s: writes, op outcomes, API requests and CNI calls.
 func (j *Journal) sample(s *sample) {
-	for k, n := range j.counts {
+	for k, n := range j.writeCounts {
 		s.counter("writes_total", "Writes by seam and class: bundles, transactions, restores, requests.", n, "seam",
 			k.seam, "class", string(k.class))
 	}
-	for k, n := range j.ops {
+	for k, n := range j.opCounts {
 		s.counter("ops_total", "Objects made, changed or deleted on the node, by outcome.", n, "class", string(k.class),
 			"outcome", k.outcome.String())
 	}
-	for k, n := range j.requests {
+	for k, n := range j.requestCounts {
 		s.counter("api_requests_total", "Requests to the API by result.", n, "kind", k.kind, "verb", k.verb, "result",
 			k.result)
 	}
-	for k, n := range j.calls {
+	for k, n := range j.callCounts {
 		s.counter("cni_requests_total", "CNI calls that were answered, by error code; 0 is success.", n, "verb",
 			string(k.verb), "code", strconv.Itoa(k.code))
 	}
-	for verb, h := range j.callTime {
+	for verb, h := range j.callDurations {
 		s.histogram("cni_request_duration_seconds", "From a CNI call to its answer.", h, "verb", string(verb))
 	}
 }
 
-// sampleLoop takes what only an agent has.
+// sampleLoop adds the metrics that only the agent has, and not the controller, to s.
 func (i *Inspector) sampleLoop(s *sample, loop *agent.Loop) {
 	st := loop.Status()
-	s.gauge("switch_connected", "1 if the agent is connected to Open vSwitch.", yes(st.Connected))
+	s.gauge("switch_connected", "1 if the agent is connected to Open vSwitch.", boolToInt(st.Connected))
 	s.gauge("members",
 		"Nodes taken for alive; this one is missing while earlier agents have another gossip key.", len(st.Alive))
 	s.gauge("cni_requests_open", "CNI calls without an answer yet.", i.Journal.openCalls)
@@ -176,7 +180,7 @@ func (i *Inspector) sampleLoop(s *sample, loop *agent.Loop) {
 		i.Drops.sample(s, loop.Env().Cfg.NetworkPolicy)
 	}
 	byKind := func(name, help string, units []string) {
-		for kind, n := range unitKinds(loop, units) {
+		for kind, n := range countUnitsByKind(loop, units) {
 			s.gauge(name, help, n, "kind", kind)
 		}
 	}
@@ -197,8 +201,8 @@ func (i *Inspector) sampleLoop(s *sample, loop *agent.Loop) {
 	sampleStats(s, loop.Stats())
 }
 
-// unitKinds counts units by kind, every kind that there can be included.
-func unitKinds(loop *agent.Loop, units []string) map[string]int {
+// countUnitsByKind counts units by kind. Kinds without units are included with a count of 0.
+func countUnitsByKind(loop *agent.Loop, units []string) map[string]int {
 	n := map[string]int{}
 	for _, k := range loop.Kinds() {
 		n[k] = 0
@@ -209,7 +213,8 @@ func unitKinds(loop *agent.Loop, units []string) map[string]int {
 	return n
 }
 
-// sampleTables takes what people ask for by the names of Kubernetes.
+// sampleTables adds the gauges that count Kubernetes objects to s: Pods, Services, endpoints, NetworkPolicies and
+// Egresses.
 func sampleTables(s *sample, loop *agent.Loop) {
 	env := loop.Env()
 	s.gauge("pods", "Sandboxes of Pods that are wired.", len(env.Sandboxes))
@@ -220,7 +225,7 @@ func sampleTables(s *sample, loop *agent.Loop) {
 			ports[familyOf(unit.ServicePort.Key(u).V6)]++
 		}
 	}
-	// Users of the first release select these two by the label family.
+	// These two gauges also have the label "family", which queries written for the first release use.
 	for family, n := range ports {
 		s.gauge("service_ports", "Service ports that are served.", n, "ip_family", family, "family", family)
 	}
@@ -257,7 +262,7 @@ func familyOf(v6 bool) string {
 	return "IPv4"
 }
 
-// sampleStats takes what the loop counted.
+// sampleStats adds the loop's own counters and histograms in st to s.
 func sampleStats(s *sample, st agent.Stats) {
 	s.counter("turns_total", "Turns of the loop.", st.Turns)
 	s.counter("renders_total", "Units rendered.", st.Renders)
@@ -273,7 +278,7 @@ func sampleStats(s *sample, st agent.Stats) {
 		s.histogram("unit_duration_seconds",
 			"From an event that touches a unit until everything that it wants is on the node.", h, "kind", kind)
 	}
-	// These have the names of kube-proxy's.
+	// These metrics have the same names as in kube-proxy.
 	for family, h := range st.ServiceTime {
 		s.histogram("sync_proxy_rules_duration_seconds",
 			"From an event that touches a Service port until it is on the node so.", h,
@@ -289,7 +294,8 @@ func sampleStats(s *sample, st agent.Stats) {
 	}
 }
 
-// Serve answers questions where the options say: on a unix socket and on a TCP address, each "" for not at all.
+// Serve serves Handler on the unix socket at the path socket, and the metrics and probes on the TCP address. An empty
+// socket or address disables that server. prefix starts the metric names. closeAll stops both servers.
 func (i *Inspector) Serve(socket, address, prefix string) (closeAll func() error, err error) {
 	var closers []func() error
 	closeAll = func() error {

@@ -24,7 +24,8 @@ import (
 	"towtank/agent/shell"
 )
 
-// network carries the gossip of agents on virtual time: no sleep in a test on it takes any. Node nK is at 10.0.0.K.
+// network is an in-memory network that carries the gossip of agents. It runs on virtual time, so sleeps are instant.
+// Node nK has the address 10.0.0.K.
 type network struct {
 	t           *testing.T
 	peers       map[string]netip.Addr
@@ -36,45 +37,46 @@ type network struct {
 	at        map[netip.Addr]*link
 	off       map[netip.Addr]bool // nodes that answer no pings
 	unplugged map[string]bool     // nodes whose own pings are lost
-	ends      []func()
+	cleanups  []func()
 	// pinged counts the pings to a node, dialled the connections from it.
-	pinged, dialled tally
+	pinged, dialled addrCounter
 }
 
 const (
-	gossipPort = 10351
-	delayMost  = 20 // ms
+	gossipPort     = 10351
+	maxDelayMillis = 20 // ms
 )
 
-// onNetwork runs a test with some nodes, on which no agent runs yet.
+// onNetwork runs test on a network with the given number of nodes. No agent runs on them yet.
 func onNetwork(t *testing.T, nodes int, test func(w *network)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &network{t: t, random: rand.New(rand.NewPCG(1, 2)), at: map[netip.Addr]*link{},
 			peers: map[string]netip.Addr{}, off: map[netip.Addr]bool{}, unplugged: map[string]bool{},
 			log: klog.Background()}
-		w.pinged, w.dialled = tally{w, map[netip.Addr]int{}}, tally{w, map[netip.Addr]int{}}
+		w.pinged, w.dialled = addrCounter{w, map[netip.Addr]int{}}, addrCounter{w, map[netip.Addr]int{}}
 		for i := range byte(nodes) {
 			w.peers[fmt.Sprint("n", i+1)] = netip.AddrFrom4([4]byte{10, 0, 0, i + 1})
 		}
 		defer func() {
-			for _, end := range w.ends {
+			for _, end := range w.cleanups {
 				end()
 			}
-			// Sleep until what they have begun has ended: the clock stops with this function, and they would hang.
+			// Let the agents' goroutines finish. The virtual clock stops when this function returns, and they would
+			// hang.
 			time.Sleep(10 * time.Minute)
 		}()
 		test(w)
 	})
 }
 
-// member is a running agent, and all that it was told once it had tried its peers.
+// member is a running agent, with the MembersEvents that it has posted since its initial join.
 type member struct {
 	*shell.Members
-	t    *testing.T
-	name string
-	mu   sync.Mutex
-	told []boundary.MembersEvent
-	// events counts those before, too.
+	t            *testing.T
+	name         string
+	mu           sync.Mutex
+	joinedEvents []boundary.MembersEvent
+	// events counts all MembersEvents, including those before the initial join.
 	events    int
 	handovers []boundary.Handover
 }
@@ -85,7 +87,9 @@ func (w *network) start(name string, cfg shell.MembersConfig) *member {
 	q := shell.NewQueue()
 	ctx, cancel := context.WithCancel(w.t.Context())
 	go q.Run(ctx)
-	cfg.Node, cfg.Bind, cfg.Transport = name, netip.AddrPortFrom(w.peers[name], gossipPort), w.listen(name)
+	cfg.Node = name
+	cfg.Bind = netip.AddrPortFrom(w.peers[name], gossipPort)
+	cfg.Transport = w.listen(name)
 	cfg.Ping = func(to netip.Addr) bool {
 		replied := w.ping(to)
 		w.mu.Lock()
@@ -103,28 +107,32 @@ func (w *network) start(name string, cfg shell.MembersConfig) *member {
 		}
 		m.events++
 		if e := ev.(boundary.MembersEvent); e.Joined {
-			m.told = append(m.told, e)
+			m.joinedEvents = append(m.joinedEvents, e)
 		}
 	}, w.log)
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	w.ends = append(w.ends, m.Close, cancel)
+	w.cleanups = append(w.cleanups, m.Close, cancel)
 	m.SetPeers(w.peers)
 	return m
 }
 
-// startFirstRelease starts what the agent of the first release gossips with; a nil key is clear text.
+// startFirstRelease starts a memberlist configured like the agent of the first release. A nil key means clear text.
 func (w *network) startFirstRelease(name string, key []byte) *memberlist.Memberlist {
 	w.t.Helper()
 	c := memberlist.DefaultLANConfig()
-	c.Name, c.SecretKey, c.Transport, c.LogOutput = name, key, w.listen(name), io.Discard
-	c.SuspicionMult, c.SuspicionMaxTimeoutMult = 12, 1
+	c.Name = name
+	c.SecretKey = key
+	c.Transport = w.listen(name)
+	c.LogOutput = io.Discard
+	c.SuspicionMult = 12
+	c.SuspicionMaxTimeoutMult = 1
 	list, err := memberlist.Create(c)
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	w.ends = append(w.ends, func() { _ = list.Shutdown() })
+	w.cleanups = append(w.cleanups, func() { _ = list.Shutdown() })
 	for _, addr := range w.peers {
 		_, _ = list.Join([]string{netip.AddrPortFrom(addr, gossipPort).String()})
 	}
@@ -134,27 +142,27 @@ func (w *network) startFirstRelease(name string, key []byte) *memberlist.Memberl
 func (m *member) last() boundary.MembersEvent {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(m.told) == 0 {
+	if len(m.joinedEvents) == 0 {
 		return boundary.MembersEvent{}
 	}
-	return m.told[len(m.told)-1]
+	return m.joinedEvents[len(m.joinedEvents)-1]
 }
 
-// counts fails unless the agent counts these nodes as alive now.
-func (m *member) counts(want string) {
+// expectAlive fails the test unless the agent's last event lists exactly the nodes in want as alive.
+func (m *member) expectAlive(want string) {
 	m.t.Helper()
 	if got := strings.Join(m.last().Alive, " "); got != want {
 		m.t.Errorf("%s counts %q as alive, want %q", m.name, got, want)
 	}
 }
 
-// alwaysCounted fails unless the agent has never counted other nodes than these.
-func (m *member) alwaysCounted(want string) {
+// expectAlwaysAlive fails the test unless every event in joinedEvents lists exactly the nodes in want as alive.
+func (m *member) expectAlwaysAlive(want string) {
 	m.t.Helper()
-	m.counts(want)
+	m.expectAlive(want)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, e := range m.told {
+	for _, e := range m.joinedEvents {
 		if got := strings.Join(e.Alive, " "); got != want {
 			m.t.Errorf("%s once counted %q as alive, want always %q", m.name, got, want)
 			return
@@ -162,7 +170,7 @@ func (m *member) alwaysCounted(want string) {
 	}
 }
 
-func (w *network) chance(n int) int {
+func (w *network) randomInt(n int) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.random.IntN(n)
@@ -170,28 +178,28 @@ func (w *network) chance(n int) int {
 
 func (w *network) ping(addr netip.Addr) bool {
 	w.pinged.add(addr)
-	time.Sleep(time.Millisecond) // there and back
+	time.Sleep(time.Millisecond) // round trip
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return !w.off[addr]
 }
 
-func (w *network) answersPings(name string, answers bool) {
+func (w *network) setAnswersPings(name string, answers bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.off[w.peers[name]] = !answers
 }
 
-// plug connects a node to the network, or disconnects it.
-func (w *network) plug(name string, in bool) {
-	w.answersPings(name, in)
+// setConnected connects a node to the network, or disconnects it.
+func (w *network) setConnected(name string, in bool) {
+	w.setAnswersPings(name, in)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.unplugged[name] = !in
 	w.at[w.peers[name]].paused.Store(!in)
 }
 
-// link is memberlist.Transport of one agent.
+// link is the memberlist.Transport of one agent.
 type link struct {
 	w       *network
 	addr    netip.Addr
@@ -213,8 +221,8 @@ func (w *network) listenAt(addr netip.Addr) *link {
 	return l
 }
 
-// linkTo returns what listens at "host:port", nil if nothing ever did. It may be no address: an agent without a key
-// takes an encrypted packet, now and then, for a request to probe "<nil>".
+// linkTo returns the link at the "host:port" in to, or nil if there never was one. to may be invalid: an agent without
+// a key occasionally misreads an encrypted packet as a request to probe "<nil>".
 func (w *network) linkTo(to string) *link {
 	addr, _ := netip.ParseAddrPort(to)
 	w.mu.Lock()
@@ -228,11 +236,11 @@ func (l *link) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 
 func (l *link) WriteTo(b []byte, to string) (time.Time, error) {
 	dest := l.w.linkTo(to)
-	if dest == nil || l.paused.Load() || l.w.chance(100) < l.w.lossPercent {
+	if dest == nil || l.paused.Load() || l.w.randomInt(100) < l.w.lossPercent {
 		return time.Now(), nil
 	}
 	p := &memberlist.Packet{Buf: slices.Clone(b), From: &net.UDPAddr{IP: l.addr.AsSlice(), Port: gossipPort}}
-	time.AfterFunc(time.Duration(l.w.chance(delayMost))*time.Millisecond, func() {
+	time.AfterFunc(time.Duration(l.w.randomInt(maxDelayMillis))*time.Millisecond, func() {
 		if dest.paused.Load() {
 			return
 		}
@@ -254,13 +262,13 @@ func (l *link) DialTimeout(to string, timeout time.Duration) (net.Conn, error) {
 		return nil, syscall.ECONNREFUSED
 	}
 	if l.paused.Load() || dest.paused.Load() {
-		// Sleep until the caller gives up, as TCP does with somebody who does not answer.
+		// Block until the timeout, as TCP does when the peer does not answer.
 		time.Sleep(timeout)
 		return nil, os.ErrDeadlineExceeded
 	}
 	here, there := net.Pipe()
 	select {
-	case dest.streams <- accepted{there, l.addr}:
+	case dest.streams <- acceptedConn{there, l.addr}:
 		return here, nil
 	case <-dest.done:
 		return nil, syscall.ECONNREFUSED
@@ -269,13 +277,13 @@ func (l *link) DialTimeout(to string, timeout time.Duration) (net.Conn, error) {
 	}
 }
 
-// accepted is a connection that says where it came from.
-type accepted struct {
+// acceptedConn is a connection whose RemoteAddr is the address of the dialling node.
+type acceptedConn struct {
 	net.Conn
 	from netip.Addr
 }
 
-func (c accepted) RemoteAddr() net.Addr { return &net.TCPAddr{IP: c.from.AsSlice(), Port: 40000} }
+func (c acceptedConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: c.from.AsSlice(), Port: 40000} }
 
 func (l *link) StreamCh() <-chan net.Conn { return l.streams }
 

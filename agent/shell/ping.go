@@ -11,17 +11,24 @@ import (
 )
 
 const (
-	pingEvery  = 10 * time.Millisecond // until there is an answer
-	pingWithin = 200 * time.Millisecond
-	// pingID is that of all echo requests: conntrack has an entry for each id between two nodes.
+	pingInterval = 10 * time.Millisecond // between echo requests
+	pingWindow   = 200 * time.Millisecond
+	// pingID is the ICMP identifier of all echo requests. It is fixed because conntrack creates an entry for each
+	// identifier between two nodes.
 	pingID = DefaultGossipPort
 )
 
 // Ping reports whether a node answers an echo request within 200 ms. It needs the right to open raw sockets.
 func Ping(to netip.Addr) bool {
-	network, proto, request, reply := "ip4:icmp", 1, icmp.Type(ipv4.ICMPTypeEcho), icmp.Type(ipv4.ICMPTypeEchoReply)
+	network := "ip4:icmp"
+	proto := 1
+	request := icmp.Type(ipv4.ICMPTypeEcho)
+	reply := icmp.Type(ipv4.ICMPTypeEchoReply)
 	if to.Is6() {
-		network, proto, request, reply = "ip6:ipv6-icmp", 58, ipv6.ICMPTypeEchoRequest, ipv6.ICMPTypeEchoReply
+		network = "ip6:ipv6-icmp"
+		proto = 58
+		request = ipv6.ICMPTypeEchoRequest
+		reply = ipv6.ICMPTypeEchoReply
 	}
 	message, err := (&icmp.Message{Type: request, Body: &icmp.Echo{ID: pingID}}).Marshal(nil)
 	if err != nil {
@@ -35,9 +42,9 @@ func Ping(to netip.Addr) bool {
 		}
 	}()
 	b := make([]byte, 1500)
-	return answers(func() bool {
+	return pingUntilReply(func() bool {
 		var err error
-		next := time.Now().Add(pingEvery)
+		next := time.Now().Add(pingInterval)
 		if c == nil {
 			c, err = net.DialIP(network, nil, &net.IPAddr{IP: to.AsSlice(), Zone: to.Zone()})
 		}
@@ -45,12 +52,12 @@ func Ping(to netip.Addr) bool {
 			_, err = c.Write(message)
 		}
 		if err == nil {
-			err = c.SetReadDeadline(time.Now().Add(pingEvery))
+			err = c.SetReadDeadline(time.Now().Add(pingInterval))
 		}
 		for err == nil {
 			var n int
 			n, _, err = c.ReadFrom(b)
-			if got, bad := icmp.ParseMessage(proto, b[:n]); bad == nil && got.Type == reply {
+			if got, parseErr := icmp.ParseMessage(proto, b[:n]); parseErr == nil && got.Type == reply {
 				if echo, ok := got.Body.(*icmp.Echo); ok && echo.ID == pingID {
 					return true
 				}
@@ -62,9 +69,10 @@ func Ping(to netip.Addr) bool {
 	})
 }
 
-// answers pings until there is an answer, or until all pings were in vain.
-func answers(ping func() bool) bool {
-	for range int(pingWithin / pingEvery) { // not by the clock: this process may have been paused
+// pingUntilReply calls ping until it returns true, at most pingWindow/pingInterval times. It reports whether any call
+// succeeded.
+func pingUntilReply(ping func() bool) bool {
+	for range int(pingWindow / pingInterval) { // count tries, not time: the process may be paused
 		if ping() {
 			return true
 		}

@@ -15,39 +15,40 @@ import (
 	"towtank/internal/ground/httplimit"
 )
 
-// ProxyHealthAddress is where kube-proxy says whether its node serves (--healthz-bind-address). Load balancers of
-// clouds ask there which nodes are to get traffic of Services with externalTrafficPolicy Cluster.
+// ProxyHealthAddress is the address of kube-proxy's health endpoint (--healthz-bind-address). Cloud load balancers
+// probe it to choose the nodes for Services with externalTrafficPolicy Cluster.
 const ProxyHealthAddress = ":10256"
 
-// removedTaint is on a Node that the cluster autoscaler is about to remove.
-const removedTaint = "ToBeDeletedByClusterAutoscaler"
+// autoscalerRemovalTaint marks a Node that the cluster autoscaler is about to remove.
+const autoscalerRemovalTaint = "ToBeDeletedByClusterAutoscaler"
 
-// ServeProxyHealth answers GET /healthz on a TCP address in place of kube-proxy, until the context ends: 200 if the node
-// serves Services, else 503. /livez is the same, but for a node that is about to be removed. While somebody else
-// listens there, such as a kube-proxy that is still to be removed, it tries again.
+// ServeProxyHealth serves kube-proxy's health endpoints on a TCP address until ctx ends. GET /healthz returns 200 if
+// the node serves Services, and otherwise 503. GET /livez does the same, but does not fail when the cluster autoscaler
+// is about to remove the node. While the address is in use, for example by a kube-proxy that is still running,
+// ServeProxyHealth tries to listen again after each retry interval.
 func (i *Inspector) ServeProxyHealth(ctx context.Context, address string, retry time.Duration, log klog.Logger) {
-	serves := func(draining bool) http.HandlerFunc {
+	handler := func(draining bool) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			why, err := i.notServing(r.Context(), draining)
 			if err == nil && why != "" {
 				err = errors.New(why)
 			}
-			probe(w, err)
+			writeProbeResult(w, err)
 		}
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /healthz", serves(true))
-	mux.HandleFunc("GET /livez", serves(false))
+	mux.HandleFunc("GET /healthz", handler(true))
+	mux.HandleFunc("GET /livez", handler(false))
 	server := httplimit.Server(mux)
 	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 	defer stop()
-	for said := false; ctx.Err() == nil; said = true {
+	for logged := false; ctx.Err() == nil; logged = true {
 		l, err := net.Listen("tcp", address)
 		if err == nil {
 			_ = server.Serve(l) // ends with Close
 			return
 		}
-		if !said {
+		if !logged {
 			log.Error(err, "Load balancers that check kube-proxy's port do not hear of this agent yet")
 		}
 		select {
@@ -57,19 +58,22 @@ func (i *Inspector) ServeProxyHealth(ctx context.Context, address string, retry 
 	}
 }
 
-// notServing says why new connections to Services should go to other nodes, "" if they may come.
+// notServing returns the reason why this node should not receive new connections to Services, or "" if it can serve
+// them. If draining is set, the cluster autoscaler's removal taint also counts as a reason.
 func (i *Inspector) notServing(ctx context.Context, draining bool) (why string, err error) {
-	err = i.ask(ctx, func() {
+	err = i.runOnLoop(ctx, func() {
 		loop, ok := i.Subject.(*agent.Loop)
 		if !ok {
 			why = i.Subject.Unready()
 			return
 		}
-		if why = loop.NotServing(); why != "" || !draining {
+		why = loop.NotServing()
+		if why != "" || !draining {
 			return
 		}
 		node := loop.Env().ThisNode()
-		if node != nil && slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == removedTaint }) {
+		isRemoval := func(t corev1.Taint) bool { return t.Key == autoscalerRemovalTaint }
+		if node != nil && slices.ContainsFunc(node.Spec.Taints, isRemoval) {
 			why = "the cluster autoscaler is about to remove this node"
 		}
 	})

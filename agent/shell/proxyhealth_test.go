@@ -13,15 +13,15 @@ import (
 	"towtank/agent/shell"
 )
 
-// starting is an agent that may still wait for something.
-type starting struct{ why string }
+// fakeSubject is a shell.Subject that is ready if why is empty.
+type fakeSubject struct{ why string }
 
-func (*starting) Status() agent.Status { return agent.Status{} }
-func (s *starting) Ready() bool        { return s.why == "" }
-func (s *starting) Unready() string    { return s.why }
+func (*fakeSubject) Status() agent.Status { return agent.Status{} }
+func (s *fakeSubject) Ready() bool        { return s.why == "" }
+func (s *fakeSubject) Unready() string    { return s.why }
 
-// A load balancer asks at the port of kube-proxy, which is still there at first. Then the agent answers: 503 until it is
-// ready.
+// kube-proxy still holds the health port at first. Once the port is free, the agent serves it, and returns 503 until it
+// is ready.
 func TestProxyHealth(t *testing.T) {
 	kubeProxy, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -30,7 +30,8 @@ func TestProxyHealth(t *testing.T) {
 	address := kubeProxy.Addr().String()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	q, subject := shell.NewQueue(), &starting{why: "waiting for EndpointSlices to sync"}
+	q := shell.NewQueue()
+	subject := &fakeSubject{why: "waiting for EndpointSlices to sync"}
 	go q.Run(ctx)
 	i := &shell.Inspector{Queue: q, Subject: subject}
 	ended := make(chan struct{})
@@ -44,7 +45,8 @@ func TestProxyHealth(t *testing.T) {
 	answers := func(path string, want int) {
 		t.Helper()
 		got := 0
-		for end := time.Now().Add(10 * time.Second); got != want && time.Now().Before(end); time.Sleep(time.Millisecond) {
+		end := time.Now().Add(10 * time.Second)
+		for ; got != want && time.Now().Before(end); time.Sleep(time.Millisecond) {
 			if resp, err := http.Get("http://" + address + path); err == nil {
 				got = resp.StatusCode
 				_ = resp.Body.Close()

@@ -31,7 +31,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// cluster is an API server with what the tests ask of it.
+// cluster is a test API server with helper methods.
 type cluster struct {
 	*apiserver.Server
 	url string
@@ -71,7 +71,7 @@ type process struct {
 	ended chan error
 }
 
-// start runs a controller that is known to the server by a name.
+// start runs a controller that the API server knows by name. change, if not nil, adjusts its options.
 func (c *cluster) start(t *testing.T, name string, change func(*controller.Options)) *process {
 	t.Helper()
 	rest := c.RESTConfig(name, c.url)
@@ -84,7 +84,8 @@ func (c *cluster) start(t *testing.T, name string, change func(*controller.Optio
 		t.Fatal(err)
 	}
 	o := controller.Options{
-		Kube: k, CRD: crd, Recorder: record.NewFakeRecorder(1000), Log: klog.Background(), Elect: true, Identity: name, Namespace: "kube-system",
+		Kube: k, CRD: crd, Recorder: record.NewFakeRecorder(1000), Log: klog.Background(),
+		Elect: true, Identity: name, Namespace: "kube-system",
 		LeaseDuration: time.Hour, RenewDeadline: 30 * time.Minute, RetryPeriod: 100 * time.Millisecond,
 	}
 	if change != nil {
@@ -132,19 +133,21 @@ spec:
 `
 
 func egress(name string) string {
-	return fmt.Sprintf("{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: %s}, spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}}", name)
+	return fmt.Sprintf("{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: %s}, "+
+		"spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}}", name)
 }
 
-func (c *cluster) hasAddress(t *testing.T, name, ip string) {
+func (c *cluster) awaitAddress(t *testing.T, name, ip string) {
 	t.Helper()
 	eventually(t, name+" has "+ip, func() bool {
 		e := c.egress(t, name)
-		return e.Spec.EgressIP == ip && len(e.Status.Conditions) == 1 && e.Status.Conditions[0].Status == corev1.ConditionTrue
+		conditions := e.Status.Conditions
+		return e.Spec.EgressIP == ip && len(conditions) == 1 && conditions[0].Status == corev1.ConditionTrue
 	})
 }
 
-// A controller without rivals gives addresses, through conflicts, refusals and lost answers, and says when it has
-// done so.
+// A controller without leader election allocates addresses despite conflicts and lost replies, and then reports that it
+// has settled.
 func TestAllocates(t *testing.T) {
 	c := newCluster(t)
 	c.apply(t, pool)
@@ -159,7 +162,11 @@ func TestAllocates(t *testing.T) {
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	p := c.start(t, sim.ControllerName, func(o *controller.Options) { o.Elect, o.StatusSocket, o.MetricsAddress = false, socket, address })
+	p := c.start(t, sim.ControllerName, func(o *controller.Options) {
+		o.Elect = false
+		o.StatusSocket = socket
+		o.MetricsAddress = address
+	})
 	settled := func() bool {
 		var r shell.Report
 		return shell.Ask(t.Context(), socket, "/status", &r) == nil && r.Settled &&
@@ -171,12 +178,12 @@ func TestAllocates(t *testing.T) {
 			func(a apiserver.Access) bool { return a.Verb == "get" && a.Resource == "egresses" })
 	})
 	c.ClearFaults(sim.ControllerName)
-	c.hasAddress(t, "a", "172.18.0.50")
+	c.awaitAddress(t, "a", "172.18.0.50")
 	eventually(t, "it has settled", settled) // else the next fault would double a backoff
 	c.AddFault(sim.ControllerName, effects.Fault{Effect: effects.APIStatus, Mode: effects.LostReply})
 	for i, name := range []string{"b", "c"} {
 		c.apply(t, egress(name))
-		c.hasAddress(t, name, fmt.Sprintf("172.18.0.5%d", i+1))
+		c.awaitAddress(t, name, fmt.Sprintf("172.18.0.5%d", i+1))
 	}
 	c.apply(t, egress("d"))
 	eventually(t, "the fourth of three is told that there is none", func() bool {
@@ -195,7 +202,8 @@ func TestAllocates(t *testing.T) {
 	}
 	for _, line := range []string{
 		"towtank_controller_leading 1", "towtank_controller_ready 1", `towtank_controller_api_objects{kind="Egress"} 4`,
-		`towtank_controller_api_requests_total{kind="Egress",result="Conflict",verb="update"} `, // how many depends on who is first
+		// the count depends on timing
+		`towtank_controller_api_requests_total{kind="Egress",result="Conflict",verb="update"} `,
 	} {
 		if !strings.Contains(string(metrics), "\n"+line) {
 			t.Errorf("no line %s in\n%s", line, metrics)
@@ -212,23 +220,23 @@ func TestAllocates(t *testing.T) {
 	}
 }
 
-// Of two one leads. When it ends it gives the Lease back, which would last an hour, and the other one goes on with what
-// is there.
+// One of two controllers leads. When it stops, it releases the Lease, which would otherwise last an hour, and the other
+// controller continues from the existing allocations.
 func TestHandsOver(t *testing.T) {
 	c := newCluster(t)
 	c.apply(t, pool)
 	first := c.start(t, "one", nil)
 	c.apply(t, egress("a"))
-	c.hasAddress(t, "a", "172.18.0.50")
+	c.awaitAddress(t, "a", "172.18.0.50")
 	second := c.start(t, "two", nil)
 	c.apply(t, egress("b"))
-	c.hasAddress(t, "b", "172.18.0.51")
+	c.awaitAddress(t, "b", "172.18.0.51")
 	if j := c.Journal("two"); len(j) > 0 {
 		t.Errorf("who does not lead writes: %v", j)
 	}
 	first.end(t)
 	c.apply(t, egress("c"))
-	c.hasAddress(t, "c", "172.18.0.52")
+	c.awaitAddress(t, "c", "172.18.0.52")
 	if j := c.Journal("two"); len(j) == 0 {
 		t.Error("the other one wrote nothing")
 	}
@@ -238,8 +246,8 @@ func TestHandsOver(t *testing.T) {
 	second.end(t)
 }
 
-// silentAt returns a client whose requests to some paths are not answered while a flag is set.
-func (c *cluster) silentAt(t *testing.T, name, path string, silent *atomic.Bool) kubernetes.Interface {
+// clientHangingAt returns a client whose requests hang while silent is set, if their URL path contains path.
+func (c *cluster) clientHangingAt(t *testing.T, name, path string, silent *atomic.Bool) kubernetes.Interface {
 	t.Helper()
 	rest := c.RESTConfig(name, c.url)
 	rest.Wrap(func(next http.RoundTripper) http.RoundTripper {
@@ -262,7 +270,7 @@ type transport func(*http.Request) (*http.Response, error)
 
 func (f transport) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// With groups it also writes which Pods each Egress applies to.
+// With Options.Groups, the controller also writes the EgressGroup that lists the Pods of each Egress.
 func TestGroups(t *testing.T) {
 	c := newCluster(t)
 	c.apply(t, pool)
@@ -278,7 +286,10 @@ kind: Pod
 metadata: {name: web, namespace: default}
 spec: {nodeName: n1, containers: [{name: c, image: c}]}
 `)
-	p := c.start(t, sim.ControllerName, func(o *controller.Options) { o.Elect, o.Groups = false, true })
+	p := c.start(t, sim.ControllerName, func(o *controller.Options) {
+		o.Elect = false
+		o.Groups = true
+	})
 	eventually(t, "the group has the Pod", func() bool {
 		var g *v1beta1.EgressGroup
 		c.Do(func(k *kube.Cluster) {
@@ -289,7 +300,8 @@ spec: {nodeName: n1, containers: [{name: c, image: c}]}
 		return g != nil && g.Has("default", "web") && g.Of(c.egress(t, "a"))
 	})
 	p.end(t)
-	if !slices.Contains(c.Accesses(sim.ControllerName), apiserver.Access{Verb: "create", Group: v1beta1.GroupName, Resource: "egressgroups"}) {
+	createGroup := apiserver.Access{Verb: "create", Group: v1beta1.GroupName, Resource: "egressgroups"}
+	if !slices.Contains(c.Accesses(sim.ControllerName), createGroup) {
 		t.Error("it created no group")
 	}
 }

@@ -12,7 +12,8 @@ import (
 	"towtank/sim/kube"
 )
 
-const emptySecret = "{apiVersion: v1, kind: Secret, metadata: {name: " + controller.GossipSecret + ", namespace: kube-system}}"
+const emptySecret = "{apiVersion: v1, kind: Secret, " +
+	"metadata: {name: " + controller.GossipSecret + ", namespace: kube-system}}"
 
 func (c *cluster) gossipKey(t *testing.T) (key []byte) {
 	t.Helper()
@@ -26,24 +27,24 @@ func (c *cluster) gossipKey(t *testing.T) (key []byte) {
 	return key
 }
 
-// The first controller that leads gives the agents a key; those after it leave that alone.
+// The first leader generates the gossip key, and later leaders keep it.
 func TestGossipKey(t *testing.T) {
 	c := newCluster(t)
 	c.apply(t, emptySecret)
 	first := c.start(t, "one", nil)
 	eventually(t, "the Secret has a key", func() bool { return len(c.gossipKey(t)) == 32 })
-	had := c.gossipKey(t)
+	oldKey := c.gossipKey(t)
 	first.end(t)
 	c.apply(t, pool)
 	c.apply(t, egress("a"))
 	c.start(t, "two", nil)
-	c.hasAddress(t, "a", "172.18.0.50") // it leads
-	if !bytes.Equal(c.gossipKey(t), had) {
+	c.awaitAddress(t, "a", "172.18.0.50") // it leads
+	if !bytes.Equal(c.gossipKey(t), oldKey) {
 		t.Error("the second controller replaced the key")
 	}
 }
 
-// The agents have a key also if the API server did not answer when the leader began, and if their Secret is made anew.
+// The key is also generated if the API server did not answer when the leader started, and if the Secret is recreated.
 func TestGossipKeyComesLate(t *testing.T) {
 	c := newCluster(t)
 	c.apply(t, emptySecret)
@@ -52,13 +53,14 @@ func TestGossipKeyComesLate(t *testing.T) {
 	var silent atomic.Bool
 	silent.Store(true)
 	c.start(t, "one", func(o *controller.Options) {
-		o.Kube, o.GossipPeriod = c.silentAt(t, "one", "/secrets/", &silent), 200*time.Millisecond
+		o.Kube = c.clientHangingAt(t, "one", "/secrets/", &silent)
+		o.GossipPeriod = 200 * time.Millisecond
 	})
-	c.hasAddress(t, "a", "172.18.0.50") // it leads
+	c.awaitAddress(t, "a", "172.18.0.50") // it leads
 	time.AfterFunc(500*time.Millisecond, func() { silent.Store(false) })
 	eventually(t, "the Secret has a key", func() bool { return len(c.gossipKey(t)) == 32 })
 
-	had := c.gossipKey(t)
+	oldKey := c.gossipKey(t)
 	c.Do(func(k *kube.Cluster) {
 		if err := k.Delete("Secret", "kube-system", controller.GossipSecret); err != nil {
 			t.Fatal(err)
@@ -66,7 +68,7 @@ func TestGossipKeyComesLate(t *testing.T) {
 	})
 	c.apply(t, emptySecret)
 	eventually(t, "the new Secret has a key", func() bool { return len(c.gossipKey(t)) == 32 })
-	if bytes.Equal(c.gossipKey(t), had) {
+	if bytes.Equal(c.gossipKey(t), oldKey) {
 		t.Error("the new Secret has the old key")
 	}
 }

@@ -20,8 +20,8 @@ import (
 	"towtank/agent/shell/controller"
 )
 
-// A leader whose renewals are not answered has ended before its Lease does, also if its other requests are: there are
-// never two. Sleeps are on virtual time.
+// A leader whose Lease renewals hang stops before the Lease expires, even if its other requests succeed. So there are
+// never two leaders. Sleeps use virtual time.
 func TestEndsBeforeLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		api := fake.NewSimpleClientset()
@@ -46,7 +46,7 @@ func TestEndsBeforeLease(t *testing.T) {
 			return l.Spec
 		}
 		var silent atomic.Bool
-		first := run("one", unanswered{api, &silent})
+		first := run("one", hangingClient{api, &silent})
 		run("two", api)
 		silent.Store(true)
 		select {
@@ -69,31 +69,31 @@ func TestEndsBeforeLease(t *testing.T) {
 	})
 }
 
-// unanswered is a client whose requests for Leases get no answer while a flag is set.
-type unanswered struct {
+// hangingClient is a client whose Lease updates hang while silent is set.
+type hangingClient struct {
 	*fake.Clientset
 	silent *atomic.Bool
 }
 
-type unansweredGroup struct {
+type hangingGroup struct {
 	coordination.CoordinationV1Interface
 	silent *atomic.Bool
 }
 
-type unansweredLeases struct {
+type hangingLeases struct {
 	coordination.LeaseInterface
 	silent *atomic.Bool
 }
 
-func (u unanswered) CoordinationV1() coordination.CoordinationV1Interface {
-	return unansweredGroup{u.Clientset.CoordinationV1(), u.silent}
+func (u hangingClient) CoordinationV1() coordination.CoordinationV1Interface {
+	return hangingGroup{u.Clientset.CoordinationV1(), u.silent}
 }
 
-func (u unansweredGroup) Leases(namespace string) coordination.LeaseInterface {
-	return unansweredLeases{u.CoordinationV1Interface.Leases(namespace), u.silent}
+func (u hangingGroup) Leases(namespace string) coordination.LeaseInterface {
+	return hangingLeases{u.CoordinationV1Interface.Leases(namespace), u.silent}
 }
 
-func (u unansweredLeases) Update(ctx context.Context, l *coordinationv1.Lease, o metav1.UpdateOptions) (
+func (u hangingLeases) Update(ctx context.Context, l *coordinationv1.Lease, o metav1.UpdateOptions) (
 	*coordinationv1.Lease, error,
 ) {
 	if u.silent.Load() {

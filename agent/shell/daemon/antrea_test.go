@@ -40,7 +40,8 @@ func TestTakeoverWaitsForTheSetting(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			g, node := NewWithT(t), newNode(t, "takeover")
+			g := NewWithT(t)
+			node := newNode(t, "takeover")
 			ofctl := func(args ...string) string {
 				return node.run(t, append([]string{"ovs-ofctl", "-O", "OpenFlow15", "--no-stats", args[0],
 					"unix:" + node.options.OpenFlow}, args[1:]...)...)
@@ -67,7 +68,7 @@ func TestTakeoverWaitsForTheSetting(t *testing.T) {
 			g.Expect(ofctl("dump-flows")).NotTo(ContainSubstring("priority=999"))
 			stop()
 
-			// A node that was taken over needs the setting no more.
+			// A node that was taken over no longer needs the setting.
 			node.options.Settings.DropAntreaProtection = false
 			start(t, node.options)
 			settled(t, node.options.StatusSocket, node.api)

@@ -39,38 +39,41 @@ import (
 	"towtank/sim/kube"
 )
 
-// bundles tells of every bundle that the agent's switch has committed.
-type bundles struct {
+// bundleRecorder wraps the agent's switch, and records each OpenFlow bundle that it commits.
+type bundleRecorder struct {
 	datapath.Switch
-	done  chan []datapath.Op
-	mu    sync.Mutex
-	last  time.Time // when one was committed last
-	heard time.Time // when the agent heard of an EndpointSlice last
-	ops   int
+	done     chan []datapath.Op
+	mu       sync.Mutex
+	last     time.Time // when the last bundle was committed
+	received time.Time // when the agent received the last measured watch event
+	ops      int
 }
 
-func (b *bundles) Apply(stage datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
+func (b *bundleRecorder) Apply(stage datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
 	b.Switch.Apply(stage, ops, func(r []datapath.OpResult) {
 		if stage == datapath.StageBundle {
 			b.mu.Lock()
-			b.last, b.ops = time.Now(), b.ops+len(ops)
+			b.last = time.Now()
+			b.ops += len(ops)
 			b.mu.Unlock()
 			select {
 			case b.done <- ops:
-			default: // nobody measures
+			default: // the benchmark is not waiting
 			}
 		}
 		done(r)
 	})
 }
 
-func (b *bundles) wrap(_ context.Context, _ *shell.Queue, s agent.Seams, handle func(any)) (agent.Seams, func(any)) {
+func (b *bundleRecorder) wrap(
+	_ context.Context, _ *shell.Queue, s agent.Seams, handle func(any),
+) (agent.Seams, func(any)) {
 	b.Switch = s.Switch
 	s.Switch = b
 	return s, func(ev any) {
 		if o, ok := ev.(boundary.ObjectEvent); ok && o.Kind == boundary.KindEndpointSlice {
 			b.mu.Lock()
-			b.heard = time.Now()
+			b.received = time.Now()
 			b.mu.Unlock()
 		}
 		handle(ev)
@@ -86,35 +89,47 @@ const (
 func benchSlice(i, endpoints int) *discoveryv1.EndpointSlice {
 	name := fmt.Sprintf("s%05d", i)
 	s := &discoveryv1.EndpointSlice{
-		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name + "-x", Labels: map[string]string{discoveryv1.LabelServiceName: name}}, AddressType: discoveryv1.AddressTypeIPv4,
-		Ports: []discoveryv1.EndpointPort{{Name: ptr.To(""), Port: ptr.To(int32(8080)), Protocol: ptr.To(corev1.ProtocolTCP)}},
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace: "default", Name: name + "-x", Labels: map[string]string{discoveryv1.LabelServiceName: name},
+		},
+		AddressType: discoveryv1.AddressTypeIPv4,
+		Ports: []discoveryv1.EndpointPort{
+			{Name: ptr.To(""), Port: ptr.To(int32(8080)), Protocol: ptr.To(corev1.ProtocolTCP)},
+		},
 	}
 	for e := range endpoints {
 		k := i*4 + e
 		s.Endpoints = append(s.Endpoints, discoveryv1.Endpoint{
-			Addresses: []string{fmt.Sprintf("10.%d.%d.%d", 100+k>>16, k>>8&0xff, k&0xff)}, Conditions: discoveryv1.EndpointConditions{Ready: ptr.To(true)}, NodeName: ptr.To("n2"),
+			Addresses:  []string{fmt.Sprintf("10.%d.%d.%d", 100+k>>16, k>>8&0xff, k&0xff)},
+			Conditions: discoveryv1.EndpointConditions{Ready: ptr.To(true)},
+			NodeName:   ptr.To("n2"),
 		})
 	}
 	return s
 }
 
-// BenchmarkServiceUpdate measures, on a real Open vSwitch with 10,000 Services of 2 endpoints, the time from the change
-// of an EndpointSlice at the API server to the bundle that OVS has committed for it (written), and from when the agent
-// hears of it (heard): what is between is the API server's and the client library's. The floor is the same bundle sent
-// by a client that does nothing else, in turn with the agent: first what takes the change back, then the change again.
-// Each of these changes meets an audit, and the floor meets none. Calm is heard for a change without an audit. Cold is
-// the start of the agent until the last Service is in OVS. Run it with -benchtime 200x: between two changes it waits
-// for the agent's pacing.
+// BenchmarkServiceUpdate measures how long a change of an EndpointSlice takes to be committed in a real Open vSwitch
+// with 10,000 Services of 2 endpoints. It reports:
+//
+//   - written: from the update at the API server, during an audit.
+//   - heard: from when the agent receives the watch event, during an audit. This excludes the API server and client-go.
+//   - calm: like heard, but without an audit.
+//   - floor: the same bundle from an otherwise idle client, without an audit. That client first undoes the change and
+//     then repeats it.
+//   - cold: from the start of the agent until the last Service is in OVS.
+//
+// Run it with -benchtime 200x, because it waits for the agent's rate limit between changes.
 func BenchmarkServiceUpdate(b *testing.B) {
 	node := newNode(b, "bench")
 	createServices(b, node)
-	watched := &bundles{done: make(chan []datapath.Op, 1)}
-	audits := newAudits(node, watched.wrap)
+	watched := &bundleRecorder{done: make(chan []datapath.Op, 1)}
+	audits := newAuditTrigger(node, watched.wrap)
 	began := time.Now()
 	defer start(b, node.options)()
-	cold := watched.quiet(b).Sub(began)
+	cold := watched.awaitIdle(b).Sub(began)
 	bare, err := ovs.Connect(ovs.Config{
-		Bridge: node.options.Bridge, Database: node.options.Database, OpenFlow: node.options.OpenFlow, Control: node.options.Control, Post: func(f func()) { f() },
+		Bridge: node.options.Bridge, Database: node.options.Database, OpenFlow: node.options.OpenFlow,
+		Control: node.options.Control, Post: func(f func()) { f() },
 	})
 	if err != nil {
 		b.Fatal(err)
@@ -130,7 +145,7 @@ func BenchmarkServiceUpdate(b *testing.B) {
 		time.Sleep(1100 * time.Millisecond) // see below
 		done, _ := watched.change(b, admin, benchSlice(777, benchEndpoints+1-changes%2))
 		changes++
-		calm = append(calm, done.Sub(watched.heard))
+		calm = append(calm, done.Sub(watched.received))
 		// The golden ratio spreads the changes evenly over the phases of an audit.
 		_, phase := math.Modf(float64(len(heard)) * math.Phi)
 		for delay := time.Duration(phase * float64(length)); ; delay /= 2 {
@@ -141,8 +156,8 @@ func BenchmarkServiceUpdate(b *testing.B) {
 			began := time.Now()
 			done, ops := watched.change(b, admin, benchSlice(777, benchEndpoints+1-changes%2))
 			changes++
-			if audits.end(b).After(watched.heard) {
-				written, heard = append(written, done.Sub(began)), append(heard, done.Sub(watched.heard))
+			if audits.end(b).After(watched.received) {
+				written, heard = append(written, done.Sub(began)), append(heard, done.Sub(watched.received))
 				floor = append(floor, commit(b, bare, inverse(ops)), commit(b, bare, ops))
 				break
 			}
@@ -173,8 +188,9 @@ func BenchmarkServiceUpdate(b *testing.B) {
 	b.ReportMetric(at(written, 99)/at(floor, 99), "written/floor-p99")
 }
 
-// quiet waits until every Service is in OVS and nothing was committed for a while, and returns when that was.
-func (b *bundles) quiet(tb testing.TB) time.Time {
+// awaitIdle waits until every Service is in OVS and no bundle was committed for 3 s. It returns the time of the last
+// commit.
+func (b *bundleRecorder) awaitIdle(tb testing.TB) time.Time {
 	var last time.Time
 	gomega.NewWithT(tb).Eventually(func() bool {
 		b.mu.Lock()
@@ -186,12 +202,15 @@ func (b *bundles) quiet(tb testing.TB) time.Time {
 }
 
 // change writes an EndpointSlice, and returns when OVS had committed the bundle for it.
-func (b *bundles) change(tb testing.TB, admin kubernetes.Interface, s *discoveryv1.EndpointSlice) (time.Time, []datapath.Op) {
+func (b *bundleRecorder) change(
+	tb testing.TB, admin kubernetes.Interface, s *discoveryv1.EndpointSlice,
+) (time.Time, []datapath.Op) {
 	select {
-	case <-b.done: // of before
+	case <-b.done: // discard an earlier bundle
 	default:
 	}
-	if _, err := admin.DiscoveryV1().EndpointSlices(s.Namespace).Update(tb.Context(), s, metav1.UpdateOptions{}); err != nil {
+	client := admin.DiscoveryV1().EndpointSlices(s.Namespace)
+	if _, err := client.Update(tb.Context(), s, metav1.UpdateOptions{}); err != nil {
 		tb.Fatal(err)
 	}
 	select {
@@ -205,7 +224,7 @@ func (b *bundles) change(tb testing.TB, admin kubernetes.Interface, s *discovery
 	}
 }
 
-// commit has a client that does nothing else commit a bundle.
+// commit sends ops to sw as one bundle, and returns how long that took.
 func commit(tb testing.TB, sw *ovs.Switch, ops []datapath.Op) time.Duration {
 	done := make(chan []datapath.OpResult, 1)
 	began := time.Now()
@@ -220,7 +239,7 @@ func commit(tb testing.TB, sw *ovs.Switch, ops []datapath.Op) time.Duration {
 	return took
 }
 
-// inverse returns the ops that take ops back.
+// inverse returns the ops that undo ops.
 func inverse(ops []datapath.Op) []datapath.Op {
 	out := make([]datapath.Op, len(ops))
 	for i, op := range ops {
@@ -235,7 +254,9 @@ func createServices(tb testing.TB, node *realNode) {
 		for i := range benchServices {
 			svc := &corev1.Service{
 				ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: fmt.Sprintf("s%05d", i)},
-				Spec:       corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(8080)}}},
+				Spec: corev1.ServiceSpec{
+					Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(8080)}},
+				},
 			}
 			for _, o := range []runtime.Object{svc, benchSlice(i, benchEndpoints)} {
 				if _, err := c.Create(o); err != nil {
@@ -246,8 +267,8 @@ func createServices(tb testing.TB, node *realNode) {
 	})
 }
 
-// readServices watches all Services and EndpointSlices once. The API server has encoded them then: in a cluster it does
-// that on another machine.
+// readServices watches all Services and EndpointSlices once, so that the API server has already encoded them. In a real
+// cluster, that work happens on another machine.
 func readServices(tb testing.TB, node *realNode) {
 	client, _ := clients(tb, node.api.RESTConfig("reader", node.url))
 	services, err := client.CoreV1().Services("").Watch(tb.Context(), metav1.ListOptions{})
@@ -274,25 +295,37 @@ func readServices(tb testing.TB, node *realNode) {
 func BenchmarkColdStart(b *testing.B) {
 	b.Run("agent", func(b *testing.B) {
 		coldStart(b, "TOWTANK_AGENT", func(node *realNode, kubeconfig string) []string {
-			return []string{"--node", "n1", "--settings", node.file(b, "settings.yaml", "serviceCIDRs: [10.96.0.0/16]"), "--kubeconfig", kubeconfig, "--ovs-run-dir", filepath.Dir(node.options.Database),
-				"--cni-socket", node.options.Socket, "--status-socket", node.options.StatusSocket, "--state-dir", node.options.StateDir, "--address-dir", node.options.AddressDir}
+			return []string{
+				"--node", "n1",
+				"--settings", node.file(b, "settings.yaml", "serviceCIDRs: [10.96.0.0/16]"),
+				"--kubeconfig", kubeconfig,
+				"--ovs-run-dir", filepath.Dir(node.options.Database),
+				"--cni-socket", node.options.Socket,
+				"--status-socket", node.options.StatusSocket,
+				"--state-dir", node.options.StateDir,
+				"--address-dir", node.options.AddressDir,
+			}
 		}, func(node *realNode) bool {
-			// Its status names all units that wait, which slows it down: it is asked when the switch has the flows.
+			// The status lists all pending units, which slows the agent down. So request it only once the switch has
+			// the flows.
 			if node.flows(b) < benchServices*(benchEndpoints+2) {
 				return false
 			}
 			var r shell.Report
-			return shell.Ask(b.Context(), node.options.StatusSocket, "/status", &r) == nil && r.Settled && len(node.api.Behind("n1", r.Kinds)) == 0
+			err := shell.Ask(b.Context(), node.options.StatusSocket, "/status", &r)
+			return err == nil && r.Settled && len(node.api.Behind("n1", r.Kinds)) == 0
 		}, func(node *realNode) int {
-			return strings.Count(node.run(b, "ovs-ofctl", "-O", "OpenFlow15", "dump-groups", node.options.OpenFlow), "group_id=")
+			groups := node.run(b, "ovs-ofctl", "-O", "OpenFlow15", "dump-groups", node.options.OpenFlow)
+			return strings.Count(groups, "group_id=")
 		})
 	})
 	b.Run("kube-proxy", func(b *testing.B) {
 		const metrics = "127.0.0.1:10249"
 		coldStart(b, "TOWTANK_KUBE_PROXY", func(node *realNode, kubeconfig string) []string {
-			return []string{"--config=" + node.file(b, "kube-proxy.yaml", fmt.Sprintf(kubeProxyConfig, kubeconfig, metrics))}
+			config := fmt.Sprintf(kubeProxyConfig, kubeconfig, metrics)
+			return []string{"--config=" + node.file(b, "kube-proxy.yaml", config)}
 		}, func(node *realNode) bool {
-			// Everything it was told of has been written.
+			// kube-proxy has written all the changes that it has received.
 			text := node.get("http://" + metrics + "/metrics")
 			return strings.Contains(text, "kubeproxy_sync_proxy_rules_last_timestamp_seconds{ip_family=\"IPv4\"} 1.") &&
 				strings.Contains(text, "\nkubeproxy_sync_proxy_rules_endpoint_changes_pending 0\n") &&
@@ -302,7 +335,7 @@ func BenchmarkColdStart(b *testing.B) {
 	})
 }
 
-// kubeProxyConfig has kube-proxy write as soon as it can, and leave the machine's conntrack alone.
+// kubeProxyConfig makes kube-proxy write as soon as it can, and leave the machine's conntrack settings alone.
 const kubeProxyConfig = `
 apiVersion: kubeproxy.config.k8s.io/v1alpha1
 kind: KubeProxyConfiguration
@@ -314,7 +347,7 @@ conntrack: {maxPerCore: 0, tcpEstablishedTimeout: 0s, tcpCloseWaitTimeout: 0s}
 nftables: {syncPeriod: 1h, minSyncPeriod: 0s}
 `
 
-// flows counts the flows of Open vSwitch, which takes it no time.
+// flows returns the number of flows in Open vSwitch, using a cheap query.
 func (node *realNode) flows(tb testing.TB) (n int) {
 	c, err := unixctl.Dial(node.options.Control)
 	if err != nil {
@@ -332,13 +365,14 @@ func (node *realNode) flows(tb testing.TB) (n int) {
 // elements counts the Services that kube-proxy serves.
 func (node *realNode) elements() (n int) {
 	node.do(func() {
-		out, _ := exec.Command("nft", "list", "map", "ip", "kube-proxy", "service-ips").Output() // not there before the first write
+		// The map does not exist before kube-proxy's first write.
+		out, _ := exec.Command("nft", "list", "map", "ip", "kube-proxy", "service-ips").Output()
 		n = strings.Count(string(out), "goto ")
 	})
 	return n
 }
 
-// get returns what a server in the namespace says, "" if it says nothing.
+// get returns the body of url, fetched from the node's namespace, or "" if the request fails.
 func (node *realNode) get(url string) (text string) {
 	node.do(func() {
 		out, err := exec.Command("curl", "-s", url).Output()
@@ -349,7 +383,7 @@ func (node *realNode) get(url string) (text string) {
 	return text
 }
 
-// file writes a file that goes with the test.
+// file writes a temporary file and returns its path.
 func (node *realNode) file(tb testing.TB, name, text string) string {
 	path := filepath.Join(tb.TempDir(), name)
 	if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
@@ -358,9 +392,12 @@ func (node *realNode) file(tb testing.TB, name, text string) string {
 	return path
 }
 
-// coldStart starts a program on a new node until it is ready, as often as the benchmark says; served must then be all
-// Services.
-func coldStart(b *testing.B, program string, args func(node *realNode, kubeconfig string) []string, ready func(*realNode) bool, served func(*realNode) int) {
+// coldStart measures how long a program takes on a new node until ready returns true. program names the environment
+// variable with the program's path. After each start, served must count all Services.
+func coldStart(
+	b *testing.B, program string, args func(node *realNode, kubeconfig string) []string,
+	ready func(*realNode) bool, served func(*realNode) int,
+) {
 	path := os.Getenv(program)
 	if path == "" {
 		b.Skipf("%s does not say which program to measure", program)
@@ -373,9 +410,9 @@ func coldStart(b *testing.B, program string, args func(node *realNode, kubeconfi
 		readServices(b, node)
 		kubeconfig := node.serveAPI(b)
 		c := exec.Command(path, args(node, kubeconfig)...)
-		var said bytes.Buffer
-		c.Stderr = &said
-		goruntime.GC() // of making the objects: else it takes a processor from the program
+		var stderr bytes.Buffer
+		c.Stderr = &stderr
+		goruntime.GC() // collect the setup's garbage now, or the GC takes a CPU from the program
 		b.StartTimer()
 		began := time.Now()
 		node.do(func() {
@@ -383,12 +420,12 @@ func coldStart(b *testing.B, program string, args func(node *realNode, kubeconfi
 				b.Fatal(err)
 			}
 		})
-		// Sleep and ask the node again, as kube-proxy tells nobody when it is done; for 3 minutes at the most.
-		for end := began.Add(3 * time.Minute); !ready(node); time.Sleep(pause(began)) {
+		// Poll for at most 3 minutes, because kube-proxy does not signal when it is done.
+		for end := began.Add(3 * time.Minute); !ready(node); time.Sleep(pollInterval(began)) {
 			if time.Now().After(end) || c.Process.Signal(syscall.Signal(0)) != nil {
 				_ = c.Process.Kill()
 				_ = c.Wait()
-				b.Fatalf("%s is not ready after %s\n%s", path, time.Since(began), said.String())
+				b.Fatalf("%s is not ready after %s\n%s", path, time.Since(began), stderr.String())
 			}
 		}
 		took = append(took, time.Since(began))
@@ -405,13 +442,15 @@ func coldStart(b *testing.B, program string, args func(node *realNode, kubeconfi
 	}
 	slices.Sort(took)
 	b.ReportMetric(took[len(took)/2].Seconds(), "s-median")
-	if slices.Sort(floor); len(floor) > 0 {
+	slices.Sort(floor)
+	if len(floor) > 0 {
 		b.ReportMetric(floor[len(floor)/2].Seconds(), "floor-s")
 		b.ReportMetric(took[len(took)/2].Seconds()/floor[len(floor)/2].Seconds(), "cold/floor")
 	}
 }
 
-// sameBundle returns how long the empty switch of a node takes for the flows and groups of another, as one bundle.
+// sameBundle copies the flows and groups of the node of to the empty switch of the node to, as one bundle. It returns
+// how long the commit took.
 func sameBundle(tb testing.TB, of, to *realNode) time.Duration {
 	connect := func(node *realNode) *ovs.Switch {
 		o := node.options
@@ -423,7 +462,8 @@ func sameBundle(tb testing.TB, of, to *realNode) time.Duration {
 		tb.Cleanup(sw.Close)
 		return sw
 	}
-	read, sw := make(chan ovs.Tables), connect(to)
+	read := make(chan ovs.Tables)
+	sw := connect(to)
 	connect(of).DumpTables(func(t ovs.Tables, _ error) { read <- t })
 	tables := <-read
 	var ops []datapath.Op
@@ -445,11 +485,13 @@ func sameBundle(tb testing.TB, of, to *realNode) time.Duration {
 	return commit(tb, sw, ops)
 }
 
-// pause is how long to wait before a program is asked again whether it is ready. Asking costs time, too: so the result
-// is exact to 2 %, or 10 ms.
-func pause(began time.Time) time.Duration { return max(10*time.Millisecond, time.Since(began)/50) }
+// pollInterval returns the time until the next readiness check. Checks cost time too, so the interval grows, and the
+// result is accurate to 2 % or 10 ms.
+func pollInterval(began time.Time) time.Duration {
+	return max(10*time.Millisecond, time.Since(began)/50)
+}
 
-// serveAPI has the API server listen in the namespace too, and returns a kubeconfig for it.
+// serveAPI makes the API server also listen in the node's namespace, and returns the path of a kubeconfig for it.
 func (node *realNode) serveAPI(tb testing.TB) string {
 	var l net.Listener
 	var err error

@@ -45,19 +45,20 @@ import (
 	"towtank/sim/kube"
 )
 
-// thread is an OS thread inside a network namespace of the test's own. What it starts is in there too.
+// thread is an OS thread in a network namespace that the test has created. Processes that it starts run in that
+// namespace too.
 type thread struct {
 	name string
 	work chan func()
 }
 
-// namespace makes a network namespace that goes with the test.
+// namespace creates a network namespace that is deleted when the test ends.
 func namespace(t testing.TB, name string) *thread {
 	t.Helper()
 	th := &thread{name, make(chan func())}
 	made := make(chan error)
 	go func() {
-		runtime.LockOSThread() // for good: the thread ends with the goroutine
+		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		made <- testns.AddAndEnter(name)
 		for f := range th.work {
 			f()
@@ -96,8 +97,8 @@ func (th *thread) run(t testing.TB, args ...string) string {
 	return string(out)
 }
 
-// serve answers every connection with a name and the address that it comes from, and every line after
-// that with the line.
+// serve starts a TCP server at addr. It greets each client with name and the client's address, and then echoes its
+// input.
 func (th *thread) serve(t testing.TB, addr, name string) {
 	t.Helper()
 	var l net.Listener
@@ -124,8 +125,8 @@ func (th *thread) serve(t testing.TB, addr, name string) {
 	}()
 }
 
-// dial connects and returns what the server says.
-func (th *thread) dial(addr string) (c net.Conn, said string, err error) {
+// dial connects to addr and returns the server's greeting.
+func (th *thread) dial(addr string) (c net.Conn, greeting string, err error) {
 	th.do(func() { c, err = (&net.Dialer{Timeout: 3 * time.Second}).Dial("tcp", addr) })
 	if err != nil {
 		return nil, "", err
@@ -138,18 +139,17 @@ func (th *thread) dial(addr string) (c net.Conn, said string, err error) {
 	return c, strings.TrimSpace(string(b)), nil
 }
 
-// eventually dials until the server says what it should. It waits between tries: only packets tell when the
-// agent is done.
+// eventually dials addr until the server's greeting is want, and returns that connection.
 func (th *thread) eventually(t testing.TB, addr, want string) net.Conn {
 	t.Helper()
 	var answered net.Conn
 	gomega.NewWithT(t).Eventually(func() (string, error) {
-		c, said, err := th.dial(addr)
-		if err == nil && said != want {
+		c, greeting, err := th.dial(addr)
+		if err == nil && greeting != want {
 			_ = c.Close()
 		}
 		answered = c
-		return said, err
+		return greeting, err
 	}, "2m", "50ms").Should(gomega.Equal(want), "%s to %s", th.name, addr)
 	return answered
 }
@@ -229,7 +229,7 @@ func newNode(t testing.TB, name string) *realNode {
 			t.Fatalf("%v %v", results, err)
 		}
 	})
-	// As in a cluster it may do what its manifest gives it.
+	// As in a cluster, the agent has only the permissions in its manifest.
 	roles, err := apiserver.ReadRoles(deploy.Agent)
 	if err == nil {
 		err = api.Restrict("n1", deploy.AgentAccount, roles)
@@ -240,16 +240,18 @@ func newNode(t testing.TB, name string) *realNode {
 	mine, crd := clients(t, api.RESTConfig("n1", url))
 	dir := t.TempDir()
 	return &realNode{node, api, url, daemon.Options{
-		Node: "n1", Settings: &daemon.Settings{ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")}}, Netns: name, Bridge: "br-int",
+		Node: "n1", Netns: name, Bridge: "br-int",
+		Settings: &daemon.Settings{ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16")}},
 		Database: server.Database(), OpenFlow: server.OpenFlow("br-int"), Control: server.Control(),
-		Socket: filepath.Join(dir, "cni.sock"), StatusSocket: filepath.Join(dir, "agent.sock"), MetricsAddress: freeAddress(t),
-		StateDir: filepath.Join(dir, "run"), AddressDir: filepath.Join(dir, "addresses"),
+		Socket: filepath.Join(dir, "cni.sock"), StatusSocket: filepath.Join(dir, "agent.sock"),
+		MetricsAddress: freeAddress(t),
+		StateDir:       filepath.Join(dir, "run"), AddressDir: filepath.Join(dir, "addresses"),
 		Kube: mine, CRD: crd, Recorder: record.NewFakeRecorder(1000), Log: klog.Background(),
 	}}
 }
 
-// TestFaultsOnRealOVS has effects of the production agent fail on a real node, as scenarios do: the Pod is wired
-// in the end, and its ADD is not answered before it is.
+// TestFaultsOnRealOVS injects faults into the writes of the production agent on a real node, as scenarios do. The Pod
+// gets its network in the end, and the ADD does not return before that.
 func TestFaultsOnRealOVS(t *testing.T) {
 	node := newNode(t, "faults")
 	i, err := faults.New(node.api.RESTConfig("n1", node.url), klog.Background())
@@ -287,14 +289,16 @@ func TestFaultsOnRealOVS(t *testing.T) {
 	stop()
 }
 
-// endpointSlice is where the EndpointSlice begins in objects: the address in it is known later.
+// endpointSlice marks where the EndpointSlice starts in objects. It is created later, when the Pod's address is known.
 const endpointSlice = "---\napiVersion: discovery"
 
-// TestPodsOnRealOVS runs the production agent on a node that is a network namespace with a real Open vSwitch
-// in userspace, and has the packets of real Pods decide.
+// TestPodsOnRealOVS runs the production agent in a network namespace with a real userspace Open vSwitch, and checks it
+// with real traffic between Pods.
 func TestPodsOnRealOVS(t *testing.T) {
 	node := newNode(t, "pods")
-	name, api, options := node.name, node.api, node.options
+	name := node.name
+	api := node.api
+	options := node.options
 	admin, _ := clients(t, api.RESTConfig("admin", node.url))
 	_, slice, _ := strings.Cut(objects, endpointSlice)
 	stop := start(t, options)
@@ -319,10 +323,12 @@ func TestPodsOnRealOVS(t *testing.T) {
 	node.eventually(t, net.JoinHostPort(ips["web"], "8080"), "web 10.10.1.1").Close()
 
 	endpoints := &discoveryv1.EndpointSlice{}
-	if err := yaml.UnmarshalStrict([]byte("apiVersion: discovery"+strings.Replace(slice, "WEB", ips["web"], 1)), endpoints); err != nil {
+	manifest := "apiVersion: discovery" + strings.Replace(slice, "WEB", ips["web"], 1)
+	if err := yaml.UnmarshalStrict([]byte(manifest), endpoints); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := admin.DiscoveryV1().EndpointSlices("default").Create(t.Context(), endpoints, metav1.CreateOptions{}); err != nil {
+	endpointSlices := admin.DiscoveryV1().EndpointSlices("default")
+	if _, err := endpointSlices.Create(t.Context(), endpoints, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	running := pods["client"].eventually(t, "10.96.0.10:80", "web "+ips["client"])
@@ -336,7 +342,8 @@ func TestPodsOnRealOVS(t *testing.T) {
 	for _, of := range []string{"10.96.0.10:80/tcp", "default/web", "10.96.0.10:80/udp"} {
 		var s inspect.Service
 		err := shell.Ask(t.Context(), options.StatusSocket, "/service?of="+url.QueryEscape(of), &s)
-		if known := len(s.Objects) > 0 && s.Name == "default/web" && s.Objects[0].Known; err != nil || known != !strings.HasSuffix(of, "udp") {
+		known := len(s.Objects) > 0 && s.Name == "default/web" && s.Objects[0].Known
+		if err != nil || known != !strings.HasSuffix(of, "udp") {
 			t.Errorf("what there is for %s: %+v, %v", of, s, err)
 		}
 	}
@@ -346,17 +353,19 @@ func TestPodsOnRealOVS(t *testing.T) {
 		`towtank_agent_service_endpoints{family="IPv4",ip_family="IPv4"} 1`,
 		`towtank_agent_service_ports{family="IPv4",ip_family="IPv4"} 1`,
 		`towtank_agent_cni_requests_total{code="0",verb="ADD"} 2`, `towtank_agent_units{kind="sandbox"} 2`,
-		`towtank_agent_api_objects{kind="Pod"} 2`, `towtank_agent_units_pending{kind="sandbox"} 0`, `towtank_agent_switch_connected 1`,
+		`towtank_agent_api_objects{kind="Pod"} 2`, `towtank_agent_units_pending{kind="sandbox"} 0`,
+		`towtank_agent_switch_connected 1`,
 		`towtank_agent_ops_total{class="link",outcome="done"} 3`)
 
-	// An agent that ends and starts again takes over what is there; connections do not notice.
+	// A restarted agent adopts the node's state, and open connections are not affected.
 	stop()
 	echo(t, running, "without an agent")
 	stop = start(t, options)
 	echo(t, running, "after the restart")
 	var written shell.WriteList
 	settled(t, options.StatusSocket, api)
-	if err := shell.Ask(t.Context(), options.StatusSocket, "/writes?after=0", &written); err != nil || len(written.Writes) > 0 || !written.Complete {
+	err := shell.Ask(t.Context(), options.StatusSocket, "/writes?after=0", &written)
+	if err != nil || len(written.Writes) > 0 || !written.Complete {
 		t.Errorf("an agent that starts where everything is there writes: %+v, %v", written, err)
 	}
 	pods["web"].eventually(t, "10.96.0.10:80", "web "+hairpin).Close()
@@ -364,14 +373,15 @@ func TestPodsOnRealOVS(t *testing.T) {
 		t.Errorf("CHECK: %+v", a)
 	}
 
-	// A Service without endpoints refuses, rather than to let people wait.
-	if err := admin.DiscoveryV1().EndpointSlices("default").Delete(t.Context(), "web-1", metav1.DeleteOptions{}); err != nil {
+	// A Service without endpoints rejects connections, instead of letting them time out.
+	if err := endpointSlices.Delete(t.Context(), "web-1", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	refused := error(nil)
 	for end := time.Now().Add(2 * time.Minute); !errors.Is(refused, syscall.ECONNREFUSED) && time.Now().Before(end); {
 		var c net.Conn
-		if c, _, refused = pods["client"].dial("10.96.0.10:80"); refused == nil {
+		c, _, refused = pods["client"].dial("10.96.0.10:80")
+		if refused == nil {
 			_ = c.Close()
 		}
 	}
@@ -390,10 +400,10 @@ func TestPodsOnRealOVS(t *testing.T) {
 	stop()
 }
 
-// hairpin is where a Pod's connection to itself by its Service comes from.
+// hairpin is the source address of a Pod's connection to itself through a Service.
 const hairpin = "169.254.0.253"
 
-// freeAddress returns an address of loopback on which nobody listens.
+// freeAddress returns a loopback address with an unused port.
 func freeAddress(t testing.TB) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -404,7 +414,7 @@ func freeAddress(t testing.TB) string {
 	return l.Addr().String()
 }
 
-// scrape asks for the metrics, which must have the lines and be named as Prometheus wants it, and for the probes.
+// scrape checks that both probes succeed, and that the metrics contain lines and pass Prometheus' linter.
 func scrape(t testing.TB, address string, lines ...string) {
 	t.Helper()
 	get := func(path string) string {
@@ -439,8 +449,7 @@ func scrape(t testing.TB, address string, lines ...string) {
 	}
 }
 
-// settled waits until the agent has done everything that was written to the API, and returns what it says
-// then.
+// settled waits until the agent has processed every object in the API server, and returns its report.
 func settled(t testing.TB, socket string, api *apiserver.Server) shell.Report {
 	t.Helper()
 	var r shell.Report
@@ -482,7 +491,8 @@ func available() error {
 func start(t testing.TB, o daemon.Options) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
-	ready, ended := make(chan struct{}), make(chan error, 1)
+	ready := make(chan struct{})
+	ended := make(chan error, 1)
 	o.Ready = func() { close(ready) }
 	go func() { ended <- daemon.Run(ctx, o) }()
 	select {
@@ -511,7 +521,8 @@ func call(socket, verb string, pod *thread, name string, prev *cnicall.Answer) *
 	ctx, cancel := context.WithTimeout(context.Background(), 40*time.Second)
 	defer cancel()
 	return cnicall.Send(ctx, socket, cnicall.Request{
-		Command: verb, ContainerID: "c-" + name, Netns: "/run/netns/" + pod.name, Ifname: "eth0", PodNamespace: "default", PodName: name, Prev: prev,
+		Command: verb, ContainerID: "c-" + name, Netns: "/run/netns/" + pod.name, Ifname: "eth0",
+		PodNamespace: "default", PodName: name, Prev: prev,
 	})
 }
 
@@ -528,7 +539,7 @@ func echo(t testing.TB, c net.Conn, text string) {
 	}
 }
 
-// The API server does not send the agent the EndpointSlices of headless Services, of which it makes nothing.
+// The agent's watch excludes the EndpointSlices of headless Services, because it does not use them.
 func TestHeadlessSlicesAreNotWatched(t *testing.T) {
 	node := newNode(t, "headless")
 	headless := benchSlice(1, 1)
@@ -560,7 +571,8 @@ func TestProxyAllTunesConntrack(t *testing.T) {
 		tune     *bool
 		want     string
 	}{{false, nil, "432000 60"}, {true, new(false), "432000 60"}, {true, nil, "86400 3600"}} {
-		node.options.Settings.ProxyAll, node.options.Settings.TuneConntrack = c.proxyAll, c.tune
+		node.options.Settings.ProxyAll = c.proxyAll
+		node.options.Settings.TuneConntrack = c.tune
 		start(t, node.options)()
 		got := strings.Fields(node.run(t, "cat", prefix+"established", prefix+"close_wait"))
 		if strings.Join(got, " ") != c.want {

@@ -4,15 +4,16 @@ package daemon
 
 import "towtank/datapath"
 
-// kernelFlushes is a switch whose conntrack, if it is the kernel's, is flushed by the host. ovs-vswitchd would read the
-// whole table for each tuple, in its main thread, and answer nobody meanwhile. And it flushes no SCTP there.
-type kernelFlushes struct {
+// hostFlushSwitch wraps a datapath.Switch so that, with the kernel datapath, the host driver flushes conntrack instead
+// of OVS. ovs-vswitchd would read the whole table for each tuple, blocking its main thread, and does not flush SCTP
+// entries in the kernel.
+type hostFlushSwitch struct {
 	datapath.Switch
 	host datapath.Host
 }
 
-func (s kernelFlushes) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
-	if s.Features().Datapath == "system" {
+func (s hostFlushSwitch) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
+	if s.Features().Datapath == kernelDatapath {
 		s.host.FlushConntrack(tuples, done)
 	} else {
 		s.Switch.FlushConntrack(tuples, done)

@@ -15,7 +15,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// withPolicies has the agent of a node enforce or audit.
+// withPolicies sets the networkPolicy mode of the node's agent.
 func (node *realNode) withPolicies(mode string) {
 	node.options.Settings.NetworkPolicy = daemon.Mode(mode)
 	node.options.Dynamic = dynamic.NewForConfigOrDie(node.api.RESTConfig("n1", node.url))
@@ -29,8 +29,8 @@ func (node *realNode) apply(tb testing.TB, text string) {
 	})
 }
 
-// The production agent says of a connection that policies deny which one did it, and what would have to match. With
-// audit it says the same, and the connection is made.
+// For a denied connection, the production agent reports the policy and the rules that did not match. In audit mode it
+// reports the same, but allows the connection.
 func TestDropsAreExplained(t *testing.T) {
 	node := newNode(t, "drops")
 	node.apply(t, `
@@ -52,7 +52,8 @@ spec:
 `)
 	node.withPolicies("audit")
 	stop := start(t, node.options)
-	pods, ips := map[string]*thread{}, map[string]string{}
+	pods := map[string]*thread{}
+	ips := map[string]string{}
 	for _, pod := range []string{"client", "web"} {
 		pods[pod] = namespace(t, node.name+"-"+pod)
 		a := call(node.options.Socket, "ADD", pods[pod], pod, nil)
@@ -64,7 +65,7 @@ spec:
 	pods["web"].serve(t, ":8080", "web")
 	node.serve(t, ":9090", "node")
 	web := net.JoinHostPort(ips["web"], "8080")
-	says := func(texts ...string) {
+	expectDrops := func(texts ...string) {
 		t.Helper()
 		g := gomega.NewWithT(t)
 		for _, text := range texts {
@@ -82,7 +83,7 @@ spec:
 
 	pods["client"].eventually(t, web, "web "+ips["client"]).Close()
 	pods["client"].eventually(t, "172.18.0.11:9090", "node "+ips["client"]).Close()
-	says(ips["client"]+" (default/client) -> "+ips["web"]+" (default/web), TCP 8080: would drop 1 on ingress, "+
+	expectDrops(ips["client"]+" (default/client) -> "+ips["web"]+" (default/web), TCP 8080: would drop 1 on ingress, "+
 		"by NetworkPolicy default/web\n  default/web is isolated, and the connection matches none of: "+
 		"default/web ingress[0]: from Pods app=front in namespace default, TCP 8080\n",
 		"-> 172.18.0.11, TCP 9090: would drop 1 on egress, by ClusterNetworkPolicy no-node\n"+
@@ -102,6 +103,6 @@ spec:
 		}
 		return err
 	}, "1m").Should(gomega.MatchError(gomega.ContainSubstring("timeout")))
-	says("TCP 8080: dropped ")
+	expectDrops("TCP 8080: dropped ")
 	scrape(t, node.options.MetricsAddress, "towtank_agent_network_policies_not_enforced 0")
 }

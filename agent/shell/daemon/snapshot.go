@@ -14,17 +14,17 @@ import (
 	"towtank/internal/plugin/snapshot"
 )
 
-// serveSnapshot answers GET /node. It reads the bridge and the host anew, and the loop does not hear of it: nothing is
-// repaired by looking.
+// serveSnapshot handles GET /node. It dumps the bridge and the host, and returns them with the loop's tables as a
+// snapshot.Node. The dump bypasses the loop, so taking a snapshot never triggers a repair.
 func (n *node) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 	var taken *snapshot.Node
 	done := make(chan error, 1)
 	n.q.Post(func() {
-		n.sw.DumpAll(func(t ovs.Tables, ports []*ovsdb.Port, ofSwitch error) {
-			n.kernel.Dump(func(onHost []datapath.Object, ofHost error) {
+		n.sw.DumpAll(func(t ovs.Tables, ports []*ovsdb.Port, switchErr error) {
+			n.kernel.Dump(func(onHost []datapath.Object, hostErr error) {
 				objects := appendAll(appendAll(appendAll(appendAll(nil, t.Flows), t.Groups), t.Meters), ports)
 				taken = snapshot.Of(n.loop.Env().Tables, append(objects, onHost...))
-				if n.loop.Observed() { // a dry run of the agent then wants the same flows
+				if n.loop.Observed() { // so that a dry run of the agent renders the same flows
 					taken.Config.FlowLog = config.FlowLogAll
 				}
 				taken.LocalRoutes = n.localRoutes
@@ -34,7 +34,7 @@ func (n *node) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 				for _, err := range t.Strange {
 					taken.Unreadable = append(taken.Unreadable, err.Error())
 				}
-				done <- errors.Join(ofSwitch, ofHost)
+				done <- errors.Join(switchErr, hostErr)
 			})
 		})
 	})
@@ -46,7 +46,7 @@ func (n *node) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(taken) // who asked is gone if this fails
+		_ = json.NewEncoder(w).Encode(taken) // fails only if the client is gone
 	}
 }
 

@@ -15,24 +15,25 @@ import (
 	"towtank/datapath"
 )
 
-// uninstallRounds is how often a node is read and cleaned: what was refused because something else was in its way goes
-// in the next round.
+// uninstallRounds limits how often Uninstall reads and cleans the node. A deletion that another object blocks is
+// retried in the next round.
 const uninstallRounds = 5
 
-// switchPatience is how long an uninstall waits for Open vSwitch.
-const switchPatience = 10 * time.Second
+// uninstallConnectTimeout is how long Uninstall waits for Open vSwitch.
+const uninstallConnectTimeout = 10 * time.Second
 
-// Uninstall removes from the node what agents made there: flows, ports, routes, rules, addresses, and the state files.
-// Pods that are still wired lose their network. No agent may run. It returns what could not be removed.
+// Uninstall removes everything that agents have created on the node: flows, ports, routes, rules, addresses and state
+// files. Running Pods lose their network. No agent may be running. The error lists the objects that could not be
+// removed.
 func Uninstall(ctx context.Context, o Options) error {
-	o.Settings = &Settings{} // what is on the node is removed, whatever they were
-	n := &node{o: o, q: shell.NewQueue(), hear: func(any) {}}
+	o.Settings = &Settings{} // the cleanup does not depend on the settings
+	n := &node{o: o, q: shell.NewQueue(), dispatch: func(any) {}}
 	defer n.close()
-	patience, cancel := context.WithTimeout(ctx, switchPatience)
+	connectCtx, cancel := context.WithTimeout(ctx, uninstallConnectTimeout)
 	defer cancel()
-	if err := n.openSwitch(patience, ""); err != nil {
-		// Where it never ran, or was removed first, there is only the rest to remove.
-		if _, there := os.Stat(o.Database); !errors.Is(there, fs.ErrNotExist) {
+	if err := n.openSwitch(connectCtx, ""); err != nil {
+		// If OVS never ran or was removed first, continue and clean up only the host.
+		if _, statErr := os.Stat(o.Database); !errors.Is(statErr, fs.ErrNotExist) {
 			return fmt.Errorf("connect to Open vSwitch: %w", err)
 		}
 		o.Log.Info("Open vSwitch does not run: what its database has stays there", "bridge", o.Bridge)
@@ -45,15 +46,16 @@ func Uninstall(ctx context.Context, o Options) error {
 	go n.q.Run(ctx)
 	var failed error
 	for range uninstallRounds {
-		objs, err := n.ours(ctx)
+		objs, err := n.ownedObjects(ctx)
 		if err != nil {
 			return err
 		}
 		if len(objs) == 0 {
-			return errors.Join(empty(o.StateDir), empty(o.AddressDir))
+			return errors.Join(emptyDir(o.StateDir), emptyDir(o.AddressDir))
 		}
 		o.Log.Info("Removing what is on the node", "objects", len(objs))
-		if failed = n.remove(ctx, objs); failed != nil && !wait(ctx) {
+		failed = n.remove(ctx, objs)
+		if failed != nil && !waitToRetry(ctx) {
 			break
 		}
 	}
@@ -63,8 +65,8 @@ func Uninstall(ctx context.Context, o Options) error {
 	return fmt.Errorf("what is on the node was not removed: %w", failed)
 }
 
-// empty removes what is in a directory, which may be a mount.
-func empty(dir string) error {
+// emptyDir removes the contents of dir, but not dir itself, which may be a mount point.
+func emptyDir(dir string) error {
 	files, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -75,15 +77,15 @@ func empty(dir string) error {
 	return err
 }
 
-// ours returns the objects of agents on the node.
-func (n *node) ours(ctx context.Context) ([]datapath.Object, error) {
+// ownedObjects returns the objects that agents have created on the host and, if OVS is connected, on the switch.
+func (n *node) ownedObjects(ctx context.Context) ([]datapath.Object, error) {
 	var all []datapath.Object
 	dumps := []func(func([]datapath.Object, error)){n.kernel.Dump}
 	if n.sw != nil {
 		dumps = append(dumps, n.sw.Dump)
 	}
 	for _, dump := range dumps {
-		objs, err := answer(ctx, dump)
+		objs, err := awaitResult(ctx, dump)
 		if err != nil {
 			return nil, fmt.Errorf("reading the node: %w", err)
 		}
@@ -92,7 +94,7 @@ func (n *node) ours(ctx context.Context) ([]datapath.Object, error) {
 	return all, nil
 }
 
-// remove deletes objects stage by stage, as a Change does, and returns what was refused.
+// remove deletes objs in the same stages as a Change. It returns the errors of all deletions that failed.
 func (n *node) remove(ctx context.Context, objs []datapath.Object) error {
 	slices.SortStableFunc(objs, func(a, b datapath.Object) int {
 		return cmp.Compare(datapath.Rank(b.Kind()),
@@ -113,7 +115,7 @@ func (n *node) remove(ctx context.Context, objs []datapath.Object) error {
 		if stage != datapath.StageHostDelete {
 			apply = n.sw.Apply
 		}
-		results, err := answer(ctx, func(done func([]datapath.OpResult, error)) {
+		results, err := awaitResult(ctx, func(done func([]datapath.OpResult, error)) {
 			apply(stage, ops, func(r []datapath.OpResult) { done(r, nil) })
 		})
 		if err != nil {
@@ -128,14 +130,15 @@ func (n *node) remove(ctx context.Context, objs []datapath.Object) error {
 	return failed
 }
 
-// answer waits for what a seam answers.
-func answer[T any](ctx context.Context, ask func(done func(T, error))) (T, error) {
+// awaitResult turns an asynchronous call into a blocking one: it calls start, and waits until start's callback runs or
+// ctx ends.
+func awaitResult[T any](ctx context.Context, start func(done func(T, error))) (T, error) {
 	type result struct {
 		value T
 		err   error
 	}
 	c := make(chan result, 1)
-	ask(func(v T, err error) { c <- result{v, err} })
+	start(func(v T, err error) { c <- result{v, err} })
 	select {
 	case r := <-c:
 		return r.value, r.err

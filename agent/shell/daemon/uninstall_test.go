@@ -19,7 +19,8 @@ func TestUninstallLeavesTheNodeAsItWas(t *testing.T) {
 		var out strings.Builder
 		vsctl := "ovs-vsctl --db=unix:" + node.options.Database
 		for _, command := range []string{
-			"ip -o link", "ip -o addr", "ip route show table all", "ip -6 route show table all", "ip rule", "ip -6 rule",
+			"ip -o link", "ip -o addr", "ip route show table all", "ip -6 route show table all",
+			"ip rule", "ip -6 rule",
 			"iptables-save", "ip6tables-save", "ipset list -n", "nft list tables", vsctl + " list-ports br-int",
 			vsctl + " get Bridge br-int flow_tables",
 			"sysctl net.ipv4.ip_forward net.ipv4.conf.eth0.rp_filter net.ipv6.conf.all.forwarding",
@@ -34,7 +35,7 @@ func TestUninstallLeavesTheNodeAsItWas(t *testing.T) {
 		}
 		return out.String()
 	}
-	for _, table := range []string{"mangle", "nat", "filter"} { // who uses one first makes its empty chains
+	for _, table := range []string{"mangle", "nat", "filter"} { // the first use of a table creates its empty chains
 		node.run(t, "iptables", "-t", table, "-P", "OUTPUT", "ACCEPT")
 	}
 	before := look()
@@ -57,14 +58,17 @@ func TestUninstallLeavesTheNodeAsItWas(t *testing.T) {
 	}
 }
 
-// Somebody removes Open vSwitch first, or it never ran: the uninstall ends all the same, and the rest is removed.
+// If Open vSwitch was removed first or never ran, Uninstall still succeeds and cleans up the host.
 func TestUninstallWithoutOpenVSwitch(t *testing.T) {
 	node := newNode(t, "uninstall-late")
 	stop := start(t, node.options)
 	settled(t, node.options.StatusSocket, node.api)
 	stop()
 	o := node.options
-	o.Settings, o.Database, o.OpenFlow, o.Control = nil, "/nowhere/db.sock", "/nowhere/br-int.mgmt", "/nowhere/vswitchd.ctl"
+	o.Settings = nil
+	o.Database = "/nowhere/db.sock"
+	o.OpenFlow = "/nowhere/br-int.mgmt"
+	o.Control = "/nowhere/vswitchd.ctl"
 	if err := daemon.Uninstall(t.Context(), o); err != nil {
 		t.Fatal(err)
 	}

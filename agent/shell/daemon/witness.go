@@ -20,51 +20,56 @@ import (
 	"towtank/agent/tables"
 )
 
-// witnesses are the machines besides the nodes by which an agent tells whether it has a network: its routers, and the
-// API servers.
+// witnesses tracks the machines other than nodes that the agent probes to tell whether its node has a network: the
+// default routers and the API servers.
 type witnesses struct {
 	netns, uplink string
-	services      []netip.Prefix
+	serviceCIDRs  []netip.Prefix
 
 	mu sync.Mutex
-	// servers are the endpoints of the Service kubernetes, and dialled is the address that the agent's client uses.
-	servers []netip.AddrPort
-	dialled netip.AddrPort
-	nodes   map[string][]netip.Addr
-	// routerReplies is set if a router has replied to a recent ping. Some never do. isolated is as in the last
-	// boundary.MembersEvent.
+	// servers are the endpoints of the Service default/kubernetes. clientServer is the address that the agent's API
+	// client uses.
+	servers         []netip.AddrPort
+	clientServer    netip.AddrPort
+	addressesByNode map[string][]netip.Addr
+	// routerReplies is set if a router has replied to a recent ping; some routers never do. isolated is copied from the
+	// last boundary.MembersEvent.
 	routerReplies, isolated bool
 }
 
 const (
 	// dialTimeout allows for an API server in another region.
 	dialTimeout = 400 * time.Millisecond
-	// A router stops being a witness after mostMissed pings without a reply, one every routerEvery.
-	routerEvery, mostMissed = 30 * time.Second, 2
+	// Routers are pinged every routerPingInterval, and stop being witnesses after maxMissedPings rounds without a
+	// reply.
+	routerPingInterval, maxMissedPings = 30 * time.Second, 2
 )
 
 func newWitnesses(o Options, cfg *config.Config) *witnesses {
-	return &witnesses{netns: o.Netns, uplink: cfg.Uplink, services: cfg.ServiceCIDRs, dialled: o.APIServer,
-		nodes: map[string][]netip.Addr{}}
+	return &witnesses{netns: o.Netns, uplink: cfg.Uplink, serviceCIDRs: cfg.ServiceCIDRs, clientServer: o.APIServer,
+		addressesByNode: map[string][]netip.Addr{}}
 }
 
-// watchRouters keeps routerReplies up to date until ctx ends. Pings during an isolation say nothing about the router.
+// watchRouters pings the routers periodically and updates routerReplies, until ctx ends. Pings that fail while the node
+// is isolated are not counted as missed.
 func (w *witnesses) watchRouters(ctx context.Context) {
 	for missed := 0; ; {
 		replied := slices.ContainsFunc(w.routers(), shell.Ping)
 		w.mu.Lock()
-		if missed++; replied || w.isolated {
+		missed++
+		if replied || w.isolated {
 			missed = 0
 		}
-		w.routerReplies = replied || w.routerReplies && missed < mostMissed
+		w.routerReplies = replied || (w.routerReplies && missed < maxMissedPings)
 		w.mu.Unlock()
-		if !sleep(ctx, routerEvery) {
+		if !sleep(ctx, routerPingInterval) {
 			return
 		}
 	}
 }
 
-// observe follows the members, the Nodes and the endpoints of the API server.
+// observe is called with each event of the loop. It tracks whether the node is isolated, the addresses of all Nodes,
+// and the endpoints of the API server.
 func (w *witnesses) observe(ev any) {
 	if e, ok := ev.(boundary.MembersEvent); ok {
 		w.mu.Lock()
@@ -72,14 +77,18 @@ func (w *witnesses) observe(ev any) {
 		w.mu.Unlock()
 	}
 	e, ok := ev.(boundary.ObjectEvent)
-	if !ok || e.Kind != boundary.KindNode && (e.Kind != boundary.KindEndpointSlice || e.Key != "default/kubernetes") {
+	if !ok {
+		return
+	}
+	isAPIServerSlice := e.Kind == boundary.KindEndpointSlice && e.Key == "default/kubernetes"
+	if e.Kind != boundary.KindNode && !isAPIServerSlice {
 		return
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch o := e.Object.(type) {
 	case *corev1.Node:
-		w.nodes[e.Key] = tables.NodeAddresses(o)
+		w.addressesByNode[e.Key] = tables.NodeAddresses(o)
 	case *discoveryv1.EndpointSlice:
 		w.servers = nil
 		for _, endpoint := range o.Endpoints {
@@ -90,13 +99,15 @@ func (w *witnesses) observe(ev any) {
 			}
 		}
 	default:
-		delete(w.nodes, e.Key)
+		delete(w.addressesByNode, e.Key)
 	}
 }
 
-// ask is shell.MembersConfig.Witness.
-func (w *witnesses) ask() shell.Witnesses {
-	routers, servers := w.routers(), w.outsideServers()
+// probe pings the routers and dials the external API servers in parallel, and returns as soon as one replies or all
+// have failed. It implements shell.MembersConfig.Witness.
+func (w *witnesses) probe() shell.Witnesses {
+	routers := w.routers()
+	servers := w.outsideServers()
 	replies := make(chan bool, len(routers)+len(servers))
 	for _, router := range routers {
 		go func() { replies <- shell.Ping(router) }()
@@ -120,27 +131,28 @@ func (w *witnesses) ask() shell.Witnesses {
 	return shell.Witnesses{HasRouter: w.routerReplies, HasServer: len(servers) > 0}
 }
 
-// outsideServers returns the API servers that run on no node. Nodes are asked anyway, and this node's own API server
-// would reply without a network. So might a ClusterIP, a local proxy, or a virtual address that this node holds.
+// outsideServers returns the API server addresses that can serve as witnesses. It omits the addresses of nodes, which
+// the failure detector pings anyway. It also omits addresses that could reply without a network: a ClusterIP, a local
+// proxy, or a virtual address that this node holds.
 func (w *witnesses) outsideServers() []netip.AddrPort {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return slices.DeleteFunc(append(slices.Clone(w.servers), w.dialled), func(server netip.AddrPort) bool {
+	return slices.DeleteFunc(append(slices.Clone(w.servers), w.clientServer), func(server netip.AddrPort) bool {
 		ip := server.Addr()
-		for _, addresses := range w.nodes {
+		for _, addresses := range w.addressesByNode {
 			if slices.Contains(addresses, ip) {
 				return true
 			}
 		}
-		here, _ := (&Options{Netns: w.netns}).find(ip)
+		here, _ := (&Options{Netns: w.netns}).findAddress(ip)
 		return !ip.IsGlobalUnicast() || len(here) > 0 ||
-			slices.ContainsFunc(w.services, func(p netip.Prefix) bool { return p.Contains(ip) })
+			slices.ContainsFunc(w.serviceCIDRs, func(p netip.Prefix) bool { return p.Contains(ip) })
 	})
 }
 
 // routers returns the next hops of the default routes that use the uplink.
 func (w *witnesses) routers() (routers []netip.Addr) {
-	h, err := handle(w.netns)
+	h, err := netlinkHandle(w.netns)
 	if err != nil {
 		return nil
 	}

@@ -7,16 +7,17 @@ import (
 	"testing"
 )
 
-// TestPingsAreNotAllLost has a node pinged as often as memberlist hears nothing of a member in a thousand hours of five
-// agents, or in TOWTANK_HOURS: 2,000 times an hour, as in TestNobodyIsTakenForDead. One packet in ten is lost on each
-// way. Pauses of agents don't matter: kernels answer. A node is taken for dead if not one of its pings is answered.
+// TestPingsAreNotAllLost checks that packet loss alone never makes a node look dead. It simulates the pings of five
+// agents over 1,000 hours (or TOWTANK_HOURS), with 2,000 silences an hour, as in TestGossipTakesNobodyForDead. One
+// packet in ten is lost in each direction. Pauses of agents do not matter, because kernels answer pings. A node is
+// declared dead if none of its pings is answered.
 func TestPingsAreNotAllLost(t *testing.T) {
 	pings := 0
-	if answers(func() bool { pings++; return false }) {
+	if pingUntilReply(func() bool { pings++; return false }) {
 		t.Error("a node that is off answers")
 	}
 	last := pings
-	if !answers(func() bool { last--; return last == 0 }) {
+	if !pingUntilReply(func() bool { last--; return last == 0 }) {
 		t.Error("an answer to the last ping is not heard")
 	}
 	hours := 1000
@@ -25,10 +26,11 @@ func TestPingsAreNotAllLost(t *testing.T) {
 	}
 	random := rand.New(rand.NewPCG(1, 2))
 	const silences, lossPercent = 2000, 10
-	moves, most := 0, 0
+	moves := 0
+	most := 0
 	for range hours * silences {
 		tries := 0
-		if !answers(func() bool {
+		if !pingUntilReply(func() bool {
 			tries++
 			r := random.Uint64()
 			return uint32(r)%100 >= lossPercent && uint32(r>>32)%100 >= lossPercent

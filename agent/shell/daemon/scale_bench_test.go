@@ -33,11 +33,12 @@ import (
 )
 
 // BenchmarkStartAmongNodes starts the agent, with a real Open vSwitch and kernel, among 500 and among 5,000 Nodes that
-// are all members. It fails if ten times the nodes cost more than 13 times the processor time, or if /healthz takes a
-// second. The time is that of this process, so it has the API server's and the other members' answers in it.
+// are all members. It fails if ten times the nodes cost more than 13 times the CPU time, or if /healthz takes over a
+// second. It measures the whole process, which includes the API server and the other members.
 func BenchmarkStartAmongNodes(b *testing.B) {
 	for b.Loop() {
-		few, many := startAmong(b, 500), startAmong(b, 5000)
+		few := startAmong(b, 500)
+		many := startAmong(b, 5000)
 		ratio := many.cpu.Seconds() / few.cpu.Seconds()
 		b.ReportMetric(few.cpu.Seconds(), "500-cpu-s")
 		b.ReportMetric(many.cpu.Seconds(), "5000-cpu-s")
@@ -54,8 +55,8 @@ func BenchmarkStartAmongNodes(b *testing.B) {
 	}
 }
 
-// startCost is what a start took. streams and streamed are the gossip's connections and their bytes; packets and sent
-// what the agent sends by UDP in a second after that.
+// startCost is the cost of one start of the agent. streams and streamed are the number of gossip connections and their
+// bytes. packets and sent are the UDP packets and bytes per second that the agent sends afterwards.
 type startCost struct {
 	cpu, wall, healthz               time.Duration
 	streams, streamed, packets, sent float64
@@ -79,14 +80,15 @@ func startAmong(b *testing.B, nodes int) (cost startCost) {
 			}
 		}
 	})
-	c := newCrowd(b, others)
+	c := newFakeMembers(b, others)
 	defer c.close()
 	own := c.listen(netip.MustParseAddr("172.18.0.11"))
 	var counted atomic.Bool
 	node.options.Wrap = func(ctx context.Context, q *shell.Queue, s agent.Seams,
 		handle func(any)) (agent.Seams, func(any)) {
 		m, err := shell.NewMembers(q, shell.MembersConfig{
-			Node: "n1", Bind: own.addr, Key: crowdKey, Transport: own, Ping: func(netip.Addr) bool { return true },
+			Node: "n1", Bind: own.addr, Key: benchGossipKey, Transport: own,
+			Ping: func(netip.Addr) bool { return true },
 		}, func(ev any) {
 			e := ev.(boundary.MembersEvent)
 			counted.Store(e.Joined && len(e.Alive) == nodes)
@@ -97,13 +99,14 @@ func startAmong(b *testing.B, nodes int) (cost startCost) {
 			return s, handle
 		}
 		context.AfterFunc(ctx, m.Close)
-		s.Members, s.Switch = m, resolved{s.Switch}
+		s.Members, s.Switch = m, noResolveSwitch{s.Switch}
 		return s, handle
 	}
 	goruntime.GC()
-	began, before := time.Now(), processorTime(b)
+	began := time.Now()
+	before := processorTime(b)
 	defer start(b, node.options)()
-	// Sleep and ask again, as kubelet does. The status costs as much as there are units: it is asked for last.
+	// Poll /healthz as the kubelet does. /status costs time for each unit, so it is requested only near the end.
 	for r := (shell.Report{}); !r.Settled; time.Sleep(20 * time.Millisecond) {
 		asked := time.Now()
 		resp, err := http.Get("http://" + node.options.MetricsAddress + "/healthz")
@@ -124,8 +127,9 @@ func startAmong(b *testing.B, nodes int) (cost startCost) {
 	}
 	cost.wall, cost.cpu = time.Since(began), processorTime(b)-before
 	cost.streams, cost.streamed = float64(own.dialled.Load()), float64(own.streamed.Load())
-	packets, sent := own.packets.Load(), own.sent.Load()
-	time.Sleep(2 * time.Second) // to count for
+	packets := own.packets.Load()
+	sent := own.sent.Load()
+	time.Sleep(2 * time.Second) // the measurement window
 	cost.packets, cost.sent = float64(own.packets.Load()-packets)/2, float64(own.sent.Load()-sent)/2
 	return cost
 }
@@ -138,80 +142,90 @@ func processorTime(b *testing.B) time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// resolved is a switch that need not ask for the neighbours of tunnels, as with the kernel's datapath.
-type resolved struct{ datapath.Switch }
+// noResolveSwitch is a switch that skips resolving tunnel neighbours, as with the kernel datapath.
+type noResolveSwitch struct{ datapath.Switch }
 
-func (resolved) ResolveTunnel(_ []netip.Addr, done func(error)) { done(nil) }
+func (noResolveSwitch) ResolveTunnel(_ []netip.Addr, done func(error)) { done(nil) }
 
-var crowdKey = bytes.Repeat([]byte{1}, 32)
+var benchGossipKey = bytes.Repeat([]byte{1}, 32)
 
-// crowd is the other members. Each is a memberlist that knows only itself and answers probes. One of them knows all,
-// and takes the connections to any.
-type crowd struct {
+// fakeMembers simulates the other members. Each is a memberlist that knows only itself and answers probes. The first
+// one knows all members, and accepts the TCP connections to any of them.
+type fakeMembers struct {
 	at    sync.Map // "host:port" to *port
 	first *port
 	lists []*memberlist.Memberlist
 }
 
-func newCrowd(b *testing.B, members map[string]netip.Addr) *crowd {
-	c, first := &crowd{}, ""
+func newFakeMembers(b *testing.B, members map[string]netip.Addr) *fakeMembers {
+	c := &fakeMembers{}
+	first := ""
 	for name, addr := range members {
-		p, cfg := c.listen(addr), memberlist.DefaultLANConfig()
-		cfg.Name, cfg.Transport, cfg.SecretKey, cfg.LogOutput, cfg.Delegate = name, p, crowdKey, io.Discard, current{}
-		cfg.ProbeInterval, cfg.GossipInterval, cfg.PushPullInterval, cfg.ProbeTimeout = 0, 0, 0, time.Millisecond
+		p := c.listen(addr)
+		cfg := memberlist.DefaultLANConfig()
+		cfg.Name = name
+		cfg.Transport = p
+		cfg.SecretKey = benchGossipKey
+		cfg.LogOutput = io.Discard
+		cfg.Delegate = levelDelegate{}
+		cfg.ProbeInterval = 0
+		cfg.GossipInterval = 0
+		cfg.PushPullInterval = 0
+		cfg.ProbeTimeout = time.Millisecond
 		if first == "" {
 			first, c.first = name, p
-			p.in, cfg.HandoffQueueDepth = make(chan *memberlist.Packet, len(members)), len(members)
+			p.in = make(chan *memberlist.Packet, len(members))
+			cfg.HandoffQueueDepth = len(members)
 		} else {
-			cfg.Alive = only(name)
+			cfg.Alive = singleNodeFilter(name)
 		}
 		list, err := memberlist.Create(cfg)
 		if err != nil {
 			b.Fatal(err)
 		}
 		c.lists = append(c.lists, list)
-		// A probe carries the word that its sender is alive.
+		// The probe also carries the message that its sender is alive.
 		_, _ = list.Ping(first, net.UDPAddrFromAddrPort(c.first.addr))
 	}
 	gomega.NewWithT(b).Eventually(c.lists[0].NumMembers, "20s", "10ms").Should(gomega.Equal(len(members)))
 	return c
 }
 
-func (c *crowd) close() {
+func (c *fakeMembers) close() {
 	for _, list := range c.lists {
 		_ = list.Shutdown()
 	}
 }
 
-// only admits one member.
-type only string
+// singleNodeFilter admits one member.
+type singleNodeFilter string
 
-func (name only) NotifyAlive(n *memberlist.Node) error {
+func (name singleNodeFilter) NotifyAlive(n *memberlist.Node) error {
 	if n.Name != string(name) {
 		return errors.New("another member")
 	}
 	return nil
 }
 
-// current is what an agent of this release says of itself.
-type current struct{}
+// levelDelegate is a memberlist.Delegate that advertises protocol level 2.
+type levelDelegate struct{}
 
-func (current) NodeMeta(int) []byte             { return []byte("2") }
-func (current) NotifyMsg([]byte)                {}
-func (current) GetBroadcasts(int, int) [][]byte { return nil }
-func (current) LocalState(bool) []byte          { return nil }
-func (current) MergeRemoteState([]byte, bool)   {}
+func (levelDelegate) NodeMeta(int) []byte             { return []byte("2") }
+func (levelDelegate) NotifyMsg([]byte)                {}
+func (levelDelegate) GetBroadcasts(int, int) [][]byte { return nil }
+func (levelDelegate) LocalState(bool) []byte          { return nil }
+func (levelDelegate) MergeRemoteState([]byte, bool)   {}
 
-// port is the memberlist.Transport of one member, which counts what that sends.
+// port is the memberlist.Transport of one member. It counts the member's traffic.
 type port struct {
-	c                                *crowd
+	c                                *fakeMembers
 	addr                             netip.AddrPort
 	in                               chan *memberlist.Packet
 	streams                          chan net.Conn
 	packets, sent, dialled, streamed atomic.Int64
 }
 
-func (c *crowd) listen(addr netip.Addr) *port {
+func (c *fakeMembers) listen(addr netip.Addr) *port {
 	p := &port{c: c, addr: netip.AddrPortFrom(addr, shell.DefaultGossipPort), in: make(chan *memberlist.Packet, 16),
 		streams: make(chan net.Conn, 16)}
 	c.at.Store(p.addr.String(), p)
@@ -239,26 +253,26 @@ func (p *port) DialTimeout(string, time.Duration) (net.Conn, error) {
 	p.dialled.Add(1)
 	here, there := net.Pipe()
 	p.c.first.streams <- there
-	return metered{here, &p.streamed}, nil
+	return meteredConn{here, &p.streamed}, nil
 }
 
 func (p *port) PacketCh() <-chan *memberlist.Packet { return p.in }
 func (p *port) StreamCh() <-chan net.Conn           { return p.streams }
 func (p *port) Shutdown() error                     { return nil }
 
-// metered counts the bytes of both directions.
-type metered struct {
+// meteredConn counts the bytes of both directions.
+type meteredConn struct {
 	net.Conn
 	bytes *atomic.Int64
 }
 
-func (c metered) Read(b []byte) (int, error) {
+func (c meteredConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	c.bytes.Add(int64(n))
 	return n, err
 }
 
-func (c metered) Write(b []byte) (int, error) {
+func (c meteredConn) Write(b []byte) (int, error) {
 	n, err := c.Conn.Write(b)
 	c.bytes.Add(int64(n))
 	return n, err

@@ -15,12 +15,12 @@ import (
 	"towtank/agent/shell"
 )
 
-// Sleeps here are on virtual time: each is how long the agents are given.
+// Sleeps in this file use virtual time. Each is the time that the agents are allowed.
 
-const four = "n1 n2 n3 n4"
+const allFourNodes = "n1 n2 n3 n4"
 
-// keepsCounting lets time pass, in which agents of the first release have to count all four nodes.
-func keepsCounting(t *testing.T, lists map[string]*memberlist.Memberlist, length time.Duration) {
+// expectAllAliveFor lets length pass, and fails the test if any of lists does not have all four nodes meanwhile.
+func expectAllAliveFor(t *testing.T, lists map[string]*memberlist.Memberlist, length time.Duration) {
 	t.Helper()
 	for end := time.Now().Add(length); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 		for name, list := range lists {
@@ -28,16 +28,17 @@ func keepsCounting(t *testing.T, lists map[string]*memberlist.Memberlist, length
 			for _, n := range list.Members() {
 				alive = append(alive, n.Name)
 			}
-			if slices.Sort(alive); strings.Join(alive, " ") != four {
+			slices.Sort(alive)
+			if strings.Join(alive, " ") != allFourNodes {
 				t.Fatalf("%s, of the first release, counts %v", name, alive)
 			}
 		}
 	}
 }
 
-// Agents of the first release are replaced one by one, and back; each is away for 3 s. As shipped they gossip in clear
-// text, and the first new ones have no key yet, as the controller has not filled the Secret. Everybody counts everybody
-// all along, so no Egress IP moves or is on two nodes.
+// Agents of the first release are upgraded one by one, and then rolled back; each is down for 3 s. By default they
+// gossip in clear text, and the first new agents have no key yet, because the controller has not filled the Secret. All
+// agents treat all nodes as alive throughout, so no Egress IP moves or is on two nodes.
 func TestGossipInARollingUpdate(t *testing.T) {
 	t.Run("as shipped", func(t *testing.T) { rollOutAndBack(t, shell.MembersConfig{Keys: t.TempDir()}) })
 	t.Run("with one key", func(t *testing.T) { rollOutAndBack(t, shell.MembersConfig{Key: key(1)}) })
@@ -45,8 +46,11 @@ func TestGossipInARollingUpdate(t *testing.T) {
 
 func rollOutAndBack(t *testing.T, cfg shell.MembersConfig) {
 	onNetwork(t, 4, func(w *network) {
-		t, names, shipped := w.t, strings.Fields(four), cfg.Keys != ""
-		old, updated := map[string]*memberlist.Memberlist{}, map[string]*member{}
+		t := w.t
+		names := strings.Fields(allFourNodes)
+		shipped := cfg.Keys != ""
+		old := map[string]*memberlist.Memberlist{}
+		updated := map[string]*member{}
 		for _, name := range names {
 			old[name] = w.startFirstRelease(name, cfg.Key)
 		}
@@ -54,30 +58,30 @@ func rollOutAndBack(t *testing.T, cfg shell.MembersConfig) {
 		for _, name := range names {
 			_ = old[name].Shutdown()
 			delete(old, name)
-			keepsCounting(t, old, 3*time.Second)
+			expectAllAliveFor(t, old, 3*time.Second)
 			updated[name] = w.start(name, cfg)
-			keepsCounting(t, old, 20*time.Second)
+			expectAllAliveFor(t, old, 20*time.Second)
 			if got, want := updated["n1"].last().FirstRelease, shipped && len(old) > 0; got != want {
 				t.Errorf("with %d agents of the first release n1 says FirstRelease: %t", len(old), got)
 			}
 			if shipped && name == "n2" {
-				put(t, cfg.Keys, "1", key(1))
+				writeKeyFile(t, cfg.Keys, "1", key(1))
 			}
 		}
 		for _, name := range names {
-			updated[name].alwaysCounted(four)
+			updated[name].expectAlwaysAlive(allFourNodes)
 			updated[name].Close()
-			keepsCounting(t, old, 3*time.Second)
+			expectAllAliveFor(t, old, 3*time.Second)
 			list := w.startFirstRelease(name, cfg.Key)
-			keepsCounting(t, old, 3*time.Second) // that long it tries its peers before it takes addresses
+			expectAllAliveFor(t, old, 3*time.Second) // it joins for this long before it takes addresses
 			old[name] = list
-			keepsCounting(t, old, 20*time.Second)
+			expectAllAliveFor(t, old, 20*time.Second)
 		}
 	})
 }
 
-// Clear text says that a dead node is alive and that a live one is dead. Neither is believed, whether it comes from a
-// node whose agent gossips in clear text or from a machine that is no node.
+// Clear-text gossip claims that a dead node is alive, and that a live node is dead. The agent ignores both, whether
+// they come from a clear-text peer or from a machine that is not a node.
 func TestGossipDoesNotBelieveClearText(t *testing.T) {
 	onNetwork(t, 4, func(w *network) {
 		cfg := shell.MembersConfig{Key: key(1)}
@@ -85,11 +89,12 @@ func TestGossipDoesNotBelieveClearText(t *testing.T) {
 		w.start("n2", cfg)
 		w.startFirstRelease("n3", nil)
 		time.Sleep(20 * time.Second)
-		n1.counts("n1 n2 n3")
-		n1.told = nil
+		n1.expectAlive("n1 n2 n3")
+		n1.joinedEvents = nil
 		for _, claims := range []string{"n2", "n4"} {
 			c := memberlist.DefaultLANConfig()
-			c.Name, c.LogOutput = claims, io.Discard
+			c.Name = claims
+			c.LogOutput = io.Discard
 			c.Transport = w.listenAt(netip.MustParseAddr("10.0.9.9"))
 			liar, err := memberlist.Create(c)
 			if err != nil {
@@ -107,12 +112,12 @@ func TestGossipDoesNotBelieveClearText(t *testing.T) {
 		}
 		n1.SetPeers(w.peers)
 		time.Sleep(5 * time.Second)
-		n1.alwaysCounted("n1 n2 n3")
+		n1.expectAlwaysAlive("n1 n2 n3")
 	})
 }
 
-// Two halves with two keys, an agent without one and an agent in clear text count each other, and miss who dies.
-func TestGossipCountsStrangers(t *testing.T) {
+// Agents with different keys, without a key, or in clear text treat each other as alive, and notice when a node dies.
+func TestGossipCountsIncompatiblePeers(t *testing.T) {
 	for name, n4cfg := range map[string]shell.MembersConfig{
 		"two keys": {Key: key(2)}, "no key yet": {Keys: t.TempDir()}, "clear text": {},
 	} {
@@ -121,7 +126,8 @@ func TestGossipCountsStrangers(t *testing.T) {
 				one, two := shell.MembersConfig{Key: key(1)}, shell.MembersConfig{Key: key(2)}
 				all := []*member{w.start("n1", one), w.start("n2", one), w.start("n3", two), w.start("n4", n4cfg)}
 				time.Sleep(20 * time.Second)
-				// Two agents are replaced at once, and one is slow: only strangers could tell the other of it.
+				// Two agents are replaced at once, and one starts late. Only incompatible peers know that the late one
+				// is still alive.
 				all[2].Close()
 				all[3].Close()
 				time.Sleep(2 * time.Second)
@@ -130,38 +136,40 @@ func TestGossipCountsStrangers(t *testing.T) {
 				all[2] = w.start("n3", two)
 				time.Sleep(20 * time.Second)
 				for _, m := range all {
-					m.alwaysCounted(four)
+					m.expectAlwaysAlive(allFourNodes)
 				}
 				all[3].Close()
-				w.answersPings("n4", false)
+				w.setAnswersPings("n4", false)
 				time.Sleep(2 * time.Second)
-				all[0].counts("n1 n2 n3")
+				all[0].expectAlive("n1 n2 n3")
 				time.Sleep(20 * time.Second)
-				w.answersPings("n4", true)
+				w.setAnswersPings("n4", true)
 				w.start("n4", n4cfg)
 				time.Sleep(time.Second)
-				all[0].counts(four)
+				all[0].expectAlive(allFourNodes)
 			})
 		})
 	}
 }
 
-// An earlier agent with another key takes the others for dead and takes every address, so they take none: also while
-// it is replaced, as its node still has them. With the same key it is a member.
-func TestGossipYieldsToDeafAgents(t *testing.T) {
+// An agent of an earlier release with another key treats the other nodes as dead and takes every address, so they must
+// take none. That also holds while it is being replaced, because its node still has the addresses. With the same key it
+// is a normal member.
+func TestGossipYieldsToLegacyAgentsWithAnotherKey(t *testing.T) {
 	onNetwork(t, 4, func(w *network) {
 		cfg := shell.MembersConfig{Key: key(1)}
 		n3 := w.startFirstRelease("n3", key(1))
-		deaf := w.startFirstRelease("n4", key(2))
-		n1, n2 := w.start("n1", cfg), w.start("n2", shell.MembersConfig{Key: key(1), Keys: t.TempDir()})
+		legacy := w.startFirstRelease("n4", key(2))
+		n1 := w.start("n1", cfg)
+		n2 := w.start("n2", shell.MembersConfig{Key: key(1), Keys: t.TempDir()})
 		time.Sleep(20 * time.Second)
-		_ = deaf.Shutdown()
+		_ = legacy.Shutdown()
 		time.Sleep(5 * time.Second)
-		n1.alwaysCounted("n4")
-		n2.alwaysCounted("n4")
+		n1.expectAlwaysAlive("n4")
+		n2.expectAlwaysAlive("n4")
 		n4 := w.start("n4", cfg)
 		time.Sleep(time.Second)
-		n1.counts(four)
+		n1.expectAlive(allFourNodes)
 		if !n1.last().EarlierRelease {
 			t.Error("n1 does not say that n3 is of an earlier release")
 		}
@@ -174,8 +182,8 @@ func TestGossipYieldsToDeafAgents(t *testing.T) {
 		n4.Close()
 		w.startFirstRelease("n4", key(2))
 		time.Sleep(2 * time.Second) // it takes addresses after 3 s
-		n1.counts("n4")
-		n2.counts("n4")
+		n1.expectAlive("n4")
+		n2.expectAlive("n4")
 	})
 }
 
@@ -191,7 +199,7 @@ func TestGossipDoesNotBlameKeysAfterAStall(t *testing.T) {
 				w.t.Error(line)
 			}
 		}, funcr.Options{})
-		for name := range strings.FieldsSeq(four) {
+		for name := range strings.FieldsSeq(allFourNodes) {
 			w.start(name, shell.MembersConfig{Key: key(1)})
 		}
 		// n1 stalls until an agent gives up on its gossip, which shows in a ping. Gossip may then be faster than the

@@ -1,0 +1,134 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"towtank/agent/shell"
+	"towtank/datapath"
+	"towtank/datapath/ovs"
+)
+
+// kernelDatapath is the value of datapath.Features.Datapath for the kernel datapath of Open vSwitch.
+const kernelDatapath = "system"
+
+// Preflight returns an error if the node lacks a prerequisite of the agent, such as a kernel module. It changes nothing
+// on the node. It waits for Open vSwitch until ctx ends.
+func Preflight(ctx context.Context, o Options) error {
+	if err := checkKernel(); err != nil {
+		return err
+	}
+	var lastErr error
+	for {
+		sw, err := ovs.ConnectContext(ctx, ovs.Config{Bridge: o.Bridge, Database: o.Database, OpenFlow: o.OpenFlow,
+			Control: o.Control, Post: func(func()) {}})
+		if err == nil {
+			defer sw.Close()
+			return checkDatapath(o.Settings, sw.Features())
+		}
+		if lastErr == nil || ctx.Err() == nil {
+			lastErr = err
+		}
+		if !waitToRetry(ctx) {
+			return fmt.Errorf("bridge %s of Open vSwitch, which needs the module openvswitch: %w", o.Bridge, lastErr)
+		}
+	}
+}
+
+// awaitKernel repeats check until it passes, because an administrator may still load a missing module. Meanwhile it
+// reports the failure through lacks. If ctx ends first, it returns the last error.
+func awaitKernel(ctx context.Context, o Options, lacks *shell.Lacks, check func() error) error {
+	for logged := false; ; logged = true {
+		err := check()
+		if err == nil {
+			return nil
+		}
+		if !logged {
+			o.Log.Error(err, "This node cannot run the agent")
+		}
+		lacks.Say("KernelUnfit", "This node cannot run the agent: "+err.Error())
+		if !waitToRetry(ctx) {
+			return err
+		}
+	}
+}
+
+// checkKernel returns an error if Linux is too old, or lacks ipset or a required iptables extension.
+func checkKernel() error {
+	var u unix.Utsname
+	if err := unix.Uname(&u); err != nil {
+		return fmt.Errorf("the version of Linux: %w", err)
+	}
+	if err := checkRelease(unix.ByteSliceToString(u.Release[:])); err != nil {
+		return err
+	}
+	if _, _, err := netlink.IpsetProtocol(); err != nil { // this request also loads the module
+		return fmt.Errorf("the module ip_set does not answer: %w", err)
+	}
+	for _, e := range requiredExtensions {
+		if err := e.check(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// kernelChecksTCPWindows reports whether the kernel datapath treats TCP packets outside the window as invalid, as Linux
+// does before 5.11. It returns true if the version is unknown. See ovs.Config.ChecksWindows.
+func kernelChecksTCPWindows() bool {
+	var u unix.Utsname
+	var major, minor int
+	if err := unix.Uname(&u); err != nil {
+		return true
+	}
+	_, err := fmt.Sscanf(unix.ByteSliceToString(u.Release[:]), "%d.%d", &major, &minor)
+	isOld := major < 5 || (major == 5 && minor < 11)
+	return err != nil || isOld
+}
+
+// checkDatapath returns an error if the node cannot provide the encryption that s requests or, with the kernel
+// datapath, lacks a module for the tunnels. A nil s means the default settings.
+func checkDatapath(s *Settings, f datapath.Features) error {
+	c, err := cmp.Or(s, &Settings{}).file().Config()
+	if err != nil {
+		return err
+	}
+	if c.Encrypts() {
+		if err := checkEncryption(f); err != nil {
+			return fmt.Errorf("encryption %s: %w", c.Encryption, err)
+		}
+	}
+	c.Defaults()
+	if f.Datapath != kernelDatapath || !c.HasTunnel() {
+		return nil
+	}
+	return errors.Join(notrack.check(), checkTunnelModule(c.Tunnel))
+}
+
+// checkEncryption returns an error unless the node has the kernel datapath and the wireguard module.
+func checkEncryption(f datapath.Features) error {
+	if f.Datapath != kernelDatapath {
+		return fmt.Errorf("found the datapath %s of Open vSwitch, need the kernel's (system)", f.Datapath)
+	}
+	if _, err := netlink.GenlFamilyGet("wireguard"); err != nil { // this request also loads the module
+		return fmt.Errorf("the module wireguard is missing: %w", err)
+	}
+	return nil
+}
+
+// checkRelease returns an error if release is a Linux version older than 5.10. It accepts a string that it cannot
+// parse.
+func checkRelease(release string) error {
+	var major, minor int
+	_, err := fmt.Sscanf(release, "%d.%d", &major, &minor)
+	tooOld := major < 5 || (major == 5 && minor < 10)
+	if err == nil && tooOld {
+		return fmt.Errorf("found Linux %s, need 5.10 or later", release)
+	}
+	return nil
+}
