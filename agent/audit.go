@@ -39,7 +39,8 @@ func (l *Loop) Audit() {
 	l.auditing = r
 	l.seams.Switch.Dump(l.compareThen(r, func() {
 		l.seams.Host.Dump(l.compareThen(r, func() {
-			l.auditing, l.swept = nil, false
+			l.auditing = nil
+			l.swept = false
 			l.countAudit(r.End(func(k datapath.Kind) bool { return datapath.OnSwitch(k) || datapath.OnHost(k) }))
 			l.turns.Wake()
 		}))

@@ -119,7 +119,7 @@ func effectName(op datapath.Op) string { return state.EffectName(op.Key()) }
 // effectMayGo reports whether an effect can be sent off with the next Change. Which entries contradict it can be told
 // when all that its concern is about was heard and rendered.
 func (l *Loop) effectMayGo(op datapath.Op) bool {
-	if q := l.quarantined[effectName(op)]; q != nil && !q.released || !l.connected {
+	if q := l.quarantined[effectName(op)]; (q != nil && !q.released) || !l.connected {
 		return false
 	}
 	if !op.Unread || len(op.Units) == 0 || op.Kind() != datapath.KindConntrack {

@@ -20,7 +20,8 @@ func (f *firstSync) rendered(unit string) {
 
 // advanceFirstSync stops waiting for the units that are realised or refused.
 func (l *Loop) advanceFirstSync() {
-	f, store := &l.firstSync, l.env.Store
+	f := &l.firstSync
+	store := l.env.Store
 	if f.done || !l.connected || l.reread || l.dumping {
 		return
 	}

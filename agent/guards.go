@@ -70,17 +70,17 @@ func (l *Loop) heldByGuards() func(datapath.Op) bool {
 	refused := false
 	//determinism:ignore it is any of them
 	for name, q := range l.quarantined {
-		refused = refused || !q.released && (unit.KindOf(name).Guard || l.outlivesGuards(name))
+		refused = refused || (!q.released && (unit.KindOf(name).Guard || l.outlivesGuards(name)))
 	}
 	return func(op datapath.Op) bool {
-		if len(l.quarantined) == 0 && len(l.guards.unknown) == 0 || op.Kind() != datapath.KindFlow ||
+		if (len(l.quarantined) == 0 && len(l.guards.unknown) == 0) || op.Kind() != datapath.KindFlow ||
 			len(op.Units) == 0 {
 			return false
 		}
 		name := op.Units[0]
 		kind := unit.KindOf(name)
-		return kind.Guard && refused ||
-			kind.Guarded && (!op.Delete() && (refused || l.guards.unknown[name]) || l.lacksEgress(name))
+		return (kind.Guard && refused) ||
+			(kind.Guarded && ((!op.Delete() && (refused || l.guards.unknown[name])) || l.lacksEgress(name)))
 	}
 }
 

@@ -23,7 +23,8 @@ func (h *Histogram) Observe(d time.Duration) {
 	if h.counts == nil {
 		h.counts = make([]uint64, len(bounds)+1)
 	}
-	i, s := 0, d.Seconds()
+	i := 0
+	s := d.Seconds()
 	for i < len(bounds) && s > bounds[i] {
 		i++
 	}

@@ -113,7 +113,7 @@ func (l *Loop) dispatchDatapath() {
 	}
 	guarded := l.heldByGuards()
 	ops := l.env.Store.Pending(func(op datapath.Op) bool {
-		if isWiring(op) || l.inherited && !addsOwnPort(op) || l.held(op) || guarded(op) {
+		if isWiring(op) || (l.inherited && !addsOwnPort(op)) || l.held(op) || guarded(op) {
 			return false
 		}
 		switch {
@@ -278,7 +278,7 @@ func (l *Loop) stageDone(stage datapath.Stage, ops []datapath.Op, r []datapath.O
 	l.retryOn(c.back)
 	for i := range r {
 		if r[i].Outcome == datapath.Done {
-			c.tidied = c.tidied || ops[i].Leftover && ops[i].Delete()
+			c.tidied = c.tidied || (ops[i].Leftover && ops[i].Delete())
 			continue
 		}
 		if stage == datapath.StageBundle {

@@ -12,7 +12,7 @@ import (
 // device of the gateway port down for a moment when it gives it its address, and the kernel takes no routes meanwhile.
 func (l *Loop) linkChanged(e datapath.LinkEvent) {
 	before := l.env.Links[e.Name]
-	if !e.Present || before.Present && (before.Up || !e.Up) {
+	if !e.Present || (before.Present && (before.Up || !e.Up)) {
 		return
 	}
 	if l.change != nil {

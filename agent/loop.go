@@ -130,7 +130,8 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 		quarantined: map[string]*quarantine{}, stuck: map[datapath.Key]time.Duration{},
 	}
 	l.turns = boundary.NewTurns(seams.Post, l.turn)
-	l.stats.Refusals, l.stats.UnitTime = map[string]uint64{}, map[string]*Histogram{}
+	l.stats.Refusals = map[string]uint64{}
+	l.stats.UnitTime = map[string]*Histogram{}
 	l.stats.ServiceChanges = map[corev1.IPFamily]uint64{corev1.IPv4Protocol: 0, corev1.IPv6Protocol: 0}
 	l.stats.EndpointChanges = maps.Clone(l.stats.ServiceChanges)
 	l.stats.ServiceTime = map[corev1.IPFamily]*Histogram{corev1.IPv4Protocol: {}, corev1.IPv6Protocol: {}}
@@ -146,7 +147,8 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	}
 	l.pacing.tokens = pacingBurst
 	l.state, l.notices = state.Of(l.env), notice.NewSender(l.env)
-	l.state.Flows, l.state.Claim = seams.Flows, seams.Claim
+	l.state.Flows = seams.Flows
+	l.state.Claim = seams.Claim
 	l.state.PeersWanted.Follow(func(_ string, _, _, _, wanted bool) { seams.WatchPeers(wanted) })
 	if seams.SendHandover != nil && seams.Connections != nil && seams.PacketOut != nil && seams.Random != nil {
 		l.state.Handover = &state.HandoverSeams{KernelConnections: seams.Connections, Send: seams.SendHandover,
@@ -162,7 +164,8 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 		}
 	}
 	for _, k := range l.Kinds() {
-		if l.kinds = append(l.kinds, l.byKind[k]); l.byKind[k].Guard {
+		l.kinds = append(l.kinds, l.byKind[k])
+		if l.byKind[k].Guard {
 			l.guards.kinds = append(l.guards.kinds, l.byKind[k])
 		}
 	}

@@ -22,7 +22,8 @@ func TestNode(t *testing.T) {
 // What that node has otherwise if its kernel forwards, and answers for a Pod of the other node come to it directly.
 func TestNodeOfTheKernel(t *testing.T) {
 	n := rendertest.New(t, newConcerns)
-	n.Features.Datapath, n.Cfg.Traffic = "system", config.Hybrid
+	n.Features.Datapath = "system"
+	n.Cfg.Traffic = config.Hybrid
 	usual := objectsOf(rendertest.New(t, newConcerns))
 	others := slices.DeleteFunc(objectsOf(n), func(o string) bool { return slices.Contains(usual, o) })
 	rendertest.Check(t, "kernel-hybrid.txt", strings.Join(others, ""))

@@ -15,7 +15,8 @@ func (l *Loop) releaseOrphans() {
 		return
 	}
 	l.env.Store.AllRendered()
-	l.inherited, l.swept = false, true
+	l.inherited = false
+	l.swept = true
 	if n := l.giveOrphans() + l.env.Store.ReleaseOrphans(nil); n > 0 {
 		l.stats.Orphans += uint64(n)
 		l.env.Log.V(2).Info("Deleting objects that nobody wants", "count", n)

@@ -111,7 +111,8 @@ func (l *Loop) quarantine(name string, err error, first time.Duration) {
 	if q.released || q.refused == nil { // what was refused before waits as well
 		q.refused = map[datapath.Key]bool{}
 	}
-	q.err, q.released = err, false
+	q.err = err
+	q.released = false
 	q.delay = min(max(2*q.delay, first), backoffMax)
 	q.until = l.seams.Clock.Now().Add(q.delay)
 	l.env.Log.V(2).Info("Unit refused", "unit", name, "retryIn", q.delay, "err", err)

@@ -21,12 +21,14 @@ const readRetry = time.Second
 
 // readBack dumps switch and host and takes the dumps as known. It runs with no Change in flight.
 func (l *Loop) readBack() {
-	if l.dumping || l.change != nil || l.turns.Stopped() || !l.connected && !l.dumped {
+	if l.dumping || l.change != nil || l.turns.Stopped() || (!l.connected && !l.dumped) {
 		return
 	}
 	// What is told from here on may be newer than the dump: it makes the next one due.
 	due := l.cancelAudit() || l.auditDue
-	l.dumping, l.auditDue, l.reread = true, false, false
+	l.dumping = true
+	l.auditDue = false
+	l.reread = false
 	var all []datapath.Object
 	fail := func(err error) {
 		l.auditDue = l.auditDue || due
@@ -57,7 +59,8 @@ func (l *Loop) readBack() {
 			return
 		}
 		if switchOnly {
-			if l.dumping = false; !l.reread {
+			l.dumping = false
+			if !l.reread {
 				l.countAudit(l.env.Store.Load(sw, datapath.OnSwitch))
 			}
 			l.turns.Wake()
@@ -74,7 +77,8 @@ func (l *Loop) readBack() {
 				return
 			}
 			if l.reread {
-				l.dumping, l.auditDue = false, l.auditDue || due
+				l.dumping = false
+				l.auditDue = l.auditDue || due
 				l.turns.Wake()
 				return
 			}
@@ -187,7 +191,8 @@ func (l *Loop) connection(d datapath.DisconnectEvent) {
 	// The host is read, too: its routes went if Open vSwitch made the gateway port anew. That takes longer than to
 	// write all flows, and until those are there nothing is forwarded.
 	if d.Restarted {
-		l.restoring, l.hostLater = l.seams.Clock.Now(), true
+		l.restoring = l.seams.Clock.Now()
+		l.hostLater = true
 		l.firstSync = firstSync{}
 	} else {
 		l.auditDue = true
@@ -217,7 +222,8 @@ func (l *Loop) restored() {
 		}
 	}
 	if l.hostLater {
-		l.hostLater, l.auditDue = false, true
+		l.hostLater = false
+		l.auditDue = true
 		return
 	}
 	message := fmt.Sprintf(

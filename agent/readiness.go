@@ -35,7 +35,8 @@ func (l *Loop) setForwarding(f forwarding) {
 	if r.grace != nil {
 		r.grace.Stop()
 	}
-	r.forwarding, r.grace = f, nil
+	r.forwarding = f
+	r.grace = nil
 	if f == interrupted {
 		r.grace = l.seams.Clock.AfterFunc(switchGrace, boundary.Background, func() {
 			l.setForwarding(stopped)

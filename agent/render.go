@@ -48,16 +48,18 @@ func (l *Loop) markDirty(name string) {
 func (l *Loop) render() (more bool) {
 	guardsWait := l.guards.missing() != ""
 	for _, q := range l.kinds {
-		if len(q.dirty) == 0 || !q.ready() || q.Guard && guardsWait ||
-			q.Paced && !l.pacing.admit(l, concern.Urgent(q.concern, q.Name)) {
+		if len(q.dirty) == 0 || !q.ready() || (q.Guard && guardsWait) ||
+			(q.Paced && !l.pacing.admit(l, concern.Urgent(q.concern, q.Name))) {
 			continue
 		}
 		// Sorted, so that the order in which units were marked does not matter.
 		due := q.dirty
 		slices.Sort(due)
 		portion := cmp.Or(l.env.Cfg.Thresholds.FirstPortion, firstPortion)
-		if q.dirty = nil; !q.started && !q.Whole && !q.Guard && len(due) > portion {
-			q.dirty, due = due[portion:], due[:portion]
+		q.dirty = nil
+		if !q.started && !q.Whole && !q.Guard && len(due) > portion {
+			q.dirty = due[portion:]
+			due = due[:portion]
 			l.pacing.urgent = l.pacing.urgent || q.Paced
 			l.turns.Wake()
 			more = true
@@ -106,17 +108,20 @@ func (l *Loop) say(unit string, events []boundary.Event) {
 		return
 	}
 	for _, e := range events {
-		if l.said[e]++; l.said[e] == 1 {
+		l.said[e]++
+		if l.said[e] == 1 {
 			l.env.Log.Info(e.Message, "reason", e.Reason, "object", e.Ref)
 			l.env.Cluster.Record(e.Ref, e.Type, e.Reason, e.Message)
 		}
 	}
 	for _, e := range before {
-		if l.said[e]--; l.said[e] == 0 {
+		l.said[e]--
+		if l.said[e] == 0 {
 			delete(l.said, e)
 		}
 	}
-	if l.says[unit] = events; len(events) == 0 {
+	l.says[unit] = events
+	if len(events) == 0 {
 		delete(l.says, unit)
 	}
 }

@@ -24,7 +24,8 @@ func TestEventsAreWrittenOnce(t *testing.T) {
 	c := &listener{}
 	env := &tables.Env{Cluster: c, Log: klog.Background()}
 	l := &Loop{env: env, says: map[string][]boundary.Event{}, said: map[boundary.Event]int{}}
-	limited, inUse := boundary.Event{Message: "limited"}, boundary.Event{Message: "in use"}
+	limited := boundary.Event{Message: "limited"}
+	inUse := boundary.Event{Message: "in use"}
 	for _, step := range []struct {
 		unit   string
 		events []boundary.Event

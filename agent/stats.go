@@ -70,7 +70,8 @@ func (l *Loop) timed(name string) {
 		}
 		l.stats.ServiceTime[family].Observe(now.Sub(began))
 	}
-	if delete(l.since, name); l.dirty[name] {
+	delete(l.since, name)
+	if l.dirty[name] {
 		l.since[name] = now // for what it wants next
 	}
 }

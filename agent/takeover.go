@@ -59,11 +59,14 @@ func (l *Loop) awaitTakeover() {
 			l.seams.Clock.AfterFunc(readRetry, boundary.Work, l.awaitTakeover)
 			return
 		}
-		if found = append(found, l.knownProtections()...); len(found) > 0 || err != nil {
+		found = append(found, l.knownProtections()...)
+		if len(found) > 0 || err != nil {
 			l.holdTakeover(found, err)
 			return
 		}
-		l.takesOver, l.dumping, l.unread = true, false, nil
+		l.takesOver = true
+		l.dumping = false
+		l.unread = nil
 		l.turns.Wake()
 	}
 	if l.seams.AntreaProtections == nil {

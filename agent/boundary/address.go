@@ -41,7 +41,8 @@ func withoutZeros(text string) string {
 		if p == "" {
 			return text
 		}
-		if p = strings.TrimLeft(p, "0"); p == "" || p[0] == '/' {
+		p = strings.TrimLeft(p, "0")
+		if p == "" || p[0] == '/' {
 			p = "0" + p
 		}
 		out += "." + p

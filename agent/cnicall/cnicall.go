@@ -78,11 +78,17 @@ func (a *Answer) Result() *boundary.CNIResult {
 func AnswerOf(r boundary.CNIReply) *Answer {
 	a := &Answer{}
 	if r.Err != nil {
-		a.Code, a.Msg = r.Err.Code, r.Err.Msg
+		a.Code = r.Err.Code
+		a.Msg = r.Err.Msg
 	}
 	if x := r.Result; x != nil {
-		a.HostInterface, a.Ifname, a.Netns, a.MAC = x.HostInterface, x.Ifname, x.Netns, x.MAC
-		a.IPs, a.Gateways, a.Routes = x.IPs, x.Gateways, x.Routes
+		a.HostInterface = x.HostInterface
+		a.Ifname = x.Ifname
+		a.Netns = x.Netns
+		a.MAC = x.MAC
+		a.IPs = x.IPs
+		a.Gateways = x.Gateways
+		a.Routes = x.Routes
 	}
 	return a
 }

@@ -27,7 +27,7 @@ func TestClusterCIDRsFitTheNode(t *testing.T) {
 			ClusterCIDRs: prefixes(list),
 		}
 		c.Defaults()
-		if err := c.Validate(); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if err := c.Validate(); (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: got %v, want %q", list, err, want)
 		}
 	}

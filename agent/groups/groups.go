@@ -99,7 +99,9 @@ func (c *Controller) object(e boundary.ObjectEvent) {
 		delete(c.egresses, e.Key)
 		var to v1beta1.AppliedTo
 		if eg, ok := e.Object.(*v1beta1.Egress); ok {
-			c.egresses[e.Key], c.due[e.Key], to = eg, true, eg.Spec.AppliedTo
+			c.egresses[e.Key] = eg
+			c.due[e.Key] = true
+			to = eg.Spec.AppliedTo
 		}
 		c.members.SetSelector(e.Key, to.PodSelector, to.NamespaceSelector)
 	case boundary.KindEgressGroup:
@@ -152,7 +154,8 @@ func (c *Controller) write(name string, e *v1beta1.Egress) {
 		return
 	}
 	next := old.DeepCopy()
-	next.OwnerReferences, next.GroupMembers = want.OwnerReferences, want.GroupMembers
+	next.OwnerReferences = want.OwnerReferences
+	next.GroupMembers = want.GroupMembers
 	c.send(name, func(done func(runtime.Object, error)) { c.s.Cluster.Update(next, done) })
 }
 
@@ -207,7 +210,7 @@ func (c *Controller) send(name string, call func(done func(runtime.Object, error
 // newer reports whether a is a later version than b, which may be nil.
 func newer(a, b *v1beta1.EgressGroup) bool {
 	return b == nil || a.UID != b.UID || len(a.ResourceVersion) > len(b.ResourceVersion) ||
-		len(a.ResourceVersion) == len(b.ResourceVersion) && a.ResourceVersion > b.ResourceVersion
+		(len(a.ResourceVersion) == len(b.ResourceVersion) && a.ResourceVersion > b.ResourceVersion)
 }
 
 // later tries again after a while.

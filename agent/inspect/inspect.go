@@ -57,7 +57,7 @@ func objects(st *datapath.Store, list []datapath.Object) []Object {
 	out := make([]Object, 0, len(list))
 	for _, o := range list {
 		known := st.Known(o.Key())
-		there := datapath.Equal(known, o) || datapath.Equal(known, st.Wanted(o.Key())) && sameEffect(known, o)
+		there := datapath.Equal(known, o) || (datapath.Equal(known, st.Wanted(o.Key())) && sameEffect(known, o))
 		out = append(out, Object{Kind: o.Kind(), Text: o.String(), Known: there})
 	}
 	return out
@@ -159,9 +159,11 @@ func (s *Service) Print(w io.Writer) {
 	}
 	fmt.Fprintln(w, title)
 	for _, e := range s.Endpoints {
-		mark, why := "✓", ""
+		mark := "✓"
+		why := ""
 		if !e.Picked {
-			mark, why = "-", "  "+e.Why
+			mark = "-"
+			why = "  " + e.Why
 		}
 		fmt.Fprintf(w, "  %s %s %s on %s%s\n", mark, strings.TrimSpace(e.Port+" "+string(e.Protocol)), e.Address,
 			cmp.Or(e.Node, "no node"), why)

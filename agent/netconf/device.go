@@ -44,7 +44,8 @@ func FindDevice(sysfs, address string) (*boundary.Device, error) {
 	uplinks := netdevs(physical)
 	var card string
 	for _, u := range uplinks {
-		if card = attribute(sysfs, u, "phys_switch_id"); card != "" {
+		card = attribute(sysfs, u, "phys_switch_id")
+		if card != "" {
 			break
 		}
 	}
@@ -59,7 +60,7 @@ func FindDevice(sysfs, address string) (*boundary.Device, error) {
 	}
 	for _, e := range all {
 		m := representorName.FindStringSubmatch(attribute(sysfs, e.Name(), "phys_port_name"))
-		if m == nil || m[2] != strconv.Itoa(number) || m[1] != "" && m[1] != strconv.Itoa(function) ||
+		if m == nil || m[2] != strconv.Itoa(number) || (m[1] != "" && m[1] != strconv.Itoa(function)) ||
 			attribute(sysfs, e.Name(), "phys_switch_id") != card {
 			continue
 		}

@@ -55,7 +55,7 @@ func Parse(data []byte) (*Config, error) {
 		return nil, undecodable(err)
 	}
 	// The agent gives addresses as host-local does, from the Pod network of its node.
-	c.own = c.IPAM.Type == "" || c.IPAM.Type == "host-local" && len(raw.IPAM) == 1
+	c.own = c.IPAM.Type == "" || (c.IPAM.Type == "host-local" && len(raw.IPAM) == 1)
 	return c, nil
 }
 
@@ -93,7 +93,7 @@ func Check(data []byte, ifname string) error {
 	}
 	for _, key := range slices.Sorted(maps.Keys(all)) {
 		value := string(all[key])
-		if slices.Contains(known, key) || ifname != boundary.FirstInterface && slices.Contains(wiring, key) ||
+		if slices.Contains(known, key) || (ifname != boundary.FirstInterface && slices.Contains(wiring, key)) ||
 			strings.HasPrefix(key, "cni.dev/") || value == "{}" || value == "null" {
 			continue
 		}
@@ -160,7 +160,8 @@ func Plugins(text string) ([]string, error) {
 	}
 	var out []string
 	for _, one := range list.Plugins {
-		if one["name"] = list.Name; list.CNIVersion != "" {
+		one["name"] = list.Name
+		if list.CNIVersion != "" {
 			one["cniVersion"] = list.CNIVersion
 		}
 		data, err := json.Marshal(one)

@@ -25,7 +25,7 @@ func TestSettingsThatDoNothingAreRefused(t *testing.T) {
 		`{"type": `: "network configuration: ",
 	} {
 		err := Check([]byte(conf), "eth0")
-		if refused == "" && err != nil || refused != "" && (err == nil || !strings.Contains(err.Error(), refused)) {
+		if (refused == "" && err != nil) || (refused != "" && (err == nil || !strings.Contains(err.Error(), refused))) {
 			t.Errorf("%s: found %v, want %q", conf, err, refused)
 		}
 	}

@@ -23,7 +23,8 @@ type base = concern.Concern
 
 // New returns the concern.
 func New(env *tables.Env) *Nodes {
-	c, v := concern.New(env, concern.Hooks{}), state.Of(env).View
+	c := concern.New(env, concern.Hooks{})
+	v := state.Of(env).View
 	r := renderer{v, concern.Pipeline(env)}
 	concern.Bind(c, unit.Host, concern.Units[string]{
 		Keys: concern.Only(env), Needs: []string{state.Ports, state.Links}, Render: r.host,

@@ -18,7 +18,8 @@ type renderer struct {
 }
 
 func (r renderer) host(l *pipeline.List, _ string) (rank datapath.Precedence) {
-	p, cfg := r.pipeline(), r.Cfg
+	p := r.pipeline()
+	cfg := r.Cfg
 	gw, err := ovsdb.NewPort(ovsdb.PortSpec{
 		Name: cfg.ToHost.Name, Type: "internal", OFPortRequest: cfg.ToHost.OFPort, MAC: p.GWMAC.String(),
 		MTURequest:  uint16(cfg.MTU),

@@ -34,7 +34,8 @@ func publishKey(env *tables.Env, own *reads.Table[string, *corev1.Node]) {
 	want := func(node *corev1.Node) (*corev1.Node, func()) {
 		key := ""
 		if env.Cfg.Encrypts() {
-			if key = v.PublicKey(); key == "" {
+			key = v.PublicKey()
+			if key == "" {
 				return nil, nil
 			}
 		}

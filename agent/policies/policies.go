@@ -69,7 +69,8 @@ func (p *Policies) event(ev any, old runtime.Object) {
 		if e.Kind != boundary.KindNetworkPolicy && e.Kind != boundary.KindClusterNetworkPolicy {
 			return
 		}
-		now, before := p.warning(e.Kind, e.Key, e.Object), p.warning(e.Kind, e.Key, old)
+		now := p.warning(e.Kind, e.Key, e.Object)
+		before := p.warning(e.Kind, e.Key, old)
 		switch {
 		case now == nil:
 			delete(p.due, e.Key)

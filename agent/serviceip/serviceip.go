@@ -65,7 +65,8 @@ func Egress(svc *corev1.Service, by Reader) *v1beta1.Egress {
 	eg.Spec.ExternalIPPool = pool
 	if in := svc.Status.LoadBalancer.Ingress; len(in) > 0 && isGiven(svc.Status.Conditions) {
 		eg.Spec.EgressIP = in[0].IP
-		if eg.Status.EgressNode = nodeOf(in[0].Hostname); eg.Status.EgressNode != "" {
+		eg.Status.EgressNode = nodeOf(in[0].Hostname)
+		if eg.Status.EgressNode != "" {
 			eg.Status.EgressIP = in[0].IP
 		}
 	}
@@ -77,7 +78,9 @@ func Egress(svc *corev1.Service, by Reader) *v1beta1.Egress {
 		})
 	}
 	eg.Namespace, eg.Name = svc.Namespace, svc.Namespace+"/"+svc.Name
-	eg.UID, eg.ResourceVersion, eg.CreationTimestamp = svc.UID, svc.ResourceVersion, svc.CreationTimestamp
+	eg.UID = svc.UID
+	eg.ResourceVersion = svc.ResourceVersion
+	eg.CreationTimestamp = svc.CreationTimestamp
 	eg.Generation = generation(eg, svc.Spec.ExternalTrafficPolicy)
 	return eg
 }

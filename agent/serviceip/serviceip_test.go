@@ -12,7 +12,8 @@ import (
 
 func service(pool, asks, has, node string, conditions ...metav1.Condition) *corev1.Service {
 	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"}}
-	svc.Spec.Type, svc.Spec.LoadBalancerIP = corev1.ServiceTypeLoadBalancer, asks
+	svc.Spec.Type = corev1.ServiceTypeLoadBalancer
+	svc.Spec.LoadBalancerIP = asks
 	if pool != "" {
 		svc.Annotations = map[string]string{PoolAnnotation: pool}
 	}
@@ -89,8 +90,11 @@ func TestSetStatus(t *testing.T) {
 		},
 		"it is taken back": {
 			before: service("pool", "", "192.0.2.1", "n1", allocated, others),
-			change: func(eg *v1beta1.Egress) { eg.Spec.EgressIP, eg.Status.Conditions = "", nil },
-			after:  service("pool", "", "", "", others),
+			change: func(eg *v1beta1.Egress) {
+				eg.Spec.EgressIP = ""
+				eg.Status.Conditions = nil
+			},
+			after: service("pool", "", "", "", others),
 		},
 		"another balancer's, and the pool has none": {
 			before: service("pool", "", "192.0.2.1", ""),

@@ -49,7 +49,8 @@ func NodesOfIPPool(p *v1beta1.IPPool) map[netip.Addr]string {
 
 // Moved returns the addresses that are elsewhere now, by two versions of an IPPool, sorted.
 func Moved(was, is *v1beta1.IPPool) []netip.Addr {
-	before, now := NodesOfIPPool(was), NodesOfIPPool(is)
+	before := NodesOfIPPool(was)
+	now := NodesOfIPPool(is)
 	var out []netip.Addr
 	for a, node := range before {
 		if now[a] != node {

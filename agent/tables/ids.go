@@ -96,7 +96,8 @@ const keptWithin = 16
 
 func (g *Groups) give(id uint32, owner groupOwner) uint32 {
 	delete(g.cooling, id)
-	g.byOwner[owner], g.byID[id] = id, owner
+	g.byOwner[owner] = id
+	g.byID[id] = owner
 	g.byUnit[owner.unit] = append(g.byUnit[owner.unit], owner.role)
 	return id
 }
@@ -149,7 +150,8 @@ func (m *Marks) Adopt(ip netip.Addr, mark uint16) {
 	if mark == 0 || m.byIP[ip] != 0 || m.byMark[mark].IsValid() {
 		return
 	}
-	m.byIP[ip], m.byMark[mark] = mark, ip
+	m.byIP[ip] = mark
+	m.byMark[mark] = ip
 }
 
 // Mark returns the mark of an IP, giving one out if it has none. The error says that all are used.
@@ -162,7 +164,8 @@ func (m *Marks) Mark(ip netip.Addr) (uint16, error) {
 		if m.byMark[mark].IsValid() || m.cooling[mark] {
 			continue
 		}
-		m.byIP[ip], m.byMark[mark] = mark, ip
+		m.byIP[ip] = mark
+		m.byMark[mark] = ip
 		delete(m.waiting, ip)
 		return mark, nil
 	}

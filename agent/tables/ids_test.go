@@ -8,7 +8,8 @@ import (
 // A mark that was given back is given out again when no flow has it any more, and an address that got none then asks
 // again.
 func TestMarksCool(t *testing.T) {
-	a, b := netip.MustParseAddr("172.18.1.1"), netip.MustParseAddr("172.18.1.2")
+	a := netip.MustParseAddr("172.18.1.1")
+	b := netip.MustParseAddr("172.18.1.2")
 	m := NewMarks(1)
 	mark, err := m.Mark(a)
 	if err != nil || mark != 1 {

@@ -74,6 +74,7 @@ func NodePodCIDRs(n *corev1.Node) []netip.Prefix { return state.NodeOf(n).PodCID
 
 // SameAddresses reports whether two versions of a Node have the same addresses and Pod networks.
 func SameAddresses(a, b *corev1.Node) bool {
-	x, y := state.NodeOf(a), state.NodeOf(b)
+	x := state.NodeOf(a)
+	y := state.NodeOf(b)
 	return slices.Equal(x.PodCIDRs, y.PodCIDRs) && slices.Equal(x.Addresses, y.Addresses)
 }

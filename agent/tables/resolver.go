@@ -42,7 +42,7 @@ func NewResolver(env *Env) *Resolver { return &Resolver{env: env, asks: map[neti
 // Want asks for an address, unless that was done for the same reason. Open vSwitch in the kernel needs nobody to ask:
 // the kernel knows its neighbours.
 func (r *Resolver) Want(ip netip.Addr, reason string) {
-	if a := r.asks[ip]; a != nil && a.reason == reason || r.env.Features.Datapath == "system" {
+	if a := r.asks[ip]; (a != nil && a.reason == reason) || r.env.Features.Datapath == "system" {
 		return
 	}
 	a := &ask{reason: reason}

@@ -91,7 +91,8 @@ func (t *Tables) show(s *state.State) {
 	t.Ports, t.Links, t.Addresses = s.Ports.All(), s.Links.All(), s.Addresses.All()
 	s.Slices.Follow(t.sliceChanged)
 	s.Sandboxes.Follow(func(name string, _, is *state.Sandbox, _, has bool) {
-		if delete(t.Sandboxes, name); has {
+		delete(t.Sandboxes, name)
+		if has {
 			t.Sandboxes[name] = (*Sandbox)(is)
 		}
 	})
@@ -108,7 +109,8 @@ func (t *Tables) view() *state.View {
 func (t *Tables) sliceChanged(key string, was, is *discoveryv1.EndpointSlice, had, has bool) {
 	svc := ""
 	if has {
-		if svc = ServiceOfSlice(is); t.Slices[svc] == nil {
+		svc = ServiceOfSlice(is)
+		if t.Slices[svc] == nil {
 			t.Slices[svc] = map[string]*discoveryv1.EndpointSlice{}
 		}
 		t.Slices[svc][key] = is
@@ -117,7 +119,8 @@ func (t *Tables) sliceChanged(key string, was, is *discoveryv1.EndpointSlice, ha
 		return
 	}
 	if before := ServiceOfSlice(was); before != svc {
-		if delete(t.Slices[before], key); len(t.Slices[before]) == 0 {
+		delete(t.Slices[before], key)
+		if len(t.Slices[before]) == 0 {
 			delete(t.Slices, before)
 		}
 	}
@@ -130,10 +133,18 @@ func (t *Tables) Apply(ev any) (old runtime.Object) {
 	old = state.Of(t).Apply(ev)
 	t.nodePortsChanged = !slices.Equal(nodePorts, v.NodePortAddresses())
 	m := v.Members()
-	t.Alive, t.Keyless, t.EarlierRelease, t.FirstRelease = m.Alive, m.Keyless, m.EarlierRelease, m.FirstRelease
-	t.MembersKnown, t.HashOnly, t.Readiness = v.Synced(state.Gossip), m.HashOnly, m.Readiness
+	t.Alive = m.Alive
+	t.Keyless = m.Keyless
+	t.EarlierRelease = m.EarlierRelease
+	t.FirstRelease = m.FirstRelease
+	t.MembersKnown = v.Synced(state.Gossip)
+	t.HashOnly = m.HashOnly
+	t.Readiness = m.Readiness
 	if e, ok := ev.(boundary.MembersEvent); ok {
-		t.Claims, t.WithoutClaims, t.Isolated, t.Unattended = e.Claims, e.WithoutClaims, e.Isolated, e.Unattended
+		t.Claims = e.Claims
+		t.WithoutClaims = e.WithoutClaims
+		t.Isolated = e.Isolated
+		t.Unattended = e.Unattended
 	}
 	return old
 }

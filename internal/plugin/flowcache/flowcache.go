@@ -44,7 +44,8 @@ func (c *Cache) Group(g *openflow.Group) *openflow.Group {
 		return first
 	}
 	if c.groups == nil || c.groupBytes > maxGroupBytes {
-		c.groups, c.groupBytes = map[string]*openflow.Group{}, 0
+		c.groups = map[string]*openflow.Group{}
+		c.groupBytes = 0
 	}
 	c.groups[g.String()] = g
 	c.groupBytes += len(g.String())

@@ -43,7 +43,8 @@ func (c *Claims) Own(list []boundary.Claim, now time.Time) []boundary.Claim {
 // the release of each claim that the sender should have dropped.
 func (c *Claims) Merge(list []boundary.Claim, now time.Time) (news []boundary.Claim) {
 	if c.rows == nil {
-		c.rows, c.releases = map[netip.Addr]boundary.Claim{}, map[netip.Addr]release{}
+		c.rows = map[netip.Addr]boundary.Claim{}
+		c.releases = map[netip.Addr]release{}
 	}
 	maps.DeleteFunc(c.releases, func(_ netip.Addr, r release) bool { return now.Sub(r.at) > releasesLast })
 	for _, claim := range list {

@@ -25,7 +25,8 @@ func TestLateClaimStaysReleased(t *testing.T) {
 			t.Errorf("after %v it has %v", order, all)
 		}
 		next := boundary.Claim{IP: claim.IP, Holder: "n0", Term: 1}
-		if c.Own([]boundary.Claim{next}, now); len(c.All()) != 1 || c.All()[0].Term != 8 {
+		c.Own([]boundary.Claim{next}, now)
+		if len(c.All()) != 1 || c.All()[0].Term != 8 {
 			t.Errorf("the next claim is %v, want term 8", c.All())
 		}
 	}

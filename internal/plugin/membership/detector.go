@@ -109,14 +109,15 @@ func (d *Detector) SetPeers(peers map[string]netip.Addr) { d.peers = peers }
 // Heard records that the agent of a node answers.
 func (d *Detector) Heard(name string) {
 	was := d.members[name]
-	if name == d.self || was != nil && was.state == heard {
+	if name == d.self || (was != nil && was.state == heard) {
 		return
 	}
 	m := &member{name: name, state: heard} // a new value, so that late replies about the old one change nothing
 	d.members[name] = m
 	delete(d.watched, name)
 	if was != nil {
-		m.pingable, d.missed = was.pingable, d.missed || was.doubted
+		m.pingable = was.pingable
+		d.missed = d.missed || was.doubted
 	}
 	if was == nil || was.state != silent || !m.pingable {
 		d.tryPings(m, time.Second)
@@ -177,7 +178,8 @@ func (d *Detector) Adopt(name string, isUnattended bool) {
 func (d *Detector) Await(done func()) {
 	pending := 1
 	finish := func() {
-		if pending--; pending == 0 {
+		pending--
+		if pending == 0 {
 			done()
 		}
 	}
@@ -198,13 +200,15 @@ func (d *Detector) Await(done func()) {
 		d.watch(m, silent)
 		pending++
 		d.seams.Ping(name, func(replied bool) {
-			if m.pingable = replied; replied || !d.watches(m) {
+			m.pingable = replied
+			if replied || !d.watches(m) {
 				m.busy = false
 				finish()
 				return
 			}
 			d.survey(name, true, func(r reach) {
-				if m.busy = false; r == connected && d.watches(m) {
+				m.busy = false
+				if r == connected && d.watches(m) {
 					d.declare(m, dead)
 				}
 				finish()
@@ -247,7 +251,8 @@ func (d *Detector) namesIn(s state) (names []string) {
 // Describe sets the fields Isolated, Unattended and Missed of an event. It reports Missed only once.
 func (d *Detector) Describe(e *boundary.MembersEvent) {
 	e.Isolated, e.Unattended = d.network.outdated, d.Unattended()
-	e.Missed, d.missed = d.missed, false
+	e.Missed = d.missed
+	d.missed = false
 }
 
 // IsMyTurn reports whether this agent is, this time, one of the few that do something for all.
@@ -266,7 +271,8 @@ func (d *Detector) watches(m *member) bool { return d.watched[m.name] == m }
 func (d *Detector) watch(m *member, s state) {
 	length := map[state]time.Duration{silent: d.timeout, unattended: unattendedMost, dead: searchFor}[s]
 	m.state, m.deadline = s, d.seams.Now().Add(length)
-	d.members[m.name], d.watched[m.name] = m, m
+	d.members[m.name] = m
+	d.watched[m.name] = m
 	d.tickFor(m)
 }
 
@@ -330,10 +336,11 @@ func (d *Detector) look(m *member) {
 	}
 	late := !d.seams.Now().Before(m.deadline)
 	byTurn := !m.due && !late
-	if !late && (!m.pingable || byTurn && m.state == silent && !m.doubted && !d.IsMyTurn()) {
+	if !late && (!m.pingable || (byTurn && m.state == silent && !m.doubted && !d.IsMyTurn())) {
 		return
 	}
-	m.busy, m.due = true, false
+	m.busy = true
+	m.due = false
 	d.seams.Ping(m.name, func(replied bool) {
 		m.busy = false
 		switch {

@@ -59,7 +59,7 @@ const sampleSize = 4
 func (d *Detector) survey(suspect string, all bool, done func(reach)) {
 	sample := slices.DeleteFunc(slices.Sorted(maps.Keys(d.members)), func(name string) bool {
 		m := d.members[name]
-		return name == suspect || m.state != heard && m.state != silent || !m.pingable && !all
+		return name == suspect || (m.state != heard && m.state != silent) || (!m.pingable && !all)
 	})
 	for i := range min(len(sample), sampleSize) {
 		j := i + d.seams.Random(len(sample)-i)
@@ -122,7 +122,8 @@ func (t *tally) reach() reach {
 }
 
 func (d *Detector) isolate() {
-	d.network.isolated, d.network.outdated = true, true
+	d.network.isolated = true
+	d.network.outdated = true
 	d.tickIn(tickEvery)
 	d.seams.Changed()
 }
@@ -138,7 +139,8 @@ func (d *Detector) reconnect() {
 	case !n.surveying:
 		n.surveying = true
 		d.survey("", true, func(r reach) {
-			if n.surveying = false; r != isolated {
+			n.surveying = false
+			if r != isolated {
 				d.endIsolation()
 			}
 		})
@@ -151,7 +153,8 @@ func (d *Detector) endIsolation() {
 	d.network.recovered = d.seams.Now().Add(recovery)
 	for _, m := range d.watched { //determinism:ignore each is changed by itself
 		if m.state == silent {
-			m.deadline, m.due = d.network.giveUp, true
+			m.deadline = d.network.giveUp
+			m.due = true
 		}
 	}
 	d.joinAny()
@@ -167,7 +170,8 @@ func (d *Detector) joinAny() {
 // Exchanged records that this node has received the whole state of another agent, with its claims.
 func (d *Detector) Exchanged() {
 	if n := &d.network; n.outdated && !n.isolated {
-		n.outdated, d.missed = false, true
+		n.outdated = false
+		d.missed = true
 		d.seams.Changed()
 	}
 }

@@ -79,7 +79,8 @@ func useAddress(c *config.Config, ip netip.Addr, find Find) error {
 	if c.UplinkMTU != 0 && at.Link != c.Uplink {
 		return fmt.Errorf("it is on %s, not on %s as the first", at.Link, c.Uplink)
 	}
-	c.Uplink, c.UplinkMTU = at.Link, at.MTU
+	c.Uplink = at.Link
+	c.UplinkMTU = at.MTU
 	if ip.Is6() {
 		c.TransportV6 = at.Subnet
 	} else {

@@ -86,7 +86,8 @@ func (w *Watcher) checkUplink() {
 // uplinkChange describes how the links differ from the configuration, or returns "". The loss of one of two addresses
 // is no change yet: the agent still serves the other family, whereas a new one would wait for both.
 func (w *Watcher) uplinkChange() (string, error) {
-	c, change := w.Config, "no link has its address any more"
+	c := w.Config
+	change := "no link has its address any more"
 	for _, own := range []netip.Prefix{c.TransportV4, c.TransportV6} {
 		if !own.IsValid() {
 			continue

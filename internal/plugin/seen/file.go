@@ -69,7 +69,8 @@ type Port struct {
 
 // Encode returns the JSON of the file, with its Kind and Format set.
 func (f File) Encode() []byte {
-	f.Kind, f.Format = FileKind, Format
+	f.Kind = FileKind
+	f.Format = Format
 	f.Nodes = append([]Node{}, f.Nodes...)
 	f.Connections = append([]Count{}, f.Connections...)
 	data, _ := json.MarshalIndent(f, "", " ") // it is plain data

@@ -44,7 +44,8 @@ func Join(counts []Count, namer Namer) []Count {
 		matched := false
 		for _, s := range atServer[pairOf(c)] {
 			if c.Verdict.Delivered() && c.Node != s.Node && overlap(c, s) {
-				halves[s], matched = append(halves[s], c), true
+				halves[s] = append(halves[s], c)
+				matched = true
 			}
 		}
 		if !matched {
@@ -71,7 +72,9 @@ func joined(client, server *Count, only bool) Count {
 		both.Client = client.Client
 	}
 	if client.Service != "" {
-		both.Service, both.ServicePort, both.Entry = client.Service, client.ServicePort, client.Entry
+		both.Service = client.Service
+		both.ServicePort = client.ServicePort
+		both.Entry = client.Entry
 	}
 	if client.Verdict == Audited && server.Verdict == Allowed {
 		both.Verdict = Audited
@@ -93,7 +96,7 @@ func (t *totals) add(c Count) {
 	key := Count{Edge: c.Edge}
 	key.Client, key.Server = t.named(c.Client, c.First), t.named(c.Server, c.First)
 	// Only the agent can tell its node from a client that kube-proxy has masqueraded, so the namer has no say here.
-	key.Local = c.Local || c.Client.IsNode() && key.Server.IsPod() && c.Client.Node == key.Server.Node
+	key.Local = c.Local || (c.Client.IsNode() && key.Server.IsPod() && c.Client.Node == key.Server.Node)
 	key.Client, key.Server = key.Client.workload(), key.Server.workload()
 	i, known := t.index[key]
 	if !known {

@@ -11,7 +11,8 @@ import (
 //	12:00:01.250  allowed   shop/web-0 -> shop/db-0:5432/TCP via svc/shop/db:5432, by NetworkPolicy shop/db (ingress)
 func (r *Record) Line() string {
 	var b strings.Builder
-	server, port := r.Server.String(), r.Port
+	server := r.Server.String()
+	port := r.Port
 	if !r.Server.Address.IsValid() {
 		server, port = r.Dialled.Addr().String(), r.Dialled.Port()
 	}

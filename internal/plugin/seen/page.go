@@ -50,7 +50,9 @@ type Page struct {
 
 // Following returns the query for the records after those of a page.
 func (q Query) Following(p *Page) Query {
-	q.Started, q.After, q.Last = p.Started, p.Next, 0
+	q.Started = p.Started
+	q.After = p.Next
+	q.Last = 0
 	return q
 }
 

@@ -26,7 +26,8 @@ func count(node string, client, server seen.End, verdict seen.Verdict, n uint64,
 }
 
 func TestJoin(t *testing.T) {
-	web, db := pod("web", "10.0.1.2", "n1"), pod("db", "10.0.2.2", "n2")
+	web := pod("web", "10.0.1.2", "n1")
+	db := pod("db", "10.0.2.2", "n2")
 	leaves := func(v seen.Verdict, n uint64, hour int) seen.Count {
 		c := count("n1", web, bare("10.0.2.2"), v, n, hour)
 		c.Service = "shop/db"

@@ -85,7 +85,8 @@ type Mode string
 
 // UnmarshalJSON reads a text, or false.
 func (m *Mode) UnmarshalJSON(data []byte) error {
-	if *m = Mode(strings.Trim(string(data), `"`)); *m == "false" {
+	*m = Mode(strings.Trim(string(data), `"`))
+	if *m == "false" {
 		*m = config.PolicyOff
 	} else if *m == "null" {
 		*m = ""

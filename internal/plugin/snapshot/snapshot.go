@@ -63,7 +63,7 @@ func Of(t *tables.Tables, objects []datapath.Object) *Node {
 	}
 	for _, o := range objects {
 		// The options of a port may have a key of IPsec.
-		if p, isPort := o.(*ovsdb.Port); !isPort || p.Ours() && p.Option("psk") == "" {
+		if p, isPort := o.(*ovsdb.Port); !isPort || (p.Ours() && p.Option("psk") == "") {
 			n.Objects = append(n.Objects, Object{o.Kind(), o.String()})
 		}
 	}

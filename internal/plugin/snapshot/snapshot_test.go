@@ -10,7 +10,8 @@ import (
 )
 
 func TestPortsWithKeysAreLeftOut(t *testing.T) {
-	ours, key := map[string]string{"towtank-type": "tunnel"}, map[string]string{"psk": "sesame"}
+	ours := map[string]string{"towtank-type": "tunnel"}
+	key := map[string]string{"psk": "sesame"}
 	var ports []datapath.Object
 	for _, spec := range []ovsdb.PortSpec{
 		{Name: "tun0", Type: "geneve", ExternalIDs: ours},

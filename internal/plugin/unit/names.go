@@ -36,7 +36,8 @@ func (k Keyed[K]) Key(name string) K { return k.syntax.parse(strings.TrimPrefix(
 // Split returns the kind of a unit and the text of its key. A name of no kind gets one that decides nothing.
 func Split(name string) (kind *Kind, key string) {
 	prefix, key, _ := strings.Cut(name, "/")
-	if kind = kinds[prefix]; kind == nil {
+	kind = kinds[prefix]
+	if kind == nil {
 		kind = &Kind{Name: prefix}
 	}
 	return kind, key

@@ -10,7 +10,8 @@ import (
 
 // Names are in statuses and reports, and cookies on the switches of released agents.
 func TestNamesAndCookies(t *testing.T) {
-	port, ip := Port{"default/web", "dns", true}, netip.MustParseAddr("fd00::50")
+	port := Port{"default/web", "dns", true}
+	ip := netip.MustParseAddr("fd00::50")
 	a := boundary.Attachment{ContainerID: "c/1", Ifname: "eth0"}
 	if name := ServicePort.Of(port); name != "svcport/default/web:dns/v6" || ServicePort.Key(name) != port {
 		t.Errorf("%v is %s, and then %v", port, name, ServicePort.Key(name))

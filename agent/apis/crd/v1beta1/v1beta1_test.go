@@ -84,7 +84,8 @@ func TestDeepCopy(t *testing.T) {
 	c.Spec.AppliedTo.PodSelector.MatchExpressions[0].Values[0] = "x"
 	c.Spec.AppliedTo.NamespaceSelector.MatchLabels["env"] = "x"
 	c.Spec.Bandwidth.Rate = "x"
-	c.Spec.EgressIPs[0], c.Status.EgressIPs[0] = "x", "x"
+	c.Spec.EgressIPs[0] = "x"
+	c.Status.EgressIPs[0] = "x"
 	c.Status.Conditions[0].Status = corev1.ConditionFalse
 	after, _ := json.Marshal(&e)
 	if string(before) != string(after) {
@@ -97,7 +98,8 @@ func TestDeepCopy(t *testing.T) {
 	}}
 	l := &ExternalIPPoolList{Items: []ExternalIPPool{*p}}
 	lc := l.DeepCopyObject().(*ExternalIPPoolList)
-	lc.Items[0].Spec.IPRanges[0].CIDR, lc.Items[0].Spec.SubnetInfo.VLAN = "x", 2
+	lc.Items[0].Spec.IPRanges[0].CIDR = "x"
+	lc.Items[0].Spec.SubnetInfo.VLAN = 2
 	lc.Items[0].Spec.NodeSelector.MatchLabels["a"] = "x"
 	if p.Spec.IPRanges[0].CIDR == "x" || p.Spec.SubnetInfo.VLAN == 2 || p.Spec.NodeSelector.MatchLabels["a"] == "x" {
 		t.Error("writing to the copy of the list changed the original")

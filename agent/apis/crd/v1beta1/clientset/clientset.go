@@ -85,10 +85,12 @@ func NewForConfig(config *rest.Config) (*Clientset, error) {
 	}
 	gv := v1beta1.SchemeGroupVersion
 	c := rest.CopyConfig(config)
-	c.GroupVersion, c.APIPath = &gv, "/apis"
+	c.GroupVersion = &gv
+	c.APIPath = "/apis"
 	c.NegotiatedSerializer = serializer.NewCodecFactory(scheme).WithoutConversion()
 	// Custom resources are served as JSON only.
-	c.ContentType, c.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
+	c.ContentType = runtime.ContentTypeJSON
+	c.AcceptContentTypes = runtime.ContentTypeJSON
 	if c.UserAgent == "" {
 		c.UserAgent = rest.DefaultKubernetesUserAgent()
 	}
