@@ -11,11 +11,11 @@ import (
 // The periodic audit reads the node while Changes go on, because it seldom finds anything and takes a second on a large
 // node. If the agent knows that its picture of the node is wrong, readBack reads the node while all writes wait.
 
-// auditPortion is how many objects an audit compares between two events.
-const auditPortion = 2000
+// auditBatchSize is how many objects an audit compares between two events.
+const auditBatchSize = 2000
 
-func (l *Loop) armAudit() {
-	l.audit = l.seams.Clock.AfterFunc(l.env.Cfg.AuditEvery, boundary.Background, func() {
+func (l *Loop) scheduleAudit() {
+	l.auditTimer = l.seams.Clock.AfterFunc(l.env.Cfg.AuditEvery, boundary.Background, func() {
 		if l.turns.Stopped() {
 			return
 		}
@@ -23,14 +23,14 @@ func (l *Loop) armAudit() {
 		if l.auditing == nil {
 			l.Audit()
 		}
-		l.armAudit()
+		l.scheduleAudit()
 	})
 }
 
 // Audit has the node read back and repaired now.
 func (l *Loop) Audit() {
 	l.cancelAudit() // it may have passed what has changed since
-	if !l.dumped || !l.connected || l.dumping || l.inherited || l.mustReadBack() {
+	if !l.dumped || !l.connected || l.dumping || l.hasAntreaFlows || l.mustReadBack() {
 		l.auditDue = true
 		l.turns.Wake()
 		return
@@ -40,7 +40,7 @@ func (l *Loop) Audit() {
 	l.seams.Switch.Dump(l.compareThen(r, func() {
 		l.seams.Host.Dump(l.compareThen(r, func() {
 			l.auditing = nil
-			l.swept = false
+			l.orphansReleased = false
 			l.countAudit(r.End(func(k datapath.Kind) bool { return datapath.OnSwitch(k) || datapath.OnHost(k) }))
 			l.turns.Wake()
 		}))
@@ -54,7 +54,7 @@ func (l *Loop) compareThen(r *datapath.Reading, next func()) func([]datapath.Obj
 		if l.auditing != r || l.turns.Stopped() {
 			return
 		}
-		n := min(len(dump), cmp.Or(l.env.Cfg.Thresholds.FirstPortion, auditPortion))
+		n := min(len(dump), cmp.Or(l.env.Cfg.Thresholds.FirstPortion, auditBatchSize))
 		if err != nil || slices.ContainsFunc(dump[:n], isRound) { // readBack handles both
 			l.auditDue = l.cancelAudit()
 			l.turns.Wake()

@@ -12,17 +12,17 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// decided tells of an event and the kinds of units that it has marked. Which events lead to what is what
+// traceEvent tells of an event and the kinds of units that it has marked. Which events lead to what is what
 // a test has covered of the agent, apart from the state that it was in.
-func (l *Loop) decided(ev any, old runtime.Object) {
+func (l *Loop) traceEvent(ev any, old runtime.Object) {
 	if l.seams.Decision == nil {
 		return
 	}
-	kinds := strings.Join(slices.Sorted(maps.Keys(l.marked)), "+")
+	kinds := strings.Join(slices.Sorted(maps.Keys(l.markedKinds)), "+")
 	if kinds == "" {
 		kinds = "nothing"
 	}
-	l.seams.Decision("event/" + eventName(ev, old) + "/" + l.moment() + "/" + kinds)
+	l.seams.Decision("event/" + eventName(ev, old) + "/" + l.phase() + "/" + kinds)
 }
 
 // eventName names the sort of an event; of an object, whether it came, changed or went.
@@ -40,14 +40,14 @@ func eventName(ev any, old runtime.Object) string {
 	return o.Kind + " changed"
 }
 
-// moment names the state of the loop, as far as it matters to what an event leads to.
-func (l *Loop) moment() string {
+// phase names the state of the loop, as far as it matters to what an event leads to.
+func (l *Loop) phase() string {
 	switch {
 	case !l.dumped:
 		return "starting"
 	case !l.connected:
 		return "disconnected"
-	case !l.heard():
+	case !l.hasSynced():
 		return "syncing"
 	case l.change != nil:
 		return "busy"
@@ -57,9 +57,9 @@ func (l *Loop) moment() string {
 	return "idle"
 }
 
-// outcome tells what rendering a unit came to: nothing, something, or that it waits for another unit that
+// traceRender tells what rendering a unit came to: nothing, something, or that it waits for another unit that
 // wants one of its keys otherwise.
-func (l *Loop) outcome(name string, objects int) {
+func (l *Loop) traceRender(name string, objects int) {
 	if l.seams.Decision == nil {
 		return
 	}

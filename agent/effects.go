@@ -10,13 +10,13 @@ import (
 	"towtank/datapath/conntrack"
 )
 
-// effects begins the last stage of a Change, when everything else of it is done. The next Change does not wait for it.
+// runEffects begins the last stage of a Change, when everything else of it is done. The next Change does not wait for it.
 // If other effects are wanted meanwhile, the Store has the entries read again: some may have been made in between.
-func (l *Loop) effects(ops []datapath.Op) {
-	var ofSwitch, ofHost, notices []datapath.Op
+func (l *Loop) runEffects(ops []datapath.Op) {
+	var switchOps, hostOps, notices []datapath.Op
 	var zones []uint16 // to be read
 	for _, op := range ops {
-		c, ok := object(op).(datapath.Connections)
+		c, ok := objectOf(op).(datapath.Connections)
 		if !ok {
 			notices = append(notices, op)
 			continue
@@ -26,11 +26,11 @@ func (l *Loop) effects(ops []datapath.Op) {
 		}
 		z := c.Zone()
 		if z == 0 {
-			ofHost = append(ofHost, op)
+			hostOps = append(hostOps, op)
 			continue
 		}
-		ofSwitch = append(ofSwitch, op)
-		if unread(op) && !slices.Contains(zones, z) {
+		switchOps = append(switchOps, op)
+		if needsConntrackDump(op) && !slices.Contains(zones, z) {
 			zones = append(zones, z)
 		}
 	}
@@ -39,16 +39,16 @@ func (l *Loop) effects(ops []datapath.Op) {
 		l.notices.Put(notices)
 	}
 	slices.Sort(zones)
-	l.flush(ofSwitch, l.seams.Switch.FlushConntrack, func(done func([]datapath.ConntrackEntry, error)) {
+	l.flush(switchOps, l.seams.Switch.FlushConntrack, func(done func([]datapath.ConntrackEntry, error)) {
 		l.seams.Switch.DumpConntrack(zones, done)
 	})
-	l.flush(ofHost, l.seams.Host.FlushConntrack, l.seams.Host.DumpConntrack)
+	l.flush(hostOps, l.seams.Host.FlushConntrack, l.seams.Host.DumpConntrack)
 }
 
-// unread reports whether the entries must be read for an op.
-func unread(op datapath.Op) bool { return op.Unread && !op.Delete() }
+// needsConntrackDump reports whether the entries must be read for an op.
+func needsConntrackDump(op datapath.Op) bool { return op.Unread && !op.Delete() }
 
-func object(op datapath.Op) datapath.Object {
+func objectOf(op datapath.Op) datapath.Object {
 	if op.New != nil {
 		return op.New
 	}
@@ -67,35 +67,35 @@ func (l *Loop) flush(
 		if l.turns.Stopped() {
 			return
 		}
-		l.flushed(ops, err)
+		l.flushDone(ops, err)
 	}
 	tuples := datapath.Outdated(ops)
-	last := func(read error) {
+	flushTuples := func(dumpErr error) {
 		if len(tuples) == 0 {
-			done(read)
+			done(dumpErr)
 			return
 		}
 		l.env.Decide("flush")
-		flush(tuples, func(err error) { done(errors.Join(read, err)) })
+		flush(tuples, func(err error) { done(errors.Join(dumpErr, err)) })
 	}
-	if !slices.ContainsFunc(ops, unread) {
-		last(nil)
+	if !slices.ContainsFunc(ops, needsConntrackDump) {
+		flushTuples(nil)
 		return
 	}
 	dump(func(entries []datapath.ConntrackEntry, err error) {
 		if err == nil {
 			tuples = append(tuples, datapath.Contradicting(ops, entries, l.env.Store.Wanted)...)
 		}
-		last(err)
+		flushTuples(err)
 	})
 }
 
 // effectBackoff is the first back-off of an effect: packets go astray until it is done.
 const effectBackoff = time.Second
 
-// flushed takes the answer to a flush. What became of one that failed is not known: the entries are read when it is
+// flushDone takes the answer to a flush. What became of one that failed is not known: the entries are read when it is
 // tried again, after a back-off.
-func (l *Loop) flushed(ops []datapath.Op, err error) {
+func (l *Loop) flushDone(ops []datapath.Op, err error) {
 	outcome := datapath.Done
 	if err != nil {
 		outcome = datapath.Unknown
@@ -116,9 +116,9 @@ func (l *Loop) flushed(ops []datapath.Op, err error) {
 // effectName is what an effect is quarantined as: a unit goes on without it.
 func effectName(op datapath.Op) string { return state.EffectName(op.Key()) }
 
-// effectMayGo reports whether an effect can be sent off with the next Change. Which entries contradict it can be told
+// canRunEffect reports whether an effect can be sent off with the next Change. Which entries contradict it can be told
 // when all that its concern is about was heard and rendered.
-func (l *Loop) effectMayGo(op datapath.Op) bool {
+func (l *Loop) canRunEffect(op datapath.Op) bool {
 	if q := l.quarantined[effectName(op)]; (q != nil && !q.released) || !l.connected {
 		return false
 	}
@@ -127,5 +127,5 @@ func (l *Loop) effectMayGo(op datapath.Op) bool {
 	}
 	c := l.queueOf(op.Units[0]).concern
 	behind := func(q *queue) bool { return q.concern == c && (!q.ready() || len(q.dirty) > 0) }
-	return !slices.ContainsFunc(l.kinds, behind)
+	return !slices.ContainsFunc(l.queues, behind)
 }

@@ -6,15 +6,15 @@ import "maps"
 // without its flows. Later changes are not waited for, so a busy cluster does not keep the agent unready.
 type firstSync struct {
 	done bool
-	// owed has the units that are waited for, and is nil until those are known. The value is set while a unit has not
+	// awaited has the units that are waited for, and is nil until those are known. The value is set while a unit has not
 	// been rendered.
-	owed map[string]bool
+	awaited map[string]bool
 }
 
-// rendered notes that a unit was rendered.
-func (f *firstSync) rendered(unit string) {
-	if f.owed[unit] {
-		f.owed[unit] = false
+// markRendered notes that a unit was rendered.
+func (f *firstSync) markRendered(unit string) {
+	if f.awaited[unit] {
+		f.awaited[unit] = false
 	}
 }
 
@@ -22,20 +22,20 @@ func (f *firstSync) rendered(unit string) {
 func (l *Loop) advanceFirstSync() {
 	f := &l.firstSync
 	store := l.env.Store
-	if f.done || !l.connected || l.reread || l.dumping {
+	if f.done || !l.connected || l.dumpStale || l.dumping {
 		return
 	}
-	if f.owed == nil {
-		if !l.heard() {
+	if f.awaited == nil {
+		if !l.hasSynced() {
 			return
 		}
-		f.owed = maps.Clone(l.dirty)
+		f.awaited = maps.Clone(l.dirty)
 		for _, u := range store.Units() {
-			f.owed[u] = l.dirty[u]
+			f.awaited[u] = l.dirty[u]
 		}
 	}
-	maps.DeleteFunc(f.owed, func(u string, unrendered bool) bool {
+	maps.DeleteFunc(f.awaited, func(u string, unrendered bool) bool {
 		return !unrendered && (!store.Has(u) || store.Realised(u) || l.quarantined[u] != nil)
 	})
-	f.done = len(f.owed) == 0
+	f.done = len(f.awaited) == 0
 }

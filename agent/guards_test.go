@@ -24,7 +24,7 @@ func TestOneRefusedFlowHoldsAllPolicies(t *testing.T) {
 		store.Remove(sandbox) // its Pod is to stay isolated until that is done
 		env := &tables.Env{Tables: tables.New(&config.Config{}), Store: store}
 		l := &Loop{env: env, state: state.Of(env), quarantined: map[string]*quarantine{refused: {}},
-			guards: guards{kinds: []*queue{{Kind: unit.PolicyRule.Kind}}}}
+			guards: guards{queues: []*queue{{Kind: unit.PolicyRule.Kind}}}}
 		for _, c := range []struct {
 			op   datapath.Op
 			want bool

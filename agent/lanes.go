@@ -15,17 +15,17 @@ import (
 // change is one Change on the datapath lane. Its stages run one after the other; each prefix of them
 // is safe.
 type change struct {
-	stages [datapath.StageEffects][]datapath.Op // by Stage-1
-	failed map[string]bool                      // units with an op that was not done
-	broken bool                                 // the bundle was refused or not answered: the rest waits
-	// tidied is set if something was deleted that an agent before this one left.
-	tidied bool
-	back   []string // links that came back since it began, see linkChanged
-	began  time.Time
+	stages      [datapath.StageEffects][]datapath.Op // by Stage-1
+	failedUnits map[string]bool                      // units with an op that was not done
+	aborted     bool                                 // the bundle was refused or not answered: the rest waits
+	// deletedLeftover is set if something was deleted that an agent before this one left.
+	deletedLeftover bool
+	restoredLinks   []string // links that came back since it began, see linkChanged
+	began           time.Time
 }
 
-// wiringLimit is the number of links that are made or removed at once.
-const wiringLimit = 8
+// maxWiringOps is the number of links that are made or removed at once.
+const maxWiringOps = 8
 
 // dispatch sends off what can go now on each lane.
 func (l *Loop) dispatch() {
@@ -56,14 +56,14 @@ func isWiring(op datapath.Op) bool {
 // dispatchWiring makes and removes links of sandboxes, several at once and one per sandbox. A link is
 // removed only when the port and the flows are known to be gone, because OVS reuses port numbers.
 func (l *Loop) dispatchWiring() {
-	limit := cmp.Or(l.env.Cfg.Thresholds.Wirings, wiringLimit)
+	limit := cmp.Or(l.env.Cfg.Thresholds.Wirings, maxWiringOps)
 	if len(l.wiring) >= limit || l.dumping {
 		return
 	}
 	ops := l.env.Store.Pending(func(op datapath.Op) bool {
-		return isWiring(op) && !l.held(op) && !l.wiring[op.Units[0]]
+		return isWiring(op) && !l.heldByQuarantine(op) && !l.wiring[op.Units[0]]
 	})
-	for _, op := range order(ops) {
+	for _, op := range sortOps(ops) {
 		if len(l.wiring) >= limit {
 			return
 		}
@@ -76,30 +76,30 @@ func (l *Loop) dispatchWiring() {
 			stage = datapath.StageHostDelete
 		}
 		l.wiring[name] = true
-		one := []datapath.Op{op}
-		l.env.Store.Sent(one)
+		single := []datapath.Op{op}
+		l.env.Store.Sent(single)
 		l.stats.Ops++
-		l.seams.Host.Apply(stage, one, func(r []datapath.OpResult) {
+		l.seams.Host.Apply(stage, single, func(r []datapath.OpResult) {
 			delete(l.wiring, name)
-			l.env.Store.Answered(one, r)
-			l.quarantineRefused(one, r)
+			l.env.Store.Answered(single, r)
+			l.quarantineRefused(single, r)
 			l.turns.Wake()
 		})
 	}
 }
 
-// held reports whether an op has to wait because a unit that it belongs to is quarantined. What the host has for all,
+// heldByQuarantine reports whether an op has to wait because a unit that it belongs to is quarantined. What the host has for all,
 // for other nodes and for Services stands each for itself: of that only what was refused waits. An object that is to be
 // there waits only for the unit that it is written for: the others may have given it up. An effect, such as forgetting
 // connections, waits for all of them, as it depends on the flows of each.
-func (l *Loop) held(op datapath.Op) bool {
+func (l *Loop) heldByQuarantine(op datapath.Op) bool {
 	units := op.Units
 	if !op.Delete() && !datapath.IsEffect(op.Kind()) && len(units) > 1 {
 		units = units[:1]
 	}
 	for _, u := range units {
-		alone := datapath.OnHost(op.Kind()) && unit.KindOf(u).Host != unit.HoldsAll
-		if q := l.quarantined[u]; q != nil && !q.released && (!alone || q.refused[op.Key()]) {
+		perObject := datapath.OnHost(op.Kind()) && unit.KindOf(u).Host != unit.HoldsAll
+		if q := l.quarantined[u]; q != nil && !q.released && (!perObject || q.refused[op.Key()]) {
 			return true
 		}
 	}
@@ -113,7 +113,7 @@ func (l *Loop) dispatchDatapath() {
 	}
 	guarded := l.heldByGuards()
 	ops := l.env.Store.Pending(func(op datapath.Op) bool {
-		if isWiring(op) || (l.inherited && !addsOwnPort(op)) || l.held(op) || guarded(op) {
+		if isWiring(op) || (l.hasAntreaFlows && !addsOwnPort(op)) || l.heldByQuarantine(op) || guarded(op) {
 			return false
 		}
 		switch {
@@ -122,7 +122,7 @@ func (l *Loop) dispatchDatapath() {
 				return false
 			}
 		case datapath.IsEffect(op.Kind()):
-			return l.effectMayGo(op)
+			return l.canRunEffect(op)
 		case op.Delete() && !l.connected && pipeline.DropsUnknownMarks(op.Old):
 			return false // the switch may come back with its flows, which still set marks
 		}
@@ -135,7 +135,7 @@ func (l *Loop) dispatchDatapath() {
 	if len(ops) == 0 {
 		return
 	}
-	c := &change{failed: map[string]bool{}, began: l.seams.Clock.Now()}
+	c := &change{failedUnits: map[string]bool{}, began: l.seams.Clock.Now()}
 	var sizes [len(c.stages)]int
 	for _, op := range ops {
 		sizes[datapath.StageOf(op.Kind(), op.Delete())-1]++
@@ -152,18 +152,18 @@ func (l *Loop) dispatchDatapath() {
 		}
 	}
 	for i := range c.stages {
-		c.stages[i] = order(c.stages[i])
+		c.stages[i] = sortOps(c.stages[i])
 	}
 	l.env.Store.Sent(ops)
 	l.stats.Changes++
 	l.stats.Ops += uint64(len(ops))
 	l.change = c
-	l.run(datapath.StageHostAdd)
+	l.runStages(datapath.StageHostAdd)
 }
 
-// order returns the ops of a stage sorted: made bottom-up (groups before the flows that use them), then deleted
+// sortOps returns the ops of a stage sorted: made bottom-up (groups before the flows that use them), then deleted
 // top-down; what is equal stays in the order in which it became pending.
-func order(ops []datapath.Op) []datapath.Op {
+func sortOps(ops []datapath.Op) []datapath.Op {
 	const deletes = 100 // above all places of what is made
 	return datapath.Arranged(ops, func(op datapath.Op) int {
 		p := 2 * datapath.Rank(op.Kind())
@@ -182,18 +182,18 @@ func needsGateway(op datapath.Op) bool {
 	if op.Kind() != datapath.KindRoute {
 		return false
 	}
-	r, ok := object(op).(host.Route)
+	r, ok := objectOf(op).(host.Route)
 	return ok && r.Via.IsValid() && !r.Onlink
 }
 
-// run applies the stage and those after it.
-func (l *Loop) run(stage datapath.Stage) {
+// runStages applies the stage and those after it.
+func (l *Loop) runStages(stage datapath.Stage) {
 	c := l.change
 	for ; stage < datapath.StageEffects; stage++ {
 		if stage == datapath.StageBundle+1 {
-			l.effects(l.stillGood(c, c.takeFinished()))
+			l.runEffects(l.runnableOps(c, c.takeEarlyEffects()))
 		}
-		ops := l.stillGood(c, c.stages[stage-1])
+		ops := l.runnableOps(c, c.stages[stage-1])
 		if len(ops) == 0 {
 			continue
 		}
@@ -208,16 +208,16 @@ func (l *Loop) run(stage datapath.Stage) {
 	}
 	l.stats.ChangeTime.Observe(l.seams.Clock.Now().Sub(c.began))
 	l.change = nil
-	if c.tidied {
+	if c.deletedLeftover {
 		l.env.Store.Forget(datapath.IsEffect) // what was there made entries until it went
 	}
-	l.effects(l.stillGood(c, c.stages[datapath.StageEffects-1]))
+	l.runEffects(l.runnableOps(c, c.stages[datapath.StageEffects-1]))
 	l.turns.Wake()
 }
 
-// takeFinished takes the effects out of a Change that follow from the bundle alone, or for whose units it was all: they
+// takeEarlyEffects takes the effects out of a Change that follow from the bundle alone, or for whose units it was all: they
 // do not wait for what is removed. Connections would go on meanwhile with an Egress IP that the node gives up.
-func (c *change) takeFinished() []datapath.Op {
+func (c *change) takeEarlyEffects() []datapath.Op {
 	if len(c.stages[datapath.StageEffects-1]) == 0 {
 		return nil
 	}
@@ -231,7 +231,7 @@ func (c *change) takeFinished() []datapath.Op {
 	}
 	var now, later []datapath.Op
 	for _, op := range c.stages[datapath.StageEffects-1] {
-		if c, ok := object(op).(datapath.Connections); !(ok && c.MadeByFlows()) &&
+		if c, ok := objectOf(op).(datapath.Connections); !(ok && c.MadeByFlows()) &&
 			slices.ContainsFunc(op.Units, func(u string) bool { return unfinished[u] }) {
 			later = append(later, op)
 		} else {
@@ -242,26 +242,26 @@ func (c *change) takeFinished() []datapath.Op {
 	return now
 }
 
-// stillGood returns the ops of a stage whose units had no failure in an earlier one; the others go
+// runnableOps returns the ops of a stage whose units had no failure in an earlier one; the others go
 // back to the Store untried. What follows from a Change that was done in part is not known.
-func (l *Loop) stillGood(c *change, ops []datapath.Op) []datapath.Op {
-	if !c.broken && len(c.failed) == 0 {
+func (l *Loop) runnableOps(c *change, ops []datapath.Op) []datapath.Op {
+	if !c.aborted && len(c.failedUnits) == 0 {
 		return ops
 	}
-	var good, back []datapath.Op
+	var runnable, skipped []datapath.Op
 	for _, op := range ops {
-		if c.broken || slices.ContainsFunc(op.Units, func(u string) bool { return c.failed[u] }) {
-			back = append(back, op)
+		if c.aborted || slices.ContainsFunc(op.Units, func(u string) bool { return c.failedUnits[u] }) {
+			skipped = append(skipped, op)
 		} else {
-			good = append(good, op)
+			runnable = append(runnable, op)
 		}
 	}
 	outcome := datapath.Skipped
-	if len(back) > 0 && datapath.IsEffect(back[0].Kind()) {
+	if len(skipped) > 0 && datapath.IsEffect(skipped[0].Kind()) {
 		outcome = datapath.Unknown
 	}
-	l.env.Store.Answered(back, datapath.AllResults(len(back), outcome, nil))
-	return good
+	l.env.Store.Answered(skipped, datapath.AllResults(len(skipped), outcome, nil))
+	return runnable
 }
 
 func (l *Loop) stageDone(stage datapath.Stage, ops []datapath.Op, r []datapath.OpResult) {
@@ -275,28 +275,28 @@ func (l *Loop) stageDone(stage datapath.Stage, ops []datapath.Op, r []datapath.O
 	l.env.Store.Answered(ops, r)
 	l.quarantineRefused(ops, r)
 	c := l.change
-	l.retryOn(c.back)
+	l.retryOnLinks(c.restoredLinks)
 	for i := range r {
 		if r[i].Outcome == datapath.Done {
-			c.tidied = c.tidied || (ops[i].Leftover && ops[i].Delete())
+			c.deletedLeftover = c.deletedLeftover || (ops[i].Leftover && ops[i].Delete())
 			continue
 		}
 		if stage == datapath.StageBundle {
-			c.broken = true
+			c.aborted = true
 		}
-		if optional(ops[i]) {
+		if isOptional(ops[i]) {
 			continue
 		}
 		for _, u := range ops[i].Units {
-			c.failed[u] = true
+			c.failedUnits[u] = true
 		}
 	}
-	l.run(stage + 1)
+	l.runStages(stage + 1)
 }
 
-// optional reports whether traffic of Pods goes on without an object: the host's own way to the Pods of other nodes, to
+// isOptional reports whether traffic of Pods goes on without an object: the host's own way to the Pods of other nodes, to
 // Services, and of those from outside. The flows of its units are made also if it is refused.
-func optional(op datapath.Op) bool {
+func isOptional(op datapath.Op) bool {
 	needed := func(name string) bool { return unit.KindOf(name).Host != unit.HoldsNothing }
 	return datapath.OnHost(op.Kind()) && !slices.ContainsFunc(op.Units, needed)
 }

@@ -16,13 +16,13 @@ func (l *Loop) linkChanged(e datapath.LinkEvent) {
 		return
 	}
 	if l.change != nil {
-		l.change.back = append(l.change.back, e.Name) // it may be answered yet what was refused before
+		l.change.restoredLinks = append(l.change.restoredLinks, e.Name) // it may be answered yet what was refused before
 	}
-	l.retryOn([]string{e.Name})
+	l.retryOnLinks([]string{e.Name})
 }
 
-// retryOn releases the units of which something was refused on one of the links.
-func (l *Loop) retryOn(links []string) {
+// retryOnLinks releases the units of which something was refused on one of the links.
+func (l *Loop) retryOnLinks(links []string) {
 	if len(links) == 0 {
 		return
 	}

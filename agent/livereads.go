@@ -7,14 +7,14 @@ import (
 	"towtank/agent/internal/state"
 )
 
-// liveReads is the Cluster that concerns use. The answer to each read enters the loop as an event before the concern
+// liveReadCluster is the Cluster that concerns use. The answer to each read enters the loop as an event before the concern
 // sees it, so that no concern writes an API object into the tables.
-type liveReads struct {
+type liveReadCluster struct {
 	boundary.Cluster
 	loop *Loop
 }
 
-func (c liveReads) Get(kind, namespace, name string, done func(runtime.Object, error)) {
+func (c liveReadCluster) Get(kind, namespace, name string, done func(runtime.Object, error)) {
 	c.Cluster.Get(kind, namespace, name, func(o runtime.Object, err error) {
 		if err == nil {
 			c.loop.Handle(state.ReadEvent{Object: o})

@@ -65,53 +65,53 @@ type Seams struct {
 
 // Loop is the agent's one state machine.
 type Loop struct {
-	env      *tables.Env
-	seams    Seams
-	state    *state.State
-	concerns []*concern.Concern
-	kinds    []*queue // of all concerns, by name
-	byKind   map[string]*queue
-	guards   guards
-	notices  *notice.Sender
-	observer *observe.Observer
-	domains  *domains.Domains
+	env         *tables.Env
+	seams       Seams
+	state       *state.State
+	concerns    []*concern.Concern
+	queues      []*queue // of all concerns, by name
+	queueByKind map[string]*queue
+	guards      guards
+	notices     *notice.Sender
+	observer    *observe.Observer
+	domains     *domains.Domains
 
-	dirty  map[string]bool
-	marked map[string]bool // kinds of units that the event being handled has marked, for coverage
+	dirty       map[string]bool
+	markedKinds map[string]bool // kinds of units that the event being handled has marked, for coverage
 
 	turns   *boundary.Turns
 	dumped  bool  // switch and host were read once: what is on the node is known
-	unread  error // why they were not read the last time
+	readErr error // why they were not read the last time
 	dumping bool
-	// inherited is set while flows of Antrea's agent forward. They do until everything that is to take their place is
+	// hasAntreaFlows is set while flows of Antrea's agent forward. They do until everything that is to take their place is
 	// rendered: then the ones go and the others come in one Change.
-	inherited bool
-	takesOver bool // replacing Antrea's flows was found to drop no protection
-	heldTries int  // how often the takeover was held for the current reason
-	swept     bool // the orphans of the last dump were released
-	reread    bool // Open vSwitch connected anew during the dump, which has to be made again
-	connected bool // to Open vSwitch
-	// restoring is since when Open vSwitch is back after a restart; zero: what it lost is there again. hostLater is set
+	hasAntreaFlows   bool
+	takeoverAllowed  bool // replacing Antrea's flows was found to drop no protection
+	takeoverAttempts int  // how often the takeover was held for the current reason
+	orphansReleased  bool // the orphans of the last dump were released
+	dumpStale        bool // Open vSwitch connected anew during the dump, which has to be made again
+	connected        bool // to Open vSwitch
+	// restoringSince is since when Open vSwitch is back after a restart; zero: what it lost is there again. hostLater is set
 	// until its flows are: then the host is read, too.
-	restoring time.Time
-	hostLater bool
-	firstSync firstSync
-	readiness readiness
+	restoringSince   time.Time
+	hostDumpDeferred bool
+	firstSync        firstSync
+	readiness        readiness
 
-	wiring      map[string]bool             // sandbox units with a link op in flight
-	change      *change                     // the Change in flight on the datapath lane
-	says        map[string][]boundary.Event // the Events of each unit, as last rendered
-	said        map[boundary.Event]int      // how many units have an Event: it is written when the first one does
-	quarantined map[string]*quarantine
-	stuck       map[datapath.Key]time.Duration // back-off of objects that nobody wants and whose deletion was refused
-	pacing      pacing
-	audit       boundary.Timer
-	auditing    *datapath.Reading // the periodic audit that is under way
-	auditDue    bool              // the node is to be read as soon as no Change is in flight
-	auditPosted bool              // an extra audit is about to begin, see auditSoon
-	extraAudits int               // since the last regular audit
-	stats       Stats
-	since       map[string]time.Time // when units that are not realised became dirty
+	wiring         map[string]bool             // sandbox units with a link op in flight
+	change         *change                     // the Change in flight on the datapath lane
+	eventsByUnit   map[string][]boundary.Event // the Events of each unit, as last rendered
+	eventRefCounts map[boundary.Event]int      // how many units have an Event: it is written when the first one does
+	quarantined    map[string]*quarantine
+	deleteBackoff  map[datapath.Key]time.Duration // back-off of objects that nobody wants and whose deletion was refused
+	pacing         pacing
+	auditTimer     boundary.Timer
+	auditing       *datapath.Reading // the periodic audit that is under way
+	auditDue       bool              // the node is to be read as soon as no Change is in flight
+	auditPosted    bool              // an extra audit is about to begin, see auditSoon
+	extraAudits    int               // since the last regular audit
+	stats          Stats
+	dirtySince     map[string]time.Time // when units that are not realised became dirty
 }
 
 // New returns a loop that has not started: events may be posted only after Start.
@@ -124,10 +124,10 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 		return nil, fmt.Errorf("networkPolicy %s needs the seam WatchPeers", cfg.NetworkPolicy)
 	}
 	l := &Loop{
-		seams: seams, connected: true, byKind: map[string]*queue{}, guards: guards{unknown: map[string]bool{}},
-		dirty: map[string]bool{}, marked: map[string]bool{}, wiring: map[string]bool{},
-		says: map[string][]boundary.Event{}, said: map[boundary.Event]int{}, since: map[string]time.Time{},
-		quarantined: map[string]*quarantine{}, stuck: map[datapath.Key]time.Duration{},
+		seams: seams, connected: true, queueByKind: map[string]*queue{}, guards: guards{heldUnits: map[string]bool{}},
+		dirty: map[string]bool{}, markedKinds: map[string]bool{}, wiring: map[string]bool{},
+		eventsByUnit: map[string][]boundary.Event{}, eventRefCounts: map[boundary.Event]int{}, dirtySince: map[string]time.Time{},
+		quarantined: map[string]*quarantine{}, deleteBackoff: map[datapath.Key]time.Duration{},
 	}
 	l.turns = boundary.NewTurns(seams.Post, l.turn)
 	l.stats.Refusals = map[string]uint64{}
@@ -137,7 +137,7 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	l.stats.ServiceTime = map[corev1.IPFamily]*Histogram{corev1.IPv4Protocol: {}, corev1.IPv6Protocol: {}}
 	l.env = &tables.Env{
 		Tables: tables.New(cfg), Store: datapath.NewStore(),
-		Clock: seams.Clock, Cluster: serviceip.Cluster{Cluster: liveReads{seams.Cluster, l}, By: serviceip.Agent},
+		Clock: seams.Clock, Cluster: serviceip.Cluster{Cluster: liveReadCluster{seams.Cluster, l}, By: serviceip.Agent},
 		IPAM: seams.IPAM, Members: seams.Members,
 		Switch: seams.Switch, Host: seams.Host, Log: seams.Log, Decision: seams.Decision,
 		Dirty: l.markDirty, Tell: l.apply, Wake: l.turns.Wake,
@@ -160,13 +160,13 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	for _, c := range append(concerns, l.observer, l.domains) {
 		l.concerns = append(l.concerns, concern.Of(c))
 		for _, k := range c.Kinds() {
-			l.byKind[k] = &queue{Kind: unit.KindOf(k), concern: concern.Of(c)}
+			l.queueByKind[k] = &queue{Kind: unit.KindOf(k), concern: concern.Of(c)}
 		}
 	}
 	for _, k := range l.Kinds() {
-		l.kinds = append(l.kinds, l.byKind[k])
-		if l.byKind[k].Guard {
-			l.guards.kinds = append(l.guards.kinds, l.byKind[k])
+		l.queues = append(l.queues, l.queueByKind[k])
+		if l.queueByKind[k].Guard {
+			l.guards.queues = append(l.guards.queues, l.queueByKind[k])
 		}
 	}
 	return l, nil
@@ -176,17 +176,17 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 func (l *Loop) Start() {
 	l.state.Graph.Wake = l.turns.Wake
 	l.state.SetFeatures(l.seams.Switch.Features())
-	l.readiness.told = boundary.Recovering
-	l.setForwarding(interrupted)
+	l.readiness.reported = boundary.Recovering
+	l.setForwarding(forwardingInterrupted)
 	l.readBack()
-	l.armAudit()
+	l.scheduleAudit()
 }
 
 // Stop ends the loop: nothing is rendered or applied any more. What is on the node stays.
 func (l *Loop) Stop() {
 	l.turns.Stop()
-	if l.audit != nil {
-		l.audit.Stop()
+	if l.auditTimer != nil {
+		l.auditTimer.Stop()
 	}
 }
 
@@ -200,7 +200,7 @@ func (l *Loop) Leaving() boundary.MembersEvent {
 
 // Left reports whether a leaving agent has finished: other nodes answer for all the addresses that they took over.
 func (l *Loop) Left() bool {
-	return !l.heard() || !slices.ContainsFunc(l.concerns, concern.Holds)
+	return !l.hasSynced() || !slices.ContainsFunc(l.concerns, concern.Holds)
 }
 
 // Handle takes one event.
@@ -208,17 +208,17 @@ func (l *Loop) Handle(ev any) {
 	if l.turns.Stopped() {
 		return
 	}
-	if l.packet(ev) {
+	if l.handlePacket(ev) {
 		return
 	}
 	if req, ok := ev.(*boundary.CNIRequest); ok {
-		l.call(req)
+		l.handleCNI(req)
 		return
 	}
 	if d, ok := ev.(datapath.DisconnectEvent); ok {
-		l.connection(d)
+		l.handleSwitchConnection(d)
 	}
-	if l.takenAway(ev) {
+	if l.isExternalRemoval(ev) {
 		l.auditSoon()
 	}
 	if e, ok := ev.(datapath.LinkEvent); ok {
@@ -236,8 +236,8 @@ func (l *Loop) Handle(ev any) {
 	l.turns.Wake()
 }
 
-// call takes a call of the container runtime.
-func (l *Loop) call(req *boundary.CNIRequest) {
+// handleCNI takes a call of the container runtime.
+func (l *Loop) handleCNI(req *boundary.CNIRequest) {
 	status := req.Verb == boundary.CNIStatus
 	if status && l.NotServing() == "" {
 		// An ADD may still have to wait for a write, but one failed STATUS makes the Node NotReady.
@@ -254,19 +254,19 @@ func (l *Loop) call(req *boundary.CNIRequest) {
 
 // apply records an event in the tables, and tells the concerns of it.
 func (l *Loop) apply(ev any) {
-	clear(l.marked)
+	clear(l.markedKinds)
 	old := l.env.Apply(ev)
 	l.countChange(ev, old)
 	for _, c := range l.concerns {
 		c.Handle(ev, old)
 	}
-	l.decided(ev, old)
+	l.traceEvent(ev, old)
 }
 
 // turn renders the dirty units, tells the concerns which units are realised, and sends off what differs from the node.
 func (l *Loop) turn() {
 	l.stats.Turns++
-	defer l.tellReadiness()
+	defer l.reportReadiness()
 	l.state.Graph.Settle()
 	if !l.dumped {
 		// What is on the node decides marks and group ids, and which sandboxes there are: nothing is
@@ -278,10 +278,10 @@ func (l *Loop) turn() {
 	if more := l.render(); more && l.change != nil {
 		return // Open vSwitch is busy: the next units first
 	}
-	l.tellRealised()
+	l.notifyRealised()
 	l.state.Graph.Settle() // what follows from that may want what looks like an orphan
 	l.releaseOrphans()
-	l.restored()
+	l.checkRestored()
 	l.advanceFirstSync()
 	l.dispatch()
 	for _, c := range l.concerns {

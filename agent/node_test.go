@@ -20,7 +20,7 @@ func TestNode(t *testing.T) {
 }
 
 // What that node has otherwise if its kernel forwards, and answers for a Pod of the other node come to it directly.
-func TestNodeOfTheKernel(t *testing.T) {
+func TestNodeWithKernelDatapath(t *testing.T) {
 	n := rendertest.New(t, newConcerns)
 	n.Features.Datapath = "system"
 	n.Cfg.Traffic = config.Hybrid

@@ -11,22 +11,22 @@ func (l *Loop) releaseOrphans() {
 	if !l.dumped || len(l.dirty) > 0 {
 		return
 	}
-	if l.swept && len(l.env.Store.Orphans()) == 0 || !l.heard() {
+	if l.orphansReleased && len(l.env.Store.Orphans()) == 0 || !l.hasSynced() {
 		return
 	}
 	l.env.Store.AllRendered()
-	l.inherited = false
-	l.swept = true
-	if n := l.giveOrphans() + l.env.Store.ReleaseOrphans(nil); n > 0 {
+	l.hasAntreaFlows = false
+	l.orphansReleased = true
+	if n := l.reassignOrphans() + l.env.Store.ReleaseOrphans(nil); n > 0 {
 		l.stats.Orphans += uint64(n)
 		l.env.Log.V(2).Info("Deleting objects that nobody wants", "count", n)
 	}
 }
 
-// giveOrphans hands flows and groups of an earlier agent process back to the unit that they were made for, which their
+// reassignOrphans hands flows and groups of an earlier agent process back to the unit that they were made for, which their
 // cookies tell. The unit wants others now. With the unit the old ones are deleted together with the making of the new
 // ones: if Open vSwitch refuses those, the old ones stay and go on forwarding.
-func (l *Loop) giveOrphans() (given int) {
+func (l *Loop) reassignOrphans() (given int) {
 	st := l.env.Store
 	orphans := st.Orphans()
 	if len(orphans) == 0 {

@@ -9,8 +9,8 @@ import (
 // Services are rendered in bursts of two, then at most once a second (SV-01): endpoint churn of a
 // large Deployment becomes few Changes. Sandboxes and Egress never wait.
 const (
-	pacingBurst   = 2
-	pacingRefresh = time.Second
+	pacingBurst          = 2
+	pacingRefillInterval = time.Second
 )
 
 // pacing is a token bucket of Changes that carry Services.
@@ -21,10 +21,10 @@ type pacing struct {
 	timer  boundary.Timer
 }
 
-// admit takes a token for the paced units that wait. Without one they stay queued, and a timer takes the
+// allow takes a token for the paced units that wait. Without one they stay queued, and a timer takes the
 // next turn.
-func (p *pacing) admit(l *Loop, urgent bool) bool {
-	defer p.arm(l)
+func (p *pacing) allow(l *Loop, urgent bool) bool {
+	defer p.scheduleRefill(l)
 	if urgent || p.urgent {
 		p.urgent = false
 		return true
@@ -36,11 +36,11 @@ func (p *pacing) admit(l *Loop, urgent bool) bool {
 	return true
 }
 
-func (p *pacing) arm(l *Loop) {
+func (p *pacing) scheduleRefill(l *Loop) {
 	if p.timer != nil {
 		return
 	}
-	p.timer = l.seams.Clock.AfterFunc(pacingRefresh, boundary.Work, func() {
+	p.timer = l.seams.Clock.AfterFunc(pacingRefillInterval, boundary.Work, func() {
 		p.timer = nil
 		if l.turns.Stopped() {
 			return
@@ -49,7 +49,7 @@ func (p *pacing) arm(l *Loop) {
 			p.tokens++
 		}
 		if p.tokens < pacingBurst {
-			p.arm(l)
+			p.scheduleRefill(l)
 		}
 		if len(l.dirty) > 0 {
 			l.turns.Wake()

@@ -9,9 +9,9 @@ import (
 // Inbox turns the packets that the switch sends to the agent into events for Handle.
 type Inbox = packetin.Inbox
 
-// packet takes an event of an Inbox, and returns false for any other event. A packet starts a turn only if it changes a
+// handlePacket takes an event of an Inbox, and returns false for any other event. A packet starts a turn only if it changes a
 // table.
-func (l *Loop) packet(ev any) bool {
+func (l *Loop) handlePacket(ev any) bool {
 	switch e := ev.(type) {
 	case pipeline.Answer:
 		l.domains.Answer(e)
@@ -32,19 +32,19 @@ func (l *Loop) packet(ev any) bool {
 }
 
 // Answer handles a packet that a trusted resolver has sent to a Pod's address, see pipeline.IsAnswer.
-func (l *Loop) Answer(a pipeline.Answer) { l.packet(a) }
+func (l *Loop) Answer(a pipeline.Answer) { l.handlePacket(a) }
 
 // Hold handles a packet that policies have denied for now, see pipeline.IsHeld. It calls send once, on the loop, with
 // the actions of a packet-out.
 func (l *Loop) Hold(in *openflow.PacketIn, send func([]openflow.Action)) {
-	l.packet(packetin.HeldIn(in, send))
+	l.handlePacket(packetin.HeldIn(in, send))
 }
 
 // Record records a connection that the switch has reported. It changes nothing on the node.
-func (l *Loop) Record(r *pipeline.Report) { l.packet(r) }
+func (l *Loop) Record(r *pipeline.Report) { l.handlePacket(r) }
 
 // CountLosses takes the counters of all meters, from which the agent learns how many reports it has lost. missed is how
 // many reports of denied or refused packets the caller has discarded since its last call.
 func (l *Loop) CountLosses(meters []openflow.MeterCount, missed uint64) {
-	l.packet(packetin.Losses{Meters: meters, Missed: missed})
+	l.handlePacket(packetin.Losses{Meters: meters, Missed: missed})
 }

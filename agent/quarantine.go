@@ -29,11 +29,11 @@ const (
 // quarantineRefused quarantines the units whose ops were refused, and tells the concerns. An op without an
 // answer quarantines nobody: it is read back.
 func (l *Loop) quarantineRefused(ops []datapath.Op, r []datapath.OpResult) {
-	told := map[string]bool{}
+	notified := map[string]bool{}
 	for i := range r {
 		if r[i].Outcome != datapath.Refused {
-			if r[i].Outcome == datapath.Done && len(l.stuck) > 0 {
-				delete(l.stuck, ops[i].Key())
+			if r[i].Outcome == datapath.Done && len(l.deleteBackoff) > 0 {
+				delete(l.deleteBackoff, ops[i].Key())
 			}
 			continue
 		}
@@ -41,16 +41,16 @@ func (l *Loop) quarantineRefused(ops []datapath.Op, r []datapath.OpResult) {
 		units := ops[i].Units
 		defer l.logRefused(ops[i], r[i].Err)
 		if len(units) == 0 {
-			l.withhold(ops[i].Key())
+			l.retryDeleteLater(ops[i].Key())
 			l.env.Log.Error(err, "Could not delete an object that nobody wants")
 			continue
 		}
 		for _, u := range units {
-			if told[u] {
+			if notified[u] {
 				l.quarantined[u].refused[ops[i].Key()] = true
 				continue
 			}
-			told[u] = true
+			notified[u] = true
 			l.quarantine(u, err, backoffMin)
 			l.quarantined[u].refused[ops[i].Key()] = true
 			if q := l.queueOf(u); q != nil {
@@ -77,19 +77,19 @@ func (l *Loop) logRefused(op datapath.Op, err error) {
 		"object", op.String(), "retryIn", q.delay)
 }
 
-// withhold has an object that nobody wants, and that could not be deleted, tried again after a back-off: there is no
+// retryDeleteLater has an object that nobody wants, and that could not be deleted, tried again after a back-off: there is no
 // unit that could be quarantined.
-func (l *Loop) withhold(k datapath.Key) {
+func (l *Loop) retryDeleteLater(k datapath.Key) {
 	l.env.Store.Withhold(k)
-	delay := min(max(2*l.stuck[k], backoffMin), backoffMax)
-	l.stuck[k] = delay
+	delay := min(max(2*l.deleteBackoff[k], backoffMin), backoffMax)
+	l.deleteBackoff[k] = delay
 	l.seams.Clock.AfterFunc(delay, boundary.Work, func() {
 		switch {
 		case l.turns.Stopped():
 		case l.env.Store.Reclaim(k):
 			l.turns.Wake()
 		default:
-			delete(l.stuck, k)
+			delete(l.deleteBackoff, k)
 		}
 	})
 }

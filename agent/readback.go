@@ -28,12 +28,12 @@ func (l *Loop) readBack() {
 	due := l.cancelAudit() || l.auditDue
 	l.dumping = true
 	l.auditDue = false
-	l.reread = false
+	l.dumpStale = false
 	var all []datapath.Object
 	fail := func(err error) {
 		l.auditDue = l.auditDue || due
-		l.unread = fmt.Errorf("%w: %w", errNotRead, err)
-		l.env.Log.Error(l.unread, "Reading the node failed")
+		l.readErr = fmt.Errorf("%w: %w", errNotRead, err)
+		l.env.Log.Error(l.readErr, "Reading the node failed")
 		l.seams.Clock.AfterFunc(readRetry, boundary.Work, func() {
 			l.dumping = false
 			l.turns.Wake()
@@ -60,7 +60,7 @@ func (l *Loop) readBack() {
 		}
 		if switchOnly {
 			l.dumping = false
-			if !l.reread {
+			if !l.dumpStale {
 				l.countAudit(l.env.Store.Load(sw, datapath.OnSwitch))
 			}
 			l.turns.Wake()
@@ -76,26 +76,26 @@ func (l *Loop) readBack() {
 				fail(err)
 				return
 			}
-			if l.reread {
+			if l.dumpStale {
 				l.dumping = false
 				l.auditDue = l.auditDue || due
 				l.turns.Wake()
 				return
 			}
 			all = append(all, h...)
-			l.loaded(sw, h, all)
+			l.loadDumps(sw, h, all)
 		})
 	})
 }
 
-func (l *Loop) loaded(sw, h, all []datapath.Object) {
+func (l *Loop) loadDumps(sw, h, all []datapath.Object) {
 	l.dumping = false
-	l.swept = false
-	l.inherited = slices.ContainsFunc(sw, isRound)
+	l.orphansReleased = false
+	l.hasAntreaFlows = slices.ContainsFunc(sw, isRound)
 	n := l.env.Store.Load(sw, datapath.OnSwitch) + l.env.Store.Load(h, datapath.OnHost)
 	if !l.dumped {
 		l.dumped = true
-		l.foundAtStart(sw, h)
+		l.initForwarding(sw, h)
 		for _, c := range l.concerns {
 			c.Restore(all)
 		}
@@ -107,7 +107,7 @@ func (l *Loop) loaded(sw, h, all []datapath.Object) {
 
 // countAudit counts an audit that found n objects which are not as they were known.
 func (l *Loop) countAudit(n int) {
-	l.unread = nil
+	l.readErr = nil
 	l.stats.Audits++
 	if n > 0 {
 		l.stats.Repairs += uint64(n)
@@ -115,10 +115,10 @@ func (l *Loop) countAudit(n int) {
 	}
 }
 
-// takenAway reports whether an event says that somebody else removed an object of ours, or set its link down: it is
+// isExternalRemoval reports whether an event says that somebody else removed an object of ours, or set its link down: it is
 // gone though it is wanted and was there, or is being made. What the agent removes itself is not wanted any more by
 // then.
-func (l *Loop) takenAway(ev any) bool {
+func (l *Loop) isExternalRemoval(ev any) bool {
 	wanted := l.env.Store.Placed
 	switch t := ev.(type) {
 	case datapath.GoneEvent:
@@ -145,16 +145,16 @@ func (l *Loop) takenAway(ev any) bool {
 }
 
 // An extra audit follows soon after somebody took something away. Between two regular audits there are at most
-// extraAuditsMost, so that somebody who removes a thing again and again does not keep the agent busy.
+// maxExtraAudits, so that somebody who removes a thing again and again does not keep the agent busy.
 const (
-	auditSoonAfter  = 50 * time.Millisecond
-	extraAuditsMost = 20
+	auditSoonAfter = 50 * time.Millisecond
+	maxExtraAudits = 20
 )
 
 // auditSoon has the whole node read after a moment, not only the object that an event names: other things went with it,
 // as a route goes with its address, and what is removed in that moment is found as well.
 func (l *Loop) auditSoon() {
-	if l.auditPosted || l.extraAudits >= extraAuditsMost {
+	if l.auditPosted || l.extraAudits >= maxExtraAudits {
 		return
 	}
 	l.auditPosted = true
@@ -168,16 +168,16 @@ func (l *Loop) auditSoon() {
 	})
 }
 
-// connection handles that Open vSwitch has gone or come back. What it had may be lost: everything on it counts as not
+// handleSwitchConnection handles that Open vSwitch has gone or come back. What it had may be lost: everything on it counts as not
 // known until it is read.
-func (l *Loop) connection(d datapath.DisconnectEvent) {
+func (l *Loop) handleSwitchConnection(d datapath.DisconnectEvent) {
 	l.connected = d.Connected
 	l.auditDue = l.cancelAudit() || l.auditDue
-	if l.readiness.forwarding == forwards {
-		l.setForwarding(interrupted)
+	if l.readiness.forwarding == forwardingActive {
+		l.setForwarding(forwardingInterrupted)
 	}
 	if l.change != nil {
-		l.change.broken = true // its later stages were planned for what was on the switch before
+		l.change.aborted = true // its later stages were planned for what was on the switch before
 	}
 	if !d.Connected {
 		return
@@ -187,12 +187,12 @@ func (l *Loop) connection(d datapath.DisconnectEvent) {
 	if l.seams.Rejoin != nil {
 		l.seams.Rejoin()
 	}
-	l.reread = true // a dump under way may show what was on the switch before
+	l.dumpStale = true // a dump under way may show what was on the switch before
 	// The host is read, too: its routes went if Open vSwitch made the gateway port anew. That takes longer than to
 	// write all flows, and until those are there nothing is forwarded.
 	if d.Restarted {
-		l.restoring = l.seams.Clock.Now()
-		l.hostLater = true
+		l.restoringSince = l.seams.Clock.Now()
+		l.hostDumpDeferred = true
 		l.firstSync = firstSync{}
 	} else {
 		l.auditDue = true
@@ -207,11 +207,11 @@ func (l *Loop) connection(d datapath.DisconnectEvent) {
 	l.turns.Wake()
 }
 
-// restored says, once after each restart of Open vSwitch, that all that the node wants is on it again. What was refused
+// checkRestored says, once after each restart of Open vSwitch, that all that the node wants is on it again. What was refused
 // is not waited for.
-func (l *Loop) restored() {
-	if l.restoring.IsZero() || !l.connected || l.reread || l.dumping || l.change != nil || len(l.dirty) > 0 ||
-		!l.heard() {
+func (l *Loop) checkRestored() {
+	if l.restoringSince.IsZero() || !l.connected || l.dumpStale || l.dumping || l.change != nil || len(l.dirty) > 0 ||
+		!l.hasSynced() {
 		return
 	}
 	if l.env.Store.PendingCount() > 0 {
@@ -221,15 +221,15 @@ func (l *Loop) restored() {
 			}
 		}
 	}
-	if l.hostLater {
-		l.hostLater = false
+	if l.hostDumpDeferred {
+		l.hostDumpDeferred = false
 		l.auditDue = true
 		return
 	}
 	message := fmt.Sprintf(
 		"Open vSwitch was restarted: %d Pods and all else have their flows again, %s after it came back",
-		len(l.env.Sandboxes), l.seams.Clock.Now().Sub(l.restoring).Round(time.Millisecond))
-	l.restoring = time.Time{}
+		len(l.env.Sandboxes), l.seams.Clock.Now().Sub(l.restoringSince).Round(time.Millisecond))
+	l.restoringSince = time.Time{}
 	l.env.Log.Info(message)
 	l.env.Cluster.Record(boundary.Ref{Kind: "Node", Name: l.env.Cfg.NodeName}, "Normal", "FlowsRestored", message)
 }

@@ -11,69 +11,69 @@ import (
 // switchGrace is how long Open vSwitch may be down, or without its flows, before the node gives up its addresses.
 const switchGrace = 15 * time.Second
 
-// forwarding is whether the node's switch forwards packets, as far as the agent knows.
-type forwarding int
+// forwardingState is whether the node's switch forwards packets, as far as the agent knows.
+type forwardingState int
 
 const (
 	// interrupted: the switch is not read yet, is disconnected, or is getting its flows back. A timer ends this state.
-	interrupted forwarding = iota
+	forwardingInterrupted forwardingState = iota
 	// forwards: the switch has the flows of this agent, or of the one before it.
-	forwards
+	forwardingActive
 	// stopped: the node has booted, or the interruption took too long.
-	stopped
+	forwardingStopped
 )
 
 // readiness derives what the agent tells the other members about its node.
 type readiness struct {
-	forwarding forwarding
+	forwarding forwardingState
 	grace      boundary.Timer
-	told       boundary.Readiness
+	reported   boundary.Readiness
 }
 
-func (l *Loop) setForwarding(f forwarding) {
+func (l *Loop) setForwarding(f forwardingState) {
 	r := &l.readiness
 	if r.grace != nil {
 		r.grace.Stop()
 	}
 	r.forwarding = f
 	r.grace = nil
-	if f == interrupted {
+	if f == forwardingInterrupted {
 		r.grace = l.seams.Clock.AfterFunc(switchGrace, boundary.Background, func() {
-			l.setForwarding(stopped)
+			l.setForwarding(forwardingStopped)
 			l.turns.Wake()
 		})
 	}
 }
 
-// foundAtStart judges the node by its first dump. A switch without flows stays interrupted if the host still has the
+// initForwarding judges the node by its first dump. A switch without flows stays interrupted if the host still has the
 // agent's addresses, because then only Open vSwitch has restarted along with the agent.
-func (l *Loop) foundAtStart(onSwitch, onHost []datapath.Object) {
+func (l *Loop) initForwarding(onSwitch, onHost []datapath.Object) {
 	has := func(objects []datapath.Object, kinds ...datapath.Kind) bool {
 		return slices.ContainsFunc(objects, func(o datapath.Object) bool { return slices.Contains(kinds, o.Kind()) })
 	}
 	switch {
 	case l.connected && has(onSwitch, datapath.KindFlow, datapath.KindRound):
-		l.setForwarding(forwards)
+		l.setForwarding(forwardingActive)
 	case !has(onHost, datapath.KindAddress):
-		l.setForwarding(stopped)
+		l.setForwarding(forwardingStopped)
 	}
 }
 
-// tellReadiness tells the other members if the node's readiness has changed.
-func (l *Loop) tellReadiness() {
+// reportReadiness tells the other members if the node's readiness has changed.
+func (l *Loop) reportReadiness() {
 	r := &l.readiness
 	if l.connected && l.firstSync.done {
-		l.setForwarding(forwards)
+		l.setForwarding(forwardingActive)
 	}
 	now := boundary.Ready
 	switch {
-	case r.forwarding == stopped:
+	case r.forwarding == forwardingStopped:
 		now = boundary.Unable
 	case !l.connected || !l.firstSync.done || l.env.CutOff():
 		now = boundary.Recovering
 	}
-	if now != r.told && l.seams.SetReadiness != nil {
+	if now != r.reported && l.seams.SetReadiness != nil {
 		l.seams.SetReadiness(now)
 	}
-	r.told = now
+	r.reported = now
 }

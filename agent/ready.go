@@ -19,26 +19,26 @@ func (l *Loop) Unready() string {
 	if why := l.NotServing(); why != "" {
 		return why
 	}
-	if l.unread != nil {
-		return l.unread.Error()
+	if l.readErr != nil {
+		return l.readErr.Error()
 	}
-	if source := l.guards.missing(); source != "" {
+	if source := l.guards.missingSource(); source != "" {
 		return state.Waiting(source)
 	}
 	for _, u := range slices.Sorted(maps.Keys(l.quarantined)) {
-		if q := l.quarantined[u]; !q.lacksOnlyPorts() {
+		if q := l.quarantined[u]; !q.onlyHealthChecksRefused() {
 			return u + " was refused: " + q.err.Error()
 		}
 	}
-	if len(l.stuck) > 0 {
-		return slices.SortedFunc(maps.Keys(l.stuck), datapath.Key.Compare)[0].String() + " could not be deleted"
+	if len(l.deleteBackoff) > 0 {
+		return slices.SortedFunc(maps.Keys(l.deleteBackoff), datapath.Key.Compare)[0].String() + " could not be deleted"
 	}
 	return ""
 }
 
-// lacksOnlyPorts reports whether all that was refused are health check listeners. A Service names their port, which may
+// onlyHealthChecksRefused reports whether all that was refused are health check listeners. A Service names their port, which may
 // be taken on every node: its Event says so, and no rollout waits for it.
-func (q *quarantine) lacksOnlyPorts() bool {
+func (q *quarantine) onlyHealthChecksRefused() bool {
 	keys := slices.SortedFunc(maps.Keys(q.refused), datapath.Key.Compare)
 	other := func(k datapath.Key) bool { return k.Kind != datapath.KindHealth }
 	return len(keys) > 0 && !slices.ContainsFunc(keys, other)
@@ -48,10 +48,10 @@ func (q *quarantine) lacksOnlyPorts() bool {
 // the traffic of the others elsewhere.
 func (l *Loop) NotServing() string {
 	switch {
-	case !l.dumped && l.unread != nil:
-		return l.unread.Error()
-	case !l.heard():
-		return state.Waiting(l.missing())
+	case !l.dumped && l.readErr != nil:
+		return l.readErr.Error()
+	case !l.hasSynced():
+		return state.Waiting(l.missingSource())
 	case !l.connected:
 		return "Open vSwitch does not answer"
 	case l.vitalRefusal() != nil:
@@ -73,21 +73,21 @@ func (l *Loop) vitalRefusal() error {
 	return nil
 }
 
-// heard reports whether the agent has read what is on the node, and every source is synced.
-func (l *Loop) heard() bool { return l.missing() == "" }
+// hasSynced reports whether the agent has read what is on the node, and every source is synced.
+func (l *Loop) hasSynced() bool { return l.missingSource() == "" }
 
-// missing returns a source that is not synced, "" if there is none.
-func (l *Loop) missing() string {
+// missingSource returns a source that is not synced, "" if there is none.
+func (l *Loop) missingSource() string {
 	if !l.dumped {
 		return state.Restored
 	}
-	for _, q := range l.kinds {
+	for _, q := range l.queues {
 		if source := concern.Missing(q.concern, q.Name); source != "" {
 			return source
 		}
 	}
-	if !l.guards.rendered {
-		return l.guards.missing()
+	if !l.guards.renderedOnce {
+		return l.guards.missingSource()
 	}
 	return ""
 }
@@ -96,7 +96,7 @@ func (l *Loop) missing() string {
 // nothing is dirty, pending or in flight.
 func (l *Loop) Idle() bool {
 	return !l.turns.Stopped() && !l.turns.Due() && !l.dumping && !l.auditDue && !l.auditPosted && l.auditing == nil &&
-		len(l.dirty) == 0 && l.change == nil && len(l.wiring) == 0 && l.env.Store.PendingCount() == 0 && l.heard()
+		len(l.dirty) == 0 && l.change == nil && len(l.wiring) == 0 && l.env.Store.PendingCount() == 0 && l.hasSynced()
 }
 
 // Unsettled names the units that are dirty, pending or quarantined, with the reason, sorted.
@@ -105,7 +105,7 @@ func (l *Loop) Unsettled() []string {
 		return nil
 	}
 	var out []string
-	for _, q := range l.kinds {
+	for _, q := range l.queues {
 		for _, u := range q.dirty {
 			out = append(out, u+": dirty")
 		}

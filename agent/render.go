@@ -20,7 +20,7 @@ type queue struct {
 func (q *queue) ready() bool { return concern.Missing(q.concern, q.Name) == "" }
 
 // queueOf returns the queue of a unit, nil for the name of an effect.
-func (l *Loop) queueOf(name string) *queue { return l.byKind[unit.KindOf(name).Name] }
+func (l *Loop) queueOf(name string) *queue { return l.queueByKind[unit.KindOf(name).Name] }
 
 func (l *Loop) markDirty(name string) {
 	q := l.queueOf(name)
@@ -31,13 +31,13 @@ func (l *Loop) markDirty(name string) {
 		l.stats.DirtyTimes[name]++
 	}
 	if l.seams.Decision != nil {
-		l.marked[q.Name] = true
+		l.markedKinds[q.Name] = true
 	}
 	if !l.dirty[name] {
 		l.dirty[name] = true
 		q.dirty = append(q.dirty, name)
-		if _, ok := l.since[name]; !ok {
-			l.since[name] = l.seams.Clock.Now()
+		if _, ok := l.dirtySince[name]; !ok {
+			l.dirtySince[name] = l.seams.Clock.Now()
 		}
 	}
 	l.turns.Wake()
@@ -46,20 +46,20 @@ func (l *Loop) markDirty(name string) {
 // render renders the dirty units of every kind whose sources are synced. The others wait, untouched:
 // what arrives until then costs nothing. It returns whether it left some for the next turn.
 func (l *Loop) render() (more bool) {
-	guardsWait := l.guards.missing() != ""
-	for _, q := range l.kinds {
+	guardsWait := l.guards.missingSource() != ""
+	for _, q := range l.queues {
 		if len(q.dirty) == 0 || !q.ready() || (q.Guard && guardsWait) ||
-			(q.Paced && !l.pacing.admit(l, concern.Urgent(q.concern, q.Name))) {
+			(q.Paced && !l.pacing.allow(l, concern.Urgent(q.concern, q.Name))) {
 			continue
 		}
 		// Sorted, so that the order in which units were marked does not matter.
 		due := q.dirty
 		slices.Sort(due)
-		portion := cmp.Or(l.env.Cfg.Thresholds.FirstPortion, firstPortion)
+		batchSize := cmp.Or(l.env.Cfg.Thresholds.FirstPortion, coldStartBatchSize)
 		q.dirty = nil
-		if !q.started && !q.Whole && !q.Guard && len(due) > portion {
-			q.dirty = due[portion:]
-			due = due[:portion]
+		if !q.started && !q.Whole && !q.Guard && len(due) > batchSize {
+			q.dirty = due[batchSize:]
+			due = due[:batchSize]
 			l.pacing.urgent = l.pacing.urgent || q.Paced
 			l.turns.Wake()
 			more = true
@@ -71,63 +71,63 @@ func (l *Loop) render() (more bool) {
 		}
 	}
 	if guardsWait {
-		l.guards.spare()
+		l.guards.releaseUnaffected()
 	} else {
-		l.guards.caughtUp()
+		l.guards.markRendered()
 	}
 	return more
 }
 
-// firstPortion is how many units of a kind a turn renders after the start: Open vSwitch takes what they want while the
+// coldStartBatchSize is how many units of a kind a turn renders after the start: Open vSwitch takes what they want while the
 // next are rendered. Later all go in one Change, so that what one unit gives up and another takes over is never
 // missing.
-const firstPortion = 200
+const coldStartBatchSize = 200
 
 func (l *Loop) renderUnit(c *concern.Concern, u string) {
 	delete(l.dirty, u)
-	l.firstSync.rendered(u)
-	l.guards.admit(u, l.env.Store)
+	l.firstSync.markRendered(u)
+	l.guards.holdIfNew(u, l.env.Store)
 	r := c.Render(u)
 	l.stats.Renders++
 	if r.Err != nil {
 		l.env.Log.Error(r.Err, "A unit cannot be rendered whole", "unit", u)
 	}
-	l.say(u, r.Events)
+	l.recordEvents(u, r.Events)
 	if l.env.Store.Set(u, r.Precedence, r.Objects) {
 		// A unit that wants something else now is worth another try at once.
 		l.release(u)
 	}
-	l.outcome(u, len(r.Objects))
+	l.traceRender(u, len(r.Objects))
 }
 
-// say writes those Events of a unit that no other unit has already. When the last unit with an Event has lost it, and
+// recordEvents writes those Events of a unit that no other unit has already. When the last unit with an Event has lost it, and
 // one has it again later, it is written anew.
-func (l *Loop) say(unit string, events []boundary.Event) {
-	before := l.says[unit]
+func (l *Loop) recordEvents(unit string, events []boundary.Event) {
+	before := l.eventsByUnit[unit]
 	if len(events) == 0 && len(before) == 0 {
 		return
 	}
 	for _, e := range events {
-		l.said[e]++
-		if l.said[e] == 1 {
+		l.eventRefCounts[e]++
+		if l.eventRefCounts[e] == 1 {
 			l.env.Log.Info(e.Message, "reason", e.Reason, "object", e.Ref)
 			l.env.Cluster.Record(e.Ref, e.Type, e.Reason, e.Message)
 		}
 	}
 	for _, e := range before {
-		l.said[e]--
-		if l.said[e] == 0 {
-			delete(l.said, e)
+		l.eventRefCounts[e]--
+		if l.eventRefCounts[e] == 0 {
+			delete(l.eventRefCounts, e)
 		}
 	}
-	l.says[unit] = events
+	l.eventsByUnit[unit] = events
 	if len(events) == 0 {
-		delete(l.says, unit)
+		delete(l.eventsByUnit, unit)
 	}
 }
 
-// tellRealised tells the concerns which units are realised now. That may make other units dirty or realised in turn.
-func (l *Loop) tellRealised() {
+// notifyRealised tells the concerns which units are realised now. That may make other units dirty or realised in turn.
+func (l *Loop) notifyRealised() {
 	for {
 		units := l.env.Store.TakeRealised()
 		if len(units) == 0 {
@@ -135,7 +135,7 @@ func (l *Loop) tellRealised() {
 		}
 		for _, u := range units {
 			l.endQuarantine(u)
-			l.timed(u)
+			l.observeUnitTime(u)
 			if q := l.queueOf(u); q != nil {
 				q.concern.Realised(u)
 			}

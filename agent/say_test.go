@@ -10,20 +10,22 @@ import (
 	"towtank/agent/tables"
 )
 
-// listener hears the Events that are written.
-type listener struct {
+// eventRecorder hears the Events that are written.
+type eventRecorder struct {
 	boundary.Cluster
-	heard []string
+	messages []string
 }
 
-func (c *listener) Record(_ boundary.Ref, _, _, message string) { c.heard = append(c.heard, message) }
+func (c *eventRecorder) Record(_ boundary.Ref, _, _, message string) {
+	c.messages = append(c.messages, message)
+}
 
 // An Event is written once, however many units say it and however often they are rendered, and again when it comes
 // back.
 func TestEventsAreWrittenOnce(t *testing.T) {
-	c := &listener{}
+	c := &eventRecorder{}
 	env := &tables.Env{Cluster: c, Log: klog.Background()}
-	l := &Loop{env: env, says: map[string][]boundary.Event{}, said: map[boundary.Event]int{}}
+	l := &Loop{env: env, eventsByUnit: map[string][]boundary.Event{}, eventRefCounts: map[boundary.Event]int{}}
 	limited := boundary.Event{Message: "limited"}
 	inUse := boundary.Event{Message: "in use"}
 	for _, step := range []struct {
@@ -38,9 +40,9 @@ func TestEventsAreWrittenOnce(t *testing.T) {
 		{"v6", nil},
 		{"v4", []boundary.Event{limited}},
 	} {
-		l.say(step.unit, step.events)
+		l.recordEvents(step.unit, step.events)
 	}
-	if want := []string{"limited", "in use", "limited"}; !slices.Equal(c.heard, want) {
-		t.Errorf("written are %q, want %q", c.heard, want)
+	if want := []string{"limited", "in use", "limited"}; !slices.Equal(c.messages, want) {
+		t.Errorf("written are %q, want %q", c.messages, want)
 	}
 }

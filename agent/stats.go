@@ -48,9 +48,9 @@ func (l *Loop) countChange(ev any, old runtime.Object) {
 	}
 }
 
-// timed notes, for the metrics, how long a unit that is realised now has taken since it became dirty.
-func (l *Loop) timed(name string) {
-	began, ok := l.since[name]
+// observeUnitTime notes, for the metrics, how long a unit that is realised now has taken since it became dirty.
+func (l *Loop) observeUnitTime(name string) {
+	began, ok := l.dirtySince[name]
 	if !ok {
 		return
 	}
@@ -70,9 +70,9 @@ func (l *Loop) timed(name string) {
 		}
 		l.stats.ServiceTime[family].Observe(now.Sub(began))
 	}
-	delete(l.since, name)
+	delete(l.dirtySince, name)
 	if l.dirty[name] {
-		l.since[name] = now // for what it wants next
+		l.dirtySince[name] = now // for what it wants next
 	}
 }
 

@@ -62,13 +62,13 @@ type InFlight struct {
 }
 
 // Kinds returns the kinds of units that there can be, sorted.
-func (l *Loop) Kinds() []string { return slices.Sorted(maps.Keys(l.byKind)) }
+func (l *Loop) Kinds() []string { return slices.Sorted(maps.Keys(l.queueByKind)) }
 
 // Status answers the query of that name: callers keep nothing of the loop.
 func (l *Loop) Status() Status {
 	s := Status{
 		Ready: l.Ready(), Waiting: l.Unready(), Idle: l.Idle(), Connected: l.connected,
-		Restoring: !l.restoring.IsZero(), Readiness: l.readiness.told, NotReady: maps.Clone(l.env.Readiness),
+		Restoring: !l.restoringSince.IsZero(), Readiness: l.readiness.reported, NotReady: maps.Clone(l.env.Readiness),
 		InFlight: InFlight{Change: l.change != nil, Links: len(l.wiring), Reading: l.dumping || l.auditing != nil},
 		Objects:  l.env.Store.Len(), Alive: slices.Clone(l.env.Alive), Encryption: l.encryption(),
 		Isolated: l.env.Isolated,

@@ -24,13 +24,13 @@ import (
 
 const (
 	takeoverRetry = 15 * time.Second
-	// mostNamed is how many protections the reason names.
-	mostNamed = 10
+	// maxNamedProtections is how many protections the reason names.
+	maxNamedProtections = 10
 )
 
-// isAntreas reports whether an object shows that Antrea set up the bridge and no agent has taken it over. The gateway
+// isAntreaObject reports whether an object shows that Antrea set up the bridge and no agent has taken it over. The gateway
 // port shows it even if Antrea's cookies look like ours.
-func isAntreas(o datapath.Object) bool {
+func isAntreaObject(o datapath.Object) bool {
 	if p, ok := o.(*ovsdb.Port); ok {
 		return p.Role() == ovsdb.RoleGateway && p.ExternalID(ovsdb.OurExternalID+"type") == ""
 	}
@@ -45,7 +45,7 @@ func addsOwnPort(op datapath.Op) bool {
 
 // mayTakeOver reports whether the loop may go on with a dump of the switch.
 func (l *Loop) mayTakeOver(sw []datapath.Object) bool {
-	return l.dumped || l.takesOver || l.env.Cfg.DropAntreaProtection || !slices.ContainsFunc(sw, isAntreas)
+	return l.dumped || l.takeoverAllowed || l.env.Cfg.DropAntreaProtection || !slices.ContainsFunc(sw, isAntreaObject)
 }
 
 // awaitTakeover has the node read again once taking it over drops no protection.
@@ -55,7 +55,7 @@ func (l *Loop) awaitTakeover() {
 	}
 	decide := func(found []string, err error) {
 		if source := l.state.View.Missing(l.takeoverSources()...); source != "" {
-			l.unread = errors.New(state.Waiting(source))
+			l.readErr = errors.New(state.Waiting(source))
 			l.seams.Clock.AfterFunc(readRetry, boundary.Work, l.awaitTakeover)
 			return
 		}
@@ -64,9 +64,9 @@ func (l *Loop) awaitTakeover() {
 			l.holdTakeover(found, err)
 			return
 		}
-		l.takesOver = true
+		l.takeoverAllowed = true
 		l.dumping = false
-		l.unread = nil
+		l.readErr = nil
 		l.turns.Wake()
 	}
 	if l.seams.AntreaProtections == nil {
@@ -98,24 +98,24 @@ func (l *Loop) knownProtections() (found []string) {
 }
 
 func (l *Loop) holdTakeover(found []string, err error) {
-	if len(found) > mostNamed {
-		found = append(found[:mostNamed], "and more")
+	if len(found) > maxNamedProtections {
+		found = append(found[:maxNamedProtections], "and more")
 	}
 	why := "replacing them would drop " + strings.Join(found, ", ")
 	if len(found) == 0 {
 		why = "the agent cannot tell what they protect: " + strings.ReplaceAll(err.Error(), "\n", "; ")
 	}
 	reason := errors.New("keeping Antrea's flows, because " + why + ". Set dropAntreaProtection: true to go on")
-	if l.unread == nil || l.unread.Error() != reason.Error() {
+	if l.readErr == nil || l.readErr.Error() != reason.Error() {
 		l.env.Log.Error(reason, "Not taking the node over")
-		l.heldTries = 0
+		l.takeoverAttempts = 0
 	}
-	l.unread = reason
+	l.readErr = reason
 	// towtank check shows the Events of the last two minutes.
-	if l.heldTries%int(time.Minute/takeoverRetry) == 0 {
+	if l.takeoverAttempts%int(time.Minute/takeoverRetry) == 0 {
 		node := boundary.Ref{Kind: boundary.KindNode, Name: l.env.Cfg.NodeName}
 		l.env.Cluster.Record(node, corev1.EventTypeWarning, "AntreaProtection", reason.Error())
 	}
-	l.heldTries++
+	l.takeoverAttempts++
 	l.seams.Clock.AfterFunc(takeoverRetry, boundary.Background, l.awaitTakeover)
 }

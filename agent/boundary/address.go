@@ -12,7 +12,7 @@ func ParseAddr(text string) (netip.Addr, error) {
 	if err == nil {
 		return a, nil
 	}
-	if old, wrong := netip.ParseAddr(withoutZeros(text)); wrong == nil {
+	if old, oldErr := netip.ParseAddr(trimLeadingZeros(text)); oldErr == nil {
 		return old, nil
 	}
 	return a, err
@@ -24,14 +24,14 @@ func ParsePrefix(text string) (netip.Prefix, error) {
 	if err == nil {
 		return p, nil
 	}
-	if old, wrong := netip.ParsePrefix(withoutZeros(text)); wrong == nil {
+	if old, oldErr := netip.ParsePrefix(trimLeadingZeros(text)); oldErr == nil {
 		return old, nil
 	}
 	return p, err
 }
 
-// withoutZeros removes leading zeros from an IPv4 address or network; other text stays.
-func withoutZeros(text string) string {
+// trimLeadingZeros removes leading zeros from an IPv4 address or network; other text stays.
+func trimLeadingZeros(text string) string {
 	parts := strings.Split(text, ".")
 	if len(parts) != 4 {
 		return text

@@ -18,11 +18,11 @@ const (
 // Backoff returns how long a write that failed with err waits until it is tried again, if it waited for last before: 5
 // s at first, then twice as long each time, up to 300 s; 20 s if the API server gave no answer.
 func Backoff(last time.Duration, err error) time.Duration {
-	most := backoffMax
+	limit := backoffMax
 	switch apierrors.ReasonForError(err) {
 	case metav1.StatusReasonUnknown, metav1.StatusReasonTimeout, metav1.StatusReasonServerTimeout,
 		metav1.StatusReasonServiceUnavailable:
-		most = backoffNoAnswer
+		limit = backoffNoAnswer
 	}
-	return min(max(2*last, backoffMin), most)
+	return min(max(2*last, backoffMin), limit)
 }

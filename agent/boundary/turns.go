@@ -3,12 +3,12 @@ package boundary
 // Turns lets a loop take all events that are queued before it looks what to do: one turn serves them all.
 type Turns struct {
 	post            func(f func())
-	take            func()
+	turn            func()
 	posted, stopped bool
 }
 
 // NewTurns returns turns that take does. Post queues a function behind the events.
-func NewTurns(post func(f func()), take func()) *Turns { return &Turns{post: post, take: take} }
+func NewTurns(post func(f func()), turn func()) *Turns { return &Turns{post: post, turn: turn} }
 
 // Wake has a turn taken, unless one is due already.
 func (t *Turns) Wake() {
@@ -19,7 +19,7 @@ func (t *Turns) Wake() {
 	t.post(func() {
 		t.posted = false
 		if !t.stopped {
-			t.take()
+			t.turn()
 		}
 	})
 }

@@ -102,16 +102,16 @@ func (c *Config) Defaults() {
 		c.UplinkMTU = 1500
 	}
 	if c.MTU == 0 {
-		c.MTU = c.UplinkMTU - c.overhead()
+		c.MTU = c.UplinkMTU - c.tunnelOverhead()
 	}
 	if c.AuditEvery == 0 {
 		c.AuditEvery = 60 * time.Second
 	}
 	if c.ToHost.Name == "" {
-		c.ToHost = newGateway
+		c.ToHost = defaultGatewayPort
 	}
 	if c.ToNodes.Name == "" {
-		c.ToNodes = newTunnel
+		c.ToNodes = defaultTunnelPort
 	}
 }
 
@@ -123,10 +123,10 @@ func (c *Config) TunnelPort() uint16 {
 	return 6081
 }
 
-// overhead is how many bytes a tunnel puts around a Pod's packet: the inner Ethernet header (14), Geneve without
+// tunnelOverhead is how many bytes a tunnel puts around a Pod's packet: the inner Ethernet header (14), Geneve without
 // options or VXLAN (8), UDP (8) and the outer IP header, which is IPv6's (40, not 20) for packets to Pod networks of
 // IPv6.
-func (c *Config) overhead() int {
+func (c *Config) tunnelOverhead() int {
 	_, v6 := c.Gateway(true)
 	switch {
 	case !c.HasTunnel():
@@ -177,8 +177,8 @@ const (
 	FlowLogAll     = "all"
 )
 
-// mostRecordsPerSecond is what an agent's ring of records holds with room to spare between two of its readings.
-const mostRecordsPerSecond = 10_000
+// maxRecordsPerSecond is what an agent's ring of records holds with room to spare between two of its readings.
+const maxRecordsPerSecond = 10_000
 
 // ValidateSettings names the first setting that has a value which is not allowed: what all nodes have in common.
 func (c *Config) ValidateSettings() error {
@@ -200,8 +200,8 @@ func (c *Config) ValidateSettings() error {
 	if !slices.Contains([]string{"", FlowLogOff, FlowLogDropped, FlowLogAll}, c.FlowLog) {
 		return fmt.Errorf("config: flowLog %q: allowed are off, dropped, all", c.FlowLog)
 	}
-	if c.RecordsPerSecond < 0 || c.RecordsPerSecond > mostRecordsPerSecond {
-		return fmt.Errorf("config: recordsPerSecond %d: allowed are 1 to %d", c.RecordsPerSecond, mostRecordsPerSecond)
+	if c.RecordsPerSecond < 0 || c.RecordsPerSecond > maxRecordsPerSecond {
+		return fmt.Errorf("config: recordsPerSecond %d: allowed are 1 to %d", c.RecordsPerSecond, maxRecordsPerSecond)
 	}
 	if c.MaxEgressIPsPerNode < 0 || c.MaxEgressIPsPerNode > MaxMarks {
 		return fmt.Errorf("config: maxEgressIPsPerNode %d: allowed are 0 to %d", c.MaxEgressIPsPerNode, MaxMarks)

@@ -17,8 +17,8 @@ const (
 )
 
 const (
-	longestMinDomainTTL                     = 7 * 24 * time.Hour
-	defaultDomainReplies, mostDomainReplies = 5000, 50_000
+	maxMinDomainTTL                        = 7 * 24 * time.Hour
+	defaultDomainReplies, maxDomainReplies = 5000, 50_000
 )
 
 // DomainReplies returns DomainRepliesPerSecond, or its default.
@@ -46,11 +46,11 @@ func (c *Config) validateDomains() error {
 			return fmt.Errorf("config: resolvers %q: allowed are an IP address, or a Service as namespace/name", r)
 		}
 	}
-	if ttl := c.ShortestDomainTTL(); ttl < time.Second || ttl > longestMinDomainTTL {
-		return fmt.Errorf("config: minDomainTTL %s: allowed are 1s to %.0fh", ttl, longestMinDomainTTL.Hours())
+	if ttl := c.ShortestDomainTTL(); ttl < time.Second || ttl > maxMinDomainTTL {
+		return fmt.Errorf("config: minDomainTTL %s: allowed are 1s to %.0fh", ttl, maxMinDomainTTL.Hours())
 	}
-	if n := c.DomainReplies(); n < 1 || n > mostDomainReplies {
-		return fmt.Errorf("config: domainRepliesPerSecond %d: allowed are 1 to %d", n, mostDomainReplies)
+	if n := c.DomainReplies(); n < 1 || n > maxDomainReplies {
+		return fmt.Errorf("config: domainRepliesPerSecond %d: allowed are 1 to %d", n, maxDomainReplies)
 	}
 	return nil
 }

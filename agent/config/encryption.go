@@ -87,15 +87,15 @@ func (c *Config) RouteMTU() int {
 	const (
 		overIPv4, overIPv6 = 60, 80 // IP, UDP (8), WireGuard's header (16) and its authentication tag (16)
 		padding            = 16     // WireGuard pads a packet to a multiple of this
-		leastOfIPv6        = 1280   // RFC 8200, section 5; the node fragments the encrypted packet if it must
+		minIPv6MTU         = 1280   // RFC 8200, section 5; the node fragments the encrypted packet if it must
 	)
 	room := c.UplinkMTU - overIPv4
 	if !c.TransportV4.IsValid() {
 		room = c.UplinkMTU - overIPv6
 	}
-	mtu := room - room%padding - c.overhead()
+	mtu := room - room%padding - c.tunnelOverhead()
 	if _, v6 := c.Gateway(true); v6 {
-		mtu = max(mtu, leastOfIPv6)
+		mtu = max(mtu, minIPv6MTU)
 	}
 	if mtu >= c.MTU {
 		return 0

@@ -14,8 +14,8 @@ type BridgePort struct {
 // The ports of a node on which nobody else made some. Port numbers from 32768 up are never given out by Open vSwitch
 // itself, so that a Pod's port cannot take them.
 var (
-	newGateway = BridgePort{Name: "gw0", OFPort: 32769}
-	newTunnel  = BridgePort{Name: "tun0", OFPort: 32768}
+	defaultGatewayPort = BridgePort{Name: "gw0", OFPort: 32769}
+	defaultTunnelPort  = BridgePort{Name: "tun0", OFPort: 32768}
 )
 
 // UsePorts has the agent use the gateway and the tunnel port that are on the bridge: its own, or those that Antrea's

@@ -39,9 +39,9 @@ type Controller struct {
 	members  *selection.Index[string] // by Egress
 	groups   map[string]*v1beta1.EgressGroup
 	synced   map[string]bool
-	due      map[string]bool // Egresses whose group may differ from what it should be
-	flight   map[string]bool
-	delay    map[string]time.Duration // before the next try, of writes that failed
+	dirty    map[string]bool // Egresses whose group may differ from what it should be
+	inFlight map[string]bool
+	backoff  map[string]time.Duration // before the next try, of writes that failed
 	turns    *boundary.Turns
 }
 
@@ -49,11 +49,11 @@ type Controller struct {
 func New(s Seams) *Controller {
 	c := &Controller{
 		s: s, egresses: map[string]*v1beta1.Egress{},
-		groups: map[string]*v1beta1.EgressGroup{}, synced: map[string]bool{}, due: map[string]bool{},
-		flight: map[string]bool{},
-		delay:  map[string]time.Duration{},
+		groups: map[string]*v1beta1.EgressGroup{}, synced: map[string]bool{}, dirty: map[string]bool{},
+		inFlight: map[string]bool{},
+		backoff:  map[string]time.Duration{},
 	}
-	c.members = selection.New(func(name, _ string, _ bool) { c.due[name] = true })
+	c.members = selection.New(func(name, _ string, _ bool) { c.dirty[name] = true })
 	c.turns = boundary.NewTurns(s.Post, c.turn)
 	return c
 }
@@ -65,7 +65,7 @@ func (c *Controller) Stop() { c.turns.Stop() }
 func (c *Controller) Handle(ev any) {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:
-		c.object(e)
+		c.handleObject(e)
 	case boundary.SyncedEvent:
 		c.synced[e.Kind] = true
 	}
@@ -80,8 +80,8 @@ func (c *Controller) Ready() bool {
 // Writing returns the Egresses whose group is to be looked at, is being written or waits to be tried again,
 // sorted, as group/NAME.
 func (c *Controller) Writing() []string {
-	out := slices.Concat(slices.Sorted(maps.Keys(c.due)), slices.Sorted(maps.Keys(c.flight)),
-		slices.Sorted(maps.Keys(c.delay)))
+	out := slices.Concat(slices.Sorted(maps.Keys(c.dirty)), slices.Sorted(maps.Keys(c.inFlight)),
+		slices.Sorted(maps.Keys(c.backoff)))
 	slices.Sort(out)
 	out = slices.Compact(out)
 	for i, name := range out {
@@ -93,14 +93,14 @@ func (c *Controller) Writing() []string {
 // Idle reports whether there is nothing left to do for what was heard.
 func (c *Controller) Idle() bool { return c.Ready() && !c.turns.Due() && len(c.Writing()) == 0 }
 
-func (c *Controller) object(e boundary.ObjectEvent) {
+func (c *Controller) handleObject(e boundary.ObjectEvent) {
 	switch e.Kind {
 	case boundary.KindEgress:
 		delete(c.egresses, e.Key)
 		var to v1beta1.AppliedTo
 		if eg, ok := e.Object.(*v1beta1.Egress); ok {
 			c.egresses[e.Key] = eg
-			c.due[e.Key] = true
+			c.dirty[e.Key] = true
 			to = eg.Spec.AppliedTo
 		}
 		c.members.SetSelector(e.Key, to.PodSelector, to.NamespaceSelector)
@@ -109,7 +109,7 @@ func (c *Controller) object(e boundary.ObjectEvent) {
 		if g, ok := e.Object.(*v1beta1.EgressGroup); ok {
 			c.groups[e.Key] = g
 		}
-		c.due[e.Key] = true
+		c.dirty[e.Key] = true
 	case boundary.KindPod:
 		pod, _ := e.Object.(*corev1.Pod)
 		if pod != nil && pod.Spec.NodeName == "" {
@@ -128,15 +128,15 @@ func (c *Controller) turn() {
 	if !c.Ready() {
 		return
 	}
-	for _, name := range slices.Sorted(maps.Keys(c.due)) {
-		if c.flight[name] {
+	for _, name := range slices.Sorted(maps.Keys(c.dirty)) {
+		if c.inFlight[name] {
 			continue
 		}
-		delete(c.due, name)
+		delete(c.dirty, name)
 		if e := c.egresses[name]; e != nil {
 			c.write(name, e)
 		} else {
-			delete(c.delay, name)
+			delete(c.backoff, name)
 		}
 	}
 }
@@ -150,7 +150,7 @@ func (c *Controller) write(name string, e *v1beta1.Egress) {
 		return
 	}
 	if old.Of(e) && slices.Equal(old.GroupMembers, want.GroupMembers) {
-		delete(c.delay, name)
+		delete(c.backoff, name)
 		return
 	}
 	next := old.DeepCopy()
@@ -178,13 +178,13 @@ func groupOf(e *v1beta1.Egress, pods []string) *v1beta1.EgressGroup {
 
 // send writes, one at a time for each group. The answer is what the group is now, until the watch tells more.
 func (c *Controller) send(name string, call func(done func(runtime.Object, error))) {
-	c.flight[name] = true
+	c.inFlight[name] = true
 	call(func(o runtime.Object, err error) {
-		delete(c.flight, name)
+		delete(c.inFlight, name)
 		switch {
 		case err == nil:
-			delete(c.delay, name)
-			if g, ok := o.(*v1beta1.EgressGroup); ok && newer(g, c.groups[name]) {
+			delete(c.backoff, name)
+			if g, ok := o.(*v1beta1.EgressGroup); ok && isNewer(g, c.groups[name]) {
 				c.groups[name] = g
 			}
 		case apierrors.IsConflict(err), apierrors.IsNotFound(err), apierrors.IsAlreadyExists(err):
@@ -193,32 +193,32 @@ func (c *Controller) send(name string, call func(done func(runtime.Object, error
 			if apierrors.IsNotFound(err) {
 				delete(c.groups, name)
 			}
-			c.later(name, err)
+			c.retryLater(name, err)
 			return
 		default:
 			c.s.Log.Error(err, "Writing an EgressGroup failed", "egress", name)
 			c.s.Cluster.Record(boundary.Ref{Kind: "Egress", Name: name}, "Warning", "GroupNotWritten",
 				"Pods that are new wait for the Egress: "+err.Error())
-			c.later(name, err)
+			c.retryLater(name, err)
 			return
 		}
-		c.due[name] = true
+		c.dirty[name] = true
 		c.turns.Wake()
 	})
 }
 
-// newer reports whether a is a later version than b, which may be nil.
-func newer(a, b *v1beta1.EgressGroup) bool {
+// isNewer reports whether a is a later version than b, which may be nil.
+func isNewer(a, b *v1beta1.EgressGroup) bool {
 	return b == nil || a.UID != b.UID || len(a.ResourceVersion) > len(b.ResourceVersion) ||
 		(len(a.ResourceVersion) == len(b.ResourceVersion) && a.ResourceVersion > b.ResourceVersion)
 }
 
-// later tries again after a while.
-func (c *Controller) later(name string, err error) {
-	d := boundary.Backoff(c.delay[name], err)
-	c.delay[name] = d
+// retryLater tries again after a while.
+func (c *Controller) retryLater(name string, err error) {
+	d := boundary.Backoff(c.backoff[name], err)
+	c.backoff[name] = d
 	c.s.Clock.AfterFunc(d, boundary.Work, func() {
-		c.due[name] = true
+		c.dirty[name] = true
 		c.turns.Wake()
 	})
 }

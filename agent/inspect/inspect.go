@@ -41,9 +41,9 @@ func Units(loop *agent.Loop) []Unit {
 	st := loop.Env().Store
 	for _, name := range st.Units() {
 		wanted := st.Objects(name)
-		u := Unit{Name: name, About: loop.About(name), Objects: objects(st, wanted)}
+		u := Unit{Name: name, About: loop.About(name), Objects: describeObjects(st, wanted)}
 		for _, k := range st.Waiting(name) {
-			shared := func(o datapath.Object) bool { return o.Key() == k && sameEffect(st.Wanted(k), o) }
+			shared := func(o datapath.Object) bool { return o.Key() == k && equalExceptCookie(st.Wanted(k), o) }
 			if !slices.ContainsFunc(wanted, shared) {
 				u.Waiting = append(u.Waiting, k.String())
 			}
@@ -53,19 +53,19 @@ func Units(loop *agent.Loop) []Unit {
 	return out
 }
 
-func objects(st *datapath.Store, list []datapath.Object) []Object {
+func describeObjects(st *datapath.Store, list []datapath.Object) []Object {
 	out := make([]Object, 0, len(list))
 	for _, o := range list {
 		known := st.Known(o.Key())
-		there := datapath.Equal(known, o) || (datapath.Equal(known, st.Wanted(o.Key())) && sameEffect(known, o))
-		out = append(out, Object{Kind: o.Kind(), Text: o.String(), Known: there})
+		installed := datapath.Equal(known, o) || (datapath.Equal(known, st.Wanted(o.Key())) && equalExceptCookie(known, o))
+		out = append(out, Object{Kind: o.Kind(), Text: o.String(), Known: installed})
 	}
 	return out
 }
 
-// sameEffect reports whether two objects are flows that differ at most in their cookies. Units that share a flow each
+// equalExceptCookie reports whether two objects are flows that differ at most in their cookies. Units that share a flow each
 // render it with their own cookie, and the switch has that of the first.
-func sameEffect(a, b datapath.Object) bool {
+func equalExceptCookie(a, b datapath.Object) bool {
 	f, isFlow := a.(*openflow.Flow)
 	g, isFlowToo := b.(*openflow.Flow)
 	return isFlow && isFlowToo && f.Key() == g.Key() && f.IdleTimeout() == g.IdleTimeout() &&
@@ -147,7 +147,7 @@ func (q Question) Ask(loop *agent.Loop, client netip.Addr) Service {
 	out.Endpoints = services.Choices(env.Tables, services.Port{Service: out.Name, Name: out.Port}, q.dst.IsValid(),
 		client)
 	out.Affinity = services.Affinity(env.Tables, out.Name)
-	out.Objects = objects(env.Store, services.Objects(env.Store, out.Name))
+	out.Objects = describeObjects(env.Store, services.Objects(env.Store, out.Name))
 	return out
 }
 

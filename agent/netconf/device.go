@@ -37,19 +37,19 @@ func FindDevice(sysfs, address string) (*boundary.Device, error) {
 	if err != nil {
 		return bad("not a virtual function: %w", err)
 	}
-	number, err := numberOf(physical, address)
+	number, err := virtualFunctionIndex(physical, address)
 	if err != nil {
 		return bad("%w", err)
 	}
 	uplinks := netdevs(physical)
-	var card string
+	var switchID string
 	for _, u := range uplinks {
-		card = attribute(sysfs, u, "phys_switch_id")
-		if card != "" {
+		switchID = attribute(sysfs, u, "phys_switch_id")
+		if switchID != "" {
 			break
 		}
 	}
-	if card == "" {
+	if switchID == "" {
 		return bad("%v of its physical function has no switch: want the card in mode switchdev", uplinks)
 	}
 	d := &boundary.Device{}
@@ -61,13 +61,13 @@ func FindDevice(sysfs, address string) (*boundary.Device, error) {
 	for _, e := range all {
 		m := representorName.FindStringSubmatch(attribute(sysfs, e.Name(), "phys_port_name"))
 		if m == nil || m[2] != strconv.Itoa(number) || (m[1] != "" && m[1] != strconv.Itoa(function)) ||
-			attribute(sysfs, e.Name(), "phys_switch_id") != card {
+			attribute(sysfs, e.Name(), "phys_switch_id") != switchID {
 			continue
 		}
 		d.Representor = e.Name()
 	}
 	if d.Representor == "" {
-		return bad("virtual function %d has no representor among the ports of switch %s", number, card)
+		return bad("virtual function %d has no representor among the ports of switch %s", number, switchID)
 	}
 	if own := netdevs(dir); len(own) > 0 {
 		d.Name, d.MAC = own[0], attribute(sysfs, own[0], "address")
@@ -75,8 +75,8 @@ func FindDevice(sysfs, address string) (*boundary.Device, error) {
 	return d, nil
 }
 
-// numberOf returns the number that a physical function gives a virtual one.
-func numberOf(physical, address string) (int, error) {
+// virtualFunctionIndex returns the number that a physical function gives a virtual one.
+func virtualFunctionIndex(physical, address string) (int, error) {
 	links, err := filepath.Glob(filepath.Join(physical, "virtfn*"))
 	if err != nil {
 		return 0, err

@@ -31,12 +31,12 @@ type Config struct {
 	MTU    int    `json:"mtu,omitempty"`
 	// DeviceID is the PCI address of a virtual function, as Multus writes it for the SR-IOV device plugin.
 	DeviceID string `json:"deviceID,omitempty"`
-	// own is set if the agent itself gives the addresses.
-	own bool
+	// agentAllocates is set if the agent itself gives the addresses.
+	agentAllocates bool
 }
 
-// known are the keys that a network configuration may have: what CNI itself puts there, and ours.
-var known = []string{
+// knownKeys are the keys that a network configuration may have: what CNI itself puts there, and ours.
+var knownKeys = []string{
 	"args", "capabilities", "cniVersion", "deviceID", "disableCheck", "disableGC", "ipam", "name",
 	"pciBusID", // Multus writes deviceID under this name, too
 	"prevResult", "runtimeConfig", "socket", "type",
@@ -49,18 +49,18 @@ func Parse(data []byte) (*Config, error) {
 		IPAM map[string]json.RawMessage `json:"ipam"`
 	}
 	if err := json.Unmarshal(data, c); err != nil {
-		return nil, undecodable(err)
+		return nil, decodingError(err)
 	}
 	if err := json.Unmarshal(data, &raw); err != nil {
-		return nil, undecodable(err)
+		return nil, decodingError(err)
 	}
 	// The agent gives addresses as host-local does, from the Pod network of its node.
-	c.own = c.IPAM.Type == "" || (c.IPAM.Type == "host-local" && len(raw.IPAM) == 1)
+	c.agentAllocates = c.IPAM.Type == "" || (c.IPAM.Type == "host-local" && len(raw.IPAM) == 1)
 	return c, nil
 }
 
-// undecodable says what is wrong with a configuration that is no JSON, or in which a value is of another type.
-func undecodable(err error) error {
+// decodingError says what is wrong with a configuration that is no JSON, or in which a value is of another type.
+func decodingError(err error) error {
 	text := err.Error()
 	if t := (*json.UnmarshalTypeError)(nil); errors.As(err, &t) {
 		want := "an object"
@@ -81,19 +81,19 @@ func undecodable(err error) error {
 	return types.NewError(types.ErrDecodingFailure, "network configuration: "+text, "")
 }
 
-// wiring are the keys that say where an interface is plugged in, which of the first one the agent decides.
-var wiring = []string{"mtu", "uplink", "vlan"}
+// wiringKeys are the keys that say where an interface is plugged in, which of the first one the agent decides.
+var wiringKeys = []string{"mtu", "uplink", "vlan"}
 
 // Check refuses settings that would do nothing for an interface, and what cannot be done. It is for calls that make
 // something: a Pod that was made can still be removed under such a configuration.
 func Check(data []byte, ifname string) error {
 	var all map[string]json.RawMessage
 	if err := json.Unmarshal(data, &all); err != nil {
-		return undecodable(err)
+		return decodingError(err)
 	}
 	for _, key := range slices.Sorted(maps.Keys(all)) {
 		value := string(all[key])
-		if slices.Contains(known, key) || (ifname != boundary.FirstInterface && slices.Contains(wiring, key)) ||
+		if slices.Contains(knownKeys, key) || (ifname != boundary.FirstInterface && slices.Contains(wiringKeys, key)) ||
 			strings.HasPrefix(key, "cni.dev/") || value == "{}" || value == "null" {
 			continue
 		}
@@ -106,7 +106,7 @@ func Check(data []byte, ifname string) error {
 	if err != nil {
 		return err
 	}
-	if c.own && c.IPAM.Type != "" && ifname != "" && ifname != boundary.FirstInterface {
+	if c.agentAllocates && c.IPAM.Type != "" && ifname != "" && ifname != boundary.FirstInterface {
 		return types.NewError(types.ErrInvalidNetworkConfig,
 			"network configuration: ipam: found host-local without a subnet, "+
 				"allowed: one with a subnet, as the node's Pod network is for "+boundary.FirstInterface, "")
@@ -139,7 +139,7 @@ func (c *Config) Wire() boundary.Wire {
 }
 
 // Delegates reports whether an IPAM plugin gives and takes the addresses, rather than the agent.
-func (c *Config) Delegates() bool { return !c.own && c.IPAM.Type != dhcp }
+func (c *Config) Delegates() bool { return !c.agentAllocates && c.IPAM.Type != dhcp }
 
 // Plugins returns the configurations of a network's plugins as a runtime calls them: in this order for ADD and CHECK,
 // the last one first for DEL. A configuration without a list is that of the only one.
@@ -190,7 +190,7 @@ func Call(verb boundary.CNIVerb, ipam IPAM, agent Agent, done func(boundary.CNIR
 		agent(verb, nil, func(r boundary.CNIReply) {
 			if r.Err == nil {
 				if _, err := ipam(verb); err != nil {
-					r = refused(err)
+					r = ipamFailure(err)
 				}
 			}
 			done(r)
@@ -199,7 +199,7 @@ func Call(verb boundary.CNIVerb, ipam IPAM, agent Agent, done func(boundary.CNIR
 	}
 	given, err := ipam(verb)
 	if err != nil {
-		done(refused(err))
+		done(ipamFailure(err))
 		return
 	}
 	agent(verb, given, func(r boundary.CNIReply) {
@@ -212,7 +212,7 @@ func Call(verb boundary.CNIVerb, ipam IPAM, agent Agent, done func(boundary.CNIR
 	})
 }
 
-func refused(err error) boundary.CNIReply {
+func ipamFailure(err error) boundary.CNIReply {
 	return boundary.CNIReply{Err: &boundary.CNIError{Code: boundary.CNIIPAMFailure, Msg: "IPAM: " + err.Error()}}
 }
 

@@ -31,7 +31,7 @@ func TestSettingsThatDoNothingAreRefused(t *testing.T) {
 	}
 }
 
-func TestValuesOfAnotherType(t *testing.T) {
+func TestValuesOfWrongType(t *testing.T) {
 	for conf, want := range map[string]string{
 		`{"type": "towtank-cni", "vlan": "7"}`:              "vlan: found string, want a number up to 65535",
 		`{"type": "towtank-cni", "vlan": 70000}`:            "vlan: found number 70000, want a number up to 65535",
@@ -59,7 +59,7 @@ func TestPlugins(t *testing.T) {
 }
 
 // The agent gives the addresses unless a plugin is named that has some of its own.
-func TestWhoGivesAddresses(t *testing.T) {
+func TestDelegates(t *testing.T) {
 	for conf, plugin := range map[string]bool{
 		`{}`:                               false,
 		`{"ipam": {}}`:                     false,

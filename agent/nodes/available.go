@@ -14,8 +14,8 @@ import (
 	"towtank/agent/tables"
 )
 
-// noRoute is the reason of the condition NetworkUnavailable while a cloud has no route to a node's Pods.
-const noRoute = "NoRouteCreated"
+// reasonNoRoute is the reason of the condition NetworkUnavailable while a cloud has no route to a node's Pods.
+const reasonNoRoute = "NoRouteCreated"
 
 // clearUnavailable clears the condition NetworkUnavailable of this Node once its network is there. Clouds set it on new
 // Nodes, and Calico when it ends; no Pod is scheduled while it is true. Without tunnels the cloud's routes are needed,
@@ -25,7 +25,7 @@ func clearUnavailable(env *tables.Env, own *reads.Table[string, *corev1.Node]) {
 	want := func(node *corev1.Node) (*corev1.Node, func()) {
 		i := slices.IndexFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
 			return c.Type == corev1.NodeNetworkUnavailable && c.Status == corev1.ConditionTrue &&
-				(c.Reason != noRoute || env.Cfg.HasTunnel())
+				(c.Reason != reasonNoRoute || env.Cfg.HasTunnel())
 		})
 		if i < 0 || !s.View.Synced(state.Restored, state.OwnPorts) || !concern.Settled(env, tables.HostUnit) ||
 			s.View.CutOff() {

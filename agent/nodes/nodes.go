@@ -37,7 +37,7 @@ func New(env *tables.Env) *Nodes {
 		Needs:  []string{boundary.KindNode, state.Ports, state.Links, boundary.KindIPPool},
 		Render: r.podIP,
 	})
-	tellPeers(env)
+	syncGossipPeers(env)
 	own := reads.Project(state.Of(env).Nodes.Table,
 		func(name string, n *corev1.Node) (*corev1.Node, bool) { return n, name == env.Cfg.NodeName })
 	clearUnavailable(env, own)
@@ -45,8 +45,8 @@ func New(env *tables.Env) *Nodes {
 	return &Nodes{c}
 }
 
-// tellPeers keeps the gossip told of the nodes that run an agent.
-func tellPeers(env *tables.Env) {
+// syncGossipPeers keeps the gossip told of the nodes that run an agent.
+func syncGossipPeers(env *tables.Env) {
 	s := state.Of(env)
 	peers := reads.Project(s.Nodes.Table, func(_ string, n *corev1.Node) (netip.Addr, bool) {
 		return state.GossipAddress(n)

@@ -50,8 +50,8 @@ func (r renderer) host(l *pipeline.List, _ string) (rank datapath.Precedence) {
 	return rank
 }
 
-// other returns a node to which there is a way: not this one, and none before the tunnel has its port.
-func (r renderer) other(name string) *state.Node {
+// remoteNode returns a node to which there is a way: not this one, and none before the tunnel has its port.
+func (r renderer) remoteNode(name string) *state.Node {
 	if name == r.Cfg.NodeName || !r.pipeline().Ready() {
 		return nil
 	}
@@ -60,7 +60,7 @@ func (r renderer) other(name string) *state.Node {
 
 func (r renderer) peer(l *pipeline.List, name string) (rank datapath.Precedence) {
 	r.encryptTo(l, name)
-	node := r.other(name)
+	node := r.remoteNode(name)
 	if node == nil {
 		return rank
 	}
@@ -75,7 +75,7 @@ func (r renderer) peer(l *pipeline.List, name string) (rank datapath.Precedence)
 	}
 	var last netip.Addr // both families may go by one tunnel
 	for _, cidr := range node.PodCIDRs {
-		peer := r.way(l, unit.Node.Of(name), cidr, node)
+		peer := r.addPodRoute(l, unit.Node.Of(name), cidr, node)
 		if peer.IsValid() && peer != last && r.Cfg.HasTunnel() && r.Cfg.NeedsTunnel(peer) && !r.InKernel() {
 			pipeline.Add(l, notice.TunnelNeighbour{IP: peer, Node: name, Away: !r.IsAlive(name)}, nil)
 		}
@@ -85,14 +85,14 @@ func (r renderer) peer(l *pipeline.List, name string) (rank datapath.Precedence)
 }
 
 func (r renderer) podIP(l *pipeline.List, a netip.Addr) (rank datapath.Precedence) {
-	if node := r.other(r.NodeOfPooled(a)); node != nil {
-		r.way(l, unit.PodIP.Of(a), netip.PrefixFrom(a, a.BitLen()), node)
+	if node := r.remoteNode(r.NodeOfPooled(a)); node != nil {
+		r.addPodRoute(l, unit.PodIP.Of(a), netip.PrefixFrom(a, a.BitLen()), node)
 	}
 	return rank
 }
 
-// way adds the way to Pods of another node, and returns its transport address, see state.View.WayTo.
-func (r renderer) way(l *pipeline.List, name string, to netip.Prefix, node *state.Node) netip.Addr {
+// addPodRoute adds the way to Pods of another node, and returns its transport address, see state.View.WayTo.
+func (r renderer) addPodRoute(l *pipeline.List, name string, to netip.Prefix, node *state.Node) netip.Addr {
 	peer := r.WayTo(node, to.Addr().Is6())
 	if !peer.IsValid() {
 		return peer

@@ -23,17 +23,17 @@ import (
 type Policies struct {
 	*base
 	env *tables.Env
-	// due are those that were not told of yet: who speaks for them is known when the members are.
-	due   map[string]*boundary.Event
-	timer boundary.Timer
+	// pendingWarnings are those that were not told of yet: who speaks for them is known when the members are.
+	pendingWarnings map[string]*boundary.Event
+	timer           boundary.Timer
 }
 
 type base = concern.Concern
 
 // New returns the concern.
 func New(env *tables.Env) *Policies {
-	p := &Policies{env: env, due: map[string]*boundary.Event{}}
-	p.base = concern.New(env, concern.Hooks{Restore: p.restore, Event: p.event})
+	p := &Policies{env: env, pendingWarnings: map[string]*boundary.Event{}}
+	p.base = concern.New(env, concern.Hooks{Restore: p.restore, Event: p.handleEvent})
 	if env.Cfg.HasPolicies() {
 		policy.Bind(p.base, env)
 	}
@@ -62,8 +62,8 @@ func (p *Policies) warning(kind, key string, o runtime.Object) *boundary.Event {
 		Message: "this network plugin does not enforce NetworkPolicies: every Pod can be reached as if there were none"}
 }
 
-// event has one agent tell of each warning that is new.
-func (p *Policies) event(ev any, old runtime.Object) {
+// handleEvent has one agent tell of each warning that is new.
+func (p *Policies) handleEvent(ev any, old runtime.Object) {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:
 		if e.Kind != boundary.KindNetworkPolicy && e.Kind != boundary.KindClusterNetworkPolicy {
@@ -73,40 +73,40 @@ func (p *Policies) event(ev any, old runtime.Object) {
 		before := p.warning(e.Kind, e.Key, old)
 		switch {
 		case now == nil:
-			delete(p.due, e.Key)
+			delete(p.pendingWarnings, e.Key)
 			return
 		case before != nil && *before == *now:
 			return
 		}
-		p.due[e.Key] = now
+		p.pendingWarnings[e.Key] = now
 	case boundary.MembersEvent:
 	default:
 		return
 	}
 	// Who is no member yet cannot know who speaks.
-	if len(p.due) == 0 || !p.env.MembersKnown || !slices.Contains(p.env.Alive, p.env.Cfg.NodeName) {
+	if len(p.pendingWarnings) == 0 || !p.env.MembersKnown || !slices.Contains(p.env.Alive, p.env.Cfg.NodeName) {
 		return
 	}
 	if p.timer != nil {
 		p.timer.Stop()
 	}
-	p.timer = p.env.Clock.AfterFunc(calm, boundary.Work, func() {
-		for _, key := range slices.Sorted(maps.Keys(p.due)) {
-			p.tell(key)
+	p.timer = p.env.Clock.AfterFunc(warningDelay, boundary.Work, func() {
+		for _, key := range slices.Sorted(maps.Keys(p.pendingWarnings)) {
+			p.recordWarning(key)
 		}
-		clear(p.due)
+		clear(p.pendingWarnings)
 	})
 }
 
-// calm is how long the members have to be the same before one of them speaks: those that start together find each other
+// warningDelay is how long the members have to be the same before one of them speaks: those that start together find each other
 // first.
-const calm = 3 * time.Second
+const warningDelay = 3 * time.Second
 
-func (p *Policies) tell(key string) {
+func (p *Policies) recordWarning(key string) {
 	if p.env.Spokesman(key) != p.env.Cfg.NodeName {
 		return
 	}
-	e := p.due[key]
+	e := p.pendingWarnings[key]
 	p.env.Log.Info(e.Message, "reason", e.Reason, "object", e.Ref)
 	p.env.Cluster.Record(e.Ref, "Warning", e.Reason, e.Message)
 }

@@ -55,7 +55,7 @@ func New(tb testing.TB, concerns func(*tables.Env) []tables.Concern) *Node {
 	n := &Node{dirty: map[string]bool{}}
 	n.Env = &tables.Env{
 		Tables: tables.New(cfg), Store: datapath.NewStore(), Log: klog.Background(),
-		Clock: clock{}, Cluster: cluster{tb: tb}, Members: members{},
+		Clock: frozenClock{}, Cluster: fakeCluster{tb: tb}, Members: fakeMembers{},
 		Dirty: func(unit string) { n.dirty[unit] = true }, IsClean: func(unit string) bool { return !n.dirty[unit] },
 		Wake: func() {}, Retry: func(string) {}, Restored: func() bool { return true },
 	}
@@ -192,27 +192,29 @@ func Check(tb testing.TB, name, text string) {
 	}
 }
 
-// clock stands still.
-type clock struct{}
+// frozenClock stands still.
+type frozenClock struct{}
 
-func (clock) Now() time.Time { return time.Unix(0, 0) }
+func (frozenClock) Now() time.Time { return time.Unix(0, 0) }
 
-func (clock) AfterFunc(time.Duration, boundary.TimerClass, func()) boundary.Timer { return clock{} }
+func (frozenClock) AfterFunc(time.Duration, boundary.TimerClass, func()) boundary.Timer {
+	return frozenClock{}
+}
 
-func (clock) Stop() {}
+func (frozenClock) Stop() {}
 
-// cluster does not answer writes; Events are logged.
-type cluster struct {
+// fakeCluster does not answer writes; Events are logged.
+type fakeCluster struct {
 	boundary.Cluster
 	tb testing.TB
 }
 
-func (c cluster) Record(ref boundary.Ref, _, reason, message string) {
+func (c fakeCluster) Record(ref boundary.Ref, _, reason, message string) {
 	c.tb.Logf("%v %s: %s", ref, reason, message)
 }
 
-func (cluster) UpdateStatus(runtime.Object, func(runtime.Object, error)) {}
+func (fakeCluster) UpdateStatus(runtime.Object, func(runtime.Object, error)) {}
 
-type members struct{ boundary.Members }
+type fakeMembers struct{ boundary.Members }
 
-func (members) SetPeers(map[string]netip.Addr) {}
+func (fakeMembers) SetPeers(map[string]netip.Addr) {}

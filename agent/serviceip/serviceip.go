@@ -52,7 +52,7 @@ func Egress(svc *corev1.Service, by Reader) *v1beta1.Egress {
 	}
 	eg := &v1beta1.Egress{}
 	for _, c := range svc.Status.Conditions {
-		if isOurs(c) {
+		if isEgressCondition(c) {
 			eg.Status.Conditions = append(eg.Status.Conditions, v1beta1.EgressCondition{
 				Type: v1beta1.EgressConditionType(c.Type), Status: corev1.ConditionStatus(c.Status), Reason: c.Reason,
 				Message: c.Message, LastTransitionTime: c.LastTransitionTime,
@@ -63,7 +63,7 @@ func Egress(svc *corev1.Service, by Reader) *v1beta1.Egress {
 		return nil
 	}
 	eg.Spec.ExternalIPPool = pool
-	if in := svc.Status.LoadBalancer.Ingress; len(in) > 0 && isGiven(svc.Status.Conditions) {
+	if in := svc.Status.LoadBalancer.Ingress; len(in) > 0 && isAllocated(svc.Status.Conditions) {
 		eg.Spec.EgressIP = in[0].IP
 		eg.Status.EgressNode = nodeOf(in[0].Hostname)
 		if eg.Status.EgressNode != "" {
@@ -93,8 +93,8 @@ func generation(eg *v1beta1.Egress, policy corev1.ServiceExternalTrafficPolicy) 
 	return int64(h.Sum64()>>1) | 1
 }
 
-// isOurs reports whether a condition of a Service is one that an Egress has.
-func isOurs(c metav1.Condition) bool {
+// isEgressCondition reports whether a condition of a Service is one that an Egress has.
+func isEgressCondition(c metav1.Condition) bool {
 	return c.Type == string(v1beta1.IPAllocated) || c.Type == string(v1beta1.IPAssigned) ||
 		strings.HasPrefix(c.Type, v1beta1.NodeCondition)
 }
@@ -105,8 +105,8 @@ func IsGiven(svc *corev1.Service) bool {
 	return eg != nil && eg.Spec.EgressIP != ""
 }
 
-// isGiven reports whether a pool gave a Service its address. Without the condition another load balancer did.
-func isGiven(conditions []metav1.Condition) bool {
+// isAllocated reports whether a pool gave a Service its address. Without the condition another load balancer did.
+func isAllocated(conditions []metav1.Condition) bool {
 	return slices.ContainsFunc(conditions, func(c metav1.Condition) bool {
 		return c.Type == string(v1beta1.IPAllocated) && c.Status == metav1.ConditionTrue
 	})
@@ -116,17 +116,17 @@ func isGiven(conditions []metav1.Condition) bool {
 // a pool gives one.
 func setStatus(svc *corev1.Service, eg *v1beta1.Egress) {
 	st := &svc.Status
-	if isGiven(st.Conditions) {
+	if isAllocated(st.Conditions) {
 		st.LoadBalancer.Ingress = nil
 	}
-	st.Conditions = slices.DeleteFunc(st.Conditions, isOurs)
+	st.Conditions = slices.DeleteFunc(st.Conditions, isEgressCondition)
 	for _, c := range eg.Status.Conditions {
 		st.Conditions = append(st.Conditions, metav1.Condition{
 			Type: string(c.Type), Status: metav1.ConditionStatus(c.Status), Reason: c.Reason, Message: c.Message,
 			LastTransitionTime: c.LastTransitionTime,
 		})
 	}
-	if eg.Spec.EgressIP != "" && isGiven(st.Conditions) {
+	if eg.Spec.EgressIP != "" && isAllocated(st.Conditions) {
 		st.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: eg.Spec.EgressIP, Hostname: Hostname(eg.Status.EgressNode)}}
 	}
 }
@@ -158,15 +158,15 @@ type Cluster struct {
 
 func (c Cluster) UpdateStatus(o runtime.Object, done func(runtime.Object, error)) {
 	if eg, ok := o.(*v1beta1.Egress); ok && IsService(eg) {
-		c.write(eg, done)
+		c.updateServiceStatus(eg, done)
 		return
 	}
 	c.Cluster.UpdateStatus(o, done)
 }
 
-// write writes the status of a Service. It reads the Service before: an update of the status takes labels and
+// updateServiceStatus writes the status of a Service. It reads the Service before: an update of the status takes labels and
 // annotations, too.
-func (c Cluster) write(eg *v1beta1.Egress, done func(runtime.Object, error)) {
+func (c Cluster) updateServiceStatus(eg *v1beta1.Egress, done func(runtime.Object, error)) {
 	_, name, _ := strings.Cut(eg.Name, "/")
 	c.Cluster.Get(boundary.KindService, eg.Namespace, name, func(o runtime.Object, err error) {
 		svc, ok := o.(*corev1.Service)
@@ -181,20 +181,20 @@ func (c Cluster) write(eg *v1beta1.Egress, done func(runtime.Object, error)) {
 		}
 		next := svc.DeepCopy()
 		setStatus(next, eg)
-		c.Cluster.UpdateStatus(next, c.answer(done))
+		c.Cluster.UpdateStatus(next, c.convertReply(done))
 	})
 }
 
 func (c Cluster) Get(kind, namespace, name string, done func(runtime.Object, error)) {
 	if ns, service, ok := strings.Cut(name, "/"); ok && kind == boundary.KindEgress {
-		c.Cluster.Get(boundary.KindService, ns, service, c.answer(done))
+		c.Cluster.Get(boundary.KindService, ns, service, c.convertReply(done))
 		return
 	}
 	c.Cluster.Get(kind, namespace, name, done)
 }
 
-// answer hands on the Egress that stands for a Service. There is none if the Service asks for no address any more.
-func (c Cluster) answer(done func(runtime.Object, error)) func(runtime.Object, error) {
+// convertReply hands on the Egress that stands for a Service. There is none if the Service asks for no address any more.
+func (c Cluster) convertReply(done func(runtime.Object, error)) func(runtime.Object, error) {
 	return func(o runtime.Object, err error) {
 		svc, ok := o.(*corev1.Service)
 		if err != nil || !ok {

@@ -10,15 +10,15 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-func service(pool, asks, has, node string, conditions ...metav1.Condition) *corev1.Service {
+func service(pool, requestedIP, ingressIP, node string, conditions ...metav1.Condition) *corev1.Service {
 	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"}}
 	svc.Spec.Type = corev1.ServiceTypeLoadBalancer
-	svc.Spec.LoadBalancerIP = asks
+	svc.Spec.LoadBalancerIP = requestedIP
 	if pool != "" {
 		svc.Annotations = map[string]string{PoolAnnotation: pool}
 	}
-	if has != "" {
-		svc.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: has, Hostname: node}}
+	if ingressIP != "" {
+		svc.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: ingressIP, Hostname: node}}
 	}
 	svc.Status.Conditions = conditions
 	return svc

@@ -72,7 +72,7 @@ func (t *Tables) writable() *state.State {
 	if state.Of(t) == nil {
 		s := state.New(cmp.Or(t.Cfg, &config.Config{}), &t.Features)
 		t.copyFields(s)
-		t.show(s)
+		t.exposeState(s)
 	}
 	return state.Of(t)
 }

@@ -12,15 +12,15 @@ import (
 // a restart and on every run; two owners that collide probe upwards. An owner whose flows already
 // use an id keeps it.
 type Groups struct {
-	byOwner map[groupOwner]uint32
-	byID    map[uint32]groupOwner
-	byUnit  map[string][]string // roles that a unit has an id for
-	// kept are ids that a dump showed in use, by the cookie of the flows that use them.
-	kept map[uint32]uint64
-	// cooling are freed ids, by who had them, and by the unit of that: given to nobody else before the unit is
+	byOwner     map[groupOwner]uint32
+	byID        map[uint32]groupOwner
+	rolesByUnit map[string][]string // roles that a unit has an id for
+	// reservedCookies are ids that a dump showed in use, by the cookie of the flows that use them.
+	reservedCookies map[uint32]uint64
+	// draining are freed ids, by who had them, and by the unit of that: given to nobody else before the unit is
 	// realised.
-	cooling map[uint32]groupOwner
-	freed   map[string][]uint32
+	draining    map[uint32]groupOwner
+	freedByUnit map[string][]uint32
 	// unitBits is to how many bits a test cuts the names of units, so that the groups of different units collide.
 	unitBits int
 }
@@ -34,17 +34,17 @@ func (o groupOwner) String() string { return o.unit + "#" + o.role }
 // NewGroups returns an empty allocator.
 func NewGroups() *Groups {
 	return &Groups{
-		byOwner: map[groupOwner]uint32{}, byID: map[uint32]groupOwner{}, byUnit: map[string][]string{},
-		kept:    map[uint32]uint64{},
-		cooling: map[uint32]groupOwner{}, freed: map[string][]uint32{},
+		byOwner: map[groupOwner]uint32{}, byID: map[uint32]groupOwner{}, rolesByUnit: map[string][]string{},
+		reservedCookies: map[uint32]uint64{},
+		draining:        map[uint32]groupOwner{}, freedByUnit: map[string][]uint32{},
 	}
 }
 
 // Keep reserves an id for the owner whose flows carry the cookie.
-func (g *Groups) Keep(id uint32, cookie uint64) { g.kept[id] = cookie }
+func (g *Groups) Keep(id uint32, cookie uint64) { g.reservedCookies[id] = cookie }
 
 // Kept returns the cookie of the flows for which an id is reserved, 0 if it is not.
-func (g *Groups) Kept(id uint32) uint64 { return g.kept[id] }
+func (g *Groups) Kept(id uint32) uint64 { return g.reservedCookies[id] }
 
 // groupIDMask keeps ids in the range that OpenFlow allows (OFPG_MAX is 0xffffff00) and positive.
 const groupIDMask = 0x7fffffff
@@ -62,20 +62,20 @@ func (g *Groups) ID(unit, role string, cookie uint64) uint32 {
 	}
 	first := hashOf(hashed.String()) & groupIDMask
 	id := first
-	for range keptWithin {
-		if c, ok := g.kept[id]; ok && c == cookie && g.byID[id] == (groupOwner{}) {
-			return g.give(id, owner)
+	for range maxReservedProbes {
+		if c, ok := g.reservedCookies[id]; ok && c == cookie && g.byID[id] == (groupOwner{}) {
+			return g.assign(id, owner)
 		}
 		id = (id + 1) & groupIDMask
 	}
 	for id = first; ; id = (id + 1) & groupIDMask {
-		if id == 0 || g.byID[id] != (groupOwner{}) || (g.cooling[id] != (groupOwner{}) && g.cooling[id] != owner) {
+		if id == 0 || g.byID[id] != (groupOwner{}) || (g.draining[id] != (groupOwner{}) && g.draining[id] != owner) {
 			continue
 		}
-		if c, ok := g.kept[id]; ok && c != cookie {
+		if c, ok := g.reservedCookies[id]; ok && c != cookie {
 			continue
 		}
-		return g.give(id, owner)
+		return g.assign(id, owner)
 	}
 }
 
@@ -91,39 +91,39 @@ func (g *Groups) Of(unit, role string) uint32 { return g.byOwner[groupOwner{unit
 // Unit returns the unit that has an id, "" if none has it.
 func (g *Groups) Unit(id uint32) string { return g.byID[id].unit }
 
-// keptWithin is how far from its hash an owner looks for an id that it had before.
-const keptWithin = 16
+// maxReservedProbes is how far from its hash an owner looks for an id that it had before.
+const maxReservedProbes = 16
 
-func (g *Groups) give(id uint32, owner groupOwner) uint32 {
-	delete(g.cooling, id)
+func (g *Groups) assign(id uint32, owner groupOwner) uint32 {
+	delete(g.draining, id)
 	g.byOwner[owner] = id
 	g.byID[id] = owner
-	g.byUnit[owner.unit] = append(g.byUnit[owner.unit], owner.role)
+	g.rolesByUnit[owner.unit] = append(g.rolesByUnit[owner.unit], owner.role)
 	return id
 }
 
 // FreeUnit gives all ids of a unit back; they are given out again after Settled.
 func (g *Groups) FreeUnit(unit string) {
-	for _, role := range g.byUnit[unit] {
+	for _, role := range g.rolesByUnit[unit] {
 		owner := groupOwner{unit, role}
 		id := g.byOwner[owner]
 		delete(g.byOwner, owner)
 		delete(g.byID, id)
-		delete(g.kept, id)
-		g.cooling[id] = owner
-		g.freed[unit] = append(g.freed[unit], id)
+		delete(g.reservedCookies, id)
+		g.draining[id] = owner
+		g.freedByUnit[unit] = append(g.freedByUnit[unit], id)
 	}
-	delete(g.byUnit, unit)
+	delete(g.rolesByUnit, unit)
 }
 
 // Settled says that a unit is realised: no group or flow on the switch has an id that it gave back.
 func (g *Groups) Settled(unit string) {
-	for _, id := range g.freed[unit] {
-		if g.cooling[id].unit == unit {
-			delete(g.cooling, id)
+	for _, id := range g.freedByUnit[unit] {
+		if g.draining[id].unit == unit {
+			delete(g.draining, id)
 		}
 	}
-	delete(g.freed, unit)
+	delete(g.freedByUnit, unit)
 }
 
 // Len returns the number of ids given out.
@@ -131,17 +131,17 @@ func (g *Groups) Len() int { return len(g.byOwner) }
 
 // Marks gives every local Egress IP a packet mark, the lowest free from 1 up.
 type Marks struct {
-	byIP    map[netip.Addr]uint16
-	byMark  map[uint16]netip.Addr
-	cooling map[uint16]bool
-	limit   int
+	byIP     map[netip.Addr]uint16
+	byMark   map[uint16]netip.Addr
+	draining map[uint16]bool
+	limit    int
 	// waiting are the IPs that got none; retry are those of them that may get one now.
 	waiting, retry map[netip.Addr]bool
 }
 
 // NewMarks returns an empty allocator of at most limit marks.
 func NewMarks(limit int) *Marks {
-	return &Marks{byIP: map[netip.Addr]uint16{}, byMark: map[uint16]netip.Addr{}, cooling: map[uint16]bool{}, limit: limit,
+	return &Marks{byIP: map[netip.Addr]uint16{}, byMark: map[uint16]netip.Addr{}, draining: map[uint16]bool{}, limit: limit,
 		waiting: map[netip.Addr]bool{}}
 }
 
@@ -161,7 +161,7 @@ func (m *Marks) Mark(ip netip.Addr) (uint16, error) {
 	}
 	for i := 1; i <= m.limit; i++ {
 		mark := uint16(i)
-		if m.byMark[mark].IsValid() || m.cooling[mark] {
+		if m.byMark[mark].IsValid() || m.draining[mark] {
 			continue
 		}
 		m.byIP[ip] = mark
@@ -184,7 +184,7 @@ func (m *Marks) Free(ip netip.Addr) {
 	if mark := m.byIP[ip]; mark != 0 {
 		delete(m.byIP, ip)
 		delete(m.byMark, mark)
-		m.cooling[mark] = true
+		m.draining[mark] = true
 	}
 }
 
@@ -192,20 +192,20 @@ func (m *Marks) Free(ip netip.Addr) {
 func (m *Marks) Hold(which func(mark uint16) bool) {
 	for i := 1; i <= m.limit; i++ {
 		if which(uint16(i)) {
-			m.cooling[uint16(i)] = true
+			m.draining[uint16(i)] = true
 		}
 	}
 }
 
 // Cooling reports whether marks were given back, or are held, and wait for Settled.
-func (m *Marks) Cooling() bool { return len(m.cooling) > 0 }
+func (m *Marks) Cooling() bool { return len(m.draining) > 0 }
 
 // Settled makes the marks that were given back usable, but for those that are still used: on the node something has
 // them, and could not be changed yet.
 func (m *Marks) Settled(used func(mark uint16) bool) {
-	before := len(m.cooling)
-	maps.DeleteFunc(m.cooling, func(mark uint16, _ bool) bool { return !used(mark) })
-	if len(m.cooling) == before {
+	before := len(m.draining)
+	maps.DeleteFunc(m.draining, func(mark uint16, _ bool) bool { return !used(mark) })
+	if len(m.draining) == before {
 		return
 	}
 	//determinism:ignore each is only moved

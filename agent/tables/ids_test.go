@@ -7,7 +7,7 @@ import (
 
 // A mark that was given back is given out again when no flow has it any more, and an address that got none then asks
 // again.
-func TestMarksCool(t *testing.T) {
+func TestFreedMarkIsNotReusedEarly(t *testing.T) {
 	a := netip.MustParseAddr("172.18.1.1")
 	b := netip.MustParseAddr("172.18.1.2")
 	m := NewMarks(1)
@@ -31,7 +31,7 @@ func TestMarksCool(t *testing.T) {
 
 // The id of a group is given to nobody else before the unit that had it is realised, whatever becomes of others. The
 // two units have one hash, so that the second would get the id of the first.
-func TestGroupIDsCool(t *testing.T) {
+func TestFreedGroupIDIsNotReusedEarly(t *testing.T) {
 	const first, second = "svcport/rfunat", "svcport/gxnpkl"
 	g := NewGroups()
 	id := g.ID(first, "cluster", 1)

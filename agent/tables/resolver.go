@@ -14,12 +14,12 @@ import (
 //
 // Deprecated: the agent renders tunnel neighbours as objects of the Store.
 type Resolver struct {
-	env   *Env
-	asks  map[netip.Addr]*ask
-	armed bool
+	env              *Env
+	requests         map[netip.Addr]*resolveRequest
+	refreshScheduled bool
 }
 
-type ask struct {
+type resolveRequest struct {
 	reason string // why: who is thought to hold it
 	tries  int
 }
@@ -37,55 +37,57 @@ const (
 const resolveRefresh = 5 * time.Minute
 
 // NewResolver returns a resolver.
-func NewResolver(env *Env) *Resolver { return &Resolver{env: env, asks: map[netip.Addr]*ask{}} }
+func NewResolver(env *Env) *Resolver {
+	return &Resolver{env: env, requests: map[netip.Addr]*resolveRequest{}}
+}
 
 // Want asks for an address, unless that was done for the same reason. Open vSwitch in the kernel needs nobody to ask:
 // the kernel knows its neighbours.
 func (r *Resolver) Want(ip netip.Addr, reason string) {
-	if a := r.asks[ip]; (a != nil && a.reason == reason) || r.env.Features.Datapath == "system" {
+	if a := r.requests[ip]; (a != nil && a.reason == reason) || r.env.Features.Datapath == "system" {
 		return
 	}
-	a := &ask{reason: reason}
-	r.asks[ip] = a
+	a := &resolveRequest{reason: reason}
+	r.requests[ip] = a
 	r.try(ip, a)
-	r.arm()
+	r.scheduleRefresh()
 }
 
-// arm has what is wanted asked for again after a while.
-func (r *Resolver) arm() {
-	if r.armed {
+// scheduleRefresh has what is wanted asked for again after a while.
+func (r *Resolver) scheduleRefresh() {
+	if r.refreshScheduled {
 		return
 	}
-	r.armed = true
+	r.refreshScheduled = true
 	r.env.Clock.AfterFunc(resolveRefresh, boundary.Background, func() {
-		r.armed = false
-		if len(r.asks) > 0 {
+		r.refreshScheduled = false
+		if len(r.requests) > 0 {
 			r.Again()
-			r.arm()
+			r.scheduleRefresh()
 		}
 	})
 }
 
 // Forget drops an address: it is asked for again when it is wanted.
-func (r *Resolver) Forget(ip netip.Addr) { delete(r.asks, ip) }
+func (r *Resolver) Forget(ip netip.Addr) { delete(r.requests, ip) }
 
 // Again asks anew for everything that is wanted: the switch forgot it.
 func (r *Resolver) Again() {
-	for _, ip := range slices.SortedFunc(maps.Keys(r.asks), netip.Addr.Compare) {
-		a := &ask{reason: r.asks[ip].reason}
-		r.asks[ip] = a
+	for _, ip := range slices.SortedFunc(maps.Keys(r.requests), netip.Addr.Compare) {
+		a := &resolveRequest{reason: r.requests[ip].reason}
+		r.requests[ip] = a
 		r.try(ip, a)
 	}
 }
 
-func (r *Resolver) try(ip netip.Addr, a *ask) {
+func (r *Resolver) try(ip netip.Addr, a *resolveRequest) {
 	a.tries++
 	r.env.Switch.ResolveTunnel([]netip.Addr{ip}, func(err error) {
-		if err == nil || r.asks[ip] != a || a.tries >= resolveTries {
+		if err == nil || r.requests[ip] != a || a.tries >= resolveTries {
 			return
 		}
 		r.env.Clock.AfterFunc(resolveRetry, boundary.Work, func() {
-			if r.asks[ip] == a {
+			if r.requests[ip] == a {
 				r.try(ip, a)
 			}
 		})

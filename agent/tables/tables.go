@@ -74,12 +74,12 @@ func New(cfg *config.Config) *Tables {
 	if cfg != nil {
 		t.Groups.unitBits = cfg.Thresholds.GroupIDBits
 	}
-	t.show(state.New(cfg, &t.Features))
+	t.exposeState(state.New(cfg, &t.Features))
 	return t
 }
 
-// show makes the exported maps those of a state.
-func (t *Tables) show(s *state.State) {
+// exposeState makes the exported maps those of a state.
+func (t *Tables) exposeState(s *state.State) {
 	t.handle = state.NewHandle(s)
 	if t.Slices == nil {
 		t.Slices = map[string]map[string]*discoveryv1.EndpointSlice{}

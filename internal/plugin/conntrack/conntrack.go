@@ -12,8 +12,8 @@ import (
 // The defaults of kube-proxy's configuration, section conntrack.
 const (
 	entriesPerCore        = 32768
-	leastEntries          = 131072
-	mostEntries           = 1048576
+	minEntries            = 131072
+	maxEntries            = 1048576
 	tcpEstablishedSeconds = 24 * 60 * 60
 	tcpCloseWaitSeconds   = 60 * 60
 	entriesPerHashBucket  = 4
@@ -34,7 +34,7 @@ type Sysctls interface {
 // Tune sets the size and the timeouts of the table. It never lowers a size, and keeps a timeout that someone has
 // changed. One failure does not stop the other writes.
 func Tune(s Sysctls, cores int) error {
-	entries := min(max(leastEntries, entriesPerCore*cores), mostEntries)
+	entries := min(max(minEntries, entriesPerCore*cores), maxEntries)
 	atLeast := func(least int) func(int) int { return func(now int) int { return max(now, least) } }
 	replace := func(old, with int) func(int) int {
 		return func(now int) int {

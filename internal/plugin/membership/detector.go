@@ -45,42 +45,42 @@ type Seams struct {
 	Dead    func(node string)
 }
 
-type state int
+type memberState int
 
 const (
-	dead state = iota
-	heard
-	silent
+	dead memberState = iota
+	alive
+	suspected
 	unattended
 )
 
 // member is what a Detector knows about another node.
 type member struct {
 	name  string
-	state state
+	state memberState
 	// pingable is set once the node has replied to a ping. A firewall may block pings for good.
 	pingable bool
 	// deadline ends a silence, and then the time as unattended. A dead member is joined until then.
 	deadline time.Time
 	// busy is set while a ping or a survey for this member is under way.
 	busy bool
-	// due is set if the next tick must ping it, whosever turn that is.
-	due bool
-	// doubted is set if this node has reached no other one during the silence, so that others may count it as dead.
-	doubted bool
+	// pingDue is set if the next tick must ping it, whosever turn that is.
+	pingDue bool
+	// maybePartitioned is set if this node has reached no other one during the silence, so that others may count it as dead.
+	maybePartitioned bool
 }
 
 const (
-	tickEvery = 200 * time.Millisecond
+	fastTick = 200 * time.Millisecond
 	// slowTick is used while no member is silent.
 	slowTick = 500 * time.Millisecond
-	// unattendedMost bounds how long a node without an agent is assumed to forward.
-	unattendedMost = 5 * time.Minute
-	// searchFor is how long agents keep trying to join a dead member in each tick. If it was only cut off, two nodes
+	// maxUnattendedTime bounds how long a node without an agent is assumed to forward.
+	maxUnattendedTime = 5 * time.Minute
+	// rejoinPeriod is how long agents keep trying to join a dead member in each tick. If it was only cut off, two nodes
 	// hold its addresses until the agents have found each other.
-	searchFor = 15 * time.Minute
+	rejoinPeriod = 15 * time.Minute
 	// About this many agents ping a silent member in each tick, and try to join it.
-	pingersAim, joinersAim = 10, 2
+	targetPingers, targetJoiners = 10, 2
 )
 
 // Detector is the failure detector of one agent.
@@ -93,7 +93,7 @@ type Detector struct {
 	members, watched map[string]*member
 	// nextTick is when tick runs, or zero.
 	nextTick time.Time
-	network  network
+	network  networkState
 	missed   bool
 }
 
@@ -109,33 +109,33 @@ func (d *Detector) SetPeers(peers map[string]netip.Addr) { d.peers = peers }
 // Heard records that the agent of a node answers.
 func (d *Detector) Heard(name string) {
 	was := d.members[name]
-	if name == d.self || (was != nil && was.state == heard) {
+	if name == d.self || (was != nil && was.state == alive) {
 		return
 	}
-	m := &member{name: name, state: heard} // a new value, so that late replies about the old one change nothing
+	m := &member{name: name, state: alive} // a new value, so that late replies about the old one change nothing
 	d.members[name] = m
 	delete(d.watched, name)
 	if was != nil {
 		m.pingable = was.pingable
-		d.missed = d.missed || was.doubted
+		d.missed = d.missed || was.maybePartitioned
 	}
-	if was == nil || was.state != silent || !m.pingable {
-		d.tryPings(m, time.Second)
+	if was == nil || was.state != suspected || !m.pingable {
+		d.checkPingable(m, time.Second)
 	}
 	d.seams.Changed()
 }
 
-// tryPings finds out whether a node replies to pings. One that has just booted may do so only after its agent has let
+// checkPingable finds out whether a node replies to pings. One that has just booted may do so only after its agent has let
 // them in.
-func (d *Detector) tryPings(m *member, retryAfter time.Duration) {
+func (d *Detector) checkPingable(m *member, retryAfter time.Duration) {
 	d.seams.Ping(m.name, func(replied bool) {
 		m.pingable = m.pingable || replied
 		if replied || retryAfter >= time.Minute {
 			return
 		}
 		d.seams.After(retryAfter, func() {
-			if d.members[m.name] == m && m.state == heard {
-				d.tryPings(m, 2*retryAfter)
+			if d.members[m.name] == m && m.state == alive {
+				d.checkPingable(m, 2*retryAfter)
 			}
 		})
 	})
@@ -152,10 +152,10 @@ func (d *Detector) Left(name string) {
 
 // Lost records that the agent of a member has stopped answering.
 func (d *Detector) Lost(name string) {
-	if m := d.members[name]; m != nil && m.state == heard {
-		d.watch(m, silent)
-		m.due = true
-		d.look(m)
+	if m := d.members[name]; m != nil && m.state == alive {
+		d.watch(m, suspected)
+		m.pingDue = true
+		d.probe(m)
 	}
 }
 
@@ -164,12 +164,12 @@ func (d *Detector) Adopt(name string, isUnattended bool) {
 	if d.members[name] != nil || name == d.self {
 		return
 	}
-	m := &member{name: name, state: silent, pingable: isUnattended}
+	m := &member{name: name, state: suspected, pingable: isUnattended}
 	if isUnattended {
 		m.state = unattended
 	}
 	d.watch(m, m.state)
-	d.tryPings(m, time.Minute)
+	d.checkPingable(m, time.Minute)
 }
 
 // Await is for an agent that starts and finds no agent that could tell it who is alive. Not having heard of a node is
@@ -185,11 +185,11 @@ func (d *Detector) Await(done func()) {
 	}
 	taken := map[netip.Addr]bool{d.peers[d.self]: true}
 	for name, m := range d.members { //determinism:ignore it is a set
-		taken[d.peers[name]] = taken[d.peers[name]] || m.state == heard
+		taken[d.peers[name]] = taken[d.peers[name]] || m.state == alive
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.peers)) {
 		was := d.members[name]
-		if name == d.self || was != nil && (was.state != silent || was.pingable) {
+		if name == d.self || was != nil && (was.state != suspected || was.pingable) {
 			continue
 		}
 		if taken[d.peers[name]] { // a Node that was replaced: the replies would be those of its successor
@@ -197,7 +197,7 @@ func (d *Detector) Await(done func()) {
 			continue
 		}
 		m := &member{name: name, busy: true}
-		d.watch(m, silent)
+		d.watch(m, suspected)
 		pending++
 		d.seams.Ping(name, func(replied bool) {
 			m.pingable = replied
@@ -206,7 +206,7 @@ func (d *Detector) Await(done func()) {
 				finish()
 				return
 			}
-			d.survey(name, true, func(r reach) {
+			d.survey(name, true, func(r reachability) {
 				m.busy = false
 				if r == connected && d.watches(m) {
 					d.declare(m, dead)
@@ -220,9 +220,9 @@ func (d *Detector) Await(done func()) {
 
 // Warned has a silent member pinged now, because another agent got no reply. No node is dead by hearsay.
 func (d *Detector) Warned(name string) {
-	if m := d.watched[name]; m != nil && m.state == silent && !d.network.isolated {
-		m.due = true
-		d.look(m)
+	if m := d.watched[name]; m != nil && m.state == suspected && !d.network.isolated {
+		m.pingDue = true
+		d.probe(m)
 	}
 }
 
@@ -230,16 +230,16 @@ func (d *Detector) Warned(name string) {
 func (d *Detector) IsWatched(name string) bool { return d.watched[name] != nil }
 
 // IsIsolated reports whether this node has lost its network, and has not caught up with another agent since.
-func (d *Detector) IsIsolated() bool { return d.network.outdated }
+func (d *Detector) IsIsolated() bool { return d.network.needsResync }
 
 // Silent returns the members that do not answer, and still count as alive, sorted.
-func (d *Detector) Silent() []string { return d.namesIn(silent) }
+func (d *Detector) Silent() []string { return d.namesIn(suspected) }
 
 // Unattended returns the nodes that reply to pings, and whose agents have been away for longer than the timeout,
 // sorted.
 func (d *Detector) Unattended() []string { return d.namesIn(unattended) }
 
-func (d *Detector) namesIn(s state) (names []string) {
+func (d *Detector) namesIn(s memberState) (names []string) {
 	for _, name := range slices.Sorted(maps.Keys(d.watched)) {
 		if d.watched[name].state == s {
 			names = append(names, name)
@@ -250,17 +250,17 @@ func (d *Detector) namesIn(s state) (names []string) {
 
 // Describe sets the fields Isolated, Unattended and Missed of an event. It reports Missed only once.
 func (d *Detector) Describe(e *boundary.MembersEvent) {
-	e.Isolated, e.Unattended = d.network.outdated, d.Unattended()
+	e.Isolated, e.Unattended = d.network.needsResync, d.Unattended()
 	e.Missed = d.missed
 	d.missed = false
 }
 
 // IsMyTurn reports whether this agent is, this time, one of the few that do something for all.
-func (d *Detector) IsMyTurn() bool { return d.seams.Random(max(d.seams.Sharing(), 1)) < pingersAim }
+func (d *Detector) IsMyTurn() bool { return d.seams.Random(max(d.seams.Sharing(), 1)) < targetPingers }
 
 // JoinByTurn tries to join a peer if it is this agent's turn. The others hear of the result by gossip.
 func (d *Detector) JoinByTurn(name string) {
-	if _, known := d.peers[name]; known && d.seams.Random(len(d.peers)+1) <= joinersAim {
+	if _, known := d.peers[name]; known && d.seams.Random(len(d.peers)+1) <= targetJoiners {
 		d.seams.Join(name)
 	}
 }
@@ -268,8 +268,8 @@ func (d *Detector) JoinByTurn(name string) {
 func (d *Detector) watches(m *member) bool { return d.watched[m.name] == m }
 
 // watch begins a state other than heard.
-func (d *Detector) watch(m *member, s state) {
-	length := map[state]time.Duration{silent: d.timeout, unattended: unattendedMost, dead: searchFor}[s]
+func (d *Detector) watch(m *member, s memberState) {
+	length := map[memberState]time.Duration{suspected: d.timeout, unattended: maxUnattendedTime, dead: rejoinPeriod}[s]
 	m.state, m.deadline = s, d.seams.Now().Add(length)
 	d.members[m.name] = m
 	d.watched[m.name] = m
@@ -277,8 +277,8 @@ func (d *Detector) watch(m *member, s state) {
 }
 
 func (d *Detector) tickFor(m *member) {
-	if m.state == silent {
-		d.tickIn(tickEvery)
+	if m.state == suspected {
+		d.tickIn(fastTick)
 	} else {
 		d.tickIn(slowTick)
 	}
@@ -300,9 +300,9 @@ func (d *Detector) tickIn(wait time.Duration) {
 }
 
 func (d *Detector) tick() {
-	if d.network.outdated {
+	if d.network.needsResync {
 		d.reconnect()
-		d.tickIn(tickEvery)
+		d.tickIn(fastTick)
 	}
 	if d.network.isolated {
 		return
@@ -310,11 +310,11 @@ func (d *Detector) tick() {
 	for _, name := range slices.Sorted(maps.Keys(d.watched)) {
 		m := d.watched[name]
 		_, isPeer := d.peers[name]
-		if m.state != silent && (!isPeer || !d.seams.Now().Before(m.deadline)) {
+		if m.state != suspected && (!isPeer || !d.seams.Now().Before(m.deadline)) {
 			d.forget(m)
 			continue
 		}
-		d.look(m)
+		d.probe(m)
 		d.JoinByTurn(name) // the gossip library forgets a member that it has given up
 		d.tickFor(m)
 	}
@@ -328,45 +328,45 @@ func (d *Detector) forget(m *member) {
 	}
 }
 
-// look pings a watched member, if that is due. All agents ping when a silence begins and ends. In between they take
+// probe pings a watched member, if that is due. All agents ping when a silence begins and ends. In between they take
 // turns, and the one that gets no reply warns the others.
-func (d *Detector) look(m *member) {
+func (d *Detector) probe(m *member) {
 	if m.busy || m.state == dead || d.network.isolated {
 		return
 	}
-	late := !d.seams.Now().Before(m.deadline)
-	byTurn := !m.due && !late
-	if !late && (!m.pingable || (byTurn && m.state == silent && !m.doubted && !d.IsMyTurn())) {
+	expired := !d.seams.Now().Before(m.deadline)
+	routine := !m.pingDue && !expired
+	if !expired && (!m.pingable || (routine && m.state == suspected && !m.maybePartitioned && !d.IsMyTurn())) {
 		return
 	}
 	m.busy = true
-	m.due = false
+	m.pingDue = false
 	d.seams.Ping(m.name, func(replied bool) {
 		m.busy = false
 		switch {
 		case !d.watches(m) || d.network.isolated:
 		case !replied:
-			d.judge(m, late, byTurn)
-		case late && m.state == silent:
+			d.handleNoReply(m, expired, routine)
+		case expired && m.state == suspected:
 			m.pingable = true
 			d.declare(m, unattended)
 		}
 	})
 }
 
-// judge decides about a member whose node has not replied.
-func (d *Detector) judge(m *member, late, warn bool) {
+// handleNoReply decides about a member whose node has not replied.
+func (d *Detector) handleNoReply(m *member, expired, warn bool) {
 	m.busy = true
-	d.survey(m.name, late, func(r reach) {
+	d.survey(m.name, expired, func(r reachability) {
 		m.busy = false
 		switch {
 		case !d.watches(m) || d.network.isolated:
 		case r == isolated:
 			d.isolate()
-		case !late && (r == alone || d.seams.Now().Before(d.network.recovered)):
-			m.doubted = true
+		case !expired && (r == upstreamOnly || d.seams.Now().Before(d.network.recoveredAt)):
+			m.maybePartitioned = true
 		default:
-			if warn && m.state == silent {
+			if warn && m.state == suspected {
 				d.seams.Warn(m.name)
 			}
 			d.declare(m, dead)
@@ -375,7 +375,7 @@ func (d *Detector) judge(m *member, late, warn bool) {
 }
 
 // declare ends a silence.
-func (d *Detector) declare(m *member, s state) {
+func (d *Detector) declare(m *member, s memberState) {
 	d.watch(m, s)
 	d.seams.Dead(m.name)
 	d.seams.Changed()

@@ -15,9 +15,9 @@ import (
 	"towtank/internal/plugin/restart"
 )
 
-// linkPatience is how long a change of the uplink must last before the agent follows it. A network manager that renews
+// uplinkDebounce is how long a change of the uplink must last before the agent follows it. A network manager that renews
 // a lease may remove the address, or reset the MTU, for a moment.
-const linkPatience = 10 * time.Second
+const uplinkDebounce = 10 * time.Second
 
 // Watcher notices that the result of Learn is outdated. Pods, routes, rules and the membership all depend on that
 // result, so the agent then starts again.
@@ -33,7 +33,7 @@ type Watcher struct {
 	// Restart is called with an error that wraps restart.ErrNeeded.
 	Restart func(error)
 
-	waiting bool // for linkPatience
+	waiting bool // for uplinkDebounce
 }
 
 // Handle takes each event before the agent does. It returns false if it has called Restart.
@@ -44,7 +44,7 @@ func (w *Watcher) Handle(ev any) bool {
 		if node == nil || node.Name != w.Config.NodeName || boundary.VersionOf(node) < w.Version {
 			return true
 		}
-		return w.accept(w.nodeChange(node))
+		return w.restartIfChanged(w.nodeChange(node))
 	case datapath.LinkEvent:
 		if e.Name == w.Config.Uplink {
 			w.checkUplink()
@@ -57,8 +57,8 @@ func (w *Watcher) Handle(ev any) bool {
 	return true
 }
 
-// accept restarts the agent unless the description of a change is empty, which it reports.
-func (w *Watcher) accept(change string) bool {
+// restartIfChanged restarts the agent unless the description of a change is empty, which it reports.
+func (w *Watcher) restartIfChanged(change string) bool {
 	if change != "" {
 		w.Restart(fmt.Errorf("node %s: %s: %w", w.Config.NodeName, change, restart.ErrNeeded))
 	}
@@ -73,12 +73,12 @@ func (w *Watcher) checkUplink() {
 		return
 	}
 	w.waiting = true
-	w.Clock.AfterFunc(linkPatience, boundary.Work, func() {
+	w.Clock.AfterFunc(uplinkDebounce, boundary.Work, func() {
 		w.waiting = false
 		if change, err := w.uplinkChange(); err != nil {
 			w.checkUplink()
 		} else {
-			w.accept(change)
+			w.restartIfChanged(change)
 		}
 	})
 }

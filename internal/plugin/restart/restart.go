@@ -17,10 +17,10 @@ var ErrNeeded = errors.New("restarting")
 // Versions notices that the API server was restored from a backup. A process remembers the answers to its reads and
 // writes, and prefers them to watch events with a lower resource version. After a restore it would therefore keep
 // objects that no longer exist. The zero value is ready to use.
-type Versions struct{ kinds map[string]*versions }
+type Versions struct{ kinds map[string]*kindVersions }
 
-// versions are those that the watch of one kind has reported.
-type versions struct {
+// kindVersions are those that the watch of one kind has reported.
+type kindVersions struct {
 	synced  bool
 	highest uint64
 	byKey   map[string]uint64
@@ -35,17 +35,17 @@ func (v *Versions) Check(ev any) error {
 	case boundary.ListedEvent:
 		k := v.of(e.Kind)
 		if k.synced && e.Version < k.highest {
-			return wentBack("the list of kind "+e.Kind, k.highest, e.Version)
+			return rollbackError("the list of kind "+e.Kind, k.highest, e.Version)
 		}
 		k.highest = e.Version
 	case boundary.ObjectEvent:
-		return v.of(e.Kind).object(e)
+		return v.of(e.Kind).checkObject(e)
 	}
 	return nil
 }
 
-// object finds a restore after which the cluster has already passed its former version.
-func (k *versions) object(e boundary.ObjectEvent) error {
+// checkObject finds a restore after which the cluster has already passed its former version.
+func (k *kindVersions) checkObject(e boundary.ObjectEvent) error {
 	k.highest = max(k.highest, e.Version)
 	if e.Kind == boundary.KindPeerPod || e.Kind == boundary.KindEndpointSlice {
 		return nil // there are many, and they come only from their watch
@@ -55,23 +55,23 @@ func (k *versions) object(e boundary.ObjectEvent) error {
 		return nil
 	}
 	if before := k.byKey[e.Key]; e.Version != 0 && e.Version < before {
-		return wentBack(e.Kind+" "+e.Key, before, e.Version)
+		return rollbackError(e.Kind+" "+e.Key, before, e.Version)
 	}
 	k.byKey[e.Key] = e.Version
 	return nil
 }
 
-func (v *Versions) of(kind string) *versions {
+func (v *Versions) of(kind string) *kindVersions {
 	if v.kinds == nil {
-		v.kinds = map[string]*versions{}
+		v.kinds = map[string]*kindVersions{}
 	}
 	if v.kinds[kind] == nil {
-		v.kinds[kind] = &versions{byKey: map[string]uint64{}}
+		v.kinds[kind] = &kindVersions{byKey: map[string]uint64{}}
 	}
 	return v.kinds[kind]
 }
 
-func wentBack(what string, from, to uint64) error {
+func rollbackError(what string, from, to uint64) error {
 	return fmt.Errorf("the resource version of %s went back from %d to %d, as after a restore from a backup: %w",
 		what, from, to, ErrNeeded)
 }

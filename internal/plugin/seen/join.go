@@ -10,10 +10,12 @@ import (
 // Namer returns the Pod or the node that had an address at some time. It returns the zero End if it does not know.
 type Namer func(address netip.Addr, at time.Time) End
 
-// skew is how far the clocks of two nodes may differ.
-const skew = time.Minute
+// maxClockSkew is how far the clocks of two nodes may differ.
+const maxClockSkew = time.Minute
 
-func overlap(a, b *Count) bool { return a.First.Sub(b.Last) <= skew && b.First.Sub(a.Last) <= skew }
+func overlap(a, b *Count) bool {
+	return a.First.Sub(b.Last) <= maxClockSkew && b.First.Sub(a.Last) <= maxClockSkew
+}
 
 // Join merges the counts of all nodes into one count for each client workload, server workload, port and verdict.
 //
@@ -57,16 +59,16 @@ func Join(counts []Count, namer Namer) []Count {
 			sum.add(*s)
 		}
 		for _, c := range halves[s] {
-			sum.add(joined(c, s, len(halves[s]) == 1))
+			sum.add(mergeCounts(c, s, len(halves[s]) == 1))
 		}
 	}
 	slices.SortFunc(sum.list, compare)
 	return sum.list
 }
 
-// joined combines a count of the client's node with one of the server's node. If several counts of clients match the
+// mergeCounts combines a count of the client's node with one of the server's node. If several counts of clients match the
 // server's count, the share of each is not known, and the smaller number is used.
-func joined(client, server *Count, only bool) Count {
+func mergeCounts(client, server *Count, only bool) Count {
 	both := *server
 	if client.Client.Node != "" || client.Client.IsPod() {
 		both.Client = client.Client
@@ -94,7 +96,7 @@ type totals struct {
 
 func (t *totals) add(c Count) {
 	key := Count{Edge: c.Edge}
-	key.Client, key.Server = t.named(c.Client, c.First), t.named(c.Server, c.First)
+	key.Client, key.Server = t.resolveEnd(c.Client, c.First), t.resolveEnd(c.Server, c.First)
 	// Only the agent can tell its node from a client that kube-proxy has masqueraded, so the namer has no say here.
 	key.Local = c.Local || (c.Client.IsNode() && key.Server.IsPod() && c.Client.Node == key.Server.Node)
 	key.Client, key.Server = key.Client.workload(), key.Server.workload()
@@ -107,7 +109,7 @@ func (t *totals) add(c Count) {
 	t.list[i].Add(c.Count, c.First, c.Last)
 }
 
-func (t *totals) named(e End, at time.Time) End {
+func (t *totals) resolveEnd(e End, at time.Time) End {
 	if e.IsPod() || e.IsNode() || !e.Address.IsValid() || t.namer == nil {
 		return e
 	}

@@ -163,15 +163,15 @@ func (s *File[M]) Config() (*config.Config, error) {
 		return nil, fmt.Errorf("settings: mtu %d: allowed are 1280 to 65535", s.MTU)
 	}
 	var err error
-	if c.MinDomainTTL, err = duration("minDomainTTL", s.MinDomainTTL); err != nil {
+	if c.MinDomainTTL, err = parseDuration("minDomainTTL", s.MinDomainTTL); err != nil {
 		return nil, err
 	}
-	c.AuditEvery, err = duration("auditEvery", s.AuditEvery)
+	c.AuditEvery, err = parseDuration("auditEvery", s.AuditEvery)
 	return c, err
 }
 
-// duration reads a duration of at least a second; "" is 0.
-func duration(name, text string) (time.Duration, error) {
+// parseDuration reads a duration of at least a second; "" is 0.
+func parseDuration(name, text string) (time.Duration, error) {
 	if text == "" {
 		return 0, nil
 	}
@@ -187,9 +187,9 @@ func duration(name, text string) (time.Duration, error) {
 
 // Members returns how long a node may be silent, and how often missing ones are tried; 0 is the default.
 func (s *File[M]) Members() (timeout, rejoin time.Duration, err error) {
-	if timeout, err = duration("memberTimeout", s.MemberTimeout); err != nil {
+	if timeout, err = parseDuration("memberTimeout", s.MemberTimeout); err != nil {
 		return 0, 0, err
 	}
-	rejoin, err = duration("memberRejoin", s.MemberRejoin)
+	rejoin, err = parseDuration("memberRejoin", s.MemberRejoin)
 	return timeout, rejoin, err
 }

@@ -106,7 +106,7 @@ var (
 	PolicyAddress = keyed(network, Kind{Name: "policyaddress", Cookie: cookiePolicy, Guard: true})
 	PolicyPorts   = keyed(text, Kind{Name: "policyports", Cookie: cookiePolicy, Guard: true})
 	// PolicyDomain allows a Pod an address that it has received from DNS.
-	PolicyDomain = keyed(way, Kind{Name: "policydomain", Cookie: cookiePolicy, Guard: true})
+	PolicyDomain = keyed(addressPair, Kind{Name: "policydomain", Cookie: cookiePolicy, Guard: true})
 	// PodDomains copies the DNS answers of a Pod that has rules with domain names, and holds its denied packets. It is
 	// Whole, because it shares a flow with PodPolicy, which a restart must not give to that unit and take back.
 	PodDomains = keyed(text, Kind{Name: "poddomains", Owner: boundary.KindPod, Cookie: cookieDomains,
@@ -146,30 +146,30 @@ func (w Way) Compare(o Way) int {
 }
 
 var (
-	way = syntax[Way]{
+	addressPair = keySyntax[Way]{
 		func(w Way) string { return w.Client.String() + "/" + w.Server.String() },
 		func(s string) Way {
 			client, server, _ := strings.Cut(s, "/")
 			return Way{address.parse(client), address.parse(server)}
 		},
 	}
-	text    = syntax[string]{func(s string) string { return s }, func(s string) string { return s }}
-	address = syntax[netip.Addr]{netip.Addr.String, func(s string) netip.Addr {
+	text    = keySyntax[string]{func(s string) string { return s }, func(s string) string { return s }}
+	address = keySyntax[netip.Addr]{netip.Addr.String, func(s string) netip.Addr {
 		a, _ := netip.ParseAddr(s)
 		return a
 	}}
-	network = syntax[netip.Prefix]{netip.Prefix.String, func(s string) netip.Prefix {
+	network = keySyntax[netip.Prefix]{netip.Prefix.String, func(s string) netip.Prefix {
 		p, _ := netip.ParsePrefix(s)
 		return p
 	}}
-	attachment = syntax[boundary.Attachment]{
+	attachment = keySyntax[boundary.Attachment]{
 		func(a boundary.Attachment) string { return a.ContainerID + "/" + a.Ifname },
 		func(s string) boundary.Attachment {
 			i := strings.LastIndexByte(s, '/')
 			return boundary.Attachment{ContainerID: s[:max(i, 0)], Ifname: s[i+1:]}
 		},
 	}
-	port = syntax[Port]{
+	port = keySyntax[Port]{
 		func(p Port) string {
 			if p.V6 {
 				return p.Service + ":" + p.Name + "/v6"

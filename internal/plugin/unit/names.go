@@ -12,17 +12,17 @@ import (
 // Keyed is a kind with the type of its keys.
 type Keyed[K comparable] struct {
 	*Kind
-	syntax syntax[K]
+	syntax keySyntax[K]
 }
 
-type syntax[K any] struct {
+type keySyntax[K any] struct {
 	format func(K) string
 	parse  func(string) K
 }
 
 var kinds = map[string]*Kind{}
 
-func keyed[K comparable](s syntax[K], k Kind) Keyed[K] {
+func keyed[K comparable](s keySyntax[K], k Kind) Keyed[K] {
 	kinds[k.Name] = &k
 	return Keyed[K]{&k, s}
 }
