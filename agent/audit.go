@@ -8,12 +8,14 @@ import (
 	"towtank/datapath"
 )
 
-// The periodic audit reads the node while Changes go on, because it seldom finds anything and takes a second on a large
-// node. If the agent knows that its picture of the node is wrong, readBack reads the node while all writes wait.
+// The periodic audit compares the node with the Store while Changes continue, because it rarely finds a difference and
+// takes a second on a large node. If the agent already knows that the Store is out of date, it uses readBack instead,
+// which pauses all writes.
 
-// auditBatchSize is how many objects an audit compares between two events.
+// auditBatchSize is how many objects an audit compares before it lets the loop handle other events.
 const auditBatchSize = 2000
 
+// scheduleAudit starts the timer that runs an audit every Config.AuditEvery.
 func (l *Loop) scheduleAudit() {
 	l.auditTimer = l.seams.Clock.AfterFunc(l.env.Cfg.AuditEvery, boundary.Background, func() {
 		if l.turns.Stopped() {
@@ -27,9 +29,11 @@ func (l *Loop) scheduleAudit() {
 	})
 }
 
-// Audit has the node read back and repaired now.
+// Audit starts an audit now: the agent dumps the switch and the host, and repairs any differences. An audit that is
+// already running is cancelled. If the node cannot be read alongside Changes, for example while the switch is
+// disconnected, Audit schedules a full read-back instead.
 func (l *Loop) Audit() {
-	l.cancelAudit() // it may have passed what has changed since
+	l.cancelAudit() // it may have compared objects that have changed since
 	if !l.dumped || !l.connected || l.dumping || l.hasAntreaFlows || l.mustReadBack() {
 		l.auditDue = true
 		l.turns.Wake()
@@ -47,7 +51,9 @@ func (l *Loop) Audit() {
 	}))
 }
 
-// compareThen returns the function that takes a dump for an audit, and calls next when it has compared all of it.
+// compareThen returns a dump callback for the audit r. The callback compares the dump with the Store in batches, and
+// calls next after the last batch. If the dump failed or contains Antrea's flows, it cancels the audit and schedules a
+// read-back.
 func (l *Loop) compareThen(r *datapath.Reading, next func()) func([]datapath.Object, error) {
 	var compare func([]datapath.Object, error)
 	compare = func(dump []datapath.Object, err error) {
@@ -70,7 +76,7 @@ func (l *Loop) compareThen(r *datapath.Reading, next func()) func([]datapath.Obj
 	return compare
 }
 
-// cancelAudit reports whether a periodic audit was under way.
+// cancelAudit cancels the running periodic audit, and reports whether there was one.
 func (l *Loop) cancelAudit() bool {
 	if l.auditing == nil {
 		return false
@@ -80,4 +86,5 @@ func (l *Loop) cancelAudit() bool {
 	return true
 }
 
+// isRound reports whether o is the object that represents all flows left by Antrea's agent.
 func isRound(o datapath.Object) bool { return o.Kind() == datapath.KindRound }

@@ -9,7 +9,7 @@ import (
 	"towtank/agent/tables"
 )
 
-// newConcerns returns the parts of the agent. Their order is the order in which they hear of events.
+// newConcerns creates the agent's concerns, in the order in which they receive events.
 func newConcerns(env *tables.Env) []tables.Concern {
 	return []tables.Concern{nodes.New(env), pods.New(env), services.New(env), egress.New(env), policies.New(env)}
 }

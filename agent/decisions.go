@@ -12,8 +12,8 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// traceEvent tells of an event and the kinds of units that it has marked. Which events lead to what is what
-// a test has covered of the agent, apart from the state that it was in.
+// traceEvent reports an event to Seams.Decision, together with the loop's phase and the kinds of units that the event
+// marked dirty. Tests use these combinations to measure their coverage of the agent.
 func (l *Loop) traceEvent(ev any, old runtime.Object) {
 	if l.seams.Decision == nil {
 		return
@@ -25,7 +25,8 @@ func (l *Loop) traceEvent(ev any, old runtime.Object) {
 	l.seams.Decision("event/" + eventName(ev, old) + "/" + l.phase() + "/" + kinds)
 }
 
-// eventName names the sort of an event; of an object, whether it came, changed or went.
+// eventName returns a short name for the type of ev. For an ObjectEvent, it is the object's kind followed by "new",
+// "changed" or "gone".
 func eventName(ev any, old runtime.Object) string {
 	o, ok := ev.(boundary.ObjectEvent)
 	if !ok {
@@ -40,7 +41,7 @@ func eventName(ev any, old runtime.Object) string {
 	return o.Kind + " changed"
 }
 
-// phase names the state of the loop, as far as it matters to what an event leads to.
+// phase returns a short name for the loop's current state, such as "syncing" or "idle", for traceEvent.
 func (l *Loop) phase() string {
 	switch {
 	case !l.dumped:
@@ -57,8 +58,8 @@ func (l *Loop) phase() string {
 	return "idle"
 }
 
-// traceRender tells what rendering a unit came to: nothing, something, or that it waits for another unit that
-// wants one of its keys otherwise.
+// traceRender reports the result of rendering the unit name to Seams.Decision: whether the unit has no objects, is
+// quarantined, waits for a key that another unit owns with a different value, or simply has objects.
 func (l *Loop) traceRender(name string, objects int) {
 	if l.seams.Decision == nil {
 		return

@@ -5,9 +5,10 @@ import (
 	"towtank/agent/internal/rule"
 )
 
-// DeniedEarly reports whether the mode is audit, and a packet was reported only because it was faster than the flows
-// for an answer of DNS. With enforce, such a packet is held instead.
+// DeniedEarly reports whether d is a false alarm of audit mode: a domain name rule allows the packet, but the packet
+// arrived before the flows for the DNS reply were installed. In enforce mode, the agent holds such a packet instead,
+// and DeniedEarly returns false.
 func (l *Loop) DeniedEarly(d rule.Drop) bool { return l.state.Judge != nil && l.state.Judge.Early(d) }
 
-// DomainCounts returns what the metrics show about domain names.
+// DomainCounts returns the counters behind the metrics for domain name rules.
 func (l *Loop) DomainCounts() domains.Counts { return l.domains.Counts() }

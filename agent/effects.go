@@ -10,11 +10,12 @@ import (
 	"towtank/datapath/conntrack"
 )
 
-// runEffects begins the last stage of a Change, when everything else of it is done. The next Change does not wait for it.
-// If other effects are wanted meanwhile, the Store has the entries read again: some may have been made in between.
+// runEffects starts the effects in ops: conntrack flushes on the switch and the host, and notices such as gratuitous
+// ARP. Effects are the last stage of a Change, and the next Change does not wait for them. If the desired effect
+// changes meanwhile, the Store requests a new conntrack dump, because entries may have been created in between.
 func (l *Loop) runEffects(ops []datapath.Op) {
 	var switchOps, hostOps, notices []datapath.Op
-	var zones []uint16 // to be read
+	var zones []uint16 // the conntrack zones to dump
 	for _, op := range ops {
 		c, ok := objectOf(op).(datapath.Connections)
 		if !ok {
@@ -45,9 +46,10 @@ func (l *Loop) runEffects(ops []datapath.Op) {
 	l.flush(hostOps, l.seams.Host.FlushConntrack, l.seams.Host.DumpConntrack)
 }
 
-// needsConntrackDump reports whether the entries must be read for an op.
+// needsConntrackDump reports whether conntrack must be dumped to find the entries that op has to flush.
 func needsConntrackDump(op datapath.Op) bool { return op.Unread && !op.Delete() }
 
+// objectOf returns the new object of op, or the old one if op is a deletion.
 func objectOf(op datapath.Op) datapath.Object {
 	if op.New != nil {
 		return op.New
@@ -55,8 +57,8 @@ func objectOf(op datapath.Op) datapath.Object {
 	return op.Old
 }
 
-// flush has the switch or the kernel forget the connections that contradict what is wanted, with one call for all ops.
-// If it is not known of an op which entries there are, all are read before.
+// flush deletes the conntrack entries that contradict the effects in ops, with one call of the flush function. If any
+// op does not know which entries exist, it calls dump first. The result goes to flushDone.
 func (l *Loop) flush(
 	ops []datapath.Op, flush func([]datapath.Tuple, func(error)), dump func(func([]datapath.ConntrackEntry, error)),
 ) {
@@ -90,11 +92,12 @@ func (l *Loop) flush(
 	})
 }
 
-// effectBackoff is the first back-off of an effect: packets go astray until it is done.
+// effectBackoff is the initial backoff of a failed effect. It is short, because packets are misrouted until the effect
+// succeeds.
 const effectBackoff = time.Second
 
-// flushDone takes the answer to a flush. What became of one that failed is not known: the entries are read when it is
-// tried again, after a back-off.
+// flushDone records the result of a conntrack flush. After an error, the state of the entries is unknown, so the
+// effects are quarantined, and the retry starts with a dump.
 func (l *Loop) flushDone(ops []datapath.Op, err error) {
 	outcome := datapath.Done
 	if err != nil {
@@ -113,11 +116,13 @@ func (l *Loop) flushDone(ops []datapath.Op, err error) {
 	l.turns.Wake()
 }
 
-// effectName is what an effect is quarantined as: a unit goes on without it.
+// effectName returns the name under which the effect of op is quarantined. It differs from the unit's name, so that a
+// failed effect does not block the unit.
 func effectName(op datapath.Op) string { return state.EffectName(op.Key()) }
 
-// canRunEffect reports whether an effect can be sent off with the next Change. Which entries contradict it can be told
-// when all that its concern is about was heard and rendered.
+// canRunEffect reports whether the effect op can be part of the next Change. It cannot while it is quarantined or the
+// switch is disconnected. A flush that needs a conntrack dump also waits until all units of its concern are synced and
+// rendered, because only then is it known which entries are stale.
 func (l *Loop) canRunEffect(op datapath.Op) bool {
 	if q := l.quarantined[effectName(op)]; (q != nil && !q.released) || !l.connected {
 		return false

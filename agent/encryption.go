@@ -12,20 +12,21 @@ import (
 
 // Encryption is the state of WireGuard on a node.
 type Encryption struct {
-	// Mode is the setting. It is off while the link only receives, until its last session has expired.
+	// Mode is the value of the setting encryption. After encryption is turned off, Mode is "off" but the link remains
+	// and receives packets until its last session has expired.
 	Mode      string `json:"mode"`
 	PublicKey string `json:"publicKey,omitempty"`
-	// Published is set if the Node has the public key in its annotation.
+	// Published is set if the Node's annotation contains PublicKey.
 	Published bool `json:"published"`
 	// Peers are the other Linux nodes, sorted by name.
 	Peers []EncryptionPeer `json:"peers,omitempty"`
 }
 
-// EncryptionPeer is the state of WireGuard towards another node.
+// EncryptionPeer is the state of the WireGuard session with another node.
 type EncryptionPeer struct {
 	Node  string `json:"node"`
 	State string `json:"state"`
-	// LastHandshake is zero if there has been none with the node's current key.
+	// LastHandshake is zero if there has been no handshake with the peer's current key.
 	LastHandshake time.Time `json:"lastHandshake,omitzero"`
 }
 
@@ -33,10 +34,11 @@ type EncryptionPeer struct {
 const (
 	PeerEncrypted   = "encrypted"
 	PeerNoKey       = "no-key"       // the node has published no valid key
-	PeerNoHandshake = "no-handshake" // there has been none for three minutes
+	PeerNoHandshake = "no-handshake" // there has been no handshake for three minutes
 )
 
-// encryption returns nil if the node has no WireGuard link and is not to have one.
+// encryption returns the node's WireGuard state for Status, or nil if encryption is off and the node has no WireGuard
+// link.
 func (l *Loop) encryption() *Encryption {
 	v := l.state.View
 	if !v.Cfg.Encrypts() && v.PublicKey() == "" {

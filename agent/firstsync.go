@@ -2,23 +2,25 @@ package agent
 
 import "maps"
 
-// firstSync tracks whether the node has everything that the agent knew when it started, or when Open vSwitch came back
-// without its flows. Later changes are not waited for, so a busy cluster does not keep the agent unready.
+// firstSync tracks the initial programming of the node, after the agent starts or after Open vSwitch restarts without
+// its flows. It covers only the units that exist when all sources have synced, so that constant changes in a busy
+// cluster do not keep the agent unready.
 type firstSync struct {
 	done bool
-	// awaited has the units that are waited for, and is nil until those are known. The value is set while a unit has not
-	// been rendered.
+	// awaited has the units that the first sync still waits for. It is nil until all sources have synced. The value is
+	// true until the unit has been rendered.
 	awaited map[string]bool
 }
 
-// markRendered notes that a unit was rendered.
+// markRendered records that unit has been rendered.
 func (f *firstSync) markRendered(unit string) {
 	if f.awaited[unit] {
 		f.awaited[unit] = false
 	}
 }
 
-// advanceFirstSync stops waiting for the units that are realised or refused.
+// advanceFirstSync updates the first sync: it stops waiting for rendered units that are now realised, removed or
+// quarantined, and sets done when no unit is left.
 func (l *Loop) advanceFirstSync() {
 	f := &l.firstSync
 	store := l.env.Store

@@ -9,17 +9,19 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// guards are the units whose flows make sense only together: with half of a change of policies, a switch may allow what
-// is forbidden before and after it. So all that are dirty are rendered in one turn, and go in one bundle. If one flow
-// is refused they all wait, and so do new flows of the units that they guard.
+// guards tracks the units of network policies, whose flows must be written together. With only half of a policy update
+// installed, the switch might allow traffic that both the old and the new policies deny. All dirty guards are therefore
+// rendered in one turn and sent in one bundle. If one flow is rejected, all guards wait, and so do the new flows of the
+// units that they guard, such as sandboxes.
 type guards struct {
 	queues       []*queue
-	renderedOnce bool // they all were, once
-	// heldUnits are the guarded units that have got their first flows since the guards were last rendered.
+	renderedOnce bool // the guards have been rendered at least once
+	// heldUnits has the guarded units that rendered their first flows after the guards were last rendered. Those flows
+	// wait until the guards have been rendered again.
 	heldUnits map[string]bool
 }
 
-// missingSource returns a source that the guards wait for, "" if there is none.
+// missingSource returns a source that must sync before the guards can be rendered, or "" if there is none.
 func (g *guards) missingSource() string {
 	for _, q := range g.queues {
 		if source := concern.Missing(q.concern, q.Name); source != "" {
@@ -32,7 +34,8 @@ func (g *guards) missingSource() string {
 	return ""
 }
 
-// holdIfNew notes a unit that is about to be rendered.
+// holdIfNew is called before the unit name is rendered. If it is a guarded unit that has no flows yet, holdIfNew adds
+// it to heldUnits, so that its flows are not installed before its policies.
 func (g *guards) holdIfNew(name string, store *datapath.Store) {
 	isFlow := func(o datapath.Object) bool { return o.Kind() == datapath.KindFlow }
 	if len(g.queues) > 0 && unit.KindOf(name).Guarded && !slices.ContainsFunc(store.Objects(name), isFlow) {
@@ -40,8 +43,8 @@ func (g *guards) holdIfNew(name string, store *datapath.Store) {
 	}
 }
 
-// releaseUnaffected lets the new units go ahead that need nothing of the guards, which are waiting. That can be decided only when
-// the sources are there that the guards always need.
+// releaseUnaffected is called while the guards wait for a source. It removes the units from heldUnits that do not
+// depend on the guards. It does nothing until the guards' basic sources have synced, because it cannot decide before.
 func (g *guards) releaseUnaffected() {
 	if len(g.heldUnits) == 0 || slices.ContainsFunc(g.queues, func(q *queue) bool { return !q.ready() }) {
 		return
@@ -51,21 +54,26 @@ func (g *guards) releaseUnaffected() {
 	})
 }
 
-// markRendered is called at the end of a turn in which the guards were rendered.
+// markRendered records that the guards were rendered in this turn, which releases all held units.
 func (g *guards) markRendered() {
 	g.renderedOnce = true
 	clear(g.heldUnits)
 }
 
-// hasUndeletedGuardedFlows reports whether a unit is to go and its flows could not be deleted: those of the guards stay with
-// them.
+// hasUndeletedGuardedFlows reports whether name is a guarded unit that has been removed, but whose flows are still on
+// the switch. The policy flows for such a unit must stay as long as its own flows do.
 func (l *Loop) hasUndeletedGuardedFlows(name string) bool {
 	store := l.env.Store
 	return len(l.guards.queues) > 0 && unit.KindOf(name).Guarded && len(store.Objects(name)) == 0 &&
 		store.UnitPending(name, datapath.KindFlow)
 }
 
-// heldByGuards returns the function that reports whether an op has to wait for the guards now.
+// heldByGuards returns a predicate that reports whether a flow op must wait so that no traffic bypasses a policy or an
+// Egress. An op waits if:
+//   - a guard is quarantined, or the deletion of a guarded unit's flows was rejected, and the op belongs to a guard or
+//     adds a flow of a guarded unit;
+//   - it adds a flow of a unit in guards.heldUnits; or
+//   - it belongs to a sandbox whose Egress flows were rejected.
 func (l *Loop) heldByGuards() func(datapath.Op) bool {
 	refused := false
 	//determinism:ignore it is any of them
@@ -84,8 +92,9 @@ func (l *Loop) heldByGuards() func(datapath.Op) bool {
 	}
 }
 
-// waitsForEgressFlows reports whether a sandbox is to stay, and the Egress flows of its Pod were refused. The Pod would leave
-// with its node's address if the sandbox got its own flows, or lost the one that drops until the Egresses are known.
+// waitsForEgressFlows reports whether sandbox is a Pod's primary interface, is not being deleted, and the switch has
+// rejected the Pod's Egress flows. The sandbox's flows must not change then: the Pod would leave with its node's
+// address if the sandbox got its flows, or lost the flow that drops traffic until the Egresses are known.
 func (l *Loop) waitsForEgressFlows(sandbox string) bool {
 	s := l.state.Sandboxes.Peek(sandbox)
 	if s == nil || !s.First() || len(l.env.Store.Objects(sandbox)) == 0 {

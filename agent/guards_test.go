@@ -11,8 +11,8 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// Open vSwitch refuses one flow of a bundle, and the rest is sent again. No flow of policies may be in that, nor a new
-// one of a sandbox. The tank cannot show it: its fault refuses all of a bundle.
+// When Open vSwitch rejects one flow of a bundle, the agent resends the rest. The resent bundle must contain no policy
+// flow and no new sandbox flow. Scenarios cannot test this, because the simulator's fault rejects a whole bundle.
 func TestOneRefusedFlowHoldsAllPolicies(t *testing.T) {
 	const sandbox, rule = "sandbox/c/eth0", "policyrule/NetworkPolicy/default/db/ingress[0]"
 	flow := openflow.NewFlow(1, 1, 1).Must()
@@ -21,7 +21,7 @@ func TestOneRefusedFlowHoldsAllPolicies(t *testing.T) {
 		store.Set(sandbox, datapath.Precedence{}, []datapath.Object{flow})
 		ops := store.Pending(nil)
 		store.Answered(ops, datapath.AllResults(1, datapath.Done, nil))
-		store.Remove(sandbox) // its Pod is to stay isolated until that is done
+		store.Remove(sandbox) // its Pod must stay isolated until the flow is deleted
 		env := &tables.Env{Tables: tables.New(&config.Config{}), Store: store}
 		l := &Loop{env: env, state: state.Of(env), quarantined: map[string]*quarantine{refused: {}},
 			guards: guards{queues: []*queue{{Kind: unit.PolicyRule.Kind}}}}

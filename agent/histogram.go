@@ -2,8 +2,9 @@ package agent
 
 import "time"
 
-// bucketBounds are the upper bounds of a Histogram's buckets, in seconds: each twice the one before, from a bundle on a quiet
-// node to a unit that was quarantined for long. The first 15 are those of kube-proxy, so that both can be compared.
+// bucketBounds are the upper bounds of a Histogram's buckets, in seconds. They double from 1 ms, to cover everything
+// from one bundle on an idle node to a long quarantine. The first 15 equal kube-proxy's, so that the metrics can be
+// compared.
 var bucketBounds = func() (b [20]float64) {
 	for i := range b {
 		b[i] = 0.001 * float64(int(1)<<i)
@@ -11,14 +12,14 @@ var bucketBounds = func() (b [20]float64) {
 	return b
 }()
 
-// Histogram counts durations.
+// Histogram counts durations in exponential buckets. The zero value is ready to use.
 type Histogram struct {
-	counts []uint64 // by bounds; the last one has what is longer than all
+	counts []uint64 // indexed like bucketBounds, plus one overflow bucket
 	n      uint64
 	sum    float64
 }
 
-// Observe counts a duration.
+// Observe adds the duration d to the histogram.
 func (h *Histogram) Observe(d time.Duration) {
 	if h.counts == nil {
 		h.counts = make([]uint64, len(bucketBounds)+1)
@@ -33,8 +34,8 @@ func (h *Histogram) Observe(d time.Duration) {
 	h.sum += s
 }
 
-// Snapshot returns how many durations were counted, their sum in seconds, and for each upper bound in seconds
-// how many were not longer.
+// Snapshot returns the number of observations, their sum in seconds, and the cumulative count for each upper bound in
+// seconds, as Prometheus expects them.
 func (h *Histogram) Snapshot() (n uint64, sum float64, cumulative map[float64]uint64) {
 	cumulative = make(map[float64]uint64, len(bucketBounds))
 	var c uint64

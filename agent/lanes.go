@@ -12,25 +12,26 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// change is one Change on the datapath lane. Its stages run one after the other; each prefix of them
-// is safe.
+// change is a Change in flight on the datapath lane. Its stages run in order, and it is safe to stop after any of them.
 type change struct {
-	stages      [datapath.StageEffects][]datapath.Op // by Stage-1
-	failedUnits map[string]bool                      // units with an op that was not done
-	aborted     bool                                 // the bundle was refused or not answered: the rest waits
-	// deletedLeftover is set if something was deleted that an agent before this one left.
+	stages      [datapath.StageEffects][]datapath.Op // indexed by Stage-1
+	failedUnits map[string]bool                      // units with an op that did not succeed
+	// aborted is set if the bundle failed or the connection to the switch changed. Later stages are then skipped.
+	aborted bool
+	// deletedLeftover is set if the Change deleted an object that a previous agent process left behind.
 	deletedLeftover bool
-	restoredLinks   []string // links that came back since it began, see linkChanged
+	restoredLinks   []string // links that came up during the Change; see linkChanged
 	began           time.Time
 }
 
-// maxWiringOps is the number of links that are made or removed at once.
+// maxWiringOps is the maximum number of sandbox links that are created or deleted concurrently.
 const maxWiringOps = 8
 
-// dispatch sends off what can go now on each lane.
+// dispatch sends the pending ops that can run now on the wiring and datapath lanes. If a read-back is needed, it starts
+// that instead, once no op is in flight.
 func (l *Loop) dispatch() {
 	if l.mustReadBack() {
-		// A dump must not cross an op: nothing new leaves until what is in flight has come back.
+		// A dump must not overlap a write, so send nothing new and wait for the ops in flight.
 		if l.change == nil && len(l.wiring) == 0 {
 			l.readBack()
 		}
@@ -40,7 +41,8 @@ func (l *Loop) dispatch() {
 	l.dispatchDatapath()
 }
 
-// mustReadBack reports whether something is to be read back: while the switch is away, of the host.
+// mustReadBack reports whether the node must be dumped before the next write, because an audit is due or the state of
+// an object is unknown. While the switch is disconnected, only the host is considered.
 func (l *Loop) mustReadBack() bool {
 	if !l.connected {
 		return l.dumped && (l.auditDue || l.env.Store.Unknown(datapath.OnHost))
@@ -48,13 +50,13 @@ func (l *Loop) mustReadBack() bool {
 	return l.auditDue || l.env.Store.Unknown(datapath.OnSwitch) || l.env.Store.Unknown(datapath.OnHost)
 }
 
-// isWiring reports whether an op goes by the wiring lane: the link of a sandbox.
+// isWiring reports whether op creates or deletes a sandbox's link, and so belongs to the wiring lane.
 func isWiring(op datapath.Op) bool {
 	return op.Kind() == datapath.KindLink && len(op.Units) > 0 && unit.KindOf(op.Units[0]).Wired
 }
 
-// dispatchWiring makes and removes links of sandboxes, several at once and one per sandbox. A link is
-// removed only when the port and the flows are known to be gone, because OVS reuses port numbers.
+// dispatchWiring starts creating and deleting sandbox links, up to maxWiringOps at once and one per sandbox. It deletes
+// a link only after the sandbox's port and flows are gone, because OVS reuses port numbers.
 func (l *Loop) dispatchWiring() {
 	limit := cmp.Or(l.env.Cfg.Thresholds.Wirings, maxWiringOps)
 	if len(l.wiring) >= limit || l.dumping {
@@ -88,10 +90,12 @@ func (l *Loop) dispatchWiring() {
 	}
 }
 
-// heldByQuarantine reports whether an op has to wait because a unit that it belongs to is quarantined. What the host has for all,
-// for other nodes and for Services stands each for itself: of that only what was refused waits. An object that is to be
-// there waits only for the unit that it is written for: the others may have given it up. An effect, such as forgetting
-// connections, waits for all of them, as it depends on the flows of each.
+// heldByQuarantine reports whether op must wait because one of its units is quarantined.
+//
+// An op that installs a shared object waits only for the unit whose version it writes, because the other units may no
+// longer want the object. Deletions wait for all their units, and so do effects, which depend on the flows of each. If
+// the unit's kind has independent host objects (see unit.Kind.Host), a host op waits only if its own object was
+// rejected.
 func (l *Loop) heldByQuarantine(op datapath.Op) bool {
 	units := op.Units
 	if !op.Delete() && !datapath.IsEffect(op.Kind()) && len(units) > 1 {
@@ -106,7 +110,8 @@ func (l *Loop) heldByQuarantine(op datapath.Op) bool {
 	return false
 }
 
-// dispatchDatapath sends the next Change off, if none is in flight.
+// dispatchDatapath collects the pending ops that can run now into a Change and starts it, unless a Change or a dump is
+// in flight.
 func (l *Loop) dispatchDatapath() {
 	if l.change != nil || l.dumping {
 		return
@@ -126,7 +131,7 @@ func (l *Loop) dispatchDatapath() {
 		case op.Delete() && !l.connected && pipeline.DropsUnknownMarks(op.Old):
 			return false // the switch may come back with its flows, which still set marks
 		}
-		// A port follows its link: a unit's stage order holds across lanes.
+		// A port must wait for its link, which is created on the wiring lane.
 		if op.Kind() == datapath.KindPort && !op.Delete() && len(op.Units) > 0 {
 			return !l.env.Store.UnitPending(op.Units[0], datapath.KindLink)
 		}
@@ -161,10 +166,11 @@ func (l *Loop) dispatchDatapath() {
 	l.runStages(datapath.StageHostAdd)
 }
 
-// sortOps returns the ops of a stage sorted: made bottom-up (groups before the flows that use them), then deleted
-// top-down; what is equal stays in the order in which it became pending.
+// sortOps returns the ops of a stage in dependency order: first the additions, dependencies first (groups before the
+// flows that use them), and then the deletions in reverse. Ops of equal rank keep the order in which they became
+// pending.
 func sortOps(ops []datapath.Op) []datapath.Op {
-	const deletes = 100 // above all places of what is made
+	const deletes = 100 // greater than the rank of any addition
 	return datapath.Arranged(ops, func(op datapath.Op) int {
 		p := 2 * datapath.Rank(op.Kind())
 		if needsGateway(op) {
@@ -177,7 +183,8 @@ func sortOps(ops []datapath.Op) []datapath.Op {
 	})
 }
 
-// needsGateway reports whether an op is for a route that the kernel takes only after the one that leads to its gateway.
+// needsGateway reports whether op is for a route via a gateway, which the kernel accepts only after the route to that
+// gateway exists.
 func needsGateway(op datapath.Op) bool {
 	if op.Kind() != datapath.KindRoute {
 		return false
@@ -186,7 +193,8 @@ func needsGateway(op datapath.Op) bool {
 	return ok && r.Via.IsValid() && !r.Onlink
 }
 
-// runStages applies the stage and those after it.
+// runStages starts the first non-empty stage of the current Change, beginning at stage; stageDone continues with the
+// next. When no stage is left, it ends the Change and starts its remaining effects.
 func (l *Loop) runStages(stage datapath.Stage) {
 	c := l.change
 	for ; stage < datapath.StageEffects; stage++ {
@@ -209,14 +217,15 @@ func (l *Loop) runStages(stage datapath.Stage) {
 	l.stats.ChangeTime.Observe(l.seams.Clock.Now().Sub(c.began))
 	l.change = nil
 	if c.deletedLeftover {
-		l.env.Store.Forget(datapath.IsEffect) // what was there made entries until it went
+		l.env.Store.Forget(datapath.IsEffect) // the leftover created conntrack entries until now
 	}
 	l.runEffects(l.runnableOps(c, c.stages[datapath.StageEffects-1]))
 	l.turns.Wake()
 }
 
-// takeEarlyEffects takes the effects out of a Change that follow from the bundle alone, or for whose units it was all: they
-// do not wait for what is removed. Connections would go on meanwhile with an Egress IP that the node gives up.
+// takeEarlyEffects removes and returns the effects that can start right after the bundle: those that depend only on
+// flows, and those whose units have no ops in later stages. If they waited for the deletions, connections would keep
+// using an Egress IP that the node is giving up.
 func (c *change) takeEarlyEffects() []datapath.Op {
 	if len(c.stages[datapath.StageEffects-1]) == 0 {
 		return nil
@@ -242,8 +251,9 @@ func (c *change) takeEarlyEffects() []datapath.Op {
 	return now
 }
 
-// runnableOps returns the ops of a stage whose units had no failure in an earlier one; the others go
-// back to the Store untried. What follows from a Change that was done in part is not known.
+// runnableOps returns the ops whose units had no failure in an earlier stage of c, or none if c was aborted. It hands
+// the other ops back to the Store as Skipped. Effects are marked Unknown instead, because a partly applied Change
+// leaves conntrack in an unknown state.
 func (l *Loop) runnableOps(c *change, ops []datapath.Op) []datapath.Op {
 	if !c.aborted && len(c.failedUnits) == 0 {
 		return ops
@@ -264,6 +274,7 @@ func (l *Loop) runnableOps(c *change, ops []datapath.Op) []datapath.Op {
 	return runnable
 }
 
+// stageDone records the results r of a stage's ops, quarantines the units with rejected ops, and runs the next stage.
 func (l *Loop) stageDone(stage datapath.Stage, ops []datapath.Op, r []datapath.OpResult) {
 	if l.turns.Stopped() {
 		return
@@ -294,8 +305,9 @@ func (l *Loop) stageDone(stage datapath.Stage, ops []datapath.Op, r []datapath.O
 	l.runStages(stage + 1)
 }
 
-// isOptional reports whether traffic of Pods goes on without an object: the host's own way to the Pods of other nodes, to
-// Services, and of those from outside. The flows of its units are made also if it is refused.
+// isOptional reports whether op is for a host object that Pod traffic does not need, such as the host's own routes to
+// remote Pods and to Services, or its rules for external clients. If such an op fails, the flows of its units are still
+// installed.
 func isOptional(op datapath.Op) bool {
 	needed := func(name string) bool { return unit.KindOf(name).Host != unit.HoldsNothing }
 	return datapath.OnHost(op.Kind()) && !slices.ContainsFunc(op.Units, needed)

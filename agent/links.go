@@ -8,20 +8,21 @@ import (
 	"towtank/datapath/host"
 )
 
-// linkChanged has what was refused on a link tried again as soon as the link is there, or up. Open vSwitch sets the
-// device of the gateway port down for a moment when it gives it its address, and the kernel takes no routes meanwhile.
+// linkChanged retries rejected objects on a link as soon as the link appears or comes up. This is needed because Open
+// vSwitch briefly takes the gateway device down to set its MAC address, and the kernel rejects routes meanwhile.
 func (l *Loop) linkChanged(e datapath.LinkEvent) {
 	before := l.env.Links[e.Name]
 	if !e.Present || (before.Present && (before.Up || !e.Up)) {
 		return
 	}
 	if l.change != nil {
-		l.change.restoredLinks = append(l.change.restoredLinks, e.Name) // it may be answered yet what was refused before
+		// The Change in flight may still report a rejection from before this event; see stageDone.
+		l.change.restoredLinks = append(l.change.restoredLinks, e.Name)
 	}
 	l.retryOnLinks([]string{e.Name})
 }
 
-// retryOnLinks releases the units of which something was refused on one of the links.
+// retryOnLinks releases each quarantined unit that has a rejected object, such as a route, on one of links.
 func (l *Loop) retryOnLinks(links []string) {
 	if len(links) == 0 {
 		return

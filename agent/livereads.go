@@ -7,8 +7,8 @@ import (
 	"towtank/agent/internal/state"
 )
 
-// liveReadCluster is the Cluster that concerns use. The answer to each read enters the loop as an event before the concern
-// sees it, so that no concern writes an API object into the tables.
+// liveReadCluster wraps the Cluster that concerns use. It passes the result of each Get to the loop as an event before
+// the concern receives it, so that concerns never write API objects into the tables themselves.
 type liveReadCluster struct {
 	boundary.Cluster
 	loop *Loop

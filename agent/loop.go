@@ -24,7 +24,7 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// Seams is everything that the agent has effects on.
+// Seams holds the interfaces and callbacks through which the agent reaches the outside world.
 type Seams struct {
 	Switch  datapath.Switch
 	Host    datapath.Host
@@ -32,44 +32,47 @@ type Seams struct {
 	IPAM    boundary.IPAM
 	Members boundary.Members
 	Clock   boundary.Clock
-	// Post runs f later on the loop, after what is queued already.
+	// Post queues f to run on the loop, after the work that is already queued.
 	Post func(f func())
 	Log  klog.Logger
-	// Decision, if set, is told of the decisions the agent takes, by a stable name.
+	// Decision, if set, is called with a stable name for each decision that the agent takes. Tests use it for coverage.
 	Decision func(name string)
-	// WatchPeers begins or ends the events of boundary.KindPeerPod. Each beginning brings all Pods and a SyncedEvent;
-	// after the end nothing comes. It is needed if the configuration HasPolicies.
+	// WatchPeers starts or stops the watch for boundary.KindPeerPod. Each start must deliver all Pods and then a
+	// SyncedEvent, and no event may follow a stop. It is required if Config.HasPolicies is true.
 	WatchPeers func(on bool)
-	// AntreaProtections names the policies and settings of the cluster that Antrea enforces and this agent does not. It
-	// calls done on the loop, and is used only on a node that Antrea left. nil: the cluster has none.
+	// AntreaProtections lists the cluster's policies and settings that Antrea enforces and this agent does not, and
+	// calls done on the loop. It is used only when taking over a node from Antrea. If it is nil, the agent assumes that
+	// there are none.
 	AntreaProtections func(done func(found []string, err error))
-	// PacketOut passes a frame through actions of the switch, as if it came from a port. Random returns a number that
-	// no Pod can guess. Without both, the agent cannot confirm answers of DNS over TCP, and they allow nothing.
+	// PacketOut makes the switch apply actions to frame, as if the frame had arrived on port. Random returns a number
+	// that no Pod can guess. Unless both are set, the agent cannot confirm DNS replies over TCP, so those replies allow
+	// no traffic.
 	PacketOut func(port uint32, actions []openflow.Action, frame []byte)
 	Random    func() uint32
-	// SetReadiness tells all members, including this one, about the node. A member begins as boundary.Recovering. If
-	// this is nil, the membership must report all members as ready.
+	// SetReadiness announces this node's readiness to all members, including this one. A member starts as
+	// boundary.Recovering. If SetReadiness is nil, the membership must report all members as ready.
 	SetReadiness func(boundary.Readiness)
 	// SendHandover sends a message to a member, which may be this node. The message may be lost. Connections survive
-	// the move of an Egress IP only with this seam, Connections, PacketOut and Random.
+	// the move of an Egress IP only if SendHandover, Connections, PacketOut and Random are all set.
 	SendHandover func(node string, m boundary.Handover)
 	Connections  datapath.KernelConnections
-	// Rejoin, if set, has the membership try its missing peers now, and not only at its next interval.
+	// Rejoin, if set, makes the membership try to join its missing peers now instead of at its next interval.
 	Rejoin func()
-	// Claim, if set, sends claims and releases to all members, including this one. Without it, agents know the holder
-	// of an address only from its status.
+	// Claim, if set, sends claims and releases to all members, including this one. Without it, agents learn the holder
+	// of an address only from the status in the API.
 	Claim func([]boundary.Claim)
 	// Flows, if set, is shared by the agents of a simulated cluster, to save memory.
 	Flows *flowcache.Cache
 }
 
-// Loop is the agent's one state machine.
+// Loop is the agent's state machine. It turns events into writes to the node and to the API server. It is not safe for
+// concurrent use.
 type Loop struct {
 	env         *tables.Env
 	seams       Seams
 	state       *state.State
 	concerns    []*concern.Concern
-	queues      []*queue // of all concerns, by name
+	queues      []*queue // one for each kind of unit, sorted by name
 	queueByKind map[string]*queue
 	guards      guards
 	notices     *notice.Sender
@@ -77,22 +80,22 @@ type Loop struct {
 	domains     *domains.Domains
 
 	dirty       map[string]bool
-	markedKinds map[string]bool // kinds of units that the event being handled has marked, for coverage
+	markedKinds map[string]bool // kinds of units that the current event marked dirty, for traceEvent
 
 	turns   *boundary.Turns
-	dumped  bool  // switch and host were read once: what is on the node is known
-	readErr error // why they were not read the last time
+	dumped  bool  // the first dump of the switch and the host has been loaded
+	readErr error // why the last dump failed or was not accepted
 	dumping bool
-	// hasAntreaFlows is set while flows of Antrea's agent forward. They do until everything that is to take their place is
-	// rendered: then the ones go and the others come in one Change.
+	// hasAntreaFlows is set while flows left by Antrea's agent are forwarding traffic. They stay until all units are
+	// rendered, and one Change then replaces them.
 	hasAntreaFlows   bool
-	takeoverAllowed  bool // replacing Antrea's flows was found to drop no protection
-	takeoverAttempts int  // how often the takeover was held for the current reason
-	orphansReleased  bool // the orphans of the last dump were released
-	dumpStale        bool // Open vSwitch connected anew during the dump, which has to be made again
-	connected        bool // to Open vSwitch
-	// restoringSince is since when Open vSwitch is back after a restart; zero: what it lost is there again. hostLater is set
-	// until its flows are: then the host is read, too.
+	takeoverAllowed  bool // replacing Antrea's flows has been found to remove no protection
+	takeoverAttempts int  // how many checks have blocked the takeover for the current reason
+	orphansReleased  bool // the orphans of the last dump have been released for deletion
+	dumpStale        bool // Open vSwitch reconnected during the dump, so it must be repeated
+	connected        bool // the agent is connected to Open vSwitch
+	// restoringSince is when Open vSwitch came back from a restart, or zero once its state is restored.
+	// hostDumpDeferred is set until its flows are restored; the host is dumped after that.
 	restoringSince   time.Time
 	hostDumpDeferred bool
 	firstSync        firstSync
@@ -100,21 +103,21 @@ type Loop struct {
 
 	wiring         map[string]bool             // sandbox units with a link op in flight
 	change         *change                     // the Change in flight on the datapath lane
-	eventsByUnit   map[string][]boundary.Event // the Events of each unit, as last rendered
-	eventRefCounts map[boundary.Event]int      // how many units have an Event: it is written when the first one does
+	eventsByUnit   map[string][]boundary.Event // the Kubernetes Events from each unit's last rendering
+	eventRefCounts map[boundary.Event]int      // the number of units that currently render each Event
 	quarantined    map[string]*quarantine
-	deleteBackoff  map[datapath.Key]time.Duration // back-off of objects that nobody wants and whose deletion was refused
+	deleteBackoff  map[datapath.Key]time.Duration // the backoff of orphans whose deletion was rejected
 	pacing         pacing
 	auditTimer     boundary.Timer
-	auditing       *datapath.Reading // the periodic audit that is under way
-	auditDue       bool              // the node is to be read as soon as no Change is in flight
-	auditPosted    bool              // an extra audit is about to begin, see auditSoon
-	extraAudits    int               // since the last regular audit
+	auditing       *datapath.Reading // the running periodic audit, or nil
+	auditDue       bool              // a read-back must start as soon as no Change is in flight
+	auditPosted    bool              // an extra audit is scheduled; see auditSoon
+	extraAudits    int               // the number since the last periodic audit
 	stats          Stats
-	dirtySince     map[string]time.Time // when units that are not realised became dirty
+	dirtySince     map[string]time.Time // when each unrealised unit became dirty
 }
 
-// New returns a loop that has not started: events may be posted only after Start.
+// New applies the defaults to cfg, validates it, and returns a Loop. Call Start before passing any event to the Loop.
 func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	cfg.Defaults()
 	if err := cfg.Validate(); err != nil {
@@ -172,7 +175,8 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 	return l, nil
 }
 
-// Start reads what is on the node; Changes wait for that.
+// Start begins the first dump of the node and schedules the periodic audit. No Change is sent until that dump is
+// loaded.
 func (l *Loop) Start() {
 	l.state.Graph.Wake = l.turns.Wake
 	l.state.SetFeatures(l.seams.Switch.Features())
@@ -182,7 +186,7 @@ func (l *Loop) Start() {
 	l.scheduleAudit()
 }
 
-// Stop ends the loop: nothing is rendered or applied any more. What is on the node stays.
+// Stop stops the loop, which then renders and applies nothing more. The node's configuration stays in place.
 func (l *Loop) Stop() {
 	l.turns.Stop()
 	if l.auditTimer != nil {
@@ -190,20 +194,23 @@ func (l *Loop) Stop() {
 	}
 }
 
-// Leaving returns the event that has the node give up what others take over, such as Egress IPs: the members without
-// it. Left reports whether nothing of that is on the node any more.
+// Leaving returns a MembersEvent that lists the current members without this node. Passing it to Handle makes the node
+// give up the addresses that other nodes can take over, such as Egress IPs. Use Left to check for completion.
 func (l *Loop) Leaving() boundary.MembersEvent {
 	return boundary.MembersEvent{Alive: slices.DeleteFunc(slices.Clone(l.env.Alive),
 		func(n string) bool { return n == l.env.Cfg.NodeName }), HashOnly: l.env.HashOnly, Readiness: l.env.Readiness,
 		Claims: l.env.Claims, WithoutClaims: l.env.WithoutClaims}
 }
 
-// Left reports whether a leaving agent has finished: other nodes answer for all the addresses that they took over.
+// Left reports whether a leaving agent has finished handing its addresses over to other nodes. It also returns true if
+// the agent has not synced yet.
 func (l *Loop) Left() bool {
 	return !l.hasSynced() || !slices.ContainsFunc(l.concerns, concern.Holds)
 }
 
-// Handle takes one event.
+// Handle processes one event, such as a boundary.ObjectEvent, a *boundary.CNIRequest or a datapath.LinkEvent. It
+// updates the tables and notifies the concerns; rendering and writing follow in a later turn. After Stop, it does
+// nothing.
 func (l *Loop) Handle(ev any) {
 	if l.turns.Stopped() {
 		return
@@ -236,7 +243,7 @@ func (l *Loop) Handle(ev any) {
 	l.turns.Wake()
 }
 
-// handleCNI takes a call of the container runtime.
+// handleCNI passes a CNI request to the concerns. It answers STATUS itself while the node is serving.
 func (l *Loop) handleCNI(req *boundary.CNIRequest) {
 	status := req.Verb == boundary.CNIStatus
 	if status && l.NotServing() == "" {
@@ -252,7 +259,7 @@ func (l *Loop) handleCNI(req *boundary.CNIRequest) {
 	}
 }
 
-// apply records an event in the tables, and tells the concerns of it.
+// apply records an event in the tables and passes it to the concerns.
 func (l *Loop) apply(ev any) {
 	clear(l.markedKinds)
 	old := l.env.Apply(ev)
@@ -263,23 +270,24 @@ func (l *Loop) apply(ev any) {
 	l.traceEvent(ev, old)
 }
 
-// turn renders the dirty units, tells the concerns which units are realised, and sends off what differs from the node.
+// turn runs one iteration of the loop: it renders the dirty units, notifies the concerns of realised units, and sends
+// the pending ops to the node.
 func (l *Loop) turn() {
 	l.stats.Turns++
 	defer l.reportReadiness()
 	l.state.Graph.Settle()
 	if !l.dumped {
-		// What is on the node decides marks and group ids, and which sandboxes there are: nothing is
-		// rendered before it was read.
+		// Marks, group IDs and the list of sandboxes are restored from the node, so render nothing before the first
+		// dump.
 		l.readBack()
 		return
 	}
 	l.advanceFirstSync() // before units are rendered again
 	if more := l.render(); more && l.change != nil {
-		return // Open vSwitch is busy: the next units first
+		return // Open vSwitch is busy, so render the next batch first
 	}
 	l.notifyRealised()
-	l.state.Graph.Settle() // what follows from that may want what looks like an orphan
+	l.state.Graph.Settle() // the resulting updates may want objects that look like orphans now
 	l.releaseOrphans()
 	l.checkRestored()
 	l.advanceFirstSync()
@@ -289,5 +297,5 @@ func (l *Loop) turn() {
 	}
 }
 
-// Env returns the loop's tables and Store, for queries: callers only read.
+// Env returns the loop's tables and Store, for queries. The caller must not modify them.
 func (l *Loop) Env() *tables.Env { return l.env }

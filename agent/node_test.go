@@ -13,13 +13,14 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Everything that a small node has: two Pods, two Services, an Egress, another node. The flows stand as packets meet
-// them, table by table, so that a change of the pipeline can be read in the difference.
+// TestNode compares all objects of a small node (two Pods, two Services, an Egress and a remote node) with a golden
+// file. Flows are sorted by table, so that a change to the pipeline gives a readable diff.
 func TestNode(t *testing.T) {
 	rendertest.Check(t, "node.txt", strings.Join(objectsOf(rendertest.New(t, newConcerns)), ""))
 }
 
-// What that node has otherwise if its kernel forwards, and answers for a Pod of the other node come to it directly.
+// TestNodeWithKernelDatapath checks the objects that differ from TestNode's with the kernel datapath and hybrid traffic
+// mode, in which replies to a remote Pod can bypass the tunnel.
 func TestNodeWithKernelDatapath(t *testing.T) {
 	n := rendertest.New(t, newConcerns)
 	n.Features.Datapath = "system"
@@ -29,7 +30,7 @@ func TestNodeWithKernelDatapath(t *testing.T) {
 	rendertest.Check(t, "kernel-hybrid.txt", strings.Join(others, ""))
 }
 
-// objectsOf returns what a node wants, a line for each object.
+// objectsOf renders n and returns its desired objects, one line each.
 func objectsOf(n *rendertest.Node) []string {
 	n.Text()
 	objs := n.Store.Desired()

@@ -2,8 +2,10 @@ package agent
 
 import "towtank/internal/plugin/seen"
 
-// Connections returns what the agent has recorded. A query that watches makes the switch report allowed connections.
+// Connections returns the recorded connections that q requests. If q.Watch is set, the switch also starts or continues
+// to report allowed connections.
 func (l *Loop) Connections(q seen.Query) seen.Page { return l.observer.Answer(q) }
 
-// Observed reports whether the agent wants the switch to report allowed connections.
+// Observed reports whether the agent currently wants the switch to report allowed connections, and not only denied
+// ones.
 func (l *Loop) Observed() bool { return l.observer.Observed() }

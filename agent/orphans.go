@@ -5,8 +5,9 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// releaseOrphans lets objects be deleted that no unit wants, once every source was heard and everything was rendered.
-// Before that, the unit that wants them may just not have been heard of: deleting them would cut traffic.
+// releaseOrphans allows the Store to delete the objects that no unit wants. It waits until all sources have synced and
+// all units are rendered. Before that, an object's unit may simply not be known yet, and deleting the object would cut
+// traffic.
 func (l *Loop) releaseOrphans() {
 	if !l.dumped || len(l.dirty) > 0 {
 		return
@@ -23,9 +24,9 @@ func (l *Loop) releaseOrphans() {
 	}
 }
 
-// reassignOrphans hands flows and groups of an earlier agent process back to the unit that they were made for, which their
-// cookies tell. The unit wants others now. With the unit the old ones are deleted together with the making of the new
-// ones: if Open vSwitch refuses those, the old ones stay and go on forwarding.
+// reassignOrphans assigns the orphaned flows and groups of a previous agent process to the existing unit with the same
+// cookie, and returns how many it assigned. They are then deleted in the same Change that installs the unit's new
+// flows. If Open vSwitch rejects the new flows, the old ones stay and keep forwarding.
 func (l *Loop) reassignOrphans() (given int) {
 	st := l.env.Store
 	orphans := st.Orphans()

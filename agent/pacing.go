@@ -6,23 +6,24 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Services are rendered in bursts of two, then at most once a second (SV-01): endpoint churn of a
-// large Deployment becomes few Changes. Sandboxes and Egress never wait.
+// Services are rendered in a burst of two turns and then at most once a second, so that the endpoint churn of a large
+// Deployment results in few Changes. Sandboxes and Egresses are never delayed.
 const (
 	pacingBurst          = 2
 	pacingRefillInterval = time.Second
 )
 
-// pacing is a token bucket of Changes that carry Services.
+// pacing is a token bucket that limits how often Service units are rendered.
 type pacing struct {
 	tokens int
-	// urgent is set if an agent that starts has rendered some of them.
+	// urgent lets the next batch through without a token. It is set when a cold start has rendered only part of the
+	// paced units.
 	urgent bool
 	timer  boundary.Timer
 }
 
-// allow takes a token for the paced units that wait. Without one they stay queued, and a timer takes the
-// next turn.
+// allow reports whether paced units may be rendered now, and consumes a token unless they are urgent. Without a token
+// the units stay dirty, and the refill timer wakes the loop.
 func (p *pacing) allow(l *Loop, urgent bool) bool {
 	defer p.scheduleRefill(l)
 	if urgent || p.urgent {
@@ -36,6 +37,7 @@ func (p *pacing) allow(l *Loop, urgent bool) bool {
 	return true
 }
 
+// scheduleRefill starts the timer that adds one token per interval until the bucket is full, unless it is running.
 func (p *pacing) scheduleRefill(l *Loop) {
 	if p.timer != nil {
 		return

@@ -9,8 +9,8 @@ import (
 // Inbox turns the packets that the switch sends to the agent into events for Handle.
 type Inbox = packetin.Inbox
 
-// handlePacket takes an event of an Inbox, and returns false for any other event. A packet starts a turn only if it changes a
-// table.
+// handlePacket processes ev if it comes from an Inbox, and returns false for any other event. A packet starts a turn
+// only if it changes a table.
 func (l *Loop) handlePacket(ev any) bool {
 	switch e := ev.(type) {
 	case pipeline.Answer:
@@ -31,11 +31,11 @@ func (l *Loop) handlePacket(ev any) bool {
 	return true
 }
 
-// Answer handles a packet that a trusted resolver has sent to a Pod's address, see pipeline.IsAnswer.
+// Answer processes a DNS reply that a trusted resolver has sent to a Pod's address; see pipeline.IsAnswer.
 func (l *Loop) Answer(a pipeline.Answer) { l.handlePacket(a) }
 
-// Hold handles a packet that policies have denied for now, see pipeline.IsHeld. It calls send once, on the loop, with
-// the actions of a packet-out.
+// Hold processes a packet that policies deny for now, but that a pending DNS reply may allow; see pipeline.IsHeld. It
+// calls send once, on the loop, with the actions for a packet-out.
 func (l *Loop) Hold(in *openflow.PacketIn, send func([]openflow.Action)) {
 	l.handlePacket(packetin.HeldIn(in, send))
 }
@@ -43,8 +43,8 @@ func (l *Loop) Hold(in *openflow.PacketIn, send func([]openflow.Action)) {
 // Record records a connection that the switch has reported. It changes nothing on the node.
 func (l *Loop) Record(r *pipeline.Report) { l.handlePacket(r) }
 
-// CountLosses takes the counters of all meters, from which the agent learns how many reports it has lost. missed is how
-// many reports of denied or refused packets the caller has discarded since its last call.
+// CountLosses updates the number of connection reports that the agent has lost. meters has the counters of all meters.
+// missed is how many reports of denied or refused packets the caller has discarded since its last call.
 func (l *Loop) CountLosses(meters []openflow.MeterCount, missed uint64) {
 	l.handlePacket(packetin.Losses{Meters: meters, Missed: missed})
 }

@@ -9,25 +9,28 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// quarantine keeps a refused unit out of Changes until its back-off ends.
+// quarantine is the backoff state of a unit or effect that the node rejected. It lasts until the unit is realised.
 type quarantine struct {
-	err      error
-	delay    time.Duration
-	until    time.Time
-	timer    boundary.Timer
+	// err is the latest failure, delay the current backoff, and until the end of that backoff.
+	err   error
+	delay time.Duration
+	until time.Time
+	timer boundary.Timer
+	// released is set when the unit may be retried.
 	released bool
-	refused  map[datapath.Key]bool
-	logged   map[string]bool // reasons
+	// refused has the keys of the rejected objects.
+	refused map[datapath.Key]bool
+	logged  map[string]bool // the error messages that have been logged
 }
 
-// Back-off of a refused unit (seed behaviour EG-01).
+// The bounds of a quarantined unit's exponential backoff.
 const (
 	backoffMin = 5 * time.Second
 	backoffMax = 300 * time.Second
 )
 
-// quarantineRefused quarantines the units whose ops were refused, and tells the concerns. An op without an
-// answer quarantines nobody: it is read back.
+// quarantineRefused quarantines the units whose ops have the outcome Refused in r, and notifies their concerns. An op
+// with an unknown outcome causes no quarantine; its object is read back instead.
 func (l *Loop) quarantineRefused(ops []datapath.Op, r []datapath.OpResult) {
 	notified := map[string]bool{}
 	for i := range r {
@@ -60,7 +63,8 @@ func (l *Loop) quarantineRefused(ops []datapath.Op, r []datapath.OpResult) {
 	}
 }
 
-// logRefused logs why something of a unit was refused, with the first object: once, until the unit is realised.
+// logRefused logs that op was rejected. Each distinct error is logged only once per quarantine, with the first object
+// that caused it.
 func (l *Loop) logRefused(op datapath.Op, err error) {
 	if len(op.Units) == 0 {
 		return
@@ -77,8 +81,8 @@ func (l *Loop) logRefused(op datapath.Op, err error) {
 		"object", op.String(), "retryIn", q.delay)
 }
 
-// retryDeleteLater has an object that nobody wants, and that could not be deleted, tried again after a back-off: there is no
-// unit that could be quarantined.
+// retryDeleteLater postpones the deletion of the orphan k with an exponential backoff, after the node rejected it. An
+// orphan has no unit that could be quarantined.
 func (l *Loop) retryDeleteLater(k datapath.Key) {
 	l.env.Store.Withhold(k)
 	delay := min(max(2*l.deleteBackoff[k], backoffMin), backoffMax)
@@ -94,8 +98,8 @@ func (l *Loop) retryDeleteLater(k datapath.Key) {
 	})
 }
 
-// quarantine keeps a unit, or an effect, out of Changes: for the time given at first, twice as long after each further
-// refusal.
+// quarantine keeps the unit or effect name out of Changes for a backoff. The backoff starts at first and doubles with
+// each further failure, up to backoffMax.
 func (l *Loop) quarantine(name string, err error, first time.Duration) {
 	kind := unit.KindOf(name).Name
 	l.env.Decide("quarantine/" + kind)
@@ -108,7 +112,7 @@ func (l *Loop) quarantine(name string, err error, first time.Duration) {
 	if q.timer != nil {
 		q.timer.Stop()
 	}
-	if q.released || q.refused == nil { // what was refused before waits as well
+	if q.released || q.refused == nil { // otherwise, keep the keys that were rejected earlier
 		q.refused = map[datapath.Key]bool{}
 	}
 	q.err = err
@@ -126,7 +130,7 @@ func (l *Loop) quarantine(name string, err error, first time.Duration) {
 	})
 }
 
-// release lets a quarantined unit try again now; its back-off is kept until it is realised.
+// release allows a quarantined unit to be retried now. The length of its backoff is kept until it is realised.
 func (l *Loop) release(unit string) {
 	if q := l.quarantined[unit]; q != nil && !q.released {
 		q.released = true
@@ -136,7 +140,7 @@ func (l *Loop) release(unit string) {
 	}
 }
 
-// endQuarantine ends the quarantine of a unit that was realised.
+// endQuarantine removes the quarantine of unit, which resets its backoff. It is called when the unit is realised.
 func (l *Loop) endQuarantine(unit string) {
 	if q := l.quarantined[unit]; q != nil {
 		if q.timer != nil {

@@ -14,17 +14,20 @@ import (
 	"towtank/datapath/host"
 )
 
-// errNotRead is what a dump that failed is retried for.
+// errNotRead is wrapped around the error of a failed dump.
 var errNotRead = errors.New("the node could not be read")
 
+// readRetry is the delay before a failed dump is retried.
 const readRetry = time.Second
 
-// readBack dumps switch and host and takes the dumps as known. It runs with no Change in flight.
+// readBack dumps the switch, the host or both, and loads the result into the Store as the node's known state. All
+// writes pause meanwhile. It does nothing while a Change or another dump is in flight, and retries a failed dump after
+// readRetry.
 func (l *Loop) readBack() {
 	if l.dumping || l.change != nil || l.turns.Stopped() || (!l.connected && !l.dumped) {
 		return
 	}
-	// What is told from here on may be newer than the dump: it makes the next one due.
+	// An event that arrives from now on may be newer than the dump, so it must be able to set auditDue again.
 	due := l.cancelAudit() || l.auditDue
 	l.dumping = true
 	l.auditDue = false
@@ -40,7 +43,7 @@ func (l *Loop) readBack() {
 		})
 	}
 	if !l.connected {
-		// The switch is read when it is back; the node has its addresses and routes meanwhile.
+		// Dump only the host, so that its addresses and routes are repaired. The switch is dumped when it reconnects.
 		l.seams.Host.Dump(func(h []datapath.Object, err error) {
 			if err != nil {
 				fail(err)
@@ -88,6 +91,8 @@ func (l *Loop) readBack() {
 	})
 }
 
+// loadDumps loads the dumps of the switch (sw) and the host (h) into the Store. After the first dump, it also lets the
+// concerns restore their state from all, which is both dumps together.
 func (l *Loop) loadDumps(sw, h, all []datapath.Object) {
 	l.dumping = false
 	l.orphansReleased = false
@@ -105,7 +110,7 @@ func (l *Loop) loadDumps(sw, h, all []datapath.Object) {
 	l.turns.Wake()
 }
 
-// countAudit counts an audit that found n objects which are not as they were known.
+// countAudit records a successful dump that found n objects different from the Store's record, and clears readErr.
 func (l *Loop) countAudit(n int) {
 	l.readErr = nil
 	l.stats.Audits++
@@ -115,26 +120,27 @@ func (l *Loop) countAudit(n int) {
 	}
 }
 
-// isExternalRemoval reports whether an event says that somebody else removed an object of ours, or set its link down: it is
-// gone though it is wanted and was there, or is being made. What the agent removes itself is not wanted any more by
-// then.
+// isExternalRemoval reports whether ev shows that another program removed an object that the agent still wants, or took
+// its link down. It also returns true when the uplink comes back up, because routes were lost with it. The agent's own
+// deletions do not count, because those objects are no longer wanted.
 func (l *Loop) isExternalRemoval(ev any) bool {
 	wanted := l.env.Store.Placed
 	switch t := ev.(type) {
 	case datapath.GoneEvent:
 		return t.Key.Name == "" || wanted(t.Key)
 	case datapath.AddressEvent:
-		// The event has no prefix length, the key has.
+		// The key includes the prefix length but the event does not, so try all lengths.
 		for bits := 0; !t.Present && bits <= t.Addr.BitLen(); bits++ {
 			if wanted(host.Address{Prefix: netip.PrefixFrom(t.Addr, bits), Link: t.Link}.Key()) {
 				return true
 			}
 		}
 	case datapath.LinkEvent:
-		// Routes go with a link that is set down, if only for a moment: Open vSwitch does that to set an address.
+		// The kernel deletes a link's routes when it goes down, even briefly, as when Open vSwitch sets its MAC
+		// address.
 		down := l.connected && !t.Up && l.env.Links[t.Name].Up
 		if l.env.AllSynced(tables.FactLinks) && t.Name == l.env.Cfg.Uplink && t.Up && !l.env.Links[t.Name].Up {
-			return true // the kernel tells of none of the routes that went, and takes them back only now
+			return true // the kernel does not report the deleted routes, and accepts them again only now
 		}
 		return (!t.Present || down) && wanted(host.Link{Name: t.Name}.Key())
 	case datapath.PortEvent:
@@ -144,15 +150,15 @@ func (l *Loop) isExternalRemoval(ev any) bool {
 	return false
 }
 
-// An extra audit follows soon after somebody took something away. Between two regular audits there are at most
-// maxExtraAudits, so that somebody who removes a thing again and again does not keep the agent busy.
+// An extra audit starts auditSoonAfter after an external removal. At most maxExtraAudits run between two periodic
+// audits, so that a program that keeps removing an object cannot keep the agent busy.
 const (
 	auditSoonAfter = 50 * time.Millisecond
 	maxExtraAudits = 20
 )
 
-// auditSoon has the whole node read after a moment, not only the object that an event names: other things went with it,
-// as a route goes with its address, and what is removed in that moment is found as well.
+// auditSoon schedules a read-back of the whole node after a short delay. Checking only the reported object would not be
+// enough: others disappear with it, as routes do with their address. The delay lets one dump cover a burst of removals.
 func (l *Loop) auditSoon() {
 	if l.auditPosted || l.extraAudits >= maxExtraAudits {
 		return
@@ -168,8 +174,8 @@ func (l *Loop) auditSoon() {
 	})
 }
 
-// handleSwitchConnection handles that Open vSwitch has gone or come back. What it had may be lost: everything on it counts as not
-// known until it is read.
+// handleSwitchConnection handles the loss or return of the connection to Open vSwitch. After a reconnect, the switch
+// may have lost its state, so all its objects count as unknown until they are read back.
 func (l *Loop) handleSwitchConnection(d datapath.DisconnectEvent) {
 	l.connected = d.Connected
 	l.auditDue = l.cancelAudit() || l.auditDue
@@ -187,9 +193,9 @@ func (l *Loop) handleSwitchConnection(d datapath.DisconnectEvent) {
 	if l.seams.Rejoin != nil {
 		l.seams.Rejoin()
 	}
-	l.dumpStale = true // a dump under way may show what was on the switch before
-	// The host is read, too: its routes went if Open vSwitch made the gateway port anew. That takes longer than to
-	// write all flows, and until those are there nothing is forwarded.
+	l.dumpStale = true // a dump in flight may show the state from before the reconnect
+	// The host must be dumped too, because its routes are lost if Open vSwitch recreated the gateway port. After a
+	// restart that dump is deferred: it takes longer than writing all flows, and nothing is forwarded until they exist.
 	if d.Restarted {
 		l.restoringSince = l.seams.Clock.Now()
 		l.hostDumpDeferred = true
@@ -198,7 +204,7 @@ func (l *Loop) handleSwitchConnection(d datapath.DisconnectEvent) {
 		l.auditDue = true
 	}
 	l.state.SetFeatures(l.seams.Switch.Features()) // another version may have come up
-	// The fresh dump leads to one bundle with everything that is missing, so that no half pipeline forwards.
+	// After a new dump, one bundle installs everything that is missing, so a partial pipeline never forwards.
 	l.env.Store.Forget(datapath.OnSwitch)
 	l.env.Store.Forget(datapath.IsEffect)
 	for _, u := range slices.Sorted(maps.Keys(l.quarantined)) {
@@ -207,8 +213,9 @@ func (l *Loop) handleSwitchConnection(d datapath.DisconnectEvent) {
 	l.turns.Wake()
 }
 
-// checkRestored says, once after each restart of Open vSwitch, that all that the node wants is on it again. What was refused
-// is not waited for.
+// checkRestored checks whether the agent has reinstalled all objects after a restart of Open vSwitch, ignoring
+// quarantined units. The first time that this is true, it requests the deferred dump of the host. The second time, it
+// logs a message, records the Event FlowsRestored, and ends the restore.
 func (l *Loop) checkRestored() {
 	if l.restoringSince.IsZero() || !l.connected || l.dumpStale || l.dumping || l.change != nil || len(l.dirty) > 0 ||
 		!l.hasSynced() {

@@ -11,25 +11,27 @@ import (
 // switchGrace is how long Open vSwitch may be down, or without its flows, before the node gives up its addresses.
 const switchGrace = 15 * time.Second
 
-// forwardingState is whether the node's switch forwards packets, as far as the agent knows.
+// forwardingState describes whether the node's switch forwards packets, as far as the agent knows.
 type forwardingState int
 
 const (
-	// interrupted: the switch is not read yet, is disconnected, or is getting its flows back. A timer ends this state.
+	// forwardingInterrupted means that the switch has not been dumped yet, is disconnected, or is getting its flows
+	// back. After switchGrace, the state becomes forwardingStopped.
 	forwardingInterrupted forwardingState = iota
-	// forwards: the switch has the flows of this agent, or of the one before it.
+	// forwardingActive means that the switch has the flows of this agent or of the previous one.
 	forwardingActive
-	// stopped: the node has booted, or the interruption took too long.
+	// forwardingStopped means that the node has just booted, or that an interruption lasted too long.
 	forwardingStopped
 )
 
-// readiness derives what the agent tells the other members about its node.
+// readiness is the state from which the agent derives the boundary.Readiness that it announces to other members.
 type readiness struct {
 	forwarding forwardingState
 	grace      boundary.Timer
 	reported   boundary.Readiness
 }
 
+// setForwarding sets the forwarding state. For forwardingInterrupted, it starts the grace timer.
 func (l *Loop) setForwarding(f forwardingState) {
 	r := &l.readiness
 	if r.grace != nil {
@@ -45,8 +47,9 @@ func (l *Loop) setForwarding(f forwardingState) {
 	}
 }
 
-// initForwarding judges the node by its first dump. A switch without flows stays interrupted if the host still has the
-// agent's addresses, because then only Open vSwitch has restarted along with the agent.
+// initForwarding sets the forwarding state from the first dump. A switch with flows is active. Without flows, the state
+// is stopped, unless the host still has the agent's addresses: then the node did not reboot, only Open vSwitch
+// restarted with the agent, and the state stays interrupted.
 func (l *Loop) initForwarding(onSwitch, onHost []datapath.Object) {
 	has := func(objects []datapath.Object, kinds ...datapath.Kind) bool {
 		return slices.ContainsFunc(objects, func(o datapath.Object) bool { return slices.Contains(kinds, o.Kind()) })
@@ -59,7 +62,7 @@ func (l *Loop) initForwarding(onSwitch, onHost []datapath.Object) {
 	}
 }
 
-// reportReadiness tells the other members if the node's readiness has changed.
+// reportReadiness computes the node's readiness, and announces it to the other members if it has changed.
 func (l *Loop) reportReadiness() {
 	r := &l.readiness
 	if l.connected && l.firstSync.done {

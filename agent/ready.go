@@ -10,11 +10,12 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// Ready reports whether the agent has everything in place that Pods need to start on the node, and can read and write
-// all else there.
+// Ready reports whether Pods can start on the node, and no read or write of the node is failing. Unready gives the
+// reason if not.
 func (l *Loop) Ready() bool { return l.Unready() == "" }
 
-// Unready says what the agent waits for, or cannot read or write; "" if it is ready.
+// Unready returns the reason why the agent is not ready, such as an unsynced watch or a rejected write. It returns ""
+// if the agent is ready.
 func (l *Loop) Unready() string {
 	if why := l.NotServing(); why != "" {
 		return why
@@ -36,16 +37,17 @@ func (l *Loop) Unready() string {
 	return ""
 }
 
-// onlyHealthChecksRefused reports whether all that was refused are health check listeners. A Service names their port, which may
-// be taken on every node: its Event says so, and no rollout waits for it.
+// onlyHealthChecksRefused reports whether all rejected objects of q are health check listeners. Their port comes from a
+// Service and may be in use on every node. An Event on the Service reports that; it must not make the agent unready and
+// block a rollout.
 func (q *quarantine) onlyHealthChecksRefused() bool {
 	keys := slices.SortedFunc(maps.Keys(q.refused), datapath.Key.Compare)
 	other := func(k datapath.Key) bool { return k.Kind != datapath.KindHealth }
 	return len(keys) > 0 && !slices.ContainsFunc(keys, other)
 }
 
-// NotServing is Unready for what all Pods and Services of the node need. One unit that is refused is no reason to send
-// the traffic of the others elsewhere.
+// NotServing returns the reason why the node as a whole cannot serve Pods and Services, or "" if it can. Unlike
+// Unready, it ignores failures of individual units, which are no reason to move the other traffic elsewhere.
 func (l *Loop) NotServing() string {
 	switch {
 	case !l.dumped && l.readErr != nil:
@@ -64,6 +66,7 @@ func (l *Loop) NotServing() string {
 	return ""
 }
 
+// vitalRefusal returns the error of a quarantined unit that all Pods and Services need, or nil if there is none.
 func (l *Loop) vitalRefusal() error {
 	for _, u := range slices.Sorted(maps.Keys(l.quarantined)) {
 		if unit.KindOf(u).Vital && !l.env.Store.Realised(u) {
@@ -73,10 +76,10 @@ func (l *Loop) vitalRefusal() error {
 	return nil
 }
 
-// hasSynced reports whether the agent has read what is on the node, and every source is synced.
+// hasSynced reports whether the node has been dumped and all sources have synced.
 func (l *Loop) hasSynced() bool { return l.missingSource() == "" }
 
-// missingSource returns a source that is not synced, "" if there is none.
+// missingSource returns the name of a source that has not synced, or "" if all have. The first dump counts as a source.
 func (l *Loop) missingSource() string {
 	if !l.dumped {
 		return state.Restored
@@ -92,14 +95,15 @@ func (l *Loop) missingSource() string {
 	return ""
 }
 
-// Idle reports whether there is nothing left to do for what was heard: every source has spoken, and
-// nothing is dirty, pending or in flight.
+// Idle reports whether the running agent has finished all its work: all sources have synced, no turn or audit is
+// scheduled, and nothing is dirty, pending or in flight.
 func (l *Loop) Idle() bool {
 	return !l.turns.Stopped() && !l.turns.Due() && !l.dumping && !l.auditDue && !l.auditPosted && l.auditing == nil &&
 		len(l.dirty) == 0 && l.change == nil && len(l.wiring) == 0 && l.env.Store.PendingCount() == 0 && l.hasSynced()
 }
 
-// Unsettled names the units that are dirty, pending or quarantined, with the reason, sorted.
+// Unsettled describes the agent's unfinished work as sorted lines for diagnostics. Each dirty, pending or quarantined
+// unit or effect has a line "NAME: reason".
 func (l *Loop) Unsettled() []string {
 	if l.dumped && l.change == nil && len(l.dirty) == 0 && l.env.Store.PendingCount() == 0 {
 		return nil

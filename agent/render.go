@@ -9,19 +9,21 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// queue has the dirty units of a kind.
+// queue holds the dirty units of one kind.
 type queue struct {
 	*unit.Kind
 	concern *concern.Concern
 	dirty   []string
-	started bool // its first units are all rendered: from then on, all go in one Change
+	started bool // the cold start's batches are done; each turn now renders all dirty units
 }
 
+// ready reports whether the sources that this kind of unit needs have synced.
 func (q *queue) ready() bool { return concern.Missing(q.concern, q.Name) == "" }
 
-// queueOf returns the queue of a unit, nil for the name of an effect.
+// queueOf returns the queue for the unit name, or nil if name is not a unit, such as the name of an effect.
 func (l *Loop) queueOf(name string) *queue { return l.queueByKind[unit.KindOf(name).Name] }
 
+// markDirty queues the unit name for rendering and wakes the loop.
 func (l *Loop) markDirty(name string) {
 	q := l.queueOf(name)
 	if q == nil {
@@ -43,8 +45,8 @@ func (l *Loop) markDirty(name string) {
 	l.turns.Wake()
 }
 
-// render renders the dirty units of every kind whose sources are synced. The others wait, untouched:
-// what arrives until then costs nothing. It returns whether it left some for the next turn.
+// render renders the dirty units of each kind whose sources have synced, subject to pacing. Other units stay dirty, so
+// events before the sync cause no rendering. It reports whether a cold start left a batch for the next turn.
 func (l *Loop) render() (more bool) {
 	guardsWait := l.guards.missingSource() != ""
 	for _, q := range l.queues {
@@ -78,11 +80,12 @@ func (l *Loop) render() (more bool) {
 	return more
 }
 
-// coldStartBatchSize is how many units of a kind a turn renders after the start: Open vSwitch takes what they want while the
-// next are rendered. Later all go in one Change, so that what one unit gives up and another takes over is never
-// missing.
+// coldStartBatchSize is how many units of one kind a turn renders during a cold start, so that Open vSwitch installs
+// one batch while the agent renders the next. After the cold start, all dirty units go into one Change, so that an
+// object that passes from one unit to another is never missing.
 const coldStartBatchSize = 200
 
+// renderUnit renders the unit u, records its Events, and passes its objects to the Store.
 func (l *Loop) renderUnit(c *concern.Concern, u string) {
 	delete(l.dirty, u)
 	l.firstSync.markRendered(u)
@@ -94,14 +97,15 @@ func (l *Loop) renderUnit(c *concern.Concern, u string) {
 	}
 	l.recordEvents(u, r.Events)
 	if l.env.Store.Set(u, r.Precedence, r.Objects) {
-		// A unit that wants something else now is worth another try at once.
+		// The unit's objects have changed, so retry it without waiting for its backoff.
 		l.release(u)
 	}
 	l.traceRender(u, len(r.Objects))
 }
 
-// recordEvents writes those Events of a unit that no other unit has already. When the last unit with an Event has lost it, and
-// one has it again later, it is written anew.
+// recordEvents replaces the Kubernetes Events of unit with events. Events are reference-counted across units: an Event
+// is written to the API only when the first unit renders it. It is written again if all units drop it and it later
+// reappears.
 func (l *Loop) recordEvents(unit string, events []boundary.Event) {
 	before := l.eventsByUnit[unit]
 	if len(events) == 0 && len(before) == 0 {
@@ -126,7 +130,8 @@ func (l *Loop) recordEvents(unit string, events []boundary.Event) {
 	}
 }
 
-// notifyRealised tells the concerns which units are realised now. That may make other units dirty or realised in turn.
+// notifyRealised ends the quarantine of each newly realised unit and notifies its concern. It repeats until none is
+// left, because a concern's reaction may realise further units.
 func (l *Loop) notifyRealised() {
 	for {
 		units := l.env.Store.TakeRealised()

@@ -10,7 +10,7 @@ import (
 	"towtank/agent/tables"
 )
 
-// eventRecorder hears the Events that are written.
+// eventRecorder is a fake Cluster that collects the messages of recorded Events.
 type eventRecorder struct {
 	boundary.Cluster
 	messages []string

@@ -9,32 +9,34 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// Stats counts what the loop did, for metrics and benchmarks. The maps are the loop's own: callers only read them.
+// Stats has the loop's counters, for metrics and benchmarks. The maps belong to the loop, so callers must not modify
+// them.
 type Stats struct {
 	Turns, Renders, Changes, Ops uint64
-	DirtyTimes                   map[string]int    // since the last call of CountDirty; nil before the first
-	Refusals                     map[string]uint64 // of units, by kind
-	Audits                       uint64            // how often the node was read
-	Repairs                      uint64            // objects that somebody else had changed or removed, found by audits
-	Orphans                      uint64            // objects that were deleted because nobody wants them
-	// ChangeTime is from when a Change is sent off until its last stage is answered; UnitTime by kind from when
-	// a unit is marked dirty until everything that it wants is there.
+	// how often each unit was marked dirty since CountDirty; nil before that call
+	DirtyTimes map[string]int
+	Refusals   map[string]uint64 // quarantines, by kind of unit
+	Audits     uint64            // completed dumps of the node
+	Repairs    uint64            // objects that a dump found changed or removed by another program
+	Orphans    uint64            // objects released for deletion because no unit wants them
+	// ChangeTime measures the time from sending a Change until its last stage is acknowledged. UnitTime measures, by
+	// kind, the time from marking a unit dirty until it is realised.
 	ChangeTime Histogram
 	UnitTime   map[string]*Histogram
-	// ServiceChanges and EndpointChanges are what the API told of Services and EndpointSlices, ServiceTime is the
-	// UnitTime of Service ports; each by IP family.
+	// ServiceChanges and EndpointChanges count the watch events for Services and EndpointSlices. ServiceTime is the
+	// UnitTime of Service ports. All three are keyed by IP family.
 	ServiceChanges, EndpointChanges map[corev1.IPFamily]uint64
 	ServiceTime                     map[corev1.IPFamily]*Histogram
 }
 
-// countChange counts, for the metrics, what the API tells of Services and their endpoints.
+// countChange counts ev for the metrics if it is a watch event for a Service or an EndpointSlice.
 func (l *Loop) countChange(ev any, old runtime.Object) {
 	e, ok := ev.(boundary.ObjectEvent)
 	if !ok {
 		return
 	}
 	if e.Object != nil {
-		old = e.Object // else it is gone
+		old = e.Object // for a deletion, use the previous version
 	}
 	switch o := old.(type) {
 	case *corev1.Service:
@@ -48,7 +50,7 @@ func (l *Loop) countChange(ev any, old runtime.Object) {
 	}
 }
 
-// observeUnitTime notes, for the metrics, how long a unit that is realised now has taken since it became dirty.
+// observeUnitTime records, for the metrics, how long the unit name took from becoming dirty to being realised.
 func (l *Loop) observeUnitTime(name string) {
 	began, ok := l.dirtySince[name]
 	if !ok {
@@ -72,12 +74,12 @@ func (l *Loop) observeUnitTime(name string) {
 	}
 	delete(l.dirtySince, name)
 	if l.dirty[name] {
-		l.dirtySince[name] = now // for what it wants next
+		l.dirtySince[name] = now // it is dirty again, so start the next measurement
 	}
 }
 
-// Stats returns what was counted so far.
+// Stats returns the loop's current counters.
 func (l *Loop) Stats() Stats { return l.stats }
 
-// CountDirty begins a new count of how often units are dirty.
+// CountDirty resets Stats.DirtyTimes and enables counting how often each unit is marked dirty.
 func (l *Loop) CountDirty() { l.stats.DirtyTimes = map[string]int{} }

@@ -9,62 +9,63 @@ import (
 	"towtank/agent/internal/concern"
 )
 
-// Status says what the loop is busy with: for probes, for operators, and for whoever waits until it has done
-// what it was told.
+// Status is a snapshot of the loop's progress, for probes, for operators, and for tests that wait until the agent is
+// idle.
 type Status struct {
-	// Ready: Pods can start on the node, and nothing is refused. Else Waiting says what the agent waits for.
+	// Ready is the result of Loop.Ready. If it is false, Waiting gives the reason.
 	Ready   bool   `json:"ready"`
 	Waiting string `json:"waiting,omitempty"`
-	// Idle: every source was heard, and nothing is dirty, pending or in flight.
+	// Idle is set if all sources have synced, and nothing is dirty, pending or in flight.
 	Idle bool `json:"idle"`
-	// Connected to the switch.
+	// Connected is set while the agent is connected to the switch.
 	Connected bool `json:"connected"`
-	// Restoring: Open vSwitch was restarted, and what it lost is not all there again.
+	// Restoring is set after a restart of Open vSwitch, until the agent has reinstalled everything.
 	Restoring bool `json:"restoring"`
-	// Unheard are the kinds of units whose sources were not heard yet.
+	// Unheard lists the kinds of units whose sources have not synced yet.
 	Unheard []string `json:"unheard,omitempty"`
-	// Dirty units are to be rendered; Pending ones have objects that are not on the node as they are wanted;
-	// both sorted.
+	// Dirty lists the units that wait to be rendered. Pending lists the units whose objects are not yet on the node as
+	// desired. Both are sorted.
 	Dirty   []string `json:"dirty,omitempty"`
 	Pending []string `json:"pending,omitempty"`
-	// Quarantined units were refused, and wait.
+	// Quarantined lists the units that the node rejected, and that have not been realised since.
 	Quarantined []Quarantined `json:"quarantined,omitempty"`
-	// InFlight is what was sent off and not answered.
+	// InFlight describes the requests to the node that have not completed.
 	InFlight InFlight `json:"inFlight"`
-	// Units and Objects count what is wanted.
+	// Units and Objects are the numbers of units and objects in the Store.
 	Units   int `json:"units"`
 	Objects int `json:"objects"`
-	// Alive are the nodes taken for alive; this one is missing while it has no gossip key.
+	// Alive lists the nodes that count as alive. This node is missing while it has no gossip key.
 	Alive []string `json:"alive"`
-	// Readiness is what this node tells the other members, and NotReady has the members that it knows not to be ready.
+	// Readiness is the state that this node announces. NotReady has the members that have announced another state than
+	// Ready.
 	Readiness boundary.Readiness            `json:"readiness,omitempty"`
 	NotReady  map[string]boundary.Readiness `json:"notReady,omitempty"`
-	// Isolated is set while this node reaches no other one, and until it has their claims again.
+	// Isolated is set while this node reaches no other node, and afterwards until it has received their claims again.
 	Isolated bool `json:"isolated,omitempty"`
 	// Encryption is nil if encryption is off and the node has no WireGuard link.
 	Encryption *Encryption `json:"encryption,omitempty"`
 }
 
-// Quarantined is a unit that was refused.
+// Quarantined describes a unit that the node rejected. Until is the end of its backoff.
 type Quarantined struct {
 	Unit  string    `json:"unit"`
 	Error string    `json:"error"`
 	Until time.Time `json:"until"`
-	// Released: it may be tried again now.
+	// Released is set if the unit may be retried now.
 	Released bool `json:"released,omitempty"`
 }
 
-// InFlight is what was sent off and not answered.
+// InFlight describes the requests to the node that have not completed.
 type InFlight struct {
-	Change  bool `json:"change"`  // on the datapath lane
-	Links   int  `json:"links"`   // of sandboxes, on the wiring lane
-	Reading bool `json:"reading"` // the node is being read
+	Change  bool `json:"change"`  // a Change is running on the datapath lane
+	Links   int  `json:"links"`   // the number of sandbox links being created or deleted
+	Reading bool `json:"reading"` // a dump or an audit is running
 }
 
-// Kinds returns the kinds of units that there can be, sorted.
+// Kinds returns the sorted names of all kinds of units that this agent can render.
 func (l *Loop) Kinds() []string { return slices.Sorted(maps.Keys(l.queueByKind)) }
 
-// Status answers the query of that name: callers keep nothing of the loop.
+// Status returns a snapshot of the loop's state. It shares no memory with the loop, so the caller may keep it.
 func (l *Loop) Status() Status {
 	s := Status{
 		Ready: l.Ready(), Waiting: l.Unready(), Idle: l.Idle(), Connected: l.connected,

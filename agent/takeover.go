@@ -19,17 +19,18 @@ import (
 )
 
 // Antrea's flows may enforce policies or encrypt traffic in ways that this agent does not. An agent that finds those
-// flows therefore does not accept its first dump until it knows that nothing is lost, or is told to go on. Without a
-// dump the loop renders and writes nothing, and is unready.
+// flows therefore does not load its first dump until it knows that no protection is lost, or dropAntreaProtection is
+// set. Without a dump, the loop renders and writes nothing, and is unready.
 
 const (
 	takeoverRetry = 15 * time.Second
-	// maxNamedProtections is how many protections the reason names.
+	// maxNamedProtections is the maximum number of protections that the error message lists.
 	maxNamedProtections = 10
 )
 
-// isAntreaObject reports whether an object shows that Antrea set up the bridge and no agent has taken it over. The gateway
-// port shows it even if Antrea's cookies look like ours.
+// isAntreaObject reports whether o shows that Antrea set up the bridge and no Towtank agent has taken it over: o is
+// either Antrea's flows, or a gateway port without Towtank's external ID. The port reveals it even if Antrea's cookies
+// look like ours.
 func isAntreaObject(o datapath.Object) bool {
 	if p, ok := o.(*ovsdb.Port); ok {
 		return p.Role() == ovsdb.RoleGateway && p.ExternalID(ovsdb.OurExternalID+"type") == ""
@@ -37,18 +38,20 @@ func isAntreaObject(o datapath.Object) bool {
 	return o.Kind() == datapath.KindRound
 }
 
-// addsOwnPort reports whether an op creates a gateway or tunnel port that Antrea had no use for. It cannot wait for the
-// Change that replaces Antrea's flows, because our flows need the port's number.
+// addsOwnPort reports whether op creates a gateway or tunnel port that Antrea did not have. Such an op cannot wait for
+// the Change that replaces Antrea's flows, because the new flows need the port's number.
 func addsOwnPort(op datapath.Op) bool {
 	return op.Kind() == datapath.KindPort && op.Old == nil && slices.Contains(op.Units, tables.HostUnit)
 }
 
-// mayTakeOver reports whether the loop may go on with a dump of the switch.
+// mayTakeOver reports whether the loop may load the switch dump sw. It is false only for a first dump that shows
+// Antrea's objects, until the takeover has been found safe or is forced by the configuration.
 func (l *Loop) mayTakeOver(sw []datapath.Object) bool {
 	return l.dumped || l.takeoverAllowed || l.env.Cfg.DropAntreaProtection || !slices.ContainsFunc(sw, isAntreaObject)
 }
 
-// awaitTakeover has the node read again once taking it over drops no protection.
+// awaitTakeover checks whether replacing Antrea's flows would remove a policy or encryption. If not, it allows the
+// takeover and lets the loop dump the node again. Otherwise it checks again later.
 func (l *Loop) awaitTakeover() {
 	if l.turns.Stopped() {
 		return
@@ -76,7 +79,7 @@ func (l *Loop) awaitTakeover() {
 	l.seams.AntreaProtections(decide)
 }
 
-// takeoverSources returns what knownProtections reads.
+// takeoverSources returns the sources that must have synced before knownProtections is called.
 func (l *Loop) takeoverSources() []string {
 	if l.env.Cfg.NetworkPolicy == config.PolicyEnforce {
 		return []string{state.Links}
@@ -84,7 +87,8 @@ func (l *Loop) takeoverSources() []string {
 	return []string{state.Links, boundary.KindNetworkPolicy}
 }
 
-// knownProtections names the protections that the tables show.
+// knownProtections lists the protections that a takeover would remove, as far as the agent's own tables show them:
+// Antrea's WireGuard device, and NetworkPolicies if this agent does not enforce them.
 func (l *Loop) knownProtections() (found []string) {
 	if l.env.Links["antrea-wg0"].Present {
 		found = append(found, "encryption (the WireGuard device antrea-wg0)")
@@ -97,6 +101,8 @@ func (l *Loop) knownProtections() (found []string) {
 	return found
 }
 
+// holdTakeover reports why the takeover is blocked, in the log and in an Event, and schedules the next check. found
+// lists the protections that would be lost, and err is the error from looking for them.
 func (l *Loop) holdTakeover(found []string, err error) {
 	if len(found) > maxNamedProtections {
 		found = append(found[:maxNamedProtections], "and more")
@@ -111,7 +117,7 @@ func (l *Loop) holdTakeover(found []string, err error) {
 		l.takeoverAttempts = 0
 	}
 	l.readErr = reason
-	// towtank check shows the Events of the last two minutes.
+	// Repeat the Event every minute, because towtank check shows only the Events of the last two minutes.
 	if l.takeoverAttempts%int(time.Minute/takeoverRetry) == 0 {
 		node := boundary.Ref{Kind: boundary.KindNode, Name: l.env.Cfg.NodeName}
 		l.env.Cluster.Record(node, corev1.EventTypeWarning, "AntreaProtection", reason.Error())

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// ParseAddr reads an address of a Kubernetes object. Old clusters have stored some with leading zeros, 010.096.000.001:
-// they are decimal, as Kubernetes' own parsers take them, and not an error as for package netip.
+// ParseAddr parses an IP address from a Kubernetes object. Unlike netip.ParseAddr, it accepts leading zeros, as in
+// 010.096.000.001, which old clusters have stored. Like Kubernetes, it reads those numbers as decimal.
 func ParseAddr(text string) (netip.Addr, error) {
 	a, err := netip.ParseAddr(text)
 	if err == nil {
@@ -18,7 +18,7 @@ func ParseAddr(text string) (netip.Addr, error) {
 	return a, err
 }
 
-// ParsePrefix reads a network of a Kubernetes object, see ParseAddr.
+// ParsePrefix parses a CIDR from a Kubernetes object. Like ParseAddr, it accepts leading zeros in the address.
 func ParsePrefix(text string) (netip.Prefix, error) {
 	p, err := netip.ParsePrefix(text)
 	if err == nil {
@@ -30,7 +30,8 @@ func ParsePrefix(text string) (netip.Prefix, error) {
 	return p, err
 }
 
-// trimLeadingZeros removes leading zeros from an IPv4 address or network; other text stays.
+// trimLeadingZeros removes the leading zeros from each octet of an IPv4 address or CIDR. It returns other text
+// unchanged.
 func trimLeadingZeros(text string) string {
 	parts := strings.Split(text, ".")
 	if len(parts) != 4 {

@@ -7,16 +7,16 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// Back-off of writes to the API. A server that gives no answer says nothing of the object: what waits is written soon
-// after it is back.
+// The bounds of the backoff for API writes. The limit is lower if the server did not respond: that failure is unrelated
+// to the object, so the write should be retried soon after the server is back.
 const (
 	backoffMin      = 5 * time.Second
 	backoffMax      = 300 * time.Second
 	backoffNoAnswer = 20 * time.Second
 )
 
-// Backoff returns how long a write that failed with err waits until it is tried again, if it waited for last before: 5
-// s at first, then twice as long each time, up to 300 s; 20 s if the API server gave no answer.
+// Backoff returns the delay before retrying an API write that failed with err, given the previous delay last. It starts
+// at 5 s and doubles up to 300 s, or only up to 20 s if the API server timed out or was unavailable.
 func Backoff(last time.Duration, err error) time.Duration {
 	limit := backoffMax
 	switch apierrors.ReasonForError(err) {

@@ -1,7 +1,9 @@
-// Package boundary names the seams of the agent besides the Switch and the Host: Kubernetes (Cluster),
-// the container runtime (CNI requests), address management (IPAM), membership and time; and the
-// events that come in by them. Every effect of the agent crosses one of these seams, and every input
-// is one of these events.
+// Package boundary defines the agent's interfaces to the outside world, called seams, and the events that arrive
+// through them. It covers the Kubernetes API ([Cluster], [ObjectEvent]), the container runtime ([CNIRequest]), address
+// management ([IPAM]), membership ([Members]) and time ([Clock]). Package datapath has the seams to the switch and the
+// host.
+//
+// The agent does no I/O except through seams, so the simulator can replace all of them.
 package boundary
 
 import (
@@ -19,21 +21,23 @@ import (
 type Clock interface {
 	// Now returns the current time.
 	Now() time.Time
-	// AfterFunc calls f once, as an event of the loop, after d. A work timer (retry, back-off, pacing)
-	// is part of settling; a background timer (audit, resync, gossip) is not waited for.
+	// AfterFunc calls f once, on the loop, after d. class determines whether the simulator waits for the timer before
+	// it considers the cluster settled.
 	AfterFunc(d time.Duration, class TimerClass, f func()) Timer
 }
 
-// TimerClass says whether settling waits for a timer.
+// TimerClass determines whether a pending timer counts as unfinished work when the simulator waits for the cluster to
+// settle.
 type TimerClass int
 
-// The classes of timers.
+// The timer classes. Work timers, such as retries and rate limits, are waited for. Background timers, such as the
+// audit, resyncs and gossip, are not.
 const (
 	Work TimerClass = iota
 	Background
 )
 
-// Timer is a running timer; after Stop, which is idempotent, its function is not called.
+// Timer is a timer from Clock.AfterFunc. After Stop, its function is not called. Stop is idempotent.
 type Timer interface{ Stop() }
 
 // Kinds of Kubernetes objects that agents and the controller watch.
@@ -49,16 +53,16 @@ const (
 	KindIPPool         = "IPPool"
 	KindStatefulSet    = "StatefulSet"
 	KindNetworkPolicy  = "NetworkPolicy"
-	// KindClusterNetworkPolicy is watched by agents that enforce or audit policies. Its objects are of v1beta1,
-	// whatever version the API server has, and there are none if it lacks the kind.
+	// KindClusterNetworkPolicy is watched by agents that enforce or audit policies. Its objects are always delivered as
+	// v1beta1, whichever version the API server serves. If the server lacks the kind, there are no objects.
 	KindClusterNetworkPolicy = "ClusterNetworkPolicy"
-	// KindPeerPod is no kind of the API. Its objects are the Pods of all nodes, which an agent asks for while a policy
-	// needs them.
+	// KindPeerPod is not a real API kind. It names the watch for the Pods of all nodes, which an agent runs only while
+	// a policy needs it.
 	KindPeerPod = "PeerPod"
 )
 
-// AgentKinds are the kinds that an agent watches, byGroup if it reads from EgressGroups which Pods an Egress applies
-// to. Of Pods it watches those of its node.
+// AgentKinds returns the kinds that an agent watches. If byGroup is true, the agent gets the Pods of each Egress from
+// EgressGroups, so that kind is included. KindPod covers only the Pods of the agent's node.
 func AgentKinds(byGroup bool) []string {
 	kinds := []string{
 		KindService, KindEndpointSlice, KindNode, KindPod, KindNamespace, KindEgress, KindExternalIPPool,
@@ -70,8 +74,8 @@ func AgentKinds(byGroup bool) []string {
 	return kinds
 }
 
-// ControllerKinds are the kinds that the controller watches: those of the pool allocation, what an address of an
-// IPPool stays with, and with groups all that they are computed from.
+// ControllerKinds returns the kinds that the controller watches: those needed to allocate from ExternalIPPools and to
+// track the owners of IPPool addresses. If groups is true, it adds the kinds needed to compute EgressGroups.
 func ControllerKinds(groups bool) []string {
 	kinds := []string{KindEgress, KindExternalIPPool, KindService, KindIPPool, KindNode, KindStatefulSet}
 	if groups {
@@ -80,8 +84,8 @@ func ControllerKinds(groups bool) []string {
 	return kinds
 }
 
-// ObjectEvent says that an object is now as given, or gone (Object nil). Several changes of one
-// object may arrive as one event. Objects are shared: nobody changes them.
+// ObjectEvent delivers the current state of a Kubernetes object, or its deletion if Object is nil. Several changes to
+// one object may be coalesced into one event. Objects are shared and must not be modified.
 type ObjectEvent struct {
 	Kind   string
 	Key    string // namespace/name, or name
@@ -90,8 +94,8 @@ type ObjectEvent struct {
 	Version uint64
 }
 
-// Outdated reports whether an event is about an earlier object of the same name than the one that is known. A Pod that
-// was read live is newer than what its watch brings until it has brought that Pod, too.
+// Outdated reports whether e is about an earlier object with the same name as known: e has a lower resource version,
+// and is a deletion or has another UID. This happens when known came from a live read and the watch has not caught up.
 //
 // Deprecated: compare versions with VersionOf. An earlier version of the same object is outdated, too.
 func (e ObjectEvent) Outdated(known metav1.Object) bool {
@@ -99,7 +103,8 @@ func (e ObjectEvent) Outdated(known metav1.Object) bool {
 	return e.Version < VersionOf(known) && e.Version != 0 && (!ok || now.GetUID() != known.GetUID())
 }
 
-// VersionOf returns an object's resource version as a number, as Kubernetes compares them since 1.35; 0 if it is none.
+// VersionOf returns the resource version of o as a number, or 0 if it is not one. Kubernetes allows comparing resource
+// versions numerically since 1.35.
 func VersionOf(o metav1.Object) uint64 {
 	v, err := strconv.ParseUint(o.GetResourceVersion(), 10, 64)
 	if err != nil {
@@ -108,24 +113,25 @@ func VersionOf(o metav1.Object) uint64 {
 	return v
 }
 
-// SyncedEvent says that every object of a kind that existed at the start has been delivered.
+// SyncedEvent signals that all objects of Kind that existed at the start have been delivered.
 type SyncedEvent struct{ Kind string }
 
-// ListedEvent follows the events of each list of a kind: the first list, and the new one after a watch broke. It says
-// that every change up to a resource version has been delivered. The agent needs it for Pods and Namespaces, to learn
-// of the deletion of an object that it has read with Cluster.Get and that the watch never reported.
+// ListedEvent follows the events of each list of a kind: the initial list, and each relist after a watch broke. It
+// signals that all changes up to the resource version Version have been delivered. The agent needs it for Pods and
+// Namespaces, to detect the deletion of an object that it read with Cluster.Get and that the watch never reported.
 type ListedEvent struct {
 	Kind    string
 	Version uint64
 }
 
-// PublicKeyAnnotation has a Node's WireGuard public key. Cluster.UpdateStatus of a Node also writes this annotation.
+// PublicKeyAnnotation is the Node annotation that holds the node's WireGuard public key. Cluster.UpdateStatus writes it
+// along with the Node's status.
 const PublicKeyAnnotation = "towtank.io/wireguard-public-key"
 
-// Ref names the object of a Kubernetes Event.
+// Ref identifies the object that a Kubernetes Event is about.
 type Ref struct{ Kind, Namespace, Name string }
 
-// Event is a Kubernetes Event: what an agent says of an object.
+// Event is a Kubernetes Event that the agent records about the object Ref.
 type Event struct {
 	Ref     Ref
 	Type    string // Normal or Warning
@@ -133,8 +139,9 @@ type Event struct {
 	Message string
 }
 
-// Cluster is the seam to the Kubernetes API: writes, Events, and live reads. done is called later as
-// an event of the loop, exactly once; a conflict is a metav1.StatusReasonConflict error.
+// Cluster is the agent's interface to the Kubernetes API, for writes, Events and uncached reads. The methods return
+// immediately, and call done exactly once, later, on the loop. A conflict is an error with the reason
+// metav1.StatusReasonConflict.
 type Cluster interface {
 	UpdateStatus(obj runtime.Object, done func(runtime.Object, error))
 	Update(obj runtime.Object, done func(runtime.Object, error))
@@ -144,7 +151,7 @@ type Cluster interface {
 	Record(ref Ref, eventType, reason, message string)
 }
 
-// CNI error codes: 1 to 11 of the CNI specification ("Error"), from 100 on our own.
+// CNI error codes. Those below 100 are defined by the CNI specification (section "Error"), and the others by Towtank.
 const (
 	CNIIncompatibleVersion  = 1
 	CNIUnsupportedField     = 2
@@ -166,28 +173,27 @@ type CNIError struct {
 
 func (e *CNIError) Error() string { return fmt.Sprintf("CNI error %d: %s", e.Code, e.Msg) }
 
-// Attachment is one interface of one container.
+// Attachment identifies one network interface of one container.
 type Attachment struct{ ContainerID, Ifname string }
 
-// FirstInterface is what container runtimes call the interface by which a Pod reaches the cluster.
+// FirstInterface is the name that container runtimes give a Pod's primary interface.
 const FirstInterface = "eth0"
 
-// First reports whether it is the interface by which a Pod reaches the cluster: the only one with Services, an Egress
-// and the default route.
+// First reports whether a is the Pod's primary interface, the only one with Services, Egress and the default route.
 func (a Attachment) First() bool { return a.Ifname == FirstInterface }
 
-// Wire says where a secondary interface of a Pod is plugged in.
+// Wire describes the layer 2 network that a Pod's secondary interface is attached to.
 type Wire struct {
-	VLAN   uint16 // 0: none
-	Uplink string // device that leads to the rest of the network, "" if there is none
-	MTU    int    // in bytes; 0: the node's uplink's
+	VLAN   uint16 // 0 means untagged
+	Uplink string // the host device that connects to the physical network, or "" for none
+	MTU    int    // in bytes; 0 means the MTU of the node's uplink
 }
 
-// Device is a virtual function of a network card (SR-IOV), which becomes the interface of a container. The representor
-// is its other end: what the container sends comes out there, and the other way round.
+// Device is an SR-IOV virtual function that becomes a container's interface. Its representor is the host device at the
+// other end: packets that the container sends appear on the representor, and vice versa.
 type Device struct {
-	Name        string // on the node; "" if it is not there, as while a container has it
-	MAC         string // which it keeps
+	Name        string // the name on the host, or "" if it is not there, as while a container has it
+	MAC         string // the device's own address, which it keeps in the container
 	Representor string
 }
 
@@ -203,7 +209,7 @@ const (
 	CNIStatus CNIVerb = "STATUS"
 )
 
-// CNIRequest is one call of the container runtime. Reply is called exactly once.
+// CNIRequest is one CNI call from the container runtime. The agent calls Reply exactly once.
 type CNIRequest struct {
 	Verb CNIVerb
 	Attachment
@@ -211,40 +217,40 @@ type CNIRequest struct {
 	Netns        string
 	PodNamespace string
 	PodName      string
-	PodUID       string       // "" if the runtime does not say it
-	Given        *Given       // ADD: by an IPAM plugin; nil: the agent gives the addresses
-	Wire         Wire         // ADD: of an interface that is not the first
-	Device       *Device      // ADD: nil: the agent makes the interface
-	PrevResult   *CNIResult   // CHECK; ADD: what another plugin has made
-	Valid        []Attachment // GC: what is to stay
+	PodUID       string       // "" if the runtime does not pass it
+	Given        *Given       // for ADD: the IPAM plugin's result, or nil if the agent allocates
+	Wire         Wire         // for ADD of a secondary interface
+	Device       *Device      // for ADD: nil if the agent creates the interface
+	PrevResult   *CNIResult   // for CHECK, and for ADD after another plugin created the interface
+	Valid        []Attachment // for GC: the attachments to keep
 	Reply        func(CNIReply)
 }
 
-// CNIResult is what ADD returns.
+// CNIResult describes the interface that a CNI ADD has set up.
 type CNIResult struct {
 	HostInterface string
 	Ifname        string
 	Netns         string
 	MAC           string
 	IPs           []netip.Prefix
-	Gateways      []netip.Addr // default gateway per address of IPs
-	Routes        []Route      // others than the default routes
+	Gateways      []netip.Addr // the default gateway for each address in IPs
+	Routes        []Route      // routes other than the default routes
 }
 
-// Given is what the IPAM plugin that a network configuration names gave an interface.
+// Given holds the addresses and routes that an external IPAM plugin allocated for an interface.
 type Given struct {
 	IPs      []netip.Prefix
-	Gateways []netip.Addr // of the addresses' networks, as far as they have one
-	Routes   []Route      // without Via: by the gateway of the family
+	Gateways []netip.Addr // the gateways of those networks in IPs that have one
+	Routes   []Route      // a route without Via uses the gateway of its IP family
 }
 
-// Route is one of an interface in a container. Without Via the destination is on the interface's link.
+// Route is a route on a container's interface. If Via is not set, Dst is directly on the link.
 type Route struct {
 	Dst netip.Prefix
 	Via netip.Addr
 }
 
-// String returns "DST" or "DST,VIA", as ParseRoute reads it.
+// String returns "DST" or "DST,VIA", the format that ParseRoute accepts.
 func (r Route) String() string {
 	if r.Via.IsValid() {
 		return r.Dst.String() + "," + r.Via.String()
@@ -252,7 +258,7 @@ func (r Route) String() string {
 	return r.Dst.String()
 }
 
-// ParseRoute reads what String returned.
+// ParseRoute parses "DST" or "DST,VIA", the format of Route.String.
 func ParseRoute(text string) (r Route, err error) {
 	dst, via, found := strings.Cut(text, ",")
 	if r.Dst, err = netip.ParsePrefix(dst); err == nil && found {
@@ -264,40 +270,42 @@ func ParseRoute(text string) (r Route, err error) {
 	return r, nil
 }
 
-// CNIReply answers a request: Err nil is success.
+// CNIReply is the response to a CNIRequest. Err is nil on success.
 type CNIReply struct {
 	Err    *CNIError
 	Result *CNIResult
 }
 
-// IPAM is the seam to address management.
+// IPAM is the interface through which the agent allocates and releases the addresses of attachments.
 type IPAM interface {
 	Add(a Attachment, done func(ips []netip.Prefix, err error))
 	Del(a Attachment, done func(error))
-	// GC frees every address but those of keep, and of keepIPs.
+	// GC releases all addresses except keepIPs and those allocated to the attachments in keep.
 	GC(keep []Attachment, keepIPs []netip.Addr, done func(error))
 }
 
-// Members is the seam to membership.
+// Members is the agent's interface to the gossip membership, which detects which nodes are alive.
 type Members interface {
-	// SetPeers says which nodes there are, by name, and where. Once they were tried a MembersEvent with Joined
-	// set follows, each time.
+	// SetPeers sets the gossip address of each node, by node name. After each call, the membership tries to join the
+	// peers and then sends a MembersEvent with Joined set.
 	SetPeers(peers map[string]netip.Addr)
-	// Leave says that this node's agent goes away on purpose.
+	// Leave announces to the other members that this agent is leaving deliberately.
 	Leave()
 }
 
-// MembersEvent says which nodes are alive, sorted. This node is missing if it must not hold Egress IPs of pools: it is
-// leaving, or agents with another gossip key take it for dead, and then those alone count. Joined is set once the peers
-// of SetPeers were tried.
+// MembersEvent reports the current state of the gossip membership. Alive lists the live nodes, sorted. It omits this
+// node if it must not hold Egress IPs from pools: either it is leaving, or agents with another gossip key consider it
+// dead, in which case only those agents are listed. Joined is set once the peers from SetPeers have been tried.
 type MembersEvent struct {
 	Alive  []string
 	Joined bool
-	// Missed is set if others may have taken this node for dead: it was cut off from all of them, and one is back.
+	// Missed is set if other nodes may have considered this node dead: it was cut off from all of them, and has just
+	// reached one again.
 	Missed bool
-	// All agents have to place addresses alike. EarlierRelease is set while agents are among them that place a shared
-	// address by its oldest Service alone. FirstRelease is set while they gossip in clear text, as the first release
-	// does: that one also ignores cordons and the conditions of nodes.
+	// All agents must place addresses by the same rules, so these flags select the rules of older releases.
+	// EarlierRelease is set while some members place a shared address by its oldest Service alone. FirstRelease is set
+	// while some members gossip in clear text, as the first release does; that release also ignores cordons and Node
+	// conditions.
 	EarlierRelease, FirstRelease bool
 	// HashOnly is set while a member may be older than version 0.4. Such an agent places addresses without regard to
 	// readiness, present holders and zones, and does not hand connections over.
@@ -306,12 +314,12 @@ type MembersEvent struct {
 	Readiness map[string]Readiness `json:",omitempty"`
 	// Claims has the winning claim for each address, sorted by address.
 	Claims []Claim `json:",omitempty"`
-	// WithoutClaims is set while a member may be older than version 0.5. Such an agent knows the holder of an address
-	// only from its status, and ignores the taints of autoscalers.
+	// WithoutClaims is set while a member may be older than version 0.5. Such an agent learns the holder of an address
+	// only from the status in the API, and ignores the taints of autoscalers.
 	WithoutClaims bool `json:",omitempty"`
-	// Isolated is set while this node has no network, and until it has received the claims of another member again.
+	// Isolated is set while this node has no network, and afterwards until it has received another member's claims.
 	Isolated bool `json:",omitempty"`
-	// Unattended has the nodes that are not alive because their agents have been away for too long, but that still
-	// reply to pings, sorted.
+	// Unattended lists, sorted, the nodes that still reply to pings but no longer count as alive, because their agents
+	// have been down for too long.
 	Unattended []string `json:",omitempty"`
 }

@@ -2,24 +2,24 @@ package boundary
 
 import "net/netip"
 
-// HandoverStep is the type of a Handover. The numbers are a stored format.
+// HandoverStep is the type of a Handover message. The numbers are sent between agents and must not change.
 type HandoverStep uint8
 
-// The steps. The new holder of some Egress IPs sends all but Answer and Forget.
+// The message types. The new holder of the Egress IPs sends all of them except Answer and Forget.
 const (
-	// AskAll asks the old holder for the connections of the addresses.
+	// AskAll requests all connections of the addresses from the old holder.
 	AskAll HandoverStep = 1 + iota
-	// AskRest asks it for what has changed since.
+	// AskRest requests the connections that have changed since AskAll.
 	AskRest
-	// AskPods asks a node for the connections of its own Pods, because the old holder cannot be asked.
+	// AskPods requests the connections of the receiving node's own Pods. It is used if the old holder is unavailable.
 	AskPods
-	// Answer has the connections.
+	// Answer is the reply to a request, and carries the connections.
 	Answer
-	// Wake has a node test the connections with which it has answered AskPods.
+	// Wake makes the receiver probe the connections that it sent in reply to AskPods.
 	Wake
-	// Forget has a holder flush the connections of Pods that have stopped using its addresses. Each of Connections
-	// selects them by the addresses of Pod and As. TCP is flushed only if that is its Proto. The holder sends an
-	// Answer.
+	// Forget makes a holder flush the connections of Pods that have stopped using its addresses. Each entry of
+	// Connections selects them by the addresses in Pod and As. TCP connections are flushed only if the entry's Proto is
+	// TCP. The holder replies with an Answer.
 	Forget
 )
 
@@ -27,8 +27,8 @@ const (
 // on a large node.
 const MaxHandoverConnections = 1 << 18
 
-// Handover is a message between two agents about the connections of Egress IPs that move. It is also the event by which
-// such a message arrives.
+// Handover is a message between two agents that transfers the connections of Egress IPs when those move to another
+// node. A received Handover is passed to the loop as an event.
 type Handover struct {
 	Step HandoverStep
 	// From is the sender. ID is random, and the same in all messages about one move.
@@ -36,18 +36,19 @@ type Handover struct {
 	ID          uint32
 	IPs         []netip.Addr
 	Connections []EgressConnection
-	// Attempt numbers the requests of a move, from 1, and an Answer repeats the number. It is 0 in the messages of
-	// agents before version 0.5, which send and expect an answer in one piece.
+	// Attempt numbers the requests of a move, from 1, and an Answer repeats the number. It is 0 in messages from agents
+	// older than version 0.5, which send and expect each Answer as a single message.
 	Attempt uint32
-	// Part numbers the messages of an Answer from 0, and Parts is how many there are.
+	// Part is the index of this message within its Answer, from 0, and Parts is the number of messages.
 	Part, Parts int
 }
 
-// EgressConnection is a TCP or UDP connection from a Pod to a server, which knows the Pod by the address As.
+// EgressConnection is a TCP or UDP connection from Pod to Server, whose source is translated to the Egress address As.
 type EgressConnection struct {
 	Proto           uint8
 	Pod, Server, As netip.AddrPort
-	// These are as in datapath.OpenConnection.
+	// Replied is set once the server has sent a packet, and Closing once either end has sent a FIN. Seconds is the
+	// remaining idle timeout of the conntrack entry.
 	Replied, Closing bool
 	Seconds          uint32
 }

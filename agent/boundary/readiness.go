@@ -1,7 +1,7 @@
 package boundary
 
-// Readiness says whether a member can hold the addresses of pools. Each agent reports its own by gossip, so the texts
-// are a stored format.
+// Readiness describes whether a member can hold addresses from pools. Each agent announces its own by gossip, so the
+// string values must not change.
 type Readiness string
 
 // The states of a member.

@@ -1,16 +1,17 @@
 package boundary
 
-// Turns lets a loop take all events that are queued before it looks what to do: one turn serves them all.
+// Turns schedules the work function of an event loop, and coalesces wake-ups: one call of the function, a turn, runs
+// after all events that are already queued, however many of them called Wake.
 type Turns struct {
 	post            func(f func())
 	turn            func()
 	posted, stopped bool
 }
 
-// NewTurns returns turns that take does. Post queues a function behind the events.
+// NewTurns returns a Turns that calls turn for each turn. post must queue its argument behind the pending events.
 func NewTurns(post func(f func()), turn func()) *Turns { return &Turns{post: post, turn: turn} }
 
-// Wake has a turn taken, unless one is due already.
+// Wake schedules a turn, unless one is already scheduled or Stop was called.
 func (t *Turns) Wake() {
 	if t.posted || t.stopped {
 		return
@@ -24,10 +25,10 @@ func (t *Turns) Wake() {
 	})
 }
 
-// Due reports whether a turn will be taken.
+// Due reports whether a turn is scheduled and has not started yet.
 func (t *Turns) Due() bool { return t.posted }
 
-// Stop ends the turns, also one that is due.
+// Stop prevents all further turns, including one that is already scheduled.
 func (t *Turns) Stop() { t.stopped = true }
 
 // Stopped reports whether Stop was called.

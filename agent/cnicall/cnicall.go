@@ -1,5 +1,6 @@
-// Package cnicall is how the CNI plugin calls the agent of its node. The plugin is started for each call, so this
-// package needs little: whatever is linked into the plugin is paid for with every Pod.
+// Package cnicall defines the protocol between the CNI plugin and the agent on its node, and implements the client; see
+// [Send]. The plugin is a new process for each call, so this package keeps its dependencies small: they add to the
+// start-up time of every Pod.
 package cnicall
 
 import (
@@ -15,10 +16,11 @@ import (
 	"towtank/agent/boundary"
 )
 
-// DefaultSocket is where the CNI plugin finds the agent.
+// DefaultSocket is the default path of the Unix socket on which the agent serves CNI requests.
 const DefaultSocket = "/run/towtank/cni.sock"
 
-// Request is what the plugin sends: HTTP POST /cni with this as JSON, over a unix socket.
+// Request is the JSON body that the plugin sends to the agent with POST /cni. Its fields correspond to those of
+// boundary.CNIRequest.
 type Request struct {
 	Command      string                `json:"command"` // CNI_COMMAND
 	ContainerID  string                `json:"containerID"`
@@ -35,7 +37,7 @@ type Request struct {
 	Valid        []boundary.Attachment `json:"valid,omitempty"`
 }
 
-// Answer is what the agent answers: Code 0 is success.
+// Answer is the JSON body of the agent's response. Code is a CNI error code, or 0 on success.
 type Answer struct {
 	Code          int              `json:"code,omitempty"`
 	Msg           string           `json:"msg,omitempty"`
@@ -47,10 +49,10 @@ type Answer struct {
 	Gateways      []netip.Addr     `json:"gateways,omitempty"`
 	Routes        []boundary.Route `json:"routes,omitempty"`
 
-	Unheard bool `json:"-"` // no agent listens: the request was never sent
+	Unheard bool `json:"-"` // Send could not connect to the agent, so the request was never sent
 }
 
-// Client returns a client of a server on a unix socket.
+// Client returns an HTTP client that sends all requests to the Unix socket at the path socket.
 func Client(socket string) *http.Client {
 	return &http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,
@@ -60,7 +62,7 @@ func Client(socket string) *http.Client {
 	}}
 }
 
-// Reply is the answer as the agent gave it.
+// Reply converts a to a boundary.CNIReply, with an error if Code is not 0 and with a result otherwise.
 func (a *Answer) Reply() boundary.CNIReply {
 	if a.Code != 0 {
 		return boundary.CNIReply{Err: &boundary.CNIError{Code: a.Code, Msg: a.Msg}}
@@ -68,13 +70,13 @@ func (a *Answer) Reply() boundary.CNIReply {
 	return boundary.CNIReply{Result: a.Result()}
 }
 
-// Result is what an ADD made.
+// Result returns the fields of a that describe the interface set up by an ADD.
 func (a *Answer) Result() *boundary.CNIResult {
 	return &boundary.CNIResult{HostInterface: a.HostInterface, Ifname: a.Ifname, Netns: a.Netns, MAC: a.MAC, IPs: a.IPs,
 		Gateways: a.Gateways, Routes: a.Routes}
 }
 
-// AnswerOf is a reply of the agent as it is sent.
+// AnswerOf converts the agent's reply r to its wire format.
 func AnswerOf(r boundary.CNIReply) *Answer {
 	a := &Answer{}
 	if r.Err != nil {
@@ -93,8 +95,8 @@ func AnswerOf(r boundary.CNIReply) *Answer {
 	return a
 }
 
-// Send makes a call to the agent behind a socket. An agent that cannot be reached is an answer too: try
-// again later.
+// Send sends r to the agent at the Unix socket and returns its response. It reports any transport error as an Answer
+// with the code CNITryAgainLater.
 func Send(ctx context.Context, socket string, r Request) *Answer {
 	later := func(err error) *Answer {
 		return &Answer{Code: boundary.CNITryAgainLater, Msg: fmt.Sprintf("the agent at %s: %v", socket, err)}

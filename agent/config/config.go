@@ -1,4 +1,5 @@
-// Package config is the agent's configuration: what an operator sets, with defaults and checks.
+// Package config defines the configuration of one node's agent, with its defaults and validation. Start with [Config],
+// which combines the operator's settings with facts about the node, such as its Pod CIDRs.
 package config
 
 import (
@@ -11,10 +12,11 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Traffic is how Pod traffic crosses nodes.
+// Traffic is the traffic mode, which determines whether Pod traffic between nodes is tunnelled.
 type Traffic string
 
-// The traffic modes: always in a tunnel, never, or only where the nodes are in different subnets.
+// The traffic modes. Encap always uses a tunnel, NoEncap never does, and Hybrid uses one only between nodes in
+// different subnets.
 const (
 	Encap   Traffic = "encap"
 	NoEncap Traffic = "noEncap"
@@ -30,55 +32,57 @@ type Config struct {
 	// PodCIDRs are the node's Pod networks, at most one per family.
 	PodCIDRs     []netip.Prefix
 	ServiceCIDRs []netip.Prefix
-	Uplink       string // device of the transport addresses
-	UplinkMTU    int    // bytes; 0: 1500
+	Uplink       string // the device that has the transport addresses
+	UplinkMTU    int    // in bytes; the default is 1500
 	Traffic      Traffic
 	Tunnel       string // geneve or vxlan
 	// ProxyAll serves NodePorts, external and load-balancer addresses for clients outside the cluster.
 	ProxyAll             bool
 	ProxyLoadBalancerIPs bool
 	SkipServices         []string       // namespace/name or ClusterIP
-	NodePortAddresses    []netip.Prefix // empty: the addresses of the Node object
+	NodePortAddresses    []netip.Prefix // if empty, the addresses of the Node object are used
 	LoadBalancerMode     string         // nat or dsr
 	MaxEgressIPsPerNode  int            // 0..MaxMarks
 	ExceptCIDRs          []netip.Prefix // destinations that Egress never applies to
 	Membership           string         // local or egressgroup
 	NetworkPolicy        string         // enforce, audit or off
-	MTU                  int            // of Pods; bytes
+	MTU                  int            // the MTU of Pods, in bytes
 	AuditEvery           time.Duration
-	GossipPort           uint16 // of the membership, TCP and UDP; 0: none
-	// NoFailback leaves an address of a pool with a healthy holder, even if another node would be preferred.
+	GossipPort           uint16 // the TCP and UDP port of the membership, or 0 for none
+	// NoFailback keeps an address from a pool on its current, healthy holder, even if another node would be preferred.
 	NoFailback bool `json:",omitempty"`
-	// StrictEgress keeps the Pods of an Egress that has no holder from leaving with another address.
+	// StrictEgress prevents the Pods of an Egress from using another source address while no node holds the Egress IP.
 	StrictEgress bool `json:",omitempty"`
 	// HostRulesFirst applies the host's own rules in the iptables chain FORWARD to Pod traffic.
 	HostRulesFirst bool `json:",omitempty"`
-	// DropAntreaProtection lets the agent replace Antrea's flows even if policies or encryption end with them.
+	// DropAntreaProtection lets the agent replace Antrea's flows even if that turns off policies or encryption.
 	DropAntreaProtection bool `json:",omitempty"`
-	// FlowLog says which connections are logged: dropped or all. Any other allowed value means none.
+	// FlowLog selects the connections to log: off, dropped or all. The empty value means off.
 	FlowLog string `json:",omitempty"`
-	// RecordsPerSecond limits the allowed connections that are recorded. 0 stands for the default.
+	// RecordsPerSecond limits the rate at which allowed connections are recorded. 0 means the default.
 	RecordsPerSecond int `json:",omitempty"`
 	// Encryption is off, preferred or required. The empty value means off.
 	Encryption string `json:",omitempty"`
-	// ClusterCIDRs contain the addresses of all Pods. If encryption is required, nothing for them leaves unencrypted.
+	// ClusterCIDRs contain the addresses of all Pods. If encryption is required, no packet to these networks leaves the
+	// node unencrypted.
 	ClusterCIDRs []netip.Prefix `json:",omitempty"`
-	// Resolvers are the servers whose answers count for rules with domain names: addresses, or Services as
-	// namespace/name. MinDomainTTL is how long an answer counts at least. Both have defaults, see domains.go.
+	// Resolvers are the DNS servers whose replies are trusted for domain name rules: IP addresses, or Services as
+	// namespace/name. MinDomainTTL is the minimum time for which an address from a reply stays allowed. Both have
+	// defaults; see DefaultResolver.
 	Resolvers    []string      `json:",omitempty"`
 	MinDomainTTL time.Duration `json:",omitempty"`
-	// DomainRepliesPerSecond limits the packets from resolvers that the agent reads for one Pod. 0 stands for the
-	// default.
+	// DomainRepliesPerSecond limits the rate of DNS replies that the agent processes for one Pod. 0 means the default.
 	DomainRepliesPerSecond int `json:",omitempty"`
-	// ResolveNames has the agent look up the exact names of rules itself, if it may have missed a Pod's answer.
+	// ResolveNames makes the agent resolve the non-wildcard names in rules itself, if it may have missed a DNS reply to
+	// a Pod.
 	ResolveNames bool `json:",omitempty"`
 	// ToHost is the gateway port, and ToNodes the tunnel port; see UsePorts.
 	ToHost, ToNodes BridgePort
-	// Thresholds are for tests. No setting leads to them.
+	// Thresholds is for tests only. It cannot be set in the settings file.
 	Thresholds Thresholds `json:"thresholds,omitzero"`
 }
 
-// Defaults fills what is not set.
+// Defaults sets the unset fields of c to their default values.
 func (c *Config) Defaults() {
 	if c.Traffic == "" {
 		c.Traffic = Encap
@@ -115,7 +119,7 @@ func (c *Config) Defaults() {
 	}
 }
 
-// TunnelPort returns the UDP port that tunnels end at.
+// TunnelPort returns the UDP destination port of the tunnel protocol: 4789 for VXLAN, and 6081 for Geneve.
 func (c *Config) TunnelPort() uint16 {
 	if c.Tunnel == "vxlan" {
 		return 4789
@@ -123,9 +127,9 @@ func (c *Config) TunnelPort() uint16 {
 	return 6081
 }
 
-// tunnelOverhead is how many bytes a tunnel puts around a Pod's packet: the inner Ethernet header (14), Geneve without
-// options or VXLAN (8), UDP (8) and the outer IP header, which is IPv6's (40, not 20) for packets to Pod networks of
-// IPv6.
+// tunnelOverhead returns the number of bytes that the tunnel adds to a Pod's packet, or 0 without a tunnel. It is the
+// sum of the inner Ethernet header (14), Geneve without options or VXLAN (8), UDP (8), and the outer IP header (20, or
+// 40 if the node can tunnel over IPv6).
 func (c *Config) tunnelOverhead() int {
 	_, v6 := c.Gateway(true)
 	switch {
@@ -137,8 +141,8 @@ func (c *Config) tunnelOverhead() int {
 	return 50
 }
 
-// EgressKinds are the kinds of objects that decide which Pods an Egress applies to, besides the Pods.
-// The caller must not change them.
+// EgressKinds returns the kinds of objects, other than Pods, that determine which Pods an Egress applies to. The caller
+// must not modify the slice.
 func (c *Config) EgressKinds() []string {
 	if c.ByGroup() {
 		return egressKinds[:]
@@ -149,19 +153,20 @@ func (c *Config) EgressKinds() []string {
 var egressKinds = [...]string{boundary.KindEgress, boundary.KindExternalIPPool, boundary.KindNamespace,
 	boundary.KindEgressGroup}
 
-// Who finds out which Pods an Egress applies to.
+// The values of Config.Membership, which selects the component that evaluates the selectors of Egresses.
 const (
-	MembershipLocal  = "local"       // each node
+	MembershipLocal  = "local"       // each agent
 	MembershipGroups = "egressgroup" // the controller
 )
 
-// ByGroup reports whether the Pods of an Egress are those of its EgressGroup, and not those that its selectors pick.
+// ByGroup reports whether the agent takes the Pods of an Egress from its EgressGroup instead of evaluating its
+// selectors.
 func (c *Config) ByGroup() bool { return c.Membership == MembershipGroups }
 
-// What the agent does with NetworkPolicies and ClusterNetworkPolicies.
+// The values of Config.NetworkPolicy, which applies to NetworkPolicies and ClusterNetworkPolicies.
 const (
 	PolicyEnforce = "enforce"
-	PolicyAudit   = "audit" // it counts and reports what it would drop
+	PolicyAudit   = "audit" // count and report denied connections, but do not drop them
 	PolicyOff     = "off"
 )
 
@@ -170,17 +175,19 @@ func (c *Config) HasPolicies() bool {
 	return c.NetworkPolicy == PolicyEnforce || c.NetworkPolicy == PolicyAudit
 }
 
-// Which connections the agent logs.
+// The values of Config.FlowLog.
 const (
 	FlowLogOff     = "off"
-	FlowLogDropped = "dropped" // those that policies deny, or that a Service without endpoints refuses
+	FlowLogDropped = "dropped" // connections denied by a policy, or rejected by a Service without endpoints
 	FlowLogAll     = "all"
 )
 
-// maxRecordsPerSecond is what an agent's ring of records holds with room to spare between two of its readings.
+// maxRecordsPerSecond is the upper limit of RecordsPerSecond. At this rate, the agent's ring buffer of records does not
+// overflow between two reads.
 const maxRecordsPerSecond = 10_000
 
-// ValidateSettings names the first setting that has a value which is not allowed: what all nodes have in common.
+// ValidateSettings checks the cluster-wide settings, and returns an error for the first invalid one. It ignores the
+// fields that differ between nodes.
 func (c *Config) ValidateSettings() error {
 	if !slices.Contains([]Traffic{Encap, NoEncap, Hybrid}, c.Traffic) {
 		return fmt.Errorf("config: trafficMode %q: allowed are encap, noEncap, hybrid", c.Traffic)
@@ -209,7 +216,8 @@ func (c *Config) ValidateSettings() error {
 	return cmp.Or(c.validateEncryption(), c.validateDomains())
 }
 
-// Validate names the first field that has a value which is not allowed.
+// Validate checks the whole configuration, including the node's own fields, and returns an error for the first invalid
+// value.
 func (c *Config) Validate() error {
 	if c.NodeName == "" {
 		return fmt.Errorf("config: nodeName is empty")
@@ -226,7 +234,7 @@ func (c *Config) Validate() error {
 	return c.ValidateClusterCIDRs()
 }
 
-// Transport returns the node's own address of the family, if it has one.
+// Transport returns the node's transport address for IPv6 if v6 is true, or else for IPv4, and whether it has one.
 func (c *Config) Transport(v6 bool) (netip.Addr, bool) {
 	p := c.TransportV4
 	if v6 {
@@ -235,7 +243,7 @@ func (c *Config) Transport(v6 bool) (netip.Addr, bool) {
 	return p.Addr(), p.IsValid()
 }
 
-// TransportSubnet returns the subnet of the node's own address of the family.
+// TransportSubnet returns the subnet of the node's transport address for IPv6 if v6 is true, or else for IPv4.
 func (c *Config) TransportSubnet(v6 bool) netip.Prefix {
 	if v6 {
 		return c.TransportV6.Masked()
@@ -243,16 +251,17 @@ func (c *Config) TransportSubnet(v6 bool) netip.Prefix {
 	return c.TransportV4.Masked()
 }
 
-// IsPodAddress reports whether an address is of this node's Pod network.
+// IsPodAddress reports whether a is in one of this node's Pod CIDRs.
 func (c *Config) IsPodAddress(a netip.Addr) bool {
 	return slices.ContainsFunc(c.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// StandsAlone reports whether a Pod's address is in another network than the node's Pod network: it is on a link with
-// nobody then, and all that the Pod sends goes to the gateway.
+// StandsAlone reports whether the subnet of the Pod address a differs from the node's Pod CIDRs. Such a Pod has no
+// neighbours on its link, and sends all its packets to the gateway.
 func (c *Config) StandsAlone(a netip.Prefix) bool { return !slices.Contains(c.PodCIDRs, a.Masked()) }
 
-// Gateway returns the address of the gateway port for the family: the first of the Pod CIDR.
+// Gateway returns the address of the gateway port in the IP family that v6 selects: the first host address of the Pod
+// CIDR. It returns false if the node has no Pod CIDR of that family.
 func (c *Config) Gateway(v6 bool) (netip.Addr, bool) {
 	for _, p := range c.PodCIDRs {
 		if p.Addr().Is6() == v6 {
@@ -262,7 +271,7 @@ func (c *Config) Gateway(v6 bool) (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// Families returns false for IPv4 and true for IPv6, as far as the node has Pod CIDRs of them.
+// Families returns the IP families of the node's Pod CIDRs as v6 flags: false for IPv4, then true for IPv6.
 func (c *Config) Families() []bool {
 	var f []bool
 	for _, v6 := range []bool{false, true} {
@@ -276,7 +285,7 @@ func (c *Config) Families() []bool {
 // GatewayOf returns the gateway address of a Pod CIDR: its first host address.
 func GatewayOf(p netip.Prefix) netip.Addr { return p.Masked().Addr().Next() }
 
-// NeedsTunnel reports whether Pods of a peer at the transport address are reached by tunnel.
+// NeedsTunnel reports whether traffic to the Pods of the node with the transport address peer must be tunnelled.
 func (c *Config) NeedsTunnel(peer netip.Addr) bool {
 	switch c.Traffic {
 	case NoEncap:
@@ -287,8 +296,8 @@ func (c *Config) NeedsTunnel(peer netip.Addr) bool {
 	return true
 }
 
-// Loopback is where processes of the node reach node ports without an address of the node. IPv6 has no such way: the
-// kernel never lets ::1 leave the loopback device.
+// Loopback is 127.0.0.1, on which the node's own processes can reach NodePorts. There is no IPv6 equivalent, because
+// the kernel never routes ::1 out of the loopback device.
 var Loopback = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 
 // LoopbackNodePorts reports whether node ports are served on Loopback.
@@ -298,9 +307,9 @@ func (c *Config) LoopbackNodePorts() bool {
 		slices.ContainsFunc(nets, func(p netip.Prefix) bool { return p.Contains(Loopback) }))
 }
 
-// HasTunnel reports whether the node has a tunnel port at all.
+// HasTunnel reports whether the node has a tunnel port, which it does in all traffic modes except NoEncap.
 func (c *Config) HasTunnel() bool { return c.Traffic != NoEncap }
 
-// MaxMarks is the number of Egress IPs that can be realised on a node at once. Each has a packet mark in the lowest 13
-// bits, and 0 means none. The next ones are those of the CNI plugin portmap (0x2000) and of kube-proxy (0x4000, 0x8000).
+// MaxMarks is the maximum number of Egress IPs on one node. Each has a packet mark in the lowest 13 bits, where 0 means
+// none. The next bits are used by the CNI plugin portmap (0x2000) and by kube-proxy (0x4000, 0x8000).
 const MaxMarks = 0x1fff

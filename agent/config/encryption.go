@@ -10,15 +10,15 @@ import (
 // The values of Config.Encryption. The empty value means off.
 const (
 	EncryptionOff = "off"
-	// EncryptionPreferred encrypts the tunnels to nodes with which there is a WireGuard session, and accepts both kinds
-	// of tunnel packets.
+	// EncryptionPreferred encrypts the tunnels to nodes that have a WireGuard session with this node. It accepts both
+	// encrypted and unencrypted tunnel packets.
 	EncryptionPreferred = "preferred"
 	// EncryptionRequired neither sends nor accepts a tunnel packet outside WireGuard.
 	EncryptionRequired = "required"
 )
 
-// WireGuardPort is the UDP port of WireGuard on all nodes. It is next to the gossip port, and below the ports that
-// Linux gives to clients. WireGuard's usual port, 51820, is left to the node's own VPN.
+// WireGuardPort is the UDP port of WireGuard on all nodes. It is next to the gossip port, and below Linux's ephemeral
+// ports. WireGuard's usual port, 51820, stays free for the node's own VPN.
 const WireGuardPort = 10354
 
 // Encrypts reports whether encryption is preferred or required.
@@ -40,8 +40,9 @@ func (c *Config) validateEncryption() error {
 	return nil
 }
 
-// ValidateClusterCIDRs compares the setting with the node's own networks. Every node does so, which shows that the
-// setting covers all Pod CIDRs.
+// ValidateClusterCIDRs checks that ClusterCIDRs contains this node's Pod CIDRs, and overlaps neither its transport
+// addresses nor the Service CIDRs. Because every node checks this, the setting covers all Pod CIDRs. It checks nothing
+// if encryption is off or ClusterCIDRs is empty.
 func (c *Config) ValidateClusterCIDRs() error {
 	if !c.Encrypts() || len(c.ClusterCIDRs) == 0 {
 		return nil
@@ -71,15 +72,15 @@ func (c *Config) inClusterCIDRs(p netip.Prefix) bool {
 	})
 }
 
-// Exposes reports whether the node encrypts, and ClusterCIDRs is set and lacks a Pod's address. A node that does not
-// know that Pod sends to it unencrypted.
+// Exposes reports whether traffic to the address pod could leak unencrypted: encryption is on, and ClusterCIDRs is set
+// but does not contain the address. A node that does not know the Pod yet would send to it in clear text.
 func (c *Config) Exposes(pod netip.Addr) bool {
 	return c.Encrypts() && len(c.ClusterCIDRs) > 0 && !c.inClusterCIDRs(netip.PrefixFrom(pod, pod.BitLen()))
 }
 
-// RouteMTU returns the MTU of a Pod's default routes in bytes, or 0 if it is that of the Pod's interface. With
-// encryption it is the largest packet that fits the uplink inside both the tunnel and WireGuard. The interface keeps
-// its MTU, so that Pods from before and after a change of the setting accept each other's largest packets.
+// RouteMTU returns the MTU of a Pod's default routes in bytes, or 0 if the interface's MTU applies. With encryption, it
+// is the size of the largest packet that fits the uplink inside both the tunnel and WireGuard. The interface keeps its
+// MTU, so that Pods created before and after a change of the setting accept each other's largest packets.
 func (c *Config) RouteMTU() int {
 	if !c.Encrypts() {
 		return 0

@@ -1,6 +1,6 @@
-// Package groups computes which Pods each Egress applies to, and writes it as EgressGroups, for agents that do not
-// look at selectors themselves (membership=egressgroup). It runs in the controller's process, with the same kind of
-// loop as the agent: events in, writes out, no goroutine and no clock of its own.
+// Package groups computes which Pods each Egress applies to, and publishes the result as EgressGroups. Agents with
+// membership=egressgroup read those instead of evaluating selectors. Its [Controller] runs in towtank-controller. Like
+// the agent's loop, it is driven by events and has no goroutines or clock of its own.
 package groups
 
 import (
@@ -21,10 +21,10 @@ import (
 	"towtank/agent/internal/selection"
 )
 
-// Kinds are the kinds that the controller has to be told of.
+// Kinds lists the kinds of objects whose events the Controller needs.
 var Kinds = []string{boundary.KindEgress, boundary.KindEgressGroup, boundary.KindPod, boundary.KindNamespace}
 
-// Seams is everything that the controller has effects on.
+// Seams holds the interfaces through which the Controller reaches the API server, the clock and its event loop.
 type Seams struct {
 	Cluster boundary.Cluster
 	Clock   boundary.Clock
@@ -32,20 +32,20 @@ type Seams struct {
 	Log     klog.Logger
 }
 
-// Controller computes and writes groups.
+// Controller keeps one EgressGroup up to date for each Egress. It is not safe for concurrent use.
 type Controller struct {
 	s        Seams
 	egresses map[string]*v1beta1.Egress
-	members  *selection.Index[string] // by Egress
+	members  *selection.Index[string] // the selected Pods, by Egress name
 	groups   map[string]*v1beta1.EgressGroup
 	synced   map[string]bool
-	dirty    map[string]bool // Egresses whose group may differ from what it should be
+	dirty    map[string]bool // Egresses whose group must be reconciled
 	inFlight map[string]bool
-	backoff  map[string]time.Duration // before the next try, of writes that failed
+	backoff  map[string]time.Duration // the retry delay after a failed write, by Egress name
 	turns    *boundary.Turns
 }
 
-// New returns a controller.
+// New returns a Controller. It writes nothing until Handle has received a SyncedEvent for each of Kinds.
 func New(s Seams) *Controller {
 	c := &Controller{
 		s: s, egresses: map[string]*v1beta1.Egress{},
@@ -58,10 +58,10 @@ func New(s Seams) *Controller {
 	return c
 }
 
-// Stop ends the controller.
+// Stop stops the controller, which then starts no more writes.
 func (c *Controller) Stop() { c.turns.Stop() }
 
-// Handle takes one event.
+// Handle processes a boundary.ObjectEvent or boundary.SyncedEvent, and schedules a reconciliation.
 func (c *Controller) Handle(ev any) {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:
@@ -72,13 +72,13 @@ func (c *Controller) Handle(ev any) {
 	c.turns.Wake()
 }
 
-// Ready reports whether everything that there was at the start is known.
+// Ready reports whether all of Kinds have synced.
 func (c *Controller) Ready() bool {
 	return !slices.ContainsFunc(Kinds, func(k string) bool { return !c.synced[k] })
 }
 
-// Writing returns the Egresses whose group is to be looked at, is being written or waits to be tried again,
-// sorted, as group/NAME.
+// Writing lists the groups that wait to be reconciled, are being written, or wait for a retry. Each has the form
+// group/NAME, and the list is sorted.
 func (c *Controller) Writing() []string {
 	out := slices.Concat(slices.Sorted(maps.Keys(c.dirty)), slices.Sorted(maps.Keys(c.inFlight)),
 		slices.Sorted(maps.Keys(c.backoff)))
@@ -90,7 +90,7 @@ func (c *Controller) Writing() []string {
 	return out
 }
 
-// Idle reports whether there is nothing left to do for what was heard.
+// Idle reports whether the controller has synced and has no work left.
 func (c *Controller) Idle() bool { return c.Ready() && !c.turns.Due() && len(c.Writing()) == 0 }
 
 func (c *Controller) handleObject(e boundary.ObjectEvent) {
@@ -113,7 +113,7 @@ func (c *Controller) handleObject(e boundary.ObjectEvent) {
 	case boundary.KindPod:
 		pod, _ := e.Object.(*corev1.Pod)
 		if pod != nil && pod.Spec.NodeName == "" {
-			pod = nil // no agent has it yet
+			pod = nil // the Pod is not scheduled yet
 		}
 		c.members.SetPod(e.Key, pod)
 	case boundary.KindNamespace:
@@ -122,8 +122,8 @@ func (c *Controller) handleObject(e boundary.ObjectEvent) {
 	}
 }
 
-// turn writes the groups that differ from what they should be. A group whose Egress went is left to the API server,
-// as its owner is gone.
+// turn reconciles the groups of all dirty Egresses. It does not delete the group of a deleted Egress: garbage
+// collection does that through the owner reference.
 func (c *Controller) turn() {
 	if !c.Ready() {
 		return
@@ -141,7 +141,7 @@ func (c *Controller) turn() {
 	}
 }
 
-// write brings the group of an Egress up to date.
+// write creates or updates the EgressGroup of e, unless it is already correct.
 func (c *Controller) write(name string, e *v1beta1.Egress) {
 	want := groupOf(e, c.members.Pods(name))
 	old := c.groups[name]
@@ -159,7 +159,7 @@ func (c *Controller) write(name string, e *v1beta1.Egress) {
 	c.send(name, func(done func(runtime.Object, error)) { c.s.Cluster.Update(next, done) })
 }
 
-// groupOf returns the group of an Egress as it should be.
+// groupOf returns the desired EgressGroup for e, whose members are pods (namespace/name).
 func groupOf(e *v1beta1.Egress, pods []string) *v1beta1.EgressGroup {
 	g := &v1beta1.EgressGroup{ObjectMeta: metav1.ObjectMeta{
 		Name:            e.Name,
@@ -176,7 +176,9 @@ func groupOf(e *v1beta1.Egress, pods []string) *v1beta1.EgressGroup {
 	return g
 }
 
-// send writes, one at a time for each group. The answer is what the group is now, until the watch tells more.
+// send runs the API write call for the group name, and marks the group as in flight until it completes. It caches the
+// returned group, so that the next reconciliation need not wait for the watch. A failed write is retried with a
+// backoff.
 func (c *Controller) send(name string, call func(done func(runtime.Object, error))) {
 	c.inFlight[name] = true
 	call(func(o runtime.Object, err error) {
@@ -188,8 +190,8 @@ func (c *Controller) send(name string, call func(done func(runtime.Object, error
 				c.groups[name] = g
 			}
 		case apierrors.IsConflict(err), apierrors.IsNotFound(err), apierrors.IsAlreadyExists(err):
-			// The watch tells what is there now; if it does not, the next try does. A late answer may have brought back
-			// a group that is deleted.
+			// The cache is stale. The watch will update it, or else the retry will. After NotFound, drop the cached
+			// group: a late response may have restored it after its deletion.
 			if apierrors.IsNotFound(err) {
 				delete(c.groups, name)
 			}
@@ -207,13 +209,14 @@ func (c *Controller) send(name string, call func(done func(runtime.Object, error
 	})
 }
 
-// isNewer reports whether a is a later version than b, which may be nil.
+// isNewer reports whether a should replace the cached group b: b is nil, has another UID, or has a lower resource
+// version.
 func isNewer(a, b *v1beta1.EgressGroup) bool {
 	return b == nil || a.UID != b.UID || len(a.ResourceVersion) > len(b.ResourceVersion) ||
 		(len(a.ResourceVersion) == len(b.ResourceVersion) && a.ResourceVersion > b.ResourceVersion)
 }
 
-// retryLater tries again after a while.
+// retryLater marks the group name dirty again after an exponential backoff, whose limit depends on err.
 func (c *Controller) retryLater(name string, err error) {
 	d := boundary.Backoff(c.backoff[name], err)
 	c.backoff[name] = d

@@ -1,4 +1,5 @@
-// Package inspect says what an agent has on its node, by Kubernetes object: for people, and for tests on real nodes.
+// Package inspect describes the flows, routes and rules of a running agent, grouped by unit or by Service. Command-line
+// tools and tests on real nodes use it. Start with [Units] and [Question].
 package inspect
 
 import (
@@ -18,20 +19,22 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Unit is what a unit wants, with what is known of it.
+// Unit describes one unit of the agent: its desired objects, and whether each is installed. About lists the Kubernetes
+// objects that own the unit.
 type Unit struct {
 	Name    string   `json:"name"`
 	About   []string `json:"about,omitempty"`
 	Objects []Object `json:"objects"`
-	// Waiting are the keys that an older unit has.
+	// Waiting lists the keys of objects that are not installed because an older unit wants a different object with the
+	// same key.
 	Waiting []string `json:"waiting,omitempty"`
 }
 
-// Object is one object that a unit wants.
+// Object is a desired object of a unit, in its canonical text.
 type Object struct {
 	Kind datapath.Kind `json:"kind"`
 	Text string        `json:"text"`
-	// Known: it is on the node as it is wanted.
+	// Known is set if the object is installed on the node.
 	Known bool `json:"known"`
 }
 
@@ -63,8 +66,8 @@ func describeObjects(st *datapath.Store, list []datapath.Object) []Object {
 	return out
 }
 
-// equalExceptCookie reports whether two objects are flows that differ at most in their cookies. Units that share a flow each
-// render it with their own cookie, and the switch has that of the first.
+// equalExceptCookie reports whether a and b are flows that differ at most in their cookies. Units that share a flow
+// each render it with their own cookie, and the switch has the version of the first unit.
 func equalExceptCookie(a, b datapath.Object) bool {
 	f, isFlow := a.(*openflow.Flow)
 	g, isFlowToo := b.(*openflow.Flow)
@@ -72,7 +75,7 @@ func equalExceptCookie(a, b datapath.Object) bool {
 		f.HardTimeout() == g.HardTimeout() && openflow.ActionsText(f.Actions()) == openflow.ActionsText(g.Actions())
 }
 
-// Print writes a unit for people. Its title is its name and what it is about, unless another is given.
+// Print writes u to w as readable text. If title is empty, the heading is the unit's name and its owners.
 func (u *Unit) Print(w io.Writer, title string) {
 	fmt.Fprintln(w, cmp.Or(title, strings.Join(append([]string{u.Name}, u.About...), " ")))
 	printObjects(w, u.Objects)
@@ -91,27 +94,26 @@ func printObjects(w io.Writer, list []Object) {
 	}
 }
 
-// Service is what an agent has on its node for a Service.
+// Service describes how an agent handles a Service: its endpoints, and its objects on the node.
 type Service struct {
-	Name string `json:"name"` // namespace/name; "" if nobody has the address and port that was asked for
-	Port string `json:"port"` // name of the port that was asked for
-	// Endpoints are those of the port, or of all, and whether the client that was asked for gets them.
+	Name string `json:"name"` // namespace/name, or "" if no Service has the queried address and port
+	Port string `json:"port"` // the name of the queried port
+	// Endpoints lists the endpoints of the queried port, or of all ports, and whether the client can be sent to each.
 	Endpoints []services.Choice `json:"endpoints"`
-	// Affinity is for how many seconds a client keeps the endpoint that it got first; 0: it gets one for each
-	// connection.
+	// Affinity is the timeout of session affinity in seconds, or 0 if each connection is balanced independently.
 	Affinity int32 `json:"affinitySeconds,omitempty"`
-	// Objects are its flows, groups, and what there is on the host.
+	// Objects are the Service's flows, groups and host objects.
 	Objects []Object `json:"objects"`
 }
 
-// Question asks for a Service by its name, or by an address and port of it.
+// Question is a query for a Service, either by name or by one of its addresses and ports.
 type Question struct {
 	name  string // namespace/name
 	dst   netip.AddrPort
 	proto corev1.Protocol
 }
 
-// ParseQuestion reads NAMESPACE/NAME, or ADDRESS:PORT/PROTOCOL.
+// ParseQuestion parses a query of the form NAMESPACE/NAME or ADDRESS:PORT/PROTOCOL. The protocol defaults to TCP.
 func ParseQuestion(text string) (Question, error) {
 	a, b, ok := strings.Cut(text, "/")
 	dst, err := netip.ParseAddrPort(a)
@@ -133,7 +135,8 @@ func ParseQuestion(text string) (Question, error) {
 	return q, nil
 }
 
-// Ask returns the Service that is asked for, and where a client goes: without one a Pod of this node.
+// Ask looks up the Service of q in loop, and reports which endpoints connections from client can be sent to. If client
+// is the zero Addr, a Pod on this node is assumed.
 func (q Question) Ask(loop *agent.Loop, client netip.Addr) Service {
 	env := loop.Env()
 	out := Service{Name: q.name, Objects: []Object{}}
@@ -151,7 +154,7 @@ func (q Question) Ask(loop *agent.Loop, client netip.Addr) Service {
 	return out
 }
 
-// Print writes a Service for people.
+// Print writes s to w as readable text.
 func (s *Service) Print(w io.Writer) {
 	title := "Service " + s.Name
 	if s.Port != "" {

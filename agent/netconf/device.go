@@ -13,15 +13,15 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Sysfs is where Linux has its files on devices.
+// Sysfs is the usual mount point of sysfs.
 const Sysfs = "/sys"
 
-// representorName is how drivers call the port of a virtual function (phys_port_name): pf0vf3, with the number of its
-// controller c1pf0vf3, or 3 alone.
+// representorName matches the phys_port_name that drivers give the representor of a virtual function: pf0vf3, c1pf0vf3
+// with a controller number, or just 3. It captures the numbers of the physical and the virtual function.
 var representorName = regexp.MustCompile(`^(?:(?:c\d+)?pf(\d+)vf)?(\d+)$`)
 
-// FindDevice returns a virtual function by its PCI address, with its representor: the port of its physical function's
-// switch that has its number.
+// FindDevice looks up the SR-IOV virtual function with the given PCI address in the directory sysfs. It also finds the
+// function's representor: the port with the function's number on the physical function's embedded switch.
 func FindDevice(sysfs, address string) (*boundary.Device, error) {
 	bad := func(format string, args ...any) (*boundary.Device, error) {
 		return nil, fmt.Errorf("device %s: "+format, append([]any{address}, args...)...)
@@ -75,7 +75,8 @@ func FindDevice(sysfs, address string) (*boundary.Device, error) {
 	return d, nil
 }
 
-// virtualFunctionIndex returns the number that a physical function gives a virtual one.
+// virtualFunctionIndex returns the index of the virtual function at the PCI address among those of its physical
+// function, whose sysfs directory is physical.
 func virtualFunctionIndex(physical, address string) (int, error) {
 	links, err := filepath.Glob(filepath.Join(physical, "virtfn*"))
 	if err != nil {
@@ -93,7 +94,7 @@ func virtualFunctionIndex(physical, address string) (int, error) {
 func netdevs(dir string) (names []string) {
 	list, err := os.ReadDir(filepath.Join(dir, "net"))
 	if err != nil {
-		return nil // it has none, or not here
+		return nil // it has none in this network namespace
 	}
 	for _, e := range list {
 		names = append(names, e.Name())
@@ -102,7 +103,8 @@ func netdevs(dir string) (names []string) {
 	return names
 }
 
-// attribute reads a file of a network device, "" if it has none: most devices refuse phys_switch_id.
+// attribute returns the sysfs attribute name of a network device, or "" if it cannot be read. Reading phys_switch_id
+// fails on most devices.
 func attribute(sysfs, device, name string) string {
 	data, err := os.ReadFile(filepath.Join(sysfs, "class/net", device, name))
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"towtank/internal/real/sysfs"
 )
 
-// Two cards have functions of the same numbers, and a third one has no switch. Each function is found with the representor
-// of its own card.
+// Two cards have virtual functions with the same numbers, and a third card has no switch. Each function must be found
+// with the representor of its own card.
 func TestFindDevice(t *testing.T) {
 	dir := t.TempDir()
 	if err := sysfs.Write(dir,

@@ -1,6 +1,6 @@
-// Package netconf is what the CNI plugin itself decides: which network configurations it takes, and in which order it
-// calls the agent and the IPAM plugin that a configuration names. It has no processes and no sockets: the plugin has
-// those, and the simulator models in their place.
+// Package netconf has the logic of the CNI plugin. It parses and validates network configurations ([Parse], [Check]),
+// and calls the agent and an external IPAM plugin in the right order ([Call]). It starts no processes and opens no
+// sockets, so that the real plugin and the simulator can share it.
 package netconf
 
 import (
@@ -20,29 +20,29 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Config is the plugin's part of a network configuration.
+// Config is the configuration of Towtank's CNI plugin within a CNI network configuration.
 type Config struct {
 	types.PluginConf
-	// Socket of the agent; "": the default one.
+	// Socket is the path of the agent's socket. If it is empty, the default is used.
 	Socket string `json:"socket,omitempty"`
-	// VLAN, Uplink and MTU are those of boundary.Wire.
+	// VLAN, Uplink and MTU apply to secondary interfaces; see boundary.Wire.
 	VLAN   uint16 `json:"vlan,omitempty"`
 	Uplink string `json:"uplink,omitempty"`
 	MTU    int    `json:"mtu,omitempty"`
 	// DeviceID is the PCI address of a virtual function, as Multus writes it for the SR-IOV device plugin.
 	DeviceID string `json:"deviceID,omitempty"`
-	// agentAllocates is set if the agent itself gives the addresses.
+	// agentAllocates is set if the agent allocates the addresses, instead of an IPAM plugin.
 	agentAllocates bool
 }
 
-// knownKeys are the keys that a network configuration may have: what CNI itself puts there, and ours.
+// knownKeys are the keys that are allowed in any network configuration: the standard CNI keys, and Towtank's own.
 var knownKeys = []string{
 	"args", "capabilities", "cniVersion", "deviceID", "disableCheck", "disableGC", "ipam", "name",
 	"pciBusID", // Multus writes deviceID under this name, too
 	"prevResult", "runtimeConfig", "socket", "type",
 }
 
-// Parse reads a network configuration.
+// Parse decodes the JSON configuration of the plugin. Use Check to validate it.
 func Parse(data []byte) (*Config, error) {
 	c := &Config{}
 	var raw struct {
@@ -54,12 +54,13 @@ func Parse(data []byte) (*Config, error) {
 	if err := json.Unmarshal(data, &raw); err != nil {
 		return nil, decodingError(err)
 	}
-	// The agent gives addresses as host-local does, from the Pod network of its node.
+	// A bare host-local section is handled by the agent, which allocates from the node's Pod CIDR in the same way.
 	c.agentAllocates = c.IPAM.Type == "" || (c.IPAM.Type == "host-local" && len(raw.IPAM) == 1)
 	return c, nil
 }
 
-// decodingError says what is wrong with a configuration that is no JSON, or in which a value is of another type.
+// decodingError converts a JSON decoding error to a CNI error. For a value of the wrong type, the message names the
+// field and the expected type.
 func decodingError(err error) error {
 	text := err.Error()
 	if t := (*json.UnmarshalTypeError)(nil); errors.As(err, &t) {
@@ -81,11 +82,13 @@ func decodingError(err error) error {
 	return types.NewError(types.ErrDecodingFailure, "network configuration: "+text, "")
 }
 
-// wiringKeys are the keys that say where an interface is plugged in, which of the first one the agent decides.
+// wiringKeys are the keys that are allowed only for secondary interfaces. For the primary interface, the agent chooses
+// these values.
 var wiringKeys = []string{"mtu", "uplink", "vlan"}
 
-// Check refuses settings that would do nothing for an interface, and what cannot be done. It is for calls that make
-// something: a Pod that was made can still be removed under such a configuration.
+// Check validates the configuration data for the interface ifname. It rejects settings that would have no effect or are
+// unsupported. Call it only before creating an interface, so that an existing Pod can still be deleted under an invalid
+// configuration.
 func Check(data []byte, ifname string) error {
 	var all map[string]json.RawMessage
 	if err := json.Unmarshal(data, &all); err != nil {
@@ -121,7 +124,8 @@ func Check(data []byte, ifname string) error {
 
 const dhcp = "dhcp"
 
-// Behind refuses what makes no sense behind another plugin, which has made the interface with its addresses.
+// Behind validates c for chained use, after another plugin has created the interface and its addresses. It returns an
+// error if ipam or deviceID is set.
 func (c *Config) Behind() error {
 	for _, x := range []struct{ key, value string }{{"ipam", c.IPAM.Type}, {"deviceID", c.DeviceID}} {
 		if x.value != "" {
@@ -133,16 +137,17 @@ func (c *Config) Behind() error {
 	return nil
 }
 
-// Wire says where the configuration has interfaces plugged in.
+// Wire returns the VLAN, uplink and MTU that c configures for a secondary interface.
 func (c *Config) Wire() boundary.Wire {
 	return boundary.Wire{VLAN: c.VLAN, Uplink: c.Uplink, MTU: c.MTU}
 }
 
-// Delegates reports whether an IPAM plugin gives and takes the addresses, rather than the agent.
+// Delegates reports whether an external IPAM plugin allocates and releases the addresses, instead of the agent.
 func (c *Config) Delegates() bool { return !c.agentAllocates && c.IPAM.Type != dhcp }
 
-// Plugins returns the configurations of a network's plugins as a runtime calls them: in this order for ADD and CHECK,
-// the last one first for DEL. A configuration without a list is that of the only one.
+// Plugins splits the CNI configuration list text into one JSON configuration per plugin, each with the list's name and
+// cniVersion. A runtime calls them in this order for ADD and CHECK, and in reverse for DEL. A text without a plugin
+// list is returned as the only element.
 func Plugins(text string) ([]string, error) {
 	var list struct {
 		Name       string           `json:"name"`
@@ -173,14 +178,17 @@ func Plugins(text string) ([]string, error) {
 	return out, nil
 }
 
-// IPAM calls the IPAM plugin that a configuration names. Only an ADD returns addresses.
+// IPAM is a function that runs the configured IPAM plugin with verb. Only ADD returns addresses.
 type IPAM func(verb boundary.CNIVerb) (*boundary.Given, error)
 
-// Agent calls the agent; done is called with its answer.
+// Agent is a function that sends a CNI request to the agent, and calls done with the reply.
 type Agent func(verb boundary.CNIVerb, given *boundary.Given, done func(boundary.CNIReply))
 
-// Call makes a call of the runtime with all that belongs to it. Nobody else gets an address while the agent may still
-// use it: the IPAM plugin is asked first for an ADD, and last for all else. ipam is nil if the agent gives addresses.
+// Call runs the CNI command verb on the agent and on the IPAM plugin, and passes the reply to done. ipam is nil if the
+// agent allocates the addresses.
+//
+// An address must stay allocated while the agent may use it. ADD therefore calls ipam first, and is rolled back with a
+// DEL if the agent fails. Other commands call ipam last, and only if the agent succeeded.
 func Call(verb boundary.CNIVerb, ipam IPAM, agent Agent, done func(boundary.CNIReply)) {
 	if ipam == nil {
 		agent(verb, nil, done)
@@ -207,7 +215,7 @@ func Call(verb boundary.CNIVerb, ipam IPAM, agent Agent, done func(boundary.CNIR
 			done(r)
 			return
 		}
-		// If this fails, too, the DEL of the runtime does it.
+		// Roll back. If this fails too, the runtime's own DEL cleans up.
 		Call(boundary.CNIDel, ipam, agent, func(boundary.CNIReply) { done(r) })
 	})
 }
@@ -216,7 +224,7 @@ func ipamFailure(err error) boundary.CNIReply {
 	return boundary.CNIReply{Err: &boundary.CNIError{Code: boundary.CNIIPAMFailure, Msg: "IPAM: " + err.Error()}}
 }
 
-// GivenOf reads what an IPAM plugin answered to an ADD.
+// GivenOf converts the result of an IPAM plugin's ADD to a boundary.Given.
 func GivenOf(r *current.Result) (*boundary.Given, error) {
 	g := &boundary.Given{}
 	for _, ip := range r.IPs {
@@ -240,7 +248,7 @@ func GivenOf(r *current.Result) (*boundary.Given, error) {
 	return g, nil
 }
 
-// PrefixOf converts an address with its mask.
+// PrefixOf converts n to a netip.Prefix, keeping the host bits of the address.
 func PrefixOf(n net.IPNet) (netip.Prefix, error) {
 	ip, ok := netip.AddrFromSlice(n.IP)
 	ones, bits := n.Mask.Size()

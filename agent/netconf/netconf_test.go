@@ -9,7 +9,7 @@ import (
 	"towtank/agent/boundary"
 )
 
-// A setting that would do nothing is refused: its user believes that it works.
+// A setting without effect is rejected, because the user would otherwise believe that it works.
 func TestSettingsThatDoNothingAreRefused(t *testing.T) {
 	for conf, refused := range map[string]string{
 		`{"name": "towtank", "type": "towtank-cni", "capabilities": {"portMappings": true}}`:  "",
@@ -44,7 +44,7 @@ func TestValuesOfWrongType(t *testing.T) {
 	}
 }
 
-// Each plugin of a list gets its own part, with what is the same for all.
+// Each plugin of a list gets its own configuration, plus the list's name and cniVersion.
 func TestPlugins(t *testing.T) {
 	for text, want := range map[string]string{
 		``:                `[""]`,
@@ -58,13 +58,13 @@ func TestPlugins(t *testing.T) {
 	}
 }
 
-// The agent gives the addresses unless a plugin is named that has some of its own.
+// The agent allocates addresses, unless the configuration names an IPAM plugin with its own address range.
 func TestDelegates(t *testing.T) {
 	for conf, plugin := range map[string]bool{
 		`{}`:                               false,
 		`{"ipam": {}}`:                     false,
 		`{"ipam": {"type": "host-local"}}`: false,
-		`{"ipam": {"type": "dhcp"}}`:       false, // refused for an ADD, so that a DEL has nothing to take back
+		`{"ipam": {"type": "dhcp"}}`:       false, // ADD rejects it, so DEL has nothing to release
 		`{"ipam": {"type": "static"}}`:     true,
 		`{"ipam": {"type": "host-local", "subnet": "10.50.0.0/24"}}`: true,
 	} {
@@ -75,7 +75,7 @@ func TestDelegates(t *testing.T) {
 	}
 }
 
-// Nobody else may get an address while the agent uses it: it is given before the agent is asked, and taken back after.
+// An address is allocated before the agent uses it, and released only after the agent has stopped using it.
 func TestOrderOfCalls(t *testing.T) {
 	for _, c := range []struct {
 		verb  boundary.CNIVerb

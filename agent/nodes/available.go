@@ -14,12 +14,13 @@ import (
 	"towtank/agent/tables"
 )
 
-// reasonNoRoute is the reason of the condition NetworkUnavailable while a cloud has no route to a node's Pods.
+// reasonNoRoute is the reason of the Node condition NetworkUnavailable while the cloud has no route to the node's Pods.
 const reasonNoRoute = "NoRouteCreated"
 
-// clearUnavailable clears the condition NetworkUnavailable of this Node once its network is there. Clouds set it on new
-// Nodes, and Calico when it ends; no Pod is scheduled while it is true. Without tunnels the cloud's routes are needed,
-// so that is left to the cloud.
+// clearUnavailable registers a status writer that sets this Node's condition NetworkUnavailable to False once the
+// node's network is set up. Cloud providers set the condition on new Nodes, and Calico sets it on shutdown; no Pod is
+// scheduled while it is true. Without tunnels the cloud's routes are needed, so the reason NoRouteCreated is then left
+// for the cloud to clear.
 func clearUnavailable(env *tables.Env, own *reads.Table[string, *corev1.Node]) {
 	s := state.Of(env)
 	want := func(node *corev1.Node) (*corev1.Node, func()) {

@@ -1,5 +1,6 @@
-// Package nodes renders what a node has whatever runs on it, the way to every other node, and that to each Pod there
-// that has its address from an IPPool.
+// Package nodes is the concern for node-level networking. It renders the node's basic setup (gateway port, tunnel port,
+// static flows and rules), and the flows and routes to other nodes and to their Pods with IPPool addresses. Start with
+// [New].
 package nodes
 
 import (
@@ -16,12 +17,13 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// Nodes is the concern.
+// Nodes is the concern that sets up this node and its connectivity to other nodes.
 type Nodes struct{ *base }
 
 type base = concern.Concern
 
-// New returns the concern.
+// New creates the concern. It also starts passing the Nodes to the membership, and maintaining this Node's
+// NetworkUnavailable condition and WireGuard key annotation.
 func New(env *tables.Env) *Nodes {
 	c := concern.New(env, concern.Hooks{})
 	v := state.Of(env).View
@@ -45,7 +47,8 @@ func New(env *tables.Env) *Nodes {
 	return &Nodes{c}
 }
 
-// syncGossipPeers keeps the gossip told of the nodes that run an agent.
+// syncGossipPeers registers a rule that passes the gossip addresses of all Nodes that run an agent to Members.SetPeers,
+// after the Nodes have synced and whenever the addresses change.
 func syncGossipPeers(env *tables.Env) {
 	s := state.Of(env)
 	peers := reads.Project(s.Nodes.Table, func(_ string, n *corev1.Node) (netip.Addr, bool) {

@@ -17,6 +17,7 @@ type renderer struct {
 	pipeline func() *pipeline.Node
 }
 
+// host renders the node's basic setup: the gateway and tunnel ports, netfilter rules and static flows.
 func (r renderer) host(l *pipeline.List, _ string) (rank datapath.Precedence) {
 	p := r.pipeline()
 	cfg := r.Cfg
@@ -50,7 +51,8 @@ func (r renderer) host(l *pipeline.List, _ string) (rank datapath.Precedence) {
 	return rank
 }
 
-// remoteNode returns a node to which there is a way: not this one, and none before the tunnel has its port.
+// remoteNode returns the Node name if flows to it can be rendered. It returns nil for this node, for an unknown node,
+// and until the pipeline's ports have their numbers.
 func (r renderer) remoteNode(name string) *state.Node {
 	if name == r.Cfg.NodeName || !r.pipeline().Ready() {
 		return nil
@@ -58,6 +60,7 @@ func (r renderer) remoteNode(name string) *state.Node {
 	return r.Nodes.Get(name)
 }
 
+// peer renders the flows, routes, WireGuard peer and tunnel neighbours that lead to the node name and its Pod CIDRs.
 func (r renderer) peer(l *pipeline.List, name string) (rank datapath.Precedence) {
 	r.encryptTo(l, name)
 	node := r.remoteNode(name)
@@ -73,7 +76,7 @@ func (r renderer) peer(l *pipeline.List, name string) (rank datapath.Precedence)
 			r.pipeline().PeerAddress(l, unit.Node.Of(name), a)
 		}
 	}
-	var last netip.Addr // both families may go by one tunnel
+	var last netip.Addr // both IP families may use the same tunnel
 	for _, cidr := range node.PodCIDRs {
 		peer := r.addPodRoute(l, unit.Node.Of(name), cidr, node)
 		if peer.IsValid() && peer != last && r.Cfg.HasTunnel() && r.Cfg.NeedsTunnel(peer) && !r.InKernel() {
@@ -84,6 +87,7 @@ func (r renderer) peer(l *pipeline.List, name string) (rank datapath.Precedence)
 	return datapath.Precedence{Age: node.Created}
 }
 
+// podIP renders the flows and routes to a, an IPPool address of a Pod on another node.
 func (r renderer) podIP(l *pipeline.List, a netip.Addr) (rank datapath.Precedence) {
 	if node := r.remoteNode(r.NodeOfPooled(a)); node != nil {
 		r.addPodRoute(l, unit.PodIP.Of(a), netip.PrefixFrom(a, a.BitLen()), node)
@@ -91,7 +95,8 @@ func (r renderer) podIP(l *pipeline.List, a netip.Addr) (rank datapath.Precedenc
 	return rank
 }
 
-// addPodRoute adds the way to Pods of another node, and returns its transport address, see state.View.WayTo.
+// addPodRoute adds the flows and host routes that send the prefix to towards node, on behalf of the unit name. It
+// returns the transport address that they use, or the zero Addr if node is unreachable; see state.View.WayTo.
 func (r renderer) addPodRoute(l *pipeline.List, name string, to netip.Prefix, node *state.Node) netip.Addr {
 	peer := r.WayTo(node, to.Addr().Is6())
 	if !peer.IsValid() {

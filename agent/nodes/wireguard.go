@@ -13,7 +13,8 @@ import (
 	"towtank/agent/tables"
 )
 
-// encryptTo adds the WireGuard peer of another node, for each of its transport addresses.
+// encryptTo adds the objects that send traffic for each transport address of the node name through WireGuard. It adds
+// nothing if that node is not a WireGuard peer.
 func (r renderer) encryptTo(l *pipeline.List, name string) {
 	peer, ok := r.WireGuardPeer(name)
 	if !ok {
@@ -26,9 +27,9 @@ func (r renderer) encryptTo(l *pipeline.List, name string) {
 	}
 }
 
-// publishKey keeps the node's public key in an annotation of its Node, and removes it if encryption is off. It waits
-// for the unit Host: a key appears only when the node can receive with it, and goes only when the node sends without
-// it.
+// publishKey registers a writer that keeps the node's WireGuard public key in an annotation of its Node, and removes
+// the annotation if encryption is off. It waits until the host unit is realised, so that a key appears only when the
+// node can decrypt with it, and disappears only when the node has stopped using it.
 func publishKey(env *tables.Env, own *reads.Table[string, *corev1.Node]) {
 	v := state.Of(env).View
 	want := func(node *corev1.Node) (*corev1.Node, func()) {

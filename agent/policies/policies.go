@@ -1,5 +1,6 @@
-// Package policies is the concern of NetworkPolicies and ClusterNetworkPolicies. It tells by Events what of them has no
-// effect; agent/internal/policy has the rest.
+// Package policies is the concern for NetworkPolicies and ClusterNetworkPolicies. It records warning Events for
+// policies that are not enforced or that use unsupported features. The enforcement itself is in agent/internal/policy,
+// which [New] attaches to the concern.
 package policies
 
 import (
@@ -19,18 +20,19 @@ import (
 	"towtank/datapath"
 )
 
-// Policies is the concern.
+// Policies is the concern that enforces or audits network policies, and warns about policies that have no effect.
 type Policies struct {
 	*base
 	env *tables.Env
-	// pendingWarnings are those that were not told of yet: who speaks for them is known when the members are.
+	// pendingWarnings has the warnings that are not recorded yet, by policy key. They wait until the members are known,
+	// because the members determine which agent records each one.
 	pendingWarnings map[string]*boundary.Event
 	timer           boundary.Timer
 }
 
 type base = concern.Concern
 
-// New returns the concern.
+// New creates the concern. It renders policy flows only if the configuration enforces or audits policies.
 func New(env *tables.Env) *Policies {
 	p := &Policies{env: env, pendingWarnings: map[string]*boundary.Event{}}
 	p.base = concern.New(env, concern.Hooks{Restore: p.restore, Event: p.handleEvent})
@@ -46,7 +48,8 @@ func (p *Policies) restore(dump []datapath.Object) {
 	}
 }
 
-// warning returns what is to be said of a policy, nil if nothing is or the object is none.
+// warning returns the warning Event for the policy o: a ClusterNetworkPolicy with unsupported parts, or a NetworkPolicy
+// while policies are off. It returns nil if o is nil or needs no warning.
 func (p *Policies) warning(kind, key string, o runtime.Object) *boundary.Event {
 	if cnp, is := o.(*policyv1beta1.ClusterNetworkPolicy); is {
 		if faults := rule.Cluster(cnp).Faults; len(faults) > 0 {
@@ -62,7 +65,8 @@ func (p *Policies) warning(kind, key string, o runtime.Object) *boundary.Event {
 		Message: "this network plugin does not enforce NetworkPolicies: every Pod can be reached as if there were none"}
 }
 
-// handleEvent has one agent tell of each warning that is new.
+// handleEvent queues a warning when a policy gets a new one, and records the queued warnings after warningDelay. Each
+// new warning or change of the members restarts that delay.
 func (p *Policies) handleEvent(ev any, old runtime.Object) {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:
@@ -83,7 +87,7 @@ func (p *Policies) handleEvent(ev any, old runtime.Object) {
 	default:
 		return
 	}
-	// Who is no member yet cannot know who speaks.
+	// The reporter cannot be elected until this agent has joined the membership.
 	if len(p.pendingWarnings) == 0 || !p.env.MembersKnown || !slices.Contains(p.env.Alive, p.env.Cfg.NodeName) {
 		return
 	}
@@ -98,10 +102,11 @@ func (p *Policies) handleEvent(ev any, old runtime.Object) {
 	})
 }
 
-// warningDelay is how long the members have to be the same before one of them speaks: those that start together find each other
-// first.
+// warningDelay is how long the members must be stable before warnings are recorded. Agents that start together find
+// each other in that time, and so elect the same reporter.
 const warningDelay = 3 * time.Second
 
+// recordWarning records the pending warning for the policy key, if this node is the elected reporter for it.
 func (p *Policies) recordWarning(key string) {
 	if p.env.Spokesman(key) != p.env.Cfg.NodeName {
 		return

@@ -1,4 +1,5 @@
-// Package rendertest shows in tests what concerns of the agent render for a small node, as text: no seam is crossed.
+// Package rendertest supports golden tests of the agent's concerns. [New] builds a small node without a switch, a host
+// or an API server, [Node.Text] renders its units, and [Check] compares the text with a file.
 package rendertest
 
 import (
@@ -36,14 +37,16 @@ var update = flag.Bool("update", false, "write the files that texts are compared
 //go:embed node.yaml
 var objects string
 
-// Node is node n1 of node.yaml as its agent sees it: the objects, and the facts of a node whose Pods are wired.
+// Node is the agent's state for the test node n1: the API objects from node.yaml, and the ports and links of two
+// running Pods.
 type Node struct {
 	*tables.Env
 	concerns []tables.Concern
 	dirty    map[string]bool
 }
 
-// New returns the node with the concerns that are given, which have heard everything.
+// New returns the test node with the concerns that the function concerns creates. They have received all initial
+// events, so the node is ready to render.
 func New(tb testing.TB, concerns func(*tables.Env) []tables.Concern) *Node {
 	tb.Helper()
 	cfg := &config.Config{
@@ -89,7 +92,7 @@ func New(tb testing.TB, concerns func(*tables.Env) []tables.Concern) *Node {
 	return n
 }
 
-// Handle has the tables and the concerns take an event.
+// Handle applies ev to the tables and passes it to the concerns.
 func (n *Node) Handle(ev any) {
 	old := n.Env.Apply(ev)
 	for _, c := range n.concerns {
@@ -97,7 +100,7 @@ func (n *Node) Handle(ev any) {
 	}
 }
 
-// Apply has objects of Kubernetes arrive, as YAML.
+// Apply parses text as YAML documents, and passes each Kubernetes object to Handle as a watch event.
 func (n *Node) Apply(tb testing.TB, text string) {
 	tb.Helper()
 	for _, doc := range strings.Split(text, "\n---\n") {
@@ -122,7 +125,7 @@ func (n *Node) Apply(tb testing.TB, text string) {
 	}
 }
 
-// Text renders what is dirty, until nothing is, and returns each unit with what it wants.
+// Text renders the dirty units until none is left, and returns their names, objects and Events as text, sorted by unit.
 func (n *Node) Text() string {
 	units := map[string]string{}
 	g := state.Of(n.Env).Graph
@@ -171,7 +174,8 @@ func (n *Node) text(c tables.Concern, unit string) string {
 	return b.String()
 }
 
-// Check compares a text with testdata/NAME; -update writes it there.
+// Check fails the test if text differs from the golden file testdata/name. With the flag -update, it writes the file
+// first.
 func Check(tb testing.TB, name, text string) {
 	tb.Helper()
 	path := filepath.Join("testdata", name)
@@ -192,7 +196,7 @@ func Check(tb testing.TB, name, text string) {
 	}
 }
 
-// frozenClock stands still.
+// frozenClock is a Clock whose time never advances and whose timers never fire.
 type frozenClock struct{}
 
 func (frozenClock) Now() time.Time { return time.Unix(0, 0) }

@@ -1,6 +1,7 @@
-// Package serviceip gives Services of type LoadBalancer addresses from ExternalIPPools, by what gives Egresses theirs.
-// To the controller and the agents such a Service is an Egress that applies to no Pod: its address is allocated, held,
-// announced and moved like any other. Here is the translation, both ways:
+// Package serviceip allocates addresses from ExternalIPPools to Services of type LoadBalancer, by reusing the code for
+// Egresses. The controller and the agents treat such a Service as an Egress that selects no Pod, so its address is
+// allocated, held, announced and moved like any other. [Egress] converts a Service, and [Cluster] converts API calls
+// back. The fields correspond as follows:
 //
 //	Service                                                Egress
 //	annotation service.antrea.io/external-ip-pool          spec.externalIPPool
@@ -24,24 +25,25 @@ import (
 	"towtank/agent/boundary"
 )
 
-// PoolAnnotation names the pool that a Service wants an address from; the name is Antrea's.
+// PoolAnnotation is the Service annotation that names the ExternalIPPool to allocate from. Antrea uses the same
+// annotation.
 const PoolAnnotation = "service.antrea.io/external-ip-pool"
 
-// Reader says who looks at a Service.
+// Reader selects whether a Service is converted for an agent or for the controller.
 type Reader int
 
-// The controller sees the address that a Service asks for, and what one has that asks for none any more. Agents see the
-// address that it was given.
+// The readers. Agents see only the address that was allocated. The controller sees the requested spec.loadBalancerIP
+// instead, if there is one. It also sees a Service that no longer names a pool, so that it can release the address.
 const (
 	Agent Reader = iota
 	Controller
 )
 
-// IsService reports whether an Egress stands for a Service. Egresses themselves have no Namespace.
+// IsService reports whether eg was converted from a Service. Real Egresses are cluster-scoped and have no namespace.
 func IsService(eg *v1beta1.Egress) bool { return eg.Namespace != "" }
 
-// Egress returns the Egress that stands for a Service, named NAMESPACE/NAME; nil if the Service has nothing to do with
-// pools.
+// Egress converts svc to the equivalent Egress, named NAMESPACE/NAME, as the reader by sees it. It returns nil if svc
+// is nil or does not use a pool.
 func Egress(svc *corev1.Service, by Reader) *v1beta1.Egress {
 	if svc == nil {
 		return nil
@@ -71,7 +73,7 @@ func Egress(svc *corev1.Service, by Reader) *v1beta1.Egress {
 		}
 	}
 	if want := svc.Spec.LoadBalancerIP; by == Controller && want != "" && want != eg.Spec.EgressIP {
-		// What is said of the address that it has does not hold for the one that it asks for.
+		// The status describes the current address, and does not apply to the requested one.
 		eg.Spec.EgressIP, eg.Status.EgressNode, eg.Status.EgressIP = want, "", ""
 		eg.Status.Conditions = slices.DeleteFunc(eg.Status.Conditions, func(c v1beta1.EgressCondition) bool {
 			return c.Type == v1beta1.IPAllocated && c.Status == corev1.ConditionTrue
@@ -85,35 +87,36 @@ func Egress(svc *corev1.Service, by Reader) *v1beta1.Egress {
 	return eg
 }
 
-// generation is another one if anything differs that decides where the address is to be: that of a Service differs with
-// every port.
+// generation returns a synthetic metadata.generation for a converted Service: a hash of the fields that affect where
+// the address is placed. The Service's own generation is unsuitable, because it also changes with its ports.
 func generation(eg *v1beta1.Egress, policy corev1.ServiceExternalTrafficPolicy) int64 {
 	h := fnv.New64a()
 	_, _ = fmt.Fprintf(h, "%s %s %s", eg.Spec.ExternalIPPool, eg.Spec.EgressIP, policy)
 	return int64(h.Sum64()>>1) | 1
 }
 
-// isEgressCondition reports whether a condition of a Service is one that an Egress has.
+// isEgressCondition reports whether the Service condition c has one of the types that Towtank writes for Egresses.
 func isEgressCondition(c metav1.Condition) bool {
 	return c.Type == string(v1beta1.IPAllocated) || c.Type == string(v1beta1.IPAssigned) ||
 		strings.HasPrefix(c.Type, v1beta1.NodeCondition)
 }
 
-// IsGiven reports whether a Service has an address from a pool.
+// IsGiven reports whether a pool has allocated an address to svc.
 func IsGiven(svc *corev1.Service) bool {
 	eg := Egress(svc, Agent)
 	return eg != nil && eg.Spec.EgressIP != ""
 }
 
-// isAllocated reports whether a pool gave a Service its address. Without the condition another load balancer did.
+// isAllocated reports whether IPAllocated is true in conditions. Otherwise, any address in the Service's status comes
+// from another load balancer.
 func isAllocated(conditions []metav1.Condition) bool {
 	return slices.ContainsFunc(conditions, func(c metav1.Condition) bool {
 		return c.Type == string(v1beta1.IPAllocated) && c.Status == metav1.ConditionTrue
 	})
 }
 
-// setStatus writes what an Egress says into the status of its Service. The address of another load balancer stays until
-// a pool gives one.
+// setStatus copies the address, the holder and the conditions of eg into the status of svc. It keeps other controllers'
+// conditions, and keeps another load balancer's address until a pool has allocated one.
 func setStatus(svc *corev1.Service, eg *v1beta1.Egress) {
 	st := &svc.Status
 	if isAllocated(st.Conditions) {
@@ -131,10 +134,12 @@ func setStatus(svc *corev1.Service, eg *v1beta1.Egress) {
 	}
 }
 
-// addressPrefix stands before the name of a node that is an IP address: the API server takes none as a hostname.
+// addressPrefix is prepended to a node name that is an IP address, because the API server rejects an IP address as an
+// ingress hostname.
 const addressPrefix = "node-"
 
-// Hostname returns what the status of a Service says of the node that holds its address.
+// Hostname returns the value of status.loadBalancer.ingress[0].hostname for a Service whose address is held by node. It
+// is the node's name, with the prefix "node-" if that name is an IP address.
 func Hostname(node string) string {
 	if _, err := boundary.ParseAddr(node); err == nil {
 		return addressPrefix + node
@@ -142,7 +147,7 @@ func Hostname(node string) string {
 	return node
 }
 
-// nodeOf is the opposite of Hostname.
+// nodeOf returns the node name for an ingress hostname. It is the inverse of Hostname.
 func nodeOf(hostname string) string {
 	if node := strings.TrimPrefix(hostname, addressPrefix); Hostname(node) == hostname {
 		return node
@@ -150,12 +155,14 @@ func nodeOf(hostname string) string {
 	return hostname
 }
 
-// Cluster is a boundary.Cluster that writes, reads and speaks of the Service where an Egress stands for one.
+// Cluster wraps a boundary.Cluster. For an Egress that was converted from a Service, it redirects status updates, reads
+// and Events to that Service.
 type Cluster struct {
 	boundary.Cluster
 	By Reader
 }
 
+// UpdateStatus writes the status of o, or of its Service if o is an Egress that was converted from one.
 func (c Cluster) UpdateStatus(o runtime.Object, done func(runtime.Object, error)) {
 	if eg, ok := o.(*v1beta1.Egress); ok && IsService(eg) {
 		c.updateServiceStatus(eg, done)
@@ -164,8 +171,9 @@ func (c Cluster) UpdateStatus(o runtime.Object, done func(runtime.Object, error)
 	c.Cluster.UpdateStatus(o, done)
 }
 
-// updateServiceStatus writes the status of a Service. It reads the Service before: an update of the status takes labels and
-// annotations, too.
+// updateServiceStatus writes the status of eg to the Service that it was converted from. It reads the Service first,
+// because a status update also replaces labels and annotations. It reports a conflict if the Service has changed since
+// the conversion.
 func (c Cluster) updateServiceStatus(eg *v1beta1.Egress, done func(runtime.Object, error)) {
 	_, name, _ := strings.Cut(eg.Name, "/")
 	c.Cluster.Get(boundary.KindService, eg.Namespace, name, func(o runtime.Object, err error) {
@@ -185,6 +193,7 @@ func (c Cluster) updateServiceStatus(eg *v1beta1.Egress, done func(runtime.Objec
 	})
 }
 
+// Get reads an object. For an Egress named NAMESPACE/NAME, it reads that Service and converts it.
 func (c Cluster) Get(kind, namespace, name string, done func(runtime.Object, error)) {
 	if ns, service, ok := strings.Cut(name, "/"); ok && kind == boundary.KindEgress {
 		c.Cluster.Get(boundary.KindService, ns, service, c.convertReply(done))
@@ -193,7 +202,8 @@ func (c Cluster) Get(kind, namespace, name string, done func(runtime.Object, err
 	c.Cluster.Get(kind, namespace, name, done)
 }
 
-// convertReply hands on the Egress that stands for a Service. There is none if the Service asks for no address any more.
+// convertReply returns a callback that converts a Service from the API server to an Egress and passes it to done. If
+// the Service no longer uses a pool, done gets a NotFound error.
 func (c Cluster) convertReply(done func(runtime.Object, error)) func(runtime.Object, error) {
 	return func(o runtime.Object, err error) {
 		svc, ok := o.(*corev1.Service)
@@ -209,6 +219,7 @@ func (c Cluster) convertReply(done func(runtime.Object, error)) func(runtime.Obj
 	}
 }
 
+// Record writes an Event. An Event for an Egress named NAMESPACE/NAME goes to that Service.
 func (c Cluster) Record(ref boundary.Ref, eventType, reason, message string) {
 	if ns, name, ok := strings.Cut(ref.Name, "/"); ok && ref.Kind == boundary.KindEgress {
 		ref = boundary.Ref{Kind: boundary.KindService, Namespace: ns, Name: name}

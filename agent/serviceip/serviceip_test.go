@@ -30,7 +30,7 @@ var (
 	others    = metav1.Condition{Type: "example.com/Seen", Status: metav1.ConditionTrue}
 )
 
-// What the controller and the agents see of a Service.
+// TestEgress checks how a Service is converted for the controller and for agents.
 func TestEgress(t *testing.T) {
 	for name, c := range map[string]struct {
 		svc               *corev1.Service
@@ -67,7 +67,7 @@ func TestEgress(t *testing.T) {
 	}
 }
 
-// What an Egress says goes into the status of the Service, and conditions of others stay there.
+// TestSetStatus checks that the state of an Egress is copied to its Service, and that foreign conditions are kept.
 func TestSetStatus(t *testing.T) {
 	for name, c := range map[string]struct {
 		before *corev1.Service

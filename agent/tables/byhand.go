@@ -12,11 +12,11 @@ import (
 	"towtank/agent/internal/state"
 )
 
-// A program may write the exported fields of Tables directly, whether or not New created them. The indexes of the state
-// do not see such writes, so queries about those fields build their own view.
+// A program may write the exported fields of Tables directly, whether or not New created them. The internal indexes do
+// not see such writes, so queries on those fields build a temporary view from them.
 
-// View is for the packages of the agent. It returns the agent's live view, or, if no agent uses the tables, a view of
-// what the exported fields hold now.
+// View returns the indexed, read-only view that the agent's own packages query. If a running agent uses t, it is the
+// agent's live view. Otherwise it is built from the current contents of the exported fields.
 func (t *Tables) View() *state.View {
 	if s := state.Of(t); s != nil && s.Live {
 		return s.View
@@ -24,10 +24,11 @@ func (t *Tables) View() *state.View {
 	return t.viewOfFields()
 }
 
+// viewOfFields builds a new view from the current contents of the exported fields.
 func (t *Tables) viewOfFields() *state.View {
 	s := state.New(cmp.Or(t.Cfg, &config.Config{}), &t.Features)
 	t.copyFields(s)
-	// The map says which Service a slice belongs to, whatever the slice's labels are.
+	// Take each slice's Service from its key in t.Slices, and ignore the slice's labels.
 	byService := map[string][]*discoveryv1.EndpointSlice{}
 	//determinism:ignore each Service has its own row
 	for service, of := range t.Slices {
@@ -39,7 +40,7 @@ func (t *Tables) viewOfFields() *state.View {
 	return s.View
 }
 
-// copyFields writes the objects and facts of the exported fields to a state.
+// copyFields copies the API objects, facts and sandboxes from the exported fields into s.
 func (t *Tables) copyFields(s *state.State) {
 	reads.Replace(s.Services, t.Services)
 	reads.Replace(s.Nodes, t.Nodes)
@@ -67,7 +68,8 @@ func (t *Tables) copyFields(s *state.State) {
 	}
 }
 
-// writable returns the state. Tables that New did not create get one at their first write.
+// writable returns the internal state behind t. If t was not created by New, it first builds that state from the
+// exported fields.
 func (t *Tables) writable() *state.State {
 	if state.Of(t) == nil {
 		s := state.New(cmp.Or(t.Cfg, &config.Config{}), &t.Features)

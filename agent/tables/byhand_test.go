@@ -18,7 +18,7 @@ import (
 	"towtank/datapath"
 )
 
-// Queries see what a program writes to the exported maps, however it got its tables.
+// Queries see direct writes to the exported maps, however the Tables were created.
 func TestQueriesSeeDirectWrites(t *testing.T) {
 	cfg := &config.Config{NodeName: "n1", ProxyAll: true, TransportV4: netip.MustParsePrefix("172.18.0.11/16"),
 		PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.10.1.0/24")}}
@@ -67,7 +67,7 @@ func TestQueriesSeeDirectWrites(t *testing.T) {
 	}
 }
 
-// fill writes to some maps and replaces others. The slice has no labels: its place in the map names its Service.
+// fill writes to some maps and replaces others. The slice has no labels, so only its key in the map gives its Service.
 func fill(tb *tables.Tables) {
 	for name, ip := range map[string]string{"n1": "172.18.0.11", "n2": "172.19.0.12"} {
 		addresses := []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: ip}}

@@ -9,12 +9,13 @@ import (
 	"towtank/agent/internal/state"
 )
 
-// NodePortsChanged reports whether the last event changed the NodePortAddresses.
+// NodePortsChanged reports whether the last event passed to Apply changed the result of NodePortAddresses.
 //
-// Deprecated: the agent renders again what has read them.
+// Deprecated: the agent automatically renders again the units that read those addresses.
 func (t *Tables) NodePortsChanged() bool { return t.nodePortsChanged }
 
-// ServiceOf returns the key of the Service that the slice with a key belongs to, "" if none.
+// ServiceOf returns the namespace/name of the Service that owns the EndpointSlice with the key slice, or "" if there is
+// none.
 //
 // Deprecated: use ServiceOfSlice.
 func (t *Tables) ServiceOf(slice string) string {
@@ -24,7 +25,7 @@ func (t *Tables) ServiceOf(slice string) string {
 	return ""
 }
 
-// PooledAt returns the addresses from IPPools that Pods of a node have, sorted.
+// PooledAt returns the sorted IPPool addresses that are allocated to Pods on node.
 //
 // Deprecated: use NodeOfPooled.
 func (t *Tables) PooledAt(node string) []netip.Addr {
@@ -33,7 +34,7 @@ func (t *Tables) PooledAt(node string) []netip.Addr {
 		func(a netip.Addr) bool { return v.NodeOfPooled(a) != node })
 }
 
-// NodesOfIPPool returns the addresses of a pool that Pods have, and the nodes of those; none of nil.
+// NodesOfIPPool maps each address of p that is allocated to a Pod to that Pod's node. The map is empty if p is nil.
 func NodesOfIPPool(p *v1beta1.IPPool) map[netip.Addr]string {
 	out := map[netip.Addr]string{}
 	if p == nil {
@@ -47,7 +48,8 @@ func NodesOfIPPool(p *v1beta1.IPPool) map[netip.Addr]string {
 	return out
 }
 
-// Moved returns the addresses that are elsewhere now, by two versions of an IPPool, sorted.
+// Moved compares two versions of an IPPool, and returns the sorted addresses that were allocated, released or moved to
+// another node in between.
 func Moved(was, is *v1beta1.IPPool) []netip.Addr {
 	before := NodesOfIPPool(was)
 	now := NodesOfIPPool(is)

@@ -9,14 +9,15 @@ import (
 	"towtank/datapath"
 )
 
-// Kinds of facts in SyncedEvents: everything that existed at the start was reported.
+// Values of boundary.SyncedEvent.Kind that signal that all of the node's initial ports, links or addresses have been
+// reported.
 const (
 	FactPorts     = state.Ports
 	FactLinks     = state.Links
 	FactAddresses = state.Addresses
 )
 
-// Env is what the loop lends to the concerns: the tables, the Store and the seams.
+// Env gives the concerns access to the loop's tables, Store and seams.
 type Env struct {
 	*Tables
 	Store   *datapath.Store
@@ -28,58 +29,63 @@ type Env struct {
 	Host    datapath.Host
 	Log     klog.Logger
 
-	// Dirty is called for a unit when something has changed that it read.
+	// Dirty queues unit for rendering. It is called when a row that the unit read has changed.
 	Dirty func(unit string)
-	// Tell hands an event of one concern to all, at once. It is not to be called from Handle or Render.
+	// Tell synchronously delivers an event from one concern to all concerns. It must not be called from Handle or
+	// Render.
 	//
-	// Deprecated: concerns meet in the tables.
+	// Deprecated: concerns share state through the tables.
 	Tell func(ev any)
-	// Wake has the loop take a turn: a concern changed something that the loop looks at.
+	// Wake schedules a turn of the loop. A concern calls it after changing state that the loop checks.
 	Wake func()
-	// IsClean reports whether a unit is not waiting to be rendered.
+	// IsClean reports whether unit is not waiting to be rendered.
 	IsClean func(unit string) bool
-	// Retry has a refused unit tried again now.
+	// Retry retries a quarantined unit now, without waiting for its backoff.
 	Retry func(unit string)
-	// Restored reports whether what was on the node at the start has been read.
+	// Restored reports whether the first dump of the node has been loaded.
 	Restored func() bool
-	// Decision, if set, is told of each decision by a short stable name, for coverage.
+	// Decision, if set, is called with a short, stable name for each decision. Tests use it for coverage.
 	Decision func(name string)
 }
 
-// Decide reports a decision.
+// Decide passes name to the coverage hook e.Decision, if that is set.
 func (e *Env) Decide(name string) {
 	if e.Decision != nil {
 		e.Decision(name)
 	}
 }
 
-// Rendering is what a unit comes to.
+// Rendering is the result of rendering a unit: the objects that it wants on the node, and its Events.
 type Rendering struct {
 	Objects    []datapath.Object
 	Precedence datapath.Precedence
-	// Events are what is to be said as long as things are so. Each is written once, however many units say it.
+	// Events are the Kubernetes Events that describe the unit's current state. Each is written once, however many units
+	// render it.
 	Events []boundary.Event
-	// Err is what could not be rendered: a fault of the renderer or of its input.
+	// Err reports objects that could not be rendered, because of invalid input or a bug in the renderer.
 	Err error
 }
 
-// Concern is one part of the agent's logic: it turns the tables into objects. It is never called concurrently.
+// Concern is the part of the agent that handles one feature, such as Services or Egress. It renders units from the
+// tables into datapath objects. Its methods are never called concurrently.
 type Concern interface {
-	// Kinds returns the unit kinds that the concern renders: the part of the name before the first /.
+	// Kinds returns the kinds of units that the concern renders. A unit's kind is its name up to the first slash.
 	Kinds() []string
-	// Restore reads what is on the node at the start, before the first event.
+	// Restore recovers the concern's state from the first dump of the node. It is called once, before any unit is
+	// rendered.
 	Restore(dump []datapath.Object)
-	// Handle takes an event that is in the tables already; old is the previous version of an object.
+	// Handle is called for each event, after the tables have been updated. For an ObjectEvent, old is the previous
+	// version of the object.
 	Handle(ev any, old runtime.Object)
-	// Ready reports whether the sources of a kind were heard: before that its units are not rendered
-	// and nothing of the kind is deleted.
+	// Ready reports whether the sources that kind needs have synced. Until then, units of that kind are not rendered,
+	// and their objects are not deleted.
 	Ready(kind string) bool
-	// Render returns what a unit wants: a function of the tables, which it does not change. No objects: the unit is to
-	// go.
+	// Render returns the desired objects of unit. It must be a pure function of the tables. A Rendering without objects
+	// removes the unit.
 	Render(unit string) Rendering
-	// Realised is called when everything that the unit wants is there, or all of it is gone.
+	// Realised is called when all objects of unit are on the node, or when all objects of a removed unit are gone.
 	Realised(unit string)
-	// Refused is called when an object of the unit was refused; the unit is retried with back-off
-	// unless the concern takes it out.
+	// Refused is called when the node has rejected an object of unit. The loop retries the unit with a backoff, unless
+	// the concern removes it.
 	Refused(unit string, err error)
 }

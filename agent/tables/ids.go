@@ -8,27 +8,27 @@ import (
 	"slices"
 )
 
-// Groups gives out OpenFlow group ids. An id is the hash of its owner, so that it is the same after
-// a restart and on every run; two owners that collide probe upwards. An owner whose flows already
-// use an id keeps it.
+// Groups allocates OpenFlow group IDs. An ID is the hash of its owner, a unit and a role, so it is the same after a
+// restart and in every run. Collisions are resolved by linear probing. An owner whose existing flows already use an ID
+// keeps it.
 type Groups struct {
 	byOwner     map[groupOwner]uint32
 	byID        map[uint32]groupOwner
-	rolesByUnit map[string][]string // roles that a unit has an id for
-	// reservedCookies are ids that a dump showed in use, by the cookie of the flows that use them.
+	rolesByUnit map[string][]string // the roles for which each unit has an ID
+	// reservedCookies maps each ID that a dump showed in use to the cookie of the flows that use it.
 	reservedCookies map[uint32]uint64
-	// draining are freed ids, by who had them, and by the unit of that: given to nobody else before the unit is
-	// realised.
+	// draining maps each freed ID to its last owner, and freedByUnit lists those IDs by unit. No other owner gets such
+	// an ID until the unit is realised.
 	draining    map[uint32]groupOwner
 	freedByUnit map[string][]uint32
-	// unitBits is to how many bits a test cuts the names of units, so that the groups of different units collide.
+	// unitBits, if positive, reduces the hash of a unit's name to this many bits, so that tests can force collisions.
 	unitBits int
 }
 
-// groupOwner is a unit and what it has a group for.
+// groupOwner identifies a group by its unit and its role within that unit.
 type groupOwner struct{ unit, role string }
 
-// String returns unit#role. The id is a hash of it.
+// String returns "unit#role", the text that is hashed to compute the group ID.
 func (o groupOwner) String() string { return o.unit + "#" + o.role }
 
 // NewGroups returns an empty allocator.
@@ -40,17 +40,17 @@ func NewGroups() *Groups {
 	}
 }
 
-// Keep reserves an id for the owner whose flows carry the cookie.
+// Keep reserves id for the unit whose flows have cookie, so that the unit gets the same ID after a restart.
 func (g *Groups) Keep(id uint32, cookie uint64) { g.reservedCookies[id] = cookie }
 
-// Kept returns the cookie of the flows for which an id is reserved, 0 if it is not.
+// Kept returns the cookie for which Keep has reserved id, or 0 if id is not reserved.
 func (g *Groups) Kept(id uint32) uint64 { return g.reservedCookies[id] }
 
 // groupIDMask keeps ids in the range that OpenFlow allows (OFPG_MAX is 0xffffff00) and positive.
 const groupIDMask = 0x7fffffff
 
-// ID returns the id of a unit's group in a role ("cluster", "local", …), giving one out if there is
-// none. The cookie is that of the unit's flows.
+// ID returns the ID of the group that unit uses for role, such as "cluster" or "local", and allocates one if needed.
+// cookie is the cookie of the unit's flows; an ID that Keep has reserved for it is preferred.
 func (g *Groups) ID(unit, role string, cookie uint64) uint32 {
 	owner := groupOwner{unit, role}
 	if id, ok := g.byOwner[owner]; ok {
@@ -85,13 +85,13 @@ func hashOf(text string) uint32 {
 	return h.Sum32()
 }
 
-// Of returns the id of a unit's group in a role, 0 if none was given out.
+// Of returns the ID of the group that unit uses for role, or 0 if none is allocated.
 func (g *Groups) Of(unit, role string) uint32 { return g.byOwner[groupOwner{unit, role}] }
 
-// Unit returns the unit that has an id, "" if none has it.
+// Unit returns the unit to which the group id is allocated, or "" if it is free.
 func (g *Groups) Unit(id uint32) string { return g.byID[id].unit }
 
-// maxReservedProbes is how far from its hash an owner looks for an id that it had before.
+// maxReservedProbes is how many IDs, starting at an owner's hash, ID searches for one that is reserved for that owner.
 const maxReservedProbes = 16
 
 func (g *Groups) assign(id uint32, owner groupOwner) uint32 {
@@ -102,7 +102,7 @@ func (g *Groups) assign(id uint32, owner groupOwner) uint32 {
 	return id
 }
 
-// FreeUnit gives all ids of a unit back; they are given out again after Settled.
+// FreeUnit frees all group IDs of unit. Other owners can get them only after Settled is called for unit.
 func (g *Groups) FreeUnit(unit string) {
 	for _, role := range g.rolesByUnit[unit] {
 		owner := groupOwner{unit, role}
@@ -116,7 +116,8 @@ func (g *Groups) FreeUnit(unit string) {
 	delete(g.rolesByUnit, unit)
 }
 
-// Settled says that a unit is realised: no group or flow on the switch has an id that it gave back.
+// Settled makes the IDs that unit has freed available to other owners. Call it when unit is realised, because no group
+// or flow on the switch uses those IDs then.
 func (g *Groups) Settled(unit string) {
 	for _, id := range g.freedByUnit[unit] {
 		if g.draining[id].unit == unit {
@@ -126,16 +127,17 @@ func (g *Groups) Settled(unit string) {
 	delete(g.freedByUnit, unit)
 }
 
-// Len returns the number of ids given out.
+// Len returns the number of allocated IDs.
 func (g *Groups) Len() int { return len(g.byOwner) }
 
-// Marks gives every local Egress IP a packet mark, the lowest free from 1 up.
+// Marks allocates a packet mark for each Egress IP on this node. It picks the lowest free mark, starting at 1.
 type Marks struct {
-	byIP     map[netip.Addr]uint16
-	byMark   map[uint16]netip.Addr
+	byIP   map[netip.Addr]uint16
+	byMark map[uint16]netip.Addr
+	// draining has the marks that are freed or held, and cannot be allocated until Settled finds them unused.
 	draining map[uint16]bool
 	limit    int
-	// waiting are the IPs that got none; retry are those of them that may get one now.
+	// waiting has the IPs whose allocation failed. They move to retry when a mark becomes available.
 	waiting, retry map[netip.Addr]bool
 }
 
@@ -145,7 +147,8 @@ func NewMarks(limit int) *Marks {
 		waiting: map[netip.Addr]bool{}}
 }
 
-// Adopt records a mark that is in use for an IP already.
+// Adopt records that ip already uses mark on the node. It does nothing if mark is 0, or if ip or mark is already
+// allocated.
 func (m *Marks) Adopt(ip netip.Addr, mark uint16) {
 	if mark == 0 || m.byIP[ip] != 0 || m.byMark[mark].IsValid() {
 		return
@@ -154,7 +157,8 @@ func (m *Marks) Adopt(ip netip.Addr, mark uint16) {
 	m.byMark[mark] = ip
 }
 
-// Mark returns the mark of an IP, giving one out if it has none. The error says that all are used.
+// Mark returns the mark of ip, and allocates one if needed. If all marks are in use, it returns an error and remembers
+// ip for TakeRetry.
 func (m *Marks) Mark(ip netip.Addr) (uint16, error) {
 	if mark := m.byIP[ip]; mark != 0 {
 		return mark, nil
@@ -176,10 +180,10 @@ func (m *Marks) Mark(ip netip.Addr) (uint16, error) {
 // Lookup returns the mark of an IP, 0 if it has none.
 func (m *Marks) Lookup(ip netip.Addr) uint16 { return m.byIP[ip] }
 
-// IP returns the IP of a mark.
+// IP returns the IP to which mark is allocated, and whether there is one.
 func (m *Marks) IP(mark uint16) (netip.Addr, bool) { ip, ok := m.byMark[mark]; return ip, ok }
 
-// Free gives the mark of an IP back; it is given out again after Settled.
+// Free frees the mark of ip. The mark can be reused only after Settled has found it unused.
 func (m *Marks) Free(ip netip.Addr) {
 	if mark := m.byIP[ip]; mark != 0 {
 		delete(m.byIP, ip)
@@ -188,7 +192,8 @@ func (m *Marks) Free(ip netip.Addr) {
 	}
 }
 
-// Hold keeps marks from being given out before Settled.
+// Hold blocks the allocation of each mark for which the function which returns true, until Settled finds the mark
+// unused.
 func (m *Marks) Hold(which func(mark uint16) bool) {
 	for i := 1; i <= m.limit; i++ {
 		if which(uint16(i)) {
@@ -197,11 +202,12 @@ func (m *Marks) Hold(which func(mark uint16) bool) {
 	}
 }
 
-// Cooling reports whether marks were given back, or are held, and wait for Settled.
+// Cooling reports whether any freed or held marks are waiting for Settled.
 func (m *Marks) Cooling() bool { return len(m.draining) > 0 }
 
-// Settled makes the marks that were given back usable, but for those that are still used: on the node something has
-// them, and could not be changed yet.
+// Settled makes the freed and held marks available again, except those for which used returns true because a flow or
+// rule on the node still has them. If any mark became available, TakeRetry then returns the IPs whose allocation
+// failed.
 func (m *Marks) Settled(used func(mark uint16) bool) {
 	before := len(m.draining)
 	maps.DeleteFunc(m.draining, func(mark uint16, _ bool) bool { return !used(mark) })
@@ -218,10 +224,10 @@ func (m *Marks) Settled(used func(mark uint16) bool) {
 	clear(m.waiting)
 }
 
-// Retry reports whether IPs that got no mark may get one now.
+// Retry reports whether a mark has become available for IPs whose allocation failed; see TakeRetry.
 func (m *Marks) Retry() bool { return len(m.retry) > 0 }
 
-// TakeRetry returns the IPs that got no mark and may get one now, sorted; they are forgotten.
+// TakeRetry returns the sorted IPs whose allocation failed and may succeed now, and clears that list.
 func (m *Marks) TakeRetry() []netip.Addr {
 	if len(m.retry) == 0 {
 		return nil
@@ -241,7 +247,7 @@ func (m *Marks) All() []netip.Addr {
 	return ips
 }
 
-// Owners returns all ids by owner, as unit#role.
+// Owners returns all allocated group IDs, keyed by "unit#role".
 func (g *Groups) Owners() map[string]uint32 {
 	all := make(map[string]uint32, len(g.byOwner))
 	//determinism:ignore owners have different texts: no key comes twice

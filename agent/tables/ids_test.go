@@ -5,8 +5,7 @@ import (
 	"testing"
 )
 
-// A mark that was given back is given out again when no flow has it any more, and an address that got none then asks
-// again.
+// A freed mark is reused only when no flow has it any more. An address whose allocation failed is then retried.
 func TestFreedMarkIsNotReusedEarly(t *testing.T) {
 	a := netip.MustParseAddr("172.18.1.1")
 	b := netip.MustParseAddr("172.18.1.2")
@@ -29,8 +28,8 @@ func TestFreedMarkIsNotReusedEarly(t *testing.T) {
 	}
 }
 
-// The id of a group is given to nobody else before the unit that had it is realised, whatever becomes of others. The
-// two units have one hash, so that the second would get the id of the first.
+// No other unit gets a freed group ID until the unit that freed it is realised. The two names have the same hash, so
+// the second unit would otherwise get the ID of the first.
 func TestFreedGroupIDIsNotReusedEarly(t *testing.T) {
 	const first, second = "svcport/rfunat", "svcport/gxnpkl"
 	g := NewGroups()

@@ -9,8 +9,9 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Resolver has tunnel neighbours known ahead of the first packet. An address that does not answer is
-// asked for a few times; after that, when somebody calls Want again with another reason.
+// Resolver makes Open vSwitch resolve the MAC addresses of tunnel neighbours before the first packet needs them. It
+// retries an address that does not reply a few times, and then waits for the periodic refresh or for a Want with
+// another reason.
 //
 // Deprecated: the agent renders tunnel neighbours as objects of the Store.
 type Resolver struct {
@@ -20,23 +21,23 @@ type Resolver struct {
 }
 
 type resolveRequest struct {
-	reason string // why: who is thought to hold it
+	reason string // typically the node that is believed to hold the address
 	tries  int
 }
 
-// Retries of an address that does not answer. Together they outlast the kernel's three questions, one a
-// second: what was asked in vain before the address came up is asked again by then.
+// The retries for an address that does not reply. Together they outlast the kernel's three probes, one a second, so
+// that an address that came up during a failed round of probes is probed again.
 const (
 	resolveTries = 9
 	resolveRetry = 500 * time.Millisecond
 )
 
-// resolveRefresh is how often everything that is wanted is asked for again: well within the 15 minutes
-// after which OVS forgets a tunnel neighbour that is not used (tnl-neigh-cache.c), so that the first
-// packet after a quiet time arrives.
+// resolveRefresh is the interval at which all addresses are resolved again. It is well below the 15 minutes after which
+// OVS expires an unused tunnel neighbour (tnl-neigh-cache.c), so that the first packet after an idle period is not
+// lost.
 const resolveRefresh = 5 * time.Minute
 
-// NewResolver returns a resolver.
+// NewResolver returns a Resolver that uses the switch and the clock of env.
 func NewResolver(env *Env) *Resolver {
 	return &Resolver{env: env, requests: map[netip.Addr]*resolveRequest{}}
 }

@@ -1,5 +1,8 @@
-// Package tables shows what the agent knows: the objects that the API told of, the facts that were observed, and the
-// identifiers that were given out. The maps are the agent's own: callers only read them.
+// Package tables exposes the agent's state to other packages: the cached API objects, the facts observed on the node,
+// and the allocated group IDs and packet marks. Start with [Tables]. The package also defines [Concern], the interface
+// that each feature of the agent implements, and the [Env] that a concern uses.
+//
+// The maps of a running agent belong to it, so callers must not modify them.
 package tables
 
 import (
@@ -21,34 +24,35 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// Tables is everything the agent knows about the world.
+// Tables holds the agent's state: cached API objects, facts about the node, and allocated identifiers. Apply updates it
+// from events.
 type Tables struct {
 	Cfg *config.Config
 
-	// Objects, by namespace/name or name.
+	// API objects, keyed by namespace/name, or by name if they are cluster-scoped.
 	Services   map[string]*corev1.Service
 	Slices     map[string]map[string]*discoveryv1.EndpointSlice // by Service, then by slice
 	Nodes      map[string]*corev1.Node
-	Pods       map[string]*corev1.Pod // of this node
+	Pods       map[string]*corev1.Pod // only the Pods of this node
 	Namespaces map[string]*corev1.Namespace
 	Egresses   map[string]*v1beta1.Egress
 	Pools      map[string]*v1beta1.ExternalIPPool
 	IPPools    map[string]*v1beta1.IPPool
-	// EgressGroups are by Egress; there are some with membership=egressgroup only.
+	// EgressGroups is keyed by the name of the Egress. It is filled only with membership=egressgroup.
 	EgressGroups map[string]*v1beta1.EgressGroup
 	Synced       map[string]bool // by kind
-	// NetworkPolicies are there whether they are enforced or not.
+	// NetworkPolicies is filled even if policies are not enforced.
 	NetworkPolicies map[string]*networkingv1.NetworkPolicy
 
-	// Facts.
+	// Facts observed on the node, and the state of the membership.
 	Features     datapath.Features
 	Ports        map[string]datapath.PortEvent // ports of the bridge that have a number
 	Links        map[string]datapath.LinkEvent // links of the node
 	Addresses    map[netip.Addr][]string       // addresses of the node, and the links they are on
-	Alive        []string                      // members, sorted, see boundary.MembersEvent
-	MembersKnown bool                          // a member event has arrived after the peers were tried
-	Keyless      bool                          // this node is no member: others have another gossip key
-	// See boundary.MembersEvent.
+	Alive        []string                      // the live members, sorted; see boundary.MembersEvent
+	MembersKnown bool                          // a MembersEvent with Joined set has arrived
+	Keyless      bool                          // this node is not a member, because others use another gossip key
+	// These fields are copied from the last boundary.MembersEvent, which documents them.
 	EarlierRelease, FirstRelease bool
 	HashOnly                     bool
 	Readiness                    map[string]boundary.Readiness
@@ -56,7 +60,7 @@ type Tables struct {
 	WithoutClaims, Isolated      bool
 	Unattended                   []string
 
-	// Sandboxes by unit name.
+	// Sandboxes is keyed by unit name.
 	Sandboxes map[string]*Sandbox
 
 	Groups *Groups
@@ -78,7 +82,7 @@ func New(cfg *config.Config) *Tables {
 	return t
 }
 
-// exposeState makes the exported maps those of a state.
+// exposeState makes s the state behind t, so that the exported maps reflect the contents of s from now on.
 func (t *Tables) exposeState(s *state.State) {
 	t.handle = state.NewHandle(s)
 	if t.Slices == nil {
@@ -98,7 +102,8 @@ func (t *Tables) exposeState(s *state.State) {
 	})
 }
 
-// view is for queries about what events have told.
+// view returns the view of the events applied so far, for queries that ignore direct writes to the exported fields. If
+// t has no internal state yet, it builds a view from those fields.
 func (t *Tables) view() *state.View {
 	if s := state.Of(t); s != nil {
 		return s.View
@@ -106,6 +111,7 @@ func (t *Tables) view() *state.View {
 	return t.viewOfFields()
 }
 
+// sliceChanged keeps t.Slices up to date when the EndpointSlice key is added, changed or deleted.
 func (t *Tables) sliceChanged(key string, was, is *discoveryv1.EndpointSlice, had, has bool) {
 	svc := ""
 	if has {
@@ -126,7 +132,7 @@ func (t *Tables) sliceChanged(key string, was, is *discoveryv1.EndpointSlice, ha
 	}
 }
 
-// Apply records an event and returns, for an object that changed, its previous version.
+// Apply updates the tables from ev. For an event about an API object, it returns the previous version, if any.
 func (t *Tables) Apply(ev any) (old runtime.Object) {
 	v := t.writable().View
 	nodePorts := v.NodePortAddresses()
@@ -149,7 +155,7 @@ func (t *Tables) Apply(ev any) (old runtime.Object) {
 	return old
 }
 
-// Members returns the event that would tell an agent what these tables say about the members.
+// Members returns the current membership state as a MembersEvent, which can be replayed to another agent.
 func (t *Tables) Members() boundary.MembersEvent {
 	return boundary.MembersEvent{
 		Alive: slices.Clone(t.Alive), Joined: t.MembersKnown, EarlierRelease: t.EarlierRelease,
@@ -158,31 +164,33 @@ func (t *Tables) Members() boundary.MembersEvent {
 	}
 }
 
-// Sandbox is one interface of one container: what was asked for and what was given.
+// Sandbox describes one interface of one container: the parameters of its CNI ADD, and the addresses that it was
+// allocated.
 type Sandbox state.Sandbox
 
-// Unit returns the sandbox's unit.
+// Unit returns the name of the sandbox's unit.
 func (s *Sandbox) Unit() string { return (*state.Sandbox)(s).Unit() }
 
-// Gateways returns the next hops of the default routes that the agent has made.
+// Gateways returns the next hops of the default routes that the agent has installed in the sandbox.
 func (s *Sandbox) Gateways() []netip.Addr { return (*state.Sandbox)(s).Gateways() }
 
 // PodKey returns the namespace/name of the Pod.
 func (s *Sandbox) PodKey() string { return (*state.Sandbox)(s).PodKey() }
 
-// SandboxUnit returns the unit of an attachment.
+// SandboxUnit returns the name of the sandbox unit for the attachment a.
 func SandboxUnit(a boundary.Attachment) string { return unit.Sandbox.Of(a) }
 
-// HostUnit is the unit of everything that the node needs before any object of the API.
+// HostUnit is the name of the unit with the node's basic setup, such as the gateway port and the static flows. It
+// depends on no API object.
 const HostUnit = "host/" + unit.Only
 
-// PutSandbox records a sandbox.
+// PutSandbox adds s to the tables, replacing any sandbox with the same attachment.
 func (t *Tables) PutSandbox(s *Sandbox) { t.writable().Sandboxes.Set(s.Unit(), (*state.Sandbox)(s)) }
 
-// DropSandbox forgets a sandbox.
+// DropSandbox removes the sandbox with the given unit name from the tables.
 func (t *Tables) DropSandbox(unit string) { t.writable().Sandboxes.Delete(unit) }
 
-// SandboxesOf returns the first interfaces of a Pod's sandboxes, the newest first.
+// SandboxesOf returns the sandboxes for the primary interface of pod (namespace/name), newest first.
 func (t *Tables) SandboxesOf(pod string) (list []*Sandbox) {
 	for _, s := range t.view().SandboxesOf.Get(pod) {
 		list = append(list, (*Sandbox)(s))

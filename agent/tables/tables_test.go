@@ -12,7 +12,7 @@ import (
 	"towtank/datapath"
 )
 
-// Programs may fill the exported fields themselves, and ask.
+// A program may fill the exported fields itself and then query them.
 func TestFilledByHand(t *testing.T) {
 	cfg := &config.Config{NodeName: "n1", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.10.1.0/24")}}
 	cfg.Defaults()

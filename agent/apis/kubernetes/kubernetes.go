@@ -1,5 +1,6 @@
-// Package kubernetes has client-go's typed clients of those API groups that are used here. client-go's own clientset is
-// an Interface as well, but brings the clients of all groups along: a quarter of what is linked into every program.
+// Package kubernetes is a reduced client-go clientset with only the API groups that Towtank uses. client-go's full
+// clientset also implements [Interface], but it links the clients of all groups, which would be a quarter of each
+// binary.
 package kubernetes
 
 import (
@@ -12,7 +13,7 @@ import (
 	"k8s.io/client-go/util/flowcontrol"
 )
 
-// Interface is the way to Kubernetes' own objects.
+// Interface gives access to the typed clients for the built-in API groups that Towtank uses.
 type Interface interface {
 	AppsV1() appsv1.AppsV1Interface
 	CoordinationV1() coordinationv1.CoordinationV1Interface
@@ -21,7 +22,7 @@ type Interface interface {
 	NetworkingV1() networkingv1.NetworkingV1Interface
 }
 
-// Clients are the clients of one API server. They share its connections and its limit of requests.
+// Clients implements Interface for one API server. Its clients share one HTTP client and one rate limiter.
 type Clients struct {
 	apps         *appsv1.AppsV1Client
 	coordination *coordinationv1.CoordinationV1Client
@@ -30,11 +31,11 @@ type Clients struct {
 	networking   *networkingv1.NetworkingV1Client
 }
 
-// NewForConfig returns the clients of the API server that a configuration names.
+// NewForConfig returns the clients for the API server in config, which it does not modify.
 func NewForConfig(config *rest.Config) (*Clients, error) {
 	shared := *config
 	if shared.UserAgent == "" {
-		shared.UserAgent = rest.DefaultKubernetesUserAgent() // the connections send it
+		shared.UserAgent = rest.DefaultKubernetesUserAgent() // the shared HTTP client sets the header
 	}
 	if shared.RateLimiter == nil && shared.QPS > 0 {
 		shared.RateLimiter = flowcontrol.NewTokenBucketRateLimiter(shared.QPS, shared.Burst)

@@ -1,4 +1,5 @@
-// Package antrea finds what protects a cluster under Antrea and would stop doing so under Towtank.
+// Package antrea finds the policies and encryption settings that Antrea enforces in a cluster and Towtank would not.
+// [Protections] lists them, so that a migration does not turn them off unnoticed.
 package antrea
 
 import (
@@ -17,7 +18,8 @@ import (
 	"towtank/agent/apis/kubernetes"
 )
 
-// policyKind is a resource of policies. The versions are tried in addition to those that discovery reports.
+// policyKind identifies an API resource for policies. Its versions are tried first, and then those that API discovery
+// reports.
 type policyKind struct {
 	title, group, resource string
 	versions               []string
@@ -35,18 +37,18 @@ var (
 	clusterPolicies = policyKind{"ClusterNetworkPolicy", upstream, "clusternetworkpolicies", nil}
 )
 
-// Options say where to look.
+// Options configures Protections.
 type Options struct {
 	// Namespace is where Antrea is installed.
 	Namespace string
-	// PoliciesOff adds Kubernetes' ClusterNetworkPolicies, for agents that do not enforce them.
+	// PoliciesOff also lists Kubernetes' ClusterNetworkPolicies. Set it if the agents do not enforce policies.
 	PoliciesOff bool
-	// Limit is how many objects of each kind are read; 0: all.
+	// Limit is the maximum number of objects to list of each kind, or 0 for all.
 	Limit int
 }
 
-// Protections names the policies and the encryption setting that Towtank would not carry on. With an error, the list
-// has what could be read, and there may be more.
+// Protections returns a description of each policy and encryption setting that would stop working under Towtank. If it
+// also returns an error, the list may be incomplete.
 func Protections(ctx context.Context, kube kubernetes.Interface, o Options) ([]string, error) {
 	kinds := neverEnforced
 	if o.PoliciesOff {
@@ -68,7 +70,8 @@ func Protections(ctx context.Context, kube kubernetes.Interface, o Options) ([]s
 	return append(found, settings...), errors.Join(errs...)
 }
 
-// list names the objects of the kind. A cluster that serves it in no version has none.
+// list returns the kind and name of up to limit objects of k, from the first version that the cluster serves. It
+// returns nothing if no version is served.
 func (k policyKind) list(ctx context.Context, kube kubernetes.Interface, limit int) (names []string, err error) {
 	var group metav1.APIGroup
 	if err := get(ctx, kube, "/apis/"+k.group, 0, &group); err != nil && !apierrors.IsNotFound(err) {
@@ -109,7 +112,7 @@ func get(ctx context.Context, kube kubernetes.Interface, path string, limit int,
 
 const configMap = "antrea-config"
 
-// encryption names the settings of Antrea's agent that turn encryption on.
+// encryption returns a description of each setting in Antrea's ConfigMap that turns encryption on.
 func encryption(ctx context.Context, kube kubernetes.Interface, namespace string) (on []string, err error) {
 	m, err := kube.CoreV1().ConfigMaps(namespace).Get(ctx, configMap, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
@@ -123,7 +126,7 @@ func encryption(ctx context.Context, kube kubernetes.Interface, namespace string
 	var settings struct {
 		traffic
 		Multicluster traffic `json:"multicluster"`
-		IPSec        bool    `json:"enableIPSecTunnel"` // of early versions
+		IPSec        bool    `json:"enableIPSecTunnel"` // used by early versions of Antrea
 	}
 	if err := yaml.Unmarshal([]byte(m.Data["antrea-agent.conf"]), &settings); err != nil {
 		return nil, fmt.Errorf("antrea-agent.conf: %w", err)

@@ -1,4 +1,4 @@
-// Package clusterdns finds the DNS Service of a cluster in which it is not called kube-dns.
+// Package clusterdns recognises a cluster's DNS Service when it is not named kube-dns.
 package clusterdns
 
 import (
@@ -6,7 +6,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// StandsIn reports whether the agents of a cluster without kube-dns trust a Service by default.
+// StandsIn reports whether svc is trusted as the default resolver in a cluster without the Service kube-dns. It must be
+// in kube-system, and be named coredns or have the label k8s-app=kube-dns.
 func StandsIn(svc *corev1.Service) bool {
 	return svc.Namespace == metav1.NamespaceSystem && (svc.Name == "coredns" || svc.Labels["k8s-app"] == "kube-dns")
 }

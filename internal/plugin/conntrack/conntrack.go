@@ -1,5 +1,5 @@
-// Package conntrack has the values with which an agent that replaces kube-proxy tunes the kernel's connection table.
-// Real and simulated agents both use it.
+// Package conntrack tunes the size and timeouts of the kernel's conntrack table, as kube-proxy does, for agents that
+// replace kube-proxy. Real and simulated agents both call [Tune].
 package conntrack
 
 import (
@@ -31,8 +31,9 @@ type Sysctls interface {
 	SetSysctl(name, value string) error
 }
 
-// Tune sets the size and the timeouts of the table. It never lowers a size, and keeps a timeout that someone has
-// changed. One failure does not stop the other writes.
+// Tune sets the size and the TCP timeouts of the conntrack table to kube-proxy's defaults for the given number of CPU
+// cores. It never lowers a size, and changes a timeout only if it has Linux's default value. It attempts all writes,
+// and joins their errors.
 func Tune(s Sysctls, cores int) error {
 	entries := min(max(minEntries, entriesPerCore*cores), maxEntries)
 	atLeast := func(least int) func(int) int { return func(now int) int { return max(now, least) } }
@@ -52,7 +53,8 @@ func Tune(s Sysctls, cores int) error {
 	)
 }
 
-// update writes a number only if it changes. It keeps 0, which means that nf_conntrack_max sets no limit.
+// update reads the sysctl net.netfilter.nf_conntrack_SUFFIX, and writes next(value) if that differs. It never changes
+// 0, which for nf_conntrack_max means no limit.
 func update(s Sysctls, suffix string, next func(now int) int) error {
 	name := "net.netfilter.nf_conntrack_" + suffix
 	text, err := s.Sysctl(name)

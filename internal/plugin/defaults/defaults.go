@@ -1,5 +1,5 @@
-// Package defaults has the recommended settings of each version, which the setting defaults selects. The agent, the
-// scenario language and the tools that read a cluster's settings share it.
+// Package defaults lists the recommended settings of each version, which a settings file selects with a line such as
+// defaults: "0.5". The agent, the scenario language and the tools that read a cluster's settings share it.
 package defaults
 
 // Latest is the version that new installations select.
@@ -11,8 +11,8 @@ type Setting struct {
 	On   bool
 }
 
-// Of returns the settings in which a version's defaults differ from those of an empty file. A released version's list
-// never changes. It is nil for a version without defaults.
+// Of returns the settings whose recommended value in version differs from their value in an empty settings file. It
+// returns nil for a version without recommended settings. The list of a released version must never change.
 func Of(version string) []Setting {
 	if version == Latest {
 		return []Setting{{"failback", false}, {"strictEgress", true}, {"hostRulesFirst", true}}

@@ -8,7 +8,7 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Key is everything that the flow and the bucket of an endpoint depend on.
+// Key holds all inputs that determine an endpoint's flow and bucket actions.
 type Key struct {
 	Cookie           uint64
 	Group            uint32
@@ -16,26 +16,27 @@ type Key struct {
 	Backend          netip.AddrPort
 }
 
-// Endpoint is the flow that translates to an endpoint, and the actions of its bucket.
+// Endpoint holds the DNAT flow for a Service endpoint, and the actions of its bucket in the Service's group.
 type Endpoint struct {
 	Flow    *openflow.Flow
 	Actions []openflow.Action
 }
 
-// These limit the cache of a cluster that lives long. A full cache starts again.
+// These constants bound the cache's memory in a long simulation. A full cache is emptied.
 const (
 	maxEntries    = 1 << 16
 	maxGroupBytes = 32 << 20
 )
 
-// Cache is for one goroutine. The zero value is ready, and a nil Cache keeps nothing.
+// Cache deduplicates endpoint flows and groups. It is not safe for concurrent use. The zero value is ready to use, and
+// a nil Cache stores nothing.
 type Cache struct {
 	entries    map[Key]Endpoint
-	groups     map[string]*openflow.Group // by their texts
+	groups     map[string]*openflow.Group // keyed by canonical text
 	groupBytes int
 }
 
-// Group returns the first group that was equal to g.
+// Group interns g: it returns an equal group from the cache if there is one, and otherwise stores and returns g.
 func (c *Cache) Group(g *openflow.Group) *openflow.Group {
 	if c == nil {
 		return g
@@ -52,7 +53,7 @@ func (c *Cache) Group(g *openflow.Group) *openflow.Group {
 	return g
 }
 
-// Get returns the zero value if the cache does not have the endpoint.
+// Get returns the cached Endpoint for k, or the zero value if there is none.
 func (c *Cache) Get(k Key) Endpoint {
 	if c == nil {
 		return Endpoint{}
@@ -60,7 +61,7 @@ func (c *Cache) Get(k Key) Endpoint {
 	return c.entries[k]
 }
 
-// Put adds an endpoint.
+// Put stores e under k. If the cache is full, it first drops all endpoints.
 func (c *Cache) Put(k Key, e Endpoint) {
 	if c == nil {
 		return

@@ -9,14 +9,14 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Claims has the winning claim for each address. Every agent keeps all of them, so an agent that starts or returns
-// gets them from any other one. The zero value is empty.
+// Claims stores the winning claim for each address. Every agent keeps all claims, so an agent that starts or reconnects
+// can get them from any other agent. The zero value is ready to use.
 type Claims struct {
 	byIP map[netip.Addr]boundary.Claim
-	// releases has the last release for each address, for a while. It keeps a late message from bringing the claim
-	// back.
+	// releases has a tombstone for the last released claim of each address, so that a delayed message cannot restore
+	// the claim. Entries expire after releaseTTL.
 	releases map[netip.Addr]release
-	// sorted is nil after a change. Events share it, so it is never modified.
+	// sorted caches the result of All, and is nil after a change. Events share the slice, so it is never modified.
 	sorted []boundary.Claim
 }
 
@@ -25,10 +25,12 @@ type release struct {
 	at time.Time
 }
 
-// releaseTTL is much longer than gossip takes. A claim that comes back later is released again by its holder.
+// releaseTTL is how long a tombstone is kept, which is much longer than gossip takes. If a released claim reappears
+// after that, its holder releases it again.
 const releaseTTL = 10 * time.Minute
 
-// Own is Merge for the claims of this node. The agent does not know released claims, so this raises terms above those.
+// Own is like Merge, but for claims that this node makes. It first raises each claim's term above that of the address's
+// last released claim, which the agent's loop does not know.
 func (c *Claims) Own(list []boundary.Claim, now time.Time) []boundary.Claim {
 	list = slices.Clone(list)
 	for i, claim := range list {
@@ -39,8 +41,8 @@ func (c *Claims) Own(list []boundary.Claim, now time.Time) []boundary.Claim {
 	return c.Merge(list, now)
 }
 
-// Merge records claims and releases. It returns what the caller must pass on to other agents: those that were new, and
-// the release of each claim that the sender should have dropped.
+// Merge records the claims and releases in list, ignoring those that lose against a known one. It returns the entries
+// that the caller must gossip on: the new ones, and the release for each claim that was already released.
 func (c *Claims) Merge(list []boundary.Claim, now time.Time) (toGossip []boundary.Claim) {
 	if c.byIP == nil {
 		c.byIP = map[netip.Addr]boundary.Claim{}
@@ -66,7 +68,7 @@ func (c *Claims) Merge(list []boundary.Claim, now time.Time) (toGossip []boundar
 	return toGossip
 }
 
-// Forget drops the claims of a node that has left the cluster, and so cannot release them.
+// Forget drops all claims of node. It is for a node that has left the cluster, and so cannot release them itself.
 func (c *Claims) Forget(node string) {
 	maps.DeleteFunc(c.byIP, func(_ netip.Addr, claim boundary.Claim) bool { return claim.Holder == node })
 	c.sorted = nil

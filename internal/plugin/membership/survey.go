@@ -6,56 +6,63 @@ import (
 	"time"
 )
 
-// Testimony is the result of Seams.Witness.
+// Testimony is the result of Seams.Witness, which probes this node's router and external API servers.
 type Testimony int
 
-// The results.
+// The results of probing the router and the API servers.
 const (
-	// NoWitness means that the node has nobody to ask.
+	// NoWitness means that the node has no router or external API server to probe.
 	NoWitness Testimony = iota
-	// WitnessSilent means that no API server has replied, and the router is not known to reply at all.
+	// WitnessSilent means that no API server replied, and that the router is not known to reply to probes at all.
 	WitnessSilent
-	// RouterSilent means that not even the router has replied, although it usually does.
+	// RouterSilent means that not even the router replied, although it usually does.
 	RouterSilent
+	// WitnessReplied means that the router or an API server replied.
 	WitnessReplied
 )
 
-// reachability is how much of the network this node reaches.
+// reachability is the result of a survey: how much of the network this node can reach.
 type reachability int
 
 const (
-	// isolated: this node reaches no witness, and has lost its router or most nodes. Its own network has failed, so it
-	// declares no member dead.
+	// isolated means that this node reaches neither its router nor an API server, and has lost the router or most
+	// nodes. Its own network has failed, so it declares no member dead.
 	isolated reachability = iota
-	// alone: it reaches a witness, but none of several other nodes. It waits for the timeout.
+	// upstreamOnly means that this node reaches its router or an API server, but none of the sampled nodes. It waits
+	// for the timeout before it declares a member dead.
 	upstreamOnly
-	// unsure: there is nobody to ask, as in a cluster of two nodes without a witness.
+	// undetermined means that there is nothing to probe, as in a two-node cluster without a router or an external API
+	// server.
 	undetermined
+	// connected means that this node's own network works.
 	connected
 )
 
-// networkState is what a Detector knows about this node's own network.
+// networkState is a Detector's record of this node's own connectivity.
 type networkState struct {
 	isolated bool
-	// needsResync is set from the isolation until this node has exchanged state with another one, or has tried to for the
-	// timeout. Other nodes may have taken its addresses meanwhile.
+	// needsResync is set from the start of an isolation until this node has exchanged state with another agent, or
+	// resyncDeadline has passed. Other nodes may have taken over its addresses meanwhile.
 	needsResync    bool
 	resyncDeadline time.Time
-	// recoveredAt is when a missing reply is evidence again.
+	// recoveredAt is the time, after an isolation, from which a missing ping reply counts as evidence again.
 	recoveredAt time.Time
 	// surveying is set while reconnect waits for a survey.
 	surveying bool
 }
 
-// recoveryPeriod is how long some nodes may stay unreachable after an isolation has ended. Linux repeats an ARP request once
-// a second, for each neighbour by itself.
+// recoveryPeriod is how long some nodes may stay unreachable after an isolation has ended, because Linux retries ARP
+// only once a second for each neighbour.
 const recoveryPeriod = 3 * time.Second
 
-// sampleSize is how many other nodes a survey asks.
+// sampleSize is the maximum number of other nodes that a survey pings.
 const sampleSize = 4
 
-// survey finds out what this node reaches, apart from a suspect. A node that has never replied to a ping counts by
-// its gossip, and only with all set, because it takes the gossip a while to miss all members.
+// survey tests this node's own connectivity. It pings a random sample of members other than suspect, probes the router
+// and the API servers, and calls done once with the result.
+//
+// Members that have never replied to a ping are sampled only if all is true. Such a member counts as reachable if it is
+// alive in the gossip, which is slow to notice that this node is cut off.
 func (d *Detector) survey(suspect string, all bool, done func(reachability)) {
 	sample := slices.DeleteFunc(slices.Sorted(maps.Keys(d.members)), func(name string) bool {
 		m := d.members[name]
@@ -75,7 +82,7 @@ func (d *Detector) survey(suspect string, all bool, done func(reachability)) {
 		}
 	}
 	for _, name := range sample[:t.sampled] {
-		// A silent member is pinged in any case, because the reply to its first ping may still be under way.
+		// Always ping a suspected member, because the reply to its first ping may still be on its way.
 		if m := d.members[name]; !m.pingable && m.state == alive {
 			t.replies++
 			continue
@@ -88,20 +95,21 @@ func (d *Detector) survey(suspect string, all bool, done func(reachability)) {
 			count()
 		})
 	}
-	t.upstream = RouterSilent // until the reply is there
+	t.upstream = RouterSilent // assumed until the result arrives
 	d.seams.Witness(func(w Testimony) {
 		t.upstream = w
 		count()
 	})
 }
 
-// surveyTally has the replies to a survey.
+// surveyTally counts the replies to a survey.
 type surveyTally struct {
 	sampled, replies, pending int
 	hasSuspect                bool
 	upstream                  Testimony
 }
 
+// reachability classifies this node's connectivity from the replies so far.
 func (t *surveyTally) reachability() reachability {
 	nodes := t.sampled + 1
 	if t.hasSuspect {
@@ -121,6 +129,7 @@ func (t *surveyTally) reachability() reachability {
 	return isolated
 }
 
+// isolate records that this node has lost its network, and starts the ticks that try to reconnect.
 func (d *Detector) isolate() {
 	d.network.isolated = true
 	d.network.needsResync = true
@@ -128,7 +137,8 @@ func (d *Detector) isolate() {
 	d.seams.Changed()
 }
 
-// reconnect runs in each tick while the network is outdated.
+// reconnect runs on each tick while needsResync is set. During an isolation it repeats the survey. Afterwards it tries
+// to join a member, until the state has been exchanged or resyncDeadline has passed.
 func (d *Detector) reconnect() {
 	n := &d.network
 	switch {
@@ -147,7 +157,8 @@ func (d *Detector) reconnect() {
 	}
 }
 
-// endIsolation gives all members their whole timeout again, because the time without a network says nothing about them.
+// endIsolation records that this node's network is back, and tries to join a member. It restarts the timeout of all
+// suspected members, because their silence during the isolation proves nothing.
 func (d *Detector) endIsolation() {
 	d.network.isolated, d.network.resyncDeadline = false, d.seams.Now().Add(d.timeout)
 	d.network.recoveredAt = d.seams.Now().Add(recoveryPeriod)
@@ -160,14 +171,15 @@ func (d *Detector) endIsolation() {
 	d.joinAny()
 }
 
-// joinAny tries to join a member.
+// joinAny tries to join a randomly chosen member.
 func (d *Detector) joinAny() {
 	if names := slices.Sorted(maps.Keys(d.members)); len(names) > 0 {
 		d.seams.Join(names[d.seams.Random(len(names))])
 	}
 }
 
-// Exchanged records that this node has received the whole state of another agent, with its claims.
+// Exchanged records that this node has received the full gossip state of another agent, including its claims. After an
+// isolation, that completes the resynchronisation.
 func (d *Detector) Exchanged() {
 	if n := &d.network; n.needsResync && !n.isolated {
 		n.needsResync = false

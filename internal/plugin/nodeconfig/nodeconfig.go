@@ -15,18 +15,19 @@ import (
 	"towtank/agent/config"
 )
 
-// Place is where an address is on the machine.
+// Place describes the link on which an IP address is configured.
 type Place struct {
-	Subnet netip.Prefix // the address with the length of its subnet
+	Subnet netip.Prefix // the address with its prefix length
 	Link   string
 	MTU    int // of the link, in bytes
 }
 
-// Find returns all places of an address, in the order of the links' indexes.
+// Find is a function that returns all links on which an address is configured, ordered by link index.
 type Find func(netip.Addr) ([]Place, error)
 
-// Learn completes a configuration. The transport addresses are the first InternalIP of each family, as far as it is on
-// the link of the first of all: that is the uplink. After an error, the caller waits and tries again.
+// Learn fills in the node-specific fields of c from node: the name, Pod CIDRs, transport addresses, uplink and uplink
+// MTU. The link with the first usable InternalIP becomes the uplink, and the transport address of the other IP family
+// must be on the same link. After an error, the caller should wait and try again.
 func Learn(c *config.Config, node *corev1.Node, find Find) error {
 	c.NodeName = node.Name
 	cidrs := node.Spec.PodCIDRs
@@ -55,7 +56,7 @@ func Learn(c *config.Config, node *corev1.Node, find Find) error {
 		}
 	}
 	for _, p := range c.PodCIDRs {
-		// An address of the family may come a moment later than the other.
+		// Fail so that the caller retries: one family's address may be configured slightly later than the other's.
 		if _, has := c.Transport(p.Addr().Is6()); !has && hasFamily(ips, p.Addr().Is6()) {
 			return errors.Join(missing...)
 		}
@@ -66,7 +67,8 @@ func Learn(c *config.Config, node *corev1.Node, find Find) error {
 	return nil
 }
 
-// useAddress makes an address the transport address of its family.
+// useAddress sets ip as the transport address of its family in c, and its link as the uplink. It fails if no link has
+// ip, or if another link is already the uplink.
 func useAddress(c *config.Config, ip netip.Addr, find Find) error {
 	places, err := find(ip)
 	if err != nil {
@@ -89,7 +91,7 @@ func useAddress(c *config.Config, ip netip.Addr, find Find) error {
 	return nil
 }
 
-// InternalIPs returns the addresses of that type in a Node's status.
+// InternalIPs returns the valid addresses of type InternalIP in the status of node.
 func InternalIPs(node *corev1.Node) (ips []netip.Addr) {
 	for _, a := range node.Status.Addresses {
 		if ip, err := boundary.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP {

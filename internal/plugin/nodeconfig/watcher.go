@@ -15,12 +15,12 @@ import (
 	"towtank/internal/plugin/restart"
 )
 
-// uplinkDebounce is how long a change of the uplink must last before the agent follows it. A network manager that renews
-// a lease may remove the address, or reset the MTU, for a moment.
+// uplinkDebounce is how long a change of the uplink must last before the agent restarts for it. A network manager that
+// renews a lease may briefly remove the address or reset the MTU.
 const uplinkDebounce = 10 * time.Second
 
-// Watcher notices that the result of Learn is outdated. Pods, routes, rules and the membership all depend on that
-// result, so the agent then starts again.
+// Watcher restarts the agent when the result of Learn becomes outdated, because Pods, routes, rules and the membership
+// all depend on it.
 //
 // It watches the links as well as the Node, because the agent's connection to the API server does not survive the loss
 // of its source address.
@@ -33,10 +33,11 @@ type Watcher struct {
 	// Restart is called with an error that wraps restart.ErrNeeded.
 	Restart func(error)
 
-	waiting bool // for uplinkDebounce
+	waiting bool // the uplinkDebounce timer is running
 }
 
-// Handle takes each event before the agent does. It returns false if it has called Restart.
+// Handle checks ev for a change of the node's configuration, and must be called before the agent handles ev. It returns
+// false if it has called Restart. A change of the uplink calls Restart only later, after uplinkDebounce.
 func (w *Watcher) Handle(ev any) bool {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:
@@ -57,7 +58,8 @@ func (w *Watcher) Handle(ev any) bool {
 	return true
 }
 
-// restartIfChanged restarts the agent unless the description of a change is empty, which it reports.
+// restartIfChanged calls Restart with the description change, unless that is empty. It returns true if there is no
+// change.
 func (w *Watcher) restartIfChanged(change string) bool {
 	if change != "" {
 		w.Restart(fmt.Errorf("node %s: %s: %w", w.Config.NodeName, change, restart.ErrNeeded))
@@ -65,6 +67,7 @@ func (w *Watcher) restartIfChanged(change string) bool {
 	return change == ""
 }
 
+// checkUplink restarts the agent if the uplink differs from the configuration now, and still does after uplinkDebounce.
 func (w *Watcher) checkUplink() {
 	if w.waiting {
 		return
@@ -83,8 +86,9 @@ func (w *Watcher) checkUplink() {
 	})
 }
 
-// uplinkChange describes how the links differ from the configuration, or returns "". The loss of one of two addresses
-// is no change yet: the agent still serves the other family, whereas a new one would wait for both.
+// uplinkChange describes how the links differ from the configuration, or returns "" if they match. Losing one of two
+// transport addresses does not count: this agent still serves the other family, whereas a restarted one would wait for
+// both.
 func (w *Watcher) uplinkChange() (string, error) {
 	c := w.Config
 	change := "no link has its address any more"
@@ -107,8 +111,8 @@ func (w *Watcher) uplinkChange() (string, error) {
 	return change, nil
 }
 
-// nodeChange describes how the Node differs from the configuration, or returns "". A Node that has just registered may
-// lack Pod CIDRs and addresses; that is no change.
+// nodeChange describes how the Pod CIDRs and InternalIPs of node differ from the configuration, or returns "" if they
+// match. Missing values do not count, because a Node that has just registered may lack them.
 func (w *Watcher) nodeChange(node *corev1.Node) string {
 	c := w.Config
 	var was []netip.Prefix

@@ -1,4 +1,4 @@
-// Package portmap writes the rules by which the CNI plugin portmap gives a Pod its host ports.
+// Package portmap generates the iptables rules with which the CNI plugin portmap implements a Pod's host ports.
 package portmap
 
 import (
@@ -32,7 +32,7 @@ func Ports(pod *corev1.Pod) (out []corev1.ContainerPort) {
 	return out
 }
 
-// Rule is a rule of the nat table.
+// Rule is an iptables or ip6tables rule in the nat table.
 type Rule struct {
 	tool  string // iptables or ip6tables
 	place string // -A or -I
@@ -60,7 +60,7 @@ func Rules(ports []corev1.ContainerPort, ip netip.Prefix) (out []Rule) {
 		}
 		to := netip.AddrPortFrom(ip.Addr(), uint16(p.ContainerPort))
 		for _, chain := range []string{"PREROUTING", "OUTPUT"} {
-			// The comment keeps the rule apart from that of another Pod with the same host port.
+			// The comment match distinguishes the rule from that of another Pod with the same host port.
 			add("-A", "%s -s %s %s -m comment --comment %s -j MARK --set-xmark %s", chain, ip.Masked(), match,
 				ip.Addr(), mark)
 			add("-A", "%s %s -j DNAT --to-destination %s", chain, match, to)
@@ -70,7 +70,8 @@ func Rules(ports []corev1.ContainerPort, ip netip.Prefix) (out []Rule) {
 	return out
 }
 
-// matchOf returns the match for the connections of one IP family to a host port, or false if its hostIP excludes them.
+// matchOf returns the iptables match for connections to the host port p in the IP family that v6 selects. It returns
+// false if p's hostIP is a loopback address or belongs to the other family.
 func matchOf(p corev1.ContainerPort, v6 bool) (string, bool) {
 	proto := strings.ToLower(string(cmp.Or(p.Protocol, corev1.ProtocolTCP)))
 	match := fmt.Sprintf("-p %s --dport %d -m addrtype --dst-type LOCAL", proto, p.HostPort)

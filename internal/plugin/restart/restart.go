@@ -1,5 +1,6 @@
-// Package restart decides when the agent or the controller has to start again. Both then rebuild their state from the
-// API and the node, so a rare change of their foundations needs no code of its own. Traffic keeps flowing meanwhile.
+// Package restart detects when the agent or the controller must restart. Both rebuild their state from the API and the
+// node at startup, so rare events such as a restore of etcd need no handling of their own. Traffic keeps flowing during
+// a restart.
 package restart
 
 import (
@@ -11,26 +12,27 @@ import (
 	"towtank/agent/boundary"
 )
 
-// ErrNeeded is wrapped by the error with which a program stops in order to start again at once.
+// ErrNeeded is wrapped by any error that should make the program stop and restart immediately.
 var ErrNeeded = errors.New("restarting")
 
-// Versions notices that the API server was restored from a backup. A process remembers the answers to its reads and
-// writes, and prefers them to watch events with a lower resource version. After a restore it would therefore keep
-// objects that no longer exist. The zero value is ready to use.
+// Versions detects that the API server was restored from a backup, by noticing that resource versions have decreased. A
+// process caches the responses to its reads and writes, and prefers them to watch events with a lower resource version.
+// Without a restart, it would keep objects that no longer exist. The zero value is ready to use.
 type Versions struct{ kinds map[string]*kindVersions }
 
-// kindVersions are those that the watch of one kind has reported.
+// kindVersions holds the resource versions that the watch for one kind has reported.
 type kindVersions struct {
 	synced  bool
 	highest uint64
 	byKey   map[string]uint64
 }
 
-// Check takes each event of a process. It returns an error that wraps ErrNeeded if resource versions have gone back.
+// Check must be called with every event that the process receives. It returns an error that wraps ErrNeeded if ev shows
+// that resource versions have decreased.
 func (v *Versions) Check(ev any) error {
 	switch e := ev.(type) {
 	case boundary.SyncedEvent:
-		// The watch of all Pods ends and begins again, and may then list from an API server that lags.
+		// The watch for all Pods is stopped and restarted, and may then list from an API server that lags.
 		v.of(e.Kind).synced = e.Kind != boundary.KindPeerPod
 	case boundary.ListedEvent:
 		k := v.of(e.Kind)
@@ -44,7 +46,8 @@ func (v *Versions) Check(ev any) error {
 	return nil
 }
 
-// checkObject finds a restore after which the cluster has already passed its former version.
+// checkObject returns an error if the object in e has a lower resource version than before. This detects a restore even
+// if the cluster's overall version has already passed its former value.
 func (k *kindVersions) checkObject(e boundary.ObjectEvent) error {
 	k.highest = max(k.highest, e.Version)
 	if e.Kind == boundary.KindPeerPod || e.Kind == boundary.KindEndpointSlice {

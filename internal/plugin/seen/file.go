@@ -6,16 +6,18 @@ import (
 	"time"
 )
 
-// FileKind tells a File from other JSON. Format is raised only if an older reader would misread a File.
+// FileKind and Format are the values of File.Kind and File.Format. Increase Format only if an older reader would
+// misread a File.
 const (
 	FileKind = "SeenConnections"
 	Format   = 1
 )
 
-// BundleFile is the name of the File in a bundle.
+// BundleFile is the file name under which a support bundle stores a File.
 const BundleFile = "seen.json"
 
-// File is what towtank observe --save writes, and what a bundle carries.
+// File is the JSON format for saved connection counts. towtank observe --save writes it, and support bundles contain
+// it.
 type File struct {
 	Kind   string `json:"kind"`
 	Format int    `json:"format"`
@@ -25,22 +27,23 @@ type File struct {
 	Nodes []Node `json:"nodes"`
 	// APIServer has the endpoints of the Service default/kubernetes.
 	APIServer []netip.AddrPort `json:"apiServer,omitempty"`
-	// Workloads describes the workloads that the connections name, as far as they still exist.
+	// Workloads describes those workloads in Connections that still exist.
 	Workloads []Workload `json:"workloads,omitempty"`
 	// Connections are the result of Join.
 	Connections []Count `json:"connections"`
 }
 
-// Node says how completely a node has recorded.
+// Node describes one node in a File: when it recorded connections, how many it lost, and its addresses.
 type Node struct {
 	Name string `json:"name"`
-	// Unread says why the node's counts could not be read. It is empty if they were read.
+	// Unread is the error from reading the node's counts, or "" if they were read.
 	Unread string `json:"unread,omitempty"`
 	// Seconds is how long the node has recorded allowed connections, in total, between Since and Until.
 	Seconds float64   `json:"seconds"`
 	Since   time.Time `json:"since,omitzero"`
 	Until   time.Time `json:"until,omitzero"`
-	// Lost is how many connections are missing from the counts, because of the meter or because the counts were full.
+	// Lost is how many connections are missing from the counts, because of the rate limit or because the table of
+	// counts was full.
 	Lost uint64 `json:"lost,omitempty"`
 	// Addresses are the addresses in the Node's status, and PodCIDRs those in its spec. A bare address in a Pod CIDR
 	// is a Pod that could not be named, or the node's gateway address.
@@ -67,7 +70,7 @@ type Port struct {
 	Port     uint16 `json:"port"`
 }
 
-// Encode returns the JSON of the file, with its Kind and Format set.
+// Encode returns f as indented JSON, with Kind and Format set.
 func (f File) Encode() []byte {
 	f.Kind = FileKind
 	f.Format = Format
@@ -77,8 +80,8 @@ func (f File) Encode() []byte {
 	return append(data, '\n')
 }
 
-// Paused returns for how long the node has not recorded between Since and Until. It is 0 for the moment that a node
-// needs to begin.
+// Paused returns how long the node was not recording between Since and Until. It returns 0 for gaps of up to 5 seconds
+// in total, which a node may need to start recording.
 func (n *Node) Paused() time.Duration {
 	const toBegin = 5 * time.Second
 	if d := n.Until.Sub(n.Since) - time.Duration(n.Seconds*float64(time.Second)); d > toBegin {

@@ -7,12 +7,13 @@ import (
 	"time"
 )
 
-// Namer returns the Pod or the node that had an address at some time. It returns the zero End if it does not know.
+// Namer is a function that returns the Pod or node that had address at the time at, or the zero End if that is unknown.
 type Namer func(address netip.Addr, at time.Time) End
 
-// maxClockSkew is how far the clocks of two nodes may differ.
+// maxClockSkew is the tolerated difference between the clocks of two nodes.
 const maxClockSkew = time.Minute
 
+// overlap reports whether the time ranges of a and b overlap, allowing for maxClockSkew.
 func overlap(a, b *Count) bool {
 	return a.First.Sub(b.Last) <= maxClockSkew && b.First.Sub(a.Last) <= maxClockSkew
 }
@@ -107,6 +108,7 @@ func (t *totals) add(c Count) {
 		t.list = append(t.list, key)
 	}
 	t.list[i].Add(c.Count, c.First, c.Last)
+	// resolveEnd returns the Pod or node that the namer finds for e, if e is a bare address. Otherwise it returns e.
 }
 
 func (t *totals) resolveEnd(e End, at time.Time) End {

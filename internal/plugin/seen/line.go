@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Line returns a record for people, with the time in the local zone:
+// Line formats r as one readable line, with the time in the local zone:
 //
 //	12:00:01.250  allowed   shop/web-0 -> shop/db-0:5432/TCP via svc/shop/db:5432, by NetworkPolicy shop/db (ingress)
 func (r *Record) Line() string {

@@ -10,45 +10,47 @@ import (
 // Lease is how long a node records allowed connections after a Query with Watch.
 const Lease = time.Minute
 
-// Query asks an agent what it has recorded.
+// Query is a request for the connections that an agent has recorded.
 type Query struct {
-	// Started and After are Started and Next of the previous Page. If the agent has restarted since, After is ignored.
+	// Started and After are the fields Started and Next of the previous Page. If the agent has restarted since, After
+	// is ignored.
 	Started time.Time
 	After   uint64
-	// Last limits the answer to the newest records. 0 stands for all, and a negative number for none.
+	// Last limits the response to this many of the newest records. 0 means all, and a negative number means none.
 	Last int
-	// Watch has the node record allowed connections for the next Lease.
+	// Watch makes the node record allowed connections for the duration of Lease.
 	Watch bool
-	// Counts asks for the counts.
+	// Counts requests Page.Counts.
 	Counts bool
 }
 
-// Page is an agent's answer to a Query: GET /connections.
+// Page is an agent's response to a Query, served at GET /connections.
 type Page struct {
 	Node string `json:"node"`
 	// Started is when the agent started, and Now when it answered.
 	Started time.Time `json:"started"`
 	Now     time.Time `json:"now"`
-	// Records are the oldest first. Next is how many records the agent has made in all.
+	// Records is sorted oldest first. Next is the total number of records that the agent has created.
 	Records []Record `json:"records,omitempty"`
 	Next    uint64   `json:"next"`
-	// Overwritten is how many of the requested records the agent does not have any more. They are still counted.
+	// Overwritten is how many of the requested records the agent no longer has. They are still included in the counts.
 	Overwritten uint64 `json:"overwritten,omitempty"`
-	// Recording reports whether allowed connections are recorded now. They were for Seconds in all, first at Since.
+	// Recording is set while allowed connections are recorded. Seconds is the total recording time, and Since is when
+	// recording first started.
 	Recording bool      `json:"recording"`
 	Seconds   float64   `json:"seconds"`
 	Since     time.Time `json:"since,omitzero"`
-	// Lost is how many allowed connections were not reported to the agent since it started, and LostDenied how many
-	// denied or refused packets were not.
+	// Lost is how many allowed connections were not reported to the agent since it started. LostDenied is the same for
+	// denied or refused packets.
 	Lost       uint64 `json:"lost,omitempty"`
 	LostDenied uint64 `json:"lostDenied,omitempty"`
-	// Counts are there if the Query asks for them. Forgotten is how many allowed connections were removed from them, to
-	// make room for other edges.
+	// Counts is filled only if the Query requests it. Forgotten is how many allowed connections were evicted from the
+	// counts to make room for other edges.
 	Counts    []Count `json:"counts,omitempty"`
 	Forgotten uint64  `json:"forgotten,omitempty"`
 }
 
-// Following returns the query for the records after those of a page.
+// Following returns a copy of q that requests the records after those in p.
 func (q Query) Following(p *Page) Query {
 	q.Started = p.Started
 	q.After = p.Next

@@ -1,11 +1,11 @@
-// Package seen describes the connections that really happened in a cluster. Agents, towtank observe, bundles, try and
-// suggest all use these types. Their JSON is stored by users, so keys are only added.
+// Package seen defines the records of the connections that agents observe in a cluster. Agents, towtank observe,
+// support bundles, try and suggest all use these types. Users store their JSON, so keys may be added but never changed.
 //
 //	agent: a Record for each connection ─▶ flowLog, observe --json
 //	         └─▶ Counts by pair of addresses ─▶ Join: both ends named, by workload ─▶ File: observe --save, bundles
 //
-// An agent can name only its own Pods. It keeps both addresses in its counts, so that Join can match what the client's
-// node and the server's node have counted, even if both Pods are gone by then.
+// An agent can identify only its own Pods. It keeps both addresses in its counts, so that Join can match the counts of
+// the client's node and the server's node, even if both Pods are gone by then.
 package seen
 
 import (
@@ -16,7 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// Verdict is what became of a new connection.
+// Verdict is the outcome of a new connection: allowed, audited, dropped or rejected.
 type Verdict string
 
 // The verdicts.
@@ -30,7 +30,7 @@ const (
 // Delivered reports whether the network let the connection through.
 func (v Verdict) Delivered() bool { return v == Allowed || v == Audited }
 
-// APIService is the Service of the API server.
+// APIService is the namespace/name of the API server's Service.
 const APIService = "default/kubernetes"
 
 // End is the client or the server of a connection. It is one of three things:
@@ -49,7 +49,7 @@ type End struct {
 	Workload string `json:"workload,omitempty"`
 	// Node is the node itself, or the node on which the Pod runs. Join removes it from workloads.
 	Node string `json:"node,omitempty"`
-	// Name is the domain name for which the client has received a bare address from a trusted resolver.
+	// Name is the domain name that the client resolved to this bare address through a trusted resolver.
 	Name string `json:"name,omitempty"`
 }
 
@@ -59,7 +59,8 @@ func (e End) IsPod() bool { return e.Namespace != "" }
 // IsNode reports whether the end is a node, or a Pod that uses the network of a node.
 func (e End) IsNode() bool { return e.Namespace == "" && e.Node != "" }
 
-// String returns the most exact name that the end has: shop/web-0, shop/web, node/n1 or an address.
+// String returns the most specific name of e: a Pod (shop/web-0), a workload (shop/web), a node (node/n1) or an
+// address.
 func (e End) String() string {
 	switch {
 	case e.Pod != "":
@@ -82,7 +83,8 @@ func WorkloadOf(pod metav1.Object) (kind, name string) {
 	return Owner(owner.Kind, owner.Name, pod.GetLabels()["pod-template-hash"])
 }
 
-// Owner is WorkloadOf for the controller of a Pod, and the Pod's label pod-template-hash.
+// Owner is like WorkloadOf, but takes the kind and name of the Pod's controller, and the Pod's label pod-template-hash.
+// It maps a Deployment's ReplicaSet to the Deployment, and a CronJob's Job to the CronJob.
 func Owner(kind, name, templateHash string) (workloadKind, workload string) {
 	i := strings.LastIndexByte(name, '-')
 	switch suffix := name[i+1:]; {
@@ -95,7 +97,8 @@ func Owner(kind, name, templateHash string) (workloadKind, workload string) {
 	return kind, name
 }
 
-// Edge is what connections have in common if they are counted together. It is comparable, so it can be a map key.
+// Edge is the key by which connections are counted: client, server, protocol, port, Service and verdict. It is
+// comparable, so it can be a map key.
 type Edge struct {
 	Client End `json:"client"`
 	// Server is the endpoint, never the address of a Service. It is empty if the verdict is Rejected.
@@ -112,7 +115,8 @@ type Edge struct {
 	Entry netip.AddrPort `json:"entry,omitzero"`
 }
 
-// Record is one new connection. Its JSON is a line of the setting flowLog, and of towtank observe --json.
+// Record describes one new connection. The setting flowLog and towtank observe --json write each Record as a line of
+// JSON.
 type Record struct {
 	Time time.Time `json:"time"`
 	// Node is the node that recorded the connection.
@@ -125,11 +129,13 @@ type Record struct {
 	Policy    string     `json:"policy,omitempty"`
 	Direction string     `json:"direction,omitempty"`
 	EgressIP  netip.Addr `json:"egressIP,omitzero"`
-	// Masqueraded is the source that the server's node sees, if this node has given the client its gateway's address.
+	// Masqueraded is the source that the server's node sees, if this node translated the client's address to its
+	// gateway address.
 	Masqueraded netip.AddrPort `json:"masqueraded,omitzero"`
 }
 
-// Counted returns the edge under which the record is counted. Its client is the one that the server's policies see.
+// Counted returns the Edge under which r is counted. If the client was masqueraded, the edge has this node as its
+// client, because that is the source that the server's policies see.
 func (r *Record) Counted() Edge {
 	e := r.Edge
 	if e.Service != "" && !e.Client.IsPod() && !e.Client.IsNode() {
@@ -141,16 +147,16 @@ func (r *Record) Counted() Edge {
 	return e
 }
 
-// Loss is a line between records, which says that a node has lost some since its previous Loss.
+// Loss is written between Records to report how many records a node has lost since its previous Loss.
 type Loss struct {
 	Time time.Time `json:"time"`
 	Node string    `json:"node"`
 	Lost uint64    `json:"lost"`
-	// Partial says why an unknown number of records is missing. Node is empty if that concerns all nodes.
+	// Partial is the reason why an unknown number of records is missing. Node is empty if that affects all nodes.
 	Partial string `json:"partial,omitempty"`
 }
 
-// Count says how many connections of an Edge there were.
+// Count is the number of connections on an Edge, with the times of the first and the last one.
 type Count struct {
 	Edge
 	// Node is the node that counted. Join removes it.
@@ -162,7 +168,7 @@ type Count struct {
 	Last  time.Time `json:"last,omitzero"`
 }
 
-// Add counts more connections, which happened between two times.
+// Add adds n connections that happened between first and last, and extends the time range of c to include them.
 func (c *Count) Add(n uint64, first, last time.Time) {
 	if c.Count == 0 || first.Before(c.First) {
 		c.First = first

@@ -8,8 +8,9 @@ import (
 	"towtank/internal/plugin/defaults"
 )
 
-// Preset fills a struct with the defaults that a file selects. The caller then reads the file into the same struct, so
-// the file's own settings win. That also reports what is wrong with the file.
+// Preset fills the struct that into points to with the recommended settings that the key defaults in the YAML file data
+// selects. The caller then decodes data into the same struct, so that explicit settings win. Preset ignores errors,
+// because that second decoding reports them.
 func Preset(data []byte, into any) {
 	var file struct {
 		Defaults string `json:"defaults"`

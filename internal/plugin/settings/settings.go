@@ -18,11 +18,12 @@ import (
 	"towtank/internal/plugin/defaults"
 )
 
-// Settings is the file as the tools read it.
+// Settings is the configuration file with Mode as its mode type. The command-line tools use it.
 type Settings = File[Mode]
 
-// File is the configuration file, the same for all nodes. What is left out has the default of config.Config. M is the
-// type of the settings that can be off. It is a parameter because the daemon's API has a type of its own for them.
+// File is the agents' configuration file, which is the same for all nodes. Omitted settings get the defaults of
+// config.Config. M is the string type of the settings that can be "off". It is a type parameter because the daemon's
+// public API has its own type for them.
 type File[M ~string] struct {
 	// Defaults selects the recommended settings of a version, such as "0.5". They are filled in when the file is read.
 	Defaults string `json:"defaults,omitempty"`
@@ -37,9 +38,9 @@ type File[M ~string] struct {
 	LoadBalancerMode     string         `json:"loadBalancerMode,omitempty"` // nat or dsr
 	MaxEgressIPsPerNode  *int           `json:"maxEgressIPsPerNode,omitempty"`
 	ExceptCIDRs          []netip.Prefix `json:"exceptCIDRs,omitempty"`
-	MTU                  int            `json:"mtu,omitempty"` // of Pods, bytes
+	MTU                  int            `json:"mtu,omitempty"` // the MTU of Pods, in bytes
 	AuditEvery           string         `json:"auditEvery,omitempty"`
-	// local or egressgroup: who finds the Pods of an Egress
+	// Membership is local or egressgroup: whether the agents or the controller evaluate the selectors of Egresses.
 	Membership string `json:"membership,omitempty"`
 	// NetworkPolicy is enforce, audit or off; off if left out.
 	NetworkPolicy M `json:"networkPolicy,omitempty"`
@@ -53,37 +54,39 @@ type File[M ~string] struct {
 	ClusterCIDRs []netip.Prefix `json:"clusterCIDRs,omitempty"`
 	// Resolvers are trusted for rules with domain names: addresses, or Services as namespace/name.
 	Resolvers []string `json:"resolvers,omitempty"`
-	// MinDomainTTL is how long an address from their answers is allowed at least.
+	// MinDomainTTL is the minimum time for which an address from a DNS reply stays allowed.
 	MinDomainTTL string `json:"minDomainTTL,omitempty"`
-	// DomainRepliesPerSecond limits the packets from resolvers that the agent reads for one Pod.
+	// DomainRepliesPerSecond limits the rate of DNS replies that the agent processes for one Pod.
 	DomainRepliesPerSecond int `json:"domainRepliesPerSecond,omitempty"`
-	// ResolveNames has the agent look up the exact names of rules itself, if it may have missed a Pod's answer.
+	// ResolveNames makes the agent resolve the non-wildcard names in rules itself, if it may have missed a DNS reply to
+	// a Pod.
 	ResolveNames bool `json:"resolveNames,omitempty"`
-	// MemberTimeout is how long an agent may be away before its node is taken for dead, if that answers pings.
-	// MemberRejoin is how often nodes that are missing are tried again.
+	// MemberTimeout is how long an agent may be unresponsive before its node counts as dead, although the node replies
+	// to pings. MemberRejoin is the interval between attempts to join missing nodes.
 	MemberTimeout string `json:"memberTimeout,omitempty"`
 	MemberRejoin  string `json:"memberRejoin,omitempty"`
-	// HardwareOffload has Open vSwitch give flows to network cards that take some.
+	// HardwareOffload makes Open vSwitch offload flows to network cards that support it.
 	HardwareOffload bool `json:"hardwareOffload,omitempty"`
-	// LeaveOnStop has an agent that is told to end (SIGTERM) leave the membership: its Egress IPs move at once. Without
-	// it an agent that is back within MemberTimeout, as in a rolling update, keeps them.
+	// LeaveOnStop makes the agent leave the membership on SIGTERM, so that its Egress IPs move at once. Without it, an
+	// agent that is back within MemberTimeout, as in a rolling update, keeps them.
 	LeaveOnStop bool `json:"leaveOnStop,omitempty"`
 	// Failback moves an address of a pool to its preferred node whenever that node can hold it. It is true if left out.
 	Failback *bool `json:"failback,omitempty"`
-	// StrictEgress keeps the Pods of an Egress that has no holder from leaving with another address.
+	// StrictEgress prevents the Pods of an Egress from using another source address while no node holds the Egress IP.
 	StrictEgress bool `json:"strictEgress,omitempty"`
 	// HostRulesFirst applies the host's own rules in the iptables chain FORWARD to Pod traffic.
 	HostRulesFirst bool `json:"hostRulesFirst,omitempty"`
-	// TuneConntrack has an agent with ProxyAll set conntrack's size and timeouts. It is true if left out.
+	// TuneConntrack makes an agent with ProxyAll set conntrack's size and timeouts. It is true if left out.
 	TuneConntrack *bool `json:"tuneConntrack,omitempty"`
-	// DropAntreaProtection lets an agent take over a node from Antrea even if policies or encryption end with that.
+	// DropAntreaProtection lets an agent take over a node from Antrea even if that turns off policies or encryption.
 	DropAntreaProtection bool `json:"dropAntreaProtection,omitempty"`
 }
 
-// Mode is a setting of which one value is off. Without quotes, YAML reads that word as false.
+// Mode is the type of string settings that can be "off". It needs its own decoder, because YAML reads an unquoted off
+// as false.
 type Mode string
 
-// UnmarshalJSON reads a text, or false.
+// UnmarshalJSON decodes a string. It converts false to "off", and null to "".
 func (m *Mode) UnmarshalJSON(data []byte) error {
 	*m = Mode(strings.Trim(string(data), `"`))
 	if *m == "false" {
@@ -94,7 +97,8 @@ func (m *Mode) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// Parse reads the content of the file. A field that it does not know is an error.
+// Parse decodes the YAML configuration file data, on top of the recommended settings that its key defaults selects. An
+// unknown key is an error.
 func Parse[M ~string](data []byte) (*File[M], error) {
 	s := &File[M]{}
 	Preset(data, s)
@@ -113,7 +117,7 @@ func Parse[M ~string](data []byte) (*File[M], error) {
 	return s, nil
 }
 
-// unknownField is what the decoder says of a field that Settings does not have.
+// unknownField matches the decoder's error for an unknown key, and captures the key.
 var unknownField = regexp.MustCompile(`unknown field "([^"]*)"`)
 
 func settingNames() []string {
@@ -125,7 +129,7 @@ func settingNames() []string {
 	return out
 }
 
-// Validate names the first setting that is not allowed.
+// Validate returns an error for the first invalid setting.
 func (s *File[M]) Validate() error {
 	c, err := s.Config()
 	if err != nil {
@@ -139,7 +143,7 @@ func (s *File[M]) Validate() error {
 	return err
 }
 
-// Config returns a node's configuration, without what only the node knows.
+// Config converts s to a config.Config. It leaves the node-specific fields, such as the Pod CIDRs, unset.
 func (s *File[M]) Config() (*config.Config, error) {
 	c := &config.Config{
 		ServiceCIDRs: s.ServiceCIDRs, Traffic: config.Traffic(s.TrafficMode), Tunnel: s.TunnelType,
@@ -170,7 +174,7 @@ func (s *File[M]) Config() (*config.Config, error) {
 	return c, err
 }
 
-// parseDuration reads a duration of at least a second; "" is 0.
+// parseDuration parses text, the value of the setting name, as a duration of at least a second. It returns 0 for "".
 func parseDuration(name, text string) (time.Duration, error) {
 	if text == "" {
 		return 0, nil
@@ -185,7 +189,8 @@ func parseDuration(name, text string) (time.Duration, error) {
 	return d, nil
 }
 
-// Members returns how long a node may be silent, and how often missing ones are tried; 0 is the default.
+// Members returns the parsed values of MemberTimeout and MemberRejoin. An omitted setting gives 0, which selects the
+// default.
 func (s *File[M]) Members() (timeout, rejoin time.Duration, err error) {
 	if timeout, err = parseDuration("memberTimeout", s.MemberTimeout); err != nil {
 		return 0, 0, err

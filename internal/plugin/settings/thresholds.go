@@ -1,5 +1,5 @@
 package settings
 
-// ThresholdsVariable passes a scenario's config.Thresholds to a real agent, as JSON. They are not settings: an agent
-// reads this environment variable only with --faults.
+// ThresholdsVariable is the environment variable that passes a scenario's config.Thresholds to a real agent, as JSON.
+// Thresholds are not settings: an agent reads the variable only with --faults.
 const ThresholdsVariable = "TOWTANK_THRESHOLDS"

@@ -1,6 +1,6 @@
-// Package snapshot is a real node at one moment, as its agent reads it: what is on it, and all besides the Kubernetes
-// objects that decides what should be. Its JSON is the answer to GET /node, and is stored in bundles: keys are only
-// added.
+// Package snapshot defines a point-in-time copy of a real node: its datapath objects, and all inputs other than
+// Kubernetes objects that determine its desired state. The agent serves a [Node] as JSON at GET /node. Support bundles
+// store that JSON, so keys may be added but never changed.
 package snapshot
 
 import (
@@ -20,9 +20,9 @@ import (
 	"towtank/internal/ground/version"
 )
 
-// Node is one snapshot.
+// Node is a snapshot of one node: the agent's configuration, the facts that it observed, and the installed objects.
 type Node struct {
-	Version  string            `json:"version"` // of the agent
+	Version  string            `json:"version"` // the agent's version
 	Config   config.Config     `json:"config"`
 	Features datapath.Features `json:"features"`
 
@@ -34,20 +34,21 @@ type Node struct {
 
 	// WireGuard has public keys only. It is nil if the node has no WireGuard link.
 	WireGuard *datapath.WireGuardEvent `json:"wireGuard,omitempty"`
-	// Objects are all flows, groups and meters, whoever made them, and the ports and the host's objects that carry
-	// Towtank's mark.
+	// Objects has all flows, groups and meters, whichever program installed them, and the ports and host objects that
+	// are marked as Towtank's.
 	Objects []Object `json:"objects"`
-	// Unreadable says what else the bridge has: flows and groups with parts that Towtank does not know.
+	// Unreadable describes the flows and groups on the bridge that Towtank cannot decode.
 	Unreadable []string `json:"unreadable,omitempty"`
 }
 
-// Object is an object by its canonical text.
+// Object is a datapath object in its canonical text form.
 type Object struct {
 	Kind datapath.Kind `json:"kind"`
 	Text string        `json:"text"`
 }
 
-// Of returns the snapshot of a node with these objects, whose agent has these tables.
+// Of builds a snapshot from the agent's tables t and the node's dumped objects. It omits ports that are not Towtank's
+// or that have an IPsec key.
 func Of(t *tables.Tables, objects []datapath.Object) *Node {
 	n := &Node{Version: version.Source(), Config: *t.Cfg, Features: t.Features, Members: t.Members()}
 	for _, name := range slices.Sorted(maps.Keys(t.Ports)) {
@@ -62,7 +63,7 @@ func Of(t *tables.Tables, objects []datapath.Object) *Node {
 		}
 	}
 	for _, o := range objects {
-		// The options of a port may have a key of IPsec.
+		// A port's options may contain an IPsec pre-shared key, which must not leak.
 		if p, isPort := o.(*ovsdb.Port); !isPort || (p.Ours() && p.Option("psk") == "") {
 			n.Objects = append(n.Objects, Object{o.Kind(), o.String()})
 		}
@@ -70,7 +71,8 @@ func Of(t *tables.Tables, objects []datapath.Object) *Node {
 	return n
 }
 
-// Facts tells an agent what it would observe on the node.
+// Facts replays the snapshot's ports, links, addresses, local routes and WireGuard state as events to handle, followed
+// by their SyncedEvents.
 func (n *Node) Facts(handle func(any)) {
 	for _, e := range n.Ports {
 		handle(e)
@@ -90,7 +92,7 @@ func (n *Node) Facts(handle func(any)) {
 	}
 }
 
-// Parse returns the object of the text.
+// Parse converts the canonical text of o back to a datapath.Object.
 func (o Object) Parse() (datapath.Object, error) {
 	switch o.Kind {
 	case datapath.KindFlow:
@@ -105,7 +107,7 @@ func (o Object) Parse() (datapath.Object, error) {
 	return host.Parse(o.Kind, o.Text)
 }
 
-// Print writes the objects for people, one a line.
+// Print writes the objects of n to w, one per line, followed by the unreadable ones.
 func (n *Node) Print(w io.Writer) error {
 	for _, o := range n.Objects {
 		if _, err := fmt.Fprintf(w, "%-8s %s\n", o.Kind, o.Text); err != nil {

@@ -1,5 +1,6 @@
-// Package unit has the kinds of units. A unit is what the agent renders, applies and retries as one. Its name is its
-// kind, a slash and its key: logs, the status and the tank's reports show it.
+// Package unit defines the kinds of units, their names and their flow cookies. A unit is a set of objects that the
+// agent renders, applies and retries together. Its name has the form KIND/KEY, and appears in logs, the agent's status
+// and the tank's reports. Start with [Kind], and with the list of kinds in kinds.go.
 package unit
 
 import (
@@ -10,113 +11,120 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Kind is all that is decided by the kind of a unit.
+// Kind describes how the agent treats all units of one kind.
 type Kind struct {
 	Name string
-	// Owner is the kind of the Kubernetes object that a unit is there for, "" if there is none.
+	// Owner is the kind of the Kubernetes object that owns such a unit, or "" if there is none.
 	Owner string
-	// Cookie is the kind of the cookie that its flows have, 0 if it has none.
+	// Cookie is the cookie kind of the unit's flows, such as CookieHost, or 0 if the unit has no flows.
 	Cookie uint64
-	// Paced units are rendered in bursts of two Changes, then once a second.
+	// Paced is set if rendering is rate-limited, to a burst of two and then once a second.
 	Paced bool
 	// Whole is set if all dirty units of the kind are rendered in one turn, even while the agent starts.
 	Whole bool
-	// Awaited, if set, returns the key of the unit that the CNI ADD of an interface waits for, "" if there is none.
+	// Awaited, if set, returns the key of the unit that the CNI ADD for the attachment a of pod must wait for, or "" if
+	// there is none.
 	Awaited func(a boundary.Attachment, pod string) string
 	// Permanent is set if the unit has objects even in an empty cluster.
 	Permanent bool
 	// Vital is set if no Pod and no Service works without the unit.
 	Vital bool
-	// Guard is set if the flows of all units of such kinds are written together or not at all. A Guarded unit gets its
-	// first flows with them or after them.
+	// Guard is set for the kinds of network policies, whose flows are all written together or not at all. A Guarded
+	// unit gets its first flows with the guards' flows or after them.
 	Guard, Guarded bool
-	// Wired is set if its links go by the wiring lane, beside the Changes of other units.
+	// Wired is set if the unit's links are created and deleted on the wiring lane, in parallel with Changes.
 	Wired bool
-	// Host says what a refused object of the host holds up.
+	// Host determines which of the unit's objects must wait when one of its host objects is rejected.
 	Host Refusal
-	// V6, if set, reports whether the unit with a key is for IPv6, and not for IPv4. Metrics tell them apart.
+	// V6, if set, reports whether the unit with key is for IPv6 rather than IPv4. Metrics use it as a label.
 	V6 func(key string) bool
 }
 
-// Refusal is what waits for a refused object of the host.
+// Refusal determines which of a unit's objects are held back when the kernel rejects one of its host objects, such as a
+// route.
 type Refusal int
 
-// The refusals.
+// The values of Kind.Host.
 const (
-	HoldsAll   Refusal = iota // the whole unit
-	HoldsFlows                // its flows, but not the host's other objects
+	HoldsAll   Refusal = iota // all objects of the unit
+	HoldsFlows                // its flows, but not its other host objects
 	HoldsNothing
 )
 
-// Kinds of cookies, see Cookie.
+// The cookie kinds, which form the high bits of a flow's cookie; see Cookie.
 const (
 	CookieHost = 1 + iota
 	CookieSandbox
 	CookieNode
 	CookieService
-	CookieAddress // of no unit: an address that several Services share
+	CookieAddress // an address that several Services share; no kind of unit has it
 	CookieEgressIP
 	CookiePodEgress
-	cookiePolicy // of all guards
+	cookiePolicy // shared by all guards
 	cookieObserve
 	cookieDomains
 )
 
-// The kinds.
+// The kinds of units.
 var (
-	// Host is what the node needs before any object of the API. Its one key is Only.
+	// Host is the node's basic setup, which depends on no API object. Its only key is Only.
 	Host = keyed(text, Kind{Name: "host", Cookie: CookieHost, Permanent: true, Vital: true, Host: HoldsFlows})
-	// Node is the way to another node, PodIP that to a Pod there whose address is from an IPPool.
+	// Node has the flows and routes to another node. PodIP has those to a remote Pod whose address is from an IPPool.
 	Node  = keyed(text, Kind{Name: "node", Owner: boundary.KindNode, Cookie: CookieNode, Host: HoldsNothing})
 	PodIP = keyed(address, Kind{Name: "podip", Cookie: CookieNode, Host: HoldsNothing})
 	// Sandbox is one interface of one container.
 	Sandbox = keyed(attachment, Kind{Name: "sandbox", Owner: boundary.KindPod, Cookie: CookieSandbox, Wired: true,
 		Guarded: true, Awaited: func(a boundary.Attachment, _ string) string { return attachment.format(a) }})
-	// ServicePort is one port of a Service, for one family.
+	// ServicePort is one port of a Service in one IP family.
 	ServicePort = keyed(port, Kind{Name: "svcport", Owner: boundary.KindService, Cookie: CookieService, Paced: true,
 		Host: HoldsNothing, V6: func(key string) bool { return port.parse(key).V6 }})
-	// ServiceSkip leaves a Service to somebody else, ServiceHealth is its health check listener.
+	// ServiceSkip exempts a Service from the agent's load balancing, so that another proxy can handle it. ServiceHealth
+	// is a Service's health check listener.
 	ServiceSkip   = keyed(text, Kind{Name: "svcskip", Owner: boundary.KindService, Cookie: CookieService})
 	ServiceHealth = keyed(text, Kind{Name: "svchealth", Owner: boundary.KindService})
 	// ServiceRelay copies ICMP errors for an address to the nodes that answer for it by direct server return.
 	ServiceRelay = keyed(address, Kind{Name: "svcrelay", Owner: boundary.KindService, Cookie: CookieService,
 		Paced: true})
-	// ServiceRest flushes connections to addresses that are served no more. Its one key is Only.
+	// ServiceRest flushes connections to addresses that no Service has any more. Its only key is Only.
 	ServiceRest = keyed(text, Kind{Name: "svcrest", Permanent: true})
-	// EgressIP is an address that this node holds or is to hold.
+	// EgressIP is an Egress IP that this node holds or is about to hold.
 	EgressIP = keyed(address, Kind{Name: "egressip", Owner: boundary.KindEgress, Cookie: CookieEgressIP})
 	// EgressHop encrypts the tunnel to an Egress IP of another node.
 	EgressHop = keyed(address, Kind{Name: "egresshop", Owner: boundary.KindEgress, Host: HoldsNothing})
-	// EgressLocal is what all Egresses share, such as the exemption of the node's addresses. Its one key is Only.
+	// EgressLocal has the objects that all Egresses share, such as the exemption of the node's addresses. Its only key
+	// is Only.
 	EgressLocal = keyed(text, Kind{Name: "egresslocal", Cookie: CookieEgressIP})
-	// PodEgress is the source address of a Pod of this node. It is Whole, because every sandbox lets its Pod leave the
-	// cluster as soon as the Egresses are known.
+	// PodEgress selects the Egress source address of a local Pod. It is Whole, because every sandbox lets its Pod's
+	// traffic leave the cluster as soon as the Egresses are known.
 	PodEgress = keyed(text, Kind{Name: "podegress", Owner: boundary.KindPod, Cookie: CookiePodEgress,
 		Whole: true, Awaited: ofFirstInterface})
 
-	// PolicyTables is what a node needs if policies apply to any of its Pods. Its one key is Only.
+	// PolicyTables has the basic flows that a node needs if policies apply to any of its Pods. Its only key is Only.
 	PolicyTables = keyed(text, Kind{Name: "policytables", Cookie: cookiePolicy, Guard: true})
-	// Shortcuts has the key Only. It is a guard because the Pods that policies select must not take them.
+	// Shortcuts has the pipeline's fast paths. It is a guard, because Pods that policies select must not use them. Its
+	// only key is Only.
 	Shortcuts = keyed(text, Kind{Name: "shortcuts", Cookie: cookiePolicy, Permanent: true, Guard: true})
-	// PodPolicy has the connections of a Pod of this node judged, and isolates it.
+	// PodPolicy sends the connections of a local Pod through the policy tables, and isolates the Pod.
 	PodPolicy = keyed(text, Kind{Name: "podpolicy", Owner: boundary.KindPod, Cookie: cookiePolicy, Guard: true,
 		Awaited: ofFirstInterface})
-	// PolicyRule is the verdict of a rule. PolicyAddress and PolicyPorts are matches, for all rules that have them.
+	// PolicyRule has the action of one rule. PolicyAddress and PolicyPorts have the match flows for an address or
+	// ports, shared by all rules that use them.
 	PolicyRule    = keyed(text, Kind{Name: "policyrule", Cookie: cookiePolicy, Guard: true})
 	PolicyAddress = keyed(network, Kind{Name: "policyaddress", Cookie: cookiePolicy, Guard: true})
 	PolicyPorts   = keyed(text, Kind{Name: "policyports", Cookie: cookiePolicy, Guard: true})
-	// PolicyDomain allows a Pod an address that it has received from DNS.
+	// PolicyDomain allows a Pod to connect to an address that it has received from DNS.
 	PolicyDomain = keyed(addressPair, Kind{Name: "policydomain", Cookie: cookiePolicy, Guard: true})
-	// PodDomains copies the DNS answers of a Pod that has rules with domain names, and holds its denied packets. It is
-	// Whole, because it shares a flow with PodPolicy, which a restart must not give to that unit and take back.
+	// PodDomains copies the DNS replies for a Pod with domain name rules to the agent, and holds the Pod's denied
+	// packets. It is Whole, because it shares a flow with PodPolicy, and that flow must not switch between the two
+	// units during a restart.
 	PodDomains = keyed(text, Kind{Name: "poddomains", Owner: boundary.KindPod, Cookie: cookieDomains,
 		Whole: true, Awaited: ofFirstInterface})
-	// Answers copies the DNS answers of all Pods. Its one key is Only, while the node is observed.
+	// Answers copies the DNS replies for all Pods to the agent while the node is observed. Its only key is Only.
 	Answers = keyed(text, Kind{Name: "answers", Cookie: cookieDomains})
-	// PeerPod flushes the connections of the address of a Pod of another node that rules have named.
+	// PeerPod flushes the conntrack entries for the address of a remote Pod that policy rules have selected.
 	PeerPod = keyed(address, Kind{Name: "peerpod"})
 
-	// Observe copies new connections to the agent. Its one key is Only, while the node is observed.
+	// Observe copies new connections to the agent while the node is observed. Its only key is Only.
 	Observe = keyed(text, Kind{Name: "observe", Cookie: cookieObserve, Permanent: true})
 )
 
@@ -127,20 +135,20 @@ func ofFirstInterface(a boundary.Attachment, pod string) string {
 	return ""
 }
 
-// Only is the key of a kind that has one unit.
+// Only is the key for kinds that have just one unit per node.
 const Only = "node"
 
 // Port is the key of a ServicePort.
 type Port struct {
 	Service string // namespace/name
-	Name    string // of the port or, without one, its protocol in lower case
+	Name    string // the port's name or, if it has none, its protocol in lower case
 	V6      bool
 }
 
-// Way is the key of a PolicyDomain: the address of a Pod, and one that it connects to.
+// Way is the key of a PolicyDomain unit: the address of a client Pod, and a server address that it connects to.
 type Way struct{ Client, Server netip.Addr }
 
-// Compare orders ways by their clients.
+// Compare orders two keys by client address, and then by server address.
 func (w Way) Compare(o Way) int {
 	return cmp.Or(w.Client.Compare(o.Client), w.Server.Compare(o.Server))
 }

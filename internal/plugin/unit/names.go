@@ -9,12 +9,13 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Keyed is a kind with the type of its keys.
+// Keyed is a Kind whose units have keys of type K. It converts between keys and unit names.
 type Keyed[K comparable] struct {
 	*Kind
 	syntax keySyntax[K]
 }
 
+// keySyntax converts keys of type K to and from the text in a unit's name.
 type keySyntax[K any] struct {
 	format func(K) string
 	parse  func(string) K
@@ -22,18 +23,20 @@ type keySyntax[K any] struct {
 
 var kinds = map[string]*Kind{}
 
+// keyed registers the kind k, and returns it together with the syntax s of its keys.
 func keyed[K comparable](s keySyntax[K], k Kind) Keyed[K] {
 	kinds[k.Name] = &k
 	return Keyed[K]{&k, s}
 }
 
-// Of returns the name of the unit with a key.
+// Of returns the name, KIND/KEY, of the unit of this kind that has key.
 func (k Keyed[K]) Of(key K) string { return k.Name + "/" + k.syntax.format(key) }
 
-// Key returns the key of a unit of this kind.
+// Key parses the key from name, the name of a unit of this kind.
 func (k Keyed[K]) Key(name string) K { return k.syntax.parse(strings.TrimPrefix(name, k.Name+"/")) }
 
-// Split returns the kind of a unit and the text of its key. A name of no kind gets one that decides nothing.
+// Split splits a unit's name into its kind and the text of its key. For an unknown kind, it returns a Kind with only
+// Name set.
 func Split(name string) (kind *Kind, key string) {
 	prefix, key, _ := strings.Cut(name, "/")
 	kind = kinds[prefix]
@@ -43,7 +46,7 @@ func Split(name string) (kind *Kind, key string) {
 	return kind, key
 }
 
-// KindOf returns the kind of a unit, as Split does.
+// KindOf returns the kind of the unit name. For an unknown kind, it returns a Kind with only Name set.
 func KindOf(name string) *Kind {
 	kind, _ := Split(name)
 	return kind
@@ -54,7 +57,8 @@ func Kinds() []*Kind {
 	return slices.SortedFunc(maps.Values(kinds), func(a, b *Kind) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// Awaited returns the units that the CNI ADD of an interface of a Pod waits for.
+// Awaited returns the names of the units that must be realised before the CNI ADD for the attachment a of pod
+// (namespace/name) is answered.
 func Awaited(a boundary.Attachment, pod string) (names []string) {
 	for _, k := range Kinds() {
 		if k.Awaited != nil && k.Awaited(a, pod) != "" {
@@ -64,16 +68,18 @@ func Awaited(a boundary.Attachment, pod string) (names []string) {
 	return names
 }
 
-// LastCookie is the highest kind of cookie. The next is where the one cookie of CookieHost begins.
+// LastCookie is the highest allowed cookie kind. Cookies of the next kind would have the same high 16 bits as the host
+// unit's cookie.
 const LastCookie = 0x76
 
-// Cookie returns the cookie of the flows that have a kind and a name.
+// Cookie returns the OpenFlow cookie for a cookie kind and a name. The layout is:
 //
 //	kinds 1 to 7:   kind (8 bits) │ hash of the name (56)
 //	further kinds:     1 (8 bits) │ kind (8) │ hash of the name (48)
 //
-// Released agents take only flows whose first 8 bits are 1 to 7 for ours. So after a rollback they delete the flows of
-// further kinds too, as orphans: those that they can decode, which conjunctive flows are not.
+// Released agents recognise a flow as Towtank's only if the first 8 bits are 1 to 7. With this layout, they also delete
+// the flows of further kinds as orphans after a rollback, except those that they cannot decode, such as conjunctive
+// flows.
 func Cookie(kind uint64, name string) uint64 {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(name))
@@ -83,13 +89,13 @@ func Cookie(kind uint64, name string) uint64 {
 	return kind<<56 | h.Sum64()&(1<<56-1)
 }
 
-// IsGuard reports whether a cookie is of a unit whose kind is a Guard.
+// IsGuard reports whether cookie belongs to a guard, that is, to a unit for network policies.
 func IsGuard(cookie uint64) bool { return cookie>>48 == CookieHost<<8|cookiePolicy }
 
-// IsOfDomains reports whether a cookie is of a unit that copies DNS answers.
+// IsOfDomains reports whether cookie belongs to a PodDomains or Answers unit, which copy DNS replies to the agent.
 func IsOfDomains(cookie uint64) bool { return cookie>>48 == CookieHost<<8|cookieDomains }
 
-// CookieOf returns the cookie that the flows of a unit have, 0 if a unit of its kind has none.
+// CookieOf returns the cookie of the flows of the unit name, or 0 if its kind has no cookie.
 func CookieOf(name string) uint64 {
 	switch kind := KindOf(name); kind.Cookie {
 	case 0:

@@ -8,7 +8,8 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Names are in statuses and reports, and cookies on the switches of released agents.
+// Names and cookies must not change: names appear in statuses and reports, and released agents have installed the
+// cookies.
 func TestNamesAndCookies(t *testing.T) {
 	port := Port{"default/web", "dns", true}
 	ip := netip.MustParseAddr("fd00::50")

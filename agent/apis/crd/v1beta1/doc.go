@@ -1,6 +1,6 @@
-// Package v1beta1 has the Go types of the custom resources that the agent reads: Egress and
-// ExternalIPPool of the API group crd.antrea.io. Group, version, kinds and field names on the wire
-// are Antrea's, so that manifests written for Antrea work unchanged; the types are our own.
+// Package v1beta1 has the Go types of Towtank's custom resources in the API group crd.antrea.io: [Egress],
+// [ExternalIPPool], [IPPool] and [EgressGroup]. The group, version, kinds and JSON field names follow Antrea's, so that
+// manifests written for Antrea work unchanged. The Go types are Towtank's own.
 //
-// Both kinds are cluster-scoped.
+// All kinds are cluster-scoped.
 package v1beta1

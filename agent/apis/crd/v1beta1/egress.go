@@ -10,7 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// Egress says with which source address the traffic of the Pods it selects leaves the cluster.
+// Egress sets the source IP address with which the traffic of the selected Pods leaves the cluster.
 type Egress struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
@@ -19,21 +19,21 @@ type Egress struct {
 	Status EgressStatus `json:"status,omitempty"`
 }
 
-// EgressSpec is what the user wants.
+// EgressSpec is the desired state of an Egress.
 type EgressSpec struct {
 	// AppliedTo selects the Pods.
 	AppliedTo AppliedTo `json:"appliedTo"`
-	// EgressIP is the source address, IPv4 or IPv6. Without ExternalIPPool it is static: it is used on whichever node
-	// somebody has put it. With ExternalIPPool the agents put it on a node of the pool; if it is empty, the controller
-	// fills in a free address of the pool.
+	// EgressIP is the source address, IPv4 or IPv6. Without ExternalIPPool it is static: traffic leaves through the
+	// node on which an administrator has configured it. With ExternalIPPool, the agents assign it to one of the pool's
+	// nodes; if it is empty, the controller allocates a free address from the pool.
 	EgressIP string `json:"egressIP,omitempty"`
-	// EgressIPs, in place of EgressIP, are several source addresses, as one of each family. A Pod leaves with one of each
-	// family.
+	// EgressIPs replaces EgressIP if there are several source addresses, for example one per IP family. A Pod uses one
+	// address of each family.
 	EgressIPs []string `json:"egressIPs,omitempty"`
 	// ExternalIPPool is the name of the pool that EgressIP comes from.
 	ExternalIPPool string `json:"externalIPPool,omitempty"`
-	// ExternalIPPools, in place of ExternalIPPool, are the pools of EgressIPs: the first address is from the first pool,
-	// and so on. Addresses that are missing or empty are filled in.
+	// ExternalIPPools replaces ExternalIPPool, and names the pool for each entry of EgressIPs, by index. The controller
+	// allocates the addresses that are missing or empty.
 	ExternalIPPools []string `json:"externalIPPools,omitempty"`
 	// Bandwidth limits the traffic of this Egress; nil is no limit.
 	Bandwidth *Bandwidth `json:"bandwidth,omitempty"`
@@ -42,26 +42,26 @@ type EgressSpec struct {
 	To []EgressDestination `json:"to,omitempty"`
 }
 
-// EgressDestination is a network without some of its parts.
+// EgressDestination selects the destinations that are in CIDR and in none of the CIDRs in Except.
 type EgressDestination struct {
 	CIDR   string   `json:"cidr"`
 	Except []string `json:"except,omitempty"`
 }
 
-// AddressCondition begins the type of the condition Address/IP, which names the holder of one address. An Egress has
-// these conditions if its pools share no node.
+// AddressCondition is the prefix of the condition type Address/IP, which names the node that holds one address. An
+// Egress has these conditions if its pools share no node.
 const AddressCondition = "Address/"
 
-// EgressAddress is one address that an Egress is to have.
+// EgressAddress is one address that the spec of an Egress requests, together with its pool.
 type EgressAddress struct {
-	IP   string // "" if it is to come from the pool, and did not yet
-	Pool string // "" if it is static
-	// IPField and PoolField say where in the spec they are, as egressIPs[1].
+	IP   string // "" until it is allocated from the pool
+	Pool string // "" for a static address
+	// IPField and PoolField are the names of the spec fields that hold IP and Pool, such as egressIPs[1].
 	IPField, PoolField string
 }
 
-// Addresses returns the addresses that an Egress is to have, in the order of its spec: those of the lists, or else that
-// of EgressIP and ExternalIPPool.
+// Addresses returns the addresses that s requests, in order. It uses EgressIPs and ExternalIPPools if either is set,
+// and otherwise EgressIP and ExternalIPPool.
 func (s *EgressSpec) Addresses() []EgressAddress {
 	n := max(len(s.EgressIPs), len(s.ExternalIPPools))
 	if n == 0 {
@@ -91,7 +91,7 @@ func fieldsAt(i int) EgressAddress {
 	return EgressAddress{IPField: fmt.Sprintf("egressIPs[%d]", i), PoolField: fmt.Sprintf("externalIPPools[%d]", i)}
 }
 
-// listFields are fieldsAt for as many addresses as the schema allows: Addresses is called all the time.
+// listFields caches fieldsAt for as many addresses as the schema allows, because Addresses is called very often.
 var listFields = func() (all [16]EgressAddress) {
 	for i := range all {
 		all[i] = fieldsAt(i)
@@ -99,12 +99,13 @@ var listFields = func() (all [16]EgressAddress) {
 	return all
 }()
 
-// FromPool reports whether an address is one that an Egress has from a pool.
+// FromPool reports whether s lists ip as an address from a pool, as opposed to a static one.
 func (s *EgressSpec) FromPool(ip string) bool {
 	return slices.ContainsFunc(s.Addresses(), func(a EgressAddress) bool { return a.Pool != "" && a.IP == ip })
 }
 
-// SetIPs fills in the IPs of Addresses.
+// SetIPs stores ips, which are in the order of Addresses. It sets EgressIPs if s uses the list fields, and otherwise
+// sets EgressIP to ips[0].
 func (s *EgressSpec) SetIPs(ips []string) {
 	if len(s.EgressIPs) == 0 && len(s.ExternalIPPools) == 0 {
 		s.EgressIP = ips[0]
@@ -126,15 +127,15 @@ type Bandwidth struct {
 	Burst string `json:"burst"`
 }
 
-// EgressStatus says where the address is now. Several nodes write it: agent/egress/situation.go says who may write
-// what.
+// EgressStatus reports the addresses of an Egress and the node that holds them. Several nodes write it; package
+// agent/egress has the rules for which node writes which field.
 type EgressStatus struct {
-	// EgressNode is the node that holds the addresses, "" if none does. The holder writes it, and takes it back when the
-	// address goes; if the holder is dead, another node does.
+	// EgressNode is the node that holds the addresses, or "" if none does. The holder sets it, and clears it when it
+	// gives up the address. If the holder is dead, another node clears it.
 	EgressNode string `json:"egressNode"`
 	// EgressIP is the source address in use, the first one if there are several.
 	EgressIP string `json:"egressIP"`
-	// EgressIPs are all of them, if there are several.
+	// EgressIPs lists all source addresses in use, if there are several.
 	EgressIPs []string `json:"egressIPs,omitempty"`
 	// Conditions has at most one entry of each type; only Egresses with a pool have any.
 	Conditions []EgressCondition `json:"conditions,omitempty"`
@@ -148,7 +149,7 @@ func (s *EgressStatus) IPs() []string {
 	return []string{s.EgressIP}
 }
 
-// IPOf returns the first address in use of a family.
+// IPOf returns the first address in use of the IP family that v6 selects, and whether there is one.
 func (s *EgressStatus) IPOf(v6 bool) (netip.Addr, bool) {
 	for _, text := range s.IPs() {
 		if ip, err := netip.ParseAddr(text); err == nil && ip.Is6() == v6 {
@@ -158,7 +159,7 @@ func (s *EgressStatus) IPOf(v6 bool) (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// IPs returns the addresses in use, and if there are none those that are wanted.
+// IPs returns the addresses in the status of e or, if it has none, the addresses in its spec.
 func (e *Egress) IPs() []string {
 	out := e.Status.IPs()
 	if len(out) > 0 {
@@ -176,14 +177,15 @@ func (e *Egress) IPs() []string {
 type EgressConditionType string
 
 const (
-	// IPAllocated says whether an address of the pool was given; written by the controller.
+	// IPAllocated is true if the address has been allocated from the pool. The controller writes it.
 	IPAllocated EgressConditionType = "IPAllocated"
-	// IPAssigned says whether a node holds the address; written by the nodes.
+	// IPAssigned is true if a node holds the address. The agents write it.
 	IPAssigned EgressConditionType = "IPAssigned"
-	// TunnelAvailable is False if Pods of other nodes than the one with the address cannot leave with it; written by
-	// that node.
+	// TunnelAvailable is false if only Pods on the holder's own node can use the address, because other nodes cannot
+	// tunnel to it. The holder writes it.
 	TunnelAvailable EgressConditionType = "TunnelAvailable"
-	// NodeCondition begins the types of what a node says of itself as the holder of the address; its name follows.
+	// NodeCondition is the prefix of the condition type Node/NAME, in which that node reports its own state as a holder
+	// of the address.
 	NodeCondition = "Node/"
 )
 
@@ -202,8 +204,8 @@ type EgressCondition struct {
 	LastTransitionTime metav1.Time            `json:"lastTransitionTime,omitempty"`
 	Reason             string                 `json:"reason,omitempty"`
 	Message            string                 `json:"message,omitempty"`
-	// Node is, in IPAssigned, the node that has the address or cannot hold it. Address is the one that a node's own
-	// condition is about. Earlier agents do not write them: the message says the same.
+	// Node is set in IPAssigned, to the node that holds the address or fails to hold it. Address is set in a Node/NAME
+	// condition, to the address concerned. Older agents omit both, and put the same information only in Message.
 	Node    string `json:"node,omitempty"`
 	Address string `json:"address,omitempty"`
 }

@@ -7,9 +7,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-// EgressGroup is the Pods that the Egress of the same name applies to, as the controller computed them. Agents that
-// run with membership=egressgroup read them in place of the selectors. In Antrea this is an internal type that its
-// controller serves; here it is a custom resource like the others, owned by the Egress.
+// EgressGroup lists the Pods that the Egress of the same name applies to, as computed by the controller. Agents with
+// membership=egressgroup read it instead of evaluating the selectors. In Antrea, this is an internal type served by its
+// controller; in Towtank, it is a custom resource owned by the Egress.
 type EgressGroup struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
@@ -18,7 +18,7 @@ type EgressGroup struct {
 	GroupMembers []GroupMember `json:"groupMembers,omitempty"`
 }
 
-// GroupMember is one Pod.
+// GroupMember is one Pod in an EgressGroup.
 type GroupMember struct {
 	Pod PodReference `json:"pod"`
 }
@@ -29,12 +29,13 @@ type PodReference struct {
 	Name      string `json:"name"`
 }
 
-// Has reports whether a Pod is a member.
+// Has reports whether the Pod namespace/name is a member of g.
 func (g *EgressGroup) Has(namespace, name string) bool {
 	return slices.Contains(g.GroupMembers, GroupMember{PodReference{namespace, name}})
 }
 
-// Of reports whether the group was computed for this Egress, and not for an earlier one of its name.
+// Of reports whether g is owned by e. It compares UIDs, so it is false for the group of an earlier Egress with the same
+// name.
 func (g *EgressGroup) Of(e *Egress) bool {
 	return slices.ContainsFunc(g.OwnerReferences, func(r metav1.OwnerReference) bool { return r.UID == e.UID })
 }

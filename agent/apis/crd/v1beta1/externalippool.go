@@ -11,7 +11,7 @@ type ExternalIPPool struct {
 	Status ExternalIPPoolStatus `json:"status,omitempty"`
 }
 
-// ExternalIPPoolSpec is what the user wants.
+// ExternalIPPoolSpec is the desired state of an ExternalIPPool.
 type ExternalIPPoolSpec struct {
 	// IPRanges are the addresses; ranges don't overlap, and are never removed.
 	IPRanges []IPRange `json:"ipRanges"`
@@ -22,8 +22,8 @@ type ExternalIPPoolSpec struct {
 	NodeSelector metav1.LabelSelector `json:"nodeSelector"`
 }
 
-// IPRange is either a CIDR or the addresses from Start to End, both included. Of a CIDR the first
-// address is not used, and for IPv4 neither is the last.
+// IPRange is either a CIDR, or the inclusive range from Start to End. The first address of a CIDR is not used, and for
+// IPv4 neither is the last.
 type IPRange struct {
 	CIDR  string `json:"cidr,omitempty"`
 	Start string `json:"start,omitempty"`
@@ -40,23 +40,23 @@ type SubnetInfo struct {
 	VLAN int32 `json:"vlan,omitempty"`
 }
 
-// ExternalIPPoolStatus is what is observed.
+// ExternalIPPoolStatus is the observed state of an ExternalIPPool.
 type ExternalIPPoolStatus struct {
 	Usage ExternalIPPoolUsage `json:"usage,omitempty"`
 	// Addresses is nil until a controller of version 0.5 or later has seen the pool.
 	Addresses *ExternalIPPoolAddresses `json:"addresses,omitempty"`
 }
 
-// ExternalIPPoolAddresses says which addresses of a pool are used, and which were.
+// ExternalIPPoolAddresses records which addresses of a pool are allocated now, and which were released.
 type ExternalIPPoolAddresses struct {
-	// Allocated covers the addresses that are used. The API server rejects ranges that do not contain them.
+	// Allocated covers the addresses in use. The API server rejects a spec whose ranges do not contain them.
 	Allocated []IPRange `json:"allocated,omitempty"`
 	// Released has free addresses that were used before, in the order of their release. They are allocated last.
 	Released []string `json:"released,omitempty"`
 }
 
-// AnnotationAllocated lists the addresses in the spec of an Egress that the controller has chosen, separated by commas.
-// The controller never removes any other address from the spec.
+// AnnotationAllocated is the Egress annotation that lists, separated by commas, the addresses in the spec that the
+// controller has chosen. The controller never removes any other address from the spec.
 const AnnotationAllocated = "towtank.io/allocated-addresses"
 
 // ExternalIPPoolUsage counts the addresses of a pool.

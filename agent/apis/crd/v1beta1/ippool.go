@@ -2,16 +2,17 @@ package v1beta1
 
 import metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-// Annotations by which a Pod asks for addresses of IPPools. Those of the Pod come before those of its Namespace.
+// The annotations with which a Pod requests addresses from IPPools. A Pod's annotations take precedence over its
+// Namespace's.
 const (
 	// AnnotationIPPools has the names of IPPools, separated by commas.
 	AnnotationIPPools = "ipam.antrea.io/ippools"
-	// AnnotationPodIPs has the addresses that a Pod is to have, at most one of each family, separated by commas.
+	// AnnotationPodIPs has the addresses that a Pod requests, at most one per IP family, separated by commas.
 	AnnotationPodIPs = "ipam.antrea.io/pod-ips"
 )
 
-// IPPool is a set of addresses for Pods. Its status says who has which: whoever takes one writes it there, so that of
-// two who want the same the API server refuses one.
+// IPPool is a set of addresses for Pods. Its status records the allocations. An agent allocates an address by updating
+// the status, so if two agents pick the same address, one of them gets a conflict.
 type IPPool struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata,omitempty"`
@@ -20,17 +21,17 @@ type IPPool struct {
 	Status IPPoolStatus `json:"status,omitempty"`
 }
 
-// IPPoolSpec is what the user wants.
+// IPPoolSpec is the desired state of an IPPool.
 type IPPoolSpec struct {
 	// IPRanges are the addresses; ranges don't overlap, and are never removed.
 	IPRanges []IPRange `json:"ipRanges"`
-	// SubnetInfo describes the subnet of the addresses. Its gateway is never given.
+	// SubnetInfo describes the subnet of the addresses. Its gateway address is never allocated.
 	SubnetInfo *SubnetInfo `json:"subnetInfo,omitempty"`
 }
 
-// IPPoolStatus is what is observed.
+// IPPoolStatus records the allocations of an IPPool.
 type IPPoolStatus struct {
-	// IPAddresses are those that are not free.
+	// IPAddresses lists the allocated and reserved addresses.
 	IPAddresses []IPAddressState `json:"ipAddresses,omitempty"`
 	Usage       IPPoolUsage      `json:"usage,omitempty"`
 }
@@ -41,41 +42,42 @@ type IPPoolUsage struct {
 	Used  int `json:"used"`
 }
 
-// IPAddressState says who has an address.
+// IPAddressState records the phase and the owner of one address of an IPPool.
 type IPAddressState struct {
 	IPAddress string         `json:"ipAddress"`
 	Phase     IPAddressPhase `json:"phase"`
 	Owner     IPAddressOwner `json:"owner"`
 }
 
-// IPAddressPhase says how an address is held.
+// IPAddressPhase distinguishes an address that a Pod uses from one that is only reserved.
 type IPAddressPhase string
 
 // The phases of an address that is not free.
 const (
-	// IPAddressAllocated is one that a Pod has.
+	// IPAddressAllocated means that a Pod has the address.
 	IPAddressAllocated IPAddressPhase = "Allocated"
-	// IPAddressReserved is one that waits for the next Pod of this name in a StatefulSet.
+	// IPAddressReserved means that the address is kept for the next StatefulSet Pod with the same name.
 	IPAddressReserved IPAddressPhase = "Reserved"
 )
 
-// IPAddressOwner says whose an address is.
+// IPAddressOwner identifies the Pod that has an address, the StatefulSet replica for which it is reserved, or both.
 type IPAddressOwner struct {
 	Pod         *PodOwner         `json:"pod,omitempty"`
 	StatefulSet *StatefulSetOwner `json:"statefulSet,omitempty"`
 }
 
-// PodOwner is the container that has an address, and where it is.
+// PodOwner identifies the Pod, container and interface to which an address is allocated.
 type PodOwner struct {
 	Name        string `json:"name"`
 	Namespace   string `json:"namespace"`
 	ContainerID string `json:"containerID"`
 	IFName      string `json:"ifName,omitempty"`
-	// Node is the way to the address for all other nodes.
+	// Node is the Pod's node, to which all other nodes route the address.
 	Node string `json:"node"`
 }
 
-// StatefulSetOwner is the place in a StatefulSet that an address stays with.
+// StatefulSetOwner identifies the StatefulSet replica, by its ordinal Index, that keeps an address when its Pod is
+// recreated.
 type StatefulSetOwner struct {
 	Name      string `json:"name"`
 	Namespace string `json:"namespace"`

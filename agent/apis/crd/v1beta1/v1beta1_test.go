@@ -106,7 +106,7 @@ func TestDeepCopy(t *testing.T) {
 	}
 }
 
-// The addresses of an Egress are those of the single fields or of the lists, and are filled in where they are.
+// Addresses reads either the single fields or the lists, and SetIPs writes to the same fields.
 func TestAddresses(t *testing.T) {
 	for _, c := range []struct {
 		spec EgressSpec

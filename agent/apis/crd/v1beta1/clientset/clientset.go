@@ -71,13 +71,13 @@ type EgressGroupInterface interface {
 	Watch(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error)
 }
 
-// Clientset talks to an API server.
+// Clientset implements Interface with a REST client for an API server.
 type Clientset struct {
 	client rest.Interface
 	codec  runtime.ParameterCodec
 }
 
-// NewForConfig returns clients for the API server that config names. config is not changed.
+// NewForConfig returns a Clientset for the API server in config, which it does not modify.
 func NewForConfig(config *rest.Config) (*Clientset, error) {
 	scheme := runtime.NewScheme()
 	if err := v1beta1.AddToScheme(scheme); err != nil {

@@ -17,7 +17,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1/clientset/fake"
 )
 
-// The client asks the paths that Kubernetes serves the resources on, the status among them.
+// The client uses the standard REST paths for a resource and its status subresource.
 func TestPaths(t *testing.T) {
 	var paths []string
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -1,4 +1,4 @@
-// Package fake has clients for the custom resources over client-go's testing.Fake.
+// Package fake has fake clients for Towtank's custom resources, built on client-go's testing.Fake.
 package fake
 
 import (
@@ -9,8 +9,8 @@ import (
 	"towtank/agent/apis/crd/v1beta1/clientset"
 )
 
-// Clientset answers calls from the reactors of its Fake. It has none of its own: the caller adds
-// those of an object tracker.
+// Clientset implements clientset.Interface by passing each call to the reactors of its Fake. It installs no reactors
+// itself, so the caller must add them, usually for an object tracker.
 type Clientset struct {
 	*testing.Fake
 }
