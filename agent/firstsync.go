@@ -37,7 +37,10 @@ func (l *Loop) advanceFirstSync() {
 		}
 	}
 	maps.DeleteFunc(f.awaited, func(u string, unrendered bool) bool {
-		return !unrendered && (!store.Has(u) || store.Realised(u) || l.quarantined[u] != nil)
+		if unrendered {
+			return false
+		}
+		return !store.Has(u) || store.Realised(u) || l.quarantined[u] != nil
 	})
 	f.done = len(f.awaited) == 0
 }

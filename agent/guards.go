@@ -81,14 +81,20 @@ func (l *Loop) heldByGuards() func(datapath.Op) bool {
 		refused = refused || (!q.released && (unit.KindOf(name).Guard || l.hasUndeletedGuardedFlows(name)))
 	}
 	return func(op datapath.Op) bool {
-		if (len(l.quarantined) == 0 && len(l.guards.heldUnits) == 0) || op.Kind() != datapath.KindFlow ||
-			len(op.Units) == 0 {
+		nothingHeld := len(l.quarantined) == 0 && len(l.guards.heldUnits) == 0
+		if nothingHeld || op.Kind() != datapath.KindFlow || len(op.Units) == 0 {
 			return false
 		}
 		name := op.Units[0]
 		kind := unit.KindOf(name)
-		return (kind.Guard && refused) ||
-			(kind.Guarded && ((!op.Delete() && (refused || l.guards.heldUnits[name])) || l.waitsForEgressFlows(name)))
+		if kind.Guard && refused {
+			return true
+		}
+		if !kind.Guarded {
+			return false
+		}
+		waitsForPolicies := !op.Delete() && (refused || l.guards.heldUnits[name])
+		return waitsForPolicies || l.waitsForEgressFlows(name)
 	}
 }
 

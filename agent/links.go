@@ -12,7 +12,9 @@ import (
 // vSwitch briefly takes the gateway device down to set its MAC address, and the kernel rejects routes meanwhile.
 func (l *Loop) linkChanged(e datapath.LinkEvent) {
 	before := l.env.Links[e.Name]
-	if !e.Present || (before.Present && (before.Up || !e.Up)) {
+	appeared := e.Present && !before.Present
+	cameUp := e.Present && e.Up && !before.Up
+	if !appeared && !cameUp {
 		return
 	}
 	if l.change != nil {

@@ -127,10 +127,18 @@ func New(cfg *config.Config, seams Seams) (*Loop, error) {
 		return nil, fmt.Errorf("networkPolicy %s needs the seam WatchPeers", cfg.NetworkPolicy)
 	}
 	l := &Loop{
-		seams: seams, connected: true, queueByKind: map[string]*queue{}, guards: guards{heldUnits: map[string]bool{}},
-		dirty: map[string]bool{}, markedKinds: map[string]bool{}, wiring: map[string]bool{},
-		eventsByUnit: map[string][]boundary.Event{}, eventRefCounts: map[boundary.Event]int{}, dirtySince: map[string]time.Time{},
-		quarantined: map[string]*quarantine{}, deleteBackoff: map[datapath.Key]time.Duration{},
+		seams:          seams,
+		connected:      true,
+		queueByKind:    map[string]*queue{},
+		guards:         guards{heldUnits: map[string]bool{}},
+		dirty:          map[string]bool{},
+		markedKinds:    map[string]bool{},
+		wiring:         map[string]bool{},
+		eventsByUnit:   map[string][]boundary.Event{},
+		eventRefCounts: map[boundary.Event]int{},
+		dirtySince:     map[string]time.Time{},
+		quarantined:    map[string]*quarantine{},
+		deleteBackoff:  map[datapath.Key]time.Duration{},
 	}
 	l.turns = boundary.NewTurns(seams.Post, l.turn)
 	l.stats.Refusals = map[string]uint64{}

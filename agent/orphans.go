@@ -12,7 +12,7 @@ func (l *Loop) releaseOrphans() {
 	if !l.dumped || len(l.dirty) > 0 {
 		return
 	}
-	if l.orphansReleased && len(l.env.Store.Orphans()) == 0 || !l.hasSynced() {
+	if (l.orphansReleased && len(l.env.Store.Orphans()) == 0) || !l.hasSynced() {
 		return
 	}
 	l.env.Store.AllRendered()

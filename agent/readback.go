@@ -217,8 +217,8 @@ func (l *Loop) handleSwitchConnection(d datapath.DisconnectEvent) {
 // quarantined units. The first time that this is true, it requests the deferred dump of the host. The second time, it
 // logs a message, records the Event FlowsRestored, and ends the restore.
 func (l *Loop) checkRestored() {
-	if l.restoringSince.IsZero() || !l.connected || l.dumpStale || l.dumping || l.change != nil || len(l.dirty) > 0 ||
-		!l.hasSynced() {
+	busy := l.dumpStale || l.dumping || l.change != nil || len(l.dirty) > 0
+	if l.restoringSince.IsZero() || !l.connected || busy || !l.hasSynced() {
 		return
 	}
 	if l.env.Store.PendingCount() > 0 {

@@ -98,8 +98,9 @@ func (l *Loop) missingSource() string {
 // Idle reports whether the running agent has finished all its work: all sources have synced, no turn or audit is
 // scheduled, and nothing is dirty, pending or in flight.
 func (l *Loop) Idle() bool {
-	return !l.turns.Stopped() && !l.turns.Due() && !l.dumping && !l.auditDue && !l.auditPosted && l.auditing == nil &&
-		len(l.dirty) == 0 && l.change == nil && len(l.wiring) == 0 && l.env.Store.PendingCount() == 0 && l.hasSynced()
+	auditing := l.dumping || l.auditDue || l.auditPosted || l.auditing != nil
+	working := l.turns.Due() || len(l.dirty) > 0 || l.change != nil || len(l.wiring) > 0
+	return !l.turns.Stopped() && !auditing && !working && l.env.Store.PendingCount() == 0 && l.hasSynced()
 }
 
 // Unsettled describes the agent's unfinished work as sorted lines for diagnostics. Each dirty, pending or quarantined

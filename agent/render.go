@@ -50,8 +50,10 @@ func (l *Loop) markDirty(name string) {
 func (l *Loop) render() (more bool) {
 	guardsWait := l.guards.missingSource() != ""
 	for _, q := range l.queues {
-		if len(q.dirty) == 0 || !q.ready() || (q.Guard && guardsWait) ||
-			(q.Paced && !l.pacing.allow(l, concern.Urgent(q.concern, q.Name))) {
+		if len(q.dirty) == 0 || !q.ready() || (q.Guard && guardsWait) {
+			continue
+		}
+		if q.Paced && !l.pacing.allow(l, concern.Urgent(q.concern, q.Name)) {
 			continue
 		}
 		// Sorted, so that the order in which units were marked does not matter.

@@ -20,8 +20,7 @@ func (c *eventRecorder) Record(_ boundary.Ref, _, _, message string) {
 	c.messages = append(c.messages, message)
 }
 
-// An Event is written once, however many units say it and however often they are rendered, and again when it comes
-// back.
+// An Event is written once, however many units render it and however often. It is written again if it reappears.
 func TestEventsAreWrittenOnce(t *testing.T) {
 	c := &eventRecorder{}
 	env := &tables.Env{Cluster: c, Log: klog.Background()}
@@ -36,7 +35,7 @@ func TestEventsAreWrittenOnce(t *testing.T) {
 		{"v6", []boundary.Event{limited}},
 		{"v4", []boundary.Event{limited, inUse}},
 		{"v4", nil},
-		{"v6", []boundary.Event{limited}}, // v6 has said it all the time
+		{"v6", []boundary.Event{limited}}, // v6 has rendered it all along
 		{"v6", nil},
 		{"v4", []boundary.Event{limited}},
 	} {

@@ -42,7 +42,8 @@ func (c *Config) validateDomains() error {
 		a, err := netip.ParseAddr(r)
 		namespace, name, _ := strings.Cut(r, "/")
 		isService := len(validation.IsDNS1123Label(namespace))+len(validation.IsDNS1123Label(name)) == 0
-		if !isService && (err != nil || a.Zone() != "" || a.Is4In6()) {
+		isAddress := err == nil && a.Zone() == "" && !a.Is4In6()
+		if !isService && !isAddress {
 			return fmt.Errorf("config: resolvers %q: allowed are an IP address, or a Service as namespace/name", r)
 		}
 	}

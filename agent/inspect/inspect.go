@@ -60,7 +60,8 @@ func describeObjects(st *datapath.Store, list []datapath.Object) []Object {
 	out := make([]Object, 0, len(list))
 	for _, o := range list {
 		known := st.Known(o.Key())
-		installed := datapath.Equal(known, o) || (datapath.Equal(known, st.Wanted(o.Key())) && equalExceptCookie(known, o))
+		installed := datapath.Equal(known, o) ||
+			(datapath.Equal(known, st.Wanted(o.Key())) && equalExceptCookie(known, o))
 		out = append(out, Object{Kind: o.Kind(), Text: o.String(), Known: installed})
 	}
 	return out

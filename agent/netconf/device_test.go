@@ -22,7 +22,9 @@ func TestFindDevice(t *testing.T) {
 		sysfs.Card{Address: "0000:04:00", Device: "ens4", Switch: "9ff001", Functions: []sysfs.Function{
 			{Device: "ens4v0", MAC: "0a:00:00:00:04:01", Representor: "ens4_0"},
 		}},
-		sysfs.Card{Address: "0000:05:00", Device: "ens5", Functions: []sysfs.Function{{Device: "ens5v0", Representor: "x"}}},
+		sysfs.Card{Address: "0000:05:00", Device: "ens5", Functions: []sysfs.Function{
+			{Device: "ens5v0", Representor: "x"},
+		}},
 	); err != nil {
 		t.Fatal(err)
 	}

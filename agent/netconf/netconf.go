@@ -96,8 +96,10 @@ func Check(data []byte, ifname string) error {
 	}
 	for _, key := range slices.Sorted(maps.Keys(all)) {
 		value := string(all[key])
-		if slices.Contains(knownKeys, key) || (ifname != boundary.FirstInterface && slices.Contains(wiringKeys, key)) ||
-			strings.HasPrefix(key, "cni.dev/") || value == "{}" || value == "null" {
+		secondary := ifname != boundary.FirstInterface
+		allowed := slices.Contains(knownKeys, key) || (secondary && slices.Contains(wiringKeys, key))
+		empty := value == "{}" || value == "null"
+		if allowed || empty || strings.HasPrefix(key, "cni.dev/") {
 			continue
 		}
 		return types.NewError(types.ErrInvalidNetworkConfig,
@@ -116,7 +118,8 @@ func Check(data []byte, ifname string) error {
 	}
 	if c.IPAM.Type == dhcp {
 		return types.NewError(types.ErrInvalidNetworkConfig,
-			`network configuration: ipam: found type "dhcp", allowed: a plugin that gives addresses before the interface is made`,
+			`network configuration: ipam: found type "dhcp", `+
+				`allowed: a plugin that gives addresses before the interface is made`,
 			"dhcp asks by the interface itself")
 	}
 	return nil
@@ -129,9 +132,9 @@ const dhcp = "dhcp"
 func (c *Config) Behind() error {
 	for _, x := range []struct{ key, value string }{{"ipam", c.IPAM.Type}, {"deviceID", c.DeviceID}} {
 		if x.value != "" {
-			return types.NewError(types.ErrInvalidNetworkConfig, fmt.Sprintf("network configuration: %s: found %q, allowed: "+
-				"none behind another plugin, which has made the interface with its addresses", x.key, x.value),
-				"remove the setting")
+			message := fmt.Sprintf("network configuration: %s: found %q, allowed: "+
+				"none behind another plugin, which has made the interface with its addresses", x.key, x.value)
+			return types.NewError(types.ErrInvalidNetworkConfig, message, "remove the setting")
 		}
 	}
 	return nil

@@ -38,7 +38,8 @@ func TestValuesOfWrongType(t *testing.T) {
 		`{"type": "towtank-cni", "ipam": "host-local"}`:     "ipam: found string, want an object",
 		`{"type": "towtank-cni", "ipam": {"type": ["no"]}}`: "ipam.type: found array, want a string",
 	} {
-		if _, err := Parse([]byte(conf)); err == nil || !strings.HasSuffix(err.Error(), "network configuration: "+want) {
+		_, err := Parse([]byte(conf))
+		if err == nil || !strings.HasSuffix(err.Error(), "network configuration: "+want) {
 			t.Errorf("%s: found %v, want %s", conf, err, want)
 		}
 	}
@@ -46,10 +47,11 @@ func TestValuesOfWrongType(t *testing.T) {
 
 // Each plugin of a list gets its own configuration, plus the list's name and cniVersion.
 func TestPlugins(t *testing.T) {
+	const list = `{"name": "x", "cniVersion": "1.0.0", "plugins": [{"type": "ptp"}, {"type": "towtank-cni"}]}`
 	for text, want := range map[string]string{
 		``:                `[""]`,
 		`{"name": "one"}`: `["{\"name\": \"one\"}"]`,
-		`{"name": "x", "cniVersion": "1.0.0", "plugins": [{"type": "ptp"}, {"type": "towtank-cni"}]}`: `["{\"cniVersion\":\"1.0.0\",` +
+		list: `["{\"cniVersion\":\"1.0.0\",` +
 			`\"name\":\"x\",\"type\":\"ptp\"}" "{\"cniVersion\":\"1.0.0\",\"name\":\"x\",\"type\":\"towtank-cni\"}"]`,
 	} {
 		if got, err := Plugins(text); err != nil || fmt.Sprintf("%q", got) != want {

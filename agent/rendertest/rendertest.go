@@ -207,7 +207,7 @@ func (frozenClock) AfterFunc(time.Duration, boundary.TimerClass, func()) boundar
 
 func (frozenClock) Stop() {}
 
-// fakeCluster does not answer writes; Events are logged.
+// fakeCluster is a Cluster that logs Events, and never completes status updates.
 type fakeCluster struct {
 	boundary.Cluster
 	tb testing.TB

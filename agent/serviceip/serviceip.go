@@ -74,7 +74,9 @@ func Egress(svc *corev1.Service, by Reader) *v1beta1.Egress {
 	}
 	if want := svc.Spec.LoadBalancerIP; by == Controller && want != "" && want != eg.Spec.EgressIP {
 		// The status describes the current address, and does not apply to the requested one.
-		eg.Spec.EgressIP, eg.Status.EgressNode, eg.Status.EgressIP = want, "", ""
+		eg.Spec.EgressIP = want
+		eg.Status.EgressNode = ""
+		eg.Status.EgressIP = ""
 		eg.Status.Conditions = slices.DeleteFunc(eg.Status.Conditions, func(c v1beta1.EgressCondition) bool {
 			return c.Type == v1beta1.IPAllocated && c.Status == corev1.ConditionTrue
 		})
@@ -130,7 +132,8 @@ func setStatus(svc *corev1.Service, eg *v1beta1.Egress) {
 		})
 	}
 	if eg.Spec.EgressIP != "" && isAllocated(st.Conditions) {
-		st.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: eg.Spec.EgressIP, Hostname: Hostname(eg.Status.EgressNode)}}
+		ingress := corev1.LoadBalancerIngress{IP: eg.Spec.EgressIP, Hostname: Hostname(eg.Status.EgressNode)}
+		st.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{ingress}
 	}
 }
 

@@ -36,11 +36,20 @@ func TestEgress(t *testing.T) {
 		svc               *corev1.Service
 		controller, agent string // pool, address and node; "" if there is no Egress
 	}{
-		"no pool":                     {service("", "", "192.0.2.1", "", others), "", ""},
-		"new":                         {service("pool", "", "", ""), "pool  ", "pool  "},
-		"held":                        {service("pool", "", "192.0.2.1", "n1", allocated), "pool 192.0.2.1 n1", "pool 192.0.2.1 n1"},
-		"asks for what it has":        {service("pool", "192.0.2.1", "192.0.2.1", "n1", allocated), "pool 192.0.2.1 n1", "pool 192.0.2.1 n1"},
-		"asks for another one":        {service("pool", "192.0.2.2", "192.0.2.1", "n1", allocated), "pool 192.0.2.2 ", "pool 192.0.2.1 n1"},
+		"no pool": {service("", "", "192.0.2.1", "", others), "", ""},
+		"new":     {service("pool", "", "", ""), "pool  ", "pool  "},
+		"held": {
+			service("pool", "", "192.0.2.1", "n1", allocated),
+			"pool 192.0.2.1 n1", "pool 192.0.2.1 n1",
+		},
+		"asks for what it has": {
+			service("pool", "192.0.2.1", "192.0.2.1", "n1", allocated),
+			"pool 192.0.2.1 n1", "pool 192.0.2.1 n1",
+		},
+		"asks for another one": {
+			service("pool", "192.0.2.2", "192.0.2.1", "n1", allocated),
+			"pool 192.0.2.2 ", "pool 192.0.2.1 n1",
+		},
 		"asks for what it cannot get": {service("pool", "192.0.2.2", "", "", refused), "pool 192.0.2.2 ", "pool  "},
 		"has one of another balancer": {service("pool", "", "192.0.2.1", ""), "pool  ", "pool  "},
 		"held by 10.0.0.1": {
@@ -108,7 +117,9 @@ func TestSetStatus(t *testing.T) {
 		"what is asked for cannot be had": {
 			before: service("pool", "192.0.2.9", "192.0.2.1", "n1", allocated),
 			change: func(eg *v1beta1.Egress) {
-				eg.Status.Conditions = []v1beta1.EgressCondition{{Type: v1beta1.IPAllocated, Status: corev1.ConditionFalse}}
+				eg.Status.Conditions = []v1beta1.EgressCondition{
+					{Type: v1beta1.IPAllocated, Status: corev1.ConditionFalse},
+				}
 			},
 			after: service("pool", "192.0.2.9", "", "", refused),
 		},

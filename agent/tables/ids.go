@@ -69,7 +69,9 @@ func (g *Groups) ID(unit, role string, cookie uint64) uint32 {
 		id = (id + 1) & groupIDMask
 	}
 	for id = first; ; id = (id + 1) & groupIDMask {
-		if id == 0 || g.byID[id] != (groupOwner{}) || (g.draining[id] != (groupOwner{}) && g.draining[id] != owner) {
+		allocated := g.byID[id] != (groupOwner{})
+		freedByOther := g.draining[id] != (groupOwner{}) && g.draining[id] != owner
+		if id == 0 || allocated || freedByOther {
 			continue
 		}
 		if c, ok := g.reservedCookies[id]; ok && c != cookie {
@@ -143,8 +145,13 @@ type Marks struct {
 
 // NewMarks returns an empty allocator of at most limit marks.
 func NewMarks(limit int) *Marks {
-	return &Marks{byIP: map[netip.Addr]uint16{}, byMark: map[uint16]netip.Addr{}, draining: map[uint16]bool{}, limit: limit,
-		waiting: map[netip.Addr]bool{}}
+	return &Marks{
+		byIP:     map[netip.Addr]uint16{},
+		byMark:   map[uint16]netip.Addr{},
+		draining: map[uint16]bool{},
+		limit:    limit,
+		waiting:  map[netip.Addr]bool{},
+	}
 }
 
 // Adopt records that ip already uses mark on the node. It does nothing if mark is 0, or if ip or mark is already

@@ -42,8 +42,8 @@ func NewResolver(env *Env) *Resolver {
 	return &Resolver{env: env, requests: map[netip.Addr]*resolveRequest{}}
 }
 
-// Want asks for an address, unless that was done for the same reason. Open vSwitch in the kernel needs nobody to ask:
-// the kernel knows its neighbours.
+// Want starts resolving ip, unless it was already requested with the same reason. It does nothing with the kernel
+// datapath, where the kernel resolves neighbours itself.
 func (r *Resolver) Want(ip netip.Addr, reason string) {
 	if a := r.requests[ip]; (a != nil && a.reason == reason) || r.env.Features.Datapath == "system" {
 		return
@@ -54,7 +54,7 @@ func (r *Resolver) Want(ip netip.Addr, reason string) {
 	r.scheduleRefresh()
 }
 
-// scheduleRefresh has what is wanted asked for again after a while.
+// scheduleRefresh starts the timer that resolves all addresses again every resolveRefresh, unless it is running.
 func (r *Resolver) scheduleRefresh() {
 	if r.refreshScheduled {
 		return
@@ -69,10 +69,10 @@ func (r *Resolver) scheduleRefresh() {
 	})
 }
 
-// Forget drops an address: it is asked for again when it is wanted.
+// Forget stops resolving ip, until the next Want for it.
 func (r *Resolver) Forget(ip netip.Addr) { delete(r.requests, ip) }
 
-// Again asks anew for everything that is wanted: the switch forgot it.
+// Again resolves all wanted addresses again, for example after the switch has lost its neighbour cache.
 func (r *Resolver) Again() {
 	for _, ip := range slices.SortedFunc(maps.Keys(r.requests), netip.Addr.Compare) {
 		a := &resolveRequest{reason: r.requests[ip].reason}

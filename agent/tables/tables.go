@@ -88,11 +88,20 @@ func (t *Tables) exposeState(s *state.State) {
 	if t.Slices == nil {
 		t.Slices = map[string]map[string]*discoveryv1.EndpointSlice{}
 	}
-	t.Services, t.Nodes, t.Pods, t.Namespaces = s.Services.All(), s.Nodes.All(), s.Pods.All(), s.Namespaces.All()
-	t.Egresses, t.EgressGroups = s.Egresses.All(), s.EgressGroups.All()
-	t.Pools, t.IPPools = s.Pools.All(), s.IPPools.All()
-	t.NetworkPolicies, t.Synced, t.Sandboxes = s.NetworkPolicies.All(), s.Synced.All(), map[string]*Sandbox{}
-	t.Ports, t.Links, t.Addresses = s.Ports.All(), s.Links.All(), s.Addresses.All()
+	t.Services = s.Services.All()
+	t.Nodes = s.Nodes.All()
+	t.Pods = s.Pods.All()
+	t.Namespaces = s.Namespaces.All()
+	t.Egresses = s.Egresses.All()
+	t.EgressGroups = s.EgressGroups.All()
+	t.Pools = s.Pools.All()
+	t.IPPools = s.IPPools.All()
+	t.NetworkPolicies = s.NetworkPolicies.All()
+	t.Synced = s.Synced.All()
+	t.Sandboxes = map[string]*Sandbox{}
+	t.Ports = s.Ports.All()
+	t.Links = s.Links.All()
+	t.Addresses = s.Addresses.All()
 	s.Slices.Follow(t.sliceChanged)
 	s.Sandboxes.Follow(func(name string, _, is *state.Sandbox, _, has bool) {
 		delete(t.Sandboxes, name)

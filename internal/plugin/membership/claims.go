@@ -59,10 +59,14 @@ func (c *Claims) Merge(list []boundary.Claim, now time.Time) (toGossip []boundar
 			}
 		case claim.Released && claim.Compare(have) >= 0:
 			delete(c.byIP, claim.IP)
-			c.releases[claim.IP], toGossip, c.sorted = release{claim, now}, append(toGossip, claim), nil
+			c.releases[claim.IP] = release{claim, now}
+			toGossip = append(toGossip, claim)
+			c.sorted = nil
 		case !claim.Released && claim.Compare(have) > 0:
 			delete(c.releases, claim.IP)
-			c.byIP[claim.IP], toGossip, c.sorted = claim, append(toGossip, claim), nil
+			c.byIP[claim.IP] = claim
+			toGossip = append(toGossip, claim)
+			c.sorted = nil
 		}
 	}
 	return toGossip

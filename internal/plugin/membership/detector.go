@@ -197,7 +197,8 @@ func (d *Detector) Await(done func()) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.peers)) {
 		was := d.members[name]
-		if name == d.self || was != nil && (was.state != suspected || was.pingable) {
+		known := was != nil && (was.state != suspected || was.pingable)
+		if name == d.self || known {
 			continue
 		}
 		if taken[d.peers[name]] { // a Node that was replaced: its successor would reply to the pings
@@ -351,7 +352,10 @@ func (d *Detector) probe(m *member) {
 	}
 	expired := !d.seams.Now().Before(m.deadline)
 	routine := !m.pingDue && !expired
-	if !expired && (!m.pingable || (routine && m.state == suspected && !m.maybePartitioned && !d.IsMyTurn())) {
+	if !expired && !m.pingable {
+		return
+	}
+	if routine && m.state == suspected && !m.maybePartitioned && !d.IsMyTurn() {
 		return
 	}
 	m.busy = true

@@ -66,7 +66,8 @@ const sampleSize = 4
 func (d *Detector) survey(suspect string, all bool, done func(reachability)) {
 	sample := slices.DeleteFunc(slices.Sorted(maps.Keys(d.members)), func(name string) bool {
 		m := d.members[name]
-		return name == suspect || (m.state != alive && m.state != suspected) || (!m.pingable && !all)
+		countsAsAlive := m.state == alive || m.state == suspected
+		return name == suspect || !countsAsAlive || (!m.pingable && !all)
 	})
 	for i := range min(len(sample), sampleSize) {
 		j := i + d.seams.Random(len(sample)-i)

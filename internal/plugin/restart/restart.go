@@ -51,7 +51,7 @@ func (v *Versions) Check(ev any) error {
 func (k *kindVersions) checkObject(e boundary.ObjectEvent) error {
 	k.highest = max(k.highest, e.Version)
 	if e.Kind == boundary.KindPeerPod || e.Kind == boundary.KindEndpointSlice {
-		return nil // there are many, and they come only from their watch
+		return nil // these are numerous, and come only from their watch
 	}
 	if _, exists := e.Object.(metav1.Object); !exists {
 		delete(k.byKey, e.Key)

@@ -20,9 +20,9 @@ func overlap(a, b *Count) bool {
 
 // Join merges the counts of all nodes into one count for each client workload, server workload, port and verdict.
 //
-// A connection between two nodes is counted on both. The server's node has the last word on the verdict and names the
-// server, while the client's node names the client and the Service. An end that no node has named in a matching count
-// is passed to the namer, which may be nil. The result is sorted.
+// A connection between two nodes is counted on both. The server's node determines the verdict and identifies the
+// server, while the client's node identifies the client and the Service. An address that no node has identified is
+// passed to namer, which may be nil. The result is sorted.
 func Join(counts []Count, namer Namer) []Count {
 	type pair struct {
 		client, server netip.Addr
@@ -67,8 +67,9 @@ func Join(counts []Count, namer Namer) []Count {
 	return sum.list
 }
 
-// mergeCounts combines a count of the client's node with one of the server's node. If several counts of clients match the
-// server's count, the share of each is not known, and the smaller number is used.
+// mergeCounts combines the counts that the client's node and the server's node have for the same connections. only is
+// true if no other client count matches server. Otherwise the share of each is unknown, and the smaller of the two
+// numbers is used.
 func mergeCounts(client, server *Count, only bool) Count {
 	both := *server
 	if client.Client.Node != "" || client.Client.IsPod() {
@@ -92,14 +93,16 @@ func mergeCounts(client, server *Count, only bool) Count {
 type totals struct {
 	namer Namer
 	list  []Count
-	index map[Count]int // by a Count that has only Edge and Local
+	index map[Count]int // positions in list, keyed by a Count with only Edge and Local set
 }
 
 func (t *totals) add(c Count) {
 	key := Count{Edge: c.Edge}
 	key.Client, key.Server = t.resolveEnd(c.Client, c.First), t.resolveEnd(c.Server, c.First)
-	// Only the agent can tell its node from a client that kube-proxy has masqueraded, so the namer has no say here.
-	key.Local = c.Local || (c.Client.IsNode() && key.Server.IsPod() && c.Client.Node == key.Server.Node)
+	// Do not use the namer's result for the client here. Only the agent can distinguish its own node from a client that
+	// kube-proxy has masqueraded.
+	fromOwnNode := c.Client.IsNode() && key.Server.IsPod() && c.Client.Node == key.Server.Node
+	key.Local = c.Local || fromOwnNode
 	key.Client, key.Server = key.Client.workload(), key.Server.workload()
 	i, known := t.index[key]
 	if !known {
@@ -108,9 +111,9 @@ func (t *totals) add(c Count) {
 		t.list = append(t.list, key)
 	}
 	t.list[i].Add(c.Count, c.First, c.Last)
-	// resolveEnd returns the Pod or node that the namer finds for e, if e is a bare address. Otherwise it returns e.
 }
 
+// resolveEnd returns the Pod or node that the namer finds for e, if e is a bare address. Otherwise it returns e.
 func (t *totals) resolveEnd(e End, at time.Time) End {
 	if e.IsPod() || e.IsNode() || !e.Address.IsValid() || t.namer == nil {
 		return e
@@ -123,7 +126,8 @@ func (t *totals) resolveEnd(e End, at time.Time) End {
 	return found
 }
 
-// workload removes from a Pod what tells it from the other Pods of its workload.
+// workload returns e without the Pod's name, address and node, so that all Pods of a workload compare equal. It returns
+// other ends unchanged.
 func (e End) workload() End {
 	switch {
 	case !e.IsPod():

@@ -77,7 +77,8 @@ func TestJoin(t *testing.T) {
 	} {
 		var got []string
 		for _, c := range seen.Join(c.counts, namer) {
-			got = append(got, fmt.Sprint(c.Client, " ", c.Server, " [", c.Service, "] ", c.Verdict, " ", c.Count, c.Local))
+			line := fmt.Sprint(c.Client, " ", c.Server, " [", c.Service, "] ", c.Verdict, " ", c.Count, c.Local)
+			got = append(got, line)
 		}
 		if diff := cmp.Diff(c.want, got); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", name, diff)

@@ -46,9 +46,9 @@ type Refusal int
 
 // The values of Kind.Host.
 const (
-	HoldsAll   Refusal = iota // all objects of the unit
-	HoldsFlows                // its flows, but not its other host objects
-	HoldsNothing
+	HoldsAll     Refusal = iota // all objects of the unit
+	HoldsFlows                  // its flows, but not its other host objects
+	HoldsNothing                // only the rejected object
 )
 
 // The cookie kinds, which form the high bits of a flow's cookie; see Cookie.

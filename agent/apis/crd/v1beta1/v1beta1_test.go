@@ -58,7 +58,8 @@ func TestWireNames(t *testing.T) {
 	}
 	pool := `{"kind":"ExternalIPPool","apiVersion":"crd.antrea.io/v1beta1","metadata":{"name":"p"},` +
 		`"spec":{"ipRanges":[{"cidr":"10.0.0.0/24"},{"start":"10.1.0.1","end":"10.1.0.9"}],` +
-		`"subnetInfo":{"gateway":"10.0.0.1","prefixLength":24,"vlan":10},"nodeSelector":{}},"status":{"usage":{"total":9,"used":1}}}`
+		`"subnetInfo":{"gateway":"10.0.0.1","prefixLength":24,"vlan":10},"nodeSelector":{}},` +
+		`"status":{"usage":{"total":9,"used":1}}}`
 	var p ExternalIPPool
 	if err := yaml.UnmarshalStrict([]byte(pool), &p); err != nil {
 		t.Fatal(err)

@@ -33,19 +33,24 @@ type EgressInterface interface {
 	Get(ctx context.Context, name string, opts metav1.GetOptions) (*v1beta1.Egress, error)
 	List(ctx context.Context, opts metav1.ListOptions) (*v1beta1.EgressList, error)
 	Watch(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error)
-	Patch(ctx context.Context, name string, pt types.PatchType, data []byte, opts metav1.PatchOptions, subresources ...string) (*v1beta1.Egress, error)
+	Patch(ctx context.Context, name string, pt types.PatchType, data []byte, opts metav1.PatchOptions,
+		subresources ...string) (*v1beta1.Egress, error)
 }
 
 // ExternalIPPoolInterface reads and writes ExternalIPPools.
 type ExternalIPPoolInterface interface {
-	Create(ctx context.Context, pool *v1beta1.ExternalIPPool, opts metav1.CreateOptions) (*v1beta1.ExternalIPPool, error)
-	Update(ctx context.Context, pool *v1beta1.ExternalIPPool, opts metav1.UpdateOptions) (*v1beta1.ExternalIPPool, error)
-	UpdateStatus(ctx context.Context, pool *v1beta1.ExternalIPPool, opts metav1.UpdateOptions) (*v1beta1.ExternalIPPool, error)
+	Create(ctx context.Context, pool *v1beta1.ExternalIPPool,
+		opts metav1.CreateOptions) (*v1beta1.ExternalIPPool, error)
+	Update(ctx context.Context, pool *v1beta1.ExternalIPPool,
+		opts metav1.UpdateOptions) (*v1beta1.ExternalIPPool, error)
+	UpdateStatus(ctx context.Context, pool *v1beta1.ExternalIPPool,
+		opts metav1.UpdateOptions) (*v1beta1.ExternalIPPool, error)
 	Delete(ctx context.Context, name string, opts metav1.DeleteOptions) error
 	Get(ctx context.Context, name string, opts metav1.GetOptions) (*v1beta1.ExternalIPPool, error)
 	List(ctx context.Context, opts metav1.ListOptions) (*v1beta1.ExternalIPPoolList, error)
 	Watch(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error)
-	Patch(ctx context.Context, name string, pt types.PatchType, data []byte, opts metav1.PatchOptions, subresources ...string) (*v1beta1.ExternalIPPool, error)
+	Patch(ctx context.Context, name string, pt types.PatchType, data []byte, opts metav1.PatchOptions,
+		subresources ...string) (*v1beta1.ExternalIPPool, error)
 }
 
 // IPPoolInterface reads and writes IPPools.

@@ -59,7 +59,8 @@ func TestFake(t *testing.T) {
 	f.AddReactor("*", "*", ktesting.ObjectReaction(ktesting.NewObjectTracker(scheme, nil)))
 	var c clientset.Interface = &fake.Clientset{Fake: f}
 	ctx := context.Background()
-	if _, err := c.ExternalIPPools().Create(ctx, &v1beta1.ExternalIPPool{ObjectMeta: metav1.ObjectMeta{Name: "p"}}, metav1.CreateOptions{}); err != nil {
+	pool := &v1beta1.ExternalIPPool{ObjectMeta: metav1.ObjectMeta{Name: "p"}}
+	if _, err := c.ExternalIPPools().Create(ctx, pool, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	l, err := c.ExternalIPPools().List(ctx, metav1.ListOptions{})
