@@ -12,20 +12,21 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// decided tells of an event and the kinds of units that it has marked. Which events lead to what is what
-// a test has covered of the agent, apart from the state that it was in.
-func (l *Loop) decided(ev any, old runtime.Object) {
+// traceEvent reports an event to Seams.Decision, together with the loop's phase and the kinds of units that the event
+// marked dirty. Tests use these combinations to measure their coverage of the agent.
+func (l *Loop) traceEvent(ev any, old runtime.Object) {
 	if l.seams.Decision == nil {
 		return
 	}
-	kinds := strings.Join(slices.Sorted(maps.Keys(l.marked)), "+")
+	kinds := strings.Join(slices.Sorted(maps.Keys(l.markedKinds)), "+")
 	if kinds == "" {
 		kinds = "nothing"
 	}
-	l.seams.Decision("event/" + eventName(ev, old) + "/" + l.moment() + "/" + kinds)
+	l.seams.Decision("event/" + eventName(ev, old) + "/" + l.phase() + "/" + kinds)
 }
 
-// eventName names the sort of an event; of an object, whether it came, changed or went.
+// eventName returns a short name for the type of ev. For an ObjectEvent, it is the object's kind followed by "new",
+// "changed" or "gone".
 func eventName(ev any, old runtime.Object) string {
 	o, ok := ev.(boundary.ObjectEvent)
 	if !ok {
@@ -40,14 +41,14 @@ func eventName(ev any, old runtime.Object) string {
 	return o.Kind + " changed"
 }
 
-// moment names the state of the loop, as far as it matters to what an event leads to.
-func (l *Loop) moment() string {
+// phase returns a short name for the loop's current state, such as "syncing" or "idle", for traceEvent.
+func (l *Loop) phase() string {
 	switch {
 	case !l.dumped:
 		return "starting"
 	case !l.connected:
 		return "disconnected"
-	case !l.heard():
+	case !l.hasSynced():
 		return "syncing"
 	case l.change != nil:
 		return "busy"
@@ -57,9 +58,9 @@ func (l *Loop) moment() string {
 	return "idle"
 }
 
-// outcome tells what rendering a unit came to: nothing, something, or that it waits for another unit that
-// wants one of its keys otherwise.
-func (l *Loop) outcome(name string, objects int) {
+// traceRender reports the result of rendering the unit name to Seams.Decision: whether the unit has no objects, is
+// quarantined, waits for a key that another unit owns with a different value, or simply has objects.
+func (l *Loop) traceRender(name string, objects int) {
 	if l.seams.Decision == nil {
 		return
 	}

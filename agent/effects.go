@@ -10,13 +10,14 @@ import (
 	"towtank/datapath/conntrack"
 )
 
-// effects begins the last stage of a Change, when everything else of it is done. The next Change does not wait for it.
-// If other effects are wanted meanwhile, the Store has the entries read again: some may have been made in between.
-func (l *Loop) effects(ops []datapath.Op) {
-	var ofSwitch, ofHost, notices []datapath.Op
-	var zones []uint16 // to be read
+// runEffects starts the effects in ops: conntrack flushes on the switch and the host, and notices such as gratuitous
+// ARP. Effects are the last stage of a Change, and the next Change does not wait for them. If the desired effect
+// changes meanwhile, the Store requests a new conntrack dump, because entries may have been created in between.
+func (l *Loop) runEffects(ops []datapath.Op) {
+	var switchOps, hostOps, notices []datapath.Op
+	var zones []uint16 // the conntrack zones to dump
 	for _, op := range ops {
-		c, ok := object(op).(datapath.Connections)
+		c, ok := objectOf(op).(datapath.Connections)
 		if !ok {
 			notices = append(notices, op)
 			continue
@@ -26,11 +27,11 @@ func (l *Loop) effects(ops []datapath.Op) {
 		}
 		z := c.Zone()
 		if z == 0 {
-			ofHost = append(ofHost, op)
+			hostOps = append(hostOps, op)
 			continue
 		}
-		ofSwitch = append(ofSwitch, op)
-		if unread(op) && !slices.Contains(zones, z) {
+		switchOps = append(switchOps, op)
+		if needsConntrackDump(op) && !slices.Contains(zones, z) {
 			zones = append(zones, z)
 		}
 	}
@@ -39,24 +40,25 @@ func (l *Loop) effects(ops []datapath.Op) {
 		l.notices.Put(notices)
 	}
 	slices.Sort(zones)
-	l.flush(ofSwitch, l.seams.Switch.FlushConntrack, func(done func([]datapath.ConntrackEntry, error)) {
+	l.flush(switchOps, l.seams.Switch.FlushConntrack, func(done func([]datapath.ConntrackEntry, error)) {
 		l.seams.Switch.DumpConntrack(zones, done)
 	})
-	l.flush(ofHost, l.seams.Host.FlushConntrack, l.seams.Host.DumpConntrack)
+	l.flush(hostOps, l.seams.Host.FlushConntrack, l.seams.Host.DumpConntrack)
 }
 
-// unread reports whether the entries must be read for an op.
-func unread(op datapath.Op) bool { return op.Unread && !op.Delete() }
+// needsConntrackDump reports whether conntrack must be dumped to find the entries that op has to flush.
+func needsConntrackDump(op datapath.Op) bool { return op.Unread && !op.Delete() }
 
-func object(op datapath.Op) datapath.Object {
+// objectOf returns the new object of op, or the old one if op is a deletion.
+func objectOf(op datapath.Op) datapath.Object {
 	if op.New != nil {
 		return op.New
 	}
 	return op.Old
 }
 
-// flush has the switch or the kernel forget the connections that contradict what is wanted, with one call for all ops.
-// If it is not known of an op which entries there are, all are read before.
+// flush deletes the conntrack entries that contradict the effects in ops, with one call of the flush function. If any
+// op does not know which entries exist, it calls dump first. The result goes to flushDone.
 func (l *Loop) flush(
 	ops []datapath.Op, flush func([]datapath.Tuple, func(error)), dump func(func([]datapath.ConntrackEntry, error)),
 ) {
@@ -67,35 +69,36 @@ func (l *Loop) flush(
 		if l.turns.Stopped() {
 			return
 		}
-		l.flushed(ops, err)
+		l.flushDone(ops, err)
 	}
 	tuples := datapath.Outdated(ops)
-	last := func(read error) {
+	flushTuples := func(dumpErr error) {
 		if len(tuples) == 0 {
-			done(read)
+			done(dumpErr)
 			return
 		}
 		l.env.Decide("flush")
-		flush(tuples, func(err error) { done(errors.Join(read, err)) })
+		flush(tuples, func(err error) { done(errors.Join(dumpErr, err)) })
 	}
-	if !slices.ContainsFunc(ops, unread) {
-		last(nil)
+	if !slices.ContainsFunc(ops, needsConntrackDump) {
+		flushTuples(nil)
 		return
 	}
 	dump(func(entries []datapath.ConntrackEntry, err error) {
 		if err == nil {
 			tuples = append(tuples, datapath.Contradicting(ops, entries, l.env.Store.Wanted)...)
 		}
-		last(err)
+		flushTuples(err)
 	})
 }
 
-// effectBackoff is the first back-off of an effect: packets go astray until it is done.
+// effectBackoff is the initial backoff of a failed effect. It is short, because packets are misrouted until the effect
+// succeeds.
 const effectBackoff = time.Second
 
-// flushed takes the answer to a flush. What became of one that failed is not known: the entries are read when it is
-// tried again, after a back-off.
-func (l *Loop) flushed(ops []datapath.Op, err error) {
+// flushDone records the result of a conntrack flush. After an error, the state of the entries is unknown, so the
+// effects are quarantined, and the retry starts with a dump.
+func (l *Loop) flushDone(ops []datapath.Op, err error) {
 	outcome := datapath.Done
 	if err != nil {
 		outcome = datapath.Unknown
@@ -113,13 +116,15 @@ func (l *Loop) flushed(ops []datapath.Op, err error) {
 	l.turns.Wake()
 }
 
-// effectName is what an effect is quarantined as: a unit goes on without it.
+// effectName returns the name under which the effect of op is quarantined. It differs from the unit's name, so that a
+// failed effect does not block the unit.
 func effectName(op datapath.Op) string { return state.EffectName(op.Key()) }
 
-// effectMayGo reports whether an effect can be sent off with the next Change. Which entries contradict it can be told
-// when all that its concern is about was heard and rendered.
-func (l *Loop) effectMayGo(op datapath.Op) bool {
-	if q := l.quarantined[effectName(op)]; q != nil && !q.released || !l.connected {
+// canRunEffect reports whether the effect op can be part of the next Change. It cannot while it is quarantined or the
+// switch is disconnected. A flush that needs a conntrack dump also waits until all units of its concern are synced and
+// rendered, because only then is it known which entries are stale.
+func (l *Loop) canRunEffect(op datapath.Op) bool {
+	if q := l.quarantined[effectName(op)]; (q != nil && !q.released) || !l.connected {
 		return false
 	}
 	if !op.Unread || len(op.Units) == 0 || op.Kind() != datapath.KindConntrack {
@@ -127,5 +132,5 @@ func (l *Loop) effectMayGo(op datapath.Op) bool {
 	}
 	c := l.queueOf(op.Units[0]).concern
 	behind := func(q *queue) bool { return q.concern == c && (!q.ready() || len(q.dirty) > 0) }
-	return !slices.ContainsFunc(l.kinds, behind)
+	return !slices.ContainsFunc(l.queues, behind)
 }

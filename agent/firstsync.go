@@ -2,39 +2,45 @@ package agent
 
 import "maps"
 
-// firstSync tracks whether the node has everything that the agent knew when it started, or when Open vSwitch came back
-// without its flows. Later changes are not waited for, so a busy cluster does not keep the agent unready.
+// firstSync tracks the initial programming of the node, after the agent starts or after Open vSwitch restarts without
+// its flows. It covers only the units that exist when all sources have synced, so that constant changes in a busy
+// cluster do not keep the agent unready.
 type firstSync struct {
 	done bool
-	// owed has the units that are waited for, and is nil until those are known. The value is set while a unit has not
-	// been rendered.
-	owed map[string]bool
+	// awaited has the units that the first sync still waits for. It is nil until all sources have synced. The value is
+	// true until the unit has been rendered.
+	awaited map[string]bool
 }
 
-// rendered notes that a unit was rendered.
-func (f *firstSync) rendered(unit string) {
-	if f.owed[unit] {
-		f.owed[unit] = false
+// markRendered records that unit has been rendered.
+func (f *firstSync) markRendered(unit string) {
+	if f.awaited[unit] {
+		f.awaited[unit] = false
 	}
 }
 
-// advanceFirstSync stops waiting for the units that are realised or refused.
+// advanceFirstSync updates the first sync: it stops waiting for rendered units that are now realised, removed or
+// quarantined, and sets done when no unit is left.
 func (l *Loop) advanceFirstSync() {
-	f, store := &l.firstSync, l.env.Store
-	if f.done || !l.connected || l.reread || l.dumping {
+	f := &l.firstSync
+	store := l.env.Store
+	if f.done || !l.connected || l.dumpStale || l.dumping {
 		return
 	}
-	if f.owed == nil {
-		if !l.heard() {
+	if f.awaited == nil {
+		if !l.hasSynced() {
 			return
 		}
-		f.owed = maps.Clone(l.dirty)
+		f.awaited = maps.Clone(l.dirty)
 		for _, u := range store.Units() {
-			f.owed[u] = l.dirty[u]
+			f.awaited[u] = l.dirty[u]
 		}
 	}
-	maps.DeleteFunc(f.owed, func(u string, unrendered bool) bool {
-		return !unrendered && (!store.Has(u) || store.Realised(u) || l.quarantined[u] != nil)
+	maps.DeleteFunc(f.awaited, func(u string, unrendered bool) bool {
+		if unrendered {
+			return false
+		}
+		return !store.Has(u) || store.Realised(u) || l.quarantined[u] != nil
 	})
-	f.done = len(f.owed) == 0
+	f.done = len(f.awaited) == 0
 }

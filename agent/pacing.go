@@ -6,25 +6,26 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Services are rendered in bursts of two, then at most once a second (SV-01): endpoint churn of a
-// large Deployment becomes few Changes. Sandboxes and Egress never wait.
+// Services are rendered in a burst of two turns and then at most once a second, so that the endpoint churn of a large
+// Deployment results in few Changes. Sandboxes and Egresses are never delayed.
 const (
-	pacingBurst   = 2
-	pacingRefresh = time.Second
+	pacingBurst          = 2
+	pacingRefillInterval = time.Second
 )
 
-// pacing is a token bucket of Changes that carry Services.
+// pacing is a token bucket that limits how often Service units are rendered.
 type pacing struct {
 	tokens int
-	// urgent is set if an agent that starts has rendered some of them.
+	// urgent lets the next batch through without a token. It is set when a cold start has rendered only part of the
+	// paced units.
 	urgent bool
 	timer  boundary.Timer
 }
 
-// admit takes a token for the paced units that wait. Without one they stay queued, and a timer takes the
-// next turn.
-func (p *pacing) admit(l *Loop, urgent bool) bool {
-	defer p.arm(l)
+// allow reports whether paced units may be rendered now, and consumes a token unless they are urgent. Without a token
+// the units stay dirty, and the refill timer wakes the loop.
+func (p *pacing) allow(l *Loop, urgent bool) bool {
+	defer p.scheduleRefill(l)
 	if urgent || p.urgent {
 		p.urgent = false
 		return true
@@ -36,11 +37,12 @@ func (p *pacing) admit(l *Loop, urgent bool) bool {
 	return true
 }
 
-func (p *pacing) arm(l *Loop) {
+// scheduleRefill starts the timer that adds one token per interval until the bucket is full, unless it is running.
+func (p *pacing) scheduleRefill(l *Loop) {
 	if p.timer != nil {
 		return
 	}
-	p.timer = l.seams.Clock.AfterFunc(pacingRefresh, boundary.Work, func() {
+	p.timer = l.seams.Clock.AfterFunc(pacingRefillInterval, boundary.Work, func() {
 		p.timer = nil
 		if l.turns.Stopped() {
 			return
@@ -49,7 +51,7 @@ func (p *pacing) arm(l *Loop) {
 			p.tokens++
 		}
 		if p.tokens < pacingBurst {
-			p.arm(l)
+			p.scheduleRefill(l)
 		}
 		if len(l.dirty) > 0 {
 			l.turns.Wake()

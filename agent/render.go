@@ -9,19 +9,21 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// queue has the dirty units of a kind.
+// queue holds the dirty units of one kind.
 type queue struct {
 	*unit.Kind
 	concern *concern.Concern
 	dirty   []string
-	started bool // its first units are all rendered: from then on, all go in one Change
+	started bool // the cold start's batches are done; each turn now renders all dirty units
 }
 
+// ready reports whether the sources that this kind of unit needs have synced.
 func (q *queue) ready() bool { return concern.Missing(q.concern, q.Name) == "" }
 
-// queueOf returns the queue of a unit, nil for the name of an effect.
-func (l *Loop) queueOf(name string) *queue { return l.byKind[unit.KindOf(name).Name] }
+// queueOf returns the queue for the unit name, or nil if name is not a unit, such as the name of an effect.
+func (l *Loop) queueOf(name string) *queue { return l.queueByKind[unit.KindOf(name).Name] }
 
+// markDirty queues the unit name for rendering and wakes the loop.
 func (l *Loop) markDirty(name string) {
 	q := l.queueOf(name)
 	if q == nil {
@@ -31,33 +33,37 @@ func (l *Loop) markDirty(name string) {
 		l.stats.DirtyTimes[name]++
 	}
 	if l.seams.Decision != nil {
-		l.marked[q.Name] = true
+		l.markedKinds[q.Name] = true
 	}
 	if !l.dirty[name] {
 		l.dirty[name] = true
 		q.dirty = append(q.dirty, name)
-		if _, ok := l.since[name]; !ok {
-			l.since[name] = l.seams.Clock.Now()
+		if _, ok := l.dirtySince[name]; !ok {
+			l.dirtySince[name] = l.seams.Clock.Now()
 		}
 	}
 	l.turns.Wake()
 }
 
-// render renders the dirty units of every kind whose sources are synced. The others wait, untouched:
-// what arrives until then costs nothing. It returns whether it left some for the next turn.
+// render renders the dirty units of each kind whose sources have synced, subject to pacing. Other units stay dirty, so
+// events before the sync cause no rendering. It reports whether a cold start left a batch for the next turn.
 func (l *Loop) render() (more bool) {
-	guardsWait := l.guards.missing() != ""
-	for _, q := range l.kinds {
-		if len(q.dirty) == 0 || !q.ready() || q.Guard && guardsWait ||
-			q.Paced && !l.pacing.admit(l, concern.Urgent(q.concern, q.Name)) {
+	guardsWait := l.guards.missingSource() != ""
+	for _, q := range l.queues {
+		if len(q.dirty) == 0 || !q.ready() || (q.Guard && guardsWait) {
+			continue
+		}
+		if q.Paced && !l.pacing.allow(l, concern.Urgent(q.concern, q.Name)) {
 			continue
 		}
 		// Sorted, so that the order in which units were marked does not matter.
 		due := q.dirty
 		slices.Sort(due)
-		portion := cmp.Or(l.env.Cfg.Thresholds.FirstPortion, firstPortion)
-		if q.dirty = nil; !q.started && !q.Whole && !q.Guard && len(due) > portion {
-			q.dirty, due = due[portion:], due[:portion]
+		batchSize := cmp.Or(l.env.Cfg.Thresholds.FirstPortion, coldStartBatchSize)
+		q.dirty = nil
+		if !q.started && !q.Whole && !q.Guard && len(due) > batchSize {
+			q.dirty = due[batchSize:]
+			due = due[:batchSize]
 			l.pacing.urgent = l.pacing.urgent || q.Paced
 			l.turns.Wake()
 			more = true
@@ -69,60 +75,66 @@ func (l *Loop) render() (more bool) {
 		}
 	}
 	if guardsWait {
-		l.guards.spare()
+		l.guards.releaseUnaffected()
 	} else {
-		l.guards.caughtUp()
+		l.guards.markRendered()
 	}
 	return more
 }
 
-// firstPortion is how many units of a kind a turn renders after the start: Open vSwitch takes what they want while the
-// next are rendered. Later all go in one Change, so that what one unit gives up and another takes over is never
-// missing.
-const firstPortion = 200
+// coldStartBatchSize is how many units of one kind a turn renders during a cold start, so that Open vSwitch installs
+// one batch while the agent renders the next. After the cold start, all dirty units go into one Change, so that an
+// object that passes from one unit to another is never missing.
+const coldStartBatchSize = 200
 
+// renderUnit renders the unit u, records its Events, and passes its objects to the Store.
 func (l *Loop) renderUnit(c *concern.Concern, u string) {
 	delete(l.dirty, u)
-	l.firstSync.rendered(u)
-	l.guards.admit(u, l.env.Store)
+	l.firstSync.markRendered(u)
+	l.guards.holdIfNew(u, l.env.Store)
 	r := c.Render(u)
 	l.stats.Renders++
 	if r.Err != nil {
 		l.env.Log.Error(r.Err, "A unit cannot be rendered whole", "unit", u)
 	}
-	l.say(u, r.Events)
+	l.recordEvents(u, r.Events)
 	if l.env.Store.Set(u, r.Precedence, r.Objects) {
-		// A unit that wants something else now is worth another try at once.
+		// The unit's objects have changed, so retry it without waiting for its backoff.
 		l.release(u)
 	}
-	l.outcome(u, len(r.Objects))
+	l.traceRender(u, len(r.Objects))
 }
 
-// say writes those Events of a unit that no other unit has already. When the last unit with an Event has lost it, and
-// one has it again later, it is written anew.
-func (l *Loop) say(unit string, events []boundary.Event) {
-	before := l.says[unit]
+// recordEvents replaces the Kubernetes Events of unit with events. Events are reference-counted across units: an Event
+// is written to the API only when the first unit renders it. It is written again if all units drop it and it later
+// reappears.
+func (l *Loop) recordEvents(unit string, events []boundary.Event) {
+	before := l.eventsByUnit[unit]
 	if len(events) == 0 && len(before) == 0 {
 		return
 	}
 	for _, e := range events {
-		if l.said[e]++; l.said[e] == 1 {
+		l.eventRefCounts[e]++
+		if l.eventRefCounts[e] == 1 {
 			l.env.Log.Info(e.Message, "reason", e.Reason, "object", e.Ref)
 			l.env.Cluster.Record(e.Ref, e.Type, e.Reason, e.Message)
 		}
 	}
 	for _, e := range before {
-		if l.said[e]--; l.said[e] == 0 {
-			delete(l.said, e)
+		l.eventRefCounts[e]--
+		if l.eventRefCounts[e] == 0 {
+			delete(l.eventRefCounts, e)
 		}
 	}
-	if l.says[unit] = events; len(events) == 0 {
-		delete(l.says, unit)
+	l.eventsByUnit[unit] = events
+	if len(events) == 0 {
+		delete(l.eventsByUnit, unit)
 	}
 }
 
-// tellRealised tells the concerns which units are realised now. That may make other units dirty or realised in turn.
-func (l *Loop) tellRealised() {
+// notifyRealised ends the quarantine of each newly realised unit and notifies its concern. It repeats until none is
+// left, because a concern's reaction may realise further units.
+func (l *Loop) notifyRealised() {
 	for {
 		units := l.env.Store.TakeRealised()
 		if len(units) == 0 {
@@ -130,7 +142,7 @@ func (l *Loop) tellRealised() {
 		}
 		for _, u := range units {
 			l.endQuarantine(u)
-			l.timed(u)
+			l.observeUnitTime(u)
 			if q := l.queueOf(u); q != nil {
 				q.concern.Realised(u)
 			}

@@ -5,33 +5,34 @@ import (
 	"strings"
 )
 
-// ParseAddr reads an address of a Kubernetes object. Old clusters have stored some with leading zeros, 010.096.000.001:
-// they are decimal, as Kubernetes' own parsers take them, and not an error as for package netip.
+// ParseAddr parses an IP address from a Kubernetes object. Unlike netip.ParseAddr, it accepts leading zeros, as in
+// 010.096.000.001, which old clusters have stored. Like Kubernetes, it reads those numbers as decimal.
 func ParseAddr(text string) (netip.Addr, error) {
 	a, err := netip.ParseAddr(text)
 	if err == nil {
 		return a, nil
 	}
-	if old, wrong := netip.ParseAddr(withoutZeros(text)); wrong == nil {
+	if old, oldErr := netip.ParseAddr(trimLeadingZeros(text)); oldErr == nil {
 		return old, nil
 	}
 	return a, err
 }
 
-// ParsePrefix reads a network of a Kubernetes object, see ParseAddr.
+// ParsePrefix parses a CIDR from a Kubernetes object. Like ParseAddr, it accepts leading zeros in the address.
 func ParsePrefix(text string) (netip.Prefix, error) {
 	p, err := netip.ParsePrefix(text)
 	if err == nil {
 		return p, nil
 	}
-	if old, wrong := netip.ParsePrefix(withoutZeros(text)); wrong == nil {
+	if old, oldErr := netip.ParsePrefix(trimLeadingZeros(text)); oldErr == nil {
 		return old, nil
 	}
 	return p, err
 }
 
-// withoutZeros removes leading zeros from an IPv4 address or network; other text stays.
-func withoutZeros(text string) string {
+// trimLeadingZeros removes the leading zeros from each octet of an IPv4 address or CIDR. It returns other text
+// unchanged.
+func trimLeadingZeros(text string) string {
 	parts := strings.Split(text, ".")
 	if len(parts) != 4 {
 		return text
@@ -41,7 +42,8 @@ func withoutZeros(text string) string {
 		if p == "" {
 			return text
 		}
-		if p = strings.TrimLeft(p, "0"); p == "" || p[0] == '/' {
+		p = strings.TrimLeft(p, "0")
+		if p == "" || p[0] == '/' {
 			p = "0" + p
 		}
 		out += "." + p

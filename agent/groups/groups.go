@@ -1,6 +1,6 @@
-// Package groups computes which Pods each Egress applies to, and writes it as EgressGroups, for agents that do not
-// look at selectors themselves (membership=egressgroup). It runs in the controller's process, with the same kind of
-// loop as the agent: events in, writes out, no goroutine and no clock of its own.
+// Package groups computes which Pods each Egress applies to, and publishes the result as EgressGroups. Agents with
+// membership=egressgroup read those instead of evaluating selectors. Its [Controller] runs in towtank-controller. Like
+// the agent's loop, it is driven by events and has no goroutines or clock of its own.
 package groups
 
 import (
@@ -21,10 +21,10 @@ import (
 	"towtank/agent/internal/selection"
 )
 
-// Kinds are the kinds that the controller has to be told of.
+// Kinds lists the kinds of objects whose events the Controller needs.
 var Kinds = []string{boundary.KindEgress, boundary.KindEgressGroup, boundary.KindPod, boundary.KindNamespace}
 
-// Seams is everything that the controller has effects on.
+// Seams holds the interfaces through which the Controller reaches the API server, the clock and its event loop.
 type Seams struct {
 	Cluster boundary.Cluster
 	Clock   boundary.Clock
@@ -32,56 +32,56 @@ type Seams struct {
 	Log     klog.Logger
 }
 
-// Controller computes and writes groups.
+// Controller keeps one EgressGroup up to date for each Egress. It is not safe for concurrent use.
 type Controller struct {
 	s        Seams
 	egresses map[string]*v1beta1.Egress
-	members  *selection.Index[string] // by Egress
+	members  *selection.Index[string] // the selected Pods, by Egress name
 	groups   map[string]*v1beta1.EgressGroup
 	synced   map[string]bool
-	due      map[string]bool // Egresses whose group may differ from what it should be
-	flight   map[string]bool
-	delay    map[string]time.Duration // before the next try, of writes that failed
+	dirty    map[string]bool // Egresses whose group must be reconciled
+	inFlight map[string]bool
+	backoff  map[string]time.Duration // the retry delay after a failed write, by Egress name
 	turns    *boundary.Turns
 }
 
-// New returns a controller.
+// New returns a Controller. It writes nothing until Handle has received a SyncedEvent for each of Kinds.
 func New(s Seams) *Controller {
 	c := &Controller{
 		s: s, egresses: map[string]*v1beta1.Egress{},
-		groups: map[string]*v1beta1.EgressGroup{}, synced: map[string]bool{}, due: map[string]bool{},
-		flight: map[string]bool{},
-		delay:  map[string]time.Duration{},
+		groups: map[string]*v1beta1.EgressGroup{}, synced: map[string]bool{}, dirty: map[string]bool{},
+		inFlight: map[string]bool{},
+		backoff:  map[string]time.Duration{},
 	}
-	c.members = selection.New(func(name, _ string, _ bool) { c.due[name] = true })
+	c.members = selection.New(func(name, _ string, _ bool) { c.dirty[name] = true })
 	c.turns = boundary.NewTurns(s.Post, c.turn)
 	return c
 }
 
-// Stop ends the controller.
+// Stop stops the controller, which then starts no more writes.
 func (c *Controller) Stop() { c.turns.Stop() }
 
-// Handle takes one event.
+// Handle processes a boundary.ObjectEvent or boundary.SyncedEvent, and schedules a reconciliation.
 func (c *Controller) Handle(ev any) {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:
-		c.object(e)
+		c.handleObject(e)
 	case boundary.SyncedEvent:
 		c.synced[e.Kind] = true
 	}
 	c.turns.Wake()
 }
 
-// Ready reports whether everything that there was at the start is known.
+// Ready reports whether all of Kinds have synced.
 func (c *Controller) Ready() bool {
 	return !slices.ContainsFunc(Kinds, func(k string) bool { return !c.synced[k] })
 }
 
-// Writing returns the Egresses whose group is to be looked at, is being written or waits to be tried again,
-// sorted, as group/NAME.
+// Writing lists the groups that wait to be reconciled, are being written, or wait for a retry. Each has the form
+// group/NAME, and the list is sorted.
 func (c *Controller) Writing() []string {
-	out := slices.Concat(slices.Sorted(maps.Keys(c.due)), slices.Sorted(maps.Keys(c.flight)),
-		slices.Sorted(maps.Keys(c.delay)))
+	out := slices.Concat(slices.Sorted(maps.Keys(c.dirty)), slices.Sorted(maps.Keys(c.inFlight)),
+		slices.Sorted(maps.Keys(c.backoff)))
 	slices.Sort(out)
 	out = slices.Compact(out)
 	for i, name := range out {
@@ -90,16 +90,18 @@ func (c *Controller) Writing() []string {
 	return out
 }
 
-// Idle reports whether there is nothing left to do for what was heard.
+// Idle reports whether the controller has synced and has no work left.
 func (c *Controller) Idle() bool { return c.Ready() && !c.turns.Due() && len(c.Writing()) == 0 }
 
-func (c *Controller) object(e boundary.ObjectEvent) {
+func (c *Controller) handleObject(e boundary.ObjectEvent) {
 	switch e.Kind {
 	case boundary.KindEgress:
 		delete(c.egresses, e.Key)
 		var to v1beta1.AppliedTo
 		if eg, ok := e.Object.(*v1beta1.Egress); ok {
-			c.egresses[e.Key], c.due[e.Key], to = eg, true, eg.Spec.AppliedTo
+			c.egresses[e.Key] = eg
+			c.dirty[e.Key] = true
+			to = eg.Spec.AppliedTo
 		}
 		c.members.SetSelector(e.Key, to.PodSelector, to.NamespaceSelector)
 	case boundary.KindEgressGroup:
@@ -107,11 +109,11 @@ func (c *Controller) object(e boundary.ObjectEvent) {
 		if g, ok := e.Object.(*v1beta1.EgressGroup); ok {
 			c.groups[e.Key] = g
 		}
-		c.due[e.Key] = true
+		c.dirty[e.Key] = true
 	case boundary.KindPod:
 		pod, _ := e.Object.(*corev1.Pod)
 		if pod != nil && pod.Spec.NodeName == "" {
-			pod = nil // no agent has it yet
+			pod = nil // the Pod is not scheduled yet
 		}
 		c.members.SetPod(e.Key, pod)
 	case boundary.KindNamespace:
@@ -120,26 +122,26 @@ func (c *Controller) object(e boundary.ObjectEvent) {
 	}
 }
 
-// turn writes the groups that differ from what they should be. A group whose Egress went is left to the API server,
-// as its owner is gone.
+// turn reconciles the groups of all dirty Egresses. It does not delete the group of a deleted Egress: garbage
+// collection does that through the owner reference.
 func (c *Controller) turn() {
 	if !c.Ready() {
 		return
 	}
-	for _, name := range slices.Sorted(maps.Keys(c.due)) {
-		if c.flight[name] {
+	for _, name := range slices.Sorted(maps.Keys(c.dirty)) {
+		if c.inFlight[name] {
 			continue
 		}
-		delete(c.due, name)
+		delete(c.dirty, name)
 		if e := c.egresses[name]; e != nil {
 			c.write(name, e)
 		} else {
-			delete(c.delay, name)
+			delete(c.backoff, name)
 		}
 	}
 }
 
-// write brings the group of an Egress up to date.
+// write creates or updates the EgressGroup of e, unless it is already correct.
 func (c *Controller) write(name string, e *v1beta1.Egress) {
 	want := groupOf(e, c.members.Pods(name))
 	old := c.groups[name]
@@ -148,15 +150,16 @@ func (c *Controller) write(name string, e *v1beta1.Egress) {
 		return
 	}
 	if old.Of(e) && slices.Equal(old.GroupMembers, want.GroupMembers) {
-		delete(c.delay, name)
+		delete(c.backoff, name)
 		return
 	}
 	next := old.DeepCopy()
-	next.OwnerReferences, next.GroupMembers = want.OwnerReferences, want.GroupMembers
+	next.OwnerReferences = want.OwnerReferences
+	next.GroupMembers = want.GroupMembers
 	c.send(name, func(done func(runtime.Object, error)) { c.s.Cluster.Update(next, done) })
 }
 
-// groupOf returns the group of an Egress as it should be.
+// groupOf returns the desired EgressGroup for e, whose members are pods (namespace/name).
 func groupOf(e *v1beta1.Egress, pods []string) *v1beta1.EgressGroup {
 	g := &v1beta1.EgressGroup{ObjectMeta: metav1.ObjectMeta{
 		Name:            e.Name,
@@ -173,49 +176,52 @@ func groupOf(e *v1beta1.Egress, pods []string) *v1beta1.EgressGroup {
 	return g
 }
 
-// send writes, one at a time for each group. The answer is what the group is now, until the watch tells more.
+// send runs the API write call for the group name, and marks the group as in flight until it completes. It caches the
+// returned group, so that the next reconciliation need not wait for the watch. A failed write is retried with a
+// backoff.
 func (c *Controller) send(name string, call func(done func(runtime.Object, error))) {
-	c.flight[name] = true
+	c.inFlight[name] = true
 	call(func(o runtime.Object, err error) {
-		delete(c.flight, name)
+		delete(c.inFlight, name)
 		switch {
 		case err == nil:
-			delete(c.delay, name)
-			if g, ok := o.(*v1beta1.EgressGroup); ok && newer(g, c.groups[name]) {
+			delete(c.backoff, name)
+			if g, ok := o.(*v1beta1.EgressGroup); ok && isNewer(g, c.groups[name]) {
 				c.groups[name] = g
 			}
 		case apierrors.IsConflict(err), apierrors.IsNotFound(err), apierrors.IsAlreadyExists(err):
-			// The watch tells what is there now; if it does not, the next try does. A late answer may have brought back
-			// a group that is deleted.
+			// The cache is stale. The watch will update it, or else the retry will. After NotFound, drop the cached
+			// group: a late response may have restored it after its deletion.
 			if apierrors.IsNotFound(err) {
 				delete(c.groups, name)
 			}
-			c.later(name, err)
+			c.retryLater(name, err)
 			return
 		default:
 			c.s.Log.Error(err, "Writing an EgressGroup failed", "egress", name)
 			c.s.Cluster.Record(boundary.Ref{Kind: "Egress", Name: name}, "Warning", "GroupNotWritten",
 				"Pods that are new wait for the Egress: "+err.Error())
-			c.later(name, err)
+			c.retryLater(name, err)
 			return
 		}
-		c.due[name] = true
+		c.dirty[name] = true
 		c.turns.Wake()
 	})
 }
 
-// newer reports whether a is a later version than b, which may be nil.
-func newer(a, b *v1beta1.EgressGroup) bool {
+// isNewer reports whether a should replace the cached group b: b is nil, has another UID, or has a lower resource
+// version.
+func isNewer(a, b *v1beta1.EgressGroup) bool {
 	return b == nil || a.UID != b.UID || len(a.ResourceVersion) > len(b.ResourceVersion) ||
-		len(a.ResourceVersion) == len(b.ResourceVersion) && a.ResourceVersion > b.ResourceVersion
+		(len(a.ResourceVersion) == len(b.ResourceVersion) && a.ResourceVersion > b.ResourceVersion)
 }
 
-// later tries again after a while.
-func (c *Controller) later(name string, err error) {
-	d := boundary.Backoff(c.delay[name], err)
-	c.delay[name] = d
+// retryLater marks the group name dirty again after an exponential backoff, whose limit depends on err.
+func (c *Controller) retryLater(name string, err error) {
+	d := boundary.Backoff(c.backoff[name], err)
+	c.backoff[name] = d
 	c.s.Clock.AfterFunc(d, boundary.Work, func() {
-		c.due[name] = true
+		c.dirty[name] = true
 		c.turns.Wake()
 	})
 }

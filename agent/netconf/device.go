@@ -13,15 +13,15 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Sysfs is where Linux has its files on devices.
+// Sysfs is the usual mount point of sysfs.
 const Sysfs = "/sys"
 
-// representorName is how drivers call the port of a virtual function (phys_port_name): pf0vf3, with the number of its
-// controller c1pf0vf3, or 3 alone.
+// representorName matches the phys_port_name that drivers give the representor of a virtual function: pf0vf3, c1pf0vf3
+// with a controller number, or just 3. It captures the numbers of the physical and the virtual function.
 var representorName = regexp.MustCompile(`^(?:(?:c\d+)?pf(\d+)vf)?(\d+)$`)
 
-// FindDevice returns a virtual function by its PCI address, with its representor: the port of its physical function's
-// switch that has its number.
+// FindDevice looks up the SR-IOV virtual function with the given PCI address in the directory sysfs. It also finds the
+// function's representor: the port with the function's number on the physical function's embedded switch.
 func FindDevice(sysfs, address string) (*boundary.Device, error) {
 	bad := func(format string, args ...any) (*boundary.Device, error) {
 		return nil, fmt.Errorf("device %s: "+format, append([]any{address}, args...)...)
@@ -37,18 +37,19 @@ func FindDevice(sysfs, address string) (*boundary.Device, error) {
 	if err != nil {
 		return bad("not a virtual function: %w", err)
 	}
-	number, err := numberOf(physical, address)
+	number, err := virtualFunctionIndex(physical, address)
 	if err != nil {
 		return bad("%w", err)
 	}
 	uplinks := netdevs(physical)
-	var card string
+	var switchID string
 	for _, u := range uplinks {
-		if card = attribute(sysfs, u, "phys_switch_id"); card != "" {
+		switchID = attribute(sysfs, u, "phys_switch_id")
+		if switchID != "" {
 			break
 		}
 	}
-	if card == "" {
+	if switchID == "" {
 		return bad("%v of its physical function has no switch: want the card in mode switchdev", uplinks)
 	}
 	d := &boundary.Device{}
@@ -59,14 +60,14 @@ func FindDevice(sysfs, address string) (*boundary.Device, error) {
 	}
 	for _, e := range all {
 		m := representorName.FindStringSubmatch(attribute(sysfs, e.Name(), "phys_port_name"))
-		if m == nil || m[2] != strconv.Itoa(number) || m[1] != "" && m[1] != strconv.Itoa(function) ||
-			attribute(sysfs, e.Name(), "phys_switch_id") != card {
+		if m == nil || m[2] != strconv.Itoa(number) || (m[1] != "" && m[1] != strconv.Itoa(function)) ||
+			attribute(sysfs, e.Name(), "phys_switch_id") != switchID {
 			continue
 		}
 		d.Representor = e.Name()
 	}
 	if d.Representor == "" {
-		return bad("virtual function %d has no representor among the ports of switch %s", number, card)
+		return bad("virtual function %d has no representor among the ports of switch %s", number, switchID)
 	}
 	if own := netdevs(dir); len(own) > 0 {
 		d.Name, d.MAC = own[0], attribute(sysfs, own[0], "address")
@@ -74,8 +75,9 @@ func FindDevice(sysfs, address string) (*boundary.Device, error) {
 	return d, nil
 }
 
-// numberOf returns the number that a physical function gives a virtual one.
-func numberOf(physical, address string) (int, error) {
+// virtualFunctionIndex returns the index of the virtual function at the PCI address among those of its physical
+// function, whose sysfs directory is physical.
+func virtualFunctionIndex(physical, address string) (int, error) {
 	links, err := filepath.Glob(filepath.Join(physical, "virtfn*"))
 	if err != nil {
 		return 0, err
@@ -92,7 +94,7 @@ func numberOf(physical, address string) (int, error) {
 func netdevs(dir string) (names []string) {
 	list, err := os.ReadDir(filepath.Join(dir, "net"))
 	if err != nil {
-		return nil // it has none, or not here
+		return nil // it has none in this network namespace
 	}
 	for _, e := range list {
 		names = append(names, e.Name())
@@ -101,7 +103,8 @@ func netdevs(dir string) (names []string) {
 	return names
 }
 
-// attribute reads a file of a network device, "" if it has none: most devices refuse phys_switch_id.
+// attribute returns the sysfs attribute name of a network device, or "" if it cannot be read. Reading phys_switch_id
+// fails on most devices.
 func attribute(sysfs, device, name string) string {
 	data, err := os.ReadFile(filepath.Join(sysfs, "class/net", device, name))
 	if err != nil {

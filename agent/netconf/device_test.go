@@ -9,8 +9,8 @@ import (
 	"towtank/internal/real/sysfs"
 )
 
-// Two cards have functions of the same numbers, and a third one has no switch. Each function is found with the representor
-// of its own card.
+// Two cards have virtual functions with the same numbers, and a third card has no switch. Each function must be found
+// with the representor of its own card.
 func TestFindDevice(t *testing.T) {
 	dir := t.TempDir()
 	if err := sysfs.Write(dir,
@@ -22,7 +22,9 @@ func TestFindDevice(t *testing.T) {
 		sysfs.Card{Address: "0000:04:00", Device: "ens4", Switch: "9ff001", Functions: []sysfs.Function{
 			{Device: "ens4v0", MAC: "0a:00:00:00:04:01", Representor: "ens4_0"},
 		}},
-		sysfs.Card{Address: "0000:05:00", Device: "ens5", Functions: []sysfs.Function{{Device: "ens5v0", Representor: "x"}}},
+		sysfs.Card{Address: "0000:05:00", Device: "ens5", Functions: []sysfs.Function{
+			{Device: "ens5v0", Representor: "x"},
+		}},
 	); err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import (
 	"towtank/agent/boundary"
 )
 
-// A setting that would do nothing is refused: its user believes that it works.
+// A setting without effect is rejected, because the user would otherwise believe that it works.
 func TestSettingsThatDoNothingAreRefused(t *testing.T) {
 	for conf, refused := range map[string]string{
 		`{"name": "towtank", "type": "towtank-cni", "capabilities": {"portMappings": true}}`:  "",
@@ -25,31 +25,33 @@ func TestSettingsThatDoNothingAreRefused(t *testing.T) {
 		`{"type": `: "network configuration: ",
 	} {
 		err := Check([]byte(conf), "eth0")
-		if refused == "" && err != nil || refused != "" && (err == nil || !strings.Contains(err.Error(), refused)) {
+		if (refused == "" && err != nil) || (refused != "" && (err == nil || !strings.Contains(err.Error(), refused))) {
 			t.Errorf("%s: found %v, want %q", conf, err, refused)
 		}
 	}
 }
 
-func TestValuesOfAnotherType(t *testing.T) {
+func TestValuesOfWrongType(t *testing.T) {
 	for conf, want := range map[string]string{
 		`{"type": "towtank-cni", "vlan": "7"}`:              "vlan: found string, want a number up to 65535",
 		`{"type": "towtank-cni", "vlan": 70000}`:            "vlan: found number 70000, want a number up to 65535",
 		`{"type": "towtank-cni", "ipam": "host-local"}`:     "ipam: found string, want an object",
 		`{"type": "towtank-cni", "ipam": {"type": ["no"]}}`: "ipam.type: found array, want a string",
 	} {
-		if _, err := Parse([]byte(conf)); err == nil || !strings.HasSuffix(err.Error(), "network configuration: "+want) {
+		_, err := Parse([]byte(conf))
+		if err == nil || !strings.HasSuffix(err.Error(), "network configuration: "+want) {
 			t.Errorf("%s: found %v, want %s", conf, err, want)
 		}
 	}
 }
 
-// Each plugin of a list gets its own part, with what is the same for all.
+// Each plugin of a list gets its own configuration, plus the list's name and cniVersion.
 func TestPlugins(t *testing.T) {
+	const list = `{"name": "x", "cniVersion": "1.0.0", "plugins": [{"type": "ptp"}, {"type": "towtank-cni"}]}`
 	for text, want := range map[string]string{
 		``:                `[""]`,
 		`{"name": "one"}`: `["{\"name\": \"one\"}"]`,
-		`{"name": "x", "cniVersion": "1.0.0", "plugins": [{"type": "ptp"}, {"type": "towtank-cni"}]}`: `["{\"cniVersion\":\"1.0.0\",` +
+		list: `["{\"cniVersion\":\"1.0.0\",` +
 			`\"name\":\"x\",\"type\":\"ptp\"}" "{\"cniVersion\":\"1.0.0\",\"name\":\"x\",\"type\":\"towtank-cni\"}"]`,
 	} {
 		if got, err := Plugins(text); err != nil || fmt.Sprintf("%q", got) != want {
@@ -58,13 +60,13 @@ func TestPlugins(t *testing.T) {
 	}
 }
 
-// The agent gives the addresses unless a plugin is named that has some of its own.
-func TestWhoGivesAddresses(t *testing.T) {
+// The agent allocates addresses, unless the configuration names an IPAM plugin with its own address range.
+func TestDelegates(t *testing.T) {
 	for conf, plugin := range map[string]bool{
 		`{}`:                               false,
 		`{"ipam": {}}`:                     false,
 		`{"ipam": {"type": "host-local"}}`: false,
-		`{"ipam": {"type": "dhcp"}}`:       false, // refused for an ADD, so that a DEL has nothing to take back
+		`{"ipam": {"type": "dhcp"}}`:       false, // ADD rejects it, so DEL has nothing to release
 		`{"ipam": {"type": "static"}}`:     true,
 		`{"ipam": {"type": "host-local", "subnet": "10.50.0.0/24"}}`: true,
 	} {
@@ -75,7 +77,7 @@ func TestWhoGivesAddresses(t *testing.T) {
 	}
 }
 
-// Nobody else may get an address while the agent uses it: it is given before the agent is asked, and taken back after.
+// An address is allocated before the agent uses it, and released only after the agent has stopped using it.
 func TestOrderOfCalls(t *testing.T) {
 	for _, c := range []struct {
 		verb  boundary.CNIVerb

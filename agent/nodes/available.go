@@ -14,18 +14,19 @@ import (
 	"towtank/agent/tables"
 )
 
-// noRoute is the reason of the condition NetworkUnavailable while a cloud has no route to a node's Pods.
-const noRoute = "NoRouteCreated"
+// reasonNoRoute is the reason of the Node condition NetworkUnavailable while the cloud has no route to the node's Pods.
+const reasonNoRoute = "NoRouteCreated"
 
-// clearUnavailable clears the condition NetworkUnavailable of this Node once its network is there. Clouds set it on new
-// Nodes, and Calico when it ends; no Pod is scheduled while it is true. Without tunnels the cloud's routes are needed,
-// so that is left to the cloud.
+// clearUnavailable registers a status writer that sets this Node's condition NetworkUnavailable to False once the
+// node's network is set up. Cloud providers set the condition on new Nodes, and Calico sets it on shutdown; no Pod is
+// scheduled while it is true. Without tunnels the cloud's routes are needed, so the reason NoRouteCreated is then left
+// for the cloud to clear.
 func clearUnavailable(env *tables.Env, own *reads.Table[string, *corev1.Node]) {
 	s := state.Of(env)
 	want := func(node *corev1.Node) (*corev1.Node, func()) {
 		i := slices.IndexFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
 			return c.Type == corev1.NodeNetworkUnavailable && c.Status == corev1.ConditionTrue &&
-				(c.Reason != noRoute || env.Cfg.HasTunnel())
+				(c.Reason != reasonNoRoute || env.Cfg.HasTunnel())
 		})
 		if i < 0 || !s.View.Synced(state.Restored, state.OwnPorts) || !concern.Settled(env, tables.HostUnit) ||
 			s.View.CutOff() {

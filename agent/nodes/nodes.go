@@ -1,5 +1,6 @@
-// Package nodes renders what a node has whatever runs on it, the way to every other node, and that to each Pod there
-// that has its address from an IPPool.
+// Package nodes is the concern for node-level networking. It renders the node's basic setup (gateway port, tunnel port,
+// static flows and rules), and the flows and routes to other nodes and to their Pods with IPPool addresses. Start with
+// [New].
 package nodes
 
 import (
@@ -16,14 +17,16 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// Nodes is the concern.
+// Nodes is the concern that sets up this node and its connectivity to other nodes.
 type Nodes struct{ *base }
 
 type base = concern.Concern
 
-// New returns the concern.
+// New creates the concern. It also starts passing the Nodes to the membership, and maintaining this Node's
+// NetworkUnavailable condition and WireGuard key annotation.
 func New(env *tables.Env) *Nodes {
-	c, v := concern.New(env, concern.Hooks{}), state.Of(env).View
+	c := concern.New(env, concern.Hooks{})
+	v := state.Of(env).View
 	r := renderer{v, concern.Pipeline(env)}
 	concern.Bind(c, unit.Host, concern.Units[string]{
 		Keys: concern.Only(env), Needs: []string{state.Ports, state.Links}, Render: r.host,
@@ -36,7 +39,7 @@ func New(env *tables.Env) *Nodes {
 		Needs:  []string{boundary.KindNode, state.Ports, state.Links, boundary.KindIPPool},
 		Render: r.podIP,
 	})
-	tellPeers(env)
+	syncGossipPeers(env)
 	own := reads.Project(state.Of(env).Nodes.Table,
 		func(name string, n *corev1.Node) (*corev1.Node, bool) { return n, name == env.Cfg.NodeName })
 	clearUnavailable(env, own)
@@ -44,8 +47,9 @@ func New(env *tables.Env) *Nodes {
 	return &Nodes{c}
 }
 
-// tellPeers keeps the gossip told of the nodes that run an agent.
-func tellPeers(env *tables.Env) {
+// syncGossipPeers registers a rule that passes the gossip addresses of all Nodes that run an agent to Members.SetPeers,
+// after the Nodes have synced and whenever the addresses change.
+func syncGossipPeers(env *tables.Env) {
 	s := state.Of(env)
 	peers := reads.Project(s.Nodes.Table, func(_ string, n *corev1.Node) (netip.Addr, bool) {
 		return state.GossipAddress(n)

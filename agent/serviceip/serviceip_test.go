@@ -10,14 +10,15 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-func service(pool, asks, has, node string, conditions ...metav1.Condition) *corev1.Service {
+func service(pool, requestedIP, ingressIP, node string, conditions ...metav1.Condition) *corev1.Service {
 	svc := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web"}}
-	svc.Spec.Type, svc.Spec.LoadBalancerIP = corev1.ServiceTypeLoadBalancer, asks
+	svc.Spec.Type = corev1.ServiceTypeLoadBalancer
+	svc.Spec.LoadBalancerIP = requestedIP
 	if pool != "" {
 		svc.Annotations = map[string]string{PoolAnnotation: pool}
 	}
-	if has != "" {
-		svc.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: has, Hostname: node}}
+	if ingressIP != "" {
+		svc.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: ingressIP, Hostname: node}}
 	}
 	svc.Status.Conditions = conditions
 	return svc
@@ -29,17 +30,26 @@ var (
 	others    = metav1.Condition{Type: "example.com/Seen", Status: metav1.ConditionTrue}
 )
 
-// What the controller and the agents see of a Service.
+// TestEgress checks how a Service is converted for the controller and for agents.
 func TestEgress(t *testing.T) {
 	for name, c := range map[string]struct {
 		svc               *corev1.Service
 		controller, agent string // pool, address and node; "" if there is no Egress
 	}{
-		"no pool":                     {service("", "", "192.0.2.1", "", others), "", ""},
-		"new":                         {service("pool", "", "", ""), "pool  ", "pool  "},
-		"held":                        {service("pool", "", "192.0.2.1", "n1", allocated), "pool 192.0.2.1 n1", "pool 192.0.2.1 n1"},
-		"asks for what it has":        {service("pool", "192.0.2.1", "192.0.2.1", "n1", allocated), "pool 192.0.2.1 n1", "pool 192.0.2.1 n1"},
-		"asks for another one":        {service("pool", "192.0.2.2", "192.0.2.1", "n1", allocated), "pool 192.0.2.2 ", "pool 192.0.2.1 n1"},
+		"no pool": {service("", "", "192.0.2.1", "", others), "", ""},
+		"new":     {service("pool", "", "", ""), "pool  ", "pool  "},
+		"held": {
+			service("pool", "", "192.0.2.1", "n1", allocated),
+			"pool 192.0.2.1 n1", "pool 192.0.2.1 n1",
+		},
+		"asks for what it has": {
+			service("pool", "192.0.2.1", "192.0.2.1", "n1", allocated),
+			"pool 192.0.2.1 n1", "pool 192.0.2.1 n1",
+		},
+		"asks for another one": {
+			service("pool", "192.0.2.2", "192.0.2.1", "n1", allocated),
+			"pool 192.0.2.2 ", "pool 192.0.2.1 n1",
+		},
 		"asks for what it cannot get": {service("pool", "192.0.2.2", "", "", refused), "pool 192.0.2.2 ", "pool  "},
 		"has one of another balancer": {service("pool", "", "192.0.2.1", ""), "pool  ", "pool  "},
 		"held by 10.0.0.1": {
@@ -66,7 +76,7 @@ func TestEgress(t *testing.T) {
 	}
 }
 
-// What an Egress says goes into the status of the Service, and conditions of others stay there.
+// TestSetStatus checks that the state of an Egress is copied to its Service, and that foreign conditions are kept.
 func TestSetStatus(t *testing.T) {
 	for name, c := range map[string]struct {
 		before *corev1.Service
@@ -89,8 +99,11 @@ func TestSetStatus(t *testing.T) {
 		},
 		"it is taken back": {
 			before: service("pool", "", "192.0.2.1", "n1", allocated, others),
-			change: func(eg *v1beta1.Egress) { eg.Spec.EgressIP, eg.Status.Conditions = "", nil },
-			after:  service("pool", "", "", "", others),
+			change: func(eg *v1beta1.Egress) {
+				eg.Spec.EgressIP = ""
+				eg.Status.Conditions = nil
+			},
+			after: service("pool", "", "", "", others),
 		},
 		"another balancer's, and the pool has none": {
 			before: service("pool", "", "192.0.2.1", ""),
@@ -104,7 +117,9 @@ func TestSetStatus(t *testing.T) {
 		"what is asked for cannot be had": {
 			before: service("pool", "192.0.2.9", "192.0.2.1", "n1", allocated),
 			change: func(eg *v1beta1.Egress) {
-				eg.Status.Conditions = []v1beta1.EgressCondition{{Type: v1beta1.IPAllocated, Status: corev1.ConditionFalse}}
+				eg.Status.Conditions = []v1beta1.EgressCondition{
+					{Type: v1beta1.IPAllocated, Status: corev1.ConditionFalse},
+				}
 			},
 			after: service("pool", "192.0.2.9", "", "", refused),
 		},

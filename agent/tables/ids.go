@@ -8,49 +8,49 @@ import (
 	"slices"
 )
 
-// Groups gives out OpenFlow group ids. An id is the hash of its owner, so that it is the same after
-// a restart and on every run; two owners that collide probe upwards. An owner whose flows already
-// use an id keeps it.
+// Groups allocates OpenFlow group IDs. An ID is the hash of its owner, a unit and a role, so it is the same after a
+// restart and in every run. Collisions are resolved by linear probing. An owner whose existing flows already use an ID
+// keeps it.
 type Groups struct {
-	byOwner map[groupOwner]uint32
-	byID    map[uint32]groupOwner
-	byUnit  map[string][]string // roles that a unit has an id for
-	// kept are ids that a dump showed in use, by the cookie of the flows that use them.
-	kept map[uint32]uint64
-	// cooling are freed ids, by who had them, and by the unit of that: given to nobody else before the unit is
-	// realised.
-	cooling map[uint32]groupOwner
-	freed   map[string][]uint32
-	// unitBits is to how many bits a test cuts the names of units, so that the groups of different units collide.
+	byOwner     map[groupOwner]uint32
+	byID        map[uint32]groupOwner
+	rolesByUnit map[string][]string // the roles for which each unit has an ID
+	// reservedCookies maps each ID that a dump showed in use to the cookie of the flows that use it.
+	reservedCookies map[uint32]uint64
+	// draining maps each freed ID to its last owner, and freedByUnit lists those IDs by unit. No other owner gets such
+	// an ID until the unit is realised.
+	draining    map[uint32]groupOwner
+	freedByUnit map[string][]uint32
+	// unitBits, if positive, reduces the hash of a unit's name to this many bits, so that tests can force collisions.
 	unitBits int
 }
 
-// groupOwner is a unit and what it has a group for.
+// groupOwner identifies a group by its unit and its role within that unit.
 type groupOwner struct{ unit, role string }
 
-// String returns unit#role. The id is a hash of it.
+// String returns "unit#role", the text that is hashed to compute the group ID.
 func (o groupOwner) String() string { return o.unit + "#" + o.role }
 
 // NewGroups returns an empty allocator.
 func NewGroups() *Groups {
 	return &Groups{
-		byOwner: map[groupOwner]uint32{}, byID: map[uint32]groupOwner{}, byUnit: map[string][]string{},
-		kept:    map[uint32]uint64{},
-		cooling: map[uint32]groupOwner{}, freed: map[string][]uint32{},
+		byOwner: map[groupOwner]uint32{}, byID: map[uint32]groupOwner{}, rolesByUnit: map[string][]string{},
+		reservedCookies: map[uint32]uint64{},
+		draining:        map[uint32]groupOwner{}, freedByUnit: map[string][]uint32{},
 	}
 }
 
-// Keep reserves an id for the owner whose flows carry the cookie.
-func (g *Groups) Keep(id uint32, cookie uint64) { g.kept[id] = cookie }
+// Keep reserves id for the unit whose flows have cookie, so that the unit gets the same ID after a restart.
+func (g *Groups) Keep(id uint32, cookie uint64) { g.reservedCookies[id] = cookie }
 
-// Kept returns the cookie of the flows for which an id is reserved, 0 if it is not.
-func (g *Groups) Kept(id uint32) uint64 { return g.kept[id] }
+// Kept returns the cookie for which Keep has reserved id, or 0 if id is not reserved.
+func (g *Groups) Kept(id uint32) uint64 { return g.reservedCookies[id] }
 
 // groupIDMask keeps ids in the range that OpenFlow allows (OFPG_MAX is 0xffffff00) and positive.
 const groupIDMask = 0x7fffffff
 
-// ID returns the id of a unit's group in a role ("cluster", "local", …), giving one out if there is
-// none. The cookie is that of the unit's flows.
+// ID returns the ID of the group that unit uses for role, such as "cluster" or "local", and allocates one if needed.
+// cookie is the cookie of the unit's flows; an ID that Keep has reserved for it is preferred.
 func (g *Groups) ID(unit, role string, cookie uint64) uint32 {
 	owner := groupOwner{unit, role}
 	if id, ok := g.byOwner[owner]; ok {
@@ -62,20 +62,22 @@ func (g *Groups) ID(unit, role string, cookie uint64) uint32 {
 	}
 	first := hashOf(hashed.String()) & groupIDMask
 	id := first
-	for range keptWithin {
-		if c, ok := g.kept[id]; ok && c == cookie && g.byID[id] == (groupOwner{}) {
-			return g.give(id, owner)
+	for range maxReservedProbes {
+		if c, ok := g.reservedCookies[id]; ok && c == cookie && g.byID[id] == (groupOwner{}) {
+			return g.assign(id, owner)
 		}
 		id = (id + 1) & groupIDMask
 	}
 	for id = first; ; id = (id + 1) & groupIDMask {
-		if id == 0 || g.byID[id] != (groupOwner{}) || (g.cooling[id] != (groupOwner{}) && g.cooling[id] != owner) {
+		allocated := g.byID[id] != (groupOwner{})
+		freedByOther := g.draining[id] != (groupOwner{}) && g.draining[id] != owner
+		if id == 0 || allocated || freedByOther {
 			continue
 		}
-		if c, ok := g.kept[id]; ok && c != cookie {
+		if c, ok := g.reservedCookies[id]; ok && c != cookie {
 			continue
 		}
-		return g.give(id, owner)
+		return g.assign(id, owner)
 	}
 }
 
@@ -85,84 +87,96 @@ func hashOf(text string) uint32 {
 	return h.Sum32()
 }
 
-// Of returns the id of a unit's group in a role, 0 if none was given out.
+// Of returns the ID of the group that unit uses for role, or 0 if none is allocated.
 func (g *Groups) Of(unit, role string) uint32 { return g.byOwner[groupOwner{unit, role}] }
 
-// Unit returns the unit that has an id, "" if none has it.
+// Unit returns the unit to which the group id is allocated, or "" if it is free.
 func (g *Groups) Unit(id uint32) string { return g.byID[id].unit }
 
-// keptWithin is how far from its hash an owner looks for an id that it had before.
-const keptWithin = 16
+// maxReservedProbes is how many IDs, starting at an owner's hash, ID searches for one that is reserved for that owner.
+const maxReservedProbes = 16
 
-func (g *Groups) give(id uint32, owner groupOwner) uint32 {
-	delete(g.cooling, id)
-	g.byOwner[owner], g.byID[id] = id, owner
-	g.byUnit[owner.unit] = append(g.byUnit[owner.unit], owner.role)
+func (g *Groups) assign(id uint32, owner groupOwner) uint32 {
+	delete(g.draining, id)
+	g.byOwner[owner] = id
+	g.byID[id] = owner
+	g.rolesByUnit[owner.unit] = append(g.rolesByUnit[owner.unit], owner.role)
 	return id
 }
 
-// FreeUnit gives all ids of a unit back; they are given out again after Settled.
+// FreeUnit frees all group IDs of unit. Other owners can get them only after Settled is called for unit.
 func (g *Groups) FreeUnit(unit string) {
-	for _, role := range g.byUnit[unit] {
+	for _, role := range g.rolesByUnit[unit] {
 		owner := groupOwner{unit, role}
 		id := g.byOwner[owner]
 		delete(g.byOwner, owner)
 		delete(g.byID, id)
-		delete(g.kept, id)
-		g.cooling[id] = owner
-		g.freed[unit] = append(g.freed[unit], id)
+		delete(g.reservedCookies, id)
+		g.draining[id] = owner
+		g.freedByUnit[unit] = append(g.freedByUnit[unit], id)
 	}
-	delete(g.byUnit, unit)
+	delete(g.rolesByUnit, unit)
 }
 
-// Settled says that a unit is realised: no group or flow on the switch has an id that it gave back.
+// Settled makes the IDs that unit has freed available to other owners. Call it when unit is realised, because no group
+// or flow on the switch uses those IDs then.
 func (g *Groups) Settled(unit string) {
-	for _, id := range g.freed[unit] {
-		if g.cooling[id].unit == unit {
-			delete(g.cooling, id)
+	for _, id := range g.freedByUnit[unit] {
+		if g.draining[id].unit == unit {
+			delete(g.draining, id)
 		}
 	}
-	delete(g.freed, unit)
+	delete(g.freedByUnit, unit)
 }
 
-// Len returns the number of ids given out.
+// Len returns the number of allocated IDs.
 func (g *Groups) Len() int { return len(g.byOwner) }
 
-// Marks gives every local Egress IP a packet mark, the lowest free from 1 up.
+// Marks allocates a packet mark for each Egress IP on this node. It picks the lowest free mark, starting at 1.
 type Marks struct {
-	byIP    map[netip.Addr]uint16
-	byMark  map[uint16]netip.Addr
-	cooling map[uint16]bool
-	limit   int
-	// waiting are the IPs that got none; retry are those of them that may get one now.
+	byIP   map[netip.Addr]uint16
+	byMark map[uint16]netip.Addr
+	// draining has the marks that are freed or held, and cannot be allocated until Settled finds them unused.
+	draining map[uint16]bool
+	limit    int
+	// waiting has the IPs whose allocation failed. They move to retry when a mark becomes available.
 	waiting, retry map[netip.Addr]bool
 }
 
 // NewMarks returns an empty allocator of at most limit marks.
 func NewMarks(limit int) *Marks {
-	return &Marks{byIP: map[netip.Addr]uint16{}, byMark: map[uint16]netip.Addr{}, cooling: map[uint16]bool{}, limit: limit,
-		waiting: map[netip.Addr]bool{}}
+	return &Marks{
+		byIP:     map[netip.Addr]uint16{},
+		byMark:   map[uint16]netip.Addr{},
+		draining: map[uint16]bool{},
+		limit:    limit,
+		waiting:  map[netip.Addr]bool{},
+	}
 }
 
-// Adopt records a mark that is in use for an IP already.
+// Adopt records that ip already uses mark on the node. It does nothing if mark is 0, or if ip or mark is already
+// allocated.
 func (m *Marks) Adopt(ip netip.Addr, mark uint16) {
 	if mark == 0 || m.byIP[ip] != 0 || m.byMark[mark].IsValid() {
 		return
 	}
-	m.byIP[ip], m.byMark[mark] = mark, ip
+	m.byIP[ip] = mark
+	m.byMark[mark] = ip
 }
 
-// Mark returns the mark of an IP, giving one out if it has none. The error says that all are used.
+// Mark returns the mark of ip, and allocates one if needed. If all marks are in use, it returns an error and remembers
+// ip for TakeRetry.
 func (m *Marks) Mark(ip netip.Addr) (uint16, error) {
 	if mark := m.byIP[ip]; mark != 0 {
 		return mark, nil
 	}
 	for i := 1; i <= m.limit; i++ {
 		mark := uint16(i)
-		if m.byMark[mark].IsValid() || m.cooling[mark] {
+		if m.byMark[mark].IsValid() || m.draining[mark] {
 			continue
 		}
-		m.byIP[ip], m.byMark[mark] = mark, ip
+		m.byIP[ip] = mark
+		m.byMark[mark] = ip
 		delete(m.waiting, ip)
 		return mark, nil
 	}
@@ -173,36 +187,38 @@ func (m *Marks) Mark(ip netip.Addr) (uint16, error) {
 // Lookup returns the mark of an IP, 0 if it has none.
 func (m *Marks) Lookup(ip netip.Addr) uint16 { return m.byIP[ip] }
 
-// IP returns the IP of a mark.
+// IP returns the IP to which mark is allocated, and whether there is one.
 func (m *Marks) IP(mark uint16) (netip.Addr, bool) { ip, ok := m.byMark[mark]; return ip, ok }
 
-// Free gives the mark of an IP back; it is given out again after Settled.
+// Free frees the mark of ip. The mark can be reused only after Settled has found it unused.
 func (m *Marks) Free(ip netip.Addr) {
 	if mark := m.byIP[ip]; mark != 0 {
 		delete(m.byIP, ip)
 		delete(m.byMark, mark)
-		m.cooling[mark] = true
+		m.draining[mark] = true
 	}
 }
 
-// Hold keeps marks from being given out before Settled.
+// Hold blocks the allocation of each mark for which the function which returns true, until Settled finds the mark
+// unused.
 func (m *Marks) Hold(which func(mark uint16) bool) {
 	for i := 1; i <= m.limit; i++ {
 		if which(uint16(i)) {
-			m.cooling[uint16(i)] = true
+			m.draining[uint16(i)] = true
 		}
 	}
 }
 
-// Cooling reports whether marks were given back, or are held, and wait for Settled.
-func (m *Marks) Cooling() bool { return len(m.cooling) > 0 }
+// Cooling reports whether any freed or held marks are waiting for Settled.
+func (m *Marks) Cooling() bool { return len(m.draining) > 0 }
 
-// Settled makes the marks that were given back usable, but for those that are still used: on the node something has
-// them, and could not be changed yet.
+// Settled makes the freed and held marks available again, except those for which used returns true because a flow or
+// rule on the node still has them. If any mark became available, TakeRetry then returns the IPs whose allocation
+// failed.
 func (m *Marks) Settled(used func(mark uint16) bool) {
-	before := len(m.cooling)
-	maps.DeleteFunc(m.cooling, func(mark uint16, _ bool) bool { return !used(mark) })
-	if len(m.cooling) == before {
+	before := len(m.draining)
+	maps.DeleteFunc(m.draining, func(mark uint16, _ bool) bool { return !used(mark) })
+	if len(m.draining) == before {
 		return
 	}
 	//determinism:ignore each is only moved
@@ -215,10 +231,10 @@ func (m *Marks) Settled(used func(mark uint16) bool) {
 	clear(m.waiting)
 }
 
-// Retry reports whether IPs that got no mark may get one now.
+// Retry reports whether a mark has become available for IPs whose allocation failed; see TakeRetry.
 func (m *Marks) Retry() bool { return len(m.retry) > 0 }
 
-// TakeRetry returns the IPs that got no mark and may get one now, sorted; they are forgotten.
+// TakeRetry returns the sorted IPs whose allocation failed and may succeed now, and clears that list.
 func (m *Marks) TakeRetry() []netip.Addr {
 	if len(m.retry) == 0 {
 		return nil
@@ -238,7 +254,7 @@ func (m *Marks) All() []netip.Addr {
 	return ips
 }
 
-// Owners returns all ids by owner, as unit#role.
+// Owners returns all allocated group IDs, keyed by "unit#role".
 func (g *Groups) Owners() map[string]uint32 {
 	all := make(map[string]uint32, len(g.byOwner))
 	//determinism:ignore owners have different texts: no key comes twice

@@ -9,83 +9,86 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Resolver has tunnel neighbours known ahead of the first packet. An address that does not answer is
-// asked for a few times; after that, when somebody calls Want again with another reason.
+// Resolver makes Open vSwitch resolve the MAC addresses of tunnel neighbours before the first packet needs them. It
+// retries an address that does not reply a few times, and then waits for the periodic refresh or for a Want with
+// another reason.
 //
 // Deprecated: the agent renders tunnel neighbours as objects of the Store.
 type Resolver struct {
-	env   *Env
-	asks  map[netip.Addr]*ask
-	armed bool
+	env              *Env
+	requests         map[netip.Addr]*resolveRequest
+	refreshScheduled bool
 }
 
-type ask struct {
-	reason string // why: who is thought to hold it
+type resolveRequest struct {
+	reason string // typically the node that is believed to hold the address
 	tries  int
 }
 
-// Retries of an address that does not answer. Together they outlast the kernel's three questions, one a
-// second: what was asked in vain before the address came up is asked again by then.
+// The retries for an address that does not reply. Together they outlast the kernel's three probes, one a second, so
+// that an address that came up during a failed round of probes is probed again.
 const (
 	resolveTries = 9
 	resolveRetry = 500 * time.Millisecond
 )
 
-// resolveRefresh is how often everything that is wanted is asked for again: well within the 15 minutes
-// after which OVS forgets a tunnel neighbour that is not used (tnl-neigh-cache.c), so that the first
-// packet after a quiet time arrives.
+// resolveRefresh is the interval at which all addresses are resolved again. It is well below the 15 minutes after which
+// OVS expires an unused tunnel neighbour (tnl-neigh-cache.c), so that the first packet after an idle period is not
+// lost.
 const resolveRefresh = 5 * time.Minute
 
-// NewResolver returns a resolver.
-func NewResolver(env *Env) *Resolver { return &Resolver{env: env, asks: map[netip.Addr]*ask{}} }
-
-// Want asks for an address, unless that was done for the same reason. Open vSwitch in the kernel needs nobody to ask:
-// the kernel knows its neighbours.
-func (r *Resolver) Want(ip netip.Addr, reason string) {
-	if a := r.asks[ip]; a != nil && a.reason == reason || r.env.Features.Datapath == "system" {
-		return
-	}
-	a := &ask{reason: reason}
-	r.asks[ip] = a
-	r.try(ip, a)
-	r.arm()
+// NewResolver returns a Resolver that uses the switch and the clock of env.
+func NewResolver(env *Env) *Resolver {
+	return &Resolver{env: env, requests: map[netip.Addr]*resolveRequest{}}
 }
 
-// arm has what is wanted asked for again after a while.
-func (r *Resolver) arm() {
-	if r.armed {
+// Want starts resolving ip, unless it was already requested with the same reason. It does nothing with the kernel
+// datapath, where the kernel resolves neighbours itself.
+func (r *Resolver) Want(ip netip.Addr, reason string) {
+	if a := r.requests[ip]; (a != nil && a.reason == reason) || r.env.Features.Datapath == "system" {
 		return
 	}
-	r.armed = true
+	a := &resolveRequest{reason: reason}
+	r.requests[ip] = a
+	r.try(ip, a)
+	r.scheduleRefresh()
+}
+
+// scheduleRefresh starts the timer that resolves all addresses again every resolveRefresh, unless it is running.
+func (r *Resolver) scheduleRefresh() {
+	if r.refreshScheduled {
+		return
+	}
+	r.refreshScheduled = true
 	r.env.Clock.AfterFunc(resolveRefresh, boundary.Background, func() {
-		r.armed = false
-		if len(r.asks) > 0 {
+		r.refreshScheduled = false
+		if len(r.requests) > 0 {
 			r.Again()
-			r.arm()
+			r.scheduleRefresh()
 		}
 	})
 }
 
-// Forget drops an address: it is asked for again when it is wanted.
-func (r *Resolver) Forget(ip netip.Addr) { delete(r.asks, ip) }
+// Forget stops resolving ip, until the next Want for it.
+func (r *Resolver) Forget(ip netip.Addr) { delete(r.requests, ip) }
 
-// Again asks anew for everything that is wanted: the switch forgot it.
+// Again resolves all wanted addresses again, for example after the switch has lost its neighbour cache.
 func (r *Resolver) Again() {
-	for _, ip := range slices.SortedFunc(maps.Keys(r.asks), netip.Addr.Compare) {
-		a := &ask{reason: r.asks[ip].reason}
-		r.asks[ip] = a
+	for _, ip := range slices.SortedFunc(maps.Keys(r.requests), netip.Addr.Compare) {
+		a := &resolveRequest{reason: r.requests[ip].reason}
+		r.requests[ip] = a
 		r.try(ip, a)
 	}
 }
 
-func (r *Resolver) try(ip netip.Addr, a *ask) {
+func (r *Resolver) try(ip netip.Addr, a *resolveRequest) {
 	a.tries++
 	r.env.Switch.ResolveTunnel([]netip.Addr{ip}, func(err error) {
-		if err == nil || r.asks[ip] != a || a.tries >= resolveTries {
+		if err == nil || r.requests[ip] != a || a.tries >= resolveTries {
 			return
 		}
 		r.env.Clock.AfterFunc(resolveRetry, boundary.Work, func() {
-			if r.asks[ip] == a {
+			if r.requests[ip] == a {
 				r.try(ip, a)
 			}
 		})

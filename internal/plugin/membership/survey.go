@@ -6,77 +6,85 @@ import (
 	"time"
 )
 
-// Testimony is the result of Seams.Witness.
+// Testimony is the result of Seams.Witness, which probes this node's router and external API servers.
 type Testimony int
 
-// The results.
+// The results of probing the router and the API servers.
 const (
-	// NoWitness means that the node has nobody to ask.
+	// NoWitness means that the node has no router or external API server to probe.
 	NoWitness Testimony = iota
-	// WitnessSilent means that no API server has replied, and the router is not known to reply at all.
+	// WitnessSilent means that no API server replied, and that the router is not known to reply to probes at all.
 	WitnessSilent
-	// RouterSilent means that not even the router has replied, although it usually does.
+	// RouterSilent means that not even the router replied, although it usually does.
 	RouterSilent
+	// WitnessReplied means that the router or an API server replied.
 	WitnessReplied
 )
 
-// reach is how much of the network this node reaches.
-type reach int
+// reachability is the result of a survey: how much of the network this node can reach.
+type reachability int
 
 const (
-	// isolated: this node reaches no witness, and has lost its router or most nodes. Its own network has failed, so it
-	// declares no member dead.
-	isolated reach = iota
-	// alone: it reaches a witness, but none of several other nodes. It waits for the timeout.
-	alone
-	// unsure: there is nobody to ask, as in a cluster of two nodes without a witness.
-	unsure
+	// isolated means that this node reaches neither its router nor an API server, and has lost the router or most
+	// nodes. Its own network has failed, so it declares no member dead.
+	isolated reachability = iota
+	// upstreamOnly means that this node reaches its router or an API server, but none of the sampled nodes. It waits
+	// for the timeout before it declares a member dead.
+	upstreamOnly
+	// undetermined means that there is nothing to probe, as in a two-node cluster without a router or an external API
+	// server.
+	undetermined
+	// connected means that this node's own network works.
 	connected
 )
 
-// network is what a Detector knows about this node's own network.
-type network struct {
+// networkState is a Detector's record of this node's own connectivity.
+type networkState struct {
 	isolated bool
-	// outdated is set from the isolation until this node has exchanged state with another one, or has tried to for the
-	// timeout. Other nodes may have taken its addresses meanwhile.
-	outdated bool
-	giveUp   time.Time
-	// recovered is when a missing reply is evidence again.
-	recovered time.Time
+	// needsResync is set from the start of an isolation until this node has exchanged state with another agent, or
+	// resyncDeadline has passed. Other nodes may have taken over its addresses meanwhile.
+	needsResync    bool
+	resyncDeadline time.Time
+	// recoveredAt is the time, after an isolation, from which a missing ping reply counts as evidence again.
+	recoveredAt time.Time
 	// surveying is set while reconnect waits for a survey.
 	surveying bool
 }
 
-// recovery is how long some nodes may stay unreachable after an isolation has ended. Linux repeats an ARP request once
-// a second, for each neighbour by itself.
-const recovery = 3 * time.Second
+// recoveryPeriod is how long some nodes may stay unreachable after an isolation has ended, because Linux retries ARP
+// only once a second for each neighbour.
+const recoveryPeriod = 3 * time.Second
 
-// sampleSize is how many other nodes a survey asks.
+// sampleSize is the maximum number of other nodes that a survey pings.
 const sampleSize = 4
 
-// survey finds out what this node reaches, apart from a suspect. A node that has never replied to a ping counts by
-// its gossip, and only with all set, because it takes the gossip a while to miss all members.
-func (d *Detector) survey(suspect string, all bool, done func(reach)) {
+// survey tests this node's own connectivity. It pings a random sample of members other than suspect, probes the router
+// and the API servers, and calls done once with the result.
+//
+// Members that have never replied to a ping are sampled only if all is true. Such a member counts as reachable if it is
+// alive in the gossip, which is slow to notice that this node is cut off.
+func (d *Detector) survey(suspect string, all bool, done func(reachability)) {
 	sample := slices.DeleteFunc(slices.Sorted(maps.Keys(d.members)), func(name string) bool {
 		m := d.members[name]
-		return name == suspect || m.state != heard && m.state != silent || !m.pingable && !all
+		countsAsAlive := m.state == alive || m.state == suspected
+		return name == suspect || !countsAsAlive || (!m.pingable && !all)
 	})
 	for i := range min(len(sample), sampleSize) {
 		j := i + d.seams.Random(len(sample)-i)
 		sample[i], sample[j] = sample[j], sample[i]
 	}
-	t := tally{asked: min(len(sample), sampleSize), pending: 1, hasSuspect: suspect != ""}
+	t := surveyTally{sampled: min(len(sample), sampleSize), pending: 1, hasSuspect: suspect != ""}
 	count := func() {
 		t.pending--
-		if r := t.reach(); done != nil && (t.pending == 0 || r == connected) {
+		if r := t.reachability(); done != nil && (t.pending == 0 || r == connected) {
 			report := done
 			done = nil
 			report(r)
 		}
 	}
-	for _, name := range sample[:t.asked] {
-		// A silent member is pinged in any case, because the reply to its first ping may still be under way.
-		if m := d.members[name]; !m.pingable && m.state == heard {
+	for _, name := range sample[:t.sampled] {
+		// Always ping a suspected member, because the reply to its first ping may still be on its way.
+		if m := d.members[name]; !m.pingable && m.state == alive {
 			t.replies++
 			continue
 		}
@@ -88,86 +96,95 @@ func (d *Detector) survey(suspect string, all bool, done func(reach)) {
 			count()
 		})
 	}
-	t.witness = RouterSilent // until the reply is there
+	t.upstream = RouterSilent // assumed until the result arrives
 	d.seams.Witness(func(w Testimony) {
-		t.witness = w
+		t.upstream = w
 		count()
 	})
 }
 
-// tally has the replies to a survey.
-type tally struct {
-	asked, replies, pending int
-	hasSuspect              bool
-	witness                 Testimony
+// surveyTally counts the replies to a survey.
+type surveyTally struct {
+	sampled, replies, pending int
+	hasSuspect                bool
+	upstream                  Testimony
 }
 
-func (t *tally) reach() reach {
-	nodes := t.asked + 1
+// reachability classifies this node's connectivity from the replies so far.
+func (t *surveyTally) reachability() reachability {
+	nodes := t.sampled + 1
 	if t.hasSuspect {
 		nodes++
 	}
 	switch {
-	case t.witness == RouterSilent:
-	case 2*(t.replies+1) > nodes, t.replies > 0 && t.witness != WitnessSilent:
+	case t.upstream == RouterSilent:
+	case 2*(t.replies+1) > nodes, t.replies > 0 && t.upstream != WitnessSilent:
 		return connected
-	case t.witness == WitnessReplied && t.asked == 0:
+	case t.upstream == WitnessReplied && t.sampled == 0:
 		return connected
-	case t.witness == WitnessReplied:
-		return alone
-	case t.witness == NoWitness && t.asked == 0:
-		return unsure
+	case t.upstream == WitnessReplied:
+		return upstreamOnly
+	case t.upstream == NoWitness && t.sampled == 0:
+		return undetermined
 	}
 	return isolated
 }
 
+// isolate records that this node has lost its network, and starts the ticks that try to reconnect.
 func (d *Detector) isolate() {
-	d.network.isolated, d.network.outdated = true, true
-	d.tickIn(tickEvery)
+	d.network.isolated = true
+	d.network.needsResync = true
+	d.tickIn(fastTick)
 	d.seams.Changed()
 }
 
-// reconnect runs in each tick while the network is outdated.
+// reconnect runs on each tick while needsResync is set. During an isolation it repeats the survey. Afterwards it tries
+// to join a member, until the state has been exchanged or resyncDeadline has passed.
 func (d *Detector) reconnect() {
 	n := &d.network
 	switch {
-	case !n.isolated && d.seams.Now().After(n.giveUp):
+	case !n.isolated && d.seams.Now().After(n.resyncDeadline):
 		d.Exchanged()
 	case !n.isolated:
 		d.joinAny()
 	case !n.surveying:
 		n.surveying = true
-		d.survey("", true, func(r reach) {
-			if n.surveying = false; r != isolated {
+		d.survey("", true, func(r reachability) {
+			n.surveying = false
+			if r != isolated {
 				d.endIsolation()
 			}
 		})
 	}
 }
 
-// endIsolation gives all members their whole timeout again, because the time without a network says nothing about them.
+// endIsolation records that this node's network is back, and tries to join a member. It restarts the timeout of all
+// suspected members, because their silence during the isolation proves nothing.
 func (d *Detector) endIsolation() {
-	d.network.isolated, d.network.giveUp = false, d.seams.Now().Add(d.timeout)
-	d.network.recovered = d.seams.Now().Add(recovery)
+	d.network.isolated, d.network.resyncDeadline = false, d.seams.Now().Add(d.timeout)
+	d.network.recoveredAt = d.seams.Now().Add(recoveryPeriod)
 	for _, m := range d.watched { //determinism:ignore each is changed by itself
-		if m.state == silent {
-			m.deadline, m.due = d.network.giveUp, true
+		if m.state == suspected {
+			m.deadline = d.network.resyncDeadline
+			m.pingDue = true
 		}
 	}
 	d.joinAny()
 }
 
-// joinAny tries to join a member.
+// joinAny tries to join a randomly chosen member.
 func (d *Detector) joinAny() {
 	if names := slices.Sorted(maps.Keys(d.members)); len(names) > 0 {
 		d.seams.Join(names[d.seams.Random(len(names))])
 	}
 }
 
-// Exchanged records that this node has received the whole state of another agent, with its claims.
+// Exchanged records that this node has received the full gossip state of another agent, including its claims. After an
+// isolation, that completes the resynchronisation.
 func (d *Detector) Exchanged() {
-	if n := &d.network; n.outdated && !n.isolated {
-		n.outdated, d.missed = false, true
+	if n := &d.network; n.needsResync && !n.isolated {
+		n.needsResync = false
+		d.missed = true
 		d.seams.Changed()
 	}
 }

@@ -15,12 +15,12 @@ import (
 	"towtank/internal/plugin/restart"
 )
 
-// linkPatience is how long a change of the uplink must last before the agent follows it. A network manager that renews
-// a lease may remove the address, or reset the MTU, for a moment.
-const linkPatience = 10 * time.Second
+// uplinkDebounce is how long a change of the uplink must last before the agent restarts for it. A network manager that
+// renews a lease may briefly remove the address or reset the MTU.
+const uplinkDebounce = 10 * time.Second
 
-// Watcher notices that the result of Learn is outdated. Pods, routes, rules and the membership all depend on that
-// result, so the agent then starts again.
+// Watcher restarts the agent when the result of Learn becomes outdated, because Pods, routes, rules and the membership
+// all depend on it.
 //
 // It watches the links as well as the Node, because the agent's connection to the API server does not survive the loss
 // of its source address.
@@ -33,10 +33,11 @@ type Watcher struct {
 	// Restart is called with an error that wraps restart.ErrNeeded.
 	Restart func(error)
 
-	waiting bool // for linkPatience
+	waiting bool // the uplinkDebounce timer is running
 }
 
-// Handle takes each event before the agent does. It returns false if it has called Restart.
+// Handle checks ev for a change of the node's configuration, and must be called before the agent handles ev. It returns
+// false if it has called Restart. A change of the uplink calls Restart only later, after uplinkDebounce.
 func (w *Watcher) Handle(ev any) bool {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:
@@ -44,7 +45,7 @@ func (w *Watcher) Handle(ev any) bool {
 		if node == nil || node.Name != w.Config.NodeName || boundary.VersionOf(node) < w.Version {
 			return true
 		}
-		return w.accept(w.nodeChange(node))
+		return w.restartIfChanged(w.nodeChange(node))
 	case datapath.LinkEvent:
 		if e.Name == w.Config.Uplink {
 			w.checkUplink()
@@ -57,14 +58,16 @@ func (w *Watcher) Handle(ev any) bool {
 	return true
 }
 
-// accept restarts the agent unless the description of a change is empty, which it reports.
-func (w *Watcher) accept(change string) bool {
+// restartIfChanged calls Restart with the description change, unless that is empty. It returns true if there is no
+// change.
+func (w *Watcher) restartIfChanged(change string) bool {
 	if change != "" {
 		w.Restart(fmt.Errorf("node %s: %s: %w", w.Config.NodeName, change, restart.ErrNeeded))
 	}
 	return change == ""
 }
 
+// checkUplink restarts the agent if the uplink differs from the configuration now, and still does after uplinkDebounce.
 func (w *Watcher) checkUplink() {
 	if w.waiting {
 		return
@@ -73,20 +76,22 @@ func (w *Watcher) checkUplink() {
 		return
 	}
 	w.waiting = true
-	w.Clock.AfterFunc(linkPatience, boundary.Work, func() {
+	w.Clock.AfterFunc(uplinkDebounce, boundary.Work, func() {
 		w.waiting = false
 		if change, err := w.uplinkChange(); err != nil {
 			w.checkUplink()
 		} else {
-			w.accept(change)
+			w.restartIfChanged(change)
 		}
 	})
 }
 
-// uplinkChange describes how the links differ from the configuration, or returns "". The loss of one of two addresses
-// is no change yet: the agent still serves the other family, whereas a new one would wait for both.
+// uplinkChange describes how the links differ from the configuration, or returns "" if they match. Losing one of two
+// transport addresses does not count: this agent still serves the other family, whereas a restarted one would wait for
+// both.
 func (w *Watcher) uplinkChange() (string, error) {
-	c, change := w.Config, "no link has its address any more"
+	c := w.Config
+	change := "no link has its address any more"
 	for _, own := range []netip.Prefix{c.TransportV4, c.TransportV6} {
 		if !own.IsValid() {
 			continue
@@ -106,8 +111,8 @@ func (w *Watcher) uplinkChange() (string, error) {
 	return change, nil
 }
 
-// nodeChange describes how the Node differs from the configuration, or returns "". A Node that has just registered may
-// lack Pod CIDRs and addresses; that is no change.
+// nodeChange describes how the Pod CIDRs and InternalIPs of node differ from the configuration, or returns "" if they
+// match. Missing values do not count, because a Node that has just registered may lack them.
 func (w *Watcher) nodeChange(node *corev1.Node) string {
 	c := w.Config
 	var was []netip.Prefix

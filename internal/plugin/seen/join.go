@@ -7,19 +7,22 @@ import (
 	"time"
 )
 
-// Namer returns the Pod or the node that had an address at some time. It returns the zero End if it does not know.
+// Namer is a function that returns the Pod or node that had address at the time at, or the zero End if that is unknown.
 type Namer func(address netip.Addr, at time.Time) End
 
-// skew is how far the clocks of two nodes may differ.
-const skew = time.Minute
+// maxClockSkew is the tolerated difference between the clocks of two nodes.
+const maxClockSkew = time.Minute
 
-func overlap(a, b *Count) bool { return a.First.Sub(b.Last) <= skew && b.First.Sub(a.Last) <= skew }
+// overlap reports whether the time ranges of a and b overlap, allowing for maxClockSkew.
+func overlap(a, b *Count) bool {
+	return a.First.Sub(b.Last) <= maxClockSkew && b.First.Sub(a.Last) <= maxClockSkew
+}
 
 // Join merges the counts of all nodes into one count for each client workload, server workload, port and verdict.
 //
-// A connection between two nodes is counted on both. The server's node has the last word on the verdict and names the
-// server, while the client's node names the client and the Service. An end that no node has named in a matching count
-// is passed to the namer, which may be nil. The result is sorted.
+// A connection between two nodes is counted on both. The server's node determines the verdict and identifies the
+// server, while the client's node identifies the client and the Service. An address that no node has identified is
+// passed to namer, which may be nil. The result is sorted.
 func Join(counts []Count, namer Namer) []Count {
 	type pair struct {
 		client, server netip.Addr
@@ -44,7 +47,8 @@ func Join(counts []Count, namer Namer) []Count {
 		matched := false
 		for _, s := range atServer[pairOf(c)] {
 			if c.Verdict.Delivered() && c.Node != s.Node && overlap(c, s) {
-				halves[s], matched = append(halves[s], c), true
+				halves[s] = append(halves[s], c)
+				matched = true
 			}
 		}
 		if !matched {
@@ -56,22 +60,25 @@ func Join(counts []Count, namer Namer) []Count {
 			sum.add(*s)
 		}
 		for _, c := range halves[s] {
-			sum.add(joined(c, s, len(halves[s]) == 1))
+			sum.add(mergeCounts(c, s, len(halves[s]) == 1))
 		}
 	}
 	slices.SortFunc(sum.list, compare)
 	return sum.list
 }
 
-// joined combines a count of the client's node with one of the server's node. If several counts of clients match the
-// server's count, the share of each is not known, and the smaller number is used.
-func joined(client, server *Count, only bool) Count {
+// mergeCounts combines the counts that the client's node and the server's node have for the same connections. only is
+// true if no other client count matches server. Otherwise the share of each is unknown, and the smaller of the two
+// numbers is used.
+func mergeCounts(client, server *Count, only bool) Count {
 	both := *server
 	if client.Client.Node != "" || client.Client.IsPod() {
 		both.Client = client.Client
 	}
 	if client.Service != "" {
-		both.Service, both.ServicePort, both.Entry = client.Service, client.ServicePort, client.Entry
+		both.Service = client.Service
+		both.ServicePort = client.ServicePort
+		both.Entry = client.Entry
 	}
 	if client.Verdict == Audited && server.Verdict == Allowed {
 		both.Verdict = Audited
@@ -86,14 +93,16 @@ func joined(client, server *Count, only bool) Count {
 type totals struct {
 	namer Namer
 	list  []Count
-	index map[Count]int // by a Count that has only Edge and Local
+	index map[Count]int // positions in list, keyed by a Count with only Edge and Local set
 }
 
 func (t *totals) add(c Count) {
 	key := Count{Edge: c.Edge}
-	key.Client, key.Server = t.named(c.Client, c.First), t.named(c.Server, c.First)
-	// Only the agent can tell its node from a client that kube-proxy has masqueraded, so the namer has no say here.
-	key.Local = c.Local || c.Client.IsNode() && key.Server.IsPod() && c.Client.Node == key.Server.Node
+	key.Client, key.Server = t.resolveEnd(c.Client, c.First), t.resolveEnd(c.Server, c.First)
+	// Do not use the namer's result for the client here. Only the agent can distinguish its own node from a client that
+	// kube-proxy has masqueraded.
+	fromOwnNode := c.Client.IsNode() && key.Server.IsPod() && c.Client.Node == key.Server.Node
+	key.Local = c.Local || fromOwnNode
 	key.Client, key.Server = key.Client.workload(), key.Server.workload()
 	i, known := t.index[key]
 	if !known {
@@ -104,7 +113,8 @@ func (t *totals) add(c Count) {
 	t.list[i].Add(c.Count, c.First, c.Last)
 }
 
-func (t *totals) named(e End, at time.Time) End {
+// resolveEnd returns the Pod or node that the namer finds for e, if e is a bare address. Otherwise it returns e.
+func (t *totals) resolveEnd(e End, at time.Time) End {
 	if e.IsPod() || e.IsNode() || !e.Address.IsValid() || t.namer == nil {
 		return e
 	}
@@ -116,7 +126,8 @@ func (t *totals) named(e End, at time.Time) End {
 	return found
 }
 
-// workload removes from a Pod what tells it from the other Pods of its workload.
+// workload returns e without the Pod's name, address and node, so that all Pods of a workload compare equal. It returns
+// other ends unchanged.
 func (e End) workload() End {
 	switch {
 	case !e.IsPod():

@@ -26,7 +26,8 @@ func count(node string, client, server seen.End, verdict seen.Verdict, n uint64,
 }
 
 func TestJoin(t *testing.T) {
-	web, db := pod("web", "10.0.1.2", "n1"), pod("db", "10.0.2.2", "n2")
+	web := pod("web", "10.0.1.2", "n1")
+	db := pod("db", "10.0.2.2", "n2")
 	leaves := func(v seen.Verdict, n uint64, hour int) seen.Count {
 		c := count("n1", web, bare("10.0.2.2"), v, n, hour)
 		c.Service = "shop/db"
@@ -76,7 +77,8 @@ func TestJoin(t *testing.T) {
 	} {
 		var got []string
 		for _, c := range seen.Join(c.counts, namer) {
-			got = append(got, fmt.Sprint(c.Client, " ", c.Server, " [", c.Service, "] ", c.Verdict, " ", c.Count, c.Local))
+			line := fmt.Sprint(c.Client, " ", c.Server, " [", c.Service, "] ", c.Verdict, " ", c.Count, c.Local)
+			got = append(got, line)
 		}
 		if diff := cmp.Diff(c.want, got); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", name, diff)

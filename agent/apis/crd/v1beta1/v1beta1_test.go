@@ -58,7 +58,8 @@ func TestWireNames(t *testing.T) {
 	}
 	pool := `{"kind":"ExternalIPPool","apiVersion":"crd.antrea.io/v1beta1","metadata":{"name":"p"},` +
 		`"spec":{"ipRanges":[{"cidr":"10.0.0.0/24"},{"start":"10.1.0.1","end":"10.1.0.9"}],` +
-		`"subnetInfo":{"gateway":"10.0.0.1","prefixLength":24,"vlan":10},"nodeSelector":{}},"status":{"usage":{"total":9,"used":1}}}`
+		`"subnetInfo":{"gateway":"10.0.0.1","prefixLength":24,"vlan":10},"nodeSelector":{}},` +
+		`"status":{"usage":{"total":9,"used":1}}}`
 	var p ExternalIPPool
 	if err := yaml.UnmarshalStrict([]byte(pool), &p); err != nil {
 		t.Fatal(err)
@@ -84,7 +85,8 @@ func TestDeepCopy(t *testing.T) {
 	c.Spec.AppliedTo.PodSelector.MatchExpressions[0].Values[0] = "x"
 	c.Spec.AppliedTo.NamespaceSelector.MatchLabels["env"] = "x"
 	c.Spec.Bandwidth.Rate = "x"
-	c.Spec.EgressIPs[0], c.Status.EgressIPs[0] = "x", "x"
+	c.Spec.EgressIPs[0] = "x"
+	c.Status.EgressIPs[0] = "x"
 	c.Status.Conditions[0].Status = corev1.ConditionFalse
 	after, _ := json.Marshal(&e)
 	if string(before) != string(after) {
@@ -97,14 +99,15 @@ func TestDeepCopy(t *testing.T) {
 	}}
 	l := &ExternalIPPoolList{Items: []ExternalIPPool{*p}}
 	lc := l.DeepCopyObject().(*ExternalIPPoolList)
-	lc.Items[0].Spec.IPRanges[0].CIDR, lc.Items[0].Spec.SubnetInfo.VLAN = "x", 2
+	lc.Items[0].Spec.IPRanges[0].CIDR = "x"
+	lc.Items[0].Spec.SubnetInfo.VLAN = 2
 	lc.Items[0].Spec.NodeSelector.MatchLabels["a"] = "x"
 	if p.Spec.IPRanges[0].CIDR == "x" || p.Spec.SubnetInfo.VLAN == 2 || p.Spec.NodeSelector.MatchLabels["a"] == "x" {
 		t.Error("writing to the copy of the list changed the original")
 	}
 }
 
-// The addresses of an Egress are those of the single fields or of the lists, and are filled in where they are.
+// Addresses reads either the single fields or the lists, and SetIPs writes to the same fields.
 func TestAddresses(t *testing.T) {
 	for _, c := range []struct {
 		spec EgressSpec

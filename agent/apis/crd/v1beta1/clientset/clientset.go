@@ -33,19 +33,24 @@ type EgressInterface interface {
 	Get(ctx context.Context, name string, opts metav1.GetOptions) (*v1beta1.Egress, error)
 	List(ctx context.Context, opts metav1.ListOptions) (*v1beta1.EgressList, error)
 	Watch(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error)
-	Patch(ctx context.Context, name string, pt types.PatchType, data []byte, opts metav1.PatchOptions, subresources ...string) (*v1beta1.Egress, error)
+	Patch(ctx context.Context, name string, pt types.PatchType, data []byte, opts metav1.PatchOptions,
+		subresources ...string) (*v1beta1.Egress, error)
 }
 
 // ExternalIPPoolInterface reads and writes ExternalIPPools.
 type ExternalIPPoolInterface interface {
-	Create(ctx context.Context, pool *v1beta1.ExternalIPPool, opts metav1.CreateOptions) (*v1beta1.ExternalIPPool, error)
-	Update(ctx context.Context, pool *v1beta1.ExternalIPPool, opts metav1.UpdateOptions) (*v1beta1.ExternalIPPool, error)
-	UpdateStatus(ctx context.Context, pool *v1beta1.ExternalIPPool, opts metav1.UpdateOptions) (*v1beta1.ExternalIPPool, error)
+	Create(ctx context.Context, pool *v1beta1.ExternalIPPool,
+		opts metav1.CreateOptions) (*v1beta1.ExternalIPPool, error)
+	Update(ctx context.Context, pool *v1beta1.ExternalIPPool,
+		opts metav1.UpdateOptions) (*v1beta1.ExternalIPPool, error)
+	UpdateStatus(ctx context.Context, pool *v1beta1.ExternalIPPool,
+		opts metav1.UpdateOptions) (*v1beta1.ExternalIPPool, error)
 	Delete(ctx context.Context, name string, opts metav1.DeleteOptions) error
 	Get(ctx context.Context, name string, opts metav1.GetOptions) (*v1beta1.ExternalIPPool, error)
 	List(ctx context.Context, opts metav1.ListOptions) (*v1beta1.ExternalIPPoolList, error)
 	Watch(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error)
-	Patch(ctx context.Context, name string, pt types.PatchType, data []byte, opts metav1.PatchOptions, subresources ...string) (*v1beta1.ExternalIPPool, error)
+	Patch(ctx context.Context, name string, pt types.PatchType, data []byte, opts metav1.PatchOptions,
+		subresources ...string) (*v1beta1.ExternalIPPool, error)
 }
 
 // IPPoolInterface reads and writes IPPools.
@@ -71,13 +76,13 @@ type EgressGroupInterface interface {
 	Watch(ctx context.Context, opts metav1.ListOptions) (watch.Interface, error)
 }
 
-// Clientset talks to an API server.
+// Clientset implements Interface with a REST client for an API server.
 type Clientset struct {
 	client rest.Interface
 	codec  runtime.ParameterCodec
 }
 
-// NewForConfig returns clients for the API server that config names. config is not changed.
+// NewForConfig returns a Clientset for the API server in config, which it does not modify.
 func NewForConfig(config *rest.Config) (*Clientset, error) {
 	scheme := runtime.NewScheme()
 	if err := v1beta1.AddToScheme(scheme); err != nil {
@@ -85,10 +90,12 @@ func NewForConfig(config *rest.Config) (*Clientset, error) {
 	}
 	gv := v1beta1.SchemeGroupVersion
 	c := rest.CopyConfig(config)
-	c.GroupVersion, c.APIPath = &gv, "/apis"
+	c.GroupVersion = &gv
+	c.APIPath = "/apis"
 	c.NegotiatedSerializer = serializer.NewCodecFactory(scheme).WithoutConversion()
 	// Custom resources are served as JSON only.
-	c.ContentType, c.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
+	c.ContentType = runtime.ContentTypeJSON
+	c.AcceptContentTypes = runtime.ContentTypeJSON
 	if c.UserAgent == "" {
 		c.UserAgent = rest.DefaultKubernetesUserAgent()
 	}

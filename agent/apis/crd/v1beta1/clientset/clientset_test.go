@@ -17,7 +17,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1/clientset/fake"
 )
 
-// The client asks the paths that Kubernetes serves the resources on, the status among them.
+// The client uses the standard REST paths for a resource and its status subresource.
 func TestPaths(t *testing.T) {
 	var paths []string
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -59,7 +59,8 @@ func TestFake(t *testing.T) {
 	f.AddReactor("*", "*", ktesting.ObjectReaction(ktesting.NewObjectTracker(scheme, nil)))
 	var c clientset.Interface = &fake.Clientset{Fake: f}
 	ctx := context.Background()
-	if _, err := c.ExternalIPPools().Create(ctx, &v1beta1.ExternalIPPool{ObjectMeta: metav1.ObjectMeta{Name: "p"}}, metav1.CreateOptions{}); err != nil {
+	pool := &v1beta1.ExternalIPPool{ObjectMeta: metav1.ObjectMeta{Name: "p"}}
+	if _, err := c.ExternalIPPools().Create(ctx, pool, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	l, err := c.ExternalIPPools().List(ctx, metav1.ListOptions{})
