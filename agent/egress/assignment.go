@@ -18,7 +18,7 @@ func (w *statuses) outdated(eg *v1beta1.Egress, st *v1beta1.EgressStatus, c v1be
 	me := w.Cfg.NodeName
 	speaks := func() bool { return w.Spokesman(eg.Name) == me }
 	if c.Type == v1beta1.TunnelAvailable {
-		return st.EgressNode == "" && speaks() || st.EgressNode == me && w.Cfg.HasTunnel()
+		return (st.EgressNode == "" && speaks()) || (st.EgressNode == me && w.Cfg.HasTunnel())
 	}
 	if isOfAddress(c) {
 		current := func(ip netip.Addr) bool { return addressCondition(ip) == c.Type }
@@ -38,7 +38,7 @@ func (w *statuses) assignment(eg, base *v1beta1.Egress) (v1beta1.EgressStatus, s
 	if a.spoken && a.silent(where) && !w.IsAlive(base.Status.EgressNode) {
 		w.speakAgain(eg.Name)
 	}
-	if a.silent(where) || waits && !w.unassignedLongEnough(eg.Name) {
+	if a.silent(where) || (waits && !w.unassignedLongEnough(eg.Name)) {
 		return *base.Status.DeepCopy(), where
 	}
 	if !waits {
@@ -60,7 +60,8 @@ func (w *statuses) assignment(eg, base *v1beta1.Egress) (v1beta1.EgressStatus, s
 		}
 		st.EgressNode = me
 		setIPs(&st, a.ips)
-		why, rest := w.whyMoved(eg, base), ""
+		why := w.whyMoved(eg, base)
+		rest := ""
 		if a.notUsed != "" {
 			rest = notUsedPrefix + a.notUsed
 		}
@@ -131,7 +132,8 @@ func (w *statuses) assignment(eg, base *v1beta1.Egress) (v1beta1.EgressStatus, s
 
 // whyMoved says why the node that had the address has it no longer, now that this one has it; "" if it did not move.
 func (w *statuses) whyMoved(eg, base *v1beta1.Egress) string {
-	t, was := w.View, base.Status.EgressNode
+	t := w.View
+	was := base.Status.EgressNode
 	if was == "" {
 		was = holderOf(assigned(&base.Status)) // it has taken its name back
 	}

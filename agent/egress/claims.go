@@ -65,7 +65,8 @@ func newClaims(env *tables.Env, v *view, holds func([]netip.Addr) bool) *claims 
 }
 
 func (c *claims) claim(ip netip.Addr) {
-	me, h := c.Cfg.NodeName, c.holding[ip]
+	me := c.Cfg.NodeName
+	h := c.holding[ip]
 	if c.nodes.Get(ip) != me || !c.Addresses.Has(ip) {
 		if h != nil && c.Addresses.Has(ip) && c.Claims.Get(ip).Holder == me {
 			h.interrupted = true
@@ -110,7 +111,8 @@ func (c *claims) renew(ip netip.Addr) {
 }
 
 func (c *claims) release(ip netip.Addr) {
-	claim, me := c.Claims.Get(ip), c.Cfg.NodeName
+	claim := c.Claims.Get(ip)
+	me := c.Cfg.NodeName
 	if claim.Holder == me && c.Synced(c.placeAfter...) && c.placedOn(ip) != me {
 		claim.Released = true
 		c.unsent = append(c.unsent, claim)

@@ -57,7 +57,8 @@ func nodeOf(c v1beta1.EgressCondition, status corev1.ConditionStatus, prefix, en
 
 // setIPs writes into a status which addresses are in use: the list only if there are several.
 func setIPs(st *v1beta1.EgressStatus, ips []netip.Addr) {
-	st.EgressIP, st.EgressIPs = "", nil
+	st.EgressIP = ""
+	st.EgressIPs = nil
 	if len(ips) > 0 {
 		st.EgressIP = ips[0].String()
 	}
@@ -100,7 +101,8 @@ func (w *statuses) set(st *v1beta1.EgressStatus, c v1beta1.EgressCondition) {
 // sameStatus compares what this node has a say in: times and the controller's condition are not.
 func sameStatus(a, b *v1beta1.EgressStatus) bool {
 	same := func(kind v1beta1.EgressConditionType) bool {
-		ca, cb := conditionOf(a, kind), conditionOf(b, kind)
+		ca := conditionOf(a, kind)
+		cb := conditionOf(b, kind)
 		return ca.Status == cb.Status && ca.Reason == cb.Reason && ca.Message == cb.Message
 	}
 	return a.EgressNode == b.EgressNode && a.EgressIP == b.EgressIP && slices.Equal(a.EgressIPs, b.EgressIPs) &&

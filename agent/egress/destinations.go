@@ -57,7 +57,8 @@ func (v *view) routesOf(pod string, v6 bool) (list routes) {
 			return
 		}
 		if !x.ip.IsValid() || how == awaited {
-			x.ip, x.how = netip.Addr{}, awaited
+			x.ip = netip.Addr{}
+			x.how = awaited
 		}
 		list = append(list, destinationsOf(eg, x, v6)...)
 	}
@@ -129,7 +130,8 @@ func (list routes) cut(network netip.Prefix) routes {
 	case covers(list[0].to) && !slices.ContainsFunc(list[0].except, network.Overlaps):
 		return routes{{exit: list[0].exit, to: network}}
 	}
-	bits, bytes := network.Bits(), network.Addr().AsSlice()
+	bits := network.Bits()
+	bytes := network.Addr().AsSlice()
 	bytes[bits/8] |= 0x80 >> (bits % 8)
 	middle, _ := netip.AddrFromSlice(bytes)
 	parts := append(list.cut(netip.PrefixFrom(network.Addr(), bits+1)), list.cut(netip.PrefixFrom(middle, bits+1))...)

@@ -176,7 +176,9 @@ func (e *Egress) membersChanged(members boundary.MembersEvent) {
 	last := e.lastMembers
 	e.lastMembers = members
 	if !slices.Equal(last.Claims, members.Claims) {
-		if last.Claims, last.Missed = members.Claims, false; reflect.DeepEqual(last, members) {
+		last.Claims = members.Claims
+		last.Missed = false
+		if reflect.DeepEqual(last, members) {
 			return
 		}
 	}

@@ -52,7 +52,8 @@ func (r *remoteExits) update(pod string) {
 	for _, x := range now {
 		r.handovers.Keep(x)
 	}
-	if r.of[pod] = now; len(now) == 0 {
+	r.of[pod] = now
+	if len(now) == 0 {
 		delete(r.of, pod)
 	}
 }

@@ -64,7 +64,8 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 	if !ok {
 		return rank
 	}
-	p, name := v.pipeline(), unit.EgressIP.Of(ip)
+	p := v.pipeline()
+	name := unit.EgressIP.Of(ip)
 	if subnet != nil && v.byHand(ip) {
 		if link := v.linkOf(ip); link != v.Cfg.Uplink {
 			subnet.Link = link
@@ -111,7 +112,8 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 
 // announcement is also for an address that people put: who moved it by hand may not have told the neighbours.
 func (v *view) announcement(ip netip.Addr) notice.Announcement {
-	link, r := v.linkOf(ip), v.rivalry.Get()
+	link := v.linkOf(ip)
+	r := v.rivalry.Get()
 	a := notice.Announcement{
 		Announcement: datapath.Announcement{IP: ip, Link: link}, Found: v.found.Get(ip) == link,
 		Named: slices.Contains(v.named(ip), v.Cfg.NodeName), Round: r.round, Contested: r.contested,

@@ -93,7 +93,7 @@ func (e *Egress) settleMarks() {
 		look(e.env.Store.OnNode(unit.PodEgress.Of(key)))
 	}
 	e.env.Marks.Settled(func(mark uint16) bool {
-		return leftovers && isAntreaMark(mark) ||
+		return (leftovers && isAntreaMark(mark)) ||
 			slices.ContainsFunc(used, func(m pipeline.Mark) bool { return m.Matches(mark) })
 	})
 	for _, ip := range e.env.Marks.TakeRetry() {

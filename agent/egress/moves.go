@@ -70,8 +70,10 @@ func (e *Egress) noteRival(ip netip.Addr, node string) {
 
 // arrive fetches the connections of an address that is placed on this node, if another node may have some.
 func (e *Egress) arrive(ip netip.Addr, newly bool) {
-	v, me := e.view, e.env.Cfg.NodeName
-	onNode, other := v.Addresses.Holds(ip), e.before.rivals.Get(ip)
+	v := e.view
+	me := e.env.Cfg.NodeName
+	onNode := v.Addresses.Holds(ip)
+	other := e.before.rivals.Get(ip)
 	stays := onNode || v.put.Peek(ip) // an address that is being written is not removed again for the copy
 	if !newly {
 		if v.IsAlive(other.node) {
@@ -95,7 +97,8 @@ func (e *Egress) arrive(ip netip.Addr, newly bool) {
 	case named == me:
 		known = true // if the address is not on the node, the node has booted
 	case v.IsAlive(named), !known && named != "":
-		from, known = named, true
+		from = named
+		known = true
 	}
 	// An address that is new has no connections, and one that was last on this node has lost none.
 	if known && from != me && (!onNode || v.IsAlive(from)) {
@@ -108,8 +111,10 @@ func (e *Egress) arrive(ip netip.Addr, newly bool) {
 
 // followMoves derives the handovers from the changes of the placement.
 func (e *Egress) followMoves() {
-	v, me := e.view, e.env.Cfg.NodeName
-	was, wasChosen := e.before.nodes, e.before.chosen
+	v := e.view
+	me := e.env.Cfg.NodeName
+	was := e.before.nodes
+	wasChosen := e.before.chosen
 	e.before.nodes, e.before.chosen = maps.Clone(v.nodes.All()), maps.Clone(v.chosen.All())
 	for _, ip := range slices.SortedFunc(maps.Keys(was), netip.Addr.Compare) {
 		if was[ip] == me && v.nodes.Get(ip) != me {
@@ -155,5 +160,5 @@ func (v *view) hasPods(ip netip.Addr) bool {
 // the node itself may be reached is left alone.
 func (v *view) moving(ip netip.Addr) bool {
 	return !v.byHand(ip) &&
-		(v.handovers.Phase(ip) != handover.None || v.keeps(ip) && v.hasPods(ip) && v.handovers.Possible())
+		(v.handovers.Phase(ip) != handover.None || (v.keeps(ip) && v.hasPods(ip) && v.handovers.Possible()))
 }

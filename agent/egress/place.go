@@ -38,10 +38,14 @@ func (e *Egress) place() {
 	if !e.contradicted || !maps.Equal(nodes, e.placed) {
 		e.status.newEpoch()
 	}
-	e.placed, e.contradicted = nodes, false
+	e.placed = nodes
+	e.contradicted = false
 
-	given, chosen := map[string][]netip.Addr{}, map[string][]netip.Addr{}
-	users, holders, held := map[netip.Addr][]string{}, map[netip.Addr][]string{}, map[netip.Addr]bool{}
+	given := map[string][]netip.Addr{}
+	chosen := map[string][]netip.Addr{}
+	users := map[netip.Addr][]string{}
+	holders := map[netip.Addr][]string{}
+	held := map[netip.Addr]bool{}
 	for _, eg := range sorted {
 		for _, s := range sourcesOf(v.View, eg) {
 			placed := s.pool == "" || nodes[s.ip] != ""
@@ -94,11 +98,13 @@ type keeping struct {
 // it is, and in use, until the new holder has claimed it, or the status names that node. Meanwhile both have it;
 // only the new one announces it. A node that is leaving, hears nobody or cannot forward keeps nothing.
 func (e *Egress) keep(ip netip.Addr) {
-	v, me := e.view, e.env.Cfg.NodeName
+	v := e.view
+	me := e.env.Cfg.NodeName
 	if !v.Synced(v.placeAfter...) {
 		return
 	}
-	was, is := v.kept.Get(ip), keeping{to: v.nodes.Get(ip)}
+	was := v.kept.Get(ip)
+	is := keeping{to: v.nodes.Get(ip)}
 	takenOver := func(node string) bool { return node != me && v.IsAlive(node) }
 	is.on = (was.on || was.to != is.to) && is.to != "" && is.to != me && v.put.Has(ip) && v.Addresses.Has(ip) &&
 		v.IsAlive(me) && !unable(v.View, me) &&

@@ -206,7 +206,8 @@ func sourceFor(key string, ips []netip.Addr, v6 bool) (best netip.Addr) {
 			continue
 		}
 		if w := state.Weight(key, ip.String()); !best.IsValid() || w > most {
-			best, most = ip, w
+			best = ip
+			most = w
 		}
 	}
 	return best

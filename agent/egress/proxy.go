@@ -60,7 +60,8 @@ func (v *view) restoreProxy(n host.Neighbour) {
 
 // followProxies notes which entries have been made or removed.
 func (e *Egress) followProxies() {
-	v, store := e.view, e.env.Store
+	v := e.view
+	store := e.env.Store
 	if len(v.proxies) == 0 || e.proxiesSeen == store.Answers() {
 		return
 	}
@@ -68,8 +69,9 @@ func (e *Egress) followProxies() {
 	for _, ip := range slices.SortedFunc(maps.Keys(v.proxies), netip.Addr.Compare) {
 		key := v.pipeline().ProxyNeighbour(ip).Key()
 		had := v.proxies[ip]
-		has := store.Known(key) != nil || had && store.Leaving(key)
-		if v.proxies[ip] = has; !has && store.Wanted(key) == nil && !store.Leaving(key) && !v.byProxy(ip) {
+		has := store.Known(key) != nil || (had && store.Leaving(key))
+		v.proxies[ip] = has
+		if !has && store.Wanted(key) == nil && !store.Leaving(key) && !v.byProxy(ip) {
 			delete(v.proxies, ip)
 		}
 		if has != had {

@@ -58,7 +58,7 @@ func (r *rivals) membersChanged(alive []string, e boundary.MembersEvent) {
 	back := e.Missed
 	late := r.env.Clock.Now().Sub(r.since) > joinGrace
 	for _, n := range alive {
-		if _, was := slices.BinarySearch(r.alive, n); r.lost[n] || late && !was {
+		if _, was := slices.BinarySearch(r.alive, n); r.lost[n] || (late && !was) {
 			delete(r.lost, n)
 			back = true
 		}

@@ -30,7 +30,8 @@ type claim struct {
 // from the same input: Egresses in order of creation take the node with the best rank that still has room. A rendezvous
 // hash (highest random weight: Thaler and Ravishankar 1998) breaks ties, so a node's death moves only what it held.
 func schedule(t *state.View, sorted []*v1beta1.Egress, holderOf func(netip.Addr) string) map[netip.Addr]string {
-	out, used := map[netip.Addr]string{}, map[string]int{}
+	out := map[netip.Addr]string{}
+	used := map[string]int{}
 	take := func(c claim, n string) bool {
 		if used[n]+len(c.open) > capacity(t, n) {
 			return false
@@ -106,7 +107,8 @@ func balancing(t *state.View, services, nodes []string) []string {
 	var out []string
 	for _, name := range services {
 		if left := t.Balancing(name, nodes); len(left) > 0 {
-			nodes, out = left, left
+			nodes = left
+			out = left
 		}
 	}
 	return out

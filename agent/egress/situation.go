@@ -90,7 +90,8 @@ func (w *statuses) sightOf(eg, base *v1beta1.Egress) sight {
 	s.ips, s.notUsed = w.given.Get(eg.Name), notUsed(w.View, eg)
 	for i, ip := range poolIPs(w.View, eg) {
 		if node := w.nodes.Get(ip); i == 0 {
-			s.place, s.pooled = node, true
+			s.place = node
+			s.pooled = true
 		} else if node != s.place {
 			s.place = "" // another Egress has one of them elsewhere
 		}
@@ -102,7 +103,7 @@ func (w *statuses) sightOf(eg, base *v1beta1.Egress) sight {
 	}
 	s.spoken, s.said = w.spoken(eg.Name), w.memoryOf(eg.Name).said.where
 	s.contradicted = base.Status.EgressNode != "" && base.Status.EgressNode != me && s.spoken
-	s.contradicted = s.contradicted || s.pooled && w.lagsBehind(base.Status.EgressNode, w.EgressNodes.Get(eg.Name))
+	s.contradicted = s.contradicted || (s.pooled && w.lagsBehind(base.Status.EgressNode, w.EgressNodes.Get(eg.Name)))
 	s.blockedElsewhere = s.blockedNode != "" && s.blockedNode != me &&
 		(s.spoken || w.IsAlive(s.blockedNode))
 	return s
@@ -110,7 +111,8 @@ func (w *statuses) sightOf(eg, base *v1beta1.Egress) sight {
 
 // situation returns the first one in the order of the table that is true.
 func (w *statuses) situation(s *sight) situation {
-	me, named := w.Cfg.NodeName, s.base.Status.EgressNode
+	me := w.Cfg.NodeName
+	named := s.base.Status.EgressNode
 	elsewhereToo := func(ip netip.Addr) bool { return !w.isLocal(ip) }
 	// Of several addresses some may be here for another Egress, and the others nowhere.
 	together := !s.pooled || s.place == me
@@ -156,7 +158,7 @@ const withoutAddress = "there is no address to assign"
 
 // tellsOfAddress reports whether a status still names an address, its holder, or why it has none.
 func tellsOfAddress(eg *v1beta1.Egress) bool {
-	return eg.Status.EgressIP != "" || hasCondition(eg) && assigned(&eg.Status).Message != withoutAddress
+	return eg.Status.EgressIP != "" || (hasCondition(eg) && assigned(&eg.Status).Message != withoutAddress)
 }
 
 // isGone reports whether a node has left the cluster for good.

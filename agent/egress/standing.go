@@ -32,7 +32,7 @@ const (
 func standing(conditions []v1beta1.EgressCondition, ips []netip.Addr, node string) (rank int, refused time.Time) {
 	for _, c := range conditions {
 		of := func(ip netip.Addr) bool {
-			return c.Address == ip.String() || c.Address == "" && strings.HasPrefix(c.Message, ip.String()+" ")
+			return c.Address == ip.String() || (c.Address == "" && strings.HasPrefix(c.Message, ip.String()+" "))
 		}
 		if c.Type != nodeCondition+v1beta1.EgressConditionType(node) || !slices.ContainsFunc(ips, of) {
 			continue // of an address that it had

@@ -99,10 +99,12 @@ func (w *statuses) problem(ip netip.Addr, err error) {
 
 // want returns base with the status that this node says, nil if it has nothing to say or it is there.
 func (w *statuses) want(base *v1beta1.Egress) (next *v1beta1.Egress, written func()) {
-	if !w.Synced(w.placeAfter...) || w.rivalry.Get().isolated && len(poolIPs(w.View, base)) > 0 {
+	if !w.Synced(w.placeAfter...) || (w.rivalry.Get().isolated && len(poolIPs(w.View, base)) > 0) {
 		return nil, nil
 	}
-	eg, m, now := w.Egresses.Get(base.Name), w.memoryOf(base.Name), statement{epoch: w.epoch}
+	eg := w.Egresses.Get(base.Name)
+	m := w.memoryOf(base.Name)
+	now := statement{epoch: w.epoch}
 	next = base.DeepCopy()
 	split := isSplit(w.View, eg)
 	if split {
@@ -129,7 +131,8 @@ func (w *statuses) want(base *v1beta1.Egress) (next *v1beta1.Egress, written fun
 		now.changes = append(now.changes, c)
 	}
 	if m.sent != w.epoch {
-		m.sent, m.silence = w.epoch, 0
+		m.sent = w.epoch
+		m.silence = 0
 	}
 	return next, func() { m.said = now }
 }
@@ -166,7 +169,8 @@ func (m *memory) nowAssigned() {
 	if m.unassigned != nil {
 		m.unassigned.Stop()
 	}
-	m.unassigned, m.overdue = nil, false
+	m.unassigned = nil
+	m.overdue = false
 }
 
 // A node that has written what it sees leaves alone what another one writes over it, for a minute, and twice as long
@@ -182,9 +186,11 @@ func (w *statuses) speakAgain(name string) {
 	if m.silenced {
 		return
 	}
-	m.silenced, m.silence = true, min(max(2*m.silence, silenceLeast), silenceMost)
+	m.silenced = true
+	m.silence = min(max(2*m.silence, silenceLeast), silenceMost)
 	w.env.Clock.AfterFunc(m.silence, boundary.Background, func() {
-		m.silenced, m.said = false, statement{}
+		m.silenced = false
+		m.said = statement{}
 		w.writer.Again(name)
 	})
 }

@@ -93,7 +93,8 @@ func (s *subnets) before(v *view, own subnet) uint32 {
 // pick returns a table that no subnet has: the one wanted if it is free, else the lowest, of those that addresses had
 // before only if there is no other; 0 if there is none.
 func (s *subnets) pick(want uint32) uint32 {
-	used, had := s.used, map[uint32]bool{}
+	used := s.used
+	had := map[uint32]bool{}
 	if pipeline.IsSubnetTable(want) && !used[want] {
 		return want
 	}

@@ -104,7 +104,7 @@ func (v *view) isLocal(ip netip.Addr) bool {
 		return false
 	}
 	node := v.placedOn(ip)
-	return node == "" && v.OwnAddress(ip, v.Cfg.NodeName) == "" || node == v.Cfg.NodeName
+	return (node == "" && v.OwnAddress(ip, v.Cfg.NodeName) == "") || node == v.Cfg.NodeName
 }
 
 // isOurs reports whether this node is the one to realise an address: it does, or is to have it.
@@ -140,7 +140,8 @@ func (v *view) named(ip netip.Addr) []string {
 // the old holder's, which lets go as soon as it sees either. The status may also be stale, so this is only a reason to
 // ask the network again, and must not decide where traffic goes.
 func (v *view) successor(ip netip.Addr) string {
-	claimed, placed := v.claimed.Get(ip), v.nodes.Get(ip)
+	claimed := v.claimed.Get(ip)
+	placed := v.nodes.Get(ip)
 	if claimed == "" || claimed == placed || !slices.Contains(v.inStatuses(ip), placed) {
 		return ""
 	}

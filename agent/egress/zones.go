@@ -98,7 +98,8 @@ func addsHolders(next, base *v1beta1.EgressStatus) bool {
 // splitAssignment is assignment for an Egress that is split. Each holder writes the condition of its address, and the
 // spokesman those of the addresses without a holder. The rest of the status sums these conditions up.
 func (w *statuses) splitAssignment(eg, base *v1beta1.Egress) v1beta1.EgressStatus {
-	st, me := *base.Status.DeepCopy(), w.Cfg.NodeName
+	st := *base.Status.DeepCopy()
+	me := w.Cfg.NodeName
 	var held, missing []netip.Addr
 	for _, s := range sourcesOf(w.View, eg) {
 		c, ours := w.sayOf(partOf(eg, s), s.ip, conditionOf(&st, addressCondition(s.ip)))
@@ -119,7 +120,8 @@ func (w *statuses) splitAssignment(eg, base *v1beta1.Egress) v1beta1.EgressStatu
 	sum := v1beta1.EgressCondition{Type: v1beta1.IPAssigned, Status: corev1.ConditionTrue,
 		Reason: v1beta1.ReasonAssigned, Message: "each address is on a node of its own pool"}
 	if len(missing) > 0 {
-		sum.Status, sum.Reason = corev1.ConditionFalse, v1beta1.ReasonAssignmentError
+		sum.Status = corev1.ConditionFalse
+		sum.Reason = v1beta1.ReasonAssignmentError
 		sum.Message = "no Node holds " + join(missing)
 	}
 	w.set(&st, sum)
@@ -129,12 +131,16 @@ func (w *statuses) splitAssignment(eg, base *v1beta1.Egress) v1beta1.EgressStatu
 // sayOf returns the condition of one address of a split Egress, and whether this node is to write it.
 func (w *statuses) sayOf(part *v1beta1.Egress, ip netip.Addr, was v1beta1.EgressCondition) (v1beta1.EgressCondition,
 	bool) {
-	me, ips := w.Cfg.NodeName, []netip.Addr{ip}
+	me := w.Cfg.NodeName
+	ips := []netip.Addr{ip}
 	c := v1beta1.EgressCondition{Type: addressCondition(ip), Status: corev1.ConditionFalse,
 		Reason: v1beta1.ReasonAssignmentError}
 	switch placed := w.nodes.Get(ip); {
 	case placed == me && w.holds(ips):
-		c.Status, c.Reason, c.Message, c.Node = corev1.ConditionTrue, v1beta1.ReasonAssigned, holderPrefix+me, me
+		c.Status = corev1.ConditionTrue
+		c.Reason = v1beta1.ReasonAssigned
+		c.Message = holderPrefix + me
+		c.Node = me
 		w.problems.Delete(ip)
 		if was.Node != me {
 			w.found.Delete(ip)

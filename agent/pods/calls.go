@@ -222,7 +222,8 @@ func (c *call) giveUp(why string) {
 
 // obstacle says what an ADD waits for.
 func (c *call) obstacle() string {
-	p, unit := c.p, c.unit
+	p := c.p
+	unit := c.unit
 	switch {
 	case !p.networkReady():
 		return "the node's network is not ready"
@@ -270,7 +271,7 @@ func (c *call) add() {
 			return // what an earlier DEL left is still being removed
 		}
 	}
-	if c.phase == waiting && p.networkReady() && (!c.req.First() || c.podKnown() && c.poolsKnown()) {
+	if c.phase == waiting && p.networkReady() && (!c.req.First() || (c.podKnown() && c.poolsKnown())) {
 		c.phase, c.age = address, p.nextAge()
 		if c.req.PrevResult != nil {
 			if s, err := p.chained(c.req); err != nil {
@@ -330,7 +331,9 @@ func (p *Pods) made(req *boundary.CNIRequest, ips []netip.Prefix, routes []bound
 		IPs: ips, Routes: routes, Wire: req.Wire,
 	}
 	if d := req.Device; d != nil {
-		s.Device, s.HostIf, s.MAC = d.Name, d.Representor, d.MAC
+		s.Device = d.Name
+		s.HostIf = d.Representor
+		s.MAC = d.MAC
 	}
 	return s
 }
@@ -348,8 +351,13 @@ func (c *call) take(s *state.Sandbox, err error) {
 			"interface name %s is in use by another container on this node: the next attempt gets another name", s.HostIf)
 	default:
 		c.phase = wiring
-		s.Attachment, s.PodNamespace, s.PodName = c.req.Attachment, c.req.PodNamespace, c.req.PodName
-		s.Netns, s.Network, s.Age, s.PodUID = c.req.Netns, c.req.Network, c.age, c.req.PodUID
+		s.Attachment = c.req.Attachment
+		s.PodNamespace = c.req.PodNamespace
+		s.PodName = c.req.PodName
+		s.Netns = c.req.Netns
+		s.Network = c.req.Network
+		s.Age = c.age
+		s.PodUID = c.req.PodUID
 		if s.First() && !s.Chained {
 			s.NextHops = p.gateways(s)
 		}

@@ -80,7 +80,8 @@ func (p *Pods) gc(req *boundary.CNIRequest) {
 	for _, s := range all {
 		here := cmp.Or(s.Network, firstNetwork) == req.Network
 		if s.First() {
-			first, others = first || here, others || !here
+			first = first || here
+			others = others || !here
 		}
 		inUse := slices.ContainsFunc(p.calls[s.Attachment], func(c *call) bool { return c.req.Verb != boundary.CNIDel })
 		if here && !inUse && !slices.Contains(req.Valid, s.Attachment) {
@@ -104,7 +105,8 @@ func afterAll(n int, reply func(boundary.CNIReply)) func(boundary.CNIReply) {
 	var err *boundary.CNIError
 	return func(r boundary.CNIReply) {
 		err = cmp.Or(err, r.Err)
-		if n--; n == 0 {
+		n--
+		if n == 0 {
 			reply(boundary.CNIReply{Err: err})
 		}
 	}

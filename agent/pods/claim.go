@@ -121,10 +121,11 @@ func (k *claim) next() {
 	switch {
 	case len(k.left) > 0 && len(k.wish.Pools) > 0 && k.failure == nil:
 		name := k.wish.Pools[0]
-		if k.p.claims[name] = append(k.p.claims[name], k); len(k.p.claims[name]) == 1 {
+		k.p.claims[name] = append(k.p.claims[name], k)
+		if len(k.p.claims[name]) == 1 {
 			k.read(name)
 		}
-	case len(k.got) == 0 || len(k.why) > 0 && len(k.left) > 0 || len(k.missing()) > 0:
+	case len(k.got) == 0 || (len(k.why) > 0 && len(k.left) > 0) || len(k.missing()) > 0:
 		if len(k.why) == 0 && len(k.missing()) > 0 {
 			k.why = append(k.why, fmt.Errorf("annotation %s: found %s, allowed: addresses of the Pod's IPPools",
 				v1beta1.AnnotationPodIPs, k.missing()[0]))
@@ -185,7 +186,8 @@ func (k *claim) missing() []netip.Addr {
 // take writes into the status of a pool what the Pod gets of it. If somebody else wrote there first, it reads the pool
 // again and tries anew. Of several writers one succeeds each time.
 func (k *claim) take(p *v1beta1.IPPool) {
-	next, left := p, []bool{}
+	next := p
+	left := []bool{}
 	var got []netip.Prefix
 	var why []error
 	others := slices.SortedFunc(maps.Values(k.p.state.IPPools.All()), pools.ByAge)
@@ -207,7 +209,9 @@ func (k *claim) take(p *v1beta1.IPPool) {
 		next, got = with, append(got, netip.PrefixFrom(ip, ip.BitLen()))
 	}
 	then := func() {
-		k.left, k.got, k.why = left, append(k.got, got...), append(k.why, why...)
+		k.left = left
+		k.got = append(k.got, got...)
+		k.why = append(k.why, why...)
 		k.wish.Pools = k.wish.Pools[1:]
 		k.next()
 	}
@@ -259,7 +263,7 @@ func (k *claim) another(a v1beta1.IPAddressState) bool {
 func (k *claim) stillHere(then func()) {
 	k.p.env.Cluster.Get(boundary.KindPod, k.req.PodNamespace, k.req.PodName, func(o runtime.Object, err error) {
 		if pod, ok := o.(*corev1.Pod); err == nil && (!ok || pod.Spec.NodeName != k.owner.Pod.Node ||
-			k.req.PodUID != "" && k.req.PodUID != uidOnNode(pod)) {
+			(k.req.PodUID != "" && k.req.PodUID != uidOnNode(pod))) {
 			err = errors.New("another Pod has the name now")
 		}
 		if err != nil {

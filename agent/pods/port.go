@@ -65,7 +65,8 @@ func sandboxOf(port *ovsdb.Port) *state.Sandbox {
 		s.Routes = append(s.Routes, r)
 	}
 	hops := port.ExternalID(idChained)
-	if s.Chained = hops != ""; hops == noHops {
+	s.Chained = hops != ""
+	if hops == noHops {
 		hops = ""
 	}
 	for _, t := range strings.Fields(cmp.Or(hops, port.ExternalID(idGateways))) {
@@ -81,7 +82,8 @@ func sandboxOf(port *ovsdb.Port) *state.Sandbox {
 		}
 		s.Age = s.Age*10 + int64(c-'0')
 	}
-	if s.Wire.VLAN = port.Tag(); s.Wire.VLAN == noVLAN {
+	s.Wire.VLAN = port.Tag()
+	if s.Wire.VLAN == noVLAN {
 		s.Wire.VLAN = 0
 	}
 	s.Wire.Uplink = port.ExternalID(idUplink)

@@ -64,7 +64,8 @@ func (p *Pods) withRunning(pool *v1beta1.IPPool) (next *v1beta1.IPPool) {
 				continue
 			}
 			if with := p.recorded(pool, s, ip); with != nil {
-				pool, next = with, with
+				pool = with
+				next = with
 			}
 		}
 	}

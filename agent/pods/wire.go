@@ -34,10 +34,10 @@ func (p *Pods) checkWire(w boundary.Wire) error {
 	case !p.view.Links.Has(w.Uplink):
 		return fmt.Errorf("uplink: found %q, allowed: a device of the node", w.Uplink)
 	}
-	used := w.Uplink == p.env.Cfg.Uplink || p.view.OFPorts.Get(w.Uplink) != 0 &&
-		!slices.ContainsFunc(p.sandboxes(), func(s *state.Sandbox) bool { return s.Wire.Uplink == w.Uplink })
+	used := w.Uplink == p.env.Cfg.Uplink || (p.view.OFPorts.Get(w.Uplink) != 0 &&
+		!slices.ContainsFunc(p.sandboxes(), func(s *state.Sandbox) bool { return s.Wire.Uplink == w.Uplink }))
 	for ip, links := range p.view.Addresses.All() {
-		used = used || !ip.IsLinkLocalUnicast() && slices.Contains(links, w.Uplink)
+		used = used || (!ip.IsLinkLocalUnicast() && slices.Contains(links, w.Uplink))
 	}
 	if used {
 		return fmt.Errorf("uplink: found %s, which the node itself uses, allowed: a device without addresses", w.Uplink)

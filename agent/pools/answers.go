@@ -62,7 +62,8 @@ func (c *Controller) answer(k *claim) {
 // release takes from a Service what it was given, and is not to have any more.
 func (c *Controller) release(eg *v1beta1.Egress) {
 	next := eg.DeepCopy()
-	next.Spec.EgressIP, next.Status.Conditions = "", nil
+	next.Spec.EgressIP = ""
+	next.Status.Conditions = nil
 	c.send("egress/"+eg.Name, boundary.KindEgress, eg.Name, next, c.s.Cluster.UpdateStatus)
 }
 
@@ -118,7 +119,8 @@ func (c *Controller) usage(p *v1beta1.ExternalIPPool, pl *pool, used []netip.Add
 			p = l
 		}
 	}
-	total, n := int(pl.total()), len(used)
+	total := int(pl.total())
+	n := len(used)
 	addresses := c.addressesOf(p.Name, pl, used)
 	if p.Status.Usage.Total == total && p.Status.Usage.Used == n &&
 		(reflect.DeepEqual(p.Status.Addresses, addresses) || c.dropsAddresses(p)) {
@@ -126,7 +128,8 @@ func (c *Controller) usage(p *v1beta1.ExternalIPPool, pl *pool, used []netip.Add
 	}
 	next := p.DeepCopy()
 	next.Status.Addresses = addresses
-	next.Status.Usage.Total, next.Status.Usage.Used = total, n
+	next.Status.Usage.Total = total
+	next.Status.Usage.Used = n
 	c.send("pool/"+p.Name, boundary.KindExternalIPPool, p.Name, next, c.s.Cluster.UpdateStatus)
 }
 

@@ -38,7 +38,8 @@ func (c *Controller) claim(eg *v1beta1.Egress, want []v1beta1.EgressAddress, fam
 		k.set(0, ip)
 	}
 	if svc := c.network.Services[eg.Name]; serviceip.IsService(eg) && svc != nil && len(svc.Spec.IPFamilies) > 0 {
-		k.dual, k.requested = len(svc.Spec.IPFamilies) > 1, svc.Spec.LoadBalancerIP
+		k.dual = len(svc.Spec.IPFamilies) > 1
+		k.requested = svc.Spec.LoadBalancerIP
 		k.families = slices.DeleteFunc([]bool{false, true}, func(v6 bool) bool {
 			return !slices.Contains(svc.Spec.IPFamilies, ipFamily(v6))
 		})
@@ -65,7 +66,10 @@ func (k *claim) only() string {
 // user says what an address is used for.
 type user struct{ egress, pool string }
 
-func (k *claim) set(i int, ip string) { k.want[i].IP, k.moved = ip, true }
+func (k *claim) set(i int, ip string) {
+	k.want[i].IP = ip
+	k.moved = true
+}
 
 func (k *claim) take(i int, ip netip.Addr, used map[netip.Addr]user) {
 	used[ip] = user{k.eg.Name, k.want[i].Pool}
@@ -83,8 +87,8 @@ func (k *claim) fail(format string, args ...any) {
 func (k *claim) was(a v1beta1.EgressAddress) bool {
 	last := condition(k.eg)
 	return slices.Contains(k.given, a.IP) || strings.Contains(last.Message, allocation(a)) ||
-		last.Status == corev1.ConditionFalse && !k.known && len(k.want) > 1 &&
-			!strings.Contains(last.Message, field(k.eg, a)+" ")
+		(last.Status == corev1.ConditionFalse && !k.known && len(k.want) > 1 &&
+			!strings.Contains(last.Message, field(k.eg, a)+" "))
 }
 
 // allocation is how the condition names an address that is given.
@@ -105,7 +109,7 @@ func (c *Controller) keep(k *claim, had bool, pools map[string]*pool, used map[n
 		o, taken := used[ip]
 		own := c.network.owner(ip, was)
 		fits := slices.Contains(k.families, ip.Is6())
-		inPool := p != nil && (p.contains(ip) || was && p.covers(ip))
+		inPool := p != nil && (p.contains(ip) || (was && p.covers(ip)))
 		switch {
 		case err != nil:
 			k.fail("%s %q is not an IP address", field(k.eg, a), a.IP)

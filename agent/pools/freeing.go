@@ -38,7 +38,8 @@ func (f *Freeing) Free(pools map[string]*v1beta1.IPPool, gone func(*v1beta1.PodO
 	}
 	maps.DeleteFunc(f.writes, func(name string, _ *freeing) bool { return pools[name] == nil })
 	for _, name := range slices.Sorted(maps.Keys(pools)) {
-		p, w := pools[name], f.writes[name]
+		p := pools[name]
+		w := f.writes[name]
 		if w == nil {
 			w = &freeing{}
 			f.writes[name] = w
@@ -47,7 +48,8 @@ func (f *Freeing) Free(pools map[string]*v1beta1.IPPool, gone func(*v1beta1.PodO
 			continue // the watch brings what came of it
 		}
 		if next := Release(p, gone, over); next != nil {
-			w.flight, w.version = true, p.ResourceVersion
+			w.flight = true
+			w.version = p.ResourceVersion
 			f.Cluster.UpdateStatus(next, func(_ runtime.Object, err error) { f.written(name, w, err) })
 		}
 	}
@@ -55,14 +57,16 @@ func (f *Freeing) Free(pools map[string]*v1beta1.IPPool, gone func(*v1beta1.PodO
 
 func (f *Freeing) written(name string, w *freeing, err error) {
 	if err == nil || apierrors.IsConflict(err) || apierrors.IsNotFound(err) {
-		w.flight, w.delay = false, 0
+		w.flight = false
+		w.delay = 0
 		f.Again()
 		return
 	}
 	f.Log.Error(err, "Freeing addresses failed", "ippool", name)
 	w.delay = boundary.Backoff(w.delay, err)
 	f.Clock.AfterFunc(w.delay, boundary.Work, func() {
-		w.flight, w.version = false, ""
+		w.flight = false
+		w.version = ""
 		f.Again()
 	})
 }

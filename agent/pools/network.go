@@ -31,7 +31,8 @@ func (n *network) handle(e boundary.ObjectEvent) bool {
 		return !tables.SameAddresses(was, n.Nodes[e.Key])
 	}
 	was, _ := old.(*corev1.Service)
-	before, now := clusterIPs(was), clusterIPs(n.Services[e.Key])
+	before := clusterIPs(was)
+	now := clusterIPs(n.Services[e.Key])
 	for _, ip := range before {
 		if n.clusterIPs[ip] == e.Key {
 			delete(n.clusterIPs, ip)

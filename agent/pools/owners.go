@@ -61,7 +61,7 @@ func (c *Owners) Handle(ev any) {
 			c.pools[e.Key] = p
 		case e.Kind == boundary.KindIPPool:
 			delete(c.pools, e.Key)
-		case owners == nil || e.Object != nil && owners[e.Key]:
+		case owners == nil || (e.Object != nil && owners[e.Key]):
 			return // Nodes change often, and what matters is that they are there
 		case e.Object != nil:
 			owners[e.Key] = true

@@ -134,7 +134,7 @@ func Take(p *v1beta1.IPPool, c Claim) (*v1beta1.IPPool, netip.Addr, error) {
 	next := p.DeepCopy()
 	list := slices.DeleteFunc(next.Status.IPAddresses, func(a v1beta1.IPAddressState) bool {
 		old, err := netip.ParseAddr(a.IPAddress)
-		return err == nil && (old == ip || family(old) && Same(a.Owner, c.Owner))
+		return err == nil && (old == ip || (family(old) && Same(a.Owner, c.Owner)))
 	})
 	next.Status.IPAddresses = append(list, v1beta1.IPAddressState{
 		IPAddress: ip.String(), Phase: v1beta1.IPAddressAllocated, Owner: c.Owner,
@@ -203,13 +203,14 @@ func Release(p *v1beta1.IPPool, gone func(*v1beta1.PodOwner) bool,
 	next := p.DeepCopy()
 	var changed bool
 	next.Status.IPAddresses = slices.DeleteFunc(next.Status.IPAddresses, func(a v1beta1.IPAddressState) bool {
-		return a.Owner.Pod == nil && (a.Owner.StatefulSet == nil || over(a.Owner.StatefulSet)) ||
-			a.Owner.Pod != nil && a.Owner.StatefulSet == nil && gone(a.Owner.Pod)
+		return (a.Owner.Pod == nil && (a.Owner.StatefulSet == nil || over(a.Owner.StatefulSet))) ||
+			(a.Owner.Pod != nil && a.Owner.StatefulSet == nil && gone(a.Owner.Pod))
 	})
 	changed = len(next.Status.IPAddresses) < len(p.Status.IPAddresses)
 	for i, a := range next.Status.IPAddresses {
 		if a.Owner.Pod != nil && a.Owner.StatefulSet != nil && gone(a.Owner.Pod) {
-			next.Status.IPAddresses[i].Phase, next.Status.IPAddresses[i].Owner.Pod = v1beta1.IPAddressReserved, nil
+			next.Status.IPAddresses[i].Phase = v1beta1.IPAddressReserved
+			next.Status.IPAddresses[i].Owner.Pod = nil
 			changed = true
 		}
 	}

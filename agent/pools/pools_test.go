@@ -207,7 +207,8 @@ func TestOneAddressForOne(t *testing.T) {
 	egress("next")
 	a.posted = append(a.posted, answers...)
 	a.run(t)
-	young, next := ctl.egress("young"), ctl.egress("next")
+	young := ctl.egress("young")
+	next := ctl.egress("next")
 	if young.Spec.EgressIP != "172.18.0.50" || next.Spec.EgressIP != "172.18.0.51" || !allocated(young) ||
 		!allocated(next) {
 		t.Errorf("the addresses are %q and %q, given %t and %t", young.Spec.EgressIP, next.Spec.EgressIP,

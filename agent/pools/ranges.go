@@ -18,7 +18,8 @@ func (s span) contains(ip netip.Addr) bool {
 
 // size returns the number of addresses, at most 1<<62.
 func (s span) size() int64 {
-	a, b := s.first.As16(), s.last.As16()
+	a := s.first.As16()
+	b := s.last.As16()
 	d := new(big.Int).Sub(new(big.Int).SetBytes(b[:]), new(big.Int).SetBytes(a[:]))
 	d.Add(d, big.NewInt(1))
 	if d.BitLen() > 62 {
@@ -53,7 +54,8 @@ func readPool(p *v1beta1.ExternalIPPool) (*pool, error) {
 					s.last = s.last.Prev()
 				}
 			}
-			out.spans, out.networks = append(out.spans, s), append(out.networks, c)
+			out.spans = append(out.spans, s)
+			out.networks = append(out.networks, c)
 		default:
 			a, err := netip.ParseAddr(r.Start)
 			if err != nil {

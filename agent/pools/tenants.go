@@ -51,7 +51,8 @@ func (c *Controller) noteReleases(used map[netip.Addr]user) {
 	}
 	newer := map[string]int{}
 	for i, r := range slices.Backward(c.released) {
-		if newer[r.pool]++; newer[r.pool] > mostReleased {
+		newer[r.pool]++
+		if newer[r.pool] > mostReleased {
 			c.released = slices.Delete(c.released, i, i+1)
 		}
 	}
@@ -224,7 +225,7 @@ func (c *Controller) addressesOf(name string, p *pool, used []netip.Addr) *v1bet
 	for _, anywhere := range []bool{false, true} {
 		for i := len(spans) - 1; i > 0 && len(spans) > mostAllocated; i-- {
 			if a, b := spans[i-1], spans[i]; p.spanOf(a.first) == p.spanOf(b.last) ||
-				anywhere && a.first.Is6() == b.last.Is6() {
+				(anywhere && a.first.Is6() == b.last.Is6()) {
 				spans = slices.Replace(spans, i-1, i+1, span{a.first, b.last})
 			}
 		}

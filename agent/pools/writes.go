@@ -42,7 +42,9 @@ func (c *Controller) send(key, kind, name string, o runtime.Object,
 		w.flight = false
 		switch {
 		case err == nil:
-			w.latest, w.tries, w.delay = o, 0, 0
+			w.latest = o
+			w.tries = 0
+			w.delay = 0
 			if kind == boundary.KindEgress {
 				delete(c.refusals, name)
 			}

@@ -47,8 +47,9 @@ func (r *renderer) frontends(l *pipeline.List, sp *servicePort, svc *corev1.Serv
 		near := r.Cfg.TransportSubnet(sp.V6).Contains(a.Addr)
 		// A tenant's external IP never takes a whole Egress IP: the host's route would lead tunnels into the bridge.
 		needed := r.APIServers.Has(a.Addr) || !a.balancer && r.isEgressIP(a.Addr)
-		if foreign && (x.perPort || !dsr && (near || !a.balancer)) || needed {
-			x.perPort, x.shared = true, true
+		if (foreign && (x.perPort || (!dsr && (near || !a.balancer)))) || needed {
+			x.perPort = true
+			x.shared = true
 		}
 		// Also while the host does not use it: its rules come before the flows of their Change, and go after them.
 		standIn := r.standIn(a.Addr)
@@ -107,7 +108,7 @@ func sourceRanges(svc *corev1.Service, v6 bool) []netip.Prefix {
 		if err == nil && p.Addr().Is6() == v6 {
 			out = append(out, p.Masked())
 		}
-		all = all || err == nil && p.Bits() == 0
+		all = all || (err == nil && p.Bits() == 0)
 	}
 	if len(out) == 0 && len(svc.Spec.LoadBalancerSourceRanges) > 0 && !all {
 		none := netip.IPv4Unspecified()
@@ -145,7 +146,8 @@ func (r *renderer) mayRoute(p *pipeline.Node, ip netip.Addr) bool {
 // as long as they are open.
 func (r *renderer) keepWay(l *pipeline.List, p *pipeline.Node, standIn netip.Addr) {
 	way := &pipeline.List{}
-	if p.StandInRoute(way, standIn); r.onNode(way.Objects()[0]) {
+	p.StandInRoute(way, standIn)
+	if r.onNode(way.Objects()[0]) {
 		p.StandInRoute(l, standIn)
 	}
 }

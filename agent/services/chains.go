@@ -49,7 +49,7 @@ func (r *renderer) isPod(ip netip.Addr) bool {
 // isNodeAddress reports whether a node is known to have an address.
 func (r *renderer) isNodeAddress(ip netip.Addr) bool {
 	network, ok := r.PodNetworkOf(ip)
-	return ok && ip == config.GatewayOf(network) || r.NodesAt.Has(ip) || r.Addresses.Has(ip)
+	return (ok && ip == config.GatewayOf(network)) || r.NodesAt.Has(ip) || r.Addresses.Has(ip)
 }
 
 // mayHaveNodePorts reports whether some proxy may serve node ports at an address. The settings of kube-proxy are not
@@ -57,7 +57,7 @@ func (r *renderer) isNodeAddress(ip netip.Addr) bool {
 func (r *renderer) mayHaveNodePorts(ip netip.Addr) bool {
 	has := func(p netip.Prefix) bool { return p.Contains(ip) }
 	anyAddress := !r.Cfg.ProxyAll || slices.ContainsFunc(r.Cfg.NodePortAddresses, has)
-	return r.nodePortsAt(ip) || anyAddress && r.isNodeAddress(ip)
+	return r.nodePortsAt(ip) || (anyAddress && r.isNodeAddress(ip))
 }
 
 // hop is the Service port behind an endpoint.
@@ -84,7 +84,8 @@ func (r *renderer) behind(e Endpoint, proto uint8) (h hop, found bool) {
 		svc := r.Services.Get(key)
 		for i := range svc.Spec.Ports {
 			if p := &svc.Spec.Ports[i]; protoNumber(protocolOf(p)) == proto {
-				if h, found = r.hopAt(e.AddrPort, key, svc, p); found {
+				h, found = r.hopAt(e.AddrPort, key, svc, p)
+				if found {
 					return h, true
 				}
 			}
@@ -96,7 +97,7 @@ func (r *renderer) behind(e Endpoint, proto uint8) (h hop, found bool) {
 func (r *renderer) hopAt(at netip.AddrPort, key string, svc *corev1.Service, p *corev1.ServicePort) (h hop, is bool) {
 	v6 := at.Addr().Is6()
 	isNodePort := p.NodePort == int32(at.Port()) && r.mayHaveNodePorts(at.Addr())
-	if !isNodePort && p.Port != int32(at.Port()) || !clusterIP(svc, v6).IsValid() {
+	if (!isNodePort && p.Port != int32(at.Port())) || !clusterIP(svc, v6).IsValid() {
 		return h, false
 	}
 	h.Port = unit.Port{Service: key, Name: portName(p.Name, p.Protocol), V6: v6}
@@ -106,17 +107,19 @@ func (r *renderer) hopAt(at netip.AddrPort, key string, svc *corev1.Service, p *
 		r.frontends(&pipeline.List{}, sp, svc, p, internalLocal, false)
 	}
 	i := slices.IndexFunc(sp.Frontends, func(f pipeline.Frontend) bool {
-		own := f.Addr == at.Addr() || f.NodePort && slices.Contains(r.NodePortAddresses(), at.Addr())
+		own := f.Addr == at.Addr() || (f.NodePort && slices.Contains(r.NodePortAddresses(), at.Addr()))
 		return own && f.Port == at.Port()
 	})
 	if i < 0 && !isNodePort && at.Addr() != clusterIP(svc, v6) {
 		return h, false
 	}
 	_, sel := selection(r.View, svc, p, v6, func(netip.Addr) bool { return false })
-	h.picks, h.serving = sel.Serving, sel.Serving
+	h.picks = sel.Serving
+	h.serving = sel.Serving
 	if i >= 0 {
 		h.plain = affinity(svc) == 0 && len(sp.Frontends[i].Sources) == 0
-		if h.picks = sel.Cluster; sp.Frontends[i].Local {
+		h.picks = sel.Cluster
+		if sp.Frontends[i].Local {
 			h.picks = sel.Local
 		}
 	}
@@ -142,10 +145,12 @@ func (r *renderer) follow(from unit.Port, proto uint8, endpoints []Endpoint) (c 
 		case !found:
 			c.ends = append(c.ends, e)
 		case !h.plain || len(h.picks) == 0 || h.Port == from || len(followed) == longestChain:
-			c.ends, c.opaque = append(c.ends, e), append(c.opaque, e)
+			c.ends = append(c.ends, e)
+			c.opaque = append(c.opaque, e)
 		default:
 			followed[e.AddrPort] = true
-			c.differs, c.serving = true, append(c.serving, h.serving...)
+			c.differs = true
+			c.serving = append(c.serving, h.serving...)
 			queue = append(queue, h.picks...)
 		}
 	}
@@ -251,7 +256,7 @@ func (r *renderer) strictNodePorts(port *corev1.ServicePort, v6 bool, sel Select
 // serveStrictPods has the switch of such a Pod pick the endpoint itself.
 func (r *renderer) serveStrictPods(sp *servicePort, port *corev1.ServicePort, sel Selection) {
 	for _, at := range r.strictNodePorts(port, sp.V6, sel) {
-		if !r.Cfg.ProxyAll || sp.nodePort != 0 && !slices.Contains(r.NodePortAddresses(), at.Addr()) {
+		if !r.Cfg.ProxyAll || (sp.nodePort != 0 && !slices.Contains(r.NodePortAddresses(), at.Addr())) {
 			sp.Frontends = append(sp.Frontends,
 				pipeline.Frontend{Addr: at.Addr(), Port: at.Port(), External: true, OnlyStrict: true})
 		}

@@ -128,18 +128,23 @@ func claimsOf(cfg *config.Config, svc *corev1.Service, add func(claim, title)) {
 
 // has reports whether a Service has what it claims on an external address.
 func (r *renderer) has(l *pipeline.List, svc *corev1.Service, cl claim) bool {
-	winner, why := r.nodesOwn(cl), "is needed by %s"
+	winner := r.nodesOwn(cl)
+	why := "is needed by %s"
 	if node := r.NodeOfPods(cl.Addr()); node != "" {
-		winner, why = node, "is an address for Pods of %s"
+		winner = node
+		why = "is an address for Pods of %s"
 	}
 	if node := r.NodeOfPooled(cl.Addr()); node != "" {
-		winner, why = node, "is the address of a Pod on %s"
+		winner = node
+		why = "is the address of a Pod on %s"
 	}
 	if winner == "" && r.nodePortsAt(cl.Addr()) {
-		winner, why = r.winner(cl.onNodes()), "is the node port of Service %s"
+		winner = r.winner(cl.onNodes())
+		why = "is the node port of Service %s"
 	}
 	if winner == "" {
-		winner, why = r.winner(cl), "is served for Service %s, which owns the address or is older"
+		winner = r.winner(cl)
+		why = "is served for Service %s, which owns the address or is older"
 	}
 	return isFor(l, svc, cl, winner, why)
 }
@@ -158,7 +163,7 @@ func isFor(l *pipeline.List, svc *corev1.Service, cl claim, winner, why string) 
 // addresses are awaited, mayUse decides among external IPs.
 func (r *renderer) winner(cl claim) string {
 	for _, c := range r.claims.by.Get(cl) {
-		if c.title != byOwnWish || !r.awaitsOwners() && r.otherOwner(namespaceOf(c.key), cl) == "" {
+		if c.title != byOwnWish || (!r.awaitsOwners() && r.otherOwner(namespaceOf(c.key), cl) == "") {
 			return c.key
 		}
 	}

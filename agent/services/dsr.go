@@ -85,7 +85,8 @@ func (r *renderer) search(all []Endpoint, v6 bool) (s pipeline.Search) {
 		}
 		tunnelled = tunnelled || r.Cfg.NeedsTunnel(peer)
 		if !next.IsValid() || after(next, via.Addr()) {
-			next, s.Next = via.Addr(), peer
+			next = via.Addr()
+			s.Next = peer
 		}
 	}
 	if !tunnelled {

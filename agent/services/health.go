@@ -69,7 +69,8 @@ func (h *health) derive(key string) {
 		h.listeners.Delete(key)
 		return
 	}
-	served, refused := true, false
+	served := true
+	refused := false
 	for _, port := range portsOf(h.env.Cfg, key, svc) {
 		served = concern.Settled(h.env, unit.ServicePort.Of(port)) && served
 		refused = refused || s.Refusals.Has(unit.ServicePort.Of(port))
@@ -80,7 +81,7 @@ func (h *health) derive(key string) {
 	if !served {
 		is.endpoints = min(is.endpoints, was.endpoints)
 	}
-	is.unhealthy = away.now || !served && listens && (was.unhealthy || was.outages != away.count)
+	is.unhealthy = away.now || (!served && listens && (was.unhealthy || was.outages != away.count))
 	h.listeners.Put(key, is, listens || served || refused)
 }
 
@@ -89,13 +90,15 @@ func (r *renderer) listener(l *pipeline.List, key string) (rank datapath.Precede
 	if !listens {
 		return rank
 	}
-	svc, addrs := r.Services.Get(key), ""
+	svc := r.Services.Get(key)
+	addrs := ""
 	if len(r.Cfg.NodePortAddresses) > 0 {
 		var list []string
 		for _, a := range r.NodePortAddresses() {
 			list = append(list, a.String())
 		}
-		if addrs = strings.Join(list, ","); addrs == "" {
+		addrs = strings.Join(list, ",")
+		if addrs == "" {
 			return rank
 		}
 	}

@@ -18,8 +18,8 @@ func (s *Services) markServed() {
 	}
 	behind := func(port unit.Port) bool {
 		name := unit.ServicePort.Of(port)
-		return !s.env.IsClean(name) || !s.renderer.refusals.Has(name) &&
-			s.env.Store.UnitPending(name, datapath.KindRoute, datapath.KindIPSetEntry, datapath.KindIPTables)
+		return !s.env.IsClean(name) || (!s.renderer.refusals.Has(name) &&
+			s.env.Store.UnitPending(name, datapath.KindRoute, datapath.KindIPSetEntry, datapath.KindIPTables))
 	}
 	for _, ip := range reads.Keys(s.view.Held.Keyed, netip.Addr.Compare) {
 		if !slices.ContainsFunc(s.renderer.claims.at.Get(ip), func(key string) bool {

@@ -28,7 +28,8 @@ func (r *renderer) nodesOwn(cl claim) string {
 	if x := r.external(cl.Addr()); !x.perPort && !x.shared && !r.isEgressIP(cl.Addr()) {
 		return ""
 	}
-	cfg, kubelet := r.Cfg, int32(kubeletPort)
+	cfg := r.Cfg
+	kubelet := int32(kubeletPort)
 	for _, name := range r.NodesAt.Get(cl.Addr()) {
 		if port := r.Nodes.Get(name).KubeletPort; port != 0 {
 			kubelet = port

@@ -45,7 +45,7 @@ func At(t *tables.Tables, dst netip.AddrPort, proto corev1.Protocol) (Port, bool
 			sp.V6 = v6
 			r.frontends(&pipeline.List{}, sp, svc, p, false, false)
 			for _, f := range sp.Frontends {
-				if f.Port == dst.Port() && (f.Addr == dst.Addr() || f.NodePort && toNode) {
+				if f.Port == dst.Port() && (f.Addr == dst.Addr() || (f.NodePort && toNode)) {
 					return Port{key, p.Name}, true
 				}
 			}
@@ -157,7 +157,7 @@ func Objects(st *datapath.Store, service string) []datapath.Object {
 	var out []datapath.Object
 	for _, u := range st.Units() {
 		if kind, key := unit.Split(u); kind.Owner != boundary.KindService ||
-			key != service && unit.ServicePort.Key(u).Service != service {
+			(key != service && unit.ServicePort.Key(u).Service != service) {
 			continue
 		}
 		for _, o := range st.Objects(u) {

@@ -63,7 +63,7 @@ func TestAt(t *testing.T) {
 		{"10.96.0.3:80", corev1.ProtocolTCP, ""},
 	} {
 		got, ok := At(tb, netip.MustParseAddrPort(c.dst), c.proto)
-		if want := (Port{"default/web", c.want}); ok != (c.want != "") || ok && got != want {
+		if want := (Port{"default/web", c.want}); ok != (c.want != "") || (ok && got != want) {
 			t.Errorf("At(%s/%s) = %v, %t, want port %q", c.dst, c.proto, got, ok, c.want)
 		}
 	}
@@ -80,12 +80,14 @@ func TestChoices(t *testing.T) {
 	svc := tb.Services["default/web"].DeepCopy()
 	svc.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
 	tb.Apply(boundary.ObjectEvent{Kind: boundary.KindService, Key: "default/web", Object: svc})
-	yes, no := true, false
+	yes := true
+	no := false
 	endpoint := func(ip, node string, ready *bool) discoveryv1.Endpoint {
 		return discoveryv1.Endpoint{Addresses: []string{ip}, NodeName: &node,
 			Conditions: discoveryv1.EndpointConditions{Ready: ready}}
 	}
-	name, port := "http", int32(8080)
+	name := "http"
+	port := int32(8080)
 	slice := &discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web-1",
 			Labels: map[string]string{discoveryv1.LabelServiceName: "web"}},

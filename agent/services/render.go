@@ -96,7 +96,8 @@ func refOf(svc *corev1.Service) boundary.Ref {
 }
 
 func (r *renderer) build(l *pipeline.List, key unit.Port, svc *corev1.Service, port *corev1.ServicePort) *servicePort {
-	name, v6 := unit.ServicePort.Of(key), key.V6
+	name := unit.ServicePort.Of(key)
+	v6 := key.V6
 	sp := &servicePort{direct: r.Direct.Has(key.Service)}
 	all, sel := selection(r.View, svc, port, v6, func(a netip.Addr) bool { return sp.direct && r.answersHere(a) })
 	sp.Unit, sp.V6, sp.Proto = name, v6, protoNumber(protocolOf(port))
@@ -110,10 +111,12 @@ func (r *renderer) build(l *pipeline.List, key unit.Port, svc *corev1.Service, p
 		r.serveStrictPods(sp, port, sel)
 	}
 
-	needLocal, needCluster, dsr := false, false, false
+	needLocal := false
+	needCluster := false
+	dsr := false
 	for _, f := range sp.Frontends {
 		needLocal = needLocal || f.Local
-		dsr = dsr || f.DSR && !f.Local
+		dsr = dsr || (f.DSR && !f.Local)
 		needCluster = needCluster || !f.Local || f.External
 	}
 	if needCluster {

@@ -32,7 +32,8 @@ func isServed(cfg *config.Config, svc *corev1.Service, v6 bool) bool {
 
 // find returns what a key of portsOf names; svc is nil if there is no such port any more.
 func find(v *state.View, key unit.Port) (svc *corev1.Service, port *corev1.ServicePort) {
-	if svc = v.Services.Get(key.Service); isServed(v.Cfg, svc, key.V6) {
+	svc = v.Services.Get(key.Service)
+	if isServed(v.Cfg, svc, key.V6) {
 		for i := range svc.Spec.Ports {
 			if p := &svc.Spec.Ports[i]; key.Name == portName(p.Name, p.Protocol) {
 				return svc, p

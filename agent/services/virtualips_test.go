@@ -24,12 +24,14 @@ func TestMoreAddressesThanStandIns(t *testing.T) {
 		last = last.Next()
 	}
 	wanted.Set(last, []string{"default/web"})
-	if g.Settle(); v.of.Len() != virtualIPsMost || v.of.Has(last) {
+	g.Settle()
+	if v.of.Len() != virtualIPsMost || v.of.Has(last) {
 		t.Fatalf("%d addresses have a stand-in, the one too many has %s", v.of.Len(), v.of.Get(last))
 	}
 	was := v.of.Get(first)
 	wanted.Delete(first)
-	if g.Settle(); v.of.Get(last) != was {
+	g.Settle()
+	if v.of.Get(last) != was {
 		t.Errorf("%s has %s, and %s is free", last, v.of.Get(last), was)
 	}
 }
@@ -38,11 +40,13 @@ func TestMoreAddressesThanStandIns(t *testing.T) {
 // the rest evenly, and get the stand-ins back when the later one leaves.
 func TestNamespacesShareStandIns(t *testing.T) {
 	g := &reads.Graph{}
-	wanted, services := reads.NewTable[netip.Addr, []string](g), reads.NewTable[string, *corev1.Service](g)
+	wanted := reads.NewTable[netip.Addr, []string](g)
+	services := reads.NewTable[string, *corev1.Service](g)
 	v := newVirtualIPs(g, wanted.Table)
 	g.Rule(func() { v.share(services.Table) })
 	reads.Each(wanted.Table, netip.Addr.Compare, v.allocate)
-	next, addresses := netip.MustParseAddr("198.18.0.0"), map[string][]netip.Addr{}
+	next := netip.MustParseAddr("198.18.0.0")
+	addresses := map[string][]netip.Addr{}
 	create := func(key string, count int) {
 		created := metav1.Unix(int64(services.Len()), 0)
 		services.Set(key, &corev1.Service{ObjectMeta: metav1.ObjectMeta{CreationTimestamp: created}})
@@ -55,7 +59,8 @@ func TestNamespacesShareStandIns(t *testing.T) {
 	expect := func(want map[string]int) {
 		t.Helper()
 		g.Settle()
-		got, standIns := map[string]int{}, map[netip.Addr]bool{}
+		got := map[string]int{}
+		standIns := map[netip.Addr]bool{}
 		for key, list := range addresses {
 			for _, ip := range list {
 				if wanted.Has(ip) && v.of.Has(ip) {
