@@ -11,51 +11,56 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// outdated reports whether a condition is to go because nobody is left who would take it back: that Pods lack a tunnel
-// to the holder, where there is one or no holder, and what a Node said of itself that was deleted. One node takes it
-// back, not all.
-func (w *statuses) outdated(eg *v1beta1.Egress, st *v1beta1.EgressStatus, c v1beta1.EgressCondition) bool {
+// isOutdated reports whether this node should delete the condition c, which its writer will not delete. This applies
+// to:
+//   - TunnelAvailable, if there is no holder, or if this node is the holder and has tunnels;
+//   - the condition of an address that is not, or no longer, a pool address of a split Egress;
+//   - the condition of a node that was deleted.
+//
+// Only one node deletes each condition: the holder or the reporter.
+func (w *statusUpdater) isOutdated(eg *v1beta1.Egress, st *v1beta1.EgressStatus, c v1beta1.EgressCondition) bool {
 	me := w.Cfg.NodeName
-	speaks := func() bool { return w.Spokesman(eg.Name) == me }
+	isReporter := func() bool { return w.Spokesman(eg.Name) == me }
 	if c.Type == v1beta1.TunnelAvailable {
-		return (st.EgressNode == "" && speaks()) || (st.EgressNode == me && w.Cfg.HasTunnel())
+		return (st.EgressNode == "" && isReporter()) || (st.EgressNode == me && w.Cfg.HasTunnel())
 	}
-	if isOfAddress(c) {
+	if isAddressCondition(c) {
 		current := func(ip netip.Addr) bool { return addressCondition(ip) == c.Type }
-		return !(isSplit(w.View, eg) && slices.ContainsFunc(poolIPs(w.View, eg), current)) && speaks()
+		return !(isSplit(w.View, eg) && slices.ContainsFunc(poolIPs(w.View, eg), current)) && isReporter()
 	}
 	node, ofNode := strings.CutPrefix(string(c.Type), nodeCondition)
-	return ofNode && !w.Nodes.Has(node) && !w.IsAlive(node) && speaks()
+	return ofNode && !w.Nodes.Has(node) && !w.IsAlive(node) && isReporter()
 }
 
-// assignment returns the status of base with what this node says of where the address is.
-func (w *statuses) assignment(eg, base *v1beta1.Egress) (v1beta1.EgressStatus, situation) {
+// assignmentStatus returns the status of base, updated with this node's view of where the addresses of eg are, and the
+// state that it found. It also records the corresponding Kubernetes Events.
+func (w *statusUpdater) assignmentStatus(eg, base *v1beta1.Egress) (v1beta1.EgressStatus, assignmentState) {
 	me := w.Cfg.NodeName
-	a := w.sightOf(eg, base)
-	where := w.situation(&a)
+	a := w.statusInputOf(eg, base)
+	where := w.classify(&a)
 	booting := where == noNode && len(eligible(w.View, eg)) < len(membersOf(w.View, eg))
-	waits := where == nowhere || where == silentNode || booting
-	if a.spoken && a.silent(where) && !w.IsAlive(base.Status.EgressNode) {
-		w.speakAgain(eg.Name)
+	waits := where == nowhere || where == unreachableNode || booting
+	if a.wroteThisEpoch && a.shouldSkipWrite(where) && !w.IsAlive(base.Status.EgressNode) {
+		w.scheduleRewrite(eg.Name)
 	}
-	if a.silent(where) || (waits && !w.unassignedLongEnough(eg.Name)) {
+	if a.shouldSkipWrite(where) || (waits && !w.unassignedLongEnough(eg.Name)) {
 		return *base.Status.DeepCopy(), where
 	}
 	if !waits {
-		w.memoryOf(eg.Name).nowAssigned()
+		w.historyOf(eg.Name).stopUnassignedTimer()
 	}
 	st := *base.Status.DeepCopy()
 	failed := func(node, message, event string) {
-		w.set(&st, v1beta1.EgressCondition{Type: v1beta1.IPAssigned, Status: corev1.ConditionFalse,
+		w.setCondition(&st, v1beta1.EgressCondition{Type: v1beta1.IPAssigned, Status: corev1.ConditionFalse,
 			Reason: v1beta1.ReasonAssignmentError, Message: message, Node: node})
-		w.tell(eg.Name, "Warning", v1beta1.ReasonAssignmentError, event)
+		w.recordEvent(eg.Name, "Warning", v1beta1.ReasonAssignmentError, event)
 	}
 	switch where {
 	case heldHere:
 		for _, ip := range a.ips {
 			w.problems.Delete(ip)
 			if base.Status.EgressNode != me {
-				w.found.Delete(ip) // another node had it, or this one died before it told the neighbours
+				w.foundAtStart.Delete(ip) // Another node held it, or this node died before announcing it.
 			}
 		}
 		st.EgressNode = me
@@ -65,20 +70,20 @@ func (w *statuses) assignment(eg, base *v1beta1.Egress) (v1beta1.EgressStatus, s
 		if a.notUsed != "" {
 			rest = notUsedPrefix + a.notUsed
 		}
-		if a.pooled || rest != "" || hasCondition(base) {
-			w.assigned(&st, base, why, rest)
+		if a.pooled || rest != "" || hasAssignedCondition(base) {
+			w.setAssigned(&st, base, why, rest)
 		}
 		if !w.Cfg.HasTunnel() && !serviceip.IsService(eg) {
-			w.set(&st, v1beta1.EgressCondition{Type: v1beta1.TunnelAvailable, Status: corev1.ConditionFalse,
+			w.setCondition(&st, v1beta1.EgressCondition{Type: v1beta1.TunnelAvailable, Status: corev1.ConditionFalse,
 				Reason: reasonNoTunnel, Message: "Pods of other nodes than " + me + " cannot leave with " +
 					join(a.ips) + ", and are silent towards the outside: " + noTunnel})
 		}
-		w.tellAssigned(eg.Name, a.ips, why+rest)
+		w.recordAssigned(eg.Name, a.ips, why+rest)
 	case blockedHere:
-		message := inTheWayPrefix + me + ": " + a.problem
+		message := blockedPrefix + me + ": " + a.problem
 		failed(me, message, message)
 		if st.EgressNode == me || !w.IsAlive(st.EgressNode) {
-			st.EgressNode = "" // who is dead takes nothing back
+			st.EgressNode = "" // A dead node cannot remove its own name.
 		}
 	case freedHere:
 		st.Conditions = slices.DeleteFunc(st.Conditions,
@@ -99,7 +104,7 @@ func (w *statuses) assignment(eg, base *v1beta1.Egress) (v1beta1.EgressStatus, s
 		if len(base.Status.EgressIPs) > 0 {
 			was = strings.Join(base.Status.EgressIPs, " and ")
 		}
-		w.tell(eg.Name, "Normal", eventUnassigned, "Unassigned address "+was+" from Node "+me)
+		w.recordEvent(eg.Name, "Normal", eventUnassigned, "Unassigned address "+was+" from Node "+me)
 	case otherFamily:
 		st.EgressNode = ""
 		setIPs(&st, nil)
@@ -107,9 +112,9 @@ func (w *statuses) assignment(eg, base *v1beta1.Egress) (v1beta1.EgressStatus, s
 	case noAddress:
 		st.EgressNode = ""
 		setIPs(&st, nil)
-		if hasCondition(base) { // without an Event, because the controller says why
-			w.set(&st, v1beta1.EgressCondition{Type: v1beta1.IPAssigned, Status: corev1.ConditionFalse,
-				Reason: v1beta1.ReasonAssignmentError, Message: withoutAddress})
+		if hasAssignedCondition(base) { // No Event is recorded, because the controller reports the reason.
+			w.setCondition(&st, v1beta1.EgressCondition{Type: v1beta1.IPAssigned, Status: corev1.ConditionFalse,
+				Reason: v1beta1.ReasonAssignmentError, Message: noAddressMessage})
 		}
 	case nowhere:
 		if st.EgressNode != "" { // its Node was deleted
@@ -123,21 +128,23 @@ func (w *statuses) assignment(eg, base *v1beta1.Egress) (v1beta1.EgressStatus, s
 			}
 		}
 		failed("", message, message)
-	case silentNode:
-		message := inTheWayPrefix + st.EgressNode + ": the node does not answer"
+	case unreachableNode:
+		message := blockedPrefix + st.EgressNode + ": the node does not answer"
 		failed(st.EgressNode, message, message)
 	}
 	return st, where
 }
 
-// whyMoved says why the node that had the address has it no longer, now that this one has it; "" if it did not move.
-func (w *statuses) whyMoved(eg, base *v1beta1.Egress) string {
+// whyMoved returns a message suffix that explains why the addresses moved from the previous holder to this node. It
+// returns "" if they did not move.
+func (w *statusUpdater) whyMoved(eg, base *v1beta1.Egress) string {
 	t := w.View
 	was := base.Status.EgressNode
 	if was == "" {
-		was = holderOf(assigned(&base.Status)) // it has taken its name back
+		// The previous holder has already removed its name from egressNode.
+		was = holderOf(assignedCondition(&base.Status))
 	}
-	rank, _ := standing(base.Status.Conditions, poolIPs(t, eg), was)
+	rank, _ := nodeRank(base.Status.Conditions, poolIPs(t, eg), was)
 	switch {
 	case was == "" || was == t.Cfg.NodeName:
 		return ""
@@ -145,7 +152,7 @@ func (w *statuses) whyMoved(eg, base *v1beta1.Egress) string {
 		return "; node " + was + " was deleted"
 	case !t.IsAlive(was):
 		return "; node " + was + " does not answer"
-	case unable(t, was):
+	case cannotForward(t, was):
 		return "; node " + was + " cannot forward"
 	case rank == rankRefused:
 		return "; node " + was + " could not hold it"

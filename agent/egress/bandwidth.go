@@ -8,10 +8,10 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-// bandwidth returns the limit of the oldest Egress of an address, in kbit/s and kbit: one address has
-// one meter.
+// bandwidth returns the rate (kbit/s) and the burst (kbit) for ip. An address has only one meter, so the oldest Egress
+// with a valid limit decides. ok is false if there is no limit.
 func (v *view) bandwidth(ip netip.Addr) (rate, burst uint32, ok bool) {
-	for _, name := range v.holders.Get(ip) {
+	for _, name := range v.placedEgresses.Get(ip) {
 		eg := v.Egresses.Get(name)
 		if eg == nil || eg.Spec.Bandwidth == nil {
 			continue
@@ -21,7 +21,7 @@ func (v *view) bandwidth(ip netip.Addr) (rate, burst uint32, ok bool) {
 		if errRate != nil || errBurst != nil || r == 0 {
 			continue
 		}
-		if least := v.leastBurst(r); cmp.Or(b, r) < least { // without a burst a meter holds one second
+		if least := v.minBurst(r); cmp.Or(b, r) < least { // without a burst a meter holds one second
 			b = least
 		}
 		return r, b, true
@@ -29,9 +29,9 @@ func (v *view) bandwidth(ip netip.Addr) (rate, burst uint32, ok bool) {
 	return 0, 0, false
 }
 
-// leastBurst returns the smallest bucket with which a meter passes its rate, in kbit. Meters fill in whole
-// milliseconds, and never if one of them overfills the bucket. A packet that is larger than the bucket never passes.
-func (v *view) leastBurst(rate uint32) uint32 {
+// minBurst returns the smallest bucket, in kbit, with which a meter reaches rate. Meters refill in whole milliseconds,
+// and not at all if one millisecond's worth overfills the bucket. A packet that is larger than the bucket never passes.
+func (v *view) minBurst(rate uint32) uint32 {
 	tenMilliseconds := rate / 100
 	if v.InKernel() {
 		return max(tenMilliseconds, offloadedPackets*offloadedPacket)
@@ -39,14 +39,14 @@ func (v *view) leastBurst(rate uint32) uint32 {
 	return max(tenMilliseconds, uint32(v.Cfg.UplinkMTU)*8/1000+1)
 }
 
-// The kernel meters as one packet what TCP leaves to the network card to cut up. TCP needs several of them in flight
+// With TCP segmentation offload, the kernel meters up to 64 KB as one packet. TCP needs several such packets in flight
 // to recover from a drop without a timeout.
 const (
 	offloadedPacket  = 64*1024*8/1000 + 1 // kbit
 	offloadedPackets = 4
 )
 
-// kilobits reads a quantity of bits.
+// kilobits parses a Kubernetes quantity of bits, and returns it in kilobits.
 func kilobits(text string) (uint32, error) {
 	q, err := resource.ParseQuantity(text)
 	if err != nil {

@@ -11,24 +11,25 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-// Agents read each other's conditions. What they need stands in the fields node and address, and once more in the
-// message: released agents parse that, and the conditions of a Service have no such fields.
+// Agents read each other's conditions. The data that they need is in the fields node and address, and is repeated in
+// the message: released agents parse the message, and the conditions of a Service have no such fields.
 
-// holderPrefix begins the message of a condition that says which node has the address: its name follows, and why it is
-// no longer on the one before.
+// holderPrefix starts the message of a condition that names the holder. The node's name follows, and then the reason
+// why the address left the previous holder.
 const holderPrefix = "the address is on node "
 
-// notUsedPrefix begins what the message says of further addresses, at its end.
+// notUsedPrefix starts the last part of the message, which lists the addresses that are not used.
 const notUsedPrefix = "; not used: "
 
-// assigned has the condition say that this node has the address: since when, and why, stands until another node has it.
-// The rest is about the other addresses.
-func (w *statuses) assigned(st *v1beta1.EgressStatus, base *v1beta1.Egress, why, rest string) {
-	message, was := holderPrefix+w.Cfg.NodeName, assigned(&base.Status)
+// setAssigned sets the IPAssigned condition of st to name this node as the holder. The transition time and the
+// explanation of the last move are kept until the holder changes. why explains a new move, and rest describes the
+// unused addresses.
+func (w *statusUpdater) setAssigned(st *v1beta1.EgressStatus, base *v1beta1.Egress, why, rest string) {
+	message, was := holderPrefix+w.Cfg.NodeName, assignedCondition(&base.Status)
 	if base.Status.EgressNode == st.EgressNode && holderOf(was) == st.EgressNode {
 		message, _, _ = strings.Cut(was.Message, notUsedPrefix)
 	}
-	w.set(st, v1beta1.EgressCondition{Type: v1beta1.IPAssigned, Status: corev1.ConditionTrue,
+	w.setCondition(st, v1beta1.EgressCondition{Type: v1beta1.IPAssigned, Status: corev1.ConditionTrue,
 		Reason: v1beta1.ReasonAssigned, Message: message + why + rest, Node: st.EgressNode})
 	if base.Status.EgressNode != st.EgressNode && holderOf(was) != st.EgressNode {
 		i := slices.IndexFunc(st.Conditions,
@@ -37,12 +38,13 @@ func (w *statuses) assigned(st *v1beta1.EgressStatus, base *v1beta1.Egress, why,
 	}
 }
 
-// holderOf returns the node that has the address, as a condition says; "" if it says of none.
+// holderOf returns the holder that the condition c names, or "" if it names none.
 func holderOf(c v1beta1.EgressCondition) string {
 	return nodeOf(c, corev1.ConditionTrue, holderPrefix, "; ")
 }
 
-// nodeOf returns the node of a condition that has a status: from its field, or from between two texts of its message.
+// nodeOf returns the node that c refers to, or "" if c does not have the given status. It uses the Node field if that
+// is set, and otherwise the part of the message between prefix and end.
 func nodeOf(c v1beta1.EgressCondition, status corev1.ConditionStatus, prefix, end string) string {
 	rest, ok := strings.CutPrefix(c.Message, prefix)
 	switch {
@@ -55,7 +57,7 @@ func nodeOf(c v1beta1.EgressCondition, status corev1.ConditionStatus, prefix, en
 	return node
 }
 
-// setIPs writes into a status which addresses are in use: the list only if there are several.
+// setIPs records the addresses in use in st. EgressIP gets the first, and EgressIPs is set only if there are several.
 func setIPs(st *v1beta1.EgressStatus, ips []netip.Addr) {
 	st.EgressIP = ""
 	st.EgressIPs = nil
@@ -69,22 +71,23 @@ func setIPs(st *v1beta1.EgressStatus, ips []netip.Addr) {
 	}
 }
 
-// inTheWayPrefix begins the message of a condition that says why an address is not realised on a node: a
-// name and a colon follow.
-const inTheWayPrefix = "on node "
+// blockedPrefix starts the message of a condition that explains why a node cannot realise an address. The node's name
+// and a colon follow.
+const blockedPrefix = "on node "
 
-// inTheWayOf returns the node whose problem the condition of an Egress is, "" if it is nobody's.
-func inTheWayOf(eg *v1beta1.Egress) string {
-	return nodeOf(assigned(&eg.Status), corev1.ConditionFalse, inTheWayPrefix, ": ")
+// blockedNodeOf returns the node that cannot realise the address according to the IPAssigned condition of eg, or "" if
+// there is none.
+func blockedNodeOf(eg *v1beta1.Egress) string {
+	return nodeOf(assignedCondition(&eg.Status), corev1.ConditionFalse, blockedPrefix, ": ")
 }
 
-func hasCondition(eg *v1beta1.Egress) bool {
+func hasAssignedCondition(eg *v1beta1.Egress) bool {
 	return slices.ContainsFunc(eg.Status.Conditions,
 		func(c v1beta1.EgressCondition) bool { return c.Type == v1beta1.IPAssigned })
 }
 
-// set puts a condition into a status. It keeps its time as long as it stays true, or false.
-func (w *statuses) set(st *v1beta1.EgressStatus, c v1beta1.EgressCondition) {
+// setCondition adds or replaces the condition c in st. The transition time changes only if the condition's status does.
+func (w *statusUpdater) setCondition(st *v1beta1.EgressStatus, c v1beta1.EgressCondition) {
 	c.LastTransitionTime = metav1.NewTime(w.env.Clock.Now())
 	for i := range st.Conditions {
 		if st.Conditions[i].Type == c.Type {
@@ -98,7 +101,8 @@ func (w *statuses) set(st *v1beta1.EgressStatus, c v1beta1.EgressCondition) {
 	st.Conditions = append(st.Conditions, c)
 }
 
-// sameStatus compares what this node has a say in: times and the controller's condition are not.
+// sameStatus reports whether a and b agree on the holder, the addresses, and the conditions IPAssigned, TunnelAvailable
+// and those of single addresses. It ignores transition times and all other conditions.
 func sameStatus(a, b *v1beta1.EgressStatus) bool {
 	same := func(kind v1beta1.EgressConditionType) bool {
 		ca := conditionOf(a, kind)
@@ -106,15 +110,15 @@ func sameStatus(a, b *v1beta1.EgressStatus) bool {
 		return ca.Status == cb.Status && ca.Reason == cb.Reason && ca.Message == cb.Message
 	}
 	return a.EgressNode == b.EgressNode && a.EgressIP == b.EgressIP && slices.Equal(a.EgressIPs, b.EgressIPs) &&
-		same(v1beta1.IPAssigned) && same(v1beta1.TunnelAvailable) && gistOf(ofAddresses(a)) == gistOf(ofAddresses(b))
+		same(v1beta1.IPAssigned) && same(v1beta1.TunnelAvailable) && conditionsKey(addressConditions(a)) == conditionsKey(addressConditions(b))
 }
 
-func ofAddresses(s *v1beta1.EgressStatus) []v1beta1.EgressCondition {
-	return slices.DeleteFunc(slices.Clone(s.Conditions), func(c v1beta1.EgressCondition) bool { return !isOfAddress(c) })
+func addressConditions(s *v1beta1.EgressStatus) []v1beta1.EgressCondition {
+	return slices.DeleteFunc(slices.Clone(s.Conditions), func(c v1beta1.EgressCondition) bool { return !isAddressCondition(c) })
 }
 
-// gistOf returns a text by which conditions are compared, without their times and their order.
-func gistOf(conditions []v1beta1.EgressCondition) string {
+// conditionsKey returns a string for comparing lists of conditions by type and message, regardless of order.
+func conditionsKey(conditions []v1beta1.EgressCondition) string {
 	var lines []string
 	for _, c := range conditions {
 		lines = append(lines, string(c.Type)+" "+c.Message)
@@ -123,7 +127,7 @@ func gistOf(conditions []v1beta1.EgressCondition) string {
 	return strings.Join(lines, "\n")
 }
 
-func assigned(s *v1beta1.EgressStatus) v1beta1.EgressCondition {
+func assignedCondition(s *v1beta1.EgressStatus) v1beta1.EgressCondition {
 	return conditionOf(s, v1beta1.IPAssigned)
 }
 

@@ -19,8 +19,8 @@ type selection int
 const (
 	notSelected selection = iota
 	selected
-	// awaited drops the Pod's packets. Its selectors pick the Pod and its group does not have it yet, or with
-	// strictEgress, the Egress has no address yet.
+	// awaited means that the Pod's packets are dropped for now. Either the Egress's selectors match the Pod but its
+	// group does not list the Pod yet, or strictEgress is on and the Egress has no address yet.
 	awaited
 )
 
@@ -31,7 +31,7 @@ type exit struct {
 	how    selection
 }
 
-// route is an exit for a network, without some of its parts.
+// route assigns an exit to the destination network to, excluding the networks in except.
 type route struct {
 	exit
 	to     netip.Prefix
@@ -48,11 +48,11 @@ func everywhere(v6 bool) netip.Prefix {
 	return netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 }
 
-// routesOf returns the routes of a Pod in one family. An Egress applies by its group if membership is read from groups,
-// and otherwise by its selectors.
+// routesOf returns the routes of a Pod in one IP family. If membership is read from groups, an Egress applies once its
+// group lists the Pod. Otherwise it applies if its selectors match.
 func (v *view) routesOf(pod string, v6 bool) (list routes) {
 	add := func(eg *v1beta1.Egress, how selection) {
-		x := exit{egress: eg.Name, ip: sourceFor(pod, v.chosen.Get(eg.Name), v6), how: how}
+		x := exit{egress: eg.Name, ip: sourceFor(pod, v.nearestIPs.Get(eg.Name), v6), how: how}
 		if !x.ip.IsValid() && !v.awaitsAddress(eg) {
 			return
 		}
@@ -77,7 +77,7 @@ func (v *view) routesOf(pod string, v6 bool) (list routes) {
 		}
 	}
 	slices.SortStableFunc(list, func(a, b route) int {
-		return cmp.Or(b.to.Bits()-a.to.Bits(), older(v.Egresses.Get(a.egress), v.Egresses.Get(b.egress)))
+		return cmp.Or(b.to.Bits()-a.to.Bits(), compareAge(v.Egresses.Get(a.egress), v.Egresses.Get(b.egress)))
 	})
 	return list
 }
@@ -88,7 +88,8 @@ func (v *view) awaitsAddress(eg *v1beta1.Egress) bool {
 	return v.Cfg.StrictEgress && slices.ContainsFunc(eg.Spec.Addresses(), missing)
 }
 
-// destinationsOf reads spec.to. The API server rejects networks that cannot be parsed.
+// destinationsOf returns a route with exit x for each network of the IP family in spec.to, or a default route if
+// spec.to is empty. It skips networks that cannot be parsed, which the API server rejects anyway.
 func destinationsOf(eg *v1beta1.Egress, x exit, v6 bool) (list routes) {
 	if len(eg.Spec.To) == 0 {
 		return routes{{exit: x, to: everywhere(v6)}}
@@ -109,17 +110,17 @@ func destinationsOf(eg *v1beta1.Egress, x exit, v6 bool) (list routes) {
 	return list
 }
 
-// flatten returns the usual exit, and disjoint networks that have another one. So two priorities are enough for the
-// flows, however deeply the networks are nested.
+// flatten returns the default exit, and the disjoint networks that use a different exit. This way two flow priorities
+// are enough, however deeply the networks are nested.
 func (list routes) flatten(v6 bool) (usual exit, others routes) {
 	if i := slices.IndexFunc(list, func(r route) bool { return r.to.Bits() == 0 }); i >= 0 {
 		usual = list[i].exit
 	}
-	return usual, slices.DeleteFunc(list.cut(everywhere(v6)), func(r route) bool { return r.exit == usual })
+	return usual, slices.DeleteFunc(list.partition(everywhere(v6)), func(r route) bool { return r.exit == usual })
 }
 
-// cut divides a network into the largest parts that have one exit each.
-func (list routes) cut(network netip.Prefix) routes {
+// partition divides network into the largest prefixes that each have a single exit.
+func (list routes) partition(network netip.Prefix) routes {
 	covers := func(p netip.Prefix) bool { return p.Bits() <= network.Bits() && p.Overlaps(network) }
 	list = slices.DeleteFunc(slices.Clone(list), func(r route) bool {
 		return !r.to.Overlaps(network) || slices.ContainsFunc(r.except, covers)
@@ -134,17 +135,17 @@ func (list routes) cut(network netip.Prefix) routes {
 	bytes := network.Addr().AsSlice()
 	bytes[bits/8] |= 0x80 >> (bits % 8)
 	middle, _ := netip.AddrFromSlice(bytes)
-	parts := append(list.cut(netip.PrefixFrom(network.Addr(), bits+1)), list.cut(netip.PrefixFrom(middle, bits+1))...)
+	parts := append(list.partition(netip.PrefixFrom(network.Addr(), bits+1)), list.partition(netip.PrefixFrom(middle, bits+1))...)
 	if len(parts) == 2 && parts[0].exit == parts[1].exit {
 		return routes{{exit: parts[0].exit, to: network}}
 	}
 	return parts
 }
 
-// exitsOf returns the exits that Egresses give to some packets of a Pod.
+// exitsOf returns the distinct exits through Egresses that any of the Pod's traffic uses, in both IP families.
 func (v *view) exitsOf(pod string) (exits []exit) {
 	for _, v6 := range []bool{false, true} {
-		for _, r := range v.routesOf(pod, v6).cut(everywhere(v6)) {
+		for _, r := range v.routesOf(pod, v6).partition(everywhere(v6)) {
 			if r.how != notSelected && !slices.Contains(exits, r.exit) {
 				exits = append(exits, r.exit)
 			}
@@ -153,31 +154,31 @@ func (v *view) exitsOf(pod string) (exits []exit) {
 	return exits
 }
 
-// deciders returns the names of the Egresses that decide a Pod's source addresses.
-func (v *view) deciders(pod string) (names []string) {
+// decidingEgresses returns the names of the Egresses that decide a Pod's source addresses.
+func (v *view) decidingEgresses(pod string) (names []string) {
 	for _, x := range v.exitsOf(pod) {
 		names = append(names, x.egress)
 	}
 	return names
 }
 
-// renderLocal keeps the traffic for this node's addresses on the node, if any Egress exists. It leaves out the
-// addresses that the pipeline exempts anyway, and those from pools, which come and go.
+// renderLocal adds the flows that exempt traffic for this node's own addresses from Egress, if any Egress exists. It
+// omits the addresses that the pipeline exempts anyway, and pool addresses, which move between nodes.
 func (v *view) renderLocal(l *pipeline.List, key string) (rank datapath.Precedence) {
 	if v.Egresses.Len() == 0 {
 		return rank
 	}
 	own := slices.DeleteFunc(reads.Keys(v.Addresses.Keyed, netip.Addr.Compare), func(a netip.Addr) bool {
 		transport, _ := v.Cfg.Transport(a.Is6())
-		return a == transport || !a.IsGlobalUnicast() || v.Cfg.IsPodAddress(a) || v.put.Has(a)
+		return a == transport || !a.IsGlobalUnicast() || v.Cfg.IsPodAddress(a) || v.installed.Has(a)
 	})
 	v.pipeline().StayOnNode(l, unit.EgressLocal.Of(key), own)
 	v.pipeline().RepliesByEgress(l, unit.EgressLocal.Of(key))
 	return rank
 }
 
-// isExempt reports whether no Egress applies to a destination: nodes, Services, link-local addresses, and what the
-// configuration names.
+// isExempt reports whether Egresses never apply to the destination to. This is true of node addresses, link-local
+// addresses, the Service CIDRs and the configured ExceptCIDRs.
 func (v *view) isExempt(to netip.Addr) bool {
 	cfg := v.Cfg
 	in := func(p netip.Prefix) bool { return p.Contains(to) }

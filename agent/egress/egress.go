@@ -1,5 +1,6 @@
-// Package egress gives selected Pods their source address outside the cluster. Its units are the Egress IPs that this
-// node holds or is to hold, and the Pods of this node. README.md has the picture.
+// Package egress gives selected Pods their source address for traffic that leaves the cluster. Its main units are the
+// Egress IPs that this node holds or should hold, and the Pods of this node. A holder is the node that has an Egress
+// IP. Start with New, which connects the parts, and with the diagram in README.md.
 package egress
 
 import (
@@ -23,70 +24,78 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// Egress is the concern.
+// Egress is the concern that places Egress IPs on nodes, configures this node's Egress IPs, and directs the traffic of
+// Pods to them.
 type Egress struct {
 	*base
-	env    *tables.Env
-	view   *view
-	status *statuses
-	rivals *rivals
-	claims *claims
-	exits  *remoteExits
-	// placed is the last result of place. contradicted is set if a status has made place due since.
+	env       *tables.Env
+	view      *view
+	status    *statusUpdater
+	conflicts *conflictTracker
+	claims    *claimManager
+	exits     *remoteExits
+	// placed is the last result of schedule. contradicted is set if a claim or a status has contradicted that result
+	// since, and thereby triggered another run of place.
 	placed       map[netip.Addr]string
 	contradicted bool
-	before       past
+	moves        moveHistory
 	lastMembers  boundary.MembersEvent
-	// adopted are the addresses that had a mark at the start. They are units until they are first realised.
-	adopted     reads.Mutable[netip.Addr, bool]
-	keepTimers  map[netip.Addr]boundary.Timer
-	pods        map[string]bool // that have, or had, anything of an Egress on the node, until they are gone
-	marksSeen   uint64          // the Store's Answers when marks that were given back were looked at last
-	proxiesSeen uint64          // the same for proxy entries
+	// adopted contains the addresses that had a packet mark when the agent started. Each has a unit at least until that
+	// unit is first realised.
+	adopted         reads.Mutable[netip.Addr, bool]
+	retentionTimers map[netip.Addr]boundary.Timer
+	// pods contains the Pods that have or had Egress objects on this node, until their sandboxes are gone.
+	pods map[string]bool
+	// marksSeen is the value of Store.Answers when settleMarks last checked the freed marks.
+	marksSeen uint64
+	// proxiesSeen is the value of Store.Answers when followProxies last checked the proxy entries.
+	proxiesSeen uint64
 }
 
 type base = concern.Concern
 
-// New returns the concern.
+// New creates the Egress concern, and registers its rules and units in env.
 func New(env *tables.Env) *Egress {
 	g, v := state.Of(env).Graph, newView(env)
 	e := &Egress{
-		env: env, view: v, rivals: newRivals(env, v.rivalry), adopted: reads.NewTable[netip.Addr, bool](g),
-		keepTimers: map[netip.Addr]boundary.Timer{}, pods: map[string]bool{},
+		env: env, view: v, conflicts: newConflictTracker(env, v.conflicts), adopted: reads.NewTable[netip.Addr, bool](g),
+		retentionTimers: map[netip.Addr]boundary.Timer{}, pods: map[string]bool{},
 	}
-	v.handovers = handover.New(env, forHandovers{e}, v.pipeline)
-	e.before.rivals = reads.NewTable[netip.Addr, rival](g)
-	e.before.fetched = map[netip.Addr]string{}
-	e.exits = &remoteExits{view: v, of: map[string][]handover.Exit{}}
+	v.handovers = handover.New(env, handoverAdapter{e}, v.pipeline)
+	e.moves.rivals = reads.NewTable[netip.Addr, rival](g)
+	e.moves.fetched = map[netip.Addr]string{}
+	e.exits = &remoteExits{view: v, byPod: map[string][]handover.Exit{}}
 	state.Of(env).Egresses.Follow(e.noteRivalStatus)
 	v.Claims.Follow(e.noteRivalClaim)
-	// In this order: each rule reads what those before it derive.
-	v.deriveOwners()
+	// The order matters: each rule reads the tables that the earlier rules derive.
+	v.deriveHolders()
 	e.followHolders(g.Rule(e.place))
 	e.deriveHeld()
 	g.Rule(e.followMoves)
-	reads.Each(v.put.Table, netip.Addr.Compare, e.keep)
-	e.status = newStatuses(env, v)
-	e.claims = newClaims(env, v, e.status.holds)
+	reads.Each(v.installed.Table, netip.Addr.Compare, e.updateRetention)
+	e.status = newStatusUpdater(env, v)
+	e.claims = newClaimManager(env, v, e.status.holds)
 
 	e.base = concern.New(env, concern.Hooks{Restore: e.restore, Event: e.event, Advance: e.advance, Holds: e.Holds})
 	concern.Bind(e.base, unit.EgressIP, concern.Units[netip.Addr]{
-		Keys: concern.In(v.holders.Keyed, e.adopted.Keyed), Needs: v.EgressSources(), Allocate: e.allocateIP,
+		Keys: concern.In(v.placedEgresses.Keyed, e.adopted.Keyed), Needs: v.EgressSources(), Allocate: e.allocateIP,
 		Render: e.renderIP, Realised: e.realisedIP, Refused: e.refusedIP,
-		About: func(ip netip.Addr) []string { return objectsOf(v.holders.Get(ip)) },
+		About: func(ip netip.Addr) []string { return objectsOf(v.placedEgresses.Get(ip)) },
 	})
 	concern.Bind(e.base, unit.PodEgress, concern.Units[string]{
 		Keys: concern.In(v.SandboxesOf.Keyed), Needs: v.EgressSources(), Allocate: e.allocatePod, Render: v.renderPod,
 		Realised: e.realisedPod,
-		About:    func(pod string) []string { return append([]string{"pod/" + pod}, objectsOf(v.deciders(pod))...) },
+		About: func(pod string) []string {
+			return append([]string{"pod/" + pod}, objectsOf(v.decidingEgresses(pod))...)
+		},
 	})
 	concern.Bind(e.base, unit.EgressLocal, concern.Units[string]{
 		Keys: concern.Only(env), Needs: v.EgressSources(), Render: v.renderLocal,
 	})
 	if env.Cfg.Encrypts() {
 		concern.Bind(e.base, unit.EgressHop, concern.Units[netip.Addr]{
-			Keys: concern.In(v.users.Keyed), Needs: v.EgressSources(), Render: v.renderHop,
-			About: func(ip netip.Addr) []string { return objectsOf(v.users.Get(ip)) },
+			Keys: concern.In(v.egressesByIP.Keyed), Needs: v.EgressSources(), Render: v.renderHop,
+			About: func(ip netip.Addr) []string { return objectsOf(v.egressesByIP.Get(ip)) },
 		})
 	}
 	return e
@@ -133,8 +142,8 @@ func (e *Egress) restore(dump []datapath.Object) {
 				flows[t.Cookie()] = append(flows[t.Cookie()], t)
 			}
 		case host.Address:
-			e.view.found.Set(t.Prefix.Addr(), t.Link)
-			e.view.put.Set(t.Prefix.Addr(), true)
+			e.view.foundAtStart.Set(t.Prefix.Addr(), t.Link)
+			e.view.installed.Set(t.Prefix.Addr(), true)
 		case host.Neighbour:
 			e.view.restoreProxy(t)
 		}
@@ -146,7 +155,7 @@ func (e *Egress) restore(dump []datapath.Object) {
 			// What is there is wanted until more is known: if the switch starts anew before, it comes back
 			// with the Pod's other flows.
 			e.env.Store.Set(name, datapath.Precedence{}, list)
-			e.view.unheard.Set(key, list)
+			e.view.restoredFlows.Set(key, list)
 			e.exits.restore(key, list)
 		}
 	}
@@ -183,13 +192,13 @@ func (e *Egress) membersChanged(members boundary.MembersEvent) {
 		}
 	}
 	e.status.newEpoch()
-	clear(e.before.fetched)
+	clear(e.moves.fetched)
 	// A member that cannot forward may also be unable to remove its addresses, like one whose agent is dead.
 	able := slices.DeleteFunc(slices.Clone(members.Alive),
 		func(n string) bool { return members.Readiness[n] == boundary.Unable })
-	e.rivals.membersChanged(able, members)
+	e.conflicts.membersChanged(able, members)
 	if members.Isolated {
-		reads.Replace(e.view.found, nil)
+		reads.Replace(e.view.foundAtStart, nil)
 	}
 }
 
@@ -197,21 +206,21 @@ func (e *Egress) membersChanged(members boundary.MembersEvent) {
 func (e *Egress) addressChanged(t datapath.AddressEvent) {
 	v := e.view
 	if t.Present && host.IsAntreaLink(t.Link) {
-		v.put.Set(t.Addr, true) // it is to be on a link of ours before that one goes
+		v.installed.Set(t.Addr, true) // it is to be on a link of ours before that one goes
 	}
 	if t.Present && !v.Synced(state.Addresses) {
-		v.found.Set(t.Addr, t.Link)
+		v.foundAtStart.Set(t.Addr, t.Link)
 	}
 	if !v.Addresses.Has(t.Addr) {
-		v.found.Delete(t.Addr)
+		v.foundAtStart.Delete(t.Addr)
 		if !slices.ContainsFunc(e.env.Store.Objects(unit.EgressIP.Of(t.Addr)),
 			func(o datapath.Object) bool {
 				return o.Kind() == datapath.KindAddress || o.Kind() == datapath.KindNeighbour
 			}) {
-			v.put.Delete(t.Addr)
+			v.installed.Delete(t.Addr)
 		}
 	}
-	if t.Present && v.byHand(t.Addr) {
+	if t.Present && v.isUnmanaged(t.Addr) {
 		e.status.refusals.Delete(t.Addr)
 	}
 	if v.EgressesAt.Has(t.Addr) {
@@ -222,7 +231,7 @@ func (e *Egress) addressChanged(t datapath.AddressEvent) {
 // Holds reports whether the node has an address that another node is to have.
 func (e *Egress) Holds() bool {
 	v := e.view
-	return slices.ContainsFunc(reads.Keys(v.put.Keyed, netip.Addr.Compare), func(ip netip.Addr) bool {
-		return v.Addresses.Has(ip) && (state.Of(e.env).Graph.Due() || v.nodes.Get(ip) != v.Cfg.NodeName)
+	return slices.ContainsFunc(reads.Keys(v.installed.Keyed, netip.Addr.Compare), func(ip netip.Addr) bool {
+		return v.Addresses.Has(ip) && (state.Of(e.env).Graph.Due() || v.assignedNode.Get(ip) != v.Cfg.NodeName)
 	})
 }

@@ -6,63 +6,64 @@ import (
 	"towtank/agent/boundary"
 )
 
-// The reasons of Events about who has an address, as Antrea names them.
+// The reasons of the Events about the assignment of an address. They match Antrea's.
 const (
 	eventAssigned   = "IPAssigned"
 	eventUnassigned = "IPUnassigned"
 )
 
-// topic is what an Event of an Egress is about. Each topic is told once for each change.
-type topic int
+// eventTopic is the subject of a Kubernetes Event of an Egress. Repeated Events are suppressed per topic.
+type eventTopic int
 
 const (
-	ofAssignment topic = iota
-	ofPresence
-	ofTunnel
-	topics
+	topicAssignment eventTopic = iota
+	topicPresence
+	topicTunnel
+	numTopics
 )
 
-// tellOnce records a Kubernetes Event, unless the last one of its topic had the same gist.
-func (w *statuses) tellOnce(name string, of topic, gist, eventType, reason, message string) {
-	if m := w.memoryOf(name); m.told[of] != gist {
-		m.told[of] = gist
+// recordEventOnce records a Kubernetes Event on the named Egress, unless the last Event of the topic had the same key.
+func (w *statusUpdater) recordEventOnce(name string, topic eventTopic, key, eventType, reason, message string) {
+	if m := w.historyOf(name); m.lastEventKey[topic] != key {
+		m.lastEventKey[topic] = key
 		w.env.Cluster.Record(boundary.Ref{Kind: boundary.KindEgress, Name: name}, eventType, reason, message)
 	}
 }
 
-// tell tells where the address of an Egress is, or why it is nowhere.
-func (w *statuses) tell(name, eventType, reason, message string) {
-	w.tellOnce(name, ofAssignment, reason+message, eventType, reason, message)
+// recordEvent records an Event about the assignment of the named Egress, unless it repeats the previous one.
+func (w *statusUpdater) recordEvent(name, eventType, reason, message string) {
+	w.recordEventOnce(name, topicAssignment, reason+message, eventType, reason, message)
 }
 
-// tellAssigned tells that addresses are on this node, and again when they are on other links.
-func (w *statuses) tellAssigned(name string, ips []netip.Addr, why string) {
+// recordAssigned records an Event that ips are assigned to this node. It records another if their links change.
+func (w *statusUpdater) recordAssigned(name string, ips []netip.Addr, why string) {
 	message := "Assigned address " + join(ips) + " to Node " + w.Cfg.NodeName
-	gist := message
+	key := message
 	for _, ip := range ips {
-		gist += " " + w.linkOf(ip)
+		key += " " + w.linkOf(ip)
 	}
-	if m := w.memoryOf(name); m.told[ofAssignment] == "" && w.EgressNodes.Get(name) == w.Cfg.NodeName {
-		m.told[ofAssignment] = gist // by an earlier process of this node
+	if m := w.historyOf(name); m.lastEventKey[topicAssignment] == "" && w.EgressNodes.Get(name) == w.Cfg.NodeName {
+		m.lastEventKey[topicAssignment] = key // An earlier agent process on this node has recorded the Event.
 	}
-	w.tellOnce(name, ofAssignment, gist, "Normal", eventAssigned, message+why)
+	w.recordEventOnce(name, topicAssignment, key, "Normal", eventAssigned, message+why)
 }
 
-// What an Egress says where its address is on another node than a Pod, and no tunnel leads there.
+// The reason and the message text for an Egress whose address is on a different node than a Pod, when there is no
+// tunnel between the nodes.
 const (
 	reasonNoTunnel = "NoTunnel"
 	noTunnel       = "with trafficMode noEncap there are no tunnels"
 )
 
-// tellCutOff says so of a Pod of this node, once it is known that its address is elsewhere.
-// The first Pod stands for all.
-func (w *statuses) tellCutOff(pod string) {
-	if w.Cfg.HasTunnel() || !w.Synced(w.placeAfter...) || !w.SandboxesOf.Has(pod) {
+// recordNoTunnel records a warning if pod, which is on this node, cannot reach its Egress IP because another node holds
+// the address and there are no tunnels. Only the first affected Pod of each Egress is reported.
+func (w *statusUpdater) recordNoTunnel(pod string) {
+	if w.Cfg.HasTunnel() || !w.Synced(w.placementSources...) || !w.SandboxesOf.Has(pod) {
 		return
 	}
 	for _, x := range w.exitsOf(pod) {
-		if holder := w.reported.Get(x.ip); holder != "" && holder != w.Cfg.NodeName {
-			w.tellOnce(x.egress, ofTunnel, join(w.given.Get(x.egress)), "Warning", reasonNoTunnel,
+		if holder := w.statusHolder.Get(x.ip); holder != "" && holder != w.Cfg.NodeName {
+			w.recordEventOnce(x.egress, topicTunnel, join(w.ipsByEgress.Get(x.egress)), "Warning", reasonNoTunnel,
 				"Pod "+pod+" on node "+w.Cfg.NodeName+" cannot leave with "+x.ip.String()+
 					", which is on another node, and is silent towards the outside: "+noTunnel)
 		}

@@ -9,25 +9,27 @@ import (
 	"towtank/datapath"
 )
 
-// remoteExits tells holders when a Pod of this node stops using their addresses. A holder translates a connection as it
-// began, and cannot know that the Pod has another Egress now, or that another Pod has the Pod's address.
+// remoteExits notifies holders when a Pod of this node stops using their addresses. A holder keeps the translation that
+// a connection started with. It cannot know that the Pod now has another Egress, or that another Pod has taken over the
+// Pod's address.
 type remoteExits struct {
 	*view
-	of map[string][]handover.Exit // by Pod, as last realised
+	byPod map[string][]handover.Exit // by Pod, as last realised
 }
 
 // restore reads the exits of a Pod from the flows that an earlier agent has left.
 func (r *remoteExits) restore(pod string, flows []datapath.Object) {
 	for _, o := range flows {
 		if from, as, ok := pipeline.ByHolder(o); ok {
-			r.of[pod] = append(r.of[pod], handover.Exit{Pod: from, As: as})
+			r.byPod[pod] = append(r.byPod[pod], handover.Exit{Pod: from, As: as})
 		}
 	}
 }
 
-// update is called when the flows of a Pod are realised, so that no further connection takes an old exit.
+// update compares the Pod's exits with its previous ones, and requests that remote holders forget the connections of
+// the old exits. It is called once the Pod's flows are realised, so that no new connection takes an old exit.
 func (r *remoteExits) update(pod string) {
-	if r.unheard.Has(pod) {
+	if r.restoredFlows.Has(pod) {
 		return
 	}
 	var now []handover.Exit
@@ -44,7 +46,7 @@ func (r *remoteExits) update(pod string) {
 			}
 		}
 	}
-	for _, x := range r.of[pod] {
+	for _, x := range r.byPod[pod] {
 		if !slices.Contains(now, x) && !r.isLocal(x.As) {
 			r.handovers.Forget(x, !slices.Contains(addresses, x.Pod))
 		}
@@ -52,8 +54,8 @@ func (r *remoteExits) update(pod string) {
 	for _, x := range now {
 		r.handovers.Keep(x)
 	}
-	r.of[pod] = now
+	r.byPod[pod] = now
 	if len(now) == 0 {
-		delete(r.of, pod)
+		delete(r.byPod, pod)
 	}
 }

@@ -8,37 +8,38 @@ import (
 	"towtank/datapath"
 )
 
-// renderHop encrypts the tunnel to an Egress IP. Without encryption, ARP finds the node that holds the address.
-// WireGuard has to be told that node.
+// renderHop routes the tunnel traffic for an Egress IP through the WireGuard peer of its holder. Without encryption,
+// ARP finds the holder, but WireGuard must be configured with it.
 func (v *view) renderHop(l *pipeline.List, ip netip.Addr) (rank datapath.Precedence) {
-	if !v.users.Has(ip) || v.NodeAtTransport(ip) != "" { // the unit of that Node has its address
+	if !v.egressesByIP.Has(ip) || v.NodeAtTransport(ip) != "" { // The unit of that Node already covers the address.
 		return rank
 	}
-	peer, ok := v.WireGuardPeer(v.holderOf(ip))
+	peer, ok := v.WireGuardPeer(v.likelyHolder(ip))
 	if ok {
 		v.pipeline().EncryptTo(l, ip, peer)
 	}
 	return rank
 }
 
-// holderOf returns the node that most likely holds an address, "" if none is known. A live node that a status names has
-// the address already. Otherwise the placement decides, so that a failover does not wait for the API server.
-func (v *view) holderOf(ip netip.Addr) string {
-	named, placed := v.named(ip), v.nodes.Get(ip)
+// likelyHolder returns the node that most likely holds ip, or "" if none is known. It prefers a live node that a claim
+// or a status names, because that node has the address already. Otherwise the placement decides, so that a failover
+// does not wait for the API server.
+func (v *view) likelyHolder(ip netip.Addr) string {
+	named, placed := v.reportedHolders(ip), v.assignedNode.Get(ip)
 	// Any agent can name its own node in a status, but only the nodes of the pool can hold the address.
-	if v.nodes.Has(ip) && v.users.Has(ip) {
+	if v.assignedNode.Has(ip) && v.egressesByIP.Has(ip) {
 		named = slices.DeleteFunc(named, func(node string) bool { return !v.NodeTraits.Has(node) })
-		for _, part := range partsOf(v.View, v.Egresses.Get(v.users.Get(ip)[0])) {
+		for _, part := range partsOf(v.View, v.Egresses.Get(v.egressesByIP.Get(ip)[0])) {
 			if slices.Contains(poolIPs(v.View, part), ip) {
 				named = selectedOf(v.View, part, named)
 			}
 		}
 	}
-	if i := slices.IndexFunc(named, func(n string) bool { return v.IsAlive(n) && !unable(v.View, n) }); i >= 0 {
+	if i := slices.IndexFunc(named, func(n string) bool { return v.IsAlive(n) && !cannotForward(v.View, n) }); i >= 0 {
 		return named[i]
 	}
 	if placed != "" || len(named) == 0 {
 		return placed
 	}
-	return named[0] // somebody put the address there, and it works without the node's agent
+	return named[0] // The address is configured there, and works without the node's agent.
 }

@@ -12,52 +12,55 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// allocateIP gives an address that is ours its route table and its mark. The status says what is not left.
+// allocateIP allocates the route table and the packet mark for ip, if this node is responsible for the address. If none
+// is free, it records the problem for the status.
 func (e *Egress) allocateIP(ip netip.Addr) {
 	v := e.view
 	if !v.isOurs(ip) {
-		e.status.problems.Delete(ip) // nobody waits for it here
+		e.status.problems.Delete(ip) // This node no longer needs the address.
 	}
-	if !v.rendered(ip) {
+	if !v.shouldRender(ip) {
 		return
 	}
 	if err := v.subnets.allocate(v, ip); err != nil {
-		e.status.problem(ip, err)
+		e.status.setProblem(ip, err)
 		return
 	}
-	if v.puts(ip) {
-		v.put.Set(ip, true)
-		if v.byProxy(ip) && !v.proxies[ip] {
-			v.proxies[ip] = false
+	if v.shouldInstall(ip) {
+		v.installed.Set(ip, true)
+		if v.usesProxyEntry(ip) && !v.hasProxyEntry[ip] {
+			v.hasProxyEntry[ip] = false
 		}
 	}
-	if !v.isLocal(ip) && !v.moving(ip) { // restored connections need the mark
+	if !v.isLocal(ip) && !v.isMoving(ip) { // restored connections need the mark
 		return
 	}
 	if err := v.marks.allocate(ip); err != nil {
 		e.env.Decide("egress/marks-exhausted")
-		e.status.problem(ip, err)
+		e.status.setProblem(ip, err)
 	}
 }
 
-// rendered reports whether this node has anything to do with an address. No route table is taken for what others have.
-func (v *view) rendered(ip netip.Addr) bool { return v.isOurs(ip) && v.holders.Has(ip) }
+// shouldRender reports whether ip needs objects on this node: the node is responsible for it, and an Egress uses it.
+// Addresses on other nodes get no route table.
+func (v *view) shouldRender(ip netip.Addr) bool { return v.isOurs(ip) && v.placedEgresses.Has(ip) }
 
-// renderIP also stands for the connections of an address that has left while no agent ran, so that they end with the
-// unit. Otherwise they would keep a mark that another address may have by the time theirs returns.
+// renderIP renders the unit of an Egress IP. For an address that left while no agent was running, it adds the conntrack
+// effect, so that the connections are flushed when the unit is removed. Otherwise they would keep a mark that may
+// belong to another address by the time ip returns.
 func (e *Egress) renderIP(l *pipeline.List, ip netip.Addr) datapath.Precedence {
 	if e.adopted.Has(ip) && !e.view.isLocal(ip) {
-		pipeline.Add(l, e.view.connections(ip), nil)
+		pipeline.Add(l, e.view.conntrackEffect(ip), nil)
 	}
 	return e.view.renderIP(l, ip)
 }
 
-func (v *view) connections(ip netip.Addr) *conntrack.EgressIP {
+func (v *view) conntrackEffect(ip netip.Addr) *conntrack.EgressIP {
 	return &conntrack.EgressIP{IP: ip, EndsTCP: !v.InKernel()}
 }
 
 func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Precedence) {
-	if !v.rendered(ip) {
+	if !v.shouldRender(ip) {
 		return rank
 	}
 	subnet, ok := v.subnets.of(v, ip)
@@ -66,20 +69,20 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 	}
 	p := v.pipeline()
 	name := unit.EgressIP.Of(ip)
-	if subnet != nil && v.byHand(ip) {
+	if subnet != nil && v.isUnmanaged(ip) {
 		if link := v.linkOf(ip); link != v.Cfg.Uplink {
 			subnet.Link = link
 		}
 		p.SubnetDevice(l, ip.Is6(), subnet)
 	}
-	if v.moving(ip) {
+	if v.isMoving(ip) {
 		p.EgressMoving(l, ip, v.marks.of(ip))
 	}
-	if v.puts(ip) {
+	if v.shouldInstall(ip) {
 		switch {
 		case subnet != nil:
 			p.SubnetAddress(l, ip, subnet)
-		case v.byProxy(ip), v.proxies[ip] && v.Held.Has(ip) && !v.Served.Has(ip): // NAT waits for its rules
+		case v.usesProxyEntry(ip), v.hasProxyEntry[ip] && v.Held.Has(ip) && !v.Served.Has(ip): // NAT waits for its rules
 			p.ProxyAddress(l, ip)
 		default:
 			p.EgressAddress(l, ip)
@@ -88,7 +91,7 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 	if !v.isLocal(ip) {
 		return rank
 	}
-	if !v.keeps(ip) && !v.rivalry.Get().isolated { // else another node does
+	if !v.isRetained(ip) && !v.conflicts.Get().isolated { // Otherwise another node announces it.
 		pipeline.Add(l, v.announcement(ip), nil)
 	}
 	mark := v.marks.of(ip)
@@ -96,10 +99,10 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 		return rank
 	}
 	p.EgressRules(l, ip, mark)
-	pipeline.Add(l, v.connections(ip), nil)
+	pipeline.Add(l, v.conntrackEffect(ip), nil)
 	if subnet != nil {
 		p.SubnetRoutes(l, ip, mark, subnet)
-		if slices.ContainsFunc(v.holders.Get(ip), isService) {
+		if slices.ContainsFunc(v.placedEgresses.Get(ip), isService) {
 			p.SubnetService(l, ip, mark, subnet)
 		}
 	}
@@ -110,16 +113,18 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 	return rank
 }
 
-// announcement is also for an address that people put: who moved it by hand may not have told the neighbours.
+// announcement returns the effect that announces ip to the neighbours. Unmanaged addresses are announced too, because
+// an administrator who moved one by hand may not have done so.
 func (v *view) announcement(ip netip.Addr) notice.Announcement {
 	link := v.linkOf(ip)
-	r := v.rivalry.Get()
+	r := v.conflicts.Get()
 	a := notice.Announcement{
-		Announcement: datapath.Announcement{IP: ip, Link: link}, Found: v.found.Get(ip) == link,
-		Named: slices.Contains(v.named(ip), v.Cfg.NodeName), Round: r.round, Contested: r.contested,
+		Announcement: datapath.Announcement{IP: ip, Link: link}, Found: v.foundAtStart.Get(ip) == link,
+		Named: slices.Contains(v.reportedHolders(ip), v.Cfg.NodeName), Round: r.round, Contested: r.contested,
 	}
 	if info := v.subnetInfo(ip); info != nil && info.VLAN != 0 && link == v.Cfg.Uplink {
-		a.Link = pipeline.VLANLink(uint16(info.VLAN)) // somebody put it on the uplink, and the neighbours are there
+		// The address was added to the uplink by hand, but the neighbours are on the VLAN.
+		a.Link = pipeline.VLANLink(uint16(info.VLAN))
 	}
 	return a
 }
@@ -132,11 +137,11 @@ func (e *Egress) realisedIP(ip netip.Addr) {
 	case !e.env.Store.Has(unit.EgressIP.Of(ip)):
 		v.marks.free(ip)
 		e.marksSeen = 0
-		v.found.Delete(ip)
-		if !v.rendered(ip) { // else it only waits for the rules of its Service
+		v.foundAtStart.Delete(ip)
+		if !v.shouldRender(ip) { // Otherwise it only waits for the rules of its Service.
 			v.subnets.free(ip)
 			if !v.Addresses.Has(ip) {
-				v.put.Delete(ip) // it may have moved on before it was written
+				v.installed.Delete(ip) // it may have moved on before it was written
 			}
 		}
 	}
@@ -144,8 +149,8 @@ func (e *Egress) realisedIP(ip netip.Addr) {
 
 func (e *Egress) refusedIP(ip netip.Addr, err error) {
 	if errors.Is(err, datapath.ErrNotOurs) && e.view.Addresses.Has(ip) {
-		e.view.put.Delete(ip) // somebody put it meanwhile: it is used as it is
+		e.view.installed.Delete(ip) // The address was added by hand in the meantime, so use it as it is.
 	}
-	e.status.problem(ip, err)
+	e.status.setProblem(ip, err)
 	e.status.refusals.Set(ip, e.status.refusals.Get(ip)+1)
 }

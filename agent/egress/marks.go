@@ -12,7 +12,7 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// marks is the allocator of packet marks as a table.
+// marks wraps the packet mark allocator so that reads are tracked, as with a table.
 type marks struct {
 	all   *tables.Marks
 	watch *reads.Watch[netip.Addr]
@@ -41,7 +41,8 @@ func (m marks) free(ip netip.Addr) {
 	}
 }
 
-// adoptMarks reads the marks from the rules that use them.
+// adoptMarks restores the allocated marks from the iptables rules in dump, and reserves the marks that old rules would
+// also match.
 func (e *Egress) adoptMarks(dump []datapath.Object) {
 	for _, o := range dump {
 		rule, ok := o.(host.IPTables)
@@ -52,7 +53,8 @@ func (e *Egress) adoptMarks(dump []datapath.Object) {
 			e.env.Marks.Adopt(ip, m.Value)
 			e.adopted.Set(ip, true)
 			if m.Mask != pipeline.MarkMask {
-				// The rule of an earlier agent takes them for its own, until it is gone.
+				// This rule of an earlier agent has a narrower mask and would also match the higher marks, so reserve
+				// them until the rule is gone.
 				e.env.Marks.Hold(func(mark uint16) bool { return mark > m.Mask })
 			}
 		}
@@ -62,16 +64,16 @@ func (e *Egress) adoptMarks(dump []datapath.Object) {
 	}
 }
 
-// isLeftover reports whether an object is of Antrea's agent. Its rules give packets with a mark the address that had
-// the mark there, until they are gone.
+// isLeftover reports whether o was left by Antrea's agent. Until Antrea's rules are removed, they translate marked
+// packets to the address that had the mark under Antrea.
 func isLeftover(o datapath.Object) bool { return o.Kind() == datapath.KindLeftover }
 
-// isAntreaMark reports whether a rule of Antrea's may match a mark: it looks at the lower eight bits.
+// isAntreaMark reports whether one of Antrea's rules, which compare only the lower eight bits, may match mark.
 func isAntreaMark(mark uint16) bool { return mark&0xff != 0 }
 
-// settleMarks makes marks that were given back usable again when nothing on the node has them any more. What has one,
-// and could not be changed or removed yet, would send packets out with the address that has the mark next: the flow of
-// a Pod, and what an agent before this one left.
+// settleMarks makes freed marks available again once no object on the node uses them. A Pod's flow, or an object of an
+// earlier agent, may still have a freed mark because it could not be changed or removed yet. If the mark were reused,
+// such an object would send packets out with the wrong address.
 func (e *Egress) settleMarks() {
 	now := e.env.Store.Answers()
 	if now == e.marksSeen || !e.env.Marks.Cooling() {
@@ -97,6 +99,6 @@ func (e *Egress) settleMarks() {
 			slices.ContainsFunc(used, func(m pipeline.Mark) bool { return m.Matches(mark) })
 	})
 	for _, ip := range e.env.Marks.TakeRetry() {
-		e.view.marks.watch.Changed(ip) // one that got none may get one now
+		e.view.marks.watch.Changed(ip) // An address that got no mark may get one now.
 	}
 }

@@ -9,9 +9,9 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-// Agents parse each other's conditions, also those of other releases. These texts are what released agents write and
-// read: they must not change. That they are written so, scenarios show: EG-18-who-has-it-and-why, refused-by-every-node
-// and address-of-a-pool-by-hand.
+// Agents parse each other's conditions, including those of other releases. Released agents write and read these texts,
+// so they must not change. The scenarios EG-18-who-has-it-and-why, refused-by-every-node and address-of-a-pool-by-hand
+// check that agents write them.
 func TestReadsTheConditionsOfReleasedAgents(t *testing.T) {
 	for _, message := range []string{
 		"the address is on node n2",
@@ -29,7 +29,7 @@ func TestReadsTheConditionsOfReleasedAgents(t *testing.T) {
 	blocked := &v1beta1.Egress{Status: v1beta1.EgressStatus{Conditions: []v1beta1.EgressCondition{
 		{Type: "IPAssigned", Status: corev1.ConditionFalse, Message: "on node n2: no mark is left: 8191 are in use"},
 	}}}
-	if got := inTheWayOf(blocked); got != "n2" {
+	if got := blockedNodeOf(blocked); got != "n2" {
 		t.Errorf("the problem is that of %q, want n2", got)
 	}
 
@@ -39,13 +39,13 @@ func TestReadsTheConditionsOfReleasedAgents(t *testing.T) {
 		{Type: "Node/n3", Status: corev1.ConditionFalse, Message: "172.18.0.5 was refused: no such device"},
 	}
 	for node, want := range map[string]int{"n1": rankRefused, "n2": rankPresent, "n3": rankNeutral} {
-		if got, _ := standing(conditions, []netip.Addr{netip.MustParseAddr("172.18.0.50")}, node); got != want {
+		if got, _ := nodeRank(conditions, []netip.Addr{netip.MustParseAddr("172.18.0.50")}, node); got != want {
 			t.Errorf("%s has rank %d, want %d", node, got, want)
 		}
 	}
 }
 
-// Where a condition has the fields, its message may say anything.
+// If a condition has the fields node and address, its message is not parsed.
 func TestReadsTheFieldsOfConditions(t *testing.T) {
 	c := v1beta1.EgressCondition{Type: "IPAssigned", Status: corev1.ConditionTrue, Message: "other words", Node: "n2"}
 	if got := holderOf(c); got != "n2" {
@@ -53,11 +53,11 @@ func TestReadsTheFieldsOfConditions(t *testing.T) {
 	}
 	c.Status = corev1.ConditionFalse
 	blocked := &v1beta1.Egress{Status: v1beta1.EgressStatus{Conditions: []v1beta1.EgressCondition{c}}}
-	if holder, node := holderOf(c), inTheWayOf(blocked); holder != "" || node != "n2" {
+	if holder, node := holderOf(c), blockedNodeOf(blocked); holder != "" || node != "n2" {
 		t.Errorf("the holder is %q and the problem that of %q, want none and n2", holder, node)
 	}
 	own := []v1beta1.EgressCondition{{Type: "Node/n1", Status: corev1.ConditionTrue, Address: "172.18.0.50"}}
-	if got, _ := standing(own, []netip.Addr{netip.MustParseAddr("172.18.0.50")}, "n1"); got != rankPresent {
+	if got, _ := nodeRank(own, []netip.Addr{netip.MustParseAddr("172.18.0.50")}, "n1"); got != rankPresent {
 		t.Errorf("n1 has rank %d, want %d", got, rankPresent)
 	}
 }

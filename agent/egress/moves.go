@@ -14,43 +14,44 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// forHandovers implements handover.Addresses.
-type forHandovers struct{ e *Egress }
+// handoverAdapter implements handover.Addresses.
+type handoverAdapter struct{ e *Egress }
 
-func (a forHandovers) IsOurs(ip netip.Addr) bool { return a.e.view.isOurs(ip) }
-func (a forHandovers) IsUp(ip netip.Addr) bool   { return a.e.status.isUp(ip) }
+func (a handoverAdapter) IsOurs(ip netip.Addr) bool { return a.e.view.isOurs(ip) }
+func (a handoverAdapter) IsUp(ip netip.Addr) bool   { return a.e.status.isUp(ip) }
 
-func (a forHandovers) HolderOf(ip netip.Addr) string { return a.e.view.holderOf(ip) }
+func (a handoverAdapter) HolderOf(ip netip.Addr) string { return a.e.view.likelyHolder(ip) }
 
-// past is what followMoves remembers.
-type past struct {
-	// nodes and chosen are those tables as it saw them last.
-	nodes  map[netip.Addr]string
-	chosen map[string][]netip.Addr
-	// holders has the last node on which each address was placed, "" if there was none. This node counts only once
-	// it has had the address and lost it.
-	holders map[netip.Addr]string
-	// rivals has the nodes that may have held an address of this one while the two could not hear each other.
+// moveHistory is the state that followMoves keeps between runs.
+type moveHistory struct {
+	// assignedNode and nearestIPs are copies of the view's tables from the previous run.
+	assignedNode map[netip.Addr]string
+	nearestIPs   map[string][]netip.Addr
+	// lastHolder maps an address to the last node on which it was placed, or to "" if there was none. This node is
+	// recorded only after it has held the address and lost it.
+	lastHolder map[netip.Addr]string
+	// rivals maps an address of this node to another node that may also have held it during a partition.
 	rivals reads.Mutable[netip.Addr, rival]
-	// fetched has the rivals whose connections were fetched since the members last changed. Two nodes whose views
-	// differ both keep the address, and must not hand it over without a pause.
+	// fetched maps an address to the rival whose connections were fetched since the membership last changed. Two nodes
+	// with different views both keep the address, and must not hand it over in a tight loop.
 	fetched map[netip.Addr]string
 }
 
-// rival is another holder of an address.
+// rival is another node that may have held an address at the same time as this node.
 type rival struct {
 	node string
-	// earlier is set if this node took the address from it, so that this node's connections are the newer ones.
+	// earlier is set if this node took the address over from the rival, so this node's connections are the newer ones.
 	earlier bool
 }
 
-// noteRivalStatus follows the statuses. The condition still names a holder that has taken its name back.
+// noteRivalStatus records a rival when the egressNode of a status changes. If a holder has cleared egressNode, the
+// IPAssigned condition still names it.
 func (e *Egress) noteRivalStatus(_ string, was, is *v1beta1.Egress, had, has bool) {
 	if !had || !has || was.Status.EgressNode == is.Status.EgressNode {
 		return
 	}
 	for _, ip := range state.EgressAddresses(is) {
-		e.noteRival(ip, cmp.Or(is.Status.EgressNode, holderOf(assigned(&is.Status))))
+		e.noteRival(ip, cmp.Or(is.Status.EgressNode, holderOf(assignedCondition(&is.Status))))
 	}
 }
 
@@ -62,28 +63,29 @@ func (e *Egress) noteRivalClaim(ip netip.Addr, was, is boundary.Claim, _, _ bool
 
 func (e *Egress) noteRival(ip netip.Addr, node string) {
 	me := e.env.Cfg.NodeName
-	if node != "" && node != me && e.view.nodes.Peek(ip) == me && e.view.handovers.Phase(ip) == handover.None &&
-		e.before.rivals.Peek(ip).node != node && e.before.fetched[ip] != node {
-		e.before.rivals.Set(ip, rival{node: node})
+	if node != "" && node != me && e.view.assignedNode.Peek(ip) == me && e.view.handovers.Phase(ip) == handover.None &&
+		e.moves.rivals.Peek(ip).node != node && e.moves.fetched[ip] != node {
+		e.moves.rivals.Set(ip, rival{node: node})
 	}
 }
 
-// arrive fetches the connections of an address that is placed on this node, if another node may have some.
-func (e *Egress) arrive(ip netip.Addr, newly bool) {
+// fetchConnections starts a handover of the connections of ip to this node, if another node may have some. If ip is
+// newly placed here, they come from the previous holder. Otherwise they come from a rival, once that node is alive.
+func (e *Egress) fetchConnections(ip netip.Addr, newly bool) {
 	v := e.view
 	me := e.env.Cfg.NodeName
 	onNode := v.Addresses.Holds(ip)
-	other := e.before.rivals.Get(ip)
-	stays := onNode || v.put.Peek(ip) // an address that is being written is not removed again for the copy
+	other := e.moves.rivals.Get(ip)
+	stays := onNode || v.installed.Peek(ip) // an address that is being written is not removed again for the copy
 	if !newly {
 		if v.IsAlive(other.node) {
-			e.before.rivals.Delete(ip)
-			if unable(v.View, other.node) && other.earlier {
-				return // it has booted
+			e.moves.rivals.Delete(ip)
+			if cannotForward(v.View, other.node) && other.earlier {
+				return // The rival has rebooted.
 			}
 			v.handovers.Cancel(ip)
 			e.claims.renew(ip)
-			e.before.fetched[ip] = other.node
+			e.moves.fetched[ip] = other.node
 			if other.earlier && onNode {
 				v.handovers.TakeMissing(ip, other.node)
 			} else {
@@ -92,10 +94,10 @@ func (e *Egress) arrive(ip netip.Addr, newly bool) {
 		}
 		return
 	}
-	from, known := e.before.holders[ip]
-	switch named := v.owners.Peek(ip); {
+	from, known := e.moves.lastHolder[ip]
+	switch named := v.observedHolder.Peek(ip); {
 	case named == me:
-		known = true // if the address is not on the node, the node has booted
+		known = true // If the address is not on this node, this node has rebooted.
 	case v.IsAlive(named), !known && named != "":
 		from = named
 		known = true
@@ -104,42 +106,43 @@ func (e *Egress) arrive(ip netip.Addr, newly bool) {
 	if known && from != me && (!onNode || v.IsAlive(from)) {
 		v.handovers.Take(ip, from, stays)
 	}
-	if known && from != me && from != "" && !v.IsAlive(from) { // it may only be cut off, and go on forwarding
-		e.before.rivals.Set(ip, rival{node: from, earlier: true})
+	// The old holder may only be partitioned, and still be forwarding.
+	if known && from != me && from != "" && !v.IsAlive(from) {
+		e.moves.rivals.Set(ip, rival{node: from, earlier: true})
 	}
 }
 
-// followMoves derives the handovers from the changes of the placement.
+// followMoves starts, cancels and abandons connection handovers when the placement changes.
 func (e *Egress) followMoves() {
 	v := e.view
 	me := e.env.Cfg.NodeName
-	was := e.before.nodes
-	wasChosen := e.before.chosen
-	e.before.nodes, e.before.chosen = maps.Clone(v.nodes.All()), maps.Clone(v.chosen.All())
+	was := e.moves.assignedNode
+	wasChosen := e.moves.nearestIPs
+	e.moves.assignedNode, e.moves.nearestIPs = maps.Clone(v.assignedNode.All()), maps.Clone(v.nearestIPs.All())
 	for _, ip := range slices.SortedFunc(maps.Keys(was), netip.Addr.Compare) {
-		if was[ip] == me && v.nodes.Get(ip) != me {
+		if was[ip] == me && v.assignedNode.Get(ip) != me {
 			v.handovers.Cancel(ip)
-			e.before.rivals.Delete(ip)
-			delete(e.before.fetched, ip)
+			e.moves.rivals.Delete(ip)
+			delete(e.moves.fetched, ip)
 			if v.Addresses.Holds(ip) {
-				e.before.holders[ip] = me
+				e.moves.lastHolder[ip] = me
 			}
 		}
 	}
 	holders := map[netip.Addr]string{}
-	for _, ip := range reads.Keys(v.nodes.Keyed, netip.Addr.Compare) {
-		holders[ip] = e.before.holders[ip]
-		if node := v.nodes.Get(ip); node != me {
+	for _, ip := range reads.Keys(v.assignedNode.Keyed, netip.Addr.Compare) {
+		holders[ip] = e.moves.lastHolder[ip]
+		if node := v.assignedNode.Get(ip); node != me {
 			holders[ip] = cmp.Or(node, holders[ip])
-		} else if v.hasPods(ip) && v.handovers.Possible() {
-			e.arrive(ip, was[ip] != me)
+		} else if v.isUsedByEgress(ip) && v.handovers.Possible() {
+			e.fetchConnections(ip, was[ip] != me)
 		}
 	}
-	e.before.holders = holders
+	e.moves.lastHolder = holders
 	var abandoned []netip.Addr
 	for _, name := range slices.Sorted(maps.Keys(wasChosen)) {
 		for _, ip := range wasChosen[name] {
-			if v.nodes.Has(ip) && !slices.Contains(v.chosen.Get(name), ip) {
+			if v.assignedNode.Has(ip) && !slices.Contains(v.nearestIPs.Get(name), ip) {
 				abandoned = append(abandoned, ip)
 			}
 		}
@@ -149,16 +152,16 @@ func (e *Egress) followMoves() {
 	}
 }
 
-// hasPods reports whether an address is that of an Egress, and not only that of a Service.
-func (v *view) hasPods(ip netip.Addr) bool {
-	return slices.ContainsFunc(v.holders.Get(ip), func(name string) bool {
+// isUsedByEgress reports whether a real Egress uses ip, and not only Services.
+func (v *view) isUsedByEgress(ip netip.Addr) bool {
+	return slices.ContainsFunc(v.placedEgresses.Get(ip), func(name string) bool {
 		return !serviceip.IsService(v.Egresses.Get(name))
 	})
 }
 
-// moving reports whether the connections of an address are on their way to this node, or from it. An address by which
-// the node itself may be reached is left alone.
-func (v *view) moving(ip netip.Addr) bool {
-	return !v.byHand(ip) &&
-		(v.handovers.Phase(ip) != handover.None || (v.keeps(ip) && v.hasPods(ip) && v.handovers.Possible()))
+// isMoving reports whether the connections of ip are being handed over to or from this node. It is false for an
+// unmanaged address, because the node itself may be reached through that address.
+func (v *view) isMoving(ip netip.Addr) bool {
+	return !v.isUnmanaged(ip) &&
+		(v.handovers.Phase(ip) != handover.None || (v.isRetained(ip) && v.isUsedByEgress(ip) && v.handovers.Possible()))
 }

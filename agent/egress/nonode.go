@@ -12,8 +12,8 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// whyNoNode says why schedule finds no node for the addresses that an Egress has from pools: the first thing that
-// leaves none.
+// whyNoNode explains why schedule finds no node for the pool addresses of eg. It describes the first filter that leaves
+// no candidate.
 func whyNoNode(t *state.View, eg *v1beta1.Egress) string {
 	all := reads.Keys(t.NodeTraits.Keyed, strings.Compare)
 	var pools []string

@@ -12,12 +12,12 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// followHolders has the addresses placed again if a claim or a status contradicts the placement. Most of them only
-// confirm it, and must not cost a schedule of all addresses each.
+// followHolders reruns the placement when a claim or a status contradicts it. Most updates only confirm the placement,
+// and must not each cause all addresses to be scheduled again.
 func (e *Egress) followHolders(placement *reads.Rules[struct{}]) {
 	v := e.view
-	v.owners.Follow(func(ip netip.Addr, was, is string, _, _ bool) {
-		placed := v.nodes.Peek(ip)
+	v.observedHolder.Follow(func(ip netip.Addr, was, is string, _, _ bool) {
+		placed := v.assignedNode.Peek(ip)
 		if (v.Cfg.NoFailback || len(e.env.Readiness) > 0 || len(e.env.Unattended) > 0) &&
 			is != placed && (is != "" || was == placed) {
 			e.contradicted = true
@@ -26,15 +26,15 @@ func (e *Egress) followHolders(placement *reads.Rules[struct{}]) {
 	})
 }
 
-// place derives who holds which address.
+// place schedules all pool addresses, and updates the tables that depend on the result.
 func (e *Egress) place() {
 	v := e.view
-	if !v.Synced(v.placeAfter...) {
+	if !v.Synced(v.placementSources...) {
 		return
 	}
 	sorted := sortedEgresses(v.View)
-	nodes := schedule(v.View, sorted, v.owners.Peek)
-	// A status alone must not let this node write again, or two nodes that cannot hear each other would never stop.
+	nodes := schedule(v.View, sorted, v.observedHolder.Peek)
+	// A status change alone must not start a new epoch, or two partitioned nodes would overwrite each other for ever.
 	if !e.contradicted || !maps.Equal(nodes, e.placed) {
 		e.status.newEpoch()
 	}
@@ -61,21 +61,21 @@ func (e *Egress) place() {
 		}
 		chosen[eg.Name] = v.nearest(eg, given[eg.Name], nodes)
 	}
-	reads.Replace(v.nodes, nodes)
-	reads.Replace(v.given, given)
-	reads.Replace(v.chosen, chosen)
-	reads.Replace(v.users, users)
-	reads.Replace(v.holders, holders)
-	reads.Replace(v.ofServices, held)
+	reads.Replace(v.assignedNode, nodes)
+	reads.Replace(v.ipsByEgress, given)
+	reads.Replace(v.nearestIPs, chosen)
+	reads.Replace(v.egressesByIP, users)
+	reads.Replace(v.placedEgresses, holders)
+	reads.Replace(v.serviceIPs, held)
 }
 
-// awaitsHolder reports whether the Pods of an Egress keep using an address that is placed on no node. Their packets
-// reach a node that still has the address, and are dropped otherwise. Without strictEgress they do so only while a
-// node of the pool runs its agent, but cannot forward or lacks the gossip key.
+// awaitsHolder reports whether the Pods of eg keep using an address that is placed on no node. Their packets reach a
+// node that still has the address, and are dropped otherwise. With strictEgress this is true of every real Egress.
+// Otherwise it is true only while a node of the pool runs its agent, but cannot forward or lacks the gossip key.
 func (v *view) awaitsHolder(eg *v1beta1.Egress) bool {
 	me, members := v.Cfg.NodeName, v.Members()
 	hindered := slices.DeleteFunc(slices.Sorted(maps.Keys(members.Readiness)),
-		func(n string) bool { return !unable(v.View, n) })
+		func(n string) bool { return !cannotForward(v.View, n) })
 	if members.Keyless {
 		hindered = append(hindered, me)
 	}
@@ -84,43 +84,46 @@ func (v *view) awaitsHolder(eg *v1beta1.Egress) bool {
 	return v.Cfg.StrictEgress && !serviceip.IsService(eg) || slices.ContainsFunc(partsOf(v.View, eg), selectsOne)
 }
 
-// keepLongest is how long a node keeps an address for one that does not say that it has it. That is longer than an
-// agent may be silent (15 s, unless the settings say otherwise), so that another node is to have it if that one died.
-const keepLongest = 20 * time.Second
+// maxRetention is how long a node retains an address while the new holder has not confirmed it. It exceeds the time
+// after which an unresponsive agent is declared dead (15 s by default), so if the new holder died, the address is
+// assigned to another node first.
+const maxRetention = 20 * time.Second
 
-// keeping is what this node does with an address that it has put. Only a new placement turns it on.
-type keeping struct {
-	to string // the node that is to have it
-	on bool
+// retention records whether this node retains an installed address for its next holder. Only a change of the placement
+// activates it.
+type retention struct {
+	to     string // the node that should hold the address
+	active bool
 }
 
-// keep derives which addresses this node still has for others: an address that moves between two live nodes stays where
-// it is, and in use, until the new holder has claimed it, or the status names that node. Meanwhile both have it;
-// only the new one announces it. A node that is leaving, hears nobody or cannot forward keeps nothing.
-func (e *Egress) keep(ip netip.Addr) {
+// updateRetention decides whether this node retains ip for its new holder. An address that moves between two live nodes
+// stays in use on the old node until the new holder has claimed it or is named in the status. In the meantime both
+// nodes have the address, and only the new holder announces it. A node that is leaving, is isolated or cannot forward
+// retains nothing.
+func (e *Egress) updateRetention(ip netip.Addr) {
 	v := e.view
 	me := e.env.Cfg.NodeName
-	if !v.Synced(v.placeAfter...) {
+	if !v.Synced(v.placementSources...) {
 		return
 	}
-	was := v.kept.Get(ip)
-	is := keeping{to: v.nodes.Get(ip)}
+	was := v.retained.Get(ip)
+	is := retention{to: v.assignedNode.Get(ip)}
 	takenOver := func(node string) bool { return node != me && v.IsAlive(node) }
-	is.on = (was.on || was.to != is.to) && is.to != "" && is.to != me && v.put.Has(ip) && v.Addresses.Has(ip) &&
-		v.IsAlive(me) && !unable(v.View, me) &&
-		!slices.ContainsFunc(append(v.inStatuses(ip), v.claimed.Get(ip)), takenOver)
-	if v.kept.Put(ip, is, v.put.Has(ip)); is == was {
+	is.active = (was.active || was.to != is.to) && is.to != "" && is.to != me && v.installed.Has(ip) && v.Addresses.Has(ip) &&
+		v.IsAlive(me) && !cannotForward(v.View, me) &&
+		!slices.ContainsFunc(append(v.holdersInStatuses(ip), v.claimHolder.Get(ip)), takenOver)
+	if v.retained.Put(ip, is, v.installed.Has(ip)); is == was {
 		return
 	}
-	if t := e.keepTimers[ip]; t != nil {
+	if t := e.retentionTimers[ip]; t != nil {
 		t.Stop()
-		delete(e.keepTimers, ip)
+		delete(e.retentionTimers, ip)
 	}
-	if is.on {
-		v.found.Delete(ip) // if it comes back, the other node may have been heard
-		e.keepTimers[ip] = e.env.Clock.AfterFunc(keepLongest, boundary.Work, func() {
-			delete(e.keepTimers, ip)
-			v.kept.Set(ip, keeping{to: is.to})
+	if is.active {
+		v.foundAtStart.Delete(ip) // If the address returns, the other node may have announced it.
+		e.retentionTimers[ip] = e.env.Clock.AfterFunc(maxRetention, boundary.Work, func() {
+			delete(e.retentionTimers, ip)
+			v.retained.Set(ip, retention{to: is.to})
 		})
 	}
 }

@@ -19,17 +19,18 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// allocatePod notes a Pod, until it is gone.
+// allocatePod adds a Pod to e.pods. It drops the Pod's restored flows once the Pod and its namespace are known, or its
+// sandboxes are gone.
 func (e *Egress) allocatePod(key string) {
 	v := e.view
 	e.pods[key] = true
-	if !v.unheard.Has(key) {
+	if !v.restoredFlows.Has(key) {
 		return
 	}
 	sandboxes := v.SandboxesOf.Get(key)
-	heard := func(s *state.Sandbox) bool { return v.IsOfItsPod(s) && v.Namespaces.Has(s.PodNamespace) }
-	if len(sandboxes) == 0 || slices.ContainsFunc(sandboxes, heard) {
-		v.unheard.Delete(key)
+	isListed := func(s *state.Sandbox) bool { return v.IsOfItsPod(s) && v.Namespaces.Has(s.PodNamespace) }
+	if len(sandboxes) == 0 || slices.ContainsFunc(sandboxes, isListed) {
+		v.restoredFlows.Delete(key)
 	}
 }
 
@@ -41,10 +42,10 @@ func (e *Egress) realisedPod(key string) {
 	}
 }
 
-// noteStrict keeps a Pod's row in state.View.StrictPods.
+// noteStrict updates the Pod's row in state.View.StrictPods, which lists its addresses that an Egress applies to.
 func (e *Egress) noteStrict(key string) {
 	v := e.view
-	if !v.Cfg.StrictEgress || v.unheard.Has(key) {
+	if !v.Cfg.StrictEgress || v.restoredFlows.Has(key) {
 		return
 	}
 	var addresses []netip.Addr
@@ -73,9 +74,9 @@ func (v *view) renderPod(l *pipeline.List, key string) (rank datapath.Precedence
 	if len(sandboxes) == 0 {
 		return rank
 	}
-	rank.Age = min(0, -sandboxes[0].Age) // of two with one address the newer one is the Pod
-	if flows, unheard := v.unheard.Lookup(key); unheard {
-		for _, o := range flows { // the list of Pods may be older than the Pod: it goes on as before the start
+	rank.Age = min(0, -sandboxes[0].Age) // If two sandboxes have the same address, the newer one wins.
+	if flows, restored := v.restoredFlows.Lookup(key); restored {
+		for _, o := range flows { // The Pod list may predate the Pod, so keep the flows from before the start.
 			pipeline.Add(l, o, nil)
 		}
 		return rank
@@ -107,7 +108,7 @@ func (v *view) renderFamily(l *pipeline.List, key string, sandboxes []*state.San
 	}
 	for i, r := range all {
 		if r.how == selected && slices.IndexFunc(all, func(o route) bool { return o.ip == r.ip }) == i {
-			v.resolve(l, r.ip)
+			v.resolveNeighbour(l, r.ip)
 		}
 	}
 	for _, s := range sandboxes {
@@ -116,9 +117,9 @@ func (v *view) renderFamily(l *pipeline.List, key string, sandboxes []*state.San
 			if a.Addr().Is6() != v6 {
 				continue
 			}
-			v.leavesAs(l, a.Addr(), usual, others)
+			v.renderSource(l, a.Addr(), usual, others)
 			if len(all) == 0 || err != nil || !v.OFPorts.Has(s.HostIf) {
-				continue // this goes with the Pod's other flows, in one bundle
+				continue // These flows are installed in one bundle with the Pod's other flows.
 			}
 			from := pipeline.Leaving{Unit: unit.PodEgress.Of(key), MAC: mac, Pod: a.Addr()}
 			if isSelected(usual, others) {
@@ -126,14 +127,14 @@ func (v *view) renderFamily(l *pipeline.List, key string, sandboxes []*state.San
 			}
 			for _, r := range all {
 				from.To = r.to
-				v.leavesBy(l, from, r.exit)
+				v.renderExit(l, from, r.exit)
 			}
 		}
 	}
 }
 
-// renderOrphan renders a sandbox whose Pod is gone. Its labels are not known any more, so it cannot leave the cluster
-// if any Egress could have selected it: it would leave with the node's address.
+// renderOrphan renders a sandbox whose Pod is gone. The Pod's labels are no longer known. If any Egress could have
+// selected the Pod, its traffic out of the cluster is dropped, because it would leave with the node's address.
 func (v *view) renderOrphan(l *pipeline.List, name string, s *state.Sandbox) {
 	mac, err := openflow.ParseMAC(s.MAC)
 	closed := err == nil && v.OFPorts.Has(s.HostIf) && v.mayBeSelected(s.PodNamespace)
@@ -142,11 +143,11 @@ func (v *view) renderOrphan(l *pipeline.List, name string, s *state.Sandbox) {
 			v.pipeline().PodEgressNone(l, name, mac, ip.Addr())
 			v.pipeline().StrictSource(l, unit.CookieOf(name), mac, ip.Addr())
 		}
-		v.leavesAs(l, ip.Addr(), exit{}, nil)
+		v.renderSource(l, ip.Addr(), exit{}, nil)
 	}
 }
 
-// mayBeSelected reports whether an Egress selects any Pods of a namespace.
+// mayBeSelected reports whether any Egress could select Pods in namespace. An unknown namespace matches every selector.
 func (v *view) mayBeSelected(namespace string) bool {
 	set, known := v.Namespaces.Lookup(namespace)
 	return slices.ContainsFunc(reads.Keys(v.Egresses.Keyed, strings.Compare), func(name string) bool {
@@ -159,14 +160,15 @@ func (v *view) mayBeSelected(namespace string) bool {
 	})
 }
 
-// leavesBy adds the flow that says where a Pod's traffic leaves, and with which Egress IP.
-func (v *view) leavesBy(l *pipeline.List, from pipeline.Leaving, x exit) {
+// renderExit adds the flow that sends a Pod's traffic through exit x: with the node's address, with a local Egress IP,
+// through the tunnel to the holder, or nowhere.
+func (v *view) renderExit(l *pipeline.List, from pipeline.Leaving, x exit) {
 	p := v.pipeline()
 	switch {
 	case x.how == notSelected:
 		p.LeaveAsNode(l, from)
 	case x.how == awaited:
-		p.LeaveNowhere(l, from) // a new Pod never begins with its node's address (field bug 1)
+		p.LeaveNowhere(l, from) // A new Pod must never start out with its node's address.
 	case v.isLocal(x.ip):
 		if mark := v.marks.of(x.ip); mark != 0 {
 			p.LeaveHere(l, from, mark)
@@ -174,31 +176,32 @@ func (v *view) leavesBy(l *pipeline.List, from pipeline.Leaving, x exit) {
 			p.LeaveNowhere(l, from)
 		}
 	case !v.Cfg.HasTunnel():
-		p.LeaveNowhere(l, from) // another node cannot be asked
+		p.LeaveNowhere(l, from) // The holder cannot be reached.
 	default:
 		// An address that is about to come up here may still be in use on the node that had it.
 		p.LeaveByHolder(l, from, x.ip)
 	}
 }
 
-// resolve has the MAC of a remote Egress IP resolved in advance, once a node says that it has the address.
-func (v *view) resolve(l *pipeline.List, ip netip.Addr) {
+// resolveNeighbour adds the effect that resolves the MAC address of a remote Egress IP in advance. Only tunnels on the
+// userspace datapath need it.
+func (v *view) resolveNeighbour(l *pipeline.List, ip netip.Addr) {
 	if v.InKernel() || !v.Cfg.HasTunnel() || v.isLocal(ip) {
 		return
 	}
 	n := notice.TunnelNeighbour{IP: ip}
-	if nodes := v.named(ip); len(nodes) > 0 {
-		n.Node, n.Away, n.Contested = nodes[0], !v.IsAlive(nodes[0]), v.rivalry.Get().contested
+	if nodes := v.reportedHolders(ip); len(nodes) > 0 {
+		n.Node, n.Away, n.Contested = nodes[0], !v.IsAlive(nodes[0]), v.conflicts.Get().contested
 		n.Term = v.Claims.Get(ip).Term
 		n.Successor = v.successor(ip)
 	} else if v.NodesAt.Has(ip) {
-		return // the unit of that Node has it resolved
+		return // The unit of that Node resolves the address.
 	}
 	pipeline.Add(l, n, nil)
 }
 
-// sourceFor returns which of the addresses of an Egress is for a Pod: of several of one family always the same one, as
-// long as it is there. It is invalid if there is none of the family.
+// sourceFor picks the source address for the Pod key from ips. It uses a rendezvous hash, so the Pod keeps its address
+// as long as ips is unchanged. It returns the zero Addr if ips has no address of the IP family.
 func sourceFor(key string, ips []netip.Addr, v6 bool) (best netip.Addr) {
 	most := uint64(0)
 	for _, ip := range ips {
@@ -213,8 +216,9 @@ func sourceFor(key string, ips []netip.Addr, v6 bool) (best netip.Addr) {
 	return best
 }
 
-// leavesAs adds with which address the connections of a Pod's address leave.
-func (v *view) leavesAs(l *pipeline.List, ip netip.Addr, usual exit, others routes) {
+// renderSource adds the conntrack effect that declares which source address the connections from the Pod address ip
+// must have.
+func (v *view) renderSource(l *pipeline.List, ip netip.Addr, usual exit, others routes) {
 	s := &conntrack.Source{
 		From: ip, As: usual.ip, Mark: pipeline.MarkMask, Answered: v.Cfg.Traffic == config.Hybrid, Except: v.isExempt,
 	}

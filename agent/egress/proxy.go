@@ -12,17 +12,18 @@ import (
 	"towtank/datapath/host"
 )
 
-// For direct server return, the holder of a Service's address has a proxy entry in place of the address itself, see
-// pipeline.ProxyAddress. This concern treats such an entry as an address on the uplink. The kernel does not report
-// proxy entries, so the Store says which ones the node has.
+// For direct server return, the holder of a Service's address has a proxy neighbour entry instead of the address itself
+// (see pipeline.ProxyAddress). This concern treats such an entry as an address on the uplink. The kernel does not
+// report proxy entries, so the concern reads them from the Store.
 
-// isService reports whether the name of an Egress stands for a Service.
+// isService reports whether an Egress name represents a Service. Such names have the form namespace/name.
 func isService(name string) bool { return strings.Contains(name, "/") }
 
-// byProxy reports whether the node would hold an address by a proxy entry. A subnet of its own rules that out, because
-// the other nodes have no route for their replies. So does a copy of the address, for which Linux ignores the entry.
-func (v *view) byProxy(ip netip.Addr) bool {
-	names := v.holders.Get(ip)
+// usesProxyEntry reports whether this node would hold ip with a proxy entry. That requires proxyAll, and that only
+// Services use ip, at least one with direct server return. A pool with its own subnet rules it out, because the other
+// nodes have no route for their replies. So does a local copy of the address, which makes Linux ignore the entry.
+func (v *view) usesProxyEntry(ip netip.Addr) bool {
+	names := v.placedEgresses.Get(ip)
 	isEgress := func(name string) bool { return !isService(name) }
 	if !v.Cfg.ProxyAll || !slices.ContainsFunc(names, v.Direct.Has) || slices.ContainsFunc(names, isEgress) {
 		return false
@@ -31,51 +32,53 @@ func (v *view) byProxy(ip netip.Addr) bool {
 	return v.subnetInfo(ip) == nil && !slices.ContainsFunc(v.View.Addresses.Get(ip), isCopy) && !v.HasLocalRoute(ip)
 }
 
-// deriveHeld keeps state.View.Held.
+// deriveHeld registers the rule that maintains state.View.Held: the Service addresses that are placed on this node and
+// do not use a proxy entry.
 func (e *Egress) deriveHeld() {
 	v, held := e.view, state.Of(e.env).Held
-	reads.Each(v.ofServices.Table, netip.Addr.Compare, func(ip netip.Addr) {
-		held.Put(ip, true, v.ofServices.Has(ip) && !v.byProxy(ip))
+	reads.Each(v.serviceIPs.Table, netip.Addr.Compare, func(ip netip.Addr) {
+		held.Put(ip, true, v.serviceIPs.Has(ip) && !v.usesProxyEntry(ip))
 	})
 }
 
-// noteAddress brings a row of Addresses up to date.
-func (v *view) noteAddress(ip netip.Addr) {
+// syncAddress recomputes the row of ip in v.Addresses from the node's addresses and proxy entries.
+func (v *view) syncAddress(ip netip.Addr) {
 	links := slices.DeleteFunc(slices.Clone(v.View.Addresses.Peek(ip)), func(l string) bool { return l == ipvsLink })
-	if len(links) == 0 && v.proxies[ip] {
+	if len(links) == 0 && v.hasProxyEntry[ip] {
 		links = []string{v.Cfg.Uplink}
 	}
 	v.Addresses.Put(ip, links, len(links) > 0)
 }
 
-// restoreProxy takes an entry that an earlier agent has made.
+// restoreProxy adopts n if it is a proxy entry that an earlier agent process created on the uplink.
 func (v *view) restoreProxy(n host.Neighbour) {
 	if n.Proxy && n.Link == v.Cfg.Uplink {
-		v.proxies[n.IP] = true
-		v.noteAddress(n.IP)
-		v.found.Set(n.IP, n.Link)
-		v.put.Set(n.IP, true)
+		v.hasProxyEntry[n.IP] = true
+		v.syncAddress(n.IP)
+		v.foundAtStart.Set(n.IP, n.Link)
+		v.installed.Set(n.IP, true)
 	}
 }
 
-// followProxies notes which entries have been made or removed.
+// followProxies reads from the Store which proxy entries were added or removed, and handles each change like an address
+// event.
 func (e *Egress) followProxies() {
 	v := e.view
 	store := e.env.Store
-	if len(v.proxies) == 0 || e.proxiesSeen == store.Answers() {
+	if len(v.hasProxyEntry) == 0 || e.proxiesSeen == store.Answers() {
 		return
 	}
 	e.proxiesSeen = store.Answers()
-	for _, ip := range slices.SortedFunc(maps.Keys(v.proxies), netip.Addr.Compare) {
+	for _, ip := range slices.SortedFunc(maps.Keys(v.hasProxyEntry), netip.Addr.Compare) {
 		key := v.pipeline().ProxyNeighbour(ip).Key()
-		had := v.proxies[ip]
+		had := v.hasProxyEntry[ip]
 		has := store.Known(key) != nil || (had && store.Leaving(key))
-		v.proxies[ip] = has
-		if !has && store.Wanted(key) == nil && !store.Leaving(key) && !v.byProxy(ip) {
-			delete(v.proxies, ip)
+		v.hasProxyEntry[ip] = has
+		if !has && store.Wanted(key) == nil && !store.Leaving(key) && !v.usesProxyEntry(ip) {
+			delete(v.hasProxyEntry, ip)
 		}
 		if has != had {
-			v.noteAddress(ip)
+			v.syncAddress(ip)
 			e.addressChanged(datapath.AddressEvent{Addr: ip, Link: v.Cfg.Uplink, Present: has})
 			e.env.Wake()
 		}

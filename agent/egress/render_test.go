@@ -12,14 +12,14 @@ import (
 	"towtank/agent/tables"
 )
 
-// What a small node needs of this concern, as text.
+// TestRender compares the objects that this concern renders for a small node with a golden file.
 func TestRender(t *testing.T) {
 	n := rendertest.New(t, func(env *tables.Env) []tables.Concern { return []tables.Concern{egress.New(env)} })
 	rendertest.Check(t, "node.txt", n.Text())
 }
 
-// An Egress goes to another pool that has the same address, for the same node, on another VLAN. Nothing but people
-// keeps pools from having addresses in common, see docs/plugin/egress.md.
+// An Egress moves to another pool that has the same address and the same node, but another VLAN. Nothing prevents pools
+// from overlapping (see docs/plugin/egress.md).
 func TestOtherPoolOfTheSameAddress(t *testing.T) {
 	n := rendertest.New(t, func(env *tables.Env) []tables.Concern { return []tables.Concern{egress.New(env)} })
 	n.Cfg.MaxEgressIPsPerNode = 1
@@ -56,7 +56,7 @@ spec: {appliedTo: {podSelector: {}}, egressIP: 172.18.0.50, bandwidth: {rate: 1M
 	}
 }
 
-// The old holder lets go as soon as the status names the new one, whose claim may still be on its way by gossip.
+// The old holder drops the address as soon as the status names the new holder, whose claim may not have arrived yet.
 func TestStatusArrivesBeforeTheClaim(t *testing.T) {
 	n := rendertest.New(t, func(env *tables.Env) []tables.Concern { return []tables.Concern{egress.New(env)} })
 	n.Cfg.MaxEgressIPsPerNode = 1

@@ -11,37 +11,38 @@ import (
 	"towtank/agent/tables"
 )
 
-// rivalry is what may have made other nodes claim the addresses of this one, see notice.Announcement.
-type rivalry struct {
+// conflictState summarises the membership changes that may have made other nodes take this node's addresses. It decides
+// when addresses are announced again (see notice.Announcement).
+type conflictState struct {
 	round     int
 	contested bool
 	// isolated is set while this node cannot know whether another one has taken its addresses.
 	isolated bool
 }
 
-// rivals derives the rivalry from how members come and go.
-type rivals struct {
-	env     *tables.Env
-	rivalry *reads.Value[rivalry]
-	since   time.Time       // when the agent started
-	alive   []string        // members at the last event
-	lost    map[string]bool // nodes that have left, or were missing when the agent joined, and have not come back
-	joined  bool
+// conflictTracker derives the conflictState from the members that join and leave.
+type conflictTracker struct {
+	env       *tables.Env
+	conflicts *reads.Value[conflictState]
+	startTime time.Time       // when the agent started
+	alive     []string        // members at the last event
+	lost      map[string]bool // nodes that have left, or were missing when the agent joined, and have not come back
+	joined    bool
 }
 
-func newRivals(env *tables.Env, to *reads.Value[rivalry]) *rivals {
-	r := &rivals{env: env, rivalry: to, since: env.Clock.Now(), lost: map[string]bool{}}
+func newConflictTracker(env *tables.Env, to *reads.Value[conflictState]) *conflictTracker {
+	r := &conflictTracker{env: env, conflicts: to, startTime: env.Clock.Now(), lost: map[string]bool{}}
 	state.Of(env).View.Nodes.OnKey(func(node string) {
-		if r.lost[node] { // nobody waits for a node that was deleted
+		if r.lost[node] { // A deleted node is not expected to return.
 			delete(r.lost, node)
-			to.Set(rivalry{to.Get().round, len(r.lost) > 0, to.Get().isolated})
+			to.Set(conflictState{to.Get().round, len(r.lost) > 0, to.Get().isolated})
 		}
 	})
 	return r
 }
 
 // otherNodes returns the other nodes that can run an agent.
-func (r *rivals) otherNodes() []string {
+func (r *conflictTracker) otherNodes() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(r.env.Nodes)), func(name string) bool {
 		_, gossips := state.GossipAddress(r.env.Nodes[name])
 		return !gossips || name == r.env.Cfg.NodeName
@@ -51,12 +52,14 @@ func (r *rivals) otherNodes() []string {
 // joinGrace is how long after the start a join triggers no gratuitous ARP, unless that node was lost.
 const joinGrace = 5 * time.Second
 
-// membersChanged begins a new round if a member is back: a node that was cut off may have claimed the addresses of this
-// one meanwhile. So may one that comes late after a start: this node may have been cut off when its agent started. And
-// so may all, if they missed this node.
-func (r *rivals) membersChanged(alive []string, e boundary.MembersEvent) {
+// membersChanged updates the conflictState. It starts a new round of announcements if another node may have taken this
+// node's addresses:
+//   - a lost member is back, and may have been partitioned;
+//   - a member joins after joinGrace, so this node may have been partitioned when its agent started;
+//   - the other members treated this node as dead.
+func (r *conflictTracker) membersChanged(alive []string, e boundary.MembersEvent) {
 	back := e.Missed
-	late := r.env.Clock.Now().Sub(r.since) > joinGrace
+	late := r.env.Clock.Now().Sub(r.startTime) > joinGrace
 	for _, n := range alive {
 		if _, was := slices.BinarySearch(r.alive, n); r.lost[n] || (late && !was) {
 			delete(r.lost, n)
@@ -74,9 +77,9 @@ func (r *rivals) membersChanged(alive []string, e boundary.MembersEvent) {
 		}
 	}
 	r.alive = alive
-	next := rivalry{r.rivalry.Get().round, len(r.lost) > 0, e.Isolated}
+	next := conflictState{r.conflicts.Get().round, len(r.lost) > 0, e.Isolated}
 	if back {
 		next.round++
 	}
-	r.rivalry.Set(next)
+	r.conflicts.Set(next)
 }

@@ -17,41 +17,42 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// claim is some addresses from pools that go to one node together.
-type claim struct {
-	egress *v1beta1.Egress
-	ips    []netip.Addr
-	open   []netip.Addr // those that no older Egress has
-	nodes  []string     // that may hold them, in the order of the hash
-	holder string       // as the status says
+// placementRequest is a set of pool addresses that must be placed on the same node.
+type placementRequest struct {
+	egress   *v1beta1.Egress
+	ips      []netip.Addr
+	unshared []netip.Addr // the subset of ips that no older Egress has
+	nodes    []string     // the candidates, in rendezvous hash order
+	holder   string       // the current holder, according to a claim or a status
 }
 
-// schedule places the addresses from pools on nodes, "" for those that no node can take. Every agent computes the same
-// from the same input: Egresses in order of creation take the node with the best rank that still has room. A rendezvous
-// hash (highest random weight: Thaler and Ravishankar 1998) breaks ties, so a node's death moves only what it held.
+// schedule maps each pool address to a node, or to "" if no node can take it. Every agent computes the same result from
+// the same input: in order of creation, each Egress takes the best-ranked node that still has capacity. A rendezvous
+// hash (highest random weight: Thaler and Ravishankar 1998) breaks ties, so when a node dies, only its own addresses
+// move.
 func schedule(t *state.View, sorted []*v1beta1.Egress, holderOf func(netip.Addr) string) map[netip.Addr]string {
 	out := map[netip.Addr]string{}
 	used := map[string]int{}
-	take := func(c claim, n string) bool {
-		if used[n]+len(c.open) > capacity(t, n) {
+	take := func(c placementRequest, n string) bool {
+		if used[n]+len(c.unshared) > capacity(t, n) {
 			return false
 		}
-		used[n] += len(c.open)
-		for _, ip := range c.open {
+		used[n] += len(c.unshared)
+		for _, ip := range c.unshared {
 			out[ip] = n
 		}
 		return true
 	}
-	var homeless []claim
-	for _, c := range claimsOf(t, sorted, holderOf) {
-		// The addresses that stay take their room first, so that no other address displaces them.
-		stays := sticky(t) && len(c.nodes) > 0 && ranked(t, c, nil)[0] == c.holder && take(c, c.holder)
+	var unplaced []placementRequest
+	for _, c := range placementRequests(t, sorted, holderOf) {
+		// Addresses that stay on their holder use up capacity first, so that no other address displaces them.
+		stays := isSticky(t) && len(c.nodes) > 0 && ranked(t, c, nil)[0] == c.holder && take(c, c.holder)
 		if !stays {
-			homeless = append(homeless, c)
+			unplaced = append(unplaced, c)
 		}
 	}
-	for _, c := range homeless {
-		for _, ip := range c.open {
+	for _, c := range unplaced {
+		for _, ip := range c.unshared {
 			out[ip] = ""
 		}
 		for _, n := range ranked(t, c, out) {
@@ -63,43 +64,44 @@ func schedule(t *state.View, sorted []*v1beta1.Egress, holderOf func(netip.Addr)
 	return out
 }
 
-// sticky reports whether an address stays with a holder that is as good as any other node.
-func sticky(t *state.View) bool { return t.Cfg.NoFailback && !t.Members().HashOnly }
+// isSticky reports whether an address stays on its holder as long as no other node has a better rank.
+func isSticky(t *state.View) bool { return t.Cfg.NoFailback && !t.Members().HashOnly }
 
-// claimsOf returns the claims of some Egresses, in their order.
-func claimsOf(t *state.View, sorted []*v1beta1.Egress, holderOf func(netip.Addr) string) (claims []claim) {
+// placementRequests returns the requests for the pool addresses of the sorted Egresses, in the same order. A shared
+// address is placed by the request of the oldest Egress.
+func placementRequests(t *state.View, sorted []*v1beta1.Egress, holderOf func(netip.Addr) string) (requests []placementRequest) {
 	services := map[string][]string{} // by address, the oldest first
 	for _, e := range sorted {
 		if serviceip.IsService(e) {
 			services[e.Spec.EgressIP] = append(services[e.Spec.EgressIP], e.Name)
 		}
 	}
-	claimed := map[netip.Addr]bool{}
+	requested := map[netip.Addr]bool{}
 	for _, whole := range sorted {
 		for _, e := range partsOf(t, whole) {
-			c := claim{egress: e, ips: poolIPs(t, e)}
-			c.open = slices.DeleteFunc(slices.Clone(c.ips), func(ip netip.Addr) bool { return claimed[ip] })
-			if len(c.open) == 0 {
+			c := placementRequest{egress: e, ips: poolIPs(t, e)}
+			c.unshared = slices.DeleteFunc(slices.Clone(c.ips), func(ip netip.Addr) bool { return requested[ip] })
+			if len(c.unshared) == 0 {
 				continue
 			}
-			for _, ip := range c.open {
-				claimed[ip] = true
+			for _, ip := range c.unshared {
+				requested[ip] = true
 				c.holder = cmp.Or(c.holder, holderOf(ip))
 			}
 			nodes := eligible(t, e)
 			if serviceip.IsService(e) {
 				nodes = balancing(t, services[e.Spec.EgressIP], nodes)
 			}
-			c.nodes = preference(c.ips[0], mayHold(t, c.open, nodes))
-			claims = append(claims, c)
+			c.nodes = preference(c.ips[0], mayHold(t, c.unshared, nodes))
+			requests = append(requests, c)
 		}
 	}
-	return claims
+	return requests
 }
 
-// balancing returns those of some nodes that may hold the one address of some Services. Each Service narrows them down
-// by its traffic policy, the oldest first. One that would leave no node has no say: it must not take the address from
-// the others.
+// balancing returns the subset of nodes that may hold the address that services share. Each Service narrows the set by
+// its traffic policy, oldest first. A Service that would leave no node is ignored, so that it cannot take the address
+// from the other Services.
 func balancing(t *state.View, services, nodes []string) []string {
 	if t.Members().EarlierRelease {
 		services = services[:1]
@@ -114,8 +116,8 @@ func balancing(t *state.View, services, nodes []string) []string {
 	return out
 }
 
-// mayHold returns those of some nodes that may hold addresses: what is another node's own, or that of Pods and
-// Services, would be lost for them.
+// mayHold returns the subset of nodes that may hold ips. An address that belongs to another node, or to the Pod or
+// Service network, must not be taken away from there.
 func mayHold(t *state.View, ips []netip.Addr, nodes []string) []string {
 	for _, ip := range ips {
 		if t.OwnAddress(ip, "") != "" {
@@ -127,22 +129,24 @@ func mayHold(t *state.View, ips []netip.Addr, nodes []string) []string {
 
 // sortedEgresses returns all Egresses, the oldest first, then by name.
 func sortedEgresses(t *state.View) []*v1beta1.Egress {
-	return slices.SortedFunc(maps.Values(t.Egresses.All()), older)
+	return slices.SortedFunc(maps.Values(t.Egresses.All()), compareAge)
 }
 
-func older(a, b *v1beta1.Egress) int {
+func compareAge(a, b *v1beta1.Egress) int {
 	if c := a.CreationTimestamp.Time.Compare(b.CreationTimestamp.Time); c != 0 {
 		return c
 	}
 	return cmp.Compare(a.Name, b.Name)
 }
 
-// eligible returns the members of an Egress's pools, without those that cannot forward.
+// eligible returns the result of membersOf without the nodes that cannot forward.
 func eligible(t *state.View, e *v1beta1.Egress) []string {
-	return slices.DeleteFunc(membersOf(t, e), func(n string) bool { return unable(t, n) })
+	return slices.DeleteFunc(membersOf(t, e), func(n string) bool { return cannotForward(t, n) })
 }
 
-func unable(t *state.View, node string) bool { return t.Members().Readiness[node] == boundary.Unable }
+func cannotForward(t *state.View, node string) bool {
+	return t.Members().Readiness[node] == boundary.Unable
+}
 
 // membersOf returns the alive nodes that the selectors of all pools pick from which an Egress has addresses, sorted. An
 // unset selector picks every node, as the empty one does.

@@ -12,39 +12,39 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// situation is where the address of an Egress is, as one node sees it. Every node sees one, and at most one node has
-// something to say of it. If an Egress has several addresses, they are on one node, or nowhere.
+// assignmentState is one node's view of where the address of an Egress is. Every node computes a state, and at most one
+// node should write the status as a result. If an Egress has several addresses, they are all on one node, or nowhere.
 //
-//	situation    what the node sees                                   what it writes into the status
-//	heldHere     it has the address, and all that belongs to it       its name and the address
-//	blockedHere  it is to have the address, and something prevents it what that is
-//	comingHere   the address is on the node, the rest is on its way   nothing yet
-//	refusedHere  it could not hold it, and another node is to         nothing: the other one will
-//	freedHere    what it said was in the way is not any more          takes that back
-//	noNode       no node of the pool can have it                      that, if it is the spokesman
-//	leftHere     the status names it, and it is not to have it        takes its name back
-//	otherFamily  Pods have no addresses of the family             that, if it is the spokesman
-//	noAddress    the Egress has lost its address                      takes the address back, if it is the spokesman
-//	nowhere      no node says that it has the static address          that, if it is the spokesman, after a while
-//	silentNode   the node with the static address does not answer     that, if it is the spokesman, after a while
-//	elsewhere    anything else                                        nothing
+//	state            meaning for this node                               what this node writes
+//	heldHere         it has the address, fully realised                  its name and the address
+//	blockedHere      it should hold the address, but cannot              the error
+//	comingHere       it has the address, but is still setting it up      nothing yet
+//	refusedHere      it could not hold it, and another node is assigned  nothing: the other node will
+//	freedHere        the error that it reported no longer applies        it removes the error
+//	noNode           no node of the pool can hold the address            the reporter writes why
+//	leftHere         the status names it, but it should not hold it      it removes its name
+//	otherFamily      Pods have no addresses of the IP family             the reporter writes why
+//	noAddress        the Egress has lost its address                     the reporter removes the address
+//	nowhere          no node reports having the static address           the reporter writes why, after a delay
+//	unreachableNode  the holder of the static address does not answer    the reporter writes why, after a delay
+//	elsewhere        anything else                                       nothing
 //
-// The spokesman is the one node that speaks for what belongs to no node. Where nodes see different members, there can
-// be two.
+// The reporter is the node elected to write the status when no node holds the address (see state.View.Spokesman). If
+// nodes see different members, there can be two reporters.
 //
-// Nodes that cannot hear each other see different things. Say, n1 and n2 are cut from each other, but not from the API.
-// Each takes the other for dead and holds 172.18.0.50:
+// Partitioned nodes compute different states. Suppose that n1 and n2 cannot reach each other, but both reach the API
+// server. Each treats the other as dead and holds 172.18.0.50:
 //
 //  1. n1 writes "on n1".
 //  2. n2 reads that, has the address itself, and writes "on n2".
-//  3. n1 reads that. It has said what it sees, and nothing has changed for it since: it leaves the status as it is.
-//     Without this rule the two would write without a pause. It speaks again after a minute: n2 may be gone by then.
-//  4. They hear each other again. For both the members have changed, so that each may speak once more, and only one of
-//     them is to have the address now.
-type situation int
+//  3. n1 reads that. It has already written in this epoch, so it leaves the status alone. Without this rule the
+//     two would write in a tight loop. n1 writes again after a minute, because n2 may be gone by then.
+//  4. The partition heals. The membership changes for both nodes, so each may write once more, and only one of
+//     them should hold the address now.
+type assignmentState int
 
 const (
-	elsewhere situation = iota
+	elsewhere assignmentState = iota
 	heldHere
 	blockedHere
 	comingHere
@@ -55,26 +55,27 @@ const (
 	otherFamily
 	noAddress
 	nowhere
-	silentNode
+	unreachableNode
 )
 
-// sight is what a node knows of the addresses of an Egress when it decides what to write into its status.
-type sight struct {
+// statusInput is the information from which a node decides what to write into the status of an Egress.
+type statusInput struct {
 	eg, base *v1beta1.Egress
-	ips      []netip.Addr // that the Egress gives its Pods
-	// place is the node that is to have those from pools, "" if none can.
-	place  string
-	pooled bool
-	// notUsed names addresses of a family that Pods do not have.
+	ips      []netip.Addr // the source addresses of the Egress's Pods
+	// assignedNode is the node that should hold the pool addresses, or "" if no node can.
+	assignedNode string
+	pooled       bool
+	// notUsed describes the addresses of an IP family that Pods do not have.
 	notUsed string
-	// problem is why one of them is not realised here, "" if nothing is in the way.
+	// problem is the reason why one of ips is not realised on this node, or "" if there is none.
 	problem string
 	// blockedNode is the node that reports in the status why it cannot hold the address; "" if none does.
 	blockedNode string
-	// spoken is set if this node has written what it sees, and nothing has changed for it since.
-	spoken bool
-	said   situation // when it wrote last
-	// contradicted is set if it has spoken, and another node has written since that it has the address.
+	// wroteThisEpoch is set if this node has already written the status in the current epoch.
+	wroteThisEpoch bool
+	lastWritten    assignmentState // the state at this node's last write
+	// contradicted is set if the status names another holder although this node has written in this epoch, or if the
+	// watch lags behind such a status (see lagsBehind).
 	contradicted bool
 	// blockedElsewhere is set if blockedNode is another node, and is alive or has overwritten this one. This node then
 	// leaves that report alone: if both reported why they cannot hold the address, they would overwrite each other for
@@ -82,18 +83,18 @@ type sight struct {
 	blockedElsewhere bool
 }
 
-// sightOf gathers what this node knows. eg is the Egress as the watch told it; base is the newest version known, which
-// may be the answer to this node's own last write.
-func (w *statuses) sightOf(eg, base *v1beta1.Egress) sight {
+// statusInputOf gathers the input for classify. eg is the Egress as the watch delivered it. base is the newest known
+// version, which may be the response to this node's last write.
+func (w *statusUpdater) statusInputOf(eg, base *v1beta1.Egress) statusInput {
 	me := w.Cfg.NodeName
-	s := sight{eg: eg, base: base, blockedNode: inTheWayOf(base)}
-	s.ips, s.notUsed = w.given.Get(eg.Name), notUsed(w.View, eg)
+	s := statusInput{eg: eg, base: base, blockedNode: blockedNodeOf(base)}
+	s.ips, s.notUsed = w.ipsByEgress.Get(eg.Name), notUsed(w.View, eg)
 	for i, ip := range poolIPs(w.View, eg) {
-		if node := w.nodes.Get(ip); i == 0 {
-			s.place = node
+		if node := w.assignedNode.Get(ip); i == 0 {
+			s.assignedNode = node
 			s.pooled = true
-		} else if node != s.place {
-			s.place = "" // another Egress has one of them elsewhere
+		} else if node != s.assignedNode {
+			s.assignedNode = "" // another Egress has one of them elsewhere
 		}
 	}
 	for _, ip := range s.ips {
@@ -101,29 +102,29 @@ func (w *statuses) sightOf(eg, base *v1beta1.Egress) sight {
 			s.problem = w.problems.Get(ip)
 		}
 	}
-	s.spoken, s.said = w.spoken(eg.Name), w.memoryOf(eg.Name).said.where
-	s.contradicted = base.Status.EgressNode != "" && base.Status.EgressNode != me && s.spoken
+	s.wroteThisEpoch, s.lastWritten = w.wroteThisEpoch(eg.Name), w.historyOf(eg.Name).lastWrite.state
+	s.contradicted = base.Status.EgressNode != "" && base.Status.EgressNode != me && s.wroteThisEpoch
 	s.contradicted = s.contradicted || (s.pooled && w.lagsBehind(base.Status.EgressNode, w.EgressNodes.Get(eg.Name)))
 	s.blockedElsewhere = s.blockedNode != "" && s.blockedNode != me &&
-		(s.spoken || w.IsAlive(s.blockedNode))
+		(s.wroteThisEpoch || w.IsAlive(s.blockedNode))
 	return s
 }
 
-// situation returns the first one in the order of the table that is true.
-func (w *statuses) situation(s *sight) situation {
+// classify returns the first state that applies, in the order of the table in the comment of assignmentState.
+func (w *statusUpdater) classify(s *statusInput) assignmentState {
 	me := w.Cfg.NodeName
 	named := s.base.Status.EgressNode
 	elsewhereToo := func(ip netip.Addr) bool { return !w.isLocal(ip) }
-	// Of several addresses some may be here for another Egress, and the others nowhere.
-	together := !s.pooled || s.place == me
+	// If there are several addresses, some may be here for another Egress while the rest are nowhere.
+	together := !s.pooled || s.assignedNode == me
 	local := together && len(s.ips) > 0 && !slices.ContainsFunc(s.ips, elsewhereToo)
 	blocked := s.problem != ""
-	// Where another node has the address, or is to have it, a problem with it here matters to nobody.
+	// A problem on this node is irrelevant if another node holds the address or should hold it.
 	mine := named == "" || named == me
 	if s.pooled {
-		mine = s.place == me
+		mine = s.assignedNode == me
 	}
-	spokesman := func() bool { return w.Spokesman(s.eg.Name) == me }
+	isReporter := func() bool { return w.Spokesman(s.eg.Name) == me }
 	switch {
 	case together && w.holds(s.ips):
 		return heldHere
@@ -132,51 +133,53 @@ func (w *statuses) situation(s *sight) situation {
 	case local && !blocked:
 		return comingHere
 	case s.blockedNode == me:
-		rank, _ := standing(s.base.Status.Conditions, s.ips, me)
-		if s.pooled && s.place != "" && rank == rankRefused {
+		rank, _ := nodeRank(s.base.Status.Conditions, s.ips, me)
+		if s.pooled && s.assignedNode != "" && rank == rankRefused {
 			return refusedHere
 		}
 		return freedHere
-	case s.pooled && s.place == "" && spokesman():
+	case s.pooled && s.assignedNode == "" && isReporter():
 		return noNode
-	case named == me && (!s.pooled || s.place != me):
+	case named == me && (!s.pooled || s.assignedNode != me):
 		return leftHere
-	case len(s.ips) == 0 && !s.pooled && s.notUsed != "" && spokesman():
+	case len(s.ips) == 0 && !s.pooled && s.notUsed != "" && isReporter():
 		return otherFamily
-	case len(s.ips) == 0 && !s.pooled && tellsOfAddress(s.base) && spokesman():
+	case len(s.ips) == 0 && !s.pooled && mentionsAddress(s.base) && isReporter():
 		return noAddress
-	case len(s.ips) > 0 && !s.pooled && (named == "" || w.isGone(named)) && !s.blockedElsewhere && spokesman():
+	case len(s.ips) > 0 && !s.pooled && (named == "" || w.isGone(named)) && !s.blockedElsewhere && isReporter():
 		return nowhere
-	case !s.pooled && named != "" && !w.IsAlive(named) && spokesman():
-		return silentNode
+	case !s.pooled && named != "" && !w.IsAlive(named) && isReporter():
+		return unreachableNode
 	}
 	return elsewhere
 }
 
-// withoutAddress is the message of the condition IPAssigned when an Egress has lost its address.
-const withoutAddress = "there is no address to assign"
+// noAddressMessage is the message of the condition IPAssigned when an Egress has lost its address.
+const noAddressMessage = "there is no address to assign"
 
-// tellsOfAddress reports whether a status still names an address, its holder, or why it has none.
-func tellsOfAddress(eg *v1beta1.Egress) bool {
-	return eg.Status.EgressIP != "" || (hasCondition(eg) && assigned(&eg.Status).Message != withoutAddress)
+// mentionsAddress reports whether the status of eg still has an address, or an IPAssigned condition with a message
+// other than noAddressMessage.
+func mentionsAddress(eg *v1beta1.Egress) bool {
+	return eg.Status.EgressIP != "" || (hasAssignedCondition(eg) && assignedCondition(&eg.Status).Message != noAddressMessage)
 }
 
 // isGone reports whether a node has left the cluster for good.
-func (w *statuses) isGone(node string) bool { return !w.Nodes.Has(node) && !w.IsAlive(node) }
+func (w *statusUpdater) isGone(node string) bool { return !w.Nodes.Has(node) && !w.IsAlive(node) }
 
-// holds reports whether this node has addresses, and all that belongs to them. That includes the last connections of
-// the old holder, which removes an address as soon as the status names this node.
-func (w *statuses) holds(ips []netip.Addr) bool {
+// holds reports whether ips is not empty and all its addresses are fully realised on this node. That includes copying
+// the last connections from the old holder, which removes an address as soon as the status names this node.
+func (w *statusUpdater) holds(ips []netip.Addr) bool {
 	lacks := func(ip netip.Addr) bool { return !w.isUp(ip) || w.handovers.Phase(ip) == handover.Completing }
 	return len(ips) > 0 && !slices.ContainsFunc(ips, lacks)
 }
 
-func (w *statuses) isUp(ip netip.Addr) bool {
+func (w *statusUpdater) isUp(ip netip.Addr) bool {
 	return w.isLocal(ip) && w.marks.of(ip) != 0 && concern.Settled(w.env, unit.EgressIP.Of(ip))
 }
 
-// silent reports whether the node leaves the status as it is, although the situation is its business.
-func (s *sight) silent(where situation) bool {
+// shouldSkipWrite reports whether this node leaves the status unchanged in the state where. It does so while it is
+// waiting, and to avoid overwriting another node's report repeatedly.
+func (s *statusInput) shouldSkipWrite(where assignmentState) bool {
 	switch where {
 	case comingHere, refusedHere:
 		return true
@@ -185,19 +188,19 @@ func (s *sight) silent(where situation) bool {
 	case blockedHere:
 		return s.contradicted || s.blockedElsewhere
 	}
-	return where.bySpokesman() && (s.contradicted || s.blockedElsewhere || s.denied(where))
+	return where.isWrittenByReporter() && (s.contradicted || s.blockedElsewhere || s.alreadyReported(where))
 }
 
-// denied reports whether this node has said the same already, and some explanation stands: its own, or that of another
-// spokesman.
-func (s *sight) denied(where situation) bool {
-	return s.spoken && s.said == where && assigned(&s.base.Status).Status == corev1.ConditionFalse
+// alreadyReported reports whether this node has written the same state in this epoch, and the status still has a
+// failure condition, from this node or from another reporter.
+func (s *statusInput) alreadyReported(where assignmentState) bool {
+	return s.wroteThisEpoch && s.lastWritten == where && assignedCondition(&s.base.Status).Status == corev1.ConditionFalse
 }
 
-// bySpokesman reports whether the spokesman says why an address is nowhere.
-func (where situation) bySpokesman() bool {
+// isWrittenByReporter reports whether, in this state, the reporter explains why the address is not assigned.
+func (where assignmentState) isWrittenByReporter() bool {
 	switch where {
-	case noNode, otherFamily, nowhere, silentNode:
+	case noNode, otherFamily, nowhere, unreachableNode:
 		return true
 	}
 	return false

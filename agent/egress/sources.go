@@ -10,14 +10,14 @@ import (
 	"towtank/agent/internal/state"
 )
 
-// source is an address of an Egress.
+// source is one address of an Egress, with the pool that it comes from.
 type source struct {
 	ip   netip.Addr
 	pool string // "" if it is static
 }
 
-// sourcesOf returns the addresses that an Egress has: given by the user, or filled in from their pools. Those of a
-// family that Pods have no addresses of are on no node, and do not keep the others from being used.
+// sourcesOf returns the addresses of e, whether set by the user or allocated from pools. It omits addresses of an IP
+// family that Pods do not have: these are placed on no node, and do not keep the other addresses from being used.
 func sourcesOf(t *state.View, e *v1beta1.Egress) []source {
 	return slices.DeleteFunc(allSourcesOf(e), func(s source) bool {
 		_, family := t.Cfg.Gateway(s.ip.Is6())
@@ -36,7 +36,7 @@ func allSourcesOf(e *v1beta1.Egress) []source {
 	return out
 }
 
-// notUsed says which addresses of an Egress are of a family that Pods have no addresses of, "" if there are none.
+// notUsed returns a message that lists the addresses of e whose IP family Pods do not have, or "" if there are none.
 func notUsed(t *state.View, e *v1beta1.Egress) string {
 	var out []netip.Addr
 	for _, s := range allSourcesOf(e) {
@@ -53,7 +53,7 @@ func notUsed(t *state.View, e *v1beta1.Egress) string {
 	return join(out) + ": Pods have no IPv4 addresses"
 }
 
-// poolIPs returns the addresses of an Egress that are placed by the schedule.
+// poolIPs returns the addresses of e that come from pools. Only these are placed by schedule.
 func poolIPs(t *state.View, e *v1beta1.Egress) []netip.Addr {
 	var out []netip.Addr
 	for _, s := range sourcesOf(t, e) {

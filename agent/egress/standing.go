@@ -15,27 +15,28 @@ import (
 	"towtank/agent/internal/state"
 )
 
-// nodeCondition begins the type of the conditions by which nodes influence the schedule: in its condition Node/NAME of
-// an Egress, a node says that it should be preferred for the address, or passed over.
+// nodeCondition is the type prefix of the conditions with which nodes influence the placement. In the condition
+// Node/NAME of an Egress, a node reports that it should be preferred or avoided for the address.
 const nodeCondition = v1beta1.NodeCondition
 
-// How the schedule ranks nodes for an address, the best first.
+// The ranks of a node for an address, best first.
 const (
-	rankPresent = iota // the address is on the node already: somebody put it there by hand
+	rankPresent = iota // the address was added to the node by hand
 	rankNeutral
-	rankCordoned   // the node is to be emptied: `kubectl drain` marks it as unschedulable first
+	rankCordoned   // the node is about to be drained: `kubectl drain` first marks it as unschedulable
 	rankRecovering // its agent or its switch is restarting, and it does not hold the address
 	rankRefused    // the node tried to hold the address and could not
 )
 
-// standing returns the rank of a node for the addresses of an Egress, and for rankRefused when the node said so last.
-func standing(conditions []v1beta1.EgressCondition, ips []netip.Addr, node string) (rank int, refused time.Time) {
+// nodeRank returns the rank that the node's own condition gives it for ips: rankPresent, rankRefused or rankNeutral.
+// For rankRefused, it also returns when the node last reported the failure.
+func nodeRank(conditions []v1beta1.EgressCondition, ips []netip.Addr, node string) (rank int, refused time.Time) {
 	for _, c := range conditions {
 		of := func(ip netip.Addr) bool {
 			return c.Address == ip.String() || (c.Address == "" && strings.HasPrefix(c.Message, ip.String()+" "))
 		}
 		if c.Type != nodeCondition+v1beta1.EgressConditionType(node) || !slices.ContainsFunc(ips, of) {
-			continue // of an address that it had
+			continue // The condition is about another node, or about a former address.
 		}
 		if c.Status == corev1.ConditionTrue {
 			return rankPresent, time.Time{}
@@ -45,17 +46,17 @@ func standing(conditions []v1beta1.EgressCondition, ips []netip.Addr, node strin
 	return rankNeutral, time.Time{}
 }
 
-// ranked orders the nodes of a claim by their rank. Within a rank, a node comes first if one of the addresses is placed
-// there for an older Egress, and then the holder, if addresses stay. Of the nodes that could not hold the addresses,
-// the one that said so longest ago comes first, because it may be able to by now.
-func ranked(t *state.View, c claim, placed map[netip.Addr]string) []string {
+// ranked returns the candidate nodes of c, best rank first. Within a rank, a node comes first if an older Egress has
+// one of the addresses placed there, and then the current holder, if placement is sticky. Among the nodes that could
+// not hold the addresses, the one with the oldest failure comes first, because it may have recovered.
+func ranked(t *state.View, c placementRequest, placed map[netip.Addr]string) []string {
 	nodes := slices.Clone(c.nodes)
 	prefer := func(node string) {
 		if i := slices.Index(nodes, node); i > 0 {
 			nodes = slices.Insert(slices.Delete(nodes, i, i+1), 0, node)
 		}
 	}
-	if sticky(t) {
+	if isSticky(t) {
 		prefer(c.holder)
 	}
 	for _, ip := range c.ips {
@@ -66,7 +67,7 @@ func ranked(t *state.View, c claim, placed map[netip.Addr]string) []string {
 		return nodes
 	}
 	rank := func(node string) (int, time.Time) {
-		rank, refused := standing(c.egress.Status.Conditions, c.ips, node)
+		rank, refused := nodeRank(c.egress.Status.Conditions, c.ips, node)
 		switch {
 		case rank != rankNeutral:
 		case members.Readiness[node] != boundary.Ready && node != c.holder:
@@ -84,8 +85,9 @@ func ranked(t *state.View, c claim, placed map[netip.Addr]string) []string {
 	return nodes
 }
 
-// sameStandings ignores the field address: the definition of Egresses may be one that drops it.
-func sameStandings(a, b *v1beta1.Egress) bool {
+// sameNodeConditions reports whether a and b have the same Node/NAME conditions. It ignores the field address, because
+// the installed CRD may prune it.
+func sameNodeConditions(a, b *v1beta1.Egress) bool {
 	return slices.EqualFunc(state.NodeConditions(a), state.NodeConditions(b), func(x, y v1beta1.EgressCondition) bool {
 		x.Address = y.Address
 		return x == y
@@ -93,33 +95,34 @@ func sameStandings(a, b *v1beta1.Egress) bool {
 }
 
 const (
-	// refusalsMost is how often an address is refused here before another node is to have it: a single time may pass.
-	refusalsMost = 2
-	// refusedAnew is how long after a node said that it could not hold an address it says so again, if it still cannot:
-	// where every node refused it, each is asked once in that time, and not one of them for ever.
-	refusedAnew = 5 * time.Minute
+	// maxRefusals is the number of consecutive failures to configure an address after which this node lets another node
+	// take it. A single failure may be transient.
+	maxRefusals = 2
+	// refusalRefreshInterval is how long a node waits before it renews its report that it cannot hold an address. If
+	// every node has failed, each is thereby tried once per interval, instead of the same node for ever.
+	refusalRefreshInterval = 5 * time.Minute
 )
 
-// ownCondition returns the conditions with what this node says of itself as the holder of addresses from a pool, see
-// standing.
-func (w *statuses) ownCondition(eg *v1beta1.Egress, list []v1beta1.EgressCondition) []v1beta1.EgressCondition {
+// withOwnCondition returns list with this node's Node/NAME condition added, updated or removed. The condition reports
+// that a pool address of eg failed on this node, or was added here by hand (see nodeRank).
+func (w *statusUpdater) withOwnCondition(eg *v1beta1.Egress, list []v1beta1.EgressCondition) []v1beta1.EgressCondition {
 	me := w.Cfg.NodeName
 	own := v1beta1.EgressCondition{Type: nodeCondition + v1beta1.EgressConditionType(me),
 		LastTransitionTime: metav1.NewTime(w.env.Clock.Now())}
 	i := slices.IndexFunc(list, func(c v1beta1.EgressCondition) bool { return c.Type == own.Type })
 	ips := poolIPs(w.View, eg)
-	rank, refused := standing(list, ips, me)
-	no := slices.IndexFunc(ips, func(ip netip.Addr) bool {
-		return w.refusals.Get(ip) >= refusalsMost && w.problems.Get(ip) != ""
+	rank, refused := nodeRank(list, ips, me)
+	refusedIndex := slices.IndexFunc(ips, func(ip netip.Addr) bool {
+		return w.refusals.Get(ip) >= maxRefusals && w.problems.Get(ip) != ""
 	})
 	present := slices.IndexFunc(ips,
-		func(ip netip.Addr) bool { return w.byHand(ip) && w.refusals.Get(ip) < refusalsMost })
+		func(ip netip.Addr) bool { return w.isUnmanaged(ip) && w.refusals.Get(ip) < maxRefusals })
 	switch {
-	case no >= 0:
-		own.Status, own.Reason, own.Message = corev1.ConditionFalse, v1beta1.ReasonAssignmentError, ips[no].String()+
-			" was refused: "+w.problems.Get(ips[no])
-		own.Address = ips[no].String()
-		if rank == rankRefused && !(own.LastTransitionTime.Sub(refused) >= refusedAnew &&
+	case refusedIndex >= 0:
+		own.Status, own.Reason, own.Message = corev1.ConditionFalse, v1beta1.ReasonAssignmentError, ips[refusedIndex].String()+
+			" was refused: "+w.problems.Get(ips[refusedIndex])
+		own.Address = ips[refusedIndex].String()
+		if rank == rankRefused && !(own.LastTransitionTime.Sub(refused) >= refusalRefreshInterval &&
 			refusedSince(list, own.Type, ips, refused)) {
 			own.LastTransitionTime = list[i].LastTransitionTime
 		}
@@ -128,12 +131,12 @@ func (w *statuses) ownCondition(eg *v1beta1.Egress, list []v1beta1.EgressConditi
 			" is on the node, and not by the agent"
 		own.Address = ips[present].String()
 	case rank == rankRefused && !w.holds(ips):
-		return list // it stands until this node holds the address after all, for want of a better one
+		return list // The failure stays until this node does hold the address, for lack of a better node.
 	default:
 		return slices.DeleteFunc(list, func(c v1beta1.EgressCondition) bool { return c.Type == own.Type })
 	}
 	if own.Status == corev1.ConditionTrue {
-		w.tellOnce(eg.Name, ofPresence, own.Message, "Normal", own.Reason,
+		w.recordEventOnce(eg.Name, topicPresence, own.Message, "Normal", own.Reason,
 			own.Message+" (node "+me+"): it is used as it is, and never removed")
 	}
 	if i < 0 {
@@ -146,13 +149,12 @@ func (w *statuses) ownCondition(eg *v1beta1.Egress, list []v1beta1.EgressConditi
 	return list
 }
 
-// refusedSince reports whether another node than that of a condition said at a time or later that it could not hold the
-// addresses.
+// refusedSince reports whether a Node/NAME condition other than own has reported a failure for ips at time t or later.
 func refusedSince(list []v1beta1.EgressCondition, own v1beta1.EgressConditionType, ips []netip.Addr,
 	t time.Time) bool {
 	return slices.ContainsFunc(list, func(c v1beta1.EgressCondition) bool {
 		node, ok := strings.CutPrefix(string(c.Type), nodeCondition)
-		rank, refused := standing(list, ips, node)
+		rank, refused := nodeRank(list, ips, node)
 		return ok && c.Type != own && rank == rankRefused && !refused.Before(t)
 	})
 }

@@ -15,149 +15,152 @@ import (
 	"towtank/agent/tables"
 )
 
-// statuses decides when this node speaks in the status of an Egress.
-type statuses struct {
+// statusUpdater decides what this node writes into the statuses of Egresses, and when.
+type statusUpdater struct {
 	*view
 	env      *tables.Env
 	writer   *status.Writer[*v1beta1.Egress]
 	problems reads.Mutable[netip.Addr, string] // why an address of this node is not realised
-	refusals reads.Mutable[netip.Addr, int]    // how often in a row it was refused here
-	// epoch counts what may change who holds an address: members, placements, addresses. A node contradicts another
-	// one once per epoch, and again after a while, see speakAgain: two that cannot hear each other would write without
-	// a pause.
+	refusals reads.Mutable[netip.Addr, int]    // consecutive failures to configure an address here
+	// epoch increases with each event that may change the holder of an address: a change of the members, the placement
+	// or the node's addresses. A node overwrites another node's status only once per epoch, and again after a backoff
+	// (see scheduleRewrite). Otherwise two partitioned nodes would write in a tight loop.
 	epoch     int
 	epochEnds *reads.Watch[int]
-	memories  map[string]*memory
+	histories map[string]*statusHistory
 }
 
-// memory is what this node remembers of one Egress.
-type memory struct {
-	said statement // what it wrote last
-	sent int       // the epoch of its last write, whatever came of that
-	told [topics]string
-	// unassigned runs while a static address is on no node; overdue is set when it has run out.
-	unassigned boundary.Timer
-	overdue    bool
-	// silenced is set while a timer of speakAgain runs, and silence is how long that runs, or ran.
-	silenced bool
-	silence  time.Duration
+// statusHistory records this node's status writes, Events and timers for one Egress.
+type statusHistory struct {
+	lastWrite        statusWrite // the last successful write
+	lastAttemptEpoch int         // the epoch of the last write, whether or not it succeeded
+	lastEventKey     [numTopics]string
+	// unassignedTimer runs while an address is on no node. overdue is set once it has expired.
+	unassignedTimer boundary.Timer
+	overdue         bool
+	// rewriteScheduled is set while the timer of scheduleRewrite runs. rewriteBackoff is that timer's last duration.
+	rewriteScheduled bool
+	rewriteBackoff   time.Duration
 }
 
-// statement is what this node wrote into a status, and when.
-type statement struct {
+// statusWrite records the epoch in which this node wrote a status, and the state that it wrote.
+type statusWrite struct {
 	epoch int
-	where situation
-	// changes are all that it made in this epoch, if the Egress is or was split.
-	changes []change
+	state assignmentState
+	// changes lists this node's changes to the conditions in that epoch, if the Egress is or was split.
+	changes []conditionsChange
 }
 
-// change is a write of conditions, as gistOf has them.
-type change struct{ from, to string }
+// conditionsChange identifies a write by the conditionsKey of the conditions before and after it.
+type conditionsChange struct{ from, to string }
 
-func newStatuses(env *tables.Env, v *view) *statuses {
+func newStatusUpdater(env *tables.Env, v *view) *statusUpdater {
 	s := state.Of(env)
-	w := &statuses{
+	w := &statusUpdater{
 		view: v, env: env, problems: reads.NewTable[netip.Addr, string](s.Graph),
 		refusals: reads.NewTable[netip.Addr, int](s.Graph), epoch: 1, epochEnds: reads.NewWatch[int](s.Graph),
-		memories: map[string]*memory{},
+		histories: map[string]*statusHistory{},
 	}
 	v.Egresses.OnKey(func(name string) {
-		w.memoryOf(name).nowAssigned()
-		delete(w.memories, name)
+		w.historyOf(name).stopUnassignedTimer()
+		delete(w.histories, name)
 	})
 	w.writer = status.NewWriter(env,
-		status.Statuses[*v1beta1.Egress]{Kind: boundary.KindEgress, Objects: s.Egresses.Table, Want: w.want})
-	reads.Each(v.SandboxesOf, strings.Compare, w.tellCutOff)
+		status.Statuses[*v1beta1.Egress]{Kind: boundary.KindEgress, Objects: s.Egresses.Table, Want: w.desiredStatus})
+	reads.Each(v.SandboxesOf, strings.Compare, w.recordNoTunnel)
 	return w
 }
 
-func (w *statuses) memoryOf(name string) *memory {
-	if w.memories[name] == nil {
-		w.memories[name] = &memory{}
+func (w *statusUpdater) historyOf(name string) *statusHistory {
+	if w.histories[name] == nil {
+		w.histories[name] = &statusHistory{}
 	}
-	return w.memories[name]
+	return w.histories[name]
 }
 
-func (w *statuses) newEpoch() {
+func (w *statusUpdater) newEpoch() {
 	w.epochEnds.Changed(w.epoch)
 	w.epoch++
 }
 
-// spoken reports whether this node has written what it sees of an Egress, and nothing has changed for it since.
-func (w *statuses) spoken(name string) bool {
-	said := w.memoryOf(name).said
+// wroteThisEpoch reports whether this node has written the status of the named Egress in the current epoch.
+func (w *statusUpdater) wroteThisEpoch(name string) bool {
+	said := w.historyOf(name).lastWrite
 	w.epochEnds.Read(said.epoch)
 	return said.epoch == w.epoch
 }
 
-// problem notes why an address cannot be realised here. What is left of one that is not to be here is nobody's problem.
-func (w *statuses) problem(ip netip.Addr, err error) {
+// setProblem records why ip cannot be realised on this node. It ignores errors for an address that this node is not
+// responsible for.
+func (w *statusUpdater) setProblem(ip netip.Addr, err error) {
 	if w.isOurs(ip) {
 		w.problems.Set(ip, err.Error())
 	}
 }
 
-// want returns base with the status that this node says, nil if it has nothing to say or it is there.
-func (w *statuses) want(base *v1beta1.Egress) (next *v1beta1.Egress, written func()) {
-	if !w.Synced(w.placeAfter...) || (w.rivalry.Get().isolated && len(poolIPs(w.View, base)) > 0) {
+// desiredStatus returns a copy of base with the status that this node should write, and a function to call once the
+// write has succeeded. It returns nil if this node has nothing to write.
+func (w *statusUpdater) desiredStatus(base *v1beta1.Egress) (next *v1beta1.Egress, written func()) {
+	if !w.Synced(w.placementSources...) || (w.conflicts.Get().isolated && len(poolIPs(w.View, base)) > 0) {
 		return nil, nil
 	}
 	eg := w.Egresses.Get(base.Name)
-	m := w.memoryOf(base.Name)
-	now := statement{epoch: w.epoch}
+	m := w.historyOf(base.Name)
+	now := statusWrite{epoch: w.epoch}
 	next = base.DeepCopy()
 	split := isSplit(w.View, eg)
 	if split {
-		next.Status = w.splitAssignment(eg, base)
+		next.Status = w.splitStatus(eg, base)
 	} else {
-		next.Status, now.where = w.assignment(eg, base)
+		next.Status, now.state = w.assignmentStatus(eg, base)
 	}
-	next.Status.Conditions = slices.DeleteFunc(w.ownCondition(eg, next.Status.Conditions),
-		func(c v1beta1.EgressCondition) bool { return w.outdated(eg, &next.Status, c) })
-	if sameStatus(&next.Status, &base.Status) && sameStandings(next, base) {
+	next.Status.Conditions = slices.DeleteFunc(w.withOwnCondition(eg, next.Status.Conditions),
+		func(c v1beta1.EgressCondition) bool { return w.isOutdated(eg, &next.Status, c) })
+	if sameStatus(&next.Status, &base.Status) && sameNodeConditions(next, base) {
 		return nil, nil
 	}
-	if m.said.epoch == w.epoch {
-		now.changes = slices.Clip(m.said.changes)
+	if m.lastWrite.epoch == w.epoch {
+		now.changes = slices.Clip(m.lastWrite.changes)
 	}
-	// Nodes whose views differ must not undo each other's writes without a pause, so none makes a change twice.
-	// Only a holder may always name itself where nobody is named, which gives it the last word.
-	if split || slices.ContainsFunc(base.Status.Conditions, isOfAddress) {
-		c := change{gistOf(base.Status.Conditions), gistOf(next.Status.Conditions)}
-		if w.spoken(eg.Name) && slices.Contains(now.changes, c) && !addsHolders(&next.Status, &base.Status) {
-			w.speakAgain(eg.Name)
+	// Nodes with different views must not undo each other's writes in a tight loop, so no node makes the same change
+	// twice in an epoch. The exception is a holder that names itself where no holder is named, so the holder wins.
+	if split || slices.ContainsFunc(base.Status.Conditions, isAddressCondition) {
+		c := conditionsChange{conditionsKey(base.Status.Conditions), conditionsKey(next.Status.Conditions)}
+		if w.wroteThisEpoch(eg.Name) && slices.Contains(now.changes, c) && !addsHolders(&next.Status, &base.Status) {
+			w.scheduleRewrite(eg.Name)
 			return nil, nil
 		}
 		now.changes = append(now.changes, c)
 	}
-	if m.sent != w.epoch {
-		m.sent = w.epoch
-		m.silence = 0
+	if m.lastAttemptEpoch != w.epoch {
+		m.lastAttemptEpoch = w.epoch
+		m.rewriteBackoff = 0
 	}
-	return next, func() { m.said = now }
+	return next, func() { m.lastWrite = now }
 }
 
-// lagsBehind reports whether the newest status names another live holder than the one that the watch has delivered. If
-// addresses stay with their holders, this node is then about to give way, and must not take the address back.
-func (w *statuses) lagsBehind(newest, watched string) bool {
-	return sticky(w.View) && newest != watched && newest != w.Cfg.NodeName && w.IsAlive(newest)
+// lagsBehind reports whether placement is sticky and the newest status names another live node as the holder, which the
+// watch has not delivered yet. This node is then about to give way, and must not take the address back.
+func (w *statusUpdater) lagsBehind(newest, watched string) bool {
+	return isSticky(w.View) && newest != watched && newest != w.Cfg.NodeName && w.IsAlive(newest)
 }
 
-// mayStillForward reports whether a status goes on naming a holder whose agent is down, because no node can take over.
-// With strictEgress, the other nodes keep sending to it, and WireGuard needs its name for that.
-func (w *statuses) mayStillForward(eg *v1beta1.Egress, holder string) bool {
+// mayStillForward reports whether the status should keep naming a holder whose agent is down, when no node can take
+// over. With strictEgress, the other nodes keep sending to that holder, and WireGuard needs its name to do so.
+func (w *statusUpdater) mayStillForward(eg *v1beta1.Egress, holder string) bool {
 	return w.Cfg.StrictEgress && !serviceip.IsService(eg) && w.NodeTraits.Has(holder) && !w.IsAlive(holder)
 }
 
-// unassignedAfter is how long a static Egress IP may be on no node before that is reported: a node that has it needs
-// time to say so.
+// unassignedAfter is how long a static Egress IP may be on no node before that is reported. A node that has the address
+// needs time to write the status.
 const unassignedAfter = 5 * time.Second
 
-// unassignedLongEnough starts the wait for a node that has a static address, and reports whether it is over.
-func (w *statuses) unassignedLongEnough(name string) bool {
-	m := w.memoryOf(name)
-	if m.unassigned == nil {
-		m.unassigned = w.env.Clock.AfterFunc(unassignedAfter, boundary.Work, func() {
+// unassignedLongEnough reports whether the named Egress has been without a holder for unassignedAfter. The first call
+// starts the timer.
+func (w *statusUpdater) unassignedLongEnough(name string) bool {
+	m := w.historyOf(name)
+	if m.unassignedTimer == nil {
+		m.unassignedTimer = w.env.Clock.AfterFunc(unassignedAfter, boundary.Work, func() {
 			m.overdue = true
 			w.writer.Again(name)
 		})
@@ -165,32 +168,33 @@ func (w *statuses) unassignedLongEnough(name string) bool {
 	return m.overdue
 }
 
-func (m *memory) nowAssigned() {
-	if m.unassigned != nil {
-		m.unassigned.Stop()
+func (m *statusHistory) stopUnassignedTimer() {
+	if m.unassignedTimer != nil {
+		m.unassignedTimer.Stop()
 	}
-	m.unassigned = nil
+	m.unassignedTimer = nil
 	m.overdue = false
 }
 
-// A node that has written what it sees leaves alone what another one writes over it, for a minute, and twice as long
-// each time. The other may be gone by then: who took it for dead before hears nothing new.
+// These bound the exponential backoff before this node rewrites a status that another node has overwritten. The other
+// node may be gone by then, and a node that already treated it as dead gets no event about that.
 const (
-	silenceLeast = time.Minute
-	silenceMost  = time.Hour
+	minRewriteBackoff = time.Minute
+	maxRewriteBackoff = time.Hour
 )
 
-// speakAgain has a status looked at once more when this node may speak again.
-func (w *statuses) speakAgain(name string) {
-	m := w.memoryOf(name)
-	if m.silenced {
+// scheduleRewrite starts the backoff timer of the named Egress, unless it is running. When the timer expires, this node
+// checks the status and may write it again.
+func (w *statusUpdater) scheduleRewrite(name string) {
+	m := w.historyOf(name)
+	if m.rewriteScheduled {
 		return
 	}
-	m.silenced = true
-	m.silence = min(max(2*m.silence, silenceLeast), silenceMost)
-	w.env.Clock.AfterFunc(m.silence, boundary.Background, func() {
-		m.silenced = false
-		m.said = statement{}
+	m.rewriteScheduled = true
+	m.rewriteBackoff = min(max(2*m.rewriteBackoff, minRewriteBackoff), maxRewriteBackoff)
+	w.env.Clock.AfterFunc(m.rewriteBackoff, boundary.Background, func() {
+		m.rewriteScheduled = false
+		m.lastWrite = statusWrite{}
 		w.writer.Again(name)
 	})
 }

@@ -11,16 +11,16 @@ import (
 	"towtank/agent/pipeline"
 )
 
-// subnets gives every subnet of Egress IPs on this node a route table, the lowest free one.
+// subnets allocates a route table for each subnet of Egress IPs on this node, normally the lowest free one.
 type subnets struct {
-	tables  reads.Mutable[subnet, uint32]
-	used    map[uint32]bool
-	users   map[netip.Addr]subnet // subnet of an IP, as last rendered
-	adopted map[netip.Addr]uint32 // tables that an earlier process gave
+	tables     reads.Mutable[subnet, uint32]
+	used       map[uint32]bool
+	subnetByIP map[netip.Addr]subnet // subnet of an IP, as last rendered
+	adopted    map[netip.Addr]uint32 // route tables that an earlier agent process allocated
 }
 
-// subnet is what has a route table of its own: on another VLAN, or with another gateway, the same addresses are another
-// subnet.
+// subnet identifies a network that needs its own route table. The same prefix on another VLAN, or with another gateway,
+// is a different subnet.
 type subnet struct {
 	prefix netip.Prefix
 	v1beta1.SubnetInfo
@@ -35,7 +35,8 @@ func newSubnets(g *reads.Graph) *subnets {
 		map[netip.Addr]uint32{}}
 }
 
-// of returns the subnet of an address of this node, nil if its pool has none. It is not ok if it has no table.
+// of returns the subnet of ip, or nil if its pool has no subnet with a valid gateway. ok is false if the subnet has no
+// route table yet.
 func (s *subnets) of(v *view, ip netip.Addr) (sub *pipeline.Subnet, ok bool) {
 	info := v.subnetInfo(ip)
 	if info == nil {
@@ -50,36 +51,36 @@ func (s *subnets) of(v *view, ip netip.Addr) (sub *pipeline.Subnet, ok bool) {
 		Table: table}, table != 0
 }
 
-// allocate gives the subnet of an address of this node a table, if it has none. There are as many tables as addresses
-// that a node may have, but those of addresses that are going away are used until they are gone.
+// allocate gives the subnet of ip a route table, if it has none. There are as many tables as a node may have addresses,
+// but they can run out, because an address that is being removed keeps its table until it is gone.
 func (s *subnets) allocate(v *view, ip netip.Addr) error {
 	if sub, _ := s.of(v, ip); sub == nil {
 		s.free(ip)
 		return nil
 	}
 	own := subnetOf(ip, v.subnetInfo(ip))
-	if s.users[ip] != own {
+	if s.subnetByIP[ip] != own {
 		s.free(ip)
 	}
 	if !s.tables.Has(own) {
-		table := s.pick(cmp.Or(s.adopted[ip], s.before(v, own)))
+		table := s.pick(cmp.Or(s.adopted[ip], s.adoptedTable(v, own)))
 		if table == 0 {
-			s.tables.Len() // it tries again when one is given back
+			s.tables.Len() // This tracked read causes a retry when a table is freed.
 			return errNoTable
 		}
 		s.tables.Set(own, table)
 		s.used[table] = true
 	}
-	s.users[ip] = own
+	s.subnetByIP[ip] = own
 	return nil
 }
 
-// errNoTable says that no route table is left for a subnet.
+// errNoTable is returned when no route table is left for a subnet.
 var errNoTable = errors.New("all route tables for Egress subnets are in use on this node")
 
-// before returns the table that addresses of a subnet had before this process, the lowest if they had several; 0 if
-// none had one.
-func (s *subnets) before(v *view, own subnet) uint32 {
+// adoptedTable returns the route table that addresses of the subnet own had under the previous agent process. It
+// returns the lowest if there were several, and 0 if there was none.
+func (s *subnets) adoptedTable(v *view, own subnet) uint32 {
 	table := uint32(0)
 	//determinism:ignore the lowest is the same in any order
 	for ip, t := range s.adopted {
@@ -90,8 +91,8 @@ func (s *subnets) before(v *view, own subnet) uint32 {
 	return table
 }
 
-// pick returns a table that no subnet has: the one wanted if it is free, else the lowest, of those that addresses had
-// before only if there is no other; 0 if there is none.
+// pick returns a free route table, or 0 if there is none. It prefers want, then the lowest table that was not adopted
+// from the previous process, and then the lowest adopted table.
 func (s *subnets) pick(want uint32) uint32 {
 	used := s.used
 	had := map[uint32]bool{}
@@ -114,15 +115,15 @@ func (s *subnets) pick(want uint32) uint32 {
 	return last
 }
 
-// free gives the table of an address's subnet back, with its last address.
+// free removes ip from its subnet, and releases the subnet's route table if ip was its last address.
 func (s *subnets) free(ip netip.Addr) {
-	own, ok := s.users[ip]
+	own, ok := s.subnetByIP[ip]
 	if !ok {
 		return
 	}
-	delete(s.users, ip)
+	delete(s.subnetByIP, ip)
 	delete(s.adopted, ip)
-	for _, other := range s.users {
+	for _, other := range s.subnetByIP {
 		if other == own {
 			return
 		}
@@ -131,9 +132,9 @@ func (s *subnets) free(ip netip.Addr) {
 	s.tables.Delete(own)
 }
 
-// subnetInfo returns what the pool of an address says of its subnet.
+// subnetInfo returns the SubnetInfo of the pool that ip comes from, or nil.
 func (v *view) subnetInfo(ip netip.Addr) *v1beta1.SubnetInfo {
-	for _, name := range v.holders.Get(ip) {
+	for _, name := range v.placedEgresses.Get(ip) {
 		if pool := v.Pools.Get(poolOf(v.Egresses.Get(name), ip)); pool != nil {
 			return pool.SubnetInfo
 		}
@@ -141,7 +142,7 @@ func (v *view) subnetInfo(ip netip.Addr) *v1beta1.SubnetInfo {
 	return nil
 }
 
-// poolOf returns the pool from which an Egress has an address, "" if it has it from none.
+// poolOf returns the name of the pool from which eg has ip, or "" if there is none.
 func poolOf(eg *v1beta1.Egress, ip netip.Addr) string {
 	if eg == nil {
 		return ""

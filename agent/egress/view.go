@@ -15,42 +15,46 @@ import (
 	"towtank/datapath"
 )
 
-// view is the agent's view with the tables of this concern. Its methods only read.
+// view extends state.View with the tables of this concern. Rendering reads them through its methods.
 type view struct {
 	*state.View
 	pipeline func() *pipeline.Node
-	// placeAfter are the sources of the placement.
-	placeAfter []string
+	// placementSources are the sources that must have synced before addresses are placed.
+	placementSources []string
 
-	// Addresses is the table of that name without kube-proxy's copies (see ipvsLink), and with the proxy entries.
+	// Addresses shadows state.View.Addresses. It omits kube-proxy's copies (see ipvsLink) and includes proxy entries.
 	Addresses reads.Mutable[netip.Addr, []string]
-	// proxies says whether the node has a proxy entry, for each address that may have one.
-	proxies map[netip.Addr]bool
-	// ofServices has the addresses of Services that are placed on this node.
-	ofServices reads.Mutable[netip.Addr, bool]
-	// reported has the holder of an address, as a status says.
-	reported *reads.Table[netip.Addr, string]
-	// claimed has the live node whose claim for an address has won. owners has that node, or else the reported one.
-	claimed, owners reads.Mutable[netip.Addr, string]
-	// nodes has the node that is to hold an address from a pool, "" if none can.
-	nodes reads.Mutable[netip.Addr, string]
-	// given has the addresses that the Pods of an Egress may leave with.
-	given reads.Mutable[string, []netip.Addr]
-	// chosen has those of them that the Pods of this node use.
-	chosen reads.Mutable[string, []netip.Addr]
-	// users has the names of the Egresses that give an address, the oldest first. holders has the same, but only for
-	// the addresses that are static or placed on a node.
-	users, holders reads.Mutable[netip.Addr, []string]
-	// put are the addresses that this agent, or one before it, put on the node, until they are gone.
-	put  reads.Mutable[netip.Addr, bool]
-	kept reads.Mutable[netip.Addr, keeping]
-	// found has the links of the addresses that were there at the start, until another node may have had one.
-	found reads.Mutable[netip.Addr, string]
-	// unheard has the flows of Pods that had an Egress before the start, and that no list had since.
-	unheard reads.Mutable[string, []datapath.Object]
-	rivalry *reads.Value[rivalry]
-	marks   marks
-	subnets *subnets
+	// hasProxyEntry has a key for each address that may have a proxy entry. The value is true if the entry exists.
+	hasProxyEntry map[netip.Addr]bool
+	// serviceIPs contains the Service addresses that are placed on this node.
+	serviceIPs reads.Mutable[netip.Addr, bool]
+	// statusHolder maps an address to its holder according to the Egress statuses.
+	statusHolder *reads.Table[netip.Addr, string]
+	// claimHolder maps an address to the live node whose claim has won. observedHolder is the same, but falls back to
+	// statusHolder.
+	claimHolder, observedHolder reads.Mutable[netip.Addr, string]
+	// assignedNode maps a pool address to the node that should hold it, or to "" if no node can.
+	assignedNode reads.Mutable[netip.Addr, string]
+	// ipsByEgress maps an Egress name to the source addresses that its Pods may use.
+	ipsByEgress reads.Mutable[string, []netip.Addr]
+	// nearestIPs is the subset of ipsByEgress that the Pods of this node use.
+	nearestIPs reads.Mutable[string, []netip.Addr]
+	// egressesByIP maps an address to the names of the Egresses that use it, oldest first. placedEgresses is the same,
+	// but only for addresses that are static or placed on a node.
+	egressesByIP, placedEgresses reads.Mutable[netip.Addr, []string]
+	// installed contains the addresses that this agent process, or an earlier one, added to the node or is adding. An
+	// address stays in the table until it is gone from the node.
+	installed reads.Mutable[netip.Addr, bool]
+	retained  reads.Mutable[netip.Addr, retention]
+	// foundAtStart maps each address that was on the node when the agent started to its link. An entry is deleted once
+	// another node may have held the address.
+	foundAtStart reads.Mutable[netip.Addr, string]
+	// restoredFlows maps a Pod to the Egress flows that it had when the agent started, until the watches have delivered
+	// the Pod and its namespace.
+	restoredFlows reads.Mutable[string, []datapath.Object]
+	conflicts     *reads.Value[conflictState]
+	marks         marks
+	subnets       *subnets
 
 	handovers *handover.Handovers
 }
@@ -68,59 +72,61 @@ func newView(env *tables.Env) *view {
 		return holder, holder != ""
 	})
 	own := &view{
-		Addresses: reads.NewTable[netip.Addr, []string](g), proxies: map[netip.Addr]bool{},
-		ofServices: reads.NewTable[netip.Addr, bool](g),
-		reported:   reported, chosen: reads.NewTable[string, []netip.Addr](g),
-		users: reads.NewTable[netip.Addr, []string](g), claimed: reads.NewTable[netip.Addr, string](g),
-		owners: reads.NewTable[netip.Addr, string](g),
-		View:   v, pipeline: concern.Pipeline(env),
-		placeAfter: append(slices.DeleteFunc(v.EgressSources(), func(s string) bool { return s == boundary.KindPod }),
+		Addresses: reads.NewTable[netip.Addr, []string](g), hasProxyEntry: map[netip.Addr]bool{},
+		serviceIPs:   reads.NewTable[netip.Addr, bool](g),
+		statusHolder: reported, nearestIPs: reads.NewTable[string, []netip.Addr](g),
+		egressesByIP: reads.NewTable[netip.Addr, []string](g), claimHolder: reads.NewTable[netip.Addr, string](g),
+		observedHolder: reads.NewTable[netip.Addr, string](g),
+		View:           v, pipeline: concern.Pipeline(env),
+		placementSources: append(slices.DeleteFunc(v.EgressSources(), func(s string) bool { return s == boundary.KindPod }),
 			state.Restored),
-		nodes: reads.NewTable[netip.Addr, string](g), given: reads.NewTable[string, []netip.Addr](g),
-		holders: reads.NewTable[netip.Addr, []string](g), put: reads.NewTable[netip.Addr, bool](g),
-		kept: reads.NewTable[netip.Addr, keeping](g), found: reads.NewTable[netip.Addr, string](g),
-		unheard: reads.NewTable[string, []datapath.Object](g), rivalry: reads.NewValue(g, &rivalry{}),
+		assignedNode: reads.NewTable[netip.Addr, string](g), ipsByEgress: reads.NewTable[string, []netip.Addr](g),
+		placedEgresses: reads.NewTable[netip.Addr, []string](g), installed: reads.NewTable[netip.Addr, bool](g),
+		retained: reads.NewTable[netip.Addr, retention](g), foundAtStart: reads.NewTable[netip.Addr, string](g),
+		restoredFlows: reads.NewTable[string, []datapath.Object](g), conflicts: reads.NewValue(g, &conflictState{}),
 		marks: marks{env.Marks, reads.NewWatch[netip.Addr](g)}, subnets: newSubnets(g),
 	}
-	v.Addresses.Follow(func(ip netip.Addr, _, _ []string, _, _ bool) { own.noteAddress(ip) })
+	v.Addresses.Follow(func(ip netip.Addr, _, _ []string, _, _ bool) { own.syncAddress(ip) })
 	return own
 }
 
-// placedOn returns the node that is to hold an address from a pool now, "" if it is from none or none can.
+// placedOn returns the node that should currently hold ip. That is this node while it retains ip during a move. The
+// result is "" if ip is not from a pool, or if no node can hold it.
 func (v *view) placedOn(ip netip.Addr) string {
-	if v.keeps(ip) {
+	if v.isRetained(ip) {
 		return v.Cfg.NodeName
 	}
-	return v.nodes.Get(ip)
+	return v.assignedNode.Get(ip)
 }
 
-// keeps reports whether this node has an address until another one has taken it.
-func (v *view) keeps(ip netip.Addr) bool { return v.kept.Get(ip).on }
+// isRetained reports whether this node keeps ip only until the new holder has taken it over.
+func (v *view) isRetained(ip netip.Addr) bool { return v.retained.Get(ip).active }
 
-// isLocal reports whether this node realises an address: it has it, and for an address from a pool it
-// is the one that is to have it.
+// isLocal reports whether ip is an active Egress IP on this node: the node has the address, and an Egress uses it. In
+// addition, ip must be placed on this node, or be placed nowhere and not be reserved (see state.View.OwnAddress).
 func (v *view) isLocal(ip netip.Addr) bool {
-	if !v.Addresses.Has(ip) || !v.holders.Has(ip) {
+	if !v.Addresses.Has(ip) || !v.placedEgresses.Has(ip) {
 		return false
 	}
 	node := v.placedOn(ip)
 	return (node == "" && v.OwnAddress(ip, v.Cfg.NodeName) == "") || node == v.Cfg.NodeName
 }
 
-// isOurs reports whether this node is the one to realise an address: it does, or is to have it.
+// isOurs reports whether this node is responsible for ip: the address is placed on this node, or is already local.
 func (v *view) isOurs(ip netip.Addr) bool { return v.placedOn(ip) == v.Cfg.NodeName || v.isLocal(ip) }
 
-// byHand reports whether an address is on the node and somebody else put it there: it is used as it is, and stays.
-func (v *view) byHand(ip netip.Addr) bool { return v.Addresses.Has(ip) && !v.put.Has(ip) }
+// isUnmanaged reports whether ip is on the node but was not installed by the agent. The agent uses such an address as
+// it is, and never removes it.
+func (v *view) isUnmanaged(ip netip.Addr) bool { return v.Addresses.Has(ip) && !v.installed.Has(ip) }
 
-// puts reports whether the agent is to have an address on this node now. That of a Service waits for its rules, and
-// that of an Egress for its connections.
-func (v *view) puts(ip netip.Addr) bool {
-	return v.placedOn(ip) == v.Cfg.NodeName && !v.byHand(ip) && v.handovers.Phase(ip) != handover.Copying &&
-		(!v.Held.Has(ip) || v.Served.Has(ip) || v.put.Has(ip))
+// shouldInstall reports whether the agent should configure ip on this node now. A Service IP waits for its host rules.
+// An Egress IP waits until conntrack entries are copied from the previous holder.
+func (v *view) shouldInstall(ip netip.Addr) bool {
+	return v.placedOn(ip) == v.Cfg.NodeName && !v.isUnmanaged(ip) && v.handovers.Phase(ip) != handover.Copying &&
+		(!v.Held.Has(ip) || v.Served.Has(ip) || v.installed.Has(ip))
 }
 
-// linkOf returns the link that an address is on.
+// linkOf returns the first link that has ip, or the uplink if no link has it.
 func (v *view) linkOf(ip netip.Addr) string {
 	if on := v.Addresses.Get(ip); len(on) > 0 {
 		return on[0]
@@ -128,30 +134,31 @@ func (v *view) linkOf(ip netip.Addr) string {
 	return v.Cfg.Uplink
 }
 
-// named returns the node that has claimed an address, or else the nodes that statuses name.
-func (v *view) named(ip netip.Addr) []string {
-	if node := v.claimed.Get(ip); node != "" && v.nodes.Has(ip) {
+// reportedHolders returns the node that has claimed the pool address ip, or else the holders that the statuses name.
+func (v *view) reportedHolders(ip netip.Addr) []string {
+	if node := v.claimHolder.Get(ip); node != "" && v.assignedNode.Has(ip) {
 		return []string{node}
 	}
-	return v.inStatuses(ip)
+	return v.holdersInStatuses(ip)
 }
 
-// successor returns the node to which an address has moved according to a status, while the last known claim is still
-// the old holder's, which lets go as soon as it sees either. The status may also be stale, so this is only a reason to
-// ask the network again, and must not decide where traffic goes.
+// successor returns the newly assigned node of ip if a status already names that node while the last known claim is
+// still the old holder's. Otherwise it returns "". The old holder drops the address as soon as it sees the new status
+// or the new claim. The status may also be stale, so the result is only a reason to resolve the address again, and must
+// not decide where traffic goes.
 func (v *view) successor(ip netip.Addr) string {
-	claimed := v.claimed.Get(ip)
-	placed := v.nodes.Get(ip)
-	if claimed == "" || claimed == placed || !slices.Contains(v.inStatuses(ip), placed) {
+	claimed := v.claimHolder.Get(ip)
+	placed := v.assignedNode.Get(ip)
+	if claimed == "" || claimed == placed || !slices.Contains(v.holdersInStatuses(ip), placed) {
 		return ""
 	}
 	return placed
 }
 
-// inStatuses returns the nodes that the statuses of an address's Egresses name.
-func (v *view) inStatuses(ip netip.Addr) (nodes []string) {
-	for _, name := range v.users.Get(ip) {
-		if node := cmp.Or(v.EgressNodes.Get(name), v.reported.Get(ip)); node != "" {
+// holdersInStatuses returns the holders named in the statuses of the Egresses that use ip.
+func (v *view) holdersInStatuses(ip netip.Addr) (nodes []string) {
+	for _, name := range v.egressesByIP.Get(ip) {
+		if node := cmp.Or(v.EgressNodes.Get(name), v.statusHolder.Get(ip)); node != "" {
 			nodes = append(nodes, node)
 		}
 	}

@@ -13,8 +13,8 @@ import (
 	"towtank/agent/internal/state"
 )
 
-// isSplit reports whether the addresses of an Egress are placed separately. They are if its pools share no node, as
-// with one pool for each zone.
+// isSplit reports whether the addresses of e are placed separately. This is the case if its pools have no node in
+// common, for example with one pool for each zone.
 func isSplit(t *state.View, e *v1beta1.Egress) bool {
 	pools := e.Spec.ExternalIPPools
 	return slices.ContainsFunc(pools, func(p string) bool { return p != pools[0] }) && !t.Members().HashOnly &&
@@ -62,12 +62,12 @@ func (v *view) nearest(e *v1beta1.Egress, ips []netip.Addr, nodes map[netip.Addr
 	})
 }
 
-// unattendedHolder returns the last holder of an address if only its agent is gone, and otherwise "". With
-// strictEgress, Pods keep using such a node as long as no other one can take the address.
+// unattendedHolder returns the last holder of ip if strictEgress is on and only that node's agent is down. Otherwise it
+// returns "". Pods keep using such a node as long as no other node can take the address.
 func (v *view) unattendedHolder(ip netip.Addr) string {
-	// The placement does not depend on the status directly, see followHolders. Otherwise every write of another node
-	// would let this one contradict it again.
-	holder := cmp.Or(v.Claims.Get(ip).Holder, v.reported.Peek(ip))
+	// Peek avoids a direct dependency of the placement on the status (see followHolders). Otherwise every write by
+	// another node would let this node overwrite the status again.
+	holder := cmp.Or(v.Claims.Get(ip).Holder, v.statusHolder.Peek(ip))
 	if v.Cfg.StrictEgress && v.NodeTraits.Has(holder) && slices.Contains(v.Members().Unattended, holder) {
 		return holder
 	}
@@ -78,15 +78,18 @@ func addressCondition(ip netip.Addr) v1beta1.EgressConditionType {
 	return v1beta1.EgressConditionType(v1beta1.AddressCondition + ip.String())
 }
 
-func isOfAddress(c v1beta1.EgressCondition) bool {
+func isAddressCondition(c v1beta1.EgressCondition) bool {
 	return strings.HasPrefix(string(c.Type), v1beta1.AddressCondition)
 }
 
-// addsHolders reports whether a status names all the holders of another one, and more.
+// addsHolders reports whether the address conditions of next name all the holders that base names, and at least one
+// more.
 func addsHolders(next, base *v1beta1.EgressStatus) bool {
 	holders := func(st *v1beta1.EgressStatus) []v1beta1.EgressCondition {
 		return slices.DeleteFunc(slices.Clone(st.Conditions),
-			func(c v1beta1.EgressCondition) bool { return !isOfAddress(c) || c.Status != corev1.ConditionTrue })
+			func(c v1beta1.EgressCondition) bool {
+				return !isAddressCondition(c) || c.Status != corev1.ConditionTrue
+			})
 	}
 	replaced := func(was v1beta1.EgressCondition) bool {
 		is := conditionOf(next, was.Type)
@@ -95,16 +98,16 @@ func addsHolders(next, base *v1beta1.EgressStatus) bool {
 	return len(holders(next)) > len(holders(base)) && !slices.ContainsFunc(holders(base), replaced)
 }
 
-// splitAssignment is assignment for an Egress that is split. Each holder writes the condition of its address, and the
+// splitStatus is assignment for an Egress that is split. Each holder writes the condition of its address, and the
 // spokesman those of the addresses without a holder. The rest of the status sums these conditions up.
-func (w *statuses) splitAssignment(eg, base *v1beta1.Egress) v1beta1.EgressStatus {
+func (w *statusUpdater) splitStatus(eg, base *v1beta1.Egress) v1beta1.EgressStatus {
 	st := *base.Status.DeepCopy()
 	me := w.Cfg.NodeName
 	var held, missing []netip.Addr
 	for _, s := range sourcesOf(w.View, eg) {
-		c, ours := w.sayOf(partOf(eg, s), s.ip, conditionOf(&st, addressCondition(s.ip)))
+		c, ours := w.desiredAddressCondition(partOf(eg, s), s.ip, conditionOf(&st, addressCondition(s.ip)))
 		if ours {
-			w.set(&st, c)
+			w.setCondition(&st, c)
 		}
 		if conditionOf(&st, c.Type).Status == corev1.ConditionTrue {
 			held = append(held, s.ip)
@@ -124,18 +127,18 @@ func (w *statuses) splitAssignment(eg, base *v1beta1.Egress) v1beta1.EgressStatu
 		sum.Reason = v1beta1.ReasonAssignmentError
 		sum.Message = "no Node holds " + join(missing)
 	}
-	w.set(&st, sum)
+	w.setCondition(&st, sum)
 	return st
 }
 
-// sayOf returns the condition of one address of a split Egress, and whether this node is to write it.
-func (w *statuses) sayOf(part *v1beta1.Egress, ip netip.Addr, was v1beta1.EgressCondition) (v1beta1.EgressCondition,
+// desiredAddressCondition returns the condition of one address of a split Egress, and whether this node is to write it.
+func (w *statusUpdater) desiredAddressCondition(part *v1beta1.Egress, ip netip.Addr, was v1beta1.EgressCondition) (v1beta1.EgressCondition,
 	bool) {
 	me := w.Cfg.NodeName
 	ips := []netip.Addr{ip}
 	c := v1beta1.EgressCondition{Type: addressCondition(ip), Status: corev1.ConditionFalse,
 		Reason: v1beta1.ReasonAssignmentError}
-	switch placed := w.nodes.Get(ip); {
+	switch placed := w.assignedNode.Get(ip); {
 	case placed == me && w.holds(ips):
 		c.Status = corev1.ConditionTrue
 		c.Reason = v1beta1.ReasonAssigned
@@ -143,11 +146,11 @@ func (w *statuses) sayOf(part *v1beta1.Egress, ip netip.Addr, was v1beta1.Egress
 		c.Node = me
 		w.problems.Delete(ip)
 		if was.Node != me {
-			w.found.Delete(ip)
-			w.tellAssigned(part.Name, ips, "")
+			w.foundAtStart.Delete(ip)
+			w.recordAssigned(part.Name, ips, "")
 		}
 	case placed == me && w.problems.Has(ip):
-		c.Message = inTheWayPrefix + me + ": " + w.problems.Get(ip)
+		c.Message = blockedPrefix + me + ": " + w.problems.Get(ip)
 	case placed == "" && w.Spokesman(part.Name) == me:
 		c.Message = "no Node available: " + whyNoNode(w.View, part)
 		if w.mayStillForward(part, was.Node) {
@@ -158,5 +161,5 @@ func (w *statuses) sayOf(part *v1beta1.Egress, ip netip.Addr, was v1beta1.Egress
 	default:
 		return c, false
 	}
-	return c, !w.lagsBehind(was.Node, w.reported.Get(ip))
+	return c, !w.lagsBehind(was.Node, w.statusHolder.Get(ip))
 }
