@@ -8,9 +8,9 @@ import (
 	"towtank/datapath/ovsdb"
 )
 
-// ofAntrea returns the sandbox that Antrea's agent has made for a Pod, nil if the port is for none. It is as one of
-// another plugin before ours: the interface keeps its addresses and routes, and the runtime removes it with the Pod. As
-// soon as the port has our external ids, it is read as any other.
+// antreaSandbox returns the sandbox for a port that Antrea's agent created for a Pod's primary interface, or nil for
+// any other port. It is treated like a chained interface: it keeps its addresses and routes, and the runtime removes it
+// with the Pod. Once the port has Towtank's external IDs, it is restored like any other.
 func (p *Pods) ofAntrea(port *ovsdb.Port) *state.Sandbox {
 	pod, ok := port.AntreaPod()
 	if !ok || port.Role() == typeSandbox || !p.view.Links.Has(port.Name()) {

@@ -19,22 +19,22 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// Limits of an ADD.
+// The timeouts of an ADD.
 const (
-	addLimit = 30 * time.Second // until the runtime is told to try again
-	podLimit = 5 * time.Second  // for the Pod object to be known
+	addLimit = 30 * time.Second // after this, the runtime gets a "try again later" error
+	podLimit = 5 * time.Second  // for reading the Pod or its Namespace from the API server
 )
 
-// phase is how far a call has come.
+// phase is the progress of a CNI call.
 type phase int
 
 const (
-	waiting  phase = iota // for an earlier call, the node's network, the Pod object
-	getting               // the Pod object was asked for
-	address               // IPAM was asked
-	wiring                // the sandbox is wanted and not realised
-	removing              // the sandbox is being taken out
-	freeing               // IPAM was told
+	waiting  phase = iota // waiting for an earlier call, the node's network or the Pod object
+	getting               // a CHECK is inspecting the link
+	address               // waiting for IPAM to allocate addresses
+	wiring                // the sandbox is wanted, but not realised yet
+	removing              // the sandbox is being removed
+	freeing               // waiting for IPAM to release the addresses
 	answered
 )
 
@@ -42,19 +42,21 @@ const (
 type call struct {
 	p     *Pods
 	req   *boundary.CNIRequest
-	unit  string // of its sandbox
+	unit  string // the unit of the call's sandbox
 	phase phase
 	timer boundary.Timer
-	// failure is what an ADD that is being rolled back is answered with.
+	// failure is the error that an ADD returns once it has been rolled back.
 	failure *boundary.CNIError
-	asked   bool // the Pod object was asked for
+	asked   bool // the Pod was requested from the API server
 	nsAsked bool
-	number  int // in the order in which they came
-	// age is that of an ADD's sandbox. It is taken before IPAM is asked, whose answers may come in any order.
+	number  int // the order of arrival
+	// age becomes the Age of an ADD's sandbox. It is assigned before the IPAM request, because IPAM may answer in any
+	// order.
 	age int64
 }
 
-// HandleCNI takes a call of the runtime. Calls for one attachment run one after the other.
+// HandleCNI validates and starts a CNI request from the container runtime. It answers through req.Reply, possibly
+// later. Calls for the same attachment run one after the other, and a DEL aborts the earlier ADDs and CHECKs.
 func (p *Pods) HandleCNI(req *boundary.CNIRequest) {
 	switch req.Verb {
 	case boundary.CNIStatus:
@@ -114,7 +116,7 @@ func (p *Pods) HandleCNI(req *boundary.CNIRequest) {
 	p.advanceAll()
 }
 
-// addsToAnother reports whether an ADD for another interface is under way with the device of a request.
+// isDeviceBeingAdded reports whether an ADD in progress for another attachment uses the same device as req.
 func (p *Pods) addsToAnother(req *boundary.CNIRequest) bool {
 	takes := func(c *call) bool {
 		return c.req.Verb == boundary.CNIAdd && c.phase != answered && c.failure == nil && c.req.Device != nil &&
@@ -125,7 +127,7 @@ func (p *Pods) addsToAnother(req *boundary.CNIRequest) bool {
 	})
 }
 
-// has reports whether there is a sandbox, or what is on the node was not read yet.
+// mayHaveSandbox reports whether a has a sandbox, or the existing sandboxes have not been restored yet.
 func (p *Pods) has(a boundary.Attachment) bool {
 	return !p.dumpSeen() || p.wanted.Get(tables.SandboxUnit(a)) != nil
 }
@@ -134,7 +136,7 @@ func failed(code int, format string, args ...any) boundary.CNIReply {
 	return boundary.CNIReply{Err: &boundary.CNIError{Code: code, Msg: fmt.Sprintf(format, args...)}}
 }
 
-// active returns the attachments that have calls, in the order in which those came.
+// activeAttachments returns the attachments that have calls, in the order in which their running calls arrived.
 func (p *Pods) active() []boundary.Attachment {
 	running := make([]*call, 0, len(p.calls))
 	for _, calls := range p.calls {
@@ -148,7 +150,7 @@ func (p *Pods) active() []boundary.Attachment {
 	return list
 }
 
-// advanceAll moves every call on as far as the facts allow.
+// advanceAll advances every call as far as possible, and removes the calls that have been answered.
 func (p *Pods) advanceAll() {
 	p.catchUp()
 	for _, a := range p.active() {
@@ -190,7 +192,7 @@ func (c *call) answer(r boundary.CNIReply) {
 	c.req.Reply(r)
 }
 
-// fail rolls an ADD back; it is answered when nothing of it is left.
+// fail starts to roll back an ADD. The error is returned once the sandbox and its addresses are gone.
 func (c *call) fail(code int, format string, args ...any) {
 	if c.failure == nil {
 		c.failure = failed(code, format, args...).Err
@@ -206,7 +208,8 @@ func (c *call) sandbox() *state.Sandbox {
 	return c.p.wanted.Get(c.unit)
 }
 
-// giveUp ends an ADD, or a CHECK, that is not done yet. What IPAM was asked for is rolled back when that has answered.
+// abort fails an unfinished ADD or CHECK with "try again later". If an IPAM request is in flight, the rollback starts
+// when IPAM answers.
 func (c *call) giveUp(why string) {
 	err := failed(boundary.CNITryAgainLater, "%s/%s: %s", c.req.PodNamespace, c.req.PodName, why)
 	switch c.phase {
@@ -220,7 +223,7 @@ func (c *call) giveUp(why string) {
 	}
 }
 
-// obstacle says what an ADD waits for.
+// waitReason describes what the call is waiting for, for the message after a timeout.
 func (c *call) obstacle() string {
 	p := c.p
 	unit := c.unit
@@ -254,21 +257,22 @@ func (c *call) refused(err error) {
 	case c.req.Verb == boundary.CNIAdd && c.phase == wiring:
 		c.fail(boundary.CNIConfigInterface, "%s/%s: %v", c.req.PodNamespace, c.req.PodName, err)
 	case c.req.Verb == boundary.CNIAdd && c.phase == removing:
-		c.answer(boundary.CNIReply{Err: c.failure}) // the DEL that follows goes on with it
+		c.answer(boundary.CNIReply{Err: c.failure}) // The following DEL continues the removal.
 	case c.req.Verb == boundary.CNIDel && c.phase == removing:
-		// The runtime repeats the DEL; what was refused is tried again then, and by back-off.
+		// The runtime repeats the DEL. The rejected operation is retried then, and also after a backoff.
 		c.answer(failed(boundary.CNIConfigInterface, "%v", err))
 	}
 }
 
-// add moves an ADD on.
+// advanceAdd advances an ADD. It allocates addresses, creates the sandbox, and answers once the sandbox is realised or
+// rolled back.
 func (c *call) add() {
 	p := c.p
 	if c.phase == waiting {
 		if s := c.sandbox(); s != nil && s.Netns == c.req.Netns {
-			c.phase = wiring // a repeated ADD: the same result
+			c.phase = wiring // A repeated ADD gets the same result.
 		} else if p.leaving.Has(c.unit) {
-			return // what an earlier DEL left is still being removed
+			return // The sandbox of an earlier DEL is still being removed.
 		}
 	}
 	if c.phase == waiting && p.networkReady() && (!c.req.First() || (c.podKnown() && c.poolsKnown())) {
@@ -318,13 +322,13 @@ func (c *call) add() {
 	}
 }
 
-// inForce reports whether the units that the ADD of a sandbox waits for are rendered and realised.
+// isRealised reports whether all units that the ADD of s waits for are rendered and realised.
 func (p *Pods) inForce(s *state.Sandbox) bool {
 	return !p.state.Graph.Due() && !slices.ContainsFunc(unit.Awaited(s.Attachment, s.PodKey()),
 		func(name string) bool { return !concern.Settled(p.env, name) })
 }
 
-// made is the sandbox of an interface that the agent makes.
+// newSandbox returns the sandbox for an interface that the agent sets up itself, as opposed to a chained one.
 func (p *Pods) made(req *boundary.CNIRequest, ips []netip.Prefix, routes []boundary.Route) *state.Sandbox {
 	s := &state.Sandbox{
 		HostIf: HostInterface(req.PodName, req.Attachment), MAC: pipeline.PodMAC(req.ContainerID, req.Ifname).String(),
@@ -338,7 +342,8 @@ func (p *Pods) made(req *boundary.CNIRequest, ips []netip.Prefix, routes []bound
 	return s
 }
 
-// take takes a sandbox whose addresses are known, or says why there are none.
+// addSandbox completes s from the request and adds it to the wanted sandboxes. It fails the ADD instead if the address
+// allocation returned err, the call was aborted, or the host interface's name is in use.
 func (c *call) take(s *state.Sandbox, err error) {
 	p := c.p
 	switch {
@@ -365,7 +370,8 @@ func (c *call) take(s *state.Sandbox, err error) {
 	}
 }
 
-// nameTaken reports whether another container has an interface of the same name: its hash is short.
+// nameTaken reports whether another attachment uses the host interface name of s. Names contain only a short hash, so
+// they can collide.
 func (p *Pods) nameTaken(s *state.Sandbox, a boundary.Attachment) bool {
 	return s.Device == "" && !s.Chained && slices.ContainsFunc(p.byHostIf.Get(s.HostIf),
 		func(name string) bool { return p.wanted.Get(name).Attachment != a })
@@ -377,8 +383,8 @@ func (p *Pods) nextAge() int64 {
 	return p.lastAge
 }
 
-// HostInterface returns the name of the host end of a Pod's link: 8 characters of the Pod's name, and
-// 6 digits of the hash of its attachment.
+// HostInterface returns the name of the host end of a Pod's veth pair: up to 8 characters of the Pod's name, and 6
+// hexadecimal digits of the hash of its attachment.
 func HostInterface(pod string, a boundary.Attachment) string {
 	sum := sha1.Sum([]byte(a.ContainerID + "/" + a.Ifname)) //nolint:gosec // a short name, not a secret
 	name := cmp.Or(strings.TrimLeft(pod, "-."), "pod")
@@ -393,8 +399,8 @@ func (p *Pods) result(s *state.Sandbox) *boundary.CNIResult {
 		Gateways: s.Gateways(), Routes: s.Routes}
 }
 
-// del moves a DEL on. A container that is not known is gone; its address is freed all the same,
-// because a process that was killed may have asked for it.
+// advanceDel advances a DEL. An unknown container counts as removed. Its address is still released, because an agent
+// process that was killed may have allocated it.
 func (c *call) del() {
 	p := c.p
 	unit := c.unit
@@ -412,7 +418,7 @@ func (c *call) del() {
 	}
 }
 
-// free has IPAM take the address back, and answers.
+// releaseAndAnswer releases the attachment's addresses in IPAM, and then answers the call.
 func (c *call) free() {
 	p := c.p
 	p.env.IPAM.Del(c.req.Attachment, func(err error) {
@@ -429,5 +435,5 @@ func ipamReply(err error) boundary.CNIReply {
 	return boundary.CNIReply{}
 }
 
-// dumpSeen reports whether the sandboxes that were there at the start are known.
+// isRestored reports whether the sandboxes that existed at the agent's start have been read from the node.
 func (p *Pods) dumpSeen() bool { return p.view.Synced(state.Restored) }

@@ -9,11 +9,11 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// An interface that another plugin of the chain made keeps its addresses and routes. Its host's end becomes a port, and
-// the gateway stands in for its next hops. What that plugin has on the host for the Pod stays there, behind the agent's
-// own routes: so all is as before when the sandbox goes.
+// An interface that an earlier plugin of the CNI chain created keeps its addresses and routes. Its host end becomes an
+// OVS port, and the gateway answers in place of its next hops. The other plugin's host configuration for the Pod stays
+// in place, overridden by the agent's routes, so removing the sandbox restores the previous state.
 
-// chained returns the sandbox of an interface that another plugin has made.
+// chainedSandbox validates req.PrevResult, and returns the sandbox for the interface that another plugin created.
 func (p *Pods) chained(req *boundary.CNIRequest) (*state.Sandbox, error) {
 	prev := req.PrevResult
 	bad := func(format string, args ...any) (*state.Sandbox, error) {

@@ -14,15 +14,17 @@ import (
 	"towtank/datapath"
 )
 
-// limitedConnectivity is the error of STATUS that says that running containers suffer, too (CNI 1.1.0, "STATUS"). It is
-// the only one that the plugin passes on while the node has Pods. switchPatience outlasts a restart of Open vSwitch.
+// limitedConnectivity is the STATUS error code which means that running containers are affected too (CNI 1.1.0,
+// "STATUS"). It is the only code that the plugin passes on while the node has Pods. It is returned once Open vSwitch
+// has been unreachable for switchGracePeriod, which is longer than a restart takes.
 const (
 	limitedConnectivity = 51
 	switchPatience      = 10 * time.Second
 )
 
-// status answers STATUS: success means that an ADD would be worked on. That no address is left is the ADD's to say: of
-// a node whose STATUS fails Kubernetes thinks that it has no network, and evicts the Pods that have the addresses.
+// handleStatus answers a STATUS request. Success means that an ADD would be processed. Running out of addresses is
+// reported only by ADD: if STATUS failed, Kubernetes would treat the node as having no network, and evict the Pods that
+// have the addresses.
 func (p *Pods) status(req *boundary.CNIRequest) {
 	switch {
 	case p.noSwitch && p.wanted.Len() > 0 && p.env.Clock.Now().Sub(p.noSwitchSince) >= switchPatience:
@@ -36,13 +38,13 @@ func (p *Pods) status(req *boundary.CNIRequest) {
 	}
 }
 
-// early is a GC that came before what is on the node was read.
+// deferredGC is a GC request that arrived before the existing sandboxes were restored.
 type early struct {
 	req   *boundary.CNIRequest
 	timer boundary.Timer
 }
 
-// catchUp works on the GCs that came too early.
+// runDeferredGCs handles the deferred GC requests once the sandboxes are restored.
 func (p *Pods) catchUp() {
 	if len(p.early) == 0 || !p.dumpSeen() {
 		return
@@ -55,11 +57,13 @@ func (p *Pods) catchUp() {
 	}
 }
 
-// firstNetwork is the name in our own network configuration: that of sandboxes from before names were kept.
+// defaultNetwork is the name in Towtank's own network configuration. It is assumed for sandboxes of earlier versions,
+// which did not record a network name.
 const firstNetwork = "towtank"
 
-// gc makes a DEL for every sandbox of a network that is not in the list of valid attachments, and frees unused
-// addresses. It answers when all that is done: after that an IPAM plugin gives their addresses to others.
+// handleGC issues a DEL for every sandbox of the request's network that is not a valid attachment, and frees unused
+// addresses. It answers only when all that is done, because an IPAM plugin may then give the addresses to other
+// containers.
 func (p *Pods) gc(req *boundary.CNIRequest) {
 	if !p.dumpSeen() {
 		w := &early{req: req}
@@ -72,7 +76,7 @@ func (p *Pods) gc(req *boundary.CNIRequest) {
 	}
 	keep := slices.Concat(req.Valid, p.active())
 	var lost []boundary.Attachment
-	first, others := false, false // whether first interfaces are on this network, and on others
+	first, others := false, false // whether this network has primary interfaces, and whether others do
 	all := p.sandboxes()
 	for _, unit := range reads.Keys(p.leaving.Keyed, strings.Compare) {
 		all = append(all, p.leaving.Get(unit))
@@ -91,7 +95,7 @@ func (p *Pods) gc(req *boundary.CNIRequest) {
 	}
 	reply := afterAll(len(lost)+1, req.Reply)
 	if others && !first {
-		reply(boundary.CNIReply{}) // the agent gives no addresses there
+		reply(boundary.CNIReply{}) // The agent allocates no addresses on this network.
 	} else {
 		p.env.IPAM.GC(keep, nil, func(err error) { reply(ipamReply(err)) })
 	}
@@ -100,7 +104,7 @@ func (p *Pods) gc(req *boundary.CNIRequest) {
 	}
 }
 
-// afterAll returns a function that takes n answers, and then passes on the first error, or success.
+// afterAll returns a function that collects n replies, and then calls reply with the first error, or with success.
 func afterAll(n int, reply func(boundary.CNIReply)) func(boundary.CNIReply) {
 	var err *boundary.CNIError
 	return func(r boundary.CNIReply) {
@@ -112,19 +116,19 @@ func afterAll(n int, reply func(boundary.CNIReply)) func(boundary.CNIReply) {
 	}
 }
 
-// check compares what the runtime has in prevResult with what is known, and the container's side of
-// the link with what was made.
+// advanceCheck advances a CHECK. It compares the request's prevResult with the sandbox, and the container's side of the
+// link with the desired state.
 func (c *call) check() {
 	p := c.p
 	s := c.sandbox()
 	prev := c.req.PrevResult
 	if p.noSwitch {
-		// What is known of ports and flows is from before, and nothing may be forwarded.
+		// The known ports and flows are stale, and the switch may not be forwarding.
 		c.answer(failed(boundary.CNITryAgainLater, "Open vSwitch does not answer"))
 		return
 	}
 	if s == nil && !p.dumpSeen() {
-		return // an agent that has just started does not know yet
+		return // The agent has just started, and has not restored the sandboxes yet.
 	}
 	switch {
 	case s == nil:
@@ -153,7 +157,7 @@ func (c *call) check() {
 	c.phase = getting
 	p.env.Host.Check(link, func(err error) {
 		if c.phase == answered {
-			return // it took too long
+			return // The call has timed out.
 		}
 		r := boundary.CNIReply{}
 		if err != nil {
@@ -172,7 +176,7 @@ func (p *Pods) compare(s *state.Sandbox, prev *boundary.CNIResult) error {
 			errs = append(errs, fmt.Errorf("%s: prevResult has %s, the sandbox %s", what, got, want))
 		}
 	}
-	if s.Netns != "" { // Antrea's agent did not say
+	if s.Netns != "" { // Antrea's agent does not record it.
 		differ("sandbox", prev.Netns, s.Netns)
 	}
 	differ("MAC address", prev.MAC, s.MAC)

@@ -22,27 +22,27 @@ import (
 	"towtank/agent/tables"
 )
 
-// A Pod may ask for addresses of IPPools. The status of a pool says which container has which address, and is the only
-// store of that: an ADD writes its container there before it goes on, and of two writers the API server refuses the
-// second. What this node has there and no container of it needs any more is taken out, whatever became of its DEL.
+// A Pod may request addresses from IPPools. A pool's status is the only record of which container has which address. An
+// ADD writes its container there before it continues, and the API server rejects the second of two concurrent writers.
+// The agent removes this node's entries once no container needs them, even if the DEL was lost or failed.
 
-// claim is an ADD on its way through the pools.
+// pendingAllocation is the state of an ADD that tries the Pod's IPPools one after the other.
 type claim struct {
 	*call
 	wish  pools.Wish
 	owner v1beta1.IPAddressOwner
-	left  []bool // families without an address, false for IPv4
+	left  []bool // the IP families that still lack an address; false is IPv4
 	got   []netip.Prefix
 	why   []error
 	done  func([]netip.Prefix, error)
-	// conflicts counts the writes that were refused because another node was faster.
+	// conflicts counts the writes that were rejected because another node wrote first.
 	conflicts int
-	// turnOf is the pool that it is reading or writing, or "".
+	// currentPool is the pool that this allocation is reading or writing, or "".
 	turnOf string
 }
 
-// poolsKnown reports whether a Pod's addresses can be looked for now: if they come from IPPools, the agent has to know
-// those first, and ADD waits.
+// poolsKnown reports whether the allocation of the Pod's addresses can start. If the Pod requests IPPools, the ADD
+// waits until their watch has synced.
 func (c *call) poolsKnown() bool {
 	wish, err := c.wish()
 	return err != nil || len(wish.Pools) == 0 || c.p.view.Synced(boundary.KindIPPool)
@@ -52,7 +52,8 @@ func (c *call) wish() (pools.Wish, error) {
 	return pools.WishOf(c.pod(), c.namespace())
 }
 
-// addresses finds the addresses of a Pod: in IPPools if it asks for that, else in the node's Pod network.
+// allocateAddresses allocates the Pod's addresses and passes them to done. They come from IPPools if the Pod requests
+// that, and otherwise from the node's Pod network.
 func (c *call) addresses(done func(ips []netip.Prefix, pooled bool, err error)) {
 	wish, err := c.wish()
 	if err == nil && len(wish.Pools) == 0 {
@@ -69,14 +70,14 @@ func (c *call) addresses(done func(ips []netip.Prefix, pooled bool, err error)) 
 		k.endTurn()
 		done(ips, true, err)
 	}
-	// Where it had an address it gets that again, also if an earlier pool has a free one now.
+	// Try the pools in which the Pod already has an address first, so that it keeps the address.
 	slices.SortStableFunc(k.wish.Pools, func(a, b string) int { return k.had(b) - k.had(a) })
 	k.next()
 }
 
-// ownAddresses asks for addresses of the node's Pod network. A Pod that another plugin has wired, or Antrea's agent
-// before this one, may have them without IPAM's knowing: then the next ones are asked for, until a taken one of the
-// first comes again.
+// allocateFromNode requests addresses of the node's Pod network from IPAM. A Pod that another plugin or Antrea's agent
+// set up may already use an address that IPAM considers free. In that case it releases the addresses and tries the next
+// ones. It gives up when IPAM returns an address in use from the first attempt, which is passed in first.
 func (c *call) ownAddresses(first []netip.Prefix, done func([]netip.Prefix, error)) {
 	ipam := c.p.env.IPAM
 	ipam.Add(c.req.Attachment, func(ips []netip.Prefix, err error) {
@@ -105,7 +106,7 @@ func (c *call) ownAddresses(first []netip.Prefix, done func([]netip.Prefix, erro
 	})
 }
 
-// had returns 1 if the Pod has an address of a pool, and 0 if not.
+// countInPool returns 1 if the Pod already has an address in pool, and otherwise 0. It is a sort key.
 func (k *claim) had(pool string) int {
 	p := k.p.state.IPPools.Get(pool)
 	if p != nil && slices.ContainsFunc(p.Status.IPAddresses,
@@ -115,7 +116,8 @@ func (k *claim) had(pool string) int {
 	return 0
 }
 
-// next asks the next pool for the families that are left.
+// tryNextPool queues the allocation at the next pool if an IP family still lacks an address. Otherwise, or if no pool
+// is left, it calls done with the result.
 func (k *claim) next() {
 	k.endTurn()
 	switch {
@@ -140,11 +142,12 @@ func (k *claim) next() {
 	}
 }
 
-// read begins the claim's turn at a pool. The claims of a node take turns, so that they cause each other no conflicts:
-// a node then repeats at most one write for each write of another node.
+// readPool starts the allocation's turn at the named pool by reading the pool from the API server. The allocations of a
+// node take turns so that they do not conflict with each other. A node then repeats at most one write for each write by
+// another node.
 func (k *claim) read(name string) {
 	k.turnOf = name
-	if k.failure != nil { // its ADD has ended while it waited
+	if k.failure != nil { // The ADD was aborted while it waited.
 		k.next()
 		return
 	}
@@ -160,7 +163,7 @@ func (k *claim) read(name string) {
 	})
 }
 
-// endTurn lets the next claim of this node read the pool.
+// endTurn ends this allocation's turn at its pool, if it has one, and starts the next queued allocation.
 func (k *claim) endTurn() {
 	name := k.turnOf
 	if name == "" {
@@ -176,15 +179,15 @@ func (k *claim) endTurn() {
 	waiting[0].read(name)
 }
 
-// missing returns the addresses that the Pod is to have and no pool gave.
+// missing returns the requested addresses that no pool has provided.
 func (k *claim) missing() []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(k.wish.IPs), func(ip netip.Addr) bool {
 		return slices.ContainsFunc(k.got, func(g netip.Prefix) bool { return g.Addr() == ip })
 	})
 }
 
-// take writes into the status of a pool what the Pod gets of it. If somebody else wrote there first, it reads the pool
-// again and tries anew. Of several writers one succeeds each time.
+// allocateFrom picks addresses from p for the remaining IP families, and writes them into the pool's status. After a
+// conflict it reads the pool again and retries. One of several concurrent writers always succeeds.
 func (k *claim) take(p *v1beta1.IPPool) {
 	next := p
 	left := []bool{}
@@ -220,7 +223,7 @@ func (k *claim) take(p *v1beta1.IPPool) {
 		return
 	}
 	write := func() {
-		if k.failure != nil { // the next container of the Pod may have the address by now
+		if k.failure != nil { // The Pod's next container may have the address by now.
 			k.next()
 			return
 		}
@@ -244,22 +247,22 @@ func (k *claim) take(p *v1beta1.IPPool) {
 	}
 }
 
-// pause returns how long to wait after a conflict. It is longer each time, and differs between nodes and containers:
-// not all that want an address write at once again.
+// backoff returns the delay after a conflict. Its upper bound doubles with each conflict, up to one second. The delay
+// is a hash of the node and the container, so that competing writers do not retry at the same time.
 func (k *claim) pause() time.Duration {
 	h := fnv.New32a()
 	fmt.Fprint(h, k.owner.Pod.Node, k.owner.Pod.ContainerID, k.conflicts)
 	return time.Duration(h.Sum32()) % min(10*time.Millisecond<<min(k.conflicts, 10), time.Second)
 }
 
-// another reports whether another container of a Pod of this name has an address.
+// isOtherContainer reports whether the entry a belongs to a different container of a Pod with the same name.
 func (k *claim) another(a v1beta1.IPAddressState) bool {
 	return pools.Same(a.Owner, k.owner) && a.Owner.Pod != nil && a.Owner.Pod.ContainerID != k.owner.Pod.ContainerID
 }
 
-// stillHere goes on if the Pod is there and on this node, as the API server knows it. An ADD may be late: its Pod was
-// deleted, and one of the same name runs, which keeps its address. The pool was read before: if that Pod comes now, its
-// write, or this one, is refused.
+// ifPodIsCurrent calls then if the API server confirms that the ADD's Pod exists on this node, and otherwise fails the
+// allocation. A late ADD for a deleted Pod must not take the address of a running Pod with the same name. The pool was
+// read before this check, so if such a Pod appears afterwards, either its write or this one conflicts.
 func (k *claim) stillHere(then func()) {
 	k.p.env.Cluster.Get(boundary.KindPod, k.req.PodNamespace, k.req.PodName, func(o runtime.Object, err error) {
 		if pod, ok := o.(*corev1.Pod); err == nil && (!ok || pod.Spec.NodeName != k.owner.Pod.Node ||
@@ -274,7 +277,8 @@ func (k *claim) stillHere(then func()) {
 	})
 }
 
-// uidOnNode returns the UID by which kubelet and the runtime know a Pod. A static Pod has another one in the API.
+// uidOnNode returns the UID by which the kubelet and the runtime know pod. For a static Pod, that differs from the UID
+// of its mirror Pod in the API.
 func uidOnNode(pod *corev1.Pod) string {
 	if uid := pod.Annotations[corev1.MirrorPodAnnotationKey]; uid != "" {
 		return uid
@@ -282,7 +286,8 @@ func uidOnNode(pod *corev1.Pod) string {
 	return string(pod.UID)
 }
 
-// free returns an error if something other than a Pod of an IPPool has an address.
+// checkPoolAddress returns an error if pod cannot use the IPPool address a. In addition to the checks of checkAddress,
+// a must be outside every node's Pod network.
 func (p *Pods) free(a netip.Addr, pod string) error {
 	if n := p.view.NodeOfPods(a); n != "" {
 		return fmt.Errorf("found address %s, which is one for Pods of %s", a, n)
@@ -290,7 +295,7 @@ func (p *Pods) free(a netip.Addr, pod string) error {
 	return p.usable(a, pod)
 }
 
-// giveBack takes out of the status of all pools the containers of this node that are gone.
+// releaseUnused removes the entries of this node's deleted containers from the statuses of all IPPools.
 func (p *Pods) giveBack() {
 	if !p.view.Synced(needs...) || !p.view.Synced(state.Restored, boundary.KindIPPool) {
 		return
@@ -302,18 +307,18 @@ func (p *Pods) giveBack() {
 	p.freeing.Free(p.state.IPPools.All(), p.gone, func(*v1beta1.StatefulSetOwner) bool { return false })
 }
 
-// restTime is how long an address of an IPPool stays taken after its container is gone. Until they hear of that,
-// Services and clients on all nodes still use it, and would reach another Pod.
+// releaseDelay is how long an IPPool address stays allocated after its container is gone. Services and clients on all
+// nodes keep using the address until they learn of the deletion, and would otherwise reach another Pod.
 const restTime = 10 * time.Second
 
-// rest delays the release of the addresses that a sandbox had.
+// delayRelease keeps the IPPool addresses of the sandbox unit allocated for releaseDelay.
 func (p *Pods) rest(unit string) {
 	p.resting.Set(unit, true)
 	p.env.Clock.AfterFunc(restTime, boundary.Work, func() { p.resting.Delete(unit) })
 }
 
-// restAll delays the release of all addresses whose containers went while the agent was away, or just before: nobody
-// knows when.
+// delayReleaseAtStart calls delayRelease for all containers that were already gone when the agent started, because the
+// time of their removal is unknown.
 func (p *Pods) restAll() {
 	for _, name := range reads.Keys(p.state.IPPools.Keyed, strings.Compare) {
 		for _, a := range p.state.IPPools.Get(name).Status.IPAddresses {
@@ -324,12 +329,13 @@ func (p *Pods) restAll() {
 	}
 }
 
-// unitOf returns the unit of a container that has an address of an IPPool.
+// unitOf returns the name of the sandbox unit for the owner of an IPPool address.
 func unitOf(o *v1beta1.PodOwner) string {
 	return tables.SandboxUnit(boundary.Attachment{ContainerID: o.ContainerID, Ifname: o.IFName})
 }
 
-// gone reports whether a container that had an address of an IPPool was of this node, and has no use for it any more.
+// isReleasable reports whether the container o was on this node and no longer needs its IPPool address: it has no
+// sandbox and no CNI call, and is not waiting for releaseDelay.
 func (p *Pods) gone(o *v1beta1.PodOwner) bool {
 	unit := unitOf(o)
 	return o.Node == p.env.Cfg.NodeName && !p.wanted.Has(unit) && !p.leaving.Has(unit) && !p.resting.Has(unit) &&

@@ -11,18 +11,20 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// connections says that a Pod of this node has an address. When none has, its conntrack entries are flushed: the next
-// Pod with the address must not be taken for the last.
+// conntrackEffect declares that a Pod on this node has an address. When no sandbox wants the effect any more, the
+// address's conntrack entries are flushed, so that the next Pod with the address does not inherit them.
 type connections struct {
 	from netip.Addr
-	zone uint16 // 0 for the kernel; that of Services stands for all of the switch
-	// elsewhere reports whether a Pod of another node has the address by now: the entries are that one's.
+	zone uint16 // 0 for the kernel; the Service zone stands for all zones of the switch
+	// elsewhere reports whether a Pod on another node has the address by now. The entries then belong to that Pod.
 	elsewhere func(netip.Addr) bool
-	// toIt is set if the connections to the Pod go, too: policies do not judge those that are known.
+	// flushInbound is set if connections to the Pod are flushed too, because policies do not check established
+	// connections.
 	toIt bool
 }
 
-// connections returns those of a sandbox. Nobody tracks the connections of secondary interfaces.
+// conntrackEffects returns the conntrack effects for the addresses of s. Secondary interfaces have none, because their
+// connections are not tracked.
 func (r *renderer) connections(s *state.Sandbox) (list []datapath.Object) {
 	elsewhere := func(a netip.Addr) bool {
 		node := r.NodeOfPooled(a)
@@ -37,8 +39,8 @@ func (r *renderer) connections(s *state.Sandbox) (list []datapath.Object) {
 	return list
 }
 
-// flushing reports whether the flush of a sandbox that has gone is not answered yet. One that failed is repeated, but
-// not waited for: the runtime has no use for an address that does not come back.
+// isFlushing reports whether the conntrack flush for the removed sandbox s is still pending. A failed flush is retried,
+// but not waited for, because it must not keep the address from being released.
 func (p *Pods) flushing(s *state.Sandbox) bool {
 	return slices.ContainsFunc(p.renderer.connections(s), func(o datapath.Object) bool {
 		return p.env.Store.Leaving(o.Key()) && !p.state.Refusals.Has(state.EffectName(o.Key()))

@@ -11,8 +11,9 @@ import (
 	"towtank/agent/internal/state"
 )
 
-// given checks what an IPAM plugin gave a Pod. Whatever gateway the plugin named, the Pod's is that of the node: see
-// config.StandsAlone.
+// checkPrimaryIPAM validates the result of an IPAM plugin for a Pod's primary interface, and returns the addresses and
+// routes to configure. The Pod always uses the node's gateway, whichever gateway the plugin named (see
+// config.StandsAlone).
 func (p *Pods) given(g *boundary.Given, pod string) (ips []netip.Prefix, routes []boundary.Route, err error) {
 	if err := oneOfEach(g.IPs); err != nil {
 		return nil, nil, err
@@ -34,7 +35,8 @@ func (p *Pods) given(g *boundary.Given, pod string) (ips []netip.Prefix, routes 
 	return ips, routes, nil
 }
 
-// usable returns an error if a Pod cannot have an address.
+// checkAddress returns an error if pod cannot use the address a, for example because it belongs to a node or another
+// Pod.
 func (p *Pods) usable(a netip.Addr, pod string) error {
 	gw, ok := p.env.Cfg.Gateway(a.Is6())
 	switch {
@@ -53,8 +55,8 @@ func (p *Pods) usable(a netip.Addr, pod string) error {
 	return p.taken(a, pod)
 }
 
-// taken returns an error if another Pod has an address, or sends by it: that of the node's end of its link, if another
-// plugin made that.
+// checkNotTaken returns an error if a is the address of another Pod on this node, or is any local Pod's next hop. For a
+// chained interface, the next hop can be the address of the host end of its link.
 func (p *Pods) taken(a netip.Addr, pod string) error {
 	for _, name := range p.byAddress.Get(a) {
 		s := p.wanted.Get(name)
@@ -69,7 +71,7 @@ func (p *Pods) taken(a netip.Addr, pod string) error {
 	return nil
 }
 
-// gateways returns the node's gateways of the families that an interface has.
+// gateways returns the node's gateway for each IP family in which s has an address.
 func (p *Pods) gateways(s *state.Sandbox) []netip.Addr {
 	var out []netip.Addr
 	for _, ip := range s.IPs {

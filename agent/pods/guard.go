@@ -9,12 +9,12 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// The guard of a sandbox drops what leaves the cluster while nobody has yet heard of the Egresses, and the
-// switch knows nothing of the sandbox: it was started anew while no agent ran. Without it the Pod would
-// leave with its node's address until its Egress is heard of, which may take long. What an earlier process
-// wrote is whole, its source included: nothing guards it, so that a restart writes nothing.
+// Until the Egresses have synced, flows drop the traffic that a sandbox sends out of the cluster, if the switch has
+// lost the sandbox's flows because it restarted while no agent was running. Otherwise the Pod would leave with its
+// node's address until its Egress is known, which may take a long time. If the flows of an earlier agent process are
+// still installed, they include the Pod's Egress. Nothing is added then, so that a restart writes nothing.
 
-// guard adds a sandbox's guard to its flows, if it needs one.
+// dropUntilEgressKnown adds those drop flows for s to l, if the sandbox needs them.
 func (r *renderer) guard(l *pipeline.List, s *state.Sandbox, mac openflow.MAC) {
 	unit := s.Unit()
 	if r.Synced(r.EgressSources()...) {
@@ -33,7 +33,8 @@ func (r *renderer) guard(l *pipeline.List, s *state.Sandbox, mac openflow.MAC) {
 	}
 }
 
-// known reports whether a flow of a list is on the switch: all of a sandbox's come in one bundle.
+// anyFlowInstalled reports whether any flow in list is on the switch. One is enough, because all flows of a sandbox are
+// written in one bundle.
 func (r *renderer) known(list []datapath.Object) bool {
 	return slices.ContainsFunc(list, func(o datapath.Object) bool {
 		f, ok := o.(*openflow.Flow)

@@ -9,7 +9,7 @@ import (
 	"towtank/agent/boundary"
 )
 
-// pod returns the Pod of an ADD, or nil if the tables lack it. The watch may be late, and have only an earlier Pod with
+// pod returns the Pod of an ADD, or nil if it is not in the cache. The watch may lag, and have only an earlier Pod with
 // the same name. A static Pod is accepted with an outdated mirror, because it must start while the API server is down.
 func (c *call) pod() *corev1.Pod {
 	pod := c.p.state.Pods.Get(c.req.PodNamespace + "/" + c.req.PodName)
@@ -22,7 +22,8 @@ func (c *call) pod() *corev1.Pod {
 
 func (c *call) namespace() *corev1.Namespace { return c.p.state.Namespaces.Get(c.req.PodNamespace) }
 
-// podKnown reports whether the tables have the Pod and its Namespace, and reads from the API what they lack.
+// podKnown reports whether the Pod and its Namespace are in the cache. If not, it requests the missing object from the
+// API server.
 func (c *call) podKnown() bool {
 	switch {
 	case c.pod() == nil:
@@ -35,7 +36,8 @@ func (c *call) podKnown() bool {
 	return false
 }
 
-// read reads an object from the API, once. The ADD is to be tried again later if the tables still lack it afterwards.
+// fetchOnce requests an object from the API server, unless *asked is already set. If known is still false after the
+// response or after podTimeout, the ADD fails with "try again later".
 func (c *call) read(asked *bool, kind, namespace, name string, known func() bool) {
 	if *asked {
 		return

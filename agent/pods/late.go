@@ -7,16 +7,15 @@ import (
 	"towtank/agent/internal/state"
 )
 
-// lateAfter is how long a port may be without a number before its Pod is reported as not ready
-// (PD-06), and how often that is looked at again.
+// portTimeout is how long a port may lack an OpenFlow port number before its Pod gets a NetworkNotReady Event.
 const lateAfter = 5 * time.Second
 
-// lateness is a port that has no number yet.
+// portWait holds the timer for a port that has no OpenFlow port number yet.
 type lateness struct {
 	timer boundary.Timer
 }
 
-// watchPort begins or ends the watch over a sandbox whose port may be late.
+// watchPort starts or stops the portTimeout timer of a sandbox, depending on whether its port has a number.
 func (p *Pods) watchPort(unit string) {
 	v := p.renderer.View
 	switch s := v.Sandboxes.Get(unit); {
@@ -30,7 +29,7 @@ func (p *Pods) watchPort(unit string) {
 	}
 }
 
-// mayBeLate starts the watch over a sandbox without a port number.
+// startPortTimer starts the timer that records a NetworkNotReady Event for a sandbox, unless it has already started.
 func (p *Pods) mayBeLate(unit string) {
 	if p.late[unit] != nil {
 		return
@@ -51,8 +50,8 @@ func (p *Pods) mayBeLate(unit string) {
 	})
 }
 
-// arrived ends the watch: the port has a number. Who was told of a Pod that is not connected is told that it is, be it
-// with another sandbox: an ADD that takes too long is rolled back.
+// portReady stops the timer of a sandbox whose port has a number. If the Pod got a NetworkNotReady Event, it now gets
+// NetworkReady. That warning may have been for another sandbox, because an ADD that takes too long is rolled back.
 func (p *Pods) arrived(unit string) {
 	p.notLate(unit)
 	s := p.wanted.Get(unit)

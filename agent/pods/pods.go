@@ -1,5 +1,6 @@
-// Package pods wires containers: CNI requests become sandboxes, sandboxes become a link, a port and
-// flows, and a request is answered when that is realised.
+// Package pods handles CNI requests. An ADD creates a sandbox, which is one network interface of a Pod. The sandbox is
+// rendered into a link, an OVS port and flows, and the request is answered once they are realised. Start with HandleCNI
+// in calls.go, and with renderSandbox in render.go.
 package pods
 
 import (
@@ -21,7 +22,7 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// Pods is the concern.
+// Pods is the concern that answers CNI requests and renders the sandboxes of this node.
 type Pods struct {
 	*base
 	env      *tables.Env
@@ -29,37 +30,41 @@ type Pods struct {
 	view     *state.View
 	renderer *renderer
 	wanted   reads.Mutable[string, *state.Sandbox] // by unit
-	// byHostIf and byAddress have the units of wanted by their host interfaces, and by their addresses and next hops.
+	// byHostIf indexes the units in wanted by host interface, and byAddress by address and next hop.
 	byHostIf  *reads.Table[string, []string]
 	byAddress *reads.Table[netip.Addr, []string]
-	pooled    *reads.Table[string, bool] // the units of wanted that have addresses of IPPools
-	// noSwitchSince is when noSwitch was set.
+	pooled    *reads.Table[string, bool] // the units in wanted that have addresses from IPPools
+	// noSwitchSince is the time at which noSwitch was set.
 	noSwitchSince time.Time
-	// calls are the CNI calls of an attachment, in order; only the first one runs.
+	// calls queues the CNI calls of each attachment. Only the first call of a queue runs.
 	calls  map[boundary.Attachment][]*call
 	called reads.Mutable[boundary.Attachment, bool] // the keys of calls
-	// leaving are sandboxes that were taken out and still have objects.
-	leaving  reads.Mutable[string, *state.Sandbox]
-	resting  reads.Mutable[string, bool] // sandboxes that had addresses of IPPools and went a short time ago, see rest
-	rested   bool                        // those that went before the start are among them
-	late     map[string]*lateness        // by unit
-	links    map[string]linkHistory      // by unit
-	toldLate map[string]bool             // Pods of which an Event says that they are not connected
+	// terminating maps a unit to its sandbox from removeSandbox until all its objects are gone from the node.
+	leaving reads.Mutable[string, *state.Sandbox]
+	// coolingDown contains the recently removed sandboxes whose IPPool addresses are not released yet (see
+	// delayRelease).
+	resting  reads.Mutable[string, bool]
+	rested   bool                   // delayReleaseAtStart has run
+	late     map[string]*lateness   // by unit
+	links    map[string]linkHistory // by unit
+	toldLate map[string]bool        // Pods with a NetworkNotReady Event
 	lastAge  int64
-	early    []*early // GCs before what is on the node was read
+	early    []*early // GC requests that wait for the dump of the node
 	lastCall int
 	noSwitch bool // there is no connection to Open vSwitch
 	freeing  pools.Freeing
-	claims   map[string][]*claim // by IPPool, in order; only the first one reads and writes it
-	tidied   bool                // sandboxes of Pods that went while the agent was away were looked for
+	// allocations queues the requests for each IPPool. Only the first request of a queue reads and writes the pool.
+	claims map[string][]*claim
+	tidied bool // cleanUpAtStart has run
 }
 
 type base = concern.Concern
 
-// needs are the sources of sandboxes. What one needs of its Pod and of Egresses, its ADD waits for.
+// needs lists the sources that must have synced before sandboxes are rendered. An ADD also waits for its own Pod and
+// for the Pod's Egress.
 var needs = []string{boundary.KindPod, state.Ports, state.Links}
 
-// New returns the concern.
+// New creates the Pods concern, and registers its rules and units in env.
 func New(env *tables.Env) *Pods {
 	s := state.Of(env)
 	p := &Pods{
@@ -100,7 +105,7 @@ func addressesOf(name string, s *state.Sandbox, add func(netip.Addr, string)) {
 	}
 }
 
-// sandboxes returns every interface, sorted by unit.
+// sandboxes returns all wanted sandboxes, sorted by unit name.
 func (p *Pods) sandboxes() []*state.Sandbox {
 	return slices.SortedFunc(maps.Values(p.wanted.All()), func(a, b *state.Sandbox) int {
 		return strings.Compare(a.Unit(), b.Unit())
@@ -119,7 +124,7 @@ func (p *Pods) event(ev any, _ runtime.Object) {
 	}
 }
 
-// advance moves the CNI calls on, at the end of every turn.
+// advance runs at the end of every turn of the loop. It cleans up removed sandboxes and advances the CNI calls.
 func (p *Pods) advance() {
 	p.tidy()
 	p.seeOff()
@@ -134,13 +139,14 @@ func (p *Pods) logError(msg, unit string) func(error) {
 	}
 }
 
-// takeOut makes a sandbox want nothing.
+// removeSandbox starts the removal of s. The sandbox renders no more objects, and is terminating until they are gone.
 func (p *Pods) takeOut(s *state.Sandbox) {
 	p.leaving.Set(s.Unit(), s)
 	p.wanted.Delete(s.Unit())
 }
 
-// seeOff forgets the sandboxes of which nothing is left. IPAM takes their addresses back, unless a call sees to that.
+// finishRemovals forgets the terminating sandboxes whose objects are gone from the node. It releases their addresses to
+// IPAM, unless a CNI call for the attachment will do that.
 func (p *Pods) seeOff() {
 	for _, name := range reads.Keys(p.leaving.Keyed, strings.Compare) {
 		s := p.leaving.Get(name)
@@ -170,7 +176,8 @@ func (p *Pods) about(a boundary.Attachment) []string {
 	return nil
 }
 
-// networkReady reports whether the node can take Pods: what every Pod needs is there.
+// networkReady reports whether the node can accept Pods: the sources have synced, and the shared host objects and ports
+// are in place.
 func (p *Pods) networkReady() bool {
 	return p.Ready("") && p.env.Store.Has(tables.HostUnit) && p.env.Store.Realised(tables.HostUnit) &&
 		p.view.Synced(state.OwnPorts)

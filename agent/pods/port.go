@@ -14,7 +14,8 @@ import (
 	"towtank/datapath/ovsdb"
 )
 
-// external_ids of a sandbox's port: what a sandbox is rebuilt from after a restart.
+// The external_ids of a sandbox's port, and some of their values. The agent rebuilds the sandbox from them after a
+// restart.
 const (
 	idType      = "towtank-type"
 	idContainer = "towtank-container-id"
@@ -29,16 +30,16 @@ const (
 	idNetwork   = "towtank-network"
 	idNetns     = "towtank-netns"
 	idAge       = "towtank-age"
-	idChained   = "towtank-chained" // the next hops of an interface that another plugin made, noHops if there are none
+	idChained   = "towtank-chained" // the next hops of a chained interface, or noHops
 	typeSandbox = "sandbox"
-	idDevice    = "towtank-device" // its name on the node
+	idDevice    = "towtank-device" // the device's name on the node
 	noHops      = "none"
-	idPooled    = "towtank-ippool" // yes: the addresses are from IPPools
+	idPooled    = "towtank-ippool" // "yes" if the addresses are from IPPools
 	idGateways  = "towtank-gateways"
 	idPodUID    = "towtank-pod-uid"
 )
 
-// sandboxOf reads a sandbox from its port; nil if the port's external_ids are not whole.
+// sandboxOf rebuilds a sandbox from the external_ids of its port. It returns nil if they are incomplete or invalid.
 func sandboxOf(port *ovsdb.Port) *state.Sandbox {
 	s := &state.Sandbox{
 		Attachment:   boundary.Attachment{ContainerID: port.ExternalID(idContainer), Ifname: port.ExternalID(idIfname)},
@@ -96,14 +97,14 @@ func sandboxOf(port *ovsdb.Port) *state.Sandbox {
 	return s
 }
 
-// addPort adds the port of a sandbox.
+// addPort adds the OVS port of s to l, with the external_ids that sandboxOf reads.
 func addPort(l *pipeline.List, s *state.Sandbox) {
 	ids := map[string]string{
 		idType: typeSandbox, idContainer: s.ContainerID, idIfname: s.Ifname, idPod: s.PodName,
 		idNamespace: s.PodNamespace,
 		idMAC:       s.MAC, idIPs: texts(s.IPs), idNetns: s.Netns, idAge: strconv.FormatInt(s.Age, 10),
 	}
-	if s.Network != "" { // earlier versions did not know it
+	if s.Network != "" { // Earlier versions did not record it.
 		ids[idNetwork] = s.Network
 	}
 	if s.PodUID != "" {

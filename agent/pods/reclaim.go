@@ -22,8 +22,8 @@ const (
 	linkLost // the agent may have created it again
 )
 
-// takeOutIfVanished takes out a sandbox that has lost both its interface and its Pod. A runtime that has lost a
-// container sends no DEL for it, and some runtimes never send a GC.
+// removeIfVanished removes a sandbox that has lost both its interface and its Pod. A runtime that has lost a container
+// sends no DEL for it, and some runtimes never send a GC.
 func (p *Pods) takeOutIfVanished(unit string) {
 	s := p.wanted.Get(unit)
 	if s == nil {
@@ -42,8 +42,9 @@ func (p *Pods) takeOutIfVanished(unit string) {
 	}
 }
 
-// keepRecorded writes the addresses of running Pods into the status of an IPPool again if it has lost them, as after a
-// restore of etcd. No other node reaches such a Pod, and another Pod could get its address.
+// keepRecorded registers a writer that restores the addresses of running Pods to the status of an IPPool that has lost
+// them, for example after a restore of etcd. Without the entry, no other node can reach the Pod, and another Pod could
+// get its address.
 func (p *Pods) keepRecorded() {
 	status.NewWriter(p.env, status.Statuses[*v1beta1.IPPool]{
 		Kind: boundary.KindIPPool, Objects: p.state.IPPools.Table,
@@ -51,7 +52,7 @@ func (p *Pods) keepRecorded() {
 	})
 }
 
-// withRunning returns a pool with the missing addresses of this node's Pods, or nil if none is missing.
+// withRunning returns a copy of pool with the missing addresses of this node's Pods added, or nil if none is missing.
 func (p *Pods) withRunning(pool *v1beta1.IPPool) (next *v1beta1.IPPool) {
 	if !p.view.Synced(needs...) || !p.view.Synced(state.Restored, boundary.KindIPPool) {
 		return nil
@@ -72,13 +73,14 @@ func (p *Pods) withRunning(pool *v1beta1.IPPool) (next *v1beta1.IPPool) {
 	return next
 }
 
-// isNewest reports whether a sandbox is the one whose addresses its Pod uses.
+// isNewest reports whether s is the newest sandbox of its Pod, whose addresses the Pod uses.
 func (p *Pods) isNewest(s *state.Sandbox) bool {
 	all := p.view.SandboxesOf.Get(s.PodKey())
 	return len(all) > 0 && all[0].Attachment == s.Attachment
 }
 
-// recorded returns a pool whose status gives an address to a sandbox, or nil if the pool cannot or need not.
+// withAddress returns a copy of pool whose status allocates ip to s. It returns nil if a Pod already has ip in the
+// status, or if the pool cannot allocate it to s.
 func (p *Pods) recorded(pool *v1beta1.IPPool, s *state.Sandbox, ip netip.Addr) *v1beta1.IPPool {
 	if slices.ContainsFunc(pool.Status.IPAddresses, func(a v1beta1.IPAddressState) bool {
 		return a.IPAddress == ip.String() && a.Owner.Pod != nil
@@ -96,6 +98,6 @@ func (p *Pods) recorded(pool *v1beta1.IPPool, s *state.Sandbox, ip netip.Addr) *
 		return nil // a later Pod of that name runs on another node
 	}
 	with, _, _ := pools.Take(pool, pools.Claim{Owner: owner, V6: ip.Is6(), IP: ip,
-		Usable: func(a netip.Addr) error { return pools.Before(pool, others, a) }}) // an error means that it cannot
+		Usable: func(a netip.Addr) error { return pools.Before(pool, others, a) }}) // On an error, with is nil.
 	return with
 }

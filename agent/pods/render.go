@@ -21,7 +21,7 @@ type renderer struct {
 	*state.View
 	pipeline func() *pipeline.Node
 	onNode   func(datapath.Object) bool
-	// segments has the ports of the secondary interfaces on a segment.
+	// segments maps a segment to the port names of its secondary interfaces.
 	segments *reads.Table[boundary.Wire, []string]
 }
 
@@ -36,6 +36,7 @@ func newRenderer(env *tables.Env) *renderer {
 	return &renderer{v, concern.Pipeline(env), concern.OnNode(env), segments}
 }
 
+// renderSandbox renders the link and the port of a sandbox and, once the port has a number, its flows.
 func (r *renderer) sandbox(l *pipeline.List, a boundary.Attachment) (rank datapath.Precedence) {
 	name := unit.Sandbox.Of(a)
 	s := r.Sandboxes.Get(name)
@@ -75,7 +76,7 @@ func (r *renderer) sandbox(l *pipeline.List, a boundary.Attachment) (rank datapa
 	return precedence(s)
 }
 
-// precedence says that of two sandboxes with one address the newer one is the Pod.
+// precedence ranks s so that the newer of two sandboxes with the same address wins.
 func precedence(s *state.Sandbox) datapath.Precedence { return datapath.Precedence{Age: -s.Age} }
 
 func (r *renderer) link(l *pipeline.List, s *state.Sandbox, mac host.MAC) {
@@ -99,7 +100,7 @@ func (r *renderer) link(l *pipeline.List, s *state.Sandbox, mac host.MAC) {
 	pipeline.Add(l, link, err)
 }
 
-// peer is the container's side of an interface.
+// peer returns the configuration of the container's side of the interface.
 func (r *renderer) peer(s *state.Sandbox, mac host.MAC) (host.Peer, error) {
 	var routes []host.PeerRoute
 	for _, r := range s.Routes {
@@ -118,8 +119,8 @@ func (r *renderer) peer(s *state.Sandbox, mac host.MAC) (host.Peer, error) {
 	})
 }
 
-// otherHops returns the next hops of an interface other than the node's gateways. If the Node has got other Pod CIDRs,
-// the gateway was another one when the Pod was made.
+// otherHops returns the next hops of s that are not the node's current gateways. They include the old gateway if the
+// Node's Pod CIDRs have changed since the Pod was created.
 func (r *renderer) otherHops(s *state.Sandbox) []netip.Addr {
 	hops := slices.Clone(s.NextHops)
 	for _, r := range s.Routes {

@@ -19,8 +19,7 @@ import (
 	"towtank/datapath/ovsdb"
 )
 
-// restore rebuilds the sandboxes from the ports. A port whose link is gone
-// (the node was booted) belongs to no sandbox any more.
+// restore rebuilds the sandboxes from the OVS ports in dump. It skips a port whose link is gone, as after a reboot.
 func (p *Pods) restore(dump []datapath.Object) {
 	links := map[string]host.Link{}
 	flows := map[uint64][]datapath.Object{}
@@ -57,26 +56,27 @@ func (p *Pods) restore(dump []datapath.Object) {
 		} else if !p.lostAlias(s) {
 			continue
 		}
-		if s.First() && !s.Chained && len(s.NextHops) == 0 { // earlier versions did not write them
+		if s.First() && !s.Chained && len(s.NextHops) == 0 { // Earlier versions did not record them.
 			s.NextHops = p.gateways(s)
 		}
 		p.lastAge = max(p.lastAge, s.Age)
 		p.wanted.Set(s.Unit(), s)
-		// What is there is the sandbox's from the start: if its DEL comes before it is rendered, that is
-		// what has to go.
+		// Assign the existing objects to the sandbox at once, so that a DEL removes them even if it arrives before the
+		// sandbox is rendered.
 		p.env.Store.Set(s.Unit(), precedence(s), append(there, p.renderer.connections(s)...))
 	}
 }
 
-// lostAlias reports whether the link of a sandbox is there although the dump lacks it: a device that somebody else made
-// is ours by its alias alone. A virtual function that is back on the node has no container any more.
+// lostAlias reports whether the link of s exists although the dump lacks it. The dump includes a device that the agent
+// did not create only if the device still has the agent's alias. A virtual function that is back in the host's
+// namespace does not count, because its container is gone.
 func (p *Pods) lostAlias(s *state.Sandbox) bool {
 	return p.view.Links.Has(s.HostIf) && (s.Chained || s.Device != "") && !p.view.Links.Has(s.Device)
 }
 
-// tidy runs once, when the Pods of the node are known: sandboxes whose Pod is gone are taken out, and
-// addresses that nobody has are freed. What a Pod's status says is kept too: its ADD may have been
-// answered by a process that was killed before the port was written.
+// cleanUpAtStart runs once, when the node's Pods have synced. It removes the sandboxes whose Pod is gone, and frees
+// unused addresses in IPAM. Addresses in a Pod's status are kept too, because the ADD may have been answered by an
+// agent process that was killed before it wrote the port.
 func (p *Pods) tidy() {
 	if p.tidied || !p.Ready("") || !p.dumpSeen() {
 		return
@@ -98,13 +98,14 @@ func (p *Pods) tidy() {
 	p.env.IPAM.GC(keep, p.statusIPs(), p.logError("Freeing unused addresses failed", ""))
 }
 
-// takeOutIfGone takes a sandbox out if its Pod is not on this node as the API server knows it now. The first list of
-// Pods may be old: an API server that does not hear the others answers it, too. While none answers, the sandbox stays.
+// removeIfPodGone removes s if the API server confirms that its Pod is not on this node. The cache is not enough,
+// because the first list of Pods may have come from a partitioned API server. While the request fails, the sandbox
+// stays and the request is retried.
 func (p *Pods) takeOutIfGone(s *state.Sandbox) {
 	p.env.Cluster.Get(boundary.KindPod, s.PodNamespace, s.PodName, func(o runtime.Object, err error) {
 		pod, _ := o.(*corev1.Pod)
 		switch {
-		case p.wanted.Get(s.Unit()) != s: // its DEL came
+		case p.wanted.Get(s.Unit()) != s: // A DEL has removed it.
 		case err == nil && pod != nil && pod.Spec.NodeName == p.env.Cfg.NodeName:
 		case err == nil || apierrors.IsNotFound(err):
 			p.takeOut(s)
@@ -115,7 +116,8 @@ func (p *Pods) takeOutIfGone(s *state.Sandbox) {
 	})
 }
 
-// statusIPs returns the addresses in the status of Pods that still run.
+// statusIPs returns the sorted addresses in the statuses of Pods that have not terminated and do not use the host
+// network.
 func (p *Pods) statusIPs() []netip.Addr {
 	var ips []netip.Addr
 	//determinism:ignore addresses are only read

@@ -13,16 +13,16 @@ import (
 	"towtank/datapath/ovsdb"
 )
 
-// Secondary interfaces of a Pod are on segments of their own (see pipeline.Segment), whose members say themselves where
-// they belong. So a segment is there as long as it has one, and nothing else has to be kept.
+// The secondary interfaces of Pods are attached to segments (see pipeline.Segment). Each sandbox records its own
+// segment, so a segment exists as long as it has a member, and needs no other state.
 
-// noVLAN is the tag of ports on segments without a VLAN: it keeps them from what goes between first interfaces.
+// noVLAN is the OVS tag of ports on segments without a VLAN. It isolates them from the traffic of primary interfaces.
 const noVLAN = 4094
 
-// typeUplink is the type, in external_ids, of a port that leads from segments to the network.
+// typeUplink is the type, in external_ids, of a port that connects segments to the physical network.
 const typeUplink = "uplink"
 
-// checkWire returns an error if no interface can be plugged in there.
+// checkWire validates the VLAN, the MTU and the uplink that are requested for a secondary interface.
 func (p *Pods) checkWire(w boundary.Wire) error {
 	switch {
 	case w.VLAN >= noVLAN:
@@ -45,7 +45,7 @@ func (p *Pods) checkWire(w boundary.Wire) error {
 	return nil
 }
 
-// segmentOf returns what interfaces have in common that are plugged in at one segment.
+// segmentOf returns the key of the segment of w, which consists of its VLAN and its uplink.
 func segmentOf(w boundary.Wire) boundary.Wire { return boundary.Wire{VLAN: w.VLAN, Uplink: w.Uplink} }
 
 func (r *renderer) segment(w boundary.Wire) *pipeline.Segment {
@@ -59,7 +59,8 @@ func (r *renderer) segment(w boundary.Wire) *pipeline.Segment {
 	return seg
 }
 
-// uplink adds the device that leads to the rest of an interface's segment, and its port. All on the segment want them.
+// renderUplink adds the link and the port of the uplink of the segment of s, if it has one. All sandboxes on the
+// segment render the same objects.
 func (r *renderer) uplink(l *pipeline.List, s *state.Sandbox) {
 	if s.Wire.Uplink == "" {
 		return
@@ -78,7 +79,8 @@ func (r *renderer) uplinkReady(s *state.Sandbox) bool {
 	return s.Wire.Uplink == "" || r.OFPorts.Get(s.Wire.Uplink) != 0
 }
 
-// mtu returns that of an interface, in bytes. Nothing is added to what stays on a segment.
+// mtu returns the MTU of the interface of s. Traffic on a segment is not encapsulated, so a secondary interface
+// defaults to the uplink's MTU.
 func (r *renderer) mtu(s *state.Sandbox) int {
 	if s.First() {
 		return r.Cfg.MTU
@@ -86,8 +88,8 @@ func (r *renderer) mtu(s *state.Sandbox) int {
 	return cmp.Or(s.Wire.MTU, r.Cfg.UplinkMTU)
 }
 
-// givenOther checks what an IPAM plugin gave an interface that is not the first. It has no default route: that is the
-// first one's.
+// checkSecondaryIPAM validates the result of an IPAM plugin for a secondary interface, and returns the addresses and
+// routes to configure. It omits default routes, which belong to the primary interface.
 func givenOther(g *boundary.Given) (ips []netip.Prefix, routes []boundary.Route, err error) {
 	if g == nil {
 		return nil, nil, nil
@@ -106,7 +108,7 @@ func givenOther(g *boundary.Given) (ips []netip.Prefix, routes []boundary.Route,
 	return g.IPs, routes, oneOfEach(g.IPs)
 }
 
-// oneOfEach returns an error if there are two addresses of one family.
+// oneOfEach returns an error if ips has two addresses of the same IP family.
 func oneOfEach(ips []netip.Prefix) error {
 	var seen [2]bool
 	for _, ip := range ips {

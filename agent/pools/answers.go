@@ -14,10 +14,11 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// answer writes the addresses if they changed, and else the condition. A Service has both in its status.
+// writeResult writes the addresses of k into the Egress's spec if they changed, and otherwise writes the IPAllocated
+// condition. For a Service both are in the status, and are written together.
 func (c *Controller) answer(k *claim) {
 	if w := c.writes["egress/"+k.eg.Name]; w != nil && w.flight {
-		return // the turn after that looks at it again
+		return // The reconcile after the write tries again.
 	}
 	var has []string
 	ips := make([]string, len(k.want))
@@ -36,10 +37,10 @@ func (c *Controller) answer(k *claim) {
 			c.send("egress/"+eg.Name, boundary.KindEgress, eg.Name, eg, c.s.Cluster.Update)
 			return
 		}
-		eg.Status.EgressNode, eg.Status.EgressIP = "", "" // which had the address before
+		eg.Status.EgressNode, eg.Status.EgressIP = "", "" // They describe the old address.
 	}
 	if len(k.wrong) > 0 {
-		for _, a := range k.last { // a controller that starts later gives them back
+		for _, a := range k.last { // Record them, so that a restarted controller can reassign them.
 			if ip, _ := boundary.ParseAddr(a.IP); !slices.Contains(ips, a.IP) && c.network.owner(ip, true) == "" {
 				k.fail("last allocation: %s%s", allocation(a), a.Pool)
 			}
@@ -53,13 +54,13 @@ func (c *Controller) answer(k *claim) {
 			": a Service gets one address from a pool"
 	}
 	if k.moved {
-		// Somebody else may have taken the address from the status, and left the condition: both are written anew.
+		// Another writer may have removed the address from the status and left the condition, so write both again.
 		eg.Status.Conditions = slices.DeleteFunc(eg.Status.Conditions, isAllocation)
 	}
 	c.report(eg, corev1.ConditionTrue, v1beta1.ReasonAllocated, message)
 }
 
-// release takes from a Service what it was given, and is not to have any more.
+// releaseService removes the address and the conditions from a Service that no longer requests an address from a pool.
 func (c *Controller) release(eg *v1beta1.Egress) {
 	next := eg.DeepCopy()
 	next.Spec.EgressIP = ""
@@ -78,7 +79,7 @@ func condition(eg *v1beta1.Egress) v1beta1.EgressCondition {
 
 func allocated(eg *v1beta1.Egress) bool { return condition(eg).Status == corev1.ConditionTrue }
 
-// report writes the condition IPAllocated, and an Event if something is wrong.
+// report writes the IPAllocated condition if it has changed. For a new failure it also records a warning Event.
 func (c *Controller) report(eg *v1beta1.Egress, status corev1.ConditionStatus, reason, message string) {
 	if status == corev1.ConditionFalse && c.told[eg.Name] != message {
 		c.s.Cluster.Record(boundary.Ref{Kind: "Egress", Name: eg.Name}, "Warning", reason, message)
@@ -101,7 +102,8 @@ func (c *Controller) report(eg *v1beta1.Egress, status corev1.ConditionStatus, r
 	c.send("egress/"+eg.Name, boundary.KindEgress, eg.Name, next, c.s.Cluster.UpdateStatus)
 }
 
-// overlap says, once, that a pool has addresses that are the cluster's own.
+// reportOverlap records a warning Event if the pool contains addresses that the cluster itself uses, unless it has
+// already reported the same overlap.
 func (c *Controller) overlap(name string, p *pool) {
 	found := c.network.overlap(p)
 	if found != "" && c.overlaps[name] != found {
@@ -111,7 +113,7 @@ func (c *Controller) overlap(name string, p *pool) {
 	c.overlaps[name] = found
 }
 
-// usage writes the numbers of a pool, whose used addresses are sorted.
+// updatePoolStatus writes the usage counts and the address lists of p if they have changed. used must be sorted.
 func (c *Controller) usage(p *v1beta1.ExternalIPPool, pl *pool, used []netip.Addr) {
 	if w := c.writes["pool/"+p.Name]; w != nil {
 		if l, ok := w.latest.(*v1beta1.ExternalIPPool); ok && l.UID == p.UID &&
@@ -133,8 +135,8 @@ func (c *Controller) usage(p *v1beta1.ExternalIPPool, pl *pool, used []netip.Add
 	c.send("pool/"+p.Name, boundary.KindExternalIPPool, p.Name, next, c.s.Cluster.UpdateStatus)
 }
 
-// dropsAddresses reports whether the API server has dropped status.addresses from the last write, because it has an
-// earlier definition of ExternalIPPools, or Antrea's.
+// dropsAddresses reports whether the API server pruned status.addresses from the last write. That happens with an
+// earlier CRD for ExternalIPPools, or with Antrea's.
 func (c *Controller) dropsAddresses(p *v1beta1.ExternalIPPool) bool {
 	w := c.writes["pool/"+p.Name]
 	if w == nil {

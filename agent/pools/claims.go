@@ -15,22 +15,24 @@ import (
 
 func fromPool(a v1beta1.EgressAddress) bool { return a.Pool != "" }
 
-// claim is what an Egress is to have from pools.
+// allocRequest is the working state of one Egress during a reconcile: the addresses that it requests from pools, and
+// the outcome so far.
 type claim struct {
 	eg        *v1beta1.Egress
-	want      []v1beta1.EgressAddress // with what was given
-	wrong     []string                // why some have no address, or a wrong one
-	moved     bool                    // want has other addresses than the Egress
-	families  []bool                  // those that the addresses can be of, see network.families
-	dual      bool                    // it is for a Service of both families
-	given     []string                // see Controller.given
-	known     bool                    // the controller looked at the Egress before
-	has       []string                // what is given now
+	want      []v1beta1.EgressAddress // the requested addresses, updated with new allocations
+	wrong     []string                // why addresses are missing or invalid
+	moved     bool                    // want differs from the addresses in the Egress
+	families  []bool                  // the usable IP families, see network.families
+	dual      bool                    // the request is for a dual-stack Service
+	given     []string                // see Controller.assignedIPs
+	known     bool                    // this controller process has reconciled the Egress before
+	has       []string                // the addresses allocated or confirmed in this reconcile
 	requested string                  // spec.loadBalancerIP of a Service
-	last      []v1beta1.EgressAddress // see Controller.lastOwn
+	last      []v1beta1.EgressAddress // see Controller.lastAddressesOf
 }
 
-// claim returns what an Egress is to have, where Pods have addresses of some families.
+// newRequest returns the request for the addresses want of eg. families are the IP families of the Pod networks. For a
+// Service, the Service's own families replace them.
 func (c *Controller) claim(eg *v1beta1.Egress, want []v1beta1.EgressAddress, families []bool) *claim {
 	k := &claim{eg: eg, want: want, families: families, last: c.lastOwn(eg)}
 	k.given, k.known = c.given[eg.Name]
@@ -54,7 +56,7 @@ func ipFamily(v6 bool) corev1.IPFamily {
 	return corev1.IPv4Protocol
 }
 
-// only says why an address of the other family is of no use.
+// familyReason explains why an address of the other IP family cannot be used.
 func (k *claim) only() string {
 	who := "Pods have"
 	if serviceip.IsService(k.eg) {
@@ -63,7 +65,7 @@ func (k *claim) only() string {
 	return who + " " + string(ipFamily(k.families[0])) + " addresses only"
 }
 
-// user says what an address is used for.
+// addressUser names the Egress that uses an address, and the pool that the address is from.
 type user struct{ egress, pool string }
 
 func (k *claim) set(i int, ip string) {
@@ -81,9 +83,9 @@ func (k *claim) fail(format string, args ...any) {
 	k.wrong = append(k.wrong, fmt.Sprintf(format, args...))
 }
 
-// was reports whether the controller gave or confirmed an address before. It knows what it did itself. Of the time
-// before its start the condition tells: it names the address, or has problems of other addresses only. A user may have
-// written another address into the Egress since.
+// wasAssigned reports whether a controller has allocated or confirmed a before, as opposed to a user having just
+// written it into the Egress. This process remembers its own allocations. For earlier ones it reads the condition,
+// which either names the address or reports problems only with other addresses.
 func (k *claim) was(a v1beta1.EgressAddress) bool {
 	last := condition(k.eg)
 	return slices.Contains(k.given, a.IP) || strings.Contains(last.Message, allocation(a)) ||
@@ -91,13 +93,14 @@ func (k *claim) was(a v1beta1.EgressAddress) bool {
 			!strings.Contains(last.Message, field(k.eg, a)+" "))
 }
 
-// allocation is how the condition names an address that is given.
+// allocationText returns the text with which the IPAllocated condition names a, up to the name of the pool.
 func allocation(a v1beta1.EgressAddress) string { return allocationPrefix + a.IP + " of pool " }
 
 const allocationPrefix = "address "
 
-// keep takes the addresses that an Egress had and may keep, or those that its user asks for, and says what is wrong
-// with them.
+// confirmAddresses validates the addresses that the Egress already names, and marks the valid ones in used. If had is
+// set, it handles the addresses that were assigned before, and otherwise those that a user has newly requested. An
+// invalid address is cleared if the controller chose it, and is otherwise reported as a problem.
 func (c *Controller) keep(k *claim, had bool, pools map[string]*pool, used map[netip.Addr]user) {
 	for i, a := range k.want {
 		was := k.was(a)
@@ -114,11 +117,11 @@ func (c *Controller) keep(k *claim, had bool, pools map[string]*pool, used map[n
 		case err != nil:
 			k.fail("%s %q is not an IP address", field(k.eg, a), a.IP)
 		case !inPool && was && k.mayErase(a):
-			k.set(i, "") // the pool it came from is gone, or is another one now: the address goes with it
+			k.set(i, "") // Its pool was deleted or changed, so release the address.
 		case (own != "" || !fits) && was && k.mayErase(a):
-			k.set(i, "") // a Node, Pod network or Service came to it: the Egress gets another one
+			k.set(i, "") // The address can no longer be used, so allocate another.
 		case p == nil:
-			// It may be heard of later: the address that a user asked for is kept for it.
+			// The pool may appear later, so keep the address that the user requested.
 			k.fail("%s %s: pool %s does not exist", field(k.eg, a), ip, a.Pool)
 		case !inPool:
 			k.fail("%s %s is not in pool %s", field(k.eg, a), ip, a.Pool)
@@ -135,24 +138,24 @@ func (c *Controller) keep(k *claim, had bool, pools map[string]*pool, used map[n
 			was = true
 		}
 		if _, taken := used[ip]; was && !taken && k.want[i].IP != "" && !serviceip.IsService(k.eg) {
-			used[ip] = user{egress: k.eg.Name} // agents go on using it, although it is in no pool
+			used[ip] = user{egress: k.eg.Name} // Agents keep using it, although it is in no pool.
 		}
-		if was && (k.want[i].IP != "" || !serviceip.IsService(k.eg)) { // a Service goes on asking for a lost one
+		if was && (k.want[i].IP != "" || !serviceip.IsService(k.eg)) { // A Service keeps requesting a lost address.
 			k.has = append(k.has, a.IP)
 		}
 	}
 }
 
-// sharedAnnotation lets Services have one address, if each of them has it with "true"; the name is Antrea's.
+// sharedAnnotation lets several Services share an address if each of them sets it to "true". The name is Antrea's.
 const sharedAnnotation = "service.antrea.io/allow-shared-load-balancer-ip"
 
-// shares reports whether an Egress stands for a Service that lets others have its address, too.
+// allowsSharing reports whether the named Egress represents a Service that allows other Services to share its address.
 func (c *Controller) shares(egress string) bool {
 	svc := c.network.Services[egress]
 	return svc != nil && svc.Annotations[sharedAnnotation] == "true"
 }
 
-// give fills in the addresses that are missing.
+// allocateMissing allocates a free address for each pool entry of k that has none, or records why it cannot.
 func (c *Controller) give(k *claim, pools map[string]*pool, broken map[string]error, used map[netip.Addr]user) {
 	for i, a := range k.want {
 		if a.Pool == "" || a.IP != "" {
@@ -173,7 +176,7 @@ func (c *Controller) give(k *claim, pools map[string]*pool, broken map[string]er
 	}
 }
 
-// field names what a user asks for an address with.
+// fieldPath returns the path of the spec field in which a user requests the address a, for messages.
 func field(eg *v1beta1.Egress, a v1beta1.EgressAddress) string {
 	if serviceip.IsService(eg) {
 		return "spec.loadBalancerIP"
@@ -181,7 +184,7 @@ func field(eg *v1beta1.Egress, a v1beta1.EgressAddress) string {
 	return "spec." + a.IPField
 }
 
-// title names the object that an Egress is, or stands for.
+// displayName returns "Egress NAME", or "Service KEY" if the Egress represents a Service.
 func (c *Controller) title(egress string) string {
 	if eg := c.egresses[egress]; eg != nil && serviceip.IsService(eg) {
 		return "Service " + egress

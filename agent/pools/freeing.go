@@ -13,24 +13,24 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Freeing takes out of the status of IPPools what nobody needs any more. One write for each pool is under way at a
-// time.
+// Freeing removes unused addresses from the statuses of IPPools. It has at most one write in flight for each pool.
 type Freeing struct {
 	Cluster boundary.Cluster
 	Clock   boundary.Clock
 	Log     klog.Logger
-	Again   func() // has the owner call Free again
+	Again   func() // asks the caller to call Free again
 	writes  map[string]*freeing
 }
 
-// freeing is what is under way for one pool.
+// freeingWrite is the state of the status write for one pool.
 type freeing struct {
 	flight  bool
-	version string // of the pool when it was written
+	version string // the pool's resourceVersion at the last write
 	delay   time.Duration
 }
 
-// Free writes the pools that have containers that are gone, or StatefulSets that are over.
+// Free applies Release to each pool, and writes the statuses that change. gone reports whether a container no longer
+// exists, and over whether a StatefulSet was deleted.
 func (f *Freeing) Free(pools map[string]*v1beta1.IPPool, gone func(*v1beta1.PodOwner) bool,
 	over func(*v1beta1.StatefulSetOwner) bool) {
 	if f.writes == nil {
@@ -45,7 +45,7 @@ func (f *Freeing) Free(pools map[string]*v1beta1.IPPool, gone func(*v1beta1.PodO
 			f.writes[name] = w
 		}
 		if w.flight || w.version == p.ResourceVersion {
-			continue // the watch brings what came of it
+			continue // Wait until the watch delivers the result of the write.
 		}
 		if next := Release(p, gone, over); next != nil {
 			w.flight = true
@@ -71,7 +71,7 @@ func (f *Freeing) written(name string, w *freeing, err error) {
 	})
 }
 
-// Writing returns the pools for which a write is under way or waits to be tried again, sorted.
+// Writing returns the sorted names of the pools with a write in flight or awaiting a retry.
 func (f *Freeing) Writing() []string {
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(f.writes)) {

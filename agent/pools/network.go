@@ -12,18 +12,18 @@ import (
 	"towtank/agent/tables"
 )
 
-// network is what the cluster has addresses for already: its Nodes, Pods and Services. No pool gives one of them,
-// whatever its ranges are: the packets to a node would go to the one that holds the address for an Egress.
+// network tracks the addresses that the cluster already uses for Nodes, Pods and Services. They are never allocated,
+// even if a pool's ranges include them. Otherwise packets for a node could go to the holder of the Egress IP instead.
 type network struct {
 	*tables.Tables
-	clusterIPs map[netip.Addr]string // which Service has one
+	clusterIPs map[netip.Addr]string // the key of the Service that has each ClusterIP
 }
 
 func newNetwork() *network {
 	return &network{tables.New(&config.Config{}), map[netip.Addr]string{}}
 }
 
-// handle takes the event of a Node or Service, and reports whether any address is another one now.
+// handle applies the event of a Node or Service, and reports whether any of its addresses changed.
 func (n *network) handle(e boundary.ObjectEvent) bool {
 	old := n.Apply(e)
 	if e.Kind == boundary.KindNode {
@@ -57,8 +57,8 @@ func clusterIPs(s *corev1.Service) []netip.Addr {
 	return out
 }
 
-// owner says whose address of the cluster one is, "" if it is nobody's. An Egress that has been given an address keeps
-// it when a Node names it as a further address of its own.
+// owner describes the Node, Pod network or Service that ip belongs to, or returns "" if there is none. If given is set,
+// ip is already allocated to an Egress, which keeps it even if a Node lists it as an additional address.
 func (n *network) owner(ip netip.Addr, given bool) string {
 	if svc := n.clusterIPs[ip]; svc != "" {
 		return "the ClusterIP of Service " + svc
@@ -69,7 +69,8 @@ func (n *network) owner(ip netip.Addr, given bool) string {
 	return n.OwnAddress(ip, "")
 }
 
-// families returns false for IPv4 and true for IPv6, as far as there are Pod networks of them; both if none is known.
+// families returns the IP families of the Nodes' Pod networks, as false for IPv4 and true for IPv6. It returns both if
+// no Pod network is known.
 func (n *network) families() []bool {
 	has := map[bool]bool{}
 	//determinism:ignore each family is noted by itself
@@ -81,7 +82,7 @@ func (n *network) families() []bool {
 	return slices.DeleteFunc([]bool{false, true}, func(v6 bool) bool { return len(has) > 0 && !has[v6] })
 }
 
-// lastOwned returns the last address of the Pod network that one is in, or the address itself.
+// lastOwned returns the last address of the Pod network that contains ip, or ip itself if there is no such network.
 func (n *network) lastOwned(ip netip.Addr) netip.Addr {
 	for _, p := range tables.NodePodCIDRs(n.Nodes[n.NodeOfPods(ip)]) {
 		if p.Contains(ip) {
@@ -91,8 +92,7 @@ func (n *network) lastOwned(ip netip.Addr) netip.Addr {
 	return ip
 }
 
-// overlap names the lowest address of a pool that belongs to a Node or to a Pod network, and whose it is; "" if there
-// is none.
+// overlap describes the lowest address of p that belongs to a Node or a Pod network, or returns "" if there is none.
 func (n *network) overlap(p *pool) string {
 	var lowest netip.Addr
 	look := func(ip netip.Addr) {

@@ -10,9 +10,9 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// lostAddress returns the address that a Service was given, if its status no longer has it; otherwise "". Another
-// load-balancer controller replaces status.loadBalancer and leaves the conditions, so the condition is the only stored
-// record of the address. This is the inverse of allocation.
+// lostAddress returns the address that was allocated to a Service if its status no longer has it, and otherwise "".
+// Another load-balancer controller replaces status.loadBalancer and leaves the conditions, so the condition is the only
+// stored record of the address. lostAddress parses the output of allocationText.
 func lostAddress(eg *v1beta1.Egress) string {
 	if eg == nil || !serviceip.IsService(eg) || !allocated(eg) {
 		return ""
@@ -25,7 +25,8 @@ func lostAddress(eg *v1beta1.Egress) string {
 	return ip
 }
 
-// warnOfSecondWriter records an Event if the status of a Service has another address than the pool gave it.
+// warnOfSecondWriter records an Event if the status of svc has a different address than the one allocated from its
+// pool.
 func (c *Controller) warnOfSecondWriter(svc *corev1.Service) {
 	eg := serviceip.Egress(svc, serviceip.Agent)
 	if ip := lostAddress(eg); ip != "" && eg.Spec.EgressIP != "" {

@@ -12,17 +12,17 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Owners frees addresses of IPPools whose owner is gone, and nobody else can: those of Pods on nodes that the cluster
-// does not have any more, and those that wait for Pods of a StatefulSet that was deleted. All else the agents do.
+// Owners is the controller that frees the IPPool addresses that no agent can free: the addresses of Pods on deleted
+// Nodes, and the addresses reserved for deleted StatefulSets. The agents free all other addresses.
 type Owners struct {
 	pools  map[string]*v1beta1.IPPool
-	there  map[string]map[string]bool // Nodes and StatefulSets, by kind
+	there  map[string]map[string]bool // the keys of the Nodes and StatefulSets, by kind
 	synced map[string]bool
 	free   Freeing
 	turns  *boundary.Turns
 }
 
-// NewOwners returns the controller.
+// NewOwners returns an Owners controller. The caller passes it watch events through Handle.
 func NewOwners(s Seams) *Owners {
 	c := &Owners{pools: map[string]*v1beta1.IPPool{}, synced: map[string]bool{},
 		there: map[string]map[string]bool{boundary.KindNode: {}, boundary.KindStatefulSet: {}}}
@@ -31,15 +31,15 @@ func NewOwners(s Seams) *Owners {
 	return c
 }
 
-// Stop ends the controller.
+// Stop stops the controller.
 func (c *Owners) Stop() { c.turns.Stop() }
 
-// Ready reports whether all pools and owners that there were at the start are known.
+// Ready reports whether the watches of IPPools, Nodes and StatefulSets have synced.
 func (c *Owners) Ready() bool {
 	return c.synced[boundary.KindIPPool] && c.synced[boundary.KindNode] && c.synced[boundary.KindStatefulSet]
 }
 
-// Writing returns the pools for which a write is under way or waits to be tried again, sorted, as ippool/NAME.
+// Writing returns the sorted keys (ippool/NAME) of the pools with a write in flight or awaiting a retry.
 func (c *Owners) Writing() []string {
 	out := c.free.Writing()
 	for i, name := range out {
@@ -48,10 +48,10 @@ func (c *Owners) Writing() []string {
 	return out
 }
 
-// Idle reports whether there is nothing left to do for what was heard.
+// Idle reports whether the controller is ready, has processed all events, and has no pending writes.
 func (c *Owners) Idle() bool { return c.Ready() && !c.turns.Due() && len(c.Writing()) == 0 }
 
-// Handle takes one event.
+// Handle records a boundary.ObjectEvent or boundary.SyncedEvent, and schedules a reconcile if one is needed.
 func (c *Owners) Handle(ev any) {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:
@@ -62,7 +62,7 @@ func (c *Owners) Handle(ev any) {
 		case e.Kind == boundary.KindIPPool:
 			delete(c.pools, e.Key)
 		case owners == nil || (e.Object != nil && owners[e.Key]):
-			return // Nodes change often, and what matters is that they are there
+			return // Nodes change often, but only their existence matters.
 		case e.Object != nil:
 			owners[e.Key] = true
 			return
@@ -84,7 +84,7 @@ func (c *Owners) turn() {
 		func(o *v1beta1.StatefulSetOwner) bool { return !c.has(setOf(o)) })
 }
 
-// owner is a Node or a StatefulSet that an address is kept for.
+// owner identifies a Node or a StatefulSet whose existence keeps an address allocated.
 type owner struct{ kind, namespace, name string }
 
 func nodeOf(o *v1beta1.PodOwner) owner { return owner{boundary.KindNode, "", o.Node} }
@@ -102,7 +102,7 @@ func (o owner) key() string {
 
 func (c *Owners) has(o owner) bool { return c.there[o.kind][o.key()] }
 
-// missing returns the owners in a pool that the controller does not know.
+// missing returns the owners that the status of pool refers to, and that are not in the controller's cache.
 func (c *Owners) missing(pool string) []owner {
 	var out []owner
 	for _, a := range c.pools[pool].Status.IPAddresses {
@@ -117,8 +117,8 @@ func (c *Owners) missing(pool string) []owner {
 	return slices.Compact(out)
 }
 
-// sure frees addresses only if the API server does not have their owners either: the controller may hear of a new Node
-// after its first Pod has an address.
+// liveOwnerCheck wraps a Cluster so that it frees addresses only after the API server has confirmed that their owners
+// do not exist. The cache is not enough: the watch may deliver a new Node only after its first Pod has an address.
 type sure struct {
 	boundary.Cluster
 	missing func(pool string) []owner
@@ -134,7 +134,8 @@ func (s sure) UpdateStatus(o runtime.Object, done func(runtime.Object, error)) {
 	})
 }
 
-// check asks for owners, one after the other, and ends with an error if one is there.
+// check gets the owners from the API server one by one. It calls then with nil if none exists, and otherwise with an
+// error.
 func (s sure) check(owners []owner, then func(error)) {
 	if len(owners) == 0 {
 		then(nil)

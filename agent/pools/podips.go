@@ -16,16 +16,17 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Addresses that Pods have from IPPools. The agent of a Pod's node writes them into the status of the pool and takes
-// them out again; the controller does so for nodes and StatefulSets that are gone.
+// This file allocates the addresses of Pods from IPPools. The agent on a Pod's node records them in the pool's status
+// and removes them again. The controller removes them for deleted Nodes and StatefulSets.
 
-// Wish is what a Pod asks for by its annotations, or those of its Namespace.
+// Wish lists the IPPools and addresses that a Pod requests through its own annotations or its Namespace's.
 type Wish struct {
 	Pools []string
-	IPs   []netip.Addr // those that it is to have, none: any
+	IPs   []netip.Addr // the requested addresses; if empty, any address will do
 }
 
-// WishOf reads the annotations. Without pools the node's Pod network gives the addresses.
+// WishOf parses the IPPool annotations of pod, and falls back to the pools of ns, which may be nil. If the result has
+// no pools, the Pod gets its addresses from the node's Pod network.
 func WishOf(pod *corev1.Pod, ns *corev1.Namespace) (w Wish, err error) {
 	names := pod.Annotations[v1beta1.AnnotationIPPools]
 	if names == "" && ns != nil {
@@ -56,7 +57,8 @@ func WishOf(pod *corev1.Pod, ns *corev1.Namespace) (w Wish, err error) {
 
 func comma(r rune) bool { return r == ',' || r == ' ' }
 
-// OwnerOf returns whose the addresses of a Pod are, if this container has them.
+// OwnerOf returns the owner to record in an IPPool for the attachment a of pod on node. If the Pod belongs to a
+// StatefulSet, the owner includes the set and the Pod's index.
 func OwnerOf(pod *corev1.Pod, a boundary.Attachment, node string) v1beta1.IPAddressOwner {
 	o := v1beta1.IPAddressOwner{Pod: &v1beta1.PodOwner{
 		Name: pod.Name, Namespace: pod.Namespace, ContainerID: a.ContainerID, IFName: a.Ifname, Node: node,
@@ -71,7 +73,8 @@ func OwnerOf(pod *corev1.Pod, a boundary.Attachment, node string) v1beta1.IPAddr
 	return o
 }
 
-// Same reports whether two owners are one Pod, be it made again: there is one of a name at a time.
+// Same reports whether a and b refer to the same Pod, by StatefulSet and index or else by namespace and name. A
+// recreated Pod counts as the same, because only one Pod of a name exists at a time.
 func Same(a, b v1beta1.IPAddressOwner) bool {
 	if a.StatefulSet != nil && b.StatefulSet != nil {
 		return *a.StatefulSet == *b.StatefulSet
@@ -79,17 +82,18 @@ func Same(a, b v1beta1.IPAddressOwner) bool {
 	return a.Pod != nil && b.Pod != nil && a.Pod.Namespace == b.Pod.Namespace && a.Pod.Name == b.Pod.Name
 }
 
-// Claim is what is to be taken from a pool.
+// Claim is a request for one address from an IPPool.
 type Claim struct {
 	Owner v1beta1.IPAddressOwner
 	V6    bool
-	IP    netip.Addr // the one that it is to be, if valid
-	// Usable says why an address cannot be used, whoever has it.
+	IP    netip.Addr // the required address; if invalid, any address will do
+	// Usable returns an error if an address must not be allocated, no matter who requests it.
 	Usable func(netip.Addr) error
 }
 
-// Take returns a pool in whose status the owner has an address, and that address. It keeps one that it had. The
-// address is not valid if the pool has none of the family, or not the one that is wanted.
+// Take returns a copy of p whose status allocates an address to c.Owner, and that address. Unless c.IP is set, it
+// prefers the address that the owner already has. If the pool has no range of the IP family, or does not contain c.IP,
+// Take returns a nil pool, an invalid address and no error.
 func Take(p *v1beta1.IPPool, c Claim) (*v1beta1.IPPool, netip.Addr, error) {
 	all, err := rangesOf(p)
 	if err != nil {
@@ -143,11 +147,12 @@ func Take(p *v1beta1.IPPool, c Claim) (*v1beta1.IPPool, netip.Addr, error) {
 	return next, ip, nil
 }
 
-// maxTried is how many unusable addresses are passed over before a range counts as full: it may be too large to go
-// through.
+// maxTried is the number of unusable addresses that are skipped before a range counts as full. A range may be too large
+// to search completely.
 const maxTried = 1 << 16
 
-// first returns the first address that nobody has and that can be used. The error ends the sentence that there is none.
+// firstUsable returns the first address that is not in used and that c.Usable accepts. If there is none, the error's
+// text is a possibly empty suffix for the caller's message.
 func (p *pool) first(c Claim, used map[netip.Addr]v1beta1.IPAddressOwner) (netip.Addr, error) {
 	why := errors.New("")
 	for _, s := range p.spans {
@@ -166,7 +171,7 @@ func (p *pool) first(c Claim, used map[netip.Addr]v1beta1.IPAddressOwner) (netip
 	return netip.Addr{}, why
 }
 
-// rangesOf reads the ranges of an IPPool, which are those of an ExternalIPPool.
+// rangesOf parses the ranges of an IPPool, which have the same format as those of an ExternalIPPool.
 func rangesOf(p *v1beta1.IPPool) (*pool, error) {
 	return readPool(&v1beta1.ExternalIPPool{
 		Spec: v1beta1.ExternalIPPoolSpec{IPRanges: p.Spec.IPRanges, SubnetInfo: p.Spec.SubnetInfo},
@@ -191,13 +196,14 @@ func ownerText(o v1beta1.IPAddressOwner) string {
 	return "somebody"
 }
 
-// count writes how many addresses there are, and how many of them are not free.
+// setUsage sets the total and the used number of addresses in the status of the IPPool of.
 func (p *pool) count(of *v1beta1.IPPool) {
 	of.Status.Usage = v1beta1.IPPoolUsage{Total: int(p.total()), Used: len(of.Status.IPAddresses)}
 }
 
-// Release returns a pool without the containers that are gone, nil if there are none. What belongs to a StatefulSet
-// stays with it as long as that is there.
+// Release returns a copy of p without the addresses of the containers for which gone is true, and with updated usage
+// counts. It returns nil if nothing changes. The address of a StatefulSet's Pod becomes reserved instead, and is
+// removed once over reports that the StatefulSet was deleted.
 func Release(p *v1beta1.IPPool, gone func(*v1beta1.PodOwner) bool,
 	over func(*v1beta1.StatefulSetOwner) bool) *v1beta1.IPPool {
 	next := p.DeepCopy()
@@ -224,12 +230,13 @@ func Release(p *v1beta1.IPPool, gone func(*v1beta1.PodOwner) bool,
 	return next
 }
 
-// ByAge orders IPPools: the oldest first, and those of one second by name.
+// ByAge compares IPPools by creation time, oldest first, and then by name.
 func ByAge(a, b *v1beta1.IPPool) int {
 	return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), strings.Compare(a.Name, b.Name))
 }
 
-// Before returns an error if an older pool has an address, too: of two with the same addresses only one gives them.
+// Before returns an error if a pool in others is older than p and also contains ip. Where pools overlap, only the
+// oldest allocates the address.
 func Before(p *v1beta1.IPPool, others []*v1beta1.IPPool, ip netip.Addr) error {
 	for _, o := range others {
 		if ByAge(o, p) >= 0 {

@@ -1,6 +1,8 @@
-// Package pools gives Egresses, and Services of type LoadBalancer, their addresses from ExternalIPPools. It is a
-// process of its own, with the same kind of loop as the agent: events in, writes out, no goroutine and no clock of its
-// own.
+// Package pools allocates addresses from ExternalIPPools to Egresses and to Services of type LoadBalancer (see
+// Controller), and from IPPools to Pods (see Take, Release and Owners). Start with Controller.reconcile.
+//
+// The controllers run outside the agent, but use the same kind of loop: they receive events and issue writes, and have
+// no goroutine or clock of their own.
 package pools
 
 import (
@@ -18,7 +20,7 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// Seams is everything that the controller has effects on.
+// Seams holds the interfaces through which a controller reaches the outside. Post queues a function on its loop.
 type Seams struct {
 	Cluster boundary.Cluster
 	Clock   boundary.Clock
@@ -26,29 +28,31 @@ type Seams struct {
 	Log     klog.Logger
 }
 
-// Controller allocates. What an Egress has in spec.egressIP is its allocation.
-// Nothing is given before all Egresses and pools that exist are known. A Service is an Egress, too, see
-// agent/serviceip.
+// Controller allocates addresses from ExternalIPPools. The allocation of an Egress is stored in its spec.egressIP. The
+// controller allocates nothing until its watches have synced. It represents a Service as an Egress (see
+// agent/serviceip).
 type Controller struct {
 	s        Seams
 	egresses map[string]*v1beta1.Egress
 	pools    map[string]*v1beta1.ExternalIPPool
 	synced   map[string]bool
 	network  *network
-	look     bool // whether pools overlap with the network has to be found out again
+	look     bool // the pools must be checked again for overlap with the cluster's own addresses
 	turns    *boundary.Turns
 	writes   map[string]*write
-	given    map[string][]string // addresses given or confirmed, by Egress; the condition says it later, if at all
-	told     map[string]string   // last message of the condition, by Egress
-	refusals map[string]string   // last message of what the API refused, by Egress
-	overlaps map[string]string   // what was told of addresses in a pool that are the cluster's own, by pool
+	// assignedIPs maps an Egress to the addresses that were allocated or confirmed for it. Its condition records them
+	// only later, if at all.
+	given    map[string][]string
+	told     map[string]string // the last message of the condition, by Egress
+	refusals map[string]string // the last rejection by the API server, by Egress
+	overlaps map[string]string // the last reported overlap with the cluster's own addresses, by pool
 
-	used     map[netip.Addr]user      // as of the last turn; nil before the first
-	released []release                // the oldest first
+	used     map[netip.Addr]user      // as of the last reconcile; nil before the first
+	released []release                // oldest first
 	last     map[string]lastAddresses // by Egress
 }
 
-// New returns a controller.
+// New returns a Controller. The caller passes it watch events through Handle.
 func New(s Seams) *Controller {
 	s.Cluster = serviceip.Cluster{Cluster: s.Cluster, By: serviceip.Controller}
 	c := &Controller{
@@ -62,10 +66,10 @@ func New(s Seams) *Controller {
 	return c
 }
 
-// Stop ends the controller.
+// Stop stops the controller.
 func (c *Controller) Stop() { c.turns.Stop() }
 
-// Handle takes one event.
+// Handle records a boundary.ObjectEvent or boundary.SyncedEvent, and schedules a reconcile if one is needed.
 func (c *Controller) Handle(ev any) {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:
@@ -75,7 +79,7 @@ func (c *Controller) Handle(ev any) {
 			eg, _ := e.Object.(*v1beta1.Egress)
 			c.egressChanged(e.Key, eg)
 			if sameClaim(before, c.egress(e.Key)) {
-				return // most changes are what was written here, or by the node that has the address
+				return // Most changes are writes by this controller or by the holder of the address.
 			}
 		case boundary.KindService:
 			svc, _ := e.Object.(*corev1.Service)
@@ -93,7 +97,7 @@ func (c *Controller) Handle(ev any) {
 			}
 		case boundary.KindNode:
 			if !c.network.handle(e) {
-				return // Nodes say all the time that they are there
+				return // Most Node updates are heartbeats.
 			}
 			c.look = true
 		}
@@ -103,7 +107,7 @@ func (c *Controller) Handle(ev any) {
 	c.turns.Wake()
 }
 
-// sameClaim reports whether an Egress asks for what it asked for before, and has what it had.
+// sameRequest reports whether a and b are the same Egress, with the same spec and IPAllocated condition.
 func sameClaim(a, b *v1beta1.Egress) bool {
 	return a != nil && b != nil && a.UID == b.UID && condition(a) == condition(b) && reflect.DeepEqual(a.Spec, b.Spec)
 }
@@ -121,14 +125,13 @@ func (c *Controller) egressChanged(name string, eg *v1beta1.Egress) {
 	delete(c.refusals, name)
 }
 
-// Ready reports whether all Egresses, Services, pools and Nodes that there were at the start are known.
+// Ready reports whether the watches of Egresses, Services, ExternalIPPools and Nodes have synced.
 func (c *Controller) Ready() bool {
 	return c.synced[boundary.KindEgress] && c.synced[boundary.KindExternalIPPool] && c.synced[boundary.KindService] &&
 		c.synced[boundary.KindNode]
 }
 
-// Writing returns the objects for which a write is under way or waits to be tried again, sorted, as
-// egress/NAME and pool/NAME.
+// Writing returns the sorted keys (egress/NAME or pool/NAME) of the objects with a write in flight or awaiting a retry.
 func (c *Controller) Writing() []string {
 	var out []string
 	for _, key := range slices.Sorted(maps.Keys(c.writes)) {
@@ -139,10 +142,11 @@ func (c *Controller) Writing() []string {
 	return out
 }
 
-// Idle reports whether there is nothing left to do for what was heard.
+// Idle reports whether the controller is ready, has processed all events, and has no pending writes.
 func (c *Controller) Idle() bool { return c.Ready() && !c.turns.Due() && len(c.Writing()) == 0 }
 
-// egress returns the newest known version of an Egress: if one is being written, that.
+// egress returns the newest known version of the named Egress: the version being written, the response to the last
+// write, or the version from the watch.
 func (c *Controller) egress(name string) *v1beta1.Egress {
 	eg := c.egresses[name]
 	if eg == nil {
@@ -162,8 +166,8 @@ func (c *Controller) egress(name string) *v1beta1.Egress {
 
 func newer(a, b string) bool { return len(a) > len(b) || (len(a) == len(b) && a > b) }
 
-// turn computes every allocation from what there is, the oldest Egress first, and writes what differs.
-// It starts from nothing each time, so that events which came as one lead where each alone had led.
+// reconcile computes all allocations, oldest Egress first, and writes the differences. It starts from scratch each
+// time, so that the result does not depend on how events were batched.
 func (c *Controller) turn() {
 	if !c.Ready() {
 		return
@@ -195,7 +199,7 @@ func (c *Controller) turn() {
 			cmp.Compare(a.eg.Name, b.eg.Name))
 	})
 	used := map[netip.Addr]user{}
-	// Who asks for an address does not take it from one that has it, however young that is.
+	// Existing allocations come first, so that even an older Egress cannot take an address by requesting it.
 	for _, k := range list {
 		c.keep(k, true, pools, used)
 	}
@@ -211,7 +215,8 @@ func (c *Controller) turn() {
 			c.giveBack(k, c.ofNamesake(k.eg), pools, used)
 		}
 	}
-	// A pool's status waits for the tenant's spec. The next controller would take the address for a released one.
+	// Write a pool's status only after the specs of its Egresses. Otherwise a restarted controller would treat the new
+	// address as released.
 	unwritten := map[string]bool{}
 	for _, k := range list {
 		c.give(k, pools, broken, used)

@@ -17,7 +17,7 @@ import (
 	"towtank/agent/boundary"
 )
 
-// api is an API server that answers every write with err, and the clock beside it.
+// fakeAPI is a fake API server that answers every write with err. It is also the clock.
 type api struct {
 	boundary.Cluster
 	err    error
@@ -50,7 +50,7 @@ func (a *api) AfterFunc(_ time.Duration, _ boundary.TimerClass, f func()) bounda
 	return a
 }
 
-// run has everything done that is due, and all timers that are set then end.
+// run runs all posted functions, and then fires the pending timers.
 func (a *api) run(t *testing.T) {
 	t.Helper()
 	for n := 0; len(a.posted) > 0; n++ {
@@ -75,9 +75,8 @@ func (a *api) tells(t *testing.T, n int) {
 	}
 }
 
-// TestRefusalIsToldOnce has the API refuse what is written of an Egress, again and again: people are told once, and
-// once more of a refusal after something was written. So it is whether the condition says that all is well or what is
-// wrong.
+// The API server repeatedly rejects the writes to an Egress. The controller records one Event, and another for a
+// rejection that follows a successful write. This is true whether the condition reports success or failure.
 func TestRefusalIsToldOnce(t *testing.T) {
 	refusal := apierrors.NewInvalid(schema.GroupKind{Group: "crd.antrea.io", Kind: "Egress"}, "e", nil)
 	for name, c := range map[string]struct {
@@ -116,7 +115,7 @@ func TestRefusalIsToldOnce(t *testing.T) {
 			a.run(t)
 			a.run(t)
 			a.tells(t, 1+c.reports)
-			// Somebody took the condition away, and it is refused once more.
+			// Another writer removes the condition, and the write is rejected again.
 			a.err = refusal
 			seen("9000")
 			a.run(t)
@@ -126,8 +125,8 @@ func TestRefusalIsToldOnce(t *testing.T) {
 	}
 }
 
-// TestSeveralPools has an Egress ask for three addresses: the second pool is full, so that the others are given, and the
-// condition says what is missing. When there is room, the second comes, too, and the others stay.
+// An Egress requests addresses from three pools, and the second pool is full. It gets the other two addresses, and the
+// condition reports the missing one. Once the pool grows, it gets the second address and keeps the others.
 func TestSeveralPools(t *testing.T) {
 	a := &api{}
 	ctl := New(Seams{Cluster: a, Clock: a, Post: func(f func()) { a.posted = append(a.posted, f) }, Log: klog.Background()})
@@ -164,7 +163,7 @@ func TestSeveralPools(t *testing.T) {
 		"pool full and address fd00::5 of pool six")
 }
 
-// withPool returns a controller that knows a pool, and that there is nothing else.
+// withPool returns a synced controller that knows only one pool.
 func withPool(start, end string) (*api, *Controller) {
 	a := &api{}
 	post := func(f func()) { a.posted = append(a.posted, f) }
@@ -181,7 +180,7 @@ func withPool(start, end string) (*api, *Controller) {
 	return a, ctl
 }
 
-// firstWrite has done what is due until something is written. It is not answered yet.
+// firstWrite runs posted functions until the first write is issued. Its response is not delivered yet.
 func (a *api) firstWrite() {
 	for a.writes == 0 {
 		f := a.posted[0]
@@ -190,8 +189,8 @@ func (a *api) firstWrite() {
 	}
 }
 
-// TestOneAddressForOne has an Egress come while another one's address is being written, and come first in order: they
-// were made in the same second, and names decide. It gets another address.
+// An Egress is created while the address of another Egress is being written. It sorts first, because both were created
+// in the same second and the names decide. It still gets a different address.
 func TestOneAddressForOne(t *testing.T) {
 	a, ctl := withPool("172.18.0.50", "172.18.0.59")
 	egress := func(name string) {
@@ -216,8 +215,8 @@ func TestOneAddressForOne(t *testing.T) {
 	}
 }
 
-// TestServiceComesWithTheAddress has a Service come with the address that an Egress is given, before that is written:
-// the Egress loses it, as it does later.
+// A Service gets a ClusterIP that is just being written to an Egress. The Egress loses the address, as it would after
+// the write.
 func TestServiceComesWithTheAddress(t *testing.T) {
 	a, ctl := withPool("10.96.0.1", "10.96.0.1")
 	ctl.Handle(boundary.ObjectEvent{Kind: boundary.KindEgress, Key: "e", Object: &v1beta1.Egress{

@@ -28,16 +28,15 @@ func (s span) size() int64 {
 	return d.Int64()
 }
 
-// pool is what can be allocated of an ExternalIPPool.
+// pool holds the parsed address ranges of an ExternalIPPool or IPPool.
 type pool struct {
 	spans    []span
 	networks []netip.Prefix // the ranges that are CIDRs
-	gateway  netip.Addr     // of the subnet: never given
+	gateway  netip.Addr     // the subnet's gateway, which is never allocated
 }
 
-// readPool reads the ranges. A CIDR gives neither its first address nor, for IPv4, its last: they are
-// the network's and the broadcast address. One of one or two addresses has none of these (RFC 3021, RFC 6164) and
-// gives all.
+// parsePool parses the ranges and the gateway of p. A CIDR excludes its network address and, for IPv4, its broadcast
+// address. A CIDR of one or two addresses has neither (RFC 3021, RFC 6164), so all its addresses are usable.
 func readPool(p *v1beta1.ExternalIPPool) (*pool, error) {
 	out := &pool{}
 	for i, r := range p.Spec.IPRanges {
@@ -92,17 +91,18 @@ func lastOf(p netip.Prefix) netip.Addr {
 
 func (p *pool) contains(ip netip.Addr) bool { return ip != p.gateway && p.spanOf(ip) >= 0 }
 
-// covers reports whether a CIDR has an address, also as its first or last one. A range may shrink to that.
+// covers reports whether ip is in one of the pool's CIDRs, even as the network or broadcast address, and is not the
+// gateway. An allocated address can end up at the edge of a CIDR when the range shrinks.
 func (p *pool) covers(ip netip.Addr) bool {
 	return ip != p.gateway && slices.ContainsFunc(p.networks, func(n netip.Prefix) bool { return n.Contains(ip) })
 }
 
-// spanOf returns the index of the range that has an address, or -1.
+// spanOf returns the index of the range that contains ip, or -1.
 func (p *pool) spanOf(ip netip.Addr) int {
 	return slices.IndexFunc(p.spans, func(s span) bool { return s.contains(ip) })
 }
 
-// total returns the number of addresses that can be given.
+// total returns the number of allocatable addresses, at most 1<<62.
 func (p *pool) total() int64 {
 	var n int64
 	for _, s := range p.spans {
@@ -114,13 +114,14 @@ func (p *pool) total() int64 {
 	return n
 }
 
-// has reports whether any address is of one of the families.
+// hasFamily reports whether the pool has a range in any of the IP families.
 func (p *pool) has(families []bool) bool {
 	return slices.ContainsFunc(p.spans, func(s span) bool { return slices.Contains(families, s.first.Is6()) })
 }
 
-// firstFree returns the first address in range order that is of one of the families, not taken and not the cluster's
-// own. If there is none it is invalid, and own says which one, if any, is the cluster's.
+// firstFree returns the first address, in range order, that is in one of the IP families, is not taken, and is not used
+// by the cluster itself. If there is none, free is invalid, and own is a message suffix that describes the first
+// address that was skipped because the cluster uses it.
 func (p *pool) firstFree(families []bool, n *network, taken func(netip.Addr) bool) (free netip.Addr, own string) {
 	for _, s := range p.spans {
 		if !slices.Contains(families, s.first.Is6()) {
@@ -135,7 +136,7 @@ func (p *pool) firstFree(families []bool, n *network, taken func(netip.Addr) boo
 				if own == "" {
 					own = fmt.Sprintf(": %s is %s", ip, owner)
 				}
-				ip = n.lastOwned(ip) // a Pod network may have more addresses than can be counted
+				ip = n.lastOwned(ip) // Skip the whole Pod network, which may be too large to iterate.
 			}
 			if !ip.Less(s.last) {
 				break

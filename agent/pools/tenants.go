@@ -16,19 +16,19 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// External firewalls know a tenant by its address. So an Egress or a Service that has lost its address gets the same
-// one back if it can, and an address that was released is given to another tenant only if no other one is free.
+// External firewalls identify a tenant by its address. So an Egress or a Service that has lost its address gets the
+// same address back if possible, and a released address goes to another tenant only if no other address is free.
 
-// release is an address that was used and is not any more.
+// releasedAddress is an address that is no longer in use, with its last user.
 type release struct {
 	ip netip.Addr
 	user
 }
 
-// mostReleased is how many released addresses the controller remembers for each pool.
+// maxReleased is the number of released addresses that the controller remembers for each pool.
 const mostReleased = 256
 
-// noteReleases compares the used addresses with those of the last turn.
+// noteReleases compares used with the addresses at the previous call, and updates the list of released addresses.
 func (c *Controller) noteReleases(used map[netip.Addr]user) {
 	if c.used == nil {
 		c.readStatuses()
@@ -41,7 +41,7 @@ func (c *Controller) noteReleases(used map[netip.Addr]user) {
 	}
 	c.used = maps.Clone(used)
 	for name, last := range c.last { //determinism:ignore each is changed by itself
-		// An address that has a new tenant goes back to that one, not to an earlier one.
+		// An address that has a new tenant must not be reassigned to an earlier tenant.
 		last.addresses = slices.DeleteFunc(slices.Clone(last.addresses), func(a v1beta1.EgressAddress) bool {
 			ip, _ := boundary.ParseAddr(a.IP)
 			u, is := used[ip]
@@ -58,7 +58,7 @@ func (c *Controller) noteReleases(used map[netip.Addr]user) {
 	}
 }
 
-// readStatuses recalls what an earlier controller has used and released.
+// readStatuses restores the used and the released addresses from the pool statuses that an earlier controller wrote.
 func (c *Controller) readStatuses() {
 	c.used = map[netip.Addr]user{}
 	for _, name := range slices.Sorted(maps.Keys(c.pools)) {
@@ -74,7 +74,7 @@ func (c *Controller) readStatuses() {
 		spec := v1beta1.ExternalIPPoolSpec{IPRanges: status.Allocated}
 		allocated, err := readPool(&v1beta1.ExternalIPPool{Spec: spec})
 		if err != nil || allocated.total() > int64(c.pools[name].Status.Usage.Used) {
-			continue // the ranges were merged, and have free addresses too
+			continue // The ranges were merged, so they also contain free addresses.
 		}
 		for _, s := range allocated.spans {
 			for ip := s.first; s.contains(ip); ip = ip.Next() {
@@ -84,10 +84,12 @@ func (c *Controller) readStatuses() {
 	}
 }
 
-// inCondition finds what allocation has written. The condition of a Service has no field for an address.
+// allocationPattern matches the output of allocationText, followed by the pool's name. The message must be parsed
+// because the condition of a Service has no field for an address.
 var inCondition = regexp.MustCompile(allocationPrefix + `(\S+) of pool ([^\s,;]+)`)
 
-// lastOwn returns the addresses that an object has had last, from any pool.
+// lastAddressesOf returns the addresses that eg had most recently, from any pool. For an Egress that this process has
+// not seen yet, it reads them from the IPAllocated condition.
 func (c *Controller) lastOwn(eg *v1beta1.Egress) (list []v1beta1.EgressAddress) {
 	if last := c.last[eg.Name]; last.uid == eg.UID {
 		return last.addresses
@@ -98,13 +100,14 @@ func (c *Controller) lastOwn(eg *v1beta1.Egress) (list []v1beta1.EgressAddress) 
 	return list
 }
 
-// lastAddresses is what lastOwn returns for an object that the controller has seen.
+// lastAddresses records the most recent addresses of the object with the given UID (see lastAddressesOf).
 type lastAddresses struct {
 	uid       types.UID
 	addresses []v1beta1.EgressAddress
 }
 
-// remember notes the addresses that an object has now, and the last one of each pool that gives it none.
+// rememberAddresses records the current addresses of k's Egress and, for each pool that gives it no address now, its
+// last address from that pool.
 func (c *Controller) remember(k *claim) {
 	var list []v1beta1.EgressAddress
 	for _, a := range k.want {
@@ -123,7 +126,8 @@ func (c *Controller) remember(k *claim) {
 	k.last, c.last[k.eg.Name] = list, lastAddresses{k.eg.UID, list}
 }
 
-// ofNamesake returns the addresses that a deleted object with the same name has released, the latest first.
+// releasedByName returns the addresses that were released under the name of eg, for example by a deleted object of that
+// name. The most recent comes first.
 func (c *Controller) ofNamesake(eg *v1beta1.Egress) (list []v1beta1.EgressAddress) {
 	for _, r := range slices.Backward(c.released) {
 		if r.egress == eg.Name {
@@ -133,7 +137,7 @@ func (c *Controller) ofNamesake(eg *v1beta1.Egress) (list []v1beta1.EgressAddres
 	return list
 }
 
-// giveBack fills missing addresses with earlier ones that are free.
+// reassign fills the missing addresses of k with addresses from earlier that are still free and usable.
 func (c *Controller) giveBack(k *claim, earlier []v1beta1.EgressAddress, pools map[string]*pool,
 	used map[netip.Addr]user) {
 	for i := range k.want {
@@ -148,7 +152,8 @@ func (c *Controller) giveBack(k *claim, earlier []v1beta1.EgressAddress, pools m
 	}
 }
 
-// nextFree returns the first free address that was not released, or else the one that was released longest ago.
+// nextFree returns the first free address that was not released recently, or else the address that was released longest
+// ago. If there is none, own is as for firstFree.
 func (c *Controller) nextFree(name string, p *pool, families []bool, used map[netip.Addr]user) (free netip.Addr,
 	own string) {
 	released := make(map[netip.Addr]bool, len(c.released))
@@ -173,12 +178,12 @@ func (c *Controller) nextFree(name string, p *pool, families []bool, used map[ne
 	return free, own
 }
 
-// chosen returns the addresses in the spec of an Egress that the controller has chosen. The user wrote the others.
+// chosenAddresses returns the addresses in the spec of eg that the controller chose. The user wrote the others.
 func chosen(eg *v1beta1.Egress) []string {
 	return strings.FieldsFunc(eg.Annotations[v1beta1.AnnotationAllocated], comma)
 }
 
-// mayErase reports whether the controller may take an address away. It may not if the user wrote it.
+// mayErase reports whether the controller may remove the address a. It may not remove an address that the user wrote.
 func (k *claim) mayErase(a v1beta1.EgressAddress) bool {
 	if serviceip.IsService(k.eg) {
 		return a.IP != k.requested
@@ -187,7 +192,7 @@ func (k *claim) mayErase(a v1beta1.EgressAddress) bool {
 	return slices.Contains(chosen(k.eg), a.IP) && !pinned
 }
 
-// annotate records in a copy of the claim's Egress which of the wanted addresses the controller has chosen.
+// annotate records in eg, which is a copy of k's Egress, which addresses of k.want the controller chose.
 func (k *claim) annotate(eg *v1beta1.Egress) {
 	var ours []string
 	for i, a := range k.eg.Spec.Addresses() {
@@ -201,10 +206,11 @@ func (k *claim) annotate(eg *v1beta1.Egress) {
 	eg.Annotations[v1beta1.AnnotationAllocated] = strings.Join(ours, ",")
 }
 
-// mostAllocated is the limit of status.addresses.allocated in the definition of ExternalIPPools.
+// maxAllocatedRanges is the CRD's limit on the length of status.addresses.allocated in an ExternalIPPool.
 const mostAllocated = 32
 
-// addressesOf returns status.addresses for a pool.
+// addressesOf computes status.addresses for the named pool: its released addresses, and the sorted addresses in used as
+// ranges.
 func (c *Controller) addressesOf(name string, p *pool, used []netip.Addr) *v1beta1.ExternalIPPoolAddresses {
 	status := &v1beta1.ExternalIPPoolAddresses{}
 	for _, r := range c.released {
@@ -221,7 +227,8 @@ func (c *Controller) addressesOf(name string, p *pool, used []netip.Addr) *v1bet
 			spans = append(spans, span{ip, ip})
 		}
 	}
-	// Too many are merged, within each range of the pool first. The API server then rejects more changes than it must.
+	// If there are too many ranges, merge them, first within each range of the pool. The API server then rejects more
+	// changes to the pool than necessary.
 	for _, anywhere := range []bool{false, true} {
 		for i := len(spans) - 1; i > 0 && len(spans) > mostAllocated; i-- {
 			if a, b := spans[i-1], spans[i]; p.spanOf(a.first) == p.spanOf(b.last) ||

@@ -10,14 +10,15 @@ import (
 	"towtank/agent/boundary"
 )
 
-// write is what is under way for one object.
+// writeState tracks the writes to one API object.
 type write struct {
+	// pending is set while a request is in flight, and during the backoff before a retry.
 	flight bool
 	delay  time.Duration
 	tries  int
-	// latest is the newest version that an answer brought; the watch may be behind it.
+	// latest is the newest version from a response. The watch may lag behind it.
 	latest runtime.Object
-	// sent is what is being written. Its addresses are given already: nobody else gets them meanwhile.
+	// sent is the object of the last write. While it is pending, its addresses already count as allocated.
 	sent runtime.Object
 }
 
@@ -25,7 +26,8 @@ const (
 	conflictTries = 5
 )
 
-// send writes, one at a time per object; the turn after the answer looks at it again.
+// send writes o with put, unless a write for key is pending. The outcome triggers another reconcile: at once after a
+// success, after rereading the object for a conflict, and otherwise after a backoff.
 func (c *Controller) send(key, kind, name string, o runtime.Object,
 	put func(runtime.Object, func(runtime.Object, error))) {
 
@@ -37,7 +39,7 @@ func (c *Controller) send(key, kind, name string, o runtime.Object,
 	if w.flight {
 		return
 	}
-	w.flight, w.sent = true, o.DeepCopyObject() // the client writes into what it sends
+	w.flight, w.sent = true, o.DeepCopyObject() // The client modifies the object that it sends.
 	put(o, func(o runtime.Object, err error) {
 		w.flight = false
 		switch {
@@ -49,7 +51,7 @@ func (c *Controller) send(key, kind, name string, o runtime.Object,
 				delete(c.refusals, name)
 			}
 			c.turns.Wake()
-		case apierrors.IsNotFound(err): // the watch is behind, and another of the same name may be there already
+		case apierrors.IsNotFound(err): // The watch lags, and a new object of the same name may exist.
 			c.later(w, err)
 		case apierrors.IsConflict(err) && w.tries < conflictTries:
 			w.tries++
@@ -73,8 +75,8 @@ func (c *Controller) send(key, kind, name string, o runtime.Object,
 	})
 }
 
-// refused tells people, once, that the API does not take what is to be written of an Egress. It is tried again later:
-// what it is refused for may be changed elsewhere.
+// reportRejection records a warning Event that the API server rejected a write to the Egress, unless the message is the
+// same as last time. The write is still retried, because the cause may be fixed elsewhere.
 func (c *Controller) refused(egress string, err error) {
 	message := "the API refuses the allocation: " + err.Error()
 	if c.refusals[egress] == message {

@@ -15,7 +15,8 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// frontends lists every address of a Service port.
+// addFrontends adds to sp every address on which this node serves the port: the ClusterIP, the node port, and the
+// external addresses with their stand-ins.
 func (r *renderer) frontends(l *pipeline.List, sp *servicePort, svc *corev1.Service, port *corev1.ServicePort,
 	internalLocal, externalLocal bool) {
 	n := uint16(port.Port)
@@ -28,7 +29,7 @@ func (r *renderer) frontends(l *pipeline.List, sp *servicePort, svc *corev1.Serv
 		})
 	}
 	sp.port = n
-	var unserved []netip.Addr // for want of a stand-in
+	var unserved []netip.Addr // addresses that lack a stand-in
 	for _, a := range servedAddresses(r.Cfg, svc) {
 		cl := claim{netip.AddrPortFrom(a.Addr, n), protoNumber(protocolOf(port))}
 		if a.Is6() != sp.V6 || a.Addr == cip || !r.has(l, svc, cl) || !a.balancer && !r.mayUse(l, svc, sp.Unit, cl) {
@@ -41,17 +42,19 @@ func (r *renderer) frontends(l *pipeline.List, sp *servicePort, svc *corev1.Serv
 		dsr := sp.direct
 		x := r.external(a.Addr)
 		x.oneWay = dsr && !externalLocal
-		// Machines have such addresses, with other ports that nodes need: kube-vip and keepalived put a load balancer's
-		// on a node, of which the others know only that it is in their subnet.
+		// Such an address may belong to a machine whose other ports the nodes need. For example, kube-vip and
+		// keepalived put a load balancer's address on a node, and the other nodes know only that it is in their subnet.
 		foreign := !a.balancer || !serviceip.IsGiven(svc)
 		near := r.Cfg.TransportSubnet(sp.V6).Contains(a.Addr)
-		// A tenant's external IP never takes a whole Egress IP: the host's route would lead tunnels into the bridge.
+		// A tenant's external IP never takes over a whole Egress IP: the host route would send tunnel packets into the
+		// bridge.
 		needed := r.APIServers.Has(a.Addr) || !a.balancer && r.isEgressIP(a.Addr)
 		if (foreign && (x.perPort || (!dsr && (near || !a.balancer)))) || needed {
 			x.perPort = true
 			x.shared = true
 		}
-		// Also while the host does not use it: its rules come before the flows of their Change, and go after them.
+		// Serve the stand-in even while the host does not use it, because a Change adds host rules before the flows and
+		// removes them after the flows.
 		standIn := r.standIn(a.Addr)
 		if r.Cfg.ProxyAll && x.perPort && !standIn.IsValid() {
 			unserved = append(unserved, a.Addr)
@@ -72,7 +75,7 @@ func (r *renderer) frontends(l *pipeline.List, sp *servicePort, svc *corev1.Serv
 	}
 }
 
-// external finds out whose an address is.
+// classifyAddress determines whether ip belongs to this node (perPort) and whether any Node lists it (shared).
 func (r *renderer) external(ip netip.Addr) external {
 	nodes := r.NodesAt.Get(ip)
 	return external{
@@ -82,8 +85,8 @@ func (r *renderer) external(ip netip.Addr) external {
 	}
 }
 
-// ownIncluded adds the gateway's address to source ranges that one of the node's own addresses is in: what the node
-// itself sends to an external address goes by the Pod network, with the gateway's address.
+// withGateway adds the gateway's address to the allowed source ranges if they contain one of the node's addresses. The
+// node's own traffic to an external address enters the Pod network with the gateway's address as its source.
 func (r *renderer) ownIncluded(ranges []netip.Prefix, v6 bool) []netip.Prefix {
 	gateway, ok := r.Cfg.Gateway(v6)
 	if !ok {
@@ -98,8 +101,9 @@ func (r *renderer) ownIncluded(ranges []netip.Prefix, v6 bool) []netip.Prefix {
 	return ranges
 }
 
-// sourceRanges returns the ranges of the family, none if everybody may come. With ranges of the other family only nobody
-// may, unless one of them is for all of it: who writes 0.0.0.0/0 wants no limit.
+// sourceRanges returns the loadBalancerSourceRanges of svc in one IP family, or nil if all clients are allowed. If svc
+// has only ranges of the other family, the result is a range that matches no client. The exception is a /0 range such
+// as 0.0.0.0/0, which is taken to mean no limit in either family.
 func sourceRanges(svc *corev1.Service, v6 bool) []netip.Prefix {
 	var out []netip.Prefix
 	all := false
@@ -120,15 +124,16 @@ func sourceRanges(svc *corev1.Service, v6 bool) []netip.Prefix {
 	return out
 }
 
-// mayRoute reports whether an external address may be routed into the bridge. One that another node holds for an Egress
-// may not: tunnels to that node end there. Before it is known who does, what is there stays.
+// mayRoute reports whether the external address ip may be routed into the bridge. It must not be if another node holds
+// it for an Egress, because tunnels to that node end at the address. Until the holder is known, an existing route is
+// kept and no new route is added.
 func (r *renderer) mayRoute(p *pipeline.Node, ip netip.Addr) bool {
 	known := r.Synced(boundary.KindEgress)
 	for _, e := range r.EgressesAt.Get(ip) {
 		if e.Holder == "" || e.Holder == r.Cfg.NodeName || e.OfService {
 			continue
 		}
-		// An address from a pool goes to another node, or the status says that none has it.
+		// A pool address moves to another node, or its status is updated to have no holder.
 		if e.FromPool || r.IsAlive(e.Holder) {
 			return false
 		}
@@ -142,8 +147,8 @@ func (r *renderer) mayRoute(p *pipeline.Node, ip netip.Addr) bool {
 	return slices.ContainsFunc(l.Objects(), r.onNode)
 }
 
-// keepWay keeps the host's route to a stand-in, if there is one: connections that the host has translated need it for
-// as long as they are open.
+// keepStandInRoute keeps the host's route to standIn if it is already installed. Connections that the host has
+// translated need the route for as long as they are open.
 func (r *renderer) keepWay(l *pipeline.List, p *pipeline.Node, standIn netip.Addr) {
 	way := &pipeline.List{}
 	p.StandInRoute(way, standIn)
@@ -152,7 +157,7 @@ func (r *renderer) keepWay(l *pipeline.List, p *pipeline.Node, standIn netip.Add
 	}
 }
 
-// nodePortsOn returns the addresses of a family at which this node sends node ports to the bridge.
+// nodePortsOn returns the addresses of one IP family on which this node sends node port traffic to the bridge.
 func (r *renderer) nodePortsOn(v6 bool) []netip.Addr {
 	list := slices.DeleteFunc(slices.Clone(r.NodePortAddresses()), func(a netip.Addr) bool { return a.Is6() != v6 })
 	if !v6 && r.Cfg.LoopbackNodePorts() {
@@ -165,8 +170,8 @@ func (r *renderer) inServiceNetwork(ip netip.Addr) bool {
 	return slices.ContainsFunc(r.Cfg.ServiceCIDRs, func(c netip.Prefix) bool { return c.Contains(ip) })
 }
 
-// addresses adds what the addresses need around the load balancer: the refusal of other ports, host
-// routes and NodePort set entries.
+// renderAddresses adds the objects that the addresses of sp need apart from load balancing: flows that reject other
+// ports, host routes and rules, and NodePort set entries.
 func (r *renderer) addresses(l *pipeline.List, p *pipeline.Node, sp *servicePort) {
 	p.ServiceAddress(l, sp.Frontends[0].Addr)
 	for _, f := range sp.Frontends {
@@ -202,7 +207,7 @@ func (r *renderer) addresses(l *pipeline.List, p *pipeline.Node, sp *servicePort
 		return
 	}
 	if ip := sp.Frontends[0].Addr; !r.inServiceNetwork(ip) {
-		// Of a network that the cluster got later (a ServiceCIDR object): the host has no route to all of it.
+		// The ClusterIP is from a ServiceCIDR object that was added later, so no host route covers it.
 		p.ExternalAddress(l, ip)
 	}
 	if sp.nodePort != 0 {

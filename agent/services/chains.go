@@ -17,11 +17,11 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// An endpoint that was written by hand can be an address of another Service, or lie outside the cluster. This file
-// follows such endpoints, so that policies and Egresses still see which Pod has opened a connection.
+// A manually written endpoint can be an address of another Service, or be outside the cluster. This file follows such
+// endpoints, so that policies and Egresses still see which Pod opened a connection.
 
-// longestChain is how many addresses of Services are followed from one port. It bounds the work that a tenant can
-// cause.
+// maxChainLength is the maximum number of Service addresses that are followed from one port. It bounds the work that a
+// tenant can cause.
 const longestChain = 16
 
 // hasManualEndpoints reports whether a Service has an endpoint that is not a Pod. The address decides, because the
@@ -46,7 +46,7 @@ func (r *renderer) isPod(ip netip.Addr) bool {
 	return r.NodeOfPooled(ip) != ""
 }
 
-// isNodeAddress reports whether a node is known to have an address.
+// isNodeAddress reports whether ip is a known address of any node, including the gateways of Pod networks.
 func (r *renderer) isNodeAddress(ip netip.Addr) bool {
 	network, ok := r.PodNetworkOf(ip)
 	return (ok && ip == config.GatewayOf(network)) || r.NodesAt.Has(ip) || r.Addresses.Has(ip)
@@ -60,17 +60,17 @@ func (r *renderer) mayHaveNodePorts(ip netip.Addr) bool {
 	return r.nodePortsAt(ip) || (anyAddress && r.isNodeAddress(ip))
 }
 
-// hop is the Service port behind an endpoint.
+// nextService is the Service port whose address another Service uses as an endpoint.
 type hop struct {
 	unit.Port
-	// picks are the endpoints that it offers to a Pod, and serving those that may keep their connections.
+	// picks are the endpoints for new connections from Pods. serving are the endpoints that keep existing connections.
 	picks, serving []Endpoint
-	// plain is set if this node only picks one of them. Otherwise it has affinity or source ranges, or another node or
-	// proxy serves it.
+	// plain is set if this node does nothing but pick an endpoint. It is false if the Service has session affinity or
+	// source ranges, or if another node or proxy serves the address.
 	plain bool
 }
 
-// behind returns the Service port that has the address and port of an endpoint.
+// serviceBehind returns the Service port that is reached at the address and port of the endpoint e, if there is one.
 func (r *renderer) behind(e Endpoint, proto uint8) (h hop, found bool) {
 	ip := e.Addr()
 	if r.isPod(ip) {
@@ -126,16 +126,18 @@ func (r *renderer) hopAt(at netip.AddrPort, key string, svc *corev1.Service, p *
 	return h, true
 }
 
-// chain is what Pods get for some endpoints.
+// chain is the result of following endpoints through other Services.
+// ends are the endpoints that Pods finally pick from. serving are the serving endpoints of the followed Services.
 type chain struct {
 	ends, serving []Endpoint
-	// opaque are the ends behind which there is a Service.
+	// opaque is the subset of ends that are Service addresses which could not be followed.
 	opaque []Endpoint
-	// differs is set if an endpoint has been replaced by those behind it.
+	// differs is set if any endpoint was replaced by the endpoints of another Service.
 	differs bool
 }
 
-// follow replaces the endpoints that are addresses of plain Service ports by what those offer.
+// follow recursively replaces each endpoint that is the address of a plain Service port (see nextService) with that
+// port's endpoints. from is the port at which the chain starts.
 func (r *renderer) follow(from unit.Port, proto uint8, endpoints []Endpoint) (c chain) {
 	followed := map[netip.AddrPort]bool{}
 	for queue := slices.Clone(endpoints); len(queue) > 0; queue = queue[1:] {
@@ -158,7 +160,8 @@ func (r *renderer) follow(from unit.Port, proto uint8, endpoints []Endpoint) (c 
 	return c
 }
 
-// leadsOutside reports whether a connection to one of some endpoints may end at an address to which Egresses apply.
+// leadsOutside reports whether a connection to any of the endpoints may end, directly or through other Services, at an
+// address to which Egresses apply.
 func (r *renderer) leadsOutside(proto uint8, endpoints ...Endpoint) bool {
 	seen := map[netip.AddrPort]bool{}
 	for queue := slices.Clone(endpoints); len(queue) > 0; queue = queue[1:] {
@@ -175,7 +178,7 @@ func (r *renderer) leadsOutside(proto uint8, endpoints ...Endpoint) bool {
 	return false
 }
 
-// isOutside reports whether Egresses apply to an endpoint.
+// isOutside reports whether Egresses apply to traffic for the endpoint e.
 func (r *renderer) isOutside(e Endpoint) bool {
 	ip := e.Addr()
 	if r.NodeOfPods(ip) != "" || r.NodeOfPooled(ip) != "" {
@@ -185,7 +188,9 @@ func (r *renderer) isOutside(e Endpoint) bool {
 	return !excepted && !r.isNodeAddress(ip) && !ip.IsLinkLocalUnicast() && !r.inServiceNetwork(ip)
 }
 
-// podGroups returns the groups from which Pods pick in place of the usual one with some endpoints, without their ids.
+// podGroups returns the OpenFlow groups that Pods use instead of the port's usual group for endpoints. There is one
+// group if any endpoint was followed to another Service, and one for Pods with a strict Egress if some endpoints must
+// be excluded for them. The groups have no IDs yet.
 func (r *renderer) podGroups(key unit.Port, proto uint8, local bool, endpoints []Endpoint) (list []pipeline.PodGroup) {
 	c := r.follow(key, proto, endpoints)
 	if c.differs {
@@ -205,7 +210,8 @@ func (r *renderer) podGroups(key unit.Port, proto uint8, local bool, endpoints [
 	return list
 }
 
-// chained adds what Pods need of a Service port that has manual endpoints.
+// addChains fills in the Pod groups, the chained endpoints and the masquerading endpoints of a Service port that has
+// manual endpoints.
 func (r *renderer) chained(sp *servicePort, key unit.Port, sel Selection) {
 	if sp.ClusterGroup != 0 {
 		sp.PodGroups = r.podGroups(key, sp.Proto, false, sel.Cluster)
@@ -230,8 +236,8 @@ func (r *renderer) chained(sp *servicePort, key unit.Port, sel Selection) {
 	}
 }
 
-// strictNodePorts returns the addresses at which another node or kube-proxy would lead a Pod with a strict Egress
-// outside, by the node port of a Service. That connection would leave with a node's address.
+// strictNodePorts returns the node addresses, with the node port, through which a Pod with a strict Egress could reach
+// an endpoint outside the cluster. Another node or kube-proxy would forward such a connection with a node's address.
 func (r *renderer) strictNodePorts(port *corev1.ServicePort, v6 bool, sel Selection) (list []netip.AddrPort) {
 	if !r.Cfg.StrictEgress || port.NodePort == 0 || !r.leadsOutside(protoNumber(protocolOf(port)), sel.Serving...) {
 		return nil
@@ -253,7 +259,8 @@ func (r *renderer) strictNodePorts(port *corev1.ServicePort, v6 bool, sel Select
 	return list
 }
 
-// serveStrictPods has the switch of such a Pod pick the endpoint itself.
+// serveStrictPods adds frontends for the strictNodePorts that this node does not serve otherwise. For a Pod with a
+// strict Egress, its own node's switch then picks the endpoint.
 func (r *renderer) serveStrictPods(sp *servicePort, port *corev1.ServicePort, sel Selection) {
 	for _, at := range r.strictNodePorts(port, sp.V6, sel) {
 		if !r.Cfg.ProxyAll || (sp.nodePort != 0 && !slices.Contains(r.NodePortAddresses(), at.Addr())) {
@@ -263,7 +270,8 @@ func (r *renderer) serveStrictPods(sp *servicePort, port *corev1.ServicePort, se
 	}
 }
 
-// refuseStrictPods keeps such a Pod from the ports of a skipped Service that lead outside.
+// refuseStrictPods blocks Pods with a strict Egress from the ports of a skipped Service that may lead out of the
+// cluster.
 func (r *renderer) refuseStrictPods(l *pipeline.List, key string, svc *corev1.Service, ip netip.Addr) {
 	for i := range svc.Spec.Ports {
 		p := &svc.Spec.Ports[i]

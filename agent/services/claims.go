@@ -13,16 +13,18 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// claim is an address and port that a Service wants to be reached by. Several Services can want one:
-// external and load-balancer addresses are written by people and clouds. The best title has it, then the oldest
-// Service, and the others wait. A node port is never given away, as the API server gives it to one Service only:
-// it is claimed on the unspecified address, and had on every address of a Node that node ports are served on.
+// claim is an address, port and protocol on which a Service wants to be reached. Several Services can make the same
+// claim, because users and cloud controllers write external and load-balancer addresses. The best claimPriority wins,
+// and then the oldest Service; the other Services wait.
+//
+// A node port is never lost to another Service, because the API server allocates it only once. It is claimed on the
+// unspecified address, and the claim covers every Node address on which node ports are served.
 type claim struct {
 	netip.AddrPort
 	proto uint8
 }
 
-// onNodes returns the claim of the node port with the same number.
+// asNodePort returns the claim for the node port that has the same number, protocol and IP family as c.
 func (c claim) onNodes() claim {
 	all := netip.IPv4Unspecified()
 	if c.Addr().Is6() {
@@ -31,28 +33,28 @@ func (c claim) onNodes() claim {
 	return claim{netip.AddrPortFrom(all, c.Port()), c.proto}
 }
 
-// claims knows which Services want what.
+// claimIndex indexes the Services by the addresses and ports that they claim.
 type claims struct {
-	// by has first the Service that gets it.
+	// claimants lists the Services that make each claim, best first.
 	by *reads.Table[claim, []claimant]
-	// at has the Services that have an external address.
+	// byExternalIP maps each served external or load-balancer address to the keys of the Services that list it.
 	at *reads.Table[netip.Addr, []string]
-	// owners has the Services that an address was given to, see ownedBy.
+	// owners maps an address to the Services to which it was allocated (see ownedBy).
 	owners *reads.Table[netip.Addr, []string]
-	// nodePorts has the Services with a node port, whoever serves it.
+	// nodePorts maps a node port to the Services that have it, no matter which proxy serves them.
 	nodePorts *reads.Table[claim, []string]
 }
 
-// title is the right by which a Service claims an address. The lowest wins.
+// claimPriority ranks the claims for one address by their origin. The lowest value wins.
 type title int
 
 const (
 	byAPIServer title = iota // a ClusterIP or a node port
-	byBalancer               // the status of the Service names it
+	byBalancer               // a load-balancer address in the Service's status
 	byOwnWish                // an external IP
 )
 
-// claimant is a Service that claims something.
+// claimant is a Service that makes a claim, with the fields that rank it against other Services.
 type claimant struct {
 	title   title
 	created int64 // in nanoseconds
@@ -88,8 +90,8 @@ func newClaims(cfg *config.Config, services *reads.Table[string, *corev1.Service
 	}
 }
 
-// claimsOf calls add with what a Service claims: its ports on every address of it, and its node ports. One that another
-// proxy serves claims its node ports too, so that no external IP takes them.
+// claimsOf calls add for each claim of svc: each of its ports on each of its addresses, and its node ports. A Service
+// that another proxy serves still claims its node ports, so that no external IP takes them.
 func claimsOf(cfg *config.Config, svc *corev1.Service, add func(claim, title)) {
 	if !hasClusterIP(svc) {
 		return
@@ -126,7 +128,8 @@ func claimsOf(cfg *config.Config, svc *corev1.Service, add func(claim, title)) {
 	}
 }
 
-// has reports whether a Service has what it claims on an external address.
+// winsClaim reports whether svc wins the claim cl on an external address, against the cluster's own uses of the address
+// and against other Services. If it loses, an Event is added to l.
 func (r *renderer) has(l *pipeline.List, svc *corev1.Service, cl claim) bool {
 	winner := r.nodesOwn(cl)
 	why := "is needed by %s"
@@ -149,8 +152,8 @@ func (r *renderer) has(l *pipeline.List, svc *corev1.Service, cl claim) bool {
 	return isFor(l, svc, cl, winner, why)
 }
 
-// isFor reports whether a Service has what it claims, as nobody else does. If another one has it, or the cluster
-// itself, an Event says so.
+// checkWinner reports whether winner is empty or is svc itself. Otherwise it adds an AddressInUse Event to l, in which
+// the format why describes the winner.
 func isFor(l *pipeline.List, svc *corev1.Service, cl claim, winner, why string) bool {
 	if winner == "" || winner == svc.Namespace+"/"+svc.Name {
 		return true
@@ -159,8 +162,8 @@ func isFor(l *pipeline.List, svc *corev1.Service, cl claim, winner, why string) 
 	return false
 }
 
-// winner returns the Service that has what several claim, "" if nobody claims it. While the owners of
-// addresses are awaited, mayUse decides among external IPs.
+// winner returns the key of the Service that wins the claim cl, or "" if no Service is eligible. Until the owners of
+// addresses are known, it ignores external IPs, and mayUse decides among them.
 func (r *renderer) winner(cl claim) string {
 	for _, c := range r.claims.by.Get(cl) {
 		if c.title != byOwnWish || (!r.awaitsOwners() && r.otherOwner(namespaceOf(c.key), cl) == "") {

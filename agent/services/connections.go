@@ -12,8 +12,9 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// connections adds where kept connections to a Service port may lead, on the switch and in the kernel. Those of TCP are
-// left to their ends.
+// renderConntrack adds the conntrack effects that list the valid backends of a UDP or SCTP Service port, in the
+// switch's zone and in the kernel's. Entries with other backends are flushed. TCP connections are left for their peers
+// to close.
 func (r *renderer) connections(l *pipeline.List, sp *servicePort) {
 	if sp.Proto == openflow.ProtoTCP {
 		return
@@ -55,8 +56,9 @@ func (r *renderer) connections(l *pipeline.List, sp *servicePort) {
 	}
 }
 
-// destination adds that the connections to an address may lead to some backends. Those of the Pods with a strict Egress
-// may not lead to the masquerading ones: a flow that is open already would leave the cluster with a node's address.
+// addDestination adds the conntrack effect that allows connections to the address to only if they lead to one of
+// backends. Connections from Pods with a strict Egress must also not lead to a masquerading backend, or an open
+// connection would leave the cluster with a node's address.
 func (r *renderer) destination(l *pipeline.List, zone uint16, proto uint8, to netip.AddrPort,
 	backends, masquerading []netip.AddrPort) {
 	d, err := conntrack.NewDestination(zone, proto, to, backends)
@@ -71,7 +73,8 @@ func (r *renderer) destination(l *pipeline.List, zone uint16, proto uint8, to ne
 	pipeline.Add(l, d, err)
 }
 
-// rest adds that nothing else is kept which was translated for a Service.
+// renderRest adds the conntrack effects that flush all entries that were translated for a Service and that no other
+// effect allows.
 func (r *renderer) rest(l *pipeline.List, _ string) (rank datapath.Precedence) {
 	ours := []netip.Prefix{virtualNet4, virtualNet6}
 	for _, v6 := range r.Cfg.Families() {

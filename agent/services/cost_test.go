@@ -14,7 +14,7 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// rendering is the concern with all its units rendered after each event.
+// testConcern wraps the concern, and renders all dirty units after each event.
 type rendering struct {
 	*Services
 	dirty map[string]bool
@@ -29,7 +29,7 @@ func newRendering() rendering {
 	return r
 }
 
-// take returns how many units an event has marked.
+// process handles ev and returns the number of units that it made dirty.
 func (r rendering) take(ev any) int {
 	r.Handle(ev, r.env.Apply(ev))
 	r.Prepare()
@@ -41,8 +41,7 @@ func (r rendering) take(ev any) int {
 	return marked
 }
 
-// An address that comes to the node or goes costs what the Services with that address cost, however many others
-// have addresses of their own.
+// The cost of an address event depends only on the Services that use the address, not on the number of other Services.
 func TestAddressEventIsForTheServicesThatHaveIt(t *testing.T) {
 	s := newRendering()
 	put := func(key string, svc *corev1.Service) {
@@ -88,7 +87,7 @@ func TestAddressEventIsForTheServicesThatHaveIt(t *testing.T) {
 	}
 }
 
-// Whether a Service may have a port of a node is found out without a look at every Node.
+// Checking whether a node's port is reserved does not iterate over all Nodes.
 func TestClaimCostsNoMoreWithManyNodes(t *testing.T) {
 	env := &tables.Env{Tables: testTables(), Dirty: func(string) {}}
 	s := New(env)
@@ -123,8 +122,8 @@ func TestClaimCostsNoMoreWithManyNodes(t *testing.T) {
 	}
 }
 
-// While the gateway is set up, the kernel and Open vSwitch tell of it a dozen times. Services are rendered anew only if
-// its link comes or goes.
+// While the gateway is being set up, the kernel and Open vSwitch report it a dozen times. Services are rendered again
+// only when its link appears or disappears.
 func TestGatewayCountsOnlyWhenItComesOrGoes(t *testing.T) {
 	s := newRendering()
 	svc := &corev1.Service{Spec: corev1.ServiceSpec{
@@ -147,7 +146,7 @@ func TestGatewayCountsOnlyWhenItComesOrGoes(t *testing.T) {
 	}
 }
 
-// A heartbeat, or a label that nobody reads, marks nothing. The zone marks every Service port.
+// A heartbeat or an unused label makes no unit dirty. A change of the zone makes every Service port dirty.
 func TestNodeMarksWhoReadsIt(t *testing.T) {
 	s := newRendering()
 	for _, step := range []struct {

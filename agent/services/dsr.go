@@ -12,8 +12,8 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// nodeOf returns the Pod CIDR and the transport address of the other node that has an endpoint. Both are invalid if
-// the endpoint is no Pod of another node.
+// nodeOf returns the Pod CIDR and the transport address of the remote node that runs the endpoint. Both are invalid if
+// the endpoint is not a Pod on another node.
 func (r *renderer) nodeOf(endpoint netip.Addr) (via netip.Prefix, peer netip.Addr) {
 	name := cmp.Or(r.NodeOfPooled(endpoint), r.NodeOfPods(endpoint))
 	if name == "" || name == r.Cfg.NodeName {
@@ -31,7 +31,8 @@ func (r *renderer) nodeOf(endpoint netip.Addr) (via netip.Prefix, peer netip.Add
 	return node.PodCIDRs[i], way
 }
 
-// answersFrom is nodeOf if that node answers for the endpoint by direct server return, which needs a tunnel to it.
+// dsrNodeOf is like nodeOf, but returns valid results only if the node is reached through a tunnel, which direct server
+// return requires.
 func (r *renderer) answersFrom(endpoint netip.Addr) (netip.Prefix, netip.Addr) {
 	if via, peer := r.nodeOf(endpoint); peer.IsValid() && r.Cfg.NeedsTunnel(peer) {
 		return via, peer
@@ -39,16 +40,18 @@ func (r *renderer) answersFrom(endpoint netip.Addr) (netip.Prefix, netip.Addr) {
 	return netip.Prefix{}, netip.Addr{}
 }
 
-// isDown reports whether gossip shows that a node does not forward. A node that hears nobody cannot tell.
+// isDown reports whether gossip shows that node does not forward traffic. It is false while this node is itself cut off
+// from the gossip.
 func (r *renderer) isDown(node string) bool {
 	members := r.Members()
 	hears := r.Synced(state.Gossip) && r.IsAlive(r.Cfg.NodeName) && !members.Isolated && !members.Keyless
 	return hears && !r.IsAlive(node) && !slices.Contains(members.Unattended, node)
 }
 
-// search returns this node's place in the ring of the nodes that may have connections, ordered by their Pod CIDRs.
-// An endpoint that is not serving keeps its TCP connections, unless the reason is that its node is down. Without
-// gossip that is not known, and the ring leaves such a node out.
+// searchRing returns this node's position in the ring along which a packet of an unknown TCP connection is passed. The
+// ring consists of the nodes that may have connections of the port, ordered by Pod CIDR. An endpoint that is not
+// serving keeps its TCP connections, so its node stays in the ring unless it is down. Without gossip that cannot be
+// known, and a node without serving endpoints is left out.
 func (r *renderer) search(all []Endpoint, v6 bool) (s pipeline.Search) {
 	serves := map[string]bool{}
 	home := func(e Endpoint) string { return cmp.Or(r.NodeOfPooled(e.Addr()), r.NodeOfPods(e.Addr())) }
@@ -58,7 +61,7 @@ func (r *renderer) search(all []Endpoint, v6 bool) (s pipeline.Search) {
 		}
 	}
 	own, _ := r.Cfg.Gateway(v6)
-	// after reports whether the ring comes to one Pod CIDR after another, starting at this node.
+	// after reports whether a comes after b in the ring, starting at this node.
 	after := func(a, b netip.Addr) bool {
 		if wraps := a.Less(own); wraps != b.Less(own) {
 			return wraps
@@ -95,7 +98,7 @@ func (r *renderer) search(all []Endpoint, v6 bool) (s pipeline.Search) {
 	return s
 }
 
-// setVia notes which nodes answer for the backends.
+// setVia sets the Via field of each remote backend to the Pod CIDR of the node that replies by direct server return.
 func (r *renderer) setVia(backends []pipeline.Backend) {
 	for i := range backends {
 		if b := &backends[i]; !b.Local {
@@ -104,8 +107,8 @@ func (r *renderer) setVia(backends []pipeline.Backend) {
 	}
 }
 
-// relay has ICMP errors for an external address copied to the nodes of all its endpoints, whatever their conditions:
-// an endpoint that is not ready keeps its TCP connections.
+// renderRelay adds the flows that copy ICMP errors for the external address ip to the nodes of all its endpoints. The
+// endpoints' conditions are ignored, because an endpoint that is not ready keeps its TCP connections.
 func (r *renderer) relay(l *pipeline.List, ip netip.Addr) (rank datapath.Precedence) {
 	if r.NodesAt.Has(ip) || r.withPorts().TUN == 0 { // a Node's address is always translated
 		return rank

@@ -22,8 +22,8 @@ type Endpoint struct {
 	hints       *discoveryv1.EndpointHints // nil: none
 }
 
-// better reports whether e is the one to believe of two entries for one address: while a Pod is
-// replaced, slices can name the address twice (field bug 76), and the ready one wins.
+// isBetterThan reports whether e is preferred to o, another entry for the same address. While a Pod is being replaced,
+// EndpointSlices can list the address twice, and the ready entry wins.
 func (e *Endpoint) better(o *Endpoint) bool {
 	if e.Ready != o.Ready {
 		return e.Ready
@@ -31,35 +31,35 @@ func (e *Endpoint) better(o *Endpoint) bool {
 	if e.Serving != o.Serving {
 		return e.Serving
 	}
-	if !e.Ready && e.Serving { // it is of use only if it terminates
+	if !e.Ready && e.Serving { // An unready endpoint is used only if it is terminating.
 		return e.Terminating && !o.Terminating
 	}
 	return !e.Terminating && o.Terminating
 }
 
-// Selection is which endpoints are used for a Service port on this node.
+// Selection lists the endpoints that this node uses for a Service port, by purpose.
 type Selection struct {
 	// Cluster are used under the Cluster policy, Local under the Local policy. Both are sorted.
 	Cluster, Local []Endpoint
-	// OnNode are those with a Pod's address of this node. Other nodes send to them what asks for direct server return,
-	// whatever they go by: their zone, or what they heard last.
+	// OnNode are the usable endpoints that are Pods on this node. They receive the direct server return traffic of
+	// other nodes, which may have chosen this node by their own zone or from stale data.
 	OnNode []Endpoint
-	// Serving may keep their connections: also those that are picked no more, as they terminate or are for another
-	// zone.
+	// Serving are the endpoints that keep their existing connections. They include endpoints that get no new
+	// connections because they are terminating or are hinted for another zone.
 	Serving []Endpoint
-	// Any reports whether there is an endpoint to use anywhere: a Local policy without a local
-	// endpoint drops then, instead of refusing.
+	// Any is set if there is a usable endpoint on any node. In that case, a Local policy without a local endpoint drops
+	// packets instead of rejecting them.
 	Any bool
 }
 
-// collect merges the slices of a Service for one port name and family.
+// collectEndpoints merges the EndpointSlices of a Service into a sorted list of endpoints for one port and IP family.
 func collect(v *state.View, svcKey, portName string, proto corev1.Protocol, v6 bool) []Endpoint {
 	family := discoveryv1.AddressTypeIPv4
 	if v6 {
 		family = discoveryv1.AddressTypeIPv6
 	}
 	var all []Endpoint
-	// Sorted: of two equally good endpoints with one address, on two nodes, the first is kept.
+	// The slices are sorted, so the choice between two equally good endpoints with the same address is deterministic.
 	for _, slice := range v.Slices.Get(svcKey) {
 		if slice.AddressType != family {
 			continue
@@ -78,7 +78,7 @@ func collect(v *state.View, svcKey, portName string, proto corev1.Protocol, v6 b
 	return bestOf(all)
 }
 
-// bestOf sorts endpoints and keeps one for each address and port.
+// dedupEndpoints sorts all in place, and keeps only the best entry for each address and port.
 func bestOf(all []Endpoint) []Endpoint {
 	slices.SortStableFunc(all, func(a, b Endpoint) int {
 		if c := a.AddrPort.Compare(b.AddrPort); c != 0 {
@@ -118,8 +118,8 @@ func addEndpoint(node string, all []Endpoint, in *discoveryv1.Endpoint, port uin
 	return append(all, e)
 }
 
-// choose picks the endpoints to use: ready ones, else those that serve while they terminate
-// (KEP-1669), narrowed by topology hints for the Cluster policy only.
+// choose selects the ready endpoints or, if there are none, the endpoints that are serving and terminating (KEP-1669).
+// Topology hints apply only to the Cluster policy.
 func choose(all []Endpoint, nodeName, zone string, onNode func(netip.Addr) bool) Selection {
 	ready := filter(all, func(e *Endpoint) bool { return e.Ready })
 	draining := filter(all, func(e *Endpoint) bool { return !e.Ready && e.Serving && e.Terminating })
@@ -142,8 +142,8 @@ func choose(all []Endpoint, nodeName, zone string, onNode func(netip.Addr) bool)
 	return s
 }
 
-// hinted narrows ready endpoints to those meant for this node, or else for its zone. Hints count only
-// if every ready endpoint has them and at least one is for us.
+// applyHints narrows the ready endpoints to those hinted for this node, or else for its zone. Hints apply only if every
+// ready endpoint has them and at least one endpoint matches.
 func hinted(ready []Endpoint, nodeName, zone string) []Endpoint {
 	if len(ready) == 0 {
 		return ready
@@ -170,7 +170,8 @@ func hinted(ready []Endpoint, nodeName, zone string) []Endpoint {
 	return ready
 }
 
-// filter returns those to keep. If that is all, as it is most often, it is the list itself, which nobody changes.
+// filter returns the endpoints for which keep is true. In the common case that all are kept, it returns in itself, so
+// callers must not modify the result.
 func filter(in []Endpoint, keep func(*Endpoint) bool) []Endpoint {
 	n := 0
 	for i := range in {

@@ -13,8 +13,9 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// What a Service port has groups for: all endpoints, those of this node for a Local policy, and for direct server
-// return those that answer for another node, and the choice of a node.
+// The roles of the OpenFlow groups of a Service port. roleCluster has the endpoints for the Cluster policy, and
+// roleLocal those for the Local policy. With direct server return, roleNode has the local endpoints that reply for
+// another node, and roleDSR chooses the node.
 const (
 	roleCluster = "cluster"
 	roleLocal   = "local"
@@ -22,15 +23,15 @@ const (
 	roleDSR     = "dsr"
 )
 
-// roleOf returns the role of a group for Pods.
+// roleOf returns the role under which the ID of the Pod group g is allocated.
 func roleOf(g pipeline.PodGroup) string {
 	return fmt.Sprintf("pods local=%t strict=%t", g.Local, g.Strict)
 }
 
-// partOf is the role of a part of a group, see pipeline.Parts.
+// subgroupRole returns the role of subgroup i of a large group (see pipeline.Parts).
 func partOf(group uint32, i int) string { return fmt.Sprintf("%d/%d", group, i) }
 
-// allocate gives a Service port the ids of the groups that it may need. It keeps them until it is gone.
+// allocate reserves IDs for the groups that a Service port may need. The port keeps them until it is deleted.
 func (s *Services) allocate(key unit.Port) {
 	svc, port := find(s.view, key)
 	if svc == nil {
@@ -73,7 +74,7 @@ func (s *Services) allocate(key unit.Port) {
 	}
 }
 
-// realised gives the ids of a port back that is gone.
+// realised frees the group IDs of a Service port once the port is deleted and has no objects left.
 func (s *Services) realised(key unit.Port) {
 	name := unit.ServicePort.Of(key)
 	if !s.env.Store.Has(name) && s.renderer.made[key] == nil {
@@ -82,7 +83,7 @@ func (s *Services) realised(key unit.Port) {
 	s.env.Groups.Settled(name)
 }
 
-// keepGroups reserves the group ids that flows in a dump use for the owners of those flows.
+// restoreGroups reserves each group ID that a Service flow in dump uses, for the unit that owns the flow.
 func keepGroups(g *tables.Groups, dump []datapath.Object) {
 	var ids []uint32
 	for _, o := range dump {

@@ -18,26 +18,29 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// health derives what the health check listeners say. They are units apart from the Service ports, because a node must
-// not ask for traffic before it serves: a listener comes once all ports of its Service are realised, or one is refused.
+// healthChecks derives the responses of the healthCheckNodePort listeners. The listeners are units of their own,
+// because a node must not attract traffic before it can serve it. A listener starts once all ports of its Service are
+// realised, or one of them was rejected.
 type health struct {
 	env       *tables.Env
 	listeners reads.Mutable[string, listener]
 	outages   *reads.Value[outages]
 }
 
-// outages counts how often the switch went away.
+// outages records how often the connection to the switch was lost, and whether it is down now.
 type outages struct {
 	count int
 	now   bool
 }
 
-// listener is what the health port of a Service says.
+// listener is the state that the health check port of a Service reports.
 type listener struct {
-	endpoints int // on this node. One that goes counts no more at once; one that comes counts when it is served.
-	// unhealthy is set from when the switch goes away until the Service is served again.
+	// endpoints counts the ready endpoints on this node. It decreases at once, but increases only when the Service's
+	// ports are realised.
+	endpoints int
+	// unhealthy is set from the loss of the switch until the Service is served again.
 	unhealthy bool
-	outages   int // that it has seen
+	outages   int // outages.count when this state was derived
 }
 
 func newHealth(env *tables.Env) *health {
@@ -49,8 +52,8 @@ func newHealth(env *tables.Env) *health {
 	return h
 }
 
-// hasHealthPort reports whether this agent answers the health checks of a Service. Without proxyAll kube-proxy does,
-// which serves the traffic that they are for.
+// hasHealthPort reports whether this agent answers the health checks of svc. Without proxyAll, kube-proxy answers them,
+// because it also serves the external traffic.
 func hasHealthPort(cfg *config.Config, svc *corev1.Service) bool {
 	return cfg.ProxyAll && svc != nil && svc.Spec.HealthCheckNodePort != 0 &&
 		svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal && len(portsOf(cfg, "", svc)) > 0
@@ -113,8 +116,8 @@ func (r *renderer) listener(l *pipeline.List, key string) (rank datapath.Precede
 	return oldestFirst(svc)
 }
 
-// balancers returns the load-balancer addresses of a Service at which this node answers health checks. At addresses of
-// other Nodes those answer, each for itself, and Pods at theirs.
+// healthCheckAddresses returns the load-balancer addresses of svc on which this node intercepts health checks. It omits
+// the addresses of nodes and Pods, which answer for themselves.
 func (r *renderer) balancers(svc *corev1.Service) []netip.Addr {
 	var out []netip.Addr
 	for _, a := range servedAddresses(r.Cfg, svc) {
@@ -126,8 +129,8 @@ func (r *renderer) balancers(svc *corev1.Service) []netip.Addr {
 	return out
 }
 
-// localReady counts the ready endpoints of a Service on this node, each address once. Terminating
-// ones do not count: a node that only drains is to get no new traffic.
+// countLocalReady counts the distinct addresses of the ready endpoints of svc on this node. Terminating endpoints do
+// not count, because a node that is only draining should get no new traffic.
 func localReady(v *state.View, svc *corev1.Service) int {
 	key := svc.Namespace + "/" + svc.Name
 	seen := map[netip.Addr]bool{}

@@ -10,8 +10,9 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// markServed notes of which held addresses the host has the rules now, see state.View.Held. Flows are not waited for:
-// they are in the same Change, or the switch is away. Nor is a port that was refused: others need the address.
+// markServed adds a held pool address (see state.View.Held) to state.View.Served once the host has the rules of all its
+// Service ports. It does not wait for flows: they are in the same Change, or the switch is disconnected. It does not
+// wait for a port that the node rejected either, because other ports need the address.
 func (s *Services) markServed() {
 	if s.view.Held.Len() == s.view.Served.Len() {
 		return

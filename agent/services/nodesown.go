@@ -12,14 +12,16 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// kubeletPort is where a kubelet listens if its Node does not say.
+// kubeletPort is the kubelet's port if its Node does not report one.
 const kubeletPort = 10250
 
-// proxyHealthPort is where load balancers ask kube-proxy, or the agent in its place, whether a node is healthy.
+// proxyHealthPort is the port on which load balancers check the health of a node. kube-proxy answers there, or the
+// agent if it replaces kube-proxy.
 const proxyHealthPort = 10256
 
-// nodesOwn returns what the cluster itself does at an address and port, "" if that is nothing. No Service may have it,
-// whoever writes the nodes' addresses into one: the nodes would lose each other, or their API server.
+// reservedFor describes the cluster component that uses the address and port of cl, or returns "" if none does. No
+// Service may take such a port, even if it lists node addresses: the nodes would lose contact with each other or with
+// the API server.
 func (r *renderer) nodesOwn(cl claim) string {
 	listens := func(a state.APIServer) bool { return a.Port == cl.Port() }
 	if cl.proto == openflow.ProtoTCP && slices.ContainsFunc(r.APIServers.Get(cl.Addr()), listens) {
@@ -50,7 +52,8 @@ func (r *renderer) nodesOwn(cl claim) string {
 	return ""
 }
 
-// nodePortFree reports whether a Service may have its node port: ranges of node ports can be set to anything.
+// nodePortFree reports whether the node port is not reserved for a cluster component, and adds an Event to l if it is.
+// Such a conflict is possible because the node port range is configurable.
 func (r *renderer) nodePortFree(l *pipeline.List, svc *corev1.Service, port *corev1.ServicePort, v6 bool) bool {
 	return !slices.ContainsFunc(r.NodePortAddresses(), func(a netip.Addr) bool {
 		cl := claim{netip.AddrPortFrom(a, uint16(port.NodePort)), protoNumber(protocolOf(port))}
@@ -58,15 +61,15 @@ func (r *renderer) nodePortFree(l *pipeline.List, svc *corev1.Service, port *cor
 	})
 }
 
-// hasNodePort reports whether a Service port has a node port that is ours to serve.
+// hasNodePort reports whether port has a node port that this agent serves.
 func hasNodePort(cfg *config.Config, svc *corev1.Service, port *corev1.ServicePort) bool {
 	return cfg.ProxyAll && port.NodePort != 0 && svc.Spec.Type != corev1.ServiceTypeClusterIP
 }
 
-// nodePortsAt reports whether an address is one of a Node that node ports are served on.
+// servesNodePortsAt reports whether a is an address of any node on which the agents serve node ports.
 func (r *renderer) nodePortsAt(a netip.Addr) bool {
 	nets := r.Cfg.NodePortAddresses
-	if len(nets) > 0 && slices.Contains(r.NodePortAddresses(), a) { // the Node object need not name it
+	if len(nets) > 0 && slices.Contains(r.NodePortAddresses(), a) { // The Node object need not list it.
 		return true
 	}
 	return len(r.NodesAt.Get(a)) > 0 && (len(nets) == 0 ||

@@ -15,16 +15,17 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Anybody who may create a Service can write any address into externalIPs. So an external IP is served only if the
-// address has no known owner, or the owner is of the same tenant:
+// Any user who may create a Service can write any address into externalIPs. So an external IP is served only if the
+// address has no known owner, or the owner belongs to the same tenant:
 //
+//	address                                               may be used by
 //	a ClusterIP, a load balancer's or a pool's address    Services of that Service's namespace
 //	an Egress IP                                          Services of the namespaces that the Egress applies to
-//	a Node's address                                      any Service, except for nodesOwn, node ports and host ports
+//	a Node's address                                      any Service, except for reserved, node and host ports
 //	a Pod's address, an address between host and bridge   no Service
 //	an unused address of the Service network              no Service
 
-// ownedBy returns the addresses that Kubernetes or a load balancer gave to a Service, whoever serves them.
+// ownedBy returns the addresses that Kubernetes or a load balancer allocated to svc, no matter which proxy serves them.
 func ownedBy(svc *corev1.Service) (list []netip.Addr) {
 	for _, v6 := range []bool{false, true} {
 		if ip := clusterIP(svc, v6); ip.IsValid() {
@@ -42,14 +43,16 @@ func ownedBy(svc *corev1.Service) (list []netip.Addr) {
 	return list
 }
 
-// otherOwner returns who owns a port of an external IP, "" if the Services of a namespace may use it.
+// otherOwner describes the owner of the external IP and port in cl. It returns "" if the Services of namespace may use
+// them.
 func (r *renderer) otherOwner(namespace string, cl claim) string {
 	ip := cl.Addr()
 	if virtualNet4.Contains(ip) || virtualNet6.Contains(ip) || ip == pipeline.ServiceVIP(ip.Is6()) ||
 		ip == pipeline.NodePortVIP(ip.Is6()) {
 		return "the agent"
 	}
-	// An Egress may come to any address, and its first packets would be there before the Service has let go.
+	// Any address may become an Egress IP, and its first tunnel packets would arrive before the Service has released
+	// it.
 	if r.Cfg.HasTunnel() && cl.proto == openflow.ProtoUDP && cl.Port() == r.Cfg.TunnelPort() {
 		return "the tunnels between nodes"
 	}
@@ -81,7 +84,8 @@ func (r *renderer) otherOwner(namespace string, cl claim) string {
 	return owner
 }
 
-// hostPortOwner returns the Pod of another namespace that has a port of this node as its host port, "" if none has.
+// hostPortOwner describes the Pod of another namespace that uses cl as a host port on this node, or returns "" if there
+// is none.
 func (r *renderer) hostPortOwner(namespace string, cl claim) string {
 	unlisted := r.Addresses.Has(cl.Addr()) && !r.EgressesAt.Has(cl.Addr())
 	if !slices.Contains(r.NodesAt.Get(cl.Addr()), r.Cfg.NodeName) && !unlisted {
@@ -97,8 +101,8 @@ func (r *renderer) hostPortOwner(namespace string, cl claim) string {
 	return ""
 }
 
-// portOwner returns the Service of another namespace whose load balancer uses a port of a Node's address, "" if none
-// does. The port is that Service's even if the agent leaves it to the load balancer.
+// portOwner describes the Service of another namespace whose load balancer uses the Node address and port in cl, or
+// returns "" if there is none. The Service owns the port even if the agent leaves it to the load balancer.
 func (r *renderer) portOwner(namespace string, cl claim) string {
 	uses := func(p corev1.ServicePort) bool {
 		return uint16(p.Port) == cl.Port() && protoNumber(protocolOf(&p)) == cl.proto
@@ -116,8 +120,8 @@ func namespaceOf(key string) string {
 	return namespace
 }
 
-// isOfNode reports whether an address is a Node's own, though a load balancer or an Egress may use it too. Some cloud
-// providers also list in a Node what it holds for an Egress or a pool: those addresses are not the Node's.
+// belongsToNode reports whether ip is a Node's own address, although a load balancer or an Egress may use it too. Some
+// cloud providers also list in a Node the addresses that it holds for an Egress or a pool. Those do not count.
 func (r *renderer) isOfNode(ip netip.Addr) bool {
 	return slices.ContainsFunc(r.NodesAt.Get(ip), func(name string) bool {
 		transport, _ := r.Nodes.Get(name).Transport(ip.Is6())
@@ -125,7 +129,7 @@ func (r *renderer) isOfNode(ip netip.Addr) bool {
 	})
 }
 
-// isEgressIP reports whether tunnels may end at an address because an Egress has it.
+// isEgressIP reports whether an Egress, and not only a Service, uses ip. Tunnels may end at such an address.
 func (r *renderer) isEgressIP(ip netip.Addr) bool {
 	return slices.ContainsFunc(r.EgressesAt.Get(ip), func(e state.EgressAt) bool { return !e.OfService })
 }
@@ -141,13 +145,14 @@ func (r *renderer) appliesTo(egress, namespace string) bool {
 	return err == nil && known && selector.Matches(labels.Set(set))
 }
 
-// awaitsOwners reports whether the owners of addresses are not all known yet. A query has no node, and does not wait.
+// awaitsOwners reports whether the watches that determine the owners of addresses have yet to sync. It is always false
+// in a query (see At), which has no datapath.
 func (r *renderer) awaitsOwners() bool {
 	return r.installed != nil && !r.Synced(boundary.KindEgress, boundary.KindNamespace, boundary.KindPod)
 }
 
-// mayUse reports whether a Service may have a port of an external IP, as far as the address's owner is concerned.
-// Until the owners are known, the port stays with the unit that the switch serves it for.
+// mayUse reports whether the ownership of an external IP allows svc to use the address and port in cl. If not, it adds
+// an Event to l. Until the owners are known, the port stays with the unit whose flow is installed on the switch.
 func (r *renderer) mayUse(l *pipeline.List, svc *corev1.Service, unit string, cl claim) bool {
 	if r.awaitsOwners() {
 		f, ok := r.installed(pipeline.EntryKey(cl.proto, cl.AddrPort)).(*openflow.Flow)

@@ -25,7 +25,7 @@ type Port struct {
 // or load-balancer address, or a node address with a NodePort.
 func At(t *tables.Tables, dst netip.AddrPort, proto corev1.Protocol) (Port, bool) {
 	v := t.View()
-	// Claims of its own, which nothing follows when the query is over.
+	// The query builds its own index in a temporary graph, so that nothing keeps updating it afterwards.
 	r := &renderer{View: v, claims: newClaims(t.Cfg, reads.Over(&reads.Graph{}, t.Services, reads.Identical).Table),
 		pipeline: func() *pipeline.Node { return pipeline.Of(t) },
 		standIn:  func(ip netip.Addr) netip.Addr { return nth(ip.Is6(), hashOf(ip)) }}
@@ -54,8 +54,9 @@ func At(t *tables.Tables, dst netip.AddrPort, proto corev1.Protocol) (Port, bool
 	return Port{}, false
 }
 
-// Dialled implements state.Frontends. The host replaces the address of a node port before the bridge sees it, so
-// the node's first address stands for the one that was dialled.
+// Dialled implements state.Frontends. It returns the Service and port that own an OpenFlow group, and the address that
+// the client connected to, given the address entered that the bridge saw. For a node port the host has already replaced
+// that address, so Dialled returns the node's transport address instead.
 func (s *Services) Dialled(group uint32, entered netip.Addr) (service string, port uint16, dialled netip.Addr) {
 	name := s.env.Groups.Unit(group)
 	if name == "" {
@@ -79,21 +80,21 @@ func (s *Services) Dialled(group uint32, entered netip.Addr) (service string, po
 	return key.Service, uint16(p.Port), dialled
 }
 
-// Choice is an endpoint of a Service port.
+// Choice describes an endpoint of a Service port, and whether a client's connections can go to it.
 type Choice struct {
 	Port     string          `json:"port"` // name of the Service port, "" if it has none
 	Protocol corev1.Protocol `json:"protocol"`
 	Address  netip.AddrPort  `json:"address"`
 	Node     string          `json:"node,omitempty"`
-	// Picked is set if new connections of the client may go there.
+	// Picked is set if new connections of the client may go to this endpoint.
 	Picked bool `json:"picked"`
-	// Why not, if that is so.
+	// Why explains why the endpoint is not picked.
 	Why string `json:"why,omitempty"`
 }
 
-// Choices returns the endpoints of a Service, or of one port of it, and which of them a client on this node, or one
-// that comes to it from outside, gets: any of the picked ones, by a hash of the connection. Without a client it is a
-// Pod.
+// Choices returns the endpoints of the Service of.Service, and marks the ones that this node may pick for client. Among
+// those, a hash of the connection decides. If one is set, only the port of.Name is listed. The client may be inside or
+// outside the cluster, and the zero address stands for a Pod.
 func Choices(t *tables.Tables, of Port, one bool, client netip.Addr) []Choice {
 	svc := t.Services[of.Service]
 	if svc == nil {
@@ -142,7 +143,7 @@ func Choices(t *tables.Tables, of Port, one bool, client netip.Addr) []Choice {
 	return out
 }
 
-// Affinity returns for how many seconds clients of a Service keep their endpoint.
+// Affinity returns the session affinity timeout of the Service key in seconds, or 0 if it has none.
 func Affinity(t *tables.Tables, key string) int32 {
 	if svc := t.Services[key]; svc != nil {
 		return int32(affinity(svc))
@@ -150,8 +151,8 @@ func Affinity(t *tables.Tables, key string) int32 {
 	return 0
 }
 
-// Objects returns what the agent wants for a Service, of all its ports and families, sorted by key:
-// groups, flows, and what there is on the host. An object that several ports share is named once.
+// Objects returns the desired groups, flows and host objects for all ports and IP families of a Service, sorted by key.
+// An object that several ports share appears once.
 func Objects(st *datapath.Store, service string) []datapath.Object {
 	seen := map[datapath.Key]bool{}
 	var out []datapath.Object

@@ -73,8 +73,7 @@ func TestAt(t *testing.T) {
 	}
 }
 
-// A client gets the endpoints that are ready and that the traffic policy lets it have; of the others it is said why
-// not.
+// A client gets the ready endpoints that the traffic policy allows. Choices gives a reason for each other endpoint.
 func TestChoices(t *testing.T) {
 	tb := testTables()
 	svc := tb.Services["default/web"].DeepCopy()
@@ -102,7 +101,7 @@ func TestChoices(t *testing.T) {
 		"10.10.1.9":  "10.10.1.2:8080 10.10.2.2:8080 (not ready)",
 		"192.0.2.99": "10.10.1.2:8080 (on another node, and the traffic policy is Local) (not ready)",
 	} {
-		ip, _ := netip.ParseAddr(client) // none
+		ip, _ := netip.ParseAddr(client) // "" gives the zero address
 		var got []string
 		for _, c := range Choices(tb, Port{"default/web", "http"}, true, ip) {
 			if c.Picked {

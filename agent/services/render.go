@@ -14,6 +14,7 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
+// renderer turns Services into datapath objects.
 type renderer struct {
 	*state.View
 	pipeline  func() *pipeline.Node
@@ -25,7 +26,7 @@ type renderer struct {
 	group     func(unit, role string) uint32
 	listeners *reads.Table[string, listener]
 	refusals  *reads.Table[string, string]
-	// made is a cache of what was made of the endpoints of a port. It does not change the result.
+	// endpointCache caches the objects built from each port's endpoints. It does not affect the result.
 	made map[unit.Port]*pipeline.Endpoints
 }
 
@@ -49,6 +50,7 @@ func (r *renderer) skipped(l *pipeline.List, key string) (rank datapath.Preceden
 	return oldestFirst(svc)
 }
 
+// renderPort renders the unit of one Service port in one IP family.
 func (r *renderer) port(l *pipeline.List, key unit.Port) (rank datapath.Precedence) {
 	svc, port := find(r.View, key)
 	if svc == nil {
@@ -64,26 +66,28 @@ func (r *renderer) port(l *pipeline.List, key unit.Port) (rank datapath.Preceden
 	return oldestFirst(svc)
 }
 
-// servicePort is a Service port with what the host needs besides the pipeline.
+// servicePort extends pipeline.Service with the data needed for host rules and conntrack effects.
 type servicePort struct {
 	pipeline.Service
 	direct   bool // see state.View.Direct
 	nodePort uint16
 	port     uint16
 	external []external // load-balancer and external addresses
-	behind   []Endpoint // the serving endpoints of the Services that its own endpoints lead to
-	// masquerading are the serving endpoints, also of behind, that hide a Pod and lead outside. It needs strictEgress.
+	// chainedEndpoints are the serving endpoints of other Services that this port's endpoints point to.
+	behind []Endpoint
+	// masquerading lists the serving endpoints, including chainedEndpoints, that are themselves Services, hide the
+	// client Pod's address and may lead out of the cluster. It is set only with strictEgress.
 	masquerading []netip.AddrPort
 }
 
-// external is a load-balancer or external address.
+// externalAddress is a load-balancer address or an external IP of a Service, and describes how the host handles it.
 type external struct {
 	netip.Addr
 	// perPort is set if the host sends only the Services' ports of this address to the bridge, because this node or
 	// another machine has the address.
 	perPort bool
-	// shared is set if a machine has the address, this node or another one: a route into the bridge would cut the nodes
-	// off from it, and its other ports are not ours to refuse.
+	// shared is set if the address may belong to a machine, such as this node or another one. A route into the bridge
+	// would cut the nodes off from that machine, and the agent must not reject its other ports.
 	shared bool
 	// oneWay is set if replies to clients outside may leave by another node.
 	oneWay bool
@@ -151,22 +155,23 @@ func (r *renderer) build(l *pipeline.List, key unit.Port, svc *corev1.Service, p
 	return sp
 }
 
-// selection returns the endpoints of a Service port of a family, and which of them this node uses.
+// selectEndpoints returns all endpoints of a Service port in one IP family, and the selection that this node uses.
 func selection(v *state.View, svc *corev1.Service, port *corev1.ServicePort, v6 bool,
 	onNode func(netip.Addr) bool) ([]Endpoint, Selection) {
 	all := collect(v, svc.Namespace+"/"+svc.Name, port.Name, protocolOf(port), v6)
 	return all, choose(all, v.Cfg.NodeName, v.Zone(), onNode)
 }
 
-// onlyLocal reports whether clients in the cluster, and those outside, are to get endpoints of their node only.
+// onlyLocal reports whether the internal and the external traffic policy of svc are Local.
 func onlyLocal(svc *corev1.Service) (internal, external bool) {
 	p := svc.Spec.InternalTrafficPolicy
 	return p != nil && *p == corev1.ServiceInternalTrafficPolicyLocal,
 		svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 }
 
-// answersHere reports whether an endpoint can answer for another node, by direct server return: it is a Pod of this
-// node. What has the node's own address answers by the node's network, with that address.
+// canAnswerByDSR reports whether the endpoint address a belongs to a Pod on this node, which can reply to the clients
+// of another node by direct server return. A host-network endpoint cannot: it replies through the node's network, with
+// the node's address.
 func (r *renderer) answersHere(a netip.Addr) bool {
 	return r.Cfg.IsPodAddress(a) || r.NodeOfPooled(a) == r.Cfg.NodeName
 }

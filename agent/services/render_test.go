@@ -8,7 +8,7 @@ import (
 	"towtank/agent/tables"
 )
 
-// What a small node needs of this concern, as text.
+// TestRender compares the objects that this concern renders for a small node with a golden file.
 func TestRender(t *testing.T) {
 	n := rendertest.New(t, func(env *tables.Env) []tables.Concern { return []tables.Concern{services.New(env)} })
 	rendertest.Check(t, "node.txt", n.Text())

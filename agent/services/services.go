@@ -1,5 +1,6 @@
-// Package services renders Service ports: one unit per namespace, name, port and family. It picks the
-// endpoints, and has the pipeline and the host serve the addresses.
+// Package services implements Kubernetes Services on a node. Each Service port has one unit per IP family, which
+// selects the endpoints and renders the flows and host rules for the port's addresses. Start with New, and with
+// renderPort in render.go.
 package services
 
 import (
@@ -20,7 +21,7 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// Services is the concern.
+// Services is the concern that renders the flows, host rules and health check listeners of Kubernetes Services.
 type Services struct {
 	*base
 	env        *tables.Env
@@ -28,8 +29,10 @@ type Services struct {
 	renderer   *renderer
 	virtualIPs *virtualIPs
 	health     *health
-	// urgent is set if the node has got or lost an address: until its Services are rendered, the node itself answers
-	// there. Also if an address waits for them, or if an Egress comes to own one of theirs.
+	// urgent requests that dirty Service ports are rendered without delay. It is set when the node gains or loses an
+	// address, because the node itself answers on that address until its Services are rendered. It is also set when a
+	// pool address waits for its Service rules, when a Service's direct server return changes, and when an Egress takes
+	// or releases an address of a Service.
 	urgent bool
 }
 
@@ -38,7 +41,7 @@ type base = concern.Concern
 var needs = []string{boundary.KindService, boundary.KindEndpointSlice, boundary.KindNode, state.Ports, state.Links,
 	state.Addresses, state.OwnPorts}
 
-// New returns the concern.
+// New creates the Services concern, and registers its rules and units in env.
 func New(env *tables.Env) *Services {
 	g, v := state.Of(env).Graph, state.Of(env).View
 	claims := newClaims(v.Cfg, v.Services)
@@ -72,7 +75,7 @@ func New(env *tables.Env) *Services {
 	})
 	v.Addresses.Follow(func(netip.Addr, []string, []string, bool, bool) { s.urgent = true })
 	v.Held.OnKey(func(netip.Addr) { s.urgent = true })
-	v.Direct.OnKey(func(string) { s.urgent = true }) // the node's own flows for it do not wait
+	v.Direct.OnKey(func(string) { s.urgent = true }) // The node's flows for it change at once.
 	v.EgressesAt.OnKey(func(ip netip.Addr) { s.urgent = s.urgent || claims.at.Holds(ip) })
 
 	s.base = concern.New(env, concern.Hooks{Restore: s.restore, Event: s.health.event, Advance: s.markServed})
@@ -104,7 +107,8 @@ func New(env *tables.Env) *Services {
 	return s
 }
 
-// restore has a Service port keep the ids of its groups, and an external address its stand-in.
+// restore reads the group IDs of Service ports and the stand-ins of external addresses from a dump of the node, so that
+// they survive a restart of the agent.
 func (s *Services) restore(dump []datapath.Object) {
 	keepGroups(s.env.Groups, dump)
 	s.virtualIPs.keep(dump)

@@ -14,7 +14,7 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// portsOf returns the ports of a Service that are ours to serve, for each family.
+// portsOf returns the unit keys of the ports of svc that this agent serves: one for each port and IP family.
 func portsOf(cfg *config.Config, key string, svc *corev1.Service) (list []unit.Port) {
 	for _, v6 := range cfg.Families() {
 		if isServed(cfg, svc, v6) {
@@ -30,7 +30,7 @@ func isServed(cfg *config.Config, svc *corev1.Service, v6 bool) bool {
 	return svc != nil && hasClusterIP(svc) && !state.IsSkipped(cfg, svc) && clusterIP(svc, v6).IsValid()
 }
 
-// find returns what a key of portsOf names; svc is nil if there is no such port any more.
+// findPort returns the Service and the port for a key from portsOf, or nil if the port is no longer served.
 func find(v *state.View, key unit.Port) (svc *corev1.Service, port *corev1.ServicePort) {
 	svc = v.Services.Get(key.Service)
 	if isServed(v.Cfg, svc, key.V6) {
@@ -43,7 +43,7 @@ func find(v *state.View, key unit.Port) (svc *corev1.Service, port *corev1.Servi
 	return nil, nil
 }
 
-// portName is what a unit is named after: the port's name or, without one, the protocol.
+// portName returns the name of a port in its unit's key: the port's name, or else its protocol in lower case.
 func portName(port string, proto corev1.Protocol) string {
 	switch {
 	case port != "":
@@ -54,7 +54,7 @@ func portName(port string, proto corev1.Protocol) string {
 	return strings.ToLower(string(proto))
 }
 
-// hasClusterIP reports whether a Service has an address inside the cluster. Without one nothing of it is served.
+// hasClusterIP reports whether svc has a ClusterIP. The agent ignores Services without one.
 func hasClusterIP(svc *corev1.Service) bool {
 	return svc.Spec.Type != corev1.ServiceTypeExternalName && svc.Spec.ClusterIP != corev1.ClusterIPNone &&
 		svc.Spec.ClusterIP != ""
@@ -63,7 +63,7 @@ func hasClusterIP(svc *corev1.Service) bool {
 // maxAffinitySeconds is what a flow's hard timeout can hold (16 bits, OpenFlow 1.5, 7.3.4.2).
 const maxAffinitySeconds = 65535
 
-// affinity returns for how long the switch remembers the endpoint of a client, 0 if it does not.
+// affinity returns how long the switch remembers a client's endpoint, or 0 if svc has no session affinity.
 func affinity(svc *corev1.Service) (seconds uint16) {
 	if svc.Spec.SessionAffinity != corev1.ServiceAffinityClientIP {
 		return 0
@@ -89,15 +89,15 @@ func clusterIP(svc *corev1.Service, v6 bool) netip.Addr {
 	return netip.Addr{}
 }
 
-// servedAddress is a load-balancer or external address that is served.
+// servedAddress is a load-balancer address or an external IP that the agent serves. It can be both.
 type servedAddress struct {
 	netip.Addr
-	external bool // source ranges do not hold for it
-	balancer bool // with all of its ports; it can be external, too
+	external bool // it is in spec.externalIPs, so source ranges do not apply
+	balancer bool // it is in the load balancer status, so the Service owns all its ports
 }
 
-// servedAddresses returns the external and load-balancer addresses of a Service that the configuration
-// has us serve, of the families that the Service has.
+// servedAddresses returns the external IPs and load-balancer addresses of svc that the agent is configured to serve. It
+// omits IP families in which svc has no ClusterIP.
 func servedAddresses(cfg *config.Config, svc *corev1.Service) []servedAddress {
 	var out []servedAddress
 	index := map[netip.Addr]int{}
@@ -128,8 +128,8 @@ func servedAddresses(cfg *config.Config, svc *corev1.Service) []servedAddress {
 	return out
 }
 
-// servesBalancer reports whether load-balancer addresses of a Service are ours to serve. One from a pool always is: a
-// node holds it, and there is no other load balancer.
+// servesBalancer reports whether the agent serves the load-balancer addresses of svc. It always serves an address from
+// a pool, because a node holds that address and there is no other load balancer.
 func servesBalancer(cfg *config.Config, svc *corev1.Service) bool {
 	return cfg.ProxyLoadBalancerIPs || serviceip.IsGiven(svc)
 }

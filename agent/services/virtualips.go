@@ -15,16 +15,18 @@ import (
 	"towtank/datapath/host"
 )
 
-// virtualIPs are the addresses that stand in, between host and bridge, for external addresses that machines have. They
-// are made from a hash of the address and kept over a restart, because the host's rules name them.
+// virtualIPs allocates stand-ins. A stand-in is a virtual address to which the host translates an external address that
+// belongs to a machine, before it routes the packet to the bridge. Stand-ins are derived from a hash of the address.
+// They are kept across restarts, because the host's rules refer to them.
 type virtualIPs struct {
 	of    reads.Mutable[netip.Addr, netip.Addr]
 	taken map[netip.Addr]bool
-	// wanted are the external addresses. The others make room, once there is none.
+	// wanted contains the external addresses that Services use. The stand-ins of other addresses are reclaimed only
+	// when none is free.
 	wanted *reads.Table[netip.Addr, []string]
-	// beyond are the wanted addresses that exceed the share of their namespace, see share.
+	// overQuota contains the wanted addresses that exceed their namespace's share (see applyQuotas).
 	beyond reads.Mutable[netip.Addr, bool]
-	most   int // virtualIPsMost, unless a test has lowered it
+	most   int // maxVirtualIPs, unless a test has lowered it
 }
 
 func newVirtualIPs(g *reads.Graph, wanted *reads.Table[netip.Addr, []string]) *virtualIPs {
@@ -34,19 +36,19 @@ func newVirtualIPs(g *reads.Graph, wanted *reads.Table[netip.Addr, []string]) *v
 	}
 }
 
-// Stand-ins are link-local (RFC 3927), in a part of it where no cloud has its metadata server, or in a
-// part of the unique local addresses that nothing else of ours uses.
+// IPv4 stand-ins are link-local addresses (RFC 3927), from a range in which no cloud has its metadata server. IPv6
+// stand-ins are unique local addresses, from a range that Towtank uses for nothing else.
 var (
 	virtualNet4 = netip.MustParsePrefix("169.254.64.0/18")
 	virtualNet6 = netip.MustParsePrefix("fc01:0:0:1::/64")
 )
 
-// virtualIPsMost is how many external addresses of IPv4 can have one. IPv6 has enough for all.
+// maxVirtualIPs is the number of IPv4 stand-ins. IPv6 has enough for all addresses.
 const virtualIPsMost = 1 << 14
 
-// share divides the stand-ins among the namespaces if there are too few, and takes back those that exceed a share. The
-// namespaces get one in turn, each for its oldest Services first. So a namespace goes short only if no other one has
-// more than it does, and all nodes agree on which addresses they serve.
+// applyQuotas divides the IPv4 stand-ins among the namespaces if there are too few, and revokes the stand-ins that
+// exceed a share. It deals them out round-robin, and each namespace serves its oldest Services first. So the namespaces
+// that want the most go short first, and all nodes agree on which addresses they serve.
 func (s *virtualIPs) share(services *reads.Table[string, *corev1.Service]) {
 	if s.wanted.Len() <= s.most {
 		reads.Replace(s.beyond, nil)
@@ -93,7 +95,7 @@ func (s *virtualIPs) share(services *reads.Table[string, *corev1.Service]) {
 	}
 }
 
-// allocate gives an external address a stand-in, unless there are too many.
+// allocate gives the external address ip a stand-in, unless it has one, is over quota, or none is free.
 func (s *virtualIPs) allocate(ip netip.Addr) {
 	for !s.of.Has(ip) && s.wanted.Has(ip) && !s.beyond.Has(ip) {
 		for n, first := uint64(0), hashOf(ip); n < virtualIPsMost; n++ {
@@ -113,9 +115,9 @@ func (s *virtualIPs) give(ip, standIn netip.Addr) {
 	s.taken[standIn] = true
 }
 
-// tidy forgets the stand-ins of addresses that no Service has any more, and reports whether there were some.
+// freeUnused frees the stand-ins of addresses that no Service uses any more, and reports whether it freed any.
 func (s *virtualIPs) tidy() (some bool) {
-	s.wanted.Len() // who finds no room tries again when an address goes
+	s.wanted.Len() // This tracked read causes a retry when an address is removed.
 	//determinism:ignore each is looked at by itself
 	for ip, a := range s.of.All() {
 		if !s.wanted.Holds(ip) {
@@ -145,7 +147,7 @@ func nth(v6 bool, n uint64) netip.Addr {
 	return netip.AddrFrom4(b)
 }
 
-// keep takes the stand-ins that the host's rules name.
+// restore adopts the stand-ins that the iptables rules in dump refer to.
 func (s *virtualIPs) keep(dump []datapath.Object) {
 	for _, o := range dump {
 		r, ok := o.(host.IPTables)

@@ -11,7 +11,7 @@ import (
 	"towtank/agent/internal/reads"
 )
 
-// A Service may have more external addresses than there are stand-ins. Those that nobody has any more make room.
+// A Service may have more external addresses than there are stand-ins. The stand-ins of unused addresses are reclaimed.
 func TestMoreAddressesThanStandIns(t *testing.T) {
 	g := &reads.Graph{}
 	wanted := reads.NewTable[netip.Addr, []string](g)
