@@ -11,7 +11,7 @@ import (
 // antreaSandbox returns the sandbox for a port that Antrea's agent created for a Pod's primary interface, or nil for
 // any other port. It is treated like a chained interface: it keeps its addresses and routes, and the runtime removes it
 // with the Pod. Once the port has Towtank's external IDs, it is restored like any other.
-func (p *Pods) ofAntrea(port *ovsdb.Port) *state.Sandbox {
+func (p *Pods) antreaSandbox(port *ovsdb.Port) *state.Sandbox {
 	pod, ok := port.AntreaPod()
 	if !ok || port.Role() == typeSandbox || !p.view.Links.Has(port.Name()) {
 		return nil

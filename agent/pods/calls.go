@@ -21,20 +21,20 @@ import (
 
 // The timeouts of an ADD.
 const (
-	addLimit = 30 * time.Second // after this, the runtime gets a "try again later" error
-	podLimit = 5 * time.Second  // for reading the Pod or its Namespace from the API server
+	addTimeout = 30 * time.Second // after this, the runtime gets a "try again later" error
+	podTimeout = 5 * time.Second  // for reading the Pod or its Namespace from the API server
 )
 
 // phase is the progress of a CNI call.
 type phase int
 
 const (
-	waiting  phase = iota // waiting for an earlier call, the node's network or the Pod object
-	getting               // a CHECK is inspecting the link
-	address               // waiting for IPAM to allocate addresses
-	wiring                // the sandbox is wanted, but not realised yet
-	removing              // the sandbox is being removed
-	freeing               // waiting for IPAM to release the addresses
+	waiting    phase = iota // waiting for an earlier call, the node's network or the Pod object
+	checking                // a CHECK is inspecting the link
+	allocating              // waiting for IPAM to allocate addresses
+	wiring                  // the sandbox is wanted, but not realised yet
+	removing                // the sandbox is being removed
+	freeing                 // waiting for IPAM to release the addresses
 	answered
 )
 
@@ -46,10 +46,10 @@ type call struct {
 	phase phase
 	timer boundary.Timer
 	// failure is the error that an ADD returns once it has been rolled back.
-	failure *boundary.CNIError
-	asked   bool // the Pod was requested from the API server
-	nsAsked bool
-	number  int // the order of arrival
+	failure            *boundary.CNIError
+	podRequested       bool // the Pod was requested from the API server
+	namespaceRequested bool
+	number             int // the order of arrival
 	// age becomes the Age of an ADD's sandbox. It is assigned before the IPAM request, because IPAM may answer in any
 	// order.
 	age int64
@@ -60,10 +60,10 @@ type call struct {
 func (p *Pods) HandleCNI(req *boundary.CNIRequest) {
 	switch req.Verb {
 	case boundary.CNIStatus:
-		p.status(req)
+		p.handleStatus(req)
 		return
 	case boundary.CNIGC:
-		p.gc(req)
+		p.handleGC(req)
 		return
 	}
 	if req.ContainerID == "" || strings.HasPrefix(req.ContainerID, "-") {
@@ -81,12 +81,12 @@ func (p *Pods) HandleCNI(req *boundary.CNIRequest) {
 			return
 		}
 	}
-	if d := req.Device; req.Verb == boundary.CNIAdd && d != nil && d.Name == "" && !p.has(req.Attachment) {
+	if d := req.Device; req.Verb == boundary.CNIAdd && d != nil && d.Name == "" && !p.mayHaveSandbox(req.Attachment) {
 		req.Reply(failed(boundary.CNIInvalidNetworkConfig, "network configuration: deviceID: the virtual function behind %s "+
 			"has no network device on the node: a container has it, or another driver", d.Representor))
 		return
 	}
-	if req.Verb == boundary.CNIAdd && req.Device != nil && p.addsToAnother(req) {
+	if req.Verb == boundary.CNIAdd && req.Device != nil && p.isDeviceBeingAdded(req) {
 		req.Reply(failed(boundary.CNIInvalidNetworkConfig, "network configuration: deviceID: the virtual function "+
 			"behind %s is being added to another container", req.Device.Representor))
 		return
@@ -98,17 +98,17 @@ func (p *Pods) HandleCNI(req *boundary.CNIRequest) {
 	if req.Verb == boundary.CNIDel {
 		for _, c := range p.calls[req.Attachment] {
 			if c.req.Verb != boundary.CNIDel {
-				c.giveUp("its container is being deleted")
+				c.abort("its container is being deleted")
 			}
 		}
 	}
 	p.lastCall++
 	c := &call{p: p, req: req, unit: tables.SandboxUnit(req.Attachment), number: p.lastCall}
 	p.calls[req.Attachment] = append(p.calls[req.Attachment], c)
-	p.called.Set(req.Attachment, true)
+	p.hasCalls.Set(req.Attachment, true)
 	if req.Verb == boundary.CNIAdd || req.Verb == boundary.CNICheck {
-		c.timer = p.env.Clock.AfterFunc(addLimit, boundary.Work, func() {
-			c.giveUp(fmt.Sprintf("not ready after %s: %s", addLimit, c.obstacle()))
+		c.timer = p.env.Clock.AfterFunc(addTimeout, boundary.Work, func() {
+			c.abort(fmt.Sprintf("not ready after %s: %s", addTimeout, c.waitReason()))
 			p.advanceAll()
 			p.env.Wake()
 		})
@@ -117,19 +117,19 @@ func (p *Pods) HandleCNI(req *boundary.CNIRequest) {
 }
 
 // isDeviceBeingAdded reports whether an ADD in progress for another attachment uses the same device as req.
-func (p *Pods) addsToAnother(req *boundary.CNIRequest) bool {
+func (p *Pods) isDeviceBeingAdded(req *boundary.CNIRequest) bool {
 	takes := func(c *call) bool {
 		return c.req.Verb == boundary.CNIAdd && c.phase != answered && c.failure == nil && c.req.Device != nil &&
 			c.req.Device.Representor == req.Device.Representor
 	}
-	return slices.ContainsFunc(p.active(), func(a boundary.Attachment) bool {
+	return slices.ContainsFunc(p.activeAttachments(), func(a boundary.Attachment) bool {
 		return a != req.Attachment && slices.ContainsFunc(p.calls[a], takes)
 	})
 }
 
 // mayHaveSandbox reports whether a has a sandbox, or the existing sandboxes have not been restored yet.
-func (p *Pods) has(a boundary.Attachment) bool {
-	return !p.dumpSeen() || p.wanted.Get(tables.SandboxUnit(a)) != nil
+func (p *Pods) mayHaveSandbox(a boundary.Attachment) bool {
+	return !p.isRestored() || p.wanted.Get(tables.SandboxUnit(a)) != nil
 }
 
 func failed(code int, format string, args ...any) boundary.CNIReply {
@@ -137,7 +137,7 @@ func failed(code int, format string, args ...any) boundary.CNIReply {
 }
 
 // activeAttachments returns the attachments that have calls, in the order in which their running calls arrived.
-func (p *Pods) active() []boundary.Attachment {
+func (p *Pods) activeAttachments() []boundary.Attachment {
 	running := make([]*call, 0, len(p.calls))
 	for _, calls := range p.calls {
 		running = append(running, calls[0])
@@ -152,8 +152,8 @@ func (p *Pods) active() []boundary.Attachment {
 
 // advanceAll advances every call as far as possible, and removes the calls that have been answered.
 func (p *Pods) advanceAll() {
-	p.catchUp()
-	for _, a := range p.active() {
+	p.runDeferredGCs()
+	for _, a := range p.activeAttachments() {
 		for len(p.calls[a]) > 0 {
 			c := p.calls[a][0]
 			if c.phase != answered {
@@ -165,7 +165,7 @@ func (p *Pods) advanceAll() {
 			p.calls[a] = p.calls[a][1:]
 		}
 		if len(p.calls[a]) == 0 {
-			p.called.Delete(a)
+			p.hasCalls.Delete(a)
 			delete(p.calls, a)
 		}
 	}
@@ -174,11 +174,11 @@ func (p *Pods) advanceAll() {
 func (c *call) advance() {
 	switch c.req.Verb {
 	case boundary.CNIAdd:
-		c.add()
+		c.advanceAdd()
 	case boundary.CNIDel:
-		c.del()
+		c.advanceDel()
 	case boundary.CNICheck:
-		c.check()
+		c.advanceCheck()
 	default:
 		c.answer(failed(boundary.CNIInvalidEnv, "CNI_COMMAND %q: want ADD, DEL, CHECK, GC or STATUS", c.req.Verb))
 	}
@@ -199,7 +199,7 @@ func (c *call) fail(code int, format string, args ...any) {
 		c.p.env.Decide("pods/add-failed")
 	}
 	if s := c.sandbox(); s != nil {
-		c.p.takeOut(s)
+		c.p.removeSandbox(s)
 	}
 	c.phase = removing
 }
@@ -210,13 +210,13 @@ func (c *call) sandbox() *state.Sandbox {
 
 // abort fails an unfinished ADD or CHECK with "try again later". If an IPAM request is in flight, the rollback starts
 // when IPAM answers.
-func (c *call) giveUp(why string) {
+func (c *call) abort(why string) {
 	err := failed(boundary.CNITryAgainLater, "%s/%s: %s", c.req.PodNamespace, c.req.PodName, why)
 	switch c.phase {
-	case waiting, getting:
+	case waiting, checking:
 		c.failure = err.Err
 		c.answer(err)
-	case address:
+	case allocating:
 		c.failure = err.Err
 	case wiring:
 		c.fail(boundary.CNITryAgainLater, "%s/%s: %s", c.req.PodNamespace, c.req.PodName, why)
@@ -224,7 +224,7 @@ func (c *call) giveUp(why string) {
 }
 
 // waitReason describes what the call is waiting for, for the message after a timeout.
-func (c *call) obstacle() string {
+func (c *call) waitReason() string {
 	p := c.p
 	unit := c.unit
 	switch {
@@ -232,11 +232,11 @@ func (c *call) obstacle() string {
 		return "the node's network is not ready"
 	case c.sandbox() != nil && !p.renderer.uplinkReady(c.sandbox()):
 		return "its uplink " + c.sandbox().Wire.Uplink + " has no OpenFlow port number"
-	case (c.phase == waiting || c.phase == getting) && c.pod() != nil && c.namespace() != nil:
+	case (c.phase == waiting || c.phase == checking) && c.pod() != nil && c.namespace() != nil:
 		return "the IPPools are not known"
-	case c.phase == waiting || c.phase == getting:
+	case c.phase == waiting || c.phase == checking:
 		return "its Pod object is not known"
-	case c.phase == address:
+	case c.phase == allocating:
 		return "it has no address"
 	case c.p.env.Store.UnitPending(unit, datapath.KindLink):
 		return "its link is not there"
@@ -266,50 +266,50 @@ func (c *call) refused(err error) {
 
 // advanceAdd advances an ADD. It allocates addresses, creates the sandbox, and answers once the sandbox is realised or
 // rolled back.
-func (c *call) add() {
+func (c *call) advanceAdd() {
 	p := c.p
 	if c.phase == waiting {
 		if s := c.sandbox(); s != nil && s.Netns == c.req.Netns {
 			c.phase = wiring // A repeated ADD gets the same result.
-		} else if p.leaving.Has(c.unit) {
+		} else if p.terminating.Has(c.unit) {
 			return // The sandbox of an earlier DEL is still being removed.
 		}
 	}
 	if c.phase == waiting && p.networkReady() && (!c.req.First() || (c.podKnown() && c.poolsKnown())) {
-		c.phase, c.age = address, p.nextAge()
+		c.phase, c.age = allocating, p.nextAge()
 		if c.req.PrevResult != nil {
-			if s, err := p.chained(c.req); err != nil {
+			if s, err := p.chainedSandbox(c.req); err != nil {
 				c.fail(boundary.CNIInvalidNetworkConfig, "%v", err)
 			} else {
-				c.take(s, nil)
+				c.addSandbox(s, nil)
 			}
 			p.env.Wake()
 		} else if c.req.Given == nil && c.req.First() {
-			c.addresses(func(ips []netip.Prefix, pooled bool, err error) {
-				s := p.made(c.req, ips, nil)
+			c.allocateAddresses(func(ips []netip.Prefix, pooled bool, err error) {
+				s := p.newSandbox(c.req, ips, nil)
 				s.Pooled = pooled
-				c.take(s, err)
+				c.addSandbox(s, err)
 				p.advanceAll()
 				p.env.Wake()
 			})
 		} else {
-			ips, routes, err := givenOther(c.req.Given)
+			ips, routes, err := checkSecondaryIPAM(c.req.Given)
 			if c.req.First() {
-				ips, routes, err = p.given(c.req.Given, c.req.PodNamespace+"/"+c.req.PodName)
+				ips, routes, err = p.checkPrimaryIPAM(c.req.Given, c.req.PodNamespace+"/"+c.req.PodName)
 			}
-			c.take(p.made(c.req, ips, routes), err)
+			c.addSandbox(p.newSandbox(c.req, ips, routes), err)
 			p.env.Wake()
 		}
 	}
 	unit := c.unit
 	if c.phase == wiring {
 		s := c.sandbox()
-		if p.view.OFPorts.Get(s.HostIf) == 0 || !p.env.Store.Has(unit) || !p.renderer.uplinkReady(s) || !p.inForce(s) {
+		if p.view.OFPorts.Get(s.HostIf) == 0 || !p.env.Store.Has(unit) || !p.renderer.uplinkReady(s) || !p.isRealised(s) {
 			return
 		}
 		c.answer(boundary.CNIReply{Result: p.result(s)})
 	}
-	if c.phase == removing && !p.leaving.Has(unit) && c.sandbox() == nil {
+	if c.phase == removing && !p.terminating.Has(unit) && c.sandbox() == nil {
 		c.phase = freeing
 		p.env.IPAM.Del(c.req.Attachment, func(err error) {
 			if err != nil {
@@ -323,13 +323,13 @@ func (c *call) add() {
 }
 
 // isRealised reports whether all units that the ADD of s waits for are rendered and realised.
-func (p *Pods) inForce(s *state.Sandbox) bool {
+func (p *Pods) isRealised(s *state.Sandbox) bool {
 	return !p.state.Graph.Due() && !slices.ContainsFunc(unit.Awaited(s.Attachment, s.PodKey()),
 		func(name string) bool { return !concern.Settled(p.env, name) })
 }
 
 // newSandbox returns the sandbox for an interface that the agent sets up itself, as opposed to a chained one.
-func (p *Pods) made(req *boundary.CNIRequest, ips []netip.Prefix, routes []boundary.Route) *state.Sandbox {
+func (p *Pods) newSandbox(req *boundary.CNIRequest, ips []netip.Prefix, routes []boundary.Route) *state.Sandbox {
 	s := &state.Sandbox{
 		HostIf: HostInterface(req.PodName, req.Attachment), MAC: pipeline.PodMAC(req.ContainerID, req.Ifname).String(),
 		IPs: ips, Routes: routes, Wire: req.Wire,
@@ -344,7 +344,7 @@ func (p *Pods) made(req *boundary.CNIRequest, ips []netip.Prefix, routes []bound
 
 // addSandbox completes s from the request and adds it to the wanted sandboxes. It fails the ADD instead if the address
 // allocation returned err, the call was aborted, or the host interface's name is in use.
-func (c *call) take(s *state.Sandbox, err error) {
+func (c *call) addSandbox(s *state.Sandbox, err error) {
 	p := c.p
 	switch {
 	case err != nil:
@@ -401,25 +401,25 @@ func (p *Pods) result(s *state.Sandbox) *boundary.CNIResult {
 
 // advanceDel advances a DEL. An unknown container counts as removed. Its address is still released, because an agent
 // process that was killed may have allocated it.
-func (c *call) del() {
+func (c *call) advanceDel() {
 	p := c.p
 	unit := c.unit
-	if c.phase == waiting && p.dumpSeen() {
+	if c.phase == waiting && p.isRestored() {
 		if s := c.sandbox(); s != nil {
-			p.takeOut(s)
-		} else if p.leaving.Has(unit) {
+			p.removeSandbox(s)
+		} else if p.terminating.Has(unit) {
 			p.env.Retry(unit)
 		}
 		c.phase = removing
 	}
-	if c.phase == removing && !p.leaving.Has(unit) && !p.env.Store.Has(unit) {
+	if c.phase == removing && !p.terminating.Has(unit) && !p.env.Store.Has(unit) {
 		c.phase = freeing
-		c.free()
+		c.releaseAndAnswer()
 	}
 }
 
 // releaseAndAnswer releases the attachment's addresses in IPAM, and then answers the call.
-func (c *call) free() {
+func (c *call) releaseAndAnswer() {
 	p := c.p
 	p.env.IPAM.Del(c.req.Attachment, func(err error) {
 		c.answer(ipamReply(err))
@@ -436,4 +436,4 @@ func ipamReply(err error) boundary.CNIReply {
 }
 
 // isRestored reports whether the sandboxes that existed at the agent's start have been read from the node.
-func (p *Pods) dumpSeen() bool { return p.view.Synced(state.Restored) }
+func (p *Pods) isRestored() bool { return p.view.Synced(state.Restored) }

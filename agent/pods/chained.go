@@ -14,7 +14,7 @@ import (
 // in place, overridden by the agent's routes, so removing the sandbox restores the previous state.
 
 // chainedSandbox validates req.PrevResult, and returns the sandbox for the interface that another plugin created.
-func (p *Pods) chained(req *boundary.CNIRequest) (*state.Sandbox, error) {
+func (p *Pods) chainedSandbox(req *boundary.CNIRequest) (*state.Sandbox, error) {
 	prev := req.PrevResult
 	bad := func(format string, args ...any) (*state.Sandbox, error) {
 		return nil, fmt.Errorf("prevResult: "+format, args...)
@@ -29,7 +29,7 @@ func (p *Pods) chained(req *boundary.CNIRequest) (*state.Sandbox, error) {
 	if _, err := openflow.ParseMAC(prev.MAC); err != nil {
 		return bad("%v", err)
 	}
-	ips, _, err := p.given(&boundary.Given{IPs: prev.IPs}, req.PodNamespace+"/"+req.PodName)
+	ips, _, err := p.checkPrimaryIPAM(&boundary.Given{IPs: prev.IPs}, req.PodNamespace+"/"+req.PodName)
 	if err != nil {
 		return bad("%v", err)
 	}

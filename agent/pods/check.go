@@ -19,16 +19,16 @@ import (
 // has been unreachable for switchGracePeriod, which is longer than a restart takes.
 const (
 	limitedConnectivity = 51
-	switchPatience      = 10 * time.Second
+	switchGracePeriod   = 10 * time.Second
 )
 
 // handleStatus answers a STATUS request. Success means that an ADD would be processed. Running out of addresses is
 // reported only by ADD: if STATUS failed, Kubernetes would treat the node as having no network, and evict the Pods that
 // have the addresses.
-func (p *Pods) status(req *boundary.CNIRequest) {
+func (p *Pods) handleStatus(req *boundary.CNIRequest) {
 	switch {
-	case p.noSwitch && p.wanted.Len() > 0 && p.env.Clock.Now().Sub(p.noSwitchSince) >= switchPatience:
-		req.Reply(failed(limitedConnectivity, "Open vSwitch has not answered for %s", switchPatience))
+	case p.noSwitch && p.wanted.Len() > 0 && p.env.Clock.Now().Sub(p.noSwitchSince) >= switchGracePeriod:
+		req.Reply(failed(limitedConnectivity, "Open vSwitch has not answered for %s", switchGracePeriod))
 	case p.noSwitch:
 		req.Reply(failed(boundary.CNIPluginNotAvailable, "Open vSwitch does not answer"))
 	case !p.networkReady():
@@ -39,50 +39,50 @@ func (p *Pods) status(req *boundary.CNIRequest) {
 }
 
 // deferredGC is a GC request that arrived before the existing sandboxes were restored.
-type early struct {
+type deferredGC struct {
 	req   *boundary.CNIRequest
 	timer boundary.Timer
 }
 
 // runDeferredGCs handles the deferred GC requests once the sandboxes are restored.
-func (p *Pods) catchUp() {
-	if len(p.early) == 0 || !p.dumpSeen() {
+func (p *Pods) runDeferredGCs() {
+	if len(p.deferredGCs) == 0 || !p.isRestored() {
 		return
 	}
-	list := p.early
-	p.early = nil
+	list := p.deferredGCs
+	p.deferredGCs = nil
 	for _, w := range list {
 		w.timer.Stop()
-		p.gc(w.req)
+		p.handleGC(w.req)
 	}
 }
 
 // defaultNetwork is the name in Towtank's own network configuration. It is assumed for sandboxes of earlier versions,
 // which did not record a network name.
-const firstNetwork = "towtank"
+const defaultNetwork = "towtank"
 
 // handleGC issues a DEL for every sandbox of the request's network that is not a valid attachment, and frees unused
 // addresses. It answers only when all that is done, because an IPAM plugin may then give the addresses to other
 // containers.
-func (p *Pods) gc(req *boundary.CNIRequest) {
-	if !p.dumpSeen() {
-		w := &early{req: req}
-		w.timer = p.env.Clock.AfterFunc(addLimit, boundary.Work, func() {
-			p.early = slices.DeleteFunc(p.early, func(x *early) bool { return x == w })
-			req.Reply(failed(boundary.CNITryAgainLater, "what is on the node was not read within %s", addLimit))
+func (p *Pods) handleGC(req *boundary.CNIRequest) {
+	if !p.isRestored() {
+		w := &deferredGC{req: req}
+		w.timer = p.env.Clock.AfterFunc(addTimeout, boundary.Work, func() {
+			p.deferredGCs = slices.DeleteFunc(p.deferredGCs, func(x *deferredGC) bool { return x == w })
+			req.Reply(failed(boundary.CNITryAgainLater, "what is on the node was not read within %s", addTimeout))
 		})
-		p.early = append(p.early, w)
+		p.deferredGCs = append(p.deferredGCs, w)
 		return
 	}
-	keep := slices.Concat(req.Valid, p.active())
+	keep := slices.Concat(req.Valid, p.activeAttachments())
 	var lost []boundary.Attachment
 	first, others := false, false // whether this network has primary interfaces, and whether others do
 	all := p.sandboxes()
-	for _, unit := range reads.Keys(p.leaving.Keyed, strings.Compare) {
-		all = append(all, p.leaving.Get(unit))
+	for _, unit := range reads.Keys(p.terminating.Keyed, strings.Compare) {
+		all = append(all, p.terminating.Get(unit))
 	}
 	for _, s := range all {
-		here := cmp.Or(s.Network, firstNetwork) == req.Network
+		here := cmp.Or(s.Network, defaultNetwork) == req.Network
 		if s.First() {
 			first = first || here
 			others = others || !here
@@ -118,7 +118,7 @@ func afterAll(n int, reply func(boundary.CNIReply)) func(boundary.CNIReply) {
 
 // advanceCheck advances a CHECK. It compares the request's prevResult with the sandbox, and the container's side of the
 // link with the desired state.
-func (c *call) check() {
+func (c *call) advanceCheck() {
 	p := c.p
 	s := c.sandbox()
 	prev := c.req.PrevResult
@@ -127,7 +127,7 @@ func (c *call) check() {
 		c.answer(failed(boundary.CNITryAgainLater, "Open vSwitch does not answer"))
 		return
 	}
-	if s == nil && !p.dumpSeen() {
+	if s == nil && !p.isRestored() {
 		return // The agent has just started, and has not restored the sandboxes yet.
 	}
 	switch {
@@ -154,7 +154,7 @@ func (c *call) check() {
 	if link == nil {
 		return // known, but not rendered yet
 	}
-	c.phase = getting
+	c.phase = checking
 	p.env.Host.Check(link, func(err error) {
 		if c.phase == answered {
 			return // The call has timed out.

@@ -27,18 +27,18 @@ import (
 // The agent removes this node's entries once no container needs them, even if the DEL was lost or failed.
 
 // pendingAllocation is the state of an ADD that tries the Pod's IPPools one after the other.
-type claim struct {
+type pendingAllocation struct {
 	*call
-	wish  pools.Wish
-	owner v1beta1.IPAddressOwner
-	left  []bool // the IP families that still lack an address; false is IPv4
-	got   []netip.Prefix
-	why   []error
-	done  func([]netip.Prefix, error)
+	wish      pools.Wish
+	owner     v1beta1.IPAddressOwner
+	remaining []bool // the IP families that still lack an address; false is IPv4
+	got       []netip.Prefix
+	errs      []error
+	done      func([]netip.Prefix, error)
 	// conflicts counts the writes that were rejected because another node wrote first.
 	conflicts int
 	// currentPool is the pool that this allocation is reading or writing, or "".
-	turnOf string
+	currentPool string
 }
 
 // poolsKnown reports whether the allocation of the Pod's addresses can start. If the Pod requests IPPools, the ADD
@@ -54,37 +54,37 @@ func (c *call) wish() (pools.Wish, error) {
 
 // allocateAddresses allocates the Pod's addresses and passes them to done. They come from IPPools if the Pod requests
 // that, and otherwise from the node's Pod network.
-func (c *call) addresses(done func(ips []netip.Prefix, pooled bool, err error)) {
+func (c *call) allocateAddresses(done func(ips []netip.Prefix, pooled bool, err error)) {
 	wish, err := c.wish()
 	if err == nil && len(wish.Pools) == 0 {
-		c.ownAddresses(nil, func(ips []netip.Prefix, err error) { done(ips, false, err) })
+		c.allocateFromNode(nil, func(ips []netip.Prefix, err error) { done(ips, false, err) })
 		return
 	}
 	if err != nil {
 		done(nil, false, err)
 		return
 	}
-	k := &claim{call: c, wish: wish, owner: pools.OwnerOf(c.pod(), c.req.Attachment, c.p.env.Cfg.NodeName),
-		left: c.p.env.Cfg.Families()}
+	k := &pendingAllocation{call: c, wish: wish, owner: pools.OwnerOf(c.pod(), c.req.Attachment, c.p.env.Cfg.NodeName),
+		remaining: c.p.env.Cfg.Families()}
 	k.done = func(ips []netip.Prefix, err error) {
 		k.endTurn()
 		done(ips, true, err)
 	}
 	// Try the pools in which the Pod already has an address first, so that it keeps the address.
-	slices.SortStableFunc(k.wish.Pools, func(a, b string) int { return k.had(b) - k.had(a) })
-	k.next()
+	slices.SortStableFunc(k.wish.Pools, func(a, b string) int { return k.countInPool(b) - k.countInPool(a) })
+	k.tryNextPool()
 }
 
 // allocateFromNode requests addresses of the node's Pod network from IPAM. A Pod that another plugin or Antrea's agent
 // set up may already use an address that IPAM considers free. In that case it releases the addresses and tries the next
 // ones. It gives up when IPAM returns an address in use from the first attempt, which is passed in first.
-func (c *call) ownAddresses(first []netip.Prefix, done func([]netip.Prefix, error)) {
+func (c *call) allocateFromNode(first []netip.Prefix, done func([]netip.Prefix, error)) {
 	ipam := c.p.env.IPAM
 	ipam.Add(c.req.Attachment, func(ips []netip.Prefix, err error) {
 		var taken error
 		again := false
 		for _, ip := range ips {
-			if err := c.p.taken(ip.Addr(), c.req.PodNamespace+"/"+c.req.PodName); err != nil {
+			if err := c.p.checkNotTaken(ip.Addr(), c.req.PodNamespace+"/"+c.req.PodName); err != nil {
 				taken = errors.Join(taken, err)
 				again = again || slices.Contains(first, ip)
 			}
@@ -101,13 +101,13 @@ func (c *call) ownAddresses(first []netip.Prefix, done func([]netip.Prefix, erro
 				done(nil, errors.Join(taken, err))
 				return
 			}
-			c.ownAddresses(first, done)
+			c.allocateFromNode(first, done)
 		})
 	})
 }
 
 // countInPool returns 1 if the Pod already has an address in pool, and otherwise 0. It is a sort key.
-func (k *claim) had(pool string) int {
+func (k *pendingAllocation) countInPool(pool string) int {
 	p := k.p.state.IPPools.Get(pool)
 	if p != nil && slices.ContainsFunc(p.Status.IPAddresses,
 		func(a v1beta1.IPAddressState) bool { return pools.Same(a.Owner, k.owner) }) {
@@ -118,24 +118,24 @@ func (k *claim) had(pool string) int {
 
 // tryNextPool queues the allocation at the next pool if an IP family still lacks an address. Otherwise, or if no pool
 // is left, it calls done with the result.
-func (k *claim) next() {
+func (k *pendingAllocation) tryNextPool() {
 	k.endTurn()
 	switch {
-	case len(k.left) > 0 && len(k.wish.Pools) > 0 && k.failure == nil:
+	case len(k.remaining) > 0 && len(k.wish.Pools) > 0 && k.failure == nil:
 		name := k.wish.Pools[0]
-		k.p.claims[name] = append(k.p.claims[name], k)
-		if len(k.p.claims[name]) == 1 {
-			k.read(name)
+		k.p.allocations[name] = append(k.p.allocations[name], k)
+		if len(k.p.allocations[name]) == 1 {
+			k.readPool(name)
 		}
-	case len(k.got) == 0 || (len(k.why) > 0 && len(k.left) > 0) || len(k.missing()) > 0:
-		if len(k.why) == 0 && len(k.missing()) > 0 {
-			k.why = append(k.why, fmt.Errorf("annotation %s: found %s, allowed: addresses of the Pod's IPPools",
+	case len(k.got) == 0 || (len(k.errs) > 0 && len(k.remaining) > 0) || len(k.missing()) > 0:
+		if len(k.errs) == 0 && len(k.missing()) > 0 {
+			k.errs = append(k.errs, fmt.Errorf("annotation %s: found %s, allowed: addresses of the Pod's IPPools",
 				v1beta1.AnnotationPodIPs, k.missing()[0]))
 		}
-		if len(k.why) == 0 {
-			k.why = append(k.why, errors.New("its IPPools have no address of a family that the node's Pod network has"))
+		if len(k.errs) == 0 {
+			k.errs = append(k.errs, errors.New("its IPPools have no address of a family that the node's Pod network has"))
 		}
-		k.done(nil, errors.Join(k.why...))
+		k.done(nil, errors.Join(k.errs...))
 	default:
 		slices.SortFunc(k.got, func(a, b netip.Prefix) int { return a.Addr().Compare(b.Addr()) })
 		k.done(k.got, nil)
@@ -145,42 +145,42 @@ func (k *claim) next() {
 // readPool starts the allocation's turn at the named pool by reading the pool from the API server. The allocations of a
 // node take turns so that they do not conflict with each other. A node then repeats at most one write for each write by
 // another node.
-func (k *claim) read(name string) {
-	k.turnOf = name
+func (k *pendingAllocation) readPool(name string) {
+	k.currentPool = name
 	if k.failure != nil { // The ADD was aborted while it waited.
-		k.next()
+		k.tryNextPool()
 		return
 	}
 	k.p.env.Cluster.Get(boundary.KindIPPool, "", name, func(o runtime.Object, err error) {
 		p, ok := o.(*v1beta1.IPPool)
 		if err != nil || !ok {
-			k.why = append(k.why, fmt.Errorf("IPPool %s: %w", name, err))
+			k.errs = append(k.errs, fmt.Errorf("IPPool %s: %w", name, err))
 			k.wish.Pools = k.wish.Pools[1:]
-			k.next()
+			k.tryNextPool()
 			return
 		}
-		k.take(p)
+		k.allocateFrom(p)
 	})
 }
 
 // endTurn ends this allocation's turn at its pool, if it has one, and starts the next queued allocation.
-func (k *claim) endTurn() {
-	name := k.turnOf
+func (k *pendingAllocation) endTurn() {
+	name := k.currentPool
 	if name == "" {
 		return
 	}
-	k.turnOf = ""
-	waiting := k.p.claims[name][1:]
+	k.currentPool = ""
+	waiting := k.p.allocations[name][1:]
 	if len(waiting) == 0 {
-		delete(k.p.claims, name)
+		delete(k.p.allocations, name)
 		return
 	}
-	k.p.claims[name] = waiting
-	waiting[0].read(name)
+	k.p.allocations[name] = waiting
+	waiting[0].readPool(name)
 }
 
 // missing returns the requested addresses that no pool has provided.
-func (k *claim) missing() []netip.Addr {
+func (k *pendingAllocation) missing() []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(k.wish.IPs), func(ip netip.Addr) bool {
 		return slices.ContainsFunc(k.got, func(g netip.Prefix) bool { return g.Addr() == ip })
 	})
@@ -188,15 +188,15 @@ func (k *claim) missing() []netip.Addr {
 
 // allocateFrom picks addresses from p for the remaining IP families, and writes them into the pool's status. After a
 // conflict it reads the pool again and retries. One of several concurrent writers always succeeds.
-func (k *claim) take(p *v1beta1.IPPool) {
+func (k *pendingAllocation) allocateFrom(p *v1beta1.IPPool) {
 	next := p
 	left := []bool{}
 	var got []netip.Prefix
 	var why []error
 	others := slices.SortedFunc(maps.Values(k.p.state.IPPools.All()), pools.ByAge)
-	for _, v6 := range k.left {
+	for _, v6 := range k.remaining {
 		c := pools.Claim{Owner: k.owner, V6: v6, Usable: func(a netip.Addr) error {
-			return errors.Join(pools.Before(p, others, a), k.p.free(a, k.req.PodNamespace+"/"+k.req.PodName))
+			return errors.Join(pools.Before(p, others, a), k.p.checkPoolAddress(a, k.req.PodNamespace+"/"+k.req.PodName))
 		}}
 		if i := slices.IndexFunc(k.wish.IPs, func(ip netip.Addr) bool { return ip.Is6() == v6 }); i >= 0 {
 			c.IP = k.wish.IPs[i]
@@ -212,11 +212,11 @@ func (k *claim) take(p *v1beta1.IPPool) {
 		next, got = with, append(got, netip.PrefixFrom(ip, ip.BitLen()))
 	}
 	then := func() {
-		k.left = left
+		k.remaining = left
 		k.got = append(k.got, got...)
-		k.why = append(k.why, why...)
+		k.errs = append(k.errs, why...)
 		k.wish.Pools = k.wish.Pools[1:]
-		k.next()
+		k.tryNextPool()
 	}
 	if len(got) == 0 {
 		then()
@@ -224,7 +224,7 @@ func (k *claim) take(p *v1beta1.IPPool) {
 	}
 	write := func() {
 		if k.failure != nil { // The Pod's next container may have the address by now.
-			k.next()
+			k.tryNextPool()
 			return
 		}
 		k.p.env.Cluster.UpdateStatus(next, func(_ runtime.Object, err error) {
@@ -234,14 +234,14 @@ func (k *claim) take(p *v1beta1.IPPool) {
 			case apierrors.IsConflict(err):
 				k.conflicts++
 				k.endTurn()
-				k.p.env.Clock.AfterFunc(k.pause(), boundary.Work, k.next)
+				k.p.env.Clock.AfterFunc(k.backoff(), boundary.Work, k.tryNextPool)
 			default:
 				k.done(nil, fmt.Errorf("IPPool %s: %w", p.Name, err))
 			}
 		})
 	}
-	if slices.ContainsFunc(p.Status.IPAddresses, k.another) {
-		k.stillHere(write)
+	if slices.ContainsFunc(p.Status.IPAddresses, k.isOtherContainer) {
+		k.ifPodIsCurrent(write)
 	} else {
 		write()
 	}
@@ -249,21 +249,21 @@ func (k *claim) take(p *v1beta1.IPPool) {
 
 // backoff returns the delay after a conflict. Its upper bound doubles with each conflict, up to one second. The delay
 // is a hash of the node and the container, so that competing writers do not retry at the same time.
-func (k *claim) pause() time.Duration {
+func (k *pendingAllocation) backoff() time.Duration {
 	h := fnv.New32a()
 	fmt.Fprint(h, k.owner.Pod.Node, k.owner.Pod.ContainerID, k.conflicts)
 	return time.Duration(h.Sum32()) % min(10*time.Millisecond<<min(k.conflicts, 10), time.Second)
 }
 
 // isOtherContainer reports whether the entry a belongs to a different container of a Pod with the same name.
-func (k *claim) another(a v1beta1.IPAddressState) bool {
+func (k *pendingAllocation) isOtherContainer(a v1beta1.IPAddressState) bool {
 	return pools.Same(a.Owner, k.owner) && a.Owner.Pod != nil && a.Owner.Pod.ContainerID != k.owner.Pod.ContainerID
 }
 
 // ifPodIsCurrent calls then if the API server confirms that the ADD's Pod exists on this node, and otherwise fails the
 // allocation. A late ADD for a deleted Pod must not take the address of a running Pod with the same name. The pool was
 // read before this check, so if such a Pod appears afterwards, either its write or this one conflicts.
-func (k *claim) stillHere(then func()) {
+func (k *pendingAllocation) ifPodIsCurrent(then func()) {
 	k.p.env.Cluster.Get(boundary.KindPod, k.req.PodNamespace, k.req.PodName, func(o runtime.Object, err error) {
 		if pod, ok := o.(*corev1.Pod); err == nil && (!ok || pod.Spec.NodeName != k.owner.Pod.Node ||
 			(k.req.PodUID != "" && k.req.PodUID != uidOnNode(pod))) {
@@ -288,42 +288,42 @@ func uidOnNode(pod *corev1.Pod) string {
 
 // checkPoolAddress returns an error if pod cannot use the IPPool address a. In addition to the checks of checkAddress,
 // a must be outside every node's Pod network.
-func (p *Pods) free(a netip.Addr, pod string) error {
+func (p *Pods) checkPoolAddress(a netip.Addr, pod string) error {
 	if n := p.view.NodeOfPods(a); n != "" {
 		return fmt.Errorf("found address %s, which is one for Pods of %s", a, n)
 	}
-	return p.usable(a, pod)
+	return p.checkAddress(a, pod)
 }
 
 // releaseUnused removes the entries of this node's deleted containers from the statuses of all IPPools.
-func (p *Pods) giveBack() {
+func (p *Pods) releaseUnused() {
 	if !p.view.Synced(needs...) || !p.view.Synced(state.Restored, boundary.KindIPPool) {
 		return
 	}
-	if !p.rested {
-		p.rested = true
-		p.restAll()
+	if !p.delayedAtStart {
+		p.delayedAtStart = true
+		p.delayReleaseAtStart()
 	}
-	p.freeing.Free(p.state.IPPools.All(), p.gone, func(*v1beta1.StatefulSetOwner) bool { return false })
+	p.freeing.Free(p.state.IPPools.All(), p.isReleasable, func(*v1beta1.StatefulSetOwner) bool { return false })
 }
 
 // releaseDelay is how long an IPPool address stays allocated after its container is gone. Services and clients on all
 // nodes keep using the address until they learn of the deletion, and would otherwise reach another Pod.
-const restTime = 10 * time.Second
+const releaseDelay = 10 * time.Second
 
 // delayRelease keeps the IPPool addresses of the sandbox unit allocated for releaseDelay.
-func (p *Pods) rest(unit string) {
-	p.resting.Set(unit, true)
-	p.env.Clock.AfterFunc(restTime, boundary.Work, func() { p.resting.Delete(unit) })
+func (p *Pods) delayRelease(unit string) {
+	p.coolingDown.Set(unit, true)
+	p.env.Clock.AfterFunc(releaseDelay, boundary.Work, func() { p.coolingDown.Delete(unit) })
 }
 
 // delayReleaseAtStart calls delayRelease for all containers that were already gone when the agent started, because the
 // time of their removal is unknown.
-func (p *Pods) restAll() {
+func (p *Pods) delayReleaseAtStart() {
 	for _, name := range reads.Keys(p.state.IPPools.Keyed, strings.Compare) {
 		for _, a := range p.state.IPPools.Get(name).Status.IPAddresses {
-			if o := a.Owner.Pod; o != nil && p.gone(o) {
-				p.rest(unitOf(o))
+			if o := a.Owner.Pod; o != nil && p.isReleasable(o) {
+				p.delayRelease(unitOf(o))
 			}
 		}
 	}
@@ -336,8 +336,8 @@ func unitOf(o *v1beta1.PodOwner) string {
 
 // isReleasable reports whether the container o was on this node and no longer needs its IPPool address: it has no
 // sandbox and no CNI call, and is not waiting for releaseDelay.
-func (p *Pods) gone(o *v1beta1.PodOwner) bool {
+func (p *Pods) isReleasable(o *v1beta1.PodOwner) bool {
 	unit := unitOf(o)
-	return o.Node == p.env.Cfg.NodeName && !p.wanted.Has(unit) && !p.leaving.Has(unit) && !p.resting.Has(unit) &&
-		!p.called.Has(boundary.Attachment{ContainerID: o.ContainerID, Ifname: o.IFName})
+	return o.Node == p.env.Cfg.NodeName && !p.wanted.Has(unit) && !p.terminating.Has(unit) && !p.coolingDown.Has(unit) &&
+		!p.hasCalls.Has(boundary.Attachment{ContainerID: o.ContainerID, Ifname: o.IFName})
 }

@@ -13,27 +13,27 @@ import (
 
 // conntrackEffect declares that a Pod on this node has an address. When no sandbox wants the effect any more, the
 // address's conntrack entries are flushed, so that the next Pod with the address does not inherit them.
-type connections struct {
+type conntrackEffect struct {
 	from netip.Addr
 	zone uint16 // 0 for the kernel; the Service zone stands for all zones of the switch
 	// elsewhere reports whether a Pod on another node has the address by now. The entries then belong to that Pod.
 	elsewhere func(netip.Addr) bool
 	// flushInbound is set if connections to the Pod are flushed too, because policies do not check established
 	// connections.
-	toIt bool
+	flushInbound bool
 }
 
 // conntrackEffects returns the conntrack effects for the addresses of s. Secondary interfaces have none, because their
 // connections are not tracked.
-func (r *renderer) connections(s *state.Sandbox) (list []datapath.Object) {
+func (r *renderer) conntrackEffects(s *state.Sandbox) (list []datapath.Object) {
 	elsewhere := func(a netip.Addr) bool {
 		node := r.NodeOfPooled(a)
 		return node != "" && node != r.Cfg.NodeName
 	}
 	for _, ip := range s.IPs {
 		if a := ip.Addr(); s.First() {
-			list = append(list, &connections{a, 0, elsewhere, false},
-				&connections{a, pipeline.ServiceZone(a.Is6()), elsewhere, r.Cfg.HasPolicies()})
+			list = append(list, &conntrackEffect{a, 0, elsewhere, false},
+				&conntrackEffect{a, pipeline.ServiceZone(a.Is6()), elsewhere, r.Cfg.HasPolicies()})
 		}
 	}
 	return list
@@ -41,27 +41,27 @@ func (r *renderer) connections(s *state.Sandbox) (list []datapath.Object) {
 
 // isFlushing reports whether the conntrack flush for the removed sandbox s is still pending. A failed flush is retried,
 // but not waited for, because it must not keep the address from being released.
-func (p *Pods) flushing(s *state.Sandbox) bool {
-	return slices.ContainsFunc(p.renderer.connections(s), func(o datapath.Object) bool {
+func (p *Pods) isFlushing(s *state.Sandbox) bool {
+	return slices.ContainsFunc(p.renderer.conntrackEffects(s), func(o datapath.Object) bool {
 		return p.env.Store.Leaving(o.Key()) && !p.state.Refusals.Has(state.EffectName(o.Key()))
 	})
 }
 
-func (c *connections) Kind() datapath.Kind { return datapath.KindConntrack }
+func (c *conntrackEffect) Kind() datapath.Kind { return datapath.KindConntrack }
 
-func (c *connections) Key() datapath.Key { return datapath.Key{Kind: c.Kind(), Name: c.String()} }
+func (c *conntrackEffect) Key() datapath.Key { return datapath.Key{Kind: c.Kind(), Name: c.String()} }
 
-func (c *connections) String() string { return fmt.Sprintf("zone=%d pod=%s", c.zone, c.from) }
+func (c *conntrackEffect) String() string { return fmt.Sprintf("zone=%d pod=%s", c.zone, c.from) }
 
-func (c *connections) Zone() uint16 { return c.zone }
+func (c *conntrackEffect) Zone() uint16 { return c.zone }
 
-func (c *connections) MadeByFlows() bool { return false }
+func (c *conntrackEffect) MadeByFlows() bool { return false }
 
-func (c *connections) Outdated(datapath.Object) []datapath.Tuple { return nil }
+func (c *conntrackEffect) Outdated(datapath.Object) []datapath.Tuple { return nil }
 
-func (c *connections) Allows(datapath.ConntrackEntry) bool { return true }
+func (c *conntrackEffect) Allows(datapath.ConntrackEntry) bool { return true }
 
-func (c *connections) Ended() (tuples []datapath.Tuple) {
+func (c *conntrackEffect) Ended() (tuples []datapath.Tuple) {
 	switch {
 	case c.elsewhere(c.from):
 		return nil
@@ -71,7 +71,7 @@ func (c *connections) Ended() (tuples []datapath.Tuple) {
 	for _, zone := range pipeline.Zones([]bool{c.from.Is6()}) {
 		for _, proto := range []uint8{openflow.ProtoTCP, openflow.ProtoUDP, openflow.ProtoSCTP} {
 			tuples = append(tuples, datapath.Tuple{Zone: zone, Proto: proto, Source: c.from})
-			if c.toIt && zone == c.zone {
+			if c.flushInbound && zone == c.zone {
 				tuples = append(tuples, datapath.Tuple{Zone: zone, Proto: proto,
 					Backend: netip.AddrPortFrom(c.from, 0)})
 			}

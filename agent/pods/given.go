@@ -14,12 +14,12 @@ import (
 // checkPrimaryIPAM validates the result of an IPAM plugin for a Pod's primary interface, and returns the addresses and
 // routes to configure. The Pod always uses the node's gateway, whichever gateway the plugin named (see
 // config.StandsAlone).
-func (p *Pods) given(g *boundary.Given, pod string) (ips []netip.Prefix, routes []boundary.Route, err error) {
+func (p *Pods) checkPrimaryIPAM(g *boundary.Given, pod string) (ips []netip.Prefix, routes []boundary.Route, err error) {
 	if err := oneOfEach(g.IPs); err != nil {
 		return nil, nil, err
 	}
 	for _, ip := range g.IPs {
-		if err := p.usable(ip.Addr(), pod); err != nil {
+		if err := p.checkAddress(ip.Addr(), pod); err != nil {
 			return nil, nil, err
 		}
 		ips = append(ips, ip)
@@ -37,7 +37,7 @@ func (p *Pods) given(g *boundary.Given, pod string) (ips []netip.Prefix, routes 
 
 // checkAddress returns an error if pod cannot use the address a, for example because it belongs to a node or another
 // Pod.
-func (p *Pods) usable(a netip.Addr, pod string) error {
+func (p *Pods) checkAddress(a netip.Addr, pod string) error {
 	gw, ok := p.env.Cfg.Gateway(a.Is6())
 	switch {
 	case !ok:
@@ -52,12 +52,12 @@ func (p *Pods) usable(a netip.Addr, pod string) error {
 	if n := p.view.NodeOfPods(a); n != "" && n != p.env.Cfg.NodeName {
 		return fmt.Errorf("found address %s, which is one for Pods of %s", a, n)
 	}
-	return p.taken(a, pod)
+	return p.checkNotTaken(a, pod)
 }
 
 // checkNotTaken returns an error if a is the address of another Pod on this node, or is any local Pod's next hop. For a
 // chained interface, the next hop can be the address of the host end of its link.
-func (p *Pods) taken(a netip.Addr, pod string) error {
+func (p *Pods) checkNotTaken(a netip.Addr, pod string) error {
 	for _, name := range p.byAddress.Get(a) {
 		s := p.wanted.Get(name)
 		if s.First() && slices.Contains(s.NextHops, a) {

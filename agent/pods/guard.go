@@ -15,17 +15,17 @@ import (
 // still installed, they include the Pod's Egress. Nothing is added then, so that a restart writes nothing.
 
 // dropUntilEgressKnown adds those drop flows for s to l, if the sandbox needs them.
-func (r *renderer) guard(l *pipeline.List, s *state.Sandbox, mac openflow.MAC) {
+func (r *renderer) dropUntilEgressKnown(l *pipeline.List, s *state.Sandbox, mac openflow.MAC) {
 	unit := s.Unit()
 	if r.Synced(r.EgressSources()...) {
 		return
 	}
-	there := r.known(l.Objects())
+	there := r.anyFlowInstalled(l.Objects())
 	g := &pipeline.List{}
 	for _, ip := range s.IPs {
 		r.pipeline().PodEgressUnknown(g, unit, mac, ip.Addr())
 	}
-	if there && !r.known(g.Objects()) {
+	if there && !r.anyFlowInstalled(g.Objects()) {
 		return
 	}
 	for _, o := range g.Objects() {
@@ -35,7 +35,7 @@ func (r *renderer) guard(l *pipeline.List, s *state.Sandbox, mac openflow.MAC) {
 
 // anyFlowInstalled reports whether any flow in list is on the switch. One is enough, because all flows of a sandbox are
 // written in one bundle.
-func (r *renderer) known(list []datapath.Object) bool {
+func (r *renderer) anyFlowInstalled(list []datapath.Object) bool {
 	return slices.ContainsFunc(list, func(o datapath.Object) bool {
 		f, ok := o.(*openflow.Flow)
 		return ok && r.onNode(f)

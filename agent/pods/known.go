@@ -27,9 +27,9 @@ func (c *call) namespace() *corev1.Namespace { return c.p.state.Namespaces.Get(c
 func (c *call) podKnown() bool {
 	switch {
 	case c.pod() == nil:
-		c.read(&c.asked, boundary.KindPod, c.req.PodNamespace, c.req.PodName, func() bool { return c.pod() != nil })
+		c.fetchOnce(&c.podRequested, boundary.KindPod, c.req.PodNamespace, c.req.PodName, func() bool { return c.pod() != nil })
 	case c.namespace() == nil:
-		c.read(&c.nsAsked, boundary.KindNamespace, "", c.req.PodNamespace, func() bool { return c.namespace() != nil })
+		c.fetchOnce(&c.namespaceRequested, boundary.KindNamespace, "", c.req.PodNamespace, func() bool { return c.namespace() != nil })
 	default:
 		return true
 	}
@@ -38,7 +38,7 @@ func (c *call) podKnown() bool {
 
 // fetchOnce requests an object from the API server, unless *asked is already set. If known is still false after the
 // response or after podTimeout, the ADD fails with "try again later".
-func (c *call) read(asked *bool, kind, namespace, name string, known func() bool) {
+func (c *call) fetchOnce(asked *bool, kind, namespace, name string, known func() bool) {
 	if *asked {
 		return
 	}
@@ -51,8 +51,8 @@ func (c *call) read(asked *bool, kind, namespace, name string, known func() bool
 		p.advanceAll()
 		p.env.Wake()
 	}
-	limit := p.env.Clock.AfterFunc(podLimit, boundary.Work, func() {
-		finish(fmt.Sprintf("not known after %s", podLimit))
+	limit := p.env.Clock.AfterFunc(podTimeout, boundary.Work, func() {
+		finish(fmt.Sprintf("not known after %s", podTimeout))
 	})
 	p.env.Cluster.Get(kind, namespace, name, func(_ runtime.Object, err error) {
 		limit.Stop()

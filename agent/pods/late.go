@@ -8,10 +8,10 @@ import (
 )
 
 // portTimeout is how long a port may lack an OpenFlow port number before its Pod gets a NetworkNotReady Event.
-const lateAfter = 5 * time.Second
+const portTimeout = 5 * time.Second
 
 // portWait holds the timer for a port that has no OpenFlow port number yet.
-type lateness struct {
+type portWait struct {
 	timer boundary.Timer
 }
 
@@ -20,29 +20,29 @@ func (p *Pods) watchPort(unit string) {
 	v := p.renderer.View
 	switch s := v.Sandboxes.Get(unit); {
 	case s == nil:
-		p.notLate(unit)
+		p.stopPortTimer(unit)
 	case !v.Synced(needs...):
 	case v.OFPorts.Has(s.HostIf) && v.Synced(state.OwnPorts):
-		p.arrived(unit)
+		p.portReady(unit)
 	default:
-		p.mayBeLate(unit)
+		p.startPortTimer(unit)
 	}
 }
 
 // startPortTimer starts the timer that records a NetworkNotReady Event for a sandbox, unless it has already started.
-func (p *Pods) mayBeLate(unit string) {
-	if p.late[unit] != nil {
+func (p *Pods) startPortTimer(unit string) {
+	if p.portWaits[unit] != nil {
 		return
 	}
-	l := &lateness{}
-	p.late[unit] = l
-	l.timer = p.env.Clock.AfterFunc(lateAfter, boundary.Work, func() {
+	l := &portWait{}
+	p.portWaits[unit] = l
+	l.timer = p.env.Clock.AfterFunc(portTimeout, boundary.Work, func() {
 		s := p.wanted.Get(unit)
-		if p.late[unit] != l || s == nil || s.PodName == "" { // cnitool names no Pod
+		if p.portWaits[unit] != l || s == nil || s.PodName == "" { // cnitool names no Pod
 			return
 		}
 		if p.view.Pods.Has(s.PodKey()) {
-			p.toldLate[s.PodKey()] = true
+			p.reportedNotReady[s.PodKey()] = true
 		}
 		p.env.Cluster.Record(boundary.Ref{Kind: "Pod", Namespace: s.PodNamespace, Name: s.PodName}, "Warning",
 			"NetworkNotReady",
@@ -52,21 +52,21 @@ func (p *Pods) mayBeLate(unit string) {
 
 // portReady stops the timer of a sandbox whose port has a number. If the Pod got a NetworkNotReady Event, it now gets
 // NetworkReady. That warning may have been for another sandbox, because an ADD that takes too long is rolled back.
-func (p *Pods) arrived(unit string) {
-	p.notLate(unit)
+func (p *Pods) portReady(unit string) {
+	p.stopPortTimer(unit)
 	s := p.wanted.Get(unit)
-	if s == nil || !p.toldLate[s.PodKey()] {
+	if s == nil || !p.reportedNotReady[s.PodKey()] {
 		return
 	}
-	delete(p.toldLate, s.PodKey())
+	delete(p.reportedNotReady, s.PodKey())
 	p.env.Cluster.Record(boundary.Ref{Kind: "Pod", Namespace: s.PodNamespace, Name: s.PodName}, "Normal",
 		"NetworkReady",
 		"port "+s.HostIf+" is connected")
 }
 
-func (p *Pods) notLate(unit string) {
-	if l := p.late[unit]; l != nil {
+func (p *Pods) stopPortTimer(unit string) {
+	if l := p.portWaits[unit]; l != nil {
 		l.timer.Stop()
-		delete(p.late, unit)
+		delete(p.portWaits, unit)
 	}
 }

@@ -37,25 +37,25 @@ type Pods struct {
 	// noSwitchSince is the time at which noSwitch was set.
 	noSwitchSince time.Time
 	// calls queues the CNI calls of each attachment. Only the first call of a queue runs.
-	calls  map[boundary.Attachment][]*call
-	called reads.Mutable[boundary.Attachment, bool] // the keys of calls
+	calls    map[boundary.Attachment][]*call
+	hasCalls reads.Mutable[boundary.Attachment, bool] // the keys of calls
 	// terminating maps a unit to its sandbox from removeSandbox until all its objects are gone from the node.
-	leaving reads.Mutable[string, *state.Sandbox]
+	terminating reads.Mutable[string, *state.Sandbox]
 	// coolingDown contains the recently removed sandboxes whose IPPool addresses are not released yet (see
 	// delayRelease).
-	resting  reads.Mutable[string, bool]
-	rested   bool                   // delayReleaseAtStart has run
-	late     map[string]*lateness   // by unit
-	links    map[string]linkHistory // by unit
-	toldLate map[string]bool        // Pods with a NetworkNotReady Event
-	lastAge  int64
-	early    []*early // GC requests that wait for the dump of the node
-	lastCall int
-	noSwitch bool // there is no connection to Open vSwitch
-	freeing  pools.Freeing
+	coolingDown      reads.Mutable[string, bool]
+	delayedAtStart   bool                   // delayReleaseAtStart has run
+	portWaits        map[string]*portWait   // by unit
+	links            map[string]linkHistory // by unit
+	reportedNotReady map[string]bool        // Pods with a NetworkNotReady Event
+	lastAge          int64
+	deferredGCs      []*deferredGC // GC requests that wait for the dump of the node
+	lastCall         int
+	noSwitch         bool // there is no connection to Open vSwitch
+	freeing          pools.Freeing
 	// allocations queues the requests for each IPPool. Only the first request of a queue reads and writes the pool.
-	claims map[string][]*claim
-	tidied bool // cleanUpAtStart has run
+	allocations map[string][]*pendingAllocation
+	cleanedUp   bool // cleanUpAtStart has run
 }
 
 type base = concern.Concern
@@ -69,10 +69,10 @@ func New(env *tables.Env) *Pods {
 	s := state.Of(env)
 	p := &Pods{
 		env: env, state: s, view: s.View, renderer: newRenderer(env), wanted: s.Sandboxes,
-		calls: map[boundary.Attachment][]*call{}, called: reads.NewTable[boundary.Attachment, bool](s.Graph),
-		leaving: reads.Over(s.Graph, map[string]*state.Sandbox{}, reads.Identical),
-		resting: reads.NewTable[string, bool](s.Graph), late: map[string]*lateness{}, toldLate: map[string]bool{},
-		claims: map[string][]*claim{}, links: map[string]linkHistory{},
+		calls: map[boundary.Attachment][]*call{}, hasCalls: reads.NewTable[boundary.Attachment, bool](s.Graph),
+		terminating: reads.Over(s.Graph, map[string]*state.Sandbox{}, reads.Identical),
+		coolingDown: reads.NewTable[string, bool](s.Graph), portWaits: map[string]*portWait{}, reportedNotReady: map[string]bool{},
+		allocations: map[string][]*pendingAllocation{}, links: map[string]linkHistory{},
 	}
 	p.base = concern.New(env, concern.Hooks{Restore: p.restore, Event: p.event, Advance: p.advance})
 	sandboxes := s.View.Sandboxes
@@ -82,15 +82,15 @@ func New(env *tables.Env) *Pods {
 		func(name string, s *state.Sandbox, add func(string, string)) { add(s.HostIf, name) })
 	p.byAddress = reads.Index(p.wanted.Table, strings.Compare, addressesOf)
 	concern.Bind(p.base, unit.Sandbox, concern.Units[boundary.Attachment]{
-		Keys: concern.In(attachments.Keyed), Needs: needs, Render: p.renderer.sandbox, Refused: p.refused,
+		Keys: concern.In(attachments.Keyed), Needs: needs, Render: p.renderer.renderSandbox, Refused: p.refused,
 		About: p.about,
 	})
 	reads.Each(sandboxes, strings.Compare, p.watchPort)
-	reads.Each(sandboxes, strings.Compare, p.takeOutIfVanished)
+	reads.Each(sandboxes, strings.Compare, p.removeIfVanished)
 	p.pooled = reads.Project(p.wanted.Table, func(_ string, s *state.Sandbox) (bool, bool) { return true, s.Pooled })
 	p.keepRecorded()
-	s.Pods.OnKey(func(key string) { delete(p.toldLate, key) })
-	release := s.Graph.Rule(p.giveBack)
+	s.Pods.OnKey(func(key string) { delete(p.reportedNotReady, key) })
+	release := s.Graph.Rule(p.releaseUnused)
 	p.freeing = pools.Freeing{Cluster: env.Cluster, Clock: env.Clock, Log: env.Log,
 		Again: func() { release.Again(struct{}{}) }}
 	return p
@@ -126,8 +126,8 @@ func (p *Pods) event(ev any, _ runtime.Object) {
 
 // advance runs at the end of every turn of the loop. It cleans up removed sandboxes and advances the CNI calls.
 func (p *Pods) advance() {
-	p.tidy()
-	p.seeOff()
+	p.cleanUpAtStart()
+	p.finishRemovals()
 	p.advanceAll()
 }
 
@@ -140,25 +140,25 @@ func (p *Pods) logError(msg, unit string) func(error) {
 }
 
 // removeSandbox starts the removal of s. The sandbox renders no more objects, and is terminating until they are gone.
-func (p *Pods) takeOut(s *state.Sandbox) {
-	p.leaving.Set(s.Unit(), s)
+func (p *Pods) removeSandbox(s *state.Sandbox) {
+	p.terminating.Set(s.Unit(), s)
 	p.wanted.Delete(s.Unit())
 }
 
 // finishRemovals forgets the terminating sandboxes whose objects are gone from the node. It releases their addresses to
 // IPAM, unless a CNI call for the attachment will do that.
-func (p *Pods) seeOff() {
-	for _, name := range reads.Keys(p.leaving.Keyed, strings.Compare) {
-		s := p.leaving.Get(name)
-		if p.wanted.Get(name) != nil || !p.env.IsClean(name) || p.env.Store.Has(name) || p.flushing(s) {
+func (p *Pods) finishRemovals() {
+	for _, name := range reads.Keys(p.terminating.Keyed, strings.Compare) {
+		s := p.terminating.Get(name)
+		if p.wanted.Get(name) != nil || !p.env.IsClean(name) || p.env.Store.Has(name) || p.isFlushing(s) {
 			continue
 		}
-		p.leaving.Delete(name)
+		p.terminating.Delete(name)
 		if len(p.calls[s.Attachment]) == 0 && s.First() {
 			p.env.IPAM.Del(s.Attachment, p.logError("Freeing the address of a Pod that is gone failed", name))
 		}
 		if s.Pooled {
-			p.rest(name)
+			p.delayRelease(name)
 		}
 	}
 }

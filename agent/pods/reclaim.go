@@ -24,7 +24,7 @@ const (
 
 // removeIfVanished removes a sandbox that has lost both its interface and its Pod. A runtime that has lost a container
 // sends no DEL for it, and some runtimes never send a GC.
-func (p *Pods) takeOutIfVanished(unit string) {
+func (p *Pods) removeIfVanished(unit string) {
 	s := p.wanted.Get(unit)
 	if s == nil {
 		delete(p.links, unit)
@@ -36,9 +36,9 @@ func (p *Pods) takeOutIfVanished(unit string) {
 	case !has && p.links[unit] == linkSeen:
 		p.links[unit] = linkLost
 	}
-	if p.links[unit] == linkLost && s.PodName != "" && p.view.Synced(needs...) && !p.called.Has(s.Attachment) &&
+	if p.links[unit] == linkLost && s.PodName != "" && p.view.Synced(needs...) && !p.hasCalls.Has(s.Attachment) &&
 		!p.view.IsOfItsPod(s) {
-		p.takeOutIfGone(s)
+		p.removeIfPodGone(s)
 	}
 }
 
@@ -61,10 +61,10 @@ func (p *Pods) withRunning(pool *v1beta1.IPPool) (next *v1beta1.IPPool) {
 		s := p.wanted.Get(unit)
 		for _, prefix := range s.IPs {
 			ip := prefix.Addr()
-			if p.view.Pooled.Has(ip) || !p.view.IsOfItsPod(s) || p.called.Has(s.Attachment) || !p.isNewest(s) {
+			if p.view.Pooled.Has(ip) || !p.view.IsOfItsPod(s) || p.hasCalls.Has(s.Attachment) || !p.isNewest(s) {
 				continue
 			}
-			if with := p.recorded(pool, s, ip); with != nil {
+			if with := p.withAddress(pool, s, ip); with != nil {
 				pool = with
 				next = with
 			}
@@ -81,7 +81,7 @@ func (p *Pods) isNewest(s *state.Sandbox) bool {
 
 // withAddress returns a copy of pool whose status allocates ip to s. It returns nil if a Pod already has ip in the
 // status, or if the pool cannot allocate it to s.
-func (p *Pods) recorded(pool *v1beta1.IPPool, s *state.Sandbox, ip netip.Addr) *v1beta1.IPPool {
+func (p *Pods) withAddress(pool *v1beta1.IPPool, s *state.Sandbox, ip netip.Addr) *v1beta1.IPPool {
 	if slices.ContainsFunc(pool.Status.IPAddresses, func(a v1beta1.IPAddressState) bool {
 		return a.IPAddress == ip.String() && a.Owner.Pod != nil
 	}) {

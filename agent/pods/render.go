@@ -37,7 +37,7 @@ func newRenderer(env *tables.Env) *renderer {
 }
 
 // renderSandbox renders the link and the port of a sandbox and, once the port has a number, its flows.
-func (r *renderer) sandbox(l *pipeline.List, a boundary.Attachment) (rank datapath.Precedence) {
+func (r *renderer) renderSandbox(l *pipeline.List, a boundary.Attachment) (rank datapath.Precedence) {
 	name := unit.Sandbox.Of(a)
 	s := r.Sandboxes.Get(name)
 	if s == nil {
@@ -48,7 +48,7 @@ func (r *renderer) sandbox(l *pipeline.List, a boundary.Attachment) (rank datapa
 		pipeline.Add(l, host.Link{}, err)
 		return rank
 	}
-	r.link(l, s, host.MAC(mac))
+	r.renderLink(l, s, host.MAC(mac))
 	addPort(l, s)
 	for _, ip := range s.IPs {
 		if s.First() && r.Cfg.Exposes(ip.Addr()) {
@@ -59,7 +59,7 @@ func (r *renderer) sandbox(l *pipeline.List, a boundary.Attachment) (rank datapa
 	switch n, of := r.pipeline(), r.OFPorts.Get(s.HostIf); {
 	case of == 0 || !n.Ready():
 	case !s.First():
-		r.uplink(l, s)
+		r.renderUplink(l, s)
 		if r.uplinkReady(s) {
 			n.Interface(l, name, of, mac, r.segment(s.Wire))
 		}
@@ -68,9 +68,9 @@ func (r *renderer) sandbox(l *pipeline.List, a boundary.Attachment) (rank datapa
 		if hops := r.otherHops(s); s.Chained || len(hops) > 0 {
 			n.StandIn(l, name, of, mac, s.IPs, hops)
 		}
-		r.guard(l, s, mac)
+		r.dropUntilEgressKnown(l, s, mac)
 	}
-	for _, o := range r.connections(s) {
+	for _, o := range r.conntrackEffects(s) {
 		pipeline.Add(l, o, nil)
 	}
 	return precedence(s)
@@ -79,7 +79,7 @@ func (r *renderer) sandbox(l *pipeline.List, a boundary.Attachment) (rank datapa
 // precedence ranks s so that the newer of two sandboxes with the same address wins.
 func precedence(s *state.Sandbox) datapath.Precedence { return datapath.Precedence{Age: -s.Age} }
 
-func (r *renderer) link(l *pipeline.List, s *state.Sandbox, mac host.MAC) {
+func (r *renderer) renderLink(l *pipeline.List, s *state.Sandbox, mac host.MAC) {
 	var inside string
 	if s.Netns != "" {
 		peer, err := r.peer(s, mac)

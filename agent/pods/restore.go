@@ -38,9 +38,9 @@ func (p *Pods) restore(dump []datapath.Object) {
 		if !ok {
 			continue
 		}
-		if s := p.ofAntrea(port); s != nil {
+		if s := p.antreaSandbox(port); s != nil {
 			p.wanted.Set(s.Unit(), s)
-			p.env.Store.Set(s.Unit(), precedence(s), append(p.renderer.connections(s), port))
+			p.env.Store.Set(s.Unit(), precedence(s), append(p.renderer.conntrackEffects(s), port))
 			continue
 		}
 		if port.ExternalID(idType) != typeSandbox {
@@ -63,7 +63,7 @@ func (p *Pods) restore(dump []datapath.Object) {
 		p.wanted.Set(s.Unit(), s)
 		// Assign the existing objects to the sandbox at once, so that a DEL removes them even if it arrives before the
 		// sandbox is rendered.
-		p.env.Store.Set(s.Unit(), precedence(s), append(there, p.renderer.connections(s)...))
+		p.env.Store.Set(s.Unit(), precedence(s), append(there, p.renderer.conntrackEffects(s)...))
 	}
 }
 
@@ -77,15 +77,15 @@ func (p *Pods) lostAlias(s *state.Sandbox) bool {
 // cleanUpAtStart runs once, when the node's Pods have synced. It removes the sandboxes whose Pod is gone, and frees
 // unused addresses in IPAM. Addresses in a Pod's status are kept too, because the ADD may have been answered by an
 // agent process that was killed before it wrote the port.
-func (p *Pods) tidy() {
-	if p.tidied || !p.Ready("") || !p.dumpSeen() {
+func (p *Pods) cleanUpAtStart() {
+	if p.cleanedUp || !p.Ready("") || !p.isRestored() {
 		return
 	}
-	p.tidied = true
+	p.cleanedUp = true
 	keep := []boundary.Attachment{}
 	for _, s := range p.sandboxes() {
 		if s.PodName != "" && !p.view.IsOfItsPod(s) {
-			p.takeOutIfGone(s)
+			p.removeIfPodGone(s)
 		}
 		keep = append(keep, s.Attachment)
 	}
@@ -101,17 +101,17 @@ func (p *Pods) tidy() {
 // removeIfPodGone removes s if the API server confirms that its Pod is not on this node. The cache is not enough,
 // because the first list of Pods may have come from a partitioned API server. While the request fails, the sandbox
 // stays and the request is retried.
-func (p *Pods) takeOutIfGone(s *state.Sandbox) {
+func (p *Pods) removeIfPodGone(s *state.Sandbox) {
 	p.env.Cluster.Get(boundary.KindPod, s.PodNamespace, s.PodName, func(o runtime.Object, err error) {
 		pod, _ := o.(*corev1.Pod)
 		switch {
 		case p.wanted.Get(s.Unit()) != s: // A DEL has removed it.
 		case err == nil && pod != nil && pod.Spec.NodeName == p.env.Cfg.NodeName:
 		case err == nil || apierrors.IsNotFound(err):
-			p.takeOut(s)
+			p.removeSandbox(s)
 			p.env.Wake()
 		default:
-			p.env.Clock.AfterFunc(podLimit, boundary.Background, func() { p.takeOutIfGone(s) })
+			p.env.Clock.AfterFunc(podTimeout, boundary.Background, func() { p.removeIfPodGone(s) })
 		}
 	})
 }

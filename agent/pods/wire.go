@@ -61,7 +61,7 @@ func (r *renderer) segment(w boundary.Wire) *pipeline.Segment {
 
 // renderUplink adds the link and the port of the uplink of the segment of s, if it has one. All sandboxes on the
 // segment render the same objects.
-func (r *renderer) uplink(l *pipeline.List, s *state.Sandbox) {
+func (r *renderer) renderUplink(l *pipeline.List, s *state.Sandbox) {
 	if s.Wire.Uplink == "" {
 		return
 	}
@@ -90,7 +90,7 @@ func (r *renderer) mtu(s *state.Sandbox) int {
 
 // checkSecondaryIPAM validates the result of an IPAM plugin for a secondary interface, and returns the addresses and
 // routes to configure. It omits default routes, which belong to the primary interface.
-func givenOther(g *boundary.Given) (ips []netip.Prefix, routes []boundary.Route, err error) {
+func checkSecondaryIPAM(g *boundary.Given) (ips []netip.Prefix, routes []boundary.Route, err error) {
 	if g == nil {
 		return nil, nil, nil
 	}

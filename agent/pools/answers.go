@@ -16,8 +16,8 @@ import (
 
 // writeResult writes the addresses of k into the Egress's spec if they changed, and otherwise writes the IPAllocated
 // condition. For a Service both are in the status, and are written together.
-func (c *Controller) answer(k *claim) {
-	if w := c.writes["egress/"+k.eg.Name]; w != nil && w.flight {
+func (c *Controller) writeResult(k *allocRequest) {
+	if w := c.writes["egress/"+k.eg.Name]; w != nil && w.pending {
 		return // The reconcile after the write tries again.
 	}
 	var has []string
@@ -25,11 +25,11 @@ func (c *Controller) answer(k *claim) {
 	for i, a := range k.want {
 		ips[i] = a.IP
 		if a.Pool != "" {
-			has = append(has, allocation(a)+a.Pool)
+			has = append(has, allocationText(a)+a.Pool)
 		}
 	}
 	eg := k.eg
-	if k.moved {
+	if k.changed {
 		eg = eg.DeepCopy()
 		eg.Spec.SetIPs(ips)
 		if !serviceip.IsService(eg) {
@@ -39,13 +39,13 @@ func (c *Controller) answer(k *claim) {
 		}
 		eg.Status.EgressNode, eg.Status.EgressIP = "", "" // They describe the old address.
 	}
-	if len(k.wrong) > 0 {
+	if len(k.problems) > 0 {
 		for _, a := range k.last { // Record them, so that a restarted controller can reassign them.
 			if ip, _ := boundary.ParseAddr(a.IP); !slices.Contains(ips, a.IP) && c.network.owner(ip, true) == "" {
-				k.fail("last allocation: %s%s", allocation(a), a.Pool)
+				k.fail("last allocation: %s%s", allocationText(a), a.Pool)
 			}
 		}
-		c.report(eg, corev1.ConditionFalse, v1beta1.ReasonAllocationError, strings.Join(k.wrong, "; "))
+		c.report(eg, corev1.ConditionFalse, v1beta1.ReasonAllocationError, strings.Join(k.problems, "; "))
 		return
 	}
 	message := strings.Join(has, " and ")
@@ -53,7 +53,7 @@ func (c *Controller) answer(k *claim) {
 		message += ", and none of " + string(ipFamily(!strings.Contains(ips[0], ":"))) +
 			": a Service gets one address from a pool"
 	}
-	if k.moved {
+	if k.changed {
 		// Another writer may have removed the address from the status and left the condition, so write both again.
 		eg.Status.Conditions = slices.DeleteFunc(eg.Status.Conditions, isAllocation)
 	}
@@ -61,7 +61,7 @@ func (c *Controller) answer(k *claim) {
 }
 
 // releaseService removes the address and the conditions from a Service that no longer requests an address from a pool.
-func (c *Controller) release(eg *v1beta1.Egress) {
+func (c *Controller) releaseService(eg *v1beta1.Egress) {
 	next := eg.DeepCopy()
 	next.Spec.EgressIP = ""
 	next.Status.Conditions = nil
@@ -77,14 +77,14 @@ func condition(eg *v1beta1.Egress) v1beta1.EgressCondition {
 	return v1beta1.EgressCondition{}
 }
 
-func allocated(eg *v1beta1.Egress) bool { return condition(eg).Status == corev1.ConditionTrue }
+func isAllocated(eg *v1beta1.Egress) bool { return condition(eg).Status == corev1.ConditionTrue }
 
 // report writes the IPAllocated condition if it has changed. For a new failure it also records a warning Event.
 func (c *Controller) report(eg *v1beta1.Egress, status corev1.ConditionStatus, reason, message string) {
-	if status == corev1.ConditionFalse && c.told[eg.Name] != message {
+	if status == corev1.ConditionFalse && c.lastMessages[eg.Name] != message {
 		c.s.Cluster.Record(boundary.Ref{Kind: "Egress", Name: eg.Name}, "Warning", reason, message)
 	}
-	c.told[eg.Name] = message
+	c.lastMessages[eg.Name] = message
 	cur := condition(eg)
 	if cur.Status == status && cur.Reason == reason && cur.Message == message {
 		return
@@ -104,7 +104,7 @@ func (c *Controller) report(eg *v1beta1.Egress, status corev1.ConditionStatus, r
 
 // reportOverlap records a warning Event if the pool contains addresses that the cluster itself uses, unless it has
 // already reported the same overlap.
-func (c *Controller) overlap(name string, p *pool) {
+func (c *Controller) reportOverlap(name string, p *pool) {
 	found := c.network.overlap(p)
 	if found != "" && c.overlaps[name] != found {
 		c.s.Cluster.Record(boundary.Ref{Kind: boundary.KindExternalIPPool, Name: name}, "Warning", "AddressesInUse",
@@ -114,10 +114,10 @@ func (c *Controller) overlap(name string, p *pool) {
 }
 
 // updatePoolStatus writes the usage counts and the address lists of p if they have changed. used must be sorted.
-func (c *Controller) usage(p *v1beta1.ExternalIPPool, pl *pool, used []netip.Addr) {
+func (c *Controller) updatePoolStatus(p *v1beta1.ExternalIPPool, pl *pool, used []netip.Addr) {
 	if w := c.writes["pool/"+p.Name]; w != nil {
 		if l, ok := w.latest.(*v1beta1.ExternalIPPool); ok && l.UID == p.UID &&
-			newer(l.ResourceVersion, p.ResourceVersion) {
+			isNewerVersion(l.ResourceVersion, p.ResourceVersion) {
 			p = l
 		}
 	}

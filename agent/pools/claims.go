@@ -17,25 +17,25 @@ func fromPool(a v1beta1.EgressAddress) bool { return a.Pool != "" }
 
 // allocRequest is the working state of one Egress during a reconcile: the addresses that it requests from pools, and
 // the outcome so far.
-type claim struct {
+type allocRequest struct {
 	eg        *v1beta1.Egress
 	want      []v1beta1.EgressAddress // the requested addresses, updated with new allocations
-	wrong     []string                // why addresses are missing or invalid
-	moved     bool                    // want differs from the addresses in the Egress
+	problems  []string                // why addresses are missing or invalid
+	changed   bool                    // want differs from the addresses in the Egress
 	families  []bool                  // the usable IP families, see network.families
 	dual      bool                    // the request is for a dual-stack Service
-	given     []string                // see Controller.assignedIPs
+	previous  []string                // see Controller.assignedIPs
 	known     bool                    // this controller process has reconciled the Egress before
-	has       []string                // the addresses allocated or confirmed in this reconcile
+	assigned  []string                // the addresses allocated or confirmed in this reconcile
 	requested string                  // spec.loadBalancerIP of a Service
 	last      []v1beta1.EgressAddress // see Controller.lastAddressesOf
 }
 
 // newRequest returns the request for the addresses want of eg. families are the IP families of the Pod networks. For a
 // Service, the Service's own families replace them.
-func (c *Controller) claim(eg *v1beta1.Egress, want []v1beta1.EgressAddress, families []bool) *claim {
-	k := &claim{eg: eg, want: want, families: families, last: c.lastOwn(eg)}
-	k.given, k.known = c.given[eg.Name]
+func (c *Controller) newRequest(eg *v1beta1.Egress, want []v1beta1.EgressAddress, families []bool) *allocRequest {
+	k := &allocRequest{eg: eg, want: want, families: families, last: c.lastAddressesOf(eg)}
+	k.previous, k.known = c.assignedIPs[eg.Name]
 	if ip := lostAddress(eg); ip != "" {
 		k.set(0, ip)
 	}
@@ -57,7 +57,7 @@ func ipFamily(v6 bool) corev1.IPFamily {
 }
 
 // familyReason explains why an address of the other IP family cannot be used.
-func (k *claim) only() string {
+func (k *allocRequest) familyReason() string {
 	who := "Pods have"
 	if serviceip.IsService(k.eg) {
 		who = "the Service has"
@@ -66,44 +66,44 @@ func (k *claim) only() string {
 }
 
 // addressUser names the Egress that uses an address, and the pool that the address is from.
-type user struct{ egress, pool string }
+type addressUser struct{ egress, pool string }
 
-func (k *claim) set(i int, ip string) {
+func (k *allocRequest) set(i int, ip string) {
 	k.want[i].IP = ip
-	k.moved = true
+	k.changed = true
 }
 
-func (k *claim) take(i int, ip netip.Addr, used map[netip.Addr]user) {
-	used[ip] = user{k.eg.Name, k.want[i].Pool}
+func (k *allocRequest) take(i int, ip netip.Addr, used map[netip.Addr]addressUser) {
+	used[ip] = addressUser{k.eg.Name, k.want[i].Pool}
 	k.set(i, ip.String())
-	k.has = append(k.has, ip.String())
+	k.assigned = append(k.assigned, ip.String())
 }
 
-func (k *claim) fail(format string, args ...any) {
-	k.wrong = append(k.wrong, fmt.Sprintf(format, args...))
+func (k *allocRequest) fail(format string, args ...any) {
+	k.problems = append(k.problems, fmt.Sprintf(format, args...))
 }
 
 // wasAssigned reports whether a controller has allocated or confirmed a before, as opposed to a user having just
 // written it into the Egress. This process remembers its own allocations. For earlier ones it reads the condition,
 // which either names the address or reports problems only with other addresses.
-func (k *claim) was(a v1beta1.EgressAddress) bool {
+func (k *allocRequest) wasAssigned(a v1beta1.EgressAddress) bool {
 	last := condition(k.eg)
-	return slices.Contains(k.given, a.IP) || strings.Contains(last.Message, allocation(a)) ||
+	return slices.Contains(k.previous, a.IP) || strings.Contains(last.Message, allocationText(a)) ||
 		(last.Status == corev1.ConditionFalse && !k.known && len(k.want) > 1 &&
-			!strings.Contains(last.Message, field(k.eg, a)+" "))
+			!strings.Contains(last.Message, fieldPath(k.eg, a)+" "))
 }
 
 // allocationText returns the text with which the IPAllocated condition names a, up to the name of the pool.
-func allocation(a v1beta1.EgressAddress) string { return allocationPrefix + a.IP + " of pool " }
+func allocationText(a v1beta1.EgressAddress) string { return allocationPrefix + a.IP + " of pool " }
 
 const allocationPrefix = "address "
 
 // confirmAddresses validates the addresses that the Egress already names, and marks the valid ones in used. If had is
 // set, it handles the addresses that were assigned before, and otherwise those that a user has newly requested. An
 // invalid address is cleared if the controller chose it, and is otherwise reported as a problem.
-func (c *Controller) keep(k *claim, had bool, pools map[string]*pool, used map[netip.Addr]user) {
+func (c *Controller) confirmAddresses(k *allocRequest, had bool, pools map[string]*pool, used map[netip.Addr]addressUser) {
 	for i, a := range k.want {
-		was := k.was(a)
+		was := k.wasAssigned(a)
 		if a.Pool == "" || a.IP == "" || was != had {
 			continue
 		}
@@ -115,33 +115,33 @@ func (c *Controller) keep(k *claim, had bool, pools map[string]*pool, used map[n
 		inPool := p != nil && (p.contains(ip) || (was && p.covers(ip)))
 		switch {
 		case err != nil:
-			k.fail("%s %q is not an IP address", field(k.eg, a), a.IP)
+			k.fail("%s %q is not an IP address", fieldPath(k.eg, a), a.IP)
 		case !inPool && was && k.mayErase(a):
 			k.set(i, "") // Its pool was deleted or changed, so release the address.
 		case (own != "" || !fits) && was && k.mayErase(a):
 			k.set(i, "") // The address can no longer be used, so allocate another.
 		case p == nil:
 			// The pool may appear later, so keep the address that the user requested.
-			k.fail("%s %s: pool %s does not exist", field(k.eg, a), ip, a.Pool)
+			k.fail("%s %s: pool %s does not exist", fieldPath(k.eg, a), ip, a.Pool)
 		case !inPool:
-			k.fail("%s %s is not in pool %s", field(k.eg, a), ip, a.Pool)
+			k.fail("%s %s is not in pool %s", fieldPath(k.eg, a), ip, a.Pool)
 		case own != "":
-			k.fail("%s %s is %s", field(k.eg, a), ip, own)
+			k.fail("%s %s is %s", fieldPath(k.eg, a), ip, own)
 		case !fits:
-			k.fail("%s %s is not used: %s", field(k.eg, a), ip, k.only())
-		case taken && (o.pool != a.Pool || !c.shares(o.egress) || !c.shares(k.eg.Name)):
-			k.fail("%s %s is used by %s", field(k.eg, a), ip, c.title(o.egress))
+			k.fail("%s %s is not used: %s", fieldPath(k.eg, a), ip, k.familyReason())
+		case taken && (o.pool != a.Pool || !c.allowsSharing(o.egress) || !c.allowsSharing(k.eg.Name)):
+			k.fail("%s %s is used by %s", fieldPath(k.eg, a), ip, c.displayName(o.egress))
 		default:
 			if !taken {
-				used[ip] = user{k.eg.Name, a.Pool}
+				used[ip] = addressUser{k.eg.Name, a.Pool}
 			}
 			was = true
 		}
 		if _, taken := used[ip]; was && !taken && k.want[i].IP != "" && !serviceip.IsService(k.eg) {
-			used[ip] = user{egress: k.eg.Name} // Agents keep using it, although it is in no pool.
+			used[ip] = addressUser{egress: k.eg.Name} // Agents keep using it, although it is in no pool.
 		}
 		if was && (k.want[i].IP != "" || !serviceip.IsService(k.eg)) { // A Service keeps requesting a lost address.
-			k.has = append(k.has, a.IP)
+			k.assigned = append(k.assigned, a.IP)
 		}
 	}
 }
@@ -150,13 +150,13 @@ func (c *Controller) keep(k *claim, had bool, pools map[string]*pool, used map[n
 const sharedAnnotation = "service.antrea.io/allow-shared-load-balancer-ip"
 
 // allowsSharing reports whether the named Egress represents a Service that allows other Services to share its address.
-func (c *Controller) shares(egress string) bool {
+func (c *Controller) allowsSharing(egress string) bool {
 	svc := c.network.Services[egress]
 	return svc != nil && svc.Annotations[sharedAnnotation] == "true"
 }
 
 // allocateMissing allocates a free address for each pool entry of k that has none, or records why it cannot.
-func (c *Controller) give(k *claim, pools map[string]*pool, broken map[string]error, used map[netip.Addr]user) {
+func (c *Controller) allocateMissing(k *allocRequest, pools map[string]*pool, broken map[string]error, used map[netip.Addr]addressUser) {
 	for i, a := range k.want {
 		if a.Pool == "" || a.IP != "" {
 			continue
@@ -166,8 +166,8 @@ func (c *Controller) give(k *claim, pools map[string]*pool, broken map[string]er
 			k.fail("pool %s: %v", a.Pool, err)
 		} else if p == nil {
 			k.fail("pool %s does not exist", a.Pool)
-		} else if !p.has(k.families) && len(p.spans) > 0 {
-			k.fail("pool %s has no %s address: %s", a.Pool, ipFamily(k.families[0]), k.only())
+		} else if !p.hasFamily(k.families) && len(p.spans) > 0 {
+			k.fail("pool %s has no %s address: %s", a.Pool, ipFamily(k.families[0]), k.familyReason())
 		} else if ip, own := c.nextFree(a.Pool, p, k.families, used); !ip.IsValid() {
 			k.fail("pool %s has no free address%s", a.Pool, own)
 		} else {
@@ -177,7 +177,7 @@ func (c *Controller) give(k *claim, pools map[string]*pool, broken map[string]er
 }
 
 // fieldPath returns the path of the spec field in which a user requests the address a, for messages.
-func field(eg *v1beta1.Egress, a v1beta1.EgressAddress) string {
+func fieldPath(eg *v1beta1.Egress, a v1beta1.EgressAddress) string {
 	if serviceip.IsService(eg) {
 		return "spec.loadBalancerIP"
 	}
@@ -185,7 +185,7 @@ func field(eg *v1beta1.Egress, a v1beta1.EgressAddress) string {
 }
 
 // displayName returns "Egress NAME", or "Service KEY" if the Egress represents a Service.
-func (c *Controller) title(egress string) string {
+func (c *Controller) displayName(egress string) string {
 	if eg := c.egresses[egress]; eg != nil && serviceip.IsService(eg) {
 		return "Service " + egress
 	}

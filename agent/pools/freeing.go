@@ -19,12 +19,12 @@ type Freeing struct {
 	Clock   boundary.Clock
 	Log     klog.Logger
 	Again   func() // asks the caller to call Free again
-	writes  map[string]*freeing
+	writes  map[string]*freeingWrite
 }
 
 // freeingWrite is the state of the status write for one pool.
-type freeing struct {
-	flight  bool
+type freeingWrite struct {
+	pending bool
 	version string // the pool's resourceVersion at the last write
 	delay   time.Duration
 }
@@ -34,30 +34,30 @@ type freeing struct {
 func (f *Freeing) Free(pools map[string]*v1beta1.IPPool, gone func(*v1beta1.PodOwner) bool,
 	over func(*v1beta1.StatefulSetOwner) bool) {
 	if f.writes == nil {
-		f.writes = map[string]*freeing{}
+		f.writes = map[string]*freeingWrite{}
 	}
-	maps.DeleteFunc(f.writes, func(name string, _ *freeing) bool { return pools[name] == nil })
+	maps.DeleteFunc(f.writes, func(name string, _ *freeingWrite) bool { return pools[name] == nil })
 	for _, name := range slices.Sorted(maps.Keys(pools)) {
 		p := pools[name]
 		w := f.writes[name]
 		if w == nil {
-			w = &freeing{}
+			w = &freeingWrite{}
 			f.writes[name] = w
 		}
-		if w.flight || w.version == p.ResourceVersion {
+		if w.pending || w.version == p.ResourceVersion {
 			continue // Wait until the watch delivers the result of the write.
 		}
 		if next := Release(p, gone, over); next != nil {
-			w.flight = true
+			w.pending = true
 			w.version = p.ResourceVersion
 			f.Cluster.UpdateStatus(next, func(_ runtime.Object, err error) { f.written(name, w, err) })
 		}
 	}
 }
 
-func (f *Freeing) written(name string, w *freeing, err error) {
+func (f *Freeing) written(name string, w *freeingWrite, err error) {
 	if err == nil || apierrors.IsConflict(err) || apierrors.IsNotFound(err) {
-		w.flight = false
+		w.pending = false
 		w.delay = 0
 		f.Again()
 		return
@@ -65,7 +65,7 @@ func (f *Freeing) written(name string, w *freeing, err error) {
 	f.Log.Error(err, "Freeing addresses failed", "ippool", name)
 	w.delay = boundary.Backoff(w.delay, err)
 	f.Clock.AfterFunc(w.delay, boundary.Work, func() {
-		w.flight = false
+		w.pending = false
 		w.version = ""
 		f.Again()
 	})
@@ -75,7 +75,7 @@ func (f *Freeing) written(name string, w *freeing, err error) {
 func (f *Freeing) Writing() []string {
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(f.writes)) {
-		if f.writes[name].flight {
+		if f.writes[name].pending {
 			out = append(out, name)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 // Another load-balancer controller replaces status.loadBalancer and leaves the conditions, so the condition is the only
 // stored record of the address. lostAddress parses the output of allocationText.
 func lostAddress(eg *v1beta1.Egress) string {
-	if eg == nil || !serviceip.IsService(eg) || !allocated(eg) {
+	if eg == nil || !serviceip.IsService(eg) || !isAllocated(eg) {
 		return ""
 	}
 	rest, named := strings.CutPrefix(condition(eg).Message, allocationPrefix)

@@ -15,19 +15,19 @@ import (
 // Owners is the controller that frees the IPPool addresses that no agent can free: the addresses of Pods on deleted
 // Nodes, and the addresses reserved for deleted StatefulSets. The agents free all other addresses.
 type Owners struct {
-	pools  map[string]*v1beta1.IPPool
-	there  map[string]map[string]bool // the keys of the Nodes and StatefulSets, by kind
-	synced map[string]bool
-	free   Freeing
-	turns  *boundary.Turns
+	pools    map[string]*v1beta1.IPPool
+	existing map[string]map[string]bool // the keys of the Nodes and StatefulSets, by kind
+	synced   map[string]bool
+	free     Freeing
+	turns    *boundary.Turns
 }
 
 // NewOwners returns an Owners controller. The caller passes it watch events through Handle.
 func NewOwners(s Seams) *Owners {
 	c := &Owners{pools: map[string]*v1beta1.IPPool{}, synced: map[string]bool{},
-		there: map[string]map[string]bool{boundary.KindNode: {}, boundary.KindStatefulSet: {}}}
-	c.turns = boundary.NewTurns(s.Post, c.turn)
-	c.free = Freeing{Cluster: sure{s.Cluster, c.missing}, Clock: s.Clock, Log: s.Log, Again: c.turns.Wake}
+		existing: map[string]map[string]bool{boundary.KindNode: {}, boundary.KindStatefulSet: {}}}
+	c.turns = boundary.NewTurns(s.Post, c.reconcile)
+	c.free = Freeing{Cluster: liveOwnerCheck{s.Cluster, c.missing}, Clock: s.Clock, Log: s.Log, Again: c.turns.Wake}
 	return c
 }
 
@@ -55,7 +55,7 @@ func (c *Owners) Idle() bool { return c.Ready() && !c.turns.Due() && len(c.Writi
 func (c *Owners) Handle(ev any) {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:
-		owners := c.there[e.Kind]
+		owners := c.existing[e.Kind]
 		switch p, isPool := e.Object.(*v1beta1.IPPool); {
 		case isPool:
 			c.pools[e.Key] = p
@@ -75,7 +75,7 @@ func (c *Owners) Handle(ev any) {
 	c.turns.Wake()
 }
 
-func (c *Owners) turn() {
+func (c *Owners) reconcile() {
 	if !c.Ready() {
 		return
 	}
@@ -100,7 +100,7 @@ func (o owner) key() string {
 	return o.namespace + "/" + o.name
 }
 
-func (c *Owners) has(o owner) bool { return c.there[o.kind][o.key()] }
+func (c *Owners) has(o owner) bool { return c.existing[o.kind][o.key()] }
 
 // missing returns the owners that the status of pool refers to, and that are not in the controller's cache.
 func (c *Owners) missing(pool string) []owner {
@@ -119,12 +119,12 @@ func (c *Owners) missing(pool string) []owner {
 
 // liveOwnerCheck wraps a Cluster so that it frees addresses only after the API server has confirmed that their owners
 // do not exist. The cache is not enough: the watch may deliver a new Node only after its first Pod has an address.
-type sure struct {
+type liveOwnerCheck struct {
 	boundary.Cluster
 	missing func(pool string) []owner
 }
 
-func (s sure) UpdateStatus(o runtime.Object, done func(runtime.Object, error)) {
+func (s liveOwnerCheck) UpdateStatus(o runtime.Object, done func(runtime.Object, error)) {
 	s.check(s.missing(o.(*v1beta1.IPPool).Name), func(err error) {
 		if err != nil {
 			done(nil, err)
@@ -136,7 +136,7 @@ func (s sure) UpdateStatus(o runtime.Object, done func(runtime.Object, error)) {
 
 // check gets the owners from the API server one by one. It calls then with nil if none exists, and otherwise with an
 // error.
-func (s sure) check(owners []owner, then func(error)) {
+func (s liveOwnerCheck) check(owners []owner, then func(error)) {
 	if len(owners) == 0 {
 		then(nil)
 		return

@@ -32,12 +32,12 @@ func WishOf(pod *corev1.Pod, ns *corev1.Namespace) (w Wish, err error) {
 	if names == "" && ns != nil {
 		names = ns.Annotations[v1beta1.AnnotationIPPools]
 	}
-	for _, name := range strings.FieldsFunc(names, comma) {
+	for _, name := range strings.FieldsFunc(names, isSeparator) {
 		if !slices.Contains(w.Pools, name) {
 			w.Pools = append(w.Pools, name)
 		}
 	}
-	for _, text := range strings.FieldsFunc(pod.Annotations[v1beta1.AnnotationPodIPs], comma) {
+	for _, text := range strings.FieldsFunc(pod.Annotations[v1beta1.AnnotationPodIPs], isSeparator) {
 		ip, err := netip.ParseAddr(text)
 		if err != nil {
 			return w, fmt.Errorf("annotation %s: found %q, allowed: IP addresses", v1beta1.AnnotationPodIPs, text)
@@ -55,7 +55,7 @@ func WishOf(pod *corev1.Pod, ns *corev1.Namespace) (w Wish, err error) {
 	return w, nil
 }
 
-func comma(r rune) bool { return r == ',' || r == ' ' }
+func isSeparator(r rune) bool { return r == ',' || r == ' ' }
 
 // OwnerOf returns the owner to record in an IPPool for the attachment a of pod on node. If the Pod belongs to a
 // StatefulSet, the owner includes the set and the Pod's index.
@@ -131,7 +131,7 @@ func Take(p *v1beta1.IPPool, c Claim) (*v1beta1.IPPool, netip.Addr, error) {
 	case had.IsValid() && all.contains(had) && c.Usable(had) == nil:
 		ip = had
 	default:
-		if ip, err = all.first(c, used); err != nil {
+		if ip, err = all.firstUsable(c, used); err != nil {
 			return nil, netip.Addr{}, fmt.Errorf("IPPool %s has no free %s address%w", p.Name, familyText(c.V6), err)
 		}
 	}
@@ -143,7 +143,7 @@ func Take(p *v1beta1.IPPool, c Claim) (*v1beta1.IPPool, netip.Addr, error) {
 	next.Status.IPAddresses = append(list, v1beta1.IPAddressState{
 		IPAddress: ip.String(), Phase: v1beta1.IPAddressAllocated, Owner: c.Owner,
 	})
-	all.count(next)
+	all.setUsage(next)
 	return next, ip, nil
 }
 
@@ -153,7 +153,7 @@ const maxTried = 1 << 16
 
 // firstUsable returns the first address that is not in used and that c.Usable accepts. If there is none, the error's
 // text is a possibly empty suffix for the caller's message.
-func (p *pool) first(c Claim, used map[netip.Addr]v1beta1.IPAddressOwner) (netip.Addr, error) {
+func (p *pool) firstUsable(c Claim, used map[netip.Addr]v1beta1.IPAddressOwner) (netip.Addr, error) {
 	why := errors.New("")
 	for _, s := range p.spans {
 		for ip, tried := s.first, 0; ip.Is6() == c.V6 && s.contains(ip) && tried < maxTried; ip = ip.Next() {
@@ -173,7 +173,7 @@ func (p *pool) first(c Claim, used map[netip.Addr]v1beta1.IPAddressOwner) (netip
 
 // rangesOf parses the ranges of an IPPool, which have the same format as those of an ExternalIPPool.
 func rangesOf(p *v1beta1.IPPool) (*pool, error) {
-	return readPool(&v1beta1.ExternalIPPool{
+	return parsePool(&v1beta1.ExternalIPPool{
 		Spec: v1beta1.ExternalIPPoolSpec{IPRanges: p.Spec.IPRanges, SubnetInfo: p.Spec.SubnetInfo},
 	})
 }
@@ -197,7 +197,7 @@ func ownerText(o v1beta1.IPAddressOwner) string {
 }
 
 // setUsage sets the total and the used number of addresses in the status of the IPPool of.
-func (p *pool) count(of *v1beta1.IPPool) {
+func (p *pool) setUsage(of *v1beta1.IPPool) {
 	of.Status.Usage = v1beta1.IPPoolUsage{Total: int(p.total()), Used: len(of.Status.IPAddresses)}
 }
 
@@ -222,7 +222,7 @@ func Release(p *v1beta1.IPPool, gone func(*v1beta1.PodOwner) bool,
 	}
 	all, err := rangesOf(p)
 	if err == nil {
-		all.count(next)
+		all.setUsage(next)
 	}
 	if !changed && next.Status.Usage == p.Status.Usage {
 		return nil

@@ -32,24 +32,24 @@ type Seams struct {
 // controller allocates nothing until its watches have synced. It represents a Service as an Egress (see
 // agent/serviceip).
 type Controller struct {
-	s        Seams
-	egresses map[string]*v1beta1.Egress
-	pools    map[string]*v1beta1.ExternalIPPool
-	synced   map[string]bool
-	network  *network
-	look     bool // the pools must be checked again for overlap with the cluster's own addresses
-	turns    *boundary.Turns
-	writes   map[string]*write
+	s            Seams
+	egresses     map[string]*v1beta1.Egress
+	pools        map[string]*v1beta1.ExternalIPPool
+	synced       map[string]bool
+	network      *network
+	checkOverlap bool // the pools must be checked again for overlap with the cluster's own addresses
+	turns        *boundary.Turns
+	writes       map[string]*writeState
 	// assignedIPs maps an Egress to the addresses that were allocated or confirmed for it. Its condition records them
 	// only later, if at all.
-	given    map[string][]string
-	told     map[string]string // the last message of the condition, by Egress
-	refusals map[string]string // the last rejection by the API server, by Egress
-	overlaps map[string]string // the last reported overlap with the cluster's own addresses, by pool
+	assignedIPs  map[string][]string
+	lastMessages map[string]string // the last message of the condition, by Egress
+	refusals     map[string]string // the last rejection by the API server, by Egress
+	overlaps     map[string]string // the last reported overlap with the cluster's own addresses, by pool
 
-	used     map[netip.Addr]user      // as of the last reconcile; nil before the first
-	released []release                // oldest first
-	last     map[string]lastAddresses // by Egress
+	used     map[netip.Addr]addressUser // as of the last reconcile; nil before the first
+	released []releasedAddress          // oldest first
+	last     map[string]lastAddresses   // by Egress
 }
 
 // New returns a Controller. The caller passes it watch events through Handle.
@@ -59,10 +59,10 @@ func New(s Seams) *Controller {
 		s: s, egresses: map[string]*v1beta1.Egress{},
 		pools: map[string]*v1beta1.ExternalIPPool{}, synced: map[string]bool{},
 		network: newNetwork(), overlaps: map[string]string{},
-		writes: map[string]*write{}, given: map[string][]string{}, told: map[string]string{},
+		writes: map[string]*writeState{}, assignedIPs: map[string][]string{}, lastMessages: map[string]string{},
 		refusals: map[string]string{}, last: map[string]lastAddresses{},
 	}
-	c.turns = boundary.NewTurns(s.Post, c.turn)
+	c.turns = boundary.NewTurns(s.Post, c.reconcile)
 	return c
 }
 
@@ -78,7 +78,7 @@ func (c *Controller) Handle(ev any) {
 			before := c.egress(e.Key)
 			eg, _ := e.Object.(*v1beta1.Egress)
 			c.egressChanged(e.Key, eg)
-			if sameClaim(before, c.egress(e.Key)) {
+			if sameRequest(before, c.egress(e.Key)) {
 				return // Most changes are writes by this controller or by the holder of the address.
 			}
 		case boundary.KindService:
@@ -87,7 +87,7 @@ func (c *Controller) Handle(ev any) {
 			c.warnOfSecondWriter(svc)
 			c.egressChanged(e.Key, serviceip.Egress(svc, serviceip.Controller))
 		case boundary.KindExternalIPPool:
-			c.look = true
+			c.checkOverlap = true
 			if p, ok := e.Object.(*v1beta1.ExternalIPPool); ok {
 				c.pools[e.Key] = p
 			} else {
@@ -99,7 +99,7 @@ func (c *Controller) Handle(ev any) {
 			if !c.network.handle(e) {
 				return // Most Node updates are heartbeats.
 			}
-			c.look = true
+			c.checkOverlap = true
 		}
 	case boundary.SyncedEvent:
 		c.synced[e.Kind] = true
@@ -108,7 +108,7 @@ func (c *Controller) Handle(ev any) {
 }
 
 // sameRequest reports whether a and b are the same Egress, with the same spec and IPAllocated condition.
-func sameClaim(a, b *v1beta1.Egress) bool {
+func sameRequest(a, b *v1beta1.Egress) bool {
 	return a != nil && b != nil && a.UID == b.UID && condition(a) == condition(b) && reflect.DeepEqual(a.Spec, b.Spec)
 }
 
@@ -119,8 +119,8 @@ func (c *Controller) egressChanged(name string, eg *v1beta1.Egress) {
 	}
 	delete(c.egresses, name)
 	delete(c.writes, "egress/"+name)
-	delete(c.given, name)
-	delete(c.told, name)
+	delete(c.assignedIPs, name)
+	delete(c.lastMessages, name)
 	delete(c.last, name)
 	delete(c.refusals, name)
 }
@@ -135,7 +135,7 @@ func (c *Controller) Ready() bool {
 func (c *Controller) Writing() []string {
 	var out []string
 	for _, key := range slices.Sorted(maps.Keys(c.writes)) {
-		if c.writes[key].flight {
+		if c.writes[key].pending {
 			out = append(out, key)
 		}
 	}
@@ -153,22 +153,22 @@ func (c *Controller) egress(name string) *v1beta1.Egress {
 		return nil
 	}
 	if w := c.writes["egress/"+name]; w != nil {
-		if sent, ok := w.sent.(*v1beta1.Egress); ok && w.flight && sent.UID == eg.UID &&
-			!newer(eg.ResourceVersion, sent.ResourceVersion) {
+		if sent, ok := w.sent.(*v1beta1.Egress); ok && w.pending && sent.UID == eg.UID &&
+			!isNewerVersion(eg.ResourceVersion, sent.ResourceVersion) {
 			return sent
 		}
-		if l, ok := w.latest.(*v1beta1.Egress); ok && l.UID == eg.UID && newer(l.ResourceVersion, eg.ResourceVersion) {
+		if l, ok := w.latest.(*v1beta1.Egress); ok && l.UID == eg.UID && isNewerVersion(l.ResourceVersion, eg.ResourceVersion) {
 			return l
 		}
 	}
 	return eg
 }
 
-func newer(a, b string) bool { return len(a) > len(b) || (len(a) == len(b) && a > b) }
+func isNewerVersion(a, b string) bool { return len(a) > len(b) || (len(a) == len(b) && a > b) }
 
 // reconcile computes all allocations, oldest Egress first, and writes the differences. It starts from scratch each
 // time, so that the result does not depend on how events were batched.
-func (c *Controller) turn() {
+func (c *Controller) reconcile() {
 	if !c.Ready() {
 		return
 	}
@@ -176,54 +176,54 @@ func (c *Controller) turn() {
 	broken := map[string]error{}
 	//determinism:ignore each pool is read by itself
 	for name, p := range c.pools {
-		pl, err := readPool(p)
+		pl, err := parsePool(p)
 		if err != nil {
 			broken[name] = err
 			continue
 		}
 		pools[name] = pl
 	}
-	var list []*claim
+	var list []*allocRequest
 	families := c.network.families()
 	for _, name := range slices.Sorted(maps.Keys(c.egresses)) {
 		eg := c.egress(name)
 		switch want := eg.Spec.Addresses(); {
 		case slices.ContainsFunc(want, fromPool):
-			list = append(list, c.claim(eg, want, families))
+			list = append(list, c.newRequest(eg, want, families))
 		case serviceip.IsService(eg):
-			c.release(eg)
+			c.releaseService(eg)
 		}
 	}
-	slices.SortFunc(list, func(a, b *claim) int {
+	slices.SortFunc(list, func(a, b *allocRequest) int {
 		return cmp.Or(a.eg.CreationTimestamp.Time.Compare(b.eg.CreationTimestamp.Time),
 			cmp.Compare(a.eg.Name, b.eg.Name))
 	})
-	used := map[netip.Addr]user{}
+	used := map[netip.Addr]addressUser{}
 	// Existing allocations come first, so that even an older Egress cannot take an address by requesting it.
 	for _, k := range list {
-		c.keep(k, true, pools, used)
+		c.confirmAddresses(k, true, pools, used)
 	}
 	for _, k := range list {
-		c.giveBack(k, k.last, pools, used)
+		c.reassign(k, k.last, pools, used)
 	}
 	for _, k := range list {
-		c.keep(k, false, pools, used)
+		c.confirmAddresses(k, false, pools, used)
 	}
 	c.noteReleases(used)
 	for _, k := range list {
 		if slices.ContainsFunc(k.want, func(a v1beta1.EgressAddress) bool { return a.IP == "" }) {
-			c.giveBack(k, c.ofNamesake(k.eg), pools, used)
+			c.reassign(k, c.releasedByName(k.eg), pools, used)
 		}
 	}
 	// Write a pool's status only after the specs of its Egresses. Otherwise a restarted controller would treat the new
 	// address as released.
 	unwritten := map[string]bool{}
 	for _, k := range list {
-		c.give(k, pools, broken, used)
-		c.given[k.eg.Name] = k.has
-		c.remember(k)
-		c.answer(k)
-		if w := c.writes["egress/"+k.eg.Name]; k.moved && w != nil && w.flight {
+		c.allocateMissing(k, pools, broken, used)
+		c.assignedIPs[k.eg.Name] = k.assigned
+		c.rememberAddresses(k)
+		c.writeResult(k)
+		if w := c.writes["egress/"+k.eg.Name]; k.changed && w != nil && w.pending {
 			for _, a := range k.want {
 				unwritten[a.Pool] = true
 			}
@@ -236,13 +236,13 @@ func (c *Controller) turn() {
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.pools)) {
 		if pools[name] != nil {
-			if c.look {
-				c.overlap(name, pools[name])
+			if c.checkOverlap {
+				c.reportOverlap(name, pools[name])
 			}
 			if !unwritten[name] {
-				c.usage(c.pools[name], pools[name], usedOf[name])
+				c.updatePoolStatus(c.pools[name], pools[name], usedOf[name])
 			}
 		}
 	}
-	c.look = false
+	c.checkOverlap = false
 }

@@ -18,7 +18,7 @@ import (
 )
 
 // fakeAPI is a fake API server that answers every write with err. It is also the clock.
-type api struct {
+type fakeAPI struct {
 	boundary.Cluster
 	err    error
 	writes int
@@ -27,7 +27,7 @@ type api struct {
 	timers []func()
 }
 
-func (a *api) write(o runtime.Object, done func(runtime.Object, error)) {
+func (a *fakeAPI) write(o runtime.Object, done func(runtime.Object, error)) {
 	a.writes++
 	if err := a.err; err != nil {
 		a.posted = append(a.posted, func() { done(nil, err) })
@@ -39,19 +39,19 @@ func (a *api) write(o runtime.Object, done func(runtime.Object, error)) {
 	a.posted = append(a.posted, func() { done(o, nil) })
 }
 
-func (a *api) Update(o runtime.Object, done func(runtime.Object, error))       { a.write(o, done) }
-func (a *api) UpdateStatus(o runtime.Object, done func(runtime.Object, error)) { a.write(o, done) }
-func (a *api) Record(_ boundary.Ref, _, _, message string)                     { a.events = append(a.events, message) }
-func (a *api) Now() time.Time                                                  { return time.Time{} }
-func (a *api) Stop()                                                           {}
+func (a *fakeAPI) Update(o runtime.Object, done func(runtime.Object, error))       { a.write(o, done) }
+func (a *fakeAPI) UpdateStatus(o runtime.Object, done func(runtime.Object, error)) { a.write(o, done) }
+func (a *fakeAPI) Record(_ boundary.Ref, _, _, message string)                     { a.events = append(a.events, message) }
+func (a *fakeAPI) Now() time.Time                                                  { return time.Time{} }
+func (a *fakeAPI) Stop()                                                           {}
 
-func (a *api) AfterFunc(_ time.Duration, _ boundary.TimerClass, f func()) boundary.Timer {
+func (a *fakeAPI) AfterFunc(_ time.Duration, _ boundary.TimerClass, f func()) boundary.Timer {
 	a.timers = append(a.timers, f)
 	return a
 }
 
 // run runs all posted functions, and then fires the pending timers.
-func (a *api) run(t *testing.T) {
+func (a *fakeAPI) run(t *testing.T) {
 	t.Helper()
 	for n := 0; len(a.posted) > 0; n++ {
 		if n > 100 {
@@ -68,7 +68,7 @@ func (a *api) run(t *testing.T) {
 	}
 }
 
-func (a *api) tells(t *testing.T, n int) {
+func (a *fakeAPI) expectEvents(t *testing.T, n int) {
 	t.Helper()
 	if len(a.events) != n {
 		t.Fatalf("%d Events, want %d: %q", len(a.events), n, a.events)
@@ -77,7 +77,7 @@ func (a *api) tells(t *testing.T, n int) {
 
 // The API server repeatedly rejects the writes to an Egress. The controller records one Event, and another for a
 // rejection that follows a successful write. This is true whether the condition reports success or failure.
-func TestRefusalIsToldOnce(t *testing.T) {
+func TestRejectionIsReportedOnce(t *testing.T) {
 	refusal := apierrors.NewInvalid(schema.GroupKind{Group: "crd.antrea.io", Kind: "Egress"}, "e", nil)
 	for name, c := range map[string]struct {
 		spec    v1beta1.EgressSpec
@@ -87,7 +87,7 @@ func TestRefusalIsToldOnce(t *testing.T) {
 		"wrong": {v1beta1.EgressSpec{ExternalIPPool: "pool", EgressIP: "172.18.0.99"}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			a := &api{err: refusal}
+			a := &fakeAPI{err: refusal}
 			ctl := New(Seams{Cluster: a, Clock: a, Post: func(f func()) { a.posted = append(a.posted, f) }, Log: klog.Background()})
 			ctl.Handle(boundary.ObjectEvent{Kind: boundary.KindExternalIPPool, Key: "pool", Object: &v1beta1.ExternalIPPool{
 				ObjectMeta: metav1.ObjectMeta{Name: "pool"}, Spec: v1beta1.ExternalIPPoolSpec{IPRanges: []v1beta1.IPRange{{Start: "172.18.0.50", End: "172.18.0.59"}}},
@@ -110,17 +110,17 @@ func TestRefusalIsToldOnce(t *testing.T) {
 				}
 				before = a.writes
 			}
-			a.tells(t, 1+c.reports)
+			a.expectEvents(t, 1+c.reports)
 			a.err = nil
 			a.run(t)
 			a.run(t)
-			a.tells(t, 1+c.reports)
+			a.expectEvents(t, 1+c.reports)
 			// Another writer removes the condition, and the write is rejected again.
 			a.err = refusal
 			seen("9000")
 			a.run(t)
 			a.run(t)
-			a.tells(t, 2+c.reports)
+			a.expectEvents(t, 2+c.reports)
 		})
 	}
 }
@@ -128,7 +128,7 @@ func TestRefusalIsToldOnce(t *testing.T) {
 // An Egress requests addresses from three pools, and the second pool is full. It gets the other two addresses, and the
 // condition reports the missing one. Once the pool grows, it gets the second address and keeps the others.
 func TestSeveralPools(t *testing.T) {
-	a := &api{}
+	a := &fakeAPI{}
 	ctl := New(Seams{Cluster: a, Clock: a, Post: func(f func()) { a.posted = append(a.posted, f) }, Log: klog.Background()})
 	pool := func(name string, ranges ...v1beta1.IPRange) {
 		ctl.Handle(boundary.ObjectEvent{Kind: boundary.KindExternalIPPool, Key: name, Object: &v1beta1.ExternalIPPool{
@@ -164,8 +164,8 @@ func TestSeveralPools(t *testing.T) {
 }
 
 // withPool returns a synced controller that knows only one pool.
-func withPool(start, end string) (*api, *Controller) {
-	a := &api{}
+func withPool(start, end string) (*fakeAPI, *Controller) {
+	a := &fakeAPI{}
 	post := func(f func()) { a.posted = append(a.posted, f) }
 	ctl := New(Seams{Cluster: a, Clock: a, Post: post, Log: klog.Background()})
 	ctl.Handle(boundary.ObjectEvent{Kind: boundary.KindExternalIPPool, Key: "pool", Object: &v1beta1.ExternalIPPool{
@@ -181,7 +181,7 @@ func withPool(start, end string) (*api, *Controller) {
 }
 
 // firstWrite runs posted functions until the first write is issued. Its response is not delivered yet.
-func (a *api) firstWrite() {
+func (a *fakeAPI) firstWrite() {
 	for a.writes == 0 {
 		f := a.posted[0]
 		a.posted = a.posted[1:]
@@ -191,7 +191,7 @@ func (a *api) firstWrite() {
 
 // An Egress is created while the address of another Egress is being written. It sorts first, because both were created
 // in the same second and the names decide. It still gets a different address.
-func TestOneAddressForOne(t *testing.T) {
+func TestAddressBeingWrittenIsNotReused(t *testing.T) {
 	a, ctl := withPool("172.18.0.50", "172.18.0.59")
 	egress := func(name string) {
 		ctl.Handle(boundary.ObjectEvent{Kind: boundary.KindEgress, Key: name, Object: &v1beta1.Egress{
@@ -208,16 +208,16 @@ func TestOneAddressForOne(t *testing.T) {
 	a.run(t)
 	young := ctl.egress("young")
 	next := ctl.egress("next")
-	if young.Spec.EgressIP != "172.18.0.50" || next.Spec.EgressIP != "172.18.0.51" || !allocated(young) ||
-		!allocated(next) {
+	if young.Spec.EgressIP != "172.18.0.50" || next.Spec.EgressIP != "172.18.0.51" || !isAllocated(young) ||
+		!isAllocated(next) {
 		t.Errorf("the addresses are %q and %q, given %t and %t", young.Spec.EgressIP, next.Spec.EgressIP,
-			allocated(young), allocated(next))
+			isAllocated(young), isAllocated(next))
 	}
 }
 
 // A Service gets a ClusterIP that is just being written to an Egress. The Egress loses the address, as it would after
 // the write.
-func TestServiceComesWithTheAddress(t *testing.T) {
+func TestServiceTakesAddressBeingWritten(t *testing.T) {
 	a, ctl := withPool("10.96.0.1", "10.96.0.1")
 	ctl.Handle(boundary.ObjectEvent{Kind: boundary.KindEgress, Key: "e", Object: &v1beta1.Egress{
 		ObjectMeta: metav1.ObjectMeta{Name: "e", ResourceVersion: "1"},

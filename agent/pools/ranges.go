@@ -37,7 +37,7 @@ type pool struct {
 
 // parsePool parses the ranges and the gateway of p. A CIDR excludes its network address and, for IPv4, its broadcast
 // address. A CIDR of one or two addresses has neither (RFC 3021, RFC 6164), so all its addresses are usable.
-func readPool(p *v1beta1.ExternalIPPool) (*pool, error) {
+func parsePool(p *v1beta1.ExternalIPPool) (*pool, error) {
 	out := &pool{}
 	for i, r := range p.Spec.IPRanges {
 		switch {
@@ -115,7 +115,7 @@ func (p *pool) total() int64 {
 }
 
 // hasFamily reports whether the pool has a range in any of the IP families.
-func (p *pool) has(families []bool) bool {
+func (p *pool) hasFamily(families []bool) bool {
 	return slices.ContainsFunc(p.spans, func(s span) bool { return slices.Contains(families, s.first.Is6()) })
 }
 

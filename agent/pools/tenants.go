@@ -20,23 +20,23 @@ import (
 // same address back if possible, and a released address goes to another tenant only if no other address is free.
 
 // releasedAddress is an address that is no longer in use, with its last user.
-type release struct {
+type releasedAddress struct {
 	ip netip.Addr
-	user
+	addressUser
 }
 
 // maxReleased is the number of released addresses that the controller remembers for each pool.
-const mostReleased = 256
+const maxReleased = 256
 
 // noteReleases compares used with the addresses at the previous call, and updates the list of released addresses.
-func (c *Controller) noteReleases(used map[netip.Addr]user) {
+func (c *Controller) noteReleases(used map[netip.Addr]addressUser) {
 	if c.used == nil {
 		c.readStatuses()
 	}
-	c.released = slices.DeleteFunc(c.released, func(r release) bool { _, is := used[r.ip]; return is })
+	c.released = slices.DeleteFunc(c.released, func(r releasedAddress) bool { _, is := used[r.ip]; return is })
 	for _, ip := range slices.SortedFunc(maps.Keys(c.used), netip.Addr.Compare) {
 		if _, is := used[ip]; !is {
-			c.released = append(c.released, release{ip, c.used[ip]})
+			c.released = append(c.released, releasedAddress{ip, c.used[ip]})
 		}
 	}
 	c.used = maps.Clone(used)
@@ -52,7 +52,7 @@ func (c *Controller) noteReleases(used map[netip.Addr]user) {
 	newer := map[string]int{}
 	for i, r := range slices.Backward(c.released) {
 		newer[r.pool]++
-		if newer[r.pool] > mostReleased {
+		if newer[r.pool] > maxReleased {
 			c.released = slices.Delete(c.released, i, i+1)
 		}
 	}
@@ -60,7 +60,7 @@ func (c *Controller) noteReleases(used map[netip.Addr]user) {
 
 // readStatuses restores the used and the released addresses from the pool statuses that an earlier controller wrote.
 func (c *Controller) readStatuses() {
-	c.used = map[netip.Addr]user{}
+	c.used = map[netip.Addr]addressUser{}
 	for _, name := range slices.Sorted(maps.Keys(c.pools)) {
 		status := c.pools[name].Status.Addresses
 		if status == nil {
@@ -68,17 +68,17 @@ func (c *Controller) readStatuses() {
 		}
 		for _, text := range status.Released {
 			if ip, err := netip.ParseAddr(text); err == nil {
-				c.released = append(c.released, release{ip, user{pool: name}})
+				c.released = append(c.released, releasedAddress{ip, addressUser{pool: name}})
 			}
 		}
 		spec := v1beta1.ExternalIPPoolSpec{IPRanges: status.Allocated}
-		allocated, err := readPool(&v1beta1.ExternalIPPool{Spec: spec})
+		allocated, err := parsePool(&v1beta1.ExternalIPPool{Spec: spec})
 		if err != nil || allocated.total() > int64(c.pools[name].Status.Usage.Used) {
 			continue // The ranges were merged, so they also contain free addresses.
 		}
 		for _, s := range allocated.spans {
 			for ip := s.first; s.contains(ip); ip = ip.Next() {
-				c.used[ip] = user{pool: name}
+				c.used[ip] = addressUser{pool: name}
 			}
 		}
 	}
@@ -86,15 +86,15 @@ func (c *Controller) readStatuses() {
 
 // allocationPattern matches the output of allocationText, followed by the pool's name. The message must be parsed
 // because the condition of a Service has no field for an address.
-var inCondition = regexp.MustCompile(allocationPrefix + `(\S+) of pool ([^\s,;]+)`)
+var allocationPattern = regexp.MustCompile(allocationPrefix + `(\S+) of pool ([^\s,;]+)`)
 
 // lastAddressesOf returns the addresses that eg had most recently, from any pool. For an Egress that this process has
 // not seen yet, it reads them from the IPAllocated condition.
-func (c *Controller) lastOwn(eg *v1beta1.Egress) (list []v1beta1.EgressAddress) {
+func (c *Controller) lastAddressesOf(eg *v1beta1.Egress) (list []v1beta1.EgressAddress) {
 	if last := c.last[eg.Name]; last.uid == eg.UID {
 		return last.addresses
 	}
-	for _, m := range inCondition.FindAllStringSubmatch(condition(eg).Message, -1) {
+	for _, m := range allocationPattern.FindAllStringSubmatch(condition(eg).Message, -1) {
 		list = append(list, v1beta1.EgressAddress{IP: m[1], Pool: m[2]})
 	}
 	return list
@@ -108,10 +108,10 @@ type lastAddresses struct {
 
 // rememberAddresses records the current addresses of k's Egress and, for each pool that gives it no address now, its
 // last address from that pool.
-func (c *Controller) remember(k *claim) {
+func (c *Controller) rememberAddresses(k *allocRequest) {
 	var list []v1beta1.EgressAddress
 	for _, a := range k.want {
-		if a.Pool != "" && slices.Contains(k.has, a.IP) {
+		if a.Pool != "" && slices.Contains(k.assigned, a.IP) {
 			list = append(list, a)
 		}
 	}
@@ -128,7 +128,7 @@ func (c *Controller) remember(k *claim) {
 
 // releasedByName returns the addresses that were released under the name of eg, for example by a deleted object of that
 // name. The most recent comes first.
-func (c *Controller) ofNamesake(eg *v1beta1.Egress) (list []v1beta1.EgressAddress) {
+func (c *Controller) releasedByName(eg *v1beta1.Egress) (list []v1beta1.EgressAddress) {
 	for _, r := range slices.Backward(c.released) {
 		if r.egress == eg.Name {
 			list = append(list, v1beta1.EgressAddress{IP: r.ip.String(), Pool: r.pool})
@@ -138,8 +138,8 @@ func (c *Controller) ofNamesake(eg *v1beta1.Egress) (list []v1beta1.EgressAddres
 }
 
 // reassign fills the missing addresses of k with addresses from earlier that are still free and usable.
-func (c *Controller) giveBack(k *claim, earlier []v1beta1.EgressAddress, pools map[string]*pool,
-	used map[netip.Addr]user) {
+func (c *Controller) reassign(k *allocRequest, earlier []v1beta1.EgressAddress, pools map[string]*pool,
+	used map[netip.Addr]addressUser) {
 	for i := range k.want {
 		for _, last := range earlier {
 			ip, err := boundary.ParseAddr(last.IP)
@@ -154,7 +154,7 @@ func (c *Controller) giveBack(k *claim, earlier []v1beta1.EgressAddress, pools m
 
 // nextFree returns the first free address that was not released recently, or else the address that was released longest
 // ago. If there is none, own is as for firstFree.
-func (c *Controller) nextFree(name string, p *pool, families []bool, used map[netip.Addr]user) (free netip.Addr,
+func (c *Controller) nextFree(name string, p *pool, families []bool, used map[netip.Addr]addressUser) (free netip.Addr,
 	own string) {
 	released := make(map[netip.Addr]bool, len(c.released))
 	for _, r := range c.released {
@@ -179,21 +179,21 @@ func (c *Controller) nextFree(name string, p *pool, families []bool, used map[ne
 }
 
 // chosenAddresses returns the addresses in the spec of eg that the controller chose. The user wrote the others.
-func chosen(eg *v1beta1.Egress) []string {
-	return strings.FieldsFunc(eg.Annotations[v1beta1.AnnotationAllocated], comma)
+func chosenAddresses(eg *v1beta1.Egress) []string {
+	return strings.FieldsFunc(eg.Annotations[v1beta1.AnnotationAllocated], isSeparator)
 }
 
 // mayErase reports whether the controller may remove the address a. It may not remove an address that the user wrote.
-func (k *claim) mayErase(a v1beta1.EgressAddress) bool {
+func (k *allocRequest) mayErase(a v1beta1.EgressAddress) bool {
 	if serviceip.IsService(k.eg) {
 		return a.IP != k.requested
 	}
 	pinned := strings.Contains(k.eg.Annotations[corev1.LastAppliedConfigAnnotation], strconv.Quote(a.IP))
-	return slices.Contains(chosen(k.eg), a.IP) && !pinned
+	return slices.Contains(chosenAddresses(k.eg), a.IP) && !pinned
 }
 
 // annotate records in eg, which is a copy of k's Egress, which addresses of k.want the controller chose.
-func (k *claim) annotate(eg *v1beta1.Egress) {
+func (k *allocRequest) annotate(eg *v1beta1.Egress) {
 	var ours []string
 	for i, a := range k.eg.Spec.Addresses() {
 		if now := k.want[i].IP; now != "" && (now != a.IP || k.mayErase(a)) {
@@ -207,7 +207,7 @@ func (k *claim) annotate(eg *v1beta1.Egress) {
 }
 
 // maxAllocatedRanges is the CRD's limit on the length of status.addresses.allocated in an ExternalIPPool.
-const mostAllocated = 32
+const maxAllocatedRanges = 32
 
 // addressesOf computes status.addresses for the named pool: its released addresses, and the sorted addresses in used as
 // ranges.
@@ -230,7 +230,7 @@ func (c *Controller) addressesOf(name string, p *pool, used []netip.Addr) *v1bet
 	// If there are too many ranges, merge them, first within each range of the pool. The API server then rejects more
 	// changes to the pool than necessary.
 	for _, anywhere := range []bool{false, true} {
-		for i := len(spans) - 1; i > 0 && len(spans) > mostAllocated; i-- {
+		for i := len(spans) - 1; i > 0 && len(spans) > maxAllocatedRanges; i-- {
 			if a, b := spans[i-1], spans[i]; p.spanOf(a.first) == p.spanOf(b.last) ||
 				(anywhere && a.first.Is6() == b.last.Is6()) {
 				spans = slices.Replace(spans, i-1, i+1, span{a.first, b.last})

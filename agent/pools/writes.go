@@ -11,11 +11,11 @@ import (
 )
 
 // writeState tracks the writes to one API object.
-type write struct {
+type writeState struct {
 	// pending is set while a request is in flight, and during the backoff before a retry.
-	flight bool
-	delay  time.Duration
-	tries  int
+	pending bool
+	delay   time.Duration
+	tries   int
 	// latest is the newest version from a response. The watch may lag behind it.
 	latest runtime.Object
 	// sent is the object of the last write. While it is pending, its addresses already count as allocated.
@@ -33,15 +33,15 @@ func (c *Controller) send(key, kind, name string, o runtime.Object,
 
 	w := c.writes[key]
 	if w == nil {
-		w = &write{}
+		w = &writeState{}
 		c.writes[key] = w
 	}
-	if w.flight {
+	if w.pending {
 		return
 	}
-	w.flight, w.sent = true, o.DeepCopyObject() // The client modifies the object that it sends.
+	w.pending, w.sent = true, o.DeepCopyObject() // The client modifies the object that it sends.
 	put(o, func(o runtime.Object, err error) {
-		w.flight = false
+		w.pending = false
 		switch {
 		case err == nil:
 			w.latest = o
@@ -52,32 +52,32 @@ func (c *Controller) send(key, kind, name string, o runtime.Object,
 			}
 			c.turns.Wake()
 		case apierrors.IsNotFound(err): // The watch lags, and a new object of the same name may exist.
-			c.later(w, err)
+			c.retryLater(w, err)
 		case apierrors.IsConflict(err) && w.tries < conflictTries:
 			w.tries++
-			w.flight = true
+			w.pending = true
 			c.s.Cluster.Get(kind, "", name, func(o runtime.Object, err error) {
-				w.flight = false
+				w.pending = false
 				if err == nil {
 					w.latest = o
 					c.turns.Wake()
 					return
 				}
-				c.later(w, err)
+				c.retryLater(w, err)
 			})
 		default:
 			c.s.Log.Error(err, "Writing failed", "object", key)
 			if kind == boundary.KindEgress && (apierrors.IsInvalid(err) || apierrors.IsForbidden(err)) {
-				c.refused(name, err)
+				c.reportRejection(name, err)
 			}
-			c.later(w, err)
+			c.retryLater(w, err)
 		}
 	})
 }
 
 // reportRejection records a warning Event that the API server rejected a write to the Egress, unless the message is the
 // same as last time. The write is still retried, because the cause may be fixed elsewhere.
-func (c *Controller) refused(egress string, err error) {
+func (c *Controller) reportRejection(egress string, err error) {
 	message := "the API refuses the allocation: " + err.Error()
 	if c.refusals[egress] == message {
 		return
@@ -86,12 +86,12 @@ func (c *Controller) refused(egress string, err error) {
 	c.s.Cluster.Record(boundary.Ref{Kind: "Egress", Name: egress}, "Warning", v1beta1.ReasonAllocationError, message)
 }
 
-func (c *Controller) later(w *write, err error) {
+func (c *Controller) retryLater(w *writeState, err error) {
 	w.tries = 0
 	w.delay = boundary.Backoff(w.delay, err)
-	w.flight = true
+	w.pending = true
 	c.s.Clock.AfterFunc(w.delay, boundary.Work, func() {
-		w.flight = false
+		w.pending = false
 		c.turns.Wake()
 	})
 }

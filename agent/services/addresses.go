@@ -17,7 +17,7 @@ import (
 
 // addFrontends adds to sp every address on which this node serves the port: the ClusterIP, the node port, and the
 // external addresses with their stand-ins.
-func (r *renderer) frontends(l *pipeline.List, sp *servicePort, svc *corev1.Service, port *corev1.ServicePort,
+func (r *renderer) addFrontends(l *pipeline.List, sp *servicePort, svc *corev1.Service, port *corev1.ServicePort,
 	internalLocal, externalLocal bool) {
 	n := uint16(port.Port)
 	cip := clusterIP(svc, sp.V6)
@@ -32,15 +32,15 @@ func (r *renderer) frontends(l *pipeline.List, sp *servicePort, svc *corev1.Serv
 	var unserved []netip.Addr // addresses that lack a stand-in
 	for _, a := range servedAddresses(r.Cfg, svc) {
 		cl := claim{netip.AddrPortFrom(a.Addr, n), protoNumber(protocolOf(port))}
-		if a.Is6() != sp.V6 || a.Addr == cip || !r.has(l, svc, cl) || !a.balancer && !r.mayUse(l, svc, sp.Unit, cl) {
+		if a.Is6() != sp.V6 || a.Addr == cip || !r.winsClaim(l, svc, cl) || !a.balancer && !r.mayUse(l, svc, sp.Unit, cl) {
 			continue
 		}
 		var sources []netip.Prefix
 		if !a.external {
-			sources = r.ownIncluded(sourceRanges(svc, sp.V6), sp.V6)
+			sources = r.withGateway(sourceRanges(svc, sp.V6), sp.V6)
 		}
 		dsr := sp.direct
-		x := r.external(a.Addr)
+		x := r.classifyAddress(a.Addr)
 		x.oneWay = dsr && !externalLocal
 		// Such an address may belong to a machine whose other ports the nodes need. For example, kube-vip and
 		// keepalived put a load balancer's address on a node, and the other nodes know only that it is in their subnet.
@@ -71,14 +71,14 @@ func (r *renderer) frontends(l *pipeline.List, sp *servicePort, svc *corev1.Serv
 	}
 	if len(unserved) > 0 {
 		l.Say(refOf(svc), "TooManyAddresses", "%d addresses are not served, such as %s: Services have more than %d "+
-			"external addresses, and this namespace has used its share", len(unserved), unserved[0], virtualIPsMost)
+			"external addresses, and this namespace has used its share", len(unserved), unserved[0], maxVirtualIPs)
 	}
 }
 
 // classifyAddress determines whether ip belongs to this node (perPort) and whether any Node lists it (shared).
-func (r *renderer) external(ip netip.Addr) external {
+func (r *renderer) classifyAddress(ip netip.Addr) externalAddress {
 	nodes := r.NodesAt.Get(ip)
-	return external{
+	return externalAddress{
 		Addr: ip, shared: len(nodes) > 0,
 		perPort: r.Addresses.Has(ip) || r.Held.Has(ip) || slices.Contains(nodes, r.Cfg.NodeName) ||
 			r.HasLocalRoute(ip),
@@ -87,7 +87,7 @@ func (r *renderer) external(ip netip.Addr) external {
 
 // withGateway adds the gateway's address to the allowed source ranges if they contain one of the node's addresses. The
 // node's own traffic to an external address enters the Pod network with the gateway's address as its source.
-func (r *renderer) ownIncluded(ranges []netip.Prefix, v6 bool) []netip.Prefix {
+func (r *renderer) withGateway(ranges []netip.Prefix, v6 bool) []netip.Prefix {
 	gateway, ok := r.Cfg.Gateway(v6)
 	if !ok {
 		return ranges
@@ -149,7 +149,7 @@ func (r *renderer) mayRoute(p *pipeline.Node, ip netip.Addr) bool {
 
 // keepStandInRoute keeps the host's route to standIn if it is already installed. Connections that the host has
 // translated need the route for as long as they are open.
-func (r *renderer) keepWay(l *pipeline.List, p *pipeline.Node, standIn netip.Addr) {
+func (r *renderer) keepStandInRoute(l *pipeline.List, p *pipeline.Node, standIn netip.Addr) {
 	way := &pipeline.List{}
 	p.StandInRoute(way, standIn)
 	if r.onNode(way.Objects()[0]) {
@@ -172,7 +172,7 @@ func (r *renderer) inServiceNetwork(ip netip.Addr) bool {
 
 // renderAddresses adds the objects that the addresses of sp need apart from load balancing: flows that reject other
 // ports, host routes and rules, and NodePort set entries.
-func (r *renderer) addresses(l *pipeline.List, p *pipeline.Node, sp *servicePort) {
+func (r *renderer) renderAddresses(l *pipeline.List, p *pipeline.Node, sp *servicePort) {
 	p.ServiceAddress(l, sp.Frontends[0].Addr)
 	for _, f := range sp.Frontends {
 		if f.OnlyStrict && sp.Proto == openflow.ProtoUDP {
@@ -200,7 +200,7 @@ func (r *renderer) addresses(l *pipeline.List, p *pipeline.Node, sp *servicePort
 			p.OwnExternal(l, x.Addr, x.standIn, sp.Proto, sp.port)
 			p.RefuseOtherPorts(l, x.Addr)
 		} else if x.standIn.IsValid() {
-			r.keepWay(l, p, x.standIn)
+			r.keepStandInRoute(l, p, x.standIn)
 		}
 	}
 	if !hostReady {

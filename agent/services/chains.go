@@ -22,7 +22,7 @@ import (
 
 // maxChainLength is the maximum number of Service addresses that are followed from one port. It bounds the work that a
 // tenant can cause.
-const longestChain = 16
+const maxChainLength = 16
 
 // hasManualEndpoints reports whether a Service has an endpoint that is not a Pod. The address decides, because the
 // author of an EndpointSlice can write any targetRef.
@@ -57,11 +57,11 @@ func (r *renderer) isNodeAddress(ip netip.Addr) bool {
 func (r *renderer) mayHaveNodePorts(ip netip.Addr) bool {
 	has := func(p netip.Prefix) bool { return p.Contains(ip) }
 	anyAddress := !r.Cfg.ProxyAll || slices.ContainsFunc(r.Cfg.NodePortAddresses, has)
-	return r.nodePortsAt(ip) || (anyAddress && r.isNodeAddress(ip))
+	return r.servesNodePortsAt(ip) || (anyAddress && r.isNodeAddress(ip))
 }
 
 // nextService is the Service port whose address another Service uses as an endpoint.
-type hop struct {
+type nextService struct {
 	unit.Port
 	// picks are the endpoints for new connections from Pods. serving are the endpoints that keep existing connections.
 	picks, serving []Endpoint
@@ -71,12 +71,12 @@ type hop struct {
 }
 
 // serviceBehind returns the Service port that is reached at the address and port of the endpoint e, if there is one.
-func (r *renderer) behind(e Endpoint, proto uint8) (h hop, found bool) {
+func (r *renderer) serviceBehind(e Endpoint, proto uint8) (h nextService, found bool) {
 	ip := e.Addr()
 	if r.isPod(ip) {
 		return h, false
 	}
-	keys := slices.Concat(r.claims.owners.Get(ip), r.claims.at.Get(ip))
+	keys := slices.Concat(r.claims.owners.Get(ip), r.claims.byExternalIP.Get(ip))
 	if r.mayHaveNodePorts(ip) {
 		keys = append(keys, r.claims.nodePorts.Get(claim{netip.AddrPortFrom(netip.Addr{}, e.Port()), proto})...)
 	}
@@ -84,7 +84,7 @@ func (r *renderer) behind(e Endpoint, proto uint8) (h hop, found bool) {
 		svc := r.Services.Get(key)
 		for i := range svc.Spec.Ports {
 			if p := &svc.Spec.Ports[i]; protoNumber(protocolOf(p)) == proto {
-				h, found = r.hopAt(e.AddrPort, key, svc, p)
+				h, found = r.servicePortAt(e.AddrPort, key, svc, p)
 				if found {
 					return h, true
 				}
@@ -94,7 +94,7 @@ func (r *renderer) behind(e Endpoint, proto uint8) (h hop, found bool) {
 	return h, false
 }
 
-func (r *renderer) hopAt(at netip.AddrPort, key string, svc *corev1.Service, p *corev1.ServicePort) (h hop, is bool) {
+func (r *renderer) servicePortAt(at netip.AddrPort, key string, svc *corev1.Service, p *corev1.ServicePort) (h nextService, is bool) {
 	v6 := at.Addr().Is6()
 	isNodePort := p.NodePort == int32(at.Port()) && r.mayHaveNodePorts(at.Addr())
 	if (!isNodePort && p.Port != int32(at.Port())) || !clusterIP(svc, v6).IsValid() {
@@ -104,7 +104,7 @@ func (r *renderer) hopAt(at netip.AddrPort, key string, svc *corev1.Service, p *
 	sp := &servicePort{Service: pipeline.Service{Unit: unit.ServicePort.Of(h.Port), V6: v6}}
 	if !state.IsSkipped(r.Cfg, svc) {
 		internalLocal, _ := onlyLocal(svc)
-		r.frontends(&pipeline.List{}, sp, svc, p, internalLocal, false)
+		r.addFrontends(&pipeline.List{}, sp, svc, p, internalLocal, false)
 	}
 	i := slices.IndexFunc(sp.Frontends, func(f pipeline.Frontend) bool {
 		own := f.Addr == at.Addr() || (f.NodePort && slices.Contains(r.NodePortAddresses(), at.Addr()))
@@ -113,7 +113,7 @@ func (r *renderer) hopAt(at netip.AddrPort, key string, svc *corev1.Service, p *
 	if i < 0 && !isNodePort && at.Addr() != clusterIP(svc, v6) {
 		return h, false
 	}
-	_, sel := selection(r.View, svc, p, v6, func(netip.Addr) bool { return false })
+	_, sel := selectEndpoints(r.View, svc, p, v6, func(netip.Addr) bool { return false })
 	h.picks = sel.Serving
 	h.serving = sel.Serving
 	if i >= 0 {
@@ -142,11 +142,11 @@ func (r *renderer) follow(from unit.Port, proto uint8, endpoints []Endpoint) (c 
 	followed := map[netip.AddrPort]bool{}
 	for queue := slices.Clone(endpoints); len(queue) > 0; queue = queue[1:] {
 		e := queue[0]
-		switch h, found := r.behind(e, proto); {
+		switch h, found := r.serviceBehind(e, proto); {
 		case followed[e.AddrPort]:
 		case !found:
 			c.ends = append(c.ends, e)
-		case !h.plain || len(h.picks) == 0 || h.Port == from || len(followed) == longestChain:
+		case !h.plain || len(h.picks) == 0 || h.Port == from || len(followed) == maxChainLength:
 			c.ends = append(c.ends, e)
 			c.opaque = append(c.opaque, e)
 		default:
@@ -156,7 +156,7 @@ func (r *renderer) follow(from unit.Port, proto uint8, endpoints []Endpoint) (c 
 			queue = append(queue, h.picks...)
 		}
 	}
-	c.ends = bestOf(c.ends)
+	c.ends = dedupEndpoints(c.ends)
 	return c
 }
 
@@ -166,9 +166,9 @@ func (r *renderer) leadsOutside(proto uint8, endpoints ...Endpoint) bool {
 	seen := map[netip.AddrPort]bool{}
 	for queue := slices.Clone(endpoints); len(queue) > 0; queue = queue[1:] {
 		e := queue[0]
-		switch h, found := r.behind(e, proto); {
+		switch h, found := r.serviceBehind(e, proto); {
 		case seen[e.AddrPort]:
-		case found && len(seen) < longestChain:
+		case found && len(seen) < maxChainLength:
 			seen[e.AddrPort] = true
 			queue = append(queue, h.picks...)
 		case found || r.isOutside(e):
@@ -212,7 +212,7 @@ func (r *renderer) podGroups(key unit.Port, proto uint8, local bool, endpoints [
 
 // addChains fills in the Pod groups, the chained endpoints and the masquerading endpoints of a Service port that has
 // manual endpoints.
-func (r *renderer) chained(sp *servicePort, key unit.Port, sel Selection) {
+func (r *renderer) addChains(sp *servicePort, key unit.Port, sel Selection) {
 	if sp.ClusterGroup != 0 {
 		sp.PodGroups = r.podGroups(key, sp.Proto, false, sel.Cluster)
 	}
@@ -224,12 +224,12 @@ func (r *renderer) chained(sp *servicePort, key unit.Port, sel Selection) {
 	}
 	if sp.Serving != nil {
 		for _, endpoints := range [][]Endpoint{sel.Serving, sel.Cluster, sel.Local} {
-			sp.behind = append(sp.behind, r.follow(key, sp.Proto, endpoints).serving...)
+			sp.chainedEndpoints = append(sp.chainedEndpoints, r.follow(key, sp.Proto, endpoints).serving...)
 		}
 	}
 	if sp.Serving != nil && r.Cfg.StrictEgress {
-		for _, e := range slices.Concat(sel.Serving, sp.behind) {
-			if _, isService := r.behind(e, sp.Proto); isService && r.leadsOutside(sp.Proto, e) {
+		for _, e := range slices.Concat(sel.Serving, sp.chainedEndpoints) {
+			if _, isService := r.serviceBehind(e, sp.Proto); isService && r.leadsOutside(sp.Proto, e) {
 				sp.masquerading = append(sp.masquerading, e.AddrPort)
 			}
 		}
@@ -276,14 +276,14 @@ func (r *renderer) refuseStrictPods(l *pipeline.List, key string, svc *corev1.Se
 	for i := range svc.Spec.Ports {
 		p := &svc.Spec.Ports[i]
 		proto := protoNumber(protocolOf(p))
-		_, sel := selection(r.View, svc, p, ip.Is6(), func(netip.Addr) bool { return false })
+		_, sel := selectEndpoints(r.View, svc, p, ip.Is6(), func(netip.Addr) bool { return false })
 		if !r.leadsOutside(proto, sel.Serving...) {
 			continue
 		}
 		for _, at := range append(r.strictNodePorts(p, ip.Is6(), sel), netip.AddrPortFrom(ip, uint16(p.Port))) {
 			r.pipeline().NotForStrictSources(l, unit.ServiceSkip.Of(key), proto, at)
 			if itself := []netip.AddrPort{at}; proto != openflow.ProtoTCP {
-				r.destination(l, pipeline.ServiceZone(ip.Is6()), proto, at, itself, itself)
+				r.addDestination(l, pipeline.ServiceZone(ip.Is6()), proto, at, itself, itself)
 			}
 		}
 	}

@@ -25,7 +25,7 @@ type claim struct {
 }
 
 // asNodePort returns the claim for the node port that has the same number, protocol and IP family as c.
-func (c claim) onNodes() claim {
+func (c claim) asNodePort() claim {
 	all := netip.IPv4Unspecified()
 	if c.Addr().Is6() {
 		all = netip.IPv6Unspecified()
@@ -34,11 +34,11 @@ func (c claim) onNodes() claim {
 }
 
 // claimIndex indexes the Services by the addresses and ports that they claim.
-type claims struct {
+type claimIndex struct {
 	// claimants lists the Services that make each claim, best first.
-	by *reads.Table[claim, []claimant]
+	claimants *reads.Table[claim, []claimant]
 	// byExternalIP maps each served external or load-balancer address to the keys of the Services that list it.
-	at *reads.Table[netip.Addr, []string]
+	byExternalIP *reads.Table[netip.Addr, []string]
 	// owners maps an address to the Services to which it was allocated (see ownedBy).
 	owners *reads.Table[netip.Addr, []string]
 	// nodePorts maps a node port to the Services that have it, no matter which proxy serves them.
@@ -46,31 +46,31 @@ type claims struct {
 }
 
 // claimPriority ranks the claims for one address by their origin. The lowest value wins.
-type title int
+type claimPriority int
 
 const (
-	byAPIServer title = iota // a ClusterIP or a node port
-	byBalancer               // a load-balancer address in the Service's status
-	byOwnWish                // an external IP
+	byAPIServer   claimPriority = iota // a ClusterIP or a node port
+	byBalancer                         // a load-balancer address in the Service's status
+	byExternalIPs                      // an external IP
 )
 
 // claimant is a Service that makes a claim, with the fields that rank it against other Services.
 type claimant struct {
-	title   title
-	created int64 // in nanoseconds
-	key     string
+	priority claimPriority
+	created  int64 // in nanoseconds
+	key      string
 }
 
 func (a claimant) compare(b claimant) int {
-	return cmp.Or(cmp.Compare(a.title, b.title), cmp.Compare(a.created, b.created), cmp.Compare(a.key, b.key))
+	return cmp.Or(cmp.Compare(a.priority, b.priority), cmp.Compare(a.created, b.created), cmp.Compare(a.key, b.key))
 }
 
-func newClaims(cfg *config.Config, services *reads.Table[string, *corev1.Service]) claims {
-	return claims{
-		by: reads.Index(services, claimant.compare, func(key string, svc *corev1.Service, add func(claim, claimant)) {
-			claimsOf(cfg, svc, func(cl claim, t title) { add(cl, claimant{t, svc.CreationTimestamp.UnixNano(), key}) })
+func newClaimIndex(cfg *config.Config, services *reads.Table[string, *corev1.Service]) claimIndex {
+	return claimIndex{
+		claimants: reads.Index(services, claimant.compare, func(key string, svc *corev1.Service, add func(claim, claimant)) {
+			claimsOf(cfg, svc, func(cl claim, t claimPriority) { add(cl, claimant{t, svc.CreationTimestamp.UnixNano(), key}) })
 		}),
-		at: reads.Index(services, cmp.Compare, func(key string, svc *corev1.Service, add func(netip.Addr, string)) {
+		byExternalIP: reads.Index(services, cmp.Compare, func(key string, svc *corev1.Service, add func(netip.Addr, string)) {
 			for _, a := range servedAddresses(cfg, svc) {
 				add(a.Addr, key)
 			}
@@ -92,12 +92,12 @@ func newClaims(cfg *config.Config, services *reads.Table[string, *corev1.Service
 
 // claimsOf calls add for each claim of svc: each of its ports on each of its addresses, and its node ports. A Service
 // that another proxy serves still claims its node ports, so that no external IP takes them.
-func claimsOf(cfg *config.Config, svc *corev1.Service, add func(claim, title)) {
+func claimsOf(cfg *config.Config, svc *corev1.Service, add func(claim, claimPriority)) {
 	if !hasClusterIP(svc) {
 		return
 	}
 	served := !state.IsSkipped(cfg, svc)
-	on := func(a netip.Addr, t title) {
+	on := func(a netip.Addr, t claimPriority) {
 		for i := range svc.Spec.Ports {
 			p := &svc.Spec.Ports[i]
 			proto := protoNumber(protocolOf(p))
@@ -105,11 +105,11 @@ func claimsOf(cfg *config.Config, svc *corev1.Service, add func(claim, title)) {
 				add(claim{netip.AddrPortFrom(a, uint16(p.Port)), proto}, t)
 			}
 			if t == byAPIServer && hasNodePort(cfg, svc, p) {
-				add(claim{netip.AddrPortFrom(a, uint16(p.NodePort)), proto}.onNodes(), t)
+				add(claim{netip.AddrPortFrom(a, uint16(p.NodePort)), proto}.asNodePort(), t)
 			}
 		}
 		if port := svc.Spec.HealthCheckNodePort; t == byAPIServer && port != 0 {
-			add(claim{netip.AddrPortFrom(a, uint16(port)), openflow.ProtoTCP}.onNodes(), t)
+			add(claim{netip.AddrPortFrom(a, uint16(port)), openflow.ProtoTCP}.asNodePort(), t)
 		}
 	}
 	for _, v6 := range []bool{false, true} {
@@ -123,15 +123,15 @@ func claimsOf(cfg *config.Config, svc *corev1.Service, add func(claim, title)) {
 		case a.balancer:
 			on(a.Addr, byBalancer)
 		default:
-			on(a.Addr, byOwnWish)
+			on(a.Addr, byExternalIPs)
 		}
 	}
 }
 
 // winsClaim reports whether svc wins the claim cl on an external address, against the cluster's own uses of the address
 // and against other Services. If it loses, an Event is added to l.
-func (r *renderer) has(l *pipeline.List, svc *corev1.Service, cl claim) bool {
-	winner := r.nodesOwn(cl)
+func (r *renderer) winsClaim(l *pipeline.List, svc *corev1.Service, cl claim) bool {
+	winner := r.reservedFor(cl)
 	why := "is needed by %s"
 	if node := r.NodeOfPods(cl.Addr()); node != "" {
 		winner = node
@@ -141,20 +141,20 @@ func (r *renderer) has(l *pipeline.List, svc *corev1.Service, cl claim) bool {
 		winner = node
 		why = "is the address of a Pod on %s"
 	}
-	if winner == "" && r.nodePortsAt(cl.Addr()) {
-		winner = r.winner(cl.onNodes())
+	if winner == "" && r.servesNodePortsAt(cl.Addr()) {
+		winner = r.winner(cl.asNodePort())
 		why = "is the node port of Service %s"
 	}
 	if winner == "" {
 		winner = r.winner(cl)
 		why = "is served for Service %s, which owns the address or is older"
 	}
-	return isFor(l, svc, cl, winner, why)
+	return checkWinner(l, svc, cl, winner, why)
 }
 
 // checkWinner reports whether winner is empty or is svc itself. Otherwise it adds an AddressInUse Event to l, in which
 // the format why describes the winner.
-func isFor(l *pipeline.List, svc *corev1.Service, cl claim, winner, why string) bool {
+func checkWinner(l *pipeline.List, svc *corev1.Service, cl claim, winner, why string) bool {
 	if winner == "" || winner == svc.Namespace+"/"+svc.Name {
 		return true
 	}
@@ -165,8 +165,8 @@ func isFor(l *pipeline.List, svc *corev1.Service, cl claim, winner, why string) 
 // winner returns the key of the Service that wins the claim cl, or "" if no Service is eligible. Until the owners of
 // addresses are known, it ignores external IPs, and mayUse decides among them.
 func (r *renderer) winner(cl claim) string {
-	for _, c := range r.claims.by.Get(cl) {
-		if c.title != byOwnWish || (!r.awaitsOwners() && r.otherOwner(namespaceOf(c.key), cl) == "") {
+	for _, c := range r.claims.claimants.Get(cl) {
+		if c.priority != byExternalIPs || (!r.awaitsOwners() && r.otherOwner(namespaceOf(c.key), cl) == "") {
 			return c.key
 		}
 	}

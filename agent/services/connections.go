@@ -15,7 +15,7 @@ import (
 // renderConntrack adds the conntrack effects that list the valid backends of a UDP or SCTP Service port, in the
 // switch's zone and in the kernel's. Entries with other backends are flushed. TCP connections are left for their peers
 // to close.
-func (r *renderer) connections(l *pipeline.List, sp *servicePort) {
+func (r *renderer) renderConntrack(l *pipeline.List, sp *servicePort) {
 	if sp.Proto == openflow.ProtoTCP {
 		return
 	}
@@ -23,16 +23,16 @@ func (r *renderer) connections(l *pipeline.List, sp *servicePort) {
 	for _, b := range sp.Serving {
 		backends = append(backends, b.AddrPort)
 	}
-	for _, e := range sp.behind {
+	for _, e := range sp.chainedEndpoints {
 		backends = append(backends, e.AddrPort)
 	}
 	add := func(zone uint16, to netip.AddrPort, backends ...netip.AddrPort) {
-		r.destination(l, zone, sp.Proto, to, backends, sp.masquerading)
+		r.addDestination(l, zone, sp.Proto, to, backends, sp.masquerading)
 	}
 	for _, f := range sp.Frontends {
 		at := netip.AddrPortFrom(f.Addr, f.Port)
 		if f.OnlyStrict { // other Pods reach the address itself
-			r.destination(l, pipeline.ServiceZone(sp.V6), sp.Proto, at, append(slices.Clip(backends), at),
+			r.addDestination(l, pipeline.ServiceZone(sp.V6), sp.Proto, at, append(slices.Clip(backends), at),
 				append(slices.Clip(sp.masquerading), at))
 			continue
 		}
@@ -59,7 +59,7 @@ func (r *renderer) connections(l *pipeline.List, sp *servicePort) {
 // addDestination adds the conntrack effect that allows connections to the address to only if they lead to one of
 // backends. Connections from Pods with a strict Egress must also not lead to a masquerading backend, or an open
 // connection would leave the cluster with a node's address.
-func (r *renderer) destination(l *pipeline.List, zone uint16, proto uint8, to netip.AddrPort,
+func (r *renderer) addDestination(l *pipeline.List, zone uint16, proto uint8, to netip.AddrPort,
 	backends, masquerading []netip.AddrPort) {
 	d, err := conntrack.NewDestination(zone, proto, to, backends)
 	if err == nil && zone != 0 && len(masquerading) > 0 {
@@ -75,7 +75,7 @@ func (r *renderer) destination(l *pipeline.List, zone uint16, proto uint8, to ne
 
 // renderRest adds the conntrack effects that flush all entries that were translated for a Service and that no other
 // effect allows.
-func (r *renderer) rest(l *pipeline.List, _ string) (rank datapath.Precedence) {
+func (r *renderer) renderRest(l *pipeline.List, _ string) (rank datapath.Precedence) {
 	ours := []netip.Prefix{virtualNet4, virtualNet6}
 	for _, v6 := range r.Cfg.Families() {
 		pipeline.Add(l, conntrack.NewRest(pipeline.ServiceZone(v6), pipeline.ServiceMark), nil)

@@ -15,22 +15,22 @@ import (
 )
 
 // testConcern wraps the concern, and renders all dirty units after each event.
-type rendering struct {
+type testConcern struct {
 	*Services
 	dirty map[string]bool
 }
 
-func newRendering() rendering {
+func newTestConcern() testConcern {
 	dirty := map[string]bool{}
-	r := rendering{New(&tables.Env{
+	r := testConcern{New(&tables.Env{
 		Tables: testTables(), Store: datapath.NewStore(), Dirty: func(u string) { dirty[u] = true },
 	}), dirty}
-	r.take(nil)
+	r.process(nil)
 	return r
 }
 
 // process handles ev and returns the number of units that it made dirty.
-func (r rendering) take(ev any) int {
+func (r testConcern) process(ev any) int {
 	r.Handle(ev, r.env.Apply(ev))
 	r.Prepare()
 	marked := len(r.dirty)
@@ -42,14 +42,14 @@ func (r rendering) take(ev any) int {
 }
 
 // The cost of an address event depends only on the Services that use the address, not on the number of other Services.
-func TestAddressEventIsForTheServicesThatHaveIt(t *testing.T) {
-	s := newRendering()
+func TestAddressEventAffectsOnlyItsServices(t *testing.T) {
+	s := newTestConcern()
 	put := func(key string, svc *corev1.Service) {
 		ev := boundary.ObjectEvent{Kind: boundary.KindService, Key: key, Object: svc}
 		if svc == nil {
 			ev.Object = nil
 		}
-		s.take(ev)
+		s.process(ev)
 	}
 	svc := func(name string, i int, external ...string) *corev1.Service {
 		ip := fmt.Sprintf("10.96.%d.%d", 1+i/250, 1+i%250)
@@ -64,7 +64,7 @@ func TestAddressEventIsForTheServicesThatHaveIt(t *testing.T) {
 	}
 	put("default/one", svc("one", 0, "192.0.2.100"))
 	put("default/two", svc("two", 1, "192.0.2.100", "192.0.2.101", "192.0.2.100"))
-	cost := func() float64 { return testing.AllocsPerRun(19, func() { s.take(event("192.0.2.100")) }) }
+	cost := func() float64 { return testing.AllocsPerRun(19, func() { s.process(event("192.0.2.100")) }) }
 	few := cost()
 	for i := range 2000 {
 		put(fmt.Sprintf("default/s%d", i), svc(fmt.Sprintf("s%d", i), 2+i, fmt.Sprintf("198.51.%d.%d", i/250, 1+i%250)))
@@ -72,7 +72,7 @@ func TestAddressEventIsForTheServicesThatHaveIt(t *testing.T) {
 	if many := cost(); many > few+1 {
 		t.Errorf("with 2000 other Services an event costs %.0f allocations, %.0f without", many, few)
 	}
-	marked := func(ip string) int { return s.take(event(ip)) }
+	marked := func(ip string) int { return s.process(event(ip)) }
 	for ip, n := range map[string]int{"192.0.2.100": 2, "192.0.2.101": 1, "198.51.3.7": 1, "192.0.2.99": 0, "10.96.1.1": 0} {
 		if got := marked(ip); got != n {
 			t.Errorf("%s: %d units are marked, want %d", ip, got, n)
@@ -98,7 +98,7 @@ func TestClaimCostsNoMoreWithManyNodes(t *testing.T) {
 		env.Apply(boundary.ObjectEvent{Kind: boundary.KindNode, Key: name, Object: n})
 	}
 	own := func(at string) string {
-		return s.renderer.nodesOwn(claim{netip.MustParseAddrPort(at), openflow.ProtoTCP})
+		return s.renderer.reservedFor(claim{netip.MustParseAddrPort(at), openflow.ProtoTCP})
 	}
 	put("one", "192.0.2.1", 10300)
 	cost := func() float64 { return testing.AllocsPerRun(20, func() { own("192.0.2.1:30080") }) }
@@ -124,8 +124,8 @@ func TestClaimCostsNoMoreWithManyNodes(t *testing.T) {
 
 // While the gateway is being set up, the kernel and Open vSwitch report it a dozen times. Services are rendered again
 // only when its link appears or disappears.
-func TestGatewayCountsOnlyWhenItComesOrGoes(t *testing.T) {
-	s := newRendering()
+func TestGatewayEventsMarkOnlyOnAddOrRemove(t *testing.T) {
+	s := newTestConcern()
 	svc := &corev1.Service{Spec: corev1.ServiceSpec{
 		ClusterIP: "10.96.0.7", ClusterIPs: []string{"10.96.0.7"}, Ports: []corev1.ServicePort{{Port: 80}},
 	}}
@@ -140,15 +140,15 @@ func TestGatewayCountsOnlyWhenItComesOrGoes(t *testing.T) {
 		{datapath.PortEvent{Name: gateway, OFPort: 7}, false},
 		{datapath.LinkEvent{Name: gateway}, true},
 	} {
-		if marked := s.take(step.event) > 0; marked != step.marks {
+		if marked := s.process(step.event) > 0; marked != step.marks {
 			t.Errorf("%+v: the Service is marked: %t, want %t", step.event, marked, step.marks)
 		}
 	}
 }
 
 // A heartbeat or an unused label makes no unit dirty. A change of the zone makes every Service port dirty.
-func TestNodeMarksWhoReadsIt(t *testing.T) {
-	s := newRendering()
+func TestNodeUpdateMarksOnlyDependentUnits(t *testing.T) {
+	s := newTestConcern()
 	for _, step := range []struct {
 		change func(*corev1.Node)
 		marks  int
@@ -159,7 +159,7 @@ func TestNodeMarksWhoReadsIt(t *testing.T) {
 	} {
 		node := s.env.ThisNode().DeepCopy()
 		step.change(node)
-		if got := s.take(boundary.ObjectEvent{Kind: boundary.KindNode, Key: "n1", Object: node}); got != step.marks {
+		if got := s.process(boundary.ObjectEvent{Kind: boundary.KindNode, Key: "n1", Object: node}); got != step.marks {
 			t.Errorf("%v, %v: %d units are marked, want %d", node.Labels, node.Status.Conditions, got, step.marks)
 		}
 	}

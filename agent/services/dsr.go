@@ -33,7 +33,7 @@ func (r *renderer) nodeOf(endpoint netip.Addr) (via netip.Prefix, peer netip.Add
 
 // dsrNodeOf is like nodeOf, but returns valid results only if the node is reached through a tunnel, which direct server
 // return requires.
-func (r *renderer) answersFrom(endpoint netip.Addr) (netip.Prefix, netip.Addr) {
+func (r *renderer) dsrNodeOf(endpoint netip.Addr) (netip.Prefix, netip.Addr) {
 	if via, peer := r.nodeOf(endpoint); peer.IsValid() && r.Cfg.NeedsTunnel(peer) {
 		return via, peer
 	}
@@ -52,7 +52,7 @@ func (r *renderer) isDown(node string) bool {
 // ring consists of the nodes that may have connections of the port, ordered by Pod CIDR. An endpoint that is not
 // serving keeps its TCP connections, so its node stays in the ring unless it is down. Without gossip that cannot be
 // known, and a node without serving endpoints is left out.
-func (r *renderer) search(all []Endpoint, v6 bool) (s pipeline.Search) {
+func (r *renderer) searchRing(all []Endpoint, v6 bool) (s pipeline.Search) {
 	serves := map[string]bool{}
 	home := func(e Endpoint) string { return cmp.Or(r.NodeOfPooled(e.Addr()), r.NodeOfPods(e.Addr())) }
 	for _, e := range all {
@@ -75,7 +75,7 @@ func (r *renderer) search(all []Endpoint, v6 bool) (s pipeline.Search) {
 		if !serves[node] && r.Cfg.GossipPort == 0 {
 			continue
 		}
-		s.Member = s.Member || r.answersHere(e.Addr())
+		s.Member = s.Member || r.canAnswerByDSR(e.Addr())
 		via, peer := r.nodeOf(e.Addr())
 		if !peer.IsValid() {
 			continue
@@ -102,19 +102,19 @@ func (r *renderer) search(all []Endpoint, v6 bool) (s pipeline.Search) {
 func (r *renderer) setVia(backends []pipeline.Backend) {
 	for i := range backends {
 		if b := &backends[i]; !b.Local {
-			b.Via, _ = r.answersFrom(b.Addr())
+			b.Via, _ = r.dsrNodeOf(b.Addr())
 		}
 	}
 }
 
 // renderRelay adds the flows that copy ICMP errors for the external address ip to the nodes of all its endpoints. The
 // endpoints' conditions are ignored, because an endpoint that is not ready keeps its TCP connections.
-func (r *renderer) relay(l *pipeline.List, ip netip.Addr) (rank datapath.Precedence) {
+func (r *renderer) renderRelay(l *pipeline.List, ip netip.Addr) (rank datapath.Precedence) {
 	if r.NodesAt.Has(ip) || r.withPorts().TUN == 0 { // a Node's address is always translated
 		return rank
 	}
 	var peers []netip.Addr
-	for _, key := range r.claims.at.Get(ip) {
+	for _, key := range r.claims.byExternalIP.Get(ip) {
 		if !r.Direct.Has(key) {
 			continue
 		}
@@ -127,7 +127,7 @@ func (r *renderer) relay(l *pipeline.List, ip netip.Addr) (rank datapath.Precede
 				if err != nil || a.Is6() != ip.Is6() {
 					continue
 				}
-				if _, peer := r.answersFrom(a); peer.IsValid() {
+				if _, peer := r.dsrNodeOf(a); peer.IsValid() {
 					peers = append(peers, peer)
 				}
 			}

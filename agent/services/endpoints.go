@@ -24,7 +24,7 @@ type Endpoint struct {
 
 // isBetterThan reports whether e is preferred to o, another entry for the same address. While a Pod is being replaced,
 // EndpointSlices can list the address twice, and the ready entry wins.
-func (e *Endpoint) better(o *Endpoint) bool {
+func (e *Endpoint) isBetterThan(o *Endpoint) bool {
 	if e.Ready != o.Ready {
 		return e.Ready
 	}
@@ -53,7 +53,7 @@ type Selection struct {
 }
 
 // collectEndpoints merges the EndpointSlices of a Service into a sorted list of endpoints for one port and IP family.
-func collect(v *state.View, svcKey, portName string, proto corev1.Protocol, v6 bool) []Endpoint {
+func collectEndpoints(v *state.View, svcKey, portName string, proto corev1.Protocol, v6 bool) []Endpoint {
 	family := discoveryv1.AddressTypeIPv4
 	if v6 {
 		family = discoveryv1.AddressTypeIPv6
@@ -75,19 +75,19 @@ func collect(v *state.View, svcKey, portName string, proto corev1.Protocol, v6 b
 			}
 		}
 	}
-	return bestOf(all)
+	return dedupEndpoints(all)
 }
 
 // dedupEndpoints sorts all in place, and keeps only the best entry for each address and port.
-func bestOf(all []Endpoint) []Endpoint {
+func dedupEndpoints(all []Endpoint) []Endpoint {
 	slices.SortStableFunc(all, func(a, b Endpoint) int {
 		if c := a.AddrPort.Compare(b.AddrPort); c != 0 {
 			return c
 		}
 		switch {
-		case a.better(&b):
+		case a.isBetterThan(&b):
 			return -1
-		case b.better(&a):
+		case b.isBetterThan(&a):
 			return 1
 		}
 		return 0
@@ -126,7 +126,7 @@ func choose(all []Endpoint, nodeName, zone string, onNode func(netip.Addr) bool)
 
 	var s Selection
 	s.Any = len(ready) > 0 || len(draining) > 0
-	s.Cluster = hinted(ready, nodeName, zone)
+	s.Cluster = applyHints(ready, nodeName, zone)
 	if len(s.Cluster) == 0 {
 		s.Cluster = draining
 	}
@@ -144,7 +144,7 @@ func choose(all []Endpoint, nodeName, zone string, onNode func(netip.Addr) bool)
 
 // applyHints narrows the ready endpoints to those hinted for this node, or else for its zone. Hints apply only if every
 // ready endpoint has them and at least one endpoint matches.
-func hinted(ready []Endpoint, nodeName, zone string) []Endpoint {
+func applyHints(ready []Endpoint, nodeName, zone string) []Endpoint {
 	if len(ready) == 0 {
 		return ready
 	}

@@ -29,17 +29,17 @@ func roleOf(g pipeline.PodGroup) string {
 }
 
 // subgroupRole returns the role of subgroup i of a large group (see pipeline.Parts).
-func partOf(group uint32, i int) string { return fmt.Sprintf("%d/%d", group, i) }
+func subgroupRole(group uint32, i int) string { return fmt.Sprintf("%d/%d", group, i) }
 
 // allocate reserves IDs for the groups that a Service port may need. The port keeps them until it is deleted.
 func (s *Services) allocate(key unit.Port) {
-	svc, port := find(s.view, key)
+	svc, port := findPort(s.view, key)
 	if svc == nil {
-		delete(s.renderer.made, key)
+		delete(s.renderer.endpointCache, key)
 		return
 	}
-	if s.renderer.made[key] == nil {
-		s.renderer.made[key] = &pipeline.Endpoints{Shared: state.Of(s.env).Flows}
+	if s.renderer.endpointCache[key] == nil {
+		s.renderer.endpointCache[key] = &pipeline.Endpoints{Shared: state.Of(s.env).Flows}
 	}
 	roles := []string{roleCluster}
 	if internal, external := onlyLocal(svc); internal || external {
@@ -57,7 +57,7 @@ func (s *Services) allocate(key unit.Port) {
 	reserve := func(role string, endpoints int) {
 		group := s.env.Groups.ID(name, role, cookie)
 		for i := range s.renderer.pipeline().Parts(endpoints) {
-			s.env.Groups.ID(name, partOf(group, i), cookie)
+			s.env.Groups.ID(name, subgroupRole(group, i), cookie)
 		}
 	}
 	for _, role := range roles {
@@ -66,7 +66,7 @@ func (s *Services) allocate(key unit.Port) {
 	if !s.renderer.hasManualEndpoints(key.Service) {
 		return
 	}
-	_, sel := selection(s.view, svc, port, key.V6, func(netip.Addr) bool { return false })
+	_, sel := selectEndpoints(s.view, svc, port, key.V6, func(netip.Addr) bool { return false })
 	proto := protoNumber(protocolOf(port))
 	cluster := s.renderer.podGroups(key, proto, false, sel.Cluster)
 	for _, g := range append(cluster, s.renderer.podGroups(key, proto, true, sel.Local)...) {
@@ -77,14 +77,14 @@ func (s *Services) allocate(key unit.Port) {
 // realised frees the group IDs of a Service port once the port is deleted and has no objects left.
 func (s *Services) realised(key unit.Port) {
 	name := unit.ServicePort.Of(key)
-	if !s.env.Store.Has(name) && s.renderer.made[key] == nil {
+	if !s.env.Store.Has(name) && s.renderer.endpointCache[key] == nil {
 		s.env.Groups.FreeUnit(name)
 	}
 	s.env.Groups.Settled(name)
 }
 
 // restoreGroups reserves each group ID that a Service flow in dump uses, for the unit that owns the flow.
-func keepGroups(g *tables.Groups, dump []datapath.Object) {
+func restoreGroups(g *tables.Groups, dump []datapath.Object) {
 	var ids []uint32
 	for _, o := range dump {
 		f, ok := o.(*openflow.Flow)

@@ -21,7 +21,7 @@ import (
 // healthChecks derives the responses of the healthCheckNodePort listeners. The listeners are units of their own,
 // because a node must not attract traffic before it can serve it. A listener starts once all ports of its Service are
 // realised, or one of them was rejected.
-type health struct {
+type healthChecks struct {
 	env       *tables.Env
 	listeners reads.Mutable[string, listener]
 	outages   *reads.Value[outages]
@@ -43,9 +43,9 @@ type listener struct {
 	outages   int // outages.count when this state was derived
 }
 
-func newHealth(env *tables.Env) *health {
+func newHealthChecks(env *tables.Env) *healthChecks {
 	s := state.Of(env)
-	h := &health{env, reads.NewTable[string, listener](s.Graph), reads.NewValue(s.Graph, &outages{})}
+	h := &healthChecks{env, reads.NewTable[string, listener](s.Graph), reads.NewValue(s.Graph, &outages{})}
 	reads.Each(reads.Project(s.View.Services,
 		func(_ string, svc *corev1.Service) (bool, bool) { return true, hasHealthPort(env.Cfg, svc) }),
 		strings.Compare, h.derive)
@@ -59,13 +59,13 @@ func hasHealthPort(cfg *config.Config, svc *corev1.Service) bool {
 		svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal && len(portsOf(cfg, "", svc)) > 0
 }
 
-func (h *health) event(ev any, _ runtime.Object) {
+func (h *healthChecks) event(ev any, _ runtime.Object) {
 	if e, ok := ev.(datapath.DisconnectEvent); ok {
 		h.outages.Set(outages{h.outages.Get().count + b2i(!e.Connected), !e.Connected})
 	}
 }
 
-func (h *health) derive(key string) {
+func (h *healthChecks) derive(key string) {
 	s := state.Of(h.env)
 	svc := s.View.Services.Get(key)
 	if !hasHealthPort(h.env.Cfg, svc) {
@@ -80,7 +80,7 @@ func (h *health) derive(key string) {
 	}
 	was, listens := h.listeners.Lookup(key)
 	away := h.outages.Get()
-	is := listener{endpoints: localReady(s.View, svc), outages: away.count}
+	is := listener{endpoints: countLocalReady(s.View, svc), outages: away.count}
 	if !served {
 		is.endpoints = min(is.endpoints, was.endpoints)
 	}
@@ -88,7 +88,7 @@ func (h *health) derive(key string) {
 	h.listeners.Put(key, is, listens || served || refused)
 }
 
-func (r *renderer) listener(l *pipeline.List, key string) (rank datapath.Precedence) {
+func (r *renderer) renderListener(l *pipeline.List, key string) (rank datapath.Precedence) {
 	says, listens := r.listeners.Lookup(key)
 	if !listens {
 		return rank
@@ -108,7 +108,7 @@ func (r *renderer) listener(l *pipeline.List, key string) (rank datapath.Precede
 	h, err := host.NewHealth(host.Health{Port: uint16(svc.Spec.HealthCheckNodePort), Service: key,
 		LocalEndpoints: says.endpoints, Unhealthy: says.unhealthy, Addrs: addrs})
 	pipeline.Add(l, h, err)
-	r.pipeline().HealthPort(l, h.Port, r.balancers(svc))
+	r.pipeline().HealthPort(l, h.Port, r.healthCheckAddresses(svc))
 	if why, refused := r.refusals.Lookup(unit.ServiceHealth.Of(key)); refused {
 		l.Say(refOf(svc), "FailedToStartServiceHealthcheck", "node %s failed to start the health check on port %d: %s",
 			r.Cfg.NodeName, h.Port, why)
@@ -118,7 +118,7 @@ func (r *renderer) listener(l *pipeline.List, key string) (rank datapath.Precede
 
 // healthCheckAddresses returns the load-balancer addresses of svc on which this node intercepts health checks. It omits
 // the addresses of nodes and Pods, which answer for themselves.
-func (r *renderer) balancers(svc *corev1.Service) []netip.Addr {
+func (r *renderer) healthCheckAddresses(svc *corev1.Service) []netip.Addr {
 	var out []netip.Addr
 	for _, a := range servedAddresses(r.Cfg, svc) {
 		if ip := a.Addr; a.balancer && !r.Addresses.Has(ip) &&
@@ -131,12 +131,12 @@ func (r *renderer) balancers(svc *corev1.Service) []netip.Addr {
 
 // countLocalReady counts the distinct addresses of the ready endpoints of svc on this node. Terminating endpoints do
 // not count, because a node that is only draining should get no new traffic.
-func localReady(v *state.View, svc *corev1.Service) int {
+func countLocalReady(v *state.View, svc *corev1.Service) int {
 	key := svc.Namespace + "/" + svc.Name
 	seen := map[netip.Addr]bool{}
 	for _, port := range svc.Spec.Ports {
 		for _, v6 := range v.Cfg.Families() {
-			for _, e := range collect(v, key, port.Name, protocolOf(&port), v6) {
+			for _, e := range collectEndpoints(v, key, port.Name, protocolOf(&port), v6) {
 				if e.Local && e.Ready {
 					seen[e.Addr()] = true
 				}

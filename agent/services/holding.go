@@ -23,7 +23,7 @@ func (s *Services) markServed() {
 			s.env.Store.UnitPending(name, datapath.KindRoute, datapath.KindIPSetEntry, datapath.KindIPTables))
 	}
 	for _, ip := range reads.Keys(s.view.Held.Keyed, netip.Addr.Compare) {
-		if !slices.ContainsFunc(s.renderer.claims.at.Get(ip), func(key string) bool {
+		if !slices.ContainsFunc(s.renderer.claims.byExternalIP.Get(ip), func(key string) bool {
 			return slices.ContainsFunc(portsOf(s.view.Cfg, key, s.view.Services.Get(key)), behind)
 		}) {
 			state.Of(s.env).Served.Set(ip, true)

@@ -22,12 +22,12 @@ const proxyHealthPort = 10256
 // reservedFor describes the cluster component that uses the address and port of cl, or returns "" if none does. No
 // Service may take such a port, even if it lists node addresses: the nodes would lose contact with each other or with
 // the API server.
-func (r *renderer) nodesOwn(cl claim) string {
+func (r *renderer) reservedFor(cl claim) string {
 	listens := func(a state.APIServer) bool { return a.Port == cl.Port() }
 	if cl.proto == openflow.ProtoTCP && slices.ContainsFunc(r.APIServers.Get(cl.Addr()), listens) {
 		return "the API server"
 	}
-	if x := r.external(cl.Addr()); !x.perPort && !x.shared && !r.isEgressIP(cl.Addr()) {
+	if x := r.classifyAddress(cl.Addr()); !x.perPort && !x.shared && !r.isEgressIP(cl.Addr()) {
 		return ""
 	}
 	cfg := r.Cfg
@@ -57,7 +57,7 @@ func (r *renderer) nodesOwn(cl claim) string {
 func (r *renderer) nodePortFree(l *pipeline.List, svc *corev1.Service, port *corev1.ServicePort, v6 bool) bool {
 	return !slices.ContainsFunc(r.NodePortAddresses(), func(a netip.Addr) bool {
 		cl := claim{netip.AddrPortFrom(a, uint16(port.NodePort)), protoNumber(protocolOf(port))}
-		return a.Is6() == v6 && !isFor(l, svc, cl, r.nodesOwn(cl), "is needed by %s")
+		return a.Is6() == v6 && !checkWinner(l, svc, cl, r.reservedFor(cl), "is needed by %s")
 	})
 }
 
@@ -67,7 +67,7 @@ func hasNodePort(cfg *config.Config, svc *corev1.Service, port *corev1.ServicePo
 }
 
 // servesNodePortsAt reports whether a is an address of any node on which the agents serve node ports.
-func (r *renderer) nodePortsAt(a netip.Addr) bool {
+func (r *renderer) servesNodePortsAt(a netip.Addr) bool {
 	nets := r.Cfg.NodePortAddresses
 	if len(nets) > 0 && slices.Contains(r.NodePortAddresses(), a) { // The Node object need not list it.
 		return true

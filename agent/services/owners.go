@@ -59,7 +59,7 @@ func (r *renderer) otherOwner(namespace string, cl claim) string {
 	if pod := r.hostPortOwner(namespace, cl); pod != "" {
 		return pod
 	}
-	if r.isOfNode(ip) {
+	if r.belongsToNode(ip) {
 		return r.portOwner(namespace, cl)
 	}
 	owner := ""
@@ -122,7 +122,7 @@ func namespaceOf(key string) string {
 
 // belongsToNode reports whether ip is a Node's own address, although a load balancer or an Egress may use it too. Some
 // cloud providers also list in a Node the addresses that it holds for an Egress or a pool. Those do not count.
-func (r *renderer) isOfNode(ip netip.Addr) bool {
+func (r *renderer) belongsToNode(ip netip.Addr) bool {
 	return slices.ContainsFunc(r.NodesAt.Get(ip), func(name string) bool {
 		transport, _ := r.Nodes.Get(name).Transport(ip.Is6())
 		return transport == ip || !r.EgressesAt.Has(ip)

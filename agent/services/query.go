@@ -26,9 +26,9 @@ type Port struct {
 func At(t *tables.Tables, dst netip.AddrPort, proto corev1.Protocol) (Port, bool) {
 	v := t.View()
 	// The query builds its own index in a temporary graph, so that nothing keeps updating it afterwards.
-	r := &renderer{View: v, claims: newClaims(t.Cfg, reads.Over(&reads.Graph{}, t.Services, reads.Identical).Table),
+	r := &renderer{View: v, claims: newClaimIndex(t.Cfg, reads.Over(&reads.Graph{}, t.Services, reads.Identical).Table),
 		pipeline: func() *pipeline.Node { return pipeline.Of(t) },
-		standIn:  func(ip netip.Addr) netip.Addr { return nth(ip.Is6(), hashOf(ip)) }}
+		standIn:  func(ip netip.Addr) netip.Addr { return nthStandIn(ip.Is6(), hashOf(ip)) }}
 	v6 := dst.Addr().Is6()
 	toNode := slices.Contains(v.NodePortAddresses(), dst.Addr())
 	for _, key := range reads.Keys(v.Services.Keyed, strings.Compare) {
@@ -43,7 +43,7 @@ func At(t *tables.Tables, dst netip.AddrPort, proto corev1.Protocol) (Port, bool
 			}
 			sp := &servicePort{}
 			sp.V6 = v6
-			r.frontends(&pipeline.List{}, sp, svc, p, false, false)
+			r.addFrontends(&pipeline.List{}, sp, svc, p, false, false)
 			for _, f := range sp.Frontends {
 				if f.Port == dst.Port() && (f.Addr == dst.Addr() || (f.NodePort && toNode)) {
 					return Port{key, p.Name}, true
@@ -63,7 +63,7 @@ func (s *Services) Dialled(group uint32, entered netip.Addr) (service string, po
 		return "", 0, entered
 	}
 	key := unit.ServicePort.Key(name)
-	svc, p := find(s.view, key)
+	svc, p := findPort(s.view, key)
 	if svc == nil {
 		return "", 0, entered
 	}
@@ -72,7 +72,7 @@ func (s *Services) Dialled(group uint32, entered netip.Addr) (service string, po
 		dialled = own
 	} else if pipeline.IsVirtual(entered) {
 		for _, a := range servedAddresses(s.view.Cfg, svc) {
-			if s.virtualIPs.of.Peek(a.Addr) == entered {
+			if s.virtualIPs.standIns.Peek(a.Addr) == entered {
 				dialled = a.Addr
 			}
 		}
@@ -117,7 +117,7 @@ func Choices(t *tables.Tables, of Port, one bool, client netip.Addr) []Choice {
 			if client.IsValid() && client.Is6() != v6 {
 				continue
 			}
-			all, sel := selection(v, svc, p, v6, func(netip.Addr) bool { return false })
+			all, sel := selectEndpoints(v, svc, p, v6, func(netip.Addr) bool { return false })
 			picked := sel.Cluster
 			if local {
 				picked = sel.Local

@@ -21,20 +21,20 @@ type renderer struct {
 	withPorts func() *pipeline.Node
 	onNode    func(datapath.Object) bool
 	installed func(datapath.Key) datapath.Object
-	claims    claims
+	claims    claimIndex
 	standIn   func(netip.Addr) netip.Addr
 	group     func(unit, role string) uint32
 	listeners *reads.Table[string, listener]
 	refusals  *reads.Table[string, string]
 	// endpointCache caches the objects built from each port's endpoints. It does not affect the result.
-	made map[unit.Port]*pipeline.Endpoints
+	endpointCache map[unit.Port]*pipeline.Endpoints
 }
 
 func oldestFirst(svc *corev1.Service) datapath.Precedence {
 	return datapath.Precedence{Age: svc.CreationTimestamp.Unix()}
 }
 
-func (r *renderer) skipped(l *pipeline.List, key string) (rank datapath.Precedence) {
+func (r *renderer) renderSkipped(l *pipeline.List, key string) (rank datapath.Precedence) {
 	svc := r.Services.Get(key)
 	if svc == nil || !hasClusterIP(svc) || !state.IsSkipped(r.Cfg, svc) {
 		return rank
@@ -51,15 +51,15 @@ func (r *renderer) skipped(l *pipeline.List, key string) (rank datapath.Preceden
 }
 
 // renderPort renders the unit of one Service port in one IP family.
-func (r *renderer) port(l *pipeline.List, key unit.Port) (rank datapath.Precedence) {
-	svc, port := find(r.View, key)
+func (r *renderer) renderPort(l *pipeline.List, key unit.Port) (rank datapath.Precedence) {
+	svc, port := findPort(r.View, key)
 	if svc == nil {
 		return rank
 	}
 	sp := r.build(l, key, svc, port)
 	r.pipeline().ServiceFlows(l, &sp.Service)
-	r.addresses(l, r.pipeline(), sp)
-	r.connections(l, sp)
+	r.renderAddresses(l, r.pipeline(), sp)
+	r.renderConntrack(l, sp)
 	if err := l.Err(); err != nil {
 		l.Say(refOf(svc), "NotServed", "%s", err)
 	}
@@ -72,16 +72,16 @@ type servicePort struct {
 	direct   bool // see state.View.Direct
 	nodePort uint16
 	port     uint16
-	external []external // load-balancer and external addresses
+	external []externalAddress // load-balancer and external addresses
 	// chainedEndpoints are the serving endpoints of other Services that this port's endpoints point to.
-	behind []Endpoint
+	chainedEndpoints []Endpoint
 	// masquerading lists the serving endpoints, including chainedEndpoints, that are themselves Services, hide the
 	// client Pod's address and may lead out of the cluster. It is set only with strictEgress.
 	masquerading []netip.AddrPort
 }
 
 // externalAddress is a load-balancer address or an external IP of a Service, and describes how the host handles it.
-type external struct {
+type externalAddress struct {
 	netip.Addr
 	// perPort is set if the host sends only the Services' ports of this address to the bridge, because this node or
 	// another machine has the address.
@@ -103,12 +103,12 @@ func (r *renderer) build(l *pipeline.List, key unit.Port, svc *corev1.Service, p
 	name := unit.ServicePort.Of(key)
 	v6 := key.V6
 	sp := &servicePort{direct: r.Direct.Has(key.Service)}
-	all, sel := selection(r.View, svc, port, v6, func(a netip.Addr) bool { return sp.direct && r.answersHere(a) })
+	all, sel := selectEndpoints(r.View, svc, port, v6, func(a netip.Addr) bool { return sp.direct && r.canAnswerByDSR(a) })
 	sp.Unit, sp.V6, sp.Proto = name, v6, protoNumber(protocolOf(port))
 	sp.AffinitySeconds = affinity(svc)
 	sp.ByClient = sp.AffinitySeconds > 0
 	internalLocal, externalLocal := onlyLocal(svc)
-	r.frontends(l, sp, svc, port, internalLocal, externalLocal)
+	r.addFrontends(l, sp, svc, port, internalLocal, externalLocal)
 
 	manual := r.hasManualEndpoints(key.Service)
 	if manual {
@@ -144,21 +144,21 @@ func (r *renderer) build(l *pipeline.List, key unit.Port, svc *corev1.Service, p
 		r.setVia(sp.Cluster)
 		r.setVia(sp.Serving)
 		if sp.Proto == openflow.ProtoTCP {
-			sp.Search = r.search(all, v6)
+			sp.Search = r.searchRing(all, v6)
 		}
 	}
 	if manual {
-		r.chained(sp, key, sel)
+		r.addChains(sp, key, sel)
 	}
-	sp.Made = r.made[key]
-	sp.SubGroups = func(group uint32, i int) uint32 { return r.group(name, partOf(group, i)) }
+	sp.Made = r.endpointCache[key]
+	sp.SubGroups = func(group uint32, i int) uint32 { return r.group(name, subgroupRole(group, i)) }
 	return sp
 }
 
 // selectEndpoints returns all endpoints of a Service port in one IP family, and the selection that this node uses.
-func selection(v *state.View, svc *corev1.Service, port *corev1.ServicePort, v6 bool,
+func selectEndpoints(v *state.View, svc *corev1.Service, port *corev1.ServicePort, v6 bool,
 	onNode func(netip.Addr) bool) ([]Endpoint, Selection) {
-	all := collect(v, svc.Namespace+"/"+svc.Name, port.Name, protocolOf(port), v6)
+	all := collectEndpoints(v, svc.Namespace+"/"+svc.Name, port.Name, protocolOf(port), v6)
 	return all, choose(all, v.Cfg.NodeName, v.Zone(), onNode)
 }
 
@@ -172,7 +172,7 @@ func onlyLocal(svc *corev1.Service) (internal, external bool) {
 // canAnswerByDSR reports whether the endpoint address a belongs to a Pod on this node, which can reply to the clients
 // of another node by direct server return. A host-network endpoint cannot: it replies through the node's network, with
 // the node's address.
-func (r *renderer) answersHere(a netip.Addr) bool {
+func (r *renderer) canAnswerByDSR(a netip.Addr) bool {
 	return r.Cfg.IsPodAddress(a) || r.NodeOfPooled(a) == r.Cfg.NodeName
 }
 

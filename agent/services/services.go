@@ -28,7 +28,7 @@ type Services struct {
 	view       *state.View
 	renderer   *renderer
 	virtualIPs *virtualIPs
-	health     *health
+	health     *healthChecks
 	// urgent requests that dirty Service ports are rendered without delay. It is set when the node gains or loses an
 	// address, because the node itself answers on that address until its Services are rendered. It is also set when a
 	// pool address waits for its Service rules, when a Service's direct server return changes, and when an Egress takes
@@ -44,15 +44,15 @@ var needs = []string{boundary.KindService, boundary.KindEndpointSlice, boundary.
 // New creates the Services concern, and registers its rules and units in env.
 func New(env *tables.Env) *Services {
 	g, v := state.Of(env).Graph, state.Of(env).View
-	claims := newClaims(v.Cfg, v.Services)
-	s := &Services{env: env, view: v, virtualIPs: newVirtualIPs(g, claims.at)}
-	s.virtualIPs.most = cmp.Or(v.Cfg.Thresholds.StandIns, virtualIPsMost)
-	s.health = newHealth(env)
+	claims := newClaimIndex(v.Cfg, v.Services)
+	s := &Services{env: env, view: v, virtualIPs: newVirtualIPs(g, claims.byExternalIP)}
+	s.virtualIPs.limit = cmp.Or(v.Cfg.Thresholds.StandIns, maxVirtualIPs)
+	s.health = newHealthChecks(env)
 	r := &renderer{
-		View: v, claims: claims, standIn: s.virtualIPs.of.Get, group: env.Groups.Of, onNode: concern.OnNode(env),
+		View: v, claims: claims, standIn: s.virtualIPs.standIns.Get, group: env.Groups.Of, onNode: concern.OnNode(env),
 		listeners: s.health.listeners.Table, refusals: state.Of(env).Refusals.Table,
-		installed: func(key datapath.Key) datapath.Object { return env.Store.Known(key) },
-		made:      map[unit.Port]*pipeline.Endpoints{},
+		installed:     func(key datapath.Key) datapath.Object { return env.Store.Known(key) },
+		endpointCache: map[unit.Port]*pipeline.Endpoints{},
 		pipeline: reads.Derive(g, func() *pipeline.Node {
 			n := pipeline.Of(env.Tables)
 			n.GW, n.TUN = 0, 0 // no flow of a Service port names these ports
@@ -65,10 +65,10 @@ func New(env *tables.Env) *Services {
 	allocates := func() bool { return v.Cfg.ProxyAll && v.Synced(state.Restored, boundary.KindService) }
 	g.Rule(func() {
 		if allocates() {
-			s.virtualIPs.share(v.Services)
+			s.virtualIPs.applyQuotas(v.Services)
 		}
 	})
-	reads.Each(claims.at, netip.Addr.Compare, func(ip netip.Addr) {
+	reads.Each(claims.byExternalIP, netip.Addr.Compare, func(ip netip.Addr) {
 		if allocates() {
 			s.virtualIPs.allocate(ip)
 		}
@@ -76,7 +76,7 @@ func New(env *tables.Env) *Services {
 	v.Addresses.Follow(func(netip.Addr, []string, []string, bool, bool) { s.urgent = true })
 	v.Held.OnKey(func(netip.Addr) { s.urgent = true })
 	v.Direct.OnKey(func(string) { s.urgent = true }) // The node's flows for it change at once.
-	v.EgressesAt.OnKey(func(ip netip.Addr) { s.urgent = s.urgent || claims.at.Holds(ip) })
+	v.EgressesAt.OnKey(func(ip netip.Addr) { s.urgent = s.urgent || claims.byExternalIP.Holds(ip) })
 
 	s.base = concern.New(env, concern.Hooks{Restore: s.restore, Event: s.health.event, Advance: s.markServed})
 	ports := reads.Index(v.Services, strings.Compare,
@@ -86,7 +86,7 @@ func New(env *tables.Env) *Services {
 			}
 		})
 	concern.Bind(s.base, unit.ServicePort, concern.Units[unit.Port]{
-		Keys: concern.In(ports.Keyed), Needs: needs, Allocate: s.allocate, Render: r.port, Realised: s.realised,
+		Keys: concern.In(ports.Keyed), Needs: needs, Allocate: s.allocate, Render: r.renderPort, Realised: s.realised,
 		Urgent: func() (urgent bool) { urgent, s.urgent = s.urgent, false; return urgent },
 	})
 	skipped := reads.Project(v.Services,
@@ -94,22 +94,22 @@ func New(env *tables.Env) *Services {
 			return true, hasClusterIP(svc) && state.IsSkipped(v.Cfg, svc)
 		})
 	concern.Bind(s.base, unit.ServiceSkip,
-		concern.Units[string]{Keys: concern.In(skipped.Keyed), Needs: needs, Render: r.skipped})
+		concern.Units[string]{Keys: concern.In(skipped.Keyed), Needs: needs, Render: r.renderSkipped})
 	concern.Bind(s.base, unit.ServiceHealth,
-		concern.Units[string]{Keys: concern.In(r.listeners.Keyed), Needs: needs, Render: r.listener})
+		concern.Units[string]{Keys: concern.In(r.listeners.Keyed), Needs: needs, Render: r.renderListener})
 	relayed := reads.NewTable[netip.Addr, bool](g)
-	reads.Each(claims.at, netip.Addr.Compare, func(ip netip.Addr) {
-		relayed.Put(ip, true, slices.ContainsFunc(claims.at.Get(ip), v.Direct.Has))
+	reads.Each(claims.byExternalIP, netip.Addr.Compare, func(ip netip.Addr) {
+		relayed.Put(ip, true, slices.ContainsFunc(claims.byExternalIP.Get(ip), v.Direct.Has))
 	})
 	concern.Bind(s.base, unit.ServiceRelay,
-		concern.Units[netip.Addr]{Keys: concern.In(relayed.Keyed), Needs: needs, Render: r.relay})
-	concern.Bind(s.base, unit.ServiceRest, concern.Units[string]{Keys: concern.Only(env), Needs: needs, Render: r.rest})
+		concern.Units[netip.Addr]{Keys: concern.In(relayed.Keyed), Needs: needs, Render: r.renderRelay})
+	concern.Bind(s.base, unit.ServiceRest, concern.Units[string]{Keys: concern.Only(env), Needs: needs, Render: r.renderRest})
 	return s
 }
 
 // restore reads the group IDs of Service ports and the stand-ins of external addresses from a dump of the node, so that
 // they survive a restart of the agent.
 func (s *Services) restore(dump []datapath.Object) {
-	keepGroups(s.env.Groups, dump)
-	s.virtualIPs.keep(dump)
+	restoreGroups(s.env.Groups, dump)
+	s.virtualIPs.restore(dump)
 }

@@ -31,7 +31,7 @@ func isServed(cfg *config.Config, svc *corev1.Service, v6 bool) bool {
 }
 
 // findPort returns the Service and the port for a key from portsOf, or nil if the port is no longer served.
-func find(v *state.View, key unit.Port) (svc *corev1.Service, port *corev1.ServicePort) {
+func findPort(v *state.View, key unit.Port) (svc *corev1.Service, port *corev1.ServicePort) {
 	svc = v.Services.Get(key.Service)
 	if isServed(v.Cfg, svc, key.V6) {
 		for i := range svc.Spec.Ports {

@@ -19,20 +19,20 @@ import (
 // belongs to a machine, before it routes the packet to the bridge. Stand-ins are derived from a hash of the address.
 // They are kept across restarts, because the host's rules refer to them.
 type virtualIPs struct {
-	of    reads.Mutable[netip.Addr, netip.Addr]
-	taken map[netip.Addr]bool
+	standIns reads.Mutable[netip.Addr, netip.Addr]
+	taken    map[netip.Addr]bool
 	// wanted contains the external addresses that Services use. The stand-ins of other addresses are reclaimed only
 	// when none is free.
 	wanted *reads.Table[netip.Addr, []string]
 	// overQuota contains the wanted addresses that exceed their namespace's share (see applyQuotas).
-	beyond reads.Mutable[netip.Addr, bool]
-	most   int // maxVirtualIPs, unless a test has lowered it
+	overQuota reads.Mutable[netip.Addr, bool]
+	limit     int // maxVirtualIPs, unless a test has lowered it
 }
 
 func newVirtualIPs(g *reads.Graph, wanted *reads.Table[netip.Addr, []string]) *virtualIPs {
 	return &virtualIPs{
-		of: reads.NewTable[netip.Addr, netip.Addr](g), taken: map[netip.Addr]bool{}, wanted: wanted,
-		beyond: reads.NewTable[netip.Addr, bool](g), most: virtualIPsMost,
+		standIns: reads.NewTable[netip.Addr, netip.Addr](g), taken: map[netip.Addr]bool{}, wanted: wanted,
+		overQuota: reads.NewTable[netip.Addr, bool](g), limit: maxVirtualIPs,
 	}
 }
 
@@ -44,14 +44,14 @@ var (
 )
 
 // maxVirtualIPs is the number of IPv4 stand-ins. IPv6 has enough for all addresses.
-const virtualIPsMost = 1 << 14
+const maxVirtualIPs = 1 << 14
 
 // applyQuotas divides the IPv4 stand-ins among the namespaces if there are too few, and revokes the stand-ins that
 // exceed a share. It deals them out round-robin, and each namespace serves its oldest Services first. So the namespaces
 // that want the most go short first, and all nodes agree on which addresses they serve.
-func (s *virtualIPs) share(services *reads.Table[string, *corev1.Service]) {
-	if s.wanted.Len() <= s.most {
-		reads.Replace(s.beyond, nil)
+func (s *virtualIPs) applyQuotas(services *reads.Table[string, *corev1.Service]) {
+	if s.wanted.Len() <= s.limit {
+		reads.Replace(s.overQuota, nil)
 		return
 	}
 	type want struct {
@@ -80,48 +80,48 @@ func (s *virtualIPs) share(services *reads.Table[string, *corev1.Service]) {
 		turns[namespace]++
 	}
 	slices.SortStableFunc(wants, func(a, b want) int { return cmp.Compare(a.turn, b.turn) })
-	excess := len(beyond) - s.most
+	excess := len(beyond) - s.limit
 	for _, w := range wants {
 		if len(beyond) > excess {
 			delete(beyond, w.ip)
 		}
 	}
-	reads.Replace(s.beyond, beyond)
+	reads.Replace(s.overQuota, beyond)
 	for _, w := range wants {
 		if beyond[w.ip] {
-			delete(s.taken, s.of.Peek(w.ip))
-			s.of.Delete(w.ip)
+			delete(s.taken, s.standIns.Peek(w.ip))
+			s.standIns.Delete(w.ip)
 		}
 	}
 }
 
 // allocate gives the external address ip a stand-in, unless it has one, is over quota, or none is free.
 func (s *virtualIPs) allocate(ip netip.Addr) {
-	for !s.of.Has(ip) && s.wanted.Has(ip) && !s.beyond.Has(ip) {
-		for n, first := uint64(0), hashOf(ip); n < virtualIPsMost; n++ {
-			if a := nth(ip.Is6(), first+n); !s.taken[a] {
-				s.give(ip, a)
+	for !s.standIns.Has(ip) && s.wanted.Has(ip) && !s.overQuota.Has(ip) {
+		for n, first := uint64(0), hashOf(ip); n < maxVirtualIPs; n++ {
+			if a := nthStandIn(ip.Is6(), first+n); !s.taken[a] {
+				s.assign(ip, a)
 				return
 			}
 		}
-		if !s.tidy() {
+		if !s.freeUnused() {
 			return
 		}
 	}
 }
 
-func (s *virtualIPs) give(ip, standIn netip.Addr) {
-	s.of.Set(ip, standIn)
+func (s *virtualIPs) assign(ip, standIn netip.Addr) {
+	s.standIns.Set(ip, standIn)
 	s.taken[standIn] = true
 }
 
 // freeUnused frees the stand-ins of addresses that no Service uses any more, and reports whether it freed any.
-func (s *virtualIPs) tidy() (some bool) {
+func (s *virtualIPs) freeUnused() (some bool) {
 	s.wanted.Len() // This tracked read causes a retry when an address is removed.
 	//determinism:ignore each is looked at by itself
-	for ip, a := range s.of.All() {
+	for ip, a := range s.standIns.All() {
 		if !s.wanted.Holds(ip) {
-			s.of.Delete(ip)
+			s.standIns.Delete(ip)
 			delete(s.taken, a)
 			some = true
 		}
@@ -135,7 +135,7 @@ func hashOf(ip netip.Addr) uint64 {
 	return h.Sum64()
 }
 
-func nth(v6 bool, n uint64) netip.Addr {
+func nthStandIn(v6 bool, n uint64) netip.Addr {
 	if v6 {
 		b := virtualNet6.Addr().As16()
 		binary.BigEndian.PutUint64(b[8:], n)
@@ -148,14 +148,14 @@ func nth(v6 bool, n uint64) netip.Addr {
 }
 
 // restore adopts the stand-ins that the iptables rules in dump refer to.
-func (s *virtualIPs) keep(dump []datapath.Object) {
+func (s *virtualIPs) restore(dump []datapath.Object) {
 	for _, o := range dump {
 		r, ok := o.(host.IPTables)
 		if !ok {
 			continue
 		}
 		if ip, a, ok := pipeline.VirtualIPOf(r); ok && !s.taken[a] {
-			s.give(ip, a)
+			s.assign(ip, a)
 		}
 	}
 }

@@ -19,20 +19,20 @@ func TestMoreAddressesThanStandIns(t *testing.T) {
 	reads.Each(wanted.Table, netip.Addr.Compare, v.allocate)
 	first := netip.MustParseAddr("198.18.0.0")
 	last := first
-	for range virtualIPsMost {
+	for range maxVirtualIPs {
 		wanted.Set(last, []string{"default/web"})
 		last = last.Next()
 	}
 	wanted.Set(last, []string{"default/web"})
 	g.Settle()
-	if v.of.Len() != virtualIPsMost || v.of.Has(last) {
-		t.Fatalf("%d addresses have a stand-in, the one too many has %s", v.of.Len(), v.of.Get(last))
+	if v.standIns.Len() != maxVirtualIPs || v.standIns.Has(last) {
+		t.Fatalf("%d addresses have a stand-in, the one too many has %s", v.standIns.Len(), v.standIns.Get(last))
 	}
-	was := v.of.Get(first)
+	was := v.standIns.Get(first)
 	wanted.Delete(first)
 	g.Settle()
-	if v.of.Get(last) != was {
-		t.Errorf("%s has %s, and %s is free", last, v.of.Get(last), was)
+	if v.standIns.Get(last) != was {
+		t.Errorf("%s has %s, and %s is free", last, v.standIns.Get(last), was)
 	}
 }
 
@@ -43,7 +43,7 @@ func TestNamespacesShareStandIns(t *testing.T) {
 	wanted := reads.NewTable[netip.Addr, []string](g)
 	services := reads.NewTable[string, *corev1.Service](g)
 	v := newVirtualIPs(g, wanted.Table)
-	g.Rule(func() { v.share(services.Table) })
+	g.Rule(func() { v.applyQuotas(services.Table) })
 	reads.Each(wanted.Table, netip.Addr.Compare, v.allocate)
 	next := netip.MustParseAddr("198.18.0.0")
 	addresses := map[string][]netip.Addr{}
@@ -63,21 +63,21 @@ func TestNamespacesShareStandIns(t *testing.T) {
 		standIns := map[netip.Addr]bool{}
 		for key, list := range addresses {
 			for _, ip := range list {
-				if wanted.Has(ip) && v.of.Has(ip) {
+				if wanted.Has(ip) && v.standIns.Has(ip) {
 					got[key]++
-					standIns[v.of.Get(ip)] = true
+					standIns[v.standIns.Get(ip)] = true
 				}
 			}
 		}
-		if !maps.Equal(got, want) || len(standIns) != virtualIPsMost {
+		if !maps.Equal(got, want) || len(standIns) != maxVirtualIPs {
 			t.Fatalf("Services have %v of %d different stand-ins, want %v", got, len(standIns), want)
 		}
 	}
-	const half = virtualIPsMost / 2
+	const half = maxVirtualIPs / 2
 	create("one/old", half)
 	create("one/young", half)
 	expect(map[string]int{"one/old": half, "one/young": half})
-	create("two/all", virtualIPsMost)
+	create("two/all", maxVirtualIPs)
 	expect(map[string]int{"one/old": half, "two/all": half})
 	create("shop/web", 2)
 	expect(map[string]int{"one/old": half - 1, "two/all": half - 1, "shop/web": 2})
