@@ -101,7 +101,8 @@ func New(env *tables.Env) *Egress {
 	return e
 }
 
-// objectsOf returns what Egresses stand for, as kind/key and sorted by name.
+// objectsOf converts Egress names to "egress/NAME", or to "service/KEY" for an Egress that represents a Service. The
+// result is sorted by name and has no duplicates.
 func objectsOf(names []string) (out []string) {
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
 		if isService(name) {
@@ -113,7 +114,7 @@ func objectsOf(names []string) (out []string) {
 	return out
 }
 
-// About returns the names of the Egresses for which a unit is there, sorted.
+// About returns the sorted names of the Egresses that the named unit belongs to.
 //
 // Deprecated: use agent.Loop.About.
 func (e *Egress) About(name string) (out []string) {
@@ -125,7 +126,8 @@ func (e *Egress) About(name string) (out []string) {
 	return out
 }
 
-// restore reads marks and route tables from the rules that use them, and which addresses are there.
+// restore recovers the state of the previous agent process from a dump of the node: packet marks, route tables,
+// installed addresses and the Egress flows of Pods.
 func (e *Egress) restore(dump []datapath.Object) {
 	e.adoptMarks(dump)
 	flows := map[uint64][]datapath.Object{}
@@ -152,7 +154,7 @@ func (e *Egress) restore(dump []datapath.Object) {
 		name := unit.PodEgress.Of(key)
 		e.pods[key] = true
 		if list := flows[unit.CookieOf(name)]; len(list) > 0 {
-			// What is there is wanted until more is known: if the switch starts anew before, it comes back
+			// Keep the existing flows until the Pod is known. If the switch restarts before then, they are reinstalled
 			// with the Pod's other flows.
 			e.env.Store.Set(name, datapath.Precedence{}, list)
 			e.view.restoredFlows.Set(key, list)
@@ -202,11 +204,11 @@ func (e *Egress) membersChanged(members boundary.MembersEvent) {
 	}
 }
 
-// addressChanged keeps track of who put an address on the node.
+// addressChanged tracks whether an address was installed by the agent, and whether it was already present at the start.
 func (e *Egress) addressChanged(t datapath.AddressEvent) {
 	v := e.view
 	if t.Present && host.IsAntreaLink(t.Link) {
-		v.installed.Set(t.Addr, true) // it is to be on a link of ours before that one goes
+		v.installed.Set(t.Addr, true) // It must move to a Towtank link before Antrea's link is removed.
 	}
 	if t.Present && !v.Synced(state.Addresses) {
 		v.foundAtStart.Set(t.Addr, t.Link)
@@ -228,7 +230,8 @@ func (e *Egress) addressChanged(t datapath.AddressEvent) {
 	}
 }
 
-// Holds reports whether the node has an address that another node is to have.
+// Holds reports whether this node still has an address that the agent installed and that is not assigned to this node.
+// While rules are waiting to run, the assignment may be stale, so any installed address counts.
 func (e *Egress) Holds() bool {
 	v := e.view
 	return slices.ContainsFunc(reads.Keys(v.installed.Keyed, netip.Addr.Compare), func(ip netip.Addr) bool {

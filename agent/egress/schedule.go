@@ -148,15 +148,15 @@ func cannotForward(t *state.View, node string) bool {
 	return t.Members().Readiness[node] == boundary.Unable
 }
 
-// membersOf returns the alive nodes that the selectors of all pools pick from which an Egress has addresses, sorted. An
-// unset selector picks every node, as the empty one does.
+// membersOf returns the sorted live nodes, other than Windows nodes, that match the node selectors of all pools from
+// which e has addresses. An unset selector matches every node, like an empty one.
 func membersOf(t *state.View, e *v1beta1.Egress) []string {
 	names := slices.DeleteFunc(slices.Clone(t.Members().Alive),
 		func(n string) bool { return t.NodeTraits.Get(n) == nil || t.NodeTraits.Get(n).Windows() })
 	return selectedOf(t, e, names)
 }
 
-// selectedOf returns those of some nodes that the selectors of all these pools pick.
+// selectedOf returns the nodes in names that match the node selectors of all pools from which e has addresses.
 func selectedOf(t *state.View, e *v1beta1.Egress, names []string) []string {
 	names = slices.Clone(names)
 	for _, s := range sourcesOf(t, e) {

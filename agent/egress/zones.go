@@ -38,8 +38,8 @@ func partOf(e *v1beta1.Egress, s source) *v1beta1.Egress {
 	return &part
 }
 
-// nearest returns the addresses of an Egress that the Pods of this node use. In each family those are the addresses in
-// this node's zone, or else all that have a holder, or else all.
+// nearest returns the subset of ips that the Pods of this node use for e. In each IP family, it prefers addresses that
+// have a holder and, if e is split, among those the ones held in this node's zone.
 func (v *view) nearest(e *v1beta1.Egress, ips []netip.Addr, nodes map[netip.Addr]string) []netip.Addr {
 	const sameZone, otherZone, noHolder = 0, 1, 2
 	t, split := v.View, isSplit(v.View, e)
@@ -98,8 +98,9 @@ func addsHolders(next, base *v1beta1.EgressStatus) bool {
 	return len(holders(next)) > len(holders(base)) && !slices.ContainsFunc(holders(base), replaced)
 }
 
-// splitStatus is assignment for an Egress that is split. Each holder writes the condition of its address, and the
-// spokesman those of the addresses without a holder. The rest of the status sums these conditions up.
+// splitStatus is the counterpart of assignmentStatus for a split Egress. Each holder writes the condition of its
+// address, and the reporter writes the conditions of addresses without a holder. The rest of the status summarises
+// these conditions.
 func (w *statusUpdater) splitStatus(eg, base *v1beta1.Egress) v1beta1.EgressStatus {
 	st := *base.Status.DeepCopy()
 	me := w.Cfg.NodeName
@@ -131,7 +132,8 @@ func (w *statusUpdater) splitStatus(eg, base *v1beta1.Egress) v1beta1.EgressStat
 	return st
 }
 
-// desiredAddressCondition returns the condition of one address of a split Egress, and whether this node is to write it.
+// desiredAddressCondition returns the condition for the address ip of a split Egress, and whether this node should
+// write it. was is the current condition.
 func (w *statusUpdater) desiredAddressCondition(part *v1beta1.Egress, ip netip.Addr, was v1beta1.EgressCondition) (v1beta1.EgressCondition,
 	bool) {
 	me := w.Cfg.NodeName
