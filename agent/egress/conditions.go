@@ -110,11 +110,13 @@ func sameStatus(a, b *v1beta1.EgressStatus) bool {
 		return ca.Status == cb.Status && ca.Reason == cb.Reason && ca.Message == cb.Message
 	}
 	return a.EgressNode == b.EgressNode && a.EgressIP == b.EgressIP && slices.Equal(a.EgressIPs, b.EgressIPs) &&
-		same(v1beta1.IPAssigned) && same(v1beta1.TunnelAvailable) && conditionsKey(addressConditions(a)) == conditionsKey(addressConditions(b))
+		same(v1beta1.IPAssigned) && same(v1beta1.TunnelAvailable) &&
+		conditionsKey(addressConditions(a)) == conditionsKey(addressConditions(b))
 }
 
 func addressConditions(s *v1beta1.EgressStatus) []v1beta1.EgressCondition {
-	return slices.DeleteFunc(slices.Clone(s.Conditions), func(c v1beta1.EgressCondition) bool { return !isAddressCondition(c) })
+	isOther := func(c v1beta1.EgressCondition) bool { return !isAddressCondition(c) }
+	return slices.DeleteFunc(slices.Clone(s.Conditions), isOther)
 }
 
 // conditionsKey returns a string for comparing lists of conditions by type and message, regardless of order.

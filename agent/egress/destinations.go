@@ -135,7 +135,9 @@ func (list routes) partition(network netip.Prefix) routes {
 	bytes := network.Addr().AsSlice()
 	bytes[bits/8] |= 0x80 >> (bits % 8)
 	middle, _ := netip.AddrFromSlice(bytes)
-	parts := append(list.partition(netip.PrefixFrom(network.Addr(), bits+1)), list.partition(netip.PrefixFrom(middle, bits+1))...)
+	lower := list.partition(netip.PrefixFrom(network.Addr(), bits+1))
+	upper := list.partition(netip.PrefixFrom(middle, bits+1))
+	parts := slices.Concat(lower, upper)
 	if len(parts) == 2 && parts[0].exit == parts[1].exit {
 		return routes{{exit: parts[0].exit, to: network}}
 	}

@@ -58,8 +58,12 @@ type base = concern.Concern
 func New(env *tables.Env) *Egress {
 	g, v := state.Of(env).Graph, newView(env)
 	e := &Egress{
-		env: env, view: v, conflicts: newConflictTracker(env, v.conflicts), adopted: reads.NewTable[netip.Addr, bool](g),
-		retentionTimers: map[netip.Addr]boundary.Timer{}, pods: map[string]bool{},
+		env:             env,
+		view:            v,
+		conflicts:       newConflictTracker(env, v.conflicts),
+		adopted:         reads.NewTable[netip.Addr, bool](g),
+		retentionTimers: map[netip.Addr]boundary.Timer{},
+		pods:            map[string]bool{},
 	}
 	v.handovers = handover.New(env, handoverAdapter{e}, v.pipeline)
 	e.moves.rivals = reads.NewTable[netip.Addr, rival](g)

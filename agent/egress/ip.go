@@ -82,7 +82,8 @@ func (v *view) renderIP(l *pipeline.List, ip netip.Addr) (rank datapath.Preceden
 		switch {
 		case subnet != nil:
 			p.SubnetAddress(l, ip, subnet)
-		case v.usesProxyEntry(ip), v.hasProxyEntry[ip] && v.Held.Has(ip) && !v.Served.Has(ip): // NAT waits for its rules
+		case v.usesProxyEntry(ip), v.hasProxyEntry[ip] && v.Held.Has(ip) && !v.Served.Has(ip):
+			// A Service that changes to NAT keeps its proxy entry until its host rules are installed.
 			p.ProxyAddress(l, ip)
 		default:
 			p.EgressAddress(l, ip)

@@ -81,7 +81,7 @@ func (v *view) awaitsHolder(eg *v1beta1.Egress) bool {
 	}
 	hindered = slices.DeleteFunc(hindered, func(n string) bool { return !v.NodeTraits.Has(n) })
 	selectsOne := func(part *v1beta1.Egress) bool { return len(selectedOf(v.View, part, hindered)) > 0 }
-	return v.Cfg.StrictEgress && !serviceip.IsService(eg) || slices.ContainsFunc(partsOf(v.View, eg), selectsOne)
+	return (v.Cfg.StrictEgress && !serviceip.IsService(eg)) || slices.ContainsFunc(partsOf(v.View, eg), selectsOne)
 }
 
 // maxRetention is how long a node retains an address while the new holder has not confirmed it. It exceeds the time
@@ -109,10 +109,11 @@ func (e *Egress) updateRetention(ip netip.Addr) {
 	was := v.retained.Get(ip)
 	is := retention{to: v.assignedNode.Get(ip)}
 	takenOver := func(node string) bool { return node != me && v.IsAlive(node) }
-	is.active = (was.active || was.to != is.to) && is.to != "" && is.to != me && v.installed.Has(ip) && v.Addresses.Has(ip) &&
-		v.IsAlive(me) && !cannotForward(v.View, me) &&
+	is.active = (was.active || was.to != is.to) && is.to != "" && is.to != me &&
+		v.installed.Has(ip) && v.Addresses.Has(ip) && v.IsAlive(me) && !cannotForward(v.View, me) &&
 		!slices.ContainsFunc(append(v.holdersInStatuses(ip), v.claimHolder.Get(ip)), takenOver)
-	if v.retained.Put(ip, is, v.installed.Has(ip)); is == was {
+	v.retained.Put(ip, is, v.installed.Has(ip))
+	if is == was {
 		return
 	}
 	if t := e.retentionTimers[ip]; t != nil {

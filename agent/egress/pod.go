@@ -191,7 +191,9 @@ func (v *view) resolveNeighbour(l *pipeline.List, ip netip.Addr) {
 	}
 	n := notice.TunnelNeighbour{IP: ip}
 	if nodes := v.reportedHolders(ip); len(nodes) > 0 {
-		n.Node, n.Away, n.Contested = nodes[0], !v.IsAlive(nodes[0]), v.conflicts.Get().contested
+		n.Node = nodes[0]
+		n.Away = !v.IsAlive(nodes[0])
+		n.Contested = v.conflicts.Get().contested
 		n.Term = v.Claims.Get(ip).Term
 		n.Successor = v.successor(ip)
 	} else if v.NodesAt.Has(ip) {

@@ -69,7 +69,8 @@ func isSticky(t *state.View) bool { return t.Cfg.NoFailback && !t.Members().Hash
 
 // placementRequests returns the requests for the pool addresses of the sorted Egresses, in the same order. A shared
 // address is placed by the request of the oldest Egress.
-func placementRequests(t *state.View, sorted []*v1beta1.Egress, holderOf func(netip.Addr) string) (requests []placementRequest) {
+func placementRequests(t *state.View, sorted []*v1beta1.Egress,
+	holderOf func(netip.Addr) string) (requests []placementRequest) {
 	services := map[string][]string{} // by address, the oldest first
 	for _, e := range sorted {
 		if serviceip.IsService(e) {

@@ -160,7 +160,8 @@ const noAddressMessage = "there is no address to assign"
 // mentionsAddress reports whether the status of eg still has an address, or an IPAssigned condition with a message
 // other than noAddressMessage.
 func mentionsAddress(eg *v1beta1.Egress) bool {
-	return eg.Status.EgressIP != "" || (hasAssignedCondition(eg) && assignedCondition(&eg.Status).Message != noAddressMessage)
+	return eg.Status.EgressIP != "" ||
+		(hasAssignedCondition(eg) && assignedCondition(&eg.Status).Message != noAddressMessage)
 }
 
 // isGone reports whether a node has left the cluster for good.
@@ -194,7 +195,8 @@ func (s *statusInput) shouldSkipWrite(where assignmentState) bool {
 // alreadyReported reports whether this node has written the same state in this epoch, and the status still has a
 // failure condition, from this node or from another reporter.
 func (s *statusInput) alreadyReported(where assignmentState) bool {
-	return s.wroteThisEpoch && s.lastWritten == where && assignedCondition(&s.base.Status).Status == corev1.ConditionFalse
+	return s.wroteThisEpoch && s.lastWritten == where &&
+		assignedCondition(&s.base.Status).Status == corev1.ConditionFalse
 }
 
 // isWrittenByReporter reports whether, in this state, the reporter explains why the address is not assigned.

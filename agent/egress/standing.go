@@ -119,16 +119,18 @@ func (w *statusUpdater) withOwnCondition(eg *v1beta1.Egress, list []v1beta1.Egre
 		func(ip netip.Addr) bool { return w.isUnmanaged(ip) && w.refusals.Get(ip) < maxRefusals })
 	switch {
 	case refusedIndex >= 0:
-		own.Status, own.Reason, own.Message = corev1.ConditionFalse, v1beta1.ReasonAssignmentError, ips[refusedIndex].String()+
-			" was refused: "+w.problems.Get(ips[refusedIndex])
+		own.Status = corev1.ConditionFalse
+		own.Reason = v1beta1.ReasonAssignmentError
+		own.Message = ips[refusedIndex].String() + " was refused: " + w.problems.Get(ips[refusedIndex])
 		own.Address = ips[refusedIndex].String()
 		if rank == rankRefused && !(own.LastTransitionTime.Sub(refused) >= refusalRefreshInterval &&
 			refusedSince(list, own.Type, ips, refused)) {
 			own.LastTransitionTime = list[i].LastTransitionTime
 		}
 	case present >= 0:
-		own.Status, own.Reason, own.Message = corev1.ConditionTrue, "Present", ips[present].String()+
-			" is on the node, and not by the agent"
+		own.Status = corev1.ConditionTrue
+		own.Reason = "Present"
+		own.Message = ips[present].String() + " is on the node, and not by the agent"
 		own.Address = ips[present].String()
 	case rank == rankRefused && !w.holds(ips):
 		return list // The failure stays until this node does hold the address, for lack of a better node.

@@ -71,20 +71,29 @@ func newView(env *tables.Env) *view {
 		}
 		return holder, holder != ""
 	})
+	isPods := func(source string) bool { return source == boundary.KindPod }
 	own := &view{
-		Addresses: reads.NewTable[netip.Addr, []string](g), hasProxyEntry: map[netip.Addr]bool{},
-		serviceIPs:   reads.NewTable[netip.Addr, bool](g),
-		statusHolder: reported, nearestIPs: reads.NewTable[string, []netip.Addr](g),
-		egressesByIP: reads.NewTable[netip.Addr, []string](g), claimHolder: reads.NewTable[netip.Addr, string](g),
-		observedHolder: reads.NewTable[netip.Addr, string](g),
-		View:           v, pipeline: concern.Pipeline(env),
-		placementSources: append(slices.DeleteFunc(v.EgressSources(), func(s string) bool { return s == boundary.KindPod }),
-			state.Restored),
-		assignedNode: reads.NewTable[netip.Addr, string](g), ipsByEgress: reads.NewTable[string, []netip.Addr](g),
-		placedEgresses: reads.NewTable[netip.Addr, []string](g), installed: reads.NewTable[netip.Addr, bool](g),
-		retained: reads.NewTable[netip.Addr, retention](g), foundAtStart: reads.NewTable[netip.Addr, string](g),
-		restoredFlows: reads.NewTable[string, []datapath.Object](g), conflicts: reads.NewValue(g, &conflictState{}),
-		marks: marks{env.Marks, reads.NewWatch[netip.Addr](g)}, subnets: newSubnets(g),
+		Addresses:        reads.NewTable[netip.Addr, []string](g),
+		hasProxyEntry:    map[netip.Addr]bool{},
+		serviceIPs:       reads.NewTable[netip.Addr, bool](g),
+		statusHolder:     reported,
+		nearestIPs:       reads.NewTable[string, []netip.Addr](g),
+		egressesByIP:     reads.NewTable[netip.Addr, []string](g),
+		claimHolder:      reads.NewTable[netip.Addr, string](g),
+		observedHolder:   reads.NewTable[netip.Addr, string](g),
+		View:             v,
+		pipeline:         concern.Pipeline(env),
+		placementSources: append(slices.DeleteFunc(v.EgressSources(), isPods), state.Restored),
+		assignedNode:     reads.NewTable[netip.Addr, string](g),
+		ipsByEgress:      reads.NewTable[string, []netip.Addr](g),
+		placedEgresses:   reads.NewTable[netip.Addr, []string](g),
+		installed:        reads.NewTable[netip.Addr, bool](g),
+		retained:         reads.NewTable[netip.Addr, retention](g),
+		foundAtStart:     reads.NewTable[netip.Addr, string](g),
+		restoredFlows:    reads.NewTable[string, []datapath.Object](g),
+		conflicts:        reads.NewValue(g, &conflictState{}),
+		marks:            marks{env.Marks, reads.NewWatch[netip.Addr](g)},
+		subnets:          newSubnets(g),
 	}
 	v.Addresses.Follow(func(ip netip.Addr, _, _ []string, _, _ bool) { own.syncAddress(ip) })
 	return own

@@ -134,8 +134,8 @@ func (w *statusUpdater) splitStatus(eg, base *v1beta1.Egress) v1beta1.EgressStat
 
 // desiredAddressCondition returns the condition for the address ip of a split Egress, and whether this node should
 // write it. was is the current condition.
-func (w *statusUpdater) desiredAddressCondition(part *v1beta1.Egress, ip netip.Addr, was v1beta1.EgressCondition) (v1beta1.EgressCondition,
-	bool) {
+func (w *statusUpdater) desiredAddressCondition(part *v1beta1.Egress, ip netip.Addr,
+	was v1beta1.EgressCondition) (v1beta1.EgressCondition, bool) {
 	me := w.Cfg.NodeName
 	ips := []netip.Addr{ip}
 	c := v1beta1.EgressCondition{Type: addressCondition(ip), Status: corev1.ConditionFalse,

@@ -82,8 +82,9 @@ func (p *Pods) HandleCNI(req *boundary.CNIRequest) {
 		}
 	}
 	if d := req.Device; req.Verb == boundary.CNIAdd && d != nil && d.Name == "" && !p.mayHaveSandbox(req.Attachment) {
-		req.Reply(failed(boundary.CNIInvalidNetworkConfig, "network configuration: deviceID: the virtual function behind %s "+
-			"has no network device on the node: a container has it, or another driver", d.Representor))
+		req.Reply(failed(boundary.CNIInvalidNetworkConfig,
+			"network configuration: deviceID: the virtual function behind %s "+
+				"has no network device on the node: a container has it, or another driver", d.Representor))
 		return
 	}
 	if req.Verb == boundary.CNIAdd && req.Device != nil && p.isDeviceBeingAdded(req) {
@@ -304,7 +305,8 @@ func (c *call) advanceAdd() {
 	unit := c.unit
 	if c.phase == wiring {
 		s := c.sandbox()
-		if p.view.OFPorts.Get(s.HostIf) == 0 || !p.env.Store.Has(unit) || !p.renderer.uplinkReady(s) || !p.isRealised(s) {
+		hasPort := p.view.OFPorts.Get(s.HostIf) != 0
+		if !hasPort || !p.env.Store.Has(unit) || !p.renderer.uplinkReady(s) || !p.isRealised(s) {
 			return
 		}
 		c.answer(boundary.CNIReply{Result: p.result(s)})
@@ -353,7 +355,8 @@ func (c *call) addSandbox(s *state.Sandbox, err error) {
 		c.fail(c.failure.Code, "%s", c.failure.Msg)
 	case p.nameTaken(s, c.req.Attachment):
 		c.fail(boundary.CNITryAgainLater,
-			"interface name %s is in use by another container on this node: the next attempt gets another name", s.HostIf)
+			"interface name %s is in use by another container on this node: the next attempt gets another name",
+			s.HostIf)
 	default:
 		c.phase = wiring
 		s.Attachment = c.req.Attachment

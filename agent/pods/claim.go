@@ -133,7 +133,8 @@ func (k *pendingAllocation) tryNextPool() {
 				v1beta1.AnnotationPodIPs, k.missing()[0]))
 		}
 		if len(k.errs) == 0 {
-			k.errs = append(k.errs, errors.New("its IPPools have no address of a family that the node's Pod network has"))
+			err := errors.New("its IPPools have no address of a family that the node's Pod network has")
+			k.errs = append(k.errs, err)
 		}
 		k.done(nil, errors.Join(k.errs...))
 	default:
@@ -196,7 +197,8 @@ func (k *pendingAllocation) allocateFrom(p *v1beta1.IPPool) {
 	others := slices.SortedFunc(maps.Values(k.p.state.IPPools.All()), pools.ByAge)
 	for _, v6 := range k.remaining {
 		c := pools.Claim{Owner: k.owner, V6: v6, Usable: func(a netip.Addr) error {
-			return errors.Join(pools.Before(p, others, a), k.p.checkPoolAddress(a, k.req.PodNamespace+"/"+k.req.PodName))
+			podKey := k.req.PodNamespace + "/" + k.req.PodName
+			return errors.Join(pools.Before(p, others, a), k.p.checkPoolAddress(a, podKey))
 		}}
 		if i := slices.IndexFunc(k.wish.IPs, func(ip netip.Addr) bool { return ip.Is6() == v6 }); i >= 0 {
 			c.IP = k.wish.IPs[i]
@@ -338,6 +340,7 @@ func unitOf(o *v1beta1.PodOwner) string {
 // sandbox and no CNI call, and is not waiting for releaseDelay.
 func (p *Pods) isReleasable(o *v1beta1.PodOwner) bool {
 	unit := unitOf(o)
-	return o.Node == p.env.Cfg.NodeName && !p.wanted.Has(unit) && !p.terminating.Has(unit) && !p.coolingDown.Has(unit) &&
+	return o.Node == p.env.Cfg.NodeName &&
+		!p.wanted.Has(unit) && !p.terminating.Has(unit) && !p.coolingDown.Has(unit) &&
 		!p.hasCalls.Has(boundary.Attachment{ContainerID: o.ContainerID, Ifname: o.IFName})
 }

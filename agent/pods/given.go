@@ -14,10 +14,11 @@ import (
 // checkPrimaryIPAM validates the result of an IPAM plugin for a Pod's primary interface, and returns the addresses and
 // routes to configure. The Pod always uses the node's gateway, whichever gateway the plugin named (see
 // config.StandsAlone).
-func (p *Pods) checkPrimaryIPAM(g *boundary.Given, pod string) (ips []netip.Prefix, routes []boundary.Route, err error) {
+func (p *Pods) checkPrimaryIPAM(g *boundary.Given, pod string) ([]netip.Prefix, []boundary.Route, error) {
 	if err := oneOfEach(g.IPs); err != nil {
 		return nil, nil, err
 	}
+	var ips []netip.Prefix
 	for _, ip := range g.IPs {
 		if err := p.checkAddress(ip.Addr(), pod); err != nil {
 			return nil, nil, err
@@ -27,6 +28,7 @@ func (p *Pods) checkPrimaryIPAM(g *boundary.Given, pod string) (ips []netip.Pref
 	if len(ips) == 0 {
 		return nil, nil, errors.New("found no address, allowed: one of each family")
 	}
+	var routes []boundary.Route
 	for _, r := range g.Routes {
 		if r.Via.IsValid() && r.Dst.Bits() > 0 && !slices.Contains(g.Gateways, r.Via) {
 			routes = append(routes, r)

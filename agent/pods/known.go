@@ -27,9 +27,11 @@ func (c *call) namespace() *corev1.Namespace { return c.p.state.Namespaces.Get(c
 func (c *call) podKnown() bool {
 	switch {
 	case c.pod() == nil:
-		c.fetchOnce(&c.podRequested, boundary.KindPod, c.req.PodNamespace, c.req.PodName, func() bool { return c.pod() != nil })
+		known := func() bool { return c.pod() != nil }
+		c.fetchOnce(&c.podRequested, boundary.KindPod, c.req.PodNamespace, c.req.PodName, known)
 	case c.namespace() == nil:
-		c.fetchOnce(&c.namespaceRequested, boundary.KindNamespace, "", c.req.PodNamespace, func() bool { return c.namespace() != nil })
+		known := func() bool { return c.namespace() != nil }
+		c.fetchOnce(&c.namespaceRequested, boundary.KindNamespace, "", c.req.PodNamespace, known)
 	default:
 		return true
 	}

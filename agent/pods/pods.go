@@ -68,11 +68,19 @@ var needs = []string{boundary.KindPod, state.Ports, state.Links}
 func New(env *tables.Env) *Pods {
 	s := state.Of(env)
 	p := &Pods{
-		env: env, state: s, view: s.View, renderer: newRenderer(env), wanted: s.Sandboxes,
-		calls: map[boundary.Attachment][]*call{}, hasCalls: reads.NewTable[boundary.Attachment, bool](s.Graph),
-		terminating: reads.Over(s.Graph, map[string]*state.Sandbox{}, reads.Identical),
-		coolingDown: reads.NewTable[string, bool](s.Graph), portWaits: map[string]*portWait{}, reportedNotReady: map[string]bool{},
-		allocations: map[string][]*pendingAllocation{}, links: map[string]linkHistory{},
+		env:              env,
+		state:            s,
+		view:             s.View,
+		renderer:         newRenderer(env),
+		wanted:           s.Sandboxes,
+		calls:            map[boundary.Attachment][]*call{},
+		hasCalls:         reads.NewTable[boundary.Attachment, bool](s.Graph),
+		terminating:      reads.Over(s.Graph, map[string]*state.Sandbox{}, reads.Identical),
+		coolingDown:      reads.NewTable[string, bool](s.Graph),
+		portWaits:        map[string]*portWait{},
+		reportedNotReady: map[string]bool{},
+		allocations:      map[string][]*pendingAllocation{},
+		links:            map[string]linkHistory{},
 	}
 	p.base = concern.New(env, concern.Hooks{Restore: p.restore, Event: p.event, Advance: p.advance})
 	sandboxes := s.View.Sandboxes

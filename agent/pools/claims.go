@@ -101,7 +101,8 @@ const allocationPrefix = "address "
 // confirmAddresses validates the addresses that the Egress already names, and marks the valid ones in used. If had is
 // set, it handles the addresses that were assigned before, and otherwise those that a user has newly requested. An
 // invalid address is cleared if the controller chose it, and is otherwise reported as a problem.
-func (c *Controller) confirmAddresses(k *allocRequest, had bool, pools map[string]*pool, used map[netip.Addr]addressUser) {
+func (c *Controller) confirmAddresses(k *allocRequest, had bool, pools map[string]*pool,
+	used map[netip.Addr]addressUser) {
 	for i, a := range k.want {
 		was := k.wasAssigned(a)
 		if a.Pool == "" || a.IP == "" || was != had {
@@ -129,7 +130,7 @@ func (c *Controller) confirmAddresses(k *allocRequest, had bool, pools map[strin
 			k.fail("%s %s is %s", fieldPath(k.eg, a), ip, own)
 		case !fits:
 			k.fail("%s %s is not used: %s", fieldPath(k.eg, a), ip, k.familyReason())
-		case taken && (o.pool != a.Pool || !c.allowsSharing(o.egress) || !c.allowsSharing(k.eg.Name)):
+		case taken && !c.mayShare(o, addressUser{k.eg.Name, a.Pool}):
 			k.fail("%s %s is used by %s", fieldPath(k.eg, a), ip, c.displayName(o.egress))
 		default:
 			if !taken {
@@ -149,6 +150,11 @@ func (c *Controller) confirmAddresses(k *allocRequest, had bool, pools map[strin
 // sharedAnnotation lets several Services share an address if each of them sets it to "true". The name is Antrea's.
 const sharedAnnotation = "service.antrea.io/allow-shared-load-balancer-ip"
 
+// mayShare reports whether a and b may use the same address: it is from the same pool, and both allow sharing.
+func (c *Controller) mayShare(a, b addressUser) bool {
+	return a.pool == b.pool && c.allowsSharing(a.egress) && c.allowsSharing(b.egress)
+}
+
 // allowsSharing reports whether the named Egress represents a Service that allows other Services to share its address.
 func (c *Controller) allowsSharing(egress string) bool {
 	svc := c.network.Services[egress]
@@ -156,7 +162,8 @@ func (c *Controller) allowsSharing(egress string) bool {
 }
 
 // allocateMissing allocates a free address for each pool entry of k that has none, or records why it cannot.
-func (c *Controller) allocateMissing(k *allocRequest, pools map[string]*pool, broken map[string]error, used map[netip.Addr]addressUser) {
+func (c *Controller) allocateMissing(k *allocRequest, pools map[string]*pool, broken map[string]error,
+	used map[netip.Addr]addressUser) {
 	for i, a := range k.want {
 		if a.Pool == "" || a.IP != "" {
 			continue

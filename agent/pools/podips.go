@@ -209,8 +209,10 @@ func Release(p *v1beta1.IPPool, gone func(*v1beta1.PodOwner) bool,
 	next := p.DeepCopy()
 	var changed bool
 	next.Status.IPAddresses = slices.DeleteFunc(next.Status.IPAddresses, func(a v1beta1.IPAddressState) bool {
-		return (a.Owner.Pod == nil && (a.Owner.StatefulSet == nil || over(a.Owner.StatefulSet))) ||
-			(a.Owner.Pod != nil && a.Owner.StatefulSet == nil && gone(a.Owner.Pod))
+		if a.Owner.Pod == nil {
+			return a.Owner.StatefulSet == nil || over(a.Owner.StatefulSet)
+		}
+		return a.Owner.StatefulSet == nil && gone(a.Owner.Pod)
 	})
 	changed = len(next.Status.IPAddresses) < len(p.Status.IPAddresses)
 	for i, a := range next.Status.IPAddresses {

@@ -157,8 +157,9 @@ func (c *Controller) egress(name string) *v1beta1.Egress {
 			!isNewerVersion(eg.ResourceVersion, sent.ResourceVersion) {
 			return sent
 		}
-		if l, ok := w.latest.(*v1beta1.Egress); ok && l.UID == eg.UID && isNewerVersion(l.ResourceVersion, eg.ResourceVersion) {
-			return l
+		latest, ok := w.latest.(*v1beta1.Egress)
+		if ok && latest.UID == eg.UID && isNewerVersion(latest.ResourceVersion, eg.ResourceVersion) {
+			return latest
 		}
 	}
 	return eg

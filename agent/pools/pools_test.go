@@ -41,9 +41,11 @@ func (a *fakeAPI) write(o runtime.Object, done func(runtime.Object, error)) {
 
 func (a *fakeAPI) Update(o runtime.Object, done func(runtime.Object, error))       { a.write(o, done) }
 func (a *fakeAPI) UpdateStatus(o runtime.Object, done func(runtime.Object, error)) { a.write(o, done) }
-func (a *fakeAPI) Record(_ boundary.Ref, _, _, message string)                     { a.events = append(a.events, message) }
-func (a *fakeAPI) Now() time.Time                                                  { return time.Time{} }
-func (a *fakeAPI) Stop()                                                           {}
+func (a *fakeAPI) Record(_ boundary.Ref, _, _, message string) {
+	a.events = append(a.events, message)
+}
+func (a *fakeAPI) Now() time.Time { return time.Time{} }
+func (a *fakeAPI) Stop()          {}
 
 func (a *fakeAPI) AfterFunc(_ time.Duration, _ boundary.TimerClass, f func()) boundary.Timer {
 	a.timers = append(a.timers, f)
@@ -88,10 +90,14 @@ func TestRejectionIsReportedOnce(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			a := &fakeAPI{err: refusal}
-			ctl := New(Seams{Cluster: a, Clock: a, Post: func(f func()) { a.posted = append(a.posted, f) }, Log: klog.Background()})
-			ctl.Handle(boundary.ObjectEvent{Kind: boundary.KindExternalIPPool, Key: "pool", Object: &v1beta1.ExternalIPPool{
-				ObjectMeta: metav1.ObjectMeta{Name: "pool"}, Spec: v1beta1.ExternalIPPoolSpec{IPRanges: []v1beta1.IPRange{{Start: "172.18.0.50", End: "172.18.0.59"}}},
-			}})
+			post := func(f func()) { a.posted = append(a.posted, f) }
+			ctl := New(Seams{Cluster: a, Clock: a, Post: post, Log: klog.Background()})
+			ranges := []v1beta1.IPRange{{Start: "172.18.0.50", End: "172.18.0.59"}}
+			pool := &v1beta1.ExternalIPPool{
+				ObjectMeta: metav1.ObjectMeta{Name: "pool"},
+				Spec:       v1beta1.ExternalIPPoolSpec{IPRanges: ranges},
+			}
+			ctl.Handle(boundary.ObjectEvent{Kind: boundary.KindExternalIPPool, Key: "pool", Object: pool})
 			seen := func(version string) {
 				ctl.Handle(boundary.ObjectEvent{Kind: boundary.KindEgress, Key: "e", Object: &v1beta1.Egress{
 					ObjectMeta: metav1.ObjectMeta{Name: "e", ResourceVersion: version}, Spec: c.spec,
@@ -129,7 +135,8 @@ func TestRejectionIsReportedOnce(t *testing.T) {
 // condition reports the missing one. Once the pool grows, it gets the second address and keeps the others.
 func TestSeveralPools(t *testing.T) {
 	a := &fakeAPI{}
-	ctl := New(Seams{Cluster: a, Clock: a, Post: func(f func()) { a.posted = append(a.posted, f) }, Log: klog.Background()})
+	post := func(f func()) { a.posted = append(a.posted, f) }
+	ctl := New(Seams{Cluster: a, Clock: a, Post: post, Log: klog.Background()})
 	pool := func(name string, ranges ...v1beta1.IPRange) {
 		ctl.Handle(boundary.ObjectEvent{Kind: boundary.KindExternalIPPool, Key: name, Object: &v1beta1.ExternalIPPool{
 			ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: v1beta1.ExternalIPPoolSpec{IPRanges: ranges},
@@ -140,7 +147,8 @@ func TestSeveralPools(t *testing.T) {
 	pool("full", v1beta1.IPRange{Start: "172.18.1.1", End: "172.18.1.1"})
 	egress := func(name string, pools ...string) {
 		ctl.Handle(boundary.ObjectEvent{Kind: boundary.KindEgress, Key: name, Object: &v1beta1.Egress{
-			ObjectMeta: metav1.ObjectMeta{Name: name, ResourceVersion: "1"}, Spec: v1beta1.EgressSpec{ExternalIPPools: pools},
+			ObjectMeta: metav1.ObjectMeta{Name: name, ResourceVersion: "1"},
+			Spec:       v1beta1.EgressSpec{ExternalIPPools: pools},
 		}})
 	}
 	egress("a-first", "full")

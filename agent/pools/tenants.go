@@ -144,8 +144,12 @@ func (c *Controller) reassign(k *allocRequest, earlier []v1beta1.EgressAddress, 
 		for _, last := range earlier {
 			ip, err := boundary.ParseAddr(last.IP)
 			_, taken := used[ip]
-			if a, p := k.want[i], pools[last.Pool]; a.IP == "" && a.Pool == last.Pool && p != nil && err == nil &&
-				!taken && p.contains(ip) && slices.Contains(k.families, ip.Is6()) && c.network.owner(ip, true) == "" {
+			p := pools[last.Pool]
+			missing := k.want[i].IP == "" && k.want[i].Pool == last.Pool
+			if !missing || p == nil || err != nil || taken {
+				continue
+			}
+			if p.contains(ip) && slices.Contains(k.families, ip.Is6()) && c.network.owner(ip, true) == "" {
 				k.take(i, ip, used)
 			}
 		}

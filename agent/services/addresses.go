@@ -32,7 +32,10 @@ func (r *renderer) addFrontends(l *pipeline.List, sp *servicePort, svc *corev1.S
 	var unserved []netip.Addr // addresses that lack a stand-in
 	for _, a := range servedAddresses(r.Cfg, svc) {
 		cl := claim{netip.AddrPortFrom(a.Addr, n), protoNumber(protocolOf(port))}
-		if a.Is6() != sp.V6 || a.Addr == cip || !r.winsClaim(l, svc, cl) || !a.balancer && !r.mayUse(l, svc, sp.Unit, cl) {
+		if a.Is6() != sp.V6 || a.Addr == cip || !r.winsClaim(l, svc, cl) {
+			continue
+		}
+		if !a.balancer && !r.mayUse(l, svc, sp.Unit, cl) {
 			continue
 		}
 		var sources []netip.Prefix
@@ -48,8 +51,9 @@ func (r *renderer) addFrontends(l *pipeline.List, sp *servicePort, svc *corev1.S
 		near := r.Cfg.TransportSubnet(sp.V6).Contains(a.Addr)
 		// A tenant's external IP never takes over a whole Egress IP: the host route would send tunnel packets into the
 		// bridge.
-		needed := r.APIServers.Has(a.Addr) || !a.balancer && r.isEgressIP(a.Addr)
-		if (foreign && (x.perPort || (!dsr && (near || !a.balancer)))) || needed {
+		needed := r.APIServers.Has(a.Addr) || (!a.balancer && r.isEgressIP(a.Addr))
+		mayBeOfMachine := x.perPort || (!dsr && (near || !a.balancer))
+		if (foreign && mayBeOfMachine) || needed {
 			x.perPort = true
 			x.shared = true
 		}

@@ -94,7 +94,8 @@ func (r *renderer) serviceBehind(e Endpoint, proto uint8) (h nextService, found 
 	return h, false
 }
 
-func (r *renderer) servicePortAt(at netip.AddrPort, key string, svc *corev1.Service, p *corev1.ServicePort) (h nextService, is bool) {
+func (r *renderer) servicePortAt(at netip.AddrPort, key string, svc *corev1.Service,
+	p *corev1.ServicePort) (h nextService, found bool) {
 	v6 := at.Addr().Is6()
 	isNodePort := p.NodePort == int32(at.Port()) && r.mayHaveNodePorts(at.Addr())
 	if (!isNodePort && p.Port != int32(at.Port())) || !clusterIP(svc, v6).IsValid() {

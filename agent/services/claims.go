@@ -66,27 +66,33 @@ func (a claimant) compare(b claimant) int {
 }
 
 func newClaimIndex(cfg *config.Config, services *reads.Table[string, *corev1.Service]) claimIndex {
+	claimants := func(key string, svc *corev1.Service, add func(claim, claimant)) {
+		claimsOf(cfg, svc, func(cl claim, priority claimPriority) {
+			add(cl, claimant{priority, svc.CreationTimestamp.UnixNano(), key})
+		})
+	}
+	byExternalIP := func(key string, svc *corev1.Service, add func(netip.Addr, string)) {
+		for _, a := range servedAddresses(cfg, svc) {
+			add(a.Addr, key)
+		}
+	}
+	owners := func(key string, svc *corev1.Service, add func(netip.Addr, string)) {
+		for _, a := range ownedBy(svc) {
+			add(a, key)
+		}
+	}
+	nodePorts := func(key string, svc *corev1.Service, add func(claim, string)) {
+		for i := range svc.Spec.Ports {
+			if p := &svc.Spec.Ports[i]; p.NodePort != 0 {
+				add(claim{netip.AddrPortFrom(netip.Addr{}, uint16(p.NodePort)), protoNumber(protocolOf(p))}, key)
+			}
+		}
+	}
 	return claimIndex{
-		claimants: reads.Index(services, claimant.compare, func(key string, svc *corev1.Service, add func(claim, claimant)) {
-			claimsOf(cfg, svc, func(cl claim, t claimPriority) { add(cl, claimant{t, svc.CreationTimestamp.UnixNano(), key}) })
-		}),
-		byExternalIP: reads.Index(services, cmp.Compare, func(key string, svc *corev1.Service, add func(netip.Addr, string)) {
-			for _, a := range servedAddresses(cfg, svc) {
-				add(a.Addr, key)
-			}
-		}),
-		owners: reads.Index(services, cmp.Compare, func(key string, svc *corev1.Service, add func(netip.Addr, string)) {
-			for _, a := range ownedBy(svc) {
-				add(a, key)
-			}
-		}),
-		nodePorts: reads.Index(services, cmp.Compare, func(key string, svc *corev1.Service, add func(claim, string)) {
-			for i := range svc.Spec.Ports {
-				if p := &svc.Spec.Ports[i]; p.NodePort != 0 {
-					add(claim{netip.AddrPortFrom(netip.Addr{}, uint16(p.NodePort)), protoNumber(protocolOf(p))}, key)
-				}
-			}
-		}),
+		claimants:    reads.Index(services, claimant.compare, claimants),
+		byExternalIP: reads.Index(services, cmp.Compare, byExternalIP),
+		owners:       reads.Index(services, cmp.Compare, owners),
+		nodePorts:    reads.Index(services, cmp.Compare, nodePorts),
 	}
 }
 

@@ -55,7 +55,9 @@ func TestAddressEventAffectsOnlyItsServices(t *testing.T) {
 		ip := fmt.Sprintf("10.96.%d.%d", 1+i/250, 1+i%250)
 		return &corev1.Service{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name},
-			Spec:       corev1.ServiceSpec{ClusterIP: ip, ClusterIPs: []string{ip}, ExternalIPs: external, Ports: []corev1.ServicePort{{Port: 80}}},
+			Spec: corev1.ServiceSpec{
+				ClusterIP: ip, ClusterIPs: []string{ip}, ExternalIPs: external, Ports: []corev1.ServicePort{{Port: 80}},
+			},
 		}
 	}
 	event := func(ip string) datapath.AddressEvent {
@@ -73,7 +75,9 @@ func TestAddressEventAffectsOnlyItsServices(t *testing.T) {
 		t.Errorf("with 2000 other Services an event costs %.0f allocations, %.0f without", many, few)
 	}
 	marked := func(ip string) int { return s.process(event(ip)) }
-	for ip, n := range map[string]int{"192.0.2.100": 2, "192.0.2.101": 1, "198.51.3.7": 1, "192.0.2.99": 0, "10.96.1.1": 0} {
+	for ip, n := range map[string]int{
+		"192.0.2.100": 2, "192.0.2.101": 1, "198.51.3.7": 1, "192.0.2.99": 0, "10.96.1.1": 0,
+	} {
 		if got := marked(ip); got != n {
 			t.Errorf("%s: %d units are marked, want %d", ip, got, n)
 		}

@@ -65,8 +65,11 @@ func collectEndpoints(v *state.View, svcKey, portName string, proto corev1.Proto
 			continue
 		}
 		for _, p := range slice.Ports {
-			if p.Port == nil || deref(p.Name) != portName || (p.Protocol != nil && *p.Protocol != proto) ||
-				(p.Protocol == nil && proto != corev1.ProtocolTCP) {
+			portProto := corev1.ProtocolTCP
+			if p.Protocol != nil {
+				portProto = *p.Protocol
+			}
+			if p.Port == nil || deref(p.Name) != portName || portProto != proto {
 				continue
 			}
 			all = slices.Grow(all, len(slice.Endpoints))

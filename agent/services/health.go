@@ -84,7 +84,8 @@ func (h *healthChecks) derive(key string) {
 	if !served {
 		is.endpoints = min(is.endpoints, was.endpoints)
 	}
-	is.unhealthy = away.now || (!served && listens && (was.unhealthy || was.outages != away.count))
+	hadOutage := was.unhealthy || was.outages != away.count
+	is.unhealthy = away.now || (!served && listens && hadOutage)
 	h.listeners.Put(key, is, listens || served || refused)
 }
 

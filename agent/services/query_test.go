@@ -29,16 +29,32 @@ func testTables() *tables.Tables {
 	put(&corev1.Service{
 		ObjectMeta: meta("web"),
 		Spec: corev1.ServiceSpec{
-			Type: corev1.ServiceTypeLoadBalancer, ClusterIP: "10.96.0.2", ClusterIPs: []string{"10.96.0.2", "fd00:96::2"}, ExternalIPs: []string{"192.0.2.20"},
-			Ports: []corev1.ServicePort{{Name: "http", Port: 80, NodePort: 30080}, {Name: "dns", Protocol: corev1.ProtocolUDP, Port: 53, NodePort: 30053}},
+			Type:        corev1.ServiceTypeLoadBalancer,
+			ClusterIP:   "10.96.0.2",
+			ClusterIPs:  []string{"10.96.0.2", "fd00:96::2"},
+			ExternalIPs: []string{"192.0.2.20"},
+			Ports: []corev1.ServicePort{
+				{Name: "http", Port: 80, NodePort: 30080},
+				{Name: "dns", Protocol: corev1.ProtocolUDP, Port: 53, NodePort: 30053},
+			},
 		},
-		Status: corev1.ServiceStatus{LoadBalancer: corev1.LoadBalancerStatus{Ingress: []corev1.LoadBalancerIngress{{IP: "192.0.2.10"}}}},
+		Status: corev1.ServiceStatus{
+			LoadBalancer: corev1.LoadBalancerStatus{Ingress: []corev1.LoadBalancerIngress{{IP: "192.0.2.10"}}},
+		},
 	})
-	put(&corev1.Service{ObjectMeta: meta("skipped"), Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.3", Ports: []corev1.ServicePort{{Port: 80}}}})
-	put(&corev1.Service{ObjectMeta: meta("headless"), Spec: corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone, Ports: []corev1.ServicePort{{Port: 80}}}})
+	put(&corev1.Service{
+		ObjectMeta: meta("skipped"),
+		Spec:       corev1.ServiceSpec{ClusterIP: "10.96.0.3", Ports: []corev1.ServicePort{{Port: 80}}},
+	})
+	put(&corev1.Service{
+		ObjectMeta: meta("headless"),
+		Spec:       corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone, Ports: []corev1.ServicePort{{Port: 80}}},
+	})
 	t.Apply(boundary.ObjectEvent{Kind: boundary.KindNode, Key: "n1", Object: &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: "n1"},
-		Status:     corev1.NodeStatus{Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "172.18.0.11"}}},
+		Status: corev1.NodeStatus{
+			Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "172.18.0.11"}},
+		},
 	}})
 	return t
 }

@@ -103,8 +103,11 @@ func (r *renderer) build(l *pipeline.List, key unit.Port, svc *corev1.Service, p
 	name := unit.ServicePort.Of(key)
 	v6 := key.V6
 	sp := &servicePort{direct: r.Direct.Has(key.Service)}
-	all, sel := selectEndpoints(r.View, svc, port, v6, func(a netip.Addr) bool { return sp.direct && r.canAnswerByDSR(a) })
-	sp.Unit, sp.V6, sp.Proto = name, v6, protoNumber(protocolOf(port))
+	answersByDSR := func(a netip.Addr) bool { return sp.direct && r.canAnswerByDSR(a) }
+	all, sel := selectEndpoints(r.View, svc, port, v6, answersByDSR)
+	sp.Unit = name
+	sp.V6 = v6
+	sp.Proto = protoNumber(protocolOf(port))
 	sp.AffinitySeconds = affinity(svc)
 	sp.ByClient = sp.AffinitySeconds > 0
 	internalLocal, externalLocal := onlyLocal(svc)

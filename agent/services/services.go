@@ -87,7 +87,11 @@ func New(env *tables.Env) *Services {
 		})
 	concern.Bind(s.base, unit.ServicePort, concern.Units[unit.Port]{
 		Keys: concern.In(ports.Keyed), Needs: needs, Allocate: s.allocate, Render: r.renderPort, Realised: s.realised,
-		Urgent: func() (urgent bool) { urgent, s.urgent = s.urgent, false; return urgent },
+		Urgent: func() bool {
+			urgent := s.urgent
+			s.urgent = false
+			return urgent
+		},
 	})
 	skipped := reads.Project(v.Services,
 		func(_ string, svc *corev1.Service) (bool, bool) {
@@ -103,7 +107,8 @@ func New(env *tables.Env) *Services {
 	})
 	concern.Bind(s.base, unit.ServiceRelay,
 		concern.Units[netip.Addr]{Keys: concern.In(relayed.Keyed), Needs: needs, Render: r.renderRelay})
-	concern.Bind(s.base, unit.ServiceRest, concern.Units[string]{Keys: concern.Only(env), Needs: needs, Render: r.renderRest})
+	concern.Bind(s.base, unit.ServiceRest,
+		concern.Units[string]{Keys: concern.Only(env), Needs: needs, Render: r.renderRest})
 	return s
 }
 

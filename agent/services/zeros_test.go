@@ -14,10 +14,14 @@ import (
 func TestLeadingZeros(t *testing.T) {
 	svc := &corev1.Service{
 		Spec: corev1.ServiceSpec{
-			Type: corev1.ServiceTypeLoadBalancer, ClusterIP: "010.096.000.010", ExternalIPs: []string{"192.000.002.010"},
+			Type:                     corev1.ServiceTypeLoadBalancer,
+			ClusterIP:                "010.096.000.010",
+			ExternalIPs:              []string{"192.000.002.010"},
 			LoadBalancerSourceRanges: []string{"010.000.000.000/8"},
 		},
-		Status: corev1.ServiceStatus{LoadBalancer: corev1.LoadBalancerStatus{Ingress: []corev1.LoadBalancerIngress{{IP: "198.051.100.001"}}}},
+		Status: corev1.ServiceStatus{
+			LoadBalancer: corev1.LoadBalancerStatus{Ingress: []corev1.LoadBalancerIngress{{IP: "198.051.100.001"}}},
+		},
 	}
 	if ip := clusterIP(svc, false); ip != netip.MustParseAddr("10.96.0.10") {
 		t.Errorf("cluster IP %s", ip)
