@@ -13,8 +13,8 @@ import (
 	"towtank/agent/internal/state"
 )
 
-// isSplit reports whether the addresses of an Egress are placed separately. They are if its pools share no node, as
-// with one pool for each zone.
+// isSplit reports whether the addresses of e are placed separately. This is the case if its pools have no node in
+// common, for example with one pool for each zone.
 func isSplit(t *state.View, e *v1beta1.Egress) bool {
 	pools := e.Spec.ExternalIPPools
 	return slices.ContainsFunc(pools, func(p string) bool { return p != pools[0] }) && !t.Members().HashOnly &&
@@ -38,8 +38,8 @@ func partOf(e *v1beta1.Egress, s source) *v1beta1.Egress {
 	return &part
 }
 
-// nearest returns the addresses of an Egress that the Pods of this node use. In each family those are the addresses in
-// this node's zone, or else all that have a holder, or else all.
+// nearest returns the subset of ips that the Pods of this node use for e. In each IP family, it prefers addresses that
+// have a holder and, if e is split, among those the ones held in this node's zone.
 func (v *view) nearest(e *v1beta1.Egress, ips []netip.Addr, nodes map[netip.Addr]string) []netip.Addr {
 	const sameZone, otherZone, noHolder = 0, 1, 2
 	t, split := v.View, isSplit(v.View, e)
@@ -62,12 +62,12 @@ func (v *view) nearest(e *v1beta1.Egress, ips []netip.Addr, nodes map[netip.Addr
 	})
 }
 
-// unattendedHolder returns the last holder of an address if only its agent is gone, and otherwise "". With
-// strictEgress, Pods keep using such a node as long as no other one can take the address.
+// unattendedHolder returns the last holder of ip if strictEgress is on and only that node's agent is down. Otherwise it
+// returns "". Pods keep using such a node as long as no other node can take the address.
 func (v *view) unattendedHolder(ip netip.Addr) string {
-	// The placement does not depend on the status directly, see followHolders. Otherwise every write of another node
-	// would let this one contradict it again.
-	holder := cmp.Or(v.Claims.Get(ip).Holder, v.reported.Peek(ip))
+	// Peek avoids a direct dependency of the placement on the status (see followHolders). Otherwise every write by
+	// another node would let this node overwrite the status again.
+	holder := cmp.Or(v.Claims.Get(ip).Holder, v.statusHolder.Peek(ip))
 	if v.Cfg.StrictEgress && v.NodeTraits.Has(holder) && slices.Contains(v.Members().Unattended, holder) {
 		return holder
 	}
@@ -78,15 +78,18 @@ func addressCondition(ip netip.Addr) v1beta1.EgressConditionType {
 	return v1beta1.EgressConditionType(v1beta1.AddressCondition + ip.String())
 }
 
-func isOfAddress(c v1beta1.EgressCondition) bool {
+func isAddressCondition(c v1beta1.EgressCondition) bool {
 	return strings.HasPrefix(string(c.Type), v1beta1.AddressCondition)
 }
 
-// addsHolders reports whether a status names all the holders of another one, and more.
+// addsHolders reports whether the address conditions of next name all the holders that base names, and at least one
+// more.
 func addsHolders(next, base *v1beta1.EgressStatus) bool {
 	holders := func(st *v1beta1.EgressStatus) []v1beta1.EgressCondition {
 		return slices.DeleteFunc(slices.Clone(st.Conditions),
-			func(c v1beta1.EgressCondition) bool { return !isOfAddress(c) || c.Status != corev1.ConditionTrue })
+			func(c v1beta1.EgressCondition) bool {
+				return !isAddressCondition(c) || c.Status != corev1.ConditionTrue
+			})
 	}
 	replaced := func(was v1beta1.EgressCondition) bool {
 		is := conditionOf(next, was.Type)
@@ -95,15 +98,17 @@ func addsHolders(next, base *v1beta1.EgressStatus) bool {
 	return len(holders(next)) > len(holders(base)) && !slices.ContainsFunc(holders(base), replaced)
 }
 
-// splitAssignment is assignment for an Egress that is split. Each holder writes the condition of its address, and the
-// spokesman those of the addresses without a holder. The rest of the status sums these conditions up.
-func (w *statuses) splitAssignment(eg, base *v1beta1.Egress) v1beta1.EgressStatus {
-	st, me := *base.Status.DeepCopy(), w.Cfg.NodeName
+// splitStatus is the counterpart of assignmentStatus for a split Egress. Each holder writes the condition of its
+// address, and the reporter writes the conditions of addresses without a holder. The rest of the status summarises
+// these conditions.
+func (w *statusUpdater) splitStatus(eg, base *v1beta1.Egress) v1beta1.EgressStatus {
+	st := *base.Status.DeepCopy()
+	me := w.Cfg.NodeName
 	var held, missing []netip.Addr
 	for _, s := range sourcesOf(w.View, eg) {
-		c, ours := w.sayOf(partOf(eg, s), s.ip, conditionOf(&st, addressCondition(s.ip)))
+		c, ours := w.desiredAddressCondition(partOf(eg, s), s.ip, conditionOf(&st, addressCondition(s.ip)))
 		if ours {
-			w.set(&st, c)
+			w.setCondition(&st, c)
 		}
 		if conditionOf(&st, c.Type).Status == corev1.ConditionTrue {
 			held = append(held, s.ip)
@@ -119,29 +124,35 @@ func (w *statuses) splitAssignment(eg, base *v1beta1.Egress) v1beta1.EgressStatu
 	sum := v1beta1.EgressCondition{Type: v1beta1.IPAssigned, Status: corev1.ConditionTrue,
 		Reason: v1beta1.ReasonAssigned, Message: "each address is on a node of its own pool"}
 	if len(missing) > 0 {
-		sum.Status, sum.Reason = corev1.ConditionFalse, v1beta1.ReasonAssignmentError
+		sum.Status = corev1.ConditionFalse
+		sum.Reason = v1beta1.ReasonAssignmentError
 		sum.Message = "no Node holds " + join(missing)
 	}
-	w.set(&st, sum)
+	w.setCondition(&st, sum)
 	return st
 }
 
-// sayOf returns the condition of one address of a split Egress, and whether this node is to write it.
-func (w *statuses) sayOf(part *v1beta1.Egress, ip netip.Addr, was v1beta1.EgressCondition) (v1beta1.EgressCondition,
-	bool) {
-	me, ips := w.Cfg.NodeName, []netip.Addr{ip}
+// desiredAddressCondition returns the condition for the address ip of a split Egress, and whether this node should
+// write it. was is the current condition.
+func (w *statusUpdater) desiredAddressCondition(part *v1beta1.Egress, ip netip.Addr,
+	was v1beta1.EgressCondition) (v1beta1.EgressCondition, bool) {
+	me := w.Cfg.NodeName
+	ips := []netip.Addr{ip}
 	c := v1beta1.EgressCondition{Type: addressCondition(ip), Status: corev1.ConditionFalse,
 		Reason: v1beta1.ReasonAssignmentError}
-	switch placed := w.nodes.Get(ip); {
+	switch placed := w.assignedNode.Get(ip); {
 	case placed == me && w.holds(ips):
-		c.Status, c.Reason, c.Message, c.Node = corev1.ConditionTrue, v1beta1.ReasonAssigned, holderPrefix+me, me
+		c.Status = corev1.ConditionTrue
+		c.Reason = v1beta1.ReasonAssigned
+		c.Message = holderPrefix + me
+		c.Node = me
 		w.problems.Delete(ip)
 		if was.Node != me {
-			w.found.Delete(ip)
-			w.tellAssigned(part.Name, ips, "")
+			w.foundAtStart.Delete(ip)
+			w.recordAssigned(part.Name, ips, "")
 		}
 	case placed == me && w.problems.Has(ip):
-		c.Message = inTheWayPrefix + me + ": " + w.problems.Get(ip)
+		c.Message = blockedPrefix + me + ": " + w.problems.Get(ip)
 	case placed == "" && w.Spokesman(part.Name) == me:
 		c.Message = "no Node available: " + whyNoNode(w.View, part)
 		if w.mayStillForward(part, was.Node) {
@@ -152,5 +163,5 @@ func (w *statuses) sayOf(part *v1beta1.Egress, ip netip.Addr, was v1beta1.Egress
 	default:
 		return c, false
 	}
-	return c, !w.lagsBehind(was.Node, w.reported.Get(ip))
+	return c, !w.lagsBehind(was.Node, w.statusHolder.Get(ip))
 }

@@ -19,22 +19,22 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// Limits of an ADD.
+// The timeouts of an ADD.
 const (
-	addLimit = 30 * time.Second // until the runtime is told to try again
-	podLimit = 5 * time.Second  // for the Pod object to be known
+	addTimeout = 30 * time.Second // after this, the runtime gets a "try again later" error
+	podTimeout = 5 * time.Second  // for reading the Pod or its Namespace from the API server
 )
 
-// phase is how far a call has come.
+// phase is the progress of a CNI call.
 type phase int
 
 const (
-	waiting  phase = iota // for an earlier call, the node's network, the Pod object
-	getting               // the Pod object was asked for
-	address               // IPAM was asked
-	wiring                // the sandbox is wanted and not realised
-	removing              // the sandbox is being taken out
-	freeing               // IPAM was told
+	waiting    phase = iota // waiting for an earlier call, the node's network or the Pod object
+	checking                // a CHECK is inspecting the link
+	allocating              // waiting for IPAM to allocate addresses
+	wiring                  // the sandbox is wanted, but not realised yet
+	removing                // the sandbox is being removed
+	freeing                 // waiting for IPAM to release the addresses
 	answered
 )
 
@@ -42,26 +42,28 @@ const (
 type call struct {
 	p     *Pods
 	req   *boundary.CNIRequest
-	unit  string // of its sandbox
+	unit  string // the unit of the call's sandbox
 	phase phase
 	timer boundary.Timer
-	// failure is what an ADD that is being rolled back is answered with.
-	failure *boundary.CNIError
-	asked   bool // the Pod object was asked for
-	nsAsked bool
-	number  int // in the order in which they came
-	// age is that of an ADD's sandbox. It is taken before IPAM is asked, whose answers may come in any order.
+	// failure is the error that an ADD returns once it has been rolled back.
+	failure            *boundary.CNIError
+	podRequested       bool // the Pod was requested from the API server
+	namespaceRequested bool
+	number             int // the order of arrival
+	// age becomes the Age of an ADD's sandbox. It is assigned before the IPAM request, because IPAM may answer in any
+	// order.
 	age int64
 }
 
-// HandleCNI takes a call of the runtime. Calls for one attachment run one after the other.
+// HandleCNI validates and starts a CNI request from the container runtime. It answers through req.Reply, possibly
+// later. Calls for the same attachment run one after the other, and a DEL aborts the earlier ADDs and CHECKs.
 func (p *Pods) HandleCNI(req *boundary.CNIRequest) {
 	switch req.Verb {
 	case boundary.CNIStatus:
-		p.status(req)
+		p.handleStatus(req)
 		return
 	case boundary.CNIGC:
-		p.gc(req)
+		p.handleGC(req)
 		return
 	}
 	if req.ContainerID == "" || strings.HasPrefix(req.ContainerID, "-") {
@@ -79,12 +81,13 @@ func (p *Pods) HandleCNI(req *boundary.CNIRequest) {
 			return
 		}
 	}
-	if d := req.Device; req.Verb == boundary.CNIAdd && d != nil && d.Name == "" && !p.has(req.Attachment) {
-		req.Reply(failed(boundary.CNIInvalidNetworkConfig, "network configuration: deviceID: the virtual function behind %s "+
-			"has no network device on the node: a container has it, or another driver", d.Representor))
+	if d := req.Device; req.Verb == boundary.CNIAdd && d != nil && d.Name == "" && !p.mayHaveSandbox(req.Attachment) {
+		req.Reply(failed(boundary.CNIInvalidNetworkConfig,
+			"network configuration: deviceID: the virtual function behind %s "+
+				"has no network device on the node: a container has it, or another driver", d.Representor))
 		return
 	}
-	if req.Verb == boundary.CNIAdd && req.Device != nil && p.addsToAnother(req) {
+	if req.Verb == boundary.CNIAdd && req.Device != nil && p.isDeviceBeingAdded(req) {
 		req.Reply(failed(boundary.CNIInvalidNetworkConfig, "network configuration: deviceID: the virtual function "+
 			"behind %s is being added to another container", req.Device.Representor))
 		return
@@ -96,17 +99,17 @@ func (p *Pods) HandleCNI(req *boundary.CNIRequest) {
 	if req.Verb == boundary.CNIDel {
 		for _, c := range p.calls[req.Attachment] {
 			if c.req.Verb != boundary.CNIDel {
-				c.giveUp("its container is being deleted")
+				c.abort("its container is being deleted")
 			}
 		}
 	}
 	p.lastCall++
 	c := &call{p: p, req: req, unit: tables.SandboxUnit(req.Attachment), number: p.lastCall}
 	p.calls[req.Attachment] = append(p.calls[req.Attachment], c)
-	p.called.Set(req.Attachment, true)
+	p.hasCalls.Set(req.Attachment, true)
 	if req.Verb == boundary.CNIAdd || req.Verb == boundary.CNICheck {
-		c.timer = p.env.Clock.AfterFunc(addLimit, boundary.Work, func() {
-			c.giveUp(fmt.Sprintf("not ready after %s: %s", addLimit, c.obstacle()))
+		c.timer = p.env.Clock.AfterFunc(addTimeout, boundary.Work, func() {
+			c.abort(fmt.Sprintf("not ready after %s: %s", addTimeout, c.waitReason()))
 			p.advanceAll()
 			p.env.Wake()
 		})
@@ -114,28 +117,28 @@ func (p *Pods) HandleCNI(req *boundary.CNIRequest) {
 	p.advanceAll()
 }
 
-// addsToAnother reports whether an ADD for another interface is under way with the device of a request.
-func (p *Pods) addsToAnother(req *boundary.CNIRequest) bool {
+// isDeviceBeingAdded reports whether an ADD in progress for another attachment uses the same device as req.
+func (p *Pods) isDeviceBeingAdded(req *boundary.CNIRequest) bool {
 	takes := func(c *call) bool {
 		return c.req.Verb == boundary.CNIAdd && c.phase != answered && c.failure == nil && c.req.Device != nil &&
 			c.req.Device.Representor == req.Device.Representor
 	}
-	return slices.ContainsFunc(p.active(), func(a boundary.Attachment) bool {
+	return slices.ContainsFunc(p.activeAttachments(), func(a boundary.Attachment) bool {
 		return a != req.Attachment && slices.ContainsFunc(p.calls[a], takes)
 	})
 }
 
-// has reports whether there is a sandbox, or what is on the node was not read yet.
-func (p *Pods) has(a boundary.Attachment) bool {
-	return !p.dumpSeen() || p.wanted.Get(tables.SandboxUnit(a)) != nil
+// mayHaveSandbox reports whether a has a sandbox, or the existing sandboxes have not been restored yet.
+func (p *Pods) mayHaveSandbox(a boundary.Attachment) bool {
+	return !p.isRestored() || p.wanted.Get(tables.SandboxUnit(a)) != nil
 }
 
 func failed(code int, format string, args ...any) boundary.CNIReply {
 	return boundary.CNIReply{Err: &boundary.CNIError{Code: code, Msg: fmt.Sprintf(format, args...)}}
 }
 
-// active returns the attachments that have calls, in the order in which those came.
-func (p *Pods) active() []boundary.Attachment {
+// activeAttachments returns the attachments that have calls, in the order in which their running calls arrived.
+func (p *Pods) activeAttachments() []boundary.Attachment {
 	running := make([]*call, 0, len(p.calls))
 	for _, calls := range p.calls {
 		running = append(running, calls[0])
@@ -148,10 +151,10 @@ func (p *Pods) active() []boundary.Attachment {
 	return list
 }
 
-// advanceAll moves every call on as far as the facts allow.
+// advanceAll advances every call as far as possible, and removes the calls that have been answered.
 func (p *Pods) advanceAll() {
-	p.catchUp()
-	for _, a := range p.active() {
+	p.runDeferredGCs()
+	for _, a := range p.activeAttachments() {
 		for len(p.calls[a]) > 0 {
 			c := p.calls[a][0]
 			if c.phase != answered {
@@ -163,7 +166,7 @@ func (p *Pods) advanceAll() {
 			p.calls[a] = p.calls[a][1:]
 		}
 		if len(p.calls[a]) == 0 {
-			p.called.Delete(a)
+			p.hasCalls.Delete(a)
 			delete(p.calls, a)
 		}
 	}
@@ -172,11 +175,11 @@ func (p *Pods) advanceAll() {
 func (c *call) advance() {
 	switch c.req.Verb {
 	case boundary.CNIAdd:
-		c.add()
+		c.advanceAdd()
 	case boundary.CNIDel:
-		c.del()
+		c.advanceDel()
 	case boundary.CNICheck:
-		c.check()
+		c.advanceCheck()
 	default:
 		c.answer(failed(boundary.CNIInvalidEnv, "CNI_COMMAND %q: want ADD, DEL, CHECK, GC or STATUS", c.req.Verb))
 	}
@@ -190,14 +193,14 @@ func (c *call) answer(r boundary.CNIReply) {
 	c.req.Reply(r)
 }
 
-// fail rolls an ADD back; it is answered when nothing of it is left.
+// fail starts to roll back an ADD. The error is returned once the sandbox and its addresses are gone.
 func (c *call) fail(code int, format string, args ...any) {
 	if c.failure == nil {
 		c.failure = failed(code, format, args...).Err
 		c.p.env.Decide("pods/add-failed")
 	}
 	if s := c.sandbox(); s != nil {
-		c.p.takeOut(s)
+		c.p.removeSandbox(s)
 	}
 	c.phase = removing
 }
@@ -206,33 +209,35 @@ func (c *call) sandbox() *state.Sandbox {
 	return c.p.wanted.Get(c.unit)
 }
 
-// giveUp ends an ADD, or a CHECK, that is not done yet. What IPAM was asked for is rolled back when that has answered.
-func (c *call) giveUp(why string) {
+// abort fails an unfinished ADD or CHECK with "try again later". If an IPAM request is in flight, the rollback starts
+// when IPAM answers.
+func (c *call) abort(why string) {
 	err := failed(boundary.CNITryAgainLater, "%s/%s: %s", c.req.PodNamespace, c.req.PodName, why)
 	switch c.phase {
-	case waiting, getting:
+	case waiting, checking:
 		c.failure = err.Err
 		c.answer(err)
-	case address:
+	case allocating:
 		c.failure = err.Err
 	case wiring:
 		c.fail(boundary.CNITryAgainLater, "%s/%s: %s", c.req.PodNamespace, c.req.PodName, why)
 	}
 }
 
-// obstacle says what an ADD waits for.
-func (c *call) obstacle() string {
-	p, unit := c.p, c.unit
+// waitReason describes what the call is waiting for, for the message after a timeout.
+func (c *call) waitReason() string {
+	p := c.p
+	unit := c.unit
 	switch {
 	case !p.networkReady():
 		return "the node's network is not ready"
 	case c.sandbox() != nil && !p.renderer.uplinkReady(c.sandbox()):
 		return "its uplink " + c.sandbox().Wire.Uplink + " has no OpenFlow port number"
-	case (c.phase == waiting || c.phase == getting) && c.pod() != nil && c.namespace() != nil:
+	case (c.phase == waiting || c.phase == checking) && c.pod() != nil && c.namespace() != nil:
 		return "the IPPools are not known"
-	case c.phase == waiting || c.phase == getting:
+	case c.phase == waiting || c.phase == checking:
 		return "its Pod object is not known"
-	case c.phase == address:
+	case c.phase == allocating:
 		return "it has no address"
 	case c.p.env.Store.UnitPending(unit, datapath.KindLink):
 		return "its link is not there"
@@ -253,58 +258,60 @@ func (c *call) refused(err error) {
 	case c.req.Verb == boundary.CNIAdd && c.phase == wiring:
 		c.fail(boundary.CNIConfigInterface, "%s/%s: %v", c.req.PodNamespace, c.req.PodName, err)
 	case c.req.Verb == boundary.CNIAdd && c.phase == removing:
-		c.answer(boundary.CNIReply{Err: c.failure}) // the DEL that follows goes on with it
+		c.answer(boundary.CNIReply{Err: c.failure}) // The following DEL continues the removal.
 	case c.req.Verb == boundary.CNIDel && c.phase == removing:
-		// The runtime repeats the DEL; what was refused is tried again then, and by back-off.
+		// The runtime repeats the DEL. The rejected operation is retried then, and also after a backoff.
 		c.answer(failed(boundary.CNIConfigInterface, "%v", err))
 	}
 }
 
-// add moves an ADD on.
-func (c *call) add() {
+// advanceAdd advances an ADD. It allocates addresses, creates the sandbox, and answers once the sandbox is realised or
+// rolled back.
+func (c *call) advanceAdd() {
 	p := c.p
 	if c.phase == waiting {
 		if s := c.sandbox(); s != nil && s.Netns == c.req.Netns {
-			c.phase = wiring // a repeated ADD: the same result
-		} else if p.leaving.Has(c.unit) {
-			return // what an earlier DEL left is still being removed
+			c.phase = wiring // A repeated ADD gets the same result.
+		} else if p.terminating.Has(c.unit) {
+			return // The sandbox of an earlier DEL is still being removed.
 		}
 	}
-	if c.phase == waiting && p.networkReady() && (!c.req.First() || c.podKnown() && c.poolsKnown()) {
-		c.phase, c.age = address, p.nextAge()
+	if c.phase == waiting && p.networkReady() && (!c.req.First() || (c.podKnown() && c.poolsKnown())) {
+		c.phase, c.age = allocating, p.nextAge()
 		if c.req.PrevResult != nil {
-			if s, err := p.chained(c.req); err != nil {
+			if s, err := p.chainedSandbox(c.req); err != nil {
 				c.fail(boundary.CNIInvalidNetworkConfig, "%v", err)
 			} else {
-				c.take(s, nil)
+				c.addSandbox(s, nil)
 			}
 			p.env.Wake()
 		} else if c.req.Given == nil && c.req.First() {
-			c.addresses(func(ips []netip.Prefix, pooled bool, err error) {
-				s := p.made(c.req, ips, nil)
+			c.allocateAddresses(func(ips []netip.Prefix, pooled bool, err error) {
+				s := p.newSandbox(c.req, ips, nil)
 				s.Pooled = pooled
-				c.take(s, err)
+				c.addSandbox(s, err)
 				p.advanceAll()
 				p.env.Wake()
 			})
 		} else {
-			ips, routes, err := givenOther(c.req.Given)
+			ips, routes, err := checkSecondaryIPAM(c.req.Given)
 			if c.req.First() {
-				ips, routes, err = p.given(c.req.Given, c.req.PodNamespace+"/"+c.req.PodName)
+				ips, routes, err = p.checkPrimaryIPAM(c.req.Given, c.req.PodNamespace+"/"+c.req.PodName)
 			}
-			c.take(p.made(c.req, ips, routes), err)
+			c.addSandbox(p.newSandbox(c.req, ips, routes), err)
 			p.env.Wake()
 		}
 	}
 	unit := c.unit
 	if c.phase == wiring {
 		s := c.sandbox()
-		if p.view.OFPorts.Get(s.HostIf) == 0 || !p.env.Store.Has(unit) || !p.renderer.uplinkReady(s) || !p.inForce(s) {
+		hasPort := p.view.OFPorts.Get(s.HostIf) != 0
+		if !hasPort || !p.env.Store.Has(unit) || !p.renderer.uplinkReady(s) || !p.isRealised(s) {
 			return
 		}
 		c.answer(boundary.CNIReply{Result: p.result(s)})
 	}
-	if c.phase == removing && !p.leaving.Has(unit) && c.sandbox() == nil {
+	if c.phase == removing && !p.terminating.Has(unit) && c.sandbox() == nil {
 		c.phase = freeing
 		p.env.IPAM.Del(c.req.Attachment, func(err error) {
 			if err != nil {
@@ -317,26 +324,29 @@ func (c *call) add() {
 	}
 }
 
-// inForce reports whether the units that the ADD of a sandbox waits for are rendered and realised.
-func (p *Pods) inForce(s *state.Sandbox) bool {
+// isRealised reports whether all units that the ADD of s waits for are rendered and realised.
+func (p *Pods) isRealised(s *state.Sandbox) bool {
 	return !p.state.Graph.Due() && !slices.ContainsFunc(unit.Awaited(s.Attachment, s.PodKey()),
 		func(name string) bool { return !concern.Settled(p.env, name) })
 }
 
-// made is the sandbox of an interface that the agent makes.
-func (p *Pods) made(req *boundary.CNIRequest, ips []netip.Prefix, routes []boundary.Route) *state.Sandbox {
+// newSandbox returns the sandbox for an interface that the agent sets up itself, as opposed to a chained one.
+func (p *Pods) newSandbox(req *boundary.CNIRequest, ips []netip.Prefix, routes []boundary.Route) *state.Sandbox {
 	s := &state.Sandbox{
 		HostIf: HostInterface(req.PodName, req.Attachment), MAC: pipeline.PodMAC(req.ContainerID, req.Ifname).String(),
 		IPs: ips, Routes: routes, Wire: req.Wire,
 	}
 	if d := req.Device; d != nil {
-		s.Device, s.HostIf, s.MAC = d.Name, d.Representor, d.MAC
+		s.Device = d.Name
+		s.HostIf = d.Representor
+		s.MAC = d.MAC
 	}
 	return s
 }
 
-// take takes a sandbox whose addresses are known, or says why there are none.
-func (c *call) take(s *state.Sandbox, err error) {
+// addSandbox completes s from the request and adds it to the wanted sandboxes. It fails the ADD instead if the address
+// allocation returned err, the call was aborted, or the host interface's name is in use.
+func (c *call) addSandbox(s *state.Sandbox, err error) {
 	p := c.p
 	switch {
 	case err != nil:
@@ -345,11 +355,17 @@ func (c *call) take(s *state.Sandbox, err error) {
 		c.fail(c.failure.Code, "%s", c.failure.Msg)
 	case p.nameTaken(s, c.req.Attachment):
 		c.fail(boundary.CNITryAgainLater,
-			"interface name %s is in use by another container on this node: the next attempt gets another name", s.HostIf)
+			"interface name %s is in use by another container on this node: the next attempt gets another name",
+			s.HostIf)
 	default:
 		c.phase = wiring
-		s.Attachment, s.PodNamespace, s.PodName = c.req.Attachment, c.req.PodNamespace, c.req.PodName
-		s.Netns, s.Network, s.Age, s.PodUID = c.req.Netns, c.req.Network, c.age, c.req.PodUID
+		s.Attachment = c.req.Attachment
+		s.PodNamespace = c.req.PodNamespace
+		s.PodName = c.req.PodName
+		s.Netns = c.req.Netns
+		s.Network = c.req.Network
+		s.Age = c.age
+		s.PodUID = c.req.PodUID
 		if s.First() && !s.Chained {
 			s.NextHops = p.gateways(s)
 		}
@@ -357,7 +373,8 @@ func (c *call) take(s *state.Sandbox, err error) {
 	}
 }
 
-// nameTaken reports whether another container has an interface of the same name: its hash is short.
+// nameTaken reports whether another attachment uses the host interface name of s. Names contain only a short hash, so
+// they can collide.
 func (p *Pods) nameTaken(s *state.Sandbox, a boundary.Attachment) bool {
 	return s.Device == "" && !s.Chained && slices.ContainsFunc(p.byHostIf.Get(s.HostIf),
 		func(name string) bool { return p.wanted.Get(name).Attachment != a })
@@ -369,8 +386,8 @@ func (p *Pods) nextAge() int64 {
 	return p.lastAge
 }
 
-// HostInterface returns the name of the host end of a Pod's link: 8 characters of the Pod's name, and
-// 6 digits of the hash of its attachment.
+// HostInterface returns the name of the host end of a Pod's veth pair: up to 8 characters of the Pod's name, and 6
+// hexadecimal digits of the hash of its attachment.
 func HostInterface(pod string, a boundary.Attachment) string {
 	sum := sha1.Sum([]byte(a.ContainerID + "/" + a.Ifname)) //nolint:gosec // a short name, not a secret
 	name := cmp.Or(strings.TrimLeft(pod, "-."), "pod")
@@ -385,27 +402,27 @@ func (p *Pods) result(s *state.Sandbox) *boundary.CNIResult {
 		Gateways: s.Gateways(), Routes: s.Routes}
 }
 
-// del moves a DEL on. A container that is not known is gone; its address is freed all the same,
-// because a process that was killed may have asked for it.
-func (c *call) del() {
+// advanceDel advances a DEL. An unknown container counts as removed. Its address is still released, because an agent
+// process that was killed may have allocated it.
+func (c *call) advanceDel() {
 	p := c.p
 	unit := c.unit
-	if c.phase == waiting && p.dumpSeen() {
+	if c.phase == waiting && p.isRestored() {
 		if s := c.sandbox(); s != nil {
-			p.takeOut(s)
-		} else if p.leaving.Has(unit) {
+			p.removeSandbox(s)
+		} else if p.terminating.Has(unit) {
 			p.env.Retry(unit)
 		}
 		c.phase = removing
 	}
-	if c.phase == removing && !p.leaving.Has(unit) && !p.env.Store.Has(unit) {
+	if c.phase == removing && !p.terminating.Has(unit) && !p.env.Store.Has(unit) {
 		c.phase = freeing
-		c.free()
+		c.releaseAndAnswer()
 	}
 }
 
-// free has IPAM take the address back, and answers.
-func (c *call) free() {
+// releaseAndAnswer releases the attachment's addresses in IPAM, and then answers the call.
+func (c *call) releaseAndAnswer() {
 	p := c.p
 	p.env.IPAM.Del(c.req.Attachment, func(err error) {
 		c.answer(ipamReply(err))
@@ -421,5 +438,5 @@ func ipamReply(err error) boundary.CNIReply {
 	return boundary.CNIReply{}
 }
 
-// dumpSeen reports whether the sandboxes that were there at the start are known.
-func (p *Pods) dumpSeen() bool { return p.view.Synced(state.Restored) }
+// isRestored reports whether the sandboxes that existed at the agent's start have been read from the node.
+func (p *Pods) isRestored() bool { return p.view.Synced(state.Restored) }

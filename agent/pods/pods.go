@@ -1,5 +1,6 @@
-// Package pods wires containers: CNI requests become sandboxes, sandboxes become a link, a port and
-// flows, and a request is answered when that is realised.
+// Package pods handles CNI requests. An ADD creates a sandbox, which is one network interface of a Pod. The sandbox is
+// rendered into a link, an OVS port and flows, and the request is answered once they are realised. Start with HandleCNI
+// in calls.go, and with renderSandbox in render.go.
 package pods
 
 import (
@@ -21,7 +22,7 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// Pods is the concern.
+// Pods is the concern that answers CNI requests and renders the sandboxes of this node.
 type Pods struct {
 	*base
 	env      *tables.Env
@@ -29,45 +30,57 @@ type Pods struct {
 	view     *state.View
 	renderer *renderer
 	wanted   reads.Mutable[string, *state.Sandbox] // by unit
-	// byHostIf and byAddress have the units of wanted by their host interfaces, and by their addresses and next hops.
+	// byHostIf indexes the units in wanted by host interface, and byAddress by address and next hop.
 	byHostIf  *reads.Table[string, []string]
 	byAddress *reads.Table[netip.Addr, []string]
-	pooled    *reads.Table[string, bool] // the units of wanted that have addresses of IPPools
-	// noSwitchSince is when noSwitch was set.
+	pooled    *reads.Table[string, bool] // the units in wanted that have addresses from IPPools
+	// noSwitchSince is the time at which noSwitch was set.
 	noSwitchSince time.Time
-	// calls are the CNI calls of an attachment, in order; only the first one runs.
-	calls  map[boundary.Attachment][]*call
-	called reads.Mutable[boundary.Attachment, bool] // the keys of calls
-	// leaving are sandboxes that were taken out and still have objects.
-	leaving  reads.Mutable[string, *state.Sandbox]
-	resting  reads.Mutable[string, bool] // sandboxes that had addresses of IPPools and went a short time ago, see rest
-	rested   bool                        // those that went before the start are among them
-	late     map[string]*lateness        // by unit
-	links    map[string]linkHistory      // by unit
-	toldLate map[string]bool             // Pods of which an Event says that they are not connected
-	lastAge  int64
-	early    []*early // GCs before what is on the node was read
-	lastCall int
-	noSwitch bool // there is no connection to Open vSwitch
-	freeing  pools.Freeing
-	claims   map[string][]*claim // by IPPool, in order; only the first one reads and writes it
-	tidied   bool                // sandboxes of Pods that went while the agent was away were looked for
+	// calls queues the CNI calls of each attachment. Only the first call of a queue runs.
+	calls    map[boundary.Attachment][]*call
+	hasCalls reads.Mutable[boundary.Attachment, bool] // the keys of calls
+	// terminating maps a unit to its sandbox from removeSandbox until all its objects are gone from the node.
+	terminating reads.Mutable[string, *state.Sandbox]
+	// coolingDown contains the recently removed sandboxes whose IPPool addresses are not released yet (see
+	// delayRelease).
+	coolingDown      reads.Mutable[string, bool]
+	delayedAtStart   bool                   // delayReleaseAtStart has run
+	portWaits        map[string]*portWait   // by unit
+	links            map[string]linkHistory // by unit
+	reportedNotReady map[string]bool        // Pods with a NetworkNotReady Event
+	lastAge          int64
+	deferredGCs      []*deferredGC // GC requests that wait for the dump of the node
+	lastCall         int
+	noSwitch         bool // there is no connection to Open vSwitch
+	freeing          pools.Freeing
+	// allocations queues the requests for each IPPool. Only the first request of a queue reads and writes the pool.
+	allocations map[string][]*pendingAllocation
+	cleanedUp   bool // cleanUpAtStart has run
 }
 
 type base = concern.Concern
 
-// needs are the sources of sandboxes. What one needs of its Pod and of Egresses, its ADD waits for.
+// needs lists the sources that must have synced before sandboxes are rendered. An ADD also waits for its own Pod and
+// for the Pod's Egress.
 var needs = []string{boundary.KindPod, state.Ports, state.Links}
 
-// New returns the concern.
+// New creates the Pods concern, and registers its rules and units in env.
 func New(env *tables.Env) *Pods {
 	s := state.Of(env)
 	p := &Pods{
-		env: env, state: s, view: s.View, renderer: newRenderer(env), wanted: s.Sandboxes,
-		calls: map[boundary.Attachment][]*call{}, called: reads.NewTable[boundary.Attachment, bool](s.Graph),
-		leaving: reads.Over(s.Graph, map[string]*state.Sandbox{}, reads.Identical),
-		resting: reads.NewTable[string, bool](s.Graph), late: map[string]*lateness{}, toldLate: map[string]bool{},
-		claims: map[string][]*claim{}, links: map[string]linkHistory{},
+		env:              env,
+		state:            s,
+		view:             s.View,
+		renderer:         newRenderer(env),
+		wanted:           s.Sandboxes,
+		calls:            map[boundary.Attachment][]*call{},
+		hasCalls:         reads.NewTable[boundary.Attachment, bool](s.Graph),
+		terminating:      reads.Over(s.Graph, map[string]*state.Sandbox{}, reads.Identical),
+		coolingDown:      reads.NewTable[string, bool](s.Graph),
+		portWaits:        map[string]*portWait{},
+		reportedNotReady: map[string]bool{},
+		allocations:      map[string][]*pendingAllocation{},
+		links:            map[string]linkHistory{},
 	}
 	p.base = concern.New(env, concern.Hooks{Restore: p.restore, Event: p.event, Advance: p.advance})
 	sandboxes := s.View.Sandboxes
@@ -77,15 +90,15 @@ func New(env *tables.Env) *Pods {
 		func(name string, s *state.Sandbox, add func(string, string)) { add(s.HostIf, name) })
 	p.byAddress = reads.Index(p.wanted.Table, strings.Compare, addressesOf)
 	concern.Bind(p.base, unit.Sandbox, concern.Units[boundary.Attachment]{
-		Keys: concern.In(attachments.Keyed), Needs: needs, Render: p.renderer.sandbox, Refused: p.refused,
+		Keys: concern.In(attachments.Keyed), Needs: needs, Render: p.renderer.renderSandbox, Refused: p.refused,
 		About: p.about,
 	})
 	reads.Each(sandboxes, strings.Compare, p.watchPort)
-	reads.Each(sandboxes, strings.Compare, p.takeOutIfVanished)
+	reads.Each(sandboxes, strings.Compare, p.removeIfVanished)
 	p.pooled = reads.Project(p.wanted.Table, func(_ string, s *state.Sandbox) (bool, bool) { return true, s.Pooled })
 	p.keepRecorded()
-	s.Pods.OnKey(func(key string) { delete(p.toldLate, key) })
-	release := s.Graph.Rule(p.giveBack)
+	s.Pods.OnKey(func(key string) { delete(p.reportedNotReady, key) })
+	release := s.Graph.Rule(p.releaseUnused)
 	p.freeing = pools.Freeing{Cluster: env.Cluster, Clock: env.Clock, Log: env.Log,
 		Again: func() { release.Again(struct{}{}) }}
 	return p
@@ -100,7 +113,7 @@ func addressesOf(name string, s *state.Sandbox, add func(netip.Addr, string)) {
 	}
 }
 
-// sandboxes returns every interface, sorted by unit.
+// sandboxes returns all wanted sandboxes, sorted by unit name.
 func (p *Pods) sandboxes() []*state.Sandbox {
 	return slices.SortedFunc(maps.Values(p.wanted.All()), func(a, b *state.Sandbox) int {
 		return strings.Compare(a.Unit(), b.Unit())
@@ -119,10 +132,10 @@ func (p *Pods) event(ev any, _ runtime.Object) {
 	}
 }
 
-// advance moves the CNI calls on, at the end of every turn.
+// advance runs at the end of every turn of the loop. It cleans up removed sandboxes and advances the CNI calls.
 func (p *Pods) advance() {
-	p.tidy()
-	p.seeOff()
+	p.cleanUpAtStart()
+	p.finishRemovals()
 	p.advanceAll()
 }
 
@@ -134,25 +147,26 @@ func (p *Pods) logError(msg, unit string) func(error) {
 	}
 }
 
-// takeOut makes a sandbox want nothing.
-func (p *Pods) takeOut(s *state.Sandbox) {
-	p.leaving.Set(s.Unit(), s)
+// removeSandbox starts the removal of s. The sandbox renders no more objects, and is terminating until they are gone.
+func (p *Pods) removeSandbox(s *state.Sandbox) {
+	p.terminating.Set(s.Unit(), s)
 	p.wanted.Delete(s.Unit())
 }
 
-// seeOff forgets the sandboxes of which nothing is left. IPAM takes their addresses back, unless a call sees to that.
-func (p *Pods) seeOff() {
-	for _, name := range reads.Keys(p.leaving.Keyed, strings.Compare) {
-		s := p.leaving.Get(name)
-		if p.wanted.Get(name) != nil || !p.env.IsClean(name) || p.env.Store.Has(name) || p.flushing(s) {
+// finishRemovals forgets the terminating sandboxes whose objects are gone from the node. It releases their addresses to
+// IPAM, unless a CNI call for the attachment will do that.
+func (p *Pods) finishRemovals() {
+	for _, name := range reads.Keys(p.terminating.Keyed, strings.Compare) {
+		s := p.terminating.Get(name)
+		if p.wanted.Get(name) != nil || !p.env.IsClean(name) || p.env.Store.Has(name) || p.isFlushing(s) {
 			continue
 		}
-		p.leaving.Delete(name)
+		p.terminating.Delete(name)
 		if len(p.calls[s.Attachment]) == 0 && s.First() {
 			p.env.IPAM.Del(s.Attachment, p.logError("Freeing the address of a Pod that is gone failed", name))
 		}
 		if s.Pooled {
-			p.rest(name)
+			p.delayRelease(name)
 		}
 	}
 }
@@ -170,7 +184,8 @@ func (p *Pods) about(a boundary.Attachment) []string {
 	return nil
 }
 
-// networkReady reports whether the node can take Pods: what every Pod needs is there.
+// networkReady reports whether the node can accept Pods: the sources have synced, and the shared host objects and ports
+// are in place.
 func (p *Pods) networkReady() bool {
 	return p.Ready("") && p.env.Store.Has(tables.HostUnit) && p.env.Store.Realised(tables.HostUnit) &&
 		p.view.Synced(state.OwnPorts)

@@ -21,7 +21,7 @@ type renderer struct {
 	*state.View
 	pipeline func() *pipeline.Node
 	onNode   func(datapath.Object) bool
-	// segments has the ports of the secondary interfaces on a segment.
+	// segments maps a segment to the port names of its secondary interfaces.
 	segments *reads.Table[boundary.Wire, []string]
 }
 
@@ -36,7 +36,8 @@ func newRenderer(env *tables.Env) *renderer {
 	return &renderer{v, concern.Pipeline(env), concern.OnNode(env), segments}
 }
 
-func (r *renderer) sandbox(l *pipeline.List, a boundary.Attachment) (rank datapath.Precedence) {
+// renderSandbox renders the link and the port of a sandbox and, once the port has a number, its flows.
+func (r *renderer) renderSandbox(l *pipeline.List, a boundary.Attachment) (rank datapath.Precedence) {
 	name := unit.Sandbox.Of(a)
 	s := r.Sandboxes.Get(name)
 	if s == nil {
@@ -47,7 +48,7 @@ func (r *renderer) sandbox(l *pipeline.List, a boundary.Attachment) (rank datapa
 		pipeline.Add(l, host.Link{}, err)
 		return rank
 	}
-	r.link(l, s, host.MAC(mac))
+	r.renderLink(l, s, host.MAC(mac))
 	addPort(l, s)
 	for _, ip := range s.IPs {
 		if s.First() && r.Cfg.Exposes(ip.Addr()) {
@@ -58,7 +59,7 @@ func (r *renderer) sandbox(l *pipeline.List, a boundary.Attachment) (rank datapa
 	switch n, of := r.pipeline(), r.OFPorts.Get(s.HostIf); {
 	case of == 0 || !n.Ready():
 	case !s.First():
-		r.uplink(l, s)
+		r.renderUplink(l, s)
 		if r.uplinkReady(s) {
 			n.Interface(l, name, of, mac, r.segment(s.Wire))
 		}
@@ -67,18 +68,18 @@ func (r *renderer) sandbox(l *pipeline.List, a boundary.Attachment) (rank datapa
 		if hops := r.otherHops(s); s.Chained || len(hops) > 0 {
 			n.StandIn(l, name, of, mac, s.IPs, hops)
 		}
-		r.guard(l, s, mac)
+		r.dropUntilEgressKnown(l, s, mac)
 	}
-	for _, o := range r.connections(s) {
+	for _, o := range r.conntrackEffects(s) {
 		pipeline.Add(l, o, nil)
 	}
 	return precedence(s)
 }
 
-// precedence says that of two sandboxes with one address the newer one is the Pod.
+// precedence ranks s so that the newer of two sandboxes with the same address wins.
 func precedence(s *state.Sandbox) datapath.Precedence { return datapath.Precedence{Age: -s.Age} }
 
-func (r *renderer) link(l *pipeline.List, s *state.Sandbox, mac host.MAC) {
+func (r *renderer) renderLink(l *pipeline.List, s *state.Sandbox, mac host.MAC) {
 	var inside string
 	if s.Netns != "" {
 		peer, err := r.peer(s, mac)
@@ -99,7 +100,7 @@ func (r *renderer) link(l *pipeline.List, s *state.Sandbox, mac host.MAC) {
 	pipeline.Add(l, link, err)
 }
 
-// peer is the container's side of an interface.
+// peer returns the configuration of the container's side of the interface.
 func (r *renderer) peer(s *state.Sandbox, mac host.MAC) (host.Peer, error) {
 	var routes []host.PeerRoute
 	for _, r := range s.Routes {
@@ -118,8 +119,8 @@ func (r *renderer) peer(s *state.Sandbox, mac host.MAC) (host.Peer, error) {
 	})
 }
 
-// otherHops returns the next hops of an interface other than the node's gateways. If the Node has got other Pod CIDRs,
-// the gateway was another one when the Pod was made.
+// otherHops returns the next hops of s that are not the node's current gateways. They include the old gateway if the
+// Node's Pod CIDRs have changed since the Pod was created.
 func (r *renderer) otherHops(s *state.Sandbox) []netip.Addr {
 	hops := slices.Clone(s.NextHops)
 	for _, r := range s.Routes {

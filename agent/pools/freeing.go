@@ -13,65 +13,69 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Freeing takes out of the status of IPPools what nobody needs any more. One write for each pool is under way at a
-// time.
+// Freeing removes unused addresses from the statuses of IPPools. It has at most one write in flight for each pool.
 type Freeing struct {
 	Cluster boundary.Cluster
 	Clock   boundary.Clock
 	Log     klog.Logger
-	Again   func() // has the owner call Free again
-	writes  map[string]*freeing
+	Again   func() // asks the caller to call Free again
+	writes  map[string]*freeingWrite
 }
 
-// freeing is what is under way for one pool.
-type freeing struct {
-	flight  bool
-	version string // of the pool when it was written
+// freeingWrite is the state of the status write for one pool.
+type freeingWrite struct {
+	pending bool
+	version string // the pool's resourceVersion at the last write
 	delay   time.Duration
 }
 
-// Free writes the pools that have containers that are gone, or StatefulSets that are over.
+// Free applies Release to each pool, and writes the statuses that change. gone reports whether a container no longer
+// exists, and over whether a StatefulSet was deleted.
 func (f *Freeing) Free(pools map[string]*v1beta1.IPPool, gone func(*v1beta1.PodOwner) bool,
 	over func(*v1beta1.StatefulSetOwner) bool) {
 	if f.writes == nil {
-		f.writes = map[string]*freeing{}
+		f.writes = map[string]*freeingWrite{}
 	}
-	maps.DeleteFunc(f.writes, func(name string, _ *freeing) bool { return pools[name] == nil })
+	maps.DeleteFunc(f.writes, func(name string, _ *freeingWrite) bool { return pools[name] == nil })
 	for _, name := range slices.Sorted(maps.Keys(pools)) {
-		p, w := pools[name], f.writes[name]
+		p := pools[name]
+		w := f.writes[name]
 		if w == nil {
-			w = &freeing{}
+			w = &freeingWrite{}
 			f.writes[name] = w
 		}
-		if w.flight || w.version == p.ResourceVersion {
-			continue // the watch brings what came of it
+		if w.pending || w.version == p.ResourceVersion {
+			continue // Wait until the watch delivers the result of the write.
 		}
 		if next := Release(p, gone, over); next != nil {
-			w.flight, w.version = true, p.ResourceVersion
+			w.pending = true
+			w.version = p.ResourceVersion
 			f.Cluster.UpdateStatus(next, func(_ runtime.Object, err error) { f.written(name, w, err) })
 		}
 	}
 }
 
-func (f *Freeing) written(name string, w *freeing, err error) {
+func (f *Freeing) written(name string, w *freeingWrite, err error) {
 	if err == nil || apierrors.IsConflict(err) || apierrors.IsNotFound(err) {
-		w.flight, w.delay = false, 0
+		w.pending = false
+		w.delay = 0
 		f.Again()
 		return
 	}
 	f.Log.Error(err, "Freeing addresses failed", "ippool", name)
 	w.delay = boundary.Backoff(w.delay, err)
 	f.Clock.AfterFunc(w.delay, boundary.Work, func() {
-		w.flight, w.version = false, ""
+		w.pending = false
+		w.version = ""
 		f.Again()
 	})
 }
 
-// Writing returns the pools for which a write is under way or waits to be tried again, sorted.
+// Writing returns the sorted names of the pools with a write in flight or awaiting a retry.
 func (f *Freeing) Writing() []string {
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(f.writes)) {
-		if f.writes[name].flight {
+		if f.writes[name].pending {
 			out = append(out, name)
 		}
 	}

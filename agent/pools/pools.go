@@ -1,6 +1,8 @@
-// Package pools gives Egresses, and Services of type LoadBalancer, their addresses from ExternalIPPools. It is a
-// process of its own, with the same kind of loop as the agent: events in, writes out, no goroutine and no clock of its
-// own.
+// Package pools allocates addresses from ExternalIPPools to Egresses and to Services of type LoadBalancer (see
+// Controller), and from IPPools to Pods (see Take, Release and Owners). Start with Controller.reconcile.
+//
+// The controllers run outside the agent, but use the same kind of loop: they receive events and issue writes, and have
+// no goroutine or clock of their own.
 package pools
 
 import (
@@ -18,7 +20,7 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// Seams is everything that the controller has effects on.
+// Seams holds the interfaces through which a controller reaches the outside. Post queues a function on its loop.
 type Seams struct {
 	Cluster boundary.Cluster
 	Clock   boundary.Clock
@@ -26,46 +28,48 @@ type Seams struct {
 	Log     klog.Logger
 }
 
-// Controller allocates. What an Egress has in spec.egressIP is its allocation.
-// Nothing is given before all Egresses and pools that exist are known. A Service is an Egress, too, see
-// agent/serviceip.
+// Controller allocates addresses from ExternalIPPools. The allocation of an Egress is stored in its spec.egressIP. The
+// controller allocates nothing until its watches have synced. It represents a Service as an Egress (see
+// agent/serviceip).
 type Controller struct {
-	s        Seams
-	egresses map[string]*v1beta1.Egress
-	pools    map[string]*v1beta1.ExternalIPPool
-	synced   map[string]bool
-	network  *network
-	look     bool // whether pools overlap with the network has to be found out again
-	turns    *boundary.Turns
-	writes   map[string]*write
-	given    map[string][]string // addresses given or confirmed, by Egress; the condition says it later, if at all
-	told     map[string]string   // last message of the condition, by Egress
-	refusals map[string]string   // last message of what the API refused, by Egress
-	overlaps map[string]string   // what was told of addresses in a pool that are the cluster's own, by pool
+	s            Seams
+	egresses     map[string]*v1beta1.Egress
+	pools        map[string]*v1beta1.ExternalIPPool
+	synced       map[string]bool
+	network      *network
+	checkOverlap bool // the pools must be checked again for overlap with the cluster's own addresses
+	turns        *boundary.Turns
+	writes       map[string]*writeState
+	// assignedIPs maps an Egress to the addresses that were allocated or confirmed for it. Its condition records them
+	// only later, if at all.
+	assignedIPs  map[string][]string
+	lastMessages map[string]string // the last message of the condition, by Egress
+	refusals     map[string]string // the last rejection by the API server, by Egress
+	overlaps     map[string]string // the last reported overlap with the cluster's own addresses, by pool
 
-	used     map[netip.Addr]user      // as of the last turn; nil before the first
-	released []release                // the oldest first
-	last     map[string]lastAddresses // by Egress
+	used     map[netip.Addr]addressUser // as of the last reconcile; nil before the first
+	released []releasedAddress          // oldest first
+	last     map[string]lastAddresses   // by Egress
 }
 
-// New returns a controller.
+// New returns a Controller. The caller passes it watch events through Handle.
 func New(s Seams) *Controller {
 	s.Cluster = serviceip.Cluster{Cluster: s.Cluster, By: serviceip.Controller}
 	c := &Controller{
 		s: s, egresses: map[string]*v1beta1.Egress{},
 		pools: map[string]*v1beta1.ExternalIPPool{}, synced: map[string]bool{},
 		network: newNetwork(), overlaps: map[string]string{},
-		writes: map[string]*write{}, given: map[string][]string{}, told: map[string]string{},
+		writes: map[string]*writeState{}, assignedIPs: map[string][]string{}, lastMessages: map[string]string{},
 		refusals: map[string]string{}, last: map[string]lastAddresses{},
 	}
-	c.turns = boundary.NewTurns(s.Post, c.turn)
+	c.turns = boundary.NewTurns(s.Post, c.reconcile)
 	return c
 }
 
-// Stop ends the controller.
+// Stop stops the controller.
 func (c *Controller) Stop() { c.turns.Stop() }
 
-// Handle takes one event.
+// Handle records a boundary.ObjectEvent or boundary.SyncedEvent, and schedules a reconcile if one is needed.
 func (c *Controller) Handle(ev any) {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:
@@ -74,8 +78,8 @@ func (c *Controller) Handle(ev any) {
 			before := c.egress(e.Key)
 			eg, _ := e.Object.(*v1beta1.Egress)
 			c.egressChanged(e.Key, eg)
-			if sameClaim(before, c.egress(e.Key)) {
-				return // most changes are what was written here, or by the node that has the address
+			if sameRequest(before, c.egress(e.Key)) {
+				return // Most changes are writes by this controller or by the holder of the address.
 			}
 		case boundary.KindService:
 			svc, _ := e.Object.(*corev1.Service)
@@ -83,7 +87,7 @@ func (c *Controller) Handle(ev any) {
 			c.warnOfSecondWriter(svc)
 			c.egressChanged(e.Key, serviceip.Egress(svc, serviceip.Controller))
 		case boundary.KindExternalIPPool:
-			c.look = true
+			c.checkOverlap = true
 			if p, ok := e.Object.(*v1beta1.ExternalIPPool); ok {
 				c.pools[e.Key] = p
 			} else {
@@ -93,9 +97,9 @@ func (c *Controller) Handle(ev any) {
 			}
 		case boundary.KindNode:
 			if !c.network.handle(e) {
-				return // Nodes say all the time that they are there
+				return // Most Node updates are heartbeats.
 			}
-			c.look = true
+			c.checkOverlap = true
 		}
 	case boundary.SyncedEvent:
 		c.synced[e.Kind] = true
@@ -103,8 +107,8 @@ func (c *Controller) Handle(ev any) {
 	c.turns.Wake()
 }
 
-// sameClaim reports whether an Egress asks for what it asked for before, and has what it had.
-func sameClaim(a, b *v1beta1.Egress) bool {
+// sameRequest reports whether a and b are the same Egress, with the same spec and IPAllocated condition.
+func sameRequest(a, b *v1beta1.Egress) bool {
 	return a != nil && b != nil && a.UID == b.UID && condition(a) == condition(b) && reflect.DeepEqual(a.Spec, b.Spec)
 }
 
@@ -115,56 +119,57 @@ func (c *Controller) egressChanged(name string, eg *v1beta1.Egress) {
 	}
 	delete(c.egresses, name)
 	delete(c.writes, "egress/"+name)
-	delete(c.given, name)
-	delete(c.told, name)
+	delete(c.assignedIPs, name)
+	delete(c.lastMessages, name)
 	delete(c.last, name)
 	delete(c.refusals, name)
 }
 
-// Ready reports whether all Egresses, Services, pools and Nodes that there were at the start are known.
+// Ready reports whether the watches of Egresses, Services, ExternalIPPools and Nodes have synced.
 func (c *Controller) Ready() bool {
 	return c.synced[boundary.KindEgress] && c.synced[boundary.KindExternalIPPool] && c.synced[boundary.KindService] &&
 		c.synced[boundary.KindNode]
 }
 
-// Writing returns the objects for which a write is under way or waits to be tried again, sorted, as
-// egress/NAME and pool/NAME.
+// Writing returns the sorted keys (egress/NAME or pool/NAME) of the objects with a write in flight or awaiting a retry.
 func (c *Controller) Writing() []string {
 	var out []string
 	for _, key := range slices.Sorted(maps.Keys(c.writes)) {
-		if c.writes[key].flight {
+		if c.writes[key].pending {
 			out = append(out, key)
 		}
 	}
 	return out
 }
 
-// Idle reports whether there is nothing left to do for what was heard.
+// Idle reports whether the controller is ready, has processed all events, and has no pending writes.
 func (c *Controller) Idle() bool { return c.Ready() && !c.turns.Due() && len(c.Writing()) == 0 }
 
-// egress returns the newest known version of an Egress: if one is being written, that.
+// egress returns the newest known version of the named Egress: the version being written, the response to the last
+// write, or the version from the watch.
 func (c *Controller) egress(name string) *v1beta1.Egress {
 	eg := c.egresses[name]
 	if eg == nil {
 		return nil
 	}
 	if w := c.writes["egress/"+name]; w != nil {
-		if sent, ok := w.sent.(*v1beta1.Egress); ok && w.flight && sent.UID == eg.UID &&
-			!newer(eg.ResourceVersion, sent.ResourceVersion) {
+		if sent, ok := w.sent.(*v1beta1.Egress); ok && w.pending && sent.UID == eg.UID &&
+			!isNewerVersion(eg.ResourceVersion, sent.ResourceVersion) {
 			return sent
 		}
-		if l, ok := w.latest.(*v1beta1.Egress); ok && l.UID == eg.UID && newer(l.ResourceVersion, eg.ResourceVersion) {
-			return l
+		latest, ok := w.latest.(*v1beta1.Egress)
+		if ok && latest.UID == eg.UID && isNewerVersion(latest.ResourceVersion, eg.ResourceVersion) {
+			return latest
 		}
 	}
 	return eg
 }
 
-func newer(a, b string) bool { return len(a) > len(b) || (len(a) == len(b) && a > b) }
+func isNewerVersion(a, b string) bool { return len(a) > len(b) || (len(a) == len(b) && a > b) }
 
-// turn computes every allocation from what there is, the oldest Egress first, and writes what differs.
-// It starts from nothing each time, so that events which came as one lead where each alone had led.
-func (c *Controller) turn() {
+// reconcile computes all allocations, oldest Egress first, and writes the differences. It starts from scratch each
+// time, so that the result does not depend on how events were batched.
+func (c *Controller) reconcile() {
 	if !c.Ready() {
 		return
 	}
@@ -172,53 +177,54 @@ func (c *Controller) turn() {
 	broken := map[string]error{}
 	//determinism:ignore each pool is read by itself
 	for name, p := range c.pools {
-		pl, err := readPool(p)
+		pl, err := parsePool(p)
 		if err != nil {
 			broken[name] = err
 			continue
 		}
 		pools[name] = pl
 	}
-	var list []*claim
+	var list []*allocRequest
 	families := c.network.families()
 	for _, name := range slices.Sorted(maps.Keys(c.egresses)) {
 		eg := c.egress(name)
 		switch want := eg.Spec.Addresses(); {
 		case slices.ContainsFunc(want, fromPool):
-			list = append(list, c.claim(eg, want, families))
+			list = append(list, c.newRequest(eg, want, families))
 		case serviceip.IsService(eg):
-			c.release(eg)
+			c.releaseService(eg)
 		}
 	}
-	slices.SortFunc(list, func(a, b *claim) int {
+	slices.SortFunc(list, func(a, b *allocRequest) int {
 		return cmp.Or(a.eg.CreationTimestamp.Time.Compare(b.eg.CreationTimestamp.Time),
 			cmp.Compare(a.eg.Name, b.eg.Name))
 	})
-	used := map[netip.Addr]user{}
-	// Who asks for an address does not take it from one that has it, however young that is.
+	used := map[netip.Addr]addressUser{}
+	// Existing allocations come first, so that even an older Egress cannot take an address by requesting it.
 	for _, k := range list {
-		c.keep(k, true, pools, used)
+		c.confirmAddresses(k, true, pools, used)
 	}
 	for _, k := range list {
-		c.giveBack(k, k.last, pools, used)
+		c.reassign(k, k.last, pools, used)
 	}
 	for _, k := range list {
-		c.keep(k, false, pools, used)
+		c.confirmAddresses(k, false, pools, used)
 	}
 	c.noteReleases(used)
 	for _, k := range list {
 		if slices.ContainsFunc(k.want, func(a v1beta1.EgressAddress) bool { return a.IP == "" }) {
-			c.giveBack(k, c.ofNamesake(k.eg), pools, used)
+			c.reassign(k, c.releasedByName(k.eg), pools, used)
 		}
 	}
-	// A pool's status waits for the tenant's spec. The next controller would take the address for a released one.
+	// Write a pool's status only after the specs of its Egresses. Otherwise a restarted controller would treat the new
+	// address as released.
 	unwritten := map[string]bool{}
 	for _, k := range list {
-		c.give(k, pools, broken, used)
-		c.given[k.eg.Name] = k.has
-		c.remember(k)
-		c.answer(k)
-		if w := c.writes["egress/"+k.eg.Name]; k.moved && w != nil && w.flight {
+		c.allocateMissing(k, pools, broken, used)
+		c.assignedIPs[k.eg.Name] = k.assigned
+		c.rememberAddresses(k)
+		c.writeResult(k)
+		if w := c.writes["egress/"+k.eg.Name]; k.changed && w != nil && w.pending {
 			for _, a := range k.want {
 				unwritten[a.Pool] = true
 			}
@@ -231,13 +237,13 @@ func (c *Controller) turn() {
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.pools)) {
 		if pools[name] != nil {
-			if c.look {
-				c.overlap(name, pools[name])
+			if c.checkOverlap {
+				c.reportOverlap(name, pools[name])
 			}
 			if !unwritten[name] {
-				c.usage(c.pools[name], pools[name], usedOf[name])
+				c.updatePoolStatus(c.pools[name], pools[name], usedOf[name])
 			}
 		}
 	}
-	c.look = false
+	c.checkOverlap = false
 }

@@ -10,14 +10,15 @@ import (
 	"towtank/agent/boundary"
 )
 
-// write is what is under way for one object.
-type write struct {
-	flight bool
-	delay  time.Duration
-	tries  int
-	// latest is the newest version that an answer brought; the watch may be behind it.
+// writeState tracks the writes to one API object.
+type writeState struct {
+	// pending is set while a request is in flight, and during the backoff before a retry.
+	pending bool
+	delay   time.Duration
+	tries   int
+	// latest is the newest version from a response. The watch may lag behind it.
 	latest runtime.Object
-	// sent is what is being written. Its addresses are given already: nobody else gets them meanwhile.
+	// sent is the object of the last write. While it is pending, its addresses already count as allocated.
 	sent runtime.Object
 }
 
@@ -25,55 +26,58 @@ const (
 	conflictTries = 5
 )
 
-// send writes, one at a time per object; the turn after the answer looks at it again.
+// send writes o with put, unless a write for key is pending. The outcome triggers another reconcile: at once after a
+// success, after rereading the object for a conflict, and otherwise after a backoff.
 func (c *Controller) send(key, kind, name string, o runtime.Object,
 	put func(runtime.Object, func(runtime.Object, error))) {
 
 	w := c.writes[key]
 	if w == nil {
-		w = &write{}
+		w = &writeState{}
 		c.writes[key] = w
 	}
-	if w.flight {
+	if w.pending {
 		return
 	}
-	w.flight, w.sent = true, o.DeepCopyObject() // the client writes into what it sends
+	w.pending, w.sent = true, o.DeepCopyObject() // The client modifies the object that it sends.
 	put(o, func(o runtime.Object, err error) {
-		w.flight = false
+		w.pending = false
 		switch {
 		case err == nil:
-			w.latest, w.tries, w.delay = o, 0, 0
+			w.latest = o
+			w.tries = 0
+			w.delay = 0
 			if kind == boundary.KindEgress {
 				delete(c.refusals, name)
 			}
 			c.turns.Wake()
-		case apierrors.IsNotFound(err): // the watch is behind, and another of the same name may be there already
-			c.later(w, err)
+		case apierrors.IsNotFound(err): // The watch lags, and a new object of the same name may exist.
+			c.retryLater(w, err)
 		case apierrors.IsConflict(err) && w.tries < conflictTries:
 			w.tries++
-			w.flight = true
+			w.pending = true
 			c.s.Cluster.Get(kind, "", name, func(o runtime.Object, err error) {
-				w.flight = false
+				w.pending = false
 				if err == nil {
 					w.latest = o
 					c.turns.Wake()
 					return
 				}
-				c.later(w, err)
+				c.retryLater(w, err)
 			})
 		default:
 			c.s.Log.Error(err, "Writing failed", "object", key)
 			if kind == boundary.KindEgress && (apierrors.IsInvalid(err) || apierrors.IsForbidden(err)) {
-				c.refused(name, err)
+				c.reportRejection(name, err)
 			}
-			c.later(w, err)
+			c.retryLater(w, err)
 		}
 	})
 }
 
-// refused tells people, once, that the API does not take what is to be written of an Egress. It is tried again later:
-// what it is refused for may be changed elsewhere.
-func (c *Controller) refused(egress string, err error) {
+// reportRejection records a warning Event that the API server rejected a write to the Egress, unless the message is the
+// same as last time. The write is still retried, because the cause may be fixed elsewhere.
+func (c *Controller) reportRejection(egress string, err error) {
 	message := "the API refuses the allocation: " + err.Error()
 	if c.refusals[egress] == message {
 		return
@@ -82,12 +86,12 @@ func (c *Controller) refused(egress string, err error) {
 	c.s.Cluster.Record(boundary.Ref{Kind: "Egress", Name: egress}, "Warning", v1beta1.ReasonAllocationError, message)
 }
 
-func (c *Controller) later(w *write, err error) {
+func (c *Controller) retryLater(w *writeState, err error) {
 	w.tries = 0
 	w.delay = boundary.Backoff(w.delay, err)
-	w.flight = true
+	w.pending = true
 	c.s.Clock.AfterFunc(w.delay, boundary.Work, func() {
-		w.flight = false
+		w.pending = false
 		c.turns.Wake()
 	})
 }

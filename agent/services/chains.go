@@ -17,12 +17,12 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// An endpoint that was written by hand can be an address of another Service, or lie outside the cluster. This file
-// follows such endpoints, so that policies and Egresses still see which Pod has opened a connection.
+// A manually written endpoint can be an address of another Service, or be outside the cluster. This file follows such
+// endpoints, so that policies and Egresses still see which Pod opened a connection.
 
-// longestChain is how many addresses of Services are followed from one port. It bounds the work that a tenant can
-// cause.
-const longestChain = 16
+// maxChainLength is the maximum number of Service addresses that are followed from one port. It bounds the work that a
+// tenant can cause.
+const maxChainLength = 16
 
 // hasManualEndpoints reports whether a Service has an endpoint that is not a Pod. The address decides, because the
 // author of an EndpointSlice can write any targetRef.
@@ -46,10 +46,10 @@ func (r *renderer) isPod(ip netip.Addr) bool {
 	return r.NodeOfPooled(ip) != ""
 }
 
-// isNodeAddress reports whether a node is known to have an address.
+// isNodeAddress reports whether ip is a known address of any node, including the gateways of Pod networks.
 func (r *renderer) isNodeAddress(ip netip.Addr) bool {
 	network, ok := r.PodNetworkOf(ip)
-	return ok && ip == config.GatewayOf(network) || r.NodesAt.Has(ip) || r.Addresses.Has(ip)
+	return (ok && ip == config.GatewayOf(network)) || r.NodesAt.Has(ip) || r.Addresses.Has(ip)
 }
 
 // mayHaveNodePorts reports whether some proxy may serve node ports at an address. The settings of kube-proxy are not
@@ -57,26 +57,26 @@ func (r *renderer) isNodeAddress(ip netip.Addr) bool {
 func (r *renderer) mayHaveNodePorts(ip netip.Addr) bool {
 	has := func(p netip.Prefix) bool { return p.Contains(ip) }
 	anyAddress := !r.Cfg.ProxyAll || slices.ContainsFunc(r.Cfg.NodePortAddresses, has)
-	return r.nodePortsAt(ip) || anyAddress && r.isNodeAddress(ip)
+	return r.servesNodePortsAt(ip) || (anyAddress && r.isNodeAddress(ip))
 }
 
-// hop is the Service port behind an endpoint.
-type hop struct {
+// nextService is the Service port whose address another Service uses as an endpoint.
+type nextService struct {
 	unit.Port
-	// picks are the endpoints that it offers to a Pod, and serving those that may keep their connections.
+	// picks are the endpoints for new connections from Pods. serving are the endpoints that keep existing connections.
 	picks, serving []Endpoint
-	// plain is set if this node only picks one of them. Otherwise it has affinity or source ranges, or another node or
-	// proxy serves it.
+	// plain is set if this node does nothing but pick an endpoint. It is false if the Service has session affinity or
+	// source ranges, or if another node or proxy serves the address.
 	plain bool
 }
 
-// behind returns the Service port that has the address and port of an endpoint.
-func (r *renderer) behind(e Endpoint, proto uint8) (h hop, found bool) {
+// serviceBehind returns the Service port that is reached at the address and port of the endpoint e, if there is one.
+func (r *renderer) serviceBehind(e Endpoint, proto uint8) (h nextService, found bool) {
 	ip := e.Addr()
 	if r.isPod(ip) {
 		return h, false
 	}
-	keys := slices.Concat(r.claims.owners.Get(ip), r.claims.at.Get(ip))
+	keys := slices.Concat(r.claims.owners.Get(ip), r.claims.byExternalIP.Get(ip))
 	if r.mayHaveNodePorts(ip) {
 		keys = append(keys, r.claims.nodePorts.Get(claim{netip.AddrPortFrom(netip.Addr{}, e.Port()), proto})...)
 	}
@@ -84,7 +84,8 @@ func (r *renderer) behind(e Endpoint, proto uint8) (h hop, found bool) {
 		svc := r.Services.Get(key)
 		for i := range svc.Spec.Ports {
 			if p := &svc.Spec.Ports[i]; protoNumber(protocolOf(p)) == proto {
-				if h, found = r.hopAt(e.AddrPort, key, svc, p); found {
+				h, found = r.servicePortAt(e.AddrPort, key, svc, p)
+				if found {
 					return h, true
 				}
 			}
@@ -93,74 +94,82 @@ func (r *renderer) behind(e Endpoint, proto uint8) (h hop, found bool) {
 	return h, false
 }
 
-func (r *renderer) hopAt(at netip.AddrPort, key string, svc *corev1.Service, p *corev1.ServicePort) (h hop, is bool) {
+func (r *renderer) servicePortAt(at netip.AddrPort, key string, svc *corev1.Service,
+	p *corev1.ServicePort) (h nextService, found bool) {
 	v6 := at.Addr().Is6()
 	isNodePort := p.NodePort == int32(at.Port()) && r.mayHaveNodePorts(at.Addr())
-	if !isNodePort && p.Port != int32(at.Port()) || !clusterIP(svc, v6).IsValid() {
+	if (!isNodePort && p.Port != int32(at.Port())) || !clusterIP(svc, v6).IsValid() {
 		return h, false
 	}
 	h.Port = unit.Port{Service: key, Name: portName(p.Name, p.Protocol), V6: v6}
 	sp := &servicePort{Service: pipeline.Service{Unit: unit.ServicePort.Of(h.Port), V6: v6}}
 	if !state.IsSkipped(r.Cfg, svc) {
 		internalLocal, _ := onlyLocal(svc)
-		r.frontends(&pipeline.List{}, sp, svc, p, internalLocal, false)
+		r.addFrontends(&pipeline.List{}, sp, svc, p, internalLocal, false)
 	}
 	i := slices.IndexFunc(sp.Frontends, func(f pipeline.Frontend) bool {
-		own := f.Addr == at.Addr() || f.NodePort && slices.Contains(r.NodePortAddresses(), at.Addr())
+		own := f.Addr == at.Addr() || (f.NodePort && slices.Contains(r.NodePortAddresses(), at.Addr()))
 		return own && f.Port == at.Port()
 	})
 	if i < 0 && !isNodePort && at.Addr() != clusterIP(svc, v6) {
 		return h, false
 	}
-	_, sel := selection(r.View, svc, p, v6, func(netip.Addr) bool { return false })
-	h.picks, h.serving = sel.Serving, sel.Serving
+	_, sel := selectEndpoints(r.View, svc, p, v6, func(netip.Addr) bool { return false })
+	h.picks = sel.Serving
+	h.serving = sel.Serving
 	if i >= 0 {
 		h.plain = affinity(svc) == 0 && len(sp.Frontends[i].Sources) == 0
-		if h.picks = sel.Cluster; sp.Frontends[i].Local {
+		h.picks = sel.Cluster
+		if sp.Frontends[i].Local {
 			h.picks = sel.Local
 		}
 	}
 	return h, true
 }
 
-// chain is what Pods get for some endpoints.
+// chain is the result of following endpoints through other Services.
+// ends are the endpoints that Pods finally pick from. serving are the serving endpoints of the followed Services.
 type chain struct {
 	ends, serving []Endpoint
-	// opaque are the ends behind which there is a Service.
+	// opaque is the subset of ends that are Service addresses which could not be followed.
 	opaque []Endpoint
-	// differs is set if an endpoint has been replaced by those behind it.
+	// differs is set if any endpoint was replaced by the endpoints of another Service.
 	differs bool
 }
 
-// follow replaces the endpoints that are addresses of plain Service ports by what those offer.
+// follow recursively replaces each endpoint that is the address of a plain Service port (see nextService) with that
+// port's endpoints. from is the port at which the chain starts.
 func (r *renderer) follow(from unit.Port, proto uint8, endpoints []Endpoint) (c chain) {
 	followed := map[netip.AddrPort]bool{}
 	for queue := slices.Clone(endpoints); len(queue) > 0; queue = queue[1:] {
 		e := queue[0]
-		switch h, found := r.behind(e, proto); {
+		switch h, found := r.serviceBehind(e, proto); {
 		case followed[e.AddrPort]:
 		case !found:
 			c.ends = append(c.ends, e)
-		case !h.plain || len(h.picks) == 0 || h.Port == from || len(followed) == longestChain:
-			c.ends, c.opaque = append(c.ends, e), append(c.opaque, e)
+		case !h.plain || len(h.picks) == 0 || h.Port == from || len(followed) == maxChainLength:
+			c.ends = append(c.ends, e)
+			c.opaque = append(c.opaque, e)
 		default:
 			followed[e.AddrPort] = true
-			c.differs, c.serving = true, append(c.serving, h.serving...)
+			c.differs = true
+			c.serving = append(c.serving, h.serving...)
 			queue = append(queue, h.picks...)
 		}
 	}
-	c.ends = bestOf(c.ends)
+	c.ends = dedupEndpoints(c.ends)
 	return c
 }
 
-// leadsOutside reports whether a connection to one of some endpoints may end at an address to which Egresses apply.
+// leadsOutside reports whether a connection to any of the endpoints may end, directly or through other Services, at an
+// address to which Egresses apply.
 func (r *renderer) leadsOutside(proto uint8, endpoints ...Endpoint) bool {
 	seen := map[netip.AddrPort]bool{}
 	for queue := slices.Clone(endpoints); len(queue) > 0; queue = queue[1:] {
 		e := queue[0]
-		switch h, found := r.behind(e, proto); {
+		switch h, found := r.serviceBehind(e, proto); {
 		case seen[e.AddrPort]:
-		case found && len(seen) < longestChain:
+		case found && len(seen) < maxChainLength:
 			seen[e.AddrPort] = true
 			queue = append(queue, h.picks...)
 		case found || r.isOutside(e):
@@ -170,7 +179,7 @@ func (r *renderer) leadsOutside(proto uint8, endpoints ...Endpoint) bool {
 	return false
 }
 
-// isOutside reports whether Egresses apply to an endpoint.
+// isOutside reports whether Egresses apply to traffic for the endpoint e.
 func (r *renderer) isOutside(e Endpoint) bool {
 	ip := e.Addr()
 	if r.NodeOfPods(ip) != "" || r.NodeOfPooled(ip) != "" {
@@ -180,7 +189,9 @@ func (r *renderer) isOutside(e Endpoint) bool {
 	return !excepted && !r.isNodeAddress(ip) && !ip.IsLinkLocalUnicast() && !r.inServiceNetwork(ip)
 }
 
-// podGroups returns the groups from which Pods pick in place of the usual one with some endpoints, without their ids.
+// podGroups returns the OpenFlow groups that Pods use instead of the port's usual group for endpoints. There is one
+// group if any endpoint was followed to another Service, and one for Pods with a strict Egress if some endpoints must
+// be excluded for them. The groups have no IDs yet.
 func (r *renderer) podGroups(key unit.Port, proto uint8, local bool, endpoints []Endpoint) (list []pipeline.PodGroup) {
 	c := r.follow(key, proto, endpoints)
 	if c.differs {
@@ -200,8 +211,9 @@ func (r *renderer) podGroups(key unit.Port, proto uint8, local bool, endpoints [
 	return list
 }
 
-// chained adds what Pods need of a Service port that has manual endpoints.
-func (r *renderer) chained(sp *servicePort, key unit.Port, sel Selection) {
+// addChains fills in the Pod groups, the chained endpoints and the masquerading endpoints of a Service port that has
+// manual endpoints.
+func (r *renderer) addChains(sp *servicePort, key unit.Port, sel Selection) {
 	if sp.ClusterGroup != 0 {
 		sp.PodGroups = r.podGroups(key, sp.Proto, false, sel.Cluster)
 	}
@@ -213,20 +225,20 @@ func (r *renderer) chained(sp *servicePort, key unit.Port, sel Selection) {
 	}
 	if sp.Serving != nil {
 		for _, endpoints := range [][]Endpoint{sel.Serving, sel.Cluster, sel.Local} {
-			sp.behind = append(sp.behind, r.follow(key, sp.Proto, endpoints).serving...)
+			sp.chainedEndpoints = append(sp.chainedEndpoints, r.follow(key, sp.Proto, endpoints).serving...)
 		}
 	}
 	if sp.Serving != nil && r.Cfg.StrictEgress {
-		for _, e := range slices.Concat(sel.Serving, sp.behind) {
-			if _, isService := r.behind(e, sp.Proto); isService && r.leadsOutside(sp.Proto, e) {
+		for _, e := range slices.Concat(sel.Serving, sp.chainedEndpoints) {
+			if _, isService := r.serviceBehind(e, sp.Proto); isService && r.leadsOutside(sp.Proto, e) {
 				sp.masquerading = append(sp.masquerading, e.AddrPort)
 			}
 		}
 	}
 }
 
-// strictNodePorts returns the addresses at which another node or kube-proxy would lead a Pod with a strict Egress
-// outside, by the node port of a Service. That connection would leave with a node's address.
+// strictNodePorts returns the node addresses, with the node port, through which a Pod with a strict Egress could reach
+// an endpoint outside the cluster. Another node or kube-proxy would forward such a connection with a node's address.
 func (r *renderer) strictNodePorts(port *corev1.ServicePort, v6 bool, sel Selection) (list []netip.AddrPort) {
 	if !r.Cfg.StrictEgress || port.NodePort == 0 || !r.leadsOutside(protoNumber(protocolOf(port)), sel.Serving...) {
 		return nil
@@ -248,29 +260,31 @@ func (r *renderer) strictNodePorts(port *corev1.ServicePort, v6 bool, sel Select
 	return list
 }
 
-// serveStrictPods has the switch of such a Pod pick the endpoint itself.
+// serveStrictPods adds frontends for the strictNodePorts that this node does not serve otherwise. For a Pod with a
+// strict Egress, its own node's switch then picks the endpoint.
 func (r *renderer) serveStrictPods(sp *servicePort, port *corev1.ServicePort, sel Selection) {
 	for _, at := range r.strictNodePorts(port, sp.V6, sel) {
-		if !r.Cfg.ProxyAll || sp.nodePort != 0 && !slices.Contains(r.NodePortAddresses(), at.Addr()) {
+		if !r.Cfg.ProxyAll || (sp.nodePort != 0 && !slices.Contains(r.NodePortAddresses(), at.Addr())) {
 			sp.Frontends = append(sp.Frontends,
 				pipeline.Frontend{Addr: at.Addr(), Port: at.Port(), External: true, OnlyStrict: true})
 		}
 	}
 }
 
-// refuseStrictPods keeps such a Pod from the ports of a skipped Service that lead outside.
+// refuseStrictPods blocks Pods with a strict Egress from the ports of a skipped Service that may lead out of the
+// cluster.
 func (r *renderer) refuseStrictPods(l *pipeline.List, key string, svc *corev1.Service, ip netip.Addr) {
 	for i := range svc.Spec.Ports {
 		p := &svc.Spec.Ports[i]
 		proto := protoNumber(protocolOf(p))
-		_, sel := selection(r.View, svc, p, ip.Is6(), func(netip.Addr) bool { return false })
+		_, sel := selectEndpoints(r.View, svc, p, ip.Is6(), func(netip.Addr) bool { return false })
 		if !r.leadsOutside(proto, sel.Serving...) {
 			continue
 		}
 		for _, at := range append(r.strictNodePorts(p, ip.Is6(), sel), netip.AddrPortFrom(ip, uint16(p.Port))) {
 			r.pipeline().NotForStrictSources(l, unit.ServiceSkip.Of(key), proto, at)
 			if itself := []netip.AddrPort{at}; proto != openflow.ProtoTCP {
-				r.destination(l, pipeline.ServiceZone(ip.Is6()), proto, at, itself, itself)
+				r.addDestination(l, pipeline.ServiceZone(ip.Is6()), proto, at, itself, itself)
 			}
 		}
 	}

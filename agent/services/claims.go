@@ -13,17 +13,19 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// claim is an address and port that a Service wants to be reached by. Several Services can want one:
-// external and load-balancer addresses are written by people and clouds. The best title has it, then the oldest
-// Service, and the others wait. A node port is never given away, as the API server gives it to one Service only:
-// it is claimed on the unspecified address, and had on every address of a Node that node ports are served on.
+// claim is an address, port and protocol on which a Service wants to be reached. Several Services can make the same
+// claim, because users and cloud controllers write external and load-balancer addresses. The best claimPriority wins,
+// and then the oldest Service; the other Services wait.
+//
+// A node port is never lost to another Service, because the API server allocates it only once. It is claimed on the
+// unspecified address, and the claim covers every Node address on which node ports are served.
 type claim struct {
 	netip.AddrPort
 	proto uint8
 }
 
-// onNodes returns the claim of the node port with the same number.
-func (c claim) onNodes() claim {
+// asNodePort returns the claim for the node port that has the same number, protocol and IP family as c.
+func (c claim) asNodePort() claim {
 	all := netip.IPv4Unspecified()
 	if c.Addr().Is6() {
 		all = netip.IPv6Unspecified()
@@ -31,71 +33,77 @@ func (c claim) onNodes() claim {
 	return claim{netip.AddrPortFrom(all, c.Port()), c.proto}
 }
 
-// claims knows which Services want what.
-type claims struct {
-	// by has first the Service that gets it.
-	by *reads.Table[claim, []claimant]
-	// at has the Services that have an external address.
-	at *reads.Table[netip.Addr, []string]
-	// owners has the Services that an address was given to, see ownedBy.
+// claimIndex indexes the Services by the addresses and ports that they claim.
+type claimIndex struct {
+	// claimants lists the Services that make each claim, best first.
+	claimants *reads.Table[claim, []claimant]
+	// byExternalIP maps each served external or load-balancer address to the keys of the Services that list it.
+	byExternalIP *reads.Table[netip.Addr, []string]
+	// owners maps an address to the Services to which it was allocated (see ownedBy).
 	owners *reads.Table[netip.Addr, []string]
-	// nodePorts has the Services with a node port, whoever serves it.
+	// nodePorts maps a node port to the Services that have it, no matter which proxy serves them.
 	nodePorts *reads.Table[claim, []string]
 }
 
-// title is the right by which a Service claims an address. The lowest wins.
-type title int
+// claimPriority ranks the claims for one address by their origin. The lowest value wins.
+type claimPriority int
 
 const (
-	byAPIServer title = iota // a ClusterIP or a node port
-	byBalancer               // the status of the Service names it
-	byOwnWish                // an external IP
+	byAPIServer   claimPriority = iota // a ClusterIP or a node port
+	byBalancer                         // a load-balancer address in the Service's status
+	byExternalIPs                      // an external IP
 )
 
-// claimant is a Service that claims something.
+// claimant is a Service that makes a claim, with the fields that rank it against other Services.
 type claimant struct {
-	title   title
-	created int64 // in nanoseconds
-	key     string
+	priority claimPriority
+	created  int64 // in nanoseconds
+	key      string
 }
 
 func (a claimant) compare(b claimant) int {
-	return cmp.Or(cmp.Compare(a.title, b.title), cmp.Compare(a.created, b.created), cmp.Compare(a.key, b.key))
+	return cmp.Or(cmp.Compare(a.priority, b.priority), cmp.Compare(a.created, b.created), cmp.Compare(a.key, b.key))
 }
 
-func newClaims(cfg *config.Config, services *reads.Table[string, *corev1.Service]) claims {
-	return claims{
-		by: reads.Index(services, claimant.compare, func(key string, svc *corev1.Service, add func(claim, claimant)) {
-			claimsOf(cfg, svc, func(cl claim, t title) { add(cl, claimant{t, svc.CreationTimestamp.UnixNano(), key}) })
-		}),
-		at: reads.Index(services, cmp.Compare, func(key string, svc *corev1.Service, add func(netip.Addr, string)) {
-			for _, a := range servedAddresses(cfg, svc) {
-				add(a.Addr, key)
+func newClaimIndex(cfg *config.Config, services *reads.Table[string, *corev1.Service]) claimIndex {
+	claimants := func(key string, svc *corev1.Service, add func(claim, claimant)) {
+		claimsOf(cfg, svc, func(cl claim, priority claimPriority) {
+			add(cl, claimant{priority, svc.CreationTimestamp.UnixNano(), key})
+		})
+	}
+	byExternalIP := func(key string, svc *corev1.Service, add func(netip.Addr, string)) {
+		for _, a := range servedAddresses(cfg, svc) {
+			add(a.Addr, key)
+		}
+	}
+	owners := func(key string, svc *corev1.Service, add func(netip.Addr, string)) {
+		for _, a := range ownedBy(svc) {
+			add(a, key)
+		}
+	}
+	nodePorts := func(key string, svc *corev1.Service, add func(claim, string)) {
+		for i := range svc.Spec.Ports {
+			if p := &svc.Spec.Ports[i]; p.NodePort != 0 {
+				add(claim{netip.AddrPortFrom(netip.Addr{}, uint16(p.NodePort)), protoNumber(protocolOf(p))}, key)
 			}
-		}),
-		owners: reads.Index(services, cmp.Compare, func(key string, svc *corev1.Service, add func(netip.Addr, string)) {
-			for _, a := range ownedBy(svc) {
-				add(a, key)
-			}
-		}),
-		nodePorts: reads.Index(services, cmp.Compare, func(key string, svc *corev1.Service, add func(claim, string)) {
-			for i := range svc.Spec.Ports {
-				if p := &svc.Spec.Ports[i]; p.NodePort != 0 {
-					add(claim{netip.AddrPortFrom(netip.Addr{}, uint16(p.NodePort)), protoNumber(protocolOf(p))}, key)
-				}
-			}
-		}),
+		}
+	}
+	return claimIndex{
+		claimants:    reads.Index(services, claimant.compare, claimants),
+		byExternalIP: reads.Index(services, cmp.Compare, byExternalIP),
+		owners:       reads.Index(services, cmp.Compare, owners),
+		nodePorts:    reads.Index(services, cmp.Compare, nodePorts),
 	}
 }
 
-// claimsOf calls add with what a Service claims: its ports on every address of it, and its node ports. One that another
-// proxy serves claims its node ports too, so that no external IP takes them.
-func claimsOf(cfg *config.Config, svc *corev1.Service, add func(claim, title)) {
+// claimsOf calls add for each claim of svc: each of its ports on each of its addresses, and its node ports. A Service
+// that another proxy serves still claims its node ports, so that no external IP takes them.
+func claimsOf(cfg *config.Config, svc *corev1.Service, add func(claim, claimPriority)) {
 	if !hasClusterIP(svc) {
 		return
 	}
 	served := !state.IsSkipped(cfg, svc)
-	on := func(a netip.Addr, t title) {
+	on := func(a netip.Addr, t claimPriority) {
 		for i := range svc.Spec.Ports {
 			p := &svc.Spec.Ports[i]
 			proto := protoNumber(protocolOf(p))
@@ -103,11 +111,11 @@ func claimsOf(cfg *config.Config, svc *corev1.Service, add func(claim, title)) {
 				add(claim{netip.AddrPortFrom(a, uint16(p.Port)), proto}, t)
 			}
 			if t == byAPIServer && hasNodePort(cfg, svc, p) {
-				add(claim{netip.AddrPortFrom(a, uint16(p.NodePort)), proto}.onNodes(), t)
+				add(claim{netip.AddrPortFrom(a, uint16(p.NodePort)), proto}.asNodePort(), t)
 			}
 		}
 		if port := svc.Spec.HealthCheckNodePort; t == byAPIServer && port != 0 {
-			add(claim{netip.AddrPortFrom(a, uint16(port)), openflow.ProtoTCP}.onNodes(), t)
+			add(claim{netip.AddrPortFrom(a, uint16(port)), openflow.ProtoTCP}.asNodePort(), t)
 		}
 	}
 	for _, v6 := range []bool{false, true} {
@@ -121,32 +129,38 @@ func claimsOf(cfg *config.Config, svc *corev1.Service, add func(claim, title)) {
 		case a.balancer:
 			on(a.Addr, byBalancer)
 		default:
-			on(a.Addr, byOwnWish)
+			on(a.Addr, byExternalIPs)
 		}
 	}
 }
 
-// has reports whether a Service has what it claims on an external address.
-func (r *renderer) has(l *pipeline.List, svc *corev1.Service, cl claim) bool {
-	winner, why := r.nodesOwn(cl), "is needed by %s"
+// winsClaim reports whether svc wins the claim cl on an external address, against the cluster's own uses of the address
+// and against other Services. If it loses, an Event is added to l.
+func (r *renderer) winsClaim(l *pipeline.List, svc *corev1.Service, cl claim) bool {
+	winner := r.reservedFor(cl)
+	why := "is needed by %s"
 	if node := r.NodeOfPods(cl.Addr()); node != "" {
-		winner, why = node, "is an address for Pods of %s"
+		winner = node
+		why = "is an address for Pods of %s"
 	}
 	if node := r.NodeOfPooled(cl.Addr()); node != "" {
-		winner, why = node, "is the address of a Pod on %s"
+		winner = node
+		why = "is the address of a Pod on %s"
 	}
-	if winner == "" && r.nodePortsAt(cl.Addr()) {
-		winner, why = r.winner(cl.onNodes()), "is the node port of Service %s"
+	if winner == "" && r.servesNodePortsAt(cl.Addr()) {
+		winner = r.winner(cl.asNodePort())
+		why = "is the node port of Service %s"
 	}
 	if winner == "" {
-		winner, why = r.winner(cl), "is served for Service %s, which owns the address or is older"
+		winner = r.winner(cl)
+		why = "is served for Service %s, which owns the address or is older"
 	}
-	return isFor(l, svc, cl, winner, why)
+	return checkWinner(l, svc, cl, winner, why)
 }
 
-// isFor reports whether a Service has what it claims, as nobody else does. If another one has it, or the cluster
-// itself, an Event says so.
-func isFor(l *pipeline.List, svc *corev1.Service, cl claim, winner, why string) bool {
+// checkWinner reports whether winner is empty or is svc itself. Otherwise it adds an AddressInUse Event to l, in which
+// the format why describes the winner.
+func checkWinner(l *pipeline.List, svc *corev1.Service, cl claim, winner, why string) bool {
 	if winner == "" || winner == svc.Namespace+"/"+svc.Name {
 		return true
 	}
@@ -154,11 +168,11 @@ func isFor(l *pipeline.List, svc *corev1.Service, cl claim, winner, why string) 
 	return false
 }
 
-// winner returns the Service that has what several claim, "" if nobody claims it. While the owners of
-// addresses are awaited, mayUse decides among external IPs.
+// winner returns the key of the Service that wins the claim cl, or "" if no Service is eligible. Until the owners of
+// addresses are known, it ignores external IPs, and mayUse decides among them.
 func (r *renderer) winner(cl claim) string {
-	for _, c := range r.claims.by.Get(cl) {
-		if c.title != byOwnWish || !r.awaitsOwners() && r.otherOwner(namespaceOf(c.key), cl) == "" {
+	for _, c := range r.claims.claimants.Get(cl) {
+		if c.priority != byExternalIPs || (!r.awaitsOwners() && r.otherOwner(namespaceOf(c.key), cl) == "") {
 			return c.key
 		}
 	}

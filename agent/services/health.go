@@ -18,91 +18,98 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// health derives what the health check listeners say. They are units apart from the Service ports, because a node must
-// not ask for traffic before it serves: a listener comes once all ports of its Service are realised, or one is refused.
-type health struct {
+// healthChecks derives the responses of the healthCheckNodePort listeners. The listeners are units of their own,
+// because a node must not attract traffic before it can serve it. A listener starts once all ports of its Service are
+// realised, or one of them was rejected.
+type healthChecks struct {
 	env       *tables.Env
 	listeners reads.Mutable[string, listener]
 	outages   *reads.Value[outages]
 }
 
-// outages counts how often the switch went away.
+// outages records how often the connection to the switch was lost, and whether it is down now.
 type outages struct {
 	count int
 	now   bool
 }
 
-// listener is what the health port of a Service says.
+// listener is the state that the health check port of a Service reports.
 type listener struct {
-	endpoints int // on this node. One that goes counts no more at once; one that comes counts when it is served.
-	// unhealthy is set from when the switch goes away until the Service is served again.
+	// endpoints counts the ready endpoints on this node. It decreases at once, but increases only when the Service's
+	// ports are realised.
+	endpoints int
+	// unhealthy is set from the loss of the switch until the Service is served again.
 	unhealthy bool
-	outages   int // that it has seen
+	outages   int // outages.count when this state was derived
 }
 
-func newHealth(env *tables.Env) *health {
+func newHealthChecks(env *tables.Env) *healthChecks {
 	s := state.Of(env)
-	h := &health{env, reads.NewTable[string, listener](s.Graph), reads.NewValue(s.Graph, &outages{})}
+	h := &healthChecks{env, reads.NewTable[string, listener](s.Graph), reads.NewValue(s.Graph, &outages{})}
 	reads.Each(reads.Project(s.View.Services,
 		func(_ string, svc *corev1.Service) (bool, bool) { return true, hasHealthPort(env.Cfg, svc) }),
 		strings.Compare, h.derive)
 	return h
 }
 
-// hasHealthPort reports whether this agent answers the health checks of a Service. Without proxyAll kube-proxy does,
-// which serves the traffic that they are for.
+// hasHealthPort reports whether this agent answers the health checks of svc. Without proxyAll, kube-proxy answers them,
+// because it also serves the external traffic.
 func hasHealthPort(cfg *config.Config, svc *corev1.Service) bool {
 	return cfg.ProxyAll && svc != nil && svc.Spec.HealthCheckNodePort != 0 &&
 		svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal && len(portsOf(cfg, "", svc)) > 0
 }
 
-func (h *health) event(ev any, _ runtime.Object) {
+func (h *healthChecks) event(ev any, _ runtime.Object) {
 	if e, ok := ev.(datapath.DisconnectEvent); ok {
 		h.outages.Set(outages{h.outages.Get().count + b2i(!e.Connected), !e.Connected})
 	}
 }
 
-func (h *health) derive(key string) {
+func (h *healthChecks) derive(key string) {
 	s := state.Of(h.env)
 	svc := s.View.Services.Get(key)
 	if !hasHealthPort(h.env.Cfg, svc) {
 		h.listeners.Delete(key)
 		return
 	}
-	served, refused := true, false
+	served := true
+	refused := false
 	for _, port := range portsOf(h.env.Cfg, key, svc) {
 		served = concern.Settled(h.env, unit.ServicePort.Of(port)) && served
 		refused = refused || s.Refusals.Has(unit.ServicePort.Of(port))
 	}
 	was, listens := h.listeners.Lookup(key)
 	away := h.outages.Get()
-	is := listener{endpoints: localReady(s.View, svc), outages: away.count}
+	is := listener{endpoints: countLocalReady(s.View, svc), outages: away.count}
 	if !served {
 		is.endpoints = min(is.endpoints, was.endpoints)
 	}
-	is.unhealthy = away.now || !served && listens && (was.unhealthy || was.outages != away.count)
+	hadOutage := was.unhealthy || was.outages != away.count
+	is.unhealthy = away.now || (!served && listens && hadOutage)
 	h.listeners.Put(key, is, listens || served || refused)
 }
 
-func (r *renderer) listener(l *pipeline.List, key string) (rank datapath.Precedence) {
+func (r *renderer) renderListener(l *pipeline.List, key string) (rank datapath.Precedence) {
 	says, listens := r.listeners.Lookup(key)
 	if !listens {
 		return rank
 	}
-	svc, addrs := r.Services.Get(key), ""
+	svc := r.Services.Get(key)
+	addrs := ""
 	if len(r.Cfg.NodePortAddresses) > 0 {
 		var list []string
 		for _, a := range r.NodePortAddresses() {
 			list = append(list, a.String())
 		}
-		if addrs = strings.Join(list, ","); addrs == "" {
+		addrs = strings.Join(list, ",")
+		if addrs == "" {
 			return rank
 		}
 	}
 	h, err := host.NewHealth(host.Health{Port: uint16(svc.Spec.HealthCheckNodePort), Service: key,
 		LocalEndpoints: says.endpoints, Unhealthy: says.unhealthy, Addrs: addrs})
 	pipeline.Add(l, h, err)
-	r.pipeline().HealthPort(l, h.Port, r.balancers(svc))
+	r.pipeline().HealthPort(l, h.Port, r.healthCheckAddresses(svc))
 	if why, refused := r.refusals.Lookup(unit.ServiceHealth.Of(key)); refused {
 		l.Say(refOf(svc), "FailedToStartServiceHealthcheck", "node %s failed to start the health check on port %d: %s",
 			r.Cfg.NodeName, h.Port, why)
@@ -110,9 +117,9 @@ func (r *renderer) listener(l *pipeline.List, key string) (rank datapath.Precede
 	return oldestFirst(svc)
 }
 
-// balancers returns the load-balancer addresses of a Service at which this node answers health checks. At addresses of
-// other Nodes those answer, each for itself, and Pods at theirs.
-func (r *renderer) balancers(svc *corev1.Service) []netip.Addr {
+// healthCheckAddresses returns the load-balancer addresses of svc on which this node intercepts health checks. It omits
+// the addresses of nodes and Pods, which answer for themselves.
+func (r *renderer) healthCheckAddresses(svc *corev1.Service) []netip.Addr {
 	var out []netip.Addr
 	for _, a := range servedAddresses(r.Cfg, svc) {
 		if ip := a.Addr; a.balancer && !r.Addresses.Has(ip) &&
@@ -123,14 +130,14 @@ func (r *renderer) balancers(svc *corev1.Service) []netip.Addr {
 	return out
 }
 
-// localReady counts the ready endpoints of a Service on this node, each address once. Terminating
-// ones do not count: a node that only drains is to get no new traffic.
-func localReady(v *state.View, svc *corev1.Service) int {
+// countLocalReady counts the distinct addresses of the ready endpoints of svc on this node. Terminating endpoints do
+// not count, because a node that is only draining should get no new traffic.
+func countLocalReady(v *state.View, svc *corev1.Service) int {
 	key := svc.Namespace + "/" + svc.Name
 	seen := map[netip.Addr]bool{}
 	for _, port := range svc.Spec.Ports {
 		for _, v6 := range v.Cfg.Families() {
-			for _, e := range collect(v, key, port.Name, protocolOf(&port), v6) {
+			for _, e := range collectEndpoints(v, key, port.Name, protocolOf(&port), v6) {
 				if e.Local && e.Ready {
 					seen[e.Addr()] = true
 				}

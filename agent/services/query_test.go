@@ -29,16 +29,32 @@ func testTables() *tables.Tables {
 	put(&corev1.Service{
 		ObjectMeta: meta("web"),
 		Spec: corev1.ServiceSpec{
-			Type: corev1.ServiceTypeLoadBalancer, ClusterIP: "10.96.0.2", ClusterIPs: []string{"10.96.0.2", "fd00:96::2"}, ExternalIPs: []string{"192.0.2.20"},
-			Ports: []corev1.ServicePort{{Name: "http", Port: 80, NodePort: 30080}, {Name: "dns", Protocol: corev1.ProtocolUDP, Port: 53, NodePort: 30053}},
+			Type:        corev1.ServiceTypeLoadBalancer,
+			ClusterIP:   "10.96.0.2",
+			ClusterIPs:  []string{"10.96.0.2", "fd00:96::2"},
+			ExternalIPs: []string{"192.0.2.20"},
+			Ports: []corev1.ServicePort{
+				{Name: "http", Port: 80, NodePort: 30080},
+				{Name: "dns", Protocol: corev1.ProtocolUDP, Port: 53, NodePort: 30053},
+			},
 		},
-		Status: corev1.ServiceStatus{LoadBalancer: corev1.LoadBalancerStatus{Ingress: []corev1.LoadBalancerIngress{{IP: "192.0.2.10"}}}},
+		Status: corev1.ServiceStatus{
+			LoadBalancer: corev1.LoadBalancerStatus{Ingress: []corev1.LoadBalancerIngress{{IP: "192.0.2.10"}}},
+		},
 	})
-	put(&corev1.Service{ObjectMeta: meta("skipped"), Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.3", Ports: []corev1.ServicePort{{Port: 80}}}})
-	put(&corev1.Service{ObjectMeta: meta("headless"), Spec: corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone, Ports: []corev1.ServicePort{{Port: 80}}}})
+	put(&corev1.Service{
+		ObjectMeta: meta("skipped"),
+		Spec:       corev1.ServiceSpec{ClusterIP: "10.96.0.3", Ports: []corev1.ServicePort{{Port: 80}}},
+	})
+	put(&corev1.Service{
+		ObjectMeta: meta("headless"),
+		Spec:       corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone, Ports: []corev1.ServicePort{{Port: 80}}},
+	})
 	t.Apply(boundary.ObjectEvent{Kind: boundary.KindNode, Key: "n1", Object: &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: "n1"},
-		Status:     corev1.NodeStatus{Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "172.18.0.11"}}},
+		Status: corev1.NodeStatus{
+			Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "172.18.0.11"}},
+		},
 	}})
 	return t
 }
@@ -63,7 +79,7 @@ func TestAt(t *testing.T) {
 		{"10.96.0.3:80", corev1.ProtocolTCP, ""},
 	} {
 		got, ok := At(tb, netip.MustParseAddrPort(c.dst), c.proto)
-		if want := (Port{"default/web", c.want}); ok != (c.want != "") || ok && got != want {
+		if want := (Port{"default/web", c.want}); ok != (c.want != "") || (ok && got != want) {
 			t.Errorf("At(%s/%s) = %v, %t, want port %q", c.dst, c.proto, got, ok, c.want)
 		}
 	}
@@ -73,19 +89,20 @@ func TestAt(t *testing.T) {
 	}
 }
 
-// A client gets the endpoints that are ready and that the traffic policy lets it have; of the others it is said why
-// not.
+// A client gets the ready endpoints that the traffic policy allows. Choices gives a reason for each other endpoint.
 func TestChoices(t *testing.T) {
 	tb := testTables()
 	svc := tb.Services["default/web"].DeepCopy()
 	svc.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
 	tb.Apply(boundary.ObjectEvent{Kind: boundary.KindService, Key: "default/web", Object: svc})
-	yes, no := true, false
+	yes := true
+	no := false
 	endpoint := func(ip, node string, ready *bool) discoveryv1.Endpoint {
 		return discoveryv1.Endpoint{Addresses: []string{ip}, NodeName: &node,
 			Conditions: discoveryv1.EndpointConditions{Ready: ready}}
 	}
-	name, port := "http", int32(8080)
+	name := "http"
+	port := int32(8080)
 	slice := &discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "web-1",
 			Labels: map[string]string{discoveryv1.LabelServiceName: "web"}},
@@ -100,7 +117,7 @@ func TestChoices(t *testing.T) {
 		"10.10.1.9":  "10.10.1.2:8080 10.10.2.2:8080 (not ready)",
 		"192.0.2.99": "10.10.1.2:8080 (on another node, and the traffic policy is Local) (not ready)",
 	} {
-		ip, _ := netip.ParseAddr(client) // none
+		ip, _ := netip.ParseAddr(client) // "" gives the zero address
 		var got []string
 		for _, c := range Choices(tb, Port{"default/web", "http"}, true, ip) {
 			if c.Picked {

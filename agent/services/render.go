@@ -14,26 +14,27 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
+// renderer turns Services into datapath objects.
 type renderer struct {
 	*state.View
 	pipeline  func() *pipeline.Node
 	withPorts func() *pipeline.Node
 	onNode    func(datapath.Object) bool
 	installed func(datapath.Key) datapath.Object
-	claims    claims
+	claims    claimIndex
 	standIn   func(netip.Addr) netip.Addr
 	group     func(unit, role string) uint32
 	listeners *reads.Table[string, listener]
 	refusals  *reads.Table[string, string]
-	// made is a cache of what was made of the endpoints of a port. It does not change the result.
-	made map[unit.Port]*pipeline.Endpoints
+	// endpointCache caches the objects built from each port's endpoints. It does not affect the result.
+	endpointCache map[unit.Port]*pipeline.Endpoints
 }
 
 func oldestFirst(svc *corev1.Service) datapath.Precedence {
 	return datapath.Precedence{Age: svc.CreationTimestamp.Unix()}
 }
 
-func (r *renderer) skipped(l *pipeline.List, key string) (rank datapath.Precedence) {
+func (r *renderer) renderSkipped(l *pipeline.List, key string) (rank datapath.Precedence) {
 	svc := r.Services.Get(key)
 	if svc == nil || !hasClusterIP(svc) || !state.IsSkipped(r.Cfg, svc) {
 		return rank
@@ -49,41 +50,44 @@ func (r *renderer) skipped(l *pipeline.List, key string) (rank datapath.Preceden
 	return oldestFirst(svc)
 }
 
-func (r *renderer) port(l *pipeline.List, key unit.Port) (rank datapath.Precedence) {
-	svc, port := find(r.View, key)
+// renderPort renders the unit of one Service port in one IP family.
+func (r *renderer) renderPort(l *pipeline.List, key unit.Port) (rank datapath.Precedence) {
+	svc, port := findPort(r.View, key)
 	if svc == nil {
 		return rank
 	}
 	sp := r.build(l, key, svc, port)
 	r.pipeline().ServiceFlows(l, &sp.Service)
-	r.addresses(l, r.pipeline(), sp)
-	r.connections(l, sp)
+	r.renderAddresses(l, r.pipeline(), sp)
+	r.renderConntrack(l, sp)
 	if err := l.Err(); err != nil {
 		l.Say(refOf(svc), "NotServed", "%s", err)
 	}
 	return oldestFirst(svc)
 }
 
-// servicePort is a Service port with what the host needs besides the pipeline.
+// servicePort extends pipeline.Service with the data needed for host rules and conntrack effects.
 type servicePort struct {
 	pipeline.Service
 	direct   bool // see state.View.Direct
 	nodePort uint16
 	port     uint16
-	external []external // load-balancer and external addresses
-	behind   []Endpoint // the serving endpoints of the Services that its own endpoints lead to
-	// masquerading are the serving endpoints, also of behind, that hide a Pod and lead outside. It needs strictEgress.
+	external []externalAddress // load-balancer and external addresses
+	// chainedEndpoints are the serving endpoints of other Services that this port's endpoints point to.
+	chainedEndpoints []Endpoint
+	// masquerading lists the serving endpoints, including chainedEndpoints, that are themselves Services, hide the
+	// client Pod's address and may lead out of the cluster. It is set only with strictEgress.
 	masquerading []netip.AddrPort
 }
 
-// external is a load-balancer or external address.
-type external struct {
+// externalAddress is a load-balancer address or an external IP of a Service, and describes how the host handles it.
+type externalAddress struct {
 	netip.Addr
 	// perPort is set if the host sends only the Services' ports of this address to the bridge, because this node or
 	// another machine has the address.
 	perPort bool
-	// shared is set if a machine has the address, this node or another one: a route into the bridge would cut the nodes
-	// off from it, and its other ports are not ours to refuse.
+	// shared is set if the address may belong to a machine, such as this node or another one. A route into the bridge
+	// would cut the nodes off from that machine, and the agent must not reject its other ports.
 	shared bool
 	// oneWay is set if replies to clients outside may leave by another node.
 	oneWay bool
@@ -96,24 +100,30 @@ func refOf(svc *corev1.Service) boundary.Ref {
 }
 
 func (r *renderer) build(l *pipeline.List, key unit.Port, svc *corev1.Service, port *corev1.ServicePort) *servicePort {
-	name, v6 := unit.ServicePort.Of(key), key.V6
+	name := unit.ServicePort.Of(key)
+	v6 := key.V6
 	sp := &servicePort{direct: r.Direct.Has(key.Service)}
-	all, sel := selection(r.View, svc, port, v6, func(a netip.Addr) bool { return sp.direct && r.answersHere(a) })
-	sp.Unit, sp.V6, sp.Proto = name, v6, protoNumber(protocolOf(port))
+	answersByDSR := func(a netip.Addr) bool { return sp.direct && r.canAnswerByDSR(a) }
+	all, sel := selectEndpoints(r.View, svc, port, v6, answersByDSR)
+	sp.Unit = name
+	sp.V6 = v6
+	sp.Proto = protoNumber(protocolOf(port))
 	sp.AffinitySeconds = affinity(svc)
 	sp.ByClient = sp.AffinitySeconds > 0
 	internalLocal, externalLocal := onlyLocal(svc)
-	r.frontends(l, sp, svc, port, internalLocal, externalLocal)
+	r.addFrontends(l, sp, svc, port, internalLocal, externalLocal)
 
 	manual := r.hasManualEndpoints(key.Service)
 	if manual {
 		r.serveStrictPods(sp, port, sel)
 	}
 
-	needLocal, needCluster, dsr := false, false, false
+	needLocal := false
+	needCluster := false
+	dsr := false
 	for _, f := range sp.Frontends {
 		needLocal = needLocal || f.Local
-		dsr = dsr || f.DSR && !f.Local
+		dsr = dsr || (f.DSR && !f.Local)
 		needCluster = needCluster || !f.Local || f.External
 	}
 	if needCluster {
@@ -137,34 +147,35 @@ func (r *renderer) build(l *pipeline.List, key unit.Port, svc *corev1.Service, p
 		r.setVia(sp.Cluster)
 		r.setVia(sp.Serving)
 		if sp.Proto == openflow.ProtoTCP {
-			sp.Search = r.search(all, v6)
+			sp.Search = r.searchRing(all, v6)
 		}
 	}
 	if manual {
-		r.chained(sp, key, sel)
+		r.addChains(sp, key, sel)
 	}
-	sp.Made = r.made[key]
-	sp.SubGroups = func(group uint32, i int) uint32 { return r.group(name, partOf(group, i)) }
+	sp.Made = r.endpointCache[key]
+	sp.SubGroups = func(group uint32, i int) uint32 { return r.group(name, subgroupRole(group, i)) }
 	return sp
 }
 
-// selection returns the endpoints of a Service port of a family, and which of them this node uses.
-func selection(v *state.View, svc *corev1.Service, port *corev1.ServicePort, v6 bool,
+// selectEndpoints returns all endpoints of a Service port in one IP family, and the selection that this node uses.
+func selectEndpoints(v *state.View, svc *corev1.Service, port *corev1.ServicePort, v6 bool,
 	onNode func(netip.Addr) bool) ([]Endpoint, Selection) {
-	all := collect(v, svc.Namespace+"/"+svc.Name, port.Name, protocolOf(port), v6)
+	all := collectEndpoints(v, svc.Namespace+"/"+svc.Name, port.Name, protocolOf(port), v6)
 	return all, choose(all, v.Cfg.NodeName, v.Zone(), onNode)
 }
 
-// onlyLocal reports whether clients in the cluster, and those outside, are to get endpoints of their node only.
+// onlyLocal reports whether the internal and the external traffic policy of svc are Local.
 func onlyLocal(svc *corev1.Service) (internal, external bool) {
 	p := svc.Spec.InternalTrafficPolicy
 	return p != nil && *p == corev1.ServiceInternalTrafficPolicyLocal,
 		svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 }
 
-// answersHere reports whether an endpoint can answer for another node, by direct server return: it is a Pod of this
-// node. What has the node's own address answers by the node's network, with that address.
-func (r *renderer) answersHere(a netip.Addr) bool {
+// canAnswerByDSR reports whether the endpoint address a belongs to a Pod on this node, which can reply to the clients
+// of another node by direct server return. A host-network endpoint cannot: it replies through the node's network, with
+// the node's address.
+func (r *renderer) canAnswerByDSR(a netip.Addr) bool {
 	return r.Cfg.IsPodAddress(a) || r.NodeOfPooled(a) == r.Cfg.NodeName
 }
 

@@ -1,5 +1,6 @@
-// Package services renders Service ports: one unit per namespace, name, port and family. It picks the
-// endpoints, and has the pipeline and the host serve the addresses.
+// Package services implements Kubernetes Services on a node. Each Service port has one unit per IP family, which
+// selects the endpoints and renders the flows and host rules for the port's addresses. Start with New, and with
+// renderPort in render.go.
 package services
 
 import (
@@ -20,16 +21,18 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// Services is the concern.
+// Services is the concern that renders the flows, host rules and health check listeners of Kubernetes Services.
 type Services struct {
 	*base
 	env        *tables.Env
 	view       *state.View
 	renderer   *renderer
 	virtualIPs *virtualIPs
-	health     *health
-	// urgent is set if the node has got or lost an address: until its Services are rendered, the node itself answers
-	// there. Also if an address waits for them, or if an Egress comes to own one of theirs.
+	health     *healthChecks
+	// urgent requests that dirty Service ports are rendered without delay. It is set when the node gains or loses an
+	// address, because the node itself answers on that address until its Services are rendered. It is also set when a
+	// pool address waits for its Service rules, when a Service's direct server return changes, and when an Egress takes
+	// or releases an address of a Service.
 	urgent bool
 }
 
@@ -38,18 +41,18 @@ type base = concern.Concern
 var needs = []string{boundary.KindService, boundary.KindEndpointSlice, boundary.KindNode, state.Ports, state.Links,
 	state.Addresses, state.OwnPorts}
 
-// New returns the concern.
+// New creates the Services concern, and registers its rules and units in env.
 func New(env *tables.Env) *Services {
 	g, v := state.Of(env).Graph, state.Of(env).View
-	claims := newClaims(v.Cfg, v.Services)
-	s := &Services{env: env, view: v, virtualIPs: newVirtualIPs(g, claims.at)}
-	s.virtualIPs.most = cmp.Or(v.Cfg.Thresholds.StandIns, virtualIPsMost)
-	s.health = newHealth(env)
+	claims := newClaimIndex(v.Cfg, v.Services)
+	s := &Services{env: env, view: v, virtualIPs: newVirtualIPs(g, claims.byExternalIP)}
+	s.virtualIPs.limit = cmp.Or(v.Cfg.Thresholds.StandIns, maxVirtualIPs)
+	s.health = newHealthChecks(env)
 	r := &renderer{
-		View: v, claims: claims, standIn: s.virtualIPs.of.Get, group: env.Groups.Of, onNode: concern.OnNode(env),
+		View: v, claims: claims, standIn: s.virtualIPs.standIns.Get, group: env.Groups.Of, onNode: concern.OnNode(env),
 		listeners: s.health.listeners.Table, refusals: state.Of(env).Refusals.Table,
-		installed: func(key datapath.Key) datapath.Object { return env.Store.Known(key) },
-		made:      map[unit.Port]*pipeline.Endpoints{},
+		installed:     func(key datapath.Key) datapath.Object { return env.Store.Known(key) },
+		endpointCache: map[unit.Port]*pipeline.Endpoints{},
 		pipeline: reads.Derive(g, func() *pipeline.Node {
 			n := pipeline.Of(env.Tables)
 			n.GW, n.TUN = 0, 0 // no flow of a Service port names these ports
@@ -62,18 +65,18 @@ func New(env *tables.Env) *Services {
 	allocates := func() bool { return v.Cfg.ProxyAll && v.Synced(state.Restored, boundary.KindService) }
 	g.Rule(func() {
 		if allocates() {
-			s.virtualIPs.share(v.Services)
+			s.virtualIPs.applyQuotas(v.Services)
 		}
 	})
-	reads.Each(claims.at, netip.Addr.Compare, func(ip netip.Addr) {
+	reads.Each(claims.byExternalIP, netip.Addr.Compare, func(ip netip.Addr) {
 		if allocates() {
 			s.virtualIPs.allocate(ip)
 		}
 	})
 	v.Addresses.Follow(func(netip.Addr, []string, []string, bool, bool) { s.urgent = true })
 	v.Held.OnKey(func(netip.Addr) { s.urgent = true })
-	v.Direct.OnKey(func(string) { s.urgent = true }) // the node's own flows for it do not wait
-	v.EgressesAt.OnKey(func(ip netip.Addr) { s.urgent = s.urgent || claims.at.Holds(ip) })
+	v.Direct.OnKey(func(string) { s.urgent = true }) // The node's flows for it change at once.
+	v.EgressesAt.OnKey(func(ip netip.Addr) { s.urgent = s.urgent || claims.byExternalIP.Holds(ip) })
 
 	s.base = concern.New(env, concern.Hooks{Restore: s.restore, Event: s.health.event, Advance: s.markServed})
 	ports := reads.Index(v.Services, strings.Compare,
@@ -83,29 +86,35 @@ func New(env *tables.Env) *Services {
 			}
 		})
 	concern.Bind(s.base, unit.ServicePort, concern.Units[unit.Port]{
-		Keys: concern.In(ports.Keyed), Needs: needs, Allocate: s.allocate, Render: r.port, Realised: s.realised,
-		Urgent: func() (urgent bool) { urgent, s.urgent = s.urgent, false; return urgent },
+		Keys: concern.In(ports.Keyed), Needs: needs, Allocate: s.allocate, Render: r.renderPort, Realised: s.realised,
+		Urgent: func() bool {
+			urgent := s.urgent
+			s.urgent = false
+			return urgent
+		},
 	})
 	skipped := reads.Project(v.Services,
 		func(_ string, svc *corev1.Service) (bool, bool) {
 			return true, hasClusterIP(svc) && state.IsSkipped(v.Cfg, svc)
 		})
 	concern.Bind(s.base, unit.ServiceSkip,
-		concern.Units[string]{Keys: concern.In(skipped.Keyed), Needs: needs, Render: r.skipped})
+		concern.Units[string]{Keys: concern.In(skipped.Keyed), Needs: needs, Render: r.renderSkipped})
 	concern.Bind(s.base, unit.ServiceHealth,
-		concern.Units[string]{Keys: concern.In(r.listeners.Keyed), Needs: needs, Render: r.listener})
+		concern.Units[string]{Keys: concern.In(r.listeners.Keyed), Needs: needs, Render: r.renderListener})
 	relayed := reads.NewTable[netip.Addr, bool](g)
-	reads.Each(claims.at, netip.Addr.Compare, func(ip netip.Addr) {
-		relayed.Put(ip, true, slices.ContainsFunc(claims.at.Get(ip), v.Direct.Has))
+	reads.Each(claims.byExternalIP, netip.Addr.Compare, func(ip netip.Addr) {
+		relayed.Put(ip, true, slices.ContainsFunc(claims.byExternalIP.Get(ip), v.Direct.Has))
 	})
 	concern.Bind(s.base, unit.ServiceRelay,
-		concern.Units[netip.Addr]{Keys: concern.In(relayed.Keyed), Needs: needs, Render: r.relay})
-	concern.Bind(s.base, unit.ServiceRest, concern.Units[string]{Keys: concern.Only(env), Needs: needs, Render: r.rest})
+		concern.Units[netip.Addr]{Keys: concern.In(relayed.Keyed), Needs: needs, Render: r.renderRelay})
+	concern.Bind(s.base, unit.ServiceRest,
+		concern.Units[string]{Keys: concern.Only(env), Needs: needs, Render: r.renderRest})
 	return s
 }
 
-// restore has a Service port keep the ids of its groups, and an external address its stand-in.
+// restore reads the group IDs of Service ports and the stand-ins of external addresses from a dump of the node, so that
+// they survive a restart of the agent.
 func (s *Services) restore(dump []datapath.Object) {
-	keepGroups(s.env.Groups, dump)
-	s.virtualIPs.keep(dump)
+	restoreGroups(s.env.Groups, dump)
+	s.virtualIPs.restore(dump)
 }

@@ -15,41 +15,43 @@ import (
 	"towtank/datapath/host"
 )
 
-// virtualIPs are the addresses that stand in, between host and bridge, for external addresses that machines have. They
-// are made from a hash of the address and kept over a restart, because the host's rules name them.
+// virtualIPs allocates stand-ins. A stand-in is a virtual address to which the host translates an external address that
+// belongs to a machine, before it routes the packet to the bridge. Stand-ins are derived from a hash of the address.
+// They are kept across restarts, because the host's rules refer to them.
 type virtualIPs struct {
-	of    reads.Mutable[netip.Addr, netip.Addr]
-	taken map[netip.Addr]bool
-	// wanted are the external addresses. The others make room, once there is none.
+	standIns reads.Mutable[netip.Addr, netip.Addr]
+	taken    map[netip.Addr]bool
+	// wanted contains the external addresses that Services use. The stand-ins of other addresses are reclaimed only
+	// when none is free.
 	wanted *reads.Table[netip.Addr, []string]
-	// beyond are the wanted addresses that exceed the share of their namespace, see share.
-	beyond reads.Mutable[netip.Addr, bool]
-	most   int // virtualIPsMost, unless a test has lowered it
+	// overQuota contains the wanted addresses that exceed their namespace's share (see applyQuotas).
+	overQuota reads.Mutable[netip.Addr, bool]
+	limit     int // maxVirtualIPs, unless a test has lowered it
 }
 
 func newVirtualIPs(g *reads.Graph, wanted *reads.Table[netip.Addr, []string]) *virtualIPs {
 	return &virtualIPs{
-		of: reads.NewTable[netip.Addr, netip.Addr](g), taken: map[netip.Addr]bool{}, wanted: wanted,
-		beyond: reads.NewTable[netip.Addr, bool](g), most: virtualIPsMost,
+		standIns: reads.NewTable[netip.Addr, netip.Addr](g), taken: map[netip.Addr]bool{}, wanted: wanted,
+		overQuota: reads.NewTable[netip.Addr, bool](g), limit: maxVirtualIPs,
 	}
 }
 
-// Stand-ins are link-local (RFC 3927), in a part of it where no cloud has its metadata server, or in a
-// part of the unique local addresses that nothing else of ours uses.
+// IPv4 stand-ins are link-local addresses (RFC 3927), from a range in which no cloud has its metadata server. IPv6
+// stand-ins are unique local addresses, from a range that Towtank uses for nothing else.
 var (
 	virtualNet4 = netip.MustParsePrefix("169.254.64.0/18")
 	virtualNet6 = netip.MustParsePrefix("fc01:0:0:1::/64")
 )
 
-// virtualIPsMost is how many external addresses of IPv4 can have one. IPv6 has enough for all.
-const virtualIPsMost = 1 << 14
+// maxVirtualIPs is the number of IPv4 stand-ins. IPv6 has enough for all addresses.
+const maxVirtualIPs = 1 << 14
 
-// share divides the stand-ins among the namespaces if there are too few, and takes back those that exceed a share. The
-// namespaces get one in turn, each for its oldest Services first. So a namespace goes short only if no other one has
-// more than it does, and all nodes agree on which addresses they serve.
-func (s *virtualIPs) share(services *reads.Table[string, *corev1.Service]) {
-	if s.wanted.Len() <= s.most {
-		reads.Replace(s.beyond, nil)
+// applyQuotas divides the IPv4 stand-ins among the namespaces if there are too few, and revokes the stand-ins that
+// exceed a share. It deals them out round-robin, and each namespace serves its oldest Services first. So the namespaces
+// that want the most go short first, and all nodes agree on which addresses they serve.
+func (s *virtualIPs) applyQuotas(services *reads.Table[string, *corev1.Service]) {
+	if s.wanted.Len() <= s.limit {
+		reads.Replace(s.overQuota, nil)
 		return
 	}
 	type want struct {
@@ -78,48 +80,48 @@ func (s *virtualIPs) share(services *reads.Table[string, *corev1.Service]) {
 		turns[namespace]++
 	}
 	slices.SortStableFunc(wants, func(a, b want) int { return cmp.Compare(a.turn, b.turn) })
-	excess := len(beyond) - s.most
+	excess := len(beyond) - s.limit
 	for _, w := range wants {
 		if len(beyond) > excess {
 			delete(beyond, w.ip)
 		}
 	}
-	reads.Replace(s.beyond, beyond)
+	reads.Replace(s.overQuota, beyond)
 	for _, w := range wants {
 		if beyond[w.ip] {
-			delete(s.taken, s.of.Peek(w.ip))
-			s.of.Delete(w.ip)
+			delete(s.taken, s.standIns.Peek(w.ip))
+			s.standIns.Delete(w.ip)
 		}
 	}
 }
 
-// allocate gives an external address a stand-in, unless there are too many.
+// allocate gives the external address ip a stand-in, unless it has one, is over quota, or none is free.
 func (s *virtualIPs) allocate(ip netip.Addr) {
-	for !s.of.Has(ip) && s.wanted.Has(ip) && !s.beyond.Has(ip) {
-		for n, first := uint64(0), hashOf(ip); n < virtualIPsMost; n++ {
-			if a := nth(ip.Is6(), first+n); !s.taken[a] {
-				s.give(ip, a)
+	for !s.standIns.Has(ip) && s.wanted.Has(ip) && !s.overQuota.Has(ip) {
+		for n, first := uint64(0), hashOf(ip); n < maxVirtualIPs; n++ {
+			if a := nthStandIn(ip.Is6(), first+n); !s.taken[a] {
+				s.assign(ip, a)
 				return
 			}
 		}
-		if !s.tidy() {
+		if !s.freeUnused() {
 			return
 		}
 	}
 }
 
-func (s *virtualIPs) give(ip, standIn netip.Addr) {
-	s.of.Set(ip, standIn)
+func (s *virtualIPs) assign(ip, standIn netip.Addr) {
+	s.standIns.Set(ip, standIn)
 	s.taken[standIn] = true
 }
 
-// tidy forgets the stand-ins of addresses that no Service has any more, and reports whether there were some.
-func (s *virtualIPs) tidy() (some bool) {
-	s.wanted.Len() // who finds no room tries again when an address goes
+// freeUnused frees the stand-ins of addresses that no Service uses any more, and reports whether it freed any.
+func (s *virtualIPs) freeUnused() (some bool) {
+	s.wanted.Len() // This tracked read causes a retry when an address is removed.
 	//determinism:ignore each is looked at by itself
-	for ip, a := range s.of.All() {
+	for ip, a := range s.standIns.All() {
 		if !s.wanted.Holds(ip) {
-			s.of.Delete(ip)
+			s.standIns.Delete(ip)
 			delete(s.taken, a)
 			some = true
 		}
@@ -133,7 +135,7 @@ func hashOf(ip netip.Addr) uint64 {
 	return h.Sum64()
 }
 
-func nth(v6 bool, n uint64) netip.Addr {
+func nthStandIn(v6 bool, n uint64) netip.Addr {
 	if v6 {
 		b := virtualNet6.Addr().As16()
 		binary.BigEndian.PutUint64(b[8:], n)
@@ -145,15 +147,15 @@ func nth(v6 bool, n uint64) netip.Addr {
 	return netip.AddrFrom4(b)
 }
 
-// keep takes the stand-ins that the host's rules name.
-func (s *virtualIPs) keep(dump []datapath.Object) {
+// restore adopts the stand-ins that the iptables rules in dump refer to.
+func (s *virtualIPs) restore(dump []datapath.Object) {
 	for _, o := range dump {
 		r, ok := o.(host.IPTables)
 		if !ok {
 			continue
 		}
 		if ip, a, ok := pipeline.VirtualIPOf(r); ok && !s.taken[a] {
-			s.give(ip, a)
+			s.assign(ip, a)
 		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"towtank/agent/internal/reads"
 )
 
-// A Service may have more external addresses than there are stand-ins. Those that nobody has any more make room.
+// A Service may have more external addresses than there are stand-ins. The stand-ins of unused addresses are reclaimed.
 func TestMoreAddressesThanStandIns(t *testing.T) {
 	g := &reads.Graph{}
 	wanted := reads.NewTable[netip.Addr, []string](g)
@@ -19,18 +19,20 @@ func TestMoreAddressesThanStandIns(t *testing.T) {
 	reads.Each(wanted.Table, netip.Addr.Compare, v.allocate)
 	first := netip.MustParseAddr("198.18.0.0")
 	last := first
-	for range virtualIPsMost {
+	for range maxVirtualIPs {
 		wanted.Set(last, []string{"default/web"})
 		last = last.Next()
 	}
 	wanted.Set(last, []string{"default/web"})
-	if g.Settle(); v.of.Len() != virtualIPsMost || v.of.Has(last) {
-		t.Fatalf("%d addresses have a stand-in, the one too many has %s", v.of.Len(), v.of.Get(last))
+	g.Settle()
+	if v.standIns.Len() != maxVirtualIPs || v.standIns.Has(last) {
+		t.Fatalf("%d addresses have a stand-in, the one too many has %s", v.standIns.Len(), v.standIns.Get(last))
 	}
-	was := v.of.Get(first)
+	was := v.standIns.Get(first)
 	wanted.Delete(first)
-	if g.Settle(); v.of.Get(last) != was {
-		t.Errorf("%s has %s, and %s is free", last, v.of.Get(last), was)
+	g.Settle()
+	if v.standIns.Get(last) != was {
+		t.Errorf("%s has %s, and %s is free", last, v.standIns.Get(last), was)
 	}
 }
 
@@ -38,11 +40,13 @@ func TestMoreAddressesThanStandIns(t *testing.T) {
 // the rest evenly, and get the stand-ins back when the later one leaves.
 func TestNamespacesShareStandIns(t *testing.T) {
 	g := &reads.Graph{}
-	wanted, services := reads.NewTable[netip.Addr, []string](g), reads.NewTable[string, *corev1.Service](g)
+	wanted := reads.NewTable[netip.Addr, []string](g)
+	services := reads.NewTable[string, *corev1.Service](g)
 	v := newVirtualIPs(g, wanted.Table)
-	g.Rule(func() { v.share(services.Table) })
+	g.Rule(func() { v.applyQuotas(services.Table) })
 	reads.Each(wanted.Table, netip.Addr.Compare, v.allocate)
-	next, addresses := netip.MustParseAddr("198.18.0.0"), map[string][]netip.Addr{}
+	next := netip.MustParseAddr("198.18.0.0")
+	addresses := map[string][]netip.Addr{}
 	create := func(key string, count int) {
 		created := metav1.Unix(int64(services.Len()), 0)
 		services.Set(key, &corev1.Service{ObjectMeta: metav1.ObjectMeta{CreationTimestamp: created}})
@@ -55,24 +59,25 @@ func TestNamespacesShareStandIns(t *testing.T) {
 	expect := func(want map[string]int) {
 		t.Helper()
 		g.Settle()
-		got, standIns := map[string]int{}, map[netip.Addr]bool{}
+		got := map[string]int{}
+		standIns := map[netip.Addr]bool{}
 		for key, list := range addresses {
 			for _, ip := range list {
-				if wanted.Has(ip) && v.of.Has(ip) {
+				if wanted.Has(ip) && v.standIns.Has(ip) {
 					got[key]++
-					standIns[v.of.Get(ip)] = true
+					standIns[v.standIns.Get(ip)] = true
 				}
 			}
 		}
-		if !maps.Equal(got, want) || len(standIns) != virtualIPsMost {
+		if !maps.Equal(got, want) || len(standIns) != maxVirtualIPs {
 			t.Fatalf("Services have %v of %d different stand-ins, want %v", got, len(standIns), want)
 		}
 	}
-	const half = virtualIPsMost / 2
+	const half = maxVirtualIPs / 2
 	create("one/old", half)
 	create("one/young", half)
 	expect(map[string]int{"one/old": half, "one/young": half})
-	create("two/all", virtualIPsMost)
+	create("two/all", maxVirtualIPs)
 	expect(map[string]int{"one/old": half, "two/all": half})
 	create("shop/web", 2)
 	expect(map[string]int{"one/old": half - 1, "two/all": half - 1, "shop/web": 2})

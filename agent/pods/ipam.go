@@ -11,14 +11,16 @@ import (
 	"towtank/agent/internal/state"
 )
 
-// given checks what an IPAM plugin gave a Pod. Whatever gateway the plugin named, the Pod's is that of the node: see
-// config.StandsAlone.
-func (p *Pods) given(g *boundary.Given, pod string) (ips []netip.Prefix, routes []boundary.Route, err error) {
+// checkPrimaryIPAM validates the result of an IPAM plugin for a Pod's primary interface, and returns the addresses and
+// routes to configure. The Pod always uses the node's gateway, whichever gateway the plugin named (see
+// config.StandsAlone).
+func (p *Pods) checkPrimaryIPAM(g *boundary.Given, pod string) ([]netip.Prefix, []boundary.Route, error) {
 	if err := oneOfEach(g.IPs); err != nil {
 		return nil, nil, err
 	}
+	var ips []netip.Prefix
 	for _, ip := range g.IPs {
-		if err := p.usable(ip.Addr(), pod); err != nil {
+		if err := p.checkAddress(ip.Addr(), pod); err != nil {
 			return nil, nil, err
 		}
 		ips = append(ips, ip)
@@ -26,6 +28,7 @@ func (p *Pods) given(g *boundary.Given, pod string) (ips []netip.Prefix, routes 
 	if len(ips) == 0 {
 		return nil, nil, errors.New("found no address, allowed: one of each family")
 	}
+	var routes []boundary.Route
 	for _, r := range g.Routes {
 		if r.Via.IsValid() && r.Dst.Bits() > 0 && !slices.Contains(g.Gateways, r.Via) {
 			routes = append(routes, r)
@@ -34,8 +37,9 @@ func (p *Pods) given(g *boundary.Given, pod string) (ips []netip.Prefix, routes 
 	return ips, routes, nil
 }
 
-// usable returns an error if a Pod cannot have an address.
-func (p *Pods) usable(a netip.Addr, pod string) error {
+// checkAddress returns an error if pod cannot use the address a, for example because it belongs to a node or another
+// Pod.
+func (p *Pods) checkAddress(a netip.Addr, pod string) error {
 	gw, ok := p.env.Cfg.Gateway(a.Is6())
 	switch {
 	case !ok:
@@ -50,12 +54,12 @@ func (p *Pods) usable(a netip.Addr, pod string) error {
 	if n := p.view.NodeOfPods(a); n != "" && n != p.env.Cfg.NodeName {
 		return fmt.Errorf("found address %s, which is one for Pods of %s", a, n)
 	}
-	return p.taken(a, pod)
+	return p.checkNotTaken(a, pod)
 }
 
-// taken returns an error if another Pod has an address, or sends by it: that of the node's end of its link, if another
-// plugin made that.
-func (p *Pods) taken(a netip.Addr, pod string) error {
+// checkNotTaken returns an error if a is the address of another Pod on this node, or is any local Pod's next hop. For a
+// chained interface, the next hop can be the address of the host end of its link.
+func (p *Pods) checkNotTaken(a netip.Addr, pod string) error {
 	for _, name := range p.byAddress.Get(a) {
 		s := p.wanted.Get(name)
 		if s.First() && slices.Contains(s.NextHops, a) {
@@ -69,7 +73,7 @@ func (p *Pods) taken(a netip.Addr, pod string) error {
 	return nil
 }
 
-// gateways returns the node's gateways of the families that an interface has.
+// gateways returns the node's gateway for each IP family in which s has an address.
 func (p *Pods) gateways(s *state.Sandbox) []netip.Addr {
 	var out []netip.Addr
 	for _, ip := range s.IPs {

@@ -1,0 +1,209 @@
+package egress
+
+import (
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/internal/concern"
+	"towtank/agent/internal/handover"
+	"towtank/internal/plugin/unit"
+)
+
+// assignmentState is one node's view of where the address of an Egress is. Every node computes a state, and at most one
+// node should write the status as a result. If an Egress has several addresses, they are all on one node, or nowhere.
+//
+//	state            meaning for this node                               what this node writes
+//	heldHere         it has the address, fully realised                  its name and the address
+//	blockedHere      it should hold the address, but cannot              the error
+//	comingHere       it has the address, but is still setting it up      nothing yet
+//	refusedHere      it could not hold it, and another node is assigned  nothing: the other node will
+//	freedHere        the error that it reported no longer applies        it removes the error
+//	noNode           no node of the pool can hold the address            the reporter writes why
+//	leftHere         the status names it, but it should not hold it      it removes its name
+//	otherFamily      Pods have no addresses of the IP family             the reporter writes why
+//	noAddress        the Egress has lost its address                     the reporter removes the address
+//	nowhere          no node reports having the static address           the reporter writes why, after a delay
+//	unreachableNode  the holder of the static address does not answer    the reporter writes why, after a delay
+//	elsewhere        anything else                                       nothing
+//
+// The reporter is the node elected to write the status when no node holds the address (see state.View.Spokesman). If
+// nodes see different members, there can be two reporters.
+//
+// Partitioned nodes compute different states. Suppose that n1 and n2 cannot reach each other, but both reach the API
+// server. Each treats the other as dead and holds 172.18.0.50:
+//
+//  1. n1 writes "on n1".
+//  2. n2 reads that, has the address itself, and writes "on n2".
+//  3. n1 reads that. It has already written in this epoch, so it leaves the status alone. Without this rule the
+//     two would write in a tight loop. n1 writes again after a minute, because n2 may be gone by then.
+//  4. The partition heals. The membership changes for both nodes, so each may write once more, and only one of
+//     them should hold the address now.
+type assignmentState int
+
+const (
+	elsewhere assignmentState = iota
+	heldHere
+	blockedHere
+	comingHere
+	refusedHere
+	freedHere
+	noNode
+	leftHere
+	otherFamily
+	noAddress
+	nowhere
+	unreachableNode
+)
+
+// statusInput is the information from which a node decides what to write into the status of an Egress.
+type statusInput struct {
+	eg, base *v1beta1.Egress
+	ips      []netip.Addr // the source addresses of the Egress's Pods
+	// assignedNode is the node that should hold the pool addresses, or "" if no node can.
+	assignedNode string
+	pooled       bool
+	// notUsed describes the addresses of an IP family that Pods do not have.
+	notUsed string
+	// problem is the reason why one of ips is not realised on this node, or "" if there is none.
+	problem string
+	// blockedNode is the node that reports in the status why it cannot hold the address; "" if none does.
+	blockedNode string
+	// wroteThisEpoch is set if this node has already written the status in the current epoch.
+	wroteThisEpoch bool
+	lastWritten    assignmentState // the state at this node's last write
+	// contradicted is set if the status names another holder although this node has written in this epoch, or if the
+	// watch lags behind such a status (see lagsBehind).
+	contradicted bool
+	// blockedElsewhere is set if blockedNode is another node, and is alive or has overwritten this one. This node then
+	// leaves that report alone: if both reported why they cannot hold the address, they would overwrite each other for
+	// ever.
+	blockedElsewhere bool
+}
+
+// statusInputOf gathers the input for classify. eg is the Egress as the watch delivered it. base is the newest known
+// version, which may be the response to this node's last write.
+func (w *statusUpdater) statusInputOf(eg, base *v1beta1.Egress) statusInput {
+	me := w.Cfg.NodeName
+	s := statusInput{eg: eg, base: base, blockedNode: blockedNodeOf(base)}
+	s.ips, s.notUsed = w.ipsByEgress.Get(eg.Name), notUsed(w.View, eg)
+	for i, ip := range poolIPs(w.View, eg) {
+		if node := w.assignedNode.Get(ip); i == 0 {
+			s.assignedNode = node
+			s.pooled = true
+		} else if node != s.assignedNode {
+			s.assignedNode = "" // another Egress has one of them elsewhere
+		}
+	}
+	for _, ip := range s.ips {
+		if w.isOurs(ip) && s.problem == "" {
+			s.problem = w.problems.Get(ip)
+		}
+	}
+	s.wroteThisEpoch, s.lastWritten = w.wroteThisEpoch(eg.Name), w.historyOf(eg.Name).lastWrite.state
+	s.contradicted = base.Status.EgressNode != "" && base.Status.EgressNode != me && s.wroteThisEpoch
+	s.contradicted = s.contradicted || (s.pooled && w.lagsBehind(base.Status.EgressNode, w.EgressNodes.Get(eg.Name)))
+	s.blockedElsewhere = s.blockedNode != "" && s.blockedNode != me &&
+		(s.wroteThisEpoch || w.IsAlive(s.blockedNode))
+	return s
+}
+
+// classify returns the first state that applies, in the order of the table in the comment of assignmentState.
+func (w *statusUpdater) classify(s *statusInput) assignmentState {
+	me := w.Cfg.NodeName
+	named := s.base.Status.EgressNode
+	elsewhereToo := func(ip netip.Addr) bool { return !w.isLocal(ip) }
+	// If there are several addresses, some may be here for another Egress while the rest are nowhere.
+	together := !s.pooled || s.assignedNode == me
+	local := together && len(s.ips) > 0 && !slices.ContainsFunc(s.ips, elsewhereToo)
+	blocked := s.problem != ""
+	// A problem on this node is irrelevant if another node holds the address or should hold it.
+	mine := named == "" || named == me
+	if s.pooled {
+		mine = s.assignedNode == me
+	}
+	isReporter := func() bool { return w.Spokesman(s.eg.Name) == me }
+	switch {
+	case together && w.holds(s.ips):
+		return heldHere
+	case blocked && mine:
+		return blockedHere
+	case local && !blocked:
+		return comingHere
+	case s.blockedNode == me:
+		rank, _ := nodeRank(s.base.Status.Conditions, s.ips, me)
+		if s.pooled && s.assignedNode != "" && rank == rankRefused {
+			return refusedHere
+		}
+		return freedHere
+	case s.pooled && s.assignedNode == "" && isReporter():
+		return noNode
+	case named == me && (!s.pooled || s.assignedNode != me):
+		return leftHere
+	case len(s.ips) == 0 && !s.pooled && s.notUsed != "" && isReporter():
+		return otherFamily
+	case len(s.ips) == 0 && !s.pooled && mentionsAddress(s.base) && isReporter():
+		return noAddress
+	case len(s.ips) > 0 && !s.pooled && (named == "" || w.isGone(named)) && !s.blockedElsewhere && isReporter():
+		return nowhere
+	case !s.pooled && named != "" && !w.IsAlive(named) && isReporter():
+		return unreachableNode
+	}
+	return elsewhere
+}
+
+// noAddressMessage is the message of the condition IPAssigned when an Egress has lost its address.
+const noAddressMessage = "there is no address to assign"
+
+// mentionsAddress reports whether the status of eg still has an address, or an IPAssigned condition with a message
+// other than noAddressMessage.
+func mentionsAddress(eg *v1beta1.Egress) bool {
+	return eg.Status.EgressIP != "" ||
+		(hasAssignedCondition(eg) && assignedCondition(&eg.Status).Message != noAddressMessage)
+}
+
+// isGone reports whether a node has left the cluster for good.
+func (w *statusUpdater) isGone(node string) bool { return !w.Nodes.Has(node) && !w.IsAlive(node) }
+
+// holds reports whether ips is not empty and all its addresses are fully realised on this node. That includes copying
+// the last connections from the old holder, which removes an address as soon as the status names this node.
+func (w *statusUpdater) holds(ips []netip.Addr) bool {
+	lacks := func(ip netip.Addr) bool { return !w.isUp(ip) || w.handovers.Phase(ip) == handover.Completing }
+	return len(ips) > 0 && !slices.ContainsFunc(ips, lacks)
+}
+
+func (w *statusUpdater) isUp(ip netip.Addr) bool {
+	return w.isLocal(ip) && w.marks.of(ip) != 0 && concern.Settled(w.env, unit.EgressIP.Of(ip))
+}
+
+// shouldSkipWrite reports whether this node leaves the status unchanged in the state where. It does so while it is
+// waiting, and to avoid overwriting another node's report repeatedly.
+func (s *statusInput) shouldSkipWrite(where assignmentState) bool {
+	switch where {
+	case comingHere, refusedHere:
+		return true
+	case heldHere:
+		return s.contradicted
+	case blockedHere:
+		return s.contradicted || s.blockedElsewhere
+	}
+	return where.isWrittenByReporter() && (s.contradicted || s.blockedElsewhere || s.alreadyReported(where))
+}
+
+// alreadyReported reports whether this node has written the same state in this epoch, and the status still has a
+// failure condition, from this node or from another reporter.
+func (s *statusInput) alreadyReported(where assignmentState) bool {
+	return s.wroteThisEpoch && s.lastWritten == where &&
+		assignedCondition(&s.base.Status).Status == corev1.ConditionFalse
+}
+
+// isWrittenByReporter reports whether, in this state, the reporter explains why the address is not assigned.
+func (where assignmentState) isWrittenByReporter() bool {
+	switch where {
+	case noNode, otherFamily, nowhere, unreachableNode:
+		return true
+	}
+	return false
+}

@@ -1,0 +1,72 @@
+package pods
+
+import (
+	"time"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/state"
+)
+
+// portTimeout is how long a port may lack an OpenFlow port number before its Pod gets a NetworkNotReady Event.
+const portTimeout = 5 * time.Second
+
+// portWait holds the timer for a port that has no OpenFlow port number yet.
+type portWait struct {
+	timer boundary.Timer
+}
+
+// watchPort starts or stops the portTimeout timer of a sandbox, depending on whether its port has a number.
+func (p *Pods) watchPort(unit string) {
+	v := p.renderer.View
+	switch s := v.Sandboxes.Get(unit); {
+	case s == nil:
+		p.stopPortTimer(unit)
+	case !v.Synced(needs...):
+	case v.OFPorts.Has(s.HostIf) && v.Synced(state.OwnPorts):
+		p.portReady(unit)
+	default:
+		p.startPortTimer(unit)
+	}
+}
+
+// startPortTimer starts the timer that records a NetworkNotReady Event for a sandbox, unless it has already started.
+func (p *Pods) startPortTimer(unit string) {
+	if p.portWaits[unit] != nil {
+		return
+	}
+	l := &portWait{}
+	p.portWaits[unit] = l
+	l.timer = p.env.Clock.AfterFunc(portTimeout, boundary.Work, func() {
+		s := p.wanted.Get(unit)
+		if p.portWaits[unit] != l || s == nil || s.PodName == "" { // cnitool names no Pod
+			return
+		}
+		if p.view.Pods.Has(s.PodKey()) {
+			p.reportedNotReady[s.PodKey()] = true
+		}
+		p.env.Cluster.Record(boundary.Ref{Kind: "Pod", Namespace: s.PodNamespace, Name: s.PodName}, "Warning",
+			"NetworkNotReady",
+			"port "+s.HostIf+" has no OpenFlow port number yet")
+	})
+}
+
+// portReady stops the timer of a sandbox whose port has a number. If the Pod got a NetworkNotReady Event, it now gets
+// NetworkReady. That warning may have been for another sandbox, because an ADD that takes too long is rolled back.
+func (p *Pods) portReady(unit string) {
+	p.stopPortTimer(unit)
+	s := p.wanted.Get(unit)
+	if s == nil || !p.reportedNotReady[s.PodKey()] {
+		return
+	}
+	delete(p.reportedNotReady, s.PodKey())
+	p.env.Cluster.Record(boundary.Ref{Kind: "Pod", Namespace: s.PodNamespace, Name: s.PodName}, "Normal",
+		"NetworkReady",
+		"port "+s.HostIf+" is connected")
+}
+
+func (p *Pods) stopPortTimer(unit string) {
+	if l := p.portWaits[unit]; l != nil {
+		l.timer.Stop()
+		delete(p.portWaits, unit)
+	}
+}

@@ -1,0 +1,248 @@
+package pools
+
+import (
+	"maps"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"towtank/agent/apis/crd/v1beta1"
+	"towtank/agent/boundary"
+	"towtank/agent/serviceip"
+)
+
+// External firewalls identify a tenant by its address. So an Egress or a Service that has lost its address gets the
+// same address back if possible, and a released address goes to another tenant only if no other address is free.
+
+// releasedAddress is an address that is no longer in use, with its last user.
+type releasedAddress struct {
+	ip netip.Addr
+	addressUser
+}
+
+// maxReleased is the number of released addresses that the controller remembers for each pool.
+const maxReleased = 256
+
+// noteReleases compares used with the addresses at the previous call, and updates the list of released addresses.
+func (c *Controller) noteReleases(used map[netip.Addr]addressUser) {
+	if c.used == nil {
+		c.readStatuses()
+	}
+	c.released = slices.DeleteFunc(c.released, func(r releasedAddress) bool { _, is := used[r.ip]; return is })
+	for _, ip := range slices.SortedFunc(maps.Keys(c.used), netip.Addr.Compare) {
+		if _, is := used[ip]; !is {
+			c.released = append(c.released, releasedAddress{ip, c.used[ip]})
+		}
+	}
+	c.used = maps.Clone(used)
+	for name, last := range c.last { //determinism:ignore each is changed by itself
+		// An address that has a new tenant must not be reassigned to an earlier tenant.
+		last.addresses = slices.DeleteFunc(slices.Clone(last.addresses), func(a v1beta1.EgressAddress) bool {
+			ip, _ := boundary.ParseAddr(a.IP)
+			u, is := used[ip]
+			return is && u.egress != name
+		})
+		c.last[name] = last
+	}
+	newer := map[string]int{}
+	for i, r := range slices.Backward(c.released) {
+		newer[r.pool]++
+		if newer[r.pool] > maxReleased {
+			c.released = slices.Delete(c.released, i, i+1)
+		}
+	}
+}
+
+// readStatuses restores the used and the released addresses from the pool statuses that an earlier controller wrote.
+func (c *Controller) readStatuses() {
+	c.used = map[netip.Addr]addressUser{}
+	for _, name := range slices.Sorted(maps.Keys(c.pools)) {
+		status := c.pools[name].Status.Addresses
+		if status == nil {
+			continue
+		}
+		for _, text := range status.Released {
+			if ip, err := netip.ParseAddr(text); err == nil {
+				c.released = append(c.released, releasedAddress{ip, addressUser{pool: name}})
+			}
+		}
+		spec := v1beta1.ExternalIPPoolSpec{IPRanges: status.Allocated}
+		allocated, err := parsePool(&v1beta1.ExternalIPPool{Spec: spec})
+		if err != nil || allocated.total() > int64(c.pools[name].Status.Usage.Used) {
+			continue // The ranges were merged, so they also contain free addresses.
+		}
+		for _, s := range allocated.spans {
+			for ip := s.first; s.contains(ip); ip = ip.Next() {
+				c.used[ip] = addressUser{pool: name}
+			}
+		}
+	}
+}
+
+// allocationPattern matches the output of allocationText, followed by the pool's name. The message must be parsed
+// because the condition of a Service has no field for an address.
+var allocationPattern = regexp.MustCompile(allocationPrefix + `(\S+) of pool ([^\s,;]+)`)
+
+// lastAddressesOf returns the addresses that eg had most recently, from any pool. For an Egress that this process has
+// not seen yet, it reads them from the IPAllocated condition.
+func (c *Controller) lastAddressesOf(eg *v1beta1.Egress) (list []v1beta1.EgressAddress) {
+	if last := c.last[eg.Name]; last.uid == eg.UID {
+		return last.addresses
+	}
+	for _, m := range allocationPattern.FindAllStringSubmatch(condition(eg).Message, -1) {
+		list = append(list, v1beta1.EgressAddress{IP: m[1], Pool: m[2]})
+	}
+	return list
+}
+
+// lastAddresses records the most recent addresses of the object with the given UID (see lastAddressesOf).
+type lastAddresses struct {
+	uid       types.UID
+	addresses []v1beta1.EgressAddress
+}
+
+// rememberAddresses records the current addresses of k's Egress and, for each pool that gives it no address now, its
+// last address from that pool.
+func (c *Controller) rememberAddresses(k *allocRequest) {
+	var list []v1beta1.EgressAddress
+	for _, a := range k.want {
+		if a.Pool != "" && slices.Contains(k.assigned, a.IP) {
+			list = append(list, a)
+		}
+	}
+	for _, a := range k.want {
+		for _, last := range k.last {
+			listed := slices.ContainsFunc(list, func(o v1beta1.EgressAddress) bool { return o.IP == last.IP })
+			if a.IP == "" && last.Pool == a.Pool && !listed {
+				list = append(list, last)
+			}
+		}
+	}
+	k.last, c.last[k.eg.Name] = list, lastAddresses{k.eg.UID, list}
+}
+
+// releasedByName returns the addresses that were released under the name of eg, for example by a deleted object of that
+// name. The most recent comes first.
+func (c *Controller) releasedByName(eg *v1beta1.Egress) (list []v1beta1.EgressAddress) {
+	for _, r := range slices.Backward(c.released) {
+		if r.egress == eg.Name {
+			list = append(list, v1beta1.EgressAddress{IP: r.ip.String(), Pool: r.pool})
+		}
+	}
+	return list
+}
+
+// reassign fills the missing addresses of k with addresses from earlier that are still free and usable.
+func (c *Controller) reassign(k *allocRequest, earlier []v1beta1.EgressAddress, pools map[string]*pool,
+	used map[netip.Addr]addressUser) {
+	for i := range k.want {
+		for _, last := range earlier {
+			ip, err := boundary.ParseAddr(last.IP)
+			_, taken := used[ip]
+			p := pools[last.Pool]
+			missing := k.want[i].IP == "" && k.want[i].Pool == last.Pool
+			if !missing || p == nil || err != nil || taken {
+				continue
+			}
+			if p.contains(ip) && slices.Contains(k.families, ip.Is6()) && c.network.owner(ip, true) == "" {
+				k.take(i, ip, used)
+			}
+		}
+	}
+}
+
+// nextFree returns the first free address that was not released recently, or else the address that was released longest
+// ago. If there is none, own is as for firstFree.
+func (c *Controller) nextFree(name string, p *pool, families []bool, used map[netip.Addr]addressUser) (free netip.Addr,
+	own string) {
+	released := make(map[netip.Addr]bool, len(c.released))
+	for _, r := range c.released {
+		released[r.ip] = r.pool == name
+	}
+	free, own = p.firstFree(families, c.network, func(ip netip.Addr) bool {
+		_, taken := used[ip]
+		return taken || released[ip]
+	})
+	for _, r := range c.released {
+		if _, taken := used[r.ip]; free.IsValid() || taken || !p.contains(r.ip) ||
+			!slices.Contains(families, r.ip.Is6()) {
+			continue
+		}
+		if owner := c.network.owner(r.ip, false); owner == "" {
+			free = r.ip
+		} else if own == "" {
+			own = ": " + r.ip.String() + " is " + owner
+		}
+	}
+	return free, own
+}
+
+// chosenAddresses returns the addresses in the spec of eg that the controller chose. The user wrote the others.
+func chosenAddresses(eg *v1beta1.Egress) []string {
+	return strings.FieldsFunc(eg.Annotations[v1beta1.AnnotationAllocated], isSeparator)
+}
+
+// mayErase reports whether the controller may remove the address a. It may not remove an address that the user wrote.
+func (k *allocRequest) mayErase(a v1beta1.EgressAddress) bool {
+	if serviceip.IsService(k.eg) {
+		return a.IP != k.requested
+	}
+	pinned := strings.Contains(k.eg.Annotations[corev1.LastAppliedConfigAnnotation], strconv.Quote(a.IP))
+	return slices.Contains(chosenAddresses(k.eg), a.IP) && !pinned
+}
+
+// annotate records in eg, which is a copy of k's Egress, which addresses of k.want the controller chose.
+func (k *allocRequest) annotate(eg *v1beta1.Egress) {
+	var ours []string
+	for i, a := range k.eg.Spec.Addresses() {
+		if now := k.want[i].IP; now != "" && (now != a.IP || k.mayErase(a)) {
+			ours = append(ours, now)
+		}
+	}
+	if eg.Annotations == nil {
+		eg.Annotations = map[string]string{}
+	}
+	eg.Annotations[v1beta1.AnnotationAllocated] = strings.Join(ours, ",")
+}
+
+// maxAllocatedRanges is the CRD's limit on the length of status.addresses.allocated in an ExternalIPPool.
+const maxAllocatedRanges = 32
+
+// addressesOf computes status.addresses for the named pool: its released addresses, and the sorted addresses in used as
+// ranges.
+func (c *Controller) addressesOf(name string, p *pool, used []netip.Addr) *v1beta1.ExternalIPPoolAddresses {
+	status := &v1beta1.ExternalIPPoolAddresses{}
+	for _, r := range c.released {
+		if r.pool == name && p.contains(r.ip) {
+			status.Released = append(status.Released, r.ip.String())
+		}
+	}
+	var spans []span
+	for _, ip := range used {
+		if last := len(spans) - 1; last >= 0 && spans[last].last.Next() == ip &&
+			p.spanOf(ip) == p.spanOf(spans[last].last) {
+			spans[last].last = ip
+		} else {
+			spans = append(spans, span{ip, ip})
+		}
+	}
+	// If there are too many ranges, merge them, first within each range of the pool. The API server then rejects more
+	// changes to the pool than necessary.
+	for _, anywhere := range []bool{false, true} {
+		for i := len(spans) - 1; i > 0 && len(spans) > maxAllocatedRanges; i-- {
+			if a, b := spans[i-1], spans[i]; p.spanOf(a.first) == p.spanOf(b.last) ||
+				(anywhere && a.first.Is6() == b.last.Is6()) {
+				spans = slices.Replace(spans, i-1, i+1, span{a.first, b.last})
+			}
+		}
+	}
+	for _, s := range spans {
+		status.Allocated = append(status.Allocated, v1beta1.IPRange{Start: s.first.String(), End: s.last.String()})
+	}
+	return status
+}
