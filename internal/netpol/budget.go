@@ -31,7 +31,9 @@ func (s *State) MayExceedBudget(d Direction, c Connection) bool {
 		for _, direction := range []Direction{Ingress, Egress} {
 			for _, r := range rulesOf(s.Policies[key], direction) {
 				f, n := r.size(subjects)
-				rules, flows, selectors = rules+1, flows+f, selectors+n
+				rules = rules + 1
+				flows = flows + f
+				selectors = selectors + n
 			}
 		}
 	}
@@ -40,7 +42,7 @@ func (s *State) MayExceedBudget(d Direction, c Connection) bool {
 		pods += len(s.Pods)
 	}
 	return rules > budgetRules || rules*subjects > budgetSubjects || flows+selectors > budgetFlows ||
-		selectors > budgetPeersPerPod && selectors*pods > budgetPeers
+		(selectors > budgetPeersPerPod && selectors*pods > budgetPeers)
 }
 
 // size returns upper bounds of the flows for a rule's networks and ports, and of its uses of selectors.

@@ -50,7 +50,8 @@ func labelsOf(name string) []string {
 
 // DomainMatches reports whether an entry of domainNames matches a name.
 func DomainMatches(entry, name string) bool {
-	want, has := labelsOf(entry), labelsOf(name)
+	want := labelsOf(entry)
+	has := labelsOf(name)
 	if want[0] != "*" {
 		return slices.Equal(want, has)
 	}

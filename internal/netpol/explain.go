@@ -85,7 +85,8 @@ func (s *State) block(j *judging) *Block {
 	if !j.Deny {
 		return nil
 	}
-	g, keys := j.denied, []string(nil)
+	g := j.denied
+	keys := []string(nil)
 	if g.kind == isolated {
 		keys = j.isolating()
 	}
@@ -212,7 +213,8 @@ func (j *judging) missed(keys []string) string {
 			if len(keys) > 1 {
 				path += " of " + key
 			}
-			peers, ports := j.peerMatches(&r, pod) != yes, j.portMatches(&r, j.server(pod)) != yes
+			peers := j.peerMatches(&r, pod) != yes
+			ports := j.portMatches(&r, j.server(pod)) != yes
 			rank := 2
 			if !peers {
 				rank = 0

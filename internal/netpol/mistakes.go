@@ -83,7 +83,8 @@ func (s *State) written(namespace string) (out []written) {
 func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistake) {
 	servicesAt := map[port][]ServicePort{} // by number and by name, without the protocol
 	for _, sp := range services {
-		number, name := port{first: sp.Port.Port, last: sp.Port.Port}, port{name: sp.Port.Name}
+		number := port{first: sp.Port.Port, last: sp.Port.Port}
+		name := port{name: sp.Port.Name}
 		servicesAt[number] = append(servicesAt[number], sp)
 		if sp.Port.Name != "" {
 			servicesAt[name] = append(servicesAt[name], sp)
@@ -94,7 +95,8 @@ func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistak
 			if text != "" {
 				m := Mistake{Kind: kind, Policy: w.id, Field: field, Text: text, Value: value.String()}
 				if p, isPeer := value.(*peer); isPeer && p != w.subject {
-					m.Namespaces, m.Pods = p.namespaces, p.pods
+					m.Namespaces = p.namespaces
+					m.Pods = p.pods
 				}
 				out = append(out, m)
 			}
@@ -220,7 +222,8 @@ func (s *State) WithoutDNS() func(pod *corev1.Pod) *Block {
 					c.Port = uint16(p.ContainerPort)
 				}
 			}
-			if why = s.Block(Egress, c); why == nil {
+			why = s.Block(Egress, c)
+			if why == nil {
 				why = s.Block(Ingress, c)
 			}
 			if why == nil {

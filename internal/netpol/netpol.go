@@ -43,7 +43,8 @@ type Lister interface {
 
 // Read returns the State of the API, nil if it has no policy.
 func Read(api Lister) *State {
-	policies, clusterPolicies := api.List(kube.KindNetworkPolicy), api.List(kube.KindClusterNetworkPolicy)
+	policies := api.List(kube.KindNetworkPolicy)
+	clusterPolicies := api.List(kube.KindClusterNetworkPolicy)
 	if len(policies)+len(clusterPolicies) == 0 {
 		return nil
 	}
@@ -53,7 +54,8 @@ func Read(api Lister) *State {
 		Namespaces:      map[string]*corev1.Namespace{}, Nodes: map[string]*corev1.Node{},
 		Pods: map[string]*corev1.Pod{}, byNamespace: map[string][]string{}, byAddress: map[netip.Addr][]*corev1.Pod{},
 	}
-	s.Peers, s.blocks = s.Pods, map[string]*Block{}
+	s.Peers = s.Pods
+	s.blocks = map[string]*Block{}
 	for _, list := range [][]runtime.Object{policies, clusterPolicies, api.List(kube.KindNamespace),
 		api.List(kube.KindNode), api.List(kube.KindPod)} {
 		for _, o := range list {
@@ -93,7 +95,7 @@ func (e End) isHeldBy(node string) bool { return e.Holder != "" && e.Holder == n
 // pod returns the Pod of a sandbox, nil if it is not known.
 func (s *State) pod(e End) *corev1.Pod {
 	p := s.Pods[e.Pod]
-	if p == nil || e.UID != "" && e.UID != string(p.UID) && p.Annotations[corev1.MirrorPodAnnotationKey] == "" {
+	if p == nil || (e.UID != "" && e.UID != string(p.UID) && p.Annotations[corev1.MirrorPodAnnotationKey] == "") {
 		return nil
 	}
 	return p
@@ -157,13 +159,15 @@ const (
 
 func (v *Verdict) allow(g ground) {
 	if !v.Allow {
-		v.Allow, v.allowed = true, g
+		v.Allow = true
+		v.allowed = g
 	}
 }
 
 func (j *judging) deny(g ground) {
 	if !j.Deny {
-		j.Deny, j.denied = true, g
+		j.Deny = true
+		j.denied = g
 	}
 	j.denials = append(j.denials, g)
 }
@@ -191,7 +195,8 @@ func (s *State) judgeWith(d Direction, c *Connection, peers []*corev1.Pod) *judg
 	subject, peer := c.ends(d)
 	j := &judging{s: s, c: c, d: d, peer: peer, peers: peers, found: peers != nil}
 	if s == nil || subject.Pod == "" {
-		j.Allow, j.Open = true, true
+		j.Allow = true
+		j.Open = true
 		return j
 	}
 	j.subject = s.pod(subject)
@@ -205,7 +210,8 @@ func (s *State) judgeWith(d Direction, c *Connection, peers []*corev1.Pod) *judg
 		unknown && len(s.policiesOf(namespace)) > 0:
 		j.deny(ground{kind: closed})
 	case unknown || j.subject.Spec.HostNetwork:
-		j.Allow, j.Open = true, true
+		j.Allow = true
+		j.Open = true
 	case j.tier(policyv1beta1.AdminTier) && j.networkPolicies() && j.tier(policyv1beta1.BaselineTier):
 		j.Open = !j.Allow && !j.Deny
 		j.allow(ground{})
@@ -244,7 +250,8 @@ func (j *judging) isolates(p *networkingv1.NetworkPolicy) bool {
 
 // networkPolicies judges by NetworkPolicies, and reports whether they leave the verdict to the next tier.
 func (j *judging) networkPolicies() (next bool) {
-	keys, blindBefore := j.isolating(), j.Blind
+	keys := j.isolating()
+	blindBefore := j.Blind
 	for _, key := range keys {
 		if j.allowedBy(key, j.s.Policies[key]) {
 			// A rule that matches while the peers are unknown needs none, and the other rules do not matter.
@@ -294,7 +301,8 @@ func (j *judging) tier(t policyv1beta1.Tier) (next bool) {
 	slices.Sort(order)
 	decided := ""
 	for _, o := range order {
-		priority, name := o[:2], o[2:]
+		priority := o[:2]
+		name := o[2:]
 		if decided != "" && decided != priority {
 			break
 		}

@@ -76,7 +76,8 @@ func TestEgressVerdicts(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s, got := netpol.Read(k), ""
+		s := netpol.Read(k)
+		got := ""
 		for _, to := range []string{"10.0.0.3:5432", "10.0.0.4:3306", "10.0.0.9:5432"} {
 			at := netip.MustParseAddrPort(to)
 			v := s.Judge(netpol.Egress, netpol.Connection{From: s.EndAt(netip.MustParseAddr("10.0.0.2")),

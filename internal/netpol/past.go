@@ -112,7 +112,8 @@ func (p *Past) SetPod(key string, pod *corev1.Pod) {
 
 // SetPeers replaces the Pods of all nodes; nil means that they are not known.
 func (p *Past) SetPeers(peers map[string]*corev1.Pod) {
-	p.ends.Peers, p.regroup = nil, true
+	p.ends.Peers = nil
+	p.regroup = true
 	if peers != nil {
 		p.ends.Peers = map[string]*corev1.Pod{}
 	}
@@ -154,7 +155,8 @@ func (p *Past) SetNamespace(name string, namespace *corev1.Namespace) {
 // Verdict is State.Judge of the present State.
 func (p *Past) Verdict() Verdict {
 	if p.regroup {
-		p.regroup, p.rejudge = false, true
+		p.regroup = false
+		p.rejudge = true
 		clear(p.groups)
 		clear(p.ends.Policies)
 		clear(p.ends.ClusterPolicies)
@@ -190,7 +192,8 @@ func (p *Past) count(policy *networkingv1.NetworkPolicy, delta int) {
 	if j := p.alone(); j != nil && j.isolates(policy) {
 		y.deny = true
 		y.decided = j.allowedBy("", policy)
-		y.allow, y.blind = j.Allow, j.Blind
+		y.allow = j.Allow
+		y.blind = j.Blind
 	}
 	join(p, p.ends.Policies, y, policy, delta)
 }
@@ -203,7 +206,9 @@ func (p *Past) countCluster(policy *policyv1beta1.ClusterNetworkPolicy, delta in
 	y := say{tier: policy.Spec.Tier}
 	if j := p.alone(); j != nil {
 		y.passes, y.decided = j.byClusterPolicy("", policy)
-		y.allow, y.deny, y.blind = j.Allow, j.Deny, j.Blind
+		y.allow = j.Allow
+		y.deny = j.Deny
+		y.blind = j.Blind
 	}
 	if y != (say{tier: y.tier}) {
 		y.priority = policy.Spec.Priority

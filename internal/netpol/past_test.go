@@ -35,7 +35,8 @@ func (d dice) pod(namespace, name, node string) *corev1.Pod {
 
 func (d dice) policy(namespace string) *networkingv1.NetworkPolicy {
 	p := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: namespace}}
-	p.Spec.PodSelector, p.Spec.PolicyTypes = *d.selector(), []networkingv1.PolicyType{networkingv1.PolicyTypeEgress}
+	p.Spec.PodSelector = *d.selector()
+	p.Spec.PolicyTypes = []networkingv1.PolicyType{networkingv1.PolicyTypeEgress}
 	for range d.IntN(3) {
 		peers := []networkingv1.NetworkPolicyPeer{{NamespaceSelector: d.selector(), PodSelector: d.selector()},
 			{IPBlock: &networkingv1.IPBlock{CIDR: oneOf(d, "10.0.1.2/32", "10.0.9.0/24", "10.0.8.0/24")}}}
@@ -79,7 +80,8 @@ func TestPastAgreesWithJudge(t *testing.T) {
 			To: netpol.End{Addr: netip.MustParseAddr("10.0.1.2"), Pod: oneOf(d, "", "", "b/q")}}
 		past := s.Past(netpol.Egress, c)
 		for step := range 200 {
-			namespace, name := oneOf(d, "a", "b"), oneOf(d, "p", "q", "r")
+			namespace := oneOf(d, "a", "b")
+			name := oneOf(d, "p", "q", "r")
 			key := namespace + "/" + name
 			switch d.IntN(12) {
 			case 0:
@@ -108,7 +110,8 @@ func TestPastAgreesWithJudge(t *testing.T) {
 				change(d, s.Policies, past.SetPolicy, key, d.policy(namespace))
 			}
 			bits := func(v netpol.Verdict) [4]bool { return [4]bool{v.Allow, v.Deny, v.Blind, v.Open} }
-			got, want := bits(past.Verdict()), bits(s.Judge(netpol.Egress, c))
+			got := bits(past.Verdict())
+			want := bits(s.Judge(netpol.Egress, c))
 			if got != want {
 				t.Fatalf("seed %d, step %d: allow, deny, blind and open are %v, want %v", seed, step, got, want)
 			}

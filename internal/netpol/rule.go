@@ -89,9 +89,11 @@ func ruleOf(namespace string, peers []networkingv1.NetworkPolicyPeer, ports []ne
 		case p.Port.Type == intstr.String:
 			q.name = p.Port.StrVal
 		case p.EndPort != nil:
-			q.first, q.last = p.Port.IntVal, *p.EndPort
+			q.first = p.Port.IntVal
+			q.last = *p.EndPort
 		default:
-			q.first, q.last = p.Port.IntVal, p.Port.IntVal
+			q.first = p.Port.IntVal
+			q.last = p.Port.IntVal
 		}
 		r.ports = append(r.ports, q)
 	}
@@ -133,7 +135,7 @@ func clusterRulesOf(p *policyv1beta1.ClusterNetworkPolicy, d Direction) (out []r
 				q.domains = append(q.domains, string(n))
 			}
 			x.peers = append(x.peers, q)
-			x.failsClosed = x.failsClosed || len(q.domains) > 0 && r.Action != accept
+			x.failsClosed = x.failsClosed || (len(q.domains) > 0 && r.Action != accept)
 		}
 		if x.failsClosed {
 			x = rule{name: r.Name, action: deny, failsClosed: true}
@@ -149,16 +151,21 @@ func portsOf(protocols []policyv1beta1.ClusterNetworkPolicyProtocol) (out []port
 		var at *policyv1beta1.Port
 		switch {
 		case p.TCP != nil:
-			q.proto, at = corev1.ProtocolTCP, p.TCP.DestinationPort
+			q.proto = corev1.ProtocolTCP
+			at = p.TCP.DestinationPort
 		case p.UDP != nil:
-			q.proto, at = corev1.ProtocolUDP, p.UDP.DestinationPort
+			q.proto = corev1.ProtocolUDP
+			at = p.UDP.DestinationPort
 		case p.SCTP != nil:
-			q.proto, at = corev1.ProtocolSCTP, p.SCTP.DestinationPort
+			q.proto = corev1.ProtocolSCTP
+			at = p.SCTP.DestinationPort
 		}
 		if at != nil && at.Range != nil {
-			q.first, q.last = at.Range.Start, at.Range.End
+			q.first = at.Range.Start
+			q.last = at.Range.End
 		} else if at != nil {
-			q.first, q.last = at.Number, at.Number
+			q.first = at.Number
+			q.last = at.Number
 		}
 		out = append(out, q)
 	}
@@ -190,7 +197,7 @@ func (j *judging) matches(r *rule) match {
 	}
 	// What matches an address without a Pod matches it with any.
 	m := j.matchesAs(r, nil)
-	if m == yes || !r.needsPods(j.d) || !r.selectsPods() && j.peerMatches(r, nil) == no {
+	if m == yes || !r.needsPods(j.d) || (!r.selectsPods() && j.peerMatches(r, nil) == no) {
 		return m
 	}
 	for i, pod := range j.peerPods() {
@@ -250,7 +257,7 @@ func (j *judging) peerMatches(r *rule, pod *corev1.Pod) match {
 			m = max(m, j.domainMatches(p))
 		case p.nodes != nil:
 			for _, n := range j.s.Nodes {
-				if isAddressOf(n, j.peer.Addr) || r.action == deny && j.peer.isHeldBy(n.Name) {
+				if isAddressOf(n, j.peer.Addr) || (r.action == deny && j.peer.isHeldBy(n.Name)) {
 					m = max(m, selects(p.nodes, n.Labels))
 				}
 			}
@@ -290,7 +297,7 @@ func (j *judging) portMatches(r *rule, server *corev1.Pod) match {
 }
 
 func (p port) has(proto corev1.Protocol, number int32, server *corev1.Pod) bool {
-	if proto == "" || p.proto != "" && p.proto != proto {
+	if proto == "" || (p.proto != "" && p.proto != proto) {
 		return false
 	}
 	if p.name == "" {
@@ -347,7 +354,8 @@ func selects(s *metav1.LabelSelector, labels map[string]string) match {
 	}
 	for _, e := range s.MatchExpressions {
 		value, has := labels[e.Key]
-		in, lists := has && slices.Contains(e.Values, value), len(e.Values) > 0
+		in := has && slices.Contains(e.Values, value)
+		lists := len(e.Values) > 0
 		switch {
 		case e.Operator == metav1.LabelSelectorOpIn && lists:
 			all = all && in

@@ -33,7 +33,8 @@ func (w Way) Egress() Connection {
 // Ingress returns the connections of which the server's node judges one, the likeliest first. A node comes with the
 // address of its gateway, or without a tunnel with its own.
 func (w Way) Ingress(nodes map[string]*corev1.Node) []Connection {
-	v6, entry := w.Server.Addr.Is6(), w.Entry
+	v6 := w.Server.Addr.Is6()
+	entry := w.Entry
 	if entry == "" {
 		entry = w.ClientNode
 	}

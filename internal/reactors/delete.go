@@ -19,7 +19,8 @@ func (s *server) delete(kind kube.Kind, a testing.DeleteActionImpl) error {
 	if err != nil {
 		return err
 	}
-	m, options := o.(metav1.Object), a.DeleteOptions
+	m := o.(metav1.Object)
+	options := a.DeleteOptions
 	if p := options.Preconditions; p != nil && (ptr.Deref(p.UID, m.GetUID()) != m.GetUID() ||
 		ptr.Deref(p.ResourceVersion, m.GetResourceVersion()) != m.GetResourceVersion()) {
 		return apierrors.NewConflict(a.Resource.GroupResource(), a.Name, errors.New("a precondition has failed"))

@@ -48,11 +48,20 @@ func (s *server) scale(kind kube.Kind, namespace, name string, wanted *autoscali
 	var selector *metav1.LabelSelector
 	switch w := o.(type) {
 	case *appsv1.Deployment:
-		m, replicas, current, selector = &w.ObjectMeta, w.Spec.Replicas, w.Status.Replicas, w.Spec.Selector
+		m = &w.ObjectMeta
+		replicas = w.Spec.Replicas
+		current = w.Status.Replicas
+		selector = w.Spec.Selector
 	case *appsv1.ReplicaSet:
-		m, replicas, current, selector = &w.ObjectMeta, w.Spec.Replicas, w.Status.Replicas, w.Spec.Selector
+		m = &w.ObjectMeta
+		replicas = w.Spec.Replicas
+		current = w.Status.Replicas
+		selector = w.Spec.Selector
 	case *appsv1.StatefulSet:
-		m, replicas, current, selector = &w.ObjectMeta, w.Spec.Replicas, w.Status.Replicas, w.Spec.Selector
+		m = &w.ObjectMeta
+		replicas = w.Spec.Replicas
+		current = w.Status.Replicas
+		selector = w.Spec.Selector
 	}
 	if replicas == nil {
 		return nil, fmt.Errorf("%s/scale is not modelled", kind.Resource().Resource)

@@ -209,7 +209,8 @@ func (c *Concern) Handle(ev any, old runtime.Object) {
 
 // Render returns what a unit wants, and records what that depends on.
 func (c *Concern) Render(name string) tables.Rendering {
-	b, g := c.bindingOf(name), c.state.Graph
+	b := c.bindingOf(name)
+	g := c.state.Graph
 	if b == nil {
 		return tables.Rendering{}
 	}

@@ -14,7 +14,8 @@ type missing struct {
 // Missing returns the source that the units of a kind wait for, "" if there is none. It is for the loop: a reader that
 // calls it is not told of changes.
 func Missing(c *Concern, kind string) string {
-	b, v := c.waitingLike(kind), c.state.View
+	b := c.waitingLike(kind)
+	v := c.state.View
 	if b == nil {
 		return ""
 	}
@@ -24,7 +25,8 @@ func Missing(c *Concern, kind string) string {
 	}
 	if ports := [2]string{v.Cfg.ToHost.Name, v.Cfg.ToNodes.Name}; !m.known || m.ports != ports {
 		c.state.Graph.Run(m.reader, func() { m.source = v.Missing(b.needs...) })
-		m.known, m.ports = true, ports
+		m.known = true
+		m.ports = ports
 	}
 	return m.source
 }

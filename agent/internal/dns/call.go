@@ -24,7 +24,7 @@ func (c *Call) Port() uint16 { return c.port }
 
 // Owns reports whether a segment belongs to the connection.
 func (c *Call) Owns(s Segment) bool {
-	return s.To == c.port && s.Flags&ack != 0 && (s.Ack == c.start+1 || c.reply != nil && s.Ack == c.next())
+	return s.To == c.port && s.Flags&ack != 0 && (s.Ack == c.start+1 || (c.reply != nil && s.Ack == c.next()))
 }
 
 // next returns the sequence number after all that was sent.
@@ -46,7 +46,9 @@ func (c *Call) Take(s Segment) (send []Segment, message []byte) {
 	}
 	out := Segment{From: c.port, To: Port, Seq: c.next(), Ack: c.reply.next, Flags: ack}
 	if s.Flags&syn != 0 { // the server repeats it if the query was lost
-		out.Seq, out.Flags, out.Data = c.start+1, ack|psh, c.query
+		out.Seq = c.start + 1
+		out.Flags = ack | psh
+		out.Data = c.query
 		return []Segment{out}, nil
 	}
 	if len(s.Data) == 0 {

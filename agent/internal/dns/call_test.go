@@ -13,8 +13,10 @@ import (
 func TestQueryFor(t *testing.T) {
 	for _, c := range []struct{ dnssec, unchecked bool }{{}, {true, false}, {false, true}} {
 		query, ok := QueryFor(reply(t, "A.test.", func(m *miekg.Msg) {
-			m.Question[0].Qtype, m.CheckingDisabled = miekg.TypeAAAA, c.unchecked
-			m.Ns, m.Extra = m.Answer, m.Answer
+			m.Question[0].Qtype = miekg.TypeAAAA
+			m.CheckingDisabled = c.unchecked
+			m.Ns = m.Answer
+			m.Extra = m.Answer
 			m.SetEdns0(1232, c.dnssec)
 		}, "a.test. AAAA 2001:db8::1"))
 		var m miekg.Msg
@@ -41,7 +43,9 @@ func FuzzCall(f *testing.F) {
 			return // that may be more than mostPieces
 		}
 		const port, query = 256, "query"
-		rng, stream, asked := rand.New(rand.NewPCG(seed, 0)), framed(message), client+1+2+uint32(len(query))
+		rng := rand.New(rand.NewPCG(seed, 0))
+		stream := framed(message)
+		asked := client + 1 + 2 + uint32(len(query))
 		var segments []Segment
 		for at := 0; at < len(stream); at += 2 {
 			s := Segment{To: port, Seq: server + 1 + uint32(at), Ack: asked, Flags: ack,
@@ -76,11 +80,12 @@ func FuzzCall(f *testing.F) {
 }
 
 func TestRefuse(t *testing.T) {
-	from, to := netip.MustParseAddr("10.96.0.10"), netip.MustParseAddr("10.10.1.2")
+	from := netip.MustParseAddr("10.96.0.10")
+	to := netip.MustParseAddr("10.10.1.2")
 	for flags, resets := range map[byte]int{ack: 1, ack | fin: 1, ack | rst: 0, syn: 0} {
 		s, _ := Segment{From: Port, To: 256, Seq: 5, Ack: 9, Flags: flags}.Packet(from, to).Segment()
 		got := Refuse(s)
-		if len(got) != resets || resets > 0 && (got[0].From != 256 || got[0].Seq != 9 || got[0].Flags != rst) {
+		if len(got) != resets || (resets > 0 && (got[0].From != 256 || got[0].Seq != 9 || got[0].Flags != rst)) {
 			t.Errorf("flags %#x: got %+v", flags, got)
 		}
 	}

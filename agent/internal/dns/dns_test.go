@@ -18,7 +18,8 @@ import (
 func reply(t testing.TB, question string, change func(*miekg.Msg), records ...string) []byte {
 	t.Helper()
 	m := new(miekg.Msg).SetQuestion(question, miekg.TypeA)
-	m.Response, m.Compress = true, true
+	m.Response = true
+	m.Compress = true
 	for _, text := range records {
 		r, err := miekg.NewRR(text)
 		if err != nil {
@@ -60,7 +61,10 @@ func TestRead(t *testing.T) {
 			"c.test 192.0.2.1/5"},
 		"another name": {reply(t, "b.test.", nil, one), "b.test"},
 		"a loop":       {reply(t, "a.test.", nil, one, "a.test. CNAME a.test."), "ignored"},
-		"another section": {reply(t, "a.test.", func(m *miekg.Msg) { m.Extra, m.Answer = m.Answer, nil }, one),
+		"another section": {reply(t, "a.test.", func(m *miekg.Msg) {
+			m.Extra = m.Answer
+			m.Answer = nil
+		}, one),
 			"a.test"},
 		"a query":   {reply(t, "a.test.", func(m *miekg.Msg) { m.Response = false }, one), "ignored"},
 		"an update": {reply(t, "a.test.", func(m *miekg.Msg) { m.Opcode = miekg.OpcodeUpdate }, one), "ignored"},
@@ -117,7 +121,9 @@ func FuzzRead(f *testing.F) {
 
 func segment(at uint32, flags byte, data []byte) Packet {
 	tcp := make([]byte, tcpHeader)
-	tcp[1], tcp[12], tcp[13] = Port, 5<<4, flags
+	tcp[1] = Port
+	tcp[12] = 5 << 4
+	tcp[13] = flags
 	binary.BigEndian.PutUint32(tcp[4:], at)
 	return Packet{Proto: protoTCP, Data: append(tcp, data...)}
 }
@@ -166,7 +172,8 @@ func FuzzJoiner(f *testing.F) {
 
 func TestJoinerReadsOnlyWholeConnections(t *testing.T) {
 	var j Joiner
-	now, message := time.Time{}, framed([]byte("forged within a TXT record"))
+	now := time.Time{}
+	message := framed([]byte("forged within a TXT record"))
 	got := j.Add(segment(1, 0, message), now) // without a handshake
 	j.Add(segment(0, syn, nil), now)
 	got = append(got, j.Add(segment(100, 0, message), now)...) // after a gap
@@ -180,7 +187,8 @@ func TestJoinerDoesNotMixDatagrams(t *testing.T) {
 	genuine := reply(t, "a.test.", nil, "a.test. A 192.0.2.1")
 	datagram := slices.Concat([]byte{0, Port, 0, 0, 0, byte(udpHeader + len(genuine)), 0, 0}, genuine)
 	const cut = 40 // before the address
-	one, other := netip.MustParseAddr("10.10.1.2"), netip.MustParseAddr("10.10.1.3")
+	one := netip.MustParseAddr("10.10.1.2")
+	other := netip.MustParseAddr("10.10.1.3")
 	head := Packet{Proto: protoUDP, ID: 7, Sender: one, Data: datagram[:cut], More: true}
 	for name, c := range map[string]struct {
 		sender netip.Addr
@@ -211,7 +219,7 @@ func TestJoinerIsBounded(t *testing.T) {
 				kept += len(piece)
 			}
 		}
-		if kept > mostBytes || len(j.partial) > mostPartial || i > 0 && kept == 0 {
+		if kept > mostBytes || len(j.partial) > mostPartial || (i > 0 && kept == 0) {
 			t.Fatalf("after %d fragments it has %d bytes of %d datagrams", i, kept, len(j.partial))
 		}
 	}

@@ -136,7 +136,8 @@ func (j *Joiner) addSegment(p Packet, now time.Time) [][]byte {
 // add takes a piece at a position. Bytes that have arrived before are kept as they are.
 func (x *partial) add(at uint32, piece []byte, last bool) {
 	if last {
-		x.last, x.complete = at+uint32(len(piece)), true
+		x.last = at + uint32(len(piece))
+		x.complete = true
 	}
 	ahead := int(int32(at - x.next))
 	switch {
@@ -198,7 +199,8 @@ func (j *Joiner) drop(unwanted func(*partial) bool) {
 func (j *Joiner) trim() {
 	bytes := 0
 	for i, x := range slices.Backward(j.partial) {
-		if bytes += x.bytes; bytes > mostBytes || len(j.partial)-i > mostPartial {
+		bytes += x.bytes
+		if bytes > mostBytes || len(j.partial)-i > mostPartial {
 			j.partial = slices.Delete(j.partial, 0, i+1)
 			return
 		}

@@ -34,7 +34,8 @@ func Query(id uint16, name string, v6 bool) ([]byte, error) {
 
 // Datagram returns the packet that carries a query over UDP.
 func Datagram(from netip.AddrPort, to netip.Addr, query []byte) Packet {
-	be, udp := binary.BigEndian, append(make([]byte, udpHeader), query...)
+	be := binary.BigEndian
+	udp := append(make([]byte, udpHeader), query...)
 	be.PutUint16(udp, from.Port())
 	be.PutUint16(udp[2:], Port)
 	be.PutUint16(udp[4:], uint16(len(udp)))

@@ -27,7 +27,8 @@ type Segment struct {
 
 // Segment returns the segment in a packet. It returns false unless that is a whole segment from the port of DNS.
 func (p Packet) Segment() (Segment, bool) {
-	be, tcp := binary.BigEndian, p.Data
+	be := binary.BigEndian
+	tcp := p.Data
 	if p.Proto != protoTCP || p.More || p.Offset > 0 || len(tcp) < tcpHeader || be.Uint16(tcp) != Port {
 		return Segment{}, false
 	}
@@ -41,12 +42,14 @@ func (p Packet) Segment() (Segment, bool) {
 
 // Packet returns the packet that carries a segment.
 func (s Segment) Packet(from, to netip.Addr) Packet {
-	be, tcp := binary.BigEndian, append(make([]byte, tcpHeader), s.Data...)
+	be := binary.BigEndian
+	tcp := append(make([]byte, tcpHeader), s.Data...)
 	be.PutUint16(tcp, s.From)
 	be.PutUint16(tcp[2:], s.To)
 	be.PutUint32(tcp[4:], s.Seq)
 	be.PutUint32(tcp[8:], s.Ack)
-	tcp[12], tcp[13] = tcpHeader/4<<4, s.Flags
+	tcp[12] = tcpHeader / 4 << 4
+	tcp[13] = s.Flags
 	be.PutUint16(tcp[14:], math.MaxUint16) // the window
 	be.PutUint16(tcp[16:], checksum.Pseudo(from, to, protoTCP, len(tcp)).Add(tcp).Fold())
 	return Packet{From: from, To: to, Proto: protoTCP, Data: tcp}

@@ -67,7 +67,8 @@ func (d *Domains) claim(x *asker, r received) {
 		return
 	}
 	if x.claims == nil {
-		x.claimsFor, x.calling = map[netip.Addr][]*claim{}, map[uint16]*claim{}
+		x.claimsFor = map[netip.Addr][]*claim{}
+		x.calling = map[uint16]*claim{}
 	}
 	c := &claim{received: r, urgent: matchesAny(patterns, r.Name)}
 	x.claims = append(x.claims, c)
@@ -81,7 +82,7 @@ func (d *Domains) claim(x *asker, r received) {
 
 func (d *Domains) callWaiting(x *asker) {
 	for _, c := range x.claims {
-		if c.call == nil && (len(x.calling) < mostCalls/2 || c.urgent && len(x.calling) < mostCalls) {
+		if c.call == nil && (len(x.calling) < mostCalls/2 || (c.urgent && len(x.calling) < mostCalls)) {
 			d.call(x, c)
 		}
 	}
@@ -92,7 +93,8 @@ func (d *Domains) call(x *asker, c *claim) {
 		x.lastPort = pipeline.FirstAgentPort + (x.lastPort+1)%pipeline.AgentPorts
 	}
 	call, first := dns.NewCall(x.lastPort, d.caller.Random(), c.query)
-	c.call, x.calling[x.lastPort] = call, c
+	c.call = call
+	x.calling[x.lastPort] = c
 	c.tries++
 	c.timer = d.env.Clock.AfterFunc(callLasts, boundary.Work, func() {
 		if c.call != call { // the timer was due when it was stopped
@@ -178,7 +180,8 @@ func (x *confirming) dropClaims() {
 	for _, c := range x.claims {
 		x.endCall(c)
 	}
-	x.claims, x.claimsFor = nil, nil
+	x.claims = nil
+	x.claimsFor = nil
 }
 
 // hangUp drops the claims and lookups of a Pod to which no rule applies any more. The switch no longer hides the

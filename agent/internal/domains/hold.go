@@ -36,7 +36,8 @@ type holding struct{ packets, bytes int }
 
 // Hold takes a denied packet, and releases it once.
 func (d *Domains) Hold(p packetin.Held) {
-	drop, send := p.Drop, p.Release
+	drop := p.Drop
+	send := p.Release
 	d.Denied(drop)
 	h := &held{way: unit.Way{Client: drop.From, Server: drop.To}, drop: drop, bytes: p.Bytes, send: send}
 	has := d.holding[drop.From]

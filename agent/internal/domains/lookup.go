@@ -86,7 +86,8 @@ func (d *Domains) lookUpUnheard() {
 		return
 	}
 	for _, pod := range slices.Sorted(maps.Keys(d.unheard)) {
-		patterns, copies := d.state.Domains.Peek(pod), unit.PodDomains.Of(pod)
+		patterns := d.state.Domains.Peek(pod)
+		copies := unit.PodDomains.Of(pod)
 		if len(patterns) > 0 && !(d.env.IsClean(copies) && d.env.Store.Realised(copies)) {
 			continue
 		}
@@ -230,7 +231,8 @@ func (x *lookingUp) dropLookups() {
 	for _, l := range x.lookups {
 		l.end()
 	}
-	x.lookups, x.lapsed = nil, nil
+	x.lookups = nil
+	x.lapsed = nil
 }
 
 // isLookingUp reports whether an answer for a Pod's address may still come.

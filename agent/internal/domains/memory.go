@@ -110,9 +110,11 @@ func (d *Domains) preferred(answer dns.Answer) []dns.Address {
 
 func (d *Domains) learn(x *asker, answer dns.Answer) {
 	most := d.room()
-	in, room := &x.others, most/4
+	in := &x.others
+	room := most / 4
 	if matchesAny(d.state.Domains.Peek(x.pod), answer.Name) {
-		in, room = &x.matching, most
+		in = &x.matching
+		room = most
 	}
 	addresses := answer.Addresses // the first ones are learned last, and so evicted last
 	if !x.afford(len(addresses), float64(addressesPerReply*d.env.Cfg.DomainReplies()), d.env.Clock.Now()) {
@@ -177,7 +179,8 @@ func (d *Domains) remember(x *asker, in *list.List, r pipeline.Remembered, lifet
 		if e.timer != nil {
 			e.timer.Stop()
 		}
-		e.lifetime, e.ends = lifetime, ends
+		e.lifetime = lifetime
+		e.ends = ends
 		e.timer = d.env.Clock.AfterFunc(lifetime, boundary.Background, func() {
 			if e.in != nil && e.ends.Equal(ends) { // a timer that was due may run although it was stopped
 				d.forget(x, e)

@@ -50,7 +50,7 @@ func deriveResolvers(s *state.State) func() []pipeline.Resolver {
 	}
 	// A Service is trusted only for the protocols for which it has port 53. Another Service may serve the others.
 	services := reads.Project(s.View.Services, func(key string, svc *corev1.Service) ([]pipeline.Resolver, bool) {
-		named := slices.Contains(names, key) || len(cfg.Resolvers) == 0 && clusterdns.StandsIn(svc)
+		named := slices.Contains(names, key) || (len(cfg.Resolvers) == 0 && clusterdns.StandsIn(svc))
 		if !named && len(addresses) == 0 {
 			return nil, false
 		}
@@ -118,7 +118,7 @@ func (d *Domains) leadsToResolver(route pipeline.Route) bool {
 	server := route.Endpoint.Addr()
 	return slices.ContainsFunc(d.resolvers(), func(r pipeline.Resolver) bool {
 		return r.Address == route.Resolver &&
-			(server == r.Address || r.Service != "" && (d.endpointsOf(r.Service)[server] || d.stillSendsTo(r, server)))
+			(server == r.Address || (r.Service != "" && (d.endpointsOf(r.Service)[server] || d.stillSendsTo(r, server))))
 	})
 }
 

@@ -57,7 +57,8 @@ func (h *Handovers) sendForgettings() {
 	var sent []*forgetting
 	for _, x := range due {
 		f, holder := h.forgettings[x], h.addresses.HolderOf(x.As)
-		if f.tries++; holder == "" || f.tries > forgetTries { // a node that gives an address up flushes by itself
+		f.tries++
+		if holder == "" || f.tries > forgetTries { // a node that gives an address up flushes by itself
 			delete(h.forgettings, x)
 			continue
 		}
@@ -72,7 +73,9 @@ func (h *Handovers) sendForgettings() {
 		if f.withTCP {
 			c.Proto = openflow.ProtoTCP
 		}
-		m.Connections, f.id, sent = append(m.Connections, c), m.ID, append(sent, f)
+		m.Connections = append(m.Connections, c)
+		f.id = m.ID
+		sent = append(sent, f)
 	}
 	for _, holder := range slices.Sorted(maps.Keys(messages)) {
 		h.send(holder, *messages[holder])
@@ -91,7 +94,8 @@ func (h *Handovers) sendForgettings() {
 func (h *Handovers) flush(m boundary.Handover) {
 	var tuples []datapath.Tuple
 	for _, c := range m.Connections {
-		pod, as := c.Pod.Addr(), c.As.Addr()
+		pod := c.Pod.Addr()
+		as := c.As.Addr()
 		node := cmp.Or(h.view.NodeOfPods(pod), h.view.NodeOfPooled(pod), m.From)
 		if node != m.From || !pod.IsValid() || pod.BitLen() != as.BitLen() {
 			continue

@@ -65,7 +65,9 @@ func (h *Handovers) answerTo(m boundary.Handover) *answer {
 		}
 		return nil
 	}
-	a.step, a.reading, a.sent = m.Step, true, nil
+	a.step = m.Step
+	a.reading = true
+	a.sent = nil
 	return a
 }
 
@@ -82,7 +84,8 @@ func (h *Handovers) expire(given []boundary.EgressConnection) {
 }
 
 func ended(c boundary.EgressConnection) boundary.EgressConnection {
-	c.Closing, c.Seconds = true, 1
+	c.Closing = true
+	c.Seconds = 1
 	return c
 }
 
@@ -147,7 +150,8 @@ func (h *Handovers) answerAsHolder(m boundary.Handover) {
 		if a.step != m.Step {
 			return
 		}
-		if a.reading = false; !ok {
+		a.reading = false
+		if !ok {
 			return
 		}
 		list := leavingAs(m.IPs, all)
@@ -174,7 +178,8 @@ func changes(before, now []boundary.EgressConnection) []boundary.EgressConnectio
 	if len(before) == 0 {
 		return now
 	}
-	at, stays := make(map[[37]byte]int, len(before)), make([]bool, len(before))
+	at := make(map[[37]byte]int, len(before))
+	stays := make([]bool, len(before))
 	for i := range before {
 		at[wireBytes(&before[i])] = i
 	}
@@ -222,7 +227,8 @@ func (h *Handovers) answerForPods(m boundary.Handover) {
 		return
 	}
 	h.readOfPods(m.IPs, func(entries []datapath.OpenConnection, list []boundary.EgressConnection, ok bool) {
-		if a.reading = false; ok {
+		a.reading = false
+		if ok {
 			a.ofPods = entries
 			h.reply(a, m, list)
 		}
@@ -256,7 +262,9 @@ func (h *Handovers) readOfPods(ips []netip.Addr,
 		var entries []datapath.OpenConnection
 		var list []boundary.EgressConnection
 		for _, e := range all {
-			s, pod, server := sources[e.OrigSrc.Addr()], e.ReplyDst, e.ReplySrc
+			s := sources[e.OrigSrc.Addr()]
+			pod := e.ReplyDst
+			server := e.ReplySrc
 			if s == nil || !e.Replied || !pipeline.IsFromPod(e.ConntrackEntry) || older[wire{e.Proto, pod, server}] {
 				continue
 			}

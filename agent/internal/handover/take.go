@@ -104,7 +104,8 @@ func (h *Handovers) enter(m *move, phase Phase) {
 	}
 	r := &round{firstAttempt: m.attempts + 1, awaited: map[string]map[int]bool{}, claims: map[wire]claim{},
 		spent: map[wire]uint16{}}
-	m.phase, m.round = phase, r
+	m.phase = phase
+	m.round = r
 	for _, ip := range m.ips {
 		h.phases.Put(ip, phase, phase != None)
 	}
@@ -190,8 +191,10 @@ func (h *Handovers) restore(answer boundary.Handover) {
 	if i < 0 {
 		return
 	}
-	m, r := h.moves[i], h.moves[i].round
-	if r.awaited[answer.From][answer.Part] = true; len(r.awaited[answer.From]) >= answer.Parts {
+	m := h.moves[i]
+	r := h.moves[i].round
+	r.awaited[answer.From][answer.Part] = true
+	if len(r.awaited[answer.From]) >= answer.Parts {
 		delete(r.awaited, answer.From)
 	}
 	list := h.accepted(m, answer.Connections)
@@ -231,7 +234,8 @@ func (h *Handovers) writeMissing(ips []netip.Addr, list []boundary.EgressConnect
 	h.read(ips, func(all []datapath.OpenConnection, ok bool) {
 		taken := map[wire]bool{}
 		for _, c := range leavingAs(ips, all) {
-			taken[wire{c.Proto, c.As, c.Server}], taken[wire{c.Proto, c.Pod, c.Server}] = true, true
+			taken[wire{c.Proto, c.As, c.Server}] = true
+			taken[wire{c.Proto, c.Pod, c.Server}] = true
 		}
 		h.write(slices.DeleteFunc(list, func(c boundary.EgressConnection) bool {
 			return !ok || taken[wire{c.Proto, c.As, c.Server}] || taken[wire{c.Proto, c.Pod, c.Server}]
@@ -267,8 +271,10 @@ func (h *Handovers) accepted(m *move, list []boundary.EgressConnection) []bounda
 	isPod := remembered(h.isPod)
 	isOutside := remembered(func(a netip.Addr) bool { return !h.isPod(a) && !h.view.Addresses.Has(a) })
 	return slices.DeleteFunc(list, func(c boundary.EgressConnection) bool {
-		pod, server, as := c.Pod.Addr(), c.Server.Addr(), c.As.Addr()
-		return c.Proto != openflow.ProtoTCP && c.Proto != openflow.ProtoUDP || !slices.Contains(m.ips, as) ||
+		pod := c.Pod.Addr()
+		server := c.Server.Addr()
+		as := c.As.Addr()
+		return (c.Proto != openflow.ProtoTCP && c.Proto != openflow.ProtoUDP) || !slices.Contains(m.ips, as) ||
 			pod.BitLen() != as.BitLen() || server.BitLen() != as.BitLen() || !isPod(pod) || !isOutside(server)
 	})
 }
@@ -314,7 +320,8 @@ func (r *round) settleClashes(list []boundary.EgressConnection, node string) (ou
 		case c.Proto == openflow.ProtoTCP:
 			out = append(out, r.withUnusedPort(c))
 			if first.node != "" {
-				out, wake = append(out, r.withUnusedPort(first.EgressConnection)), append(wake, first.node)
+				out = append(out, r.withUnusedPort(first.EgressConnection))
+				wake = append(wake, first.node)
 				r.claims[key] = claim{}
 			}
 		}

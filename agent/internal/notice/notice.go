@@ -118,7 +118,7 @@ func (n TunnelNeighbour) Plan(last Notice) []time.Duration {
 	switch {
 	case n.Node == "":
 		return nil
-	case known && (was.Node != n.Node || was.Successor != n.Successor || was.Term != 0 && was.Term < n.Term),
+	case known && (was.Node != n.Node || was.Successor != n.Successor || (was.Term != 0 && was.Term < n.Term)),
 		!known && n.Term > 1: // it may have moved just now
 		return []time.Duration{0, letGo}
 	case known && n.Away && !was.Away && n.Contested:

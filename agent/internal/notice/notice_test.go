@@ -12,7 +12,8 @@ func TestResolvingWhenANodeIsLost(t *testing.T) {
 	was := TunnelNeighbour{IP: netip.MustParseAddr("192.0.2.1"), Node: "n1"}
 	for contested, want := range map[bool][]time.Duration{true: {letGo}, false: nil} {
 		is := was
-		is.Away, is.Contested = true, contested
+		is.Away = true
+		is.Contested = contested
 		if got := is.Plan(was); !slices.Equal(got, want) {
 			t.Errorf("%s: resolved after %v, want %v", is, got, want)
 		}

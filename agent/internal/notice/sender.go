@@ -22,13 +22,15 @@ func NewSender(env *tables.Env) *Sender { return &Sender{env: env, last: map[dat
 
 // Put takes ops of notices, which are done with that.
 func (s *Sender) Put(ops []datapath.Op) {
-	planned, regular := map[time.Duration][]datapath.Key{}, map[time.Duration][]*Notice{}
+	planned := map[time.Duration][]datapath.Key{}
+	regular := map[time.Duration][]*Notice{}
 	for _, op := range ops {
 		var last Notice
 		if at := s.last[op.Key()]; at != nil {
 			last = *at
 		}
-		if delete(s.last, op.Key()); op.Delete() {
+		delete(s.last, op.Key())
+		if op.Delete() {
 			continue
 		}
 		n := op.New.(Notice)
@@ -59,7 +61,8 @@ func (s *Sender) repeat(every time.Duration, list []*Notice) {
 		for _, n := range list {
 			keys = append(keys, (*n).Key())
 		}
-		if s.send(keys); len(list) > 0 {
+		s.send(keys)
+		if len(list) > 0 {
 			s.repeat(every, list)
 		}
 	})

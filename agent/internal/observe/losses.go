@@ -21,7 +21,8 @@ type losses struct {
 // still not arrived.
 func (o *Observer) Metered(meters []openflow.MeterCount) {
 	l := &o.losses
-	due, first := l.offered, l.last == nil
+	due := l.offered
+	first := l.last == nil
 	now := map[uint32]openflow.MeterCount{}
 	others := pipeline.ReportMeters()
 	for _, m := range meters {

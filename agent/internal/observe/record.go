@@ -99,10 +99,13 @@ func (o *Observer) isOld(r *pipeline.Report, x *seen.Record, now time.Time) bool
 
 // end names the Pod of this node, or the node, that has an address now.
 func (o *Observer) end(a netip.Addr) seen.End {
-	e, v := seen.End{Address: a}, o.state.View
+	e := seen.End{Address: a}
+	v := o.state.View
 	if list := v.SandboxesAt.Peek(a); len(list) > 0 {
 		s := list[0]
-		e.Namespace, e.Pod, e.Node = s.PodNamespace, s.PodName, o.env.Cfg.NodeName
+		e.Namespace = s.PodNamespace
+		e.Pod = s.PodName
+		e.Node = o.env.Cfg.NodeName
 		if v.IsOfItsPod(s) {
 			e.Kind, e.Workload = seen.WorkloadOf(o.state.Pods.Peek(s.PodKey()))
 		}

@@ -65,13 +65,15 @@ func (c *counts) add(x *seen.Record) {
 	if !known {
 		count := seen.Count{Edge: edge, Node: x.Node}
 		if j, was := c.older.index[edge]; was {
-			count, c.older.list[j].Count = c.older.list[j], 0
+			count = c.older.list[j]
+			c.older.list[j].Count = 0
 		}
 		if len(c.recent.list) == c.most {
 			for j := range c.older.list {
 				c.forgotten += c.older.list[j].Count
 			}
-			c.older, c.recent = c.recent, generation{}
+			c.older = c.recent
+			c.recent = generation{}
 		}
 		if c.recent.index == nil {
 			c.recent.index = map[seen.Edge]int{}
@@ -109,7 +111,8 @@ func (m *memory) has(c connection, now time.Time) bool {
 
 func (m *memory) add(c connection, now time.Time) {
 	if m.recent == nil || len(m.recent) == mostRemembered {
-		m.older, m.recent = m.recent, map[connection]time.Time{}
+		m.older = m.recent
+		m.recent = map[connection]time.Time{}
 	}
 	m.recent[c] = now
 }

@@ -21,7 +21,8 @@ func TestPortScanStaysBounded(t *testing.T) {
 		r ring
 		m memory
 	)
-	c, regular := counts{most: mostDelivered}, uint64(0)
+	c := counts{most: mostDelivered}
+	regular := uint64(0)
 	for port := 1; port <= ports; port++ {
 		r.add(*toPort(port))
 		c.add(toPort(port))
@@ -44,10 +45,12 @@ func TestPortScanStaysBounded(t *testing.T) {
 	}
 
 	c.add(toPort(1)) // it was forgotten, and is learned again
-	all, counted := c.all(), map[uint16]uint64{}
+	all := c.all()
+	counted := map[uint16]uint64{}
 	total := c.forgotten
 	for _, n := range all {
-		counted[n.Port], total = n.Count, total+n.Count
+		counted[n.Port] = n.Count
+		total = total + n.Count
 	}
 	if len(all) > 2*mostDelivered || len(counted) != len(all) || total != ports+regular+1 {
 		t.Errorf("%d counts of %d edges have, or have forgotten, %d connections", len(all), len(counted), total)

@@ -25,7 +25,8 @@ func Fragment(frame []byte) (opener []byte, is bool) {
 		if len(ip) < 20 {
 			return nil, false
 		}
-		word, size := binary.BigEndian.Uint16(ip[6:]), int(ip[0]&15)*4
+		word := binary.BigEndian.Uint16(ip[6:])
+		size := int(ip[0]&15) * 4
 		if word&(moreFragments|fragmentOffset) == 0 {
 			return nil, false
 		}
@@ -36,9 +37,11 @@ func Fragment(frame []byte) (opener []byte, is bool) {
 		h[0] = 0x45 // without options
 		binary.BigEndian.PutUint16(h[2:], uint16(len(h)+udpHeader))
 		binary.BigEndian.PutUint32(h[4:], 0)
-		h[10], h[11] = 0, 0
+		h[10] = 0
+		h[11] = 0
 		binary.BigEndian.PutUint16(h[10:], checksum.Sum(0).Add(h).Fold())
-		src, dst := netip.AddrFrom4([4]byte(h[12:16])), netip.AddrFrom4([4]byte(h[16:20]))
+		src := netip.AddrFrom4([4]byte(h[12:16]))
+		dst := netip.AddrFrom4([4]byte(h[16:20]))
 		return withUDP(frame, h, ip[size:], src, dst), true
 	case 0x86dd:
 		if len(ip) < 40 || ip[6] != protoFragment {
@@ -50,7 +53,8 @@ func Fragment(frame []byte) (opener []byte, is bool) {
 		h := append([]byte{}, ip[:40]...)
 		h[6] = protoUDP
 		binary.BigEndian.PutUint16(h[4:], udpHeader)
-		src, dst := netip.AddrFrom16([16]byte(h[8:24])), netip.AddrFrom16([16]byte(h[24:40]))
+		src := netip.AddrFrom16([16]byte(h[8:24]))
+		dst := netip.AddrFrom16([16]byte(h[24:40]))
 		return withUDP(frame, h, ip[40+fragmentHeader:], src, dst), true
 	}
 	return nil, false

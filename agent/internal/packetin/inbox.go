@@ -161,7 +161,8 @@ func (b *Inbox) add(k kind, event any) bool {
 func (b *Inbox) Drain() {
 	b.mu.Lock()
 	batch := b.waiting
-	b.waiting, b.counts = nil, [kinds]int{}
+	b.waiting = nil
+	b.counts = [kinds]int{}
 	b.mu.Unlock()
 	for _, event := range batch {
 		b.Handle(event)

@@ -11,7 +11,8 @@ import (
 
 // stalled returns an Inbox whose loop runs only when the test drains it.
 func stalled() (b *Inbox, posts *int, events *[]any) {
-	posts, events = new(int), new([]any)
+	posts = new(int)
+	events = new([]any)
 	return &Inbox{Post: func(func()) { *posts++ }, Handle: func(ev any) { *events = append(*events, ev) }}, posts, events
 }
 

@@ -42,13 +42,16 @@ func Refuse(frame []byte, mac [6]byte) []byte {
 			binary.BigEndian.Uint16(ip[6:])&(moreFragments|fragmentOffset) != 0 {
 			return nil
 		}
-		src, dst := netip.AddrFrom4([4]byte(ip[12:16])), netip.AddrFrom4([4]byte(ip[16:20]))
+		src := netip.AddrFrom4([4]byte(ip[12:16]))
+		dst := netip.AddrFrom4([4]byte(ip[16:20]))
 		proto, body := answer(ip[:total], ip[9], ip[size:total], src, dst)
 		if body == nil {
 			return nil
 		}
 		h := make([]byte, 20)
-		h[0], h[8], h[9] = 0x45, refusalTTL, proto
+		h[0] = 0x45
+		h[8] = refusalTTL
+		h[9] = proto
 		binary.BigEndian.PutUint16(h[2:], uint16(len(h)+len(body)))
 		copy(h[12:], ip[16:20])
 		copy(h[16:], ip[12:16])
@@ -62,13 +65,16 @@ func Refuse(frame []byte, mac [6]byte) []byte {
 		if total > len(ip) || ip[6] == protoFragment {
 			return nil
 		}
-		src, dst := netip.AddrFrom16([16]byte(ip[8:24])), netip.AddrFrom16([16]byte(ip[24:40]))
+		src := netip.AddrFrom16([16]byte(ip[8:24]))
+		dst := netip.AddrFrom16([16]byte(ip[24:40]))
 		proto, body := answer(ip[:total], ip[6], ip[40:total], src, dst)
 		if body == nil {
 			return nil
 		}
 		h := make([]byte, 40)
-		h[0], h[6], h[7] = 0x60, proto, refusalTTL
+		h[0] = 0x60
+		h[6] = proto
+		h[7] = refusalTTL
 		binary.BigEndian.PutUint16(h[4:], uint16(len(body)))
 		copy(h[8:], ip[24:40])
 		copy(h[24:], ip[8:24])
@@ -117,7 +123,8 @@ func reset(tcp []byte, src, dst netip.Addr) []byte {
 	b := make([]byte, 20)
 	copy(b[0:], tcp[2:4])
 	copy(b[2:], tcp[0:2])
-	b[12], b[13] = 5<<4, flagRST
+	b[12] = 5 << 4
+	b[13] = flagRST
 	if tcp[13]&flagACK != 0 {
 		copy(b[4:], tcp[8:12]) // in their sequence
 	} else {

@@ -31,7 +31,8 @@ func TestRefuse(t *testing.T) {
 		in := c.in
 		in.TTL = 64
 		in.SetIPs(c.ips[0], c.ips[1])
-		in.EthSrc, in.EthDst = packet.MAC{0x0a, 2}, packet.MAC(routerMAC)
+		in.EthSrc = packet.MAC{0x0a, 2}
+		in.EthDst = packet.MAC(routerMAC)
 		frame, err := packet.Marshal(&in)
 		if err != nil {
 			t.Fatalf("%s: %v", c.name, err)

@@ -77,7 +77,8 @@ func (d *departures) release() {
 			d.lives.Delete(a)
 		}
 	}
-	d.free, d.paused = nil, true
+	d.free = nil
+	d.paused = true
 	d.env.Clock.AfterFunc(flushEvery, boundary.Work, func() {
 		d.paused = false
 		d.release()

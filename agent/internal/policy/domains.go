@@ -73,7 +73,8 @@ func open(rules []*numbered, answers []state.Answer) (o opening) {
 
 // renderDomain makes an address a peer of rules for one Pod, and stores the answers that are the reason.
 func (e *enforcer) renderDomain(l *pipeline.List, way unit.Way) (rank datapath.Precedence) {
-	o, cookie := e.openings.Get(way), unit.CookieOf(unit.PolicyDomain.Of(way))
+	o := e.openings.Get(way)
+	cookie := unit.CookieOf(unit.PolicyDomain.Of(way))
 	var clauses []openflow.Action
 	for i, r := range o.rules {
 		u := r.peers()

@@ -26,7 +26,8 @@ func (m *member) add(s *state.Sandbox) {
 	m.macs = append(m.macs, s.MAC)
 	for _, ip := range s.IPs {
 		if !slices.Contains(m.Addresses, ip.Addr()) {
-			m.Addresses, m.claims = append(m.Addresses, ip.Addr()), append(m.claims, claimOfSandbox+s.Age)
+			m.Addresses = append(m.Addresses, ip.Addr())
+			m.claims = append(m.claims, claimOfSandbox+s.Age)
 		}
 	}
 }
@@ -82,7 +83,8 @@ const (
 func (e *enforcer) deriveMembers() {
 	e.Peers.Follow(func(key string, _, p *state.Peer, _, has bool) { e.members.Put(key, &member{Peer: p}, has) })
 	reads.Each(e.View.SandboxesOf, strings.Compare, func(key string) {
-		own, left := &member{Peer: &state.Peer{}}, &member{Peer: &state.Peer{}, unknown: true}
+		own := &member{Peer: &state.Peer{}}
+		left := &member{Peer: &state.Peer{}, unknown: true}
 		pod := e.Pods.Get(key)
 		for _, s := range e.View.SandboxesOf.Get(key) {
 			if selection.Selectable(pod) && e.View.IsOfItsPod(s) {

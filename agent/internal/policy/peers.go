@@ -56,7 +56,8 @@ func (e *enforcer) watchPeers() {
 			end = nil
 		case !needed && watching && end == nil:
 			end = e.env.Clock.AfterFunc(linger, boundary.Background, func() {
-				watching, end = false, nil
+				watching = false
+				end = nil
 				e.PeersWanted.Delete(unit.Only)
 				e.Synced.Delete(boundary.KindPeerPod)
 				reads.Replace(e.Peers, nil)

@@ -118,7 +118,8 @@ func (e *enforcer) usesOfAddress(a netip.Addr) (sure []use) {
 		uses := e.usesOfMember(h.name)
 		slices.SortFunc(uses, compareUses)
 		for _, u := range slices.Compact(uses) {
-			if count[u]++; u.place.Verdict == rule.Deny || count[u] == len(holders) {
+			count[u]++
+			if u.place.Verdict == rule.Deny || count[u] == len(holders) {
 				sure = append(sure, u)
 			}
 		}
@@ -131,7 +132,8 @@ func (e *enforcer) usesOfMember(name string) (uses []use) {
 	for _, selector := range e.picked.Get(name) {
 		for _, u := range e.bySelector.Get(selector) {
 			wanted := u.name
-			if u.name = (rule.PortName{}); wanted.Name == "" {
+			u.name = (rule.PortName{})
+			if wanted.Name == "" {
 				uses = append(uses, u)
 				continue
 			}

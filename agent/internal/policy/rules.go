@@ -89,7 +89,9 @@ func (e *enforcer) indexRules(policies *reads.Table[string, []*numbered]) {
 		}
 		for _, name := range r.Names {
 			u := r.ports()
-			if u.destination, u.name = true, name; r.Direction == rule.Ingress {
+			u.destination = true
+			u.name = name
+			if r.Direction == rule.Ingress {
 				add(r.policy, u)
 			}
 			for _, s := range called(r.Rule) {

@@ -67,11 +67,12 @@ func (e *enforcer) deriveSubjects() {
 	})
 
 	reads.Each(e.View.SandboxesOf, strings.Compare, func(pod string) {
-		judged, ns := false, namespaceOf(pod)
+		judged := false
+		ns := namespaceOf(pod)
 		for _, name := range membersHere(pod) {
 			m := e.members.Get(name)
-			closed := m != nil && (m.unknown && policiesIn.Has(ns) ||
-				(m.unknown || !e.Namespaces.Has(ns)) && e.ClusterPolicies.Len() > 0)
+			closed := m != nil && ((m.unknown && policiesIn.Has(ns)) ||
+				((m.unknown || !e.Namespaces.Has(ns)) && e.ClusterPolicies.Len() > 0))
 			e.closed.Put(name, true, closed)
 			judged = judged || closed || slices.ContainsFunc(e.picked.Get(name), isPolicy)
 		}

@@ -49,11 +49,15 @@ type edge struct {
 func (g *Graph) Run(r *Reader, f func()) {
 	r.Forget()
 	g.runs++
-	r.run, r.stale = g.runs, false
-	current, pure := g.current, g.pure
-	g.current, g.pure = r, false
+	r.run = g.runs
+	r.stale = false
+	current := g.current
+	pure := g.pure
+	g.current = r
+	g.pure = false
 	f()
-	g.current, g.pure = current, pure
+	g.current = current
+	g.pure = pure
 }
 
 // Pure calls f, which must not write a table: that is a mistake in the program, and panics.
@@ -88,7 +92,9 @@ func (g *Graph) read(c *cell) {
 	if c.first != nil {
 		c.first.prev = e
 	}
-	c.first, c.run, r.edges = e, r.run, e
+	c.first = e
+	c.run = r.run
+	r.edges = e
 }
 
 func (g *Graph) changed(c *cell) {
@@ -131,7 +137,8 @@ func (w *Watch[K]) Read(k K) {
 	c := w.cells[k]
 	if c == nil {
 		c = &keyCell[K]{watch: w, key: k}
-		c.owner, w.cells[k] = c, c
+		c.owner = c
+		w.cells[k] = c
 	}
 	w.g.read(&c.cell)
 }

@@ -30,11 +30,13 @@ func TestWhoIsTold(t *testing.T) {
 	} {
 		told = 0
 		g.Run(r, c.read)
-		if c.write(); told != c.want {
+		c.write()
+		if told != c.want {
 			t.Errorf("case %d: told %d times, want %d", i, told, c.want)
 		}
 	}
-	if r.Forget(); len(watch.cells) != 0 {
+	r.Forget()
+	if len(watch.cells) != 0 {
 		t.Errorf("cells that nobody reads are kept: %v", watch.cells)
 	}
 }
@@ -52,7 +54,8 @@ func TestPureMustNotWrite(t *testing.T) {
 // Random writes: an index, a projection, a derived value and a rule for each key are always what they would be if they
 // were computed anew, and a rule runs only if its list has changed.
 func TestDerivedTables(t *testing.T) {
-	g, random := &Graph{}, rand.New(rand.NewPCG(1, 2))
+	g := &Graph{}
+	random := rand.New(rand.NewPCG(1, 2))
 	rows := NewTable[int, []int](g)
 	index := Index(rows.Table, cmp.Compare, func(k int, list []int, add func(int, int)) {
 		for _, v := range list {
@@ -61,7 +64,8 @@ func TestDerivedTables(t *testing.T) {
 	})
 	lengths := Project(rows.Table, func(_ int, list []int) (int, bool) { return len(list), len(list) > 0 })
 	filled := Derive(g, lengths.Len)
-	copies, runs := NewTable[int, []int](g), 0
+	copies := NewTable[int, []int](g)
+	runs := 0
 	Each(index, cmp.Compare, func(v int) {
 		runs++
 		copies.Put(v, slices.Clone(index.Get(v)), index.Has(v))
@@ -72,7 +76,9 @@ func TestDerivedTables(t *testing.T) {
 			list[i] = random.IntN(8)
 		}
 		rows.Put(random.IntN(6), list, random.IntN(4) > 0)
-		want, full, changed := map[int][]int{}, 0, 0
+		want := map[int][]int{}
+		full := 0
+		changed := 0
 		for _, k := range Keys(rows.Keyed, cmp.Compare) {
 			for _, v := range slices.Compact(slices.Sorted(slices.Values(rows.Get(k)))) {
 				want[v] = append(want[v], k)
@@ -88,7 +94,8 @@ func TestDerivedTables(t *testing.T) {
 			t.Fatalf("%d rows are filled, want %d", got, full)
 		}
 		runs = 0
-		if g.Settle(); !maps.EqualFunc(copies.All(), want, slices.Equal) || runs != changed || g.Due() {
+		g.Settle()
+		if !maps.EqualFunc(copies.All(), want, slices.Equal) || runs != changed || g.Due() {
 			t.Fatalf("after %d runs for %d changes the index of %v is %v", runs, changed, rows.All(), copies.All())
 		}
 	}

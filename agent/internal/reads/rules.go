@@ -39,7 +39,8 @@ func (r *Rules[K]) Again(k K) {
 		return
 	}
 	r.due[k] = true
-	if r.g.due++; r.g.Wake != nil {
+	r.g.due++
+	if r.g.Wake != nil {
 		r.g.Wake()
 	}
 }
@@ -58,7 +59,8 @@ func (r *Rules[K]) runDue() bool {
 			reader = NewReader(func() { r.Again(k) })
 			r.readers[k] = reader
 		}
-		if r.g.Run(reader, func() { r.f(k) }); !r.has(k) {
+		r.g.Run(reader, func() { r.f(k) })
+		if !r.has(k) {
 			reader.Forget()
 			delete(r.readers, k)
 		}

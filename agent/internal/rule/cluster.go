@@ -32,7 +32,8 @@ func Subject(cnp *api.ClusterNetworkPolicy) (Selector, error) {
 // Cluster returns the rules of a ClusterNetworkPolicy. One that it cannot read fails closed, as the API demands: an
 // Accept matches nothing, and any other denies everything.
 func Cluster(cnp *api.ClusterNetworkPolicy) *Policy {
-	p, tier := &Policy{}, Admin
+	p := &Policy{}
+	tier := Admin
 	if cnp.Spec.Tier == api.BaselineTier {
 		tier = Baseline
 	}
@@ -46,10 +47,12 @@ func Cluster(cnp *api.ClusterNetworkPolicy) *Policy {
 			return
 		}
 		rank := &ranks[r.Direction]
-		if *rank += (uint16(r.Verdict) + 3 - *rank%3) % 3; *rank >= ranksOfPriority {
+		*rank += (uint16(r.Verdict) + 3 - *rank%3) % 3
+		if *rank >= ranksOfPriority {
 			*rank -= 3 // more rules than the API allows
 		}
-		r.Tier, r.Rank = tier, first+*rank
+		r.Tier = tier
+		r.Rank = first + *rank
 		p.Rules = append(p.Rules, r)
 	}
 	for i, r := range cnp.Spec.Egress {

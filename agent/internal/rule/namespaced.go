@@ -19,11 +19,13 @@ const MostFlows = 100_000
 // Namespace returns the rules of a NetworkPolicy. A peer or port that it cannot read allows nothing. Rules with the
 // same peers become one rule with the ports of all, because a rule costs memory for each Pod among its peers.
 func Namespace(np *networkingv1.NetworkPolicy) *Policy {
-	p, types := &Policy{}, np.Spec.PolicyTypes
+	p := &Policy{}
+	types := np.Spec.PolicyTypes
 	p.Isolates[Ingress] = len(types) == 0 || slices.Contains(types, networkingv1.PolicyTypeIngress)
-	p.Isolates[Egress] = len(types) == 0 && len(np.Spec.Egress) > 0 ||
+	p.Isolates[Egress] = (len(types) == 0 && len(np.Spec.Egress) > 0) ||
 		slices.Contains(types, networkingv1.PolicyTypeEgress)
-	byPeers, networks := map[string]int{}, 0
+	byPeers := map[string]int{}
+	networks := 0
 	add := func(d Direction, i int, peers []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort) {
 		if !p.Isolates[d] || p.TooLarge {
 			return
@@ -79,10 +81,12 @@ func peersKey(d Direction, peers []networkingv1.NetworkPolicyPeer) string {
 func (r *Rule) merge(other *Rule) {
 	r.Merged++
 	if r.AnyPort() || other.AnyPort() {
-		r.Ports, r.Names = nil, nil
+		r.Ports = nil
+		r.Names = nil
 		return
 	}
-	r.Ports, r.Names = append(r.Ports, other.Ports...), append(r.Names, other.Names...)
+	r.Ports = append(r.Ports, other.Ports...)
+	r.Names = append(r.Names, other.Names...)
 }
 
 // distinct removes the items whose key an earlier item has.

@@ -153,9 +153,11 @@ func pods(namespace string, labels, namespaces *metav1.LabelSelector) (Selector,
 	in, err := labelled("namespaces", namespaces)
 	switch {
 	case namespaces == nil:
-		s.Namespace, s.Text = namespace, s.Text+" in namespace "+namespace
+		s.Namespace = namespace
+		s.Text = s.Text + " in namespace " + namespace
 	case in.Text != "namespaces":
-		s.Namespaces, s.Text = namespaces, s.Text+" in "+in.Text
+		s.Namespaces = namespaces
+		s.Text = s.Text + " in " + in.Text
 	}
 	return s, err
 }

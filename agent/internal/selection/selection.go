@@ -81,7 +81,8 @@ func (x *Index[ID]) SetLabels(key string, set labels.Set, has bool) {
 		x.podsWith.put(l, key, false)
 	}
 	x.podsIn.put(namespaceOf(key), key, has)
-	if delete(x.pods, key); has {
+	delete(x.pods, key)
+	if has {
 		x.pods[key] = set
 		for _, l := range labelsOf(set) {
 			x.podsWith.put(l, key, true)
@@ -99,7 +100,8 @@ func (x *Index[ID]) SetNamespace(name string, ns *corev1.Namespace) {
 	for _, l := range labelsOf(was) {
 		x.namespacesWith.put(l, name, false)
 	}
-	if delete(x.namespaces, name); ns != nil {
+	delete(x.namespaces, name)
+	if ns != nil {
 		x.namespaces[name] = ns.Labels
 		for _, l := range labelsOf(ns.Labels) {
 			x.namespacesWith.put(l, name, true)
@@ -126,11 +128,14 @@ func (x *Index[ID]) SetSelectorIn(id ID, namespace string, pods, namespaces *met
 		}
 	}
 	match := func(pod string) { x.match(id, pod) }
-	if delete(x.selectors, id); pods != nil || namespaces != nil {
+	delete(x.selectors, id)
+	if pods != nil || namespaces != nil {
 		s := &selector{namespace: namespace, pods: parse(pods), namespaces: parse(namespaces)}
-		s.anchors, x.selectors[id] = s.anchorsOf(), s
+		s.anchors = s.anchorsOf()
+		x.selectors[id] = s
 		for _, a := range s.anchors {
-			switch x.anchored.put(a, id, true); {
+			x.anchored.put(a, id, true)
+			switch {
 			case a.ofNamespace:
 				x.namespacesWith.each(a.label, func(name string) { x.podsIn.each(name, match) })
 			case namespace != "" && len(x.podsIn[namespace]) < len(x.podsWith[a.label]):
@@ -200,7 +205,7 @@ func (x *Index[ID]) match(id ID, pod string) {
 	own, exists := x.pods[pod]
 	ns, known := x.namespaces[namespaceOf(pod)]
 	picked := s != nil && exists && (s.namespace == "" || s.namespace == namespaceOf(pod)) &&
-		(s.pods == nil || s.pods.Matches(own)) && (s.namespaces == nil || known && s.namespaces.Matches(ns))
+		(s.pods == nil || s.pods.Matches(own)) && (s.namespaces == nil || (known && s.namespaces.Matches(ns)))
 	if picked != x.podsOf[id][pod] {
 		x.podsOf.put(id, pod, picked)
 		x.selectorsOf.put(pod, id, picked)
@@ -276,7 +281,8 @@ func (s sets[K, V]) put(k K, v V, there bool) {
 	case there:
 		s[k][v] = true
 	default:
-		if delete(s[k], v); len(s[k]) == 0 {
+		delete(s[k], v)
+		if len(s[k]) == 0 {
 			delete(s, k)
 		}
 	}

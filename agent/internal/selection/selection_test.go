@@ -34,7 +34,8 @@ func TestAgainstMatchingAll(t *testing.T) {
 		told[id+pod] = picked
 	})
 	keys := []string{"m/p", "m/q", "n/p", "n/q"}
-	pods, namespaces := map[string]*corev1.Pod{}, map[string]*corev1.Namespace{}
+	pods := map[string]*corev1.Pod{}
+	namespaces := map[string]*corev1.Namespace{}
 	selectors := map[string][2]*metav1.LabelSelector{}
 	scopes := map[string]string{}
 	for range 3000 {
@@ -46,7 +47,8 @@ func TestAgainstMatchingAll(t *testing.T) {
 			}
 			x.SetPod(pod, pods[pod])
 		case 2:
-			if namespaces[ns] = (&corev1.Namespace{ObjectMeta: meta()}); random.IntN(5) == 0 {
+			namespaces[ns] = (&corev1.Namespace{ObjectMeta: meta()})
+			if random.IntN(5) == 0 {
 				namespaces[ns] = nil
 			}
 			x.SetNamespace(ns, namespaces[ns])
@@ -57,11 +59,12 @@ func TestAgainstMatchingAll(t *testing.T) {
 		}
 		for id, s := range selectors {
 			for _, key := range keys {
-				pod, ns := pods[key], namespaces[key[:1]]
+				pod := pods[key]
+				ns := namespaces[key[:1]]
 				want := pod != nil && !pod.Spec.HostNetwork && (s[0] != nil || s[1] != nil) &&
 					(scopes[id] == "" || scopes[id] == key[:1]) &&
 					(s[0] == nil || parse(s[0]).Matches(labels.Set(pod.Labels))) &&
-					(s[1] == nil || ns != nil && parse(s[1]).Matches(labels.Set(ns.Labels)))
+					(s[1] == nil || (ns != nil && parse(s[1]).Matches(labels.Set(ns.Labels))))
 				if told[id+key] != want || slices.Contains(x.Pods(id), key) != want {
 					t.Fatalf("%v picks %s: want %t; Pod %v, Namespace %v", s, key, want, pod, ns)
 				}
@@ -99,7 +102,8 @@ func (c counting) Matches(l labels.Labels) bool {
 // The Pods of a stranger do not count against a selector that is limited to other Namespaces.
 func TestSizeOfScope(t *testing.T) {
 	x := New(func(string, string, bool) {})
-	web, team := map[string]string{"app": "web"}, map[string]string{"team": "a"}
+	web := map[string]string{"app": "web"}
+	team := map[string]string{"team": "a"}
 	x.SetNamespace("own", &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Labels: team}})
 	x.SetLabels("own/web", web, true)
 	x.SetLabels("own/db", nil, true)
@@ -107,7 +111,8 @@ func TestSizeOfScope(t *testing.T) {
 		x.SetLabels("stranger/"+name, web, true)
 	}
 	all := &metav1.LabelSelector{}
-	ofWeb, ofTeam := &metav1.LabelSelector{MatchLabels: web}, &metav1.LabelSelector{MatchLabels: team}
+	ofWeb := &metav1.LabelSelector{MatchLabels: web}
+	ofTeam := &metav1.LabelSelector{MatchLabels: team}
 	twice := &metav1.LabelSelector{MatchExpressions: []metav1.LabelSelectorRequirement{
 		{Key: "app", Operator: metav1.LabelSelectorOpIn, Values: []string{"web", "web"}}}}
 	for i, c := range []struct {

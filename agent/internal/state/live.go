@@ -60,7 +60,7 @@ func (l *live[P]) read(key string, o P) {
 		}
 		return
 	}
-	if known := l.table.Get(key); version <= l.complete || known != none && version <= boundary.VersionOf(known) {
+	if known := l.table.Get(key); version <= l.complete || (known != none && version <= boundary.VersionOf(known)) {
 		return
 	}
 	if l.ahead == nil {

@@ -45,7 +45,7 @@ func GossipAddress(n *corev1.Node) (netip.Addr, bool) {
 // node.
 func announcesRemoval(t corev1.Taint) bool {
 	return t.Key == "ToBeDeletedByClusterAutoscaler" || t.Key == "karpenter.sh/disrupted" ||
-		t.Key == "karpenter.sh/disruption" && t.Value == "disrupting"
+		(t.Key == "karpenter.sh/disruption" && t.Value == "disrupting")
 }
 
 // IsCordoned reports whether addresses should leave a node. Earlier agents must agree, and know only the cordon.
@@ -65,7 +65,7 @@ func NodeOf(n *corev1.Node) *Node {
 	out := &Node{Created: n.CreationTimestamp.Unix(), KubeletPort: n.Status.DaemonEndpoints.KubeletEndpoint.Port}
 	for _, a := range n.Status.Addresses {
 		ip, err := boundary.ParseAddr(a.Address)
-		if err != nil || a.Type != corev1.NodeInternalIP && a.Type != corev1.NodeExternalIP {
+		if err != nil || (a.Type != corev1.NodeInternalIP && a.Type != corev1.NodeExternalIP) {
 			continue
 		}
 		out.Addresses = append(out.Addresses, ip)
@@ -99,7 +99,8 @@ func (n *Node) Transport(v6 bool) (netip.Addr, bool) {
 func (t *Traits) Windows() bool { return t.Labels[corev1.LabelOSStable] == "windows" }
 
 func (s *State) indexNodes() {
-	v, nodes := s.View, s.Nodes.Table
+	v := s.View
+	nodes := s.Nodes.Table
 	v.Nodes = reads.Project(nodes, func(_ string, n *corev1.Node) (*Node, bool) { return NodeOf(n), true })
 	v.NodeTraits = reads.Project(nodes, func(_ string, n *corev1.Node) (*Traits, bool) {
 		return &Traits{n.Labels, n.Spec.Unschedulable, n.Annotations[MaxEgressIPsAnnotation],
@@ -210,10 +211,12 @@ func (v *View) Spokesman(name string) string { return Spokesman(name, v.Members(
 
 // Spokesman returns the one of some nodes that speaks for something.
 func Spokesman(name string, nodes []string) string {
-	best, bw := "", uint64(0)
+	best := ""
+	bw := uint64(0)
 	for _, n := range nodes {
 		if w := Weight(name, n); best == "" || w > bw {
-			best, bw = n, w
+			best = n
+			bw = w
 		}
 	}
 	return best

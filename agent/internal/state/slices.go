@@ -63,7 +63,8 @@ func (v *View) Balancing(service string, nodes []string) []string {
 	if !v.onlyLocal.Has(service) {
 		return nodes
 	}
-	ready, ending := map[string]bool{}, map[string]bool{}
+	ready := map[string]bool{}
+	ending := map[string]bool{}
 	for _, slice := range v.Slices.Get(service) {
 		for i := range slice.Endpoints {
 			e := &slice.Endpoints[i]

@@ -158,7 +158,8 @@ func objects[T any](g *reads.Graph) reads.Mutable[string, *T] {
 // sameService reports whether two versions differ only in what every write changes.
 func sameService(a, b *corev1.Service) bool {
 	x := *a
-	x.ResourceVersion, x.ManagedFields = b.ResourceVersion, b.ManagedFields
+	x.ResourceVersion = b.ResourceVersion
+	x.ManagedFields = b.ManagedFields
 	return reflect.DeepEqual(&x, b)
 }
 
@@ -254,24 +255,27 @@ func swap[T any, P interface {
 }](t reads.Mutable[string, P], e boundary.ObjectEvent) runtime.Object {
 	old := t.Get(e.Key)
 	now, _ := e.Object.(P)
-	if t.Put(e.Key, now, now != nil); old == nil {
+	t.Put(e.Key, now, now != nil)
+	if old == nil {
 		return nil
 	}
 	return old
 }
 
 func (s *State) applyMembers(e boundary.MembersEvent) {
-	was, is := s.View.Members().Alive, e.Alive
+	was := s.View.Members().Alive
+	is := e.Alive
 	for len(was) > 0 || len(is) > 0 { // both are sorted
 		switch {
-		case len(is) == 0 || len(was) > 0 && was[0] < is[0]:
+		case len(is) == 0 || (len(was) > 0 && was[0] < is[0]):
 			s.alive.Delete(was[0])
 			was = was[1:]
 		case len(was) == 0 || was[0] > is[0]:
 			s.alive.Set(is[0], true)
 			is = is[1:]
 		default:
-			was, is = was[1:], is[1:]
+			was = was[1:]
+			is = is[1:]
 		}
 	}
 	keyless := e.Joined && !s.alive.Get(s.View.Cfg.NodeName)

@@ -32,7 +32,8 @@ type WireGuardPeer struct {
 }
 
 func (s *State) indexWireGuard() {
-	v, w := s.View, &s.View.wireGuard
+	v := s.View
+	w := &s.View.wireGuard
 	w.facts, w.ownKey = reads.NewValue(s.Graph, &datapath.WireGuardEvent{}), reads.NewValue(s.Graph, new(string))
 	w.live = reads.NewTable[string, bool](s.Graph)
 	w.keys = reads.Project(s.Nodes.Table, func(_ string, n *corev1.Node) (string, bool) {
@@ -48,7 +49,8 @@ func (s *State) indexWireGuard() {
 }
 
 func (s *State) applyWireGuard(e datapath.WireGuardEvent) {
-	w, live := &s.View.wireGuard, map[string]bool{}
+	w := &s.View.wireGuard
+	live := map[string]bool{}
 	for _, h := range e.Handshakes {
 		if h.Live {
 			live[h.PublicKey] = true

@@ -66,10 +66,12 @@ func (w *Writer[T]) Again(key string) { w.rules.Again(key) }
 
 func (w *Writer[T]) look(key string) {
 	var none T
-	object, wr := w.Objects.Get(key), w.writes[key]
+	object := w.Objects.Get(key)
+	wr := w.writes[key]
 	switch {
 	case object == none:
-		if delete(w.writes, key); wr != nil && wr.timer != nil {
+		delete(w.writes, key)
+		if wr != nil && wr.timer != nil {
 			wr.timer.Stop()
 		}
 		return
@@ -88,12 +90,14 @@ func (w *Writer[T]) look(key string) {
 	}
 	next, written := w.Want(object)
 	if next == none {
-		if wr.conflicts = 0; !w.Pause {
+		wr.conflicts = 0
+		if !w.Pause {
 			wr.delay = 0
 		}
 		return
 	}
-	wr.busy, wr.again = true, false
+	wr.busy = true
+	wr.again = false
 	w.env.Cluster.UpdateStatus(next, w.answer(key, wr, func(err error) {
 		if err == nil && written != nil {
 			written()
@@ -121,7 +125,9 @@ func (w *Writer[T]) answered(key string, wr *write[T], err error) {
 	case err == nil && w.Pause:
 		w.later(key, wr, nil, boundary.Background)
 	case err == nil, apierrors.IsNotFound(err): // another of the same name may be there already
-		if wr.conflicts, wr.delay = 0, 0; wr.again {
+		wr.conflicts = 0
+		wr.delay = 0
+		if wr.again {
 			w.Again(key)
 		}
 	case apierrors.IsConflict(err) && wr.conflicts < conflictsMost:
