@@ -28,8 +28,8 @@ func momentOf(o metav1.Object) moment {
 	return moment(2 * version)
 }
 
-// statement says whether an object of a name existed at a moment.
-type statement struct {
+// observation says whether an object of a name existed at a moment.
+type observation struct {
 	at     moment
 	exists bool
 }
@@ -37,7 +37,7 @@ type statement struct {
 // Record has the latest statements that one process has received about the objects of one kind. The zero Record has
 // none.
 type Record struct {
-	latest map[string]statement // by namespace/name, or name
+	latest map[string]observation // by namespace/name, or name
 	// watched has the names that exist as far as the watch alone has reported.
 	watched map[string]bool
 	// listed is the moment of the latest list, which is a statement about every name.
@@ -46,7 +46,7 @@ type Record struct {
 
 // Watched takes an addition, change or deletion from a watch, and reports whether it is the belief from now on.
 func (r *Record) Watched(e kube.Event) bool {
-	s := statement{at: momentOf(e.Object.(metav1.Object)), exists: e.Type != kube.Deleted}
+	s := observation{at: momentOf(e.Object.(metav1.Object)), exists: e.Type != kube.Deleted}
 	if e.Tombstone {
 		// All that is known of the deletion is that it followed the last version that the watch has reported.
 		s.at++
@@ -61,17 +61,17 @@ func (r *Record) Watched(e kube.Event) bool {
 	if s.at < r.latest[e.Key].at {
 		return false
 	}
-	r.believe(e.Key, s)
+	r.store(e.Key, s)
 	return true
 }
 
 // Read takes the answer to a live read, and reports whether it is the belief from now on.
 func (r *Record) Read(key string, o metav1.Object) bool {
-	s := statement{at: momentOf(o), exists: true}
+	s := observation{at: momentOf(o), exists: true}
 	if s.at <= max(r.latest[key].at, r.listed) {
 		return false
 	}
-	r.believe(key, s)
+	r.store(key, s)
 	return true
 }
 
@@ -79,7 +79,7 @@ func (r *Record) Read(key string, o metav1.Object) bool {
 // before the list was taken and that the list lacks: they have been deleted.
 func (r *Record) Listed(version uint64) (gone []string) {
 	r.listed = max(r.listed, moment(2*version))
-	maps.DeleteFunc(r.latest, func(key string, s statement) bool {
+	maps.DeleteFunc(r.latest, func(key string, s observation) bool {
 		if s.at > r.listed || r.watched[key] {
 			return false
 		}
@@ -95,15 +95,15 @@ func (r *Record) Listed(version uint64) (gone []string) {
 // ForgetDeleted frees the statements about deleted objects. A late answer to a live read is believed afterwards, so
 // only a simulator that checks no invariants may call it.
 func (r *Record) ForgetDeleted() {
-	maps.DeleteFunc(r.latest, func(_ string, s statement) bool { return !s.exists })
+	maps.DeleteFunc(r.latest, func(_ string, s observation) bool { return !s.exists })
 }
 
 // InWatch reports whether the watch has reported an object, and not its deletion.
 func (r *Record) InWatch(key string) bool { return r.watched[key] }
 
-func (r *Record) believe(key string, s statement) {
+func (r *Record) store(key string, s observation) {
 	if r.latest == nil {
-		r.latest = map[string]statement{}
+		r.latest = map[string]observation{}
 	}
 	r.latest[key] = s
 }

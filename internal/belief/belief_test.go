@@ -15,7 +15,7 @@ import (
 
 // Each case is what a node receives about one name, with resource versions, and the version that it has to believe
 // after each statement; 0 means that the Pod does not exist.
-func TestLatestStatementWins(t *testing.T) {
+func TestLatestObservationWins(t *testing.T) {
 	for _, c := range []struct{ name, received, want string }{
 		{"watch alone", "watch 3, watch 4, deleted 5", "3 4 0"},
 		{"late watch", "read 8, watch 7, watch 8, watch 9", "8 8 8 9"},

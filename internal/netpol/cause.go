@@ -17,10 +17,10 @@ func (s *State) Causes(d Direction, c Connection) (causes []Cause) {
 	for _, g := range j.denials {
 		switch g.kind {
 		case byClusterRule:
-			causes = append(causes, j.denyingFrom(g)...)
+			causes = append(causes, j.denyCausesFrom(g)...)
 		case isolated:
 			var cause Cause
-			for _, key := range j.isolating() {
+			for _, key := range j.isolatingPolicies() {
 				cause.Policies = append(cause.Policies, "NetworkPolicy "+key)
 			}
 			causes = append(causes, cause)
@@ -31,8 +31,8 @@ func (s *State) Causes(d Direction, c Connection) (causes []Cause) {
 	return causes
 }
 
-// denyingFrom returns a Deny that matches, and the later ones of its policy that would deny the connection without it.
-func (j *judging) denyingFrom(g ground) (causes []Cause) {
+// denyCausesFrom returns a Deny that matches, and the later ones of its policy that would deny the connection without it.
+func (j *evaluation) denyCausesFrom(g decidingRule) (causes []Cause) {
 	rules := clusterRulesOf(j.s.ClusterPolicies[g.policy], j.d)
 	for i := g.rule; i < len(rules); i++ {
 		m := j.matches(&rules[i])

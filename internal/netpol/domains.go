@@ -62,14 +62,14 @@ func (p *peer) hasName(name string) bool {
 	return slices.ContainsFunc(p.domains, func(entry string) bool { return DomainMatches(entry, name) })
 }
 
-func (j *judging) names() Names {
+func (j *evaluation) names() Names {
 	if j.s.Names == nil || j.c == nil {
 		return Names{}
 	}
 	return j.s.Names(j.c.From.Addr, j.c.To.Addr)
 }
 
-func (j *judging) domainMatches(p *peer) match {
+func (j *evaluation) domainMatches(p *peer) match {
 	switch names := j.names(); {
 	case slices.ContainsFunc(names.Sure, p.hasName):
 		return yes
@@ -82,12 +82,12 @@ func (j *judging) domainMatches(p *peer) match {
 // Domains returns the entries of domainNames in the Accept rules that apply to a client.
 func (s *State) Domains(client End) (entries []string) {
 	pod := s.pod(client)
-	if pod == nil || ended(pod) || pod.Spec.HostNetwork || s.Namespaces[pod.Namespace] == nil {
+	if pod == nil || hasEnded(pod) || pod.Spec.HostNetwork || s.Namespaces[pod.Namespace] == nil {
 		return nil
 	}
 	for _, name := range s.clusterNames() {
 		p := s.ClusterPolicies[name]
-		if s.has(subjectOf(p), pod) != yes {
+		if s.selectsPod(subjectOf(p), pod) != yes {
 			continue
 		}
 		for _, r := range clusterRulesOf(p, Egress) {
@@ -99,8 +99,8 @@ func (s *State) Domains(client End) (entries []string) {
 	return entries
 }
 
-// aboutNames returns what DNS has to do with a denied connection, as the end of a sentence.
-func (j *judging) aboutNames() string {
+// dnsExplanation returns what DNS has to do with a denied connection, as the end of a sentence.
+func (j *evaluation) dnsExplanation() string {
 	entries := j.s.Domains(j.c.From)
 	if j.d != Egress || len(entries) == 0 {
 		return ""
@@ -112,13 +112,13 @@ func (j *judging) aboutNames() string {
 		return ""
 	case slices.ContainsFunc(all, (&peer{domains: entries}).hasName) && !j.Allow:
 		return fmt.Sprintf(". A rule with domainNames matches %s, but it comes later or is for other ports",
-			some(all, " or "))
+			joinFirst(all, " or "))
 	case slices.ContainsFunc(all, (&peer{domains: entries}).hasName):
 		return fmt.Sprintf(". The Pod has received the address for %s, but an answer counts only until its TTL is "+
-			"over, and only from a trusted resolver", some(all, " and "))
+			"over, and only from a trusted resolver", joinFirst(all, " and "))
 	case len(all) > 0:
-		return fmt.Sprintf(". The Pod's rules with domainNames allow %s, but not %s", some(entries, " or "),
-			some(all, " or "))
+		return fmt.Sprintf(". The Pod's rules with domainNames allow %s, but not %s", joinFirst(entries, " or "),
+			joinFirst(all, " or "))
 	case len(j.peerPods()) > 0:
 		return ""
 	}

@@ -29,24 +29,24 @@ func (s *State) Denial(d Direction, c Connection) *Reason {
 	subject, _ := c.ends(d)
 	switch g := j.denied; g.kind {
 	case closed:
-		r.Text = fmt.Sprintf("policies deny %s: Pod %s has ended, or its node does not know it", j.what(), subject.Pod)
+		r.Text = fmt.Sprintf("policies deny %s: Pod %s has ended, or its node does not know it", j.describeConnection(), subject.Pod)
 	case byClusterRule:
 		rule := clusterRulesOf(s.ClusterPolicies[g.policy], d)[g.rule]
 		r.Text = fmt.Sprintf("%s denies %s: %s is a Deny for %s; an Accept or a Pass before it would have to match",
-			s.clusterPolicy(g.policy), j.what(), rulePath(d, g.rule, rule.name), rule.text(true, true))
+			s.describeClusterPolicy(g.policy), j.describeConnection(), rulePath(d, g.rule, rule.name), rule.text(true, true))
 	default:
-		keys := j.isolating()
-		r.Text = fmt.Sprintf("%s %s: %s", denying(keys), j.what(), j.missed(keys))
+		keys := j.isolatingPolicies()
+		r.Text = fmt.Sprintf("%s %s: %s", denyPhrase(keys), j.describeConnection(), j.describeMismatches(keys))
 	}
-	r.Text += j.aboutNames()
+	r.Text += j.dnsExplanation()
 	return r
 }
 
-func denying(keys []string) string {
+func denyPhrase(keys []string) string {
 	if len(keys) == 1 {
 		return "NetworkPolicy " + keys[0] + " denies"
 	}
-	return "NetworkPolicies " + some(keys, ", ") + " deny"
+	return "NetworkPolicies " + joinFirst(keys, ", ") + " deny"
 }
 
 // Block says why connections are denied, in words that hold for all which the same rules deny. A State of the API has
@@ -64,31 +64,31 @@ func (s *State) Isolation(d Direction, pod *corev1.Pod) *Block {
 	if s == nil || pod == nil {
 		return nil
 	}
-	j := &judging{s: s, d: d, subject: pod}
-	if len(j.isolating()) > 0 {
-		j.deny(ground{kind: isolated})
+	j := &evaluation{s: s, d: d, subject: pod}
+	if len(j.isolatingPolicies()) > 0 {
+		j.deny(decidingRule{kind: isolated})
 	}
 	return s.block(j)
 }
 
 // DenyRule returns the Block of the connections that a rule of a ClusterNetworkPolicy denies.
 func (s *State) DenyRule(d Direction, policy string, rule int) *Block {
-	j := &judging{s: s, d: d}
-	j.deny(ground{byClusterRule, policy, rule})
+	j := &evaluation{s: s, d: d}
+	j.deny(decidingRule{byClusterRule, policy, rule})
 	return s.block(j)
 }
 
 // Block returns why a direction may deny a connection, nil if it cannot.
 func (s *State) Block(d Direction, c Connection) *Block { return s.block(s.judge(d, &c)) }
 
-func (s *State) block(j *judging) *Block {
+func (s *State) block(j *evaluation) *Block {
 	if !j.Deny {
 		return nil
 	}
 	g := j.denied
 	keys := []string(nil)
 	if g.kind == isolated {
-		keys = j.isolating()
+		keys = j.isolatingPolicies()
 	}
 	key := string(j.d) + g.policy + " " + string(rune(g.rule)) + strings.Join(keys, " ")
 	if b := s.blocks[key]; b != nil {
@@ -102,7 +102,7 @@ func (s *State) block(j *judging) *Block {
 	case byClusterRule:
 		rule := clusterRulesOf(s.ClusterPolicies[g.policy], j.d)[g.rule]
 		b.Policies = []string{"ClusterNetworkPolicy " + g.policy}
-		b.Text = fmt.Sprintf("%s denies %s: %s is a Deny for %s", s.clusterPolicy(g.policy), j.d,
+		b.Text = fmt.Sprintf("%s denies %s: %s is a Deny for %s", s.describeClusterPolicy(g.policy), j.d,
 			rulePath(j.d, g.rule, rule.name), rule.text(true, true))
 	default:
 		var allowed []string
@@ -112,10 +112,10 @@ func (s *State) block(j *judging) *Block {
 				allowed = append(allowed, r.text(true, true))
 			}
 		}
-		b.Text = fmt.Sprintf("%s all %s", denying(keys), j.d)
+		b.Text = fmt.Sprintf("%s all %s", denyPhrase(keys), j.d)
 		if len(allowed) > 0 {
 			word := map[Direction]string{Ingress: "from ", Egress: "to "}[j.d]
-			b.Text += " except " + word + some(allowed, "; ")
+			b.Text += " except " + word + joinFirst(allowed, "; ")
 		}
 	}
 	return b
@@ -130,16 +130,16 @@ func (s *State) Permit(d Direction, c Connection) *Reason {
 	r := &Reason{Direction: d}
 	subject, _ := c.ends(d)
 	switch g := j.allowed; g.kind {
-	case itself:
+	case toSelf:
 		r.Text = "a Pod always reaches itself"
-	case ownNode:
+	case fromOwnNode:
 		r.Text = "a Pod's own node always reaches it"
 	case byRule:
-		r.Text = fmt.Sprintf("NetworkPolicy %s allows %s: %s is for %s", g.policy, j.what(), rulePath(d, g.rule, ""),
+		r.Text = fmt.Sprintf("NetworkPolicy %s allows %s: %s is for %s", g.policy, j.describeConnection(), rulePath(d, g.rule, ""),
 			rulesOf(s.Policies[g.policy], d)[g.rule].text(true, true))
 	case byClusterRule:
 		rule := clusterRulesOf(s.ClusterPolicies[g.policy], d)[g.rule]
-		r.Text = fmt.Sprintf("%s allows %s: %s is an Accept for %s", s.clusterPolicy(g.policy), j.what(),
+		r.Text = fmt.Sprintf("%s allows %s: %s is an Accept for %s", s.describeClusterPolicy(g.policy), j.describeConnection(),
 			rulePath(d, g.rule, rule.name), rule.text(true, true))
 	default:
 		if subject.Pod != "" {
@@ -149,7 +149,7 @@ func (s *State) Permit(d Direction, c Connection) *Reason {
 	return r
 }
 
-func (s *State) clusterPolicy(name string) string {
+func (s *State) describeClusterPolicy(name string) string {
 	p := s.ClusterPolicies[name]
 	return fmt.Sprintf("ClusterNetworkPolicy %s (%s, priority %d)", name, p.Spec.Tier, p.Spec.Priority)
 }
@@ -163,17 +163,17 @@ func rulePath(d Direction, i int, name string) string {
 	return "spec." + ruleName(d, i)
 }
 
-// what names the direction and the connection.
-func (j *judging) what() string {
+// describeConnection names the direction and the connection.
+func (j *evaluation) describeConnection() string {
 	on := "by ICMP"
 	if j.c.Proto != "" {
 		on = fmt.Sprintf("on %d/%s", j.c.Port, j.c.Proto)
 	}
-	return fmt.Sprintf("%s from %s to %s %s", j.d, j.s.name(j.c.From), j.s.name(j.c.To), on)
+	return fmt.Sprintf("%s from %s to %s %s", j.d, j.s.describeEnd(j.c.From), j.s.describeEnd(j.c.To), on)
 }
 
-// name says who is at an end.
-func (s *State) name(e End) string {
+// describeEnd says who is at an end.
+func (s *State) describeEnd(e End) string {
 	if e.Pod == "" {
 		e = s.EndAt(e.Addr)
 	}
@@ -197,9 +197,9 @@ func (s *State) name(e End) string {
 	return e.Addr.String()
 }
 
-// missed says what would have to match in the rules of the policies that isolate the subject. Rules that miss by their
+// describeMismatches says what would have to match in the rules of the policies that isolate the subject. Rules that miss by their
 // ports alone come first, then those that miss by their peers alone.
-func (j *judging) missed(keys []string) string {
+func (j *evaluation) describeMismatches(keys []string) string {
 	var pod *corev1.Pod
 	for _, p := range j.peerPods() {
 		if pod == nil || keyOf(p) < keyOf(pod) {
@@ -228,7 +228,7 @@ func (j *judging) missed(keys []string) string {
 	if len(all) == 0 {
 		return fmt.Sprintf("there is no %s rule", j.d)
 	}
-	return some(all, "; ")
+	return joinFirst(all, "; ")
 }
 
 // text says what a rule is for: its peers, its ports, or both.
@@ -248,11 +248,11 @@ func (r rule) text(peers, ports bool) string {
 	}
 	switch {
 	case !ports || len(where) == 0:
-		return some(who, " or ")
+		return joinFirst(who, " or ")
 	case !peers:
-		return some(where, " or ")
+		return joinFirst(where, " or ")
 	}
-	return some(who, " or ") + " on " + some(where, " or ")
+	return joinFirst(who, " or ") + " on " + joinFirst(where, " or ")
 }
 
 func (p *peer) String() string {
@@ -268,11 +268,11 @@ func (p *peer) String() string {
 	case p.nodes != nil:
 		return withLabels("nodes", p.nodes)
 	case p.domains != nil:
-		return some(p.domains, " or ")
+		return joinFirst(p.domains, " or ")
 	case len(p.except) > 0:
-		return p.networks[0] + " except " + some(p.except, ", ")
+		return p.networks[0] + " except " + joinFirst(p.except, ", ")
 	}
-	return some(p.networks, " or ")
+	return joinFirst(p.networks, " or ")
 }
 
 // withLabels names what a selector takes, in kubectl's syntax.
@@ -313,8 +313,8 @@ func (p port) String() string {
 	return fmt.Sprintf("%d-%d/%s", p.first, p.last, p.proto)
 }
 
-// some joins the first of a list.
-func some(list []string, sep string) string {
+// joinFirst joins the first of a list.
+func joinFirst(list []string, sep string) string {
 	if len(list) <= maxNamed {
 		return strings.Join(list, sep)
 	}

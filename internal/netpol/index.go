@@ -18,8 +18,8 @@ type indexes struct {
 
 type label struct{ namespace, key, value string }
 
-// oneLabel returns a label that every object has which a selector takes, or the zero label.
-func oneLabel(s *metav1.LabelSelector) (one label) {
+// requiredLabel returns a label that every object has which a selector takes, or the zero label.
+func requiredLabel(s *metav1.LabelSelector) (one label) {
 	if s != nil {
 		for key, value := range s.MatchLabels {
 			if one.key == "" || key < one.key {
@@ -30,15 +30,15 @@ func oneLabel(s *metav1.LabelSelector) (one label) {
 	return one
 }
 
-// maySelect returns the keys of some NetworkPolicies, in no order, among which are all that select a Pod.
-func (s *State) maySelect(pod *corev1.Pod) []string {
+// candidatePolicies returns the keys of some NetworkPolicies, in no order, among which are all that select a Pod.
+func (s *State) candidatePolicies(pod *corev1.Pod) []string {
 	if s.byNamespace == nil {
 		return s.policiesOf(pod.Namespace)
 	}
 	if s.policiesByLabel == nil {
 		s.policiesByLabel = map[label][]string{}
 		for key, p := range s.Policies {
-			l := oneLabel(&p.Spec.PodSelector)
+			l := requiredLabel(&p.Spec.PodSelector)
 			l.namespace = p.Namespace
 			s.policiesByLabel[l] = append(s.policiesByLabel[l], key)
 		}
@@ -50,8 +50,8 @@ func (s *State) maySelect(pod *corev1.Pod) []string {
 	return keys
 }
 
-// mayMatch returns some Pods of any namespace, in no order, among which are all that a selector takes.
-func (s *State) mayMatch(selector *metav1.LabelSelector) []*corev1.Pod {
+// candidatePods returns some Pods of any namespace, in no order, among which are all that a selector takes.
+func (s *State) candidatePods(selector *metav1.LabelSelector) []*corev1.Pod {
 	if s.podsByLabel == nil {
 		s.podsByLabel = map[label][]*corev1.Pod{}
 		byNamespace := func(a, b *corev1.Pod) int { return strings.Compare(a.Namespace, b.Namespace) }
@@ -62,5 +62,5 @@ func (s *State) mayMatch(selector *metav1.LabelSelector) []*corev1.Pod {
 			}
 		}
 	}
-	return s.podsByLabel[oneLabel(selector)]
+	return s.podsByLabel[requiredLabel(selector)]
 }

@@ -42,15 +42,15 @@ type ServicePort struct {
 	Target  uint16
 }
 
-// written is a policy of either kind.
-type written struct {
+// policySpec is a policy of either kind.
+type policySpec struct {
 	id, subjectField string
 	subject          *peer
 	rules            map[Direction][]rule
 	ports            string // the field of a rule's ports
 }
 
-func (s *State) written(namespace string) (out []written) {
+func (s *State) policySpecs(namespace string) (out []policySpec) {
 	var keys []string
 	for key, p := range s.Policies {
 		if namespace == "" || p.Namespace == namespace {
@@ -60,11 +60,11 @@ func (s *State) written(namespace string) (out []written) {
 	slices.Sort(keys)
 	for _, key := range keys {
 		p := s.Policies[key]
-		w := written{"NetworkPolicy " + key, "spec.podSelector",
+		w := policySpec{"NetworkPolicy " + key, "spec.podSelector",
 			&peer{namespace: p.Namespace, pods: &p.Spec.PodSelector},
 			map[Direction][]rule{}, "ports"}
 		for _, d := range []Direction{Ingress, Egress} {
-			if isFor(p, d) {
+			if hasPolicyType(p, d) {
 				w.rules[d] = rulesOf(p, d)
 			}
 		}
@@ -72,7 +72,7 @@ func (s *State) written(namespace string) (out []written) {
 	}
 	for _, name := range s.clusterNames() {
 		p := s.ClusterPolicies[name]
-		out = append(out, written{"ClusterNetworkPolicy " + name, "spec.subject", subjectOf(p),
+		out = append(out, policySpec{"ClusterNetworkPolicy " + name, "spec.subject", subjectOf(p),
 			map[Direction][]rule{Ingress: clusterRulesOf(p, Ingress), Egress: clusterRulesOf(p, Egress)}, "protocols"})
 	}
 	return out
@@ -90,7 +90,7 @@ func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistak
 			servicesAt[name] = append(servicesAt[name], sp)
 		}
 	}
-	for _, w := range s.written(namespace) {
+	for _, w := range s.policySpecs(namespace) {
 		note := func(kind MistakeKind, field string, value fmt.Stringer, text string) {
 			if text != "" {
 				m := Mistake{Kind: kind, Policy: w.id, Field: field, Text: text, Value: value.String()}
@@ -101,7 +101,7 @@ func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistak
 				out = append(out, m)
 			}
 		}
-		note(MatchesNothing, w.subjectField, w.subject, s.nobody(w.subject))
+		note(MatchesNothing, w.subjectField, w.subject, s.describeEmptyPeer(w.subject))
 		for _, d := range []Direction{Ingress, Egress} {
 			for i, r := range w.rules[d] {
 				if r.failsClosed {
@@ -111,12 +111,12 @@ func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistak
 				for k := range r.peers {
 					list := map[Direction]string{Ingress: "from", Egress: "to"}[d]
 					peer := &r.peers[k]
-					note(MatchesNothing, fmt.Sprintf("spec.%s[%d].%s[%d]", d, i, list, k), peer, s.nobody(peer))
+					note(MatchesNothing, fmt.Sprintf("spec.%s[%d].%s[%d]", d, i, list, k), peer, s.describeEmptyPeer(peer))
 				}
 				for k, p := range r.ports {
 					candidates := servicesAt[port{first: p.first, last: p.last, name: p.name}]
 					note(PortOfService, fmt.Sprintf("spec.%s[%d].%s[%d]", d, i, w.ports, k), p,
-						s.servicePort(w.subject, d, &r, p, candidates))
+						s.describeServicePortMistake(w.subject, d, &r, p, candidates))
 				}
 			}
 		}
@@ -124,8 +124,8 @@ func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistak
 	return out
 }
 
-// nobody says that a peer matches nothing, "" if it may.
-func (s *State) nobody(p *peer) string {
+// describeEmptyPeer says that a peer matches nothing, "" if it may.
+func (s *State) describeEmptyPeer(p *peer) string {
 	switch {
 	case p.nodes != nil:
 		for _, n := range s.Nodes {
@@ -136,20 +136,20 @@ func (s *State) nobody(p *peer) string {
 		return "matches nothing: there are no " + p.String()
 	case !p.isPods():
 		return ""
-	case s.has(p, assumedDNS()) == yes: // every cluster has it, if not every input
+	case s.selectsPod(p, assumedDNS()) == yes: // every cluster has it, if not every input
 		return ""
 	}
 	hint := ""
 	// Many namespaces may have Pods with the labels, so the search starts at the peer's own.
-	pods := s.mayMatch(p.pods)
+	pods := s.candidatePods(p.pods)
 	start := sort.Search(len(pods), func(i int) bool { return pods[i].Namespace >= p.namespace })
 	for i := range pods {
 		pod := pods[(start+i)%len(pods)]
 		switch key := keyOf(pod); {
-		case ended(pod), pod.Annotations[kube.AssumedAnnotation] != "":
-		case s.has(p, pod) == yes && !pod.Spec.HostNetwork:
+		case hasEnded(pod), pod.Annotations[kube.AssumedAnnotation] != "":
+		case s.selectsPod(p, pod) == yes && !pod.Spec.HostNetwork:
 			return ""
-		case s.has(p, pod) == yes:
+		case s.selectsPod(p, pod) == yes:
 			hint = max(hint, "; policies take "+key+" for its node, as it has hostNetwork")
 		case p.namespace != "" && p.pods != nil && len(p.pods.MatchLabels) > 0 && selects(p.pods, pod.Labels) == yes:
 			hint = max(hint, "; "+key+" has the labels, in another namespace")
@@ -158,19 +158,19 @@ func (s *State) nobody(p *peer) string {
 	return "matches nothing: there are no " + strings.TrimPrefix(p.String(), "all ") + hint
 }
 
-// servicePort says that a port of a rule is that of a Service, whose Pods the rule is about and listen on another.
-func (s *State) servicePort(subject *peer, d Direction, r *rule, p port, services []ServicePort) string {
+// describeServicePortMistake says that a port of a rule is that of a Service, whose Pods the rule is about and listen on another.
+func (s *State) describeServicePortMistake(subject *peer, d Direction, r *rule, p port, services []ServicePort) string {
 	for _, sp := range services {
 		if p.proto != "" && p.proto != sp.Port.Protocol {
 			continue
 		}
-		j := judging{s: s, c: &Connection{Proto: sp.Port.Protocol, Port: sp.Target}}
-		about := s.has(subject, sp.Pod)
+		j := evaluation{s: s, c: &Connection{Proto: sp.Port.Protocol, Port: sp.Target}}
+		about := s.selectsPod(subject, sp.Pod)
 		if d == Egress {
 			about = j.peerMatches(r, sp.Pod)
 		}
 		if about == yes && j.portMatches(r, sp.Pod) == no && !slices.ContainsFunc(containerPorts(sp.Pod),
-			func(q corev1.ContainerPort) bool { return p.has(q.Protocol, q.ContainerPort, sp.Pod) }) {
+			func(q corev1.ContainerPort) bool { return p.matches(q.Protocol, q.ContainerPort, sp.Pod) }) {
 			return fmt.Sprintf("%s is a port of %s; policies see that of its Pods, %d", p, sp.Service, sp.Target)
 		}
 	}

@@ -135,36 +135,36 @@ type Verdict struct {
 	// Open is set if no policy has a say.
 	Open bool
 
-	allowed, denied ground // the first of each
+	allowed, denied decidingRule // the first of each
 }
 
-// ground is what has decided.
-type ground struct {
-	kind   groundKind
+// decidingRule is what has decided.
+type decidingRule struct {
+	kind   decisionKind
 	policy string
 	rule   int
 }
 
-type groundKind int
+type decisionKind int
 
 const (
-	noPolicy groundKind = iota
-	itself
-	ownNode
+	noPolicy decisionKind = iota
+	toSelf
+	fromOwnNode
 	closed
 	isolated
 	byRule
 	byClusterRule
 )
 
-func (v *Verdict) allow(g ground) {
+func (v *Verdict) allow(g decidingRule) {
 	if !v.Allow {
 		v.Allow = true
 		v.allowed = g
 	}
 }
 
-func (j *judging) deny(g ground) {
+func (j *evaluation) deny(g decidingRule) {
 	if !j.Deny {
 		j.Deny = true
 		j.denied = g
@@ -172,28 +172,28 @@ func (j *judging) deny(g ground) {
 	j.denials = append(j.denials, g)
 }
 
-// judging is one direction of a connection while it is judged.
-type judging struct {
+// evaluation is one direction of a connection while it is judged.
+type evaluation struct {
 	Verdict
-	s       *State
-	c       *Connection
-	d       Direction
-	subject *corev1.Pod
-	peer    End
-	peers   []*corev1.Pod // that have the peer's address, once found is set
-	found   bool
-	denials []ground // all of them
+	s          *State
+	c          *Connection
+	d          Direction
+	subject    *corev1.Pod
+	peer       End
+	peers      []*corev1.Pod // that have the peer's address, once found is set
+	peersFound bool
+	denials    []decidingRule // all of them
 }
 
 // Judge returns the verdict of one direction. A nil State allows everything.
 func (s *State) Judge(d Direction, c Connection) Verdict { return s.judge(d, &c).Verdict }
 
-func (s *State) judge(d Direction, c *Connection) *judging { return s.judgeWith(d, c, nil) }
+func (s *State) judge(d Direction, c *Connection) *evaluation { return s.judgeWith(d, c, nil) }
 
 // judgeWith judges as if these Pods had the peer's address, unless there are none.
-func (s *State) judgeWith(d Direction, c *Connection, peers []*corev1.Pod) *judging {
+func (s *State) judgeWith(d Direction, c *Connection, peers []*corev1.Pod) *evaluation {
 	subject, peer := c.ends(d)
-	j := &judging{s: s, c: c, d: d, peer: peer, peers: peers, found: peers != nil}
+	j := &evaluation{s: s, c: c, d: d, peer: peer, peers: peers, peersFound: peers != nil}
 	if s == nil || subject.Pod == "" {
 		j.Allow = true
 		j.Open = true
@@ -201,20 +201,20 @@ func (s *State) judgeWith(d Direction, c *Connection, peers []*corev1.Pod) *judg
 	}
 	j.subject = s.pod(subject)
 	namespace := namespaceOf(subject.Pod)
-	switch unknown := j.subject == nil || ended(j.subject); {
+	switch unknown := j.subject == nil || hasEnded(j.subject); {
 	case c.From.Addr == c.To.Addr:
-		j.allow(ground{kind: itself})
+		j.allow(decidingRule{kind: toSelf})
 	case d == Ingress && c.FromNode:
-		j.allow(ground{kind: ownNode})
+		j.allow(decidingRule{kind: fromOwnNode})
 	case len(s.ClusterPolicies) > 0 && (unknown || s.Namespaces[namespace] == nil),
 		unknown && len(s.policiesOf(namespace)) > 0:
-		j.deny(ground{kind: closed})
+		j.deny(decidingRule{kind: closed})
 	case unknown || j.subject.Spec.HostNetwork:
 		j.Allow = true
 		j.Open = true
-	case j.tier(policyv1beta1.AdminTier) && j.networkPolicies() && j.tier(policyv1beta1.BaselineTier):
+	case j.evalTier(policyv1beta1.AdminTier) && j.evalNetworkPolicies() && j.evalTier(policyv1beta1.BaselineTier):
 		j.Open = !j.Allow && !j.Deny
-		j.allow(ground{})
+		j.allow(decidingRule{})
 	}
 	return j
 }
@@ -233,9 +233,9 @@ func (s *State) policiesOf(namespace string) []string {
 	return keys
 }
 
-// isolating returns the sorted keys of the NetworkPolicies that isolate the subject.
-func (j *judging) isolating() (keys []string) {
-	for _, key := range j.s.maySelect(j.subject) {
+// isolatingPolicies returns the sorted keys of the NetworkPolicies that isolate the subject.
+func (j *evaluation) isolatingPolicies() (keys []string) {
+	for _, key := range j.s.candidatePolicies(j.subject) {
 		if j.isolates(j.s.Policies[key]) {
 			keys = append(keys, key)
 		}
@@ -244,33 +244,33 @@ func (j *judging) isolating() (keys []string) {
 	return keys
 }
 
-func (j *judging) isolates(p *networkingv1.NetworkPolicy) bool {
-	return isFor(p, j.d) && selects(&p.Spec.PodSelector, j.subject.Labels) == yes
+func (j *evaluation) isolates(p *networkingv1.NetworkPolicy) bool {
+	return hasPolicyType(p, j.d) && selects(&p.Spec.PodSelector, j.subject.Labels) == yes
 }
 
-// networkPolicies judges by NetworkPolicies, and reports whether they leave the verdict to the next tier.
-func (j *judging) networkPolicies() (next bool) {
-	keys := j.isolating()
+// evalNetworkPolicies judges by NetworkPolicies, and reports whether they leave the verdict to the next tier.
+func (j *evaluation) evalNetworkPolicies() (next bool) {
+	keys := j.isolatingPolicies()
 	blindBefore := j.Blind
 	for _, key := range keys {
-		if j.allowedBy(key, j.s.Policies[key]) {
+		if j.evalNetworkPolicy(key, j.s.Policies[key]) {
 			// A rule that matches while the peers are unknown needs none, and the other rules do not matter.
 			j.Blind = blindBefore
 			return false
 		}
 	}
 	if len(keys) > 0 {
-		j.deny(ground{kind: isolated})
+		j.deny(decidingRule{kind: isolated})
 	}
 	return len(keys) == 0
 }
 
-// allowedBy judges by the rules of a NetworkPolicy, and reports whether one of them certainly matches.
-func (j *judging) allowedBy(key string, p *networkingv1.NetworkPolicy) bool {
+// evalNetworkPolicy judges by the rules of a NetworkPolicy, and reports whether one of them certainly matches.
+func (j *evaluation) evalNetworkPolicy(key string, p *networkingv1.NetworkPolicy) bool {
 	for i, r := range rulesOf(p, j.d) {
 		m := j.matches(&r)
 		if m != no {
-			j.allow(ground{byRule, key, i})
+			j.allow(decidingRule{byRule, key, i})
 		}
 		if m == yes {
 			return true
@@ -289,9 +289,9 @@ func (s *State) clusterNames() []string {
 	return names
 }
 
-// tier judges by the ClusterNetworkPolicies of a tier, and reports whether they may leave the verdict to the next one.
+// evalTier judges by the ClusterNetworkPolicies of a tier, and reports whether they may leave the verdict to the next one.
 // Of several of one priority, any may decide.
-func (j *judging) tier(t policyv1beta1.Tier) (next bool) {
+func (j *evaluation) evalTier(t policyv1beta1.Tier) (next bool) {
 	var order []string // priority in two bytes, then name
 	for name, p := range j.s.ClusterPolicies {
 		if p.Spec.Tier == t {
@@ -306,7 +306,7 @@ func (j *judging) tier(t policyv1beta1.Tier) (next bool) {
 		if decided != "" && decided != priority {
 			break
 		}
-		passes, decides := j.byClusterPolicy(name, j.s.ClusterPolicies[name])
+		passes, decides := j.evalClusterPolicy(name, j.s.ClusterPolicies[name])
 		next = next || passes
 		if decides {
 			decided = priority
@@ -315,10 +315,10 @@ func (j *judging) tier(t policyv1beta1.Tier) (next bool) {
 	return next || decided == ""
 }
 
-// byClusterPolicy judges by the rules of a ClusterNetworkPolicy. It reports whether a Pass may match, and whether any
+// evalClusterPolicy judges by the rules of a ClusterNetworkPolicy. It reports whether a Pass may match, and whether any
 // rule certainly does.
-func (j *judging) byClusterPolicy(name string, p *policyv1beta1.ClusterNetworkPolicy) (passes, decides bool) {
-	applies := j.s.has(subjectOf(p), j.subject)
+func (j *evaluation) evalClusterPolicy(name string, p *policyv1beta1.ClusterNetworkPolicy) (passes, decides bool) {
+	applies := j.s.selectsPod(subjectOf(p), j.subject)
 	if applies == no {
 		return false, false
 	}
@@ -329,9 +329,9 @@ func (j *judging) byClusterPolicy(name string, p *policyv1beta1.ClusterNetworkPo
 		}
 		switch r.action {
 		case accept:
-			j.allow(ground{byClusterRule, name, i})
+			j.allow(decidingRule{byClusterRule, name, i})
 		case deny:
-			j.deny(ground{byClusterRule, name, i})
+			j.deny(decidingRule{byClusterRule, name, i})
 		default:
 			passes = true
 		}
@@ -343,9 +343,9 @@ func (j *judging) byClusterPolicy(name string, p *policyv1beta1.ClusterNetworkPo
 }
 
 // peerPods returns the Pods that count as the peer.
-func (j *judging) peerPods() []*corev1.Pod {
-	if !j.found {
-		j.found, j.peers = true, j.s.podsAt(j.peer)
+func (j *evaluation) peerPods() []*corev1.Pod {
+	if !j.peersFound {
+		j.peersFound, j.peers = true, j.s.podsAt(j.peer)
 		j.Blind = j.peer.Pod == "" && j.s.Peers == nil
 	}
 	return j.peers
@@ -354,7 +354,7 @@ func (j *judging) peerPods() []*corev1.Pod {
 // podsAt returns the Pods that have an address. Terminating ones count only if all are.
 func (s *State) podsAt(e End) []*corev1.Pod {
 	if e.Pod != "" {
-		if p := s.pod(e); p != nil && !ended(p) && !p.Spec.HostNetwork {
+		if p := s.pod(e); p != nil && !hasEnded(p) && !p.Spec.HostNetwork {
 			return []*corev1.Pod{p}
 		}
 		return nil
@@ -364,7 +364,7 @@ func (s *State) podsAt(e End) []*corev1.Pod {
 		text := e.Addr.String()
 		for _, p := range s.Peers {
 			for _, ip := range p.Status.PodIPs {
-				if ip.IP == text && p.Spec.NodeName != s.Node && !ended(p) && !p.Spec.HostNetwork {
+				if ip.IP == text && p.Spec.NodeName != s.Node && !hasEnded(p) && !p.Spec.HostNetwork {
 					all = append(all, p)
 				}
 			}
@@ -395,14 +395,14 @@ func (s *State) EndAt(a netip.Addr) End {
 // Addresses returns those by which a Pod is a peer: none if it has ended, or uses its node's network.
 func Addresses(p *corev1.Pod) (out []netip.Addr) {
 	for _, ip := range p.Status.PodIPs {
-		if a, err := netip.ParseAddr(ip.IP); err == nil && !ended(p) && !p.Spec.HostNetwork {
+		if a, err := netip.ParseAddr(ip.IP); err == nil && !hasEnded(p) && !p.Spec.HostNetwork {
 			out = append(out, a)
 		}
 	}
 	return out
 }
 
-func ended(p *corev1.Pod) bool {
+func hasEnded(p *corev1.Pod) bool {
 	return p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed
 }
 

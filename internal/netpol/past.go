@@ -23,21 +23,21 @@ type Past struct {
 
 	policies        map[string]*networkingv1.NetworkPolicy
 	clusterPolicies map[string]*policyv1beta1.ClusterNetworkPolicy
-	groups          map[say]int // the number of policies in each
+	groups          map[policyOutcome]int // the number of policies in each
 	// regroup is set if an end has changed, and rejudge if the set of groups has.
 	regroup, rejudge bool
 	verdict          Verdict
 }
 
-// say is all that one policy contributes to the verdict on a connection.
-type say struct {
+// policyOutcome is all that one policy contributes to the verdict on a connection.
+type policyOutcome struct {
 	tier                                policyv1beta1.Tier // empty for a NetworkPolicy
 	priority                            int32
 	allow, deny, blind, passes, decided bool
 }
 
 // key is the name under which a policy stands for its group.
-func (y say) key() string {
+func (y policyOutcome) key() string {
 	key := []byte{byte(y.priority >> 8), byte(y.priority), 0}
 	for i, set := range [...]bool{y.allow, y.deny, y.blind, y.passes, y.decided} {
 		if set {
@@ -49,7 +49,7 @@ func (y say) key() string {
 
 // Past begins with a State of a node, which it does not change.
 func (s *State) Past(d Direction, c Connection) *Past {
-	p := &Past{d: d, c: c, regroup: true, groups: map[say]int{},
+	p := &Past{d: d, c: c, regroup: true, groups: map[policyOutcome]int{},
 		policies:        map[string]*networkingv1.NetworkPolicy{},
 		clusterPolicies: map[string]*policyv1beta1.ClusterNetworkPolicy{}}
 	p.ends = State{Node: s.Node, Names: s.Names, Pods: map[string]*corev1.Pod{}, Nodes: map[string]*corev1.Node{},
@@ -173,14 +173,14 @@ func (p *Past) Verdict() Verdict {
 	return p.verdict
 }
 
-// alone returns a judging of the connection that no policy has had a say in, or nil if the subject is not known.
-func (p *Past) alone() *judging {
+// newEvaluation returns a judging of the connection that no policy has had a say in, or nil if the subject is not known.
+func (p *Past) newEvaluation() *evaluation {
 	subject, peer := p.c.ends(p.d)
 	pod := p.ends.pod(subject)
 	if pod == nil {
 		return nil
 	}
-	return &judging{s: &p.ends, c: &p.c, d: p.d, subject: pod, peer: peer}
+	return &evaluation{s: &p.ends, c: &p.c, d: p.d, subject: pod, peer: peer}
 }
 
 // count adds a NetworkPolicy to its group, or with -1 removes it.
@@ -188,14 +188,14 @@ func (p *Past) count(policy *networkingv1.NetworkPolicy, delta int) {
 	if policy == nil {
 		return
 	}
-	var y say
-	if j := p.alone(); j != nil && j.isolates(policy) {
+	var y policyOutcome
+	if j := p.newEvaluation(); j != nil && j.isolates(policy) {
 		y.deny = true
-		y.decided = j.allowedBy("", policy)
+		y.decided = j.evalNetworkPolicy("", policy)
 		y.allow = j.Allow
 		y.blind = j.Blind
 	}
-	join(p, p.ends.Policies, y, policy, delta)
+	updateGroup(p, p.ends.Policies, y, policy, delta)
 }
 
 // countCluster is count for a ClusterNetworkPolicy.
@@ -203,28 +203,28 @@ func (p *Past) countCluster(policy *policyv1beta1.ClusterNetworkPolicy, delta in
 	if policy == nil {
 		return
 	}
-	y := say{tier: policy.Spec.Tier}
-	if j := p.alone(); j != nil {
-		y.passes, y.decided = j.byClusterPolicy("", policy)
+	y := policyOutcome{tier: policy.Spec.Tier}
+	if j := p.newEvaluation(); j != nil {
+		y.passes, y.decided = j.evalClusterPolicy("", policy)
 		y.allow = j.Allow
 		y.deny = j.Deny
 		y.blind = j.Blind
 	}
-	if y != (say{tier: y.tier}) {
+	if y != (policyOutcome{tier: y.tier}) {
 		y.priority = policy.Spec.Priority
 	}
-	join(p, p.ends.ClusterPolicies, y, policy, delta)
+	updateGroup(p, p.ends.ClusterPolicies, y, policy, delta)
 }
 
-// join changes the size of a group. The first policy of a group stands for it as long as the group has any.
-func join[T any](p *Past, standing map[string]*T, y say, policy *T, delta int) {
+// updateGroup changes the size of a group. The first policy of a group stands for it as long as the group has any.
+func updateGroup[T any](p *Past, representatives map[string]*T, y policyOutcome, policy *T, delta int) {
 	p.groups[y] += delta
 	switch {
 	case p.groups[y] == 0:
-		delete(standing, y.key())
+		delete(representatives, y.key())
 		p.rejudge = true
 	case p.groups[y] == delta:
-		standing[y.key()] = policy
+		representatives[y.key()] = policy
 		p.rejudge = true
 	}
 }

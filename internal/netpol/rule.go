@@ -47,7 +47,7 @@ type port struct {
 	name        string
 }
 
-func isFor(p *networkingv1.NetworkPolicy, d Direction) bool {
+func hasPolicyType(p *networkingv1.NetworkPolicy, d Direction) bool {
 	for _, t := range p.Spec.PolicyTypes {
 		if strings.EqualFold(string(t), string(d)) {
 			return true
@@ -182,7 +182,7 @@ const (
 	yes
 )
 
-func is(b bool) match {
+func matchIf(b bool) match {
 	if b {
 		return yes
 	}
@@ -191,7 +191,7 @@ func is(b bool) match {
 
 // matches says whether a rule matches the connection. Of several Pods with the peer's address, a Deny needs any, the
 // others need all.
-func (j *judging) matches(r *rule) match {
+func (j *evaluation) matches(r *rule) match {
 	if j.d == Ingress && j.portMatches(r, j.subject) == no {
 		return no
 	}
@@ -235,24 +235,24 @@ func (r *rule) needsPods(d Direction) bool {
 }
 
 // matchesAs says whether a rule matches if the peer is this Pod, or none.
-func (j *judging) matchesAs(r *rule, pod *corev1.Pod) match {
+func (j *evaluation) matchesAs(r *rule, pod *corev1.Pod) match {
 	return min(j.peerMatches(r, pod), j.portMatches(r, j.server(pod)))
 }
 
 // server returns the Pod that is called.
-func (j *judging) server(peer *corev1.Pod) *corev1.Pod {
+func (j *evaluation) server(peer *corev1.Pod) *corev1.Pod {
 	if j.d == Ingress {
 		return j.subject
 	}
 	return peer
 }
 
-func (j *judging) peerMatches(r *rule, pod *corev1.Pod) match {
-	m := is(len(r.peers) == 0)
+func (j *evaluation) peerMatches(r *rule, pod *corev1.Pod) match {
+	m := matchIf(len(r.peers) == 0)
 	for i := range r.peers {
 		switch p := &r.peers[i]; {
 		case p.isPods():
-			m = max(m, j.s.has(p, pod))
+			m = max(m, j.s.selectsPod(p, pod))
 		case p.domains != nil:
 			m = max(m, j.domainMatches(p))
 		case p.nodes != nil:
@@ -262,7 +262,7 @@ func (j *judging) peerMatches(r *rule, pod *corev1.Pod) match {
 				}
 			}
 		default:
-			m = max(m, is(within(p.networks, j.peer.Addr) && !within(p.except, j.peer.Addr)))
+			m = max(m, matchIf(within(p.networks, j.peer.Addr) && !within(p.except, j.peer.Addr)))
 		}
 	}
 	return m
@@ -287,16 +287,16 @@ func within(networks []string, a netip.Addr) bool {
 	return false
 }
 
-func (j *judging) portMatches(r *rule, server *corev1.Pod) match {
+func (j *evaluation) portMatches(r *rule, server *corev1.Pod) match {
 	for _, p := range r.ports {
-		if p.has(j.c.Proto, int32(j.c.Port), server) {
+		if p.matches(j.c.Proto, int32(j.c.Port), server) {
 			return yes
 		}
 	}
-	return is(len(r.ports) == 0)
+	return matchIf(len(r.ports) == 0)
 }
 
-func (p port) has(proto corev1.Protocol, number int32, server *corev1.Pod) bool {
+func (p port) matches(proto corev1.Protocol, number int32, server *corev1.Pod) bool {
 	if proto == "" || (p.proto != "" && p.proto != proto) {
 		return false
 	}
@@ -328,14 +328,14 @@ func containerPorts(pod *corev1.Pod) (out []corev1.ContainerPort) {
 	return out
 }
 
-// has says whether a Pod is one of a peer's.
-func (s *State) has(p *peer, pod *corev1.Pod) match {
+// selectsPod says whether a Pod is one of a peer's.
+func (s *State) selectsPod(p *peer, pod *corev1.Pod) match {
 	if pod == nil || !p.isPods() {
 		return no
 	}
 	in := maybe
 	if p.namespace != "" {
-		in = is(pod.Namespace == p.namespace)
+		in = matchIf(pod.Namespace == p.namespace)
 	} else if ns := s.Namespaces[pod.Namespace]; ns != nil {
 		in = selects(p.namespaces, ns.Labels)
 	}
@@ -369,5 +369,5 @@ func selects(s *metav1.LabelSelector, labels map[string]string) match {
 			return maybe
 		}
 	}
-	return is(all)
+	return matchIf(all)
 }

@@ -50,7 +50,7 @@ func (s *server) react(action testing.Action) (handled bool, ret runtime.Object,
 	if err != nil {
 		return true, nil, err
 	}
-	if err := unsupported(action); err != nil {
+	if err := checkSupported(action); err != nil {
 		return true, nil, err
 	}
 	switch a := action.(type) {

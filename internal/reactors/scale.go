@@ -12,8 +12,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// unsupported returns an error for a call with an option that would be ignored.
-func unsupported(action testing.Action) error {
+// checkSupported returns an error for a call with an option that would be ignored.
+func checkSupported(action testing.Action) error {
 	var dryRun []string
 	switch a := action.(type) {
 	case testing.CreateActionImpl:

@@ -73,7 +73,7 @@ type binding struct {
 	realised func(name string)
 	refused  func(name string, err error)
 	about    func(name string) []string
-	missing  missing
+	missing  missingCache
 }
 
 // New returns a concern without units.

@@ -29,10 +29,10 @@ type Address struct {
 }
 
 const (
-	// mostAliases is the longest chain of CNAME records that is followed. Resolvers give up at about 16.
-	mostAliases = 32
-	// longestTTLSeconds is seven days, the cap that RFC 8767 recommends.
-	longestTTLSeconds = 7 * 24 * 60 * 60
+	// maxAliases is the longest chain of CNAME records that is followed. Resolvers give up at about 16.
+	maxAliases = 32
+	// maxTTLSeconds is seven days, the cap that RFC 8767 recommends.
+	maxTTLSeconds = 7 * 24 * 60 * 60
 )
 
 // Read returns the addresses that a message gives for its question. It follows CNAME records within the answer section,
@@ -53,7 +53,7 @@ func Read(message []byte) (Answer, bool) {
 		return Answer{}, false
 	}
 	owner := name
-	for range mostAliases {
+	for range maxAliases {
 		alias, has := all.aliases[owner]
 		if !has {
 			return Answer{Name: name, Addresses: all.addresses[owner]}, true
@@ -139,7 +139,7 @@ func (all records) readBody(p *dnsmessage.Parser, h dnsmessage.ResourceHeader) e
 		h.TTL = 0 // RFC 2181, section 8
 	}
 	owner := canonical(h.Name)
-	all.addresses[owner] = append(all.addresses[owner], Address{a, min(h.TTL, longestTTLSeconds)})
+	all.addresses[owner] = append(all.addresses[owner], Address{a, min(h.TTL, maxTTLSeconds)})
 	return nil
 }
 

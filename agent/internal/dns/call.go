@@ -6,16 +6,16 @@ package dns
 // It accepts only segments that acknowledge its own sequence numbers. If nobody else knows those, all bytes come from
 // the one socket that has received its question.
 type Call struct {
-	port  uint16
-	start uint32
-	query []byte
+	port       uint16
+	initialSeq uint32
+	query      []byte
 	// reply is nil until the server has accepted the connection.
-	reply *partial
+	reply *reassemblyBuffer
 }
 
 // NewCall returns a Call from a port, with an initial sequence number, and the segment that opens it.
 func NewCall(port uint16, start uint32, query []byte) (*Call, Segment) {
-	c := &Call{port: port, start: start, query: withLength(query)}
+	c := &Call{port: port, initialSeq: start, query: withLengthPrefix(query)}
 	return c, Segment{From: port, To: Port, Seq: start, Flags: syn}
 }
 
@@ -24,29 +24,29 @@ func (c *Call) Port() uint16 { return c.port }
 
 // Owns reports whether a segment belongs to the connection.
 func (c *Call) Owns(s Segment) bool {
-	return s.To == c.port && s.Flags&ack != 0 && (s.Ack == c.start+1 || (c.reply != nil && s.Ack == c.next()))
+	return s.To == c.port && s.Flags&ack != 0 && (s.Ack == c.initialSeq+1 || (c.reply != nil && s.Ack == c.nextSeq()))
 }
 
-// next returns the sequence number after all that was sent.
-func (c *Call) next() uint32 {
+// nextSeq returns the sequence number after all that was sent.
+func (c *Call) nextSeq() uint32 {
 	if c.reply == nil {
-		return c.start + 1
+		return c.initialSeq + 1
 	}
-	return c.start + 1 + uint32(len(c.query))
+	return c.initialSeq + 1 + uint32(len(c.query))
 }
 
 // Take takes a segment that the Call owns. It returns the segments to send, and the server's message if that is now
 // complete. The Call has ended then.
 func (c *Call) Take(s Segment) (send []Segment, message []byte) {
 	if c.reply == nil && s.Flags&(syn|rst) == syn {
-		c.reply = &partial{next: s.Seq + 1}
+		c.reply = &reassemblyBuffer{next: s.Seq + 1}
 	}
 	if c.reply == nil || s.Flags&rst != 0 {
 		return nil, nil
 	}
-	out := Segment{From: c.port, To: Port, Seq: c.next(), Ack: c.reply.next, Flags: ack}
+	out := Segment{From: c.port, To: Port, Seq: c.nextSeq(), Ack: c.reply.next, Flags: ack}
 	if s.Flags&syn != 0 { // the server repeats it if the query was lost
-		out.Seq = c.start + 1
+		out.Seq = c.initialSeq + 1
 		out.Flags = ack | psh
 		out.Data = c.query
 		return []Segment{out}, nil
@@ -63,7 +63,7 @@ func (c *Call) Take(s Segment) (send []Segment, message []byte) {
 }
 
 // Abort returns the segment that ends the connection, so that its port can be used again at once.
-func (c *Call) Abort() Segment { return Segment{From: c.port, To: Port, Seq: c.next(), Flags: rst} }
+func (c *Call) Abort() Segment { return Segment{From: c.port, To: Port, Seq: c.nextSeq(), Flags: rst} }
 
 // Refuse returns what ends the connection of a segment that no Call owns (RFC 9293, section 3.10.7.1).
 func Refuse(s Segment) []Segment {

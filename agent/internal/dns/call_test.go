@@ -40,18 +40,18 @@ func FuzzCall(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, seed uint64, client, server uint32, message []byte) {
 		if len(message) > 200 {
-			return // that may be more than mostPieces
+			return // that may be more than maxPieces
 		}
 		const port, query = 256, "query"
 		rng := rand.New(rand.NewPCG(seed, 0))
 		stream := framed(message)
-		asked := client + 1 + 2 + uint32(len(query))
+		afterQuery := client + 1 + 2 + uint32(len(query))
 		var segments []Segment
 		for at := 0; at < len(stream); at += 2 {
-			s := Segment{To: port, Seq: server + 1 + uint32(at), Ack: asked, Flags: ack,
+			s := Segment{To: port, Seq: server + 1 + uint32(at), Ack: afterQuery, Flags: ack,
 				Data: stream[at:min(at+2+rng.IntN(9), len(stream))]}
 			other := s
-			other.Ack, other.Data = asked+1+rng.Uint32N(1000), bytes.Repeat([]byte{'x'}, len(s.Data))
+			other.Ack, other.Data = afterQuery+1+rng.Uint32N(1000), bytes.Repeat([]byte{'x'}, len(s.Data))
 			segments = append(segments, s, s, other)
 		}
 		handshake := Segment{To: port, Seq: server, Ack: client + 1, Flags: syn | ack}
@@ -70,7 +70,7 @@ func FuzzCall(f *testing.F) {
 				t.Fatalf("the handshake is followed by %+v", sent)
 			case got == nil:
 				continue
-			case !bytes.Equal(got, message) || sent[0].Flags != rst || sent[0].Seq != asked:
+			case !bytes.Equal(got, message) || sent[0].Flags != rst || sent[0].Seq != afterQuery:
 				t.Fatalf("got %q and sent %+v, want %q", got, sent, message)
 			}
 			return

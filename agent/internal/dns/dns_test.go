@@ -139,7 +139,7 @@ func FuzzJoiner(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, seed uint64, start uint32, first, second []byte) {
 		if len(first)+len(second) > 200 {
-			return // that may be more than mostPieces
+			return // that may be more than maxPieces
 		}
 		rng := rand.New(rand.NewPCG(seed, 0))
 		stream := slices.Concat(framed(first), framed(second))
@@ -177,7 +177,7 @@ func TestJoinerReadsOnlyWholeConnections(t *testing.T) {
 	got := j.Add(segment(1, 0, message), now) // without a handshake
 	j.Add(segment(0, syn, nil), now)
 	got = append(got, j.Add(segment(100, 0, message), now)...) // after a gap
-	got = append(got, j.Add(segment(1, 0, message), now.Add(streamsLast+1))...)
+	got = append(got, j.Add(segment(1, 0, message), now.Add(streamTimeout+1))...)
 	if got != nil {
 		t.Errorf("read %q", got)
 	}
@@ -214,13 +214,13 @@ func TestJoinerIsBounded(t *testing.T) {
 		p := Packet{Proto: protoUDP, ID: i / 20 % 90, Offset: 8 + 8*int(i), More: true, Data: make([]byte, i)}
 		j.Add(p, time.Time{})
 		kept := 0
-		for _, x := range j.partial {
-			for _, piece := range x.early {
+		for _, x := range j.buffers {
+			for _, piece := range x.outOfOrder {
 				kept += len(piece)
 			}
 		}
-		if kept > mostBytes || len(j.partial) > mostPartial || (i > 0 && kept == 0) {
-			t.Fatalf("after %d fragments it has %d bytes of %d datagrams", i, kept, len(j.partial))
+		if kept > maxBytes || len(j.buffers) > maxBuffers || (i > 0 && kept == 0) {
+			t.Fatalf("after %d fragments it has %d bytes of %d datagrams", i, kept, len(j.buffers))
 		}
 	}
 }

@@ -28,15 +28,15 @@ const (
 
 // The limits of one Joiner.
 const (
-	mostPartial = 64        // datagrams and connections
-	mostPieces  = 128       // of one of them, that wait for an earlier piece
-	mostBytes   = 256 << 10 // of all of them
-	streamsLast = 2 * time.Minute
+	maxBuffers    = 64        // datagrams and connections
+	maxPieces     = 128       // of one of them, that wait for an earlier piece
+	maxBytes      = 256 << 10 // of all of them
+	streamTimeout = 2 * time.Minute
 )
 
-// fragmentsLast is too short for a resolver to use all 65,536 IDs of IPv4. It can be short because the switch passes on
+// fragmentTimeout is too short for a resolver to use all 65,536 IDs of IPv4. It can be short because the switch passes on
 // the fragments of a datagram only when it has all of them.
-const fragmentsLast = 500 * time.Millisecond
+const fragmentTimeout = 500 * time.Millisecond
 
 // Joiner joins the packets that one Pod receives from resolvers into messages. The zero value is ready.
 //
@@ -47,24 +47,24 @@ const fragmentsLast = 500 * time.Millisecond
 // otherwise have the beginning of one's answer joined with a TXT record from another. The checksum of UDP would not
 // show that, because the Pod can choose bytes that make it fit.
 type Joiner struct {
-	partial []*partial // the oldest first
+	buffers []*reassemblyBuffer // the oldest first
 }
 
-// partial is a datagram or a connection, of which some bytes have arrived.
-type partial struct {
-	key  key
-	ends time.Time
+// reassemblyBuffer is a datagram or a connection, of which some bytes have arrived.
+type reassemblyBuffer struct {
+	key     bufferKey
+	expires time.Time
 	// data are the bytes before the position next that were not consumed. early are later pieces, by their position.
-	data  []byte
-	next  uint32
-	early map[uint32][]byte
-	bytes int // in data and early
-	// last is the position at which it ends, if complete is set.
-	last     uint32
-	complete bool
+	data       []byte
+	next       uint32
+	outOfOrder map[uint32][]byte
+	bytes      int // in data and early
+	// end is the position at which it ends, if complete is set.
+	end    uint32
+	hasEnd bool
 }
 
-type key struct {
+type bufferKey struct {
 	from, to netip.Addr
 	sender   netip.Addr
 	proto    uint8
@@ -73,12 +73,12 @@ type key struct {
 
 // Add returns the messages that a packet completes.
 func (j *Joiner) Add(p Packet, now time.Time) (messages [][]byte) {
-	j.drop(func(x *partial) bool { return now.After(x.ends) })
+	j.drop(func(x *reassemblyBuffer) bool { return now.After(x.expires) })
 	switch fragment := p.More || p.Offset > 0; {
 	case p.Proto == protoUDP && fragment:
 		messages = j.addFragment(p, now)
 	case p.Proto == protoUDP:
-		messages = inDatagram(p.Data)
+		messages = messagesInDatagram(p.Data)
 	case p.Proto == protoTCP:
 		messages = j.addSegment(p, now)
 	}
@@ -86,7 +86,7 @@ func (j *Joiner) Add(p Packet, now time.Time) (messages [][]byte) {
 	return messages
 }
 
-func inDatagram(udp []byte) [][]byte {
+func messagesInDatagram(udp []byte) [][]byte {
 	if len(udp) < udpHeader || binary.BigEndian.Uint16(udp) != Port {
 		return nil
 	}
@@ -98,17 +98,17 @@ func inDatagram(udp []byte) [][]byte {
 }
 
 func (j *Joiner) addFragment(p Packet, now time.Time) [][]byte {
-	k := key{p.From, p.To, p.Sender, p.Proto, p.ID}
+	k := bufferKey{p.From, p.To, p.Sender, p.Proto, p.ID}
 	x := j.find(k)
 	if x == nil {
-		x = &partial{key: k, ends: now.Add(fragmentsLast)}
-		j.partial = append(j.partial, x)
+		x = &reassemblyBuffer{key: k, expires: now.Add(fragmentTimeout)}
+		j.buffers = append(j.buffers, x)
 	}
 	x.add(uint32(p.Offset), p.Data, !p.More)
 	if !j.finish(x) {
 		return nil
 	}
-	return inDatagram(x.data)
+	return messagesInDatagram(x.data)
 }
 
 func (j *Joiner) addSegment(p Packet, now time.Time) [][]byte {
@@ -116,13 +116,13 @@ func (j *Joiner) addSegment(p Packet, now time.Time) [][]byte {
 	if !ok {
 		return nil
 	}
-	k := key{from: p.From, to: p.To, proto: p.Proto, id: uint32(s.To)}
+	k := bufferKey{from: p.From, to: p.To, proto: p.Proto, id: uint32(s.To)}
 	if s.Flags&(syn|rst) != 0 {
-		j.drop(func(x *partial) bool { return x.key == k })
+		j.drop(func(x *reassemblyBuffer) bool { return x.key == k })
 	}
 	if s.Flags&(syn|rst) == syn {
 		s.Seq++
-		j.partial = append(j.partial, &partial{key: k, ends: now.Add(streamsLast), next: s.Seq})
+		j.buffers = append(j.buffers, &reassemblyBuffer{key: k, expires: now.Add(streamTimeout), next: s.Seq})
 	}
 	x := j.find(k)
 	if x == nil {
@@ -134,47 +134,47 @@ func (j *Joiner) addSegment(p Packet, now time.Time) [][]byte {
 }
 
 // add takes a piece at a position. Bytes that have arrived before are kept as they are.
-func (x *partial) add(at uint32, piece []byte, last bool) {
+func (x *reassemblyBuffer) add(at uint32, piece []byte, last bool) {
 	if last {
-		x.last = at + uint32(len(piece))
-		x.complete = true
+		x.end = at + uint32(len(piece))
+		x.hasEnd = true
 	}
 	ahead := int(int32(at - x.next))
 	switch {
-	case ahead > 0 && len(piece) > len(x.early[at]) && len(x.early) < mostPieces:
-		if x.early == nil {
-			x.early = map[uint32][]byte{}
+	case ahead > 0 && len(piece) > len(x.outOfOrder[at]) && len(x.outOfOrder) < maxPieces:
+		if x.outOfOrder == nil {
+			x.outOfOrder = map[uint32][]byte{}
 		}
-		x.bytes += len(piece) - len(x.early[at])
-		x.early[at] = append([]byte(nil), piece...)
+		x.bytes += len(piece) - len(x.outOfOrder[at])
+		x.outOfOrder[at] = append([]byte(nil), piece...)
 	case ahead <= 0 && -ahead < len(piece):
 		for _, b := range piece[-ahead:] {
-			x.take(b)
+			x.appendByte(b)
 		}
-		x.catchUp(at)
+		x.mergeOutOfOrder(at)
 	}
 }
 
-func (x *partial) take(b byte) {
+func (x *reassemblyBuffer) appendByte(b byte) {
 	x.data = append(x.data, b)
 	x.next++
 	x.bytes++
 }
 
-// catchUp adds the early pieces that begin between a position and next, which may grow meanwhile.
-func (x *partial) catchUp(from uint32) {
-	for at := from; len(x.early) > 0 && at != x.next+1; at++ {
-		piece := x.early[at]
-		delete(x.early, at)
+// mergeOutOfOrder adds the early pieces that begin between a position and next, which may grow meanwhile.
+func (x *reassemblyBuffer) mergeOutOfOrder(from uint32) {
+	for at := from; len(x.outOfOrder) > 0 && at != x.next+1; at++ {
+		piece := x.outOfOrder[at]
+		delete(x.outOfOrder, at)
 		x.bytes -= len(piece)
 		for _, b := range piece[min(len(piece), int(x.next-at)):] {
-			x.take(b)
+			x.appendByte(b)
 		}
 	}
 }
 
-func (j *Joiner) find(k key) *partial {
-	for _, x := range j.partial {
+func (j *Joiner) find(k bufferKey) *reassemblyBuffer {
+	for _, x := range j.buffers {
 		if x.key == k {
 			return x
 		}
@@ -183,25 +183,25 @@ func (j *Joiner) find(k key) *partial {
 }
 
 // finish forgets a datagram or a connection if all of it has arrived, and reports whether it has.
-func (j *Joiner) finish(x *partial) bool {
-	if !x.complete || x.next != x.last {
+func (j *Joiner) finish(x *reassemblyBuffer) bool {
+	if !x.hasEnd || x.next != x.end {
 		return false
 	}
-	j.drop(func(y *partial) bool { return y == x })
+	j.drop(func(y *reassemblyBuffer) bool { return y == x })
 	return true
 }
 
-func (j *Joiner) drop(unwanted func(*partial) bool) {
-	j.partial = slices.DeleteFunc(j.partial, unwanted)
+func (j *Joiner) drop(unwanted func(*reassemblyBuffer) bool) {
+	j.buffers = slices.DeleteFunc(j.buffers, unwanted)
 }
 
 // trim forgets the oldest datagrams and connections that exceed the limits.
 func (j *Joiner) trim() {
 	bytes := 0
-	for i, x := range slices.Backward(j.partial) {
+	for i, x := range slices.Backward(j.buffers) {
 		bytes += x.bytes
-		if bytes > mostBytes || len(j.partial)-i > mostPartial {
-			j.partial = slices.Delete(j.partial, 0, i+1)
+		if bytes > maxBytes || len(j.buffers)-i > maxBuffers {
+			j.buffers = slices.Delete(j.buffers, 0, i+1)
 			return
 		}
 	}

@@ -10,21 +10,21 @@ import (
 	"towtank/internal/ground/checksum"
 )
 
-// replyBytes is the longest reply that no network fragments.
-const replyBytes = 1232
+// maxReplyBytes is the longest reply that no network fragments.
+const maxReplyBytes = 1232
 
 // Query returns the query for the addresses of a name in one family.
 func Query(id uint16, name string, v6 bool) ([]byte, error) {
-	asked, err := dnsmessage.NewName(name + ".")
+	questionName, err := dnsmessage.NewName(name + ".")
 	if err != nil {
 		return nil, err
 	}
-	question := dnsmessage.Question{Name: asked, Type: dnsmessage.TypeA, Class: dnsmessage.ClassINET}
+	question := dnsmessage.Question{Name: questionName, Type: dnsmessage.TypeA, Class: dnsmessage.ClassINET}
 	if v6 {
 		question.Type = dnsmessage.TypeAAAA
 	}
 	options := dnsmessage.Resource{Body: &dnsmessage.OPTResource{}}
-	if err := options.Header.SetEDNS0(replyBytes, dnsmessage.RCodeSuccess, false); err != nil {
+	if err := options.Header.SetEDNS0(maxReplyBytes, dnsmessage.RCodeSuccess, false); err != nil {
 		return nil, err
 	}
 	m := dnsmessage.Message{Header: dnsmessage.Header{ID: id, RecursionDesired: true},

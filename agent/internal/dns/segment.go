@@ -55,13 +55,13 @@ func (s Segment) Packet(from, to netip.Addr) Packet {
 	return Packet{From: from, To: to, Proto: protoTCP, Data: tcp}
 }
 
-// withLength returns a message as TCP carries it.
-func withLength(message []byte) []byte {
+// withLengthPrefix returns a message as TCP carries it.
+func withLengthPrefix(message []byte) []byte {
 	return append(binary.BigEndian.AppendUint16(nil, uint16(len(message))), message...)
 }
 
 // messages consumes the complete messages of a connection.
-func (x *partial) messages() (list [][]byte) {
+func (x *reassemblyBuffer) messages() (list [][]byte) {
 	for len(x.data) >= 2 {
 		end := 2 + int(binary.BigEndian.Uint16(x.data))
 		if len(x.data) < end {

@@ -18,11 +18,11 @@ import (
 // are in both answers count.
 
 const (
-	// A sandbox has room for mostClaims. It has half as many calls as ports, so that a port rests between two calls.
-	mostClaims, mostCalls = 256, pipeline.AgentPorts / 2
-	// callLasts is enough for an answer from a cache, unless a packet is lost.
-	callLasts = time.Second
-	mostTries = 3
+	// A sandbox has room for maxUnconfirmed. It has half as many calls as ports, so that a port rests between two calls.
+	maxUnconfirmed, maxCalls = 256, pipeline.AgentPorts / 2
+	// callTimeout is enough for an answer from a cache, unless a packet is lost.
+	callTimeout = time.Second
+	maxTries    = 3
 )
 
 // Caller is what the agent needs for its own connections to resolvers. Without it, answers over TCP allow nothing.
@@ -33,9 +33,9 @@ type Caller struct {
 	Random func() uint32
 }
 
-// claim is an answer over TCP that the resolver has not confirmed yet.
-type claim struct {
-	received
+// unconfirmedReply is an answer over TCP that the resolver has not confirmed yet.
+type unconfirmedReply struct {
+	receivedReply
 	// urgent is set if a rule matches the name. Other names are only shown, and get at most half of the calls.
 	urgent bool
 	// call is nil while the claim waits for its turn.
@@ -44,17 +44,17 @@ type claim struct {
 	tries int
 }
 
-// confirming has the claims of one sandbox. The oldest come first.
-type confirming struct {
-	claims    []*claim
-	claimsFor map[netip.Addr][]*claim
-	// calling has the claims that have a call, by its port. lastPort is the newest of those ports.
-	calling  map[uint16]*claim
-	lastPort uint16
+// confirmationQueue has the claims of one sandbox. The oldest come first.
+type confirmationQueue struct {
+	unconfirmed          []*unconfirmedReply
+	unconfirmedByAddress map[netip.Addr][]*unconfirmedReply
+	// callsByPort has the claims that have a call, by its port. lastPort is the newest of those ports.
+	callsByPort map[uint16]*unconfirmedReply
+	lastPort    uint16
 }
 
-// claim begins to confirm a message.
-func (d *Domains) claim(x *asker, r received) {
+// queueConfirmation begins to confirm a message.
+func (d *Domains) queueConfirmation(x *podCache, r receivedReply) {
 	patterns := d.state.Domains.Peek(x.pod)
 	switch {
 	case len(patterns) == 0: // see hangUp
@@ -62,59 +62,59 @@ func (d *Domains) claim(x *asker, r received) {
 	case d.caller.PacketOut == nil || d.caller.Random == nil:
 		d.counts.Unconfirmed++
 		return
-	case len(x.claims) == mostClaims:
+	case len(x.unconfirmed) == maxUnconfirmed:
 		d.counts.Lost++
 		return
 	}
-	if x.claims == nil {
-		x.claimsFor = map[netip.Addr][]*claim{}
-		x.calling = map[uint16]*claim{}
+	if x.unconfirmed == nil {
+		x.unconfirmedByAddress = map[netip.Addr][]*unconfirmedReply{}
+		x.callsByPort = map[uint16]*unconfirmedReply{}
 	}
-	c := &claim{received: r, urgent: matchesAny(patterns, r.Name)}
-	x.claims = append(x.claims, c)
+	c := &unconfirmedReply{receivedReply: r, urgent: matchesAny(patterns, r.Name)}
+	x.unconfirmed = append(x.unconfirmed, c)
 	for _, a := range c.Addresses {
-		if list := x.claimsFor[a.Addr]; len(list) == 0 || list[len(list)-1] != c { // an answer may repeat an address
-			x.claimsFor[a.Addr] = append(list, c)
+		if list := x.unconfirmedByAddress[a.Addr]; len(list) == 0 || list[len(list)-1] != c { // an answer may repeat an address
+			x.unconfirmedByAddress[a.Addr] = append(list, c)
 		}
 	}
-	d.callWaiting(x)
+	d.startPendingCalls(x)
 }
 
-func (d *Domains) callWaiting(x *asker) {
-	for _, c := range x.claims {
-		if c.call == nil && (len(x.calling) < mostCalls/2 || (c.urgent && len(x.calling) < mostCalls)) {
-			d.call(x, c)
+func (d *Domains) startPendingCalls(x *podCache) {
+	for _, c := range x.unconfirmed {
+		if c.call == nil && (len(x.callsByPort) < maxCalls/2 || (c.urgent && len(x.callsByPort) < maxCalls)) {
+			d.startCall(x, c)
 		}
 	}
 }
 
-func (d *Domains) call(x *asker, c *claim) {
-	for taken := true; taken; taken = x.calling[x.lastPort] != nil {
+func (d *Domains) startCall(x *podCache, c *unconfirmedReply) {
+	for taken := true; taken; taken = x.callsByPort[x.lastPort] != nil {
 		x.lastPort = pipeline.FirstAgentPort + (x.lastPort+1)%pipeline.AgentPorts
 	}
 	call, first := dns.NewCall(x.lastPort, d.caller.Random(), c.query)
 	c.call = call
-	x.calling[x.lastPort] = c
+	x.callsByPort[x.lastPort] = c
 	c.tries++
-	c.timer = d.env.Clock.AfterFunc(callLasts, boundary.Work, func() {
+	c.timer = d.env.Clock.AfterFunc(callTimeout, boundary.Work, func() {
 		if c.call != call { // the timer was due when it was stopped
 			return
 		}
 		d.send(c.route, call.Abort())
-		if c.tries < mostTries {
+		if c.tries < maxTries {
 			x.endCall(c)
-			d.callWaiting(x)
+			d.startPendingCalls(x)
 			return
 		}
-		d.settle(x, c, nil)
+		d.finishConfirmation(x, c, nil)
 	})
 	d.send(c.route, first)
 }
 
-func (x *confirming) endCall(c *claim) {
+func (x *confirmationQueue) endCall(c *unconfirmedReply) {
 	if c.call != nil {
 		c.timer.Stop()
-		delete(x.calling, c.call.Port())
+		delete(x.callsByPort, c.call.Port())
 		c.call = nil
 	}
 }
@@ -126,9 +126,9 @@ func (d *Domains) send(r pipeline.Route, segments ...dns.Segment) {
 	}
 }
 
-// reply takes a segment that a resolver has sent to one of the agent's ports.
-func (d *Domains) reply(x *asker, s dns.Segment, route pipeline.Route) {
-	c := x.calling[s.To]
+// handleCallSegment takes a segment that a resolver has sent to one of the agent's ports.
+func (d *Domains) handleCallSegment(x *podCache, s dns.Segment, route pipeline.Route) {
+	c := x.callsByPort[s.To]
 	// If conntrack still had an earlier connection from the port, the call went to the endpoint of that connection.
 	if c == nil || !c.call.Owns(s) || route.Endpoint != c.route.Endpoint {
 		if route.Endpoint.IsValid() && d.caller.PacketOut != nil {
@@ -140,57 +140,57 @@ func (d *Domains) reply(x *asker, s dns.Segment, route pipeline.Route) {
 	d.send(c.route, segments...)
 	switch {
 	case !d.leadsToResolver(c.route): // the endpoint has gone while the claim waited
-		d.settle(x, c, nil)
+		d.finishConfirmation(x, c, nil)
 	case message != nil:
 		own, _ := dns.Read(message)
-		d.settle(x, c, common(c.Answer, own))
+		d.finishConfirmation(x, c, commonAddresses(c.Answer, own))
 	}
 }
 
-// common returns the claimed addresses that the agent's own answer has too. A cache counts its TTLs down, so the Pod
+// commonAddresses returns the claimed addresses that the agent's own answer has too. A cache counts its TTLs down, so the Pod
 // may have received one second more.
-func common(claimed, own dns.Answer) (list []dns.Address) {
+func commonAddresses(claimed, own dns.Answer) (list []dns.Address) {
 	seconds := map[netip.Addr]uint32{}
 	for _, a := range own.Addresses {
 		seconds[a.Addr] = max(seconds[a.Addr], a.TTLSeconds+1)
 	}
 	for _, a := range claimed.Addresses {
-		if most, has := seconds[a.Addr]; has && own.Name == claimed.Name {
-			list = append(list, dns.Address{Addr: a.Addr, TTLSeconds: min(a.TTLSeconds, most)})
+		if maxTTL, has := seconds[a.Addr]; has && own.Name == claimed.Name {
+			list = append(list, dns.Address{Addr: a.Addr, TTLSeconds: min(a.TTLSeconds, maxTTL)})
 		}
 	}
 	return list
 }
 
-// settle ends a claim, learns the addresses that were confirmed, and calls for the next claim.
-func (d *Domains) settle(x *asker, c *claim, confirmed []dns.Address) {
+// finishConfirmation ends a claim, learns the addresses that were confirmed, and calls for the next claim.
+func (d *Domains) finishConfirmation(x *podCache, c *unconfirmedReply, confirmed []dns.Address) {
 	x.endCall(c)
-	x.claims = slices.DeleteFunc(x.claims, func(other *claim) bool { return other == c })
+	x.unconfirmed = slices.DeleteFunc(x.unconfirmed, func(other *unconfirmedReply) bool { return other == c })
 	for _, a := range c.Addresses {
-		remove(x.claimsFor, a.Addr, c)
+		remove(x.unconfirmedByAddress, a.Addr, c)
 	}
 	if len(confirmed) < len(c.Addresses) {
 		d.counts.Unconfirmed++
 	}
 	d.learn(x, dns.Answer{Name: c.Name, Addresses: confirmed})
-	d.callWaiting(x)
+	d.startPendingCalls(x)
 }
 
-func (x *confirming) dropClaims() {
-	for _, c := range x.claims {
+func (x *confirmationQueue) dropUnconfirmed() {
+	for _, c := range x.unconfirmed {
 		x.endCall(c)
 	}
-	x.claims = nil
-	x.claimsFor = nil
+	x.unconfirmed = nil
+	x.unconfirmedByAddress = nil
 }
 
-// hangUp drops the claims and lookups of a Pod to which no rule applies any more. The switch no longer hides the
+// cancelQueries drops the claims and lookups of a Pod to which no rule applies any more. The switch no longer hides the
 // agent's connections from that Pod.
-func (d *Domains) hangUp(pod string) {
+func (d *Domains) cancelQueries(pod string) {
 	for _, s := range d.state.View.SandboxesOf.Peek(pod) {
 		for _, ip := range s.IPs {
-			if x := d.askers[ip.Addr()]; x != nil {
-				x.dropClaims()
+			if x := d.caches[ip.Addr()]; x != nil {
+				x.dropUnconfirmed()
 				x.dropLookups()
 			}
 		}
@@ -199,9 +199,9 @@ func (d *Domains) hangUp(pod string) {
 
 // Claimed returns the name of the newest claim of a Pod for an address, or "" if there is none.
 func (d *Domains) Claimed(way unit.Way) string {
-	x := d.askers[way.Client]
-	if x == nil || len(x.claimsFor[way.Server]) == 0 {
+	x := d.caches[way.Client]
+	if x == nil || len(x.unconfirmedByAddress[way.Server]) == 0 {
 		return ""
 	}
-	return x.claimsFor[way.Server][len(x.claimsFor[way.Server])-1].Name
+	return x.unconfirmedByAddress[way.Server][len(x.unconfirmedByAddress[way.Server])-1].Name
 }

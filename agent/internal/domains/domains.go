@@ -36,17 +36,17 @@ type Domains struct {
 	resolvers func() []pipeline.Resolver
 	endpoints map[string]map[netip.Addr]bool // the results of endpointsOf, until they change
 
-	askers map[netip.Addr]*asker // by each address of their sandbox
-	early  []*asker              // that have early answers
+	caches         map[netip.Addr]*podCache // by each address of their sandbox
+	deferredCaches []*podCache              // that have early answers
 
-	// unheard has the Pods that may have answers that the agent lacks, with the patterns for which it has them all.
+	// needsLookup has the Pods that may have answers that the agent lacks, with the patterns for which it has them all.
 	// restored has the sandboxes that were there before the agent.
-	unheard  map[string][]string
-	restored map[string]bool
+	needsLookup map[string][]string
+	restored    map[string]bool
 
-	held    map[unit.Way][]*held // the oldest first
-	holding map[netip.Addr]holding
-	due     []unit.Way // whose held packets may be allowed now
+	held      map[unit.Way][]*heldPacket // the oldest first
+	heldUsage map[netip.Addr]holdUsage
+	due       []unit.Way // whose held packets may be allowed now
 	// generation counts the units that have allowed an address, see pipeline.Release.
 	generation uint64
 	counts     Counts
@@ -73,17 +73,17 @@ var sources = []string{boundary.KindPod, boundary.KindNamespace, boundary.KindCl
 // New returns the concern. It has to come after the concern of Pods, which restores the sandboxes.
 func New(env *tables.Env, caller Caller) *Domains {
 	s := state.Of(env)
-	d := &Domains{env: env, state: s, caller: caller, resolvers: deriveResolvers(s), askers: map[netip.Addr]*asker{},
-		held: map[unit.Way][]*held{}, holding: map[netip.Addr]holding{},
-		endpoints: map[string]map[netip.Addr]bool{}, unheard: map[string][]string{}, restored: map[string]bool{}}
+	d := &Domains{env: env, state: s, caller: caller, resolvers: deriveResolvers(s), caches: map[netip.Addr]*podCache{},
+		held: map[unit.Way][]*heldPacket{}, heldUsage: map[netip.Addr]holdUsage{},
+		endpoints: map[string]map[netip.Addr]bool{}, needsLookup: map[string][]string{}, restored: map[string]bool{}}
 	d.base = concern.New(env, concern.Hooks{Restore: d.restore, Advance: func() {
-		d.receiveEarly()
-		d.lookUpUnheard()
+		d.receiveDeferred()
+		d.startNeededLookups()
 		d.releaseAllowed()
 	}})
 	s.View.SandboxesAt.Follow(func(a netip.Addr, _, now []*state.Sandbox, _, _ bool) {
-		if x := d.askers[a]; x != nil && (len(now) == 0 || now[0].Unit() != x.sandbox) {
-			d.forgetAsker(x)
+		if x := d.caches[a]; x != nil && (len(now) == 0 || now[0].Unit() != x.sandbox) {
+			d.removeCache(x)
 		}
 	})
 	s.View.Slices.Follow(func(service string, _, _ []*discoveryv1.EndpointSlice, _, _ bool) {
@@ -91,11 +91,11 @@ func New(env *tables.Env, caller Caller) *Domains {
 	})
 	s.Domains.Follow(func(pod string, before, patterns []string, _, has bool) {
 		if !has {
-			d.hangUp(pod)
+			d.cancelQueries(pod)
 		}
 		d.promote(pod, patterns)
-		if d.resolves() {
-			d.noteRules(pod, before)
+		if d.lookupsEnabled() {
+			d.markForLookup(pod, before)
 		}
 	})
 	s.Names = d

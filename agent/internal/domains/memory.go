@@ -17,13 +17,13 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// A sandbox has room for mostAddresses pairs of an address and a name that its rules match, and for a quarter as many
+// A sandbox has room for maxAddresses pairs of an address and a name that its rules match, and for a quarter as many
 // others. One name takes at most a quarter of the room in each IP family. The oldest pairs are evicted first.
-const mostAddresses = 1024
+const maxAddresses = 1024
 
 const (
-	// mostNames is how many names of each kind one address has, because each change renders all of them.
-	mostNames = 32
+	// maxNames is how many names of each kind one address has, because each change renders all of them.
+	maxNames = 32
 	// One packet can have thousands of addresses, so the meter alone does not limit the work for a sandbox.
 	// It may learn addressesPerReply times its limit of replies in a second, and twice that at once.
 	addressesPerReply = 2
@@ -31,25 +31,25 @@ const (
 	freshFor = 2 * time.Second
 )
 
-// asker is what one sandbox has received.
-type asker struct {
+// podCache is what one sandbox has received.
+type podCache struct {
 	sandbox, pod string
 	addresses    []netip.Addr
 	joiner       dns.Joiner
-	early        []received
-	confirming
-	lookingUp
+	deferred     []receivedReply
+	confirmationQueue
+	lookupQueue
 	// spent is how many addresses counted against its limit at the time spentAt.
 	spent   float64
 	spentAt time.Time
 	// matching and others are lists of *entry, and byName has both kinds. In all of them the oldest come first.
 	matching, others list.List
-	byName           map[family][]*entry
+	byName           map[nameKey][]*entry
 	byWay            map[unit.Way][]*entry
 }
 
-// family is a name in one IP family.
-type family struct {
+// nameKey is a name in one IP family.
+type nameKey struct {
 	name string
 	v6   bool
 }
@@ -58,36 +58,36 @@ type family struct {
 type entry struct {
 	// Its Seconds are a power of two that only grows, so that repeated answers rewrite no flow.
 	pipeline.Remembered
-	in    *list.List
-	place *list.Element
+	lru     *list.List
+	element *list.Element
 	// The timer was started for lifetime, and fires at ends.
-	timer    boundary.Timer
-	lifetime time.Duration
-	ends     time.Time
-	learned  time.Time
+	timer     boundary.Timer
+	lifetime  time.Duration
+	expires   time.Time
+	learnedAt time.Time
 }
 
-func (e *entry) family() family { return family{e.Name, e.Server.Is6()} }
+func (e *entry) nameKey() nameKey { return nameKey{e.Name, e.Server.Is6()} }
 
-// askerAt returns the memory of the sandbox that has an address, or nil if none has it.
-func (d *Domains) askerAt(a netip.Addr) *asker {
+// cacheFor returns the memory of the sandbox that has an address, or nil if none has it.
+func (d *Domains) cacheFor(a netip.Addr) *podCache {
 	at := d.state.View.SandboxesAt
-	if x := d.askers[a]; x != nil || !at.Holds(a) {
+	if x := d.caches[a]; x != nil || !at.Holds(a) {
 		return x
 	}
 	s := at.Peek(a)[0]
-	x := &asker{sandbox: s.Unit(), pod: s.PodKey(), byName: map[family][]*entry{}, byWay: map[unit.Way][]*entry{}}
+	x := &podCache{sandbox: s.Unit(), pod: s.PodKey(), byName: map[nameKey][]*entry{}, byWay: map[unit.Way][]*entry{}}
 	for _, ip := range s.IPs {
-		if at.Peek(ip.Addr())[0] == s && d.askers[ip.Addr()] == nil {
+		if at.Peek(ip.Addr())[0] == s && d.caches[ip.Addr()] == nil {
 			x.addresses = append(x.addresses, ip.Addr())
-			d.askers[ip.Addr()] = x
+			d.caches[ip.Addr()] = x
 		}
 	}
 	return x
 }
 
-// afford reports whether a sandbox may learn some more addresses now, and counts them.
-func (x *asker) afford(addresses int, perSecond float64, now time.Time) bool {
+// tryConsume reports whether a sandbox may learn some more addresses now, and counts them.
+func (x *podCache) tryConsume(addresses int, perSecond float64, now time.Time) bool {
 	x.spent = max(0, x.spent-now.Sub(x.spentAt).Abs().Seconds()*perSecond)
 	x.spentAt = now
 	if x.spent+float64(addresses) > 2*perSecond {
@@ -101,23 +101,23 @@ func matchesAny(patterns []string, name string) bool {
 	return slices.ContainsFunc(patterns, func(pattern string) bool { return dns.Matches(pattern, name) })
 }
 
-func (d *Domains) room() int { return cmp.Or(d.env.Cfg.Thresholds.DomainAddresses, mostAddresses) }
+func (d *Domains) capacity() int { return cmp.Or(d.env.Cfg.Thresholds.DomainAddresses, maxAddresses) }
 
 // preferred returns the addresses of an answer for which a name has room. Clients prefer the first ones.
 func (d *Domains) preferred(answer dns.Answer) []dns.Address {
-	return answer.Addresses[:min(len(answer.Addresses), d.room()/4)]
+	return answer.Addresses[:min(len(answer.Addresses), d.capacity()/4)]
 }
 
-func (d *Domains) learn(x *asker, answer dns.Answer) {
-	most := d.room()
-	in := &x.others
-	room := most / 4
+func (d *Domains) learn(x *podCache, answer dns.Answer) {
+	total := d.capacity()
+	lru := &x.others
+	limit := total / 4
 	if matchesAny(d.state.Domains.Peek(x.pod), answer.Name) {
-		in = &x.matching
-		room = most
+		lru = &x.matching
+		limit = total
 	}
 	addresses := answer.Addresses // the first ones are learned last, and so evicted last
-	if !x.afford(len(addresses), float64(addressesPerReply*d.env.Cfg.DomainReplies()), d.env.Clock.Now()) {
+	if !x.tryConsume(len(addresses), float64(addressesPerReply*d.env.Cfg.DomainReplies()), d.env.Clock.Now()) {
 		d.counts.Lost++
 		return
 	}
@@ -130,16 +130,16 @@ func (d *Domains) learn(x *asker, answer dns.Answer) {
 		lifetime := max(time.Duration(a.TTLSeconds)*time.Second, d.env.Cfg.ShortestDomainTTL())
 		seconds := uint32(1) << bits.Len32(uint32((lifetime-1)/time.Second))
 		way := unit.Way{Client: x.addresses[i], Server: a.Addr}
-		e := d.remember(x, in, pipeline.Remembered{Way: way, Name: answer.Name, Seconds: seconds, Tag: tag}, lifetime)
-		for len(x.byName[e.family()]) > most/4 {
-			d.evict(x, x.byName[e.family()][0])
+		e := d.remember(x, lru, pipeline.Remembered{Way: way, Name: answer.Name, Seconds: seconds, Tag: tag}, lifetime)
+		for len(x.byName[e.nameKey()]) > total/4 {
+			d.evict(x, x.byName[e.nameKey()][0])
 		}
-		alike := slices.DeleteFunc(slices.Clone(x.byWay[way]), func(other *entry) bool { return other.in != in })
-		for _, old := range alike[:max(0, len(alike)-mostNames)] {
+		sameList := slices.DeleteFunc(slices.Clone(x.byWay[way]), func(other *entry) bool { return other.lru != lru })
+		for _, old := range sameList[:max(0, len(sameList)-maxNames)] {
 			d.evict(x, old)
 		}
-		for in.Len() > room {
-			d.evict(x, in.Front().Value.(*entry))
+		for lru.Len() > limit {
+			d.evict(x, lru.Front().Value.(*entry))
 		}
 	}
 }
@@ -148,16 +148,16 @@ func (d *Domains) learn(x *asker, answer dns.Answer) {
 func (d *Domains) promote(pod string, patterns []string) {
 	for _, s := range d.state.View.SandboxesOf.Peek(pod) {
 		for _, ip := range s.IPs {
-			x := d.askers[ip.Addr()]
+			x := d.caches[ip.Addr()]
 			if x == nil {
 				continue
 			}
-			for next := x.others.Front(); next != nil && x.matching.Len() < mostAddresses; {
+			for next := x.others.Front(); next != nil && x.matching.Len() < maxAddresses; {
 				e := next.Value.(*entry)
 				next = next.Next()
 				if matchesAny(patterns, e.Name) {
-					x.others.Remove(e.place)
-					e.in, e.place = &x.matching, x.matching.PushBack(e)
+					x.others.Remove(e.element)
+					e.lru, e.element = &x.matching, x.matching.PushBack(e)
 				}
 			}
 		}
@@ -165,26 +165,26 @@ func (d *Domains) promote(pod string, patterns []string) {
 }
 
 // remember makes an address the newest one of a sandbox, and keeps it for at least a lifetime.
-func (d *Domains) remember(x *asker, in *list.List, r pipeline.Remembered, lifetime time.Duration) *entry {
-	e := &entry{Remembered: r, learned: d.env.Clock.Now()}
+func (d *Domains) remember(x *podCache, lru *list.List, r pipeline.Remembered, lifetime time.Duration) *entry {
+	e := &entry{Remembered: r, learnedAt: d.env.Clock.Now()}
 	if i := slices.IndexFunc(x.byWay[r.Way], func(e *entry) bool { return e.Name == r.Name }); i >= 0 {
 		e = x.byWay[r.Way][i]
 		e.Seconds = max(e.Seconds, r.Seconds)
 		x.unlink(e)
 	}
-	e.in, e.place = in, in.PushBack(e)
-	x.byName[e.family()] = append(x.byName[e.family()], e)
+	e.lru, e.element = lru, lru.PushBack(e)
+	x.byName[e.nameKey()] = append(x.byName[e.nameKey()], e)
 	x.byWay[e.Way] = append(x.byWay[e.Way], e)
-	if ends := d.env.Clock.Now().Add(lifetime); lifetime >= e.lifetime || ends.After(e.ends) {
+	if ends := d.env.Clock.Now().Add(lifetime); lifetime >= e.lifetime || ends.After(e.expires) {
 		if e.timer != nil {
 			e.timer.Stop()
 		}
 		e.lifetime = lifetime
-		e.ends = ends
+		e.expires = ends
 		e.timer = d.env.Clock.AfterFunc(lifetime, boundary.Background, func() {
-			if e.in != nil && e.ends.Equal(ends) { // a timer that was due may run although it was stopped
+			if e.lru != nil && e.expires.Equal(ends) { // a timer that was due may run although it was stopped
 				d.forget(x, e)
-				d.lapse(x, e)
+				d.recordExpiry(x, e)
 			}
 		})
 	}
@@ -192,10 +192,10 @@ func (d *Domains) remember(x *asker, in *list.List, r pipeline.Remembered, lifet
 	return e
 }
 
-func (x *asker) unlink(e *entry) {
-	e.in.Remove(e.place)
-	e.in = nil
-	remove(x.byName, e.family(), e)
+func (x *podCache) unlink(e *entry) {
+	e.lru.Remove(e.element)
+	e.lru = nil
+	remove(x.byName, e.nameKey(), e)
 	remove(x.byWay, e.Way, e)
 }
 
@@ -206,22 +206,22 @@ func remove[K, E comparable](lists map[K][]E, key K, e E) {
 	}
 }
 
-func (d *Domains) evict(x *asker, e *entry) {
-	if e.in == &x.matching {
+func (d *Domains) evict(x *podCache, e *entry) {
+	if e.lru == &x.matching {
 		d.counts.Evicted++
 	}
 	d.forget(x, e)
 }
 
-func (d *Domains) forget(x *asker, e *entry) {
+func (d *Domains) forget(x *podCache, e *entry) {
 	e.timer.Stop()
 	x.unlink(e)
 	d.publish(x, e.Way)
 }
 
-func (d *Domains) forgetAsker(x *asker) {
-	x.early = nil
-	x.dropClaims()
+func (d *Domains) removeCache(x *podCache) {
+	x.deferred = nil
+	x.dropUnconfirmed()
 	x.dropLookups()
 	for _, entries := range []*list.List{&x.matching, &x.others} {
 		for entries.Len() > 0 {
@@ -229,12 +229,12 @@ func (d *Domains) forgetAsker(x *asker) {
 		}
 	}
 	for _, a := range x.addresses {
-		delete(d.askers, a)
+		delete(d.caches, a)
 	}
 }
 
 // publish writes the names of an address to the table that policies read.
-func (d *Domains) publish(x *asker, way unit.Way) {
+func (d *Domains) publish(x *podCache, way unit.Way) {
 	var row []state.Answer
 	for _, e := range x.byWay[way] {
 		row = append(row, state.Answer{Name: e.Name, Seconds: e.Seconds, Tag: e.Tag})
@@ -246,15 +246,15 @@ func (d *Domains) publish(x *asker, way unit.Way) {
 // restore reads what the previous agent has stored. Each address starts its lifetime again, because the Pod may have
 // received it once more while no agent was reading.
 func (d *Domains) restore(dump []datapath.Object) {
-	if d.resolves() {
-		d.noteRestored()
+	if d.lookupsEnabled() {
+		d.markRestoredForLookup()
 	}
 	for _, o := range dump {
 		r, ok := pipeline.RememberedIn(o)
 		if !ok {
 			continue
 		}
-		if x := d.askerAt(r.Client); x != nil && r.Tag == pipeline.TagOf(x.sandbox, r.Name) {
+		if x := d.cacheFor(r.Client); x != nil && r.Tag == pipeline.TagOf(x.sandbox, r.Name) {
 			d.remember(x, &x.matching, r, time.Duration(r.Seconds)*time.Second)
 		}
 	}
@@ -262,7 +262,7 @@ func (d *Domains) restore(dump []datapath.Object) {
 
 // NameOf returns the name for which a Pod has received an address most recently, or "" if there is none.
 func (d *Domains) NameOf(way unit.Way) string {
-	x := d.askers[way.Client]
+	x := d.caches[way.Client]
 	if x == nil || len(x.byWay[way]) == 0 {
 		return d.Claimed(way)
 	}
@@ -271,7 +271,7 @@ func (d *Domains) NameOf(way unit.Way) string {
 
 // IsFresh reports whether a Pod has received an address for a new name a moment ago.
 func (d *Domains) IsFresh(way unit.Way) bool {
-	x, now := d.askers[way.Client], d.env.Clock.Now()
-	fresh := func(e *entry) bool { return now.Sub(e.learned).Abs() < freshFor }
+	x, now := d.caches[way.Client], d.env.Clock.Now()
+	fresh := func(e *entry) bool { return now.Sub(e.learnedAt).Abs() < freshFor }
 	return x != nil && slices.ContainsFunc(x.byWay[way], fresh)
 }

@@ -8,8 +8,8 @@ import (
 	"towtank/agent/pipeline"
 )
 
-// received is a message that seems to come from a resolver.
-type received struct {
+// receivedReply is a message that seems to come from a resolver.
+type receivedReply struct {
 	dns.Answer
 	route pipeline.Route
 	// query asks for the answer again. It is nil over UDP, where nobody but the sender chooses the bytes of a message.
@@ -18,17 +18,17 @@ type received struct {
 
 // Answer takes a packet that a trusted resolver has sent to a Pod's address.
 func (d *Domains) Answer(p pipeline.Answer) {
-	x := d.askerAt(p.To)
+	x := d.cacheFor(p.To)
 	if x == nil {
 		return
 	}
 	segment, overTCP := p.Segment()
 	if overTCP && pipeline.IsAgentPort(segment.To) {
-		d.reply(x, segment, p.Route)
+		d.handleCallSegment(x, segment, p.Route)
 		return
 	}
 	for _, message := range x.joiner.Add(p.Packet, d.env.Clock.Now()) {
-		r := received{route: p.Route}
+		r := receivedReply{route: p.Route}
 		answer, ok := dns.Read(message)
 		if ok && overTCP {
 			r.query, ok = dns.QueryFor(message)
@@ -40,47 +40,47 @@ func (d *Domains) Answer(p pipeline.Answer) {
 		r.Name, r.Addresses = answer.Name, slices.Clone(d.preferred(answer))
 		d.receive(x, r)
 	}
-	d.answered(x, p.Packet)
+	d.finishLookup(x, p.Packet)
 }
 
-func (d *Domains) receive(x *asker, r received) {
-	switch informed := d.informed(); {
+func (d *Domains) receive(x *podCache, r receivedReply) {
+	switch synced := d.hasSynced(); {
 	case len(r.Addresses) == 0, !r.route.Endpoint.IsValid():
-	case !informed:
-		d.keepEarly(x, r)
+	case !synced:
+		d.deferReply(x, r)
 	case !d.leadsToResolver(r.route):
 		d.counts.Unconfirmed++
 	case r.query != nil:
-		d.claim(x, r)
+		d.queueConfirmation(x, r)
 	default:
 		d.learn(x, r.Answer)
 	}
 }
 
-// informed reports whether the agent can judge answers. Until then, the flows of the previous agent copy them.
-func (d *Domains) informed() bool {
+// hasSynced reports whether the agent can judge answers. Until then, the flows of the previous agent copy them.
+func (d *Domains) hasSynced() bool {
 	if d.env.Cfg.HasPolicies() {
 		return d.state.View.Synced(sources...)
 	}
 	return d.state.View.Synced(boundary.KindService, boundary.KindEndpointSlice)
 }
 
-// keepEarly keeps the newest answers until then.
-func (d *Domains) keepEarly(x *asker, r received) {
-	if len(x.early) == 0 {
-		d.early = append(d.early, x)
+// deferReply keeps the newest answers until then.
+func (d *Domains) deferReply(x *podCache, r receivedReply) {
+	if len(x.deferred) == 0 {
+		d.deferredCaches = append(d.deferredCaches, x)
 	}
-	x.early = append(x.early, r)
-	if len(x.early) > d.room()/4 {
-		i := leastNeeded(x.early)
-		x.early = slices.Delete(x.early, i, i+1)
+	x.deferred = append(x.deferred, r)
+	if len(x.deferred) > d.capacity()/4 {
+		i := evictionIndex(x.deferred)
+		x.deferred = slices.Delete(x.deferred, i, i+1)
 		d.counts.Lost++
 	}
 }
 
-// leastNeeded returns the index of the oldest answer to a question that was answered again, or else of the oldest one.
+// evictionIndex returns the index of the oldest answer to a question that was answered again, or else of the oldest one.
 // That way, a name that the Pod looks up all the time does not evict the others.
-func leastNeeded(answers []received) (index int) {
+func evictionIndex(answers []receivedReply) (index int) {
 	type question struct {
 		name     string
 		route    pipeline.Route
@@ -97,17 +97,17 @@ func leastNeeded(answers []received) (index int) {
 	return index
 }
 
-// receiveEarly takes the answers that keepEarly has kept.
-func (d *Domains) receiveEarly() {
-	if len(d.early) == 0 || !d.informed() {
+// receiveDeferred takes the answers that keepEarly has kept.
+func (d *Domains) receiveDeferred() {
+	if len(d.deferredCaches) == 0 || !d.hasSynced() {
 		return
 	}
-	for _, x := range d.early {
-		for _, r := range x.early {
+	for _, x := range d.deferredCaches {
+		for _, r := range x.deferred {
 			d.receive(x, r)
 		}
-		x.early = nil
+		x.deferred = nil
 	}
-	d.early = nil
+	d.deferredCaches = nil
 	d.env.Wake()
 }

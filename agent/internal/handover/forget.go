@@ -16,8 +16,8 @@ import (
 // An Exit is the address of a Pod, and an Egress IP that the Pod leaves with.
 type Exit struct{ Pod, As netip.Addr }
 
-// forgetting is a request to the holder of an Egress IP that has not been answered.
-type forgetting struct {
+// flushRequest is a request to the holder of an Egress IP that has not been answered.
+type flushRequest struct {
 	id      uint32 // of the last message; 0 if the next one is due
 	withTCP bool
 	tries   int
@@ -25,26 +25,26 @@ type forgetting struct {
 
 // A request is repeated for as long as the holder's agent may be away and still count.
 const (
-	forgetAgain = 2 * time.Second
-	forgetTries = 150
+	flushRetryInterval = 2 * time.Second
+	maxFlushTries      = 150
 )
 
 // Forget has the holder of an Egress IP flush the connections of a Pod. TCP connections keep their address unless the
 // Pod is gone.
 func (h *Handovers) Forget(x Exit, podIsGone bool) {
 	if h.seams != nil && h.view.Cfg.HasTunnel() {
-		h.forgettings[x] = &forgetting{withTCP: podIsGone}
+		h.flushRequests[x] = &flushRequest{withTCP: podIsGone}
 		h.env.Wake()
 	}
 }
 
 // Keep withdraws Forget, because a Pod uses the exit again.
-func (h *Handovers) Keep(x Exit) { delete(h.forgettings, x) }
+func (h *Handovers) Keep(x Exit) { delete(h.flushRequests, x) }
 
-// sendForgettings sends the requests that are due, in one message for each holder.
-func (h *Handovers) sendForgettings() {
+// sendFlushRequests sends the requests that are due, in one message for each holder.
+func (h *Handovers) sendFlushRequests() {
 	var due []Exit
-	for x, f := range h.forgettings {
+	for x, f := range h.flushRequests {
 		if f.id == 0 {
 			due = append(due, x)
 		}
@@ -54,19 +54,19 @@ func (h *Handovers) sendForgettings() {
 	}
 	slices.SortFunc(due, func(a, b Exit) int { return cmp.Or(a.Pod.Compare(b.Pod), a.As.Compare(b.As)) })
 	messages := map[string]*boundary.Handover{}
-	var sent []*forgetting
+	var sent []*flushRequest
 	for _, x := range due {
-		f, holder := h.forgettings[x], h.addresses.HolderOf(x.As)
+		f, holder := h.flushRequests[x], h.addresses.HolderOf(x.As)
 		f.tries++
-		if holder == "" || f.tries > forgetTries { // a node that gives an address up flushes by itself
-			delete(h.forgettings, x)
+		if holder == "" || f.tries > maxFlushTries { // a node that gives an address up flushes by itself
+			delete(h.flushRequests, x)
 			continue
 		}
 		if messages[holder] == nil {
 			messages[holder] = &boundary.Handover{Step: boundary.Forget, ID: h.seams.Random() | 1}
 		}
 		if h.view.Members().WithoutClaims { // an earlier agent never answers
-			delete(h.forgettings, x)
+			delete(h.flushRequests, x)
 		}
 		m := messages[holder]
 		c := boundary.EgressConnection{Pod: netip.AddrPortFrom(x.Pod, 0), As: netip.AddrPortFrom(x.As, 0)}
@@ -80,11 +80,11 @@ func (h *Handovers) sendForgettings() {
 	for _, holder := range slices.Sorted(maps.Keys(messages)) {
 		h.send(holder, *messages[holder])
 	}
-	h.env.Clock.AfterFunc(forgetAgain, boundary.Background, func() {
+	h.env.Clock.AfterFunc(flushRetryInterval, boundary.Background, func() {
 		for _, f := range sent {
 			f.id = 0
 		}
-		if len(h.forgettings) > 0 {
+		if len(h.flushRequests) > 0 {
 			h.env.Wake()
 		}
 	})
@@ -100,8 +100,8 @@ func (h *Handovers) flush(m boundary.Handover) {
 		if node != m.From || !pod.IsValid() || pod.BitLen() != as.BitLen() {
 			continue
 		}
-		some := (&conntrack.EgressIP{IP: as, EndsTCP: c.Proto == openflow.ProtoTCP}).Ended()
-		for _, t := range some {
+		endedTuples := (&conntrack.EgressIP{IP: as, EndsTCP: c.Proto == openflow.ProtoTCP}).Ended()
+		for _, t := range endedTuples {
 			t.Source = pod
 			tuples = append(tuples, t)
 		}

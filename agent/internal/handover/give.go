@@ -15,14 +15,14 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// request names the move of another node.
-type request struct {
+// moveKey names the move of another node.
+type moveKey struct {
 	node string
 	id   uint32
 }
 
-// answer is what this node has sent for a move.
-type answer struct {
+// replyState is what this node has sent for a move.
+type replyState struct {
 	step boundary.HandoverStep // of the last request
 	// reading is set while conntrack is read for that request. sent is the reply, once there is one.
 	reading  bool
@@ -34,25 +34,25 @@ type answer struct {
 // sentReply is kept, because a message may be lost and the next request asks only for what has changed since.
 type sentReply struct {
 	list []boundary.EgressConnection
-	// again is when it may be sent again. A request that comes earlier has probably crossed it.
-	again time.Time
+	// resendAt is when it may be sent again. A request that comes earlier has probably crossed it.
+	resendAt time.Time
 }
 
 // partSize is how many connections one message has. The receiver must get each message within 2 s.
 const partSize = 8192
 
-// forgetAfter is when a move has certainly ended, and its old holder has removed the addresses.
-const forgetAfter = 30 * time.Second
+// replyRetention is when a move has certainly ended, and its old holder has removed the addresses.
+const replyRetention = 30 * time.Second
 
-// answerTo returns the record of a move, or nil if conntrack need not be read for the request.
-func (h *Handovers) answerTo(m boundary.Handover) *answer {
-	key := request{m.From, m.ID}
-	a := h.answers[key]
+// prepareReply returns the record of a move, or nil if conntrack need not be read for the request.
+func (h *Handovers) prepareReply(m boundary.Handover) *replyState {
+	key := moveKey{m.From, m.ID}
+	a := h.replies[key]
 	if a == nil {
-		a = &answer{}
-		h.answers[key] = a
-		h.env.Clock.AfterFunc(forgetAfter, boundary.Background, func() {
-			delete(h.answers, key)
+		a = &replyState{}
+		h.replies[key] = a
+		h.env.Clock.AfterFunc(replyRetention, boundary.Background, func() {
+			delete(h.replies, key)
 			h.expire(a.asHolder)
 		})
 	}
@@ -60,7 +60,7 @@ func (h *Handovers) answerTo(m boundary.Handover) *answer {
 	case m.Step < a.step, m.Step == a.step && a.reading:
 		return nil
 	case m.Step == a.step && a.sent != nil:
-		if !h.env.Clock.Now().Before(a.sent.again) {
+		if !h.env.Clock.Now().Before(a.sent.resendAt) {
 			h.reply(a, m, a.sent.list)
 		}
 		return nil
@@ -77,13 +77,13 @@ func (h *Handovers) expire(given []boundary.EgressConnection) {
 	var list []boundary.EgressConnection
 	for _, c := range given {
 		if ip := c.As.Addr(); c.Proto == openflow.ProtoTCP && !h.addresses.IsOurs(ip) && !h.view.Addresses.Has(ip) {
-			list = append(list, ended(c))
+			list = append(list, aboutToExpire(c))
 		}
 	}
 	h.write(list, func(error) {}) // after an error they expire later
 }
 
-func ended(c boundary.EgressConnection) boundary.EgressConnection {
+func aboutToExpire(c boundary.EgressConnection) boundary.EgressConnection {
 	c.Closing = true
 	c.Seconds = 1
 	return c
@@ -106,9 +106,9 @@ type filteredConnections interface {
 	OpenConnectionsAs(as []netip.Addr, done func([]datapath.OpenConnection, error))
 }
 
-// read lists conntrack. If some addresses are given, it may leave out the entries that are not translated to them.
+// listConntrack lists conntrack. If some addresses are given, it may leave out the entries that are not translated to them.
 // After an error it reports false: this node then does not answer, and the other one asks again.
-func (h *Handovers) read(as []netip.Addr, then func([]datapath.OpenConnection, bool)) {
+func (h *Handovers) listConntrack(as []netip.Addr, then func([]datapath.OpenConnection, bool)) {
 	done := func(all []datapath.OpenConnection, err error) {
 		if err != nil {
 			h.env.Log.Error(err, "The connections of Egress IPs could not be read")
@@ -122,14 +122,14 @@ func (h *Handovers) read(as []netip.Addr, then func([]datapath.OpenConnection, b
 	}
 }
 
-func (h *Handovers) reply(a *answer, to boundary.Handover, list []boundary.EgressConnection) {
+func (h *Handovers) reply(a *replyState, to boundary.Handover, list []boundary.EgressConnection) {
 	if len(list) > boundary.MaxHandoverConnections {
 		h.env.Log.Info("Only some connections of Egress IPs are handed over", "addresses", to.IPs,
 			"connections", len(list), "limit", boundary.MaxHandoverConnections)
 		list = list[:boundary.MaxHandoverConnections]
 	}
 	parts := slices.Collect(slices.Chunk(list, partSize))
-	a.sent = &sentReply{list, h.env.Clock.Now().Add(askAgain/2 + time.Duration(len(list)/partSize)*askAgain/4)}
+	a.sent = &sentReply{list, h.env.Clock.Now().Add(requestRetryInterval/2 + time.Duration(len(list)/partSize)*requestRetryInterval/4)}
 	if to.Attempt == 0 || len(parts) == 0 {
 		parts = [][]boundary.EgressConnection{list}
 	}
@@ -139,14 +139,14 @@ func (h *Handovers) reply(a *answer, to boundary.Handover, list []boundary.Egres
 	}
 }
 
-// answerAsHolder sends the connections that the host translates to some addresses, as far as they differ from what it
+// replyAsHolder sends the connections that the host translates to some addresses, as far as they differ from what it
 // has sent before.
-func (h *Handovers) answerAsHolder(m boundary.Handover) {
-	a := h.answerTo(m)
+func (h *Handovers) replyAsHolder(m boundary.Handover) {
+	a := h.prepareReply(m)
 	if a == nil {
 		return
 	}
-	h.read(m.IPs, func(all []datapath.OpenConnection, ok bool) {
+	h.listConntrack(m.IPs, func(all []datapath.OpenConnection, ok bool) {
 		if a.step != m.Step {
 			return
 		}
@@ -154,14 +154,14 @@ func (h *Handovers) answerAsHolder(m boundary.Handover) {
 		if !ok {
 			return
 		}
-		list := leavingAs(m.IPs, all)
-		h.reply(a, m, changes(a.asHolder, list))
+		list := translatedTo(m.IPs, all)
+		h.reply(a, m, connectionDelta(a.asHolder, list))
 		a.asHolder = list
 	})
 }
 
-// leavingAs returns the connections that the host translates to some addresses.
-func leavingAs(ips []netip.Addr, all []datapath.OpenConnection) []boundary.EgressConnection {
+// translatedTo returns the connections that the host translates to some addresses.
+func translatedTo(ips []netip.Addr, all []datapath.OpenConnection) []boundary.EgressConnection {
 	list := make([]boundary.EgressConnection, 0, len(all))
 	for _, e := range all {
 		if e.Zone == 0 && e.Mark&pipeline.MarkMask != 0 && e.OrigDst == e.ReplySrc &&
@@ -172,20 +172,20 @@ func leavingAs(ips []netip.Addr, all []datapath.OpenConnection) []boundary.Egres
 	return list
 }
 
-// changes returns the TCP connections that have ended, and then the connections that are new, have another state, or
+// connectionDelta returns the TCP connections that have ended, and then the connections that are new, have another state, or
 // were about to expire and have been used since. No two of them share a tuple, so they can be restored in any order.
-func changes(before, now []boundary.EgressConnection) []boundary.EgressConnection {
+func connectionDelta(before, now []boundary.EgressConnection) []boundary.EgressConnection {
 	if len(before) == 0 {
 		return now
 	}
 	at := make(map[[37]byte]int, len(before))
 	stays := make([]bool, len(before))
 	for i := range before {
-		at[wireBytes(&before[i])] = i
+		at[packedTuple(&before[i])] = i
 	}
 	var gone, changed []boundary.EgressConnection
 	for _, c := range now {
-		if i, known := at[wireBytes(&c)]; known {
+		if i, known := at[packedTuple(&c)]; known {
 			stays[i] = true
 			b := before[i]
 			if b.Pod == c.Pod && b.Replied == c.Replied && b.Closing == c.Closing && b.Seconds >= c.Seconds/2 {
@@ -194,39 +194,39 @@ func changes(before, now []boundary.EgressConnection) []boundary.EgressConnectio
 		}
 		changed = append(changed, c)
 	}
-	replaced := make(map[wire]bool, len(changed))
+	replaced := make(map[natTuple]bool, len(changed))
 	for _, c := range changed {
-		replaced[wire{c.Proto, c.Pod, c.Server}] = true
+		replaced[natTuple{c.Proto, c.Pod, c.Server}] = true
 	}
 	for i, c := range before {
-		if !stays[i] && c.Proto == openflow.ProtoTCP && !replaced[wire{c.Proto, c.Pod, c.Server}] {
-			gone = append(gone, ended(c))
+		if !stays[i] && c.Proto == openflow.ProtoTCP && !replaced[natTuple{c.Proto, c.Pod, c.Server}] {
+			gone = append(gone, aboutToExpire(c))
 		}
 	}
 	return append(gone, changed...)
 }
 
-// wireBytes is a connection's wire without pointers, which is several times faster as the key of a large map.
-func wireBytes(c *boundary.EgressConnection) (b [37]byte) {
+// packedTuple is a connection's wire without pointers, which is several times faster as the key of a large map.
+func packedTuple(c *boundary.EgressConnection) (b [37]byte) {
 	*(*[16]byte)(b[:]), *(*[16]byte)(b[16:]) = c.As.Addr().As16(), c.Server.Addr().As16()
 	binary.BigEndian.PutUint32(b[32:], uint32(c.As.Port())<<16|uint32(c.Server.Port()))
 	b[36] = c.Proto
 	return b
 }
 
-// answerForPods sends the connections of this node's Pods that leave with some addresses. An agent that does not know
+// replyForPods sends the connections of this node's Pods that leave with some addresses. An agent that does not know
 // their Egresses yet waits until it is asked again.
-func (h *Handovers) answerForPods(m boundary.Handover) {
+func (h *Handovers) replyForPods(m boundary.Handover) {
 	unknown := func(pod netip.Addr) bool { return h.env.Store.Wanted(datapath.SourceKey(pod)) == nil }
 	if !h.view.Synced(state.Restored) ||
 		slices.ContainsFunc(reads.Keys(h.view.SandboxesAt.Keyed, netip.Addr.Compare), unknown) {
 		return
 	}
-	a := h.answerTo(m)
+	a := h.prepareReply(m)
 	if a == nil {
 		return
 	}
-	h.readOfPods(m.IPs, func(entries []datapath.OpenConnection, list []boundary.EgressConnection, ok bool) {
+	h.listPodConnections(m.IPs, func(entries []datapath.OpenConnection, list []boundary.EgressConnection, ok bool) {
 		a.reading = false
 		if ok {
 			a.ofPods = entries
@@ -235,9 +235,9 @@ func (h *Handovers) answerForPods(m boundary.Handover) {
 	})
 }
 
-// readOfPods lists the connections of this node's Pods that leave with some addresses, as the switch tracks them and as
+// listPodConnections lists the connections of this node's Pods that leave with some addresses, as the switch tracks them and as
 // a holder would. It judges by the Egresses that the Pods have at the time of the call.
-func (h *Handovers) readOfPods(ips []netip.Addr,
+func (h *Handovers) listPodConnections(ips []netip.Addr,
 	then func([]datapath.OpenConnection, []boundary.EgressConnection, bool)) {
 	moves := func(r conntrack.Route) bool { return slices.Contains(ips, r.As) }
 	sources := map[netip.Addr]*conntrack.Source{}
@@ -251,12 +251,12 @@ func (h *Handovers) readOfPods(ips []netip.Addr,
 		then(nil, nil, true)
 		return
 	}
-	h.read(nil, func(all []datapath.OpenConnection, ok bool) {
+	h.listConntrack(nil, func(all []datapath.OpenConnection, ok bool) {
 		// A connection that is older than its Pod's Egress may still leave with the node's address.
-		older := map[wire]bool{}
+		older := map[natTuple]bool{}
 		for _, e := range all {
 			if e.Zone == 0 && e.ReplyDst != e.OrigSrc && !slices.Contains(ips, e.ReplyDst.Addr()) {
-				older[wire{e.Proto, e.OrigSrc, e.OrigDst}] = true
+				older[natTuple{e.Proto, e.OrigSrc, e.OrigDst}] = true
 			}
 		}
 		var entries []datapath.OpenConnection
@@ -265,7 +265,7 @@ func (h *Handovers) readOfPods(ips []netip.Addr,
 			s := sources[e.OrigSrc.Addr()]
 			pod := e.ReplyDst
 			server := e.ReplySrc
-			if s == nil || !e.Replied || !pipeline.IsFromPod(e.ConntrackEntry) || older[wire{e.Proto, pod, server}] {
+			if s == nil || !e.Replied || !pipeline.IsFromPod(e.ConntrackEntry) || older[natTuple{e.Proto, pod, server}] {
 				continue
 			}
 			if as := s.Towards(server.Addr()); slices.Contains(ips, as) && !h.isPod(server.Addr()) {

@@ -65,9 +65,9 @@ type Handovers struct {
 	phases reads.Mutable[netip.Addr, Phase]
 	moves  []*move
 	writes []func() // the first is running
-	// answers has what this node has sent, for the request that follows.
-	answers     map[request]*answer
-	forgettings map[Exit]*forgetting
+	// replies has what this node has sent, for the request that follows.
+	replies       map[moveKey]*replyState
+	flushRequests map[Exit]*flushRequest
 }
 
 // New returns a value that has no moves yet.
@@ -75,8 +75,8 @@ func New(env *tables.Env, addresses Addresses, pipeline func() *pipeline.Node) *
 	s := state.Of(env)
 	return &Handovers{
 		env: env, view: s.View, seams: s.Handover, addresses: addresses, pipeline: pipeline,
-		phases: reads.NewTable[netip.Addr, Phase](s.Graph), answers: map[request]*answer{},
-		forgettings: map[Exit]*forgetting{},
+		phases: reads.NewTable[netip.Addr, Phase](s.Graph), replies: map[moveKey]*replyState{},
+		flushRequests: map[Exit]*flushRequest{},
 	}
 }
 
@@ -95,16 +95,16 @@ func (h *Handovers) Receive(m boundary.Handover) {
 	}
 	switch m.Step {
 	case boundary.AskAll, boundary.AskRest:
-		h.answerAsHolder(m)
+		h.replyAsHolder(m)
 	case boundary.AskPods:
-		h.answerForPods(m)
+		h.replyForPods(m)
 	case boundary.Answer:
-		maps.DeleteFunc(h.forgettings, func(_ Exit, f *forgetting) bool { return f.id == m.ID })
+		maps.DeleteFunc(h.flushRequests, func(_ Exit, f *flushRequest) bool { return f.id == m.ID })
 		h.restore(m)
 	case boundary.Forget:
 		h.flush(m)
 	case boundary.Wake:
-		if a := h.answers[request{m.From, m.ID}]; a != nil {
+		if a := h.replies[moveKey{m.From, m.ID}]; a != nil {
 			h.wake(a.ofPods)
 		}
 	}

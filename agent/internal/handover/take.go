@@ -16,11 +16,11 @@ import (
 const (
 	// phaseTimeout bounds each phase. Two of them are well within the time for which the old holder keeps an address.
 	phaseTimeout = 5 * time.Second
-	// askAgain is when a request is repeated, because the other agent may be restarting.
-	askAgain = 500 * time.Millisecond
-	// announceTime is how long other machines get to act on an announcement. After that, no connection can be opened
+	// requestRetryInterval is when a request is repeated, because the other agent may be restarting.
+	requestRetryInterval = 500 * time.Millisecond
+	// announceDelay is how long other machines get to act on an announcement. After that, no connection can be opened
 	// through the old holder.
-	announceTime = 20 * time.Millisecond
+	announceDelay = 20 * time.Millisecond
 )
 
 // move is some addresses that come to this node from the same holder.
@@ -38,25 +38,25 @@ type move struct {
 
 // round is one request to some nodes, and their answers.
 type round struct {
-	asked bool
+	requested bool
 	// firstAttempt is that of its first request. awaited has the parts that each node has sent so far.
 	firstAttempt uint32
 	awaited      map[string]map[int]bool
 	restoring    int
 	timeout      boundary.Timer
-	// claims has the connection that was restored first for each pair of source and server, while recovering.
-	claims map[wire]claim
-	// spent has the last port that withUnusedPort has tried towards each server.
-	spent map[wire]uint16
+	// byTuple has the connection that was restored first for each pair of source and server, while recovering.
+	byTuple map[natTuple]recoveredConnection
+	// lastPort has the last port that withUnusedPort has tried towards each server.
+	lastPort map[natTuple]uint16
 }
 
-// wire is a connection as its server knows it.
-type wire struct {
+// natTuple is a connection as its server knows it.
+type natTuple struct {
 	proto      uint8
 	as, server netip.AddrPort
 }
 
-type claim struct {
+type recoveredConnection struct {
 	boundary.EgressConnection
 	node string
 }
@@ -79,7 +79,7 @@ func (h *Handovers) TakeMissing(ip netip.Addr, from string) { h.begin(ip, from, 
 
 func (h *Handovers) begin(ip netip.Addr, from string, phase Phase, onlyMissing bool) {
 	i := slices.IndexFunc(h.moves, func(m *move) bool {
-		return m.from == from && m.phase == phase && m.onlyMissing == onlyMissing && !m.round.asked
+		return m.from == from && m.phase == phase && m.onlyMissing == onlyMissing && !m.round.requested
 	})
 	if i < 0 {
 		i, h.moves = len(h.moves), append(h.moves, &move{id: h.seams.Random(), from: from, onlyMissing: onlyMissing})
@@ -102,8 +102,8 @@ func (h *Handovers) enter(m *move, phase Phase) {
 	if m.round != nil {
 		m.round.timeout.Stop()
 	}
-	r := &round{firstAttempt: m.attempts + 1, awaited: map[string]map[int]bool{}, claims: map[wire]claim{},
-		spent: map[wire]uint16{}}
+	r := &round{firstAttempt: m.attempts + 1, awaited: map[string]map[int]bool{}, byTuple: map[natTuple]recoveredConnection{},
+		lastPort: map[natTuple]uint16{}}
 	m.phase = phase
 	m.round = r
 	for _, ip := range m.ips {
@@ -138,7 +138,7 @@ func (h *Handovers) giveUp(m *move) {
 
 // Advance sends the requests that are due. It is called at the end of each turn.
 func (h *Handovers) Advance() {
-	h.sendForgettings()
+	h.sendFlushRequests()
 	for _, m := range slices.Clone(h.moves) {
 		r := m.round
 		switch {
@@ -146,25 +146,25 @@ func (h *Handovers) Advance() {
 			h.enter(m, None)
 		case m.phase != Recovering && !h.view.IsAlive(m.from):
 			h.giveUp(m)
-		case r.asked:
+		case r.requested:
 		case m.phase == Copying:
-			h.ask(m, boundary.AskAll, m.from)
+			h.sendRequest(m, boundary.AskAll, m.from)
 		case slices.ContainsFunc(m.ips, func(ip netip.Addr) bool { return !h.addresses.IsUp(ip) }):
 		case m.phase == Recovering:
-			h.ask(m, boundary.AskPods, h.view.Members().Alive...)
+			h.sendRequest(m, boundary.AskPods, h.view.Members().Alive...)
 		default:
-			r.asked = true
-			h.env.Clock.AfterFunc(announceTime, boundary.Work, func() {
+			r.requested = true
+			h.env.Clock.AfterFunc(announceDelay, boundary.Work, func() {
 				if m.round == r {
-					h.ask(m, boundary.AskRest, m.from)
+					h.sendRequest(m, boundary.AskRest, m.from)
 				}
 			})
 		}
 	}
 }
 
-func (h *Handovers) ask(m *move, step boundary.HandoverStep, nodes ...string) {
-	m.round.asked = true
+func (h *Handovers) sendRequest(m *move, step boundary.HandoverStep, nodes ...string) {
+	m.round.requested = true
 	m.attempts++
 	request := boundary.Handover{Step: step, ID: m.id, IPs: slices.Clone(m.ips), Attempt: m.attempts}
 	for _, node := range nodes {
@@ -174,9 +174,9 @@ func (h *Handovers) ask(m *move, step boundary.HandoverStep, nodes ...string) {
 		h.send(node, request)
 	}
 	r := m.round
-	h.env.Clock.AfterFunc(askAgain, boundary.Background, func() {
+	h.env.Clock.AfterFunc(requestRetryInterval, boundary.Background, func() {
 		if m.round == r && len(r.awaited) > 0 {
-			h.ask(m, step, slices.Sorted(maps.Keys(r.awaited))...)
+			h.sendRequest(m, step, slices.Sorted(maps.Keys(r.awaited))...)
 		}
 	})
 }
@@ -197,10 +197,10 @@ func (h *Handovers) restore(answer boundary.Handover) {
 	if len(r.awaited[answer.From]) >= answer.Parts {
 		delete(r.awaited, answer.From)
 	}
-	list := h.accepted(m, answer.Connections)
+	list := h.filterValid(m, answer.Connections)
 	var wake []string
 	if m.phase == Recovering && len(list) > 0 {
-		list, wake = r.settleClashes(list, answer.From)
+		list, wake = r.resolvePortConflicts(list, answer.From)
 	}
 	r.restoring++
 	write := h.write
@@ -231,14 +231,14 @@ func (h *Handovers) writeMissing(ips []netip.Addr, list []boundary.EgressConnect
 		done(nil)
 		return
 	}
-	h.read(ips, func(all []datapath.OpenConnection, ok bool) {
-		taken := map[wire]bool{}
-		for _, c := range leavingAs(ips, all) {
-			taken[wire{c.Proto, c.As, c.Server}] = true
-			taken[wire{c.Proto, c.Pod, c.Server}] = true
+	h.listConntrack(ips, func(all []datapath.OpenConnection, ok bool) {
+		taken := map[natTuple]bool{}
+		for _, c := range translatedTo(ips, all) {
+			taken[natTuple{c.Proto, c.As, c.Server}] = true
+			taken[natTuple{c.Proto, c.Pod, c.Server}] = true
 		}
 		h.write(slices.DeleteFunc(list, func(c boundary.EgressConnection) bool {
-			return !ok || taken[wire{c.Proto, c.As, c.Server}] || taken[wire{c.Proto, c.Pod, c.Server}]
+			return !ok || taken[natTuple{c.Proto, c.As, c.Server}] || taken[natTuple{c.Proto, c.Pod, c.Server}]
 		}), done)
 	})
 }
@@ -265,11 +265,11 @@ func (h *Handovers) write(list []boundary.EgressConnection, done func(error)) {
 	}
 }
 
-// accepted keeps the connections that lead from a Pod to the outside, with one of the addresses that move. Any other
+// filterValid keeps the connections that lead from a Pod to the outside, with one of the addresses that move. Any other
 // entry could let packets pass a policy.
-func (h *Handovers) accepted(m *move, list []boundary.EgressConnection) []boundary.EgressConnection {
-	isPod := remembered(h.isPod)
-	isOutside := remembered(func(a netip.Addr) bool { return !h.isPod(a) && !h.view.Addresses.Has(a) })
+func (h *Handovers) filterValid(m *move, list []boundary.EgressConnection) []boundary.EgressConnection {
+	isPod := memoize(h.isPod)
+	isOutside := memoize(func(a netip.Addr) bool { return !h.isPod(a) && !h.view.Addresses.Has(a) })
 	return slices.DeleteFunc(list, func(c boundary.EgressConnection) bool {
 		pod := c.Pod.Addr()
 		server := c.Server.Addr()
@@ -279,8 +279,8 @@ func (h *Handovers) accepted(m *move, list []boundary.EgressConnection) []bounda
 	})
 }
 
-// remembered returns a function that calls test once for each address. Many connections have the same ends.
-func remembered(test func(netip.Addr) bool) func(netip.Addr) bool {
+// memoize returns a function that calls test once for each address. Many connections have the same ends.
+func memoize(test func(netip.Addr) bool) func(netip.Addr) bool {
 	results := map[netip.Addr]bool{}
 	return func(a netip.Addr) bool {
 		result, known := results[a]
@@ -304,25 +304,25 @@ func (h *Handovers) entriesOf(list []boundary.EgressConnection) []datapath.OpenC
 	return entries
 }
 
-// settleClashes handles Pods that use the same port towards the same server. Only one of them has kept its port, and no
+// resolvePortConflicts handles Pods that use the same port towards the same server. Only one of them has kept its port, and no
 // node knows which. A wrong guess would make that Pod hang, because the server ignores its packets. So all these TCP
 // connections get ports that the server does not know, and are reset. It also returns the nodes that must be woken.
-func (r *round) settleClashes(list []boundary.EgressConnection, node string) (out []boundary.EgressConnection,
+func (r *round) resolvePortConflicts(list []boundary.EgressConnection, node string) (out []boundary.EgressConnection,
 	wake []string) {
 	wake = []string{node}
 	for _, c := range list {
-		key := wire{c.Proto, c.As, c.Server}
-		first, clashes := r.claims[key]
+		key := natTuple{c.Proto, c.As, c.Server}
+		first, clashes := r.byTuple[key]
 		switch {
 		case !clashes:
-			r.claims[key] = claim{c, node}
+			r.byTuple[key] = recoveredConnection{c, node}
 			out = append(out, c)
 		case c.Proto == openflow.ProtoTCP:
 			out = append(out, r.withUnusedPort(c))
 			if first.node != "" {
 				out = append(out, r.withUnusedPort(first.EgressConnection))
 				wake = append(wake, first.node)
-				r.claims[key] = claim{}
+				r.byTuple[key] = recoveredConnection{}
 			}
 		}
 	}
@@ -333,13 +333,13 @@ func (r *round) settleClashes(list []boundary.EgressConnection, node string) (ou
 // withUnusedPort gives a connection the lowest port that no other one has. The dead holder may have translated a port
 // to any from 1024 on, and the server would not reset a connection with that port.
 func (r *round) withUnusedPort(c boundary.EgressConnection) boundary.EgressConnection {
-	server := wire{c.Proto, netip.AddrPortFrom(c.As.Addr(), 0), c.Server}
-	for r.spent[server] < math.MaxUint16 {
-		r.spent[server]++
-		as := netip.AddrPortFrom(c.As.Addr(), r.spent[server])
-		if _, taken := r.claims[wire{c.Proto, as, c.Server}]; !taken {
+	server := natTuple{c.Proto, netip.AddrPortFrom(c.As.Addr(), 0), c.Server}
+	for r.lastPort[server] < math.MaxUint16 {
+		r.lastPort[server]++
+		as := netip.AddrPortFrom(c.As.Addr(), r.lastPort[server])
+		if _, taken := r.byTuple[natTuple{c.Proto, as, c.Server}]; !taken {
 			c.As = as
-			r.claims[wire{c.Proto, as, c.Server}] = claim{}
+			r.byTuple[natTuple{c.Proto, as, c.Server}] = recoveredConnection{}
 			break
 		}
 	}

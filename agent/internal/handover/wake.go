@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// wakeAgain is just over the time in which Linux replies to one stray segment (net.ipv4.tcp_invalid_ratelimit).
-	wakeAgain = 550 * time.Millisecond
+	// wakeRetryDelay is just over the time in which Linux replies to one stray segment (net.ipv4.tcp_invalid_ratelimit).
+	wakeRetryDelay = 550 * time.Millisecond
 	// wakeBatch segments are sent every wakeGap, so that they do not fill the queues of the switch.
 	wakeBatch, wakeGap = 200, 10 * time.Millisecond
 )
@@ -19,7 +19,7 @@ const (
 // Abandon is called when this node's Pods are about to stop using some addresses, because those have no holder or a
 // nearer one has appeared. Their connections then leave with another address, so the servers reset them when woken.
 func (h *Handovers) Abandon(ips []netip.Addr) {
-	h.readOfPods(ips, func(entries []datapath.OpenConnection, _ []boundary.EgressConnection, _ bool) {
+	h.listPodConnections(ips, func(entries []datapath.OpenConnection, _ []boundary.EgressConnection, _ bool) {
 		h.wake(entries)
 	})
 }
@@ -29,7 +29,7 @@ func (h *Handovers) Abandon(ips []netip.Addr) {
 func (h *Handovers) wake(entries []datapath.OpenConnection) {
 	if len(entries) > 0 {
 		h.sendStrayAcks(entries, 0)
-		h.env.Clock.AfterFunc(wakeAgain, boundary.Work, func() { h.sendStrayAcks(entries, 1<<31) })
+		h.env.Clock.AfterFunc(wakeRetryDelay, boundary.Work, func() { h.sendStrayAcks(entries, 1<<31) })
 	}
 }
 

@@ -47,11 +47,11 @@ func (a Announcement) Kind() datapath.Kind { return datapath.KindAnnouncement }
 func (a Announcement) Key() datapath.Key { return datapath.Key{Kind: a.Kind(), Name: a.IP.String()} }
 
 func (a Announcement) String() string {
-	return fmt.Sprintf("%s dev %s round=%d%s%s%s", a.IP, a.Link, a.Round, word(" found", a.Found),
-		word(" named", a.Named), word(" contested", a.Contested))
+	return fmt.Sprintf("%s dev %s round=%d%s%s%s", a.IP, a.Link, a.Round, textIf(" found", a.Found),
+		textIf(" named", a.Named), textIf(" contested", a.Contested))
 }
 
-func word(text string, is bool) string {
+func textIf(text string, is bool) string {
 	if is {
 		return text
 	}
@@ -97,9 +97,9 @@ type TunnelNeighbour struct {
 	Contested bool
 }
 
-// letGo is how long after another node has taken an address the one before it is given to release it. Until then both
+// releaseDelay is how long after another node has taken an address the one before it is given to release it. Until then both
 // may reply to an ARP request.
-const letGo = 500 * time.Millisecond
+const releaseDelay = 500 * time.Millisecond
 
 // Kind implements datapath.Object.
 func (n TunnelNeighbour) Kind() datapath.Kind { return datapath.KindTunnelNeighbour }
@@ -108,8 +108,8 @@ func (n TunnelNeighbour) Kind() datapath.Kind { return datapath.KindTunnelNeighb
 func (n TunnelNeighbour) Key() datapath.Key { return datapath.Key{Kind: n.Kind(), Name: n.IP.String()} }
 
 func (n TunnelNeighbour) String() string {
-	return n.IP.String() + word(" node="+n.Node, n.Node != "") + word(fmt.Sprint(" term=", n.Term), n.Term != 0) +
-		word(" successor="+n.Successor, n.Successor != "") + word(" away", n.Away) + word(" contested", n.Contested)
+	return n.IP.String() + textIf(" node="+n.Node, n.Node != "") + textIf(fmt.Sprint(" term=", n.Term), n.Term != 0) +
+		textIf(" successor="+n.Successor, n.Successor != "") + textIf(" away", n.Away) + textIf(" contested", n.Contested)
 }
 
 // Plan implements Notice. The switch may miss the gratuitous ARP of a node that has taken the address.
@@ -120,9 +120,9 @@ func (n TunnelNeighbour) Plan(last Notice) []time.Duration {
 		return nil
 	case known && (was.Node != n.Node || was.Successor != n.Successor || (was.Term != 0 && was.Term < n.Term)),
 		!known && n.Term > 1: // it may have moved just now
-		return []time.Duration{0, letGo}
+		return []time.Duration{0, releaseDelay}
 	case known && n.Away && !was.Away && n.Contested:
-		return []time.Duration{letGo} // another node takes the Egress IP, and its status may never say so
+		return []time.Duration{releaseDelay} // another node takes the Egress IP, and its status may never say so
 	case known && n.Away && !was.Away:
 		return nil
 	}

@@ -98,13 +98,13 @@ const (
 )
 
 func (s *Sender) resolve(n TunnelNeighbour, tries int) {
-	put := s.last[n.Key()]
+	current := s.last[n.Key()]
 	s.env.Switch.ResolveTunnel([]netip.Addr{n.IP}, func(err error) {
 		if err == nil || tries == 1 {
 			return
 		}
 		s.env.Clock.AfterFunc(resolveRetry, boundary.Work, func() {
-			if put != nil && s.last[n.Key()] == put {
+			if current != nil && s.last[n.Key()] == current {
 				s.resolve(n, tries-1)
 			}
 		})

@@ -7,9 +7,9 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// losses counts the reports that did not reach the agent. Besides the meter, the kernel, ovs-vswitchd and the agent
+// lossCounters counts the reports that did not reach the agent. Besides the meter, the kernel, ovs-vswitchd and the agent
 // each have a queue that can overflow. So the copies that the meter was offered are compared with those that arrived.
-type losses struct {
+type lossCounters struct {
 	allowed, denied uint64
 	// received is how many copies have arrived. offered and dropped are the meter's counts since the agent started.
 	received, offered, dropped uint64

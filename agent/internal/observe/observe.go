@@ -37,14 +37,14 @@ type Observer struct {
 	switchDown bool
 	// recordingSince is zero unless the switch copies allowed connections now. recorded is for how long it did before,
 	// and first when it began.
-	recordingSince, first time.Time
-	recorded              time.Duration
+	recordingSince, firstRecording time.Time
+	recorded                       time.Duration
 
-	recent memory
+	recent recentConnections
 	ring   ring
 	// A scan of closed ports must not displace the counts of the connections that work.
-	delivered, denied counts
-	losses            losses
+	delivered, denied edgeCounts
+	losses            lossCounters
 }
 
 type base = concern.Concern
@@ -57,9 +57,9 @@ func New(env *tables.Env) *Observer {
 	o := &Observer{
 		env: env, state: s, pipeline: concern.Pipeline(env), started: env.Clock.Now(),
 		leased:    reads.NewValue(s.Graph, new(bool)),
-		delivered: counts{most: mostDelivered}, denied: counts{most: mostDenied},
+		delivered: edgeCounts{capacity: maxDelivered}, denied: edgeCounts{capacity: maxDenied},
 	}
-	o.base = concern.New(env, concern.Hooks{Event: o.event, Advance: o.noteRecording})
+	o.base = concern.New(env, concern.Hooks{Event: o.event, Advance: o.updateRecordingTime})
 	s.Graph.Rule(func() {
 		wanted := env.Cfg.FlowLog == config.FlowLogAll || o.leased.Get()
 		s.Observed.Put(unit.Only, true, wanted && s.View.Synced(state.Restored))
@@ -83,28 +83,28 @@ func (o *Observer) event(ev any, _ runtime.Object) {
 	if e, ok := ev.(datapath.DisconnectEvent); ok {
 		o.switchDown = !e.Connected
 		if o.switchDown {
-			o.noteRecording()
+			o.updateRecordingTime()
 		}
 	}
 }
 
-// noteRecording keeps track of the time during which the switch has the flows and can reach the agent.
-func (o *Observer) noteRecording() {
-	is := o.Observed() && !o.switchDown && o.env.IsClean(onlyUnit) && o.env.Store.Realised(onlyUnit)
+// updateRecordingTime keeps track of the time during which the switch has the flows and can reach the agent.
+func (o *Observer) updateRecordingTime() {
+	recording := o.Observed() && !o.switchDown && o.env.IsClean(onlyUnit) && o.env.Store.Realised(onlyUnit)
 	switch was := !o.recordingSince.IsZero(); {
-	case is && !was:
+	case recording && !was:
 		o.recordingSince = o.env.Clock.Now()
-		if o.first.IsZero() {
-			o.first = o.recordingSince
+		if o.firstRecording.IsZero() {
+			o.firstRecording = o.recordingSince
 		}
-	case was && !is:
+	case was && !recording:
 		o.recorded += max(0, o.env.Clock.Now().Sub(o.recordingSince))
 		o.recordingSince = time.Time{}
 	}
 }
 
-// watch begins or renews the lease.
-func (o *Observer) watch() {
+// renewLease begins or renews the lease.
+func (o *Observer) renewLease() {
 	if o.leased.Get() {
 		o.lease.Stop()
 	} else {
@@ -120,11 +120,11 @@ func (o *Observer) watch() {
 // Answer returns what the node has recorded.
 func (o *Observer) Answer(q seen.Query) seen.Page {
 	if q.Watch {
-		o.watch()
+		o.renewLease()
 	}
 	now := o.env.Clock.Now()
 	p := seen.Page{
-		Node: o.env.Cfg.NodeName, Started: o.started.UTC(), Now: now.UTC(), Next: o.ring.total, Since: o.first.UTC(),
+		Node: o.env.Cfg.NodeName, Started: o.started.UTC(), Now: now.UTC(), Next: o.ring.total, Since: o.firstRecording.UTC(),
 		Recording: !o.recordingSince.IsZero(), Seconds: o.recorded.Seconds(),
 		Lost: o.losses.allowed, LostDenied: o.losses.denied, Forgotten: o.delivered.forgotten,
 	}

@@ -34,8 +34,8 @@ func (o *Observer) Record(r *pipeline.Report) {
 	now := o.env.Clock.Now()
 	x := seen.Record{Time: now.UTC(), Node: o.env.Cfg.NodeName, ClientPort: r.Client.Port(), Masqueraded: r.Masqueraded}
 	x.Verdict, x.Protocol, x.Port = o.verdict(r), protocolName(r.Proto), r.Server.Port()
-	x.Client, x.Server = o.end(r.Client.Addr()), o.end(r.Server.Addr())
-	if o.isOld(r, &x, now) {
+	x.Client, x.Server = o.describeEnd(r.Client.Addr()), o.describeEnd(r.Server.Addr())
+	if o.isDuplicate(r, &x, now) {
 		return
 	}
 	if !x.Server.IsPod() && !x.Server.IsNode() && !o.isInCluster(r.Server.Addr()) {
@@ -51,7 +51,7 @@ func (o *Observer) Record(r *pipeline.Report) {
 	if r.Dialled != r.Server {
 		x.Dialled = netip.AddrPortFrom(dialled, r.Dialled.Port())
 	}
-	x.Policy, x.Direction = o.decider(r)
+	x.Policy, x.Direction = o.decidingPolicies(r)
 	x.EgressIP = o.egressIP(r)
 
 	o.ring.add(x)
@@ -76,29 +76,29 @@ func (o *Observer) verdict(r *pipeline.Report) seen.Verdict {
 	return seen.Dropped
 }
 
-// isOld reports whether a packet belongs to a connection that has a record. The switch copies only the first packet of
+// isDuplicate reports whether a packet belongs to a connection that has a record. The switch copies only the first packet of
 // an allowed connection, but it reports each packet that it does not forward. And a reply of UDP that comes after
 // conntrack has forgotten the request looks like a new connection to the client's port.
-func (o *Observer) isOld(r *pipeline.Report, x *seen.Record, now time.Time) bool {
+func (o *Observer) isDuplicate(r *pipeline.Report, x *seen.Record, now time.Time) bool {
 	if r.Proto == openflow.ProtoUDP && !r.Refused {
-		if o.recent.has(connection{proto: r.Proto, from: r.Server, to: r.Client, pod: x.Server.Pod}, now) {
+		if o.recent.has(connectionKey{proto: r.Proto, from: r.Server, to: r.Client, pod: x.Server.Pod}, now) {
 			return true
 		}
 		if r.Copied && r.Client.Port() >= firstEphemeral && r.Server.Port() < firstEphemeral {
-			o.recent.add(connection{proto: r.Proto, from: r.Client, to: r.Server, pod: x.Client.Pod}, now)
+			o.recent.add(connectionKey{proto: r.Proto, from: r.Client, to: r.Server, pod: x.Client.Pod}, now)
 		}
 	}
 	if r.Copied {
 		return false
 	}
-	key := connection{r.Proto, r.Client, r.Dialled, r.Sequence, x.Client.Pod, x.Verdict}
+	key := connectionKey{r.Proto, r.Client, r.Dialled, r.Sequence, x.Client.Pod, x.Verdict}
 	old := o.recent.has(key, now)
 	o.recent.add(key, now)
 	return old
 }
 
-// end names the Pod of this node, or the node, that has an address now.
-func (o *Observer) end(a netip.Addr) seen.End {
+// describeEnd names the Pod of this node, or the node, that has an address now.
+func (o *Observer) describeEnd(a netip.Addr) seen.End {
 	e := seen.End{Address: a}
 	v := o.state.View
 	if list := v.SandboxesAt.Peek(a); len(list) > 0 {
@@ -130,8 +130,8 @@ func (o *Observer) isInCluster(a netip.Addr) bool {
 	return !a.IsValid() || o.state.View.NodeOfPods(a) != "" || o.state.View.NodeOfPooled(a) != ""
 }
 
-// decider returns the policies that have denied a connection, or else the one that was the last to allow it.
-func (o *Observer) decider(r *pipeline.Report) (policies, direction string) {
+// decidingPolicies returns the policies that have denied a connection, or else the one that was the last to allow it.
+func (o *Observer) decidingPolicies(r *pipeline.Report) (policies, direction string) {
 	if o.state.Judge == nil || r.Refused {
 		return "", ""
 	}

@@ -10,11 +10,11 @@ import (
 
 // Limits of what is kept. The stores grow on demand, to about 20 MB together.
 const (
-	mostRecords = 8192
+	maxRecords = 8192
 	// The counts and the memory have two generations of these sizes.
-	mostDelivered  = 8192
-	mostDenied     = 1024
-	mostRemembered = 8192
+	maxDelivered  = 8192
+	maxDenied     = 1024
+	maxRemembered = 8192
 )
 
 // rememberFor is longer than the 64 s between the last two SYNs that Linux sends, and than the 120 s for which
@@ -28,10 +28,10 @@ type ring struct {
 }
 
 func (r *ring) add(x seen.Record) {
-	if len(r.records) < mostRecords {
+	if len(r.records) < maxRecords {
 		r.records = append(r.records, x)
 	} else {
-		r.records[r.total%mostRecords] = x
+		r.records[r.total%maxRecords] = x
 	}
 	r.total++
 }
@@ -40,15 +40,15 @@ func (r *ring) add(x seen.Record) {
 func (r *ring) after(n uint64) (list []seen.Record, overwritten uint64) {
 	first := max(n, r.total-uint64(len(r.records)))
 	for i := first; i < r.total; i++ {
-		list = append(list, r.records[i%mostRecords])
+		list = append(list, r.records[i%maxRecords])
 	}
 	return list, first - n
 }
 
-// counts counts connections by edge. When the recent generation is full, it becomes the older one, and the edges that
+// edgeCounts counts connections by edge. When the recent generation is full, it becomes the older one, and the edges that
 // had no connection during its time are forgotten. So there is always room for a new edge.
-type counts struct {
-	most          int
+type edgeCounts struct {
+	capacity      int
 	recent, older generation
 	forgotten     uint64 // connections
 }
@@ -59,7 +59,7 @@ type generation struct {
 	index map[seen.Edge]int
 }
 
-func (c *counts) add(x *seen.Record) {
+func (c *edgeCounts) add(x *seen.Record) {
 	edge := x.Counted()
 	i, known := c.recent.index[edge]
 	if !known {
@@ -68,7 +68,7 @@ func (c *counts) add(x *seen.Record) {
 			count = c.older.list[j]
 			c.older.list[j].Count = 0
 		}
-		if len(c.recent.list) == c.most {
+		if len(c.recent.list) == c.capacity {
 			for j := range c.older.list {
 				c.forgotten += c.older.list[j].Count
 			}
@@ -84,13 +84,13 @@ func (c *counts) add(x *seen.Record) {
 	c.recent.list[i].Add(1, x.Time, x.Time)
 }
 
-func (c *counts) all() []seen.Count {
+func (c *edgeCounts) all() []seen.Count {
 	moved := func(n seen.Count) bool { return n.Count == 0 }
 	return slices.DeleteFunc(slices.Concat(c.older.list, c.recent.list), moved)
 }
 
-// connection tells a connection from others with the same addresses and ports.
-type connection struct {
+// connectionKey tells a connection from others with the same addresses and ports.
+type connectionKey struct {
 	proto    uint8
 	from, to netip.AddrPort
 	sequence uint32
@@ -98,10 +98,10 @@ type connection struct {
 	verdict  seen.Verdict
 }
 
-// memory has when recent connections were last reported.
-type memory struct{ recent, older map[connection]time.Time }
+// recentConnections has when recent connections were last reported.
+type recentConnections struct{ recent, older map[connectionKey]time.Time }
 
-func (m *memory) has(c connection, now time.Time) bool {
+func (m *recentConnections) has(c connectionKey, now time.Time) bool {
 	at, known := m.recent[c]
 	if !known {
 		at, known = m.older[c]
@@ -109,10 +109,10 @@ func (m *memory) has(c connection, now time.Time) bool {
 	return known && now.Sub(at) < rememberFor
 }
 
-func (m *memory) add(c connection, now time.Time) {
-	if m.recent == nil || len(m.recent) == mostRemembered {
+func (m *recentConnections) add(c connectionKey, now time.Time) {
+	if m.recent == nil || len(m.recent) == maxRemembered {
 		m.older = m.recent
-		m.recent = map[connection]time.Time{}
+		m.recent = map[connectionKey]time.Time{}
 	}
 	m.recent[c] = now
 }

@@ -19,25 +19,25 @@ func TestPortScanStaysBounded(t *testing.T) {
 	const ports, regularEvery = 65535, 1000
 	var (
 		r ring
-		m memory
+		m recentConnections
 	)
-	c := counts{most: mostDelivered}
+	c := edgeCounts{capacity: maxDelivered}
 	regular := uint64(0)
 	for port := 1; port <= ports; port++ {
 		r.add(*toPort(port))
 		c.add(toPort(port))
-		m.add(connection{to: netip.AddrPortFrom(netip.Addr{}, uint16(port))}, time.Time{})
+		m.add(connectionKey{to: netip.AddrPortFrom(netip.Addr{}, uint16(port))}, time.Time{})
 		if port%regularEvery == 0 {
 			c.add(toPort(0))
 			regular++
 		}
 	}
-	if n := len(m.recent) + len(m.older); n > 2*mostRemembered {
+	if n := len(m.recent) + len(m.older); n > 2*maxRemembered {
 		t.Errorf("%d connections are remembered", n)
 	}
 	list, overwritten := r.after(10)
-	if len(list) != mostRecords || list[0].Port != ports-mostRecords+1 || list[mostRecords-1].Port != ports ||
-		overwritten != ports-mostRecords-10 {
+	if len(list) != maxRecords || list[0].Port != ports-maxRecords+1 || list[maxRecords-1].Port != ports ||
+		overwritten != ports-maxRecords-10 {
 		t.Errorf("the full ring has %d records, and says that %d were overwritten", len(list), overwritten)
 	}
 	if list, overwritten := r.after(ports + 1); len(list) > 0 || overwritten > 0 {
@@ -52,7 +52,7 @@ func TestPortScanStaysBounded(t *testing.T) {
 		counted[n.Port] = n.Count
 		total = total + n.Count
 	}
-	if len(all) > 2*mostDelivered || len(counted) != len(all) || total != ports+regular+1 {
+	if len(all) > 2*maxDelivered || len(counted) != len(all) || total != ports+regular+1 {
 		t.Errorf("%d counts of %d edges have, or have forgotten, %d connections", len(all), len(counted), total)
 	}
 	if counted[0] != regular || counted[1] != 1 {

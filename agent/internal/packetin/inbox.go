@@ -39,18 +39,18 @@ type (
 type Send func(actions []openflow.Action, frame []byte) error
 
 // A flood of one kind of event leaves room for the others.
-type kind int
+type eventKind int
 
 const (
-	answers kind = iota
+	answers eventKind = iota
 	held
 	copies  // reports of allowed connections
 	reports // the other reports
 	denials
-	kinds
+	numKinds
 )
 
-var mostWaiting = [kinds]int{answers: 4000, held: 4000, copies: 4000, reports: 4000, denials: 1000}
+var maxQueued = [numKinds]int{answers: 4000, held: 4000, copies: 4000, reports: 4000, denials: 1000}
 
 // Inbox turns packets into events. All events share one queue, so that the loop knows the name of an address when it
 // gets the first connection to it. Its methods may be called on any goroutine, except for Drain and CountLosses.
@@ -64,9 +64,9 @@ type Inbox struct {
 	refused atomic.Uint64
 
 	mu        sync.Mutex
-	waiting   []any
-	counts    [kinds]int
-	discarded [kinds]uint64
+	queue     []any
+	counts    [numKinds]int
+	discarded [numKinds]uint64
 	counted   uint64 // how many discarded reports the loop knows of
 	reported  bool
 }
@@ -139,30 +139,30 @@ func (b *Inbox) Reply(in *openflow.PacketIn, send Send) (refused bool, err error
 }
 
 // add returns false if there is no room for the event. All events that wait are one task for the loop.
-func (b *Inbox) add(k kind, event any) bool {
+func (b *Inbox) add(k eventKind, event any) bool {
 	b.mu.Lock()
 	b.reported = true
-	room := b.counts[k] < mostWaiting[k]
-	if room {
+	hasRoom := b.counts[k] < maxQueued[k]
+	if hasRoom {
 		b.counts[k]++
-		b.waiting = append(b.waiting, event)
+		b.queue = append(b.queue, event)
 	} else {
 		b.discarded[k]++
 	}
-	first := room && len(b.waiting) == 1
+	first := hasRoom && len(b.queue) == 1
 	b.mu.Unlock()
 	if first {
 		b.Post(b.Drain)
 	}
-	return room
+	return hasRoom
 }
 
 // Drain handles the events that wait.
 func (b *Inbox) Drain() {
 	b.mu.Lock()
-	batch := b.waiting
-	b.waiting = nil
-	b.counts = [kinds]int{}
+	batch := b.queue
+	b.queue = nil
+	b.counts = [numKinds]int{}
 	b.mu.Unlock()
 	for _, event := range batch {
 		b.Handle(event)

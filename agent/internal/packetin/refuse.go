@@ -44,7 +44,7 @@ func Refuse(frame []byte, mac [6]byte) []byte {
 		}
 		src := netip.AddrFrom4([4]byte(ip[12:16]))
 		dst := netip.AddrFrom4([4]byte(ip[16:20]))
-		proto, body := answer(ip[:total], ip[9], ip[size:total], src, dst)
+		proto, body := refusalPayload(ip[:total], ip[9], ip[size:total], src, dst)
 		if body == nil {
 			return nil
 		}
@@ -67,7 +67,7 @@ func Refuse(frame []byte, mac [6]byte) []byte {
 		}
 		src := netip.AddrFrom16([16]byte(ip[8:24]))
 		dst := netip.AddrFrom16([16]byte(ip[24:40]))
-		proto, body := answer(ip[:total], ip[6], ip[40:total], src, dst)
+		proto, body := refusalPayload(ip[:total], ip[6], ip[40:total], src, dst)
 		if body == nil {
 			return nil
 		}
@@ -92,11 +92,11 @@ func ethernet(frame []byte, mac [6]byte, parts ...[]byte) []byte {
 	return out
 }
 
-// answer returns what refuses a packet, from dst to src.
-func answer(packet []byte, proto byte, payload []byte, src, dst netip.Addr) (byte, []byte) {
+// refusalPayload returns what refuses a packet, from dst to src.
+func refusalPayload(packet []byte, proto byte, payload []byte, src, dst netip.Addr) (byte, []byte) {
 	switch {
 	case proto == protoTCP:
-		return protoTCP, reset(payload, src, dst)
+		return protoTCP, tcpReset(payload, src, dst)
 	case proto == protoICMP && (len(payload) == 0 || payload[0] != 8), proto == protoICMPv6 &&
 		(len(payload) == 0 || payload[0] < icmpv6ErrorsEnd):
 		return 0, nil // of ICMP only an echo request is refused
@@ -112,7 +112,7 @@ func answer(packet []byte, proto byte, payload []byte, src, dst netip.Addr) (byt
 	return protoICMPv6, b
 }
 
-func reset(tcp []byte, src, dst netip.Addr) []byte {
+func tcpReset(tcp []byte, src, dst netip.Addr) []byte {
 	if len(tcp) < 20 || tcp[13]&flagRST != 0 {
 		return nil
 	}

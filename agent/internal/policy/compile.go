@@ -13,40 +13,40 @@ import (
 	"towtank/agent/internal/rule"
 )
 
-// summary is what is kept of a policy that has a subject here, whether or not its rules are enforced. The rules can be
+// policySummary is what is kept of a policy that has a subject here, whether or not its rules are enforced. The rules can be
 // a hundred times larger than the object.
-type summary struct {
-	scope  scope
-	peered bool
-	cost   *cost // nil for a ClusterNetworkPolicy
+type policySummary struct {
+	scope       policyScope
+	hasPodPeers bool
+	cost        *policyCost // nil for a ClusterNetworkPolicy
 }
 
 // deriveCompiled keeps the rules of the policies that have a subject on this node and are within their budget.
 func (e *enforcer) deriveCompiled() {
-	summaries := reads.NewTable[string, *summary](e.Graph)
+	summaries := reads.NewTable[string, *policySummary](e.Graph)
 	reads.Each(e.applied.Table, strings.Compare, func(name string) {
 		if !e.applied.Has(name) {
 			summaries.Delete(name)
 			return
 		}
 		p := e.compile(name)
-		s := &summary{scope: scope{p.Isolates, p.Isolates}}
+		s := &policySummary{scope: policyScope{p.Isolates, p.Isolates}}
 		for i := range p.Rules {
-			s.scope.judges[p.Rules[i].Direction] = true
-			s.peered = s.peered || len(selectorsOf(&p.Rules[i])) > 0
+			s.scope.checks[p.Rules[i].Direction] = true
+			s.hasPodPeers = s.hasPodPeers || len(selectorsOf(&p.Rules[i])) > 0
 		}
-		if strings.HasPrefix(name, namespaced) {
+		if strings.HasPrefix(name, namespacedPrefix) {
 			s.cost = costOf(p)
 		}
 		summaries.Set(name, s)
 	})
-	e.scopes = reads.Project(summaries.Table, func(_ string, s *summary) (scope, bool) { return s.scope, true })
-	e.peered = reads.Project(summaries.Table, func(_ string, s *summary) (bool, bool) { return true, s.peered })
+	e.scopes = reads.Project(summaries.Table, func(_ string, s *policySummary) (policyScope, bool) { return s.scope, true })
+	e.withPodPeers = reads.Project(summaries.Table, func(_ string, s *policySummary) (bool, bool) { return true, s.hasPodPeers })
 	e.deriveBudgets(reads.Project(summaries.Table,
-		func(_ string, s *summary) (*cost, bool) { return s.cost, s.cost != nil }))
+		func(_ string, s *policySummary) (*policyCost, bool) { return s.cost, s.cost != nil }))
 	reads.Each(e.applied.Table, strings.Compare, func(name string) {
 		var p *rule.Policy
-		if e.applied.Has(name) && e.admitted(name) {
+		if e.applied.Has(name) && e.isAdmitted(name) {
 			p = e.compile(name)
 		}
 		e.compiled.Put(name, p, p != nil)
@@ -55,17 +55,17 @@ func (e *enforcer) deriveCompiled() {
 
 // compile returns a policy, with the addresses of the Nodes that it selects among its networks.
 func (e *enforcer) compile(name string) *rule.Policy {
-	if key, is := strings.CutPrefix(name, namespaced); is {
+	if key, is := strings.CutPrefix(name, namespacedPrefix); is {
 		return rule.Namespace(e.NetworkPolicies.Get(key))
 	}
-	p := rule.Cluster(e.ClusterPolicies.Get(strings.TrimPrefix(name, clusterWide)))
+	p := rule.Cluster(e.ClusterPolicies.Get(strings.TrimPrefix(name, clusterPrefix)))
 	for i := range p.Rules {
 		r := &p.Rules[i]
 		for _, s := range r.Nodes {
 			nodes := e.selectNodes(s)
 			r.Networks = append(r.Networks, e.addressesOfNodes(nodes)...)
 			if r.Verdict == rule.Deny {
-				r.Networks = append(r.Networks, e.otherWaysToNodes(nodes)...)
+				r.Networks = append(r.Networks, e.extraNodeDestinations(nodes)...)
 			}
 		}
 	}
@@ -85,10 +85,10 @@ func (e *enforcer) addressesOfNodes(nodes []string) (list []netip.Prefix) {
 	for _, name := range nodes {
 		node := e.View.Nodes.Get(name)
 		for _, a := range node.Addresses {
-			list = append(list, single(a))
+			list = append(list, hostPrefix(a))
 		}
 		for _, cidr := range node.PodCIDRs {
-			list = append(list, single(cidr.Addr().Next()))
+			list = append(list, hostPrefix(cidr.Addr().Next()))
 		}
 	}
 	return list
@@ -100,9 +100,9 @@ var onLink = []netip.Prefix{
 	netip.MustParsePrefix("fe80::/10"),
 }
 
-// otherWaysToNodes returns the further destinations at which a Pod reaches the processes of some nodes: the addresses
+// extraNodeDestinations returns the further destinations at which a Pod reaches the processes of some nodes: the addresses
 // that they hold for Egresses and Services, and broadcasts to this node. Only a Deny covers them.
-func (e *enforcer) otherWaysToNodes(sorted []string) (list []netip.Prefix) {
+func (e *enforcer) extraNodeDestinations(sorted []string) (list []netip.Prefix) {
 	selected := func(node string) bool {
 		_, found := slices.BinarySearch(sorted, node)
 		return found
@@ -110,14 +110,14 @@ func (e *enforcer) otherWaysToNodes(sorted []string) (list []netip.Prefix) {
 	for _, a := range reads.Keys(e.View.EgressesAt.Keyed, netip.Addr.Compare) {
 		for _, at := range e.View.EgressesAt.Get(a) {
 			if selected(at.Holder) {
-				list = append(list, single(a))
+				list = append(list, hostPrefix(a))
 			}
 		}
 	}
 	if selected(e.View.Cfg.NodeName) {
 		list = append(list, onLink...)
 		if subnet := e.View.Cfg.TransportV4; subnet.IsValid() && subnet.Bits() < 31 {
-			list = append(list, single(broadcastOf(subnet)))
+			list = append(list, hostPrefix(broadcastOf(subnet)))
 		}
 	}
 	return list

@@ -15,47 +15,47 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// opening is what rules with domain names make of an address that a Pod has received.
-type opening struct {
-	rules   []*numbered // in the order of their places
+// domainMatch is what rules with domain names make of an address that a Pod has received.
+type domainMatch struct {
+	rules   []*numberedRule // in the order of their places
 	answers []state.Answer
 }
 
 // deriveDomains keeps which Pods have rules with domain names, and which of their answers those rules match.
-func (e *enforcer) deriveDomains(policies *reads.Table[string, []*numbered]) {
-	ofPolicy := reads.Project(policies, func(_ string, rules []*numbered) ([]*numbered, bool) {
-		rules = slices.DeleteFunc(slices.Clone(rules), func(r *numbered) bool { return len(r.Domains) == 0 })
+func (e *enforcer) deriveDomains(policies *reads.Table[string, []*numberedRule]) {
+	ofPolicy := reads.Project(policies, func(_ string, rules []*numberedRule) ([]*numberedRule, bool) {
+		rules = slices.DeleteFunc(slices.Clone(rules), func(r *numberedRule) bool { return len(r.Domains) == 0 })
 		return rules, len(rules) > 0
 	})
-	ofMember := reads.NewTable[string, []*numbered](e.Graph)
-	reads.Each(e.judged.Table, strings.Compare, func(pod string) {
-		var rules []*numbered
+	ofMember := reads.NewTable[string, []*numberedRule](e.Graph)
+	reads.Each(e.subjectPods.Table, strings.Compare, func(pod string) {
+		var rules []*numberedRule
 		var patterns []string
-		if ofPolicy.Len() > 0 && e.judged.Has(pod) {
-			for _, selector := range e.picked.Get(memberHere(pod)) {
+		if ofPolicy.Len() > 0 && e.subjectPods.Has(pod) {
+			for _, selector := range e.selectedBy.Get(localMember(pod)) {
 				rules = append(rules, ofPolicy.Get(selector)...)
 			}
 		}
 		for _, r := range rules {
 			patterns = append(patterns, r.Domains...)
 		}
-		slices.SortFunc(rules, func(a, b *numbered) int { return compareUses(a.peers(), b.peers()) })
-		ofMember.Put(memberHere(pod), rules, len(rules) > 0)
+		slices.SortFunc(rules, func(a, b *numberedRule) int { return compareClauses(a.peers(), b.peers()) })
+		ofMember.Put(localMember(pod), rules, len(rules) > 0)
 		e.Domains.Put(pod, patterns, len(patterns) > 0)
 	})
 	reads.Each(e.Answers.Table, unit.Way.Compare, func(way unit.Way) {
-		var o opening
-		if holders := e.holdersOf(way.Client); len(holders) > 0 {
-			o = open(ofMember.Get(holders[0].name), e.Answers.Get(way))
+		var o domainMatch
+		if owners := e.ownersOf(way.Client); len(owners) > 0 {
+			o = matchAnswers(ofMember.Get(owners[0].name), e.Answers.Get(way))
 		}
-		e.openings.Put(way, o, len(o.rules) > 0)
+		e.domainMatches.Put(way, o, len(o.rules) > 0)
 		e.Opened.Put(way, true, len(o.rules) > 0)
 	})
 }
 
-// open returns the rules that match any of some answers, and the answers that any rule matches.
-func open(rules []*numbered, answers []state.Answer) (o opening) {
-	matches := func(r *numbered, a state.Answer) bool {
+// matchAnswers returns the rules that match any of some answers, and the answers that any rule matches.
+func matchAnswers(rules []*numberedRule, answers []state.Answer) (o domainMatch) {
+	matches := func(r *numberedRule, a state.Answer) bool {
 		return slices.ContainsFunc(r.Domains, func(pattern string) bool { return dns.Matches(pattern, a.Name) })
 	}
 	for _, r := range rules {
@@ -64,7 +64,7 @@ func open(rules []*numbered, answers []state.Answer) (o opening) {
 		}
 	}
 	for _, a := range answers {
-		if slices.ContainsFunc(o.rules, func(r *numbered) bool { return matches(r, a) }) {
+		if slices.ContainsFunc(o.rules, func(r *numberedRule) bool { return matches(r, a) }) {
 			o.answers = append(o.answers, a)
 		}
 	}
@@ -73,7 +73,7 @@ func open(rules []*numbered, answers []state.Answer) (o opening) {
 
 // renderDomain makes an address a peer of rules for one Pod, and stores the answers that are the reason.
 func (e *enforcer) renderDomain(l *pipeline.List, way unit.Way) (rank datapath.Precedence) {
-	o := e.openings.Get(way)
+	o := e.domainMatches.Get(way)
 	cookie := unit.CookieOf(unit.PolicyDomain.Of(way))
 	var clauses []openflow.Action
 	for i, r := range o.rules {
@@ -112,13 +112,13 @@ func (e *enforcer) Covers(d rule.Drop) bool {
 		denier = r.Place
 	}
 	hasPort := func(p rule.Ports) bool { return p.Proto == d.Proto && p.First <= d.Port && d.Port <= p.Last }
-	return slices.ContainsFunc(e.openings.Peek(way).rules, func(r *numbered) bool {
+	return slices.ContainsFunc(e.domainMatches.Peek(way).rules, func(r *numberedRule) bool {
 		return r.Place.Compare(denier) < 0 && (r.AnyPort() || slices.ContainsFunc(r.Ports, hasPort))
 	})
 }
 
-// aboutNames returns what DNS has to do with a denied connection, as the end of a sentence.
-func (e *enforcer) aboutNames(d rule.Drop, r rule.Reason) string {
+// dnsExplanation returns what DNS has to do with a denied connection, as the end of a sentence.
+func (e *enforcer) dnsExplanation(d rule.Drop, r rule.Reason) string {
 	claimed := e.Names.Claimed(unit.Way{Client: d.From, Server: d.To})
 	matches := func(pattern string) bool { return dns.Matches(pattern, claimed) }
 	switch {

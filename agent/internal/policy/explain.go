@@ -19,20 +19,20 @@ func (e *enforcer) Explain(d rule.Drop) rule.Reason {
 		r.Why = "the labels of the Pod or of its Namespace are not known, so that no policy can allow it"
 	case rule.Isolated:
 		var rules []string
-		for _, name := range e.picked.Get(memberHere(subject)) {
+		for _, name := range e.selectedBy.Get(localMember(subject)) {
 			if !e.scopes.Get(name).isolates[d.Direction] {
 				continue
 			}
-			r.Policies = append(r.Policies, forPeople(name))
+			r.Policies = append(r.Policies, displayName(name))
 			if p := e.compiled.Get(name); p != nil {
-				rules = append(rules, rulesOf(name, p, d.Direction)...)
+				rules = append(rules, describeRules(name, p, d.Direction)...)
 			}
 		}
-		const most = 8
-		if len(rules) > most {
-			rules = append(rules[:most], fmt.Sprintf("%d more rules", len(rules)-most))
+		const maxShown = 8
+		if len(rules) > maxShown {
+			rules = append(rules[:maxShown], fmt.Sprintf("%d more rules", len(rules)-maxShown))
 		}
-		if x, over := e.excess.Lookup(namespaceOf(subject)); over {
+		if x, over := e.overBudget.Lookup(namespaceOf(subject)); over {
 			r.Why = x.String()
 		} else if len(rules) > 0 {
 			r.Why = subject + " is isolated, and the connection matches none of: " + strings.Join(rules, "; ")
@@ -41,44 +41,44 @@ func (e *enforcer) Explain(d rule.Drop) rule.Reason {
 		}
 	default:
 		for _, by := range e.byID.Get(d.By) {
-			r.Policies, r.Why = []string{forPeople(by.policy)}, "it is denied by "+by.String()
+			r.Policies, r.Why = []string{displayName(by.policy)}, "it is denied by "+by.String()
 		}
 	}
 	r.Name = e.Names.NameOf(unit.Way{Client: d.From, Server: d.To})
-	r.Why += e.aboutNames(d, r)
+	r.Why += e.dnsExplanation(d, r)
 	return r
 }
 
 // Decider returns the policies that have decided about a connection a moment ago. The identifier of a rule may have
 // passed to another rule since, so a policy is named only if it applies to the Pod in that direction.
 func (e *enforcer) Decider(by uint32, d rule.Direction, subject netip.Addr) (policies []string) {
-	holders := e.holdersOf(subject)
-	if len(holders) == 0 {
+	owners := e.ownersOf(subject)
+	if len(owners) == 0 {
 		return nil
 	}
-	picked := e.picked.Get(holders[0].name)
+	picked := e.selectedBy.Get(owners[0].name)
 	if by == rule.Isolated {
 		for _, name := range picked {
 			if e.scopes.Get(name).isolates[d] {
-				policies = append(policies, forPeople(name))
+				policies = append(policies, displayName(name))
 			}
 		}
 	}
 	for _, r := range e.byID.Get(by) {
 		name := unit.PolicyRule.Of(r.policy + "/" + r.Name)
 		if r.Direction == d && slices.Contains(picked, r.policy) && e.env.IsClean(name) && e.env.Store.Realised(name) {
-			policies = append(policies, forPeople(r.policy))
+			policies = append(policies, displayName(r.policy))
 		}
 	}
 	return policies
 }
 
-func forPeople(policy string) string { return strings.Replace(policy, "/", " ", 1) }
+func displayName(policy string) string { return strings.Replace(policy, "/", " ", 1) }
 
-func rulesOf(name string, p *rule.Policy, d rule.Direction) (texts []string) {
+func describeRules(name string, p *rule.Policy, d rule.Direction) (texts []string) {
 	for _, r := range p.Rules {
 		if r.Direction == d {
-			texts = append(texts, strings.TrimPrefix(name, namespaced)+" "+r.String())
+			texts = append(texts, strings.TrimPrefix(name, namespacedPrefix)+" "+r.String())
 		}
 	}
 	return texts
@@ -86,9 +86,9 @@ func rulesOf(name string, p *rule.Policy, d rule.Direction) (texts []string) {
 
 // podAt returns the Pod that has an address, "" if none is known to.
 func (e *enforcer) podAt(a netip.Addr) string {
-	holders := e.holdersOf(a)
-	if len(holders) == 0 {
+	owners := e.ownersOf(a)
+	if len(owners) == 0 {
 		return ""
 	}
-	return podOf(holders[0].name)
+	return podOf(owners[0].name)
 }

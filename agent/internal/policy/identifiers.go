@@ -11,15 +11,15 @@ import (
 	"towtank/agent/internal/rule"
 )
 
-// identifiers gives each rule the number of its conjunction. A number depends only on which rules there are, so a
+// ruleIDs gives each rule the number of its conjunction. A number depends only on which rules there are, so a
 // restarted agent finds the same numbers.
 //
 // The upper 24 bits are a hash of the rule's name, and the lower 8 bits its position among the rules with that hash,
 // counted from rule.FirstID. A tenant can choose names with any hash, so the rules that do not fit are numbered
 // separately, with the values below rule.FirstID in the lower bits.
-type identifiers struct {
-	alike    *reads.Table[uint32, []string] // the names with a hash, sorted
-	overflow reads.Mutable[string, uint32]
+type ruleIDs struct {
+	namesByHash *reads.Table[uint32, []string] // the names with a hash, sorted
+	overflow    reads.Mutable[string, uint32]
 	// bits and perHash are hashBits and rulesPerHash, unless a test has lowered them.
 	bits, perHash int
 }
@@ -29,23 +29,23 @@ const (
 	rulesPerHash = 0x100 - rule.FirstID
 )
 
-func newIdentifiers(g *reads.Graph, policies *reads.Table[string, *rule.Policy], t config.Thresholds) *identifiers {
-	ids := &identifiers{
+func newRuleIDs(g *reads.Graph, policies *reads.Table[string, *rule.Policy], t config.Thresholds) *ruleIDs {
+	ids := &ruleIDs{
 		overflow: reads.NewTable[string, uint32](g),
 		bits:     cmp.Or(t.RuleHashBits, hashBits), perHash: cmp.Or(t.RulesPerHash, rulesPerHash),
 	}
-	ids.alike = reads.Index(policies, strings.Compare, func(name string, p *rule.Policy, add func(uint32, string)) {
+	ids.namesByHash = reads.Index(policies, strings.Compare, func(name string, p *rule.Policy, add func(uint32, string)) {
 		for _, r := range p.Rules {
 			add(ids.hashOf(name+"/"+r.Name), name+"/"+r.Name)
 		}
 	})
-	crowded := reads.Project(ids.alike, func(_ uint32, names []string) (bool, bool) {
+	crowded := reads.Project(ids.namesByHash, func(_ uint32, names []string) (bool, bool) {
 		return true, len(names) > ids.perHash
 	})
 	g.Rule(func() {
 		rows := map[string]uint32{}
 		for _, hash := range reads.Keys(crowded.Keyed, func(a, b uint32) int { return int(a) - int(b) }) {
-			for _, name := range ids.alike.Get(hash)[ids.perHash:] {
+			for _, name := range ids.namesByHash.Get(hash)[ids.perHash:] {
 				n := uint32(len(rows))
 				rows[name] = (n/rule.FirstID+1)<<8 | n%rule.FirstID
 			}
@@ -56,15 +56,15 @@ func newIdentifiers(g *reads.Graph, policies *reads.Table[string, *rule.Policy],
 }
 
 // of returns the number of a rule, which is named by its policy, a slash and its path.
-func (ids *identifiers) of(name string) uint32 {
+func (ids *ruleIDs) of(name string) uint32 {
 	hash := ids.hashOf(name)
-	if at, _ := slices.BinarySearch(ids.alike.Get(hash), name); at < ids.perHash {
+	if at, _ := slices.BinarySearch(ids.namesByHash.Get(hash), name); at < ids.perHash {
 		return hash<<8 | uint32(at+rule.FirstID)
 	}
 	return ids.overflow.Get(name)
 }
 
-func (ids *identifiers) hashOf(name string) uint32 {
+func (ids *ruleIDs) hashOf(name string) uint32 {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(name))
 	return (h.Sum32()>>hashBits ^ h.Sum32()) & (1<<ids.bits - 1)

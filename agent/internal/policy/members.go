@@ -14,8 +14,8 @@ import (
 // member is a Pod with addresses.
 type member struct {
 	*state.Peer
-	// claims says for each address how sure it is that the Pod has it, see holder. It is nil on other nodes.
-	claims []int64
+	// ranks says for each address how sure it is that the Pod has it, see holder. It is nil on other nodes.
+	ranks []int64
 	// unknown is set for a sandbox whose Pod is gone or has ended. No selector picks it.
 	unknown bool
 	macs    []string // of its sandboxes on this node
@@ -27,7 +27,7 @@ func (m *member) add(s *state.Sandbox) {
 	for _, ip := range s.IPs {
 		if !slices.Contains(m.Addresses, ip.Addr()) {
 			m.Addresses = append(m.Addresses, ip.Addr())
-			m.claims = append(m.claims, claimOfSandbox+s.Age)
+			m.ranks = append(m.ranks, rankSandbox+s.Age)
 		}
 	}
 }
@@ -43,20 +43,20 @@ func (m *member) addresses() []netip.Addr {
 // The name of a member on this node is that of its Pod and a suffix, because a Pod of another node may have the same
 // name. The sandboxes whose Pod is gone or has ended are a second member: a new Pod may have taken the name.
 const (
-	here   = "/here"
-	orphan = "/orphan"
+	localSuffix  = "/here"
+	orphanSuffix = "/orphan"
 )
 
-func memberHere(pod string) string { return pod + here }
+func localMember(pod string) string { return pod + localSuffix }
 
-// membersHere returns the names of the members that the sandboxes with a Pod's name can belong to.
-func membersHere(pod string) [2]string { return [2]string{pod + here, pod + orphan} }
+// localMembers returns the names of the members that the sandboxes with a Pod's name can belong to.
+func localMembers(pod string) [2]string { return [2]string{pod + localSuffix, pod + orphanSuffix} }
 
-func isHere(name string) bool { return strings.Count(name, "/") == 2 }
+func isLocal(name string) bool { return strings.Count(name, "/") == 2 }
 
 // podOf returns the namespace/name of a member's Pod.
 func podOf(name string) string {
-	if isHere(name) {
+	if isLocal(name) {
 		return name[:strings.LastIndexByte(name, '/')]
 	}
 	return name
@@ -67,76 +67,78 @@ func namespaceOf(key string) string {
 	return ns
 }
 
-// holder is a member that claims an address. The highest claim counts: the newest sandbox of this node, else the Pods
+// addressOwner is a member that claims an address. The highest claim counts: the newest sandbox of this node, else the Pods
 // of other nodes, and of those the terminating ones last. Their statuses may be outdated, as after a reboot.
-type holder struct {
-	name  string
-	claim int64
+type addressOwner struct {
+	name string
+	rank int64
 }
 
 const (
-	claimOfTerminating = iota
-	claimOfRemote
-	claimOfSandbox // plus its age
+	rankTerminating = iota
+	rankRemote
+	rankSandbox // plus its age
 )
 
 func (e *enforcer) deriveMembers() {
 	e.Peers.Follow(func(key string, _, p *state.Peer, _, has bool) { e.members.Put(key, &member{Peer: p}, has) })
 	reads.Each(e.View.SandboxesOf, strings.Compare, func(key string) {
 		own := &member{Peer: &state.Peer{}}
-		left := &member{Peer: &state.Peer{}, unknown: true}
+		orphaned := &member{Peer: &state.Peer{}, unknown: true}
 		pod := e.Pods.Get(key)
 		for _, s := range e.View.SandboxesOf.Get(key) {
 			if selection.Selectable(pod) && e.View.IsOfItsPod(s) {
 				own.Labels, own.Ports = pod.Labels, state.NamedPorts(pod)
 				own.add(s)
 			} else {
-				left.add(s)
+				orphaned.add(s)
 			}
 		}
-		e.members.Put(key+here, own, len(own.macs) > 0)
-		e.members.Put(key+orphan, left, len(left.macs) > 0)
+		e.members.Put(key+localSuffix, own, len(own.macs) > 0)
+		e.members.Put(key+orphanSuffix, orphaned, len(orphaned.macs) > 0)
 	})
-	surest := func(a, b holder) int { return cmp.Or(cmp.Compare(b.claim, a.claim), strings.Compare(a.name, b.name)) }
-	e.holders = reads.Index(e.members.Table, surest, func(name string, m *member, add func(netip.Addr, holder)) {
+	byRank := func(a, b addressOwner) int {
+		return cmp.Or(cmp.Compare(b.rank, a.rank), strings.Compare(a.name, b.name))
+	}
+	e.owners = reads.Index(e.members.Table, byRank, func(name string, m *member, add func(netip.Addr, addressOwner)) {
 		for i, a := range m.Addresses {
 			switch {
-			case m.claims != nil:
-				add(a, holder{name, m.claims[i]})
+			case m.ranks != nil:
+				add(a, addressOwner{name, m.ranks[i]})
 			case m.Terminating:
-				add(a, holder{name, claimOfTerminating})
+				add(a, addressOwner{name, rankTerminating})
 			default:
-				add(a, holder{name, claimOfRemote})
+				add(a, addressOwner{name, rankRemote})
 			}
 		}
 	})
 }
 
-// holdersOf returns the members of which one has an address.
-func (e *enforcer) holdersOf(a netip.Addr) []holder {
-	list := e.holders.Get(a)
+// ownersOf returns the members of which one has an address.
+func (e *enforcer) ownersOf(a netip.Addr) []addressOwner {
+	list := e.owners.Get(a)
 	n := min(len(list), 1)
-	for n < len(list) && list[n].claim == list[0].claim && list[n].claim < claimOfSandbox {
+	for n < len(list) && list[n].rank == list[0].rank && list[n].rank < rankSandbox {
 		n++
 	}
 	return list[:n]
 }
 
 // newIndex returns an index of the members that take accepts, which keeps e.picked. It calls changed, too.
-func (e *enforcer) newIndex(take func(name string) bool, changed func(id string, is bool)) *selection.Index[string] {
+func (e *enforcer) newIndex(include func(name string) bool, changed func(id string, is bool)) *selection.Index[string] {
 	x := selection.New(func(id, name string, is bool) {
-		list := e.picked.Peek(name)
+		list := e.selectedBy.Peek(name)
 		if at, _ := slices.BinarySearch(list, id); is {
 			list = slices.Insert(list, at, id)
 		} else {
 			list = slices.Delete(list, at, at+1)
 		}
-		e.picked.Put(name, list, len(list) > 0)
+		e.selectedBy.Put(name, list, len(list) > 0)
 		changed(id, is)
 	})
 	e.members.Follow(func(name string, _, m *member, _, has bool) {
 		switch {
-		case !take(name):
+		case !include(name):
 		case has && !m.unknown:
 			x.SetLabels(name, m.Labels, true)
 		default:

@@ -13,9 +13,9 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// linger is how long the Pods of other nodes are still watched when no rule needs them: a list of all is costly, and
+// peerWatchLinger is how long the Pods of other nodes are still watched when no rule needs them: a list of all is costly, and
 // the Pod that needed them may be replaced in a moment.
-const linger = 5 * time.Minute
+const peerWatchLinger = 5 * time.Minute
 
 // derivePeers keeps which members the rules' peers are. It returns the addresses of all members that something picks.
 func (e *enforcer) derivePeers() reads.Keyed[netip.Prefix] {
@@ -31,13 +31,13 @@ func (e *enforcer) derivePeers() reads.Keyed[netip.Prefix] {
 	picked := reads.Over(e.Graph, map[string]*member{}, reads.Identical)
 	update := func(name string) {
 		m := e.members.Peek(name)
-		picked.Put(name, m, m != nil && e.picked.Holds(name))
+		picked.Put(name, m, m != nil && e.selectedBy.Holds(name))
 	}
-	e.picked.OnKey(update)
+	e.selectedBy.OnKey(update)
 	e.members.Follow(func(name string, _, _ *member, _, _ bool) { update(name) })
 	return reads.Index(picked.Table, strings.Compare, func(name string, m *member, add func(netip.Prefix, string)) {
 		for _, a := range m.Addresses {
-			add(single(a), name)
+			add(hostPrefix(a), name)
 		}
 	}).Keyed
 }
@@ -47,7 +47,7 @@ func (e *enforcer) watchPeers() {
 	watching := false
 	var end boundary.Timer
 	e.Graph.Rule(func() {
-		switch needed := e.peered.Len() > 0; {
+		switch needed := e.withPodPeers.Len() > 0; {
 		case needed && !watching:
 			watching = true
 			e.PeersWanted.Set(unit.Only, true)
@@ -55,7 +55,7 @@ func (e *enforcer) watchPeers() {
 			end.Stop()
 			end = nil
 		case !needed && watching && end == nil:
-			end = e.env.Clock.AfterFunc(linger, boundary.Background, func() {
+			end = e.env.Clock.AfterFunc(peerWatchLinger, boundary.Background, func() {
 				watching = false
 				end = nil
 				e.PeersWanted.Delete(unit.Only)
@@ -66,26 +66,26 @@ func (e *enforcer) watchPeers() {
 	})
 }
 
-// waits returns the source without which rules would lack peers, "" if there is none.
-func (e *enforcer) waits() string {
-	if e.peered.Len() == 0 {
+// missingPeerSource returns the source without which rules would lack peers, "" if there is none.
+func (e *enforcer) missingPeerSource() string {
+	if e.withPodPeers.Len() == 0 {
 		return ""
 	}
 	return e.View.Missing(boundary.KindPeerPod)
 }
 
-// spares reports whether a sandbox can start while the flows of policies wait for the list of all Pods. It can if those
+// canStartWithoutPeers reports whether a sandbox can start while the flows of policies wait for the list of all Pods. It can if those
 // flows would neither restrict it nor protect another Pod from it, and if they do not treat its address as that of an
 // earlier Pod. Rules that allow it as a peer come with the list.
-func (e *enforcer) spares(name string) bool {
+func (e *enforcer) canStartWithoutPeers(name string) bool {
 	s := e.View.Sandboxes.Get(name)
 	switch {
 	case s == nil || !s.First():
 		return true
-	case e.judged.Has(s.PodKey()):
+	case e.subjectPods.Has(s.PodKey()):
 		return false
 	}
-	for _, u := range e.usesOfMember(memberHere(s.PodKey())) {
+	for _, u := range e.clausesOfMember(localMember(s.PodKey())) {
 		if u.place.Verdict != rule.Allow {
 			return false
 		}
@@ -96,7 +96,7 @@ func (e *enforcer) spares(name string) bool {
 // isInFlows reports whether the flows that were rendered last treat an address as a Pod's. In the flows of an earlier
 // agent, an ipBlock of one address looks the same.
 func (e *enforcer) isInFlows(a netip.Addr) bool {
-	if e.podMatched[single(a)] {
+	if e.podMatched[hostPrefix(a)] {
 		return true
 	}
 	matches := pipeline.PolicyMatches(a)
@@ -107,9 +107,9 @@ func (e *enforcer) isInFlows(a netip.Addr) bool {
 	})
 }
 
-func (e *enforcer) notePodMatched(p netip.Prefix) {
-	isPicked := func(h holder) bool { return e.picked.Has(h.name) }
-	if p.IsSingleIP() && slices.ContainsFunc(e.holdersOf(p.Addr()), isPicked) {
+func (e *enforcer) updatePodMatched(p netip.Prefix) {
+	isPicked := func(h addressOwner) bool { return e.selectedBy.Has(h.name) }
+	if p.IsSingleIP() && slices.ContainsFunc(e.ownersOf(p.Addr()), isPicked) {
 		e.podMatched[p] = true
 	} else {
 		delete(e.podMatched, p)

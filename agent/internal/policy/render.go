@@ -16,12 +16,12 @@ import (
 )
 
 func (e *enforcer) renderTables(l *pipeline.List, key string) (rank datapath.Precedence) {
-	judges := e.applied.Len()+e.closed.Len() > 0
-	if judges {
+	hasSubjects := e.applied.Len()+e.closed.Len() > 0
+	if hasSubjects {
 		audit := e.View.Cfg.NetworkPolicy == config.PolicyAudit
 		e.pipeline().PolicyTables(l, unit.CookieOf(unit.PolicyTables.Of(key)), audit)
 	}
-	if judges {
+	if hasSubjects {
 		e.pipeline().ClientMarks(l)
 	}
 	return rank
@@ -34,12 +34,12 @@ func (e *enforcer) renderShortcuts(l *pipeline.List, key string) (rank datapath.
 
 // renderPod has the connections of a Pod judged, in the directions in which a policy has to say something.
 func (e *enforcer) renderPod(l *pipeline.List, pod string) (rank datapath.Precedence) {
-	for _, name := range membersHere(pod) {
+	for _, name := range localMembers(pod) {
 		if e.members.Has(name) {
 			e.renderMember(l, unit.CookieOf(unit.PodPolicy.Of(pod)), name)
 		}
 	}
-	if x, over := e.excess.Lookup(namespaceOf(pod)); over {
+	if x, over := e.overBudget.Lookup(namespaceOf(pod)); over {
 		ref := boundary.Ref{Kind: boundary.KindNetworkPolicy, Namespace: namespaceOf(pod), Name: x.largest}
 		l.Say(ref, "OverBudget", "On node %s, %s", e.View.Cfg.NodeName, x)
 	}
@@ -48,26 +48,26 @@ func (e *enforcer) renderPod(l *pipeline.List, pod string) (rank datapath.Preced
 
 func (e *enforcer) renderMember(l *pipeline.List, cookie uint64, name string) {
 	closed := e.closed.Has(name)
-	all := scope{judges: [2]bool{closed, closed}}
-	for _, selector := range e.picked.Get(name) {
+	all := policyScope{checks: [2]bool{closed, closed}}
+	for _, selector := range e.selectedBy.Get(name) {
 		if !isPolicy(selector) {
 			continue
 		}
-		for d, s := 0, e.scopes.Get(selector); d < len(s.judges); d++ {
-			all.judges[d], all.isolates[d] = all.judges[d] || s.judges[d], all.isolates[d] || s.isolates[d]
+		for d, s := 0, e.scopes.Get(selector); d < len(s.checks); d++ {
+			all.checks[d], all.isolates[d] = all.checks[d] || s.checks[d], all.isolates[d] || s.isolates[d]
 		}
 	}
-	for d, judged := range all.judges {
-		if !judged {
+	for d, checked := range all.checks {
+		if !checked {
 			continue
 		}
 		for _, a := range e.members.Get(name).Addresses {
-			if e.holdersOf(a)[0].name == name {
+			if e.ownersOf(a)[0].name == name {
 				e.pipeline().PolicySubject(l, cookie, a, rule.Direction(d), all.isolates[d], closed)
 			}
 		}
 	}
-	if all.judges[rule.Ingress] && e.View.Cfg.NetworkPolicy == config.PolicyEnforce {
+	if all.checks[rule.Ingress] && e.View.Cfg.NetworkPolicy == config.PolicyEnforce {
 		for _, text := range e.members.Get(name).macs {
 			if mac, err := openflow.ParseMAC(text); err == nil {
 				e.pipeline().OnlyItsAddresses(l, cookie, mac)
@@ -88,7 +88,7 @@ func (e *enforcer) renderRule(l *pipeline.List, name string) (rank datapath.Prec
 }
 
 func (e *enforcer) renderPorts(l *pipeline.List, key string) (rank datapath.Precedence) {
-	e.clauses(l, unit.PolicyPorts.Of(key), netip.Prefix{}, e.byPorts.Get(key))
+	e.renderClauses(l, unit.PolicyPorts.Of(key), netip.Prefix{}, e.byPorts.Get(key))
 	return rank
 }
 
@@ -99,37 +99,37 @@ func (e *enforcer) renderAddress(l *pipeline.List, p netip.Prefix) (rank datapat
 	}
 	uses := slices.Clone(e.byNetwork.Get(p))
 	if p.IsSingleIP() {
-		uses = append(uses, e.usesOfAddress(p.Addr())...)
+		uses = append(uses, e.clausesOfAddress(p.Addr())...)
 	}
-	slices.SortFunc(uses, compareUses)
-	e.clauses(l, unit.PolicyAddress.Of(p), p, slices.Compact(uses))
+	slices.SortFunc(uses, compareClauses)
+	e.renderClauses(l, unit.PolicyAddress.Of(p), p, slices.Compact(uses))
 	return rank
 }
 
-// usesOfAddress returns the uses of the Pod that has an address. While several may have it, it is denied what any of
+// clausesOfAddress returns the uses of the Pod that has an address. While several may have it, it is denied what any of
 // them is, and is allowed what all are.
-func (e *enforcer) usesOfAddress(a netip.Addr) (sure []use) {
-	holders := e.holdersOf(a)
-	if len(holders) == 1 {
-		return e.usesOfMember(holders[0].name)
+func (e *enforcer) clausesOfAddress(a netip.Addr) (result []ruleClause) {
+	owners := e.ownersOf(a)
+	if len(owners) == 1 {
+		return e.clausesOfMember(owners[0].name)
 	}
-	count := map[use]int{}
-	for _, h := range holders {
-		uses := e.usesOfMember(h.name)
-		slices.SortFunc(uses, compareUses)
+	count := map[ruleClause]int{}
+	for _, h := range owners {
+		uses := e.clausesOfMember(h.name)
+		slices.SortFunc(uses, compareClauses)
 		for _, u := range slices.Compact(uses) {
 			count[u]++
-			if u.place.Verdict == rule.Deny || count[u] == len(holders) {
-				sure = append(sure, u)
+			if u.place.Verdict == rule.Deny || count[u] == len(owners) {
+				result = append(result, u)
 			}
 		}
 	}
-	return sure
+	return result
 }
 
-// usesOfMember returns the uses of all selectors that pick a member, with its numbers for the names of ports.
-func (e *enforcer) usesOfMember(name string) (uses []use) {
-	for _, selector := range e.picked.Get(name) {
+// clausesOfMember returns the uses of all selectors that pick a member, with its numbers for the names of ports.
+func (e *enforcer) clausesOfMember(name string) (uses []ruleClause) {
+	for _, selector := range e.selectedBy.Get(name) {
 		for _, u := range e.bySelector.Get(selector) {
 			wanted := u.name
 			u.name = (rule.PortName{})
@@ -159,8 +159,8 @@ func portsNamed(ports []state.NamedPort, name string) []state.NamedPort {
 	return ports[first:end]
 }
 
-// clauses adds one flow for each match of some sorted uses.
-func (e *enforcer) clauses(l *pipeline.List, name string, network netip.Prefix, uses []use) {
+// renderClauses adds one flow for each match of some sorted uses.
+func (e *enforcer) renderClauses(l *pipeline.List, name string, network netip.Prefix, uses []ruleClause) {
 	var rules []openflow.Action
 	for i, u := range uses {
 		rules = append(rules, openflow.Conjunction{ID: u.id, Clause: u.clause, Clauses: u.clauses})

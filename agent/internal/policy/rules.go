@@ -10,18 +10,18 @@ import (
 	"towtank/agent/internal/rule"
 )
 
-// scope is what a policy means for its subjects, by direction, whatever its rules match.
-type scope struct{ judges, isolates [2]bool }
+// policyScope is what a policy means for its subjects, by direction, whatever its rules match.
+type policyScope struct{ checks, isolates [2]bool }
 
-// numbered is a rule with the identifier of its conjunction.
-type numbered struct {
+// numberedRule is a rule with the identifier of its conjunction.
+type numberedRule struct {
 	*rule.Rule
 	policy string
 	id     uint32
 }
 
-// use is a match as a clause of a rule.
-type use struct {
+// ruleClause is a match as a clause of a rule.
+type ruleClause struct {
 	place rule.Place
 	// destination says which end of a connection has the address. If the port has a name, it needs that port, too.
 	destination bool
@@ -34,13 +34,13 @@ type use struct {
 	policy string
 }
 
-// compareUses brings the uses together that share a flow.
-func compareUses(a, b use) int {
+// compareClauses brings the uses together that share a flow.
+func compareClauses(a, b ruleClause) int {
 	return cmp.Or(compareMatches(a, b), cmp.Compare(a.id, b.id), cmp.Compare(a.clause, b.clause))
 }
 
-func compareMatches(a, b use) int {
-	number := func(u use) (n uint64) {
+func compareMatches(a, b ruleClause) int {
+	number := func(u ruleClause) (n uint64) {
 		if u.destination {
 			n = 1 << 40
 		}
@@ -54,13 +54,13 @@ const anyPort = "any"
 
 // deriveRules numbers the compiled rules, and indexes their matches.
 func (e *enforcer) deriveRules() {
-	ids := newIdentifiers(e.Graph, e.compiled.Table, e.View.Cfg.Thresholds)
-	policies := reads.NewTable[string, []*numbered](e.Graph)
+	ids := newRuleIDs(e.Graph, e.compiled.Table, e.View.Cfg.Thresholds)
+	policies := reads.NewTable[string, []*numberedRule](e.Graph)
 	reads.Each(e.compiled.Table, strings.Compare, func(name string) {
-		var list []*numbered
+		var list []*numberedRule
 		if p := e.compiled.Get(name); p != nil {
 			for i := range p.Rules {
-				list = append(list, &numbered{&p.Rules[i], name, ids.of(name + "/" + p.Rules[i].Name)})
+				list = append(list, &numberedRule{&p.Rules[i], name, ids.of(name + "/" + p.Rules[i].Name)})
 			}
 		}
 		policies.Put(name, list, len(list) > 0)
@@ -69,20 +69,20 @@ func (e *enforcer) deriveRules() {
 	e.deriveDomains(policies.Table)
 }
 
-func single(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
+func hostPrefix(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
-func (e *enforcer) indexRules(policies *reads.Table[string, []*numbered]) {
-	e.rules = index(policies, func(_, _ *numbered) int { return 0 },
-		func(r *numbered, add func(string, *numbered)) { add(r.policy+"/"+r.Name, r) })
-	e.byID = index(policies, func(_, _ *numbered) int { return 0 },
-		func(r *numbered, add func(uint32, *numbered)) { add(r.id, r) })
-	e.selectors = index(policies, func(a, b selectorOf) int { return cmp.Compare(a.id, b.id) },
-		func(r *numbered, add func(string, selectorOf)) {
+func (e *enforcer) indexRules(policies *reads.Table[string, []*numberedRule]) {
+	e.rules = index(policies, func(_, _ *numberedRule) int { return 0 },
+		func(r *numberedRule, add func(string, *numberedRule)) { add(r.policy+"/"+r.Name, r) })
+	e.byID = index(policies, func(_, _ *numberedRule) int { return 0 },
+		func(r *numberedRule, add func(uint32, *numberedRule)) { add(r.id, r) })
+	e.selectors = index(policies, func(a, b peerSelector) int { return cmp.Compare(a.id, b.id) },
+		func(r *numberedRule, add func(string, peerSelector)) {
 			for _, s := range selectorsOf(r.Rule) {
-				add(s.Text, selectorOf{s, r.id, r.policy})
+				add(s.Text, peerSelector{s, r.id, r.policy})
 			}
 		})
-	e.bySelector = index(policies, compareUses, func(r *numbered, add func(string, use)) {
+	e.bySelector = index(policies, compareClauses, func(r *numberedRule, add func(string, ruleClause)) {
 		add(r.policy, r.subjects())
 		for _, s := range r.Pods {
 			add(s.Text, r.peers())
@@ -94,17 +94,17 @@ func (e *enforcer) indexRules(policies *reads.Table[string, []*numbered]) {
 			if r.Direction == rule.Ingress {
 				add(r.policy, u)
 			}
-			for _, s := range called(r.Rule) {
+			for _, s := range namedPortSelectors(r.Rule) {
 				add(s.Text, u)
 			}
 		}
 	})
-	e.byNetwork = index(policies, compareUses, func(r *numbered, add func(netip.Prefix, use)) {
+	e.byNetwork = index(policies, compareClauses, func(r *numberedRule, add func(netip.Prefix, ruleClause)) {
 		for _, p := range r.Networks {
 			add(p, r.peers())
 		}
 	})
-	e.byPorts = index(policies, compareUses, func(r *numbered, add func(string, use)) {
+	e.byPorts = index(policies, compareClauses, func(r *numberedRule, add func(string, ruleClause)) {
 		u := r.ports()
 		if r.AnyPeer() && r.AnyPort() {
 			add(anyPort, u) // a conjunction needs two clauses
@@ -117,18 +117,18 @@ func (e *enforcer) indexRules(policies *reads.Table[string, []*numbered]) {
 	})
 }
 
-// selectorOf is a selector of the peers of a rule.
-type selectorOf struct {
+// peerSelector is a selector of the peers of a rule.
+type peerSelector struct {
 	rule.Selector
 	id     uint32
 	policy string // as in use
 }
 
 // index is reads.Index over the rules of the policies.
-func index[I, E comparable](policies *reads.Table[string, []*numbered], order func(a, b E) int,
-	entries func(*numbered, func(I, E)),
+func index[I, E comparable](policies *reads.Table[string, []*numberedRule], order func(a, b E) int,
+	entries func(*numberedRule, func(I, E)),
 ) *reads.Table[I, []E] {
-	return reads.Index(policies, order, func(_ string, rules []*numbered, add func(I, E)) {
+	return reads.Index(policies, order, func(_ string, rules []*numberedRule, add func(I, E)) {
 		for _, r := range rules {
 			entries(r, add)
 		}
@@ -136,10 +136,10 @@ func index[I, E comparable](policies *reads.Table[string, []*numbered], order fu
 }
 
 // selectorsOf returns the selectors of Pods that a rule uses.
-func selectorsOf(r *rule.Rule) []rule.Selector { return slices.Concat(r.Pods, called(r)) }
+func selectorsOf(r *rule.Rule) []rule.Selector { return slices.Concat(r.Pods, namedPortSelectors(r)) }
 
-// called returns the Pods in which an egress rule looks up the names of its ports.
-func called(r *rule.Rule) []rule.Selector {
+// namedPortSelectors returns the Pods in which an egress rule looks up the names of its ports.
+func namedPortSelectors(r *rule.Rule) []rule.Selector {
 	switch {
 	case r.Direction == rule.Ingress || len(r.Names) == 0:
 		return nil
@@ -151,25 +151,25 @@ func called(r *rule.Rule) []rule.Selector {
 
 // The clauses of a rule. It lacks the one of peers or of ports if that would match everything.
 
-func (r *numbered) subjects() use { return r.clause(1, r.Direction == rule.Ingress) }
+func (r *numberedRule) subjects() ruleClause { return r.clause(1, r.Direction == rule.Ingress) }
 
-func (r *numbered) peers() use { return r.clause(2, r.Direction == rule.Egress) }
+func (r *numberedRule) peers() ruleClause { return r.clause(2, r.Direction == rule.Egress) }
 
-func (r *numbered) ports() use { return r.clause(r.clauses(), false) }
+func (r *numberedRule) ports() ruleClause { return r.clause(r.clauses(), false) }
 
-func (r *numbered) clause(k uint8, destination bool) use {
-	return use{place: r.Place, destination: destination, id: r.id, clause: k, clauses: r.clauses(), policy: r.policy}
+func (r *numberedRule) clause(k uint8, destination bool) ruleClause {
+	return ruleClause{place: r.Place, destination: destination, id: r.id, clause: k, clauses: r.clauses(), policy: r.policy}
 }
 
-func (r *numbered) clauses() uint8 {
+func (r *numberedRule) clauses() uint8 {
 	if r.AnyPeer() || r.AnyPort() {
 		return 2
 	}
 	return 3
 }
 
-// aboutRule returns the policy of a rule, as concern.Units.About does.
-func aboutRule(name string) []string {
+// policyOfRule returns the policy of a rule, as concern.Units.About does.
+func policyOfRule(name string) []string {
 	kind, rest, _ := strings.Cut(name, "/")
 	return []string{strings.ToLower(kind) + "/" + rest[:max(strings.LastIndexByte(rest, '/'), 0)]}
 }

@@ -14,21 +14,21 @@ import (
 
 // The beginnings of the names of policies.
 const (
-	namespaced  = boundary.KindNetworkPolicy + "/"
-	clusterWide = boundary.KindClusterNetworkPolicy + "/"
+	namespacedPrefix = boundary.KindNetworkPolicy + "/"
+	clusterPrefix    = boundary.KindClusterNetworkPolicy + "/"
 )
 
 // deriveSubjects keeps which policies apply to which Pods here. A NetworkPolicy is not even looked at while its
 // namespace has no Pod here.
 func (e *enforcer) deriveSubjects() {
-	x := e.newIndex(isHere, func(policy string, is bool) {
-		count := e.subjects.Peek(policy)
+	x := e.newIndex(isLocal, func(policy string, is bool) {
+		count := e.subjectCounts.Peek(policy)
 		if is {
 			count++
 		} else {
 			count--
 		}
-		e.subjects.Put(policy, count, count > 0)
+		e.subjectCounts.Put(policy, count, count > 0)
 		e.applied.Put(policy, true, count > 0)
 	})
 	e.ClusterPolicies.Follow(func(name string, _, cnp *api.ClusterNetworkPolicy, _, has bool) {
@@ -38,21 +38,21 @@ func (e *enforcer) deriveSubjects() {
 				s = subject
 			}
 		}
-		x.SetSelector(clusterWide+name, s.Labels, s.Namespaces)
+		x.SetSelector(clusterPrefix+name, s.Labels, s.Namespaces)
 	})
 
 	policiesIn := reads.Index(e.NetworkPolicies.Table, strings.Compare,
 		func(key string, _ *networkingv1.NetworkPolicy, add func(string, string)) { add(namespaceOf(key), key) })
 	podsIn := reads.Index(e.members.Table, strings.Compare, func(name string, _ *member, add func(string, string)) {
-		if isHere(name) {
+		if isLocal(name) {
 			add(namespaceOf(name), name)
 		}
 	})
 	update := func(key string) {
 		if np := e.NetworkPolicies.Peek(key); np != nil && podsIn.Holds(np.Namespace) {
-			x.SetSelectorIn(namespaced+key, np.Namespace, &np.Spec.PodSelector, nil)
+			x.SetSelectorIn(namespacedPrefix+key, np.Namespace, &np.Spec.PodSelector, nil)
 		} else {
-			x.SetSelector(namespaced+key, nil, nil)
+			x.SetSelector(namespacedPrefix+key, nil, nil)
 		}
 	}
 	e.NetworkPolicies.Follow(func(key string, _, _ *networkingv1.NetworkPolicy, _, _ bool) {
@@ -67,20 +67,20 @@ func (e *enforcer) deriveSubjects() {
 	})
 
 	reads.Each(e.View.SandboxesOf, strings.Compare, func(pod string) {
-		judged := false
+		isSubject := false
 		ns := namespaceOf(pod)
-		for _, name := range membersHere(pod) {
+		for _, name := range localMembers(pod) {
 			m := e.members.Get(name)
 			closed := m != nil && ((m.unknown && policiesIn.Has(ns)) ||
 				((m.unknown || !e.Namespaces.Has(ns)) && e.ClusterPolicies.Len() > 0))
 			e.closed.Put(name, true, closed)
-			judged = judged || closed || slices.ContainsFunc(e.picked.Get(name), isPolicy)
+			isSubject = isSubject || closed || slices.ContainsFunc(e.selectedBy.Get(name), isPolicy)
 		}
-		e.judged.Put(pod, true, judged)
+		e.subjectPods.Put(pod, true, isSubject)
 	})
 }
 
 // isPolicy reports whether a selector in picked is the subject of a policy.
 func isPolicy(selector string) bool {
-	return strings.HasPrefix(selector, namespaced) || strings.HasPrefix(selector, clusterWide)
+	return strings.HasPrefix(selector, namespacedPrefix) || strings.HasPrefix(selector, clusterPrefix)
 }

@@ -22,14 +22,14 @@ type Graph struct {
 
 // Reader is one function that reads tables.
 type Reader struct {
-	tell  func()
-	edges *edge
-	run   uint64
-	stale bool
+	notify func()
+	edges  *edge
+	run    uint64
+	stale  bool
 }
 
 // NewReader returns a reader that calls tell when something has changed that its last run read.
-func NewReader(tell func()) *Reader { return &Reader{tell: tell} }
+func NewReader(notify func()) *Reader { return &Reader{notify: notify} }
 
 // cell is something that can be read and can change.
 type cell struct {
@@ -101,12 +101,12 @@ func (g *Graph) changed(c *cell) {
 	for e := c.first; e != nil; e = e.next {
 		if r := e.reader; !r.stale && r != g.current {
 			r.stale = true
-			r.tell()
+			r.notify()
 		}
 	}
 }
 
-func (g *Graph) writes() {
+func (g *Graph) checkWritable() {
 	if g.pure {
 		panic("reads: a table is written by a function that is to be pure")
 	}
@@ -145,7 +145,7 @@ func (w *Watch[K]) Read(k K) {
 
 // Changed tells those who have read a key.
 func (w *Watch[K]) Changed(k K) {
-	w.g.writes()
+	w.g.checkWritable()
 	if c := w.cells[k]; c != nil {
 		w.g.changed(&c.cell)
 	}

@@ -9,12 +9,12 @@ import (
 )
 
 // A reader is told once of a change in what its last run read, also of a key that was absent, and of nothing else.
-func TestWhoIsTold(t *testing.T) {
+func TestReaderNotifications(t *testing.T) {
 	g := &Graph{}
 	watch := NewWatch[string](g)
-	table := operations(&store[string, int]{rows: map[string]int{}, watch: watch, same: equal[int]})
-	told := 0
-	r := NewReader(func() { told++ })
+	table := newMutable(&store[string, int]{rows: map[string]int{}, watch: watch, same: equal[int]})
+	notified := 0
+	r := NewReader(func() { notified++ })
 	for i, c := range []struct {
 		read, write func()
 		want        int
@@ -28,11 +28,11 @@ func TestWhoIsTold(t *testing.T) {
 		{func() { table.All() }, func() { table.Set("c", 3) }, 1},
 		{func() { table.Set("c", table.Get("c")+1) }, func() {}, 0},
 	} {
-		told = 0
+		notified = 0
 		g.Run(r, c.read)
 		c.write()
-		if told != c.want {
-			t.Errorf("case %d: told %d times, want %d", i, told, c.want)
+		if notified != c.want {
+			t.Errorf("case %d: told %d times, want %d", i, notified, c.want)
 		}
 	}
 	r.Forget()

@@ -79,13 +79,13 @@ func Replace[K comparable, V any](t Mutable[K, V], rows map[K]V) {
 
 // NewTable returns an empty table, whose rows are compared by all that they hold.
 func NewTable[K comparable, V any](g *Graph) Mutable[K, V] {
-	return operations(&store[K, V]{rows: map[K]V{}, watch: NewWatch[K](g), same: equal[V], keeps: true})
+	return newMutable(&store[K, V]{rows: map[K]V{}, watch: NewWatch[K](g), same: equal[V], keepsEqualRows: true})
 }
 
 // Over returns a table that keeps its rows in a map. A row that is the same as the one before takes its place, and
 // nobody is told.
 func Over[K comparable, V any](g *Graph, rows map[K]V, same func(a, b V) bool) Mutable[K, V] {
-	return operations(&store[K, V]{rows: rows, watch: NewWatch[K](g), same: same})
+	return newMutable(&store[K, V]{rows: rows, watch: NewWatch[K](g), same: same})
 }
 
 func equal[V any](a, b V) bool { return reflect.DeepEqual(a, b) }
@@ -100,19 +100,19 @@ type store[K comparable, V any] struct {
 	keys, all cell
 	followers []func(k K, was, is V, had, has bool)
 	same      func(a, b V) bool
-	// keeps is set if a row stays when an equal one is written. Followers know it, and may have kept its pointers.
-	keeps bool
+	// keepsEqualRows is set if a row stays when an equal one is written. Followers know it, and may have kept its pointers.
+	keepsEqualRows bool
 }
 
-func operations[K comparable, V any](s *store[K, V]) Mutable[K, V] {
-	m := Mutable[K, V]{Table: reading(s)}
+func newMutable[K comparable, V any](s *store[K, V]) Mutable[K, V] {
+	m := Mutable[K, V]{Table: newReadOnly(s)}
 	m.Set = func(k K, v V) { write(s, k, v, true) }
 	m.Put = func(k K, v V, there bool) { write(s, k, v, there) }
 	m.Delete = func(k K) { write(s, k, *new(V), false) }
 	return m
 }
 
-func reading[K comparable, V any](s *store[K, V]) *Table[K, V] {
+func newReadOnly[K comparable, V any](s *store[K, V]) *Table[K, V] {
 	g := s.watch.g
 	t := &Table[K, V]{g: g, rows: s.rows}
 	t.Peek = func(k K) V { return s.rows[k] }
@@ -177,7 +177,7 @@ func keysOf[K comparable, V any](rows map[K]V) (keys []K) {
 // write sets a row if has is true, and otherwise removes it.
 func write[K comparable, V any](s *store[K, V], k K, is V, has bool) {
 	g := s.watch.g
-	g.writes()
+	g.checkWritable()
 	was, had := s.rows[k]
 	switch {
 	case !had && !has:
@@ -186,7 +186,7 @@ func write[K comparable, V any](s *store[K, V], k K, is V, has bool) {
 		is = *new(V)
 		delete(s.rows, k)
 	case had && s.same(was, is):
-		if !s.keeps {
+		if !s.keepsEqualRows {
 			s.rows[k] = is
 		}
 		return
@@ -221,7 +221,7 @@ func (v *Value[V]) Get() V {
 
 // Set writes the value.
 func (v *Value[V]) Set(to V) {
-	v.g.writes()
+	v.g.checkWritable()
 	if !equal(*v.at, to) {
 		*v.at = to
 		v.g.changed(&v.cell)

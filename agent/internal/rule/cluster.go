@@ -16,9 +16,9 @@ import (
 // the first rank with its verdict that is not before the rule above it: at most two further, and 25 rules need 51. So
 // no rank depends on another policy.
 const (
-	ranksOfPriority = 63
-	lastPriority    = 1000
-	LastRank        = (lastPriority+1)*ranksOfPriority - 1
+	ranksPerPriority = 63
+	maxPriority      = 1000
+	LastRank         = (maxPriority+1)*ranksPerPriority - 1
 )
 
 var errUnknown = errors.New("it has no field that this version knows")
@@ -40,7 +40,7 @@ func Cluster(cnp *api.ClusterNetworkPolicy) *Policy {
 	if _, err := Subject(cnp); err != nil {
 		p.Faults = append(p.Faults, fmt.Sprintf("spec.subject selects no Pod: %v", err))
 	}
-	first := uint16(min(max(cnp.Spec.Priority, 0), lastPriority)) * ranksOfPriority
+	first := uint16(min(max(cnp.Spec.Priority, 0), maxPriority)) * ranksPerPriority
 	var ranks [2]uint16
 	add := func(r Rule, matches bool) {
 		if !matches {
@@ -48,7 +48,7 @@ func Cluster(cnp *api.ClusterNetworkPolicy) *Policy {
 		}
 		rank := &ranks[r.Direction]
 		*rank += (uint16(r.Verdict) + 3 - *rank%3) % 3
-		if *rank >= ranksOfPriority {
+		if *rank >= ranksPerPriority {
 			*rank -= 3 // more rules than the API allows
 		}
 		r.Tier = tier
@@ -56,20 +56,20 @@ func Cluster(cnp *api.ClusterNetworkPolicy) *Policy {
 		p.Rules = append(p.Rules, r)
 	}
 	for i, r := range cnp.Spec.Egress {
-		add(p.read(Egress, i, r.Action, r.To, r.Protocols))
+		add(p.parseClusterRule(Egress, i, r.Action, r.To, r.Protocols))
 	}
 	for i, r := range cnp.Spec.Ingress {
 		var peers []api.ClusterNetworkPolicyEgressPeer
 		for _, from := range r.From {
 			peers = append(peers, api.ClusterNetworkPolicyEgressPeer{Namespaces: from.Namespaces, Pods: from.Pods})
 		}
-		add(p.read(Ingress, i, r.Action, peers, r.Protocols))
+		add(p.parseClusterRule(Ingress, i, r.Action, peers, r.Protocols))
 	}
 	return p
 }
 
-// read returns a rule without its rank, and whether it can match.
-func (p *Policy) read(d Direction, i int, action api.ClusterNetworkPolicyRuleAction,
+// parseClusterRule returns a rule without its rank, and whether it can match.
+func (p *Policy) parseClusterRule(d Direction, i int, action api.ClusterNetworkPolicyRuleAction,
 	peers []api.ClusterNetworkPolicyEgressPeer, protocols []api.ClusterNetworkPolicyProtocol,
 ) (Rule, bool) {
 	empty := Rule{Place: Place{Direction: d, Verdict: Deny}, Name: path(d, i)}
@@ -105,9 +105,9 @@ func (p *Policy) read(d Direction, i int, action api.ClusterNetworkPolicyRuleAct
 func clusterPods(peer api.ClusterNetworkPolicyEgressPeer) (Selector, error) {
 	switch {
 	case peer.Pods != nil:
-		return pods("", &peer.Pods.PodSelector, &peer.Pods.NamespaceSelector)
+		return podSelector("", &peer.Pods.PodSelector, &peer.Pods.NamespaceSelector)
 	case peer.Namespaces != nil:
-		return pods("", nil, peer.Namespaces)
+		return podSelector("", nil, peer.Namespaces)
 	}
 	return Selector{}, errUnknown
 }
@@ -119,7 +119,7 @@ func (r *Rule) addClusterPeer(peer api.ClusterNetworkPolicyEgressPeer) error {
 	case len(peer.DomainNames) > 0:
 		return r.addDomains(peer.DomainNames)
 	case peer.Nodes != nil:
-		s, err := labelled("Nodes", peer.Nodes)
+		s, err := newSelector("Nodes", peer.Nodes)
 		r.Nodes = append(r.Nodes, s)
 		return err
 	case len(peer.Networks) == 0:

@@ -62,7 +62,7 @@ func Namespace(np *networkingv1.NetworkPolicy) *Policy {
 	for i := range p.Rules {
 		r := &p.Rules[i]
 		r.Pods = distinct(r.Pods, func(s Selector) string { return s.Text })
-		r.Networks, r.Ports, r.Names = distinct(r.Networks, same), distinct(r.Ports, same), distinct(r.Names, same)
+		r.Networks, r.Ports, r.Names = distinct(r.Networks, identity), distinct(r.Ports, identity), distinct(r.Names, identity)
 	}
 	return p
 }
@@ -100,14 +100,14 @@ func distinct[T any, K comparable](list []T, key func(T) K) []T {
 	})
 }
 
-func same[T any](v T) T { return v }
+func identity[T any](v T) T { return v }
 
 func (r *Rule) addPeer(namespace string, peer networkingv1.NetworkPolicyPeer) {
 	switch {
 	case peer.IPBlock != nil:
 		r.addBlock(peer.IPBlock)
 	case peer.PodSelector != nil || peer.NamespaceSelector != nil:
-		if s, err := pods(namespace, peer.PodSelector, peer.NamespaceSelector); err == nil {
+		if s, err := podSelector(namespace, peer.PodSelector, peer.NamespaceSelector); err == nil {
 			r.Pods = append(r.Pods, s)
 		}
 	}
@@ -122,7 +122,7 @@ func (r *Rule) addBlock(b *networkingv1.IPBlock) {
 		}
 		all = append(all, p.Masked())
 	}
-	r.Networks = without(r.Networks, all[0], all[1:])
+	r.Networks = appendExcluding(r.Networks, all[0], all[1:])
 }
 
 func (r *Rule) addPort(port networkingv1.NetworkPolicyPort) {

@@ -120,14 +120,14 @@ func (r *Rule) String() string {
 		name = fmt.Sprintf("%s and %d more with the same peers", name, r.Merged)
 	}
 	return fmt.Sprintf("%s: %s %s, %s", name, [...]string{"to", "from"}[r.Direction],
-		cmp.Or(oneOf(peers), "anywhere"), cmp.Or(oneOf(ports), "any port"))
+		cmp.Or(joinAlternatives(peers), "anywhere"), cmp.Or(joinAlternatives(ports), "any port"))
 }
 
-// oneOf lists the first few alternatives.
-func oneOf(list []string) string {
-	const most = 4
-	if len(list) > most {
-		list = append(list[:most:most], fmt.Sprintf("%d more", len(list)-most))
+// joinAlternatives lists the first few alternatives.
+func joinAlternatives(list []string) string {
+	const maxShown = 4
+	if len(list) > maxShown {
+		list = append(list[:maxShown:maxShown], fmt.Sprintf("%d more", len(list)-maxShown))
 	}
 	return strings.Join(list, " or ")
 }
@@ -144,13 +144,13 @@ type Selector struct {
 // AllPods picks every Pod.
 var AllPods = Selector{Text: "Pods", Labels: &metav1.LabelSelector{}}
 
-// pods returns a selector of Pods. Either label selector may be nil.
-func pods(namespace string, labels, namespaces *metav1.LabelSelector) (Selector, error) {
-	s, err := labelled("Pods", labels)
+// podSelector returns a selector of Pods. Either label selector may be nil.
+func podSelector(namespace string, labels, namespaces *metav1.LabelSelector) (Selector, error) {
+	s, err := newSelector("Pods", labels)
 	if err != nil {
 		return s, err
 	}
-	in, err := labelled("namespaces", namespaces)
+	in, err := newSelector("namespaces", namespaces)
 	switch {
 	case namespaces == nil:
 		s.Namespace = namespace
@@ -162,7 +162,7 @@ func pods(namespace string, labels, namespaces *metav1.LabelSelector) (Selector,
 	return s, err
 }
 
-func labelled(what string, labels *metav1.LabelSelector) (Selector, error) {
+func newSelector(what string, labels *metav1.LabelSelector) (Selector, error) {
 	labels = cmp.Or(labels, AllPods.Labels)
 	parsed, err := metav1.LabelSelectorAsSelector(labels)
 	if err != nil {
@@ -231,9 +231,9 @@ func ProtocolName(number uint8) string {
 	return ""
 }
 
-// without appends to a list the fewest networks that have the addresses of p which no exception has. It stops when the
+// appendExcluding appends to a list the fewest networks that have the addresses of p which no exception has. It stops when the
 // list is longer than MostFlows: one exception can need 128 networks.
-func without(list []netip.Prefix, p netip.Prefix, except []netip.Prefix) []netip.Prefix {
+func appendExcluding(list []netip.Prefix, p netip.Prefix, except []netip.Prefix) []netip.Prefix {
 	except = slices.DeleteFunc(slices.Clone(except), func(e netip.Prefix) bool { return !e.Overlaps(p) })
 	switch {
 	case len(list) > MostFlows, slices.ContainsFunc(except, func(e netip.Prefix) bool { return e.Bits() <= p.Bits() }):
@@ -244,8 +244,8 @@ func without(list []netip.Prefix, p netip.Prefix, except []netip.Prefix) []netip
 	bytes := p.Addr().AsSlice()
 	bytes[p.Bits()/8] |= 0x80 >> (p.Bits() % 8)
 	upper, _ := netip.AddrFromSlice(bytes)
-	list = without(list, netip.PrefixFrom(p.Addr(), p.Bits()+1), except)
-	return without(list, netip.PrefixFrom(upper, p.Bits()+1), except)
+	list = appendExcluding(list, netip.PrefixFrom(p.Addr(), p.Bits()+1), except)
+	return appendExcluding(list, netip.PrefixFrom(upper, p.Bits()+1), except)
 }
 
 func path(d Direction, i int) string { return fmt.Sprintf("%s[%d]", d, i) }

@@ -34,7 +34,7 @@ func TestExceptions(t *testing.T) {
 		for range 3 {
 			except = append(except, netip.PrefixFrom(address(random.IntN(256)), 25+random.IntN(8)).Masked())
 		}
-		rest := without(nil, netip.MustParsePrefix("10.0.0.0/24"), except)
+		rest := appendExcluding(nil, netip.MustParsePrefix("10.0.0.0/24"), except)
 		for last := range 256 {
 			has := func(p netip.Prefix) bool { return p.Contains(address(last)) }
 			if slices.ContainsFunc(rest, has) == slices.ContainsFunc(except, has) {
@@ -48,12 +48,12 @@ func TestExceptions(t *testing.T) {
 func TestRanks(t *testing.T) {
 	actions := []api.ClusterNetworkPolicyRuleAction{"Accept", "Pass", "Deny"}
 	for step := range 3 {
-		cnp := &api.ClusterNetworkPolicy{Spec: api.ClusterNetworkPolicySpec{Priority: lastPriority}}
+		cnp := &api.ClusterNetworkPolicy{Spec: api.ClusterNetworkPolicySpec{Priority: maxPriority}}
 		for i := range 25 {
 			cnp.Spec.Egress = append(cnp.Spec.Egress, api.ClusterNetworkPolicyEgressRule{Action: actions[i*step%3],
 				To: []api.ClusterNetworkPolicyEgressPeer{{Networks: []api.CIDR{"::/0"}}}})
 		}
-		last := uint16(lastPriority * ranksOfPriority)
+		last := uint16(maxPriority * ranksPerPriority)
 		for _, r := range Cluster(cnp).Rules {
 			if r.Rank < last || r.Rank > LastRank || r.Rank%3 != uint16(r.Verdict) {
 				t.Errorf("step %d: %s has the rank %d after %d", step, r.Name, r.Rank, last)
@@ -63,7 +63,7 @@ func TestRanks(t *testing.T) {
 	}
 }
 
-func TestWhatCannotBeReadFailsClosed(t *testing.T) {
+func TestInvalidRuleFailsClosed(t *testing.T) {
 	invalid := &metav1.LabelSelector{MatchExpressions: []metav1.LabelSelectorRequirement{{Key: "a", Operator: "Near"}}}
 	for _, peer := range []api.ClusterNetworkPolicyEgressPeer{{}, {Namespaces: invalid}, {Nodes: invalid}} {
 		cnp := &api.ClusterNetworkPolicy{}

@@ -21,12 +21,12 @@ type Index[ID comparable] struct {
 	namespaces map[string]labels.Set
 	selectors  map[ID]*selector
 
-	podsWith       sets[label, string]
-	podsIn         sets[string, string] // by Namespace
-	namespacesWith sets[label, string]
-	anchored       sets[anchor, ID]
-	podsOf         sets[ID, string]
-	selectorsOf    sets[string, ID]
+	podsWith          sets[label, string]
+	podsIn            sets[string, string] // by Namespace
+	namespacesWith    sets[label, string]
+	selectorsByAnchor sets[anchor, ID]
+	podsOf            sets[ID, string]
+	selectorsOf       sets[string, ID]
 }
 
 // label is a key and its value. Every Pod has the zero label.
@@ -51,7 +51,7 @@ func New[ID comparable](changed func(id ID, pod string, picked bool)) *Index[ID]
 	return &Index[ID]{
 		changed: changed, pods: map[string]labels.Set{}, namespaces: map[string]labels.Set{},
 		selectors: map[ID]*selector{}, podsWith: sets[label, string]{}, podsIn: sets[string, string]{},
-		anchored: sets[anchor, ID]{}, namespacesWith: sets[label, string]{},
+		selectorsByAnchor: sets[anchor, ID]{}, namespacesWith: sets[label, string]{},
 		podsOf: sets[ID, string]{}, selectorsOf: sets[string, ID]{},
 	}
 }
@@ -88,7 +88,7 @@ func (x *Index[ID]) SetLabels(key string, set labels.Set, has bool) {
 			x.podsWith.put(l, key, true)
 		}
 	}
-	x.lookAt(key)
+	x.rematchPod(key)
 }
 
 // SetNamespace records a Namespace; nil is none.
@@ -107,7 +107,7 @@ func (x *Index[ID]) SetNamespace(name string, ns *corev1.Namespace) {
 			x.namespacesWith.put(l, name, true)
 		}
 	}
-	x.podsIn.each(name, x.lookAt)
+	x.podsIn.each(name, x.rematchPod)
 }
 
 // FollowNamespace is SetNamespace for a table's Follow.
@@ -124,7 +124,7 @@ func (x *Index[ID]) SetSelector(id ID, pods, namespaces *metav1.LabelSelector) {
 func (x *Index[ID]) SetSelectorIn(id ID, namespace string, pods, namespaces *metav1.LabelSelector) {
 	if was := x.selectors[id]; was != nil {
 		for _, a := range was.anchors {
-			x.anchored.put(a, id, false)
+			x.selectorsByAnchor.put(a, id, false)
 		}
 	}
 	match := func(pod string) { x.match(id, pod) }
@@ -134,7 +134,7 @@ func (x *Index[ID]) SetSelectorIn(id ID, namespace string, pods, namespaces *met
 		s.anchors = s.anchorsOf()
 		x.selectors[id] = s
 		for _, a := range s.anchors {
-			x.anchored.put(a, id, true)
+			x.selectorsByAnchor.put(a, id, true)
 			switch {
 			case a.ofNamespace:
 				x.namespacesWith.each(a.label, func(name string) { x.podsIn.each(name, match) })
@@ -158,7 +158,7 @@ type Scope struct {
 
 // ScopeOf returns the scope of the selector that SetSelectorIn would record.
 func ScopeOf(namespace string, pods, namespaces *metav1.LabelSelector) Scope {
-	return Scope{namespace, valuesOf(parse(pods)), valuesOf(parse(namespaces))}
+	return Scope{namespace, requiredLabels(parse(pods)), requiredLabels(parse(namespaces))}
 }
 
 // Size returns how many Pods are in a scope.
@@ -187,16 +187,16 @@ func (x *Index[ID]) Size(s Scope) int {
 // Pods returns the Pods that a selector picks, sorted.
 func (x *Index[ID]) Pods(id ID) []string { return slices.Sorted(maps.Keys(x.podsOf[id])) }
 
-// lookAt matches a Pod with the selectors that pick it, and with those that may.
-func (x *Index[ID]) lookAt(pod string) {
+// rematchPod matches a Pod with the selectors that pick it, and with those that may.
+func (x *Index[ID]) rematchPod(pod string) {
 	match := func(id ID) { x.match(id, pod) }
 	x.selectorsOf.each(pod, match)
 	for _, l := range labelsOf(x.pods[pod]) {
-		x.anchored.each(anchor{label: l}, match)
-		x.anchored.each(anchor{label: l, namespace: namespaceOf(pod)}, match)
+		x.selectorsByAnchor.each(anchor{label: l}, match)
+		x.selectorsByAnchor.each(anchor{label: l, namespace: namespaceOf(pod)}, match)
 	}
 	for _, l := range labelsOf(x.namespaces[namespaceOf(pod)])[1:] {
-		x.anchored.each(anchor{label: l, ofNamespace: true}, match)
+		x.selectorsByAnchor.each(anchor{label: l, ofNamespace: true}, match)
 	}
 }
 
@@ -240,11 +240,11 @@ func parse(in *metav1.LabelSelector) labels.Selector {
 
 // anchorsOf returns labels that it asks of Pods, else of their Namespaces, else the zero label.
 func (s *selector) anchorsOf() (list []anchor) {
-	for _, l := range valuesOf(s.pods) {
+	for _, l := range requiredLabels(s.pods) {
 		list = append(list, anchor{label: l, namespace: s.namespace})
 	}
 	if list == nil {
-		for _, l := range valuesOf(s.namespaces) {
+		for _, l := range requiredLabels(s.namespaces) {
 			list = append(list, anchor{label: l, ofNamespace: true})
 		}
 	}
@@ -254,8 +254,8 @@ func (s *selector) anchorsOf() (list []anchor) {
 	return list
 }
 
-// valuesOf returns the values of the first label for which a selector names some, each once.
-func valuesOf(s labels.Selector) (list []label) {
+// requiredLabels returns the values of the first label for which a selector names some, each once.
+func requiredLabels(s labels.Selector) (list []label) {
 	var all labels.Requirements
 	if s != nil {
 		all, _ = s.Requirements()

@@ -19,19 +19,19 @@ func TestAgainstMatchingAll(t *testing.T) {
 		set, _ := labels.ConvertSelectorToLabelsMap(pick("", "a=1", "a=2", "a=1,b=1", "b=2"))
 		return metav1.ObjectMeta{Labels: set}
 	}
-	draw := func() *metav1.LabelSelector {
+	randomSelector := func() *metav1.LabelSelector {
 		if random.IntN(3) == 0 {
 			return nil
 		}
 		s, _ := metav1.ParseToLabelSelector(pick("", "a=1", "a in (1,2)", "!a", "b,a notin (1)", "a=1,b=1"))
 		return s
 	}
-	told := map[string]bool{}
+	reported := map[string]bool{}
 	x := New(func(id, pod string, picked bool) {
-		if told[id+pod] == picked {
+		if reported[id+pod] == picked {
 			t.Errorf("told again that %s picks %s: %t", id, pod, picked)
 		}
-		told[id+pod] = picked
+		reported[id+pod] = picked
 	})
 	keys := []string{"m/p", "m/q", "n/p", "n/q"}
 	pods := map[string]*corev1.Pod{}
@@ -53,7 +53,7 @@ func TestAgainstMatchingAll(t *testing.T) {
 			}
 			x.SetNamespace(ns, namespaces[ns])
 		default:
-			selectors[id] = [2]*metav1.LabelSelector{draw(), draw()}
+			selectors[id] = [2]*metav1.LabelSelector{randomSelector(), randomSelector()}
 			scopes[id] = pick("", "", "m")
 			x.SetSelectorIn(id, scopes[id], selectors[id][0], selectors[id][1])
 		}
@@ -65,7 +65,7 @@ func TestAgainstMatchingAll(t *testing.T) {
 					(scopes[id] == "" || scopes[id] == key[:1]) &&
 					(s[0] == nil || parse(s[0]).Matches(labels.Set(pod.Labels))) &&
 					(s[1] == nil || (ns != nil && parse(s[1]).Matches(labels.Set(ns.Labels))))
-				if told[id+key] != want || slices.Contains(x.Pods(id), key) != want {
+				if reported[id+key] != want || slices.Contains(x.Pods(id), key) != want {
 					t.Fatalf("%v picks %s: want %t; Pod %v, Namespace %v", s, key, want, pod, ns)
 				}
 			}
@@ -81,7 +81,7 @@ func TestPodCostsNoMoreWithOtherSelectors(t *testing.T) {
 	}
 	matches := 0
 	for _, s := range x.selectors {
-		s.pods = counting{s.pods, &matches}
+		s.pods = countingSelector{s.pods, &matches}
 	}
 	x.SetPod("n/p", &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{"app": "7"}}})
 	if matches != 1 || len(x.Pods(7)) != 1 {
@@ -89,12 +89,12 @@ func TestPodCostsNoMoreWithOtherSelectors(t *testing.T) {
 	}
 }
 
-type counting struct {
+type countingSelector struct {
 	labels.Selector
 	matches *int
 }
 
-func (c counting) Matches(l labels.Labels) bool {
+func (c countingSelector) Matches(l labels.Labels) bool {
 	*c.matches++
 	return c.Selector.Matches(l)
 }

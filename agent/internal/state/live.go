@@ -11,10 +11,10 @@ import (
 	"towtank/agent/internal/reads"
 )
 
-// live is the only writer of a table whose objects come from a watch and also from live reads. The two sources are not
+// liveTable is the only writer of a table whose objects come from a watch and also from live reads. The two sources are not
 // ordered, so it compares resource versions: an older version never replaces a newer one, and an object that the watch
 // never reports does not stay forever.
-type live[P interface {
+type liveTable[P interface {
 	comparable
 	metav1.Object
 	runtime.Object
@@ -26,8 +26,8 @@ type live[P interface {
 	complete uint64
 }
 
-// watched applies an event of the watch, and returns the previous version of the object.
-func (l *live[P]) watched(e boundary.ObjectEvent) runtime.Object {
+// applyWatch applies an event of the watch, and returns the previous version of the object.
+func (l *liveTable[P]) applyWatch(e boundary.ObjectEvent) runtime.Object {
 	version := e.Version
 	if o, exists := e.Object.(metav1.Object); exists {
 		version = boundary.VersionOf(o)
@@ -50,8 +50,8 @@ func (l *live[P]) watched(e boundary.ObjectEvent) runtime.Object {
 	return old
 }
 
-// read applies the answer to a live read, unless the table is already that far.
-func (l *live[P]) read(key string, o P) {
+// applyRead applies the answer to a live read, unless the table is already that far.
+func (l *liveTable[P]) applyRead(key string, o P) {
 	var none P
 	version := boundary.VersionOf(o)
 	if version == 0 { // a fake client has no versions, so its watch always wins
@@ -70,8 +70,8 @@ func (l *live[P]) read(key string, o P) {
 	l.table.Set(key, o)
 }
 
-// listed removes the objects that were read before a list was taken and are not in it: they have been deleted.
-func (l *live[P]) listed(version uint64) {
+// applyList removes the objects that were read before a list was taken and are not in it: they have been deleted.
+func (l *liveTable[P]) applyList(version uint64) {
 	l.complete = max(l.complete, version)
 	for _, key := range slices.Sorted(maps.Keys(l.ahead)) {
 		if l.ahead[key] <= version {

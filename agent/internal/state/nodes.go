@@ -212,11 +212,11 @@ func (v *View) Spokesman(name string) string { return Spokesman(name, v.Members(
 // Spokesman returns the one of some nodes that speaks for something.
 func Spokesman(name string, nodes []string) string {
 	best := ""
-	bw := uint64(0)
+	bestWeight := uint64(0)
 	for _, n := range nodes {
-		if w := Weight(name, n); best == "" || w > bw {
+		if w := Weight(name, n); best == "" || w > bestWeight {
 			best = n
-			bw = w
+			bestWeight = w
 		}
 	}
 	return best

@@ -54,8 +54,8 @@ func (s *Sandbox) Gateways() []netip.Addr {
 // PodKey returns the namespace/name of the Pod.
 func (s *Sandbox) PodKey() string { return s.PodNamespace + "/" + s.PodName }
 
-// identity is what tells a Pod from the other Pods that had or will have its name.
-type identity struct {
+// podIdentity is what tells a Pod from the other Pods that had or will have its name.
+type podIdentity struct {
 	uid     string
 	static  bool
 	created int64 // in milliseconds, as Sandbox.Age is
@@ -91,9 +91,9 @@ func (s *State) indexPods() {
 	v := s.View
 	v.Pods = reads.Project(s.Pods.Table,
 		func(_ string, p *corev1.Pod) (bool, bool) { return selection.Selectable(p), true })
-	v.identities = reads.Project(s.Pods.Table, func(_ string, p *corev1.Pod) (*identity, bool) {
+	v.identities = reads.Project(s.Pods.Table, func(_ string, p *corev1.Pod) (*podIdentity, bool) {
 		static := p.Annotations[corev1.MirrorPodAnnotationKey] != ""
-		return &identity{string(p.UID), static, p.CreationTimestamp.UnixMilli()}, true
+		return &podIdentity{string(p.UID), static, p.CreationTimestamp.UnixMilli()}, true
 	})
 	v.podIPs = reads.Project(s.Pods.Table, func(_ string, p *corev1.Pod) ([]netip.Addr, bool) {
 		list := statusAddresses(p)

@@ -64,7 +64,7 @@ func (v *View) Balancing(service string, nodes []string) []string {
 		return nodes
 	}
 	ready := map[string]bool{}
-	ending := map[string]bool{}
+	terminating := map[string]bool{}
 	for _, slice := range v.Slices.Get(service) {
 		for i := range slice.Endpoints {
 			e := &slice.Endpoints[i]
@@ -73,7 +73,7 @@ func (v *View) Balancing(service string, nodes []string) []string {
 			case ptr.Deref(c.Ready, true):
 				ready[*e.NodeName] = true
 			case ptr.Deref(c.Serving, true) && ptr.Deref(c.Terminating, false):
-				ending[*e.NodeName] = true
+				terminating[*e.NodeName] = true
 			}
 		}
 	}
@@ -83,5 +83,5 @@ func (v *View) Balancing(service string, nodes []string) []string {
 	if with := in(ready); len(with) > 0 {
 		return with
 	}
-	return in(ending)
+	return in(terminating)
 }

@@ -85,8 +85,8 @@ type State struct {
 	alive, reached reads.Mutable[string, bool]
 	claims         reads.Mutable[netip.Addr, boundary.Claim]
 	lastClaims     []boundary.Claim
-	livePods       live[*corev1.Pod]
-	liveNamespaces live[*corev1.Namespace]
+	livePods       liveTable[*corev1.Pod]
+	liveNamespaces liveTable[*corev1.Namespace]
 }
 
 // HandoverSeams are the seams that package handover needs. agent.Seams describes them.
@@ -112,12 +112,12 @@ func New(cfg *config.Config, features *datapath.Features) *State {
 	g := &reads.Graph{}
 	s := &State{
 		Graph: g, Services: reads.Over(g, map[string]*corev1.Service{}, sameService),
-		Slices: objects[discoveryv1.EndpointSlice](g), Nodes: objects[corev1.Node](g), Pods: objects[corev1.Pod](g),
-		Namespaces: objects[corev1.Namespace](g), Egresses: objects[v1beta1.Egress](g),
-		EgressGroups: objects[v1beta1.EgressGroup](g), Pools: objects[v1beta1.ExternalIPPool](g),
-		IPPools: objects[v1beta1.IPPool](g), NetworkPolicies: objects[networkingv1.NetworkPolicy](g),
-		ClusterPolicies: objects[policyv1beta1.ClusterNetworkPolicy](g), Peers: reads.NewTable[string, *Peer](g),
-		Synced: reads.NewTable[string, bool](g), Sandboxes: objects[Sandbox](g),
+		Slices: newObjectTable[discoveryv1.EndpointSlice](g), Nodes: newObjectTable[corev1.Node](g), Pods: newObjectTable[corev1.Pod](g),
+		Namespaces: newObjectTable[corev1.Namespace](g), Egresses: newObjectTable[v1beta1.Egress](g),
+		EgressGroups: newObjectTable[v1beta1.EgressGroup](g), Pools: newObjectTable[v1beta1.ExternalIPPool](g),
+		IPPools: newObjectTable[v1beta1.IPPool](g), NetworkPolicies: newObjectTable[networkingv1.NetworkPolicy](g),
+		ClusterPolicies: newObjectTable[policyv1beta1.ClusterNetworkPolicy](g), Peers: reads.NewTable[string, *Peer](g),
+		Synced: reads.NewTable[string, bool](g), Sandboxes: newObjectTable[Sandbox](g),
 		Ports: reads.NewTable[string, datapath.PortEvent](g), Links: reads.NewTable[string, datapath.LinkEvent](g),
 		Addresses: reads.NewTable[netip.Addr, []string](g),
 		Held:      reads.NewTable[netip.Addr, bool](g), Served: reads.NewTable[netip.Addr, bool](g),
@@ -151,7 +151,7 @@ func New(cfg *config.Config, features *datapath.Features) *State {
 	return s
 }
 
-func objects[T any](g *reads.Graph) reads.Mutable[string, *T] {
+func newObjectTable[T any](g *reads.Graph) reads.Mutable[string, *T] {
 	return reads.Over(g, map[string]*T{}, reads.Identical)
 }
 
@@ -198,30 +198,30 @@ func (s *State) Apply(ev any) (old runtime.Object) {
 func (s *State) applyObject(e boundary.ObjectEvent) runtime.Object {
 	switch e.Kind {
 	case boundary.KindService:
-		return swap(s.Services, e)
+		return replaceObject(s.Services, e)
 	case boundary.KindEndpointSlice:
 		if slice, _ := e.Object.(*discoveryv1.EndpointSlice); slice != nil && ServiceOfSlice(slice) == "" {
 			e.Object = nil
 		}
-		return swap(s.Slices, e)
+		return replaceObject(s.Slices, e)
 	case boundary.KindNode:
-		return swap(s.Nodes, e)
+		return replaceObject(s.Nodes, e)
 	case boundary.KindPod:
-		return s.livePods.watched(e)
+		return s.livePods.applyWatch(e)
 	case boundary.KindNamespace:
-		return s.liveNamespaces.watched(e)
+		return s.liveNamespaces.applyWatch(e)
 	case boundary.KindEgress:
-		return swap(s.Egresses, e)
+		return replaceObject(s.Egresses, e)
 	case boundary.KindEgressGroup:
-		return swap(s.EgressGroups, e)
+		return replaceObject(s.EgressGroups, e)
 	case boundary.KindExternalIPPool:
-		return swap(s.Pools, e)
+		return replaceObject(s.Pools, e)
 	case boundary.KindIPPool:
-		return swap(s.IPPools, e)
+		return replaceObject(s.IPPools, e)
 	case boundary.KindNetworkPolicy:
-		return swap(s.NetworkPolicies, e)
+		return replaceObject(s.NetworkPolicies, e)
 	case boundary.KindClusterNetworkPolicy:
-		return swap(s.ClusterPolicies, e)
+		return replaceObject(s.ClusterPolicies, e)
 	case boundary.KindPeerPod:
 		s.applyPeer(e)
 	}
@@ -233,23 +233,23 @@ func (s *State) applyRead(e ReadEvent) {
 	switch o := e.Object.(type) {
 	case *corev1.Pod:
 		if o.Spec.NodeName == s.View.Cfg.NodeName {
-			s.livePods.read(o.Namespace+"/"+o.Name, o)
+			s.livePods.applyRead(o.Namespace+"/"+o.Name, o)
 		}
 	case *corev1.Namespace:
-		s.liveNamespaces.read(o.Name, o)
+		s.liveNamespaces.applyRead(o.Name, o)
 	}
 }
 
 func (s *State) applyListed(e boundary.ListedEvent) {
 	switch e.Kind {
 	case boundary.KindPod:
-		s.livePods.listed(e.Version)
+		s.livePods.applyList(e.Version)
 	case boundary.KindNamespace:
-		s.liveNamespaces.listed(e.Version)
+		s.liveNamespaces.applyList(e.Version)
 	}
 }
 
-func swap[T any, P interface {
+func replaceObject[T any, P interface {
 	*T
 	runtime.Object
 }](t reads.Mutable[string, P], e boundary.ObjectEvent) runtime.Object {

@@ -83,7 +83,7 @@ type View struct {
 	podNets    *reads.Table[netip.Prefix, []string]
 	podNetBits *reads.Table[int, []string]
 	tunnelled  *reads.Table[bool, []string]
-	identities *reads.Table[string, *identity]
+	identities *reads.Table[string, *podIdentity]
 	podIPs     *reads.Table[string, []netip.Addr] // in the status of the Pods of this node
 	pooledHere *reads.Table[netip.Addr, []string]
 	synced     *reads.Table[string, bool]

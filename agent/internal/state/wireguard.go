@@ -84,7 +84,7 @@ func (v *View) WireGuardPeer(name string) (WireGuardPeer, bool) {
 	if key == "" || key == v.PublicKey() { // the kernel ignores a peer with the link's own key
 		return WireGuardPeer{}, false
 	}
-	owner := v.Nodes.Get(v.likeliest(v.wireGuard.withKey.Get(key)))
+	owner := v.Nodes.Get(v.likeliestKeyOwner(v.wireGuard.withKey.Get(key)))
 	for _, v6 := range []bool{false, true} {
 		_, own := v.Cfg.Transport(v6)
 		if a, ok := owner.Transport(v6); ok && own {
@@ -112,9 +112,9 @@ func (v *View) NodeAtTransport(a netip.Addr) string {
 	return names[0]
 }
 
-// likeliest picks one of the Nodes that claim the same key. Usually all but one of them belong to machines
+// likeliestKeyOwner picks one of the Nodes that claim the same key. Usually all but one of them belong to machines
 // that were replaced or renamed, so a live node wins. Among equals the oldest wins.
-func (v *View) likeliest(names []string) string {
+func (v *View) likeliestKeyOwner(names []string) string {
 	rank := func(name string) int {
 		switch {
 		case name == v.Cfg.NodeName:

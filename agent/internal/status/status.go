@@ -38,33 +38,33 @@ type Writer[T Object] struct {
 	Statuses[T]
 	env    *tables.Env
 	rules  *reads.Rules[string]
-	writes map[string]*write[T]
+	writes map[string]*writeState[T]
 }
 
-// write is what is under way for one object.
-type write[T Object] struct {
-	busy, again bool // again: something changed while it was busy
+// writeState is what is under way for one object.
+type writeState[T Object] struct {
+	busy, dirty bool // again: something changed while it was busy
 	conflicts   int
 	delay       time.Duration
 	timer       boundary.Timer
 	newest      T // that an answer brought
 }
 
-// conflictsMost is how often the object is read again at once after a conflict. After that, and after any other error,
+// maxConflicts is how often the object is read again at once after a conflict. After that, and after any other error,
 // a write waits, longer each time.
-const conflictsMost = 5
+const maxConflicts = 5
 
 // NewWriter returns a writer that is at work.
 func NewWriter[T Object](env *tables.Env, s Statuses[T]) *Writer[T] {
-	w := &Writer[T]{Statuses: s, env: env, writes: map[string]*write[T]{}}
-	w.rules = reads.Each(s.Objects, strings.Compare, w.look)
+	w := &Writer[T]{Statuses: s, env: env, writes: map[string]*writeState[T]{}}
+	w.rules = reads.Each(s.Objects, strings.Compare, w.reconcile)
 	return w
 }
 
 // Again has a status looked at because time has passed.
 func (w *Writer[T]) Again(key string) { w.rules.Again(key) }
 
-func (w *Writer[T]) look(key string) {
+func (w *Writer[T]) reconcile(key string) {
 	var none T
 	object := w.Objects.Get(key)
 	wr := w.writes[key]
@@ -76,10 +76,10 @@ func (w *Writer[T]) look(key string) {
 		}
 		return
 	case wr == nil:
-		wr = &write[T]{}
+		wr = &writeState[T]{}
 		w.writes[key] = wr
 	case wr.busy:
-		wr.again = true
+		wr.dirty = true
 		return
 	}
 	n := wr.newest
@@ -97,17 +97,17 @@ func (w *Writer[T]) look(key string) {
 		return
 	}
 	wr.busy = true
-	wr.again = false
-	w.env.Cluster.UpdateStatus(next, w.answer(key, wr, func(err error) {
+	wr.dirty = false
+	w.env.Cluster.UpdateStatus(next, w.responseHandler(key, wr, func(err error) {
 		if err == nil && written != nil {
 			written()
 		}
-		w.answered(key, wr, err)
+		w.handleResult(key, wr, err)
 	}))
 }
 
-// answer returns the function that takes the answer to a call for an object, unless that is gone by then.
-func (w *Writer[T]) answer(key string, wr *write[T], then func(error)) func(runtime.Object, error) {
+// responseHandler returns the function that takes the answer to a call for an object, unless that is gone by then.
+func (w *Writer[T]) responseHandler(key string, wr *writeState[T], then func(error)) func(runtime.Object, error) {
 	return func(o runtime.Object, err error) {
 		if w.writes[key] != wr {
 			return
@@ -120,34 +120,34 @@ func (w *Writer[T]) answer(key string, wr *write[T], then func(error)) func(runt
 	}
 }
 
-func (w *Writer[T]) answered(key string, wr *write[T], err error) {
+func (w *Writer[T]) handleResult(key string, wr *writeState[T], err error) {
 	switch {
 	case err == nil && w.Pause:
-		w.later(key, wr, nil, boundary.Background)
+		w.requeueWithBackoff(key, wr, nil, boundary.Background)
 	case err == nil, apierrors.IsNotFound(err): // another of the same name may be there already
 		wr.conflicts = 0
 		wr.delay = 0
-		if wr.again {
+		if wr.dirty {
 			w.Again(key)
 		}
-	case apierrors.IsConflict(err) && wr.conflicts < conflictsMost:
+	case apierrors.IsConflict(err) && wr.conflicts < maxConflicts:
 		wr.conflicts++
 		wr.busy = true
 		w.env.Decide(strings.ToLower(w.Kind) + "/status-conflict")
-		w.env.Cluster.Get(w.Kind, "", key, w.answer(key, wr, func(err error) {
+		w.env.Cluster.Get(w.Kind, "", key, w.responseHandler(key, wr, func(err error) {
 			if err != nil {
-				w.later(key, wr, err, boundary.Work)
+				w.requeueWithBackoff(key, wr, err, boundary.Work)
 			} else {
 				w.Again(key)
 			}
 		}))
 	default:
 		w.env.Log.Error(err, "A status was not written", "kind", w.Kind, "name", key)
-		w.later(key, wr, err, boundary.Work)
+		w.requeueWithBackoff(key, wr, err, boundary.Work)
 	}
 }
 
-func (w *Writer[T]) later(key string, wr *write[T], err error, class boundary.TimerClass) {
+func (w *Writer[T]) requeueWithBackoff(key string, wr *writeState[T], err error, class boundary.TimerClass) {
 	wr.busy, wr.conflicts, wr.delay = true, 0, boundary.Backoff(wr.delay, err)
 	wr.timer = w.env.Clock.AfterFunc(wr.delay, class, func() {
 		wr.busy = false
