@@ -1,13 +1,13 @@
-// Package belief is the judge's rule for what a node may believe about the objects of the API. It shares no code with
-// the agent.
+// Package belief is the reference model for which version of an API object a node should consider current. The
+// simulator's invariants use it, and it shares no code with the agent. Start with Record.
 //
-// Everything that a node receives is a statement about one moment in the API server's history, and resource versions
-// order these moments. Of all statements about a name, the node has to believe the one about the latest moment,
-// whatever the order of their arrival:
+// Each watch event, list and live read (direct GET) is an observation of one moment in the API server's history, and
+// resource versions order these moments. For each name, the node must use the observation of the latest moment,
+// whatever the order of arrival:
 //
 //	history of a name:   v3 created (UID a)    v5 deleted    v8 created (UID b)    v9 labelled
 //	received:            read: b at v8, then watch: a at v3, gone at v5, b at v8, b at v9
-//	belief:              b at v8 ........................................................ b at v9
+//	current:             b at v8 ........................................................ b at v9
 package belief
 
 import (
@@ -24,31 +24,32 @@ import (
 type moment uint64
 
 func momentOf(o metav1.Object) moment {
-	version, _ := strconv.ParseUint(o.GetResourceVersion(), 10, 64) // the simulated API server counts
+	version, _ := strconv.ParseUint(o.GetResourceVersion(), 10, 64) // simulated versions are always numbers
 	return moment(2 * version)
 }
 
-// observation says whether an object of a name existed at a moment.
+// observation records whether an object with a given name existed at a moment.
 type observation struct {
 	at     moment
 	exists bool
 }
 
-// Record has the latest statements that one process has received about the objects of one kind. The zero Record has
-// none.
+// Record has the latest observation of each object of one kind that one process has received. The zero value is ready
+// to use.
 type Record struct {
 	latest map[string]observation // by namespace/name, or name
 	// watched has the names that exist as far as the watch alone has reported.
 	watched map[string]bool
-	// listed is the moment of the latest list, which is a statement about every name.
+	// listed is the moment of the latest list. A list is an observation of every name.
 	listed moment
 }
 
-// Watched takes an addition, change or deletion from a watch, and reports whether it is the belief from now on.
+// Watched records a watch event. It returns false if the event is stale, because a later moment has already been
+// observed for the same key.
 func (r *Record) Watched(e kube.Event) bool {
 	s := observation{at: momentOf(e.Object.(metav1.Object)), exists: e.Type != kube.Deleted}
 	if e.Tombstone {
-		// All that is known of the deletion is that it followed the last version that the watch has reported.
+		// A tombstone shows only that the deletion came after the last version that the watch reported.
 		s.at++
 	}
 	if r.watched == nil {
@@ -65,7 +66,8 @@ func (r *Record) Watched(e kube.Event) bool {
 	return true
 }
 
-// Read takes the answer to a live read, and reports whether it is the belief from now on.
+// Read records o, the result of a live read. It returns false if o is no newer than an earlier observation of key or
+// than the latest list.
 func (r *Record) Read(key string, o metav1.Object) bool {
 	s := observation{at: momentOf(o), exists: true}
 	if s.at <= max(r.latest[key].at, r.listed) {
@@ -75,8 +77,8 @@ func (r *Record) Read(key string, o metav1.Object) bool {
 	return true
 }
 
-// Listed takes the end of a list at a resource version. It returns the sorted names of the objects that were read
-// before the list was taken and that the list lacks: they have been deleted.
+// Listed records the end of a list at a resource version. It returns the sorted keys of the objects that a live read
+// returned before the list was taken and that the list lacks; those objects have been deleted.
 func (r *Record) Listed(version uint64) (gone []string) {
 	r.listed = max(r.listed, moment(2*version))
 	maps.DeleteFunc(r.latest, func(key string, s observation) bool {
@@ -92,8 +94,8 @@ func (r *Record) Listed(version uint64) (gone []string) {
 	return gone
 }
 
-// ForgetDeleted frees the statements about deleted objects. A late answer to a live read is believed afterwards, so
-// only a simulator that checks no invariants may call it.
+// ForgetDeleted frees the observations of deleted objects. Afterwards, Read accepts a stale result for such an object,
+// so only a simulator that checks no invariants may call it.
 func (r *Record) ForgetDeleted() {
 	maps.DeleteFunc(r.latest, func(_ string, s observation) bool { return !s.exists })
 }

@@ -13,8 +13,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// Each case is what a node receives about one name, with resource versions, and the version that it has to believe
-// after each statement; 0 means that the Pod does not exist.
+// Each case lists what a node receives for one Pod, with resource versions, and the version that must be current after
+// each step; 0 means that the Pod does not exist.
 func TestLatestObservationWins(t *testing.T) {
 	for _, c := range []struct{ name, received, want string }{
 		{"watch alone", "watch 3, watch 4, deleted 5", "3 4 0"},

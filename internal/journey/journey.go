@@ -1,5 +1,5 @@
-// Package journey records where the packets of one exchange went in the simulator, and where the last one ended. Unlike
-// a trace it is always recorded, so the invariants can ask for the cause of any loss.
+// Package journey records the path of a request and its reply in the simulator, and where the last packet ended. Unlike
+// a trace, a Journey is always recorded, so the invariants can find the cause of any loss.
 package journey
 
 import (
@@ -15,9 +15,10 @@ type Journey struct {
 	// Start is the machine of the client: an external host, or the node of a Pod.
 	Start string
 	Hops  []Hop
-	// Translations are the destinations that the request was given, in order.
+	// Translations lists the destination NATs that were applied to the request, in order.
 	Translations []Translation
-	// End is why the last packet went no further. It is nil if a host's routes, rules or sockets took the packet.
+	// End is the reason why the last packet went no further. It is nil if the packet ended in a host's routes, rules or
+	// sockets.
 	End packet.Event
 }
 
@@ -34,7 +35,7 @@ type Hop struct {
 	CachedFor time.Duration
 }
 
-// Translation is a destination other than the one that the request had before.
+// Translation is one rewrite of a request's destination (DNAT).
 type Translation struct {
 	// Node is the node in whose switch the destination first appeared. It is empty if no switch saw it.
 	Node string
@@ -43,7 +44,7 @@ type Translation struct {
 	AtStart bool
 }
 
-// At returns the machine that had the last packet.
+// At returns the name of the last machine that a packet of the journey reached.
 func (j *Journey) At() string {
 	for i := len(j.Hops) - 1; i >= 0; i-- {
 		if !j.Hops[i].Lost {
@@ -53,7 +54,7 @@ func (j *Journey) At() string {
 	return j.Start
 }
 
-// Endpoint returns the last destination that the request was given. It is invalid if the request kept its own.
+// Endpoint returns the request's destination after the last DNAT. It is invalid if there was no DNAT.
 func (j *Journey) Endpoint() netip.AddrPort {
 	if len(j.Translations) == 0 {
 		return netip.AddrPort{}
@@ -70,7 +71,8 @@ func (j *Journey) EndedInSwitch() bool {
 	return false
 }
 
-// AwaitedNeighbour returns the address whose MAC address the last packet lacked. It is invalid after any other end.
+// AwaitedNeighbour returns the IP address that could not be resolved to a MAC address, if that is why the last packet
+// was lost. Otherwise the result is invalid.
 func (j *Journey) AwaitedNeighbour() netip.Addr {
 	switch e := j.End.(type) {
 	case packet.NoNeighbour:

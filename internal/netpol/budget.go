@@ -13,8 +13,8 @@ const (
 	masksOfRange = 30 // a range of ports needs at most this many flows
 )
 
-// MayExceedBudget reports whether the NetworkPolicies of the subject's namespace are so large that its node may refuse
-// their rules. It counts generously: false means that the node has to enforce them.
+// MayExceedBudget reports whether the NetworkPolicies in the namespace of the connection's subject are so large that
+// its node may refuse to install their rules. It overestimates, so false means that the node must enforce them.
 func (s *State) MayExceedBudget(d Direction, c Connection) bool {
 	subject, _ := c.ends(d)
 	if s == nil || s.Pods[subject.Pod] == nil {
@@ -45,7 +45,8 @@ func (s *State) MayExceedBudget(d Direction, c Connection) bool {
 		(selectors > budgetPeersPerPod && selectors*pods > budgetPeers)
 }
 
-// size returns upper bounds of the flows for a rule's networks and ports, and of its uses of selectors.
+// size returns upper bounds for the number of flows that the rule's networks and ports need, and for how often it uses
+// peer selectors. subjects is the number of Pods that the rule may apply to.
 func (r *rule) size(subjects int) (flows, selectors int) {
 	names := 0
 	for _, p := range r.ports {

@@ -1,17 +1,17 @@
 package netpol
 
-// Cause is one ground on which a connection may be denied.
+// Cause identifies the policies or the rule that may deny a connection.
 type Cause struct {
-	// Policies are sorted, and have their kind: "NetworkPolicy shop/db". There are none if the subject is closed
-	// because its labels are not known.
+	// Policies has the sorted policies with their kind, as in "NetworkPolicy shop/db". It is empty if the subject fails
+	// closed because its labels are unknown.
 	Policies []string
-	// Rule is the path of the Deny of a ClusterNetworkPolicy, as in "egress[0]". It is empty if NetworkPolicies isolate
+	// Rule is the path of a ClusterNetworkPolicy's Deny rule, as in "egress[0]". It is empty if NetworkPolicies isolate
 	// the subject.
 	Rule string
 }
 
-// Causes returns the grounds on which a direction may deny a connection. There are several if ClusterNetworkPolicies
-// have the same priority, or if several Deny rules of one match before any of its other rules does.
+// Causes returns every reason for which c may be denied in direction d. There are several if ClusterNetworkPolicies
+// have the same priority, or if several Deny rules of one policy match before any of its other rules does.
 func (s *State) Causes(d Direction, c Connection) (causes []Cause) {
 	j := s.judge(d, &c)
 	for _, g := range j.denials {
@@ -31,7 +31,8 @@ func (s *State) Causes(d Direction, c Connection) (causes []Cause) {
 	return causes
 }
 
-// denyCausesFrom returns a Deny that matches, and the later ones of its policy that would deny the connection without it.
+// denyCausesFrom returns a Cause for the Deny rule g, and for each later Deny rule of the same policy that could deny
+// the connection if g were removed.
 func (j *evaluation) denyCausesFrom(g decidingRule) (causes []Cause) {
 	rules := clusterRulesOf(j.s.ClusterPolicies[g.policy], j.d)
 	for i := g.rule; i < len(rules); i++ {

@@ -9,14 +9,15 @@ import (
 
 // Names are the domain names for which a client has received an address from a trusted resolver.
 type Names struct {
-	// Sure are those whose answers must count now. Maybe are those whose answers may count.
+	// Sure has the names whose DNS replies a node must honour now. Maybe has the names whose replies it may honour, for
+	// example because they may have expired.
 	Sure, Maybe []string
 }
 
 // Answers records the names for which clients have received addresses. The zero value is empty.
 type Answers struct{ names map[[2]netip.Addr][]string }
 
-// Add records an answer.
+// Add records that client has received the address server in a DNS reply for name.
 func (a *Answers) Add(client, server netip.Addr, name string) {
 	if a.names == nil {
 		a.names = map[[2]netip.Addr][]string{}
@@ -26,12 +27,12 @@ func (a *Answers) Add(client, server netip.Addr, name string) {
 	}
 }
 
-// Maybe is a State.Names for a caller that does not know which of the answers still count.
+// Maybe returns the recorded names as Names.Maybe. Use it as State.Names if some of the replies may no longer be valid.
 func (a *Answers) Maybe(client, server netip.Addr) Names {
 	return Names{Maybe: a.names[[2]netip.Addr{client, server}]}
 }
 
-// Sure is a State.Names for a caller that knows that all of the answers count.
+// Sure returns the recorded names as Names.Sure. Use it as State.Names if all replies are known to be valid.
 func (a *Answers) Sure(client, server netip.Addr) Names {
 	return Names{Sure: a.names[[2]netip.Addr{client, server}]}
 }
@@ -99,7 +100,8 @@ func (s *State) Domains(client End) (entries []string) {
 	return entries
 }
 
-// dnsExplanation returns what DNS has to do with a denied connection, as the end of a sentence.
+// dnsExplanation returns a sentence to append to a denial, which explains why the client's rules with domain names do
+// not allow the connection. The sentence starts with ". ". It is "" if DNS is irrelevant.
 func (j *evaluation) dnsExplanation() string {
 	entries := j.s.Domains(j.c.From)
 	if j.d != Egress || len(entries) == 0 {

@@ -8,8 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Drop is a connection that the policies of a simulated node have denied, as they saw it. Its text is in the trace, and
-// in the note of the probe.
+// Drop is a connection that the policies on a simulated node have denied, with the addresses that the policies saw. Its
+// String appears in the trace and in the note of the probe.
 type Drop struct {
 	Node      string
 	Direction Direction
@@ -24,7 +24,8 @@ func (d Drop) String() string {
 	return strings.TrimSuffix(fmt.Sprintf(dropFormat, d.Node, d.Direction, d.From, d.To)+"/"+string(d.Proto), "/")
 }
 
-// Connection returns the connection of a Drop, with the Pods that have its addresses on the node.
+// Connection converts d to a Connection. It sets the subject's End.Pod to the Pod on d.Node that has the subject's
+// address, if there is one.
 func (s *State) Connection(d Drop) Connection {
 	c := Connection{From: End{Addr: d.From}, To: End{Addr: d.To.Addr()}, Proto: d.Proto, Port: d.To.Port()}
 	if s == nil {
@@ -42,7 +43,7 @@ func (s *State) Connection(d Drop) Connection {
 	if subject.Pod != "" {
 		return c
 	}
-	for key, p := range s.Pods { // one that has ended
+	for key, p := range s.Pods { // fall back to a Pod that has terminated
 		for _, ip := range p.Status.PodIPs {
 			if p.Spec.NodeName == d.Node && ip.IP == subject.Addr.String() {
 				subject.Pod = max(subject.Pod, key)

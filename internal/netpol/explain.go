@@ -9,7 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// Reason says why a connection is denied or allowed in one direction.
+// Reason explains why a connection is denied or allowed in one direction.
 type Reason struct {
 	Direction Direction
 	// Text is a sentence without its full stop.
@@ -19,7 +19,7 @@ type Reason struct {
 // maxNamed is how many policies, rules, peers or ports a sentence names.
 const maxNamed = 3
 
-// Denial returns why a direction may deny a connection, nil if it cannot.
+// Denial explains why c may be denied in direction d. It returns nil if c cannot be denied.
 func (s *State) Denial(d Direction, c Connection) *Reason {
 	j := s.judge(d, &c)
 	if !j.Deny {
@@ -49,8 +49,8 @@ func denyPhrase(keys []string) string {
 	return "NetworkPolicies " + joinFirst(keys, ", ") + " deny"
 }
 
-// Block says why connections are denied, in words that hold for all which the same rules deny. A State of the API has
-// one Block for all of those.
+// Block explains a denial without naming a particular connection. A State from Read returns the same *Block for all
+// connections that the same rules deny, so callers can group connections by it.
 type Block struct {
 	Number   int      // from 1
 	Policies []string // with their kind: "NetworkPolicy shop/db"
@@ -59,7 +59,8 @@ type Block struct {
 	Isolated bool
 }
 
-// Isolation returns the Block of the connections that no NetworkPolicy of a Pod allows, nil if none isolates it.
+// Isolation returns the Block for the connections of pod in direction d that no NetworkPolicy allows. It returns nil if
+// no NetworkPolicy isolates pod in that direction.
 func (s *State) Isolation(d Direction, pod *corev1.Pod) *Block {
 	if s == nil || pod == nil {
 		return nil
@@ -78,7 +79,7 @@ func (s *State) DenyRule(d Direction, policy string, rule int) *Block {
 	return s.block(j)
 }
 
-// Block returns why a direction may deny a connection, nil if it cannot.
+// Block returns the Block that explains why c may be denied in direction d, or nil if c cannot be denied.
 func (s *State) Block(d Direction, c Connection) *Block { return s.block(s.judge(d, &c)) }
 
 func (s *State) block(j *evaluation) *Block {
@@ -121,7 +122,7 @@ func (s *State) block(j *evaluation) *Block {
 	return b
 }
 
-// Permit returns why a direction may allow a connection, nil if it cannot.
+// Permit explains why c may be allowed in direction d. It returns nil if c cannot be allowed.
 func (s *State) Permit(d Direction, c Connection) *Reason {
 	j := s.judge(d, &c)
 	if !j.Allow {
@@ -163,7 +164,7 @@ func rulePath(d Direction, i int, name string) string {
 	return "spec." + ruleName(d, i)
 }
 
-// describeConnection names the direction and the connection.
+// describeConnection returns a text such as "ingress from Pod a/web to Pod a/db on 5432/TCP".
 func (j *evaluation) describeConnection() string {
 	on := "by ICMP"
 	if j.c.Proto != "" {
@@ -172,7 +173,7 @@ func (j *evaluation) describeConnection() string {
 	return fmt.Sprintf("%s from %s to %s %s", j.d, j.s.describeEnd(j.c.From), j.s.describeEnd(j.c.To), on)
 }
 
-// describeEnd says who is at an end.
+// describeEnd names the Pod at e. Without a Pod it returns the address, followed by the node that has it, if any.
 func (s *State) describeEnd(e End) string {
 	if e.Pod == "" {
 		e = s.EndAt(e.Addr)
@@ -197,8 +198,8 @@ func (s *State) describeEnd(e End) string {
 	return e.Addr.String()
 }
 
-// describeMismatches says what would have to match in the rules of the policies that isolate the subject. Rules that miss by their
-// ports alone come first, then those that miss by their peers alone.
+// describeMismatches lists what each rule of the NetworkPolicies in keys allows, to show why none matches the
+// connection. Rules that differ only in their ports come first, then rules that differ only in their peers.
 func (j *evaluation) describeMismatches(keys []string) string {
 	var pod *corev1.Pod
 	for _, p := range j.peerPods() {
@@ -231,7 +232,8 @@ func (j *evaluation) describeMismatches(keys []string) string {
 	return joinFirst(all, "; ")
 }
 
-// text says what a rule is for: its peers, its ports, or both.
+// text describes the rule's peers, its ports, or both, as the arguments select. A rule without ports is always
+// described by its peers.
 func (r rule) text(peers, ports bool) string {
 	if r.failsClosed {
 		return "everybody, as it has domainNames, which only an Accept may have"
@@ -275,7 +277,8 @@ func (p *peer) String() string {
 	return joinFirst(p.networks, " or ")
 }
 
-// withLabels names what a selector takes, in kubectl's syntax.
+// withLabels describes the objects that s selects, as in "Pods with app=web". what is the plural noun, and the selector
+// is in kubectl's syntax.
 func withLabels(what string, s *metav1.LabelSelector) string {
 	if s == nil || len(s.MatchLabels)+len(s.MatchExpressions) == 0 {
 		return "all " + what
@@ -313,7 +316,7 @@ func (p port) String() string {
 	return fmt.Sprintf("%d-%d/%s", p.first, p.last, p.proto)
 }
 
-// joinFirst joins the first of a list.
+// joinFirst joins the first maxNamed items of list with sep, and replaces the rest by their number.
 func joinFirst(list []string, sep string) string {
 	if len(list) <= maxNamed {
 		return strings.Join(list, sep)

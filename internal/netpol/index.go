@@ -9,16 +9,17 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// indexes keep the cost of a question to a State of the API from growing with the number of policies and Pods. Each is
-// made when it is first needed.
+// indexes keep queries on a State from Read fast when there are many policies and Pods. Each index is built when it is
+// first needed.
 type indexes struct {
-	policiesByLabel map[label][]string // in the policy's namespace; the zero label has those that need none
+	policiesByLabel map[label][]string // by namespace and requiredLabel of the podSelector
 	podsByLabel     map[label][]*corev1.Pod
 }
 
 type label struct{ namespace, key, value string }
 
-// requiredLabel returns a label that every object has which a selector takes, or the zero label.
+// requiredLabel returns the alphabetically first of the matchLabels of s, which every selected object must have. It
+// returns the zero label if there are none.
 func requiredLabel(s *metav1.LabelSelector) (one label) {
 	if s != nil {
 		for key, value := range s.MatchLabels {
@@ -30,7 +31,8 @@ func requiredLabel(s *metav1.LabelSelector) (one label) {
 	return one
 }
 
-// candidatePolicies returns the keys of some NetworkPolicies, in no order, among which are all that select a Pod.
+// candidatePolicies returns the keys of the NetworkPolicies that may select pod, in no particular order. The result
+// includes every policy that does select it.
 func (s *State) candidatePolicies(pod *corev1.Pod) []string {
 	if s.byNamespace == nil {
 		return s.policiesOf(pod.Namespace)
@@ -50,7 +52,8 @@ func (s *State) candidatePolicies(pod *corev1.Pod) []string {
 	return keys
 }
 
-// candidatePods returns some Pods of any namespace, in no order, among which are all that a selector takes.
+// candidatePods returns the Pods that selector may match, sorted by namespace. The result includes every Pod that does
+// match.
 func (s *State) candidatePods(selector *metav1.LabelSelector) []*corev1.Pod {
 	if s.podsByLabel == nil {
 		s.podsByLabel = map[label][]*corev1.Pod{}

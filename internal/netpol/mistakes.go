@@ -13,18 +13,18 @@ import (
 	"towtank/sim/kube"
 )
 
-// Mistake is a field of a policy that hardly means what it says.
+// Mistake is a field of a policy that probably does not do what its author intended.
 type Mistake struct {
 	Kind        MistakeKind
 	Policy      string // with its kind
 	Field, Text string
-	// Value is what the field says, wherever in the policy it stands.
+	// Value is the field's content as text. It does not depend on the field's position in the policy.
 	Value string
-	// Namespaces and Pods are the selectors of a peer in other namespaces that matches nothing. Both may be nil.
+	// Namespaces and Pods are the selectors of the peer, if the field is a peer that matches nothing. Both may be nil.
 	Namespaces, Pods *metav1.LabelSelector
 }
 
-// MistakeKind says what is wrong with a field.
+// MistakeKind classifies a Mistake.
 type MistakeKind int
 
 // The kinds of mistakes.
@@ -42,12 +42,12 @@ type ServicePort struct {
 	Target  uint16
 }
 
-// policySpec is a policy of either kind.
+// policySpec is a NetworkPolicy or a ClusterNetworkPolicy in a common form, with the field names for messages.
 type policySpec struct {
 	id, subjectField string
 	subject          *peer
 	rules            map[Direction][]rule
-	ports            string // the field of a rule's ports
+	ports            string // the name of the field that has a rule's ports
 }
 
 func (s *State) policySpecs(namespace string) (out []policySpec) {
@@ -78,8 +78,9 @@ func (s *State) policySpecs(namespace string) (out []policySpec) {
 	return out
 }
 
-// Mistakes returns the selectors that match nothing, and the ports that are a Service's and not its Pods'. Of
-// NetworkPolicies it looks at those of a namespace, at all for "".
+// Mistakes finds selectors that match nothing, rule ports that are a Service's port instead of its target port, and
+// domainNames outside Accept rules. It checks all ClusterNetworkPolicies, and the NetworkPolicies of namespace; ""
+// means all namespaces.
 func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistake) {
 	servicesAt := map[port][]ServicePort{} // by number and by name, without the protocol
 	for _, sp := range services {
@@ -124,7 +125,8 @@ func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistak
 	return out
 }
 
-// describeEmptyPeer says that a peer matches nothing, "" if it may.
+// describeEmptyPeer returns a message if p is a selector that matches no Pod or Node, with a hint if a Pod almost
+// matches. Otherwise it returns "".
 func (s *State) describeEmptyPeer(p *peer) string {
 	switch {
 	case p.nodes != nil:
@@ -136,7 +138,7 @@ func (s *State) describeEmptyPeer(p *peer) string {
 		return "matches nothing: there are no " + p.String()
 	case !p.isPods():
 		return ""
-	case s.selectsPod(p, assumedDNS()) == yes: // every cluster has it, if not every input
+	case s.selectsPod(p, assumedDNS()) == yes: // every cluster has DNS Pods, even if the input lacks them
 		return ""
 	}
 	hint := ""
@@ -158,7 +160,8 @@ func (s *State) describeEmptyPeer(p *peer) string {
 	return "matches nothing: there are no " + strings.TrimPrefix(p.String(), "all ") + hint
 }
 
-// describeServicePortMistake says that a port of a rule is that of a Service, whose Pods the rule is about and listen on another.
+// describeServicePortMistake returns a message if port p of rule r is a port of one of services, the rule covers that
+// Service's Pods, and those Pods listen on a different port. Otherwise it returns "".
 func (s *State) describeServicePortMistake(subject *peer, d Direction, r *rule, p port, services []ServicePort) string {
 	for _, sp := range services {
 		if p.proto != "" && p.proto != sp.Port.Protocol {
@@ -195,8 +198,9 @@ func assumedDNS() *corev1.Pod {
 	}
 }
 
-// WithoutDNS returns a function that says why a Pod reaches no DNS server of the cluster by UDP, nil if it may. Where
-// the State has none, one is assumed in the Pod's own network.
+// WithoutDNS returns a function that explains why policies block a Pod from all of the cluster's DNS servers over UDP.
+// That function returns nil if the Pod can reach one. If the State has no DNS Pod, one is assumed at an address next to
+// the Pod's.
 func (s *State) WithoutDNS() func(pod *corev1.Pod) *Block {
 	var servers []*corev1.Pod
 	for _, p := range s.Pods {
@@ -234,7 +238,7 @@ func (s *State) WithoutDNS() func(pod *corev1.Pod) *Block {
 	}
 }
 
-// neighbour returns another address of the smallest network that an address is in.
+// neighbour returns a with its lowest bit flipped, which is the other address in the same /31 or /127.
 func neighbour(a netip.Addr) netip.Addr {
 	b := a.AsSlice()
 	b[len(b)-1] ^= 1

@@ -1,6 +1,9 @@
-// Package netpol is the reference model of NetworkPolicy and ClusterNetworkPolicy: it says of one connection whether it
-// passes, and why. It reads the objects rule by rule, knows no flows, and shares no code with the agent. Where the API
-// leaves the verdict open, it allows both.
+// Package netpol is the reference model of NetworkPolicy and ClusterNetworkPolicy. It decides whether one connection is
+// allowed, and explains why. It evaluates the API objects rule by rule, knows nothing about flows, and shares no code
+// with the agent. Where the API leaves the verdict undefined, it permits both outcomes.
+//
+// The subject of a connection is the Pod whose policies are evaluated: the client for egress, and the server for
+// ingress. The other end is the peer. Start with Read and State.Judge.
 package netpol
 
 import (
@@ -16,32 +19,32 @@ import (
 	"towtank/sim/kube"
 )
 
-// State is what one node was told, or all that the API has. The maps are by namespace/name, or name. Policies have
-// their defaults.
+// State has the objects that policies are evaluated against: either those that one node has received, or all objects in
+// the API. The maps are keyed by namespace/name, or by name. The policies must have the API server's defaults applied.
 type State struct {
 	Node            string // "" for the API
 	Policies        map[string]*networkingv1.NetworkPolicy
 	ClusterPolicies map[string]*policyv1beta1.ClusterNetworkPolicy
 	Namespaces      map[string]*corev1.Namespace
 	Nodes           map[string]*corev1.Node
-	Pods            map[string]*corev1.Pod // those that End.Pod names
-	Peers           map[string]*corev1.Pod // those that are found by their addresses; nil: they are not known
+	Pods            map[string]*corev1.Pod // the Pods that End.Pod can refer to
+	Peers           map[string]*corev1.Pod // the Pods that are looked up by address; nil if they are unknown
 	// Names returns what a client has received from DNS. If it is nil, rules with domainNames match nothing.
 	Names func(client, server netip.Addr) Names
 
-	// A State of the API does not change, and has indexes.
+	// Only a State from Read has these caches. Such a State must not be modified.
 	byNamespace map[string][]string
 	byAddress   map[netip.Addr][]*corev1.Pod
 	blocks      map[string]*Block
 	indexes
 }
 
-// Lister is the Kubernetes API, as far as it is read.
+// Lister is the part of the Kubernetes API that Read needs.
 type Lister interface {
 	List(kind kube.Kind) []runtime.Object
 }
 
-// Read returns the State of the API, nil if it has no policy.
+// Read returns a State with the current objects of the API, or nil if there is no policy.
 func Read(api Lister) *State {
 	policies := api.List(kube.KindNetworkPolicy)
 	clusterPolicies := api.List(kube.KindClusterNetworkPolicy)
@@ -85,14 +88,15 @@ type End struct {
 	Addr netip.Addr
 	// Pod is set if the address is known to be that of the Pod's sandbox. Otherwise Pods are found by their status.
 	Pod string
-	UID string // of the Pod that the sandbox was made for; "": any of its name
+	UID string // UID of the Pod that the sandbox was created for; "" accepts any Pod with the name
 	// Holder is the node that holds the address for an Egress or a load balancer. A Deny rule for that node covers it.
 	Holder string
 }
 
 func (e End) isHeldBy(node string) bool { return e.Holder != "" && e.Holder == node }
 
-// pod returns the Pod of a sandbox, nil if it is not known.
+// pod returns the Pod that e.Pod names. It returns nil if that Pod is unknown, or has another UID than e.UID and is not
+// a mirror Pod.
 func (s *State) pod(e End) *corev1.Pod {
 	p := s.Pods[e.Pod]
 	if p == nil || (e.UID != "" && e.UID != string(p.UID) && p.Annotations[corev1.MirrorPodAnnotationKey] == "") {
@@ -101,16 +105,16 @@ func (s *State) pod(e End) *corev1.Pod {
 	return p
 }
 
-// Connection is a new connection as the node sees it that judges it: To is the endpoint, not the Service.
+// Connection is a new connection as policies see it. For a connection to a Service, To is the endpoint.
 type Connection struct {
 	From, To End
-	Proto    corev1.Protocol // "": one without ports
+	Proto    corev1.Protocol // "" for a protocol without ports
 	Port     uint16
 	// FromNode is set if the client is a process of the server's node.
 	FromNode bool
 }
 
-// Direction is as the subject sees it.
+// Direction is the direction of a connection from the subject Pod's point of view.
 type Direction string
 
 // The directions.
@@ -119,7 +123,7 @@ const (
 	Egress  Direction = "egress"
 )
 
-// ends returns the subject of a direction, and its peer.
+// ends returns the end whose policies apply in direction d, and the opposite end.
 func (c *Connection) ends(d Direction) (subject, peer End) {
 	if d == Egress {
 		return c.From, c.To
@@ -127,18 +131,19 @@ func (c *Connection) ends(d Direction) (subject, peer End) {
 	return c.To, c.From
 }
 
-// Verdict says what may become of a connection in one direction. One of Allow and Deny is set, or both.
+// Verdict has the permitted outcomes for a connection in one direction. If both Allow and Deny are set, either outcome
+// is correct. At least one is set.
 type Verdict struct {
 	Allow, Deny bool
-	// Blind is set if the verdict needs Pods of other nodes, and the State lacks them.
+	// Blind is set if the verdict depends on Pods of other nodes, and State.Peers is nil.
 	Blind bool
-	// Open is set if no policy has a say.
+	// Open is set if the connection is allowed by default, because no policy decides on it.
 	Open bool
 
-	allowed, denied decidingRule // the first of each
+	allowed, denied decidingRule // the first reason found for each outcome
 }
 
-// decidingRule is what has decided.
+// decidingRule is the reason for a verdict: a rule of a policy, or one of the special cases in decisionKind.
 type decidingRule struct {
 	kind   decisionKind
 	policy string
@@ -172,7 +177,7 @@ func (j *evaluation) deny(g decidingRule) {
 	j.denials = append(j.denials, g)
 }
 
-// evaluation is one direction of a connection while it is judged.
+// evaluation has the working state while the policies are evaluated for one direction of one connection.
 type evaluation struct {
 	Verdict
 	s          *State
@@ -180,17 +185,18 @@ type evaluation struct {
 	d          Direction
 	subject    *corev1.Pod
 	peer       End
-	peers      []*corev1.Pod // that have the peer's address, once found is set
+	peers      []*corev1.Pod // the Pods with the peer's address; valid if peersFound is set
 	peersFound bool
-	denials    []decidingRule // all of them
+	denials    []decidingRule // every reason for a denial
 }
 
-// Judge returns the verdict of one direction. A nil State allows everything.
+// Judge evaluates the policies for c in direction d. A nil State allows everything.
 func (s *State) Judge(d Direction, c Connection) Verdict { return s.judge(d, &c).Verdict }
 
 func (s *State) judge(d Direction, c *Connection) *evaluation { return s.judgeWith(d, c, nil) }
 
-// judgeWith judges as if these Pods had the peer's address, unless there are none.
+// judgeWith evaluates the policies for c in direction d. If peers is not nil, it assumes that those Pods have the
+// peer's address, instead of looking the address up.
 func (s *State) judgeWith(d Direction, c *Connection, peers []*corev1.Pod) *evaluation {
 	subject, peer := c.ends(d)
 	j := &evaluation{s: s, c: c, d: d, peer: peer, peers: peers, peersFound: peers != nil}
@@ -219,7 +225,7 @@ func (s *State) judgeWith(d Direction, c *Connection, peers []*corev1.Pod) *eval
 	return j
 }
 
-// policiesOf returns the keys of the NetworkPolicies of a namespace. They are sorted only in a State of the API.
+// policiesOf returns the keys of the NetworkPolicies in namespace. They are sorted only in a State from Read.
 func (s *State) policiesOf(namespace string) []string {
 	if s.byNamespace != nil {
 		return s.byNamespace[namespace]
@@ -248,7 +254,8 @@ func (j *evaluation) isolates(p *networkingv1.NetworkPolicy) bool {
 	return hasPolicyType(p, j.d) && selects(&p.Spec.PodSelector, j.subject.Labels) == yes
 }
 
-// evalNetworkPolicies judges by NetworkPolicies, and reports whether they leave the verdict to the next tier.
+// evalNetworkPolicies evaluates the NetworkPolicies that isolate the subject, and updates the verdict. It returns true
+// if there are none, so that the next tier decides.
 func (j *evaluation) evalNetworkPolicies() (next bool) {
 	keys := j.isolatingPolicies()
 	blindBefore := j.Blind
@@ -265,7 +272,7 @@ func (j *evaluation) evalNetworkPolicies() (next bool) {
 	return len(keys) == 0
 }
 
-// evalNetworkPolicy judges by the rules of a NetworkPolicy, and reports whether one of them certainly matches.
+// evalNetworkPolicy allows the connection if a rule of p may match it. It reports whether a rule certainly matches.
 func (j *evaluation) evalNetworkPolicy(key string, p *networkingv1.NetworkPolicy) bool {
 	for i, r := range rulesOf(p, j.d) {
 		m := j.matches(&r)
@@ -289,8 +296,8 @@ func (s *State) clusterNames() []string {
 	return names
 }
 
-// evalTier judges by the ClusterNetworkPolicies of a tier, and reports whether they may leave the verdict to the next one.
-// Of several of one priority, any may decide.
+// evalTier evaluates the ClusterNetworkPolicies of tier t in order of priority, and updates the verdict. It reports
+// whether the connection may reach the next tier. Among policies with the same priority, any one may decide.
 func (j *evaluation) evalTier(t policyv1beta1.Tier) (next bool) {
 	var order []string // priority in two bytes, then name
 	for name, p := range j.s.ClusterPolicies {
@@ -315,8 +322,8 @@ func (j *evaluation) evalTier(t policyv1beta1.Tier) (next bool) {
 	return next || decided == ""
 }
 
-// evalClusterPolicy judges by the rules of a ClusterNetworkPolicy. It reports whether a Pass may match, and whether any
-// rule certainly does.
+// evalClusterPolicy evaluates the rules of p in order, and updates the verdict. passes is set if a Pass rule may match,
+// and decides if any rule certainly matches.
 func (j *evaluation) evalClusterPolicy(name string, p *policyv1beta1.ClusterNetworkPolicy) (passes, decides bool) {
 	applies := j.s.selectsPod(subjectOf(p), j.subject)
 	if applies == no {
@@ -342,7 +349,8 @@ func (j *evaluation) evalClusterPolicy(name string, p *policyv1beta1.ClusterNetw
 	return passes, false
 }
 
-// peerPods returns the Pods that count as the peer.
+// peerPods returns the Pods that have the peer's address. The first call looks them up, and sets Blind if the State
+// lacks the Pods of other nodes.
 func (j *evaluation) peerPods() []*corev1.Pod {
 	if !j.peersFound {
 		j.peersFound, j.peers = true, j.s.podsAt(j.peer)
@@ -351,7 +359,8 @@ func (j *evaluation) peerPods() []*corev1.Pod {
 	return j.peers
 }
 
-// podsAt returns the Pods that have an address. Terminating ones count only if all are.
+// podsAt returns the running Pod that e.Pod names or, if e.Pod is empty, the Pods whose status has e.Addr. In the
+// second case, terminating Pods are returned only if no other Pod has the address.
 func (s *State) podsAt(e End) []*corev1.Pod {
 	if e.Pod != "" {
 		if p := s.pod(e); p != nil && !hasEnded(p) && !p.Spec.HostNetwork {
@@ -382,7 +391,7 @@ func (s *State) podsAt(e End) []*corev1.Pod {
 	return all
 }
 
-// EndAt returns the end that has an address, with its Pod if exactly one has it.
+// EndAt returns the End for address a. Its Pod field is set if exactly one Pod has the address.
 func (s *State) EndAt(a netip.Addr) End {
 	if s != nil {
 		if pods := s.podsAt(End{Addr: a}); len(pods) == 1 {
@@ -392,7 +401,8 @@ func (s *State) EndAt(a netip.Addr) End {
 	return End{Addr: a}
 }
 
-// Addresses returns those by which a Pod is a peer: none if it has ended, or uses its node's network.
+// Addresses returns the addresses by which policies recognise p as a peer. There are none if p has terminated or uses
+// hostNetwork.
 func Addresses(p *corev1.Pod) (out []netip.Addr) {
 	for _, ip := range p.Status.PodIPs {
 		if a, err := netip.ParseAddr(ip.IP); err == nil && !hasEnded(p) && !p.Spec.HostNetwork {
@@ -413,7 +423,7 @@ func namespaceOf(key string) string {
 	return namespace
 }
 
-// Protocol returns an IP protocol as Kubernetes writes it, "" if it has no ports.
+// Protocol returns the Kubernetes name of an IP protocol number, or "" unless it is TCP, UDP or SCTP.
 func Protocol(number uint8) corev1.Protocol {
 	for _, p := range []corev1.Protocol{corev1.ProtocolTCP, corev1.ProtocolUDP, corev1.ProtocolSCTP} {
 		if kube.ProtocolNumber(p) == number {

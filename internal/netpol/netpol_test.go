@@ -33,7 +33,7 @@ func policy(name, spec string) string {
 		name, spec)
 }
 
-// cluster has one rule for all egress.
+// cluster returns the YAML of a ClusterNetworkPolicy with one rule that matches all egress.
 func cluster(tier string, priority int, action string) string {
 	return fmt.Sprintf(`---
 apiVersion: policy.networking.k8s.io/v1beta1

@@ -10,11 +10,11 @@ import (
 	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 )
 
-// Past judges one connection in a series of States, each of which differs from the one before in one object. The cost
-// of a step does not grow with the number of policies, unless it changes one of the connection's own ends.
+// Past evaluates one connection incrementally while the objects of a State change one at a time. The cost of a change
+// does not grow with the number of policies, unless it affects one of the connection's ends.
 //
-// Policies that say the same about the connection are interchangeable, and there are only a few things to say. So Past
-// groups the policies by what they say, and judges a State that has one policy of each group.
+// Policies with the same outcome for the connection are interchangeable, and there are few possible outcomes. So Past
+// groups the policies by outcome, and evaluates a State that has one policy from each group.
 type Past struct {
 	d Direction
 	c Connection
@@ -29,14 +29,14 @@ type Past struct {
 	verdict          Verdict
 }
 
-// policyOutcome is all that one policy contributes to the verdict on a connection.
+// policyOutcome is everything that one policy contributes to the verdict on a connection.
 type policyOutcome struct {
 	tier                                policyv1beta1.Tier // empty for a NetworkPolicy
 	priority                            int32
 	allow, deny, blind, passes, decided bool
 }
 
-// key is the name under which a policy stands for its group.
+// key encodes the outcome as a string. The policy that represents the group is stored under this name.
 func (y policyOutcome) key() string {
 	key := []byte{byte(y.priority >> 8), byte(y.priority), 0}
 	for i, set := range [...]bool{y.allow, y.deny, y.blind, y.passes, y.decided} {
@@ -47,7 +47,8 @@ func (y policyOutcome) key() string {
 	return string(y.tier) + string(key)
 }
 
-// Past begins with a State of a node, which it does not change.
+// Past returns an incremental evaluator for c in direction d. It starts with the objects of s, a node's State, and
+// never modifies s.
 func (s *State) Past(d Direction, c Connection) *Past {
 	p := &Past{d: d, c: c, regroup: true, groups: map[policyOutcome]int{},
 		policies:        map[string]*networkingv1.NetworkPolicy{},
@@ -122,7 +123,7 @@ func (p *Past) SetPeers(peers map[string]*corev1.Pod) {
 	}
 }
 
-// SetPeer replaces one of the Pods of all nodes, which must be known.
+// SetPeer replaces one Pod in State.Peers. The peers must be known, that is, the last SetPeers must not have been nil.
 func (p *Past) SetPeer(key string, pod *corev1.Pod) {
 	_, peer := p.c.ends(p.d)
 	has := func(ip corev1.PodIP) bool {
@@ -152,7 +153,7 @@ func (p *Past) SetNamespace(name string, namespace *corev1.Namespace) {
 	}
 }
 
-// Verdict is State.Judge of the present State.
+// Verdict returns what State.Judge would return after all changes so far.
 func (p *Past) Verdict() Verdict {
 	if p.regroup {
 		p.regroup = false
@@ -173,7 +174,8 @@ func (p *Past) Verdict() Verdict {
 	return p.verdict
 }
 
-// newEvaluation returns a judging of the connection that no policy has had a say in, or nil if the subject is not known.
+// newEvaluation returns an evaluation of the connection to which no policy has been applied yet. It returns nil if the
+// subject Pod is unknown.
 func (p *Past) newEvaluation() *evaluation {
 	subject, peer := p.c.ends(p.d)
 	pod := p.ends.pod(subject)
@@ -183,7 +185,7 @@ func (p *Past) newEvaluation() *evaluation {
 	return &evaluation{s: &p.ends, c: &p.c, d: p.d, subject: pod, peer: peer}
 }
 
-// count adds a NetworkPolicy to its group, or with -1 removes it.
+// count adds a NetworkPolicy to the group for its outcome if delta is 1, and removes it if delta is -1.
 func (p *Past) count(policy *networkingv1.NetworkPolicy, delta int) {
 	if policy == nil {
 		return
@@ -216,7 +218,8 @@ func (p *Past) countCluster(policy *policyv1beta1.ClusterNetworkPolicy, delta in
 	updateGroup(p, p.ends.ClusterPolicies, y, policy, delta)
 }
 
-// updateGroup changes the size of a group. The first policy of a group stands for it as long as the group has any.
+// updateGroup adds delta to the size of the group with outcome y. The first policy of a group stays in representatives
+// until the group is empty.
 func updateGroup[T any](p *Past, representatives map[string]*T, y policyOutcome, policy *T, delta int) {
 	p.groups[y] += delta
 	switch {

@@ -12,7 +12,8 @@ import (
 	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 )
 
-// rule is a rule of either kind of policy: any of its peers, and any of its ports. An empty list matches everything.
+// rule is a rule of a NetworkPolicy or a ClusterNetworkPolicy. It matches if one of its peers and one of its ports
+// match. An empty list matches everything.
 type rule struct {
 	name   string
 	action policyv1beta1.ClusterNetworkPolicyRuleAction
@@ -28,9 +29,9 @@ const (
 	deny   = policyv1beta1.ClusterNetworkPolicyRuleActionDeny
 )
 
-// peer is Pods, nodes, networks or domain names.
+// peer is one entry in a rule's from or to list. It selects Pods, nodes, networks or domain names.
 type peer struct {
-	// Pods are those of namespace, or else of namespaces.
+	// Pods are selected in namespace if that is set, and otherwise in the Namespaces that match namespaces.
 	namespace        string
 	namespaces, pods *metav1.LabelSelector
 	nodes            *metav1.LabelSelector
@@ -40,7 +41,7 @@ type peer struct {
 
 func (p *peer) isPods() bool { return p.namespace != "" || p.namespaces != nil }
 
-// port is a range or a name. A name without a protocol has that of the container's port.
+// port is a port range or a named port. A named port without a protocol accepts the protocol of the container's port.
 type port struct {
 	proto       corev1.Protocol
 	first, last int32
@@ -172,8 +173,8 @@ func portsOf(protocols []policyv1beta1.ClusterNetworkPolicyProtocol) (out []port
 	return out
 }
 
-// match has three values: min is "and", max is "or". It is maybe for a selector that is not valid, and for the labels
-// of a Namespace that is not known.
+// match is a three-valued result, for which min acts as "and" and max as "or". The result is maybe for an invalid
+// selector, for the labels of an unknown Namespace, and for a DNS reply that may no longer be valid.
 type match int
 
 const (
@@ -189,13 +190,13 @@ func matchIf(b bool) match {
 	return no
 }
 
-// matches says whether a rule matches the connection. Of several Pods with the peer's address, a Deny needs any, the
-// others need all.
+// matches returns whether r matches the connection. If several Pods have the peer's address, a Deny rule must match any
+// of them, and other rules must match all of them.
 func (j *evaluation) matches(r *rule) match {
 	if j.d == Ingress && j.portMatches(r, j.subject) == no {
 		return no
 	}
-	// What matches an address without a Pod matches it with any.
+	// A rule that matches the bare address matches whichever Pod has it.
 	m := j.matchesAs(r, nil)
 	if m == yes || !r.needsPods(j.d) || (!r.selectsPods() && j.peerMatches(r, nil) == no) {
 		return m
@@ -234,12 +235,13 @@ func (r *rule) needsPods(d Direction) bool {
 	return false
 }
 
-// matchesAs says whether a rule matches if the peer is this Pod, or none.
+// matchesAs returns whether r matches the connection, assuming that the peer is pod. pod is nil if the peer is not a
+// Pod.
 func (j *evaluation) matchesAs(r *rule, pod *corev1.Pod) match {
 	return min(j.peerMatches(r, pod), j.portMatches(r, j.server(pod)))
 }
 
-// server returns the Pod that is called.
+// server returns the destination Pod of the connection: the subject for ingress, and peer for egress.
 func (j *evaluation) server(peer *corev1.Pod) *corev1.Pod {
 	if j.d == Ingress {
 		return j.subject
@@ -268,7 +270,7 @@ func (j *evaluation) peerMatches(r *rule, pod *corev1.Pod) match {
 	return m
 }
 
-// isAddressOf reports whether a Node's status names an address, or the address is the node's gateway.
+// isAddressOf reports whether addr is in the status of n, or is the node's gateway address.
 func isAddressOf(n *corev1.Node, addr netip.Addr) bool {
 	for _, a := range n.Status.Addresses {
 		if ip, err := netip.ParseAddr(a.Address); err == nil && ip == addr {
@@ -328,7 +330,7 @@ func containerPorts(pod *corev1.Pod) (out []corev1.ContainerPort) {
 	return out
 }
 
-// selectsPod says whether a Pod is one of a peer's.
+// selectsPod returns whether the peer p selects pod. It returns no if pod is nil or p is not a Pod selector.
 func (s *State) selectsPod(p *peer, pod *corev1.Pod) match {
 	if pod == nil || !p.isPods() {
 		return no
@@ -342,7 +344,7 @@ func (s *State) selectsPod(p *peer, pod *corev1.Pod) match {
 	return min(in, selects(p.pods, pod.Labels))
 }
 
-// selects says whether a selector takes labels. A nil one takes all.
+// selects returns whether s matches labels. A nil selector matches everything, and an invalid one gives maybe.
 func selects(s *metav1.LabelSelector, labels map[string]string) match {
 	if s == nil {
 		return yes

@@ -6,22 +6,25 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Way is how a connection comes to its endpoint, as far as that decides what policies see of it.
+// Way describes the route of a connection from its client to its endpoint, as far as that determines the addresses that
+// policies see.
 type Way struct {
-	Client     End    // with its Pod, if it is one with a network of its own
-	ClientNode string // "" for a client outside
+	Client     End    // Client.Pod is set for a Pod without hostNetwork
+	ClientNode string // "" for an external client
 	Dialled    netip.AddrPort
 	Proto      corev1.Protocol
-	// Entry is the node that picks the endpoint, or by which a client outside comes in; "" for the client's own.
+	// Entry is the node that chooses the Service endpoint, or through which an external client enters the cluster. ""
+	// means the client's node.
 	Entry string
-	// Kept is set if a client that comes in by another node than the endpoint's may keep its address.
+	// Kept is set if the client's source address may be preserved although Entry is not the endpoint's node.
 	Kept       bool
 	Server     End // invalid if there is no endpoint
 	ServerNode string
 	Port       uint16 // of the endpoint
 }
 
-// Egress returns the connection that the client's node judges. Another node's pick is not known there.
+// Egress returns the connection that the client's node checks against egress policies. If another node chooses the
+// endpoint, the destination is the dialled address instead of the endpoint.
 func (w Way) Egress() Connection {
 	c := Connection{From: w.Client, To: w.Server, Proto: w.Proto, Port: w.Port}
 	if w.Entry != "" && w.Entry != w.ClientNode {
@@ -30,8 +33,8 @@ func (w Way) Egress() Connection {
 	return c
 }
 
-// Ingress returns the connections of which the server's node judges one, the likeliest first. A node comes with the
-// address of its gateway, or without a tunnel with its own.
+// Ingress returns the connection as the server's node may see it, once for each possible source address, most likely
+// first. Traffic from a node has the node's gateway address as its source or, without a tunnel, the node's own address.
 func (w Way) Ingress(nodes map[string]*corev1.Node) []Connection {
 	v6 := w.Server.Addr.Is6()
 	entry := w.Entry
@@ -68,7 +71,8 @@ func (w Way) Ingress(nodes map[string]*corev1.Node) []Connection {
 	return out
 }
 
-// Denials returns why policies may deny a connection: the first direction that may, nil if none does.
+// Denials explains why policies may deny the connection w, checking egress first and then each possible ingress source.
+// It returns nil if they cannot deny it.
 func (s *State) Denials(w Way) *Reason {
 	if s == nil {
 		return nil
@@ -86,7 +90,7 @@ func (s *State) Denials(w Way) *Reason {
 	return nil
 }
 
-// Blocks is Denials in general terms, for the likeliest source.
+// Blocks is like Denials, but returns a Block, and checks ingress only for the most likely source address.
 func (s *State) Blocks(w Way) *Block {
 	if b := s.Block(Egress, w.Egress()); b != nil {
 		return b
@@ -97,7 +101,7 @@ func (s *State) Blocks(w Way) *Block {
 	return nil
 }
 
-// Forbids returns why policies deny a connection in any case, nil if they may let it pass.
+// Forbids explains why policies certainly deny the connection w. It returns nil if they may allow it.
 func (s *State) Forbids(w Way) *Reason {
 	if s == nil {
 		return nil
@@ -117,7 +121,8 @@ func (s *State) Forbids(w Way) *Reason {
 	return s.Denial(Ingress, all[0])
 }
 
-// To returns the way with an endpoint, whose Pod is found in the API's State.
+// To returns a copy of w whose server is endpoint. It looks up the endpoint's Pod and node in s, which must be a State
+// from Read.
 func (s *State) To(w Way, endpoint netip.AddrPort) Way {
 	w.Server, w.Port, w.ServerNode = s.EndAt(endpoint.Addr()), endpoint.Port(), ""
 	if w.Server.Pod != "" {
@@ -126,7 +131,8 @@ func (s *State) To(w Way, endpoint netip.AddrPort) Way {
 	return w
 }
 
-// Gateway returns the address that a node has in its own Pod network of a family.
+// Gateway returns the gateway address of n, which is the first host address of its Pod CIDR in the given IP family. The
+// result is invalid if there is no such CIDR.
 func Gateway(n *corev1.Node, v6 bool) netip.Addr {
 	if n != nil {
 		for _, text := range n.Spec.PodCIDRs {

@@ -1,5 +1,6 @@
-// Package reactors answers the calls of client-go's fake clients from a simulated cluster. It does not import the fake
-// clientset, so that a user of package tank compiles only the fakes of the API groups that the simulator has.
+// Package reactors serves the calls of client-go's fake clients from a simulated cluster. Start with Add. The package
+// does not import the fake clientset, so that a user of package tank compiles only the fakes of the API groups that the
+// simulator has.
 package reactors
 
 import (
@@ -32,7 +33,7 @@ type server struct {
 // clients.
 const watchBuffer = 16384
 
-// Add makes a Fake answer all calls from the cluster.
+// Add installs reactors on to that serve all its calls and watches from the cluster c.
 func Add(to *testing.Fake, c *kube.Cluster) {
 	s := &server{c: c}
 	to.AddReactor("*", "*", s.react)
@@ -44,7 +45,7 @@ func Add(to *testing.Fake, c *kube.Cluster) {
 	})
 }
 
-// react answers every call but watches. The Fake holds its lock meanwhile.
+// react serves every call except watches. The Fake holds its lock meanwhile.
 func (s *server) react(action testing.Action) (handled bool, ret runtime.Object, err error) {
 	kind, err := kindOf(action.GetResource())
 	if err != nil {
@@ -228,7 +229,7 @@ func (s *server) reactWatch(action testing.Action) (handled bool, ret watch.Inte
 type watcher struct {
 	kind      kube.Kind
 	selection kube.Selection
-	seen      map[string]bool // by key: the client knows the object
+	seen      map[string]bool // the keys of the objects that the client knows
 
 	mu     sync.Mutex // push may run while Stop does
 	ch     chan watch.Event
@@ -241,8 +242,8 @@ func (w *watcher) isClosed() bool {
 	return w.closed
 }
 
-// push sends an event to the client, as its selectors see it: an object that they no longer match is deleted for the
-// client. If the client does not keep up, the watch is closed, and it has to list anew.
+// push sends an event to the client if it concerns an object that the watch selects. An object that stops matching is
+// reported as deleted. If the buffer is full, push closes the watch, and the client must list again.
 func (w *watcher) push(e kube.Event) {
 	m, err := meta.Accessor(e.Object)
 	if err != nil || e.Kind != w.kind {

@@ -12,7 +12,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// checkSupported returns an error for a call with an option that would be ignored.
+// checkSupported returns an error for a dry run, and for a get of a subresource that is not modelled. The simulator
+// would otherwise silently ignore these options.
 func checkSupported(action testing.Action) error {
 	var dryRun []string
 	switch a := action.(type) {
@@ -35,7 +36,7 @@ func checkSupported(action testing.Action) error {
 	return nil
 }
 
-// scale reads the scale subresource of a workload. If wanted is not nil, it writes that first.
+// scale returns the scale subresource of a workload. If wanted is not nil, it first updates the workload's replicas.
 func (s *server) scale(kind kube.Kind, namespace, name string, wanted *autoscalingv1.Scale) (runtime.Object, error) {
 	o, err := s.c.Get(kind, namespace, name)
 	if err != nil {

@@ -1,5 +1,6 @@
-// Package concern binds kinds of units to the functions that render them. A unit is rendered when its key comes to its
-// table or leaves it, and again when anything has changed that its last rendering read.
+// Package concern connects each kind of unit to the function that renders it. A unit is rendered when its key is added
+// to or removed from its table, and again whenever a row that its last rendering read has changed. Start with Units and
+// Bind.
 package concern
 
 import (
@@ -15,7 +16,8 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// Concern is one part of the agent, as the loop calls it. It implements tables.Concern.
+// Concern is one part of the agent, such as Services or policies. The agent's loop calls it through the interface
+// tables.Concern.
 type Concern struct {
 	env     *tables.Env
 	state   *state.State
@@ -24,43 +26,49 @@ type Concern struct {
 	readers map[string]*reads.Reader // by unit
 }
 
-// Hooks are for what a concern does besides rendering. Each may be nil. None marks a unit: they write tables.
+// Hooks are optional callbacks for the work that a concern does besides rendering. A hook never marks a unit as dirty
+// directly; it writes to tables instead.
 type Hooks struct {
-	// Restore reads what is on the node at the start, before anything is rendered.
+	// Restore receives the objects found on the node when the agent starts, before any unit is rendered.
 	Restore func(dump []datapath.Object)
-	// Event takes an event that is in the tables already; old is the previous version of an object.
+	// Event receives each event after it has been applied to the tables. For a Kubernetes object, old is the previous
+	// version.
 	Event func(ev any, old runtime.Object)
-	// Advance is called at the end of every turn.
+	// Advance is called at the end of every iteration of the loop.
 	Advance func()
-	// Holds reports whether the node has something that another one is to take over.
+	// Holds reports whether this node still has something, such as an Egress IP, that another node should take over.
 	Holds func() bool
 }
 
-// Units says how the units of a kind come about. Keys and Render are needed.
+// Units defines which units of one kind exist and how they are rendered. Keys and Render are required.
 type Units[K comparable] struct {
-	// Keys are the tables whose keys are units.
+	// Keys lists the tables that define the units: there is one unit for each key in any of these tables.
 	Keys []reads.Keyed[K]
-	// Needs are the sources without which no unit is rendered, and nothing of the kind is deleted: see state.Missing.
+	// Needs lists the sources that must have synced before any unit of this kind is rendered or any of its objects is
+	// deleted. See state.View.Missing.
 	Needs []string
-	// Waits, of a guard, returns a source that is needed only now and then, if it is needed and missing.
+	// Waits is for guards. It returns an additional source that is required only at times, if that source is currently
+	// required and has not synced. Otherwise it returns "".
 	Waits func() string
-	// Spares, of a guard, reports whether a guarded unit may get its flows while the guards wait for such a source.
+	// Spares is for guards. It reports whether the flows of a guarded unit may be installed while the guards are still
+	// waiting for the source that Waits returns.
 	Spares func(unit string) bool
-	// Allocate gives a unit the identifiers that it has for itself, before each rendering.
+	// Allocate is called before each rendering to assign the identifiers that belong to this unit alone.
 	Allocate func(K)
-	// Render adds what a unit wants. It is pure: it reads tables, and panics if it writes one. It is also called for a
-	// key that has gone.
+	// Render adds the unit's desired objects to l. It may only read tables; a write panics. It is also called once
+	// after the key has been removed.
 	Render func(l *pipeline.List, key K) datapath.Precedence
-	// Urgent, of a paced kind, reports whether the units that are dirty cannot wait this time.
+	// Urgent is for paced (rate-limited) kinds. It reports whether the dirty units must be rendered without delay.
 	Urgent func() bool
-	// Realised is called when all that a unit wants is there, Refused when the node refused one of its objects.
+	// Realised is called when the node has all objects of a unit. Refused is called when the node rejects one of them.
 	Realised func(K)
 	Refused  func(K, error)
-	// About returns the Kubernetes objects that a unit is there for, as kind/key, if its name does not say so.
+	// About returns the Kubernetes objects that a unit belongs to, each as kind/key. It is needed only if the unit's
+	// name does not identify them.
 	About func(K) []string
 }
 
-// binding is Units by the names of units.
+// binding is the non-generic form of Units. Its functions take the name of a unit instead of a typed key.
 type binding struct {
 	kind     *unit.Kind
 	needs    []string
@@ -87,7 +95,8 @@ func Of(c tables.Concern) *Concern { return c.(interface{ concern() *Concern }).
 
 func (c *Concern) concern() *Concern { return c }
 
-// Bind gives a concern the units of a kind.
+// Bind registers a kind of unit with c. From then on, a unit becomes dirty when its key is added to or removed from one
+// of the tables in u.Keys.
 func Bind[K comparable](c *Concern, kind unit.Keyed[K], u Units[K]) {
 	optional := func(f func(K)) func(string) {
 		return func(name string) {
@@ -125,10 +134,11 @@ func Bind[K comparable](c *Concern, kind unit.Keyed[K], u Units[K]) {
 	}
 }
 
-// In returns the value of Units.Keys.
+// In collects tables into a slice for Units.Keys.
 func In[K comparable](tables ...reads.Keyed[K]) []reads.Keyed[K] { return tables }
 
-// Only returns the value of Units.Keys for a kind that has one unit, from when the node has been read.
+// Only returns the Units.Keys for a kind that has exactly one unit. The unit exists once the agent has read the node's
+// existing state at start-up.
 func Only(env *tables.Env) []reads.Keyed[string] {
 	s := state.Of(env)
 	keys := reads.NewTable[string, bool](s.Graph)
@@ -136,19 +146,20 @@ func Only(env *tables.Env) []reads.Keyed[string] {
 	return In(keys.Keyed)
 }
 
-// Settled reports whether a unit is rendered and realised. The reader is told when it is realised or refused next.
+// Settled reports whether the named unit is not dirty and the node has all its objects. The calling unit or rule runs
+// again the next time that the named unit is realised or refused.
 func Settled(env *tables.Env, name string) bool {
 	state.Of(env).Units.Read(name)
 	return env.IsClean(name) && env.Store.Realised(name)
 }
 
-// OnNode returns a function that reports whether an object is known to be on the node. No reader is told of that: it is
-// for units that keep what an earlier rendering, or an earlier agent, has put there.
+// OnNode returns a function that reports whether the Store knows an object to be installed on the node. The lookup is
+// not recorded as a dependency. Units use it to keep objects that an earlier rendering or an earlier agent installed.
 func OnNode(env *tables.Env) func(datapath.Object) bool {
 	return func(o datapath.Object) bool { return env.Store.Known(o.Key()) != nil }
 }
 
-// Pipeline returns the getter of what the pipeline needs to know of the node.
+// Pipeline returns a getter for the pipeline.Node, which is recomputed when the tables that it is built from change.
 func Pipeline(env *tables.Env) func() *pipeline.Node {
 	return reads.Derive(state.Of(env).Graph, func() *pipeline.Node { return pipeline.Of(env.Tables) })
 }
@@ -172,7 +183,7 @@ func (c *Concern) Kinds() (names []string) {
 	return names
 }
 
-// Waits returns what the units of a kind wait for besides, see Units.Waits.
+// Waits returns the additional source that the units of kind are waiting for, or "". See Units.Waits.
 func Waits(c *Concern, kind string) string {
 	if b := c.binding(kind); b.waits != nil {
 		return b.waits()
@@ -180,19 +191,21 @@ func Waits(c *Concern, kind string) string {
 	return ""
 }
 
-// Spares reports whether the guards of a kind let a guarded unit go ahead, see Units.Spares.
+// Spares reports whether the unit named guarded may get its flows while the guards of kind wait for a source. See
+// Units.Spares.
 func Spares(c *Concern, kind, guarded string) bool {
 	b := c.binding(kind)
 	return b.spares != nil && b.spares(guarded)
 }
 
-// Urgent reports whether the dirty units of a paced kind cannot wait, see Units.Urgent.
+// Urgent reports whether the dirty units of a paced kind must be rendered without delay. See Units.Urgent.
 func Urgent(c *Concern, kind string) bool {
 	b := c.binding(kind)
 	return b.urgent != nil && b.urgent()
 }
 
-// Restore reads what is on the node at the start.
+// Restore passes the objects found on the node at start-up to the Restore hook, and marks the source state.Restored as
+// synced.
 func (c *Concern) Restore(dump []datapath.Object) {
 	if c.hooks.Restore != nil {
 		c.hooks.Restore(dump)
@@ -200,14 +213,16 @@ func (c *Concern) Restore(dump []datapath.Object) {
 	c.state.SetRestored()
 }
 
-// Handle takes an event that is in the tables already; old is the previous version of an object.
+// Handle passes an event to the Event hook. The event has already been applied to the tables. For a Kubernetes object,
+// old is the previous version.
 func (c *Concern) Handle(ev any, old runtime.Object) {
 	if c.hooks.Event != nil {
 		c.hooks.Event(ev, old)
 	}
 }
 
-// Render returns what a unit wants, and records what that depends on.
+// Render returns the desired objects of the named unit. It records which rows were read, so that the unit becomes dirty
+// when one of them changes.
 func (c *Concern) Render(name string) tables.Rendering {
 	b := c.bindingOf(name)
 	g := c.state.Graph
@@ -232,7 +247,8 @@ func (c *Concern) Render(name string) tables.Rendering {
 	return l.Rendering(rank)
 }
 
-// Realised is called when everything that a unit wants is there, or all of it is gone.
+// Realised is called when the node has all objects of the named unit, or when all objects of a deleted unit have been
+// removed. It clears the unit's last error.
 func (c *Concern) Realised(name string) {
 	if b := c.bindingOf(name); b != nil {
 		b.realised(name)
@@ -241,29 +257,30 @@ func (c *Concern) Realised(name string) {
 	}
 }
 
-// Refused is called when an object of a unit was refused.
+// Refused is called when the node has rejected an object of the named unit. It records the error in State.Refusals.
 func (c *Concern) Refused(name string, err error) {
 	if b := c.bindingOf(name); b != nil {
 		b.refused(name, err)
 		for errors.Unwrap(err) != nil {
-			err = errors.Unwrap(err) // without the object: each version of it would be another reason
+			// Strip the object from the message, or each version of the object would count as a new reason.
+			err = errors.Unwrap(err)
 		}
 		c.state.Refusals.Set(name, err.Error())
 		c.state.Units.Changed(name)
 	}
 }
 
-// Advance is called at the end of every turn.
+// Advance runs the Advance hook. It is called at the end of every iteration of the loop.
 func (c *Concern) Advance() {
 	if c.hooks.Advance != nil {
 		c.hooks.Advance()
 	}
 }
 
-// Holds reports whether the node has something that another one is to take over.
+// Holds reports whether this node still has something of c, such as an Egress IP, that another node should take over.
 func Holds(c *Concern) bool { return c.hooks.Holds != nil && c.hooks.Holds() }
 
-// About returns the Kubernetes objects that a unit is there for, see Units.About.
+// About returns the Kubernetes objects that the named unit belongs to. See Units.About.
 func About(c *Concern, name string) []string {
 	if b := c.bindingOf(name); b != nil {
 		return b.about(name)
@@ -271,12 +288,12 @@ func About(c *Concern, name string) []string {
 	return nil
 }
 
-// Prepare brings all that is derived in line with the tables.
+// Prepare runs all pending rules, so that derived tables are up to date.
 func (c *Concern) Prepare() { c.state.Graph.Settle() }
 
-// Provide gives a unit its identifiers.
+// Provide allocates the identifiers of the named unit.
 //
-// Deprecated: Render does.
+// Deprecated: Render allocates them.
 func (c *Concern) Provide(name string) {
 	if b := c.bindingOf(name); b != nil {
 		b.allocate(name)

@@ -2,17 +2,18 @@ package concern
 
 import "towtank/agent/internal/reads"
 
-// missingCache is the last answer of Missing for a kind. The loop asks several times in each turn.
+// missingCache caches the result of Missing for one kind, because the loop calls Missing several times per iteration.
 type missingCache struct {
 	source string
 	valid  bool
 	reader *reads.Reader
-	// ports are the names of the gateway and tunnel ports. They are in no table, and a takeover changes them.
+	// ports has the names of the gateway and tunnel ports that the result was computed with. They must be compared
+	// explicitly, because they are not in any table and change when the agent takes over another plugin's node.
 	ports [2]string
 }
 
-// Missing returns the source that the units of a kind wait for, "" if there is none. It is for the loop: a reader that
-// calls it is not told of changes.
+// Missing returns the first source in the kind's Units.Needs that has not synced, or "" if all have. It is meant for
+// the loop: a unit or rule that calls it does not run again when the result changes.
 func Missing(c *Concern, kind string) string {
 	b := c.bindingOrFirst(kind)
 	v := c.state.View
@@ -37,7 +38,8 @@ func (c *Concern) Ready(kind string) bool {
 	return b == nil || c.state.View.Synced(b.needs...)
 }
 
-// bindingOrFirst returns the binding of a kind, or else the concern's first one.
+// bindingOrFirst returns the binding of kind. For an unknown kind it returns the concern's first binding, or nil if the
+// concern has none.
 func (c *Concern) bindingOrFirst(kind string) *binding {
 	if b := c.binding(kind); b != nil || len(c.kinds) == 0 {
 		return b

@@ -1,7 +1,8 @@
-// Package dns reads the addresses in the answers that a resolver sends to Pods. It keeps no clock and does no I/O.
+// Package dns extracts addresses from the DNS replies that a resolver sends to Pods. It has no clock and does no I/O.
+// Start with Read and Joiner.
 //
 //	Packet ──▶ Joiner: fragments of UDP, segments of TCP ──▶ message ──▶ Read ──▶ Answer
-//	                                                          └──▶ QueryFor ──▶ Call: asks again over TCP
+//	                                                          └──▶ QueryFor ──▶ Call: repeats the query over TCP
 package dns
 
 import (
@@ -15,7 +16,7 @@ import (
 // Port is the port of DNS, for UDP and TCP.
 const Port = 53
 
-// Answer has the addresses of the name that a client has asked for.
+// Answer is a parsed DNS reply: the name that the client queried, and its addresses.
 type Answer struct {
 	// Name is in lower case, and has no final dot.
 	Name      string
@@ -29,7 +30,7 @@ type Address struct {
 }
 
 const (
-	// maxAliases is the longest chain of CNAME records that is followed. Resolvers give up at about 16.
+	// maxAliases limits the chain of CNAME records that Read follows. Resolvers give up at about 16.
 	maxAliases = 32
 	// maxTTLSeconds is seven days, the cap that RFC 8767 recommends.
 	maxTTLSeconds = 7 * 24 * 60 * 60
@@ -63,8 +64,8 @@ func Read(message []byte) (Answer, bool) {
 	return Answer{}, false
 }
 
-// QueryFor returns the query that a message answers, with the bits by which caches tell their answers apart. It returns
-// false for a malformed message.
+// QueryFor reconstructs the query for a DNS reply. It copies the questions and the RD, CD and DO flags, so that a
+// caching resolver returns the same cache entry. It returns false for a malformed message.
 func QueryFor(message []byte) ([]byte, bool) {
 	var p dnsmessage.Parser
 	header, err := p.Start(message)
@@ -90,7 +91,7 @@ func QueryFor(message []byte) ([]byte, bool) {
 	return query, err == nil
 }
 
-// records is an answer section, by the names of the records.
+// records holds the CNAME, A and AAAA records of an answer section, keyed by the name of each record.
 type records struct {
 	aliases   map[string]string
 	addresses map[string][]Address
@@ -143,7 +144,8 @@ func (all records) readBody(p *dnsmessage.Parser, h dnsmessage.ResourceHeader) e
 	return nil
 }
 
-// canonical changes only the case of ASCII letters, as DNS does. Unicode would turn the Kelvin sign into a k.
+// canonical returns n in lower case and without the final dot. It converts only ASCII letters, as DNS does; Unicode
+// case folding would turn the Kelvin sign into a k.
 func canonical(n dnsmessage.Name) string {
 	text := n.Data[:n.Length]
 	for i, c := range text {
@@ -154,8 +156,8 @@ func canonical(n dnsmessage.Name) string {
 	return strings.TrimSuffix(string(text), ".")
 }
 
-// isHostName reports whether a name has only the characters that policies allow. A Pod can ask for any bytes, and
-// names end up in logs and on terminals.
+// isHostName reports whether name is non-empty and has only the characters that policies allow in domain names. A Pod
+// can query arbitrary bytes, and names end up in logs and on terminals.
 func isHostName(name string) bool {
 	return name != "" && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-_.") == ""
 }

@@ -1,10 +1,10 @@
 package dns
 
-// Call is the client's side of a TCP connection that asks one question. It retransmits nothing: after a loss, its
-// owner aborts it and begins another one.
+// Call is a minimal TCP client that sends one DNS query and reads the reply. It has no retransmission timer: after
+// packet loss, the caller aborts the Call and starts a new one.
 //
-// It accepts only segments that acknowledge its own sequence numbers. If nobody else knows those, all bytes come from
-// the one socket that has received its question.
+// A Call accepts only segments that acknowledge its own sequence numbers. As long as those numbers are secret, every
+// accepted byte comes from the server socket that received the query.
 type Call struct {
 	port       uint16
 	initialSeq uint32
@@ -13,7 +13,8 @@ type Call struct {
 	reply *reassemblyBuffer
 }
 
-// NewCall returns a Call from a port, with an initial sequence number, and the segment that opens it.
+// NewCall returns a Call that will send query from the given client port, and the SYN segment that opens the
+// connection. start is the initial sequence number.
 func NewCall(port uint16, start uint32, query []byte) (*Call, Segment) {
 	c := &Call{port: port, initialSeq: start, query: withLengthPrefix(query)}
 	return c, Segment{From: port, To: Port, Seq: start, Flags: syn}
@@ -27,7 +28,7 @@ func (c *Call) Owns(s Segment) bool {
 	return s.To == c.port && s.Flags&ack != 0 && (s.Ack == c.initialSeq+1 || (c.reply != nil && s.Ack == c.nextSeq()))
 }
 
-// nextSeq returns the sequence number after all that was sent.
+// nextSeq returns the sequence number that follows all data sent so far.
 func (c *Call) nextSeq() uint32 {
 	if c.reply == nil {
 		return c.initialSeq + 1
@@ -35,8 +36,8 @@ func (c *Call) nextSeq() uint32 {
 	return c.initialSeq + 1 + uint32(len(c.query))
 }
 
-// Take takes a segment that the Call owns. It returns the segments to send, and the server's message if that is now
-// complete. The Call has ended then.
+// Take processes a received segment, for which Owns must be true. It returns the segments to send in response. Once the
+// server's reply is complete, it also returns that message, and the Call is finished.
 func (c *Call) Take(s Segment) (send []Segment, message []byte) {
 	if c.reply == nil && s.Flags&(syn|rst) == syn {
 		c.reply = &reassemblyBuffer{next: s.Seq + 1}
@@ -45,7 +46,7 @@ func (c *Call) Take(s Segment) (send []Segment, message []byte) {
 		return nil, nil
 	}
 	out := Segment{From: c.port, To: Port, Seq: c.nextSeq(), Ack: c.reply.next, Flags: ack}
-	if s.Flags&syn != 0 { // the server repeats it if the query was lost
+	if s.Flags&syn != 0 { // The server repeats its SYN-ACK if the query was lost.
 		out.Seq = c.initialSeq + 1
 		out.Flags = ack | psh
 		out.Data = c.query
@@ -62,10 +63,11 @@ func (c *Call) Take(s Segment) (send []Segment, message []byte) {
 	return []Segment{out}, nil
 }
 
-// Abort returns the segment that ends the connection, so that its port can be used again at once.
+// Abort returns the RST segment that closes the connection, so that its port can be reused immediately.
 func (c *Call) Abort() Segment { return Segment{From: c.port, To: Port, Seq: c.nextSeq(), Flags: rst} }
 
-// Refuse returns what ends the connection of a segment that no Call owns (RFC 9293, section 3.10.7.1).
+// Refuse returns the RST for a segment that belongs to no Call (RFC 9293, section 3.10.7.1). It returns nil if s is
+// itself a RST or has no ACK flag.
 func Refuse(s Segment) []Segment {
 	if s.Flags&(ack|rst) != ack {
 		return nil

@@ -32,15 +32,15 @@ func TestQueryFor(t *testing.T) {
 	}
 }
 
-// FuzzCall mixes the segments of a reply, repeated and in any order, with those of another connection on the same port.
-// These have the same sequence numbers, which a Pod can arrange.
+// FuzzCall delivers the segments of a reply duplicated and in random order, mixed with segments of another connection
+// on the same port. Both connections use the same server sequence numbers, which a hostile Pod can arrange.
 func FuzzCall(f *testing.F) {
 	for seed := range uint64(50) {
 		f.Add(seed, ^uint32(seed), ^uint32(2*seed), []byte("the genuine message"))
 	}
 	f.Fuzz(func(t *testing.T, seed uint64, client, server uint32, message []byte) {
 		if len(message) > 200 {
-			return // that may be more than maxPieces
+			return // a longer message may need more than maxPieces
 		}
 		const port, query = 256, "query"
 		rng := rand.New(rand.NewPCG(seed, 0))

@@ -14,7 +14,7 @@ import (
 	miekg "github.com/miekg/dns"
 )
 
-// reply packs a message with another library than the one that Read uses.
+// reply builds a DNS reply with miekg/dns, so that the tests do not depend on the library that Read uses.
 func reply(t testing.TB, question string, change func(*miekg.Msg), records ...string) []byte {
 	t.Helper()
 	m := new(miekg.Msg).SetQuestion(question, miekg.TypeA)
@@ -84,7 +84,7 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// FuzzRead checks that each address which Read returns is one that the other library finds for the question.
+// FuzzRead checks that miekg/dns also finds every address that Read returns for the question.
 func FuzzRead(f *testing.F) {
 	f.Add(reply(f, "c.test.", nil, "c.test. CNAME a.test.", "a.test. A 192.0.2.1", "b.test. AAAA 2001:db8::1"))
 	f.Fuzz(func(t *testing.T, message []byte) {
@@ -139,7 +139,7 @@ func FuzzJoiner(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, seed uint64, start uint32, first, second []byte) {
 		if len(first)+len(second) > 200 {
-			return // that may be more than maxPieces
+			return // longer messages may need more than maxPieces
 		}
 		rng := rand.New(rand.NewPCG(seed, 0))
 		stream := slices.Concat(framed(first), framed(second))

@@ -28,38 +28,41 @@ const (
 
 // The limits of one Joiner.
 const (
-	maxBuffers    = 64        // datagrams and connections
-	maxPieces     = 128       // of one of them, that wait for an earlier piece
-	maxBytes      = 256 << 10 // of all of them
+	maxBuffers    = 64        // incomplete datagrams and open connections
+	maxPieces     = 128       // out-of-order pieces in one buffer
+	maxBytes      = 256 << 10 // in all buffers together
 	streamTimeout = 2 * time.Minute
 )
 
-// fragmentTimeout is too short for a resolver to use all 65,536 IDs of IPv4. It can be short because the switch passes on
-// the fragments of a datagram only when it has all of them.
+// fragmentTimeout is how long an incomplete datagram is kept. It is too short for a resolver to wrap around the 65,536
+// IPv4 IDs. A short timeout is enough, because the switch forwards the fragments of a datagram only when it has all of
+// them.
 const fragmentTimeout = 500 * time.Millisecond
 
-// Joiner joins the packets that one Pod receives from resolvers into messages. The zero value is ready.
+// Joiner reassembles DNS messages from the UDP fragments and TCP segments that one Pod receives from resolvers. The
+// zero value is ready to use.
 //
-// It reads a TCP connection from its first byte on. A hostile Pod can make it join the segments of two connections, so
-// a message over TCP proves nothing until a Call has confirmed it.
+// It reads a TCP connection only if it has seen the handshake. A hostile Pod can make it mix the segments of two
+// connections, so a message received over TCP must not be trusted until a Call has confirmed it.
 //
-// It joins only fragments of one sender. The endpoints of a resolver count their IPv4 IDs independently, so a Pod could
-// otherwise have the beginning of one's answer joined with a TXT record from another. The checksum of UDP would not
-// show that, because the Pod can choose bytes that make it fit.
+// It combines fragments only if they have the same Packet.Sender. The endpoints of a resolver count their IPv4 IDs
+// independently, so a Pod could otherwise get the start of one endpoint's reply combined with a TXT record from
+// another. The UDP checksum would not reveal that, because the Pod can choose bytes that make it match.
 type Joiner struct {
 	buffers []*reassemblyBuffer // the oldest first
 }
 
-// reassemblyBuffer is a datagram or a connection, of which some bytes have arrived.
+// reassemblyBuffer holds the bytes received so far for one fragmented datagram or one TCP connection.
 type reassemblyBuffer struct {
 	key     bufferKey
 	expires time.Time
-	// data are the bytes before the position next that were not consumed. early are later pieces, by their position.
+	// data has the contiguous bytes before position next that have not been consumed yet. outOfOrder has the pieces
+	// after a gap, keyed by their position.
 	data       []byte
 	next       uint32
 	outOfOrder map[uint32][]byte
-	bytes      int // in data and early
-	// end is the position at which it ends, if complete is set.
+	bytes      int // total size of data and outOfOrder
+	// end is the position after the last byte. It is valid only if hasEnd is set.
 	end    uint32
 	hasEnd bool
 }
@@ -68,10 +71,10 @@ type bufferKey struct {
 	from, to netip.Addr
 	sender   netip.Addr
 	proto    uint8
-	id       uint32 // of a datagram; of a connection, the client's port
+	id       uint32 // the IP ID of a datagram, or the client port of a connection
 }
 
-// Add returns the messages that a packet completes.
+// Add processes one packet and returns the DNS messages that are complete as a result.
 func (j *Joiner) Add(p Packet, now time.Time) (messages [][]byte) {
 	j.drop(func(x *reassemblyBuffer) bool { return now.After(x.expires) })
 	switch fragment := p.More || p.Offset > 0; {
@@ -133,7 +136,8 @@ func (j *Joiner) addSegment(p Packet, now time.Time) [][]byte {
 	return x.messages()
 }
 
-// add takes a piece at a position. Bytes that have arrived before are kept as they are.
+// add stores a piece that starts at position at. If last is set, the piece ends the datagram or connection. Contiguous
+// bytes that were already received are not overwritten.
 func (x *reassemblyBuffer) add(at uint32, piece []byte, last bool) {
 	if last {
 		x.end = at + uint32(len(piece))
@@ -161,7 +165,8 @@ func (x *reassemblyBuffer) appendByte(b byte) {
 	x.bytes++
 }
 
-// mergeOutOfOrder adds the early pieces that begin between a position and next, which may grow meanwhile.
+// mergeOutOfOrder appends to data the out-of-order pieces that start between from and x.next. Each piece advances
+// x.next, which may make further pieces contiguous.
 func (x *reassemblyBuffer) mergeOutOfOrder(from uint32) {
 	for at := from; len(x.outOfOrder) > 0 && at != x.next+1; at++ {
 		piece := x.outOfOrder[at]
@@ -182,7 +187,7 @@ func (j *Joiner) find(k bufferKey) *reassemblyBuffer {
 	return nil
 }
 
-// finish forgets a datagram or a connection if all of it has arrived, and reports whether it has.
+// finish reports whether all bytes of x have arrived, and if so removes x from the Joiner.
 func (j *Joiner) finish(x *reassemblyBuffer) bool {
 	if !x.hasEnd || x.next != x.end {
 		return false
@@ -195,7 +200,7 @@ func (j *Joiner) drop(unwanted func(*reassemblyBuffer) bool) {
 	j.buffers = slices.DeleteFunc(j.buffers, unwanted)
 }
 
-// trim forgets the oldest datagrams and connections that exceed the limits.
+// trim drops the oldest buffers until the rest fit within maxBuffers and maxBytes.
 func (j *Joiner) trim() {
 	bytes := 0
 	for i, x := range slices.Backward(j.buffers) {

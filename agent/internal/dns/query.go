@@ -10,10 +10,10 @@ import (
 	"towtank/internal/ground/checksum"
 )
 
-// maxReplyBytes is the longest reply that no network fragments.
+// maxReplyBytes is the EDNS0 UDP payload size of our queries. Replies up to this size are not fragmented.
 const maxReplyBytes = 1232
 
-// Query returns the query for the addresses of a name in one family.
+// Query returns a DNS query for the A records of name, or for its AAAA records if v6 is set.
 func Query(id uint16, name string, v6 bool) ([]byte, error) {
 	questionName, err := dnsmessage.NewName(name + ".")
 	if err != nil {
@@ -40,11 +40,12 @@ func Datagram(from netip.AddrPort, to netip.Addr, query []byte) Packet {
 	be.PutUint16(udp[2:], Port)
 	be.PutUint16(udp[4:], uint16(len(udp)))
 	sum := checksum.Pseudo(from.Addr(), to, protoUDP, len(udp)).Add(udp).Fold()
-	be.PutUint16(udp[6:], cmp.Or(sum, 0xffff)) // 0 means that there is none
+	be.PutUint16(udp[6:], cmp.Or(sum, 0xffff)) // 0 would mean "no checksum"
 	return Packet{From: from.Addr(), To: to, Proto: protoUDP, Data: udp}
 }
 
-// ClientPort returns the port to which a reply over UDP is sent. It returns false for a packet that does not show it.
+// ClientPort returns the destination port of a UDP packet. It returns false if p is not UDP or lacks the UDP header, as
+// later fragments do.
 func (p Packet) ClientPort() (uint16, bool) {
 	if p.Proto != protoUDP || p.Offset > 0 || len(p.Data) < udpHeader {
 		return 0, false

@@ -25,7 +25,7 @@ type Segment struct {
 	Data     []byte
 }
 
-// Segment returns the segment in a packet. It returns false unless that is a whole segment from the port of DNS.
+// Segment parses the TCP segment in p. It returns false unless p is an unfragmented TCP packet from port 53.
 func (p Packet) Segment() (Segment, bool) {
 	be := binary.BigEndian
 	tcp := p.Data
@@ -55,12 +55,12 @@ func (s Segment) Packet(from, to netip.Addr) Packet {
 	return Packet{From: from, To: to, Proto: protoTCP, Data: tcp}
 }
 
-// withLengthPrefix returns a message as TCP carries it.
+// withLengthPrefix prepends the two-byte length that DNS over TCP requires.
 func withLengthPrefix(message []byte) []byte {
 	return append(binary.BigEndian.AppendUint16(nil, uint16(len(message))), message...)
 }
 
-// messages consumes the complete messages of a connection.
+// messages removes the complete length-prefixed DNS messages from the start of the buffer, and returns them.
 func (x *reassemblyBuffer) messages() (list [][]byte) {
 	for len(x.data) >= 2 {
 		end := 2 + int(binary.BigEndian.Uint16(x.data))

@@ -12,52 +12,57 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// An answer over TCP is only a claim. The Pod controls one end of its connection, and can make the switch lose copies,
-// so it can make the agent read the bytes of a TXT record as an answer. The agent therefore asks the same endpoint
-// again, on a connection of its own from the Pod's address. The endpoint answers from its cache, and the addresses that
-// are in both answers count.
+// A DNS reply over TCP cannot be trusted as it is. The Pod controls one end of the connection, and can make the switch
+// lose the agent's copies of packets, so it can make the agent parse the bytes of a TXT record as a reply. The agent
+// therefore repeats the query to the same endpoint, on its own TCP connection (a dns.Call) from the Pod's address. The
+// endpoint replies from its cache, and the agent accepts only the addresses that are in both replies.
 
 const (
-	// A sandbox has room for maxUnconfirmed. It has half as many calls as ports, so that a port rests between two calls.
+	// maxUnconfirmed limits the replies of one sandbox that await confirmation, and maxCalls its concurrent calls.
+	// There are half as many calls as ports, so that a port is not reused immediately.
 	maxUnconfirmed, maxCalls = 256, pipeline.AgentPorts / 2
-	// callTimeout is enough for an answer from a cache, unless a packet is lost.
+	// callTimeout is long enough for a cached reply, unless a packet is lost.
 	callTimeout = time.Second
 	maxTries    = 3
 )
 
-// Caller is what the agent needs for its own connections to resolvers. Without it, answers over TCP allow nothing.
+// Caller has the functions that the agent needs to open its own connections to resolvers. Without them, DNS replies
+// over TCP cannot be confirmed, and their addresses are not allowed.
 type Caller struct {
-	// PacketOut passes a frame through actions, as if it came from a port.
+	// PacketOut injects a frame into the switch with the given actions, as if it had arrived on port.
 	PacketOut func(port uint32, actions []openflow.Action, frame []byte)
 	// Random returns a number that no Pod can guess.
 	Random func() uint32
 }
 
-// unconfirmedReply is an answer over TCP that the resolver has not confirmed yet.
+// unconfirmedReply is a DNS reply that a Pod received over TCP, and that the resolver has not yet confirmed.
 type unconfirmedReply struct {
 	receivedReply
-	// urgent is set if a rule matches the name. Other names are only shown, and get at most half of the calls.
+	// urgent is set if a policy rule matches the name. Other names are needed only for display, and may use at most
+	// half of the calls.
 	urgent bool
-	// call is nil while the claim waits for its turn.
+	// call is nil while the reply waits for a free call.
 	call  *dns.Call
 	timer boundary.Timer
 	tries int
 }
 
-// confirmationQueue has the claims of one sandbox. The oldest come first.
+// confirmationQueue has the unconfirmed replies of one sandbox, oldest first.
 type confirmationQueue struct {
 	unconfirmed          []*unconfirmedReply
 	unconfirmedByAddress map[netip.Addr][]*unconfirmedReply
-	// callsByPort has the claims that have a call, by its port. lastPort is the newest of those ports.
+	// callsByPort has the replies whose call is in progress, keyed by client port. lastPort is the port that was
+	// allocated most recently.
 	callsByPort map[uint16]*unconfirmedReply
 	lastPort    uint16
 }
 
-// queueConfirmation begins to confirm a message.
+// queueConfirmation queues a reply received over TCP, and starts a call to confirm it if one is free. It drops the
+// reply if the Pod has no rules with domain names, the agent cannot make calls, or the queue is full.
 func (d *Domains) queueConfirmation(x *podCache, r receivedReply) {
 	patterns := d.state.Domains.Peek(x.pod)
 	switch {
-	case len(patterns) == 0: // see hangUp
+	case len(patterns) == 0: // see cancelQueries
 		return
 	case d.caller.PacketOut == nil || d.caller.Random == nil:
 		d.counts.Unconfirmed++
@@ -126,7 +131,8 @@ func (d *Domains) send(r pipeline.Route, segments ...dns.Segment) {
 	}
 }
 
-// handleCallSegment takes a segment that a resolver has sent to one of the agent's ports.
+// handleCallSegment processes a TCP segment that a resolver has sent to one of the ports reserved for the agent. A
+// segment that belongs to no current call is refused with a RST.
 func (d *Domains) handleCallSegment(x *podCache, s dns.Segment, route pipeline.Route) {
 	c := x.callsByPort[s.To]
 	// If conntrack still had an earlier connection from the port, the call went to the endpoint of that connection.
@@ -139,7 +145,7 @@ func (d *Domains) handleCallSegment(x *podCache, s dns.Segment, route pipeline.R
 	segments, message := c.call.Take(s)
 	d.send(c.route, segments...)
 	switch {
-	case !d.leadsToResolver(c.route): // the endpoint has gone while the claim waited
+	case !d.leadsToResolver(c.route): // The endpoint was removed while the reply waited for confirmation.
 		d.finishConfirmation(x, c, nil)
 	case message != nil:
 		own, _ := dns.Read(message)
@@ -147,8 +153,8 @@ func (d *Domains) handleCallSegment(x *podCache, s dns.Segment, route pipeline.R
 	}
 }
 
-// commonAddresses returns the claimed addresses that the agent's own answer has too. A cache counts its TTLs down, so the Pod
-// may have received one second more.
+// commonAddresses returns the addresses in the Pod's reply (claimed) that are also in the reply to the agent's query
+// (own). Each TTL is capped at the TTL in own plus one second, because a cache counts TTLs down.
 func commonAddresses(claimed, own dns.Answer) (list []dns.Address) {
 	seconds := map[netip.Addr]uint32{}
 	for _, a := range own.Addresses {
@@ -162,7 +168,7 @@ func commonAddresses(claimed, own dns.Answer) (list []dns.Address) {
 	return list
 }
 
-// finishConfirmation ends a claim, learns the addresses that were confirmed, and calls for the next claim.
+// finishConfirmation removes c from the queue, caches its confirmed addresses, and starts the next pending call.
 func (d *Domains) finishConfirmation(x *podCache, c *unconfirmedReply, confirmed []dns.Address) {
 	x.endCall(c)
 	x.unconfirmed = slices.DeleteFunc(x.unconfirmed, func(other *unconfirmedReply) bool { return other == c })
@@ -184,8 +190,8 @@ func (x *confirmationQueue) dropUnconfirmed() {
 	x.unconfirmedByAddress = nil
 }
 
-// cancelQueries drops the claims and lookups of a Pod to which no rule applies any more. The switch no longer hides the
-// agent's connections from that Pod.
+// cancelQueries drops the pending confirmations and lookups of a Pod that no longer has rules with domain names. The
+// switch no longer hides the agent's connections from such a Pod.
 func (d *Domains) cancelQueries(pod string) {
 	for _, s := range d.state.View.SandboxesOf.Peek(pod) {
 		for _, ip := range s.IPs {
@@ -197,7 +203,8 @@ func (d *Domains) cancelQueries(pod string) {
 	}
 }
 
-// Claimed returns the name of the newest claim of a Pod for an address, or "" if there is none.
+// Claimed returns the domain name of the newest unconfirmed TCP reply in which way.Client received the address
+// way.Server. It returns "" if there is no such reply.
 func (d *Domains) Claimed(way unit.Way) string {
 	x := d.caches[way.Client]
 	if x == nil || len(x.unconfirmedByAddress[way.Server]) == 0 {

@@ -1,14 +1,15 @@
-// Package domains learns which addresses the Pods of this node have received from DNS, for rules with domain names and
-// for the records of connections. agent/pipeline/domains.go shows the way of the packets.
+// Package domains learns which addresses the Pods of this node have received from DNS. Policy rules with domain names
+// and the connection records use this information. Start with Domains.Answer in receive.go; agent/pipeline/domains.go
+// shows the path of the packets.
 //
-//	policy ──Domains: the patterns of a Pod──▶ domains: flows that copy its answers, and hold its denied packets
-//	                                              │ receive.go: only from the current endpoints of resolvers
-//	                                              │ confirm.go: answers over TCP are asked for again
-//	                                              │ lookup.go: with resolveNames, the agent asks too
-//	                                              │ memory.go: bounded, and expiring
+//	policy ──Domains: the patterns of a Pod──▶ domains: flows that copy its replies, and hold its denied packets
+//	                                              │ receive.go: accepts only the current endpoints of resolvers
+//	                                              │ confirm.go: repeats queries that were answered over TCP
+//	                                              │ lookup.go: with resolveNames, the agent sends queries too
+//	                                              │ cache.go: a bounded cache with expiry
 //	policy: clauses, and flows that store it ◀──Answers
 //
-// An address is open only to the sandbox that has received it.
+// An address is allowed only for the sandbox that received it.
 package domains
 
 import (
@@ -27,50 +28,52 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// Domains is the concern.
+// Domains is the concern that watches DNS replies to local Pods and caches their addresses.
 type Domains struct {
 	*base
 	env       *tables.Env
 	state     *state.State
 	caller    Caller
 	resolvers func() []pipeline.Resolver
-	endpoints map[string]map[netip.Addr]bool // the results of endpointsOf, until they change
+	endpoints map[string]map[netip.Addr]bool // cached results of endpointsOf, by Service
 
-	caches         map[netip.Addr]*podCache // by each address of their sandbox
-	deferredCaches []*podCache              // that have early answers
+	caches         map[netip.Addr]*podCache // by each address of the sandbox
+	deferredCaches []*podCache              // the caches with replies that wait for hasSynced
 
-	// needsLookup has the Pods that may have answers that the agent lacks, with the patterns for which it has them all.
-	// restored has the sandboxes that were there before the agent.
+	// needsLookup has the Pods that may have received DNS replies that the agent missed. The value lists the patterns
+	// for which the agent has seen all replies. restored has the sandboxes that existed before the agent started.
 	needsLookup map[string][]string
 	restored    map[string]bool
 
 	held      map[unit.Way][]*heldPacket // the oldest first
 	heldUsage map[netip.Addr]holdUsage
-	due       []unit.Way // whose held packets may be allowed now
-	// generation counts the units that have allowed an address, see pipeline.Release.
+	due       []unit.Way // connections whose held packets may now be allowed
+	// generation is incremented whenever the flows of an allowed address are realised. See pipeline.Release.
 	generation uint64
 	counts     Counts
 }
 
 type base = concern.Concern
 
-// Counts is what the metrics show.
+// Counts has the values of the DNS metrics.
 type Counts struct {
-	// Addresses is how many pairs of a Pod and an address are known now.
+	// Addresses is the current number of cached pairs of a Pod and an address.
 	Addresses int
-	// Answers have been read, addresses that a rule allowed have been Evicted early, and packets have been Held.
+	// Answers counts the DNS replies that were parsed. Evicted counts the addresses that matched a rule and were
+	// evicted before they expired. Held counts the denied packets that were held.
 	Answers, Evicted, Held uint64
-	// Lost answers were ignored because their Pod receives too many addresses.
+	// Lost counts the replies that were ignored because their Pod exceeded a rate or size limit.
 	Lost uint64
-	// Unconfirmed answers came from a former endpoint, or over TCP with addresses that the resolver did not repeat.
+	// Unconfirmed counts the replies that came from a former endpoint of a resolver, or that came over TCP and could
+	// not be fully confirmed.
 	Unconfirmed uint64
 }
 
-// sources decide whose answers are copied, and from where.
+// sources must have synced before the agent knows which Pods' replies to copy, and from which resolvers.
 var sources = []string{boundary.KindPod, boundary.KindNamespace, boundary.KindClusterNetworkPolicy,
 	boundary.KindService, boundary.KindEndpointSlice, state.Ports, state.Restored}
 
-// New returns the concern. It has to come after the concern of Pods, which restores the sandboxes.
+// New returns the concern. It must be registered after the Pods concern, which restores the sandboxes.
 func New(env *tables.Env, caller Caller) *Domains {
 	s := state.Of(env)
 	d := &Domains{env: env, state: s, caller: caller, resolvers: deriveResolvers(s), caches: map[netip.Addr]*podCache{},
@@ -138,7 +141,7 @@ func (d *Domains) renderPod(l *pipeline.List, pod string) (rank datapath.Precede
 	return rank
 }
 
-// ownAddresses returns the addresses of a sandbox that no newer sandbox has.
+// ownAddresses returns the addresses of s, except those that a newer sandbox also has.
 func (d *Domains) ownAddresses(s *state.Sandbox) (own []netip.Prefix) {
 	for _, ip := range s.IPs {
 		if d.state.View.SandboxesAt.Get(ip.Addr())[0] == s {
@@ -148,7 +151,7 @@ func (d *Domains) ownAddresses(s *state.Sandbox) (own []netip.Prefix) {
 	return own
 }
 
-// Counts returns the present counts.
+// Counts returns the current values of the metrics.
 func (d *Domains) Counts() Counts {
 	c := d.counts
 	c.Addresses = d.state.Answers.Len()

@@ -13,16 +13,17 @@ import (
 )
 
 const (
-	// answerTimeout is how long a denied packet waits for the copy of an answer, which another thread of ovs-vswitchd may
-	// still have. It is also how late the denials of these Pods are reported.
+	// answerTimeout is how long a denied packet is held in case the copy of a DNS reply is still queued in another
+	// thread of ovs-vswitchd. Denials of Pods with domain name rules are therefore reported this much later.
 	answerTimeout = 200 * time.Millisecond
-	// flowsTimeout is how long it waits for the flows of an address that a rule allows, or for the agent's own query.
+	// flowsTimeout is the longest that a packet is held while the flows that allow its destination are being installed,
+	// or while a query of the agent is in progress.
 	flowsTimeout = 3 * time.Second
-	// A Pod's further packets are sent again at once.
+	// These limit the held packets of one client address. Further packets are released immediately.
 	maxHeldPackets, maxHeldBytes = 512, 1 << 20
 )
 
-// heldPacket is a packet that policies have denied, and that a rule with domain names may allow in a moment.
+// heldPacket is a packet that policies have denied, but that a rule with domain names may be about to allow.
 type heldPacket struct {
 	way   unit.Way
 	drop  rule.Drop
@@ -31,10 +32,12 @@ type heldPacket struct {
 	timer boundary.Timer
 }
 
-// holdUsage is what one address has among the held packets.
+// holdUsage is the number and total size of the held packets from one client address.
 type holdUsage struct{ packets, bytes int }
 
-// Hold takes a denied packet, and releases it once.
+// Hold delays a denied packet until the flows that allow it are installed or a timeout expires. It then calls p.Release
+// exactly once, which sends the packet through the policies again. If too many packets from the same client are held,
+// the packet is released immediately.
 func (d *Domains) Hold(p packetin.Held) {
 	drop := p.Drop
 	send := p.Release
@@ -66,13 +69,15 @@ func (d *Domains) scheduleRelease(h *heldPacket, waited time.Duration) {
 	})
 }
 
-// awaitsFlows reports whether a rule allows an address, and the flows for that are not on the switch yet.
+// awaitsFlows reports whether a rule with domain names allows way.Client to reach way.Server, but the switch does not
+// have the flows for that yet.
 func (d *Domains) awaitsFlows(way unit.Way) bool {
 	name := unit.PolicyDomain.Of(way)
 	return d.state.Opened.Holds(way) && !(d.env.IsClean(name) && d.env.Store.Realised(name))
 }
 
-// Opened is called when the flows of an address have changed.
+// Opened is called when the flows that allow way.Client to reach way.Server have been installed, updated or removed. It
+// schedules a check of the packets that are held for this pair.
 func (d *Domains) Opened(way unit.Way) {
 	d.generation++
 	if len(d.held[way]) > 0 {
@@ -85,7 +90,8 @@ func (d *Domains) markDue(way unit.Way) {
 	d.env.Wake()
 }
 
-// releaseAllowed sends the packets again whose flows are there. It runs after a turn, when all answers are rendered.
+// releaseAllowed releases the held packets that installed flows now allow. It runs at the end of a loop iteration, when
+// all new DNS replies have been rendered.
 func (d *Domains) releaseAllowed() {
 	due := d.due
 	d.due = nil
@@ -93,7 +99,8 @@ func (d *Domains) releaseAllowed() {
 		if !d.state.Opened.Holds(way) || d.awaitsFlows(way) {
 			continue
 		}
-		// The address may be open for another name and port, while the answer that allows this packet is still to come.
+		// The address may be allowed for a different name and port, while the reply that allows this packet has not
+		// arrived yet.
 		for _, h := range slices.Clone(d.held[way]) {
 			if d.state.Judge.Covers(h.drop) {
 				d.release(h)

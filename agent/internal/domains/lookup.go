@@ -18,40 +18,41 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// With resolveNames, the agent looks up the exact names of a Pod's rules whenever the Pod may have an answer in its
-// cache that the agent lacks:
+// With the setting resolveNames, the agent resolves the non-wildcard names in a Pod's rules whenever the Pod may have
+// cached a DNS reply that the agent does not have:
 //
 //   - after the agent has started,
 //   - when a rule begins to apply to a running Pod, and
 //   - when the Pod connects to an address that has expired.
 //
-// It sends the query as the Pod would, so the answer is trusted and learned like any other.
+// The agent sends the query from the Pod's address, so the reply is trusted and cached like any other.
 
 const (
-	// maxLookups is how many queries of a sandbox are under way at once. With the other ports at rest, a late reply
-	// is not taken for that of a later query.
+	// maxLookups limits the concurrent queries of one sandbox. It leaves most ports unused, so that a late reply is not
+	// mistaken for the reply to a later query on the same port.
 	maxLookups    = pipeline.AgentPorts / 4
 	lookupTimeout = time.Second
 )
 
-// lookup is one question that the agent asks for a sandbox.
+// lookup is a DNS query that the agent sends on behalf of a sandbox, with its retry state.
 type lookup struct {
 	nameKey
 	tries int
-	// port is 0 while the lookup waits for its turn.
+	// port is the client port of the query in progress, or 0 while the lookup is queued.
 	port  uint16
 	timer boundary.Timer
 }
 
-// lookupQueue has the lookups of one sandbox. The oldest come first.
+// lookupQueue has the agent's DNS lookups for one sandbox, oldest first.
 type lookupQueue struct {
 	lookups []*lookup
-	queries uint16 // how many were sent
-	// expired has the newest addresses of each exact name that have expired.
+	queries uint16 // number of queries sent; gives the next ID and port
+	// expired has the most recently expired addresses of each non-wildcard name in the Pod's rules.
 	expired map[nameKey][]netip.Addr
 }
 
-// markRestoredForLookup notes the sandboxes whose answers no agent has read for a while.
+// markRestoredForLookup schedules lookups for the Pods whose sandboxes existed before the agent started, because no
+// agent saw their DNS replies during the restart.
 func (d *Domains) markRestoredForLookup() {
 	for _, name := range reads.Keys(d.state.Sandboxes.Keyed, strings.Compare) {
 		s := d.state.Sandboxes.Peek(name)
@@ -59,7 +60,8 @@ func (d *Domains) markRestoredForLookup() {
 	}
 }
 
-// markForLookup notes that a Pod's patterns have changed. A Pod that does not run yet has no answers.
+// markForLookup schedules lookups for a Pod whose domain patterns have changed; before has the previous patterns. It
+// skips a Pod that is not running yet, because such a Pod cannot have received any replies.
 func (d *Domains) markForLookup(pod string, before []string) {
 	isRunning := slices.ContainsFunc(d.state.View.SandboxesOf.Peek(pod), func(s *state.Sandbox) bool {
 		return d.restored[s.Unit()] || d.hasFlows(s)
@@ -72,7 +74,7 @@ func (d *Domains) markForLookup(pod string, before []string) {
 	}
 }
 
-// hasFlows reports whether the switch has flows of a sandbox.
+// hasFlows reports whether the switch has any flow of sandbox s.
 func (d *Domains) hasFlows(s *state.Sandbox) bool {
 	return slices.ContainsFunc(d.env.Store.OnNode(s.Unit()), func(o datapath.Object) bool {
 		_, isFlow := o.(*openflow.Flow)
@@ -80,7 +82,8 @@ func (d *Domains) hasFlows(s *state.Sandbox) bool {
 	})
 }
 
-// startNeededLookups begins the lookups of the Pods whose answers the switch copies now.
+// startNeededLookups starts the lookups of the Pods in needsLookup. A Pod stays in that map until the switch has the
+// flows that copy its DNS replies to the agent.
 func (d *Domains) startNeededLookups() {
 	if len(d.needsLookup) == 0 || !d.hasSynced() {
 		return
@@ -106,7 +109,8 @@ func (d *Domains) startNeededLookups() {
 	}
 }
 
-// recordExpiry notes that an address has expired.
+// recordExpiry remembers the address of an expired cache entry, so that Denied can resolve its name again. It does so
+// only if lookups are enabled and a rule of the Pod has exactly that name.
 func (d *Domains) recordExpiry(x *podCache, e *entry) {
 	if !d.lookupsEnabled() || !slices.Contains(d.state.Domains.Peek(x.pod), e.Name) {
 		return
@@ -120,7 +124,8 @@ func (d *Domains) recordExpiry(x *podCache, e *entry) {
 	}
 }
 
-// Denied looks up the names of an expired address that a Pod has connected to. That happens once for each expiry.
+// Denied handles a denied egress connection. If the destination is an address that has expired from the Pod's cache, it
+// resolves the corresponding names again, once per expiry.
 func (d *Domains) Denied(drop rule.Drop) {
 	x := d.caches[drop.From]
 	if x == nil || len(x.expired) == 0 || drop.Direction != rule.Egress {
@@ -144,7 +149,8 @@ func (d *Domains) lookUp(x *podCache, f nameKey) {
 	}
 }
 
-// sendPendingQueries sends the queries whose turn has come, and gives up on those that have been tried often enough.
+// sendPendingQueries sends queued queries until maxLookups are in progress. It drops the lookups that cannot be sent,
+// for example because they have no retries left.
 func (d *Domains) sendPendingQueries(x *podCache) {
 	for i := 0; i < min(len(x.lookups), maxLookups); {
 		if l := x.lookups[i]; l.port != 0 || d.sendQuery(x, l) {
@@ -155,7 +161,8 @@ func (d *Domains) sendPendingQueries(x *podCache) {
 	}
 }
 
-// sendQuery sends a query, each time by the next route. It returns false if there is none left.
+// sendQuery sends the query of l and starts its timeout. Each retry uses the next route to a resolver. It returns false
+// if there is no route, no retries are left, or the name is invalid.
 func (d *Domains) sendQuery(x *podCache, l *lookup) bool {
 	routes := d.routesOf(x)
 	if len(routes) == 0 || l.tries >= max(maxTries, len(routes)) {
@@ -181,7 +188,7 @@ func (d *Domains) sendQuery(x *podCache, l *lookup) bool {
 	return true
 }
 
-// nextPort counts a query, and returns a port that no lookup is using.
+// nextPort advances the query counter and returns a client port that no lookup is using.
 func (x *lookupQueue) nextPort() uint16 {
 	for {
 		x.queries++
@@ -192,7 +199,7 @@ func (x *lookupQueue) nextPort() uint16 {
 	}
 }
 
-// routesOf returns the ways by which a sandbox reaches the trusted resolvers over UDP.
+// routesOf returns a route from the sandbox to each trusted UDP resolver in one of the sandbox's IP families.
 func (d *Domains) routesOf(x *podCache) (routes []pipeline.Route) {
 	for _, r := range d.resolvers() {
 		for _, own := range x.addresses {
@@ -207,7 +214,7 @@ func (d *Domains) routesOf(x *podCache) (routes []pipeline.Route) {
 	return routes
 }
 
-// finishLookup ends the lookup that a datagram replies to, if there is one.
+// finishLookup ends the lookup that p is the reply to, if there is one, and sends the next queued query.
 func (d *Domains) finishLookup(x *podCache, p dns.Packet) {
 	if len(x.lookups) == 0 {
 		return
@@ -235,7 +242,7 @@ func (x *lookupQueue) dropLookups() {
 	x.expired = nil
 }
 
-// isLookingUp reports whether an answer for a Pod's address may still come.
+// isLookingUp reports whether the agent has queued or running lookups for the sandbox with the address client.
 func (d *Domains) isLookingUp(client netip.Addr) bool {
 	x := d.caches[client]
 	return x != nil && len(x.lookups) > 0

@@ -17,21 +17,24 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// A sandbox has room for maxAddresses pairs of an address and a name that its rules match, and for a quarter as many
-// others. One name takes at most a quarter of the room in each IP family. The oldest pairs are evicted first.
+// maxAddresses is the default number of (address, name) entries that a sandbox can cache for names that its rules
+// match. It can cache a quarter as many entries for other names. One name may use at most a quarter of maxAddresses in
+// each IP family. The oldest entries are evicted first.
 const maxAddresses = 1024
 
 const (
-	// maxNames is how many names of each kind one address has, because each change renders all of them.
+	// maxNames limits the names of one address, separately for matching and other names, because every change to the
+	// address renders all its names again.
 	maxNames = 32
-	// One packet can have thousands of addresses, so the meter alone does not limit the work for a sandbox.
-	// It may learn addressesPerReply times its limit of replies in a second, and twice that at once.
+	// addressesPerReply sets a rate limit: each second, a sandbox may learn this many addresses for each DNS reply that
+	// it is allowed, with a burst of twice that. The switch's meter alone does not limit the agent's work, because one
+	// packet can have thousands of addresses.
 	addressesPerReply = 2
 	// freshFor is longer than the switch may need to apply the flows of a new address.
 	freshFor = 2 * time.Second
 )
 
-// podCache is what one sandbox has received.
+// podCache is the DNS state of one sandbox: the addresses that it has received, and the agent's queries for it.
 type podCache struct {
 	sandbox, pod string
 	addresses    []netip.Addr
@@ -39,28 +42,30 @@ type podCache struct {
 	deferred     []receivedReply
 	confirmationQueue
 	lookupQueue
-	// spent is how many addresses counted against its limit at the time spentAt.
+	// spent is the level of the rate limiter's leaky bucket, in addresses, at the time spentAt.
 	spent   float64
 	spentAt time.Time
-	// matching and others are lists of *entry, and byName has both kinds. In all of them the oldest come first.
+	// matching has the *entry values whose names a rule of the Pod matches, and others has the rest. byName and byWay
+	// index both lists. All four are ordered oldest first.
 	matching, others list.List
 	byName           map[nameKey][]*entry
 	byWay            map[unit.Way][]*entry
 }
 
-// nameKey is a name in one IP family.
+// nameKey is a domain name together with an IP family.
 type nameKey struct {
 	name string
 	v6   bool
 }
 
-// entry is one address of one name.
+// entry is a cache entry: one address that a sandbox has received for one name.
 type entry struct {
-	// Its Seconds are a power of two that only grows, so that repeated answers rewrite no flow.
+	// Remembered.Seconds is rounded up to a power of two and never decreases, so that repeated replies do not rewrite
+	// flows.
 	pipeline.Remembered
 	lru     *list.List
 	element *list.Element
-	// The timer was started for lifetime, and fires at ends.
+	// timer removes the entry at the time expires. It was started with the duration lifetime.
 	timer     boundary.Timer
 	lifetime  time.Duration
 	expires   time.Time
@@ -69,7 +74,8 @@ type entry struct {
 
 func (e *entry) nameKey() nameKey { return nameKey{e.Name, e.Server.Is6()} }
 
-// cacheFor returns the memory of the sandbox that has an address, or nil if none has it.
+// cacheFor returns the cache of the newest sandbox with address a, and creates it if necessary. It returns nil if no
+// sandbox has the address.
 func (d *Domains) cacheFor(a netip.Addr) *podCache {
 	at := d.state.View.SandboxesAt
 	if x := d.caches[a]; x != nil || !at.Holds(a) {
@@ -86,7 +92,8 @@ func (d *Domains) cacheFor(a netip.Addr) *podCache {
 	return x
 }
 
-// tryConsume reports whether a sandbox may learn some more addresses now, and counts them.
+// tryConsume reports whether the sandbox's rate limit allows it to learn this many addresses now. If so, it counts them
+// against the limit.
 func (x *podCache) tryConsume(addresses int, perSecond float64, now time.Time) bool {
 	x.spent = max(0, x.spent-now.Sub(x.spentAt).Abs().Seconds()*perSecond)
 	x.spentAt = now
@@ -103,11 +110,14 @@ func matchesAny(patterns []string, name string) bool {
 
 func (d *Domains) capacity() int { return cmp.Or(d.env.Cfg.Thresholds.DomainAddresses, maxAddresses) }
 
-// preferred returns the addresses of an answer for which a name has room. Clients prefer the first ones.
+// preferred truncates the addresses of answer to the number that one name may cache. It keeps the first addresses,
+// because clients prefer them.
 func (d *Domains) preferred(answer dns.Answer) []dns.Address {
 	return answer.Addresses[:min(len(answer.Addresses), d.capacity()/4)]
 }
 
+// learn adds the addresses of answer to the cache x, and evicts old entries that exceed a limit. It drops the whole
+// answer if the sandbox is over its rate limit.
 func (d *Domains) learn(x *podCache, answer dns.Answer) {
 	total := d.capacity()
 	lru := &x.others
@@ -144,7 +154,8 @@ func (d *Domains) learn(x *podCache, answer dns.Answer) {
 	}
 }
 
-// promote moves the addresses of a Pod that its changed rules match, so that other names no longer evict them.
+// promote moves the Pod's cache entries that match its new patterns from the others list to the matching list, so that
+// unrelated names can no longer evict them.
 func (d *Domains) promote(pod string, patterns []string) {
 	for _, s := range d.state.View.SandboxesOf.Peek(pod) {
 		for _, ip := range s.IPs {
@@ -164,7 +175,8 @@ func (d *Domains) promote(pod string, patterns []string) {
 	}
 }
 
-// remember makes an address the newest one of a sandbox, and keeps it for at least a lifetime.
+// remember adds or refreshes the cache entry for r, makes it the newest entry of lru, and keeps it for at least
+// lifetime.
 func (d *Domains) remember(x *podCache, lru *list.List, r pipeline.Remembered, lifetime time.Duration) *entry {
 	e := &entry{Remembered: r, learnedAt: d.env.Clock.Now()}
 	if i := slices.IndexFunc(x.byWay[r.Way], func(e *entry) bool { return e.Name == r.Name }); i >= 0 {
@@ -233,7 +245,7 @@ func (d *Domains) removeCache(x *podCache) {
 	}
 }
 
-// publish writes the names of an address to the table that policies read.
+// publish writes the cached names of one client and server address to State.Answers, which package policy reads.
 func (d *Domains) publish(x *podCache, way unit.Way) {
 	var row []state.Answer
 	for _, e := range x.byWay[way] {
@@ -243,8 +255,8 @@ func (d *Domains) publish(x *podCache, way unit.Way) {
 	d.state.Answers.Put(way, row, len(row) > 0)
 }
 
-// restore reads what the previous agent has stored. Each address starts its lifetime again, because the Pod may have
-// received it once more while no agent was reading.
+// restore fills the caches from the flows in which the previous agent stored them. Each entry gets its full lifetime
+// again, because the Pod may have received the address again while no agent was running.
 func (d *Domains) restore(dump []datapath.Object) {
 	if d.lookupsEnabled() {
 		d.markRestoredForLookup()
@@ -260,7 +272,8 @@ func (d *Domains) restore(dump []datapath.Object) {
 	}
 }
 
-// NameOf returns the name for which a Pod has received an address most recently, or "" if there is none.
+// NameOf returns the domain name for which way.Client most recently received the address way.Server. If none is cached,
+// it returns the name of an unconfirmed reply, or "".
 func (d *Domains) NameOf(way unit.Way) string {
 	x := d.caches[way.Client]
 	if x == nil || len(x.byWay[way]) == 0 {
@@ -269,7 +282,8 @@ func (d *Domains) NameOf(way unit.Way) string {
 	return x.byWay[way][len(x.byWay[way])-1].Name
 }
 
-// IsFresh reports whether a Pod has received an address for a new name a moment ago.
+// IsFresh reports whether way.Client has received the address way.Server for a new name within the last two seconds
+// (freshFor).
 func (d *Domains) IsFresh(way unit.Way) bool {
 	x, now := d.caches[way.Client], d.env.Clock.Now()
 	fresh := func(e *entry) bool { return now.Sub(e.learnedAt).Abs() < freshFor }

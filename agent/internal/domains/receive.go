@@ -8,15 +8,17 @@ import (
 	"towtank/agent/pipeline"
 )
 
-// receivedReply is a message that seems to come from a resolver.
+// receivedReply is a parsed DNS reply whose sender has not been verified yet.
 type receivedReply struct {
 	dns.Answer
 	route pipeline.Route
-	// query asks for the answer again. It is nil over UDP, where nobody but the sender chooses the bytes of a message.
+	// query is the query with which the agent confirms a reply over TCP. It is nil for UDP, where a Pod cannot
+	// influence how the bytes are split into messages.
 	query []byte
 }
 
-// Answer takes a packet that a trusted resolver has sent to a Pod's address.
+// Answer processes the copy of a packet that was sent from a trusted resolver's address to a Pod. It reassembles DNS
+// replies, and caches their addresses once they are verified.
 func (d *Domains) Answer(p pipeline.Answer) {
 	x := d.cacheFor(p.To)
 	if x == nil {
@@ -57,7 +59,8 @@ func (d *Domains) receive(x *podCache, r receivedReply) {
 	}
 }
 
-// hasSynced reports whether the agent can judge answers. Until then, the flows of the previous agent copy them.
+// hasSynced reports whether the watches that are needed to verify DNS replies have synced. Replies can arrive before
+// that, because the flows of the previous agent still copy them.
 func (d *Domains) hasSynced() bool {
 	if d.env.Cfg.HasPolicies() {
 		return d.state.View.Synced(sources...)
@@ -65,7 +68,7 @@ func (d *Domains) hasSynced() bool {
 	return d.state.View.Synced(boundary.KindService, boundary.KindEndpointSlice)
 }
 
-// deferReply keeps the newest answers until then.
+// deferReply queues a reply until hasSynced is true. If the sandbox's queue is full, one older reply is dropped.
 func (d *Domains) deferReply(x *podCache, r receivedReply) {
 	if len(x.deferred) == 0 {
 		d.deferredCaches = append(d.deferredCaches, x)
@@ -78,8 +81,8 @@ func (d *Domains) deferReply(x *podCache, r receivedReply) {
 	}
 }
 
-// evictionIndex returns the index of the oldest answer to a question that was answered again, or else of the oldest one.
-// That way, a name that the Pod looks up all the time does not evict the others.
+// evictionIndex chooses the deferred reply to drop: the oldest reply that a later reply to the same question
+// supersedes, or else the oldest reply. That way, a name that the Pod looks up all the time does not evict the others.
 func evictionIndex(answers []receivedReply) (index int) {
 	type question struct {
 		name     string
@@ -97,7 +100,7 @@ func evictionIndex(answers []receivedReply) (index int) {
 	return index
 }
 
-// receiveDeferred takes the answers that keepEarly has kept.
+// receiveDeferred processes the replies that deferReply has queued, once the watches have synced.
 func (d *Domains) receiveDeferred() {
 	if len(d.deferredCaches) == 0 || !d.hasSynced() {
 		return

@@ -23,8 +23,8 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// targetPorts returns the ports from which the answers of a Service port come. Port 53 is always one of them, because
-// the switch sees the ClusterIP itself if the Service is left to the host.
+// targetPorts returns the source ports that replies from the named Service port can have. Port 53 is always included,
+// because the switch sees the ClusterIP and its port if the host proxies the Service.
 func targetPorts(endpoints []*discoveryv1.EndpointSlice, name string) []uint16 {
 	ports := []uint16{dns.Port}
 	for _, slice := range endpoints {
@@ -38,7 +38,8 @@ func targetPorts(endpoints []*discoveryv1.EndpointSlice, name string) []uint16 {
 	return slices.Compact(ports)
 }
 
-// deriveResolvers returns the getter of the trusted resolvers in the node's IP families.
+// deriveResolvers returns a getter for the trusted resolvers in the node's IP families. The list is recomputed when
+// Services or EndpointSlices change.
 func deriveResolvers(s *state.State) func() []pipeline.Resolver {
 	cfg := s.View.Cfg
 	names := cfg.TrustedResolvers()
@@ -92,7 +93,8 @@ func deriveResolvers(s *state.State) func() []pipeline.Resolver {
 	})
 }
 
-// endpointsOf returns the addresses of a Service's endpoints. One that is not serving may have lost its address.
+// endpointsOf returns the addresses of a Service's ready or serving endpoints. Other endpoints are left out, because
+// their addresses may already belong to other Pods.
 func (d *Domains) endpointsOf(service string) map[netip.Addr]bool {
 	if known := d.endpoints[service]; known != nil {
 		return known
@@ -112,8 +114,8 @@ func (d *Domains) endpointsOf(service string) map[netip.Addr]bool {
 	return all
 }
 
-// leadsToResolver reports whether a route ends at a trusted server. An entry of conntrack may outlive its endpoint, and
-// any Pod may get that endpoint's address.
+// leadsToResolver reports whether the endpoint of route is a trusted resolver or one of its current endpoints. The
+// check is needed because a conntrack entry may outlive its endpoint, and any Pod may get that endpoint's address.
 func (d *Domains) leadsToResolver(route pipeline.Route) bool {
 	server := route.Endpoint.Addr()
 	return slices.ContainsFunc(d.resolvers(), func(r pipeline.Resolver) bool {
@@ -122,8 +124,9 @@ func (d *Domains) leadsToResolver(route pipeline.Route) bool {
 	})
 }
 
-// stillSendsTo reports whether the switch has the flow for a former endpoint, because the Service's update is paced
-// or was refused. While the update is being written, nobody can tell.
+// stillSendsTo reports whether the switch still has the flow for a former endpoint of r, because the update of the
+// Service is rate-limited or was rejected. It returns false while the update is being written, because the state of the
+// flow is then unknown.
 func (d *Domains) stillSendsTo(r pipeline.Resolver, endpoint netip.Addr) bool {
 	name := cmp.Or(r.PortName, strings.ToLower(rule.ProtocolName(r.Proto)))
 	port := unit.ServicePort.Of(unit.Port{Service: r.Service, Name: name, V6: r.Address.Is6()})

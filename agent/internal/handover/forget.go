@@ -13,24 +13,24 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// An Exit is the address of a Pod, and an Egress IP that the Pod leaves with.
+// An Exit is a Pod's address together with the Egress IP (As) that its traffic is translated to.
 type Exit struct{ Pod, As netip.Addr }
 
-// flushRequest is a request to the holder of an Egress IP that has not been answered.
+// flushRequest is an unacknowledged request that the holder of an Egress IP flush a Pod's conntrack entries.
 type flushRequest struct {
-	id      uint32 // of the last message; 0 if the next one is due
+	id      uint32 // ID of the last message sent; 0 if the request should be sent now
 	withTCP bool
 	tries   int
 }
 
-// A request is repeated for as long as the holder's agent may be away and still count.
+// A flush request is retried for as long as a node can keep its Egress IPs while its agent is down.
 const (
 	flushRetryInterval = 2 * time.Second
 	maxFlushTries      = 150
 )
 
-// Forget has the holder of an Egress IP flush the connections of a Pod. TCP connections keep their address unless the
-// Pod is gone.
+// Forget requests that the holder of the Egress IP x.As flush the conntrack entries of the Pod x.Pod. TCP entries are
+// flushed only if podIsGone is set; otherwise those connections keep their source address.
 func (h *Handovers) Forget(x Exit, podIsGone bool) {
 	if h.seams != nil && h.view.Cfg.HasTunnel() {
 		h.flushRequests[x] = &flushRequest{withTCP: podIsGone}
@@ -38,10 +38,10 @@ func (h *Handovers) Forget(x Exit, podIsGone bool) {
 	}
 }
 
-// Keep withdraws Forget, because a Pod uses the exit again.
+// Keep cancels the pending flush request for x, because a Pod with that address uses the Egress IP again.
 func (h *Handovers) Keep(x Exit) { delete(h.flushRequests, x) }
 
-// sendFlushRequests sends the requests that are due, in one message for each holder.
+// sendFlushRequests sends the flush requests that are due, in one message per holder, and schedules their retry.
 func (h *Handovers) sendFlushRequests() {
 	var due []Exit
 	for x, f := range h.flushRequests {
@@ -58,14 +58,14 @@ func (h *Handovers) sendFlushRequests() {
 	for _, x := range due {
 		f, holder := h.flushRequests[x], h.addresses.HolderOf(x.As)
 		f.tries++
-		if holder == "" || f.tries > maxFlushTries { // a node that gives an address up flushes by itself
+		if holder == "" || f.tries > maxFlushTries { // A node that releases an address flushes its entries anyway.
 			delete(h.flushRequests, x)
 			continue
 		}
 		if messages[holder] == nil {
 			messages[holder] = &boundary.Handover{Step: boundary.Forget, ID: h.seams.Random() | 1}
 		}
-		if h.view.Members().WithoutClaims { // an earlier agent never answers
+		if h.view.Members().WithoutClaims { // Agents older than 0.5 never reply.
 			delete(h.flushRequests, x)
 		}
 		m := messages[holder]
@@ -90,7 +90,8 @@ func (h *Handovers) sendFlushRequests() {
 	})
 }
 
-// flush handles Forget. A node can have only the connections of its own Pods flushed.
+// flush handles a Forget message from another node: it flushes the requested conntrack entries and acknowledges the
+// message. It ignores Pod addresses that are known to belong to a node other than the sender.
 func (h *Handovers) flush(m boundary.Handover) {
 	var tuples []datapath.Tuple
 	for _, c := range m.Connections {

@@ -15,36 +15,41 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// moveKey names the move of another node.
+// moveKey identifies a move by the node that takes over the addresses, and by the ID that this node chose.
 type moveKey struct {
 	node string
 	id   uint32
 }
 
-// replyState is what this node has sent for a move.
+// replyState records what this node has sent in reply to the requests of one move.
 type replyState struct {
-	step boundary.HandoverStep // of the last request
-	// reading is set while conntrack is read for that request. sent is the reply, once there is one.
+	step boundary.HandoverStep // the step of the last request
+	// reading is set while conntrack is being listed for the last request. sent is the reply, once it has been sent.
 	reading  bool
 	sent     *sentReply
 	asHolder []boundary.EgressConnection
 	ofPods   []datapath.OpenConnection
 }
 
-// sentReply is kept, because a message may be lost and the next request asks only for what has changed since.
+// sentReply is a reply that is kept for retransmission. A lost reply must be sent again unchanged, because the reply to
+// the next request has only the changes since then.
 type sentReply struct {
 	list []boundary.EgressConnection
-	// resendAt is when it may be sent again. A request that comes earlier has probably crossed it.
+	// resendAt is the earliest time for a retransmission. A request that arrives earlier was probably sent before the
+	// reply reached the other node.
 	resendAt time.Time
 }
 
-// partSize is how many connections one message has. The receiver must get each message within 2 s.
+// partSize is the maximum number of connections in one message. The receiver must get each message within 2 s.
 const partSize = 8192
 
-// replyRetention is when a move has certainly ended, and its old holder has removed the addresses.
+// replyRetention is how long a replyState is kept. By then the move has certainly ended, and the old holder has removed
+// the addresses.
 const replyRetention = 30 * time.Second
 
-// prepareReply returns the record of a move, or nil if conntrack need not be read for the request.
+// prepareReply returns the replyState for the request m if the caller should list conntrack and reply. It returns nil
+// if the request is outdated, is being processed, or has been answered. In the last case it resends the earlier reply
+// if that is due.
 func (h *Handovers) prepareReply(m boundary.Handover) *replyState {
 	key := moveKey{m.From, m.ID}
 	a := h.replies[key]
@@ -71,8 +76,9 @@ func (h *Handovers) prepareReply(m boundary.Handover) *replyState {
 	return a
 }
 
-// expire ends the TCP entries of addresses that have left. This node does not see those connections end, so it would
-// keep them for days, and hand them over again after a return of the address.
+// expire sets a timeout of one second on the TCP entries in given whose Egress IP has left this node. This node does
+// not see those connections close, so it would keep their entries for days, and hand them over again if the address
+// returned.
 func (h *Handovers) expire(given []boundary.EgressConnection) {
 	var list []boundary.EgressConnection
 	for _, c := range given {
@@ -89,8 +95,9 @@ func aboutToExpire(c boundary.EgressConnection) boundary.EgressConnection {
 	return c
 }
 
-// connectionOf describes an entry. The kernel shortens the life of an established one while data is unacknowledged, and
-// the new holder may see no further packet. So that gets a day, which is kube-proxy's setting.
+// connectionOf converts the conntrack entry e to its form in a handover message. The kernel shortens the timeout of an
+// established TCP entry while data is unacknowledged, and the new holder may see no further packet that resets it. Such
+// an entry therefore gets a timeout of one day, which is kube-proxy's setting.
 func connectionOf(e datapath.OpenConnection, pod, as netip.AddrPort) boundary.EgressConnection {
 	const day, unacknowledged = 86400, 300
 	if e.Proto == openflow.ProtoTCP && e.Replied && !e.Closing && e.Seconds <= unacknowledged {
@@ -100,14 +107,16 @@ func connectionOf(e datapath.OpenConnection, pod, as netip.AddrPort) boundary.Eg
 		Closing: e.Closing, Seconds: e.Seconds}
 }
 
-// filteredConnections is an optional part of datapath.KernelConnections.
+// filteredConnections is an optional extension of datapath.KernelConnections.
 type filteredConnections interface {
-	// OpenConnectionsAs lists the entries whose sources are translated to some addresses. It may list others too.
+	// OpenConnectionsAs lists the entries whose source is translated to one of the addresses in as. It may list other
+	// entries too.
 	OpenConnectionsAs(as []netip.Addr, done func([]datapath.OpenConnection, error))
 }
 
-// listConntrack lists conntrack. If some addresses are given, it may leave out the entries that are not translated to them.
-// After an error it reports false: this node then does not answer, and the other one asks again.
+// listConntrack lists the conntrack entries and passes them to then. If as is not empty, entries that are not
+// translated to one of those addresses may be left out. After an error, then receives false; this node then sends no
+// reply, and the other node retries.
 func (h *Handovers) listConntrack(as []netip.Addr, then func([]datapath.OpenConnection, bool)) {
 	done := func(all []datapath.OpenConnection, err error) {
 		if err != nil {
@@ -139,8 +148,8 @@ func (h *Handovers) reply(a *replyState, to boundary.Handover, list []boundary.E
 	}
 }
 
-// replyAsHolder sends the connections that the host translates to some addresses, as far as they differ from what it
-// has sent before.
+// replyAsHolder replies to AskAll or AskRest with the connections that the host translates to m.IPs. After the first
+// reply of a move, it sends only the changes.
 func (h *Handovers) replyAsHolder(m boundary.Handover) {
 	a := h.prepareReply(m)
 	if a == nil {
@@ -160,7 +169,7 @@ func (h *Handovers) replyAsHolder(m boundary.Handover) {
 	})
 }
 
-// translatedTo returns the connections that the host translates to some addresses.
+// translatedTo returns the Egress connections in all whose source the host translates to one of ips.
 func translatedTo(ips []netip.Addr, all []datapath.OpenConnection) []boundary.EgressConnection {
 	list := make([]boundary.EgressConnection, 0, len(all))
 	for _, e := range all {
@@ -172,8 +181,9 @@ func translatedTo(ips []netip.Addr, all []datapath.OpenConnection) []boundary.Eg
 	return list
 }
 
-// connectionDelta returns the TCP connections that have ended, and then the connections that are new, have another state, or
-// were about to expire and have been used since. No two of them share a tuple, so they can be restored in any order.
+// connectionDelta returns the updates that turn the list before into the list now. First come the TCP connections that
+// have ended, marked to expire. Then come the connections that are new, have changed state, or were about to expire and
+// have been used since. No two updates share a tuple, so they can be restored in any order.
 func connectionDelta(before, now []boundary.EgressConnection) []boundary.EgressConnection {
 	if len(before) == 0 {
 		return now
@@ -206,7 +216,8 @@ func connectionDelta(before, now []boundary.EgressConnection) []boundary.EgressC
 	return append(gone, changed...)
 }
 
-// packedTuple is a connection's wire without pointers, which is several times faster as the key of a large map.
+// packedTuple packs the protocol, the translated source and the server of c into an array. As the key of a large map,
+// that is several times faster than natTuple, which contains pointers.
 func packedTuple(c *boundary.EgressConnection) (b [37]byte) {
 	*(*[16]byte)(b[:]), *(*[16]byte)(b[16:]) = c.As.Addr().As16(), c.Server.Addr().As16()
 	binary.BigEndian.PutUint32(b[32:], uint32(c.As.Port())<<16|uint32(c.Server.Port()))
@@ -214,8 +225,8 @@ func packedTuple(c *boundary.EgressConnection) (b [37]byte) {
 	return b
 }
 
-// replyForPods sends the connections of this node's Pods that leave with some addresses. An agent that does not know
-// their Egresses yet waits until it is asked again.
+// replyForPods replies to AskPods with the connections of this node's Pods that use the Egress IPs m.IPs. If the agent
+// does not know the Egresses of all its Pods yet, it sends nothing, and the other node retries.
 func (h *Handovers) replyForPods(m boundary.Handover) {
 	unknown := func(pod netip.Addr) bool { return h.env.Store.Wanted(datapath.SourceKey(pod)) == nil }
 	if !h.view.Synced(state.Restored) ||
@@ -235,8 +246,9 @@ func (h *Handovers) replyForPods(m boundary.Handover) {
 	})
 }
 
-// listPodConnections lists the connections of this node's Pods that leave with some addresses, as the switch tracks them and as
-// a holder would. It judges by the Egresses that the Pods have at the time of the call.
+// listPodConnections finds the connections of this node's Pods that use one of the Egress IPs in ips. It passes them to
+// then in two forms: as the switch's conntrack entries, and as connections for the holder, assuming that source ports
+// were preserved. It uses the Egresses that apply to the Pods at the time of the call.
 func (h *Handovers) listPodConnections(ips []netip.Addr,
 	then func([]datapath.OpenConnection, []boundary.EgressConnection, bool)) {
 	moves := func(r conntrack.Route) bool { return slices.Contains(ips, r.As) }

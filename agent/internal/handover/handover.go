@@ -1,16 +1,17 @@
-// Package handover keeps connections alive while their Egress IP moves, by giving the new holder their conntrack
-// entries. It needs the kernel datapath.
+// Package handover keeps connections alive while their Egress IP moves to another node, by copying their conntrack
+// entries to the new holder. It needs the kernel datapath. Start with Handovers.Take in take.go, which is the new
+// holder's side; give.go has the side of the other nodes.
 //
 //	              new holder                                 old holder
 //	Copying       AskAll ──────────────────────────────────▶ lists its entries, and keeps forwarding
 //	              restores them ◀─────────────────── Answer
 //	Completing    adds and announces the address
-//	              AskRest ─────────────────────────────────▶ lists those that are new since
+//	              AskRest ─────────────────────────────────▶ lists the changes since then
 //	              restores them ◀─────────────────── Answer
 //	              claims the address ──────────────────────▶ removes the address
 //
-// If the old holder is dead or does not answer, the nodes of the Pods know the connections, but not their translated
-// source ports. Linux keeps a port unless it is taken, so the new holder assumes that it was kept.
+// If the old holder is dead or does not reply, the nodes of the Pods know the connections, but not their translated
+// source ports. Linux preserves a source port unless it is in use, so the new holder assumes that it was preserved.
 //
 //	              new holder                                 every node
 //	Recovering    adds and announces the address
@@ -18,8 +19,8 @@
 //	              restores them ◀─────────────────── Answer
 //	              Wake ────────────────────────────────────▶ makes the Pods send an acknowledgement
 //
-// A server that does not know the port resets the connection at that acknowledgement, so the Pod does not hang.
-// Every phase ends after a timeout, and the address moves in any case.
+// If the assumed port is wrong, the server replies to that acknowledgement with a reset, so the Pod does not hang.
+// Every phase has a timeout, and the address moves in any case.
 package handover
 
 import (
@@ -33,7 +34,7 @@ import (
 	"towtank/agent/tables"
 )
 
-// Phase is how far an address has come on its way to this node.
+// Phase is the current step in the handover of an Egress IP to this node.
 type Phase int
 
 // The phases. The package comment shows them.
@@ -44,17 +45,18 @@ const (
 	Recovering
 )
 
-// Addresses is what the Egress concern knows about addresses.
+// Addresses provides the Egress concern's view of where Egress IPs are placed.
 type Addresses interface {
-	// IsOurs reports whether this node holds an address, or is to hold it.
+	// IsOurs reports whether this node holds an address or has been chosen to hold it.
 	IsOurs(netip.Addr) bool
-	// IsUp reports whether this node forwards for an address, and has announced it.
+	// IsUp reports whether this node forwards traffic for an address and has announced it.
 	IsUp(netip.Addr) bool
 	// HolderOf returns the node that most likely holds an address, or "".
 	HolderOf(netip.Addr) string
 }
 
-// Handovers are the moves in which this node takes part.
+// Handovers manages the handovers in which this node takes part, whether as the new holder, the old holder or the node
+// of a Pod.
 type Handovers struct {
 	env       *tables.Env
 	view      *state.View
@@ -64,13 +66,13 @@ type Handovers struct {
 
 	phases reads.Mutable[netip.Addr, Phase]
 	moves  []*move
-	writes []func() // the first is running
-	// replies has what this node has sent, for the request that follows.
+	writes []func() // queue of conntrack writes; the first is in progress
+	// replies has what this node has sent for each move of another node, to answer that move's later requests.
 	replies       map[moveKey]*replyState
 	flushRequests map[Exit]*flushRequest
 }
 
-// New returns a value that has no moves yet.
+// New returns a Handovers with no move in progress.
 func New(env *tables.Env, addresses Addresses, pipeline func() *pipeline.Node) *Handovers {
 	s := state.Of(env)
 	return &Handovers{
@@ -85,10 +87,11 @@ func (h *Handovers) Possible() bool {
 	return h.seams != nil && h.view.InKernel() && h.view.Cfg.HasTunnel() && !h.view.Members().HashOnly
 }
 
-// Phase returns the phase of an address. The caller is rendered again when it changes.
+// Phase returns the handover phase of ip, or None if it is not being handed over to this node. A unit that calls Phase
+// is rendered again when the phase changes.
 func (h *Handovers) Phase(ip netip.Addr) Phase { return h.phases.Get(ip) }
 
-// Receive takes a message of another agent, or of this one.
+// Receive handles a handover message from another agent, or from this agent itself.
 func (h *Handovers) Receive(m boundary.Handover) {
 	if h.seams == nil {
 		return

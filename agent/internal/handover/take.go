@@ -14,55 +14,58 @@ import (
 )
 
 const (
-	// phaseTimeout bounds each phase. Two of them are well within the time for which the old holder keeps an address.
+	// phaseTimeout limits each phase. Two phases are well within the time for which the old holder keeps an address.
 	phaseTimeout = 5 * time.Second
-	// requestRetryInterval is when a request is repeated, because the other agent may be restarting.
+	// requestRetryInterval is how often an unanswered request is repeated. The other agent may be restarting.
 	requestRetryInterval = 500 * time.Millisecond
-	// announceDelay is how long other machines get to act on an announcement. After that, no connection can be opened
-	// through the old holder.
+	// announceDelay is how long other machines get to process the announcement of an address. After that, no new
+	// connection can be opened through the old holder.
 	announceDelay = 20 * time.Millisecond
 )
 
-// move is some addresses that come to this node from the same holder.
+// move is the handover of a batch of addresses from one previous holder to this node.
 type move struct {
 	id    uint32
 	ips   []netip.Addr
 	from  string
 	phase Phase
-	// onlyMissing is set if this node's own entries are newer than those of the other node.
+	// onlyMissing is set if this node's conntrack entries are newer than the other node's, and must not be overwritten.
 	onlyMissing bool
 	attempts    uint32
-	// round is replaced with each phase, so that late results of an earlier phase change nothing.
+	// round is replaced at the start of each phase, so that late results of an earlier phase can be recognised.
 	round *round
 }
 
-// round is one request to some nodes, and their answers.
+// round is the state of one phase of a move: a request to one or more nodes, and their replies.
 type round struct {
 	requested bool
-	// firstAttempt is that of its first request. awaited has the parts that each node has sent so far.
+	// firstAttempt is the attempt number of the round's first request. awaited has the nodes whose reply is incomplete,
+	// each with the part numbers received so far.
 	firstAttempt uint32
 	awaited      map[string]map[int]bool
 	restoring    int
 	timeout      boundary.Timer
-	// byTuple has the connection that was restored first for each pair of source and server, while recovering.
+	// byTuple has the first connection that was restored for each tuple. It is used only in the phase Recovering.
 	byTuple map[natTuple]recoveredConnection
-	// lastPort has the last port that withUnusedPort has tried towards each server.
+	// lastPort has the last source port that withUnusedPort has tried for each Egress IP and server.
 	lastPort map[natTuple]uint16
 }
 
-// natTuple is a connection as its server knows it.
+// natTuple identifies a connection as its server sees it: by protocol, source (as) and server.
 type natTuple struct {
 	proto      uint8
 	as, server netip.AddrPort
 }
 
+// recoveredConnection is a connection together with the node that reported it.
 type recoveredConnection struct {
 	boundary.EgressConnection
 	node string
 }
 
-// Take begins to fetch the connections of an address that is newly placed on this node. from is its last holder, or ""
-// if it had none. The addresses of one turn share their messages, and the readings of conntrack.
+// Take starts the handover of ip, which has just been assigned to this node. from is the previous holder, or "" if
+// there was none. onNode means that this node already has the address, which skips the phase Copying. Addresses that
+// are taken in the same loop iteration share their messages and conntrack listings.
 func (h *Handovers) Take(ip netip.Addr, from string, onNode bool) {
 	phase := Copying
 	switch {
@@ -74,7 +77,8 @@ func (h *Handovers) Take(ip netip.Addr, from string, onNode bool) {
 	h.begin(ip, from, phase, false)
 }
 
-// TakeMissing fetches the connections that an earlier holder has forwarded while it was cut off.
+// TakeMissing fetches the connections of ip that the node from forwarded while it was partitioned from the cluster. It
+// adds only those that do not conflict with this node's conntrack entries.
 func (h *Handovers) TakeMissing(ip netip.Addr, from string) { h.begin(ip, from, Completing, true) }
 
 func (h *Handovers) begin(ip netip.Addr, from string, phase Phase, onlyMissing bool) {
@@ -89,7 +93,7 @@ func (h *Handovers) begin(ip netip.Addr, from string, phase Phase, onlyMissing b
 	h.phases.Set(ip, phase)
 }
 
-// Cancel ends the move of an address that is no longer placed on this node.
+// Cancel stops the handover of ip, which is no longer assigned to this node.
 func (h *Handovers) Cancel(ip netip.Addr) {
 	h.phases.Delete(ip)
 	for _, m := range h.moves {
@@ -97,7 +101,7 @@ func (h *Handovers) Cancel(ip netip.Addr) {
 	}
 }
 
-// enter begins a phase, or ends the move.
+// enter starts the given phase of m and its timeout. The phase None ends the move.
 func (h *Handovers) enter(m *move, phase Phase) {
 	if m.round != nil {
 		m.round.timeout.Stop()
@@ -126,7 +130,8 @@ func (h *Handovers) enter(m *move, phase Phase) {
 	})
 }
 
-// giveUp ends a phase without all its answers.
+// giveUp ends the current phase of m although replies are missing. Copying falls back to Recovering; in any other
+// phase, the move ends.
 func (h *Handovers) giveUp(m *move) {
 	h.env.Log.Info("Not all connections of Egress IPs were handed over", "addresses", m.ips, "from", m.from)
 	if m.phase == Copying {
@@ -136,7 +141,8 @@ func (h *Handovers) giveUp(m *move) {
 	}
 }
 
-// Advance sends the requests that are due. It is called at the end of each turn.
+// Advance sends the requests that are due, and abandons phases whose previous holder has died. It is called at the end
+// of each loop iteration.
 func (h *Handovers) Advance() {
 	h.sendFlushRequests()
 	for _, m := range slices.Clone(h.moves) {
@@ -181,7 +187,8 @@ func (h *Handovers) sendRequest(m *move, step boundary.HandoverStep, nodes ...st
 	})
 }
 
-// restore writes the connections of an answer into conntrack. It ignores answers that this node has not asked for.
+// restore writes the connections in answer to conntrack, and advances the move when all replies have been written. It
+// ignores duplicate, outdated and unrequested replies.
 func (h *Handovers) restore(answer boundary.Handover) {
 	i := slices.IndexFunc(h.moves, func(m *move) bool {
 		parts := m.round.awaited[answer.From]
@@ -225,7 +232,7 @@ func (h *Handovers) restore(answer boundary.Handover) {
 	})
 }
 
-// writeMissing writes the connections that clash with none of this node's.
+// writeMissing writes to conntrack the connections in list that conflict with none of this node's entries for ips.
 func (h *Handovers) writeMissing(ips []netip.Addr, list []boundary.EgressConnection, done func(error)) {
 	if len(list) == 0 {
 		done(nil)
@@ -243,8 +250,9 @@ func (h *Handovers) writeMissing(ips []netip.Addr, list []boundary.EgressConnect
 	})
 }
 
-// write gives connections to conntrack. One write runs at a time, because a later one may correct an earlier one.
-// An empty write waits for its turn too, so that no phase ends before the writes of the phase before it.
+// write queues list to be written to conntrack, and calls done afterwards. One write runs at a time, because a later
+// write may correct an earlier one. An empty list is queued too, so that no phase ends before the writes of the
+// previous phase.
 func (h *Handovers) write(list []boundary.EgressConnection, done func(error)) {
 	next := func(err error) {
 		h.writes = slices.Delete(h.writes, 0, 1)
@@ -265,8 +273,8 @@ func (h *Handovers) write(list []boundary.EgressConnection, done func(error)) {
 	}
 }
 
-// filterValid keeps the connections that lead from a Pod to the outside, with one of the addresses that move. Any other
-// entry could let packets pass a policy.
+// filterValid keeps only the TCP and UDP connections that go from a Pod to an external server, and are translated to
+// one of m.ips. Restoring any other entry could let packets bypass a policy.
 func (h *Handovers) filterValid(m *move, list []boundary.EgressConnection) []boundary.EgressConnection {
 	isPod := memoize(h.isPod)
 	isOutside := memoize(func(a netip.Addr) bool { return !h.isPod(a) && !h.view.Addresses.Has(a) })
@@ -279,7 +287,7 @@ func (h *Handovers) filterValid(m *move, list []boundary.EgressConnection) []bou
 	})
 }
 
-// memoize returns a function that calls test once for each address. Many connections have the same ends.
+// memoize returns a version of test that caches its result for each address. Many connections share their addresses.
 func memoize(test func(netip.Addr) bool) func(netip.Addr) bool {
 	results := map[netip.Addr]bool{}
 	return func(a netip.Addr) bool {
@@ -304,9 +312,12 @@ func (h *Handovers) entriesOf(list []boundary.EgressConnection) []datapath.OpenC
 	return entries
 }
 
-// resolvePortConflicts handles Pods that use the same port towards the same server. Only one of them has kept its port, and no
-// node knows which. A wrong guess would make that Pod hang, because the server ignores its packets. So all these TCP
-// connections get ports that the server does not know, and are reset. It also returns the nodes that must be woken.
+// resolvePortConflicts handles Pods that use the same source port towards the same server. The old holder preserved the
+// port of only one of them, and no node knows which. A wrong guess would make a Pod hang, because the server ignores
+// its packets. So all conflicting TCP connections get ports that the server does not know, which makes the server reset
+// them. For UDP, the first connection wins.
+//
+// It returns the connections to restore, and the nodes that need a Wake message.
 func (r *round) resolvePortConflicts(list []boundary.EgressConnection, node string) (out []boundary.EgressConnection,
 	wake []string) {
 	wake = []string{node}
@@ -330,8 +341,9 @@ func (r *round) resolvePortConflicts(list []boundary.EgressConnection, node stri
 	return out, slices.Compact(wake)
 }
 
-// withUnusedPort gives a connection the lowest port that no other one has. The dead holder may have translated a port
-// to any from 1024 on, and the server would not reset a connection with that port.
+// withUnusedPort returns c with the lowest translated source port that no other connection to its server has. Low ports
+// are best: the dead holder may have used any port from 1024 on, and the server would not reset a connection on a port
+// that it knows.
 func (r *round) withUnusedPort(c boundary.EgressConnection) boundary.EgressConnection {
 	server := natTuple{c.Proto, netip.AddrPortFrom(c.As.Addr(), 0), c.Server}
 	for r.lastPort[server] < math.MaxUint16 {

@@ -10,22 +10,24 @@ import (
 )
 
 const (
-	// wakeRetryDelay is just over the time in which Linux replies to one stray segment (net.ipv4.tcp_invalid_ratelimit).
+	// wakeRetryDelay is slightly longer than the interval in which Linux replies to at most one out-of-window segment
+	// (net.ipv4.tcp_invalid_ratelimit).
 	wakeRetryDelay = 550 * time.Millisecond
 	// wakeBatch segments are sent every wakeGap, so that they do not fill the queues of the switch.
 	wakeBatch, wakeGap = 200, 10 * time.Millisecond
 )
 
-// Abandon is called when this node's Pods are about to stop using some addresses, because those have no holder or a
-// nearer one has appeared. Their connections then leave with another address, so the servers reset them when woken.
+// Abandon makes local Pods send an ACK on their TCP connections that use the Egress IPs in ips. It is called when the
+// Pods are about to stop using those addresses, because they have no holder or a nearer holder has appeared. The ACKs
+// leave with another source address, so the servers reset the connections and the Pods do not hang.
 func (h *Handovers) Abandon(ips []netip.Addr) {
 	h.listPodConnections(ips, func(entries []datapath.OpenConnection, _ []boundary.EgressConnection, _ bool) {
 		h.wake(entries)
 	})
 }
 
-// wake makes Pods send an acknowledgement on some connections. It does so twice, in case a packet is lost or the first
-// sequence number happens to be in the window.
+// wake makes local Pods send an ACK on the TCP connections in entries, by sending them an out-of-window segment. It
+// does so twice, in case a packet is lost or the first sequence number happens to be in the window.
 func (h *Handovers) wake(entries []datapath.OpenConnection) {
 	if len(entries) > 0 {
 		h.sendStrayAcks(entries, 0)

@@ -1,5 +1,6 @@
-// Package notice has the objects that keep neighbour caches right. Nothing on the node shows whether one has had its
-// effect, so it is sent by a plan, and again now and then, for as long as a unit wants it.
+// Package notice keeps neighbour (ARP and NDP) caches up to date, by sending gratuitous ARPs and by resolving the MAC
+// addresses of tunnel peers. The agent cannot observe whether such a notice has worked, so it sends the notice on a
+// schedule and repeats it for as long as a unit wants it. Start with Notice and Sender.
 package notice
 
 import (
@@ -10,31 +11,34 @@ import (
 	"towtank/datapath"
 )
 
-// Notice is such an object.
+// Notice is a datapath object that is sent on a schedule instead of being installed: an Announcement or a
+// TunnelNeighbour.
 type Notice interface {
 	datapath.Object
-	// Plan returns after how long it is sent when it takes the place of last, which is nil if there was none. If the
-	// two are the same, Open vSwitch may have lost what it knew.
+	// Plan returns the delays after which the notice should be sent when it replaces last, which is nil for a new
+	// notice. If last equals the notice, Open vSwitch may have lost its neighbour cache.
 	Plan(last Notice) []time.Duration
-	// Every returns how often it is sent besides, 0 for never.
+	// Every returns the interval at which the notice is also repeated, or 0 if it is not repeated.
 	Every() time.Duration
 }
 
 // Announcement is the gratuitous ARP, or the unsolicited neighbour advertisement, of an address that the node holds.
 type Announcement struct {
 	datapath.Announcement
-	// Found is set if the address was there at the start, and nothing says that another node has had it since.
+	// Found is set if the node had the address when the agent started, and there is no sign that another node has held
+	// it since.
 	Found bool
-	// Named is set if a status names this node: who had the address has sent from it until then.
+	// Named is set if a status in the API names this node as the holder. Until then, the previous holder may have sent
+	// packets from the address.
 	Named bool
-	// Round counts the times that another node may have claimed it, as the two could not hear each other.
+	// Round counts the network partitions during which another node may have claimed the address.
 	Round int
 	// Contested is set while another agent is missing or cannot forward. Its node may still reply to ARP requests.
 	Contested bool
 }
 
-// repeatAfter is when an address is announced once more: who held it before has let go of it by then, and may have
-// replied to an ARP request in between.
+// repeatAfter is the delay before an address is announced a second time. By then the previous holder has released it;
+// that node may have replied to an ARP request after the first announcement.
 const repeatAfter = 2 * time.Second
 
 // contestedEvery is how often a notice is repeated while two nodes may answer for its address.
@@ -43,7 +47,7 @@ const contestedEvery = 5 * time.Second
 // Kind implements datapath.Object.
 func (a Announcement) Kind() datapath.Kind { return datapath.KindAnnouncement }
 
-// Key names the address.
+// Key identifies the announcement by its IP address.
 func (a Announcement) Key() datapath.Key { return datapath.Key{Kind: a.Kind(), Name: a.IP.String()} }
 
 func (a Announcement) String() string {
@@ -72,7 +76,8 @@ func (a Announcement) Plan(last Notice) []time.Duration {
 	return nil
 }
 
-// Every implements Notice. A node that was to give the address up may do so late, and has sent from it until then.
+// Every implements Notice. An announcement is always repeated, because the previous holder may release the address
+// late, and send packets from it until then.
 func (a Announcement) Every() time.Duration {
 	if a.Contested {
 		return contestedEvery
@@ -80,31 +85,32 @@ func (a Announcement) Every() time.Duration {
 	return time.Minute
 }
 
-// TunnelNeighbour has the userspace datapath resolve the MAC of a tunnel's far end in advance: it drops the packet for
-// which it has to ask.
+// TunnelNeighbour makes the userspace datapath resolve the MAC address of a tunnel peer in advance. Otherwise the
+// datapath would drop the packet that triggers the resolution.
 type TunnelNeighbour struct {
 	IP netip.Addr
-	// Node has the address; "" if none is known to.
+	// Node is the node that has the address, or "" if that is unknown.
 	Node string
-	// Term is that of the claim for an Egress IP.
+	// Term is the term of the current boundary.Claim, if IP is an Egress IP.
 	Term uint64
-	// Successor has taken the Egress IP according to the status, while Node's claim is still the last one known.
+	// Successor is the new holder of the Egress IP according to the status, while the last known claim is still Node's.
 	Successor string
-	// Away is set while that node is no member: it may come back with another MAC.
+	// Away is set while Node is not a gossip member. It may come back with another MAC address.
 	Away bool
-	// Contested is as in Announcement. The switch does not learn from a repeated announcement, because a cached flow
-	// handles it, so it is told again what the kernel has learned.
+	// Contested has the same meaning as in Announcement. The switch does not learn from a repeated announcement,
+	// because a cached flow handles it, so the agent periodically passes it the MAC address that the kernel has
+	// learned.
 	Contested bool
 }
 
-// releaseDelay is how long after another node has taken an address the one before it is given to release it. Until then both
-// may reply to an ARP request.
+// releaseDelay is how long the previous holder of an address gets to release it after another node has taken it. Until
+// then, both nodes may reply to an ARP request.
 const releaseDelay = 500 * time.Millisecond
 
 // Kind implements datapath.Object.
 func (n TunnelNeighbour) Kind() datapath.Kind { return datapath.KindTunnelNeighbour }
 
-// Key names the address.
+// Key identifies the tunnel neighbour by its IP address.
 func (n TunnelNeighbour) Key() datapath.Key { return datapath.Key{Kind: n.Kind(), Name: n.IP.String()} }
 
 func (n TunnelNeighbour) String() string {
@@ -122,14 +128,14 @@ func (n TunnelNeighbour) Plan(last Notice) []time.Duration {
 		!known && n.Term > 1: // it may have moved just now
 		return []time.Duration{0, releaseDelay}
 	case known && n.Away && !was.Away && n.Contested:
-		return []time.Duration{releaseDelay} // another node takes the Egress IP, and its status may never say so
+		return []time.Duration{releaseDelay} // Another node takes the Egress IP, and the status may never show that.
 	case known && n.Away && !was.Away:
 		return nil
 	}
 	return []time.Duration{0}
 }
 
-// Every implements Notice: well within the 15 minutes after which OVS forgets a neighbour that is not used.
+// Every implements Notice. The interval is well below the 15 minutes after which OVS expires an unused neighbour.
 func (n TunnelNeighbour) Every() time.Duration {
 	if n.Node == "" {
 		return 0

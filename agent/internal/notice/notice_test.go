@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// The userspace datapath may miss the gratuitous ARP of an Egress IP's next holder. Nobody takes a node's own address.
+// When a node is lost, its Egress IP is resolved again, because the userspace datapath may miss the gratuitous ARP of
+// the next holder. The node's own address is not resolved again, because no other node takes it.
 func TestResolvingWhenANodeIsLost(t *testing.T) {
 	was := TunnelNeighbour{IP: netip.MustParseAddr("192.0.2.1"), Node: "n1"}
 	for contested, want := range map[bool][]time.Duration{true: {releaseDelay}, false: nil} {
@@ -20,7 +21,7 @@ func TestResolvingWhenANodeIsLost(t *testing.T) {
 	}
 }
 
-// The former holder may still reply when a node first asks for an address that has moved.
+// An address that has moved is resolved twice, because the previous holder may still reply to the first request.
 func TestResolvingAnAddressThatHasMoved(t *testing.T) {
 	for term, want := range map[uint64][]time.Duration{1: {0}, 2: {0, releaseDelay}} {
 		is := TunnelNeighbour{IP: netip.MustParseAddr("192.0.2.1"), Node: "n1", Term: term}

@@ -11,16 +11,18 @@ import (
 	"towtank/datapath"
 )
 
-// Sender sends the notices that the Store wants. Those that are due together go together.
+// Sender sends the notices in the Store according to their schedules. Notices that are due at the same time share one
+// timer.
 type Sender struct {
 	env  *tables.Env
-	last map[datapath.Key]*Notice // a pointer, by which a timer knows that its notice was replaced
+	last map[datapath.Key]*Notice // Timers compare the pointers to detect that their notice was replaced.
 }
 
 // NewSender returns a sender that has sent nothing.
 func NewSender(env *tables.Env) *Sender { return &Sender{env: env, last: map[datapath.Key]*Notice{}} }
 
-// Put takes ops of notices, which are done with that.
+// Put applies operations that add, replace or delete notices, and schedules the sending of the new notices. The
+// operations count as complete when Put returns.
 func (s *Sender) Put(ops []datapath.Op) {
 	planned := map[time.Duration][]datapath.Key{}
 	regular := map[time.Duration][]*Notice{}
@@ -68,7 +70,7 @@ func (s *Sender) repeat(every time.Duration, list []*Notice) {
 	})
 }
 
-// send sends what is wanted for some keys now.
+// send sends the notices that the Store currently wants for keys.
 func (s *Sender) send(keys []datapath.Key) {
 	var announcements []datapath.Announcement
 	for _, k := range keys {
@@ -90,8 +92,8 @@ func (s *Sender) send(keys []datapath.Key) {
 	})
 }
 
-// Retries of a neighbour that does not reply. Together they outlast the kernel's three ARP requests, one a second: an
-// address that came up meanwhile is asked for again by then.
+// These control the retries for a neighbour that does not reply. Together the retries last longer than the kernel's
+// three ARP requests, one per second, so an address that came up in the meantime gets a new request.
 const (
 	resolveTries = 9
 	resolveRetry = 500 * time.Millisecond

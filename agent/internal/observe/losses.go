@@ -7,8 +7,9 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// lossCounters counts the reports that did not reach the agent. Besides the meter, the kernel, ovs-vswitchd and the agent
-// each have a queue that can overflow. So the copies that the meter was offered are compared with those that arrived.
+// lossCounters counts the connection reports that did not reach the agent. Besides the meter, a queue in the kernel, in
+// ovs-vswitchd or in the agent can drop a report. So the number of packet copies that entered the meter is compared
+// with the number that arrived.
 type lossCounters struct {
 	allowed, denied uint64
 	// received is how many copies have arrived. offered and dropped are the meter's counts since the agent started.
@@ -17,8 +18,8 @@ type lossCounters struct {
 	last map[uint32]openflow.MeterCount
 }
 
-// Metered takes the counters of all meters. A copy that had not been dropped at the previous call is lost if it has
-// still not arrived.
+// Metered updates the counts of lost reports from the current counters of all meters. A packet copy counts as lost if a
+// meter dropped it, or if it had entered the meter by the previous call and has still not arrived.
 func (o *Observer) Metered(meters []openflow.MeterCount) {
 	l := &o.losses
 	due := l.offered
@@ -32,7 +33,7 @@ func (o *Observer) Metered(meters []openflow.MeterCount) {
 		now[m.ID] = m
 		before := l.last[m.ID]
 		switch {
-		case first: // the counters are those of earlier agents
+		case first: // the counts so far belong to earlier agents
 			before = m
 		case m.Packets < before.Packets || m.Dropped < before.Dropped: // it is a new meter
 			before = openflow.MeterCount{}
@@ -49,10 +50,12 @@ func (o *Observer) Metered(meters []openflow.MeterCount) {
 	}
 	l.last = now
 	l.allowed = max(l.allowed, l.dropped, due-min(due, l.received))
-	if _, exists := now[pipeline.MeterObserved]; !exists { // its last copies arrived, but were never read as offered
+	// The meter is gone, so its last copies arrived without being counted in offered.
+	if _, exists := now[pipeline.MeterObserved]; !exists {
 		l.offered = max(l.offered, l.received+l.allowed)
 	}
 }
 
-// Missed counts denied or refused packets whose reports found the agent's queue full.
+// Missed adds n to the count of lost reports of denied or refused packets. It is called for reports that were dropped
+// because the agent's queue was full.
 func (o *Observer) Missed(n uint64) { o.losses.denied += n }

@@ -1,10 +1,10 @@
-// Package observe makes a record of each new connection that the switch reports.
+// Package observe records each new connection that the switch reports. Start with Observer.Record.
 //
-//	switch ─▶ pipeline.Report ─▶ record.go: no repeats, names ─┬─▶ ring: the latest records ─┬─▶ seen.Page
+//	switch ─▶ pipeline.Report ─▶ record.go: deduplicate, name ─┬─▶ ring: the latest records ─┬─▶ seen.Page
 //	                                                           └─▶ counts, by edge ──────────┘
 //
-// Denied and refused connections are always reported. Allowed connections are reported only while the one unit of this
-// concern exists: with the setting flowLog: all, or while somebody watches. A report never writes a table.
+// Denied and refused connections are always reported. Allowed connections are reported only while this concern's single
+// unit exists: with the setting flowLog: all, or while a client watches. A report never writes to a table.
 package observe
 
 import (
@@ -24,7 +24,7 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// Observer is the concern.
+// Observer is the concern that records and counts the connections on this node.
 type Observer struct {
 	*base
 	env      *tables.Env
@@ -35,14 +35,16 @@ type Observer struct {
 	leased     *reads.Value[bool]
 	lease      boundary.Timer
 	switchDown bool
-	// recordingSince is zero unless the switch copies allowed connections now. recorded is for how long it did before,
-	// and first when it began.
+	// recordingSince is when the current period of copying allowed connections began, or zero if the switch is not
+	// copying them now. firstRecording is the start of the first period, and recorded is the total length of the
+	// finished periods.
 	recordingSince, firstRecording time.Time
 	recorded                       time.Duration
 
 	recent recentConnections
 	ring   ring
-	// A scan of closed ports must not displace the counts of the connections that work.
+	// Delivered and denied connections are counted separately, so that a scan of closed ports cannot evict the counts
+	// of working connections.
 	delivered, denied edgeCounts
 	losses            lossCounters
 }
@@ -88,7 +90,8 @@ func (o *Observer) event(ev any, _ runtime.Object) {
 	}
 }
 
-// updateRecordingTime keeps track of the time during which the switch has the flows and can reach the agent.
+// updateRecordingTime starts or ends a recording period. The node is recording while the switch has the flows that copy
+// allowed connections, and is connected to the agent.
 func (o *Observer) updateRecordingTime() {
 	recording := o.Observed() && !o.switchDown && o.env.IsClean(onlyUnit) && o.env.Store.Realised(onlyUnit)
 	switch was := !o.recordingSince.IsZero(); {
@@ -103,7 +106,7 @@ func (o *Observer) updateRecordingTime() {
 	}
 }
 
-// renewLease begins or renews the lease.
+// renewLease turns on the recording of allowed connections for the duration seen.Lease, or extends it.
 func (o *Observer) renewLease() {
 	if o.leased.Get() {
 		o.lease.Stop()
@@ -117,7 +120,8 @@ func (o *Observer) renewLease() {
 	})
 }
 
-// Answer returns what the node has recorded.
+// Answer returns the records and counts that q requests. If q.Watch is set, it also starts or extends the recording of
+// allowed connections.
 func (o *Observer) Answer(q seen.Query) seen.Page {
 	if q.Watch {
 		o.renewLease()

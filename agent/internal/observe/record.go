@@ -17,7 +17,8 @@ import (
 // firstEphemeral is the lowest port that Linux gives to clients (net.ipv4.ip_local_port_range).
 const firstEphemeral = 32768
 
-// Record records the connection of a report, unless it has a record already or is no new connection.
+// Record stores and counts the connection that r reports. It ignores packets that do not open a connection, and
+// connections that are already recorded.
 func (o *Observer) Record(r *pipeline.Report) {
 	if r.Copied {
 		o.losses.received++
@@ -42,7 +43,7 @@ func (o *Observer) Record(r *pipeline.Report) {
 		x.Server.Name = o.state.Names.NameOf(unit.Way{Client: r.Client.Addr(), Server: r.Server.Addr()})
 	}
 	if x.Client.IsNode() && x.Client.Node == x.Node && x.Server.IsPod() && !o.pipeline().IsOwn(r) {
-		x.Client.Node = "" // it only has an address of the node, and policies apply to it
+		x.Client.Node = "" // The client only uses an address of the node, and policies apply to it.
 	}
 	dialled := r.Dialled.Addr()
 	if r.Group != 0 {
@@ -56,7 +57,8 @@ func (o *Observer) Record(r *pipeline.Report) {
 
 	o.ring.add(x)
 	switch {
-	case r.Mark != 0 && x.Client.Node != x.Node: // it only leaves here, and the client's node counts it
+	// This is only the Egress node; the client's node counts the connection.
+	case r.Mark != 0 && x.Client.Node != x.Node:
 	case x.Verdict.Delivered():
 		o.delivered.add(&x)
 	default:
@@ -76,9 +78,10 @@ func (o *Observer) verdict(r *pipeline.Report) seen.Verdict {
 	return seen.Dropped
 }
 
-// isDuplicate reports whether a packet belongs to a connection that has a record. The switch copies only the first packet of
-// an allowed connection, but it reports each packet that it does not forward. And a reply of UDP that comes after
-// conntrack has forgotten the request looks like a new connection to the client's port.
+// isDuplicate reports whether r belongs to a connection that is already recorded, and remembers r for later calls.
+// There are two causes of duplicates. The switch copies only the first packet of an allowed connection, but reports
+// every packet that it does not forward. And a UDP reply that arrives after the conntrack entry has expired looks like
+// a new connection to the client's port.
 func (o *Observer) isDuplicate(r *pipeline.Report, x *seen.Record, now time.Time) bool {
 	if r.Proto == openflow.ProtoUDP && !r.Refused {
 		if o.recent.has(connectionKey{proto: r.Proto, from: r.Server, to: r.Client, pod: x.Server.Pod}, now) {
@@ -97,7 +100,7 @@ func (o *Observer) isDuplicate(r *pipeline.Report, x *seen.Record, now time.Time
 	return old
 }
 
-// describeEnd names the Pod of this node, or the node, that has an address now.
+// describeEnd returns a, together with the local Pod or the node that currently has this address, if any.
 func (o *Observer) describeEnd(a netip.Addr) seen.End {
 	e := seen.End{Address: a}
 	v := o.state.View
@@ -130,7 +133,8 @@ func (o *Observer) isInCluster(a netip.Addr) bool {
 	return !a.IsValid() || o.state.View.NodeOfPods(a) != "" || o.state.View.NodeOfPooled(a) != ""
 }
 
-// decidingPolicies returns the policies that have denied a connection, or else the one that was the last to allow it.
+// decidingPolicies returns the comma-separated policies that denied the connection, or else the policy that allowed it
+// last, and the direction in which they apply. Both results are "" if no policy decided.
 func (o *Observer) decidingPolicies(r *pipeline.Report) (policies, direction string) {
 	if o.state.Judge == nil || r.Refused {
 		return "", ""

@@ -8,20 +8,20 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// Limits of what is kept. The stores grow on demand, to about 20 MB together.
+// Size limits of the stores. They grow on demand, to about 20 MB together.
 const (
 	maxRecords = 8192
-	// The counts and the memory have two generations of these sizes.
+	// edgeCounts and recentConnections each keep two generations of these sizes.
 	maxDelivered  = 8192
 	maxDenied     = 1024
 	maxRemembered = 8192
 )
 
-// rememberFor is longer than the 64 s between the last two SYNs that Linux sends, and than the 120 s for which
-// conntrack knows a stream of UDP.
+// rememberFor is how long a connection is remembered to suppress duplicate records. It is longer than the 64 s between
+// the last two SYNs that Linux sends, and than conntrack's timeout of 120 s for a UDP stream.
 const rememberFor = 3 * time.Minute
 
-// ring has the latest records.
+// ring is a ring buffer of the latest maxRecords records.
 type ring struct {
 	records []seen.Record
 	total   uint64
@@ -36,7 +36,8 @@ func (r *ring) add(x seen.Record) {
 	r.total++
 }
 
-// after returns all records but the first n as far as they are still there, and how many are not.
+// after returns the records that follow the first n ever added. overwritten is the number of those records that are no
+// longer in the buffer.
 func (r *ring) after(n uint64) (list []seen.Record, overwritten uint64) {
 	first := max(n, r.total-uint64(len(r.records)))
 	for i := first; i < r.total; i++ {
@@ -45,15 +46,17 @@ func (r *ring) after(n uint64) (list []seen.Record, overwritten uint64) {
 	return list, first - n
 }
 
-// edgeCounts counts connections by edge. When the recent generation is full, it becomes the older one, and the edges that
-// had no connection during its time are forgotten. So there is always room for a new edge.
+// edgeCounts counts connections per seen.Edge in bounded memory. When the recent generation is full, it replaces the
+// older one, which drops the edges that had no connection during the recent generation. So there is always room for a
+// new edge.
 type edgeCounts struct {
 	capacity      int
 	recent, older generation
-	forgotten     uint64 // connections
+	forgotten     uint64 // connections counted on edges that were dropped
 }
 
-// generation has counts in the order in which their edges were added. A count of 0 has moved to the next generation.
+// generation has counts in the order in which their edges were added. An entry with a count of 0 has been moved to the
+// next generation.
 type generation struct {
 	list  []seen.Count
 	index map[seen.Edge]int
@@ -89,7 +92,8 @@ func (c *edgeCounts) all() []seen.Count {
 	return slices.DeleteFunc(slices.Concat(c.older.list, c.recent.list), moved)
 }
 
-// connectionKey tells a connection from others with the same addresses and ports.
+// connectionKey identifies a connection. Its last three fields distinguish connections that reuse the same addresses
+// and ports.
 type connectionKey struct {
 	proto    uint8
 	from, to netip.AddrPort
@@ -98,7 +102,7 @@ type connectionKey struct {
 	verdict  seen.Verdict
 }
 
-// recentConnections has when recent connections were last reported.
+// recentConnections maps recent connections to the time of their last report. Two generations bound its size.
 type recentConnections struct{ recent, older map[connectionKey]time.Time }
 
 func (m *recentConnections) has(c connectionKey, now time.Time) bool {

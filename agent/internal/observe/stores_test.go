@@ -14,7 +14,7 @@ func toPort(port int) *seen.Record {
 	return &seen.Record{Edge: seen.Edge{Protocol: "TCP", Port: uint16(port)}}
 }
 
-// Nobody reads while all ports are scanned. Each store stays within its limit, and says what it has lost.
+// All ports are scanned while no client reads the records. Each store stays within its limit and counts what it drops.
 func TestPortScanStaysBounded(t *testing.T) {
 	const ports, regularEvery = 65535, 1000
 	var (

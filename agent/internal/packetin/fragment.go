@@ -7,14 +7,16 @@ import (
 	"towtank/internal/ground/checksum"
 )
 
-// What says that an IPv4 packet is a fragment, in the word with its offset, and that an IPv6 packet is one.
+// Constants that identify fragments: masks for IPv4's flags and offset field, and the protocol number and length of
+// IPv6's fragment header.
 const (
 	moreFragments, fragmentOffset = 0x2000, 0x1fff
 	protoFragment, fragmentHeader = 44, 8
 )
 
-// Fragment reports whether a frame carries a fragment of an IP packet. For the first one of a UDP datagram it returns a
-// datagram without data and with the same addresses and ports, which can stand in for it.
+// Fragment reports whether frame carries a fragment of an IP packet. For the first fragment of a UDP datagram, it also
+// returns opener: a frame with an empty datagram that has the same addresses and ports, and can open the connection in
+// its place.
 func Fragment(frame []byte) (opener []byte, is bool) {
 	if len(frame) < ethHeader {
 		return nil, false
@@ -60,7 +62,8 @@ func Fragment(frame []byte) (opener []byte, is bool) {
 	return nil, false
 }
 
-// withUDP returns the frame with another IP header, and behind it the ports of a datagram without its data.
+// withUDP builds a frame from the Ethernet header of frame, the IP header ip, and an empty UDP datagram with the ports
+// of udp.
 func withUDP(frame, ip, udp []byte, src, dst netip.Addr) []byte {
 	b := append(append([]byte{}, udp[:4]...), 0, udpHeader, 0, 0)
 	sum := checksum.Pseudo(src, dst, protoUDP, len(b)).Add(b).Fold()

@@ -8,8 +8,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// What stands in for a datagram in fragments has its addresses and ports, and no data. Only the first fragment has
-// them.
+// For the first fragment of a datagram, Fragment returns an empty datagram with the same addresses and ports. Later
+// fragments lack the ports, so it returns none for them.
 func TestFragment(t *testing.T) {
 	for _, ends := range [][2]string{{"10.0.0.1:1000", "10.96.0.2:53"}, {"[fd00::1]:1000", "[fd00:96::2]:53"}} {
 		from := netip.MustParseAddrPort(ends[0])

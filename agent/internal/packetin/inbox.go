@@ -1,4 +1,5 @@
-// Package packetin is the one way by which packets of the switch reach the agent, on a real node and in the simulator.
+// Package packetin handles all packets that the switch sends to the agent, on real nodes and in the simulator. Start
+// with Inbox.Take.
 //
 //	switch ──▶ Inbox.Take ──▶ bounded queue ──▶ Loop.Handle: Answer, Held, Report, Denied
 //	               └──▶ refusals and fragments go straight back, so that a flood of them delays nothing else
@@ -16,16 +17,16 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// The events of an Inbox are pipeline.Answer, *pipeline.Report, and these.
+// An Inbox produces these events, as well as pipeline.Answer and *pipeline.Report.
 type (
-	// Held is a packet that policies have denied for now. Release has to be called once, with the actions that pass it
-	// through the switch again.
+	// Held is a packet that policies have denied, but that a pending DNS reply may allow. The receiver must call
+	// Release exactly once, with the actions that send the packet through the switch again.
 	Held struct {
 		Drop    rule.Drop
 		Bytes   int
 		Release func([]openflow.Action)
 	}
-	// Denied is a packet that policies have dropped, or would have dropped with audit.
+	// Denied is a packet that policies have dropped, or in audit mode would have dropped.
 	Denied struct{ rule.Drop }
 	// Losses has the counters of all meters, and how many reports of denied or refused packets the Inbox has discarded
 	// since the last such event.
@@ -35,10 +36,11 @@ type (
 	}
 )
 
-// Send passes a frame through actions of the switch, as if it came from the port of the packet that is being taken.
+// Send injects a frame into the switch with the given actions, as if it had arrived on the same port as the packet that
+// is being processed.
 type Send func(actions []openflow.Action, frame []byte) error
 
-// A flood of one kind of event leaves room for the others.
+// eventKind is a class of events with its own queue limit, so that a flood of one kind leaves room for the others.
 type eventKind int
 
 const (
@@ -52,8 +54,9 @@ const (
 
 var maxQueued = [numKinds]int{answers: 4000, held: 4000, copies: 4000, reports: 4000, denials: 1000}
 
-// Inbox turns packets into events. All events share one queue, so that the loop knows the name of an address when it
-// gets the first connection to it. Its methods may be called on any goroutine, except for Drain and CountLosses.
+// Inbox turns packets from the switch into events for the agent's loop. All events share one queue, so that the loop
+// sees a DNS reply before the first connection to its address. The methods may be called on any goroutine, except for
+// Drain and CountLosses, which must run on the loop.
 type Inbox struct {
 	// Post runs a function on the loop. Handle is called there with each event.
 	Post   func(func())
@@ -67,11 +70,12 @@ type Inbox struct {
 	queue     []any
 	counts    [numKinds]int
 	discarded [numKinds]uint64
-	counted   uint64 // how many discarded reports the loop knows of
+	counted   uint64 // discarded reports already included in a Losses event
 	reported  bool
 }
 
-// Take takes a packet of the switch, and keeps no reference to it. The error is that of sending a reply.
+// Take processes a packet from the switch: it queues the resulting events, and sends a refusal if the pipeline requests
+// one. It keeps no reference to in. The error comes from send.
 func (b *Inbox) Take(in *openflow.PacketIn, send Send) error {
 	if pipeline.IsHeld(in.Userdata) {
 		frame := bytes.Clone(in.Packet)
@@ -89,7 +93,7 @@ func (b *Inbox) Take(in *openflow.PacketIn, send Send) error {
 	return err
 }
 
-// Note queues the DNS answer or the report of a connection that a packet is, if it is one.
+// Note queues an event if in is the copy of a DNS reply or the report of a connection. It ignores other packets.
 func (b *Inbox) Note(in *openflow.PacketIn) {
 	if pipeline.IsAnswer(in.Userdata) {
 		if a, ok := pipeline.AnswerIn(in); ok {
@@ -105,21 +109,22 @@ func (b *Inbox) Note(in *openflow.PacketIn) {
 	}
 }
 
-// HeldIn returns the event for a denied packet.
+// HeldIn returns the Held event for the denied packet in.
 func HeldIn(in *openflow.PacketIn, release func([]openflow.Action)) Held {
 	drop, _ := pipeline.Denied(in)
 	return Held{Drop: drop, Bytes: len(in.Packet), Release: release}
 }
 
-// Hold queues a denied packet. If too many wait, it is released at once.
+// Hold queues a Held event for a denied packet. If the queue is full, it releases the packet immediately.
 func (b *Inbox) Hold(in *openflow.PacketIn, release func([]openflow.Action)) {
 	if !b.add(held, HeldIn(in, release)) {
 		release(pipeline.Release(0))
 	}
 }
 
-// Reply answers a packet that the pipeline wants refused. It sends a fragment again instead, and before the first one
-// of a datagram a packet with which conntrack begins the connection. It changes nothing in the Inbox.
+// Reply sends a TCP reset or an ICMP error for a packet that the pipeline has marked for refusal, and reports whether
+// it did. A fragment is not refused, but sent through the switch again; before the first fragment of a UDP datagram,
+// Reply sends an empty datagram that creates the conntrack entry. Reply does not modify the Inbox.
 func (b *Inbox) Reply(in *openflow.PacketIn, send Send) (refused bool, err error) {
 	if len(in.Userdata) == 0 || in.Userdata[0] != pipeline.UserdataRefuse {
 		return false, nil
@@ -138,7 +143,8 @@ func (b *Inbox) Reply(in *openflow.PacketIn, send Send) (refused bool, err error
 	return err == nil, err
 }
 
-// add returns false if there is no room for the event. All events that wait are one task for the loop.
+// add queues event, or returns false if the limit for its kind is reached. It posts Drain to the loop only when the
+// queue was empty, so that one task handles all queued events.
 func (b *Inbox) add(k eventKind, event any) bool {
 	b.mu.Lock()
 	b.reported = true
@@ -157,7 +163,7 @@ func (b *Inbox) add(k eventKind, event any) bool {
 	return hasRoom
 }
 
-// Drain handles the events that wait.
+// Drain calls Handle for each queued event, in order, and empties the queue.
 func (b *Inbox) Drain() {
 	b.mu.Lock()
 	batch := b.queue
@@ -169,7 +175,8 @@ func (b *Inbox) Drain() {
 	}
 }
 
-// CountLosses handles the events that wait, and then Losses. The meters have counted the copies that were discarded.
+// CountLosses drains the queue and then passes a Losses event to Handle. Losses.Missed does not include discarded
+// copies of allowed connections, because the meters' counters already account for them.
 func (b *Inbox) CountLosses(meters []openflow.MeterCount) {
 	b.Drain()
 	b.mu.Lock()
@@ -179,7 +186,8 @@ func (b *Inbox) CountLosses(meters []openflow.MeterCount) {
 	b.Handle(Losses{Meters: meters, Missed: missed})
 }
 
-// TakeReported reports whether a packet has come since the last call, so that the meters may have changed.
+// TakeReported reports whether a packet has produced an event since the last call, in which case the meters' counters
+// may have changed.
 func (b *Inbox) TakeReported() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -188,7 +196,7 @@ func (b *Inbox) TakeReported() bool {
 	return reported
 }
 
-// LostAnswers returns how many packets of DNS answers were discarded.
+// LostAnswers returns how many packets of DNS replies were discarded because the queue was full.
 func (b *Inbox) LostAnswers() uint64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()

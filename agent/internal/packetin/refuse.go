@@ -23,10 +23,11 @@ const ethHeader = 14
 // refusalTTL is the time to live of a refusal.
 const refusalTTL = 128
 
-// Refuse returns the frame that refuses a frame in the name of the address that it was sent to: a RST for TCP,
-// port unreachable for the rest; mac is the sender. It is nil for what is never answered: what is not IP, a
-// RST, an ICMP error (RFC 1122, section 3.2.2; RFC 9293, section 3.10.7.1), what is too short, and fragments
-// (see Fragment).
+// Refuse returns the frame that rejects frame on behalf of its destination: a RST for TCP, and ICMP port unreachable
+// for other protocols. mac is the source MAC address of the result.
+//
+// It returns nil for frames that must not be answered: non-IP and truncated frames, RSTs, ICMP errors (RFC 1122,
+// section 3.2.2; RFC 9293, section 3.10.7.1), other ICMPv4 messages except echo requests, and fragments (see Fragment).
 func Refuse(frame []byte, mac [6]byte) []byte {
 	if len(frame) < ethHeader {
 		return nil
@@ -92,7 +93,8 @@ func ethernet(frame []byte, mac [6]byte, parts ...[]byte) []byte {
 	return out
 }
 
-// refusalPayload returns what refuses a packet, from dst to src.
+// refusalPayload returns the IP protocol and payload of the refusal for a packet from src to dst. The payload is nil if
+// the packet must not be answered.
 func refusalPayload(packet []byte, proto byte, payload []byte, src, dst netip.Addr) (byte, []byte) {
 	switch {
 	case proto == protoTCP:
@@ -126,7 +128,7 @@ func tcpReset(tcp []byte, src, dst netip.Addr) []byte {
 	b[12] = 5 << 4
 	b[13] = flagRST
 	if tcp[13]&flagACK != 0 {
-		copy(b[4:], tcp[8:12]) // in their sequence
+		copy(b[4:], tcp[8:12]) // the sequence number that the sender has acknowledged
 	} else {
 		next := binary.BigEndian.Uint32(tcp[4:]) + uint32(len(tcp)-size)
 		for _, f := range []byte{flagSYN, flagFIN} {

@@ -12,9 +12,10 @@ import (
 	"towtank/agent/internal/selection"
 )
 
-// The budget of one namespace on one node, for the NetworkPolicies that select a Pod there. A further limit is
-// rule.MostFlows. A namespace that exceeds a limit keeps its isolation and loses its rules, so that it cannot exhaust
-// the memory of the agent or of the switch. ClusterNetworkPolicies are written by administrators and have no budget.
+// The budget of one namespace on one node. It covers the NetworkPolicies that select a Pod on that node. Package rule
+// has a further limit, on the number of flows. If a namespace exceeds a limit, its Pods stay isolated but its rules are
+// not installed, so that it cannot exhaust the memory of the agent or the switch. ClusterNetworkPolicies are written by
+// administrators and have no budget.
 const (
 	maxRules    = 10_000
 	maxSubjects = 500_000
@@ -24,15 +25,15 @@ const (
 	peersPerPod = 50
 )
 
-// policyCost is what a NetworkPolicy counts against the budget.
+// policyCost is the amount that one NetworkPolicy counts against its namespace's budget.
 type policyCost struct {
 	rules, flows int
-	portNames    int // of ports in ingress rules: each is a flow for every subject
-	selectorUses int // of peer selectors
+	portNames    int // named ports in ingress rules; each needs a flow for every subject
+	selectorUses int // uses of peer selectors
 	peers        []peerCost
 }
 
-// peerCost is a selector of peers, and how often each of its Pods is matched.
+// peerCost describes a peer selector: the Pods that it may select, and how many times each of them counts.
 type peerCost struct {
 	scope selection.Scope
 	times int
@@ -66,7 +67,7 @@ func costOf(p *rule.Policy) *policyCost {
 	return c
 }
 
-// budgetExcess says which limit a namespace exceeds.
+// budgetExcess describes the limit that a namespace exceeds.
 type budgetExcess struct {
 	namespace string
 	limit     string
@@ -81,7 +82,7 @@ func (x budgetExcess) String() string {
 // budgetUsage is the sum of the costs of a namespace's policies.
 type budgetUsage struct {
 	policies, rules, flows, subjects, selectorUses int
-	// changes counts the writes, so that readers also hear of a policy whose peers change and whose sums do not.
+	// changes counts the writes, so that readers are also notified when a policy's peers change but the sums do not.
 	changes int
 }
 
@@ -95,10 +96,12 @@ func (u *budgetUsage) add(c *policyCost, selected, sign int) {
 	}
 }
 
-// coverageBound is how many Pods the peer selectors of a namespace covered at most, after so many changes of Pods.
+// coverageBound is an upper bound on the Pods that a namespace's peer selectors covered, and the value of
+// enforcer.podChanges at that time.
 type coverageBound struct{ pods, podChanges int }
 
-// currentBound bounds a count now: a Pod that has come or changed since adds at most one to each use of a selector.
+// currentBound extrapolates n to the present without counting Pods. Each Pod change since n was computed adds at most
+// one Pod for each of the uses of a selector.
 func (e *enforcer) currentBound(n coverageBound, uses int) int {
 	return n.pods + (e.podChanges-n.podChanges)*uses
 }

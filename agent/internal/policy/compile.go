@@ -13,15 +13,16 @@ import (
 	"towtank/agent/internal/rule"
 )
 
-// policySummary is what is kept of a policy that has a subject here, whether or not its rules are enforced. The rules can be
-// a hundred times larger than the object.
+// policySummary has the facts that are kept about every policy with a subject on this node, even if its rules are not
+// enforced. The compiled rules are not part of it, because they can be a hundred times larger than the API object.
 type policySummary struct {
 	scope       policyScope
 	hasPodPeers bool
 	cost        *policyCost // nil for a ClusterNetworkPolicy
 }
 
-// deriveCompiled keeps the rules of the policies that have a subject on this node and are within their budget.
+// deriveCompiled keeps e.compiled up to date with the rules of the policies that have a subject on this node and are
+// within their budget.
 func (e *enforcer) deriveCompiled() {
 	summaries := reads.NewTable[string, *policySummary](e.Graph)
 	reads.Each(e.applied.Table, strings.Compare, func(name string) {
@@ -53,7 +54,8 @@ func (e *enforcer) deriveCompiled() {
 	})
 }
 
-// compile returns a policy, with the addresses of the Nodes that it selects among its networks.
+// compile converts the named policy to rules. It resolves Node selectors by adding the Nodes' addresses to the rule's
+// networks.
 func (e *enforcer) compile(name string) *rule.Policy {
 	if key, is := strings.CutPrefix(name, namespacedPrefix); is {
 		return rule.Namespace(e.NetworkPolicies.Get(key))
@@ -74,13 +76,13 @@ func (e *enforcer) compile(name string) *rule.Policy {
 
 // selectNodes returns the names of the Nodes that a selector matches, sorted.
 func (e *enforcer) selectNodes(s rule.Selector) []string {
-	selector, _ := metav1.LabelSelectorAsSelector(s.Labels) // the rule has read it
+	selector, _ := metav1.LabelSelectorAsSelector(s.Labels) // package rule has validated the selector
 	return slices.DeleteFunc(reads.Keys(e.View.NodeTraits.Keyed, strings.Compare), func(name string) bool {
 		return !selector.Matches(labels.Set(e.View.NodeTraits.Get(name).Labels))
 	})
 }
 
-// addressesOfNodes returns the addresses in the status of some Nodes, and their gateway addresses.
+// addressesOfNodes returns the status addresses and the gateway addresses of the named Nodes, as host prefixes.
 func (e *enforcer) addressesOfNodes(nodes []string) (list []netip.Prefix) {
 	for _, name := range nodes {
 		node := e.View.Nodes.Get(name)
@@ -94,14 +96,16 @@ func (e *enforcer) addressesOfNodes(nodes []string) (list []netip.Prefix) {
 	return list
 }
 
-// onLink are destinations that name no particular host. Linux accepts them on the gateway interface.
+// onLink has the broadcast, multicast and link-local destinations. They name no particular host, and Linux accepts them
+// on the gateway interface.
 var onLink = []netip.Prefix{
 	netip.MustParsePrefix("255.255.255.255/32"), netip.MustParsePrefix("224.0.0.0/4"),
 	netip.MustParsePrefix("fe80::/10"),
 }
 
-// extraNodeDestinations returns the further destinations at which a Pod reaches the processes of some nodes: the addresses
-// that they hold for Egresses and Services, and broadcasts to this node. Only a Deny covers them.
+// extraNodeDestinations returns the additional destinations at which a Pod can reach processes on the nodes in sorted:
+// the Egress and Service IPs that they hold and, if this node is among them, broadcast and link-local addresses. Only
+// Deny rules match these destinations.
 func (e *enforcer) extraNodeDestinations(sorted []string) (list []netip.Prefix) {
 	selected := func(node string) bool {
 		_, found := slices.BinarySearch(sorted, node)

@@ -13,13 +13,14 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// peerFlusher flushes the conntrack entries of an address that was a peer's on another node, when it has no Pod any more
-// or a new one. Known connections are not judged, and the next Pod must not inherit them.
+// peerFlusher flushes the conntrack entries of a peer Pod on another node when the Pod's address is released or passes
+// to a new Pod. Policies are not checked for established connections, so the next Pod with the address must not inherit
+// them.
 type peerFlusher struct {
 	*enforcer
-	generations reads.Mutable[netip.Addr, int] // another number for each Pod
+	generations reads.Mutable[netip.Addr, int] // changes whenever a new Pod gets the address
 	last        int
-	// A flush reads all of conntrack, so those of a second go together: free addresses wait while paused is set.
+	// A flush reads all of conntrack, so flushes are batched: while paused is set, released addresses collect in free.
 	free   []netip.Addr
 	paused bool
 }
@@ -36,7 +37,8 @@ func newPeerFlusher(e *enforcer) *peerFlusher {
 	return d
 }
 
-// track has the addresses of a member flushed later, if it is a peer.
+// track starts to track the addresses of the named member, if it is on another node and a selector matches it. Only
+// tracked addresses are flushed.
 func (d *peerFlusher) track(name string) {
 	for _, a := range d.members.Peek(name).addresses() {
 		if !isLocal(name) && d.selectedBy.Holds(name) && !d.generations.Holds(a) {
@@ -92,7 +94,8 @@ func (d *peerFlusher) render(l *pipeline.List, a netip.Addr) (rank datapath.Prec
 	return rank
 }
 
-// peerConnections says that all entries of an address are of one Pod.
+// peerConnections is an effect which declares that all conntrack entries of an address belong to one Pod. The entries
+// are flushed when generation changes or the effect is removed.
 type peerConnections struct {
 	address    netip.Addr
 	generation int

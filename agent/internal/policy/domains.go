@@ -15,13 +15,15 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// domainMatch is what rules with domain names make of an address that a Pod has received.
+// domainMatch describes an address that a Pod has received from DNS: the rules that allow it, and the DNS answers that
+// those rules match.
 type domainMatch struct {
-	rules   []*numberedRule // in the order of their places
+	rules   []*numberedRule // sorted by Place
 	answers []state.Answer
 }
 
-// deriveDomains keeps which Pods have rules with domain names, and which of their answers those rules match.
+// deriveDomains maintains State.Domains, the domain patterns that apply to each local Pod. It also maintains
+// e.domainMatches and State.Opened, the addresses from DNS that those patterns allow.
 func (e *enforcer) deriveDomains(policies *reads.Table[string, []*numberedRule]) {
 	ofPolicy := reads.Project(policies, func(_ string, rules []*numberedRule) ([]*numberedRule, bool) {
 		rules = slices.DeleteFunc(slices.Clone(rules), func(r *numberedRule) bool { return len(r.Domains) == 0 })
@@ -53,7 +55,7 @@ func (e *enforcer) deriveDomains(policies *reads.Table[string, []*numberedRule])
 	})
 }
 
-// matchAnswers returns the rules that match any of some answers, and the answers that any rule matches.
+// matchAnswers returns the rules that match at least one of answers, and the answers that match at least one rule.
 func matchAnswers(rules []*numberedRule, answers []state.Answer) (o domainMatch) {
 	matches := func(r *numberedRule, a state.Answer) bool {
 		return slices.ContainsFunc(r.Domains, func(pattern string) bool { return dns.Matches(pattern, a.Name) })
@@ -71,7 +73,8 @@ func matchAnswers(rules []*numberedRule, answers []state.Answer) (o domainMatch)
 	return o
 }
 
-// renderDomain makes an address a peer of rules for one Pod, and stores the answers that are the reason.
+// renderDomain renders the flows that make way.Server a peer of the matching rules, for the Pod way.Client only. It
+// also renders flows that store the matching DNS answers for the next agent.
 func (e *enforcer) renderDomain(l *pipeline.List, way unit.Way) (rank datapath.Precedence) {
 	o := e.domainMatches.Get(way)
 	cookie := unit.CookieOf(unit.PolicyDomain.Of(way))
@@ -101,7 +104,8 @@ func (e *enforcer) Early(d rule.Drop) bool {
 	return !inForce && e.Covers(d)
 }
 
-// Covers reports whether a rule with domain names allows a denied connection, and comes before what has denied it.
+// Covers reports whether a rule with domain names allows the denied connection d, and takes precedence over the rule or
+// isolation that denied it.
 func (e *enforcer) Covers(d rule.Drop) bool {
 	if d.Direction != rule.Egress || d.By == rule.Closed {
 		return false
@@ -117,7 +121,8 @@ func (e *enforcer) Covers(d rule.Drop) bool {
 	})
 }
 
-// dnsExplanation returns what DNS has to do with a denied connection, as the end of a sentence.
+// dnsExplanation returns a clause to append to the reason for the drop d, which explains why no rule with domain names
+// allowed it. It returns "" if DNS is irrelevant.
 func (e *enforcer) dnsExplanation(d rule.Drop, r rule.Reason) string {
 	claimed := e.Names.Claimed(unit.Way{Client: d.From, Server: d.To})
 	matches := func(pattern string) bool { return dns.Matches(pattern, claimed) }

@@ -10,7 +10,7 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// Explain says why the switch has dropped a connection a moment ago.
+// Explain returns the reason for a recent drop, based on the current policies.
 func (e *enforcer) Explain(d rule.Drop) rule.Reason {
 	r := rule.Reason{From: e.podAt(d.From), To: e.podAt(d.To), Why: "the policies have changed since"}
 	subject := [...]string{r.From, r.To}[d.Direction]
@@ -49,8 +49,9 @@ func (e *enforcer) Explain(d rule.Drop) rule.Reason {
 	return r
 }
 
-// Decider returns the policies that have decided about a connection a moment ago. The identifier of a rule may have
-// passed to another rule since, so a policy is named only if it applies to the Pod in that direction.
+// Decider returns the policies behind a recent verdict on the Pod with the address subject. by is the ID of a rule, or
+// rule.Isolated. A rule ID may have been reassigned since the verdict, so a policy is returned only if it applies to
+// the Pod in direction d.
 func (e *enforcer) Decider(by uint32, d rule.Direction, subject netip.Addr) (policies []string) {
 	owners := e.ownersOf(subject)
 	if len(owners) == 0 {
@@ -84,7 +85,7 @@ func describeRules(name string, p *rule.Policy, d rule.Direction) (texts []strin
 	return texts
 }
 
-// podAt returns the Pod that has an address, "" if none is known to.
+// podAt returns the namespace/name of the Pod with address a, or "" if it is unknown.
 func (e *enforcer) podAt(a netip.Addr) string {
 	owners := e.ownersOf(a)
 	if len(owners) == 0 {

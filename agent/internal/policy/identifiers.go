@@ -11,14 +11,14 @@ import (
 	"towtank/agent/internal/rule"
 )
 
-// ruleIDs gives each rule the number of its conjunction. A number depends only on which rules there are, so a
-// restarted agent finds the same numbers.
+// ruleIDs assigns an OpenFlow conjunction ID to each rule. The IDs depend only on the set of rules, so a restarted
+// agent computes the same IDs.
 //
-// The upper 24 bits are a hash of the rule's name, and the lower 8 bits its position among the rules with that hash,
-// counted from rule.FirstID. A tenant can choose names with any hash, so the rules that do not fit are numbered
-// separately, with the values below rule.FirstID in the lower bits.
+// The upper 24 bits are a hash of the rule's name. The lower 8 bits are its position among the rules with that hash,
+// counted from rule.FirstID. A tenant can choose names whose hashes collide, so the rules that do not fit get overflow
+// IDs, whose lower 8 bits are below rule.FirstID.
 type ruleIDs struct {
-	namesByHash *reads.Table[uint32, []string] // the names with a hash, sorted
+	namesByHash *reads.Table[uint32, []string] // sorted rule names
 	overflow    reads.Mutable[string, uint32]
 	// bits and perHash are hashBits and rulesPerHash, unless a test has lowered them.
 	bits, perHash int
@@ -55,7 +55,7 @@ func newRuleIDs(g *reads.Graph, policies *reads.Table[string, *rule.Policy], t c
 	return ids
 }
 
-// of returns the number of a rule, which is named by its policy, a slash and its path.
+// of returns the conjunction ID of a rule. name is the policy's name, a slash, and the rule's path such as ingress[0].
 func (ids *ruleIDs) of(name string) uint32 {
 	hash := ids.hashOf(name)
 	if at, _ := slices.BinarySearch(ids.namesByHash.Get(hash), name); at < ids.perHash {

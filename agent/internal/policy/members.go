@@ -11,17 +11,17 @@ import (
 	"towtank/agent/internal/state"
 )
 
-// member is a Pod with addresses.
+// member is a Pod on any node that has addresses, and that policies can therefore select.
 type member struct {
 	*state.Peer
-	// ranks says for each address how sure it is that the Pod has it, see holder. It is nil on other nodes.
+	// ranks has the rank of each address in Addresses; see addressOwner. It is nil for Pods on other nodes.
 	ranks []int64
-	// unknown is set for a sandbox whose Pod is gone or has ended. No selector picks it.
+	// unknown is set for sandboxes whose Pod is deleted or has terminated. No selector matches such a member.
 	unknown bool
 	macs    []string // of its sandboxes on this node
 }
 
-// add adds a sandbox. The newest one comes first.
+// add adds the MAC and IP addresses of sandbox s to m. Callers must add the newest sandbox first.
 func (m *member) add(s *state.Sandbox) {
 	m.macs = append(m.macs, s.MAC)
 	for _, ip := range s.IPs {
@@ -32,7 +32,7 @@ func (m *member) add(s *state.Sandbox) {
 	}
 }
 
-// addresses are none of nil.
+// addresses returns m.Addresses, or nil if m is nil.
 func (m *member) addresses() []netip.Addr {
 	if m == nil {
 		return nil
@@ -40,8 +40,9 @@ func (m *member) addresses() []netip.Addr {
 	return m.Addresses
 }
 
-// The name of a member on this node is that of its Pod and a suffix, because a Pod of another node may have the same
-// name. The sandboxes whose Pod is gone or has ended are a second member: a new Pod may have taken the name.
+// The name of a local member is the Pod's namespace/name plus a suffix, because a Pod on another node may have the same
+// name. Sandboxes whose Pod is deleted or has terminated form a second member, because a new Pod may have taken the
+// name.
 const (
 	localSuffix  = "/here"
 	orphanSuffix = "/orphan"
@@ -49,7 +50,8 @@ const (
 
 func localMember(pod string) string { return pod + localSuffix }
 
-// localMembers returns the names of the members that the sandboxes with a Pod's name can belong to.
+// localMembers returns the two member names that local sandboxes of pod can have: one for the current Pod, and one for
+// sandboxes whose Pod is gone.
 func localMembers(pod string) [2]string { return [2]string{pod + localSuffix, pod + orphanSuffix} }
 
 func isLocal(name string) bool { return strings.Count(name, "/") == 2 }
@@ -67,8 +69,9 @@ func namespaceOf(key string) string {
 	return ns
 }
 
-// addressOwner is a member that claims an address. The highest claim counts: the newest sandbox of this node, else the Pods
-// of other nodes, and of those the terminating ones last. Their statuses may be outdated, as after a reboot.
+// addressOwner is a member that may have an address. If there are several, the highest rank wins: first the newest
+// local sandbox, then Pods on other nodes, and last terminating Pods on other nodes. Remote Pods rank lower because
+// their status may be stale, for example after a reboot.
 type addressOwner struct {
 	name string
 	rank int64
@@ -77,7 +80,7 @@ type addressOwner struct {
 const (
 	rankTerminating = iota
 	rankRemote
-	rankSandbox // plus its age
+	rankSandbox // plus Sandbox.Age
 )
 
 func (e *enforcer) deriveMembers() {

@@ -13,11 +13,12 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// peerWatchLinger is how long the Pods of other nodes are still watched when no rule needs them: a list of all is costly, and
-// the Pod that needed them may be replaced in a moment.
+// peerWatchLinger is how long the agent keeps watching the Pods of other nodes after the last rule that needs them is
+// gone. Listing all Pods is expensive, and the local Pod that needed them may be replaced soon.
 const peerWatchLinger = 5 * time.Minute
 
-// derivePeers keeps which members the rules' peers are. It returns the addresses of all members that something picks.
+// derivePeers keeps the index e.peers up to date with the peer selectors of all rules. It returns a table whose keys
+// are the addresses of all members that a subject or peer selector matches.
 func (e *enforcer) derivePeers() reads.Keyed[netip.Prefix] {
 	e.selectors.OnKey(func(text string) {
 		if list := e.selectors.Peek(text); len(list) > 0 {
@@ -42,7 +43,8 @@ func (e *enforcer) derivePeers() reads.Keyed[netip.Prefix] {
 	}).Keyed
 }
 
-// watchPeers has the Pods of all nodes watched while a rule needs them.
+// watchPeers requests the watch on the Pods of all nodes while any rule selects Pods as peers, and for peerWatchLinger
+// afterwards.
 func (e *enforcer) watchPeers() {
 	watching := false
 	var end boundary.Timer
@@ -66,7 +68,8 @@ func (e *enforcer) watchPeers() {
 	})
 }
 
-// missingPeerSource returns the source without which rules would lack peers, "" if there is none.
+// missingPeerSource returns boundary.KindPeerPod if rules need the Pods of all nodes and that watch has not synced.
+// Otherwise it returns "".
 func (e *enforcer) missingPeerSource() string {
 	if e.withPodPeers.Len() == 0 {
 		return ""
@@ -74,9 +77,9 @@ func (e *enforcer) missingPeerSource() string {
 	return e.View.Missing(boundary.KindPeerPod)
 }
 
-// canStartWithoutPeers reports whether a sandbox can start while the flows of policies wait for the list of all Pods. It can if those
-// flows would neither restrict it nor protect another Pod from it, and if they do not treat its address as that of an
-// earlier Pod. Rules that allow it as a peer come with the list.
+// canStartWithoutPeers reports whether the named sandbox may start while the policy flows wait for the list of all
+// Pods. It may if those flows would neither restrict it nor protect another Pod from it, and if the current flows do
+// not treat its address as an earlier Pod's. Rules that allow it as a peer are installed when the list arrives.
 func (e *enforcer) canStartWithoutPeers(name string) bool {
 	s := e.View.Sandboxes.Get(name)
 	switch {
@@ -93,8 +96,8 @@ func (e *enforcer) canStartWithoutPeers(name string) bool {
 	return !slices.ContainsFunc(s.IPs, func(ip netip.Prefix) bool { return e.isInFlows(ip.Addr()) })
 }
 
-// isInFlows reports whether the flows that were rendered last treat an address as a Pod's. In the flows of an earlier
-// agent, an ipBlock of one address looks the same.
+// isInFlows reports whether the most recently rendered policy flows treat a as the address of a Pod. In the flows of an
+// earlier agent, an ipBlock of one address looks the same, and so counts too.
 func (e *enforcer) isInFlows(a netip.Addr) bool {
 	if e.podMatched[hostPrefix(a)] {
 		return true

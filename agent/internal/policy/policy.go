@@ -1,15 +1,15 @@
-// Package policy enforces NetworkPolicies and ClusterNetworkPolicies. All that it renders follows from these tables, of
-// which only the first row grows with the cluster:
+// Package policy enforces NetworkPolicies and ClusterNetworkPolicies. Start with Bind. All flows are derived from the
+// following tables, of which only the first row grows with the cluster:
 //
-//	policies of the API                      members: sandboxes, and Pods of other nodes
-//	   │ subjects.go: with a Pod here           │ members.go
-//	   ▼                                        ├──▶ holders: who has an address
-//	compiled ──▶ numbered ──▶ selectors ──▶ picked: the selectors of a member
-//	   budget.go    │ rules.go                  │
-//	                ▼                           ▼
-//	   uses: the rules of a selector, a network, a port ──▶ render.go: one flow for each match
+//	policies of the API                        members: sandboxes, and Pods of other nodes
+//	   │ subjects.go: with a Pod here             │ members.go
+//	   ▼                                          ├──▶ owners: the members with an address
+//	compiled ──▶ numberedRule ──▶ selectors ──▶ selectedBy: the selectors that match a member
+//	   budget.go    │ rules.go                    │
+//	                ▼                             ▼
+//	   ruleClause: by selector, network and port ──▶ render.go: one flow for each match
 //
-// Its units are guards: see unit.Kind.
+// A subject is a Pod that a policy applies to. The units of this package are guards: see unit.Kind.
 package policy
 
 import (
@@ -29,58 +29,62 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
+// enforcer has the derived tables from which the policy flows are rendered. It implements state.Judge.
 type enforcer struct {
 	*state.State
 	env      *tables.Env
 	pipeline func() *pipeline.Node
 
-	// members are by the namespace/name of a Pod of another node, and by localMember of a Pod with a sandbox here.
+	// members is keyed by namespace/name for Pods on other nodes, and by the names from localMembers for local
+	// sandboxes.
 	members reads.Mutable[string, *member]
 	owners  *reads.Table[netip.Addr, []addressOwner]
-	// selectedBy has the selectors that pick a member, sorted: the names of the policies whose subject it is, and the texts
-	// of peers.
+	// selectedBy has the sorted selectors that match each member. A subject selector is listed by its policy's name,
+	// and a peer selector by its Text.
 	selectedBy reads.Mutable[string, []string]
-	// closed are the members here that policies may apply to, and whose labels are not known.
+	// closed has the local members that fail closed, because policies may apply to them but the labels of the Pod or
+	// its Namespace are unknown.
 	closed reads.Mutable[string, bool]
-	// subjectPods has the namespace/name of the Pods here that are closed or the subject of a policy.
+	// subjectPods has the namespace/name of each local Pod that is the subject of a policy or fails closed.
 	subjectPods reads.Mutable[string, bool]
 
-	// Policies are by their kind, a slash and their key. applied has those with a subject here, and the others are
-	// in none of these tables.
+	// The following tables are keyed by policy name, which is the kind, a slash and the object's key. applied has the
+	// policies with a subject on this node; other policies are in none of these tables.
 	applied       reads.Mutable[string, bool]
-	subjectCounts reads.Mutable[string, int] // how many
+	subjectCounts reads.Mutable[string, int] // number of local subjects
 	compiled      reads.Mutable[string, *rule.Policy]
 	scopes        *reads.Table[string, policyScope]
 	// withPodPeers has the policies whose rules select Pods as peers.
 	withPodPeers *reads.Table[string, bool]
-	// overBudget has the namespaces that are over their budget. Their policies are not compiled.
+	// overBudget has the namespaces that are over their budget. Their policies are not in compiled.
 	overBudget reads.Mutable[string, budgetExcess]
-	// covered has, by namespace, how many Pods its peer selectors cover at most. It is
-	// cleared when a Namespace changes. podChanges counts the changes of Pods.
+	// covered caches, by namespace, an upper bound on the Pods that its peer selectors cover. It is cleared when a
+	// Namespace changes. podChanges counts all changes of members.
 	covered    map[string]coverageBound
 	podChanges int
-	rules      *reads.Table[string, []*numberedRule] // one each
-	byID       *reads.Table[uint32, []*numberedRule] // one each
+	rules      *reads.Table[string, []*numberedRule] // by name; each list has one rule
+	byID       *reads.Table[uint32, []*numberedRule] // each list has one rule
 
 	peers      *selection.Index[string]
-	selectors  *reads.Table[string, []peerSelector] // of peers, by their text
+	selectors  *reads.Table[string, []peerSelector] // by Selector.Text
 	bySelector *reads.Table[string, []ruleClause]
 	byNetwork  *reads.Table[netip.Prefix, []ruleClause]
 	byPorts    *reads.Table[string, []ruleClause]
 
-	// domainMatches has the addresses that rules with domain names allow.
+	// domainMatches has the pairs of a Pod and an address that rules with domain names allow.
 	domainMatches reads.Mutable[unit.Way, domainMatch]
 
-	// podMatched has the addresses whose flows, as last rendered, are there for a Pod and not only for an ipBlock.
+	// podMatched has the addresses whose last rendered flows match a selected Pod, and not only an ipBlock.
 	podMatched map[netip.Prefix]bool
 }
 
-// sources are all that decides which policies apply to the Pods of this node.
+// sources must have synced before the agent knows which policies apply to the Pods of this node.
 var sources = []string{boundary.KindPod, boundary.KindNamespace, boundary.KindNode, boundary.KindNetworkPolicy,
 	boundary.KindClusterNetworkPolicy, state.Restored}
 
-// Restore has the flows of policies wanted that an earlier agent left, until all is known. If the switch starts anew
-// before, they come back with those of the Pods; and the first rendering replaces them in one bundle.
+// Restore adopts the policy flows that the previous agent left, by marking them as wanted until the policies have
+// synced. If the switch restarts before then, they are reinstalled together with the Pods' flows. The first rendering
+// replaces them in one bundle.
 func Restore(env *tables.Env, dump []datapath.Object) {
 	env.Store.Set(unit.PolicyTables.Of(unit.Only), datapath.Precedence{},
 		slices.DeleteFunc(slices.Clone(dump), func(o datapath.Object) bool {
@@ -89,7 +93,7 @@ func Restore(env *tables.Env, dump []datapath.Object) {
 		}))
 }
 
-// Bind gives a concern the units of policies.
+// Bind sets up the tables of the enforcer, and registers all kinds of policy units with c.
 func Bind(c *concern.Concern, env *tables.Env) {
 	s := state.Of(env)
 	e := &enforcer{
@@ -101,9 +105,9 @@ func Bind(c *concern.Concern, env *tables.Env) {
 		podMatched: map[netip.Prefix]bool{}, covered: map[string]coverageBound{},
 		domainMatches: reads.NewTable[unit.Way, domainMatch](s.Graph),
 	}
-	// In this order: each rule reads what those before it derive.
+	// The order matters: each step reads tables that the earlier steps derive.
 	e.deriveMembers()
-	d := newPeerFlusher(e) // it hears of a new member before a selector picks it
+	d := newPeerFlusher(e) // must see a new member before a selector matches it
 	e.deriveSubjects()
 	e.peers = e.newIndex(func(string) bool { return true }, func(string, bool) {})
 	e.deriveCompiled()

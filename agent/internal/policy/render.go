@@ -32,7 +32,8 @@ func (e *enforcer) renderShortcuts(l *pipeline.List, key string) (rank datapath.
 	return rank
 }
 
-// renderPod has the connections of a Pod judged, in the directions in which a policy has to say something.
+// renderPod renders the flows that send a Pod's connections through the policy tables, in each direction in which a
+// policy applies to it. It also emits an Event if the Pod's namespace is over its budget.
 func (e *enforcer) renderPod(l *pipeline.List, pod string) (rank datapath.Precedence) {
 	for _, name := range localMembers(pod) {
 		if e.members.Has(name) {
@@ -92,7 +93,8 @@ func (e *enforcer) renderPorts(l *pipeline.List, key string) (rank datapath.Prec
 	return rank
 }
 
-// renderAddress renders all that matches a network. That of one address is also the Pod's that has it.
+// renderAddress renders the clauses of all rules that match the network p. If p is a single address, that includes the
+// rules that select the Pod with this address.
 func (e *enforcer) renderAddress(l *pipeline.List, p netip.Prefix) (rank datapath.Precedence) {
 	if _, has := e.View.Cfg.Gateway(p.Addr().Is6()); !has {
 		return rank
@@ -106,8 +108,8 @@ func (e *enforcer) renderAddress(l *pipeline.List, p netip.Prefix) (rank datapat
 	return rank
 }
 
-// clausesOfAddress returns the uses of the Pod that has an address. While several may have it, it is denied what any of
-// them is, and is allowed what all are.
+// clausesOfAddress returns the rule clauses that match the Pod with address a. If several Pods may have the address, a
+// Deny clause is included if it matches any of them, and other clauses only if they match all of them.
 func (e *enforcer) clausesOfAddress(a netip.Addr) (result []ruleClause) {
 	owners := e.ownersOf(a)
 	if len(owners) == 1 {
@@ -127,7 +129,8 @@ func (e *enforcer) clausesOfAddress(a netip.Addr) (result []ruleClause) {
 	return result
 }
 
-// clausesOfMember returns the uses of all selectors that pick a member, with its numbers for the names of ports.
+// clausesOfMember returns the rule clauses of all selectors that match the named member. Named ports are resolved to
+// the member's port numbers.
 func (e *enforcer) clausesOfMember(name string) (uses []ruleClause) {
 	for _, selector := range e.selectedBy.Get(name) {
 		for _, u := range e.bySelector.Get(selector) {
@@ -148,7 +151,7 @@ func (e *enforcer) clausesOfMember(name string) (uses []ruleClause) {
 	return uses
 }
 
-// portsNamed returns the ports of a sorted list that have a name.
+// portsNamed returns the elements of ports that have the given name. ports must be sorted by name.
 func portsNamed(ports []state.NamedPort, name string) []state.NamedPort {
 	first, _ := slices.BinarySearchFunc(ports, name,
 		func(p state.NamedPort, name string) int { return strings.Compare(p.Name, name) })
@@ -159,7 +162,8 @@ func portsNamed(ports []state.NamedPort, name string) []state.NamedPort {
 	return ports[first:end]
 }
 
-// renderClauses adds one flow for each match of some sorted uses.
+// renderClauses adds one flow for each distinct match in uses, with a conjunction action for each clause that has this
+// match. uses must be sorted by compareClauses, and name is the unit that owns the flows.
 func (e *enforcer) renderClauses(l *pipeline.List, name string, network netip.Prefix, uses []ruleClause) {
 	var rules []openflow.Action
 	for i, u := range uses {

@@ -10,31 +10,33 @@ import (
 	"towtank/agent/internal/rule"
 )
 
-// policyScope is what a policy means for its subjects, by direction, whatever its rules match.
+// policyScope describes how a policy affects its subjects, indexed by rule.Direction. checks is set if their
+// connections must go through the policy tables, and isolates if connections that no rule allows are denied.
 type policyScope struct{ checks, isolates [2]bool }
 
-// numberedRule is a rule with the identifier of its conjunction.
+// numberedRule is a rule together with its policy's name and its OpenFlow conjunction ID.
 type numberedRule struct {
 	*rule.Rule
 	policy string
 	id     uint32
 }
 
-// ruleClause is a match as a clause of a rule.
+// ruleClause is a match in one clause of a rule's OpenFlow conjunction: the clause for subjects, peers or ports.
 type ruleClause struct {
 	place rule.Place
-	// destination says which end of a connection has the address. If the port has a name, it needs that port, too.
+	// destination is set if the address is matched as the destination instead of the source. name is a named port that
+	// must match too.
 	destination bool
 	name        rule.PortName
 	ports       rule.Ports
 
 	id              uint32
 	clause, clauses uint8
-	// policy keeps two uses distinct in an index while an identifier passes from one policy's rule to another's.
+	// policy keeps two clauses distinct in an index while an ID passes from one policy's rule to another's.
 	policy string
 }
 
-// compareClauses brings the uses together that share a flow.
+// compareClauses orders clauses so that those which share a flow are adjacent.
 func compareClauses(a, b ruleClause) int {
 	return cmp.Or(compareMatches(a, b), cmp.Compare(a.id, b.id), cmp.Compare(a.clause, b.clause))
 }
@@ -49,10 +51,10 @@ func compareMatches(a, b ruleClause) int {
 	return cmp.Or(a.place.Compare(b.place), cmp.Compare(number(a), number(b)))
 }
 
-// anyPort is the key in byPorts of the match that every connection has.
+// anyPort is the key in byPorts for the clause that matches every connection.
 const anyPort = "any"
 
-// deriveRules numbers the compiled rules, and indexes their matches.
+// deriveRules assigns conjunction IDs to the compiled rules, and indexes their clauses.
 func (e *enforcer) deriveRules() {
 	ids := newRuleIDs(e.Graph, e.compiled.Table, e.View.Cfg.Thresholds)
 	policies := reads.NewTable[string, []*numberedRule](e.Graph)
@@ -117,11 +119,11 @@ func (e *enforcer) indexRules(policies *reads.Table[string, []*numberedRule]) {
 	})
 }
 
-// peerSelector is a selector of the peers of a rule.
+// peerSelector is a peer selector together with the rule that uses it.
 type peerSelector struct {
 	rule.Selector
 	id     uint32
-	policy string // as in use
+	policy string // see ruleClause.policy
 }
 
 // index is reads.Index over the rules of the policies.
@@ -135,10 +137,11 @@ func index[I, E comparable](policies *reads.Table[string, []*numberedRule], orde
 	})
 }
 
-// selectorsOf returns the selectors of Pods that a rule uses.
+// selectorsOf returns the Pod selectors that r needs, for its peers and for resolving named ports.
 func selectorsOf(r *rule.Rule) []rule.Selector { return slices.Concat(r.Pods, namedPortSelectors(r)) }
 
-// namedPortSelectors returns the Pods in which an egress rule looks up the names of its ports.
+// namedPortSelectors returns selectors for the destination Pods in which an egress rule's named ports are resolved. It
+// returns nil for ingress rules and for rules without named ports.
 func namedPortSelectors(r *rule.Rule) []rule.Selector {
 	switch {
 	case r.Direction == rule.Ingress || len(r.Names) == 0:
@@ -149,7 +152,8 @@ func namedPortSelectors(r *rule.Rule) []rule.Selector {
 	return r.Pods
 }
 
-// The clauses of a rule. It lacks the one of peers or of ports if that would match everything.
+// The following methods return the clauses of a rule's conjunction. The clause for peers or ports is omitted if it
+// would match everything.
 
 func (r *numberedRule) subjects() ruleClause { return r.clause(1, r.Direction == rule.Ingress) }
 
@@ -168,7 +172,7 @@ func (r *numberedRule) clauses() uint8 {
 	return 3
 }
 
-// policyOfRule returns the policy of a rule, as concern.Units.About does.
+// policyOfRule implements concern.Units.About. It returns the policy of the named rule, as kind/key.
 func policyOfRule(name string) []string {
 	kind, rest, _ := strings.Cut(name, "/")
 	return []string{strings.ToLower(kind) + "/" + rest[:max(strings.LastIndexByte(rest, '/'), 0)]}

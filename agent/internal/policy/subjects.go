@@ -12,14 +12,14 @@ import (
 	"towtank/agent/internal/rule"
 )
 
-// The beginnings of the names of policies.
+// The prefixes of policy names, by kind.
 const (
 	namespacedPrefix = boundary.KindNetworkPolicy + "/"
 	clusterPrefix    = boundary.KindClusterNetworkPolicy + "/"
 )
 
-// deriveSubjects keeps which policies apply to which Pods here. A NetworkPolicy is not even looked at while its
-// namespace has no Pod here.
+// deriveSubjects maintains the tables that record which policies apply to which local Pods. A NetworkPolicy is ignored
+// while its namespace has no Pod on this node.
 func (e *enforcer) deriveSubjects() {
 	x := e.newIndex(isLocal, func(policy string, is bool) {
 		count := e.subjectCounts.Peek(policy)
@@ -80,7 +80,7 @@ func (e *enforcer) deriveSubjects() {
 	})
 }
 
-// isPolicy reports whether a selector in picked is the subject of a policy.
+// isPolicy reports whether an entry of enforcer.selectedBy is a policy's name, as opposed to a peer selector.
 func isPolicy(selector string) bool {
 	return strings.HasPrefix(selector, namespacedPrefix) || strings.HasPrefix(selector, clusterPrefix)
 }

@@ -2,8 +2,8 @@ package reads
 
 import "slices"
 
-// Project returns a table that has a part of each row of another one, or leaves the row out. Its readers are not told
-// of changes in the other parts.
+// Project returns a table that is kept up to date with the result of part for each row of from. A row is left out if
+// part returns false. Readers of the new table are notified only when the projected value changes.
 func Project[K comparable, V, P any](from *Table[K, V], part func(K, V) (P, bool)) *Table[K, P] {
 	t := NewTable[K, P](from.g)
 	from.Follow(func(k K, _, is V, _, has bool) {
@@ -16,8 +16,9 @@ func Project[K comparable, V, P any](from *Table[K, V], part func(K, V) (P, bool
 	return t.Table
 }
 
-// Index returns a table of the entries that the rows of another one give, in an order. The entries depend on their row
-// alone, and two rows do not give the same entry under one key. A list that was read is good until the next write.
+// Index returns a secondary index of from. For each row, entries calls add with index keys and entries; the index maps
+// each key to its entries, sorted by order. entries must depend only on the row, and two rows must not add the same
+// entry under the same key. A list read from the index is valid only until the next write.
 func Index[K, I, E comparable, V any](
 	from *Table[K, V], order func(a, b E) int, entries func(k K, v V, add func(I, E)),
 ) *Table[I, []E] {
@@ -25,7 +26,7 @@ func Index[K, I, E comparable, V any](
 		key   I
 		entry E
 	}
-	// A list is changed in place, so that it is never the same as before.
+	// Lists are modified in place, so every write must count as a change.
 	t := Over(from.g, map[I][]E{}, func(_, _ []E) bool { return false })
 	find := func(list []E, e E) (at int, found bool) {
 		at, _ = slices.BinarySearchFunc(list, e, order)
@@ -36,7 +37,7 @@ func Index[K, I, E comparable, V any](
 		}
 		return at, false
 	}
-	var stays map[pair]bool // of a row that is replaced
+	var stays map[pair]bool // while a row is replaced: the entries of its new version
 	add := func(key I, e E) {
 		if stays != nil {
 			stays[pair{key, e}] = true
@@ -66,8 +67,8 @@ func Index[K, I, E comparable, V any](
 	return t.Table
 }
 
-// Derive returns the getter of a value that follows from tables which no rule writes. Its readers are told only if the
-// result is another one.
+// Derive returns a getter for the cached result of compute, which runs again when a table that it read has changed.
+// compute must not read tables that rules write. Callers of the getter are notified only if the result changes.
 func Derive[V any](g *Graph, compute func() V) func() V {
 	value := NewValue(g, new(V))
 	rule := g.Rule(func() { value.Set(compute()) })

@@ -1,26 +1,28 @@
-// Package reads has tables that remember who read them, so that nobody lists by hand what depends on what.
+// Package reads provides tables that record who reads them, so that dependencies are tracked automatically. Start with
+// Table and Graph.Run.
 //
 //	Table ── cell of a key ◀──edge── Reader: a unit, or a rule
 //	      ── cell of the set of keys     │
-//	      ── cell of all rows            └── told once when a cell that it read has changed
+//	      ── cell of all rows            └── notified once when a cell that it read has changed
 //
-// A function runs under a Reader, and each read of a table adds an edge: also that of a key which is absent. A write
-// that changes a row tells the readers of its cells. The next run replaces the edges. All of it is for one goroutine.
+// A function runs under a Reader, and each read of a table adds an edge, even if the key is absent. A write that
+// changes a row notifies the readers of its cells. The next run replaces the edges. The package is not safe for
+// concurrent use.
 package reads
 
-// Graph joins tables and their readers. The zero value is ready.
+// Graph tracks the dependencies between tables and their readers. The zero value is ready to use.
 type Graph struct {
-	// Wake, if set, is called when a rule becomes due: Settle is to be called soon.
+	// Wake, if set, is called when a rule needs to run. The owner of the Graph should then call Settle soon.
 	Wake func()
 
 	current *Reader // nil: reads are not recorded
 	pure    bool
 	runs    uint64
 	rules   []interface{ runDue() bool }
-	due     int // rules, for each of their keys
+	due     int // number of pending pairs of a rule and a key
 }
 
-// Reader is one function that reads tables.
+// Reader has the dependencies of one function: the cells that it read during its last run.
 type Reader struct {
 	notify func()
 	edges  *edge
@@ -28,24 +30,25 @@ type Reader struct {
 	stale  bool
 }
 
-// NewReader returns a reader that calls tell when something has changed that its last run read.
+// NewReader returns a Reader that calls notify once when anything that its last run read has changed.
 func NewReader(notify func()) *Reader { return &Reader{notify: notify} }
 
-// cell is something that can be read and can change.
+// cell is the smallest thing that a reader can depend on: one row, a table's set of keys, all its rows, or a Value.
 type cell struct {
 	first *edge
-	run   uint64              // that read it last: a run needs one edge only
-	owner interface{ drop() } // of a cell that exists only while it is read
+	run   uint64              // the last run that read the cell, to avoid duplicate edges
+	owner interface{ drop() } // set if the cell should be dropped when it has no readers
 }
 
-// edge is in two lists: that of its cell, and by sibling that of its reader.
+// edge records that a reader depends on a cell. It is in two linked lists: the cell's (prev and next) and the reader's
+// (sibling).
 type edge struct {
 	cell                *cell
 	reader              *Reader
 	prev, next, sibling *edge
 }
 
-// Run calls f, and records what it reads in the place of what r read before. What f writes does not make r stale.
+// Run calls f and replaces the dependencies of r with whatever f reads. Writes made by f itself do not notify r.
 func (g *Graph) Run(r *Reader, f func()) {
 	r.Forget()
 	g.runs++
@@ -60,7 +63,7 @@ func (g *Graph) Run(r *Reader, f func()) {
 	g.pure = pure
 }
 
-// Pure calls f, which must not write a table: that is a mistake in the program, and panics.
+// Pure calls f with writes forbidden. A write to any table during f is a programming error, and panics.
 func (g *Graph) Pure(f func()) {
 	was := g.pure
 	g.pure = true
@@ -68,7 +71,7 @@ func (g *Graph) Pure(f func()) {
 	g.pure = was
 }
 
-// Forget drops what r has read.
+// Forget removes all dependencies of r, so that it gets no notifications until its next run.
 func (r *Reader) Forget() {
 	for e := r.edges; e != nil; e = e.sibling {
 		if e.next != nil {
@@ -112,7 +115,8 @@ func (g *Graph) checkWritable() {
 	}
 }
 
-// Watch has a cell for each key that is read. It makes something readable that is kept elsewhere.
+// Watch tracks dependencies by key for data that is stored outside a Table. Readers call Read, and the owner of the
+// data calls Changed.
 type Watch[K comparable] struct {
 	g     *Graph
 	cells map[K]*keyCell[K]
@@ -126,7 +130,7 @@ type keyCell[K comparable] struct {
 
 func (c *keyCell[K]) drop() { delete(c.watch.cells, c.key) }
 
-// NewWatch returns a watch that nobody has read.
+// NewWatch returns a Watch without readers.
 func NewWatch[K comparable](g *Graph) *Watch[K] { return &Watch[K]{g: g, cells: map[K]*keyCell[K]{}} }
 
 // Read records that the running reader depends on a key.
@@ -143,7 +147,7 @@ func (w *Watch[K]) Read(k K) {
 	w.g.read(&c.cell)
 }
 
-// Changed tells those who have read a key.
+// Changed notifies the readers that depend on key k.
 func (w *Watch[K]) Changed(k K) {
 	w.g.checkWritable()
 	if c := w.cells[k]; c != nil {

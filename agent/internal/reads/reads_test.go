@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// A reader is told once of a change in what its last run read, also of a key that was absent, and of nothing else.
+// A reader is notified once when something that its last run read changes, including a key that was absent. It is not
+// notified of other changes.
 func TestReaderNotifications(t *testing.T) {
 	g := &Graph{}
 	watch := NewWatch[string](g)
@@ -51,8 +52,8 @@ func TestPureMustNotWrite(t *testing.T) {
 	g.Pure(func() { NewTable[string, int](g).Set("a", 1) })
 }
 
-// Random writes: an index, a projection, a derived value and a rule for each key are always what they would be if they
-// were computed anew, and a rule runs only if its list has changed.
+// After each random write, an index, a projection, a derived value and a per-key rule must match a computation from
+// scratch. The rule must run only for keys whose list has changed.
 func TestDerivedTables(t *testing.T) {
 	g := &Graph{}
 	random := rand.New(rand.NewPCG(1, 2))

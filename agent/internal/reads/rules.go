@@ -2,8 +2,8 @@ package reads
 
 import "slices"
 
-// Rules is a function that runs for each of some keys, and again when what it read for one has changed. It may write
-// tables: what follows from several rows, or from its own past, is derived so.
+// Rules runs a function for each key of a set, and runs it again for a key when anything that it read for this key has
+// changed. The function may write to tables. Use it to derive data that depends on several rows or on history.
 type Rules[K comparable] struct {
 	g       *Graph
 	order   func(a, b K) int
@@ -13,14 +13,15 @@ type Rules[K comparable] struct {
 	due     map[K]bool
 }
 
-// Each has f run for each key of a table, and once more when the key has gone.
+// Each schedules f for every key that is in t or is added later, and once more after a key is removed. f also runs
+// again for a key when anything that it read has changed. Pending keys run during Settle, sorted by order.
 func Each[K comparable, V any](t *Table[K, V], order func(a, b K) int, f func(K)) *Rules[K] {
 	r := newRules(t.g, order, t.Holds, f)
 	t.OnKey(r.Again)
 	return r
 }
 
-// Rule has f run, and again when what it read has changed.
+// Rule schedules f to run during the next Settle, and again whenever anything that it read has changed.
 func (g *Graph) Rule(f func()) *Rules[struct{}] {
 	r := newRules(g, func(_, _ struct{}) int { return 0 }, func(struct{}) bool { return true }, func(struct{}) { f() })
 	r.Again(struct{}{})
@@ -33,7 +34,8 @@ func newRules[K comparable](g *Graph, order func(a, b K) int, has func(K) bool, 
 	return r
 }
 
-// Again has the rule run for a key because of what no table has: a timer, or an answer.
+// Again schedules the rule to run for key k. Use it for triggers that are not in any table, such as a timer or an API
+// response.
 func (r *Rules[K]) Again(k K) {
 	if r.due[k] {
 		return
@@ -68,8 +70,8 @@ func (r *Rules[K]) runDue() bool {
 	return true
 }
 
-// Settle runs rules until none is due: always the one that was made first, so that a rule sees the results of those
-// before it.
+// Settle runs pending rules until none is left. It always picks the pending rule that was created first, so that each
+// rule sees the results of the rules created before it.
 func (g *Graph) Settle() {
 	for g.due > 0 {
 		for _, r := range g.rules {
@@ -80,5 +82,5 @@ func (g *Graph) Settle() {
 	}
 }
 
-// Due reports whether Settle has something to do.
+// Due reports whether any rule is waiting for Settle to run it.
 func (g *Graph) Due() bool { return g.due > 0 }

@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// Table is a map that can only be read. Callers do not change what it returns.
+// Table is a read-only map that records each read as a dependency of the running Reader. Callers must not modify the
+// values that it returns.
 //
 // The operations of Table and Mutable are fields instead of methods. Go compiles the methods of a generic instance
 // again in every package that can reach its type, and every user of the agent can reach about 40 tables. That would
@@ -13,45 +14,46 @@ import (
 type Table[K comparable, V any] struct {
 	Keyed[K]
 
-	// Get returns a row, the zero value if there is none.
+	// Get returns the row for a key, or the zero value if there is none.
 	Get func(K) V
 	// Lookup returns a row, and whether there is one.
 	Lookup func(K) (V, bool)
 	// Has reports whether there is a row.
 	Has func(K) bool
-	// Len returns the number of rows. The reader depends on which keys there are, not on their rows.
+	// Len returns the number of rows. The reader then depends on the set of keys, but not on the values.
 	Len func() int
-	// All returns the rows. The reader depends on every one.
+	// All returns all rows. The reader then depends on every row.
 	All func() map[K]V
-	// Peek is Get for who follows the table: it is not recorded.
+	// Peek is like Get, but records no dependency. It is for code that learns of changes through Follow.
 	Peek func(K) V
-	// Follow calls f with each row that there is, in any order, and then within each write that changes one.
+	// Follow calls f for each existing row, in any order, and from then on synchronously during each write that changes
+	// a row. was and is are the old and new values; had and has report whether the row existed before and after.
 	Follow func(f func(k K, was, is V, had, has bool))
 
 	g    *Graph
 	rows map[K]V
 }
 
-// Keyed is a table, whatever its rows are.
+// Keyed is the part of a Table that does not depend on the type of its values.
 type Keyed[K comparable] struct {
-	// OnKey calls f with each key that there is, in any order, and then with each that comes or goes.
+	// OnKey calls f for each existing key, in any order, and from then on whenever a key is added or removed.
 	OnKey func(f func(K))
-	// Holds is Has for who is told by OnKey: it is not recorded.
+	// Holds is like Has, but records no dependency. It is for code that learns of changes through OnKey.
 	Holds func(K) bool
 
 	keys func() []K // in any order
 }
 
-// Keys returns the keys of a table in an order. The reader depends on which there are, not on their rows.
+// Keys returns the keys of t, sorted by order. The reader then depends on the set of keys, but not on the values.
 //
-// Keys and Replace are functions, so that only the tables that use them have their code.
+// Keys and Replace are functions instead of fields, so that they are compiled only for the tables that use them.
 func Keys[K comparable](t Keyed[K], order func(a, b K) int) []K {
 	keys := t.keys()
 	slices.SortFunc(keys, order)
 	return keys
 }
 
-// Mutable is a table as its one writer has it.
+// Mutable is a Table with write operations. Only the table's single writer should have it.
 type Mutable[K comparable, V any] struct {
 	*Table[K, V]
 
@@ -59,11 +61,11 @@ type Mutable[K comparable, V any] struct {
 	Set func(K, V)
 	// Delete removes a row, if there is one.
 	Delete func(K)
-	// Put is Set if the row is to be there, else Delete.
+	// Put sets the row if there is true, and otherwise deletes it.
 	Put func(k K, v V, there bool)
 }
 
-// Replace writes all rows of a table, and removes the others.
+// Replace makes the contents of t equal to rows: it sets every row in rows, and deletes all others.
 func Replace[K comparable, V any](t Mutable[K, V], rows map[K]V) {
 	//determinism:ignore readers run in the order of their keys, whatever order they were told in
 	for k := range t.rows {
@@ -77,20 +79,20 @@ func Replace[K comparable, V any](t Mutable[K, V], rows map[K]V) {
 	}
 }
 
-// NewTable returns an empty table, whose rows are compared by all that they hold.
+// NewTable returns an empty table. A write that is deeply equal to the existing row is ignored.
 func NewTable[K comparable, V any](g *Graph) Mutable[K, V] {
 	return newMutable(&store[K, V]{rows: map[K]V{}, watch: NewWatch[K](g), same: equal[V], keepsEqualRows: true})
 }
 
-// Over returns a table that keeps its rows in a map. A row that is the same as the one before takes its place, and
-// nobody is told.
+// Over returns a table that uses the map rows as its storage. If same reports that a written row equals the existing
+// row, the new value is stored, but readers and followers are not notified.
 func Over[K comparable, V any](g *Graph, rows map[K]V, same func(a, b V) bool) Mutable[K, V] {
 	return newMutable(&store[K, V]{rows: rows, watch: NewWatch[K](g), same: same})
 }
 
 func equal[V any](a, b V) bool { return reflect.DeepEqual(a, b) }
 
-// Identical compares rows that are pointers to what nobody changes.
+// Identical compares with ==. Pass it to Over for rows such as pointers to immutable objects.
 func Identical[V comparable](a, b V) bool { return a == b }
 
 // store is the state behind a table.
@@ -100,7 +102,8 @@ type store[K comparable, V any] struct {
 	keys, all cell
 	followers []func(k K, was, is V, had, has bool)
 	same      func(a, b V) bool
-	// keepsEqualRows is set if a row stays when an equal one is written. Followers know it, and may have kept its pointers.
+	// keepsEqualRows is set if writing an equal row leaves the old value in place. Followers have seen the old value,
+	// and may have kept pointers into it.
 	keepsEqualRows bool
 }
 
@@ -203,14 +206,14 @@ func write[K comparable, V any](s *store[K, V], k K, is V, has bool) {
 	}
 }
 
-// Value is a table of one row.
+// Value is a single variable whose reads are recorded like those of a Table.
 type Value[V any] struct {
 	g    *Graph
 	cell cell
 	at   *V
 }
 
-// NewValue returns a value that is kept in a variable, and compared by all that it holds.
+// NewValue returns a Value that is stored in *at. Setting a deeply equal value does not notify readers.
 func NewValue[V any](g *Graph, at *V) *Value[V] { return &Value[V]{g: g, at: at} }
 
 // Get returns the value.

@@ -12,9 +12,9 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Each of the 1,001 priorities has its own ranks, whose verdicts are Deny, Pass, Allow, Deny and so on. A rule takes
-// the first rank with its verdict that is not before the rule above it: at most two further, and 25 rules need 51. So
-// no rank depends on another policy.
+// Each of the 1,001 policy priorities has its own range of ranks, whose verdicts cycle through Deny, Pass and Allow. A
+// rule takes the first rank that has its verdict and is not lower than the previous rule's rank. Each rule advances by
+// at most two ranks, so the API's maximum of 25 rules needs 51. A rule's rank thus never depends on another policy.
 const (
 	ranksPerPriority = 63
 	maxPriority      = 1000
@@ -29,8 +29,8 @@ func Subject(cnp *api.ClusterNetworkPolicy) (Selector, error) {
 		Namespaces: cnp.Spec.Subject.Namespaces, Pods: cnp.Spec.Subject.Pods})
 }
 
-// Cluster returns the rules of a ClusterNetworkPolicy. One that it cannot read fails closed, as the API demands: an
-// Accept matches nothing, and any other denies everything.
+// Cluster converts a ClusterNetworkPolicy to a Policy. A rule that cannot be interpreted fails closed, as the API
+// requires: an Accept rule matches nothing, and any other rule denies everything.
 func Cluster(cnp *api.ClusterNetworkPolicy) *Policy {
 	p := &Policy{}
 	tier := Admin
@@ -68,7 +68,8 @@ func Cluster(cnp *api.ClusterNetworkPolicy) *Policy {
 	return p
 }
 
-// parseClusterRule returns a rule without its rank, and whether it can match.
+// parseClusterRule converts rule i of direction d, and reports whether it can match any connection. The result has no
+// tier or rank yet. Errors are appended to p.Faults.
 func (p *Policy) parseClusterRule(d Direction, i int, action api.ClusterNetworkPolicyRuleAction,
 	peers []api.ClusterNetworkPolicyEgressPeer, protocols []api.ClusterNetworkPolicyProtocol,
 ) (Rule, bool) {
@@ -148,7 +149,7 @@ func (r *Rule) addDomains(names []api.DomainName) error {
 	return nil
 }
 
-// addProtocol reports whether it could read it.
+// addProtocol adds the ports of p to the rule. It returns false if p has no known protocol or an invalid port.
 func (r *Rule) addProtocol(p api.ClusterNetworkPolicyProtocol) bool {
 	add := func(proto uint8, port *api.Port) bool {
 		switch {

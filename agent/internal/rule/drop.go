@@ -2,14 +2,15 @@ package rule
 
 import "net/netip"
 
-// What drops a connection, besides the rules. Those have identifiers from FirstID on.
+// The values of Drop.By for drops that no rule caused. The IDs of rules start at FirstID.
 const (
-	Isolated = iota // its Pod is isolated, and no NetworkPolicy allows it
-	Closed          // the labels of its Pod are not known
+	Isolated = iota // the Pod is isolated, and no NetworkPolicy allows the connection
+	Closed          // the labels of the Pod or its Namespace are unknown
 	FirstID
 )
 
-// Drop is a connection that the switch has reported. It is as the policies saw it: To is the endpoint of a Service.
+// Drop is a connection that policies have denied, as reported by the switch. For a connection to a Service, To is the
+// address of the endpoint.
 type Drop struct {
 	Direction Direction
 	By        uint32 // Isolated, Closed, or the identifier of a rule
@@ -20,12 +21,12 @@ type Drop struct {
 
 // Reason explains a Drop.
 type Reason struct {
-	// From and To are the Pods that have the addresses, as far as they are known.
+	// From and To are the namespace/name of the client and server Pods, or "" if unknown.
 	From, To string
 	// Name is the domain name for which the client has received the address, if it is known.
 	Name string
-	// Policies are those that drop it, each as its kind and name.
+	// Policies has the kind and name of each policy that caused the drop.
 	Policies []string
-	// Why is a sentence that says what would have to match.
+	// Why is a human-readable explanation, such as the rules that the connection failed to match.
 	Why string
 }

@@ -16,8 +16,8 @@ import (
 // MostFlows is how many networks, ports and selectors the NetworkPolicies of one namespace may have on a node.
 const MostFlows = 100_000
 
-// Namespace returns the rules of a NetworkPolicy. A peer or port that it cannot read allows nothing. Rules with the
-// same peers become one rule with the ports of all, because a rule costs memory for each Pod among its peers.
+// Namespace converts a NetworkPolicy to a Policy. An invalid peer or port allows nothing. Rules with the same peers are
+// merged into one rule with all their ports, because each rule costs memory for every Pod among its peers.
 func Namespace(np *networkingv1.NetworkPolicy) *Policy {
 	p := &Policy{}
 	types := np.Spec.PolicyTypes
@@ -137,7 +137,7 @@ func (r *Rule) addPort(port networkingv1.NetworkPolicyPort) {
 	}
 }
 
-// addRange adds ports, and reports whether there are such.
+// addRange adds the ports from first to last to the rule. It returns false and adds nothing if the range is invalid.
 func (r *Rule) addRange(proto uint8, first, last int32) bool {
 	valid := 0 <= first && first <= last && last <= 0xffff
 	if valid {

@@ -1,5 +1,6 @@
-// Package rule turns NetworkPolicies and ClusterNetworkPolicies into one form. A rule matches a connection if one of
-// its subjects, one of its peers and one of its ports do.
+// Package rule converts NetworkPolicies and ClusterNetworkPolicies to a common form. A subject is a Pod that a policy
+// applies to. A rule matches a connection if one of its subjects, one of its peers and one of its ports match. Start
+// with Policy and Rule.
 package rule
 
 import (
@@ -16,7 +17,7 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Direction is that of a connection, as its subject sees it. A node judges egress first.
+// Direction is the direction of a connection from the subject Pod's point of view. A node checks egress first.
 type Direction uint8
 
 // The directions.
@@ -27,7 +28,7 @@ const (
 
 func (d Direction) String() string { return [...]string{"egress", "ingress"}[d] }
 
-// Tier is a part of the rules of a direction. The first tier with a verdict decides.
+// Tier is a stage of policy evaluation. The first tier that allows or denies a connection decides.
 type Tier uint8
 
 // The tiers, in their order.
@@ -47,56 +48,58 @@ const (
 	Allow
 )
 
-// Place is where a rule is among the others. All rules of one place have one verdict, so their order does not matter.
+// Place is the position of a rule in the order of evaluation. All rules with the same Place have the same verdict, so
+// their relative order does not matter.
 type Place struct {
 	Direction Direction
 	Tier      Tier
-	Rank      uint16 // the lowest first, 0 to LastRank
+	Rank      uint16 // 0 to LastRank; lower ranks are evaluated first
 	Verdict   Verdict
 }
 
-// Compare orders places as a connection meets them.
+// Compare orders places by evaluation order: by direction, then tier, then rank.
 func (p Place) Compare(o Place) int {
 	return cmp.Or(cmp.Compare(p.Direction, o.Direction), cmp.Compare(p.Tier, o.Tier), cmp.Compare(p.Rank, o.Rank))
 }
 
-// Policy is a policy of either kind.
+// Policy is a converted NetworkPolicy or ClusterNetworkPolicy.
 type Policy struct {
-	// Isolates is set for the directions in which its subjects have only what some NetworkPolicy allows.
+	// Isolates is indexed by Direction. It is set if the subjects' connections are denied unless a NetworkPolicy allows
+	// them.
 	Isolates [2]bool
 	Rules    []Rule
-	// Faults say what of it cannot be done, and what is done instead.
+	// Faults has a message for each part of the policy that cannot be enforced, which states what happens instead.
 	Faults []string
-	// TooLarge is set if its ipBlocks need more than MostFlows flows. Rules is incomplete then.
+	// TooLarge is set if the policy's ipBlocks alone exceed a namespace's limit on flows. Rules is then incomplete.
 	TooLarge bool
 }
 
-// Rule is one rule of a policy. Those that can match nothing are left out.
+// Rule is one rule of a Policy. Rules that cannot match any connection are left out of the Policy.
 type Rule struct {
 	Place
-	// Name is its path in the policy's spec: ingress[0].
+	// Name is the rule's path in the policy's spec, such as ingress[0].
 	Name string
-	// Merged is how many later rules with the same peers have given their ports to this one.
+	// Merged is the number of later rules with the same peers whose ports were merged into this rule.
 	Merged int
 
-	// Peers. With none of these it matches every address.
+	// The peers. If all four lists are empty, the rule matches every address.
 	Pods     []Selector
 	Networks []netip.Prefix
 	Nodes    []Selector
 	Domains  []string // in lower case, without the final dot
 
-	// Ports. With neither it matches every protocol.
+	// The numbered and named ports. If both lists are empty, the rule matches every protocol and port.
 	Ports []Ports
 	Names []PortName
 }
 
-// AnyPeer reports whether it matches every address.
+// AnyPeer reports whether the rule has no peers, and so matches every address.
 func (r *Rule) AnyPeer() bool { return len(r.Pods)+len(r.Networks)+len(r.Nodes)+len(r.Domains) == 0 }
 
-// AnyPort reports whether it matches every protocol and port.
+// AnyPort reports whether the rule has no ports, and so matches every protocol and port.
 func (r *Rule) AnyPort() bool { return len(r.Ports)+len(r.Names) == 0 }
 
-// String says what a connection needs to match: "ingress[0]: from Pods app=web in namespace shop, TCP 80".
+// String describes the rule, as in "ingress[0]: from Pods app=web in namespace shop, TCP 80".
 func (r *Rule) String() string {
 	var peers, ports []string
 	for _, s := range r.Pods {
@@ -123,7 +126,7 @@ func (r *Rule) String() string {
 		cmp.Or(joinAlternatives(peers), "anywhere"), cmp.Or(joinAlternatives(ports), "any port"))
 }
 
-// joinAlternatives lists the first few alternatives.
+// joinAlternatives joins the first four items with " or ", and replaces the rest by their number.
 func joinAlternatives(list []string) string {
 	const maxShown = 4
 	if len(list) > maxShown {
@@ -132,19 +135,20 @@ func joinAlternatives(list []string) string {
 	return strings.Join(list, " or ")
 }
 
-// Selector picks Pods, or Nodes.
+// Selector selects Pods or Nodes by their labels.
 type Selector struct {
-	// Text is the same for selectors that are the same.
+	// Text describes the selector. Equal selectors have the same Text, so it also serves as a key.
 	Text string
-	// Namespace, if set, is the only one that Pods are picked from.
+	// Namespace, if set, restricts the selector to the Pods of this namespace.
 	Namespace          string
-	Labels, Namespaces *metav1.LabelSelector // Namespaces is nil if they do not matter
+	Labels, Namespaces *metav1.LabelSelector // Namespaces is nil if namespace labels do not matter
 }
 
-// AllPods picks every Pod.
+// AllPods selects every Pod in the cluster.
 var AllPods = Selector{Text: "Pods", Labels: &metav1.LabelSelector{}}
 
-// podSelector returns a selector of Pods. Either label selector may be nil.
+// podSelector returns a Selector for the Pods that match labels; nil matches all Pods. If namespaces is nil, it selects
+// only in namespace, and otherwise in the namespaces that match.
 func podSelector(namespace string, labels, namespaces *metav1.LabelSelector) (Selector, error) {
 	s, err := newSelector("Pods", labels)
 	if err != nil {
@@ -171,7 +175,7 @@ func newSelector(what string, labels *metav1.LabelSelector) (Selector, error) {
 	return Selector{Text: strings.TrimSpace(what + " " + parsed.String()), Labels: labels}, nil
 }
 
-// Ports are those from First to Last of a protocol.
+// Ports is an inclusive range of ports of one protocol.
 type Ports struct {
 	Proto       uint8
 	First, Last uint16
@@ -187,7 +191,7 @@ func (p Ports) String() string {
 	return fmt.Sprintf("%s %d-%d", ProtocolName(p.Proto), p.First, p.Last)
 }
 
-// Masked splits the ports into the fewest ranges that each are a value and a mask.
+// Masked splits the range into the fewest subranges that can each be matched with one value and bit mask.
 func (p Ports) Masked() (list []Ports) {
 	for first := uint32(p.First); first <= uint32(p.Last); {
 		size := uint32(1) << min(bits.TrailingZeros32(first), bits.Len32(uint32(p.Last)-first+1)-1)
@@ -197,7 +201,8 @@ func (p Ports) Masked() (list []Ports) {
 	return list
 }
 
-// PortName is the port that has a name in the Pod that is called. Proto 0 stands for the protocol that it has there.
+// PortName is a named port, which is resolved in the destination Pod. Proto 0 accepts whichever protocol the Pod
+// declares for the port.
 type PortName struct {
 	Proto uint8
 	Name  string
@@ -211,7 +216,8 @@ var protocols = [...]struct {
 	{corev1.ProtocolSCTP, openflow.ProtoSCTP},
 }
 
-// Protocol returns the number of a protocol of the API, whose default is TCP; 0 if it is none.
+// Protocol returns the IP protocol number for a Kubernetes protocol name. "" means TCP. It returns 0 for an unknown
+// name.
 func Protocol(name corev1.Protocol) uint8 {
 	for _, p := range protocols {
 		if p.name == cmp.Or(name, corev1.ProtocolTCP) {
@@ -221,7 +227,7 @@ func Protocol(name corev1.Protocol) uint8 {
 	return 0
 }
 
-// ProtocolName is the inverse of Protocol, "" for another number.
+// ProtocolName returns "TCP", "UDP" or "SCTP" for an IP protocol number, and "" for any other protocol.
 func ProtocolName(number uint8) string {
 	for _, p := range protocols {
 		if p.number == number {
@@ -231,8 +237,8 @@ func ProtocolName(number uint8) string {
 	return ""
 }
 
-// appendExcluding appends to a list the fewest networks that have the addresses of p which no exception has. It stops when the
-// list is longer than MostFlows: one exception can need 128 networks.
+// appendExcluding appends to list the fewest prefixes that cover p without the networks in except. It stops when list
+// exceeds a namespace's limit on flows, because one exception can need 128 prefixes.
 func appendExcluding(list []netip.Prefix, p netip.Prefix, except []netip.Prefix) []netip.Prefix {
 	except = slices.DeleteFunc(slices.Clone(except), func(e netip.Prefix) bool { return !e.Overlaps(p) })
 	switch {

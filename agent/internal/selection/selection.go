@@ -1,6 +1,7 @@
-// Package selection keeps which label selectors pick which Pods. A change costs what the Pods and selectors cost that
-// have one of its labels in common, and the selectors that ask for no value of any label of a Pod or
-// Namespace.
+// Package selection incrementally tracks which label selectors match which Pods. Start with Index.
+//
+// A change is matched only against the Pods or selectors that share one of its labels, and against the selectors that
+// require no specific label value of a Pod or Namespace.
 package selection
 
 import (
@@ -14,7 +15,8 @@ import (
 	operator "k8s.io/apimachinery/pkg/selection"
 )
 
-// Index has Pods by namespace/name, Namespaces, and selectors by an id of the caller's.
+// Index records which selectors match which Pods. Pods are keyed by namespace/name, and selectors by an ID that the
+// caller chooses.
 type Index[ID comparable] struct {
 	changed    func(id ID, pod string, picked bool)
 	pods       map[string]labels.Set
@@ -29,10 +31,11 @@ type Index[ID comparable] struct {
 	selectorsOf       sets[string, ID]
 }
 
-// label is a key and its value. Every Pod has the zero label.
+// label is a label key and value. The index treats every Pod as having the zero label.
 type label struct{ key, value string }
 
-// anchor is a label that a Pod has, with its Namespace or ""; or one that its Namespace has.
+// anchor is the key under which a selector is indexed: a label that a matching Pod must have, optionally within one
+// namespace. If ofNamespace is set, the Pod's Namespace must have the label instead.
 type anchor struct {
 	label
 	namespace   string
@@ -42,11 +45,11 @@ type anchor struct {
 type selector struct {
 	namespace        string          // "": any
 	pods, namespaces labels.Selector // nil: not given
-	anchors          []anchor        // a Pod that it picks has one of them
+	anchors          []anchor        // every matching Pod has at least one of these
 }
 
-// New returns an empty index. It calls changed within each write, in any order, for each Pod that a selector begins or
-// ceases to pick.
+// New returns an empty index. Whenever a selector starts or stops matching a Pod, the index calls changed
+// synchronously. The order of the calls within one update is unspecified.
 func New[ID comparable](changed func(id ID, pod string, picked bool)) *Index[ID] {
 	return &Index[ID]{
 		changed: changed, pods: map[string]labels.Set{}, namespaces: map[string]labels.Set{},
@@ -56,13 +59,13 @@ func New[ID comparable](changed func(id ID, pod string, picked bool)) *Index[ID]
 	}
 }
 
-// Selectable reports whether a Pod is one that selectors apply to: it did not end, and does not use its node's network.
+// Selectable reports whether selectors can match pod: it is not nil, has not terminated, and does not use hostNetwork.
 func Selectable(pod *corev1.Pod) bool {
 	return pod != nil && !pod.Spec.HostNetwork && pod.Status.Phase != corev1.PodSucceeded &&
 		pod.Status.Phase != corev1.PodFailed
 }
 
-// SetPod records a Pod; nil, or one that is not Selectable, is none.
+// SetPod adds or updates a Pod. If pod is nil or not Selectable, it is removed from the index.
 func (x *Index[ID]) SetPod(key string, pod *corev1.Pod) {
 	if Selectable(pod) {
 		x.SetLabels(key, pod.Labels, true)
@@ -71,7 +74,8 @@ func (x *Index[ID]) SetPod(key string, pod *corev1.Pod) {
 	}
 }
 
-// SetLabels records a Pod by its labels, or that there is none. The key begins with its Namespace and a slash.
+// SetLabels adds or updates a Pod with the labels in set, or removes it if has is false. key must start with the Pod's
+// namespace and a slash.
 func (x *Index[ID]) SetLabels(key string, set labels.Set, has bool) {
 	was, had := x.pods[key]
 	if had == has && maps.Equal(was, set) {
@@ -91,7 +95,7 @@ func (x *Index[ID]) SetLabels(key string, set labels.Set, has bool) {
 	x.rematchPod(key)
 }
 
-// SetNamespace records a Namespace; nil is none.
+// SetNamespace adds or updates a Namespace, or removes it if ns is nil.
 func (x *Index[ID]) SetNamespace(name string, ns *corev1.Namespace) {
 	was, had := x.namespaces[name]
 	if ns != nil && had && maps.Equal(was, ns.Labels) {
@@ -110,17 +114,18 @@ func (x *Index[ID]) SetNamespace(name string, ns *corev1.Namespace) {
 	x.podsIn.each(name, x.rematchPod)
 }
 
-// FollowNamespace is SetNamespace for a table's Follow.
+// FollowNamespace calls SetNamespace. It has the signature that reads.Table.Follow expects.
 func (x *Index[ID]) FollowNamespace(name string, _, ns *corev1.Namespace, _, _ bool) {
 	x.SetNamespace(name, ns)
 }
 
-// SetSelector records a selector, which picks the Pods that match what is given of the two. With neither it is none.
+// SetSelector adds or replaces the selector id, which matches the Pods that satisfy both pods and namespaces. A nil
+// argument imposes no condition, but if both are nil, the selector is removed.
 func (x *Index[ID]) SetSelector(id ID, pods, namespaces *metav1.LabelSelector) {
 	x.SetSelectorIn(id, "", pods, namespaces)
 }
 
-// SetSelectorIn is SetSelector for the Pods of one Namespace; "" stands for all.
+// SetSelectorIn is like SetSelector, but matches only Pods in namespace. "" means all namespaces.
 func (x *Index[ID]) SetSelectorIn(id ID, namespace string, pods, namespaces *metav1.LabelSelector) {
 	if was := x.selectors[id]; was != nil {
 		for _, a := range was.anchors {
@@ -148,9 +153,9 @@ func (x *Index[ID]) SetSelectorIn(id ID, namespace string, pods, namespaces *met
 	x.podsOf.each(id, match)
 }
 
-// Scope is a set of Pods that contains all those which a selector picks, and whose size is known without matching any.
-// It is the smaller of two sets: the Pods with the first label for which the selector names values, and the Pods of the
-// Namespaces with the first such label of its namespace selector.
+// Scope is a superset of the Pods that a selector matches, whose size can be computed without evaluating the selector.
+// It is the smallest of three sets: the Pods in the selector's namespace, the Pods with the first label for which the
+// Pod selector lists values, and the Pods in Namespaces with the first such label of the namespace selector.
 type Scope struct {
 	namespace        string
 	pods, namespaces []label
@@ -184,10 +189,11 @@ func (x *Index[ID]) Size(s Scope) int {
 	return size
 }
 
-// Pods returns the Pods that a selector picks, sorted.
+// Pods returns the sorted keys of the Pods that the selector id matches.
 func (x *Index[ID]) Pods(id ID) []string { return slices.Sorted(maps.Keys(x.podsOf[id])) }
 
-// rematchPod matches a Pod with the selectors that pick it, and with those that may.
+// rematchPod evaluates a Pod again against the selectors that currently match it, and against those that are anchored
+// at a label of the Pod or its Namespace.
 func (x *Index[ID]) rematchPod(pod string) {
 	match := func(id ID) { x.match(id, pod) }
 	x.selectorsOf.each(pod, match)
@@ -226,7 +232,7 @@ func labelsOf(set labels.Set) []label {
 	return list
 }
 
-// parse returns nil for a selector that is not given, and one that picks nothing for one that cannot be read.
+// parse converts a label selector. It returns nil for nil, and a selector that matches nothing if in is invalid.
 func parse(in *metav1.LabelSelector) labels.Selector {
 	if in == nil {
 		return nil
@@ -238,7 +244,8 @@ func parse(in *metav1.LabelSelector) labels.Selector {
 	return s
 }
 
-// anchorsOf returns labels that it asks of Pods, else of their Namespaces, else the zero label.
+// anchorsOf returns the anchors under which s is indexed: the label values that it requires of Pods, or else of
+// Namespaces, or else the zero label.
 func (s *selector) anchorsOf() (list []anchor) {
 	for _, l := range requiredLabels(s.pods) {
 		list = append(list, anchor{label: l, namespace: s.namespace})
@@ -254,7 +261,8 @@ func (s *selector) anchorsOf() (list []anchor) {
 	return list
 }
 
-// requiredLabels returns the values of the first label for which a selector names some, each once.
+// requiredLabels returns one label for each distinct value in the first "=" or "in" requirement of s. Every matching
+// object has one of these labels. It returns nil if s has no such requirement.
 func requiredLabels(s labels.Selector) (list []label) {
 	var all labels.Requirements
 	if s != nil {
@@ -271,7 +279,7 @@ func requiredLabels(s labels.Selector) (list []label) {
 	return nil
 }
 
-// sets has no empty set.
+// sets maps each key to a set of values. A key is removed when its set becomes empty.
 type sets[K, V comparable] map[K]map[V]bool
 
 func (s sets[K, V]) put(k K, v V, there bool) {

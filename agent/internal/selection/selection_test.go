@@ -11,7 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// After each random write, the index and what it has told are what a match of every selector with every Pod gives.
+// After each random write, the index and its callbacks must agree with matching every selector against every Pod.
 func TestAgainstMatchingAll(t *testing.T) {
 	random := rand.New(rand.NewPCG(3, 4))
 	pick := func(list ...string) string { return list[random.IntN(len(list))] }
@@ -73,7 +73,7 @@ func TestAgainstMatchingAll(t *testing.T) {
 	}
 }
 
-// A Pod is matched with the selectors that ask for one of its labels, however many others there are.
+// A Pod is evaluated only against the selectors that require one of its labels, however many others there are.
 func TestPodCostsNoMoreWithOtherSelectors(t *testing.T) {
 	x := New(func(int, string, bool) {})
 	for i := range 1000 {
@@ -99,7 +99,7 @@ func (c countingSelector) Matches(l labels.Labels) bool {
 	return c.Selector.Matches(l)
 }
 
-// The Pods of a stranger do not count against a selector that is limited to other Namespaces.
+// Pods in other namespaces do not count towards the scope of a selector that is limited to certain Namespaces.
 func TestSizeOfScope(t *testing.T) {
 	x := New(func(string, string, bool) {})
 	web := map[string]string{"app": "web"}

@@ -7,38 +7,39 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// Concerns share what they derive through tables. These interfaces answer the questions about a single packet, which
-// no table could list.
+// Concerns normally share derived data through tables. These interfaces are for queries about a single packet, whose
+// results cannot be listed in a table.
 
-// Judge explains what policies have done with a packet.
+// Judge explains the verdicts of network policies on individual connections. Package policy implements it.
 type Judge interface {
-	// Explain says why a connection was dropped.
+	// Explain returns the reason why a connection was dropped.
 	Explain(rule.Drop) rule.Reason
-	// Decider returns the policies that have decided about a Pod's address, given a rule's identifier or what else
-	// drops a connection.
+	// Decider returns the policies behind a verdict on the Pod with the address subject. by is the ID of a rule, or
+	// another value of rule.Drop.By.
 	Decider(by uint32, d rule.Direction, subject netip.Addr) []string
 	// Covers reports whether a rule with domain names allows a denied connection.
 	Covers(rule.Drop) bool
-	// Early reports whether the mode is audit, and a packet was denied only because it was faster than the flows for
-	// an answer of DNS.
+	// Early reports whether policies are in audit mode, and the packet was denied only because it arrived before the
+	// flows for a DNS reply were installed.
 	Early(rule.Drop) bool
 }
 
-// Names knows the answers that Pods have received from DNS.
+// Names provides the domain names of the addresses that Pods have received from DNS. Package domains implements it.
+// Each unit.Way is a pair of a Pod's address and an address that the Pod has received.
 type Names interface {
 	// NameOf returns the name for which a Pod has received an address most recently, or "".
 	NameOf(unit.Way) string
-	// IsFresh reports whether that answer is so new that the switch may not apply its flows yet.
+	// IsFresh reports whether the Pod has received the address so recently that its flows may not be in effect yet.
 	IsFresh(unit.Way) bool
-	// Claimed returns the name of an answer over TCP with that address that is still being confirmed, or "".
+	// Claimed returns the name in a DNS reply over TCP that has the address and still awaits confirmation, or "".
 	Claimed(unit.Way) string
 	// Opened is called when the flows of an address are realised.
 	Opened(unit.Way)
 }
 
-// Frontends knows what a client of a Service has dialled.
+// Frontends maps a load-balanced connection back to the Service address that the client connected to.
 type Frontends interface {
-	// Dialled returns the Service whose group has picked an endpoint, and the port in its spec. It also translates the
-	// address with which the packet entered the bridge back to the one that the client dialled.
+	// Dialled returns the Service and Service port that own an OpenFlow group. It also translates entered, the
+	// destination with which the packet entered the bridge, back to the address that the client connected to.
 	Dialled(group uint32, entered netip.Addr) (service string, port uint16, dialled netip.Addr)
 }

@@ -22,7 +22,8 @@ func (s *State) deriveDirect() {
 		}
 		isExternal := svc.Spec.Type == corev1.ServiceTypeLoadBalancer
 		if len(svc.Spec.ExternalIPs) > 0 {
-			// A tenant can name any machine, and would capture all its ports. Only the administrator may allow that.
+			// A tenant can put any machine's address in externalIPs, and would capture all its ports. So only the
+			// cluster-wide setting enables DSR for such a Service.
 			isExternal = v.Cfg.LoadBalancerMode == "dsr"
 		}
 		return true, mode == "dsr" && isExternal && v.Cfg.HasTunnel() && !IsSkipped(v.Cfg, svc)
@@ -33,8 +34,8 @@ func (s *State) deriveDirect() {
 // AnyDirect reports whether any Service uses direct server return.
 func (v *View) AnyDirect() bool { return v.anyDirect() }
 
-// IsSkipped reports whether a Service is left to another proxy: by a label of its own, as kube-proxy leaves it, or by
-// the configuration, which has its name or ClusterIP.
+// IsSkipped reports whether the agent should not proxy svc. That is the case if the Service has a label for which
+// kube-proxy also skips it, or if cfg.SkipServices lists its namespace/name or a ClusterIP.
 func IsSkipped(cfg *config.Config, svc *corev1.Service) bool {
 	_, proxied := svc.Labels["service.kubernetes.io/service-proxy-name"]
 	_, headless := svc.Labels[corev1.IsHeadlessService]

@@ -15,15 +15,15 @@ import (
 	"towtank/agent/serviceip"
 )
 
-// EgressAt is an Egress that has an address, or is to have it.
+// EgressAt is an entry of View.EgressesAt: an Egress whose spec or status has a particular address.
 type EgressAt struct {
 	Name                string
 	FromPool, OfService bool
-	// Holder is the node that the status names with the address, "" if there is none.
+	// Holder is the node that holds the address according to the status, or "" if there is none.
 	Holder string
 }
 
-// Group is an EgressGroup, and the Egress that it was computed for.
+// Group has the name of an EgressGroup, and the UID of the Egress that owns it.
 type Group struct {
 	Name  string
 	Owner types.UID
@@ -77,7 +77,7 @@ func (s *State) indexEgresses() {
 	})
 }
 
-// NodeConditions returns the conditions of an Egress in which nodes speak of themselves.
+// NodeConditions returns the conditions in the status of e that individual nodes write about themselves.
 func NodeConditions(e *v1beta1.Egress) (list []v1beta1.EgressCondition) {
 	for _, c := range e.Status.Conditions {
 		if strings.HasPrefix(string(c.Type), v1beta1.NodeCondition) {
@@ -87,7 +87,7 @@ func NodeConditions(e *v1beta1.Egress) (list []v1beta1.EgressCondition) {
 	return list
 }
 
-// EgressAddresses returns the addresses that an Egress has or is to have; none of nil.
+// EgressAddresses returns the distinct addresses in the spec and status of e. It returns nil if e is nil.
 func EgressAddresses(e *v1beta1.Egress) []netip.Addr {
 	var out []netip.Addr
 	if e == nil {

@@ -11,7 +11,7 @@ import (
 	"towtank/agent/internal/rule"
 )
 
-// HostPort is a port of the node that a Pod has asked for.
+// HostPort is a hostPort of a Pod's container.
 type HostPort struct {
 	Proto  uint8
 	Number uint16

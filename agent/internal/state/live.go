@@ -11,9 +11,9 @@ import (
 	"towtank/agent/internal/reads"
 )
 
-// liveTable is the only writer of a table whose objects come from a watch and also from live reads. The two sources are not
-// ordered, so it compares resource versions: an older version never replaces a newer one, and an object that the watch
-// never reports does not stay forever.
+// liveTable is the only writer of a table whose objects come both from a watch and from live reads (direct GET
+// requests). The two sources are not ordered, so it compares resource versions: an older version never replaces a newer
+// one, and an object that the watch never reports does not stay forever.
 type liveTable[P interface {
 	comparable
 	metav1.Object
@@ -26,14 +26,14 @@ type liveTable[P interface {
 	complete uint64
 }
 
-// applyWatch applies an event of the watch, and returns the previous version of the object.
+// applyWatch applies a watch event unless a live read has returned a newer version. It returns the previous row.
 func (l *liveTable[P]) applyWatch(e boundary.ObjectEvent) runtime.Object {
 	version := e.Version
 	if o, exists := e.Object.(metav1.Object); exists {
 		version = boundary.VersionOf(o)
 	} else {
-		// Only deletions are certain to come in order: a list is sorted by name. A deletion that a list revealed has
-		// no version.
+		// Only deletions are certain to arrive in version order, because a list is sorted by name. A deletion that was
+		// detected by a relist has no version.
 		l.complete = max(l.complete, version)
 	}
 	if version < l.ahead[e.Key] {
@@ -50,7 +50,7 @@ func (l *liveTable[P]) applyWatch(e boundary.ObjectEvent) runtime.Object {
 	return old
 }
 
-// applyRead applies the answer to a live read, unless the table is already that far.
+// applyRead stores the result of a live read, unless the table already reflects that version or a later one.
 func (l *liveTable[P]) applyRead(key string, o P) {
 	var none P
 	version := boundary.VersionOf(o)
@@ -70,7 +70,8 @@ func (l *liveTable[P]) applyRead(key string, o P) {
 	l.table.Set(key, o)
 }
 
-// applyList removes the objects that were read before a list was taken and are not in it: they have been deleted.
+// applyList handles the end of a list at the given resource version. It removes the objects that a live read returned
+// before that version and that the list did not contain, because they have been deleted.
 func (l *liveTable[P]) applyList(version uint64) {
 	l.complete = max(l.complete, version)
 	for _, key := range slices.Sorted(maps.Keys(l.ahead)) {

@@ -13,7 +13,8 @@ import (
 	"towtank/datapath"
 )
 
-// The watch and live reads race. Each case lists what the agent hears about one Pod, and the version that it must keep.
+// The watch and live reads race. Each case lists the events that the agent receives for one Pod, and the version that
+// it must keep.
 func TestLiveReadsAndWatches(t *testing.T) {
 	pod := func(version uint64, node string) *corev1.Pod {
 		meta := metav1.ObjectMeta{Namespace: "d", Name: "a", ResourceVersion: strconv.FormatUint(version, 10)}

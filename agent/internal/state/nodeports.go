@@ -8,9 +8,9 @@ import (
 	"towtank/agent/internal/reads"
 )
 
-// deriveNodePorts makes View.NodePortAddresses. Without nodePortAddresses in the configuration they are the addresses
-// of the Node object. With it they are all addresses of the node in the networks configured, whether or not the Node
-// object names them. An Egress IP is never one: it moves from node to node.
+// deriveNodePorts sets up View.NodePortAddresses. By default, these are the addresses in the Node object. With the
+// setting nodePortAddresses, they are all addresses of the node within the configured networks, whether or not the Node
+// object lists them. Egress IPs are not added, because they move from node to node.
 func (s *State) deriveNodePorts() {
 	v := s.View
 	configured := func(a netip.Addr) bool {
@@ -20,7 +20,7 @@ func (s *State) deriveNodePorts() {
 		gateway, family := v.Cfg.Gateway(a.Is6())
 		return true, family && a != gateway && configured(a) && !a.IsLoopback() && !a.IsLinkLocalUnicast()
 	})
-	// When an Egress gives the address of a pool up, the node still has it for a moment.
+	// When an Egress releases an address from a pool, the node still has the address for a moment.
 	leaving := reads.NewTable[netip.Addr, bool](s.Graph)
 	candidates.OnKey(leaving.Delete)
 	pooled := reads.Project(v.EgressesAt, func(_ netip.Addr, list []EgressAt) (bool, bool) {
@@ -36,7 +36,7 @@ func (s *State) deriveNodePorts() {
 			}
 		}
 		for _, a := range reads.Keys(candidates.Keyed, netip.Addr.Compare) {
-			// Until Egresses and Services are synced, any address may be one of theirs.
+			// Until Egresses and Services have synced, any address may belong to one of them.
 			if v.Synced(boundary.KindEgress, boundary.KindService) && !v.EgressesAt.Has(a) && !leaving.Has(a) &&
 				!slices.Contains(out, a) {
 				out = append(out, a)

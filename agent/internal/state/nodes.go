@@ -13,16 +13,16 @@ import (
 	"towtank/agent/internal/reads"
 )
 
-// Node is how a node and its Pods are reached.
+// Node has the fields of a Kubernetes Node that are needed to reach it and its Pods.
 type Node struct {
-	Created     int64        // in seconds
+	Created     int64        // Unix time in seconds
 	Addresses   []netip.Addr // InternalIP and ExternalIP
 	PodCIDRs    []netip.Prefix
-	KubeletPort int32 // 0: the Node does not say
+	KubeletPort int32 // 0 if the Node does not report it
 	v4, v6      netip.Addr
 }
 
-// Traits are what Egress IPs are placed by.
+// Traits has the properties of a Node that affect the placement of Egress IPs.
 type Traits struct {
 	Labels       map[string]string
 	Cordoned     bool
@@ -31,7 +31,8 @@ type Traits struct {
 	Doomed bool
 }
 
-// GossipAddress returns the address at which the agent of a node gossips. It is false if the node cannot run an agent.
+// GossipAddress returns the address that the agent on n uses for gossip: its first InternalIP, preferably IPv4. It
+// returns false if n has no InternalIP or runs Windows.
 func GossipAddress(n *corev1.Node) (netip.Addr, bool) {
 	node := NodeOf(n)
 	a, ok := node.Transport(false)
@@ -48,7 +49,9 @@ func announcesRemoval(t corev1.Taint) bool {
 		(t.Key == "karpenter.sh/disruption" && t.Value == "disrupting")
 }
 
-// IsCordoned reports whether addresses should leave a node. Earlier agents must agree, and know only the cordon.
+// IsCordoned reports whether Egress IPs should move away from node, because it is cordoned or an autoscaler is about to
+// remove it. The autoscaler's taint is ignored while any member may be older than 0.5, because those agents ignore it
+// and all agents must agree.
 func (v *View) IsCordoned(node string) bool {
 	t := v.NodeTraits.Get(node)
 	return t.Cordoned || t.Doomed && !v.Members().WithoutClaims
@@ -57,7 +60,7 @@ func (v *View) IsCordoned(node string) bool {
 // MaxEgressIPsAnnotation overrides maxEgressIPsPerNode on one node; the name is Antrea's.
 const MaxEgressIPsAnnotation = "node.antrea.io/max-egress-ips"
 
-// NodeOf returns the projection of a Node; that of nil is empty.
+// NodeOf extracts a Node from the API object. For nil, it returns an empty Node.
 func NodeOf(n *corev1.Node) *Node {
 	if n == nil {
 		return &Node{}
@@ -87,7 +90,7 @@ func NodeOf(n *corev1.Node) *Node {
 	return out
 }
 
-// Transport returns the first InternalIP of a family.
+// Transport returns the node's first InternalIP in the given IP family, and whether it has one.
 func (n *Node) Transport(v6 bool) (netip.Addr, bool) {
 	if v6 {
 		return n.v6, n.v6.IsValid()
@@ -95,7 +98,7 @@ func (n *Node) Transport(v6 bool) (netip.Addr, bool) {
 	return n.v4, n.v4.IsValid()
 }
 
-// Windows reports whether a node runs no agent.
+// Windows reports whether the node's OS label is windows. Such a node runs no agent.
 func (t *Traits) Windows() bool { return t.Labels[corev1.LabelOSStable] == "windows" }
 
 func (s *State) indexNodes() {
@@ -136,7 +139,7 @@ func (s *State) indexNodes() {
 // Zone returns the topology zone of this node, "" if it has none.
 func (v *View) Zone() string { return v.zones.Get(v.Cfg.NodeName) }
 
-// OwnAddresses returns the addresses that this node's object names.
+// OwnAddresses returns the InternalIP and ExternalIP addresses in this node's Node object.
 func (v *View) OwnAddresses() []netip.Addr {
 	if n := v.Nodes.Get(v.Cfg.NodeName); n != nil {
 		return n.Addresses
@@ -144,7 +147,7 @@ func (v *View) OwnAddresses() []netip.Addr {
 	return nil
 }
 
-// NodeOfPods returns the Node in whose Pod network an address is, "" if it is in none.
+// NodeOfPods returns the name of the Node whose Pod CIDR contains a, or "" if there is none.
 func (v *View) NodeOfPods(a netip.Addr) string {
 	if p, ok := v.PodNetworkOf(a); ok {
 		return v.podNets.Get(p)[0]
@@ -162,8 +165,9 @@ func (v *View) PodNetworkOf(a netip.Addr) (netip.Prefix, bool) {
 	return netip.Prefix{}, false
 }
 
-// WayTo returns the transport address by which the Pods of a family are reached on another node: that of the Pods'
-// family if both nodes have one, else the other, as a tunnel carries both. It is invalid if there is no way.
+// WayTo returns the transport address of node to which traffic for its Pods of the given IP family is sent. It prefers
+// the Pods' family if both nodes have an address in it. Otherwise it uses the other family, because a tunnel carries
+// both. The result is invalid if the nodes share no family, or if this node has no Pod network in the given family.
 func (v *View) WayTo(node *Node, v6 bool) netip.Addr {
 	_, family := v.Cfg.Gateway(v6)
 	for _, f := range []bool{v6, !v6} {
@@ -175,12 +179,13 @@ func (v *View) WayTo(node *Node, v6 bool) netip.Addr {
 	return netip.Addr{}
 }
 
-// CutOff reports whether there are nodes to which only a tunnel leads, and nothing leaves by tunnels.
+// CutOff reports whether tunnels do not work on this node, although some other node is reachable only by tunnel.
 func (v *View) CutOff() bool { return v.Features().NoTunnels != "" && v.tunnelled.Len() > 0 }
 
-// OwnAddress says whose address of the cluster one is: that by which a Node is reached, one of a Pod network or of the
-// Services. It is "" if the node with the name may hold the address for an Egress or a load balancer. The further
-// addresses that a Node names do not count: some cloud providers list there what the node holds for an Egress.
+// OwnAddress checks whether the cluster itself uses ip: as the transport address of another Node, in a Pod CIDR or in a
+// Service CIDR. If so, it returns a description such as "the address of Node n2". It returns "" if node may hold ip for
+// an Egress or a load balancer. A Node's secondary addresses do not count as used, because some cloud providers list
+// the node's Egress IPs there.
 func (v *View) OwnAddress(ip netip.Addr, node string) string {
 	other := ""
 	for _, n := range v.NodesAt.Get(ip) {
@@ -206,10 +211,12 @@ func (v *View) OwnAddress(ip netip.Addr, node string) string {
 	return ""
 }
 
-// Spokesman returns the alive node that speaks for something which belongs to no node.
+// Spokesman elects one live node to report on the named object, for objects that belong to no particular node. All
+// agents that see the same members elect the same node.
 func (v *View) Spokesman(name string) string { return Spokesman(name, v.Members().Alive) }
 
-// Spokesman returns the one of some nodes that speaks for something.
+// Spokesman returns the node with the highest Weight for name, or "" if nodes is empty. Agents use it to agree on which
+// node reports on an object.
 func Spokesman(name string, nodes []string) string {
 	best := ""
 	bestWeight := uint64(0)

@@ -12,7 +12,7 @@ import (
 	"towtank/agent/internal/selection"
 )
 
-// Peer is what policies need of a Pod.
+// Peer has the fields of a Pod that network policies need.
 type Peer struct {
 	Labels      map[string]string
 	Addresses   []netip.Addr
@@ -20,7 +20,7 @@ type Peer struct {
 	Terminating bool
 }
 
-// NamedPort is a port of a container.
+// NamedPort is a container port that has a name.
 type NamedPort struct {
 	Name   string
 	Proto  uint8

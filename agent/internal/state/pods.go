@@ -15,7 +15,8 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// Sandbox is one interface of one container: what was asked for and what was given.
+// Sandbox is one network interface of a Pod's container: the parameters of its CNI ADD, and the resources that were
+// allocated for it.
 type Sandbox struct {
 	boundary.Attachment
 	Network               string // name of the network configuration
@@ -24,15 +25,18 @@ type Sandbox struct {
 	HostIf                string // host's end of the interface, and name of the port
 	MAC                   string
 	IPs                   []netip.Prefix
-	Routes                []boundary.Route // others than the default routes
-	Wire                  boundary.Wire    // of an interface that is not the first
-	// Device is the virtual function that is the interface, "" if the agent has made it. HostIf is its representor.
+	Routes                []boundary.Route // routes other than the default routes
+	Wire                  boundary.Wire    // set for secondary interfaces
+	// Device is the SR-IOV virtual function that serves as the interface, in which case HostIf is its representor. It
+	// is "" if the agent created the interface.
 	Device string
-	// Chained is set if another plugin made the interface, with addresses and routes. It outlives the sandbox.
+	// Chained is set if another CNI plugin created the interface, with its addresses and routes. The interface then
+	// outlives the sandbox.
 	Chained bool
-	// NextHops are those of the interface's routes. If it is not Chained, they are the gateways at its ADD.
+	// NextHops has the next hops of the interface's routes. Unless Chained is set, these are the gateways at the time
+	// of the CNI ADD.
 	NextHops []netip.Addr
-	// Pooled is set if the addresses are from IPPools, by which all nodes know the way to them.
+	// Pooled is set if the addresses come from IPPools, whose status lets all nodes route to them.
 	Pooled bool
 	Age    int64 // order of ADD on this node; the highest is the newest
 	// PodUID is the UID by which the kubelet knows the Pod. It is "" if the runtime did not pass it, or if Antrea or
@@ -40,10 +44,10 @@ type Sandbox struct {
 	PodUID string
 }
 
-// Unit returns the sandbox's unit.
+// Unit returns the name of the sandbox's unit.
 func (s *Sandbox) Unit() string { return unit.Sandbox.Of(s.Attachment) }
 
-// Gateways returns the next hops of the default routes that the agent has made.
+// Gateways returns the next hops of the default routes that the agent created. It returns nil if s is Chained.
 func (s *Sandbox) Gateways() []netip.Addr {
 	if s.Chained {
 		return nil
@@ -54,17 +58,19 @@ func (s *Sandbox) Gateways() []netip.Addr {
 // PodKey returns the namespace/name of the Pod.
 func (s *Sandbox) PodKey() string { return s.PodNamespace + "/" + s.PodName }
 
-// podIdentity is what tells a Pod from the other Pods that had or will have its name.
+// podIdentity distinguishes a Pod from earlier and later Pods with the same name.
 type podIdentity struct {
 	uid     string
 	static  bool
 	created int64 // in milliseconds, as Sandbox.Age is
 }
 
-// IsOfItsPod reports whether the Pod that has a sandbox's name now is the Pod that the sandbox was created for. A
-// container can outlive a Pod that was deleted by force. A sandbox without a UID belongs to the Pod whose status shows
-// its address. While the status shows none, the Pod has to be older than the sandbox. The mirror of a static Pod always
-// counts: it stays outdated while the API server is down, and the kubelet never runs two static Pods with one name.
+// IsOfItsPod reports whether s was created for the current Pod of its name, and not for an earlier Pod. A container can
+// outlive a Pod that was force-deleted.
+//
+// A sandbox without a UID belongs to the Pod if the Pod's status shows one of its addresses. While the status shows no
+// address, the Pod must be older than the sandbox. The mirror Pod of a static Pod always matches, because it stays
+// stale while the API server is down, and the kubelet never runs two static Pods with the same name.
 func (v *View) IsOfItsPod(s *Sandbox) bool {
 	switch pod := v.identities.Get(s.PodKey()); {
 	case pod == nil:
@@ -81,10 +87,10 @@ func (v *View) IsOfItsPod(s *Sandbox) bool {
 	}
 }
 
-// Selector names the selector of an object.
+// Selector identifies a Pod selector by the kind and name of the object that contains it.
 type Selector struct{ Kind, Name string }
 
-// PooledAt is the node of a Pod that has an address of an IPPool.
+// PooledAt records where an address from an IPPool is in use: the name of the pool, and the node of the Pod.
 type PooledAt struct{ Pool, Node string }
 
 func (s *State) indexPods() {
@@ -133,7 +139,8 @@ func (s *State) indexPods() {
 		})
 }
 
-// selectPods keeps View.SelectedBy, and returns the index for those who have selectors.
+// selectPods keeps View.SelectedBy up to date with the local Pods and the Namespaces. It returns the index, to which
+// the caller adds its selectors.
 func (s *State) selectPods() *selection.Index[Selector] {
 	by := reads.NewTable[string, []Selector](s.Graph)
 	x := selection.New(func(id Selector, pod string, picked bool) {
@@ -152,8 +159,8 @@ func (s *State) selectPods() *selection.Index[Selector] {
 	return x
 }
 
-// NodeOfPooled returns the node of the Pod that has an address from an IPPool, "" if there is none. Until the pools are
-// known, those of this node's Pods are known from their sandboxes.
+// NodeOfPooled returns the node of the Pod that has the IPPool address a, or "" if there is none. Until the IPPools
+// have synced, it recognises the addresses of local Pods from their sandboxes.
 func (v *View) NodeOfPooled(a netip.Addr) string {
 	if !v.Synced(boundary.KindIPPool) && v.pooledHere.Has(a) {
 		return v.Cfg.NodeName

@@ -17,14 +17,14 @@ import (
 // apiServer is the Service whose endpoints are the API server.
 const apiServer = "default/kubernetes"
 
-// APIServer is a port of the API server, and the EndpointSlice that says so.
+// APIServer is a port of the API server, together with the key of the EndpointSlice that lists it.
 type APIServer struct {
 	Port  uint16
 	slice string
 }
 
-// ServiceOfSlice returns the key of the Service that a slice belongs to, "" if none. Slices of headless Services are
-// for nobody who proxies, as for kube-proxy.
+// ServiceOfSlice returns the namespace/name of the Service that s belongs to. It returns "" if s has no Service or
+// belongs to a headless Service; kube-proxy ignores such slices too.
 func ServiceOfSlice(s *discoveryv1.EndpointSlice) string {
 	n := s.Labels[discoveryv1.LabelServiceName]
 	if _, headless := s.Labels[corev1.IsHeadlessService]; n == "" || headless {
@@ -57,8 +57,9 @@ func (s *State) indexSlices() {
 		})
 }
 
-// Balancing returns those of some nodes that may hold a load-balancer address of a Service: all, or with
-// externalTrafficPolicy Local those with an endpoint. One that is ending counts if there is no better one.
+// Balancing filters nodes to those that may hold a load-balancer IP of service. With externalTrafficPolicy Local, these
+// are the nodes with a ready endpoint or, if there are none, with a terminating endpoint that is still serving.
+// Otherwise all nodes qualify.
 func (v *View) Balancing(service string, nodes []string) []string {
 	if !v.onlyLocal.Has(service) {
 		return nodes

@@ -7,30 +7,32 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Sources are what the agent waits for after its start: the kinds of the API, and these.
+// A source is an input whose initial state the agent must receive after it starts. Each watched API kind is a source,
+// and so are these.
 const (
-	// Ports, Links and Addresses: all that the node had at the start were reported.
+	// Ports, Links and Addresses have synced when all that existed on the node at start-up have been reported.
 	Ports     = "ports"
 	Links     = "links"
 	Addresses = "addresses"
-	// Gossip: the other nodes were asked who is alive.
+	// Gossip has synced when the agent has joined the gossip and knows which nodes are alive.
 	Gossip = "gossip"
-	// OwnPorts: gateway and tunnel port have their numbers. They may lose them again.
+	// OwnPorts has synced while the gateway and tunnel ports have OpenFlow port numbers. They may lose them again.
 	OwnPorts = "own ports"
-	// Restored: what an earlier agent left on the node was read.
+	// Restored has synced when the agent has read the objects that an earlier agent left on the node.
 	Restored = "restored"
 )
 
-// EgressSources returns all that decides the source address of a Pod. Services may have addresses of pools, too.
+// EgressSources returns the sources that must have synced before the Egress IP of a Pod is known. Services are
+// included, because they can also take addresses from pools.
 func (v *View) EgressSources() []string {
 	return slices.Concat(v.Cfg.EgressKinds(), []string{boundary.KindService, boundary.KindEndpointSlice,
 		boundary.KindNode, Addresses, Ports, Gossip, OwnPorts, boundary.KindPod})
 }
 
-// Synced reports whether all of some sources are there.
+// Synced reports whether all the given sources have synced.
 func (v *View) Synced(sources ...string) bool { return v.Missing(sources...) == "" }
 
-// Missing returns the first of some sources that is not there, "" if all are.
+// Missing returns the first of sources that has not synced, or "" if all have.
 func (v *View) Missing(sources ...string) string {
 	if i := slices.IndexFunc(sources, func(s string) bool { return !v.has(s) }); i >= 0 {
 		return sources[i]
@@ -48,7 +50,7 @@ func (v *View) has(source string) bool {
 	return v.synced.Get(source)
 }
 
-// Waiting tells operators of a source that is missing.
+// Waiting returns the message that operators see while source has not synced.
 func Waiting(source string) string {
 	switch source {
 	case Ports:

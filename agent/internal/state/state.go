@@ -21,7 +21,8 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// State has the tables that are written, as they were told. All of the View follows from them.
+// State has the writable tables, which store API objects and observations as they were received. All tables of View are
+// derived from them.
 type State struct {
 	Graph *reads.Graph
 	View  *View
@@ -39,20 +40,21 @@ type State struct {
 	IPPools         reads.Mutable[string, *v1beta1.IPPool]
 	NetworkPolicies reads.Mutable[string, *networkingv1.NetworkPolicy]
 	ClusterPolicies reads.Mutable[string, *policyv1beta1.ClusterNetworkPolicy]
-	Peers           reads.Mutable[string, *Peer] // of other nodes, while they are watched
+	Peers           reads.Mutable[string, *Peer] // Pods of other nodes, while they are watched
 	Synced          reads.Mutable[string, bool]
 
-	Ports     reads.Mutable[string, datapath.PortEvent] // that have a number
+	Ports     reads.Mutable[string, datapath.PortEvent] // only ports with an OpenFlow port number
 	Links     reads.Mutable[string, datapath.LinkEvent]
 	Addresses reads.Mutable[netip.Addr, []string]
 
-	// Concerns write these: pods the first, egress and services the others, see View.Held.
+	// Concerns write these tables: pods writes Sandboxes, egress writes Held, and services writes Served. See
+	// View.Held.
 	Sandboxes    reads.Mutable[string, *Sandbox]
 	Held, Served reads.Mutable[netip.Addr, bool]
 	StrictPods   reads.Mutable[string, []netip.Addr] // written by egress
 
-	// Refusals has why the node refused a unit or an effect, until it is realised. Units changes when a unit is
-	// realised or refused.
+	// Refusals has the error with which the node rejected a unit or an effect, until that is realised. Units notifies
+	// its readers when a unit is realised or refused.
 	Refusals reads.Mutable[string, string]
 	Units    *reads.Watch[string]
 
@@ -64,10 +66,10 @@ type State struct {
 	Names     Names
 	Frontends Frontends
 
-	// Handover is nil if the agent lacks one of those seams.
+	// Handover is nil if the agent was started without one of the HandoverSeams.
 	Handover *HandoverSeams
 
-	// Claim is nil if the agent lacks that seam.
+	// Claim publishes this node's claims on Egress IPs. It is nil if the agent was started without that seam.
 	Claim func([]boundary.Claim)
 
 	// Flows is nil outside the simulator.
@@ -76,8 +78,9 @@ type State struct {
 	// Observed has the key unit.Only while new connections are copied to the agent.
 	Observed reads.Mutable[string, bool]
 
-	// Domains has the patterns of the rules with domain names that apply to a Pod of this node. Answers has the names
-	// for which a Pod has received an address, sorted. Opened has the addresses that those rules therefore allow.
+	// Domains has the domain name patterns of the rules that apply to each local Pod. Answers has the sorted names for
+	// which a Pod has received an address from DNS. Opened has the pairs of a Pod and an address that the rules
+	// therefore allow.
 	Domains reads.Mutable[string, []string]
 	Answers reads.Mutable[unit.Way, []Answer]
 	Opened  reads.Mutable[unit.Way, bool]
@@ -97,17 +100,17 @@ type HandoverSeams struct {
 	Random    func() uint32
 }
 
-// Answer is a name of an address. Seconds and Tag are as in pipeline.Remembered.
+// Answer is a domain name for which a Pod has received an address. Seconds and Tag are as in pipeline.Remembered.
 type Answer struct {
 	Name    string
 	Seconds uint32
 	Tag     uint64
 }
 
-// ReadEvent is the answer to a live read of the API.
+// ReadEvent carries an object that was fetched directly from the API server, instead of through a watch.
 type ReadEvent struct{ Object runtime.Object }
 
-// New returns an empty state. It keeps the features of Open vSwitch in the variable given.
+// New returns an empty State. The State stores the features of Open vSwitch in *features.
 func New(cfg *config.Config, features *datapath.Features) *State {
 	g := &reads.Graph{}
 	s := &State{
@@ -155,7 +158,7 @@ func newObjectTable[T any](g *reads.Graph) reads.Mutable[string, *T] {
 	return reads.Over(g, map[string]*T{}, reads.Identical)
 }
 
-// sameService reports whether two versions differ only in what every write changes.
+// sameService reports whether a and b are equal apart from resourceVersion and managedFields.
 func sameService(a, b *corev1.Service) bool {
 	x := *a
 	x.ResourceVersion = b.ResourceVersion
@@ -163,7 +166,8 @@ func sameService(a, b *corev1.Service) bool {
 	return reflect.DeepEqual(&x, b)
 }
 
-// Apply records an event and returns, for an object that changed, its previous version.
+// Apply updates the tables with an event. If the event is a watch event, it returns the previous version of the object,
+// or nil if none was stored.
 func (s *State) Apply(ev any) (old runtime.Object) {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:
@@ -228,7 +232,7 @@ func (s *State) applyObject(e boundary.ObjectEvent) runtime.Object {
 	return nil
 }
 
-// applyRead records a Pod of this node or a Namespace. The tables of the other kinds follow their watches alone.
+// applyRead stores a directly fetched Namespace, or a Pod of this node. Other kinds are updated only by their watches.
 func (s *State) applyRead(e ReadEvent) {
 	switch o := e.Object.(type) {
 	case *corev1.Pod:
@@ -287,7 +291,7 @@ func (s *State) applyMembers(e boundary.MembersEvent) {
 	}
 }
 
-// applyClaims takes all claims, sorted by address.
+// applyClaims replaces the contents of the claims table with claims, which must be sorted by address.
 func (s *State) applyClaims(claims []boundary.Claim) {
 	was := s.lastClaims
 	s.lastClaims = claims
@@ -305,16 +309,17 @@ func (s *State) applyClaims(claims []boundary.Claim) {
 	}
 }
 
-// SetFeatures records what was found out of Open vSwitch.
+// SetFeatures records the detected features of Open vSwitch.
 func (s *State) SetFeatures(f datapath.Features) { s.View.features.Set(f) }
 
-// SetRestored records that what was on the node at the start has been read.
+// SetRestored marks the source Restored as synced: the agent has read the node's existing objects.
 func (s *State) SetRestored() { s.reached.Set(Restored, true) }
 
-// EffectName returns the name under which an effect is refused.
+// EffectName returns the key in State.Refusals for the effect with key k.
 func EffectName(k datapath.Key) string { return string(k.Kind) + "/" + k.Name }
 
-// Handle gives the packages of the agent the State of a public type that embeds it, and gives nobody else anything.
+// Handle lets a public type carry a State without exposing it. The type embeds a Handle, and the agent's internal
+// packages retrieve the State with Of.
 type Handle struct{ s *State }
 
 // NewHandle returns the handle of a state.
@@ -322,5 +327,5 @@ func NewHandle(s *State) Handle { return Handle{s} }
 
 func (h Handle) state() *State { return h.s }
 
-// Of returns the State of what embeds a Handle.
+// Of returns the State of a value that embeds a Handle.
 func Of(holder interface{ state() *State }) *State { return holder.state() }

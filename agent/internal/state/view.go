@@ -1,5 +1,5 @@
-// Package state is what the agent knows: the objects that the API told of, the facts that were observed, and what
-// follows from them by key. Events write the State. Concerns read its View, which records what they read.
+// Package state holds the agent's knowledge: objects from the API, facts observed on the node, and indexes derived from
+// both. Events are written to State by State.Apply. Concerns read the View, which records their dependencies.
 package state
 
 import (
@@ -16,11 +16,12 @@ import (
 	"towtank/datapath"
 )
 
-// View has no way to write. A table has only what somebody needs of an object: the rest changes nothing.
+// View is the read-only side of State. Most of its tables keep only the fields that concerns need, so changes to other
+// fields cause no rendering.
 type View struct {
 	Cfg *config.Config
 
-	// Services are by namespace/name, and so are their Slices, which are sorted by name.
+	// Services and Slices are both keyed by the Service's namespace/name. The slices of a Service are sorted by name.
 	Services *reads.Table[string, *corev1.Service]
 	Slices   *reads.Table[string, []*discoveryv1.EndpointSlice]
 	// Direct has the Services whose external addresses use direct server return.
@@ -33,41 +34,43 @@ type View struct {
 	// NodesAt has the names of the Nodes that have an address, sorted.
 	NodesAt *reads.Table[netip.Addr, []string]
 
-	// Pods of this node: whether selectors apply to one.
+	// Pods has the Pods of this node. The value is true if selectors can match the Pod; see selection.Selectable.
 	Pods *reads.Table[string, bool]
-	// HostPorts has the Pods of this node that have a host port and have not ended, sorted.
+	// HostPorts has, for each host port, the sorted local Pods that request it and have not terminated.
 	HostPorts *reads.Table[HostPort, []string]
 	// Namespaces has the labels of each Namespace.
 	Namespaces *reads.Table[string, map[string]string]
-	// SelectedBy has the selectors that pick a Pod of this node, GroupsOf the EgressGroups that a Pod is in.
+	// SelectedBy has the selectors that match each local Pod. GroupsOf has the EgressGroups that contain each Pod.
 	SelectedBy *reads.Table[string, []Selector]
 	GroupsOf   *reads.Table[string, []Group]
-	// Sandboxes are by the names of their units. SandboxesOf has the first interfaces by the name of their Pod, the
-	// newest first. Some may belong to an earlier Pod with that name, see IsOfItsPod.
+	// Sandboxes is keyed by unit name. SandboxesOf has the primary interfaces by the namespace/name of their Pod,
+	// newest first. Some may belong to an earlier Pod with that name; see IsOfItsPod.
 	Sandboxes   *reads.Table[string, *Sandbox]
 	SandboxesOf *reads.Table[string, []*Sandbox]
-	// SandboxesAt has the first interfaces that have an address, the newest first.
+	// SandboxesAt has the primary interfaces by IP address, newest first.
 	SandboxesAt *reads.Table[netip.Addr, []*Sandbox]
 
-	// Egresses have of their status only the conditions of nodes; EgressNodes has the node that it names. A Service
-	// with an address from a pool is among them, see package serviceip.
+	// Egresses has the Egresses, with their status reduced to the per-node conditions. EgressNodes has their
+	// status.egressNode. A Service with an address from a pool also appears as an Egress; see package serviceip.
 	Egresses    *reads.Table[string, *v1beta1.Egress]
 	EgressNodes *reads.Table[string, string]
-	// EgressesAt has the Egresses that have an address or are to have it.
+	// EgressesAt has, for each address, the Egresses whose spec or status has it.
 	EgressesAt *reads.Table[netip.Addr, []EgressAt]
 	Pools      *reads.Table[string, *v1beta1.ExternalIPPoolSpec]
 	// Claims has the winning claim for each address from a pool.
 	Claims *reads.Table[netip.Addr, boundary.Claim]
-	// Pooled has the nodes of the Pods with an address from IPPools, by the name of the pool.
+	// Pooled has, for each IPPool address that a Pod uses, the pool and the Pod's node, sorted by pool.
 	Pooled *reads.Table[netip.Addr, []PooledAt]
 
-	// OFPorts are the numbers of the bridge's ports, Addresses the links that an address of the node is on.
+	// OFPorts has the OpenFlow port numbers by port name. Links has the names of the host's links. Addresses has, for
+	// each address of the node, the links that have it.
 	OFPorts   *reads.Table[string, uint32]
 	Links     *reads.Table[string, bool]
 	Addresses *reads.Table[netip.Addr, []string]
 
-	// Held are the addresses of Services that this node is to put on a link, Served those of them whose rules the host
-	// has or has refused. The rules come first: without them the node itself would answer there.
+	// Held has the Service IPs that this node should configure on a link. Served has the subset whose host rules have
+	// been installed or rejected. The rules must come first, because otherwise the node's own processes would reply on
+	// that address.
 	//
 	//	egress ──Held──▶ services: renders the rules ──Served──▶ egress: renders the address
 	Held, Served *reads.Table[netip.Addr, bool]
@@ -77,8 +80,10 @@ type View struct {
 	// NodePortAddresses returns the addresses of this node on which NodePorts are served.
 	NodePortAddresses func() []netip.Addr
 
-	anyDirect  func() bool
-	onlyLocal  *reads.Table[string, bool] // a Service's status must not move its address: nodes write it
+	anyDirect func() bool
+	// Services with externalTrafficPolicy Local. Placement reads this table, so that a status write by a node cannot
+	// move the address.
+	onlyLocal  *reads.Table[string, bool]
 	zones      *reads.Table[string, string]
 	podNets    *reads.Table[netip.Prefix, []string]
 	podNetBits *reads.Table[int, []string]
@@ -91,14 +96,14 @@ type View struct {
 	members    *reads.Value[Members]
 	alive      *reads.Table[string, bool]
 	local      *reads.Value[[]netip.Prefix]
-	reached    *reads.Table[string, bool] // sources that no SyncedEvent tells of
+	reached    *reads.Table[string, bool] // sources that have no SyncedEvent
 	wireGuard  wireGuard
 }
 
-// Members is who takes part in the gossip, see boundary.MembersEvent.
+// Members describes the gossip membership. boundary.MembersEvent documents most of the fields.
 type Members struct {
 	Alive                        []string // sorted
-	Keyless                      bool     // this node is no member: others have another gossip key
+	Keyless                      bool     // this node is not a member, because the others have a different gossip key
 	EarlierRelease, FirstRelease bool
 	HashOnly                     bool
 	Readiness                    map[string]boundary.Readiness
@@ -106,23 +111,24 @@ type Members struct {
 	Unattended                   []string // sorted
 }
 
-// Members returns the members. A reader that asks of one node has IsAlive.
+// Members returns the current gossip membership. To check one node, use IsAlive, which does not make the caller depend
+// on all members.
 func (v *View) Members() Members { return v.members.Get() }
 
-// IsAlive reports whether a node is a member.
+// IsAlive reports whether node is a live gossip member.
 func (v *View) IsAlive(node string) bool { return v.alive.Get(node) }
 
-// Features returns what was found out of Open vSwitch.
+// Features returns the detected features of Open vSwitch.
 func (v *View) Features() datapath.Features { return v.features.Get() }
 
-// InKernel reports whether the kernel's datapath forwards, and not that in userspace.
+// InKernel reports whether Open vSwitch uses the kernel datapath instead of the userspace datapath.
 func (v *View) InKernel() bool { return v.Features().Datapath == "system" }
 
 // HasGateway reports whether the host has the link of the gateway port.
 func (v *View) HasGateway() bool { return v.Links.Get(v.Cfg.ToHost.Name) }
 
-// HasLocalRoute reports whether a route makes an address the node's own: Google Cloud gives it those of load balancers
-// so.
+// HasLocalRoute reports whether a route of type local makes a an address of this node. Google Cloud assigns
+// load-balancer addresses to nodes this way.
 func (v *View) HasLocalRoute(a netip.Addr) bool {
 	return slices.ContainsFunc(v.local.Get(), func(p netip.Prefix) bool { return p.Contains(a) })
 }

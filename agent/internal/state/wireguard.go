@@ -70,12 +70,13 @@ func (v *View) PublicKey() string { return v.wireGuard.ownKey.Get() }
 // PublishedKey returns the key in a Node's annotation, "" if there is no valid one.
 func (v *View) PublishedKey(node string) string { return v.wireGuard.keys.Get(node) }
 
-// HasWireGuard reports whether the node is to have a WireGuard link. After encryption is turned off, other nodes go on
+// HasWireGuard reports whether the node should have a WireGuard link. After encryption is turned off, other nodes keep
 // encrypting until they learn that this node has withdrawn its key. So the link stays until its last session has
 // expired.
 func (v *View) HasWireGuard() bool { return v.wireGuard.used() }
 
-// WireGuardPeer returns the peer for a Node. There is none for this node, and for a Node without a key or an address.
+// WireGuardPeer returns the WireGuard peer for the named Node. It returns false if WireGuard is not in use, for this
+// node itself, and for a Node without a usable key or address.
 func (v *View) WireGuardPeer(name string) (WireGuardPeer, bool) {
 	if name == v.Cfg.NodeName || !v.HasWireGuard() {
 		return WireGuardPeer{}, false
@@ -96,8 +97,9 @@ func (v *View) WireGuardPeer(name string) (WireGuardPeer, bool) {
 	return WireGuardPeer{}, false
 }
 
-// NodeAtTransport returns the Node whose transport address an address is, "" if there is none. Of several such Nodes it
-// returns the only live one, or none: a node that claims the address of another could decrypt that node's traffic.
+// NodeAtTransport returns the name of the Node whose transport address is a, or "" if there is none. If several Nodes
+// have the address, it returns a name only if exactly one of them is alive, because a node that claims another's
+// address could decrypt that node's traffic.
 func (v *View) NodeAtTransport(a netip.Addr) string {
 	names := slices.DeleteFunc(slices.Clone(v.NodesAt.Get(a)), func(name string) bool {
 		transport, _ := v.Nodes.Get(name).Transport(a.Is6())
@@ -112,8 +114,8 @@ func (v *View) NodeAtTransport(a netip.Addr) string {
 	return names[0]
 }
 
-// likeliestKeyOwner picks one of the Nodes that claim the same key. Usually all but one of them belong to machines
-// that were replaced or renamed, so a live node wins. Among equals the oldest wins.
+// likeliestKeyOwner chooses among Nodes that publish the same key. Usually all but one of them belong to machines that
+// were replaced or renamed. This node wins first, then a live node, and among equals the oldest.
 func (v *View) likeliestKeyOwner(names []string) string {
 	rank := func(name string) int {
 		switch {

@@ -1,5 +1,6 @@
-// Package status writes the statuses of objects. It looks at one again when anything has changed that it was decided
-// by. One write for an object is under way at a time; what changed meanwhile is written after it.
+// Package status writes the status of API objects. It recomputes a status whenever a table row that the status was
+// computed from has changed. At most one write per object is in flight; changes in the meantime are written afterwards.
+// Start with NewWriter.
 package status
 
 import (
@@ -22,14 +23,14 @@ type Object interface {
 	metav1.Object
 }
 
-// Statuses says which statuses this node has a say in.
+// Statuses configures a Writer: the objects whose status this node may write, and how to compute that status.
 type Statuses[T Object] struct {
 	Kind    string
 	Objects *reads.Table[string, T]
-	// Want returns a copy of an object with the status that this node says, nil if that is there or it has nothing to
-	// say. The object is the newest version known: the watch may be behind. Written, if set, is called after the write.
+	// Want returns a copy of newest with the desired status, or nil if no write is needed. newest is the latest known
+	// version of the object, which may be ahead of the watch. written, if not nil, is called after a successful write.
 	Want func(newest T) (next T, written func())
-	// Pause has each write wait longer than the one before, though that succeeded: somebody else may undo them all.
+	// Pause applies an increasing backoff even after successful writes, in case another writer keeps reverting them.
 	Pause bool
 }
 
@@ -41,27 +42,29 @@ type Writer[T Object] struct {
 	writes map[string]*writeState[T]
 }
 
-// writeState is what is under way for one object.
+// writeState tracks the request in flight and the backoff for one object.
 type writeState[T Object] struct {
-	busy, dirty bool // again: something changed while it was busy
+	busy, dirty bool // dirty: an input changed while busy was set
 	conflicts   int
 	delay       time.Duration
 	timer       boundary.Timer
-	newest      T // that an answer brought
+	newest      T // the object in the latest API response
 }
 
-// maxConflicts is how often the object is read again at once after a conflict. After that, and after any other error,
-// a write waits, longer each time.
+// maxConflicts is how many times in a row a conflict is retried immediately, after fetching the object again. Further
+// conflicts and other errors are retried with an increasing backoff.
 const maxConflicts = 5
 
-// NewWriter returns a writer that is at work.
+// NewWriter returns a Writer that reconciles the status of every object in s.Objects from now on. It need not be
+// started.
 func NewWriter[T Object](env *tables.Env, s Statuses[T]) *Writer[T] {
 	w := &Writer[T]{Statuses: s, env: env, writes: map[string]*writeState[T]{}}
 	w.rules = reads.Each(s.Objects, strings.Compare, w.reconcile)
 	return w
 }
 
-// Again has a status looked at because time has passed.
+// Again schedules the status of the object key to be recomputed. Use it for triggers that are not in any table, such as
+// a timer.
 func (w *Writer[T]) Again(key string) { w.rules.Again(key) }
 
 func (w *Writer[T]) reconcile(key string) {
@@ -106,7 +109,8 @@ func (w *Writer[T]) reconcile(key string) {
 	}))
 }
 
-// responseHandler returns the function that takes the answer to a call for an object, unless that is gone by then.
+// responseHandler returns the callback for an API request about the object key. The callback stores the returned
+// object, clears wr.busy and calls then. It does nothing if the object was deleted in the meantime.
 func (w *Writer[T]) responseHandler(key string, wr *writeState[T], then func(error)) func(runtime.Object, error) {
 	return func(o runtime.Object, err error) {
 		if w.writes[key] != wr {
@@ -124,7 +128,7 @@ func (w *Writer[T]) handleResult(key string, wr *writeState[T], err error) {
 	switch {
 	case err == nil && w.Pause:
 		w.requeueWithBackoff(key, wr, nil, boundary.Background)
-	case err == nil, apierrors.IsNotFound(err): // another of the same name may be there already
+	case err == nil, apierrors.IsNotFound(err): // after NotFound, a new object with the same name may already exist
 		wr.conflicts = 0
 		wr.delay = 0
 		if wr.dirty {
