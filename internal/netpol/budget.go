@@ -31,9 +31,9 @@ func (s *State) MayExceedBudget(d Direction, c Connection) bool {
 		for _, direction := range []Direction{Ingress, Egress} {
 			for _, r := range rulesOf(s.Policies[key], direction) {
 				f, n := r.size(subjects)
-				rules = rules + 1
-				flows = flows + f
-				selectors = selectors + n
+				rules++
+				flows += f
+				selectors += n
 			}
 		}
 	}
@@ -41,8 +41,10 @@ func (s *State) MayExceedBudget(d Direction, c Connection) bool {
 	if s.Node != "" {
 		pods += len(s.Pods)
 	}
-	return rules > budgetRules || rules*subjects > budgetSubjects || flows+selectors > budgetFlows ||
-		(selectors > budgetPeersPerPod && selectors*pods > budgetPeers)
+	tooManyRules := rules > budgetRules || rules*subjects > budgetSubjects
+	tooManyFlows := flows+selectors > budgetFlows
+	tooManyPeers := selectors > budgetPeersPerPod && selectors*pods > budgetPeers
+	return tooManyRules || tooManyFlows || tooManyPeers
 }
 
 // size returns upper bounds for the number of flows that the rule's networks and ports need, and for how often it uses

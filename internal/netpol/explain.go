@@ -29,11 +29,13 @@ func (s *State) Denial(d Direction, c Connection) *Reason {
 	subject, _ := c.ends(d)
 	switch g := j.denied; g.kind {
 	case closed:
-		r.Text = fmt.Sprintf("policies deny %s: Pod %s has ended, or its node does not know it", j.describeConnection(), subject.Pod)
+		r.Text = fmt.Sprintf("policies deny %s: Pod %s has ended, or its node does not know it",
+			j.describeConnection(), subject.Pod)
 	case byClusterRule:
 		rule := clusterRulesOf(s.ClusterPolicies[g.policy], d)[g.rule]
 		r.Text = fmt.Sprintf("%s denies %s: %s is a Deny for %s; an Accept or a Pass before it would have to match",
-			s.describeClusterPolicy(g.policy), j.describeConnection(), rulePath(d, g.rule, rule.name), rule.text(true, true))
+			s.describeClusterPolicy(g.policy), j.describeConnection(),
+			rulePath(d, g.rule, rule.name), rule.text(true, true))
 	default:
 		keys := j.isolatingPolicies()
 		r.Text = fmt.Sprintf("%s %s: %s", denyPhrase(keys), j.describeConnection(), j.describeMismatches(keys))
@@ -136,11 +138,12 @@ func (s *State) Permit(d Direction, c Connection) *Reason {
 	case fromOwnNode:
 		r.Text = "a Pod's own node always reaches it"
 	case byRule:
-		r.Text = fmt.Sprintf("NetworkPolicy %s allows %s: %s is for %s", g.policy, j.describeConnection(), rulePath(d, g.rule, ""),
-			rulesOf(s.Policies[g.policy], d)[g.rule].text(true, true))
+		r.Text = fmt.Sprintf("NetworkPolicy %s allows %s: %s is for %s", g.policy, j.describeConnection(),
+			rulePath(d, g.rule, ""), rulesOf(s.Policies[g.policy], d)[g.rule].text(true, true))
 	case byClusterRule:
 		rule := clusterRulesOf(s.ClusterPolicies[g.policy], d)[g.rule]
-		r.Text = fmt.Sprintf("%s allows %s: %s is an Accept for %s", s.describeClusterPolicy(g.policy), j.describeConnection(),
+		r.Text = fmt.Sprintf("%s allows %s: %s is an Accept for %s",
+			s.describeClusterPolicy(g.policy), j.describeConnection(),
 			rulePath(d, g.rule, rule.name), rule.text(true, true))
 	default:
 		if subject.Pod != "" {

@@ -112,7 +112,8 @@ func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistak
 				for k := range r.peers {
 					list := map[Direction]string{Ingress: "from", Egress: "to"}[d]
 					peer := &r.peers[k]
-					note(MatchesNothing, fmt.Sprintf("spec.%s[%d].%s[%d]", d, i, list, k), peer, s.describeEmptyPeer(peer))
+					field := fmt.Sprintf("spec.%s[%d].%s[%d]", d, i, list, k)
+					note(MatchesNothing, field, peer, s.describeEmptyPeer(peer))
 				}
 				for k, p := range r.ports {
 					candidates := servicesAt[port{first: p.first, last: p.last, name: p.name}]

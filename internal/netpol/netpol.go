@@ -65,7 +65,8 @@ func Read(api Lister) *State {
 			switch o := o.(type) {
 			case *networkingv1.NetworkPolicy:
 				key := o.Namespace + "/" + o.Name
-				s.Policies[key], s.byNamespace[o.Namespace] = o, append(s.byNamespace[o.Namespace], key)
+				s.Policies[key] = o
+				s.byNamespace[o.Namespace] = append(s.byNamespace[o.Namespace], key)
 			case *policyv1beta1.ClusterNetworkPolicy:
 				s.ClusterPolicies[o.Name] = o
 			case *corev1.Namespace:
@@ -99,7 +100,11 @@ func (e End) isHeldBy(node string) bool { return e.Holder != "" && e.Holder == n
 // a mirror Pod.
 func (s *State) pod(e End) *corev1.Pod {
 	p := s.Pods[e.Pod]
-	if p == nil || (e.UID != "" && e.UID != string(p.UID) && p.Annotations[corev1.MirrorPodAnnotationKey] == "") {
+	if p == nil {
+		return nil
+	}
+	isMirror := p.Annotations[corev1.MirrorPodAnnotationKey] != ""
+	if e.UID != "" && e.UID != string(p.UID) && !isMirror {
 		return nil
 	}
 	return p
@@ -349,11 +354,12 @@ func (j *evaluation) evalClusterPolicy(name string, p *policyv1beta1.ClusterNetw
 	return passes, false
 }
 
-// peerPods returns the Pods that have the peer's address. The first call looks them up, and sets Blind if the State
-// lacks the Pods of other nodes.
+// peerPods returns the Pods that have the peer's address. The first call looks them up, and marks the verdict as
+// incomplete if the State lacks the Pods of other nodes.
 func (j *evaluation) peerPods() []*corev1.Pod {
 	if !j.peersFound {
-		j.peersFound, j.peers = true, j.s.podsAt(j.peer)
+		j.peersFound = true
+		j.peers = j.s.podsAt(j.peer)
 		j.Blind = j.peer.Pod == "" && j.s.Peers == nil
 	}
 	return j.peers

@@ -169,7 +169,8 @@ func (p *Past) Verdict() Verdict {
 		}
 	}
 	if p.rejudge {
-		p.rejudge, p.verdict = false, p.ends.Judge(p.d, p.c)
+		p.rejudge = false
+		p.verdict = p.ends.Judge(p.d, p.c)
 	}
 	return p.verdict
 }

@@ -124,7 +124,9 @@ func (s *State) Forbids(w Way) *Reason {
 // To returns a copy of w whose server is endpoint. It looks up the endpoint's Pod and node in s, which must be a State
 // from Read.
 func (s *State) To(w Way, endpoint netip.AddrPort) Way {
-	w.Server, w.Port, w.ServerNode = s.EndAt(endpoint.Addr()), endpoint.Port(), ""
+	w.Server = s.EndAt(endpoint.Addr())
+	w.Port = endpoint.Port()
+	w.ServerNode = ""
 	if w.Server.Pod != "" {
 		w.ServerNode = s.Pods[w.Server.Pod].Spec.NodeName
 	}

@@ -34,7 +34,8 @@ func (s *server) delete(kind kube.Kind, a testing.DeleteActionImpl) error {
 	case *grace == 0:
 		return s.c.RemovePod(a.Namespace, a.Name)
 	case kube.Lingers(pod) > 0:
-		return fmt.Errorf("delete of a Pod that terminates slowly, with a grace period of %d s, is not modelled", *grace)
+		const format = "delete of a Pod that terminates slowly, with a grace period of %d s, is not modelled"
+		return fmt.Errorf(format, *grace)
 	}
 	return s.c.Delete(kind, a.Namespace, a.Name)
 }

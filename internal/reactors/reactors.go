@@ -104,8 +104,8 @@ func (s *server) react(action testing.Action) (handled bool, ret runtime.Object,
 func (s *server) patch(kind kube.Kind, a testing.PatchActionImpl) (runtime.Object, error) {
 	sub := a.GetSubresource()
 	if t := a.GetPatchType(); t != types.MergePatchType || (sub != "" && sub != "status") {
-		return nil, fmt.Errorf("patch of %s/%s by %s is not modelled, only merge patches of the object and its status are",
-			kind.Resource().Resource, sub, t)
+		const format = "patch of %s/%s by %s is not modelled, only merge patches of the object and its status are"
+		return nil, fmt.Errorf(format, kind.Resource().Resource, sub, t)
 	}
 	if sub == "status" {
 		return s.c.PatchStatus(kind, a.Namespace, a.Name, a.GetPatch())

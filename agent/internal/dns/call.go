@@ -25,7 +25,9 @@ func (c *Call) Port() uint16 { return c.port }
 
 // Owns reports whether a segment belongs to the connection.
 func (c *Call) Owns(s Segment) bool {
-	return s.To == c.port && s.Flags&ack != 0 && (s.Ack == c.initialSeq+1 || (c.reply != nil && s.Ack == c.nextSeq()))
+	acksSYN := s.Ack == c.initialSeq+1
+	acksQuery := c.reply != nil && s.Ack == c.nextSeq()
+	return s.To == c.port && s.Flags&ack != 0 && (acksSYN || acksQuery)
 }
 
 // nextSeq returns the sequence number that follows all data sent so far.

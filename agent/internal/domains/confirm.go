@@ -78,7 +78,8 @@ func (d *Domains) queueConfirmation(x *podCache, r receivedReply) {
 	c := &unconfirmedReply{receivedReply: r, urgent: matchesAny(patterns, r.Name)}
 	x.unconfirmed = append(x.unconfirmed, c)
 	for _, a := range c.Addresses {
-		if list := x.unconfirmedByAddress[a.Addr]; len(list) == 0 || list[len(list)-1] != c { // an answer may repeat an address
+		// A reply may repeat an address.
+		if list := x.unconfirmedByAddress[a.Addr]; len(list) == 0 || list[len(list)-1] != c {
 			x.unconfirmedByAddress[a.Addr] = append(list, c)
 		}
 	}
@@ -87,7 +88,8 @@ func (d *Domains) queueConfirmation(x *podCache, r receivedReply) {
 
 func (d *Domains) startPendingCalls(x *podCache) {
 	for _, c := range x.unconfirmed {
-		if c.call == nil && (len(x.callsByPort) < maxCalls/2 || (c.urgent && len(x.callsByPort) < maxCalls)) {
+		hasFreeCall := len(x.callsByPort) < maxCalls/2 || (c.urgent && len(x.callsByPort) < maxCalls)
+		if c.call == nil && hasFreeCall {
 			d.startCall(x, c)
 		}
 	}

@@ -61,12 +61,18 @@ func (d *Domains) scheduleRelease(h *heldPacket, waited time.Duration) {
 	h.timer = d.env.Clock.AfterFunc(answerTimeout, boundary.Background, func() {
 		switch {
 		case h.send == nil: // the timer was due when it was stopped
-		case (d.awaitsFlows(h.way) || d.Claimed(h.way) != "" || d.isLookingUp(h.way.Client)) && waited < flowsTimeout:
+		case d.mayBeAllowedSoon(h.way) && waited < flowsTimeout:
 			d.scheduleRelease(h, waited+answerTimeout)
 		default:
 			d.release(h)
 		}
 	})
+}
+
+// mayBeAllowedSoon reports whether flows, a confirmation or a lookup are pending that may allow way.Client to reach
+// way.Server.
+func (d *Domains) mayBeAllowedSoon(way unit.Way) bool {
+	return d.awaitsFlows(way) || d.Claimed(way) != "" || d.isLookingUp(way.Client)
 }
 
 // awaitsFlows reports whether a rule with domain names allows way.Client to reach way.Server, but the switch does not

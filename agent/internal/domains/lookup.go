@@ -56,7 +56,8 @@ type lookupQueue struct {
 func (d *Domains) markRestoredForLookup() {
 	for _, name := range reads.Keys(d.state.Sandboxes.Keyed, strings.Compare) {
 		s := d.state.Sandboxes.Peek(name)
-		d.restored[s.Unit()], d.needsLookup[s.PodKey()] = true, nil
+		d.restored[s.Unit()] = true
+		d.needsLookup[s.PodKey()] = nil
 	}
 }
 

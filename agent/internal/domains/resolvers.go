@@ -119,8 +119,13 @@ func (d *Domains) endpointsOf(service string) map[netip.Addr]bool {
 func (d *Domains) leadsToResolver(route pipeline.Route) bool {
 	server := route.Endpoint.Addr()
 	return slices.ContainsFunc(d.resolvers(), func(r pipeline.Resolver) bool {
-		return r.Address == route.Resolver &&
-			(server == r.Address || (r.Service != "" && (d.endpointsOf(r.Service)[server] || d.stillSendsTo(r, server))))
+		if r.Address != route.Resolver {
+			return false
+		}
+		if server == r.Address {
+			return true
+		}
+		return r.Service != "" && (d.endpointsOf(r.Service)[server] || d.stillSendsTo(r, server))
 	})
 }
 

@@ -138,7 +138,8 @@ func (h *Handovers) reply(a *replyState, to boundary.Handover, list []boundary.E
 		list = list[:boundary.MaxHandoverConnections]
 	}
 	parts := slices.Collect(slices.Chunk(list, partSize))
-	a.sent = &sentReply{list, h.env.Clock.Now().Add(requestRetryInterval/2 + time.Duration(len(list)/partSize)*requestRetryInterval/4)}
+	resendDelay := requestRetryInterval/2 + time.Duration(len(list)/partSize)*requestRetryInterval/4
+	a.sent = &sentReply{list, h.env.Clock.Now().Add(resendDelay)}
 	if to.Attempt == 0 || len(parts) == 0 {
 		parts = [][]boundary.EgressConnection{list}
 	}
@@ -277,7 +278,8 @@ func (h *Handovers) listPodConnections(ips []netip.Addr,
 			s := sources[e.OrigSrc.Addr()]
 			pod := e.ReplyDst
 			server := e.ReplySrc
-			if s == nil || !e.Replied || !pipeline.IsFromPod(e.ConntrackEntry) || older[natTuple{e.Proto, pod, server}] {
+			predatesEgress := older[natTuple{e.Proto, pod, server}]
+			if s == nil || !e.Replied || !pipeline.IsFromPod(e.ConntrackEntry) || predatesEgress {
 				continue
 			}
 			if as := s.Towards(server.Addr()); slices.Contains(ips, as) && !h.isPod(server.Addr()) {

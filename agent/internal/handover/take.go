@@ -86,7 +86,8 @@ func (h *Handovers) begin(ip netip.Addr, from string, phase Phase, onlyMissing b
 		return m.from == from && m.phase == phase && m.onlyMissing == onlyMissing && !m.round.requested
 	})
 	if i < 0 {
-		i, h.moves = len(h.moves), append(h.moves, &move{id: h.seams.Random(), from: from, onlyMissing: onlyMissing})
+		i = len(h.moves)
+		h.moves = append(h.moves, &move{id: h.seams.Random(), from: from, onlyMissing: onlyMissing})
 		h.enter(h.moves[i], phase)
 	}
 	h.moves[i].ips = append(h.moves[i].ips, ip)
@@ -106,8 +107,12 @@ func (h *Handovers) enter(m *move, phase Phase) {
 	if m.round != nil {
 		m.round.timeout.Stop()
 	}
-	r := &round{firstAttempt: m.attempts + 1, awaited: map[string]map[int]bool{}, byTuple: map[natTuple]recoveredConnection{},
-		lastPort: map[natTuple]uint16{}}
+	r := &round{
+		firstAttempt: m.attempts + 1,
+		awaited:      map[string]map[int]bool{},
+		byTuple:      map[natTuple]recoveredConnection{},
+		lastPort:     map[natTuple]uint16{},
+	}
 	m.phase = phase
 	m.round = r
 	for _, ip := range m.ips {
@@ -192,8 +197,9 @@ func (h *Handovers) sendRequest(m *move, step boundary.HandoverStep, nodes ...st
 func (h *Handovers) restore(answer boundary.Handover) {
 	i := slices.IndexFunc(h.moves, func(m *move) bool {
 		parts := m.round.awaited[answer.From]
-		return m.id == answer.ID && parts != nil && !parts[answer.Part] &&
-			(answer.Attempt == 0 || answer.Attempt >= m.round.firstAttempt)
+		isAwaited := parts != nil && !parts[answer.Part]
+		isCurrent := answer.Attempt == 0 || answer.Attempt >= m.round.firstAttempt
+		return m.id == answer.ID && isAwaited && isCurrent
 	})
 	if i < 0 {
 		return
@@ -282,8 +288,10 @@ func (h *Handovers) filterValid(m *move, list []boundary.EgressConnection) []bou
 		pod := c.Pod.Addr()
 		server := c.Server.Addr()
 		as := c.As.Addr()
-		return (c.Proto != openflow.ProtoTCP && c.Proto != openflow.ProtoUDP) || !slices.Contains(m.ips, as) ||
-			pod.BitLen() != as.BitLen() || server.BitLen() != as.BitLen() || !isPod(pod) || !isOutside(server)
+		isTCPOrUDP := c.Proto == openflow.ProtoTCP || c.Proto == openflow.ProtoUDP
+		sameFamily := pod.BitLen() == as.BitLen() && server.BitLen() == as.BitLen()
+		valid := isTCPOrUDP && slices.Contains(m.ips, as) && sameFamily && isPod(pod) && isOutside(server)
+		return !valid
 	})
 }
 

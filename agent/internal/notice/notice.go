@@ -114,17 +114,22 @@ func (n TunnelNeighbour) Kind() datapath.Kind { return datapath.KindTunnelNeighb
 func (n TunnelNeighbour) Key() datapath.Key { return datapath.Key{Kind: n.Kind(), Name: n.IP.String()} }
 
 func (n TunnelNeighbour) String() string {
-	return n.IP.String() + textIf(" node="+n.Node, n.Node != "") + textIf(fmt.Sprint(" term=", n.Term), n.Term != 0) +
-		textIf(" successor="+n.Successor, n.Successor != "") + textIf(" away", n.Away) + textIf(" contested", n.Contested)
+	return n.IP.String() +
+		textIf(" node="+n.Node, n.Node != "") +
+		textIf(fmt.Sprint(" term=", n.Term), n.Term != 0) +
+		textIf(" successor="+n.Successor, n.Successor != "") +
+		textIf(" away", n.Away) +
+		textIf(" contested", n.Contested)
 }
 
 // Plan implements Notice. The switch may miss the gratuitous ARP of a node that has taken the address.
 func (n TunnelNeighbour) Plan(last Notice) []time.Duration {
 	was, known := last.(TunnelNeighbour)
+	holderChanged := was.Node != n.Node || was.Successor != n.Successor || (was.Term != 0 && was.Term < n.Term)
 	switch {
 	case n.Node == "":
 		return nil
-	case known && (was.Node != n.Node || was.Successor != n.Successor || (was.Term != 0 && was.Term < n.Term)),
+	case known && holderChanged,
 		!known && n.Term > 1: // it may have moved just now
 		return []time.Duration{0, releaseDelay}
 	case known && n.Away && !was.Away && n.Contested:

@@ -128,8 +128,8 @@ func (o *Observer) Answer(q seen.Query) seen.Page {
 	}
 	now := o.env.Clock.Now()
 	p := seen.Page{
-		Node: o.env.Cfg.NodeName, Started: o.started.UTC(), Now: now.UTC(), Next: o.ring.total, Since: o.firstRecording.UTC(),
-		Recording: !o.recordingSince.IsZero(), Seconds: o.recorded.Seconds(),
+		Node: o.env.Cfg.NodeName, Started: o.started.UTC(), Now: now.UTC(), Next: o.ring.total,
+		Since: o.firstRecording.UTC(), Recording: !o.recordingSince.IsZero(), Seconds: o.recorded.Seconds(),
 		Lost: o.losses.allowed, LostDenied: o.losses.denied, Forgotten: o.delivered.forgotten,
 	}
 	if p.Recording {

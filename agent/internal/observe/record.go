@@ -34,7 +34,9 @@ func (o *Observer) Record(r *pipeline.Report) {
 	}
 	now := o.env.Clock.Now()
 	x := seen.Record{Time: now.UTC(), Node: o.env.Cfg.NodeName, ClientPort: r.Client.Port(), Masqueraded: r.Masqueraded}
-	x.Verdict, x.Protocol, x.Port = o.verdict(r), protocolName(r.Proto), r.Server.Port()
+	x.Verdict = o.verdict(r)
+	x.Protocol = protocolName(r.Proto)
+	x.Port = r.Server.Port()
 	x.Client, x.Server = o.describeEnd(r.Client.Addr()), o.describeEnd(r.Server.Addr())
 	if o.isDuplicate(r, &x, now) {
 		return

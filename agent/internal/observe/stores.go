@@ -82,7 +82,8 @@ func (c *edgeCounts) add(x *seen.Record) {
 			c.recent.index = map[seen.Edge]int{}
 		}
 		i = len(c.recent.list)
-		c.recent.index[edge], c.recent.list = i, append(c.recent.list, count)
+		c.recent.index[edge] = i
+		c.recent.list = append(c.recent.list, count)
 	}
 	c.recent.list[i].Add(1, x.Time, x.Time)
 }

@@ -14,7 +14,10 @@ func TestFragment(t *testing.T) {
 	for _, ends := range [][2]string{{"10.0.0.1:1000", "10.96.0.2:53"}, {"[fd00::1]:1000", "[fd00:96::2]:53"}} {
 		from := netip.MustParseAddrPort(ends[0])
 		to := netip.MustParseAddrPort(ends[1])
-		p := &packet.Packet{EthSrc: packet.MAC{2, 1}, EthDst: packet.MAC{2, 2}, Proto: packet.ProtoUDP, TTL: 64, Size: 1400, SrcPort: from.Port(), DstPort: to.Port()}
+		p := &packet.Packet{
+			EthSrc: packet.MAC{2, 1}, EthDst: packet.MAC{2, 2},
+			Proto: packet.ProtoUDP, TTL: 64, Size: 1400, SrcPort: from.Port(), DstPort: to.Port(),
+		}
 		p.SetIPs(from.Addr(), to.Addr())
 		whole, err := packet.Marshal(p)
 		if err != nil {

@@ -13,7 +13,11 @@ import (
 func newStalledInbox() (b *Inbox, posts *int, events *[]any) {
 	posts = new(int)
 	events = new([]any)
-	return &Inbox{Post: func(func()) { *posts++ }, Handle: func(ev any) { *events = append(*events, ev) }}, posts, events
+	b = &Inbox{
+		Post:   func(func()) { *posts++ },
+		Handle: func(ev any) { *events = append(*events, ev) },
+	}
+	return b, posts, events
 }
 
 func TestAFloodOfReportsLeavesRoomForAnswers(t *testing.T) {

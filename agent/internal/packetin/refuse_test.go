@@ -13,6 +13,9 @@ var routerMAC = [6]byte{0x0e, 1, 0, 0, 0, 1}
 func TestRefuse(t *testing.T) {
 	v4 := [2]netip.Addr{netip.MustParseAddr("10.10.1.2"), netip.MustParseAddr("10.96.0.10")}
 	v6 := [2]netip.Addr{netip.MustParseAddr("fd00:10:1::2"), netip.MustParseAddr("fd00:96::a")}
+	syn := packet.Packet{Proto: packet.ProtoTCP, SrcPort: 1000, DstPort: 80, TCPFlags: packet.SYN, Seq: 7}
+	rst := packet.Packet{Proto: packet.ProtoTCP, SrcPort: 1000, DstPort: 80, TCPFlags: packet.RST}
+	udp := packet.Packet{Proto: packet.ProtoUDP, SrcPort: 1000, DstPort: 53}
 	for _, c := range []struct {
 		name  string
 		in    packet.Packet
@@ -20,11 +23,11 @@ func TestRefuse(t *testing.T) {
 		proto uint8 // of the answer; 0: none
 		icmp  [2]uint8
 	}{
-		{"a SYN", packet.Packet{Proto: packet.ProtoTCP, SrcPort: 1000, DstPort: 80, TCPFlags: packet.SYN, Seq: 7}, v4, packet.ProtoTCP, [2]uint8{}},
-		{"a SYN over v6", packet.Packet{Proto: packet.ProtoTCP, SrcPort: 1000, DstPort: 80, TCPFlags: packet.SYN, Seq: 7}, v6, packet.ProtoTCP, [2]uint8{}},
-		{"a RST", packet.Packet{Proto: packet.ProtoTCP, SrcPort: 1000, DstPort: 80, TCPFlags: packet.RST}, v4, 0, [2]uint8{}},
-		{"UDP", packet.Packet{Proto: packet.ProtoUDP, SrcPort: 1000, DstPort: 53}, v4, packet.ProtoICMP, [2]uint8{3, 3}},
-		{"UDP over v6", packet.Packet{Proto: packet.ProtoUDP, SrcPort: 1000, DstPort: 53}, v6, packet.ProtoICMPv6, [2]uint8{1, 4}},
+		{"a SYN", syn, v4, packet.ProtoTCP, [2]uint8{}},
+		{"a SYN over v6", syn, v6, packet.ProtoTCP, [2]uint8{}},
+		{"a RST", rst, v4, 0, [2]uint8{}},
+		{"UDP", udp, v4, packet.ProtoICMP, [2]uint8{3, 3}},
+		{"UDP over v6", udp, v6, packet.ProtoICMPv6, [2]uint8{1, 4}},
 		{"a ping", packet.Packet{Proto: packet.ProtoICMP, ICMPType: 8}, v4, packet.ProtoICMP, [2]uint8{3, 3}},
 		{"an answer to a ping", packet.Packet{Proto: packet.ProtoICMP, ICMPType: 0}, v4, 0, [2]uint8{}},
 	} {
@@ -49,10 +52,13 @@ func TestRefuse(t *testing.T) {
 			t.Errorf("%s: %v", c.name, err)
 			continue
 		}
-		if out.Src != c.ips[1] || out.Dst != c.ips[0] || out.EthSrc != packet.MAC(routerMAC) || out.EthDst != in.EthSrc || out.Proto != c.proto {
+		ipsSwapped := out.Src == c.ips[1] && out.Dst == c.ips[0]
+		macsSwapped := out.EthSrc == packet.MAC(routerMAC) && out.EthDst == in.EthSrc
+		if !ipsSwapped || !macsSwapped || out.Proto != c.proto {
 			t.Errorf("%s: answered with %s", c.name, out)
 		}
-		if c.proto == packet.ProtoTCP && (out.TCPFlags != packet.RST|packet.ACK || out.Ack != 8 || out.SrcPort != 80 || out.DstPort != 1000) {
+		resetsSYN := out.TCPFlags == packet.RST|packet.ACK && out.Ack == 8 && out.SrcPort == 80 && out.DstPort == 1000
+		if c.proto == packet.ProtoTCP && !resetsSYN {
 			t.Errorf("%s: answered with %s", c.name, out)
 		}
 		if c.proto != packet.ProtoTCP && (out.ICMPType != c.icmp[0] || out.ICMPCode != c.icmp[1]) {

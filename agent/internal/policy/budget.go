@@ -75,8 +75,9 @@ type budgetExcess struct {
 }
 
 func (x budgetExcess) String() string {
-	return fmt.Sprintf("the NetworkPolicies of namespace %s are over their budget of %s. Their Pods stay isolated, and "+
-		"none of their rules allows anything. The largest policy is %s", x.namespace, x.limit, x.largest)
+	const format = "the NetworkPolicies of namespace %s are over their budget of %s. Their Pods stay isolated, and " +
+		"none of their rules allows anything. The largest policy is %s"
+	return fmt.Sprintf(format, x.namespace, x.limit, x.largest)
 }
 
 // budgetUsage is the sum of the costs of a namespace's policies.
@@ -110,7 +111,8 @@ func namespaceOfPolicy(name string) string {
 	return namespaceOf(strings.TrimPrefix(name, namespacedPrefix))
 }
 
-// deriveUsage keeps the usage of each namespace, at a constant cost for each change of a policy or of its subjects.
+// deriveUsage returns a table with the budget usage of each namespace. The table is updated incrementally when a policy
+// or its subjects change.
 func (e *enforcer) deriveUsage(costs *reads.Table[string, *policyCost]) *reads.Table[string, budgetUsage] {
 	used := reads.Over(e.Graph, map[string]budgetUsage{}, reads.Identical)
 	replace := func(name string, was, is *policyCost, wasSelected, isSelected int) {
@@ -138,14 +140,14 @@ func (e *enforcer) deriveUsage(costs *reads.Table[string, *policyCost]) *reads.T
 	return used.Table
 }
 
-// deriveBudgets keeps which namespaces are over their budget.
+// deriveBudgets keeps e.overBudget up to date with the namespaces that exceed their budget.
 func (e *enforcer) deriveBudgets(costs *reads.Table[string, *policyCost]) {
 	used := e.deriveUsage(costs)
 	policiesIn := reads.Index(costs, strings.Compare, func(name string, _ *policyCost, add func(string, string)) {
 		add(namespaceOfPolicy(name), name)
 	})
 	reads.Each(policiesIn, strings.Compare, func(namespace string) {
-		// The usage changes with each cost of the namespace, so these need not be read one by one.
+		// The usage row changes with every cost in the namespace, so the rule need not depend on each cost.
 		x := budgetExcess{namespace: namespace}
 		x.limit = e.exceededLimit(namespace, used.Get(namespace), policiesIn.Get(namespace), costs)
 		if x.limit == "" {
@@ -163,9 +165,12 @@ func (e *enforcer) deriveBudgets(costs *reads.Table[string, *policyCost]) {
 	})
 }
 
-// exceededLimit describes the limit that the policies of a namespace exceed, "" if there is none. It reads no more than it
-// needs, so that an ordinary namespace is not counted again when a Pod of another node changes.
-func (e *enforcer) exceededLimit(namespace string, u budgetUsage, policies []string, costs *reads.Table[string, *policyCost]) string {
+// exceededLimit describes the limit that the policies of namespace exceed, or returns "" if they are within budget. It
+// reads as few tables as possible, so that an ordinary namespace is not checked again when a Pod on another node
+// changes.
+func (e *enforcer) exceededLimit(
+	namespace string, u budgetUsage, policies []string, costs *reads.Table[string, *policyCost],
+) string {
 	switch {
 	case u.rules > maxRules:
 		return fmt.Sprintf("%d rules", maxRules)
@@ -203,8 +208,9 @@ func (e *enforcer) coveredBy(c *policyCost) (pods int) {
 	return pods
 }
 
-// isAdmitted reports whether the rules of a compiled policy are to be enforced. The peers of a NetworkPolicy are not
-// looked up before the list of all Pods is complete, because their cost is not known until then.
+// isAdmitted reports whether the rules of the named policy should be enforced. That is always true for a
+// ClusterNetworkPolicy. A NetworkPolicy must be within its namespace's budget. If it selects Pods as peers, the list of
+// all Pods must also have synced, because its cost is unknown until then.
 func (e *enforcer) isAdmitted(name string) bool {
 	key, isNamespaced := strings.CutPrefix(name, namespacedPrefix)
 	if !isNamespaced {

@@ -41,8 +41,12 @@ func (e *enforcer) deriveCompiled() {
 		}
 		summaries.Set(name, s)
 	})
-	e.scopes = reads.Project(summaries.Table, func(_ string, s *policySummary) (policyScope, bool) { return s.scope, true })
-	e.withPodPeers = reads.Project(summaries.Table, func(_ string, s *policySummary) (bool, bool) { return true, s.hasPodPeers })
+	e.scopes = reads.Project(summaries.Table, func(_ string, s *policySummary) (policyScope, bool) {
+		return s.scope, true
+	})
+	e.withPodPeers = reads.Project(summaries.Table, func(_ string, s *policySummary) (bool, bool) {
+		return true, s.hasPodPeers
+	})
 	e.deriveBudgets(reads.Project(summaries.Table,
 		func(_ string, s *policySummary) (*policyCost, bool) { return s.cost, s.cost != nil }))
 	reads.Each(e.applied.Table, strings.Compare, func(name string) {

@@ -34,11 +34,12 @@ func newRuleIDs(g *reads.Graph, policies *reads.Table[string, *rule.Policy], t c
 		overflow: reads.NewTable[string, uint32](g),
 		bits:     cmp.Or(t.RuleHashBits, hashBits), perHash: cmp.Or(t.RulesPerHash, rulesPerHash),
 	}
-	ids.namesByHash = reads.Index(policies, strings.Compare, func(name string, p *rule.Policy, add func(uint32, string)) {
+	addRuleNames := func(name string, p *rule.Policy, add func(uint32, string)) {
 		for _, r := range p.Rules {
 			add(ids.hashOf(name+"/"+r.Name), name+"/"+r.Name)
 		}
-	})
+	}
+	ids.namesByHash = reads.Index(policies, strings.Compare, addRuleNames)
 	crowded := reads.Project(ids.namesByHash, func(_ uint32, names []string) (bool, bool) {
 		return true, len(names) > ids.perHash
 	})

@@ -117,7 +117,8 @@ func (e *enforcer) deriveMembers() {
 	})
 }
 
-// ownersOf returns the members of which one has an address.
+// ownersOf returns the highest-ranking members with address a. It returns several only if Pods on other nodes tie, in
+// which case the true owner is unknown.
 func (e *enforcer) ownersOf(a netip.Addr) []addressOwner {
 	list := e.owners.Get(a)
 	n := min(len(list), 1)
@@ -127,7 +128,8 @@ func (e *enforcer) ownersOf(a netip.Addr) []addressOwner {
 	return list[:n]
 }
 
-// newIndex returns an index of the members that take accepts, which keeps e.picked. It calls changed, too.
+// newIndex returns a selector index over the members for which include is true. Whenever a selector starts or stops
+// matching a member, the index updates e.selectedBy and calls changed.
 func (e *enforcer) newIndex(include func(name string) bool, changed func(id string, is bool)) *selection.Index[string] {
 	x := selection.New(func(id, name string, is bool) {
 		list := e.selectedBy.Peek(name)

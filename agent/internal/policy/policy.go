@@ -116,18 +116,20 @@ func Bind(c *concern.Concern, env *tables.Env) {
 	s.Judge = e
 
 	concern.Bind(c, unit.PolicyTables, concern.Units[string]{
-		Keys: concern.Only(env), Needs: sources, Waits: e.missingPeerSource, Spares: e.canStartWithoutPeers, Render: e.renderTables})
+		Keys: concern.Only(env), Needs: sources, Waits: e.missingPeerSource, Render: e.renderTables,
+		Spares: e.canStartWithoutPeers})
 	concern.Bind(c, unit.Shortcuts, concern.Units[string]{
 		Keys: concern.Only(env), Needs: sources, Waits: e.missingPeerSource, Render: e.renderShortcuts})
 	concern.Bind(c, unit.PodPolicy, concern.Units[string]{
 		Keys: concern.In(e.subjectPods.Keyed), Needs: sources, Waits: e.missingPeerSource, Render: e.renderPod})
 	concern.Bind(c, unit.PolicyRule, concern.Units[string]{
-		Keys: concern.In(e.rules.Keyed), Needs: sources, Waits: e.missingPeerSource, Render: e.renderRule, About: policyOfRule})
+		Keys: concern.In(e.rules.Keyed), Needs: sources, Waits: e.missingPeerSource, Render: e.renderRule,
+		About: policyOfRule})
 	concern.Bind(c, unit.PolicyPorts, concern.Units[string]{
 		Keys: concern.In(e.byPorts.Keyed), Needs: sources, Waits: e.missingPeerSource, Render: e.renderPorts})
 	concern.Bind(c, unit.PolicyAddress, concern.Units[netip.Prefix]{
-		Keys: concern.In(e.byNetwork.Keyed, addresses), Needs: sources, Waits: e.missingPeerSource, Render: e.renderAddress,
-		Allocate: e.updatePodMatched})
+		Keys: concern.In(e.byNetwork.Keyed, addresses), Needs: sources, Waits: e.missingPeerSource,
+		Render: e.renderAddress, Allocate: e.updatePodMatched})
 	concern.Bind(c, unit.PolicyDomain, concern.Units[unit.Way]{
 		Keys: concern.In(e.domainMatches.Keyed), Needs: sources, Waits: e.missingPeerSource, Render: e.renderDomain,
 		Realised: func(way unit.Way) { s.Names.Opened(way) }})

@@ -55,7 +55,8 @@ func (e *enforcer) renderMember(l *pipeline.List, cookie uint64, name string) {
 			continue
 		}
 		for d, s := 0, e.scopes.Get(selector); d < len(s.checks); d++ {
-			all.checks[d], all.isolates[d] = all.checks[d] || s.checks[d], all.isolates[d] || s.isolates[d]
+			all.checks[d] = all.checks[d] || s.checks[d]
+			all.isolates[d] = all.isolates[d] || s.isolates[d]
 		}
 	}
 	for d, checked := range all.checks {

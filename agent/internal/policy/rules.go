@@ -162,7 +162,10 @@ func (r *numberedRule) peers() ruleClause { return r.clause(2, r.Direction == ru
 func (r *numberedRule) ports() ruleClause { return r.clause(r.clauses(), false) }
 
 func (r *numberedRule) clause(k uint8, destination bool) ruleClause {
-	return ruleClause{place: r.Place, destination: destination, id: r.id, clause: k, clauses: r.clauses(), policy: r.policy}
+	return ruleClause{
+		place: r.Place, destination: destination, policy: r.policy,
+		id: r.id, clause: k, clauses: r.clauses(),
+	}
 }
 
 func (r *numberedRule) clauses() uint8 {

@@ -71,8 +71,11 @@ func (e *enforcer) deriveSubjects() {
 		ns := namespaceOf(pod)
 		for _, name := range localMembers(pod) {
 			m := e.members.Get(name)
-			closed := m != nil && ((m.unknown && policiesIn.Has(ns)) ||
-				((m.unknown || !e.Namespaces.Has(ns)) && e.ClusterPolicies.Len() > 0))
+			closed := false
+			if m != nil {
+				closedByNetworkPolicy := m.unknown && policiesIn.Has(ns)
+				closed = closedByNetworkPolicy || ((m.unknown || !e.Namespaces.Has(ns)) && e.ClusterPolicies.Len() > 0)
+			}
 			e.closed.Put(name, true, closed)
 			isSubject = isSubject || closed || slices.ContainsFunc(e.selectedBy.Get(name), isPolicy)
 		}

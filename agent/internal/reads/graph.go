@@ -79,7 +79,10 @@ func (r *Reader) Forget() {
 		}
 		if e.prev != nil {
 			e.prev.next = e.next
-		} else if e.cell.first = e.next; e.next == nil && e.cell.owner != nil {
+			continue
+		}
+		e.cell.first = e.next
+		if e.next == nil && e.cell.owner != nil {
 			e.cell.owner.drop()
 		}
 	}

@@ -62,7 +62,9 @@ func Namespace(np *networkingv1.NetworkPolicy) *Policy {
 	for i := range p.Rules {
 		r := &p.Rules[i]
 		r.Pods = distinct(r.Pods, func(s Selector) string { return s.Text })
-		r.Networks, r.Ports, r.Names = distinct(r.Networks, identity), distinct(r.Ports, identity), distinct(r.Names, identity)
+		r.Networks = distinct(r.Networks, identity)
+		r.Ports = distinct(r.Ports, identity)
+		r.Names = distinct(r.Names, identity)
 	}
 	return p
 }

@@ -210,8 +210,9 @@ func (x *Index[ID]) match(id ID, pod string) {
 	s := x.selectors[id]
 	own, exists := x.pods[pod]
 	ns, known := x.namespaces[namespaceOf(pod)]
-	picked := s != nil && exists && (s.namespace == "" || s.namespace == namespaceOf(pod)) &&
-		(s.pods == nil || s.pods.Matches(own)) && (s.namespaces == nil || (known && s.namespaces.Matches(ns)))
+	inScope := s != nil && exists && (s.namespace == "" || s.namespace == namespaceOf(pod))
+	podMatches := inScope && (s.pods == nil || s.pods.Matches(own))
+	picked := podMatches && (s.namespaces == nil || (known && s.namespaces.Matches(ns)))
 	if picked != x.podsOf[id][pod] {
 		x.podsOf.put(id, pod, picked)
 		x.selectorsOf.put(pod, id, picked)

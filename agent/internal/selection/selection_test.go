@@ -39,7 +39,10 @@ func TestAgainstMatchingAll(t *testing.T) {
 	selectors := map[string][2]*metav1.LabelSelector{}
 	scopes := map[string]string{}
 	for range 3000 {
-		switch pod, ns, id := pick(keys...), pick("m", "n"), pick("x", "y"); random.IntN(5) {
+		pod := pick(keys...)
+		ns := pick("m", "n")
+		id := pick("x", "y")
+		switch random.IntN(5) {
 		case 0, 1:
 			pods[pod] = &corev1.Pod{ObjectMeta: meta(), Spec: corev1.PodSpec{HostNetwork: random.IntN(5) == 0}}
 			if random.IntN(5) == 0 {

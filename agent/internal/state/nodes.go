@@ -54,7 +54,7 @@ func announcesRemoval(t corev1.Taint) bool {
 // and all agents must agree.
 func (v *View) IsCordoned(node string) bool {
 	t := v.NodeTraits.Get(node)
-	return t.Cordoned || t.Doomed && !v.Members().WithoutClaims
+	return t.Cordoned || (t.Doomed && !v.Members().WithoutClaims)
 }
 
 // MaxEgressIPsAnnotation overrides maxEgressIPsPerNode on one node; the name is Antrea's.

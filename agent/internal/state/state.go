@@ -115,7 +115,8 @@ func New(cfg *config.Config, features *datapath.Features) *State {
 	g := &reads.Graph{}
 	s := &State{
 		Graph: g, Services: reads.Over(g, map[string]*corev1.Service{}, sameService),
-		Slices: newObjectTable[discoveryv1.EndpointSlice](g), Nodes: newObjectTable[corev1.Node](g), Pods: newObjectTable[corev1.Pod](g),
+		Slices: newObjectTable[discoveryv1.EndpointSlice](g),
+		Nodes:  newObjectTable[corev1.Node](g), Pods: newObjectTable[corev1.Pod](g),
 		Namespaces: newObjectTable[corev1.Namespace](g), Egresses: newObjectTable[v1beta1.Egress](g),
 		EgressGroups: newObjectTable[v1beta1.EgressGroup](g), Pools: newObjectTable[v1beta1.ExternalIPPool](g),
 		IPPools: newObjectTable[v1beta1.IPPool](g), NetworkPolicies: newObjectTable[networkingv1.NetworkPolicy](g),

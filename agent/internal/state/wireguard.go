@@ -43,8 +43,10 @@ func (s *State) indexWireGuard() {
 	w.withKey = reads.Index(w.keys, strings.Compare,
 		func(name, key string, add func(string, string)) { add(key, name) })
 	w.used = reads.Derive(s.Graph, func() bool {
-		return v.Cfg.Encrypts() ||
-			v.PublicKey() != "" && (!v.Synced(boundary.KindNode) || w.keys.Has(v.Cfg.NodeName) || w.live.Len() > 0)
+		if v.Cfg.Encrypts() {
+			return true
+		}
+		return v.PublicKey() != "" && (!v.Synced(boundary.KindNode) || w.keys.Has(v.Cfg.NodeName) || w.live.Len() > 0)
 	})
 }
 

@@ -152,7 +152,9 @@ func (w *Writer[T]) handleResult(key string, wr *writeState[T], err error) {
 }
 
 func (w *Writer[T]) requeueWithBackoff(key string, wr *writeState[T], err error, class boundary.TimerClass) {
-	wr.busy, wr.conflicts, wr.delay = true, 0, boundary.Backoff(wr.delay, err)
+	wr.busy = true
+	wr.conflicts = 0
+	wr.delay = boundary.Backoff(wr.delay, err)
 	wr.timer = w.env.Clock.AfterFunc(wr.delay, class, func() {
 		wr.busy = false
 		w.Again(key)

@@ -125,7 +125,8 @@ func (c *peerConnections) Outdated(old datapath.Object) []datapath.Tuple {
 
 func (c *peerConnections) Allows(datapath.ConntrackEntry) bool { return true }
 
-// Ended selects nothing if the Pod is only watched no more.
+// Ended returns the tuples to flush when the effect is removed. It returns none if the agent has merely stopped
+// watching the Pods of other nodes.
 func (c *peerConnections) Ended() (tuples []datapath.Tuple) {
 	if !c.e.Synced.Holds(boundary.KindPeerPod) {
 		return nil
