@@ -13,8 +13,8 @@ const (
 	masksOfRange = 30 // a range of ports needs at most this many flows
 )
 
-// MayExceedBudget reports whether the NetworkPolicies of the subject's namespace are so large that its node may refuse
-// their rules. It counts generously: false means that the node has to enforce them.
+// MayExceedBudget reports whether the NetworkPolicies in the namespace of the connection's subject are so large that
+// its node may refuse to install their rules. It overestimates, so false means that the node must enforce them.
 func (s *State) MayExceedBudget(d Direction, c Connection) bool {
 	subject, _ := c.ends(d)
 	if s == nil || s.Pods[subject.Pod] == nil {
@@ -31,7 +31,9 @@ func (s *State) MayExceedBudget(d Direction, c Connection) bool {
 		for _, direction := range []Direction{Ingress, Egress} {
 			for _, r := range rulesOf(s.Policies[key], direction) {
 				f, n := r.size(subjects)
-				rules, flows, selectors = rules+1, flows+f, selectors+n
+				rules++
+				flows += f
+				selectors += n
 			}
 		}
 	}
@@ -39,11 +41,14 @@ func (s *State) MayExceedBudget(d Direction, c Connection) bool {
 	if s.Node != "" {
 		pods += len(s.Pods)
 	}
-	return rules > budgetRules || rules*subjects > budgetSubjects || flows+selectors > budgetFlows ||
-		selectors > budgetPeersPerPod && selectors*pods > budgetPeers
+	tooManyRules := rules > budgetRules || rules*subjects > budgetSubjects
+	tooManyFlows := flows+selectors > budgetFlows
+	tooManyPeers := selectors > budgetPeersPerPod && selectors*pods > budgetPeers
+	return tooManyRules || tooManyFlows || tooManyPeers
 }
 
-// size returns upper bounds of the flows for a rule's networks and ports, and of its uses of selectors.
+// size returns upper bounds for the number of flows that the rule's networks and ports need, and for how often it uses
+// peer selectors. subjects is the number of Pods that the rule may apply to.
 func (r *rule) size(subjects int) (flows, selectors int) {
 	names := 0
 	for _, p := range r.ports {

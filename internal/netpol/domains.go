@@ -9,14 +9,15 @@ import (
 
 // Names are the domain names for which a client has received an address from a trusted resolver.
 type Names struct {
-	// Sure are those whose answers must count now. Maybe are those whose answers may count.
+	// Sure has the names whose DNS replies a node must honour now. Maybe has the names whose replies it may honour, for
+	// example because they may have expired.
 	Sure, Maybe []string
 }
 
 // Answers records the names for which clients have received addresses. The zero value is empty.
 type Answers struct{ names map[[2]netip.Addr][]string }
 
-// Add records an answer.
+// Add records that client has received the address server in a DNS reply for name.
 func (a *Answers) Add(client, server netip.Addr, name string) {
 	if a.names == nil {
 		a.names = map[[2]netip.Addr][]string{}
@@ -26,12 +27,12 @@ func (a *Answers) Add(client, server netip.Addr, name string) {
 	}
 }
 
-// Maybe is a State.Names for a caller that does not know which of the answers still count.
+// Maybe returns the recorded names as Names.Maybe. Use it as State.Names if some of the replies may no longer be valid.
 func (a *Answers) Maybe(client, server netip.Addr) Names {
 	return Names{Maybe: a.names[[2]netip.Addr{client, server}]}
 }
 
-// Sure is a State.Names for a caller that knows that all of the answers count.
+// Sure returns the recorded names as Names.Sure. Use it as State.Names if all replies are known to be valid.
 func (a *Answers) Sure(client, server netip.Addr) Names {
 	return Names{Sure: a.names[[2]netip.Addr{client, server}]}
 }
@@ -50,7 +51,8 @@ func labelsOf(name string) []string {
 
 // DomainMatches reports whether an entry of domainNames matches a name.
 func DomainMatches(entry, name string) bool {
-	want, has := labelsOf(entry), labelsOf(name)
+	want := labelsOf(entry)
+	has := labelsOf(name)
 	if want[0] != "*" {
 		return slices.Equal(want, has)
 	}
@@ -61,14 +63,14 @@ func (p *peer) hasName(name string) bool {
 	return slices.ContainsFunc(p.domains, func(entry string) bool { return DomainMatches(entry, name) })
 }
 
-func (j *judging) names() Names {
+func (j *evaluation) names() Names {
 	if j.s.Names == nil || j.c == nil {
 		return Names{}
 	}
 	return j.s.Names(j.c.From.Addr, j.c.To.Addr)
 }
 
-func (j *judging) domainMatches(p *peer) match {
+func (j *evaluation) domainMatches(p *peer) match {
 	switch names := j.names(); {
 	case slices.ContainsFunc(names.Sure, p.hasName):
 		return yes
@@ -81,12 +83,12 @@ func (j *judging) domainMatches(p *peer) match {
 // Domains returns the entries of domainNames in the Accept rules that apply to a client.
 func (s *State) Domains(client End) (entries []string) {
 	pod := s.pod(client)
-	if pod == nil || ended(pod) || pod.Spec.HostNetwork || s.Namespaces[pod.Namespace] == nil {
+	if pod == nil || hasEnded(pod) || pod.Spec.HostNetwork || s.Namespaces[pod.Namespace] == nil {
 		return nil
 	}
 	for _, name := range s.clusterNames() {
 		p := s.ClusterPolicies[name]
-		if s.has(subjectOf(p), pod) != yes {
+		if s.selectsPod(subjectOf(p), pod) != yes {
 			continue
 		}
 		for _, r := range clusterRulesOf(p, Egress) {
@@ -98,8 +100,9 @@ func (s *State) Domains(client End) (entries []string) {
 	return entries
 }
 
-// aboutNames returns what DNS has to do with a denied connection, as the end of a sentence.
-func (j *judging) aboutNames() string {
+// dnsExplanation returns a sentence to append to a denial, which explains why the client's rules with domain names do
+// not allow the connection. The sentence starts with ". ". It is "" if DNS is irrelevant.
+func (j *evaluation) dnsExplanation() string {
 	entries := j.s.Domains(j.c.From)
 	if j.d != Egress || len(entries) == 0 {
 		return ""
@@ -111,13 +114,13 @@ func (j *judging) aboutNames() string {
 		return ""
 	case slices.ContainsFunc(all, (&peer{domains: entries}).hasName) && !j.Allow:
 		return fmt.Sprintf(". A rule with domainNames matches %s, but it comes later or is for other ports",
-			some(all, " or "))
+			joinFirst(all, " or "))
 	case slices.ContainsFunc(all, (&peer{domains: entries}).hasName):
 		return fmt.Sprintf(". The Pod has received the address for %s, but an answer counts only until its TTL is "+
-			"over, and only from a trusted resolver", some(all, " and "))
+			"over, and only from a trusted resolver", joinFirst(all, " and "))
 	case len(all) > 0:
-		return fmt.Sprintf(". The Pod's rules with domainNames allow %s, but not %s", some(entries, " or "),
-			some(all, " or "))
+		return fmt.Sprintf(". The Pod's rules with domainNames allow %s, but not %s", joinFirst(entries, " or "),
+			joinFirst(all, " or "))
 	case len(j.peerPods()) > 0:
 		return ""
 	}

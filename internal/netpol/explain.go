@@ -9,7 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// Reason says why a connection is denied or allowed in one direction.
+// Reason explains why a connection is denied or allowed in one direction.
 type Reason struct {
 	Direction Direction
 	// Text is a sentence without its full stop.
@@ -19,7 +19,7 @@ type Reason struct {
 // maxNamed is how many policies, rules, peers or ports a sentence names.
 const maxNamed = 3
 
-// Denial returns why a direction may deny a connection, nil if it cannot.
+// Denial explains why c may be denied in direction d. It returns nil if c cannot be denied.
 func (s *State) Denial(d Direction, c Connection) *Reason {
 	j := s.judge(d, &c)
 	if !j.Deny {
@@ -29,28 +29,30 @@ func (s *State) Denial(d Direction, c Connection) *Reason {
 	subject, _ := c.ends(d)
 	switch g := j.denied; g.kind {
 	case closed:
-		r.Text = fmt.Sprintf("policies deny %s: Pod %s has ended, or its node does not know it", j.what(), subject.Pod)
+		r.Text = fmt.Sprintf("policies deny %s: Pod %s has ended, or its node does not know it",
+			j.describeConnection(), subject.Pod)
 	case byClusterRule:
 		rule := clusterRulesOf(s.ClusterPolicies[g.policy], d)[g.rule]
 		r.Text = fmt.Sprintf("%s denies %s: %s is a Deny for %s; an Accept or a Pass before it would have to match",
-			s.clusterPolicy(g.policy), j.what(), rulePath(d, g.rule, rule.name), rule.text(true, true))
+			s.describeClusterPolicy(g.policy), j.describeConnection(),
+			rulePath(d, g.rule, rule.name), rule.text(true, true))
 	default:
-		keys := j.isolating()
-		r.Text = fmt.Sprintf("%s %s: %s", denying(keys), j.what(), j.missed(keys))
+		keys := j.isolatingPolicies()
+		r.Text = fmt.Sprintf("%s %s: %s", denyPhrase(keys), j.describeConnection(), j.describeMismatches(keys))
 	}
-	r.Text += j.aboutNames()
+	r.Text += j.dnsExplanation()
 	return r
 }
 
-func denying(keys []string) string {
+func denyPhrase(keys []string) string {
 	if len(keys) == 1 {
 		return "NetworkPolicy " + keys[0] + " denies"
 	}
-	return "NetworkPolicies " + some(keys, ", ") + " deny"
+	return "NetworkPolicies " + joinFirst(keys, ", ") + " deny"
 }
 
-// Block says why connections are denied, in words that hold for all which the same rules deny. A State of the API has
-// one Block for all of those.
+// Block explains a denial without naming a particular connection. A State from Read returns the same *Block for all
+// connections that the same rules deny, so callers can group connections by it.
 type Block struct {
 	Number   int      // from 1
 	Policies []string // with their kind: "NetworkPolicy shop/db"
@@ -59,35 +61,37 @@ type Block struct {
 	Isolated bool
 }
 
-// Isolation returns the Block of the connections that no NetworkPolicy of a Pod allows, nil if none isolates it.
+// Isolation returns the Block for the connections of pod in direction d that no NetworkPolicy allows. It returns nil if
+// no NetworkPolicy isolates pod in that direction.
 func (s *State) Isolation(d Direction, pod *corev1.Pod) *Block {
 	if s == nil || pod == nil {
 		return nil
 	}
-	j := &judging{s: s, d: d, subject: pod}
-	if len(j.isolating()) > 0 {
-		j.deny(ground{kind: isolated})
+	j := &evaluation{s: s, d: d, subject: pod}
+	if len(j.isolatingPolicies()) > 0 {
+		j.deny(decidingRule{kind: isolated})
 	}
 	return s.block(j)
 }
 
 // DenyRule returns the Block of the connections that a rule of a ClusterNetworkPolicy denies.
 func (s *State) DenyRule(d Direction, policy string, rule int) *Block {
-	j := &judging{s: s, d: d}
-	j.deny(ground{byClusterRule, policy, rule})
+	j := &evaluation{s: s, d: d}
+	j.deny(decidingRule{byClusterRule, policy, rule})
 	return s.block(j)
 }
 
-// Block returns why a direction may deny a connection, nil if it cannot.
+// Block returns the Block that explains why c may be denied in direction d, or nil if c cannot be denied.
 func (s *State) Block(d Direction, c Connection) *Block { return s.block(s.judge(d, &c)) }
 
-func (s *State) block(j *judging) *Block {
+func (s *State) block(j *evaluation) *Block {
 	if !j.Deny {
 		return nil
 	}
-	g, keys := j.denied, []string(nil)
+	g := j.denied
+	keys := []string(nil)
 	if g.kind == isolated {
-		keys = j.isolating()
+		keys = j.isolatingPolicies()
 	}
 	key := string(j.d) + g.policy + " " + string(rune(g.rule)) + strings.Join(keys, " ")
 	if b := s.blocks[key]; b != nil {
@@ -101,7 +105,7 @@ func (s *State) block(j *judging) *Block {
 	case byClusterRule:
 		rule := clusterRulesOf(s.ClusterPolicies[g.policy], j.d)[g.rule]
 		b.Policies = []string{"ClusterNetworkPolicy " + g.policy}
-		b.Text = fmt.Sprintf("%s denies %s: %s is a Deny for %s", s.clusterPolicy(g.policy), j.d,
+		b.Text = fmt.Sprintf("%s denies %s: %s is a Deny for %s", s.describeClusterPolicy(g.policy), j.d,
 			rulePath(j.d, g.rule, rule.name), rule.text(true, true))
 	default:
 		var allowed []string
@@ -111,16 +115,16 @@ func (s *State) block(j *judging) *Block {
 				allowed = append(allowed, r.text(true, true))
 			}
 		}
-		b.Text = fmt.Sprintf("%s all %s", denying(keys), j.d)
+		b.Text = fmt.Sprintf("%s all %s", denyPhrase(keys), j.d)
 		if len(allowed) > 0 {
 			word := map[Direction]string{Ingress: "from ", Egress: "to "}[j.d]
-			b.Text += " except " + word + some(allowed, "; ")
+			b.Text += " except " + word + joinFirst(allowed, "; ")
 		}
 	}
 	return b
 }
 
-// Permit returns why a direction may allow a connection, nil if it cannot.
+// Permit explains why c may be allowed in direction d. It returns nil if c cannot be allowed.
 func (s *State) Permit(d Direction, c Connection) *Reason {
 	j := s.judge(d, &c)
 	if !j.Allow {
@@ -129,16 +133,17 @@ func (s *State) Permit(d Direction, c Connection) *Reason {
 	r := &Reason{Direction: d}
 	subject, _ := c.ends(d)
 	switch g := j.allowed; g.kind {
-	case itself:
+	case toSelf:
 		r.Text = "a Pod always reaches itself"
-	case ownNode:
+	case fromOwnNode:
 		r.Text = "a Pod's own node always reaches it"
 	case byRule:
-		r.Text = fmt.Sprintf("NetworkPolicy %s allows %s: %s is for %s", g.policy, j.what(), rulePath(d, g.rule, ""),
-			rulesOf(s.Policies[g.policy], d)[g.rule].text(true, true))
+		r.Text = fmt.Sprintf("NetworkPolicy %s allows %s: %s is for %s", g.policy, j.describeConnection(),
+			rulePath(d, g.rule, ""), rulesOf(s.Policies[g.policy], d)[g.rule].text(true, true))
 	case byClusterRule:
 		rule := clusterRulesOf(s.ClusterPolicies[g.policy], d)[g.rule]
-		r.Text = fmt.Sprintf("%s allows %s: %s is an Accept for %s", s.clusterPolicy(g.policy), j.what(),
+		r.Text = fmt.Sprintf("%s allows %s: %s is an Accept for %s",
+			s.describeClusterPolicy(g.policy), j.describeConnection(),
 			rulePath(d, g.rule, rule.name), rule.text(true, true))
 	default:
 		if subject.Pod != "" {
@@ -148,7 +153,7 @@ func (s *State) Permit(d Direction, c Connection) *Reason {
 	return r
 }
 
-func (s *State) clusterPolicy(name string) string {
+func (s *State) describeClusterPolicy(name string) string {
 	p := s.ClusterPolicies[name]
 	return fmt.Sprintf("ClusterNetworkPolicy %s (%s, priority %d)", name, p.Spec.Tier, p.Spec.Priority)
 }
@@ -162,17 +167,17 @@ func rulePath(d Direction, i int, name string) string {
 	return "spec." + ruleName(d, i)
 }
 
-// what names the direction and the connection.
-func (j *judging) what() string {
+// describeConnection returns a text such as "ingress from Pod a/web to Pod a/db on 5432/TCP".
+func (j *evaluation) describeConnection() string {
 	on := "by ICMP"
 	if j.c.Proto != "" {
 		on = fmt.Sprintf("on %d/%s", j.c.Port, j.c.Proto)
 	}
-	return fmt.Sprintf("%s from %s to %s %s", j.d, j.s.name(j.c.From), j.s.name(j.c.To), on)
+	return fmt.Sprintf("%s from %s to %s %s", j.d, j.s.describeEnd(j.c.From), j.s.describeEnd(j.c.To), on)
 }
 
-// name says who is at an end.
-func (s *State) name(e End) string {
+// describeEnd names the Pod at e. Without a Pod it returns the address, followed by the node that has it, if any.
+func (s *State) describeEnd(e End) string {
 	if e.Pod == "" {
 		e = s.EndAt(e.Addr)
 	}
@@ -196,9 +201,9 @@ func (s *State) name(e End) string {
 	return e.Addr.String()
 }
 
-// missed says what would have to match in the rules of the policies that isolate the subject. Rules that miss by their
-// ports alone come first, then those that miss by their peers alone.
-func (j *judging) missed(keys []string) string {
+// describeMismatches lists what each rule of the NetworkPolicies in keys allows, to show why none matches the
+// connection. Rules that differ only in their ports come first, then rules that differ only in their peers.
+func (j *evaluation) describeMismatches(keys []string) string {
 	var pod *corev1.Pod
 	for _, p := range j.peerPods() {
 		if pod == nil || keyOf(p) < keyOf(pod) {
@@ -212,7 +217,8 @@ func (j *judging) missed(keys []string) string {
 			if len(keys) > 1 {
 				path += " of " + key
 			}
-			peers, ports := j.peerMatches(&r, pod) != yes, j.portMatches(&r, j.server(pod)) != yes
+			peers := j.peerMatches(&r, pod) != yes
+			ports := j.portMatches(&r, j.server(pod)) != yes
 			rank := 2
 			if !peers {
 				rank = 0
@@ -226,10 +232,11 @@ func (j *judging) missed(keys []string) string {
 	if len(all) == 0 {
 		return fmt.Sprintf("there is no %s rule", j.d)
 	}
-	return some(all, "; ")
+	return joinFirst(all, "; ")
 }
 
-// text says what a rule is for: its peers, its ports, or both.
+// text describes the rule's peers, its ports, or both, as the arguments select. A rule without ports is always
+// described by its peers.
 func (r rule) text(peers, ports bool) string {
 	if r.failsClosed {
 		return "everybody, as it has domainNames, which only an Accept may have"
@@ -246,11 +253,11 @@ func (r rule) text(peers, ports bool) string {
 	}
 	switch {
 	case !ports || len(where) == 0:
-		return some(who, " or ")
+		return joinFirst(who, " or ")
 	case !peers:
-		return some(where, " or ")
+		return joinFirst(where, " or ")
 	}
-	return some(who, " or ") + " on " + some(where, " or ")
+	return joinFirst(who, " or ") + " on " + joinFirst(where, " or ")
 }
 
 func (p *peer) String() string {
@@ -266,14 +273,15 @@ func (p *peer) String() string {
 	case p.nodes != nil:
 		return withLabels("nodes", p.nodes)
 	case p.domains != nil:
-		return some(p.domains, " or ")
+		return joinFirst(p.domains, " or ")
 	case len(p.except) > 0:
-		return p.networks[0] + " except " + some(p.except, ", ")
+		return p.networks[0] + " except " + joinFirst(p.except, ", ")
 	}
-	return some(p.networks, " or ")
+	return joinFirst(p.networks, " or ")
 }
 
-// withLabels names what a selector takes, in kubectl's syntax.
+// withLabels describes the objects that s selects, as in "Pods with app=web". what is the plural noun, and the selector
+// is in kubectl's syntax.
 func withLabels(what string, s *metav1.LabelSelector) string {
 	if s == nil || len(s.MatchLabels)+len(s.MatchExpressions) == 0 {
 		return "all " + what
@@ -311,8 +319,8 @@ func (p port) String() string {
 	return fmt.Sprintf("%d-%d/%s", p.first, p.last, p.proto)
 }
 
-// some joins the first of a list.
-func some(list []string, sep string) string {
+// joinFirst joins the first maxNamed items of list with sep, and replaces the rest by their number.
+func joinFirst(list []string, sep string) string {
 	if len(list) <= maxNamed {
 		return strings.Join(list, sep)
 	}

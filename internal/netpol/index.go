@@ -9,17 +9,18 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// indexes keep the cost of a question to a State of the API from growing with the number of policies and Pods. Each is
-// made when it is first needed.
+// indexes keep queries on a State from Read fast when there are many policies and Pods. Each index is built when it is
+// first needed.
 type indexes struct {
-	policiesByLabel map[label][]string // in the policy's namespace; the zero label has those that need none
+	policiesByLabel map[label][]string // by namespace and requiredLabel of the podSelector
 	podsByLabel     map[label][]*corev1.Pod
 }
 
 type label struct{ namespace, key, value string }
 
-// oneLabel returns a label that every object has which a selector takes, or the zero label.
-func oneLabel(s *metav1.LabelSelector) (one label) {
+// requiredLabel returns the alphabetically first of the matchLabels of s, which every selected object must have. It
+// returns the zero label if there are none.
+func requiredLabel(s *metav1.LabelSelector) (one label) {
 	if s != nil {
 		for key, value := range s.MatchLabels {
 			if one.key == "" || key < one.key {
@@ -30,15 +31,16 @@ func oneLabel(s *metav1.LabelSelector) (one label) {
 	return one
 }
 
-// maySelect returns the keys of some NetworkPolicies, in no order, among which are all that select a Pod.
-func (s *State) maySelect(pod *corev1.Pod) []string {
+// candidatePolicies returns the keys of the NetworkPolicies that may select pod, in no particular order. The result
+// includes every policy that does select it.
+func (s *State) candidatePolicies(pod *corev1.Pod) []string {
 	if s.byNamespace == nil {
 		return s.policiesOf(pod.Namespace)
 	}
 	if s.policiesByLabel == nil {
 		s.policiesByLabel = map[label][]string{}
 		for key, p := range s.Policies {
-			l := oneLabel(&p.Spec.PodSelector)
+			l := requiredLabel(&p.Spec.PodSelector)
 			l.namespace = p.Namespace
 			s.policiesByLabel[l] = append(s.policiesByLabel[l], key)
 		}
@@ -50,8 +52,9 @@ func (s *State) maySelect(pod *corev1.Pod) []string {
 	return keys
 }
 
-// mayMatch returns some Pods of any namespace, in no order, among which are all that a selector takes.
-func (s *State) mayMatch(selector *metav1.LabelSelector) []*corev1.Pod {
+// candidatePods returns the Pods that selector may match, sorted by namespace. The result includes every Pod that does
+// match.
+func (s *State) candidatePods(selector *metav1.LabelSelector) []*corev1.Pod {
 	if s.podsByLabel == nil {
 		s.podsByLabel = map[label][]*corev1.Pod{}
 		byNamespace := func(a, b *corev1.Pod) int { return strings.Compare(a.Namespace, b.Namespace) }
@@ -62,5 +65,5 @@ func (s *State) mayMatch(selector *metav1.LabelSelector) []*corev1.Pod {
 			}
 		}
 	}
-	return s.podsByLabel[oneLabel(selector)]
+	return s.podsByLabel[requiredLabel(selector)]
 }

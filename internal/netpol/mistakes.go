@@ -13,18 +13,18 @@ import (
 	"towtank/sim/kube"
 )
 
-// Mistake is a field of a policy that hardly means what it says.
+// Mistake is a field of a policy that probably does not do what its author intended.
 type Mistake struct {
 	Kind        MistakeKind
 	Policy      string // with its kind
 	Field, Text string
-	// Value is what the field says, wherever in the policy it stands.
+	// Value is the field's content as text. It does not depend on the field's position in the policy.
 	Value string
-	// Namespaces and Pods are the selectors of a peer in other namespaces that matches nothing. Both may be nil.
+	// Namespaces and Pods are the selectors of the peer, if the field is a peer that matches nothing. Both may be nil.
 	Namespaces, Pods *metav1.LabelSelector
 }
 
-// MistakeKind says what is wrong with a field.
+// MistakeKind classifies a Mistake.
 type MistakeKind int
 
 // The kinds of mistakes.
@@ -42,15 +42,15 @@ type ServicePort struct {
 	Target  uint16
 }
 
-// written is a policy of either kind.
-type written struct {
+// policySpec is a NetworkPolicy or a ClusterNetworkPolicy in a common form, with the field names for messages.
+type policySpec struct {
 	id, subjectField string
 	subject          *peer
 	rules            map[Direction][]rule
-	ports            string // the field of a rule's ports
+	ports            string // the name of the field that has a rule's ports
 }
 
-func (s *State) written(namespace string) (out []written) {
+func (s *State) policySpecs(namespace string) (out []policySpec) {
 	var keys []string
 	for key, p := range s.Policies {
 		if namespace == "" || p.Namespace == namespace {
@@ -60,11 +60,11 @@ func (s *State) written(namespace string) (out []written) {
 	slices.Sort(keys)
 	for _, key := range keys {
 		p := s.Policies[key]
-		w := written{"NetworkPolicy " + key, "spec.podSelector",
+		w := policySpec{"NetworkPolicy " + key, "spec.podSelector",
 			&peer{namespace: p.Namespace, pods: &p.Spec.PodSelector},
 			map[Direction][]rule{}, "ports"}
 		for _, d := range []Direction{Ingress, Egress} {
-			if isFor(p, d) {
+			if hasPolicyType(p, d) {
 				w.rules[d] = rulesOf(p, d)
 			}
 		}
@@ -72,34 +72,37 @@ func (s *State) written(namespace string) (out []written) {
 	}
 	for _, name := range s.clusterNames() {
 		p := s.ClusterPolicies[name]
-		out = append(out, written{"ClusterNetworkPolicy " + name, "spec.subject", subjectOf(p),
+		out = append(out, policySpec{"ClusterNetworkPolicy " + name, "spec.subject", subjectOf(p),
 			map[Direction][]rule{Ingress: clusterRulesOf(p, Ingress), Egress: clusterRulesOf(p, Egress)}, "protocols"})
 	}
 	return out
 }
 
-// Mistakes returns the selectors that match nothing, and the ports that are a Service's and not its Pods'. Of
-// NetworkPolicies it looks at those of a namespace, at all for "".
+// Mistakes finds selectors that match nothing, rule ports that are a Service's port instead of its target port, and
+// domainNames outside Accept rules. It checks all ClusterNetworkPolicies, and the NetworkPolicies of namespace; ""
+// means all namespaces.
 func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistake) {
 	servicesAt := map[port][]ServicePort{} // by number and by name, without the protocol
 	for _, sp := range services {
-		number, name := port{first: sp.Port.Port, last: sp.Port.Port}, port{name: sp.Port.Name}
+		number := port{first: sp.Port.Port, last: sp.Port.Port}
+		name := port{name: sp.Port.Name}
 		servicesAt[number] = append(servicesAt[number], sp)
 		if sp.Port.Name != "" {
 			servicesAt[name] = append(servicesAt[name], sp)
 		}
 	}
-	for _, w := range s.written(namespace) {
+	for _, w := range s.policySpecs(namespace) {
 		note := func(kind MistakeKind, field string, value fmt.Stringer, text string) {
 			if text != "" {
 				m := Mistake{Kind: kind, Policy: w.id, Field: field, Text: text, Value: value.String()}
 				if p, isPeer := value.(*peer); isPeer && p != w.subject {
-					m.Namespaces, m.Pods = p.namespaces, p.pods
+					m.Namespaces = p.namespaces
+					m.Pods = p.pods
 				}
 				out = append(out, m)
 			}
 		}
-		note(MatchesNothing, w.subjectField, w.subject, s.nobody(w.subject))
+		note(MatchesNothing, w.subjectField, w.subject, s.describeEmptyPeer(w.subject))
 		for _, d := range []Direction{Ingress, Egress} {
 			for i, r := range w.rules[d] {
 				if r.failsClosed {
@@ -109,12 +112,13 @@ func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistak
 				for k := range r.peers {
 					list := map[Direction]string{Ingress: "from", Egress: "to"}[d]
 					peer := &r.peers[k]
-					note(MatchesNothing, fmt.Sprintf("spec.%s[%d].%s[%d]", d, i, list, k), peer, s.nobody(peer))
+					field := fmt.Sprintf("spec.%s[%d].%s[%d]", d, i, list, k)
+					note(MatchesNothing, field, peer, s.describeEmptyPeer(peer))
 				}
 				for k, p := range r.ports {
 					candidates := servicesAt[port{first: p.first, last: p.last, name: p.name}]
 					note(PortOfService, fmt.Sprintf("spec.%s[%d].%s[%d]", d, i, w.ports, k), p,
-						s.servicePort(w.subject, d, &r, p, candidates))
+						s.describeServicePortMistake(w.subject, d, &r, p, candidates))
 				}
 			}
 		}
@@ -122,8 +126,9 @@ func (s *State) Mistakes(namespace string, services []ServicePort) (out []Mistak
 	return out
 }
 
-// nobody says that a peer matches nothing, "" if it may.
-func (s *State) nobody(p *peer) string {
+// describeEmptyPeer returns a message if p is a selector that matches no Pod or Node, with a hint if a Pod almost
+// matches. Otherwise it returns "".
+func (s *State) describeEmptyPeer(p *peer) string {
 	switch {
 	case p.nodes != nil:
 		for _, n := range s.Nodes {
@@ -134,20 +139,20 @@ func (s *State) nobody(p *peer) string {
 		return "matches nothing: there are no " + p.String()
 	case !p.isPods():
 		return ""
-	case s.has(p, assumedDNS()) == yes: // every cluster has it, if not every input
+	case s.selectsPod(p, assumedDNS()) == yes: // every cluster has DNS Pods, even if the input lacks them
 		return ""
 	}
 	hint := ""
 	// Many namespaces may have Pods with the labels, so the search starts at the peer's own.
-	pods := s.mayMatch(p.pods)
+	pods := s.candidatePods(p.pods)
 	start := sort.Search(len(pods), func(i int) bool { return pods[i].Namespace >= p.namespace })
 	for i := range pods {
 		pod := pods[(start+i)%len(pods)]
 		switch key := keyOf(pod); {
-		case ended(pod), pod.Annotations[kube.AssumedAnnotation] != "":
-		case s.has(p, pod) == yes && !pod.Spec.HostNetwork:
+		case hasEnded(pod), pod.Annotations[kube.AssumedAnnotation] != "":
+		case s.selectsPod(p, pod) == yes && !pod.Spec.HostNetwork:
 			return ""
-		case s.has(p, pod) == yes:
+		case s.selectsPod(p, pod) == yes:
 			hint = max(hint, "; policies take "+key+" for its node, as it has hostNetwork")
 		case p.namespace != "" && p.pods != nil && len(p.pods.MatchLabels) > 0 && selects(p.pods, pod.Labels) == yes:
 			hint = max(hint, "; "+key+" has the labels, in another namespace")
@@ -156,19 +161,20 @@ func (s *State) nobody(p *peer) string {
 	return "matches nothing: there are no " + strings.TrimPrefix(p.String(), "all ") + hint
 }
 
-// servicePort says that a port of a rule is that of a Service, whose Pods the rule is about and listen on another.
-func (s *State) servicePort(subject *peer, d Direction, r *rule, p port, services []ServicePort) string {
+// describeServicePortMistake returns a message if port p of rule r is a port of one of services, the rule covers that
+// Service's Pods, and those Pods listen on a different port. Otherwise it returns "".
+func (s *State) describeServicePortMistake(subject *peer, d Direction, r *rule, p port, services []ServicePort) string {
 	for _, sp := range services {
 		if p.proto != "" && p.proto != sp.Port.Protocol {
 			continue
 		}
-		j := judging{s: s, c: &Connection{Proto: sp.Port.Protocol, Port: sp.Target}}
-		about := s.has(subject, sp.Pod)
+		j := evaluation{s: s, c: &Connection{Proto: sp.Port.Protocol, Port: sp.Target}}
+		about := s.selectsPod(subject, sp.Pod)
 		if d == Egress {
 			about = j.peerMatches(r, sp.Pod)
 		}
 		if about == yes && j.portMatches(r, sp.Pod) == no && !slices.ContainsFunc(containerPorts(sp.Pod),
-			func(q corev1.ContainerPort) bool { return p.has(q.Protocol, q.ContainerPort, sp.Pod) }) {
+			func(q corev1.ContainerPort) bool { return p.matches(q.Protocol, q.ContainerPort, sp.Pod) }) {
 			return fmt.Sprintf("%s is a port of %s; policies see that of its Pods, %d", p, sp.Service, sp.Target)
 		}
 	}
@@ -193,8 +199,9 @@ func assumedDNS() *corev1.Pod {
 	}
 }
 
-// WithoutDNS returns a function that says why a Pod reaches no DNS server of the cluster by UDP, nil if it may. Where
-// the State has none, one is assumed in the Pod's own network.
+// WithoutDNS returns a function that explains why policies block a Pod from all of the cluster's DNS servers over UDP.
+// That function returns nil if the Pod can reach one. If the State has no DNS Pod, one is assumed at an address next to
+// the Pod's.
 func (s *State) WithoutDNS() func(pod *corev1.Pod) *Block {
 	var servers []*corev1.Pod
 	for _, p := range s.Pods {
@@ -220,7 +227,8 @@ func (s *State) WithoutDNS() func(pod *corev1.Pod) *Block {
 					c.Port = uint16(p.ContainerPort)
 				}
 			}
-			if why = s.Block(Egress, c); why == nil {
+			why = s.Block(Egress, c)
+			if why == nil {
 				why = s.Block(Ingress, c)
 			}
 			if why == nil {
@@ -231,7 +239,7 @@ func (s *State) WithoutDNS() func(pod *corev1.Pod) *Block {
 	}
 }
 
-// neighbour returns another address of the smallest network that an address is in.
+// neighbour returns a with its lowest bit flipped, which is the other address in the same /31 or /127.
 func neighbour(a netip.Addr) netip.Addr {
 	b := a.AsSlice()
 	b[len(b)-1] ^= 1

@@ -10,11 +10,11 @@ import (
 	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 )
 
-// Past judges one connection in a series of States, each of which differs from the one before in one object. The cost
-// of a step does not grow with the number of policies, unless it changes one of the connection's own ends.
+// Past evaluates one connection incrementally while the objects of a State change one at a time. The cost of a change
+// does not grow with the number of policies, unless it affects one of the connection's ends.
 //
-// Policies that say the same about the connection are interchangeable, and there are only a few things to say. So Past
-// groups the policies by what they say, and judges a State that has one policy of each group.
+// Policies with the same outcome for the connection are interchangeable, and there are few possible outcomes. So Past
+// groups the policies by outcome, and evaluates a State that has one policy from each group.
 type Past struct {
 	d Direction
 	c Connection
@@ -23,21 +23,21 @@ type Past struct {
 
 	policies        map[string]*networkingv1.NetworkPolicy
 	clusterPolicies map[string]*policyv1beta1.ClusterNetworkPolicy
-	groups          map[say]int // the number of policies in each
+	groups          map[policyOutcome]int // the number of policies in each
 	// regroup is set if an end has changed, and rejudge if the set of groups has.
 	regroup, rejudge bool
 	verdict          Verdict
 }
 
-// say is all that one policy contributes to the verdict on a connection.
-type say struct {
+// policyOutcome is everything that one policy contributes to the verdict on a connection.
+type policyOutcome struct {
 	tier                                policyv1beta1.Tier // empty for a NetworkPolicy
 	priority                            int32
 	allow, deny, blind, passes, decided bool
 }
 
-// key is the name under which a policy stands for its group.
-func (y say) key() string {
+// key encodes the outcome as a string. The policy that represents the group is stored under this name.
+func (y policyOutcome) key() string {
 	key := []byte{byte(y.priority >> 8), byte(y.priority), 0}
 	for i, set := range [...]bool{y.allow, y.deny, y.blind, y.passes, y.decided} {
 		if set {
@@ -47,9 +47,10 @@ func (y say) key() string {
 	return string(y.tier) + string(key)
 }
 
-// Past begins with a State of a node, which it does not change.
+// Past returns an incremental evaluator for c in direction d. It starts with the objects of s, a node's State, and
+// never modifies s.
 func (s *State) Past(d Direction, c Connection) *Past {
-	p := &Past{d: d, c: c, regroup: true, groups: map[say]int{},
+	p := &Past{d: d, c: c, regroup: true, groups: map[policyOutcome]int{},
 		policies:        map[string]*networkingv1.NetworkPolicy{},
 		clusterPolicies: map[string]*policyv1beta1.ClusterNetworkPolicy{}}
 	p.ends = State{Node: s.Node, Names: s.Names, Pods: map[string]*corev1.Pod{}, Nodes: map[string]*corev1.Node{},
@@ -112,7 +113,8 @@ func (p *Past) SetPod(key string, pod *corev1.Pod) {
 
 // SetPeers replaces the Pods of all nodes; nil means that they are not known.
 func (p *Past) SetPeers(peers map[string]*corev1.Pod) {
-	p.ends.Peers, p.regroup = nil, true
+	p.ends.Peers = nil
+	p.regroup = true
 	if peers != nil {
 		p.ends.Peers = map[string]*corev1.Pod{}
 	}
@@ -121,7 +123,7 @@ func (p *Past) SetPeers(peers map[string]*corev1.Pod) {
 	}
 }
 
-// SetPeer replaces one of the Pods of all nodes, which must be known.
+// SetPeer replaces one Pod in State.Peers. The peers must be known, that is, the last SetPeers must not have been nil.
 func (p *Past) SetPeer(key string, pod *corev1.Pod) {
 	_, peer := p.c.ends(p.d)
 	has := func(ip corev1.PodIP) bool {
@@ -151,10 +153,11 @@ func (p *Past) SetNamespace(name string, namespace *corev1.Namespace) {
 	}
 }
 
-// Verdict is State.Judge of the present State.
+// Verdict returns what State.Judge would return after all changes so far.
 func (p *Past) Verdict() Verdict {
 	if p.regroup {
-		p.regroup, p.rejudge = false, true
+		p.regroup = false
+		p.rejudge = true
 		clear(p.groups)
 		clear(p.ends.Policies)
 		clear(p.ends.ClusterPolicies)
@@ -166,33 +169,36 @@ func (p *Past) Verdict() Verdict {
 		}
 	}
 	if p.rejudge {
-		p.rejudge, p.verdict = false, p.ends.Judge(p.d, p.c)
+		p.rejudge = false
+		p.verdict = p.ends.Judge(p.d, p.c)
 	}
 	return p.verdict
 }
 
-// alone returns a judging of the connection that no policy has had a say in, or nil if the subject is not known.
-func (p *Past) alone() *judging {
+// newEvaluation returns an evaluation of the connection to which no policy has been applied yet. It returns nil if the
+// subject Pod is unknown.
+func (p *Past) newEvaluation() *evaluation {
 	subject, peer := p.c.ends(p.d)
 	pod := p.ends.pod(subject)
 	if pod == nil {
 		return nil
 	}
-	return &judging{s: &p.ends, c: &p.c, d: p.d, subject: pod, peer: peer}
+	return &evaluation{s: &p.ends, c: &p.c, d: p.d, subject: pod, peer: peer}
 }
 
-// count adds a NetworkPolicy to its group, or with -1 removes it.
+// count adds a NetworkPolicy to the group for its outcome if delta is 1, and removes it if delta is -1.
 func (p *Past) count(policy *networkingv1.NetworkPolicy, delta int) {
 	if policy == nil {
 		return
 	}
-	var y say
-	if j := p.alone(); j != nil && j.isolates(policy) {
+	var y policyOutcome
+	if j := p.newEvaluation(); j != nil && j.isolates(policy) {
 		y.deny = true
-		y.decided = j.allowedBy("", policy)
-		y.allow, y.blind = j.Allow, j.Blind
+		y.decided = j.evalNetworkPolicy("", policy)
+		y.allow = j.Allow
+		y.blind = j.Blind
 	}
-	join(p, p.ends.Policies, y, policy, delta)
+	updateGroup(p, p.ends.Policies, y, policy, delta)
 }
 
 // countCluster is count for a ClusterNetworkPolicy.
@@ -200,26 +206,29 @@ func (p *Past) countCluster(policy *policyv1beta1.ClusterNetworkPolicy, delta in
 	if policy == nil {
 		return
 	}
-	y := say{tier: policy.Spec.Tier}
-	if j := p.alone(); j != nil {
-		y.passes, y.decided = j.byClusterPolicy("", policy)
-		y.allow, y.deny, y.blind = j.Allow, j.Deny, j.Blind
+	y := policyOutcome{tier: policy.Spec.Tier}
+	if j := p.newEvaluation(); j != nil {
+		y.passes, y.decided = j.evalClusterPolicy("", policy)
+		y.allow = j.Allow
+		y.deny = j.Deny
+		y.blind = j.Blind
 	}
-	if y != (say{tier: y.tier}) {
+	if y != (policyOutcome{tier: y.tier}) {
 		y.priority = policy.Spec.Priority
 	}
-	join(p, p.ends.ClusterPolicies, y, policy, delta)
+	updateGroup(p, p.ends.ClusterPolicies, y, policy, delta)
 }
 
-// join changes the size of a group. The first policy of a group stands for it as long as the group has any.
-func join[T any](p *Past, standing map[string]*T, y say, policy *T, delta int) {
+// updateGroup adds delta to the size of the group with outcome y. The first policy of a group stays in representatives
+// until the group is empty.
+func updateGroup[T any](p *Past, representatives map[string]*T, y policyOutcome, policy *T, delta int) {
 	p.groups[y] += delta
 	switch {
 	case p.groups[y] == 0:
-		delete(standing, y.key())
+		delete(representatives, y.key())
 		p.rejudge = true
 	case p.groups[y] == delta:
-		standing[y.key()] = policy
+		representatives[y.key()] = policy
 		p.rejudge = true
 	}
 }

@@ -12,7 +12,8 @@ import (
 	policyv1beta1 "sigs.k8s.io/network-policy-api/apis/v1beta1"
 )
 
-// rule is a rule of either kind of policy: any of its peers, and any of its ports. An empty list matches everything.
+// rule is a rule of a NetworkPolicy or a ClusterNetworkPolicy. It matches if one of its peers and one of its ports
+// match. An empty list matches everything.
 type rule struct {
 	name   string
 	action policyv1beta1.ClusterNetworkPolicyRuleAction
@@ -28,9 +29,9 @@ const (
 	deny   = policyv1beta1.ClusterNetworkPolicyRuleActionDeny
 )
 
-// peer is Pods, nodes, networks or domain names.
+// peer is one entry in a rule's from or to list. It selects Pods, nodes, networks or domain names.
 type peer struct {
-	// Pods are those of namespace, or else of namespaces.
+	// Pods are selected in namespace if that is set, and otherwise in the Namespaces that match namespaces.
 	namespace        string
 	namespaces, pods *metav1.LabelSelector
 	nodes            *metav1.LabelSelector
@@ -40,14 +41,14 @@ type peer struct {
 
 func (p *peer) isPods() bool { return p.namespace != "" || p.namespaces != nil }
 
-// port is a range or a name. A name without a protocol has that of the container's port.
+// port is a port range or a named port. A named port without a protocol accepts the protocol of the container's port.
 type port struct {
 	proto       corev1.Protocol
 	first, last int32
 	name        string
 }
 
-func isFor(p *networkingv1.NetworkPolicy, d Direction) bool {
+func hasPolicyType(p *networkingv1.NetworkPolicy, d Direction) bool {
 	for _, t := range p.Spec.PolicyTypes {
 		if strings.EqualFold(string(t), string(d)) {
 			return true
@@ -89,9 +90,11 @@ func ruleOf(namespace string, peers []networkingv1.NetworkPolicyPeer, ports []ne
 		case p.Port.Type == intstr.String:
 			q.name = p.Port.StrVal
 		case p.EndPort != nil:
-			q.first, q.last = p.Port.IntVal, *p.EndPort
+			q.first = p.Port.IntVal
+			q.last = *p.EndPort
 		default:
-			q.first, q.last = p.Port.IntVal, p.Port.IntVal
+			q.first = p.Port.IntVal
+			q.last = p.Port.IntVal
 		}
 		r.ports = append(r.ports, q)
 	}
@@ -133,7 +136,7 @@ func clusterRulesOf(p *policyv1beta1.ClusterNetworkPolicy, d Direction) (out []r
 				q.domains = append(q.domains, string(n))
 			}
 			x.peers = append(x.peers, q)
-			x.failsClosed = x.failsClosed || len(q.domains) > 0 && r.Action != accept
+			x.failsClosed = x.failsClosed || (len(q.domains) > 0 && r.Action != accept)
 		}
 		if x.failsClosed {
 			x = rule{name: r.Name, action: deny, failsClosed: true}
@@ -149,24 +152,29 @@ func portsOf(protocols []policyv1beta1.ClusterNetworkPolicyProtocol) (out []port
 		var at *policyv1beta1.Port
 		switch {
 		case p.TCP != nil:
-			q.proto, at = corev1.ProtocolTCP, p.TCP.DestinationPort
+			q.proto = corev1.ProtocolTCP
+			at = p.TCP.DestinationPort
 		case p.UDP != nil:
-			q.proto, at = corev1.ProtocolUDP, p.UDP.DestinationPort
+			q.proto = corev1.ProtocolUDP
+			at = p.UDP.DestinationPort
 		case p.SCTP != nil:
-			q.proto, at = corev1.ProtocolSCTP, p.SCTP.DestinationPort
+			q.proto = corev1.ProtocolSCTP
+			at = p.SCTP.DestinationPort
 		}
 		if at != nil && at.Range != nil {
-			q.first, q.last = at.Range.Start, at.Range.End
+			q.first = at.Range.Start
+			q.last = at.Range.End
 		} else if at != nil {
-			q.first, q.last = at.Number, at.Number
+			q.first = at.Number
+			q.last = at.Number
 		}
 		out = append(out, q)
 	}
 	return out
 }
 
-// match has three values: min is "and", max is "or". It is maybe for a selector that is not valid, and for the labels
-// of a Namespace that is not known.
+// match is a three-valued result, for which min acts as "and" and max as "or". The result is maybe for an invalid
+// selector, for the labels of an unknown Namespace, and for a DNS reply that may no longer be valid.
 type match int
 
 const (
@@ -175,22 +183,22 @@ const (
 	yes
 )
 
-func is(b bool) match {
+func matchIf(b bool) match {
 	if b {
 		return yes
 	}
 	return no
 }
 
-// matches says whether a rule matches the connection. Of several Pods with the peer's address, a Deny needs any, the
-// others need all.
-func (j *judging) matches(r *rule) match {
+// matches returns whether r matches the connection. If several Pods have the peer's address, a Deny rule must match any
+// of them, and other rules must match all of them.
+func (j *evaluation) matches(r *rule) match {
 	if j.d == Ingress && j.portMatches(r, j.subject) == no {
 		return no
 	}
-	// What matches an address without a Pod matches it with any.
+	// A rule that matches the bare address matches whichever Pod has it.
 	m := j.matchesAs(r, nil)
-	if m == yes || !r.needsPods(j.d) || !r.selectsPods() && j.peerMatches(r, nil) == no {
+	if m == yes || !r.needsPods(j.d) || (!r.selectsPods() && j.peerMatches(r, nil) == no) {
 		return m
 	}
 	for i, pod := range j.peerPods() {
@@ -227,41 +235,42 @@ func (r *rule) needsPods(d Direction) bool {
 	return false
 }
 
-// matchesAs says whether a rule matches if the peer is this Pod, or none.
-func (j *judging) matchesAs(r *rule, pod *corev1.Pod) match {
+// matchesAs returns whether r matches the connection, assuming that the peer is pod. pod is nil if the peer is not a
+// Pod.
+func (j *evaluation) matchesAs(r *rule, pod *corev1.Pod) match {
 	return min(j.peerMatches(r, pod), j.portMatches(r, j.server(pod)))
 }
 
-// server returns the Pod that is called.
-func (j *judging) server(peer *corev1.Pod) *corev1.Pod {
+// server returns the destination Pod of the connection: the subject for ingress, and peer for egress.
+func (j *evaluation) server(peer *corev1.Pod) *corev1.Pod {
 	if j.d == Ingress {
 		return j.subject
 	}
 	return peer
 }
 
-func (j *judging) peerMatches(r *rule, pod *corev1.Pod) match {
-	m := is(len(r.peers) == 0)
+func (j *evaluation) peerMatches(r *rule, pod *corev1.Pod) match {
+	m := matchIf(len(r.peers) == 0)
 	for i := range r.peers {
 		switch p := &r.peers[i]; {
 		case p.isPods():
-			m = max(m, j.s.has(p, pod))
+			m = max(m, j.s.selectsPod(p, pod))
 		case p.domains != nil:
 			m = max(m, j.domainMatches(p))
 		case p.nodes != nil:
 			for _, n := range j.s.Nodes {
-				if isAddressOf(n, j.peer.Addr) || r.action == deny && j.peer.isHeldBy(n.Name) {
+				if isAddressOf(n, j.peer.Addr) || (r.action == deny && j.peer.isHeldBy(n.Name)) {
 					m = max(m, selects(p.nodes, n.Labels))
 				}
 			}
 		default:
-			m = max(m, is(within(p.networks, j.peer.Addr) && !within(p.except, j.peer.Addr)))
+			m = max(m, matchIf(within(p.networks, j.peer.Addr) && !within(p.except, j.peer.Addr)))
 		}
 	}
 	return m
 }
 
-// isAddressOf reports whether a Node's status names an address, or the address is the node's gateway.
+// isAddressOf reports whether addr is in the status of n, or is the node's gateway address.
 func isAddressOf(n *corev1.Node, addr netip.Addr) bool {
 	for _, a := range n.Status.Addresses {
 		if ip, err := netip.ParseAddr(a.Address); err == nil && ip == addr {
@@ -280,17 +289,17 @@ func within(networks []string, a netip.Addr) bool {
 	return false
 }
 
-func (j *judging) portMatches(r *rule, server *corev1.Pod) match {
+func (j *evaluation) portMatches(r *rule, server *corev1.Pod) match {
 	for _, p := range r.ports {
-		if p.has(j.c.Proto, int32(j.c.Port), server) {
+		if p.matches(j.c.Proto, int32(j.c.Port), server) {
 			return yes
 		}
 	}
-	return is(len(r.ports) == 0)
+	return matchIf(len(r.ports) == 0)
 }
 
-func (p port) has(proto corev1.Protocol, number int32, server *corev1.Pod) bool {
-	if proto == "" || p.proto != "" && p.proto != proto {
+func (p port) matches(proto corev1.Protocol, number int32, server *corev1.Pod) bool {
+	if proto == "" || (p.proto != "" && p.proto != proto) {
 		return false
 	}
 	if p.name == "" {
@@ -321,21 +330,21 @@ func containerPorts(pod *corev1.Pod) (out []corev1.ContainerPort) {
 	return out
 }
 
-// has says whether a Pod is one of a peer's.
-func (s *State) has(p *peer, pod *corev1.Pod) match {
+// selectsPod returns whether the peer p selects pod. It returns no if pod is nil or p is not a Pod selector.
+func (s *State) selectsPod(p *peer, pod *corev1.Pod) match {
 	if pod == nil || !p.isPods() {
 		return no
 	}
 	in := maybe
 	if p.namespace != "" {
-		in = is(pod.Namespace == p.namespace)
+		in = matchIf(pod.Namespace == p.namespace)
 	} else if ns := s.Namespaces[pod.Namespace]; ns != nil {
 		in = selects(p.namespaces, ns.Labels)
 	}
 	return min(in, selects(p.pods, pod.Labels))
 }
 
-// selects says whether a selector takes labels. A nil one takes all.
+// selects returns whether s matches labels. A nil selector matches everything, and an invalid one gives maybe.
 func selects(s *metav1.LabelSelector, labels map[string]string) match {
 	if s == nil {
 		return yes
@@ -347,7 +356,8 @@ func selects(s *metav1.LabelSelector, labels map[string]string) match {
 	}
 	for _, e := range s.MatchExpressions {
 		value, has := labels[e.Key]
-		in, lists := has && slices.Contains(e.Values, value), len(e.Values) > 0
+		in := has && slices.Contains(e.Values, value)
+		lists := len(e.Values) > 0
 		switch {
 		case e.Operator == metav1.LabelSelectorOpIn && lists:
 			all = all && in
@@ -361,5 +371,5 @@ func selects(s *metav1.LabelSelector, labels map[string]string) match {
 			return maybe
 		}
 	}
-	return is(all)
+	return matchIf(all)
 }

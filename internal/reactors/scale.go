@@ -12,8 +12,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// unsupported returns an error for a call with an option that would be ignored.
-func unsupported(action testing.Action) error {
+// checkSupported returns an error for a dry run, and for a get of a subresource that is not modelled. The simulator
+// would otherwise silently ignore these options.
+func checkSupported(action testing.Action) error {
 	var dryRun []string
 	switch a := action.(type) {
 	case testing.CreateActionImpl:
@@ -35,7 +36,7 @@ func unsupported(action testing.Action) error {
 	return nil
 }
 
-// scale reads the scale subresource of a workload. If wanted is not nil, it writes that first.
+// scale returns the scale subresource of a workload. If wanted is not nil, it first updates the workload's replicas.
 func (s *server) scale(kind kube.Kind, namespace, name string, wanted *autoscalingv1.Scale) (runtime.Object, error) {
 	o, err := s.c.Get(kind, namespace, name)
 	if err != nil {
@@ -48,11 +49,20 @@ func (s *server) scale(kind kube.Kind, namespace, name string, wanted *autoscali
 	var selector *metav1.LabelSelector
 	switch w := o.(type) {
 	case *appsv1.Deployment:
-		m, replicas, current, selector = &w.ObjectMeta, w.Spec.Replicas, w.Status.Replicas, w.Spec.Selector
+		m = &w.ObjectMeta
+		replicas = w.Spec.Replicas
+		current = w.Status.Replicas
+		selector = w.Spec.Selector
 	case *appsv1.ReplicaSet:
-		m, replicas, current, selector = &w.ObjectMeta, w.Spec.Replicas, w.Status.Replicas, w.Spec.Selector
+		m = &w.ObjectMeta
+		replicas = w.Spec.Replicas
+		current = w.Status.Replicas
+		selector = w.Spec.Selector
 	case *appsv1.StatefulSet:
-		m, replicas, current, selector = &w.ObjectMeta, w.Spec.Replicas, w.Status.Replicas, w.Spec.Selector
+		m = &w.ObjectMeta
+		replicas = w.Spec.Replicas
+		current = w.Status.Replicas
+		selector = w.Spec.Selector
 	}
 	if replicas == nil {
 		return nil, fmt.Errorf("%s/scale is not modelled", kind.Resource().Resource)

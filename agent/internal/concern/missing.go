@@ -2,41 +2,45 @@ package concern
 
 import "towtank/agent/internal/reads"
 
-// missing is the last answer of Missing for a kind. The loop asks several times in each turn.
-type missing struct {
+// missingCache caches the result of Missing for one kind, because the loop calls Missing several times per iteration.
+type missingCache struct {
 	source string
-	known  bool
+	valid  bool
 	reader *reads.Reader
-	// ports are the names of the gateway and tunnel ports. They are in no table, and a takeover changes them.
+	// ports has the names of the gateway and tunnel ports that the result was computed with. They must be compared
+	// explicitly, because they are not in any table and change when the agent takes over another plugin's node.
 	ports [2]string
 }
 
-// Missing returns the source that the units of a kind wait for, "" if there is none. It is for the loop: a reader that
-// calls it is not told of changes.
+// Missing returns the first source in the kind's Units.Needs that has not synced, or "" if all have. It is meant for
+// the loop: a unit or rule that calls it does not run again when the result changes.
 func Missing(c *Concern, kind string) string {
-	b, v := c.waitingLike(kind), c.state.View
+	b := c.bindingOrFirst(kind)
+	v := c.state.View
 	if b == nil {
 		return ""
 	}
 	m := &b.missing
 	if m.reader == nil {
-		m.reader = reads.NewReader(func() { m.known = false })
+		m.reader = reads.NewReader(func() { m.valid = false })
 	}
-	if ports := [2]string{v.Cfg.ToHost.Name, v.Cfg.ToNodes.Name}; !m.known || m.ports != ports {
+	if ports := [2]string{v.Cfg.ToHost.Name, v.Cfg.ToNodes.Name}; !m.valid || m.ports != ports {
 		c.state.Graph.Run(m.reader, func() { m.source = v.Missing(b.needs...) })
-		m.known, m.ports = true, ports
+		m.valid = true
+		m.ports = ports
 	}
 	return m.source
 }
 
 // Ready reports whether the sources of a kind are synced.
 func (c *Concern) Ready(kind string) bool {
-	b := c.waitingLike(kind)
+	b := c.bindingOrFirst(kind)
 	return b == nil || c.state.View.Synced(b.needs...)
 }
 
-// waitingLike returns the binding of a kind, or else the concern's first one.
-func (c *Concern) waitingLike(kind string) *binding {
+// bindingOrFirst returns the binding of kind. For an unknown kind it returns the concern's first binding, or nil if the
+// concern has none.
+func (c *Concern) bindingOrFirst(kind string) *binding {
 	if b := c.binding(kind); b != nil || len(c.kinds) == 0 {
 		return b
 	}

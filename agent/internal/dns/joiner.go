@@ -28,57 +28,60 @@ const (
 
 // The limits of one Joiner.
 const (
-	mostPartial = 64        // datagrams and connections
-	mostPieces  = 128       // of one of them, that wait for an earlier piece
-	mostBytes   = 256 << 10 // of all of them
-	streamsLast = 2 * time.Minute
+	maxBuffers    = 64        // incomplete datagrams and open connections
+	maxPieces     = 128       // out-of-order pieces in one buffer
+	maxBytes      = 256 << 10 // in all buffers together
+	streamTimeout = 2 * time.Minute
 )
 
-// fragmentsLast is too short for a resolver to use all 65,536 IDs of IPv4. It can be short because the switch passes on
-// the fragments of a datagram only when it has all of them.
-const fragmentsLast = 500 * time.Millisecond
+// fragmentTimeout is how long an incomplete datagram is kept. It is too short for a resolver to wrap around the 65,536
+// IPv4 IDs. A short timeout is enough, because the switch forwards the fragments of a datagram only when it has all of
+// them.
+const fragmentTimeout = 500 * time.Millisecond
 
-// Joiner joins the packets that one Pod receives from resolvers into messages. The zero value is ready.
+// Joiner reassembles DNS messages from the UDP fragments and TCP segments that one Pod receives from resolvers. The
+// zero value is ready to use.
 //
-// It reads a TCP connection from its first byte on. A hostile Pod can make it join the segments of two connections, so
-// a message over TCP proves nothing until a Call has confirmed it.
+// It reads a TCP connection only if it has seen the handshake. A hostile Pod can make it mix the segments of two
+// connections, so a message received over TCP must not be trusted until a Call has confirmed it.
 //
-// It joins only fragments of one sender. The endpoints of a resolver count their IPv4 IDs independently, so a Pod could
-// otherwise have the beginning of one's answer joined with a TXT record from another. The checksum of UDP would not
-// show that, because the Pod can choose bytes that make it fit.
+// It combines fragments only if they have the same Packet.Sender. The endpoints of a resolver count their IPv4 IDs
+// independently, so a Pod could otherwise get the start of one endpoint's reply combined with a TXT record from
+// another. The UDP checksum would not reveal that, because the Pod can choose bytes that make it match.
 type Joiner struct {
-	partial []*partial // the oldest first
+	buffers []*reassemblyBuffer // the oldest first
 }
 
-// partial is a datagram or a connection, of which some bytes have arrived.
-type partial struct {
-	key  key
-	ends time.Time
-	// data are the bytes before the position next that were not consumed. early are later pieces, by their position.
-	data  []byte
-	next  uint32
-	early map[uint32][]byte
-	bytes int // in data and early
-	// last is the position at which it ends, if complete is set.
-	last     uint32
-	complete bool
+// reassemblyBuffer holds the bytes received so far for one fragmented datagram or one TCP connection.
+type reassemblyBuffer struct {
+	key     bufferKey
+	expires time.Time
+	// data has the contiguous bytes before position next that have not been consumed yet. outOfOrder has the pieces
+	// after a gap, keyed by their position.
+	data       []byte
+	next       uint32
+	outOfOrder map[uint32][]byte
+	bytes      int // total size of data and outOfOrder
+	// end is the position after the last byte. It is valid only if hasEnd is set.
+	end    uint32
+	hasEnd bool
 }
 
-type key struct {
+type bufferKey struct {
 	from, to netip.Addr
 	sender   netip.Addr
 	proto    uint8
-	id       uint32 // of a datagram; of a connection, the client's port
+	id       uint32 // the IP ID of a datagram, or the client port of a connection
 }
 
-// Add returns the messages that a packet completes.
+// Add processes one packet and returns the DNS messages that are complete as a result.
 func (j *Joiner) Add(p Packet, now time.Time) (messages [][]byte) {
-	j.drop(func(x *partial) bool { return now.After(x.ends) })
+	j.drop(func(x *reassemblyBuffer) bool { return now.After(x.expires) })
 	switch fragment := p.More || p.Offset > 0; {
 	case p.Proto == protoUDP && fragment:
 		messages = j.addFragment(p, now)
 	case p.Proto == protoUDP:
-		messages = inDatagram(p.Data)
+		messages = messagesInDatagram(p.Data)
 	case p.Proto == protoTCP:
 		messages = j.addSegment(p, now)
 	}
@@ -86,7 +89,7 @@ func (j *Joiner) Add(p Packet, now time.Time) (messages [][]byte) {
 	return messages
 }
 
-func inDatagram(udp []byte) [][]byte {
+func messagesInDatagram(udp []byte) [][]byte {
 	if len(udp) < udpHeader || binary.BigEndian.Uint16(udp) != Port {
 		return nil
 	}
@@ -98,17 +101,17 @@ func inDatagram(udp []byte) [][]byte {
 }
 
 func (j *Joiner) addFragment(p Packet, now time.Time) [][]byte {
-	k := key{p.From, p.To, p.Sender, p.Proto, p.ID}
+	k := bufferKey{p.From, p.To, p.Sender, p.Proto, p.ID}
 	x := j.find(k)
 	if x == nil {
-		x = &partial{key: k, ends: now.Add(fragmentsLast)}
-		j.partial = append(j.partial, x)
+		x = &reassemblyBuffer{key: k, expires: now.Add(fragmentTimeout)}
+		j.buffers = append(j.buffers, x)
 	}
 	x.add(uint32(p.Offset), p.Data, !p.More)
 	if !j.finish(x) {
 		return nil
 	}
-	return inDatagram(x.data)
+	return messagesInDatagram(x.data)
 }
 
 func (j *Joiner) addSegment(p Packet, now time.Time) [][]byte {
@@ -116,13 +119,13 @@ func (j *Joiner) addSegment(p Packet, now time.Time) [][]byte {
 	if !ok {
 		return nil
 	}
-	k := key{from: p.From, to: p.To, proto: p.Proto, id: uint32(s.To)}
+	k := bufferKey{from: p.From, to: p.To, proto: p.Proto, id: uint32(s.To)}
 	if s.Flags&(syn|rst) != 0 {
-		j.drop(func(x *partial) bool { return x.key == k })
+		j.drop(func(x *reassemblyBuffer) bool { return x.key == k })
 	}
 	if s.Flags&(syn|rst) == syn {
 		s.Seq++
-		j.partial = append(j.partial, &partial{key: k, ends: now.Add(streamsLast), next: s.Seq})
+		j.buffers = append(j.buffers, &reassemblyBuffer{key: k, expires: now.Add(streamTimeout), next: s.Seq})
 	}
 	x := j.find(k)
 	if x == nil {
@@ -133,47 +136,50 @@ func (j *Joiner) addSegment(p Packet, now time.Time) [][]byte {
 	return x.messages()
 }
 
-// add takes a piece at a position. Bytes that have arrived before are kept as they are.
-func (x *partial) add(at uint32, piece []byte, last bool) {
+// add stores a piece that starts at position at. If last is set, the piece ends the datagram or connection. Contiguous
+// bytes that were already received are not overwritten.
+func (x *reassemblyBuffer) add(at uint32, piece []byte, last bool) {
 	if last {
-		x.last, x.complete = at+uint32(len(piece)), true
+		x.end = at + uint32(len(piece))
+		x.hasEnd = true
 	}
 	ahead := int(int32(at - x.next))
 	switch {
-	case ahead > 0 && len(piece) > len(x.early[at]) && len(x.early) < mostPieces:
-		if x.early == nil {
-			x.early = map[uint32][]byte{}
+	case ahead > 0 && len(piece) > len(x.outOfOrder[at]) && len(x.outOfOrder) < maxPieces:
+		if x.outOfOrder == nil {
+			x.outOfOrder = map[uint32][]byte{}
 		}
-		x.bytes += len(piece) - len(x.early[at])
-		x.early[at] = append([]byte(nil), piece...)
+		x.bytes += len(piece) - len(x.outOfOrder[at])
+		x.outOfOrder[at] = append([]byte(nil), piece...)
 	case ahead <= 0 && -ahead < len(piece):
 		for _, b := range piece[-ahead:] {
-			x.take(b)
+			x.appendByte(b)
 		}
-		x.catchUp(at)
+		x.mergeOutOfOrder(at)
 	}
 }
 
-func (x *partial) take(b byte) {
+func (x *reassemblyBuffer) appendByte(b byte) {
 	x.data = append(x.data, b)
 	x.next++
 	x.bytes++
 }
 
-// catchUp adds the early pieces that begin between a position and next, which may grow meanwhile.
-func (x *partial) catchUp(from uint32) {
-	for at := from; len(x.early) > 0 && at != x.next+1; at++ {
-		piece := x.early[at]
-		delete(x.early, at)
+// mergeOutOfOrder appends to data the out-of-order pieces that start between from and x.next. Each piece advances
+// x.next, which may make further pieces contiguous.
+func (x *reassemblyBuffer) mergeOutOfOrder(from uint32) {
+	for at := from; len(x.outOfOrder) > 0 && at != x.next+1; at++ {
+		piece := x.outOfOrder[at]
+		delete(x.outOfOrder, at)
 		x.bytes -= len(piece)
 		for _, b := range piece[min(len(piece), int(x.next-at)):] {
-			x.take(b)
+			x.appendByte(b)
 		}
 	}
 }
 
-func (j *Joiner) find(k key) *partial {
-	for _, x := range j.partial {
+func (j *Joiner) find(k bufferKey) *reassemblyBuffer {
+	for _, x := range j.buffers {
 		if x.key == k {
 			return x
 		}
@@ -181,25 +187,26 @@ func (j *Joiner) find(k key) *partial {
 	return nil
 }
 
-// finish forgets a datagram or a connection if all of it has arrived, and reports whether it has.
-func (j *Joiner) finish(x *partial) bool {
-	if !x.complete || x.next != x.last {
+// finish reports whether all bytes of x have arrived, and if so removes x from the Joiner.
+func (j *Joiner) finish(x *reassemblyBuffer) bool {
+	if !x.hasEnd || x.next != x.end {
 		return false
 	}
-	j.drop(func(y *partial) bool { return y == x })
+	j.drop(func(y *reassemblyBuffer) bool { return y == x })
 	return true
 }
 
-func (j *Joiner) drop(unwanted func(*partial) bool) {
-	j.partial = slices.DeleteFunc(j.partial, unwanted)
+func (j *Joiner) drop(unwanted func(*reassemblyBuffer) bool) {
+	j.buffers = slices.DeleteFunc(j.buffers, unwanted)
 }
 
-// trim forgets the oldest datagrams and connections that exceed the limits.
+// trim drops the oldest buffers until the rest fit within maxBuffers and maxBytes.
 func (j *Joiner) trim() {
 	bytes := 0
-	for i, x := range slices.Backward(j.partial) {
-		if bytes += x.bytes; bytes > mostBytes || len(j.partial)-i > mostPartial {
-			j.partial = slices.Delete(j.partial, 0, i+1)
+	for i, x := range slices.Backward(j.buffers) {
+		bytes += x.bytes
+		if bytes > maxBytes || len(j.buffers)-i > maxBuffers {
+			j.buffers = slices.Delete(j.buffers, 0, i+1)
 			return
 		}
 	}

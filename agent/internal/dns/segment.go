@@ -25,9 +25,10 @@ type Segment struct {
 	Data     []byte
 }
 
-// Segment returns the segment in a packet. It returns false unless that is a whole segment from the port of DNS.
+// Segment parses the TCP segment in p. It returns false unless p is an unfragmented TCP packet from port 53.
 func (p Packet) Segment() (Segment, bool) {
-	be, tcp := binary.BigEndian, p.Data
+	be := binary.BigEndian
+	tcp := p.Data
 	if p.Proto != protoTCP || p.More || p.Offset > 0 || len(tcp) < tcpHeader || be.Uint16(tcp) != Port {
 		return Segment{}, false
 	}
@@ -41,24 +42,26 @@ func (p Packet) Segment() (Segment, bool) {
 
 // Packet returns the packet that carries a segment.
 func (s Segment) Packet(from, to netip.Addr) Packet {
-	be, tcp := binary.BigEndian, append(make([]byte, tcpHeader), s.Data...)
+	be := binary.BigEndian
+	tcp := append(make([]byte, tcpHeader), s.Data...)
 	be.PutUint16(tcp, s.From)
 	be.PutUint16(tcp[2:], s.To)
 	be.PutUint32(tcp[4:], s.Seq)
 	be.PutUint32(tcp[8:], s.Ack)
-	tcp[12], tcp[13] = tcpHeader/4<<4, s.Flags
+	tcp[12] = tcpHeader / 4 << 4
+	tcp[13] = s.Flags
 	be.PutUint16(tcp[14:], math.MaxUint16) // the window
 	be.PutUint16(tcp[16:], checksum.Pseudo(from, to, protoTCP, len(tcp)).Add(tcp).Fold())
 	return Packet{From: from, To: to, Proto: protoTCP, Data: tcp}
 }
 
-// withLength returns a message as TCP carries it.
-func withLength(message []byte) []byte {
+// withLengthPrefix prepends the two-byte length that DNS over TCP requires.
+func withLengthPrefix(message []byte) []byte {
 	return append(binary.BigEndian.AppendUint16(nil, uint16(len(message))), message...)
 }
 
-// messages consumes the complete messages of a connection.
-func (x *partial) messages() (list [][]byte) {
+// messages removes the complete length-prefixed DNS messages from the start of the buffer, and returns them.
+func (x *reassemblyBuffer) messages() (list [][]byte) {
 	for len(x.data) >= 2 {
 		end := 2 + int(binary.BigEndian.Uint16(x.data))
 		if len(x.data) < end {

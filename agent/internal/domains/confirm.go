@@ -12,107 +12,116 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// An answer over TCP is only a claim. The Pod controls one end of its connection, and can make the switch lose copies,
-// so it can make the agent read the bytes of a TXT record as an answer. The agent therefore asks the same endpoint
-// again, on a connection of its own from the Pod's address. The endpoint answers from its cache, and the addresses that
-// are in both answers count.
+// A DNS reply over TCP cannot be trusted as it is. The Pod controls one end of the connection, and can make the switch
+// lose the agent's copies of packets, so it can make the agent parse the bytes of a TXT record as a reply. The agent
+// therefore repeats the query to the same endpoint, on its own TCP connection (a dns.Call) from the Pod's address. The
+// endpoint replies from its cache, and the agent accepts only the addresses that are in both replies.
 
 const (
-	// A sandbox has room for mostClaims. It has half as many calls as ports, so that a port rests between two calls.
-	mostClaims, mostCalls = 256, pipeline.AgentPorts / 2
-	// callLasts is enough for an answer from a cache, unless a packet is lost.
-	callLasts = time.Second
-	mostTries = 3
+	// maxUnconfirmed limits the replies of one sandbox that await confirmation, and maxCalls its concurrent calls.
+	// There are half as many calls as ports, so that a port is not reused immediately.
+	maxUnconfirmed, maxCalls = 256, pipeline.AgentPorts / 2
+	// callTimeout is long enough for a cached reply, unless a packet is lost.
+	callTimeout = time.Second
+	maxTries    = 3
 )
 
-// Caller is what the agent needs for its own connections to resolvers. Without it, answers over TCP allow nothing.
+// Caller has the functions that the agent needs to open its own connections to resolvers. Without them, DNS replies
+// over TCP cannot be confirmed, and their addresses are not allowed.
 type Caller struct {
-	// PacketOut passes a frame through actions, as if it came from a port.
+	// PacketOut injects a frame into the switch with the given actions, as if it had arrived on port.
 	PacketOut func(port uint32, actions []openflow.Action, frame []byte)
 	// Random returns a number that no Pod can guess.
 	Random func() uint32
 }
 
-// claim is an answer over TCP that the resolver has not confirmed yet.
-type claim struct {
-	received
-	// urgent is set if a rule matches the name. Other names are only shown, and get at most half of the calls.
+// unconfirmedReply is a DNS reply that a Pod received over TCP, and that the resolver has not yet confirmed.
+type unconfirmedReply struct {
+	receivedReply
+	// urgent is set if a policy rule matches the name. Other names are needed only for display, and may use at most
+	// half of the calls.
 	urgent bool
-	// call is nil while the claim waits for its turn.
+	// call is nil while the reply waits for a free call.
 	call  *dns.Call
 	timer boundary.Timer
 	tries int
 }
 
-// confirming has the claims of one sandbox. The oldest come first.
-type confirming struct {
-	claims    []*claim
-	claimsFor map[netip.Addr][]*claim
-	// calling has the claims that have a call, by its port. lastPort is the newest of those ports.
-	calling  map[uint16]*claim
-	lastPort uint16
+// confirmationQueue has the unconfirmed replies of one sandbox, oldest first.
+type confirmationQueue struct {
+	unconfirmed          []*unconfirmedReply
+	unconfirmedByAddress map[netip.Addr][]*unconfirmedReply
+	// callsByPort has the replies whose call is in progress, keyed by client port. lastPort is the port that was
+	// allocated most recently.
+	callsByPort map[uint16]*unconfirmedReply
+	lastPort    uint16
 }
 
-// claim begins to confirm a message.
-func (d *Domains) claim(x *asker, r received) {
+// queueConfirmation queues a reply received over TCP, and starts a call to confirm it if one is free. It drops the
+// reply if the Pod has no rules with domain names, the agent cannot make calls, or the queue is full.
+func (d *Domains) queueConfirmation(x *podCache, r receivedReply) {
 	patterns := d.state.Domains.Peek(x.pod)
 	switch {
-	case len(patterns) == 0: // see hangUp
+	case len(patterns) == 0: // see cancelQueries
 		return
 	case d.caller.PacketOut == nil || d.caller.Random == nil:
 		d.counts.Unconfirmed++
 		return
-	case len(x.claims) == mostClaims:
+	case len(x.unconfirmed) == maxUnconfirmed:
 		d.counts.Lost++
 		return
 	}
-	if x.claims == nil {
-		x.claimsFor, x.calling = map[netip.Addr][]*claim{}, map[uint16]*claim{}
+	if x.unconfirmed == nil {
+		x.unconfirmedByAddress = map[netip.Addr][]*unconfirmedReply{}
+		x.callsByPort = map[uint16]*unconfirmedReply{}
 	}
-	c := &claim{received: r, urgent: matchesAny(patterns, r.Name)}
-	x.claims = append(x.claims, c)
+	c := &unconfirmedReply{receivedReply: r, urgent: matchesAny(patterns, r.Name)}
+	x.unconfirmed = append(x.unconfirmed, c)
 	for _, a := range c.Addresses {
-		if list := x.claimsFor[a.Addr]; len(list) == 0 || list[len(list)-1] != c { // an answer may repeat an address
-			x.claimsFor[a.Addr] = append(list, c)
+		// A reply may repeat an address.
+		if list := x.unconfirmedByAddress[a.Addr]; len(list) == 0 || list[len(list)-1] != c {
+			x.unconfirmedByAddress[a.Addr] = append(list, c)
 		}
 	}
-	d.callWaiting(x)
+	d.startPendingCalls(x)
 }
 
-func (d *Domains) callWaiting(x *asker) {
-	for _, c := range x.claims {
-		if c.call == nil && (len(x.calling) < mostCalls/2 || c.urgent && len(x.calling) < mostCalls) {
-			d.call(x, c)
+func (d *Domains) startPendingCalls(x *podCache) {
+	for _, c := range x.unconfirmed {
+		hasFreeCall := len(x.callsByPort) < maxCalls/2 || (c.urgent && len(x.callsByPort) < maxCalls)
+		if c.call == nil && hasFreeCall {
+			d.startCall(x, c)
 		}
 	}
 }
 
-func (d *Domains) call(x *asker, c *claim) {
-	for taken := true; taken; taken = x.calling[x.lastPort] != nil {
+func (d *Domains) startCall(x *podCache, c *unconfirmedReply) {
+	for taken := true; taken; taken = x.callsByPort[x.lastPort] != nil {
 		x.lastPort = pipeline.FirstAgentPort + (x.lastPort+1)%pipeline.AgentPorts
 	}
 	call, first := dns.NewCall(x.lastPort, d.caller.Random(), c.query)
-	c.call, x.calling[x.lastPort] = call, c
+	c.call = call
+	x.callsByPort[x.lastPort] = c
 	c.tries++
-	c.timer = d.env.Clock.AfterFunc(callLasts, boundary.Work, func() {
+	c.timer = d.env.Clock.AfterFunc(callTimeout, boundary.Work, func() {
 		if c.call != call { // the timer was due when it was stopped
 			return
 		}
 		d.send(c.route, call.Abort())
-		if c.tries < mostTries {
+		if c.tries < maxTries {
 			x.endCall(c)
-			d.callWaiting(x)
+			d.startPendingCalls(x)
 			return
 		}
-		d.settle(x, c, nil)
+		d.finishConfirmation(x, c, nil)
 	})
 	d.send(c.route, first)
 }
 
-func (x *confirming) endCall(c *claim) {
+func (x *confirmationQueue) endCall(c *unconfirmedReply) {
 	if c.call != nil {
 		c.timer.Stop()
-		delete(x.calling, c.call.Port())
+		delete(x.callsByPort, c.call.Port())
 		c.call = nil
 	}
 }
@@ -124,9 +133,10 @@ func (d *Domains) send(r pipeline.Route, segments ...dns.Segment) {
 	}
 }
 
-// reply takes a segment that a resolver has sent to one of the agent's ports.
-func (d *Domains) reply(x *asker, s dns.Segment, route pipeline.Route) {
-	c := x.calling[s.To]
+// handleCallSegment processes a TCP segment that a resolver has sent to one of the ports reserved for the agent. A
+// segment that belongs to no current call is refused with a RST.
+func (d *Domains) handleCallSegment(x *podCache, s dns.Segment, route pipeline.Route) {
+	c := x.callsByPort[s.To]
 	// If conntrack still had an earlier connection from the port, the call went to the endpoint of that connection.
 	if c == nil || !c.call.Owns(s) || route.Endpoint != c.route.Endpoint {
 		if route.Endpoint.IsValid() && d.caller.PacketOut != nil {
@@ -137,68 +147,70 @@ func (d *Domains) reply(x *asker, s dns.Segment, route pipeline.Route) {
 	segments, message := c.call.Take(s)
 	d.send(c.route, segments...)
 	switch {
-	case !d.leadsToResolver(c.route): // the endpoint has gone while the claim waited
-		d.settle(x, c, nil)
+	case !d.leadsToResolver(c.route): // The endpoint was removed while the reply waited for confirmation.
+		d.finishConfirmation(x, c, nil)
 	case message != nil:
 		own, _ := dns.Read(message)
-		d.settle(x, c, common(c.Answer, own))
+		d.finishConfirmation(x, c, commonAddresses(c.Answer, own))
 	}
 }
 
-// common returns the claimed addresses that the agent's own answer has too. A cache counts its TTLs down, so the Pod
-// may have received one second more.
-func common(claimed, own dns.Answer) (list []dns.Address) {
+// commonAddresses returns the addresses in the Pod's reply (claimed) that are also in the reply to the agent's query
+// (own). Each TTL is capped at the TTL in own plus one second, because a cache counts TTLs down.
+func commonAddresses(claimed, own dns.Answer) (list []dns.Address) {
 	seconds := map[netip.Addr]uint32{}
 	for _, a := range own.Addresses {
 		seconds[a.Addr] = max(seconds[a.Addr], a.TTLSeconds+1)
 	}
 	for _, a := range claimed.Addresses {
-		if most, has := seconds[a.Addr]; has && own.Name == claimed.Name {
-			list = append(list, dns.Address{Addr: a.Addr, TTLSeconds: min(a.TTLSeconds, most)})
+		if maxTTL, has := seconds[a.Addr]; has && own.Name == claimed.Name {
+			list = append(list, dns.Address{Addr: a.Addr, TTLSeconds: min(a.TTLSeconds, maxTTL)})
 		}
 	}
 	return list
 }
 
-// settle ends a claim, learns the addresses that were confirmed, and calls for the next claim.
-func (d *Domains) settle(x *asker, c *claim, confirmed []dns.Address) {
+// finishConfirmation removes c from the queue, caches its confirmed addresses, and starts the next pending call.
+func (d *Domains) finishConfirmation(x *podCache, c *unconfirmedReply, confirmed []dns.Address) {
 	x.endCall(c)
-	x.claims = slices.DeleteFunc(x.claims, func(other *claim) bool { return other == c })
+	x.unconfirmed = slices.DeleteFunc(x.unconfirmed, func(other *unconfirmedReply) bool { return other == c })
 	for _, a := range c.Addresses {
-		remove(x.claimsFor, a.Addr, c)
+		remove(x.unconfirmedByAddress, a.Addr, c)
 	}
 	if len(confirmed) < len(c.Addresses) {
 		d.counts.Unconfirmed++
 	}
 	d.learn(x, dns.Answer{Name: c.Name, Addresses: confirmed})
-	d.callWaiting(x)
+	d.startPendingCalls(x)
 }
 
-func (x *confirming) dropClaims() {
-	for _, c := range x.claims {
+func (x *confirmationQueue) dropUnconfirmed() {
+	for _, c := range x.unconfirmed {
 		x.endCall(c)
 	}
-	x.claims, x.claimsFor = nil, nil
+	x.unconfirmed = nil
+	x.unconfirmedByAddress = nil
 }
 
-// hangUp drops the claims and lookups of a Pod to which no rule applies any more. The switch no longer hides the
-// agent's connections from that Pod.
-func (d *Domains) hangUp(pod string) {
+// cancelQueries drops the pending confirmations and lookups of a Pod that no longer has rules with domain names. The
+// switch no longer hides the agent's connections from such a Pod.
+func (d *Domains) cancelQueries(pod string) {
 	for _, s := range d.state.View.SandboxesOf.Peek(pod) {
 		for _, ip := range s.IPs {
-			if x := d.askers[ip.Addr()]; x != nil {
-				x.dropClaims()
+			if x := d.caches[ip.Addr()]; x != nil {
+				x.dropUnconfirmed()
 				x.dropLookups()
 			}
 		}
 	}
 }
 
-// Claimed returns the name of the newest claim of a Pod for an address, or "" if there is none.
+// Claimed returns the domain name of the newest unconfirmed TCP reply in which way.Client received the address
+// way.Server. It returns "" if there is no such reply.
 func (d *Domains) Claimed(way unit.Way) string {
-	x := d.askers[way.Client]
-	if x == nil || len(x.claimsFor[way.Server]) == 0 {
+	x := d.caches[way.Client]
+	if x == nil || len(x.unconfirmedByAddress[way.Server]) == 0 {
 		return ""
 	}
-	return x.claimsFor[way.Server][len(x.claimsFor[way.Server])-1].Name
+	return x.unconfirmedByAddress[way.Server][len(x.unconfirmedByAddress[way.Server])-1].Name
 }

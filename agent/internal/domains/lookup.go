@@ -18,86 +18,91 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// With resolveNames, the agent looks up the exact names of a Pod's rules whenever the Pod may have an answer in its
-// cache that the agent lacks:
+// With the setting resolveNames, the agent resolves the non-wildcard names in a Pod's rules whenever the Pod may have
+// cached a DNS reply that the agent does not have:
 //
 //   - after the agent has started,
 //   - when a rule begins to apply to a running Pod, and
 //   - when the Pod connects to an address that has expired.
 //
-// It sends the query as the Pod would, so the answer is trusted and learned like any other.
+// The agent sends the query from the Pod's address, so the reply is trusted and cached like any other.
 
 const (
-	// mostLookups is how many queries of a sandbox are under way at once. With the other ports at rest, a late reply
-	// is not taken for that of a later query.
-	mostLookups = pipeline.AgentPorts / 4
-	lookupLasts = time.Second
+	// maxLookups limits the concurrent queries of one sandbox. It leaves most ports unused, so that a late reply is not
+	// mistaken for the reply to a later query on the same port.
+	maxLookups    = pipeline.AgentPorts / 4
+	lookupTimeout = time.Second
 )
 
-// lookup is one question that the agent asks for a sandbox.
+// lookup is a DNS query that the agent sends on behalf of a sandbox, with its retry state.
 type lookup struct {
-	family
+	nameKey
 	tries int
-	// port is 0 while the lookup waits for its turn.
+	// port is the client port of the query in progress, or 0 while the lookup is queued.
 	port  uint16
 	timer boundary.Timer
 }
 
-// lookingUp has the lookups of one sandbox. The oldest come first.
-type lookingUp struct {
+// lookupQueue has the agent's DNS lookups for one sandbox, oldest first.
+type lookupQueue struct {
 	lookups []*lookup
-	queries uint16 // how many were sent
-	// lapsed has the newest addresses of each exact name that have expired.
-	lapsed map[family][]netip.Addr
+	queries uint16 // number of queries sent; gives the next ID and port
+	// expired has the most recently expired addresses of each non-wildcard name in the Pod's rules.
+	expired map[nameKey][]netip.Addr
 }
 
-// noteRestored notes the sandboxes whose answers no agent has read for a while.
-func (d *Domains) noteRestored() {
+// markRestoredForLookup schedules lookups for the Pods whose sandboxes existed before the agent started, because no
+// agent saw their DNS replies during the restart.
+func (d *Domains) markRestoredForLookup() {
 	for _, name := range reads.Keys(d.state.Sandboxes.Keyed, strings.Compare) {
 		s := d.state.Sandboxes.Peek(name)
-		d.restored[s.Unit()], d.unheard[s.PodKey()] = true, nil
+		d.restored[s.Unit()] = true
+		d.needsLookup[s.PodKey()] = nil
 	}
 }
 
-// noteRules notes that a Pod's patterns have changed. A Pod that does not run yet has no answers.
-func (d *Domains) noteRules(pod string, before []string) {
-	runs := slices.ContainsFunc(d.state.View.SandboxesOf.Peek(pod), func(s *state.Sandbox) bool {
-		return d.restored[s.Unit()] || d.wired(s)
+// markForLookup schedules lookups for a Pod whose domain patterns have changed; before has the previous patterns. It
+// skips a Pod that is not running yet, because such a Pod cannot have received any replies.
+func (d *Domains) markForLookup(pod string, before []string) {
+	isRunning := slices.ContainsFunc(d.state.View.SandboxesOf.Peek(pod), func(s *state.Sandbox) bool {
+		return d.restored[s.Unit()] || d.hasFlows(s)
 	})
-	if heard, noted := d.unheard[pod]; noted {
-		before = slices.DeleteFunc(slices.Clone(heard), func(p string) bool { return !slices.Contains(before, p) })
+	if covered, noted := d.needsLookup[pod]; noted {
+		before = slices.DeleteFunc(slices.Clone(covered), func(p string) bool { return !slices.Contains(before, p) })
 	}
-	if runs {
-		d.unheard[pod] = before
+	if isRunning {
+		d.needsLookup[pod] = before
 	}
 }
 
-// wired reports whether the switch has flows of a sandbox.
-func (d *Domains) wired(s *state.Sandbox) bool {
+// hasFlows reports whether the switch has any flow of sandbox s.
+func (d *Domains) hasFlows(s *state.Sandbox) bool {
 	return slices.ContainsFunc(d.env.Store.OnNode(s.Unit()), func(o datapath.Object) bool {
 		_, isFlow := o.(*openflow.Flow)
 		return isFlow
 	})
 }
 
-// lookUpUnheard begins the lookups of the Pods whose answers the switch copies now.
-func (d *Domains) lookUpUnheard() {
-	if len(d.unheard) == 0 || !d.informed() {
+// startNeededLookups starts the lookups of the Pods in needsLookup. A Pod stays in that map until the switch has the
+// flows that copy its DNS replies to the agent.
+func (d *Domains) startNeededLookups() {
+	if len(d.needsLookup) == 0 || !d.hasSynced() {
 		return
 	}
-	for _, pod := range slices.Sorted(maps.Keys(d.unheard)) {
-		patterns, copies := d.state.Domains.Peek(pod), unit.PodDomains.Of(pod)
+	for _, pod := range slices.Sorted(maps.Keys(d.needsLookup)) {
+		patterns := d.state.Domains.Peek(pod)
+		copies := unit.PodDomains.Of(pod)
 		if len(patterns) > 0 && !(d.env.IsClean(copies) && d.env.Store.Realised(copies)) {
 			continue
 		}
-		heard := d.unheard[pod]
-		delete(d.unheard, pod)
+		covered := d.needsLookup[pod]
+		delete(d.needsLookup, pod)
 		for _, s := range d.state.View.SandboxesOf.Peek(pod) {
 			for _, ip := range s.IPs {
-				x := d.askerAt(ip.Addr())
+				x := d.cacheFor(ip.Addr())
 				for _, name := range patterns {
-					if x != nil && !strings.HasPrefix(name, "*") && !matchesAny(heard, name) {
-						d.lookUp(x, family{name, ip.Addr().Is6()})
+					if x != nil && !strings.HasPrefix(name, "*") && !matchesAny(covered, name) {
+						d.lookUp(x, nameKey{name, ip.Addr().Is6()})
 					}
 				}
 			}
@@ -105,48 +110,51 @@ func (d *Domains) lookUpUnheard() {
 	}
 }
 
-// lapse notes that an address has expired.
-func (d *Domains) lapse(x *asker, e *entry) {
-	if !d.resolves() || !slices.Contains(d.state.Domains.Peek(x.pod), e.Name) {
+// recordExpiry remembers the address of an expired cache entry, so that Denied can resolve its name again. It does so
+// only if lookups are enabled and a rule of the Pod has exactly that name.
+func (d *Domains) recordExpiry(x *podCache, e *entry) {
+	if !d.lookupsEnabled() || !slices.Contains(d.state.Domains.Peek(x.pod), e.Name) {
 		return
 	}
-	if x.lapsed == nil {
-		x.lapsed = map[family][]netip.Addr{}
+	if x.expired == nil {
+		x.expired = map[nameKey][]netip.Addr{}
 	}
-	addresses := x.lapsed[e.family()]
+	addresses := x.expired[e.nameKey()]
 	if !slices.Contains(addresses, e.Server) {
-		x.lapsed[e.family()] = append(addresses[max(0, len(addresses)+1-d.room()/4):], e.Server)
+		x.expired[e.nameKey()] = append(addresses[max(0, len(addresses)+1-d.capacity()/4):], e.Server)
 	}
 }
 
-// Denied looks up the names of an expired address that a Pod has connected to. That happens once for each expiry.
+// Denied handles a denied egress connection. If the destination is an address that has expired from the Pod's cache, it
+// resolves the corresponding names again, once per expiry.
 func (d *Domains) Denied(drop rule.Drop) {
-	x := d.askers[drop.From]
-	if x == nil || len(x.lapsed) == 0 || drop.Direction != rule.Egress {
+	x := d.caches[drop.From]
+	if x == nil || len(x.expired) == 0 || drop.Direction != rule.Egress {
 		return
 	}
 	for _, name := range d.state.Domains.Peek(x.pod) {
-		f := family{name, drop.To.Is6()}
-		if slices.Contains(x.lapsed[f], drop.To) {
-			remove(x.lapsed, f, drop.To)
+		f := nameKey{name, drop.To.Is6()}
+		if slices.Contains(x.expired[f], drop.To) {
+			remove(x.expired, f, drop.To)
 			d.lookUp(x, f)
 		}
 	}
 }
 
-func (d *Domains) resolves() bool { return d.env.Cfg.ResolveNames && d.caller.PacketOut != nil }
+func (d *Domains) lookupsEnabled() bool { return d.env.Cfg.ResolveNames && d.caller.PacketOut != nil }
 
-func (d *Domains) lookUp(x *asker, f family) {
-	if !slices.ContainsFunc(x.lookups, func(l *lookup) bool { return l.family == f }) {
-		x.lookups = append(x.lookups, &lookup{family: f})
-		d.askWaiting(x)
+func (d *Domains) lookUp(x *podCache, f nameKey) {
+	if !slices.ContainsFunc(x.lookups, func(l *lookup) bool { return l.nameKey == f }) {
+		x.lookups = append(x.lookups, &lookup{nameKey: f})
+		d.sendPendingQueries(x)
 	}
 }
 
-// askWaiting sends the queries whose turn has come, and gives up on those that have been tried often enough.
-func (d *Domains) askWaiting(x *asker) {
-	for i := 0; i < min(len(x.lookups), mostLookups); {
-		if l := x.lookups[i]; l.port != 0 || d.ask(x, l) {
+// sendPendingQueries sends queued queries until maxLookups are in progress. It drops the lookups that cannot be sent,
+// for example because they have no retries left.
+func (d *Domains) sendPendingQueries(x *podCache) {
+	for i := 0; i < min(len(x.lookups), maxLookups); {
+		if l := x.lookups[i]; l.port != 0 || d.sendQuery(x, l) {
 			i++
 			continue
 		}
@@ -154,10 +162,11 @@ func (d *Domains) askWaiting(x *asker) {
 	}
 }
 
-// ask sends a query, each time by the next route. It returns false if there is none left.
-func (d *Domains) ask(x *asker, l *lookup) bool {
+// sendQuery sends the query of l and starts its timeout. Each retry uses the next route to a resolver. It returns false
+// if there is no route, no retries are left, or the name is invalid.
+func (d *Domains) sendQuery(x *podCache, l *lookup) bool {
 	routes := d.routesOf(x)
-	if len(routes) == 0 || l.tries >= max(mostTries, len(routes)) {
+	if len(routes) == 0 || l.tries >= max(maxTries, len(routes)) {
 		return false
 	}
 	port := x.nextPort()
@@ -169,10 +178,10 @@ func (d *Domains) ask(x *asker, l *lookup) bool {
 	l.tries++
 	l.port = port
 	try := l.tries
-	l.timer = d.env.Clock.AfterFunc(lookupLasts, boundary.Work, func() {
+	l.timer = d.env.Clock.AfterFunc(lookupTimeout, boundary.Work, func() {
 		if l.port != 0 && l.tries == try { // a timer that was due may run although it was stopped
 			l.port = 0
-			d.askWaiting(x)
+			d.sendPendingQueries(x)
 		}
 	})
 	actions, frame := pipeline.Of(d.env.Tables).QueryAsPod(route, l.port, query)
@@ -180,8 +189,8 @@ func (d *Domains) ask(x *asker, l *lookup) bool {
 	return true
 }
 
-// nextPort counts a query, and returns a port that no lookup is using.
-func (x *lookingUp) nextPort() uint16 {
+// nextPort advances the query counter and returns a client port that no lookup is using.
+func (x *lookupQueue) nextPort() uint16 {
 	for {
 		x.queries++
 		port := pipeline.FirstAgentPort + x.queries%pipeline.AgentPorts
@@ -191,8 +200,8 @@ func (x *lookingUp) nextPort() uint16 {
 	}
 }
 
-// routesOf returns the ways by which a sandbox reaches the trusted resolvers over UDP.
-func (d *Domains) routesOf(x *asker) (routes []pipeline.Route) {
+// routesOf returns a route from the sandbox to each trusted UDP resolver in one of the sandbox's IP families.
+func (d *Domains) routesOf(x *podCache) (routes []pipeline.Route) {
 	for _, r := range d.resolvers() {
 		for _, own := range x.addresses {
 			s := d.state.View.SandboxesAt.Peek(own)[0]
@@ -206,8 +215,8 @@ func (d *Domains) routesOf(x *asker) (routes []pipeline.Route) {
 	return routes
 }
 
-// answered ends the lookup that a datagram replies to, if there is one.
-func (d *Domains) answered(x *asker, p dns.Packet) {
+// finishLookup ends the lookup that p is the reply to, if there is one, and sends the next queued query.
+func (d *Domains) finishLookup(x *podCache, p dns.Packet) {
 	if len(x.lookups) == 0 {
 		return
 	}
@@ -215,7 +224,7 @@ func (d *Domains) answered(x *asker, p dns.Packet) {
 	if i := slices.IndexFunc(x.lookups, func(l *lookup) bool { return ok && l.port == port }); i >= 0 {
 		x.lookups[i].end()
 		x.lookups = slices.Delete(x.lookups, i, i+1)
-		d.askWaiting(x)
+		d.sendPendingQueries(x)
 	}
 }
 
@@ -226,15 +235,16 @@ func (l *lookup) end() {
 	}
 }
 
-func (x *lookingUp) dropLookups() {
+func (x *lookupQueue) dropLookups() {
 	for _, l := range x.lookups {
 		l.end()
 	}
-	x.lookups, x.lapsed = nil, nil
+	x.lookups = nil
+	x.expired = nil
 }
 
-// isLookingUp reports whether an answer for a Pod's address may still come.
+// isLookingUp reports whether the agent has queued or running lookups for the sandbox with the address client.
 func (d *Domains) isLookingUp(client netip.Addr) bool {
-	x := d.askers[client]
+	x := d.caches[client]
 	return x != nil && len(x.lookups) > 0
 }

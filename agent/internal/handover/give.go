@@ -15,44 +15,49 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// request names the move of another node.
-type request struct {
+// moveKey identifies a move by the node that takes over the addresses, and by the ID that this node chose.
+type moveKey struct {
 	node string
 	id   uint32
 }
 
-// answer is what this node has sent for a move.
-type answer struct {
-	step boundary.HandoverStep // of the last request
-	// reading is set while conntrack is read for that request. sent is the reply, once there is one.
+// replyState records what this node has sent in reply to the requests of one move.
+type replyState struct {
+	step boundary.HandoverStep // the step of the last request
+	// reading is set while conntrack is being listed for the last request. sent is the reply, once it has been sent.
 	reading  bool
 	sent     *sentReply
 	asHolder []boundary.EgressConnection
 	ofPods   []datapath.OpenConnection
 }
 
-// sentReply is kept, because a message may be lost and the next request asks only for what has changed since.
+// sentReply is a reply that is kept for retransmission. A lost reply must be sent again unchanged, because the reply to
+// the next request has only the changes since then.
 type sentReply struct {
 	list []boundary.EgressConnection
-	// again is when it may be sent again. A request that comes earlier has probably crossed it.
-	again time.Time
+	// resendAt is the earliest time for a retransmission. A request that arrives earlier was probably sent before the
+	// reply reached the other node.
+	resendAt time.Time
 }
 
-// partSize is how many connections one message has. The receiver must get each message within 2 s.
+// partSize is the maximum number of connections in one message. The receiver must get each message within 2 s.
 const partSize = 8192
 
-// forgetAfter is when a move has certainly ended, and its old holder has removed the addresses.
-const forgetAfter = 30 * time.Second
+// replyRetention is how long a replyState is kept. By then the move has certainly ended, and the old holder has removed
+// the addresses.
+const replyRetention = 30 * time.Second
 
-// answerTo returns the record of a move, or nil if conntrack need not be read for the request.
-func (h *Handovers) answerTo(m boundary.Handover) *answer {
-	key := request{m.From, m.ID}
-	a := h.answers[key]
+// prepareReply returns the replyState for the request m if the caller should list conntrack and reply. It returns nil
+// if the request is outdated, is being processed, or has been answered. In the last case it resends the earlier reply
+// if that is due.
+func (h *Handovers) prepareReply(m boundary.Handover) *replyState {
+	key := moveKey{m.From, m.ID}
+	a := h.replies[key]
 	if a == nil {
-		a = &answer{}
-		h.answers[key] = a
-		h.env.Clock.AfterFunc(forgetAfter, boundary.Background, func() {
-			delete(h.answers, key)
+		a = &replyState{}
+		h.replies[key] = a
+		h.env.Clock.AfterFunc(replyRetention, boundary.Background, func() {
+			delete(h.replies, key)
 			h.expire(a.asHolder)
 		})
 	}
@@ -60,34 +65,39 @@ func (h *Handovers) answerTo(m boundary.Handover) *answer {
 	case m.Step < a.step, m.Step == a.step && a.reading:
 		return nil
 	case m.Step == a.step && a.sent != nil:
-		if !h.env.Clock.Now().Before(a.sent.again) {
+		if !h.env.Clock.Now().Before(a.sent.resendAt) {
 			h.reply(a, m, a.sent.list)
 		}
 		return nil
 	}
-	a.step, a.reading, a.sent = m.Step, true, nil
+	a.step = m.Step
+	a.reading = true
+	a.sent = nil
 	return a
 }
 
-// expire ends the TCP entries of addresses that have left. This node does not see those connections end, so it would
-// keep them for days, and hand them over again after a return of the address.
+// expire sets a timeout of one second on the TCP entries in given whose Egress IP has left this node. This node does
+// not see those connections close, so it would keep their entries for days, and hand them over again if the address
+// returned.
 func (h *Handovers) expire(given []boundary.EgressConnection) {
 	var list []boundary.EgressConnection
 	for _, c := range given {
 		if ip := c.As.Addr(); c.Proto == openflow.ProtoTCP && !h.addresses.IsOurs(ip) && !h.view.Addresses.Has(ip) {
-			list = append(list, ended(c))
+			list = append(list, aboutToExpire(c))
 		}
 	}
 	h.write(list, func(error) {}) // after an error they expire later
 }
 
-func ended(c boundary.EgressConnection) boundary.EgressConnection {
-	c.Closing, c.Seconds = true, 1
+func aboutToExpire(c boundary.EgressConnection) boundary.EgressConnection {
+	c.Closing = true
+	c.Seconds = 1
 	return c
 }
 
-// connectionOf describes an entry. The kernel shortens the life of an established one while data is unacknowledged, and
-// the new holder may see no further packet. So that gets a day, which is kube-proxy's setting.
+// connectionOf converts the conntrack entry e to its form in a handover message. The kernel shortens the timeout of an
+// established TCP entry while data is unacknowledged, and the new holder may see no further packet that resets it. Such
+// an entry therefore gets a timeout of one day, which is kube-proxy's setting.
 func connectionOf(e datapath.OpenConnection, pod, as netip.AddrPort) boundary.EgressConnection {
 	const day, unacknowledged = 86400, 300
 	if e.Proto == openflow.ProtoTCP && e.Replied && !e.Closing && e.Seconds <= unacknowledged {
@@ -97,15 +107,17 @@ func connectionOf(e datapath.OpenConnection, pod, as netip.AddrPort) boundary.Eg
 		Closing: e.Closing, Seconds: e.Seconds}
 }
 
-// filteredConnections is an optional part of datapath.KernelConnections.
+// filteredConnections is an optional extension of datapath.KernelConnections.
 type filteredConnections interface {
-	// OpenConnectionsAs lists the entries whose sources are translated to some addresses. It may list others too.
+	// OpenConnectionsAs lists the entries whose source is translated to one of the addresses in as. It may list other
+	// entries too.
 	OpenConnectionsAs(as []netip.Addr, done func([]datapath.OpenConnection, error))
 }
 
-// read lists conntrack. If some addresses are given, it may leave out the entries that are not translated to them.
-// After an error it reports false: this node then does not answer, and the other one asks again.
-func (h *Handovers) read(as []netip.Addr, then func([]datapath.OpenConnection, bool)) {
+// listConntrack lists the conntrack entries and passes them to then. If as is not empty, entries that are not
+// translated to one of those addresses may be left out. After an error, then receives false; this node then sends no
+// reply, and the other node retries.
+func (h *Handovers) listConntrack(as []netip.Addr, then func([]datapath.OpenConnection, bool)) {
 	done := func(all []datapath.OpenConnection, err error) {
 		if err != nil {
 			h.env.Log.Error(err, "The connections of Egress IPs could not be read")
@@ -119,14 +131,15 @@ func (h *Handovers) read(as []netip.Addr, then func([]datapath.OpenConnection, b
 	}
 }
 
-func (h *Handovers) reply(a *answer, to boundary.Handover, list []boundary.EgressConnection) {
+func (h *Handovers) reply(a *replyState, to boundary.Handover, list []boundary.EgressConnection) {
 	if len(list) > boundary.MaxHandoverConnections {
 		h.env.Log.Info("Only some connections of Egress IPs are handed over", "addresses", to.IPs,
 			"connections", len(list), "limit", boundary.MaxHandoverConnections)
 		list = list[:boundary.MaxHandoverConnections]
 	}
 	parts := slices.Collect(slices.Chunk(list, partSize))
-	a.sent = &sentReply{list, h.env.Clock.Now().Add(askAgain/2 + time.Duration(len(list)/partSize)*askAgain/4)}
+	resendDelay := requestRetryInterval/2 + time.Duration(len(list)/partSize)*requestRetryInterval/4
+	a.sent = &sentReply{list, h.env.Clock.Now().Add(resendDelay)}
 	if to.Attempt == 0 || len(parts) == 0 {
 		parts = [][]boundary.EgressConnection{list}
 	}
@@ -136,28 +149,29 @@ func (h *Handovers) reply(a *answer, to boundary.Handover, list []boundary.Egres
 	}
 }
 
-// answerAsHolder sends the connections that the host translates to some addresses, as far as they differ from what it
-// has sent before.
-func (h *Handovers) answerAsHolder(m boundary.Handover) {
-	a := h.answerTo(m)
+// replyAsHolder replies to AskAll or AskRest with the connections that the host translates to m.IPs. After the first
+// reply of a move, it sends only the changes.
+func (h *Handovers) replyAsHolder(m boundary.Handover) {
+	a := h.prepareReply(m)
 	if a == nil {
 		return
 	}
-	h.read(m.IPs, func(all []datapath.OpenConnection, ok bool) {
+	h.listConntrack(m.IPs, func(all []datapath.OpenConnection, ok bool) {
 		if a.step != m.Step {
 			return
 		}
-		if a.reading = false; !ok {
+		a.reading = false
+		if !ok {
 			return
 		}
-		list := leavingAs(m.IPs, all)
-		h.reply(a, m, changes(a.asHolder, list))
+		list := translatedTo(m.IPs, all)
+		h.reply(a, m, connectionDelta(a.asHolder, list))
 		a.asHolder = list
 	})
 }
 
-// leavingAs returns the connections that the host translates to some addresses.
-func leavingAs(ips []netip.Addr, all []datapath.OpenConnection) []boundary.EgressConnection {
+// translatedTo returns the Egress connections in all whose source the host translates to one of ips.
+func translatedTo(ips []netip.Addr, all []datapath.OpenConnection) []boundary.EgressConnection {
 	list := make([]boundary.EgressConnection, 0, len(all))
 	for _, e := range all {
 		if e.Zone == 0 && e.Mark&pipeline.MarkMask != 0 && e.OrigDst == e.ReplySrc &&
@@ -168,19 +182,21 @@ func leavingAs(ips []netip.Addr, all []datapath.OpenConnection) []boundary.Egres
 	return list
 }
 
-// changes returns the TCP connections that have ended, and then the connections that are new, have another state, or
-// were about to expire and have been used since. No two of them share a tuple, so they can be restored in any order.
-func changes(before, now []boundary.EgressConnection) []boundary.EgressConnection {
+// connectionDelta returns the updates that turn the list before into the list now. First come the TCP connections that
+// have ended, marked to expire. Then come the connections that are new, have changed state, or were about to expire and
+// have been used since. No two updates share a tuple, so they can be restored in any order.
+func connectionDelta(before, now []boundary.EgressConnection) []boundary.EgressConnection {
 	if len(before) == 0 {
 		return now
 	}
-	at, stays := make(map[[37]byte]int, len(before)), make([]bool, len(before))
+	at := make(map[[37]byte]int, len(before))
+	stays := make([]bool, len(before))
 	for i := range before {
-		at[wireBytes(&before[i])] = i
+		at[packedTuple(&before[i])] = i
 	}
 	var gone, changed []boundary.EgressConnection
 	for _, c := range now {
-		if i, known := at[wireBytes(&c)]; known {
+		if i, known := at[packedTuple(&c)]; known {
 			stays[i] = true
 			b := before[i]
 			if b.Pod == c.Pod && b.Replied == c.Replied && b.Closing == c.Closing && b.Seconds >= c.Seconds/2 {
@@ -189,49 +205,52 @@ func changes(before, now []boundary.EgressConnection) []boundary.EgressConnectio
 		}
 		changed = append(changed, c)
 	}
-	replaced := make(map[wire]bool, len(changed))
+	replaced := make(map[natTuple]bool, len(changed))
 	for _, c := range changed {
-		replaced[wire{c.Proto, c.Pod, c.Server}] = true
+		replaced[natTuple{c.Proto, c.Pod, c.Server}] = true
 	}
 	for i, c := range before {
-		if !stays[i] && c.Proto == openflow.ProtoTCP && !replaced[wire{c.Proto, c.Pod, c.Server}] {
-			gone = append(gone, ended(c))
+		if !stays[i] && c.Proto == openflow.ProtoTCP && !replaced[natTuple{c.Proto, c.Pod, c.Server}] {
+			gone = append(gone, aboutToExpire(c))
 		}
 	}
 	return append(gone, changed...)
 }
 
-// wireBytes is a connection's wire without pointers, which is several times faster as the key of a large map.
-func wireBytes(c *boundary.EgressConnection) (b [37]byte) {
+// packedTuple packs the protocol, the translated source and the server of c into an array. As the key of a large map,
+// that is several times faster than natTuple, which contains pointers.
+func packedTuple(c *boundary.EgressConnection) (b [37]byte) {
 	*(*[16]byte)(b[:]), *(*[16]byte)(b[16:]) = c.As.Addr().As16(), c.Server.Addr().As16()
 	binary.BigEndian.PutUint32(b[32:], uint32(c.As.Port())<<16|uint32(c.Server.Port()))
 	b[36] = c.Proto
 	return b
 }
 
-// answerForPods sends the connections of this node's Pods that leave with some addresses. An agent that does not know
-// their Egresses yet waits until it is asked again.
-func (h *Handovers) answerForPods(m boundary.Handover) {
+// replyForPods replies to AskPods with the connections of this node's Pods that use the Egress IPs m.IPs. If the agent
+// does not know the Egresses of all its Pods yet, it sends nothing, and the other node retries.
+func (h *Handovers) replyForPods(m boundary.Handover) {
 	unknown := func(pod netip.Addr) bool { return h.env.Store.Wanted(datapath.SourceKey(pod)) == nil }
 	if !h.view.Synced(state.Restored) ||
 		slices.ContainsFunc(reads.Keys(h.view.SandboxesAt.Keyed, netip.Addr.Compare), unknown) {
 		return
 	}
-	a := h.answerTo(m)
+	a := h.prepareReply(m)
 	if a == nil {
 		return
 	}
-	h.readOfPods(m.IPs, func(entries []datapath.OpenConnection, list []boundary.EgressConnection, ok bool) {
-		if a.reading = false; ok {
+	h.listPodConnections(m.IPs, func(entries []datapath.OpenConnection, list []boundary.EgressConnection, ok bool) {
+		a.reading = false
+		if ok {
 			a.ofPods = entries
 			h.reply(a, m, list)
 		}
 	})
 }
 
-// readOfPods lists the connections of this node's Pods that leave with some addresses, as the switch tracks them and as
-// a holder would. It judges by the Egresses that the Pods have at the time of the call.
-func (h *Handovers) readOfPods(ips []netip.Addr,
+// listPodConnections finds the connections of this node's Pods that use one of the Egress IPs in ips. It passes them to
+// then in two forms: as the switch's conntrack entries, and as connections for the holder, assuming that source ports
+// were preserved. It uses the Egresses that apply to the Pods at the time of the call.
+func (h *Handovers) listPodConnections(ips []netip.Addr,
 	then func([]datapath.OpenConnection, []boundary.EgressConnection, bool)) {
 	moves := func(r conntrack.Route) bool { return slices.Contains(ips, r.As) }
 	sources := map[netip.Addr]*conntrack.Source{}
@@ -245,19 +264,22 @@ func (h *Handovers) readOfPods(ips []netip.Addr,
 		then(nil, nil, true)
 		return
 	}
-	h.read(nil, func(all []datapath.OpenConnection, ok bool) {
+	h.listConntrack(nil, func(all []datapath.OpenConnection, ok bool) {
 		// A connection that is older than its Pod's Egress may still leave with the node's address.
-		older := map[wire]bool{}
+		older := map[natTuple]bool{}
 		for _, e := range all {
 			if e.Zone == 0 && e.ReplyDst != e.OrigSrc && !slices.Contains(ips, e.ReplyDst.Addr()) {
-				older[wire{e.Proto, e.OrigSrc, e.OrigDst}] = true
+				older[natTuple{e.Proto, e.OrigSrc, e.OrigDst}] = true
 			}
 		}
 		var entries []datapath.OpenConnection
 		var list []boundary.EgressConnection
 		for _, e := range all {
-			s, pod, server := sources[e.OrigSrc.Addr()], e.ReplyDst, e.ReplySrc
-			if s == nil || !e.Replied || !pipeline.IsFromPod(e.ConntrackEntry) || older[wire{e.Proto, pod, server}] {
+			s := sources[e.OrigSrc.Addr()]
+			pod := e.ReplyDst
+			server := e.ReplySrc
+			predatesEgress := older[natTuple{e.Proto, pod, server}]
+			if s == nil || !e.Replied || !pipeline.IsFromPod(e.ConntrackEntry) || predatesEgress {
 				continue
 			}
 			if as := s.Towards(server.Addr()); slices.Contains(ips, as) && !h.isPod(server.Addr()) {

@@ -7,21 +7,23 @@ import (
 	"time"
 )
 
-// The userspace datapath may miss the gratuitous ARP of an Egress IP's next holder. Nobody takes a node's own address.
+// When a node is lost, its Egress IP is resolved again, because the userspace datapath may miss the gratuitous ARP of
+// the next holder. The node's own address is not resolved again, because no other node takes it.
 func TestResolvingWhenANodeIsLost(t *testing.T) {
 	was := TunnelNeighbour{IP: netip.MustParseAddr("192.0.2.1"), Node: "n1"}
-	for contested, want := range map[bool][]time.Duration{true: {letGo}, false: nil} {
+	for contested, want := range map[bool][]time.Duration{true: {releaseDelay}, false: nil} {
 		is := was
-		is.Away, is.Contested = true, contested
+		is.Away = true
+		is.Contested = contested
 		if got := is.Plan(was); !slices.Equal(got, want) {
 			t.Errorf("%s: resolved after %v, want %v", is, got, want)
 		}
 	}
 }
 
-// The former holder may still reply when a node first asks for an address that has moved.
+// An address that has moved is resolved twice, because the previous holder may still reply to the first request.
 func TestResolvingAnAddressThatHasMoved(t *testing.T) {
-	for term, want := range map[uint64][]time.Duration{1: {0}, 2: {0, letGo}} {
+	for term, want := range map[uint64][]time.Duration{1: {0}, 2: {0, releaseDelay}} {
 		is := TunnelNeighbour{IP: netip.MustParseAddr("192.0.2.1"), Node: "n1", Term: term}
 		if got := is.Plan(nil); !slices.Equal(got, want) {
 			t.Errorf("%s: resolved after %v, want %v", is, got, want)
@@ -29,11 +31,11 @@ func TestResolvingAnAddressThatHasMoved(t *testing.T) {
 	}
 }
 
-func TestResolvingWhenOnlyTheStatusTellsOfAMove(t *testing.T) {
+func TestResolvingWhenOnlyTheStatusShowsAMove(t *testing.T) {
 	was := TunnelNeighbour{IP: netip.MustParseAddr("192.0.2.1"), Node: "n1", Term: 1}
 	is := was
 	is.Successor = "n2"
-	if got, want := is.Plan(was), []time.Duration{0, letGo}; !slices.Equal(got, want) {
+	if got, want := is.Plan(was), []time.Duration{0, releaseDelay}; !slices.Equal(got, want) {
 		t.Errorf("%s: resolved after %v, want %v", is, got, want)
 	}
 }

@@ -11,24 +11,28 @@ import (
 	"towtank/datapath"
 )
 
-// Sender sends the notices that the Store wants. Those that are due together go together.
+// Sender sends the notices in the Store according to their schedules. Notices that are due at the same time share one
+// timer.
 type Sender struct {
 	env  *tables.Env
-	last map[datapath.Key]*Notice // a pointer, by which a timer knows that its notice was replaced
+	last map[datapath.Key]*Notice // Timers compare the pointers to detect that their notice was replaced.
 }
 
 // NewSender returns a sender that has sent nothing.
 func NewSender(env *tables.Env) *Sender { return &Sender{env: env, last: map[datapath.Key]*Notice{}} }
 
-// Put takes ops of notices, which are done with that.
+// Put applies operations that add, replace or delete notices, and schedules the sending of the new notices. The
+// operations count as complete when Put returns.
 func (s *Sender) Put(ops []datapath.Op) {
-	planned, regular := map[time.Duration][]datapath.Key{}, map[time.Duration][]*Notice{}
+	planned := map[time.Duration][]datapath.Key{}
+	regular := map[time.Duration][]*Notice{}
 	for _, op := range ops {
 		var last Notice
 		if at := s.last[op.Key()]; at != nil {
 			last = *at
 		}
-		if delete(s.last, op.Key()); op.Delete() {
+		delete(s.last, op.Key())
+		if op.Delete() {
 			continue
 		}
 		n := op.New.(Notice)
@@ -59,13 +63,14 @@ func (s *Sender) repeat(every time.Duration, list []*Notice) {
 		for _, n := range list {
 			keys = append(keys, (*n).Key())
 		}
-		if s.send(keys); len(list) > 0 {
+		s.send(keys)
+		if len(list) > 0 {
 			s.repeat(every, list)
 		}
 	})
 }
 
-// send sends what is wanted for some keys now.
+// send sends the notices that the Store currently wants for keys.
 func (s *Sender) send(keys []datapath.Key) {
 	var announcements []datapath.Announcement
 	for _, k := range keys {
@@ -87,21 +92,21 @@ func (s *Sender) send(keys []datapath.Key) {
 	})
 }
 
-// Retries of a neighbour that does not reply. Together they outlast the kernel's three ARP requests, one a second: an
-// address that came up meanwhile is asked for again by then.
+// These control the retries for a neighbour that does not reply. Together the retries last longer than the kernel's
+// three ARP requests, one per second, so an address that came up in the meantime gets a new request.
 const (
 	resolveTries = 9
 	resolveRetry = 500 * time.Millisecond
 )
 
 func (s *Sender) resolve(n TunnelNeighbour, tries int) {
-	put := s.last[n.Key()]
+	current := s.last[n.Key()]
 	s.env.Switch.ResolveTunnel([]netip.Addr{n.IP}, func(err error) {
 		if err == nil || tries == 1 {
 			return
 		}
 		s.env.Clock.AfterFunc(resolveRetry, boundary.Work, func() {
-			if put != nil && s.last[n.Key()] == put {
+			if current != nil && s.last[n.Key()] == current {
 				s.resolve(n, tries-1)
 			}
 		})

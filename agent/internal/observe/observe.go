@@ -1,10 +1,10 @@
-// Package observe makes a record of each new connection that the switch reports.
+// Package observe records each new connection that the switch reports. Start with Observer.Record.
 //
-//	switch ─▶ pipeline.Report ─▶ record.go: no repeats, names ─┬─▶ ring: the latest records ─┬─▶ seen.Page
+//	switch ─▶ pipeline.Report ─▶ record.go: deduplicate, name ─┬─▶ ring: the latest records ─┬─▶ seen.Page
 //	                                                           └─▶ counts, by edge ──────────┘
 //
-// Denied and refused connections are always reported. Allowed connections are reported only while the one unit of this
-// concern exists: with the setting flowLog: all, or while somebody watches. A report never writes a table.
+// Denied and refused connections are always reported. Allowed connections are reported only while this concern's single
+// unit exists: with the setting flowLog: all, or while a client watches. A report never writes to a table.
 package observe
 
 import (
@@ -24,7 +24,7 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// Observer is the concern.
+// Observer is the concern that records and counts the connections on this node.
 type Observer struct {
 	*base
 	env      *tables.Env
@@ -35,16 +35,18 @@ type Observer struct {
 	leased     *reads.Value[bool]
 	lease      boundary.Timer
 	switchDown bool
-	// recordingSince is zero unless the switch copies allowed connections now. recorded is for how long it did before,
-	// and first when it began.
-	recordingSince, first time.Time
-	recorded              time.Duration
+	// recordingSince is when the current period of copying allowed connections began, or zero if the switch is not
+	// copying them now. firstRecording is the start of the first period, and recorded is the total length of the
+	// finished periods.
+	recordingSince, firstRecording time.Time
+	recorded                       time.Duration
 
-	recent memory
+	recent recentConnections
 	ring   ring
-	// A scan of closed ports must not displace the counts of the connections that work.
-	delivered, denied counts
-	losses            losses
+	// Delivered and denied connections are counted separately, so that a scan of closed ports cannot evict the counts
+	// of working connections.
+	delivered, denied edgeCounts
+	losses            lossCounters
 }
 
 type base = concern.Concern
@@ -57,9 +59,9 @@ func New(env *tables.Env) *Observer {
 	o := &Observer{
 		env: env, state: s, pipeline: concern.Pipeline(env), started: env.Clock.Now(),
 		leased:    reads.NewValue(s.Graph, new(bool)),
-		delivered: counts{most: mostDelivered}, denied: counts{most: mostDenied},
+		delivered: edgeCounts{capacity: maxDelivered}, denied: edgeCounts{capacity: maxDenied},
 	}
-	o.base = concern.New(env, concern.Hooks{Event: o.event, Advance: o.noteRecording})
+	o.base = concern.New(env, concern.Hooks{Event: o.event, Advance: o.updateRecordingTime})
 	s.Graph.Rule(func() {
 		wanted := env.Cfg.FlowLog == config.FlowLogAll || o.leased.Get()
 		s.Observed.Put(unit.Only, true, wanted && s.View.Synced(state.Restored))
@@ -83,28 +85,29 @@ func (o *Observer) event(ev any, _ runtime.Object) {
 	if e, ok := ev.(datapath.DisconnectEvent); ok {
 		o.switchDown = !e.Connected
 		if o.switchDown {
-			o.noteRecording()
+			o.updateRecordingTime()
 		}
 	}
 }
 
-// noteRecording keeps track of the time during which the switch has the flows and can reach the agent.
-func (o *Observer) noteRecording() {
-	is := o.Observed() && !o.switchDown && o.env.IsClean(onlyUnit) && o.env.Store.Realised(onlyUnit)
+// updateRecordingTime starts or ends a recording period. The node is recording while the switch has the flows that copy
+// allowed connections, and is connected to the agent.
+func (o *Observer) updateRecordingTime() {
+	recording := o.Observed() && !o.switchDown && o.env.IsClean(onlyUnit) && o.env.Store.Realised(onlyUnit)
 	switch was := !o.recordingSince.IsZero(); {
-	case is && !was:
+	case recording && !was:
 		o.recordingSince = o.env.Clock.Now()
-		if o.first.IsZero() {
-			o.first = o.recordingSince
+		if o.firstRecording.IsZero() {
+			o.firstRecording = o.recordingSince
 		}
-	case was && !is:
+	case was && !recording:
 		o.recorded += max(0, o.env.Clock.Now().Sub(o.recordingSince))
 		o.recordingSince = time.Time{}
 	}
 }
 
-// watch begins or renews the lease.
-func (o *Observer) watch() {
+// renewLease turns on the recording of allowed connections for the duration seen.Lease, or extends it.
+func (o *Observer) renewLease() {
 	if o.leased.Get() {
 		o.lease.Stop()
 	} else {
@@ -117,15 +120,16 @@ func (o *Observer) watch() {
 	})
 }
 
-// Answer returns what the node has recorded.
+// Answer returns the records and counts that q requests. If q.Watch is set, it also starts or extends the recording of
+// allowed connections.
 func (o *Observer) Answer(q seen.Query) seen.Page {
 	if q.Watch {
-		o.watch()
+		o.renewLease()
 	}
 	now := o.env.Clock.Now()
 	p := seen.Page{
-		Node: o.env.Cfg.NodeName, Started: o.started.UTC(), Now: now.UTC(), Next: o.ring.total, Since: o.first.UTC(),
-		Recording: !o.recordingSince.IsZero(), Seconds: o.recorded.Seconds(),
+		Node: o.env.Cfg.NodeName, Started: o.started.UTC(), Now: now.UTC(), Next: o.ring.total,
+		Since: o.firstRecording.UTC(), Recording: !o.recordingSince.IsZero(), Seconds: o.recorded.Seconds(),
 		Lost: o.losses.allowed, LostDenied: o.losses.denied, Forgotten: o.delivered.forgotten,
 	}
 	if p.Recording {

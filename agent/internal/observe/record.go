@@ -17,7 +17,8 @@ import (
 // firstEphemeral is the lowest port that Linux gives to clients (net.ipv4.ip_local_port_range).
 const firstEphemeral = 32768
 
-// Record records the connection of a report, unless it has a record already or is no new connection.
+// Record stores and counts the connection that r reports. It ignores packets that do not open a connection, and
+// connections that are already recorded.
 func (o *Observer) Record(r *pipeline.Report) {
 	if r.Copied {
 		o.losses.received++
@@ -33,16 +34,18 @@ func (o *Observer) Record(r *pipeline.Report) {
 	}
 	now := o.env.Clock.Now()
 	x := seen.Record{Time: now.UTC(), Node: o.env.Cfg.NodeName, ClientPort: r.Client.Port(), Masqueraded: r.Masqueraded}
-	x.Verdict, x.Protocol, x.Port = o.verdict(r), protocolName(r.Proto), r.Server.Port()
-	x.Client, x.Server = o.end(r.Client.Addr()), o.end(r.Server.Addr())
-	if o.isOld(r, &x, now) {
+	x.Verdict = o.verdict(r)
+	x.Protocol = protocolName(r.Proto)
+	x.Port = r.Server.Port()
+	x.Client, x.Server = o.describeEnd(r.Client.Addr()), o.describeEnd(r.Server.Addr())
+	if o.isDuplicate(r, &x, now) {
 		return
 	}
 	if !x.Server.IsPod() && !x.Server.IsNode() && !o.isInCluster(r.Server.Addr()) {
 		x.Server.Name = o.state.Names.NameOf(unit.Way{Client: r.Client.Addr(), Server: r.Server.Addr()})
 	}
 	if x.Client.IsNode() && x.Client.Node == x.Node && x.Server.IsPod() && !o.pipeline().IsOwn(r) {
-		x.Client.Node = "" // it only has an address of the node, and policies apply to it
+		x.Client.Node = "" // The client only uses an address of the node, and policies apply to it.
 	}
 	dialled := r.Dialled.Addr()
 	if r.Group != 0 {
@@ -51,12 +54,13 @@ func (o *Observer) Record(r *pipeline.Report) {
 	if r.Dialled != r.Server {
 		x.Dialled = netip.AddrPortFrom(dialled, r.Dialled.Port())
 	}
-	x.Policy, x.Direction = o.decider(r)
+	x.Policy, x.Direction = o.decidingPolicies(r)
 	x.EgressIP = o.egressIP(r)
 
 	o.ring.add(x)
 	switch {
-	case r.Mark != 0 && x.Client.Node != x.Node: // it only leaves here, and the client's node counts it
+	// This is only the Egress node; the client's node counts the connection.
+	case r.Mark != 0 && x.Client.Node != x.Node:
 	case x.Verdict.Delivered():
 		o.delivered.add(&x)
 	default:
@@ -76,33 +80,37 @@ func (o *Observer) verdict(r *pipeline.Report) seen.Verdict {
 	return seen.Dropped
 }
 
-// isOld reports whether a packet belongs to a connection that has a record. The switch copies only the first packet of
-// an allowed connection, but it reports each packet that it does not forward. And a reply of UDP that comes after
-// conntrack has forgotten the request looks like a new connection to the client's port.
-func (o *Observer) isOld(r *pipeline.Report, x *seen.Record, now time.Time) bool {
+// isDuplicate reports whether r belongs to a connection that is already recorded, and remembers r for later calls.
+// There are two causes of duplicates. The switch copies only the first packet of an allowed connection, but reports
+// every packet that it does not forward. And a UDP reply that arrives after the conntrack entry has expired looks like
+// a new connection to the client's port.
+func (o *Observer) isDuplicate(r *pipeline.Report, x *seen.Record, now time.Time) bool {
 	if r.Proto == openflow.ProtoUDP && !r.Refused {
-		if o.recent.has(connection{proto: r.Proto, from: r.Server, to: r.Client, pod: x.Server.Pod}, now) {
+		if o.recent.has(connectionKey{proto: r.Proto, from: r.Server, to: r.Client, pod: x.Server.Pod}, now) {
 			return true
 		}
 		if r.Copied && r.Client.Port() >= firstEphemeral && r.Server.Port() < firstEphemeral {
-			o.recent.add(connection{proto: r.Proto, from: r.Client, to: r.Server, pod: x.Client.Pod}, now)
+			o.recent.add(connectionKey{proto: r.Proto, from: r.Client, to: r.Server, pod: x.Client.Pod}, now)
 		}
 	}
 	if r.Copied {
 		return false
 	}
-	key := connection{r.Proto, r.Client, r.Dialled, r.Sequence, x.Client.Pod, x.Verdict}
+	key := connectionKey{r.Proto, r.Client, r.Dialled, r.Sequence, x.Client.Pod, x.Verdict}
 	old := o.recent.has(key, now)
 	o.recent.add(key, now)
 	return old
 }
 
-// end names the Pod of this node, or the node, that has an address now.
-func (o *Observer) end(a netip.Addr) seen.End {
-	e, v := seen.End{Address: a}, o.state.View
+// describeEnd returns a, together with the local Pod or the node that currently has this address, if any.
+func (o *Observer) describeEnd(a netip.Addr) seen.End {
+	e := seen.End{Address: a}
+	v := o.state.View
 	if list := v.SandboxesAt.Peek(a); len(list) > 0 {
 		s := list[0]
-		e.Namespace, e.Pod, e.Node = s.PodNamespace, s.PodName, o.env.Cfg.NodeName
+		e.Namespace = s.PodNamespace
+		e.Pod = s.PodName
+		e.Node = o.env.Cfg.NodeName
 		if v.IsOfItsPod(s) {
 			e.Kind, e.Workload = seen.WorkloadOf(o.state.Pods.Peek(s.PodKey()))
 		}
@@ -127,8 +135,9 @@ func (o *Observer) isInCluster(a netip.Addr) bool {
 	return !a.IsValid() || o.state.View.NodeOfPods(a) != "" || o.state.View.NodeOfPooled(a) != ""
 }
 
-// decider returns the policies that have denied a connection, or else the one that was the last to allow it.
-func (o *Observer) decider(r *pipeline.Report) (policies, direction string) {
+// decidingPolicies returns the comma-separated policies that denied the connection, or else the policy that allowed it
+// last, and the direction in which they apply. Both results are "" if no policy decided.
+func (o *Observer) decidingPolicies(r *pipeline.Report) (policies, direction string) {
 	if o.state.Judge == nil || r.Refused {
 		return "", ""
 	}

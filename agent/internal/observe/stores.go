@@ -8,87 +8,94 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// Limits of what is kept. The stores grow on demand, to about 20 MB together.
+// Size limits of the stores. They grow on demand, to about 20 MB together.
 const (
-	mostRecords = 8192
-	// The counts and the memory have two generations of these sizes.
-	mostDelivered  = 8192
-	mostDenied     = 1024
-	mostRemembered = 8192
+	maxRecords = 8192
+	// edgeCounts and recentConnections each keep two generations of these sizes.
+	maxDelivered  = 8192
+	maxDenied     = 1024
+	maxRemembered = 8192
 )
 
-// rememberFor is longer than the 64 s between the last two SYNs that Linux sends, and than the 120 s for which
-// conntrack knows a stream of UDP.
+// rememberFor is how long a connection is remembered to suppress duplicate records. It is longer than the 64 s between
+// the last two SYNs that Linux sends, and than conntrack's timeout of 120 s for a UDP stream.
 const rememberFor = 3 * time.Minute
 
-// ring has the latest records.
+// ring is a ring buffer of the latest maxRecords records.
 type ring struct {
 	records []seen.Record
 	total   uint64
 }
 
 func (r *ring) add(x seen.Record) {
-	if len(r.records) < mostRecords {
+	if len(r.records) < maxRecords {
 		r.records = append(r.records, x)
 	} else {
-		r.records[r.total%mostRecords] = x
+		r.records[r.total%maxRecords] = x
 	}
 	r.total++
 }
 
-// after returns all records but the first n as far as they are still there, and how many are not.
+// after returns the records that follow the first n ever added. overwritten is the number of those records that are no
+// longer in the buffer.
 func (r *ring) after(n uint64) (list []seen.Record, overwritten uint64) {
 	first := max(n, r.total-uint64(len(r.records)))
 	for i := first; i < r.total; i++ {
-		list = append(list, r.records[i%mostRecords])
+		list = append(list, r.records[i%maxRecords])
 	}
 	return list, first - n
 }
 
-// counts counts connections by edge. When the recent generation is full, it becomes the older one, and the edges that
-// had no connection during its time are forgotten. So there is always room for a new edge.
-type counts struct {
-	most          int
+// edgeCounts counts connections per seen.Edge in bounded memory. When the recent generation is full, it replaces the
+// older one, which drops the edges that had no connection during the recent generation. So there is always room for a
+// new edge.
+type edgeCounts struct {
+	capacity      int
 	recent, older generation
-	forgotten     uint64 // connections
+	forgotten     uint64 // connections counted on edges that were dropped
 }
 
-// generation has counts in the order in which their edges were added. A count of 0 has moved to the next generation.
+// generation has counts in the order in which their edges were added. An entry with a count of 0 has been moved to the
+// next generation.
 type generation struct {
 	list  []seen.Count
 	index map[seen.Edge]int
 }
 
-func (c *counts) add(x *seen.Record) {
+func (c *edgeCounts) add(x *seen.Record) {
 	edge := x.Counted()
 	i, known := c.recent.index[edge]
 	if !known {
 		count := seen.Count{Edge: edge, Node: x.Node}
 		if j, was := c.older.index[edge]; was {
-			count, c.older.list[j].Count = c.older.list[j], 0
+			count = c.older.list[j]
+			c.older.list[j].Count = 0
 		}
-		if len(c.recent.list) == c.most {
+		if len(c.recent.list) == c.capacity {
 			for j := range c.older.list {
 				c.forgotten += c.older.list[j].Count
 			}
-			c.older, c.recent = c.recent, generation{}
+			c.older = c.recent
+			c.recent = generation{}
 		}
 		if c.recent.index == nil {
 			c.recent.index = map[seen.Edge]int{}
 		}
 		i = len(c.recent.list)
-		c.recent.index[edge], c.recent.list = i, append(c.recent.list, count)
+		c.recent.index[edge] = i
+		c.recent.list = append(c.recent.list, count)
 	}
 	c.recent.list[i].Add(1, x.Time, x.Time)
 }
 
-func (c *counts) all() []seen.Count {
+func (c *edgeCounts) all() []seen.Count {
 	moved := func(n seen.Count) bool { return n.Count == 0 }
 	return slices.DeleteFunc(slices.Concat(c.older.list, c.recent.list), moved)
 }
 
-// connection tells a connection from others with the same addresses and ports.
-type connection struct {
+// connectionKey identifies a connection. Its last three fields distinguish connections that reuse the same addresses
+// and ports.
+type connectionKey struct {
 	proto    uint8
 	from, to netip.AddrPort
 	sequence uint32
@@ -96,10 +103,10 @@ type connection struct {
 	verdict  seen.Verdict
 }
 
-// memory has when recent connections were last reported.
-type memory struct{ recent, older map[connection]time.Time }
+// recentConnections maps recent connections to the time of their last report. Two generations bound its size.
+type recentConnections struct{ recent, older map[connectionKey]time.Time }
 
-func (m *memory) has(c connection, now time.Time) bool {
+func (m *recentConnections) has(c connectionKey, now time.Time) bool {
 	at, known := m.recent[c]
 	if !known {
 		at, known = m.older[c]
@@ -107,9 +114,10 @@ func (m *memory) has(c connection, now time.Time) bool {
 	return known && now.Sub(at) < rememberFor
 }
 
-func (m *memory) add(c connection, now time.Time) {
-	if m.recent == nil || len(m.recent) == mostRemembered {
-		m.older, m.recent = m.recent, map[connection]time.Time{}
+func (m *recentConnections) add(c connectionKey, now time.Time) {
+	if m.recent == nil || len(m.recent) == maxRemembered {
+		m.older = m.recent
+		m.recent = map[connectionKey]time.Time{}
 	}
 	m.recent[c] = now
 }

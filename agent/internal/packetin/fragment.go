@@ -7,14 +7,16 @@ import (
 	"towtank/internal/ground/checksum"
 )
 
-// What says that an IPv4 packet is a fragment, in the word with its offset, and that an IPv6 packet is one.
+// Constants that identify fragments: masks for IPv4's flags and offset field, and the protocol number and length of
+// IPv6's fragment header.
 const (
 	moreFragments, fragmentOffset = 0x2000, 0x1fff
 	protoFragment, fragmentHeader = 44, 8
 )
 
-// Fragment reports whether a frame carries a fragment of an IP packet. For the first one of a UDP datagram it returns a
-// datagram without data and with the same addresses and ports, which can stand in for it.
+// Fragment reports whether frame carries a fragment of an IP packet. For the first fragment of a UDP datagram, it also
+// returns opener: a frame with an empty datagram that has the same addresses and ports, and can open the connection in
+// its place.
 func Fragment(frame []byte) (opener []byte, is bool) {
 	if len(frame) < ethHeader {
 		return nil, false
@@ -25,7 +27,8 @@ func Fragment(frame []byte) (opener []byte, is bool) {
 		if len(ip) < 20 {
 			return nil, false
 		}
-		word, size := binary.BigEndian.Uint16(ip[6:]), int(ip[0]&15)*4
+		word := binary.BigEndian.Uint16(ip[6:])
+		size := int(ip[0]&15) * 4
 		if word&(moreFragments|fragmentOffset) == 0 {
 			return nil, false
 		}
@@ -36,9 +39,11 @@ func Fragment(frame []byte) (opener []byte, is bool) {
 		h[0] = 0x45 // without options
 		binary.BigEndian.PutUint16(h[2:], uint16(len(h)+udpHeader))
 		binary.BigEndian.PutUint32(h[4:], 0)
-		h[10], h[11] = 0, 0
+		h[10] = 0
+		h[11] = 0
 		binary.BigEndian.PutUint16(h[10:], checksum.Sum(0).Add(h).Fold())
-		src, dst := netip.AddrFrom4([4]byte(h[12:16])), netip.AddrFrom4([4]byte(h[16:20]))
+		src := netip.AddrFrom4([4]byte(h[12:16]))
+		dst := netip.AddrFrom4([4]byte(h[16:20]))
 		return withUDP(frame, h, ip[size:], src, dst), true
 	case 0x86dd:
 		if len(ip) < 40 || ip[6] != protoFragment {
@@ -50,13 +55,15 @@ func Fragment(frame []byte) (opener []byte, is bool) {
 		h := append([]byte{}, ip[:40]...)
 		h[6] = protoUDP
 		binary.BigEndian.PutUint16(h[4:], udpHeader)
-		src, dst := netip.AddrFrom16([16]byte(h[8:24])), netip.AddrFrom16([16]byte(h[24:40]))
+		src := netip.AddrFrom16([16]byte(h[8:24]))
+		dst := netip.AddrFrom16([16]byte(h[24:40]))
 		return withUDP(frame, h, ip[40+fragmentHeader:], src, dst), true
 	}
 	return nil, false
 }
 
-// withUDP returns the frame with another IP header, and behind it the ports of a datagram without its data.
+// withUDP builds a frame from the Ethernet header of frame, the IP header ip, and an empty UDP datagram with the ports
+// of udp.
 func withUDP(frame, ip, udp []byte, src, dst netip.Addr) []byte {
 	b := append(append([]byte{}, udp[:4]...), 0, udpHeader, 0, 0)
 	sum := checksum.Pseudo(src, dst, protoUDP, len(b)).Add(b).Fold()

@@ -23,10 +23,11 @@ const ethHeader = 14
 // refusalTTL is the time to live of a refusal.
 const refusalTTL = 128
 
-// Refuse returns the frame that refuses a frame in the name of the address that it was sent to: a RST for TCP,
-// port unreachable for the rest; mac is the sender. It is nil for what is never answered: what is not IP, a
-// RST, an ICMP error (RFC 1122, section 3.2.2; RFC 9293, section 3.10.7.1), what is too short, and fragments
-// (see Fragment).
+// Refuse returns the frame that rejects frame on behalf of its destination: a RST for TCP, and ICMP port unreachable
+// for other protocols. mac is the source MAC address of the result.
+//
+// It returns nil for frames that must not be answered: non-IP and truncated frames, RSTs, ICMP errors (RFC 1122,
+// section 3.2.2; RFC 9293, section 3.10.7.1), other ICMPv4 messages except echo requests, and fragments (see Fragment).
 func Refuse(frame []byte, mac [6]byte) []byte {
 	if len(frame) < ethHeader {
 		return nil
@@ -42,13 +43,16 @@ func Refuse(frame []byte, mac [6]byte) []byte {
 			binary.BigEndian.Uint16(ip[6:])&(moreFragments|fragmentOffset) != 0 {
 			return nil
 		}
-		src, dst := netip.AddrFrom4([4]byte(ip[12:16])), netip.AddrFrom4([4]byte(ip[16:20]))
-		proto, body := answer(ip[:total], ip[9], ip[size:total], src, dst)
+		src := netip.AddrFrom4([4]byte(ip[12:16]))
+		dst := netip.AddrFrom4([4]byte(ip[16:20]))
+		proto, body := refusalPayload(ip[:total], ip[9], ip[size:total], src, dst)
 		if body == nil {
 			return nil
 		}
 		h := make([]byte, 20)
-		h[0], h[8], h[9] = 0x45, refusalTTL, proto
+		h[0] = 0x45
+		h[8] = refusalTTL
+		h[9] = proto
 		binary.BigEndian.PutUint16(h[2:], uint16(len(h)+len(body)))
 		copy(h[12:], ip[16:20])
 		copy(h[16:], ip[12:16])
@@ -62,13 +66,16 @@ func Refuse(frame []byte, mac [6]byte) []byte {
 		if total > len(ip) || ip[6] == protoFragment {
 			return nil
 		}
-		src, dst := netip.AddrFrom16([16]byte(ip[8:24])), netip.AddrFrom16([16]byte(ip[24:40]))
-		proto, body := answer(ip[:total], ip[6], ip[40:total], src, dst)
+		src := netip.AddrFrom16([16]byte(ip[8:24]))
+		dst := netip.AddrFrom16([16]byte(ip[24:40]))
+		proto, body := refusalPayload(ip[:total], ip[6], ip[40:total], src, dst)
 		if body == nil {
 			return nil
 		}
 		h := make([]byte, 40)
-		h[0], h[6], h[7] = 0x60, proto, refusalTTL
+		h[0] = 0x60
+		h[6] = proto
+		h[7] = refusalTTL
 		binary.BigEndian.PutUint16(h[4:], uint16(len(body)))
 		copy(h[8:], ip[24:40])
 		copy(h[24:], ip[8:24])
@@ -86,11 +93,12 @@ func ethernet(frame []byte, mac [6]byte, parts ...[]byte) []byte {
 	return out
 }
 
-// answer returns what refuses a packet, from dst to src.
-func answer(packet []byte, proto byte, payload []byte, src, dst netip.Addr) (byte, []byte) {
+// refusalPayload returns the IP protocol and payload of the refusal for a packet from src to dst. The payload is nil if
+// the packet must not be answered.
+func refusalPayload(packet []byte, proto byte, payload []byte, src, dst netip.Addr) (byte, []byte) {
 	switch {
 	case proto == protoTCP:
-		return protoTCP, reset(payload, src, dst)
+		return protoTCP, tcpReset(payload, src, dst)
 	case proto == protoICMP && (len(payload) == 0 || payload[0] != 8), proto == protoICMPv6 &&
 		(len(payload) == 0 || payload[0] < icmpv6ErrorsEnd):
 		return 0, nil // of ICMP only an echo request is refused
@@ -106,7 +114,7 @@ func answer(packet []byte, proto byte, payload []byte, src, dst netip.Addr) (byt
 	return protoICMPv6, b
 }
 
-func reset(tcp []byte, src, dst netip.Addr) []byte {
+func tcpReset(tcp []byte, src, dst netip.Addr) []byte {
 	if len(tcp) < 20 || tcp[13]&flagRST != 0 {
 		return nil
 	}
@@ -117,9 +125,10 @@ func reset(tcp []byte, src, dst netip.Addr) []byte {
 	b := make([]byte, 20)
 	copy(b[0:], tcp[2:4])
 	copy(b[2:], tcp[0:2])
-	b[12], b[13] = 5<<4, flagRST
+	b[12] = 5 << 4
+	b[13] = flagRST
 	if tcp[13]&flagACK != 0 {
-		copy(b[4:], tcp[8:12]) // in their sequence
+		copy(b[4:], tcp[8:12]) // the sequence number that the sender has acknowledged
 	} else {
 		next := binary.BigEndian.Uint32(tcp[4:]) + uint32(len(tcp)-size)
 		for _, f := range []byte{flagSYN, flagFIN} {

@@ -13,11 +13,12 @@ import (
 	"towtank/internal/plugin/unit"
 )
 
-// linger is how long the Pods of other nodes are still watched when no rule needs them: a list of all is costly, and
-// the Pod that needed them may be replaced in a moment.
-const linger = 5 * time.Minute
+// peerWatchLinger is how long the agent keeps watching the Pods of other nodes after the last rule that needs them is
+// gone. Listing all Pods is expensive, and the local Pod that needed them may be replaced soon.
+const peerWatchLinger = 5 * time.Minute
 
-// derivePeers keeps which members the rules' peers are. It returns the addresses of all members that something picks.
+// derivePeers keeps the index e.peers up to date with the peer selectors of all rules. It returns a table whose keys
+// are the addresses of all members that a subject or peer selector matches.
 func (e *enforcer) derivePeers() reads.Keyed[netip.Prefix] {
 	e.selectors.OnKey(func(text string) {
 		if list := e.selectors.Peek(text); len(list) > 0 {
@@ -31,23 +32,24 @@ func (e *enforcer) derivePeers() reads.Keyed[netip.Prefix] {
 	picked := reads.Over(e.Graph, map[string]*member{}, reads.Identical)
 	update := func(name string) {
 		m := e.members.Peek(name)
-		picked.Put(name, m, m != nil && e.picked.Holds(name))
+		picked.Put(name, m, m != nil && e.selectedBy.Holds(name))
 	}
-	e.picked.OnKey(update)
+	e.selectedBy.OnKey(update)
 	e.members.Follow(func(name string, _, _ *member, _, _ bool) { update(name) })
 	return reads.Index(picked.Table, strings.Compare, func(name string, m *member, add func(netip.Prefix, string)) {
 		for _, a := range m.Addresses {
-			add(single(a), name)
+			add(hostPrefix(a), name)
 		}
 	}).Keyed
 }
 
-// watchPeers has the Pods of all nodes watched while a rule needs them.
+// watchPeers requests the watch on the Pods of all nodes while any rule selects Pods as peers, and for peerWatchLinger
+// afterwards.
 func (e *enforcer) watchPeers() {
 	watching := false
 	var end boundary.Timer
 	e.Graph.Rule(func() {
-		switch needed := e.peered.Len() > 0; {
+		switch needed := e.withPodPeers.Len() > 0; {
 		case needed && !watching:
 			watching = true
 			e.PeersWanted.Set(unit.Only, true)
@@ -55,8 +57,9 @@ func (e *enforcer) watchPeers() {
 			end.Stop()
 			end = nil
 		case !needed && watching && end == nil:
-			end = e.env.Clock.AfterFunc(linger, boundary.Background, func() {
-				watching, end = false, nil
+			end = e.env.Clock.AfterFunc(peerWatchLinger, boundary.Background, func() {
+				watching = false
+				end = nil
 				e.PeersWanted.Delete(unit.Only)
 				e.Synced.Delete(boundary.KindPeerPod)
 				reads.Replace(e.Peers, nil)
@@ -65,26 +68,27 @@ func (e *enforcer) watchPeers() {
 	})
 }
 
-// waits returns the source without which rules would lack peers, "" if there is none.
-func (e *enforcer) waits() string {
-	if e.peered.Len() == 0 {
+// missingPeerSource returns boundary.KindPeerPod if rules need the Pods of all nodes and that watch has not synced.
+// Otherwise it returns "".
+func (e *enforcer) missingPeerSource() string {
+	if e.withPodPeers.Len() == 0 {
 		return ""
 	}
 	return e.View.Missing(boundary.KindPeerPod)
 }
 
-// spares reports whether a sandbox can start while the flows of policies wait for the list of all Pods. It can if those
-// flows would neither restrict it nor protect another Pod from it, and if they do not treat its address as that of an
-// earlier Pod. Rules that allow it as a peer come with the list.
-func (e *enforcer) spares(name string) bool {
+// canStartWithoutPeers reports whether the named sandbox may start while the policy flows wait for the list of all
+// Pods. It may if those flows would neither restrict it nor protect another Pod from it, and if the current flows do
+// not treat its address as an earlier Pod's. Rules that allow it as a peer are installed when the list arrives.
+func (e *enforcer) canStartWithoutPeers(name string) bool {
 	s := e.View.Sandboxes.Get(name)
 	switch {
 	case s == nil || !s.First():
 		return true
-	case e.judged.Has(s.PodKey()):
+	case e.subjectPods.Has(s.PodKey()):
 		return false
 	}
-	for _, u := range e.usesOfMember(memberHere(s.PodKey())) {
+	for _, u := range e.clausesOfMember(localMember(s.PodKey())) {
 		if u.place.Verdict != rule.Allow {
 			return false
 		}
@@ -92,10 +96,10 @@ func (e *enforcer) spares(name string) bool {
 	return !slices.ContainsFunc(s.IPs, func(ip netip.Prefix) bool { return e.isInFlows(ip.Addr()) })
 }
 
-// isInFlows reports whether the flows that were rendered last treat an address as a Pod's. In the flows of an earlier
-// agent, an ipBlock of one address looks the same.
+// isInFlows reports whether the most recently rendered policy flows treat a as the address of a Pod. In the flows of an
+// earlier agent, an ipBlock of one address looks the same, and so counts too.
 func (e *enforcer) isInFlows(a netip.Addr) bool {
-	if e.podMatched[single(a)] {
+	if e.podMatched[hostPrefix(a)] {
 		return true
 	}
 	matches := pipeline.PolicyMatches(a)
@@ -106,9 +110,9 @@ func (e *enforcer) isInFlows(a netip.Addr) bool {
 	})
 }
 
-func (e *enforcer) notePodMatched(p netip.Prefix) {
-	isPicked := func(h holder) bool { return e.picked.Has(h.name) }
-	if p.IsSingleIP() && slices.ContainsFunc(e.holdersOf(p.Addr()), isPicked) {
+func (e *enforcer) updatePodMatched(p netip.Prefix) {
+	isPicked := func(h addressOwner) bool { return e.selectedBy.Has(h.name) }
+	if p.IsSingleIP() && slices.ContainsFunc(e.ownersOf(p.Addr()), isPicked) {
 		e.podMatched[p] = true
 	} else {
 		delete(e.podMatched, p)

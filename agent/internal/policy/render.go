@@ -16,12 +16,12 @@ import (
 )
 
 func (e *enforcer) renderTables(l *pipeline.List, key string) (rank datapath.Precedence) {
-	judges := e.applied.Len()+e.closed.Len() > 0
-	if judges {
+	hasSubjects := e.applied.Len()+e.closed.Len() > 0
+	if hasSubjects {
 		audit := e.View.Cfg.NetworkPolicy == config.PolicyAudit
 		e.pipeline().PolicyTables(l, unit.CookieOf(unit.PolicyTables.Of(key)), audit)
 	}
-	if judges {
+	if hasSubjects {
 		e.pipeline().ClientMarks(l)
 	}
 	return rank
@@ -32,14 +32,15 @@ func (e *enforcer) renderShortcuts(l *pipeline.List, key string) (rank datapath.
 	return rank
 }
 
-// renderPod has the connections of a Pod judged, in the directions in which a policy has to say something.
+// renderPod renders the flows that send a Pod's connections through the policy tables, in each direction in which a
+// policy applies to it. It also emits an Event if the Pod's namespace is over its budget.
 func (e *enforcer) renderPod(l *pipeline.List, pod string) (rank datapath.Precedence) {
-	for _, name := range membersHere(pod) {
+	for _, name := range localMembers(pod) {
 		if e.members.Has(name) {
 			e.renderMember(l, unit.CookieOf(unit.PodPolicy.Of(pod)), name)
 		}
 	}
-	if x, over := e.excess.Lookup(namespaceOf(pod)); over {
+	if x, over := e.overBudget.Lookup(namespaceOf(pod)); over {
 		ref := boundary.Ref{Kind: boundary.KindNetworkPolicy, Namespace: namespaceOf(pod), Name: x.largest}
 		l.Say(ref, "OverBudget", "On node %s, %s", e.View.Cfg.NodeName, x)
 	}
@@ -48,26 +49,27 @@ func (e *enforcer) renderPod(l *pipeline.List, pod string) (rank datapath.Preced
 
 func (e *enforcer) renderMember(l *pipeline.List, cookie uint64, name string) {
 	closed := e.closed.Has(name)
-	all := scope{judges: [2]bool{closed, closed}}
-	for _, selector := range e.picked.Get(name) {
+	all := policyScope{checks: [2]bool{closed, closed}}
+	for _, selector := range e.selectedBy.Get(name) {
 		if !isPolicy(selector) {
 			continue
 		}
-		for d, s := 0, e.scopes.Get(selector); d < len(s.judges); d++ {
-			all.judges[d], all.isolates[d] = all.judges[d] || s.judges[d], all.isolates[d] || s.isolates[d]
+		for d, s := 0, e.scopes.Get(selector); d < len(s.checks); d++ {
+			all.checks[d] = all.checks[d] || s.checks[d]
+			all.isolates[d] = all.isolates[d] || s.isolates[d]
 		}
 	}
-	for d, judged := range all.judges {
-		if !judged {
+	for d, checked := range all.checks {
+		if !checked {
 			continue
 		}
 		for _, a := range e.members.Get(name).Addresses {
-			if e.holdersOf(a)[0].name == name {
+			if e.ownersOf(a)[0].name == name {
 				e.pipeline().PolicySubject(l, cookie, a, rule.Direction(d), all.isolates[d], closed)
 			}
 		}
 	}
-	if all.judges[rule.Ingress] && e.View.Cfg.NetworkPolicy == config.PolicyEnforce {
+	if all.checks[rule.Ingress] && e.View.Cfg.NetworkPolicy == config.PolicyEnforce {
 		for _, text := range e.members.Get(name).macs {
 			if mac, err := openflow.ParseMAC(text); err == nil {
 				e.pipeline().OnlyItsAddresses(l, cookie, mac)
@@ -88,50 +90,54 @@ func (e *enforcer) renderRule(l *pipeline.List, name string) (rank datapath.Prec
 }
 
 func (e *enforcer) renderPorts(l *pipeline.List, key string) (rank datapath.Precedence) {
-	e.clauses(l, unit.PolicyPorts.Of(key), netip.Prefix{}, e.byPorts.Get(key))
+	e.renderClauses(l, unit.PolicyPorts.Of(key), netip.Prefix{}, e.byPorts.Get(key))
 	return rank
 }
 
-// renderAddress renders all that matches a network. That of one address is also the Pod's that has it.
+// renderAddress renders the clauses of all rules that match the network p. If p is a single address, that includes the
+// rules that select the Pod with this address.
 func (e *enforcer) renderAddress(l *pipeline.List, p netip.Prefix) (rank datapath.Precedence) {
 	if _, has := e.View.Cfg.Gateway(p.Addr().Is6()); !has {
 		return rank
 	}
 	uses := slices.Clone(e.byNetwork.Get(p))
 	if p.IsSingleIP() {
-		uses = append(uses, e.usesOfAddress(p.Addr())...)
+		uses = append(uses, e.clausesOfAddress(p.Addr())...)
 	}
-	slices.SortFunc(uses, compareUses)
-	e.clauses(l, unit.PolicyAddress.Of(p), p, slices.Compact(uses))
+	slices.SortFunc(uses, compareClauses)
+	e.renderClauses(l, unit.PolicyAddress.Of(p), p, slices.Compact(uses))
 	return rank
 }
 
-// usesOfAddress returns the uses of the Pod that has an address. While several may have it, it is denied what any of
-// them is, and is allowed what all are.
-func (e *enforcer) usesOfAddress(a netip.Addr) (sure []use) {
-	holders := e.holdersOf(a)
-	if len(holders) == 1 {
-		return e.usesOfMember(holders[0].name)
+// clausesOfAddress returns the rule clauses that match the Pod with address a. If several Pods may have the address, a
+// Deny clause is included if it matches any of them, and other clauses only if they match all of them.
+func (e *enforcer) clausesOfAddress(a netip.Addr) (result []ruleClause) {
+	owners := e.ownersOf(a)
+	if len(owners) == 1 {
+		return e.clausesOfMember(owners[0].name)
 	}
-	count := map[use]int{}
-	for _, h := range holders {
-		uses := e.usesOfMember(h.name)
-		slices.SortFunc(uses, compareUses)
+	count := map[ruleClause]int{}
+	for _, h := range owners {
+		uses := e.clausesOfMember(h.name)
+		slices.SortFunc(uses, compareClauses)
 		for _, u := range slices.Compact(uses) {
-			if count[u]++; u.place.Verdict == rule.Deny || count[u] == len(holders) {
-				sure = append(sure, u)
+			count[u]++
+			if u.place.Verdict == rule.Deny || count[u] == len(owners) {
+				result = append(result, u)
 			}
 		}
 	}
-	return sure
+	return result
 }
 
-// usesOfMember returns the uses of all selectors that pick a member, with its numbers for the names of ports.
-func (e *enforcer) usesOfMember(name string) (uses []use) {
-	for _, selector := range e.picked.Get(name) {
+// clausesOfMember returns the rule clauses of all selectors that match the named member. Named ports are resolved to
+// the member's port numbers.
+func (e *enforcer) clausesOfMember(name string) (uses []ruleClause) {
+	for _, selector := range e.selectedBy.Get(name) {
 		for _, u := range e.bySelector.Get(selector) {
 			wanted := u.name
-			if u.name = (rule.PortName{}); wanted.Name == "" {
+			u.name = (rule.PortName{})
+			if wanted.Name == "" {
 				uses = append(uses, u)
 				continue
 			}
@@ -146,7 +152,7 @@ func (e *enforcer) usesOfMember(name string) (uses []use) {
 	return uses
 }
 
-// portsNamed returns the ports of a sorted list that have a name.
+// portsNamed returns the elements of ports that have the given name. ports must be sorted by name.
 func portsNamed(ports []state.NamedPort, name string) []state.NamedPort {
 	first, _ := slices.BinarySearchFunc(ports, name,
 		func(p state.NamedPort, name string) int { return strings.Compare(p.Name, name) })
@@ -157,8 +163,9 @@ func portsNamed(ports []state.NamedPort, name string) []state.NamedPort {
 	return ports[first:end]
 }
 
-// clauses adds one flow for each match of some sorted uses.
-func (e *enforcer) clauses(l *pipeline.List, name string, network netip.Prefix, uses []use) {
+// renderClauses adds one flow for each distinct match in uses, with a conjunction action for each clause that has this
+// match. uses must be sorted by compareClauses, and name is the unit that owns the flows.
+func (e *enforcer) renderClauses(l *pipeline.List, name string, network netip.Prefix, uses []ruleClause) {
 	var rules []openflow.Action
 	for i, u := range uses {
 		rules = append(rules, openflow.Conjunction{ID: u.id, Clause: u.clause, Clauses: u.clauses})

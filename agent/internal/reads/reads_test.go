@@ -8,13 +8,14 @@ import (
 	"testing"
 )
 
-// A reader is told once of a change in what its last run read, also of a key that was absent, and of nothing else.
-func TestWhoIsTold(t *testing.T) {
+// A reader is notified once when something that its last run read changes, including a key that was absent. It is not
+// notified of other changes.
+func TestReaderNotifications(t *testing.T) {
 	g := &Graph{}
 	watch := NewWatch[string](g)
-	table := operations(&store[string, int]{rows: map[string]int{}, watch: watch, same: equal[int]})
-	told := 0
-	r := NewReader(func() { told++ })
+	table := newMutable(&store[string, int]{rows: map[string]int{}, watch: watch, same: equal[int]})
+	notified := 0
+	r := NewReader(func() { notified++ })
 	for i, c := range []struct {
 		read, write func()
 		want        int
@@ -28,13 +29,15 @@ func TestWhoIsTold(t *testing.T) {
 		{func() { table.All() }, func() { table.Set("c", 3) }, 1},
 		{func() { table.Set("c", table.Get("c")+1) }, func() {}, 0},
 	} {
-		told = 0
+		notified = 0
 		g.Run(r, c.read)
-		if c.write(); told != c.want {
-			t.Errorf("case %d: told %d times, want %d", i, told, c.want)
+		c.write()
+		if notified != c.want {
+			t.Errorf("case %d: told %d times, want %d", i, notified, c.want)
 		}
 	}
-	if r.Forget(); len(watch.cells) != 0 {
+	r.Forget()
+	if len(watch.cells) != 0 {
 		t.Errorf("cells that nobody reads are kept: %v", watch.cells)
 	}
 }
@@ -49,10 +52,11 @@ func TestPureMustNotWrite(t *testing.T) {
 	g.Pure(func() { NewTable[string, int](g).Set("a", 1) })
 }
 
-// Random writes: an index, a projection, a derived value and a rule for each key are always what they would be if they
-// were computed anew, and a rule runs only if its list has changed.
+// After each random write, an index, a projection, a derived value and a per-key rule must match a computation from
+// scratch. The rule must run only for keys whose list has changed.
 func TestDerivedTables(t *testing.T) {
-	g, random := &Graph{}, rand.New(rand.NewPCG(1, 2))
+	g := &Graph{}
+	random := rand.New(rand.NewPCG(1, 2))
 	rows := NewTable[int, []int](g)
 	index := Index(rows.Table, cmp.Compare, func(k int, list []int, add func(int, int)) {
 		for _, v := range list {
@@ -61,7 +65,8 @@ func TestDerivedTables(t *testing.T) {
 	})
 	lengths := Project(rows.Table, func(_ int, list []int) (int, bool) { return len(list), len(list) > 0 })
 	filled := Derive(g, lengths.Len)
-	copies, runs := NewTable[int, []int](g), 0
+	copies := NewTable[int, []int](g)
+	runs := 0
 	Each(index, cmp.Compare, func(v int) {
 		runs++
 		copies.Put(v, slices.Clone(index.Get(v)), index.Has(v))
@@ -72,7 +77,9 @@ func TestDerivedTables(t *testing.T) {
 			list[i] = random.IntN(8)
 		}
 		rows.Put(random.IntN(6), list, random.IntN(4) > 0)
-		want, full, changed := map[int][]int{}, 0, 0
+		want := map[int][]int{}
+		full := 0
+		changed := 0
 		for _, k := range Keys(rows.Keyed, cmp.Compare) {
 			for _, v := range slices.Compact(slices.Sorted(slices.Values(rows.Get(k)))) {
 				want[v] = append(want[v], k)
@@ -88,7 +95,8 @@ func TestDerivedTables(t *testing.T) {
 			t.Fatalf("%d rows are filled, want %d", got, full)
 		}
 		runs = 0
-		if g.Settle(); !maps.EqualFunc(copies.All(), want, slices.Equal) || runs != changed || g.Due() {
+		g.Settle()
+		if !maps.EqualFunc(copies.All(), want, slices.Equal) || runs != changed || g.Due() {
 			t.Fatalf("after %d runs for %d changes the index of %v is %v", runs, changed, rows.All(), copies.All())
 		}
 	}

@@ -12,13 +12,13 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Each of the 1,001 priorities has its own ranks, whose verdicts are Deny, Pass, Allow, Deny and so on. A rule takes
-// the first rank with its verdict that is not before the rule above it: at most two further, and 25 rules need 51. So
-// no rank depends on another policy.
+// Each of the 1,001 policy priorities has its own range of ranks, whose verdicts cycle through Deny, Pass and Allow. A
+// rule takes the first rank that has its verdict and is not lower than the previous rule's rank. Each rule advances by
+// at most two ranks, so the API's maximum of 25 rules needs 51. A rule's rank thus never depends on another policy.
 const (
-	ranksOfPriority = 63
-	lastPriority    = 1000
-	LastRank        = (lastPriority+1)*ranksOfPriority - 1
+	ranksPerPriority = 63
+	maxPriority      = 1000
+	LastRank         = (maxPriority+1)*ranksPerPriority - 1
 )
 
 var errUnknown = errors.New("it has no field that this version knows")
@@ -29,44 +29,48 @@ func Subject(cnp *api.ClusterNetworkPolicy) (Selector, error) {
 		Namespaces: cnp.Spec.Subject.Namespaces, Pods: cnp.Spec.Subject.Pods})
 }
 
-// Cluster returns the rules of a ClusterNetworkPolicy. One that it cannot read fails closed, as the API demands: an
-// Accept matches nothing, and any other denies everything.
+// Cluster converts a ClusterNetworkPolicy to a Policy. A rule that cannot be interpreted fails closed, as the API
+// requires: an Accept rule matches nothing, and any other rule denies everything.
 func Cluster(cnp *api.ClusterNetworkPolicy) *Policy {
-	p, tier := &Policy{}, Admin
+	p := &Policy{}
+	tier := Admin
 	if cnp.Spec.Tier == api.BaselineTier {
 		tier = Baseline
 	}
 	if _, err := Subject(cnp); err != nil {
 		p.Faults = append(p.Faults, fmt.Sprintf("spec.subject selects no Pod: %v", err))
 	}
-	first := uint16(min(max(cnp.Spec.Priority, 0), lastPriority)) * ranksOfPriority
+	first := uint16(min(max(cnp.Spec.Priority, 0), maxPriority)) * ranksPerPriority
 	var ranks [2]uint16
 	add := func(r Rule, matches bool) {
 		if !matches {
 			return
 		}
 		rank := &ranks[r.Direction]
-		if *rank += (uint16(r.Verdict) + 3 - *rank%3) % 3; *rank >= ranksOfPriority {
+		*rank += (uint16(r.Verdict) + 3 - *rank%3) % 3
+		if *rank >= ranksPerPriority {
 			*rank -= 3 // more rules than the API allows
 		}
-		r.Tier, r.Rank = tier, first+*rank
+		r.Tier = tier
+		r.Rank = first + *rank
 		p.Rules = append(p.Rules, r)
 	}
 	for i, r := range cnp.Spec.Egress {
-		add(p.read(Egress, i, r.Action, r.To, r.Protocols))
+		add(p.parseClusterRule(Egress, i, r.Action, r.To, r.Protocols))
 	}
 	for i, r := range cnp.Spec.Ingress {
 		var peers []api.ClusterNetworkPolicyEgressPeer
 		for _, from := range r.From {
 			peers = append(peers, api.ClusterNetworkPolicyEgressPeer{Namespaces: from.Namespaces, Pods: from.Pods})
 		}
-		add(p.read(Ingress, i, r.Action, peers, r.Protocols))
+		add(p.parseClusterRule(Ingress, i, r.Action, peers, r.Protocols))
 	}
 	return p
 }
 
-// read returns a rule without its rank, and whether it can match.
-func (p *Policy) read(d Direction, i int, action api.ClusterNetworkPolicyRuleAction,
+// parseClusterRule converts rule i of direction d, and reports whether it can match any connection. The result has no
+// tier or rank yet. Errors are appended to p.Faults.
+func (p *Policy) parseClusterRule(d Direction, i int, action api.ClusterNetworkPolicyRuleAction,
 	peers []api.ClusterNetworkPolicyEgressPeer, protocols []api.ClusterNetworkPolicyProtocol,
 ) (Rule, bool) {
 	empty := Rule{Place: Place{Direction: d, Verdict: Deny}, Name: path(d, i)}
@@ -102,9 +106,9 @@ func (p *Policy) read(d Direction, i int, action api.ClusterNetworkPolicyRuleAct
 func clusterPods(peer api.ClusterNetworkPolicyEgressPeer) (Selector, error) {
 	switch {
 	case peer.Pods != nil:
-		return pods("", &peer.Pods.PodSelector, &peer.Pods.NamespaceSelector)
+		return podSelector("", &peer.Pods.PodSelector, &peer.Pods.NamespaceSelector)
 	case peer.Namespaces != nil:
-		return pods("", nil, peer.Namespaces)
+		return podSelector("", nil, peer.Namespaces)
 	}
 	return Selector{}, errUnknown
 }
@@ -116,7 +120,7 @@ func (r *Rule) addClusterPeer(peer api.ClusterNetworkPolicyEgressPeer) error {
 	case len(peer.DomainNames) > 0:
 		return r.addDomains(peer.DomainNames)
 	case peer.Nodes != nil:
-		s, err := labelled("Nodes", peer.Nodes)
+		s, err := newSelector("Nodes", peer.Nodes)
 		r.Nodes = append(r.Nodes, s)
 		return err
 	case len(peer.Networks) == 0:
@@ -145,7 +149,7 @@ func (r *Rule) addDomains(names []api.DomainName) error {
 	return nil
 }
 
-// addProtocol reports whether it could read it.
+// addProtocol adds the ports of p to the rule. It returns false if p has no known protocol or an invalid port.
 func (r *Rule) addProtocol(p api.ClusterNetworkPolicyProtocol) bool {
 	add := func(proto uint8, port *api.Port) bool {
 		switch {

@@ -16,14 +16,16 @@ import (
 // MostFlows is how many networks, ports and selectors the NetworkPolicies of one namespace may have on a node.
 const MostFlows = 100_000
 
-// Namespace returns the rules of a NetworkPolicy. A peer or port that it cannot read allows nothing. Rules with the
-// same peers become one rule with the ports of all, because a rule costs memory for each Pod among its peers.
+// Namespace converts a NetworkPolicy to a Policy. An invalid peer or port allows nothing. Rules with the same peers are
+// merged into one rule with all their ports, because each rule costs memory for every Pod among its peers.
 func Namespace(np *networkingv1.NetworkPolicy) *Policy {
-	p, types := &Policy{}, np.Spec.PolicyTypes
+	p := &Policy{}
+	types := np.Spec.PolicyTypes
 	p.Isolates[Ingress] = len(types) == 0 || slices.Contains(types, networkingv1.PolicyTypeIngress)
-	p.Isolates[Egress] = len(types) == 0 && len(np.Spec.Egress) > 0 ||
+	p.Isolates[Egress] = (len(types) == 0 && len(np.Spec.Egress) > 0) ||
 		slices.Contains(types, networkingv1.PolicyTypeEgress)
-	byPeers, networks := map[string]int{}, 0
+	byPeers := map[string]int{}
+	networks := 0
 	add := func(d Direction, i int, peers []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort) {
 		if !p.Isolates[d] || p.TooLarge {
 			return
@@ -60,7 +62,9 @@ func Namespace(np *networkingv1.NetworkPolicy) *Policy {
 	for i := range p.Rules {
 		r := &p.Rules[i]
 		r.Pods = distinct(r.Pods, func(s Selector) string { return s.Text })
-		r.Networks, r.Ports, r.Names = distinct(r.Networks, same), distinct(r.Ports, same), distinct(r.Names, same)
+		r.Networks = distinct(r.Networks, identity)
+		r.Ports = distinct(r.Ports, identity)
+		r.Names = distinct(r.Names, identity)
 	}
 	return p
 }
@@ -79,10 +83,12 @@ func peersKey(d Direction, peers []networkingv1.NetworkPolicyPeer) string {
 func (r *Rule) merge(other *Rule) {
 	r.Merged++
 	if r.AnyPort() || other.AnyPort() {
-		r.Ports, r.Names = nil, nil
+		r.Ports = nil
+		r.Names = nil
 		return
 	}
-	r.Ports, r.Names = append(r.Ports, other.Ports...), append(r.Names, other.Names...)
+	r.Ports = append(r.Ports, other.Ports...)
+	r.Names = append(r.Names, other.Names...)
 }
 
 // distinct removes the items whose key an earlier item has.
@@ -96,14 +102,14 @@ func distinct[T any, K comparable](list []T, key func(T) K) []T {
 	})
 }
 
-func same[T any](v T) T { return v }
+func identity[T any](v T) T { return v }
 
 func (r *Rule) addPeer(namespace string, peer networkingv1.NetworkPolicyPeer) {
 	switch {
 	case peer.IPBlock != nil:
 		r.addBlock(peer.IPBlock)
 	case peer.PodSelector != nil || peer.NamespaceSelector != nil:
-		if s, err := pods(namespace, peer.PodSelector, peer.NamespaceSelector); err == nil {
+		if s, err := podSelector(namespace, peer.PodSelector, peer.NamespaceSelector); err == nil {
 			r.Pods = append(r.Pods, s)
 		}
 	}
@@ -118,7 +124,7 @@ func (r *Rule) addBlock(b *networkingv1.IPBlock) {
 		}
 		all = append(all, p.Masked())
 	}
-	r.Networks = without(r.Networks, all[0], all[1:])
+	r.Networks = appendExcluding(r.Networks, all[0], all[1:])
 }
 
 func (r *Rule) addPort(port networkingv1.NetworkPolicyPort) {
@@ -133,7 +139,7 @@ func (r *Rule) addPort(port networkingv1.NetworkPolicyPort) {
 	}
 }
 
-// addRange adds ports, and reports whether there are such.
+// addRange adds the ports from first to last to the rule. It returns false and adds nothing if the range is invalid.
 func (r *Rule) addRange(proto uint8, first, last int32) bool {
 	valid := 0 <= first && first <= last && last <= 0xffff
 	if valid {

@@ -32,7 +32,8 @@ type WireGuardPeer struct {
 }
 
 func (s *State) indexWireGuard() {
-	v, w := s.View, &s.View.wireGuard
+	v := s.View
+	w := &s.View.wireGuard
 	w.facts, w.ownKey = reads.NewValue(s.Graph, &datapath.WireGuardEvent{}), reads.NewValue(s.Graph, new(string))
 	w.live = reads.NewTable[string, bool](s.Graph)
 	w.keys = reads.Project(s.Nodes.Table, func(_ string, n *corev1.Node) (string, bool) {
@@ -42,13 +43,16 @@ func (s *State) indexWireGuard() {
 	w.withKey = reads.Index(w.keys, strings.Compare,
 		func(name, key string, add func(string, string)) { add(key, name) })
 	w.used = reads.Derive(s.Graph, func() bool {
-		return v.Cfg.Encrypts() ||
-			v.PublicKey() != "" && (!v.Synced(boundary.KindNode) || w.keys.Has(v.Cfg.NodeName) || w.live.Len() > 0)
+		if v.Cfg.Encrypts() {
+			return true
+		}
+		return v.PublicKey() != "" && (!v.Synced(boundary.KindNode) || w.keys.Has(v.Cfg.NodeName) || w.live.Len() > 0)
 	})
 }
 
 func (s *State) applyWireGuard(e datapath.WireGuardEvent) {
-	w, live := &s.View.wireGuard, map[string]bool{}
+	w := &s.View.wireGuard
+	live := map[string]bool{}
 	for _, h := range e.Handshakes {
 		if h.Live {
 			live[h.PublicKey] = true
@@ -68,12 +72,13 @@ func (v *View) PublicKey() string { return v.wireGuard.ownKey.Get() }
 // PublishedKey returns the key in a Node's annotation, "" if there is no valid one.
 func (v *View) PublishedKey(node string) string { return v.wireGuard.keys.Get(node) }
 
-// HasWireGuard reports whether the node is to have a WireGuard link. After encryption is turned off, other nodes go on
+// HasWireGuard reports whether the node should have a WireGuard link. After encryption is turned off, other nodes keep
 // encrypting until they learn that this node has withdrawn its key. So the link stays until its last session has
 // expired.
 func (v *View) HasWireGuard() bool { return v.wireGuard.used() }
 
-// WireGuardPeer returns the peer for a Node. There is none for this node, and for a Node without a key or an address.
+// WireGuardPeer returns the WireGuard peer for the named Node. It returns false if WireGuard is not in use, for this
+// node itself, and for a Node without a usable key or address.
 func (v *View) WireGuardPeer(name string) (WireGuardPeer, bool) {
 	if name == v.Cfg.NodeName || !v.HasWireGuard() {
 		return WireGuardPeer{}, false
@@ -82,7 +87,7 @@ func (v *View) WireGuardPeer(name string) (WireGuardPeer, bool) {
 	if key == "" || key == v.PublicKey() { // the kernel ignores a peer with the link's own key
 		return WireGuardPeer{}, false
 	}
-	owner := v.Nodes.Get(v.likeliest(v.wireGuard.withKey.Get(key)))
+	owner := v.Nodes.Get(v.likeliestKeyOwner(v.wireGuard.withKey.Get(key)))
 	for _, v6 := range []bool{false, true} {
 		_, own := v.Cfg.Transport(v6)
 		if a, ok := owner.Transport(v6); ok && own {
@@ -94,8 +99,9 @@ func (v *View) WireGuardPeer(name string) (WireGuardPeer, bool) {
 	return WireGuardPeer{}, false
 }
 
-// NodeAtTransport returns the Node whose transport address an address is, "" if there is none. Of several such Nodes it
-// returns the only live one, or none: a node that claims the address of another could decrypt that node's traffic.
+// NodeAtTransport returns the name of the Node whose transport address is a, or "" if there is none. If several Nodes
+// have the address, it returns a name only if exactly one of them is alive, because a node that claims another's
+// address could decrypt that node's traffic.
 func (v *View) NodeAtTransport(a netip.Addr) string {
 	names := slices.DeleteFunc(slices.Clone(v.NodesAt.Get(a)), func(name string) bool {
 		transport, _ := v.Nodes.Get(name).Transport(a.Is6())
@@ -110,9 +116,9 @@ func (v *View) NodeAtTransport(a netip.Addr) string {
 	return names[0]
 }
 
-// likeliest picks one of the Nodes that claim the same key. Usually all but one of them belong to machines
-// that were replaced or renamed, so a live node wins. Among equals the oldest wins.
-func (v *View) likeliest(names []string) string {
+// likeliestKeyOwner chooses among Nodes that publish the same key. Usually all but one of them belong to machines that
+// were replaced or renamed. This node wins first, then a live node, and among equals the oldest.
+func (v *View) likeliestKeyOwner(names []string) string {
 	rank := func(name string) int {
 		switch {
 		case name == v.Cfg.NodeName:

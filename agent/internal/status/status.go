@@ -1,5 +1,6 @@
-// Package status writes the statuses of objects. It looks at one again when anything has changed that it was decided
-// by. One write for an object is under way at a time; what changed meanwhile is written after it.
+// Package status writes the status of API objects. It recomputes a status whenever a table row that the status was
+// computed from has changed. At most one write per object is in flight; changes in the meantime are written afterwards.
+// Start with NewWriter.
 package status
 
 import (
@@ -22,14 +23,14 @@ type Object interface {
 	metav1.Object
 }
 
-// Statuses says which statuses this node has a say in.
+// Statuses configures a Writer: the objects whose status this node may write, and how to compute that status.
 type Statuses[T Object] struct {
 	Kind    string
 	Objects *reads.Table[string, T]
-	// Want returns a copy of an object with the status that this node says, nil if that is there or it has nothing to
-	// say. The object is the newest version known: the watch may be behind. Written, if set, is called after the write.
+	// Want returns a copy of newest with the desired status, or nil if no write is needed. newest is the latest known
+	// version of the object, which may be ahead of the watch. written, if not nil, is called after a successful write.
 	Want func(newest T) (next T, written func())
-	// Pause has each write wait longer than the one before, though that succeeded: somebody else may undo them all.
+	// Pause applies an increasing backoff even after successful writes, in case another writer keeps reverting them.
 	Pause bool
 }
 
@@ -38,46 +39,50 @@ type Writer[T Object] struct {
 	Statuses[T]
 	env    *tables.Env
 	rules  *reads.Rules[string]
-	writes map[string]*write[T]
+	writes map[string]*writeState[T]
 }
 
-// write is what is under way for one object.
-type write[T Object] struct {
-	busy, again bool // again: something changed while it was busy
+// writeState tracks the request in flight and the backoff for one object.
+type writeState[T Object] struct {
+	busy, dirty bool // dirty: an input changed while busy was set
 	conflicts   int
 	delay       time.Duration
 	timer       boundary.Timer
-	newest      T // that an answer brought
+	newest      T // the object in the latest API response
 }
 
-// conflictsMost is how often the object is read again at once after a conflict. After that, and after any other error,
-// a write waits, longer each time.
-const conflictsMost = 5
+// maxConflicts is how many times in a row a conflict is retried immediately, after fetching the object again. Further
+// conflicts and other errors are retried with an increasing backoff.
+const maxConflicts = 5
 
-// NewWriter returns a writer that is at work.
+// NewWriter returns a Writer that reconciles the status of every object in s.Objects from now on. It need not be
+// started.
 func NewWriter[T Object](env *tables.Env, s Statuses[T]) *Writer[T] {
-	w := &Writer[T]{Statuses: s, env: env, writes: map[string]*write[T]{}}
-	w.rules = reads.Each(s.Objects, strings.Compare, w.look)
+	w := &Writer[T]{Statuses: s, env: env, writes: map[string]*writeState[T]{}}
+	w.rules = reads.Each(s.Objects, strings.Compare, w.reconcile)
 	return w
 }
 
-// Again has a status looked at because time has passed.
+// Again schedules the status of the object key to be recomputed. Use it for triggers that are not in any table, such as
+// a timer.
 func (w *Writer[T]) Again(key string) { w.rules.Again(key) }
 
-func (w *Writer[T]) look(key string) {
+func (w *Writer[T]) reconcile(key string) {
 	var none T
-	object, wr := w.Objects.Get(key), w.writes[key]
+	object := w.Objects.Get(key)
+	wr := w.writes[key]
 	switch {
 	case object == none:
-		if delete(w.writes, key); wr != nil && wr.timer != nil {
+		delete(w.writes, key)
+		if wr != nil && wr.timer != nil {
 			wr.timer.Stop()
 		}
 		return
 	case wr == nil:
-		wr = &write[T]{}
+		wr = &writeState[T]{}
 		w.writes[key] = wr
 	case wr.busy:
-		wr.again = true
+		wr.dirty = true
 		return
 	}
 	n := wr.newest
@@ -88,22 +93,25 @@ func (w *Writer[T]) look(key string) {
 	}
 	next, written := w.Want(object)
 	if next == none {
-		if wr.conflicts = 0; !w.Pause {
+		wr.conflicts = 0
+		if !w.Pause {
 			wr.delay = 0
 		}
 		return
 	}
-	wr.busy, wr.again = true, false
-	w.env.Cluster.UpdateStatus(next, w.answer(key, wr, func(err error) {
+	wr.busy = true
+	wr.dirty = false
+	w.env.Cluster.UpdateStatus(next, w.responseHandler(key, wr, func(err error) {
 		if err == nil && written != nil {
 			written()
 		}
-		w.answered(key, wr, err)
+		w.handleResult(key, wr, err)
 	}))
 }
 
-// answer returns the function that takes the answer to a call for an object, unless that is gone by then.
-func (w *Writer[T]) answer(key string, wr *write[T], then func(error)) func(runtime.Object, error) {
+// responseHandler returns the callback for an API request about the object key. The callback stores the returned
+// object, clears wr.busy and calls then. It does nothing if the object was deleted in the meantime.
+func (w *Writer[T]) responseHandler(key string, wr *writeState[T], then func(error)) func(runtime.Object, error) {
 	return func(o runtime.Object, err error) {
 		if w.writes[key] != wr {
 			return
@@ -116,33 +124,37 @@ func (w *Writer[T]) answer(key string, wr *write[T], then func(error)) func(runt
 	}
 }
 
-func (w *Writer[T]) answered(key string, wr *write[T], err error) {
+func (w *Writer[T]) handleResult(key string, wr *writeState[T], err error) {
 	switch {
 	case err == nil && w.Pause:
-		w.later(key, wr, nil, boundary.Background)
-	case err == nil, apierrors.IsNotFound(err): // another of the same name may be there already
-		if wr.conflicts, wr.delay = 0, 0; wr.again {
+		w.requeueWithBackoff(key, wr, nil, boundary.Background)
+	case err == nil, apierrors.IsNotFound(err): // after NotFound, a new object with the same name may already exist
+		wr.conflicts = 0
+		wr.delay = 0
+		if wr.dirty {
 			w.Again(key)
 		}
-	case apierrors.IsConflict(err) && wr.conflicts < conflictsMost:
+	case apierrors.IsConflict(err) && wr.conflicts < maxConflicts:
 		wr.conflicts++
 		wr.busy = true
 		w.env.Decide(strings.ToLower(w.Kind) + "/status-conflict")
-		w.env.Cluster.Get(w.Kind, "", key, w.answer(key, wr, func(err error) {
+		w.env.Cluster.Get(w.Kind, "", key, w.responseHandler(key, wr, func(err error) {
 			if err != nil {
-				w.later(key, wr, err, boundary.Work)
+				w.requeueWithBackoff(key, wr, err, boundary.Work)
 			} else {
 				w.Again(key)
 			}
 		}))
 	default:
 		w.env.Log.Error(err, "A status was not written", "kind", w.Kind, "name", key)
-		w.later(key, wr, err, boundary.Work)
+		w.requeueWithBackoff(key, wr, err, boundary.Work)
 	}
 }
 
-func (w *Writer[T]) later(key string, wr *write[T], err error, class boundary.TimerClass) {
-	wr.busy, wr.conflicts, wr.delay = true, 0, boundary.Backoff(wr.delay, err)
+func (w *Writer[T]) requeueWithBackoff(key string, wr *writeState[T], err error, class boundary.TimerClass) {
+	wr.busy = true
+	wr.conflicts = 0
+	wr.delay = boundary.Backoff(wr.delay, err)
 	wr.timer = w.env.Clock.AfterFunc(wr.delay, class, func() {
 		wr.busy = false
 		w.Again(key)

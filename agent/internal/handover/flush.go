@@ -1,0 +1,122 @@
+package handover
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"towtank/agent/boundary"
+	"towtank/datapath"
+	"towtank/datapath/conntrack"
+	"towtank/datapath/openflow"
+)
+
+// An Exit is a Pod's address together with the Egress IP (As) that its traffic is translated to.
+type Exit struct{ Pod, As netip.Addr }
+
+// flushRequest is an unacknowledged request that the holder of an Egress IP flush a Pod's conntrack entries.
+type flushRequest struct {
+	id      uint32 // ID of the last message sent; 0 if the request should be sent now
+	withTCP bool
+	tries   int
+}
+
+// A flush request is retried for as long as a node can keep its Egress IPs while its agent is down.
+const (
+	flushRetryInterval = 2 * time.Second
+	maxFlushTries      = 150
+)
+
+// Forget requests that the holder of the Egress IP x.As flush the conntrack entries of the Pod x.Pod. TCP entries are
+// flushed only if podIsGone is set; otherwise those connections keep their source address.
+func (h *Handovers) Forget(x Exit, podIsGone bool) {
+	if h.seams != nil && h.view.Cfg.HasTunnel() {
+		h.flushRequests[x] = &flushRequest{withTCP: podIsGone}
+		h.env.Wake()
+	}
+}
+
+// Keep cancels the pending flush request for x, because a Pod with that address uses the Egress IP again.
+func (h *Handovers) Keep(x Exit) { delete(h.flushRequests, x) }
+
+// sendFlushRequests sends the flush requests that are due, in one message per holder, and schedules their retry.
+func (h *Handovers) sendFlushRequests() {
+	var due []Exit
+	for x, f := range h.flushRequests {
+		if f.id == 0 {
+			due = append(due, x)
+		}
+	}
+	if len(due) == 0 {
+		return
+	}
+	slices.SortFunc(due, func(a, b Exit) int { return cmp.Or(a.Pod.Compare(b.Pod), a.As.Compare(b.As)) })
+	messages := map[string]*boundary.Handover{}
+	var sent []*flushRequest
+	for _, x := range due {
+		f, holder := h.flushRequests[x], h.addresses.HolderOf(x.As)
+		f.tries++
+		if holder == "" || f.tries > maxFlushTries { // A node that releases an address flushes its entries anyway.
+			delete(h.flushRequests, x)
+			continue
+		}
+		if messages[holder] == nil {
+			messages[holder] = &boundary.Handover{Step: boundary.Forget, ID: h.seams.Random() | 1}
+		}
+		if h.view.Members().WithoutClaims { // Agents older than 0.5 never reply.
+			delete(h.flushRequests, x)
+		}
+		m := messages[holder]
+		c := boundary.EgressConnection{Pod: netip.AddrPortFrom(x.Pod, 0), As: netip.AddrPortFrom(x.As, 0)}
+		if f.withTCP {
+			c.Proto = openflow.ProtoTCP
+		}
+		m.Connections = append(m.Connections, c)
+		f.id = m.ID
+		sent = append(sent, f)
+	}
+	for _, holder := range slices.Sorted(maps.Keys(messages)) {
+		h.send(holder, *messages[holder])
+	}
+	h.env.Clock.AfterFunc(flushRetryInterval, boundary.Background, func() {
+		for _, f := range sent {
+			f.id = 0
+		}
+		if len(h.flushRequests) > 0 {
+			h.env.Wake()
+		}
+	})
+}
+
+// flush handles a Forget message from another node: it flushes the requested conntrack entries and acknowledges the
+// message. It ignores Pod addresses that are known to belong to a node other than the sender.
+func (h *Handovers) flush(m boundary.Handover) {
+	var tuples []datapath.Tuple
+	for _, c := range m.Connections {
+		pod := c.Pod.Addr()
+		as := c.As.Addr()
+		node := cmp.Or(h.view.NodeOfPods(pod), h.view.NodeOfPooled(pod), m.From)
+		if node != m.From || !pod.IsValid() || pod.BitLen() != as.BitLen() {
+			continue
+		}
+		endedTuples := (&conntrack.EgressIP{IP: as, EndsTCP: c.Proto == openflow.ProtoTCP}).Ended()
+		for _, t := range endedTuples {
+			t.Source = pod
+			tuples = append(tuples, t)
+		}
+	}
+	done := func(err error) {
+		if err != nil {
+			h.env.Log.Error(err, "The connections of Pods that have left an Egress IP were not flushed", "node", m.From)
+			return
+		}
+		h.send(m.From, boundary.Handover{Step: boundary.Answer, ID: m.ID})
+	}
+	if len(tuples) == 0 {
+		done(nil)
+		return
+	}
+	h.env.Host.FlushConntrack(tuples, done)
+}

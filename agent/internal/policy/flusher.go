@@ -1,0 +1,139 @@
+package policy
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"towtank/agent/boundary"
+	"towtank/agent/internal/reads"
+	"towtank/agent/pipeline"
+	"towtank/datapath"
+	"towtank/datapath/openflow"
+)
+
+// peerFlusher flushes the conntrack entries of a peer Pod on another node when the Pod's address is released or passes
+// to a new Pod. Policies are not checked for established connections, so the next Pod with the address must not inherit
+// them.
+type peerFlusher struct {
+	*enforcer
+	generations reads.Mutable[netip.Addr, int] // changes whenever a new Pod gets the address
+	last        int
+	// A flush reads all of conntrack, so flushes are batched: while paused is set, released addresses collect in free.
+	free   []netip.Addr
+	paused bool
+}
+
+const flushEvery = time.Second
+
+func newPeerFlusher(e *enforcer) *peerFlusher {
+	d := &peerFlusher{enforcer: e, generations: reads.NewTable[netip.Addr, int](e.Graph)}
+	e.members.Follow(func(name string, was, is *member, _, _ bool) {
+		d.addressesChanged(was.addresses(), is.addresses())
+		d.track(name)
+	})
+	e.selectedBy.OnKey(d.track)
+	return d
+}
+
+// track starts to track the addresses of the named member, if it is on another node and a selector matches it. Only
+// tracked addresses are flushed.
+func (d *peerFlusher) track(name string) {
+	for _, a := range d.members.Peek(name).addresses() {
+		if !isLocal(name) && d.selectedBy.Holds(name) && !d.generations.Holds(a) {
+			d.nextGeneration(a)
+		}
+	}
+}
+
+func (d *peerFlusher) nextGeneration(a netip.Addr) {
+	d.last++
+	d.generations.Set(a, d.last)
+}
+
+func (d *peerFlusher) addressesChanged(from, to []netip.Addr) {
+	for _, a := range to {
+		if d.generations.Holds(a) && !slices.Contains(from, a) {
+			d.nextGeneration(a)
+		}
+	}
+	for _, a := range from {
+		switch {
+		case !d.generations.Holds(a) || d.owners.Holds(a):
+		case !d.Synced.Holds(boundary.KindPeerPod):
+			d.generations.Delete(a)
+		default:
+			d.free = append(d.free, a)
+		}
+	}
+	d.release()
+}
+
+func (d *peerFlusher) release() {
+	if d.paused || len(d.free) == 0 {
+		return
+	}
+	for _, a := range d.free {
+		if !d.owners.Holds(a) {
+			d.generations.Delete(a)
+		}
+	}
+	d.free = nil
+	d.paused = true
+	d.env.Clock.AfterFunc(flushEvery, boundary.Work, func() {
+		d.paused = false
+		d.release()
+	})
+}
+
+func (d *peerFlusher) render(l *pipeline.List, a netip.Addr) (rank datapath.Precedence) {
+	if generation, has := d.generations.Lookup(a); has {
+		pipeline.Add(l, &peerConnections{a, generation, d.enforcer}, nil)
+	}
+	return rank
+}
+
+// peerConnections is an effect which declares that all conntrack entries of an address belong to one Pod. The entries
+// are flushed when generation changes or the effect is removed.
+type peerConnections struct {
+	address    netip.Addr
+	generation int
+	e          *enforcer
+}
+
+func (c *peerConnections) Kind() datapath.Kind { return datapath.KindConntrack }
+
+func (c *peerConnections) Key() datapath.Key {
+	return datapath.Key{Kind: c.Kind(), Name: "peer=" + c.address.String()}
+}
+
+func (c *peerConnections) String() string {
+	return fmt.Sprintf("%s life=%d", c.Key().Name, c.generation)
+}
+
+func (c *peerConnections) Zone() uint16 { return pipeline.ServiceZone(c.address.Is6()) }
+
+func (c *peerConnections) MadeByFlows() bool { return true }
+
+func (c *peerConnections) Outdated(old datapath.Object) []datapath.Tuple {
+	if old == nil || old.(*peerConnections).generation == c.generation {
+		return nil
+	}
+	return c.Ended()
+}
+
+func (c *peerConnections) Allows(datapath.ConntrackEntry) bool { return true }
+
+// Ended returns the tuples to flush when the effect is removed. It returns none if the agent has merely stopped
+// watching the Pods of other nodes.
+func (c *peerConnections) Ended() (tuples []datapath.Tuple) {
+	if !c.e.Synced.Holds(boundary.KindPeerPod) {
+		return nil
+	}
+	for _, proto := range []uint8{openflow.ProtoTCP, openflow.ProtoUDP, openflow.ProtoSCTP} {
+		tuples = append(tuples, datapath.Tuple{Zone: c.Zone(), Proto: proto, Source: c.address},
+			datapath.Tuple{Zone: c.Zone(), Proto: proto, Backend: netip.AddrPortFrom(c.address, 0)})
+	}
+	return tuples
+}
