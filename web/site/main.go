@@ -25,7 +25,7 @@ import (
 )
 
 // maxBytes is what a browser has to load at most.
-const maxBytes = 6_000_000
+const maxBytes = 9_000_000
 
 func main() {
 	out := flag.String("o", "site", "the `directory` to write")
@@ -131,24 +131,6 @@ var unneeded = regexp.MustCompile(`(?m)^[ \t]*(//.*|/\*([^*]|\*+[^*/])*\*+/)?\n|
 // unneededInStyles matches comments, and the space around braces and after semicolons and colons.
 var unneededInStyles = regexp.MustCompile(`(?s)/\*.*?\*/|\s*([{}])\s*|([;:])\s+`)
 
-// parsers read what users type, and keep their bounds checks.
-var parsers = []string{"go.yaml.in/...", "towtank/scenarios/lang"}
-
-// seldom are packages in which a run spends little time: without inlining their code is a tenth smaller. They also lose
-// their bounds checks, which every other build has. The browser confines the program to its own memory.
-var seldom = []string{
-	"k8s.io/...", "sigs.k8s.io/...", "go.yaml.in/...", "github.com/...", "golang.org/...", "crypto/...", "net/...",
-	"vendor/...", "math/big",
-	"encoding/...", "log/...", "reflect", "regexp/...", "text/...", "compress/...",
-	"towtank/agent/...", "towtank/sim/kube/...", "towtank/sim/kubelet/...", "fmt", "time",
-	"towtank/scenarios/...", "towtank/internal/...", "towtank/sim", "towtank/sim/host", "towtank/datapath/...",
-	"towtank/sim/dryrun", "towtank/sim/dns", "towtank/sim/fabric", "towtank/sim/ovs", "gopkg.in/...",
-	"towtank/sim/internal/...", "towtank/sim/ovs/cli", "towtank/sim/gossip", "towtank/sim/effects",
-	"towtank/sim/hostlocal", "towtank/cmd/...", "go/...", "mime/...", "os/...", "flag", "bufio", "context",
-	"strconv", "strings", "bytes", "sort", "io/...", "path/...", "syscall/...", "internal/poll", "math/rand/...",
-	"towtank/sim/packet", "html/...", "hash/...", "container/...", "unicode",
-}
-
 // program builds the simulator for a browser, and packs it: not every server does.
 func program() ([]byte, error) {
 	tmp, err := os.MkdirTemp("", "towtank-site-")
@@ -157,27 +139,14 @@ func program() ([]byte, error) {
 	}
 	defer os.RemoveAll(tmp)
 	file := filepath.Join(tmp, "towtank.wasm")
-	args := []string{"build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w -buildid=", "-o", file}
-	for _, p := range seldom {
-		args = append(args, "-gcflags="+p+"=-l -B")
-	}
-	for _, p := range parsers { // the last match wins
-		args = append(args, "-gcflags="+p+"=-l")
-	}
-	modules, err := withoutHTTP(tmp)
-	if err != nil {
-		return nil, err
-	}
-	build := exec.Command("go", append(args, "-mod=mod", "-modfile="+modules, "towtank/cmd/towtank-web")...)
+	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w -buildid=", "-o", file,
+		"towtank/cmd/towtank-web")
 	build.Env = append(os.Environ(), "GOOS=js", "GOARCH=wasm")
 	if text, err := build.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("building the simulator: %w\n%s", err, text)
 	}
 	data, err := os.ReadFile(file)
 	if err != nil {
-		return nil, err
-	}
-	if data, err = joinSegments(data); err != nil {
 		return nil, err
 	}
 	// Zstandard finds repetitions that are megabytes apart, which makes the program a sixth smaller than gzip does.
