@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -146,10 +145,8 @@ func Compare(objects []*unstructured.Unstructured, snapshot []byte) ([]plan.Diff
 // an agent reads port numbers, addresses and marks from the node, so they are no differences.
 func (n *node) compare(a *api) ([]plan.Difference, error) {
 	name, cfg, t := n.Config.NodeName, n.Config, a.Tables
-	t.Cfg, t.Alive, t.MembersKnown = &cfg, n.Members.Alive, n.Members.Joined
-	t.EarlierRelease, t.FirstRelease = n.Members.EarlierRelease, n.Members.FirstRelease
-	// Releases before 0.4 place addresses by their hashes alone, and their snapshots do not say so.
-	t.HashOnly, t.Readiness = n.Members.HashOnly || hashOnlyRelease.MatchString(n.Version), n.Members.Readiness
+	t.Cfg = &cfg
+	setMembers(&t, n.members())
 	t.Slices = map[string]map[string]*discoveryv1.EndpointSlice{"": a.slices}
 	t.Pods = maps.Clone(a.Pods)
 	maps.DeleteFunc(t.Pods, func(_ string, p *corev1.Pod) bool { return p.Spec.NodeName != name })
@@ -188,8 +185,6 @@ func (n *node) compare(a *api) ([]plan.Difference, error) {
 	})
 	return out, nil
 }
-
-var hashOnlyRelease = regexp.MustCompile(`^0\.[0-3]\.`)
 
 // otherRelease returns the release of the node's agent, or "" if it is this one.
 func (n *node) otherRelease() string {

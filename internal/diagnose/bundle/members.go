@@ -1,0 +1,36 @@
+package bundle
+
+import (
+	"regexp"
+
+	"towtank/agent/boundary"
+	"towtank/agent/tables"
+)
+
+// These match the versions of agents that lack a feature. Their snapshots have no field that reports its absence.
+var (
+	hashOnlyRelease      = regexp.MustCompile(`^0\.[0-3]\.`)
+	releaseWithoutClaims = regexp.MustCompile(`^0\.[0-4]\.`)
+)
+
+// members returns the membership as the node's agent saw it.
+func (n *node) members() boundary.MembersEvent {
+	e := n.Members
+	e.HashOnly = e.HashOnly || hashOnlyRelease.MatchString(n.Version)
+	e.WithoutClaims = e.WithoutClaims || releaseWithoutClaims.MatchString(n.Version)
+	return e
+}
+
+// setMembers stores a membership in t. It is the inverse of t.Members.
+func setMembers(t *tables.Tables, e boundary.MembersEvent) {
+	t.Alive = e.Alive
+	t.MembersKnown = e.Joined
+	t.EarlierRelease = e.EarlierRelease
+	t.FirstRelease = e.FirstRelease
+	t.HashOnly = e.HashOnly
+	t.Readiness = e.Readiness
+	t.Claims = e.Claims
+	t.WithoutClaims = e.WithoutClaims
+	t.Isolated = e.Isolated
+	t.Unattended = e.Unattended
+}
