@@ -15,7 +15,7 @@ import (
 const rowEncryption = "Encryption"
 
 func (f *facts) encrypts() bool {
-	return (&config.Config{Encryption: f.settings.Encryption}).Encrypts()
+	return (&config.Config{Encryption: string(f.settings.Encryption)}).Encrypts()
 }
 
 // encryption asks the agents of some nodes for their WireGuard sessions. With preferred, connections alone would not
@@ -33,7 +33,7 @@ func (c *cluster) encryption(ctx context.Context, f *facts, nodes []corev1.Node)
 				answers[i] <- fmt.Sprintf("the status of the agent on %s was not read: %v", n.Name, err)
 				return
 			}
-			answers[i] <- whyUnencrypted(n.Name, f.settings.Encryption, e)
+			answers[i] <- whyUnencrypted(n.Name, string(f.settings.Encryption), e)
 		}()
 	}
 	for i, n := range nodes {

@@ -29,22 +29,11 @@ import (
 
 // facts are what the API says, with which a failure is explained.
 type facts struct {
-	nodes    []corev1.Node
-	agents   map[string]*corev1.Pod // by node
-	noAgent  error                  // if there is none at all
-	events   []corev1.Event         // warnings about Nodes that are still current
-	settings struct {
-		TrafficMode string `json:"trafficMode"`
-		TunnelType  string `json:"tunnelType"`
-
-		Encryption           string         `json:"encryption"`
-		ClusterCIDRs         []netip.Prefix `json:"clusterCIDRs"`
-		NetworkPolicy        string         `json:"networkPolicy"`
-		DropAntreaProtection bool           `json:"dropAntreaProtection"`
-		Failback             *bool          `json:"failback"`
-		StrictEgress         bool           `json:"strictEgress"`
-		HostRulesFirst       bool           `json:"hostRulesFirst"`
-	}
+	nodes     []corev1.Node
+	agents    map[string]*corev1.Pod // by node
+	noAgent   error                  // if there is none at all
+	events    []corev1.Event         // warnings about Nodes that are still current
+	settings  settings.Settings
 	egress    []v1beta1.Egress
 	api       []netip.AddrPort            // of the Service default/kubernetes
 	dns       *corev1.Service             // nil if none was found

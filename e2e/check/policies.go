@@ -23,7 +23,7 @@ func (o objects) List(kind kube.Kind) []runtime.Object { return o[kind] }
 // policies reads the policies that can apply to the test Pods, so that a failure which they cause is not blamed on the
 // network. It only improves the reasons: what cannot be read is left out. The result is nil if there are no policies.
 func (s *space) policies(ctx context.Context, f *facts) *netpol.State {
-	if f.settings.NetworkPolicy != string(config.PolicyEnforce) {
+	if f.settings.NetworkPolicy != config.PolicyEnforce {
 		return nil
 	}
 	all, everything := objects{}, metav1.ListOptions{}

@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	"sigs.k8s.io/yaml"
 
@@ -19,28 +18,18 @@ import (
 
 // configured returns what the ConfigMap says, for a cluster of which no node could be read; nil if it is not known.
 func (b *Bundle) configured() *config.Config {
-	s := struct {
-		config.Config // most settings have the names of its fields
-		TrafficMode   config.Traffic
-		TunnelType    string
-		NetworkPolicy any // YAML reads off as false
-		FlowLog       any
-		Encryption    any
-		AuditEvery    string
-		MinDomainTTL  string
-		Failback      *bool
-	}{Config: config.Config{ProxyLoadBalancerIPs: true, MaxEgressIPsPerNode: 255}}
-	settings.Preset(b.settings, &s)
-	if b.settings == nil || yaml.Unmarshal(b.settings, &s) != nil {
+	var file settings.Settings
+	settings.Preset(b.settings, &file)
+	if b.settings == nil || yaml.Unmarshal(b.settings, &file) != nil { // a later release may have more settings
 		return nil
 	}
-	mode, _ := s.NetworkPolicy.(string)
-	c := &s.Config
-	c.Traffic, c.Tunnel, c.NetworkPolicy = s.TrafficMode, s.TunnelType, cmp.Or(mode, config.PolicyOff)
-	c.NoFailback = s.Failback != nil && !*s.Failback
-	c.Encryption, _ = s.Encryption.(string)
-	c.MinDomainTTL, _ = time.ParseDuration(s.MinDomainTTL) // 0 stands for the default
-	if c.Defaults(); c.ValidateSettings() != nil {
+	c, err := file.Config()
+	if err != nil {
+		return nil
+	}
+	c.NetworkPolicy = cmp.Or(c.NetworkPolicy, config.PolicyOff)
+	c.Defaults()
+	if c.ValidateSettings() != nil {
 		return nil
 	}
 	return c
