@@ -9,6 +9,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/config"
+	"towtank/agent/internal/rule"
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/agent/serviceip"
@@ -31,7 +32,7 @@ func (r *renderer) addFrontends(l *pipeline.List, sp *servicePort, svc *corev1.S
 	sp.port = n
 	var unserved []netip.Addr // addresses that lack a stand-in
 	for _, a := range servedAddresses(r.Cfg, svc) {
-		cl := claim{netip.AddrPortFrom(a.Addr, n), protoNumber(protocolOf(port))}
+		cl := claim{netip.AddrPortFrom(a.Addr, n), rule.Protocol(port.Protocol)}
 		if a.Is6() != sp.V6 || a.Addr == cip || !r.winsClaim(l, svc, cl) {
 			continue
 		}

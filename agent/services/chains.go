@@ -11,6 +11,7 @@ import (
 	"towtank/agent/boundary"
 	"towtank/agent/config"
 	"towtank/agent/internal/reads"
+	"towtank/agent/internal/rule"
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
@@ -83,7 +84,7 @@ func (r *renderer) serviceBehind(e Endpoint, proto uint8) (h nextService, found 
 	for _, key := range keys {
 		svc := r.Services.Get(key)
 		for i := range svc.Spec.Ports {
-			if p := &svc.Spec.Ports[i]; protoNumber(protocolOf(p)) == proto {
+			if p := &svc.Spec.Ports[i]; rule.Protocol(p.Protocol) == proto {
 				h, found = r.servicePortAt(e.AddrPort, key, svc, p)
 				if found {
 					return h, true
@@ -240,7 +241,7 @@ func (r *renderer) addChains(sp *servicePort, key unit.Port, sel Selection) {
 // strictNodePorts returns the node addresses, with the node port, through which a Pod with a strict Egress could reach
 // an endpoint outside the cluster. Another node or kube-proxy would forward such a connection with a node's address.
 func (r *renderer) strictNodePorts(port *corev1.ServicePort, v6 bool, sel Selection) (list []netip.AddrPort) {
-	if !r.Cfg.StrictEgress || port.NodePort == 0 || !r.leadsOutside(protoNumber(protocolOf(port)), sel.Serving...) {
+	if !r.Cfg.StrictEgress || port.NodePort == 0 || !r.leadsOutside(rule.Protocol(port.Protocol), sel.Serving...) {
 		return nil
 	}
 	addresses := reads.Keys(r.Addresses.Keyed, netip.Addr.Compare)
@@ -276,7 +277,7 @@ func (r *renderer) serveStrictPods(sp *servicePort, port *corev1.ServicePort, se
 func (r *renderer) refuseStrictPods(l *pipeline.List, key string, svc *corev1.Service, ip netip.Addr) {
 	for i := range svc.Spec.Ports {
 		p := &svc.Spec.Ports[i]
-		proto := protoNumber(protocolOf(p))
+		proto := rule.Protocol(p.Protocol)
 		_, sel := selectEndpoints(r.View, svc, p, ip.Is6(), func(netip.Addr) bool { return false })
 		if !r.leadsOutside(proto, sel.Serving...) {
 			continue

@@ -8,6 +8,7 @@ import (
 
 	"towtank/agent/config"
 	"towtank/agent/internal/reads"
+	"towtank/agent/internal/rule"
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
@@ -84,7 +85,7 @@ func newClaimIndex(cfg *config.Config, services *reads.Table[string, *corev1.Ser
 	nodePorts := func(key string, svc *corev1.Service, add func(claim, string)) {
 		for i := range svc.Spec.Ports {
 			if p := &svc.Spec.Ports[i]; p.NodePort != 0 {
-				add(claim{netip.AddrPortFrom(netip.Addr{}, uint16(p.NodePort)), protoNumber(protocolOf(p))}, key)
+				add(claim{netip.AddrPortFrom(netip.Addr{}, uint16(p.NodePort)), rule.Protocol(p.Protocol)}, key)
 			}
 		}
 	}
@@ -106,7 +107,7 @@ func claimsOf(cfg *config.Config, svc *corev1.Service, add func(claim, claimPrio
 	on := func(a netip.Addr, t claimPriority) {
 		for i := range svc.Spec.Ports {
 			p := &svc.Spec.Ports[i]
-			proto := protoNumber(protocolOf(p))
+			proto := rule.Protocol(p.Protocol)
 			if served {
 				add(claim{netip.AddrPortFrom(a, uint16(p.Port)), proto}, t)
 			}
@@ -164,7 +165,7 @@ func checkWinner(l *pipeline.List, svc *corev1.Service, cl claim, winner, why st
 	if winner == "" || winner == svc.Namespace+"/"+svc.Name {
 		return true
 	}
-	l.Say(refOf(svc), "AddressInUse", "%s/%s "+why, cl.AddrPort, protocolName(cl.proto), winner)
+	l.Say(refOf(svc), "AddressInUse", "%s/%s "+why, cl.AddrPort, rule.ProtocolName(cl.proto), winner)
 	return false
 }
 
@@ -177,16 +178,6 @@ func (r *renderer) winner(cl claim) string {
 		}
 	}
 	return ""
-}
-
-func protocolName(proto uint8) string {
-	switch proto {
-	case openflow.ProtoUDP:
-		return "UDP"
-	case openflow.ProtoSCTP:
-		return "SCTP"
-	}
-	return "TCP"
 }
 
 func b2i(b bool) int {

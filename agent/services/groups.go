@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"towtank/agent/internal/rule"
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/agent/tables"
@@ -67,7 +68,7 @@ func (s *Services) allocate(key unit.Port) {
 		return
 	}
 	_, sel := selectEndpoints(s.view, svc, port, key.V6, func(netip.Addr) bool { return false })
-	proto := protoNumber(protocolOf(port))
+	proto := rule.Protocol(port.Protocol)
 	cluster := s.renderer.podGroups(key, proto, false, sel.Cluster)
 	for _, g := range append(cluster, s.renderer.podGroups(key, proto, true, sel.Local)...) {
 		reserve(roleOf(g), len(g.Backends))

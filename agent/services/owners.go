@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"towtank/agent/boundary"
+	"towtank/agent/internal/rule"
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
@@ -105,7 +106,7 @@ func (r *renderer) hostPortOwner(namespace string, cl claim) string {
 // returns "" if there is none. The Service owns the port even if the agent leaves it to the load balancer.
 func (r *renderer) portOwner(namespace string, cl claim) string {
 	uses := func(p corev1.ServicePort) bool {
-		return uint16(p.Port) == cl.Port() && protoNumber(protocolOf(&p)) == cl.proto
+		return uint16(p.Port) == cl.Port() && rule.Protocol(p.Protocol) == cl.proto
 	}
 	for _, key := range r.claims.owners.Get(cl.Addr()) {
 		if namespaceOf(key) != namespace && slices.ContainsFunc(r.Services.Get(key).Spec.Ports, uses) {
@@ -160,7 +161,7 @@ func (r *renderer) mayUse(l *pipeline.List, svc *corev1.Service, unit string, cl
 	}
 	owner := r.otherOwner(svc.Namespace, cl)
 	if owner != "" {
-		l.Say(refOf(svc), "AddressInUse", "%s/%s belongs to %s", cl.AddrPort, protocolName(cl.proto), owner)
+		l.Say(refOf(svc), "AddressInUse", "%s/%s belongs to %s", cl.AddrPort, rule.ProtocolName(cl.proto), owner)
 	}
 	return owner == ""
 }

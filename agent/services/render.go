@@ -7,6 +7,7 @@ import (
 
 	"towtank/agent/boundary"
 	"towtank/agent/internal/reads"
+	"towtank/agent/internal/rule"
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/datapath"
@@ -107,7 +108,7 @@ func (r *renderer) build(l *pipeline.List, key unit.Port, svc *corev1.Service, p
 	all, sel := selectEndpoints(r.View, svc, port, v6, answersByDSR)
 	sp.Unit = name
 	sp.V6 = v6
-	sp.Proto = protoNumber(protocolOf(port))
+	sp.Proto = rule.Protocol(port.Protocol)
 	sp.AffinitySeconds = affinity(svc)
 	sp.ByClient = sp.AffinitySeconds > 0
 	internalLocal, externalLocal := onlyLocal(svc)

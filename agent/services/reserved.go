@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"towtank/agent/config"
+	"towtank/agent/internal/rule"
 	"towtank/agent/internal/state"
 	"towtank/agent/pipeline"
 	"towtank/datapath/openflow"
@@ -56,7 +57,7 @@ func (r *renderer) reservedFor(cl claim) string {
 // Such a conflict is possible because the node port range is configurable.
 func (r *renderer) nodePortFree(l *pipeline.List, svc *corev1.Service, port *corev1.ServicePort, v6 bool) bool {
 	return !slices.ContainsFunc(r.NodePortAddresses(), func(a netip.Addr) bool {
-		cl := claim{netip.AddrPortFrom(a, uint16(port.NodePort)), protoNumber(protocolOf(port))}
+		cl := claim{netip.AddrPortFrom(a, uint16(port.NodePort)), rule.Protocol(port.Protocol)}
 		return a.Is6() == v6 && !checkWinner(l, svc, cl, r.reservedFor(cl), "is needed by %s")
 	})
 }

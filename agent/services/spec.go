@@ -10,7 +10,6 @@ import (
 	"towtank/agent/config"
 	"towtank/agent/internal/state"
 	"towtank/agent/serviceip"
-	"towtank/datapath/openflow"
 	"towtank/internal/plugin/unit"
 )
 
@@ -139,14 +138,4 @@ func protocolOf(p *corev1.ServicePort) corev1.Protocol {
 		return corev1.ProtocolTCP
 	}
 	return p.Protocol
-}
-
-func protoNumber(p corev1.Protocol) uint8 {
-	switch p {
-	case corev1.ProtocolUDP:
-		return openflow.ProtoUDP
-	case corev1.ProtocolSCTP:
-		return openflow.ProtoSCTP
-	}
-	return openflow.ProtoTCP
 }

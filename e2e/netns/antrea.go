@@ -11,8 +11,7 @@ import (
 
 	"towtank/datapath"
 	"towtank/datapath/host"
-	"towtank/datapath/openflow"
-	"towtank/datapath/ovsdb"
+	"towtank/internal/plugin/snapshot"
 	"towtank/sim"
 	"towtank/sim/kubelet"
 )
@@ -95,7 +94,7 @@ func (m *machine) wanted() ([]datapath.Object, error) {
 			if datapath.IsEffect(o.Kind) {
 				continue
 			}
-			obj, err := parseObject(o.Kind, o.Text)
+			obj, err := snapshot.Object{Kind: o.Kind, Text: o.Text}.Parse()
 			if err != nil {
 				return nil, fmt.Errorf("node %s: %w", m.name, err)
 			}
@@ -107,18 +106,4 @@ func (m *machine) wanted() ([]datapath.Object, error) {
 	}
 	datapath.SortObjects(out)
 	return out, nil
-}
-
-func parseObject(kind datapath.Kind, text string) (datapath.Object, error) {
-	switch kind {
-	case datapath.KindFlow:
-		return openflow.ParseFlow(text)
-	case datapath.KindGroup:
-		return openflow.ParseGroup(text)
-	case datapath.KindMeter:
-		return openflow.ParseMeter(text)
-	case datapath.KindPort:
-		return ovsdb.ParsePort(text)
-	}
-	return host.Parse(kind, text)
 }
