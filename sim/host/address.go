@@ -102,13 +102,14 @@ func broadcastOf(p netip.Prefix) netip.Addr {
 // addConnectedRoute makes the route to the subnet of an address, if the address has one and it is missing.
 func (n *Netns) addConnectedRoute(a *address) {
 	ip := a.Prefix.Addr()
-	if a.NoPrefixRoute || a.secondary || a.link == n.lo || ip.Is4() && a.Prefix.IsSingleIP() {
+	if a.NoPrefixRoute || a.secondary || a.link == n.lo || (ip.Is4() && a.Prefix.IsSingleIP()) {
 		return
 	}
 	r := &route{Route: host.Route{Dst: a.Prefix.Masked(), Dev: a.link.name, Table: host.TableMain, Proto: protoKernel},
 		link: a.link}
 	if ip.Is4() {
-		r.Scope, r.Src = "link", ip
+		r.Scope = "link"
+		r.Src = ip
 	} else {
 		r.Metric = 256
 	}
@@ -124,7 +125,8 @@ func (n *Netns) addConnectedRoute(a *address) {
 // removeAddress takes an address off its link, with its routes. With an IPv4 primary address go its secondaries, unless
 // promote (the sysctl promote_secondaries) is set: then the first of them becomes the primary.
 func (n *Netns) removeAddress(a *address, promote bool) {
-	ip, l := a.Prefix.Addr(), a.link
+	ip := a.Prefix.Addr()
+	l := a.link
 	fi := famIndex(ip)
 	subnet := a.Prefix.Masked()
 	var heirs []*address
@@ -269,7 +271,7 @@ func (n *Netns) sortedAddresses() []*address {
 
 // isLocal reports whether packets to a are delivered to the namespace.
 func (n *Netns) isLocal(a netip.Addr) bool {
-	return len(n.local[a]) > 0 || a.Is4() && a.As4()[0] == 127
+	return len(n.local[a]) > 0 || (a.Is4() && a.As4()[0] == 127)
 }
 
 // Addresses returns the addresses on the link, sorted.

@@ -14,7 +14,8 @@ import (
 func lines(s string) []string {
 	var out []string
 	for _, l := range strings.Split(s, "\n") {
-		if l = strings.TrimSpace(l); l != "" {
+		l = strings.TrimSpace(l)
+		if l != "" {
 			out = append(out, l)
 		}
 	}
@@ -73,7 +74,8 @@ func TestPromoteSecondaries(t *testing.T) {
 // What a link loses when it goes down, and gets back when it comes up. (Compared with Linux.)
 func TestLinkDown(t *testing.T) {
 	w := newWorld(t)
-	a, b := w.netns("a"), w.netns("b")
+	a := w.netns("a")
+	b := w.netns("b")
 	w.wire(a, "v", []string{"10.0.0.1/24", "fd00::1/64"}, b, "v", []string{"10.0.0.2/24", "fd00::2/64"})
 	w.exec(a, "ip route add 10.9.0.0/16 via 10.0.0.2")
 	w.exec(a, "ip -6 route add fd09::/64 via fd00::2")
@@ -102,7 +104,8 @@ func TestLinkDown(t *testing.T) {
 // model). IPv6 needs a proxy entry for that.
 func TestAddressOnAnotherDevice(t *testing.T) {
 	w := newWorld(t)
-	node, ext := w.netns("node"), w.netns("ext")
+	node := w.netns("node")
+	ext := w.netns("ext")
 	w.wire(node, "eth0", []string{"172.18.0.11/16", "fd18::11/64"}, ext, "eth0",
 		[]string{"172.18.0.100/16", "fd18::100/64"})
 	w.exec(node, "ip link add eg0 type bridge")
@@ -166,10 +169,22 @@ func TestPolicyRouting(t *testing.T) {
 				}
 			})
 		}
-		ip, a1, a2, gw1, gw2, dst, src := "ip", "10.1.0.1/24", "10.2.0.1/24", "10.1.0.9", "10.2.0.9", "9.9.9.9", "10.3.0.2"
+		ip := "ip"
+		a1 := "10.1.0.1/24"
+		a2 := "10.2.0.1/24"
+		gw1 := "10.1.0.9"
+		gw2 := "10.2.0.9"
+		dst := "9.9.9.9"
+		src := "10.3.0.2"
 		all := "0.0.0.0/0"
 		if v6 {
-			ip, a1, a2, gw1, gw2, dst, src = "ip -6", "fd01::1/64", "fd02::1/64", "fd01::9", "fd02::9", "fd99::9", "fd03::2"
+			ip = "ip -6"
+			a1 = "fd01::1/64"
+			a2 = "fd02::1/64"
+			gw1 = "fd01::9"
+			gw2 = "fd02::9"
+			dst = "fd99::9"
+			src = "fd03::2"
 			all = "::/0"
 		}
 		w.exec(n, "sysctl -w net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1")
@@ -251,10 +266,18 @@ func TestNeighbourLearning(t *testing.T) {
 			h.serve()
 			hosts = append(hosts, h)
 		}
-		a, b, c := hosts[0], hosts[1], hosts[2]
-		vip, len, ipA, icmp := "10.0.0.50", "/32", "10.0.0.1", packet.ProtoICMP
+		a := hosts[0]
+		b := hosts[1]
+		c := hosts[2]
+		vip := "10.0.0.50"
+		len := "/32"
+		ipA := "10.0.0.1"
+		icmp := packet.ProtoICMP
 		if v6 {
-			vip, len, ipA, icmp = "fd00::50", "/128", "fd00::1", packet.ProtoICMPv6
+			vip = "fd00::50"
+			len = "/128"
+			ipA = "fd00::1"
+			icmp = packet.ProtoICMPv6
 		}
 		macOf := func(n *Netns, ip string) string {
 			m, ok := n.Neighbour("e", addr(ip))

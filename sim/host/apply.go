@@ -131,7 +131,8 @@ func (n *Netns) putLink(o host.Link) error {
 		if l.kind != kindHardware && ourAlias(l.alias) && !l.taken {
 			return fmt.Errorf("a %s, not a device that somebody else makes", l.kind)
 		}
-		l.taken, l.raised = true, l.raised || o.Alias == host.AliasUplink && !l.up
+		l.taken = true
+		l.raised = l.raised || (o.Alias == host.AliasUplink && !l.up)
 		n.configure(l, o)
 		if o.Peer == "" {
 			return nil
@@ -152,8 +153,8 @@ func (n *Netns) putLink(o host.Link) error {
 			return err
 		}
 	}
-	if l != nil && (l.kind != o.Type || l.vlan != o.VLANID || l.parent != nil && l.parent.name != o.Parent ||
-		peerNS != nil && (l.peer.ns != peerNS || l.peer.name != peer.Name)) {
+	if l != nil && (l.kind != o.Type || l.vlan != o.VLANID || (l.parent != nil && l.parent.name != o.Parent) ||
+		(peerNS != nil && (l.peer.ns != peerNS || l.peer.name != peer.Name))) {
 		n.deleteLink(l) // it has our name, but cannot be changed into the link that is wanted
 		l = nil
 	}
@@ -201,7 +202,8 @@ func (n *Netns) adaptPeer(o host.Link) error {
 	if peer.Device != "" {
 		return ns.configurePeer(l, peer)
 	}
-	l.mtu, l.noTx = peer.MTU, !peer.TxOffload
+	l.mtu = peer.MTU
+	l.noTx = !peer.TxOffload
 	return nil
 }
 
@@ -246,7 +248,8 @@ func (n *Netns) makeLink(o host.Link, peer host.Peer, peerNS *Netns) (*Link, err
 
 // configure sets those properties of a link that can be changed: MTU, alias, guard, MAC and state.
 func (n *Netns) configure(l *Link, o host.Link) {
-	l.alias, l.guard = o.Alias, o.Guard
+	l.alias = o.Alias
+	l.guard = o.Guard
 	if o.MTU != 0 {
 		l.mtu = o.MTU
 	}
@@ -254,7 +257,9 @@ func (n *Netns) configure(l *Link, o host.Link) {
 		l.noTx = o.TxOff
 	}
 	if o.MAC != (host.MAC{}) {
-		l.mac, l.macSet, l.macOur = packet.MAC(o.MAC), true, true
+		l.mac = packet.MAC(o.MAC)
+		l.macSet = true
+		l.macOur = true
 	}
 	n.setUp(l, !o.Down)
 }
@@ -262,9 +267,11 @@ func (n *Netns) configure(l *Link, o host.Link) {
 // configurePeer configures the container's side of a veth. What the Pod has added or changed there since is left alone.
 func (n *Netns) configurePeer(l *Link, p host.Peer) error {
 	resized := l.mtu != p.MTU
-	l.mtu, l.noTx = p.MTU, !p.TxOffload
+	l.mtu = p.MTU
+	l.noTx = !p.TxOffload
 	if p.MAC != (host.MAC{}) {
-		l.mac, l.macSet = packet.MAC(p.MAC), true
+		l.mac = packet.MAC(p.MAC)
+		l.macSet = true
 	}
 	n.setUp(n.lo, true)
 	n.setUp(l, true)
@@ -316,7 +323,11 @@ func (n *Netns) deleteOurLink(o host.Link) error {
 		if l.raised {
 			n.setUp(l, false)
 		}
-		l.alias, l.guard, l.macOur, l.taken, l.raised = "", false, false, false, false
+		l.alias = ""
+		l.guard = false
+		l.macOur = false
+		l.taken = false
+		l.raised = false
 		return nil
 	}
 	n.deleteLink(l)
@@ -332,7 +343,8 @@ func (n *Netns) putAddress(o host.Address) error {
 		if a.Proto != o.Proto && !l.ours() {
 			return fmt.Errorf("%w: %w", errAssigned, datapath.ErrNotOurs)
 		}
-		a.Proto, a.Deprecated = o.Proto, o.Deprecated
+		a.Proto = o.Proto
+		a.Deprecated = o.Deprecated
 		if a.NoPrefixRoute == o.NoPrefixRoute {
 			return nil
 		}

@@ -225,7 +225,7 @@ func TestChainsAreRebuilt(t *testing.T) {
 			w.exec(n, cmd)
 		}
 		got := dump()
-		if got == clean || c.lost != "" && strings.Contains(got, c.lost) || !strings.Contains(got, c.extra) {
+		if got == clean || (c.lost != "" && strings.Contains(got, c.lost)) || !strings.Contains(got, c.extra) {
 			t.Errorf("%s: dump\n%s", c.cmds, got)
 		}
 		// As the Store does: delete what is not wanted, and make what is missing or differs.
@@ -314,7 +314,8 @@ func TestVethAndCheck(t *testing.T) {
 
 func TestHealth(t *testing.T) {
 	w := newWorld(t)
-	node, ext := w.netns("node"), w.netns("ext")
+	node := w.netns("node")
+	ext := w.netns("ext")
 	w.wire(node, "eth0", []string{"172.18.0.11/16", "fd18::11/64"}, ext, "eth0",
 		[]string{"172.18.0.100/16", "fd18::100/64"})
 	w.apply(node, w.obj("health 30500 service default/web local 2"))

@@ -20,7 +20,8 @@ func (n *Netns) FillConntrack(count int) {
 // ConntrackFull reports whether the table has nf_conntrack_max entries, so that new connections are dropped. Linux may
 // then evict an entry that is not assured; the model never does.
 func (n *Netns) ConntrackFull() bool {
-	limit, others := n.conf["net.netfilter.nf_conntrack_max"], 0
+	limit := n.conf["net.netfilter.nf_conntrack_max"]
+	others := 0
 	if n.cfg.SwitchConnections != nil {
 		others = n.cfg.SwitchConnections()
 	}

@@ -24,13 +24,14 @@ func (n *Netns) Confirm(link string, ip netip.Addr) (packet.MAC, bool) {
 	}
 	k := neighKey{l, ip}
 	ask := func(e *neighbour, state nudState) bool {
-		e.used, e.probes = n.now(), 1
+		e.used = n.now()
+		e.probes = 1
 		n.neigh.setState(e, state, n.now().Add(retransTime))
 		n.q.Run(func() { n.solicit(k, e.mac, netip.Addr{}) })
 		return e.state != state
 	}
 	e := n.neigh.entry(k, n.now())
-	if e != nil && (e.state == nudPermanent || e.state != nudIncomplete && ask(e, nudProbe)) {
+	if e != nil && (e.state == nudPermanent || (e.state != nudIncomplete && ask(e, nudProbe))) {
 		return e.mac, true
 	}
 	if e == nil || e.state != nudIncomplete {

@@ -58,7 +58,8 @@ func tupleOf(p *packet.Packet) tuple {
 	t := tuple{src: p.Src, dst: p.Dst, proto: p.Proto}
 	switch p.Proto {
 	case packet.ProtoTCP, packet.ProtoUDP, packet.ProtoSCTP:
-		t.sport, t.dport = p.SrcPort, p.DstPort
+		t.sport = p.SrcPort
+		t.dport = p.DstPort
 	case packet.ProtoICMP, packet.ProtoICMPv6:
 		t.sport, t.dport = p.ICMPID, icmpPort(p.ICMPType, p.ICMPCode)
 	}
@@ -158,7 +159,8 @@ func (n *Netns) track(c *pkt) bool {
 	e, reply := n.ct.find(k, now)
 	verdict := netfilter.Reopens
 	if e != nil {
-		if verdict = n.refresh(e, p, reply); verdict == netfilter.Reopens || verdict == netfilter.Refuses {
+		verdict = n.refresh(e, p, reply)
+		if verdict == netfilter.Reopens || verdict == netfilter.Refuses {
 			n.ct.remove(e)
 		}
 	}
@@ -170,7 +172,8 @@ func (n *Netns) track(c *pkt) bool {
 				return false
 			}
 			n.ct.serial++
-			e, reply = &conn{orig: k, reply: k.invert(), created: now, serial: n.ct.serial, fi: c.fi}, false
+			e = &conn{orig: k, reply: k.invert(), created: now, serial: n.ct.serial, fi: c.fi}
+			reply = false
 			verdict = n.refresh(e, p, reply)
 		}
 	}
@@ -178,9 +181,12 @@ func (n *Netns) track(c *pkt) bool {
 	case verdict == netfilter.Invalid:
 		c.state = ctInvalid
 	case reply || e.state.Replied:
-		c.ct, c.reply, c.state = e, reply, ctEstablished
+		c.ct = e
+		c.reply = reply
+		c.state = ctEstablished
 	default:
-		c.ct, c.state = e, ctNew
+		c.ct = e
+		c.state = ctNew
 	}
 	return true
 }
@@ -200,7 +206,8 @@ func (c *pkt) forSwitch() (state, mark uint32) {
 	if c.ct == nil {
 		return 0, 0
 	}
-	switch state = openflow.CTTrk; c.state {
+	state = openflow.CTTrk
+	switch c.state {
 	case ctNew:
 		state |= openflow.CTNew
 	case ctEstablished:
@@ -227,7 +234,9 @@ func (n *Netns) trackError(c *pkt) {
 		c.state = ctInvalid
 		return
 	}
-	c.ct, c.reply, c.state = e, reply, ctRelated
+	c.ct = e
+	c.reply = reply
+	c.state = ctRelated
 }
 
 // confirm puts a new entry into the table, when its first packet has passed POSTROUTING or INPUT. It drops the packet
@@ -248,7 +257,8 @@ func (n *Netns) confirm(c *pkt) bool {
 	if n.peek != nil {
 		n.peek.conns = append(n.peek.conns, e)
 	}
-	n.ct.byTuple[e.orig], n.ct.byTuple[e.reply] = e, e
+	n.ct.byTuple[e.orig] = e
+	n.ct.byTuple[e.reply] = e
 	if len(n.ct.byTuple) > n.ct.sweepAt {
 		maps.DeleteFunc(n.ct.byTuple, func(_ tuple, c *conn) bool { return !c.expires.After(now) })
 		n.ct.sweepAt = max(1024, 2*len(n.ct.byTuple))
@@ -310,7 +320,8 @@ func (n *Netns) RestoreConnection(e datapath.OpenConnection) {
 			n.ct.remove(old)
 		}
 	}
-	n.ct.byTuple[c.orig], n.ct.byTuple[c.reply] = c, c
+	n.ct.byTuple[c.orig] = c
+	n.ct.byTuple[c.reply] = c
 }
 
 // FlushConntrack deletes the entries that match any of the tuples, and returns how many there were. Port 0 of a
@@ -327,13 +338,13 @@ func (n *Netns) FlushConntrack(tuples []datapath.Tuple) int {
 }
 
 func (c *conn) selected(t datapath.Tuple) bool {
-	if t.Zone != 0 || t.Proto != 0 && t.Proto != c.orig.proto {
+	if t.Zone != 0 || (t.Proto != 0 && t.Proto != c.orig.proto) {
 		return false
 	}
 	_, dst := c.orig.addrPorts()
 	src, _ := c.reply.addrPorts()
 	is := func(have, want netip.AddrPort) bool {
-		return !want.Addr().IsValid() || have.Addr() == want.Addr() && (want.Port() == 0 || have.Port() == want.Port())
+		return !want.Addr().IsValid() || (have.Addr() == want.Addr() && (want.Port() == 0 || have.Port() == want.Port()))
 	}
 	return is(dst, t.Frontend) && is(src, t.Backend) && (!t.Source.IsValid() || c.orig.src == t.Source) &&
 		(!t.As.IsValid() || c.reply.dst == t.As)

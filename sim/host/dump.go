@@ -94,7 +94,7 @@ func (l *Link) object() host.Link {
 	if l.taken {
 		o.Type = host.LinkDevice
 	}
-	if l.macOur || l.macSet && !l.taken {
+	if l.macOur || (l.macSet && !l.taken) {
 		o.MAC = host.MAC(l.mac)
 	}
 	if l.alias == host.AliasUplink {

@@ -162,7 +162,8 @@ func (n *Netns) reject(c *pkt, with string) {
 
 // matches reports whether every condition of a rule holds.
 func (n *Netns) matches(r *rule, c *pkt) bool {
-	s, p := r.spec, c.p
+	s := r.spec
+	p := c.p
 	if !s.Src.Contains(p.Src) || !s.Dst.Contains(p.Dst) || !s.Proto.Matches(p.Proto) {
 		return false
 	}
@@ -199,7 +200,7 @@ func (n *Netns) match(m host.Match, set *ipset, c *pkt) bool {
 	case host.MatchMultiport:
 		hit := false
 		for _, r := range m.Ports {
-			hit = hit || m.Side != "dports" && r.Contains(p.SrcPort) || m.Side != "sports" && r.Contains(p.DstPort)
+			hit = hit || (m.Side != "dports" && r.Contains(p.SrcPort)) || (m.Side != "sports" && r.Contains(p.DstPort))
 		}
 		return p.Frag != 3 && hit != m.Not
 	case host.MatchSet:

@@ -38,7 +38,7 @@ func parseUint(s string, bits int) (uint64, error) {
 func protoNumber(s string) (uint8, error) {
 	for _, p := range []uint8{packet.ProtoTCP, packet.ProtoUDP, packet.ProtoSCTP, packet.ProtoICMP,
 		packet.ProtoICMPv6} {
-		if packet.ProtoName(p) == s || s == "icmpv6" && p == packet.ProtoICMPv6 {
+		if packet.ProtoName(p) == s || (s == "icmpv6" && p == packet.ProtoICMPv6) {
 			return p, nil
 		}
 	}
@@ -60,7 +60,8 @@ func (n *Netns) execIP(a *args) (string, error) {
 			return "", fmt.Errorf("option %s: not modelled", opt)
 		}
 	}
-	object, command := a.next(), a.next()
+	object := a.next()
+	command := a.next()
 	if command == "" {
 		command = "show"
 	}
@@ -302,7 +303,8 @@ func (n *Netns) execLinkSet(l *Link, a *args) error {
 			if err != nil {
 				return err
 			}
-			l.mac, l.macSet = m, true
+			l.mac = m
+			l.macSet = true
 		case "alias":
 			l.alias = v
 		case "group":
@@ -341,7 +343,12 @@ func (n *Netns) moveTo(l *Link, ns *Netns, name string) {
 	l.peer, peer.peer = nil, nil // so that deleteLink leaves the other side alone
 	n.deleteLink(l)
 	l.peer, peer.peer = peer, l
-	l.ns, l.name, l.upper, l.alias, l.guard, l.made = ns, name, nil, "", false, false
+	l.ns = ns
+	l.name = name
+	l.upper = nil
+	l.alias = ""
+	l.guard = false
+	l.made = false
 	ns.addLink(l)
 }
 
@@ -394,7 +401,8 @@ func (n *Netns) execAddrAdd(a *args, replace bool) error {
 	}
 	o.Proto = proto
 	if old := n.findAddress(l, pre); old != nil && replace {
-		old.Deprecated, old.Proto = o.Deprecated, o.Proto
+		old.Deprecated = o.Deprecated
+		old.Proto = o.Proto
 		return nil
 	}
 	return n.addAddress(&address{Address: o, link: l})

@@ -96,7 +96,8 @@ func (n *Netns) editCommand(e *chainEdit, f host.Family, op string, a *args) err
 		}
 		return a.end()
 	case "-P", "--policy":
-		name, policy := a.next(), a.next()
+		name := a.next()
+		policy := a.next()
 		if policy != "ACCEPT" && policy != "DROP" {
 			return fmt.Errorf("policy %q: Bad policy name (ACCEPT and DROP exist)", policy)
 		}
@@ -294,7 +295,8 @@ func (e *chainEdit) declare(name, policy string) error {
 
 func (n *Netns) execIpset(a *args) (string, error) {
 	exist := a.flag("-exist", "-!", "--exist")
-	op, name := a.next(), a.next()
+	op := a.next()
+	name := a.next()
 	switch verb(op, "create", "add", "del", "destroy", "flush", "list", "save", "test") {
 	case "create":
 		return "", n.execIpsetCreate(name, exist, a)
@@ -337,7 +339,8 @@ func (n *Netns) execIpset(a *args) (string, error) {
 			case s == nil:
 				return "", fmt.Errorf("ipset %s: %w", name, errNoSet)
 			case op == "flush":
-				s.elems, s.lens = map[host.Element]struct{}{}, [129]int{}
+				s.elems = map[host.Element]struct{}{}
+				s.lens = [129]int{}
 			default:
 				if err := n.destroySet(name); err != nil {
 					return "", err

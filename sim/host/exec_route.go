@@ -83,7 +83,8 @@ func parseRouteWords(fam host.Family, a *args) (routeSpec, error) {
 			r.Table, err = parseTable(v)
 		case "metric", "preference", "priority":
 			u, err = parseUint(v, 32)
-			r.Metric, r.metricSet = uint32(u), true
+			r.Metric = uint32(u)
+			r.metricSet = true
 		case "proto", "protocol":
 			r.Proto, err = parseRouteProto(v)
 			r.protoSet = true
@@ -162,9 +163,9 @@ func (n *Netns) execRoute(cmd string, fam host.Family, a *args) error {
 func (n *Netns) execRouteDel(want routeSpec) error {
 	t := n.ip[famIndex(want.Dst.Addr())].table(want.Table)
 	for _, r := range t.bucket(want.Dst) {
-		if want.Via.IsValid() && want.Via != r.Via || want.Dev != "" && want.Dev != r.Dev || want.metricSet &&
-			want.Metric != r.Metric ||
-			want.protoSet && want.Proto != r.Proto || want.Src.IsValid() && want.Src != r.Src || want.Type != r.Type {
+		if (want.Via.IsValid() && want.Via != r.Via) || (want.Dev != "" && want.Dev != r.Dev) || (want.metricSet &&
+			want.Metric != r.Metric) ||
+			(want.protoSet && want.Proto != r.Proto) || (want.Src.IsValid() && want.Src != r.Src) || want.Type != r.Type {
 			continue
 		}
 		t.remove(func(x *route) bool { return x == r }, want.Dst)
@@ -178,7 +179,9 @@ func (n *Netns) execRouteFlush(fam host.Family, a *args) error {
 	if fam == 0 {
 		fam = host.V4
 	}
-	table, dev, all := uint32(host.TableMain), "", false
+	table := uint32(host.TableMain)
+	dev := ""
+	all := false
 	proto := -1
 	if a.done() {
 		return fmt.Errorf("ip route flush needs to know what")
@@ -211,7 +214,7 @@ func (n *Netns) execRouteFlush(fam host.Family, a *args) error {
 		}
 	}
 	n.state(fam).deleteRoutes(func(r *route) bool {
-		return (all && r.Table != host.TableLocal || r.Table == table) && (dev == "" || r.Dev == dev) &&
+		return ((all && r.Table != host.TableLocal) || r.Table == table) && (dev == "" || r.Dev == dev) &&
 			(proto < 0 || int(r.Proto) == proto)
 	})
 	return nil
@@ -271,7 +274,8 @@ func (n *Netns) execRouteGet(a *args) (string, error) {
 
 func (n *Netns) execRule(cmd string, fam host.Family, a *args) error {
 	r := policyRule{Rule: host.Rule{Family: fam, Proto: protoBoot}}
-	prioSet, tableSet := false, false
+	prioSet := false
+	tableSet := false
 	for !a.done() {
 		opt := a.next()
 		v, err := a.value(opt)
@@ -305,7 +309,8 @@ func (n *Netns) execRule(cmd string, fam host.Family, a *args) error {
 			tableSet = true
 		case "pref", "priority", "preference", "order":
 			u, err = parseUint(v, 32)
-			r.Priority, prioSet = uint32(u), true
+			r.Priority = uint32(u)
+			prioSet = true
 		case "proto", "protocol":
 			r.Proto, err = parseRouteProto(v)
 		default:
@@ -324,7 +329,7 @@ func (n *Netns) execRule(cmd string, fam host.Family, a *args) error {
 		st := n.state(fam)
 		i := slices.IndexFunc(st.rules, func(o policyRule) bool {
 			return (!prioSet || o.Priority == r.Priority) && (!tableSet || o.Table == r.Table) &&
-				(r.FwMask == 0 || o.FwMark == r.FwMark && o.FwMask == r.FwMask) &&
+				(r.FwMask == 0 || (o.FwMark == r.FwMark && o.FwMask == r.FwMask)) &&
 				(!r.From.IsValid() || o.From == r.From) && (!r.to.IsValid() || o.to == r.to) &&
 				(r.IIF == "" || o.IIF == r.IIF) &&
 				(prioSet || o.Priority != 0)
@@ -371,7 +376,8 @@ func (n *Netns) execNeigh(cmd string, a *args) error {
 				return err
 			}
 		default:
-			v, opt = opt, "to"
+			v = opt
+			opt = "to"
 		}
 		switch opt {
 		case "lladdr":

@@ -128,7 +128,7 @@ func TestWhoIsAnsweredARP(t *testing.T) {
 		for i, a := range []string{"10.1.0.1/24", "172.18.0.11/16"} {
 			link := fmt.Sprint("r", i)
 			node.AddLink(link, packet.MAC{2, 0, 0, 0, 1, byte(i)}, 1500, func(p *packet.Packet) {
-				answered = answered || p.EthType == packet.EthARP && p.ARPOp == 2 && p.ARPTPA == addr(c.sender)
+				answered = answered || (p.EthType == packet.EthARP && p.ARPOp == 2 && p.ARPTPA == addr(c.sender))
 			})
 			w.exec(node, "ip addr add "+a+" dev "+link)
 		}

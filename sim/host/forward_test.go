@@ -28,7 +28,9 @@ func triangle(t *testing.T) (w *world, client, node, ext *Netns) {
 
 func TestRoutesAndAnswers(t *testing.T) {
 	w, client, node, _ := triangle(t)
-	tcp, udp, sctp := packet.ProtoTCP, packet.ProtoUDP, packet.ProtoSCTP
+	tcp := packet.ProtoTCP
+	udp := packet.ProtoUDP
+	sctp := packet.ProtoSCTP
 	for _, c := range []struct {
 		proto uint8
 		dst   string
@@ -118,7 +120,9 @@ func TestTTL(t *testing.T) {
 // Two routers send a packet back and forth. It is dropped because of its TTL, before the queue reports a loop.
 func TestRoutingLoopEndsByTTL(t *testing.T) {
 	w := newWorld(t)
-	a, b, c := w.netns("a"), w.netns("b"), w.netns("c")
+	a := w.netns("a")
+	b := w.netns("b")
+	c := w.netns("c")
 	w.wire(a, "eth0", []string{"10.0.0.1/24", "fd00::1/64"}, b, "eth0", []string{"10.0.0.2/24", "fd00::2/64"})
 	w.wire(a, "eth1", []string{"10.1.0.1/24", "fd01::1/64"}, c, "eth0", []string{"10.1.0.2/24", "fd01::2/64"})
 	w.exec(a, "ip route add default via 10.0.0.2")

@@ -15,8 +15,10 @@ func (n *Netns) icmpError(c *pkt, typ, code uint8) {
 		return
 	}
 	inner := p.Clone()
-	inner.Mark, inner.VLAN = 0, 0
-	inner.EthSrc, inner.EthDst = packet.MAC{}, packet.MAC{}
+	inner.Mark = 0
+	inner.VLAN = 0
+	inner.EthSrc = packet.MAC{}
+	inner.EthDst = packet.MAC{}
 	e := &packet.Packet{Dst: p.Src, Proto: packet.ProtoICMP, ICMPType: typ, ICMPCode: code, Inner: inner,
 		Trace: p.Trace}
 	if c.fi == 1 {
@@ -63,7 +65,9 @@ func (n *Netns) errorSource(p *packet.Packet) netip.Addr {
 func (n *Netns) answer(c *pkt, e *packet.Packet) {
 	a := n.newPkt(e)
 	if c.ct != nil {
-		a.ct, a.reply, a.state = c.ct, !c.reply, ctRelated
+		a.ct = c.ct
+		a.reply = !c.reply
+		a.state = ctRelated
 	}
 	n.later(a)
 }
@@ -87,7 +91,9 @@ func reset(p *packet.Packet) *packet.Packet {
 		Ack: p.Seq + 1, Trace: p.Trace,
 	}
 	if p.TCPFlags&packet.ACK != 0 {
-		r.TCPFlags, r.Seq, r.Ack = packet.RST, p.Ack, 0
+		r.TCPFlags = packet.RST
+		r.Seq = p.Ack
+		r.Ack = 0
 	}
 	r.SetIPs(p.Dst, p.Src)
 	return r

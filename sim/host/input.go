@@ -173,7 +173,7 @@ func (n *Netns) martian(c *pkt) string {
 	if c.in == n.lo {
 		return ""
 	}
-	if p.Src.IsLoopback() || p.Dst.IsLoopback() && (c.fi == 1 || n.confMax(c.in, 0, "route_localnet") == 0) {
+	if p.Src.IsLoopback() || (p.Dst.IsLoopback() && (c.fi == 1 || n.confMax(c.in, 0, "route_localnet") == 0)) {
 		return "martian: a loopback address from outside"
 	}
 	return ""
@@ -250,7 +250,7 @@ func (n *Netns) badSource(c *pkt, to *route) string {
 		return fmt.Sprintf("martian source %s: an address of %s itself", src, n.Name())
 	}
 	mode := n.confMax(c.in, 0, "rp_filter")
-	if mode == 0 || own && mode != 1 {
+	if mode == 0 || (own && mode != 1) {
 		return ""
 	}
 	f := flow{dst: src, src: c.p.Dst, iif: "lo"}
@@ -261,12 +261,12 @@ func (n *Netns) badSource(c *pkt, to *route) string {
 		f.mark = c.p.Mark
 	}
 	r, err := n.lookup(f)
-	if err != nil || r.Type != host.RouteUnicast && !own {
+	if err != nil || (r.Type != host.RouteUnicast && !own) {
 		return fmt.Sprintf("rp_filter %d on %s: no route back to %s", mode, c.in.name, src)
 	}
 	// On a link without an address Linux treats the loose filter as a strict one. The model has that for WireGuard
 	// only.
-	if (mode == 1 || c.in.wireGuard != nil && len(c.in.addrs[0]) == 0) && r.link != c.in {
+	if (mode == 1 || (c.in.wireGuard != nil && len(c.in.addrs[0]) == 0)) && r.link != c.in {
 		return fmt.Sprintf("rp_filter 1 on %s: the route back to %s is %s", c.in.name, src, routeText(r))
 	}
 	return ""
@@ -396,7 +396,8 @@ func (n *Netns) sendCopy(p *packet.Packet, unfiltered bool, via nextHop) error {
 	n.q.Run(func() {
 		n.catchUp()
 		c := n.newPkt(p.Clone())
-		c.unfiltered, c.via = unfiltered, via
+		c.unfiltered = unfiltered
+		c.via = via
 		err = n.send(c)
 	})
 	return err
@@ -452,7 +453,8 @@ func (n *Netns) send(c *pkt) error {
 		return fmt.Errorf("send to %s: %w", p.Dst, errTooLong)
 	case !p.DF:
 		// The sender of a packet fragments it, in IPv6 as well, to the MTU of the path as far as it was told.
-		if mtu = min(mtu, n.paths.mtu(p.Dst, n.now())); p.Length() > mtu {
+		mtu = min(mtu, n.paths.mtu(p.Dst, n.now()))
+		if p.Length() > mtu {
 			p.MaxFragment = mtu
 		}
 	}
@@ -461,7 +463,8 @@ func (n *Netns) send(c *pkt) error {
 }
 
 func (n *Netns) setRoute(c *pkt, r *route) {
-	c.route, c.out = r, r.link
+	c.route = r
+	c.out = r.link
 	if r.Type == typeLocal {
 		c.out = n.lo
 	}
@@ -496,7 +499,8 @@ func (n *Netns) hook(c *pkt, hook string) bool {
 	if first && !(n.table(st.nf["raw"], c, hook) && n.track(c)) {
 		return false
 	}
-	mark, dst := c.p.Mark, c.p.Dst
+	mark := c.p.Mark
+	dst := c.p.Dst
 	if !n.table(st.nf["mangle"], c, hook) {
 		return false
 	}

@@ -92,7 +92,8 @@ func (s *ipset) del(e host.Element) error {
 
 // contains reports whether the set has the addresses and ports of a packet that a rule names with dirs (src, dst).
 func (s *ipset) contains(p *packet.Packet, dirs []string) bool {
-	a, port := p.Dst, p.DstPort
+	a := p.Dst
+	port := p.DstPort
 	if dirs[0] == "src" {
 		a = p.Src
 	}

@@ -113,7 +113,7 @@ func (n *Netns) edit(t *nfTable) *chainEdit {
 
 func (e *chainEdit) exists(name string) bool {
 	_, changed := e.rules[name]
-	return changed || e.t.chains[name] != nil && !e.gone[name]
+	return changed || (e.t.chains[name] != nil && !e.gone[name])
 }
 
 func (e *chainEdit) rulesOf(name string) []*rule {

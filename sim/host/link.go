@@ -118,7 +118,10 @@ func (n *Netns) AddLink(name string, mac packet.MAC, mtu int, transmit func(*pac
 		mac = n.randomMAC()
 	}
 	if l := n.links[name]; l != nil {
-		l.mac, l.macSet, l.mtu, l.transmit = mac, set, mtu, transmit
+		l.mac = mac
+		l.macSet = set
+		l.mtu = mtu
+		l.transmit = transmit
 		return l
 	}
 	l := &Link{ns: n, name: name, kind: kindHardware, mac: mac, macSet: set, mtu: mtu, up: true, transmit: transmit}
@@ -201,7 +204,8 @@ func (n *Netns) AddFunction(device, representor string) error {
 		return err
 	}
 	f.kind, r.kind = kindHardware, kindHardware
-	f.home, f.homeName = n, device
+	f.home = n
+	f.homeName = device
 	return nil
 }
 
@@ -209,7 +213,8 @@ func (n *Netns) AddFunction(device, representor string) error {
 func (l *Link) goHome() {
 	if l != nil && l.home != nil && l.ns != l.home {
 		l.ns.moveTo(l, l.home, l.homeName)
-		l.mtu, l.noTx = 1500, false
+		l.mtu = 1500
+		l.noTx = false
 	}
 }
 

@@ -143,7 +143,8 @@ func TestLikeLinux(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			want, got := comparableOutput(linux), comparableOutput(out)
+			want := comparableOutput(linux)
+			got := comparableOutput(out)
 			if key := s + want + "|" + got; want != got && !shown[key] {
 				shown[key] = true
 				t.Errorf("after %s: %s\nLinux:\n%s\nmodel:\n%s", c, s, want, got)

@@ -49,9 +49,15 @@ func TestRefusingRoutes(t *testing.T) {
 func TestErrorAboutOwnTranslatedPacket(t *testing.T) {
 	for _, v6 := range []bool{false, true} {
 		g := newGateway(t)
-		tool, to, dst, exp := "iptables", "172.18.9.9", "9.9.9.9", "icmp 3/1"
+		tool := "iptables"
+		to := "172.18.9.9"
+		dst := "9.9.9.9"
+		exp := "icmp 3/1"
 		if v6 {
-			tool, to, dst, exp = "ip6tables", "fd18::9:9", "fd99::9", "icmp 1/3"
+			tool = "ip6tables"
+			to = "fd18::9:9"
+			dst = "fd99::9"
+			exp = "icmp 1/3"
 		}
 		g.exec(g.node, "ip route add default via 172.18.0.100")
 		g.exec(g.node, "ip -6 route add default via fd18::100")
@@ -74,7 +80,8 @@ func TestErrorAboutOwnTranslatedPacket(t *testing.T) {
 // One side of a veth is moved to another namespace, as some CNI plugins do.
 func TestMoveLink(t *testing.T) {
 	w := newWorld(t)
-	node, pod := w.netns("node"), w.netns("pod")
+	node := w.netns("node")
+	pod := w.netns("pod")
 	for _, c := range []string{"ip link add v type veth peer name eth0", "ip link set eth0 netns pod", "ip link set v up",
 		"ip addr add 10.0.0.1/24 dev v"} {
 		w.exec(node, c)
@@ -99,7 +106,9 @@ func TestMoveLink(t *testing.T) {
 // stack has no part in that.
 func TestTransmitAndUpper(t *testing.T) {
 	w := newWorld(t)
-	node, a, b := w.netns("node"), w.netns("a"), w.netns("b")
+	node := w.netns("node")
+	a := w.netns("a")
+	b := w.netns("b")
 	w.wire(a, "eth0", []string{"10.0.0.1/24", "fd00::1/64"}, node, "va", nil)
 	w.wire(b, "eth0", []string{"10.0.0.2/24", "fd00::2/64"}, node, "vb", nil)
 	for from, to := range map[string]string{"va": "vb", "vb": "va"} {

@@ -129,7 +129,8 @@ func (n *Netns) uniquePort(e *conn, want tuple, m manip, r natRange) tuple {
 	}
 	first, last := portRange(*port, icmp)
 	if r.ports.Set && !icmp {
-		first, last = r.ports.First, r.ports.Last
+		first = r.ports.First
+		last = r.ports.Last
 		if *port < first || *port > last {
 			*port = first
 		}

@@ -50,7 +50,8 @@ func newGateway(t *testing.T) *gateway {
 func (g *gateway) fromPod(src packet.MAC, p packet.Packet) string {
 	g.t.Helper()
 	g.sent = nil
-	p.EthSrc, p.EthDst = src, gwMAC
+	p.EthSrc = src
+	p.EthDst = gwMAC
 	if !p.Src.IsValid() {
 		p.Src = addr("10.10.1.2")
 		if p.Dst.Is6() {
@@ -83,9 +84,11 @@ func (g *gateway) answer() string {
 // the mark. The first packet of a connection saves the mark in the connection, and later ones get it from there. The
 // mark selects the SNAT rule.
 func egressRules(v6 bool) []string {
-	tool, eip := "iptables", "172.18.0.50"
+	tool := "iptables"
+	eip := "172.18.0.50"
 	if v6 {
-		tool, eip = "ip6tables", "fd18::50"
+		tool = "ip6tables"
+		eip = "fd18::50"
 	}
 	return []string{
 		tool + " -t mangle -N TOWTANK-PREROUTING",
@@ -112,14 +115,22 @@ func (g *gateway) applyTexts(texts ...string) {
 func TestEgressByMACAndMark(t *testing.T) {
 	for _, v6 := range []bool{false, true} {
 		g := newGateway(t)
-		eip, ext, masq := "172.18.0.50", "172.18.0.100", "172.18.0.11"
+		eip := "172.18.0.50"
+		ext := "172.18.0.100"
+		masq := "172.18.0.11"
 		if v6 {
-			eip, ext, masq = "fd18::50", "fd18::100", "fd18::11"
+			eip = "fd18::50"
+			ext = "fd18::100"
+			masq = "fd18::11"
 		}
 		g.applyTexts(egressRules(v6)...)
-		tool, len, pod := "iptables", "/32", "10.10.1.0/24"
+		tool := "iptables"
+		len := "/32"
+		pod := "10.10.1.0/24"
 		if v6 {
-			tool, len, pod = "ip6tables", "/128 nodad preferred_lft 0", "fd0a::/64"
+			tool = "ip6tables"
+			len = "/128 nodad preferred_lft 0"
+			pod = "fd0a::/64"
 		}
 		g.exec(g.node, "ip addr add "+eip+len+" dev eth0")
 		g.exec(g.node, tool+" -t nat -A POSTROUTING -s "+pod+" ! -o gw0 -j MASQUERADE")
@@ -138,16 +149,18 @@ func TestEgressByMACAndMark(t *testing.T) {
 				t.Errorf("mark %d of %v", c.Mark, c)
 			}
 		}
-		p.TCPFlags, p.SrcPort = 0, 1001
+		p.TCPFlags = 0
+		p.SrcPort = 1001
 		want(t, "virtual MAC: masqueraded", g.fromPod(virtualMAC, p),
 			fmt.Sprintf("%s to %s src=%s dst=%s", ext, pod2, masq, ext))
 		p.SrcPort = 1002
 		want(t, "unknown carrier: fails closed", g.fromPod(packet.MAC{0x0e, 0, 0, 0, 0, 6}, p), "drop")
-		p.Proto, p.DstPort = packet.ProtoUDP, 81
+		p.Proto = packet.ProtoUDP
+		p.DstPort = 81
 		p.SrcPort = 1003
 		got := g.fromPod(carrier, p)
 		if !strings.Contains(got, "to "+pod2+" about") || !strings.Contains(got, "from "+ext) ||
-			!strings.Contains(got, pod2+"]:1003") && !strings.Contains(got, pod2+":1003") {
+			(!strings.Contains(got, pod2+"]:1003") && !strings.Contains(got, pod2+":1003")) {
 			t.Errorf("ICMP error of a translated packet: %s", got)
 		}
 	}
@@ -196,9 +209,15 @@ func TestNodePortByIPSet(t *testing.T) {
 func TestMasqueradeKeepsThePortUnlessTaken(t *testing.T) {
 	for _, v6 := range []bool{false, true} {
 		g := newGateway(t)
-		tool, ext, a, b := "iptables", "172.18.0.100", "10.10.1.2", "10.10.1.3"
+		tool := "iptables"
+		ext := "172.18.0.100"
+		a := "10.10.1.2"
+		b := "10.10.1.3"
 		if v6 {
-			tool, ext, a, b = "ip6tables", "fd18::100", "fd0a::2", "fd0a::3"
+			tool = "ip6tables"
+			ext = "fd18::100"
+			a = "fd0a::2"
+			b = "fd0a::3"
 		}
 		g.exec(g.node, tool+" -t nat -A POSTROUTING -o eth0 -j MASQUERADE")
 		g.exec(g.node, "ip neigh add "+b+" lladdr 0a:00:00:00:00:03 dev gw0")

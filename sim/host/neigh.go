@@ -74,7 +74,8 @@ func newNeighbours() neighbours {
 
 // setState changes the state of an entry and its deadline; a zero time stands for none.
 func (t *neighbours) setState(e *neighbour, s nudState, deadline time.Time) {
-	e.state, e.deadline = s, deadline
+	e.state = s
+	e.deadline = deadline
 	if deadline.IsZero() {
 		delete(t.pending, e.key)
 		return
@@ -177,7 +178,8 @@ func (n *Netns) tickNeighbours() {
 		next := nudIncomplete
 		to := packet.MAC{}
 		if e.state == nudDelay || e.state == nudProbe {
-			next, to = nudProbe, e.mac
+			next = nudProbe
+			to = e.mac
 		}
 		n.neigh.setState(e, next, now.Add(retransTime))
 		src := netip.Addr{}
@@ -240,7 +242,9 @@ func (n *Netns) resolve(c *pkt, hop netip.Addr) {
 // sendTo sends an IP packet to a MAC on its outgoing link.
 func (n *Netns) sendTo(c *pkt, mac packet.MAC) {
 	p := c.p
-	p.EthSrc, p.EthDst, p.VLAN = c.out.mac, mac, 0
+	p.EthSrc = c.out.mac
+	p.EthDst = mac
+	p.VLAN = 0
 	if c.out.KeepMark {
 		p.CTState, p.CTMark = c.forSwitch()
 	}
@@ -269,7 +273,8 @@ func (n *Netns) solicit(k neighKey, to packet.MAC, packetSrc netip.Addr) {
 	}
 	p.Dst, p.EthDst = solicitedNode(k.ip)
 	if to != (packet.MAC{}) {
-		p.Dst, p.EthDst = k.ip, to
+		p.Dst = k.ip
+		p.EthDst = to
 	}
 	p.Src = linkLocal(l.mac)
 	for _, a := range n.local[packetSrc] {
@@ -317,11 +322,12 @@ func linkLocal(m packet.MAC) netip.Addr {
 
 // receiveARP answers ARP requests and learns from ARP packets, as arp_process does.
 func (n *Netns) receiveARP(l *Link, p *packet.Packet) {
-	if p.ARPTPA.IsMulticast() || p.ARPTPA.IsLoopback() && n.confMax(l, 0, "route_localnet") == 0 {
+	if p.ARPTPA.IsMulticast() || (p.ARPTPA.IsLoopback() && n.confMax(l, 0, "route_localnet") == 0) {
 		return
 	}
 	garp := p.ARPSPA == p.ARPTPA
-	answers, ours := false, false
+	answers := false
+	ours := false
 	if p.ARPOp == 1 {
 		answers, ours = n.answersARP(l, p)
 	}
@@ -444,7 +450,7 @@ func (n *Netns) answerND(l *Link, p *packet.Packet) {
 		slices.ContainsFunc(n.local[p.NDTarget], func(a *address) bool { return a.link == l })
 	free := p.Src.IsUnspecified() // it asks whether the address is free
 	group, _ := solicitedNode(p.NDTarget)
-	if !mine && !proxy || free && (p.NDSLL != (packet.MAC{}) || p.Dst != group) {
+	if (!mine && !proxy) || (free && (p.NDSLL != (packet.MAC{}) || p.Dst != group)) {
 		return
 	}
 	answer := &packet.Packet{
@@ -467,7 +473,8 @@ func (n *Netns) answerND(l *Link, p *packet.Packet) {
 		answer.NDTLL = packet.MAC{}
 	}
 	c := n.newPkt(answer)
-	c.local, c.out = true, l
+	c.local = true
+	c.out = l
 	n.resolve(c, p.Src)
 }
 
@@ -494,7 +501,9 @@ func (n *Netns) learn(k neighKey, mac packet.MAC, state nudState, override, crea
 	if !fresh && e.mac == mac && state == nudStale {
 		return // nothing new: a reachable entry must not become stale by this
 	}
-	e.mac, e.updated, e.probes = mac, now, 0
+	e.mac = mac
+	e.updated = now
+	e.probes = 0
 	if state == nudReachable {
 		e.confirmed = now
 	}

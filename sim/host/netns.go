@@ -95,7 +95,8 @@ func New(cfg Config) *Netns {
 	if n.cfg.Now == nil {
 		n.cfg.Now = func() time.Time { return time.Time{} }
 	}
-	n.socks, n.paths = newSockets(), paths{}
+	n.socks = newSockets()
+	n.paths = paths{}
 	n.health = map[uint16]*healthListener{}
 	n.boot(nil)
 	return n
@@ -106,12 +107,14 @@ func (n *Netns) boot(keep []*Link) {
 	events := n.cfg.Events // there are no events during a boot: nobody listens yet
 	n.cfg.Events = nil
 	defer func() { n.cfg.Events = events }()
-	n.links, n.byIndex = map[string]*Link{}, nil
+	n.links = map[string]*Link{}
+	n.byIndex = nil
 	n.local = map[netip.Addr][]*address{}
 	n.neigh = newNeighbours()
 	n.ct = newConntrack()
 	n.sets = map[string]*ipset{}
-	n.recent, n.counters = recentLists{}, map[string]bool{}
+	n.recent = recentLists{}
+	n.counters = map[string]bool{}
 	n.ours = map[string]string{}
 	n.bootSysctls()
 	for i, f := range []host.Family{host.V4, host.V6} {
@@ -170,7 +173,8 @@ func (n *Netns) Close() {
 				n.deleteLink(l)
 			}
 		}
-		n.socks, n.paths = newSockets(), paths{}
+		n.socks = newSockets()
+		n.paths = paths{}
 	})
 }
 

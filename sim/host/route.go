@@ -84,7 +84,8 @@ func (t *fib) remove(match func(*route) bool, dst netip.Prefix) int {
 			r.link.routes--
 		}
 		if r.Src.IsValid() {
-			if t.st.bySrc[r.Src]--; t.st.bySrc[r.Src] == 0 {
+			t.st.bySrc[r.Src]--
+			if t.st.bySrc[r.Src] == 0 {
 				delete(t.st.bySrc, r.Src)
 			}
 		}
@@ -333,7 +334,7 @@ func (n *Netns) addRoute(o host.Route, replace bool) error {
 		// In IPv6, onlink is refused if the main table has a route to the gateway by another link
 		// (ip6_route_check_nh_onlink).
 		if x := st.table(host.TableMain).lookup(o.Via, nil); x != nil && x.Dst.Bits() > 0 &&
-			(x.Type == typeLocal || x.Type == host.RouteUnicast && x.link != r.link) {
+			(x.Type == typeLocal || (x.Type == host.RouteUnicast && x.link != r.link)) {
 			return bad(said("Error: Nexthop has invalid gateway or device mismatch."))
 		}
 	}

@@ -99,7 +99,8 @@ func (n *Netns) Connect(proto uint8, port uint16, remote netip.AddrPort,
 	return func() bool {
 		all := n.socks.clients[k]
 		left := slices.DeleteFunc(all, func(c *client) bool { return c == made })
-		if n.socks.clients[k] = left; len(left) == 0 {
+		n.socks.clients[k] = left
+		if len(left) == 0 {
 			delete(n.socks.clients, k)
 		}
 		return len(left) < len(all)
@@ -110,7 +111,7 @@ func (n *Netns) Connect(proto uint8, port uint16, remote netip.AddrPort,
 // accepts only its own five-tuple.
 func (s *sockets) client(proto uint8, local, remote netip.AddrPort) func(*packet.Packet) {
 	for _, c := range s.clients[listenKey{proto: proto, port: local.Port()}] {
-		if !c.remote.IsValid() || c.remote == remote && (!c.local.IsValid() || c.local == local.Addr()) {
+		if !c.remote.IsValid() || (c.remote == remote && (!c.local.IsValid() || c.local == local.Addr())) {
 			return c.take
 		}
 	}
@@ -167,7 +168,8 @@ func (n *Netns) socket(c *pkt) {
 	case packet.ProtoTCP:
 		n.tcpSocket(c)
 	case packet.ProtoUDP, packet.ProtoSCTP:
-		local, remote := netip.AddrPortFrom(p.Dst, p.DstPort), netip.AddrPortFrom(p.Src, p.SrcPort)
+		local := netip.AddrPortFrom(p.Dst, p.DstPort)
+		remote := netip.AddrPortFrom(p.Src, p.SrcPort)
 		if fn := n.socks.client(p.Proto, local, remote); fn != nil {
 			fn(p)
 			return
@@ -202,9 +204,11 @@ func (n *Netns) icmpSocket(c *pkt) {
 		if p.TooBig() && n.peek == nil {
 			n.paths.learn(p.Inner.Dst, p.PathMTU, n.now())
 		}
-		port, remote := p.Inner.SrcPort, p.Inner.DstPort
+		port := p.Inner.SrcPort
+		remote := p.Inner.DstPort
 		if p.Inner.Proto == packet.ProtoICMP || p.Inner.Proto == packet.ProtoICMPv6 {
-			port, remote = p.Inner.ICMPID, 0
+			port = p.Inner.ICMPID
+			remote = 0
 		}
 		local := netip.AddrPortFrom(p.Inner.Src, port)
 		if fn := n.socks.client(p.Inner.Proto, local, netip.AddrPortFrom(p.Inner.Dst, remote)); fn != nil {

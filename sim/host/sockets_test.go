@@ -23,7 +23,8 @@ func TestConnectedSocketAcceptsOnlyItsPeer(t *testing.T) {
 			t.Fatal(err)
 		}
 		send := func(from *Netns, source, destination string, payload string) {
-			src, dst := netip.MustParseAddrPort(source), netip.MustParseAddrPort(destination)
+			src := netip.MustParseAddrPort(source)
+			dst := netip.MustParseAddrPort(destination)
 			p := &packet.Packet{Proto: proto, Src: src.Addr(), Dst: dst.Addr(), SrcPort: src.Port(),
 				DstPort: dst.Port(), Payload: payload}
 			if proto == packet.ProtoTCP {
@@ -39,7 +40,8 @@ func TestConnectedSocketAcceptsOnlyItsPeer(t *testing.T) {
 		if received != 0 {
 			t.Errorf("protocol %d: the socket has accepted %d packets of other connections", proto, received)
 		}
-		if send(node, "10.1.0.1:8080", "10.1.0.2:7000", "reply"); received != 1 {
+		send(node, "10.1.0.1:8080", "10.1.0.2:7000", "reply")
+		if received != 1 {
 			t.Errorf("protocol %d: the socket has accepted %d packets of its peer, want 1", proto, received)
 		}
 		done()

@@ -70,13 +70,14 @@ func (n *Netns) source6(l *Link, dst netip.Addr) netip.Addr {
 	for _, o := range n.byIndex {
 		for _, a := range o.addrs[1] {
 			ip := a.Prefix.Addr()
-			if ip.IsLoopback() || ip.IsLinkLocalUnicast() && (o != l || !dst.IsLinkLocalUnicast()) {
+			if ip.IsLoopback() || (ip.IsLinkLocalUnicast() && (o != l || !dst.IsLinkLocalUnicast())) {
 				continue
 			}
 			score := [4]int{btoi(ip == dst), btoi(!a.Deprecated), btoi(o == l),
 				min(commonBits(ip, dst), a.Prefix.Bits())}
 			if best == nil || !less(score, bestScore) {
-				best, bestScore = a, score
+				best = a
+				bestScore = score
 			}
 		}
 	}
@@ -103,7 +104,8 @@ func btoi(b bool) int {
 }
 
 func commonBits(a, b netip.Addr) int {
-	x, y := a.As16(), b.As16()
+	x := a.As16()
+	y := b.As16()
 	n := 0
 	for i := range x {
 		d := x[i] ^ y[i]

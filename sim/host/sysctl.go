@@ -79,7 +79,7 @@ func (n *Netns) place(name string) (m map[string]int, key string, err error) {
 	bad := fmt.Errorf("sysctl: cannot stat /proc/sys/%s: no such setting, or not modelled",
 		strings.NewReplacer(".", "/", "/", ".").Replace(name))
 	w := strings.Split(name, ".")
-	if len(w) != 5 || w[0] != "net" || w[1] != "ipv4" && w[1] != "ipv6" || w[2] != directoryOf(w[4]) {
+	if len(w) != 5 || w[0] != "net" || (w[1] != "ipv4" && w[1] != "ipv6") || w[2] != directoryOf(w[4]) {
 		return nil, "", bad
 	}
 	fi := int(w[1][3]-'4') / 2

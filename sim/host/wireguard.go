@@ -213,8 +213,10 @@ func (n *Netns) unseal(outer *packet.Packet) bool {
 	if i < 0 {
 		return false
 	}
-	l, s := n.byIndex[i], outer.Sealed
-	w, where := l.wireGuard, "link "+l.name
+	l := n.byIndex[i]
+	s := outer.Sealed
+	w := l.wireGuard
+	where := "link " + l.name
 	switch {
 	case s == nil:
 		n.drop(where, "no packet of WireGuard")
@@ -236,7 +238,8 @@ func (n *Netns) unseal(outer *packet.Packet) bool {
 	default:
 		n.step(where, "decrypted")
 		c := n.newPkt(s.Packet)
-		c.in, c.p.Decrypted = l, true
+		c.in = l
+		c.p.Decrypted = true
 		n.q.Add(func() { n.input(c) })
 	}
 	return true

@@ -158,9 +158,15 @@ func (w *world) send(from *Netns, p *packet.Packet) string {
 			p.TCPFlags = packet.SYN
 		}
 	case packet.ProtoICMP:
-		p.ICMPType, p.ICMPID, p.SrcPort, port = packet.ICMPEchoRequest, nextPort, 0, nextPort
+		p.ICMPType = packet.ICMPEchoRequest
+		p.ICMPID = nextPort
+		p.SrcPort = 0
+		port = nextPort
 	case packet.ProtoICMPv6:
-		p.ICMPType, p.ICMPID, p.SrcPort, port = packet.ICMPv6EchoRequest, nextPort, 0, nextPort
+		p.ICMPType = packet.ICMPv6EchoRequest
+		p.ICMPID = nextPort
+		p.SrcPort = 0
+		port = nextPort
 	}
 	got := "drop"
 	done, err := from.Bind(p.Proto, port, func(in *packet.Packet) {

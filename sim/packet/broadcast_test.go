@@ -7,7 +7,8 @@ import (
 )
 
 func TestBroadcastsOfManyAreNoLoop(t *testing.T) {
-	q, heard := &packet.Queue{Hosts: 100}, 0
+	q := &packet.Queue{Hosts: 100}
+	heard := 0
 	q.Add(func() {
 		for range 2 * 100 * 100 {
 			q.Add(func() { heard++ })

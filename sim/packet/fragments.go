@@ -26,7 +26,8 @@ func cutFrame(frame []byte, id uint32, first, later int) (fragments [][]byte) {
 		head += vlanHeader
 	}
 	ip := frame[head:]
-	size, v6 := ip4Header, ip[0]>>4 == 6
+	size := ip4Header
+	v6 := ip[0]>>4 == 6
 	if v6 {
 		size = ip6Header
 	}

@@ -61,7 +61,8 @@ func appendIP(b []byte, p *Packet) ([]byte, error) {
 	start := len(b)
 	head := ip4Header
 	if v6 {
-		if head = ip6Header; p.Frag != 0 {
+		head = ip6Header
+		if p.Frag != 0 {
 			head += fragHeader
 		}
 	}
@@ -88,7 +89,8 @@ func appendIP(b []byte, p *Packet) ([]byte, error) {
 }
 
 func putIPv4(h []byte, p *Packet) {
-	h[0], h[1] = 0x45, p.TOS
+	h[0] = 0x45
+	h[1] = p.TOS
 	be.PutUint16(h[2:], uint16(len(h)))
 	var frag uint16
 	switch {
@@ -100,20 +102,24 @@ func putIPv4(h []byte, p *Packet) {
 		frag = dontFrag
 	}
 	be.PutUint16(h[6:], frag)
-	h[8], h[9] = p.TTL, p.Proto
+	h[8] = p.TTL
+	h[9] = p.Proto
 	copy(h[12:], p.Src.AsSlice())
 	copy(h[16:], p.Dst.AsSlice())
 	be.PutUint16(h[10:], checksum.Sum(0).Add(h[:ip4Header]).Fold())
 }
 
 func putIPv6(h []byte, p *Packet) {
-	h[0], h[1] = 0x60|p.TOS>>4, p.TOS<<4
+	h[0] = 0x60 | p.TOS>>4
+	h[1] = p.TOS << 4
 	be.PutUint16(h[4:], uint16(len(h)-ip6Header))
-	h[6], h[7] = p.Proto, p.TTL
+	h[6] = p.Proto
+	h[7] = p.TTL
 	copy(h[8:], p.Src.AsSlice())
 	copy(h[24:], p.Dst.AsSlice())
 	if p.Frag != 0 {
-		h[6], h[ip6Header] = fragmentHeader, p.Proto
+		h[6] = fragmentHeader
+		h[ip6Header] = p.Proto
 		off := uint16(1)
 		if p.Frag == 3 {
 			off = laterFrag << 3
@@ -215,7 +221,9 @@ func Unmarshal(b []byte) (p *Packet, rest []byte, err error) {
 		if len(b) < arpLength {
 			return nil, nil, fmt.Errorf("ARP of %d bytes, want %d", len(b), arpLength)
 		}
-		p.ARPOp, p.ARPSHA, p.ARPTHA = be.Uint16(b[6:]), MAC(b[8:14]), MAC(b[18:24])
+		p.ARPOp = be.Uint16(b[6:])
+		p.ARPSHA = MAC(b[8:14])
+		p.ARPTHA = MAC(b[18:24])
 		p.ARPSPA, p.ARPTPA = netip.AddrFrom4([4]byte(b[14:18])), netip.AddrFrom4([4]byte(b[24:28]))
 		return p, b[arpLength:], nil
 	case EthIPv4, EthIPv6:
@@ -238,8 +246,11 @@ func (p *Packet) unmarshalIP(b []byte) (int, error) {
 		if head < ip4Header || n < head || head > len(b) {
 			return 0, fmt.Errorf("IPv4 header of %d bytes in a packet of %d, %d are there", head, n, len(b))
 		}
-		p.Size, n = n, min(n, len(b))
-		p.TOS, p.TTL, p.Proto = b[1], b[8], b[9]
+		p.Size = n
+		n = min(n, len(b))
+		p.TOS = b[1]
+		p.TTL = b[8]
+		p.Proto = b[9]
 		p.Src, p.Dst = netip.AddrFrom4([4]byte(b[12:16])), netip.AddrFrom4([4]byte(b[16:20]))
 		frag := be.Uint16(b[6:])
 		p.DF = frag&dontFrag != 0
@@ -250,8 +261,11 @@ func (p *Packet) unmarshalIP(b []byte) (int, error) {
 		return 0, fmt.Errorf("no IPv6 header in %d bytes", len(b))
 	}
 	n := ip6Header + int(be.Uint16(b[4:]))
-	p.Size, n = n, min(n, len(b))
-	p.TOS, p.Proto, p.TTL = b[0]<<4|b[1]>>4, b[6], b[7]
+	p.Size = n
+	n = min(n, len(b))
+	p.TOS = b[0]<<4 | b[1]>>4
+	p.Proto = b[6]
+	p.TTL = b[7]
 	p.Src, p.Dst = netip.AddrFrom16([16]byte(b[8:24])), netip.AddrFrom16([16]byte(b[24:40]))
 	l4 := b[ip6Header:n]
 	if p.Proto == fragmentHeader {
@@ -292,14 +306,16 @@ func (p *Packet) unmarshalL4(b []byte) error {
 		if p.Proto == ProtoTCP {
 			p.Seq = be.Uint32(b[4:])
 			if len(b) >= 14 {
-				p.Ack, p.TCPFlags = be.Uint32(b[8:]), b[13]
+				p.Ack = be.Uint32(b[8:])
+				p.TCPFlags = b[13]
 			}
 		}
 	case ProtoICMP, ProtoICMPv6:
 		if len(b) < 8 {
 			return short(8)
 		}
-		p.ICMPType, p.ICMPCode = b[0], b[1]
+		p.ICMPType = b[0]
+		p.ICMPCode = b[1]
 		return p.unmarshalICMP(b[4:])
 	}
 	return nil
@@ -339,18 +355,23 @@ func MarshalUDP(p *Packet, data []byte) ([]byte, error) { return MarshalData(p, 
 // MarshalData returns the frame of a UDP or TCP packet that carries data.
 func MarshalData(p *Packet, data []byte) ([]byte, error) {
 	q := *p
-	q.Size, q.MaxFragment, q.Inner = 0, 0, nil
+	q.Size = 0
+	q.MaxFragment = 0
+	q.Inner = nil
 	q.Size = q.Length() + len(data)
 	b, err := Marshal(&q)
 	if err != nil {
 		return nil, err
 	}
-	header, sum := udpHeader, 6
+	header := udpHeader
+	sum := 6
 	if p.Proto == ProtoTCP {
-		header, sum = tcpHeader, 16
+		header = tcpHeader
+		sum = 16
 	}
 	l4 := b[len(b)-header-len(data):]
 	copy(l4[header:], data)
-	l4[sum], l4[sum+1] = 0, 0
+	l4[sum] = 0
+	l4[sum+1] = 0
 	return b, checksumL4(l4, &q)
 }

@@ -8,50 +8,87 @@ import (
 )
 
 func frames() []*Packet {
-	a, b := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2")
-	a6, b6 := netip.MustParseAddr("fd00::1"), netip.MustParseAddr("fd00::2")
-	src, dst := MAC{2, 0, 0, 0, 0, 1}, MAC{2, 0, 0, 0, 0, 2}
+	a := netip.MustParseAddr("10.0.0.1")
+	b := netip.MustParseAddr("10.0.0.2")
+	a6 := netip.MustParseAddr("fd00::1")
+	b6 := netip.MustParseAddr("fd00::2")
+	src := MAC{2, 0, 0, 0, 0, 1}
+	dst := MAC{2, 0, 0, 0, 0, 2}
 	var out []*Packet
 	add := func(p Packet) {
-		p.EthSrc, p.EthDst = src, dst
+		p.EthSrc = src
+		p.EthDst = dst
 		out = append(out, &p)
 	}
 	add(Packet{EthType: EthARP, ARPOp: 1, ARPSHA: src, ARPSPA: a, ARPTPA: b})
 	for _, v6 := range []bool{false, true} {
-		s, d, eth, icmp, echo, unreachable := a, b, EthIPv4, ProtoICMP, ICMPEchoRequest, ICMPUnreachable
+		s := a
+		d := b
+		eth := EthIPv4
+		icmp := ProtoICMP
+		echo := ICMPEchoRequest
+		unreachable := ICMPUnreachable
 		if v6 {
-			s, d, eth, icmp, echo, unreachable = a6, b6, EthIPv6, ProtoICMPv6, ICMPv6EchoRequest, ICMPv6Unreachable
+			s = a6
+			d = b6
+			eth = EthIPv6
+			icmp = ProtoICMPv6
+			echo = ICMPv6EchoRequest
+			unreachable = ICMPv6Unreachable
 		}
 		ip := Packet{EthType: eth, Src: s, Dst: d, TTL: 64, TOS: 0x28}
 		tcp := ip
-		tcp.Proto, tcp.SrcPort, tcp.DstPort, tcp.TCPFlags, tcp.Seq, tcp.Ack, tcp.VLAN, tcp.VLANPriority = ProtoTCP, 40000, 80,
-			SYN|ACK, 7, 9, 0x1005, 3
+		tcp.Proto = ProtoTCP
+		tcp.SrcPort = 40000
+		tcp.DstPort = 80
+		tcp.TCPFlags = SYN | ACK
+		tcp.Seq = 7
+		tcp.Ack = 9
+		tcp.VLAN = 0x1005
+		tcp.VLANPriority = 3
 		add(tcp)
 		udp := ip
-		udp.Proto, udp.SrcPort, udp.DstPort, udp.Size = ProtoUDP, 40000, 53, 1400
+		udp.Proto = ProtoUDP
+		udp.SrcPort = 40000
+		udp.DstPort = 53
+		udp.Size = 1400
 		add(udp)
 		for _, frag := range []uint8{1, 3} {
 			f := ip
-			f.Proto, f.Frag = ProtoUDP, frag
+			f.Proto = ProtoUDP
+			f.Frag = frag
 			if frag == 1 {
-				f.SrcPort, f.DstPort = 1, 2
+				f.SrcPort = 1
+				f.DstPort = 2
 			}
 			add(f)
 		}
 		ping := ip
-		ping.Proto, ping.ICMPType, ping.ICMPID, ping.ICMPSeq = icmp, echo, 5, 6
+		ping.Proto = icmp
+		ping.ICMPType = echo
+		ping.ICMPID = 5
+		ping.ICMPSeq = 6
 		add(ping)
 		sctp := ip
-		sctp.Proto, sctp.SrcPort, sctp.DstPort = ProtoSCTP, 3, 4
+		sctp.Proto = ProtoSCTP
+		sctp.SrcPort = 3
+		sctp.DstPort = 4
 		add(sctp)
 		inner := tcp
-		inner.VLAN, inner.VLANPriority = 0, 0
+		inner.VLAN = 0
+		inner.VLANPriority = 0
 		e := ip
-		e.Proto, e.ICMPType, e.ICMPCode, e.Inner = icmp, unreachable, 3, &inner
+		e.Proto = icmp
+		e.ICMPType = unreachable
+		e.ICMPCode = 3
+		e.Inner = &inner
 		add(e)
 		if v6 {
 			nd := ip
-			nd.Proto, nd.ICMPType, nd.NDTarget, nd.NDTLL = ProtoICMPv6, ICMPv6NeighAdvert, a6, src
+			nd.Proto = ProtoICMPv6
+			nd.ICMPType = ICMPv6NeighAdvert
+			nd.NDTarget = a6
+			nd.NDTLL = src
 			add(nd)
 		}
 	}

@@ -167,8 +167,8 @@ func (p *Packet) Fragmented() bool { return p.MaxFragment > 0 && p.Size > p.MaxF
 
 // TooBig reports whether the packet is the error that says so of another one.
 func (p *Packet) TooBig() bool {
-	return p.Proto == ProtoICMP && p.ICMPType == ICMPUnreachable && p.ICMPCode == CodeFragmentationNeeded ||
-		p.Proto == ProtoICMPv6 && p.ICMPType == ICMPv6PacketTooBig
+	return (p.Proto == ProtoICMP && p.ICMPType == ICMPUnreachable && p.ICMPCode == CodeFragmentationNeeded) ||
+		(p.Proto == ProtoICMPv6 && p.ICMPType == ICMPv6PacketTooBig)
 }
 
 // Lengths of headers in bytes.
@@ -231,7 +231,8 @@ func (p *Packet) IsICMPError() bool {
 
 // SetIPs sets source and destination and the Ethernet type that their family has.
 func (p *Packet) SetIPs(src, dst netip.Addr) {
-	p.Src, p.Dst = src, dst
+	p.Src = src
+	p.Dst = dst
 	p.EthType = EthIPv4
 	if dst.Is6() {
 		p.EthType = EthIPv6

@@ -48,7 +48,9 @@ func (q *Queue) Err() error { return q.err }
 func (q *Queue) drain() {
 	q.running = true
 	defer func() {
-		q.todo, q.head, q.running = nil, 0, false
+		q.todo = nil
+		q.head = 0
+		q.running = false
 	}()
 	for ; q.head < len(q.todo); q.head++ {
 		if q.head >= max(MaxDeliveries, 4*q.Hosts*q.Hosts) {

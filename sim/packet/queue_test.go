@@ -13,7 +13,8 @@ func TestQueueRunsInOrderAndStopsLoops(t *testing.T) {
 	if got != "abc" {
 		t.Errorf("got %s, want abc", got)
 	}
-	n, told := 0, 0
+	n := 0
+	told := 0
 	q.OnLoop = func(error) { told++ }
 	var loop func()
 	loop = func() { n++; q.Add(loop) }

@@ -57,7 +57,7 @@ func Opens(p *packet.Packet, loose bool) bool {
 	switch p.Proto {
 	case packet.ProtoTCP:
 		s := segmentOf(p.TCPFlags)
-		return s == syn || s == ack && loose
+		return s == syn || (s == ack && loose)
 	case packet.ProtoICMP:
 		const timestamp, information, addressMask = 13, 15, 17
 		t := p.ICMPType
@@ -78,11 +78,13 @@ func (s *State) Update(p *packet.Packet, reply bool, age time.Duration) (v Verdi
 	case packet.ProtoTCP:
 		v, lives = s.tcp.update(segmentOf(p.TCPFlags), reply, s.Replied)
 	case packet.ProtoUDP:
-		if lives = udp; s.Replied && age > streamAfter {
+		lives = udp
+		if s.Replied && age > streamAfter {
 			lives = udpStream
 		}
 	case packet.ProtoSCTP: // chunks are not modelled: the reply completes the handshake
-		if lives = sctpCookieWait; s.Replied || reply {
+		lives = sctpCookieWait
+		if s.Replied || reply {
 			lives = sctpEstablished
 		}
 	case packet.ProtoICMP:
@@ -92,7 +94,7 @@ func (s *State) Update(p *packet.Packet, reply bool, age time.Duration) (v Verdi
 	default:
 		lives = generic
 	}
-	s.Replied = s.Replied || reply && v == Belongs
+	s.Replied = s.Replied || (reply && v == Belongs)
 	return v, lives
 }
 
@@ -113,5 +115,5 @@ func (s *State) Closing() bool { return s.tcp.state >= finWait }
 
 // IsOpen reports whether the entry is one of UDP, or of a TCP connection that has not ended.
 func (s *State) IsOpen(proto uint8) bool {
-	return proto == packet.ProtoUDP || proto == packet.ProtoTCP && s.tcp.state < timeWait
+	return proto == packet.ProtoUDP || (proto == packet.ProtoTCP && s.tcp.state < timeWait)
 }

@@ -133,7 +133,7 @@ func (t *tcp) update(g segment, reply, replied bool) (Verdict, Timeout) {
 	was, next := t.state, t.state.next(g, reply)
 	answersSyn := t.last == syn && t.lastReply != reply
 	if next == synSent && was >= timeWait {
-		if t.closing || t.last == rst && t.lastReply == reply {
+		if t.closing || (t.last == rst && t.lastReply == reply) {
 			return Reopens, ""
 		}
 		next = ignored
@@ -142,9 +142,12 @@ func (t *tcp) update(g segment, reply, replied bool) (Verdict, Timeout) {
 	case next == invalid:
 		return Invalid, ""
 	case next == ignored && g == synAck && answersSyn: // the ends have begun anew
-		next, t.closing, t.challenged = synRecv, false, false
+		next = synRecv
+		t.closing = false
+		t.challenged = false
 	case next == ignored:
-		t.last, t.lastReply = g, reply
+		t.last = g
+		t.lastReply = reply
 		if g == syn && !reply {
 			t.challenged = was == lastAck
 		}
@@ -155,8 +158,11 @@ func (t *tcp) update(g segment, reply, replied bool) (Verdict, Timeout) {
 	case next == synRecv && g == ack && t.both:
 		next = established
 	}
-	t.state, t.last, t.lastReply = next, g, reply
-	t.closing, t.both = t.closing || next == finWait, t.both || next == synSent2
+	t.state = next
+	t.last = g
+	t.lastReply = reply
+	t.closing = t.closing || next == finWait
+	t.both = t.both || next == synSent2
 	switch {
 	case replied:
 	case g == rst:
