@@ -24,10 +24,10 @@ type address struct {
 	secondary bool // an IPv4 address whose subnet has another, earlier address on the link
 }
 
-var errAssigned = said("Error: ipv4: Address already assigned.")
+var errAddressAssigned = toolError("Error: ipv4: Address already assigned.")
 
 func (n *Netns) findAddress(l *Link, p netip.Prefix) *address {
-	for _, a := range n.local[p.Addr()] {
+	for _, a := range n.addrsByIP[p.Addr()] {
 		if a.link == l && a.Prefix == p {
 			return a
 		}
@@ -38,33 +38,33 @@ func (n *Netns) findAddress(l *Link, p netip.Prefix) *address {
 // addAddress puts an address on its link, with its local and connected routes.
 func (n *Netns) addAddress(a *address) error {
 	ip := a.Prefix.Addr()
-	fi := famIndex(ip)
+	family := famIndex(ip)
 	l := a.link
-	for _, o := range n.local[ip] {
-		if o.link == l && (fi == 1 || o.Prefix == a.Prefix) {
-			return fmt.Errorf("address %s on %s: %w", a.Prefix, l.name, errAssigned)
+	for _, o := range n.addrsByIP[ip] {
+		if o.link == l && (family == 1 || o.Prefix == a.Prefix) {
+			return fmt.Errorf("address %s on %s: %w", a.Prefix, l.name, errAddressAssigned)
 		}
 	}
-	if fi == 0 {
+	if family == 0 {
 		for _, o := range l.addrs[0] {
 			if !o.secondary && o.Prefix.Masked() == a.Prefix.Masked() {
 				a.secondary = true
 			}
 		}
 	}
-	i := len(l.addrs[fi])
+	i := len(l.addrs[family])
 	if !a.secondary {
-		for i > 0 && l.addrs[fi][i-1].secondary {
+		for i > 0 && l.addrs[family][i-1].secondary {
 			i--
 		}
 	}
-	l.addrs[fi] = slices.Insert(l.addrs[fi], i, a)
-	n.local[ip] = append(n.local[ip], a)
+	l.addrs[family] = slices.Insert(l.addrs[family], i, a)
+	n.addrsByIP[ip] = append(n.addrsByIP[ip], a)
 	n.addLocalRoute(a)
 	if l.up {
 		n.addConnectedRoute(a)
 	}
-	n.event(datapath.AddressEvent{Addr: ip, Link: l.name, Present: true})
+	n.emitEvent(datapath.AddressEvent{Addr: ip, Link: l.name, Present: true})
 	return nil
 }
 
@@ -127,41 +127,41 @@ func (n *Netns) addConnectedRoute(a *address) {
 func (n *Netns) removeAddress(a *address, promote bool) {
 	ip := a.Prefix.Addr()
 	l := a.link
-	fi := famIndex(ip)
+	family := famIndex(ip)
 	subnet := a.Prefix.Masked()
-	var heirs []*address
-	if fi == 0 && !a.secondary {
+	var secondaries []*address
+	if family == 0 && !a.secondary {
 		for _, o := range l.addrs[0] {
 			if o != a && o.secondary && o.Prefix.Masked() == subnet {
-				heirs = append(heirs, o)
+				secondaries = append(secondaries, o)
 			}
 		}
 	}
 	if !promote {
-		for _, o := range heirs {
+		for _, o := range secondaries {
 			n.removeAddress(o, false)
 		}
-		heirs = nil
+		secondaries = nil
 	}
-	l.addrs[fi] = slices.DeleteFunc(l.addrs[fi], func(o *address) bool { return o == a })
-	n.local[ip] = slices.DeleteFunc(n.local[ip], func(o *address) bool { return o == a })
-	gone := len(n.local[ip]) == 0
-	if gone {
-		delete(n.local, ip)
+	l.addrs[family] = slices.DeleteFunc(l.addrs[family], func(o *address) bool { return o == a })
+	n.addrsByIP[ip] = slices.DeleteFunc(n.addrsByIP[ip], func(o *address) bool { return o == a })
+	lastCopy := len(n.addrsByIP[ip]) == 0
+	if lastCopy {
+		delete(n.addrsByIP, ip)
 	}
-	st := n.ip[fi]
+	st := n.ip[family]
 	st.table(host.TableLocal).remove(func(r *route) bool {
 		return r.link == l && r.Type == typeLocal && r.Dst.Addr() == ip && r.Dst.IsSingleIP()
 	}, netip.PrefixFrom(ip, ip.BitLen()))
 	if !a.secondary {
-		stillThere := slices.ContainsFunc(l.addrs[fi], func(o *address) bool {
+		stillThere := slices.ContainsFunc(l.addrs[family], func(o *address) bool {
 			return !o.secondary && !o.NoPrefixRoute && o.Prefix.Masked() == subnet
 		})
 		if !stillThere {
 			st.table(host.TableMain).remove(func(r *route) bool { return r.link == l && r.Proto == protoKernel },
 				subnet)
 		}
-		if fi == 0 && subnet.Bits() < 31 {
+		if family == 0 && subnet.Bits() < 31 {
 			bc := netip.PrefixFrom(broadcastOf(a.Prefix), 32)
 			st.table(host.TableLocal).remove(func(r *route) bool {
 				return r.link == l && r.Type == typeBroadcast &&
@@ -169,31 +169,31 @@ func (n *Netns) removeAddress(a *address, promote bool) {
 			}, bc)
 		}
 	}
-	if len(heirs) > 0 {
-		h := heirs[0]
-		h.secondary = false
-		rest := slices.DeleteFunc(slices.Clone(l.addrs[0]), func(o *address) bool { return o == h })
+	if len(secondaries) > 0 {
+		promoted := secondaries[0]
+		promoted.secondary = false
+		rest := slices.DeleteFunc(slices.Clone(l.addrs[0]), func(o *address) bool { return o == promoted })
 		i := len(rest)
 		for i > 0 && rest[i-1].secondary {
 			i--
 		}
-		l.addrs[0] = slices.Insert(rest, i, h)
-		n.addLocalRoute(h)
+		l.addrs[0] = slices.Insert(rest, i, promoted)
+		n.addLocalRoute(promoted)
 		if l.up {
-			n.addConnectedRoute(h)
+			n.addConnectedRoute(promoted)
 		}
 	}
-	if gone {
-		if st.bySrc[ip] > 0 {
+	if lastCopy {
+		if st.routeCountBySrc[ip] > 0 {
 			st.deleteRoutes(func(r *route) bool { return r.Src == ip && r.Proto != protoKernel })
 		}
 		n.ct.flushMasquerade(ip)
 	}
-	if fi == 0 && len(l.addrs[0]) == 0 {
+	if family == 0 && len(l.addrs[0]) == 0 {
 		// Without any address, IPv4 is disabled on the link: its routes go.
 		st.deleteRoutesOf(l, func(*route) bool { return true })
 	}
-	n.event(datapath.AddressEvent{Addr: ip, Link: l.name})
+	n.emitEvent(datapath.AddressEvent{Addr: ip, Link: l.name})
 }
 
 // AddAddress puts an address on a link in the name of somebody else than the agent, which uses Apply.
@@ -220,11 +220,11 @@ func (n *Netns) DelAddress(link string, p netip.Prefix) error {
 	if a == nil {
 		return fmt.Errorf("address %s on %s: Cannot assign requested address", p, link)
 	}
-	n.removeAddress(a, n.promotes(l))
+	n.removeAddress(a, n.promotesSecondaries(l))
 	return nil
 }
 
-func (n *Netns) promotes(l *Link) bool { return n.confMax(l, 0, "promote_secondaries") > 0 }
+func (n *Netns) promotesSecondaries(l *Link) bool { return n.confMax(l, 0, "promote_secondaries") > 0 }
 
 // Addresses returns the addresses of all links but lo, sorted.
 func (n *Netns) Addresses() []netip.Prefix {
@@ -240,7 +240,7 @@ func (n *Netns) Addresses() []netip.Prefix {
 // Holds reports whether the namespace has an address, or is a proxy for it. The copies that kube-proxy binds on every
 // node in IPVS mode do not count.
 func (n *Netns) Holds(a netip.Addr) bool {
-	if slices.ContainsFunc(n.local[a], func(own *address) bool { return own.link.name != "kube-ipvs0" }) {
+	if slices.ContainsFunc(n.addrsByIP[a], func(own *address) bool { return own.link.name != "kube-ipvs0" }) {
 		return true
 	}
 	return len(n.neigh.proxies) > 0 && slices.ContainsFunc(n.Links(), func(l *Link) bool {
@@ -250,11 +250,11 @@ func (n *Netns) Holds(a netip.Addr) bool {
 }
 
 // HasAddress reports whether an address is on any link.
-func (n *Netns) HasAddress(a netip.Addr) bool { return len(n.local[a]) > 0 }
+func (n *Netns) HasAddress(a netip.Addr) bool { return len(n.addrsByIP[a]) > 0 }
 
 // LinksWith returns the links that have an address, in the order of their indexes.
 func (n *Netns) LinksWith(ip netip.Addr) (links []*Link) {
-	for _, a := range n.local[ip] {
+	for _, a := range n.addrsByIP[ip] {
 		links = append(links, a.link)
 	}
 	slices.SortFunc(links, func(a, b *Link) int { return a.index - b.index })
@@ -263,15 +263,15 @@ func (n *Netns) LinksWith(ip netip.Addr) (links []*Link) {
 
 func (n *Netns) sortedAddresses() []*address {
 	var out []*address
-	for _, ip := range slices.SortedFunc(maps.Keys(n.local), netip.Addr.Compare) {
-		out = append(out, n.local[ip]...)
+	for _, ip := range slices.SortedFunc(maps.Keys(n.addrsByIP), netip.Addr.Compare) {
+		out = append(out, n.addrsByIP[ip]...)
 	}
 	return out
 }
 
 // isLocal reports whether packets to a are delivered to the namespace.
 func (n *Netns) isLocal(a netip.Addr) bool {
-	return len(n.local[a]) > 0 || (a.Is4() && a.As4()[0] == 127)
+	return len(n.addrsByIP[a]) > 0 || (a.Is4() && a.As4()[0] == 127)
 }
 
 // Addresses returns the addresses on the link, sorted.

@@ -115,12 +115,12 @@ func (n *Netns) apply(op datapath.Op) error {
 	return fmt.Errorf("kind %s is not a host object", opObject(op).Kind())
 }
 
-func ourAlias(alias string) bool {
+func isAgentAlias(alias string) bool {
 	return len(alias) > len(host.AliasPrefix) && alias[:len(host.AliasPrefix)] == host.AliasPrefix
 }
 
-// ours reports whether a link is the agent's: by its alias, or by its group.
-func (l *Link) ours() bool { return l.made || ourAlias(l.alias) }
+// isAgentOwned reports whether a link is the agent's: by its alias, or by its group.
+func (l *Link) isAgentOwned() bool { return l.inAgentGroup || isAgentAlias(l.alias) }
 
 func (n *Netns) putLink(o host.Link) error {
 	l := n.links[o.Name]
@@ -128,18 +128,18 @@ func (n *Netns) putLink(o host.Link) error {
 		if l == nil {
 			return errNoDevice(o.Name)
 		}
-		if l.kind != kindHardware && ourAlias(l.alias) && !l.taken {
+		if l.kind != kindHardware && isAgentAlias(l.alias) && !l.adopted {
 			return fmt.Errorf("a %s, not a device that somebody else makes", l.kind)
 		}
-		l.taken = true
-		l.raised = l.raised || (o.Alias == host.AliasUplink && !l.up)
+		l.adopted = true
+		l.setUpByAgent = l.setUpByAgent || (o.Alias == host.AliasUplink && !l.up)
 		n.configure(l, o)
 		if o.Peer == "" {
 			return nil
 		}
 		return n.adaptPeer(o)
 	}
-	if l != nil && (!l.ours() || l.taken) {
+	if l != nil && (!l.isAgentOwned() || l.adopted) {
 		return fmt.Errorf("%w: a %s that is not ours (alias %q)", errExists, l.kind, l.alias)
 	}
 	var peer host.Peer
@@ -160,17 +160,17 @@ func (n *Netns) putLink(o host.Link) error {
 	}
 	if l == nil {
 		var err error
-		if l, err = n.makeLink(o, peer, peerNS); err != nil {
+		if l, err = n.createLink(o, peer, peerNS); err != nil {
 			return err
 		}
-		l.made = true
+		l.inAgentGroup = true
 	}
 	if o.Type == host.LinkWireGuard {
 		if l.wireGuard == nil {
 			l.wireGuard = n.newWireGuard()
 		}
 		l.wireGuard.port = o.Port
-		n.tellWireGuard(l.wireGuard)
+		n.emitWireGuardEvent(l.wireGuard)
 	}
 	n.configure(l, o)
 	if peerNS != nil {
@@ -203,7 +203,7 @@ func (n *Netns) adaptPeer(o host.Link) error {
 		return ns.configurePeer(l, peer)
 	}
 	l.mtu = peer.MTU
-	l.noTx = !peer.TxOffload
+	l.txOffloadOff = !peer.TxOffload
 	return nil
 }
 
@@ -216,7 +216,7 @@ func (n *Netns) findNetns(name string) (*Netns, error) {
 	return nil, fmt.Errorf("network namespace %s: No such file or directory", name)
 }
 
-func (n *Netns) makeLink(o host.Link, peer host.Peer, peerNS *Netns) (*Link, error) {
+func (n *Netns) createLink(o host.Link, peer host.Peer, peerNS *Netns) (*Link, error) {
 	switch o.Type {
 	case host.LinkVeth:
 		if peerNS == nil {
@@ -254,12 +254,12 @@ func (n *Netns) configure(l *Link, o host.Link) {
 		l.mtu = o.MTU
 	}
 	if o.Type == host.LinkDevice {
-		l.noTx = o.TxOff
+		l.txOffloadOff = o.TxOff
 	}
 	if o.MAC != (host.MAC{}) {
 		l.mac = packet.MAC(o.MAC)
 		l.macSet = true
-		l.macOur = true
+		l.macSetByAgent = true
 	}
 	n.setUp(l, !o.Down)
 }
@@ -268,17 +268,17 @@ func (n *Netns) configure(l *Link, o host.Link) {
 func (n *Netns) configurePeer(l *Link, p host.Peer) error {
 	resized := l.mtu != p.MTU
 	l.mtu = p.MTU
-	l.noTx = !p.TxOffload
+	l.txOffloadOff = !p.TxOffload
 	if p.MAC != (host.MAC{}) {
 		l.mac = packet.MAC(p.MAC)
 		l.macSet = true
 	}
 	n.setUp(n.lo, true)
 	n.setUp(l, true)
-	again := true
+	alreadyConfigured := true
 	for _, pre := range p.Addresses {
 		if n.findAddress(l, pre) == nil {
-			again = false
+			alreadyConfigured = false
 			a := host.Address{Prefix: pre, Link: l.name, NoPrefixRoute: slices.Contains(p.Alone, pre)}
 			if err := n.addAddress(&address{Address: a, link: l}); err != nil {
 				return err
@@ -286,7 +286,7 @@ func (n *Netns) configurePeer(l *Link, p host.Peer) error {
 		}
 	}
 	for _, want := range p.AllRoutes() {
-		if have := n.ip[famIndex(want.Dst.Addr())].table(host.TableMain).bucket(want.Dst); again && len(have) > 0 {
+		if have := n.ip[famIndex(want.Dst.Addr())].table(host.TableMain).bucket(want.Dst); alreadyConfigured && len(have) > 0 {
 			if resized && want.Dst.Bits() == 0 && have[0].Via == want.Via {
 				have[0].mtu = p.RouteMTU
 			}
@@ -312,22 +312,22 @@ func (n *Netns) configurePeer(l *Link, p host.Peer) error {
 
 func (n *Netns) deleteOurLink(o host.Link) error {
 	l := n.links[o.Name]
-	if l == nil || !l.ours() {
+	if l == nil || !l.isAgentOwned() {
 		return nil
 	}
-	if l.taken != (o.Type == host.LinkDevice) {
+	if l.adopted != (o.Type == host.LinkDevice) {
 		return nil
 	}
-	if l.taken {
-		l.peer.goHome()
-		if l.raised {
+	if l.adopted {
+		l.peer.returnToHomeNetns()
+		if l.setUpByAgent {
 			n.setUp(l, false)
 		}
 		l.alias = ""
 		l.guard = false
-		l.macOur = false
-		l.taken = false
-		l.raised = false
+		l.macSetByAgent = false
+		l.adopted = false
+		l.setUpByAgent = false
 		return nil
 	}
 	n.deleteLink(l)
@@ -340,8 +340,8 @@ func (n *Netns) putAddress(o host.Address) error {
 		return errNoDevice(o.Link)
 	}
 	if a := n.findAddress(l, o.Prefix); a != nil {
-		if a.Proto != o.Proto && !l.ours() {
-			return fmt.Errorf("%w: %w", errAssigned, datapath.ErrNotOurs)
+		if a.Proto != o.Proto && !l.isAgentOwned() {
+			return fmt.Errorf("%w: %w", errAddressAssigned, datapath.ErrNotOurs)
 		}
 		a.Proto = o.Proto
 		a.Deprecated = o.Deprecated
@@ -359,7 +359,7 @@ func (n *Netns) deleteOurAddress(o host.Address) error {
 		return nil
 	}
 	if a := n.findAddress(l, o.Prefix); a != nil && a.Proto == o.Proto {
-		n.removeAddress(a, n.promotes(l))
+		n.removeAddress(a, n.promotesSecondaries(l))
 	}
 	return nil
 }
@@ -411,18 +411,18 @@ func (n *Netns) putSysctl(o host.Sysctl) error {
 	if err := n.SetSysctl(o.Name, o.Value); err != nil {
 		return err
 	}
-	if _, ok := n.ours[o.Name]; !ok {
-		n.ours[o.Name] = old
+	if _, ok := n.originalSysctls[o.Name]; !ok {
+		n.originalSysctls[o.Name] = old
 	}
 	return nil
 }
 
 func (n *Netns) restoreSysctl(o host.Sysctl) error {
-	old, ok := n.ours[o.Name]
+	old, ok := n.originalSysctls[o.Name]
 	if !ok {
 		return nil
 	}
-	delete(n.ours, o.Name)
+	delete(n.originalSysctls, o.Name)
 	if _, err := n.Sysctl(o.Name); err != nil {
 		return nil // the link is gone, and its settings with it
 	}
@@ -432,7 +432,7 @@ func (n *Netns) restoreSysctl(o host.Sysctl) error {
 func (n *Netns) putSet(o host.IPSet) error {
 	if s := n.sets[o.Name]; s != nil {
 		if s.IPSet != o {
-			return fmt.Errorf("%w: %s", errSetName, s.IPSet)
+			return fmt.Errorf("%w: %s", errSetMismatch, s.IPSet)
 		}
 		return nil
 	}
@@ -451,9 +451,9 @@ func (n *Netns) applyEntry(o host.IPSetEntry, del bool) error {
 	if err != nil {
 		return err
 	}
-	_, there := s.elems[e]
+	_, present := s.elems[e]
 	switch {
-	case there == !del:
+	case present == !del:
 		return nil
 	case del:
 		return s.del(e)

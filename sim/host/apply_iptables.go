@@ -19,37 +19,37 @@ var (
 // applyTable applies all ops from the i-th on that are about the same table as first, in one transaction, and marks
 // them as done.
 func (n *Netns) applyTable(ops []datapath.Op, i int, first host.IPTables, results []datapath.OpResult, done []bool) {
-	var mine []int
+	var opIndexes []int
 	for j := i; j < len(ops); j++ {
 		if o, ok := opObject(ops[j]).(host.IPTables); ok && o.Family == first.Family && o.Table == first.Table {
-			mine = append(mine, j)
+			opIndexes = append(opIndexes, j)
 			done[j] = true
 		}
 	}
-	t, err := n.nf(first.Family, first.Table)
+	t, err := n.iptablesTable(first.Family, first.Table)
 	if err == nil {
-		err = n.tableTransaction(t, ops, mine, results)
+		err = n.tableTransaction(t, ops, opIndexes, results)
 	}
 	if err != nil {
-		for _, j := range mine {
+		for _, j := range opIndexes {
 			if results[j].Err == nil {
-				results[j] = n.refused(ops[j], err)
+				results[j] = n.refusedResult(ops[j], err)
 			}
 		}
 	}
 }
 
-func (n *Netns) refused(op datapath.Op, err error) datapath.OpResult {
+func (n *Netns) refusedResult(op datapath.Op, err error) datapath.OpResult {
 	return datapath.OpResult{Outcome: datapath.Refused, Err: fmt.Errorf("host %s: %s: %w", n.Name(), op, err)}
 }
 
 // tableTransaction refuses the ops that are wrong by themselves, and builds the changed chains anew with the others.
 // The order of the ops does not matter.
-func (n *Netns) tableTransaction(t *nfTable, ops []datapath.Op, mine []int, results []datapath.OpResult) error {
+func (n *Netns) tableTransaction(t *nfTable, ops []datapath.Op, opIndexes []int, results []datapath.OpResult) error {
 	e := n.edit(t)
-	fail := func(j int, err error) { results[j] = n.refused(ops[j], err) }
+	fail := func(j int, err error) { results[j] = n.refusedResult(ops[j], err) }
 	// Chains first: rules need them.
-	for _, j := range mine {
+	for _, j := range opIndexes {
 		if o, ok := ops[j].New.(host.IPTables); ok && o.Rule == "" && !e.exists(o.Chain) {
 			if err := e.create(o.Chain); err != nil {
 				fail(j, err)
@@ -61,17 +61,17 @@ func (n *Netns) tableTransaction(t *nfTable, ops []datapath.Op, mine []int, resu
 		add []host.IPTables
 	}
 	changes := map[string]*change{}
-	of := func(chain string) *change {
+	changeOf := func(chain string) *change {
 		if changes[chain] == nil {
 			changes[chain] = &change{del: map[string]bool{}}
 		}
 		return changes[chain]
 	}
 	bound := map[string]*rule{} // by key
-	for _, j := range mine {
+	for _, j := range opIndexes {
 		for _, o := range []datapath.Object{ops[j].Old, ops[j].New} {
 			if o, ok := o.(host.IPTables); ok && o.Rule != "" && e.exists(o.Chain) {
-				of(o.Chain).del[o.Key().Name] = true
+				changeOf(o.Chain).del[o.Key().Name] = true
 			}
 		}
 		o, ok := ops[j].New.(host.IPTables)
@@ -84,7 +84,7 @@ func (n *Netns) tableTransaction(t *nfTable, ops []datapath.Op, mine []int, resu
 			continue
 		}
 		bound[o.Key().Name] = r
-		of(o.Chain).add = append(of(o.Chain).add, o)
+		changeOf(o.Chain).add = append(changeOf(o.Chain).add, o)
 	}
 	for _, chain := range slices.Sorted(maps.Keys(changes)) {
 		c := changes[chain]
@@ -97,9 +97,9 @@ func (n *Netns) tableTransaction(t *nfTable, ops []datapath.Op, mine []int, resu
 		}
 	}
 	// Chains last: they must be empty by now.
-	for _, j := range mine {
+	for _, j := range opIndexes {
 		if o := opObject(ops[j]).(host.IPTables); ops[j].Delete() && o.Rule == "" && e.exists(o.Chain) {
-			if err := n.removable(e, o.Chain); err != nil {
+			if err := n.checkUnreferenced(e, o.Chain); err != nil {
 				fail(j, err)
 			} else if err := e.remove(o.Chain); err != nil {
 				fail(j, err)
@@ -124,8 +124,8 @@ func (n *Netns) bindOp(e *chainEdit, t *nfTable, o host.IPTables) (*rule, error)
 	return n.bind(t, spec)
 }
 
-// removable returns an error if a chain cannot be deleted because a rule jumps to it.
-func (n *Netns) removable(e *chainEdit, chain string) error {
+// checkUnreferenced returns an error if a chain cannot be deleted because a rule jumps to it.
+func (n *Netns) checkUnreferenced(e *chainEdit, chain string) error {
 	for _, name := range e.names() {
 		for _, r := range e.rulesOf(name) {
 			if r.spec.JumpsTo() == chain {

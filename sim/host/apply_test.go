@@ -11,8 +11,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// everything is one of each kind, in the order in which a Change would put them.
-var everything = []string{
+// allObjectKinds is one of each kind, in the order in which a Change would put them.
+var allObjectKinds = []string{
 	"net.ipv4.ip_forward = 1",
 	"dev gw0 type device mtu 1450 address 0a:00:00:00:00:01 up alias towtank:host guard",
 	"dev eth0 type device mtu 1500 up alias towtank:uplink guard",
@@ -43,7 +43,7 @@ var everything = []string{
 	"health 30500 service default/web local 2",
 }
 
-func bare(t *testing.T) (*world, *Netns) {
+func newBareNode(t *testing.T) (*world, *Netns) {
 	w := newWorld(t)
 	n := w.netns("node")
 	n.AddLink("gw0", gwMAC, 1500, nil)
@@ -54,11 +54,11 @@ func bare(t *testing.T) (*world, *Netns) {
 // Objects that were applied are dumped with the same text. Applying them again changes nothing, and after their
 // deletion the namespace is as it was before.
 func TestApplyDumpDelete(t *testing.T) {
-	w, n := bare(t)
+	w, n := newBareNode(t)
 	before := n.DumpText()
 	var objects []datapath.Object
 	var texts []string
-	for _, s := range everything {
+	for _, s := range allObjectKinds {
 		objects = append(objects, w.obj(s))
 		texts = append(texts, w.obj(s).String())
 	}
@@ -95,7 +95,7 @@ func TestApplyDumpDelete(t *testing.T) {
 }
 
 func TestApplyLeavesForeignObjectsAlone(t *testing.T) {
-	w, n := bare(t)
+	w, n := newBareNode(t)
 	for _, c := range []string{
 		"ip addr add 10.10.1.1/24 dev gw0", "ip route add 10.10.2.0/24 dev gw0",
 		"ip neigh add 10.10.1.9 lladdr 0a:00:00:00:00:09 dev gw0",
@@ -148,7 +148,7 @@ func TestApplyRefuses(t *testing.T) {
 		{"dev x.9 type vlan id 9 link nope mtu 1500 up alias towtank:x", "Cannot find device"},
 		{"health 8080 service a/b local 1", "Address already in use"},
 	} {
-		w, n := bare(t)
+		w, n := newBareNode(t)
 		n.serve()
 		w.exec(n, "ipset create TOWTANK-IP hash:ip")
 		r := n.Apply(puts(w.obj(c.text)))
@@ -157,7 +157,7 @@ func TestApplyRefuses(t *testing.T) {
 		}
 	}
 	// A rule that is refused does not stop the others of its table. A set in use cannot be deleted.
-	w, n := bare(t)
+	w, n := newBareNode(t)
 	r := n.Apply(puts(w.obj("iptables -t nat -N TOWTANK-X"),
 		w.obj("iptables -t nat -A TOWTANK-NONE -m comment --comment towtank-1 -j RETURN"),
 		w.obj("iptables -t nat -A TOWTANK-X -m comment --comment towtank-1 -j RETURN")))
@@ -186,7 +186,7 @@ func TestApplyRefuses(t *testing.T) {
 // chains. Rules of other people stay. If they change a rule of the agent, the dump shows that, and applying it again
 // repairs it.
 func TestChainsAreRebuilt(t *testing.T) {
-	w, n := bare(t)
+	w, n := newBareNode(t)
 	w.exec(n, "iptables -t nat -N KUBE-SERVICES")
 	w.exec(n, "iptables -t nat -A PREROUTING -m comment --comment \"kubernetes service portals\" -j KUBE-SERVICES")
 	chain := w.obj("iptables -t nat -N TOWTANK-PRE")
@@ -250,7 +250,7 @@ func TestChainsAreRebuilt(t *testing.T) {
 }
 
 func TestVethAndCheck(t *testing.T) {
-	w, n := bare(t)
+	w, n := newBareNode(t)
 	peer := "netns c1 dev eth0 mtu 1450 addr 10.10.1.2/24 addr fd0a::2/64 via 10.10.1.1 via fd0a::1 tx off"
 	p, err := host.ParsePeer(peer)
 	if err != nil {
@@ -338,10 +338,10 @@ func TestHealth(t *testing.T) {
 }
 
 func TestReboot(t *testing.T) {
-	w, n := bare(t)
+	w, n := newBareNode(t)
 	pod := w.netns("c1")
 	var objects []datapath.Object
-	for _, s := range everything {
+	for _, s := range allObjectKinds {
 		objects = append(objects, w.obj(s))
 	}
 	w.apply(n, objects...)

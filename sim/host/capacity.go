@@ -4,8 +4,8 @@ import (
 	"time"
 )
 
-// idle are connections of other software. They have no packets, and only take room in the conntrack table.
-type idle struct {
+// idleConnections are connections of other software. They have no packets, and only take room in the conntrack table.
+type idleConnections struct {
 	count   int
 	expires time.Time
 }
@@ -14,7 +14,7 @@ type idle struct {
 // established connections do. If they are more than fit, they take every entry that becomes free.
 func (n *Netns) FillConntrack(count int) {
 	life := time.Duration(n.conf["net.netfilter.nf_conntrack_tcp_timeout_established"]) * time.Second
-	n.ct.idle = idle{count, n.now().Add(life)}
+	n.ct.idle = idleConnections{count, n.now().Add(life)}
 }
 
 // ConntrackFull reports whether the table has nf_conntrack_max entries, so that new connections are dropped. Linux may

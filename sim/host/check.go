@@ -70,7 +70,7 @@ func (l *Link) check(want host.Peer) error {
 	if want.MAC != (host.MAC{}) && packet.MAC(want.MAC) != l.mac {
 		bad("MAC: want %s, found %s", want.MAC, l.mac)
 	}
-	if !want.TxOffload && !l.noTx {
+	if !want.TxOffload && !l.txOffloadOff {
 		bad("transmit checksum offload is on: Open vSwitch in userspace takes such packets for invalid")
 	}
 	for _, p := range want.Addresses {

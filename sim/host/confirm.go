@@ -23,7 +23,7 @@ func (n *Netns) Confirm(link string, ip netip.Addr) (packet.MAC, bool) {
 		return packet.MAC{}, false
 	}
 	k := neighKey{l, ip}
-	ask := func(e *neighbour, state nudState) bool {
+	probe := func(e *neighbour, state nudState) bool {
 		e.used = n.now()
 		e.probes = 1
 		n.neigh.setState(e, state, n.now().Add(retransTime))
@@ -31,13 +31,13 @@ func (n *Netns) Confirm(link string, ip netip.Addr) (packet.MAC, bool) {
 		return e.state != state
 	}
 	e := n.neigh.entry(k, n.now())
-	if e != nil && (e.state == nudPermanent || (e.state != nudIncomplete && ask(e, nudProbe))) {
+	if e != nil && (e.state == nudPermanent || (e.state != nudIncomplete && probe(e, nudProbe))) {
 		return e.mac, true
 	}
 	if e == nil || e.state != nudIncomplete {
 		e = &neighbour{key: k}
 		n.neigh.entries[k] = e
 	}
-	replied := ask(e, nudIncomplete)
+	replied := probe(e, nudIncomplete)
 	return e.mac, replied
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // A node asks for an address that it is giving up. If that were the sender, the neighbours would learn the wrong MAC.
-func TestConfirmAsksFromTheAddressOfTheLink(t *testing.T) {
+func TestConfirmUsesLinkAddressAsSender(t *testing.T) {
 	w := newWorld(t)
 	node := w.netns("node")
 	var requests []packet.Packet

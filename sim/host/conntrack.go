@@ -74,10 +74,10 @@ type conn struct {
 	state            netfilter.State
 	srcDone, dstDone bool  // the nat table has decided whether to translate the source, the destination
 	srcNAT, dstNAT   bool  // it is translated
-	masquerade       *Link // by which it left when it was masqueraded, nil if it was not
+	masqueradeLink   *Link // by which it left when it was masqueraded, nil if it was not
 	created, expires time.Time
 	serial           uint64 // order of creation
-	fi               int
+	family           int
 }
 
 // conntrack is the connection table, zone 0.
@@ -86,7 +86,7 @@ type conntrack struct {
 	serial  uint64
 	// sweepAt is the size of byTuple at which expired entries are removed.
 	sweepAt int
-	idle    idle
+	idle    idleConnections
 }
 
 func newConntrack() conntrack { return conntrack{byTuple: map[tuple]*conn{}, sweepAt: 1024} }
@@ -116,7 +116,7 @@ func (t *conntrack) remove(c *conn) {
 // flushMasquerade removes the connections that were masqueraded with an address which the namespace has lost.
 func (t *conntrack) flushMasquerade(a netip.Addr) {
 	for _, c := range t.all() {
-		if c.masquerade != nil && c.reply.dst == a {
+		if c.masqueradeLink != nil && c.reply.dst == a {
 			t.remove(c)
 		}
 	}
@@ -145,13 +145,13 @@ func (t *conntrack) live(now time.Time) []*conn {
 
 // track finds or makes the conntrack entry of a packet, as nf_conntrack_in does. It returns false only if the table
 // is full: an invalid packet goes on, and rules decide about it.
-func (n *Netns) track(c *pkt) bool {
-	if c.state != 0 {
+func (n *Netns) track(skb *skBuff) bool {
+	if skb.state != 0 {
 		return true // untracked, or an entry came with it
 	}
-	p := c.p
+	p := skb.p
 	if p.IsICMPError() {
-		n.trackError(c)
+		n.trackError(skb)
 		return true
 	}
 	now := n.now()
@@ -172,21 +172,21 @@ func (n *Netns) track(c *pkt) bool {
 				return false
 			}
 			n.ct.serial++
-			e = &conn{orig: k, reply: k.invert(), created: now, serial: n.ct.serial, fi: c.fi}
+			e = &conn{orig: k, reply: k.invert(), created: now, serial: n.ct.serial, family: skb.family}
 			reply = false
 			verdict = n.refresh(e, p, reply)
 		}
 	}
 	switch {
 	case verdict == netfilter.Invalid:
-		c.state = ctInvalid
+		skb.state = ctInvalid
 	case reply || e.state.Replied:
-		c.ct = e
-		c.reply = reply
-		c.state = ctEstablished
+		skb.ct = e
+		skb.reply = reply
+		skb.state = ctEstablished
 	default:
-		c.ct = e
-		c.state = ctNew
+		skb.ct = e
+		skb.state = ctNew
 	}
 	return true
 }
@@ -194,20 +194,20 @@ func (n *Netns) track(c *pkt) bool {
 // refresh updates the state of an entry, and when it expires, for another packet.
 func (n *Netns) refresh(e *conn, p *packet.Packet, reply bool) netfilter.Verdict {
 	now := n.now()
-	verdict, lives := e.state.Update(p, reply, now.Sub(e.created))
-	if lives != "" {
-		e.expires = now.Add(time.Duration(n.conf[string(lives)]) * time.Second)
+	verdict, timeout := e.state.Update(p, reply, now.Sub(e.created))
+	if timeout != "" {
+		e.expires = now.Add(time.Duration(n.conf[string(timeout)]) * time.Second)
 	}
 	return verdict
 }
 
-// forSwitch returns ct_state and ct_mark, as a switch in the kernel finds them on the packet.
-func (c *pkt) forSwitch() (state, mark uint32) {
-	if c.ct == nil {
+// switchCTFields returns ct_state and ct_mark, as a switch in the kernel finds them on the packet.
+func (skb *skBuff) switchCTFields() (state, mark uint32) {
+	if skb.ct == nil {
 		return 0, 0
 	}
 	state = openflow.CTTrk
-	switch c.state {
+	switch skb.state {
 	case ctNew:
 		state |= openflow.CTNew
 	case ctEstablished:
@@ -215,35 +215,35 @@ func (c *pkt) forSwitch() (state, mark uint32) {
 	case ctRelated:
 		state |= openflow.CTRel
 	}
-	if c.reply {
+	if skb.reply {
 		state |= openflow.CTRpl
 	}
-	return state, c.ct.mark
+	return state, skb.ct.mark
 }
 
 // trackError finds the connection that an ICMP error is about, by the packet that the error carries. That packet went
 // the other way.
-func (n *Netns) trackError(c *pkt) {
-	in := c.p.Inner
-	if !netfilter.Reports(c.p) {
-		c.state = ctInvalid
+func (n *Netns) trackError(skb *skBuff) {
+	in := skb.p.Inner
+	if !netfilter.Reports(skb.p) {
+		skb.state = ctInvalid
 		return
 	}
 	e, reply := n.ct.find(tupleOf(in).invert(), n.now())
 	if e == nil {
-		c.state = ctInvalid
+		skb.state = ctInvalid
 		return
 	}
-	c.ct = e
-	c.reply = reply
-	c.state = ctRelated
+	skb.ct = e
+	skb.reply = reply
+	skb.state = ctRelated
 }
 
 // confirm puts a new entry into the table, when its first packet has passed POSTROUTING or INPUT. It drops the packet
 // if another connection has taken the same addresses and ports meanwhile.
-func (n *Netns) confirm(c *pkt) bool {
-	e := c.ct
-	if e == nil || e.confirmed || c.state == ctRelated || c.reply {
+func (n *Netns) confirm(skb *skBuff) bool {
+	e := skb.ct
+	if e == nil || e.confirmed || skb.state == ctRelated || skb.reply {
 		return true
 	}
 	now := n.now()
@@ -302,18 +302,18 @@ func (n *Netns) OpenConnections() (list []datapath.OpenConnection) {
 
 // RestoreConnection creates an entry of zone 0, as datapath.KernelConnections describes.
 func (n *Netns) RestoreConnection(e datapath.OpenConnection) {
-	of := func(src, dst netip.AddrPort) tuple {
+	newTuple := func(src, dst netip.AddrPort) tuple {
 		return tuple{src.Addr(), dst.Addr(), src.Port(), dst.Port(), e.Proto}
 	}
 	n.ct.serial++
 	c := &conn{
-		orig: of(e.OrigSrc, e.OrigDst), reply: of(e.ReplySrc, e.ReplyDst), mark: e.Mark,
+		orig: newTuple(e.OrigSrc, e.OrigDst), reply: newTuple(e.ReplySrc, e.ReplyDst), mark: e.Mark,
 		state:     netfilter.Restored(e.Proto, e.Replied, e.Closing),
 		confirmed: true, srcDone: true, dstDone: true, srcNAT: e.ReplyDst != e.OrigSrc,
 		created: n.now(), expires: n.now().Add(time.Duration(e.Seconds) * time.Second), serial: n.ct.serial,
 	}
 	if e.OrigSrc.Addr().Is6() {
-		c.fi = 1
+		c.family = 1
 	}
 	for _, k := range []tuple{c.orig, c.reply} {
 		if old := n.ct.byTuple[k]; old != nil {
@@ -329,7 +329,7 @@ func (n *Netns) RestoreConnection(e datapath.OpenConnection) {
 func (n *Netns) FlushConntrack(tuples []datapath.Tuple) int {
 	count := 0
 	for _, c := range n.ct.live(n.now()) {
-		if slices.ContainsFunc(tuples, func(t datapath.Tuple) bool { return c.selected(t) }) {
+		if slices.ContainsFunc(tuples, func(t datapath.Tuple) bool { return c.matchesTuple(t) }) {
 			n.ct.remove(c)
 			count++
 		}
@@ -337,7 +337,7 @@ func (n *Netns) FlushConntrack(tuples []datapath.Tuple) int {
 	return count
 }
 
-func (c *conn) selected(t datapath.Tuple) bool {
+func (c *conn) matchesTuple(t datapath.Tuple) bool {
 	if t.Zone != 0 || (t.Proto != 0 && t.Proto != c.orig.proto) {
 		return false
 	}

@@ -14,7 +14,7 @@ import (
 // Dump returns the agent's objects, sorted by key. Protocol numbers, aliases and name prefixes tell that they are its
 // own.
 func (n *Netns) Dump() []datapath.Object {
-	out := n.marked()
+	out := n.ownedObjects()
 	for _, l := range n.leftovers() {
 		out = append(out, l)
 	}
@@ -22,11 +22,11 @@ func (n *Netns) Dump() []datapath.Object {
 	return out
 }
 
-// marked returns the objects with our mark.
-func (n *Netns) marked() []datapath.Object {
+// ownedObjects returns the objects with our mark.
+func (n *Netns) ownedObjects() []datapath.Object {
 	var out []datapath.Object
 	for _, l := range n.byIndex {
-		if l.ours() {
+		if l.isAgentOwned() {
 			out = append(out, l.object())
 		}
 		if l.wireGuard != nil {
@@ -61,11 +61,11 @@ func (n *Netns) marked() []datapath.Object {
 				out = append(out, r.Rule)
 			}
 		}
-		for _, name := range slices.Sorted(maps.Keys(st.nf)) {
-			out = st.nf[name].dump(out)
+		for _, name := range slices.Sorted(maps.Keys(st.iptables)) {
+			out = st.iptables[name].dump(out)
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(n.ours)) {
+	for _, name := range slices.Sorted(maps.Keys(n.originalSysctls)) {
 		if v, err := n.Sysctl(name); err == nil {
 			out = append(out, host.Sysctl{Name: name, Value: v})
 		}
@@ -88,13 +88,13 @@ func (n *Netns) marked() []datapath.Object {
 // object returns the link as an agent sees it.
 func (l *Link) object() host.Link {
 	o := host.Link{Name: l.name, Type: l.kind, MTU: l.mtu, VLANID: l.vlan, Down: !l.up, Alias: l.alias, Guard: l.guard}
-	if l.made && !ourAlias(l.alias) {
+	if l.inAgentGroup && !isAgentAlias(l.alias) {
 		o.Alias = host.AliasLost
 	}
-	if l.taken {
+	if l.adopted {
 		o.Type = host.LinkDevice
 	}
-	if l.macOur || (l.macSet && !l.taken) {
+	if l.macSetByAgent || (l.macSet && !l.adopted) {
 		o.MAC = host.MAC(l.mac)
 	}
 	if l.alias == host.AliasUplink {
@@ -106,7 +106,7 @@ func (l *Link) object() host.Link {
 	if l.wireGuard != nil {
 		o.Port = l.wireGuard.port
 	}
-	o.TxOff = l.noTx && l.taken
+	o.TxOff = l.txOffloadOff && l.adopted
 	return o
 }
 
@@ -145,7 +145,7 @@ func (n *Netns) DumpText() string {
 func (n *Netns) sysctlShow() string {
 	var b strings.Builder
 	for _, name := range n.sysctlNames() {
-		m, key, err := n.place(name)
+		m, key, err := n.locateSysctl(name)
 		if err != nil {
 			continue
 		}
@@ -202,7 +202,7 @@ func (l *Link) show() string {
 	if l.up {
 		flags += ",UP"
 	}
-	if l.running() {
+	if l.isRunning() {
 		flags += ",LOWER_UP"
 		state = "UP"
 	} else if l.up {

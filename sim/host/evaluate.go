@@ -10,14 +10,14 @@ import (
 type verdict int
 
 const (
-	goOn verdict = iota // to the next rule
-	accept
-	dropped
-	returned
+	verdictContinue verdict = iota // to the next rule
+	verdictAccept
+	verdictDrop
+	verdictReturn
 )
 
-// table runs the chain of a table that belongs to a hook, and reports whether the packet goes on.
-func (n *Netns) table(t *nfTable, c *pkt, hook string) bool {
+// runTable runs the chain of a table that belongs to a hook, and reports whether the packet goes on.
+func (n *Netns) runTable(t *nfTable, skb *skBuff, hook string) bool {
 	if t == nil {
 		return true
 	}
@@ -25,10 +25,10 @@ func (n *Netns) table(t *nfTable, c *pkt, hook string) bool {
 	if ch == nil {
 		return true
 	}
-	switch n.chain(t, ch, c, hook) {
-	case accept:
+	switch n.runChain(t, ch, skb, hook) {
+	case verdictAccept:
 		return true
-	case dropped:
+	case verdictDrop:
 		return false
 	}
 	if ch.policy == "DROP" {
@@ -38,24 +38,24 @@ func (n *Netns) table(t *nfTable, c *pkt, hook string) bool {
 	return true
 }
 
-func (n *Netns) chain(t *nfTable, ch *chain, c *pkt, hook string) verdict {
+func (n *Netns) runChain(t *nfTable, ch *chain, skb *skBuff, hook string) verdict {
 	for _, r := range ch.rules {
-		if !n.matches(r, c) {
+		if !n.matches(r, skb) {
 			continue
 		}
-		switch v := n.target(t, ch, r, c, hook); v {
-		case goOn:
-		case returned:
-			return goOn
+		switch v := n.runTarget(t, ch, r, skb, hook); v {
+		case verdictContinue:
+		case verdictReturn:
+			return verdictContinue
 		default:
 			return v
 		}
 	}
-	return goOn
+	return verdictContinue
 }
 
-// applied records in the trace that a rule did something to the packet.
-func (n *Netns) applied(t *nfTable, ch *chain, r *rule, hook string, drop bool) {
+// traceRule records in the trace that a rule did something to the packet.
+func (n *Netns) traceRule(t *nfTable, ch *chain, r *rule, hook string, drop bool) {
 	if n.tracer == nil {
 		return
 	}
@@ -68,83 +68,83 @@ func (n *Netns) applied(t *nfTable, ch *chain, r *rule, hook string, drop bool) 
 	}
 }
 
-// filtered reports that a rule has dropped or rejected the packet.
-func (n *Netns) filtered(t *nfTable, ch *chain, r *rule, c *pkt, hook string) {
-	n.applied(t, ch, r, hook, true)
+// reportFiltered reports that a rule has dropped or rejected the packet.
+func (n *Netns) reportFiltered(t *nfTable, ch *chain, r *rule, skb *skBuff, hook string) {
+	n.traceRule(t, ch, r, hook, true)
 	if n.q.OnStop != nil {
 		_, ours := host.FromSpec(t.name, ch.name, r.spec)
 		named := r.spec.Src.Prefix.IsValid() || r.spec.Dst.Prefix.IsValid()
 		text := "-A " + ch.name + " " + r.text
-		n.q.OnStop(c.p, packet.Filtered{Rule: text, Chain: ch.name, Blocklist: !ours && named})
+		n.q.OnStop(skb.p, packet.Filtered{Rule: text, Chain: ch.name, Blocklist: !ours && named})
 	}
 }
 
-func (n *Netns) target(t *nfTable, ch *chain, r *rule, c *pkt, hook string) verdict {
+func (n *Netns) runTarget(t *nfTable, ch *chain, r *rule, skb *skBuff, hook string) verdict {
 	switch tg := r.spec.Target.(type) {
 	case host.TargetVerdict:
 		switch tg.Name {
 		case "ACCEPT":
-			return accept
+			return verdictAccept
 		case "RETURN":
-			return returned
+			return verdictReturn
 		default:
-			n.filtered(t, ch, r, c, hook)
-			return dropped
+			n.reportFiltered(t, ch, r, skb, hook)
+			return verdictDrop
 		}
 	case host.TargetJump:
 		if r.jump == nil {
-			return goOn
+			return verdictContinue
 		}
-		v := n.chain(t, r.jump, c, hook)
-		if tg.Goto && v == goOn {
-			return returned
+		v := n.runChain(t, r.jump, skb, hook)
+		if tg.Goto && v == verdictContinue {
+			return verdictReturn
 		}
 		return v
 	case host.TargetReject:
-		n.filtered(t, ch, r, c, hook)
-		n.reject(c, tg.With)
-		return dropped
+		n.reportFiltered(t, ch, r, skb, hook)
+		n.reject(skb, tg.With)
+		return verdictDrop
 	case host.TargetMark:
-		c.p.Mark = c.p.Mark&^tg.Mask ^ tg.Value
-		n.applied(t, ch, r, hook, false)
+		skb.p.Mark = skb.p.Mark&^tg.Mask ^ tg.Value
+		n.traceRule(t, ch, r, hook, false)
 	case host.TargetConnmark:
-		if c.ct == nil {
-			return goOn
+		if skb.ct == nil {
+			return verdictContinue
 		}
 		switch tg.Op {
 		case "set":
-			c.ct.mark = c.ct.mark&^tg.CTMask ^ tg.Value
+			skb.ct.mark = skb.ct.mark&^tg.CTMask ^ tg.Value
 		case "save":
-			c.ct.mark = c.ct.mark&^tg.CTMask ^ c.p.Mark&tg.NFMask
+			skb.ct.mark = skb.ct.mark&^tg.CTMask ^ skb.p.Mark&tg.NFMask
 		default:
-			c.p.Mark = c.p.Mark&^tg.NFMask ^ c.ct.mark&tg.CTMask
+			skb.p.Mark = skb.p.Mark&^tg.NFMask ^ skb.ct.mark&tg.CTMask
 		}
-		n.applied(t, ch, r, hook, false)
+		n.traceRule(t, ch, r, hook, false)
 	case host.TargetNAT:
-		n.applied(t, ch, r, hook, false)
-		if !n.natTarget(c, tg) {
-			return dropped
+		n.traceRule(t, ch, r, hook, false)
+		if !n.natTarget(skb, tg) {
+			return verdictDrop
 		}
-		return accept
+		return verdictAccept
 	case host.TargetNotrack:
-		if c.ct == nil {
-			c.state = ctUntracked
-			n.applied(t, ch, r, hook, false)
+		if skb.ct == nil {
+			skb.state = ctUntracked
+			n.traceRule(t, ch, r, hook, false)
 		}
 	}
-	return goOn
+	return verdictContinue
 }
 
 // reject answers as REJECT --reject-with does.
-func (n *Netns) reject(c *pkt, with string) {
+func (n *Netns) reject(skb *skBuff, with string) {
 	if with == "tcp-reset" {
-		if c.p.TCPFlags&packet.RST == 0 {
-			if c.local {
-				r := reset(c.p)
-				n.q.Add(func() { n.socket(&pkt{p: r, fi: c.fi, in: n.lo}) })
+		if skb.p.TCPFlags&packet.RST == 0 {
+			if skb.local {
+				r := newReset(skb.p)
+				n.q.Add(func() { n.deliverToSocket(&skBuff{p: r, family: skb.family, in: n.lo}) })
 				return
 			}
-			n.answer(c, reset(c.p))
+			n.sendRelated(skb, newReset(skb.p))
 		}
 		return
 	}
@@ -154,24 +154,24 @@ func (n *Netns) reject(c *pkt, with string) {
 		"icmp6-no-route": 0, "icmp6-adm-prohibited": 1, "icmp6-addr-unreachable": 3, "icmp6-port-unreachable": 4,
 	}
 	typ := packet.ICMPUnreachable
-	if c.fi == 1 {
+	if skb.family == 1 {
 		typ = packet.ICMPv6Unreachable
 	}
-	n.icmpError(c, typ, codes[with])
+	n.icmpError(skb, typ, codes[with])
 }
 
 // matches reports whether every condition of a rule holds.
-func (n *Netns) matches(r *rule, c *pkt) bool {
+func (n *Netns) matches(r *rule, skb *skBuff) bool {
 	s := r.spec
-	p := c.p
+	p := skb.p
 	if !s.Src.Contains(p.Src) || !s.Dst.Contains(p.Dst) || !s.Proto.Matches(p.Proto) {
 		return false
 	}
-	if !s.In.Matches(linkName(c.in)) || !s.Out.Matches(linkName(c.out)) {
+	if !s.In.Matches(linkName(skb.in)) || !s.Out.Matches(linkName(skb.out)) {
 		return false
 	}
 	for i, m := range s.Matches {
-		if !n.match(m, r.sets[i], c) {
+		if !n.match(m, r.sets[i], skb) {
 			return false
 		}
 	}
@@ -185,13 +185,13 @@ func linkName(l *Link) string {
 	return l.name
 }
 
-func (n *Netns) match(m host.Match, set *ipset, c *pkt) bool {
-	p := c.p
+func (n *Netns) match(m host.Match, set *ipset, skb *skBuff) bool {
+	p := skb.p
 	switch m := m.(type) {
 	case host.MatchComment, host.MatchNFAcct:
 		return true
 	case host.MatchStatistic:
-		return n.chance().Uint32N(host.Certain) < m.Probability
+		return n.packetRand().Uint32N(host.Certain) < m.Probability
 	case host.MatchRecent:
 		return n.matchRecent(m, p.Src)
 	case host.MatchPorts:
@@ -208,18 +208,18 @@ func (n *Netns) match(m host.Match, set *ipset, c *pkt) bool {
 	case host.MatchMark:
 		v := p.Mark
 		if m.Conn {
-			if c.ct == nil {
+			if skb.ct == nil {
 				return false
 			}
-			v = c.ct.mark
+			v = skb.ct.mark
 		}
 		return (v&m.Mask == m.Value) != m.Not
 	case host.MatchMAC:
-		return c.in != nil && c.in != n.lo && (packet.MAC(m.MAC) == p.EthSrc) != m.Not
+		return skb.in != nil && skb.in != n.lo && (packet.MAC(m.MAC) == p.EthSrc) != m.Not
 	case host.MatchConntrack:
-		return n.matchConntrack(m, c)
+		return n.matchConntrack(m, skb)
 	case host.MatchAddrType:
-		return n.matchAddrType(m, c)
+		return n.matchAddrType(m, skb)
 	}
 	if i, ok := host.ICMP(m); ok {
 		return (p.ICMPType == i.Type && (i.Code < 0 || int(p.ICMPCode) == i.Code)) != i.Not
@@ -229,13 +229,13 @@ func (n *Netns) match(m host.Match, set *ipset, c *pkt) bool {
 
 func portOK(r host.PortRange, port uint16) bool { return !r.Set || r.Contains(port) != r.Not }
 
-func (n *Netns) matchConntrack(m host.MatchConntrack, c *pkt) bool {
+func (n *Netns) matchConntrack(m host.MatchConntrack, skb *skBuff) bool {
 	if m.States != 0 {
-		s := c.state
+		s := skb.state
 		if s == 0 {
 			s = ctInvalid // in table raw, where a packet is not tracked yet (xt_conntrack.c)
 		}
-		if e := c.ct; e != nil {
+		if e := skb.ct; e != nil {
 			if e.srcNAT {
 				s |= host.CTSNAT
 			}
@@ -247,13 +247,13 @@ func (n *Netns) matchConntrack(m host.MatchConntrack, c *pkt) bool {
 			return false
 		}
 	}
-	e := c.ct
+	e := skb.ct
 	if e == nil {
 		// Without an entry only conditions on the state can hold.
 		return m.Dir == "" && m.Proto.Num == 0 && !m.OrigSrc.Prefix.IsValid() && !m.OrigDst.Prefix.IsValid() &&
 			!m.ReplySrc.Prefix.IsValid() && !m.ReplyDst.Prefix.IsValid() && !m.OrigSPort.Set && !m.OrigDPort.Set
 	}
-	if m.Dir != "" && (m.Dir == "REPLY") != c.reply {
+	if m.Dir != "" && (m.Dir == "REPLY") != skb.reply {
 		return false
 	}
 	return m.Proto.Matches(e.orig.proto) && m.OrigSrc.Contains(e.orig.src) && m.OrigDst.Contains(e.orig.dst) &&
@@ -261,16 +261,16 @@ func (n *Netns) matchConntrack(m host.MatchConntrack, c *pkt) bool {
 		portOK(m.OrigSPort, e.orig.sport) && portOK(m.OrigDPort, e.orig.dport)
 }
 
-func (n *Netns) matchAddrType(m host.MatchAddrType, c *pkt) bool {
+func (n *Netns) matchAddrType(m host.MatchAddrType, skb *skBuff) bool {
 	var on *Link
 	switch {
 	case m.LimitIn:
-		on = c.in
+		on = skb.in
 	case m.LimitOut:
-		on = c.out
+		on = skb.out
 	}
-	if m.Src != "" && (n.addrType(c.p.Src, on) == m.Src) == m.SrcNot {
+	if m.Src != "" && (n.addrType(skb.p.Src, on) == m.Src) == m.SrcNot {
 		return false
 	}
-	return m.Dst == "" || (n.addrType(c.p.Dst, on) == m.Dst) != m.DstNot
+	return m.Dst == "" || (n.addrType(skb.p.Dst, on) == m.Dst) != m.DstNot
 }

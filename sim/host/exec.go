@@ -15,9 +15,9 @@ import (
 // value that is not modelled is an error that names it.
 func (n *Netns) Exec(command string) (out string, err error) {
 	n.q.Run(func() {
-		before := n.marked()
+		before := n.ownedObjects()
 		out, err = n.exec(command)
-		n.tellGone(before)
+		n.emitGoneEvents(before)
 	})
 	if err != nil {
 		return out, fmt.Errorf("%s: %s: %w", n.Name(), strings.SplitN(strings.TrimSpace(command), "\n", 2)[0], err)
@@ -25,10 +25,10 @@ func (n *Netns) Exec(command string) (out string, err error) {
 	return out, nil
 }
 
-// tellGone sends an event for each of the agent's objects that a command has removed or changed. As with the real
+// emitGoneEvents sends an event for each of the agent's objects that a command has removed or changed. As with the real
 // kernel, there is none for ipsets and for most sysctls. Links and addresses have events of their own.
-func (n *Netns) tellGone(before []datapath.Object) {
-	after := n.marked()
+func (n *Netns) emitGoneEvents(before []datapath.Object) {
+	after := n.ownedObjects()
 	if slices.EqualFunc(before, after, func(a, b datapath.Object) bool { return a == b || datapath.Equal(a, b) }) {
 		return
 	}
@@ -47,10 +47,10 @@ func (n *Netns) tellGone(before []datapath.Object) {
 		}
 		switch k.Kind {
 		case datapath.KindRoute, datapath.KindRule, datapath.KindNeighbour, datapath.KindIPTables:
-			n.event(datapath.GoneEvent{Key: k})
+			n.emitEvent(datapath.GoneEvent{Key: k})
 		case datapath.KindSysctl:
 			if netfilter.Announced(k.Name) {
-				n.event(datapath.GoneEvent{Key: k})
+				n.emitEvent(datapath.GoneEvent{Key: k})
 			}
 		}
 	}
@@ -65,7 +65,7 @@ func (n *Netns) exec(command string) (string, error) {
 	if len(w) == 0 {
 		return "", fmt.Errorf("no command")
 	}
-	a := &args{w: w[1:]}
+	a := &args{words: w[1:]}
 	switch w[0] {
 	case "iptables-restore", "ip6tables-restore":
 		return "", n.execRestore(familyOfTool(w[0]), a, rest)
@@ -79,7 +79,7 @@ func (n *Netns) exec(command string) (string, error) {
 	case "iptables", "ip6tables":
 		return n.execIptables(familyOfTool(w[0]), a)
 	case "iptables-save", "ip6tables-save":
-		if err := a.end(); err != nil {
+		if err := a.expectEnd(); err != nil {
 			return "", err
 		}
 		return n.iptablesSave(familyOfTool(w[0])), nil
@@ -101,45 +101,45 @@ func familyOfTool(name string) host.Family {
 }
 
 // args are the words of a command line that were not read yet.
-type args struct{ w []string }
+type args struct{ words []string }
 
-func (a *args) done() bool { return len(a.w) == 0 }
+func (a *args) done() bool { return len(a.words) == 0 }
 
 func (a *args) next() string {
-	if len(a.w) == 0 {
+	if len(a.words) == 0 {
 		return ""
 	}
-	s := a.w[0]
-	a.w = a.w[1:]
+	s := a.words[0]
+	a.words = a.words[1:]
 	return s
 }
 
 func (a *args) value(opt string) (string, error) {
-	if len(a.w) == 0 {
+	if len(a.words) == 0 {
 		return "", fmt.Errorf("nothing after %s", opt)
 	}
 	return a.next(), nil
 }
 
-// flag removes an option from the words, wherever it is, and reports whether it was there.
-func (a *args) flag(names ...string) bool {
-	i := slices.IndexFunc(a.w, func(s string) bool { return slices.Contains(names, s) })
+// takeFlag removes an option from the words, wherever it is, and reports whether it was there.
+func (a *args) takeFlag(names ...string) bool {
+	i := slices.IndexFunc(a.words, func(s string) bool { return slices.Contains(names, s) })
 	if i < 0 {
 		return false
 	}
-	a.w = slices.Delete(slices.Clone(a.w), i, i+1)
+	a.words = slices.Delete(slices.Clone(a.words), i, i+1)
 	return true
 }
 
-func (a *args) end() error {
-	if len(a.w) > 0 {
-		return fmt.Errorf("%q: not modelled", strings.Join(a.w, " "))
+func (a *args) expectEnd() error {
+	if len(a.words) > 0 {
+		return fmt.Errorf("%q: not modelled", strings.Join(a.words, " "))
 	}
 	return nil
 }
 
-// verb returns the word that s abbreviates, as iproute2 does: the first that begins with s; "" if there is none.
-func verb(s string, words ...string) string {
+// expandAbbreviation returns the word that s abbreviates, as iproute2 does: the first that begins with s; "" if there is none.
+func expandAbbreviation(s string, words ...string) string {
 	if s == "" {
 		return ""
 	}
@@ -152,17 +152,17 @@ func verb(s string, words ...string) string {
 }
 
 func (n *Netns) execSysctl(a *args) (string, error) {
-	write := a.flag("-w", "--write")
-	quiet := a.flag("-q", "--quiet", "-qw")
-	value := a.flag("-n", "--values")
-	if a.flag("-a", "--all") {
+	write := a.takeFlag("-w", "--write")
+	quiet := a.takeFlag("-q", "--quiet", "-qw")
+	value := a.takeFlag("-n", "--values")
+	if a.takeFlag("-a", "--all") {
 		var b strings.Builder
 		for _, name := range n.sysctlNames() {
 			if v, err := n.Sysctl(name); err == nil {
 				b.WriteString(name + " = " + v + "\n")
 			}
 		}
-		return b.String(), a.end()
+		return b.String(), a.expectEnd()
 	}
 	if a.done() {
 		return "", fmt.Errorf("no setting named")
@@ -201,7 +201,7 @@ func (n *Netns) execConntrack(a *args) (string, error) {
 	op := a.next()
 	switch op {
 	case "-F", "--flush":
-		if err := a.end(); err != nil {
+		if err := a.expectEnd(); err != nil {
 			return "", err
 		}
 		n.ct = newConntrack()
@@ -292,6 +292,6 @@ func conntrackFilter(a *args) (func(*conn) bool, error) {
 				return false
 			}
 		}
-		return c.selected(t)
+		return c.matchesTuple(t)
 	}, nil
 }

@@ -49,7 +49,7 @@ func protoNumber(s string) (uint8, error) {
 // execIP runs ip OBJECT COMMAND.
 func (n *Netns) execIP(a *args) (string, error) {
 	var fam host.Family
-	for !a.done() && strings.HasPrefix(a.w[0], "-") {
+	for !a.done() && strings.HasPrefix(a.words[0], "-") {
 		switch opt := a.next(); opt {
 		case "-4":
 			fam = host.V4
@@ -65,14 +65,14 @@ func (n *Netns) execIP(a *args) (string, error) {
 	if command == "" {
 		command = "show"
 	}
-	cmd := verb(command, "add", "append", "change", "delete", "replace", "flush", "show", "list", "set", "get")
+	cmd := expandAbbreviation(command, "add", "append", "change", "delete", "replace", "flush", "show", "list", "set", "get")
 	if cmd == "list" {
 		cmd = "show"
 	}
 	bad := func() (string, error) {
 		return "", fmt.Errorf("ip %s %s: not modelled", object, command)
 	}
-	switch verb(object, "link", "address", "route", "rule", "neighbour", "neighbor") {
+	switch expandAbbreviation(object, "link", "address", "route", "rule", "neighbour", "neighbor") {
 	case "link":
 		return n.execLink(cmd, command, a)
 	case "address":
@@ -85,14 +85,14 @@ func (n *Netns) execIP(a *args) (string, error) {
 			return "", n.execAddrFlush(fam, a)
 		case "show":
 			link := ""
-			if !a.flag("dev") && a.done() {
+			if !a.takeFlag("dev") && a.done() {
 				return n.addrShow(fam, ""), nil
 			}
 			link = a.next()
 			if n.links[link] == nil {
 				return "", errNoDevice(link)
 			}
-			return n.addrShow(fam, link), a.end()
+			return n.addrShow(fam, link), a.expectEnd()
 		}
 	case "route":
 		switch cmd {
@@ -104,10 +104,10 @@ func (n *Netns) execIP(a *args) (string, error) {
 			return n.execRouteGet(a)
 		case "show":
 			table := "main"
-			if a.flag("table") {
+			if a.takeFlag("table") {
 				table = a.next()
 			}
-			if err := a.end(); err != nil {
+			if err := a.expectEnd(); err != nil {
 				return "", err
 			}
 			i := 0
@@ -126,13 +126,13 @@ func (n *Netns) execIP(a *args) (string, error) {
 		case "flush":
 			st := n.state(fam)
 			st.rules = slices.DeleteFunc(st.rules, func(r policyRule) bool { return r.Priority != 0 })
-			return "", a.end()
+			return "", a.expectEnd()
 		case "show":
 			i := 0
 			if fam == host.V6 {
 				i = 1
 			}
-			return n.ruleShow(i), a.end()
+			return n.ruleShow(i), a.expectEnd()
 		}
 	case "neighbour", "neighbor":
 		switch cmd {
@@ -141,7 +141,7 @@ func (n *Netns) execIP(a *args) (string, error) {
 		case "flush":
 			return "", n.execNeighFlush(fam, a)
 		case "show":
-			return n.neighShow(fam), a.end()
+			return n.neighShow(fam), a.expectEnd()
 		}
 	}
 	return bad()
@@ -157,9 +157,9 @@ func (n *Netns) link(name string) (*Link, error) {
 func (n *Netns) execLink(cmd, typed string, a *args) (string, error) {
 	switch cmd {
 	case "show":
-		a.flag("dev")
+		a.takeFlag("dev")
 		name := a.next()
-		if err := a.end(); err != nil {
+		if err := a.expectEnd(); err != nil {
 			return "", err
 		}
 		var b strings.Builder
@@ -175,7 +175,7 @@ func (n *Netns) execLink(cmd, typed string, a *args) (string, error) {
 	case "add":
 		return "", n.execLinkAdd(a)
 	case "delete":
-		a.flag("dev")
+		a.takeFlag("dev")
 		l, err := n.link(a.next())
 		if err != nil {
 			return "", err
@@ -183,13 +183,13 @@ func (n *Netns) execLink(cmd, typed string, a *args) (string, error) {
 		if l.kind == kindHardware || l == n.lo {
 			return "", fmt.Errorf("RTNETLINK answers: Operation not supported")
 		}
-		if err := a.end(); err != nil {
+		if err := a.expectEnd(); err != nil {
 			return "", err
 		}
 		n.deleteLink(l)
 		return "", nil
 	case "set", "change":
-		a.flag("dev")
+		a.takeFlag("dev")
 		l, err := n.link(a.next())
 		if err != nil {
 			return "", err
@@ -202,7 +202,7 @@ func (n *Netns) execLink(cmd, typed string, a *args) (string, error) {
 func (n *Netns) execLinkAdd(a *args) error {
 	l := &Link{ns: n, mtu: 1500, mac: n.randomMAC()}
 	peer := ""
-	a.flag("dev")
+	a.takeFlag("dev")
 	for !a.done() {
 		opt := a.next()
 		var err error
@@ -231,7 +231,7 @@ func (n *Netns) execLinkAdd(a *args) error {
 			id, err = parseUint(v, 12)
 			l.vlan = uint16(id)
 		case "peer":
-			a.flag("name")
+			a.takeFlag("name")
 			peer, err = a.value(opt)
 		default:
 			if l.name != "" {
@@ -269,7 +269,7 @@ func (n *Netns) execLinkAdd(a *args) error {
 		_, _, err := Veth(VethSide{n, l.name, mac, l.mtu}, VethSide{Netns: n, Name: peer})
 		return err
 	default:
-		return said(fmt.Sprintf("Unknown device type %q (modelled: bridge, dummy, veth, vlan)", l.kind))
+		return toolError(fmt.Sprintf("Unknown device type %q (modelled: bridge, dummy, veth, vlan)", l.kind))
 	}
 	n.addLink(l)
 	return nil
@@ -294,10 +294,10 @@ func (n *Netns) execLinkSet(l *Link, a *args) error {
 				return err
 			}
 			if m < 68 {
-				return said("Error: mtu less than device minimum.")
+				return toolError("Error: mtu less than device minimum.")
 			}
 			l.mtu = int(m)
-			n.event(datapath.LinkEvent{Name: l.name, Up: l.running(), Present: true})
+			n.emitEvent(datapath.LinkEvent{Name: l.name, Up: l.isRunning(), Present: true})
 		case "address":
 			m, err := packet.ParseMAC(v)
 			if err != nil {
@@ -311,7 +311,7 @@ func (n *Netns) execLinkSet(l *Link, a *args) error {
 			if v != "default" && v != "0" {
 				return fmt.Errorf("ip link set group %s: not modelled", v)
 			}
-			l.made = false
+			l.inAgentGroup = false
 		case "netns":
 			return n.moveLink(l, v)
 		default:
@@ -348,7 +348,7 @@ func (n *Netns) moveTo(l *Link, ns *Netns, name string) {
 	l.upper = nil
 	l.alias = ""
 	l.guard = false
-	l.made = false
+	l.inAgentGroup = false
 	ns.addLink(l)
 }
 
@@ -413,38 +413,38 @@ func (n *Netns) execAddrDel(a *args) error {
 	if err != nil {
 		return err
 	}
-	if !a.flag("dev") {
+	if !a.takeFlag("dev") {
 		return fmt.Errorf("want dev LINK")
 	}
 	l, err := n.link(a.next())
 	if err != nil {
 		return err
 	}
-	if err := a.end(); err != nil {
+	if err := a.expectEnd(); err != nil {
 		return err
 	}
 	found := n.findAddress(l, pre)
 	if found == nil && pre.IsSingleIP() { // without a prefix length, ip finds the address with any
-		for _, x := range n.local[pre.Addr()] {
+		for _, x := range n.addrsByIP[pre.Addr()] {
 			if x.link == l {
 				found = x
 			}
 		}
 	}
 	if found == nil {
-		return said("Error: Address not found.")
+		return toolError("Error: Address not found.")
 	}
-	n.removeAddress(found, n.promotes(l))
+	n.removeAddress(found, n.promotesSecondaries(l))
 	return nil
 }
 
 func (n *Netns) execAddrFlush(fam host.Family, a *args) error {
-	a.flag("dev")
+	a.takeFlag("dev")
 	l, err := n.link(a.next())
 	if err != nil {
 		return err
 	}
-	if err := a.end(); err != nil {
+	if err := a.expectEnd(); err != nil {
 		return err
 	}
 	for i := range l.addrs {
@@ -452,7 +452,7 @@ func (n *Netns) execAddrFlush(fam host.Family, a *args) error {
 			continue
 		}
 		for len(l.addrs[i]) > 0 {
-			n.removeAddress(l.addrs[i][0], n.promotes(l))
+			n.removeAddress(l.addrs[i][0], n.promotesSecondaries(l))
 		}
 	}
 	return nil

@@ -12,20 +12,20 @@ import (
 func (n *Netns) execIptables(f host.Family, a *args) (string, error) {
 	table := "filter"
 	for !a.done() {
-		if a.w[0] == "-t" || a.w[0] == "--table" {
+		if a.words[0] == "-t" || a.words[0] == "--table" {
 			a.next()
 			v, err := a.value("-t")
 			if err != nil {
 				return "", err
 			}
 			table = v
-		} else if a.w[0] == "-w" || a.w[0] == "--wait" || a.w[0] == "-n" || a.w[0] == "-v" {
+		} else if a.words[0] == "-w" || a.words[0] == "--wait" || a.words[0] == "-n" || a.words[0] == "-v" {
 			a.next()
 		} else {
 			break
 		}
 	}
-	t, err := n.nf(f, table)
+	t, err := n.iptablesTable(f, table)
 	if err != nil {
 		return "", err
 	}
@@ -34,7 +34,7 @@ func (n *Netns) execIptables(f host.Family, a *args) (string, error) {
 		return t.list(a)
 	case "-C", "--check":
 		chain := a.next()
-		spec, err := host.ParseRuleWords(f, a.w)
+		spec, err := host.ParseRuleWords(f, a.words)
 		if err != nil {
 			return "", err
 		}
@@ -66,7 +66,7 @@ func (n *Netns) editCommand(e *chainEdit, f host.Family, op string, a *args) err
 		if len(name) > 28 {
 			return fmt.Errorf("chain name %q: too long (must be under 29 chars)", name)
 		}
-		if err := a.end(); err != nil {
+		if err := a.expectEnd(); err != nil {
 			return err
 		}
 		return e.create(name)
@@ -83,7 +83,7 @@ func (n *Netns) editCommand(e *chainEdit, f host.Family, op string, a *args) err
 				return err
 			}
 		}
-		return a.end()
+		return a.expectEnd()
 	case "-F", "--flush":
 		names := []string{a.next()}
 		if names[0] == "" {
@@ -94,7 +94,7 @@ func (n *Netns) editCommand(e *chainEdit, f host.Family, op string, a *args) err
 				return err
 			}
 		}
-		return a.end()
+		return a.expectEnd()
 	case "-P", "--policy":
 		name := a.next()
 		policy := a.next()
@@ -105,7 +105,7 @@ func (n *Netns) editCommand(e *chainEdit, f host.Family, op string, a *args) err
 			return fmt.Errorf("chain %s: %w", name, errNoPolicy)
 		}
 		e.policy[name] = policy
-		return a.end()
+		return a.expectEnd()
 	case "-A", "--append", "-I", "--insert", "-D", "--delete", "-R", "--replace":
 		return n.editRule(e, f, op, a)
 	}
@@ -123,21 +123,21 @@ func (n *Netns) editRule(e *chainEdit, f host.Family, op string, a *args) error 
 	rules := slices.Clone(e.rulesOf(chain))
 	num := 0
 	if op != "-A" && op != "--append" && !a.done() {
-		if v, err := parseUint(a.w[0], 31); err == nil {
+		if v, err := parseUint(a.words[0], 31); err == nil {
 			num = int(v)
 			a.next()
 			if num == 0 {
-				return said(fmt.Sprintf("Invalid rule number %q", "0"))
+				return toolError(fmt.Sprintf("Invalid rule number %q", "0"))
 			}
 		}
 	}
 	if op == "-D" || op == "--delete" {
 		if num > 0 {
-			if err := a.end(); err != nil {
+			if err := a.expectEnd(); err != nil {
 				return err
 			}
 		} else {
-			spec, err := host.ParseRuleWords(f, a.w)
+			spec, err := host.ParseRuleWords(f, a.words)
 			if err != nil {
 				return err
 			}
@@ -147,11 +147,11 @@ func (n *Netns) editRule(e *chainEdit, f host.Family, op string, a *args) error 
 			}
 		}
 		if num > len(rules) {
-			return said("Index of deletion too big.")
+			return toolError("Index of deletion too big.")
 		}
 		return e.set(chain, slices.Delete(rules, num-1, num))
 	}
-	spec, err := host.ParseRuleWords(f, a.w)
+	spec, err := host.ParseRuleWords(f, a.words)
 	if err != nil {
 		return err
 	}
@@ -167,13 +167,13 @@ func (n *Netns) editRule(e *chainEdit, f host.Family, op string, a *args) error 
 		rules = append(rules, r)
 	case "-R", "--replace":
 		if num == 0 || num > len(rules) {
-			return said("Index of replacement too big.")
+			return toolError("Index of replacement too big.")
 		}
 		rules[num-1] = r
 	default:
 		num = max(num, 1)
 		if num > len(rules)+1 {
-			return said("Index of insertion too big.")
+			return toolError("Index of insertion too big.")
 		}
 		rules = slices.Insert(rules, num-1, r)
 	}
@@ -189,7 +189,7 @@ func (t *nfTable) list(a *args) (string, error) {
 		}
 		chains = []*chain{t.chains[name]}
 	}
-	if err := a.end(); err != nil {
+	if err := a.expectEnd(); err != nil {
 		return "", err
 	}
 	var b strings.Builder
@@ -211,10 +211,10 @@ func (t *nfTable) list(a *args) (string, error) {
 // execRestore runs iptables-restore on the output of iptables-save, each table as one transaction. Without --noflush it
 // empties the table first, with it only the chains that the text declares.
 func (n *Netns) execRestore(f host.Family, a *args, text string) error {
-	noflush := a.flag("-n", "--noflush")
-	a.flag("-w", "--wait")
-	a.flag("-c", "--counters")
-	if err := a.end(); err != nil {
+	noflush := a.takeFlag("-n", "--noflush")
+	a.takeFlag("-w", "--wait")
+	a.takeFlag("-c", "--counters")
+	if err := a.expectEnd(); err != nil {
 		return err
 	}
 	var e *chainEdit
@@ -227,7 +227,7 @@ func (n *Netns) execRestore(f host.Family, a *args, text string) error {
 			if e != nil {
 				return bad(fmt.Errorf("no COMMIT before it"))
 			}
-			t, err := n.nf(f, line[1:])
+			t, err := n.iptablesTable(f, line[1:])
 			if err != nil {
 				return bad(err)
 			}
@@ -272,7 +272,7 @@ func (e *chainEdit) clear() {
 		if e.t.chains[name].builtin {
 			e.rules[name] = nil
 		} else {
-			e.gone[name] = true
+			e.deleted[name] = true
 		}
 	}
 }
@@ -288,16 +288,16 @@ func (e *chainEdit) declare(name, policy string) error {
 		e.rules[name] = nil
 		return nil
 	}
-	delete(e.gone, name)
+	delete(e.deleted, name)
 	e.rules[name] = nil
 	return nil
 }
 
 func (n *Netns) execIpset(a *args) (string, error) {
-	exist := a.flag("-exist", "-!", "--exist")
+	exist := a.takeFlag("-exist", "-!", "--exist")
 	op := a.next()
 	name := a.next()
-	switch verb(op, "create", "add", "del", "destroy", "flush", "list", "save", "test") {
+	switch expandAbbreviation(op, "create", "add", "del", "destroy", "flush", "list", "save", "test") {
 	case "create":
 		return "", n.execIpsetCreate(name, exist, a)
 	case "add", "del", "test":
@@ -309,19 +309,19 @@ func (n *Netns) execIpset(a *args) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		if err := a.end(); err != nil {
+		if err := a.expectEnd(); err != nil {
 			return "", err
 		}
-		_, there := s.elems[e]
+		_, present := s.elems[e]
 		switch {
-		case verb(op, "test") != "":
-			if !there {
+		case expandAbbreviation(op, "test") != "":
+			if !present {
 				return "", fmt.Errorf("%s is NOT in set %s", e, name)
 			}
 			return fmt.Sprintf("%s is in set %s.\n", e, name), nil
-		case op == "add" && !(exist && there):
+		case op == "add" && !(exist && present):
 			return "", s.add(e)
-		case op == "del" && !(exist && !there):
+		case op == "del" && !(exist && !present):
 			return "", s.del(e)
 		}
 		return "", nil
@@ -340,16 +340,16 @@ func (n *Netns) execIpset(a *args) (string, error) {
 				return "", fmt.Errorf("ipset %s: %w", name, errNoSet)
 			case op == "flush":
 				s.elems = map[host.Element]struct{}{}
-				s.lens = [129]int{}
+				s.countByPrefixLen = [129]int{}
 			default:
 				if err := n.destroySet(name); err != nil {
 					return "", err
 				}
 			}
 		}
-		return "", a.end()
+		return "", a.expectEnd()
 	case "list", "save":
-		if err := a.end(); err != nil {
+		if err := a.expectEnd(); err != nil {
 			return "", err
 		}
 		if name == "" {

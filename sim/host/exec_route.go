@@ -43,7 +43,7 @@ func parseRouteWords(fam host.Family, a *args) (routeSpec, error) {
 	var r routeSpec
 	for _, t := range []host.RouteType{"unicast", host.RouteBlackhole, typeUnreachable, typeProhibit, typeThrow,
 		typeLocal} {
-		if len(a.w) > 0 && a.w[0] == string(t) {
+		if len(a.words) > 0 && a.words[0] == string(t) {
 			a.next()
 			if t != "unicast" {
 				r.Type = t
@@ -360,7 +360,7 @@ func (n *Netns) execRule(cmd string, fam host.Family, a *args) error {
 }
 
 func (n *Netns) execNeigh(cmd string, a *args) error {
-	proxy := a.flag("proxy")
+	proxy := a.takeFlag("proxy")
 	var ip netip.Addr
 	var l *Link
 	var mac packet.MAC
@@ -396,7 +396,7 @@ func (n *Netns) execNeigh(cmd string, a *args) error {
 		}
 	}
 	if l == nil || !ip.IsValid() {
-		return said("Device and destination are required arguments.")
+		return toolError("Device and destination are required arguments.")
 	}
 	k := neighKey{l, ip}
 	if proxy {
@@ -443,18 +443,18 @@ func (n *Netns) execNeigh(cmd string, a *args) error {
 // execNeighFlush deletes the neighbours that are not permanent.
 func (n *Netns) execNeighFlush(fam host.Family, a *args) error {
 	dev := ""
-	all := a.flag("all")
-	if a.flag("dev") {
+	all := a.takeFlag("all")
+	if a.takeFlag("dev") {
 		dev = a.next()
 		if _, err := n.link(dev); err != nil {
 			return err
 		}
 	}
-	if err := a.end(); err != nil {
+	if err := a.expectEnd(); err != nil {
 		return err
 	}
 	if !all && dev == "" {
-		return said("Flush requires arguments.")
+		return toolError("Flush requires arguments.")
 	}
 	for _, e := range n.neigh.sorted() {
 		if e.state != nudPermanent && (dev == "" || e.key.link.name == dev) &&

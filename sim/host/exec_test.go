@@ -81,7 +81,7 @@ func TestExecErrors(t *testing.T) {
 		"conntrack -L --zone 5":                     "--zone: not modelled",
 		`iptables -A INPUT -m comment --comment "x`: "open quote",
 	} {
-		w, n := bare(t)
+		w, n := newBareNode(t)
 		for _, c := range []string{
 			"ip addr add 10.1.0.1/24 dev gw0", "iptables -N USER", "iptables -A USER -j RETURN", "ipset create HASHNET hash:net",
 			"ipset add HASHNET 10.0.0.0/8",
@@ -108,7 +108,7 @@ func TestExecErrors(t *testing.T) {
 // iptables-restore of what iptables-save prints leads to the same rules. If it fails, the table stays as it was.
 // --noflush keeps chains that the text does not declare.
 func TestRestore(t *testing.T) {
-	w, n := bare(t)
+	w, n := newBareNode(t)
 	text := strings.Join([]string{
 		"*mangle", ":PREROUTING ACCEPT [0:0]", ":INPUT ACCEPT [0:0]", ":FORWARD ACCEPT [0:0]", ":OUTPUT ACCEPT [0:0]",
 		":POSTROUTING ACCEPT [0:0]",
@@ -139,7 +139,7 @@ func TestRestore(t *testing.T) {
 }
 
 func TestExecShows(t *testing.T) {
-	w, n := bare(t)
+	w, n := newBareNode(t)
 	for _, c := range []string{
 		"ip address add 10.1.0.1/24 dev gw0", "ip r a 10.2.0.0/16 via 10.1.0.9", "ip -6 addr add fd00::1/64 dev gw0",
 		"ip -6 r add default via fd00::9", "ip neigh add 10.1.0.9 lladdr 0a:00:00:00:00:09 dev gw0 nud permanent",

@@ -98,7 +98,7 @@ func TestErrorAboutTranslatedAnswer(t *testing.T) {
 
 // An ARP request is answered only if an IP packet from its sender would be accepted. One without a sender address,
 // which asks whether an address is free, is always answered.
-func TestWhoIsAnsweredARP(t *testing.T) {
+func TestARPReplyConditions(t *testing.T) {
 	for _, c := range []struct {
 		name, setup, sender string
 		answered, learnt    bool
@@ -149,7 +149,7 @@ func TestWhoIsAnsweredARP(t *testing.T) {
 
 // A neighbour solicitation to a group is answered only if it has the MAC of its sender, or that is known. The answer to
 // one for a single MAC does not repeat the MAC, and confirms it.
-func TestWhoIsAnsweredND(t *testing.T) {
+func TestNDReplyConditions(t *testing.T) {
 	asks := packet.MAC{2, 0, 0, 0, 9, 9}
 	group := "ff02::1:ff00:11"
 	for _, c := range []struct {

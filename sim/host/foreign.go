@@ -13,7 +13,7 @@ import (
 func (n *Netns) Foreign() []string {
 	var out []string
 	for _, l := range n.byIndex {
-		if !l.ours() && l.kind != kindHardware && l.kind != kindLoopback {
+		if !l.isAgentOwned() && l.kind != kindHardware && l.kind != kindLoopback {
 			out = append(out, "link "+l.object().String())
 		}
 	}
@@ -46,8 +46,8 @@ func (n *Netns) Foreign() []string {
 				out = append(out, "rule "+r.String())
 			}
 		}
-		for _, name := range slices.Sorted(maps.Keys(st.nf)) {
-			out = append(out, st.nf[name].foreign()...)
+		for _, name := range slices.Sorted(maps.Keys(st.iptables)) {
+			out = append(out, st.iptables[name].foreign()...)
 		}
 	}
 	for _, s := range n.sortedSets() {

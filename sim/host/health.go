@@ -30,9 +30,9 @@ func (h *healthListener) addrs() []netip.Addr {
 	return out
 }
 
-// answer returns the HTTP answer. It is in the SYN+ACK already, so that a probe of one packet sees the status, and in
+// respond returns the HTTP answer. It is in the SYN+ACK already, so that a probe of one packet sees the status, and in
 // the answer to every request. While the process is paused, the kernel accepts connections, and no answer comes.
-func (h *healthListener) answer(*packet.Packet) *packet.Packet {
+func (h *healthListener) respond(*packet.Packet) *packet.Packet {
 	if h.n.healthPaused {
 		return &packet.Packet{}
 	}
@@ -56,7 +56,7 @@ func (n *Netns) putHealth(o host.Health) error {
 	n.deleteHealth(o.Port)
 	n.health[o.Port] = h
 	for _, a := range h.addrs() {
-		n.ListenOn(a, packet.ProtoTCP, o.Port, h.answer)
+		n.ListenOn(a, packet.ProtoTCP, o.Port, h.respond)
 	}
 	return nil
 }

@@ -9,12 +9,12 @@ import (
 	"towtank/sim/packet"
 )
 
-// pkt is a packet on its way through the namespace, with what the kernel knows of it (struct sk_buff).
-type pkt struct {
-	via nextHop // chosen by the sender; zero: by the neighbour table
+// skBuff is a packet on its way through the namespace, with what the kernel knows of it (struct sk_buff).
+type skBuff struct {
+	forcedHop nextHop // chosen by the sender; zero: by the neighbour table
 
 	p       *packet.Packet
-	fi      int // index of the family
+	family  int // index of the family
 	in, out *Link
 	// ct is the conntrack entry, nil before conntrack, for invalid and for untracked packets.
 	ct    *conn
@@ -31,12 +31,12 @@ type pkt struct {
 	delivered bool
 }
 
-func (n *Netns) newPkt(p *packet.Packet) *pkt {
-	c := &pkt{p: p}
+func (n *Netns) newSKB(p *packet.Packet) *skBuff {
+	skb := &skBuff{p: p}
 	if p.EthType == packet.EthIPv6 {
-		c.fi = 1
+		skb.family = 1
 	}
-	return c
+	return skb
 }
 
 // defaultTTL is net.ipv4.ip_default_ttl and net.ipv6.conf.all.hop_limit.
@@ -59,7 +59,7 @@ func (n *Netns) receive(link string, p *packet.Packet) {
 		n.record("link "+link, packet.NoLink{}, true)
 		return
 	}
-	if !l.running() {
+	if !l.isRunning() {
 		n.drop("link "+link, "link is down")
 		return
 	}
@@ -92,11 +92,11 @@ func (n *Netns) receive(link string, p *packet.Packet) {
 		for _, c := range n.byIndex {
 			if c.parent == l && c.vlan == p.VLAN&0xfff {
 				p.VLAN = 0
-				if !c.running() {
+				if !c.isRunning() {
 					n.drop("link "+c.name, "link is down")
 					return
 				}
-				n.frame(c, p)
+				n.dispatchFrame(c, p)
 				return
 			}
 		}
@@ -105,11 +105,11 @@ func (n *Netns) receive(link string, p *packet.Packet) {
 		}
 		return
 	}
-	n.frame(l, p)
+	n.dispatchFrame(l, p)
 }
 
-// frame passes an untagged frame on to ARP, neighbour discovery or IP.
-func (n *Netns) frame(l *Link, p *packet.Packet) {
+// dispatchFrame passes an untagged frame on to ARP, neighbour discovery or IP.
+func (n *Netns) dispatchFrame(l *Link, p *packet.Packet) {
 	if p.EthDst != l.mac && !p.EthDst.IsMulticast() && l != n.lo {
 		if l.upper == nil {
 			n.record("link "+l.name, packet.OtherMAC{Frame: p.EthDst, Link: l.mac}, true)
@@ -126,76 +126,76 @@ func (n *Netns) frame(l *Link, p *packet.Packet) {
 		if p.Dst.IsMulticast() {
 			return // no multicast group has members here
 		}
-		c := n.newPkt(p)
-		c.in = l
-		c.unfiltered = l.Unfiltered != nil && l.Unfiltered(p)
-		n.input(c)
+		skb := n.newSKB(p)
+		skb.in = l
+		skb.unfiltered = l.Unfiltered != nil && l.Unfiltered(p)
+		n.input(skb)
 	}
 }
 
 // input handles an IP packet from a link: PREROUTING, then the routing decision.
-func (n *Netns) input(c *pkt) {
-	if c.p.TTL == 0 {
-		c.p.TTL = defaultTTL
+func (n *Netns) input(skb *skBuff) {
+	if skb.p.TTL == 0 {
+		skb.p.TTL = defaultTTL
 	}
-	if why := malformed(c); why != "" {
+	if why := malformedReason(skb); why != "" {
 		n.drop("route", why)
 		return
 	}
-	if !n.hook(c, "PREROUTING") {
+	if !n.runHook(skb, "PREROUTING") {
 		return
 	}
 	// Only now: NAT has given answers the address that their connection began with.
-	if why := n.martian(c); why != "" {
+	if why := n.martianReason(skb); why != "" {
 		n.drop("route", why)
 		return
 	}
-	n.routeInput(c)
+	n.routeInput(skb)
 }
 
-// malformed returns why a packet is none that could have been sent, "" if it is not.
-func malformed(c *pkt) string {
-	if p := c.p; !p.Src.IsValid() || !p.Dst.IsValid() || p.Src.Is4() != p.Dst.Is4() || p.Src.Is4() != (c.fi == 0) {
+// malformedReason returns why a packet is none that could have been sent, "" if it is not.
+func malformedReason(skb *skBuff) string {
+	if p := skb.p; !p.Src.IsValid() || !p.Dst.IsValid() || p.Src.Is4() != p.Dst.Is4() || p.Src.Is4() != (skb.family == 0) {
 		return "malformed: source and destination are not of one family"
 	}
 	return ""
 }
 
-// martian returns why a packet is dropped for its addresses alone, "" if it is not.
-func (n *Netns) martian(c *pkt) string {
-	p := c.p
+// martianReason returns why a packet is dropped for its addresses alone, "" if it is not.
+func (n *Netns) martianReason(skb *skBuff) string {
+	p := skb.p
 	if p.Src.IsMulticast() || p.Src == netip.AddrFrom4([4]byte{255, 255, 255, 255}) {
 		return "martian source " + p.Src.String()
 	}
-	if c.fi == 0 && (p.Src.IsUnspecified() || p.Dst.IsUnspecified()) {
+	if skb.family == 0 && (p.Src.IsUnspecified() || p.Dst.IsUnspecified()) {
 		return "martian: 0.0.0.0"
 	}
-	if c.in == n.lo {
+	if skb.in == n.lo {
 		return ""
 	}
-	if p.Src.IsLoopback() || (p.Dst.IsLoopback() && (c.fi == 1 || n.confMax(c.in, 0, "route_localnet") == 0)) {
+	if p.Src.IsLoopback() || (p.Dst.IsLoopback() && (skb.family == 1 || n.confMax(skb.in, 0, "route_localnet") == 0)) {
 		return "martian: a loopback address from outside"
 	}
 	return ""
 }
 
-func (n *Netns) routeInput(c *pkt) {
-	p := c.p
-	f := flow{dst: p.Dst, src: p.Src, mark: p.Mark, iif: c.in.name}
+func (n *Netns) routeInput(skb *skBuff) {
+	p := skb.p
+	f := flow{dst: p.Dst, src: p.Src, mark: p.Mark, iif: skb.in.name}
 	r, err := n.lookup(f)
-	if c.fi == 0 && c.in != n.lo && err == nil {
-		if why := n.badSource(c, r); why != "" {
+	if skb.family == 0 && skb.in != n.lo && err == nil {
+		if why := n.badSourceReason(skb, r); why != "" {
 			n.drop("route", why)
 			return
 		}
 	}
 	if err == nil && (r.Type == typeLocal || r.Type == typeBroadcast) {
-		n.deliver(c)
+		n.deliver(skb)
 		return
 	}
-	forwarding := c.in.conf[0]["forwarding"]
-	if c.fi == 1 {
-		forwarding = n.confOf["6/all"]["forwarding"]
+	forwarding := skb.in.conf[0]["forwarding"]
+	if skb.family == 1 {
+		forwarding = n.linkConfByScope["6/all"]["forwarding"]
 	}
 	if forwarding == 0 {
 		n.drop("route", fmt.Sprintf("%s is not an address of %s, which does not forward", p.Dst, n.Name()))
@@ -203,158 +203,158 @@ func (n *Netns) routeInput(c *pkt) {
 	}
 	if err != nil {
 		n.drop("route", fmt.Sprintf("%s: %v (%s)", p.Dst, err, routeText(r)))
-		n.unreachable(c, err)
+		n.sendUnreachable(skb, err)
 		return
 	}
 	if n.tracer != nil {
 		n.step("route", routeText(r))
 	}
-	c.route = r
-	n.forward(c)
+	skb.route = r
+	n.forward(skb)
 }
 
-// unreachable tells the sender of a packet why no route leads to its destination.
-func (n *Netns) unreachable(c *pkt, err error) {
+// sendUnreachable tells the sender of a packet why no route leads to its destination.
+func (n *Netns) sendUnreachable(skb *skBuff, err error) {
 	switch err {
 	case errUnreachable:
-		if c.fi == 0 {
-			n.icmpError(c, packet.ICMPUnreachable, 0)
+		if skb.family == 0 {
+			n.icmpError(skb, packet.ICMPUnreachable, 0)
 		} else {
-			n.icmpError(c, packet.ICMPv6Unreachable, 0)
+			n.icmpError(skb, packet.ICMPv6Unreachable, 0)
 		}
 	case errNoHost:
-		if c.fi == 0 {
-			n.icmpError(c, packet.ICMPUnreachable, 1)
+		if skb.family == 0 {
+			n.icmpError(skb, packet.ICMPUnreachable, 1)
 		} else {
-			n.icmpError(c, packet.ICMPv6Unreachable, 0)
+			n.icmpError(skb, packet.ICMPv6Unreachable, 0)
 		}
 	case errProhibited:
-		if c.fi == 0 {
-			n.icmpError(c, packet.ICMPUnreachable, 13)
+		if skb.family == 0 {
+			n.icmpError(skb, packet.ICMPUnreachable, 13)
 		} else {
-			n.icmpError(c, packet.ICMPv6Unreachable, 1)
+			n.icmpError(skb, packet.ICMPv6Unreachable, 1)
 		}
 	}
 }
 
-// badSource returns why a packet is dropped for its source address, "" if it is not, as fib_validate_source does. An
+// badSourceReason returns why a packet is dropped for its source address, "" if it is not, as fib_validate_source does. An
 // address of this namespace is only accepted from outside with accept_local. With rp_filter 1 the route back to the
 // source must use the link that the packet came in by; with 2 there must be any route back.
 //
 // Policy rules with iif see the answer as coming in by the link that this packet goes out by, or by lo if it is
 // delivered here.
-func (n *Netns) badSource(c *pkt, to *route) string {
-	src := c.p.Src
+func (n *Netns) badSourceReason(skb *skBuff, to *route) string {
+	src := skb.p.Src
 	own := n.isLocal(src)
-	if own && n.confMax(c.in, 0, "accept_local") == 0 {
+	if own && n.confMax(skb.in, 0, "accept_local") == 0 {
 		return fmt.Sprintf("martian source %s: an address of %s itself", src, n.Name())
 	}
-	mode := n.confMax(c.in, 0, "rp_filter")
+	mode := n.confMax(skb.in, 0, "rp_filter")
 	if mode == 0 || (own && mode != 1) {
 		return ""
 	}
-	f := flow{dst: src, src: c.p.Dst, iif: "lo"}
+	f := flow{dst: src, src: skb.p.Dst, iif: "lo"}
 	if to.Type == host.RouteUnicast {
 		f.iif = to.link.name
 	}
-	if n.confMax(c.in, 0, "src_valid_mark") > 0 {
-		f.mark = c.p.Mark
+	if n.confMax(skb.in, 0, "src_valid_mark") > 0 {
+		f.mark = skb.p.Mark
 	}
 	r, err := n.lookup(f)
 	if err != nil || (r.Type != host.RouteUnicast && !own) {
-		return fmt.Sprintf("rp_filter %d on %s: no route back to %s", mode, c.in.name, src)
+		return fmt.Sprintf("rp_filter %d on %s: no route back to %s", mode, skb.in.name, src)
 	}
 	// On a link without an address Linux treats the loose filter as a strict one. The model has that for WireGuard
 	// only.
-	if (mode == 1 || (c.in.wireGuard != nil && len(c.in.addrs[0]) == 0)) && r.link != c.in {
-		return fmt.Sprintf("rp_filter 1 on %s: the route back to %s is %s", c.in.name, src, routeText(r))
+	if (mode == 1 || (skb.in.wireGuard != nil && len(skb.in.addrs[0]) == 0)) && r.link != skb.in {
+		return fmt.Sprintf("rp_filter 1 on %s: the route back to %s is %s", skb.in.name, src, routeText(r))
 	}
 	return ""
 }
 
-func (n *Netns) forward(c *pkt) {
-	p := c.p
-	if c.fi == 1 && p.Src.IsLinkLocalUnicast() {
+func (n *Netns) forward(skb *skBuff) {
+	p := skb.p
+	if skb.family == 1 && p.Src.IsLinkLocalUnicast() {
 		n.drop("route", "link-local source is not forwarded")
 		return
 	}
 	if p.TTL <= 1 {
 		n.drop("route", "TTL exceeded")
-		if c.fi == 0 {
-			n.icmpError(c, packet.ICMPTimeExceeded, 0)
+		if skb.family == 0 {
+			n.icmpError(skb, packet.ICMPTimeExceeded, 0)
 		} else {
-			n.icmpError(c, packet.ICMPv6TimeExceeded, 0)
+			n.icmpError(skb, packet.ICMPv6TimeExceeded, 0)
 		}
 		return
 	}
-	c.out = c.route.link
-	if n.tooBig(c) {
+	skb.out = skb.route.link
+	if n.dropIfTooBig(skb) {
 		return
 	}
 	p.TTL--
-	if !n.hook(c, "FORWARD") {
+	if !n.runHook(skb, "FORWARD") {
 		return
 	}
-	n.postrouting(c)
+	n.postrouting(skb)
 }
 
-// tooBig drops a packet that is too large for the outgoing link and may not be fragmented, and tells its sender. Other
+// dropIfTooBig drops a packet that is too large for the outgoing link and may not be fragmented, and tells its sender. Other
 // IPv4 packets go on as fragments. It reports whether the packet was dropped.
-func (n *Netns) tooBig(c *pkt) bool {
-	s := c.p.Length()
-	if s <= c.out.mtu {
+func (n *Netns) dropIfTooBig(skb *skBuff) bool {
+	s := skb.p.Length()
+	if s <= skb.out.mtu {
 		return false
 	}
-	if c.fi == 0 && !c.p.DF {
-		c.p.MaxFragment = c.out.mtu
+	if skb.family == 0 && !skb.p.DF {
+		skb.p.MaxFragment = skb.out.mtu
 		return false
 	}
-	n.record("route", packet.OverMTU{Bytes: s, Link: c.out.name, MTU: c.out.mtu}, true)
-	if c.fi == 0 {
-		n.icmpError(c, packet.ICMPUnreachable, packet.CodeFragmentationNeeded)
+	n.record("route", packet.OverMTU{Bytes: s, Link: skb.out.name, MTU: skb.out.mtu}, true)
+	if skb.family == 0 {
+		n.icmpError(skb, packet.ICMPUnreachable, packet.CodeFragmentationNeeded)
 	} else {
-		n.icmpError(c, packet.ICMPv6PacketTooBig, 0)
+		n.icmpError(skb, packet.ICMPv6PacketTooBig, 0)
 	}
 	return true
 }
 
 // postrouting runs the last hook and sends the packet out of its link.
-func (n *Netns) postrouting(c *pkt) {
-	if !n.hook(c, "POSTROUTING") {
+func (n *Netns) postrouting(skb *skBuff) {
+	if !n.runHook(skb, "POSTROUTING") {
 		return
 	}
-	if c.out == n.lo {
-		n.loopback(c)
+	if skb.out == n.lo {
+		n.loopback(skb)
 		return
 	}
-	if c.out.kind == host.LinkDummy || c.out.kind == host.LinkBridge {
-		n.drop("link "+c.out.name, "a "+string(c.out.kind)+" without a wire")
+	if skb.out.kind == host.LinkDummy || skb.out.kind == host.LinkBridge {
+		n.drop("link "+skb.out.name, "a "+string(skb.out.kind)+" without a wire")
 		return
 	}
-	if !c.out.up {
-		n.drop("link "+c.out.name, "link is down")
+	if !skb.out.up {
+		n.drop("link "+skb.out.name, "link is down")
 		return
 	}
-	if c.out.wireGuard != nil {
-		n.seal(c.out, c.p)
+	if skb.out.wireGuard != nil {
+		n.seal(skb.out, skb.p)
 		return
 	}
-	if c.route.Type == typeBroadcast {
-		n.sendTo(c, packet.Broadcast)
+	if skb.route.Type == typeBroadcast {
+		n.sendTo(skb, packet.Broadcast)
 		return
 	}
-	if c.via.link == c.out.name {
-		n.sendTo(c, c.via.mac)
+	if skb.forcedHop.link == skb.out.name {
+		n.sendTo(skb, skb.forcedHop.mac)
 		return
 	}
-	n.resolve(c, c.route.nextHop(c.p.Dst))
+	n.resolve(skb, skb.route.nextHop(skb.p.Dst))
 }
 
 // loopback delivers a packet of the namespace to itself, by lo. It keeps its conntrack entry.
-func (n *Netns) loopback(c *pkt) {
-	d := &pkt{p: c.p, fi: c.fi, in: n.lo, ct: c.ct, reply: c.reply, state: c.state}
+func (n *Netns) loopback(skb *skBuff) {
+	d := &skBuff{p: skb.p, family: skb.family, in: n.lo, ct: skb.ct, reply: skb.reply, state: skb.state}
 	n.q.Add(func() {
-		if !n.hook(d, "PREROUTING") {
+		if !n.runHook(d, "PREROUTING") {
 			return
 		}
 		n.routeInput(d)
@@ -362,14 +362,14 @@ func (n *Netns) loopback(c *pkt) {
 }
 
 // deliver takes a packet through INPUT to the namespace's own sockets.
-func (n *Netns) deliver(c *pkt) {
-	if !n.hook(c, "INPUT") {
+func (n *Netns) deliver(skb *skBuff) {
+	if !n.runHook(skb, "INPUT") {
 		return
 	}
 	if n.tracer != nil {
-		n.record("local", packet.Delivered{Packet: c.p.String(), Outer: c.p.Inner != nil || c.p.Sealed != nil}, false)
+		n.record("local", packet.Delivered{Packet: skb.p.String(), Outer: skb.p.Inner != nil || skb.p.Sealed != nil}, false)
 	}
-	n.socket(c)
+	n.deliverToSocket(skb)
 }
 
 // Send sends a packet from the namespace: OUTPUT, routing, POSTROUTING. Without Src, the route decides the source
@@ -395,24 +395,24 @@ func (n *Netns) sendCopy(p *packet.Packet, unfiltered bool, via nextHop) error {
 	var err error
 	n.q.Run(func() {
 		n.catchUp()
-		c := n.newPkt(p.Clone())
-		c.unfiltered = unfiltered
-		c.via = via
-		err = n.send(c)
+		skb := n.newSKB(p.Clone())
+		skb.unfiltered = unfiltered
+		skb.forcedHop = via
+		err = n.send(skb)
 	})
 	return err
 }
 
-func (n *Netns) send(c *pkt) error {
-	p := c.p
+func (n *Netns) send(skb *skBuff) error {
+	p := skb.p
 	if !p.Dst.IsValid() {
 		return fmt.Errorf("send: no destination")
 	}
 	if p.Src.IsValid() && p.Src.Is4() != p.Dst.Is4() {
 		return fmt.Errorf("send %s -> %s: two families", p.Src, p.Dst)
 	}
-	c.fi = famIndex(p.Dst)
-	c.local = true
+	skb.family = famIndex(p.Dst)
+	skb.local = true
 	if p.TTL == 0 {
 		p.TTL = defaultTTL
 	}
@@ -429,12 +429,12 @@ func (n *Netns) send(c *pkt) error {
 			n.drop("route", fmt.Sprintf("%s: no source address", p.Dst))
 			return fmt.Errorf("send to %s: %w", p.Dst, errUnreachable)
 		}
-	} else if !c.anySource && !n.isLocal(p.Src) && n.conf["net.ipv"+[]string{"4", "6"}[c.fi]+".ip_nonlocal_bind"] == 0 {
+	} else if !skb.anySource && !n.isLocal(p.Src) && n.conf["net.ipv"+[]string{"4", "6"}[skb.family]+".ip_nonlocal_bind"] == 0 {
 		return fmt.Errorf("send from %s: Cannot assign requested address", p.Src)
 	}
 	p.SetIPs(p.Src, p.Dst)
 	n.socks.noteSource(p)
-	n.setRoute(c, r)
+	n.setRoute(skb, r)
 	if n.tracer != nil {
 		text := routeText(r)
 		if r == nil || r.Src != p.Src {
@@ -443,43 +443,43 @@ func (n *Netns) send(c *pkt) error {
 		n.step("route", text)
 	}
 	dst := p.Dst
-	if !n.hook(c, "OUTPUT") {
+	if !n.runHook(skb, "OUTPUT") {
 		return fmt.Errorf("send to %s: %w", dst, errNotAllowed)
 	}
-	switch mtu := min(c.out.mtu, cmp.Or(c.route.mtu, maxPacket)); {
-	case c.out == n.lo:
+	switch mtu := min(skb.out.mtu, cmp.Or(skb.route.mtu, maxPacket)); {
+	case skb.out == n.lo:
 	case p.DF && p.Length() > mtu:
-		n.record("route", packet.OverMTU{Bytes: p.Length(), Link: c.out.name, MTU: mtu}, true)
+		n.record("route", packet.OverMTU{Bytes: p.Length(), Link: skb.out.name, MTU: mtu}, true)
 		return fmt.Errorf("send to %s: %w", p.Dst, errTooLong)
 	case !p.DF:
 		// The sender of a packet fragments it, in IPv6 as well, to the MTU of the path as far as it was told.
-		mtu = min(mtu, n.paths.mtu(p.Dst, n.now()))
+		mtu = min(mtu, n.pathMTUs.mtu(p.Dst, n.now()))
 		if p.Length() > mtu {
 			p.MaxFragment = mtu
 		}
 	}
-	n.postrouting(c)
+	n.postrouting(skb)
 	return nil
 }
 
-func (n *Netns) setRoute(c *pkt, r *route) {
-	c.route = r
-	c.out = r.link
+func (n *Netns) setRoute(skb *skBuff, r *route) {
+	skb.route = r
+	skb.out = r.link
 	if r.Type == typeLocal {
-		c.out = n.lo
+		skb.out = n.lo
 	}
 }
 
 // reroute looks the route up again, after OUTPUT has changed the packet's mark or destination.
-func (n *Netns) reroute(c *pkt) bool {
-	r, err := n.lookup(flow{dst: c.p.Dst, src: c.p.Src, mark: c.p.Mark, iif: "lo"})
+func (n *Netns) reroute(skb *skBuff) bool {
+	r, err := n.lookup(flow{dst: skb.p.Dst, src: skb.p.Src, mark: skb.p.Mark, iif: "lo"})
 	if err != nil {
-		n.drop("route", fmt.Sprintf("%s after OUTPUT: %v", c.p.Dst, err))
+		n.drop("route", fmt.Sprintf("%s after OUTPUT: %v", skb.p.Dst, err))
 		return false
 	}
-	n.setRoute(c, r)
-	if c.p.Src.IsLoopback() && c.out != n.lo && (c.fi == 1 || n.confMax(c.out, 0, "route_localnet") == 0) {
-		n.drop("route", fmt.Sprintf("%s may not leave by %s", c.p.Src, c.out.name))
+	n.setRoute(skb, r)
+	if skb.p.Src.IsLoopback() && skb.out != n.lo && (skb.family == 1 || n.confMax(skb.out, 0, "route_localnet") == 0) {
+		n.drop("route", fmt.Sprintf("%s may not leave by %s", skb.p.Src, skb.out.name))
 		return false
 	}
 	if n.tracer != nil {
@@ -488,40 +488,40 @@ func (n *Netns) reroute(c *pkt) bool {
 	return true
 }
 
-// hook runs the tables of a hook, and conntrack between them, in the order of the kernel. It reports whether the packet
+// runHook runs the tables of a hook, and conntrack between them, in the order of the kernel. It reports whether the packet
 // goes on.
-func (n *Netns) hook(c *pkt, hook string) bool {
-	if c.unfiltered {
+func (n *Netns) runHook(skb *skBuff, hook string) bool {
+	if skb.unfiltered {
 		return true
 	}
-	st := n.ip[c.fi]
+	st := n.ip[skb.family]
 	first := hook == "PREROUTING" || hook == "OUTPUT"
-	if first && !(n.table(st.nf["raw"], c, hook) && n.track(c)) {
+	if first && !(n.runTable(st.iptables["raw"], skb, hook) && n.track(skb)) {
 		return false
 	}
-	mark := c.p.Mark
-	dst := c.p.Dst
-	if !n.table(st.nf["mangle"], c, hook) {
+	mark := skb.p.Mark
+	dst := skb.p.Dst
+	if !n.runTable(st.iptables["mangle"], skb, hook) {
 		return false
 	}
-	if hook == "OUTPUT" && c.p.Mark != mark && !n.reroute(c) {
+	if hook == "OUTPUT" && skb.p.Mark != mark && !n.reroute(skb) {
 		return false
 	}
-	if first && !n.nat(c, hook, manipDst) {
+	if first && !n.nat(skb, hook, manipDst) {
 		return false
 	}
-	if hook == "OUTPUT" && c.p.Dst != dst && !n.reroute(c) {
+	if hook == "OUTPUT" && skb.p.Dst != dst && !n.reroute(skb) {
 		return false
 	}
 	switch hook {
 	case "INPUT", "FORWARD", "OUTPUT":
-		if !n.table(st.nf["filter"], c, hook) {
+		if !n.runTable(st.iptables["filter"], skb, hook) {
 			return false
 		}
 	}
 	switch hook {
 	case "POSTROUTING", "INPUT":
-		return n.nat(c, hook, manipSrc) && n.confirm(c)
+		return n.nat(skb, hook, manipSrc) && n.confirm(skb)
 	}
 	return true
 }

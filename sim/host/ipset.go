@@ -16,20 +16,20 @@ import (
 // ipset is an ipset. A lookup takes at most one step for each prefix length in use.
 type ipset struct {
 	host.IPSet
-	elems map[host.Element]struct{}
-	lens  [129]int // of a hash:net: how many elements have that length
-	refs  int      // rules that use it
+	elems            map[host.Element]struct{}
+	countByPrefixLen [129]int // of a hash:net: how many elements have that length
+	refs             int      // rules that use it
 }
 
 var (
-	errNoSet      = said("The set with the given name does not exist")
-	errSetExists  = said("Set cannot be created: set with the same name already exists")
-	errSetInUse   = said("Set cannot be destroyed: it is in use by a kernel component")
-	errSetFull    = said("Hash is full, cannot add more elements")
-	errElemThere  = said("Element cannot be added to the set: it's already added")
-	errElemAbsent = said("Element cannot be deleted from the set: it's not added")
-	// errSetName has no counterpart in the kernel: the agent does not replace a set, as that would lose its elements.
-	errSetName = errors.New("a set with that name exists, with another type, family or size")
+	errNoSet      = toolError("The set with the given name does not exist")
+	errSetExists  = toolError("Set cannot be created: set with the same name already exists")
+	errSetInUse   = toolError("Set cannot be destroyed: it is in use by a kernel component")
+	errSetFull    = toolError("Hash is full, cannot add more elements")
+	errElemExists = toolError("Element cannot be added to the set: it's already added")
+	errElemAbsent = toolError("Element cannot be deleted from the set: it's not added")
+	// errSetMismatch has no counterpart in the kernel: the agent does not replace a set, as that would lose its elements.
+	errSetMismatch = errors.New("a set with that name exists, with another type, family or size")
 )
 
 func (n *Netns) createSet(s host.IPSet) error {
@@ -71,13 +71,13 @@ func (s *ipset) element(text string) (host.Element, error) {
 
 func (s *ipset) add(e host.Element) error {
 	if _, ok := s.elems[e]; ok {
-		return fmt.Errorf("ipset %s: %s: %w", s.Name, e, errElemThere)
+		return fmt.Errorf("ipset %s: %s: %w", s.Name, e, errElemExists)
 	}
 	if uint32(len(s.elems)) >= s.MaxElem {
 		return fmt.Errorf("ipset %s: %s: %w (maxelem %d)", s.Name, e, errSetFull, s.MaxElem)
 	}
 	s.elems[e] = struct{}{}
-	s.lens[e.Net.Bits()]++
+	s.countByPrefixLen[e.Net.Bits()]++
 	return nil
 }
 
@@ -86,7 +86,7 @@ func (s *ipset) del(e host.Element) error {
 		return fmt.Errorf("ipset %s: %s: %w", s.Name, e, errElemAbsent)
 	}
 	delete(s.elems, e)
-	s.lens[e.Net.Bits()]--
+	s.countByPrefixLen[e.Net.Bits()]--
 	return nil
 }
 
@@ -103,7 +103,7 @@ func (s *ipset) contains(p *packet.Packet, dirs []string) bool {
 		return ok
 	case host.SetNet:
 		for b := a.BitLen(); b > 0; b-- {
-			if s.lens[b] == 0 {
+			if s.countByPrefixLen[b] == 0 {
 				continue
 			}
 			net, err := a.Prefix(b)

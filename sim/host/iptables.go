@@ -40,21 +40,21 @@ type rule struct {
 
 // Errors in the words of iptables.
 var (
-	errNoChain     = said("No chain/target/match by that name.")
-	errChainExists = said("Chain already exists.")
-	errBadRule     = said("Bad rule (does a matching rule exist in that chain?).")
-	errChainFull   = said("Directory not empty")
-	errChainUsed   = said("Too many links")
-	errLoop        = said("Too many levels of symbolic links: the chains jump in a circle")
-	errBuiltin     = errors.New("a built-in chain can be neither made nor deleted") // iptables has several texts for it
-	errNoPolicy    = said("Bad built-in chain name. A policy belongs to a built-in chain only")
+	errNoChain       = toolError("No chain/target/match by that name.")
+	errChainExists   = toolError("Chain already exists.")
+	errBadRule       = toolError("Bad rule (does a matching rule exist in that chain?).")
+	errChainNotEmpty = toolError("Directory not empty")
+	errChainUsed     = toolError("Too many links")
+	errLoop          = toolError("Too many levels of symbolic links: the chains jump in a circle")
+	errBuiltin       = errors.New("a built-in chain can be neither made nor deleted") // iptables has several texts for it
+	errNoPolicy      = toolError("Bad built-in chain name. A policy belongs to a built-in chain only")
 )
 
 func newTables() map[string]*nfTable { return map[string]*nfTable{} }
 
-// nf returns a table. If nobody has used it yet, it is made, with its built-in chains.
-func (n *Netns) nf(f host.Family, table string) (*nfTable, error) {
-	m := n.state(f).nf
+// iptablesTable returns a table. If nobody has used it yet, it is made, with its built-in chains.
+func (n *Netns) iptablesTable(f host.Family, table string) (*nfTable, error) {
+	m := n.state(f).iptables
 	if t := m[table]; t != nil {
 		return t, nil
 	}
@@ -84,7 +84,7 @@ func (n *Netns) bind(t *nfTable, spec *host.RuleSpec) (*rule, error) {
 		}
 		s := n.sets[ms.Name]
 		if s == nil {
-			return nil, said(fmt.Sprintf("Set %s doesn't exist", ms.Name))
+			return nil, toolError(fmt.Sprintf("Set %s doesn't exist", ms.Name))
 		}
 		if s.Family != t.fam {
 			return nil, fmt.Errorf("set %s is of family %s", ms.Name, s.Family)
@@ -100,11 +100,11 @@ func (n *Netns) bind(t *nfTable, spec *host.RuleSpec) (*rule, error) {
 
 // chainEdit is a transaction on one table: with commit, all changes take effect at once, or none does.
 type chainEdit struct {
-	n      *Netns
-	t      *nfTable
-	rules  map[string][]*rule // new rules of changed chains
-	gone   map[string]bool    // deleted chains
-	policy map[string]string  // changed policies
+	n       *Netns
+	t       *nfTable
+	rules   map[string][]*rule // new rules of changed chains
+	deleted map[string]bool    // deleted chains
+	policy  map[string]string  // changed policies
 }
 
 func (n *Netns) edit(t *nfTable) *chainEdit {
@@ -113,14 +113,14 @@ func (n *Netns) edit(t *nfTable) *chainEdit {
 
 func (e *chainEdit) exists(name string) bool {
 	_, changed := e.rules[name]
-	return changed || (e.t.chains[name] != nil && !e.gone[name])
+	return changed || (e.t.chains[name] != nil && !e.deleted[name])
 }
 
 func (e *chainEdit) rulesOf(name string) []*rule {
 	if r, ok := e.rules[name]; ok {
 		return r
 	}
-	if c := e.t.chains[name]; c != nil && !e.gone[name] {
+	if c := e.t.chains[name]; c != nil && !e.deleted[name] {
 		return c.rules
 	}
 	return nil
@@ -131,7 +131,7 @@ func (e *chainEdit) create(name string) error {
 		return fmt.Errorf("chain %s: %w", name, errChainExists)
 	}
 	e.rules[name] = nil
-	delete(e.gone, name) // deleted and made anew: rules that jump there stay valid
+	delete(e.deleted, name) // deleted and made anew: rules that jump there stay valid
 	return nil
 }
 
@@ -142,14 +142,14 @@ func (e *chainEdit) remove(name string) error {
 	case c != nil && c.builtin:
 		return fmt.Errorf("chain %s: %w", name, errBuiltin)
 	case len(e.rulesOf(name)) > 0:
-		return fmt.Errorf("chain %s: %w", name, errChainFull)
+		return fmt.Errorf("chain %s: %w", name, errChainNotEmpty)
 	}
 	if e.t.chains[name] == nil {
 		delete(e.rules, name)
 		return nil
 	}
 	delete(e.rules, name)
-	e.gone[name] = true
+	e.deleted[name] = true
 	return nil
 }
 
@@ -165,7 +165,7 @@ func (e *chainEdit) set(name string, rules []*rule) error {
 func (e *chainEdit) names() []string {
 	var out []string
 	for name := range e.t.chains {
-		if !e.gone[name] {
+		if !e.deleted[name] {
 			out = append(out, name)
 		}
 	}
@@ -188,10 +188,10 @@ func (e *chainEdit) commit() error {
 			}
 		}
 	}
-	if len(e.gone) > 0 {
+	if len(e.deleted) > 0 {
 		for _, name := range e.names() {
 			for _, r := range e.rulesOf(name) {
-				if to := r.spec.JumpsTo(); e.gone[to] {
+				if to := r.spec.JumpsTo(); e.deleted[to] {
 					return fmt.Errorf("chain %s: %w (chain %s jumps there)", to, errChainUsed, name)
 				}
 			}
@@ -210,7 +210,7 @@ func (e *chainEdit) commit() error {
 		}
 	}
 	e.replace()
-	e.n.dropUnusedLists()
+	e.n.dropUnusedRecentLists()
 	return nil
 }
 
@@ -239,8 +239,8 @@ func (e *chainEdit) walk(name, hook string, seen map[string]int) error {
 }
 
 func (e *chainEdit) replace() {
-	for _, name := range slices.Sorted(maps.Keys(e.gone)) {
-		countSets(e.t.chains[name].rules, -1)
+	for _, name := range slices.Sorted(maps.Keys(e.deleted)) {
+		addSetRefs(e.t.chains[name].rules, -1)
 		delete(e.t.chains, name)
 	}
 	for _, name := range slices.Sorted(maps.Keys(e.policy)) {
@@ -253,9 +253,9 @@ func (e *chainEdit) replace() {
 			c = &chain{name: name}
 			e.t.chains[name] = c
 		}
-		countSets(c.rules, -1)
+		addSetRefs(c.rules, -1)
 		c.rules = e.rules[name]
-		countSets(c.rules, 1)
+		addSetRefs(c.rules, 1)
 	}
 	for _, name := range changed { // resolve jumps last, when all chains exist
 		for _, r := range e.t.chains[name].rules {
@@ -266,7 +266,7 @@ func (e *chainEdit) replace() {
 	}
 }
 
-func countSets(rules []*rule, d int) {
+func addSetRefs(rules []*rule, d int) {
 	for _, r := range rules {
 		for _, s := range r.sets {
 			if s != nil {
@@ -276,8 +276,8 @@ func countSets(rules []*rule, d int) {
 	}
 }
 
-// pristine reports whether a table is as the kernel makes it: no rules, no chains of users, and every policy ACCEPT.
-func (t *nfTable) pristine() bool {
+// isPristine reports whether a table is as the kernel makes it: no rules, no chains of users, and every policy ACCEPT.
+func (t *nfTable) isPristine() bool {
 	for _, c := range t.ordered() {
 		if !c.builtin || len(c.rules) > 0 || c.policy != "ACCEPT" {
 			return false
@@ -289,9 +289,9 @@ func (t *nfTable) pristine() bool {
 // iptablesSave prints the tables of a family as iptables-save does, without counters and without empty tables.
 func (n *Netns) iptablesSave(f host.Family) string {
 	var b strings.Builder
-	for _, name := range slices.Sorted(maps.Keys(n.state(f).nf)) {
-		t := n.state(f).nf[name]
-		if t.pristine() {
+	for _, name := range slices.Sorted(maps.Keys(n.state(f).iptables)) {
+		t := n.state(f).iptables[name]
+		if t.isPristine() {
 			continue
 		}
 		b.WriteString("*" + name + "\n")

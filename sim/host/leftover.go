@@ -19,7 +19,7 @@ func (n *Netns) leftovers() []host.Leftover {
 		found = found || strings.HasPrefix(name, host.AntreaPrefix)
 	}
 	for _, st := range n.ip {
-		for _, t := range st.nf {
+		for _, t := range st.iptables {
 			for name := range t.chains {
 				found = found || strings.HasPrefix(name, host.AntreaPrefix)
 			}

@@ -18,24 +18,24 @@ const (
 
 // Link is a network device of a namespace.
 type Link struct {
-	ns     *Netns
-	name   string
-	index  int
-	kind   host.LinkType
-	mac    packet.MAC
-	macSet bool // somebody chose the MAC: it is not a random one (addr_assign_type)
-	macOur bool // Apply has set the MAC, of a device that somebody else made
-	mtu    int
-	up     bool
-	alias  string
-	made   bool // it is in the group of the links that the agent makes
-	guard  bool
-	vlan   uint16
-	parent *Link
-	peer   *Link // other side of a veth
-	noTx   bool  // transmit checksum offload off
-	taken  bool  // the agent uses it as a device that somebody else made
-	raised bool  // it was down until the agent took it as an uplink
+	ns            *Netns
+	name          string
+	index         int
+	kind          host.LinkType
+	mac           packet.MAC
+	macSet        bool // somebody chose the MAC: it is not a random one (addr_assign_type)
+	macSetByAgent bool // Apply has set the MAC, of a device that somebody else made
+	mtu           int
+	up            bool
+	alias         string
+	inAgentGroup  bool // it is in the group of the links that the agent makes
+	guard         bool
+	vlan          uint16
+	parent        *Link
+	peer          *Link // other side of a veth
+	txOffloadOff  bool  // transmit checksum offload off
+	adopted       bool  // the agent uses it as a device that somebody else made
+	setUpByAgent  bool  // it was down until the agent took it as an uplink
 	// home is where a virtual function of a network card belongs, and its name there; nil for other links.
 	home     *Netns
 	homeName string
@@ -49,8 +49,8 @@ type Link struct {
 
 	addrs [2][]*address // by family; primaries before secondaries
 	conf  [2]map[string]int
-	// routes is how many routes use this link, in all tables.
-	routes int
+	// routeCount is how many routes use this link, in all tables.
+	routeCount int
 
 	// KeepMark is set for the internal port of a kernel OVS, where packets keep their skb mark: OVS has it as pkt_mark.
 	// On all other links a packet loses its mark.
@@ -76,7 +76,7 @@ func (l *Link) Up() bool { return l.up }
 
 // TxOffload reports whether transmit checksum offload is on, as it is by default. For a userspace OVS, TCP packets from
 // such a link are invalid: their checksums are not filled in.
-func (l *Link) TxOffload() bool { return !l.noTx }
+func (l *Link) TxOffload() bool { return !l.txOffloadOff }
 
 // Peer returns the other side of a veth pair, nil for other links.
 func (l *Link) Peer() *Link { return l.peer }
@@ -84,15 +84,15 @@ func (l *Link) Peer() *Link { return l.peer }
 // Netns returns the namespace that the link is in.
 func (l *Link) Netns() *Netns { return l.ns }
 
-// running reports whether frames can pass: up, and for a veth the other side too.
-func (l *Link) running() bool {
+// isRunning reports whether frames can pass: up, and for a veth the other side too.
+func (l *Link) isRunning() bool {
 	switch {
 	case !l.up || l.noCarrier:
 		return false
 	case l.peer != nil:
 		return l.peer.up
 	case l.parent != nil:
-		return l.parent.running()
+		return l.parent.isRunning()
 	}
 	return true
 }
@@ -149,16 +149,16 @@ func (n *Netns) DelLink(name string) error {
 	return nil
 }
 
-func errNoDevice(name string) error { return said(fmt.Sprintf("Cannot find device %q", name)) }
+func errNoDevice(name string) error { return toolError(fmt.Sprintf("Cannot find device %q", name)) }
 
 func (n *Netns) addLink(l *Link) {
-	n.nextIf++
-	l.index = n.nextIf
-	l.conf = [2]map[string]int{maps.Clone(n.confOf["4/default"]), maps.Clone(n.confOf["6/default"])}
+	n.lastIfIndex++
+	l.index = n.lastIfIndex
+	l.conf = [2]map[string]int{maps.Clone(n.linkConfByScope["4/default"]), maps.Clone(n.linkConfByScope["6/default"])}
 	n.links[l.name] = l
 	n.byIndex = append(n.byIndex, l)
 	if l != n.lo {
-		n.event(datapath.LinkEvent{Name: l.name, Up: l.running(), Present: true})
+		n.emitEvent(datapath.LinkEvent{Name: l.name, Up: l.isRunning(), Present: true})
 	}
 }
 
@@ -209,16 +209,16 @@ func (n *Netns) AddFunction(device, representor string) error {
 	return nil
 }
 
-// goHome gives the node a virtual function back, as it was.
-func (l *Link) goHome() {
+// returnToHomeNetns gives the node a virtual function back, as it was.
+func (l *Link) returnToHomeNetns() {
 	if l != nil && l.home != nil && l.ns != l.home {
 		l.ns.moveTo(l, l.home, l.homeName)
 		l.mtu = 1500
-		l.noTx = false
+		l.txOffloadOff = false
 	}
 }
 
-var errExists = said("File exists")
+var errExists = toolError("File exists")
 
 // randomMAC returns a random unicast MAC that is locally administered.
 func (n *Netns) randomMAC() packet.MAC {
@@ -242,9 +242,9 @@ func (n *Netns) deleteLink(l *Link) {
 	l.up = false
 	delete(n.links, l.name)
 	n.byIndex = slices.DeleteFunc(n.byIndex, func(o *Link) bool { return o == l })
-	n.event(datapath.LinkEvent{Name: l.name})
+	n.emitEvent(datapath.LinkEvent{Name: l.name})
 	if l.wireGuard != nil {
-		n.event(datapath.WireGuardEvent{})
+		n.emitEvent(datapath.WireGuardEvent{})
 	}
 	if p := l.peer; p != nil {
 		l.peer, p.peer = nil, nil
@@ -254,16 +254,16 @@ func (n *Netns) deleteLink(l *Link) {
 
 // flushLink removes what a link loses when it goes down: its routes, neighbours and IPv6 addresses. If the link itself
 // is being deleted (going), it also loses its IPv4 addresses.
-func (n *Netns) flushLink(l *Link, going bool) {
+func (n *Netns) flushLink(l *Link, deleting bool) {
 	for i := range l.addrs {
-		if i == 1 || going {
+		if i == 1 || deleting {
 			for len(l.addrs[i]) > 0 {
 				n.removeAddress(l.addrs[i][0], false)
 			}
 		}
 	}
 	for i := range n.ip {
-		n.ip[i].deleteRoutesOf(l, func(r *route) bool { return going || r.Type != typeLocal })
+		n.ip[i].deleteRoutesOf(l, func(r *route) bool { return deleting || r.Type != typeLocal })
 	}
 	n.neigh.flush(l)
 }
@@ -283,10 +283,10 @@ func (n *Netns) setUp(l *Link, up bool) {
 	} else {
 		n.flushLink(l, false)
 	}
-	n.event(datapath.LinkEvent{Name: l.name, Up: l.running(), Present: true})
+	n.emitEvent(datapath.LinkEvent{Name: l.name, Up: l.isRunning(), Present: true})
 	if l.peer != nil {
 		// The other side loses its carrier, or has one again.
-		l.peer.ns.event(datapath.LinkEvent{Name: l.peer.name, Up: l.peer.running(), Present: true})
+		l.peer.ns.emitEvent(datapath.LinkEvent{Name: l.peer.name, Up: l.peer.isRunning(), Present: true})
 	}
 	for _, c := range slices.Clone(n.byIndex) {
 		if c.parent == l && !up {
@@ -314,7 +314,7 @@ func (n *Netns) SetCarrier(link string, carrier bool) error {
 	}
 	if l.noCarrier == carrier {
 		l.noCarrier = !carrier
-		n.event(datapath.LinkEvent{Name: l.name, Up: l.running(), Present: true})
+		n.emitEvent(datapath.LinkEvent{Name: l.name, Up: l.isRunning(), Present: true})
 	}
 	return nil
 }
@@ -344,7 +344,7 @@ func (n *Netns) Transmit(link string, p *packet.Packet) error {
 
 // emit sends a frame out of a link. The caller may not use p any more.
 func (n *Netns) emit(l *Link, p *packet.Packet) {
-	if !l.running() {
+	if !l.isRunning() {
 		n.drop("link "+l.name, "link is down")
 		return
 	}

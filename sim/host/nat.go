@@ -19,39 +19,39 @@ const (
 
 // nat runs the nat table for the first packet of a connection, and translates every packet as was decided then
 // (nf_nat_inet_fn, nf_nat_packet).
-func (n *Netns) nat(c *pkt, hook string, m manip) bool {
-	e := c.ct
+func (n *Netns) nat(skb *skBuff, hook string, m manip) bool {
+	e := skb.ct
 	if e == nil {
 		return true
 	}
-	if c.state == ctNew && !c.reply {
+	if skb.state == ctNew && !skb.reply {
 		done := e.dstDone
 		if m == manipSrc {
 			done = e.srcDone
 		}
 		if !done {
-			if !n.table(n.ip[c.fi].nf["nat"], c, hook) {
+			if !n.runTable(n.ip[skb.family].iptables["nat"], skb, hook) {
 				return false
 			}
 			if m == manipSrc && !e.srcDone {
 				// No rule translates it. Still its port may have to change: no two connections may have the same reply
 				// tuple.
-				n.setup(c, manipSrc, natRange{})
+				n.setupNAT(skb, manipSrc, natRange{})
 			}
 			e.dstDone = e.dstDone || m == manipDst
 			e.srcDone = e.srcDone || m == manipSrc
 		}
 	}
-	if hook == "POSTROUTING" && !c.reply && e.masquerade != nil && e.masquerade != c.out {
+	if hook == "POSTROUTING" && !skb.reply && e.masqueradeLink != nil && e.masqueradeLink != skb.out {
 		// It would leave with the address of another link (nf_nat_oif_changed).
 		n.ct.remove(e)
 		n.drop("nat POSTROUTING", fmt.Sprintf("it was masqueraded on %s, and leaves by %s now: the connection ends",
-			e.masquerade.name, c.out.name))
+			e.masqueradeLink.name, skb.out.name))
 		return false
 	}
 	// A translated source is the destination of the replies.
 	translated := e.dstNAT
-	if (m == manipSrc) != c.reply {
+	if (m == manipSrc) != skb.reply {
 		translated = e.srcNAT
 	}
 	if !translated {
@@ -59,11 +59,11 @@ func (n *Netns) nat(c *pkt, hook string, m manip) bool {
 	}
 	before := ""
 	if n.tracer != nil {
-		before = c.p.String()
+		before = skb.p.String()
 	}
-	n.translate(c, m)
+	n.translate(skb, m)
 	if n.tracer != nil {
-		if after := c.p.String(); after != before {
+		if after := skb.p.String(); after != before {
 			n.record("nat "+hook, packet.Translated(before+" => "+after), false)
 		}
 	}
@@ -78,9 +78,9 @@ type natRange struct {
 	masquerade bool
 }
 
-// setup decides the translation of a new connection (nf_nat_setup_info).
-func (n *Netns) setup(c *pkt, m manip, r natRange) {
-	e := c.ct
+// setupNAT decides the translation of a new connection (nf_nat_setup_info).
+func (n *Netns) setupNAT(skb *skBuff, m manip, r natRange) {
+	e := skb.ct
 	cur := e.reply.invert()
 	want := cur
 	if r.addr.IsValid() {
@@ -94,7 +94,7 @@ func (n *Netns) setup(c *pkt, m manip, r natRange) {
 	if m == manipSrc {
 		e.srcDone = true
 		if r.masquerade {
-			e.masquerade = c.out
+			e.masqueradeLink = skb.out
 		}
 	} else {
 		e.dstDone = true
@@ -119,8 +119,8 @@ func (n *Netns) uniquePort(e *conn, want tuple, m manip, r natRange) tuple {
 		return o == nil || o == e
 	}
 	icmp := want.proto == packet.ProtoICMP || want.proto == packet.ProtoICMPv6
-	ported := icmp || want.proto == packet.ProtoTCP || want.proto == packet.ProtoUDP || want.proto == packet.ProtoSCTP
-	if !ported {
+	hasPorts := icmp || want.proto == packet.ProtoTCP || want.proto == packet.ProtoUDP || want.proto == packet.ProtoSCTP
+	if !hasPorts {
 		return want
 	}
 	port := &want.sport
@@ -139,7 +139,7 @@ func (n *Netns) uniquePort(e *conn, want tuple, m manip, r natRange) tuple {
 	}
 	count := int(last) - int(first) + 1
 	if r.random {
-		*port = first + uint16(n.chance().IntN(count))
+		*port = first + uint16(n.packetRand().IntN(count))
 	}
 	for range count {
 		if free(want) {
@@ -168,13 +168,13 @@ func portRange(port uint16, icmp bool) (first, last uint16) {
 }
 
 // translate rewrites the source or the destination of a packet, and in an ICMP error also the packet that it carries.
-func (n *Netns) translate(c *pkt, m manip) {
-	e := c.ct
+func (n *Netns) translate(skb *skBuff, m manip) {
+	e := skb.ct
 	target := e.reply.invert() // of the original direction
-	if c.reply {
+	if skb.reply {
 		target = e.orig.invert()
 	}
-	p := c.p
+	p := skb.p
 	if p.Inner != nil && p.IsICMPError() {
 		// The packet inside went the other way: its destination is rewritten with the source of the error, and vice
 		// versa.
@@ -223,8 +223,8 @@ func (n *Netns) untranslate(e *packet.Packet, c *conn, reply bool) {
 }
 
 // natTarget runs the targets SNAT, DNAT and MASQUERADE, and reports whether the packet goes on.
-func (n *Netns) natTarget(c *pkt, t host.TargetNAT) bool {
-	if c.ct == nil {
+func (n *Netns) natTarget(skb *skBuff, t host.TargetNAT) bool {
+	if skb.ct == nil {
 		return true
 	}
 	r := natRange{addr: t.Addr, ports: t.Ports, random: t.Random || t.RandomFully}
@@ -234,16 +234,16 @@ func (n *Netns) natTarget(c *pkt, t host.TargetNAT) bool {
 		m = manipDst
 	case "MASQUERADE":
 		r.masquerade = true
-		hop := c.p.Dst
-		if c.route != nil {
-			hop = c.route.nextHop(c.p.Dst)
+		hop := skb.p.Dst
+		if skb.route != nil {
+			hop = skb.route.nextHop(skb.p.Dst)
 		}
-		r.addr = n.addressFor(c.out, hop, c.p.Dst)
+		r.addr = n.addressFor(skb.out, hop, skb.p.Dst)
 		if !r.addr.IsValid() {
-			n.drop("nat POSTROUTING", fmt.Sprintf("MASQUERADE: %s has no address", c.out.name))
+			n.drop("nat POSTROUTING", fmt.Sprintf("MASQUERADE: %s has no address", skb.out.name))
 			return false
 		}
 	}
-	n.setup(c, m, r)
+	n.setupNAT(skb, m, r)
 	return true
 }

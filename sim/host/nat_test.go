@@ -366,7 +366,7 @@ func TestTrace(t *testing.T) {
 	g := newGateway(t)
 	g.applyTexts(egressRules(false)...)
 	g.exec(g.node, "ip addr add 172.18.0.50/32 dev eth0")
-	var s steps
+	var s traceCollector
 	g.node.SetTracer(&s, "n1")
 	g.fromPod(packet.MAC{0x0e, 0, 0, 0, 0, 5},
 		packet.Packet{Dst: addr("172.18.0.100"), Proto: packet.ProtoUDP, SrcPort: 9, DstPort: 8080})

@@ -24,7 +24,7 @@ const (
 
 	// gc_stale_time: an entry that nothing used for so long is forgotten, and everybody is asked anew. The kernel does
 	// so if it knows more than gc_thresh1 (128) neighbours; routers do so always.
-	forgetTime = 60 * time.Second
+	gcStaleTime = 60 * time.Second
 )
 
 type nudState int
@@ -55,7 +55,7 @@ type neighbour struct {
 	used      time.Time // when a packet was last sent by it
 	deadline  time.Time // when to ask again, in the states INCOMPLETE, DELAY and PROBE
 	probes    int       // how often it was asked
-	waiting   []*pkt    // packets for it that wait for an answer
+	waiting   []*skBuff // packets for it that wait for an answer
 }
 
 // neighbours is the neighbour table (ARP and neighbour discovery).
@@ -63,8 +63,8 @@ type neighbours struct {
 	entries map[neighKey]*neighbour
 	proxies map[neighKey]uint8      // `ip neigh add proxy`: who made the entry, as a protocol number
 	pending map[neighKey]*neighbour // entries with a deadline
-	// noneBefore is not later than any deadline. It spares each packet a walk through the pending entries.
-	noneBefore time.Time
+	// deadlineLowerBound is not later than any deadline. It spares each packet a walk through the pending entries.
+	deadlineLowerBound time.Time
 }
 
 func newNeighbours() neighbours {
@@ -81,16 +81,16 @@ func (t *neighbours) setState(e *neighbour, s nudState, deadline time.Time) {
 		return
 	}
 	t.pending[e.key] = e
-	if deadline.Before(t.noneBefore) {
-		t.noneBefore = deadline
+	if deadline.Before(t.deadlineLowerBound) {
+		t.deadlineLowerBound = deadline
 	}
 }
 
 // entry returns what is known of a neighbour, nil if that was forgotten.
 func (t *neighbours) entry(k neighKey, now time.Time) *neighbour {
 	e := t.entries[k]
-	if e != nil && (e.state == nudReachable || e.state == nudStale) && now.Sub(e.used) >= forgetTime &&
-		now.Sub(e.confirmed) >= forgetTime {
+	if e != nil && (e.state == nudReachable || e.state == nudStale) && now.Sub(e.used) >= gcStaleTime &&
+		now.Sub(e.confirmed) >= gcStaleTime {
 		t.remove(k)
 		return nil
 	}
@@ -138,10 +138,10 @@ func (t *neighbours) nextDeadline() (time.Time, bool) {
 // drops what waits for them.
 func (n *Netns) tickNeighbours() {
 	now := n.now()
-	if len(n.neigh.pending) == 0 || now.Before(n.neigh.noneBefore) {
+	if len(n.neigh.pending) == 0 || now.Before(n.neigh.deadlineLowerBound) {
 		return
 	}
-	n.neigh.noneBefore, _ = n.neigh.nextDeadline()
+	n.neigh.deadlineLowerBound, _ = n.neigh.nextDeadline()
 	var due []*neighbour
 	for _, e := range n.neigh.pending {
 		if !e.deadline.After(now) {
@@ -168,9 +168,9 @@ func (n *Netns) tickNeighbours() {
 		if e.probes >= maxProbes {
 			waiting := e.waiting
 			n.neigh.remove(e.key)
-			for _, c := range waiting {
+			for _, skb := range waiting {
 				n.drop("neigh", fmt.Sprintf("%s dev %s FAILED", e.key.ip, e.key.link.name))
-				n.hostUnreachable(c)
+				n.sendHostUnreachable(skb)
 			}
 			continue
 		}
@@ -190,20 +190,20 @@ func (n *Netns) tickNeighbours() {
 	}
 }
 
-// hostUnreachable tells the sender of a packet that nobody answers for its next hop.
-func (n *Netns) hostUnreachable(c *pkt) {
-	if c.p.EthType == packet.EthIPv6 {
-		n.icmpError(c, packet.ICMPv6Unreachable, 3)
+// sendHostUnreachable tells the sender of a packet that nobody answers for its next hop.
+func (n *Netns) sendHostUnreachable(skb *skBuff) {
+	if skb.p.EthType == packet.EthIPv6 {
+		n.icmpError(skb, packet.ICMPv6Unreachable, 3)
 		return
 	}
-	n.icmpError(c, packet.ICMPUnreachable, 1)
+	n.icmpError(skb, packet.ICMPUnreachable, 1)
 }
 
 // resolve sends a packet to its next hop. If the MAC of that is not known, the packet waits for it.
-func (n *Netns) resolve(c *pkt, hop netip.Addr) {
-	l := c.out
+func (n *Netns) resolve(skb *skBuff, hop netip.Addr) {
+	l := skb.out
 	k := neighKey{l, hop}
-	n.touch(k)
+	n.saveNeighbourForPeek(k)
 	now := n.now()
 	e := n.neigh.entry(k, now)
 	if e != nil && e.state != nudIncomplete {
@@ -212,19 +212,19 @@ func (n *Netns) resolve(c *pkt, hop netip.Addr) {
 		case e.state == nudReachable && now.Sub(e.confirmed) >= reachableTime, e.state == nudStale:
 			n.neigh.setState(e, nudDelay, now.Add(delayTime))
 		}
-		n.sendTo(c, e.mac)
+		n.sendTo(skb, e.mac)
 		return
 	}
 	if n.q.OnStop != nil {
-		n.q.OnStop(c.p, packet.NoNeighbour{Addr: hop})
+		n.q.OnStop(skb.p, packet.NoNeighbour{Addr: hop})
 	}
 	if e == nil {
 		e = &neighbour{key: k, probes: 1, used: now}
 		n.neigh.entries[k] = e
 		n.neigh.setState(e, nudIncomplete, now.Add(retransTime))
-		e.waiting = append(e.waiting, c)
+		e.waiting = append(e.waiting, skb)
 		n.step("neigh", fmt.Sprintf("%s dev %s: asking", hop, l.name))
-		n.solicit(k, packet.MAC{}, c.p.Src)
+		n.solicit(k, packet.MAC{}, skb.p.Src)
 		return
 	}
 	if len(e.waiting) >= maxQueued {
@@ -232,23 +232,23 @@ func (n *Netns) resolve(c *pkt, hop netip.Addr) {
 			len(e.waiting)))
 		e.waiting = e.waiting[1:]
 	}
-	e.waiting = append(e.waiting, c)
+	e.waiting = append(e.waiting, skb)
 	// The kernel asks once a second, and real senders wait that long. Packets of the model take no time, so it asks at
 	// once.
 	n.step("neigh", fmt.Sprintf("%s dev %s INCOMPLETE: asking again", hop, l.name))
-	n.solicit(k, packet.MAC{}, c.p.Src)
+	n.solicit(k, packet.MAC{}, skb.p.Src)
 }
 
 // sendTo sends an IP packet to a MAC on its outgoing link.
-func (n *Netns) sendTo(c *pkt, mac packet.MAC) {
-	p := c.p
-	p.EthSrc = c.out.mac
+func (n *Netns) sendTo(skb *skBuff, mac packet.MAC) {
+	p := skb.p
+	p.EthSrc = skb.out.mac
 	p.EthDst = mac
 	p.VLAN = 0
-	if c.out.KeepMark {
-		p.CTState, p.CTMark = c.forSwitch()
+	if skb.out.KeepMark {
+		p.CTState, p.CTMark = skb.switchCTFields()
 	}
-	n.emit(c.out, p)
+	n.emit(skb.out, p)
 }
 
 // solicit asks who has an address: everybody on the link, or, to check an entry, only the MAC that had it.
@@ -277,7 +277,7 @@ func (n *Netns) solicit(k neighKey, to packet.MAC, packetSrc netip.Addr) {
 		p.EthDst = to
 	}
 	p.Src = linkLocal(l.mac)
-	for _, a := range n.local[packetSrc] {
+	for _, a := range n.addrsByIP[packetSrc] {
 		if a.link == l {
 			p.Src = packetSrc
 		}
@@ -293,7 +293,7 @@ func (n *Netns) arpSource(l *Link, target, packetSrc netip.Addr) netip.Addr {
 			return packetSrc
 		}
 	case 1:
-		for _, a := range n.local[packetSrc] {
+		for _, a := range n.addrsByIP[packetSrc] {
 			if a.link == l && a.Prefix.Contains(target) {
 				return packetSrc
 			}
@@ -326,12 +326,12 @@ func (n *Netns) receiveARP(l *Link, p *packet.Packet) {
 		return
 	}
 	garp := p.ARPSPA == p.ARPTPA
-	answers := false
-	ours := false
+	shouldAnswer := false
+	localTarget := false
 	if p.ARPOp == 1 {
-		answers, ours = n.answersARP(l, p)
+		shouldAnswer, localTarget = n.shouldAnswerARP(l, p)
 	}
-	if answers {
+	if shouldAnswer {
 		if !p.ARPSPA.IsUnspecified() {
 			n.learn(neighKey{l, p.ARPSPA}, p.ARPSHA, nudStale, true, true)
 		}
@@ -341,7 +341,7 @@ func (n *Netns) receiveARP(l *Link, p *packet.Packet) {
 		})
 		return
 	}
-	if ours || !p.ARPSPA.IsValid() || p.ARPSPA.IsUnspecified() {
+	if localTarget || !p.ARPSPA.IsValid() || p.ARPSPA.IsUnspecified() {
 		return
 	}
 	if _, known := n.neigh.entries[neighKey{l, p.ARPSPA}]; !known && n.isLocal(p.ARPSPA) {
@@ -355,28 +355,28 @@ func (n *Netns) receiveARP(l *Link, p *packet.Packet) {
 	n.learn(neighKey{l, p.ARPSPA}, p.ARPSHA, state, garp, accept)
 }
 
-// answersARP reports whether an ARP request is answered: it asks for an address of the namespace, and arp_ignore allows
+// shouldAnswerARP reports whether an ARP request is answered: it asks for an address of the namespace, and arp_ignore allows
 // an answer, or for one that the namespace is a proxy for. ours is set if the address is the namespace's own, answered
 // or not: nothing is learnt from such a request then.
 //
 // A request is ignored if a packet from its sender would be dropped (martian, badSource). A sender without an address
 // only wants to know whether an address is free (RFC 5227), and is answered.
-func (n *Netns) answersARP(l *Link, p *packet.Packet) (answers, ours bool) {
+func (n *Netns) shouldAnswerARP(l *Link, p *packet.Packet) (answers, localTarget bool) {
 	if !p.ARPTPA.IsValid() || !p.ARPTPA.Is4() || !p.ARPSPA.IsValid() {
 		return false, false
 	}
 	if p.ARPSPA.IsUnspecified() {
-		return n.isLocal(p.ARPTPA) && n.heedsARP(l, p), true
+		return n.isLocal(p.ARPTPA) && n.arpIgnoreAllows(l, p), true
 	}
-	as := n.newPkt(&packet.Packet{Src: p.ARPSPA, Dst: p.ARPTPA})
-	as.in = l
+	skb := n.newSKB(&packet.Packet{Src: p.ARPSPA, Dst: p.ARPTPA})
+	skb.in = l
 	r, err := n.lookup(flow{dst: p.ARPTPA, src: p.ARPSPA, iif: l.name})
-	if err != nil || n.martian(as) != "" || n.badSource(as, r) != "" {
+	if err != nil || n.martianReason(skb) != "" || n.badSourceReason(skb, r) != "" {
 		return false, false
 	}
 	switch {
 	case r.Type == typeLocal:
-		return n.heedsARP(l, p), true
+		return n.arpIgnoreAllows(l, p), true
 	case l.conf[0]["forwarding"] == 0 || r.Type != host.RouteUnicast || r.link == l:
 		return false, false
 	}
@@ -384,15 +384,15 @@ func (n *Netns) answersARP(l *Link, p *packet.Packet) (answers, ours bool) {
 	return proxy || n.confMax(l, 0, "proxy_arp") > 0, false
 }
 
-// heedsARP reports whether arp_ignore allows an answer to a request for an address of the namespace.
-func (n *Netns) heedsARP(l *Link, p *packet.Packet) bool {
+// arpIgnoreAllows reports whether arp_ignore allows an answer to a request for an address of the namespace.
+func (n *Netns) arpIgnoreAllows(l *Link, p *packet.Packet) bool {
 	switch n.confMax(l, 0, "arp_ignore") {
 	case 0:
 		return true
 	case 1:
-		return slices.ContainsFunc(n.local[p.ARPTPA], func(a *address) bool { return a.link == l })
+		return slices.ContainsFunc(n.addrsByIP[p.ARPTPA], func(a *address) bool { return a.link == l })
 	case 2:
-		return slices.ContainsFunc(n.local[p.ARPTPA],
+		return slices.ContainsFunc(n.addrsByIP[p.ARPTPA],
 			func(a *address) bool { return a.link == l && (p.ARPSPA.IsUnspecified() || a.Prefix.Contains(p.ARPSPA)) })
 	default: // 8: never; 3 (scopes) is as strict for what exists here
 		return false
@@ -401,15 +401,15 @@ func (n *Netns) heedsARP(l *Link, p *packet.Packet) bool {
 
 // receiveND answers neighbour solicitations and learns from advertisements (net/ipv6/ndisc.c).
 func (n *Netns) receiveND(l *Link, p *packet.Packet) {
-	as := n.newPkt(p)
-	as.in = l
-	if why := n.martian(as); why != "" {
+	skb := n.newSKB(p)
+	skb.in = l
+	if why := n.martianReason(skb); why != "" {
 		n.drop("neigh", why)
 		return
 	}
 	_, proxy := n.neigh.proxies[neighKey{l, p.Dst}]
 	if !proxy && !p.Dst.IsMulticast() && !p.Dst.IsLinkLocalUnicast() && !n.isLocal(p.Dst) {
-		n.input(as) // for somebody else: a packet as any other
+		n.input(skb) // for somebody else: a packet as any other
 		return
 	}
 	if p.TTL != 255 {
@@ -446,11 +446,11 @@ func (n *Netns) receiveND(l *Link, p *packet.Packet) {
 func (n *Netns) answerND(l *Link, p *packet.Packet) {
 	_, proxy := n.neigh.proxies[neighKey{l, p.NDTarget}]
 	proxy = proxy && n.confMax(l, 1, "proxy_ndp") > 0 && l.conf[1]["forwarding"] > 0
-	mine := p.NDTarget == linkLocal(l.mac) ||
-		slices.ContainsFunc(n.local[p.NDTarget], func(a *address) bool { return a.link == l })
-	free := p.Src.IsUnspecified() // it asks whether the address is free
+	localTarget := p.NDTarget == linkLocal(l.mac) ||
+		slices.ContainsFunc(n.addrsByIP[p.NDTarget], func(a *address) bool { return a.link == l })
+	isDAD := p.Src.IsUnspecified() // it asks whether the address is free
 	group, _ := solicitedNode(p.NDTarget)
-	if (!mine && !proxy) || (free && (p.NDSLL != (packet.MAC{}) || p.Dst != group)) {
+	if (!localTarget && !proxy) || (isDAD && (p.NDSLL != (packet.MAC{}) || p.Dst != group)) {
 		return
 	}
 	answer := &packet.Packet{
@@ -458,7 +458,7 @@ func (n *Netns) answerND(l *Link, p *packet.Packet) {
 		Proto: packet.ProtoICMPv6, TTL: 255,
 		ICMPType: packet.ICMPv6NeighAdvert, NDTarget: p.NDTarget, NDTLL: l.mac, Trace: p.Trace,
 	}
-	if free {
+	if isDAD {
 		n.emit(l, answer)
 		return
 	}
@@ -472,16 +472,16 @@ func (n *Netns) answerND(l *Link, p *packet.Packet) {
 	if !p.Dst.IsMulticast() {
 		answer.NDTLL = packet.MAC{}
 	}
-	c := n.newPkt(answer)
-	c.local = true
-	c.out = l
-	n.resolve(c, p.Src)
+	skb := n.newSKB(answer)
+	skb.local = true
+	skb.out = l
+	n.resolve(skb, p.Src)
 }
 
 // learn stores the MAC of a neighbour, and sends the packets that wait for it. Only with create is a new entry made.
 // Without override, a MAC that was learnt less than lockTime ago is not replaced.
 func (n *Netns) learn(k neighKey, mac packet.MAC, state nudState, override, create bool) {
-	n.touch(k)
+	n.saveNeighbourForPeek(k)
 	now := n.now()
 	e := n.neigh.entry(k, now)
 	if e == nil {
@@ -494,11 +494,11 @@ func (n *Netns) learn(k neighKey, mac packet.MAC, state nudState, override, crea
 	if e.state == nudPermanent {
 		return
 	}
-	fresh := e.state == nudIncomplete
-	if !fresh && e.mac != mac && !override && now.Sub(e.updated) < lockTime {
+	unresolved := e.state == nudIncomplete
+	if !unresolved && e.mac != mac && !override && now.Sub(e.updated) < lockTime {
 		return
 	}
-	if !fresh && e.mac == mac && state == nudStale {
+	if !unresolved && e.mac == mac && state == nudStale {
 		return // nothing new: a reachable entry must not become stale by this
 	}
 	e.mac = mac
@@ -510,8 +510,8 @@ func (n *Netns) learn(k neighKey, mac packet.MAC, state nudState, override, crea
 	n.neigh.setState(e, state, time.Time{})
 	waiting := e.waiting
 	e.waiting = nil
-	for _, c := range waiting {
-		n.sendTo(c, mac)
+	for _, skb := range waiting {
+		n.sendTo(skb, mac)
 	}
 }
 
@@ -527,8 +527,8 @@ func (n *Netns) setNeighbour(l *Link, ip netip.Addr, mac packet.MAC, proto uint8
 	n.neigh.setState(e, nudPermanent, time.Time{})
 	waiting := e.waiting
 	e.waiting = nil
-	for _, c := range waiting {
-		n.sendTo(c, mac)
+	for _, skb := range waiting {
+		n.sendTo(skb, mac)
 	}
 }
 
@@ -561,7 +561,7 @@ func (n *Netns) Announce(ip netip.Addr, link string) error {
 	switch {
 	case l == nil:
 		return fmt.Errorf("announce %s: %w", ip, errNoDevice(link))
-	case !l.running():
+	case !l.isRunning():
 		return fmt.Errorf("announce %s on %s: Network is down", ip, link)
 	case !n.isLocal(ip) && !n.isProxied(ip):
 		return fmt.Errorf("announce %s on %s: not an address of %s", ip, link, n.Name())

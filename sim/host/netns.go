@@ -48,17 +48,17 @@ type Netns struct {
 	tracer packet.Tracer
 	node   string // name in traces
 
-	links   map[string]*Link
-	byIndex []*Link // in the order in which they were made
-	lo      *Link
-	nextIf  int
+	links       map[string]*Link
+	byIndex     []*Link // in the order in which they were made
+	lo          *Link
+	lastIfIndex int
 
-	local  map[netip.Addr][]*address // addresses of all links
-	ip     [2]*ipState               // IPv4, IPv6
-	neigh  neighbours
-	conf   map[string]int            // sysctls without a link in their name
-	confOf map[string]map[string]int // "4/all", "4/default", "6/all", "6/default"
-	ours   map[string]string         // the sysctls that the agent has set by Apply, with their values before that
+	addrsByIP       map[netip.Addr][]*address // addresses of all links
+	ip              [2]*ipState               // IPv4, IPv6
+	neigh           neighbours
+	conf            map[string]int            // sysctls without a link in their name
+	linkConfByScope map[string]map[string]int // "4/all", "4/default", "6/all", "6/default"
+	originalSysctls map[string]string         // the sysctls that the agent has set by Apply, with their values before that
 
 	sets         map[string]*ipset
 	recent       recentLists
@@ -66,19 +66,19 @@ type Netns struct {
 	peekRand     *rand.Rand      // see chance
 	ct           conntrack
 	socks        sockets
-	paths        paths
+	pathMTUs     pathMTUCache
 	health       map[uint16]*healthListener
-	healthPaused bool  // see PauseHealth
-	peek         *peek // set between BeginPeek and EndPeek
+	healthPaused bool     // see PauseHealth
+	peek         *peekLog // set between BeginPeek and EndPeek
 }
 
 // ipState has what the kernel keeps for each address family separately.
 type ipState struct {
-	fam    host.Family
-	tables map[uint32]*fib
-	rules  []policyRule       // by priority, then age
-	bySrc  map[netip.Addr]int // how many routes have an address as their preferred source
-	nf     map[string]*nfTable
+	fam             host.Family
+	tables          map[uint32]*fib
+	rules           []policyRule       // by priority, then age
+	routeCountBySrc map[netip.Addr]int // how many routes have an address as their preferred source
+	iptables        map[string]*nfTable
 }
 
 // New returns a namespace that has nothing but lo.
@@ -96,7 +96,7 @@ func New(cfg Config) *Netns {
 		n.cfg.Now = func() time.Time { return time.Time{} }
 	}
 	n.socks = newSockets()
-	n.paths = paths{}
+	n.pathMTUs = pathMTUCache{}
 	n.health = map[uint16]*healthListener{}
 	n.boot(nil)
 	return n
@@ -109,17 +109,17 @@ func (n *Netns) boot(keep []*Link) {
 	defer func() { n.cfg.Events = events }()
 	n.links = map[string]*Link{}
 	n.byIndex = nil
-	n.local = map[netip.Addr][]*address{}
+	n.addrsByIP = map[netip.Addr][]*address{}
 	n.neigh = newNeighbours()
 	n.ct = newConntrack()
 	n.sets = map[string]*ipset{}
 	n.recent = recentLists{}
 	n.counters = map[string]bool{}
-	n.ours = map[string]string{}
+	n.originalSysctls = map[string]string{}
 	n.bootSysctls()
 	for i, f := range []host.Family{host.V4, host.V6} {
-		n.ip[i] = &ipState{fam: f, tables: map[uint32]*fib{}, bySrc: map[netip.Addr]int{}, rules: defaultRules(f),
-			nf: newTables()}
+		n.ip[i] = &ipState{fam: f, tables: map[uint32]*fib{}, routeCountBySrc: map[netip.Addr]int{}, rules: defaultRules(f),
+			iptables: newTables()}
 	}
 	n.lo = &Link{ns: n, name: "lo", kind: kindLoopback, mtu: 65536, up: true}
 	n.addLink(n.lo)
@@ -154,10 +154,10 @@ func (n *Netns) Reboot() {
 			}
 		}
 		for _, a := range n.sortedAddresses() {
-			n.event(datapath.AddressEvent{Addr: a.Prefix.Addr(), Link: a.Link})
+			n.emitEvent(datapath.AddressEvent{Addr: a.Prefix.Addr(), Link: a.Link})
 		}
 		n.socks.reboot()
-		n.paths = paths{}
+		n.pathMTUs = pathMTUCache{}
 		n.CloseHealth()
 		n.boot(keep)
 	})
@@ -168,13 +168,13 @@ func (n *Netns) Close() {
 	n.q.Run(func() {
 		for _, name := range slices.Sorted(maps.Keys(n.links)) {
 			if l := n.links[name]; l != nil && l.home != nil {
-				l.goHome()
+				l.returnToHomeNetns()
 			} else if l != nil && l != n.lo {
 				n.deleteLink(l)
 			}
 		}
 		n.socks = newSockets()
-		n.paths = paths{}
+		n.pathMTUs = pathMTUCache{}
 	})
 }
 
@@ -210,7 +210,7 @@ func (n *Netns) drop(where, text string) {
 	}
 }
 
-func (n *Netns) event(e any) {
+func (n *Netns) emitEvent(e any) {
 	if n.cfg.Events != nil {
 		n.cfg.Events(e)
 	}
@@ -240,8 +240,8 @@ func (n *Netns) NextDeadline() (time.Time, bool) { return n.neigh.nextDeadline()
 // Tick does what is due by now.
 func (n *Netns) Tick() { n.q.Run(func() { n.tickNeighbours() }) }
 
-// said is an error in the exact words of a Linux tool or system call.
-type said string
+// toolError is an error in the exact words of a Linux tool or system call.
+type toolError string
 
 // Error returns the words.
-func (s said) Error() string { return string(s) }
+func (s toolError) Error() string { return string(s) }

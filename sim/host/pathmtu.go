@@ -8,23 +8,23 @@ import (
 // pathMTULife is how long a namespace remembers the MTU of the path to an address (net.ipv4.route.mtu_expires).
 const pathMTULife = 600 * time.Second
 
-// paths has the path MTU of addresses, as far as ICMP errors have told the namespace.
-type paths map[netip.Addr]pathMTU
+// pathMTUCache has the path MTU of addresses, as far as ICMP errors have told the namespace.
+type pathMTUCache map[netip.Addr]pathMTU
 
 type pathMTU struct {
-	bytes int
-	until time.Time
+	bytes   int
+	expires time.Time
 }
 
-func (p paths) learn(dst netip.Addr, bytes int, now time.Time) {
+func (p pathMTUCache) learn(dst netip.Addr, bytes int, now time.Time) {
 	if bytes > 0 {
 		p[dst] = pathMTU{bytes, now.Add(pathMTULife)}
 	}
 }
 
 // mtu returns the MTU of the path to an address, maxPacket if nothing is known.
-func (p paths) mtu(dst netip.Addr, now time.Time) int {
-	if e, ok := p[dst]; ok && now.Before(e.until) {
+func (p pathMTUCache) mtu(dst netip.Addr, now time.Time) int {
+	if e, ok := p[dst]; ok && now.Before(e.expires) {
 		return e.bytes
 	}
 	return maxPacket

@@ -1,7 +1,7 @@
 package host
 
-// peek has what packets changed in a namespace since BeginPeek, so that EndPeek can undo it.
-type peek struct {
+// peekLog has what packets changed in a namespace since BeginPeek, so that EndPeek can undo it.
+type peekLog struct {
 	conns    []*conn
 	neigh    map[neighKey]*neighbour // the entries as they were before; nil: there was none
 	sessions []session
@@ -9,7 +9,7 @@ type peek struct {
 }
 
 // BeginPeek begins to record what packets change: connections, neighbours, and TCP sessions of listeners.
-func (n *Netns) BeginPeek() { n.peek = &peek{} }
+func (n *Netns) BeginPeek() { n.peek = &peekLog{} }
 
 // Peeking reports whether a peek has begun and not ended.
 func (n *Netns) Peeking() bool { return n.peek != nil }
@@ -44,8 +44,8 @@ func (n *Netns) EndPeek() {
 	}
 }
 
-// touch records a neighbour entry before it is changed, if a peek is in progress.
-func (n *Netns) touch(k neighKey) {
+// saveNeighbourForPeek records a neighbour entry before it is changed, if a peek is in progress.
+func (n *Netns) saveNeighbourForPeek(k neighKey) {
 	p := n.peek
 	if p == nil {
 		return
@@ -62,6 +62,6 @@ func (n *Netns) touch(k neighKey) {
 		return
 	}
 	old := *e
-	old.waiting = append([]*pkt(nil), e.waiting...)
+	old.waiting = append([]*skBuff(nil), e.waiting...)
 	p.neigh[k] = &old
 }

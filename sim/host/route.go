@@ -62,10 +62,10 @@ func (t *fib) add(r *route) {
 	t.byLen[b][r.Dst.Addr()] = slices.Insert(list, i, r)
 	t.count++
 	if r.link != nil {
-		r.link.routes++
+		r.link.routeCount++
 	}
 	if r.Src.IsValid() {
-		t.st.bySrc[r.Src]++
+		t.st.routeCountBySrc[r.Src]++
 	}
 }
 
@@ -81,28 +81,28 @@ func (t *fib) remove(match func(*route) bool, dst netip.Prefix) int {
 			return false
 		}
 		if r.link != nil {
-			r.link.routes--
+			r.link.routeCount--
 		}
 		if r.Src.IsValid() {
-			t.st.bySrc[r.Src]--
-			if t.st.bySrc[r.Src] == 0 {
-				delete(t.st.bySrc, r.Src)
+			t.st.routeCountBySrc[r.Src]--
+			if t.st.routeCountBySrc[r.Src] == 0 {
+				delete(t.st.routeCountBySrc, r.Src)
 			}
 		}
 		return true
 	})
-	gone := len(list) - len(kept)
-	t.count -= gone
+	removed := len(list) - len(kept)
+	t.count -= removed
 	if len(kept) > 0 {
 		m[dst.Addr()] = kept
-		return gone
+		return removed
 	}
 	delete(m, dst.Addr())
 	if len(m) == 0 {
 		t.byLen[dst.Bits()] = nil
 		t.lens = slices.DeleteFunc(t.lens, func(l int) bool { return l == dst.Bits() })
 	}
-	return gone
+	return removed
 }
 
 // all returns the routes in the order of their destinations: by address, then by prefix length, the longest last.
@@ -127,7 +127,7 @@ func (t *fib) all() []*route {
 
 // deleteRoutesOf deletes those routes by a link that match. If the link has none, it need not look through the tables.
 func (st *ipState) deleteRoutesOf(l *Link, match func(*route) bool) {
-	if l.routes > 0 {
+	if l.routeCount > 0 {
 		st.deleteRoutes(func(r *route) bool { return r.link == l && match(r) })
 	}
 }
@@ -225,12 +225,12 @@ type flow struct {
 }
 
 var (
-	errUnreachable = said("Network is unreachable")
-	errBlackhole   = said("Invalid argument")
-	errNoHost      = said("No route to host")
-	errProhibited  = said("Permission denied")
-	errTooLong     = said("Message too long")
-	errNotAllowed  = said("Operation not permitted")
+	errUnreachable = toolError("Network is unreachable")
+	errBlackhole   = toolError("Invalid argument")
+	errNoHost      = toolError("No route to host")
+	errProhibited  = toolError("Permission denied")
+	errTooLong     = toolError("Message too long")
+	errNotAllowed  = toolError("Operation not permitted")
 )
 
 // lookup returns the route of a packet. It looks into the tables in the order of the policy rules.
@@ -316,12 +316,12 @@ func (n *Netns) addRoute(o host.Route, replace bool) error {
 		case l == nil:
 			return bad(errNoDevice(r.Dev))
 		case !l.up:
-			return bad(said("Error: Device for nexthop is not up."))
+			return bad(toolError("Error: Device for nexthop is not up."))
 		}
 		r.link = l
 	}
 	if o.Via.Is6() && !o.Onlink && n.isLocal(o.Via) {
-		return bad(said("Error: Gateway can not be a local address."))
+		return bad(toolError("Error: Gateway can not be a local address."))
 	}
 	if o.Via.IsValid() && !o.Onlink && !st.onLink(o, r.link) {
 		linkLocal := o.Via.Is6() && o.Via.IsLinkLocalUnicast()
@@ -335,14 +335,14 @@ func (n *Netns) addRoute(o host.Route, replace bool) error {
 		// (ip6_route_check_nh_onlink).
 		if x := st.table(host.TableMain).lookup(o.Via, nil); x != nil && x.Dst.Bits() > 0 &&
 			(x.Type == typeLocal || (x.Type == host.RouteUnicast && x.link != r.link)) {
-			return bad(said("Error: Nexthop has invalid gateway or device mismatch."))
+			return bad(toolError("Error: Nexthop has invalid gateway or device mismatch."))
 		}
 	}
 	if o.Via.IsValid() && o.Onlink && n.isLocal(o.Via) {
 		return bad(errGateway(o.Via))
 	}
 	if o.Src.IsValid() && !n.isLocal(o.Src) {
-		return bad(said("Error: Invalid prefsrc address."))
+		return bad(toolError("Error: Invalid prefsrc address."))
 	}
 	t := st.table(o.Table)
 	for _, old := range t.bucket(o.Dst) {
@@ -371,7 +371,7 @@ func (st *ipState) onLink(o host.Route, l *Link) bool {
 
 func errGateway(via netip.Addr) error {
 	if via.Is4() {
-		return said("Error: Nexthop has invalid gateway.")
+		return toolError("Error: Nexthop has invalid gateway.")
 	}
 	return errNoHost
 }

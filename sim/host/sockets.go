@@ -25,9 +25,9 @@ type session struct {
 // client is the socket of a client. As in Linux, several can have the same port if each is connected to another remote
 // end.
 type client struct {
-	remote netip.AddrPort // invalid: not connected
-	local  netip.Addr     // the source of its packets; invalid until a connected socket has sent one
-	take   func(*packet.Packet)
+	remote  netip.AddrPort // invalid: not connected
+	local   netip.Addr     // the source of its packets; invalid until a connected socket has sent one
+	receive func(*packet.Packet)
 }
 
 // sockets are the namespace's listeners and client sockets.
@@ -94,11 +94,11 @@ func (n *Netns) Connect(proto uint8, port uint16, remote netip.AddrPort,
 				n.Name())
 		}
 	}
-	made := &client{remote: remote, take: fn}
-	n.socks.clients[k] = append(n.socks.clients[k], made)
+	sock := &client{remote: remote, receive: fn}
+	n.socks.clients[k] = append(n.socks.clients[k], sock)
 	return func() bool {
 		all := n.socks.clients[k]
-		left := slices.DeleteFunc(all, func(c *client) bool { return c == made })
+		left := slices.DeleteFunc(all, func(c *client) bool { return c == sock })
 		n.socks.clients[k] = left
 		if len(left) == 0 {
 			delete(n.socks.clients, k)
@@ -107,24 +107,24 @@ func (n *Netns) Connect(proto uint8, port uint16, remote netip.AddrPort,
 	}, nil
 }
 
-// client returns the function of the client socket that gets a packet from remote to local, or nil. A connected socket
+// clientReceiver returns the function of the client socket that gets a packet from remote to local, or nil. A connected socket
 // accepts only its own five-tuple.
-func (s *sockets) client(proto uint8, local, remote netip.AddrPort) func(*packet.Packet) {
+func (s *sockets) clientReceiver(proto uint8, local, remote netip.AddrPort) func(*packet.Packet) {
 	for _, c := range s.clients[listenKey{proto: proto, port: local.Port()}] {
 		if !c.remote.IsValid() || (c.remote == remote && (!c.local.IsValid() || c.local == local.Addr())) {
-			return c.take
+			return c.receive
 		}
 	}
 	return nil
 }
 
-// pinger returns the function of the socket that gets an echo reply, or nil. Linux compares only the identifier.
-func (s *sockets) pinger(p *packet.Packet) func(*packet.Packet) {
-	if take := s.client(p.Proto, netip.AddrPortFrom(p.Dst, p.ICMPID), netip.AddrPortFrom(p.Src, 0)); take != nil {
+// pingReceiver returns the function of the socket that gets an echo reply, or nil. Linux compares only the identifier.
+func (s *sockets) pingReceiver(p *packet.Packet) func(*packet.Packet) {
+	if take := s.clientReceiver(p.Proto, netip.AddrPortFrom(p.Dst, p.ICMPID), netip.AddrPortFrom(p.Src, 0)); take != nil {
 		return take
 	}
 	if list := s.clients[listenKey{proto: p.Proto, port: p.ICMPID}]; len(list) > 0 {
-		return list[len(list)-1].take
+		return list[len(list)-1].receive
 	}
 	return nil
 }
@@ -152,10 +152,10 @@ func (s *sockets) listener(proto uint8, port uint16, addr netip.Addr) Handler {
 	return h
 }
 
-// socket passes a packet to the client or listener that it is for, or refuses it.
-func (n *Netns) socket(c *pkt) {
-	p := c.p
-	c.delivered = true
+// deliverToSocket passes a packet to the client or listener that it is for, or refuses it.
+func (n *Netns) deliverToSocket(skb *skBuff) {
+	p := skb.p
+	skb.delivered = true
 	if p.Proto == packet.ProtoUDP && n.unseal(p) {
 		return
 	}
@@ -164,13 +164,13 @@ func (n *Netns) socket(c *pkt) {
 	}
 	switch p.Proto {
 	case packet.ProtoICMP, packet.ProtoICMPv6:
-		n.icmpSocket(c)
+		n.icmpSocket(skb)
 	case packet.ProtoTCP:
-		n.tcpSocket(c)
+		n.tcpSocket(skb)
 	case packet.ProtoUDP, packet.ProtoSCTP:
 		local := netip.AddrPortFrom(p.Dst, p.DstPort)
 		remote := netip.AddrPortFrom(p.Src, p.SrcPort)
-		if fn := n.socks.client(p.Proto, local, remote); fn != nil {
+		if fn := n.socks.clientReceiver(p.Proto, local, remote); fn != nil {
 			fn(p)
 			return
 		}
@@ -178,31 +178,31 @@ func (n *Netns) socket(c *pkt) {
 		if h == nil {
 			// Real SCTP answers ABORT; here it is the same as with UDP.
 			n.drop("local", fmt.Sprintf("nobody listens on %s port %d", packet.ProtoName(p.Proto), p.DstPort))
-			if c.fi == 0 {
-				n.icmpError(c, packet.ICMPUnreachable, 3)
+			if skb.family == 0 {
+				n.icmpError(skb, packet.ICMPUnreachable, 3)
 			} else {
-				n.icmpError(c, packet.ICMPv6Unreachable, 4)
+				n.icmpError(skb, packet.ICMPv6Unreachable, 4)
 			}
 			return
 		}
-		n.reply(c, h(p), 0)
+		n.reply(skb, h(p), 0)
 	default:
 		n.drop("local", "nobody takes protocol "+packet.ProtoName(p.Proto))
-		if c.fi == 0 {
-			n.icmpError(c, packet.ICMPUnreachable, 2)
+		if skb.family == 0 {
+			n.icmpError(skb, packet.ICMPUnreachable, 2)
 		}
 	}
 }
 
-func (n *Netns) icmpSocket(c *pkt) {
-	p := c.p
+func (n *Netns) icmpSocket(skb *skBuff) {
+	p := skb.p
 	switch {
 	case p.IsICMPError():
 		if p.Inner == nil {
 			return
 		}
 		if p.TooBig() && n.peek == nil {
-			n.paths.learn(p.Inner.Dst, p.PathMTU, n.now())
+			n.pathMTUs.learn(p.Inner.Dst, p.PathMTU, n.now())
 		}
 		port := p.Inner.SrcPort
 		remote := p.Inner.DstPort
@@ -211,10 +211,10 @@ func (n *Netns) icmpSocket(c *pkt) {
 			remote = 0
 		}
 		local := netip.AddrPortFrom(p.Inner.Src, port)
-		if fn := n.socks.client(p.Inner.Proto, local, netip.AddrPortFrom(p.Inner.Dst, remote)); fn != nil {
+		if fn := n.socks.clientReceiver(p.Inner.Proto, local, netip.AddrPortFrom(p.Inner.Dst, remote)); fn != nil {
 			fn(p)
 		}
-	case p.ICMPType == packet.ICMPEchoRequest && c.fi == 0, p.ICMPType == packet.ICMPv6EchoRequest && c.fi == 1:
+	case p.ICMPType == packet.ICMPEchoRequest && skb.family == 0, p.ICMPType == packet.ICMPv6EchoRequest && skb.family == 1:
 		if !n.isLocal(p.Dst) {
 			return // to a broadcast address: not answered (icmp_echo_ignore_broadcasts)
 		}
@@ -223,21 +223,21 @@ func (n *Netns) icmpSocket(c *pkt) {
 			Size:  p.Size,
 			Trace: p.Trace, ICMPType: packet.ICMPEchoReply,
 		}
-		if c.fi == 1 {
+		if skb.family == 1 {
 			a.ICMPType = packet.ICMPv6EchoReply
 		}
 		n.respond(a)
-	case p.ICMPType == packet.ICMPEchoReply && c.fi == 0, p.ICMPType == packet.ICMPv6EchoReply && c.fi == 1:
-		if fn := n.socks.pinger(p); fn != nil {
+	case p.ICMPType == packet.ICMPEchoReply && skb.family == 0, p.ICMPType == packet.ICMPv6EchoReply && skb.family == 1:
+		if fn := n.socks.pingReceiver(p); fn != nil {
 			fn(p)
 		}
 	}
 }
 
-func (n *Netns) tcpSocket(c *pkt) {
-	p := c.p
+func (n *Netns) tcpSocket(skb *skBuff) {
+	p := skb.p
 	s := session{netip.AddrPortFrom(p.Dst, p.DstPort), netip.AddrPortFrom(p.Src, p.SrcPort)}
-	if fn := n.socks.client(p.Proto, s.local, s.remote); fn != nil && p.TCPFlags&(packet.SYN|packet.ACK) != packet.SYN {
+	if fn := n.socks.clientReceiver(p.Proto, s.local, s.remote); fn != nil && p.TCPFlags&(packet.SYN|packet.ACK) != packet.SYN {
 		fn(p)
 		// The model has no windows. An empty acknowledgement that belongs to no exchange counts as outside the window.
 		stray := p.TCPFlags == packet.ACK && p.Trace == 0 && p.Ack == 0 && p.Payload == ""
@@ -262,29 +262,29 @@ func (n *Netns) tcpSocket(c *pkt) {
 				n.peek.sessions = append(n.peek.sessions, s)
 			}
 			n.socks.sessions[s] = true
-			n.reply(c, a, packet.SYN|packet.ACK)
+			n.reply(skb, a, packet.SYN|packet.ACK)
 		}
 	case h != nil && established:
 		if p.TCPFlags&packet.FIN != 0 {
 			n.socks.sessions[s] = false
-			n.reply(c, &packet.Packet{}, packet.FIN|packet.ACK)
+			n.reply(skb, &packet.Packet{}, packet.FIN|packet.ACK)
 		} else if p.TCPFlags&packet.PSH != 0 || p.Payload != "" {
-			n.reply(c, h(p), packet.ACK)
+			n.reply(skb, h(p), packet.ACK)
 		}
 	default:
 		if n.tracer != nil {
 			n.record("local", packet.NoListener{Port: p.DstPort}, true)
 		}
-		n.respond(reset(p))
+		n.respond(newReset(p))
 	}
 }
 
 // reply fills in what a handler has left out of its answer, and sends it.
-func (n *Netns) reply(c *pkt, a *packet.Packet, flags uint8) {
+func (n *Netns) reply(skb *skBuff, a *packet.Packet, flags uint8) {
 	if a == nil {
 		return
 	}
-	in := c.p
+	in := skb.p
 	a = a.Clone()
 	if !a.Src.IsValid() {
 		a.Src = in.Dst

@@ -131,7 +131,7 @@ func (n *Netns) addrType(a netip.Addr, on *Link) string {
 		return "BROADCAST"
 	}
 	if on != nil {
-		for _, x := range n.local[a] {
+		for _, x := range n.addrsByIP[a] {
 			if x.link == on {
 				return "LOCAL"
 			}

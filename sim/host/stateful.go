@@ -13,11 +13,11 @@ import (
 
 // recentLists are the lists of -m recent by name, each with its oldest entry first. A list is replaced, never changed,
 // so that a peek can keep the old one.
-type recentLists map[string][]sighting
+type recentLists map[string][]recentEntry
 
-type sighting struct {
-	source netip.Addr
-	at     time.Time
+type recentEntry struct {
+	source   netip.Addr
+	lastSeen time.Time
 }
 
 // maxRecent is how many addresses a list holds: the default of xt_recent's parameter ip_list_tot.
@@ -25,9 +25,9 @@ const maxRecent = 100
 
 func (n *Netns) matchRecent(m host.MatchRecent, source netip.Addr) bool {
 	list := n.recent[m.Name]
-	i := slices.IndexFunc(list, func(s sighting) bool { return s.source == source })
+	i := slices.IndexFunc(list, func(s recentEntry) bool { return s.source == source })
 	if !m.Set {
-		return i >= 0 && (m.Seconds == 0 || n.now().Sub(list[i].at) <= time.Duration(m.Seconds)*time.Second)
+		return i >= 0 && (m.Seconds == 0 || n.now().Sub(list[i].lastSeen) <= time.Duration(m.Seconds)*time.Second)
 	}
 	list = slices.Clone(list)
 	if i >= 0 {
@@ -38,19 +38,19 @@ func (n *Netns) matchRecent(m host.MatchRecent, source netip.Addr) bool {
 	if n.peek != nil && n.peek.recent == nil {
 		n.peek.recent = maps.Clone(n.recent)
 	}
-	n.recent[m.Name] = append(list, sighting{source, n.now()})
+	n.recent[m.Name] = append(list, recentEntry{source, n.now()})
 	return true
 }
 
-// dropUnusedLists deletes the lists that no rule names any more, as the kernel does.
-func (n *Netns) dropUnusedLists() {
+// dropUnusedRecentLists deletes the lists that no rule names any more, as the kernel does.
+func (n *Netns) dropUnusedRecentLists() {
 	if len(n.recent) == 0 {
 		return
 	}
 	used := map[string]bool{}
 	for _, st := range n.ip {
-		for _, table := range slices.Sorted(maps.Keys(st.nf)) {
-			for _, c := range st.nf[table].ordered() {
+		for _, table := range slices.Sorted(maps.Keys(st.iptables)) {
+			for _, c := range st.iptables[table].ordered() {
 				for _, r := range c.rules {
 					for _, m := range r.spec.Matches {
 						if recent, ok := m.(host.MatchRecent); ok {
@@ -61,14 +61,14 @@ func (n *Netns) dropUnusedLists() {
 			}
 		}
 	}
-	maps.DeleteFunc(n.recent, func(name string, _ []sighting) bool { return !used[name] })
+	maps.DeleteFunc(n.recent, func(name string, _ []recentEntry) bool { return !used[name] })
 }
 
 // Reseed makes the random choices of -m statistic, and random ports, depend on a seed.
 func (n *Netns) Reseed(seed uint64) { n.rand = rand.New(rand.NewPCG(seed, 0)) }
 
-// chance returns the random numbers for a packet. A peek has its own, so that it does not change later choices.
-func (n *Netns) chance() *rand.Rand {
+// packetRand returns the random numbers for a packet. A peek has its own, so that it does not change later choices.
+func (n *Netns) packetRand() *rand.Rand {
 	if n.peek == nil {
 		return n.rand
 	}

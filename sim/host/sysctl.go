@@ -53,25 +53,25 @@ func (n *Netns) bootSysctls() {
 	for name, seconds := range netfilter.Defaults {
 		n.conf[string(name)] = seconds
 	}
-	n.confOf = map[string]map[string]int{}
+	n.linkConfByScope = map[string]map[string]int{}
 	for i, f := range []string{"4", "6"} {
-		n.confOf[f+"/all"] = maps.Clone(linkSettings[i])
-		n.confOf[f+"/default"] = maps.Clone(linkSettings[i])
+		n.linkConfByScope[f+"/all"] = maps.Clone(linkSettings[i])
+		n.linkConfByScope[f+"/default"] = maps.Clone(linkSettings[i])
 	}
 }
 
 // confMax returns the larger of a link's value and that of "all". This is how the kernel combines them for rp_filter,
 // arp_ignore and arp_announce; for settings that are 0 or 1 it means that either is enough.
-func (n *Netns) confMax(l *Link, fi int, setting string) int {
-	all := n.confOf["4/all"]
-	if fi == 1 {
-		all = n.confOf["6/all"]
+func (n *Netns) confMax(l *Link, family int, setting string) int {
+	all := n.linkConfByScope["4/all"]
+	if family == 1 {
+		all = n.linkConfByScope["6/all"]
 	}
-	return max(all[setting], l.conf[fi][setting])
+	return max(all[setting], l.conf[family][setting])
 }
 
-// place returns the map that has a sysctl, and its key there.
-func (n *Netns) place(name string) (m map[string]int, key string, err error) {
+// locateSysctl returns the map that has a sysctl, and its key there.
+func (n *Netns) locateSysctl(name string) (m map[string]int, key string, err error) {
 	name = strings.TrimSpace(name)
 	if _, ok := n.conf[name]; ok {
 		return n.conf, name, nil
@@ -82,15 +82,15 @@ func (n *Netns) place(name string) (m map[string]int, key string, err error) {
 	if len(w) != 5 || w[0] != "net" || (w[1] != "ipv4" && w[1] != "ipv6") || w[2] != directoryOf(w[4]) {
 		return nil, "", bad
 	}
-	fi := int(w[1][3]-'4') / 2
+	family := int(w[1][3]-'4') / 2
 	switch link := strings.ReplaceAll(w[3], "/", "."); link {
 	case "all", "default":
-		m = n.confOf[w[1][3:]+"/"+link]
+		m = n.linkConfByScope[w[1][3:]+"/"+link]
 	default:
 		if n.links[link] == nil {
 			return nil, "", fmt.Errorf("sysctl %s: %w", name, errNoDevice(link))
 		}
-		m = n.links[link].conf[fi]
+		m = n.links[link].conf[family]
 	}
 	if _, ok := m[w[4]]; !ok {
 		return nil, "", bad
@@ -100,7 +100,7 @@ func (n *Netns) place(name string) (m map[string]int, key string, err error) {
 
 // Sysctl returns the value of a setting.
 func (n *Netns) Sysctl(name string) (string, error) {
-	m, key, err := n.place(name)
+	m, key, err := n.locateSysctl(name)
 	if err != nil {
 		return "", err
 	}
@@ -110,7 +110,7 @@ func (n *Netns) Sysctl(name string) (string, error) {
 // SetSysctl changes a setting. As in Linux, net.ipv4.conf.all.forwarding, which is the same as net.ipv4.ip_forward,
 // sets the forwarding of every link.
 func (n *Netns) SetSysctl(name, value string) error {
-	m, key, err := n.place(name)
+	m, key, err := n.locateSysctl(name)
 	if err != nil {
 		return err
 	}
@@ -128,14 +128,14 @@ func (n *Netns) SetSysctl(name, value string) error {
 	return nil
 }
 
-func (n *Netns) setForwarding(fi, v int) {
-	f := []string{"4", "6"}[fi]
-	n.confOf[f+"/all"]["forwarding"] = v
-	n.confOf[f+"/default"]["forwarding"] = v
+func (n *Netns) setForwarding(family, v int) {
+	f := []string{"4", "6"}[family]
+	n.linkConfByScope[f+"/all"]["forwarding"] = v
+	n.linkConfByScope[f+"/default"]["forwarding"] = v
 	for _, l := range n.byIndex {
-		l.conf[fi]["forwarding"] = v
+		l.conf[family]["forwarding"] = v
 	}
-	if fi == 0 {
+	if family == 0 {
 		n.conf["net.ipv4.ip_forward"] = v
 	}
 }

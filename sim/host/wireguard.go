@@ -19,11 +19,11 @@ import (
 //
 // Handshakes are packets too, but they only feed the facts that the agent gets: data does not wait for one.
 type wireGuard struct {
-	key     string
-	port    uint16
-	peers   []*wireGuardPeer // sorted by key
-	allowed []host.AllowedIP // the longest prefix first
-	told    datapath.WireGuardEvent
+	key       string
+	port      uint16
+	peers     []*wireGuardPeer // sorted by key
+	allowed   []host.AllowedIP // the longest prefix first
+	lastEvent datapath.WireGuardEvent
 }
 
 type wireGuardPeer struct {
@@ -57,16 +57,16 @@ func (w *wireGuard) peer(key string) *wireGuardPeer {
 	return nil
 }
 
-// owner returns the peer that an address is allowed for, nil if there is none.
-func (w *wireGuard) owner(a netip.Addr) *wireGuardPeer {
+// peerFor returns the peer that an address is allowed for, nil if there is none.
+func (w *wireGuard) peerFor(a netip.Addr) *wireGuardPeer {
 	if i := slices.IndexFunc(w.allowed, func(x host.AllowedIP) bool { return x.Prefix.Contains(a) }); i >= 0 {
 		return w.peer(w.allowed[i].PublicKey)
 	}
 	return nil
 }
 
-// ensure returns a peer, and creates it if it is missing. Linux ignores a peer with the link's own key: that gives nil.
-func (w *wireGuard) ensure(key, link string) *wireGuardPeer {
+// ensurePeer returns a peer, and creates it if it is missing. Linux ignores a peer with the link's own key: that gives nil.
+func (w *wireGuard) ensurePeer(key, link string) *wireGuardPeer {
 	if key == w.key {
 		return nil
 	}
@@ -98,8 +98,8 @@ func (n *Netns) applyWireGuardPeer(o host.WireGuardPeer, del bool) error {
 	if del {
 		w.peers = slices.DeleteFunc(w.peers, func(p *wireGuardPeer) bool { return p.PublicKey == o.PublicKey })
 		w.allowed = slices.DeleteFunc(w.allowed, func(a host.AllowedIP) bool { return a.PublicKey == o.PublicKey })
-		n.tellWireGuard(w)
-	} else if p := w.ensure(o.PublicKey, o.Link); p != nil {
+		n.emitWireGuardEvent(w)
+	} else if p := w.ensurePeer(o.PublicKey, o.Link); p != nil {
 		p.WireGuardPeer = o
 		n.keepAlive(l, p)
 	}
@@ -113,7 +113,7 @@ func (n *Netns) applyAllowedIP(o host.AllowedIP, del bool) error {
 	}
 	w := l.wireGuard
 	w.allowed = slices.DeleteFunc(w.allowed, func(a host.AllowedIP) bool { return a.Prefix == o.Prefix })
-	if !del && w.ensure(o.PublicKey, o.Link) != nil {
+	if !del && w.ensurePeer(o.PublicKey, o.Link) != nil {
 		w.allowed = append(w.allowed, o)
 		slices.SortStableFunc(w.allowed, func(a, b host.AllowedIP) int { return b.Prefix.Bits() - a.Prefix.Bits() })
 	}
@@ -134,13 +134,13 @@ func (w *wireGuard) dump(out []datapath.Object) []datapath.Object {
 func (n *Netns) WireGuard() datapath.WireGuardEvent {
 	for _, l := range n.byIndex {
 		if l.wireGuard != nil {
-			return l.wireGuard.told
+			return l.wireGuard.lastEvent
 		}
 	}
 	return datapath.WireGuardEvent{}
 }
 
-func (n *Netns) tellWireGuard(w *wireGuard) {
+func (n *Netns) emitWireGuardEvent(w *wireGuard) {
 	e := datapath.WireGuardEvent{PublicKey: w.key}
 	for _, p := range w.peers {
 		if !p.handshake.IsZero() {
@@ -148,9 +148,9 @@ func (n *Netns) tellWireGuard(w *wireGuard) {
 			e.Handshakes = append(e.Handshakes, datapath.Handshake{PublicKey: p.PublicKey, At: p.handshake, Live: live})
 		}
 	}
-	if e.PublicKey != w.told.PublicKey || !slices.Equal(e.Handshakes, w.told.Handshakes) {
-		w.told = e
-		n.event(e)
+	if e.PublicKey != w.lastEvent.PublicKey || !slices.Equal(e.Handshakes, w.lastEvent.Handshakes) {
+		w.lastEvent = e
+		n.emitEvent(e)
 	}
 }
 
@@ -165,7 +165,7 @@ func (n *Netns) TickWireGuard() {
 			for _, p := range l.wireGuard.peers {
 				n.keepAlive(l, p)
 			}
-			n.tellWireGuard(l.wireGuard)
+			n.emitWireGuardEvent(l.wireGuard)
 		}
 	})
 }
@@ -178,7 +178,7 @@ func (n *Netns) keepAlive(l *Link, p *wireGuardPeer) {
 
 // seal takes a packet that the namespace routes to a WireGuard link.
 func (n *Netns) seal(l *Link, p *packet.Packet) {
-	peer := l.wireGuard.owner(p.Dst)
+	peer := l.wireGuard.peerFor(p.Dst)
 	if peer == nil || !peer.Endpoint.IsValid() {
 		n.drop("link "+l.name, "no WireGuard peer has "+p.Dst.String())
 		return
@@ -202,7 +202,7 @@ func (n *Netns) sendSealed(w *wireGuard, to netip.AddrPort, s *packet.Sealed) {
 	if s.Packet != nil {
 		outer.Trace = s.Packet.Trace
 	}
-	n.later(n.newPkt(outer))
+	n.sendDeferred(n.newSKB(outer))
 }
 
 // unseal takes a packet for the port of a WireGuard link. It reports whether there is such a link.
@@ -227,20 +227,20 @@ func (n *Netns) unseal(outer *packet.Packet) bool {
 	case s.Packet == nil:
 		if s.Handshake != packet.Initiation {
 			w.peer(s.From).handshake = n.now()
-			n.tellWireGuard(w)
+			n.emitWireGuardEvent(w)
 		}
 		if s.Handshake != packet.Confirmation {
 			next := &packet.Sealed{To: s.From, Handshake: s.Handshake + 1}
 			n.sendSealed(w, netip.AddrPortFrom(outer.Src, outer.SrcPort), next)
 		}
-	case w.owner(s.Packet.Src) != w.peer(s.From):
+	case w.peerFor(s.Packet.Src) != w.peer(s.From):
 		n.drop(where, fmt.Sprintf("the WireGuard peer may not send from %s", s.Packet.Src))
 	default:
 		n.step(where, "decrypted")
-		c := n.newPkt(s.Packet)
-		c.in = l
-		c.p.Decrypted = true
-		n.q.Add(func() { n.input(c) })
+		skb := n.newSKB(s.Packet)
+		skb.in = l
+		skb.p.Decrypted = true
+		n.q.Add(func() { n.input(skb) })
 	}
 	return true
 }

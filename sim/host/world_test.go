@@ -189,14 +189,14 @@ func (w *world) send(from *Netns, p *packet.Packet) string {
 	return got
 }
 
-// saysSource is a handler whose answer names the source that it saw.
-func saysSource(in *packet.Packet) *packet.Packet {
+// replyWithAddresses is a handler whose answer names the source that it saw.
+func replyWithAddresses(in *packet.Packet) *packet.Packet {
 	return &packet.Packet{Payload: "src=" + in.Src.String() + " dst=" + in.Dst.String()}
 }
 
 func (n *Netns) serve() {
 	for _, p := range []uint8{packet.ProtoTCP, packet.ProtoUDP, packet.ProtoSCTP} {
-		n.Listen(p, 8080, saysSource)
+		n.Listen(p, 8080, replyWithAddresses)
 	}
 }
 
@@ -207,10 +207,10 @@ func want(t *testing.T, what, got, want string) {
 	}
 }
 
-// steps collects a trace.
-type steps struct{ s []string }
+// traceCollector collects a trace.
+type traceCollector struct{ s []string }
 
-func (s *steps) Step(x packet.TraceStep) {
+func (s *traceCollector) Step(x packet.TraceStep) {
 	line := x.Node + " " + x.Where + ": " + x.Text
 	if x.Drop {
 		line += " DROP"

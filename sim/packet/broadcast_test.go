@@ -6,7 +6,7 @@ import (
 	"towtank/sim/packet"
 )
 
-func TestBroadcastsOfManyAreNoLoop(t *testing.T) {
+func TestManyBroadcastsAreNotALoop(t *testing.T) {
 	q := &packet.Queue{Hosts: 100}
 	heard := 0
 	q.Add(func() {

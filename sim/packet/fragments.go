@@ -2,15 +2,15 @@ package packet
 
 import "towtank/internal/ground/checksum"
 
-// firstFragment is how many bytes of data the first fragment has. Open vSwitch takes the first for an attack if it is
+// firstFragmentSize is how many bytes of data the first fragment has. Open vSwitch takes the first for an attack if it is
 // shorter than 1,200 bytes, in IPv6 than 1,280 (ipf.c).
-const firstFragment = 1288
+const firstFragmentSize = 1288
 
 // Fragments cuts a frame with an IP packet in two fragments, as its sender would. id tells the fragments of one
-// packet from those of another. The frame has no IPv6 extension headers, and more than firstFragment bytes behind the
+// packet from those of another. The frame has no IPv6 extension headers, and more than firstFragmentSize bytes behind the
 // IP header.
 func Fragments(frame []byte, id uint32) [][]byte {
-	return cutFrame(frame, id, firstFragment, len(frame))
+	return cutFrame(frame, id, firstFragmentSize, len(frame))
 }
 
 // FragmentsOf is Fragments for any number of fragments, whose IP packets have at most mtu bytes.
@@ -56,7 +56,7 @@ func cutFrame(frame []byte, id uint32, first, later int) (fragments [][]byte) {
 		be.PutUint32(extra[4:], id)
 		b = append(append(append([]byte{}, b[:head+size]...), extra...), data...)
 		h = b[head:]
-		h[6] = fragmentHeader
+		h[6] = protoIPv6Fragment
 		be.PutUint16(h[4:], uint16(len(h)-ip6Header))
 		return b
 	}

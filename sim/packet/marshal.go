@@ -22,7 +22,7 @@ const (
 	moreFrags  = 0x2000
 	dontFrag   = 0x4000
 
-	fragmentHeader = 44 // what follows an IPv6 header, in a fragment
+	protoIPv6Fragment = 44 // what follows an IPv6 header, in a fragment
 )
 
 // Marshal returns the frame as it is on a wire, with right lengths and checksums. Payload, Mark and Trace
@@ -118,7 +118,7 @@ func putIPv6(h []byte, p *Packet) {
 	copy(h[8:], p.Src.AsSlice())
 	copy(h[24:], p.Dst.AsSlice())
 	if p.Frag != 0 {
-		h[6] = fragmentHeader
+		h[6] = protoIPv6Fragment
 		h[ip6Header] = p.Proto
 		off := uint16(1)
 		if p.Frag == 3 {
@@ -268,7 +268,7 @@ func (p *Packet) unmarshalIP(b []byte) (int, error) {
 	p.TTL = b[7]
 	p.Src, p.Dst = netip.AddrFrom16([16]byte(b[8:24])), netip.AddrFrom16([16]byte(b[24:40]))
 	l4 := b[ip6Header:n]
-	if p.Proto == fragmentHeader {
+	if p.Proto == protoIPv6Fragment {
 		if len(l4) < fragHeader {
 			return 0, fmt.Errorf("the packet ends in its fragment header")
 		}

@@ -95,7 +95,7 @@ func frames() []*Packet {
 	return out
 }
 
-func TestFramesComeBack(t *testing.T) {
+func TestMarshalRoundTrip(t *testing.T) {
 	same := cmp.Comparer(func(a, b netip.Addr) bool { return a == b })
 	for _, p := range frames() {
 		b, err := Marshal(p)

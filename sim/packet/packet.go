@@ -179,7 +179,7 @@ const (
 )
 
 // Errors carry as much of a packet as fits into so many bytes (RFC 1812, section 4.3.2.3; RFC 4443, section 3.1).
-const longestError4, longestError6 = 576, 1280
+const maxICMPError4, maxICMPError6 = 576, 1280
 
 // Length is the length of the IP packet, or of the longest of its fragments, in bytes.
 func (p *Packet) Length() int {
@@ -204,9 +204,9 @@ func (p *Packet) Length() int {
 	}
 	if p.IsICMPError() {
 		if p.EthType == EthIPv6 {
-			return min(s+p.Inner.Length(), longestError6)
+			return min(s+p.Inner.Length(), maxICMPError6)
 		}
-		return min(s+p.Inner.Length(), longestError4)
+		return min(s+p.Inner.Length(), maxICMPError4)
 	}
 	s += tunnelHeader + ethHeader // a tunnel carries the whole frame
 	if p.Inner.VLAN != 0 {

@@ -9,7 +9,7 @@ const MaxDeliveries = 10_000
 // each other at one instant without recursion: a delivery that causes others appends them, and the
 // outermost call runs all. The zero value is ready. All devices that can reach each other share one.
 type Queue struct {
-	todo    []func()
+	pending []func()
 	head    int
 	running bool
 	err     error
@@ -23,7 +23,7 @@ type Queue struct {
 
 // Add appends a delivery; if no drain is running, it runs it and all that follows from it.
 func (q *Queue) Add(deliver func()) {
-	q.todo = append(q.todo, deliver)
+	q.pending = append(q.pending, deliver)
 	if !q.running {
 		q.drain()
 	}
@@ -48,13 +48,13 @@ func (q *Queue) Err() error { return q.err }
 func (q *Queue) drain() {
 	q.running = true
 	defer func() {
-		q.todo = nil
+		q.pending = nil
 		q.head = 0
 		q.running = false
 	}()
-	for ; q.head < len(q.todo); q.head++ {
+	for ; q.head < len(q.pending); q.head++ {
 		if q.head >= max(MaxDeliveries, 4*q.Hosts*q.Hosts) {
-			err := fmt.Errorf("packet loop: %d deliveries at one instant, %d more waiting", q.head, len(q.todo)-q.head)
+			err := fmt.Errorf("packet loop: %d deliveries at one instant, %d more waiting", q.head, len(q.pending)-q.head)
 			if q.err == nil {
 				q.err = err
 			}
@@ -63,8 +63,8 @@ func (q *Queue) drain() {
 			}
 			return
 		}
-		fn := q.todo[q.head]
-		q.todo[q.head] = nil
+		fn := q.pending[q.head]
+		q.pending[q.head] = nil
 		fn()
 	}
 }

@@ -73,29 +73,29 @@ func Reports(p *packet.Packet) bool { return p.Inner != nil && p.Inner.Src == p.
 
 // Update takes a packet of a connection of some age, also its first. It returns how long the entry lives from now on,
 // "" if that stays as it is.
-func (s *State) Update(p *packet.Packet, reply bool, age time.Duration) (v Verdict, lives Timeout) {
+func (s *State) Update(p *packet.Packet, reply bool, age time.Duration) (v Verdict, timeout Timeout) {
 	switch p.Proto {
 	case packet.ProtoTCP:
-		v, lives = s.tcp.update(segmentOf(p.TCPFlags), reply, s.Replied)
+		v, timeout = s.tcp.update(segmentOf(p.TCPFlags), reply, s.Replied)
 	case packet.ProtoUDP:
-		lives = udp
+		timeout = udp
 		if s.Replied && age > streamAfter {
-			lives = udpStream
+			timeout = udpStream
 		}
 	case packet.ProtoSCTP: // chunks are not modelled: the reply completes the handshake
-		lives = sctpCookieWait
+		timeout = sctpCookieWait
 		if s.Replied || reply {
-			lives = sctpEstablished
+			timeout = sctpEstablished
 		}
 	case packet.ProtoICMP:
-		lives = icmp
+		timeout = icmp
 	case packet.ProtoICMPv6:
-		lives = icmpv6
+		timeout = icmpv6
 	default:
-		lives = generic
+		timeout = generic
 	}
 	s.Replied = s.Replied || (reply && v == Belongs)
-	return v, lives
+	return v, timeout
 }
 
 // TCP is the state as conntrack -L prints it.

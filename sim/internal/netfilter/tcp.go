@@ -35,8 +35,8 @@ const (
 )
 
 var states = [...]struct {
-	name  string
-	lives Timeout
+	name    string
+	timeout Timeout
 }{
 	none: {"NONE", tcpSynSent}, synSent: {"SYN_SENT", tcpSynSent}, synSent2: {"SYN_SENT2", tcpSynSent},
 	synRecv: {"SYN_RECV", tcpSynRecv}, established: {"ESTABLISHED", tcpEstablished}, finWait: {"FIN_WAIT", tcpFinWait},
@@ -48,7 +48,7 @@ var states = [...]struct {
 type segment uint8
 
 const (
-	nonsense segment = iota
+	badFlags segment = iota
 	syn
 	synAck
 	ack
@@ -69,16 +69,16 @@ func segmentOf(flags uint8) segment {
 	case packet.RST, packet.RST | packet.ACK:
 		return rst
 	}
-	return nonsense
+	return badFlags
 }
 
 // next returns what a segment leads to.
-func (s state) next(g segment, reply bool) state {
+func (s state) next(seg segment, reply bool) state {
 	opening := s == synSent || s == synSent2
 	switch {
-	case g == rst:
+	case seg == rst:
 		return closed
-	case g == syn:
+	case seg == syn:
 		switch {
 		case s == synSent2, s == synSent && reply:
 			return synSent2
@@ -87,14 +87,14 @@ func (s state) next(g segment, reply bool) state {
 		case !reply:
 			return ignored
 		}
-	case g == synAck:
+	case seg == synAck:
 		switch {
 		case s == synSent2, s == synSent && reply, s == synRecv && !reply:
 			return synRecv
 		case reply:
 			return ignored
 		}
-	case g == fin && !opening:
+	case seg == fin && !opening:
 		switch s {
 		case synRecv, established:
 			return finWait
@@ -102,9 +102,9 @@ func (s state) next(g segment, reply bool) state {
 			return lastAck
 		}
 		return s
-	case g == ack && opening && reply:
+	case seg == ack && opening && reply:
 		return ignored
-	case g == ack && !opening:
+	case seg == ack && !opening:
 		switch {
 		case s == none, s == synRecv && !reply:
 			return established
@@ -121,18 +121,18 @@ func (s state) next(g segment, reply bool) state {
 type tcp struct {
 	state state
 	// last is the last segment that was not invalid.
-	last      segment
-	lastReply bool
-	closing   bool // there was a FIN
-	both      bool // both ends have sent a SYN
+	last             segment
+	lastReply        bool
+	closing          bool // there was a FIN
+	simultaneousOpen bool // both ends have sent a SYN
 	// challenged is set after a SYN in LAST_ACK: the ACK that answers it is not that of the FIN (RFC 5961).
 	challenged bool
 }
 
-func (t *tcp) update(g segment, reply, replied bool) (Verdict, Timeout) {
-	was, next := t.state, t.state.next(g, reply)
+func (t *tcp) update(seg segment, reply, replied bool) (Verdict, Timeout) {
+	prev, next := t.state, t.state.next(seg, reply)
 	answersSyn := t.last == syn && t.lastReply != reply
-	if next == synSent && was >= timeWait {
+	if next == synSent && prev >= timeWait {
 		if t.closing || (t.last == rst && t.lastReply == reply) {
 			return Reopens, ""
 		}
@@ -141,36 +141,36 @@ func (t *tcp) update(g segment, reply, replied bool) (Verdict, Timeout) {
 	switch {
 	case next == invalid:
 		return Invalid, ""
-	case next == ignored && g == synAck && answersSyn: // the ends have begun anew
+	case next == ignored && seg == synAck && answersSyn: // the ends have begun anew
 		next = synRecv
 		t.closing = false
 		t.challenged = false
 	case next == ignored:
-		t.last = g
+		t.last = seg
 		t.lastReply = reply
-		if g == syn && !reply {
-			t.challenged = was == lastAck
+		if seg == syn && !reply {
+			t.challenged = prev == lastAck
 		}
 		return Belongs, ""
-	case next == timeWait && was == lastAck && answersSyn && t.challenged:
+	case next == timeWait && prev == lastAck && answersSyn && t.challenged:
 		t.challenged = false
 		return Belongs, ""
-	case next == synRecv && g == ack && t.both:
+	case next == synRecv && seg == ack && t.simultaneousOpen:
 		next = established
 	}
 	t.state = next
-	t.last = g
+	t.last = seg
 	t.lastReply = reply
 	t.closing = t.closing || next == finWait
-	t.both = t.both || next == synSent2
+	t.simultaneousOpen = t.simultaneousOpen || next == synSent2
 	switch {
 	case replied:
-	case g == rst:
+	case seg == rst:
 		return Refuses, ""
-	case g == syn && was == synSent: // sending it again does not keep the entry
+	case seg == syn && prev == synSent: // sending it again does not keep the entry
 		return Belongs, ""
 	case next == established:
 		return Belongs, tcpUnacknowledged
 	}
-	return Belongs, states[next].lives
+	return Belongs, states[next].timeout
 }
