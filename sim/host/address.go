@@ -10,18 +10,19 @@ import (
 	"towtank/datapath/host"
 )
 
-// Who made a route or an address (rtnetlink's RTPROT_*), besides the agent.
+// Routing protocol numbers (rtnetlink's RTPROT_*). They record the origin of a route or an address that the agent did
+// not create.
 const (
 	protoKernel = 2
 	protoBoot   = 3
 	protoStatic = 4
 )
 
-// address is an address on a link.
+// address is an IP address that is assigned to a link.
 type address struct {
 	host.Address
 	link      *Link
-	secondary bool // an IPv4 address whose subnet has another, earlier address on the link
+	secondary bool // set for an IPv4 address if the link has an earlier one in the same subnet
 }
 
 var errAddressAssigned = toolError("Error: ipv4: Address already assigned.")
@@ -35,7 +36,7 @@ func (n *Netns) findAddress(l *Link, p netip.Prefix) *address {
 	return nil
 }
 
-// addAddress puts an address on its link, with its local and connected routes.
+// addAddress assigns a to its link, adds the local routes and, if the link is up, the connected route.
 func (n *Netns) addAddress(a *address) error {
 	ip := a.Prefix.Addr()
 	family := famIndex(ip)
@@ -99,7 +100,8 @@ func broadcastOf(p netip.Prefix) netip.Addr {
 	return netip.AddrFrom4(b)
 }
 
-// addConnectedRoute makes the route to the subnet of an address, if the address has one and it is missing.
+// addConnectedRoute adds the route to the subnet of a, unless that route exists. Secondary, noprefixroute, loopback and
+// IPv4 /32 addresses get no such route.
 func (n *Netns) addConnectedRoute(a *address) {
 	ip := a.Prefix.Addr()
 	if a.NoPrefixRoute || a.secondary || a.link == n.lo || (ip.Is4() && a.Prefix.IsSingleIP()) {
@@ -122,8 +124,9 @@ func (n *Netns) addConnectedRoute(a *address) {
 	t.add(r)
 }
 
-// removeAddress takes an address off its link, with its routes. With an IPv4 primary address go its secondaries, unless
-// promote (the sysctl promote_secondaries) is set: then the first of them becomes the primary.
+// removeAddress removes a from its link, along with its routes. Removing a primary IPv4 address also removes its
+// secondary addresses, unless promote (the sysctl promote_secondaries) is set. In that case the first secondary address
+// becomes the primary.
 func (n *Netns) removeAddress(a *address, promote bool) {
 	ip := a.Prefix.Addr()
 	l := a.link
@@ -190,13 +193,13 @@ func (n *Netns) removeAddress(a *address, promote bool) {
 		n.ct.flushMasquerade(ip)
 	}
 	if family == 0 && len(l.addrs[0]) == 0 {
-		// Without any address, IPv4 is disabled on the link: its routes go.
+		// Linux disables IPv4 on a link that has no address, which deletes the link's routes.
 		st.deleteRoutesOf(l, func(*route) bool { return true })
 	}
 	n.emitEvent(datapath.AddressEvent{Addr: ip, Link: l.name})
 }
 
-// AddAddress puts an address on a link in the name of somebody else than the agent, which uses Apply.
+// AddAddress adds an address that the agent does not own to a link. The agent's addresses are added by Apply.
 func (n *Netns) AddAddress(link string, p netip.Prefix) error {
 	l := n.links[link]
 	if l == nil {
@@ -210,7 +213,7 @@ func (n *Netns) AddAddress(link string, p netip.Prefix) error {
 	return n.addAddress(&address{Address: o, link: l})
 }
 
-// DelAddress takes an address off a link.
+// DelAddress removes the address p from the named link.
 func (n *Netns) DelAddress(link string, p netip.Prefix) error {
 	l := n.links[link]
 	if l == nil {
@@ -226,7 +229,7 @@ func (n *Netns) DelAddress(link string, p netip.Prefix) error {
 
 func (n *Netns) promotesSecondaries(l *Link) bool { return n.confMax(l, 0, "promote_secondaries") > 0 }
 
-// Addresses returns the addresses of all links but lo, sorted.
+// Addresses returns the sorted addresses of all links except lo.
 func (n *Netns) Addresses() []netip.Prefix {
 	var out []netip.Prefix
 	for _, a := range n.sortedAddresses() {
@@ -237,8 +240,8 @@ func (n *Netns) Addresses() []netip.Prefix {
 	return out
 }
 
-// Holds reports whether the namespace has an address, or is a proxy for it. The copies that kube-proxy binds on every
-// node in IPVS mode do not count.
+// Holds reports whether a is assigned to a link of the namespace, or has a proxy neighbour entry. It ignores the
+// addresses on kube-ipvs0, which kube-proxy in IPVS mode binds on every node.
 func (n *Netns) Holds(a netip.Addr) bool {
 	if slices.ContainsFunc(n.addrsByIP[a], func(own *address) bool { return own.link.name != "kube-ipvs0" }) {
 		return true
@@ -249,10 +252,10 @@ func (n *Netns) Holds(a netip.Addr) bool {
 	})
 }
 
-// HasAddress reports whether an address is on any link.
+// HasAddress reports whether a is assigned to any link.
 func (n *Netns) HasAddress(a netip.Addr) bool { return len(n.addrsByIP[a]) > 0 }
 
-// LinksWith returns the links that have an address, in the order of their indexes.
+// LinksWith returns the links that have the address ip, ordered by interface index.
 func (n *Netns) LinksWith(ip netip.Addr) (links []*Link) {
 	for _, a := range n.addrsByIP[ip] {
 		links = append(links, a.link)
@@ -269,7 +272,7 @@ func (n *Netns) sortedAddresses() []*address {
 	return out
 }
 
-// isLocal reports whether packets to a are delivered to the namespace.
+// isLocal reports whether a is a local address: it is assigned to a link, or lies in 127.0.0.0/8.
 func (n *Netns) isLocal(a netip.Addr) bool {
 	return len(n.addrsByIP[a]) > 0 || (a.Is4() && a.As4()[0] == 127)
 }

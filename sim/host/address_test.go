@@ -22,8 +22,8 @@ func lines(s string) []string {
 	return out
 }
 
-// With a primary address, the secondaries of its subnet are deleted, unless promote_secondaries is set. Addresses of
-// other subnets are primaries themselves, even with a /32 or an overlapping subnet. (Compared with Linux.)
+// Deleting a primary address deletes the secondary addresses of its subnet, unless promote_secondaries is set.
+// Addresses in other subnets are primary themselves, even with a /32 or an overlapping subnet. (Compared with Linux.)
 func TestPromoteSecondaries(t *testing.T) {
 	for _, c := range []struct {
 		promote string
@@ -48,7 +48,7 @@ func TestPromoteSecondaries(t *testing.T) {
 			w.exec(n, "ip addr add "+a+" dev e")
 		}
 		w.exec(n, "ip route add 10.9.0.0/16 via 10.0.0.99")
-		w.exec(n, "ip route add 10.8.0.0/16 via 10.0.0.99 src 10.0.0.1") // goes with its source
+		w.exec(n, "ip route add 10.8.0.0/16 via 10.0.0.99 src 10.0.0.1") // is deleted with its source address
 		if out := w.exec(n, "ip addr show dev e"); !strings.Contains(out, "10.0.0.2/24 scope global secondary e") ||
 			strings.Contains(out, "10.0.0.3/25 scope global secondary") {
 			t.Errorf("secondaries: %s", out)
@@ -64,14 +64,15 @@ func TestPromoteSecondaries(t *testing.T) {
 		if got := lines(w.exec(n, "ip route")); !slices.Equal(got, c.routes) {
 			t.Errorf("promote %s: routes %q, want %q", c.promote, got, c.routes)
 		}
-		w.exec(n, "ip addr flush dev e") // the last address takes all routes of the link with it
+		w.exec(n, "ip addr flush dev e") // removing the last address deletes all routes of the link
 		if got := lines(w.exec(n, "ip route show table all")); len(got) != 2 {
 			t.Errorf("routes without an address: %q", got)
 		}
 	}
 }
 
-// What a link loses when it goes down, and gets back when it comes up. (Compared with Linux.)
+// Checks which addresses and routes a link loses when it goes down, and regains when it comes up. (Compared with
+// Linux.)
 func TestLinkDown(t *testing.T) {
 	w := newWorld(t)
 	a := w.netns("a")
@@ -220,7 +221,7 @@ func TestPolicyRouting(t *testing.T) {
 		w.exec(n, ip+" rule del pref 50")
 		want(t, "the rule is gone", send("in", 0), "up1 "+src)
 		want(t, "mark: blackhole", send("in", 5), "")
-		// A mark set in mangle OUTPUT makes the node's own packets take another route, with the source that they had.
+		// A mark set in mangle OUTPUT reroutes locally generated packets, but does not change their source address.
 		tool := "iptables"
 		if v6 {
 			tool = "ip6tables"
@@ -245,7 +246,7 @@ func TestPolicyRouting(t *testing.T) {
 	}
 }
 
-// A host learns MACs from ARP requests and answers. An announcement changes an entry that exists, and makes a new one
+// A host learns MACs from ARP requests and replies. A gratuitous ARP updates an existing entry, but creates a new one
 // only with arp_accept.
 func TestNeighbourLearning(t *testing.T) {
 	for _, v6 := range []bool{false, true} {

@@ -9,12 +9,13 @@ import (
 	"towtank/sim/packet"
 )
 
-// Apply makes, changes and deletes the agent's objects in the order of ops, and returns the outcome of each. To make
-// what is there already, or to delete what is not there, is Done. Objects of somebody else are neither replaced nor
-// deleted; routes are not checked for that, as the agent's are in tables of its own.
+// Apply creates, updates and deletes the agent's objects in the order of ops, and returns one result for each op.
+// Creating an object that exists, or deleting one that does not, succeeds. Objects that the agent does not own are
+// never replaced or deleted. Routes are not checked for ownership before they are replaced, because the agent uses
+// routing tables of its own.
 //
-// All iptables ops of one family and table take effect together, when the first of them is due. One that is refused
-// does not stop the others.
+// All iptables ops for one family and table are applied together, at the position of the first of them. If one of them
+// is refused, the others still take effect.
 func (n *Netns) Apply(ops []datapath.Op) []datapath.OpResult {
 	results := make([]datapath.OpResult, len(ops))
 	n.q.Run(func() {
@@ -119,7 +120,7 @@ func isAgentAlias(alias string) bool {
 	return len(alias) > len(host.AliasPrefix) && alias[:len(host.AliasPrefix)] == host.AliasPrefix
 }
 
-// isAgentOwned reports whether a link is the agent's: by its alias, or by its group.
+// isAgentOwned reports whether the link's alias or link group marks it as belonging to the agent.
 func (l *Link) isAgentOwned() bool { return l.inAgentGroup || isAgentAlias(l.alias) }
 
 func (n *Netns) putLink(o host.Link) error {
@@ -155,7 +156,7 @@ func (n *Netns) putLink(o host.Link) error {
 	}
 	if l != nil && (l.kind != o.Type || l.vlan != o.VLANID || (l.parent != nil && l.parent.name != o.Parent) ||
 		(peerNS != nil && (l.peer.ns != peerNS || l.peer.name != peer.Name))) {
-		n.deleteLink(l) // it has our name, but cannot be changed into the link that is wanted
+		n.deleteLink(l) // the link has the desired name, but cannot be updated in place
 		l = nil
 	}
 	if l == nil {
@@ -179,7 +180,9 @@ func (n *Netns) putLink(o host.Link) error {
 	return nil
 }
 
-// adaptPeer moves a device to a container, or sets what Open vSwitch needs of a container's side that somebody else made.
+// adaptPeer sets up the container's end of o, a device that the agent did not create. If the peer names a device of
+// this namespace, such as a virtual function, adaptPeer moves it into the container and configures it. For a peer
+// without a device, it only sets the MTU and checksum offload that Open vSwitch needs.
 func (n *Netns) adaptPeer(o host.Link) error {
 	peer, err := host.ParsePeer(o.Peer)
 	if err != nil {
@@ -246,7 +249,7 @@ func (n *Netns) createLink(o host.Link, peer host.Peer, peerNS *Netns) (*Link, e
 	}
 }
 
-// configure sets those properties of a link that can be changed: MTU, alias, guard, MAC and state.
+// configure copies the mutable properties of o to l: alias, guard, MTU, checksum offload, MAC and up state.
 func (n *Netns) configure(l *Link, o host.Link) {
 	l.alias = o.Alias
 	l.guard = o.Guard
@@ -264,7 +267,8 @@ func (n *Netns) configure(l *Link, o host.Link) {
 	n.setUp(l, !o.Down)
 }
 
-// configurePeer configures the container's side of a veth. What the Pod has added or changed there since is left alone.
+// configurePeer configures l, the container's end of a veth, as p describes. If l already has all its addresses,
+// configurePeer keeps the routes that the Pod has added or changed.
 func (n *Netns) configurePeer(l *Link, p host.Peer) error {
 	resized := l.mtu != p.MTU
 	l.mtu = p.MTU
@@ -424,7 +428,7 @@ func (n *Netns) restoreSysctl(o host.Sysctl) error {
 	}
 	delete(n.originalSysctls, o.Name)
 	if _, err := n.Sysctl(o.Name); err != nil {
-		return nil // the link is gone, and its settings with it
+		return nil // the link was deleted, together with its sysctls
 	}
 	return n.SetSysctl(o.Name, old)
 }

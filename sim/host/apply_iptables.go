@@ -16,8 +16,8 @@ var (
 	anyV6 = netip.MustParsePrefix("::/0")
 )
 
-// applyTable applies all ops from the i-th on that are about the same table as first, in one transaction, and marks
-// them as done.
+// applyTable applies, in one transaction, all ops from index i onwards that have the same family and table as first. It
+// marks them in done, and stores their failures in results.
 func (n *Netns) applyTable(ops []datapath.Op, i int, first host.IPTables, results []datapath.OpResult, done []bool) {
 	var opIndexes []int
 	for j := i; j < len(ops); j++ {
@@ -43,12 +43,13 @@ func (n *Netns) refusedResult(op datapath.Op, err error) datapath.OpResult {
 	return datapath.OpResult{Outcome: datapath.Refused, Err: fmt.Errorf("host %s: %s: %w", n.Name(), op, err)}
 }
 
-// tableTransaction refuses the ops that are wrong by themselves, and builds the changed chains anew with the others.
-// The order of the ops does not matter.
+// tableTransaction applies the ops at opIndexes to t, whatever their order. It refuses individually invalid ops in
+// results, and rebuilds the affected chains from the remaining ops. A returned error means that the whole transaction
+// failed.
 func (n *Netns) tableTransaction(t *nfTable, ops []datapath.Op, opIndexes []int, results []datapath.OpResult) error {
 	e := n.edit(t)
 	fail := func(j int, err error) { results[j] = n.refusedResult(ops[j], err) }
-	// Chains first: rules need them.
+	// Create chains first, because rules refer to them.
 	for _, j := range opIndexes {
 		if o, ok := ops[j].New.(host.IPTables); ok && o.Rule == "" && !e.exists(o.Chain) {
 			if err := e.create(o.Chain); err != nil {
@@ -57,7 +58,7 @@ func (n *Netns) tableTransaction(t *nfTable, ops []datapath.Op, opIndexes []int,
 		}
 	}
 	type change struct {
-		del map[string]bool // keys of rules to take away
+		del map[string]bool // keys of the rules to delete
 		add []host.IPTables
 	}
 	changes := map[string]*change{}
@@ -96,7 +97,7 @@ func (n *Netns) tableTransaction(t *nfTable, ops []datapath.Op, opIndexes []int,
 			return err
 		}
 	}
-	// Chains last: they must be empty by now.
+	// Delete chains last, because they must be empty.
 	for _, j := range opIndexes {
 		if o := opObject(ops[j]).(host.IPTables); ops[j].Delete() && o.Rule == "" && e.exists(o.Chain) {
 			if err := n.checkUnreferenced(e, o.Chain); err != nil {
@@ -109,7 +110,7 @@ func (n *Netns) tableTransaction(t *nfTable, ops []datapath.Op, opIndexes []int,
 	return e.commit()
 }
 
-// bindOp checks a new rule by itself, and resolves the names in it.
+// bindOp validates the new rule o, checks that its chain and jump target exist in e, and resolves its ipsets.
 func (n *Netns) bindOp(e *chainEdit, t *nfTable, o host.IPTables) (*rule, error) {
 	if !e.exists(o.Chain) {
 		return nil, fmt.Errorf("chain %s is not declared: %w", o.Chain, errNoChain)
@@ -124,7 +125,7 @@ func (n *Netns) bindOp(e *chainEdit, t *nfTable, o host.IPTables) (*rule, error)
 	return n.bind(t, spec)
 }
 
-// checkUnreferenced returns an error if a chain cannot be deleted because a rule jumps to it.
+// checkUnreferenced returns an error if any rule jumps to chain, which prevents deleting the chain.
 func (n *Netns) checkUnreferenced(e *chainEdit, chain string) error {
 	for _, name := range e.names() {
 		for _, r := range e.rulesOf(name) {
@@ -136,7 +137,8 @@ func (n *Netns) checkUnreferenced(e *chainEdit, chain string) error {
 	return nil
 }
 
-// rebuild returns the rules of a chain without those in del and with those in add, each at its place.
+// rebuild returns a chain's new rule list: old without the rules whose keys are in del, and with the rules of add at
+// the positions that host.Arrange chooses. bound holds the resolved form of each added rule, by key.
 func rebuild(t *nfTable, chain string, old []*rule, del map[string]bool, add []host.IPTables,
 	bound map[string]*rule) ([]*rule, error) {
 	out := host.Arrange(t.name, chain, old, func(r *rule) *host.RuleSpec { return r.spec }, del, add,
@@ -147,8 +149,8 @@ func rebuild(t *nfTable, chain string, old []*rule, del map[string]bool, add []h
 	return out, nil
 }
 
-// dump appends the agent's chains and rules in a table. If a rule is not where it belongs, its object says behind which
-// rule it is, so that it differs from the one that is wanted.
+// dump appends the agent's chains and rules in t to out. A rule that is out of order is dumped with its Behind field
+// set, so that it differs from the desired rule.
 func (t *nfTable) dump(out []datapath.Object) []datapath.Object {
 	for _, c := range t.ordered() {
 		if strings.HasPrefix(c.name, host.SetPrefix) {

@@ -11,7 +11,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// allObjectKinds is one of each kind, in the order in which a Change would put them.
+// allObjectKinds has objects of each kind, in the order in which a Change would create them.
 var allObjectKinds = []string{
 	"net.ipv4.ip_forward = 1",
 	"dev gw0 type device mtu 1450 address 0a:00:00:00:00:01 up alias towtank:host guard",
@@ -80,7 +80,7 @@ func TestApplyDumpDelete(t *testing.T) {
 		}
 	}
 	slices.Reverse(objects)
-	for range 2 { // deleting what is not there is done
+	for range 2 { // deleting a missing object succeeds
 		for i, r := range n.Apply(dels(objects...)) {
 			if r.Err != nil {
 				t.Errorf("delete %s: %v", objects[i], r.Err)
@@ -182,9 +182,9 @@ func TestApplyRefuses(t *testing.T) {
 	}
 }
 
-// Whatever the order of the ops, the agent's rules come first in built-in chains, and are in their order in its own
-// chains. Rules of other people stay. If they change a rule of the agent, the dump shows that, and applying it again
-// repairs it.
+// Whatever the order of the ops, the agent's rules come first in built-in chains, and are sorted in its own chains.
+// Foreign rules are kept. If a user changes one of the agent's rules, the dump shows the change, and applying the rule
+// again repairs it.
 func TestChainsAreRebuilt(t *testing.T) {
 	w, n := newBareNode(t)
 	w.exec(n, "iptables -t nat -N KUBE-SERVICES")
@@ -292,7 +292,7 @@ func TestVethAndCheck(t *testing.T) {
 			t.Errorf("put again after %s: %v", c.cmd, err)
 		}
 	}
-	// A guarded link shows its frames to the switch only; an unguarded one to the node's stack too.
+	// A guarded link passes its frames only to the switch. An unguarded link also passes them to the node's IP stack.
 	w.exec(n, "ip addr add 10.10.1.1/24 dev gw0")
 	var upper []string
 	if err := n.SetUpper("web-1", func(p *packet.Packet) { upper = append(upper, p.String()) }); err != nil {
@@ -361,8 +361,8 @@ func TestReboot(t *testing.T) {
 	w.apply(n, objects...)
 }
 
-// With tens of thousands of routes and set entries, one more object, or a packet, costs as much as with few. There is
-// no bound on the time: the test would take minutes if it were not so.
+// The cost of an object or a packet does not grow with tens of thousands of routes and set entries. The test has no
+// time limit, but it would take minutes if the cost did grow.
 func TestManyObjects(t *testing.T) {
 	g := newGateway(t)
 	g.exec(g.node, "ip route add default via 172.18.0.100")

@@ -4,14 +4,16 @@ import (
 	"time"
 )
 
-// idleConnections are connections of other software. They have no packets, and only take room in the conntrack table.
+// idleConnections stands for connections of other software. They carry no packets, and only occupy entries in the
+// conntrack table.
 type idleConnections struct {
 	count   int
 	expires time.Time
 }
 
-// FillConntrack has so many idle TCP connections use the table, in place of those of an earlier call. They expire as
-// established connections do. If they are more than fit, they take every entry that becomes free.
+// FillConntrack occupies the conntrack table with count idle TCP connections, replacing the connections of any earlier
+// call. They expire after the timeout for established connections. If count exceeds the table's capacity, they also
+// take every entry that becomes free.
 func (n *Netns) FillConntrack(count int) {
 	life := time.Duration(n.conf["net.netfilter.nf_conntrack_tcp_timeout_established"]) * time.Second
 	n.ct.idle = idleConnections{count, n.now().Add(life)}
@@ -28,7 +30,7 @@ func (n *Netns) ConntrackFull() bool {
 	if n.ct.idle.count > 0 && n.ct.idle.expires.After(n.now()) {
 		others += n.ct.idle.count
 	}
-	if limit == 0 || others+len(n.ct.byTuple) < limit { // an upper bound, which needs no counting
+	if limit == 0 || others+len(n.ct.byTuple) < limit { // len(byTuple) is a cheap upper bound
 		return false
 	}
 	return others+len(n.ct.live(n.now())) >= limit

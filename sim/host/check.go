@@ -10,8 +10,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// Check returns an error that says how an object differs from what is in the namespace. Of a veth it also compares the
-// container's side, as a CNI CHECK has to.
+// Check returns an error that describes how o differs from the state of the namespace, or nil if they match. For a veth
+// it also checks the container's end, as CNI CHECK requires.
 func (n *Netns) Check(o datapath.Object) error {
 	if l, ok := o.(host.Link); ok {
 		return n.checkLink(l)
@@ -58,7 +58,7 @@ func (n *Netns) checkLink(o host.Link) error {
 	return p.check(want)
 }
 
-// check returns all differences between the container's side of a veth and what it should be.
+// check compares l, the container's end of a veth, with want, and returns all differences as a joined error.
 func (l *Link) check(want host.Peer) error {
 	var errs []error
 	bad := func(format string, args ...any) {

@@ -6,17 +6,20 @@ import (
 	"towtank/sim/packet"
 )
 
-// Solicit asks all machines on a link for the MAC address of a neighbour, without an entry in the neighbour table. Open
-// vSwitch in userspace asks that way.
+// Solicit sends an ARP request or neighbour solicitation for ip to all hosts on link, without creating an entry in the
+// neighbour table. Open vSwitch in userspace resolves its next hops this way.
 func (n *Netns) Solicit(link string, ip netip.Addr) {
 	if l := n.links[link]; l != nil {
 		n.q.Run(func() { n.solicit(neighKey{l, ip}, packet.MAC{}, n.SourceTo(ip)) })
 	}
 }
 
-// Confirm returns the MAC address of a neighbour after a new request. It first asks the machine that the table names,
-// and asks all machines only if that one does not reply. No packet waits for the reply, so the request has the link's
-// own address as its sender. Confirm must not be called while a packet is under way.
+// Confirm probes the neighbour ip on link, and returns its MAC address and whether it replied. It first sends a unicast
+// request to the cached MAC address, and sends a request to all hosts only if there is no reply. A permanent entry is
+// returned without a probe.
+//
+// No packet is waiting for the reply, so the request has the link's own address as its sender. Confirm must not be
+// called while the packet queue is running.
 func (n *Netns) Confirm(link string, ip netip.Addr) (packet.MAC, bool) {
 	l := n.links[link]
 	if l == nil {

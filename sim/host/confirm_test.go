@@ -6,7 +6,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// A node asks for an address that it is giving up. If that were the sender, the neighbours would learn the wrong MAC.
+// A node probes for an address that it is giving up. If the request had that address as its sender, the neighbours
+// would learn the wrong MAC.
 func TestConfirmUsesLinkAddressAsSender(t *testing.T) {
 	w := newWorld(t)
 	node := w.netns("node")

@@ -23,7 +23,7 @@ const (
 	ctUntracked   = host.CTUntracked
 )
 
-// tuple identifies one direction of a connection. For ICMP, sport is the identifier, and dport has type and code.
+// tuple identifies one direction of a connection. For ICMP, sport holds the identifier, and dport the type and code.
 type tuple struct {
 	src, dst     netip.Addr
 	sport, dport uint16
@@ -72,9 +72,9 @@ type conn struct {
 	mark             uint32
 	confirmed        bool
 	state            netfilter.State
-	srcDone, dstDone bool  // the nat table has decided whether to translate the source, the destination
-	srcNAT, dstNAT   bool  // it is translated
-	masqueradeLink   *Link // by which it left when it was masqueraded, nil if it was not
+	srcDone, dstDone bool  // whether the nat table has made its source and its destination decision
+	srcNAT, dstNAT   bool  // whether the source and the destination are translated
+	masqueradeLink   *Link // the outgoing link when it was masqueraded; nil if it was not
 	created, expires time.Time
 	serial           uint64 // order of creation
 	family           int
@@ -91,7 +91,8 @@ type conntrack struct {
 
 func newConntrack() conntrack { return conntrack{byTuple: map[tuple]*conn{}, sweepAt: 1024} }
 
-// find returns the entry that has a tuple and has not expired, and whether the tuple is its reply direction.
+// find returns the unexpired entry with the tuple k, or nil, and whether k is the entry's reply direction. It removes
+// the entry if it has expired.
 func (t *conntrack) find(k tuple, now time.Time) (c *conn, reply bool) {
 	c = t.byTuple[k]
 	if c == nil {
@@ -113,7 +114,8 @@ func (t *conntrack) remove(c *conn) {
 	}
 }
 
-// flushMasquerade removes the connections that were masqueraded with an address which the namespace has lost.
+// flushMasquerade removes the connections that are masqueraded to a. It is called when the namespace loses that
+// address.
 func (t *conntrack) flushMasquerade(a netip.Addr) {
 	for _, c := range t.all() {
 		if c.masqueradeLink != nil && c.reply.dst == a {
@@ -143,11 +145,11 @@ func (t *conntrack) live(now time.Time) []*conn {
 	return slices.DeleteFunc(t.all(), func(c *conn) bool { return !c.expires.After(now) })
 }
 
-// track finds or makes the conntrack entry of a packet, as nf_conntrack_in does. It returns false only if the table
-// is full: an invalid packet goes on, and rules decide about it.
+// track finds or creates the conntrack entry of a packet and sets the packet's state, as nf_conntrack_in does. It
+// returns false only if the table is full. An invalid packet continues, so that iptables rules can decide about it.
 func (n *Netns) track(skb *skBuff) bool {
 	if skb.state != 0 {
-		return true // untracked, or an entry came with it
+		return true // the packet is untracked, or already has an entry
 	}
 	p := skb.p
 	if p.IsICMPError() {
@@ -191,7 +193,7 @@ func (n *Netns) track(skb *skBuff) bool {
 	return true
 }
 
-// refresh updates the state of an entry, and when it expires, for another packet.
+// refresh updates the protocol state and the expiry time of e for the packet p, and returns conntrack's verdict on p.
 func (n *Netns) refresh(e *conn, p *packet.Packet, reply bool) netfilter.Verdict {
 	now := n.now()
 	verdict, timeout := e.state.Update(p, reply, now.Sub(e.created))
@@ -201,7 +203,7 @@ func (n *Netns) refresh(e *conn, p *packet.Packet, reply bool) netfilter.Verdict
 	return verdict
 }
 
-// switchCTFields returns ct_state and ct_mark, as a switch in the kernel finds them on the packet.
+// switchCTFields returns the ct_state and ct_mark that a switch with the kernel datapath sees on the packet.
 func (skb *skBuff) switchCTFields() (state, mark uint32) {
 	if skb.ct == nil {
 		return 0, 0
@@ -221,8 +223,8 @@ func (skb *skBuff) switchCTFields() (state, mark uint32) {
 	return state, skb.ct.mark
 }
 
-// trackError finds the connection that an ICMP error is about, by the packet that the error carries. That packet went
-// the other way.
+// trackError marks an ICMP error as RELATED to the connection of the packet that it quotes, or as INVALID if there is
+// no such connection. The quoted packet travelled in the opposite direction to the error.
 func (n *Netns) trackError(skb *skBuff) {
 	in := skb.p.Inner
 	if !netfilter.Reports(skb.p) {
@@ -239,8 +241,8 @@ func (n *Netns) trackError(skb *skBuff) {
 	skb.state = ctRelated
 }
 
-// confirm puts a new entry into the table, when its first packet has passed POSTROUTING or INPUT. It drops the packet
-// if another connection has taken the same addresses and ports meanwhile.
+// confirm inserts the packet's new conntrack entry into the table, once the packet has passed POSTROUTING or INPUT. It
+// returns false, which drops the packet, if another connection has taken one of the entry's tuples in the meantime.
 func (n *Netns) confirm(skb *skBuff) bool {
 	e := skb.ct
 	if e == nil || e.confirmed || skb.state == ctRelated || skb.reply {
@@ -289,7 +291,8 @@ func (c *conn) entry() datapath.ConntrackEntry {
 	return e
 }
 
-// OpenConnections is that method of datapath.KernelConnections, for zone 0.
+// OpenConnections lists the UDP entries and the unfinished TCP connections of zone 0. It is the model's part of
+// datapath.KernelConnections.OpenConnections.
 func (n *Netns) OpenConnections() (list []datapath.OpenConnection) {
 	for _, c := range n.ct.live(n.now()) {
 		if c.state.IsOpen(c.orig.proto) {
@@ -300,7 +303,8 @@ func (n *Netns) OpenConnections() (list []datapath.OpenConnection) {
 	return list
 }
 
-// RestoreConnection creates an entry of zone 0, as datapath.KernelConnections describes.
+// RestoreConnection creates the conntrack entry e in zone 0, replacing any entries that share a tuple with it. See
+// datapath.KernelConnections.RestoreConnections.
 func (n *Netns) RestoreConnection(e datapath.OpenConnection) {
 	newTuple := func(src, dst netip.AddrPort) tuple {
 		return tuple{src.Addr(), dst.Addr(), src.Port(), dst.Port(), e.Proto}

@@ -1,5 +1,6 @@
-// Package host models a Linux network namespace: that of a node, of a Pod or of an external host. It has no goroutines
-// and no clock of its own: the same calls give the same packets.
+// Package host models the Linux network namespace of a node, a Pod or an external host. It has no goroutines and no
+// clock of its own, so the same calls always produce the same packets. Start reading at Netns in netns.go, and then
+// follow a packet through input.go:
 //
 //	           Receive                                     Send
 //	              │                                          │
@@ -15,27 +16,29 @@
 //	              │                                          │
 //	listeners, client sockets, echo       neighbour table, MTU ──► link: veth, VLAN, transmit
 //
-// What it does as Linux does: primary and secondary addresses and promote_secondaries; connected and
-// local routes, an address on a link that is down; policy rules with marks; source address selection
-// (RFC 6724 for IPv6); ARP and neighbour discovery with their states and timers; conntrack with NAT
-// both ways, related ICMP and the kernel's timeouts; skb and connection marks; iptables and ipsets;
-// rp_filter, arp_ignore, arp_announce, arp_accept, proxy_arp, proxy_ndp, forwarding.
+// These features behave as in Linux:
+//   - primary and secondary addresses, promote_secondaries, and addresses on a link that is down;
+//   - connected and local routes, policy rules with marks, and source address selection (RFC 6724 for IPv6);
+//   - ARP and neighbour discovery, with their states and timers;
+//   - conntrack, with source and destination NAT, related ICMP errors and the kernel's timeouts;
+//   - iptables, ipsets, and skb and connection marks;
+//   - rp_filter, arp_ignore, arp_announce, arp_accept, proxy_arp, proxy_ndp and forwarding.
 //
-// Simplifications, each of them on purpose:
-//   - A packet without DF that is larger than the MTU is not split: it stays one packet, which knows how long its
-//     longest fragment is.
-//   - A link has no IPv6 link-local address unless somebody assigns one; only neighbour solicitations are sent from the
-//     EUI-64 address. Duplicate address detection takes no time and finds nothing. Neighbour discovery does not pass
-//     ip6tables.
-//   - A closed SCTP port answers with ICMP port unreachable (not ABORT).
-//   - TCP is SYN, SYN+ACK, ACK, data with PSH or a payload, FIN, RST; no retransmission.
-//   - A health check listener answers in its SYN+ACK already, so that a probe of one packet sees the status.
+// The model makes these deliberate simplifications:
+//   - A packet without DF that is larger than the MTU is not split. It stays one packet, which records the length of
+//     its longest fragment.
+//   - A link has no IPv6 link-local address unless one is assigned explicitly; only neighbour solicitations are sent
+//     from the EUI-64 address. Duplicate address detection takes no time and finds nothing. Neighbour discovery
+//     bypasses ip6tables.
+//   - A closed SCTP port replies with ICMP port unreachable instead of ABORT.
+//   - TCP has only SYN, SYN+ACK, ACK, data (PSH or a payload), FIN and RST. There is no retransmission.
+//   - A health check listener sends its response in the SYN+ACK, so that a single-packet probe sees the status.
 //
-// A match, target, option, command or sysctl that is not modelled is an error that names it, and never ignored.
+// A match, target, option, command or sysctl that is not modelled causes an error that names it.
 //
-// Files: netns.go (what a namespace is), link.go, address.go, route.go, source.go, neigh.go, input.go (the
-// picture above), sockets.go, icmp.go, conntrack.go, nat.go, iptables.go and evaluate.go, ipset.go, sysctl.go;
-// apply.go, apply_iptables.go, dump.go, check.go (what datapath.Host needs); exec*.go (the commands of people).
+// apply.go, apply_iptables.go, dump.go and check.go provide the operations of datapath.Host, which the agent uses.
+// exec*.go implement the commands that a user would run, such as ip and iptables. The other files each model one part
+// of the kernel.
 //
-// To look inside: Netns.DumpText prints all of it, Netns.SetTracer shows a packet's way step by step.
+// For debugging, Netns.DumpText prints the configuration, and Netns.SetTracer shows the path of a packet step by step.
 package host

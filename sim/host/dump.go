@@ -11,8 +11,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// Dump returns the agent's objects, sorted by key. Protocol numbers, aliases and name prefixes tell that they are its
-// own.
+// Dump returns the agent's objects, sorted by key. It recognises them by their protocol numbers, aliases and name
+// prefixes. The result also includes the objects that Antrea left behind, as host.Leftover.
 func (n *Netns) Dump() []datapath.Object {
 	out := n.ownedObjects()
 	for _, l := range n.leftovers() {
@@ -22,7 +22,7 @@ func (n *Netns) Dump() []datapath.Object {
 	return out
 }
 
-// ownedObjects returns the objects with our mark.
+// ownedObjects returns the objects that are marked as belonging to the agent.
 func (n *Netns) ownedObjects() []datapath.Object {
 	var out []datapath.Object
 	for _, l := range n.byIndex {
@@ -85,7 +85,7 @@ func (n *Netns) ownedObjects() []datapath.Object {
 	return out
 }
 
-// object returns the link as an agent sees it.
+// object returns the link as the host.Link that an agent would read from the node.
 func (l *Link) object() host.Link {
 	o := host.Link{Name: l.name, Type: l.kind, MTU: l.mtu, VLANID: l.vlan, Down: !l.up, Alias: l.alias, Guard: l.guard}
 	if l.inAgentGroup && !isAgentAlias(l.alias) {
@@ -110,8 +110,9 @@ func (l *Link) object() host.Link {
 	return o
 }
 
-// DumpText prints everything in the namespace, whoever made it: ip addr, rule, route and neigh, iptables-save,
-// ip6tables-save, ipset save, and the sysctls that differ from their defaults.
+// DumpText returns the whole configuration of the namespace as text, including objects that the agent does not own: ip
+// addr, rule, route and neigh, WireGuard peers, iptables-save, ip6tables-save, ipset save, and the sysctls that differ
+// from their defaults.
 func (n *Netns) DumpText() string {
 	var b strings.Builder
 	part := func(title, text string) {
@@ -164,7 +165,8 @@ func (n *Netns) sysctlShow() string {
 	return b.String()
 }
 
-// addrShow prints links and addresses as `ip addr show` does. Family 0 stands for both, link "" for all.
+// addrShow formats links and addresses as `ip addr show` does. A zero f selects both families, and an empty link
+// selects all links.
 func (n *Netns) addrShow(f host.Family, link string) string {
 	var b strings.Builder
 	for _, l := range n.byIndex {
@@ -294,7 +296,7 @@ func (n *Netns) ruleShow(i int) string {
 	return b.String()
 }
 
-// neighShow prints the neighbours of a family, 0 for both.
+// neighShow formats the neighbours of family f as `ip neigh` does. A zero f selects both families.
 func (n *Netns) neighShow(f host.Family) string {
 	var b strings.Builder
 	for _, e := range n.neigh.sorted() {

@@ -7,16 +7,17 @@ import (
 	"towtank/sim/packet"
 )
 
+// verdict is the result of running an iptables rule or chain on a packet.
 type verdict int
 
 const (
-	verdictContinue verdict = iota // to the next rule
+	verdictContinue verdict = iota // continue with the next rule
 	verdictAccept
 	verdictDrop
 	verdictReturn
 )
 
-// runTable runs the chain of a table that belongs to a hook, and reports whether the packet goes on.
+// runTable runs the built-in chain of t for hook, and reports whether the packet is accepted.
 func (n *Netns) runTable(t *nfTable, skb *skBuff, hook string) bool {
 	if t == nil {
 		return true
@@ -54,7 +55,7 @@ func (n *Netns) runChain(t *nfTable, ch *chain, skb *skBuff, hook string) verdic
 	return verdictContinue
 }
 
-// traceRule records in the trace that a rule did something to the packet.
+// traceRule records in the trace that rule r modified the packet or, if drop is set, dropped it.
 func (n *Netns) traceRule(t *nfTable, ch *chain, r *rule, hook string, drop bool) {
 	if n.tracer == nil {
 		return
@@ -68,7 +69,7 @@ func (n *Netns) traceRule(t *nfTable, ch *chain, r *rule, hook string, drop bool
 	}
 }
 
-// reportFiltered reports that a rule has dropped or rejected the packet.
+// reportFiltered notifies the tracer and Queue.OnStop that rule r dropped or rejected the packet.
 func (n *Netns) reportFiltered(t *nfTable, ch *chain, r *rule, skb *skBuff, hook string) {
 	n.traceRule(t, ch, r, hook, true)
 	if n.q.OnStop != nil {
@@ -135,7 +136,7 @@ func (n *Netns) runTarget(t *nfTable, ch *chain, r *rule, skb *skBuff, hook stri
 	return verdictContinue
 }
 
-// reject answers as REJECT --reject-with does.
+// reject sends the TCP reset or ICMP error that the REJECT target sends for the --reject-with value in with.
 func (n *Netns) reject(skb *skBuff, with string) {
 	if with == "tcp-reset" {
 		if skb.p.TCPFlags&packet.RST == 0 {
@@ -160,7 +161,7 @@ func (n *Netns) reject(skb *skBuff, with string) {
 	n.icmpError(skb, typ, codes[with])
 }
 
-// matches reports whether every condition of a rule holds.
+// matches reports whether the packet satisfies every condition of r.
 func (n *Netns) matches(r *rule, skb *skBuff) bool {
 	s := r.spec
 	p := skb.p
@@ -249,7 +250,7 @@ func (n *Netns) matchConntrack(m host.MatchConntrack, skb *skBuff) bool {
 	}
 	e := skb.ct
 	if e == nil {
-		// Without an entry only conditions on the state can hold.
+		// Without a conntrack entry, only conditions on the state can match.
 		return m.Dir == "" && m.Proto.Num == 0 && !m.OrigSrc.Prefix.IsValid() && !m.OrigDst.Prefix.IsValid() &&
 			!m.ReplySrc.Prefix.IsValid() && !m.ReplyDst.Prefix.IsValid() && !m.OrigSPort.Set && !m.OrigDPort.Set
 	}

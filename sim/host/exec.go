@@ -10,9 +10,9 @@ import (
 	"towtank/sim/internal/netfilter"
 )
 
-// Exec runs a command as somebody types it on the node, and returns what it prints. It knows ip, iptables, ip6tables,
-// their -save and -restore (whose input follows the first line), ipset, sysctl and conntrack. A command, option or
-// value that is not modelled is an error that names it.
+// Exec runs a command line as if a user had typed it on the node, and returns its output. It supports ip, iptables,
+// ip6tables, their -save and -restore variants, ipset, sysctl and conntrack. The input of a -restore command follows
+// the first line. Exec returns an error that names any command, option or value that is not modelled.
 func (n *Netns) Exec(command string) (out string, err error) {
 	n.q.Run(func() {
 		before := n.ownedObjects()
@@ -25,8 +25,9 @@ func (n *Netns) Exec(command string) (out string, err error) {
 	return out, nil
 }
 
-// emitGoneEvents sends an event for each of the agent's objects that a command has removed or changed. As with the real
-// kernel, there is none for ipsets and for most sysctls. Links and addresses have events of their own.
+// emitGoneEvents sends a GoneEvent for each object in before, a snapshot of the agent's objects, that has since been
+// removed or changed. Like the real kernel, it sends none for ipsets and for most sysctls. Links and addresses have
+// their own event types.
 func (n *Netns) emitGoneEvents(before []datapath.Object) {
 	after := n.ownedObjects()
 	if slices.EqualFunc(before, after, func(a, b datapath.Object) bool { return a == b || datapath.Equal(a, b) }) {
@@ -43,7 +44,7 @@ func (n *Netns) emitGoneEvents(before []datapath.Object) {
 			continue
 		}
 		if r, ok := o.(host.Route); ok && r.Dst.Addr().Is4() && n.links[r.Dev] != nil && !n.links[r.Dev].up {
-			continue // Linux forgets those of a link that is set down, and says nothing
+			continue // Linux silently deletes the IPv4 routes of a link that is set down
 		}
 		switch k.Kind {
 		case datapath.KindRoute, datapath.KindRule, datapath.KindNeighbour, datapath.KindIPTables:
@@ -100,7 +101,7 @@ func familyOfTool(name string) host.Family {
 	return host.V4
 }
 
-// args are the words of a command line that were not read yet.
+// args holds the words of a command line that have not been consumed yet.
 type args struct{ words []string }
 
 func (a *args) done() bool { return len(a.words) == 0 }
@@ -121,7 +122,7 @@ func (a *args) value(opt string) (string, error) {
 	return a.next(), nil
 }
 
-// takeFlag removes an option from the words, wherever it is, and reports whether it was there.
+// takeFlag removes the first remaining word that equals one of names, and reports whether it found such a word.
 func (a *args) takeFlag(names ...string) bool {
 	i := slices.IndexFunc(a.words, func(s string) bool { return slices.Contains(names, s) })
 	if i < 0 {
@@ -138,7 +139,8 @@ func (a *args) expectEnd() error {
 	return nil
 }
 
-// expandAbbreviation returns the word that s abbreviates, as iproute2 does: the first that begins with s; "" if there is none.
+// expandAbbreviation returns the first of words that begins with s, as iproute2 does for abbreviated commands. It
+// returns "" if s is empty or nothing matches.
 func expandAbbreviation(s string, words ...string) string {
 	if s == "" {
 		return ""
@@ -227,7 +229,7 @@ func (n *Netns) execConntrack(a *args) (string, error) {
 	return b.String(), nil
 }
 
-// conntrackFilter reads the options of `conntrack -L` and `-D` that select entries.
+// conntrackFilter parses the filter options of `conntrack -L` and `conntrack -D` into a predicate on entries.
 func conntrackFilter(a *args) (func(*conn) bool, error) {
 	t := datapath.Tuple{}
 	var conds []func(*conn) bool

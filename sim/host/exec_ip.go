@@ -321,7 +321,7 @@ func (n *Netns) execLinkSet(l *Link, a *args) error {
 	return nil
 }
 
-// moveLink moves a link to another namespace. There it is down and has no addresses.
+// moveLink runs `ip link set l netns to`. The link arrives in the new namespace down and without addresses.
 func (n *Netns) moveLink(l *Link, to string) error {
 	ns, err := n.findNetns(to)
 	if err != nil {
@@ -337,10 +337,10 @@ func (n *Netns) moveLink(l *Link, to string) error {
 	return nil
 }
 
-// moveTo moves one side of a pair to a namespace that has no link of the name.
+// moveTo moves l, one end of a veth pair, into ns under a new name. The caller must ensure that the name is free.
 func (n *Netns) moveTo(l *Link, ns *Netns, name string) {
 	peer := l.peer
-	l.peer, peer.peer = nil, nil // so that deleteLink leaves the other side alone
+	l.peer, peer.peer = nil, nil // so that deleteLink does not delete the peer
 	n.deleteLink(l)
 	l.peer, peer.peer = peer, l
 	l.ns = ns
@@ -424,7 +424,7 @@ func (n *Netns) execAddrDel(a *args) error {
 		return err
 	}
 	found := n.findAddress(l, pre)
-	if found == nil && pre.IsSingleIP() { // without a prefix length, ip finds the address with any
+	if found == nil && pre.IsSingleIP() { // without a prefix length, ip matches any prefix length
 		for _, x := range n.addrsByIP[pre.Addr()] {
 			if x.link == l {
 				found = x

@@ -208,8 +208,8 @@ func (t *nfTable) list(a *args) (string, error) {
 	return b.String(), nil
 }
 
-// execRestore runs iptables-restore on the output of iptables-save, each table as one transaction. Without --noflush it
-// empties the table first, with it only the chains that the text declares.
+// execRestore runs iptables-restore on text, which is in the format of iptables-save. Each table is one transaction. By
+// default the table is emptied first. With --noflush, only the chains that text declares are emptied.
 func (n *Netns) execRestore(f host.Family, a *args, text string) error {
 	noflush := a.takeFlag("-n", "--noflush")
 	a.takeFlag("-w", "--wait")
@@ -266,7 +266,7 @@ func (n *Netns) execRestore(f host.Family, a *args, text string) error {
 	return nil
 }
 
-// clear empties a table: built-in chains lose their rules, all others are deleted.
+// clear flushes the built-in chains of the table, and deletes all other chains.
 func (e *chainEdit) clear() {
 	for _, name := range e.names() {
 		if e.t.chains[name].builtin {

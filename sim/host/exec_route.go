@@ -33,7 +33,7 @@ func parseTable(s string) (uint32, error) {
 	return uint32(v), err
 }
 
-// routeSpec is a route as a command names it, and which of the fields the command gives.
+// routeSpec is a route as given on an `ip route` command line, with flags for the optional fields that were present.
 type routeSpec struct {
 	host.Route
 	metricSet, protoSet, scopeSet bool
@@ -135,7 +135,7 @@ func (n *Netns) execRoute(cmd string, fam host.Family, a *args) error {
 	switch r.Type {
 	case host.RouteUnicast:
 		if r.Via.IsValid() && r.Dev == "" {
-			r.Dev = "?" // the device follows from the next hop: only NewRoute needs one here
+			r.Dev = "?" // a placeholder for NewRoute; addRoute derives the device from the gateway
 		}
 		o, err := host.NewRoute(r.Route)
 		if err != nil {
@@ -174,7 +174,7 @@ func (n *Netns) execRouteDel(want routeSpec) error {
 	return fmt.Errorf("RTNETLINK answers: No such process")
 }
 
-// execRouteFlush deletes the routes of a table, all of them or those with a device or protocol.
+// execRouteFlush runs `ip route flush`, which deletes the routes that match the given table, device and protocol.
 func (n *Netns) execRouteFlush(fam host.Family, a *args) error {
 	if fam == 0 {
 		fam = host.V4
@@ -220,7 +220,7 @@ func (n *Netns) execRouteFlush(fam host.Family, a *args) error {
 	return nil
 }
 
-// execRouteGet prints which route a packet to an address would take.
+// execRouteGet runs `ip route get`, which prints the route that a packet to an address would take.
 func (n *Netns) execRouteGet(a *args) (string, error) {
 	dst, err := netip.ParseAddr(a.next())
 	if err != nil {
@@ -348,7 +348,7 @@ func (n *Netns) execRule(cmd string, fam host.Family, a *args) error {
 	}
 	if !prioSet {
 		r.Priority = 32766
-		for _, o := range n.state(fam).rules { // as ip does: just before the first rule but rule 0
+		for _, o := range n.state(fam).rules { // as in Linux, go just before the first rule with a non-zero priority
 			if o.Priority != 0 {
 				r.Priority = o.Priority - 1
 				break
@@ -440,7 +440,7 @@ func (n *Netns) execNeigh(cmd string, a *args) error {
 	return nil
 }
 
-// execNeighFlush deletes the neighbours that are not permanent.
+// execNeighFlush runs `ip neigh flush`, which deletes the selected neighbours except for permanent entries.
 func (n *Netns) execNeighFlush(fam host.Family, a *args) error {
 	dev := ""
 	all := a.takeFlag("all")

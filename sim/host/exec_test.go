@@ -7,7 +7,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// What the model does not know, or Linux refuses, is an error that says so.
+// A command that is not modelled, or that Linux refuses, returns an error with the reason.
 func TestExecErrors(t *testing.T) {
 	for cmd, wantErr := range map[string]string{
 		"":                                          "no command",
@@ -105,8 +105,8 @@ func TestExecErrors(t *testing.T) {
 	}
 }
 
-// iptables-restore of what iptables-save prints leads to the same rules. If it fails, the table stays as it was.
-// --noflush keeps chains that the text does not declare.
+// Restoring the output of iptables-save reproduces the rules. A failed restore leaves the table unchanged. --noflush
+// keeps chains that the text does not declare.
 func TestRestore(t *testing.T) {
 	w, n := newBareNode(t)
 	text := strings.Join([]string{

@@ -9,8 +9,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// Each test here is a case in which e2e/fidelity found that the model differed from Linux. Where the machines are is
-// shown above triangle.
+// These tests cover details of Linux that e2e/fidelity compares with the model. See triangle for the topology.
 
 // In table raw nothing is tracked yet: there the state is INVALID.
 func TestStateBeforeTracking(t *testing.T) {
@@ -34,7 +33,7 @@ func TestRefusedConnectionIsForgotten(t *testing.T) {
 	}
 }
 
-// For rp_filter, policy rules see the answer as a packet that comes in by the link where this one goes out.
+// In the reverse lookup of rp_filter, policy rules see the packet's outgoing link as the incoming link.
 func TestReversePathFilterAndRules(t *testing.T) {
 	for link, result := range map[string]string{"r1": "drop", "r0": "ok from 172.18.0.100 src=10.1.0.2 dst=172.18.0.100"} {
 		w, client, node, _ := triangle(t)
@@ -67,8 +66,8 @@ func TestSourceOfErrorsV6(t *testing.T) {
 	want(t, "source", got, "fd01::1")
 }
 
-// An answer is refused after its destination was translated back. The error goes to the sender of the answer. Its
-// source, and the packet in it, have the addresses that the sender has used.
+// A reply is rejected after NAT has restored its destination. The ICMP error goes to the sender of the reply, and both
+// its source and the quoted packet have the addresses that the sender used.
 func TestErrorAboutTranslatedAnswer(t *testing.T) {
 	w, client, node, ext := triangle(t)
 	w.exec(node, "iptables -t nat -A PREROUTING -d 172.18.5.5 -j DNAT --to-destination 172.18.0.100")
@@ -96,8 +95,8 @@ func TestErrorAboutTranslatedAnswer(t *testing.T) {
 	}
 }
 
-// An ARP request is answered only if an IP packet from its sender would be accepted. One without a sender address,
-// which asks whether an address is free, is always answered.
+// An ARP request is answered only if an IP packet from its sender would be accepted. A probe from 0.0.0.0, which tests
+// whether an address is free, skips that check.
 func TestARPReplyConditions(t *testing.T) {
 	for _, c := range []struct {
 		name, setup, sender string
@@ -147,8 +146,8 @@ func TestARPReplyConditions(t *testing.T) {
 	}
 }
 
-// A neighbour solicitation to a group is answered only if it has the MAC of its sender, or that is known. The answer to
-// one for a single MAC does not repeat the MAC, and confirms it.
+// A multicast neighbour solicitation is answered only if it has the sender's MAC, or if that MAC is already known. The
+// reply to a unicast solicitation omits the MAC, and confirms the cached one.
 func TestNDReplyConditions(t *testing.T) {
 	asks := packet.MAC{2, 0, 0, 0, 9, 9}
 	group := "ff02::1:ff00:11"
@@ -156,7 +155,7 @@ func TestNDReplyConditions(t *testing.T) {
 		name, sender, dst string
 		sll               packet.MAC
 		ttl               uint8
-		want              string // of the answer: to whom, with which MAC
+		want              string // the destination of the reply, and the MAC in it
 		learnt            bool
 	}{
 		{"all are asked", "fd18::77", group, asks, 255, "fd18::77 02:00:00:00:01:01", true},

@@ -8,8 +8,8 @@ import (
 	"towtank/datapath/host"
 )
 
-// Foreign returns everything in the namespace that neither the agent nor the kernel has made, one line for each object,
-// in a fixed order. An agent must never change any of it.
+// Foreign lists the objects in the namespace that the agent does not own, one line each and in a fixed order. It omits
+// hardware links, lo, and the kernel's own addresses and routes. An agent must never change a listed object.
 func (n *Netns) Foreign() []string {
 	var out []string
 	for _, l := range n.byIndex {
@@ -62,8 +62,8 @@ func (n *Netns) Foreign() []string {
 	return out
 }
 
-// foreign returns the chains and rules of a table that are not the agent's. A built-in chain is only listed if its
-// policy is not ACCEPT: otherwise it is as the kernel makes it.
+// foreign lists the chains and rules of t that the agent does not own. A built-in chain is listed only if its policy
+// differs from the default, ACCEPT.
 func (t *nfTable) foreign() []string {
 	var out []string
 	for _, c := range t.ordered() {

@@ -63,8 +63,8 @@ func TestRoutesAndAnswers(t *testing.T) {
 	want(t, "without forwarding, v6", w.probe(client, tcp, "fd18::100", 8080), "drop")
 }
 
-// After three ARP requests without an answer, the router reports that the host is unreachable, for each packet that
-// waits: at most three.
+// After three unanswered ARP requests, the router sends "host unreachable" for each queued packet. At most three
+// packets are queued.
 func TestUnresolvedNeighbour(t *testing.T) {
 	w, client, node, _ := triangle(t)
 	for dst, wantGot := range map[string]string{"172.18.9.9": "icmp 3/1 from 10.1.0.1",
@@ -103,7 +103,7 @@ func TestMTU(t *testing.T) {
 	}
 	want(t, "DF", big("172.18.0.100", true), "icmp 3/4 from 10.1.0.1")
 	want(t, "v6", big("fd18::100", false), "icmp 2/0 from fd01::1")
-	w.exec(ext, "ip link set eth0 mtu 1500") // the model does not cut packets
+	w.exec(ext, "ip link set eth0 mtu 1500") // the model does not split packets into fragments
 	want(t, "without DF", big("172.18.0.100", false), "ok from 172.18.0.100 src=10.1.0.2 dst=172.18.0.100")
 	w.exec(client, "ip link set eth0 mtu 1400")
 	want(t, "own link, DF", big("172.18.0.100", true), "error send to 172.18.0.100: Message too long")
@@ -140,7 +140,7 @@ func TestRoutingLoopEndsByTTL(t *testing.T) {
 
 func TestReversePathFilter(t *testing.T) {
 	w, client, node, ext := triangle(t)
-	// ext sends in the name of an address that the node routes elsewhere, or nowhere.
+	// ext sends from an address that the node routes through another link, or cannot route.
 	w.exec(ext, "sysctl -w net.ipv4.ip_nonlocal_bind=1")
 	got := ""
 	client.Listen(packet.ProtoUDP, 9, func(in *packet.Packet) *packet.Packet { got = in.Src.String(); return nil })
@@ -163,7 +163,7 @@ func TestReversePathFilter(t *testing.T) {
 	w.exec(node, "sysctl -w net.ipv4.conf.r1.rp_filter=1")
 	want(t, "strict, elsewhere", send(elsewhere), "drop")
 	want(t, "strict, right", send("172.18.0.100"), "172.18.0.100")
-	w.exec(node, "sysctl -w net.ipv4.conf.all.rp_filter=2") // the larger of the two counts
+	w.exec(node, "sysctl -w net.ipv4.conf.all.rp_filter=2") // the larger of the two values applies
 	want(t, "strict and all=2, elsewhere", send(elsewhere), elsewhere)
 	w.exec(node, "sysctl -w net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.r1.rp_filter=0 net.ipv4.conf.r1.accept_local=1")
 	want(t, "accept_local, the node's own", send(nodes), nodes)

@@ -30,8 +30,9 @@ func (h *healthListener) addrs() []netip.Addr {
 	return out
 }
 
-// respond returns the HTTP answer. It is in the SYN+ACK already, so that a probe of one packet sees the status, and in
-// the answer to every request. While the process is paused, the kernel accepts connections, and no answer comes.
+// respond is the Handler that returns the HTTP response of the health check. The response is sent for every request,
+// and also in the SYN+ACK, so that a single-packet probe sees the status. While the agent is paused, connections are
+// still accepted, but get no HTTP response.
 func (h *healthListener) respond(*packet.Packet) *packet.Packet {
 	if h.n.healthPaused {
 		return &packet.Packet{}
@@ -72,10 +73,11 @@ func (n *Netns) deleteHealth(port uint16) {
 	delete(n.health, port)
 }
 
-// PauseHealth says whether the process that serves the health check ports, the agent, is paused.
+// PauseHealth sets whether the agent, which serves the health check ports, is paused. While it is paused, the ports
+// accept connections but send no HTTP response.
 func (n *Netns) PauseHealth(paused bool) { n.healthPaused = paused }
 
-// CloseHealth closes the health check ports, because the process that served them, the agent, has ended.
+// CloseHealth closes all health check ports, as happens when the agent's process exits.
 func (n *Netns) CloseHealth() {
 	n.healthPaused = false
 	for _, port := range slices.Sorted(maps.Keys(n.health)) {

@@ -6,8 +6,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// icmpError answers a packet with an ICMP or ICMPv6 error that carries it. There is none about errors, multicast
-// packets and later fragments: RFC 1122, section 3.2.2.
+// icmpError replies to skb with an ICMP or ICMPv6 error that quotes it. As RFC 1122, section 3.2.2 requires, it sends
+// no error about ICMP errors, multicast packets or non-first fragments.
 func (n *Netns) icmpError(skb *skBuff, typ, code uint8) {
 	p := skb.p
 	if p.IsICMPError() || p.Frag == 3 || p.EthDst.IsMulticast() || !p.Src.IsValid() || p.Src.IsUnspecified() ||
@@ -31,11 +31,11 @@ func (n *Netns) icmpError(skb *skBuff, typ, code uint8) {
 	case skb.in != nil && n.isLocal(p.Dst):
 		e.Src = p.Dst
 	case skb.in != nil && skb.family == 1:
-		e.Src = n.source6(skb.in, p.Src) // an address of the link where the packet came in (net/ipv6/icmp.c)
+		e.Src = n.source6(skb.in, p.Src) // an address of the incoming link (net/ipv6/icmp.c)
 	}
 	foreignSource := skb.anySource && !n.isLocal(p.Src) // such as the reset of a REJECT rule
 	if skb.local && !foreignSource {
-		// The sender is this namespace: the socket gets the error, no packet is sent.
+		// The sender is in this namespace, so deliver the error directly to its socket.
 		e.SetIPs(p.Src, p.Src)
 		e.Src = n.errorSource(p)
 		back := &skBuff{p: e, family: skb.family, in: n.lo}
@@ -52,7 +52,7 @@ func (n *Netns) icmpError(skb *skBuff, typ, code uint8) {
 	n.sendRelated(skb, e)
 }
 
-// errorSource is the source address of an error that a namespace sends to its own socket.
+// errorSource returns the source address for an ICMP error about p that is delivered to a local socket.
 func (n *Netns) errorSource(p *packet.Packet) netip.Addr {
 	if n.isLocal(p.Src) {
 		return p.Src
@@ -60,8 +60,9 @@ func (n *Netns) errorSource(p *packet.Packet) netip.Addr {
 	return p.Dst
 }
 
-// sendRelated sends e, an error or a reset about the packet c. It is attached to the connection of c (nf_conntrack_attach):
-// conntrack could not always find that by itself, if c is translated already or its entry is not confirmed yet.
+// sendRelated sends e, an ICMP error or TCP reset in response to skb, and attaches it to the connection of skb
+// (nf_conntrack_attach). Conntrack could not find that connection itself if skb is already translated, or if its entry
+// is not confirmed yet.
 func (n *Netns) sendRelated(skb *skBuff, e *packet.Packet) {
 	related := n.newSKB(e)
 	if skb.ct != nil {
@@ -72,19 +73,21 @@ func (n *Netns) sendRelated(skb *skBuff, e *packet.Packet) {
 	n.sendDeferred(related)
 }
 
-// respond sends an answer of a socket, or the refusal of a port without one, as a packet like any other.
+// respond sends e, a reply from a socket or from a closed port, through the normal output path. Unlike sendRelated, it
+// does not attach a conntrack entry.
 func (n *Netns) respond(e *packet.Packet) { n.sendDeferred(n.newSKB(e)) }
 
-// sendDeferred sends a packet once the one that is being handled is finished.
+// sendDeferred queues skb to be sent after the packet that is being processed. The source address of skb need not be
+// local.
 func (n *Netns) sendDeferred(skb *skBuff) {
 	skb.anySource = true
 	n.q.Add(func() {
-		// Nobody waits for the result: an answer without a way back is lost.
+		// There is no caller to report to: a reply without a route is simply lost.
 		_ = n.send(skb)
 	})
 }
 
-// newReset builds the RST that answers a TCP packet.
+// newReset returns the RST that replies to the TCP packet p.
 func newReset(p *packet.Packet) *packet.Packet {
 	r := &packet.Packet{
 		Proto: packet.ProtoTCP, SrcPort: p.DstPort, DstPort: p.SrcPort, TCPFlags: packet.RST | packet.ACK,

@@ -9,25 +9,25 @@ import (
 	"towtank/sim/packet"
 )
 
-// skBuff is a packet on its way through the namespace, with what the kernel knows of it (struct sk_buff).
+// skBuff is a packet on its way through the namespace, together with the kernel's metadata about it (struct sk_buff).
 type skBuff struct {
-	forcedHop nextHop // chosen by the sender; zero: by the neighbour table
+	forcedHop nextHop // chosen by the sender; if zero, the neighbour table is used
 
 	p       *packet.Packet
-	family  int // index of the family
+	family  int // ipv4 or ipv6
 	in, out *Link
-	// ct is the conntrack entry, nil before conntrack, for invalid and for untracked packets.
+	// ct is the conntrack entry. It is nil before conntrack has run, and for invalid and untracked packets.
 	ct    *conn
 	reply bool // the packet goes in the reply direction of ct
 	state host.CTState
 	route *route // to the next hop
-	// local is set for packets that the namespace made.
+	// local is set for packets that originate in this namespace.
 	local bool
-	// anySource is set for answers sent in the name of somebody else, such as the RST of a REJECT.
+	// anySource allows a source address that is not local, as in the RST that a REJECT rule sends.
 	anySource bool
-	// unfiltered is set for packets that netfilter does not see.
+	// unfiltered is set for packets that bypass netfilter.
 	unfiltered bool
-	// delivered is set when the packet has reached the sockets, whether or not one takes it.
+	// delivered is set once the packet has reached the socket layer, whether or not a socket accepts it.
 	delivered bool
 }
 
@@ -50,7 +50,7 @@ func (n *Netns) Receive(link string, p *packet.Packet) {
 	})
 }
 
-// catchUp does what became due since the last call. It is needed because virtual time moves in jumps.
+// catchUp runs the timers that have expired since the last call. It is needed because virtual time moves in jumps.
 func (n *Netns) catchUp() { n.tickNeighbours() }
 
 func (n *Netns) receive(link string, p *packet.Packet) {
@@ -108,7 +108,8 @@ func (n *Netns) receive(link string, p *packet.Packet) {
 	n.dispatchFrame(l, p)
 }
 
-// dispatchFrame passes an untagged frame on to ARP, neighbour discovery or IP.
+// dispatchFrame passes an untagged frame that l received to ARP, neighbour discovery or IP. It ignores unicast frames
+// for other MAC addresses.
 func (n *Netns) dispatchFrame(l *Link, p *packet.Packet) {
 	if p.EthDst != l.mac && !p.EthDst.IsMulticast() && l != n.lo {
 		if l.upper == nil {
@@ -145,7 +146,7 @@ func (n *Netns) input(skb *skBuff) {
 	if !n.runHook(skb, "PREROUTING") {
 		return
 	}
-	// Only now: NAT has given answers the address that their connection began with.
+	// Check for martians only after NAT has restored the original addresses of replies.
 	if why := n.martianReason(skb); why != "" {
 		n.drop("route", why)
 		return
@@ -153,7 +154,8 @@ func (n *Netns) input(skb *skBuff) {
 	n.routeInput(skb)
 }
 
-// malformedReason returns why a packet is none that could have been sent, "" if it is not.
+// malformedReason returns the reason for dropping a packet whose addresses are missing or of the wrong family, or "" if
+// the packet is well-formed.
 func malformedReason(skb *skBuff) string {
 	if p := skb.p; !p.Src.IsValid() || !p.Dst.IsValid() || p.Src.Is4() != p.Dst.Is4() || p.Src.Is4() != (skb.family == 0) {
 		return "malformed: source and destination are not of one family"
@@ -161,7 +163,8 @@ func malformedReason(skb *skBuff) string {
 	return ""
 }
 
-// martianReason returns why a packet is dropped for its addresses alone, "" if it is not.
+// martianReason returns the reason for dropping a packet with an impossible address, such as a multicast source or a
+// loopback address from outside. It returns "" if the addresses are acceptable.
 func (n *Netns) martianReason(skb *skBuff) string {
 	p := skb.p
 	if p.Src.IsMulticast() || p.Src == netip.AddrFrom4([4]byte{255, 255, 255, 255}) {
@@ -213,7 +216,8 @@ func (n *Netns) routeInput(skb *skBuff) {
 	n.forward(skb)
 }
 
-// sendUnreachable tells the sender of a packet why no route leads to its destination.
+// sendUnreachable sends the ICMP error that corresponds to the routing error err to the sender of skb. A blackhole
+// route causes no ICMP error.
 func (n *Netns) sendUnreachable(skb *skBuff, err error) {
 	switch err {
 	case errUnreachable:
@@ -237,12 +241,13 @@ func (n *Netns) sendUnreachable(skb *skBuff, err error) {
 	}
 }
 
-// badSourceReason returns why a packet is dropped for its source address, "" if it is not, as fib_validate_source does. An
-// address of this namespace is only accepted from outside with accept_local. With rp_filter 1 the route back to the
-// source must use the link that the packet came in by; with 2 there must be any route back.
+// badSourceReason validates the source address of an incoming IPv4 packet, as fib_validate_source does. It returns the
+// reason for dropping the packet, or "" to accept it. to is the route to the packet's destination.
 //
-// Policy rules with iif see the answer as coming in by the link that this packet goes out by, or by lo if it is
-// delivered here.
+// A local source address is accepted only with accept_local. With rp_filter 1, the route back to the source must use
+// the incoming link. With rp_filter 2, any route back is enough.
+//
+// In the reverse lookup, policy rules with iif see this packet's outgoing link, or lo if it is delivered locally.
 func (n *Netns) badSourceReason(skb *skBuff, to *route) string {
 	src := skb.p.Src
 	own := n.isLocal(src)
@@ -264,8 +269,8 @@ func (n *Netns) badSourceReason(skb *skBuff, to *route) string {
 	if err != nil || (r.Type != host.RouteUnicast && !own) {
 		return fmt.Sprintf("rp_filter %d on %s: no route back to %s", mode, skb.in.name, src)
 	}
-	// On a link without an address Linux treats the loose filter as a strict one. The model has that for WireGuard
-	// only.
+	// On a link without an address, Linux treats the loose filter as a strict one. This is modelled only for WireGuard
+	// links.
 	if (mode == 1 || (skb.in.wireGuard != nil && len(skb.in.addrs[0]) == 0)) && r.link != skb.in {
 		return fmt.Sprintf("rp_filter 1 on %s: the route back to %s is %s", skb.in.name, src, routeText(r))
 	}
@@ -298,8 +303,9 @@ func (n *Netns) forward(skb *skBuff) {
 	n.postrouting(skb)
 }
 
-// dropIfTooBig drops a packet that is too large for the outgoing link and may not be fragmented, and tells its sender. Other
-// IPv4 packets go on as fragments. It reports whether the packet was dropped.
+// dropIfTooBig drops a forwarded packet that exceeds the MTU of the outgoing link and may not be fragmented, and sends
+// an ICMP error to its sender. An IPv4 packet without DF is marked as fragmented instead. It reports whether the packet
+// was dropped.
 func (n *Netns) dropIfTooBig(skb *skBuff) bool {
 	s := skb.p.Length()
 	if s <= skb.out.mtu {
@@ -350,7 +356,7 @@ func (n *Netns) postrouting(skb *skBuff) {
 	n.resolve(skb, skb.route.nextHop(skb.p.Dst))
 }
 
-// loopback delivers a packet of the namespace to itself, by lo. It keeps its conntrack entry.
+// loopback queues a packet that the namespace sends to itself as input on lo. The packet keeps its conntrack entry.
 func (n *Netns) loopback(skb *skBuff) {
 	d := &skBuff{p: skb.p, family: skb.family, in: n.lo, ct: skb.ct, reply: skb.reply, state: skb.state}
 	n.q.Add(func() {
@@ -372,15 +378,17 @@ func (n *Netns) deliver(skb *skBuff) {
 	n.deliverToSocket(skb)
 }
 
-// Send sends a packet from the namespace: OUTPUT, routing, POSTROUTING. Without Src, the route decides the source
-// address. The error is the one that the system call returns; a packet can be lost later without one.
+// Send sends a copy of p from the namespace, through routing, OUTPUT and POSTROUTING. If p.Src is not set, the route
+// determines the source address. Send returns the error that the system call would return, so a packet can still be
+// lost after a nil error.
 func (n *Netns) Send(p *packet.Packet) error { return n.sendCopy(p, false, nextHop{}) }
 
 // SendUnfiltered is Send without netfilter and conntrack.
 func (n *Netns) SendUnfiltered(p *packet.Packet) error { return n.sendCopy(p, true, nextHop{}) }
 
-// SendUnfilteredTo is SendUnfiltered to a MAC address, if the route leads to the link. Open vSwitch in userspace sends
-// its tunnel packets that way: it follows the routes of the namespace, but has its own neighbour table.
+// SendUnfilteredTo is like SendUnfiltered, but if the route uses link, the frame goes to mac without a neighbour
+// lookup. Open vSwitch in userspace sends its tunnel packets this way: it follows the routes of the namespace, but has
+// its own neighbour table.
 func (n *Netns) SendUnfilteredTo(link string, mac packet.MAC, p *packet.Packet) error {
 	return n.sendCopy(p, true, nextHop{link, mac})
 }
@@ -417,7 +425,7 @@ func (n *Netns) send(skb *skBuff) error {
 		p.TTL = defaultTTL
 	}
 	p.VLAN = 0
-	// Policy rules see the source only if the sender has chosen one. Else it follows from the route.
+	// Policy rules see the source only if the sender has chosen one. Otherwise the route determines it.
 	r, err := n.lookup(flow{dst: p.Dst, src: p.Src, mark: p.Mark, iif: "lo"})
 	if err != nil {
 		n.drop("route", fmt.Sprintf("%s: %v", p.Dst, err))
@@ -452,7 +460,7 @@ func (n *Netns) send(skb *skBuff) error {
 		n.record("route", packet.OverMTU{Bytes: p.Length(), Link: skb.out.name, MTU: mtu}, true)
 		return fmt.Errorf("send to %s: %w", p.Dst, errTooLong)
 	case !p.DF:
-		// The sender of a packet fragments it, in IPv6 as well, to the MTU of the path as far as it was told.
+		// The sender fragments the packet to the cached path MTU, in IPv6 as well.
 		mtu = min(mtu, n.pathMTUs.mtu(p.Dst, n.now()))
 		if p.Length() > mtu {
 			p.MaxFragment = mtu
@@ -470,7 +478,8 @@ func (n *Netns) setRoute(skb *skBuff, r *route) {
 	}
 }
 
-// reroute looks the route up again, after OUTPUT has changed the packet's mark or destination.
+// reroute repeats the route lookup after OUTPUT has changed the packet's mark or destination. It reports whether the
+// packet can still be sent.
 func (n *Netns) reroute(skb *skBuff) bool {
 	r, err := n.lookup(flow{dst: skb.p.Dst, src: skb.p.Src, mark: skb.p.Mark, iif: "lo"})
 	if err != nil {
@@ -488,8 +497,8 @@ func (n *Netns) reroute(skb *skBuff) bool {
 	return true
 }
 
-// runHook runs the tables of a hook, and conntrack between them, in the order of the kernel. It reports whether the packet
-// goes on.
+// runHook runs the iptables tables and conntrack for a netfilter hook, in the kernel's order. It reports whether the
+// packet continues.
 func (n *Netns) runHook(skb *skBuff, hook string) bool {
 	if skb.unfiltered {
 		return true

@@ -13,12 +13,12 @@ import (
 	"towtank/sim/packet"
 )
 
-// ipset is an ipset. A lookup takes at most one step for each prefix length in use.
+// ipset is a set of the kernel's ipset module. A lookup takes at most one step for each prefix length in use.
 type ipset struct {
 	host.IPSet
 	elems            map[host.Element]struct{}
-	countByPrefixLen [129]int // of a hash:net: how many elements have that length
-	refs             int      // rules that use it
+	countByPrefixLen [129]int // the number of elements with each prefix length
+	refs             int      // the number of rules that refer to the set
 }
 
 var (
@@ -28,7 +28,7 @@ var (
 	errSetFull    = toolError("Hash is full, cannot add more elements")
 	errElemExists = toolError("Element cannot be added to the set: it's already added")
 	errElemAbsent = toolError("Element cannot be deleted from the set: it's not added")
-	// errSetMismatch has no counterpart in the kernel: the agent does not replace a set, as that would lose its elements.
+	// errSetMismatch has no counterpart in the kernel. The agent does not replace a set, which would lose its elements.
 	errSetMismatch = errors.New("a set with that name exists, with another type, family or size")
 )
 
@@ -52,7 +52,7 @@ func (n *Netns) destroySet(name string) error {
 	return nil
 }
 
-// element reads an element, and checks that it fits the type of the set.
+// element parses text as a set element, and checks that it has the family and type of s.
 func (s *ipset) element(text string) (host.Element, error) {
 	e, err := host.ParseElement(text)
 	if err != nil {
@@ -90,7 +90,8 @@ func (s *ipset) del(e host.Element) error {
 	return nil
 }
 
-// contains reports whether the set has the addresses and ports of a packet that a rule names with dirs (src, dst).
+// contains reports whether p matches an element of s. dirs is the argument of --match-set: "src" or "dst" for the
+// address and then, for hash:ip,port, for the port.
 func (s *ipset) contains(p *packet.Packet, dirs []string) bool {
 	a := p.Dst
 	port := p.DstPort
@@ -124,7 +125,7 @@ func (s *ipset) contains(p *packet.Packet, dirs []string) bool {
 	}
 }
 
-// sorted returns the elements in the order of addresses, protocols and ports.
+// sorted returns the elements, ordered by address, prefix length, protocol and port.
 func (s *ipset) sorted() []host.Element {
 	return slices.SortedFunc(maps.Keys(s.elems), func(a, b host.Element) int {
 		if c := a.Net.Addr().Compare(b.Net.Addr()); c != 0 {

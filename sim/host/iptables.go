@@ -18,27 +18,26 @@ type nfTable struct {
 	chains map[string]*chain
 }
 
-// chain is a chain of a table. Its list of rules is never changed, only replaced by another one: so a change takes
-// effect all at once.
+// chain is an iptables chain. Its rules slice is replaced as a whole and never modified, so that changes are atomic.
 type chain struct {
 	name    string
 	builtin bool
 	policy  string // of a built-in chain
 	rules   []*rule
-	// dumped is the last dump of the chain, and dumpedFrom has the rules at that time.
+	// dumped caches the last dump of the chain, and dumpedFrom holds the rules from which it was computed.
 	dumped     []datapath.Object
 	dumpedFrom []*rule
 }
 
-// rule is a rule, with the ipsets and the chain that its names stand for.
+// rule is an iptables rule, with resolved references to its ipsets and to the chain that it jumps to.
 type rule struct {
 	spec *host.RuleSpec
 	text string
-	sets []*ipset // one for each match; nil for other matches
+	sets []*ipset // indexed like spec.Matches; nil for matches other than -m set
 	jump *chain
 }
 
-// Errors in the words of iptables.
+// Errors with the messages of iptables.
 var (
 	errNoChain       = toolError("No chain/target/match by that name.")
 	errChainExists   = toolError("Chain already exists.")
@@ -46,13 +45,14 @@ var (
 	errChainNotEmpty = toolError("Directory not empty")
 	errChainUsed     = toolError("Too many links")
 	errLoop          = toolError("Too many levels of symbolic links: the chains jump in a circle")
-	errBuiltin       = errors.New("a built-in chain can be neither made nor deleted") // iptables has several texts for it
-	errNoPolicy      = toolError("Bad built-in chain name. A policy belongs to a built-in chain only")
+	// iptables has several different messages for errBuiltin.
+	errBuiltin  = errors.New("a built-in chain can be neither made nor deleted")
+	errNoPolicy = toolError("Bad built-in chain name. A policy belongs to a built-in chain only")
 )
 
 func newTables() map[string]*nfTable { return map[string]*nfTable{} }
 
-// iptablesTable returns a table. If nobody has used it yet, it is made, with its built-in chains.
+// iptablesTable returns the named table of family f. It creates the table with its built-in chains on first use.
 func (n *Netns) iptablesTable(f host.Family, table string) (*nfTable, error) {
 	m := n.state(f).iptables
 	if t := m[table]; t != nil {
@@ -71,7 +71,8 @@ func (n *Netns) iptablesTable(f host.Family, table string) (*nfTable, error) {
 	return t, nil
 }
 
-// bind resolves the names of ipsets in a rule. The chain that it jumps to is resolved when the transaction ends.
+// bind turns spec into a rule, after checking that its ipsets and nfacct counters exist and that the ipsets fit. The
+// jump target is resolved later, when the transaction is committed.
 func (n *Netns) bind(t *nfTable, spec *host.RuleSpec) (*rule, error) {
 	r := &rule{spec: spec, text: spec.String(), sets: make([]*ipset, len(spec.Matches))}
 	for i, m := range spec.Matches {
@@ -98,7 +99,7 @@ func (n *Netns) bind(t *nfTable, spec *host.RuleSpec) (*rule, error) {
 	return r, nil
 }
 
-// chainEdit is a transaction on one table: with commit, all changes take effect at once, or none does.
+// chainEdit is a transaction on one iptables table. commit applies either all of its changes or none.
 type chainEdit struct {
 	n       *Netns
 	t       *nfTable
@@ -131,7 +132,7 @@ func (e *chainEdit) create(name string) error {
 		return fmt.Errorf("chain %s: %w", name, errChainExists)
 	}
 	e.rules[name] = nil
-	delete(e.deleted, name) // deleted and made anew: rules that jump there stay valid
+	delete(e.deleted, name) // if the chain is being recreated, rules that jump to it stay valid
 	return nil
 }
 
@@ -161,7 +162,7 @@ func (e *chainEdit) set(name string, rules []*rule) error {
 	return nil
 }
 
-// names returns all chains that the table has after the transaction, sorted.
+// names returns the sorted names of the chains that the table will have after the transaction.
 func (e *chainEdit) names() []string {
 	var out []string
 	for name := range e.t.chains {
@@ -178,8 +179,8 @@ func (e *chainEdit) names() []string {
 	return out
 }
 
-// commit checks what the kernel checks, and replaces the chains: every chain that a rule jumps to exists, no chains
-// jump in a circle, and every target may be used at the hooks that lead to it.
+// commit validates the transaction as the kernel does, and then applies it. Every jump target must exist, jumps must
+// not form a loop, and each rule must be allowed in the hooks from which it is reachable.
 func (e *chainEdit) commit() error {
 	for _, name := range slices.Sorted(maps.Keys(e.rules)) {
 		for _, r := range e.rules[name] {
@@ -204,7 +205,7 @@ func (e *chainEdit) commit() error {
 			}
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(e.rules)) { // also chains that no hook leads to
+	for _, name := range slices.Sorted(maps.Keys(e.rules)) { // include chains that no hook reaches
 		if err := e.walk(name, "", map[string]int{}); err != nil {
 			return err
 		}
@@ -214,8 +215,8 @@ func (e *chainEdit) commit() error {
 	return nil
 }
 
-// walk checks a chain and all that it jumps to, for one hook. seen is 1 for chains on the way to this one, 2 for those
-// that were checked.
+// walk checks, depth first, that the named chain and the chains that it jumps to form no loop and contain only rules
+// that are allowed in hook. seen holds 1 for chains on the current path, and 2 for finished chains.
 func (e *chainEdit) walk(name, hook string, seen map[string]int) error {
 	switch seen[name] {
 	case 1:
@@ -276,7 +277,7 @@ func addSetRefs(rules []*rule, d int) {
 	}
 }
 
-// isPristine reports whether a table is as the kernel makes it: no rules, no chains of users, and every policy ACCEPT.
+// isPristine reports whether t is in its initial state: no rules, no user-defined chains, and every policy ACCEPT.
 func (t *nfTable) isPristine() bool {
 	for _, c := range t.ordered() {
 		if !c.builtin || len(c.rules) > 0 || c.policy != "ACCEPT" {

@@ -6,8 +6,8 @@ import (
 	"towtank/datapath/host"
 )
 
-// leftovers returns what Antrea's agent left in the namespace, as the agent of a real node finds it: by the commands
-// that print it. To look in vain is cheap.
+// leftovers returns the objects that Antrea's agent left in the namespace. It finds them by running the same commands
+// as the agent of a real node, but only if a cheap scan finds a link, ipset or chain with an Antrea name.
 func (n *Netns) leftovers() []host.Leftover {
 	found := false
 	var links []string
@@ -30,7 +30,7 @@ func (n *Netns) leftovers() []host.Leftover {
 	}
 	list, err := host.Leftovers(links, []host.Family{host.V4, host.V6}, n.exec)
 	if err != nil {
-		panic(err) // a command that is not modelled: a mistake in the program
+		panic(err) // host.Leftovers used a command that is not modelled, which is a bug
 	}
 	return list
 }

@@ -10,10 +10,10 @@ import (
 	"towtank/sim/packet"
 )
 
-// Kinds of links that agents do not make.
+// Link types that agents never create.
 const (
 	kindLoopback host.LinkType = "loopback"
-	kindHardware host.LinkType = "device" // made by AddLink; survives a reboot
+	kindHardware host.LinkType = "device" // created by AddLink; survives a reboot
 )
 
 // Link is a network device of a namespace.
@@ -23,40 +23,40 @@ type Link struct {
 	index         int
 	kind          host.LinkType
 	mac           packet.MAC
-	macSet        bool // somebody chose the MAC: it is not a random one (addr_assign_type)
-	macSetByAgent bool // Apply has set the MAC, of a device that somebody else made
+	macSet        bool // the MAC was set explicitly and is not random (addr_assign_type)
+	macSetByAgent bool // Apply has set the MAC
 	mtu           int
 	up            bool
 	alias         string
-	inAgentGroup  bool // it is in the group of the links that the agent makes
-	guard         bool
+	inAgentGroup  bool // the link is in the link group of the links that the agent creates
+	guard         bool // received frames are dropped before they reach the IP stack
 	vlan          uint16
 	parent        *Link
 	peer          *Link // other side of a veth
-	txOffloadOff  bool  // transmit checksum offload off
-	adopted       bool  // the agent uses it as a device that somebody else made
-	setUpByAgent  bool  // it was down until the agent took it as an uplink
-	// home is where a virtual function of a network card belongs, and its name there; nil for other links.
+	txOffloadOff  bool  // transmit checksum offload is off
+	adopted       bool  // the agent manages the link, but did not create it
+	setUpByAgent  bool  // the link was down until the agent adopted it as an uplink
+	// home and homeName are the original namespace and name of a virtual function. home is nil for other links.
 	home     *Netns
 	homeName string
-	// noCarrier is set while nobody is at the other end of a link that AddLink made.
+	// noCarrier is set while the link has no carrier; see SetCarrier.
 	noCarrier bool
 
-	wireGuard *wireGuard // of a link of that type
+	wireGuard *wireGuard // nil unless this is a WireGuard link
 
 	transmit func(*packet.Packet)
 	upper    func(*packet.Packet)
 
 	addrs [2][]*address // by family; primaries before secondaries
 	conf  [2]map[string]int
-	// routeCount is how many routes use this link, in all tables.
+	// routeCount is the number of routes that use this link, in all tables.
 	routeCount int
 
-	// KeepMark is set for the internal port of a kernel OVS, where packets keep their skb mark: OVS has it as pkt_mark.
-	// On all other links a packet loses its mark.
+	// KeepMark is set for the internal port of an OVS with the kernel datapath. Packets keep their skb mark on that
+	// port, and OVS sees it as pkt_mark. All other links clear the mark.
 	KeepMark bool
-	// Take, if set, gets every arriving frame before the namespace does. If it returns true, the namespace does not get
-	// the frame: so Open vSwitch takes tunnel packets off the device where they arrive.
+	// Take, if set, is offered every arriving frame first. If it returns true, the namespace does not process the
+	// frame. Open vSwitch uses it to intercept tunnel packets on the device where they arrive.
 	Take func(*packet.Packet) bool
 	// Unfiltered, if set, reports whether an arriving IP packet bypasses netfilter and conntrack.
 	Unfiltered func(*packet.Packet) bool
@@ -65,7 +65,7 @@ type Link struct {
 // Name returns the link's name.
 func (l *Link) Name() string { return l.name }
 
-// MAC returns the link's address.
+// MAC returns the link's MAC address.
 func (l *Link) MAC() packet.MAC { return l.mac }
 
 // MTU returns the link's MTU in bytes.
@@ -74,8 +74,8 @@ func (l *Link) MTU() int { return l.mtu }
 // Up reports whether the link is administratively up.
 func (l *Link) Up() bool { return l.up }
 
-// TxOffload reports whether transmit checksum offload is on, as it is by default. For a userspace OVS, TCP packets from
-// such a link are invalid: their checksums are not filled in.
+// TxOffload reports whether transmit checksum offload is on, which is the default. A userspace OVS treats TCP packets
+// from such a link as invalid, because their checksums are not filled in.
 func (l *Link) TxOffload() bool { return !l.txOffloadOff }
 
 // Peer returns the other side of a veth pair, nil for other links.
@@ -84,7 +84,8 @@ func (l *Link) Peer() *Link { return l.peer }
 // Netns returns the namespace that the link is in.
 func (l *Link) Netns() *Netns { return l.ns }
 
-// isRunning reports whether frames can pass: up, and for a veth the other side too.
+// isRunning reports whether the link can carry frames: it is up and has a carrier, and its veth peer is up or its VLAN
+// parent is running.
 func (l *Link) isRunning() bool {
 	switch {
 	case !l.up || l.noCarrier:
@@ -109,9 +110,9 @@ func (n *Netns) Links() []*Link {
 	return out
 }
 
-// AddLink adds a device that comes from outside the model of the host, such as a network card or the internal port of a
-// switch. It is up, and survives a reboot. Frames that leave the namespace by it go to transmit. A zero MAC stands for
-// a random one. If the link exists, its transmit function, MAC and MTU are replaced.
+// AddLink adds a device that is implemented outside this package, such as a network card or the internal port of a
+// switch. The link is up, and survives a reboot. transmit receives the frames that the namespace sends on it. If mac is
+// zero, a random address is chosen. If the link exists, its transmit function, MAC and MTU are replaced.
 func (n *Netns) AddLink(name string, mac packet.MAC, mtu int, transmit func(*packet.Packet)) *Link {
 	set := mac != (packet.MAC{})
 	if !set {
@@ -129,7 +130,7 @@ func (n *Netns) AddLink(name string, mac packet.MAC, mtu int, transmit func(*pac
 	return l
 }
 
-// SetTransmit sets the function that gets the frames which leave the namespace by a link.
+// SetTransmit sets the function that receives the frames that the namespace sends on link.
 func (n *Netns) SetTransmit(link string, transmit func(*packet.Packet)) error {
 	l := n.links[link]
 	if l == nil {
@@ -139,7 +140,7 @@ func (n *Netns) SetTransmit(link string, transmit func(*packet.Packet)) error {
 	return nil
 }
 
-// DelLink removes a link, as the kernel does when a device goes.
+// DelLink removes the named link, as the kernel does when a device disappears.
 func (n *Netns) DelLink(name string) error {
 	l := n.links[name]
 	if l == nil {
@@ -162,7 +163,7 @@ func (n *Netns) addLink(l *Link) {
 	}
 }
 
-// VethSide is one side of a veth pair. A zero MAC stands for a random one, MTU 0 for 1500.
+// VethSide describes one end of a veth pair. A zero MAC means a random address, and a zero MTU means 1500.
 type VethSide struct {
 	Netns *Netns
 	Name  string
@@ -170,7 +171,7 @@ type VethSide struct {
 	MTU   int
 }
 
-// Veth makes a pair of links; both are down, as the kernel makes them.
+// Veth creates a veth pair and returns its two ends. As in Linux, both ends are initially down.
 func Veth(a, b VethSide) (*Link, *Link, error) {
 	var l [2]*Link
 	for i, s := range []VethSide{a, b} {
@@ -196,8 +197,9 @@ func Veth(a, b VethSide) (*Link, *Link, error) {
 	return l[0], l[1], nil
 }
 
-// AddFunction adds a virtual function of a network card, and its representor: what one sends the other receives. Like
-// other hardware they survive a reboot; if the function is in a container, it comes back when that goes.
+// AddFunction adds an SR-IOV virtual function named device, and its representor. Each receives the frames that the
+// other sends. Like other hardware, both survive a reboot. A virtual function that was moved into a container returns
+// to this namespace when the container's namespace is closed.
 func (n *Netns) AddFunction(device, representor string) error {
 	f, r, err := Veth(VethSide{Netns: n, Name: device}, VethSide{Netns: n, Name: representor})
 	if err != nil {
@@ -209,7 +211,8 @@ func (n *Netns) AddFunction(device, representor string) error {
 	return nil
 }
 
-// returnToHomeNetns gives the node a virtual function back, as it was.
+// returnToHomeNetns moves a virtual function from a container back to the node, and restores its name, MTU and checksum
+// offload. It does nothing if l is nil or is another kind of link.
 func (l *Link) returnToHomeNetns() {
 	if l != nil && l.home != nil && l.ns != l.home {
 		l.ns.moveTo(l, l.home, l.homeName)
@@ -228,7 +231,7 @@ func (n *Netns) randomMAC() packet.MAC {
 	return m
 }
 
-// deleteLink removes a link with its VLAN links, addresses, routes and neighbours, and the other side of a veth.
+// deleteLink removes l together with its VLAN links, addresses, routes and neighbours, and its veth peer.
 func (n *Netns) deleteLink(l *Link) {
 	if n.links[l.name] != l {
 		return
@@ -252,8 +255,8 @@ func (n *Netns) deleteLink(l *Link) {
 	}
 }
 
-// flushLink removes what a link loses when it goes down: its routes, neighbours and IPv6 addresses. If the link itself
-// is being deleted (going), it also loses its IPv4 addresses.
+// flushLink removes the state that a link loses when it goes down: its routes except local ones, its neighbours and its
+// IPv6 addresses. If deleting is set, it also removes the IPv4 addresses and the local routes.
 func (n *Netns) flushLink(l *Link, deleting bool) {
 	for i := range l.addrs {
 		if i == 1 || deleting {
@@ -268,7 +271,8 @@ func (n *Netns) flushLink(l *Link, deleting bool) {
 	n.neigh.flush(l)
 }
 
-// setUp changes the administrative state.
+// setUp sets l administratively up or down, updates its routes and sends link events. Setting a link down also sets its
+// VLAN links down.
 func (n *Netns) setUp(l *Link, up bool) {
 	if l.up == up {
 		return
@@ -285,7 +289,7 @@ func (n *Netns) setUp(l *Link, up bool) {
 	}
 	n.emitEvent(datapath.LinkEvent{Name: l.name, Up: l.isRunning(), Present: true})
 	if l.peer != nil {
-		// The other side loses its carrier, or has one again.
+		// The peer loses or regains its carrier.
 		l.peer.ns.emitEvent(datapath.LinkEvent{Name: l.peer.name, Up: l.peer.isRunning(), Present: true})
 	}
 	for _, c := range slices.Clone(n.byIndex) {
@@ -305,8 +309,8 @@ func (n *Netns) SetLinkUp(name string, up bool) error {
 	return nil
 }
 
-// SetCarrier says whether there is anybody at the other end of a link, such as the process that serves a tap device.
-// Without one, frames are lost; addresses, routes and neighbours stay.
+// SetCarrier sets whether link has a carrier. A tap device, for example, has none while no process serves it. Without a
+// carrier, frames are lost, but addresses, routes and neighbours remain.
 func (n *Netns) SetCarrier(link string, carrier bool) error {
 	l := n.links[link]
 	if l == nil {
@@ -319,8 +323,9 @@ func (n *Netns) SetCarrier(link string, carrier bool) error {
 	return nil
 }
 
-// SetUpper passes every frame that a link receives to fn, as to a switch that has the device as a port; nil ends that.
-// The namespace gets the frames as well, as with AF_PACKET, unless the link is guarded.
+// SetUpper passes a copy of every frame that link receives to fn, which is how a switch attaches the device as a port.
+// A nil fn detaches it. As with AF_PACKET, the namespace also processes the frames, unless the link is guarded or
+// Config.KernelSwitch is set.
 func (n *Netns) SetUpper(link string, fn func(*packet.Packet)) error {
 	l := n.links[link]
 	if l == nil {
@@ -330,7 +335,7 @@ func (n *Netns) SetUpper(link string, fn func(*packet.Packet)) error {
 	return nil
 }
 
-// Transmit sends a frame out of a link, as a switch does that has the device as a port.
+// Transmit sends a copy of the frame p on link, bypassing the IP stack. A switch calls it to output a frame on a port.
 func (n *Netns) Transmit(link string, p *packet.Packet) error {
 	l := n.links[link]
 	if l == nil {
@@ -342,7 +347,7 @@ func (n *Netns) Transmit(link string, p *packet.Packet) error {
 	return nil
 }
 
-// emit sends a frame out of a link. The caller may not use p any more.
+// emit sends the frame p on l. It takes ownership of p.
 func (n *Netns) emit(l *Link, p *packet.Packet) {
 	if !l.isRunning() {
 		n.drop("link "+l.name, "link is down")

@@ -74,8 +74,8 @@ var (
 	notShown = regexp.MustCompile(`^$|^\d+: \S+: <|^link/|fe80::|^inet 127\.|^inet6 ::1`)
 )
 
-// comparableOutput removes from an output what only Linux prints, and sorts the lines. Only the rules of a chain stay
-// in their order.
+// comparableOutput removes the details that only Linux prints from s, and sorts the lines. The rules of a chain keep
+// their order.
 func comparableOutput(s string) string {
 	var lines []string
 	table := ""

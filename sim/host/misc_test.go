@@ -9,8 +9,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// Routes of the types unreachable, prohibit and blackhole refuse packets, each in its way. A flush deletes the routes
-// that it names, and no others.
+// Unreachable, prohibit and blackhole routes each refuse packets differently. A flush deletes only the routes that it
+// selects.
 func TestRefusingRoutes(t *testing.T) {
 	w, client, node, _ := triangle(t)
 	for _, c := range []struct{ route, dst, want string }{
@@ -44,8 +44,8 @@ func TestRefusingRoutes(t *testing.T) {
 		"ok from 172.18.0.100 src=10.1.0.2 dst=172.18.0.100")
 }
 
-// A packet of the node itself is translated in OUTPUT, and its new destination refuses it. The error that the socket
-// gets names the address that it has dialled.
+// A locally generated packet is translated in OUTPUT, and its new destination refuses it. The error that the socket
+// receives quotes the address that the socket dialled.
 func TestErrorAboutOwnTranslatedPacket(t *testing.T) {
 	for _, v6 := range []bool{false, true} {
 		g := newGateway(t)

@@ -8,8 +8,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// manip says which end of a packet a hook translates: PREROUTING and OUTPUT the destination, POSTROUTING and INPUT the
-// source.
+// manip selects which address of a packet NAT rewrites (nf_nat_manip_type). PREROUTING and OUTPUT rewrite the
+// destination, POSTROUTING and INPUT the source.
 type manip int
 
 const (
@@ -17,7 +17,8 @@ const (
 	manipSrc
 )
 
-// nat runs the nat table for the first packet of a connection, and translates every packet as was decided then
+// nat performs the NAT of one hook, and reports whether the packet continues. The first packet of a connection runs
+// through the nat table, which chooses the translation. Every packet of the connection is then translated accordingly
 // (nf_nat_inet_fn, nf_nat_packet).
 func (n *Netns) nat(skb *skBuff, hook string, m manip) bool {
 	e := skb.ct
@@ -34,8 +35,7 @@ func (n *Netns) nat(skb *skBuff, hook string, m manip) bool {
 				return false
 			}
 			if m == manipSrc && !e.srcDone {
-				// No rule translates it. Still its port may have to change: no two connections may have the same reply
-				// tuple.
+				// No rule matched, but the source port may still have to change, because reply tuples must be unique.
 				n.setupNAT(skb, manipSrc, natRange{})
 			}
 			e.dstDone = e.dstDone || m == manipDst
@@ -43,13 +43,13 @@ func (n *Netns) nat(skb *skBuff, hook string, m manip) bool {
 		}
 	}
 	if hook == "POSTROUTING" && !skb.reply && e.masqueradeLink != nil && e.masqueradeLink != skb.out {
-		// It would leave with the address of another link (nf_nat_oif_changed).
+		// The packet would leave with the address of another link (nf_nat_oif_changed).
 		n.ct.remove(e)
 		n.drop("nat POSTROUTING", fmt.Sprintf("it was masqueraded on %s, and leaves by %s now: the connection ends",
 			e.masqueradeLink.name, skb.out.name))
 		return false
 	}
-	// A translated source is the destination of the replies.
+	// Replies get the opposite translation: source NAT rewrites their destination.
 	translated := e.dstNAT
 	if (m == manipSrc) != skb.reply {
 		translated = e.srcNAT
@@ -72,13 +72,14 @@ func (n *Netns) nat(skb *skBuff, hook string, m manip) bool {
 
 // natRange has the addresses and ports that a NAT target allows.
 type natRange struct {
-	addr       netip.Addr // invalid: the address stays
+	addr       netip.Addr // if invalid, the address is not changed
 	ports      host.PortRange
 	random     bool
 	masquerade bool
 }
 
-// setupNAT decides the translation of a new connection (nf_nat_setup_info).
+// setupNAT chooses, within r, the translation of the source or destination (m) of the packet's new connection, and
+// stores it in the conntrack entry (nf_nat_setup_info).
 func (n *Netns) setupNAT(skb *skBuff, m manip, r natRange) {
 	e := skb.ct
 	cur := e.reply.invert()
@@ -110,8 +111,9 @@ func (n *Netns) setupNAT(skb *skBuff, m manip, r natRange) {
 	}
 }
 
-// uniquePort returns want with a port that no other connection needs: its own if the rule allows it and it is free,
-// else the next free one of the range.
+// uniquePort returns want with a port that does not clash with any connection other than e. It keeps the current port
+// if r allows it and it is free, and otherwise takes the next free port in the range. With r.random, the search starts
+// at a random port.
 func (n *Netns) uniquePort(e *conn, want tuple, m manip, r natRange) tuple {
 	now := n.now()
 	free := func(t tuple) bool {
@@ -154,7 +156,7 @@ func (n *Netns) uniquePort(e *conn, want tuple, m manip, r natRange) tuple {
 	return want // no port is free: confirm drops the packet
 }
 
-// portRange returns the range in which the kernel looks for another source port in place of port (nf_nat_core.c).
+// portRange returns the range in which the kernel searches for a replacement for the source port port (nf_nat_core.c).
 func portRange(port uint16, icmp bool) (first, last uint16) {
 	switch {
 	case icmp:
@@ -167,17 +169,18 @@ func portRange(port uint16, icmp bool) (first, last uint16) {
 	return 1024, 65535
 }
 
-// translate rewrites the source or the destination of a packet, and in an ICMP error also the packet that it carries.
+// translate rewrites the source or the destination (m) of skb according to its conntrack entry. For an ICMP error, it
+// also rewrites the quoted packet.
 func (n *Netns) translate(skb *skBuff, m manip) {
 	e := skb.ct
-	target := e.reply.invert() // of the original direction
+	target := e.reply.invert() // for the original direction
 	if skb.reply {
 		target = e.orig.invert()
 	}
 	p := skb.p
 	if p.Inner != nil && p.IsICMPError() {
-		// The packet inside went the other way: its destination is rewritten with the source of the error, and vice
-		// versa.
+		// The quoted packet travelled in the opposite direction, so its destination corresponds to the source of the
+		// error, and vice versa.
 		in := target.invert()
 		if m == manipSrc {
 			rewrite(p.Inner, in, manipDst)
@@ -210,8 +213,8 @@ func rewrite(p *packet.Packet, t tuple, m manip) {
 	}
 }
 
-// untranslate prepares an error for a socket of this namespace: the packet in it gets back the addresses and ports that
-// the socket has sent it with.
+// untranslate undoes the NAT of connection c in the packet that the ICMP error e quotes, so that the local socket that
+// sent the packet recognises it. reply is set if that packet went in the reply direction.
 func (n *Netns) untranslate(e *packet.Packet, c *conn, reply bool) {
 	t := c.orig
 	if reply {
@@ -222,7 +225,7 @@ func (n *Netns) untranslate(e *packet.Packet, c *conn, reply bool) {
 	e.Dst = t.src
 }
 
-// natTarget runs the targets SNAT, DNAT and MASQUERADE, and reports whether the packet goes on.
+// natTarget runs an SNAT, DNAT or MASQUERADE target, and reports whether the packet continues.
 func (n *Netns) natTarget(skb *skBuff, t host.TargetNAT) bool {
 	if skb.ct == nil {
 		return true

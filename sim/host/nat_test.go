@@ -10,8 +10,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// gateway is a node with a gateway device to a switch, and an external host. The test plays the switch: it gets what
-// the node sends to gw0, and sends frames there.
+// gateway is a node with a gateway device to a switch, and an external host. The test acts as the switch: it receives
+// the frames that the node sends on gw0, and injects frames there.
 //
 //	switch ─── gw0 10.10.1.1 (fd0a::1)  node  eth0 172.18.0.11 (fd18::11) ─── 172.18.0.100 (fd18::100) ext
 type gateway struct {
@@ -45,8 +45,7 @@ func newGateway(t *testing.T) *gateway {
 	return g
 }
 
-// fromPod puts a packet of the Pod on gw0, with that source MAC, and returns the answer that came back
-// there.
+// fromPod injects p on gw0 as a Pod's packet with the source MAC src, and describes the reply that comes back on gw0.
 func (g *gateway) fromPod(src packet.MAC, p packet.Packet) string {
 	g.t.Helper()
 	g.sent = nil
@@ -184,7 +183,7 @@ func TestNodePortByIPSet(t *testing.T) {
 		"iptables -t nat -A POSTROUTING -m comment --comment towtank-0 -j TOWTANK-POSTROUTING",
 		"iptables -t nat -A TOWTANK-POSTROUTING -o gw0 -m addrtype ! --src-type LOCAL --limit-iface-out -m addrtype --src-type LOCAL -m comment --comment towtank-0 -j MASQUERADE",
 	)
-	// The switch answers in the name of the virtual address.
+	// The switch replies from the virtual address.
 	var seen string
 	l := g.node.Link("gw0")
 	l.transmit = func(p *packet.Packet) {
@@ -241,7 +240,8 @@ func TestMasqueradeKeepsThePortUnlessTaken(t *testing.T) {
 	}
 }
 
-// A masqueraded connection ends with the first packet that another link would take: it has the address of the old one.
+// A masqueraded connection ends as soon as a packet is routed through another link, because the connection uses the
+// address of the old link.
 func TestMasqueradedConnectionChangesItsLink(t *testing.T) {
 	g := newGateway(t)
 	g.exec(g.node, "iptables -t nat -A POSTROUTING -j MASQUERADE")
@@ -256,7 +256,7 @@ func TestMasqueradedConnectionChangesItsLink(t *testing.T) {
 	}
 }
 
-// A packet is masqueraded, and then nobody answers for its next hop. The error reaches its original sender.
+// If the next hop of a masqueraded packet cannot be resolved, the ICMP error reaches the packet's original sender.
 func TestHostUnreachableBehindMasquerade(t *testing.T) {
 	g := newGateway(t)
 	g.exec(g.node, "iptables -t nat -A POSTROUTING -o eth0 -j MASQUERADE")

@@ -12,29 +12,31 @@ import (
 	"towtank/sim/packet"
 )
 
-// Timers of the neighbour table: the defaults of the kernel (net.ipv4.neigh.default.…). Its reachable time is random,
-// between 15 and 45 s; here it is always the mean.
+// Timers and limits of the neighbour table, with the kernel's defaults (net.ipv4.neigh.default.*). The kernel chooses
+// the reachable time at random between 15 and 45 s; the model always uses the mean.
 const (
 	reachableTime = 30 * time.Second
 	delayTime     = 5 * time.Second // delay_first_probe_time
 	retransTime   = time.Second     // retrans_time_ms
 	maxProbes     = 3               // mcast_solicit, ucast_solicit
-	lockTime      = time.Second     // locktime: how long a MAC stays before another answer can replace it
-	maxQueued     = 3               // unres_qlen in packets of the older kernels
+	lockTime      = time.Second     // locktime: how long a learnt MAC is protected from other replies
+	maxQueued     = 3               // unres_qlen of older kernels, in packets
 
-	// gc_stale_time: an entry that nothing used for so long is forgotten, and everybody is asked anew. The kernel does
-	// so if it knows more than gc_thresh1 (128) neighbours; routers do so always.
+	// gcStaleTime is gc_stale_time. An entry that is unused for this long is removed, so that the next packet causes a
+	// broadcast request. Linux does this only if it has more than gc_thresh1 (128) neighbours. Routers, and the model,
+	// always do it.
 	gcStaleTime = 60 * time.Second
 )
 
+// nudState is the state of a neighbour entry in neighbour unreachability detection (NUD).
 type nudState int
 
 const (
-	nudIncomplete nudState = iota // there is no answer yet
+	nudIncomplete nudState = iota // no reply has arrived yet
 	nudReachable
-	nudStale // can be used; the next use leads to a check
-	nudDelay // was used while stale: it is checked at the deadline
-	nudProbe // being checked
+	nudStale // usable, but the next use schedules a probe
+	nudDelay // used while stale; probing starts at the deadline
+	nudProbe // being probed
 	nudPermanent
 )
 
@@ -52,18 +54,18 @@ type neighbour struct {
 	proto     uint8
 	updated   time.Time // when the MAC was last learnt
 	confirmed time.Time
-	used      time.Time // when a packet was last sent by it
-	deadline  time.Time // when to ask again, in the states INCOMPLETE, DELAY and PROBE
-	probes    int       // how often it was asked
-	waiting   []*skBuff // packets for it that wait for an answer
+	used      time.Time // when a packet was last sent to the neighbour
+	deadline  time.Time // when to send the next probe, in the states INCOMPLETE, DELAY and PROBE
+	probes    int       // the number of probes sent
+	waiting   []*skBuff // packets that wait for the MAC address
 }
 
 // neighbours is the neighbour table (ARP and neighbour discovery).
 type neighbours struct {
 	entries map[neighKey]*neighbour
-	proxies map[neighKey]uint8      // `ip neigh add proxy`: who made the entry, as a protocol number
+	proxies map[neighKey]uint8      // the protocol number of each `ip neigh add proxy` entry
 	pending map[neighKey]*neighbour // entries with a deadline
-	// deadlineLowerBound is not later than any deadline. It spares each packet a walk through the pending entries.
+	// deadlineLowerBound is no later than any deadline. It avoids scanning the pending entries for every packet.
 	deadlineLowerBound time.Time
 }
 
@@ -72,7 +74,7 @@ func newNeighbours() neighbours {
 		pending: map[neighKey]*neighbour{}}
 }
 
-// setState changes the state of an entry and its deadline; a zero time stands for none.
+// setState sets the state and the deadline of e. A zero deadline cancels the entry's timer.
 func (t *neighbours) setState(e *neighbour, s nudState, deadline time.Time) {
 	e.state = s
 	e.deadline = deadline
@@ -86,7 +88,8 @@ func (t *neighbours) setState(e *neighbour, s nudState, deadline time.Time) {
 	}
 }
 
-// entry returns what is known of a neighbour, nil if that was forgotten.
+// entry returns the entry for k, or nil if there is none. It first removes a REACHABLE or STALE entry that has been
+// neither used nor confirmed for gcStaleTime.
 func (t *neighbours) entry(k neighKey, now time.Time) *neighbour {
 	e := t.entries[k]
 	if e != nil && (e.state == nudReachable || e.state == nudStale) && now.Sub(e.used) >= gcStaleTime &&
@@ -134,8 +137,8 @@ func (t *neighbours) nextDeadline() (time.Time, bool) {
 	return first, !first.IsZero()
 }
 
-// tickNeighbours asks again for neighbours that have not answered in time. After maxProbes questions it gives up and
-// drops what waits for them.
+// tickNeighbours sends a probe to each neighbour whose deadline has passed. After maxProbes unanswered probes, it
+// removes the entry and drops the waiting packets with a "host unreachable" error.
 func (n *Netns) tickNeighbours() {
 	now := n.now()
 	if len(n.neigh.pending) == 0 || now.Before(n.neigh.deadlineLowerBound) {
@@ -162,7 +165,7 @@ func (n *Netns) tickNeighbours() {
 			e.probes = 0
 		}
 		if e.state == nudIncomplete {
-			// Time moves in jumps: count the questions that would have been asked meanwhile.
+			// Virtual time moves in jumps, so count the probes that would have been sent in the meantime.
 			e.probes += int(now.Sub(e.deadline) / retransTime)
 		}
 		if e.probes >= maxProbes {
@@ -190,7 +193,7 @@ func (n *Netns) tickNeighbours() {
 	}
 }
 
-// sendHostUnreachable tells the sender of a packet that nobody answers for its next hop.
+// sendHostUnreachable sends an ICMP error to the sender of skb, whose next hop could not be resolved.
 func (n *Netns) sendHostUnreachable(skb *skBuff) {
 	if skb.p.EthType == packet.EthIPv6 {
 		n.icmpError(skb, packet.ICMPv6Unreachable, 3)
@@ -199,7 +202,8 @@ func (n *Netns) sendHostUnreachable(skb *skBuff) {
 	n.icmpError(skb, packet.ICMPUnreachable, 1)
 }
 
-// resolve sends a packet to its next hop. If the MAC of that is not known, the packet waits for it.
+// resolve sends skb to the next hop hop. If the MAC address of hop is unknown, it queues the packet and sends an ARP
+// request or neighbour solicitation.
 func (n *Netns) resolve(skb *skBuff, hop netip.Addr) {
 	l := skb.out
 	k := neighKey{l, hop}
@@ -233,8 +237,8 @@ func (n *Netns) resolve(skb *skBuff, hop netip.Addr) {
 		e.waiting = e.waiting[1:]
 	}
 	e.waiting = append(e.waiting, skb)
-	// The kernel asks once a second, and real senders wait that long. Packets of the model take no time, so it asks at
-	// once.
+	// The kernel retries once a second, and real senders wait that long. Simulated packets take no time, so the model
+	// retries immediately.
 	n.step("neigh", fmt.Sprintf("%s dev %s INCOMPLETE: asking again", hop, l.name))
 	n.solicit(k, packet.MAC{}, skb.p.Src)
 }
@@ -251,7 +255,9 @@ func (n *Netns) sendTo(skb *skBuff, mac packet.MAC) {
 	n.emit(skb.out, p)
 }
 
-// solicit asks who has an address: everybody on the link, or, to check an entry, only the MAC that had it.
+// solicit sends an ARP request or neighbour solicitation for k. The request goes to the MAC address to, or to all hosts
+// if to is zero. packetSrc is the source of the packet that needs the neighbour, if any, and is the preferred sender
+// address.
 func (n *Netns) solicit(k neighKey, to packet.MAC, packetSrc netip.Addr) {
 	l := k.link
 	if k.ip.Is4() {
@@ -285,7 +291,7 @@ func (n *Netns) solicit(k neighKey, to packet.MAC, packetSrc netip.Addr) {
 	n.emit(l, p)
 }
 
-// arpSource returns the sender address of an ARP request, as arp_announce says.
+// arpSource chooses the sender address of an ARP request for target, according to the sysctl arp_announce.
 func (n *Netns) arpSource(l *Link, target, packetSrc netip.Addr) netip.Addr {
 	switch n.confMax(l, 0, "arp_announce") {
 	case 0:
@@ -345,7 +351,7 @@ func (n *Netns) receiveARP(l *Link, p *packet.Packet) {
 		return
 	}
 	if _, known := n.neigh.entries[neighKey{l, p.ARPSPA}]; !known && n.isLocal(p.ARPSPA) {
-		return // for an address of our own no entry is made; one that exists is updated (arp_process)
+		return // as in arp_process, an entry for a local address is updated but never created
 	}
 	state := nudStale
 	if p.ARPOp == 2 && !garp && !p.EthDst.IsMulticast() {
@@ -355,12 +361,12 @@ func (n *Netns) receiveARP(l *Link, p *packet.Packet) {
 	n.learn(neighKey{l, p.ARPSPA}, p.ARPSHA, state, garp, accept)
 }
 
-// shouldAnswerARP reports whether an ARP request is answered: it asks for an address of the namespace, and arp_ignore allows
-// an answer, or for one that the namespace is a proxy for. ours is set if the address is the namespace's own, answered
-// or not: nothing is learnt from such a request then.
+// shouldAnswerARP reports whether to reply to the ARP request p. The target must be a local address for which
+// arp_ignore allows a reply, or an address for which the namespace is a proxy. localTarget is set if the target is
+// local, even if there is no reply. The caller must not learn the sender from such an unanswered request.
 //
-// A request is ignored if a packet from its sender would be dropped (martian, badSource). A sender without an address
-// only wants to know whether an address is free (RFC 5227), and is answered.
+// A request is ignored if an IP packet from its sender would be dropped (see martianReason and badSourceReason). A
+// probe from 0.0.0.0, which tests whether an address is free (RFC 5227), skips that check.
 func (n *Netns) shouldAnswerARP(l *Link, p *packet.Packet) (answers, localTarget bool) {
 	if !p.ARPTPA.IsValid() || !p.ARPTPA.Is4() || !p.ARPSPA.IsValid() {
 		return false, false
@@ -384,7 +390,7 @@ func (n *Netns) shouldAnswerARP(l *Link, p *packet.Packet) (answers, localTarget
 	return proxy || n.confMax(l, 0, "proxy_arp") > 0, false
 }
 
-// arpIgnoreAllows reports whether arp_ignore allows an answer to a request for an address of the namespace.
+// arpIgnoreAllows reports whether the sysctl arp_ignore allows a reply to p, an ARP request for a local address.
 func (n *Netns) arpIgnoreAllows(l *Link, p *packet.Packet) bool {
 	switch n.confMax(l, 0, "arp_ignore") {
 	case 0:
@@ -394,7 +400,7 @@ func (n *Netns) arpIgnoreAllows(l *Link, p *packet.Packet) bool {
 	case 2:
 		return slices.ContainsFunc(n.addrsByIP[p.ARPTPA],
 			func(a *address) bool { return a.link == l && (p.ARPSPA.IsUnspecified() || a.Prefix.Contains(p.ARPSPA)) })
-	default: // 8: never; 3 (scopes) is as strict for what exists here
+	default: // 8 never replies; 3 (by scope) is treated the same
 		return false
 	}
 }
@@ -409,7 +415,7 @@ func (n *Netns) receiveND(l *Link, p *packet.Packet) {
 	}
 	_, proxy := n.neigh.proxies[neighKey{l, p.Dst}]
 	if !proxy && !p.Dst.IsMulticast() && !p.Dst.IsLinkLocalUnicast() && !n.isLocal(p.Dst) {
-		n.input(skb) // for somebody else: a packet as any other
+		n.input(skb) // addressed to another host, so route it like any other packet
 		return
 	}
 	if p.TTL != 255 {
@@ -422,7 +428,7 @@ func (n *Netns) receiveND(l *Link, p *packet.Packet) {
 	}
 	k := neighKey{l, p.NDTarget}
 	if p.NDTLL == (packet.MAC{}) {
-		// It answers a question that was sent to one MAC only, and confirms that MAC.
+		// An advertisement without a MAC replies to a unicast probe, and confirms the cached MAC.
 		if e := n.neigh.entries[k]; e != nil && e.state != nudIncomplete && !p.Dst.IsMulticast() {
 			n.learn(k, e.mac, nudReachable, false, false)
 		}
@@ -440,15 +446,15 @@ func (n *Netns) receiveND(l *Link, p *packet.Packet) {
 	n.learn(neighKey{l, p.NDTarget}, p.NDTLL, state, true, false)
 }
 
-// answerND answers a neighbour solicitation for an address of the link, or for one that the link is a proxy for. A
-// solicitation to a single MAC is answered without the MAC, which the sender knows. One to a group whose sender is not
-// known and does not give its MAC is not answered.
+// answerND replies to a neighbour solicitation if its target is an address of l, or is proxied on l. The reply to a
+// unicast solicitation omits the MAC address, which the sender already knows. A multicast solicitation gets no reply if
+// it lacks the sender's MAC address and the sender is not a known neighbour.
 func (n *Netns) answerND(l *Link, p *packet.Packet) {
 	_, proxy := n.neigh.proxies[neighKey{l, p.NDTarget}]
 	proxy = proxy && n.confMax(l, 1, "proxy_ndp") > 0 && l.conf[1]["forwarding"] > 0
 	localTarget := p.NDTarget == linkLocal(l.mac) ||
 		slices.ContainsFunc(n.addrsByIP[p.NDTarget], func(a *address) bool { return a.link == l })
-	isDAD := p.Src.IsUnspecified() // it asks whether the address is free
+	isDAD := p.Src.IsUnspecified() // duplicate address detection
 	group, _ := solicitedNode(p.NDTarget)
 	if (!localTarget && !proxy) || (isDAD && (p.NDSLL != (packet.MAC{}) || p.Dst != group)) {
 		return
@@ -478,8 +484,9 @@ func (n *Netns) answerND(l *Link, p *packet.Packet) {
 	n.resolve(skb, p.Src)
 }
 
-// learn stores the MAC of a neighbour, and sends the packets that wait for it. Only with create is a new entry made.
-// Without override, a MAC that was learnt less than lockTime ago is not replaced.
+// learn stores mac for the neighbour k, and sends the packets that were waiting for it. It creates a missing entry only
+// if create is set, and never changes a permanent entry. Unless override is set, it does not replace a MAC that was
+// learnt less than lockTime ago.
 func (n *Netns) learn(k neighKey, mac packet.MAC, state nudState, override, create bool) {
 	n.saveNeighbourForPeek(k)
 	now := n.now()
@@ -499,7 +506,7 @@ func (n *Netns) learn(k neighKey, mac packet.MAC, state nudState, override, crea
 		return
 	}
 	if !unresolved && e.mac == mac && state == nudStale {
-		return // nothing new: a reachable entry must not become stale by this
+		return // the MAC is unchanged, so do not downgrade the entry to STALE
 	}
 	e.mac = mac
 	e.updated = now
@@ -515,7 +522,7 @@ func (n *Netns) learn(k neighKey, mac packet.MAC, state nudState, override, crea
 	}
 }
 
-// setNeighbour makes a permanent entry.
+// setNeighbour creates or replaces a permanent entry for ip on l, and sends the packets that were waiting for it.
 func (n *Netns) setNeighbour(l *Link, ip netip.Addr, mac packet.MAC, proto uint8) {
 	k := neighKey{l, ip}
 	e := n.neigh.entries[k]
@@ -532,7 +539,7 @@ func (n *Netns) setNeighbour(l *Link, ip netip.Addr, mac packet.MAC, proto uint8
 	}
 }
 
-// shownState is the state as `ip neigh` shows it: a reachable entry becomes stale by time alone.
+// shownState returns the state of e as `ip neigh` prints it. A REACHABLE entry is shown as STALE after reachableTime.
 func (n *Netns) shownState(e *neighbour) string {
 	if e.state == nudReachable && n.now().Sub(e.confirmed) >= reachableTime {
 		return nudNames[nudStale]
@@ -540,8 +547,7 @@ func (n *Netns) shownState(e *neighbour) string {
 	return nudNames[e.state]
 }
 
-// Neighbour returns the MAC to which the namespace sends packets for an address on a link; false if it does not know
-// one.
+// Neighbour returns the MAC address of ip on link from the neighbour table, or false if it is not resolved.
 func (n *Netns) Neighbour(link string, ip netip.Addr) (packet.MAC, bool) {
 	l := n.links[link]
 	if l == nil {
@@ -554,8 +560,8 @@ func (n *Netns) Neighbour(link string, ip netip.Addr) (packet.MAC, bool) {
 	return e.mac, true
 }
 
-// Announce tells everybody on a link that an address is here now, with a gratuitous ARP request or an unsolicited
-// neighbour advertisement.
+// Announce sends a gratuitous ARP request or an unsolicited neighbour advertisement for ip on link. The link must be
+// running, and ip must be local or proxied.
 func (n *Netns) Announce(ip netip.Addr, link string) error {
 	l := n.links[link]
 	switch {
@@ -571,7 +577,8 @@ func (n *Netns) Announce(ip netip.Addr, link string) error {
 	return nil
 }
 
-// Announcement returns a gratuitous ARP request or an unsolicited neighbour advertisement.
+// Announcement returns a gratuitous ARP request (IPv4) or an unsolicited neighbour advertisement (IPv6) that maps ip to
+// mac.
 func Announcement(ip netip.Addr, mac packet.MAC) *packet.Packet {
 	if ip.Is6() {
 		return &packet.Packet{EthSrc: mac, EthDst: allNodesMAC, EthType: packet.EthIPv6, Src: ip, Dst: allNodes,

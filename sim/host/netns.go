@@ -13,30 +13,33 @@ import (
 	"towtank/sim/packet"
 )
 
-// Config is what a network namespace needs from the world.
+// Config configures a Netns and connects it to the rest of the simulation.
 type Config struct {
 	// Name is the name of the node, Pod or external host, for traces and errors.
 	Name string
 	// Now returns the virtual time.
 	Now func() time.Time
-	// Rand decides random MACs and ports; nil stands for a generator seeded with the name.
+	// Rand is the source of random MAC addresses and ports. If it is nil, a generator is seeded from Name.
 	Rand *rand.Rand
-	// Queue is the queue of packets on their way, shared by all namespaces and switches that exchange packets; nil
-	// makes a new one.
+	// Queue holds the packets in flight. All namespaces and switches that exchange packets must share one queue. If it
+	// is nil, the namespace creates its own.
 	Queue *packet.Queue
-	// Events, if set, receives datapath.AddressEvent, datapath.LinkEvent and datapath.GoneEvent.
+	// Events, if set, receives datapath.AddressEvent, datapath.LinkEvent, datapath.GoneEvent and
+	// datapath.WireGuardEvent.
 	Events func(any)
-	// Netns returns a namespace by its name, to make the other side of a veth there; without it there are none.
+	// Netns looks up another namespace by name, so that a veth peer can be placed there. If it is nil, no other
+	// namespace can be found.
 	Netns func(name string) (*Netns, bool)
-	// KernelSwitch is set where the switch is in the kernel: it takes the frames of its ports for itself. One in
-	// userspace reads copies.
+	// KernelSwitch is set if the switch uses the kernel datapath. That datapath consumes the frames that arrive on its
+	// ports, whereas the userspace datapath only reads copies.
 	KernelSwitch bool
-	// SwitchConnections, if set, returns how many entries of the conntrack table a switch in the kernel has.
+	// SwitchConnections, if set, returns the number of conntrack entries that a switch with the kernel datapath uses.
+	// They count towards nf_conntrack_max.
 	SwitchConnections func() int
-	// Delivered, if set, gets every packet for the namespace's sockets before they do.
+	// Delivered, if set, is called with each locally delivered packet before the packet reaches a socket.
 	Delivered func(*packet.Packet)
-	// Seen, if set, gets every frame that comes in or leaves by a link, as tcpdump does. It must neither keep nor
-	// change it.
+	// Seen, if set, is called with each frame that a link receives or sends, like tcpdump. It must not keep or modify
+	// the packet.
 	Seen func(link string, in bool, p *packet.Packet)
 }
 
@@ -49,21 +52,21 @@ type Netns struct {
 	node   string // name in traces
 
 	links       map[string]*Link
-	byIndex     []*Link // in the order in which they were made
+	byIndex     []*Link // in order of creation
 	lo          *Link
 	lastIfIndex int
 
-	addrsByIP       map[netip.Addr][]*address // addresses of all links
+	addrsByIP       map[netip.Addr][]*address // the addresses of all links
 	ip              [2]*ipState               // IPv4, IPv6
 	neigh           neighbours
 	conf            map[string]int            // sysctls without a link in their name
-	linkConfByScope map[string]map[string]int // "4/all", "4/default", "6/all", "6/default"
-	originalSysctls map[string]string         // the sysctls that the agent has set by Apply, with their values before that
+	linkConfByScope map[string]map[string]int // per-link sysctls of "4/all", "4/default", "6/all", "6/default"
+	originalSysctls map[string]string         // the previous value of each sysctl that Apply has set, by name
 
 	sets         map[string]*ipset
 	recent       recentLists
-	counters     map[string]bool // of nfacct
-	peekRand     *rand.Rand      // see chance
+	counters     map[string]bool // the names of the nfacct counters
+	peekRand     *rand.Rand      // see packetRand
 	ct           conntrack
 	socks        sockets
 	pathMTUs     pathMTUCache
@@ -72,16 +75,16 @@ type Netns struct {
 	peek         *peekLog // set between BeginPeek and EndPeek
 }
 
-// ipState has what the kernel keeps for each address family separately.
+// ipState holds the routing and iptables state of one address family.
 type ipState struct {
 	fam             host.Family
 	tables          map[uint32]*fib
 	rules           []policyRule       // by priority, then age
-	routeCountBySrc map[netip.Addr]int // how many routes have an address as their preferred source
+	routeCountBySrc map[netip.Addr]int // the number of routes with each preferred source address
 	iptables        map[string]*nfTable
 }
 
-// New returns a namespace that has nothing but lo.
+// New returns a namespace whose only link is lo.
 func New(cfg Config) *Netns {
 	n := &Netns{cfg: cfg, rand: cfg.Rand, q: cfg.Queue, node: cfg.Name}
 	if n.rand == nil {
@@ -102,9 +105,10 @@ func New(cfg Config) *Netns {
 	return n
 }
 
-// boot resets everything that does not survive a reboot. keep are the links that do: the hardware of the machine.
+// boot resets the kernel state to that of a freshly booted machine. keep lists the hardware links, which are added
+// again in their initial state.
 func (n *Netns) boot(keep []*Link) {
-	events := n.cfg.Events // there are no events during a boot: nobody listens yet
+	events := n.cfg.Events // nothing subscribes to events during a boot
 	n.cfg.Events = nil
 	defer func() { n.cfg.Events = events }()
 	n.links = map[string]*Link{}
@@ -140,8 +144,9 @@ func (n *Netns) boot(keep []*Link) {
 	mustAdd("::1/128")
 }
 
-// Reboot restarts the machine. The links that AddLink made stay, with their upper handlers, and are up and without
-// addresses; so do the listeners, whose processes start again. All else is lost, veth pairs on both sides.
+// Reboot simulates a restart of the machine. Links created by AddLink survive with their SetUpper handlers, and come
+// back up without addresses. Listeners also survive, as if their processes had restarted. All other state is lost,
+// including both ends of each veth pair.
 func (n *Netns) Reboot() {
 	n.q.Run(func() {
 		var keep []*Link
@@ -163,7 +168,8 @@ func (n *Netns) Reboot() {
 	})
 }
 
-// Close deletes the namespace with all its links, and the other sides of its veth pairs.
+// Close deletes the namespace's links, including the peers of its veths, and closes its sockets. Virtual functions
+// return to the namespace that they came from.
 func (n *Netns) Close() {
 	n.q.Run(func() {
 		for _, name := range slices.Sorted(maps.Keys(n.links)) {
@@ -181,7 +187,8 @@ func (n *Netns) Close() {
 // Name returns the name of the namespace.
 func (n *Netns) Name() string { return n.cfg.Name }
 
-// SetTracer has t told of every step of every packet; nil ends that. node is the name of the namespace in the trace.
+// SetTracer reports each step of each packet to t. A nil t turns tracing off. If node is not empty, it becomes the
+// namespace's name in the trace.
 func (n *Netns) SetTracer(t packet.Tracer, node string) {
 	n.tracer = t
 	if node != "" {
@@ -189,7 +196,7 @@ func (n *Netns) SetTracer(t packet.Tracer, node string) {
 	}
 }
 
-// step records in the trace what happened to a packet. Who has to build the text checks first that there is a tracer.
+// step adds a step to the trace, if tracing is on. Callers should check n.tracer first if text is costly to build.
 func (n *Netns) step(where, text string) {
 	if n.tracer != nil {
 		n.tracer.Step(packet.TraceStep{Node: n.node, Where: where, Text: text})
@@ -218,7 +225,7 @@ func (n *Netns) emitEvent(e any) {
 
 func (n *Netns) now() time.Time { return n.cfg.Now() }
 
-// famIndex returns the index of an address's family in Netns.ip.
+// famIndex returns ipv4 or ipv6, the index of a's family in per-family arrays such as Netns.ip.
 func famIndex(a netip.Addr) int {
 	if a.Is4() {
 		return 0
@@ -233,15 +240,15 @@ func (n *Netns) state(f host.Family) *ipState {
 	return n.ip[1]
 }
 
-// NextDeadline returns when Tick has something to do: to ask a neighbour again that has not answered. Conntrack entries
-// need no Tick to expire.
+// NextDeadline returns the time at which Tick should next be called to probe a neighbour, or false if no probe is
+// scheduled. Conntrack entries expire without Tick.
 func (n *Netns) NextDeadline() (time.Time, bool) { return n.neigh.nextDeadline() }
 
-// Tick does what is due by now.
+// Tick runs the neighbour timers that have expired.
 func (n *Netns) Tick() { n.q.Run(func() { n.tickNeighbours() }) }
 
-// toolError is an error in the exact words of a Linux tool or system call.
+// toolError is an error with the exact message of a Linux tool or system call.
 type toolError string
 
-// Error returns the words.
+// Error returns the message.
 func (s toolError) Error() string { return string(s) }

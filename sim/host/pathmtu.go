@@ -8,7 +8,7 @@ import (
 // pathMTULife is how long a namespace remembers the MTU of the path to an address (net.ipv4.route.mtu_expires).
 const pathMTULife = 600 * time.Second
 
-// pathMTUCache has the path MTU of addresses, as far as ICMP errors have told the namespace.
+// pathMTUCache holds the path MTUs that the namespace has learnt from ICMP errors, by destination.
 type pathMTUCache map[netip.Addr]pathMTU
 
 type pathMTU struct {
@@ -22,7 +22,7 @@ func (p pathMTUCache) learn(dst netip.Addr, bytes int, now time.Time) {
 	}
 }
 
-// mtu returns the MTU of the path to an address, maxPacket if nothing is known.
+// mtu returns the cached path MTU for dst, or maxPacket if there is no unexpired entry.
 func (p pathMTUCache) mtu(dst netip.Addr, now time.Time) int {
 	if e, ok := p[dst]; ok && now.Before(e.expires) {
 		return e.bytes

@@ -1,21 +1,22 @@
 package host
 
-// peekLog has what packets changed in a namespace since BeginPeek, so that EndPeek can undo it.
+// peekLog is the undo log of a peek. It records the state that packets have changed since BeginPeek.
 type peekLog struct {
 	conns    []*conn
-	neigh    map[neighKey]*neighbour // the entries as they were before; nil: there was none
+	neigh    map[neighKey]*neighbour // the previous entries; nil if an entry did not exist
 	sessions []session
-	recent   recentLists // as they were before; nil: unchanged
+	recent   recentLists // the previous lists; nil if unchanged
 }
 
-// BeginPeek begins to record what packets change: connections, neighbours, and TCP sessions of listeners.
+// BeginPeek starts a peek, in which packets can be sent without lasting effects. Until EndPeek, the namespace records
+// new conntrack entries and TCP sessions, and changes to neighbours and to the lists of -m recent.
 func (n *Netns) BeginPeek() { n.peek = &peekLog{} }
 
-// Peeking reports whether a peek has begun and not ended.
+// Peeking reports whether BeginPeek has been called without a matching EndPeek.
 func (n *Netns) Peeking() bool { return n.peek != nil }
 
-// EndPeek undoes what packets have changed since BeginPeek. In between no time may pass, and nothing but packets may
-// change the namespace.
+// EndPeek undoes the changes recorded since BeginPeek. Between the two calls, virtual time must not advance, and only
+// packets may change the namespace.
 func (n *Netns) EndPeek() {
 	p := n.peek
 	n.peek = nil
@@ -44,7 +45,8 @@ func (n *Netns) EndPeek() {
 	}
 }
 
-// saveNeighbourForPeek records a neighbour entry before it is changed, if a peek is in progress.
+// saveNeighbourForPeek saves the neighbour entry k so that EndPeek can restore it. Call it before changing the entry.
+// It does nothing outside a peek, or if the entry is already saved.
 func (n *Netns) saveNeighbourForPeek(k neighKey) {
 	p := n.peek
 	if p == nil {

@@ -9,7 +9,7 @@ import (
 	"towtank/datapath/host"
 )
 
-// Route types that agents do not make.
+// Route types that agents never create.
 const (
 	typeLocal       host.RouteType = "local"
 	typeBroadcast   host.RouteType = "broadcast"
@@ -20,15 +20,15 @@ const (
 
 const tableDefault = 253
 
-// route is a route of a table.
+// route is an entry of a routing table.
 type route struct {
 	host.Route
 	link *Link // nil for routes without a device
-	mtu  int   // bytes; 0: that of the link
+	mtu  int   // in bytes; 0 means the MTU of the link
 }
 
-// fib is one routing table of one family. It has a hash table for each prefix length in use: so the cost of a lookup
-// depends on the number of lengths, and not on the number of routes.
+// fib is one routing table of one family. It has a hash table for each prefix length in use, so the cost of a lookup
+// depends on the number of lengths rather than the number of routes.
 type fib struct {
 	st    *ipState
 	byLen [129]map[netip.Addr][]*route // by masked address; each bucket by metric, then age
@@ -69,7 +69,7 @@ func (t *fib) add(r *route) {
 	}
 }
 
-// remove deletes those routes to dst that match, and returns how many.
+// remove deletes the routes to dst for which match returns true, and returns their number.
 func (t *fib) remove(match func(*route) bool, dst netip.Prefix) int {
 	m := t.byLen[dst.Bits()]
 	list, ok := m[dst.Addr()]
@@ -105,7 +105,7 @@ func (t *fib) remove(match func(*route) bool, dst netip.Prefix) int {
 	return removed
 }
 
-// all returns the routes in the order of their destinations: by address, then by prefix length, the longest last.
+// all returns the routes, ordered by destination address, then by ascending prefix length, then by metric.
 func (t *fib) all() []*route {
 	var out []*route
 	for _, l := range t.lens {
@@ -125,14 +125,14 @@ func (t *fib) all() []*route {
 	return out
 }
 
-// deleteRoutesOf deletes those routes by a link that match. If the link has none, it need not look through the tables.
+// deleteRoutesOf deletes the routes through l for which match returns true. It skips the scan if l has no routes.
 func (st *ipState) deleteRoutesOf(l *Link, match func(*route) bool) {
 	if l.routeCount > 0 {
 		st.deleteRoutes(func(r *route) bool { return r.link == l && match(r) })
 	}
 }
 
-// deleteRoutes deletes the routes of all tables that match.
+// deleteRoutes deletes the routes for which match returns true from all tables, and returns their number.
 func (st *ipState) deleteRoutes(match func(*route) bool) int {
 	n := 0
 	//determinism:ignore match only looks, and each table is changed by itself
@@ -216,12 +216,12 @@ func formatPrefix(p netip.Prefix) string {
 	return p.String()
 }
 
-// flow has the properties of a packet that the choice of its route depends on.
+// flow holds the properties of a packet that determine its route.
 type flow struct {
 	dst, src netip.Addr
 	mark     uint32
-	iif      string // link that it came in by; lo for packets of the namespace itself
-	oif      *Link  // if set, only routes by this link count
+	iif      string // the incoming link; lo for locally generated packets
+	oif      *Link  // if set, routes through other links are skipped
 }
 
 var (
@@ -233,7 +233,8 @@ var (
 	errNotAllowed  = toolError("Operation not permitted")
 )
 
-// lookup returns the route of a packet. It looks into the tables in the order of the policy rules.
+// lookup returns the route for f, searching the tables in the order of the policy rules. For a blackhole, unreachable
+// or prohibit route, it returns both the route and the corresponding error.
 func (n *Netns) lookup(f flow) (*route, error) {
 	st := n.ip[famIndex(f.dst)]
 	var accept func(*route) bool
@@ -289,7 +290,7 @@ func routeText(r *route) string {
 	return s
 }
 
-// nextHop returns the gateway of the route, or, without one, dst itself: the packet is sent to its MAC.
+// nextHop returns the route's gateway, or dst itself if the route has no gateway.
 func (r *route) nextHop(dst netip.Addr) netip.Addr {
 	if r.Via.IsValid() {
 		return r.Via
@@ -297,8 +298,8 @@ func (r *route) nextHop(dst netip.Addr) netip.Addr {
 	return dst
 }
 
-// addRoute checks a route as the kernel does, and adds it. If there is one with the same destination and metric, it is
-// replaced with replace, and else an error.
+// addRoute validates o as the kernel does, and adds it. If the table has a route with the same destination and metric,
+// addRoute replaces that route if replace is set, and returns an error otherwise.
 func (n *Netns) addRoute(o host.Route, replace bool) error {
 	st := n.ip[famIndex(o.Dst.Addr())]
 	r := &route{Route: o}
@@ -358,8 +359,8 @@ func (n *Netns) addRoute(o host.Route, replace bool) error {
 	return nil
 }
 
-// onLink reports whether the table of a new route has a direct route to its gateway by the link. The kernel looks there
-// before it asks the policy rules.
+// onLink reports whether the table of the new route o has a direct route through l to o's gateway. The kernel checks
+// that table before it consults the policy rules.
 func (st *ipState) onLink(o host.Route, l *Link) bool {
 	t := st.tables[o.Table]
 	if t == nil {
@@ -376,7 +377,7 @@ func errGateway(via netip.Addr) error {
 	return errNoHost
 }
 
-// AddRoute adds a route in the name of somebody else than the agent. Proto 0 stands for boot, as with `ip route add`.
+// AddRoute adds a route that the agent does not own. A zero Proto means "boot", as with `ip route add`.
 func (n *Netns) AddRoute(o host.Route) error {
 	if o.Proto == 0 {
 		o.Proto = protoBoot

@@ -8,24 +8,24 @@ import (
 	"towtank/sim/packet"
 )
 
-// Handler returns the answer to a packet that a listener got; nil for none. Addresses, ports, protocol, flags and trace
-// are filled in if the handler leaves them zero.
+// Handler returns a listener's reply to the packet in, or nil for no reply. If the handler leaves the reply's
+// addresses, ports, protocol, TCP flags or trace zero, they are filled in from the request.
 type Handler func(in *packet.Packet) *packet.Packet
 
 type listenKey struct {
 	proto uint8
 	port  uint16
-	addr  netip.Addr // invalid: all
+	addr  netip.Addr // if invalid, all addresses
 }
 
 type session struct {
 	local, remote netip.AddrPort
 }
 
-// client is the socket of a client. As in Linux, several can have the same port if each is connected to another remote
-// end.
+// client is a client socket. As in Linux, several sockets can share a local port if they are connected to different
+// remote ends.
 type client struct {
-	remote  netip.AddrPort // invalid: not connected
+	remote  netip.AddrPort // invalid if the socket is not connected
 	local   netip.Addr     // the source of its packets; invalid until a connected socket has sent one
 	receive func(*packet.Packet)
 }
@@ -33,23 +33,25 @@ type client struct {
 // sockets are the namespace's listeners and client sockets.
 type sockets struct {
 	listeners map[listenKey]Handler
-	clients   map[listenKey][]*client // in the order in which they were made
-	// sessions are the TCP connections of listeners: true while established, false while the last ACK is missing.
+	clients   map[listenKey][]*client // in order of creation
+	// sessions holds the TCP connections of listeners. The value is true while the connection is established, and false
+	// after a FIN, until the last ACK arrives.
 	sessions map[session]bool
 	gate     Gate
 }
 
-// Gate decides which handler serves a port, given the listener there, which may be nil. A nil result closes the port.
+// Gate chooses the handler for a port. listener is the handler registered with Listen, or nil if there is none. A nil
+// result means that the port is closed.
 type Gate func(proto uint8, port uint16, listener Handler) Handler
 
-// SetGate sets the gate that is asked about every port.
+// SetGate installs g, which is consulted for each port lookup unless a listener is bound to the specific address.
 func (n *Netns) SetGate(g Gate) { n.socks.gate = g }
 
 func newSockets() sockets {
 	return sockets{map[listenKey]Handler{}, map[listenKey][]*client{}, map[session]bool{}, nil}
 }
 
-// reboot ends all connections and client sockets. Listeners stay: their processes start again.
+// reboot discards all connections and client sockets. It keeps the listeners, as if their processes had restarted.
 func (s *sockets) reboot() {
 	s.clients = map[listenKey][]*client{}
 	s.sessions = map[session]bool{}
@@ -58,14 +60,14 @@ func (s *sockets) reboot() {
 // Echo is a Handler that sends the payload back.
 func Echo(in *packet.Packet) *packet.Packet { return &packet.Packet{Payload: in.Payload} }
 
-// Listen serves a port on all addresses. For TCP, the handler is called for each SYN, and answers it with the SYN+ACK;
-// then for each packet of the connection with PSH or a payload. A second Listen on the port replaces the handler; nil
-// closes the port.
+// Listen serves port on all addresses with fn. For TCP, fn is called for each SYN, and its reply becomes the SYN+ACK.
+// It is then called for each packet of the connection that has PSH or a payload. Calling Listen again for the port
+// replaces the handler, and a nil fn closes the port.
 func (n *Netns) Listen(proto uint8, port uint16, fn Handler) {
 	n.ListenOn(netip.Addr{}, proto, port, fn)
 }
 
-// ListenOn is Listen on one address.
+// ListenOn is like Listen, but serves only the address addr.
 func (n *Netns) ListenOn(addr netip.Addr, proto uint8, port uint16, fn Handler) {
 	k := listenKey{proto, port, addr}
 	if fn == nil {
@@ -75,16 +77,18 @@ func (n *Netns) ListenOn(addr netip.Addr, proto uint8, port uint16, fn Handler) 
 	n.socks.listeners[k] = fn
 }
 
-// Bind opens a client socket on a local port; for ICMP, port is the identifier of echo requests. fn gets everything
-// that comes back to it: SYN+ACK, RST, data, echo replies, and ICMP errors about its packets. The namespace
-// acknowledges a SYN or FIN itself. closeSocket closes the socket, and reports whether there still was one: a reboot
-// ends all. It sends nothing.
+// Bind opens a client socket on a local port. For ICMP, port is the identifier of the echo requests. fn receives every
+// packet for the socket: SYN+ACK, RST, data, echo replies, and ICMP errors about its packets. The namespace itself
+// acknowledges a SYN or FIN.
+//
+// closeSocket closes the socket without sending anything. It returns false if the socket was already closed, for
+// example by a reboot.
 func (n *Netns) Bind(proto uint8, port uint16, fn func(in *packet.Packet)) (closeSocket func() bool, err error) {
 	return n.Connect(proto, port, netip.AddrPort{}, fn)
 }
 
-// Connect is Bind for a socket that is connected to one remote end; for ICMP, the port of remote is 0. Sockets with
-// different remote ends can have the same local port.
+// Connect is like Bind, but the socket is connected to remote. For ICMP, the port of remote is 0. Sockets with
+// different remote ends can share a local port.
 func (n *Netns) Connect(proto uint8, port uint16, remote netip.AddrPort,
 	fn func(in *packet.Packet)) (closeSocket func() bool, err error) {
 	k := listenKey{proto: proto, port: port}
@@ -107,8 +111,8 @@ func (n *Netns) Connect(proto uint8, port uint16, remote netip.AddrPort,
 	}, nil
 }
 
-// clientReceiver returns the function of the client socket that gets a packet from remote to local, or nil. A connected socket
-// accepts only its own five-tuple.
+// clientReceiver returns the receive callback of the client socket for a packet from remote to local, or nil if there
+// is no such socket. A connected socket accepts only its own five-tuple.
 func (s *sockets) clientReceiver(proto uint8, local, remote netip.AddrPort) func(*packet.Packet) {
 	for _, c := range s.clients[listenKey{proto: proto, port: local.Port()}] {
 		if !c.remote.IsValid() || (c.remote == remote && (!c.local.IsValid() || c.local == local.Addr())) {
@@ -118,7 +122,8 @@ func (s *sockets) clientReceiver(proto uint8, local, remote netip.AddrPort) func
 	return nil
 }
 
-// pingReceiver returns the function of the socket that gets an echo reply, or nil. Linux compares only the identifier.
+// pingReceiver returns the receive callback of the socket for the echo reply p, or nil. If no socket matches the
+// addresses, it uses the newest socket with p's identifier, because Linux compares only the identifier.
 func (s *sockets) pingReceiver(p *packet.Packet) func(*packet.Packet) {
 	if take := s.clientReceiver(p.Proto, netip.AddrPortFrom(p.Dst, p.ICMPID), netip.AddrPortFrom(p.Src, 0)); take != nil {
 		return take
@@ -129,10 +134,10 @@ func (s *sockets) pingReceiver(p *packet.Packet) func(*packet.Packet) {
 	return nil
 }
 
-// noteSource gives a connected socket the source address of a packet that it sends.
+// noteSource records the source address of the outgoing packet p as the local address of its connected socket.
 func (s *sockets) noteSource(p *packet.Packet) {
 	if p.TCPFlags&packet.RST != 0 {
-		return // it may refuse a packet that was for another address
+		return // the RST may be rejecting a packet that was sent to another local address
 	}
 	for _, c := range s.clients[listenKey{proto: p.Proto, port: p.SrcPort}] {
 		if c.remote == netip.AddrPortFrom(p.Dst, p.DstPort) {
@@ -152,7 +157,8 @@ func (s *sockets) listener(proto uint8, port uint16, addr netip.Addr) Handler {
 	return h
 }
 
-// deliverToSocket passes a packet to the client or listener that it is for, or refuses it.
+// deliverToSocket passes a local packet to its WireGuard link, client socket or listener. If the port is closed, it
+// replies with a TCP reset or an ICMP error.
 func (n *Netns) deliverToSocket(skb *skBuff) {
 	p := skb.p
 	skb.delivered = true
@@ -176,7 +182,7 @@ func (n *Netns) deliverToSocket(skb *skBuff) {
 		}
 		h := n.socks.listener(p.Proto, p.DstPort, p.Dst)
 		if h == nil {
-			// Real SCTP answers ABORT; here it is the same as with UDP.
+			// Real SCTP replies with ABORT, but the model treats it like UDP.
 			n.drop("local", fmt.Sprintf("nobody listens on %s port %d", packet.ProtoName(p.Proto), p.DstPort))
 			if skb.family == 0 {
 				n.icmpError(skb, packet.ICMPUnreachable, 3)
@@ -239,7 +245,8 @@ func (n *Netns) tcpSocket(skb *skBuff) {
 	s := session{netip.AddrPortFrom(p.Dst, p.DstPort), netip.AddrPortFrom(p.Src, p.SrcPort)}
 	if fn := n.socks.clientReceiver(p.Proto, s.local, s.remote); fn != nil && p.TCPFlags&(packet.SYN|packet.ACK) != packet.SYN {
 		fn(p)
-		// The model has no windows. An empty acknowledgement that belongs to no exchange counts as outside the window.
+		// The model has no TCP windows. It treats an empty ACK that belongs to no exchange as outside the window, and
+		// acknowledges it.
 		stray := p.TCPFlags == packet.ACK && p.Trace == 0 && p.Ack == 0 && p.Payload == ""
 		if p.TCPFlags&(packet.SYN|packet.FIN) != 0 || stray {
 			ack := &packet.Packet{
@@ -279,7 +286,8 @@ func (n *Netns) tcpSocket(skb *skBuff) {
 	}
 }
 
-// reply fills in what a handler has left out of its answer, and sends it.
+// reply sends a, a handler's reply to skb, after filling in its zero fields from skb. flags are the default TCP flags.
+// A nil a sends nothing.
 func (n *Netns) reply(skb *skBuff, a *packet.Packet, flags uint8) {
 	if a == nil {
 		return
@@ -312,7 +320,7 @@ func (n *Netns) reply(skb *skBuff, a *packet.Packet, flags uint8) {
 	n.respond(a)
 }
 
-// Listens reports whether something listens on an address and port.
+// Listens reports whether a listener serves the address and port at for the protocol proto.
 func (n *Netns) Listens(at netip.AddrPort, proto uint8) bool {
 	return n.socks.listener(proto, at.Port(), at.Addr()) != nil
 }

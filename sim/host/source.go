@@ -6,7 +6,7 @@ import (
 	"towtank/datapath/host"
 )
 
-// source returns the source address of packets that the namespace sends to dst by a route.
+// source returns the source address for locally generated packets to dst that use the route r.
 func (n *Netns) source(r *route, dst netip.Addr) netip.Addr {
 	if r.Src.IsValid() {
 		return r.Src
@@ -17,8 +17,9 @@ func (n *Netns) source(r *route, dst netip.Addr) netip.Addr {
 	return n.addressFor(r.link, r.nextHop(dst), dst)
 }
 
-// addressFor returns the source address for packets to dst that leave by a link, as inet_select_addr (IPv4) and RFC
-// 6724 (IPv6) choose it; MASQUERADE uses the same. It is invalid if the namespace has no address of the family.
+// addressFor chooses the source address for packets to dst that leave through l towards hop. It follows
+// inet_select_addr for IPv4, and RFC 6724 for IPv6. MASQUERADE uses the same choice. The result is invalid if the
+// namespace has no suitable address.
 func (n *Netns) addressFor(l *Link, hop, dst netip.Addr) netip.Addr {
 	if dst.Is4() {
 		return n.source4(l, hop)
@@ -26,8 +27,8 @@ func (n *Netns) addressFor(l *Link, hop, dst netip.Addr) netip.Addr {
 	return n.source6(l, dst)
 }
 
-// source4 returns the first primary address of the link whose subnet has the next hop; else the first primary address
-// of the link; else that of any other link.
+// source4 chooses an IPv4 source address. It prefers the first primary address of l whose subnet contains hop, then the
+// first primary address of l, and then the first primary address of any other link except lo.
 func (n *Netns) source4(l *Link, hop netip.Addr) netip.Addr {
 	var first netip.Addr
 	try := func(l *Link) bool {
@@ -61,9 +62,9 @@ func (n *Netns) source4(l *Link, hop netip.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
-// source6 follows these rules of RFC 6724, section 5: 1 (the destination itself), 3 (not deprecated), 5 (on the
-// outgoing link) and 8 (longest common prefix, at most as long as that of the address). Among equals, the newest
-// address wins.
+// source6 chooses the IPv6 source address for packets to dst that leave through l. It applies these rules of RFC 6724,
+// section 5: 1 (prefer dst itself), 3 (avoid deprecated addresses), 5 (prefer the outgoing link) and 8 (prefer the
+// longest common prefix, up to the address's own prefix length). In a tie, the last link's newest address wins.
 func (n *Netns) source6(l *Link, dst netip.Addr) netip.Addr {
 	var best *address
 	var bestScore [4]int
@@ -149,7 +150,8 @@ func (n *Netns) addrType(a netip.Addr, on *Link) string {
 	return "UNICAST"
 }
 
-// SourceTo returns the address with which a process here sends to dst if it chooses none, invalid if there is no way.
+// SourceTo returns the source address that an unbound socket would use for dst. The result is invalid if there is no
+// route or no suitable address.
 func (n *Netns) SourceTo(dst netip.Addr) netip.Addr {
 	r, err := n.lookup(flow{dst: dst, iif: "lo"})
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"towtank/datapath/host"
 )
 
-// recentLists are the lists of -m recent by name, each with its oldest entry first. A list is replaced, never changed,
-// so that a peek can keep the old one.
+// recentLists holds the address lists of the iptables match -m recent, by list name and with the oldest entry first. A
+// list is replaced rather than modified, so that a peek can keep the old version.
 type recentLists map[string][]recentEntry
 
 type recentEntry struct {
@@ -42,7 +42,7 @@ func (n *Netns) matchRecent(m host.MatchRecent, source netip.Addr) bool {
 	return true
 }
 
-// dropUnusedRecentLists deletes the lists that no rule names any more, as the kernel does.
+// dropUnusedRecentLists deletes the lists of -m recent that no rule refers to any more, as the kernel does.
 func (n *Netns) dropUnusedRecentLists() {
 	if len(n.recent) == 0 {
 		return
@@ -64,10 +64,12 @@ func (n *Netns) dropUnusedRecentLists() {
 	maps.DeleteFunc(n.recent, func(name string, _ []recentEntry) bool { return !used[name] })
 }
 
-// Reseed makes the random choices of -m statistic, and random ports, depend on a seed.
+// Reseed replaces the namespace's random generator by one with the given seed. The generator decides -m statistic
+// matches, and random ports and MAC addresses.
 func (n *Netns) Reseed(seed uint64) { n.rand = rand.New(rand.NewPCG(seed, 0)) }
 
-// packetRand returns the random numbers for a packet. A peek has its own, so that it does not change later choices.
+// packetRand returns the random generator for decisions about packets. During a peek it returns a separate generator,
+// so that the peek does not affect later decisions.
 func (n *Netns) packetRand() *rand.Rand {
 	if n.peek == nil {
 		return n.rand
@@ -81,7 +83,7 @@ func (n *Netns) packetRand() *rand.Rand {
 // AddCounter creates an nfacct counter, so that rules can name it. The model does not count packets.
 func (n *Netns) AddCounter(name string) { n.counters[name] = true }
 
-// DeleteConntrack deletes entries that DumpConntrack has returned, and returns how many still existed.
+// DeleteConntrack deletes the given entries, as returned by DumpConntrack, and returns how many of them still existed.
 func (n *Netns) DeleteConntrack(entries []datapath.ConntrackEntry) int {
 	count := 0
 	for _, c := range n.ct.live(n.now()) {

@@ -10,10 +10,10 @@ import (
 	"towtank/sim/internal/netfilter"
 )
 
-// The sysctls that exist here, with their defaults. Some of them change nothing in the model, and are there because
-// agents and people set them.
+// The modelled sysctls, with their defaults. Some have no effect in the model, and exist only because agents and users
+// set them.
 var (
-	// linkSettings are those of each link: net.ipv4.conf.LINK.…, net.ipv6.conf.LINK.….
+	// linkSettings are the per-link sysctls of each family: net.ipv4.conf.LINK.* and net.ipv6.conf.LINK.*.
 	linkSettings = [2]map[string]int{
 		{
 			"rp_filter": 0, "arp_ignore": 0, "arp_announce": 0, "arp_accept": 0, "promote_secondaries": 0,
@@ -25,7 +25,7 @@ var (
 		{"forwarding": 0, "proxy_ndp": 0, "accept_dad": 1, "dad_transmits": 1, "accept_ra": 1, "autoconf": 1,
 			"accept_redirects": 1, "keep_addr_on_down": 0, proxyDelay: 80},
 	}
-	// globalSettings are all others, but for the timeouts of conntrack.
+	// globalSettings are the remaining sysctls, except for the conntrack timeouts in netfilter.Defaults.
 	globalSettings = map[string]int{
 		"net.ipv4.ip_forward":                       0,
 		"net.ipv4.ip_nonlocal_bind":                 0,
@@ -37,7 +37,7 @@ var (
 	}
 )
 
-// proxyDelay is below neigh, not below conf.
+// proxyDelay is the only per-link sysctl here that is under net.ipv*.neigh instead of net.ipv*.conf.
 const proxyDelay = "proxy_delay"
 
 func directoryOf(setting string) string {
@@ -60,8 +60,8 @@ func (n *Netns) bootSysctls() {
 	}
 }
 
-// confMax returns the larger of a link's value and that of "all". This is how the kernel combines them for rp_filter,
-// arp_ignore and arp_announce; for settings that are 0 or 1 it means that either is enough.
+// confMax returns the larger of a sysctl's values for l and for "all". This is how the kernel combines them for
+// rp_filter, arp_ignore and arp_announce. For boolean settings, it amounts to a logical OR.
 func (n *Netns) confMax(l *Link, family int, setting string) int {
 	all := n.linkConfByScope["4/all"]
 	if family == 1 {
@@ -70,7 +70,7 @@ func (n *Netns) confMax(l *Link, family int, setting string) int {
 	return max(all[setting], l.conf[family][setting])
 }
 
-// locateSysctl returns the map that has a sysctl, and its key there.
+// locateSysctl returns the map that stores the named sysctl, and the sysctl's key in that map.
 func (n *Netns) locateSysctl(name string) (m map[string]int, key string, err error) {
 	name = strings.TrimSpace(name)
 	if _, ok := n.conf[name]; ok {
@@ -98,7 +98,7 @@ func (n *Netns) locateSysctl(name string) (m map[string]int, key string, err err
 	return m, w[4], nil
 }
 
-// Sysctl returns the value of a setting.
+// Sysctl returns the value of the named sysctl, or an error if it is not modelled.
 func (n *Netns) Sysctl(name string) (string, error) {
 	m, key, err := n.locateSysctl(name)
 	if err != nil {
@@ -107,8 +107,8 @@ func (n *Netns) Sysctl(name string) (string, error) {
 	return strconv.Itoa(m[key]), nil
 }
 
-// SetSysctl changes a setting. As in Linux, net.ipv4.conf.all.forwarding, which is the same as net.ipv4.ip_forward,
-// sets the forwarding of every link.
+// SetSysctl sets the named sysctl. As in Linux, net.ipv4.conf.all.forwarding is an alias of net.ipv4.ip_forward, and
+// setting it or net.ipv6.conf.all.forwarding sets forwarding on every link.
 func (n *Netns) SetSysctl(name, value string) error {
 	m, key, err := n.locateSysctl(name)
 	if err != nil {
@@ -140,7 +140,7 @@ func (n *Netns) setForwarding(family, v int) {
 	}
 }
 
-// sysctlNames returns every name, sorted.
+// sysctlNames returns the sorted names of all sysctls, including the per-link ones.
 func (n *Netns) sysctlNames() []string {
 	names := slices.Sorted(maps.Keys(n.conf))
 	for i, f := range []string{"ipv4", "ipv6"} {

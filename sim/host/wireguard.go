@@ -14,10 +14,12 @@ import (
 	"towtank/sim/packet"
 )
 
-// wireGuard is a WireGuard link without cryptography. A packet is sealed for the peer that has its destination. The
-// receiver unseals it if it has the key that it was sealed for, and the sender is a peer that may use its source.
+// wireGuard models a WireGuard link without cryptography. An outgoing packet is sealed (wrapped in a packet.Sealed) for
+// the peer whose allowed IPs contain its destination. The receiver unseals it if it was sealed for the receiver's key,
+// and if its source is in the sender's allowed IPs.
 //
-// Handshakes are packets too, but they only feed the facts that the agent gets: data does not wait for one.
+// Handshakes are sent as packets too, but they only update the status that the agent receives. Data does not wait for a
+// handshake.
 type wireGuard struct {
 	key       string
 	port      uint16
@@ -31,7 +33,7 @@ type wireGuardPeer struct {
 	handshake time.Time
 }
 
-// Times of WireGuard's protocol: REKEY_TIMEOUT and REKEY_AFTER_TIME.
+// Timers of the WireGuard protocol: REKEY_TIMEOUT and REKEY_AFTER_TIME.
 const (
 	HandshakeRetry = 5 * time.Second
 	rekeyAfter     = 120 * time.Second
@@ -57,7 +59,7 @@ func (w *wireGuard) peer(key string) *wireGuardPeer {
 	return nil
 }
 
-// peerFor returns the peer that an address is allowed for, nil if there is none.
+// peerFor returns the peer whose allowed IPs are the longest match for a, or nil if none matches.
 func (w *wireGuard) peerFor(a netip.Addr) *wireGuardPeer {
 	if i := slices.IndexFunc(w.allowed, func(x host.AllowedIP) bool { return x.Prefix.Contains(a) }); i >= 0 {
 		return w.peer(w.allowed[i].PublicKey)
@@ -65,7 +67,8 @@ func (w *wireGuard) peerFor(a netip.Addr) *wireGuardPeer {
 	return nil
 }
 
-// ensurePeer returns a peer, and creates it if it is missing. Linux ignores a peer with the link's own key: that gives nil.
+// ensurePeer returns the peer with the public key key, creating it if necessary. It returns nil for the link's own key,
+// because Linux ignores such a peer.
 func (w *wireGuard) ensurePeer(key, link string) *wireGuardPeer {
 	if key == w.key {
 		return nil
@@ -78,7 +81,8 @@ func (w *wireGuard) ensurePeer(key, link string) *wireGuardPeer {
 	return w.peers[i]
 }
 
-// wireGuardOf returns the link that an op is for. Without the link there is nothing to delete, and no error.
+// wireGuardOf returns the named WireGuard link. If the link is missing, it returns an error, unless del is set: a
+// deletion then has nothing to do, and both results are nil.
 func (n *Netns) wireGuardOf(name string, del bool) (*Link, error) {
 	if l := n.links[name]; l != nil && l.wireGuard != nil {
 		return l, nil
@@ -130,7 +134,8 @@ func (w *wireGuard) dump(out []datapath.Object) []datapath.Object {
 	return out
 }
 
-// WireGuard returns the facts of the namespace's WireGuard link. They are zero if there is none.
+// WireGuard returns the last reported status of the namespace's WireGuard link, or the zero value if there is no such
+// link.
 func (n *Netns) WireGuard() datapath.WireGuardEvent {
 	for _, l := range n.byIndex {
 		if l.wireGuard != nil {
@@ -176,7 +181,8 @@ func (n *Netns) keepAlive(l *Link, p *wireGuardPeer) {
 	}
 }
 
-// seal takes a packet that the namespace routes to a WireGuard link.
+// seal wraps p, which was routed to the WireGuard link l, and sends it to the peer for its destination. It drops p if
+// there is no such peer, or if the peer has no endpoint.
 func (n *Netns) seal(l *Link, p *packet.Packet) {
 	peer := l.wireGuard.peerFor(p.Dst)
 	if peer == nil || !peer.Endpoint.IsValid() {
@@ -190,7 +196,8 @@ func (n *Netns) seal(l *Link, p *packet.Packet) {
 	n.sendSealed(l.wireGuard, peer.Endpoint, &packet.Sealed{To: peer.PublicKey, Packet: p})
 }
 
-// sendSealed sends a packet of WireGuard. Linux does not set DF, and fragments it if it must.
+// sendSealed sends s in a UDP packet to the endpoint to. Like Linux, it does not set DF, so the packet may be
+// fragmented.
 func (n *Netns) sendSealed(w *wireGuard, to netip.AddrPort, s *packet.Sealed) {
 	if !to.IsValid() {
 		return
@@ -205,7 +212,8 @@ func (n *Netns) sendSealed(w *wireGuard, to netip.AddrPort, s *packet.Sealed) {
 	n.sendDeferred(n.newSKB(outer))
 }
 
-// unseal takes a packet for the port of a WireGuard link. It reports whether there is such a link.
+// unseal processes the UDP packet outer if a WireGuard link is up on its destination port, and reports whether there is
+// such a link. It answers handshakes, passes valid inner packets to IP input, and drops anything else.
 func (n *Netns) unseal(outer *packet.Packet) bool {
 	i := slices.IndexFunc(n.byIndex, func(l *Link) bool {
 		return l.wireGuard != nil && l.up && l.wireGuard.port == outer.DstPort

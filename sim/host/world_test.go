@@ -14,7 +14,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// world has a clock, a queue of packets, and namespaces that can make veths to each other.
+// world is the test fixture: a clock, a packet queue, and namespaces that can be connected by veths.
 type world struct {
 	t     *testing.T
 	now   time.Time
@@ -65,7 +65,7 @@ func (w *world) exec(n *Netns, cmd string) string {
 	return out
 }
 
-// advance lets time pass second by second, with what namespaces do by themselves.
+// advance moves the clock forward by d in steps of one second, and runs the timers of all namespaces at each step.
 func (w *world) advance(d time.Duration) {
 	for end := w.now.Add(d); w.now.Before(end); {
 		w.now = w.now.Add(time.Second)
@@ -136,8 +136,8 @@ func parseAny(text string) (datapath.Object, error) {
 	return host.Parse(kind, text)
 }
 
-// probe sends one packet and returns what the client got: "ok SOURCE>TO PAYLOAD" of the answer,
-// "rst", "icmp TYPE/CODE from A", or "drop".
+// probe sends one packet and describes the client's result: "ok from SOURCE PAYLOAD", "rst from SOURCE", "icmp
+// TYPE/CODE from SOURCE", "error TEXT" or "drop".
 func (w *world) probe(from *Netns, proto uint8, dst string, port uint16) string {
 	w.t.Helper()
 	return w.send(from, &packet.Packet{Dst: netip.MustParseAddr(dst), Proto: proto, DstPort: port})
@@ -189,7 +189,7 @@ func (w *world) send(from *Netns, p *packet.Packet) string {
 	return got
 }
 
-// replyWithAddresses is a handler whose answer names the source that it saw.
+// replyWithAddresses is a Handler that replies with the source and destination of the request.
 func replyWithAddresses(in *packet.Packet) *packet.Packet {
 	return &packet.Packet{Payload: "src=" + in.Src.String() + " dst=" + in.Dst.String()}
 }

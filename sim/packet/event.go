@@ -7,8 +7,9 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Event is the typed form of a TraceStep. Programs switch on its type, and never read the step's text. The types are
-// those of this file, and the Drop of package netpol for a connection that policies denied. All are comparable.
+// Event is the typed form of a TraceStep. Programs should switch on its type instead of parsing the step's text. The
+// implementations are the types in this file, and netpol.Drop for a connection that policies denied. All of them are
+// comparable.
 type Event interface {
 	// String returns the text of the step.
 	String() string
@@ -24,7 +25,7 @@ type Missed struct{}
 
 func (Missed) String() string { return "miss" }
 
-// FlowDropped means that the packet ended at a flow without actions. An earlier step has that flow.
+// FlowDropped means that a flow without actions dropped the packet. An earlier step of the trace names that flow.
 type FlowDropped struct{}
 
 func (FlowDropped) String() string { return "actions=drop" }
@@ -34,12 +35,12 @@ type NoOutput struct{}
 
 func (NoOutput) String() string { return "no action sent the packet anywhere" }
 
-// SwitchDown means that a packet had to pass a switch that does not run.
+// SwitchDown means that the packet reached a switch that is not running.
 type SwitchDown struct{}
 
 func (SwitchDown) String() string { return "Open vSwitch is down" }
 
-// Unreported means that a meter kept a flow of the table from sending the packet to the agent.
+// Unreported means that the packet was not sent to the agent, because a flow in Table exceeded the rate of Meter.
 type Unreported struct {
 	Table uint8
 	Meter uint32
@@ -59,7 +60,7 @@ type Translated string
 
 func (e Translated) String() string { return string(e) }
 
-// Tunnelled means that the packet entered the tunnel to this address.
+// Tunnelled means that the packet entered a tunnel. Its value is the address of the remote end.
 type Tunnelled string
 
 func (e Tunnelled) String() string { return "to " + string(e) }
@@ -73,7 +74,7 @@ type Delivered struct {
 
 func (e Delivered) String() string { return "delivered: " + e.Packet }
 
-// OtherMAC means that a link ignored a frame that was meant for another one.
+// OtherMAC means that a link with the MAC address Link ignored a frame for the different address Frame.
 type OtherMAC struct{ Frame, Link MAC }
 
 func (e OtherMAC) String() string { return fmt.Sprintf("frame for %s, not for %s", e.Frame, e.Link) }
@@ -98,7 +99,7 @@ func (e OverMTU) String() string {
 	return fmt.Sprintf("packet of %d bytes, MTU of %s is %d", e.Bytes, e.Link, e.MTU)
 }
 
-// Partitioned means that the network between two machines is cut.
+// Partitioned means that the frame was lost because of a network partition between two machines.
 type Partitioned struct{ From, To string }
 
 func (Partitioned) String() string { return "partition" }
@@ -112,7 +113,7 @@ func (e PoweredOff) String() string { return e.Machine + " has no power" }
 type Filtered struct {
 	// Rule is the rule as iptables-save prints it, and Chain the name of its chain.
 	Rule, Chain string
-	// Blocklist is set if the rule is not the agent's, and names a source or a destination.
+	// Blocklist is set if the rule does not belong to the agent, and matches on a source or destination address.
 	Blocklist bool
 }
 
@@ -133,12 +134,13 @@ type FrameLost struct{ From, To string }
 
 func (FrameLost) String() string { return "lost" }
 
-// NoNeighbour means that a host keeps the packet until it learns the MAC address of its next hop.
+// NoNeighbour means that a host queued the packet until it learns the MAC address of the next hop, Addr.
 type NoNeighbour struct{ Addr netip.Addr }
 
 func (e NoNeighbour) String() string { return "no neighbour has replied for " + e.Addr.String() }
 
-// NoTunnelNeighbour means that a userspace switch dropped a tunnel packet, and asked for its next hop's MAC address.
+// NoTunnelNeighbour means that a userspace switch dropped a tunnel packet because it did not know the MAC address of
+// the next hop, Addr. The switch sends a request for that address.
 type NoTunnelNeighbour struct{ Addr netip.Addr }
 
 func (e NoTunnelNeighbour) String() string {
@@ -150,7 +152,7 @@ type Observed string
 
 func (e Observed) String() string { return string(e) }
 
-// StepOf returns the step for an event, with the event's text.
+// StepOf returns a TraceStep for the event e, with e.String() as its text.
 func StepOf(node, where string, e Event, drop bool) TraceStep {
 	return TraceStep{Node: node, Where: where, Text: e.String(), Event: e, Drop: drop}
 }

@@ -2,24 +2,25 @@ package packet
 
 import "towtank/internal/ground/checksum"
 
-// firstFragmentSize is how many bytes of data the first fragment has. Open vSwitch takes the first for an attack if it is
-// shorter than 1,200 bytes, in IPv6 than 1,280 (ipf.c).
+// firstFragmentSize is the number of data bytes in the first fragment. Open vSwitch treats a first fragment as an
+// attack if it is shorter than 1,200 bytes, or 1,280 bytes in IPv6 (ipf.c).
 const firstFragmentSize = 1288
 
-// Fragments cuts a frame with an IP packet in two fragments, as its sender would. id tells the fragments of one
-// packet from those of another. The frame has no IPv6 extension headers, and more than firstFragmentSize bytes behind the
-// IP header.
+// Fragments splits the IP packet in frame into two fragments, as its sender would, and returns their frames. id is the
+// IP identification of both fragments. The packet must have no IPv6 extension headers, and more than 1,288 bytes after
+// the IP header.
 func Fragments(frame []byte, id uint32) [][]byte {
 	return cutFrame(frame, id, firstFragmentSize, len(frame))
 }
 
-// FragmentsOf is Fragments for any number of fragments, whose IP packets have at most mtu bytes.
+// FragmentsOf is like Fragments, but returns as many fragments as are needed to keep each IP packet within mtu bytes.
 func FragmentsOf(frame []byte, id uint32, mtu int) [][]byte {
 	size := (mtu - ip6Header - fragHeader) &^ 7
 	return cutFrame(frame, id, size, size)
 }
 
-// cutFrame puts first bytes of data into the first fragment, and later bytes into each of the others.
+// cutFrame fragments the IP packet in frame. The parameters first and later are the data sizes, in bytes, of the first
+// fragment and of each later fragment.
 func cutFrame(frame []byte, id uint32, first, later int) (fragments [][]byte) {
 	head := ethHeader
 	if be.Uint16(frame[12:]) == 0x8100 {

@@ -22,12 +22,12 @@ const (
 	moreFrags  = 0x2000
 	dontFrag   = 0x4000
 
-	protoIPv6Fragment = 44 // what follows an IPv6 header, in a fragment
+	protoIPv6Fragment = 44 // the IPv6 Next Header value of a fragment header
 )
 
-// Marshal returns the frame as it is on a wire, with right lengths and checksums. Payload, Mark and Trace
-// are not on it: the receiver has them from elsewhere. A packet with Size set is filled up to it with zeros.
-// What Inner carries in a tunnel packet is not marshalled; that of an ICMP error is.
+// Marshal returns the frame in wire format, with correct lengths and checksums. It does not encode Payload, Mark or
+// Trace, which the receiver must obtain separately. If Size is set, the IP packet is padded with zeros to that size.
+// Inner is encoded for an ICMP error, but not for a tunnel packet.
 func Marshal(p *Packet) ([]byte, error) {
 	b := make([]byte, 0, 128)
 	b = append(append(b, p.EthDst[:]...), p.EthSrc[:]...)
@@ -155,7 +155,7 @@ func appendICMP(b []byte, p *Packet) ([]byte, error) {
 	b = append(b, p.ICMPType, p.ICMPCode, 0, 0)
 	switch {
 	case p.IsICMPError() && p.Inner != nil:
-		return appendIP(be.AppendUint32(b, uint32(p.PathMTU)), p.Inner) // of ICMP the last 16 bits
+		return appendIP(be.AppendUint32(b, uint32(p.PathMTU)), p.Inner) // ICMPv4 uses only the low 16 bits
 	case p.Proto == ProtoICMPv6 && (p.ICMPType == ICMPv6NeighSolicit || p.ICMPType == ICMPv6NeighAdvert):
 		if !p.NDTarget.Is6() {
 			return nil, fmt.Errorf("packet %s: no target address", p)
@@ -172,7 +172,7 @@ func appendICMP(b []byte, p *Packet) ([]byte, error) {
 	return be.AppendUint16(be.AppendUint16(b, p.ICMPID), p.ICMPSeq), nil
 }
 
-// checksumL4 sets length and checksum of the part after the IP header.
+// checksumL4 fills in the checksum of l4, the transport part of p, and also the length field for UDP.
 func checksumL4(l4 []byte, p *Packet) error {
 	at := 0
 	switch p.Proto {
@@ -201,7 +201,8 @@ func checksumL4(l4 []byte, p *Packet) error {
 	return nil
 }
 
-// Unmarshal reads a frame. rest is what stands after its end (padding). Size is the length of an IP packet.
+// Unmarshal parses the Ethernet frame in b. rest holds any bytes after the end of the packet, such as padding. For an
+// IP packet, p.Size is set to the length in its header.
 func Unmarshal(b []byte) (p *Packet, rest []byte, err error) {
 	if len(b) < ethHeader {
 		return nil, nil, fmt.Errorf("a frame of %d bytes has no Ethernet header", len(b))
@@ -289,7 +290,8 @@ func (p *Packet) setFrag(later, more bool) {
 	}
 }
 
-// unmarshalL4 reads what follows the IP header. In an ICMP error the packet inside may be cut after 8 bytes.
+// unmarshalL4 parses the transport header in b. It needs only 8 bytes, because an ICMP error may truncate the quoted
+// packet there.
 func (p *Packet) unmarshalL4(b []byte) error {
 	if p.Frag == 3 {
 		return nil

@@ -1,5 +1,7 @@
-// Package packet is the packet of the simulated network: one parsed value that the switch model,
-// the host model and the scenarios share. Every field is named as OVS names it where it has a name.
+// Package packet defines the packets of the simulated network, which the switch model, the host model and the scenarios
+// share. Start with Packet, a parsed Ethernet frame whose fields follow the names in OVS where possible. Queue orders
+// deliveries between devices, TraceStep and Event describe a packet's path, and Marshal and Unmarshal convert to and
+// from the wire format.
 package packet
 
 import (
@@ -59,7 +61,7 @@ const (
 	ACK
 )
 
-// ICMP types and codes that the model makes or reads.
+// ICMP and ICMPv6 types that the model sends or handles.
 const (
 	ICMPEchoReply uint8 = 0
 	// code 0 net, 1 host, 3 port, 4 fragmentation needed, 10 host prohibited, 13 admin prohibited
@@ -75,12 +77,11 @@ const (
 	ICMPv6NeighAdvert  uint8 = 136
 )
 
-// CodeFragmentationNeeded is the code of "fragmentation needed" among those of ICMPUnreachable.
+// CodeFragmentationNeeded is the ICMPUnreachable code for "fragmentation needed".
 const CodeFragmentationNeeded = 4
 
-// Packet is one Ethernet frame. A zero EthType never occurs on the wire. Packets are passed by
-// pointer and owned by whoever holds them: a device that keeps or changes a packet it does not own
-// clones it first.
+// Packet is one parsed Ethernet frame. A zero EthType never occurs on the wire. Packets are passed by pointer, and have
+// one owner at a time. A device must clone a packet that it does not own before it keeps or modifies it.
 type Packet struct {
 	EthSrc, EthDst MAC
 	EthType        uint16
@@ -114,37 +115,38 @@ type Packet struct {
 	NDTarget     netip.Addr
 	NDSLL, NDTLL MAC
 
-	// Inner is the packet inside: of a tunnel packet the frame that is carried, of an ICMP error the
-	// packet that caused it (its Ethernet part is meaningless then).
+	// Inner is the encapsulated frame of a tunnel packet, or the packet that an ICMP error quotes. The Ethernet fields
+	// of a quoted packet are meaningless.
 	Inner *Packet
 	// TunnelID is the VNI of a tunnel packet (UDP to port 6081 or 4789 with Inner set).
 	TunnelID uint64
 
 	// Sealed is the payload of a WireGuard packet.
 	Sealed *Sealed
-	// Decrypted is set on a packet that came out of WireGuard. Unauthenticated is set on a frame that came out of any
-	// other tunnel packet of the kernel, until it leaves the switch. They are for the tank's checks, not for nodes.
-	// It is also set on a packet that an external host injects from a Pod's address.
+	// Decrypted is set on a packet that arrived through WireGuard. Unauthenticated is set, until the frame leaves the
+	// switch, on a frame that the kernel datapath received through a tunnel without WireGuard. It is also set on a
+	// packet that an external host injects from a Pod's address. Both are only for the tank's checks, and must not
+	// influence nodes.
 	Decrypted, Unauthenticated bool
 
-	// PathMTU is what "fragmentation needed" and "packet too big" say of the link that a packet did not fit, in bytes.
+	// PathMTU is the next-hop MTU, in bytes, of a "fragmentation needed" or "packet too big" error.
 	PathMTU int
 
 	// Size is the length of the IP packet in bytes, headers included (0: as small as possible).
 	Size int
-	// MaxFragment is the length of the longest fragment as which the packet travels (0: it was not
-	// fragmented). The model keeps the fragments together: they are one Packet.
+	// MaxFragment is the length of the packet's longest fragment, or 0 if it was not fragmented. The model represents
+	// all fragments as one Packet.
 	MaxFragment int
 	// Payload is carried unchanged end to end; the model's applications read it.
 	Payload string
 
 	// Mark is the kernel's skb mark (OVS: pkt_mark). It never leaves a host.
 	Mark uint32
-	// CTState and CTMark are what the host's conntrack has said of a packet that goes to a kernel's switch, as ct_state
-	// and ct_mark. Flows see them until their first ct.
+	// CTState and CTMark are the ct_state and ct_mark from the host's conntrack, on a packet that enters a switch with
+	// the kernel datapath. Flows see them until the first ct action.
 	CTState, CTMark uint32
 
-	// Trace identifies the probe that the packet belongs to; answers inherit it. 0: none.
+	// Trace identifies the probe that the packet belongs to, or is 0. Replies inherit it.
 	Trace uint64
 }
 
@@ -162,10 +164,10 @@ func (p *Packet) Clone() *Packet {
 	return &q
 }
 
-// Fragmented reports whether the packet travels in fragments, of which the model keeps all together.
+// Fragmented reports whether the packet stands for several IP fragments; see MaxFragment.
 func (p *Packet) Fragmented() bool { return p.MaxFragment > 0 && p.Size > p.MaxFragment }
 
-// TooBig reports whether the packet is the error that says so of another one.
+// TooBig reports whether p is an ICMP "fragmentation needed" or ICMPv6 "packet too big" error.
 func (p *Packet) TooBig() bool {
 	return (p.Proto == ProtoICMP && p.ICMPType == ICMPUnreachable && p.ICMPCode == CodeFragmentationNeeded) ||
 		(p.Proto == ProtoICMPv6 && p.ICMPType == ICMPv6PacketTooBig)
@@ -175,13 +177,14 @@ func (p *Packet) TooBig() bool {
 const (
 	udpHeader    = 8
 	tcpHeader    = 20
-	tunnelHeader = 8 // of Geneve without options, and of VXLAN
+	tunnelHeader = 8 // for VXLAN, and for Geneve without options
 )
 
-// Errors carry as much of a packet as fits into so many bytes (RFC 1812, section 4.3.2.3; RFC 4443, section 3.1).
+// The maximum lengths of ICMP and ICMPv6 errors in bytes, including the quoted packet (RFC 1812, section 4.3.2.3; RFC
+// 4443, section 3.1).
 const maxICMPError4, maxICMPError6 = 576, 1280
 
-// Length is the length of the IP packet, or of the longest of its fragments, in bytes.
+// Length returns the length of the IP packet in bytes or, if it is fragmented, the length of its longest fragment.
 func (p *Packet) Length() int {
 	if p.Size > 0 {
 		if p.MaxFragment > 0 {
@@ -229,7 +232,7 @@ func (p *Packet) IsICMPError() bool {
 	return false
 }
 
-// SetIPs sets source and destination and the Ethernet type that their family has.
+// SetIPs sets the source and destination addresses, and sets EthType to match the family of dst.
 func (p *Packet) SetIPs(src, dst netip.Addr) {
 	p.Src = src
 	p.Dst = dst
@@ -311,9 +314,9 @@ type TraceStep struct {
 	Where string // "table 11 ServiceLB", "nat POSTROUTING", "route", "link eth0", …
 	Text  string // what matched and what was done, in the canonical text of the object
 	Drop  bool   // the packet ends here; Text says why
-	// Cookie is that of the flow that matched, 0 if none: it leads to the owner.
+	// Cookie is the cookie of the matched flow, which identifies the flow's owner. It is 0 if no flow matched.
 	Cookie uint64
-	// Event is the value from which Text was printed. It is nil for steps that no program needs to tell apart.
+	// Event is the value from which Text was printed. It is nil for steps that no program needs to distinguish.
 	Event Event
 }
 

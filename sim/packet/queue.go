@@ -2,26 +2,29 @@ package packet
 
 import "fmt"
 
-// MaxDeliveries is how many deliveries one drain of a Queue runs before it calls the traffic a loop.
+// MaxDeliveries is the number of deliveries in one drain after which a Queue reports a packet loop. A large Queue.Hosts
+// raises the limit.
 const MaxDeliveries = 10_000
 
-// Queue runs deliveries one after the other, so that switches, hosts and the fabric hand packets to
-// each other at one instant without recursion: a delivery that causes others appends them, and the
-// outermost call runs all. The zero value is ready. All devices that can reach each other share one.
+// Queue runs packet deliveries in FIFO order, so that switches, hosts and the fabric can pass packets to each other at
+// one instant without recursion. A delivery appends the deliveries that it causes, and the outermost call drains the
+// queue. The zero value is ready to use. All devices that can reach each other must share one Queue.
 type Queue struct {
 	pending []func()
 	head    int
 	running bool
 	err     error
-	// OnLoop, if set, is told of a packet loop; the deliveries that were left are dropped.
+	// OnLoop, if set, is called when a packet loop is detected. The remaining deliveries are dropped.
 	OnLoop func(error)
-	// Hosts is how many hear a broadcast. Each may send a few at one instant, which is no loop.
+	// Hosts is the number of hosts that receive a broadcast. Each of them may send a few broadcasts at one instant, so
+	// the limit for loop detection grows with the square of Hosts.
 	Hosts int
-	// OnStop, if set, is told of each packet that a host's rule drops, or that waits for the next hop's MAC address.
+	// OnStop, if set, is called for each packet that an iptables rule drops, or that has to wait for the MAC address of
+	// its next hop.
 	OnStop func(p *Packet, why Event)
 }
 
-// Add appends a delivery; if no drain is running, it runs it and all that follows from it.
+// Add appends a delivery to the queue. Unless the queue is already being drained, Add drains it before it returns.
 func (q *Queue) Add(deliver func()) {
 	q.pending = append(q.pending, deliver)
 	if !q.running {
@@ -29,8 +32,8 @@ func (q *Queue) Add(deliver func()) {
 	}
 }
 
-// Run calls fn at once, inside the running drain or else as the first of a new one: what fn adds runs
-// after it.
+// Run calls fn immediately. Deliveries that fn adds run after fn has returned: in the current drain if there is one,
+// and otherwise before Run returns.
 func (q *Queue) Run(fn func()) {
 	if q.running {
 		fn()
@@ -39,10 +42,10 @@ func (q *Queue) Run(fn func()) {
 	q.Add(fn)
 }
 
-// Running reports whether a drain is running.
+// Running reports whether the queue is being drained.
 func (q *Queue) Running() bool { return q.running }
 
-// Err returns the first packet loop, nil if there was none.
+// Err returns the error for the first packet loop that was detected, or nil.
 func (q *Queue) Err() error { return q.err }
 
 func (q *Queue) drain() {

@@ -1,6 +1,7 @@
 package packet
 
-// Sealed is the payload of a WireGuard packet. The model has no cryptography: only the holder of the key To reads it.
+// Sealed is the payload of a WireGuard packet. Nothing is actually encrypted, but only the link with the public key To
+// accepts the payload.
 type Sealed struct {
 	From, To string // public keys
 	// Packet is the IP packet inside. It is nil in a handshake.
@@ -11,7 +12,8 @@ type Sealed struct {
 // Handshake is one of the three messages that set up a session.
 type Handshake uint8
 
-// The confirmation is the first packet of the new session. The responder counts the handshake only when it gets that.
+// The handshake messages, in order. Confirmation is the first packet of the new session. The responder considers the
+// handshake complete only when it receives that packet.
 const (
 	Initiation Handshake = iota
 	Response
@@ -32,7 +34,7 @@ func (s *Sealed) Length() int {
 	return initiation
 }
 
-// Unsealed returns the packet that WireGuard carries in p, or else p.
+// Unsealed returns the inner packet if p is a WireGuard data packet, and p itself otherwise.
 func (p *Packet) Unsealed() *Packet {
 	if p.Sealed != nil && p.Sealed.Packet != nil {
 		return p.Sealed.Packet

@@ -1,6 +1,6 @@
-// Package netfilter is what Linux's conntrack knows of one connection: which packets may begin it, which are invalid,
-// and how long it lives. Hosts use it, and so does Open vSwitch on the kernel's datapath. Sequence numbers are not
-// checked.
+// Package netfilter models the per-connection state of Linux conntrack: which packets can start a connection, which
+// packets are invalid, and when the entry expires. Both sim/host and the kernel datapath of sim/ovs use it. It does not
+// check sequence numbers. Start reading at State.Update.
 package netfilter
 
 import (
@@ -9,7 +9,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// Timeout is the name of a sysctl with a time in seconds.
+// Timeout is the name of a conntrack timeout sysctl, whose value is in seconds.
 type Timeout string
 
 const (
@@ -24,35 +24,37 @@ const (
 	generic         Timeout = prefix + "generic_timeout"
 )
 
-// Defaults are the timeouts after a boot.
+// Defaults holds the kernel's default value of each timeout, in seconds.
 var Defaults = map[Timeout]int{
 	udp: 30, udpStream: 120, icmp: 30, icmpv6: 30, sctpCookieWait: 3, sctpEstablished: 210, generic: 600,
 	tcpSynSent: 120, tcpSynRecv: 60, tcpEstablished: 432000, tcpFinWait: 120, tcpCloseWait: 60, tcpLastAck: 30,
 	tcpTimeWait: 120, tcpClose: 10, tcpUnacknowledged: 300,
 }
 
-// streamAfter is the age at which UDP with a reply gets the longer timeout (nf_conntrack_proto_udp.c).
+// streamAfter is the age after which a UDP connection that has seen a reply gets the longer stream timeout
+// (nf_conntrack_proto_udp.c).
 const streamAfter = 2 * time.Second
 
-// Verdict is what a packet is to the entry that has its addresses and ports.
+// Verdict classifies a packet relative to the conntrack entry with the same addresses and ports.
 type Verdict uint8
 
 // The verdicts.
 const (
-	Belongs Verdict = iota
-	Invalid
-	Reopens // the connection is over, and this begins another: the entry goes
-	Refuses // an RST before any reply: it belongs to the entry, which goes at once
+	Belongs Verdict = iota // the packet is part of the connection
+	Invalid                // the packet is not valid in the connection's state
+	Reopens                // the packet starts a new connection in place of a finished one: remove the entry
+	Refuses                // an RST before any reply: it is part of the connection, but remove the entry at once
 )
 
-// State is that of one connection. It is zero before the first packet.
+// State is the conntrack state of one connection. The zero value is the state before the first packet.
 type State struct {
 	Replied bool
 	tcp     tcp
 }
 
-// Opens reports whether a packet without an entry begins a connection; if not, it is invalid. loose is the sysctl
-// nf_conntrack_tcp_loose: TCP is picked up in the middle, though never by a FIN or an RST.
+// Opens reports whether p, a packet without a conntrack entry, can start a connection. Otherwise it is invalid. loose
+// is the sysctl nf_conntrack_tcp_loose, which lets an ACK, but not a FIN or an RST, pick up a TCP connection in
+// mid-stream.
 func Opens(p *packet.Packet, loose bool) bool {
 	switch p.Proto {
 	case packet.ProtoTCP:
@@ -68,11 +70,13 @@ func Opens(p *packet.Packet, loose bool) bool {
 	return true
 }
 
-// Reports reports whether an ICMP error may be about a connection: it goes to who sent the packet in it.
+// Reports reports whether the ICMP error p can be related to a connection: it must quote a packet, and be addressed to
+// that packet's sender.
 func Reports(p *packet.Packet) bool { return p.Inner != nil && p.Inner.Src == p.Dst }
 
-// Update takes a packet of a connection of some age, also its first. It returns how long the entry lives from now on,
-// "" if that stays as it is.
+// Update advances the state for p, which may be the connection's first packet. reply is set if p travels in the reply
+// direction, and age is the time since the connection started. Update returns the verdict on p, and the timeout with
+// which to refresh the entry, or "" to leave its expiry unchanged.
 func (s *State) Update(p *packet.Packet, reply bool, age time.Duration) (v Verdict, timeout Timeout) {
 	switch p.Proto {
 	case packet.ProtoTCP:
@@ -98,10 +102,11 @@ func (s *State) Update(p *packet.Packet, reply bool, age time.Duration) (v Verdi
 	return v, timeout
 }
 
-// TCP is the state as conntrack -L prints it.
+// TCP returns the name of the TCP state as conntrack -L prints it.
 func (s *State) TCP() string { return states[s.tcp.state].name }
 
-// Restored returns the state of an entry that a program has created.
+// Restored returns the state for an entry that is inserted by a program rather than by a packet. A TCP entry always
+// counts as replied, and is ESTABLISHED, or CLOSE_WAIT if closing is set.
 func Restored(proto uint8, replied, closing bool) State {
 	s := State{Replied: replied || proto == packet.ProtoTCP, tcp: tcp{state: established}}
 	if closing {
@@ -113,7 +118,7 @@ func Restored(proto uint8, replied, closing bool) State {
 // Closing reports whether an end of a TCP connection has sent a FIN or an RST.
 func (s *State) Closing() bool { return s.tcp.state >= finWait }
 
-// IsOpen reports whether the entry is one of UDP, or of a TCP connection that has not ended.
+// IsOpen reports whether the connection is UDP, or is TCP and has not reached TIME_WAIT or CLOSE.
 func (s *State) IsOpen(proto uint8) bool {
 	return proto == packet.ProtoUDP || (proto == packet.ProtoTCP && s.tcp.state < timeWait)
 }

@@ -14,7 +14,7 @@ const (
 	tcpUnacknowledged Timeout = prefix + "tcp_timeout_unacknowledged"
 )
 
-// state is one for both ends, as they look from the middle.
+// state is conntrack's state of a TCP connection. A single state covers both ends, as seen from between them.
 type state uint8
 
 const (
@@ -29,9 +29,9 @@ const (
 	timeWait  // its ACK
 	closed    // an RST
 
-	// What else a segment may lead to.
+	// The remaining values are not states, but other results of state.next.
 	invalid
-	ignored // it passes, and changes nothing: perhaps conntrack has missed something
+	ignored // the segment passes without a state change, as conntrack may have missed a packet
 )
 
 var states = [...]struct {
@@ -44,7 +44,7 @@ var states = [...]struct {
 	closed: {"CLOSE", tcpClose},
 }
 
-// segment is what the flags of a packet amount to.
+// segment classifies a TCP packet by its flags.
 type segment uint8
 
 const (
@@ -72,7 +72,8 @@ func segmentOf(flags uint8) segment {
 	return badFlags
 }
 
-// next returns what a segment leads to.
+// next returns the state that follows s after the segment seg, or else invalid or ignored. reply is set if seg travels
+// in the reply direction.
 func (s state) next(seg segment, reply bool) state {
 	opening := s == synSent || s == synSent2
 	switch {
@@ -123,9 +124,10 @@ type tcp struct {
 	// last is the last segment that was not invalid.
 	last             segment
 	lastReply        bool
-	closing          bool // there was a FIN
+	closing          bool // a FIN has been seen
 	simultaneousOpen bool // both ends have sent a SYN
-	// challenged is set after a SYN in LAST_ACK: the ACK that answers it is not that of the FIN (RFC 5961).
+	// challenged is set after a SYN in LAST_ACK. The next ACK is then a challenge ACK (RFC 5961), and does not
+	// acknowledge the FIN.
 	challenged bool
 }
 
@@ -141,7 +143,7 @@ func (t *tcp) update(seg segment, reply, replied bool) (Verdict, Timeout) {
 	switch {
 	case next == invalid:
 		return Invalid, ""
-	case next == ignored && seg == synAck && answersSyn: // the ends have begun anew
+	case next == ignored && seg == synAck && answersSyn: // the ends have started a new connection
 		next = synRecv
 		t.closing = false
 		t.challenged = false
@@ -167,7 +169,7 @@ func (t *tcp) update(seg segment, reply, replied bool) (Verdict, Timeout) {
 	case replied:
 	case seg == rst:
 		return Refuses, ""
-	case seg == syn && prev == synSent: // sending it again does not keep the entry
+	case seg == syn && prev == synSent: // a retransmitted SYN does not refresh the entry
 		return Belongs, ""
 	case next == established:
 		return Belongs, tcpUnacknowledged
