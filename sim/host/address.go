@@ -42,12 +42,12 @@ func (n *Netns) addAddress(a *address) error {
 	family := famIndex(ip)
 	l := a.link
 	for _, o := range n.addrsByIP[ip] {
-		if o.link == l && (family == 1 || o.Prefix == a.Prefix) {
+		if o.link == l && (family == ipv6 || o.Prefix == a.Prefix) {
 			return fmt.Errorf("address %s on %s: %w", a.Prefix, l.name, errAddressAssigned)
 		}
 	}
-	if family == 0 {
-		for _, o := range l.addrs[0] {
+	if family == ipv4 {
+		for _, o := range l.addrs[ipv4] {
 			if !o.secondary && o.Prefix.Masked() == a.Prefix.Masked() {
 				a.secondary = true
 			}
@@ -104,7 +104,8 @@ func broadcastOf(p netip.Prefix) netip.Addr {
 // IPv4 /32 addresses get no such route.
 func (n *Netns) addConnectedRoute(a *address) {
 	ip := a.Prefix.Addr()
-	if a.NoPrefixRoute || a.secondary || a.link == n.lo || (ip.Is4() && a.Prefix.IsSingleIP()) {
+	isSlash32 := ip.Is4() && a.Prefix.IsSingleIP()
+	if a.NoPrefixRoute || a.secondary || a.link == n.lo || isSlash32 {
 		return
 	}
 	r := &route{Route: host.Route{Dst: a.Prefix.Masked(), Dev: a.link.name, Table: host.TableMain, Proto: protoKernel},
@@ -133,8 +134,8 @@ func (n *Netns) removeAddress(a *address, promote bool) {
 	family := famIndex(ip)
 	subnet := a.Prefix.Masked()
 	var secondaries []*address
-	if family == 0 && !a.secondary {
-		for _, o := range l.addrs[0] {
+	if family == ipv4 && !a.secondary {
+		for _, o := range l.addrs[ipv4] {
 			if o != a && o.secondary && o.Prefix.Masked() == subnet {
 				secondaries = append(secondaries, o)
 			}
@@ -164,7 +165,7 @@ func (n *Netns) removeAddress(a *address, promote bool) {
 			st.table(host.TableMain).remove(func(r *route) bool { return r.link == l && r.Proto == protoKernel },
 				subnet)
 		}
-		if family == 0 && subnet.Bits() < 31 {
+		if family == ipv4 && subnet.Bits() < 31 {
 			bc := netip.PrefixFrom(broadcastOf(a.Prefix), 32)
 			st.table(host.TableLocal).remove(func(r *route) bool {
 				return r.link == l && r.Type == typeBroadcast &&
@@ -173,18 +174,7 @@ func (n *Netns) removeAddress(a *address, promote bool) {
 		}
 	}
 	if len(secondaries) > 0 {
-		promoted := secondaries[0]
-		promoted.secondary = false
-		rest := slices.DeleteFunc(slices.Clone(l.addrs[0]), func(o *address) bool { return o == promoted })
-		i := len(rest)
-		for i > 0 && rest[i-1].secondary {
-			i--
-		}
-		l.addrs[0] = slices.Insert(rest, i, promoted)
-		n.addLocalRoute(promoted)
-		if l.up {
-			n.addConnectedRoute(promoted)
-		}
+		n.promoteAddress(secondaries[0])
 	}
 	if lastCopy {
 		if st.routeCountBySrc[ip] > 0 {
@@ -192,11 +182,27 @@ func (n *Netns) removeAddress(a *address, promote bool) {
 		}
 		n.ct.flushMasquerade(ip)
 	}
-	if family == 0 && len(l.addrs[0]) == 0 {
+	if family == ipv4 && len(l.addrs[ipv4]) == 0 {
 		// Linux disables IPv4 on a link that has no address, which deletes the link's routes.
 		st.deleteRoutesOf(l, func(*route) bool { return true })
 	}
 	n.emitEvent(datapath.AddressEvent{Addr: ip, Link: l.name})
+}
+
+// promoteAddress turns the secondary IPv4 address a into the primary address of its subnet, and adds its routes.
+func (n *Netns) promoteAddress(a *address) {
+	l := a.link
+	a.secondary = false
+	rest := slices.DeleteFunc(slices.Clone(l.addrs[ipv4]), func(o *address) bool { return o == a })
+	i := len(rest)
+	for i > 0 && rest[i-1].secondary {
+		i--
+	}
+	l.addrs[ipv4] = slices.Insert(rest, i, a)
+	n.addLocalRoute(a)
+	if l.up {
+		n.addConnectedRoute(a)
+	}
 }
 
 // AddAddress adds an address that the agent does not own to a link. The agent's addresses are added by Apply.
@@ -227,7 +233,9 @@ func (n *Netns) DelAddress(link string, p netip.Prefix) error {
 	return nil
 }
 
-func (n *Netns) promotesSecondaries(l *Link) bool { return n.confMax(l, 0, "promote_secondaries") > 0 }
+func (n *Netns) promotesSecondaries(l *Link) bool {
+	return n.confMax(l, ipv4, "promote_secondaries") > 0
+}
 
 // Addresses returns the sorted addresses of all links except lo.
 func (n *Netns) Addresses() []netip.Prefix {

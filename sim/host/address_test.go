@@ -191,7 +191,8 @@ func TestPolicyRouting(t *testing.T) {
 		w.exec(n, "sysctl -w net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1")
 		for _, c := range []string{
 			" addr add " + a1 + " dev up1", " addr add " + a2 + " dev up2",
-			" neigh add " + gw1 + " lladdr 0a:00:00:00:00:01 dev up1", " neigh add " + gw2 + " lladdr 0a:00:00:00:00:02 dev up2",
+			" neigh add " + gw1 + " lladdr 0a:00:00:00:00:01 dev up1",
+			" neigh add " + gw2 + " lladdr 0a:00:00:00:00:02 dev up2",
 			" route add default via " + gw1,
 		} {
 			w.exec(n, ip+c)
@@ -230,7 +231,8 @@ func TestPolicyRouting(t *testing.T) {
 		w.exec(n, tool+" -t mangle -A OUTPUT -p udp --dport 53 -j MARK --set-mark 5")
 		out = nil
 		for _, port := range []uint16{53, 54} {
-			if err := n.Send(&packet.Packet{Dst: addr(dst), Proto: packet.ProtoUDP, SrcPort: 1, DstPort: port}); err != nil {
+			p := &packet.Packet{Dst: addr(dst), Proto: packet.ProtoUDP, SrcPort: 1, DstPort: port}
+			if err := n.Send(p); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -357,6 +359,7 @@ func TestEvents(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	exp := "x up=false true;10.0.0.1 x true;10.0.0.2 x true;x up=true true;10.0.0.2 x false;10.0.0.1 x false;x up=false false"
+	exp := "x up=false true;10.0.0.1 x true;10.0.0.2 x true;x up=true true;" +
+		"10.0.0.2 x false;10.0.0.1 x false;x up=false false"
 	want(t, "events", strings.Join(got, ";"), exp)
 }

@@ -154,10 +154,13 @@ func (n *Netns) putLink(o host.Link) error {
 			return err
 		}
 	}
-	if l != nil && (l.kind != o.Type || l.vlan != o.VLANID || (l.parent != nil && l.parent.name != o.Parent) ||
-		(peerNS != nil && (l.peer.ns != peerNS || l.peer.name != peer.Name))) {
-		n.deleteLink(l) // the link has the desired name, but cannot be updated in place
-		l = nil
+	if l != nil {
+		wrongParent := l.parent != nil && l.parent.name != o.Parent
+		wrongType := l.kind != o.Type || l.vlan != o.VLANID || wrongParent
+		if wrongType || (peerNS != nil && (l.peer.ns != peerNS || l.peer.name != peer.Name)) {
+			n.deleteLink(l) // the link has the desired name, but cannot be updated in place
+			l = nil
+		}
 	}
 	if l == nil {
 		var err error
@@ -290,7 +293,8 @@ func (n *Netns) configurePeer(l *Link, p host.Peer) error {
 		}
 	}
 	for _, want := range p.AllRoutes() {
-		if have := n.ip[famIndex(want.Dst.Addr())].table(host.TableMain).bucket(want.Dst); alreadyConfigured && len(have) > 0 {
+		have := n.ip[famIndex(want.Dst.Addr())].table(host.TableMain).bucket(want.Dst)
+		if alreadyConfigured && len(have) > 0 {
 			if resized && want.Dst.Bits() == 0 && have[0].Via == want.Via {
 				have[0].mtu = p.RouteMTU
 			}

@@ -37,8 +37,10 @@ var allObjectKinds = []string{
 	"add TOWTANK-POD 10.11.0.1",
 	"iptables -t nat -N TOWTANK-POSTROUTING",
 	"iptables -t nat -A POSTROUTING -m comment --comment towtank-0 -j TOWTANK-POSTROUTING",
-	"iptables -t nat -A TOWTANK-POSTROUTING ! -o gw0 -m mark --mark 0x5/0xff -m comment --comment towtank-100 -j SNAT --to-source 172.18.0.50",
-	"iptables -t nat -A TOWTANK-POSTROUTING -s 10.10.1.0/24 ! -o gw0 -m set ! --match-set TOWTANK-POD dst -m comment --comment towtank-200 -j MASQUERADE",
+	"iptables -t nat -A TOWTANK-POSTROUTING ! -o gw0 -m mark --mark 0x5/0xff -m comment --comment towtank-100 " +
+		"-j SNAT --to-source 172.18.0.50",
+	"iptables -t nat -A TOWTANK-POSTROUTING -s 10.10.1.0/24 ! -o gw0 -m set ! --match-set TOWTANK-POD dst " +
+		"-m comment --comment towtank-200 -j MASQUERADE",
 	"ip6tables -t filter -N TOWTANK-FORWARD",
 	"health 30500 service default/web local 2",
 }
@@ -219,7 +221,9 @@ func TestChainsAreRebuilt(t *testing.T) {
 		{"iptables -t nat -F TOWTANK-PRE", "-s 10.0.0.1/32", ""},
 		{"iptables -t nat -I PREROUTING -j KUBE-SERVICES", "", "towtank-0 -j TOWTANK-PRE # behind KUBE-SERVICES"},
 		{"iptables -t nat -A TOWTANK-PRE -s 9.9.9.9 -j RETURN", "", "-A TOWTANK-PRE -s 9.9.9.9/32 -j RETURN"},
-		{"iptables -t nat -D TOWTANK-PRE 1;iptables -t nat -A TOWTANK-PRE -s 10.0.0.1 -m comment --comment towtank-5 -j RETURN", "", "# behind a-later-rule"},
+		{"iptables -t nat -D TOWTANK-PRE 1;" +
+			"iptables -t nat -A TOWTANK-PRE -s 10.0.0.1 -m comment --comment towtank-5 -j RETURN",
+			"", "# behind a-later-rule"},
 	} {
 		for cmd := range strings.SplitSeq(c.cmds, ";") {
 			w.exec(n, cmd)
@@ -256,8 +260,8 @@ func TestVethAndCheck(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, err := host.NewLink(host.Link{Name: "web-1", Type: host.LinkVeth, MTU: 1450, Alias: "towtank:c1/eth0", Guard: true,
-		Peer: p.String()})
+	l, err := host.NewLink(host.Link{Name: "web-1", Type: host.LinkVeth, MTU: 1450,
+		Alias: "towtank:c1/eth0", Guard: true, Peer: p.String()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -306,7 +310,8 @@ func TestVethAndCheck(t *testing.T) {
 	w.apply(n, l)
 	w.exec(n, "ip route add 10.10.1.2 dev web-1")
 	w.exec(pod, "ip neigh flush all")
-	want(t, "not guarded: the node's kernel answers", w.probe(pod, packet.ProtoICMP, "10.10.1.1", 0), "ok from 10.10.1.1")
+	want(t, "not guarded: the node's kernel answers",
+		w.probe(pod, packet.ProtoICMP, "10.10.1.1", 0), "ok from 10.10.1.1")
 	if r := n.Apply(dels(l)); r[0].Err != nil || pod.Link("eth0") != nil {
 		t.Errorf("delete: %v, %v", r, pod.Link("eth0"))
 	}
@@ -378,7 +383,8 @@ func TestManyObjects(t *testing.T) {
 	}
 	g.apply(g.node, objects...)
 	for i := range 5000 {
-		got := g.fromPod(podMAC, packet.Packet{Dst: addr(fmt.Sprintf("20.%d.%d.9", i/250, i%250)), Proto: packet.ProtoUDP,
+		dst := addr(fmt.Sprintf("20.%d.%d.9", i/250, i%250))
+		got := g.fromPod(podMAC, packet.Packet{Dst: dst, Proto: packet.ProtoUDP,
 			SrcPort: uint16(i + 1), DstPort: 8080})
 		if got != "drop" {
 			t.Fatal(got)

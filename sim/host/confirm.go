@@ -34,7 +34,10 @@ func (n *Netns) Confirm(link string, ip netip.Addr) (packet.MAC, bool) {
 		return e.state != state
 	}
 	e := n.neigh.entry(k, n.now())
-	if e != nil && (e.state == nudPermanent || (e.state != nudIncomplete && probe(e, nudProbe))) {
+	if e != nil && e.state == nudPermanent {
+		return e.mac, true
+	}
+	if e != nil && e.state != nudIncomplete && probe(e, nudProbe) {
 		return e.mac, true
 	}
 	if e == nil || e.state != nudIncomplete {

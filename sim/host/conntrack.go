@@ -317,7 +317,7 @@ func (n *Netns) RestoreConnection(e datapath.OpenConnection) {
 		created: n.now(), expires: n.now().Add(time.Duration(e.Seconds) * time.Second), serial: n.ct.serial,
 	}
 	if e.OrigSrc.Addr().Is6() {
-		c.family = 1
+		c.family = ipv6
 	}
 	for _, k := range []tuple{c.orig, c.reply} {
 		if old := n.ct.byTuple[k]; old != nil {
@@ -347,11 +347,13 @@ func (c *conn) matchesTuple(t datapath.Tuple) bool {
 	}
 	_, dst := c.orig.addrPorts()
 	src, _ := c.reply.addrPorts()
-	is := func(have, want netip.AddrPort) bool {
-		return !want.Addr().IsValid() || (have.Addr() == want.Addr() && (want.Port() == 0 || have.Port() == want.Port()))
+	matches := func(have, want netip.AddrPort) bool {
+		portMatches := want.Port() == 0 || have.Port() == want.Port()
+		return !want.Addr().IsValid() || (have.Addr() == want.Addr() && portMatches)
 	}
-	return is(dst, t.Frontend) && is(src, t.Backend) && (!t.Source.IsValid() || c.orig.src == t.Source) &&
-		(!t.As.IsValid() || c.reply.dst == t.As)
+	sourceMatches := !t.Source.IsValid() || c.orig.src == t.Source
+	snatMatches := !t.As.IsValid() || c.reply.dst == t.As
+	return matches(dst, t.Frontend) && matches(src, t.Backend) && sourceMatches && snatMatches
 }
 
 // ConntrackText returns the entries as `conntrack -L` prints them.

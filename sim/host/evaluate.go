@@ -155,7 +155,7 @@ func (n *Netns) reject(skb *skBuff, with string) {
 		"icmp6-no-route": 0, "icmp6-adm-prohibited": 1, "icmp6-addr-unreachable": 3, "icmp6-port-unreachable": 4,
 	}
 	typ := packet.ICMPUnreachable
-	if skb.family == 1 {
+	if skb.family == ipv6 {
 		typ = packet.ICMPv6Unreachable
 	}
 	n.icmpError(skb, typ, codes[with])
@@ -196,14 +196,16 @@ func (n *Netns) match(m host.Match, set *ipset, skb *skBuff) bool {
 	case host.MatchRecent:
 		return n.matchRecent(m, p.Src)
 	case host.MatchPorts:
-		return p.Frag != 3 && portOK(m.Src, p.SrcPort) && portOK(m.Dst, p.DstPort) &&
-			(m.FlagsMask == 0 || (p.TCPFlags&m.FlagsMask == m.Flags) != m.FlagsNot)
+		flagsOK := m.FlagsMask == 0 || (p.TCPFlags&m.FlagsMask == m.Flags) != m.FlagsNot
+		return p.Frag != fragLater && portOK(m.Src, p.SrcPort) && portOK(m.Dst, p.DstPort) && flagsOK
 	case host.MatchMultiport:
 		hit := false
 		for _, r := range m.Ports {
-			hit = hit || (m.Side != "dports" && r.Contains(p.SrcPort)) || (m.Side != "sports" && r.Contains(p.DstPort))
+			srcHit := m.Side != "dports" && r.Contains(p.SrcPort)
+			dstHit := m.Side != "sports" && r.Contains(p.DstPort)
+			hit = hit || srcHit || dstHit
 		}
-		return p.Frag != 3 && hit != m.Not
+		return p.Frag != fragLater && hit != m.Not
 	case host.MatchSet:
 		return set.contains(p, m.Dirs) != m.Not
 	case host.MatchMark:

@@ -91,7 +91,8 @@ func (n *Netns) exec(command string) (string, error) {
 	case "conntrack":
 		return n.execConntrack(a)
 	}
-	return "", fmt.Errorf("command not modelled (known: ip, iptables, ip6tables, iptables-restore, ip6tables-restore, iptables-save, ip6tables-save, ipset, sysctl, conntrack)")
+	return "", fmt.Errorf("command not modelled (known: ip, iptables, ip6tables, iptables-restore, " +
+		"ip6tables-restore, iptables-save, ip6tables-save, ipset, sysctl, conntrack)")
 }
 
 func familyOfTool(name string) host.Family {

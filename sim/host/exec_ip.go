@@ -65,7 +65,8 @@ func (n *Netns) execIP(a *args) (string, error) {
 	if command == "" {
 		command = "show"
 	}
-	cmd := expandAbbreviation(command, "add", "append", "change", "delete", "replace", "flush", "show", "list", "set", "get")
+	commands := []string{"add", "append", "change", "delete", "replace", "flush", "show", "list", "set", "get"}
+	cmd := expandAbbreviation(command, commands...)
 	if cmd == "list" {
 		cmd = "show"
 	}
@@ -84,15 +85,7 @@ func (n *Netns) execIP(a *args) (string, error) {
 		case "flush":
 			return "", n.execAddrFlush(fam, a)
 		case "show":
-			link := ""
-			if !a.takeFlag("dev") && a.done() {
-				return n.addrShow(fam, ""), nil
-			}
-			link = a.next()
-			if n.links[link] == nil {
-				return "", errNoDevice(link)
-			}
-			return n.addrShow(fam, link), a.expectEnd()
+			return n.execAddrShow(fam, a)
 		}
 	case "route":
 		switch cmd {
@@ -103,18 +96,7 @@ func (n *Netns) execIP(a *args) (string, error) {
 		case "get":
 			return n.execRouteGet(a)
 		case "show":
-			table := "main"
-			if a.takeFlag("table") {
-				table = a.next()
-			}
-			if err := a.expectEnd(); err != nil {
-				return "", err
-			}
-			i := 0
-			if fam == host.V6 {
-				i = 1
-			}
-			return n.routeShow(i, table), nil
+			return n.execRouteShow(fam, a)
 		}
 	case "rule":
 		if fam == 0 {
@@ -128,9 +110,9 @@ func (n *Netns) execIP(a *args) (string, error) {
 			st.rules = slices.DeleteFunc(st.rules, func(r policyRule) bool { return r.Priority != 0 })
 			return "", a.expectEnd()
 		case "show":
-			i := 0
+			i := ipv4
 			if fam == host.V6 {
-				i = 1
+				i = ipv6
 			}
 			return n.ruleShow(i), a.expectEnd()
 		}
@@ -207,7 +189,8 @@ func (n *Netns) execLinkAdd(a *args) error {
 		opt := a.next()
 		var err error
 		v := ""
-		if opt == "link" || opt == "name" || opt == "address" || opt == "mtu" || opt == "type" || opt == "id" {
+		switch opt {
+		case "link", "name", "address", "mtu", "type", "id":
 			if v, err = a.value(opt); err != nil {
 				return err
 			}
@@ -350,6 +333,18 @@ func (n *Netns) moveTo(l *Link, ns *Netns, name string) {
 	l.guard = false
 	l.inAgentGroup = false
 	ns.addLink(l)
+}
+
+// execAddrShow runs `ip addr show`.
+func (n *Netns) execAddrShow(fam host.Family, a *args) (string, error) {
+	if !a.takeFlag("dev") && a.done() {
+		return n.addrShow(fam, ""), nil
+	}
+	link := a.next()
+	if n.links[link] == nil {
+		return "", errNoDevice(link)
+	}
+	return n.addrShow(fam, link), a.expectEnd()
 }
 
 func (n *Netns) execAddrAdd(a *args, replace bool) error {

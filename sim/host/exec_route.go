@@ -39,6 +39,16 @@ type routeSpec struct {
 	metricSet, protoSet, scopeSet bool
 }
 
+// matches reports whether r has the type of s and every optional field that s gives. It does not compare destinations.
+func (s routeSpec) matches(r *route) bool {
+	return s.Type == r.Type &&
+		(!s.Via.IsValid() || s.Via == r.Via) &&
+		(s.Dev == "" || s.Dev == r.Dev) &&
+		(!s.metricSet || s.Metric == r.Metric) &&
+		(!s.protoSet || s.Proto == r.Proto) &&
+		(!s.Src.IsValid() || s.Src == r.Src)
+}
+
 func parseRouteWords(fam host.Family, a *args) (routeSpec, error) {
 	var r routeSpec
 	for _, t := range []host.RouteType{"unicast", host.RouteBlackhole, typeUnreachable, typeProhibit, typeThrow,
@@ -163,15 +173,29 @@ func (n *Netns) execRoute(cmd string, fam host.Family, a *args) error {
 func (n *Netns) execRouteDel(want routeSpec) error {
 	t := n.ip[famIndex(want.Dst.Addr())].table(want.Table)
 	for _, r := range t.bucket(want.Dst) {
-		if (want.Via.IsValid() && want.Via != r.Via) || (want.Dev != "" && want.Dev != r.Dev) || (want.metricSet &&
-			want.Metric != r.Metric) ||
-			(want.protoSet && want.Proto != r.Proto) || (want.Src.IsValid() && want.Src != r.Src) || want.Type != r.Type {
+		if !want.matches(r) {
 			continue
 		}
 		t.remove(func(x *route) bool { return x == r }, want.Dst)
 		return nil
 	}
 	return fmt.Errorf("RTNETLINK answers: No such process")
+}
+
+// execRouteShow runs `ip route show`.
+func (n *Netns) execRouteShow(fam host.Family, a *args) (string, error) {
+	table := "main"
+	if a.takeFlag("table") {
+		table = a.next()
+	}
+	if err := a.expectEnd(); err != nil {
+		return "", err
+	}
+	i := ipv4
+	if fam == host.V6 {
+		i = ipv6
+	}
+	return n.routeShow(i, table), nil
 }
 
 // execRouteFlush runs `ip route flush`, which deletes the routes that match the given table, device and protocol.
@@ -214,8 +238,8 @@ func (n *Netns) execRouteFlush(fam host.Family, a *args) error {
 		}
 	}
 	n.state(fam).deleteRoutes(func(r *route) bool {
-		return ((all && r.Table != host.TableLocal) || r.Table == table) && (dev == "" || r.Dev == dev) &&
-			(proto < 0 || int(r.Proto) == proto)
+		inTable := (all && r.Table != host.TableLocal) || r.Table == table
+		return inTable && (dev == "" || r.Dev == dev) && (proto < 0 || int(r.Proto) == proto)
 	})
 	return nil
 }
@@ -326,22 +350,7 @@ func (n *Netns) execRule(cmd string, fam host.Family, a *args) error {
 		}
 	}
 	if cmd == "delete" {
-		st := n.state(fam)
-		i := slices.IndexFunc(st.rules, func(o policyRule) bool {
-			return (!prioSet || o.Priority == r.Priority) && (!tableSet || o.Table == r.Table) &&
-				(r.FwMask == 0 || (o.FwMark == r.FwMark && o.FwMask == r.FwMask)) &&
-				(!r.From.IsValid() || o.From == r.From) && (!r.to.IsValid() || o.to == r.to) &&
-				(r.IIF == "" || o.IIF == r.IIF) &&
-				(prioSet || o.Priority != 0)
-		})
-		switch {
-		case i < 0:
-			return fmt.Errorf("RTNETLINK answers: No such file or directory")
-		case st.rules[i].Priority == 0:
-			return fmt.Errorf("deleting rule 0: not modelled")
-		}
-		st.rules = slices.Delete(st.rules, i, i+1)
-		return nil
+		return n.execRuleDel(r, prioSet, tableSet)
 	}
 	if !tableSet {
 		r.Table = host.TableMain
@@ -356,6 +365,29 @@ func (n *Netns) execRule(cmd string, fam host.Family, a *args) error {
 		}
 	}
 	n.addRule(r)
+	return nil
+}
+
+// execRuleDel deletes the first policy rule that has all the selectors of r. It compares the priority and the table
+// only if prioSet and tableSet say that the command gave them.
+func (n *Netns) execRuleDel(r policyRule, prioSet, tableSet bool) error {
+	st := n.state(r.Family)
+	i := slices.IndexFunc(st.rules, func(o policyRule) bool {
+		return (!prioSet || o.Priority == r.Priority) &&
+			(!tableSet || o.Table == r.Table) &&
+			(r.FwMask == 0 || (o.FwMark == r.FwMark && o.FwMask == r.FwMask)) &&
+			(!r.From.IsValid() || o.From == r.From) &&
+			(!r.to.IsValid() || o.to == r.to) &&
+			(r.IIF == "" || o.IIF == r.IIF) &&
+			(prioSet || o.Priority != 0)
+	})
+	switch {
+	case i < 0:
+		return fmt.Errorf("RTNETLINK answers: No such file or directory")
+	case st.rules[i].Priority == 0:
+		return fmt.Errorf("deleting rule 0: not modelled")
+	}
+	st.rules = slices.Delete(st.rules, i, i+1)
 	return nil
 }
 
@@ -457,8 +489,9 @@ func (n *Netns) execNeighFlush(fam host.Family, a *args) error {
 		return toolError("Flush requires arguments.")
 	}
 	for _, e := range n.neigh.sorted() {
-		if e.state != nudPermanent && (dev == "" || e.key.link.name == dev) &&
-			(fam == 0 || host.FamilyOf(e.key.ip) == fam) {
+		onDevice := dev == "" || e.key.link.name == dev
+		inFamily := fam == 0 || host.FamilyOf(e.key.ip) == fam
+		if e.state != nudPermanent && onDevice && inFamily {
 			n.neigh.remove(e.key)
 		}
 	}

@@ -60,7 +60,8 @@ func TestExecErrors(t *testing.T) {
 		"iptables -t nat -A PREROUTING -j DROP":                       "not for filtering",
 		"iptables -t nat -A PREROUTING -j SNAT --to-source 1.2.3.4":   "not allowed in PREROUTING",
 		"iptables -t nat -A OUTPUT -j MASQUERADE":                     "not allowed in OUTPUT",
-		"iptables -t nat -A SNATTER -j ACCEPT;iptables -t nat -A PREROUTING -j SNATTER": "target SNAT is not allowed in PREROUTING",
+		"iptables -t nat -A SNATTER -j ACCEPT;" +
+			"iptables -t nat -A PREROUTING -j SNATTER": "target SNAT is not allowed in PREROUTING",
 		"iptables -L": `"-L": not modelled`,
 		"iptables-restore\n*filter\n-A INPUT -j ACCEPT":    "COMMIT expected",
 		"iptables-restore\n-A INPUT -j ACCEPT\nCOMMIT":     "no table before it",
@@ -83,8 +84,8 @@ func TestExecErrors(t *testing.T) {
 	} {
 		w, n := newBareNode(t)
 		for _, c := range []string{
-			"ip addr add 10.1.0.1/24 dev gw0", "iptables -N USER", "iptables -A USER -j RETURN", "ipset create HASHNET hash:net",
-			"ipset add HASHNET 10.0.0.0/8",
+			"ip addr add 10.1.0.1/24 dev gw0", "iptables -N USER", "iptables -A USER -j RETURN",
+			"ipset create HASHNET hash:net", "ipset add HASHNET 10.0.0.0/8",
 			"iptables -A FORWARD -m set --match-set HASHNET src", "iptables -t nat -N SNATTER",
 			"iptables -t nat -A SNATTER -j SNAT --to-source 1.2.3.4",
 		} {
@@ -127,7 +128,8 @@ func TestRestore(t *testing.T) {
 	want(t, "after a failed restore", w.exec(n, "iptables-save"), text)
 	w.exec(n, "iptables-restore --noflush\n*nat\n:MINE - [0:0]\n-A MINE -j RETURN\n-I PREROUTING -j MINE\nCOMMIT")
 	got := w.exec(n, "iptables -t nat -S")
-	if !strings.Contains(got, "-A PREROUTING -j MINE\n-A PREROUTING -m comment") || !strings.Contains(got, "-A KUBE-X") {
+	appended := strings.Contains(got, "-A PREROUTING -j MINE\n-A PREROUTING -m comment")
+	if !appended || !strings.Contains(got, "-A KUBE-X") {
 		t.Errorf("after --noflush: %s", got)
 	}
 	// a declared chain is emptied, jumps stay
@@ -143,23 +145,28 @@ func TestExecShows(t *testing.T) {
 	for _, c := range []string{
 		"ip address add 10.1.0.1/24 dev gw0", "ip r a 10.2.0.0/16 via 10.1.0.9", "ip -6 addr add fd00::1/64 dev gw0",
 		"ip -6 r add default via fd00::9", "ip neigh add 10.1.0.9 lladdr 0a:00:00:00:00:09 dev gw0 nud permanent",
-		"ip rule add fwmark 0x5/0xff table 101", "ip route add 10.3.0.0/16 via 10.1.0.9 table 101 metric 7 proto static",
+		"ip rule add fwmark 0x5/0xff table 101",
+		"ip route add 10.3.0.0/16 via 10.1.0.9 table 101 metric 7 proto static",
 		"ip link add v0 mtu 1400 address 0a:00:00:00:00:07 type veth peer name v1",
 		"ip link add link eth0 name eth0.5 type vlan id 5", "sysctl -w net.ipv4.ip_forward=1",
 	} {
 		w.exec(n, c)
 	}
 	for cmd, exp := range map[string]string{
-		"ip route":                            "10.1.0.0/24 dev gw0 proto kernel scope link src 10.1.0.1\n10.2.0.0/16 via 10.1.0.9 dev gw0\n",
-		"ip route show table 101":             "10.3.0.0/16 via 10.1.0.9 dev gw0 proto static metric 7\n",
-		"ip -6 route":                         "default via fd00::9 dev gw0 metric 1024\nfd00::/64 dev gw0 proto kernel metric 256\n",
-		"ip rule":                             "0: from all lookup local\n32765: from all fwmark 0x5/0xff lookup 101\n32766: from all lookup main\n32767: from all lookup default\n",
-		"ip neigh":                            "10.1.0.9 dev gw0 lladdr 0a:00:00:00:00:09 PERMANENT\n",
-		"ip route get 10.3.0.1 mark 5":        "10.3.0.1 via 10.1.0.9 dev gw0 table 101 src 10.1.0.1\n",
-		"ip route get 10.1.0.1":               "local 10.1.0.1 dev lo src 10.1.0.1\n",
-		"sysctl net.ipv4.conf.gw0.forwarding": "net.ipv4.conf.gw0.forwarding = 1\n",
+		"ip route": "10.1.0.0/24 dev gw0 proto kernel scope link src 10.1.0.1\n" +
+			"10.2.0.0/16 via 10.1.0.9 dev gw0\n",
+		"ip route show table 101": "10.3.0.0/16 via 10.1.0.9 dev gw0 proto static metric 7\n",
+		"ip -6 route": "default via fd00::9 dev gw0 metric 1024\n" +
+			"fd00::/64 dev gw0 proto kernel metric 256\n",
+		"ip rule": "0: from all lookup local\n32765: from all fwmark 0x5/0xff lookup 101\n" +
+			"32766: from all lookup main\n32767: from all lookup default\n",
+		"ip neigh":                                  "10.1.0.9 dev gw0 lladdr 0a:00:00:00:00:09 PERMANENT\n",
+		"ip route get 10.3.0.1 mark 5":              "10.3.0.1 via 10.1.0.9 dev gw0 table 101 src 10.1.0.1\n",
+		"ip route get 10.1.0.1":                     "local 10.1.0.1 dev lo src 10.1.0.1\n",
+		"sysctl net.ipv4.conf.gw0.forwarding":       "net.ipv4.conf.gw0.forwarding = 1\n",
 		"sysctl -n net.ipv4.conf.eth0/5.forwarding": "1\n",
-		"ip link show v0": "4: v0@v1: <BROADCAST,MULTICAST> mtu 1400 state DOWN link/ether 0a:00:00:00:00:07\n",
+		"ip link show v0": "4: v0@v1: <BROADCAST,MULTICAST> mtu 1400 state DOWN " +
+			"link/ether 0a:00:00:00:00:07\n",
 	} {
 		want(t, cmd, w.exec(n, cmd), exp)
 	}
@@ -181,7 +188,8 @@ func TestConntrackCommands(t *testing.T) {
 			DstPort: 8080})
 	}
 	want(t, "-L", g.exec(g.node, "conntrack -L -p udp --sport 101"),
-		"udp      17 30 src=10.10.1.2 dst=172.18.0.100 sport=101 dport=8080 src=172.18.0.100 dst=10.10.1.2 sport=8080 dport=101 [ASSURED] mark=0 use=1\n")
+		"udp      17 30 src=10.10.1.2 dst=172.18.0.100 sport=101 dport=8080 "+
+			"src=172.18.0.100 dst=10.10.1.2 sport=8080 dport=101 [ASSURED] mark=0 use=1\n")
 	if out := g.exec(g.node, "conntrack -D -p udp -d 172.18.0.100 --sport 102"); len(lines(out)) != 1 {
 		t.Error(out)
 	}

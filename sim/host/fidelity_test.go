@@ -25,7 +25,8 @@ func TestRefusedConnectionIsForgotten(t *testing.T) {
 	w, client, node, _ := triangle(t)
 	w.exec(node, "iptables -A FORWARD -p tcp --syn -m conntrack ! --ctstate NEW -j DROP")
 	for range 2 {
-		got := w.send(client, &packet.Packet{Dst: addr("172.18.0.100"), Proto: packet.ProtoTCP, SrcPort: 5000, DstPort: 81})
+		syn := &packet.Packet{Dst: addr("172.18.0.100"), Proto: packet.ProtoTCP, SrcPort: 5000, DstPort: 81}
+		got := w.send(client, syn)
 		want(t, "tcp", got, "rst from 172.18.0.100")
 	}
 	if list := node.DumpConntrack(); len(list) > 0 {
@@ -35,7 +36,8 @@ func TestRefusedConnectionIsForgotten(t *testing.T) {
 
 // In the reverse lookup of rp_filter, policy rules see the packet's outgoing link as the incoming link.
 func TestReversePathFilterAndRules(t *testing.T) {
-	for link, result := range map[string]string{"r1": "drop", "r0": "ok from 172.18.0.100 src=10.1.0.2 dst=172.18.0.100"} {
+	resultByLink := map[string]string{"r1": "drop", "r0": "ok from 172.18.0.100 src=10.1.0.2 dst=172.18.0.100"}
+	for link, result := range resultByLink {
 		w, client, node, _ := triangle(t)
 		w.exec(node, "sysctl -w net.ipv4.conf.r0.rp_filter=1")
 		w.exec(node, "ip route add 10.0.0.0/8 via 172.18.0.100 table 101")
@@ -59,8 +61,8 @@ func TestSourceOfErrorsV6(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer done()
-	if err := client.Send(&packet.Packet{Src: addr("fd77::2"), Dst: addr("fd99::1"), Proto: packet.ProtoUDP, SrcPort: 777,
-		DstPort: 1}); err != nil {
+	p := &packet.Packet{Src: addr("fd77::2"), Dst: addr("fd99::1"), Proto: packet.ProtoUDP, SrcPort: 777, DstPort: 1}
+	if err := client.Send(p); err != nil {
 		t.Fatal(err)
 	}
 	want(t, "source", got, "fd01::1")
@@ -110,12 +112,14 @@ func TestARPReplyConditions(t *testing.T) {
 		{"another way back, loose", "sysctl -w net.ipv4.conf.r1.rp_filter=2", "10.1.0.77", true, true, ""},
 		{"our own address", "", "10.1.0.1", false, false, ""},
 		{"our own address, accepted", "sysctl -w net.ipv4.conf.r1.accept_local=1", "10.1.0.1", true, true, ""},
-		{"our own address, accepted on its link", "sysctl -w net.ipv4.conf.r1.accept_local=1 net.ipv4.conf.r1.rp_filter=1",
+		{"our own address, accepted on its link",
+			"sysctl -w net.ipv4.conf.r1.accept_local=1 net.ipv4.conf.r1.rp_filter=1",
 			"10.1.0.1", false, false, ""},
 		{"loopback", "", "127.0.0.1", false, false, ""},
 		{"is it free", "", "0.0.0.0", true, false, ""},
 		{"is it free, under arp_ignore", "sysctl -w net.ipv4.conf.r1.arp_ignore=2", "0.0.0.0", true, false, ""},
-		{"of another subnet, under arp_ignore", "sysctl -w net.ipv4.conf.r1.arp_ignore=2", "10.1.0.77", false, false, ""},
+		{"of another subnet, under arp_ignore", "sysctl -w net.ipv4.conf.r1.arp_ignore=2",
+			"10.1.0.77", false, false, ""},
 		{"is loopback free", "", "0.0.0.0", false, false, "127.0.0.1"},
 		{"a group, of a proxy", "sysctl -w net.ipv4.conf.r1.proxy_arp=1", "172.18.0.77", false, false, "224.0.0.5"},
 		{"nobody, of a proxy", "sysctl -w net.ipv4.conf.r1.proxy_arp=1", "172.18.0.77", false, false, "0.0.0.0"},
@@ -141,7 +145,8 @@ func TestARPReplyConditions(t *testing.T) {
 			ARPSHA: asks, ARPSPA: addr(c.sender), ARPTPA: addr(cmp.Or(c.target, "172.18.0.11"))})
 		neighbours := w.exec(node, "ip neigh")
 		if learnt := strings.Contains(neighbours, c.sender+" "); answered != c.answered || learnt != c.learnt {
-			t.Errorf("%s: answered %t, learnt %t, want %t, %t\n%s", c.name, answered, learnt, c.answered, c.learnt, neighbours)
+			t.Errorf("%s: answered %t, learnt %t, want %t, %t\n%s",
+				c.name, answered, learnt, c.answered, c.learnt, neighbours)
 		}
 	}
 }
@@ -177,8 +182,8 @@ func TestNDReplyConditions(t *testing.T) {
 		})
 		w.exec(node, "ip -6 addr add fd18::11/64 dev r1 nodad")
 		p := &packet.Packet{EthSrc: asks, EthDst: packet.MAC{2, 0, 0, 0, 1, 1}, EthType: packet.EthIPv6,
-			Proto: packet.ProtoICMPv6, TTL: c.ttl, Src: addr(c.sender), Dst: addr(c.dst), ICMPType: packet.ICMPv6NeighSolicit,
-			NDTarget: addr("fd18::11"), NDSLL: c.sll}
+			Proto: packet.ProtoICMPv6, TTL: c.ttl, Src: addr(c.sender), Dst: addr(c.dst),
+			ICMPType: packet.ICMPv6NeighSolicit, NDTarget: addr("fd18::11"), NDSLL: c.sll}
 		if p.Dst.IsMulticast() {
 			p.EthDst = packet.MAC{0x33, 0x33, 0xff, 0, 0, 0x11}
 		}

@@ -12,9 +12,12 @@ import (
 func triangle(t *testing.T) (w *world, client, node, ext *Netns) {
 	t.Helper()
 	w = newWorld(t)
-	client, node, ext = w.netns("client"), w.netns("node"), w.netns("ext")
+	client = w.netns("client")
+	node = w.netns("node")
+	ext = w.netns("ext")
 	w.wire(client, "eth0", []string{"10.1.0.2/24", "fd01::2/64"}, node, "r0", []string{"10.1.0.1/24", "fd01::1/64"})
-	w.wire(ext, "eth0", []string{"172.18.0.100/16", "fd18::100/64"}, node, "r1", []string{"172.18.0.11/16", "fd18::11/64"})
+	w.wire(ext, "eth0", []string{"172.18.0.100/16", "fd18::100/64"},
+		node, "r1", []string{"172.18.0.11/16", "fd18::11/64"})
 	w.exec(client, "ip route add default via 10.1.0.1")
 	w.exec(client, "ip -6 route add default via fd01::1")
 	w.exec(ext, "ip route add 10.1.0.0/24 via 172.18.0.11")
@@ -75,7 +78,8 @@ func TestUnresolvedNeighbour(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 5 {
-			if err := client.Send(&packet.Packet{Dst: addr(dst), Proto: packet.ProtoUDP, SrcPort: 777, DstPort: 1}); err != nil {
+			p := &packet.Packet{Dst: addr(dst), Proto: packet.ProtoUDP, SrcPort: 777, DstPort: 1}
+			if err := client.Send(p); err != nil {
 				t.Fatal(err)
 			}
 		}

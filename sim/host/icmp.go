@@ -10,8 +10,8 @@ import (
 // no error about ICMP errors, multicast packets or non-first fragments.
 func (n *Netns) icmpError(skb *skBuff, typ, code uint8) {
 	p := skb.p
-	if p.IsICMPError() || p.Frag == 3 || p.EthDst.IsMulticast() || !p.Src.IsValid() || p.Src.IsUnspecified() ||
-		p.Src.IsMulticast() {
+	unicastSource := p.Src.IsValid() && !p.Src.IsUnspecified() && !p.Src.IsMulticast()
+	if p.IsICMPError() || p.Frag == fragLater || p.EthDst.IsMulticast() || !unicastSource {
 		return
 	}
 	inner := p.Clone()
@@ -21,7 +21,7 @@ func (n *Netns) icmpError(skb *skBuff, typ, code uint8) {
 	inner.EthDst = packet.MAC{}
 	e := &packet.Packet{Dst: p.Src, Proto: packet.ProtoICMP, ICMPType: typ, ICMPCode: code, Inner: inner,
 		Trace: p.Trace}
-	if skb.family == 1 {
+	if skb.family == ipv6 {
 		e.Proto = packet.ProtoICMPv6
 	}
 	if e.TooBig() {
@@ -30,7 +30,7 @@ func (n *Netns) icmpError(skb *skBuff, typ, code uint8) {
 	switch {
 	case skb.in != nil && n.isLocal(p.Dst):
 		e.Src = p.Dst
-	case skb.in != nil && skb.family == 1:
+	case skb.in != nil && skb.family == ipv6:
 		e.Src = n.source6(skb.in, p.Src) // an address of the incoming link (net/ipv6/icmp.c)
 	}
 	foreignSource := skb.anySource && !n.isLocal(p.Src) // such as the reset of a REJECT rule

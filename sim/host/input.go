@@ -34,10 +34,13 @@ type skBuff struct {
 func (n *Netns) newSKB(p *packet.Packet) *skBuff {
 	skb := &skBuff{p: p}
 	if p.EthType == packet.EthIPv6 {
-		skb.family = 1
+		skb.family = ipv6
 	}
 	return skb
 }
+
+// fragLater is the value of packet.Packet.Frag for any fragment but the first. Such a fragment has no ports.
+const fragLater = 3
 
 // defaultTTL is net.ipv4.ip_default_ttl and net.ipv6.conf.all.hop_limit.
 const defaultTTL = 64
@@ -157,7 +160,8 @@ func (n *Netns) input(skb *skBuff) {
 // malformedReason returns the reason for dropping a packet whose addresses are missing or of the wrong family, or "" if
 // the packet is well-formed.
 func malformedReason(skb *skBuff) string {
-	if p := skb.p; !p.Src.IsValid() || !p.Dst.IsValid() || p.Src.Is4() != p.Dst.Is4() || p.Src.Is4() != (skb.family == 0) {
+	p := skb.p
+	if !p.Src.IsValid() || !p.Dst.IsValid() || p.Src.Is4() != p.Dst.Is4() || p.Src.Is4() != (skb.family == ipv4) {
 		return "malformed: source and destination are not of one family"
 	}
 	return ""
@@ -170,23 +174,28 @@ func (n *Netns) martianReason(skb *skBuff) string {
 	if p.Src.IsMulticast() || p.Src == netip.AddrFrom4([4]byte{255, 255, 255, 255}) {
 		return "martian source " + p.Src.String()
 	}
-	if skb.family == 0 && (p.Src.IsUnspecified() || p.Dst.IsUnspecified()) {
+	if skb.family == ipv4 && (p.Src.IsUnspecified() || p.Dst.IsUnspecified()) {
 		return "martian: 0.0.0.0"
 	}
 	if skb.in == n.lo {
 		return ""
 	}
-	if p.Src.IsLoopback() || (p.Dst.IsLoopback() && (skb.family == 1 || n.confMax(skb.in, 0, "route_localnet") == 0)) {
+	if p.Src.IsLoopback() || (p.Dst.IsLoopback() && !n.routesLocalnet(skb.in, skb.family)) {
 		return "martian: a loopback address from outside"
 	}
 	return ""
+}
+
+// routesLocalnet reports whether the sysctl route_localnet allows loopback addresses on l. IPv6 never allows them.
+func (n *Netns) routesLocalnet(l *Link, family int) bool {
+	return family == ipv4 && n.confMax(l, ipv4, "route_localnet") != 0
 }
 
 func (n *Netns) routeInput(skb *skBuff) {
 	p := skb.p
 	f := flow{dst: p.Dst, src: p.Src, mark: p.Mark, iif: skb.in.name}
 	r, err := n.lookup(f)
-	if skb.family == 0 && skb.in != n.lo && err == nil {
+	if skb.family == ipv4 && skb.in != n.lo && err == nil {
 		if why := n.badSourceReason(skb, r); why != "" {
 			n.drop("route", why)
 			return
@@ -196,8 +205,8 @@ func (n *Netns) routeInput(skb *skBuff) {
 		n.deliver(skb)
 		return
 	}
-	forwarding := skb.in.conf[0]["forwarding"]
-	if skb.family == 1 {
+	forwarding := skb.in.conf[ipv4]["forwarding"]
+	if skb.family == ipv6 {
 		forwarding = n.linkConfByScope["6/all"]["forwarding"]
 	}
 	if forwarding == 0 {
@@ -221,19 +230,19 @@ func (n *Netns) routeInput(skb *skBuff) {
 func (n *Netns) sendUnreachable(skb *skBuff, err error) {
 	switch err {
 	case errUnreachable:
-		if skb.family == 0 {
+		if skb.family == ipv4 {
 			n.icmpError(skb, packet.ICMPUnreachable, 0)
 		} else {
 			n.icmpError(skb, packet.ICMPv6Unreachable, 0)
 		}
 	case errNoHost:
-		if skb.family == 0 {
+		if skb.family == ipv4 {
 			n.icmpError(skb, packet.ICMPUnreachable, 1)
 		} else {
 			n.icmpError(skb, packet.ICMPv6Unreachable, 0)
 		}
 	case errProhibited:
-		if skb.family == 0 {
+		if skb.family == ipv4 {
 			n.icmpError(skb, packet.ICMPUnreachable, 13)
 		} else {
 			n.icmpError(skb, packet.ICMPv6Unreachable, 1)
@@ -251,10 +260,10 @@ func (n *Netns) sendUnreachable(skb *skBuff, err error) {
 func (n *Netns) badSourceReason(skb *skBuff, to *route) string {
 	src := skb.p.Src
 	own := n.isLocal(src)
-	if own && n.confMax(skb.in, 0, "accept_local") == 0 {
+	if own && n.confMax(skb.in, ipv4, "accept_local") == 0 {
 		return fmt.Sprintf("martian source %s: an address of %s itself", src, n.Name())
 	}
-	mode := n.confMax(skb.in, 0, "rp_filter")
+	mode := n.confMax(skb.in, ipv4, "rp_filter")
 	if mode == 0 || (own && mode != 1) {
 		return ""
 	}
@@ -262,7 +271,7 @@ func (n *Netns) badSourceReason(skb *skBuff, to *route) string {
 	if to.Type == host.RouteUnicast {
 		f.iif = to.link.name
 	}
-	if n.confMax(skb.in, 0, "src_valid_mark") > 0 {
+	if n.confMax(skb.in, ipv4, "src_valid_mark") > 0 {
 		f.mark = skb.p.Mark
 	}
 	r, err := n.lookup(f)
@@ -271,7 +280,8 @@ func (n *Netns) badSourceReason(skb *skBuff, to *route) string {
 	}
 	// On a link without an address, Linux treats the loose filter as a strict one. This is modelled only for WireGuard
 	// links.
-	if (mode == 1 || (skb.in.wireGuard != nil && len(skb.in.addrs[0]) == 0)) && r.link != skb.in {
+	strict := mode == 1 || (skb.in.wireGuard != nil && len(skb.in.addrs[ipv4]) == 0)
+	if strict && r.link != skb.in {
 		return fmt.Sprintf("rp_filter 1 on %s: the route back to %s is %s", skb.in.name, src, routeText(r))
 	}
 	return ""
@@ -279,13 +289,13 @@ func (n *Netns) badSourceReason(skb *skBuff, to *route) string {
 
 func (n *Netns) forward(skb *skBuff) {
 	p := skb.p
-	if skb.family == 1 && p.Src.IsLinkLocalUnicast() {
+	if skb.family == ipv6 && p.Src.IsLinkLocalUnicast() {
 		n.drop("route", "link-local source is not forwarded")
 		return
 	}
 	if p.TTL <= 1 {
 		n.drop("route", "TTL exceeded")
-		if skb.family == 0 {
+		if skb.family == ipv4 {
 			n.icmpError(skb, packet.ICMPTimeExceeded, 0)
 		} else {
 			n.icmpError(skb, packet.ICMPv6TimeExceeded, 0)
@@ -311,12 +321,12 @@ func (n *Netns) dropIfTooBig(skb *skBuff) bool {
 	if s <= skb.out.mtu {
 		return false
 	}
-	if skb.family == 0 && !skb.p.DF {
+	if skb.family == ipv4 && !skb.p.DF {
 		skb.p.MaxFragment = skb.out.mtu
 		return false
 	}
 	n.record("route", packet.OverMTU{Bytes: s, Link: skb.out.name, MTU: skb.out.mtu}, true)
-	if skb.family == 0 {
+	if skb.family == ipv4 {
 		n.icmpError(skb, packet.ICMPUnreachable, packet.CodeFragmentationNeeded)
 	} else {
 		n.icmpError(skb, packet.ICMPv6PacketTooBig, 0)
@@ -373,7 +383,8 @@ func (n *Netns) deliver(skb *skBuff) {
 		return
 	}
 	if n.tracer != nil {
-		n.record("local", packet.Delivered{Packet: skb.p.String(), Outer: skb.p.Inner != nil || skb.p.Sealed != nil}, false)
+		outer := skb.p.Inner != nil || skb.p.Sealed != nil
+		n.record("local", packet.Delivered{Packet: skb.p.String(), Outer: outer}, false)
 	}
 	n.deliverToSocket(skb)
 }
@@ -437,7 +448,7 @@ func (n *Netns) send(skb *skBuff) error {
 			n.drop("route", fmt.Sprintf("%s: no source address", p.Dst))
 			return fmt.Errorf("send to %s: %w", p.Dst, errUnreachable)
 		}
-	} else if !skb.anySource && !n.isLocal(p.Src) && n.conf["net.ipv"+[]string{"4", "6"}[skb.family]+".ip_nonlocal_bind"] == 0 {
+	} else if !skb.anySource && !n.isLocal(p.Src) && !n.allowsNonlocalBind(skb.family) {
 		return fmt.Errorf("send from %s: Cannot assign requested address", p.Src)
 	}
 	p.SetIPs(p.Src, p.Dst)
@@ -470,6 +481,13 @@ func (n *Netns) send(skb *skBuff) error {
 	return nil
 }
 
+func (n *Netns) allowsNonlocalBind(family int) bool {
+	if family == ipv6 {
+		return n.conf["net.ipv6.ip_nonlocal_bind"] != 0
+	}
+	return n.conf["net.ipv4.ip_nonlocal_bind"] != 0
+}
+
 func (n *Netns) setRoute(skb *skBuff, r *route) {
 	skb.route = r
 	skb.out = r.link
@@ -487,7 +505,7 @@ func (n *Netns) reroute(skb *skBuff) bool {
 		return false
 	}
 	n.setRoute(skb, r)
-	if skb.p.Src.IsLoopback() && skb.out != n.lo && (skb.family == 1 || n.confMax(skb.out, 0, "route_localnet") == 0) {
+	if skb.p.Src.IsLoopback() && skb.out != n.lo && !n.routesLocalnet(skb.out, skb.family) {
 		n.drop("route", fmt.Sprintf("%s may not leave by %s", skb.p.Src, skb.out.name))
 		return false
 	}

@@ -259,7 +259,7 @@ func (n *Netns) deleteLink(l *Link) {
 // IPv6 addresses. If deleting is set, it also removes the IPv4 addresses and the local routes.
 func (n *Netns) flushLink(l *Link, deleting bool) {
 	for i := range l.addrs {
-		if i == 1 || deleting {
+		if i == ipv6 || deleting {
 			for len(l.addrs[i]) > 0 {
 				n.removeAddress(l.addrs[i][0], false)
 			}

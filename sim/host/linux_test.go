@@ -51,9 +51,15 @@ var likeLinux = []string{
 	"ipset destroy TOWTANK-P", "iptables -t nat -X TOWTANK-X", "iptables -t nat -A TOWTANK-X -j NOPE",
 	"iptables -t nat -I PREROUTING 1 -i gw0 -j TOWTANK-X", "iptables -t nat -I PREROUTING 5 -j ACCEPT",
 	"iptables -t nat -A PREROUTING -j DROP",
-	"iptables -t mangle -A PREROUTING -i gw0 -m mac --mac-source 0E:00:00:00:00:05 -m conntrack --ctstate NEW -j MARK --set-mark 5/0xff", "iptables -t mangle -A OUTPUT -m mac --mac-source 0e:00:00:00:00:05 -j ACCEPT",
-	"iptables -t mangle -A PREROUTING -i gw0 -m conntrack --ctstate NEW -m mark ! --mark 0/0xff -j CONNMARK --save-mark --mask 0xff", "iptables -t mangle -A PREROUTING -m conntrack ! --ctstate NEW --ctdir ORIGINAL -j CONNMARK --restore-mark --nfmask 0xff --ctmask 0xff",
-	"iptables -t nat -A POSTROUTING -o gw0 -m addrtype ! --src-type LOCAL --limit-iface-out -m addrtype --src-type LOCAL -m comment --comment towtank-200 -j MASQUERADE --random-fully",
+	"iptables -t mangle -A PREROUTING -i gw0 -m mac --mac-source 0E:00:00:00:00:05 -m conntrack --ctstate NEW " +
+		"-j MARK --set-mark 5/0xff",
+	"iptables -t mangle -A OUTPUT -m mac --mac-source 0e:00:00:00:00:05 -j ACCEPT",
+	"iptables -t mangle -A PREROUTING -i gw0 -m conntrack --ctstate NEW -m mark ! --mark 0/0xff " +
+		"-j CONNMARK --save-mark --mask 0xff",
+	"iptables -t mangle -A PREROUTING -m conntrack ! --ctstate NEW --ctdir ORIGINAL " +
+		"-j CONNMARK --restore-mark --nfmask 0xff --ctmask 0xff",
+	"iptables -t nat -A POSTROUTING -o gw0 -m addrtype ! --src-type LOCAL --limit-iface-out " +
+		"-m addrtype --src-type LOCAL -m comment --comment towtank-200 -j MASQUERADE --random-fully",
 	"iptables -t nat -D TOWTANK-X 1", "iptables -t nat -D TOWTANK-X 1", "iptables -t nat -D OUTPUT -j TOWTANK-X",
 	"iptables -t nat -D OUTPUT -j TOWTANK-X", "ipset destroy TOWTANK-P",
 	"iptables -P FORWARD DROP", "iptables -P TOWTANK-X DROP", "iptables -A FORWARD -p tcp --syn -j REJECT",
@@ -70,7 +76,8 @@ var likeLinuxShows = []string{
 }
 
 var (
-	noise    = regexp.MustCompile(`( pref medium| linkdown| hashsize \d+| bucketsize \d+| initval \S+| valid_lft.*| nodad| tentative| \[detached\]|^#.*)`)
+	noise = regexp.MustCompile(`( pref medium| linkdown| hashsize \d+| bucketsize \d+| initval \S+|` +
+		` valid_lft.*| nodad| tentative| \[detached\]|^#.*)`)
 	notShown = regexp.MustCompile(`^$|^\d+: \S+: <|^link/|fe80::|^inet 127\.|^inet6 ::1`)
 )
 

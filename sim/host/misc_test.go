@@ -69,7 +69,8 @@ func TestErrorAboutOwnTranslatedPacket(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer done()
-		if err := g.node.Send(&packet.Packet{Dst: addr(dst), Proto: packet.ProtoUDP, SrcPort: 7, DstPort: 1}); err != nil {
+		p := &packet.Packet{Dst: addr(dst), Proto: packet.ProtoUDP, SrcPort: 7, DstPort: 1}
+		if err := g.node.Send(p); err != nil {
 			t.Fatal(err)
 		}
 		g.advance(3 * time.Second)
@@ -82,8 +83,8 @@ func TestMoveLink(t *testing.T) {
 	w := newWorld(t)
 	node := w.netns("node")
 	pod := w.netns("pod")
-	for _, c := range []string{"ip link add v type veth peer name eth0", "ip link set eth0 netns pod", "ip link set v up",
-		"ip addr add 10.0.0.1/24 dev v"} {
+	for _, c := range []string{"ip link add v type veth peer name eth0", "ip link set eth0 netns pod",
+		"ip link set v up", "ip addr add 10.0.0.1/24 dev v"} {
 		w.exec(node, c)
 	}
 	w.exec(pod, "ip link set eth0 up")

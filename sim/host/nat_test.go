@@ -92,13 +92,19 @@ func egressRules(v6 bool) []string {
 	return []string{
 		tool + " -t mangle -N TOWTANK-PREROUTING",
 		tool + " -t mangle -A PREROUTING -m comment --comment towtank-0 -j TOWTANK-PREROUTING",
-		tool + " -t mangle -A TOWTANK-PREROUTING -i gw0 -m conntrack --ctstate NEW -m mac --mac-source 0e:00:00:00:00:05 -m comment --comment towtank-100 -j MARK --set-xmark 0x5/0xff",
-		tool + " -t mangle -A TOWTANK-PREROUTING -i gw0 -m conntrack --ctstate NEW -m mark ! --mark 0x0/0xff -m comment --comment towtank-200 -j CONNMARK --save-mark --nfmask 0xff --ctmask 0xff",
-		tool + " -t mangle -A TOWTANK-PREROUTING -i gw0 -m conntrack ! --ctstate NEW --ctdir ORIGINAL -m comment --comment towtank-300 -j CONNMARK --restore-mark --nfmask 0xff --ctmask 0xff",
-		tool + " -t mangle -A TOWTANK-PREROUTING -i gw0 -m conntrack --ctstate NEW -m mac ! --mac-source " + virtualMAC.String() + " -m mark --mark 0x0/0xff -m comment --comment towtank-900 -j DROP",
+		tool + " -t mangle -A TOWTANK-PREROUTING -i gw0 -m conntrack --ctstate NEW " +
+			"-m mac --mac-source 0e:00:00:00:00:05 -m comment --comment towtank-100 -j MARK --set-xmark 0x5/0xff",
+		tool + " -t mangle -A TOWTANK-PREROUTING -i gw0 -m conntrack --ctstate NEW -m mark ! --mark 0x0/0xff " +
+			"-m comment --comment towtank-200 -j CONNMARK --save-mark --nfmask 0xff --ctmask 0xff",
+		tool + " -t mangle -A TOWTANK-PREROUTING -i gw0 -m conntrack ! --ctstate NEW --ctdir ORIGINAL " +
+			"-m comment --comment towtank-300 -j CONNMARK --restore-mark --nfmask 0xff --ctmask 0xff",
+		tool + " -t mangle -A TOWTANK-PREROUTING -i gw0 -m conntrack --ctstate NEW " +
+			"-m mac ! --mac-source " + virtualMAC.String() + " -m mark --mark 0x0/0xff " +
+			"-m comment --comment towtank-900 -j DROP",
 		tool + " -t nat -N TOWTANK-POSTROUTING",
 		tool + " -t nat -A POSTROUTING -m comment --comment towtank-0 -j TOWTANK-POSTROUTING",
-		tool + " -t nat -A TOWTANK-POSTROUTING ! -o gw0 -m mark --mark 0x5/0xff -m comment --comment towtank-100 -j SNAT --to-source " + eip,
+		tool + " -t nat -A TOWTANK-POSTROUTING ! -o gw0 -m mark --mark 0x5/0xff -m comment --comment towtank-100 " +
+			"-j SNAT --to-source " + eip,
 	}
 }
 
@@ -177,11 +183,14 @@ func TestNodePortByIPSet(t *testing.T) {
 		"iptables -t nat -N TOWTANK-PREROUTING", "iptables -t nat -N TOWTANK-OUTPUT",
 		"iptables -t nat -A PREROUTING -m comment --comment towtank-0 -j TOWTANK-PREROUTING",
 		"iptables -t nat -A OUTPUT -m comment --comment towtank-0 -j TOWTANK-OUTPUT",
-		"iptables -t nat -A TOWTANK-PREROUTING -m set --match-set TOWTANK-NODEPORT dst,dst -m comment --comment towtank-0 -j DNAT --to-destination 169.254.0.252",
-		"iptables -t nat -A TOWTANK-OUTPUT -m set --match-set TOWTANK-NODEPORT dst,dst -m comment --comment towtank-0 -j DNAT --to-destination 169.254.0.252",
+		"iptables -t nat -A TOWTANK-PREROUTING -m set --match-set TOWTANK-NODEPORT dst,dst "+
+			"-m comment --comment towtank-0 -j DNAT --to-destination 169.254.0.252",
+		"iptables -t nat -A TOWTANK-OUTPUT -m set --match-set TOWTANK-NODEPORT dst,dst "+
+			"-m comment --comment towtank-0 -j DNAT --to-destination 169.254.0.252",
 		"iptables -t nat -N TOWTANK-POSTROUTING",
 		"iptables -t nat -A POSTROUTING -m comment --comment towtank-0 -j TOWTANK-POSTROUTING",
-		"iptables -t nat -A TOWTANK-POSTROUTING -o gw0 -m addrtype ! --src-type LOCAL --limit-iface-out -m addrtype --src-type LOCAL -m comment --comment towtank-0 -j MASQUERADE",
+		"iptables -t nat -A TOWTANK-POSTROUTING -o gw0 -m addrtype ! --src-type LOCAL --limit-iface-out "+
+			"-m addrtype --src-type LOCAL -m comment --comment towtank-0 -j MASQUERADE",
 	)
 	// The switch replies from the virtual address.
 	var seen string
@@ -318,7 +327,8 @@ func TestConntrackTimersAndFlush(t *testing.T) {
 	g.fromPod(podMAC, tcp)
 	g.advance(4 * 24 * time.Hour / 1000) // the timer is 5 days; a sample is enough
 	if count() != 1 || !strings.Contains(g.node.ConntrackText(),
-		"ESTABLISHED src=10.10.1.2 dst=172.18.0.100 sport=7 dport=8080 src=172.18.0.100 dst=172.18.0.11 sport=8080 dport=7 [ASSURED]") {
+		"ESTABLISHED src=10.10.1.2 dst=172.18.0.100 sport=7 dport=8080 "+
+			"src=172.18.0.100 dst=172.18.0.11 sport=8080 dport=7 [ASSURED]") {
 		t.Errorf("established: %s", g.node.ConntrackText())
 	}
 	g.fromPod(podMAC, udp)
@@ -372,9 +382,11 @@ func TestTrace(t *testing.T) {
 		packet.Packet{Dst: addr("172.18.0.100"), Proto: packet.ProtoUDP, SrcPort: 9, DstPort: 8080})
 	got := strings.Join(s.s, "\n")
 	for _, line := range []string{
-		"n1 mangle PREROUTING: -A TOWTANK-PREROUTING -i gw0 -m conntrack --ctstate NEW -m mac --mac-source 0e:00:00:00:00:05 -m comment --comment towtank-100 -j MARK --set-xmark 0x5/0xff",
+		"n1 mangle PREROUTING: -A TOWTANK-PREROUTING -i gw0 -m conntrack --ctstate NEW " +
+			"-m mac --mac-source 0e:00:00:00:00:05 -m comment --comment towtank-100 -j MARK --set-xmark 0x5/0xff",
 		"n1 route: 172.18.0.0/16 dev eth0 proto kernel scope link src 172.18.0.11",
-		"n1 nat POSTROUTING: -A TOWTANK-POSTROUTING ! -o gw0 -m mark --mark 0x5/0xff -m comment --comment towtank-100 -j SNAT --to-source 172.18.0.50",
+		"n1 nat POSTROUTING: -A TOWTANK-POSTROUTING ! -o gw0 -m mark --mark 0x5/0xff " +
+			"-m comment --comment towtank-100 -j SNAT --to-source 172.18.0.50",
 		"n1 nat POSTROUTING: udp 10.10.1.2:9 -> 172.18.0.100:8080 => udp 172.18.0.50:9 -> 172.18.0.100:8080",
 		"n1 nat PREROUTING: udp 172.18.0.100:8080 -> 172.18.0.50:9 => udp 172.18.0.100:8080 -> 10.10.1.2:9",
 	} {

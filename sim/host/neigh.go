@@ -92,8 +92,8 @@ func (t *neighbours) setState(e *neighbour, s nudState, deadline time.Time) {
 // neither used nor confirmed for gcStaleTime.
 func (t *neighbours) entry(k neighKey, now time.Time) *neighbour {
 	e := t.entries[k]
-	if e != nil && (e.state == nudReachable || e.state == nudStale) && now.Sub(e.used) >= gcStaleTime &&
-		now.Sub(e.confirmed) >= gcStaleTime {
+	collectable := e != nil && (e.state == nudReachable || e.state == nudStale)
+	if collectable && now.Sub(e.used) >= gcStaleTime && now.Sub(e.confirmed) >= gcStaleTime {
 		t.remove(k)
 		return nil
 	}
@@ -293,7 +293,7 @@ func (n *Netns) solicit(k neighKey, to packet.MAC, packetSrc netip.Addr) {
 
 // arpSource chooses the sender address of an ARP request for target, according to the sysctl arp_announce.
 func (n *Netns) arpSource(l *Link, target, packetSrc netip.Addr) netip.Addr {
-	switch n.confMax(l, 0, "arp_announce") {
+	switch n.confMax(l, ipv4, "arp_announce") {
 	case 0:
 		if packetSrc.IsValid() && n.isLocal(packetSrc) {
 			return packetSrc
@@ -328,7 +328,7 @@ func linkLocal(m packet.MAC) netip.Addr {
 
 // receiveARP answers ARP requests and learns from ARP packets, as arp_process does.
 func (n *Netns) receiveARP(l *Link, p *packet.Packet) {
-	if p.ARPTPA.IsMulticast() || (p.ARPTPA.IsLoopback() && n.confMax(l, 0, "route_localnet") == 0) {
+	if p.ARPTPA.IsMulticast() || (p.ARPTPA.IsLoopback() && n.confMax(l, ipv4, "route_localnet") == 0) {
 		return
 	}
 	garp := p.ARPSPA == p.ARPTPA
@@ -357,7 +357,7 @@ func (n *Netns) receiveARP(l *Link, p *packet.Packet) {
 	if p.ARPOp == 2 && !garp && !p.EthDst.IsMulticast() {
 		state = nudReachable
 	}
-	accept := garp && n.confMax(l, 0, "arp_accept") > 0
+	accept := garp && n.confMax(l, ipv4, "arp_accept") > 0
 	n.learn(neighKey{l, p.ARPSPA}, p.ARPSHA, state, garp, accept)
 }
 
@@ -383,16 +383,16 @@ func (n *Netns) shouldAnswerARP(l *Link, p *packet.Packet) (answers, localTarget
 	switch {
 	case r.Type == typeLocal:
 		return n.arpIgnoreAllows(l, p), true
-	case l.conf[0]["forwarding"] == 0 || r.Type != host.RouteUnicast || r.link == l:
+	case l.conf[ipv4]["forwarding"] == 0 || r.Type != host.RouteUnicast || r.link == l:
 		return false, false
 	}
 	_, proxy := n.neigh.proxies[neighKey{l, p.ARPTPA}]
-	return proxy || n.confMax(l, 0, "proxy_arp") > 0, false
+	return proxy || n.confMax(l, ipv4, "proxy_arp") > 0, false
 }
 
 // arpIgnoreAllows reports whether the sysctl arp_ignore allows a reply to p, an ARP request for a local address.
 func (n *Netns) arpIgnoreAllows(l *Link, p *packet.Packet) bool {
-	switch n.confMax(l, 0, "arp_ignore") {
+	switch n.confMax(l, ipv4, "arp_ignore") {
 	case 0:
 		return true
 	case 1:
@@ -451,12 +451,13 @@ func (n *Netns) receiveND(l *Link, p *packet.Packet) {
 // it lacks the sender's MAC address and the sender is not a known neighbour.
 func (n *Netns) answerND(l *Link, p *packet.Packet) {
 	_, proxy := n.neigh.proxies[neighKey{l, p.NDTarget}]
-	proxy = proxy && n.confMax(l, 1, "proxy_ndp") > 0 && l.conf[1]["forwarding"] > 0
+	proxy = proxy && n.confMax(l, ipv6, "proxy_ndp") > 0 && l.conf[ipv6]["forwarding"] > 0
 	localTarget := p.NDTarget == linkLocal(l.mac) ||
 		slices.ContainsFunc(n.addrsByIP[p.NDTarget], func(a *address) bool { return a.link == l })
 	isDAD := p.Src.IsUnspecified() // duplicate address detection
 	group, _ := solicitedNode(p.NDTarget)
-	if (!localTarget && !proxy) || (isDAD && (p.NDSLL != (packet.MAC{}) || p.Dst != group)) {
+	malformedDAD := isDAD && (p.NDSLL != (packet.MAC{}) || p.Dst != group)
+	if (!localTarget && !proxy) || malformedDAD {
 		return
 	}
 	answer := &packet.Packet{
@@ -530,7 +531,10 @@ func (n *Netns) setNeighbour(l *Link, ip netip.Addr, mac packet.MAC, proto uint8
 		e = &neighbour{key: k}
 		n.neigh.entries[k] = e
 	}
-	e.mac, e.proto, e.updated, e.confirmed = mac, proto, n.now(), n.now()
+	e.mac = mac
+	e.proto = proto
+	e.updated = n.now()
+	e.confirmed = n.now()
 	n.neigh.setState(e, nudPermanent, time.Time{})
 	waiting := e.waiting
 	e.waiting = nil

@@ -122,8 +122,13 @@ func (n *Netns) boot(keep []*Link) {
 	n.originalSysctls = map[string]string{}
 	n.bootSysctls()
 	for i, f := range []host.Family{host.V4, host.V6} {
-		n.ip[i] = &ipState{fam: f, tables: map[uint32]*fib{}, routeCountBySrc: map[netip.Addr]int{}, rules: defaultRules(f),
-			iptables: newTables()}
+		n.ip[i] = &ipState{
+			fam:             f,
+			tables:          map[uint32]*fib{},
+			routeCountBySrc: map[netip.Addr]int{},
+			rules:           defaultRules(f),
+			iptables:        newTables(),
+		}
 	}
 	n.lo = &Link{ns: n, name: "lo", kind: kindLoopback, mtu: 65536, up: true}
 	n.addLink(n.lo)
@@ -225,19 +230,25 @@ func (n *Netns) emitEvent(e any) {
 
 func (n *Netns) now() time.Time { return n.cfg.Now() }
 
+// The indexes of the address families in per-family arrays.
+const (
+	ipv4 = 0
+	ipv6 = 1
+)
+
 // famIndex returns ipv4 or ipv6, the index of a's family in per-family arrays such as Netns.ip.
 func famIndex(a netip.Addr) int {
 	if a.Is4() {
-		return 0
+		return ipv4
 	}
-	return 1
+	return ipv6
 }
 
 func (n *Netns) state(f host.Family) *ipState {
 	if f == host.V4 {
-		return n.ip[0]
+		return n.ip[ipv4]
 	}
-	return n.ip[1]
+	return n.ip[ipv6]
 }
 
 // NextDeadline returns the time at which Tick should next be called to probe a neighbour, or false if no probe is

@@ -321,26 +321,8 @@ func (n *Netns) addRoute(o host.Route, replace bool) error {
 		}
 		r.link = l
 	}
-	if o.Via.Is6() && !o.Onlink && n.isLocal(o.Via) {
-		return bad(toolError("Error: Gateway can not be a local address."))
-	}
-	if o.Via.IsValid() && !o.Onlink && !st.onLink(o, r.link) {
-		linkLocal := o.Via.Is6() && o.Via.IsLinkLocalUnicast()
-		gw, err := n.lookup(flow{dst: o.Via, iif: "lo", oif: r.link})
-		if !linkLocal && (err != nil || gw.Via.IsValid() || gw.Type != host.RouteUnicast || gw.link != r.link) {
-			return bad(errGateway(o.Via))
-		}
-	}
-	if o.Via.Is6() && o.Onlink {
-		// In IPv6, onlink is refused if the main table has a route to the gateway by another link
-		// (ip6_route_check_nh_onlink).
-		if x := st.table(host.TableMain).lookup(o.Via, nil); x != nil && x.Dst.Bits() > 0 &&
-			(x.Type == typeLocal || (x.Type == host.RouteUnicast && x.link != r.link)) {
-			return bad(toolError("Error: Nexthop has invalid gateway or device mismatch."))
-		}
-	}
-	if o.Via.IsValid() && o.Onlink && n.isLocal(o.Via) {
-		return bad(errGateway(o.Via))
+	if err := n.checkGateway(st, o, r.link); err != nil {
+		return bad(err)
 	}
 	if o.Src.IsValid() && !n.isLocal(o.Src) {
 		return bad(toolError("Error: Invalid prefsrc address."))
@@ -356,6 +338,35 @@ func (n *Netns) addRoute(o host.Route, replace bool) error {
 		}
 	}
 	t.add(r)
+	return nil
+}
+
+// checkGateway returns the kernel's error if the gateway of the new route o cannot be used on the link l.
+func (n *Netns) checkGateway(st *ipState, o host.Route, l *Link) error {
+	if o.Via.Is6() && !o.Onlink && n.isLocal(o.Via) {
+		return toolError("Error: Gateway can not be a local address.")
+	}
+	if o.Via.IsValid() && !o.Onlink && !st.onLink(o, l) {
+		linkLocal := o.Via.Is6() && o.Via.IsLinkLocalUnicast()
+		gw, err := n.lookup(flow{dst: o.Via, iif: "lo", oif: l})
+		direct := err == nil && !gw.Via.IsValid() && gw.Type == host.RouteUnicast && gw.link == l
+		if !linkLocal && !direct {
+			return errGateway(o.Via)
+		}
+	}
+	if o.Via.Is6() && o.Onlink {
+		// In IPv6, onlink is refused if the main table has a route to the gateway through another link
+		// (ip6_route_check_nh_onlink).
+		if x := st.table(host.TableMain).lookup(o.Via, nil); x != nil && x.Dst.Bits() > 0 {
+			otherLink := x.Type == host.RouteUnicast && x.link != l
+			if x.Type == typeLocal || otherLink {
+				return toolError("Error: Nexthop has invalid gateway or device mismatch.")
+			}
+		}
+	}
+	if o.Via.IsValid() && o.Onlink && n.isLocal(o.Via) {
+		return errGateway(o.Via)
+	}
 	return nil
 }
 

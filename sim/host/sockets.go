@@ -115,7 +115,8 @@ func (n *Netns) Connect(proto uint8, port uint16, remote netip.AddrPort,
 // is no such socket. A connected socket accepts only its own five-tuple.
 func (s *sockets) clientReceiver(proto uint8, local, remote netip.AddrPort) func(*packet.Packet) {
 	for _, c := range s.clients[listenKey{proto: proto, port: local.Port()}] {
-		if !c.remote.IsValid() || (c.remote == remote && (!c.local.IsValid() || c.local == local.Addr())) {
+		localMatches := !c.local.IsValid() || c.local == local.Addr()
+		if !c.remote.IsValid() || (c.remote == remote && localMatches) {
 			return c.receive
 		}
 	}
@@ -125,8 +126,10 @@ func (s *sockets) clientReceiver(proto uint8, local, remote netip.AddrPort) func
 // pingReceiver returns the receive callback of the socket for the echo reply p, or nil. If no socket matches the
 // addresses, it uses the newest socket with p's identifier, because Linux compares only the identifier.
 func (s *sockets) pingReceiver(p *packet.Packet) func(*packet.Packet) {
-	if take := s.clientReceiver(p.Proto, netip.AddrPortFrom(p.Dst, p.ICMPID), netip.AddrPortFrom(p.Src, 0)); take != nil {
-		return take
+	local := netip.AddrPortFrom(p.Dst, p.ICMPID)
+	remote := netip.AddrPortFrom(p.Src, 0)
+	if receive := s.clientReceiver(p.Proto, local, remote); receive != nil {
+		return receive
 	}
 	if list := s.clients[listenKey{proto: p.Proto, port: p.ICMPID}]; len(list) > 0 {
 		return list[len(list)-1].receive
@@ -184,7 +187,7 @@ func (n *Netns) deliverToSocket(skb *skBuff) {
 		if h == nil {
 			// Real SCTP replies with ABORT, but the model treats it like UDP.
 			n.drop("local", fmt.Sprintf("nobody listens on %s port %d", packet.ProtoName(p.Proto), p.DstPort))
-			if skb.family == 0 {
+			if skb.family == ipv4 {
 				n.icmpError(skb, packet.ICMPUnreachable, 3)
 			} else {
 				n.icmpError(skb, packet.ICMPv6Unreachable, 4)
@@ -194,7 +197,7 @@ func (n *Netns) deliverToSocket(skb *skBuff) {
 		n.reply(skb, h(p), 0)
 	default:
 		n.drop("local", "nobody takes protocol "+packet.ProtoName(p.Proto))
-		if skb.family == 0 {
+		if skb.family == ipv4 {
 			n.icmpError(skb, packet.ICMPUnreachable, 2)
 		}
 	}
@@ -220,7 +223,8 @@ func (n *Netns) icmpSocket(skb *skBuff) {
 		if fn := n.socks.clientReceiver(p.Inner.Proto, local, netip.AddrPortFrom(p.Inner.Dst, remote)); fn != nil {
 			fn(p)
 		}
-	case p.ICMPType == packet.ICMPEchoRequest && skb.family == 0, p.ICMPType == packet.ICMPv6EchoRequest && skb.family == 1:
+	case p.ICMPType == packet.ICMPEchoRequest && skb.family == ipv4,
+		p.ICMPType == packet.ICMPv6EchoRequest && skb.family == ipv6:
 		if !n.isLocal(p.Dst) {
 			return // to a broadcast address: not answered (icmp_echo_ignore_broadcasts)
 		}
@@ -229,11 +233,12 @@ func (n *Netns) icmpSocket(skb *skBuff) {
 			Size:  p.Size,
 			Trace: p.Trace, ICMPType: packet.ICMPEchoReply,
 		}
-		if skb.family == 1 {
+		if skb.family == ipv6 {
 			a.ICMPType = packet.ICMPv6EchoReply
 		}
 		n.respond(a)
-	case p.ICMPType == packet.ICMPEchoReply && skb.family == 0, p.ICMPType == packet.ICMPv6EchoReply && skb.family == 1:
+	case p.ICMPType == packet.ICMPEchoReply && skb.family == ipv4,
+		p.ICMPType == packet.ICMPv6EchoReply && skb.family == ipv6:
 		if fn := n.socks.pingReceiver(p); fn != nil {
 			fn(p)
 		}
@@ -243,7 +248,8 @@ func (n *Netns) icmpSocket(skb *skBuff) {
 func (n *Netns) tcpSocket(skb *skBuff) {
 	p := skb.p
 	s := session{netip.AddrPortFrom(p.Dst, p.DstPort), netip.AddrPortFrom(p.Src, p.SrcPort)}
-	if fn := n.socks.clientReceiver(p.Proto, s.local, s.remote); fn != nil && p.TCPFlags&(packet.SYN|packet.ACK) != packet.SYN {
+	isSYN := p.TCPFlags&(packet.SYN|packet.ACK) == packet.SYN
+	if fn := n.socks.clientReceiver(p.Proto, s.local, s.remote); fn != nil && !isSYN {
 		fn(p)
 		// The model has no TCP windows. It treats an empty ACK that belongs to no exchange as outside the window, and
 		// acknowledges it.
@@ -262,7 +268,7 @@ func (n *Netns) tcpSocket(skb *skBuff) {
 	switch {
 	case p.TCPFlags&packet.RST != 0, known && !established && p.TCPFlags == packet.ACK:
 		delete(n.socks.sessions, s)
-	case p.TCPFlags&(packet.SYN|packet.ACK) == packet.SYN && h != nil:
+	case isSYN && h != nil:
 		a := h(p)
 		if a != nil {
 			if n.peek != nil && !n.socks.sessions[s] {

@@ -32,7 +32,7 @@ func (n *Netns) addressFor(l *Link, hop, dst netip.Addr) netip.Addr {
 func (n *Netns) source4(l *Link, hop netip.Addr) netip.Addr {
 	var first netip.Addr
 	try := func(l *Link) bool {
-		for _, a := range l.addrs[0] {
+		for _, a := range l.addrs[ipv4] {
 			if a.secondary {
 				continue
 			}
@@ -53,7 +53,7 @@ func (n *Netns) source4(l *Link, hop netip.Addr) netip.Addr {
 		if o == n.lo || o == l {
 			continue
 		}
-		for _, a := range o.addrs[0] {
+		for _, a := range o.addrs[ipv4] {
 			if !a.secondary {
 				return a.Prefix.Addr()
 			}
@@ -69,9 +69,10 @@ func (n *Netns) source6(l *Link, dst netip.Addr) netip.Addr {
 	var best *address
 	var bestScore [4]int
 	for _, o := range n.byIndex {
-		for _, a := range o.addrs[1] {
+		for _, a := range o.addrs[ipv6] {
 			ip := a.Prefix.Addr()
-			if ip.IsLoopback() || (ip.IsLinkLocalUnicast() && (o != l || !dst.IsLinkLocalUnicast())) {
+			outOfScope := ip.IsLinkLocalUnicast() && (o != l || !dst.IsLinkLocalUnicast())
+			if ip.IsLoopback() || outOfScope {
 				continue
 			}
 			score := [4]int{btoi(ip == dst), btoi(!a.Deprecated), btoi(o == l),

@@ -64,7 +64,7 @@ func (n *Netns) bootSysctls() {
 // rp_filter, arp_ignore and arp_announce. For boolean settings, it amounts to a logical OR.
 func (n *Netns) confMax(l *Link, family int, setting string) int {
 	all := n.linkConfByScope["4/all"]
-	if family == 1 {
+	if family == ipv6 {
 		all = n.linkConfByScope["6/all"]
 	}
 	return max(all[setting], l.conf[family][setting])
@@ -121,9 +121,9 @@ func (n *Netns) SetSysctl(name, value string) error {
 	m[key] = v
 	switch name {
 	case "net.ipv4.ip_forward", "net.ipv4.conf.all.forwarding":
-		n.setForwarding(0, v)
+		n.setForwarding(ipv4, v)
 	case "net.ipv6.conf.all.forwarding":
-		n.setForwarding(1, v)
+		n.setForwarding(ipv6, v)
 	}
 	return nil
 }
@@ -135,7 +135,7 @@ func (n *Netns) setForwarding(family, v int) {
 	for _, l := range n.byIndex {
 		l.conf[family]["forwarding"] = v
 	}
-	if family == 0 {
+	if family == ipv4 {
 		n.conf["net.ipv4.ip_forward"] = v
 	}
 }

@@ -12,17 +12,23 @@ import (
 var be = binary.BigEndian
 
 const (
-	ethHeader  = 14
-	vlanHeader = 4
-	arpLength  = 28
-	ip4Header  = 20
-	ip6Header  = 40
-	fragHeader = 8
-	laterFrag  = 185 // offset of a fragment that is not the first, in units of 8 bytes: 1480 bytes
-	moreFrags  = 0x2000
-	dontFrag   = 0x4000
+	ethHeader       = 14
+	vlanHeader      = 4
+	arpLength       = 28
+	ip4Header       = 20
+	ip6Header       = 40
+	fragHeader      = 8
+	laterFragOffset = 185 // offset of a fragment that is not the first, in units of 8 bytes: 1480 bytes
+	moreFrags       = 0x2000
+	dontFrag        = 0x4000
 
 	protoIPv6Fragment = 44 // the IPv6 Next Header value of a fragment header
+)
+
+// The values of Packet.Frag for fragments.
+const (
+	fragFirst = 1
+	fragLater = 3
 )
 
 // Marshal returns the frame in wire format, with correct lengths and checksums. It does not encode Payload, Mark or
@@ -74,7 +80,7 @@ func appendIP(b []byte, p *Packet) ([]byte, error) {
 	if n := start + p.Size - len(b); p.Size > 0 && n > 0 {
 		b = append(b, make([]byte, n)...)
 	}
-	if p.Frag != 3 {
+	if p.Frag != fragLater {
 		if err := checksumL4(b[start+head:], p); err != nil {
 			return nil, err
 		}
@@ -94,10 +100,10 @@ func putIPv4(h []byte, p *Packet) {
 	be.PutUint16(h[2:], uint16(len(h)))
 	var frag uint16
 	switch {
-	case p.Frag == 1:
+	case p.Frag == fragFirst:
 		frag = moreFrags
-	case p.Frag == 3:
-		frag = laterFrag
+	case p.Frag == fragLater:
+		frag = laterFragOffset
 	case p.DF:
 		frag = dontFrag
 	}
@@ -121,15 +127,15 @@ func putIPv6(h []byte, p *Packet) {
 		h[6] = protoIPv6Fragment
 		h[ip6Header] = p.Proto
 		off := uint16(1)
-		if p.Frag == 3 {
-			off = laterFrag << 3
+		if p.Frag == fragLater {
+			off = laterFragOffset << 3
 		}
 		be.PutUint16(h[ip6Header+2:], off)
 	}
 }
 
 func appendL4(b []byte, p *Packet) ([]byte, error) {
-	if p.Frag == 3 {
+	if p.Frag == fragLater {
 		return append(b, 0, 0, 0, 0, 0, 0, 0, 0), nil
 	}
 	switch p.Proto {
@@ -214,7 +220,9 @@ func Unmarshal(b []byte) (p *Packet, rest []byte, err error) {
 			return nil, nil, fmt.Errorf("the frame ends in its VLAN tag")
 		}
 		tci := be.Uint16(b)
-		p.VLAN, p.VLANPriority, p.EthType = 0x1000|tci&0xfff, uint8(tci>>13), be.Uint16(b[2:])
+		p.VLAN = 0x1000 | tci&0xfff
+		p.VLANPriority = uint8(tci >> 13)
+		p.EthType = be.Uint16(b[2:])
 		b = b[vlanHeader:]
 	}
 	switch p.EthType {
@@ -284,16 +292,16 @@ func (p *Packet) unmarshalIP(b []byte) (int, error) {
 func (p *Packet) setFrag(later, more bool) {
 	switch {
 	case later:
-		p.Frag = 3
+		p.Frag = fragLater
 	case more:
-		p.Frag = 1
+		p.Frag = fragFirst
 	}
 }
 
 // unmarshalL4 parses the transport header in b. It needs only 8 bytes, because an ICMP error may truncate the quoted
 // packet there.
 func (p *Packet) unmarshalL4(b []byte) error {
-	if p.Frag == 3 {
+	if p.Frag == fragLater {
 		return nil
 	}
 	short := func(n int) error {

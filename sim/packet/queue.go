@@ -57,7 +57,8 @@ func (q *Queue) drain() {
 	}()
 	for ; q.head < len(q.pending); q.head++ {
 		if q.head >= max(MaxDeliveries, 4*q.Hosts*q.Hosts) {
-			err := fmt.Errorf("packet loop: %d deliveries at one instant, %d more waiting", q.head, len(q.pending)-q.head)
+			waiting := len(q.pending) - q.head
+			err := fmt.Errorf("packet loop: %d deliveries at one instant, %d more waiting", q.head, waiting)
 			if q.err == nil {
 				q.err = err
 			}
