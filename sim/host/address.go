@@ -10,24 +10,25 @@ import (
 	"towtank/datapath/host"
 )
 
-// Who made a route or an address (rtnetlink's RTPROT_*), besides the agent.
+// Routing protocol numbers (rtnetlink's RTPROT_*). They record the origin of a route or an address that the agent did
+// not create.
 const (
 	protoKernel = 2
 	protoBoot   = 3
 	protoStatic = 4
 )
 
-// address is an address on a link.
+// address is an IP address that is assigned to a link.
 type address struct {
 	host.Address
 	link      *Link
-	secondary bool // an IPv4 address whose subnet has another, earlier address on the link
+	secondary bool // set for an IPv4 address if the link has an earlier one in the same subnet
 }
 
-var errAssigned = said("Error: ipv4: Address already assigned.")
+var errAddressAssigned = toolError("Error: ipv4: Address already assigned.")
 
 func (n *Netns) findAddress(l *Link, p netip.Prefix) *address {
-	for _, a := range n.local[p.Addr()] {
+	for _, a := range n.addrsByIP[p.Addr()] {
 		if a.link == l && a.Prefix == p {
 			return a
 		}
@@ -35,36 +36,36 @@ func (n *Netns) findAddress(l *Link, p netip.Prefix) *address {
 	return nil
 }
 
-// addAddress puts an address on its link, with its local and connected routes.
+// addAddress assigns a to its link, adds the local routes and, if the link is up, the connected route.
 func (n *Netns) addAddress(a *address) error {
 	ip := a.Prefix.Addr()
-	fi := famIndex(ip)
+	family := famIndex(ip)
 	l := a.link
-	for _, o := range n.local[ip] {
-		if o.link == l && (fi == 1 || o.Prefix == a.Prefix) {
-			return fmt.Errorf("address %s on %s: %w", a.Prefix, l.name, errAssigned)
+	for _, o := range n.addrsByIP[ip] {
+		if o.link == l && (family == ipv6 || o.Prefix == a.Prefix) {
+			return fmt.Errorf("address %s on %s: %w", a.Prefix, l.name, errAddressAssigned)
 		}
 	}
-	if fi == 0 {
-		for _, o := range l.addrs[0] {
+	if family == ipv4 {
+		for _, o := range l.addrs[ipv4] {
 			if !o.secondary && o.Prefix.Masked() == a.Prefix.Masked() {
 				a.secondary = true
 			}
 		}
 	}
-	i := len(l.addrs[fi])
+	i := len(l.addrs[family])
 	if !a.secondary {
-		for i > 0 && l.addrs[fi][i-1].secondary {
+		for i > 0 && l.addrs[family][i-1].secondary {
 			i--
 		}
 	}
-	l.addrs[fi] = slices.Insert(l.addrs[fi], i, a)
-	n.local[ip] = append(n.local[ip], a)
+	l.addrs[family] = slices.Insert(l.addrs[family], i, a)
+	n.addrsByIP[ip] = append(n.addrsByIP[ip], a)
 	n.addLocalRoute(a)
 	if l.up {
 		n.addConnectedRoute(a)
 	}
-	n.event(datapath.AddressEvent{Addr: ip, Link: l.name, Present: true})
+	n.emitEvent(datapath.AddressEvent{Addr: ip, Link: l.name, Present: true})
 	return nil
 }
 
@@ -99,16 +100,19 @@ func broadcastOf(p netip.Prefix) netip.Addr {
 	return netip.AddrFrom4(b)
 }
 
-// addConnectedRoute makes the route to the subnet of an address, if the address has one and it is missing.
+// addConnectedRoute adds the route to the subnet of a, unless that route exists. Secondary, noprefixroute, loopback and
+// IPv4 /32 addresses get no such route.
 func (n *Netns) addConnectedRoute(a *address) {
 	ip := a.Prefix.Addr()
-	if a.NoPrefixRoute || a.secondary || a.link == n.lo || ip.Is4() && a.Prefix.IsSingleIP() {
+	isSlash32 := ip.Is4() && a.Prefix.IsSingleIP()
+	if a.NoPrefixRoute || a.secondary || a.link == n.lo || isSlash32 {
 		return
 	}
 	r := &route{Route: host.Route{Dst: a.Prefix.Masked(), Dev: a.link.name, Table: host.TableMain, Proto: protoKernel},
 		link: a.link}
 	if ip.Is4() {
-		r.Scope, r.Src = "link", ip
+		r.Scope = "link"
+		r.Src = ip
 	} else {
 		r.Metric = 256
 	}
@@ -121,45 +125,47 @@ func (n *Netns) addConnectedRoute(a *address) {
 	t.add(r)
 }
 
-// removeAddress takes an address off its link, with its routes. With an IPv4 primary address go its secondaries, unless
-// promote (the sysctl promote_secondaries) is set: then the first of them becomes the primary.
+// removeAddress removes a from its link, along with its routes. Removing a primary IPv4 address also removes its
+// secondary addresses, unless promote (the sysctl promote_secondaries) is set. In that case the first secondary address
+// becomes the primary.
 func (n *Netns) removeAddress(a *address, promote bool) {
-	ip, l := a.Prefix.Addr(), a.link
-	fi := famIndex(ip)
+	ip := a.Prefix.Addr()
+	l := a.link
+	family := famIndex(ip)
 	subnet := a.Prefix.Masked()
-	var heirs []*address
-	if fi == 0 && !a.secondary {
-		for _, o := range l.addrs[0] {
+	var secondaries []*address
+	if family == ipv4 && !a.secondary {
+		for _, o := range l.addrs[ipv4] {
 			if o != a && o.secondary && o.Prefix.Masked() == subnet {
-				heirs = append(heirs, o)
+				secondaries = append(secondaries, o)
 			}
 		}
 	}
 	if !promote {
-		for _, o := range heirs {
+		for _, o := range secondaries {
 			n.removeAddress(o, false)
 		}
-		heirs = nil
+		secondaries = nil
 	}
-	l.addrs[fi] = slices.DeleteFunc(l.addrs[fi], func(o *address) bool { return o == a })
-	n.local[ip] = slices.DeleteFunc(n.local[ip], func(o *address) bool { return o == a })
-	gone := len(n.local[ip]) == 0
-	if gone {
-		delete(n.local, ip)
+	l.addrs[family] = slices.DeleteFunc(l.addrs[family], func(o *address) bool { return o == a })
+	n.addrsByIP[ip] = slices.DeleteFunc(n.addrsByIP[ip], func(o *address) bool { return o == a })
+	lastCopy := len(n.addrsByIP[ip]) == 0
+	if lastCopy {
+		delete(n.addrsByIP, ip)
 	}
-	st := n.ip[fi]
+	st := n.ip[family]
 	st.table(host.TableLocal).remove(func(r *route) bool {
 		return r.link == l && r.Type == typeLocal && r.Dst.Addr() == ip && r.Dst.IsSingleIP()
 	}, netip.PrefixFrom(ip, ip.BitLen()))
 	if !a.secondary {
-		stillThere := slices.ContainsFunc(l.addrs[fi], func(o *address) bool {
+		stillThere := slices.ContainsFunc(l.addrs[family], func(o *address) bool {
 			return !o.secondary && !o.NoPrefixRoute && o.Prefix.Masked() == subnet
 		})
 		if !stillThere {
 			st.table(host.TableMain).remove(func(r *route) bool { return r.link == l && r.Proto == protoKernel },
 				subnet)
 		}
-		if fi == 0 && subnet.Bits() < 31 {
+		if family == ipv4 && subnet.Bits() < 31 {
 			bc := netip.PrefixFrom(broadcastOf(a.Prefix), 32)
 			st.table(host.TableLocal).remove(func(r *route) bool {
 				return r.link == l && r.Type == typeBroadcast &&
@@ -167,34 +173,39 @@ func (n *Netns) removeAddress(a *address, promote bool) {
 			}, bc)
 		}
 	}
-	if len(heirs) > 0 {
-		h := heirs[0]
-		h.secondary = false
-		rest := slices.DeleteFunc(slices.Clone(l.addrs[0]), func(o *address) bool { return o == h })
-		i := len(rest)
-		for i > 0 && rest[i-1].secondary {
-			i--
-		}
-		l.addrs[0] = slices.Insert(rest, i, h)
-		n.addLocalRoute(h)
-		if l.up {
-			n.addConnectedRoute(h)
-		}
+	if len(secondaries) > 0 {
+		n.promoteAddress(secondaries[0])
 	}
-	if gone {
-		if st.bySrc[ip] > 0 {
+	if lastCopy {
+		if st.routeCountBySrc[ip] > 0 {
 			st.deleteRoutes(func(r *route) bool { return r.Src == ip && r.Proto != protoKernel })
 		}
 		n.ct.flushMasquerade(ip)
 	}
-	if fi == 0 && len(l.addrs[0]) == 0 {
-		// Without any address, IPv4 is disabled on the link: its routes go.
+	if family == ipv4 && len(l.addrs[ipv4]) == 0 {
+		// Linux disables IPv4 on a link that has no address, which deletes the link's routes.
 		st.deleteRoutesOf(l, func(*route) bool { return true })
 	}
-	n.event(datapath.AddressEvent{Addr: ip, Link: l.name})
+	n.emitEvent(datapath.AddressEvent{Addr: ip, Link: l.name})
 }
 
-// AddAddress puts an address on a link in the name of somebody else than the agent, which uses Apply.
+// promoteAddress turns the secondary IPv4 address a into the primary address of its subnet, and adds its routes.
+func (n *Netns) promoteAddress(a *address) {
+	l := a.link
+	a.secondary = false
+	rest := slices.DeleteFunc(slices.Clone(l.addrs[ipv4]), func(o *address) bool { return o == a })
+	i := len(rest)
+	for i > 0 && rest[i-1].secondary {
+		i--
+	}
+	l.addrs[ipv4] = slices.Insert(rest, i, a)
+	n.addLocalRoute(a)
+	if l.up {
+		n.addConnectedRoute(a)
+	}
+}
+
+// AddAddress adds an address that the agent does not own to a link. The agent's addresses are added by Apply.
 func (n *Netns) AddAddress(link string, p netip.Prefix) error {
 	l := n.links[link]
 	if l == nil {
@@ -208,7 +219,7 @@ func (n *Netns) AddAddress(link string, p netip.Prefix) error {
 	return n.addAddress(&address{Address: o, link: l})
 }
 
-// DelAddress takes an address off a link.
+// DelAddress removes the address p from the named link.
 func (n *Netns) DelAddress(link string, p netip.Prefix) error {
 	l := n.links[link]
 	if l == nil {
@@ -218,13 +229,15 @@ func (n *Netns) DelAddress(link string, p netip.Prefix) error {
 	if a == nil {
 		return fmt.Errorf("address %s on %s: Cannot assign requested address", p, link)
 	}
-	n.removeAddress(a, n.promotes(l))
+	n.removeAddress(a, n.promotesSecondaries(l))
 	return nil
 }
 
-func (n *Netns) promotes(l *Link) bool { return n.confMax(l, 0, "promote_secondaries") > 0 }
+func (n *Netns) promotesSecondaries(l *Link) bool {
+	return n.confMax(l, ipv4, "promote_secondaries") > 0
+}
 
-// Addresses returns the addresses of all links but lo, sorted.
+// Addresses returns the sorted addresses of all links except lo.
 func (n *Netns) Addresses() []netip.Prefix {
 	var out []netip.Prefix
 	for _, a := range n.sortedAddresses() {
@@ -235,10 +248,10 @@ func (n *Netns) Addresses() []netip.Prefix {
 	return out
 }
 
-// Holds reports whether the namespace has an address, or is a proxy for it. The copies that kube-proxy binds on every
-// node in IPVS mode do not count.
+// Holds reports whether a is assigned to a link of the namespace, or has a proxy neighbour entry. It ignores the
+// addresses on kube-ipvs0, which kube-proxy in IPVS mode binds on every node.
 func (n *Netns) Holds(a netip.Addr) bool {
-	if slices.ContainsFunc(n.local[a], func(own *address) bool { return own.link.name != "kube-ipvs0" }) {
+	if slices.ContainsFunc(n.addrsByIP[a], func(own *address) bool { return own.link.name != "kube-ipvs0" }) {
 		return true
 	}
 	return len(n.neigh.proxies) > 0 && slices.ContainsFunc(n.Links(), func(l *Link) bool {
@@ -247,12 +260,12 @@ func (n *Netns) Holds(a netip.Addr) bool {
 	})
 }
 
-// HasAddress reports whether an address is on any link.
-func (n *Netns) HasAddress(a netip.Addr) bool { return len(n.local[a]) > 0 }
+// HasAddress reports whether a is assigned to any link.
+func (n *Netns) HasAddress(a netip.Addr) bool { return len(n.addrsByIP[a]) > 0 }
 
-// LinksWith returns the links that have an address, in the order of their indexes.
+// LinksWith returns the links that have the address ip, ordered by interface index.
 func (n *Netns) LinksWith(ip netip.Addr) (links []*Link) {
-	for _, a := range n.local[ip] {
+	for _, a := range n.addrsByIP[ip] {
 		links = append(links, a.link)
 	}
 	slices.SortFunc(links, func(a, b *Link) int { return a.index - b.index })
@@ -261,15 +274,15 @@ func (n *Netns) LinksWith(ip netip.Addr) (links []*Link) {
 
 func (n *Netns) sortedAddresses() []*address {
 	var out []*address
-	for _, ip := range slices.SortedFunc(maps.Keys(n.local), netip.Addr.Compare) {
-		out = append(out, n.local[ip]...)
+	for _, ip := range slices.SortedFunc(maps.Keys(n.addrsByIP), netip.Addr.Compare) {
+		out = append(out, n.addrsByIP[ip]...)
 	}
 	return out
 }
 
-// isLocal reports whether packets to a are delivered to the namespace.
+// isLocal reports whether a is a local address: it is assigned to a link, or lies in 127.0.0.0/8.
 func (n *Netns) isLocal(a netip.Addr) bool {
-	return len(n.local[a]) > 0 || a.Is4() && a.As4()[0] == 127
+	return len(n.addrsByIP[a]) > 0 || (a.Is4() && a.As4()[0] == 127)
 }
 
 // Addresses returns the addresses on the link, sorted.

@@ -14,15 +14,16 @@ import (
 func lines(s string) []string {
 	var out []string
 	for _, l := range strings.Split(s, "\n") {
-		if l = strings.TrimSpace(l); l != "" {
+		l = strings.TrimSpace(l)
+		if l != "" {
 			out = append(out, l)
 		}
 	}
 	return out
 }
 
-// With a primary address, the secondaries of its subnet are deleted, unless promote_secondaries is set. Addresses of
-// other subnets are primaries themselves, even with a /32 or an overlapping subnet. (Compared with Linux.)
+// Deleting a primary address deletes the secondary addresses of its subnet, unless promote_secondaries is set.
+// Addresses in other subnets are primary themselves, even with a /32 or an overlapping subnet. (Compared with Linux.)
 func TestPromoteSecondaries(t *testing.T) {
 	for _, c := range []struct {
 		promote string
@@ -47,7 +48,7 @@ func TestPromoteSecondaries(t *testing.T) {
 			w.exec(n, "ip addr add "+a+" dev e")
 		}
 		w.exec(n, "ip route add 10.9.0.0/16 via 10.0.0.99")
-		w.exec(n, "ip route add 10.8.0.0/16 via 10.0.0.99 src 10.0.0.1") // goes with its source
+		w.exec(n, "ip route add 10.8.0.0/16 via 10.0.0.99 src 10.0.0.1") // is deleted with its source address
 		if out := w.exec(n, "ip addr show dev e"); !strings.Contains(out, "10.0.0.2/24 scope global secondary e") ||
 			strings.Contains(out, "10.0.0.3/25 scope global secondary") {
 			t.Errorf("secondaries: %s", out)
@@ -63,17 +64,19 @@ func TestPromoteSecondaries(t *testing.T) {
 		if got := lines(w.exec(n, "ip route")); !slices.Equal(got, c.routes) {
 			t.Errorf("promote %s: routes %q, want %q", c.promote, got, c.routes)
 		}
-		w.exec(n, "ip addr flush dev e") // the last address takes all routes of the link with it
+		w.exec(n, "ip addr flush dev e") // removing the last address deletes all routes of the link
 		if got := lines(w.exec(n, "ip route show table all")); len(got) != 2 {
 			t.Errorf("routes without an address: %q", got)
 		}
 	}
 }
 
-// What a link loses when it goes down, and gets back when it comes up. (Compared with Linux.)
+// Checks which addresses and routes a link loses when it goes down, and regains when it comes up. (Compared with
+// Linux.)
 func TestLinkDown(t *testing.T) {
 	w := newWorld(t)
-	a, b := w.netns("a"), w.netns("b")
+	a := w.netns("a")
+	b := w.netns("b")
 	w.wire(a, "v", []string{"10.0.0.1/24", "fd00::1/64"}, b, "v", []string{"10.0.0.2/24", "fd00::2/64"})
 	w.exec(a, "ip route add 10.9.0.0/16 via 10.0.0.2")
 	w.exec(a, "ip -6 route add fd09::/64 via fd00::2")
@@ -102,7 +105,8 @@ func TestLinkDown(t *testing.T) {
 // model). IPv6 needs a proxy entry for that.
 func TestAddressOnAnotherDevice(t *testing.T) {
 	w := newWorld(t)
-	node, ext := w.netns("node"), w.netns("ext")
+	node := w.netns("node")
+	ext := w.netns("ext")
 	w.wire(node, "eth0", []string{"172.18.0.11/16", "fd18::11/64"}, ext, "eth0",
 		[]string{"172.18.0.100/16", "fd18::100/64"})
 	w.exec(node, "ip link add eg0 type bridge")
@@ -166,16 +170,29 @@ func TestPolicyRouting(t *testing.T) {
 				}
 			})
 		}
-		ip, a1, a2, gw1, gw2, dst, src := "ip", "10.1.0.1/24", "10.2.0.1/24", "10.1.0.9", "10.2.0.9", "9.9.9.9", "10.3.0.2"
+		ip := "ip"
+		a1 := "10.1.0.1/24"
+		a2 := "10.2.0.1/24"
+		gw1 := "10.1.0.9"
+		gw2 := "10.2.0.9"
+		dst := "9.9.9.9"
+		src := "10.3.0.2"
 		all := "0.0.0.0/0"
 		if v6 {
-			ip, a1, a2, gw1, gw2, dst, src = "ip -6", "fd01::1/64", "fd02::1/64", "fd01::9", "fd02::9", "fd99::9", "fd03::2"
+			ip = "ip -6"
+			a1 = "fd01::1/64"
+			a2 = "fd02::1/64"
+			gw1 = "fd01::9"
+			gw2 = "fd02::9"
+			dst = "fd99::9"
+			src = "fd03::2"
 			all = "::/0"
 		}
 		w.exec(n, "sysctl -w net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1")
 		for _, c := range []string{
 			" addr add " + a1 + " dev up1", " addr add " + a2 + " dev up2",
-			" neigh add " + gw1 + " lladdr 0a:00:00:00:00:01 dev up1", " neigh add " + gw2 + " lladdr 0a:00:00:00:00:02 dev up2",
+			" neigh add " + gw1 + " lladdr 0a:00:00:00:00:01 dev up1",
+			" neigh add " + gw2 + " lladdr 0a:00:00:00:00:02 dev up2",
 			" route add default via " + gw1,
 		} {
 			w.exec(n, ip+c)
@@ -205,7 +222,7 @@ func TestPolicyRouting(t *testing.T) {
 		w.exec(n, ip+" rule del pref 50")
 		want(t, "the rule is gone", send("in", 0), "up1 "+src)
 		want(t, "mark: blackhole", send("in", 5), "")
-		// A mark set in mangle OUTPUT makes the node's own packets take another route, with the source that they had.
+		// A mark set in mangle OUTPUT reroutes locally generated packets, but does not change their source address.
 		tool := "iptables"
 		if v6 {
 			tool = "ip6tables"
@@ -214,7 +231,8 @@ func TestPolicyRouting(t *testing.T) {
 		w.exec(n, tool+" -t mangle -A OUTPUT -p udp --dport 53 -j MARK --set-mark 5")
 		out = nil
 		for _, port := range []uint16{53, 54} {
-			if err := n.Send(&packet.Packet{Dst: addr(dst), Proto: packet.ProtoUDP, SrcPort: 1, DstPort: port}); err != nil {
+			p := &packet.Packet{Dst: addr(dst), Proto: packet.ProtoUDP, SrcPort: 1, DstPort: port}
+			if err := n.Send(p); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -230,7 +248,7 @@ func TestPolicyRouting(t *testing.T) {
 	}
 }
 
-// A host learns MACs from ARP requests and answers. An announcement changes an entry that exists, and makes a new one
+// A host learns MACs from ARP requests and replies. A gratuitous ARP updates an existing entry, but creates a new one
 // only with arp_accept.
 func TestNeighbourLearning(t *testing.T) {
 	for _, v6 := range []bool{false, true} {
@@ -251,10 +269,18 @@ func TestNeighbourLearning(t *testing.T) {
 			h.serve()
 			hosts = append(hosts, h)
 		}
-		a, b, c := hosts[0], hosts[1], hosts[2]
-		vip, len, ipA, icmp := "10.0.0.50", "/32", "10.0.0.1", packet.ProtoICMP
+		a := hosts[0]
+		b := hosts[1]
+		c := hosts[2]
+		vip := "10.0.0.50"
+		len := "/32"
+		ipA := "10.0.0.1"
+		icmp := packet.ProtoICMP
 		if v6 {
-			vip, len, ipA, icmp = "fd00::50", "/128", "fd00::1", packet.ProtoICMPv6
+			vip = "fd00::50"
+			len = "/128"
+			ipA = "fd00::1"
+			icmp = packet.ProtoICMPv6
 		}
 		macOf := func(n *Netns, ip string) string {
 			m, ok := n.Neighbour("e", addr(ip))
@@ -333,6 +359,7 @@ func TestEvents(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	exp := "x up=false true;10.0.0.1 x true;10.0.0.2 x true;x up=true true;10.0.0.2 x false;10.0.0.1 x false;x up=false false"
+	exp := "x up=false true;10.0.0.1 x true;10.0.0.2 x true;x up=true true;" +
+		"10.0.0.2 x false;10.0.0.1 x false;x up=false false"
 	want(t, "events", strings.Join(got, ";"), exp)
 }

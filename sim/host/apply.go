@@ -9,12 +9,13 @@ import (
 	"towtank/sim/packet"
 )
 
-// Apply makes, changes and deletes the agent's objects in the order of ops, and returns the outcome of each. To make
-// what is there already, or to delete what is not there, is Done. Objects of somebody else are neither replaced nor
-// deleted; routes are not checked for that, as the agent's are in tables of its own.
+// Apply creates, updates and deletes the agent's objects in the order of ops, and returns one result for each op.
+// Creating an object that exists, or deleting one that does not, succeeds. Objects that the agent does not own are
+// never replaced or deleted. Routes are not checked for ownership before they are replaced, because the agent uses
+// routing tables of its own.
 //
-// All iptables ops of one family and table take effect together, when the first of them is due. One that is refused
-// does not stop the others.
+// All iptables ops for one family and table are applied together, at the position of the first of them. If one of them
+// is refused, the others still take effect.
 func (n *Netns) Apply(ops []datapath.Op) []datapath.OpResult {
 	results := make([]datapath.OpResult, len(ops))
 	n.q.Run(func() {
@@ -115,12 +116,12 @@ func (n *Netns) apply(op datapath.Op) error {
 	return fmt.Errorf("kind %s is not a host object", opObject(op).Kind())
 }
 
-func ourAlias(alias string) bool {
+func isAgentAlias(alias string) bool {
 	return len(alias) > len(host.AliasPrefix) && alias[:len(host.AliasPrefix)] == host.AliasPrefix
 }
 
-// ours reports whether a link is the agent's: by its alias, or by its group.
-func (l *Link) ours() bool { return l.made || ourAlias(l.alias) }
+// isAgentOwned reports whether the link's alias or link group marks it as belonging to the agent.
+func (l *Link) isAgentOwned() bool { return l.inAgentGroup || isAgentAlias(l.alias) }
 
 func (n *Netns) putLink(o host.Link) error {
 	l := n.links[o.Name]
@@ -128,17 +129,18 @@ func (n *Netns) putLink(o host.Link) error {
 		if l == nil {
 			return errNoDevice(o.Name)
 		}
-		if l.kind != kindHardware && ourAlias(l.alias) && !l.taken {
+		if l.kind != kindHardware && isAgentAlias(l.alias) && !l.adopted {
 			return fmt.Errorf("a %s, not a device that somebody else makes", l.kind)
 		}
-		l.taken, l.raised = true, l.raised || o.Alias == host.AliasUplink && !l.up
+		l.adopted = true
+		l.setUpByAgent = l.setUpByAgent || (o.Alias == host.AliasUplink && !l.up)
 		n.configure(l, o)
 		if o.Peer == "" {
 			return nil
 		}
 		return n.adaptPeer(o)
 	}
-	if l != nil && (!l.ours() || l.taken) {
+	if l != nil && (!l.isAgentOwned() || l.adopted) {
 		return fmt.Errorf("%w: a %s that is not ours (alias %q)", errExists, l.kind, l.alias)
 	}
 	var peer host.Peer
@@ -152,24 +154,27 @@ func (n *Netns) putLink(o host.Link) error {
 			return err
 		}
 	}
-	if l != nil && (l.kind != o.Type || l.vlan != o.VLANID || l.parent != nil && l.parent.name != o.Parent ||
-		peerNS != nil && (l.peer.ns != peerNS || l.peer.name != peer.Name)) {
-		n.deleteLink(l) // it has our name, but cannot be changed into the link that is wanted
-		l = nil
+	if l != nil {
+		wrongParent := l.parent != nil && l.parent.name != o.Parent
+		wrongType := l.kind != o.Type || l.vlan != o.VLANID || wrongParent
+		if wrongType || (peerNS != nil && (l.peer.ns != peerNS || l.peer.name != peer.Name)) {
+			n.deleteLink(l) // the link has the desired name, but cannot be updated in place
+			l = nil
+		}
 	}
 	if l == nil {
 		var err error
-		if l, err = n.makeLink(o, peer, peerNS); err != nil {
+		if l, err = n.createLink(o, peer, peerNS); err != nil {
 			return err
 		}
-		l.made = true
+		l.inAgentGroup = true
 	}
 	if o.Type == host.LinkWireGuard {
 		if l.wireGuard == nil {
 			l.wireGuard = n.newWireGuard()
 		}
 		l.wireGuard.port = o.Port
-		n.tellWireGuard(l.wireGuard)
+		n.emitWireGuardEvent(l.wireGuard)
 	}
 	n.configure(l, o)
 	if peerNS != nil {
@@ -178,7 +183,9 @@ func (n *Netns) putLink(o host.Link) error {
 	return nil
 }
 
-// adaptPeer moves a device to a container, or sets what Open vSwitch needs of a container's side that somebody else made.
+// adaptPeer sets up the container's end of o, a device that the agent did not create. If the peer names a device of
+// this namespace, such as a virtual function, adaptPeer moves it into the container and configures it. For a peer
+// without a device, it only sets the MTU and checksum offload that Open vSwitch needs.
 func (n *Netns) adaptPeer(o host.Link) error {
 	peer, err := host.ParsePeer(o.Peer)
 	if err != nil {
@@ -201,7 +208,8 @@ func (n *Netns) adaptPeer(o host.Link) error {
 	if peer.Device != "" {
 		return ns.configurePeer(l, peer)
 	}
-	l.mtu, l.noTx = peer.MTU, !peer.TxOffload
+	l.mtu = peer.MTU
+	l.txOffloadOff = !peer.TxOffload
 	return nil
 }
 
@@ -214,7 +222,7 @@ func (n *Netns) findNetns(name string) (*Netns, error) {
 	return nil, fmt.Errorf("network namespace %s: No such file or directory", name)
 }
 
-func (n *Netns) makeLink(o host.Link, peer host.Peer, peerNS *Netns) (*Link, error) {
+func (n *Netns) createLink(o host.Link, peer host.Peer, peerNS *Netns) (*Link, error) {
 	switch o.Type {
 	case host.LinkVeth:
 		if peerNS == nil {
@@ -244,34 +252,40 @@ func (n *Netns) makeLink(o host.Link, peer host.Peer, peerNS *Netns) (*Link, err
 	}
 }
 
-// configure sets those properties of a link that can be changed: MTU, alias, guard, MAC and state.
+// configure copies the mutable properties of o to l: alias, guard, MTU, checksum offload, MAC and up state.
 func (n *Netns) configure(l *Link, o host.Link) {
-	l.alias, l.guard = o.Alias, o.Guard
+	l.alias = o.Alias
+	l.guard = o.Guard
 	if o.MTU != 0 {
 		l.mtu = o.MTU
 	}
 	if o.Type == host.LinkDevice {
-		l.noTx = o.TxOff
+		l.txOffloadOff = o.TxOff
 	}
 	if o.MAC != (host.MAC{}) {
-		l.mac, l.macSet, l.macOur = packet.MAC(o.MAC), true, true
+		l.mac = packet.MAC(o.MAC)
+		l.macSet = true
+		l.macSetByAgent = true
 	}
 	n.setUp(l, !o.Down)
 }
 
-// configurePeer configures the container's side of a veth. What the Pod has added or changed there since is left alone.
+// configurePeer configures l, the container's end of a veth, as p describes. If l already has all its addresses,
+// configurePeer keeps the routes that the Pod has added or changed.
 func (n *Netns) configurePeer(l *Link, p host.Peer) error {
 	resized := l.mtu != p.MTU
-	l.mtu, l.noTx = p.MTU, !p.TxOffload
+	l.mtu = p.MTU
+	l.txOffloadOff = !p.TxOffload
 	if p.MAC != (host.MAC{}) {
-		l.mac, l.macSet = packet.MAC(p.MAC), true
+		l.mac = packet.MAC(p.MAC)
+		l.macSet = true
 	}
 	n.setUp(n.lo, true)
 	n.setUp(l, true)
-	again := true
+	alreadyConfigured := true
 	for _, pre := range p.Addresses {
 		if n.findAddress(l, pre) == nil {
-			again = false
+			alreadyConfigured = false
 			a := host.Address{Prefix: pre, Link: l.name, NoPrefixRoute: slices.Contains(p.Alone, pre)}
 			if err := n.addAddress(&address{Address: a, link: l}); err != nil {
 				return err
@@ -279,7 +293,8 @@ func (n *Netns) configurePeer(l *Link, p host.Peer) error {
 		}
 	}
 	for _, want := range p.AllRoutes() {
-		if have := n.ip[famIndex(want.Dst.Addr())].table(host.TableMain).bucket(want.Dst); again && len(have) > 0 {
+		have := n.ip[famIndex(want.Dst.Addr())].table(host.TableMain).bucket(want.Dst)
+		if alreadyConfigured && len(have) > 0 {
 			if resized && want.Dst.Bits() == 0 && have[0].Via == want.Via {
 				have[0].mtu = p.RouteMTU
 			}
@@ -305,18 +320,22 @@ func (n *Netns) configurePeer(l *Link, p host.Peer) error {
 
 func (n *Netns) deleteOurLink(o host.Link) error {
 	l := n.links[o.Name]
-	if l == nil || !l.ours() {
+	if l == nil || !l.isAgentOwned() {
 		return nil
 	}
-	if l.taken != (o.Type == host.LinkDevice) {
+	if l.adopted != (o.Type == host.LinkDevice) {
 		return nil
 	}
-	if l.taken {
-		l.peer.goHome()
-		if l.raised {
+	if l.adopted {
+		l.peer.returnToHomeNetns()
+		if l.setUpByAgent {
 			n.setUp(l, false)
 		}
-		l.alias, l.guard, l.macOur, l.taken, l.raised = "", false, false, false, false
+		l.alias = ""
+		l.guard = false
+		l.macSetByAgent = false
+		l.adopted = false
+		l.setUpByAgent = false
 		return nil
 	}
 	n.deleteLink(l)
@@ -329,10 +348,11 @@ func (n *Netns) putAddress(o host.Address) error {
 		return errNoDevice(o.Link)
 	}
 	if a := n.findAddress(l, o.Prefix); a != nil {
-		if a.Proto != o.Proto && !l.ours() {
-			return fmt.Errorf("%w: %w", errAssigned, datapath.ErrNotOurs)
+		if a.Proto != o.Proto && !l.isAgentOwned() {
+			return fmt.Errorf("%w: %w", errAddressAssigned, datapath.ErrNotOurs)
 		}
-		a.Proto, a.Deprecated = o.Proto, o.Deprecated
+		a.Proto = o.Proto
+		a.Deprecated = o.Deprecated
 		if a.NoPrefixRoute == o.NoPrefixRoute {
 			return nil
 		}
@@ -347,7 +367,7 @@ func (n *Netns) deleteOurAddress(o host.Address) error {
 		return nil
 	}
 	if a := n.findAddress(l, o.Prefix); a != nil && a.Proto == o.Proto {
-		n.removeAddress(a, n.promotes(l))
+		n.removeAddress(a, n.promotesSecondaries(l))
 	}
 	return nil
 }
@@ -399,20 +419,20 @@ func (n *Netns) putSysctl(o host.Sysctl) error {
 	if err := n.SetSysctl(o.Name, o.Value); err != nil {
 		return err
 	}
-	if _, ok := n.ours[o.Name]; !ok {
-		n.ours[o.Name] = old
+	if _, ok := n.originalSysctls[o.Name]; !ok {
+		n.originalSysctls[o.Name] = old
 	}
 	return nil
 }
 
 func (n *Netns) restoreSysctl(o host.Sysctl) error {
-	old, ok := n.ours[o.Name]
+	old, ok := n.originalSysctls[o.Name]
 	if !ok {
 		return nil
 	}
-	delete(n.ours, o.Name)
+	delete(n.originalSysctls, o.Name)
 	if _, err := n.Sysctl(o.Name); err != nil {
-		return nil // the link is gone, and its settings with it
+		return nil // the link was deleted, together with its sysctls
 	}
 	return n.SetSysctl(o.Name, old)
 }
@@ -420,7 +440,7 @@ func (n *Netns) restoreSysctl(o host.Sysctl) error {
 func (n *Netns) putSet(o host.IPSet) error {
 	if s := n.sets[o.Name]; s != nil {
 		if s.IPSet != o {
-			return fmt.Errorf("%w: %s", errSetName, s.IPSet)
+			return fmt.Errorf("%w: %s", errSetMismatch, s.IPSet)
 		}
 		return nil
 	}
@@ -439,9 +459,9 @@ func (n *Netns) applyEntry(o host.IPSetEntry, del bool) error {
 	if err != nil {
 		return err
 	}
-	_, there := s.elems[e]
+	_, present := s.elems[e]
 	switch {
-	case there == !del:
+	case present == !del:
 		return nil
 	case del:
 		return s.del(e)

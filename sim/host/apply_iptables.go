@@ -16,40 +16,41 @@ var (
 	anyV6 = netip.MustParsePrefix("::/0")
 )
 
-// applyTable applies all ops from the i-th on that are about the same table as first, in one transaction, and marks
-// them as done.
+// applyTable applies, in one transaction, all ops from index i onwards that have the same family and table as first. It
+// marks them in done, and stores their failures in results.
 func (n *Netns) applyTable(ops []datapath.Op, i int, first host.IPTables, results []datapath.OpResult, done []bool) {
-	var mine []int
+	var opIndexes []int
 	for j := i; j < len(ops); j++ {
 		if o, ok := opObject(ops[j]).(host.IPTables); ok && o.Family == first.Family && o.Table == first.Table {
-			mine = append(mine, j)
+			opIndexes = append(opIndexes, j)
 			done[j] = true
 		}
 	}
-	t, err := n.nf(first.Family, first.Table)
+	t, err := n.iptablesTable(first.Family, first.Table)
 	if err == nil {
-		err = n.tableTransaction(t, ops, mine, results)
+		err = n.tableTransaction(t, ops, opIndexes, results)
 	}
 	if err != nil {
-		for _, j := range mine {
+		for _, j := range opIndexes {
 			if results[j].Err == nil {
-				results[j] = n.refused(ops[j], err)
+				results[j] = n.refusedResult(ops[j], err)
 			}
 		}
 	}
 }
 
-func (n *Netns) refused(op datapath.Op, err error) datapath.OpResult {
+func (n *Netns) refusedResult(op datapath.Op, err error) datapath.OpResult {
 	return datapath.OpResult{Outcome: datapath.Refused, Err: fmt.Errorf("host %s: %s: %w", n.Name(), op, err)}
 }
 
-// tableTransaction refuses the ops that are wrong by themselves, and builds the changed chains anew with the others.
-// The order of the ops does not matter.
-func (n *Netns) tableTransaction(t *nfTable, ops []datapath.Op, mine []int, results []datapath.OpResult) error {
+// tableTransaction applies the ops at opIndexes to t, whatever their order. It refuses individually invalid ops in
+// results, and rebuilds the affected chains from the remaining ops. A returned error means that the whole transaction
+// failed.
+func (n *Netns) tableTransaction(t *nfTable, ops []datapath.Op, opIndexes []int, results []datapath.OpResult) error {
 	e := n.edit(t)
-	fail := func(j int, err error) { results[j] = n.refused(ops[j], err) }
-	// Chains first: rules need them.
-	for _, j := range mine {
+	fail := func(j int, err error) { results[j] = n.refusedResult(ops[j], err) }
+	// Create chains first, because rules refer to them.
+	for _, j := range opIndexes {
 		if o, ok := ops[j].New.(host.IPTables); ok && o.Rule == "" && !e.exists(o.Chain) {
 			if err := e.create(o.Chain); err != nil {
 				fail(j, err)
@@ -57,21 +58,21 @@ func (n *Netns) tableTransaction(t *nfTable, ops []datapath.Op, mine []int, resu
 		}
 	}
 	type change struct {
-		del map[string]bool // keys of rules to take away
+		del map[string]bool // keys of the rules to delete
 		add []host.IPTables
 	}
 	changes := map[string]*change{}
-	of := func(chain string) *change {
+	changeOf := func(chain string) *change {
 		if changes[chain] == nil {
 			changes[chain] = &change{del: map[string]bool{}}
 		}
 		return changes[chain]
 	}
 	bound := map[string]*rule{} // by key
-	for _, j := range mine {
+	for _, j := range opIndexes {
 		for _, o := range []datapath.Object{ops[j].Old, ops[j].New} {
 			if o, ok := o.(host.IPTables); ok && o.Rule != "" && e.exists(o.Chain) {
-				of(o.Chain).del[o.Key().Name] = true
+				changeOf(o.Chain).del[o.Key().Name] = true
 			}
 		}
 		o, ok := ops[j].New.(host.IPTables)
@@ -84,7 +85,7 @@ func (n *Netns) tableTransaction(t *nfTable, ops []datapath.Op, mine []int, resu
 			continue
 		}
 		bound[o.Key().Name] = r
-		of(o.Chain).add = append(of(o.Chain).add, o)
+		changeOf(o.Chain).add = append(changeOf(o.Chain).add, o)
 	}
 	for _, chain := range slices.Sorted(maps.Keys(changes)) {
 		c := changes[chain]
@@ -96,10 +97,10 @@ func (n *Netns) tableTransaction(t *nfTable, ops []datapath.Op, mine []int, resu
 			return err
 		}
 	}
-	// Chains last: they must be empty by now.
-	for _, j := range mine {
+	// Delete chains last, because they must be empty.
+	for _, j := range opIndexes {
 		if o := opObject(ops[j]).(host.IPTables); ops[j].Delete() && o.Rule == "" && e.exists(o.Chain) {
-			if err := n.removable(e, o.Chain); err != nil {
+			if err := n.checkUnreferenced(e, o.Chain); err != nil {
 				fail(j, err)
 			} else if err := e.remove(o.Chain); err != nil {
 				fail(j, err)
@@ -109,7 +110,7 @@ func (n *Netns) tableTransaction(t *nfTable, ops []datapath.Op, mine []int, resu
 	return e.commit()
 }
 
-// bindOp checks a new rule by itself, and resolves the names in it.
+// bindOp validates the new rule o, checks that its chain and jump target exist in e, and resolves its ipsets.
 func (n *Netns) bindOp(e *chainEdit, t *nfTable, o host.IPTables) (*rule, error) {
 	if !e.exists(o.Chain) {
 		return nil, fmt.Errorf("chain %s is not declared: %w", o.Chain, errNoChain)
@@ -124,8 +125,8 @@ func (n *Netns) bindOp(e *chainEdit, t *nfTable, o host.IPTables) (*rule, error)
 	return n.bind(t, spec)
 }
 
-// removable returns an error if a chain cannot be deleted because a rule jumps to it.
-func (n *Netns) removable(e *chainEdit, chain string) error {
+// checkUnreferenced returns an error if any rule jumps to chain, which prevents deleting the chain.
+func (n *Netns) checkUnreferenced(e *chainEdit, chain string) error {
 	for _, name := range e.names() {
 		for _, r := range e.rulesOf(name) {
 			if r.spec.JumpsTo() == chain {
@@ -136,7 +137,8 @@ func (n *Netns) removable(e *chainEdit, chain string) error {
 	return nil
 }
 
-// rebuild returns the rules of a chain without those in del and with those in add, each at its place.
+// rebuild returns a chain's new rule list: old without the rules whose keys are in del, and with the rules of add at
+// the positions that host.Arrange chooses. bound holds the resolved form of each added rule, by key.
 func rebuild(t *nfTable, chain string, old []*rule, del map[string]bool, add []host.IPTables,
 	bound map[string]*rule) ([]*rule, error) {
 	out := host.Arrange(t.name, chain, old, func(r *rule) *host.RuleSpec { return r.spec }, del, add,
@@ -147,8 +149,8 @@ func rebuild(t *nfTable, chain string, old []*rule, del map[string]bool, add []h
 	return out, nil
 }
 
-// dump appends the agent's chains and rules in a table. If a rule is not where it belongs, its object says behind which
-// rule it is, so that it differs from the one that is wanted.
+// dump appends the agent's chains and rules in t to out. A rule that is out of order is dumped with its Behind field
+// set, so that it differs from the desired rule.
 func (t *nfTable) dump(out []datapath.Object) []datapath.Object {
 	for _, c := range t.ordered() {
 		if strings.HasPrefix(c.name, host.SetPrefix) {

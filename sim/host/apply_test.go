@@ -11,8 +11,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// everything is one of each kind, in the order in which a Change would put them.
-var everything = []string{
+// allObjectKinds has objects of each kind, in the order in which a Change would create them.
+var allObjectKinds = []string{
 	"net.ipv4.ip_forward = 1",
 	"dev gw0 type device mtu 1450 address 0a:00:00:00:00:01 up alias towtank:host guard",
 	"dev eth0 type device mtu 1500 up alias towtank:uplink guard",
@@ -37,13 +37,15 @@ var everything = []string{
 	"add TOWTANK-POD 10.11.0.1",
 	"iptables -t nat -N TOWTANK-POSTROUTING",
 	"iptables -t nat -A POSTROUTING -m comment --comment towtank-0 -j TOWTANK-POSTROUTING",
-	"iptables -t nat -A TOWTANK-POSTROUTING ! -o gw0 -m mark --mark 0x5/0xff -m comment --comment towtank-100 -j SNAT --to-source 172.18.0.50",
-	"iptables -t nat -A TOWTANK-POSTROUTING -s 10.10.1.0/24 ! -o gw0 -m set ! --match-set TOWTANK-POD dst -m comment --comment towtank-200 -j MASQUERADE",
+	"iptables -t nat -A TOWTANK-POSTROUTING ! -o gw0 -m mark --mark 0x5/0xff -m comment --comment towtank-100 " +
+		"-j SNAT --to-source 172.18.0.50",
+	"iptables -t nat -A TOWTANK-POSTROUTING -s 10.10.1.0/24 ! -o gw0 -m set ! --match-set TOWTANK-POD dst " +
+		"-m comment --comment towtank-200 -j MASQUERADE",
 	"ip6tables -t filter -N TOWTANK-FORWARD",
 	"health 30500 service default/web local 2",
 }
 
-func bare(t *testing.T) (*world, *Netns) {
+func newBareNode(t *testing.T) (*world, *Netns) {
 	w := newWorld(t)
 	n := w.netns("node")
 	n.AddLink("gw0", gwMAC, 1500, nil)
@@ -54,11 +56,11 @@ func bare(t *testing.T) (*world, *Netns) {
 // Objects that were applied are dumped with the same text. Applying them again changes nothing, and after their
 // deletion the namespace is as it was before.
 func TestApplyDumpDelete(t *testing.T) {
-	w, n := bare(t)
+	w, n := newBareNode(t)
 	before := n.DumpText()
 	var objects []datapath.Object
 	var texts []string
-	for _, s := range everything {
+	for _, s := range allObjectKinds {
 		objects = append(objects, w.obj(s))
 		texts = append(texts, w.obj(s).String())
 	}
@@ -80,7 +82,7 @@ func TestApplyDumpDelete(t *testing.T) {
 		}
 	}
 	slices.Reverse(objects)
-	for range 2 { // deleting what is not there is done
+	for range 2 { // deleting a missing object succeeds
 		for i, r := range n.Apply(dels(objects...)) {
 			if r.Err != nil {
 				t.Errorf("delete %s: %v", objects[i], r.Err)
@@ -95,7 +97,7 @@ func TestApplyDumpDelete(t *testing.T) {
 }
 
 func TestApplyLeavesForeignObjectsAlone(t *testing.T) {
-	w, n := bare(t)
+	w, n := newBareNode(t)
 	for _, c := range []string{
 		"ip addr add 10.10.1.1/24 dev gw0", "ip route add 10.10.2.0/24 dev gw0",
 		"ip neigh add 10.10.1.9 lladdr 0a:00:00:00:00:09 dev gw0",
@@ -148,7 +150,7 @@ func TestApplyRefuses(t *testing.T) {
 		{"dev x.9 type vlan id 9 link nope mtu 1500 up alias towtank:x", "Cannot find device"},
 		{"health 8080 service a/b local 1", "Address already in use"},
 	} {
-		w, n := bare(t)
+		w, n := newBareNode(t)
 		n.serve()
 		w.exec(n, "ipset create TOWTANK-IP hash:ip")
 		r := n.Apply(puts(w.obj(c.text)))
@@ -157,7 +159,7 @@ func TestApplyRefuses(t *testing.T) {
 		}
 	}
 	// A rule that is refused does not stop the others of its table. A set in use cannot be deleted.
-	w, n := bare(t)
+	w, n := newBareNode(t)
 	r := n.Apply(puts(w.obj("iptables -t nat -N TOWTANK-X"),
 		w.obj("iptables -t nat -A TOWTANK-NONE -m comment --comment towtank-1 -j RETURN"),
 		w.obj("iptables -t nat -A TOWTANK-X -m comment --comment towtank-1 -j RETURN")))
@@ -182,11 +184,11 @@ func TestApplyRefuses(t *testing.T) {
 	}
 }
 
-// Whatever the order of the ops, the agent's rules come first in built-in chains, and are in their order in its own
-// chains. Rules of other people stay. If they change a rule of the agent, the dump shows that, and applying it again
-// repairs it.
+// Whatever the order of the ops, the agent's rules come first in built-in chains, and are sorted in its own chains.
+// Foreign rules are kept. If a user changes one of the agent's rules, the dump shows the change, and applying the rule
+// again repairs it.
 func TestChainsAreRebuilt(t *testing.T) {
-	w, n := bare(t)
+	w, n := newBareNode(t)
 	w.exec(n, "iptables -t nat -N KUBE-SERVICES")
 	w.exec(n, "iptables -t nat -A PREROUTING -m comment --comment \"kubernetes service portals\" -j KUBE-SERVICES")
 	chain := w.obj("iptables -t nat -N TOWTANK-PRE")
@@ -219,13 +221,15 @@ func TestChainsAreRebuilt(t *testing.T) {
 		{"iptables -t nat -F TOWTANK-PRE", "-s 10.0.0.1/32", ""},
 		{"iptables -t nat -I PREROUTING -j KUBE-SERVICES", "", "towtank-0 -j TOWTANK-PRE # behind KUBE-SERVICES"},
 		{"iptables -t nat -A TOWTANK-PRE -s 9.9.9.9 -j RETURN", "", "-A TOWTANK-PRE -s 9.9.9.9/32 -j RETURN"},
-		{"iptables -t nat -D TOWTANK-PRE 1;iptables -t nat -A TOWTANK-PRE -s 10.0.0.1 -m comment --comment towtank-5 -j RETURN", "", "# behind a-later-rule"},
+		{"iptables -t nat -D TOWTANK-PRE 1;" +
+			"iptables -t nat -A TOWTANK-PRE -s 10.0.0.1 -m comment --comment towtank-5 -j RETURN",
+			"", "# behind a-later-rule"},
 	} {
 		for cmd := range strings.SplitSeq(c.cmds, ";") {
 			w.exec(n, cmd)
 		}
 		got := dump()
-		if got == clean || c.lost != "" && strings.Contains(got, c.lost) || !strings.Contains(got, c.extra) {
+		if got == clean || (c.lost != "" && strings.Contains(got, c.lost)) || !strings.Contains(got, c.extra) {
 			t.Errorf("%s: dump\n%s", c.cmds, got)
 		}
 		// As the Store does: delete what is not wanted, and make what is missing or differs.
@@ -250,14 +254,14 @@ func TestChainsAreRebuilt(t *testing.T) {
 }
 
 func TestVethAndCheck(t *testing.T) {
-	w, n := bare(t)
+	w, n := newBareNode(t)
 	peer := "netns c1 dev eth0 mtu 1450 addr 10.10.1.2/24 addr fd0a::2/64 via 10.10.1.1 via fd0a::1 tx off"
 	p, err := host.ParsePeer(peer)
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, err := host.NewLink(host.Link{Name: "web-1", Type: host.LinkVeth, MTU: 1450, Alias: "towtank:c1/eth0", Guard: true,
-		Peer: p.String()})
+	l, err := host.NewLink(host.Link{Name: "web-1", Type: host.LinkVeth, MTU: 1450,
+		Alias: "towtank:c1/eth0", Guard: true, Peer: p.String()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -292,7 +296,7 @@ func TestVethAndCheck(t *testing.T) {
 			t.Errorf("put again after %s: %v", c.cmd, err)
 		}
 	}
-	// A guarded link shows its frames to the switch only; an unguarded one to the node's stack too.
+	// A guarded link passes its frames only to the switch. An unguarded link also passes them to the node's IP stack.
 	w.exec(n, "ip addr add 10.10.1.1/24 dev gw0")
 	var upper []string
 	if err := n.SetUpper("web-1", func(p *packet.Packet) { upper = append(upper, p.String()) }); err != nil {
@@ -306,7 +310,8 @@ func TestVethAndCheck(t *testing.T) {
 	w.apply(n, l)
 	w.exec(n, "ip route add 10.10.1.2 dev web-1")
 	w.exec(pod, "ip neigh flush all")
-	want(t, "not guarded: the node's kernel answers", w.probe(pod, packet.ProtoICMP, "10.10.1.1", 0), "ok from 10.10.1.1")
+	want(t, "not guarded: the node's kernel answers",
+		w.probe(pod, packet.ProtoICMP, "10.10.1.1", 0), "ok from 10.10.1.1")
 	if r := n.Apply(dels(l)); r[0].Err != nil || pod.Link("eth0") != nil {
 		t.Errorf("delete: %v, %v", r, pod.Link("eth0"))
 	}
@@ -314,7 +319,8 @@ func TestVethAndCheck(t *testing.T) {
 
 func TestHealth(t *testing.T) {
 	w := newWorld(t)
-	node, ext := w.netns("node"), w.netns("ext")
+	node := w.netns("node")
+	ext := w.netns("ext")
 	w.wire(node, "eth0", []string{"172.18.0.11/16", "fd18::11/64"}, ext, "eth0",
 		[]string{"172.18.0.100/16", "fd18::100/64"})
 	w.apply(node, w.obj("health 30500 service default/web local 2"))
@@ -337,10 +343,10 @@ func TestHealth(t *testing.T) {
 }
 
 func TestReboot(t *testing.T) {
-	w, n := bare(t)
+	w, n := newBareNode(t)
 	pod := w.netns("c1")
 	var objects []datapath.Object
-	for _, s := range everything {
+	for _, s := range allObjectKinds {
 		objects = append(objects, w.obj(s))
 	}
 	w.apply(n, objects...)
@@ -360,8 +366,8 @@ func TestReboot(t *testing.T) {
 	w.apply(n, objects...)
 }
 
-// With tens of thousands of routes and set entries, one more object, or a packet, costs as much as with few. There is
-// no bound on the time: the test would take minutes if it were not so.
+// The cost of an object or a packet does not grow with tens of thousands of routes and set entries. The test has no
+// time limit, but it would take minutes if the cost did grow.
 func TestManyObjects(t *testing.T) {
 	g := newGateway(t)
 	g.exec(g.node, "ip route add default via 172.18.0.100")
@@ -377,7 +383,8 @@ func TestManyObjects(t *testing.T) {
 	}
 	g.apply(g.node, objects...)
 	for i := range 5000 {
-		got := g.fromPod(podMAC, packet.Packet{Dst: addr(fmt.Sprintf("20.%d.%d.9", i/250, i%250)), Proto: packet.ProtoUDP,
+		dst := addr(fmt.Sprintf("20.%d.%d.9", i/250, i%250))
+		got := g.fromPod(podMAC, packet.Packet{Dst: dst, Proto: packet.ProtoUDP,
 			SrcPort: uint16(i + 1), DstPort: 8080})
 		if got != "drop" {
 			t.Fatal(got)

@@ -6,37 +6,44 @@ import (
 	"towtank/sim/packet"
 )
 
-// Solicit asks all machines on a link for the MAC address of a neighbour, without an entry in the neighbour table. Open
-// vSwitch in userspace asks that way.
+// Solicit sends an ARP request or neighbour solicitation for ip to all hosts on link, without creating an entry in the
+// neighbour table. Open vSwitch in userspace resolves its next hops this way.
 func (n *Netns) Solicit(link string, ip netip.Addr) {
 	if l := n.links[link]; l != nil {
 		n.q.Run(func() { n.solicit(neighKey{l, ip}, packet.MAC{}, n.SourceTo(ip)) })
 	}
 }
 
-// Confirm returns the MAC address of a neighbour after a new request. It first asks the machine that the table names,
-// and asks all machines only if that one does not reply. No packet waits for the reply, so the request has the link's
-// own address as its sender. Confirm must not be called while a packet is under way.
+// Confirm probes the neighbour ip on link, and returns its MAC address and whether it replied. It first sends a unicast
+// request to the cached MAC address, and sends a request to all hosts only if there is no reply. A permanent entry is
+// returned without a probe.
+//
+// No packet is waiting for the reply, so the request has the link's own address as its sender. Confirm must not be
+// called while the packet queue is running.
 func (n *Netns) Confirm(link string, ip netip.Addr) (packet.MAC, bool) {
 	l := n.links[link]
 	if l == nil {
 		return packet.MAC{}, false
 	}
 	k := neighKey{l, ip}
-	ask := func(e *neighbour, state nudState) bool {
-		e.used, e.probes = n.now(), 1
+	probe := func(e *neighbour, state nudState) bool {
+		e.used = n.now()
+		e.probes = 1
 		n.neigh.setState(e, state, n.now().Add(retransTime))
 		n.q.Run(func() { n.solicit(k, e.mac, netip.Addr{}) })
 		return e.state != state
 	}
 	e := n.neigh.entry(k, n.now())
-	if e != nil && (e.state == nudPermanent || e.state != nudIncomplete && ask(e, nudProbe)) {
+	if e != nil && e.state == nudPermanent {
+		return e.mac, true
+	}
+	if e != nil && e.state != nudIncomplete && probe(e, nudProbe) {
 		return e.mac, true
 	}
 	if e == nil || e.state != nudIncomplete {
 		e = &neighbour{key: k}
 		n.neigh.entries[k] = e
 	}
-	replied := ask(e, nudIncomplete)
+	replied := probe(e, nudIncomplete)
 	return e.mac, replied
 }

@@ -6,8 +6,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// A node asks for an address that it is giving up. If that were the sender, the neighbours would learn the wrong MAC.
-func TestConfirmAsksFromTheAddressOfTheLink(t *testing.T) {
+// A node probes for an address that it is giving up. If the request had that address as its sender, the neighbours
+// would learn the wrong MAC.
+func TestConfirmUsesLinkAddressAsSender(t *testing.T) {
 	w := newWorld(t)
 	node := w.netns("node")
 	var requests []packet.Packet

@@ -23,7 +23,7 @@ const (
 	ctUntracked   = host.CTUntracked
 )
 
-// tuple identifies one direction of a connection. For ICMP, sport is the identifier, and dport has type and code.
+// tuple identifies one direction of a connection. For ICMP, sport holds the identifier, and dport the type and code.
 type tuple struct {
 	src, dst     netip.Addr
 	sport, dport uint16
@@ -58,7 +58,8 @@ func tupleOf(p *packet.Packet) tuple {
 	t := tuple{src: p.Src, dst: p.Dst, proto: p.Proto}
 	switch p.Proto {
 	case packet.ProtoTCP, packet.ProtoUDP, packet.ProtoSCTP:
-		t.sport, t.dport = p.SrcPort, p.DstPort
+		t.sport = p.SrcPort
+		t.dport = p.DstPort
 	case packet.ProtoICMP, packet.ProtoICMPv6:
 		t.sport, t.dport = p.ICMPID, icmpPort(p.ICMPType, p.ICMPCode)
 	}
@@ -71,12 +72,12 @@ type conn struct {
 	mark             uint32
 	confirmed        bool
 	state            netfilter.State
-	srcDone, dstDone bool  // the nat table has decided whether to translate the source, the destination
-	srcNAT, dstNAT   bool  // it is translated
-	masquerade       *Link // by which it left when it was masqueraded, nil if it was not
+	srcDone, dstDone bool  // whether the nat table has made its source and its destination decision
+	srcNAT, dstNAT   bool  // whether the source and the destination are translated
+	masqueradeLink   *Link // the outgoing link when it was masqueraded; nil if it was not
 	created, expires time.Time
 	serial           uint64 // order of creation
-	fi               int
+	family           int
 }
 
 // conntrack is the connection table, zone 0.
@@ -85,12 +86,13 @@ type conntrack struct {
 	serial  uint64
 	// sweepAt is the size of byTuple at which expired entries are removed.
 	sweepAt int
-	idle    idle
+	idle    idleConnections
 }
 
 func newConntrack() conntrack { return conntrack{byTuple: map[tuple]*conn{}, sweepAt: 1024} }
 
-// find returns the entry that has a tuple and has not expired, and whether the tuple is its reply direction.
+// find returns the unexpired entry with the tuple k, or nil, and whether k is the entry's reply direction. It removes
+// the entry if it has expired.
 func (t *conntrack) find(k tuple, now time.Time) (c *conn, reply bool) {
 	c = t.byTuple[k]
 	if c == nil {
@@ -112,10 +114,11 @@ func (t *conntrack) remove(c *conn) {
 	}
 }
 
-// flushMasquerade removes the connections that were masqueraded with an address which the namespace has lost.
+// flushMasquerade removes the connections that are masqueraded to a. It is called when the namespace loses that
+// address.
 func (t *conntrack) flushMasquerade(a netip.Addr) {
 	for _, c := range t.all() {
-		if c.masquerade != nil && c.reply.dst == a {
+		if c.masqueradeLink != nil && c.reply.dst == a {
 			t.remove(c)
 		}
 	}
@@ -142,15 +145,15 @@ func (t *conntrack) live(now time.Time) []*conn {
 	return slices.DeleteFunc(t.all(), func(c *conn) bool { return !c.expires.After(now) })
 }
 
-// track finds or makes the conntrack entry of a packet, as nf_conntrack_in does. It returns false only if the table
-// is full: an invalid packet goes on, and rules decide about it.
-func (n *Netns) track(c *pkt) bool {
-	if c.state != 0 {
-		return true // untracked, or an entry came with it
+// track finds or creates the conntrack entry of a packet and sets the packet's state, as nf_conntrack_in does. It
+// returns false only if the table is full. An invalid packet continues, so that iptables rules can decide about it.
+func (n *Netns) track(skb *skBuff) bool {
+	if skb.state != 0 {
+		return true // the packet is untracked, or already has an entry
 	}
-	p := c.p
+	p := skb.p
 	if p.IsICMPError() {
-		n.trackError(c)
+		n.trackError(skb)
 		return true
 	}
 	now := n.now()
@@ -158,7 +161,8 @@ func (n *Netns) track(c *pkt) bool {
 	e, reply := n.ct.find(k, now)
 	verdict := netfilter.Reopens
 	if e != nil {
-		if verdict = n.refresh(e, p, reply); verdict == netfilter.Reopens || verdict == netfilter.Refuses {
+		verdict = n.refresh(e, p, reply)
+		if verdict == netfilter.Reopens || verdict == netfilter.Refuses {
 			n.ct.remove(e)
 		}
 	}
@@ -170,37 +174,42 @@ func (n *Netns) track(c *pkt) bool {
 				return false
 			}
 			n.ct.serial++
-			e, reply = &conn{orig: k, reply: k.invert(), created: now, serial: n.ct.serial, fi: c.fi}, false
+			e = &conn{orig: k, reply: k.invert(), created: now, serial: n.ct.serial, family: skb.family}
+			reply = false
 			verdict = n.refresh(e, p, reply)
 		}
 	}
 	switch {
 	case verdict == netfilter.Invalid:
-		c.state = ctInvalid
+		skb.state = ctInvalid
 	case reply || e.state.Replied:
-		c.ct, c.reply, c.state = e, reply, ctEstablished
+		skb.ct = e
+		skb.reply = reply
+		skb.state = ctEstablished
 	default:
-		c.ct, c.state = e, ctNew
+		skb.ct = e
+		skb.state = ctNew
 	}
 	return true
 }
 
-// refresh updates the state of an entry, and when it expires, for another packet.
+// refresh updates the protocol state and the expiry time of e for the packet p, and returns conntrack's verdict on p.
 func (n *Netns) refresh(e *conn, p *packet.Packet, reply bool) netfilter.Verdict {
 	now := n.now()
-	verdict, lives := e.state.Update(p, reply, now.Sub(e.created))
-	if lives != "" {
-		e.expires = now.Add(time.Duration(n.conf[string(lives)]) * time.Second)
+	verdict, timeout := e.state.Update(p, reply, now.Sub(e.created))
+	if timeout != "" {
+		e.expires = now.Add(time.Duration(n.conf[string(timeout)]) * time.Second)
 	}
 	return verdict
 }
 
-// forSwitch returns ct_state and ct_mark, as a switch in the kernel finds them on the packet.
-func (c *pkt) forSwitch() (state, mark uint32) {
-	if c.ct == nil {
+// switchCTFields returns the ct_state and ct_mark that a switch with the kernel datapath sees on the packet.
+func (skb *skBuff) switchCTFields() (state, mark uint32) {
+	if skb.ct == nil {
 		return 0, 0
 	}
-	switch state = openflow.CTTrk; c.state {
+	state = openflow.CTTrk
+	switch skb.state {
 	case ctNew:
 		state |= openflow.CTNew
 	case ctEstablished:
@@ -208,33 +217,35 @@ func (c *pkt) forSwitch() (state, mark uint32) {
 	case ctRelated:
 		state |= openflow.CTRel
 	}
-	if c.reply {
+	if skb.reply {
 		state |= openflow.CTRpl
 	}
-	return state, c.ct.mark
+	return state, skb.ct.mark
 }
 
-// trackError finds the connection that an ICMP error is about, by the packet that the error carries. That packet went
-// the other way.
-func (n *Netns) trackError(c *pkt) {
-	in := c.p.Inner
-	if !netfilter.Reports(c.p) {
-		c.state = ctInvalid
+// trackError marks an ICMP error as RELATED to the connection of the packet that it quotes, or as INVALID if there is
+// no such connection. The quoted packet travelled in the opposite direction to the error.
+func (n *Netns) trackError(skb *skBuff) {
+	in := skb.p.Inner
+	if !netfilter.Reports(skb.p) {
+		skb.state = ctInvalid
 		return
 	}
 	e, reply := n.ct.find(tupleOf(in).invert(), n.now())
 	if e == nil {
-		c.state = ctInvalid
+		skb.state = ctInvalid
 		return
 	}
-	c.ct, c.reply, c.state = e, reply, ctRelated
+	skb.ct = e
+	skb.reply = reply
+	skb.state = ctRelated
 }
 
-// confirm puts a new entry into the table, when its first packet has passed POSTROUTING or INPUT. It drops the packet
-// if another connection has taken the same addresses and ports meanwhile.
-func (n *Netns) confirm(c *pkt) bool {
-	e := c.ct
-	if e == nil || e.confirmed || c.state == ctRelated || c.reply {
+// confirm inserts the packet's new conntrack entry into the table, once the packet has passed POSTROUTING or INPUT. It
+// returns false, which drops the packet, if another connection has taken one of the entry's tuples in the meantime.
+func (n *Netns) confirm(skb *skBuff) bool {
+	e := skb.ct
+	if e == nil || e.confirmed || skb.state == ctRelated || skb.reply {
 		return true
 	}
 	now := n.now()
@@ -248,7 +259,8 @@ func (n *Netns) confirm(c *pkt) bool {
 	if n.peek != nil {
 		n.peek.conns = append(n.peek.conns, e)
 	}
-	n.ct.byTuple[e.orig], n.ct.byTuple[e.reply] = e, e
+	n.ct.byTuple[e.orig] = e
+	n.ct.byTuple[e.reply] = e
 	if len(n.ct.byTuple) > n.ct.sweepAt {
 		maps.DeleteFunc(n.ct.byTuple, func(_ tuple, c *conn) bool { return !c.expires.After(now) })
 		n.ct.sweepAt = max(1024, 2*len(n.ct.byTuple))
@@ -279,7 +291,8 @@ func (c *conn) entry() datapath.ConntrackEntry {
 	return e
 }
 
-// OpenConnections is that method of datapath.KernelConnections, for zone 0.
+// OpenConnections lists the UDP entries and the unfinished TCP connections of zone 0. It is the model's part of
+// datapath.KernelConnections.OpenConnections.
 func (n *Netns) OpenConnections() (list []datapath.OpenConnection) {
 	for _, c := range n.ct.live(n.now()) {
 		if c.state.IsOpen(c.orig.proto) {
@@ -290,27 +303,29 @@ func (n *Netns) OpenConnections() (list []datapath.OpenConnection) {
 	return list
 }
 
-// RestoreConnection creates an entry of zone 0, as datapath.KernelConnections describes.
+// RestoreConnection creates the conntrack entry e in zone 0, replacing any entries that share a tuple with it. See
+// datapath.KernelConnections.RestoreConnections.
 func (n *Netns) RestoreConnection(e datapath.OpenConnection) {
-	of := func(src, dst netip.AddrPort) tuple {
+	newTuple := func(src, dst netip.AddrPort) tuple {
 		return tuple{src.Addr(), dst.Addr(), src.Port(), dst.Port(), e.Proto}
 	}
 	n.ct.serial++
 	c := &conn{
-		orig: of(e.OrigSrc, e.OrigDst), reply: of(e.ReplySrc, e.ReplyDst), mark: e.Mark,
+		orig: newTuple(e.OrigSrc, e.OrigDst), reply: newTuple(e.ReplySrc, e.ReplyDst), mark: e.Mark,
 		state:     netfilter.Restored(e.Proto, e.Replied, e.Closing),
 		confirmed: true, srcDone: true, dstDone: true, srcNAT: e.ReplyDst != e.OrigSrc,
 		created: n.now(), expires: n.now().Add(time.Duration(e.Seconds) * time.Second), serial: n.ct.serial,
 	}
 	if e.OrigSrc.Addr().Is6() {
-		c.fi = 1
+		c.family = ipv6
 	}
 	for _, k := range []tuple{c.orig, c.reply} {
 		if old := n.ct.byTuple[k]; old != nil {
 			n.ct.remove(old)
 		}
 	}
-	n.ct.byTuple[c.orig], n.ct.byTuple[c.reply] = c, c
+	n.ct.byTuple[c.orig] = c
+	n.ct.byTuple[c.reply] = c
 }
 
 // FlushConntrack deletes the entries that match any of the tuples, and returns how many there were. Port 0 of a
@@ -318,7 +333,7 @@ func (n *Netns) RestoreConnection(e datapath.OpenConnection) {
 func (n *Netns) FlushConntrack(tuples []datapath.Tuple) int {
 	count := 0
 	for _, c := range n.ct.live(n.now()) {
-		if slices.ContainsFunc(tuples, func(t datapath.Tuple) bool { return c.selected(t) }) {
+		if slices.ContainsFunc(tuples, func(t datapath.Tuple) bool { return c.matchesTuple(t) }) {
 			n.ct.remove(c)
 			count++
 		}
@@ -326,17 +341,19 @@ func (n *Netns) FlushConntrack(tuples []datapath.Tuple) int {
 	return count
 }
 
-func (c *conn) selected(t datapath.Tuple) bool {
-	if t.Zone != 0 || t.Proto != 0 && t.Proto != c.orig.proto {
+func (c *conn) matchesTuple(t datapath.Tuple) bool {
+	if t.Zone != 0 || (t.Proto != 0 && t.Proto != c.orig.proto) {
 		return false
 	}
 	_, dst := c.orig.addrPorts()
 	src, _ := c.reply.addrPorts()
-	is := func(have, want netip.AddrPort) bool {
-		return !want.Addr().IsValid() || have.Addr() == want.Addr() && (want.Port() == 0 || have.Port() == want.Port())
+	matches := func(have, want netip.AddrPort) bool {
+		portMatches := want.Port() == 0 || have.Port() == want.Port()
+		return !want.Addr().IsValid() || (have.Addr() == want.Addr() && portMatches)
 	}
-	return is(dst, t.Frontend) && is(src, t.Backend) && (!t.Source.IsValid() || c.orig.src == t.Source) &&
-		(!t.As.IsValid() || c.reply.dst == t.As)
+	sourceMatches := !t.Source.IsValid() || c.orig.src == t.Source
+	snatMatches := !t.As.IsValid() || c.reply.dst == t.As
+	return matches(dst, t.Frontend) && matches(src, t.Backend) && sourceMatches && snatMatches
 }
 
 // ConntrackText returns the entries as `conntrack -L` prints them.

@@ -11,10 +11,10 @@ import (
 	"towtank/sim/packet"
 )
 
-// Dump returns the agent's objects, sorted by key. Protocol numbers, aliases and name prefixes tell that they are its
-// own.
+// Dump returns the agent's objects, sorted by key. It recognises them by their protocol numbers, aliases and name
+// prefixes. The result also includes the objects that Antrea left behind, as host.Leftover.
 func (n *Netns) Dump() []datapath.Object {
-	out := n.marked()
+	out := n.ownedObjects()
 	for _, l := range n.leftovers() {
 		out = append(out, l)
 	}
@@ -22,11 +22,11 @@ func (n *Netns) Dump() []datapath.Object {
 	return out
 }
 
-// marked returns the objects with our mark.
-func (n *Netns) marked() []datapath.Object {
+// ownedObjects returns the objects that are marked as belonging to the agent.
+func (n *Netns) ownedObjects() []datapath.Object {
 	var out []datapath.Object
 	for _, l := range n.byIndex {
-		if l.ours() {
+		if l.isAgentOwned() {
 			out = append(out, l.object())
 		}
 		if l.wireGuard != nil {
@@ -61,11 +61,11 @@ func (n *Netns) marked() []datapath.Object {
 				out = append(out, r.Rule)
 			}
 		}
-		for _, name := range slices.Sorted(maps.Keys(st.nf)) {
-			out = st.nf[name].dump(out)
+		for _, name := range slices.Sorted(maps.Keys(st.iptables)) {
+			out = st.iptables[name].dump(out)
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(n.ours)) {
+	for _, name := range slices.Sorted(maps.Keys(n.originalSysctls)) {
 		if v, err := n.Sysctl(name); err == nil {
 			out = append(out, host.Sysctl{Name: name, Value: v})
 		}
@@ -85,16 +85,16 @@ func (n *Netns) marked() []datapath.Object {
 	return out
 }
 
-// object returns the link as an agent sees it.
+// object returns the link as the host.Link that an agent would read from the node.
 func (l *Link) object() host.Link {
 	o := host.Link{Name: l.name, Type: l.kind, MTU: l.mtu, VLANID: l.vlan, Down: !l.up, Alias: l.alias, Guard: l.guard}
-	if l.made && !ourAlias(l.alias) {
+	if l.inAgentGroup && !isAgentAlias(l.alias) {
 		o.Alias = host.AliasLost
 	}
-	if l.taken {
+	if l.adopted {
 		o.Type = host.LinkDevice
 	}
-	if l.macOur || l.macSet && !l.taken {
+	if l.macSetByAgent || (l.macSet && !l.adopted) {
 		o.MAC = host.MAC(l.mac)
 	}
 	if l.alias == host.AliasUplink {
@@ -106,12 +106,13 @@ func (l *Link) object() host.Link {
 	if l.wireGuard != nil {
 		o.Port = l.wireGuard.port
 	}
-	o.TxOff = l.noTx && l.taken
+	o.TxOff = l.txOffloadOff && l.adopted
 	return o
 }
 
-// DumpText prints everything in the namespace, whoever made it: ip addr, rule, route and neigh, iptables-save,
-// ip6tables-save, ipset save, and the sysctls that differ from their defaults.
+// DumpText returns the whole configuration of the namespace as text, including objects that the agent does not own: ip
+// addr, rule, route and neigh, WireGuard peers, iptables-save, ip6tables-save, ipset save, and the sysctls that differ
+// from their defaults.
 func (n *Netns) DumpText() string {
 	var b strings.Builder
 	part := func(title, text string) {
@@ -145,7 +146,7 @@ func (n *Netns) DumpText() string {
 func (n *Netns) sysctlShow() string {
 	var b strings.Builder
 	for _, name := range n.sysctlNames() {
-		m, key, err := n.place(name)
+		m, key, err := n.locateSysctl(name)
 		if err != nil {
 			continue
 		}
@@ -164,7 +165,8 @@ func (n *Netns) sysctlShow() string {
 	return b.String()
 }
 
-// addrShow prints links and addresses as `ip addr show` does. Family 0 stands for both, link "" for all.
+// addrShow formats links and addresses as `ip addr show` does. A zero f selects both families, and an empty link
+// selects all links.
 func (n *Netns) addrShow(f host.Family, link string) string {
 	var b strings.Builder
 	for _, l := range n.byIndex {
@@ -202,7 +204,7 @@ func (l *Link) show() string {
 	if l.up {
 		flags += ",UP"
 	}
-	if l.running() {
+	if l.isRunning() {
 		flags += ",LOWER_UP"
 		state = "UP"
 	} else if l.up {
@@ -294,7 +296,7 @@ func (n *Netns) ruleShow(i int) string {
 	return b.String()
 }
 
-// neighShow prints the neighbours of a family, 0 for both.
+// neighShow formats the neighbours of family f as `ip neigh` does. A zero f selects both families.
 func (n *Netns) neighShow(f host.Family) string {
 	var b strings.Builder
 	for _, e := range n.neigh.sorted() {

@@ -10,14 +10,14 @@ import (
 	"towtank/sim/internal/netfilter"
 )
 
-// Exec runs a command as somebody types it on the node, and returns what it prints. It knows ip, iptables, ip6tables,
-// their -save and -restore (whose input follows the first line), ipset, sysctl and conntrack. A command, option or
-// value that is not modelled is an error that names it.
+// Exec runs a command line as if a user had typed it on the node, and returns its output. It supports ip, iptables,
+// ip6tables, their -save and -restore variants, ipset, sysctl and conntrack. The input of a -restore command follows
+// the first line. Exec returns an error that names any command, option or value that is not modelled.
 func (n *Netns) Exec(command string) (out string, err error) {
 	n.q.Run(func() {
-		before := n.marked()
+		before := n.ownedObjects()
 		out, err = n.exec(command)
-		n.tellGone(before)
+		n.emitGoneEvents(before)
 	})
 	if err != nil {
 		return out, fmt.Errorf("%s: %s: %w", n.Name(), strings.SplitN(strings.TrimSpace(command), "\n", 2)[0], err)
@@ -25,10 +25,11 @@ func (n *Netns) Exec(command string) (out string, err error) {
 	return out, nil
 }
 
-// tellGone sends an event for each of the agent's objects that a command has removed or changed. As with the real
-// kernel, there is none for ipsets and for most sysctls. Links and addresses have events of their own.
-func (n *Netns) tellGone(before []datapath.Object) {
-	after := n.marked()
+// emitGoneEvents sends a GoneEvent for each object in before, a snapshot of the agent's objects, that has since been
+// removed or changed. Like the real kernel, it sends none for ipsets and for most sysctls. Links and addresses have
+// their own event types.
+func (n *Netns) emitGoneEvents(before []datapath.Object) {
+	after := n.ownedObjects()
 	if slices.EqualFunc(before, after, func(a, b datapath.Object) bool { return a == b || datapath.Equal(a, b) }) {
 		return
 	}
@@ -43,14 +44,14 @@ func (n *Netns) tellGone(before []datapath.Object) {
 			continue
 		}
 		if r, ok := o.(host.Route); ok && r.Dst.Addr().Is4() && n.links[r.Dev] != nil && !n.links[r.Dev].up {
-			continue // Linux forgets those of a link that is set down, and says nothing
+			continue // Linux silently deletes the IPv4 routes of a link that is set down
 		}
 		switch k.Kind {
 		case datapath.KindRoute, datapath.KindRule, datapath.KindNeighbour, datapath.KindIPTables:
-			n.event(datapath.GoneEvent{Key: k})
+			n.emitEvent(datapath.GoneEvent{Key: k})
 		case datapath.KindSysctl:
 			if netfilter.Announced(k.Name) {
-				n.event(datapath.GoneEvent{Key: k})
+				n.emitEvent(datapath.GoneEvent{Key: k})
 			}
 		}
 	}
@@ -65,7 +66,7 @@ func (n *Netns) exec(command string) (string, error) {
 	if len(w) == 0 {
 		return "", fmt.Errorf("no command")
 	}
-	a := &args{w: w[1:]}
+	a := &args{words: w[1:]}
 	switch w[0] {
 	case "iptables-restore", "ip6tables-restore":
 		return "", n.execRestore(familyOfTool(w[0]), a, rest)
@@ -79,7 +80,7 @@ func (n *Netns) exec(command string) (string, error) {
 	case "iptables", "ip6tables":
 		return n.execIptables(familyOfTool(w[0]), a)
 	case "iptables-save", "ip6tables-save":
-		if err := a.end(); err != nil {
+		if err := a.expectEnd(); err != nil {
 			return "", err
 		}
 		return n.iptablesSave(familyOfTool(w[0])), nil
@@ -90,7 +91,8 @@ func (n *Netns) exec(command string) (string, error) {
 	case "conntrack":
 		return n.execConntrack(a)
 	}
-	return "", fmt.Errorf("command not modelled (known: ip, iptables, ip6tables, iptables-restore, ip6tables-restore, iptables-save, ip6tables-save, ipset, sysctl, conntrack)")
+	return "", fmt.Errorf("command not modelled (known: ip, iptables, ip6tables, iptables-restore, " +
+		"ip6tables-restore, iptables-save, ip6tables-save, ipset, sysctl, conntrack)")
 }
 
 func familyOfTool(name string) host.Family {
@@ -100,46 +102,47 @@ func familyOfTool(name string) host.Family {
 	return host.V4
 }
 
-// args are the words of a command line that were not read yet.
-type args struct{ w []string }
+// args holds the words of a command line that have not been consumed yet.
+type args struct{ words []string }
 
-func (a *args) done() bool { return len(a.w) == 0 }
+func (a *args) done() bool { return len(a.words) == 0 }
 
 func (a *args) next() string {
-	if len(a.w) == 0 {
+	if len(a.words) == 0 {
 		return ""
 	}
-	s := a.w[0]
-	a.w = a.w[1:]
+	s := a.words[0]
+	a.words = a.words[1:]
 	return s
 }
 
 func (a *args) value(opt string) (string, error) {
-	if len(a.w) == 0 {
+	if len(a.words) == 0 {
 		return "", fmt.Errorf("nothing after %s", opt)
 	}
 	return a.next(), nil
 }
 
-// flag removes an option from the words, wherever it is, and reports whether it was there.
-func (a *args) flag(names ...string) bool {
-	i := slices.IndexFunc(a.w, func(s string) bool { return slices.Contains(names, s) })
+// takeFlag removes the first remaining word that equals one of names, and reports whether it found such a word.
+func (a *args) takeFlag(names ...string) bool {
+	i := slices.IndexFunc(a.words, func(s string) bool { return slices.Contains(names, s) })
 	if i < 0 {
 		return false
 	}
-	a.w = slices.Delete(slices.Clone(a.w), i, i+1)
+	a.words = slices.Delete(slices.Clone(a.words), i, i+1)
 	return true
 }
 
-func (a *args) end() error {
-	if len(a.w) > 0 {
-		return fmt.Errorf("%q: not modelled", strings.Join(a.w, " "))
+func (a *args) expectEnd() error {
+	if len(a.words) > 0 {
+		return fmt.Errorf("%q: not modelled", strings.Join(a.words, " "))
 	}
 	return nil
 }
 
-// verb returns the word that s abbreviates, as iproute2 does: the first that begins with s; "" if there is none.
-func verb(s string, words ...string) string {
+// expandAbbreviation returns the first of words that begins with s, as iproute2 does for abbreviated commands. It
+// returns "" if s is empty or nothing matches.
+func expandAbbreviation(s string, words ...string) string {
 	if s == "" {
 		return ""
 	}
@@ -152,17 +155,17 @@ func verb(s string, words ...string) string {
 }
 
 func (n *Netns) execSysctl(a *args) (string, error) {
-	write := a.flag("-w", "--write")
-	quiet := a.flag("-q", "--quiet", "-qw")
-	value := a.flag("-n", "--values")
-	if a.flag("-a", "--all") {
+	write := a.takeFlag("-w", "--write")
+	quiet := a.takeFlag("-q", "--quiet", "-qw")
+	value := a.takeFlag("-n", "--values")
+	if a.takeFlag("-a", "--all") {
 		var b strings.Builder
 		for _, name := range n.sysctlNames() {
 			if v, err := n.Sysctl(name); err == nil {
 				b.WriteString(name + " = " + v + "\n")
 			}
 		}
-		return b.String(), a.end()
+		return b.String(), a.expectEnd()
 	}
 	if a.done() {
 		return "", fmt.Errorf("no setting named")
@@ -201,7 +204,7 @@ func (n *Netns) execConntrack(a *args) (string, error) {
 	op := a.next()
 	switch op {
 	case "-F", "--flush":
-		if err := a.end(); err != nil {
+		if err := a.expectEnd(); err != nil {
 			return "", err
 		}
 		n.ct = newConntrack()
@@ -227,7 +230,7 @@ func (n *Netns) execConntrack(a *args) (string, error) {
 	return b.String(), nil
 }
 
-// conntrackFilter reads the options of `conntrack -L` and `-D` that select entries.
+// conntrackFilter parses the filter options of `conntrack -L` and `conntrack -D` into a predicate on entries.
 func conntrackFilter(a *args) (func(*conn) bool, error) {
 	t := datapath.Tuple{}
 	var conds []func(*conn) bool
@@ -292,6 +295,6 @@ func conntrackFilter(a *args) (func(*conn) bool, error) {
 				return false
 			}
 		}
-		return c.selected(t)
+		return c.matchesTuple(t)
 	}, nil
 }

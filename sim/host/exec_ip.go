@@ -38,7 +38,7 @@ func parseUint(s string, bits int) (uint64, error) {
 func protoNumber(s string) (uint8, error) {
 	for _, p := range []uint8{packet.ProtoTCP, packet.ProtoUDP, packet.ProtoSCTP, packet.ProtoICMP,
 		packet.ProtoICMPv6} {
-		if packet.ProtoName(p) == s || s == "icmpv6" && p == packet.ProtoICMPv6 {
+		if packet.ProtoName(p) == s || (s == "icmpv6" && p == packet.ProtoICMPv6) {
 			return p, nil
 		}
 	}
@@ -49,7 +49,7 @@ func protoNumber(s string) (uint8, error) {
 // execIP runs ip OBJECT COMMAND.
 func (n *Netns) execIP(a *args) (string, error) {
 	var fam host.Family
-	for !a.done() && strings.HasPrefix(a.w[0], "-") {
+	for !a.done() && strings.HasPrefix(a.words[0], "-") {
 		switch opt := a.next(); opt {
 		case "-4":
 			fam = host.V4
@@ -60,18 +60,20 @@ func (n *Netns) execIP(a *args) (string, error) {
 			return "", fmt.Errorf("option %s: not modelled", opt)
 		}
 	}
-	object, command := a.next(), a.next()
+	object := a.next()
+	command := a.next()
 	if command == "" {
 		command = "show"
 	}
-	cmd := verb(command, "add", "append", "change", "delete", "replace", "flush", "show", "list", "set", "get")
+	commands := []string{"add", "append", "change", "delete", "replace", "flush", "show", "list", "set", "get"}
+	cmd := expandAbbreviation(command, commands...)
 	if cmd == "list" {
 		cmd = "show"
 	}
 	bad := func() (string, error) {
 		return "", fmt.Errorf("ip %s %s: not modelled", object, command)
 	}
-	switch verb(object, "link", "address", "route", "rule", "neighbour", "neighbor") {
+	switch expandAbbreviation(object, "link", "address", "route", "rule", "neighbour", "neighbor") {
 	case "link":
 		return n.execLink(cmd, command, a)
 	case "address":
@@ -83,15 +85,7 @@ func (n *Netns) execIP(a *args) (string, error) {
 		case "flush":
 			return "", n.execAddrFlush(fam, a)
 		case "show":
-			link := ""
-			if !a.flag("dev") && a.done() {
-				return n.addrShow(fam, ""), nil
-			}
-			link = a.next()
-			if n.links[link] == nil {
-				return "", errNoDevice(link)
-			}
-			return n.addrShow(fam, link), a.end()
+			return n.execAddrShow(fam, a)
 		}
 	case "route":
 		switch cmd {
@@ -102,18 +96,7 @@ func (n *Netns) execIP(a *args) (string, error) {
 		case "get":
 			return n.execRouteGet(a)
 		case "show":
-			table := "main"
-			if a.flag("table") {
-				table = a.next()
-			}
-			if err := a.end(); err != nil {
-				return "", err
-			}
-			i := 0
-			if fam == host.V6 {
-				i = 1
-			}
-			return n.routeShow(i, table), nil
+			return n.execRouteShow(fam, a)
 		}
 	case "rule":
 		if fam == 0 {
@@ -125,13 +108,13 @@ func (n *Netns) execIP(a *args) (string, error) {
 		case "flush":
 			st := n.state(fam)
 			st.rules = slices.DeleteFunc(st.rules, func(r policyRule) bool { return r.Priority != 0 })
-			return "", a.end()
+			return "", a.expectEnd()
 		case "show":
-			i := 0
+			i := ipv4
 			if fam == host.V6 {
-				i = 1
+				i = ipv6
 			}
-			return n.ruleShow(i), a.end()
+			return n.ruleShow(i), a.expectEnd()
 		}
 	case "neighbour", "neighbor":
 		switch cmd {
@@ -140,7 +123,7 @@ func (n *Netns) execIP(a *args) (string, error) {
 		case "flush":
 			return "", n.execNeighFlush(fam, a)
 		case "show":
-			return n.neighShow(fam), a.end()
+			return n.neighShow(fam), a.expectEnd()
 		}
 	}
 	return bad()
@@ -156,9 +139,9 @@ func (n *Netns) link(name string) (*Link, error) {
 func (n *Netns) execLink(cmd, typed string, a *args) (string, error) {
 	switch cmd {
 	case "show":
-		a.flag("dev")
+		a.takeFlag("dev")
 		name := a.next()
-		if err := a.end(); err != nil {
+		if err := a.expectEnd(); err != nil {
 			return "", err
 		}
 		var b strings.Builder
@@ -174,7 +157,7 @@ func (n *Netns) execLink(cmd, typed string, a *args) (string, error) {
 	case "add":
 		return "", n.execLinkAdd(a)
 	case "delete":
-		a.flag("dev")
+		a.takeFlag("dev")
 		l, err := n.link(a.next())
 		if err != nil {
 			return "", err
@@ -182,13 +165,13 @@ func (n *Netns) execLink(cmd, typed string, a *args) (string, error) {
 		if l.kind == kindHardware || l == n.lo {
 			return "", fmt.Errorf("RTNETLINK answers: Operation not supported")
 		}
-		if err := a.end(); err != nil {
+		if err := a.expectEnd(); err != nil {
 			return "", err
 		}
 		n.deleteLink(l)
 		return "", nil
 	case "set", "change":
-		a.flag("dev")
+		a.takeFlag("dev")
 		l, err := n.link(a.next())
 		if err != nil {
 			return "", err
@@ -201,12 +184,13 @@ func (n *Netns) execLink(cmd, typed string, a *args) (string, error) {
 func (n *Netns) execLinkAdd(a *args) error {
 	l := &Link{ns: n, mtu: 1500, mac: n.randomMAC()}
 	peer := ""
-	a.flag("dev")
+	a.takeFlag("dev")
 	for !a.done() {
 		opt := a.next()
 		var err error
 		v := ""
-		if opt == "link" || opt == "name" || opt == "address" || opt == "mtu" || opt == "type" || opt == "id" {
+		switch opt {
+		case "link", "name", "address", "mtu", "type", "id":
 			if v, err = a.value(opt); err != nil {
 				return err
 			}
@@ -230,7 +214,7 @@ func (n *Netns) execLinkAdd(a *args) error {
 			id, err = parseUint(v, 12)
 			l.vlan = uint16(id)
 		case "peer":
-			a.flag("name")
+			a.takeFlag("name")
 			peer, err = a.value(opt)
 		default:
 			if l.name != "" {
@@ -268,7 +252,7 @@ func (n *Netns) execLinkAdd(a *args) error {
 		_, _, err := Veth(VethSide{n, l.name, mac, l.mtu}, VethSide{Netns: n, Name: peer})
 		return err
 	default:
-		return said(fmt.Sprintf("Unknown device type %q (modelled: bridge, dummy, veth, vlan)", l.kind))
+		return toolError(fmt.Sprintf("Unknown device type %q (modelled: bridge, dummy, veth, vlan)", l.kind))
 	}
 	n.addLink(l)
 	return nil
@@ -293,23 +277,24 @@ func (n *Netns) execLinkSet(l *Link, a *args) error {
 				return err
 			}
 			if m < 68 {
-				return said("Error: mtu less than device minimum.")
+				return toolError("Error: mtu less than device minimum.")
 			}
 			l.mtu = int(m)
-			n.event(datapath.LinkEvent{Name: l.name, Up: l.running(), Present: true})
+			n.emitEvent(datapath.LinkEvent{Name: l.name, Up: l.isRunning(), Present: true})
 		case "address":
 			m, err := packet.ParseMAC(v)
 			if err != nil {
 				return err
 			}
-			l.mac, l.macSet = m, true
+			l.mac = m
+			l.macSet = true
 		case "alias":
 			l.alias = v
 		case "group":
 			if v != "default" && v != "0" {
 				return fmt.Errorf("ip link set group %s: not modelled", v)
 			}
-			l.made = false
+			l.inAgentGroup = false
 		case "netns":
 			return n.moveLink(l, v)
 		default:
@@ -319,7 +304,7 @@ func (n *Netns) execLinkSet(l *Link, a *args) error {
 	return nil
 }
 
-// moveLink moves a link to another namespace. There it is down and has no addresses.
+// moveLink runs `ip link set l netns to`. The link arrives in the new namespace down and without addresses.
 func (n *Netns) moveLink(l *Link, to string) error {
 	ns, err := n.findNetns(to)
 	if err != nil {
@@ -335,14 +320,31 @@ func (n *Netns) moveLink(l *Link, to string) error {
 	return nil
 }
 
-// moveTo moves one side of a pair to a namespace that has no link of the name.
+// moveTo moves l, one end of a veth pair, into ns under a new name. The caller must ensure that the name is free.
 func (n *Netns) moveTo(l *Link, ns *Netns, name string) {
 	peer := l.peer
-	l.peer, peer.peer = nil, nil // so that deleteLink leaves the other side alone
+	l.peer, peer.peer = nil, nil // so that deleteLink does not delete the peer
 	n.deleteLink(l)
 	l.peer, peer.peer = peer, l
-	l.ns, l.name, l.upper, l.alias, l.guard, l.made = ns, name, nil, "", false, false
+	l.ns = ns
+	l.name = name
+	l.upper = nil
+	l.alias = ""
+	l.guard = false
+	l.inAgentGroup = false
 	ns.addLink(l)
+}
+
+// execAddrShow runs `ip addr show`.
+func (n *Netns) execAddrShow(fam host.Family, a *args) (string, error) {
+	if !a.takeFlag("dev") && a.done() {
+		return n.addrShow(fam, ""), nil
+	}
+	link := a.next()
+	if n.links[link] == nil {
+		return "", errNoDevice(link)
+	}
+	return n.addrShow(fam, link), a.expectEnd()
 }
 
 func (n *Netns) execAddrAdd(a *args, replace bool) error {
@@ -394,7 +396,8 @@ func (n *Netns) execAddrAdd(a *args, replace bool) error {
 	}
 	o.Proto = proto
 	if old := n.findAddress(l, pre); old != nil && replace {
-		old.Deprecated, old.Proto = o.Deprecated, o.Proto
+		old.Deprecated = o.Deprecated
+		old.Proto = o.Proto
 		return nil
 	}
 	return n.addAddress(&address{Address: o, link: l})
@@ -405,38 +408,38 @@ func (n *Netns) execAddrDel(a *args) error {
 	if err != nil {
 		return err
 	}
-	if !a.flag("dev") {
+	if !a.takeFlag("dev") {
 		return fmt.Errorf("want dev LINK")
 	}
 	l, err := n.link(a.next())
 	if err != nil {
 		return err
 	}
-	if err := a.end(); err != nil {
+	if err := a.expectEnd(); err != nil {
 		return err
 	}
 	found := n.findAddress(l, pre)
-	if found == nil && pre.IsSingleIP() { // without a prefix length, ip finds the address with any
-		for _, x := range n.local[pre.Addr()] {
+	if found == nil && pre.IsSingleIP() { // without a prefix length, ip matches any prefix length
+		for _, x := range n.addrsByIP[pre.Addr()] {
 			if x.link == l {
 				found = x
 			}
 		}
 	}
 	if found == nil {
-		return said("Error: Address not found.")
+		return toolError("Error: Address not found.")
 	}
-	n.removeAddress(found, n.promotes(l))
+	n.removeAddress(found, n.promotesSecondaries(l))
 	return nil
 }
 
 func (n *Netns) execAddrFlush(fam host.Family, a *args) error {
-	a.flag("dev")
+	a.takeFlag("dev")
 	l, err := n.link(a.next())
 	if err != nil {
 		return err
 	}
-	if err := a.end(); err != nil {
+	if err := a.expectEnd(); err != nil {
 		return err
 	}
 	for i := range l.addrs {
@@ -444,7 +447,7 @@ func (n *Netns) execAddrFlush(fam host.Family, a *args) error {
 			continue
 		}
 		for len(l.addrs[i]) > 0 {
-			n.removeAddress(l.addrs[i][0], n.promotes(l))
+			n.removeAddress(l.addrs[i][0], n.promotesSecondaries(l))
 		}
 	}
 	return nil

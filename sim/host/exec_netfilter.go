@@ -12,20 +12,20 @@ import (
 func (n *Netns) execIptables(f host.Family, a *args) (string, error) {
 	table := "filter"
 	for !a.done() {
-		if a.w[0] == "-t" || a.w[0] == "--table" {
+		if a.words[0] == "-t" || a.words[0] == "--table" {
 			a.next()
 			v, err := a.value("-t")
 			if err != nil {
 				return "", err
 			}
 			table = v
-		} else if a.w[0] == "-w" || a.w[0] == "--wait" || a.w[0] == "-n" || a.w[0] == "-v" {
+		} else if a.words[0] == "-w" || a.words[0] == "--wait" || a.words[0] == "-n" || a.words[0] == "-v" {
 			a.next()
 		} else {
 			break
 		}
 	}
-	t, err := n.nf(f, table)
+	t, err := n.iptablesTable(f, table)
 	if err != nil {
 		return "", err
 	}
@@ -34,7 +34,7 @@ func (n *Netns) execIptables(f host.Family, a *args) (string, error) {
 		return t.list(a)
 	case "-C", "--check":
 		chain := a.next()
-		spec, err := host.ParseRuleWords(f, a.w)
+		spec, err := host.ParseRuleWords(f, a.words)
 		if err != nil {
 			return "", err
 		}
@@ -66,7 +66,7 @@ func (n *Netns) editCommand(e *chainEdit, f host.Family, op string, a *args) err
 		if len(name) > 28 {
 			return fmt.Errorf("chain name %q: too long (must be under 29 chars)", name)
 		}
-		if err := a.end(); err != nil {
+		if err := a.expectEnd(); err != nil {
 			return err
 		}
 		return e.create(name)
@@ -83,7 +83,7 @@ func (n *Netns) editCommand(e *chainEdit, f host.Family, op string, a *args) err
 				return err
 			}
 		}
-		return a.end()
+		return a.expectEnd()
 	case "-F", "--flush":
 		names := []string{a.next()}
 		if names[0] == "" {
@@ -94,9 +94,10 @@ func (n *Netns) editCommand(e *chainEdit, f host.Family, op string, a *args) err
 				return err
 			}
 		}
-		return a.end()
+		return a.expectEnd()
 	case "-P", "--policy":
-		name, policy := a.next(), a.next()
+		name := a.next()
+		policy := a.next()
 		if policy != "ACCEPT" && policy != "DROP" {
 			return fmt.Errorf("policy %q: Bad policy name (ACCEPT and DROP exist)", policy)
 		}
@@ -104,7 +105,7 @@ func (n *Netns) editCommand(e *chainEdit, f host.Family, op string, a *args) err
 			return fmt.Errorf("chain %s: %w", name, errNoPolicy)
 		}
 		e.policy[name] = policy
-		return a.end()
+		return a.expectEnd()
 	case "-A", "--append", "-I", "--insert", "-D", "--delete", "-R", "--replace":
 		return n.editRule(e, f, op, a)
 	}
@@ -122,21 +123,21 @@ func (n *Netns) editRule(e *chainEdit, f host.Family, op string, a *args) error 
 	rules := slices.Clone(e.rulesOf(chain))
 	num := 0
 	if op != "-A" && op != "--append" && !a.done() {
-		if v, err := parseUint(a.w[0], 31); err == nil {
+		if v, err := parseUint(a.words[0], 31); err == nil {
 			num = int(v)
 			a.next()
 			if num == 0 {
-				return said(fmt.Sprintf("Invalid rule number %q", "0"))
+				return toolError(fmt.Sprintf("Invalid rule number %q", "0"))
 			}
 		}
 	}
 	if op == "-D" || op == "--delete" {
 		if num > 0 {
-			if err := a.end(); err != nil {
+			if err := a.expectEnd(); err != nil {
 				return err
 			}
 		} else {
-			spec, err := host.ParseRuleWords(f, a.w)
+			spec, err := host.ParseRuleWords(f, a.words)
 			if err != nil {
 				return err
 			}
@@ -146,11 +147,11 @@ func (n *Netns) editRule(e *chainEdit, f host.Family, op string, a *args) error 
 			}
 		}
 		if num > len(rules) {
-			return said("Index of deletion too big.")
+			return toolError("Index of deletion too big.")
 		}
 		return e.set(chain, slices.Delete(rules, num-1, num))
 	}
-	spec, err := host.ParseRuleWords(f, a.w)
+	spec, err := host.ParseRuleWords(f, a.words)
 	if err != nil {
 		return err
 	}
@@ -166,13 +167,13 @@ func (n *Netns) editRule(e *chainEdit, f host.Family, op string, a *args) error 
 		rules = append(rules, r)
 	case "-R", "--replace":
 		if num == 0 || num > len(rules) {
-			return said("Index of replacement too big.")
+			return toolError("Index of replacement too big.")
 		}
 		rules[num-1] = r
 	default:
 		num = max(num, 1)
 		if num > len(rules)+1 {
-			return said("Index of insertion too big.")
+			return toolError("Index of insertion too big.")
 		}
 		rules = slices.Insert(rules, num-1, r)
 	}
@@ -188,7 +189,7 @@ func (t *nfTable) list(a *args) (string, error) {
 		}
 		chains = []*chain{t.chains[name]}
 	}
-	if err := a.end(); err != nil {
+	if err := a.expectEnd(); err != nil {
 		return "", err
 	}
 	var b strings.Builder
@@ -207,13 +208,13 @@ func (t *nfTable) list(a *args) (string, error) {
 	return b.String(), nil
 }
 
-// execRestore runs iptables-restore on the output of iptables-save, each table as one transaction. Without --noflush it
-// empties the table first, with it only the chains that the text declares.
+// execRestore runs iptables-restore on text, which is in the format of iptables-save. Each table is one transaction. By
+// default the table is emptied first. With --noflush, only the chains that text declares are emptied.
 func (n *Netns) execRestore(f host.Family, a *args, text string) error {
-	noflush := a.flag("-n", "--noflush")
-	a.flag("-w", "--wait")
-	a.flag("-c", "--counters")
-	if err := a.end(); err != nil {
+	noflush := a.takeFlag("-n", "--noflush")
+	a.takeFlag("-w", "--wait")
+	a.takeFlag("-c", "--counters")
+	if err := a.expectEnd(); err != nil {
 		return err
 	}
 	var e *chainEdit
@@ -226,7 +227,7 @@ func (n *Netns) execRestore(f host.Family, a *args, text string) error {
 			if e != nil {
 				return bad(fmt.Errorf("no COMMIT before it"))
 			}
-			t, err := n.nf(f, line[1:])
+			t, err := n.iptablesTable(f, line[1:])
 			if err != nil {
 				return bad(err)
 			}
@@ -265,13 +266,13 @@ func (n *Netns) execRestore(f host.Family, a *args, text string) error {
 	return nil
 }
 
-// clear empties a table: built-in chains lose their rules, all others are deleted.
+// clear flushes the built-in chains of the table, and deletes all other chains.
 func (e *chainEdit) clear() {
 	for _, name := range e.names() {
 		if e.t.chains[name].builtin {
 			e.rules[name] = nil
 		} else {
-			e.gone[name] = true
+			e.deleted[name] = true
 		}
 	}
 }
@@ -287,15 +288,16 @@ func (e *chainEdit) declare(name, policy string) error {
 		e.rules[name] = nil
 		return nil
 	}
-	delete(e.gone, name)
+	delete(e.deleted, name)
 	e.rules[name] = nil
 	return nil
 }
 
 func (n *Netns) execIpset(a *args) (string, error) {
-	exist := a.flag("-exist", "-!", "--exist")
-	op, name := a.next(), a.next()
-	switch verb(op, "create", "add", "del", "destroy", "flush", "list", "save", "test") {
+	exist := a.takeFlag("-exist", "-!", "--exist")
+	op := a.next()
+	name := a.next()
+	switch expandAbbreviation(op, "create", "add", "del", "destroy", "flush", "list", "save", "test") {
 	case "create":
 		return "", n.execIpsetCreate(name, exist, a)
 	case "add", "del", "test":
@@ -307,19 +309,19 @@ func (n *Netns) execIpset(a *args) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		if err := a.end(); err != nil {
+		if err := a.expectEnd(); err != nil {
 			return "", err
 		}
-		_, there := s.elems[e]
+		_, present := s.elems[e]
 		switch {
-		case verb(op, "test") != "":
-			if !there {
+		case expandAbbreviation(op, "test") != "":
+			if !present {
 				return "", fmt.Errorf("%s is NOT in set %s", e, name)
 			}
 			return fmt.Sprintf("%s is in set %s.\n", e, name), nil
-		case op == "add" && !(exist && there):
+		case op == "add" && !(exist && present):
 			return "", s.add(e)
-		case op == "del" && !(exist && !there):
+		case op == "del" && !(exist && !present):
 			return "", s.del(e)
 		}
 		return "", nil
@@ -337,16 +339,17 @@ func (n *Netns) execIpset(a *args) (string, error) {
 			case s == nil:
 				return "", fmt.Errorf("ipset %s: %w", name, errNoSet)
 			case op == "flush":
-				s.elems, s.lens = map[host.Element]struct{}{}, [129]int{}
+				s.elems = map[host.Element]struct{}{}
+				s.countByPrefixLen = [129]int{}
 			default:
 				if err := n.destroySet(name); err != nil {
 					return "", err
 				}
 			}
 		}
-		return "", a.end()
+		return "", a.expectEnd()
 	case "list", "save":
-		if err := a.end(); err != nil {
+		if err := a.expectEnd(); err != nil {
 			return "", err
 		}
 		if name == "" {

@@ -33,17 +33,27 @@ func parseTable(s string) (uint32, error) {
 	return uint32(v), err
 }
 
-// routeSpec is a route as a command names it, and which of the fields the command gives.
+// routeSpec is a route as given on an `ip route` command line, with flags for the optional fields that were present.
 type routeSpec struct {
 	host.Route
 	metricSet, protoSet, scopeSet bool
+}
+
+// matches reports whether r has the type of s and every optional field that s gives. It does not compare destinations.
+func (s routeSpec) matches(r *route) bool {
+	return s.Type == r.Type &&
+		(!s.Via.IsValid() || s.Via == r.Via) &&
+		(s.Dev == "" || s.Dev == r.Dev) &&
+		(!s.metricSet || s.Metric == r.Metric) &&
+		(!s.protoSet || s.Proto == r.Proto) &&
+		(!s.Src.IsValid() || s.Src == r.Src)
 }
 
 func parseRouteWords(fam host.Family, a *args) (routeSpec, error) {
 	var r routeSpec
 	for _, t := range []host.RouteType{"unicast", host.RouteBlackhole, typeUnreachable, typeProhibit, typeThrow,
 		typeLocal} {
-		if len(a.w) > 0 && a.w[0] == string(t) {
+		if len(a.words) > 0 && a.words[0] == string(t) {
 			a.next()
 			if t != "unicast" {
 				r.Type = t
@@ -83,7 +93,8 @@ func parseRouteWords(fam host.Family, a *args) (routeSpec, error) {
 			r.Table, err = parseTable(v)
 		case "metric", "preference", "priority":
 			u, err = parseUint(v, 32)
-			r.Metric, r.metricSet = uint32(u), true
+			r.Metric = uint32(u)
+			r.metricSet = true
 		case "proto", "protocol":
 			r.Proto, err = parseRouteProto(v)
 			r.protoSet = true
@@ -134,7 +145,7 @@ func (n *Netns) execRoute(cmd string, fam host.Family, a *args) error {
 	switch r.Type {
 	case host.RouteUnicast:
 		if r.Via.IsValid() && r.Dev == "" {
-			r.Dev = "?" // the device follows from the next hop: only NewRoute needs one here
+			r.Dev = "?" // a placeholder for NewRoute; addRoute derives the device from the gateway
 		}
 		o, err := host.NewRoute(r.Route)
 		if err != nil {
@@ -162,9 +173,7 @@ func (n *Netns) execRoute(cmd string, fam host.Family, a *args) error {
 func (n *Netns) execRouteDel(want routeSpec) error {
 	t := n.ip[famIndex(want.Dst.Addr())].table(want.Table)
 	for _, r := range t.bucket(want.Dst) {
-		if want.Via.IsValid() && want.Via != r.Via || want.Dev != "" && want.Dev != r.Dev || want.metricSet &&
-			want.Metric != r.Metric ||
-			want.protoSet && want.Proto != r.Proto || want.Src.IsValid() && want.Src != r.Src || want.Type != r.Type {
+		if !want.matches(r) {
 			continue
 		}
 		t.remove(func(x *route) bool { return x == r }, want.Dst)
@@ -173,12 +182,30 @@ func (n *Netns) execRouteDel(want routeSpec) error {
 	return fmt.Errorf("RTNETLINK answers: No such process")
 }
 
-// execRouteFlush deletes the routes of a table, all of them or those with a device or protocol.
+// execRouteShow runs `ip route show`.
+func (n *Netns) execRouteShow(fam host.Family, a *args) (string, error) {
+	table := "main"
+	if a.takeFlag("table") {
+		table = a.next()
+	}
+	if err := a.expectEnd(); err != nil {
+		return "", err
+	}
+	i := ipv4
+	if fam == host.V6 {
+		i = ipv6
+	}
+	return n.routeShow(i, table), nil
+}
+
+// execRouteFlush runs `ip route flush`, which deletes the routes that match the given table, device and protocol.
 func (n *Netns) execRouteFlush(fam host.Family, a *args) error {
 	if fam == 0 {
 		fam = host.V4
 	}
-	table, dev, all := uint32(host.TableMain), "", false
+	table := uint32(host.TableMain)
+	dev := ""
+	all := false
 	proto := -1
 	if a.done() {
 		return fmt.Errorf("ip route flush needs to know what")
@@ -211,13 +238,13 @@ func (n *Netns) execRouteFlush(fam host.Family, a *args) error {
 		}
 	}
 	n.state(fam).deleteRoutes(func(r *route) bool {
-		return (all && r.Table != host.TableLocal || r.Table == table) && (dev == "" || r.Dev == dev) &&
-			(proto < 0 || int(r.Proto) == proto)
+		inTable := (all && r.Table != host.TableLocal) || r.Table == table
+		return inTable && (dev == "" || r.Dev == dev) && (proto < 0 || int(r.Proto) == proto)
 	})
 	return nil
 }
 
-// execRouteGet prints which route a packet to an address would take.
+// execRouteGet runs `ip route get`, which prints the route that a packet to an address would take.
 func (n *Netns) execRouteGet(a *args) (string, error) {
 	dst, err := netip.ParseAddr(a.next())
 	if err != nil {
@@ -271,7 +298,8 @@ func (n *Netns) execRouteGet(a *args) (string, error) {
 
 func (n *Netns) execRule(cmd string, fam host.Family, a *args) error {
 	r := policyRule{Rule: host.Rule{Family: fam, Proto: protoBoot}}
-	prioSet, tableSet := false, false
+	prioSet := false
+	tableSet := false
 	for !a.done() {
 		opt := a.next()
 		v, err := a.value(opt)
@@ -305,7 +333,8 @@ func (n *Netns) execRule(cmd string, fam host.Family, a *args) error {
 			tableSet = true
 		case "pref", "priority", "preference", "order":
 			u, err = parseUint(v, 32)
-			r.Priority, prioSet = uint32(u), true
+			r.Priority = uint32(u)
+			prioSet = true
 		case "proto", "protocol":
 			r.Proto, err = parseRouteProto(v)
 		default:
@@ -321,29 +350,14 @@ func (n *Netns) execRule(cmd string, fam host.Family, a *args) error {
 		}
 	}
 	if cmd == "delete" {
-		st := n.state(fam)
-		i := slices.IndexFunc(st.rules, func(o policyRule) bool {
-			return (!prioSet || o.Priority == r.Priority) && (!tableSet || o.Table == r.Table) &&
-				(r.FwMask == 0 || o.FwMark == r.FwMark && o.FwMask == r.FwMask) &&
-				(!r.From.IsValid() || o.From == r.From) && (!r.to.IsValid() || o.to == r.to) &&
-				(r.IIF == "" || o.IIF == r.IIF) &&
-				(prioSet || o.Priority != 0)
-		})
-		switch {
-		case i < 0:
-			return fmt.Errorf("RTNETLINK answers: No such file or directory")
-		case st.rules[i].Priority == 0:
-			return fmt.Errorf("deleting rule 0: not modelled")
-		}
-		st.rules = slices.Delete(st.rules, i, i+1)
-		return nil
+		return n.execRuleDel(r, prioSet, tableSet)
 	}
 	if !tableSet {
 		r.Table = host.TableMain
 	}
 	if !prioSet {
 		r.Priority = 32766
-		for _, o := range n.state(fam).rules { // as ip does: just before the first rule but rule 0
+		for _, o := range n.state(fam).rules { // as in Linux, go just before the first rule with a non-zero priority
 			if o.Priority != 0 {
 				r.Priority = o.Priority - 1
 				break
@@ -354,8 +368,31 @@ func (n *Netns) execRule(cmd string, fam host.Family, a *args) error {
 	return nil
 }
 
+// execRuleDel deletes the first policy rule that has all the selectors of r. It compares the priority and the table
+// only if prioSet and tableSet say that the command gave them.
+func (n *Netns) execRuleDel(r policyRule, prioSet, tableSet bool) error {
+	st := n.state(r.Family)
+	i := slices.IndexFunc(st.rules, func(o policyRule) bool {
+		return (!prioSet || o.Priority == r.Priority) &&
+			(!tableSet || o.Table == r.Table) &&
+			(r.FwMask == 0 || (o.FwMark == r.FwMark && o.FwMask == r.FwMask)) &&
+			(!r.From.IsValid() || o.From == r.From) &&
+			(!r.to.IsValid() || o.to == r.to) &&
+			(r.IIF == "" || o.IIF == r.IIF) &&
+			(prioSet || o.Priority != 0)
+	})
+	switch {
+	case i < 0:
+		return fmt.Errorf("RTNETLINK answers: No such file or directory")
+	case st.rules[i].Priority == 0:
+		return fmt.Errorf("deleting rule 0: not modelled")
+	}
+	st.rules = slices.Delete(st.rules, i, i+1)
+	return nil
+}
+
 func (n *Netns) execNeigh(cmd string, a *args) error {
-	proxy := a.flag("proxy")
+	proxy := a.takeFlag("proxy")
 	var ip netip.Addr
 	var l *Link
 	var mac packet.MAC
@@ -371,7 +408,8 @@ func (n *Netns) execNeigh(cmd string, a *args) error {
 				return err
 			}
 		default:
-			v, opt = opt, "to"
+			v = opt
+			opt = "to"
 		}
 		switch opt {
 		case "lladdr":
@@ -390,7 +428,7 @@ func (n *Netns) execNeigh(cmd string, a *args) error {
 		}
 	}
 	if l == nil || !ip.IsValid() {
-		return said("Device and destination are required arguments.")
+		return toolError("Device and destination are required arguments.")
 	}
 	k := neighKey{l, ip}
 	if proxy {
@@ -434,25 +472,26 @@ func (n *Netns) execNeigh(cmd string, a *args) error {
 	return nil
 }
 
-// execNeighFlush deletes the neighbours that are not permanent.
+// execNeighFlush runs `ip neigh flush`, which deletes the selected neighbours except for permanent entries.
 func (n *Netns) execNeighFlush(fam host.Family, a *args) error {
 	dev := ""
-	all := a.flag("all")
-	if a.flag("dev") {
+	all := a.takeFlag("all")
+	if a.takeFlag("dev") {
 		dev = a.next()
 		if _, err := n.link(dev); err != nil {
 			return err
 		}
 	}
-	if err := a.end(); err != nil {
+	if err := a.expectEnd(); err != nil {
 		return err
 	}
 	if !all && dev == "" {
-		return said("Flush requires arguments.")
+		return toolError("Flush requires arguments.")
 	}
 	for _, e := range n.neigh.sorted() {
-		if e.state != nudPermanent && (dev == "" || e.key.link.name == dev) &&
-			(fam == 0 || host.FamilyOf(e.key.ip) == fam) {
+		onDevice := dev == "" || e.key.link.name == dev
+		inFamily := fam == 0 || host.FamilyOf(e.key.ip) == fam
+		if e.state != nudPermanent && onDevice && inFamily {
 			n.neigh.remove(e.key)
 		}
 	}

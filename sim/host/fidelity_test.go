@@ -9,8 +9,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// Each test here is a case in which e2e/fidelity found that the model differed from Linux. Where the machines are is
-// shown above triangle.
+// These tests cover details of Linux that e2e/fidelity compares with the model. See triangle for the topology.
 
 // In table raw nothing is tracked yet: there the state is INVALID.
 func TestStateBeforeTracking(t *testing.T) {
@@ -26,7 +25,8 @@ func TestRefusedConnectionIsForgotten(t *testing.T) {
 	w, client, node, _ := triangle(t)
 	w.exec(node, "iptables -A FORWARD -p tcp --syn -m conntrack ! --ctstate NEW -j DROP")
 	for range 2 {
-		got := w.send(client, &packet.Packet{Dst: addr("172.18.0.100"), Proto: packet.ProtoTCP, SrcPort: 5000, DstPort: 81})
+		syn := &packet.Packet{Dst: addr("172.18.0.100"), Proto: packet.ProtoTCP, SrcPort: 5000, DstPort: 81}
+		got := w.send(client, syn)
 		want(t, "tcp", got, "rst from 172.18.0.100")
 	}
 	if list := node.DumpConntrack(); len(list) > 0 {
@@ -34,9 +34,10 @@ func TestRefusedConnectionIsForgotten(t *testing.T) {
 	}
 }
 
-// For rp_filter, policy rules see the answer as a packet that comes in by the link where this one goes out.
+// In the reverse lookup of rp_filter, policy rules see the packet's outgoing link as the incoming link.
 func TestReversePathFilterAndRules(t *testing.T) {
-	for link, result := range map[string]string{"r1": "drop", "r0": "ok from 172.18.0.100 src=10.1.0.2 dst=172.18.0.100"} {
+	resultByLink := map[string]string{"r1": "drop", "r0": "ok from 172.18.0.100 src=10.1.0.2 dst=172.18.0.100"}
+	for link, result := range resultByLink {
 		w, client, node, _ := triangle(t)
 		w.exec(node, "sysctl -w net.ipv4.conf.r0.rp_filter=1")
 		w.exec(node, "ip route add 10.0.0.0/8 via 172.18.0.100 table 101")
@@ -60,15 +61,15 @@ func TestSourceOfErrorsV6(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer done()
-	if err := client.Send(&packet.Packet{Src: addr("fd77::2"), Dst: addr("fd99::1"), Proto: packet.ProtoUDP, SrcPort: 777,
-		DstPort: 1}); err != nil {
+	p := &packet.Packet{Src: addr("fd77::2"), Dst: addr("fd99::1"), Proto: packet.ProtoUDP, SrcPort: 777, DstPort: 1}
+	if err := client.Send(p); err != nil {
 		t.Fatal(err)
 	}
 	want(t, "source", got, "fd01::1")
 }
 
-// An answer is refused after its destination was translated back. The error goes to the sender of the answer. Its
-// source, and the packet in it, have the addresses that the sender has used.
+// A reply is rejected after NAT has restored its destination. The ICMP error goes to the sender of the reply, and both
+// its source and the quoted packet have the addresses that the sender used.
 func TestErrorAboutTranslatedAnswer(t *testing.T) {
 	w, client, node, ext := triangle(t)
 	w.exec(node, "iptables -t nat -A PREROUTING -d 172.18.5.5 -j DNAT --to-destination 172.18.0.100")
@@ -96,9 +97,9 @@ func TestErrorAboutTranslatedAnswer(t *testing.T) {
 	}
 }
 
-// An ARP request is answered only if an IP packet from its sender would be accepted. One without a sender address,
-// which asks whether an address is free, is always answered.
-func TestWhoIsAnsweredARP(t *testing.T) {
+// An ARP request is answered only if an IP packet from its sender would be accepted. A probe from 0.0.0.0, which tests
+// whether an address is free, skips that check.
+func TestARPReplyConditions(t *testing.T) {
 	for _, c := range []struct {
 		name, setup, sender string
 		answered, learnt    bool
@@ -111,12 +112,14 @@ func TestWhoIsAnsweredARP(t *testing.T) {
 		{"another way back, loose", "sysctl -w net.ipv4.conf.r1.rp_filter=2", "10.1.0.77", true, true, ""},
 		{"our own address", "", "10.1.0.1", false, false, ""},
 		{"our own address, accepted", "sysctl -w net.ipv4.conf.r1.accept_local=1", "10.1.0.1", true, true, ""},
-		{"our own address, accepted on its link", "sysctl -w net.ipv4.conf.r1.accept_local=1 net.ipv4.conf.r1.rp_filter=1",
+		{"our own address, accepted on its link",
+			"sysctl -w net.ipv4.conf.r1.accept_local=1 net.ipv4.conf.r1.rp_filter=1",
 			"10.1.0.1", false, false, ""},
 		{"loopback", "", "127.0.0.1", false, false, ""},
 		{"is it free", "", "0.0.0.0", true, false, ""},
 		{"is it free, under arp_ignore", "sysctl -w net.ipv4.conf.r1.arp_ignore=2", "0.0.0.0", true, false, ""},
-		{"of another subnet, under arp_ignore", "sysctl -w net.ipv4.conf.r1.arp_ignore=2", "10.1.0.77", false, false, ""},
+		{"of another subnet, under arp_ignore", "sysctl -w net.ipv4.conf.r1.arp_ignore=2",
+			"10.1.0.77", false, false, ""},
 		{"is loopback free", "", "0.0.0.0", false, false, "127.0.0.1"},
 		{"a group, of a proxy", "sysctl -w net.ipv4.conf.r1.proxy_arp=1", "172.18.0.77", false, false, "224.0.0.5"},
 		{"nobody, of a proxy", "sysctl -w net.ipv4.conf.r1.proxy_arp=1", "172.18.0.77", false, false, "0.0.0.0"},
@@ -128,7 +131,7 @@ func TestWhoIsAnsweredARP(t *testing.T) {
 		for i, a := range []string{"10.1.0.1/24", "172.18.0.11/16"} {
 			link := fmt.Sprint("r", i)
 			node.AddLink(link, packet.MAC{2, 0, 0, 0, 1, byte(i)}, 1500, func(p *packet.Packet) {
-				answered = answered || p.EthType == packet.EthARP && p.ARPOp == 2 && p.ARPTPA == addr(c.sender)
+				answered = answered || (p.EthType == packet.EthARP && p.ARPOp == 2 && p.ARPTPA == addr(c.sender))
 			})
 			w.exec(node, "ip addr add "+a+" dev "+link)
 		}
@@ -142,21 +145,22 @@ func TestWhoIsAnsweredARP(t *testing.T) {
 			ARPSHA: asks, ARPSPA: addr(c.sender), ARPTPA: addr(cmp.Or(c.target, "172.18.0.11"))})
 		neighbours := w.exec(node, "ip neigh")
 		if learnt := strings.Contains(neighbours, c.sender+" "); answered != c.answered || learnt != c.learnt {
-			t.Errorf("%s: answered %t, learnt %t, want %t, %t\n%s", c.name, answered, learnt, c.answered, c.learnt, neighbours)
+			t.Errorf("%s: answered %t, learnt %t, want %t, %t\n%s",
+				c.name, answered, learnt, c.answered, c.learnt, neighbours)
 		}
 	}
 }
 
-// A neighbour solicitation to a group is answered only if it has the MAC of its sender, or that is known. The answer to
-// one for a single MAC does not repeat the MAC, and confirms it.
-func TestWhoIsAnsweredND(t *testing.T) {
+// A multicast neighbour solicitation is answered only if it has the sender's MAC, or if that MAC is already known. The
+// reply to a unicast solicitation omits the MAC, and confirms the cached one.
+func TestNDReplyConditions(t *testing.T) {
 	asks := packet.MAC{2, 0, 0, 0, 9, 9}
 	group := "ff02::1:ff00:11"
 	for _, c := range []struct {
 		name, sender, dst string
 		sll               packet.MAC
 		ttl               uint8
-		want              string // of the answer: to whom, with which MAC
+		want              string // the destination of the reply, and the MAC in it
 		learnt            bool
 	}{
 		{"all are asked", "fd18::77", group, asks, 255, "fd18::77 02:00:00:00:01:01", true},
@@ -178,8 +182,8 @@ func TestWhoIsAnsweredND(t *testing.T) {
 		})
 		w.exec(node, "ip -6 addr add fd18::11/64 dev r1 nodad")
 		p := &packet.Packet{EthSrc: asks, EthDst: packet.MAC{2, 0, 0, 0, 1, 1}, EthType: packet.EthIPv6,
-			Proto: packet.ProtoICMPv6, TTL: c.ttl, Src: addr(c.sender), Dst: addr(c.dst), ICMPType: packet.ICMPv6NeighSolicit,
-			NDTarget: addr("fd18::11"), NDSLL: c.sll}
+			Proto: packet.ProtoICMPv6, TTL: c.ttl, Src: addr(c.sender), Dst: addr(c.dst),
+			ICMPType: packet.ICMPv6NeighSolicit, NDTarget: addr("fd18::11"), NDSLL: c.sll}
 		if p.Dst.IsMulticast() {
 			p.EthDst = packet.MAC{0x33, 0x33, 0xff, 0, 0, 0x11}
 		}

@@ -12,9 +12,12 @@ import (
 func triangle(t *testing.T) (w *world, client, node, ext *Netns) {
 	t.Helper()
 	w = newWorld(t)
-	client, node, ext = w.netns("client"), w.netns("node"), w.netns("ext")
+	client = w.netns("client")
+	node = w.netns("node")
+	ext = w.netns("ext")
 	w.wire(client, "eth0", []string{"10.1.0.2/24", "fd01::2/64"}, node, "r0", []string{"10.1.0.1/24", "fd01::1/64"})
-	w.wire(ext, "eth0", []string{"172.18.0.100/16", "fd18::100/64"}, node, "r1", []string{"172.18.0.11/16", "fd18::11/64"})
+	w.wire(ext, "eth0", []string{"172.18.0.100/16", "fd18::100/64"},
+		node, "r1", []string{"172.18.0.11/16", "fd18::11/64"})
 	w.exec(client, "ip route add default via 10.1.0.1")
 	w.exec(client, "ip -6 route add default via fd01::1")
 	w.exec(ext, "ip route add 10.1.0.0/24 via 172.18.0.11")
@@ -28,7 +31,9 @@ func triangle(t *testing.T) (w *world, client, node, ext *Netns) {
 
 func TestRoutesAndAnswers(t *testing.T) {
 	w, client, node, _ := triangle(t)
-	tcp, udp, sctp := packet.ProtoTCP, packet.ProtoUDP, packet.ProtoSCTP
+	tcp := packet.ProtoTCP
+	udp := packet.ProtoUDP
+	sctp := packet.ProtoSCTP
 	for _, c := range []struct {
 		proto uint8
 		dst   string
@@ -61,8 +66,8 @@ func TestRoutesAndAnswers(t *testing.T) {
 	want(t, "without forwarding, v6", w.probe(client, tcp, "fd18::100", 8080), "drop")
 }
 
-// After three ARP requests without an answer, the router reports that the host is unreachable, for each packet that
-// waits: at most three.
+// After three unanswered ARP requests, the router sends "host unreachable" for each queued packet. At most three
+// packets are queued.
 func TestUnresolvedNeighbour(t *testing.T) {
 	w, client, node, _ := triangle(t)
 	for dst, wantGot := range map[string]string{"172.18.9.9": "icmp 3/1 from 10.1.0.1",
@@ -73,7 +78,8 @@ func TestUnresolvedNeighbour(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 5 {
-			if err := client.Send(&packet.Packet{Dst: addr(dst), Proto: packet.ProtoUDP, SrcPort: 777, DstPort: 1}); err != nil {
+			p := &packet.Packet{Dst: addr(dst), Proto: packet.ProtoUDP, SrcPort: 777, DstPort: 1}
+			if err := client.Send(p); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -101,7 +107,7 @@ func TestMTU(t *testing.T) {
 	}
 	want(t, "DF", big("172.18.0.100", true), "icmp 3/4 from 10.1.0.1")
 	want(t, "v6", big("fd18::100", false), "icmp 2/0 from fd01::1")
-	w.exec(ext, "ip link set eth0 mtu 1500") // the model does not cut packets
+	w.exec(ext, "ip link set eth0 mtu 1500") // the model does not split packets into fragments
 	want(t, "without DF", big("172.18.0.100", false), "ok from 172.18.0.100 src=10.1.0.2 dst=172.18.0.100")
 	w.exec(client, "ip link set eth0 mtu 1400")
 	want(t, "own link, DF", big("172.18.0.100", true), "error send to 172.18.0.100: Message too long")
@@ -118,7 +124,9 @@ func TestTTL(t *testing.T) {
 // Two routers send a packet back and forth. It is dropped because of its TTL, before the queue reports a loop.
 func TestRoutingLoopEndsByTTL(t *testing.T) {
 	w := newWorld(t)
-	a, b, c := w.netns("a"), w.netns("b"), w.netns("c")
+	a := w.netns("a")
+	b := w.netns("b")
+	c := w.netns("c")
 	w.wire(a, "eth0", []string{"10.0.0.1/24", "fd00::1/64"}, b, "eth0", []string{"10.0.0.2/24", "fd00::2/64"})
 	w.wire(a, "eth1", []string{"10.1.0.1/24", "fd01::1/64"}, c, "eth0", []string{"10.1.0.2/24", "fd01::2/64"})
 	w.exec(a, "ip route add default via 10.0.0.2")
@@ -136,7 +144,7 @@ func TestRoutingLoopEndsByTTL(t *testing.T) {
 
 func TestReversePathFilter(t *testing.T) {
 	w, client, node, ext := triangle(t)
-	// ext sends in the name of an address that the node routes elsewhere, or nowhere.
+	// ext sends from an address that the node routes through another link, or cannot route.
 	w.exec(ext, "sysctl -w net.ipv4.ip_nonlocal_bind=1")
 	got := ""
 	client.Listen(packet.ProtoUDP, 9, func(in *packet.Packet) *packet.Packet { got = in.Src.String(); return nil })
@@ -159,7 +167,7 @@ func TestReversePathFilter(t *testing.T) {
 	w.exec(node, "sysctl -w net.ipv4.conf.r1.rp_filter=1")
 	want(t, "strict, elsewhere", send(elsewhere), "drop")
 	want(t, "strict, right", send("172.18.0.100"), "172.18.0.100")
-	w.exec(node, "sysctl -w net.ipv4.conf.all.rp_filter=2") // the larger of the two counts
+	w.exec(node, "sysctl -w net.ipv4.conf.all.rp_filter=2") // the larger of the two values applies
 	want(t, "strict and all=2, elsewhere", send(elsewhere), elsewhere)
 	w.exec(node, "sysctl -w net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.r1.rp_filter=0 net.ipv4.conf.r1.accept_local=1")
 	want(t, "accept_local, the node's own", send(nodes), nodes)

@@ -6,51 +6,53 @@ import (
 	"towtank/sim/packet"
 )
 
-// icmpError answers a packet with an ICMP or ICMPv6 error that carries it. There is none about errors, multicast
-// packets and later fragments: RFC 1122, section 3.2.2.
-func (n *Netns) icmpError(c *pkt, typ, code uint8) {
-	p := c.p
-	if p.IsICMPError() || p.Frag == 3 || p.EthDst.IsMulticast() || !p.Src.IsValid() || p.Src.IsUnspecified() ||
-		p.Src.IsMulticast() {
+// icmpError replies to skb with an ICMP or ICMPv6 error that quotes it. As RFC 1122, section 3.2.2 requires, it sends
+// no error about ICMP errors, multicast packets or non-first fragments.
+func (n *Netns) icmpError(skb *skBuff, typ, code uint8) {
+	p := skb.p
+	unicastSource := p.Src.IsValid() && !p.Src.IsUnspecified() && !p.Src.IsMulticast()
+	if p.IsICMPError() || p.Frag == fragLater || p.EthDst.IsMulticast() || !unicastSource {
 		return
 	}
 	inner := p.Clone()
-	inner.Mark, inner.VLAN = 0, 0
-	inner.EthSrc, inner.EthDst = packet.MAC{}, packet.MAC{}
+	inner.Mark = 0
+	inner.VLAN = 0
+	inner.EthSrc = packet.MAC{}
+	inner.EthDst = packet.MAC{}
 	e := &packet.Packet{Dst: p.Src, Proto: packet.ProtoICMP, ICMPType: typ, ICMPCode: code, Inner: inner,
 		Trace: p.Trace}
-	if c.fi == 1 {
+	if skb.family == ipv6 {
 		e.Proto = packet.ProtoICMPv6
 	}
 	if e.TooBig() {
-		e.PathMTU = c.out.mtu
+		e.PathMTU = skb.out.mtu
 	}
 	switch {
-	case c.in != nil && n.isLocal(p.Dst):
+	case skb.in != nil && n.isLocal(p.Dst):
 		e.Src = p.Dst
-	case c.in != nil && c.fi == 1:
-		e.Src = n.source6(c.in, p.Src) // an address of the link where the packet came in (net/ipv6/icmp.c)
+	case skb.in != nil && skb.family == ipv6:
+		e.Src = n.source6(skb.in, p.Src) // an address of the incoming link (net/ipv6/icmp.c)
 	}
-	inAnothersName := c.anySource && !n.isLocal(p.Src) // such as the reset of a REJECT rule
-	if c.local && !inAnothersName {
-		// The sender is this namespace: the socket gets the error, no packet is sent.
+	foreignSource := skb.anySource && !n.isLocal(p.Src) // such as the reset of a REJECT rule
+	if skb.local && !foreignSource {
+		// The sender is in this namespace, so deliver the error directly to its socket.
 		e.SetIPs(p.Src, p.Src)
 		e.Src = n.errorSource(p)
-		back := &pkt{p: e, fi: c.fi, in: n.lo}
-		if c.ct != nil {
-			n.untranslate(e, c.ct, c.reply)
+		back := &skBuff{p: e, family: skb.family, in: n.lo}
+		if skb.ct != nil {
+			n.untranslate(e, skb.ct, skb.reply)
 		}
-		n.q.Add(func() { n.socket(back) })
+		n.q.Add(func() { n.deliverToSocket(back) })
 		return
 	}
-	if c.delivered {
+	if skb.delivered {
 		n.respond(e) // the packet has left conntrack (nf_reset_ct)
 		return
 	}
-	n.answer(c, e)
+	n.sendRelated(skb, e)
 }
 
-// errorSource is the source address of an error that a namespace sends to its own socket.
+// errorSource returns the source address for an ICMP error about p that is delivered to a local socket.
 func (n *Netns) errorSource(p *packet.Packet) netip.Addr {
 	if n.isLocal(p.Src) {
 		return p.Src
@@ -58,36 +60,43 @@ func (n *Netns) errorSource(p *packet.Packet) netip.Addr {
 	return p.Dst
 }
 
-// answer sends e, an error or a reset about the packet c. It is attached to the connection of c (nf_conntrack_attach):
-// conntrack could not always find that by itself, if c is translated already or its entry is not confirmed yet.
-func (n *Netns) answer(c *pkt, e *packet.Packet) {
-	a := n.newPkt(e)
-	if c.ct != nil {
-		a.ct, a.reply, a.state = c.ct, !c.reply, ctRelated
+// sendRelated sends e, an ICMP error or TCP reset in response to skb, and attaches it to the connection of skb
+// (nf_conntrack_attach). Conntrack could not find that connection itself if skb is already translated, or if its entry
+// is not confirmed yet.
+func (n *Netns) sendRelated(skb *skBuff, e *packet.Packet) {
+	related := n.newSKB(e)
+	if skb.ct != nil {
+		related.ct = skb.ct
+		related.reply = !skb.reply
+		related.state = ctRelated
 	}
-	n.later(a)
+	n.sendDeferred(related)
 }
 
-// respond sends an answer of a socket, or the refusal of a port without one, as a packet like any other.
-func (n *Netns) respond(e *packet.Packet) { n.later(n.newPkt(e)) }
+// respond sends e, a reply from a socket or from a closed port, through the normal output path. Unlike sendRelated, it
+// does not attach a conntrack entry.
+func (n *Netns) respond(e *packet.Packet) { n.sendDeferred(n.newSKB(e)) }
 
-// later sends a packet once the one that is being handled is finished.
-func (n *Netns) later(a *pkt) {
-	a.anySource = true
+// sendDeferred queues skb to be sent after the packet that is being processed. The source address of skb need not be
+// local.
+func (n *Netns) sendDeferred(skb *skBuff) {
+	skb.anySource = true
 	n.q.Add(func() {
-		// Nobody waits for the result: an answer without a way back is lost.
-		_ = n.send(a)
+		// There is no caller to report to: a reply without a route is simply lost.
+		_ = n.send(skb)
 	})
 }
 
-// reset builds the RST that answers a TCP packet.
-func reset(p *packet.Packet) *packet.Packet {
+// newReset returns the RST that replies to the TCP packet p.
+func newReset(p *packet.Packet) *packet.Packet {
 	r := &packet.Packet{
 		Proto: packet.ProtoTCP, SrcPort: p.DstPort, DstPort: p.SrcPort, TCPFlags: packet.RST | packet.ACK,
 		Ack: p.Seq + 1, Trace: p.Trace,
 	}
 	if p.TCPFlags&packet.ACK != 0 {
-		r.TCPFlags, r.Seq, r.Ack = packet.RST, p.Ack, 0
+		r.TCPFlags = packet.RST
+		r.Seq = p.Ack
+		r.Ack = 0
 	}
 	r.SetIPs(p.Dst, p.Src)
 	return r

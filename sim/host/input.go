@@ -9,35 +9,38 @@ import (
 	"towtank/sim/packet"
 )
 
-// pkt is a packet on its way through the namespace, with what the kernel knows of it (struct sk_buff).
-type pkt struct {
-	via nextHop // chosen by the sender; zero: by the neighbour table
+// skBuff is a packet on its way through the namespace, together with the kernel's metadata about it (struct sk_buff).
+type skBuff struct {
+	forcedHop nextHop // chosen by the sender; if zero, the neighbour table is used
 
 	p       *packet.Packet
-	fi      int // index of the family
+	family  int // ipv4 or ipv6
 	in, out *Link
-	// ct is the conntrack entry, nil before conntrack, for invalid and for untracked packets.
+	// ct is the conntrack entry. It is nil before conntrack has run, and for invalid and untracked packets.
 	ct    *conn
 	reply bool // the packet goes in the reply direction of ct
 	state host.CTState
 	route *route // to the next hop
-	// local is set for packets that the namespace made.
+	// local is set for packets that originate in this namespace.
 	local bool
-	// anySource is set for answers sent in the name of somebody else, such as the RST of a REJECT.
+	// anySource allows a source address that is not local, as in the RST that a REJECT rule sends.
 	anySource bool
-	// unfiltered is set for packets that netfilter does not see.
+	// unfiltered is set for packets that bypass netfilter.
 	unfiltered bool
-	// delivered is set when the packet has reached the sockets, whether or not one takes it.
+	// delivered is set once the packet has reached the socket layer, whether or not a socket accepts it.
 	delivered bool
 }
 
-func (n *Netns) newPkt(p *packet.Packet) *pkt {
-	c := &pkt{p: p}
+func (n *Netns) newSKB(p *packet.Packet) *skBuff {
+	skb := &skBuff{p: p}
 	if p.EthType == packet.EthIPv6 {
-		c.fi = 1
+		skb.family = ipv6
 	}
-	return c
+	return skb
 }
+
+// fragLater is the value of packet.Packet.Frag for any fragment but the first. Such a fragment has no ports.
+const fragLater = 3
 
 // defaultTTL is net.ipv4.ip_default_ttl and net.ipv6.conf.all.hop_limit.
 const defaultTTL = 64
@@ -50,7 +53,7 @@ func (n *Netns) Receive(link string, p *packet.Packet) {
 	})
 }
 
-// catchUp does what became due since the last call. It is needed because virtual time moves in jumps.
+// catchUp runs the timers that have expired since the last call. It is needed because virtual time moves in jumps.
 func (n *Netns) catchUp() { n.tickNeighbours() }
 
 func (n *Netns) receive(link string, p *packet.Packet) {
@@ -59,7 +62,7 @@ func (n *Netns) receive(link string, p *packet.Packet) {
 		n.record("link "+link, packet.NoLink{}, true)
 		return
 	}
-	if !l.running() {
+	if !l.isRunning() {
 		n.drop("link "+link, "link is down")
 		return
 	}
@@ -92,11 +95,11 @@ func (n *Netns) receive(link string, p *packet.Packet) {
 		for _, c := range n.byIndex {
 			if c.parent == l && c.vlan == p.VLAN&0xfff {
 				p.VLAN = 0
-				if !c.running() {
+				if !c.isRunning() {
 					n.drop("link "+c.name, "link is down")
 					return
 				}
-				n.frame(c, p)
+				n.dispatchFrame(c, p)
 				return
 			}
 		}
@@ -105,11 +108,12 @@ func (n *Netns) receive(link string, p *packet.Packet) {
 		}
 		return
 	}
-	n.frame(l, p)
+	n.dispatchFrame(l, p)
 }
 
-// frame passes an untagged frame on to ARP, neighbour discovery or IP.
-func (n *Netns) frame(l *Link, p *packet.Packet) {
+// dispatchFrame passes an untagged frame that l received to ARP, neighbour discovery or IP. It ignores unicast frames
+// for other MAC addresses.
+func (n *Netns) dispatchFrame(l *Link, p *packet.Packet) {
 	if p.EthDst != l.mac && !p.EthDst.IsMulticast() && l != n.lo {
 		if l.upper == nil {
 			n.record("link "+l.name, packet.OtherMAC{Frame: p.EthDst, Link: l.mac}, true)
@@ -126,76 +130,84 @@ func (n *Netns) frame(l *Link, p *packet.Packet) {
 		if p.Dst.IsMulticast() {
 			return // no multicast group has members here
 		}
-		c := n.newPkt(p)
-		c.in = l
-		c.unfiltered = l.Unfiltered != nil && l.Unfiltered(p)
-		n.input(c)
+		skb := n.newSKB(p)
+		skb.in = l
+		skb.unfiltered = l.Unfiltered != nil && l.Unfiltered(p)
+		n.input(skb)
 	}
 }
 
 // input handles an IP packet from a link: PREROUTING, then the routing decision.
-func (n *Netns) input(c *pkt) {
-	if c.p.TTL == 0 {
-		c.p.TTL = defaultTTL
+func (n *Netns) input(skb *skBuff) {
+	if skb.p.TTL == 0 {
+		skb.p.TTL = defaultTTL
 	}
-	if why := malformed(c); why != "" {
+	if why := malformedReason(skb); why != "" {
 		n.drop("route", why)
 		return
 	}
-	if !n.hook(c, "PREROUTING") {
+	if !n.runHook(skb, "PREROUTING") {
 		return
 	}
-	// Only now: NAT has given answers the address that their connection began with.
-	if why := n.martian(c); why != "" {
+	// Check for martians only after NAT has restored the original addresses of replies.
+	if why := n.martianReason(skb); why != "" {
 		n.drop("route", why)
 		return
 	}
-	n.routeInput(c)
+	n.routeInput(skb)
 }
 
-// malformed returns why a packet is none that could have been sent, "" if it is not.
-func malformed(c *pkt) string {
-	if p := c.p; !p.Src.IsValid() || !p.Dst.IsValid() || p.Src.Is4() != p.Dst.Is4() || p.Src.Is4() != (c.fi == 0) {
+// malformedReason returns the reason for dropping a packet whose addresses are missing or of the wrong family, or "" if
+// the packet is well-formed.
+func malformedReason(skb *skBuff) string {
+	p := skb.p
+	if !p.Src.IsValid() || !p.Dst.IsValid() || p.Src.Is4() != p.Dst.Is4() || p.Src.Is4() != (skb.family == ipv4) {
 		return "malformed: source and destination are not of one family"
 	}
 	return ""
 }
 
-// martian returns why a packet is dropped for its addresses alone, "" if it is not.
-func (n *Netns) martian(c *pkt) string {
-	p := c.p
+// martianReason returns the reason for dropping a packet with an impossible address, such as a multicast source or a
+// loopback address from outside. It returns "" if the addresses are acceptable.
+func (n *Netns) martianReason(skb *skBuff) string {
+	p := skb.p
 	if p.Src.IsMulticast() || p.Src == netip.AddrFrom4([4]byte{255, 255, 255, 255}) {
 		return "martian source " + p.Src.String()
 	}
-	if c.fi == 0 && (p.Src.IsUnspecified() || p.Dst.IsUnspecified()) {
+	if skb.family == ipv4 && (p.Src.IsUnspecified() || p.Dst.IsUnspecified()) {
 		return "martian: 0.0.0.0"
 	}
-	if c.in == n.lo {
+	if skb.in == n.lo {
 		return ""
 	}
-	if p.Src.IsLoopback() || p.Dst.IsLoopback() && (c.fi == 1 || n.confMax(c.in, 0, "route_localnet") == 0) {
+	if p.Src.IsLoopback() || (p.Dst.IsLoopback() && !n.routesLocalnet(skb.in, skb.family)) {
 		return "martian: a loopback address from outside"
 	}
 	return ""
 }
 
-func (n *Netns) routeInput(c *pkt) {
-	p := c.p
-	f := flow{dst: p.Dst, src: p.Src, mark: p.Mark, iif: c.in.name}
+// routesLocalnet reports whether the sysctl route_localnet allows loopback addresses on l. IPv6 never allows them.
+func (n *Netns) routesLocalnet(l *Link, family int) bool {
+	return family == ipv4 && n.confMax(l, ipv4, "route_localnet") != 0
+}
+
+func (n *Netns) routeInput(skb *skBuff) {
+	p := skb.p
+	f := flow{dst: p.Dst, src: p.Src, mark: p.Mark, iif: skb.in.name}
 	r, err := n.lookup(f)
-	if c.fi == 0 && c.in != n.lo && err == nil {
-		if why := n.badSource(c, r); why != "" {
+	if skb.family == ipv4 && skb.in != n.lo && err == nil {
+		if why := n.badSourceReason(skb, r); why != "" {
 			n.drop("route", why)
 			return
 		}
 	}
 	if err == nil && (r.Type == typeLocal || r.Type == typeBroadcast) {
-		n.deliver(c)
+		n.deliver(skb)
 		return
 	}
-	forwarding := c.in.conf[0]["forwarding"]
-	if c.fi == 1 {
-		forwarding = n.confOf["6/all"]["forwarding"]
+	forwarding := skb.in.conf[ipv4]["forwarding"]
+	if skb.family == ipv6 {
+		forwarding = n.linkConfByScope["6/all"]["forwarding"]
 	}
 	if forwarding == 0 {
 		n.drop("route", fmt.Sprintf("%s is not an address of %s, which does not forward", p.Dst, n.Name()))
@@ -203,158 +215,162 @@ func (n *Netns) routeInput(c *pkt) {
 	}
 	if err != nil {
 		n.drop("route", fmt.Sprintf("%s: %v (%s)", p.Dst, err, routeText(r)))
-		n.unreachable(c, err)
+		n.sendUnreachable(skb, err)
 		return
 	}
 	if n.tracer != nil {
 		n.step("route", routeText(r))
 	}
-	c.route = r
-	n.forward(c)
+	skb.route = r
+	n.forward(skb)
 }
 
-// unreachable tells the sender of a packet why no route leads to its destination.
-func (n *Netns) unreachable(c *pkt, err error) {
+// sendUnreachable sends the ICMP error that corresponds to the routing error err to the sender of skb. A blackhole
+// route causes no ICMP error.
+func (n *Netns) sendUnreachable(skb *skBuff, err error) {
 	switch err {
 	case errUnreachable:
-		if c.fi == 0 {
-			n.icmpError(c, packet.ICMPUnreachable, 0)
+		if skb.family == ipv4 {
+			n.icmpError(skb, packet.ICMPUnreachable, 0)
 		} else {
-			n.icmpError(c, packet.ICMPv6Unreachable, 0)
+			n.icmpError(skb, packet.ICMPv6Unreachable, 0)
 		}
 	case errNoHost:
-		if c.fi == 0 {
-			n.icmpError(c, packet.ICMPUnreachable, 1)
+		if skb.family == ipv4 {
+			n.icmpError(skb, packet.ICMPUnreachable, 1)
 		} else {
-			n.icmpError(c, packet.ICMPv6Unreachable, 0)
+			n.icmpError(skb, packet.ICMPv6Unreachable, 0)
 		}
 	case errProhibited:
-		if c.fi == 0 {
-			n.icmpError(c, packet.ICMPUnreachable, 13)
+		if skb.family == ipv4 {
+			n.icmpError(skb, packet.ICMPUnreachable, 13)
 		} else {
-			n.icmpError(c, packet.ICMPv6Unreachable, 1)
+			n.icmpError(skb, packet.ICMPv6Unreachable, 1)
 		}
 	}
 }
 
-// badSource returns why a packet is dropped for its source address, "" if it is not, as fib_validate_source does. An
-// address of this namespace is only accepted from outside with accept_local. With rp_filter 1 the route back to the
-// source must use the link that the packet came in by; with 2 there must be any route back.
+// badSourceReason validates the source address of an incoming IPv4 packet, as fib_validate_source does. It returns the
+// reason for dropping the packet, or "" to accept it. to is the route to the packet's destination.
 //
-// Policy rules with iif see the answer as coming in by the link that this packet goes out by, or by lo if it is
-// delivered here.
-func (n *Netns) badSource(c *pkt, to *route) string {
-	src := c.p.Src
+// A local source address is accepted only with accept_local. With rp_filter 1, the route back to the source must use
+// the incoming link. With rp_filter 2, any route back is enough.
+//
+// In the reverse lookup, policy rules with iif see this packet's outgoing link, or lo if it is delivered locally.
+func (n *Netns) badSourceReason(skb *skBuff, to *route) string {
+	src := skb.p.Src
 	own := n.isLocal(src)
-	if own && n.confMax(c.in, 0, "accept_local") == 0 {
+	if own && n.confMax(skb.in, ipv4, "accept_local") == 0 {
 		return fmt.Sprintf("martian source %s: an address of %s itself", src, n.Name())
 	}
-	mode := n.confMax(c.in, 0, "rp_filter")
-	if mode == 0 || own && mode != 1 {
+	mode := n.confMax(skb.in, ipv4, "rp_filter")
+	if mode == 0 || (own && mode != 1) {
 		return ""
 	}
-	f := flow{dst: src, src: c.p.Dst, iif: "lo"}
+	f := flow{dst: src, src: skb.p.Dst, iif: "lo"}
 	if to.Type == host.RouteUnicast {
 		f.iif = to.link.name
 	}
-	if n.confMax(c.in, 0, "src_valid_mark") > 0 {
-		f.mark = c.p.Mark
+	if n.confMax(skb.in, ipv4, "src_valid_mark") > 0 {
+		f.mark = skb.p.Mark
 	}
 	r, err := n.lookup(f)
-	if err != nil || r.Type != host.RouteUnicast && !own {
-		return fmt.Sprintf("rp_filter %d on %s: no route back to %s", mode, c.in.name, src)
+	if err != nil || (r.Type != host.RouteUnicast && !own) {
+		return fmt.Sprintf("rp_filter %d on %s: no route back to %s", mode, skb.in.name, src)
 	}
-	// On a link without an address Linux treats the loose filter as a strict one. The model has that for WireGuard
-	// only.
-	if (mode == 1 || c.in.wireGuard != nil && len(c.in.addrs[0]) == 0) && r.link != c.in {
-		return fmt.Sprintf("rp_filter 1 on %s: the route back to %s is %s", c.in.name, src, routeText(r))
+	// On a link without an address, Linux treats the loose filter as a strict one. This is modelled only for WireGuard
+	// links.
+	strict := mode == 1 || (skb.in.wireGuard != nil && len(skb.in.addrs[ipv4]) == 0)
+	if strict && r.link != skb.in {
+		return fmt.Sprintf("rp_filter 1 on %s: the route back to %s is %s", skb.in.name, src, routeText(r))
 	}
 	return ""
 }
 
-func (n *Netns) forward(c *pkt) {
-	p := c.p
-	if c.fi == 1 && p.Src.IsLinkLocalUnicast() {
+func (n *Netns) forward(skb *skBuff) {
+	p := skb.p
+	if skb.family == ipv6 && p.Src.IsLinkLocalUnicast() {
 		n.drop("route", "link-local source is not forwarded")
 		return
 	}
 	if p.TTL <= 1 {
 		n.drop("route", "TTL exceeded")
-		if c.fi == 0 {
-			n.icmpError(c, packet.ICMPTimeExceeded, 0)
+		if skb.family == ipv4 {
+			n.icmpError(skb, packet.ICMPTimeExceeded, 0)
 		} else {
-			n.icmpError(c, packet.ICMPv6TimeExceeded, 0)
+			n.icmpError(skb, packet.ICMPv6TimeExceeded, 0)
 		}
 		return
 	}
-	c.out = c.route.link
-	if n.tooBig(c) {
+	skb.out = skb.route.link
+	if n.dropIfTooBig(skb) {
 		return
 	}
 	p.TTL--
-	if !n.hook(c, "FORWARD") {
+	if !n.runHook(skb, "FORWARD") {
 		return
 	}
-	n.postrouting(c)
+	n.postrouting(skb)
 }
 
-// tooBig drops a packet that is too large for the outgoing link and may not be fragmented, and tells its sender. Other
-// IPv4 packets go on as fragments. It reports whether the packet was dropped.
-func (n *Netns) tooBig(c *pkt) bool {
-	s := c.p.Length()
-	if s <= c.out.mtu {
+// dropIfTooBig drops a forwarded packet that exceeds the MTU of the outgoing link and may not be fragmented, and sends
+// an ICMP error to its sender. An IPv4 packet without DF is marked as fragmented instead. It reports whether the packet
+// was dropped.
+func (n *Netns) dropIfTooBig(skb *skBuff) bool {
+	s := skb.p.Length()
+	if s <= skb.out.mtu {
 		return false
 	}
-	if c.fi == 0 && !c.p.DF {
-		c.p.MaxFragment = c.out.mtu
+	if skb.family == ipv4 && !skb.p.DF {
+		skb.p.MaxFragment = skb.out.mtu
 		return false
 	}
-	n.record("route", packet.OverMTU{Bytes: s, Link: c.out.name, MTU: c.out.mtu}, true)
-	if c.fi == 0 {
-		n.icmpError(c, packet.ICMPUnreachable, packet.CodeFragmentationNeeded)
+	n.record("route", packet.OverMTU{Bytes: s, Link: skb.out.name, MTU: skb.out.mtu}, true)
+	if skb.family == ipv4 {
+		n.icmpError(skb, packet.ICMPUnreachable, packet.CodeFragmentationNeeded)
 	} else {
-		n.icmpError(c, packet.ICMPv6PacketTooBig, 0)
+		n.icmpError(skb, packet.ICMPv6PacketTooBig, 0)
 	}
 	return true
 }
 
 // postrouting runs the last hook and sends the packet out of its link.
-func (n *Netns) postrouting(c *pkt) {
-	if !n.hook(c, "POSTROUTING") {
+func (n *Netns) postrouting(skb *skBuff) {
+	if !n.runHook(skb, "POSTROUTING") {
 		return
 	}
-	if c.out == n.lo {
-		n.loopback(c)
+	if skb.out == n.lo {
+		n.loopback(skb)
 		return
 	}
-	if c.out.kind == host.LinkDummy || c.out.kind == host.LinkBridge {
-		n.drop("link "+c.out.name, "a "+string(c.out.kind)+" without a wire")
+	if skb.out.kind == host.LinkDummy || skb.out.kind == host.LinkBridge {
+		n.drop("link "+skb.out.name, "a "+string(skb.out.kind)+" without a wire")
 		return
 	}
-	if !c.out.up {
-		n.drop("link "+c.out.name, "link is down")
+	if !skb.out.up {
+		n.drop("link "+skb.out.name, "link is down")
 		return
 	}
-	if c.out.wireGuard != nil {
-		n.seal(c.out, c.p)
+	if skb.out.wireGuard != nil {
+		n.seal(skb.out, skb.p)
 		return
 	}
-	if c.route.Type == typeBroadcast {
-		n.sendTo(c, packet.Broadcast)
+	if skb.route.Type == typeBroadcast {
+		n.sendTo(skb, packet.Broadcast)
 		return
 	}
-	if c.via.link == c.out.name {
-		n.sendTo(c, c.via.mac)
+	if skb.forcedHop.link == skb.out.name {
+		n.sendTo(skb, skb.forcedHop.mac)
 		return
 	}
-	n.resolve(c, c.route.nextHop(c.p.Dst))
+	n.resolve(skb, skb.route.nextHop(skb.p.Dst))
 }
 
-// loopback delivers a packet of the namespace to itself, by lo. It keeps its conntrack entry.
-func (n *Netns) loopback(c *pkt) {
-	d := &pkt{p: c.p, fi: c.fi, in: n.lo, ct: c.ct, reply: c.reply, state: c.state}
+// loopback queues a packet that the namespace sends to itself as input on lo. The packet keeps its conntrack entry.
+func (n *Netns) loopback(skb *skBuff) {
+	d := &skBuff{p: skb.p, family: skb.family, in: n.lo, ct: skb.ct, reply: skb.reply, state: skb.state}
 	n.q.Add(func() {
-		if !n.hook(d, "PREROUTING") {
+		if !n.runHook(d, "PREROUTING") {
 			return
 		}
 		n.routeInput(d)
@@ -362,25 +378,28 @@ func (n *Netns) loopback(c *pkt) {
 }
 
 // deliver takes a packet through INPUT to the namespace's own sockets.
-func (n *Netns) deliver(c *pkt) {
-	if !n.hook(c, "INPUT") {
+func (n *Netns) deliver(skb *skBuff) {
+	if !n.runHook(skb, "INPUT") {
 		return
 	}
 	if n.tracer != nil {
-		n.record("local", packet.Delivered{Packet: c.p.String(), Outer: c.p.Inner != nil || c.p.Sealed != nil}, false)
+		outer := skb.p.Inner != nil || skb.p.Sealed != nil
+		n.record("local", packet.Delivered{Packet: skb.p.String(), Outer: outer}, false)
 	}
-	n.socket(c)
+	n.deliverToSocket(skb)
 }
 
-// Send sends a packet from the namespace: OUTPUT, routing, POSTROUTING. Without Src, the route decides the source
-// address. The error is the one that the system call returns; a packet can be lost later without one.
+// Send sends a copy of p from the namespace, through routing, OUTPUT and POSTROUTING. If p.Src is not set, the route
+// determines the source address. Send returns the error that the system call would return, so a packet can still be
+// lost after a nil error.
 func (n *Netns) Send(p *packet.Packet) error { return n.sendCopy(p, false, nextHop{}) }
 
 // SendUnfiltered is Send without netfilter and conntrack.
 func (n *Netns) SendUnfiltered(p *packet.Packet) error { return n.sendCopy(p, true, nextHop{}) }
 
-// SendUnfilteredTo is SendUnfiltered to a MAC address, if the route leads to the link. Open vSwitch in userspace sends
-// its tunnel packets that way: it follows the routes of the namespace, but has its own neighbour table.
+// SendUnfilteredTo is like SendUnfiltered, but if the route uses link, the frame goes to mac without a neighbour
+// lookup. Open vSwitch in userspace sends its tunnel packets this way: it follows the routes of the namespace, but has
+// its own neighbour table.
 func (n *Netns) SendUnfilteredTo(link string, mac packet.MAC, p *packet.Packet) error {
 	return n.sendCopy(p, true, nextHop{link, mac})
 }
@@ -395,28 +414,29 @@ func (n *Netns) sendCopy(p *packet.Packet, unfiltered bool, via nextHop) error {
 	var err error
 	n.q.Run(func() {
 		n.catchUp()
-		c := n.newPkt(p.Clone())
-		c.unfiltered, c.via = unfiltered, via
-		err = n.send(c)
+		skb := n.newSKB(p.Clone())
+		skb.unfiltered = unfiltered
+		skb.forcedHop = via
+		err = n.send(skb)
 	})
 	return err
 }
 
-func (n *Netns) send(c *pkt) error {
-	p := c.p
+func (n *Netns) send(skb *skBuff) error {
+	p := skb.p
 	if !p.Dst.IsValid() {
 		return fmt.Errorf("send: no destination")
 	}
 	if p.Src.IsValid() && p.Src.Is4() != p.Dst.Is4() {
 		return fmt.Errorf("send %s -> %s: two families", p.Src, p.Dst)
 	}
-	c.fi = famIndex(p.Dst)
-	c.local = true
+	skb.family = famIndex(p.Dst)
+	skb.local = true
 	if p.TTL == 0 {
 		p.TTL = defaultTTL
 	}
 	p.VLAN = 0
-	// Policy rules see the source only if the sender has chosen one. Else it follows from the route.
+	// Policy rules see the source only if the sender has chosen one. Otherwise the route determines it.
 	r, err := n.lookup(flow{dst: p.Dst, src: p.Src, mark: p.Mark, iif: "lo"})
 	if err != nil {
 		n.drop("route", fmt.Sprintf("%s: %v", p.Dst, err))
@@ -428,12 +448,12 @@ func (n *Netns) send(c *pkt) error {
 			n.drop("route", fmt.Sprintf("%s: no source address", p.Dst))
 			return fmt.Errorf("send to %s: %w", p.Dst, errUnreachable)
 		}
-	} else if !c.anySource && !n.isLocal(p.Src) && n.conf["net.ipv"+[]string{"4", "6"}[c.fi]+".ip_nonlocal_bind"] == 0 {
+	} else if !skb.anySource && !n.isLocal(p.Src) && !n.allowsNonlocalBind(skb.family) {
 		return fmt.Errorf("send from %s: Cannot assign requested address", p.Src)
 	}
 	p.SetIPs(p.Src, p.Dst)
 	n.socks.noteSource(p)
-	n.setRoute(c, r)
+	n.setRoute(skb, r)
 	if n.tracer != nil {
 		text := routeText(r)
 		if r == nil || r.Src != p.Src {
@@ -442,41 +462,51 @@ func (n *Netns) send(c *pkt) error {
 		n.step("route", text)
 	}
 	dst := p.Dst
-	if !n.hook(c, "OUTPUT") {
+	if !n.runHook(skb, "OUTPUT") {
 		return fmt.Errorf("send to %s: %w", dst, errNotAllowed)
 	}
-	switch mtu := min(c.out.mtu, cmp.Or(c.route.mtu, maxPacket)); {
-	case c.out == n.lo:
+	switch mtu := min(skb.out.mtu, cmp.Or(skb.route.mtu, maxPacket)); {
+	case skb.out == n.lo:
 	case p.DF && p.Length() > mtu:
-		n.record("route", packet.OverMTU{Bytes: p.Length(), Link: c.out.name, MTU: mtu}, true)
+		n.record("route", packet.OverMTU{Bytes: p.Length(), Link: skb.out.name, MTU: mtu}, true)
 		return fmt.Errorf("send to %s: %w", p.Dst, errTooLong)
 	case !p.DF:
-		// The sender of a packet fragments it, in IPv6 as well, to the MTU of the path as far as it was told.
-		if mtu = min(mtu, n.paths.mtu(p.Dst, n.now())); p.Length() > mtu {
+		// The sender fragments the packet to the cached path MTU, in IPv6 as well.
+		mtu = min(mtu, n.pathMTUs.mtu(p.Dst, n.now()))
+		if p.Length() > mtu {
 			p.MaxFragment = mtu
 		}
 	}
-	n.postrouting(c)
+	n.postrouting(skb)
 	return nil
 }
 
-func (n *Netns) setRoute(c *pkt, r *route) {
-	c.route, c.out = r, r.link
+func (n *Netns) allowsNonlocalBind(family int) bool {
+	if family == ipv6 {
+		return n.conf["net.ipv6.ip_nonlocal_bind"] != 0
+	}
+	return n.conf["net.ipv4.ip_nonlocal_bind"] != 0
+}
+
+func (n *Netns) setRoute(skb *skBuff, r *route) {
+	skb.route = r
+	skb.out = r.link
 	if r.Type == typeLocal {
-		c.out = n.lo
+		skb.out = n.lo
 	}
 }
 
-// reroute looks the route up again, after OUTPUT has changed the packet's mark or destination.
-func (n *Netns) reroute(c *pkt) bool {
-	r, err := n.lookup(flow{dst: c.p.Dst, src: c.p.Src, mark: c.p.Mark, iif: "lo"})
+// reroute repeats the route lookup after OUTPUT has changed the packet's mark or destination. It reports whether the
+// packet can still be sent.
+func (n *Netns) reroute(skb *skBuff) bool {
+	r, err := n.lookup(flow{dst: skb.p.Dst, src: skb.p.Src, mark: skb.p.Mark, iif: "lo"})
 	if err != nil {
-		n.drop("route", fmt.Sprintf("%s after OUTPUT: %v", c.p.Dst, err))
+		n.drop("route", fmt.Sprintf("%s after OUTPUT: %v", skb.p.Dst, err))
 		return false
 	}
-	n.setRoute(c, r)
-	if c.p.Src.IsLoopback() && c.out != n.lo && (c.fi == 1 || n.confMax(c.out, 0, "route_localnet") == 0) {
-		n.drop("route", fmt.Sprintf("%s may not leave by %s", c.p.Src, c.out.name))
+	n.setRoute(skb, r)
+	if skb.p.Src.IsLoopback() && skb.out != n.lo && !n.routesLocalnet(skb.out, skb.family) {
+		n.drop("route", fmt.Sprintf("%s may not leave by %s", skb.p.Src, skb.out.name))
 		return false
 	}
 	if n.tracer != nil {
@@ -485,39 +515,40 @@ func (n *Netns) reroute(c *pkt) bool {
 	return true
 }
 
-// hook runs the tables of a hook, and conntrack between them, in the order of the kernel. It reports whether the packet
-// goes on.
-func (n *Netns) hook(c *pkt, hook string) bool {
-	if c.unfiltered {
+// runHook runs the iptables tables and conntrack for a netfilter hook, in the kernel's order. It reports whether the
+// packet continues.
+func (n *Netns) runHook(skb *skBuff, hook string) bool {
+	if skb.unfiltered {
 		return true
 	}
-	st := n.ip[c.fi]
+	st := n.ip[skb.family]
 	first := hook == "PREROUTING" || hook == "OUTPUT"
-	if first && !(n.table(st.nf["raw"], c, hook) && n.track(c)) {
+	if first && !(n.runTable(st.iptables["raw"], skb, hook) && n.track(skb)) {
 		return false
 	}
-	mark, dst := c.p.Mark, c.p.Dst
-	if !n.table(st.nf["mangle"], c, hook) {
+	mark := skb.p.Mark
+	dst := skb.p.Dst
+	if !n.runTable(st.iptables["mangle"], skb, hook) {
 		return false
 	}
-	if hook == "OUTPUT" && c.p.Mark != mark && !n.reroute(c) {
+	if hook == "OUTPUT" && skb.p.Mark != mark && !n.reroute(skb) {
 		return false
 	}
-	if first && !n.nat(c, hook, manipDst) {
+	if first && !n.nat(skb, hook, manipDst) {
 		return false
 	}
-	if hook == "OUTPUT" && c.p.Dst != dst && !n.reroute(c) {
+	if hook == "OUTPUT" && skb.p.Dst != dst && !n.reroute(skb) {
 		return false
 	}
 	switch hook {
 	case "INPUT", "FORWARD", "OUTPUT":
-		if !n.table(st.nf["filter"], c, hook) {
+		if !n.runTable(st.iptables["filter"], skb, hook) {
 			return false
 		}
 	}
 	switch hook {
 	case "POSTROUTING", "INPUT":
-		return n.nat(c, hook, manipSrc) && n.confirm(c)
+		return n.nat(skb, hook, manipSrc) && n.confirm(skb)
 	}
 	return true
 }

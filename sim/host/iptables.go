@@ -18,43 +18,43 @@ type nfTable struct {
 	chains map[string]*chain
 }
 
-// chain is a chain of a table. Its list of rules is never changed, only replaced by another one: so a change takes
-// effect all at once.
+// chain is an iptables chain. Its rules slice is replaced as a whole and never modified, so that changes are atomic.
 type chain struct {
 	name    string
 	builtin bool
 	policy  string // of a built-in chain
 	rules   []*rule
-	// dumped is the last dump of the chain, and dumpedFrom has the rules at that time.
+	// dumped caches the last dump of the chain, and dumpedFrom holds the rules from which it was computed.
 	dumped     []datapath.Object
 	dumpedFrom []*rule
 }
 
-// rule is a rule, with the ipsets and the chain that its names stand for.
+// rule is an iptables rule, with resolved references to its ipsets and to the chain that it jumps to.
 type rule struct {
 	spec *host.RuleSpec
 	text string
-	sets []*ipset // one for each match; nil for other matches
+	sets []*ipset // indexed like spec.Matches; nil for matches other than -m set
 	jump *chain
 }
 
-// Errors in the words of iptables.
+// Errors with the messages of iptables.
 var (
-	errNoChain     = said("No chain/target/match by that name.")
-	errChainExists = said("Chain already exists.")
-	errBadRule     = said("Bad rule (does a matching rule exist in that chain?).")
-	errChainFull   = said("Directory not empty")
-	errChainUsed   = said("Too many links")
-	errLoop        = said("Too many levels of symbolic links: the chains jump in a circle")
-	errBuiltin     = errors.New("a built-in chain can be neither made nor deleted") // iptables has several texts for it
-	errNoPolicy    = said("Bad built-in chain name. A policy belongs to a built-in chain only")
+	errNoChain       = toolError("No chain/target/match by that name.")
+	errChainExists   = toolError("Chain already exists.")
+	errBadRule       = toolError("Bad rule (does a matching rule exist in that chain?).")
+	errChainNotEmpty = toolError("Directory not empty")
+	errChainUsed     = toolError("Too many links")
+	errLoop          = toolError("Too many levels of symbolic links: the chains jump in a circle")
+	// iptables has several different messages for errBuiltin.
+	errBuiltin  = errors.New("a built-in chain can be neither made nor deleted")
+	errNoPolicy = toolError("Bad built-in chain name. A policy belongs to a built-in chain only")
 )
 
 func newTables() map[string]*nfTable { return map[string]*nfTable{} }
 
-// nf returns a table. If nobody has used it yet, it is made, with its built-in chains.
-func (n *Netns) nf(f host.Family, table string) (*nfTable, error) {
-	m := n.state(f).nf
+// iptablesTable returns the named table of family f. It creates the table with its built-in chains on first use.
+func (n *Netns) iptablesTable(f host.Family, table string) (*nfTable, error) {
+	m := n.state(f).iptables
 	if t := m[table]; t != nil {
 		return t, nil
 	}
@@ -71,7 +71,8 @@ func (n *Netns) nf(f host.Family, table string) (*nfTable, error) {
 	return t, nil
 }
 
-// bind resolves the names of ipsets in a rule. The chain that it jumps to is resolved when the transaction ends.
+// bind turns spec into a rule, after checking that its ipsets and nfacct counters exist and that the ipsets fit. The
+// jump target is resolved later, when the transaction is committed.
 func (n *Netns) bind(t *nfTable, spec *host.RuleSpec) (*rule, error) {
 	r := &rule{spec: spec, text: spec.String(), sets: make([]*ipset, len(spec.Matches))}
 	for i, m := range spec.Matches {
@@ -84,7 +85,7 @@ func (n *Netns) bind(t *nfTable, spec *host.RuleSpec) (*rule, error) {
 		}
 		s := n.sets[ms.Name]
 		if s == nil {
-			return nil, said(fmt.Sprintf("Set %s doesn't exist", ms.Name))
+			return nil, toolError(fmt.Sprintf("Set %s doesn't exist", ms.Name))
 		}
 		if s.Family != t.fam {
 			return nil, fmt.Errorf("set %s is of family %s", ms.Name, s.Family)
@@ -98,13 +99,13 @@ func (n *Netns) bind(t *nfTable, spec *host.RuleSpec) (*rule, error) {
 	return r, nil
 }
 
-// chainEdit is a transaction on one table: with commit, all changes take effect at once, or none does.
+// chainEdit is a transaction on one iptables table. commit applies either all of its changes or none.
 type chainEdit struct {
-	n      *Netns
-	t      *nfTable
-	rules  map[string][]*rule // new rules of changed chains
-	gone   map[string]bool    // deleted chains
-	policy map[string]string  // changed policies
+	n       *Netns
+	t       *nfTable
+	rules   map[string][]*rule // new rules of changed chains
+	deleted map[string]bool    // deleted chains
+	policy  map[string]string  // changed policies
 }
 
 func (n *Netns) edit(t *nfTable) *chainEdit {
@@ -113,14 +114,14 @@ func (n *Netns) edit(t *nfTable) *chainEdit {
 
 func (e *chainEdit) exists(name string) bool {
 	_, changed := e.rules[name]
-	return changed || e.t.chains[name] != nil && !e.gone[name]
+	return changed || (e.t.chains[name] != nil && !e.deleted[name])
 }
 
 func (e *chainEdit) rulesOf(name string) []*rule {
 	if r, ok := e.rules[name]; ok {
 		return r
 	}
-	if c := e.t.chains[name]; c != nil && !e.gone[name] {
+	if c := e.t.chains[name]; c != nil && !e.deleted[name] {
 		return c.rules
 	}
 	return nil
@@ -131,7 +132,7 @@ func (e *chainEdit) create(name string) error {
 		return fmt.Errorf("chain %s: %w", name, errChainExists)
 	}
 	e.rules[name] = nil
-	delete(e.gone, name) // deleted and made anew: rules that jump there stay valid
+	delete(e.deleted, name) // if the chain is being recreated, rules that jump to it stay valid
 	return nil
 }
 
@@ -142,14 +143,14 @@ func (e *chainEdit) remove(name string) error {
 	case c != nil && c.builtin:
 		return fmt.Errorf("chain %s: %w", name, errBuiltin)
 	case len(e.rulesOf(name)) > 0:
-		return fmt.Errorf("chain %s: %w", name, errChainFull)
+		return fmt.Errorf("chain %s: %w", name, errChainNotEmpty)
 	}
 	if e.t.chains[name] == nil {
 		delete(e.rules, name)
 		return nil
 	}
 	delete(e.rules, name)
-	e.gone[name] = true
+	e.deleted[name] = true
 	return nil
 }
 
@@ -161,11 +162,11 @@ func (e *chainEdit) set(name string, rules []*rule) error {
 	return nil
 }
 
-// names returns all chains that the table has after the transaction, sorted.
+// names returns the sorted names of the chains that the table will have after the transaction.
 func (e *chainEdit) names() []string {
 	var out []string
 	for name := range e.t.chains {
-		if !e.gone[name] {
+		if !e.deleted[name] {
 			out = append(out, name)
 		}
 	}
@@ -178,8 +179,8 @@ func (e *chainEdit) names() []string {
 	return out
 }
 
-// commit checks what the kernel checks, and replaces the chains: every chain that a rule jumps to exists, no chains
-// jump in a circle, and every target may be used at the hooks that lead to it.
+// commit validates the transaction as the kernel does, and then applies it. Every jump target must exist, jumps must
+// not form a loop, and each rule must be allowed in the hooks from which it is reachable.
 func (e *chainEdit) commit() error {
 	for _, name := range slices.Sorted(maps.Keys(e.rules)) {
 		for _, r := range e.rules[name] {
@@ -188,10 +189,10 @@ func (e *chainEdit) commit() error {
 			}
 		}
 	}
-	if len(e.gone) > 0 {
+	if len(e.deleted) > 0 {
 		for _, name := range e.names() {
 			for _, r := range e.rulesOf(name) {
-				if to := r.spec.JumpsTo(); e.gone[to] {
+				if to := r.spec.JumpsTo(); e.deleted[to] {
 					return fmt.Errorf("chain %s: %w (chain %s jumps there)", to, errChainUsed, name)
 				}
 			}
@@ -204,18 +205,18 @@ func (e *chainEdit) commit() error {
 			}
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(e.rules)) { // also chains that no hook leads to
+	for _, name := range slices.Sorted(maps.Keys(e.rules)) { // include chains that no hook reaches
 		if err := e.walk(name, "", map[string]int{}); err != nil {
 			return err
 		}
 	}
 	e.replace()
-	e.n.dropUnusedLists()
+	e.n.dropUnusedRecentLists()
 	return nil
 }
 
-// walk checks a chain and all that it jumps to, for one hook. seen is 1 for chains on the way to this one, 2 for those
-// that were checked.
+// walk checks, depth first, that the named chain and the chains that it jumps to form no loop and contain only rules
+// that are allowed in hook. seen holds 1 for chains on the current path, and 2 for finished chains.
 func (e *chainEdit) walk(name, hook string, seen map[string]int) error {
 	switch seen[name] {
 	case 1:
@@ -239,8 +240,8 @@ func (e *chainEdit) walk(name, hook string, seen map[string]int) error {
 }
 
 func (e *chainEdit) replace() {
-	for _, name := range slices.Sorted(maps.Keys(e.gone)) {
-		countSets(e.t.chains[name].rules, -1)
+	for _, name := range slices.Sorted(maps.Keys(e.deleted)) {
+		addSetRefs(e.t.chains[name].rules, -1)
 		delete(e.t.chains, name)
 	}
 	for _, name := range slices.Sorted(maps.Keys(e.policy)) {
@@ -253,9 +254,9 @@ func (e *chainEdit) replace() {
 			c = &chain{name: name}
 			e.t.chains[name] = c
 		}
-		countSets(c.rules, -1)
+		addSetRefs(c.rules, -1)
 		c.rules = e.rules[name]
-		countSets(c.rules, 1)
+		addSetRefs(c.rules, 1)
 	}
 	for _, name := range changed { // resolve jumps last, when all chains exist
 		for _, r := range e.t.chains[name].rules {
@@ -266,7 +267,7 @@ func (e *chainEdit) replace() {
 	}
 }
 
-func countSets(rules []*rule, d int) {
+func addSetRefs(rules []*rule, d int) {
 	for _, r := range rules {
 		for _, s := range r.sets {
 			if s != nil {
@@ -276,8 +277,8 @@ func countSets(rules []*rule, d int) {
 	}
 }
 
-// pristine reports whether a table is as the kernel makes it: no rules, no chains of users, and every policy ACCEPT.
-func (t *nfTable) pristine() bool {
+// isPristine reports whether t is in its initial state: no rules, no user-defined chains, and every policy ACCEPT.
+func (t *nfTable) isPristine() bool {
 	for _, c := range t.ordered() {
 		if !c.builtin || len(c.rules) > 0 || c.policy != "ACCEPT" {
 			return false
@@ -289,9 +290,9 @@ func (t *nfTable) pristine() bool {
 // iptablesSave prints the tables of a family as iptables-save does, without counters and without empty tables.
 func (n *Netns) iptablesSave(f host.Family) string {
 	var b strings.Builder
-	for _, name := range slices.Sorted(maps.Keys(n.state(f).nf)) {
-		t := n.state(f).nf[name]
-		if t.pristine() {
+	for _, name := range slices.Sorted(maps.Keys(n.state(f).iptables)) {
+		t := n.state(f).iptables[name]
+		if t.isPristine() {
 			continue
 		}
 		b.WriteString("*" + name + "\n")

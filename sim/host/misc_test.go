@@ -9,8 +9,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// Routes of the types unreachable, prohibit and blackhole refuse packets, each in its way. A flush deletes the routes
-// that it names, and no others.
+// Unreachable, prohibit and blackhole routes each refuse packets differently. A flush deletes only the routes that it
+// selects.
 func TestRefusingRoutes(t *testing.T) {
 	w, client, node, _ := triangle(t)
 	for _, c := range []struct{ route, dst, want string }{
@@ -44,14 +44,20 @@ func TestRefusingRoutes(t *testing.T) {
 		"ok from 172.18.0.100 src=10.1.0.2 dst=172.18.0.100")
 }
 
-// A packet of the node itself is translated in OUTPUT, and its new destination refuses it. The error that the socket
-// gets names the address that it has dialled.
+// A locally generated packet is translated in OUTPUT, and its new destination refuses it. The error that the socket
+// receives quotes the address that the socket dialled.
 func TestErrorAboutOwnTranslatedPacket(t *testing.T) {
 	for _, v6 := range []bool{false, true} {
 		g := newGateway(t)
-		tool, to, dst, exp := "iptables", "172.18.9.9", "9.9.9.9", "icmp 3/1"
+		tool := "iptables"
+		to := "172.18.9.9"
+		dst := "9.9.9.9"
+		exp := "icmp 3/1"
 		if v6 {
-			tool, to, dst, exp = "ip6tables", "fd18::9:9", "fd99::9", "icmp 1/3"
+			tool = "ip6tables"
+			to = "fd18::9:9"
+			dst = "fd99::9"
+			exp = "icmp 1/3"
 		}
 		g.exec(g.node, "ip route add default via 172.18.0.100")
 		g.exec(g.node, "ip -6 route add default via fd18::100")
@@ -63,7 +69,8 @@ func TestErrorAboutOwnTranslatedPacket(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer done()
-		if err := g.node.Send(&packet.Packet{Dst: addr(dst), Proto: packet.ProtoUDP, SrcPort: 7, DstPort: 1}); err != nil {
+		p := &packet.Packet{Dst: addr(dst), Proto: packet.ProtoUDP, SrcPort: 7, DstPort: 1}
+		if err := g.node.Send(p); err != nil {
 			t.Fatal(err)
 		}
 		g.advance(3 * time.Second)
@@ -74,9 +81,10 @@ func TestErrorAboutOwnTranslatedPacket(t *testing.T) {
 // One side of a veth is moved to another namespace, as some CNI plugins do.
 func TestMoveLink(t *testing.T) {
 	w := newWorld(t)
-	node, pod := w.netns("node"), w.netns("pod")
-	for _, c := range []string{"ip link add v type veth peer name eth0", "ip link set eth0 netns pod", "ip link set v up",
-		"ip addr add 10.0.0.1/24 dev v"} {
+	node := w.netns("node")
+	pod := w.netns("pod")
+	for _, c := range []string{"ip link add v type veth peer name eth0", "ip link set eth0 netns pod",
+		"ip link set v up", "ip addr add 10.0.0.1/24 dev v"} {
 		w.exec(node, c)
 	}
 	w.exec(pod, "ip link set eth0 up")
@@ -99,7 +107,9 @@ func TestMoveLink(t *testing.T) {
 // stack has no part in that.
 func TestTransmitAndUpper(t *testing.T) {
 	w := newWorld(t)
-	node, a, b := w.netns("node"), w.netns("a"), w.netns("b")
+	node := w.netns("node")
+	a := w.netns("a")
+	b := w.netns("b")
 	w.wire(a, "eth0", []string{"10.0.0.1/24", "fd00::1/64"}, node, "va", nil)
 	w.wire(b, "eth0", []string{"10.0.0.2/24", "fd00::2/64"}, node, "vb", nil)
 	for from, to := range map[string]string{"va": "vb", "vb": "va"} {

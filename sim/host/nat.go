@@ -8,8 +8,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// manip says which end of a packet a hook translates: PREROUTING and OUTPUT the destination, POSTROUTING and INPUT the
-// source.
+// manip selects which address of a packet NAT rewrites (nf_nat_manip_type). PREROUTING and OUTPUT rewrite the
+// destination, POSTROUTING and INPUT the source.
 type manip int
 
 const (
@@ -17,41 +17,41 @@ const (
 	manipSrc
 )
 
-// nat runs the nat table for the first packet of a connection, and translates every packet as was decided then
+// nat performs the NAT of one hook, and reports whether the packet continues. The first packet of a connection runs
+// through the nat table, which chooses the translation. Every packet of the connection is then translated accordingly
 // (nf_nat_inet_fn, nf_nat_packet).
-func (n *Netns) nat(c *pkt, hook string, m manip) bool {
-	e := c.ct
+func (n *Netns) nat(skb *skBuff, hook string, m manip) bool {
+	e := skb.ct
 	if e == nil {
 		return true
 	}
-	if c.state == ctNew && !c.reply {
+	if skb.state == ctNew && !skb.reply {
 		done := e.dstDone
 		if m == manipSrc {
 			done = e.srcDone
 		}
 		if !done {
-			if !n.table(n.ip[c.fi].nf["nat"], c, hook) {
+			if !n.runTable(n.ip[skb.family].iptables["nat"], skb, hook) {
 				return false
 			}
 			if m == manipSrc && !e.srcDone {
-				// No rule translates it. Still its port may have to change: no two connections may have the same reply
-				// tuple.
-				n.setup(c, manipSrc, natRange{})
+				// No rule matched, but the source port may still have to change, because reply tuples must be unique.
+				n.setupNAT(skb, manipSrc, natRange{})
 			}
 			e.dstDone = e.dstDone || m == manipDst
 			e.srcDone = e.srcDone || m == manipSrc
 		}
 	}
-	if hook == "POSTROUTING" && !c.reply && e.masquerade != nil && e.masquerade != c.out {
-		// It would leave with the address of another link (nf_nat_oif_changed).
+	if hook == "POSTROUTING" && !skb.reply && e.masqueradeLink != nil && e.masqueradeLink != skb.out {
+		// The packet would leave with the address of another link (nf_nat_oif_changed).
 		n.ct.remove(e)
 		n.drop("nat POSTROUTING", fmt.Sprintf("it was masqueraded on %s, and leaves by %s now: the connection ends",
-			e.masquerade.name, c.out.name))
+			e.masqueradeLink.name, skb.out.name))
 		return false
 	}
-	// A translated source is the destination of the replies.
+	// Replies get the opposite translation: source NAT rewrites their destination.
 	translated := e.dstNAT
-	if (m == manipSrc) != c.reply {
+	if (m == manipSrc) != skb.reply {
 		translated = e.srcNAT
 	}
 	if !translated {
@@ -59,11 +59,11 @@ func (n *Netns) nat(c *pkt, hook string, m manip) bool {
 	}
 	before := ""
 	if n.tracer != nil {
-		before = c.p.String()
+		before = skb.p.String()
 	}
-	n.translate(c, m)
+	n.translate(skb, m)
 	if n.tracer != nil {
-		if after := c.p.String(); after != before {
+		if after := skb.p.String(); after != before {
 			n.record("nat "+hook, packet.Translated(before+" => "+after), false)
 		}
 	}
@@ -72,15 +72,16 @@ func (n *Netns) nat(c *pkt, hook string, m manip) bool {
 
 // natRange has the addresses and ports that a NAT target allows.
 type natRange struct {
-	addr       netip.Addr // invalid: the address stays
+	addr       netip.Addr // if invalid, the address is not changed
 	ports      host.PortRange
 	random     bool
 	masquerade bool
 }
 
-// setup decides the translation of a new connection (nf_nat_setup_info).
-func (n *Netns) setup(c *pkt, m manip, r natRange) {
-	e := c.ct
+// setupNAT chooses, within r, the translation of the source or destination (m) of the packet's new connection, and
+// stores it in the conntrack entry (nf_nat_setup_info).
+func (n *Netns) setupNAT(skb *skBuff, m manip, r natRange) {
+	e := skb.ct
 	cur := e.reply.invert()
 	want := cur
 	if r.addr.IsValid() {
@@ -94,7 +95,7 @@ func (n *Netns) setup(c *pkt, m manip, r natRange) {
 	if m == manipSrc {
 		e.srcDone = true
 		if r.masquerade {
-			e.masquerade = c.out
+			e.masqueradeLink = skb.out
 		}
 	} else {
 		e.dstDone = true
@@ -110,8 +111,9 @@ func (n *Netns) setup(c *pkt, m manip, r natRange) {
 	}
 }
 
-// uniquePort returns want with a port that no other connection needs: its own if the rule allows it and it is free,
-// else the next free one of the range.
+// uniquePort returns want with a port that does not clash with any connection other than e. It keeps the current port
+// if r allows it and it is free, and otherwise takes the next free port in the range. With r.random, the search starts
+// at a random port.
 func (n *Netns) uniquePort(e *conn, want tuple, m manip, r natRange) tuple {
 	now := n.now()
 	free := func(t tuple) bool {
@@ -119,8 +121,8 @@ func (n *Netns) uniquePort(e *conn, want tuple, m manip, r natRange) tuple {
 		return o == nil || o == e
 	}
 	icmp := want.proto == packet.ProtoICMP || want.proto == packet.ProtoICMPv6
-	ported := icmp || want.proto == packet.ProtoTCP || want.proto == packet.ProtoUDP || want.proto == packet.ProtoSCTP
-	if !ported {
+	hasPorts := icmp || want.proto == packet.ProtoTCP || want.proto == packet.ProtoUDP || want.proto == packet.ProtoSCTP
+	if !hasPorts {
 		return want
 	}
 	port := &want.sport
@@ -129,7 +131,8 @@ func (n *Netns) uniquePort(e *conn, want tuple, m manip, r natRange) tuple {
 	}
 	first, last := portRange(*port, icmp)
 	if r.ports.Set && !icmp {
-		first, last = r.ports.First, r.ports.Last
+		first = r.ports.First
+		last = r.ports.Last
 		if *port < first || *port > last {
 			*port = first
 		}
@@ -138,7 +141,7 @@ func (n *Netns) uniquePort(e *conn, want tuple, m manip, r natRange) tuple {
 	}
 	count := int(last) - int(first) + 1
 	if r.random {
-		*port = first + uint16(n.chance().IntN(count))
+		*port = first + uint16(n.packetRand().IntN(count))
 	}
 	for range count {
 		if free(want) {
@@ -153,7 +156,7 @@ func (n *Netns) uniquePort(e *conn, want tuple, m manip, r natRange) tuple {
 	return want // no port is free: confirm drops the packet
 }
 
-// portRange returns the range in which the kernel looks for another source port in place of port (nf_nat_core.c).
+// portRange returns the range in which the kernel searches for a replacement for the source port port (nf_nat_core.c).
 func portRange(port uint16, icmp bool) (first, last uint16) {
 	switch {
 	case icmp:
@@ -166,17 +169,18 @@ func portRange(port uint16, icmp bool) (first, last uint16) {
 	return 1024, 65535
 }
 
-// translate rewrites the source or the destination of a packet, and in an ICMP error also the packet that it carries.
-func (n *Netns) translate(c *pkt, m manip) {
-	e := c.ct
-	target := e.reply.invert() // of the original direction
-	if c.reply {
+// translate rewrites the source or the destination (m) of skb according to its conntrack entry. For an ICMP error, it
+// also rewrites the quoted packet.
+func (n *Netns) translate(skb *skBuff, m manip) {
+	e := skb.ct
+	target := e.reply.invert() // for the original direction
+	if skb.reply {
 		target = e.orig.invert()
 	}
-	p := c.p
+	p := skb.p
 	if p.Inner != nil && p.IsICMPError() {
-		// The packet inside went the other way: its destination is rewritten with the source of the error, and vice
-		// versa.
+		// The quoted packet travelled in the opposite direction, so its destination corresponds to the source of the
+		// error, and vice versa.
 		in := target.invert()
 		if m == manipSrc {
 			rewrite(p.Inner, in, manipDst)
@@ -209,8 +213,8 @@ func rewrite(p *packet.Packet, t tuple, m manip) {
 	}
 }
 
-// untranslate prepares an error for a socket of this namespace: the packet in it gets back the addresses and ports that
-// the socket has sent it with.
+// untranslate undoes the NAT of connection c in the packet that the ICMP error e quotes, so that the local socket that
+// sent the packet recognises it. reply is set if that packet went in the reply direction.
 func (n *Netns) untranslate(e *packet.Packet, c *conn, reply bool) {
 	t := c.orig
 	if reply {
@@ -221,9 +225,9 @@ func (n *Netns) untranslate(e *packet.Packet, c *conn, reply bool) {
 	e.Dst = t.src
 }
 
-// natTarget runs the targets SNAT, DNAT and MASQUERADE, and reports whether the packet goes on.
-func (n *Netns) natTarget(c *pkt, t host.TargetNAT) bool {
-	if c.ct == nil {
+// natTarget runs an SNAT, DNAT or MASQUERADE target, and reports whether the packet continues.
+func (n *Netns) natTarget(skb *skBuff, t host.TargetNAT) bool {
+	if skb.ct == nil {
 		return true
 	}
 	r := natRange{addr: t.Addr, ports: t.Ports, random: t.Random || t.RandomFully}
@@ -233,16 +237,16 @@ func (n *Netns) natTarget(c *pkt, t host.TargetNAT) bool {
 		m = manipDst
 	case "MASQUERADE":
 		r.masquerade = true
-		hop := c.p.Dst
-		if c.route != nil {
-			hop = c.route.nextHop(c.p.Dst)
+		hop := skb.p.Dst
+		if skb.route != nil {
+			hop = skb.route.nextHop(skb.p.Dst)
 		}
-		r.addr = n.addressFor(c.out, hop, c.p.Dst)
+		r.addr = n.addressFor(skb.out, hop, skb.p.Dst)
 		if !r.addr.IsValid() {
-			n.drop("nat POSTROUTING", fmt.Sprintf("MASQUERADE: %s has no address", c.out.name))
+			n.drop("nat POSTROUTING", fmt.Sprintf("MASQUERADE: %s has no address", skb.out.name))
 			return false
 		}
 	}
-	n.setup(c, m, r)
+	n.setupNAT(skb, m, r)
 	return true
 }

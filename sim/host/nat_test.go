@@ -10,8 +10,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// gateway is a node with a gateway device to a switch, and an external host. The test plays the switch: it gets what
-// the node sends to gw0, and sends frames there.
+// gateway is a node with a gateway device to a switch, and an external host. The test acts as the switch: it receives
+// the frames that the node sends on gw0, and injects frames there.
 //
 //	switch ─── gw0 10.10.1.1 (fd0a::1)  node  eth0 172.18.0.11 (fd18::11) ─── 172.18.0.100 (fd18::100) ext
 type gateway struct {
@@ -45,12 +45,12 @@ func newGateway(t *testing.T) *gateway {
 	return g
 }
 
-// fromPod puts a packet of the Pod on gw0, with that source MAC, and returns the answer that came back
-// there.
+// fromPod injects p on gw0 as a Pod's packet with the source MAC src, and describes the reply that comes back on gw0.
 func (g *gateway) fromPod(src packet.MAC, p packet.Packet) string {
 	g.t.Helper()
 	g.sent = nil
-	p.EthSrc, p.EthDst = src, gwMAC
+	p.EthSrc = src
+	p.EthDst = gwMAC
 	if !p.Src.IsValid() {
 		p.Src = addr("10.10.1.2")
 		if p.Dst.Is6() {
@@ -83,20 +83,28 @@ func (g *gateway) answer() string {
 // the mark. The first packet of a connection saves the mark in the connection, and later ones get it from there. The
 // mark selects the SNAT rule.
 func egressRules(v6 bool) []string {
-	tool, eip := "iptables", "172.18.0.50"
+	tool := "iptables"
+	eip := "172.18.0.50"
 	if v6 {
-		tool, eip = "ip6tables", "fd18::50"
+		tool = "ip6tables"
+		eip = "fd18::50"
 	}
 	return []string{
 		tool + " -t mangle -N TOWTANK-PREROUTING",
 		tool + " -t mangle -A PREROUTING -m comment --comment towtank-0 -j TOWTANK-PREROUTING",
-		tool + " -t mangle -A TOWTANK-PREROUTING -i gw0 -m conntrack --ctstate NEW -m mac --mac-source 0e:00:00:00:00:05 -m comment --comment towtank-100 -j MARK --set-xmark 0x5/0xff",
-		tool + " -t mangle -A TOWTANK-PREROUTING -i gw0 -m conntrack --ctstate NEW -m mark ! --mark 0x0/0xff -m comment --comment towtank-200 -j CONNMARK --save-mark --nfmask 0xff --ctmask 0xff",
-		tool + " -t mangle -A TOWTANK-PREROUTING -i gw0 -m conntrack ! --ctstate NEW --ctdir ORIGINAL -m comment --comment towtank-300 -j CONNMARK --restore-mark --nfmask 0xff --ctmask 0xff",
-		tool + " -t mangle -A TOWTANK-PREROUTING -i gw0 -m conntrack --ctstate NEW -m mac ! --mac-source " + virtualMAC.String() + " -m mark --mark 0x0/0xff -m comment --comment towtank-900 -j DROP",
+		tool + " -t mangle -A TOWTANK-PREROUTING -i gw0 -m conntrack --ctstate NEW " +
+			"-m mac --mac-source 0e:00:00:00:00:05 -m comment --comment towtank-100 -j MARK --set-xmark 0x5/0xff",
+		tool + " -t mangle -A TOWTANK-PREROUTING -i gw0 -m conntrack --ctstate NEW -m mark ! --mark 0x0/0xff " +
+			"-m comment --comment towtank-200 -j CONNMARK --save-mark --nfmask 0xff --ctmask 0xff",
+		tool + " -t mangle -A TOWTANK-PREROUTING -i gw0 -m conntrack ! --ctstate NEW --ctdir ORIGINAL " +
+			"-m comment --comment towtank-300 -j CONNMARK --restore-mark --nfmask 0xff --ctmask 0xff",
+		tool + " -t mangle -A TOWTANK-PREROUTING -i gw0 -m conntrack --ctstate NEW " +
+			"-m mac ! --mac-source " + virtualMAC.String() + " -m mark --mark 0x0/0xff " +
+			"-m comment --comment towtank-900 -j DROP",
 		tool + " -t nat -N TOWTANK-POSTROUTING",
 		tool + " -t nat -A POSTROUTING -m comment --comment towtank-0 -j TOWTANK-POSTROUTING",
-		tool + " -t nat -A TOWTANK-POSTROUTING ! -o gw0 -m mark --mark 0x5/0xff -m comment --comment towtank-100 -j SNAT --to-source " + eip,
+		tool + " -t nat -A TOWTANK-POSTROUTING ! -o gw0 -m mark --mark 0x5/0xff -m comment --comment towtank-100 " +
+			"-j SNAT --to-source " + eip,
 	}
 }
 
@@ -112,14 +120,22 @@ func (g *gateway) applyTexts(texts ...string) {
 func TestEgressByMACAndMark(t *testing.T) {
 	for _, v6 := range []bool{false, true} {
 		g := newGateway(t)
-		eip, ext, masq := "172.18.0.50", "172.18.0.100", "172.18.0.11"
+		eip := "172.18.0.50"
+		ext := "172.18.0.100"
+		masq := "172.18.0.11"
 		if v6 {
-			eip, ext, masq = "fd18::50", "fd18::100", "fd18::11"
+			eip = "fd18::50"
+			ext = "fd18::100"
+			masq = "fd18::11"
 		}
 		g.applyTexts(egressRules(v6)...)
-		tool, len, pod := "iptables", "/32", "10.10.1.0/24"
+		tool := "iptables"
+		len := "/32"
+		pod := "10.10.1.0/24"
 		if v6 {
-			tool, len, pod = "ip6tables", "/128 nodad preferred_lft 0", "fd0a::/64"
+			tool = "ip6tables"
+			len = "/128 nodad preferred_lft 0"
+			pod = "fd0a::/64"
 		}
 		g.exec(g.node, "ip addr add "+eip+len+" dev eth0")
 		g.exec(g.node, tool+" -t nat -A POSTROUTING -s "+pod+" ! -o gw0 -j MASQUERADE")
@@ -138,16 +154,18 @@ func TestEgressByMACAndMark(t *testing.T) {
 				t.Errorf("mark %d of %v", c.Mark, c)
 			}
 		}
-		p.TCPFlags, p.SrcPort = 0, 1001
+		p.TCPFlags = 0
+		p.SrcPort = 1001
 		want(t, "virtual MAC: masqueraded", g.fromPod(virtualMAC, p),
 			fmt.Sprintf("%s to %s src=%s dst=%s", ext, pod2, masq, ext))
 		p.SrcPort = 1002
 		want(t, "unknown carrier: fails closed", g.fromPod(packet.MAC{0x0e, 0, 0, 0, 0, 6}, p), "drop")
-		p.Proto, p.DstPort = packet.ProtoUDP, 81
+		p.Proto = packet.ProtoUDP
+		p.DstPort = 81
 		p.SrcPort = 1003
 		got := g.fromPod(carrier, p)
 		if !strings.Contains(got, "to "+pod2+" about") || !strings.Contains(got, "from "+ext) ||
-			!strings.Contains(got, pod2+"]:1003") && !strings.Contains(got, pod2+":1003") {
+			(!strings.Contains(got, pod2+"]:1003") && !strings.Contains(got, pod2+":1003")) {
 			t.Errorf("ICMP error of a translated packet: %s", got)
 		}
 	}
@@ -165,13 +183,16 @@ func TestNodePortByIPSet(t *testing.T) {
 		"iptables -t nat -N TOWTANK-PREROUTING", "iptables -t nat -N TOWTANK-OUTPUT",
 		"iptables -t nat -A PREROUTING -m comment --comment towtank-0 -j TOWTANK-PREROUTING",
 		"iptables -t nat -A OUTPUT -m comment --comment towtank-0 -j TOWTANK-OUTPUT",
-		"iptables -t nat -A TOWTANK-PREROUTING -m set --match-set TOWTANK-NODEPORT dst,dst -m comment --comment towtank-0 -j DNAT --to-destination 169.254.0.252",
-		"iptables -t nat -A TOWTANK-OUTPUT -m set --match-set TOWTANK-NODEPORT dst,dst -m comment --comment towtank-0 -j DNAT --to-destination 169.254.0.252",
+		"iptables -t nat -A TOWTANK-PREROUTING -m set --match-set TOWTANK-NODEPORT dst,dst "+
+			"-m comment --comment towtank-0 -j DNAT --to-destination 169.254.0.252",
+		"iptables -t nat -A TOWTANK-OUTPUT -m set --match-set TOWTANK-NODEPORT dst,dst "+
+			"-m comment --comment towtank-0 -j DNAT --to-destination 169.254.0.252",
 		"iptables -t nat -N TOWTANK-POSTROUTING",
 		"iptables -t nat -A POSTROUTING -m comment --comment towtank-0 -j TOWTANK-POSTROUTING",
-		"iptables -t nat -A TOWTANK-POSTROUTING -o gw0 -m addrtype ! --src-type LOCAL --limit-iface-out -m addrtype --src-type LOCAL -m comment --comment towtank-0 -j MASQUERADE",
+		"iptables -t nat -A TOWTANK-POSTROUTING -o gw0 -m addrtype ! --src-type LOCAL --limit-iface-out "+
+			"-m addrtype --src-type LOCAL -m comment --comment towtank-0 -j MASQUERADE",
 	)
-	// The switch answers in the name of the virtual address.
+	// The switch replies from the virtual address.
 	var seen string
 	l := g.node.Link("gw0")
 	l.transmit = func(p *packet.Packet) {
@@ -196,9 +217,15 @@ func TestNodePortByIPSet(t *testing.T) {
 func TestMasqueradeKeepsThePortUnlessTaken(t *testing.T) {
 	for _, v6 := range []bool{false, true} {
 		g := newGateway(t)
-		tool, ext, a, b := "iptables", "172.18.0.100", "10.10.1.2", "10.10.1.3"
+		tool := "iptables"
+		ext := "172.18.0.100"
+		a := "10.10.1.2"
+		b := "10.10.1.3"
 		if v6 {
-			tool, ext, a, b = "ip6tables", "fd18::100", "fd0a::2", "fd0a::3"
+			tool = "ip6tables"
+			ext = "fd18::100"
+			a = "fd0a::2"
+			b = "fd0a::3"
 		}
 		g.exec(g.node, tool+" -t nat -A POSTROUTING -o eth0 -j MASQUERADE")
 		g.exec(g.node, "ip neigh add "+b+" lladdr 0a:00:00:00:00:03 dev gw0")
@@ -222,7 +249,8 @@ func TestMasqueradeKeepsThePortUnlessTaken(t *testing.T) {
 	}
 }
 
-// A masqueraded connection ends with the first packet that another link would take: it has the address of the old one.
+// A masqueraded connection ends as soon as a packet is routed through another link, because the connection uses the
+// address of the old link.
 func TestMasqueradedConnectionChangesItsLink(t *testing.T) {
 	g := newGateway(t)
 	g.exec(g.node, "iptables -t nat -A POSTROUTING -j MASQUERADE")
@@ -237,7 +265,7 @@ func TestMasqueradedConnectionChangesItsLink(t *testing.T) {
 	}
 }
 
-// A packet is masqueraded, and then nobody answers for its next hop. The error reaches its original sender.
+// If the next hop of a masqueraded packet cannot be resolved, the ICMP error reaches the packet's original sender.
 func TestHostUnreachableBehindMasquerade(t *testing.T) {
 	g := newGateway(t)
 	g.exec(g.node, "iptables -t nat -A POSTROUTING -o eth0 -j MASQUERADE")
@@ -299,7 +327,8 @@ func TestConntrackTimersAndFlush(t *testing.T) {
 	g.fromPod(podMAC, tcp)
 	g.advance(4 * 24 * time.Hour / 1000) // the timer is 5 days; a sample is enough
 	if count() != 1 || !strings.Contains(g.node.ConntrackText(),
-		"ESTABLISHED src=10.10.1.2 dst=172.18.0.100 sport=7 dport=8080 src=172.18.0.100 dst=172.18.0.11 sport=8080 dport=7 [ASSURED]") {
+		"ESTABLISHED src=10.10.1.2 dst=172.18.0.100 sport=7 dport=8080 "+
+			"src=172.18.0.100 dst=172.18.0.11 sport=8080 dport=7 [ASSURED]") {
 		t.Errorf("established: %s", g.node.ConntrackText())
 	}
 	g.fromPod(podMAC, udp)
@@ -347,15 +376,17 @@ func TestTrace(t *testing.T) {
 	g := newGateway(t)
 	g.applyTexts(egressRules(false)...)
 	g.exec(g.node, "ip addr add 172.18.0.50/32 dev eth0")
-	var s steps
+	var s traceCollector
 	g.node.SetTracer(&s, "n1")
 	g.fromPod(packet.MAC{0x0e, 0, 0, 0, 0, 5},
 		packet.Packet{Dst: addr("172.18.0.100"), Proto: packet.ProtoUDP, SrcPort: 9, DstPort: 8080})
 	got := strings.Join(s.s, "\n")
 	for _, line := range []string{
-		"n1 mangle PREROUTING: -A TOWTANK-PREROUTING -i gw0 -m conntrack --ctstate NEW -m mac --mac-source 0e:00:00:00:00:05 -m comment --comment towtank-100 -j MARK --set-xmark 0x5/0xff",
+		"n1 mangle PREROUTING: -A TOWTANK-PREROUTING -i gw0 -m conntrack --ctstate NEW " +
+			"-m mac --mac-source 0e:00:00:00:00:05 -m comment --comment towtank-100 -j MARK --set-xmark 0x5/0xff",
 		"n1 route: 172.18.0.0/16 dev eth0 proto kernel scope link src 172.18.0.11",
-		"n1 nat POSTROUTING: -A TOWTANK-POSTROUTING ! -o gw0 -m mark --mark 0x5/0xff -m comment --comment towtank-100 -j SNAT --to-source 172.18.0.50",
+		"n1 nat POSTROUTING: -A TOWTANK-POSTROUTING ! -o gw0 -m mark --mark 0x5/0xff " +
+			"-m comment --comment towtank-100 -j SNAT --to-source 172.18.0.50",
 		"n1 nat POSTROUTING: udp 10.10.1.2:9 -> 172.18.0.100:8080 => udp 172.18.0.50:9 -> 172.18.0.100:8080",
 		"n1 nat PREROUTING: udp 172.18.0.100:8080 -> 172.18.0.50:9 => udp 172.18.0.100:8080 -> 10.10.1.2:9",
 	} {

@@ -8,48 +8,50 @@ import (
 	"towtank/sim/packet"
 )
 
-// Handler returns the answer to a packet that a listener got; nil for none. Addresses, ports, protocol, flags and trace
-// are filled in if the handler leaves them zero.
+// Handler returns a listener's reply to the packet in, or nil for no reply. If the handler leaves the reply's
+// addresses, ports, protocol, TCP flags or trace zero, they are filled in from the request.
 type Handler func(in *packet.Packet) *packet.Packet
 
 type listenKey struct {
 	proto uint8
 	port  uint16
-	addr  netip.Addr // invalid: all
+	addr  netip.Addr // if invalid, all addresses
 }
 
 type session struct {
 	local, remote netip.AddrPort
 }
 
-// client is the socket of a client. As in Linux, several can have the same port if each is connected to another remote
-// end.
+// client is a client socket. As in Linux, several sockets can share a local port if they are connected to different
+// remote ends.
 type client struct {
-	remote netip.AddrPort // invalid: not connected
-	local  netip.Addr     // the source of its packets; invalid until a connected socket has sent one
-	take   func(*packet.Packet)
+	remote  netip.AddrPort // invalid if the socket is not connected
+	local   netip.Addr     // the source of its packets; invalid until a connected socket has sent one
+	receive func(*packet.Packet)
 }
 
 // sockets are the namespace's listeners and client sockets.
 type sockets struct {
 	listeners map[listenKey]Handler
-	clients   map[listenKey][]*client // in the order in which they were made
-	// sessions are the TCP connections of listeners: true while established, false while the last ACK is missing.
+	clients   map[listenKey][]*client // in order of creation
+	// sessions holds the TCP connections of listeners. The value is true while the connection is established, and false
+	// after a FIN, until the last ACK arrives.
 	sessions map[session]bool
 	gate     Gate
 }
 
-// Gate decides which handler serves a port, given the listener there, which may be nil. A nil result closes the port.
+// Gate chooses the handler for a port. listener is the handler registered with Listen, or nil if there is none. A nil
+// result means that the port is closed.
 type Gate func(proto uint8, port uint16, listener Handler) Handler
 
-// SetGate sets the gate that is asked about every port.
+// SetGate installs g, which is consulted for each port lookup unless a listener is bound to the specific address.
 func (n *Netns) SetGate(g Gate) { n.socks.gate = g }
 
 func newSockets() sockets {
 	return sockets{map[listenKey]Handler{}, map[listenKey][]*client{}, map[session]bool{}, nil}
 }
 
-// reboot ends all connections and client sockets. Listeners stay: their processes start again.
+// reboot discards all connections and client sockets. It keeps the listeners, as if their processes had restarted.
 func (s *sockets) reboot() {
 	s.clients = map[listenKey][]*client{}
 	s.sessions = map[session]bool{}
@@ -58,14 +60,14 @@ func (s *sockets) reboot() {
 // Echo is a Handler that sends the payload back.
 func Echo(in *packet.Packet) *packet.Packet { return &packet.Packet{Payload: in.Payload} }
 
-// Listen serves a port on all addresses. For TCP, the handler is called for each SYN, and answers it with the SYN+ACK;
-// then for each packet of the connection with PSH or a payload. A second Listen on the port replaces the handler; nil
-// closes the port.
+// Listen serves port on all addresses with fn. For TCP, fn is called for each SYN, and its reply becomes the SYN+ACK.
+// It is then called for each packet of the connection that has PSH or a payload. Calling Listen again for the port
+// replaces the handler, and a nil fn closes the port.
 func (n *Netns) Listen(proto uint8, port uint16, fn Handler) {
 	n.ListenOn(netip.Addr{}, proto, port, fn)
 }
 
-// ListenOn is Listen on one address.
+// ListenOn is like Listen, but serves only the address addr.
 func (n *Netns) ListenOn(addr netip.Addr, proto uint8, port uint16, fn Handler) {
 	k := listenKey{proto, port, addr}
 	if fn == nil {
@@ -75,16 +77,18 @@ func (n *Netns) ListenOn(addr netip.Addr, proto uint8, port uint16, fn Handler) 
 	n.socks.listeners[k] = fn
 }
 
-// Bind opens a client socket on a local port; for ICMP, port is the identifier of echo requests. fn gets everything
-// that comes back to it: SYN+ACK, RST, data, echo replies, and ICMP errors about its packets. The namespace
-// acknowledges a SYN or FIN itself. closeSocket closes the socket, and reports whether there still was one: a reboot
-// ends all. It sends nothing.
+// Bind opens a client socket on a local port. For ICMP, port is the identifier of the echo requests. fn receives every
+// packet for the socket: SYN+ACK, RST, data, echo replies, and ICMP errors about its packets. The namespace itself
+// acknowledges a SYN or FIN.
+//
+// closeSocket closes the socket without sending anything. It returns false if the socket was already closed, for
+// example by a reboot.
 func (n *Netns) Bind(proto uint8, port uint16, fn func(in *packet.Packet)) (closeSocket func() bool, err error) {
 	return n.Connect(proto, port, netip.AddrPort{}, fn)
 }
 
-// Connect is Bind for a socket that is connected to one remote end; for ICMP, the port of remote is 0. Sockets with
-// different remote ends can have the same local port.
+// Connect is like Bind, but the socket is connected to remote. For ICMP, the port of remote is 0. Sockets with
+// different remote ends can share a local port.
 func (n *Netns) Connect(proto uint8, port uint16, remote netip.AddrPort,
 	fn func(in *packet.Packet)) (closeSocket func() bool, err error) {
 	k := listenKey{proto: proto, port: port}
@@ -94,44 +98,49 @@ func (n *Netns) Connect(proto uint8, port uint16, remote netip.AddrPort,
 				n.Name())
 		}
 	}
-	made := &client{remote: remote, take: fn}
-	n.socks.clients[k] = append(n.socks.clients[k], made)
+	sock := &client{remote: remote, receive: fn}
+	n.socks.clients[k] = append(n.socks.clients[k], sock)
 	return func() bool {
 		all := n.socks.clients[k]
-		left := slices.DeleteFunc(all, func(c *client) bool { return c == made })
-		if n.socks.clients[k] = left; len(left) == 0 {
+		left := slices.DeleteFunc(all, func(c *client) bool { return c == sock })
+		n.socks.clients[k] = left
+		if len(left) == 0 {
 			delete(n.socks.clients, k)
 		}
 		return len(left) < len(all)
 	}, nil
 }
 
-// client returns the function of the client socket that gets a packet from remote to local, or nil. A connected socket
-// accepts only its own five-tuple.
-func (s *sockets) client(proto uint8, local, remote netip.AddrPort) func(*packet.Packet) {
+// clientReceiver returns the receive callback of the client socket for a packet from remote to local, or nil if there
+// is no such socket. A connected socket accepts only its own five-tuple.
+func (s *sockets) clientReceiver(proto uint8, local, remote netip.AddrPort) func(*packet.Packet) {
 	for _, c := range s.clients[listenKey{proto: proto, port: local.Port()}] {
-		if !c.remote.IsValid() || c.remote == remote && (!c.local.IsValid() || c.local == local.Addr()) {
-			return c.take
+		localMatches := !c.local.IsValid() || c.local == local.Addr()
+		if !c.remote.IsValid() || (c.remote == remote && localMatches) {
+			return c.receive
 		}
 	}
 	return nil
 }
 
-// pinger returns the function of the socket that gets an echo reply, or nil. Linux compares only the identifier.
-func (s *sockets) pinger(p *packet.Packet) func(*packet.Packet) {
-	if take := s.client(p.Proto, netip.AddrPortFrom(p.Dst, p.ICMPID), netip.AddrPortFrom(p.Src, 0)); take != nil {
-		return take
+// pingReceiver returns the receive callback of the socket for the echo reply p, or nil. If no socket matches the
+// addresses, it uses the newest socket with p's identifier, because Linux compares only the identifier.
+func (s *sockets) pingReceiver(p *packet.Packet) func(*packet.Packet) {
+	local := netip.AddrPortFrom(p.Dst, p.ICMPID)
+	remote := netip.AddrPortFrom(p.Src, 0)
+	if receive := s.clientReceiver(p.Proto, local, remote); receive != nil {
+		return receive
 	}
 	if list := s.clients[listenKey{proto: p.Proto, port: p.ICMPID}]; len(list) > 0 {
-		return list[len(list)-1].take
+		return list[len(list)-1].receive
 	}
 	return nil
 }
 
-// noteSource gives a connected socket the source address of a packet that it sends.
+// noteSource records the source address of the outgoing packet p as the local address of its connected socket.
 func (s *sockets) noteSource(p *packet.Packet) {
 	if p.TCPFlags&packet.RST != 0 {
-		return // it may refuse a packet that was for another address
+		return // the RST may be rejecting a packet that was sent to another local address
 	}
 	for _, c := range s.clients[listenKey{proto: p.Proto, port: p.SrcPort}] {
 		if c.remote == netip.AddrPortFrom(p.Dst, p.DstPort) {
@@ -151,10 +160,11 @@ func (s *sockets) listener(proto uint8, port uint16, addr netip.Addr) Handler {
 	return h
 }
 
-// socket passes a packet to the client or listener that it is for, or refuses it.
-func (n *Netns) socket(c *pkt) {
-	p := c.p
-	c.delivered = true
+// deliverToSocket passes a local packet to its WireGuard link, client socket or listener. If the port is closed, it
+// replies with a TCP reset or an ICMP error.
+func (n *Netns) deliverToSocket(skb *skBuff) {
+	p := skb.p
+	skb.delivered = true
 	if p.Proto == packet.ProtoUDP && n.unseal(p) {
 		return
 	}
@@ -163,54 +173,58 @@ func (n *Netns) socket(c *pkt) {
 	}
 	switch p.Proto {
 	case packet.ProtoICMP, packet.ProtoICMPv6:
-		n.icmpSocket(c)
+		n.icmpSocket(skb)
 	case packet.ProtoTCP:
-		n.tcpSocket(c)
+		n.tcpSocket(skb)
 	case packet.ProtoUDP, packet.ProtoSCTP:
-		local, remote := netip.AddrPortFrom(p.Dst, p.DstPort), netip.AddrPortFrom(p.Src, p.SrcPort)
-		if fn := n.socks.client(p.Proto, local, remote); fn != nil {
+		local := netip.AddrPortFrom(p.Dst, p.DstPort)
+		remote := netip.AddrPortFrom(p.Src, p.SrcPort)
+		if fn := n.socks.clientReceiver(p.Proto, local, remote); fn != nil {
 			fn(p)
 			return
 		}
 		h := n.socks.listener(p.Proto, p.DstPort, p.Dst)
 		if h == nil {
-			// Real SCTP answers ABORT; here it is the same as with UDP.
+			// Real SCTP replies with ABORT, but the model treats it like UDP.
 			n.drop("local", fmt.Sprintf("nobody listens on %s port %d", packet.ProtoName(p.Proto), p.DstPort))
-			if c.fi == 0 {
-				n.icmpError(c, packet.ICMPUnreachable, 3)
+			if skb.family == ipv4 {
+				n.icmpError(skb, packet.ICMPUnreachable, 3)
 			} else {
-				n.icmpError(c, packet.ICMPv6Unreachable, 4)
+				n.icmpError(skb, packet.ICMPv6Unreachable, 4)
 			}
 			return
 		}
-		n.reply(c, h(p), 0)
+		n.reply(skb, h(p), 0)
 	default:
 		n.drop("local", "nobody takes protocol "+packet.ProtoName(p.Proto))
-		if c.fi == 0 {
-			n.icmpError(c, packet.ICMPUnreachable, 2)
+		if skb.family == ipv4 {
+			n.icmpError(skb, packet.ICMPUnreachable, 2)
 		}
 	}
 }
 
-func (n *Netns) icmpSocket(c *pkt) {
-	p := c.p
+func (n *Netns) icmpSocket(skb *skBuff) {
+	p := skb.p
 	switch {
 	case p.IsICMPError():
 		if p.Inner == nil {
 			return
 		}
 		if p.TooBig() && n.peek == nil {
-			n.paths.learn(p.Inner.Dst, p.PathMTU, n.now())
+			n.pathMTUs.learn(p.Inner.Dst, p.PathMTU, n.now())
 		}
-		port, remote := p.Inner.SrcPort, p.Inner.DstPort
+		port := p.Inner.SrcPort
+		remote := p.Inner.DstPort
 		if p.Inner.Proto == packet.ProtoICMP || p.Inner.Proto == packet.ProtoICMPv6 {
-			port, remote = p.Inner.ICMPID, 0
+			port = p.Inner.ICMPID
+			remote = 0
 		}
 		local := netip.AddrPortFrom(p.Inner.Src, port)
-		if fn := n.socks.client(p.Inner.Proto, local, netip.AddrPortFrom(p.Inner.Dst, remote)); fn != nil {
+		if fn := n.socks.clientReceiver(p.Inner.Proto, local, netip.AddrPortFrom(p.Inner.Dst, remote)); fn != nil {
 			fn(p)
 		}
-	case p.ICMPType == packet.ICMPEchoRequest && c.fi == 0, p.ICMPType == packet.ICMPv6EchoRequest && c.fi == 1:
+	case p.ICMPType == packet.ICMPEchoRequest && skb.family == ipv4,
+		p.ICMPType == packet.ICMPv6EchoRequest && skb.family == ipv6:
 		if !n.isLocal(p.Dst) {
 			return // to a broadcast address: not answered (icmp_echo_ignore_broadcasts)
 		}
@@ -219,23 +233,26 @@ func (n *Netns) icmpSocket(c *pkt) {
 			Size:  p.Size,
 			Trace: p.Trace, ICMPType: packet.ICMPEchoReply,
 		}
-		if c.fi == 1 {
+		if skb.family == ipv6 {
 			a.ICMPType = packet.ICMPv6EchoReply
 		}
 		n.respond(a)
-	case p.ICMPType == packet.ICMPEchoReply && c.fi == 0, p.ICMPType == packet.ICMPv6EchoReply && c.fi == 1:
-		if fn := n.socks.pinger(p); fn != nil {
+	case p.ICMPType == packet.ICMPEchoReply && skb.family == ipv4,
+		p.ICMPType == packet.ICMPv6EchoReply && skb.family == ipv6:
+		if fn := n.socks.pingReceiver(p); fn != nil {
 			fn(p)
 		}
 	}
 }
 
-func (n *Netns) tcpSocket(c *pkt) {
-	p := c.p
+func (n *Netns) tcpSocket(skb *skBuff) {
+	p := skb.p
 	s := session{netip.AddrPortFrom(p.Dst, p.DstPort), netip.AddrPortFrom(p.Src, p.SrcPort)}
-	if fn := n.socks.client(p.Proto, s.local, s.remote); fn != nil && p.TCPFlags&(packet.SYN|packet.ACK) != packet.SYN {
+	isSYN := p.TCPFlags&(packet.SYN|packet.ACK) == packet.SYN
+	if fn := n.socks.clientReceiver(p.Proto, s.local, s.remote); fn != nil && !isSYN {
 		fn(p)
-		// The model has no windows. An empty acknowledgement that belongs to no exchange counts as outside the window.
+		// The model has no TCP windows. It treats an empty ACK that belongs to no exchange as outside the window, and
+		// acknowledges it.
 		stray := p.TCPFlags == packet.ACK && p.Trace == 0 && p.Ack == 0 && p.Payload == ""
 		if p.TCPFlags&(packet.SYN|packet.FIN) != 0 || stray {
 			ack := &packet.Packet{
@@ -251,36 +268,37 @@ func (n *Netns) tcpSocket(c *pkt) {
 	switch {
 	case p.TCPFlags&packet.RST != 0, known && !established && p.TCPFlags == packet.ACK:
 		delete(n.socks.sessions, s)
-	case p.TCPFlags&(packet.SYN|packet.ACK) == packet.SYN && h != nil:
+	case isSYN && h != nil:
 		a := h(p)
 		if a != nil {
 			if n.peek != nil && !n.socks.sessions[s] {
 				n.peek.sessions = append(n.peek.sessions, s)
 			}
 			n.socks.sessions[s] = true
-			n.reply(c, a, packet.SYN|packet.ACK)
+			n.reply(skb, a, packet.SYN|packet.ACK)
 		}
 	case h != nil && established:
 		if p.TCPFlags&packet.FIN != 0 {
 			n.socks.sessions[s] = false
-			n.reply(c, &packet.Packet{}, packet.FIN|packet.ACK)
+			n.reply(skb, &packet.Packet{}, packet.FIN|packet.ACK)
 		} else if p.TCPFlags&packet.PSH != 0 || p.Payload != "" {
-			n.reply(c, h(p), packet.ACK)
+			n.reply(skb, h(p), packet.ACK)
 		}
 	default:
 		if n.tracer != nil {
 			n.record("local", packet.NoListener{Port: p.DstPort}, true)
 		}
-		n.respond(reset(p))
+		n.respond(newReset(p))
 	}
 }
 
-// reply fills in what a handler has left out of its answer, and sends it.
-func (n *Netns) reply(c *pkt, a *packet.Packet, flags uint8) {
+// reply sends a, a handler's reply to skb, after filling in its zero fields from skb. flags are the default TCP flags.
+// A nil a sends nothing.
+func (n *Netns) reply(skb *skBuff, a *packet.Packet, flags uint8) {
 	if a == nil {
 		return
 	}
-	in := c.p
+	in := skb.p
 	a = a.Clone()
 	if !a.Src.IsValid() {
 		a.Src = in.Dst
@@ -308,7 +326,7 @@ func (n *Netns) reply(c *pkt, a *packet.Packet, flags uint8) {
 	n.respond(a)
 }
 
-// Listens reports whether something listens on an address and port.
+// Listens reports whether a listener serves the address and port at for the protocol proto.
 func (n *Netns) Listens(at netip.AddrPort, proto uint8) bool {
 	return n.socks.listener(proto, at.Port(), at.Addr()) != nil
 }

@@ -10,10 +10,10 @@ import (
 	"towtank/sim/internal/netfilter"
 )
 
-// The sysctls that exist here, with their defaults. Some of them change nothing in the model, and are there because
-// agents and people set them.
+// The modelled sysctls, with their defaults. Some have no effect in the model, and exist only because agents and users
+// set them.
 var (
-	// linkSettings are those of each link: net.ipv4.conf.LINK.…, net.ipv6.conf.LINK.….
+	// linkSettings are the per-link sysctls of each family: net.ipv4.conf.LINK.* and net.ipv6.conf.LINK.*.
 	linkSettings = [2]map[string]int{
 		{
 			"rp_filter": 0, "arp_ignore": 0, "arp_announce": 0, "arp_accept": 0, "promote_secondaries": 0,
@@ -25,7 +25,7 @@ var (
 		{"forwarding": 0, "proxy_ndp": 0, "accept_dad": 1, "dad_transmits": 1, "accept_ra": 1, "autoconf": 1,
 			"accept_redirects": 1, "keep_addr_on_down": 0, proxyDelay: 80},
 	}
-	// globalSettings are all others, but for the timeouts of conntrack.
+	// globalSettings are the remaining sysctls, except for the conntrack timeouts in netfilter.Defaults.
 	globalSettings = map[string]int{
 		"net.ipv4.ip_forward":                       0,
 		"net.ipv4.ip_nonlocal_bind":                 0,
@@ -37,7 +37,7 @@ var (
 	}
 )
 
-// proxyDelay is below neigh, not below conf.
+// proxyDelay is the only per-link sysctl here that is under net.ipv*.neigh instead of net.ipv*.conf.
 const proxyDelay = "proxy_delay"
 
 func directoryOf(setting string) string {
@@ -53,25 +53,25 @@ func (n *Netns) bootSysctls() {
 	for name, seconds := range netfilter.Defaults {
 		n.conf[string(name)] = seconds
 	}
-	n.confOf = map[string]map[string]int{}
+	n.linkConfByScope = map[string]map[string]int{}
 	for i, f := range []string{"4", "6"} {
-		n.confOf[f+"/all"] = maps.Clone(linkSettings[i])
-		n.confOf[f+"/default"] = maps.Clone(linkSettings[i])
+		n.linkConfByScope[f+"/all"] = maps.Clone(linkSettings[i])
+		n.linkConfByScope[f+"/default"] = maps.Clone(linkSettings[i])
 	}
 }
 
-// confMax returns the larger of a link's value and that of "all". This is how the kernel combines them for rp_filter,
-// arp_ignore and arp_announce; for settings that are 0 or 1 it means that either is enough.
-func (n *Netns) confMax(l *Link, fi int, setting string) int {
-	all := n.confOf["4/all"]
-	if fi == 1 {
-		all = n.confOf["6/all"]
+// confMax returns the larger of a sysctl's values for l and for "all". This is how the kernel combines them for
+// rp_filter, arp_ignore and arp_announce. For boolean settings, it amounts to a logical OR.
+func (n *Netns) confMax(l *Link, family int, setting string) int {
+	all := n.linkConfByScope["4/all"]
+	if family == ipv6 {
+		all = n.linkConfByScope["6/all"]
 	}
-	return max(all[setting], l.conf[fi][setting])
+	return max(all[setting], l.conf[family][setting])
 }
 
-// place returns the map that has a sysctl, and its key there.
-func (n *Netns) place(name string) (m map[string]int, key string, err error) {
+// locateSysctl returns the map that stores the named sysctl, and the sysctl's key in that map.
+func (n *Netns) locateSysctl(name string) (m map[string]int, key string, err error) {
 	name = strings.TrimSpace(name)
 	if _, ok := n.conf[name]; ok {
 		return n.conf, name, nil
@@ -79,18 +79,18 @@ func (n *Netns) place(name string) (m map[string]int, key string, err error) {
 	bad := fmt.Errorf("sysctl: cannot stat /proc/sys/%s: no such setting, or not modelled",
 		strings.NewReplacer(".", "/", "/", ".").Replace(name))
 	w := strings.Split(name, ".")
-	if len(w) != 5 || w[0] != "net" || w[1] != "ipv4" && w[1] != "ipv6" || w[2] != directoryOf(w[4]) {
+	if len(w) != 5 || w[0] != "net" || (w[1] != "ipv4" && w[1] != "ipv6") || w[2] != directoryOf(w[4]) {
 		return nil, "", bad
 	}
-	fi := int(w[1][3]-'4') / 2
+	family := int(w[1][3]-'4') / 2
 	switch link := strings.ReplaceAll(w[3], "/", "."); link {
 	case "all", "default":
-		m = n.confOf[w[1][3:]+"/"+link]
+		m = n.linkConfByScope[w[1][3:]+"/"+link]
 	default:
 		if n.links[link] == nil {
 			return nil, "", fmt.Errorf("sysctl %s: %w", name, errNoDevice(link))
 		}
-		m = n.links[link].conf[fi]
+		m = n.links[link].conf[family]
 	}
 	if _, ok := m[w[4]]; !ok {
 		return nil, "", bad
@@ -98,19 +98,19 @@ func (n *Netns) place(name string) (m map[string]int, key string, err error) {
 	return m, w[4], nil
 }
 
-// Sysctl returns the value of a setting.
+// Sysctl returns the value of the named sysctl, or an error if it is not modelled.
 func (n *Netns) Sysctl(name string) (string, error) {
-	m, key, err := n.place(name)
+	m, key, err := n.locateSysctl(name)
 	if err != nil {
 		return "", err
 	}
 	return strconv.Itoa(m[key]), nil
 }
 
-// SetSysctl changes a setting. As in Linux, net.ipv4.conf.all.forwarding, which is the same as net.ipv4.ip_forward,
-// sets the forwarding of every link.
+// SetSysctl sets the named sysctl. As in Linux, net.ipv4.conf.all.forwarding is an alias of net.ipv4.ip_forward, and
+// setting it or net.ipv6.conf.all.forwarding sets forwarding on every link.
 func (n *Netns) SetSysctl(name, value string) error {
-	m, key, err := n.place(name)
+	m, key, err := n.locateSysctl(name)
 	if err != nil {
 		return err
 	}
@@ -121,26 +121,26 @@ func (n *Netns) SetSysctl(name, value string) error {
 	m[key] = v
 	switch name {
 	case "net.ipv4.ip_forward", "net.ipv4.conf.all.forwarding":
-		n.setForwarding(0, v)
+		n.setForwarding(ipv4, v)
 	case "net.ipv6.conf.all.forwarding":
-		n.setForwarding(1, v)
+		n.setForwarding(ipv6, v)
 	}
 	return nil
 }
 
-func (n *Netns) setForwarding(fi, v int) {
-	f := []string{"4", "6"}[fi]
-	n.confOf[f+"/all"]["forwarding"] = v
-	n.confOf[f+"/default"]["forwarding"] = v
+func (n *Netns) setForwarding(family, v int) {
+	f := []string{"4", "6"}[family]
+	n.linkConfByScope[f+"/all"]["forwarding"] = v
+	n.linkConfByScope[f+"/default"]["forwarding"] = v
 	for _, l := range n.byIndex {
-		l.conf[fi]["forwarding"] = v
+		l.conf[family]["forwarding"] = v
 	}
-	if fi == 0 {
+	if family == ipv4 {
 		n.conf["net.ipv4.ip_forward"] = v
 	}
 }
 
-// sysctlNames returns every name, sorted.
+// sysctlNames returns the sorted names of all sysctls, including the per-link ones.
 func (n *Netns) sysctlNames() []string {
 	names := slices.Sorted(maps.Keys(n.conf))
 	for i, f := range []string{"ipv4", "ipv6"} {

@@ -14,16 +14,18 @@ import (
 	"towtank/sim/packet"
 )
 
-// wireGuard is a WireGuard link without cryptography. A packet is sealed for the peer that has its destination. The
-// receiver unseals it if it has the key that it was sealed for, and the sender is a peer that may use its source.
+// wireGuard models a WireGuard link without cryptography. An outgoing packet is sealed (wrapped in a packet.Sealed) for
+// the peer whose allowed IPs contain its destination. The receiver unseals it if it was sealed for the receiver's key,
+// and if its source is in the sender's allowed IPs.
 //
-// Handshakes are packets too, but they only feed the facts that the agent gets: data does not wait for one.
+// Handshakes are sent as packets too, but they only update the status that the agent receives. Data does not wait for a
+// handshake.
 type wireGuard struct {
-	key     string
-	port    uint16
-	peers   []*wireGuardPeer // sorted by key
-	allowed []host.AllowedIP // the longest prefix first
-	told    datapath.WireGuardEvent
+	key       string
+	port      uint16
+	peers     []*wireGuardPeer // sorted by key
+	allowed   []host.AllowedIP // the longest prefix first
+	lastEvent datapath.WireGuardEvent
 }
 
 type wireGuardPeer struct {
@@ -31,7 +33,7 @@ type wireGuardPeer struct {
 	handshake time.Time
 }
 
-// Times of WireGuard's protocol: REKEY_TIMEOUT and REKEY_AFTER_TIME.
+// Timers of the WireGuard protocol: REKEY_TIMEOUT and REKEY_AFTER_TIME.
 const (
 	HandshakeRetry = 5 * time.Second
 	rekeyAfter     = 120 * time.Second
@@ -57,16 +59,17 @@ func (w *wireGuard) peer(key string) *wireGuardPeer {
 	return nil
 }
 
-// owner returns the peer that an address is allowed for, nil if there is none.
-func (w *wireGuard) owner(a netip.Addr) *wireGuardPeer {
+// peerFor returns the peer whose allowed IPs are the longest match for a, or nil if none matches.
+func (w *wireGuard) peerFor(a netip.Addr) *wireGuardPeer {
 	if i := slices.IndexFunc(w.allowed, func(x host.AllowedIP) bool { return x.Prefix.Contains(a) }); i >= 0 {
 		return w.peer(w.allowed[i].PublicKey)
 	}
 	return nil
 }
 
-// ensure returns a peer, and creates it if it is missing. Linux ignores a peer with the link's own key: that gives nil.
-func (w *wireGuard) ensure(key, link string) *wireGuardPeer {
+// ensurePeer returns the peer with the public key key, creating it if necessary. It returns nil for the link's own key,
+// because Linux ignores such a peer.
+func (w *wireGuard) ensurePeer(key, link string) *wireGuardPeer {
 	if key == w.key {
 		return nil
 	}
@@ -78,7 +81,8 @@ func (w *wireGuard) ensure(key, link string) *wireGuardPeer {
 	return w.peers[i]
 }
 
-// wireGuardOf returns the link that an op is for. Without the link there is nothing to delete, and no error.
+// wireGuardOf returns the named WireGuard link. If the link is missing, it returns an error, unless del is set: a
+// deletion then has nothing to do, and both results are nil.
 func (n *Netns) wireGuardOf(name string, del bool) (*Link, error) {
 	if l := n.links[name]; l != nil && l.wireGuard != nil {
 		return l, nil
@@ -98,8 +102,8 @@ func (n *Netns) applyWireGuardPeer(o host.WireGuardPeer, del bool) error {
 	if del {
 		w.peers = slices.DeleteFunc(w.peers, func(p *wireGuardPeer) bool { return p.PublicKey == o.PublicKey })
 		w.allowed = slices.DeleteFunc(w.allowed, func(a host.AllowedIP) bool { return a.PublicKey == o.PublicKey })
-		n.tellWireGuard(w)
-	} else if p := w.ensure(o.PublicKey, o.Link); p != nil {
+		n.emitWireGuardEvent(w)
+	} else if p := w.ensurePeer(o.PublicKey, o.Link); p != nil {
 		p.WireGuardPeer = o
 		n.keepAlive(l, p)
 	}
@@ -113,7 +117,7 @@ func (n *Netns) applyAllowedIP(o host.AllowedIP, del bool) error {
 	}
 	w := l.wireGuard
 	w.allowed = slices.DeleteFunc(w.allowed, func(a host.AllowedIP) bool { return a.Prefix == o.Prefix })
-	if !del && w.ensure(o.PublicKey, o.Link) != nil {
+	if !del && w.ensurePeer(o.PublicKey, o.Link) != nil {
 		w.allowed = append(w.allowed, o)
 		slices.SortStableFunc(w.allowed, func(a, b host.AllowedIP) int { return b.Prefix.Bits() - a.Prefix.Bits() })
 	}
@@ -130,17 +134,18 @@ func (w *wireGuard) dump(out []datapath.Object) []datapath.Object {
 	return out
 }
 
-// WireGuard returns the facts of the namespace's WireGuard link. They are zero if there is none.
+// WireGuard returns the last reported status of the namespace's WireGuard link, or the zero value if there is no such
+// link.
 func (n *Netns) WireGuard() datapath.WireGuardEvent {
 	for _, l := range n.byIndex {
 		if l.wireGuard != nil {
-			return l.wireGuard.told
+			return l.wireGuard.lastEvent
 		}
 	}
 	return datapath.WireGuardEvent{}
 }
 
-func (n *Netns) tellWireGuard(w *wireGuard) {
+func (n *Netns) emitWireGuardEvent(w *wireGuard) {
 	e := datapath.WireGuardEvent{PublicKey: w.key}
 	for _, p := range w.peers {
 		if !p.handshake.IsZero() {
@@ -148,9 +153,9 @@ func (n *Netns) tellWireGuard(w *wireGuard) {
 			e.Handshakes = append(e.Handshakes, datapath.Handshake{PublicKey: p.PublicKey, At: p.handshake, Live: live})
 		}
 	}
-	if e.PublicKey != w.told.PublicKey || !slices.Equal(e.Handshakes, w.told.Handshakes) {
-		w.told = e
-		n.event(e)
+	if e.PublicKey != w.lastEvent.PublicKey || !slices.Equal(e.Handshakes, w.lastEvent.Handshakes) {
+		w.lastEvent = e
+		n.emitEvent(e)
 	}
 }
 
@@ -165,7 +170,7 @@ func (n *Netns) TickWireGuard() {
 			for _, p := range l.wireGuard.peers {
 				n.keepAlive(l, p)
 			}
-			n.tellWireGuard(l.wireGuard)
+			n.emitWireGuardEvent(l.wireGuard)
 		}
 	})
 }
@@ -176,9 +181,10 @@ func (n *Netns) keepAlive(l *Link, p *wireGuardPeer) {
 	}
 }
 
-// seal takes a packet that the namespace routes to a WireGuard link.
+// seal wraps p, which was routed to the WireGuard link l, and sends it to the peer for its destination. It drops p if
+// there is no such peer, or if the peer has no endpoint.
 func (n *Netns) seal(l *Link, p *packet.Packet) {
-	peer := l.wireGuard.owner(p.Dst)
+	peer := l.wireGuard.peerFor(p.Dst)
 	if peer == nil || !peer.Endpoint.IsValid() {
 		n.drop("link "+l.name, "no WireGuard peer has "+p.Dst.String())
 		return
@@ -190,7 +196,8 @@ func (n *Netns) seal(l *Link, p *packet.Packet) {
 	n.sendSealed(l.wireGuard, peer.Endpoint, &packet.Sealed{To: peer.PublicKey, Packet: p})
 }
 
-// sendSealed sends a packet of WireGuard. Linux does not set DF, and fragments it if it must.
+// sendSealed sends s in a UDP packet to the endpoint to. Like Linux, it does not set DF, so the packet may be
+// fragmented.
 func (n *Netns) sendSealed(w *wireGuard, to netip.AddrPort, s *packet.Sealed) {
 	if !to.IsValid() {
 		return
@@ -202,10 +209,11 @@ func (n *Netns) sendSealed(w *wireGuard, to netip.AddrPort, s *packet.Sealed) {
 	if s.Packet != nil {
 		outer.Trace = s.Packet.Trace
 	}
-	n.later(n.newPkt(outer))
+	n.sendDeferred(n.newSKB(outer))
 }
 
-// unseal takes a packet for the port of a WireGuard link. It reports whether there is such a link.
+// unseal processes the UDP packet outer if a WireGuard link is up on its destination port, and reports whether there is
+// such a link. It answers handshakes, passes valid inner packets to IP input, and drops anything else.
 func (n *Netns) unseal(outer *packet.Packet) bool {
 	i := slices.IndexFunc(n.byIndex, func(l *Link) bool {
 		return l.wireGuard != nil && l.up && l.wireGuard.port == outer.DstPort
@@ -213,8 +221,10 @@ func (n *Netns) unseal(outer *packet.Packet) bool {
 	if i < 0 {
 		return false
 	}
-	l, s := n.byIndex[i], outer.Sealed
-	w, where := l.wireGuard, "link "+l.name
+	l := n.byIndex[i]
+	s := outer.Sealed
+	w := l.wireGuard
+	where := "link " + l.name
 	switch {
 	case s == nil:
 		n.drop(where, "no packet of WireGuard")
@@ -225,19 +235,20 @@ func (n *Netns) unseal(outer *packet.Packet) bool {
 	case s.Packet == nil:
 		if s.Handshake != packet.Initiation {
 			w.peer(s.From).handshake = n.now()
-			n.tellWireGuard(w)
+			n.emitWireGuardEvent(w)
 		}
 		if s.Handshake != packet.Confirmation {
 			next := &packet.Sealed{To: s.From, Handshake: s.Handshake + 1}
 			n.sendSealed(w, netip.AddrPortFrom(outer.Src, outer.SrcPort), next)
 		}
-	case w.owner(s.Packet.Src) != w.peer(s.From):
+	case w.peerFor(s.Packet.Src) != w.peer(s.From):
 		n.drop(where, fmt.Sprintf("the WireGuard peer may not send from %s", s.Packet.Src))
 	default:
 		n.step(where, "decrypted")
-		c := n.newPkt(s.Packet)
-		c.in, c.p.Decrypted = l, true
-		n.q.Add(func() { n.input(c) })
+		skb := n.newSKB(s.Packet)
+		skb.in = l
+		skb.p.Decrypted = true
+		n.q.Add(func() { n.input(skb) })
 	}
 	return true
 }

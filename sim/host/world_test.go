@@ -14,7 +14,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// world has a clock, a queue of packets, and namespaces that can make veths to each other.
+// world is the test fixture: a clock, a packet queue, and namespaces that can be connected by veths.
 type world struct {
 	t     *testing.T
 	now   time.Time
@@ -65,7 +65,7 @@ func (w *world) exec(n *Netns, cmd string) string {
 	return out
 }
 
-// advance lets time pass second by second, with what namespaces do by themselves.
+// advance moves the clock forward by d in steps of one second, and runs the timers of all namespaces at each step.
 func (w *world) advance(d time.Duration) {
 	for end := w.now.Add(d); w.now.Before(end); {
 		w.now = w.now.Add(time.Second)
@@ -136,8 +136,8 @@ func parseAny(text string) (datapath.Object, error) {
 	return host.Parse(kind, text)
 }
 
-// probe sends one packet and returns what the client got: "ok SOURCE>TO PAYLOAD" of the answer,
-// "rst", "icmp TYPE/CODE from A", or "drop".
+// probe sends one packet and describes the client's result: "ok from SOURCE PAYLOAD", "rst from SOURCE", "icmp
+// TYPE/CODE from SOURCE", "error TEXT" or "drop".
 func (w *world) probe(from *Netns, proto uint8, dst string, port uint16) string {
 	w.t.Helper()
 	return w.send(from, &packet.Packet{Dst: netip.MustParseAddr(dst), Proto: proto, DstPort: port})
@@ -158,9 +158,15 @@ func (w *world) send(from *Netns, p *packet.Packet) string {
 			p.TCPFlags = packet.SYN
 		}
 	case packet.ProtoICMP:
-		p.ICMPType, p.ICMPID, p.SrcPort, port = packet.ICMPEchoRequest, nextPort, 0, nextPort
+		p.ICMPType = packet.ICMPEchoRequest
+		p.ICMPID = nextPort
+		p.SrcPort = 0
+		port = nextPort
 	case packet.ProtoICMPv6:
-		p.ICMPType, p.ICMPID, p.SrcPort, port = packet.ICMPv6EchoRequest, nextPort, 0, nextPort
+		p.ICMPType = packet.ICMPv6EchoRequest
+		p.ICMPID = nextPort
+		p.SrcPort = 0
+		port = nextPort
 	}
 	got := "drop"
 	done, err := from.Bind(p.Proto, port, func(in *packet.Packet) {
@@ -183,14 +189,14 @@ func (w *world) send(from *Netns, p *packet.Packet) string {
 	return got
 }
 
-// saysSource is a handler whose answer names the source that it saw.
-func saysSource(in *packet.Packet) *packet.Packet {
+// replyWithAddresses is a Handler that replies with the source and destination of the request.
+func replyWithAddresses(in *packet.Packet) *packet.Packet {
 	return &packet.Packet{Payload: "src=" + in.Src.String() + " dst=" + in.Dst.String()}
 }
 
 func (n *Netns) serve() {
 	for _, p := range []uint8{packet.ProtoTCP, packet.ProtoUDP, packet.ProtoSCTP} {
-		n.Listen(p, 8080, saysSource)
+		n.Listen(p, 8080, replyWithAddresses)
 	}
 }
 
@@ -201,10 +207,10 @@ func want(t *testing.T, what, got, want string) {
 	}
 }
 
-// steps collects a trace.
-type steps struct{ s []string }
+// traceCollector collects a trace.
+type traceCollector struct{ s []string }
 
-func (s *steps) Step(x packet.TraceStep) {
+func (s *traceCollector) Step(x packet.TraceStep) {
 	line := x.Node + " " + x.Where + ": " + x.Text
 	if x.Drop {
 		line += " DROP"

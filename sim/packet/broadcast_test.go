@@ -6,8 +6,9 @@ import (
 	"towtank/sim/packet"
 )
 
-func TestBroadcastsOfManyAreNoLoop(t *testing.T) {
-	q, heard := &packet.Queue{Hosts: 100}, 0
+func TestManyBroadcastsAreNotALoop(t *testing.T) {
+	q := &packet.Queue{Hosts: 100}
+	heard := 0
 	q.Add(func() {
 		for range 2 * 100 * 100 {
 			q.Add(func() { heard++ })

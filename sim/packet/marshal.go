@@ -12,22 +12,28 @@ import (
 var be = binary.BigEndian
 
 const (
-	ethHeader  = 14
-	vlanHeader = 4
-	arpLength  = 28
-	ip4Header  = 20
-	ip6Header  = 40
-	fragHeader = 8
-	laterFrag  = 185 // offset of a fragment that is not the first, in units of 8 bytes: 1480 bytes
-	moreFrags  = 0x2000
-	dontFrag   = 0x4000
+	ethHeader       = 14
+	vlanHeader      = 4
+	arpLength       = 28
+	ip4Header       = 20
+	ip6Header       = 40
+	fragHeader      = 8
+	laterFragOffset = 185 // offset of a fragment that is not the first, in units of 8 bytes: 1480 bytes
+	moreFrags       = 0x2000
+	dontFrag        = 0x4000
 
-	fragmentHeader = 44 // what follows an IPv6 header, in a fragment
+	protoIPv6Fragment = 44 // the IPv6 Next Header value of a fragment header
 )
 
-// Marshal returns the frame as it is on a wire, with right lengths and checksums. Payload, Mark and Trace
-// are not on it: the receiver has them from elsewhere. A packet with Size set is filled up to it with zeros.
-// What Inner carries in a tunnel packet is not marshalled; that of an ICMP error is.
+// The values of Packet.Frag for fragments.
+const (
+	fragFirst = 1
+	fragLater = 3
+)
+
+// Marshal returns the frame in wire format, with correct lengths and checksums. It does not encode Payload, Mark or
+// Trace, which the receiver must obtain separately. If Size is set, the IP packet is padded with zeros to that size.
+// Inner is encoded for an ICMP error, but not for a tunnel packet.
 func Marshal(p *Packet) ([]byte, error) {
 	b := make([]byte, 0, 128)
 	b = append(append(b, p.EthDst[:]...), p.EthSrc[:]...)
@@ -61,7 +67,8 @@ func appendIP(b []byte, p *Packet) ([]byte, error) {
 	start := len(b)
 	head := ip4Header
 	if v6 {
-		if head = ip6Header; p.Frag != 0 {
+		head = ip6Header
+		if p.Frag != 0 {
 			head += fragHeader
 		}
 	}
@@ -73,7 +80,7 @@ func appendIP(b []byte, p *Packet) ([]byte, error) {
 	if n := start + p.Size - len(b); p.Size > 0 && n > 0 {
 		b = append(b, make([]byte, n)...)
 	}
-	if p.Frag != 3 {
+	if p.Frag != fragLater {
 		if err := checksumL4(b[start+head:], p); err != nil {
 			return nil, err
 		}
@@ -88,42 +95,47 @@ func appendIP(b []byte, p *Packet) ([]byte, error) {
 }
 
 func putIPv4(h []byte, p *Packet) {
-	h[0], h[1] = 0x45, p.TOS
+	h[0] = 0x45
+	h[1] = p.TOS
 	be.PutUint16(h[2:], uint16(len(h)))
 	var frag uint16
 	switch {
-	case p.Frag == 1:
+	case p.Frag == fragFirst:
 		frag = moreFrags
-	case p.Frag == 3:
-		frag = laterFrag
+	case p.Frag == fragLater:
+		frag = laterFragOffset
 	case p.DF:
 		frag = dontFrag
 	}
 	be.PutUint16(h[6:], frag)
-	h[8], h[9] = p.TTL, p.Proto
+	h[8] = p.TTL
+	h[9] = p.Proto
 	copy(h[12:], p.Src.AsSlice())
 	copy(h[16:], p.Dst.AsSlice())
 	be.PutUint16(h[10:], checksum.Sum(0).Add(h[:ip4Header]).Fold())
 }
 
 func putIPv6(h []byte, p *Packet) {
-	h[0], h[1] = 0x60|p.TOS>>4, p.TOS<<4
+	h[0] = 0x60 | p.TOS>>4
+	h[1] = p.TOS << 4
 	be.PutUint16(h[4:], uint16(len(h)-ip6Header))
-	h[6], h[7] = p.Proto, p.TTL
+	h[6] = p.Proto
+	h[7] = p.TTL
 	copy(h[8:], p.Src.AsSlice())
 	copy(h[24:], p.Dst.AsSlice())
 	if p.Frag != 0 {
-		h[6], h[ip6Header] = fragmentHeader, p.Proto
+		h[6] = protoIPv6Fragment
+		h[ip6Header] = p.Proto
 		off := uint16(1)
-		if p.Frag == 3 {
-			off = laterFrag << 3
+		if p.Frag == fragLater {
+			off = laterFragOffset << 3
 		}
 		be.PutUint16(h[ip6Header+2:], off)
 	}
 }
 
 func appendL4(b []byte, p *Packet) ([]byte, error) {
-	if p.Frag == 3 {
+	if p.Frag == fragLater {
 		return append(b, 0, 0, 0, 0, 0, 0, 0, 0), nil
 	}
 	switch p.Proto {
@@ -149,7 +161,7 @@ func appendICMP(b []byte, p *Packet) ([]byte, error) {
 	b = append(b, p.ICMPType, p.ICMPCode, 0, 0)
 	switch {
 	case p.IsICMPError() && p.Inner != nil:
-		return appendIP(be.AppendUint32(b, uint32(p.PathMTU)), p.Inner) // of ICMP the last 16 bits
+		return appendIP(be.AppendUint32(b, uint32(p.PathMTU)), p.Inner) // ICMPv4 uses only the low 16 bits
 	case p.Proto == ProtoICMPv6 && (p.ICMPType == ICMPv6NeighSolicit || p.ICMPType == ICMPv6NeighAdvert):
 		if !p.NDTarget.Is6() {
 			return nil, fmt.Errorf("packet %s: no target address", p)
@@ -166,7 +178,7 @@ func appendICMP(b []byte, p *Packet) ([]byte, error) {
 	return be.AppendUint16(be.AppendUint16(b, p.ICMPID), p.ICMPSeq), nil
 }
 
-// checksumL4 sets length and checksum of the part after the IP header.
+// checksumL4 fills in the checksum of l4, the transport part of p, and also the length field for UDP.
 func checksumL4(l4 []byte, p *Packet) error {
 	at := 0
 	switch p.Proto {
@@ -195,7 +207,8 @@ func checksumL4(l4 []byte, p *Packet) error {
 	return nil
 }
 
-// Unmarshal reads a frame. rest is what stands after its end (padding). Size is the length of an IP packet.
+// Unmarshal parses the Ethernet frame in b. rest holds any bytes after the end of the packet, such as padding. For an
+// IP packet, p.Size is set to the length in its header.
 func Unmarshal(b []byte) (p *Packet, rest []byte, err error) {
 	if len(b) < ethHeader {
 		return nil, nil, fmt.Errorf("a frame of %d bytes has no Ethernet header", len(b))
@@ -207,7 +220,9 @@ func Unmarshal(b []byte) (p *Packet, rest []byte, err error) {
 			return nil, nil, fmt.Errorf("the frame ends in its VLAN tag")
 		}
 		tci := be.Uint16(b)
-		p.VLAN, p.VLANPriority, p.EthType = 0x1000|tci&0xfff, uint8(tci>>13), be.Uint16(b[2:])
+		p.VLAN = 0x1000 | tci&0xfff
+		p.VLANPriority = uint8(tci >> 13)
+		p.EthType = be.Uint16(b[2:])
 		b = b[vlanHeader:]
 	}
 	switch p.EthType {
@@ -215,7 +230,9 @@ func Unmarshal(b []byte) (p *Packet, rest []byte, err error) {
 		if len(b) < arpLength {
 			return nil, nil, fmt.Errorf("ARP of %d bytes, want %d", len(b), arpLength)
 		}
-		p.ARPOp, p.ARPSHA, p.ARPTHA = be.Uint16(b[6:]), MAC(b[8:14]), MAC(b[18:24])
+		p.ARPOp = be.Uint16(b[6:])
+		p.ARPSHA = MAC(b[8:14])
+		p.ARPTHA = MAC(b[18:24])
 		p.ARPSPA, p.ARPTPA = netip.AddrFrom4([4]byte(b[14:18])), netip.AddrFrom4([4]byte(b[24:28]))
 		return p, b[arpLength:], nil
 	case EthIPv4, EthIPv6:
@@ -238,8 +255,11 @@ func (p *Packet) unmarshalIP(b []byte) (int, error) {
 		if head < ip4Header || n < head || head > len(b) {
 			return 0, fmt.Errorf("IPv4 header of %d bytes in a packet of %d, %d are there", head, n, len(b))
 		}
-		p.Size, n = n, min(n, len(b))
-		p.TOS, p.TTL, p.Proto = b[1], b[8], b[9]
+		p.Size = n
+		n = min(n, len(b))
+		p.TOS = b[1]
+		p.TTL = b[8]
+		p.Proto = b[9]
 		p.Src, p.Dst = netip.AddrFrom4([4]byte(b[12:16])), netip.AddrFrom4([4]byte(b[16:20]))
 		frag := be.Uint16(b[6:])
 		p.DF = frag&dontFrag != 0
@@ -250,11 +270,14 @@ func (p *Packet) unmarshalIP(b []byte) (int, error) {
 		return 0, fmt.Errorf("no IPv6 header in %d bytes", len(b))
 	}
 	n := ip6Header + int(be.Uint16(b[4:]))
-	p.Size, n = n, min(n, len(b))
-	p.TOS, p.Proto, p.TTL = b[0]<<4|b[1]>>4, b[6], b[7]
+	p.Size = n
+	n = min(n, len(b))
+	p.TOS = b[0]<<4 | b[1]>>4
+	p.Proto = b[6]
+	p.TTL = b[7]
 	p.Src, p.Dst = netip.AddrFrom16([16]byte(b[8:24])), netip.AddrFrom16([16]byte(b[24:40]))
 	l4 := b[ip6Header:n]
-	if p.Proto == fragmentHeader {
+	if p.Proto == protoIPv6Fragment {
 		if len(l4) < fragHeader {
 			return 0, fmt.Errorf("the packet ends in its fragment header")
 		}
@@ -269,15 +292,16 @@ func (p *Packet) unmarshalIP(b []byte) (int, error) {
 func (p *Packet) setFrag(later, more bool) {
 	switch {
 	case later:
-		p.Frag = 3
+		p.Frag = fragLater
 	case more:
-		p.Frag = 1
+		p.Frag = fragFirst
 	}
 }
 
-// unmarshalL4 reads what follows the IP header. In an ICMP error the packet inside may be cut after 8 bytes.
+// unmarshalL4 parses the transport header in b. It needs only 8 bytes, because an ICMP error may truncate the quoted
+// packet there.
 func (p *Packet) unmarshalL4(b []byte) error {
-	if p.Frag == 3 {
+	if p.Frag == fragLater {
 		return nil
 	}
 	short := func(n int) error {
@@ -292,14 +316,16 @@ func (p *Packet) unmarshalL4(b []byte) error {
 		if p.Proto == ProtoTCP {
 			p.Seq = be.Uint32(b[4:])
 			if len(b) >= 14 {
-				p.Ack, p.TCPFlags = be.Uint32(b[8:]), b[13]
+				p.Ack = be.Uint32(b[8:])
+				p.TCPFlags = b[13]
 			}
 		}
 	case ProtoICMP, ProtoICMPv6:
 		if len(b) < 8 {
 			return short(8)
 		}
-		p.ICMPType, p.ICMPCode = b[0], b[1]
+		p.ICMPType = b[0]
+		p.ICMPCode = b[1]
 		return p.unmarshalICMP(b[4:])
 	}
 	return nil
@@ -339,18 +365,23 @@ func MarshalUDP(p *Packet, data []byte) ([]byte, error) { return MarshalData(p, 
 // MarshalData returns the frame of a UDP or TCP packet that carries data.
 func MarshalData(p *Packet, data []byte) ([]byte, error) {
 	q := *p
-	q.Size, q.MaxFragment, q.Inner = 0, 0, nil
+	q.Size = 0
+	q.MaxFragment = 0
+	q.Inner = nil
 	q.Size = q.Length() + len(data)
 	b, err := Marshal(&q)
 	if err != nil {
 		return nil, err
 	}
-	header, sum := udpHeader, 6
+	header := udpHeader
+	sum := 6
 	if p.Proto == ProtoTCP {
-		header, sum = tcpHeader, 16
+		header = tcpHeader
+		sum = 16
 	}
 	l4 := b[len(b)-header-len(data):]
 	copy(l4[header:], data)
-	l4[sum], l4[sum+1] = 0, 0
+	l4[sum] = 0
+	l4[sum+1] = 0
 	return b, checksumL4(l4, &q)
 }

@@ -14,7 +14,7 @@ const (
 	tcpUnacknowledged Timeout = prefix + "tcp_timeout_unacknowledged"
 )
 
-// state is one for both ends, as they look from the middle.
+// state is conntrack's state of a TCP connection. A single state covers both ends, as seen from between them.
 type state uint8
 
 const (
@@ -29,14 +29,14 @@ const (
 	timeWait  // its ACK
 	closed    // an RST
 
-	// What else a segment may lead to.
+	// The remaining values are not states, but other results of state.next.
 	invalid
-	ignored // it passes, and changes nothing: perhaps conntrack has missed something
+	ignored // the segment passes without a state change, as conntrack may have missed a packet
 )
 
 var states = [...]struct {
-	name  string
-	lives Timeout
+	name    string
+	timeout Timeout
 }{
 	none: {"NONE", tcpSynSent}, synSent: {"SYN_SENT", tcpSynSent}, synSent2: {"SYN_SENT2", tcpSynSent},
 	synRecv: {"SYN_RECV", tcpSynRecv}, established: {"ESTABLISHED", tcpEstablished}, finWait: {"FIN_WAIT", tcpFinWait},
@@ -44,11 +44,11 @@ var states = [...]struct {
 	closed: {"CLOSE", tcpClose},
 }
 
-// segment is what the flags of a packet amount to.
+// segment classifies a TCP packet by its flags.
 type segment uint8
 
 const (
-	nonsense segment = iota
+	badFlags segment = iota
 	syn
 	synAck
 	ack
@@ -69,16 +69,17 @@ func segmentOf(flags uint8) segment {
 	case packet.RST, packet.RST | packet.ACK:
 		return rst
 	}
-	return nonsense
+	return badFlags
 }
 
-// next returns what a segment leads to.
-func (s state) next(g segment, reply bool) state {
+// next returns the state that follows s after the segment seg, or else invalid or ignored. reply is set if seg travels
+// in the reply direction.
+func (s state) next(seg segment, reply bool) state {
 	opening := s == synSent || s == synSent2
 	switch {
-	case g == rst:
+	case seg == rst:
 		return closed
-	case g == syn:
+	case seg == syn:
 		switch {
 		case s == synSent2, s == synSent && reply:
 			return synSent2
@@ -87,14 +88,14 @@ func (s state) next(g segment, reply bool) state {
 		case !reply:
 			return ignored
 		}
-	case g == synAck:
+	case seg == synAck:
 		switch {
 		case s == synSent2, s == synSent && reply, s == synRecv && !reply:
 			return synRecv
 		case reply:
 			return ignored
 		}
-	case g == fin && !opening:
+	case seg == fin && !opening:
 		switch s {
 		case synRecv, established:
 			return finWait
@@ -102,9 +103,9 @@ func (s state) next(g segment, reply bool) state {
 			return lastAck
 		}
 		return s
-	case g == ack && opening && reply:
+	case seg == ack && opening && reply:
 		return ignored
-	case g == ack && !opening:
+	case seg == ack && !opening:
 		switch {
 		case s == none, s == synRecv && !reply:
 			return established
@@ -121,19 +122,20 @@ func (s state) next(g segment, reply bool) state {
 type tcp struct {
 	state state
 	// last is the last segment that was not invalid.
-	last      segment
-	lastReply bool
-	closing   bool // there was a FIN
-	both      bool // both ends have sent a SYN
-	// challenged is set after a SYN in LAST_ACK: the ACK that answers it is not that of the FIN (RFC 5961).
+	last             segment
+	lastReply        bool
+	closing          bool // a FIN has been seen
+	simultaneousOpen bool // both ends have sent a SYN
+	// challenged is set after a SYN in LAST_ACK. The next ACK is then a challenge ACK (RFC 5961), and does not
+	// acknowledge the FIN.
 	challenged bool
 }
 
-func (t *tcp) update(g segment, reply, replied bool) (Verdict, Timeout) {
-	was, next := t.state, t.state.next(g, reply)
+func (t *tcp) update(seg segment, reply, replied bool) (Verdict, Timeout) {
+	prev, next := t.state, t.state.next(seg, reply)
 	answersSyn := t.last == syn && t.lastReply != reply
-	if next == synSent && was >= timeWait {
-		if t.closing || t.last == rst && t.lastReply == reply {
+	if next == synSent && prev >= timeWait {
+		if t.closing || (t.last == rst && t.lastReply == reply) {
 			return Reopens, ""
 		}
 		next = ignored
@@ -141,30 +143,36 @@ func (t *tcp) update(g segment, reply, replied bool) (Verdict, Timeout) {
 	switch {
 	case next == invalid:
 		return Invalid, ""
-	case next == ignored && g == synAck && answersSyn: // the ends have begun anew
-		next, t.closing, t.challenged = synRecv, false, false
+	case next == ignored && seg == synAck && answersSyn: // the ends have started a new connection
+		next = synRecv
+		t.closing = false
+		t.challenged = false
 	case next == ignored:
-		t.last, t.lastReply = g, reply
-		if g == syn && !reply {
-			t.challenged = was == lastAck
+		t.last = seg
+		t.lastReply = reply
+		if seg == syn && !reply {
+			t.challenged = prev == lastAck
 		}
 		return Belongs, ""
-	case next == timeWait && was == lastAck && answersSyn && t.challenged:
+	case next == timeWait && prev == lastAck && answersSyn && t.challenged:
 		t.challenged = false
 		return Belongs, ""
-	case next == synRecv && g == ack && t.both:
+	case next == synRecv && seg == ack && t.simultaneousOpen:
 		next = established
 	}
-	t.state, t.last, t.lastReply = next, g, reply
-	t.closing, t.both = t.closing || next == finWait, t.both || next == synSent2
+	t.state = next
+	t.last = seg
+	t.lastReply = reply
+	t.closing = t.closing || next == finWait
+	t.simultaneousOpen = t.simultaneousOpen || next == synSent2
 	switch {
 	case replied:
-	case g == rst:
+	case seg == rst:
 		return Refuses, ""
-	case g == syn && was == synSent: // sending it again does not keep the entry
+	case seg == syn && prev == synSent: // a retransmitted SYN does not refresh the entry
 		return Belongs, ""
 	case next == established:
 		return Belongs, tcpUnacknowledged
 	}
-	return Belongs, states[next].lives
+	return Belongs, states[next].timeout
 }

@@ -11,13 +11,13 @@ import (
 	"towtank/datapath/host"
 )
 
-// recentLists are the lists of -m recent by name, each with its oldest entry first. A list is replaced, never changed,
-// so that a peek can keep the old one.
-type recentLists map[string][]sighting
+// recentLists holds the address lists of the iptables match -m recent, by list name and with the oldest entry first. A
+// list is replaced rather than modified, so that a peek can keep the old version.
+type recentLists map[string][]recentEntry
 
-type sighting struct {
-	source netip.Addr
-	at     time.Time
+type recentEntry struct {
+	source   netip.Addr
+	lastSeen time.Time
 }
 
 // maxRecent is how many addresses a list holds: the default of xt_recent's parameter ip_list_tot.
@@ -25,9 +25,9 @@ const maxRecent = 100
 
 func (n *Netns) matchRecent(m host.MatchRecent, source netip.Addr) bool {
 	list := n.recent[m.Name]
-	i := slices.IndexFunc(list, func(s sighting) bool { return s.source == source })
+	i := slices.IndexFunc(list, func(s recentEntry) bool { return s.source == source })
 	if !m.Set {
-		return i >= 0 && (m.Seconds == 0 || n.now().Sub(list[i].at) <= time.Duration(m.Seconds)*time.Second)
+		return i >= 0 && (m.Seconds == 0 || n.now().Sub(list[i].lastSeen) <= time.Duration(m.Seconds)*time.Second)
 	}
 	list = slices.Clone(list)
 	if i >= 0 {
@@ -38,19 +38,19 @@ func (n *Netns) matchRecent(m host.MatchRecent, source netip.Addr) bool {
 	if n.peek != nil && n.peek.recent == nil {
 		n.peek.recent = maps.Clone(n.recent)
 	}
-	n.recent[m.Name] = append(list, sighting{source, n.now()})
+	n.recent[m.Name] = append(list, recentEntry{source, n.now()})
 	return true
 }
 
-// dropUnusedLists deletes the lists that no rule names any more, as the kernel does.
-func (n *Netns) dropUnusedLists() {
+// dropUnusedRecentLists deletes the lists of -m recent that no rule refers to any more, as the kernel does.
+func (n *Netns) dropUnusedRecentLists() {
 	if len(n.recent) == 0 {
 		return
 	}
 	used := map[string]bool{}
 	for _, st := range n.ip {
-		for _, table := range slices.Sorted(maps.Keys(st.nf)) {
-			for _, c := range st.nf[table].ordered() {
+		for _, table := range slices.Sorted(maps.Keys(st.iptables)) {
+			for _, c := range st.iptables[table].ordered() {
 				for _, r := range c.rules {
 					for _, m := range r.spec.Matches {
 						if recent, ok := m.(host.MatchRecent); ok {
@@ -61,14 +61,16 @@ func (n *Netns) dropUnusedLists() {
 			}
 		}
 	}
-	maps.DeleteFunc(n.recent, func(name string, _ []sighting) bool { return !used[name] })
+	maps.DeleteFunc(n.recent, func(name string, _ []recentEntry) bool { return !used[name] })
 }
 
-// Reseed makes the random choices of -m statistic, and random ports, depend on a seed.
+// Reseed replaces the namespace's random generator by one with the given seed. The generator decides -m statistic
+// matches, and random ports and MAC addresses.
 func (n *Netns) Reseed(seed uint64) { n.rand = rand.New(rand.NewPCG(seed, 0)) }
 
-// chance returns the random numbers for a packet. A peek has its own, so that it does not change later choices.
-func (n *Netns) chance() *rand.Rand {
+// packetRand returns the random generator for decisions about packets. During a peek it returns a separate generator,
+// so that the peek does not affect later decisions.
+func (n *Netns) packetRand() *rand.Rand {
 	if n.peek == nil {
 		return n.rand
 	}
@@ -81,7 +83,7 @@ func (n *Netns) chance() *rand.Rand {
 // AddCounter creates an nfacct counter, so that rules can name it. The model does not count packets.
 func (n *Netns) AddCounter(name string) { n.counters[name] = true }
 
-// DeleteConntrack deletes entries that DumpConntrack has returned, and returns how many still existed.
+// DeleteConntrack deletes the given entries, as returned by DumpConntrack, and returns how many of them still existed.
 func (n *Netns) DeleteConntrack(entries []datapath.ConntrackEntry) int {
 	count := 0
 	for _, c := range n.ct.live(n.now()) {
