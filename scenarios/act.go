@@ -34,8 +34,10 @@ func (r *Runner) act(st lang.Step, s *Step) error {
 		if err != nil {
 			return asCall(err)
 		}
-		if text = strings.TrimRight(text, "\n"); text != "" {
-			s.Outcome, s.Detail = Info, text
+		text = strings.TrimRight(text, "\n")
+		if text != "" {
+			s.Outcome = Info
+			s.Detail = text
 		}
 	}
 	return nil
@@ -97,7 +99,7 @@ func (r *Runner) resolveField(st lang.Step, v reflect.Value) error {
 func (r *Runner) nameOf(st lang.Step, ref lang.NodeRef) (string, error) {
 	_, side := st.(lang.Partition)
 	_, end := st.(lang.Loss)
-	if ref.IsZero() || ref.Name == lang.AllNodes || ref.Name == lang.NoNode || !ref.Owner.IsValid() && (side || end) {
+	if ref.IsZero() || ref.Name == lang.AllNodes || ref.Name == lang.NoNode || (!ref.Owner.IsValid() && (side || end)) {
 		return ref.Name, nil // the network has other machines, too
 	}
 	n, err := r.node(ref)
@@ -236,7 +238,7 @@ func (r *Runner) cni(in *lang.Instance, t lang.CNI, s *Step) error {
 	}
 	err := r.act(t, s)
 	var refused *boundary.CNIError
-	if err != nil && !errors.As(err, &refused) || t.Expect == nil {
+	if (err != nil && !errors.As(err, &refused)) || t.Expect == nil {
 		return err
 	}
 	s.Want = map[string]string{"expect": t.Expect.String()}

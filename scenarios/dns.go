@@ -92,9 +92,14 @@ func (r *Runner) setName(st lang.DNS, s *Step) error {
 var madeUp4, madeUp6 = netip.MustParsePrefix("198.18.0.0/15"), netip.MustParsePrefix("2001:2::/48")
 
 func madeUp(n int) []netip.Addr {
-	v4, v6 := madeUp4.Addr().As4(), madeUp6.Addr().As16()
-	v4[1], v4[2], v4[3] = v4[1]|byte(n>>16)&1, byte(n>>8), byte(n)
-	v6[13], v6[14], v6[15] = byte(n>>16), byte(n>>8), byte(n)
+	v4 := madeUp4.Addr().As4()
+	v6 := madeUp6.Addr().As16()
+	v4[1] = v4[1] | byte(n>>16)&1
+	v4[2] = byte(n >> 8)
+	v4[3] = byte(n)
+	v6[13] = byte(n >> 16)
+	v6[14] = byte(n >> 8)
+	v6[15] = byte(n)
 	return []netip.Addr{netip.AddrFrom4(v4), netip.AddrFrom16(v6)}
 }
 
@@ -208,16 +213,25 @@ func (r *Runner) exchange(st lang.Lookup, v6, tcp bool) (x dns.Exchange, err err
 func (r *Runner) lookUpTarget(st lang.Step, s *Step) (goOn bool, err error) {
 	var from lang.Address
 	var to lang.Target
-	name, expects := "", true
+	name := ""
+	expects := true
 	switch st := st.(type) {
 	case lang.Probe:
-		from, to, name, expects = st.From, st.To, st.As, st.Expect != nil
+		from = st.From
+		to = st.To
+		name = st.As
+		expects = st.Expect != nil
 	case lang.Open:
-		from, to, name = st.From, st.To, st.Name
+		from = st.From
+		to = st.To
+		name = st.Name
 	case lang.Stream:
-		from, to, name = st.From, st.To, st.Name
+		from = st.From
+		to = st.To
+		name = st.Name
 	case lang.Trace:
-		from, to = st.From, st.To
+		from = st.From
+		to = st.To
 	}
 	if !r.isDomain(to.Address) {
 		return true, nil

@@ -67,7 +67,8 @@ func (r *Runner) judgeBranches(s *Step, p lang.Probe, f Flow, b branches) bool {
 		if why == "" {
 			continue
 		}
-		if failed = append(failed, branch); len(failed) == 1 {
+		failed = append(failed, branch)
+		if len(failed) == 1 {
 			first = why
 		}
 	}
@@ -80,7 +81,8 @@ func (r *Runner) judgeBranches(s *Step, p lang.Probe, f Flow, b branches) bool {
 	}
 	res, way := r.retrace(b, failed[0])
 	verdicts := s.Got.Verdicts
-	s.Got, s.Trace = gotOf([]sim.Result{res}), way
+	s.Got = gotOf([]sim.Result{res})
+	s.Trace = way
 	s.Got.Verdicts = verdicts
 	s.Outcome = Fail
 	s.Detail = fmt.Sprintf("at endpoint %s: %s (%d of %d endpoints fail the expectation)", r.endpointOf(failed[0]),

@@ -94,7 +94,8 @@ func run(t *testing.T, f *lang.File, opts scenarios.Options, into *corpus) {
 	var obs scenarios.Observer = &report.Text{W: &b, Max: 5}
 	if into != nil {
 		c := &collector{Observer: obs, corpus: into}
-		opts.Hook, obs = func(w *sim.World) { c.world = w }, c
+		opts.Hook = func(w *sim.World) { c.world = w }
+		obs = c
 	}
 	if end, err := scenarios.Run(f, opts, obs); err != nil || end.Outcome == scenarios.Fail {
 		t.Errorf("%s%v", b.String(), err)

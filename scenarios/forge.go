@@ -43,7 +43,7 @@ func (r *Runner) forge(t lang.Forge, s *Step) error {
 	if err != nil {
 		return r.soft(s, err)
 	}
-	v6 := t.Family == "v6" || t.Family == "" && !pod.Addr(false).IsValid()
+	v6 := t.Family == "v6" || (t.Family == "" && !pod.Addr(false).IsValid())
 	if !pod.Addr(v6).IsValid() {
 		if t.Expect != nil { // a packet that was never sent must not pass as dropped
 			s.fail("%s has no address of that family", key)
@@ -60,7 +60,8 @@ func (r *Runner) forge(t lang.Forge, s *Step) error {
 		got.Verdict = sim.OK
 	}
 	s.Got = gotOf([]sim.Result{got})
-	s.Got.Sent, s.Got.Lost = 0, 0
+	s.Got.Sent = 0
+	s.Got.Lost = 0
 	if t.Expect == nil {
 		return nil
 	}

@@ -29,7 +29,9 @@ func (r *Runner) inject(st lang.Step, s *Step) error {
 		got = sim.OK
 	}
 	s.Got = gotOf([]sim.Result{res.Result})
-	s.Got.Verdict, s.Got.Sent, s.Got.Lost = string(got), 0, 0
+	s.Got.Verdict = string(got)
+	s.Got.Sent = 0
+	s.Got.Lost = 0
 	if len(res.Changed) > 0 {
 		s.Got.Note = "changed " + strings.Join(res.Changed, "; ")
 	}

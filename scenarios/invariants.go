@@ -28,7 +28,8 @@ func (r *Runner) report(results []check.Result) {
 			}
 			r.reported[failure] = true
 			r.failed++
-			if told[c.ID]++; told[c.ID] > maxInvariantReports {
+			told[c.ID]++
+			if told[c.ID] > maxInvariantReports {
 				continue
 			}
 		}

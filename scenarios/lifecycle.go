@@ -65,7 +65,7 @@ func (r *Runner) checkAddresses(node string, ips []netip.Addr) error {
 }
 
 func (r *Runner) hasFamily(ip netip.Addr) bool {
-	return ip.Is4() && r.lopts.IPv4() || ip.Is6() && r.lopts.IPv6()
+	return (ip.Is4() && r.lopts.IPv4()) || (ip.Is6() && r.lopts.IPv6())
 }
 
 // checkJoin returns an error if a new node conflicts with one that the cluster has.

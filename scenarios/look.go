@@ -171,7 +171,7 @@ func (r *Runner) showEvents(about lang.ObjectRef, s *Step) error {
 	r.tank.API(func(k *kube.Cluster) { events = k.AllEvents() })
 	if about.Name != "" {
 		events = slices.DeleteFunc(events, func(e kube.RecordedEvent) bool {
-			return e.Name != about.Name || e.Namespace != "" && e.Namespace != about.Namespace
+			return e.Name != about.Name || (e.Namespace != "" && e.Namespace != about.Namespace)
 		})
 	}
 	s.Outcome = Info
@@ -346,7 +346,8 @@ func (r *Runner) expectEvent(t lang.ExpectEvent, s *Step) error {
 	want := "at least one"
 	bad := n == 0
 	if t.Count != nil {
-		want, bad = fmt.Sprint(*t.Count), n != *t.Count
+		want = fmt.Sprint(*t.Count)
+		bad = n != *t.Count
 	}
 	if bad {
 		s.fail("want %s Event %s, got %d (others: %s)", want, t.Reason, n, strings.Join(others, ", "))

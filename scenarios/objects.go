@@ -156,7 +156,7 @@ func checkAnswer(s *Step, want *lang.APIResult, err error) error {
 	if err != nil {
 		s.Got.Value = err.Error()
 	}
-	if want.Fail != (err != nil) || err != nil && !strings.Contains(err.Error(), want.Text) {
+	if want.Fail != (err != nil) || (err != nil && !strings.Contains(err.Error(), want.Text)) {
 		s.Outcome = Fail
 	}
 	return nil

@@ -39,7 +39,8 @@ func TestRulesSurviveOldIPTables(t *testing.T) {
 		`TOWTANK-POSTROUTING .* towtank-100 -j SNAT`)
 	for _, datapath := range []string{"userspace", "kernel"} {
 		t.Run(datapath, func(t *testing.T) {
-			g, k := NewWithT(t), tank.Start(t, tank.Nodes("n1", "n2"), tank.With("datapath="+datapath, "proxyAll=true"))
+			g := NewWithT(t)
+			k := tank.Start(t, tank.Nodes("n1", "n2"), tank.With("datapath="+datapath, "proxyAll=true"))
 			k.Do("external ext", "address n1 add 172.18.0.60", "address n1 add 172.18.0.61",
 				"pod default/a node=n1 app=a", "pod default/b node=n1 app=b", "pod default/c node=n1",
 				"pod default/far node=n2 app=b", "pod default/etcd node=n1 hostNetwork=true serve=2379/tcp,2379/udp",
@@ -69,7 +70,8 @@ func TestRulesSurviveOldIPTables(t *testing.T) {
 			})
 			rules = slices.CompactFunc(rules, slices.Equal) // units share rules
 			for _, m := range rules {
-				tool, rule := m[1], m[2]
+				tool := m[1]
+				rule := m[2]
 				saved := lostMatches.ReplaceAllString(rule, "")
 				if saved != rule && !harmless.MatchString(m[0]) {
 					t.Errorf("an old iptables turns\n\t%s into\n\t%s", rule, saved)

@@ -54,7 +54,8 @@ func (r *Runner) records(st lang.Step, s *Step) error {
 	lost := 0
 	err := r.each(t.Node, func(node string) error {
 		p, err := tank.Connections(node, seen.Query{})
-		all, lost = append(all, p.Records...), lost+int(p.Lost+p.LostDenied+p.Overwritten)
+		all = append(all, p.Records...)
+		lost = lost + int(p.Lost+p.LostDenied+p.Overwritten)
 		if err != nil || !t.Conntrack {
 			return err
 		}

@@ -110,7 +110,7 @@ func (r *Runner) meant(a lang.Address) lang.Address {
 
 // object returns an object as the API knows it: the Pod backend/NAME is the one that answered NAME.
 func (r *Runner) object(o lang.ObjectRef) (lang.ObjectRef, error) {
-	if o.Kind != "pod" || o.Namespace != "backend" || r.named[o.Name] == nil && r.cannot[o.Name] == "" {
+	if o.Kind != "pod" || o.Namespace != "backend" || (r.named[o.Name] == nil && r.cannot[o.Name] == "") {
 		return o, nil
 	}
 	key, err := r.podKey(lang.PodRef{Backend: o.Name})
@@ -118,10 +118,11 @@ func (r *Runner) object(o lang.ObjectRef) (lang.ObjectRef, error) {
 		return o, asCall(err)
 	}
 	ns, name, ok := strings.Cut(key, "/")
-	if !ok || ns == "node" && r.pod(key) == nil {
+	if !ok || (ns == "node" && r.pod(key) == nil) {
 		return o, callErrorf("%s is %s, which is not a Pod", o, key)
 	}
-	o.Namespace, o.Name = ns, name
+	o.Namespace = ns
+	o.Name = name
 	return o, nil
 }
 
@@ -351,7 +352,10 @@ func (r *Runner) flow(from lang.Address, to lang.Target, o lang.FlowOptions) (Fl
 	if err != nil {
 		return f, err
 	}
-	f.From, f.SPort, f.Size, f.DF = src, o.SPort, o.Size, o.DF
+	f.From = src
+	f.SPort = o.SPort
+	f.Size = o.Size
+	f.DF = o.DF
 	if !o.Next.IsZero() {
 		next, err := r.node(o.Next)
 		if err != nil {
@@ -397,7 +401,8 @@ func (r *Runner) flow(from lang.Address, to lang.Target, o lang.FlowOptions) (Fl
 			f.Proto = packet.ProtoICMPv6
 		}
 	case lang.ProtoHTTP:
-		f.Proto, f.HTTP = packet.ProtoTCP, true
+		f.Proto = packet.ProtoTCP
+		f.HTTP = true
 	}
 	return f, nil
 }

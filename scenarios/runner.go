@@ -160,7 +160,7 @@ func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 	}
 	r.lopts = file.Options(r.place)
 	r.lopts.Datapath = datapath
-	r.lopts.Dirty = r.lopts.Dirty || opts.Dirty && !file.Sets("dirty")
+	r.lopts.Dirty = r.lopts.Dirty || (opts.Dirty && !file.Sets("dirty"))
 	where := ""
 	if opts.Backend == "" {
 		r.opts.Backend = "sim"
@@ -192,11 +192,16 @@ func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 	err := r.run()
 	if r.tank != nil {
 		report := r.tank.Report()
-		end.Time, end.LogHash, end.FaultsUnused = r.tank.Now(), report.LogHash, report.FaultsUnused
+		end.Time = r.tank.Now()
+		end.LogHash = report.LogHash
+		end.FaultsUnused = report.FaultsUnused
 	}
-	end.Steps, end.Failed, end.Ended = r.steps, r.failed, r.ended
+	end.Steps = r.steps
+	end.Failed = r.failed
+	end.Ended = r.ended
 	end.Wall = time.Since(started)
-	end.Outcome, end.Err = Pass, err
+	end.Outcome = Pass
+	end.Err = err
 	if r.failed > 0 || err != nil {
 		end.Outcome = Fail
 	}

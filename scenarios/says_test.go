@@ -239,7 +239,7 @@ spec: {ports: [{name: u, port: 53, protocol: UDP}], selector: {app: web}}
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			got := said(c.text)
-			if c.want == "PASS" && !strings.HasPrefix(got, "PASS") || !strings.Contains(got, c.want) {
+			if (c.want == "PASS" && !strings.HasPrefix(got, "PASS")) || !strings.Contains(got, c.want) {
 				t.Errorf("%s\nwant %q; said:\n%s", c.text, c.want, got)
 			}
 		})

@@ -135,7 +135,8 @@ func (s simulator) node(name string) *sim.Node {
 func (s simulator) Nodes() []Machine {
 	var out []Machine
 	for _, n := range s.World.Nodes() {
-		m, gateways := machineOf(n.Name(), n.Transport), machineOf("", n.Gateway)
+		m := machineOf(n.Name(), n.Transport)
+		gateways := machineOf("", n.Gateway)
 		m.Gateways = gateways.Addrs
 		out = append(out, m)
 	}
@@ -270,7 +271,7 @@ func (s simulator) Writes(node string, match func(units []string) bool) (Writes,
 	w := Writes{Count: n.Writes(match), First: map[string][]string{}}
 	for _, e := range n.MarkedJournal() {
 		seam := effects.SeamOf(e.Class)
-		if len(w.First[seam]) == maxFirstWrites || match != nil && !match(e.Units) && !match(e.About) {
+		if len(w.First[seam]) == maxFirstWrites || (match != nil && !match(e.Units) && !match(e.About)) {
 			continue
 		}
 		text := e.Text

@@ -30,15 +30,19 @@ func TestKillSweep(t *testing.T) {
 
 func sweepAll(t *testing.T, f *lang.File, seed uint64) {
 	t.Helper()
-	bad, every, least := 0, 5, 20
+	bad := 0
+	every := 5
+	least := 20
 	if *seeds > 1 {
-		every, least = 1, 100
+		every = 1
+		least = 100
 	}
 	runs, err := scenarios.KillSweep(f, seed, every, func(s scenarios.Sweep) {
 		if len(s.Problems) == 0 {
 			return
 		}
-		if bad++; bad > 8 {
+		bad++
+		if bad > 8 {
 			t.Fail()
 			return
 		}

@@ -61,7 +61,7 @@ func (r *Runner) probe(st lang.Step, s *Step) error {
 	if len(ways.all) > 0 && r.judgeBranches(s, p, last, ways) {
 		return nil
 	}
-	if s.Outcome == Fail || p.Expect == nil && results[bad].Verdict != sim.OK && !r.opts.CheckProbes {
+	if s.Outcome == Fail || (p.Expect == nil && results[bad].Verdict != sim.OK && !r.opts.CheckProbes) {
 		r.explain(s, last, results[bad])
 		s.Why = r.why(p.From, p.To, p.Expect, last, results[bad], s.Trace)
 	}
@@ -85,7 +85,10 @@ func (r *Runner) skips(s *Step, name string, to lang.Address, f Flow) bool {
 	return true
 }
 
-func (s *Step) skip(why string) { s.Outcome, s.Detail = Skip, why }
+func (s *Step) skip(why string) {
+	s.Outcome = Skip
+	s.Detail = why
+}
 
 // soft turns an error of the moment (an address that is not there yet) into a failed step, and passes
 // on one of the call.
@@ -107,7 +110,8 @@ func (r *Runner) explain(s *Step, f Flow, failed sim.Result) {
 	for range alike {
 		f.SPort = 0
 		var got Got
-		if got, s.Trace = r.trace(f); fared(got) == fared(want) {
+		got, s.Trace = r.trace(f)
+		if fared(got) == fared(want) {
 			return
 		}
 	}
@@ -123,7 +127,9 @@ func (r *Runner) explain(s *Step, f Flow, failed sim.Result) {
 
 // fared says what became of a connection.
 func fared(g Got) string {
-	g.Note, g.Sent, g.Lost = "", 0, 0
+	g.Note = ""
+	g.Sent = 0
+	g.Lost = 0
 	return g.String()
 }
 
@@ -157,7 +163,11 @@ func gotOf(results []sim.Result) Got {
 		}
 	}
 	last := results[len(results)-1]
-	g.Verdict, g.Via, g.ReplyVia, g.HTTP, g.Note = string(last.Verdict), last.Via, last.ReplyVia, last.HTTP, last.Note
+	g.Verdict = string(last.Verdict)
+	g.Via = last.Via
+	g.ReplyVia = last.ReplyVia
+	g.HTTP = last.HTTP
+	g.Note = last.Note
 	g.Cause = last.Cause
 	if last.Source.IsValid() {
 		g.Source = last.Source.String()
@@ -166,7 +176,8 @@ func gotOf(results []sim.Result) Got {
 		g.To = last.To.String()
 	}
 	if len(results) == 1 {
-		g.Sent, g.Lost = 0, 0
+		g.Sent = 0
+		g.Lost = 0
 	}
 	return g
 }
@@ -182,13 +193,15 @@ func (r *Runner) judge(s *Step, e *lang.Expect, results []sim.Result) int {
 	s.Want = map[string]string{"expect": strings.TrimPrefix(lang.ExpectText(e), "expect ")}
 	if r.opts.Unseen != nil && (e.Via != nil || e.ReplyVia != nil) {
 		seen := *e
-		seen.Via, seen.ReplyVia = nil, nil
+		seen.Via = nil
+		seen.ReplyVia = nil
 		e = &seen
 		s.Detail = "by which node packets go is not seen here, and not compared"
 	}
 	if _, simulated := r.tank.(simulator); !simulated && e.Tunnel != "" {
 		seen := *e
-		seen.Verdict, seen.Tunnel = e.Want(), ""
+		seen.Verdict = e.Want()
+		seen.Tunnel = ""
 		e = &seen
 		s.Detail = "whether packets are encrypted is not seen here, and not compared"
 	}
@@ -448,7 +461,7 @@ func (r *Runner) send(c lang.Send, conn Conn, s *Step) error {
 	}
 	e := c.Expect
 	reset := conn.WasReset() || results[len(results)-1].Verdict == sim.Reject
-	if e != nil && (e.Verdict == lang.Reset || reset && e.Verdict.Allows(lang.Reset)) {
+	if e != nil && (e.Verdict == lang.Reset || (reset && e.Verdict.Allows(lang.Reset))) {
 		s.Got = gotOf(results)
 		s.Want = map[string]string{"expect": string(e.Verdict)}
 		if !reset {
@@ -493,7 +506,8 @@ func (r *Runner) streams(st lang.Step, s *Step) error {
 		delete(r.stream, c.Name)
 		r.streamEnd(c, x.Stop(), s)
 		if x, ok := x.(*explained); ok && s.Outcome == Fail && s.Got.Lost > 0 {
-			s.Why, s.Trace = x.loss.Why, x.loss.Way
+			s.Why = x.loss.Why
+			s.Trace = x.loss.Way
 		}
 	}
 	return nil
@@ -512,7 +526,8 @@ func (r *Runner) streamEnd(c lang.StreamStop, beats []sim.Result, s *Step) {
 	s.Got = Got{Sent: len(beats), Backends: map[string]int{}}
 	for _, b := range beats {
 		if b.Verdict != sim.OK {
-			if lost++; lost == 1 {
+			lost++
+			if lost == 1 {
 				first = b.At
 			}
 			last = b.At
@@ -522,7 +537,8 @@ func (r *Runner) streamEnd(c lang.StreamStop, beats []sim.Result, s *Step) {
 	}
 	s.Got.Lost = lost
 	if len(beats) > 0 && !slices.ContainsFunc(beats, func(b sim.Result) bool { return !b.Cause.Unsent() }) {
-		s.Got.Cause, s.Got.Note = beats[0].Cause, beats[0].Note
+		s.Got.Cause = beats[0].Cause
+		s.Got.Note = beats[0].Note
 	}
 	if len(beats) == 0 {
 		s.fail("the stream sent nothing")

@@ -35,7 +35,8 @@ func (r *Runner) why(from lang.Address, to lang.Target, e *lang.Expect, f Flow, 
 	if e != nil && x.Answered && e.Want() != "" && e.Want() != lang.OK {
 		x.Backend = res.Backend
 		if e.Want().Allows(lang.Drop) {
-			x.At, x.Seen = netip.AddrPortFrom(res.To, res.Port), res.Source
+			x.At = netip.AddrPortFrom(res.To, res.Port)
+			x.Seen = res.Source
 		}
 	}
 	if tank, ok := r.tank.(simulator); ok {
@@ -177,7 +178,7 @@ func endOf(trace []TraceLine) reason.End {
 func LastDrop(trace []TraceLine) TraceLine {
 	for i, l := range slices.Backward(trace) {
 		_, ignored := l.Event.(packet.OtherMAC)
-		if !l.Drop || ignored || i > 0 && oneOfMany(trace, trace[i-1]) {
+		if !l.Drop || ignored || (i > 0 && oneOfMany(trace, trace[i-1])) {
 			continue
 		}
 		// A flow that drops says in the line before what it matched.

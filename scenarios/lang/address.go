@@ -148,7 +148,8 @@ func parseAddress(s string) (Address, error) {
 	}
 	f, ok := form[parts[0]]
 	if !ok {
-		f.kind, f.parts = AddrPod, 2
+		f.kind = AddrPod
+		f.parts = 2
 	}
 	if len(parts) != f.parts {
 		return bad()
@@ -219,7 +220,7 @@ func parseEndpoint(s string) (Endpoint, error) {
 	addr, port := splitPort(s)
 	a, err := ParseAddress(addr)
 	e := Endpoint{Address: a}
-	if err == nil && (port != "" || strings.HasSuffix(s, ":") && addr != s) {
+	if err == nil && (port != "" || (strings.HasSuffix(s, ":") && addr != s)) {
 		e.Port, err = parsePort(port)
 	}
 	return e, err

@@ -25,7 +25,8 @@ type args struct {
 
 func newArgs(t tokens) *args {
 	a := &args{words: t.words, rest: t.rest, hasRest: t.hasRest}
-	if a.command = commandNamed(firstOf(t.words)); a.command != nil {
+	a.command = commandNamed(firstOf(t.words))
+	if a.command != nil {
 		a.pos = 1
 	}
 	return a
@@ -120,7 +121,7 @@ func keyOpValue(word string) (key, op, value string) {
 
 // takes reports whether the option can be written with this operator.
 func (p *part) takes(op string) bool {
-	return op == p.ops || op != "" && slices.Contains(strings.Fields(p.ops), op)
+	return op == p.ops || (op != "" && slices.Contains(strings.Fields(p.ops), op))
 }
 
 // options reads all words up to "expect", or up to the end, as options.
@@ -133,7 +134,7 @@ func (a *args) options(parts []part) {
 		key, op, value := keyOpValue(word)
 		first, _, _ := strings.Cut(key, "|")
 		i := slices.IndexFunc(parts, func(p part) bool {
-			return p.name == key && p.other == nil || p.joined && op == "" && p.name == first
+			return (p.name == key && p.other == nil) || (p.joined && op == "" && p.name == first)
 		})
 		var err error
 		switch {
@@ -216,7 +217,8 @@ func (p *part) usage() string {
 func optionsUsage(parts []part) string {
 	var words []string
 	for i := range parts {
-		w, last := parts[i].usage(), len(words)-1
+		w := parts[i].usage()
+		last := len(words) - 1
 		switch {
 		case parts[i].silent:
 		case parts[i].shown != "":

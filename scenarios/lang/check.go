@@ -83,7 +83,7 @@ func (c *checker) wellFormed(lines []Line, depth int) {
 		switch l.Step.(type) {
 		case BackendList, Option, Nodes:
 			_, option := l.Step.(Option) // each backend can have its own
-			if depth > 0 || len(l.Only)+len(l.Except) > 0 && !option {
+			if depth > 0 || (len(l.Only)+len(l.Except) > 0 && !option) {
 				c.errors.add(c.file.Name, l.Number,
 					"%s: concerns the whole file, so it cannot be in a loop or behind a prefix", Command(l.Step))
 			}
@@ -95,9 +95,15 @@ func (c *checker) wellFormed(lines []Line, depth int) {
 }
 
 func (c *checker) walk(instances []Instance, backend string) {
-	c.commands, c.nodes, c.domains = 0, nil, map[string]bool{}
-	c.externals, c.networks, c.options = map[string]bool{}, map[string]bool{}, map[string]bool{}
-	c.names, c.nets, c.namespaces = map[string]string{}, nil, map[string]bool{}
+	c.commands = 0
+	c.nodes = nil
+	c.domains = map[string]bool{}
+	c.externals = map[string]bool{}
+	c.networks = map[string]bool{}
+	c.options = map[string]bool{}
+	c.names = map[string]string{}
+	c.nets = nil
+	c.namespaces = map[string]bool{}
 	for i := range instances {
 		in := &instances[i]
 		if !in.RunsOn(backend) && backend != "" {

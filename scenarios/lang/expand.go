@@ -97,7 +97,8 @@ func (e *expander) lines(lines []Line, vars []Binding, backends []string) {
 		case l.Step != nil:
 			step := l.Step
 			if t, ok := step.(Template); ok {
-				if step = e.instantiate(l, t, vars); step == nil {
+				step = e.instantiate(l, t, vars)
+				if step == nil {
 					continue
 				}
 			}
@@ -157,5 +158,5 @@ func includes(list []string, backend string) bool {
 	if backend == SimKernel {
 		return slices.Contains(list, "sim") || slices.Contains(list, Kernel)
 	}
-	return slices.Contains(list, backend) || backend == "kernel" && slices.Contains(list, "netns")
+	return slices.Contains(list, backend) || (backend == "kernel" && slices.Contains(list, "netns"))
 }

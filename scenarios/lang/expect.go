@@ -183,7 +183,8 @@ func (x *syntax) expect(e **Expect, can ...string) {
 	if *e == nil {
 		return
 	}
-	key, verdict := (*e).needsAnswer(), (*e).Verdict
+	key := (*e).needsAnswer()
+	verdict := (*e).Verdict
 	x.refuse(key != "" && verdict != "" && !verdict.Allows(OK) && !strings.HasSuffix(key, "via="),
 		"expect %s and %s cannot both hold: nothing arrives", verdict, key)
 }
@@ -230,7 +231,7 @@ func (r CNIResult) String() string {
 func parseCNIResult(w string) (*CNIResult, error) {
 	name, code, hasCode := strings.Cut(w, "=")
 	r := &CNIResult{Fail: name == "error"}
-	if _, err := oneOf(name, "ok", "error"); err != nil || name == "ok" && hasCode {
+	if _, err := oneOf(name, "ok", "error"); err != nil || (name == "ok" && hasCode) {
 		return nil, fmt.Errorf("expect: found %q, allowed: ok, error, error=CODE", w)
 	}
 	if hasCode {
@@ -263,7 +264,7 @@ func (r APIResult) String() string {
 
 func parseAPIResult(w string) (*APIResult, error) {
 	name, text, hasText := strings.Cut(w, "=")
-	if _, err := oneOf(name, "ok", "error"); err != nil || hasText && (name == "ok" || text == "") {
+	if _, err := oneOf(name, "ok", "error"); err != nil || (hasText && (name == "ok" || text == "")) {
 		return nil, fmt.Errorf("expect: found %q, allowed: ok, error, error=TEXT", w)
 	}
 	return &APIResult{Fail: name == "error", Text: text}, nil
@@ -285,7 +286,8 @@ const maxCount = 1_000_000
 func parseBound(op, s string) (*Bound, error) {
 	b := &Bound{AtMost: op == "<="}
 	if rest, ok := strings.CutPrefix(s, "<="); ok && op == "=" {
-		b.AtMost, s = true, rest
+		b.AtMost = true
+		s = rest
 	}
 	var err error
 	b.N, err = parseInt(s, 0, maxCount)

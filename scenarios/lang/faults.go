@@ -218,7 +218,8 @@ func (s Fail) syntax(x *syntax) Step {
 	x.command("fail",
 		"lets skip operations succeed, then makes count of them fail. EFFECT: "+strings.Join(effects, ", "))
 	x.arg(agents(&s.Node))
-	if s.Clear = x.other(func() bool { return x.next() == "clear" }, s.Clear); s.Clear {
+	s.Clear = x.other(func() bool { return x.next() == "clear" }, s.Clear)
+	if s.Clear {
 		x.arg(literal("clear"))
 		return s
 	}

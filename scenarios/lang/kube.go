@@ -247,8 +247,8 @@ func checkContainer(s string) error {
 func checkContainerID(s string) error {
 	ok := s != "" && s != "none" && len(s) <= 128
 	for i, r := range s {
-		alnum := r >= '0' && r <= '9' || r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z'
-		ok = ok && (alnum || i > 0 && strings.ContainsRune("_.-", r))
+		alnum := (r >= '0' && r <= '9') || (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
+		ok = ok && (alnum || (i > 0 && strings.ContainsRune("_.-", r)))
 	}
 	if !ok {
 		return fmt.Errorf("found %q, allowed: a container id of letters, digits, _, . and -%s", s, variableHint(s))

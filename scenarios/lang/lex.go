@@ -34,7 +34,8 @@ func (l *lexer) next() (word string, ok bool, err error) {
 		case c == '"':
 			quoted = !quoted
 		case quoted && c == '\\':
-			if l.pos++; l.pos == len(l.text) || (l.text[l.pos] != '"' && l.text[l.pos] != '\\') {
+			l.pos++
+			if l.pos == len(l.text) || (l.text[l.pos] != '"' && l.text[l.pos] != '\\') {
 				return "", false, fmt.Errorf(`in %s: after \ in quotes only " or \ may follow`, l.text[start:])
 			}
 			b.WriteByte(l.text[l.pos])
@@ -95,7 +96,8 @@ func lex(l *lexer) (tokens, error) {
 	var t tokens
 	for {
 		if c := commandNamed(firstOf(t.words)); c != nil && c.restAfter > 0 && len(t.words) == c.restAfter {
-			t.rest, t.hasRest = l.rest(), true
+			t.rest = l.rest()
+			t.hasRest = true
 			return t, nil
 		}
 		w, ok, err := l.next()

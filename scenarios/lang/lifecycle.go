@@ -28,7 +28,7 @@ func (s NodeJoin) syntax(x *syntax) Step {
 // parsePodCIDRs reads one network, or one of each family.
 func parsePodCIDRs(w string) ([]netip.Prefix, error) {
 	list, err := splitList(w, parsePrefix)
-	if len(list) > 2 || len(list) == 2 && list[0].Addr().Is4() == list[1].Addr().Is4() {
+	if len(list) > 2 || (len(list) == 2 && list[0].Addr().Is4() == list[1].Addr().Is4()) {
 		return nil, fmt.Errorf("found %q, allowed: one network, or one of each family", w)
 	}
 	return list, err

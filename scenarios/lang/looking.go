@@ -113,7 +113,8 @@ func parseUnit(s string) (ObjectRef, error) {
 	if !ok {
 		return ObjectRef{}, fmt.Errorf("found %q, allowed: pod/NS/NAME, service/NS/NAME, egress/NAME, node/NAME", s)
 	}
-	if kind = strings.ToLower(kind); !slices.Contains(unitKinds, kind) {
+	kind = strings.ToLower(kind)
+	if !slices.Contains(unitKinds, kind) {
 		return ObjectRef{}, fmt.Errorf("unknown kind %q%s allowed: %s", kind, hint(kind, unitKinds),
 			strings.Join(unitKinds, ", "))
 	}

@@ -106,7 +106,7 @@ func (o *Options) parts() []part {
 	read := services.read
 	services.read = func(op, w string) error {
 		err := read(op, w)
-		if c := o.ServiceCIDRs; err == nil && (len(c) > 2 || len(c) == 2 && c[0].Addr().Is4() == c[1].Addr().Is4()) {
+		if c := o.ServiceCIDRs; err == nil && (len(c) > 2 || (len(c) == 2 && c[0].Addr().Is4() == c[1].Addr().Is4())) {
 			err = fmt.Errorf("found %q, allowed: one network, or one of each family", w)
 		}
 		return err

@@ -81,10 +81,11 @@ func (p *parser) failf(number int, format string, v ...any) {
 func (p *parser) block(loop *Loop, opened int, vars ...string) []Line {
 	var out []Line
 	for p.next < len(p.lines) {
-		text, number := strings.Trim(p.lines[p.next], " \t"), max(p.at, p.next+1)
+		text := strings.Trim(p.lines[p.next], " \t")
+		number := max(p.at, p.next+1)
 		p.next++
 		if i := strings.IndexFunc(text, func(r rune) bool {
-			return r < ' ' && r != '\t' || r == 0x7f || r == utf8.RuneError
+			return (r < ' ' && r != '\t') || r == 0x7f || r == utf8.RuneError
 		}); i >= 0 {
 			p.failf(number, "found a control character or a byte that is not UTF-8 at column %d", i+1)
 			continue
@@ -104,20 +105,26 @@ func (p *parser) block(loop *Loop, opened int, vars ...string) []Line {
 		if strings.HasPrefix(text, "--") {
 			// The lines that follow were meant as a manifest: an error for each of them would hide this one.
 			p.failf(number, "found %q, allowed before a file: -- NAME --, at the start of the line", shortened(text))
-			p.next, p.ended = len(p.lines), true
+			p.next = len(p.lines)
+			p.ended = true
 			break
 		}
 		if m := oneLineLoop.FindStringSubmatch(text); m != nil {
 			whole := *p
-			p.lines, p.next, p.at = []string{m[1], m[2], "}" + m[3]}, 0, number
+			p.lines = []string{m[1], m[2], "}" + m[3]}
+			p.next = 0
+			p.at = number
 			out = append(out, p.block(nil, 0, vars...)...)
-			p.lines, p.next, p.at = whole.lines, whole.next, whole.at
+			p.lines = whole.lines
+			p.next = whole.next
+			p.at = whole.at
 			continue
 		}
 		line := p.parseLine(number, text, vars)
 		if line.Loop != nil && len(vars) >= MaxLoopDepth {
 			p.failf(number, "for: loops nest at most %d deep", MaxLoopDepth)
-			p.next, p.ended = len(p.lines), true
+			p.next = len(p.lines)
+			p.ended = true
 			break
 		}
 		if line.Loop != nil {
@@ -243,7 +250,8 @@ func (p *parser) loop(number int, words []string, vars []string) *Loop {
 		if err1 != nil || err2 != nil || l.From > l.To || l.From < -maxCount || l.To > maxCount {
 			p.failf(number, "for %s: found %q, allowed: A..B with A not above B, both at most %d", l.Var, words[2],
 				maxCount)
-			l.From, l.To = 0, 0
+			l.From = 0
+			l.To = 0
 		}
 		return l
 	}

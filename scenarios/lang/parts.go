@@ -113,7 +113,8 @@ func flag(name string, v *bool) part {
 func choice(name string, v *string, words ...string) part {
 	p := field(name, strings.Join(words, "|"), v, func(w string) (string, error) { return oneOf(w, words...) }, itself)
 	if name == "" {
-		p.name, p.unnamed = p.value, true
+		p.name = p.value
+		p.unnamed = true
 	}
 	return p
 }
@@ -126,7 +127,8 @@ func either(name string, v *bool, first bool, words ...string) part {
 		return (w == words[0]) == first, err
 	}, func(set bool) string { return words[map[bool]int{first: 0, !first: 1}[set]] })
 	if name == "" {
-		p.name, p.unnamed = p.value, true
+		p.name = p.value
+		p.unnamed = true
 	}
 	return p
 }
@@ -369,7 +371,8 @@ func settings(shown string, list *[]KeyValue, known []part) []part {
 		}
 		parts[i].write = func(*printer, []part) {} // the first writes all
 	}
-	parts[0].shown, parts[0].silent = shown, false
+	parts[0].shown = shown
+	parts[0].silent = false
 	parts[0].write = func(out *printer, _ []part) {
 		for _, kv := range *list {
 			out.raw(quoteOption(kv.Key, "=", canonical(kv)))
@@ -400,7 +403,8 @@ func many[T any](x *syntax, list *[]T, separator string, one func(*T) part) {
 	for i := 0; x.in != nil && (i == 0 || x.in.left()); i++ {
 		between(i)
 		var v T
-		p, errs := one(&v), len(x.in.errs)
+		p := one(&v)
+		errs := len(x.in.errs)
 		x.arg(p)
 		if len(x.in.errs) == errs {
 			if seen[p.text()] {

@@ -159,7 +159,8 @@ func contradiction(fields []KeyValue) string {
 			strings.HasPrefix(f.Key, "icmpv6_")
 	})
 	for _, f := range fields {
-		e, p := uint64(0), uint64(0)
+		e := uint64(0)
+		p := uint64(0)
 		switch f.Key {
 		case "dl_type":
 			e, _ = strconv.ParseUint(f.Value, 0, 32)
@@ -171,7 +172,8 @@ func contradiction(fields []KeyValue) string {
 		default:
 			for _, l := range layers {
 				if strings.HasPrefix(f.Key, l.prefix) {
-					e, p = l.eth, l.proto
+					e = l.eth
+					p = l.proto
 					if l.prefix == "icmp_" && v6 {
 						e, p = 0x86dd, 58 // Open vSwitch prints icmp_type for ICMPv6, too
 					}
@@ -187,14 +189,16 @@ func contradiction(fields []KeyValue) string {
 				return fmt.Sprintf("found %s and %s, allowed: fields of one sort of packet (dl_type 0x%04x or 0x%04x)",
 					ethBy, text, eth, e)
 			}
-			eth, ethBy = e, text
+			eth = e
+			ethBy = text
 		}
 		if p != 0 {
 			if proto != 0 && proto != p {
 				return fmt.Sprintf("found %s and %s, allowed: fields of one protocol (%d or %d)", protoBy, text, proto,
 					p)
 			}
-			proto, protoBy = p, text
+			proto = p
+			protoBy = text
 		}
 	}
 	if ip != "" && eth != 0 && eth != 0x0800 && eth != 0x86dd {

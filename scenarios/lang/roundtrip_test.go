@@ -246,7 +246,8 @@ func TestOptions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	sim, netns := f.Options("sim"), f.Options("netns")
+	sim := f.Options("sim")
+	netns := f.Options("netns")
 	if sim.AuditEvery != 10*time.Second || netns.AuditEvery != 60*time.Second {
 		t.Errorf("auditEvery is %s in the simulator, %s on real nodes", sim.AuditEvery, netns.AuditEvery)
 	}

@@ -47,9 +47,11 @@ type fileSize struct{ bytes, variables, aliased int64 }
 
 // appliesTooMuch reports the step with which the scenario applies more than maxBytes.
 func (c *checker) appliesTooMuch(instances []Instance) bool {
-	sizes, total := map[string]*fileSize{}, int64(0)
+	sizes := map[string]*fileSize{}
+	total := int64(0)
 	for i := range instances {
-		in, name := &instances[i], ""
+		in := &instances[i]
+		name := ""
 		switch s := in.Step.(type) {
 		case Apply:
 			name = s.File
@@ -78,7 +80,8 @@ func (c *checker) appliedBytes(in *Instance, name string, sizes map[string]*file
 	size := sizes[name]
 	if size == nil {
 		var ok bool
-		if data, ok = c.file.Manifest(name); !ok && c.beside != nil {
+		data, ok = c.file.Manifest(name)
+		if !ok && c.beside != nil {
 			data, _ = c.beside(name) // the check of names reports an error
 		}
 		size = &fileSize{bytes: int64(len(data)), variables: int64(bytes.Count(data, []byte("$")))}

@@ -32,7 +32,8 @@ func (x *syntax) command(name, meaning string) {
 	case x.out != nil:
 		x.out.raw(name)
 	case x.about != nil:
-		x.about.name, x.about.meaning = name, meaning
+		x.about.name = name
+		x.about.meaning = meaning
 		x.usage.raw(name)
 	}
 }

@@ -63,7 +63,8 @@ func (s External) syntax(x *syntax) Step {
 			"it sends packets for addresses that do not answer ARP to the node next")
 	x.arg(hostName("NAME", "", &s.Name))
 	next := node("next", &s.Next, NoNode)
-	next.value, next.shown = "N|none", ""
+	next.value = "N|none"
+	next.shown = ""
 	x.options(
 		fields("ip", "A,…", ",", &s.IPs, parseAnyIPs),
 		hostName("net", "NET", &s.Net).checked(func(v *nameVisitor) { v.network(s.Net) }),
@@ -105,8 +106,10 @@ func keyChange(c *KeyChange, annotation bool) part {
 			if !annotation {
 				w = strings.TrimPrefix(w, "label:") // no label needs it here
 			}
-			if c.Key, c.Value, set = strings.Cut(w, "="); !set {
-				if c.Key, c.Remove = strings.CutSuffix(w, "-"); !c.Remove {
+			c.Key, c.Value, set = strings.Cut(w, "=")
+			if !set {
+				c.Key, c.Remove = strings.CutSuffix(w, "-")
+				if !c.Remove {
 					return fmt.Errorf("found %q, allowed: KEY=VALUE, KEY-", w)
 				}
 			}
@@ -158,7 +161,8 @@ func labelled(x *syntax, v *NodeRef) part {
 	p := node("node/N", v)
 	p.read = func(_, w string) error {
 		addr, err := ParseAddress(w)
-		if *v = addr.Node; err == nil && addr.Kind == AddrNode {
+		*v = addr.Node
+		if err == nil && addr.Kind == AddrNode {
 			return nil
 		}
 		meant := ""

@@ -256,7 +256,7 @@ func parseAnyIPs(s string) ([]netip.Addr, error) {
 // parseIPs reads A or A,B with one address of each family.
 func parseIPs(s string) ([]netip.Addr, error) {
 	out, err := parseAnyIPs(s)
-	if len(out) > 2 || len(out) == 2 && out[0].Is4() == out[1].Is4() {
+	if len(out) > 2 || (len(out) == 2 && out[0].Is4() == out[1].Is4()) {
 		return nil, fmt.Errorf("found %q, allowed: one address, or one of each family", s)
 	}
 	return out, err
@@ -352,7 +352,7 @@ func Exactly(n int) *Bound { return &Bound{N: n} }
 func AtMost(n int) *Bound { return &Bound{N: n, AtMost: true} }
 
 // Holds reports whether n is within the bound.
-func (b Bound) Holds(n int) bool { return n == b.N || b.AtMost && n < b.N }
+func (b Bound) Holds(n int) bool { return n == b.N || (b.AtMost && n < b.N) }
 
 // String returns N or <=N.
 func (b Bound) String() string {
