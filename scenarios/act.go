@@ -17,8 +17,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// act has the tank do a step: once for each node, if it is for all.
-func (r *Runner) act(st lang.Step, s *Step) error {
+// runOnTank has the tank do a step: once for each node, if it is for all.
+func (r *Runner) runOnTank(st lang.Step, s *Step) error {
 	if n, ok := st.(lang.Nodes); ok && r.opts.NewTank != nil && len(n.Names) > lang.MaxNodes {
 		return callErrorf("found %d nodes, allowed with backend %s: %d", len(n.Names), r.opts.Backend, lang.MaxNodes)
 	}
@@ -27,12 +27,12 @@ func (r *Runner) act(st lang.Step, s *Step) error {
 		return err
 	}
 	for _, st := range list {
-		if err := r.refuse(st); err != nil {
+		if err := r.validateStep(st); err != nil {
 			return err
 		}
 		text, err := r.tank.Do(st)
 		if err != nil {
-			return asCall(err)
+			return asInvalidStep(err)
 		}
 		text = strings.TrimRight(text, "\n")
 		if text != "" {
@@ -51,7 +51,7 @@ func (r *Runner) resolve(st lang.Step) ([]lang.Step, error) {
 	v.Set(reflect.ValueOf(st))
 	for i := range v.NumField() {
 		if err := r.resolveField(st, v.Field(i)); err != nil {
-			return nil, asCall(err)
+			return nil, asInvalidStep(err)
 		}
 	}
 	node := v.FieldByName("Node")
@@ -70,7 +70,7 @@ func (r *Runner) resolve(st lang.Step) ([]lang.Step, error) {
 func (r *Runner) resolveField(st lang.Step, v reflect.Value) error {
 	switch ref := v.Interface().(type) {
 	case lang.NodeRef:
-		name, err := r.nameOf(st, ref)
+		name, err := r.resolveNodeName(st, ref)
 		v.Set(reflect.ValueOf(lang.NodeRef{Name: name}))
 		return err
 	case lang.PodRef:
@@ -96,18 +96,18 @@ func (r *Runner) resolveField(st lang.Step, v reflect.Value) error {
 	return nil
 }
 
-func (r *Runner) nameOf(st lang.Step, ref lang.NodeRef) (string, error) {
-	_, side := st.(lang.Partition)
-	_, end := st.(lang.Loss)
-	if ref.IsZero() || ref.Name == lang.AllNodes || ref.Name == lang.NoNode || (!ref.Owner.IsValid() && (side || end)) {
+func (r *Runner) resolveNodeName(st lang.Step, ref lang.NodeRef) (string, error) {
+	_, isPartition := st.(lang.Partition)
+	_, isLoss := st.(lang.Loss)
+	if ref.IsZero() || ref.Name == lang.AllNodes || ref.Name == lang.NoNode || (!ref.Owner.IsValid() && (isPartition || isLoss)) {
 		return ref.Name, nil // the network has other machines, too
 	}
 	n, err := r.node(ref)
 	return n.Name, err
 }
 
-// refuse says what is wrong with a step that no tank could do.
-func (r *Runner) refuse(st lang.Step) error {
+// validateStep says what is wrong with a step that no tank could do.
+func (r *Runner) validateStep(st lang.Step) error {
 	switch t := st.(type) {
 	case lang.External:
 		return r.checkUnused(t.IPs, "")
@@ -144,7 +144,7 @@ func (r *Runner) checkSubnet(node string, ips []netip.Addr) error {
 	for _, n := range r.tank.Nodes() {
 		for _, ip := range ips {
 			a := n.Addr(ip.Is6())
-			if r.lopts.Traffic == "noEncap" && n.Name != node && a.IsValid() && !sim.Subnet(a).Contains(ip) {
+			if r.fileOpts.Traffic == "noEncap" && n.Name != node && a.IsValid() && !sim.Subnet(a).Contains(ip) {
 				return callErrorf("ip: found %s, allowed with traffic=noEncap: an address in %s, the subnet of node %s",
 					ip, sim.Subnet(a), n.Name)
 			}
@@ -154,10 +154,10 @@ func (r *Runner) checkSubnet(node string, ips []netip.Addr) error {
 }
 
 // checkUnused returns an error if another machine has one of the addresses.
-func (r *Runner) checkUnused(ips []netip.Addr, but string) error {
+func (r *Runner) checkUnused(ips []netip.Addr, exceptNode string) error {
 	for _, ip := range ips {
 		for _, n := range r.tank.Nodes() {
-			if n.Name != but && n.Addr(ip.Is6()) == ip {
+			if n.Name != exceptNode && n.Addr(ip.Is6()) == ip {
 				return callErrorf("ip: found %s, which is that of node %s", ip, n.Name)
 			}
 		}
@@ -170,16 +170,16 @@ func (r *Runner) checkUnused(ips []netip.Addr, but string) error {
 	return nil
 }
 
-// pods makes and changes Pods: what their node does, and what the API says.
-func (r *Runner) pods(st lang.Step, s *Step) error {
+// runPodStep makes and changes Pods: what their node does, and what the API says.
+func (r *Runner) runPodStep(st lang.Step, s *Step) error {
 	switch t := st.(type) {
 	case lang.Pod:
-		if err := r.act(t, s); err != nil {
+		if err := r.runOnTank(t, s); err != nil {
 			return err
 		}
 		n, err := r.node(t.Node)
 		if err != nil {
-			return asCall(err)
+			return asInvalidStep(err)
 		}
 		c := kube.PodConfig{
 			Namespace: t.Namespace, Name: t.Name, Node: n.Name, Labels: keyValues(t.Labels), HostNetwork: t.HostNetwork,
@@ -190,39 +190,39 @@ func (r *Runner) pods(st lang.Step, s *Step) error {
 		for _, p := range t.Serve {
 			c.Ports = append(c.Ports, kube.PodPort{Port: p.Port, Protocol: corev1.Protocol(strings.ToUpper(p.Proto))})
 		}
-		if err := r.api(func(k *kube.Cluster) error { return k.CreatePod(c) }); err != nil {
-			return errRefused{err}
+		if err := r.withAPI(func(k *kube.Cluster) error { return k.CreatePod(c) }); err != nil {
+			return rejectedError{err}
 		}
 	case lang.PodDelete:
-		return r.onPod(t.Pod, func(k *kube.Cluster, ns, name string) error { return k.RemovePod(ns, name) })
+		return r.changePod(t.Pod, func(k *kube.Cluster, ns, name string) error { return k.RemovePod(ns, name) })
 	case lang.PodReady:
-		if err := r.act(t, s); err != nil {
+		if err := r.runOnTank(t, s); err != nil {
 			return err
 		}
-		return r.onPod(t.Pod, func(k *kube.Cluster, ns, name string) error { return k.SetPodReady(ns, name, t.Ready) })
+		return r.changePod(t.Pod, func(k *kube.Cluster, ns, name string) error { return k.SetPodReady(ns, name, t.Ready) })
 	case lang.PodTerminate:
-		err := r.onPod(t.Pod, func(k *kube.Cluster, ns, name string) error {
+		err := r.changePod(t.Pod, func(k *kube.Cluster, ns, name string) error {
 			return k.SetPodTerminating(ns, name, !t.NotServing)
 		})
 		if err != nil {
 			return err
 		}
-		return r.act(t, s)
+		return r.runOnTank(t, s)
 	}
 	return nil
 }
 
-func (r *Runner) onPod(ref lang.PodRef, do func(k *kube.Cluster, namespace, name string) error) error {
+func (r *Runner) changePod(ref lang.PodRef, do func(k *kube.Cluster, namespace, name string) error) error {
 	key, err := r.podKey(ref)
 	if err != nil {
-		return asCall(err)
+		return asInvalidStep(err)
 	}
 	ns, name, _ := strings.Cut(key, "/")
-	return asCall(r.api(func(k *kube.Cluster) error { return do(k, ns, name) }))
+	return asInvalidStep(r.withAPI(func(k *kube.Cluster) error { return do(k, ns, name) }))
 }
 
-// cni makes a bare CNI call. With an expectation the tank waits for the answer.
-func (r *Runner) cni(in *lang.Instance, t lang.CNI, s *Step) error {
+// runCNI makes a bare CNI call. With an expectation the tank waits for the answer.
+func (r *Runner) runCNI(in *lang.Instance, t lang.CNI, s *Step) error {
 	if t.Node.IsZero() {
 		return callErrorf("cni %s: node=N is missing", t.Op)
 	}
@@ -236,7 +236,7 @@ func (r *Runner) cni(in *lang.Instance, t lang.CNI, s *Step) error {
 		}
 		t.Settings = string(data)
 	}
-	err := r.act(t, s)
+	err := r.runOnTank(t, s)
 	var refused *boundary.CNIError
 	if (err != nil && !errors.As(err, &refused)) || t.Expect == nil {
 		return err
@@ -257,25 +257,25 @@ func (r *Runner) cni(in *lang.Instance, t lang.CNI, s *Step) error {
 	return nil
 }
 
-// time lets time pass.
-func (r *Runner) time(st lang.Step, s *Step) error {
+// runTimeStep lets time pass.
+func (r *Runner) runTimeStep(st lang.Step, s *Step) error {
 	var err error
 	switch t := st.(type) {
 	case lang.Settle:
 		if t.Within == 0 {
 			t.Within = lang.DefaultSettle
 		}
-		if err = r.act(t, s); err != nil {
+		if err = r.runOnTank(t, s); err != nil {
 			err = fmt.Errorf("not settled within %s: %w", t.Within, err)
 		}
 		r.tank.API(func(k *kube.Cluster) {
 			s.Why = strings.Join((&reason.Cluster{Objects: k}).NotStarted(), ". ")
 		})
 	case lang.Advance:
-		err = r.act(t, s)
+		err = r.runOnTank(t, s)
 	case lang.StepEvents:
 		t.N = max(t.N, 1)
-		return r.act(t, s)
+		return r.runOnTank(t, s)
 	}
 	if err != nil {
 		s.fail("%v", err)
@@ -283,11 +283,11 @@ func (r *Runner) time(st lang.Step, s *Step) error {
 	return nil
 }
 
-// notThere is what Linux says to who deletes a route, a rule or a neighbour that does not exist.
-const notThere = "RTNETLINK answers: No such process"
+// netlinkNotFound is what Linux says to who deletes a route, a rule or a neighbour that does not exist.
+const netlinkNotFound = "RTNETLINK answers: No such process"
 
-// host has somebody type a command.
-func (r *Runner) host(st lang.Step, s *Step) error {
+// runHostCommand has somebody type a command.
+func (r *Runner) runHostCommand(st lang.Step, s *Step) error {
 	if t, ok := st.(lang.HostAddress); ok {
 		ip := "ip"
 		if t.IP.Is6() {
@@ -301,17 +301,17 @@ func (r *Runner) host(st lang.Step, s *Step) error {
 		return err
 	}
 	t := list[0].(lang.Host)
-	who := t.Node.Name
+	target := t.Node.Name
 	if !t.Pod.IsZero() {
-		who = t.Pod.String()
+		target = t.Pod.String()
 	}
-	switch err := r.act(t, s); {
+	switch err := r.runOnTank(t, s); {
 	case err == nil:
-	case strings.Contains(err.Error(), notThere):
+	case strings.Contains(err.Error(), netlinkNotFound):
 		// Somebody wanted it gone, and it is. A shell would go on, too.
 		s.Outcome, s.Detail = Info, err.Error()
-	case !strings.HasPrefix(err.Error(), who+": "):
-		return asCall(fmt.Errorf("on %s: %w", who, err))
+	case !strings.HasPrefix(err.Error(), target+": "):
+		return asInvalidStep(fmt.Errorf("on %s: %w", target, err))
 	default:
 		return err
 	}

@@ -82,8 +82,8 @@ func (c *collector) Step(s scenarios.Step) {
 	}
 }
 
-// kept returns the lines of the file by their shapes.
-func (c *corpus) kept(t *testing.T) map[string]string {
+// load returns the lines of the file by their shapes.
+func (c *corpus) load(t *testing.T) map[string]string {
 	t.Helper()
 	data, err := os.ReadFile(corpusFile)
 	if err != nil {
@@ -130,7 +130,7 @@ func (c *corpus) write(t *testing.T, have map[string]string) map[string]string {
 // was written. A new shape is added with -update-corpus.
 func (c *corpus) check(t *testing.T) {
 	t.Helper()
-	have := c.kept(t)
+	have := c.load(t)
 	if *updateCorpus {
 		have = c.write(t, have)
 	}

@@ -13,7 +13,7 @@ import (
 	"towtank/sim"
 )
 
-func parsed(t *testing.T, text string) *lang.File {
+func mustParse(t *testing.T, text string) *lang.File {
 	t.Helper()
 	f, err := lang.Parse("x.scenario", []byte(text))
 	if err != nil {
@@ -29,10 +29,10 @@ func TestDatapathOfARun(t *testing.T) {
 		{"ip=v4", "", "netdev"}, {"ip=v4", "kernel", "system"},
 		{"datapath=kernel", "", "system"}, {"datapath=userspace", "kernel", "netdev"},
 	} {
-		var o outcomes
+		var o outcomeRecorder
 		got := ""
 		opts := scenarios.Options{Datapath: c.run, NoEnd: true, Hook: func(w *sim.World) { got = w.Options().Datapath }}
-		if _, err := scenarios.Run(parsed(t, "option "+c.file+"\n"+steps), opts, &o); err != nil {
+		if _, err := scenarios.Run(mustParse(t, "option "+c.file+"\n"+steps), opts, &o); err != nil {
 			t.Fatal(err)
 		}
 		want := []string{"skip", "pass", "pass", "skip"}
@@ -43,7 +43,7 @@ func TestDatapathOfARun(t *testing.T) {
 			t.Errorf("%+v: datapath %s, steps %v", c, got, o.list)
 		}
 	}
-	_, err := scenarios.Run(parsed(t, steps), scenarios.Options{Datapath: "system"}, &outcomes{})
+	_, err := scenarios.Run(mustParse(t, steps), scenarios.Options{Datapath: "system"}, &outcomeRecorder{})
 	if !errors.Is(err, scenarios.ErrCall) {
 		t.Errorf("a datapath that is none: %v", err)
 	}
@@ -53,8 +53,8 @@ func TestBackendsSkipADatapathThatTheyLack(t *testing.T) {
 	for backend, datapath := range map[string]string{
 		"netns": "kernel", "ovsdummy": "kernel", "kernel": "userspace", "cluster": "kernel",
 	} {
-		f := parsed(t, "option datapath="+datapath+"\nnodes n1\n")
-		end, err := scenarios.Run(f, scenarios.Options{Backend: backend}, &outcomes{})
+		f := mustParse(t, "option datapath="+datapath+"\nnodes n1\n")
+		end, err := scenarios.Run(f, scenarios.Options{Backend: backend}, &outcomeRecorder{})
 		if err != nil || end.Outcome != scenarios.Skip || !strings.Contains(end.Why, datapath+" datapath") ||
 			f.RunsOn(backend) {
 			t.Errorf("%s with datapath=%s: %s, %q, %v", backend, datapath, end.Outcome, end.Why, err)
@@ -69,7 +69,7 @@ func TestLostCloseFailsAProbe(t *testing.T) {
 		"OUTPUT -p tcp --tcp-flags FIN FIN -j DROP":  "the server's FIN did not reach the client",
 		"INPUT -p tcp --tcp-flags FIN FIN -j REJECT": "the client's FIN was refused",
 	} {
-		f := parsed(t, "nodes n1\npod default/a node=n1\npod default/b node=n1\nsettle\n"+
+		f := mustParse(t, "nodes n1\npod default/a node=n1\npod default/b node=n1\nsettle\n"+
 			"host default/b : iptables -A "+rule+"\nprobe default/a -> default/b expect ok|drop|reject\n")
 		var b bytes.Buffer
 		end, err := scenarios.Run(f, scenarios.Options{NoEnd: true}, &report.Text{W: &b})

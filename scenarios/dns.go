@@ -13,8 +13,8 @@ import (
 	"towtank/sim/dns"
 )
 
-// asker is a Tank whose servers can answer queries of DNS.
-type asker interface {
+// dnsTank is a Tank whose servers can answer queries of DNS.
+type dnsTank interface {
 	// Ask is sim.World.Ask.
 	Ask(f Flow, x dns.Exchange) (sim.Result, error)
 	// Publish sets what all servers answer if an agent looks up a name.
@@ -31,19 +31,19 @@ func (s simulator) Ask(f Flow, x dns.Exchange) (sim.Result, error) {
 	if err != nil {
 		return sim.Result{}, err
 	}
-	return s.World.Ask(patient(flow), x)
+	return s.World.Ask(waitingForHeldPackets(flow), x)
 }
 
-func patient(f sim.Flow) sim.Flow {
+func waitingForHeldPackets(f sim.Flow) sim.Flow {
 	f.Patient = true
 	return f
 }
 
-// names is what a scenario has said and asked about domain names.
-type names struct {
-	zone     dns.Zone
-	padded   int // how many addresses have been made up
-	received netpol.Answers
+// domainState is what a scenario has said and asked about domain names.
+type domainState struct {
+	zone         dns.Zone
+	paddingCount int // how many addresses have been made up
+	received     netpol.Answers
 }
 
 var clusterDNS = lang.Addr("svc/kube-system/kube-dns")
@@ -53,47 +53,47 @@ const (
 	defaultBuffer = 1232 // what most clients announce with EDNS
 )
 
-// setName runs the step dns.
-func (r *Runner) setName(st lang.DNS, s *Step) error {
+// setDNSRecords runs the step dns.
+func (r *Runner) setDNSRecords(st lang.DNS, s *Step) error {
 	ttl := *cmp.Or(st.TTL, new(defaultTTL))
 	var name dns.Name
 	if st.Add {
-		name = r.names.zone[dns.Key(st.Name)]
+		name = r.domains.zone[dns.Key(st.Name)]
 	}
 	for _, alias := range st.Aliases {
 		name.Aliases = append(name.Aliases, string(alias))
 	}
 	for range st.Pad {
-		r.names.padded++
-		for _, a := range madeUp(r.names.padded) {
+		r.domains.paddingCount++
+		for _, a := range paddingAddresses(r.domains.paddingCount) {
 			name.Addresses = append(name.Addresses, dns.Address{Addr: a, TTL: ttl})
 		}
 	}
 	for _, written := range st.Addresses {
 		list, err := r.addresses(written)
 		if err != nil {
-			return r.soft(s, err)
+			return r.failOrAbort(s, err)
 		}
 		for _, a := range list {
 			name.Addresses = append(name.Addresses, dns.Address{Addr: a, TTL: ttl})
 		}
 	}
-	if r.names.zone == nil {
-		r.names.zone = dns.Zone{}
+	if r.domains.zone == nil {
+		r.domains.zone = dns.Zone{}
 	}
-	r.names.zone[dns.Key(st.Name)] = name
-	if tank, can := r.tank.(asker); can {
-		return tank.Publish(r.names.zone)
+	r.domains.zone[dns.Key(st.Name)] = name
+	if tank, can := r.tank.(dnsTank); can {
+		return tank.Publish(r.domains.zone)
 	}
 	return nil
 }
 
 // The made-up addresses are from the networks for benchmarks (RFC 2544, RFC 5180).
-var madeUp4, madeUp6 = netip.MustParsePrefix("198.18.0.0/15"), netip.MustParsePrefix("2001:2::/48")
+var paddingPrefix4, paddingPrefix6 = netip.MustParsePrefix("198.18.0.0/15"), netip.MustParsePrefix("2001:2::/48")
 
-func madeUp(n int) []netip.Addr {
-	v4 := madeUp4.Addr().As4()
-	v6 := madeUp6.Addr().As16()
+func paddingAddresses(n int) []netip.Addr {
+	v4 := paddingPrefix4.Addr().As4()
+	v6 := paddingPrefix6.Addr().As16()
 	v4[1] = v4[1] | byte(n>>16)&1
 	v4[2] = byte(n >> 8)
 	v4[3] = byte(n)
@@ -105,7 +105,7 @@ func madeUp(n int) []netip.Addr {
 
 // isDomain reports whether an address is a name of the step dns. An external host with the same name comes first.
 func (r *Runner) isDomain(a lang.Address) bool {
-	_, exists := r.names.zone[a.Name]
+	_, exists := r.domains.zone[a.Name]
 	if !exists || a.Kind != lang.AddrExternal {
 		return false
 	}
@@ -115,8 +115,8 @@ func (r *Runner) isDomain(a lang.Address) bool {
 
 // addressesOfDomain returns the addresses that a scenario has given to a name, without the made-up ones.
 func (r *Runner) addressesOfDomain(name string) (list []netip.Addr) {
-	for _, a := range r.names.zone[name].Addresses {
-		if !madeUp4.Contains(a.Addr) && !madeUp6.Contains(a.Addr) {
+	for _, a := range r.domains.zone[name].Addresses {
+		if !paddingPrefix4.Contains(a.Addr) && !paddingPrefix6.Contains(a.Addr) {
 			list = append(list, a.Addr)
 		}
 	}
@@ -127,21 +127,21 @@ func (r *Runner) addressesOfDomain(name string) (list []netip.Addr) {
 func (r *Runner) lookup(st lang.Lookup, s *Step) error {
 	res, f, err := r.resolveName(st)
 	if err != nil {
-		return r.unresolved(s, err)
+		return r.handleLookupError(s, err)
 	}
-	r.judge(s, st.Expect, []sim.Result{res})
+	r.checkResults(s, st.Expect, []sim.Result{res})
 	if s.Outcome == Fail {
-		r.explain(s, f, res)
-		s.Why = r.why(st.From, serverOf(st, overTCP(st)), st.Expect, f, res, s.Trace)
+		r.traceFailure(s, f, res)
+		s.Why = r.explainConnection(st.From, serverOf(st, overTCP(st)), st.Expect, f, res, s.Trace)
 	}
 	return nil
 }
 
-func (r *Runner) unresolved(s *Step, err error) error {
-	if errors.As(err, new(errSkipped)) || errors.Is(err, ErrTank) {
+func (r *Runner) handleLookupError(s *Step, err error) error {
+	if errors.As(err, new(skippedError)) || errors.Is(err, ErrTank) {
 		return err
 	}
-	return r.soft(s, err)
+	return r.failOrAbort(s, err)
 }
 
 func overTCP(st lang.Lookup) bool { return st.TCP || st.Forge != lang.Address{} }
@@ -167,50 +167,50 @@ func (r *Runner) resolveName(st lang.Lookup) (res sim.Result, f Flow, err error)
 	}
 	for _, v6 := range families {
 		var x dns.Exchange
-		if x, res, f, err = r.ask(st, v6, overTCP(st)); err == nil && res.Verdict == sim.OK && x.Truncated {
-			x, res, f, err = r.ask(st, v6, true)
+		if x, res, f, err = r.queryDNS(st, v6, overTCP(st)); err == nil && res.Verdict == sim.OK && x.Truncated {
+			x, res, f, err = r.queryDNS(st, v6, true)
 		}
 		if err != nil || res.Verdict != sim.OK {
 			break
 		}
 		for _, a := range x.Addresses {
-			r.names.received.Add(client.Addr(v6), a.Addr, x.Name)
+			r.domains.received.Add(client.Addr(v6), a.Addr, x.Name)
 		}
 	}
 	return res, f, err
 }
 
-func (r *Runner) ask(st lang.Lookup, v6, tcp bool) (x dns.Exchange, res sim.Result, f Flow, err error) {
-	tank, can := r.tank.(asker)
+func (r *Runner) queryDNS(st lang.Lookup, v6, tcp bool) (x dns.Exchange, res sim.Result, f Flow, err error) {
+	tank, can := r.tank.(dnsTank)
 	if !can {
-		return x, res, f, errSkipped{"the servers of this backend do not answer queries of DNS"}
+		return x, res, f, skippedError{"the servers of this backend do not answer queries of DNS"}
 	}
-	if x, err = r.exchange(st, v6, tcp); err != nil {
+	if x, err = r.buildExchange(st, v6, tcp); err != nil {
 		return x, res, f, err
 	}
 	if f, err = r.flow(st.From, serverOf(st, tcp), lang.FlowOptions{}); err != nil && !errors.Is(err, errNoAddress) {
 		return x, res, f, err
 	}
 	res, err = tank.Ask(f, x)
-	return x, res, f, asCall(err)
+	return x, res, f, asInvalidStep(err)
 }
 
-func (r *Runner) exchange(st lang.Lookup, v6, tcp bool) (x dns.Exchange, err error) {
+func (r *Runner) buildExchange(st lang.Lookup, v6, tcp bool) (x dns.Exchange, err error) {
 	if st.Forge == (lang.Address{}) {
-		x, err = r.names.zone.Ask(st.Name, v6, tcp, cmp.Or(st.Buffer, defaultBuffer))
-		return x, asCall(err)
+		x, err = r.domains.zone.Ask(st.Name, v6, tcp, cmp.Or(st.Buffer, defaultBuffer))
+		return x, asInvalidStep(err)
 	}
 	forged, err := r.addresses(st.Forge)
 	if err != nil {
 		return x, err
 	}
-	x, err = r.names.zone.Forge(st.Name, v6, forged)
-	return x, asCall(err)
+	x, err = r.domains.zone.Forge(st.Name, v6, forged)
+	return x, asInvalidStep(err)
 }
 
 // lookUpTarget has the client of a step ask for its target, if that is a domain name. It returns false if the step
 // cannot go on. A failed lookup fails a step that expects anything, or a blocked resolver would pass for expect drop.
-func (r *Runner) lookUpTarget(st lang.Step, s *Step) (goOn bool, err error) {
+func (r *Runner) lookUpTarget(st lang.Step, s *Step) (proceed bool, err error) {
 	var from lang.Address
 	var to lang.Target
 	name := ""
@@ -238,12 +238,12 @@ func (r *Runner) lookUpTarget(st lang.Step, s *Step) (goOn bool, err error) {
 	}
 	question := lang.Lookup{From: from, Name: to.Name}
 	res, f, err := r.resolveName(question)
-	var skipped errSkipped
+	var skipped skippedError
 	if errors.As(err, &skipped) && name != "" {
-		r.cannot[name] = skipped.why
+		r.skipReasons[name] = skipped.why
 	}
 	if err != nil {
-		return false, r.unresolved(s, err)
+		return false, r.handleLookupError(s, err)
 	}
 	if res.Verdict == sim.OK {
 		return true, nil
@@ -252,8 +252,8 @@ func (r *Runner) lookUpTarget(st lang.Step, s *Step) (goOn bool, err error) {
 	s.Detail = fmt.Sprintf("%s has no answer from %s for %s", from, clusterDNS, to.Name)
 	if expects {
 		s.Outcome = Fail
-		r.explain(s, f, res)
-		s.Why = r.why(from, serverOf(question, false), nil, f, res, s.Trace)
+		r.traceFailure(s, f, res)
+		s.Why = r.explainConnection(from, serverOf(question, false), nil, f, res, s.Trace)
 	}
 	return false, nil
 }

@@ -14,37 +14,37 @@ import (
 // One connection to a Service reaches one endpoint, which the seed picks. So that no expectation passes by luck, the
 // simulator also tries every other endpoint that the connection could have been sent to.
 
-// branches are the ways that one connection can take.
-type branches struct {
+// flowBranches are the ways that one connection can take.
+type flowBranches struct {
 	flow sim.Flow
 	all  []sim.Branch
 }
 
 // branchesOf returns the ways of a connection. There are none if it has only one, or if the backend cannot try them.
-func (r *Runner) branchesOf(to lang.Target, f Flow) (branches, error) {
+func (r *Runner) branchesOf(to lang.Target, f Flow) (flowBranches, error) {
 	tank, simulated := r.tank.(simulator)
-	if !simulated || !tank.CanPeek() || f.SPort != 0 || !f.To.IsValid() || !r.mayBalance(to) {
-		return branches{}, nil
+	if !simulated || !tank.CanPeek() || f.SPort != 0 || !f.To.IsValid() || !r.mayBeService(to) {
+		return flowBranches{}, nil
 	}
 	flow, err := tank.flow(f)
 	if err != nil {
-		return branches{}, err
+		return flowBranches{}, err
 	}
 	all, err := tank.Branches(flow)
 	if len(all) < 2 {
 		all = nil
 	}
-	return branches{flow, all}, err
+	return flowBranches{flow, all}, err
 }
 
-// mayBalance reports whether a target can be a Service. A node's port can be a node port, and any address a ClusterIP.
-func (r *Runner) mayBalance(to lang.Target) bool {
-	_, isPod := r.meant(to.Address).Pod()
+// mayBeService reports whether a target can be a Service. A node's port can be a node port, and any address a ClusterIP.
+func (r *Runner) mayBeService(to lang.Target) bool {
+	_, isPod := r.disambiguate(to.Address).Pod()
 	return !isPod
 }
 
-// pins reports whether a connection to a target would decide the endpoint of later ones.
-func (r *Runner) pins(to lang.Target) bool {
+// hasSessionAffinity reports whether a connection to a target would decide the endpoint of later ones.
+func (r *Runner) hasSessionAffinity(to lang.Target) bool {
 	if !to.IsService() {
 		return false
 	}
@@ -52,8 +52,8 @@ func (r *Runner) pins(to lang.Target) bool {
 	return err == nil && svc.Spec.SessionAffinity == corev1.ServiceAffinityClientIP
 }
 
-// judgeBranches fails a step if one of the ways does not meet the expectation, and reports whether it did.
-func (r *Runner) judgeBranches(s *Step, p lang.Probe, f Flow, b branches) bool {
+// checkBranches fails a step if one of the ways does not meet the expectation, and reports whether it did.
+func (r *Runner) checkBranches(s *Step, p lang.Probe, f Flow, b flowBranches) bool {
 	e := *p.Expect
 	e.SameAs = nil // that is about the choice itself
 	var failed []sim.Branch
@@ -76,30 +76,30 @@ func (r *Runner) judgeBranches(s *Step, p lang.Probe, f Flow, b branches) bool {
 		return false
 	}
 	s.Partly = len(failed) < len(b.all)
-	if !s.Partly && s.Outcome == Fail && !r.pins(p.To) {
+	if !s.Partly && s.Outcome == Fail && !r.hasSessionAffinity(p.To) {
 		return false // the connection that was made says as much, and explaining it binds no client
 	}
-	res, way := r.retrace(b, failed[0])
+	res, trace := r.retrace(b, failed[0])
 	verdicts := s.Got.Verdicts
 	s.Got = gotOf([]sim.Result{res})
-	s.Trace = way
+	s.Trace = trace
 	s.Got.Verdicts = verdicts
 	s.Outcome = Fail
 	s.Detail = fmt.Sprintf("at endpoint %s: %s (%d of %d endpoints fail the expectation)", r.endpointOf(failed[0]),
 		first, len(failed), len(b.all))
-	s.Why = r.why(p.From, p.To, p.Expect, f, res, way)
+	s.Why = r.explainConnection(p.From, p.To, p.Expect, f, res, trace)
 	return true
 }
 
 // retrace makes the connection of a branch again, and returns its path.
-func (r *Runner) retrace(b branches, branch sim.Branch) (res sim.Result, way []TraceLine) {
+func (r *Runner) retrace(b flowBranches, branch sim.Branch) (res sim.Result, trace []TraceLine) {
 	res = branch.Result
-	way = r.tank.Traced(func() {
+	trace = r.tank.Traced(func() {
 		if again, err := r.tank.(simulator).Retrace(b.flow, branch); err == nil {
 			res = again
 		}
 	})
-	return res, way
+	return res, trace
 }
 
 // endpointOf names the endpoint that a branch was sent to.
@@ -120,8 +120,8 @@ func (r *Runner) endpointOf(b sim.Branch) string {
 	return b.Endpoint.String()
 }
 
-// lostNow returns a connection of a probe that is not answered at this moment. It is zero if all are.
-func (r *Runner) lostNow(p lang.Probe) Sent {
+// findLostConnection returns a connection of a probe that is not answered at this moment. It is zero if all are.
+func (r *Runner) findLostConnection(p lang.Probe) Sent {
 	live := &Live{r}
 	f, _, err := live.flow(p)
 	if err != nil {
@@ -129,8 +129,8 @@ func (r *Runner) lostNow(p lang.Probe) Sent {
 	}
 	b, _ := r.branchesOf(p.To, f) // without them, one connection is tried
 	if i := slices.IndexFunc(b.all, func(b sim.Branch) bool { return b.Verdict != sim.OK }); i >= 0 {
-		res, way := r.retrace(b, b.all[i])
-		return r.describe(p.From, p.To, f, res, way)
+		res, trace := r.retrace(b, b.all[i])
+		return r.newSent(p.From, p.To, f, res, trace)
 	}
 	if sent, err := live.Try(p); err == nil && sent.Result.Verdict != sim.OK {
 		return sent

@@ -82,7 +82,7 @@ func variants(f *lang.File) []*lang.File {
 	}
 	var out []*lang.File
 	for _, s := range options {
-		out = append(out, with(f, s))
+		out = append(out, withOption(f, s))
 	}
 	return out
 }

@@ -8,8 +8,8 @@ import (
 	"towtank/sim"
 )
 
-// forger is a Tank whose external hosts can forge tunnel packets.
-type forger interface {
+// forgingTank is a Tank whose external hosts can forge tunnel packets.
+type forgingTank interface {
 	// Forge sends sim.ForgedFrame to a Pod's node, and reports whether the Pod received it.
 	Forge(from, pod Machine, v6 bool) (bool, error)
 }
@@ -27,21 +27,21 @@ func (s simulator) Forge(from, pod Machine, v6 bool) (bool, error) {
 }
 
 func (r *Runner) forge(t lang.Forge, s *Step) error {
-	tank, can := r.tank.(forger)
+	tank, can := r.tank.(forgingTank)
 	if !can {
-		return asCall(errors.New("forge: this backend cannot forge tunnel packets"))
+		return asInvalidStep(errors.New("forge: this backend cannot forge tunnel packets"))
 	}
 	from, err := r.source(t.From)
 	if err != nil {
-		return r.soft(s, err)
+		return r.failOrAbort(s, err)
 	}
 	key, err := r.podKey(t.Pod)
 	if err != nil {
-		return r.soft(s, err)
+		return r.failOrAbort(s, err)
 	}
 	pod, err := r.tank.Pod(key)
 	if err != nil {
-		return r.soft(s, err)
+		return r.failOrAbort(s, err)
 	}
 	v6 := t.Family == "v6" || (t.Family == "" && !pod.Addr(false).IsValid())
 	if !pod.Addr(v6).IsValid() {
@@ -53,7 +53,7 @@ func (r *Runner) forge(t lang.Forge, s *Step) error {
 	var arrived bool
 	steps := r.tank.Traced(func() { arrived, err = tank.Forge(from, pod, v6) })
 	if err != nil {
-		return asCall(err)
+		return asInvalidStep(err)
 	}
 	got := sim.Result{Verdict: sim.Drop}
 	if arrived {

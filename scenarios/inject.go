@@ -13,7 +13,7 @@ func (r *Runner) inject(st lang.Step, s *Step) error {
 	t := st.(lang.Inject)
 	src, err := r.source(t.From)
 	if err != nil {
-		return r.soft(s, err)
+		return r.failOrAbort(s, err)
 	}
 	var fields []sim.Field
 	for _, f := range t.Fields {
@@ -22,7 +22,7 @@ func (r *Runner) inject(st lang.Step, s *Step) error {
 	var res sim.Injected
 	steps := r.tank.Traced(func() { res, err = r.tank.Inject(src, fields) })
 	if err != nil {
-		return asCall(err)
+		return asInvalidStep(err)
 	}
 	got := sim.Drop
 	if res.Left || len(res.Changed) > 0 || res.Result.Arrived {

@@ -16,10 +16,10 @@ type reportedFailure struct {
 }
 
 // checkInvariants checks what must hold whenever things have settled.
-func (r *Runner) checkInvariants() { r.report(r.tank.Invariants().AfterSettle()) }
+func (r *Runner) checkInvariants() { r.reportInvariants(r.tank.Invariants().AfterSettle()) }
 
-func (r *Runner) report(results []check.Result) {
-	told := map[int]int{}
+func (r *Runner) reportInvariants(results []check.Result) {
+	countByID := map[int]int{}
 	for _, c := range results {
 		if !c.OK {
 			failure := reportedFailure{c.ID, c.Node, c.Detail}
@@ -28,8 +28,8 @@ func (r *Runner) report(results []check.Result) {
 			}
 			r.reported[failure] = true
 			r.failed++
-			told[c.ID]++
-			if told[c.ID] > maxInvariantReports {
+			countByID[c.ID]++
+			if countByID[c.ID] > maxInvariantReports {
 				continue
 			}
 		}
@@ -38,19 +38,19 @@ func (r *Runner) report(results []check.Result) {
 		if tank, ok := r.tank.(simulator); ok && c.Flow != nil {
 			_, i.Trace, _ = tank.peek(*c.Flow) // without a trace the detail has to do
 		}
-		r.obs.Invariant(i)
+		r.observer.Invariant(i)
 	}
 }
 
 // end does what ends every file: everything is healed, settled and deleted, and nothing may be left.
 func (r *Runner) end() error {
 	// In a fixed order: the end of a connection is a packet.
-	for _, name := range slices.Sorted(maps.Keys(r.stream)) {
-		r.stream[name].Stop()
+	for _, name := range slices.Sorted(maps.Keys(r.streamsByName)) {
+		r.streamsByName[name].Stop()
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.conns)) {
 		r.conns[name].Close()
 	}
-	r.report(r.tank.Invariants().End(r.keep))
+	r.reportInvariants(r.tank.Invariants().End(r.keep))
 	return nil
 }

@@ -14,19 +14,19 @@ import (
 // shutdownGracePeriod is how long a node that shuts down waits for its Pods.
 const shutdownGracePeriod = 30 * time.Second
 
-// lifecycle does the steps in the life of a cluster that consist of changes in the API and of other steps.
-func (r *Runner) lifecycle(st lang.Step, s *Step) error {
+// runLifecycleStep does the steps in the life of a cluster that consist of changes in the API and of other steps.
+func (r *Runner) runLifecycleStep(st lang.Step, s *Step) error {
 	switch t := st.(type) {
 	case lang.APIBackup:
 		r.tank.API((*kube.Cluster).Backup)
 	case lang.NamespaceTerminate:
-		return refusal(r.api(func(k *kube.Cluster) error { return k.TerminateNamespace(t.Name) }))
+		return asRejected(r.withAPI(func(k *kube.Cluster) error { return k.TerminateNamespace(t.Name) }))
 	case lang.NodeDrain:
 		n, err := r.node(t.Node)
 		if err != nil {
-			return asCall(err)
+			return asInvalidStep(err)
 		}
-		return refusal(r.api(func(k *kube.Cluster) error { return k.DrainNode(n.Name) }))
+		return asRejected(r.withAPI(func(k *kube.Cluster) error { return k.DrainNode(n.Name) }))
 	case lang.NodeShutdown:
 		return r.shutDown(t, s)
 	}
@@ -36,26 +36,26 @@ func (r *Runner) lifecycle(st lang.Step, s *Step) error {
 func (r *Runner) shutDown(t lang.NodeShutdown, s *Step) error {
 	n, err := r.node(t.Node)
 	if err != nil {
-		return asCall(err)
+		return asInvalidStep(err)
 	}
-	if err := r.api(func(k *kube.Cluster) error { return k.ShutDownNode(n.Name) }); err != nil {
-		return refusal(err)
+	if err := r.withAPI(func(k *kube.Cluster) error { return k.ShutDownNode(n.Name) }); err != nil {
+		return asRejected(err)
 	}
-	if err := r.time(lang.Settle{Within: shutdownGracePeriod}, s); err != nil {
+	if err := r.runTimeStep(lang.Settle{Within: shutdownGracePeriod}, s); err != nil {
 		return err
 	}
 	node := lang.NodeRef{Name: n.Name}
-	if err := r.act(lang.Agent{Node: node, Op: "stop"}, s); err != nil {
+	if err := r.runOnTank(lang.Agent{Node: node, Op: "stop"}, s); err != nil {
 		return err
 	}
-	return r.act(lang.NodeDown{Node: node}, s)
+	return r.runOnTank(lang.NodeDown{Node: node}, s)
 }
 
 // checkAddresses returns an error if a node cannot have these transport addresses.
 func (r *Runner) checkAddresses(node string, ips []netip.Addr) error {
 	for _, ip := range ips {
 		if !r.hasFamily(ip) {
-			return callErrorf("ip: found %s, but the cluster has ip=%s", ip, r.lopts.IP)
+			return callErrorf("ip: found %s, but the cluster has ip=%s", ip, r.fileOpts.IP)
 		}
 	}
 	if err := r.checkSubnet(node, ips); err != nil {
@@ -65,14 +65,14 @@ func (r *Runner) checkAddresses(node string, ips []netip.Addr) error {
 }
 
 func (r *Runner) hasFamily(ip netip.Addr) bool {
-	return (ip.Is4() && r.lopts.IPv4()) || (ip.Is6() && r.lopts.IPv6())
+	return (ip.Is4() && r.fileOpts.IPv4()) || (ip.Is6() && r.fileOpts.IPv6())
 }
 
 // checkJoin returns an error if a new node conflicts with one that the cluster has.
 func (r *Runner) checkJoin(t lang.NodeJoin) error {
 	for _, cidr := range t.PodCIDRs {
 		if !r.hasFamily(cidr.Addr()) {
-			return callErrorf("podCIDR: found %s, but the cluster has ip=%s", cidr, r.lopts.IP)
+			return callErrorf("podCIDR: found %s, but the cluster has ip=%s", cidr, r.fileOpts.IP)
 		}
 		overlaps := func(text string) bool {
 			other, err := netip.ParsePrefix(text)

@@ -15,7 +15,7 @@ func (l *Live) Do(line lang.Line, manifests ...lang.Manifest) error {
 	f := &lang.File{Name: l.r.file.Name, Lines: []lang.Line{line}, Files: slices.Concat(l.r.file.Files, manifests)}
 	in := f.Instance(0)
 	l.r.line = line.Number
-	return l.r.instance(l.r.steps, &in)
+	return l.r.runInstance(l.r.steps, &in)
 }
 
 // API runs f alone with the Kubernetes API.
@@ -31,7 +31,7 @@ func (l *Live) Machines() []Machine { return slices.Concat(l.r.tank.Nodes(), l.r
 func (l *Live) Holders(ip netip.Addr) []string { return l.r.tank.Holders(ip) }
 
 // WhyHeld explains the result of Holders in terms of Kubernetes objects.
-func (l *Live) WhyHeld(ip netip.Addr) string { return l.r.whyHeld(ip) }
+func (l *Live) WhyHeld(ip netip.Addr) string { return l.r.explainHolders(ip) }
 
 // Addresses returns what an address of the language stands for at this moment.
 func (l *Live) Addresses(a lang.Address) ([]netip.Addr, error) { return l.r.addresses(a) }
@@ -44,7 +44,7 @@ func (l *Live) Denial(p lang.Probe) (d reason.Denial, err error) {
 	}
 	x := l.r.connectionOf(p.From, p.To, f, nil)
 	l.API(func(k *kube.Cluster) {
-		d = reason.Cluster{Objects: k, NetworkPolicy: l.r.lopts.NetworkPolicy}.Denial(x, l.r.names.received.Maybe)
+		d = reason.Cluster{Objects: k, NetworkPolicy: l.r.fileOpts.NetworkPolicy}.Denial(x, l.r.domains.received.Maybe)
 	})
 	return d, nil
 }

@@ -17,9 +17,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// look compares objects, Events, writes and dumps with what is expected, and shows traces and dumps.
-func (r *Runner) look(st lang.Step, s *Step) error {
-	s.Want = wanted(st)
+// runInspectionStep compares objects, Events, writes and dumps with what is expected, and shows traces and dumps.
+func (r *Runner) runInspectionStep(st lang.Step, s *Step) error {
+	s.Want = expectationOf(st)
 	switch t := st.(type) {
 	case lang.ExpectOwner:
 		return r.expectOwner(t, s)
@@ -30,7 +30,7 @@ func (r *Runner) look(st lang.Step, s *Step) error {
 	case lang.ExpectWrites:
 		return r.expectWrites(t, s)
 	case lang.ExpectClean:
-		return r.each(t.Node, func(node string) error {
+		return r.forEachNode(t.Node, func(node string) error {
 			for _, why := range r.tank.Invariants().Clean(node) {
 				s.fail("%s: %s", node, why)
 			}
@@ -38,10 +38,10 @@ func (r *Runner) look(st lang.Step, s *Step) error {
 		})
 	case lang.ExpectObjects:
 		var err error
-		if t.Unit, err = r.object(t.Unit); err != nil {
+		if t.Unit, err = r.resolveObject(t.Unit); err != nil {
 			return err
 		}
-		return r.each(t.Node, func(node string) error {
+		return r.forEachNode(t.Node, func(node string) error {
 			objs, err := r.tank.Objects(node, unitMatch(t.Unit))
 			if err != nil {
 				return err
@@ -55,7 +55,7 @@ func (r *Runner) look(st lang.Step, s *Step) error {
 			return nil
 		})
 	case lang.ExpectDump:
-		return r.each(t.Node, func(node string) error {
+		return r.forEachNode(t.Node, func(node string) error {
 			text, err := r.tank.Dump(node, t.Where)
 			if err != nil {
 				return err
@@ -70,19 +70,19 @@ func (r *Runner) look(st lang.Step, s *Step) error {
 	case lang.Trace:
 		f, err := r.flow(t.From, t.To, t.Flow)
 		if err != nil {
-			return r.soft(s, err)
+			return r.failOrAbort(s, err)
 		}
 		s.Outcome = Info
 		s.Got, s.Trace = r.trace(f)
 		if verdict := sim.Verdict(s.Got.Verdict); verdict != "" && verdict != sim.OK {
-			s.Why = r.why(t.From, t.To, nil, f, sim.Result{Verdict: verdict}, s.Trace)
+			s.Why = r.explainConnection(t.From, t.To, nil, f, sim.Result{Verdict: verdict}, s.Trace)
 		}
 		return nil
 	case lang.Get:
-		return r.show(t, s)
+		return r.showObjects(t, s)
 	case lang.Dump:
 		s.Outcome = Info
-		return r.each(t.Node, func(node string) error {
+		return r.forEachNode(t.Node, func(node string) error {
 			text, err := r.tank.Dump(node, t.What)
 			s.Detail += text
 			return err
@@ -91,11 +91,11 @@ func (r *Runner) look(st lang.Step, s *Step) error {
 	return callErrorf("%s is not known to the runner", lang.Command(st))
 }
 
-// show shows objects as kubectl does.
-func (r *Runner) show(t lang.Get, s *Step) error {
+// showObjects shows objects as kubectl does.
+func (r *Runner) showObjects(t lang.Get, s *Step) error {
 	kind, err := kube.KindNamed(t.Object.Kind)
 	if err != nil {
-		return asCall(err)
+		return asInvalidStep(err)
 	}
 	if kind == kube.KindEvent {
 		if t.YAML {
@@ -106,14 +106,14 @@ func (r *Runner) show(t lang.Get, s *Step) error {
 	if !t.On.IsZero() {
 		return r.showService(t, s)
 	}
-	if t.Object, err = r.object(t.Object); err != nil {
+	if t.Object, err = r.resolveObject(t.Object); err != nil {
 		return err
 	}
 	list := r.list(kind)
 	if t.Object.Name != "" {
 		o, err := r.get(kind, t.Object.Namespace, t.Object.Name)
 		if err != nil {
-			return callErrorf("%w%s", err, r.similar(kind, t.Object.String()))
+			return callErrorf("%w%s", err, r.spellingHint(kind, t.Object.String()))
 		}
 		list = []runtime.Object{o}
 	}
@@ -142,22 +142,22 @@ func (r *Runner) show(t lang.Get, s *Step) error {
 func (r *Runner) showService(t lang.Get, s *Step) error {
 	node, err := r.node(t.On)
 	if err != nil {
-		return asCall(err)
+		return asInvalidStep(err)
 	}
 	var client netip.Addr
 	if t.From != (lang.Address{}) {
 		ips, err := r.addresses(t.From)
 		if err != nil {
-			return asCall(err)
+			return asInvalidStep(err)
 		}
 		client = ips[0]
 	}
 	svc, err := r.tank.Service(node.Name, t.Object.String(), client)
 	if err != nil {
-		return asCall(err)
+		return asInvalidStep(err)
 	}
 	if len(svc.Objects) == 0 {
-		return callErrorf("%s has no Service %s%s", node.Name, t.Object, r.similar(kube.KindService, t.Object.String()))
+		return callErrorf("%s has no Service %s%s", node.Name, t.Object, r.spellingHint(kube.KindService, t.Object.String()))
 	}
 	var b strings.Builder
 	svc.Print(&b)
@@ -179,8 +179,8 @@ func (r *Runner) showEvents(about lang.ObjectRef, s *Step) error {
 	return nil
 }
 
-// wanted returns what an expectation says, as --json shows it: its text without the command and whom it is about.
-func wanted(st lang.Step) map[string]string {
+// expectationOf returns what an expectation says, as --json shows it: its text without the command and whom it is about.
+func expectationOf(st lang.Step) map[string]string {
 	text := st.String()
 	words := 2
 	switch st.(type) {
@@ -201,15 +201,15 @@ func wanted(st lang.Step) map[string]string {
 	return map[string]string{"expect": parts[len(parts)-1]}
 }
 
-// each looks at one node, or at all.
-func (r *Runner) each(ref lang.NodeRef, look func(node string) error) error {
+// forEachNode looks at one node, or at all.
+func (r *Runner) forEachNode(ref lang.NodeRef, look func(node string) error) error {
 	list, err := r.nodesOf(ref)
 	if err != nil {
-		return errCall{err}
+		return invalidStepError{err}
 	}
 	for _, n := range list {
 		if err := look(n.Name); err != nil {
-			return asCall(err)
+			return asInvalidStep(err)
 		}
 	}
 	return nil
@@ -246,10 +246,10 @@ func (r *Runner) expectOwner(t lang.ExpectOwner, s *Step) error {
 		}
 	}
 	if unresolved != nil {
-		return errCall{unresolved}
+		return invalidStepError{unresolved}
 	}
 	s.fail("want %s to hold %s, got: %s", strings.Join(names, " or "), t.IP, orNobody(holders))
-	s.Why = r.whyHeld(t.IP)
+	s.Why = r.explainHolders(t.IP)
 	return nil
 }
 
@@ -263,14 +263,14 @@ func orNobody(list []string) string {
 func (r *Runner) expectStatus(t lang.ExpectStatus, s *Step) error {
 	k, err := kube.KindNamed(t.Object.Kind)
 	if err != nil {
-		return errCall{err}
+		return invalidStepError{err}
 	}
 	for _, f := range t.Fields {
 		if err := kube.CheckField(k, f.Path); err != nil {
-			return errCall{err}
+			return invalidStepError{err}
 		}
 	}
-	if t.Object, err = r.object(t.Object); err != nil {
+	if t.Object, err = r.resolveObject(t.Object); err != nil {
 		return err
 	}
 	objs := r.objectsNamed(k, t.Object)
@@ -281,7 +281,7 @@ func (r *Runner) expectStatus(t lang.ExpectStatus, s *Step) error {
 		for _, f := range t.Fields {
 			got, err := kube.Field(o, f.Path)
 			if err != nil {
-				return errCall{err}
+				return invalidStepError{err}
 			}
 			in := slices.Contains(f.Of, got)
 			if in == f.Not {
@@ -326,9 +326,9 @@ func (r *Runner) objectsNamed(k kube.Kind, ref lang.ObjectRef) []runtime.Object 
 func (r *Runner) expectEvent(t lang.ExpectEvent, s *Step) error {
 	k, err := kube.KindNamed(t.Object.Kind)
 	if err != nil {
-		return errCall{err}
+		return invalidStepError{err}
 	}
-	if t.Object, err = r.object(t.Object); err != nil {
+	if t.Object, err = r.resolveObject(t.Object); err != nil {
 		return err
 	}
 	n := 0
@@ -357,7 +357,7 @@ func (r *Runner) expectEvent(t lang.ExpectEvent, s *Step) error {
 
 func (r *Runner) expectWrites(t lang.ExpectWrites, s *Step) error {
 	var err error
-	if t.Unit, err = r.object(t.Unit); err != nil {
+	if t.Unit, err = r.resolveObject(t.Unit); err != nil {
 		return err
 	}
 	var matchUnits func([]string) bool
@@ -365,7 +365,7 @@ func (r *Runner) expectWrites(t lang.ExpectWrites, s *Step) error {
 		m := unitMatch(t.Unit)
 		matchUnits = func(units []string) bool { return slices.ContainsFunc(units, m) }
 	}
-	return r.each(t.Node, func(node string) error {
+	return r.forEachNode(t.Node, func(node string) error {
 		got, err := r.tank.Writes(node, matchUnits)
 		if err != nil {
 			return err
@@ -378,7 +378,7 @@ func (r *Runner) expectWrites(t lang.ExpectWrites, s *Step) error {
 			if b.Bound != nil && !b.Holds(got.Count[b.name]) {
 				s.fail("%s",
 					strings.Join(
-						append([]string{fmt.Sprintf("%s: want %s, got %d", node, bound(b.name, b.Bound),
+						append([]string{fmt.Sprintf("%s: want %s, got %d", node, formatBound(b.name, b.Bound),
 							got.Count[b.name])},
 							got.First[b.name]...), "\n  "))
 			}
@@ -392,8 +392,8 @@ func unitMatch(u lang.ObjectRef) func(string) bool {
 	return func(unit string) bool { return sim.UnitBelongs(unit, u.Kind, u.Namespace, u.Name) }
 }
 
-// bound is an expected number as it is written: switch=2, lost<=0.
-func bound(name string, b *lang.Bound) string {
+// formatBound is an expected number as it is written: switch=2, lost<=0.
+func formatBound(name string, b *lang.Bound) string {
 	if b.AtMost {
 		return name + b.String()
 	}

@@ -11,8 +11,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// api does something at the Kubernetes API, alone.
-func (r *Runner) api(f func(k *kube.Cluster) error) (err error) {
+// withAPI does something at the Kubernetes API, alone.
+func (r *Runner) withAPI(f func(k *kube.Cluster) error) (err error) {
 	r.tank.API(func(k *kube.Cluster) { err = f(k) })
 	return err
 }
@@ -54,7 +54,7 @@ func (r *Runner) changeKeys(ref lang.NodeRef, changes []lang.KeyChange, annotati
 			set[c.Key] = c.Value
 		}
 	}
-	return asCall(r.api(func(k *kube.Cluster) error {
+	return asInvalidStep(r.withAPI(func(k *kube.Cluster) error {
 		if annotations {
 			return k.ChangeAnnotations(kube.KindNode, "", n.Name, set, remove)
 		}
@@ -62,8 +62,8 @@ func (r *Runner) changeKeys(ref lang.NodeRef, changes []lang.KeyChange, annotati
 	}))
 }
 
-// objects changes the objects of the API.
-func (r *Runner) objects(in *lang.Instance, st lang.Step, s *Step) error {
+// runObjectStep changes the objects of the API.
+func (r *Runner) runObjectStep(in *lang.Instance, st lang.Step, s *Step) error {
 	switch t := st.(type) {
 	case lang.Label:
 		return r.changeKeys(t.Node, t.Changes, false)
@@ -75,65 +75,65 @@ func (r *Runner) objects(in *lang.Instance, st lang.Step, s *Step) error {
 			return callErrorf("no file %q in the archive", t.File)
 		}
 		var results []kube.Result
-		err := r.api(func(k *kube.Cluster) (err error) {
+		err := r.withAPI(func(k *kube.Cluster) (err error) {
 			results, err = k.Apply(data, t.File)
 			return err
 		})
-		noteEffect(s, results)
-		return checkAnswer(s, t.Expect, err)
+		noteIgnoredObjects(s, results)
+		return checkAPIResult(s, t.Expect, err)
 	case lang.Delete:
 		if t.File != "" {
 			data, ok := in.Data(t.File)
 			if !ok {
 				return callErrorf("no file %q in the archive", t.File)
 			}
-			return refusal(r.api(func(k *kube.Cluster) error {
+			return asRejected(r.withAPI(func(k *kube.Cluster) error {
 				_, err := k.DeleteFile(data, t.File)
 				return err
 			}))
 		}
 		k, err := kube.KindNamed(t.Object.Kind)
 		if err != nil {
-			return asCall(err)
+			return asInvalidStep(err)
 		}
-		o, err := r.object(t.Object)
+		o, err := r.resolveObject(t.Object)
 		if err != nil {
 			return err
 		}
-		return refusal(r.api(func(c *kube.Cluster) error { return c.Delete(k, o.Namespace, o.Name) }))
+		return asRejected(r.withAPI(func(c *kube.Cluster) error { return c.Delete(k, o.Namespace, o.Name) }))
 	case lang.Patch:
 		k, err := kube.KindNamed(t.Object.Kind)
 		if err != nil {
-			return asCall(err)
+			return asInvalidStep(err)
 		}
-		o, err := r.object(t.Object)
+		o, err := r.resolveObject(t.Object)
 		if err != nil {
 			return err
 		}
-		return refusal(r.patch(k, o.Namespace, o.Name, []byte(t.JSON)))
+		return asRejected(r.patch(k, o.Namespace, o.Name, []byte(t.JSON)))
 	case lang.Namespace:
-		return r.namespace(t)
+		return r.ensureNamespace(t)
 	}
 	return nil
 }
 
 func (r *Runner) patch(kind kube.Kind, namespace, name string, patch []byte) error {
-	return r.api(func(k *kube.Cluster) error {
+	return r.withAPI(func(k *kube.Cluster) error {
 		_, err := k.Patch(kind, namespace, name, patch)
 		return err
 	})
 }
 
-// refusal returns what the API said to a change that it did not take.
-func refusal(err error) error {
+// asRejected returns what the API said to a change that it did not take.
+func asRejected(err error) error {
 	if err == nil {
 		return nil
 	}
-	return errRefused{err}
+	return rejectedError{err}
 }
 
-// noteEffect says which of the applied objects do nothing here.
-func noteEffect(s *Step, results []kube.Result) {
+// noteIgnoredObjects says which of the applied objects do nothing here.
+func noteIgnoredObjects(s *Step, results []kube.Result) {
 	var none []string
 	for _, res := range results {
 		if res.NoEffect {
@@ -145,11 +145,11 @@ func noteEffect(s *Step, results []kube.Result) {
 	}
 }
 
-// checkAnswer compares what the API said to a change with what was expected. Without an expectation, a refusal is an
+// checkAPIResult compares what the API said to a change with what was expected. Without an expectation, a refusal is an
 // error of the file.
-func checkAnswer(s *Step, want *lang.APIResult, err error) error {
+func checkAPIResult(s *Step, want *lang.APIResult, err error) error {
 	if want == nil {
-		return refusal(err)
+		return asRejected(err)
 	}
 	s.Want = map[string]string{"expect": want.String()}
 	s.Got.Value = "ok"
@@ -162,17 +162,17 @@ func checkAnswer(s *Step, want *lang.APIResult, err error) error {
 	return nil
 }
 
-// namespace creates a Namespace, or gives one that is there the labels.
-func (r *Runner) namespace(t lang.Namespace) error {
+// ensureNamespace creates a Namespace, or gives one that is there the labels.
+func (r *Runner) ensureNamespace(t lang.Namespace) error {
 	labels := keyValues(t.Labels)
 	if _, err := r.get(kube.KindNamespace, "", t.Name); err != nil {
-		return asCall(r.api(func(k *kube.Cluster) error { return k.CreateNamespace(t.Name, labels) }))
+		return asInvalidStep(r.withAPI(func(k *kube.Cluster) error { return k.CreateNamespace(t.Name, labels) }))
 	}
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"labels": labels}})
 	if err != nil {
 		return err
 	}
-	return asCall(r.patch(kube.KindNamespace, "", t.Name, patch))
+	return asInvalidStep(r.patch(kube.KindNamespace, "", t.Name, patch))
 }
 
 func keyValues(list []lang.KeyValue) map[string]string {

@@ -15,8 +15,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// recorder is a Tank that can read what its agents have recorded.
-type recorder interface {
+// recordingTank is a Tank that can read what its agents have recorded.
+type recordingTank interface {
 	// Connections asks the agent of a node. A real node has first handled the reports that are on their way.
 	Connections(node string, q seen.Query) (seen.Page, error)
 	// Conntrack returns the entries of some zones of a node's switch.
@@ -31,15 +31,15 @@ func (s simulator) Conntrack(node string, zones []uint16) ([]datapath.ConntrackE
 	return s.node(node).Switch().DumpConntrack(zones), nil
 }
 
-// records runs the steps observe and expect-records.
-func (r *Runner) records(st lang.Step, s *Step) error {
-	tank, can := r.tank.(recorder)
+// runRecordsStep runs the steps observe and expect-records.
+func (r *Runner) runRecordsStep(st lang.Step, s *Step) error {
+	tank, can := r.tank.(recordingTank)
 	if !can {
 		s.skip("this backend does not read the agents' records")
 		return nil
 	}
 	if t, is := st.(lang.Observe); is {
-		return r.each(t.Node, func(node string) error {
+		return r.forEachNode(t.Node, func(node string) error {
 			_, _ = tank.Connections(node, seen.Query{Watch: true, Last: -1}) // an agent that is down is not observed
 			return nil
 		})
@@ -52,7 +52,7 @@ func (r *Runner) records(st lang.Step, s *Step) error {
 	}
 	var all []seen.Record
 	lost := 0
-	err := r.each(t.Node, func(node string) error {
+	err := r.forEachNode(t.Node, func(node string) error {
 		p, err := tank.Connections(node, seen.Query{})
 		all = append(all, p.Records...)
 		lost = lost + int(p.Lost+p.LostDenied+p.Overwritten)
@@ -60,7 +60,7 @@ func (r *Runner) records(st lang.Step, s *Step) error {
 			return err
 		}
 		entries, err := tank.Conntrack(node, []uint16{pipeline.ServiceZone(false), pipeline.ServiceZone(true)})
-		for _, why := range check.AgainstConntrack(p.Records, entries, p.Now.Add(-entriesLast)) {
+		for _, why := range check.AgainstConntrack(p.Records, entries, p.Now.Add(-minConntrackLifetime)) {
 			s.fail("%s: %s", node, why)
 		}
 		return err
@@ -77,24 +77,24 @@ func (r *Runner) records(st lang.Step, s *Step) error {
 	s.Got.Value = fmt.Sprintf("%d of %d", matching, len(all))
 	switch {
 	case t.Count != nil && matching != *t.Count:
-		s.fail("want %d matching records, got %d%s", *t.Count, matching, lastRecords(all))
+		s.fail("want %d matching records, got %d%s", *t.Count, matching, formatLastRecords(all))
 	case t.Count == nil && matching == 0:
-		s.fail("no record matches%s", lastRecords(all))
+		s.fail("no record matches%s", formatLastRecords(all))
 	}
 	if want := t.Lost; want == nil && lost > 0 {
 		s.fail("want lost=0, got %d", lost)
 	} else if want != nil && !want.Holds(lost) {
-		s.fail("want %s, got %d", bound("lost", want), lost)
+		s.fail("want %s, got %d", formatBound("lost", want), lost)
 	}
 	return nil
 }
 
-// entriesLast is how long conntrack keeps any entry: Linux removes that of a reset connection after 10 s.
-const entriesLast = 8 * time.Second
+// minConntrackLifetime is how long conntrack keeps any entry: Linux removes that of a reset connection after 10 s.
+const minConntrackLifetime = 8 * time.Second
 
-func lastRecords(all []seen.Record) (text string) {
-	const most = 10
-	for _, r := range all[max(0, len(all)-most):] {
+func formatLastRecords(all []seen.Record) (text string) {
+	const maxShown = 10
+	for _, r := range all[max(0, len(all)-maxShown):] {
 		line, _ := json.Marshal(r) // it is plain data
 		text += "\n  " + string(line)
 	}

@@ -24,7 +24,7 @@ func (r *Runner) node(ref lang.NodeRef) (Machine, error) {
 		holders := r.tank.Holders(ref.Owner)
 		if len(holders) != 1 {
 			return Machine{}, fmt.Errorf("owner/%s: want exactly one node that holds the address, found %d%s",
-				ref.Owner, len(holders), namesFound(holders))
+				ref.Owner, len(holders), namesSuffix(holders))
 		}
 		name = holders[0]
 	}
@@ -49,8 +49,8 @@ func (r *Runner) external(name string) (Machine, bool) {
 	return Machine{}, false
 }
 
-// namesFound returns ": n1, n2", for the end of a sentence that says how many were found.
-func namesFound(names []string) string {
+// namesSuffix returns ": n1, n2", for the end of a sentence that says how many were found.
+func namesSuffix(names []string) string {
 	if len(names) == 0 {
 		return ""
 	}
@@ -74,9 +74,9 @@ func (r *Runner) podKey(p lang.PodRef) (string, error) {
 	if p.Backend == "" {
 		return p.Namespace + "/" + p.Name, nil
 	}
-	n := r.named[p.Backend]
-	if why := r.cannot[p.Backend]; why != "" {
-		return "", errSkipped{why}
+	n := r.lastBackends[p.Backend]
+	if why := r.skipReasons[p.Backend]; why != "" {
+		return "", skippedError{why}
 	}
 	if n == nil && r.pod(p.String()) != nil {
 		return p.String(), nil // a namespace can be called backend
@@ -87,16 +87,16 @@ func (r *Runner) podKey(p lang.PodRef) (string, error) {
 	return n.backend, nil
 }
 
-// meant returns the Pod that an address such as egress/web names if there is no such Egress: a namespace can have the
+// disambiguate returns the Pod that an address such as egress/web names if there is no such Egress: a namespace can have the
 // name of a word of the language.
-func (r *Runner) meant(a lang.Address) lang.Address {
+func (r *Runner) disambiguate(a lang.Address) lang.Address {
 	known := true
 	switch a.Kind {
 	case lang.AddrNode, lang.AddrGateway:
 		_, err := r.node(a.Node)
 		known = a.Node.Owner.IsValid() || err == nil
 	case lang.AddrBackend:
-		known = r.named[a.Name] != nil || r.cannot[a.Name] != ""
+		known = r.lastBackends[a.Name] != nil || r.skipReasons[a.Name] != ""
 	case lang.AddrEgress:
 		_, err := r.get(kube.KindEgress, "", a.Name)
 		known = err == nil
@@ -108,14 +108,14 @@ func (r *Runner) meant(a lang.Address) lang.Address {
 	return lang.Address{Kind: lang.AddrPod, Namespace: ns, Name: name}
 }
 
-// object returns an object as the API knows it: the Pod backend/NAME is the one that answered NAME.
-func (r *Runner) object(o lang.ObjectRef) (lang.ObjectRef, error) {
-	if o.Kind != "pod" || o.Namespace != "backend" || (r.named[o.Name] == nil && r.cannot[o.Name] == "") {
+// resolveObject returns an object as the API knows it: the Pod backend/NAME is the one that answered NAME.
+func (r *Runner) resolveObject(o lang.ObjectRef) (lang.ObjectRef, error) {
+	if o.Kind != "pod" || o.Namespace != "backend" || (r.lastBackends[o.Name] == nil && r.skipReasons[o.Name] == "") {
 		return o, nil
 	}
 	key, err := r.podKey(lang.PodRef{Backend: o.Name})
 	if err != nil {
-		return o, asCall(err)
+		return o, asInvalidStep(err)
 	}
 	ns, name, ok := strings.Cut(key, "/")
 	if !ok || (ns == "node" && r.pod(key) == nil) {
@@ -128,7 +128,7 @@ func (r *Runner) object(o lang.ObjectRef) (lang.ObjectRef, error) {
 
 // source finds where traffic comes from.
 func (r *Runner) source(a lang.Address) (Machine, error) {
-	a = r.meant(a)
+	a = r.disambiguate(a)
 	switch a.Kind {
 	case lang.AddrExternal:
 		if x, ok := r.external(a.Name); ok {
@@ -146,7 +146,7 @@ func (r *Runner) source(a lang.Address) (Machine, error) {
 		if err != nil {
 			return Machine{}, err
 		}
-		return r.whoAnswered(key)
+		return r.backendMachine(key)
 	case lang.AddrIP:
 		return r.sourceAt(a.IP)
 	case lang.AddrEgress:
@@ -160,9 +160,9 @@ func (r *Runner) source(a lang.Address) (Machine, error) {
 		callErrorf("%s: traffic comes from a Pod, an external host, node/N, gateway/N or an IP address of theirs", a)
 }
 
-// whoAnswered finds a Pod, or what else answered a Service: a node's process or an external host. If there is no such Pod,
+// backendMachine finds a Pod, or what else answered a Service: a node's process or an external host. If there is no such Pod,
 // the error names the one that was probably meant.
-func (r *Runner) whoAnswered(key string) (Machine, error) {
+func (r *Runner) backendMachine(key string) (Machine, error) {
 	if name, ok := strings.CutPrefix(key, "node/"); ok {
 		if n, err := r.node(lang.NodeRef{Name: name}); err == nil || r.pod(key) == nil {
 			return n, err
@@ -173,13 +173,13 @@ func (r *Runner) whoAnswered(key string) (Machine, error) {
 	}
 	m, err := r.tank.Pod(key)
 	if err != nil {
-		return m, callErrorf("%w%s", err, r.similar(kube.KindPod, key))
+		return m, callErrorf("%w%s", err, r.spellingHint(kube.KindPod, key))
 	}
 	return m, nil
 }
 
-// similar hints at the object of a kind with the closest name to namespace/name.
-func (r *Runner) similar(kind kube.Kind, key string) string {
+// spellingHint hints at the object of a kind with the closest name to namespace/name.
+func (r *Runner) spellingHint(kind kube.Kind, key string) string {
 	var known []string
 	for _, o := range r.list(kind) {
 		if m, err := meta.Accessor(o); err == nil {
@@ -215,9 +215,9 @@ func (r *Runner) sourceAt(ip netip.Addr) (Machine, error) {
 	return Machine{}, fmt.Errorf("%s: no Pod, external host or node has this address now", ip)
 }
 
-// bind returns the address that a client binds to. It is valid only if FROM names one of several addresses of the
+// bindAddress returns the address that a client binds to. It is valid only if FROM names one of several addresses of the
 // sender: the gateway's, or an IP address of a node or host. Otherwise the routes of the sender decide.
-func (r *Runner) bind(from lang.Address, sender Machine, v6 bool) netip.Addr {
+func (r *Runner) bindAddress(from lang.Address, sender Machine, v6 bool) netip.Addr {
 	switch {
 	case from.Kind == lang.AddrGateway:
 		return sender.Gateway(v6)
@@ -240,7 +240,7 @@ var errNoAddress = errors.New("there is no address")
 
 // addresses returns what an address expression stands for, IPv4 first.
 func (r *Runner) addresses(a lang.Address) ([]netip.Addr, error) {
-	a = r.meant(a)
+	a = r.disambiguate(a)
 	switch a.Kind {
 	case lang.AddrIP:
 		return []netip.Addr{a.IP}, nil
@@ -267,7 +267,7 @@ func (r *Runner) addresses(a lang.Address) ([]netip.Addr, error) {
 		if ip, err := netip.ParseAddr(key); err == nil { // one of `endpoints`
 			return []netip.Addr{ip}, nil
 		}
-		m, err := r.whoAnswered(key)
+		m, err := r.backendMachine(key)
 		if err != nil {
 			return nil, err
 		}
@@ -281,7 +281,7 @@ func (r *Runner) addresses(a lang.Address) ([]netip.Addr, error) {
 	case lang.AddrEgress:
 		o, err := r.get(kube.KindEgress, "", a.Name)
 		if err != nil {
-			return nil, errCall{err}
+			return nil, invalidStepError{err}
 		}
 		eg, _ := o.(*v1beta1.Egress)
 		var out []netip.Addr
@@ -339,7 +339,7 @@ func loadBalancerIPs(svc *corev1.Service) ([]netip.Addr, error) {
 func (r *Runner) service(a lang.Address) (*corev1.Service, error) {
 	o, err := r.get(kube.KindService, a.Namespace, a.Name)
 	if err != nil {
-		return nil, callErrorf("%w%s", err, r.similar(kube.KindService, a.Namespace+"/"+a.Name))
+		return nil, callErrorf("%w%s", err, r.spellingHint(kube.KindService, a.Namespace+"/"+a.Name))
 	}
 	svc, _ := o.(*corev1.Service)
 	return svc, nil
@@ -377,7 +377,7 @@ func (r *Runner) flow(from lang.Address, to lang.Target, o lang.FlowOptions) (Fl
 	if o.Family != "" && f.To.Is6() != (o.Family == "v6") {
 		return f, callErrorf("%s has no address of family %s", to.Address, o.Family)
 	}
-	f.Bind = r.bind(r.meant(from), src, f.To.Is6())
+	f.Bind = r.bindAddress(r.disambiguate(from), src, f.To.Is6())
 	proto := to.Proto
 	f.Port = to.Port
 	if to.IsService() && proto != lang.ProtoICMP && proto != lang.ProtoHTTP {

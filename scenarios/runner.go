@@ -68,66 +68,68 @@ type Options struct {
 // Runner runs one file, step by step, in a tank: the simulator or real nodes. Each step is reported to the observer. A
 // step whose expectation fails does not stop the run; one that cannot be done as it is written does.
 type Runner struct {
-	file   *lang.File
-	opts   Options
-	obs    Observer
-	lopts  lang.Options
-	place  string            // what prefixes are compared with: the backend, or lang.SimKernel
-	tank   Tank              // nil until the first step that runs on this backend: options stand before it
-	keep   bool              // the file asks for what it made not to be deleted at its end
-	named  map[string]*named // by the name of a probe or connection: who answered it last
-	conns  map[string]Conn
-	stream map[string]Stream
-	// cannot says why connections and streams were skipped, by their names: later steps about them are skipped, too.
-	cannot map[string]string
-	names  names
-	failed int
-	steps  int
-	ended  bool
-	line   int // of the step that runs
-	// unsettled is the line of the first change since the last settle, 0 if there is none.
-	unsettled int
-	// refused are the changes that the API did not take. The file goes on, and has not run as it is written.
-	refused []error
+	file          *lang.File
+	opts          Options
+	observer      Observer
+	fileOpts      lang.Options
+	prefixBackend string                 // what prefixes are compared with: the backend, or lang.SimKernel
+	tank          Tank                   // nil until the first step that runs on this backend: options stand before it
+	keep          bool                   // the file asks for what it made not to be deleted at its end
+	lastBackends  map[string]*backendRef // by the name of a probe or connection: who answered it last
+	conns         map[string]Conn
+	streamsByName map[string]Stream
+	// skipReasons says why connections and streams were skipped, by their names: later steps about them are skipped, too.
+	skipReasons map[string]string
+	domains     domainState
+	failed      int
+	steps       int
+	ended       bool
+	line        int // of the step that runs
+	// unsettledLine is the line of the first change since the last settle, 0 if there is none.
+	unsettledLine int
+	// rejections are the changes that the API did not take. The file goes on, and has not run as it is written.
+	rejections []error
 	// reported has the failures of invariants so far. One that lasts is reported only once.
 	reported map[reportedFailure]bool
 }
 
-// named is who answered a probe or connection with a name last: later steps can dial the same backend, or expect it.
-type named struct {
+// backendRef is who answered a probe or connection with a name last: later steps can dial the same backend, or expect it.
+type backendRef struct {
 	backend string // namespace/name, or node/N, or an external
 	port    uint16
 }
 
-// errCall is a step that cannot be done as it is written: exit status 2.
-type errCall struct{ err error }
+// invalidStepError is a step that cannot be done as it is written: exit status 2.
+type invalidStepError struct{ err error }
 
-func (e errCall) Error() string { return e.err.Error() }
+func (e invalidStepError) Error() string { return e.err.Error() }
 
-func (e errCall) Unwrap() error { return e.err }
+func (e invalidStepError) Unwrap() error { return e.err }
 
-// errRefused is a change that the API server did not take. What follows in the file still runs, as after a kubectl
+// rejectedError is a change that the API server did not take. What follows in the file still runs, as after a kubectl
 // that failed; in the end the exit status is 2.
-type errRefused struct{ err error }
+type rejectedError struct{ err error }
 
-func (e errRefused) Error() string { return e.err.Error() }
+func (e rejectedError) Error() string { return e.err.Error() }
 
-func (e errRefused) Unwrap() error { return e.err }
+func (e rejectedError) Unwrap() error { return e.err }
 
-// errSkipped is why a step is skipped: the backend cannot do it, or it is about what a skipped step would have made.
-type errSkipped struct{ why string }
+// skippedError is why a step is skipped: the backend cannot do it, or it is about what a skipped step would have made.
+type skippedError struct{ why string }
 
-func (e errSkipped) Error() string { return e.why }
+func (e skippedError) Error() string { return e.why }
 
-// asCall returns an error of the tank as an error of the file, unless the tank itself is at fault (ErrTank).
-func asCall(err error) error {
+// asInvalidStep returns an error of the tank as an error of the file, unless the tank itself is at fault (ErrTank).
+func asInvalidStep(err error) error {
 	if err == nil || errors.Is(err, ErrTank) {
 		return err
 	}
-	return errCall{err}
+	return invalidStepError{err}
 }
 
-func callErrorf(format string, args ...any) error { return errCall{fmt.Errorf(format, args...)} }
+func callErrorf(format string, args ...any) error {
+	return invalidStepError{fmt.Errorf(format, args...)}
+}
 
 // LineError says at which line a file could not go on.
 type LineError struct {
@@ -150,31 +152,31 @@ var ErrCall = errors.New("the scenario cannot be run as it is written")
 func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 	started := time.Now()
 	r := &Runner{
-		file: file, opts: opts, obs: obs, place: cmp.Or(opts.Backend, "sim"), named: map[string]*named{},
-		conns: map[string]Conn{}, stream: map[string]Stream{},
-		cannot: map[string]string{}, reported: map[reportedFailure]bool{},
+		file: file, opts: opts, observer: obs, prefixBackend: cmp.Or(opts.Backend, "sim"), lastBackends: map[string]*backendRef{},
+		conns: map[string]Conn{}, streamsByName: map[string]Stream{},
+		skipReasons: map[string]string{}, reported: map[reportedFailure]bool{},
 	}
-	datapath := cmp.Or(file.Options(r.place).Datapath, opts.Datapath)
-	if r.place == "sim" && datapath == lang.Kernel {
-		r.place = lang.SimKernel
+	datapath := cmp.Or(file.Options(r.prefixBackend).Datapath, opts.Datapath)
+	if r.prefixBackend == "sim" && datapath == lang.Kernel {
+		r.prefixBackend = lang.SimKernel
 	}
-	r.lopts = file.Options(r.place)
-	r.lopts.Datapath = datapath
-	r.lopts.Dirty = r.lopts.Dirty || (opts.Dirty && !file.Sets("dirty"))
-	where := ""
+	r.fileOpts = file.Options(r.prefixBackend)
+	r.fileOpts.Datapath = datapath
+	r.fileOpts.Dirty = r.fileOpts.Dirty || (opts.Dirty && !file.Sets("dirty"))
+	replayFlags := ""
 	if opts.Backend == "" {
 		r.opts.Backend = "sim"
 	} else if opts.Backend != "sim" {
-		where = "--backend " + opts.Backend + " "
+		replayFlags = "--backend " + opts.Backend + " "
 	}
 	if opts.Dirty {
-		where += "--dirty "
+		replayFlags += "--dirty "
 	}
 	if opts.Datapath != "" {
-		where += "--datapath " + opts.Datapath + " "
+		replayFlags += "--datapath " + opts.Datapath + " "
 	}
 	end := End{File: file.Name, Backend: r.opts.Backend, Seed: opts.Seed,
-		Replay: fmt.Sprintf("towtank run %s--seed %d %s", where, opts.Seed, plain.Word(file.Name))}
+		Replay: fmt.Sprintf("towtank run %s--seed %d %s", replayFlags, opts.Seed, plain.Word(file.Name))}
 	if d := opts.Datapath; d != "" && d != lang.Kernel && d != lang.Userspace {
 		end.Outcome = Fail
 		return end, fmt.Errorf("%w: datapath: found %q, allowed: %s, %s", ErrCall, d, lang.Kernel, lang.Userspace)
@@ -209,7 +211,7 @@ func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 	if r.tank != nil && r.opts.Live != nil && r.opts.NoEnd {
 		r.opts.Live(&Live{r})
 	}
-	var call errCall
+	var call invalidStepError
 	if errors.As(err, &call) {
 		return end, fmt.Errorf("%w: %w", ErrCall, err)
 	}
@@ -219,7 +221,7 @@ func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 func (r *Runner) run() error {
 	list, err := r.file.Expand()
 	if err != nil {
-		return errCall{err}
+		return invalidStepError{err}
 	}
 	for i := range list {
 		in := &list[i]
@@ -227,8 +229,8 @@ func (r *Runner) run() error {
 		if r.opts.StopAfter > 0 && r.steps >= r.opts.StopAfter {
 			return nil
 		}
-		if err := r.instance(i, in); err != nil {
-			return errors.Join(append(r.refused, r.located(in, err))...)
+		if err := r.runInstance(i, in); err != nil {
+			return errors.Join(append(r.rejections, r.lineError(in, err))...)
 		}
 	}
 	if r.tank != nil && !r.opts.NoEnd {
@@ -237,19 +239,19 @@ func (r *Runner) run() error {
 		}
 		r.ended = true
 	}
-	if len(r.refused) > 0 {
-		return errCall{errors.Join(r.refused...)}
+	if len(r.rejections) > 0 {
+		return invalidStepError{errors.Join(r.rejections...)}
 	}
 	return nil
 }
 
-// located adds where a step stands to its error.
-func (r *Runner) located(in *lang.Instance, err error) error {
+// lineError adds where a step stands to its error.
+func (r *Runner) lineError(in *lang.Instance, err error) error {
 	return &LineError{File: r.file.Name, Line: in.Line.Number, Step: in.Step.String(), Err: err}
 }
 
-// instance does one step, once for each round of the loops around it, and reports it.
-func (r *Runner) instance(index int, in *lang.Instance) error {
+// runInstance does one step, once for each round of the loops around it, and reports it.
+func (r *Runner) runInstance(index int, in *lang.Instance) error {
 	s := Step{File: r.file.Name, Line: in.Line.Number, Index: index, Text: in.Step.String()}
 	for _, b := range in.Iter {
 		if s.Iter == nil {
@@ -257,9 +259,9 @@ func (r *Runner) instance(index int, in *lang.Instance) error {
 		}
 		s.Iter[b.Var] = b.Value
 	}
-	if !in.RunsOn(r.place) {
+	if !in.RunsOn(r.prefixBackend) {
 		s.Outcome = Skip
-		r.obs.Step(s)
+		r.observer.Step(s)
 		return nil
 	}
 	if r.opts.Unseen != nil {
@@ -267,13 +269,13 @@ func (r *Runner) instance(index int, in *lang.Instance) error {
 			s.skip(why)
 			switch st := in.Step.(type) { // what is about them is skipped, too
 			case lang.Probe:
-				r.cannot[st.As] = why
+				r.skipReasons[st.As] = why
 			case lang.Open:
-				r.cannot[st.Name] = why
+				r.skipReasons[st.Name] = why
 			case lang.Stream:
-				r.cannot[st.Name] = why
+				r.skipReasons[st.Name] = why
 			}
-			r.obs.Step(s)
+			r.observer.Step(s)
 			return nil
 		}
 	}
@@ -291,20 +293,20 @@ func (r *Runner) instance(index int, in *lang.Instance) error {
 		}
 		r.tank.Note(fmt.Sprint(in.Line.Number), string(s.Outcome)+" "+s.Got.String())
 	}
-	var skipped errSkipped
+	var skipped skippedError
 	if errors.As(err, &skipped) {
 		s.skip(skipped.why)
 		err = nil
 	}
-	var refusal errRefused
-	if errors.As(err, &refusal) {
-		s.fail("%v", refusal)
-		r.refused = append(r.refused, r.located(in, refusal))
+	var rejection rejectedError
+	if errors.As(err, &rejection) {
+		s.fail("%v", rejection)
+		r.rejections = append(r.rejections, r.lineError(in, rejection))
 		err = nil
 	}
 	if err != nil {
 		r.failed++
-		if o, ok := r.obs.(Stopped); ok {
+		if o, ok := r.observer.(Stopped); ok {
 			s.fail("%v", err)
 			o.Stopped(s)
 		}
@@ -313,12 +315,12 @@ func (r *Runner) instance(index int, in *lang.Instance) error {
 	if s.Outcome == Fail {
 		r.failed++
 	}
-	r.obs.Step(s)
-	if r.unsettled == 0 && changes(in.Step) {
-		r.unsettled = in.Line.Number
+	r.observer.Step(s)
+	if r.unsettledLine == 0 && changesAPIObjects(in.Step) {
+		r.unsettledLine = in.Line.Number
 	}
 	if _, ok := in.Step.(lang.Settle); ok {
-		r.unsettled = 0
+		r.unsettledLine = 0
 		if !r.opts.NoInvariants {
 			r.checkInvariants()
 		}
@@ -332,18 +334,18 @@ func (s *Step) fail(format string, args ...any) {
 	s.Detail = strings.TrimSpace(s.Detail + "\n" + fmt.Sprintf(format, args...))
 }
 
-// makeTank makes the tank from the options when it is first needed.
-func (r *Runner) makeTank() error {
+// ensureTank makes the tank from the options when it is first needed.
+func (r *Runner) ensureTank() error {
 	if r.tank != nil {
 		return nil
 	}
 	build := r.opts.NewTank
 	if build == nil {
-		build = r.simulate
+		build = r.newSimulator
 	}
-	t, err := build(r.lopts, r.report)
+	t, err := build(r.fileOpts, r.reportInvariants)
 	if err != nil {
-		return asCall(err)
+		return asInvalidStep(err)
 	}
 	r.tank = t
 	return nil
@@ -351,18 +353,18 @@ func (r *Runner) makeTank() error {
 
 // do does one step.
 func (r *Runner) do(in *lang.Instance, s *Step) error {
-	if err := r.makeTank(); err != nil {
+	if err := r.ensureTank(); err != nil {
 		return err
 	}
-	if tank, simulated := r.tank.(simulator); simulated && tank.check != nil {
-		defer tank.check.AfterStep()
+	if tank, simulated := r.tank.(simulator); simulated && tank.checker != nil {
+		defer tank.checker.AfterStep()
 	}
-	if goOn, err := r.lookUpTarget(in.Step, s); !goOn {
+	if proceed, err := r.lookUpTarget(in.Step, s); !proceed {
 		return err
 	}
 	switch st := in.Step.(type) {
 	case lang.DNS:
-		return r.setName(st, s)
+		return r.setDNSRecords(st, s)
 	case lang.Lookup:
 		return r.lookup(st, s)
 	case lang.BackendList, lang.Option:
@@ -371,21 +373,21 @@ func (r *Runner) do(in *lang.Instance, s *Step) error {
 		r.keep = true
 		return nil
 	case lang.Label, lang.Annotate, lang.Apply, lang.Delete, lang.Patch, lang.Namespace:
-		return r.objects(in, st, s)
+		return r.runObjectStep(in, st, s)
 	case lang.Pod, lang.PodDelete, lang.PodReady, lang.PodTerminate:
-		return r.pods(st, s)
+		return r.runPodStep(st, s)
 	case lang.NodeDrain, lang.NodeShutdown, lang.NamespaceTerminate, lang.APIBackup:
-		return r.lifecycle(st, s)
+		return r.runLifecycleStep(st, s)
 	case lang.CNI:
-		return r.cni(in, st, s)
+		return r.runCNI(in, st, s)
 	case lang.Settle, lang.Advance, lang.StepEvents:
-		return r.time(st, s)
+		return r.runTimeStep(st, s)
 	case lang.Probe:
 		return r.probe(st, s)
 	case lang.Open, lang.Close, lang.Send:
-		return r.connection(st, s)
+		return r.runConnectionStep(st, s)
 	case lang.Stream, lang.StreamStop:
-		return r.streams(st, s)
+		return r.startOrStopStream(st, s)
 	case lang.Forge:
 		return r.forge(st, s)
 	case lang.Inject:
@@ -396,16 +398,16 @@ func (r *Runner) do(in *lang.Instance, s *Step) error {
 				st.Nodes = append(st.Nodes, lang.NodeRef{Name: n.Name})
 			}
 		}
-		return r.act(st, s)
+		return r.runOnTank(st, s)
 	case lang.Host, lang.HostAddress:
-		return r.host(st, s)
+		return r.runHostCommand(st, s)
 	case lang.ExpectOwner, lang.ExpectStatus, lang.ExpectEvent, lang.ExpectWrites, lang.ExpectClean, lang.ExpectObjects,
 		lang.ExpectDump,
 		lang.Trace, lang.Get, lang.Dump:
-		return r.look(st, s)
+		return r.runInspectionStep(st, s)
 	case lang.Observe, lang.ExpectRecords:
-		return r.records(st, s)
+		return r.runRecordsStep(st, s)
 	default:
-		return r.act(st, s)
+		return r.runOnTank(st, s)
 	}
 }

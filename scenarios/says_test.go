@@ -9,8 +9,8 @@ import (
 	"towtank/scenarios/report"
 )
 
-// said runs the text of a scenario and returns everything that people are told about it.
-func said(text string) string {
+// runForOutput runs the text of a scenario and returns everything that people are told about it.
+func runForOutput(text string) string {
 	f, err := lang.Parse("x.scenario", []byte(text))
 	if err != nil {
 		return err.Error()
@@ -40,7 +40,7 @@ spec: {appliedTo: {podSelector: {matchLabels: {app: web}}}, externalIPPool: pool
 }
 
 // Small scenarios, each with what must be said about it. want begins with PASS for one in which everything holds.
-func TestSaid(t *testing.T) {
+func TestReportedText(t *testing.T) {
 	for _, c := range []struct{ name, text, want string }{
 		{"who asks for an echo, and by which way", `
 nodes n1 n2
@@ -238,7 +238,7 @@ spec: {ports: [{name: u, port: 53, protocol: UDP}], selector: {app: web}}
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			got := said(c.text)
+			got := runForOutput(c.text)
 			if (c.want == "PASS" && !strings.HasPrefix(got, "PASS")) || !strings.Contains(got, c.want) {
 				t.Errorf("%s\nwant %q; said:\n%s", c.text, c.want, got)
 			}

@@ -15,24 +15,24 @@ type Sent struct {
 	Way      []TraceLine
 }
 
-// sent makes a connection with do, and reports it with its trace to Options.Sent, if that is set.
-func (r *Runner) sent(from lang.Address, to lang.Target, f Flow, do func() (sim.Result, error)) (sim.Result, error) {
+// connectAndReport makes a connection with do, and reports it with its trace to Options.Sent, if that is set.
+func (r *Runner) connectAndReport(from lang.Address, to lang.Target, f Flow, do func() (sim.Result, error)) (sim.Result, error) {
 	if _, simulated := r.tank.(simulator); r.opts.Sent == nil || !simulated {
 		return do()
 	}
 	var res sim.Result
 	var err error
-	way := r.tank.Traced(func() { res, err = do() })
+	trace := r.tank.Traced(func() { res, err = do() })
 	if err == nil {
-		r.opts.Sent(r.describe(from, to, f, res, way))
+		r.opts.Sent(r.newSent(from, to, f, res, trace))
 	}
 	return res, err
 }
 
-func (r *Runner) describe(from lang.Address, to lang.Target, f Flow, res sim.Result, way []TraceLine) Sent {
-	s := Sent{From: from.String(), To: to.String(), Result: res, Way: way}
+func (r *Runner) newSent(from lang.Address, to lang.Target, f Flow, res sim.Result, trace []TraceLine) Sent {
+	s := Sent{From: from.String(), To: to.String(), Result: res, Way: trace}
 	if res.Verdict != sim.OK {
-		s.Why = r.why(from, to, nil, f, res, way)
+		s.Why = r.explainConnection(from, to, nil, f, res, trace)
 	}
 	return s
 }
@@ -46,11 +46,11 @@ func (l *Live) Try(p lang.Probe) (Sent, error) {
 	if err != nil {
 		return Sent{}, err
 	}
-	res, way, err := l.r.tank.(simulator).peek(flow)
+	res, trace, err := l.r.tank.(simulator).peek(flow)
 	if err != nil {
 		return Sent{}, err
 	}
-	return l.r.describe(p.From, p.To, f, res, way), nil
+	return l.r.newSent(p.From, p.To, f, res, trace), nil
 }
 
 // Flow returns the connection that a probe would make. Its destination is invalid if that has no address yet.
@@ -73,13 +73,13 @@ func (l *Live) flow(p lang.Probe) (Flow, sim.Flow, error) {
 }
 
 // peek makes a connection and returns the way of its packets. It takes back all that the connection changed.
-func (s simulator) peek(f sim.Flow) (res sim.Result, way []TraceLine, err error) {
-	way = s.Traced(func() {
+func (s simulator) peek(f sim.Flow) (res sim.Result, trace []TraceLine, err error) {
+	trace = s.Traced(func() {
 		if peek := s.Peek(func(probe func(sim.Flow) (sim.Result, error)) { res, err = probe(f) }); err == nil {
 			err = peek
 		}
 	})
-	return res, way, err
+	return res, trace, err
 }
 
 // World is the simulated world; nil of real nodes.

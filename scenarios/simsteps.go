@@ -11,8 +11,8 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// simulated are the steps of the simulator.
-var simulated = NewSteps(
+// simulatorSteps are the steps of the simulator.
+var simulatorSteps = NewSteps(
 	Does(simulator.nodes),
 	Does(simulator.external),
 	Does(func(s simulator, t lang.Network) error { return s.AddNetwork(t.Name, t.CIDR, t.VLAN) }),

@@ -19,8 +19,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// simulate makes a simulator.
-func (r *Runner) simulate(o lang.Options, found func([]check.Result)) (Tank, error) {
+// newSimulator makes a simulator.
+func (r *Runner) newSimulator(o lang.Options, found func([]check.Result)) (Tank, error) {
 	w, err := sim.New(worldOptions(o, r.opts))
 	if err != nil {
 		return nil, err
@@ -38,9 +38,9 @@ func (r *Runner) simulate(o lang.Options, found func([]check.Result)) (Tank, err
 }
 
 func worldOptions(o lang.Options, run Options) sim.Options {
-	most := o.MaxEgressIPsPerNode
-	if most == 0 {
-		most = -1
+	maxEgressIPs := o.MaxEgressIPsPerNode
+	if maxEgressIPs == 0 {
+		maxEgressIPs = -1
 	}
 	datapath := "netdev"
 	if o.Datapath == lang.Kernel {
@@ -48,7 +48,7 @@ func worldOptions(o lang.Options, run Options) sim.Options {
 	}
 	return sim.Options{
 		Seed: run.Seed, V4: o.IPv4(), V6: o.IPv6(), Traffic: o.Traffic, Tunnel: o.Tunnel, NoProxyAll: !o.ProxyAll,
-		NoProxyLoadBalancers: !o.ProxyLoadBalancerIPs, MaxEgressIPsPerNode: most, SkipServices: o.SkipServices,
+		NoProxyLoadBalancers: !o.ProxyLoadBalancerIPs, MaxEgressIPsPerNode: maxEgressIPs, SkipServices: o.SkipServices,
 		LoadBalancerMode: o.LoadBalancerMode, NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
 		PodCIDRSize: o.PodCIDRSize, SecondNIC: o.NICs > 1, Functions: o.Functions, ServiceCIDRs: o.ServiceCIDRs,
 		Membership: o.Membership, MemberTimeout: o.MemberTimeout, MemberRejoin: o.MemberRejoin,
@@ -65,7 +65,7 @@ func worldOptions(o lang.Options, run Options) sim.Options {
 // simulator is a sim.World as a Tank. Methods that are not here are the world's own.
 type simulator struct {
 	*sim.World
-	check *rules.Checker // nil with Options.NoInvariants
+	checker *rules.Checker // nil with Options.NoInvariants
 }
 
 // machineOf returns what the Runner knows of a source of traffic.
@@ -87,17 +87,17 @@ func (s simulator) Invariants() Invariants { return simInvariants{s} }
 type simInvariants struct{ s simulator }
 
 func (i simInvariants) AfterSettle() []check.Result {
-	if i.s.check == nil {
+	if i.s.checker == nil {
 		return nil
 	}
-	return i.s.check.AfterSettle()
+	return i.s.checker.AfterSettle()
 }
 
 func (i simInvariants) End(keep bool) []check.Result {
-	if i.s.check == nil {
+	if i.s.checker == nil {
 		return nil
 	}
-	return i.s.check.End(keep)
+	return i.s.checker.End(keep)
 }
 
 func (i simInvariants) Clean(name string) []string {
@@ -106,21 +106,21 @@ func (i simInvariants) Clean(name string) []string {
 
 func (i simInvariants) Probed(f Flow, r sim.Result) []check.Result {
 	flow, err := i.s.flow(f)
-	if err != nil || i.s.check == nil { // its machine may be gone
+	if err != nil || i.s.checker == nil { // its machine may be gone
 		return nil
 	}
-	return i.s.check.Probed(flow, r)
+	return i.s.checker.Probed(flow, r)
 }
 
-// judging is called before a probe is sent, and returns the function to call with its result.
-func (s simulator) judging(f sim.Flow) func(sim.Result) {
-	if s.check == nil {
+// beginProbeCheck is called before a probe is sent, and returns the function to call with its result.
+func (s simulator) beginProbeCheck(f sim.Flow) func(sim.Result) {
+	if s.checker == nil {
 		return func(sim.Result) {}
 	}
-	recorded := s.check.Recording(f)
+	recorded := s.checker.Recording(f)
 	return func(r sim.Result) {
 		recorded(r)
-		s.check.Awaited(f, r)
+		s.checker.Awaited(f, r)
 	}
 }
 
@@ -183,8 +183,8 @@ func (s simulator) Probe(f Flow) (sim.Result, error) {
 	if err != nil {
 		return sim.Result{}, err
 	}
-	judge := s.judging(flow)
-	r, err := s.World.Probe(patient(flow))
+	judge := s.beginProbeCheck(flow)
+	r, err := s.World.Probe(waitingForHeldPackets(flow))
 	judge(r)
 	return r, err
 }
@@ -204,8 +204,8 @@ func (s simulator) Open(f Flow) (Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	judge := s.judging(flow)
-	c, err := s.World.Open(patient(flow))
+	judge := s.beginProbeCheck(flow)
+	c, err := s.World.Open(waitingForHeldPackets(flow))
 	if err != nil {
 		return nil, err
 	}
@@ -296,7 +296,7 @@ func (s simulator) BeginStep(line, text string) {
 	s.Note(line, text)
 }
 
-func (s simulator) Do(st lang.Step) (string, error) { return simulated.Do(s, st) }
+func (s simulator) Do(st lang.Step) (string, error) { return simulatorSteps.Do(s, st) }
 
 func (s simulator) Report() Report {
 	return Report{LogHash: s.LogHash(), FaultsUnused: s.UnusedFaults()}

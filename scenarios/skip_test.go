@@ -10,12 +10,12 @@ import (
 	"towtank/sim/packet"
 )
 
-// outcomes is an observer that keeps what became of each step.
-type outcomes struct{ list []string }
+// outcomeRecorder is an observer that keeps what became of each step.
+type outcomeRecorder struct{ list []string }
 
-func (o *outcomes) Step(s scenarios.Step)       { o.list = append(o.list, string(s.Outcome)) }
-func (*outcomes) Invariant(scenarios.Invariant) {}
-func (*outcomes) End(scenarios.End)             {}
+func (o *outcomeRecorder) Step(s scenarios.Step)       { o.list = append(o.list, string(s.Outcome)) }
+func (*outcomeRecorder) Invariant(scenarios.Invariant) {}
+func (*outcomeRecorder) End(scenarios.End)             {}
 
 // A step about what a skipped one would have made is skipped, too.
 func TestWhatFollowsASkippedStep(t *testing.T) {
@@ -44,7 +44,7 @@ spec:
 		}
 		return ""
 	}
-	var o outcomes
+	var o outcomeRecorder
 	if _, err := scenarios.Run(f, scenarios.Options{Seed: 1, Cannot: cannot}, &o); err != nil {
 		t.Fatal(err)
 	}
@@ -76,7 +76,7 @@ probe default/a -> default/b expect drop via=n2
 		}
 		return ""
 	}
-	var o outcomes
+	var o outcomeRecorder
 	if _, err := scenarios.Run(f, scenarios.Options{Seed: 1, Unseen: unseen}, &o); err != nil {
 		t.Fatal(err)
 	}

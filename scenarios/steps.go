@@ -37,9 +37,9 @@ type Steps[T any] map[reflect.Type]Deed[T]
 
 // Deed is what a backend does for one kind of step.
 type Deed[T any] struct {
-	of     reflect.Type
-	do     func(T, lang.Step) (string, error)
-	cannot string
+	stepType    reflect.Type
+	do          func(T, lang.Step) (string, error)
+	unsupported string
 }
 
 // Does says how a kind of step is done.
@@ -49,22 +49,22 @@ func Does[T any, S lang.Step](do func(T, S) error) Deed[T] {
 
 // Tells says how a kind of step is done that has something to tell.
 func Tells[T any, S lang.Step](do func(T, S) (string, error)) Deed[T] {
-	return Deed[T]{of: reflect.TypeFor[S](), do: func(t T, st lang.Step) (string, error) { return do(t, st.(S)) }}
+	return Deed[T]{stepType: reflect.TypeFor[S](), do: func(t T, st lang.Step) (string, error) { return do(t, st.(S)) }}
 }
 
 // Cannot says why a kind of step cannot be done.
 func Cannot[T any, S lang.Step](why string) Deed[T] {
-	return Deed[T]{of: reflect.TypeFor[S](), cannot: why}
+	return Deed[T]{stepType: reflect.TypeFor[S](), unsupported: why}
 }
 
 // NewSteps panics if a kind of step is forgotten: it is called when the program starts.
 func NewSteps[T any](list ...Deed[T]) Steps[T] {
 	s := Steps[T]{}
 	for _, st := range optional {
-		s[reflect.TypeOf(st)] = Deed[T]{of: reflect.TypeOf(st), cannot: "this backend does not have the command"}
+		s[reflect.TypeOf(st)] = Deed[T]{stepType: reflect.TypeOf(st), unsupported: "this backend does not have the command"}
 	}
 	for _, d := range list {
-		s[d.of] = d
+		s[d.stepType] = d
 	}
 	for _, st := range ForTank {
 		if _, ok := s[reflect.TypeOf(st)]; !ok {
@@ -75,7 +75,7 @@ func NewSteps[T any](list ...Deed[T]) Steps[T] {
 }
 
 // Cannot returns why a step cannot be done, "" if it can.
-func (s Steps[T]) Cannot(st lang.Step) string { return s[reflect.TypeOf(st)].cannot }
+func (s Steps[T]) Cannot(st lang.Step) string { return s[reflect.TypeOf(st)].unsupported }
 
 // Do does a step.
 func (s Steps[T]) Do(t T, st lang.Step) (string, error) {
@@ -84,7 +84,7 @@ func (s Steps[T]) Do(t T, st lang.Step) (string, error) {
 	case !known:
 		return "", fmt.Errorf("%s: neither the runner nor this backend knows the step", lang.Command(st))
 	case d.do == nil:
-		return "", &UnableError{lang.Command(st), d.cannot}
+		return "", &UnableError{lang.Command(st), d.unsupported}
 	}
 	return d.do(t, st)
 }

@@ -10,9 +10,9 @@ import (
 // A backend that forgets a step is noticed when the program starts.
 func TestForgottenStep(t *testing.T) {
 	var list []Deed[int]
-	for _, d := range simulated {
-		if d.of.Name() != "Heal" {
-			list = append(list, Deed[int]{of: d.of, cannot: "there is nothing here"})
+	for _, d := range simulatorSteps {
+		if d.stepType.Name() != "Heal" {
+			list = append(list, Deed[int]{stepType: d.stepType, unsupported: "there is nothing here"})
 		}
 	}
 	func() {

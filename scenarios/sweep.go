@@ -27,20 +27,20 @@ func KillSweep(file *lang.File, seed uint64, every int, report func(Sweep)) (run
 	if err != nil {
 		return 0, err
 	}
-	if len(base.failed) > 0 {
-		return 0, fmt.Errorf("%s fails without a fault: %s", file.Name, strings.Join(base.failed, "; "))
+	if len(base.failures) > 0 {
+		return 0, fmt.Errorf("%s fails without a fault: %s", file.Name, strings.Join(base.failures, "; "))
 	}
-	for _, node := range base.names {
-		for pos := 0; pos < base.effects[node]; pos += max(every, 1) {
+	for _, node := range base.nodes {
+		for pos := 0; pos < base.effectCounts[node]; pos += max(every, 1) {
 			for _, mode := range []effects.Mode{effects.Die, effects.DieAfter} {
 				run, err := sweepRun(file, seed, node, pos, mode)
 				if err != nil {
 					return runs, fmt.Errorf("%s: effect %d of %s, %s: %w", file.Name, pos, node, mode, err)
 				}
 				runs++
-				s := Sweep{Node: node, Position: pos, Mode: mode, Problems: run.failed}
-				for _, n := range base.names {
-					for _, d := range sim.Diff(base.state[n], run.state[n]) {
+				s := Sweep{Node: node, Position: pos, Mode: mode, Problems: run.failures}
+				for _, n := range base.nodes {
+					for _, d := range sim.Diff(base.fingerprints[n], run.fingerprints[n]) {
 						s.Problems = append(s.Problems, n+": "+d)
 					}
 				}
@@ -52,10 +52,10 @@ func KillSweep(file *lang.File, seed uint64, every int, report func(Sweep)) (run
 }
 
 type sweepResult struct {
-	names   []string
-	effects map[string]int
-	state   map[string][]string
-	failed  []string
+	nodes        []string
+	effectCounts map[string]int
+	fingerprints map[string][]string
+	failures     []string
 }
 
 // restartAfter is how long a killed agent stays away.
@@ -63,7 +63,7 @@ const restartAfter = time.Second
 
 // sweepRun runs the file with the agent of a node dying at one effect.
 func sweepRun(file *lang.File, seed uint64, node string, pos int, mode effects.Mode) (*sweepResult, error) {
-	res := &sweepResult{effects: map[string]int{}, state: map[string][]string{}}
+	res := &sweepResult{effectCounts: map[string]int{}, fingerprints: map[string][]string{}}
 	obs := &sweepObserver{res: res}
 	var world *sim.World
 	_, err := Run(file, Options{
@@ -81,10 +81,10 @@ func sweepRun(file *lang.File, seed uint64, node string, pos int, mode effects.M
 		return nil, err
 	}
 	for _, n := range append(world.Nodes(), world.Controller()) {
-		res.names = append(res.names, n.Name())
-		res.effects[n.Name()] = n.Effects()
+		res.nodes = append(res.nodes, n.Name())
+		res.effectCounts[n.Name()] = n.Effects()
 		if n != world.Controller() {
-			res.state[n.Name()] = n.Fingerprint()
+			res.fingerprints[n.Name()] = n.Fingerprint()
 		}
 	}
 	return res, nil
@@ -94,13 +94,13 @@ type sweepObserver struct{ res *sweepResult }
 
 func (o *sweepObserver) Step(s Step) {
 	if s.Outcome == Fail {
-		o.res.failed = append(o.res.failed, fmt.Sprintf("line %d: %s: got %s: %s", s.Line, s.Text, s.Got, s.Detail))
+		o.res.failures = append(o.res.failures, fmt.Sprintf("line %d: %s: got %s: %s", s.Line, s.Text, s.Got, s.Detail))
 	}
 }
 
 func (o *sweepObserver) Invariant(i Invariant) {
 	if !i.OK {
-		o.res.failed = append(o.res.failed, fmt.Sprintf("invariant %d on %s after line %d: %s", i.ID, i.Node, i.After,
+		o.res.failures = append(o.res.failures, fmt.Sprintf("invariant %d on %s after line %d: %s", i.ID, i.Node, i.After,
 			i.Detail))
 	}
 }

@@ -32,10 +32,10 @@ func sweepAll(t *testing.T, f *lang.File, seed uint64) {
 	t.Helper()
 	bad := 0
 	every := 5
-	least := 20
+	minRuns := 20
 	if *seeds > 1 {
 		every = 1
-		least = 100
+		minRuns = 100
 	}
 	runs, err := scenarios.KillSweep(f, seed, every, func(s scenarios.Sweep) {
 		if len(s.Problems) == 0 {
@@ -58,7 +58,7 @@ func sweepAll(t *testing.T, f *lang.File, seed uint64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if runs < least {
+	if runs < minRuns {
 		t.Errorf("only %d runs: the sweep covers too little", runs)
 	}
 	t.Logf("seed %d: %d runs, %d with problems", seed, runs, bad)

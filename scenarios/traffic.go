@@ -18,59 +18,59 @@ func (r *Runner) probe(st lang.Step, s *Step) error {
 	count := max(p.Count, 1)
 	var results []sim.Result
 	var last Flow
-	var ways branches
+	var branches flowBranches
 	for i := range count {
 		f, err := r.flow(p.From, p.To, p.Flow)
 		// To a Pod that was never wired there is nothing to send: silence, as to an address that nobody has.
 		if err != nil && !errors.Is(err, errNoAddress) {
-			return r.soft(s, err)
+			return r.failOrAbort(s, err)
 		}
-		if r.skips(s, p.As, p.To.Address, f) {
+		if r.skipIfUnsupported(s, p.As, p.To.Address, f) {
 			return nil
 		}
 		if i == 0 && p.Expect != nil {
-			if ways, err = r.branchesOf(p.To, f); err != nil {
-				return asCall(err)
+			if branches, err = r.branchesOf(p.To, f); err != nil {
+				return asInvalidStep(err)
 			}
 		}
-		res, err := r.sent(p.From, p.To, f, func() (sim.Result, error) {
+		res, err := r.connectAndReport(p.From, p.To, f, func() (sim.Result, error) {
 			// In a Go test, one matcher must not decide which endpoints the next one sees.
-			if r.opts.Live != nil && len(ways.all) > 0 && count == 1 && p.As == "" && r.pins(p.To) {
-				return ways.all[0].Result, nil
+			if r.opts.Live != nil && len(branches.all) > 0 && count == 1 && p.As == "" && r.hasSessionAffinity(p.To) {
+				return branches.all[0].Result, nil
 			}
 			return r.tank.Probe(f)
 		})
 		if err != nil {
-			return asCall(err)
+			return asInvalidStep(err)
 		}
 		results = append(results, res)
 		last = f
 		if r.opts.CheckProbes && p.Expect == nil {
-			r.report(r.tank.Invariants().Probed(f, res))
+			r.reportInvariants(r.tank.Invariants().Probed(f, res))
 		}
 	}
 	if p.As != "" {
 		final := results[len(results)-1]
-		r.named[p.As] = &named{final.Backend, final.Port}
+		r.lastBackends[p.As] = &backendRef{final.Backend, final.Port}
 	}
-	bad := r.judge(s, p.Expect, results)
+	bad := r.checkResults(s, p.Expect, results)
 	s.Got.Verdicts = map[string]int{}
 	for _, res := range results {
 		s.Got.Verdicts[string(res.Verdict)]++
 	}
-	if len(ways.all) > 0 && r.judgeBranches(s, p, last, ways) {
+	if len(branches.all) > 0 && r.checkBranches(s, p, last, branches) {
 		return nil
 	}
 	if s.Outcome == Fail || (p.Expect == nil && results[bad].Verdict != sim.OK && !r.opts.CheckProbes) {
-		r.explain(s, last, results[bad])
-		s.Why = r.why(p.From, p.To, p.Expect, last, results[bad], s.Trace)
+		r.traceFailure(s, last, results[bad])
+		s.Why = r.explainConnection(p.From, p.To, p.Expect, last, results[bad], s.Trace)
 	}
 	return nil
 }
 
-// skips marks a step as skipped, with those of the same name after it, if the backend cannot carry its traffic.
-func (r *Runner) skips(s *Step, name string, to lang.Address, f Flow) bool {
-	delete(r.cannot, name)
+// skipIfUnsupported marks a step as skipped, with those of the same name after it, if the backend cannot carry its traffic.
+func (r *Runner) skipIfUnsupported(s *Step, name string, to lang.Address, f Flow) bool {
+	delete(r.skipReasons, name)
 	if r.opts.Cannot == nil {
 		return false
 	}
@@ -79,7 +79,7 @@ func (r *Runner) skips(s *Step, name string, to lang.Address, f Flow) bool {
 		return false
 	}
 	if name != "" {
-		r.cannot[name] = why
+		r.skipReasons[name] = why
 	}
 	s.skip(why)
 	return true
@@ -90,28 +90,28 @@ func (s *Step) skip(why string) {
 	s.Detail = why
 }
 
-// soft turns an error of the moment (an address that is not there yet) into a failed step, and passes
+// failOrAbort turns an error of the moment (an address that is not there yet) into a failed step, and passes
 // on one of the call.
-func (r *Runner) soft(s *Step, err error) error {
-	if _, ok := err.(errCall); ok {
+func (r *Runner) failOrAbort(s *Step, err error) error {
+	if _, ok := err.(invalidStepError); ok {
 		return err
 	}
 	s.fail("%v", err)
 	return nil
 }
 
-// alike is how many connections explain makes at most to find one that fares like the one that failed.
-const alike = 16
+// maxTraceAttempts is how many connections explain makes at most to find one that fares like the one that failed.
+const maxTraceAttempts = 16
 
-// explain traces a flow once more, so that people see where it went: a new connection that fares like the one that
+// traceFailure traces a flow once more, so that people see where it went: a new connection that fares like the one that
 // failed, or else that one's packet again, with a word about what became of it this time.
-func (r *Runner) explain(s *Step, f Flow, failed sim.Result) {
+func (r *Runner) traceFailure(s *Step, f Flow, failed sim.Result) {
 	want := gotOf([]sim.Result{failed})
-	for range alike {
+	for range maxTraceAttempts {
 		f.SPort = 0
 		var got Got
 		got, s.Trace = r.trace(f)
-		if fared(got) == fared(want) {
+		if summarize(got) == summarize(want) {
 			return
 		}
 	}
@@ -122,11 +122,11 @@ func (r *Runner) explain(s *Step, f Flow, failed sim.Result) {
 	f.SPort = failed.SPort
 	got, lines := r.trace(f)
 	s.Trace = lines
-	s.Detail += "\nthe same packet again: got " + fared(got)
+	s.Detail += "\nthe same packet again: got " + summarize(got)
 }
 
-// fared says what became of a connection.
-func fared(g Got) string {
+// summarize says what became of a connection.
+func summarize(g Got) string {
 	g.Note = ""
 	g.Sent = 0
 	g.Lost = 0
@@ -182,9 +182,9 @@ func gotOf(results []sim.Result) Got {
 	return g
 }
 
-// judge compares results with an expectation, all of them, and returns which one is not as expected; the last, if it is
+// checkResults compares results with an expectation, all of them, and returns which one is not as expected; the last, if it is
 // none in particular.
-func (r *Runner) judge(s *Step, e *lang.Expect, results []sim.Result) int {
+func (r *Runner) checkResults(s *Step, e *lang.Expect, results []sim.Result) int {
 	s.Got = gotOf(results)
 	last := len(results) - 1
 	if e == nil {
@@ -229,13 +229,13 @@ func (r *Runner) judge(s *Step, e *lang.Expect, results []sim.Result) int {
 		}
 	}
 	if len(e.Backends) > 0 {
-		return r.compareSet(s, e.Backends, results)
+		return r.checkBackendSet(s, e.Backends, results)
 	}
 	return last
 }
 
-// compareSet compares the set of all who answered, and returns who should not have; the last, if it is none.
-func (r *Runner) compareSet(s *Step, want []lang.Endpoint, results []sim.Result) int {
+// checkBackendSet compares the set of all who answered, and returns who should not have; the last, if it is none.
+func (r *Runner) checkBackendSet(s *Step, want []lang.Endpoint, results []sim.Result) int {
 	for i, res := range results {
 		if !slices.ContainsFunc(want, func(w lang.Endpoint) bool { return r.isBackend(w, res) }) {
 			s.fail("%s:%d answered, which is not in the set", res.Backend, res.Port)
@@ -259,35 +259,35 @@ func (r *Runner) compare(e *lang.Expect, res sim.Result) string {
 	if e.Verdict != lang.OK && e.Verdict.Allows(lang.OK) && !res.Arrived {
 		return "" // as with ok|drop: the rest is about what is answered
 	}
-	if why := match(e.Backend, res.Arrived, "backend", func(w lang.Endpoint) bool { return r.isBackend(w, res) },
+	if why := compareField(e.Backend, res.Arrived, "backend", func(w lang.Endpoint) bool { return r.isBackend(w, res) },
 		fmt.Sprintf("%s:%d", res.Backend, res.Port)); why != "" {
 		return why
 	}
-	if why := match(e.Source, res.Arrived, "source", func(a lang.Address) bool { return r.isAddress(a, res.Source) },
-		seenAddress(res.Source)); why != "" {
+	if why := compareField(e.Source, res.Arrived, "source", func(a lang.Address) bool { return r.isAddress(a, res.Source) },
+		formatSeenAddress(res.Source)); why != "" {
 		return why
 	}
-	if why := match(e.To, res.Arrived, "to", func(a lang.Address) bool { return r.isAddress(a, res.To) },
-		seenAddress(res.To)); why != "" {
+	if why := compareField(e.To, res.Arrived, "to", func(a lang.Address) bool { return r.isAddress(a, res.To) },
+		formatSeenAddress(res.To)); why != "" {
 		return why
 	}
-	if why := match(e.Via, res.Via != "", "via", func(n lang.NodeRef) bool { return r.isNode(n, res.Via) },
+	if why := compareField(e.Via, res.Via != "", "via", func(n lang.NodeRef) bool { return r.isNode(n, res.Via) },
 		res.Via); why != "" {
 		return why
 	}
-	if why := match(e.ReplyVia, res.ReplyVia != "", "reply-via",
+	if why := compareField(e.ReplyVia, res.ReplyVia != "", "reply-via",
 		func(n lang.NodeRef) bool { return r.isNode(n, res.ReplyVia) }, res.ReplyVia); why != "" {
 		return why
 	}
 	if got := tunnelOf(res); e.Tunnel != "" && e.Tunnel != got {
 		return fmt.Sprintf("want tunnel=%s, got %s", e.Tunnel, got)
 	}
-	if why := match(e.HTTP, res.HTTP != 0, "http", func(h lang.HTTPStatus) bool { return int(h) == res.HTTP },
+	if why := compareField(e.HTTP, res.HTTP != 0, "http", func(h lang.HTTPStatus) bool { return int(h) == res.HTTP },
 		fmt.Sprint("http=", res.HTTP)); why != "" {
 		return why
 	}
 	if e.SameAs != nil {
-		return r.compareSame(e.SameAs, res)
+		return r.compareSameAs(e.SameAs, res)
 	}
 	return ""
 }
@@ -303,8 +303,8 @@ func tunnelOf(res sim.Result) string {
 	return "none"
 }
 
-func (r *Runner) compareSame(e *lang.SameAs, res sim.Result) string {
-	o := r.named[e.Name]
+func (r *Runner) compareSameAs(e *lang.SameAs, res sim.Result) string {
+	o := r.lastBackends[e.Name]
 	if o == nil {
 		return "there is no " + e.Name + " to compare with"
 	}
@@ -319,8 +319,8 @@ func (r *Runner) compareSame(e *lang.SameAs, res sim.Result) string {
 	return ""
 }
 
-// match compares one field; if nothing arrived, = fails and != holds.
-func match[T fmt.Stringer](m *lang.Match[T], arrived bool, name string, is func(T) bool, got string) string {
+// compareField compares one field; if nothing arrived, = fails and != holds.
+func compareField[T fmt.Stringer](m *lang.Match[T], arrived bool, name string, is func(T) bool, got string) string {
 	if m == nil {
 		return ""
 	}
@@ -330,11 +330,11 @@ func match[T fmt.Stringer](m *lang.Match[T], arrived bool, name string, is func(
 		}
 		return fmt.Sprintf("want %s=%s, but nothing arrived", name, m)
 	}
-	any := slices.ContainsFunc(m.Of, is)
+	found := slices.ContainsFunc(m.Of, is)
 	switch {
-	case !m.Not && !any:
+	case !m.Not && !found:
 		return fmt.Sprintf("want %s=%s, got %s", name, m, got)
-	case m.Not && any:
+	case m.Not && found:
 		return fmt.Sprintf("want %s!=%s, got %s", name, m, got)
 	}
 	return ""
@@ -344,12 +344,12 @@ func (r *Runner) isBackend(w lang.Endpoint, res sim.Result) bool {
 	if w.Port != 0 && w.Port != res.Port {
 		return false
 	}
-	w.Address = r.meant(w.Address)
+	w.Address = r.disambiguate(w.Address)
 	switch w.Kind {
 	case lang.AddrPod:
 		return res.Backend == w.Namespace+"/"+w.Name
 	case lang.AddrBackend:
-		o := r.named[w.Name]
+		o := r.lastBackends[w.Name]
 		return o != nil && o.backend == res.Backend
 	case lang.AddrExternal:
 		if !r.isDomain(w.Address) {
@@ -362,8 +362,8 @@ func (r *Runner) isBackend(w lang.Endpoint, res sim.Result) bool {
 	return r.isAddress(w.Address, res.To)
 }
 
-// seenAddress is an address that a receiver saw, where the backend can tell.
-func seenAddress(a netip.Addr) string {
+// formatSeenAddress is an address that a receiver saw, where the backend can tell.
+func formatSeenAddress(a netip.Addr) string {
 	if !a.IsValid() {
 		return "an address that is not known"
 	}
@@ -383,41 +383,41 @@ func (r *Runner) isNode(ref lang.NodeRef, got string) bool {
 	return n.Name == got
 }
 
-// connection opens, uses and closes connections.
-func (r *Runner) connection(st lang.Step, s *Step) error {
+// runConnectionStep opens, uses and closes connections.
+func (r *Runner) runConnectionStep(st lang.Step, s *Step) error {
 	switch c := st.(type) {
 	case lang.Open:
 		f, err := r.flow(c.From, c.To, c.Flow)
 		if err != nil {
-			return r.soft(s, err)
+			return r.failOrAbort(s, err)
 		}
-		if r.skips(s, c.Name, c.To.Address, f) {
+		if r.skipIfUnsupported(s, c.Name, c.To.Address, f) {
 			return nil
 		}
 		var conn Conn
-		_, err = r.sent(c.From, c.To, f, func() (res sim.Result, err error) {
+		_, err = r.connectAndReport(c.From, c.To, f, func() (res sim.Result, err error) {
 			if conn, err = r.tank.Open(f); err == nil {
 				res = conn.Last()
 			}
 			return res, err
 		})
 		if err != nil {
-			return asCall(err)
+			return asInvalidStep(err)
 		}
 		if old := r.conns[c.Name]; old != nil {
 			old.Close()
 		}
 		r.conns[c.Name] = conn
 		res := conn.Last()
-		r.named[c.Name] = &named{res.Backend, res.Port}
+		r.lastBackends[c.Name] = &backendRef{res.Backend, res.Port}
 		e := c.Expect
 		if e == nil {
 			e = &lang.Expect{Verdict: lang.OK}
 		}
-		r.judge(s, e, []sim.Result{res})
+		r.checkResults(s, e, []sim.Result{res})
 		if s.Outcome == Fail {
-			r.explain(s, f, res)
-			s.Why = r.why(c.From, c.To, e, f, res, s.Trace)
+			r.traceFailure(s, f, res)
+			s.Why = r.explainConnection(c.From, c.To, e, f, res, s.Trace)
 		}
 	case lang.Close:
 		if conn := r.conns[c.Name]; conn != nil {
@@ -426,7 +426,7 @@ func (r *Runner) connection(st lang.Step, s *Step) error {
 		}
 	case lang.Send:
 		conn := r.conns[c.Name]
-		if why := r.cannot[c.Name]; why != "" {
+		if why := r.skipReasons[c.Name]; why != "" {
 			s.skip(why)
 			return nil
 		}
@@ -452,12 +452,12 @@ func (r *Runner) send(c lang.Send, conn Conn, s *Step) error {
 	for range max(c.Count, 1) {
 		result, err := send()
 		if err != nil {
-			return asCall(err)
+			return asInvalidStep(err)
 		}
 		results = append(results, result)
 	}
 	if last := results[len(results)-1]; last.Arrived {
-		r.named[c.Name] = &named{last.Backend, last.Port}
+		r.lastBackends[c.Name] = &backendRef{last.Backend, last.Port}
 	}
 	e := c.Expect
 	reset := conn.WasReset() || results[len(results)-1].Verdict == sim.Reject
@@ -469,43 +469,43 @@ func (r *Runner) send(c lang.Send, conn Conn, s *Step) error {
 		}
 		return nil
 	}
-	r.judge(s, e, results)
+	r.checkResults(s, e, results)
 	if s.Outcome == Fail {
 		s.Trace = r.tank.Traced(func() { _, _ = send() })
 	}
 	return nil
 }
 
-// streams starts and ends streams.
-func (r *Runner) streams(st lang.Step, s *Step) error {
+// startOrStopStream starts and ends streams.
+func (r *Runner) startOrStopStream(st lang.Step, s *Step) error {
 	switch c := st.(type) {
 	case lang.Stream:
 		f, err := r.flow(c.From, c.To, c.Flow)
 		if err != nil {
-			return r.soft(s, err)
+			return r.failOrAbort(s, err)
 		}
-		if r.skips(s, c.Name, c.To.Address, f) {
+		if r.skipIfUnsupported(s, c.Name, c.To.Address, f) {
 			return nil
 		}
-		f.EveryEndpoint, f.Unbound = r.mayBalance(c.To), r.opts.Live != nil && r.pins(c.To)
-		x := &explained{Stream: r.tank.Stream(c.Name, f, c.Every, c.OneFlow)}
-		r.stream[c.Name] = x
+		f.EveryEndpoint, f.Unbound = r.mayBeService(c.To), r.opts.Live != nil && r.hasSessionAffinity(c.To)
+		x := &trackedStream{Stream: r.tank.Stream(c.Name, f, c.Every, c.OneFlow)}
+		r.streamsByName[c.Name] = x
 		if s, ok := x.Stream.(simStream); ok {
 			// A single packet may be lost by chance: then there is nothing to explain.
-			s.OnLost(func() { x.loss = r.lostNow(lang.Probe{From: c.From, To: c.To, Flow: c.Flow}) })
+			s.OnLost(func() { x.loss = r.findLostConnection(lang.Probe{From: c.From, To: c.To, Flow: c.Flow}) })
 		}
 	case lang.StreamStop:
-		x := r.stream[c.Name]
-		if why := r.cannot[c.Name]; why != "" {
+		x := r.streamsByName[c.Name]
+		if why := r.skipReasons[c.Name]; why != "" {
 			s.skip(why)
 			return nil
 		}
 		if x == nil {
 			return callErrorf("no stream %q runs", c.Name)
 		}
-		delete(r.stream, c.Name)
-		r.streamEnd(c, x.Stop(), s)
-		if x, ok := x.(*explained); ok && s.Outcome == Fail && s.Got.Lost > 0 {
+		delete(r.streamsByName, c.Name)
+		r.checkStream(c, x.Stop(), s)
+		if x, ok := x.(*trackedStream); ok && s.Outcome == Fail && s.Got.Lost > 0 {
 			s.Why = x.loss.Why
 			s.Trace = x.loss.Way
 		}
@@ -513,18 +513,18 @@ func (r *Runner) streams(st lang.Step, s *Step) error {
 	return nil
 }
 
-// explained is a stream, and a connection that was tried when it lost its first packet and was not answered either.
-type explained struct {
+// trackedStream is a stream, and a connection that was tried when it lost its first packet and was not answered either.
+type trackedStream struct {
 	Stream
 	loss Sent
 }
 
-func (r *Runner) streamEnd(c lang.StreamStop, beats []sim.Result, s *Step) {
+func (r *Runner) checkStream(c lang.StreamStop, results []sim.Result, s *Step) {
 	lost := 0
 	var first, last time.Duration
-	s.Want = wanted(c)
-	s.Got = Got{Sent: len(beats), Backends: map[string]int{}}
-	for _, b := range beats {
+	s.Want = expectationOf(c)
+	s.Got = Got{Sent: len(results), Backends: map[string]int{}}
+	for _, b := range results {
 		if b.Verdict != sim.OK {
 			lost++
 			if lost == 1 {
@@ -536,11 +536,11 @@ func (r *Runner) streamEnd(c lang.StreamStop, beats []sim.Result, s *Step) {
 		}
 	}
 	s.Got.Lost = lost
-	if len(beats) > 0 && !slices.ContainsFunc(beats, func(b sim.Result) bool { return !b.Cause.Unsent() }) {
-		s.Got.Cause = beats[0].Cause
-		s.Got.Note = beats[0].Note
+	if len(results) > 0 && !slices.ContainsFunc(results, func(b sim.Result) bool { return !b.Cause.Unsent() }) {
+		s.Got.Cause = results[0].Cause
+		s.Got.Note = results[0].Note
 	}
-	if len(beats) == 0 {
+	if len(results) == 0 {
 		s.fail("the stream sent nothing")
 		return
 	}
@@ -549,17 +549,17 @@ func (r *Runner) streamEnd(c lang.StreamStop, beats []sim.Result, s *Step) {
 		return
 	}
 	if e.Lost != nil && !e.Lost.Holds(lost) {
-		s.fail("want %s, got lost=%d of %d", bound("lost", e.Lost), lost, len(beats))
+		s.fail("want %s, got lost=%d of %d", formatBound("lost", e.Lost), lost, len(results))
 		if lost > 0 {
 			s.Detail += fmt.Sprintf(": the first %s after the stream began, the last after %s",
 				first.Round(time.Millisecond), last.Round(time.Millisecond))
 		}
 	}
-	arrived := slices.DeleteFunc(slices.Clone(beats), func(b sim.Result) bool { return !b.Arrived })
+	arrived := slices.DeleteFunc(slices.Clone(results), func(b sim.Result) bool { return !b.Arrived })
 	if e.Arrived != nil && !e.Arrived.Holds(len(arrived)) {
-		s.fail("want %s, got arrived=%d of %d", bound("arrived", e.Arrived), len(arrived), len(beats))
+		s.fail("want %s, got arrived=%d of %d", formatBound("arrived", e.Arrived), len(arrived), len(results))
 	}
-	for i, b := range beats {
+	for i, b := range results {
 		if !b.Arrived {
 			continue
 		}

@@ -12,9 +12,9 @@ import (
 var allOptions = flag.Bool("all-options", false,
 	"run each scenario on dirty nodes as well, under every option that it must hold under")
 
-// tunnelled are scenarios that say what is so in tunnels only: source addresses, direct server return, an
+// tunnelOnly are scenarios that say what is so in tunnels only: source addresses, direct server return, an
 // Egress IP on another node, no packet lost while a Service's address moves (docs/reference/services.md).
-var tunnelled = []string{
+var tunnelOnly = []string{
 	"EG-19-balancer-address-of-a-cordoned-node",
 	"S-020-nodeport-source", "S-073-direct-server-return", "S-074-direct-server-return-and-local",
 	"S-090-service-with-external-endpoint-and-egress",
@@ -22,9 +22,9 @@ var tunnelled = []string{
 	"dsr-holder-dies-with-an-endpoint", "dsr-move-with-an-unready-endpoint",
 }
 
-// handedOver counts every packet while an address goes from one Service to another. With direct server return two
+// handoverScenario counts every packet while an address goes from one Service to another. With direct server return two
 // nodes serve it, and what comes between their two Changes is lost (docs/reference/services.md).
-const handedOver = "S-036-two-services-one-address"
+const handoverScenario = "S-036-two-services-one-address"
 
 // otherOptions are those under which a scenario must hold as well. What a Service does for its clients does not
 // depend on how nodes are connected, on another address family beside its own, or on who answers the client. What an
@@ -35,12 +35,12 @@ func otherOptions(f *lang.File) []lang.Setting {
 	var out []lang.Setting
 	switch path.Dir(f.Name) {
 	case "services":
-		if !slices.Contains(tunnelled, name) {
+		if !slices.Contains(tunnelOnly, name) {
 			out = append(out, lang.Setting{Key: "traffic", Value: "noEncap"},
 				lang.Setting{Key: "traffic", Value: "hybrid"})
 		}
 		out = append(out, lang.Setting{Key: "tunnel", Value: "vxlan"}, lang.Setting{Key: "ip", Value: "dual"})
-		if name != handedOver {
+		if name != handoverScenario {
 			out = append(out, lang.Setting{Key: "loadBalancerMode", Value: "dsr"})
 		}
 	case "egress":
@@ -54,8 +54,8 @@ func otherOptions(f *lang.File) []lang.Setting {
 	return slices.DeleteFunc(out, func(s lang.Setting) bool { return f.Sets(s.Key) })
 }
 
-// with returns a file with one more option.
-func with(f *lang.File, s lang.Setting) *lang.File {
+// withOption returns a file with one more option.
+func withOption(f *lang.File, s lang.Setting) *lang.File {
 	nodes := slices.IndexFunc(f.Lines, func(l lang.Line) bool { _, ok := l.Step.(lang.Nodes); return ok })
 	changed := *f
 	option := lang.Line{Step: lang.Option{Settings: []lang.Setting{s}}}

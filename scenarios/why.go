@@ -15,20 +15,20 @@ import (
 	"towtank/sim/packet"
 )
 
-// why says in a sentence or two why a connection was not answered, or not by whom it should have been.
-func (r *Runner) why(from lang.Address, to lang.Target, e *lang.Expect, f Flow, res sim.Result,
+// explainConnection says in a sentence or two why a connection was not answered, or not by whom it should have been.
+func (r *Runner) explainConnection(from lang.Address, to lang.Target, e *lang.Expect, f Flow, res sim.Result,
 	trace []TraceLine) string {
 	if res.Verdict == sim.Unclosed {
-		return r.addUnsettled(res.Backend + " answered, but " + res.Note)
+		return r.addUnsettledNote(res.Backend + " answered, but " + res.Note)
 	}
 	if res.Gap != nil {
 		return res.Gap.String()
 	}
 	if !f.To.IsValid() {
-		return r.addUnsettled(r.withoutAddress(to.Address))
+		return r.addUnsettledNote(r.explainMissingAddress(to.Address))
 	}
 	if _, ok := from.Pod(); ok && !f.From.Addr(f.To.Is6()).IsValid() {
-		return r.addUnsettled(r.withoutAddress(from))
+		return r.addUnsettledNote(r.explainMissingAddress(from))
 	}
 	x := r.connectionOf(from, to, f, trace)
 	x.Answered, x.Wanted = res.Verdict == sim.OK, r.wantedPods(e)
@@ -41,16 +41,16 @@ func (r *Runner) why(from lang.Address, to lang.Target, e *lang.Expect, f Flow, 
 	}
 	if tank, ok := r.tank.(simulator); ok {
 		if n := tank.World.Node(x.End.Node); n != nil && n.EnforcesEncryption() {
-			x.ClusterCIDRs = sim.ClusterCIDRsWith(n.Encryption(), r.lopts.ClusterCIDRs)
+			x.ClusterCIDRs = sim.ClusterCIDRsWith(n.Encryption(), r.fileOpts.ClusterCIDRs)
 		}
 	}
 	var why string
 	r.tank.API(func(k *kube.Cluster) {
-		c := reason.Cluster{Objects: k, ServiceCIDRs: r.lopts.ServiceCIDRs, NetworkPolicy: r.lopts.NetworkPolicy,
-			StrictEgress: r.lopts.StrictEgress}
-		why = c.WhyWithNames(x, r.names.received.Maybe)
+		c := reason.Cluster{Objects: k, ServiceCIDRs: r.fileOpts.ServiceCIDRs, NetworkPolicy: r.fileOpts.NetworkPolicy,
+			StrictEgress: r.fileOpts.StrictEgress}
+		why = c.WhyWithNames(x, r.domains.received.Maybe)
 	})
-	return r.addUnsettled(why)
+	return r.addUnsettledNote(why)
 }
 
 // connectionOf describes a flow in terms of Kubernetes objects. The trace may be empty.
@@ -85,8 +85,8 @@ func (r *Runner) connectionOf(from lang.Address, to lang.Target, f Flow, trace [
 	return x
 }
 
-// withoutAddress says that something has no address, and why if it is a Pod.
-func (r *Runner) withoutAddress(a lang.Address) string {
+// explainMissingAddress says that something has no address, and why if it is a Pod.
+func (r *Runner) explainMissingAddress(a lang.Address) string {
 	why := "has no address"
 	if ref, ok := a.Pod(); ok {
 		key, _ := r.podKey(ref)
@@ -101,21 +101,21 @@ func (r *Runner) withoutAddress(a lang.Address) string {
 	return a.String() + " " + why
 }
 
-// addUnsettled adds to a reason that nodes may not have been told everything yet.
-func (r *Runner) addUnsettled(why string) string {
-	if r.unsettled == 0 {
+// addUnsettledNote adds to a reason that nodes may not have been told everything yet.
+func (r *Runner) addUnsettledNote(why string) string {
+	if r.unsettledLine == 0 {
 		return why
 	}
 	if why != "" {
 		why += ". "
 	}
 	return why + fmt.Sprintf("Nothing has settled since line %d: nodes may not know yet what changed there",
-		r.unsettled)
+		r.unsettledLine)
 }
 
-// whyHeld says why the nodes that have an address have it, and others do not.
-func (r *Runner) whyHeld(ip netip.Addr) (why string) {
-	held := reason.Held{IP: ip, By: r.tank.Holders(ip), Failback: !r.lopts.NoFailback}
+// explainHolders says why the nodes that have an address have it, and others do not.
+func (r *Runner) explainHolders(ip netip.Addr) (why string) {
+	held := reason.Held{IP: ip, By: r.tank.Holders(ip), Failback: !r.fileOpts.NoFailback}
 	if tank, ok := r.tank.(simulator); ok {
 		for _, n := range tank.World.Nodes() {
 			if !n.AgentRuns() {
@@ -124,7 +124,7 @@ func (r *Runner) whyHeld(ip netip.Addr) (why string) {
 		}
 	}
 	r.tank.API(func(k *kube.Cluster) { why = (&reason.Cluster{Objects: k}).WhyHeld(held) })
-	return r.addUnsettled(why)
+	return r.addUnsettledNote(why)
 }
 
 // wantedPods returns the Pods that should have answered.
@@ -147,8 +147,8 @@ func (r *Runner) wantedPods(e *lang.Expect) []string {
 	return out
 }
 
-// changes reports whether a step changes what nodes have to be told.
-func changes(st lang.Step) bool {
+// changesAPIObjects reports whether a step changes what nodes have to be told.
+func changesAPIObjects(st lang.Step) bool {
 	switch st.(type) {
 	case lang.Nodes, lang.Label, lang.Apply, lang.Delete, lang.Patch, lang.Namespace, lang.Endpoints, lang.Pod,
 		lang.PodStart, lang.PodStop, lang.NodeJoin, lang.NodeDrain, lang.NodeRemove, lang.NodeChange, lang.APIRestore,
@@ -178,7 +178,7 @@ func endOf(trace []TraceLine) reason.End {
 func LastDrop(trace []TraceLine) TraceLine {
 	for i, l := range slices.Backward(trace) {
 		_, ignored := l.Event.(packet.OtherMAC)
-		if !l.Drop || ignored || (i > 0 && oneOfMany(trace, trace[i-1])) {
+		if !l.Drop || ignored || (i > 0 && isFlooded(trace, trace[i-1])) {
 			continue
 		}
 		// A flow that drops says in the line before what it matched.
@@ -191,9 +191,9 @@ func LastDrop(trace []TraceLine) TraceLine {
 	return TraceLine{}
 }
 
-// oneOfMany reports whether a switch sent the frame of an output to other ports, too: who asks for an address (ARP)
+// isFlooded reports whether a switch sent the frame of an output to other ports, too: who asks for an address (ARP)
 // asks all.
-func oneOfMany(trace []TraceLine, l TraceLine) bool {
+func isFlooded(trace []TraceLine, l TraceLine) bool {
 	sent, ok := l.Event.(packet.Switched)
 	return ok && slices.ContainsFunc(trace, func(other TraceLine) bool {
 		also, ok := other.Event.(packet.Switched)

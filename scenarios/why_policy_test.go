@@ -90,7 +90,7 @@ func TestWhyPoliciesDropOrPass(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var got reasons
+		var got stepRecorder
 		if _, err := scenarios.Run(f, scenarios.Options{Seed: 1, NoEnd: true}, &got); err != nil {
 			t.Fatal(err)
 		}

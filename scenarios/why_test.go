@@ -8,12 +8,12 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// reasons collects why packets did not arrive, by the comment behind the line.
-type reasons struct{ steps []scenarios.Step }
+// stepRecorder collects why packets did not arrive, by the comment behind the line.
+type stepRecorder struct{ steps []scenarios.Step }
 
-func (r *reasons) Step(s scenarios.Step)       { r.steps = append(r.steps, s) }
-func (*reasons) Invariant(scenarios.Invariant) {}
-func (*reasons) End(scenarios.End)             {}
+func (r *stepRecorder) Step(s scenarios.Step)       { r.steps = append(r.steps, s) }
+func (*stepRecorder) Invariant(scenarios.Invariant) {}
+func (*stepRecorder) End(scenarios.End)             {}
 
 // Each probe fails, and the comment after it is the sentence that says why.
 const unanswered = `
@@ -144,7 +144,7 @@ stream-stop s expect lost=0
 	if err != nil {
 		t.Fatal(err)
 	}
-	var got reasons
+	var got stepRecorder
 	if _, err := scenarios.Run(f, scenarios.Options{Seed: 1, NoEnd: true}, &got); err != nil {
 		t.Fatal(err)
 	}
@@ -177,7 +177,7 @@ func expectReasons(t *testing.T, scenario string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var got reasons
+	var got stepRecorder
 	if _, err := scenarios.Run(f, scenarios.Options{Seed: 1, NoEnd: true}, &got); err != nil {
 		t.Fatal(err)
 	}

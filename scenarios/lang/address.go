@@ -107,7 +107,7 @@ const addressForms = "an IP address, an external host, node/N, owner/IP, NS/POD,
 func ParseAddress(s string) (Address, error) {
 	a, err := parseAddress(s)
 	if err != nil {
-		if ns, name, no := parseNamespaced(s); no == nil {
+		if ns, name, podErr := parseNamespaced(s); podErr == nil {
 			return Address{Kind: AddrPod, Namespace: ns, Name: name}, nil
 		}
 	}

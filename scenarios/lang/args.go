@@ -32,8 +32,8 @@ func newArgs(t tokens) *args {
 	return a
 }
 
-// inShells are words of shells, and what does the same here.
-var inShells = map[string]string{
+// shellEquivalents are words of shells, and what does the same here.
+var shellEquivalents = map[string]string{
 	"sleep": "advance", "wait": "advance", "ping": "probe", "curl": "probe", "nc": "probe", "iperf": "stream",
 }
 
@@ -41,7 +41,7 @@ var inShells = map[string]string{
 func (a *args) parse() Step {
 	if a.command == nil {
 		word := firstOf(a.words)
-		if ours := inShells[word]; ours != "" {
+		if ours := shellEquivalents[word]; ours != "" {
 			a.failf("unknown command %q; did you mean %q?", word, ours)
 			return nil
 		}
@@ -67,12 +67,12 @@ func (a *args) failf(format string, v ...any) {
 	a.errs = append(a.errs, text)
 }
 
-// left reports whether there are words that were not read yet.
-func (a *args) left() bool { return a.pos < len(a.words) }
+// hasMore reports whether there are words that were not read yet.
+func (a *args) hasMore() bool { return a.pos < len(a.words) }
 
 // next returns the next word. If there is none, that is a mistake: what is missing.
 func (a *args) next(what string) (string, bool) {
-	if !a.left() {
+	if !a.hasMore() {
 		if len(a.errs) == 0 { // else the word may be missing because of another mistake
 			a.failf("%s is missing; usage: %s", what, a.command.usage)
 		}
@@ -85,19 +85,19 @@ func (a *args) next(what string) (string, bool) {
 // read has a part read a word, and reports the error if it cannot.
 func (a *args) read(p *part, op, word string) {
 	err := p.read(op, word)
-	var u errUsage
+	var u usageError
 	switch {
 	case errors.As(err, &u):
 		a.failf("%v; usage: %s", err, a.command.usage)
-	case err != nil && p.unnamed:
+	case err != nil && p.omitNameInErrors:
 		a.failf("%v", err)
 	case err != nil:
 		a.failf("%s: %v", p.name, err)
 	}
 }
 
-// errUsage is an error after which the usage of the command is shown.
-type errUsage struct{ error }
+// usageError is an error after which the usage of the command is shown.
+type usageError struct{ error }
 
 // require reports that something is missing if it was not given. It is silent after another mistake, which may be the
 // reason.
@@ -119,31 +119,31 @@ func keyOpValue(word string) (key, op, value string) {
 	return word[:i], "=", word[i+1:]
 }
 
-// takes reports whether the option can be written with this operator.
-func (p *part) takes(op string) bool {
+// acceptsOp reports whether the option can be written with this operator.
+func (p *part) acceptsOp(op string) bool {
 	return op == p.ops || (op != "" && slices.Contains(strings.Fields(p.ops), op))
 }
 
 // options reads all words up to "expect", or up to the end, as options.
 func (a *args) options(parts []part) {
 	given := make([]bool, len(parts))
-	other := slices.IndexFunc(parts, func(p part) bool { return p.other != nil })
-	for a.left() && a.words[a.pos] != "expect" {
+	catchAll := slices.IndexFunc(parts, func(p part) bool { return p.readUnknown != nil })
+	for a.hasMore() && a.words[a.pos] != "expect" {
 		word := a.words[a.pos]
 		a.pos++
 		key, op, value := keyOpValue(word)
 		first, _, _ := strings.Cut(key, "|")
 		i := slices.IndexFunc(parts, func(p part) bool {
-			return (p.name == key && p.other == nil) || (p.joined && op == "" && p.name == first)
+			return (p.name == key && p.readUnknown == nil) || (p.joinable && op == "" && p.name == first)
 		})
 		var err error
 		switch {
 		case i < 0 && op == "" && spelling.Closest(word, []string{"expect"}) != "":
 			err = fmt.Errorf("unknown word %q; did you mean \"expect\"?", word)
 			a.pos = len(a.words) // the words after it are expectations, and no options
-		case i < 0 && other >= 0 && parts[other].takes(op):
-			given[other] = true
-			err = parts[other].other(parts, key, op, value)
+		case i < 0 && catchAll >= 0 && parts[catchAll].acceptsOp(op):
+			given[catchAll] = true
+			err = parts[catchAll].readUnknown(parts, key, op, value)
 		case len(parts) == 0:
 			err = fmt.Errorf("unexpected %q; usage: %s", word, a.command.usage)
 		case i < 0:
@@ -152,11 +152,11 @@ func (a *args) options(parts []part) {
 			err = fmt.Errorf("%s is given twice", key)
 		case parts[i].ops == "" && op != "":
 			err = fmt.Errorf("found %q, allowed: %s without a value", word, key)
-		case !parts[i].takes(op):
+		case !parts[i].acceptsOp(op):
 			err = fmt.Errorf("found %q, allowed: %s", word, optionNames(parts[i:i+1]))
 		default:
 			given[i] = true
-			if parts[i].joined {
+			if parts[i].joinable {
 				value = key
 			}
 			a.read(&parts[i], op, value)
@@ -166,7 +166,7 @@ func (a *args) options(parts []part) {
 		}
 	}
 	for i := range parts {
-		a.require(given[i] || !parts[i].must, parts[i].usage())
+		a.require(given[i] || !parts[i].required, parts[i].usage())
 	}
 }
 
@@ -183,7 +183,7 @@ func optionNames(parts []part) string {
 	var names []string
 	for _, p := range parts {
 		name := p.name + "=…"
-		if p.other != nil || p.ops == "" {
+		if p.readUnknown != nil || p.ops == "" {
 			name = p.usage()
 		}
 		names = append(names, name)
@@ -194,10 +194,10 @@ func optionNames(parts []part) string {
 	return strings.Join(names, ", ")
 }
 
-// argument returns how usage shows an argument.
-func (p *part) argument() string {
-	if p.shown != "" {
-		return p.shown
+// argumentUsage returns how usage shows an argument.
+func (p *part) argumentUsage() string {
+	if p.usageText != "" {
+		return p.usageText
 	}
 	return p.name
 }
@@ -205,7 +205,7 @@ func (p *part) argument() string {
 // usage returns how an option is written.
 func (p *part) usage() string {
 	switch {
-	case p.other != nil:
+	case p.readUnknown != nil:
 		return p.value
 	case p.ops == "":
 		return p.name
@@ -220,12 +220,12 @@ func optionsUsage(parts []part) string {
 		w := parts[i].usage()
 		last := len(words) - 1
 		switch {
-		case parts[i].silent:
-		case parts[i].shown != "":
-			words = append(words, parts[i].shown)
-		case parts[i].or && last >= 0:
+		case parts[i].hidden:
+		case parts[i].usageText != "":
+			words = append(words, parts[i].usageText)
+		case parts[i].alternative && last >= 0:
 			words[last] = strings.TrimSuffix(words[last], "]") + "|" + w + "]"
-		case parts[i].must:
+		case parts[i].required:
 			words = append(words, w)
 		default:
 			words = append(words, "["+w+"]")
@@ -239,7 +239,7 @@ func (p *printer) option(o *part, options []part) {
 	switch {
 	case o.write != nil:
 		o.write(p, options)
-	case !o.must && !o.given():
+	case !o.required && !o.isSet():
 	case o.ops == "":
 		p.raw(o.text())
 	case o.op != nil:

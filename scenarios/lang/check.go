@@ -17,24 +17,24 @@ import (
 type checker struct {
 	file   *File
 	errors errorList
-	// beside reads a manifest that is not in the archive; nil if only those in the archive can be applied.
-	beside func(name string) ([]byte, error)
+	// readExternal reads a manifest that is not in the archive; nil if only those in the archive can be applied.
+	readExternal func(name string) ([]byte, error)
 
-	commands  int // steps seen so far
-	nodes     map[string]bool
-	externals map[string]bool
-	domains   map[string]bool
-	networks  map[string]bool
-	nets      []Network
-	options   map[string]bool
-	// names has the names of probes, connections and streams, with the command that made each; "" after it was closed.
-	names map[string]string
+	commands     int // steps seen so far
+	nodes        map[string]bool
+	externals    map[string]bool
+	domains      map[string]bool
+	networks     map[string]bool
+	networkSteps []Network
+	options      map[string]bool
+	// commandByName has the names of probes, connections and streams, with the command that made each; "" after it was closed.
+	commandByName map[string]string
 	// namespaces are those that steps and manifests name.
 	namespaces map[string]bool
 }
 
 func (c *checker) check() {
-	c.manifests()
+	c.checkManifests()
 	instances, err := c.file.Expand()
 	if err != nil {
 		c.errors.list = append(c.errors.list, err.(Errors)...)
@@ -43,12 +43,12 @@ func (c *checker) check() {
 	if c.appliesTooMuch(instances) {
 		return
 	}
-	c.wellFormed(c.file.Lines, 0)
+	c.checkFileLevelCommands(c.file.Lines, 0)
 	// With prefixes such as [sim], each backend sees other lines, and so other names: check each by itself.
 	backends := []string{""}
 	for i := range instances {
 		if instances[i].backends != nil {
-			backends = places
+			backends = prefixBackends
 			break
 		}
 	}
@@ -57,8 +57,8 @@ func (c *checker) check() {
 	}
 }
 
-// manifests checks that the manifests can be written into one archive and read back.
-func (c *checker) manifests() {
+// checkManifests checks that the manifests can be written into one archive and read back.
+func (c *checker) checkManifests() {
 	seen := map[string]bool{}
 	for _, m := range c.file.Files {
 		if seen[m.Name] || m.Name == "" || strings.TrimSpace(m.Name) != m.Name || strings.Contains(m.Name, "\n") {
@@ -76,8 +76,8 @@ func (c *checker) manifests() {
 	}
 }
 
-// wellFormed checks that commands which concern the whole file are neither in a loop nor behind a prefix.
-func (c *checker) wellFormed(lines []Line, depth int) {
+// checkFileLevelCommands checks that commands which concern the whole file are neither in a loop nor behind a prefix.
+func (c *checker) checkFileLevelCommands(lines []Line, depth int) {
 	for i := range lines {
 		l := &lines[i]
 		switch l.Step.(type) {
@@ -89,7 +89,7 @@ func (c *checker) wellFormed(lines []Line, depth int) {
 			}
 		}
 		if l.Loop != nil {
-			c.wellFormed(l.Loop.Body, depth+1)
+			c.checkFileLevelCommands(l.Loop.Body, depth+1)
 		}
 	}
 }
@@ -101,8 +101,8 @@ func (c *checker) walk(instances []Instance, backend string) {
 	c.externals = map[string]bool{}
 	c.networks = map[string]bool{}
 	c.options = map[string]bool{}
-	c.names = map[string]string{}
-	c.nets = nil
+	c.commandByName = map[string]string{}
+	c.networkSteps = nil
 	c.namespaces = map[string]bool{}
 	for i := range instances {
 		in := &instances[i]
@@ -111,7 +111,7 @@ func (c *checker) walk(instances []Instance, backend string) {
 		}
 		v := &nameVisitor{c: c, in: in}
 		in.Step.syntax(&syntax{names: v})
-		for _, declare := range v.declared {
+		for _, declare := range v.pendingDeclarations {
 			declare(v)
 		}
 		v.declare()
@@ -123,8 +123,8 @@ func (c *checker) walk(instances []Instance, backend string) {
 type nameVisitor struct {
 	c  *checker
 	in *Instance
-	// declared are called after all checks of the step: it cannot use the name that it declares itself.
-	declared []func(*nameVisitor)
+	// pendingDeclarations are called after all checks of the step: it cannot use the name that it declares itself.
+	pendingDeclarations []func(*nameVisitor)
 }
 
 // check checks the names in one part of the step.
@@ -133,7 +133,7 @@ func (v *nameVisitor) check(p *part) {
 		p.check(v)
 	}
 	if p.declare != nil {
-		v.declared = append(v.declared, p.declare)
+		v.pendingDeclarations = append(v.pendingDeclarations, p.declare)
 	}
 }
 
@@ -143,7 +143,7 @@ func (v *nameVisitor) failf(format string, a ...any) {
 		return // the first round of the loop has reported it
 	}
 	a = append([]any{Command(v.in.Step)}, a...)
-	v.c.errors.add(v.c.file.Name, number, "%s: "+format+strings.ReplaceAll(v.in.place(), "%", "%%"), a...)
+	v.c.errors.add(v.c.file.Name, number, "%s: "+format+strings.ReplaceAll(v.in.iterationSuffix(), "%", "%%"), a...)
 }
 
 // These find the namespaces of a manifest that have the name of a word of the language, and the documents that make
@@ -233,7 +233,7 @@ func (v *nameVisitor) declare() {
 			v.failf("there is already a network %s", s.Name)
 		}
 		c.networks[s.Name] = true
-		for _, o := range c.nets {
+		for _, o := range c.networkSteps {
 			switch {
 			case o.CIDR.Overlaps(s.CIDR):
 				v.failf("cidr: found %s, which overlaps %s of network %s", s.CIDR, o.CIDR, o.Name)
@@ -241,12 +241,12 @@ func (v *nameVisitor) declare() {
 				v.failf("vlan: found %d, which is that of network %s", s.VLAN, o.Name)
 			}
 		}
-		c.nets = append(c.nets, s)
+		c.networkSteps = append(c.networkSteps, s)
 	}
 }
 
-// unknown reports a name that no earlier line declares, with the names that are known.
-func (v *nameVisitor) unknown(what, name string, known map[string]bool) {
+// failUnknown reports a name that no earlier line declares, with the names that are known.
+func (v *nameVisitor) failUnknown(what, name string, known map[string]bool) {
 	names := slices.Sorted(maps.Keys(known))
 	if len(names) == 0 {
 		v.failf("unknown %s %q; none is declared before this line%s", what, name, variableHint(name))
@@ -263,12 +263,12 @@ func (v *nameVisitor) node(n NodeRef) {
 		return
 	}
 	if !v.c.nodes[n.Name] {
-		v.unknown("node", n.Name, v.c.nodes)
+		v.failUnknown("node", n.Name, v.c.nodes)
 	}
 }
 
-// peer checks that there is such a node or external host.
-func (v *nameVisitor) peer(n NodeRef) {
+// machine checks that there is such a node or external host.
+func (v *nameVisitor) machine(n NodeRef) {
 	if !v.c.externals[n.Name] {
 		v.node(n)
 	}
@@ -276,7 +276,7 @@ func (v *nameVisitor) peer(n NodeRef) {
 
 func (v *nameVisitor) network(name string) {
 	if name != "" && !v.c.networks[name] {
-		v.unknown("network", name, v.c.networks)
+		v.failUnknown("network", name, v.c.networks)
 	}
 }
 
@@ -287,8 +287,8 @@ func (v *nameVisitor) file(name string) {
 	if _, ok := v.c.file.Manifest(name); ok {
 		return
 	}
-	if v.c.beside != nil {
-		data, err := v.c.beside(name)
+	if v.c.readExternal != nil {
+		data, err := v.c.readExternal(name)
 		if err == nil {
 			v.c.file.Files = append(v.c.file.Files, Manifest{Name: name, Data: data, Beside: true})
 			return
@@ -307,7 +307,7 @@ func (v *nameVisitor) file(name string) {
 			"-- "+name+" --")
 		return
 	}
-	v.unknown("file", name, known)
+	v.failUnknown("file", name, known)
 }
 
 func (v *nameVisitor) pod(p PodRef) {
@@ -318,14 +318,14 @@ func (v *nameVisitor) pod(p PodRef) {
 
 // connection checks that there was a probe, connection or stream of this name, open or not.
 func (v *nameVisitor) connection(name string) {
-	if _, ok := v.c.names[name]; ok {
+	if _, ok := v.c.commandByName[name]; ok {
 		return
 	}
 	known := map[string]bool{}
-	for n := range v.c.names {
+	for n := range v.c.commandByName {
 		known[n] = true
 	}
-	v.unknown("probe or connection", name, known)
+	v.failUnknown("probe or connection", name, known)
 }
 
 func (v *nameVisitor) address(a Address) {
@@ -356,7 +356,7 @@ func (v *nameVisitor) address(a Address) {
 			v.failf("unknown external host %q; a Pod is written with its namespace: default/%s", a.Name, a.Name)
 			return
 		}
-		v.unknown("external host", a.Name, v.c.externals)
+		v.failUnknown("external host", a.Name, v.c.externals)
 	case AddrNode, AddrGateway, AddrNodePort:
 		v.node(a.Node)
 	case AddrBackend:
@@ -366,41 +366,41 @@ func (v *nameVisitor) address(a Address) {
 
 // probe declares the name of a probe, as=NAME. A later one can have it, too: the last counts.
 func (v *nameVisitor) probe(name string) {
-	if name != "" && v.c.names[name] == "" {
-		v.c.names[name] = "probe"
+	if name != "" && v.c.commandByName[name] == "" {
+		v.c.commandByName[name] = "probe"
 	}
 }
 
 // open declares the name of a connection or stream. The name of a stream is free after stream-stop. That of a
 // connection is free after close, and once an end of it is gone: the run finds that out.
 func (v *nameVisitor) open(command, name string) {
-	if v.c.names[name] == "stream" {
+	if v.c.commandByName[name] == "stream" {
 		v.failf("the name %s is taken by an earlier stream", name)
 	}
-	v.c.names[name] = command
+	v.c.commandByName[name] = command
 }
 
 // useOpen checks that the connection or stream is open.
 func (v *nameVisitor) useOpen(command, name string) {
-	if v.c.names[name] == command {
+	if v.c.commandByName[name] == command {
 		return
 	}
 	known := map[string]bool{}
-	for n, c := range v.c.names {
+	for n, c := range v.c.commandByName {
 		if c == command {
 			known[n] = true
 		}
 	}
-	if c := spelling.Closest(name, slices.Sorted(maps.Keys(known))); c == "" && v.c.names[name] != "" {
-		v.failf("%s is not an %s but a %s", name, command, v.c.names[name])
+	if c := spelling.Closest(name, slices.Sorted(maps.Keys(known))); c == "" && v.c.commandByName[name] != "" {
+		v.failf("%s is not an %s but a %s", name, command, v.c.commandByName[name])
 		return
 	}
-	v.unknown(command, name, known)
+	v.failUnknown(command, name, known)
 }
 
 func (v *nameVisitor) closeOpen(command, name string) {
 	v.useOpen(command, name)
-	if v.c.names[name] == command {
-		v.c.names[name] = ""
+	if v.c.commandByName[name] == command {
+		v.c.commandByName[name] = ""
 	}
 }

@@ -45,24 +45,24 @@ var groups = []struct {
 	}},
 }
 
-var byName = map[string]*command{}
+var commandsByName = map[string]*command{}
 
 func init() {
 	for _, g := range groups {
 		for _, s := range g.steps {
 			c := commandOf(s)
-			byName[c.name] = c
+			commandsByName[c.name] = c
 		}
 	}
 }
 
 // commandNamed returns the command, or nil.
-func commandNamed(name string) *command { return byName[name] }
+func commandNamed(name string) *command { return commandsByName[name] }
 
 // commandNames returns the names of all commands, with "for", sorted.
 func commandNames() []string {
 	names := []string{"for"}
-	for name := range byName {
+	for name := range commandsByName {
 		names = append(names, name)
 	}
 	slices.Sort(names)

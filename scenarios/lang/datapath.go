@@ -12,14 +12,14 @@ const (
 // File.Options. Both prefixes [sim] and [kernel] hold there.
 const SimKernel = "sim+kernel"
 
-// places are all in which a line can run.
-var places = append(slices.Clone(Backends), SimKernel)
+// prefixBackends are all in which a line can run.
+var prefixBackends = append(slices.Clone(Backends), SimKernel)
 
-// datapaths has the datapath of each backend that has no choice; that of a cluster is not known.
-var datapaths = map[string]string{"ovsdummy": Userspace, "netns": Userspace, "kernel": Kernel, "cluster": ""}
+// fixedDatapaths has the datapath of each backend that has no choice; that of a cluster is not known.
+var fixedDatapaths = map[string]string{"ovsdummy": Userspace, "netns": Userspace, "kernel": Kernel, "cluster": ""}
 
 // HasDatapath reports whether a backend can give a datapath. Each gives "", its own.
 func HasDatapath(backend, datapath string) bool {
-	own, fixed := datapaths[backend]
+	own, fixed := fixedDatapaths[backend]
 	return !fixed || datapath == "" || datapath == own
 }

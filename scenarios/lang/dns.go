@@ -30,7 +30,7 @@ var domainName = regexp.MustCompile(`^([-\w]{1,63}\.)+[a-zA-Z][-\w]{0,62}\.?$`)
 
 func checkDomainName(w string) error {
 	if len(w) > 253 || !domainName.MatchString(w) {
-		return fmt.Errorf("found %q, allowed: a domain name such as api.example.com%s", shortened(w), variableHint(w))
+		return fmt.Errorf("found %q, allowed: a domain name such as api.example.com%s", truncate(w), variableHint(w))
 	}
 	return nil
 }
@@ -41,9 +41,9 @@ func (s DNS) syntax(x *syntax) Step {
 	x.command("dns", "sets the addresses that resolvers return for a domain name; the name can then be a TO")
 	name := word("NAME", "", &s.Name, checkDomainName)
 	name.declare = func(v *nameVisitor) { v.c.domains[strings.TrimSuffix(strings.ToLower(s.Name), ".")] = true }
-	addresses := fields("ADDRESS,…", "", ",", &s.Addresses,
+	addresses := listField("ADDRESS,…", "", ",", &s.Addresses,
 		func(w string) ([]Address, error) { return splitList(w, ParseAddress) })
-	x.arg(name, addresses.checked(func(v *nameVisitor) {
+	x.arg(name, addresses.withCheck(func(v *nameVisitor) {
 		for _, a := range s.Addresses {
 			v.address(a)
 		}
@@ -52,7 +52,7 @@ func (s DNS) syntax(x *syntax) Step {
 		d, err := parseDuration(w, 0)
 		return &d, err
 	}, func(d *time.Duration) string { return formatDuration(*d) })
-	aliases := fields("cname", "NAME,…", ",", &s.Aliases, func(w string) ([]DomainName, error) {
+	aliases := listField("cname", "NAME,…", ",", &s.Aliases, func(w string) ([]DomainName, error) {
 		return splitList(w, func(one string) (DomainName, error) { return DomainName(one), checkDomainName(one) })
 	})
 	x.options(ttl, aliases, number("pad", &s.Pad, 1, 2000), flag("add", &s.Add))

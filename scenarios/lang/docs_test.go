@@ -49,7 +49,7 @@ func TestDocsHaveEveryCommand(t *testing.T) {
 			return code.ReplaceAllStringFunc(usages, write)
 		})
 	})
-	for command, c := range byName {
+	for command, c := range commandsByName {
 		for n := seen[command]; n < len(c.forms); n++ {
 			t.Errorf("%s does not say what this does:\n- `%s`: %s", name, c.forms[n], c.meaning)
 		}

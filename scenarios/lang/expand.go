@@ -88,7 +88,7 @@ func (e *expander) count(lines []Line, depth int) int {
 func (e *expander) lines(lines []Line, vars []Binding, backends []string) {
 	for i := range lines {
 		l := &lines[i]
-		on := limit(backends, l.Only, l.Except)
+		on := filterBackends(backends, l.Only, l.Except)
 		switch {
 		case l.Loop != nil:
 			for k := range l.Loop.size() {
@@ -115,7 +115,7 @@ func (e *expander) instantiate(l *Line, t Template, vars []Binding) Step {
 	a := newArgs(t.tokens.substitute(vars))
 	step := a.parse()
 	for _, text := range a.errs {
-		e.errors.add(e.file.Name, l.Number, "%s (with %s)", text, describe(vars))
+		e.errors.add(e.file.Name, l.Number, "%s (with %s)", text, formatBindings(vars))
 	}
 	if len(a.errs) > 0 {
 		return nil
@@ -123,7 +123,7 @@ func (e *expander) instantiate(l *Line, t Template, vars []Binding) Step {
 	return step
 }
 
-func describe(vars []Binding) string {
+func formatBindings(vars []Binding) string {
 	s := ""
 	for i, v := range vars {
 		if i > 0 {
@@ -134,14 +134,14 @@ func describe(vars []Binding) string {
 	return s
 }
 
-// limit returns those of the backends on that are in only and not in except. nil for on and an empty only stand for all
+// filterBackends returns those of the backends on that are in only and not in except. nil for on and an empty only stand for all
 // backends.
-func limit(on, only, except []string) []string {
+func filterBackends(on, only, except []string) []string {
 	if len(only)+len(except) == 0 {
 		return on
 	}
 	if on == nil {
-		on = places
+		on = prefixBackends
 	}
 	out := []string{}
 	for _, b := range on {

@@ -104,18 +104,18 @@ func (e *Expect) needsAnswer() string {
 }
 
 // parts describes all expectations. can are the verdicts that make sense for the command.
-func (e *Expect) parts(can []string) []part {
+func (e *Expect) parts(allowed []string) []part {
 	var parts []part
 	for _, v := range []Verdict{OK, Drop, Reject, Reset} {
 		parts = append(parts, part{
-			name: string(v), or: v != OK, joined: true, unnamed: true,
+			name: string(v), alternative: v != OK, joinable: true, omitNameInErrors: true,
 			read: func(_, w string) error {
 				if e.Verdict != "" {
 					return fmt.Errorf("found a second verdict beside %s", e.Verdict)
 				}
 				e.Verdict = Verdict(w)
 				for i, one := range strings.Split(w, "|") {
-					if _, err := oneOf(one, can...); err != nil {
+					if _, err := oneOf(one, allowed...); err != nil {
 						return err
 					}
 					if slices.Index(strings.Split(w, "|"), one) != i {
@@ -125,22 +125,22 @@ func (e *Expect) parts(can []string) []part {
 				return nil
 			},
 			text:  func() string { return string(e.Verdict) },
-			given: func() bool { return strings.HasPrefix(string(e.Verdict)+"|", string(v)+"|") },
+			isSet: func() bool { return strings.HasPrefix(string(e.Verdict)+"|", string(v)+"|") },
 		})
 	}
 	nodes := func(name string, v **Match[NodeRef]) part {
-		return matching(name, "N", v, plainNode, (*nameVisitor).peer)
+		return matching(name, "N", v, plainNode, (*nameVisitor).machine)
 	}
 	return append(parts,
-		answeredBy(&e.Backend),
-		fields("backends", "A,A", ",", &e.Backends,
+		backendMatch(&e.Backend),
+		listField("backends", "A,A", ",", &e.Backends,
 			func(w string) ([]Endpoint, error) { return splitList(w, parseEndpoint) }).
-			checked(func(v *nameVisitor) {
+			withCheck(func(v *nameVisitor) {
 				for _, b := range e.Backends {
 					v.address(b.Address)
 				}
 			}),
-		seen("source", &e.Source), seen("to", &e.To),
+		addressMatch("source", &e.Source), addressMatch("to", &e.To),
 		nodes("via", &e.Via), nodes("reply-via", &e.ReplyVia),
 		choice("tunnel", &e.Tunnel, TunnelEncrypted, TunnelClear),
 		flag("sticky", &e.Sticky),
@@ -148,7 +148,7 @@ func (e *Expect) parts(can []string) []part {
 			name: "same-as", value: "NAME", ops: "= !=",
 			read:  func(op, w string) error { e.SameAs = &SameAs{op == "!=", w}; return checkName(w) },
 			text:  func() string { return e.SameAs.Name },
-			given: func() bool { return e.SameAs != nil },
+			isSet: func() bool { return e.SameAs != nil },
 			op:    func() string { return equalOrNot(e.SameAs.Not) },
 			check: func(v *nameVisitor) {
 				if e.SameAs != nil {
@@ -160,47 +160,47 @@ func (e *Expect) parts(can []string) []part {
 	)
 }
 
-// answeredBy is the expectation of who answered.
-func answeredBy(v **Match[Endpoint]) part {
+// backendMatch is the expectation of who answered.
+func backendMatch(v **Match[Endpoint]) part {
 	return matching("backend", "A|…", v, parseEndpoint, func(c *nameVisitor, e Endpoint) { c.address(e.Address) })
 }
 
-// seen is the expectation of an address that the receiver saw.
-func seen(name string, v **Match[Address]) part {
+// addressMatch is the expectation of an address that the receiver saw.
+func addressMatch(name string, v **Match[Address]) part {
 	return matching(name, "A", v, ParseAddress, (*nameVisitor).address)
 }
 
 // expect is for the expectations of a command. can are those that make sense for it.
-func (x *syntax) expect(e **Expect, can ...string) {
+func (x *syntax) expect(e **Expect, allowed ...string) {
 	verdicts := slices.DeleteFunc([]string{string(OK), string(Drop), string(Reject), string(Reset)},
-		func(v string) bool { return !slices.Contains(can, v) })
+		func(v string) bool { return !slices.Contains(allowed, v) })
 	expect(x, e, func(e *Expect) []part {
 		if x.out != nil {
 			return e.parts(verdicts)
 		}
-		return slices.DeleteFunc(e.parts(verdicts), func(p part) bool { return !slices.Contains(can, p.name) })
+		return slices.DeleteFunc(e.parts(verdicts), func(p part) bool { return !slices.Contains(allowed, p.name) })
 	})
 	if *e == nil {
 		return
 	}
 	key := (*e).needsAnswer()
 	verdict := (*e).Verdict
-	x.refuse(key != "" && verdict != "" && !verdict.Allows(OK) && !strings.HasSuffix(key, "via="),
+	x.failIf(key != "" && verdict != "" && !verdict.Allows(OK) && !strings.HasSuffix(key, "via="),
 		"expect %s and %s cannot both hold: nothing arrives", verdict, key)
 }
 
 func plainNode(s string) (NodeRef, error) { return parseNode(s) }
 
-// answer is for commands that expect one word, such as the answer to a CNI call.
-func answer[T fmt.Stringer](x *syntax, v **T, usage string, read func(string) (*T, error)) {
+// expectResult is for commands that expect one word, such as the answer to a CNI call.
+func expectResult[T fmt.Stringer](x *syntax, v **T, usage string, read func(string) (*T, error)) {
 	switch {
 	case x.in != nil:
 		x.in.options(nil) // nothing else may be before it
-		if !x.in.left() {
+		if !x.in.hasMore() {
 			return
 		}
 		x.in.pos++
-		x.arg(part{name: usage + " after expect", unnamed: true,
+		x.arg(part{name: usage + " after expect", omitNameInErrors: true,
 			read: func(_, w string) (err error) { *v, err = read(w); return err }})
 	case x.about != nil:
 		x.usage.raw("[expect " + usage + "]")

@@ -20,7 +20,7 @@ func (s Agent) String() string { return text(s) }
 func (s Agent) syntax(x *syntax) Step {
 	x.command("agent",
 		"controls the agent: stop is graceful, kill is not, pause freezes it; antrea leaves the node as Antrea would")
-	x.arg(agents(&s.Node))
+	x.arg(agentSelector(&s.Node))
 	x.verb(&s.Op, "stop|kill|start|restart|pause|resume|antrea")
 	return s
 }
@@ -83,17 +83,17 @@ func (s Partition) String() string { return text(s) }
 func (s Partition) syntax(x *syntax) Step {
 	x.command("partition",
 		"splits the network into groups: comma-separated nodes, external hosts and api; * is all others")
-	many(x, &s.Groups, "|", func(g *[]NodeRef) part {
-		return nodes("G", "", ",", g, API, AllNodes).checked(func(v *nameVisitor) {
+	argList(x, &s.Groups, "|", func(g *[]NodeRef) part {
+		return nodes("G", "", ",", g, API, AllNodes).withCheck(func(v *nameVisitor) {
 			for _, n := range *g {
-				v.peer(n)
+				v.machine(n)
 			}
 		})
 	})
 	seen := map[NodeRef]bool{}
 	for _, g := range s.Groups {
 		for _, n := range g {
-			x.refuse(seen[n], "%s is in two groups", n)
+			x.failIf(seen[n], "%s is in two groups", n)
 			seen[n] = true
 		}
 	}
@@ -144,7 +144,7 @@ func (s Clock) String() string { return text(s) }
 func (s Clock) syntax(x *syntax) Step {
 	x.command("clock", "shifts the node's wall clock by D")
 	x.arg(node("N", &s.Node))
-	x.options(required(length("skew", "D", &s.Skew, -maxDuration)))
+	x.options(required(duration("skew", "D", &s.Skew, -maxDuration)))
 	return s
 }
 
@@ -165,21 +165,21 @@ func (s Watch) String() string { return text(s) }
 func (s Watch) syntax(x *syntax) Step {
 	x.command("watch",
 		"hold queues API events, close loses them, lag also serves stale lists; release resumes the watch")
-	x.arg(agents(&s.Node))
+	x.arg(agentSelector(&s.Node))
 	x.verb(&s.Op, "hold|close|lag", "release")
 	if s.Op == "release" {
-		x.options(watched(&s.Kinds), number("count", &s.Count, 1, maxCount))
+		x.options(watchedKindList(&s.Kinds), number("count", &s.Count, 1, maxCount))
 	} else {
-		x.options(watched(&s.Kinds))
+		x.options(watchedKindList(&s.Kinds))
 	}
 	return s
 }
 
-// watched is a list of kinds, each of which agents watch.
-func watched(v *[]string) part {
+// watchedKindList is a list of kinds, each of which agents watch.
+func watchedKindList(v *[]string) part {
 	return part{
 		value: "KIND…",
-		other: func(_ []part, w, _, _ string) error {
+		readUnknown: func(_ []part, w, _, _ string) error {
 			kind, err := parseKind(w, watchedKinds)
 			if err == nil && slices.Contains(*v, kind) {
 				err = fmt.Errorf("%s is given twice", kind)
@@ -217,8 +217,8 @@ func (s Fail) String() string { return text(s) }
 func (s Fail) syntax(x *syntax) Step {
 	x.command("fail",
 		"lets skip operations succeed, then makes count of them fail. EFFECT: "+strings.Join(effects, ", "))
-	x.arg(agents(&s.Node))
-	s.Clear = x.other(func() bool { return x.next() == "clear" }, s.Clear)
+	x.arg(agentSelector(&s.Node))
+	s.Clear = x.isSecondForm(func() bool { return x.peek() == "clear" }, s.Clear)
 	if s.Clear {
 		x.arg(literal("clear"))
 		return s
@@ -230,9 +230,9 @@ func (s Fail) syntax(x *syntax) Step {
 		number("count", &s.Count, 1, maxCount),
 		choice("mode", &s.Mode, "refuse", "timeout", "lost-reply", "conflict", "late", "die", "die-after"),
 	)
-	x.refuse(s.Mode == "late" && s.Effect != "ports", "mode=late is for ports (no ofport until clear), found %s",
+	x.failIf(s.Mode == "late" && s.Effect != "ports", "mode=late is for ports (no ofport until clear), found %s",
 		s.Effect)
-	x.refuse(s.Mode == "conflict" && s.Effect != "api-status" && s.Effect != "any",
+	x.failIf(s.Mode == "conflict" && s.Effect != "api-status" && s.Effect != "any",
 		"mode=conflict is for api-status, found %s", s.Effect)
 	return s
 }
@@ -250,7 +250,7 @@ func (s Host) String() string { return text(s) }
 func (s Host) syntax(x *syntax) Step {
 	x.command("host", "runs ip, iptables, ipset, sysctl, conntrack, ovs-vsctl or ovs-ofctl on a node or in a Pod")
 	where := part{
-		name: "N|NS/POD", unnamed: true,
+		name: "N|NS/POD", omitNameInErrors: true,
 		read: func(_, w string) (err error) {
 			if strings.Contains(w, "/") && !strings.HasPrefix(w, "owner/") {
 				s.Pod, err = parsePod(w)

@@ -92,7 +92,7 @@ func (f *File) Options(backend string) Options {
 	var own []Setting
 	for i := range f.Lines {
 		l := &f.Lines[i]
-		if s, ok := l.Step.(Option); ok && slices.Contains(limit(places, l.Only, l.Except), backend) {
+		if s, ok := l.Step.(Option); ok && slices.Contains(filterBackends(prefixBackends, l.Only, l.Except), backend) {
 			own = append(own, s.Settings...)
 		}
 	}
@@ -165,7 +165,7 @@ func formatLines(b *bytes.Buffer, lines []Line, indent string) {
 		if l.Loop != nil {
 			formatLines(b, l.Loop.Body, indent+"  ")
 			b.WriteString(indent)
-			b.WriteString(joinBlank("}", l.Loop.EndComment))
+			b.WriteString(joinWords("}", l.Loop.EndComment))
 			b.WriteByte('\n')
 		}
 	}
@@ -176,11 +176,11 @@ func (l *Line) head() string {
 	text := prefixes(l.Only, l.Except)
 	switch {
 	case l.Step != nil:
-		text = joinBlank(text, l.Step.String())
+		text = joinWords(text, l.Step.String())
 	case l.Loop != nil:
-		text = joinBlank(text, l.Loop.head())
+		text = joinWords(text, l.Loop.head())
 	}
-	return joinBlank(text, l.Comment)
+	return joinWords(text, l.Comment)
 }
 
 func (l *Loop) head() string {
@@ -218,7 +218,7 @@ func prefixes(only, except []string) string {
 	return strings.Join(p, " ")
 }
 
-func joinBlank(words ...string) string {
+func joinWords(words ...string) string {
 	return strings.Join(slices.DeleteFunc(words, func(w string) bool { return w == "" }), " ")
 }
 

@@ -19,7 +19,7 @@ func (s Apply) String() string { return text(s) }
 func (s Apply) syntax(x *syntax) Step {
 	x.command("apply", "creates or updates the objects in FILE; expect error requires that one is rejected")
 	x.arg(file(&s.File))
-	answer(x, &s.Expect, "ok|error[=TEXT]", parseAPIResult)
+	expectResult(x, &s.Expect, "ok|error[=TEXT]", parseAPIResult)
 	return s
 }
 
@@ -33,7 +33,7 @@ func (s Delete) String() string { return text(s) }
 
 func (s Delete) syntax(x *syntax) Step {
 	x.command("delete", "deletes one object, or every object of FILE")
-	if x.other(func() bool { return len(x.in.words) == 2 }, s.File != "") {
+	if x.isSecondForm(func() bool { return len(x.in.words) == 2 }, s.File != "") {
 		x.arg(file(&s.File))
 		return s
 	}
@@ -102,11 +102,11 @@ func (s Pod) syntax(x *syntax) Step {
 	x.options(
 		required(node("node", &s.Node)),
 		labels(&s.Labels),
-		serves("serve", &s.Serve),
-		either("ready", &s.NotReady, false, "true", "false"),
+		servedPorts("serve", &s.Serve),
+		boolChoice("ready", &s.NotReady, false, "true", "false"),
 		ips("ip", &s.IPs),
-		either("hostNetwork", &s.HostNetwork, true, "true", "false"),
-		either("add", &s.NoAdd, false, "yes", "no"),
+		boolChoice("hostNetwork", &s.HostNetwork, true, "true", "false"),
+		boolChoice("add", &s.NoAdd, false, "yes", "no"),
 	)
 	return s
 }
@@ -154,7 +154,7 @@ func (s PodReady) String() string { return text(s) }
 
 func (s PodReady) syntax(x *syntax) Step {
 	x.command("pod-ready", "sets the result of the Pod's readiness probe")
-	x.arg(pod(&s.Pod), either("", &s.Ready, true, "true", "false"))
+	x.arg(pod(&s.Pod), boolChoice("", &s.Ready, true, "true", "false"))
 	return s
 }
 
@@ -170,7 +170,7 @@ func (s PodTerminate) String() string { return text(s) }
 func (s PodTerminate) syntax(x *syntax) Step {
 	x.command("pod-terminate", "marks the Pod as terminating; with serving=false it also stops serving")
 	x.arg(pod(&s.Pod))
-	x.options(either("serving", &s.NotServing, false, "true", "false"))
+	x.options(boolChoice("serving", &s.NotServing, false, "true", "false"))
 	return s
 }
 
@@ -199,7 +199,7 @@ func (s CNI) syntax(x *syntax) Step {
 	x.command("cni", "makes one raw CNI call for the container ID")
 	x.verb(&s.Op, "add|del|check", "gc", "status")
 	options := []part{required(node("node", &s.Node))}
-	conf := word("conf", "FILE", &s.Conf, notEmpty).checked(func(c *nameVisitor) { c.file(s.Conf) })
+	conf := word("conf", "FILE", &s.Conf, notEmpty).withCheck(func(c *nameVisitor) { c.file(s.Conf) })
 	switch s.Op {
 	case "add", "del", "check":
 		x.arg(word("ID", "", &s.ID, checkContainer), pod(&s.Pod))
@@ -211,7 +211,7 @@ func (s CNI) syntax(x *syntax) Step {
 		return s
 	}
 	x.options(options...)
-	answer(x, &s.Expect, "ok|error[=CODE]", parseCNIResult)
+	expectResult(x, &s.Expect, "ok|error[=CODE]", parseCNIResult)
 	return s
 }
 

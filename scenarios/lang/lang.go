@@ -34,8 +34,8 @@ func Command(s Step) string {
 	return name
 }
 
-// mostNodes is how many nodes a scenario may have.
-const mostNodes = 1_000
+// maxTotalNodes is how many nodes a scenario may have.
+const maxTotalNodes = 1_000
 
 // Limits of a scenario file. The k-th external host has 172.18.0.(100+k). MaxNodes is how many nodes have
 // 172.18.0.(10+k), below them; there may be 1,000 in all.

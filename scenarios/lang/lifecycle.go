@@ -21,7 +21,7 @@ func (s NodeJoin) String() string { return text(s) }
 func (s NodeJoin) syntax(x *syntax) Step {
 	x.command("node-join", "boots a new machine, which may have the name, address or Pod CIDR of a removed one")
 	x.arg(hostName("NAME", "", &s.Name))
-	x.options(ips("ip", &s.IPs), fields("podCIDR", "CIDR[,CIDR]", ",", &s.PodCIDRs, parsePodCIDRs), labels(&s.Labels))
+	x.options(ips("ip", &s.IPs), listField("podCIDR", "CIDR[,CIDR]", ",", &s.PodCIDRs, parsePodCIDRs), labels(&s.Labels))
 	return s
 }
 
@@ -68,7 +68,7 @@ func (s NodeRemove) String() string { return text(s) }
 func (s NodeRemove) syntax(x *syntax) Step {
 	x.command("node-remove", "takes a machine away for good; its Node and Pods are deleted at once, or after D")
 	x.arg(node("N", &s.Node))
-	x.options(length("delete-after", "D", &s.DeleteAfter, time.Second))
+	x.options(duration("delete-after", "D", &s.DeleteAfter, time.Second))
 	return s
 }
 
@@ -132,8 +132,8 @@ type ConntrackFill struct {
 func (s ConntrackFill) String() string { return text(s) }
 
 func (s ConntrackFill) syntax(x *syntax) Step {
-	const most = 100_000_000
+	const maxEntries = 100_000_000
 	x.command("conntrack-fill", "has COUNT idle TCP connections of other software use the kernel's conntrack table")
-	x.arg(node("N", &s.Node), number("COUNT", &s.Count, 0, most))
+	x.arg(node("N", &s.Node), number("COUNT", &s.Count, 0, maxEntries))
 	return s
 }

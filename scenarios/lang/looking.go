@@ -62,7 +62,7 @@ func (s ExpectStatus) syntax(x *syntax) Step {
 func fieldMatches(v *[]FieldMatch) part {
 	return part{
 		value: "PATH=VALUE…", ops: "= !=",
-		other: func(_ []part, path, op, value string) error {
+		readUnknown: func(_ []part, path, op, value string) error {
 			*v = append(*v, FieldMatch{path, op == "!=", strings.Split(value, "|")})
 			if path == "" {
 				return fmt.Errorf("found %q, allowed: PATH=VALUE, PATH!=VALUE, count=N", op+value)
@@ -142,7 +142,7 @@ func (s ExpectWrites) String() string { return text(s) }
 
 func (s ExpectWrites) syntax(x *syntax) Step {
 	x.command("expect-writes", "checks the number of writes since mark: exactly N, or at most N")
-	x.arg(agents(&s.Node))
+	x.arg(agentSelector(&s.Node))
 	x.options(unit(&s.Unit),
 		bound("switch", &s.Switch), bound("host", &s.Host), bound("api", &s.API), bound("packet-in", &s.PacketIn))
 	x.require(s.Switch != nil || s.Host != nil || s.API != nil || s.PacketIn != nil,
@@ -194,7 +194,7 @@ func (s ExpectDump) String() string { return text(s) }
 
 func (s ExpectDump) syntax(x *syntax) Step {
 	x.command("expect-dump", "checks the node's dump for a text; use it only for state that a host command added")
-	x.arg(node("N", &s.Node), choice("", &s.Where, "host", "switch"), either("", &s.Lacks, false, "has", "lacks"),
+	x.arg(node("N", &s.Node), choice("", &s.Where, "host", "switch"), boolChoice("", &s.Lacks, false, "has", "lacks"),
 		word(`"TEXT"`, "", &s.Text, notEmpty))
 	return s
 }
@@ -210,7 +210,7 @@ func (s Trace) String() string { return text(s) }
 
 func (s Trace) syntax(x *syntax) Step {
 	x.command("trace", "prints the path of a packet")
-	x.arg(between(&s.From, &s.To)...)
+	x.arg(sourceAndTarget(&s.From, &s.To)...)
 	x.options(s.Flow.parts(&s.From)...)
 	return s
 }
@@ -227,7 +227,7 @@ func (s Dump) String() string { return text(s) }
 func (s Dump) syntax(x *syntax) Step {
 	x.command("dump", "prints the state of a node's switch or host, or its agent's desired state (store)")
 	x.arg(node("N", &s.Node))
-	x.maybe(choice("", &s.What, "switch", "host", "store"))
+	x.optionalArg(choice("", &s.What, "switch", "host", "store"))
 	return s
 }
 
@@ -247,13 +247,13 @@ func (s Get) String() string { return text(s) }
 func (s Get) syntax(x *syntax) Step {
 	x.command("get", "prints objects like kubectl get; on=N prints that node's endpoints and flows for a Service")
 	x.arg(objectKind(&s.Object))
-	x.maybe(serviceAddress(objectName(&s.Object), &s.Object), "yaml")
+	x.optionalArg(serviceAddress(objectName(&s.Object), &s.Object), "yaml")
 	x.options(flag("yaml", &s.YAML), node("on", &s.On), address("from", &s.From))
-	x.refuse(!s.On.IsZero() && (s.Object.Kind != "service" || s.Object.Name == ""),
+	x.failIf(!s.On.IsZero() && (s.Object.Kind != "service" || s.Object.Name == ""),
 		"on: found %s, allowed: only with the name of a Service, or an address of it", s.On)
-	x.refuse(!s.On.IsZero() && s.YAML, "yaml: not with on=%s", s.On)
-	x.refuse(s.On.IsZero() && s.From != Address{}, "from: found %s, allowed: only with on=N", s.From)
-	x.refuse(s.On.IsZero() && strings.Contains(s.Object.Name, ":"),
+	x.failIf(!s.On.IsZero() && s.YAML, "yaml: not with on=%s", s.On)
+	x.failIf(s.On.IsZero() && s.From != Address{}, "from: found %s, allowed: only with on=N", s.From)
+	x.failIf(s.On.IsZero() && strings.Contains(s.Object.Name, ":"),
 		"found the address %s: a node knows whose it is, which on=N names", s.Object.Name)
 	return s
 }

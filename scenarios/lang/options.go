@@ -100,7 +100,7 @@ func (o Options) IPv6() bool { return o.IP != "v4" }
 // parts describe the options, in the order of the documentation.
 func (o *Options) parts() []part {
 	networks := func(name, value string, v *[]netip.Prefix) part {
-		return fields(name, value, ",", v, func(w string) ([]netip.Prefix, error) { return splitList(w, parsePrefix) })
+		return listField(name, value, ",", v, func(w string) ([]netip.Prefix, error) { return splitList(w, parsePrefix) })
 	}
 	services := networks("serviceCIDR", "CIDR[,CIDR]", &o.ServiceCIDRs)
 	read := services.read
@@ -116,14 +116,14 @@ func (o *Options) parts() []part {
 		choice("ip", &o.IP, "v4", "v6", "dual"),
 		choice("traffic", &o.Traffic, "encap", "noEncap", "hybrid"),
 		choice("tunnel", &o.Tunnel, "geneve", "vxlan"),
-		either("proxyAll", &o.ProxyAll, true, "true", "false"),
-		either("proxyLoadBalancerIPs", &o.ProxyLoadBalancerIPs, true, "true", "false"),
+		boolChoice("proxyAll", &o.ProxyAll, true, "true", "false"),
+		boolChoice("proxyLoadBalancerIPs", &o.ProxyLoadBalancerIPs, true, "true", "false"),
 		number("maxEgressIPsPerNode", &o.MaxEgressIPsPerNode, 0, 8191),
-		either("failback", &o.NoFailback, false, "true", "false"),
-		either("strictEgress", &o.StrictEgress, true, "true", "false"),
-		either("hostRulesFirst", &o.HostRulesFirst, true, "true", "false"),
-		either("leaveOnStop", &o.NoLeaveOnStop, false, "true", "false"),
-		either("tuneConntrack", &o.NoTuneConntrack, false, "true", "false"),
+		boolChoice("failback", &o.NoFailback, false, "true", "false"),
+		boolChoice("strictEgress", &o.StrictEgress, true, "true", "false"),
+		boolChoice("hostRulesFirst", &o.HostRulesFirst, true, "true", "false"),
+		boolChoice("leaveOnStop", &o.NoLeaveOnStop, false, "true", "false"),
+		boolChoice("tuneConntrack", &o.NoTuneConntrack, false, "true", "false"),
 		servicesOrIPs("skipServices", "NS/NAME,…", &o.SkipServices),
 		choice("loadBalancerMode", &o.LoadBalancerMode, "nat", "dsr"),
 		networks("nodePortAddresses", "CIDR,…", &o.NodePortAddresses),
@@ -141,15 +141,15 @@ func (o *Options) parts() []part {
 		choice("encryption", &o.Encryption, "off", "preferred", "required"),
 		networks("clusterCIDRs", "CIDR,…", &o.ClusterCIDRs),
 		servicesOrIPs("resolvers", "NS/NAME|IP,…", &o.Resolvers),
-		length("minDomainTTL", "60s", &o.MinDomainTTL, time.Second),
-		either("resolveNames", &o.ResolveNames, true, "true", "false"),
-		length("memberTimeout", "15s", &o.MemberTimeout, time.Second),
-		length("memberRejoin", "60s", &o.MemberRejoin, time.Second),
-		length("auditEvery", "60s", &o.AuditEvery, time.Second),
-		either("dirty", &o.Dirty, true, "true", "false"),
+		duration("minDomainTTL", "60s", &o.MinDomainTTL, time.Second),
+		boolChoice("resolveNames", &o.ResolveNames, true, "true", "false"),
+		duration("memberTimeout", "15s", &o.MemberTimeout, time.Second),
+		duration("memberRejoin", "60s", &o.MemberRejoin, time.Second),
+		duration("auditEvery", "60s", &o.AuditEvery, time.Second),
+		boolChoice("dirty", &o.Dirty, true, "true", "false"),
 		choice("datapath", &o.Datapath, Kernel, Userspace),
 		thresholds(&o.Thresholds),
-		field("openvswitch", "3.3", &o.OpenVSwitch, parseVersion, itself),
+		field("openvswitch", "3.3", &o.OpenVSwitch, parseVersion, identity),
 	}
 }
 
@@ -157,7 +157,7 @@ func (o *Options) parts() []part {
 func parsePortRange(w string) ([2]uint16, error) {
 	a, b, _ := strings.Cut(w, "-")
 	first, err := parsePort(a)
-	if last, wrong := parsePort(b); err == nil && wrong == nil && first <= last {
+	if last, lastErr := parsePort(b); err == nil && lastErr == nil && first <= last {
 		return [2]uint16{first, last}, nil
 	}
 	return [2]uint16{}, fmt.Errorf("found %q, allowed: FIRST-LAST, such as 30000-32767", w)
@@ -167,7 +167,7 @@ func parsePortRange(w string) ([2]uint16, error) {
 func parseVersion(w string) (string, error) {
 	major, minor, _ := strings.Cut(w, ".")
 	_, err := strconv.ParseUint(major, 10, 8)
-	if _, last := strconv.ParseUint(minor, 10, 8); err != nil || last != nil {
+	if _, minorErr := strconv.ParseUint(minor, 10, 8); err != nil || minorErr != nil {
 		return "", fmt.Errorf("found %q, allowed: MAJOR.MINOR, such as 3.3", w)
 	}
 	return w, nil

@@ -62,14 +62,14 @@ func FilesIn(dir string) func(name string) ([]byte, error) {
 }
 
 type parser struct {
-	name   string
-	lines  []string
-	next   int // index of the next line
-	errors errorList
-	told   bool     // an error has listed all commands: once is enough
-	ended  bool     // the rest of the file cannot be read
-	nodes  []string // the nodes of the file so far, for hints
-	at     int      // the number of the line that lines are parts of; 0: they are the file's own
+	name           string
+	lines          []string
+	next           int // index of the next line
+	errors         errorList
+	listedCommands bool     // an error has listed all commands: once is enough
+	aborted        bool     // the rest of the file cannot be read
+	nodes          []string // the nodes of the file so far, for hints
+	lineOverride   int      // the number of the line that lines are parts of; 0: they are the file's own
 }
 
 func (p *parser) failf(number int, format string, v ...any) {
@@ -82,7 +82,7 @@ func (p *parser) block(loop *Loop, opened int, vars ...string) []Line {
 	var out []Line
 	for p.next < len(p.lines) {
 		text := strings.Trim(p.lines[p.next], " \t")
-		number := max(p.at, p.next+1)
+		number := max(p.lineOverride, p.next+1)
 		p.next++
 		if i := strings.IndexFunc(text, func(r rune) bool {
 			return (r < ' ' && r != '\t') || r == 0x7f || r == utf8.RuneError
@@ -104,51 +104,51 @@ func (p *parser) block(loop *Loop, opened int, vars ...string) []Line {
 		}
 		if strings.HasPrefix(text, "--") {
 			// The lines that follow were meant as a manifest: an error for each of them would hide this one.
-			p.failf(number, "found %q, allowed before a file: -- NAME --, at the start of the line", shortened(text))
+			p.failf(number, "found %q, allowed before a file: -- NAME --, at the start of the line", truncate(text))
 			p.next = len(p.lines)
-			p.ended = true
+			p.aborted = true
 			break
 		}
 		if m := oneLineLoop.FindStringSubmatch(text); m != nil {
-			whole := *p
+			saved := *p
 			p.lines = []string{m[1], m[2], "}" + m[3]}
 			p.next = 0
-			p.at = number
+			p.lineOverride = number
 			out = append(out, p.block(nil, 0, vars...)...)
-			p.lines = whole.lines
-			p.next = whole.next
-			p.at = whole.at
+			p.lines = saved.lines
+			p.next = saved.next
+			p.lineOverride = saved.lineOverride
 			continue
 		}
 		line := p.parseLine(number, text, vars)
 		if line.Loop != nil && len(vars) >= MaxLoopDepth {
 			p.failf(number, "for: loops nest at most %d deep", MaxLoopDepth)
 			p.next = len(p.lines)
-			p.ended = true
+			p.aborted = true
 			break
 		}
 		if line.Loop != nil {
 			line.Loop.Body = p.block(line.Loop, number, append(slices.Clip(vars), line.Loop.Var)...)
 		}
-		if line.blank() && len(out) > 0 && out[len(out)-1].blank() {
+		if line.isBlank() && len(out) > 0 && out[len(out)-1].isBlank() {
 			continue
 		}
 		out = append(out, line)
 	}
-	if loop != nil && !p.ended {
+	if loop != nil && !p.aborted {
 		p.failf(opened, "for %s: the closing } is missing", loop.Var)
 	}
 	return trimBlank(out)
 }
 
-func (l *Line) blank() bool { return l.Step == nil && l.Loop == nil && l.Comment == "" }
+func (l *Line) isBlank() bool { return l.Step == nil && l.Loop == nil && l.Comment == "" }
 
 // trimBlank removes blank lines at both ends.
 func trimBlank(lines []Line) []Line {
-	for len(lines) > 0 && lines[0].blank() {
+	for len(lines) > 0 && lines[0].isBlank() {
 		lines = lines[1:]
 	}
-	for len(lines) > 0 && lines[len(lines)-1].blank() {
+	for len(lines) > 0 && lines[len(lines)-1].isBlank() {
 		lines = lines[:len(lines)-1]
 	}
 	return lines
@@ -181,8 +181,8 @@ func (p *parser) parseLine(number int, text string, vars []string) Line {
 		if n, ok := line.Step.(Nodes); ok {
 			p.nodes = append(p.nodes, n.Names...)
 		}
-		if a.command == nil && !p.told {
-			p.told = true // once in a file is enough
+		if a.command == nil && !p.listedCommands {
+			p.listedCommands = true // once in a file is enough
 			a.errs[0] += " allowed: " + strings.Join(commandNames(), ", ")
 		}
 		for _, e := range a.errs {
@@ -267,15 +267,15 @@ func (p *parser) loop(number int, words []string, vars []string) *Loop {
 func (f *File) Check() error { return f.check(nil) }
 
 func (f *File) check(beside func(string) ([]byte, error)) error {
-	c := &checker{file: f, beside: beside}
+	c := &checker{file: f, readExternal: beside}
 	c.check()
 	return c.errors.err()
 }
 
-// place says for errors in which round of its loops a step is, "" outside loops.
-func (in *Instance) place() string {
+// iterationSuffix says for errors in which round of its loops a step is, "" outside loops.
+func (in *Instance) iterationSuffix() string {
 	if len(in.Iter) == 0 {
 		return ""
 	}
-	return fmt.Sprintf(" (with %s)", describe(in.Iter))
+	return fmt.Sprintf(" (with %s)", formatBindings(in.Iter))
 }

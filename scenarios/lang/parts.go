@@ -20,40 +20,40 @@ type part struct {
 	// ops are the operators that can stand before the value of an option, separated by blanks; "" for an option without
 	// a value.
 	ops string
-	// must is set for an option that cannot be left out. or is set if usage shows the option as an alternative to the
+	// required is set for an option that cannot be left out. or is set if usage shows the option as an alternative to the
 	// one before it: [ok|drop].
-	must, or bool
-	// joined is set for an option without a value that can be joined with others of its kind by |: read gets them all.
-	joined bool
+	required, alternative bool
+	// joinable is set for an option without a value that can be joined with others of its kind by |: read gets them all.
+	joinable bool
 	// read sets the field from a word. op is the operator before it, "" if there is none.
 	read func(op, word string) error
 	// text returns the field as a word that read understands. given reports whether the field is set.
 	text  func() string
-	given func() bool
+	isSet func() bool
 	// op returns the operator to write; nil for options that have only =.
 	op func() string
 	// check checks the names in the field, and declare adds a new name for later steps. Both are nil for fields without
 	// names.
 	check, declare func(v *nameVisitor)
-	// shown replaces what usage would show for the part. If silent is set, it shows nothing.
-	shown  string
-	silent bool
-	// unnamed is set if errors need not name the part, because it is clear from what they say is allowed.
-	unnamed bool
-	// other reads an option that no other part describes, such as a label. Only one part of a command can have it.
-	other func(options []part, key, op, value string) error
+	// usageText replaces what usage would show for the part. If silent is set, it shows nothing.
+	usageText string
+	hidden    bool
+	// omitNameInErrors is set if errors need not name the part, because it is clear from what they say is allowed.
+	omitNameInErrors bool
+	// readUnknown reads an option that no other part describes, such as a label. Only one part of a command can have it.
+	readUnknown func(options []part, key, op, value string) error
 	// write writes the part, if text is not enough for that. options are all options of the command.
 	write func(p *printer, options []part)
 }
 
 // required makes an option one that cannot be left out.
 func required(p part) part {
-	p.must = true
+	p.required = true
 	return p
 }
 
-// checked adds a check of names.
-func (p part) checked(check func(v *nameVisitor)) part {
+// withCheck adds a check of names.
+func (p part) withCheck(check func(v *nameVisitor)) part {
 	p.check = check
 	return p
 }
@@ -64,34 +64,34 @@ func field[T comparable](name, value string, v *T, read func(string) (T, error),
 		name: name, value: value, ops: "=",
 		read:  func(_, word string) (err error) { *v, err = read(word); return err },
 		text:  func() string { return text(*v) },
-		given: func() bool { return *v != *new(T) },
+		isSet: func() bool { return *v != *new(T) },
 	}
 }
 
-// fields is a list. An empty one stands for a part that is not given.
-func fields[T fmt.Stringer](name, value, separator string, v *[]T, read func(string) ([]T, error)) part {
+// listField is a list. An empty one stands for a part that is not given.
+func listField[T fmt.Stringer](name, value, separator string, v *[]T, read func(string) ([]T, error)) part {
 	return part{
 		name: name, value: value, ops: "=",
 		read:  func(_, word string) (err error) { *v, err = read(word); return err },
 		text:  func() string { return join(*v, separator) },
-		given: func() bool { return len(*v) > 0 },
+		isSet: func() bool { return len(*v) > 0 },
 	}
 }
 
-func itself(s string) string { return s }
+func identity(s string) string { return s }
 
 // word is any word that check accepts.
 func word(name, value string, v *string, check func(string) error) part {
-	return field(name, value, v, func(w string) (string, error) { return w, check(w) }, itself)
+	return field(name, value, v, func(w string) (string, error) { return w, check(w) }, identity)
 }
 
 // literal is a fixed word, such as ->.
 func literal(w string) part {
 	return part{
-		name: w, unnamed: true,
+		name: w, omitNameInErrors: true,
 		read: func(_, found string) error {
 			if found != w {
-				return errUsage{fmt.Errorf("found %q instead of %q", found, w)}
+				return usageError{fmt.Errorf("found %q instead of %q", found, w)}
 			}
 			return nil
 		},
@@ -105,30 +105,30 @@ func flag(name string, v *bool) part {
 		name:  name,
 		read:  func(_, _ string) error { *v = true; return nil },
 		text:  func() string { return name },
-		given: func() bool { return *v },
+		isSet: func() bool { return *v },
 	}
 }
 
 // choice is one of several words. An argument needs no name.
 func choice(name string, v *string, words ...string) part {
-	p := field(name, strings.Join(words, "|"), v, func(w string) (string, error) { return oneOf(w, words...) }, itself)
+	p := field(name, strings.Join(words, "|"), v, func(w string) (string, error) { return oneOf(w, words...) }, identity)
 	if name == "" {
 		p.name = p.value
-		p.unnamed = true
+		p.omitNameInErrors = true
 	}
 	return p
 }
 
-// either is a bool that is written as one of two words. The first word stands for the value first, the second for its
+// boolChoice is a bool that is written as one of two words. The first word stands for the value first, the second for its
 // opposite.
-func either(name string, v *bool, first bool, words ...string) part {
+func boolChoice(name string, v *bool, first bool, words ...string) part {
 	p := field(name, strings.Join(words, "|"), v, func(w string) (bool, error) {
 		w, err := oneOf(w, words...)
 		return (w == words[0]) == first, err
 	}, func(set bool) string { return words[map[bool]int{first: 0, !first: 1}[set]] })
 	if name == "" {
 		p.name = p.value
-		p.unnamed = true
+		p.omitNameInErrors = true
 	}
 	return p
 }
@@ -149,7 +149,7 @@ func count(name string, v **int) part {
 			return err
 		},
 		text:  func() string { return fmt.Sprint(**v) },
-		given: func() bool { return *v != nil },
+		isSet: func() bool { return *v != nil },
 	}
 }
 
@@ -159,7 +159,7 @@ func bound(name string, v **Bound) part {
 		name: name, value: "N|<=N", ops: "= <=",
 		read:  func(op, word string) (err error) { *v, err = parseBound(op, word); return err },
 		text:  func() string { return fmt.Sprint((*v).N) },
-		given: func() bool { return *v != nil },
+		isSet: func() bool { return *v != nil },
 		op: func() string {
 			if (*v).AtMost {
 				return "<="
@@ -176,7 +176,7 @@ func matching[T fmt.Stringer](name, value string, v **Match[T], read func(string
 		name: name, value: value, ops: "= !=",
 		read:  func(op, word string) (err error) { *v, err = parseMatch(op, word, read); return err },
 		text:  func() string { return (*v).String() },
-		given: func() bool { return *v != nil },
+		isSet: func() bool { return *v != nil },
 		op:    func() string { return equalOrNot((*v).Not) },
 		check: func(c *nameVisitor) {
 			if *v != nil && check != nil {
@@ -195,8 +195,8 @@ func equalOrNot(not bool) string {
 	return "="
 }
 
-// length is a duration of at least low.
-func length(name, value string, v *time.Duration, low time.Duration) part {
+// duration is a duration of at least low.
+func duration(name, value string, v *time.Duration, low time.Duration) part {
 	return field(name, value, v, func(w string) (time.Duration, error) { return parseDuration(w, low) }, formatDuration)
 }
 
@@ -205,36 +205,36 @@ func ipAddress(name string, v *netip.Addr) part {
 }
 
 // ips is one address, or one of each family.
-func ips(name string, v *[]netip.Addr) part { return fields(name, "A[,B]", ",", v, parseIPs) }
+func ips(name string, v *[]netip.Addr) part { return listField(name, "A[,B]", ",", v, parseIPs) }
 
 func network(name string, v *netip.Prefix) part {
 	return field(name, "CIDR", v, parsePrefix, netip.Prefix.String)
 }
 
-func serves(name string, v *[]PortProto) part {
-	return fields(name, "8080/tcp,8080/udp", ",", v, parseServe)
+func servedPorts(name string, v *[]PortProto) part {
+	return listField(name, "8080/tcp,8080/udp", ",", v, parseServe)
 }
 
 // node is a node, or one of the extra words, such as *.
 func node(name string, v *NodeRef, extra ...string) part {
 	p := field(name, "N", v, func(w string) (NodeRef, error) { return parseNode(w, extra...) }, NodeRef.String)
 	if len(extra) > 0 {
-		p.shown = strings.Join(append([]string{name}, extra...), "|")
+		p.usageText = strings.Join(append([]string{name}, extra...), "|")
 	}
-	return p.checked(func(c *nameVisitor) { c.node(*v) })
+	return p.withCheck(func(c *nameVisitor) { c.node(*v) })
 }
 
-// agents is whose agent is meant: that of a node, the controller, or those of all nodes.
-func agents(v *NodeRef) part { return node("N", v, Controller, AllNodes) }
+// agentSelector is whose agent is meant: that of a node, the controller, or those of all nodes.
+func agentSelector(v *NodeRef) part { return node("N", v, Controller, AllNodes) }
 
 // machine is a node or an external host.
 func machine(name string, v *NodeRef) part {
-	return node(name, v).checked(func(c *nameVisitor) { c.peer(*v) })
+	return node(name, v).withCheck(func(c *nameVisitor) { c.machine(*v) })
 }
 
 // nodes is a list of nodes. It can also have the extra words.
 func nodes(name, value, separator string, v *[]NodeRef, extra ...string) part {
-	return fields(name, value, separator, v, func(w string) (out []NodeRef, err error) {
+	return listField(name, value, separator, v, func(w string) (out []NodeRef, err error) {
 		for one := range strings.SplitSeq(w, separator) {
 			n, err := parseNode(one, extra...)
 			if err != nil {
@@ -243,7 +243,7 @@ func nodes(name, value, separator string, v *[]NodeRef, extra ...string) part {
 			out = append(out, n)
 		}
 		return out, nil
-	}).checked(func(c *nameVisitor) {
+	}).withCheck(func(c *nameVisitor) {
 		for _, n := range *v {
 			c.node(n)
 		}
@@ -255,15 +255,15 @@ func hostName(name, value string, v *string) part { return word(name, value, v, 
 
 // pod is a Pod, by its name or as backend/NAME.
 func pod(v *PodRef) part {
-	return field("NS/NAME", "", v, parsePod, PodRef.String).checked(func(c *nameVisitor) { c.pod(*v) })
+	return field("NS/NAME", "", v, parsePod, PodRef.String).withCheck(func(c *nameVisitor) { c.pod(*v) })
 }
 
 // namespaced is the name of an object with its namespace, NS/NAME.
-func namespaced(name string, ns, of *string) part {
+func namespaced(name string, ns, objName *string) part {
 	return part{
 		name: name,
-		read: func(_, w string) (err error) { *ns, *of, err = parseNamespaced(w); return err },
-		text: func() string { return *ns + "/" + *of },
+		read: func(_, w string) (err error) { *ns, *objName, err = parseNamespaced(w); return err },
+		text: func() string { return *ns + "/" + *objName },
 	}
 }
 
@@ -273,12 +273,12 @@ func object(v *ObjectRef, extra ...string) []part {
 }
 
 func objectKind(v *ObjectRef) part {
-	return field("KIND", "", &v.Kind, func(w string) (string, error) { return parseKind(w, Kinds) }, itself)
+	return field("KIND", "", &v.Kind, func(w string) (string, error) { return parseKind(w, Kinds) }, identity)
 }
 
 func objectName(v *ObjectRef, extra ...string) part {
 	return part{
-		name: "NAME", shown: strings.Join(append([]string{"NS/NAME|NAME"}, extra...), "|"),
+		name: "NAME", usageText: strings.Join(append([]string{"NS/NAME|NAME"}, extra...), "|"),
 		read: func(_, w string) (err error) {
 			if v.Kind == "" || slices.Contains(extra, w) {
 				v.Name = w // without a kind: that was reported
@@ -288,7 +288,7 @@ func objectName(v *ObjectRef, extra ...string) part {
 			return err
 		},
 		text:  v.String,
-		given: func() bool { return v.Name != "" },
+		isSet: func() bool { return v.Name != "" },
 		check: func(c *nameVisitor) {
 			if v.Kind == "pod" && v.Namespace == "backend" {
 				c.pod(PodRef{Backend: v.Name})
@@ -302,12 +302,12 @@ func unit(v *ObjectRef) part { return field("unit", "KIND/NAME", v, parseUnit, u
 
 // address is an address expression.
 func address(name string, v *Address) part {
-	return field(name, "A", v, ParseAddress, Address.String).checked(func(c *nameVisitor) { c.address(*v) })
+	return field(name, "A", v, ParseAddress, Address.String).withCheck(func(c *nameVisitor) { c.address(*v) })
 }
 
 // file is a file that the scenario applies.
 func file(v *string) part {
-	return word("FILE", "", v, notEmpty).checked(func(c *nameVisitor) { c.file(*v) })
+	return word("FILE", "", v, notEmpty).withCheck(func(c *nameVisitor) { c.file(*v) })
 }
 
 func notEmpty(w string) error {
@@ -321,10 +321,10 @@ func notEmpty(w string) error {
 func labels(v *[]KeyValue) part {
 	return part{
 		value: "KEY=VALUE…", ops: "=",
-		other: func(options []part, key, _, value string) error {
+		readUnknown: func(options []part, key, _, value string) error {
 			label, marked := strings.CutPrefix(key, "label:")
 			for _, o := range options {
-				if !marked && nearly(key, o.name) {
+				if !marked && looksMisspelled(key, o.name) {
 					return fmt.Errorf("unknown option %q; did you mean %q? A label of this name is written label:%s=…",
 						key, o.name, key)
 				}
@@ -338,7 +338,7 @@ func labels(v *[]KeyValue) part {
 		write: func(p *printer, options []part) {
 			for _, kv := range *v {
 				key := kv.Key
-				if slices.ContainsFunc(options, func(o part) bool { return key == o.name || nearly(key, o.name) }) {
+				if slices.ContainsFunc(options, func(o part) bool { return key == o.name || looksMisspelled(key, o.name) }) {
 					key = "label:" + key
 				}
 				p.raw(quoteOption(key, "=", kv.Value))
@@ -347,8 +347,8 @@ func labels(v *[]KeyValue) part {
 	}
 }
 
-// nearly reports whether a key is so close to the name of an option that it is probably misspelled, and not a label.
-func nearly(key, option string) bool {
+// looksMisspelled reports whether a key is so close to the name of an option that it is probably misspelled, and not a label.
+func looksMisspelled(key, option string) bool {
 	return len(option) >= 4 && spelling.Distance(strings.ToLower(key), strings.ToLower(option)) <= 1
 }
 
@@ -364,15 +364,15 @@ func settings(shown string, list *[]KeyValue, known []part) []part {
 	}
 	parts := slices.Clone(known)
 	for i, p := range known {
-		parts[i].silent = shown != ""
+		parts[i].hidden = shown != ""
 		parts[i].read = func(_, value string) error {
 			*list = append(*list, KeyValue{p.name, canonical(KeyValue{p.name, value})})
 			return p.read("=", value)
 		}
 		parts[i].write = func(*printer, []part) {} // the first writes all
 	}
-	parts[0].shown = shown
-	parts[0].silent = false
+	parts[0].usageText = shown
+	parts[0].hidden = false
 	parts[0].write = func(out *printer, _ []part) {
 		for _, kv := range *list {
 			out.raw(quoteOption(kv.Key, "=", canonical(kv)))
@@ -381,12 +381,12 @@ func settings(shown string, list *[]KeyValue, known []part) []part {
 	return parts
 }
 
-// many is for a list of arguments, at least one, with separator between them. one returns the part that describes a
+// argList is for a list of arguments, at least one, with separator between them. one returns the part that describes a
 // single element.
-func many[T any](x *syntax, list *[]T, separator string, one func(*T) part) {
+func argList[T any](x *syntax, list *[]T, separator string, element func(*T) part) {
 	if x.about != nil {
-		p := one(new(T))
-		name := p.argument()
+		p := element(new(T))
+		name := p.argumentUsage()
 		x.usage.raw(strings.TrimPrefix(name+" "+separator+" "+name, name+"  ") + "…")
 		return
 	}
@@ -397,13 +397,13 @@ func many[T any](x *syntax, list *[]T, separator string, one func(*T) part) {
 	}
 	for i := range *list {
 		between(i)
-		x.arg(one(&(*list)[i]))
+		x.arg(element(&(*list)[i]))
 	}
 	seen := map[string]bool{}
-	for i := 0; x.in != nil && (i == 0 || x.in.left()); i++ {
+	for i := 0; x.in != nil && (i == 0 || x.in.hasMore()); i++ {
 		between(i)
 		var v T
-		p := one(&v)
+		p := element(&v)
 		errs := len(x.in.errs)
 		x.arg(p)
 		if len(x.in.errs) == errs {

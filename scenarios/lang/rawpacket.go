@@ -65,7 +65,7 @@ func rawFields() []part {
 	for i, f := range injectFields {
 		parts[i] = word(f.name, "", new(string), f.check)
 		if f.name == "tcp_flags" {
-			parts[i] = field(f.name, "", new(string), parseTCPFlags, itself)
+			parts[i] = field(f.name, "", new(string), parseTCPFlags, identity)
 		}
 	}
 	return parts

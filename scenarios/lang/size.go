@@ -81,8 +81,8 @@ func (c *checker) appliedBytes(in *Instance, name string, sizes map[string]*file
 	if size == nil {
 		var ok bool
 		data, ok = c.file.Manifest(name)
-		if !ok && c.beside != nil {
-			data, _ = c.beside(name) // the check of names reports an error
+		if !ok && c.readExternal != nil {
+			data, _ = c.readExternal(name) // the check of names reports an error
 		}
 		size = &fileSize{bytes: int64(len(data)), variables: int64(bytes.Count(data, []byte("$")))}
 		sizes[name] = size

@@ -54,25 +54,25 @@ func (x *syntax) arg(parts ...part) {
 		case x.names != nil:
 			x.names.check(p)
 		default:
-			x.usage.raw(p.argument())
+			x.usage.raw(p.argumentUsage())
 		}
 	}
 }
 
-// maybe is for an argument that can be left out. next are words that can follow it: they are not taken for the
+// optionalArg is for an argument that can be left out. next are words that can follow it: they are not taken for the
 // argument.
-func (x *syntax) maybe(p part, next ...string) {
+func (x *syntax) optionalArg(p part, next ...string) {
 	switch {
 	case x.in != nil:
-		if x.in.left() && !slices.Contains(next, x.next()) {
+		if x.in.hasMore() && !slices.Contains(next, x.peek()) {
 			x.arg(p)
 		}
 	case x.out != nil:
-		if p.given() {
+		if p.isSet() {
 			x.arg(p)
 		}
 	case x.about != nil:
-		x.usage.raw("[" + p.argument() + "]")
+		x.usage.raw("[" + p.argumentUsage() + "]")
 	default:
 		x.arg(p)
 	}
@@ -101,13 +101,13 @@ func expect[E any](x *syntax, e **E, parts func(*E) []part) {
 	switch {
 	case x.in != nil:
 		x.in.options(nil) // nothing else may be before it
-		if x.next() != "expect" {
+		if x.peek() != "expect" {
 			return
 		}
 		x.in.pos++
 		*e = new(E)
 		of := parts(*e)
-		if !x.in.left() {
+		if !x.in.hasMore() {
 			x.in.failf("expect: nothing is expected; allowed: %s", optionNames(of))
 		}
 		x.in.options(of)
@@ -137,25 +137,25 @@ func (x *syntax) rest(what string, text *string, check func(string) error) {
 	}
 }
 
-// next returns the next word of the line, without reading it; "" if there is none.
-func (x *syntax) next() string {
-	if x.in == nil || !x.in.left() {
+// peek returns the next word of the line, without reading it; "" if there is none.
+func (x *syntax) peek() string {
+	if x.in == nil || !x.in.hasMore() {
 		return ""
 	}
 	return x.in.words[x.in.pos]
 }
 
-// other reports whether a command that has two forms is in its second one. reads reports that when a line is read, is
+// isSecondForm reports whether a command that has two forms is in its second one. reads reports that when a line is read, is
 // when there is a step already.
-func (x *syntax) other(reads func() bool, is bool) bool {
+func (x *syntax) isSecondForm(detect func() bool, current bool) bool {
 	switch {
 	case x.in != nil:
-		return reads()
+		return detect()
 	case x.about != nil:
 		x.forms = 2
 		return x.form == 1
 	}
-	return is
+	return current
 }
 
 // verb is for an argument that says what to do, one of A|B|C. If the parts after it depend on it, the words are split
@@ -170,8 +170,8 @@ func (x *syntax) verb(v *string, forms ...string) {
 	x.arg(choice("", v, strings.Split(strings.Join(forms, "|"), "|")...))
 }
 
-// refuse reports that parts contradict each other, though each by itself is right.
-func (x *syntax) refuse(wrong bool, format string, v ...any) {
+// failIf reports that parts contradict each other, though each by itself is right.
+func (x *syntax) failIf(wrong bool, format string, v ...any) {
 	if wrong && x.in != nil {
 		x.in.failf(format, v...)
 	}

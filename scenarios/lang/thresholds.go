@@ -30,7 +30,7 @@ func thresholds(v *config.Thresholds) part {
 	return field("thresholds", "NAME:N,…", v, parseThresholds, func(t config.Thresholds) string {
 		var set []string
 		for _, p := range thresholdParts(&t) {
-			if p.given() {
+			if p.isSet() {
 				set = append(set, p.name+":"+p.text())
 			}
 		}

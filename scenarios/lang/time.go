@@ -15,7 +15,7 @@ func (s Settle) String() string { return text(s) }
 
 func (s Settle) syntax(x *syntax) Step {
 	x.command("settle", "runs the cluster until it has no work left; fails if that takes longer than within")
-	x.options(length("within", "30s", &s.Within, time.Nanosecond))
+	x.options(duration("within", "30s", &s.Within, time.Nanosecond))
 	return s
 }
 
@@ -26,7 +26,7 @@ func (s Advance) String() string { return text(s) }
 
 func (s Advance) syntax(x *syntax) Step {
 	x.command("advance", "lets time pass")
-	x.arg(length("DURATION", "", &s.Duration, 0))
+	x.arg(duration("DURATION", "", &s.Duration, 0))
 	return s
 }
 
@@ -40,6 +40,6 @@ func (s StepEvents) String() string { return text(s) }
 
 func (s StepEvents) syntax(x *syntax) Step {
 	x.command("step", "runs N single events (simulator only)")
-	x.maybe(number("N", &s.N, 1, maxCount))
+	x.optionalArg(number("N", &s.N, 1, maxCount))
 	return s
 }

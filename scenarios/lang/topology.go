@@ -14,7 +14,7 @@ func (s BackendList) String() string { return text(s) }
 
 func (s BackendList) syntax(x *syntax) Step {
 	x.command("backends", "runs the file only on these backends; must be the first command")
-	many(x, &s.Names, "", func(v *string) part {
+	argList(x, &s.Names, "", func(v *string) part {
 		return word("NAME", "", v, func(w string) error { _, err := oneOf(w, Backends...); return err })
 	})
 	return s
@@ -28,7 +28,7 @@ func (s Nodes) String() string { return text(s) }
 func (s Nodes) syntax(x *syntax) Step {
 	x.command("nodes",
 		"starts nodes; the k-th has 172.18.0.(10+k), fd00:18::(10+k), Pod CIDRs 10.10.k.0/24, fd00:10:k::/64")
-	many(x, &s.Names, "", func(v *string) part {
+	argList(x, &s.Names, "", func(v *string) part {
 		// A cluster can have a node called controller. Where only a node's name may stand, that one is owner/IP.
 		return word("NAME", "", v, func(w string) error {
 			if slices.Contains(reservedNames, w) {
@@ -37,7 +37,7 @@ func (s Nodes) syntax(x *syntax) Step {
 			return checkHostName(w)
 		})
 	})
-	x.refuse(len(s.Names) > mostNodes, "found %d nodes, allowed: at most %d", len(s.Names), mostNodes)
+	x.failIf(len(s.Names) > maxTotalNodes, "found %d nodes, allowed: at most %d", len(s.Names), maxTotalNodes)
 	return s
 }
 
@@ -64,11 +64,11 @@ func (s External) syntax(x *syntax) Step {
 	x.arg(hostName("NAME", "", &s.Name))
 	next := node("next", &s.Next, NoNode)
 	next.value = "N|none"
-	next.shown = ""
+	next.usageText = ""
 	x.options(
-		fields("ip", "A,…", ",", &s.IPs, parseAnyIPs),
-		hostName("net", "NET", &s.Net).checked(func(v *nameVisitor) { v.network(s.Net) }),
-		serves("serve", &s.Serve),
+		listField("ip", "A,…", ",", &s.IPs, parseAnyIPs),
+		hostName("net", "NET", &s.Net).withCheck(func(v *nameVisitor) { v.network(s.Net) }),
+		servedPorts("serve", &s.Serve),
 		next,
 	)
 	return s
@@ -100,7 +100,7 @@ type KeyChange struct {
 // keyChange is KEY=VALUE or KEY-.
 func keyChange(c *KeyChange, annotation bool) part {
 	return part{
-		name: "KEY=VALUE|KEY-", unnamed: true,
+		name: "KEY=VALUE|KEY-", omitNameInErrors: true,
 		read: func(_, w string) error {
 			var set bool
 			if !annotation {
@@ -136,8 +136,8 @@ func (s Label) String() string { return text(s) }
 
 func (s Label) syntax(x *syntax) Step {
 	x.command("label", "sets and removes labels of a node")
-	x.arg(labelled(x, &s.Node))
-	many(x, &s.Changes, "", func(c *KeyChange) part { return keyChange(c, false) })
+	x.arg(labelTarget(x, &s.Node))
+	argList(x, &s.Changes, "", func(c *KeyChange) part { return keyChange(c, false) })
 	return s
 }
 
@@ -151,13 +151,13 @@ func (s Annotate) String() string { return text(s) }
 
 func (s Annotate) syntax(x *syntax) Step {
 	x.command("annotate", "sets and removes annotations of a node")
-	x.arg(labelled(x, &s.Node))
-	many(x, &s.Changes, "", func(c *KeyChange) part { return keyChange(c, true) })
+	x.arg(labelTarget(x, &s.Node))
+	argList(x, &s.Changes, "", func(c *KeyChange) part { return keyChange(c, true) })
 	return s
 }
 
-// labelled is the node whose labels or annotations change, written node/N.
-func labelled(x *syntax, v *NodeRef) part {
+// labelTarget is the node whose labels or annotations change, written node/N.
+func labelTarget(x *syntax, v *NodeRef) part {
 	p := node("node/N", v)
 	p.read = func(_, w string) error {
 		addr, err := ParseAddress(w)

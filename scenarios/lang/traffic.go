@@ -27,7 +27,7 @@ func (f *FlowOptions) parts(from *Address, more ...part) []part {
 		packetSize(&f.Size),
 		flag("df", &f.DF),
 		choice("family", &f.Family, "v4", "v6"),
-		node("next", &f.Next).checked(func(v *nameVisitor) {
+		node("next", &f.Next).withCheck(func(v *nameVisitor) {
 			v.node(f.Next)
 			if !f.Next.IsZero() && from.Kind != AddrExternal && from.Kind != AddrIP {
 				v.failf("next=%s is for external hosts, found FROM %s", f.Next, from)
@@ -38,8 +38,8 @@ func (f *FlowOptions) parts(from *Address, more ...part) []part {
 
 func packetSize(v *int) part { return number("size", v, 28, 65535) }
 
-// between is the sender and the target of a connection: FROM -> TO.
-func between(from *Address, to *Target) []part {
+// sourceAndTarget is the sender and the target of a connection: FROM -> TO.
+func sourceAndTarget(from *Address, to *Target) []part {
 	sender := address("FROM", from)
 	read := sender.read
 	sender.read = func(op, w string) error {
@@ -52,8 +52,8 @@ func between(from *Address, to *Target) []part {
 		return err
 	}
 	target := field("TO", "", to, ParseTarget, Target.String)
-	target.shown = "TO[:PORT[/PROTO]]"
-	return []part{sender, literal("->"), target.checked(func(v *nameVisitor) { v.address(to.Address) })}
+	target.usageText = "TO[:PORT[/PROTO]]"
+	return []part{sender, literal("->"), target.withCheck(func(v *nameVisitor) { v.address(to.Address) })}
 }
 
 // Probe makes new connections, and checks what becomes of them.
@@ -73,13 +73,13 @@ func (s Probe) String() string { return text(s) }
 func (s Probe) syntax(x *syntax) Step {
 	x.command("probe",
 		"opens a connection, checks it and closes it; PROTO is tcp, udp, sctp or http; TO/icmp sends a ping")
-	x.arg(between(&s.From, &s.To)...)
+	x.arg(sourceAndTarget(&s.From, &s.To)...)
 	as := word("as", "NAME", &s.As, checkName)
 	as.declare = func(v *nameVisitor) { v.probe(s.As) }
 	x.options(s.Flow.parts(&s.From, number("count", &s.Count, 1, maxCount), as)...)
 	x.expect(&s.Expect, "ok", "drop", "reject", "backend", "backends", "source", "to", "via", "reply-via", "tunnel",
 		"sticky", "same-as", "http")
-	x.refuse(s.Expect != nil && s.Expect.HTTP != nil && s.To.Proto != ProtoHTTP,
+	x.failIf(s.Expect != nil && s.Expect.HTTP != nil && s.To.Proto != ProtoHTTP,
 		"expect http= needs a target with /http, found %s", s.To)
 	return s
 }
@@ -97,17 +97,17 @@ func (s Open) String() string { return text(s) }
 
 func (s Open) syntax(x *syntax) Step {
 	x.command("open", "opens a named connection that stays open")
-	x.arg(opened("open", &s.Name, (*nameVisitor).open))
-	x.arg(between(&s.From, &s.To)...)
+	x.arg(connectionName("open", &s.Name, (*nameVisitor).open))
+	x.arg(sourceAndTarget(&s.From, &s.To)...)
 	x.options(s.Flow.parts(&s.From)...)
 	x.expect(&s.Expect, "ok", "reject", "backend", "source", "to", "via", "reply-via", "tunnel", "same-as")
 	return s
 }
 
-// opened is the name of a connection or a stream. does says whether the command opens, uses or closes it.
-func opened(command string, v *string, does func(v *nameVisitor, command, name string)) part {
+// connectionName is the name of a connection or a stream. does says whether the command opens, uses or closes it.
+func connectionName(command string, v *string, action func(v *nameVisitor, command, name string)) part {
 	p := word("NAME", "", v, checkName)
-	p.declare = func(c *nameVisitor) { does(c, command, *v) }
+	p.declare = func(c *nameVisitor) { action(c, command, *v) }
 	return p
 }
 
@@ -118,7 +118,7 @@ func (s Close) String() string { return text(s) }
 
 func (s Close) syntax(x *syntax) Step {
 	x.command("close", "closes a connection")
-	x.arg(opened("open", &s.Name, (*nameVisitor).closeOpen))
+	x.arg(connectionName("open", &s.Name, (*nameVisitor).closeOpen))
 	return s
 }
 
@@ -139,10 +139,10 @@ func (s Send) String() string { return text(s) }
 
 func (s Send) syntax(x *syntax) Step {
 	x.command("send", "sends on an open connection")
-	x.arg(opened("open", &s.Name, (*nameVisitor).useOpen))
+	x.arg(connectionName("open", &s.Name, (*nameVisitor).useOpen))
 	x.options(number("count", &s.Count, 1, maxCount), packetSize(&s.Size), flag("df", &s.DF),
-		either("from", &s.FromServer, true, "server"))
-	x.refuse(s.FromServer && (s.Size != 0 || s.DF), "from=server takes neither size nor df")
+		boolChoice("from", &s.FromServer, true, "server"))
+	x.failIf(s.FromServer && (s.Size != 0 || s.DF), "from=server takes neither size nor df")
 	x.expect(&s.Expect, "ok", "drop", "reset", "backend", "source", "to", "via", "reply-via", "tunnel")
 	return s
 }
@@ -162,13 +162,13 @@ func (s Stream) String() string { return text(s) }
 
 func (s Stream) syntax(x *syntax) Step {
 	x.command("stream", "opens a connection at each interval D; flow=one sends on a single connection")
-	x.arg(opened("stream", &s.Name, (*nameVisitor).open))
-	x.arg(between(&s.From, &s.To)...)
+	x.arg(connectionName("stream", &s.Name, (*nameVisitor).open))
+	x.arg(sourceAndTarget(&s.From, &s.To)...)
 	x.options(slices.Concat([]part{
-		required(length("every", "D", &s.Every, time.Millisecond)),
-		either("flow", &s.OneFlow, true, "one"),
+		required(duration("every", "D", &s.Every, time.Millisecond)),
+		boolChoice("flow", &s.OneFlow, true, "one"),
 	}, s.Flow.parts(&s.From))...)
-	x.refuse(s.Flow.SPort != 0 && !s.OneFlow, "sport=%d needs flow=one: every beat is a new connection", s.Flow.SPort)
+	x.failIf(s.Flow.SPort != 0 && !s.OneFlow, "sport=%d needs flow=one: every beat is a new connection", s.Flow.SPort)
 	return s
 }
 
@@ -182,10 +182,10 @@ func (s StreamStop) String() string { return text(s) }
 
 func (s StreamStop) syntax(x *syntax) Step {
 	x.command("stream-stop", "stops a stream, and checks every packet against the expectations")
-	x.arg(opened("stream", &s.Name, (*nameVisitor).closeOpen))
+	x.arg(connectionName("stream", &s.Name, (*nameVisitor).closeOpen))
 	expect(x, &s.Expect, func(e *StreamExpect) []part {
 		return []part{
-			bound("lost", &e.Lost), bound("arrived", &e.Arrived), seen("source", &e.Source), answeredBy(&e.Backend),
+			bound("lost", &e.Lost), bound("arrived", &e.Arrived), addressMatch("source", &e.Source), backendMatch(&e.Backend),
 		}
 	})
 	return s
@@ -208,7 +208,7 @@ func (s Inject) syntax(x *syntax) Step {
 	read := from.read
 	from.read = func(op, w string) error {
 		err := read(op, w)
-		if ns, name, other := parseNamespaced(w); other == nil && s.From.Kind != AddrBackend {
+		if ns, name, podErr := parseNamespaced(w); podErr == nil && s.From.Kind != AddrBackend {
 			s.From = Address{Kind: AddrPod, Namespace: ns, Name: name} // no node, and no Egress
 		}
 		if err == nil && s.From.Kind != AddrPod && s.From.Kind != AddrBackend && s.From.Kind != AddrExternal {
@@ -216,7 +216,7 @@ func (s Inject) syntax(x *syntax) Step {
 		}
 		return err
 	}
-	x.arg(from.checked(func(v *nameVisitor) {
+	x.arg(from.withCheck(func(v *nameVisitor) {
 		if ns := s.From.Namespace; slices.Contains(addressWords, ns) && !v.c.namespaces[ns] {
 			v.failf("found %q, allowed: NS/POD, backend/NAME, an external host", s.From)
 			return
@@ -226,7 +226,7 @@ func (s Inject) syntax(x *syntax) Step {
 	x.options(settings("FIELD=VALUE…", &s.Fields, rawFields())...)
 	x.require(len(s.Fields) > 0, "FIELD=VALUE")
 	why := contradiction(s.Fields)
-	x.refuse(why != "", "%s", why)
+	x.failIf(why != "", "%s", why)
 	x.expect(&s.Expect, "ok", "drop")
 	return s
 }

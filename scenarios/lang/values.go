@@ -62,7 +62,7 @@ func parseNode(s string, extra ...string) (NodeRef, error) {
 		for _, e := range extra {
 			allowed += ", " + e
 		}
-		return NodeRef{}, fmt.Errorf("found %q, allowed: %s (%w)", shortened(s), allowed, err)
+		return NodeRef{}, fmt.Errorf("found %q, allowed: %s (%w)", truncate(s), allowed, err)
 	}
 	return NodeRef{Name: s}, nil
 }
@@ -73,7 +73,7 @@ func checkHostName(s string) error {
 		return fmt.Errorf("%q is a word of the language, not a name", s)
 	}
 	if e := validation.IsDNS1123Subdomain(s); len(e) > 0 {
-		return fmt.Errorf("%q is not a name: %s%s", shortened(s), subdomainRule, variableHint(s))
+		return fmt.Errorf("%q is not a name: %s%s", truncate(s), subdomainRule, variableHint(s))
 	}
 	return nil
 }
@@ -84,13 +84,13 @@ const (
 	subdomainRule = "at most 253 lower-case letters, digits, - and ., with a letter or digit at both ends"
 )
 
-// shownLetters is how many letters of a wrong word an error shows.
-const shownLetters = 60
+// maxShownRunes is how many letters of a wrong word an error shows.
+const maxShownRunes = 60
 
-// shortened cuts a word for an error.
-func shortened(s string) string {
-	if r := []rune(s); len(r) > shownLetters {
-		return string(r[:shownLetters-1]) + "…"
+// truncate cuts a word for an error.
+func truncate(s string) string {
+	if r := []rune(s); len(r) > maxShownRunes {
+		return string(r[:maxShownRunes-1]) + "…"
 	}
 	return s
 }
@@ -106,7 +106,7 @@ func variableHint(s string) string {
 // checkName accepts the names that a scenario gives to probes, connections and streams.
 func checkName(s string) error {
 	if e := validation.IsDNS1123Label(s); len(e) > 0 {
-		return fmt.Errorf("%q is not a name: %s%s", shortened(s), labelRule, variableHint(s))
+		return fmt.Errorf("%q is not a name: %s%s", truncate(s), labelRule, variableHint(s))
 	}
 	return nil
 }
@@ -149,7 +149,7 @@ func parseNamespaced(s string) (ns, name string, err error) {
 	default:
 		return ns, name, nil
 	}
-	return "", "", fmt.Errorf("found %q, allowed: NAMESPACE/NAME%s%s", shortened(s), rule, variableHint(s))
+	return "", "", fmt.Errorf("found %q, allowed: NAMESPACE/NAME%s%s", truncate(s), rule, variableHint(s))
 }
 
 // ObjectRef names a Kubernetes object. Kind is in lower case; Namespace is empty for cluster-scoped
@@ -187,7 +187,7 @@ func parseObject(kind, s string) (ObjectRef, error) {
 	if !resources.Named(kind).Namespaced {
 		if len(validation.IsDNS1123Subdomain(s)) > 0 {
 			return o, fmt.Errorf("found %q, allowed: the NAME alone, as kind %s has no namespace; it is %s%s",
-				shortened(s), kind, subdomainRule, variableHint(s))
+				truncate(s), kind, subdomainRule, variableHint(s))
 		}
 		o.Name = s
 		return o, nil
