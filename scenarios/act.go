@@ -17,7 +17,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// runOnTank has the tank do a step: once for each node, if it is for all.
+// runOnTank resolves and validates a step, and passes it to Tank.Do. A step for all nodes runs once per node. Any
+// output is stored in s.Detail.
 func (r *Runner) runOnTank(st lang.Step, s *Step) error {
 	if n, ok := st.(lang.Nodes); ok && r.opts.NewTank != nil && len(n.Names) > lang.MaxNodes {
 		return callErrorf("found %d nodes, allowed with backend %s: %d", len(n.Names), r.opts.Backend, lang.MaxNodes)
@@ -43,9 +44,8 @@ func (r *Runner) runOnTank(st lang.Step, s *Step) error {
 	return nil
 }
 
-// resolve returns a step as a Tank takes it, with the plain names of nodes and Pods. A scenario may name a node by an
-// address that it holds (owner/IP), and a Pod by what it answered (backend/NAME). A step for all nodes becomes one for
-// each.
+// resolve returns a copy of st in which references to nodes (owner/IP) and Pods (backend/NAME) are replaced by plain
+// names, as a Tank requires. If the step is for all nodes, resolve returns one copy per node.
 func (r *Runner) resolve(st lang.Step) ([]lang.Step, error) {
 	v := reflect.New(reflect.TypeOf(st)).Elem()
 	v.Set(reflect.ValueOf(st))
@@ -66,7 +66,8 @@ func (r *Runner) resolve(st lang.Step) ([]lang.Step, error) {
 	return out, nil
 }
 
-// resolveField sets one of the fields of a step, and all of a list, if it names nodes or a Pod.
+// resolveField replaces the NodeRef or PodRef in v, a field of st, by a plain name. If v is a slice, it resolves each
+// element.
 func (r *Runner) resolveField(st lang.Step, v reflect.Value) error {
 	switch ref := v.Interface().(type) {
 	case lang.NodeRef:
@@ -85,7 +86,7 @@ func (r *Runner) resolveField(st lang.Step, v reflect.Value) error {
 	if v.Kind() != reflect.Slice || v.Len() == 0 {
 		return nil
 	}
-	list := reflect.MakeSlice(v.Type(), v.Len(), v.Len()) // the step itself is used again
+	list := reflect.MakeSlice(v.Type(), v.Len(), v.Len()) // copy, so that the original step can run again
 	reflect.Copy(list, v)
 	v.Set(list)
 	for i := range list.Len() {
@@ -96,17 +97,19 @@ func (r *Runner) resolveField(st lang.Step, v reflect.Value) error {
 	return nil
 }
 
+// resolveNodeName returns the name of the node that ref refers to. It returns * and none unchanged, and also plain
+// names in partition and loss steps.
 func (r *Runner) resolveNodeName(st lang.Step, ref lang.NodeRef) (string, error) {
 	_, isPartition := st.(lang.Partition)
 	_, isLoss := st.(lang.Loss)
 	if ref.IsZero() || ref.Name == lang.AllNodes || ref.Name == lang.NoNode || (!ref.Owner.IsValid() && (isPartition || isLoss)) {
-		return ref.Name, nil // the network has other machines, too
+		return ref.Name, nil // partition and loss can also name machines that are not nodes
 	}
 	n, err := r.node(ref)
 	return n.Name, err
 }
 
-// validateStep says what is wrong with a step that no tank could do.
+// validateStep returns an error if st conflicts with the current state of the cluster, so that no backend could run it.
 func (r *Runner) validateStep(st lang.Step) error {
 	switch t := st.(type) {
 	case lang.External:
@@ -125,7 +128,7 @@ func (r *Runner) validateStep(st lang.Step) error {
 			return callErrorf("%s is the last node: add another one first", t.Node)
 		}
 	case lang.Pod:
-		// Addresses that the node cannot give are for its address management to refuse, as in a cluster.
+		// As in a real cluster, it is up to the node's IPAM to reject addresses that it cannot allocate.
 		if len(t.IPs) > 0 && t.HostNetwork {
 			return callErrorf("ip: found %s, but a Pod with hostNetwork=true has the addresses of its node", t.IPs[0])
 		}
@@ -138,8 +141,8 @@ func (r *Runner) validateStep(st lang.Step) error {
 	return nil
 }
 
-// checkSubnet returns an error if a node moves to another subnet and there are no tunnels: no router between subnets
-// knows the Pod networks.
+// checkSubnet returns an error if the traffic mode is noEncap and one of ips, the new addresses of node, is outside the
+// subnet of another node. The routers between subnets have no routes to the Pod CIDRs.
 func (r *Runner) checkSubnet(node string, ips []netip.Addr) error {
 	for _, n := range r.tank.Nodes() {
 		for _, ip := range ips {
@@ -153,7 +156,7 @@ func (r *Runner) checkSubnet(node string, ips []netip.Addr) error {
 	return nil
 }
 
-// checkUnused returns an error if another machine has one of the addresses.
+// checkUnused returns an error if an external host, or a node other than exceptNode, already has one of ips.
 func (r *Runner) checkUnused(ips []netip.Addr, exceptNode string) error {
 	for _, ip := range ips {
 		for _, n := range r.tank.Nodes() {
@@ -170,7 +173,8 @@ func (r *Runner) checkUnused(ips []netip.Addr, exceptNode string) error {
 	return nil
 }
 
-// runPodStep makes and changes Pods: what their node does, and what the API says.
+// runPodStep runs the steps pod, pod-delete, pod-ready and pod-terminate. It changes the Pod in the API, and passes the
+// step to the backend if the node is affected directly.
 func (r *Runner) runPodStep(st lang.Step, s *Step) error {
 	switch t := st.(type) {
 	case lang.Pod:
@@ -185,7 +189,7 @@ func (r *Runner) runPodStep(st lang.Step, s *Step) error {
 			Namespace: t.Namespace, Name: t.Name, Node: n.Name, Labels: keyValues(t.Labels), HostNetwork: t.HostNetwork,
 		}
 		if len(t.Serve) == 0 && !t.HostNetwork {
-			c.Ports = kube.DefaultPorts() // declared, so that it does not listen wherever a Service points
+			c.Ports = kube.DefaultPorts() // without declared ports, the Pod would listen on any Service's targetPort
 		}
 		for _, p := range t.Serve {
 			c.Ports = append(c.Ports, kube.PodPort{Port: p.Port, Protocol: corev1.Protocol(strings.ToUpper(p.Proto))})
@@ -212,6 +216,7 @@ func (r *Runner) runPodStep(st lang.Step, s *Step) error {
 	return nil
 }
 
+// changePod resolves ref, and calls do with the API and the Pod's namespace and name.
 func (r *Runner) changePod(ref lang.PodRef, do func(k *kube.Cluster, namespace, name string) error) error {
 	key, err := r.podKey(ref)
 	if err != nil {
@@ -221,7 +226,8 @@ func (r *Runner) changePod(ref lang.PodRef, do func(k *kube.Cluster, namespace, 
 	return asInvalidStep(r.withAPI(func(k *kube.Cluster) error { return do(k, ns, name) }))
 }
 
-// runCNI makes a bare CNI call. With an expectation the tank waits for the answer.
+// runCNI runs a cni step, which calls the CNI plugin directly. If the step has an expectation, the backend waits for
+// the reply, and runCNI checks it.
 func (r *Runner) runCNI(in *lang.Instance, t lang.CNI, s *Step) error {
 	if t.Node.IsZero() {
 		return callErrorf("cni %s: node=N is missing", t.Op)
@@ -257,7 +263,8 @@ func (r *Runner) runCNI(in *lang.Instance, t lang.CNI, s *Step) error {
 	return nil
 }
 
-// runTimeStep lets time pass.
+// runTimeStep runs the steps settle, advance and step. An error in settle or advance fails the step, but does not stop
+// the run.
 func (r *Runner) runTimeStep(st lang.Step, s *Step) error {
 	var err error
 	switch t := st.(type) {
@@ -283,10 +290,11 @@ func (r *Runner) runTimeStep(st lang.Step, s *Step) error {
 	return nil
 }
 
-// netlinkNotFound is what Linux says to who deletes a route, a rule or a neighbour that does not exist.
+// netlinkNotFound is the error that ip prints when it deletes a route, rule or neighbour that does not exist.
 const netlinkNotFound = "RTNETLINK answers: No such process"
 
-// runHostCommand has somebody type a command.
+// runHostCommand runs a host step, which executes a command on a node or in a Pod. It also runs an address step, as the
+// equivalent ip addr command.
 func (r *Runner) runHostCommand(st lang.Step, s *Step) error {
 	if t, ok := st.(lang.HostAddress); ok {
 		ip := "ip"
@@ -308,7 +316,7 @@ func (r *Runner) runHostCommand(st lang.Step, s *Step) error {
 	switch err := r.runOnTank(t, s); {
 	case err == nil:
 	case strings.Contains(err.Error(), netlinkNotFound):
-		// Somebody wanted it gone, and it is. A shell would go on, too.
+		// The object to delete is already gone. Continue, as a shell script would.
 		s.Outcome, s.Detail = Info, err.Error()
 	case !strings.HasPrefix(err.Error(), target+": "):
 		return asInvalidStep(fmt.Errorf("on %s: %w", target, err))
@@ -318,7 +326,7 @@ func (r *Runner) runHostCommand(st lang.Step, s *Step) error {
 	return nil
 }
 
-// prefixOf returns an address with a length; 0 is its whole length.
+// prefixOf returns ip with the prefix length bits. If bits is 0, it uses the full length of the address.
 func prefixOf(ip netip.Addr, bits int) netip.Prefix {
 	if bits == 0 {
 		bits = ip.BitLen()

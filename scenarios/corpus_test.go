@@ -23,15 +23,15 @@ var updateCorpus = flag.Bool("update-corpus", false, "write the corpus of canoni
 
 const corpusFile = "testdata/corpus.txt"
 
-// corpus is one object of every shape that the scenarios of this process had agents want: what differs in numbers,
-// addresses and names only is of one shape.
+// corpus holds one example of each shape of datapath object that agents rendered during the test. Objects have the same
+// shape if they differ only in numbers, addresses and names.
 type corpus struct {
 	sync.Mutex
 	shapes map[string]string
 	seen   map[string]bool // objects, as text
 }
 
-// collector adds what the nodes of a run want when they have settled.
+// collector is an Observer that adds the nodes' desired objects to a corpus after each settle.
 type collector struct {
 	scenarios.Observer
 	corpus *corpus
@@ -43,7 +43,7 @@ var (
 		`0x[0-9a-f]+|[0-9a-f]{2}(:[0-9a-f]{2}){5}|[0-9a-f]*:[0-9a-f:]*:[0-9a-f:]*|\d+(\.\d+){3}|\d+`)
 	keys  = regexp.MustCompile(`peer \S{43}=`)
 	lists = regexp.MustCompile(`(,bucket=[^,]*(,[^,]*)*)+$`)
-	// A flow has a conjunction for each rule that shares it. Their number makes no other shape.
+	// A flow has a conjunction for each rule that shares it. Their number does not affect the shape.
 	conjunctions = regexp.MustCompile(`(,conjunction\([^)]*\))+`)
 )
 
@@ -67,7 +67,7 @@ func (c *collector) Step(s scenarios.Step) {
 	for _, n := range c.world.Nodes() {
 		for _, o := range n.Desired() {
 			if datapath.IsEffect(o.Kind()) {
-				continue // nothing prints it
+				continue // effects never appear in a dump
 			}
 			text := o.String()
 			if c.corpus.seen[text] {
@@ -82,7 +82,7 @@ func (c *collector) Step(s scenarios.Step) {
 	}
 }
 
-// load returns the lines of the file by their shapes.
+// load reads the corpus file, checks that each line parses back to the same text, and returns the lines by shape.
 func (c *corpus) load(t *testing.T) map[string]string {
 	t.Helper()
 	data, err := os.ReadFile(corpusFile)
@@ -108,8 +108,8 @@ func (c *corpus) load(t *testing.T) map[string]string {
 	return have
 }
 
-// write writes the file anew. A shape that it has keeps its line: routes and addresses there fit its links, and which
-// object of a shape a run meets first is chance.
+// write rewrites the corpus file. Shapes that are already in have keep their lines, because the file's routes and
+// addresses must match its links, and because the first object of a shape varies between runs.
 func (c *corpus) write(t *testing.T, have map[string]string) map[string]string {
 	t.Helper()
 	all := map[string]string{}
@@ -126,8 +126,8 @@ func (c *corpus) write(t *testing.T, have map[string]string) map[string]string {
 	return all
 }
 
-// check compares what agents wanted with the corpus, which every backend is held against: it must dump each object as it
-// was written. A new shape is added with -update-corpus.
+// check fails if a collected shape is missing from the corpus file; -update-corpus adds it. The tests of each backend
+// use that file to check that every object is dumped as it was written.
 func (c *corpus) check(t *testing.T) {
 	t.Helper()
 	have := c.load(t)
@@ -138,7 +138,7 @@ func (c *corpus) check(t *testing.T) {
 		if have[shape] == "" {
 			t.Errorf("not in %s: %s", corpusFile, c.shapes[shape])
 		}
-		// The one prerequisite that Open vSwitch, and so the codec, lets a flow leave out: its value is zero.
+		// icmp_code is the only prerequisite that OVS, and therefore the codec, lets a flow omit. Its value is zero.
 		if strings.Contains(shape, ",nd_") && !strings.Contains(c.shapes[shape], "icmp_code=0") {
 			t.Errorf("a match of neighbour discovery lacks icmp_code=0: %s", c.shapes[shape])
 		}

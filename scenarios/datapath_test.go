@@ -22,7 +22,7 @@ func mustParse(t *testing.T, text string) *lang.File {
 	return f
 }
 
-// The file's option decides before that of the run, and prefixes follow the datapath.
+// The file's datapath option overrides Options.Datapath, and line prefixes match the resulting datapath.
 func TestDatapathOfARun(t *testing.T) {
 	const steps = "nodes n1\n[kernel] mark\n[!kernel] mark\n[sim] mark\n[netns] mark\n"
 	for _, c := range []struct{ file, run, want string }{
@@ -62,7 +62,7 @@ func TestBackendsSkipADatapathThatTheyLack(t *testing.T) {
 	}
 }
 
-// A probe whose close is lost meets no expectation, and says where the FIN ended.
+// A probe whose FIN is lost fails with any expected verdict, and the report shows where the FIN was dropped.
 func TestLostCloseFailsAProbe(t *testing.T) {
 	for rule, want := range map[string]string{
 		"INPUT -p tcp --tcp-flags FIN FIN -j DROP":   "the client's FIN did not reach the server",

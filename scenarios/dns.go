@@ -13,11 +13,11 @@ import (
 	"towtank/sim/dns"
 )
 
-// dnsTank is a Tank whose servers can answer queries of DNS.
+// dnsTank is implemented by backends whose servers can answer DNS queries.
 type dnsTank interface {
-	// Ask is sim.World.Ask.
+	// Ask sends the query of x on a new connection, like sim.World.Ask.
 	Ask(f Flow, x dns.Exchange) (sim.Result, error)
-	// Publish sets what all servers answer if an agent looks up a name.
+	// Publish sets the zone from which servers answer the agents' own lookups.
 	Publish(dns.Zone) error
 }
 
@@ -34,15 +34,17 @@ func (s simulator) Ask(f Flow, x dns.Exchange) (sim.Result, error) {
 	return s.World.Ask(waitingForHeldPackets(flow), x)
 }
 
+// waitingForHeldPackets returns f with Patient set. Virtual time then passes while an agent holds a packet for a rule
+// with domain names; otherwise that packet would count as denied.
 func waitingForHeldPackets(f sim.Flow) sim.Flow {
 	f.Patient = true
 	return f
 }
 
-// domainState is what a scenario has said and asked about domain names.
+// domainState holds the DNS records that a scenario has defined, and the answers that its clients have received.
 type domainState struct {
 	zone         dns.Zone
-	paddingCount int // how many addresses have been made up
+	paddingCount int // number of padding addresses generated so far, per IP family
 	received     netpol.Answers
 }
 
@@ -53,7 +55,7 @@ const (
 	defaultBuffer = 1232 // what most clients announce with EDNS
 )
 
-// setDNSRecords runs the step dns.
+// setDNSRecords runs a dns step, which sets or adds to the records of a domain name.
 func (r *Runner) setDNSRecords(st lang.DNS, s *Step) error {
 	ttl := *cmp.Or(st.TTL, new(defaultTTL))
 	var name dns.Name
@@ -88,9 +90,10 @@ func (r *Runner) setDNSRecords(st lang.DNS, s *Step) error {
 	return nil
 }
 
-// The made-up addresses are from the networks for benchmarks (RFC 2544, RFC 5180).
+// Padding addresses come from the ranges that are reserved for benchmarks (RFC 2544, RFC 5180).
 var paddingPrefix4, paddingPrefix6 = netip.MustParsePrefix("198.18.0.0/15"), netip.MustParsePrefix("2001:2::/48")
 
+// paddingAddresses returns the n-th IPv4 and IPv6 address for the pad option of a dns step.
 func paddingAddresses(n int) []netip.Addr {
 	v4 := paddingPrefix4.Addr().As4()
 	v6 := paddingPrefix6.Addr().As16()
@@ -103,7 +106,8 @@ func paddingAddresses(n int) []netip.Addr {
 	return []netip.Addr{netip.AddrFrom4(v4), netip.AddrFrom16(v6)}
 }
 
-// isDomain reports whether an address is a name of the step dns. An external host with the same name comes first.
+// isDomain reports whether a is a domain name that a dns step has defined. An external host with the same name takes
+// precedence.
 func (r *Runner) isDomain(a lang.Address) bool {
 	_, exists := r.domains.zone[a.Name]
 	if !exists || a.Kind != lang.AddrExternal {
@@ -113,7 +117,7 @@ func (r *Runner) isDomain(a lang.Address) bool {
 	return !isHost
 }
 
-// addressesOfDomain returns the addresses that a scenario has given to a name, without the made-up ones.
+// addressesOfDomain returns the addresses that dns steps have assigned to name, without the padding addresses.
 func (r *Runner) addressesOfDomain(name string) (list []netip.Addr) {
 	for _, a := range r.domains.zone[name].Addresses {
 		if !paddingPrefix4.Contains(a.Addr) && !paddingPrefix6.Contains(a.Addr) {
@@ -123,7 +127,7 @@ func (r *Runner) addressesOfDomain(name string) (list []netip.Addr) {
 	return list
 }
 
-// lookup runs the step of that name. Without an expectation it only reports what has happened.
+// lookup runs a lookup step. If the step has no expectation, it only records the result.
 func (r *Runner) lookup(st lang.Lookup, s *Step) error {
 	res, f, err := r.resolveName(st)
 	if err != nil {
@@ -137,6 +141,7 @@ func (r *Runner) lookup(st lang.Lookup, s *Step) error {
 	return nil
 }
 
+// handleLookupError is like failOrAbort, but also returns a skippedError or a backend failure unchanged.
 func (r *Runner) handleLookupError(s *Step, err error) error {
 	if errors.As(err, new(skippedError)) || errors.Is(err, ErrTank) {
 		return err
@@ -154,8 +159,8 @@ func serverOf(st lang.Lookup, tcp bool) lang.Target {
 	return to
 }
 
-// resolveName asks for each family, over TCP again if a reply is truncated. It returns the last query, which is the
-// first that failed.
+// resolveName sends a DNS query for each requested IP family, and retries over TCP if a reply is truncated. It stops at
+// the first query that fails, and returns the result and flow of the last query sent.
 func (r *Runner) resolveName(st lang.Lookup) (res sim.Result, f Flow, err error) {
 	client, err := r.source(st.From)
 	if err != nil {
@@ -208,8 +213,11 @@ func (r *Runner) buildExchange(st lang.Lookup, v6, tcp bool) (x dns.Exchange, er
 	return x, asInvalidStep(err)
 }
 
-// lookUpTarget has the client of a step ask for its target, if that is a domain name. It returns false if the step
-// cannot go on. A failed lookup fails a step that expects anything, or a blocked resolver would pass for expect drop.
+// lookUpTarget sends a DNS lookup from the client of st if the step's target is a domain name. It reports whether the
+// step can proceed.
+//
+// A failed lookup fails the step, except for a probe without an expectation. Otherwise a blocked resolver would satisfy
+// expect drop.
 func (r *Runner) lookUpTarget(st lang.Step, s *Step) (proceed bool, err error) {
 	var from lang.Address
 	var to lang.Target

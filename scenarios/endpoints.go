@@ -14,13 +14,14 @@ import (
 // One connection to a Service reaches one endpoint, which the seed picks. So that no expectation passes by luck, the
 // simulator also tries every other endpoint that the connection could have been sent to.
 
-// flowBranches are the ways that one connection can take.
+// flowBranches holds the possible results of one flow, with a branch for each endpoint that it can be sent to.
 type flowBranches struct {
 	flow sim.Flow
 	all  []sim.Branch
 }
 
-// branchesOf returns the ways of a connection. There are none if it has only one, or if the backend cannot try them.
+// branchesOf tries f with each endpoint that it can be sent to. It returns no branches if there are fewer than two, if
+// f has a fixed source port, or if the backend cannot try them.
 func (r *Runner) branchesOf(to lang.Target, f Flow) (flowBranches, error) {
 	tank, simulated := r.tank.(simulator)
 	if !simulated || !tank.CanPeek() || f.SPort != 0 || !f.To.IsValid() || !r.mayBeService(to) {
@@ -37,13 +38,15 @@ func (r *Runner) branchesOf(to lang.Target, f Flow) (flowBranches, error) {
 	return flowBranches{flow, all}, err
 }
 
-// mayBeService reports whether a target can be a Service. A node's port can be a node port, and any address a ClusterIP.
+// mayBeService reports whether the target could be a Service, which is true of everything except a Pod. A node's port
+// can be a NodePort, and any address can be a ClusterIP.
 func (r *Runner) mayBeService(to lang.Target) bool {
 	_, isPod := r.disambiguate(to.Address).Pod()
 	return !isPod
 }
 
-// hasSessionAffinity reports whether a connection to a target would decide the endpoint of later ones.
+// hasSessionAffinity reports whether the target is a Service with ClientIP affinity, where one connection determines
+// the endpoint of later connections.
 func (r *Runner) hasSessionAffinity(to lang.Target) bool {
 	if !to.IsService() {
 		return false
@@ -52,10 +55,14 @@ func (r *Runner) hasSessionAffinity(to lang.Target) bool {
 	return err == nil && svc.Spec.SessionAffinity == corev1.ServiceAffinityClientIP
 }
 
-// checkBranches fails a step if one of the ways does not meet the expectation, and reports whether it did.
+// checkBranches compares every branch with the probe's expectation. If a branch fails, it marks s as failed, stores the
+// explanation in s, and returns true.
+//
+// It returns false if no branch fails. It also returns false if the probe and all branches have failed and there is no
+// session affinity; the caller then explains the probe's own failure.
 func (r *Runner) checkBranches(s *Step, p lang.Probe, f Flow, b flowBranches) bool {
 	e := *p.Expect
-	e.SameAs = nil // that is about the choice itself
+	e.SameAs = nil // same-as is about which endpoint is chosen, so it does not apply to each branch
 	var failed []sim.Branch
 	var first string
 	for _, branch := range b.all {
@@ -77,7 +84,7 @@ func (r *Runner) checkBranches(s *Step, p lang.Probe, f Flow, b flowBranches) bo
 	}
 	s.Partly = len(failed) < len(b.all)
 	if !s.Partly && s.Outcome == Fail && !r.hasSessionAffinity(p.To) {
-		return false // the connection that was made says as much, and explaining it binds no client
+		return false // the actual connection shows the same failure, and tracing it creates no affinity
 	}
 	res, trace := r.retrace(b, failed[0])
 	verdicts := s.Got.Verdicts
@@ -91,7 +98,7 @@ func (r *Runner) checkBranches(s *Step, p lang.Probe, f Flow, b flowBranches) bo
 	return true
 }
 
-// retrace makes the connection of a branch again, and returns its path.
+// retrace repeats the connection of a branch, and returns its result and packet trace.
 func (r *Runner) retrace(b flowBranches, branch sim.Branch) (res sim.Result, trace []TraceLine) {
 	res = branch.Result
 	trace = r.tank.Traced(func() {
@@ -120,14 +127,15 @@ func (r *Runner) endpointOf(b sim.Branch) string {
 	return b.Endpoint.String()
 }
 
-// findLostConnection returns a connection of a probe that is not answered at this moment. It is zero if all are.
+// findLostConnection tries the connection of p, with each possible endpoint, and returns the first attempt that gets no
+// answer. It returns the zero Sent if there is none.
 func (r *Runner) findLostConnection(p lang.Probe) Sent {
 	live := &Live{r}
 	f, _, err := live.flow(p)
 	if err != nil {
 		return Sent{}
 	}
-	b, _ := r.branchesOf(p.To, f) // without them, one connection is tried
+	b, _ := r.branchesOf(p.To, f) // without branches, a single connection is tried below
 	if i := slices.IndexFunc(b.all, func(b sim.Branch) bool { return b.Verdict != sim.OK }); i >= 0 {
 		res, trace := r.retrace(b, b.all[i])
 		return r.newSent(p.From, p.To, f, res, trace)

@@ -29,9 +29,9 @@ var slowFiles = []string{
 	"services/S-091-thousand-endpoints.scenario",
 }
 
-// TestFiles runs every scenario file below this directory. Further runs are for make test-long and make seeds:
-// -all-options runs each on dirty nodes, on both datapaths, under each of the options that it must hold under as
-// well, and -seeds with several seeds, twice with each.
+// TestFiles runs every scenario file below this directory. Two flags add runs for make test-long and make seeds.
+// -all-options runs each variant of a file on dirty nodes, with both datapaths. -seeds runs each file with several
+// seeds, twice with each.
 func TestFiles(t *testing.T) {
 	var files []string
 	err := filepath.WalkDir(".", func(path string, _ fs.DirEntry, err error) error {
@@ -74,7 +74,7 @@ func TestFiles(t *testing.T) {
 	wanted.check(t)
 }
 
-// variants returns the file with each option that it must hold under as well, or as it is if there is none.
+// variants returns a copy of f for each of its otherOptions, or f itself if there are none.
 func variants(f *lang.File) []*lang.File {
 	options := otherOptions(f)
 	if len(options) == 0 {
@@ -87,7 +87,7 @@ func variants(f *lang.File) []*lang.File {
 	return out
 }
 
-// run runs a file; the objects that its nodes want go into the corpus.
+// run runs f, and fails the test if f fails. If into is not nil, it collects the nodes' desired objects there.
 func run(t *testing.T, f *lang.File, opts scenarios.Options, into *corpus) {
 	t.Helper()
 	var b bytes.Buffer

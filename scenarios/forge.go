@@ -8,7 +8,7 @@ import (
 	"towtank/sim"
 )
 
-// forgingTank is a Tank whose external hosts can forge tunnel packets.
+// forgingTank is implemented by backends whose external hosts can forge tunnel packets.
 type forgingTank interface {
 	// Forge sends sim.ForgedFrame to a Pod's node, and reports whether the Pod received it.
 	Forge(from, pod Machine, v6 bool) (bool, error)

@@ -7,8 +7,8 @@ import (
 	"towtank/sim"
 )
 
-// inject sends one raw packet. ok: it left a switch by a port; drop: it left by none, and changed no
-// neighbour entry anywhere.
+// inject runs an inject step, which sends one raw packet. The verdict is ok if the packet arrived, left a switch
+// through a port, or changed a neighbour entry. Otherwise it is drop.
 func (r *Runner) inject(st lang.Step, s *Step) error {
 	t := st.(lang.Inject)
 	src, err := r.source(t.From)

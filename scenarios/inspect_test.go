@@ -31,8 +31,8 @@ metadata: {name: web}
 spec: {selector: {app: web}, sessionAffinity: ClientIP, ports: [{port: 80, targetPort: 8080}]}
 `
 
-// On real nodes, expect-clean reads what the agent says of its units. A flow that two of them share is on the node for
-// both.
+// On real nodes, expect-clean relies on the agent's report of its units. A flow that two units share must be reported
+// as installed for both.
 func TestSettledAgentListsNothingAsPending(t *testing.T) {
 	for _, datapath := range []string{"userspace", "kernel"} {
 		t.Run(datapath, func(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"towtank/scenarios/check"
 )
 
-// maxInvariantReports is how many failures of one invariant are told after one step.
+// maxInvariantReports is the maximum number of failures that are reported for one invariant in one round of checks.
 const maxInvariantReports = 5
 
 type reportedFailure struct {
@@ -15,9 +15,11 @@ type reportedFailure struct {
 	node, detail string
 }
 
-// checkInvariants checks what must hold whenever things have settled.
+// checkInvariants runs the checks that follow every settle, and reports their failures.
 func (r *Runner) checkInvariants() { r.reportInvariants(r.tank.Invariants().AfterSettle()) }
 
+// reportInvariants passes results to the observer, and counts the failures. It omits failures that were already
+// reported, and those beyond maxInvariantReports.
 func (r *Runner) reportInvariants(results []check.Result) {
 	countByID := map[int]int{}
 	for _, c := range results {
@@ -36,15 +38,15 @@ func (r *Runner) reportInvariants(results []check.Result) {
 		r.tank.Note("invariant", c.Detail)
 		i := Invariant{ID: c.ID, Node: c.Node, After: r.line, OK: c.OK, Detail: c.Detail, Want: c.Want}
 		if tank, ok := r.tank.(simulator); ok && c.Flow != nil {
-			_, i.Trace, _ = tank.peek(*c.Flow) // without a trace the detail has to do
+			_, i.Trace, _ = tank.peek(*c.Flow) // on an error, report the failure without a trace
 		}
 		r.observer.Invariant(i)
 	}
 }
 
-// end does what ends every file: everything is healed, settled and deleted, and nothing may be left.
+// end stops all streams and connections, and runs the cleanup and the checks at the end of a file (see Invariants.End).
 func (r *Runner) end() error {
-	// In a fixed order: the end of a connection is a packet.
+	// Sort the names for determinism, because closing a connection sends a packet.
 	for _, name := range slices.Sorted(maps.Keys(r.streamsByName)) {
 		r.streamsByName[name].Stop()
 	}

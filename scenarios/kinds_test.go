@@ -8,8 +8,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// A kind can be written as the API server names it: in any case, in the plural, and by its short names, and an
-// object without a namespace is in default, if its kind has namespaces.
+// A kind can be written as for kubectl: in any case, in the plural, or by a short name. An object of a namespaced kind
+// is in the namespace default unless another is given.
 func TestKindsAsKubectlNamesThem(t *testing.T) {
 	for _, kind := range lang.Kinds {
 		k, err := kube.KindNamed(kind)
@@ -34,7 +34,7 @@ func TestKindsAsKubectlNamesThem(t *testing.T) {
 	}
 }
 
-// What agents watch can be held back.
+// The watch command accepts every kind that agents watch.
 func TestKindsThatAgentsWatch(t *testing.T) {
 	for _, kind := range sim.Kinds() {
 		if _, err := lang.ParseStep("watch n1 hold " + string(kind)); err != nil {

@@ -14,7 +14,8 @@ import (
 // shutdownGracePeriod is how long a node that shuts down waits for its Pods.
 const shutdownGracePeriod = 30 * time.Second
 
-// runLifecycleStep does the steps in the life of a cluster that consist of changes in the API and of other steps.
+// runLifecycleStep runs the steps api-backup, namespace-terminate, node-drain and node-shutdown. They consist of API
+// changes and of other steps, so backends need not implement them.
 func (r *Runner) runLifecycleStep(st lang.Step, s *Step) error {
 	switch t := st.(type) {
 	case lang.APIBackup:
@@ -51,7 +52,8 @@ func (r *Runner) shutDown(t lang.NodeShutdown, s *Step) error {
 	return r.runOnTank(lang.NodeDown{Node: node}, s)
 }
 
-// checkAddresses returns an error if a node cannot have these transport addresses.
+// checkAddresses returns an error if node cannot use ips as its transport addresses, because of a wrong IP family, a
+// wrong subnet or an address conflict.
 func (r *Runner) checkAddresses(node string, ips []netip.Addr) error {
 	for _, ip := range ips {
 		if !r.hasFamily(ip) {
@@ -68,7 +70,7 @@ func (r *Runner) hasFamily(ip netip.Addr) bool {
 	return (ip.Is4() && r.fileOpts.IPv4()) || (ip.Is6() && r.fileOpts.IPv6())
 }
 
-// checkJoin returns an error if a new node conflicts with one that the cluster has.
+// checkJoin returns an error if the Pod CIDRs or addresses of a joining node conflict with the existing cluster.
 func (r *Runner) checkJoin(t lang.NodeJoin) error {
 	for _, cidr := range t.PodCIDRs {
 		if !r.hasFamily(cidr.Addr()) {
@@ -91,7 +93,7 @@ func (r *Runner) checkJoin(t lang.NodeJoin) error {
 	return r.checkAddresses(t.Name, t.IPs)
 }
 
-// NodeOf returns the node that a step adds.
+// NodeOf converts a node-join step to the configuration of the new node.
 func NodeOf(t lang.NodeJoin) kube.NodeConfig {
 	return kube.NodeConfig{Name: t.Name, IPs: t.IPs, PodCIDRs: t.PodCIDRs, Labels: keyValues(t.Labels)}
 }

@@ -9,8 +9,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// Do does one more step, as if the file had it in this line, and tells the observer of the run. The manifests are those
-// that the step may name. The error says that it cannot be done as it is written, or that the tank has failed.
+// Do runs the step in line as if it were the next line of the file, and reports it to the run's Observer. manifests are
+// additional files that the step can refer to. Do returns an error if the step is invalid or the backend fails.
 func (l *Live) Do(line lang.Line, manifests ...lang.Manifest) error {
 	f := &lang.File{Name: l.r.file.Name, Lines: []lang.Line{line}, Files: slices.Concat(l.r.file.Files, manifests)}
 	in := f.Instance(0)
@@ -18,25 +18,25 @@ func (l *Live) Do(line lang.Line, manifests ...lang.Manifest) error {
 	return l.r.runInstance(l.r.steps, &in)
 }
 
-// API runs f alone with the Kubernetes API.
+// API calls f with exclusive access to the Kubernetes API.
 func (l *Live) API(f func(*kube.Cluster)) { l.r.tank.API(f) }
 
-// End does what the end of a file does, and tells the observer what is left over.
+// End runs the cleanup and the checks of the end of a file, and reports violated invariants to the Observer.
 func (l *Live) End() error { return l.r.end() }
 
 // Machines returns the nodes and the external hosts.
 func (l *Live) Machines() []Machine { return slices.Concat(l.r.tank.Nodes(), l.r.tank.Externals()) }
 
-// Holders returns the nodes that are up and have an address.
+// Holders returns the names of the running nodes that have the address ip.
 func (l *Live) Holders(ip netip.Addr) []string { return l.r.tank.Holders(ip) }
 
 // WhyHeld explains the result of Holders in terms of Kubernetes objects.
 func (l *Live) WhyHeld(ip netip.Addr) string { return l.r.explainHolders(ip) }
 
-// Addresses returns what an address of the language stands for at this moment.
+// Addresses resolves an address expression, such as svc/default/web, to its current IP addresses.
 func (l *Live) Addresses(a lang.Address) ([]netip.Addr, error) { return l.r.addresses(a) }
 
-// Denial returns what the policies in the API say about the connection of a probe. It sends nothing.
+// Denial evaluates the network policies in the API for the connection that p describes. It sends no packets.
 func (l *Live) Denial(p lang.Probe) (d reason.Denial, err error) {
 	f, err := l.r.flow(p.From, p.To, p.Flow)
 	if err != nil {
@@ -49,5 +49,5 @@ func (l *Live) Denial(p lang.Probe) (d reason.Denial, err error) {
 	return d, nil
 }
 
-// Report returns what the tank says of its run so far.
+// Report returns the backend's summary of the run so far.
 func (l *Live) Report() Report { return l.r.tank.Report() }

@@ -17,7 +17,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// runInspectionStep compares objects, Events, writes and dumps with what is expected, and shows traces and dumps.
+// runInspectionStep runs the steps trace, get and dump, and all expect-* steps except expect-records.
 func (r *Runner) runInspectionStep(st lang.Step, s *Step) error {
 	s.Want = expectationOf(st)
 	switch t := st.(type) {
@@ -91,7 +91,7 @@ func (r *Runner) runInspectionStep(st lang.Step, s *Step) error {
 	return callErrorf("%s is not known to the runner", lang.Command(st))
 }
 
-// showObjects shows objects as kubectl does.
+// showObjects runs a get step, which prints API objects like kubectl get.
 func (r *Runner) showObjects(t lang.Get, s *Step) error {
 	kind, err := kube.KindNamed(t.Object.Kind)
 	if err != nil {
@@ -138,7 +138,7 @@ func (r *Runner) showObjects(t lang.Get, s *Step) error {
 	return nil
 }
 
-// showService shows what the agent of a node says of a Service.
+// showService runs a get step with on=N, which prints how the agent of that node implements a Service.
 func (r *Runner) showService(t lang.Get, s *Step) error {
 	node, err := r.node(t.On)
 	if err != nil {
@@ -165,7 +165,7 @@ func (r *Runner) showService(t lang.Get, s *Step) error {
 	return nil
 }
 
-// showEvents shows what was reported, about everything or about the objects of one name.
+// showEvents prints the Kubernetes Events of the objects with the name in about, or all Events if about has no name.
 func (r *Runner) showEvents(about lang.ObjectRef, s *Step) error {
 	var events []kube.RecordedEvent
 	r.tank.API(func(k *kube.Cluster) { events = k.AllEvents() })
@@ -179,7 +179,8 @@ func (r *Runner) showEvents(about lang.ObjectRef, s *Step) error {
 	return nil
 }
 
-// expectationOf returns what an expectation says, as --json shows it: its text without the command and whom it is about.
+// expectationOf returns the value of Step.Want for st, as --json prints it: the step's text without the command and its
+// subject. It returns nil for the steps that it does not cover.
 func expectationOf(st lang.Step) map[string]string {
 	text := st.String()
 	words := 2
@@ -201,7 +202,8 @@ func expectationOf(st lang.Step) map[string]string {
 	return map[string]string{"expect": parts[len(parts)-1]}
 }
 
-// forEachNode looks at one node, or at all.
+// forEachNode calls look with the name of the node that ref refers to, or of every node if ref is *. It stops at the
+// first error.
 func (r *Runner) forEachNode(ref lang.NodeRef, look func(node string) error) error {
 	list, err := r.nodesOf(ref)
 	if err != nil {
@@ -318,7 +320,7 @@ func (r *Runner) objectsNamed(k kube.Kind, ref lang.ObjectRef) []runtime.Object 
 	}
 	o, err := r.get(k, ref.Namespace, ref.Name)
 	if err != nil {
-		return nil // an object that is not there is compared as such
+		return nil // the caller reports a missing object as a failed expectation
 	}
 	return []runtime.Object{o}
 }
@@ -387,12 +389,12 @@ func (r *Runner) expectWrites(t lang.ExpectWrites, s *Step) error {
 	})
 }
 
-// unitMatch returns whether a unit of the agent belongs to an object that a scenario names.
+// unitMatch returns a predicate that reports whether an agent's unit belongs to the Kubernetes object u.
 func unitMatch(u lang.ObjectRef) func(string) bool {
 	return func(unit string) bool { return sim.UnitBelongs(unit, u.Kind, u.Namespace, u.Name) }
 }
 
-// formatBound is an expected number as it is written: switch=2, lost<=0.
+// formatBound formats an expected count in scenario syntax, such as switch=2 or lost<=0.
 func formatBound(name string, b *lang.Bound) string {
 	if b.AtMost {
 		return name + b.String()

@@ -11,13 +11,13 @@ import (
 	"towtank/sim/kube"
 )
 
-// withAPI does something at the Kubernetes API, alone.
+// withAPI calls f with exclusive access to the Kubernetes API, and returns f's error.
 func (r *Runner) withAPI(f func(k *kube.Cluster) error) (err error) {
 	r.tank.API(func(k *kube.Cluster) { err = f(k) })
 	return err
 }
 
-// get returns an object as it is now.
+// get reads an object from the Kubernetes API.
 func (r *Runner) get(kind kube.Kind, namespace, name string) (o runtime.Object, err error) {
 	r.tank.API(func(k *kube.Cluster) { o, err = k.Get(kind, namespace, name) })
 	return o, err
@@ -28,7 +28,7 @@ func (r *Runner) list(kind kube.Kind) (list []runtime.Object) {
 	return list
 }
 
-// pod returns a Pod, nil if there is none.
+// pod returns the Pod with the key namespace/name, or nil if it does not exist.
 func (r *Runner) pod(key string) *corev1.Pod {
 	ns, name, _ := strings.Cut(key, "/")
 	o, err := r.get(kube.KindPod, ns, name)
@@ -39,7 +39,7 @@ func (r *Runner) pod(key string) *corev1.Pod {
 	return pod
 }
 
-// changeKeys changes labels or annotations of a node.
+// changeKeys sets and removes labels of a node, or its annotations if annotations is set.
 func (r *Runner) changeKeys(ref lang.NodeRef, changes []lang.KeyChange, annotations bool) error {
 	n, err := r.node(ref)
 	if err != nil {
@@ -62,7 +62,7 @@ func (r *Runner) changeKeys(ref lang.NodeRef, changes []lang.KeyChange, annotati
 	}))
 }
 
-// runObjectStep changes the objects of the API.
+// runObjectStep runs the steps label, annotate, apply, delete, patch and namespace, which only change API objects.
 func (r *Runner) runObjectStep(in *lang.Instance, st lang.Step, s *Step) error {
 	switch t := st.(type) {
 	case lang.Label:
@@ -124,7 +124,7 @@ func (r *Runner) patch(kind kube.Kind, namespace, name string, patch []byte) err
 	})
 }
 
-// asRejected returns what the API said to a change that it did not take.
+// asRejected wraps an error of the API server in a rejectedError. It returns nil if err is nil.
 func asRejected(err error) error {
 	if err == nil {
 		return nil
@@ -132,7 +132,7 @@ func asRejected(err error) error {
 	return rejectedError{err}
 }
 
-// noteIgnoredObjects says which of the applied objects do nothing here.
+// noteIgnoredObjects lists in s.Detail the applied objects that have no effect in the tank.
 func noteIgnoredObjects(s *Step, results []kube.Result) {
 	var none []string
 	for _, res := range results {
@@ -145,8 +145,8 @@ func noteIgnoredObjects(s *Step, results []kube.Result) {
 	}
 }
 
-// checkAPIResult compares what the API said to a change with what was expected. Without an expectation, a refusal is an
-// error of the file.
+// checkAPIResult fails s if err, the API server's response to a change, does not match want. If want is nil, it returns
+// a non-nil err as a rejectedError.
 func checkAPIResult(s *Step, want *lang.APIResult, err error) error {
 	if want == nil {
 		return asRejected(err)
@@ -162,7 +162,7 @@ func checkAPIResult(s *Step, want *lang.APIResult, err error) error {
 	return nil
 }
 
-// ensureNamespace creates a Namespace, or gives one that is there the labels.
+// ensureNamespace creates the Namespace of a namespace step, or adds the labels if the Namespace exists.
 func (r *Runner) ensureNamespace(t lang.Namespace) error {
 	labels := keyValues(t.Labels)
 	if _, err := r.get(kube.KindNamespace, "", t.Name); err != nil {

@@ -15,11 +15,12 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// recordingTank is a Tank that can read what its agents have recorded.
+// recordingTank is implemented by backends that can read their agents' connection records.
 type recordingTank interface {
-	// Connections asks the agent of a node. A real node has first handled the reports that are on their way.
+	// Connections queries the records of a node's agent. On a real node, the agent first handles the reports that are
+	// in flight.
 	Connections(node string, q seen.Query) (seen.Page, error)
-	// Conntrack returns the entries of some zones of a node's switch.
+	// Conntrack returns the conntrack entries of a node's switch in the given zones.
 	Conntrack(node string, zones []uint16) ([]datapath.ConntrackEntry, error)
 }
 
@@ -89,19 +90,20 @@ func (r *Runner) runRecordsStep(st lang.Step, s *Step) error {
 	return nil
 }
 
-// minConntrackLifetime is how long conntrack keeps any entry: Linux removes that of a reset connection after 10 s.
+// minConntrackLifetime is a lower bound on the lifetime of any conntrack entry. Linux removes the entry of a reset
+// connection after 10 s.
 const minConntrackLifetime = 8 * time.Second
 
 func formatLastRecords(all []seen.Record) (text string) {
 	const maxShown = 10
 	for _, r := range all[max(0, len(all)-maxShown):] {
-		line, _ := json.Marshal(r) // it is plain data
+		line, _ := json.Marshal(r) // a Record always marshals
 		text += "\n  " + string(line)
 	}
 	return text
 }
 
-// recordPaths are the fields in the JSON of a record.
+// recordPaths lists the JSON field paths of a connection record, which expect-records can match.
 var recordPaths = pathsOf(reflect.TypeFor[seen.Record](), "")
 
 func pathsOf(t reflect.Type, prefix string) (paths []string) {
@@ -116,10 +118,10 @@ func pathsOf(t reflect.Type, prefix string) (paths []string) {
 	return paths
 }
 
-// hasFields reports whether a record matches. An empty value matches a field that is absent.
+// hasFields reports whether the JSON form of r satisfies all of fields. An empty value matches an absent field.
 func hasFields(r *seen.Record, fields []lang.FieldMatch) bool {
 	var object map[string]any
-	data, _ := json.Marshal(r) // it is plain data
+	data, _ := json.Marshal(r) // a Record always marshals
 	_ = json.Unmarshal(data, &object)
 	return !slices.ContainsFunc(fields, func(f lang.FieldMatch) bool {
 		key, inner, nested := strings.Cut(f.Path, ".")

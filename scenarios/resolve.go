@@ -17,7 +17,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// node finds a node by name, or as the one that holds an address now.
+// node resolves ref to a node, either by name or, for owner/IP, as the only node that has that address now. It also
+// accepts the name "controller".
 func (r *Runner) node(ref lang.NodeRef) (Machine, error) {
 	name := ref.Name
 	if ref.Owner.IsValid() {
@@ -49,7 +50,7 @@ func (r *Runner) external(name string) (Machine, bool) {
 	return Machine{}, false
 }
 
-// namesSuffix returns ": n1, n2", for the end of a sentence that says how many were found.
+// namesSuffix formats names as ": n1, n2", to end an error message. It returns "" for an empty list.
 func namesSuffix(names []string) string {
 	if len(names) == 0 {
 		return ""
@@ -57,7 +58,7 @@ func namesSuffix(names []string) string {
 	return ": " + strings.Join(names, ", ")
 }
 
-// nodesOf finds one node, or all for *.
+// nodesOf returns the node that ref refers to, or all nodes if ref is *.
 func (r *Runner) nodesOf(ref lang.NodeRef) ([]Machine, error) {
 	if ref.Name == lang.AllNodes {
 		return r.tank.Nodes(), nil
@@ -69,7 +70,8 @@ func (r *Runner) nodesOf(ref lang.NodeRef) ([]Machine, error) {
 	return []Machine{n}, nil
 }
 
-// podKey returns namespace/name of a Pod reference.
+// podKey returns the namespace/name of the Pod p. For backend/NAME, it returns the backend that last answered NAME,
+// which can also be a node or an external host.
 func (r *Runner) podKey(p lang.PodRef) (string, error) {
 	if p.Backend == "" {
 		return p.Namespace + "/" + p.Name, nil
@@ -87,8 +89,9 @@ func (r *Runner) podKey(p lang.PodRef) (string, error) {
 	return n.backend, nil
 }
 
-// disambiguate returns the Pod that an address such as egress/web names if there is no such Egress: a namespace can have the
-// name of a word of the language.
+// disambiguate handles namespaces that are named like a keyword of the language. For example, it returns egress/web as
+// a Pod address if there is no Egress "web", but there is a Pod "web" in the namespace "egress". Otherwise it returns a
+// unchanged.
 func (r *Runner) disambiguate(a lang.Address) lang.Address {
 	known := true
 	switch a.Kind {
@@ -108,7 +111,8 @@ func (r *Runner) disambiguate(a lang.Address) lang.Address {
 	return lang.Address{Kind: lang.AddrPod, Namespace: ns, Name: name}
 }
 
-// resolveObject returns an object as the API knows it: the Pod backend/NAME is the one that answered NAME.
+// resolveObject replaces the Pod reference backend/NAME by the Pod that last answered NAME. It returns other references
+// unchanged.
 func (r *Runner) resolveObject(o lang.ObjectRef) (lang.ObjectRef, error) {
 	if o.Kind != "pod" || o.Namespace != "backend" || (r.lastBackends[o.Name] == nil && r.skipReasons[o.Name] == "") {
 		return o, nil
@@ -126,7 +130,7 @@ func (r *Runner) resolveObject(o lang.ObjectRef) (lang.ObjectRef, error) {
 	return o, nil
 }
 
-// source finds where traffic comes from.
+// source returns the machine that sends traffic for a, the FROM argument of a step.
 func (r *Runner) source(a lang.Address) (Machine, error) {
 	a = r.disambiguate(a)
 	switch a.Kind {
@@ -160,8 +164,8 @@ func (r *Runner) source(a lang.Address) (Machine, error) {
 		callErrorf("%s: traffic comes from a Pod, an external host, node/N, gateway/N or an IP address of theirs", a)
 }
 
-// backendMachine finds a Pod, or what else answered a Service: a node's process or an external host. If there is no such Pod,
-// the error names the one that was probably meant.
+// backendMachine returns the machine for key, which is node/N, the name of an external host, or a Pod's namespace/name.
+// If the Pod does not exist, the error suggests a similar name.
 func (r *Runner) backendMachine(key string) (Machine, error) {
 	if name, ok := strings.CutPrefix(key, "node/"); ok {
 		if n, err := r.node(lang.NodeRef{Name: name}); err == nil || r.pod(key) == nil {
@@ -178,7 +182,8 @@ func (r *Runner) backendMachine(key string) (Machine, error) {
 	return m, nil
 }
 
-// spellingHint hints at the object of a kind with the closest name to namespace/name.
+// spellingHint returns a "did you mean" suffix with the object of the given kind whose namespace/name is closest to
+// key, or "" if none is close.
 func (r *Runner) spellingHint(kind kube.Kind, key string) string {
 	var known []string
 	for _, o := range r.list(kind) {
@@ -190,7 +195,7 @@ func (r *Runner) spellingHint(kind kube.Kind, key string) string {
 	return spelling.Hint(key, known)
 }
 
-// sourceAt finds who has an address now: a Pod, an external host or a node.
+// sourceAt returns the Pod, external host or node that has the address ip now.
 func (r *Runner) sourceAt(ip netip.Addr) (Machine, error) {
 	for _, o := range r.list(kube.KindPod) {
 		pod, ok := o.(*corev1.Pod)
@@ -215,8 +220,9 @@ func (r *Runner) sourceAt(ip netip.Addr) (Machine, error) {
 	return Machine{}, fmt.Errorf("%s: no Pod, external host or node has this address now", ip)
 }
 
-// bindAddress returns the address that a client binds to. It is valid only if FROM names one of several addresses of the
-// sender: the gateway's, or an IP address of a node or host. Otherwise the routes of the sender decide.
+// bindAddress returns the source address that a client must bind to, if from selects one of the sender's several
+// addresses: a gateway address, an Egress IP, or an additional address of a node or external host. Otherwise the result
+// is invalid, and the sender's routes select the address.
 func (r *Runner) bindAddress(from lang.Address, sender Machine, v6 bool) netip.Addr {
 	switch {
 	case from.Kind == lang.AddrGateway:
@@ -225,7 +231,7 @@ func (r *Runner) bindAddress(from lang.Address, sender Machine, v6 bool) netip.A
 		(slices.Contains(r.tank.Holders(from.IP), sender.Name) || r.isExternal(sender)):
 		return from.IP
 	case from.Kind == lang.AddrEgress:
-		ips, _ := r.addresses(from) // source has found them
+		ips, _ := r.addresses(from) // source has already resolved from without an error
 		return ofFamily(ips, v6)
 	}
 	return netip.Addr{}
@@ -235,10 +241,10 @@ func (r *Runner) isExternal(m Machine) bool {
 	return slices.ContainsFunc(r.tank.Externals(), func(x Machine) bool { return x.Name == m.Name })
 }
 
-// errNoAddress is the error of a Pod that has none.
+// errNoAddress is wrapped by the error for a Pod that has no IP address.
 var errNoAddress = errors.New("there is no address")
 
-// addresses returns what an address expression stands for, IPv4 first.
+// addresses resolves an address expression, such as svc/default/web, to its current IP addresses.
 func (r *Runner) addresses(a lang.Address) ([]netip.Addr, error) {
 	a = r.disambiguate(a)
 	switch a.Kind {
@@ -264,7 +270,7 @@ func (r *Runner) addresses(a lang.Address) ([]netip.Addr, error) {
 		if err != nil {
 			return nil, err
 		}
-		if ip, err := netip.ParseAddr(key); err == nil { // one of `endpoints`
+		if ip, err := netip.ParseAddr(key); err == nil { // an endpoint that an endpoints step created
 			return []netip.Addr{ip}, nil
 		}
 		m, err := r.backendMachine(key)
@@ -345,7 +351,8 @@ func (r *Runner) service(a lang.Address) (*corev1.Service, error) {
 	return svc, nil
 }
 
-// flow builds the flow of a target. With errNoAddress it has no destination.
+// flow resolves the source, target and options of a step to a Flow. If the error wraps errNoAddress, the Flow has a
+// sender but no destination.
 func (r *Runner) flow(from lang.Address, to lang.Target, o lang.FlowOptions) (Flow, error) {
 	var f Flow
 	src, err := r.source(from)
@@ -407,7 +414,8 @@ func (r *Runner) flow(from lang.Address, to lang.Target, o lang.FlowOptions) (Fl
 	return f, nil
 }
 
-// servicePort finds number and protocol of a Service's port: by name, by number, or the only one.
+// servicePort returns the port number and protocol to dial for a Service target. It selects the Service's port by name
+// or by number. If the target has neither, only one port may match.
 func (r *Runner) servicePort(to lang.Target) (uint16, string, error) {
 	svc, err := r.service(to.Address)
 	if err != nil {
@@ -449,7 +457,7 @@ func (r *Runner) servicePort(to lang.Target) (uint16, string, error) {
 		}
 		return 0, "", callErrorf("Service %s/%s has no port named %q", svc.Namespace, svc.Name, to.PortName)
 	case to.Port != 0:
-		// A port that the Service does not have, or has for several protocols: as it is written.
+		// The Service lacks this port, or has it for several protocols, so use the target as written.
 		p := to.Proto
 		if p == "" {
 			p = lang.ProtoTCP
@@ -460,7 +468,8 @@ func (r *Runner) servicePort(to lang.Target) (uint16, string, error) {
 		len(svc.Spec.Ports))
 }
 
-// statusAddresses returns the addresses in the status of a Pod that does not run.
+// statusAddresses returns the status.podIPs of the Pod namespace/name. It is the fallback for a Pod that is not
+// running.
 func (r *Runner) statusAddresses(key string) []netip.Addr {
 	pod := r.pod(key)
 	if pod == nil {

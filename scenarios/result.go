@@ -12,38 +12,39 @@ import (
 	"towtank/sim/packet"
 )
 
-// Outcome is what became of a step.
+// Outcome classifies the result of a step or a file.
 type Outcome string
 
 // The outcomes.
 const (
 	Pass Outcome = "pass"
 	Fail Outcome = "fail"
-	Info Outcome = "info" // something to read: a trace, a dump, a note
-	Skip Outcome = "skip" // not for this backend
+	Info Outcome = "info" // the step has output, such as a trace, a dump or a note
+	Skip Outcome = "skip" // the step does not run on this backend
 )
 
 // Step is the result of one step.
 type Step struct {
 	File    string
 	Line    int
-	Index   int               // from 0, over unrolled loops
+	Index   int               // position among the steps after loops are unrolled, from 0
 	Iter    map[string]string // values of the loop variables
 	Text    string
 	Time    time.Duration // virtual, since the start
 	Outcome Outcome
 	Want    map[string]string
 	Got     Got
-	Detail  string // what an info step shows, or why a step failed
-	Why     string // why a packet did not fare as one would think, in the words of Kubernetes
+	Detail  string // the output of an info step, or why a step failed or was skipped
+	Why     string // explains an unexpected result in terms of Kubernetes objects
 	Trace   []TraceLine
-	// ModelFailed is set if the step failed because a model met something that it does not implement.
+	// ModelFailed is set if the step failed because a model in the simulator met a feature that it does not implement.
 	ModelFailed bool
-	// Partly is set if only some of a step's connections failed, or of the endpoints that they can be sent to.
+	// Partly is set if only some of the step's connections failed, or only some of the endpoints that they can be sent
+	// to.
 	Partly bool
 }
 
-// Got is what was observed, as --json shows it.
+// Got holds the values that a step observed. The --json flag prints it.
 type Got struct {
 	Verdict  string         `json:"verdict,omitempty"`
 	Source   string         `json:"source,omitempty"`
@@ -51,12 +52,12 @@ type Got struct {
 	Backends map[string]int `json:"backends,omitempty"`
 	Via      string         `json:"via,omitempty"`
 	ReplyVia string         `json:"replyVia,omitempty"`
-	Tunnel   string         `json:"tunnel,omitempty"` // only if an expectation about it has failed
+	Tunnel   string         `json:"tunnel,omitempty"` // set only if a step that expects tunnel= has failed
 	HTTP     int            `json:"http,omitempty"`
 	Sent     int            `json:"sent,omitempty"`
 	Lost     int            `json:"lost,omitempty"`
 	Writes   map[string]int `json:"writes,omitempty"`
-	Value    string         `json:"value,omitempty"` // of other expectations
+	Value    string         `json:"value,omitempty"` // observed value for expectations that are not about traffic
 	Note     string         `json:"note,omitempty"`
 	// Cause is the typed form of Note.
 	Cause sim.Cause `json:"-"`
@@ -64,7 +65,7 @@ type Got struct {
 	Verdicts map[string]int `json:"-"`
 }
 
-// MarshalJSON shows how many were lost wherever some were sent, none too.
+// MarshalJSON implements json.Marshaler. If Sent is not zero, it includes the field lost even if that is 0.
 func (g Got) MarshalJSON() ([]byte, error) {
 	type plain Got
 	if g.Sent == 0 {
@@ -76,7 +77,7 @@ func (g Got) MarshalJSON() ([]byte, error) {
 	}{plain(g), g.Lost})
 }
 
-// String says what was observed in one line.
+// String formats the observed values on one line.
 func (g Got) String() string {
 	var p []string
 	add := func(k, v string) {
@@ -127,7 +128,7 @@ type TraceLine struct {
 	Event packet.Event `json:"-"`
 }
 
-// String returns the line as people read it.
+// String formats the line in aligned columns, for display.
 func (t TraceLine) String() string {
 	s := fmt.Sprintf("%-16s %-22s %s", t.Node, t.Where, t.Text)
 	if t.Owner != "" {
@@ -146,10 +147,9 @@ type Invariant struct {
 	After  int // line of the step after which it was checked
 	OK     bool
 	Detail string
-	// Trace is the way of the packet that did not fare as it should, if the check was about one.
+	// Trace is the path of the packet that violated the invariant, if the check sent one.
 	Trace []TraceLine
-	// Want is what the reference model expects of the probe that failed, as a scenario writes it; "" if
-	// no probe did.
+	// Want is the reference model's expectation for the failed probe, in scenario syntax. It is "" if no probe failed.
 	Want string
 }
 
@@ -168,19 +168,19 @@ type End struct {
 	Ended        bool
 	FaultsUnused []string
 	Replay       string
-	// Why says why the file was skipped, where its lines don't.
+	// Why is the reason why the whole file was skipped.
 	Why string
-	// Err is what Run returns: why the file could not go on, or did not run as it is written.
+	// Err is the error that Run returns, without the ErrCall wrapper.
 	Err error
 }
 
-// Observer hears of results as they come.
+// Observer receives the results of a run as they occur.
 type Observer interface {
 	Step(Step)
 	Invariant(Invariant)
 	End(End)
 }
 
-// Stopped is an Observer that also hears of the step that could not be carried out, at which the file ends. To the
-// others it is no result: they have the error of Run.
+// Stopped is an optional interface of an Observer. It receives the step whose error stops the run. Observer.Step is not
+// called for that step, so other Observers learn of it only from the run's error.
 type Stopped interface{ Stopped(Step) }

@@ -16,110 +16,119 @@ import (
 	"towtank/sim/ovs"
 )
 
-// Options says how a file is run.
+// Options configures Run.
 type Options struct {
 	Seed uint64
-	// LogTo, if set, gets the event log.
+	// LogTo, if set, receives the simulator's event log.
 	LogTo io.Writer
-	// AgentLog, if set, gets what simulated agents and the controller log. It does not change the log hash.
+	// AgentLog, if set, receives the log entries of the simulated agents and controller. It does not change the log
+	// hash.
 	AgentLog func(sim.LogEntry)
-	// StopAfter, if positive, ends the run after that many steps, without the checks of the end of file, to look
-	// around.
+	// StopAfter, if positive, stops the run after that many steps, so that the caller can inspect the state. The
+	// end-of-file checks are then skipped.
 	StopAfter int
-	// Dirty runs the file on nodes with leftovers of other software, see sim.Dirt, unless it says option dirty=false.
+	// Dirty runs the file on nodes with leftovers of other software (see sim.Dirt), unless the file sets option
+	// dirty=false.
 	Dirty bool
-	// Datapath is lang.Kernel or lang.Userspace, for a file without the option datapath; "": that of the backend, and
-	// in the simulator userspace.
+	// Datapath is lang.Kernel or lang.Userspace. It applies only if the file does not set option datapath. If it is
+	// empty, the backend uses its default, which is userspace in the simulator.
 	Datapath string
-	// NoEnd leaves the checks of the end of file out (trace and dump commands).
+	// NoEnd skips the cleanup and the checks at the end of the file. The trace and dump commands set it.
 	NoEnd bool
-	// NoInvariants leaves out the invariants, which are checked in every run without being in the file. They take a
-	// third of its time: leave them out where somebody waits for the result, and a run with them follows.
+	// NoInvariants disables the invariants, which every run checks by default. They take a third of the run time, so
+	// disable them when a user is waiting for the result and a complete run follows.
 	NoInvariants bool
-	// RestartAfterDeath, if positive, starts an agent again that a fault killed, after that time.
+	// RestartAfterDeath, if positive, is the delay after which an agent restarts when an injected fault has killed it.
 	RestartAfterDeath time.Duration
-	// Backend is the name of what runs the file; "": sim. NewSwitch makes the switches of the simulator; nil: the
-	// model.
+	// Backend is the name of the backend that runs the file; the default is "sim". NewSwitch creates the simulator's
+	// switches; if it is nil, they use the OVS model.
 	Backend   string
 	NewSwitch func(node string, c ovs.Config) (sim.Switch, error)
-	// Cannot, if set, returns why the backend cannot carry some traffic, "" if it can. Steps with such traffic are
-	// skipped.
+	// Cannot, if set, returns the reason why the backend does not support a flow, or "" if it does. Steps with
+	// unsupported flows are skipped.
 	Cannot func(to lang.Address, f Flow) (reason string)
-	// Unseen, if set, returns why the backend leaves out a step that only looks at something, "" if it does not. It is
-	// set by backends that do not see by which node packets go: via and reply-via are not compared there.
+	// Unseen, if set, returns the reason why the backend skips a step that only observes state, or "" to run the step.
+	// Setting it also means that the backend cannot see which nodes a packet passes, so via and reply-via are not
+	// checked.
 	Unseen func(lang.Step) (reason string)
-	// CheckProbes compares the results of probes without an expectation with the reference model. It does so only where
-	// nothing has changed since a settle: in between, several results are right.
+	// CheckProbes compares the results of probes without an expectation with the reference model. It applies only if
+	// nothing has changed since the last settle, because otherwise several results are correct.
 	CheckProbes bool
 	// Judge, if set, counts the observations of the invariants. Package fuzz sets it.
 	Judge *invariant.Judge
 	// Hook, if set, is called with the world once it exists.
 	Hook func(*sim.World)
-	// Sent, if set, is called with each new connection and the way of its packets. The run is the same without it.
+	// Sent, if set, is called with the result and the trace of each new connection in the simulator. It does not affect
+	// the run.
 	Sent func(Sent)
-	// Live, if set, gets the tank of a run without an end (NoEnd), to try packets in it.
+	// Live, if set together with NoEnd, is called after the last step. The callback can use its argument to run more
+	// steps and probes.
 	Live func(*Live)
-	// NewTank, if set, makes the tank instead of the simulator, for instance real nodes. Fields above that configure
-	// the simulator mean nothing then. The tank calls found when an invariant is broken: it is reported with the step
-	// that runs.
+	// NewTank, if set, creates the backend to use instead of the simulator, for example real nodes. The fields that
+	// configure the simulator are then ignored. The tank calls found when it detects a violated invariant, which is
+	// then reported with the current step.
 	NewTank func(o lang.Options, found func([]check.Result)) (Tank, error)
 }
 
-// Runner runs one file, step by step, in a tank: the simulator or real nodes. Each step is reported to the observer. A
-// step whose expectation fails does not stop the run; one that cannot be done as it is written does.
+// Runner runs one file, step by step, on the simulator or on real nodes, and reports each step to an Observer. The run
+// continues after a failed expectation, and stops at an invalid step.
 type Runner struct {
 	file          *lang.File
 	opts          Options
 	observer      Observer
 	fileOpts      lang.Options
-	prefixBackend string                 // what prefixes are compared with: the backend, or lang.SimKernel
-	tank          Tank                   // nil until the first step that runs on this backend: options stand before it
-	keep          bool                   // the file asks for what it made not to be deleted at its end
-	lastBackends  map[string]*backendRef // by the name of a probe or connection: who answered it last
+	prefixBackend string                 // backend name that line prefixes are matched against; may be lang.SimKernel
+	tank          Tank                   // nil until the first step runs on this backend
+	keep          bool                   // set by the keep step, which disables the cleanup at the end
+	lastBackends  map[string]*backendRef // keyed by the name of a probe or connection
 	conns         map[string]Conn
 	streamsByName map[string]Stream
-	// skipReasons says why connections and streams were skipped, by their names: later steps about them are skipped, too.
+	// skipReasons maps the name of a skipped probe, connection or stream to the reason. Later steps that use the name
+	// are skipped too.
 	skipReasons map[string]string
 	domains     domainState
 	failed      int
 	steps       int
 	ended       bool
-	line        int // of the step that runs
-	// unsettledLine is the line of the first change since the last settle, 0 if there is none.
+	line        int // line number of the current step
+	// unsettledLine is the line of the first change since the last settle, or 0 if there is none.
 	unsettledLine int
-	// rejections are the changes that the API did not take. The file goes on, and has not run as it is written.
+	// rejections holds the errors of changes that the API server rejected. The run continues after them, but ends with
+	// an error.
 	rejections []error
-	// reported has the failures of invariants so far. One that lasts is reported only once.
+	// reported holds the invariant failures so far, so that a lasting failure is reported only once.
 	reported map[reportedFailure]bool
 }
 
-// backendRef is who answered a probe or connection with a name last: later steps can dial the same backend, or expect it.
+// backendRef identifies the backend that last answered a named probe or connection. Later steps refer to that backend
+// with backend/NAME and same-as.
 type backendRef struct {
-	backend string // namespace/name, or node/N, or an external
+	backend string // namespace/name, node/N, or the name of an external host
 	port    uint16
 }
 
-// invalidStepError is a step that cannot be done as it is written: exit status 2.
+// invalidStepError marks an error as a mistake in the scenario. It stops the run, with exit status 2.
 type invalidStepError struct{ err error }
 
 func (e invalidStepError) Error() string { return e.err.Error() }
 
 func (e invalidStepError) Unwrap() error { return e.err }
 
-// rejectedError is a change that the API server did not take. What follows in the file still runs, as after a kubectl
-// that failed; in the end the exit status is 2.
+// rejectedError wraps the API server's error for a rejected change. The rest of the file still runs, like a script
+// after a failed kubectl, but the exit status is 2.
 type rejectedError struct{ err error }
 
 func (e rejectedError) Error() string { return e.err.Error() }
 
 func (e rejectedError) Unwrap() error { return e.err }
 
-// skippedError is why a step is skipped: the backend cannot do it, or it is about what a skipped step would have made.
+// skippedError means that a step is skipped, because the backend does not support it or because it depends on a skipped
+// step.
 type skippedError struct{ why string }
 
 func (e skippedError) Error() string { return e.why }
 
-// asInvalidStep returns an error of the tank as an error of the file, unless the tank itself is at fault (ErrTank).
+// asInvalidStep wraps err in an invalidStepError. It returns nil, and errors that wrap ErrTank, unchanged.
 func asInvalidStep(err error) error {
 	if err == nil || errors.Is(err, ErrTank) {
 		return err
@@ -127,6 +136,7 @@ func asInvalidStep(err error) error {
 	return invalidStepError{err}
 }
 
+// callErrorf formats an error for an invalid step. Run returns such an error wrapped in ErrCall.
 func callErrorf(format string, args ...any) error {
 	return invalidStepError{fmt.Errorf(format, args...)}
 }

@@ -9,7 +9,7 @@ import (
 	"towtank/scenarios/report"
 )
 
-// runForOutput runs the text of a scenario and returns everything that people are told about it.
+// runForOutput runs the scenario in text, and returns the text report followed by any error.
 func runForOutput(text string) string {
 	f, err := lang.Parse("x.scenario", []byte(text))
 	if err != nil {
@@ -39,7 +39,7 @@ spec: {appliedTo: {podSelector: {matchLabels: {app: web}}}, externalIPPool: pool
 `
 }
 
-// Small scenarios, each with what must be said about it. want begins with PASS for one in which everything holds.
+// The output of each small scenario must contain want. If want is "PASS", the scenario must pass.
 func TestReportedText(t *testing.T) {
 	for _, c := range []struct{ name, text, want string }{
 		{"who asks for an echo, and by which way", `

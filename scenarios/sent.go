@@ -7,15 +7,16 @@ import (
 	"towtank/sim"
 )
 
-// Sent is a connection that a step has made, and the way that its packets took.
+// Sent holds the result and the packet trace of one connection.
 type Sent struct {
-	From, To string // as a scenario writes them
+	From, To string // in scenario syntax
 	Result   sim.Result
-	Why      string // why there was no answer, as in Step; "" if there was one
+	Why      string // explains a missing answer, like Step.Why; "" if the verdict is ok
 	Way      []TraceLine
 }
 
-// connectAndReport makes a connection with do, and reports it with its trace to Options.Sent, if that is set.
+// connectAndReport calls do to open a connection. If Options.Sent is set and the backend is the simulator, it also
+// traces the connection and passes it to Options.Sent.
 func (r *Runner) connectAndReport(from lang.Address, to lang.Target, f Flow, do func() (sim.Result, error)) (sim.Result, error) {
 	if _, simulated := r.tank.(simulator); r.opts.Sent == nil || !simulated {
 		return do()
@@ -37,10 +38,12 @@ func (r *Runner) newSent(from lang.Address, to lang.Target, f Flow, res sim.Resu
 	return s
 }
 
-// Live is a simulation that stays after its last step (Options.NoEnd), to look around and try packets in it.
+// Live gives access to a run after its last step (see Options.Live), to inspect the cluster and to run more steps and
+// probes.
 type Live struct{ r *Runner }
 
-// Try makes the connection of a probe. The simulation is afterwards as if it had not been made.
+// Try opens the connection of p, returns its result and trace, and undoes its effects on the simulation. It works only
+// in the simulator.
 func (l *Live) Try(p lang.Probe) (Sent, error) {
 	f, flow, err := l.flow(p)
 	if err != nil {
@@ -53,7 +56,8 @@ func (l *Live) Try(p lang.Probe) (Sent, error) {
 	return l.r.newSent(p.From, p.To, f, res, trace), nil
 }
 
-// Flow returns the connection that a probe would make. Its destination is invalid if that has no address yet.
+// Flow resolves p to a flow of the simulator, without sending anything. The flow's destination is invalid if the target
+// has no address yet.
 func (l *Live) Flow(p lang.Probe) (sim.Flow, error) {
 	_, flow, err := l.flow(p)
 	return flow, err
@@ -72,7 +76,7 @@ func (l *Live) flow(p lang.Probe) (Flow, sim.Flow, error) {
 	return f, flow, err
 }
 
-// peek makes a connection and returns the way of its packets. It takes back all that the connection changed.
+// peek probes f, returns the result and the packet trace, and undoes all changes that the connection made.
 func (s simulator) peek(f sim.Flow) (res sim.Result, trace []TraceLine, err error) {
 	trace = s.Traced(func() {
 		if peek := s.Peek(func(probe func(sim.Flow) (sim.Result, error)) { res, err = probe(f) }); err == nil {
@@ -82,7 +86,7 @@ func (s simulator) peek(f sim.Flow) (res sim.Result, trace []TraceLine, err erro
 	return res, trace, err
 }
 
-// World is the simulated world; nil of real nodes.
+// World returns the simulated world, or nil if the backend is not the simulator.
 func (l *Live) World() *sim.World {
 	if s, ok := l.r.tank.(simulator); ok {
 		return s.World
@@ -90,7 +94,7 @@ func (l *Live) World() *sim.World {
 	return nil
 }
 
-// Dump returns what is on a node, as a dump step shows it.
+// Dump returns the complete state of node as text, like a dump step.
 func (l *Live) Dump(node string) (string, error) {
 	n, err := l.r.node(lang.NodeRef{Name: node})
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// simulatorSteps are the steps of the simulator.
+// simulatorSteps holds the simulator's handler for each type of step.
 var simulatorSteps = NewSteps(
 	Does(simulator.nodes),
 	Does(simulator.external),
@@ -118,10 +118,10 @@ func (s simulator) endpoints(t lang.Endpoints) error {
 	return s.SetEndpoints(t.Namespace, t.Service, t.Count, on)
 }
 
-// cniWait is how long an answer is waited for that somebody wants to see: the runtime gives up before.
+// cniWait is how long a cni step with an expectation waits for the reply. A container runtime would give up earlier.
 const cniWait = 5 * time.Minute
 
-// BareOf returns the call of a cni step that is about a container.
+// BareOf converts a cni add, del or check step to a direct CNI call for the kubelet model.
 func BareOf(t lang.CNI) kubelet.Bare {
 	return kubelet.Bare{
 		Verb: boundary.CNIVerb(strings.ToUpper(t.Op)), ID: t.ID, Pod: t.Pod.String(), Ifname: t.IfName,

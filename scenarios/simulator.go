@@ -19,7 +19,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// newSimulator makes a simulator.
+// newSimulator creates the default backend: a simulated world and, unless invariants are disabled, their checker. It
+// passes violations that occur during a step to found.
 func (r *Runner) newSimulator(o lang.Options, found func([]check.Result)) (Tank, error) {
 	w, err := sim.New(worldOptions(o, r.opts))
 	if err != nil {
@@ -62,13 +63,14 @@ func worldOptions(o lang.Options, run Options) sim.Options {
 	}
 }
 
-// simulator is a sim.World as a Tank. Methods that are not here are the world's own.
+// simulator adapts a sim.World to the Tank interface. The embedded World provides the methods that are not defined
+// here.
 type simulator struct {
 	*sim.World
 	checker *rules.Checker // nil with Options.NoInvariants
 }
 
-// machineOf returns what the Runner knows of a source of traffic.
+// machineOf returns a Machine with the valid IPv4 and IPv6 addresses that addr returns.
 func machineOf(name string, addr func(v6 bool) netip.Addr) Machine {
 	m := Machine{Name: name}
 	for _, v6 := range []bool{false, true} {
@@ -83,7 +85,8 @@ func (s simulator) API(f func(k *kube.Cluster)) { f(s.Kube) }
 
 func (s simulator) Invariants() Invariants { return simInvariants{s} }
 
-// simInvariants finds nothing with Options.NoInvariants, except in Clean, for which a step has asked.
+// simInvariants implements Invariants for the simulator. With Options.NoInvariants, only Clean checks anything, because
+// expect-clean requests it explicitly.
 type simInvariants struct{ s simulator }
 
 func (i simInvariants) AfterSettle() []check.Result {
@@ -106,13 +109,14 @@ func (i simInvariants) Clean(name string) []string {
 
 func (i simInvariants) Probed(f Flow, r sim.Result) []check.Result {
 	flow, err := i.s.flow(f)
-	if err != nil || i.s.checker == nil { // its machine may be gone
+	if err != nil || i.s.checker == nil { // the flow's sender may no longer exist
 		return nil
 	}
 	return i.s.checker.Probed(flow, r)
 }
 
-// beginProbeCheck is called before a probe is sent, and returns the function to call with its result.
+// beginProbeCheck prepares the invariant checks for a connection. Call it before sending f, and pass the result to the
+// function that it returns.
 func (s simulator) beginProbeCheck(f sim.Flow) func(sim.Result) {
 	if s.checker == nil {
 		return func(sim.Result) {}
@@ -124,7 +128,8 @@ func (s simulator) beginProbeCheck(f sim.Flow) func(sim.Result) {
 	}
 }
 
-// node finds a node, or the pool allocation.
+// node returns the simulated node with the given name, or nil. The name "controller" selects the controller, unless a
+// node has that name.
 func (s simulator) node(name string) *sim.Node {
 	if n := s.World.Node(name); n != nil || name != lang.Controller {
 		return n
@@ -159,7 +164,7 @@ func (s simulator) Pod(key string) (Machine, error) {
 	return machineOf(key, src.Addr), nil
 }
 
-// source finds who sends as it is now: a Pod may have been started anew.
+// source looks up the current traffic source for m by name, because a Pod may have restarted since m was resolved.
 func (s simulator) source(m Machine) (*sim.Source, error) {
 	if n := s.World.Node(m.Name); n != nil {
 		return s.NodeSource(n), nil
@@ -189,7 +194,7 @@ func (s simulator) Probe(f Flow) (sim.Result, error) {
 	return r, err
 }
 
-// simConn is a sim.Conn as a Conn.
+// simConn adapts a sim.Conn to the Conn interface.
 type simConn struct{ *sim.Conn }
 
 func (c simConn) Send(size int, df bool) sim.Result {
@@ -213,7 +218,7 @@ func (s simulator) Open(f Flow) (Conn, error) {
 	return simConn{c}, nil
 }
 
-// simStream is a sim.Stream as a Stream.
+// simStream adapts a sim.Stream to the Stream interface.
 type simStream struct{ *sim.Stream }
 
 func (s simStream) Stop() []sim.Result {
@@ -222,7 +227,7 @@ func (s simStream) Stop() []sim.Result {
 }
 
 func (s simulator) Stream(name string, f Flow, every time.Duration, one bool) Stream {
-	flow, _ := s.flow(f) // where it comes from is asked at each connection
+	flow, _ := s.flow(f) // the source is looked up again for each connection
 	return simStream{s.StartStream(name, flow, func() (*sim.Source, error) { return s.source(f.From) }, every, one)}
 }
 
@@ -244,7 +249,7 @@ func (s simulator) Traced(do func()) []TraceLine {
 	return out
 }
 
-// owner names the owner of a flow on a node in Kubernetes' words.
+// owner returns the Kubernetes object that owns the OpenFlow flow of a trace step, or "" if the step is not on a node.
 func (s simulator) owner(t packet.TraceStep) string {
 	if n := s.World.Node(t.Node); n != nil {
 		return n.Owner(t.Cookie)
@@ -260,7 +265,7 @@ func (s simulator) Objects(node string, match func(unit string) bool) ([]string,
 	return out, nil
 }
 
-// Bounds of the writes that are told in text.
+// These limit the writes that Writes.First shows: their number per seam, and the bytes of text for each.
 const (
 	maxFirstWrites = 5
 	maxWriteText   = 300

@@ -10,14 +10,14 @@ import (
 	"towtank/sim/packet"
 )
 
-// outcomeRecorder is an observer that keeps what became of each step.
+// outcomeRecorder is an Observer that records the outcome of each step.
 type outcomeRecorder struct{ list []string }
 
 func (o *outcomeRecorder) Step(s scenarios.Step)       { o.list = append(o.list, string(s.Outcome)) }
 func (*outcomeRecorder) Invariant(scenarios.Invariant) {}
 func (*outcomeRecorder) End(scenarios.End)             {}
 
-// A step about what a skipped one would have made is skipped, too.
+// A step that uses the connection of a skipped step is skipped too.
 func TestWhatFollowsASkippedStep(t *testing.T) {
 	f, err := lang.Parse("x.scenario", []byte(`nodes n1
 pod default/w node=n1 app=w serve=8080/sctp
@@ -54,7 +54,7 @@ spec:
 	}
 }
 
-// A backend leaves out what it does not see, and what is about that. By which node packets go is not compared there.
+// Options.Unseen skips the steps that it rejects and the steps that depend on them, and disables the check of via.
 func TestUnseen(t *testing.T) {
 	f, err := lang.Parse("x.scenario", []byte(`option ip=dual
 nodes n1 n2

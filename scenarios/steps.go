@@ -11,8 +11,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// ForTank are the kinds of steps that a Tank does. The Runner does the others: they are changes of Kubernetes objects,
-// or look at what a Tank shows.
+// ForTank lists the types of steps that every Tank must handle. Apart from a few optional types, the Runner implements
+// the other steps itself, through the Kubernetes API and the other methods of Tank.
 var ForTank = []lang.Step{
 	lang.Nodes{}, lang.External{}, lang.Network{}, lang.Endpoints{},
 	lang.Pod{}, lang.PodStart{}, lang.PodStop{}, lang.PodReady{}, lang.PodTerminate{}, lang.CNI{},
@@ -21,8 +21,8 @@ var ForTank = []lang.Step{
 	lang.Watch{}, lang.Fail{}, lang.Host{}, lang.Encryption{},
 }
 
-// optional are further kinds of steps that a Tank does. They were added after ForTank was released, so a backend may
-// leave them out, and then cannot do them.
+// optional lists further types of steps that are passed to Tank.Do. A backend may omit them, and then does not support
+// them. They cannot be added to ForTank, because that would break existing backends.
 var optional = []lang.Step{
 	lang.NodeJoin{}, lang.NodeRemove{}, lang.NodeChange{}, lang.APIRestore{}, lang.ConntrackFill{},
 }
@@ -32,32 +32,35 @@ type UnableError struct{ Command, Why string }
 
 func (e *UnableError) Error() string { return e.Command + ": " + e.Why }
 
-// Steps has what a backend does for each kind of step, or why it cannot. T is its Tank.
+// Steps is a backend's dispatch table. It maps each type of step to a handler, or to the reason why it is unsupported.
+// T is the backend's Tank type.
 type Steps[T any] map[reflect.Type]Deed[T]
 
-// Deed is what a backend does for one kind of step.
+// Deed is an entry of a Steps table: the handler for one type of step, or the reason why it is unsupported. Create it
+// with Does, Tells or Cannot.
 type Deed[T any] struct {
 	stepType    reflect.Type
 	do          func(T, lang.Step) (string, error)
 	unsupported string
 }
 
-// Does says how a kind of step is done.
+// Does returns a table entry that handles steps of type S with do, and has no output.
 func Does[T any, S lang.Step](do func(T, S) error) Deed[T] {
 	return Tells(func(t T, st S) (string, error) { return "", do(t, st) })
 }
 
-// Tells says how a kind of step is done that has something to tell.
+// Tells returns a table entry that handles steps of type S with do. The text that do returns is the step's output.
 func Tells[T any, S lang.Step](do func(T, S) (string, error)) Deed[T] {
 	return Deed[T]{stepType: reflect.TypeFor[S](), do: func(t T, st lang.Step) (string, error) { return do(t, st.(S)) }}
 }
 
-// Cannot says why a kind of step cannot be done.
+// Cannot returns a table entry that marks steps of type S as unsupported, for the reason why.
 func Cannot[T any, S lang.Step](why string) Deed[T] {
 	return Deed[T]{stepType: reflect.TypeFor[S](), unsupported: why}
 }
 
-// NewSteps panics if a kind of step is forgotten: it is called when the program starts.
+// NewSteps builds a backend's dispatch table. It panics if a type in ForTank has no entry, so call it when the program
+// starts.
 func NewSteps[T any](list ...Deed[T]) Steps[T] {
 	s := Steps[T]{}
 	for _, st := range optional {
@@ -74,10 +77,11 @@ func NewSteps[T any](list ...Deed[T]) Steps[T] {
 	return s
 }
 
-// Cannot returns why a step cannot be done, "" if it can.
+// Cannot returns the reason why the backend does not support st, or "" if it does.
 func (s Steps[T]) Cannot(st lang.Step) string { return s[reflect.TypeOf(st)].unsupported }
 
-// Do does a step.
+// Do calls the handler for st, and returns its output. If the backend does not support st, the error is an
+// *UnableError.
 func (s Steps[T]) Do(t T, st lang.Step) (string, error) {
 	d, known := s[reflect.TypeOf(st)]
 	switch {
@@ -89,7 +93,7 @@ func (s Steps[T]) Do(t T, st lang.Step) (string, error) {
 	return d.do(t, st)
 }
 
-// ExternalOf returns the host that a step adds.
+// ExternalOf converts an external step to the configuration of the new external host.
 func ExternalOf(t lang.External) sim.ExternalConfig {
 	c := sim.ExternalConfig{Name: t.Name, Addrs: t.IPs, Net: t.Net, Next: t.Next.Name}
 	for _, p := range t.Serve {
@@ -108,7 +112,7 @@ func protoNumber(p string) uint8 {
 	return packet.ProtoTCP
 }
 
-// GroupsOf returns the names of who is together on each side of a partition.
+// GroupsOf returns the names of the members of each group in a partition step.
 func GroupsOf(t lang.Partition) [][]string {
 	var out [][]string
 	for _, g := range t.Groups {
@@ -121,17 +125,17 @@ func GroupsOf(t lang.Partition) [][]string {
 	return out
 }
 
-// KindsOf returns the kinds that a step is about, nil for all.
+// KindsOf returns the Kubernetes kinds that a watch step applies to. A nil result means all kinds.
 func KindsOf(t lang.Watch) []kube.Kind {
 	var out []kube.Kind
 	for _, word := range t.Kinds {
-		k, _ := kube.KindNamed(word) // the parser knows them
+		k, _ := kube.KindNamed(word) // the parser has validated the name
 		out = append(out, k)
 	}
 	return out
 }
 
-// FaultOf returns the fault that a step sets.
+// FaultOf converts a fail step to the fault to inject.
 func FaultOf(t lang.Fail) effects.Fault {
 	return effects.Fault{Effect: t.Effect, Skip: t.Skip, Count: t.Count, Mode: effects.Mode(t.Mode)}
 }

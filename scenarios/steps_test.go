@@ -7,7 +7,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// A backend that forgets a step is noticed when the program starts.
+// NewSteps panics if a required type of step has no entry.
 func TestForgottenStep(t *testing.T) {
 	var list []Deed[int]
 	for _, d := range simulatorSteps {

@@ -10,18 +10,22 @@ import (
 	"towtank/sim/effects"
 )
 
-// Sweep is the result of killing agents at one position.
+// Sweep is the result of one run of KillSweep, in which one agent was killed at one of its writes.
 type Sweep struct {
 	Node     string
-	Position int // effects of the node's agents that came before
+	Position int // number of effects (writes) of the node's agent before the kill
 	Mode     effects.Mode
 	Problems []string
 }
 
-// KillSweep runs a file once without faults, then once for every effect of every agent (and of the
-// pool allocation) and each of the modes die and die-after: the agent is killed there, and started again
-// a second later. Every verdict and the state at the end must be those of the undisturbed run, up to the
-// names of what chance decides.
+// KillSweep checks that agents recover from a crash at any write. It first runs file without faults. Then it repeats
+// the run for each agent and the controller, for each of their effects (writes), and in the modes die and die-after.
+// Each run kills the process at that effect, and restarts it a second later. If every is above 1, only one in that many
+// effects is tried.
+//
+// All expectations must still pass, and the nodes' final state must equal the state in the first run, apart from
+// identifiers that are assigned by chance. KillSweep passes the result of each run to report, and returns the number of
+// runs with a kill.
 func KillSweep(file *lang.File, seed uint64, every int, report func(Sweep)) (runs int, err error) {
 	base, err := sweepRun(file, seed, "", 0, "")
 	if err != nil {
@@ -58,10 +62,10 @@ type sweepResult struct {
 	failures     []string
 }
 
-// restartAfter is how long a killed agent stays away.
+// restartAfter is how long a killed agent stays down.
 const restartAfter = time.Second
 
-// sweepRun runs the file with the agent of a node dying at one effect.
+// sweepRun runs file once, and kills the agent of node after pos effects. If mode is empty, it injects no fault.
 func sweepRun(file *lang.File, seed uint64, node string, pos int, mode effects.Mode) (*sweepResult, error) {
 	res := &sweepResult{effectCounts: map[string]int{}, fingerprints: map[string][]string{}}
 	obs := &sweepObserver{res: res}

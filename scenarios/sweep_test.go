@@ -10,8 +10,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// The agent dies before and after its effects, and is started again: nobody may be able to tell afterwards. With -seeds
-// it dies at each of them, else at every fifth.
+// An agent that is killed before or after a write, and restarted, must reach the same state. With -seeds the test tries
+// every write, and otherwise every fifth.
 func TestKillSweep(t *testing.T) {
 	slow.Test(t)
 	name := filepath.Join("restart", "kill-sweep.scenario")

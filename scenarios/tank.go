@@ -12,85 +12,94 @@ import (
 	"towtank/sim/kube"
 )
 
-// Tank is where the steps of a scenario happen: the simulator, or real nodes. Its errors say that a step
-// cannot be done as it is written (exit status 2), unless they wrap ErrTank.
+// Tank is a backend that runs the steps of a scenario: the simulator, or real nodes. The Runner treats an error from a
+// Tank as an invalid step (exit status 2), unless the error wraps ErrTank.
 type Tank interface {
-	// API runs f alone with the Kubernetes API.
+	// API calls f with exclusive access to the Kubernetes API.
 	API(f func(k *kube.Cluster))
-	// Do does one of the steps of ForTank, and returns what somebody who did it by hand would read. Its names are
-	// those of nodes, machines and Pods: see Runner.resolve. An answer of CNI is an *boundary.CNIError.
+	// Do runs a step of one of the types in ForTank, and returns its output, such as the output of a host command. The
+	// Runner has already resolved references such as owner/IP and backend/NAME to plain names. If a CNI call fails, the
+	// error is a *boundary.CNIError.
 	Do(st lang.Step) (text string, err error)
 
-	// Nodes and Externals are in the order of the file.
+	// Nodes and Externals return the nodes and the external hosts, in the order in which the file declares them.
 	Nodes() []Machine
 	Externals() []Machine
-	// Pod is the newest sandbox of a Pod, or its node if it uses that one's network.
+	// Pod returns the newest sandbox of the Pod namespace/name. For a Pod with hostNetwork, it returns the Pod's node.
 	Pod(key string) (Machine, error)
-	// Holders returns the names of the nodes that are up and hold an address.
+	// Holders returns the names of the running nodes that have the address ip.
 	Holders(ip netip.Addr) []string
 
+	// Probe opens a connection, and closes it again. Open leaves the connection open.
 	Probe(f Flow) (sim.Result, error)
 	Open(f Flow) (Conn, error)
-	// Stream sends every so often until it is stopped: on one connection, or on a new one from where the sender is
-	// then.
+	// Stream starts to send a packet at each interval. If one is set, all packets use a single connection. Otherwise
+	// each packet opens a new connection, from the sender's location at that time.
 	Stream(name string, f Flow, every time.Duration, one bool) Stream
+	// Inject sends one raw packet with the given header fields.
 	Inject(from Machine, fields []sim.Field) (sim.Injected, error)
-	// Traced returns the way of the packets that do sends.
+	// Traced calls do, and returns the trace of the packets that do sends.
 	Traced(do func()) []TraceLine
 
-	// Objects returns, in text, the objects on a node that its agent has for matching units.
+	// Objects returns, as text, the datapath objects on node that belong to the units that match accepts.
 	Objects(node string, match func(unit string) bool) ([]string, error)
-	// Writes are the effects of a node's agent since the last mark; match is nil for those of all units.
+	// Writes returns the writes of the node's agent since the last mark step. match filters them by their units; nil
+	// selects all writes.
 	Writes(node string, match func(units []string) bool) (Writes, error)
-	// Dump returns what is on a node: switch, host, store, or all for "".
+	// Dump returns the state of node as text. what is "switch", "host" or "store", or "" for all three.
 	Dump(node, what string) (string, error)
-	// Service returns what the agent of a node says of a Service, by its name or an address of it, and where that
-	// leads a client; an invalid one is a Pod of the node.
+	// Service asks the agent of node to describe a Service, and the endpoints that client would reach. of is the name
+	// or an address of the Service. An invalid client stands for a Pod on that node.
 	Service(node, of string, client netip.Addr) (inspect.Service, error)
-	// Invariants are checked by the Runner after every settle, and at the end.
+	// Invariants returns the checks that the Runner calls after every settle, and at the end of the file.
 	Invariants() Invariants
 
-	// Now is the time since the tank began.
+	// Now returns the time since the tank started.
 	Now() time.Duration
-	// BeginStep is called before each step, and Note with what is worth a line in the tank's log.
+	// BeginStep is called before each step. Note adds a line to the tank's log.
 	BeginStep(line, text string)
 	Note(who, what string)
-	// Problems returns what went wrong inside the tank itself, and forgets it.
+	// Problems returns and clears the internal failures of the tank.
 	Problems() []string
 	Report() Report
 }
 
-// ErrTank is wrapped by errors of the tank itself: a program of it did not start, a machine is full.
+// ErrTank is wrapped by errors that are the fault of the backend and not of the scenario, for example when a program
+// does not start, or a machine runs out of resources.
 var ErrTank = errors.New("the tank failed")
 
-// Report is what a tank says of its run so far.
+// Report summarises a tank's run so far.
 type Report struct {
-	LogHash      string   // of its log, "" if that differs from run to run
-	FaultsUnused []string // faults that hit less often than they were to
+	LogHash      string   // hash of the event log; "" if the log is not deterministic
+	FaultsUnused []string // injected faults that fired less often than requested
 }
 
-// Invariants are what must hold without being written; only failures are returned.
+// Invariants checks the rules that apply to every scenario, in addition to the expectations in the file. Its methods
+// return only failures.
 type Invariants interface {
 	AfterSettle() []check.Result
-	// End ends the file: faults end, everything is deleted, and nothing may be left, unless keep is set.
+	// End runs the checks at the end of a file. It ends all faults. Unless keep is set, it also deletes all objects,
+	// and checks that nothing is left on the nodes.
 	End(keep bool) []check.Result
-	// Clean returns what is wrong with a node that is to be clean.
+	// Clean returns the problems that make expect-clean fail on node.
 	Clean(node string) []string
-	// Probed compares a probe without expectation with the reference model.
+	// Probed compares the result of a probe that has no expectation with the reference model.
 	Probed(f Flow, r sim.Result) []check.Result
 }
 
-// Machine is who has addresses and sends traffic: a node, an external host or a Pod.
+// Machine is a sender or receiver of traffic: a node, an external host or a Pod.
 type Machine struct {
-	Name     string       // of a Pod: namespace/name
-	Addrs    []netip.Addr // at most one of each family; of a node, those by which the others reach it
-	Gateways []netip.Addr // of a node: its addresses in its own Pod networks
+	Name     string       // for a Pod, namespace/name
+	Addrs    []netip.Addr // at most one per IP family; for a node, the addresses at which other nodes reach it
+	Gateways []netip.Addr // for a node, its addresses in its own Pod CIDRs
 }
 
-// Addr is invalid if the machine has none of the family.
+// Addr returns the machine's IPv6 address if v6 is set, and otherwise its IPv4 address. The result is invalid if the
+// machine has no such address.
 func (m Machine) Addr(v6 bool) netip.Addr { return ofFamily(m.Addrs, v6) }
 
-// Gateway is invalid if the machine has none of the family.
+// Gateway returns a node's IPv6 gateway address if v6 is set, and otherwise its IPv4 gateway address. The result is
+// invalid if the machine has no such address.
 func (m Machine) Gateway(v6 bool) netip.Addr { return ofFamily(m.Gateways, v6) }
 
 func ofFamily(list []netip.Addr, v6 bool) netip.Addr {
@@ -102,39 +111,39 @@ func ofFamily(list []netip.Addr, v6 bool) netip.Addr {
 	return netip.Addr{}
 }
 
-// Flow is one connection, or one datagram and its answer.
+// Flow describes a connection to open, or a datagram to send, with all addresses resolved.
 type Flow struct {
 	From  Machine
-	Bind  netip.Addr // the source address; invalid: the sender's own, or for a node what its routes say
-	To    netip.Addr // invalid: the other end has no address
+	Bind  netip.Addr // source address; if invalid, the sender's address, which a node selects by its routes
+	To    netip.Addr // invalid if the destination has no address
 	Port  uint16
 	Proto uint8
-	SPort uint16 // 0: the next unused from 40000 up
-	Size  int    // bytes of the IP packet; 0: as small as possible
+	SPort uint16 // source port; 0 selects the next unused port, starting at 40000
+	Size  int    // length of the IP packet in bytes; 0 means as small as possible
 	DF    bool
-	Next  string // the node that is the next hop of an external host, "" for its own
-	HTTP  bool   // asks a health port for its status
+	Next  string // node that an external host uses as next hop; "" for its default
+	HTTP  bool   // requests the HTTP status of a health check port
 	// EveryEndpoint and Unbound are as in sim.Flow. Other backends ignore them.
 	EveryEndpoint, Unbound bool
 }
 
 // Conn is a connection that stays open.
 type Conn interface {
-	Last() sim.Result // of the last packet
-	// Send sends one more packet: of a size in bytes, and with DF or without.
+	Last() sim.Result // returns the result of the last packet
+	// Send sends another packet of size bytes. df sets the Don't Fragment bit.
 	Send(size int, df bool) sim.Result
 	WasReset() bool
 	Close()
 }
 
-// Stream sends at a steady beat.
+// Stream is traffic that is sent at a fixed interval until it is stopped.
 type Stream interface {
-	// Stop ends it, and returns what every packet experienced, in order.
+	// Stop ends the stream, and returns the result of each packet, in order.
 	Stop() []sim.Result
 }
 
-// Writes are effects of a node's agent.
+// Writes summarises the writes of a node's agent, for expect-writes.
 type Writes struct {
-	Count map[string]int      // by seam (switch, host, api), and packet-in
-	First map[string][]string // the first of each seam, in text
+	Count map[string]int      // keyed by seam (switch, host or api), or by packet-in
+	First map[string][]string // the first few writes of each seam, as text
 }

@@ -12,7 +12,7 @@ import (
 	"towtank/sim"
 )
 
-// probe makes new connections and compares each with what is expected.
+// probe runs a probe step, which opens one or more connections and checks each against the expectation.
 func (r *Runner) probe(st lang.Step, s *Step) error {
 	p := st.(lang.Probe)
 	count := max(p.Count, 1)
@@ -21,7 +21,7 @@ func (r *Runner) probe(st lang.Step, s *Step) error {
 	var branches flowBranches
 	for i := range count {
 		f, err := r.flow(p.From, p.To, p.Flow)
-		// To a Pod that was never wired there is nothing to send: silence, as to an address that nobody has.
+		// A probe to a Pod without an address is not an error. It gets no answer, like a probe to an unused address.
 		if err != nil && !errors.Is(err, errNoAddress) {
 			return r.failOrAbort(s, err)
 		}
@@ -68,7 +68,8 @@ func (r *Runner) probe(st lang.Step, s *Step) error {
 	return nil
 }
 
-// skipIfUnsupported marks a step as skipped, with those of the same name after it, if the backend cannot carry its traffic.
+// skipIfUnsupported marks s as skipped and returns true if Options.Cannot rejects f. It records the reason under name,
+// so that later steps that use the name are skipped too.
 func (r *Runner) skipIfUnsupported(s *Step, name string, to lang.Address, f Flow) bool {
 	delete(r.skipReasons, name)
 	if r.opts.Cannot == nil {
@@ -90,8 +91,8 @@ func (s *Step) skip(why string) {
 	s.Detail = why
 }
 
-// failOrAbort turns an error of the moment (an address that is not there yet) into a failed step, and passes
-// on one of the call.
+// failOrAbort returns err if it is an invalidStepError, which stops the run. Any other error, such as an address that
+// is not assigned yet, only marks s as failed.
 func (r *Runner) failOrAbort(s *Step, err error) error {
 	if _, ok := err.(invalidStepError); ok {
 		return err
@@ -100,11 +101,12 @@ func (r *Runner) failOrAbort(s *Step, err error) error {
 	return nil
 }
 
-// maxTraceAttempts is how many connections explain makes at most to find one that fares like the one that failed.
+// maxTraceAttempts is the maximum number of new connections that traceFailure opens to reproduce a failure.
 const maxTraceAttempts = 16
 
-// traceFailure traces a flow once more, so that people see where it went: a new connection that fares like the one that
-// failed, or else that one's packet again, with a word about what became of it this time.
+// traceFailure stores a packet trace for the failed connection in s. It opens new connections for f until one has the
+// same result as failed. If none does, it retries with the failed connection's source port, if known, and notes in
+// s.Detail that the trace may differ.
 func (r *Runner) traceFailure(s *Step, f Flow, failed sim.Result) {
 	want := gotOf([]sim.Result{failed})
 	for range maxTraceAttempts {
@@ -125,7 +127,7 @@ func (r *Runner) traceFailure(s *Step, f Flow, failed sim.Result) {
 	s.Detail += "\nthe same packet again: got " + summarize(got)
 }
 
-// summarize says what became of a connection.
+// summarize formats g without its note and packet counts, so that the results of two connections can be compared.
 func summarize(g Got) string {
 	g.Note = ""
 	g.Sent = 0
@@ -133,7 +135,7 @@ func summarize(g Got) string {
 	return g.String()
 }
 
-// trace makes a connection with a trace on, and returns what became of it.
+// trace probes f with tracing enabled, and returns the result and the packet trace.
 func (r *Runner) trace(f Flow) (Got, []TraceLine) {
 	var got Got
 	lines := r.tank.Traced(func() {
@@ -148,6 +150,8 @@ func (r *Runner) trace(f Flow) (Got, []TraceLine) {
 	return got, lines
 }
 
+// gotOf summarises results, which must not be empty. The counts cover all results, and the other fields describe the
+// last result.
 func gotOf(results []sim.Result) Got {
 	var g Got
 	for _, res := range results {
@@ -182,8 +186,8 @@ func gotOf(results []sim.Result) Got {
 	return g
 }
 
-// checkResults compares results with an expectation, all of them, and returns which one is not as expected; the last, if it is
-// none in particular.
+// checkResults records results in s, and fails s if they do not meet e, which may be nil. It returns the index of the
+// first offending result, or the last index if no single result is at fault.
 func (r *Runner) checkResults(s *Step, e *lang.Expect, results []sim.Result) int {
 	s.Got = gotOf(results)
 	last := len(results) - 1
@@ -234,7 +238,8 @@ func (r *Runner) checkResults(s *Step, e *lang.Expect, results []sim.Result) int
 	return last
 }
 
-// checkBackendSet compares the set of all who answered, and returns who should not have; the last, if it is none.
+// checkBackendSet fails s unless exactly the backends in want have answered. It returns the index of the first result
+// from another backend, or the last index if there is none.
 func (r *Runner) checkBackendSet(s *Step, want []lang.Endpoint, results []sim.Result) int {
 	for i, res := range results {
 		if !slices.ContainsFunc(want, func(w lang.Endpoint) bool { return r.isBackend(w, res) }) {
@@ -251,13 +256,13 @@ func (r *Runner) checkBackendSet(s *Step, want []lang.Endpoint, results []sim.Re
 	return len(results) - 1
 }
 
-// compare returns why a result is not what is expected, "" if it is.
+// compare returns a description of the first mismatch between e and res, or "" if res meets the expectation.
 func (r *Runner) compare(e *lang.Expect, res sim.Result) string {
 	if want := e.Want(); want != "" && !want.Allows(lang.Verdict(res.Verdict)) {
 		return fmt.Sprintf("want %s, got %s", want, res.Verdict)
 	}
 	if e.Verdict != lang.OK && e.Verdict.Allows(lang.OK) && !res.Arrived {
-		return "" // as with ok|drop: the rest is about what is answered
+		return "" // as in ok|drop; the other fields apply only if the packet arrived
 	}
 	if why := compareField(e.Backend, res.Arrived, "backend", func(w lang.Endpoint) bool { return r.isBackend(w, res) },
 		fmt.Sprintf("%s:%d", res.Backend, res.Port)); why != "" {
@@ -292,7 +297,7 @@ func (r *Runner) compare(e *lang.Expect, res sim.Result) string {
 	return ""
 }
 
-// tunnelOf says how the packets of a connection crossed between nodes.
+// tunnelOf returns how a connection's packets crossed between nodes: "clear", "encrypted" or "none".
 func tunnelOf(res sim.Result) string {
 	switch {
 	case res.Clear:
@@ -319,7 +324,9 @@ func (r *Runner) compareSameAs(e *lang.SameAs, res sim.Result) string {
 	return ""
 }
 
-// compareField compares one field; if nothing arrived, = fails and != holds.
+// compareField checks one expectation m of the form name=A|B or name!=A|B, and returns the mismatch or "". is reports
+// whether a listed value equals the observed value, and got is the observed value as text. If nothing arrived, = fails
+// and != passes.
 func compareField[T fmt.Stringer](m *lang.Match[T], arrived bool, name string, is func(T) bool, got string) string {
 	if m == nil {
 		return ""
@@ -362,7 +369,8 @@ func (r *Runner) isBackend(w lang.Endpoint, res sim.Result) bool {
 	return r.isAddress(w.Address, res.To)
 }
 
-// formatSeenAddress is an address that a receiver saw, where the backend can tell.
+// formatSeenAddress formats an address that a receiver saw. It returns a placeholder if the backend did not report the
+// address.
 func formatSeenAddress(a netip.Addr) string {
 	if !a.IsValid() {
 		return "an address that is not known"
@@ -383,7 +391,7 @@ func (r *Runner) isNode(ref lang.NodeRef, got string) bool {
 	return n.Name == got
 }
 
-// runConnectionStep opens, uses and closes connections.
+// runConnectionStep runs the steps open, send and close.
 func (r *Runner) runConnectionStep(st lang.Step, s *Step) error {
 	switch c := st.(type) {
 	case lang.Open:
@@ -476,7 +484,7 @@ func (r *Runner) send(c lang.Send, conn Conn, s *Step) error {
 	return nil
 }
 
-// startOrStopStream starts and ends streams.
+// startOrStopStream runs the steps stream and stream-stop.
 func (r *Runner) startOrStopStream(st lang.Step, s *Step) error {
 	switch c := st.(type) {
 	case lang.Stream:
@@ -491,7 +499,7 @@ func (r *Runner) startOrStopStream(st lang.Step, s *Step) error {
 		x := &trackedStream{Stream: r.tank.Stream(c.Name, f, c.Every, c.OneFlow)}
 		r.streamsByName[c.Name] = x
 		if s, ok := x.Stream.(simStream); ok {
-			// A single packet may be lost by chance: then there is nothing to explain.
+			// If the packet was lost by chance, the new attempt succeeds and there is nothing to explain.
 			s.OnLost(func() { x.loss = r.findLostConnection(lang.Probe{From: c.From, To: c.To, Flow: c.Flow}) })
 		}
 	case lang.StreamStop:
@@ -513,12 +521,14 @@ func (r *Runner) startOrStopStream(st lang.Step, s *Step) error {
 	return nil
 }
 
-// trackedStream is a stream, and a connection that was tried when it lost its first packet and was not answered either.
+// trackedStream is a Stream with an explanation for its packet loss. When the stream first loses a packet, the Runner
+// tries another connection, and keeps it in loss if it also gets no answer.
 type trackedStream struct {
 	Stream
 	loss Sent
 }
 
+// checkStream records the results of a stopped stream in s, and checks them against the expectations of c.
 func (r *Runner) checkStream(c lang.StreamStop, results []sim.Result, s *Step) {
 	lost := 0
 	var first, last time.Duration
@@ -563,7 +573,7 @@ func (r *Runner) checkStream(c lang.StreamStop, results []sim.Result, s *Step) {
 		if !b.Arrived {
 			continue
 		}
-		b.Verdict = sim.OK // if its reply was lost, that is counted above
+		b.Verdict = sim.OK // a lost reply was already counted above
 		why := r.compare(&lang.Expect{Source: e.Source, Backend: e.Backend}, b)
 		if why != "" {
 			s.fail("packet %d: %s", i+1, why)

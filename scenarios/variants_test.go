@@ -12,8 +12,9 @@ import (
 var allOptions = flag.Bool("all-options", false,
 	"run each scenario on dirty nodes as well, under every option that it must hold under")
 
-// tunnelOnly are scenarios that say what is so in tunnels only: source addresses, direct server return, an
-// Egress IP on another node, no packet lost while a Service's address moves (docs/reference/services.md).
+// tunnelOnly lists the scenarios whose expectations hold only with tunnels. They check source addresses, direct server
+// return, an Egress IP on another node, or that no packet is lost while a Service's address moves
+// (docs/reference/services.md).
 var tunnelOnly = []string{
 	"EG-19-balancer-address-of-a-cordoned-node",
 	"S-020-nodeport-source", "S-073-direct-server-return", "S-074-direct-server-return-and-local",
@@ -22,14 +23,14 @@ var tunnelOnly = []string{
 	"dsr-holder-dies-with-an-endpoint", "dsr-move-with-an-unready-endpoint",
 }
 
-// handoverScenario counts every packet while an address goes from one Service to another. With direct server return two
-// nodes serve it, and what comes between their two Changes is lost (docs/reference/services.md).
+// handoverScenario counts every packet while an address moves from one Service to another. With direct server return,
+// two nodes serve the address, and packets between their two Changes are lost (docs/reference/services.md).
 const handoverScenario = "S-036-two-services-one-address"
 
-// otherOptions are those under which a scenario must hold as well. What a Service does for its clients does not
-// depend on how nodes are connected, on another address family beside its own, or on who answers the client. What an
-// Egress does for its Pods does not depend on who finds them: the agents by its selectors, or the controller, whose
-// groups the agents read. An option that the scenario sets itself is left out.
+// otherOptions returns the additional options with which f must also pass, except those that f sets itself.
+//
+// The behaviour of a Service must not depend on the traffic mode, the tunnel type, a second IP family or the load
+// balancer mode. The behaviour of an Egress must not depend on whether the agents or the controller select its Pods.
 func otherOptions(f *lang.File) []lang.Setting {
 	name := strings.TrimSuffix(path.Base(f.Name), ".scenario")
 	var out []lang.Setting
@@ -54,7 +55,7 @@ func otherOptions(f *lang.File) []lang.Setting {
 	return slices.DeleteFunc(out, func(s lang.Setting) bool { return f.Sets(s.Key) })
 }
 
-// withOption returns a file with one more option.
+// withOption returns a copy of f that also sets the option s.
 func withOption(f *lang.File, s lang.Setting) *lang.File {
 	nodes := slices.IndexFunc(f.Lines, func(l lang.Line) bool { _, ok := l.Step.(lang.Nodes); return ok })
 	changed := *f

@@ -15,7 +15,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// explainConnection says in a sentence or two why a connection was not answered, or not by whom it should have been.
+// explainConnection returns a sentence or two that explain, in terms of Kubernetes objects, why a connection got no
+// answer, or an answer that e does not allow. e may be nil.
 func (r *Runner) explainConnection(from lang.Address, to lang.Target, e *lang.Expect, f Flow, res sim.Result,
 	trace []TraceLine) string {
 	if res.Verdict == sim.Unclosed {
@@ -85,7 +86,7 @@ func (r *Runner) connectionOf(from lang.Address, to lang.Target, f Flow, trace [
 	return x
 }
 
-// explainMissingAddress says that something has no address, and why if it is a Pod.
+// explainMissingAddress returns a sentence that says that a has no IP address. For a Pod, it includes the reason.
 func (r *Runner) explainMissingAddress(a lang.Address) string {
 	why := "has no address"
 	if ref, ok := a.Pod(); ok {
@@ -101,7 +102,8 @@ func (r *Runner) explainMissingAddress(a lang.Address) string {
 	return a.String() + " " + why
 }
 
-// addUnsettledNote adds to a reason that nodes may not have been told everything yet.
+// addUnsettledNote appends a warning to why if the cluster has changed since the last settle, because nodes may not
+// have seen the change yet.
 func (r *Runner) addUnsettledNote(why string) string {
 	if r.unsettledLine == 0 {
 		return why
@@ -113,7 +115,7 @@ func (r *Runner) addUnsettledNote(why string) string {
 		r.unsettledLine)
 }
 
-// explainHolders says why the nodes that have an address have it, and others do not.
+// explainHolders explains why ip is assigned to its current nodes, and not to others.
 func (r *Runner) explainHolders(ip netip.Addr) (why string) {
 	held := reason.Held{IP: ip, By: r.tank.Holders(ip), Failback: !r.fileOpts.NoFailback}
 	if tank, ok := r.tank.(simulator); ok {
@@ -127,7 +129,7 @@ func (r *Runner) explainHolders(ip netip.Addr) (why string) {
 	return r.addUnsettledNote(why)
 }
 
-// wantedPods returns the Pods that should have answered.
+// wantedPods returns the namespace/name of the Pods that e expects to answer.
 func (r *Runner) wantedPods(e *lang.Expect) []string {
 	if e == nil {
 		return nil
@@ -147,7 +149,8 @@ func (r *Runner) wantedPods(e *lang.Expect) []string {
 	return out
 }
 
-// changesAPIObjects reports whether a step changes what nodes have to be told.
+// changesAPIObjects reports whether st is one of the steps that change API objects, after which nodes need a settle to
+// catch up.
 func changesAPIObjects(st lang.Step) bool {
 	switch st.(type) {
 	case lang.Nodes, lang.Label, lang.Apply, lang.Delete, lang.Patch, lang.Namespace, lang.Endpoints, lang.Pod,
@@ -159,7 +162,7 @@ func changesAPIObjects(st lang.Step) bool {
 	return false
 }
 
-// nodeOf returns the node of a Pod, "" if it has none.
+// nodeOf returns the node name of the Pod namespace/name, or "" if the Pod does not exist or is not scheduled.
 func (r *Runner) nodeOf(key string) string {
 	if pod := r.pod(key); pod != nil {
 		return pod.Spec.NodeName
@@ -167,21 +170,22 @@ func (r *Runner) nodeOf(key string) string {
 	return ""
 }
 
-// endOf returns where a packet ended.
+// endOf converts the last drop in trace to a reason.End.
 func endOf(trace []TraceLine) reason.End {
 	l := LastDrop(trace)
 	return reason.End{Node: l.Node, Where: l.Where, Text: l.Text, Event: l.Event}
 }
 
-// LastDrop returns what ended a packet, by its trace: the last drop. A frame that others than its receiver see on a
-// link ends nothing, nor does one copy of a flood. It is zero if nothing dropped the packet.
+// LastDrop returns the line of trace that explains where the packet was finally dropped, or the zero TraceLine if it
+// was not dropped. It ignores frames that a machine discards because they are for another MAC address, and drops of a
+// flooded copy.
 func LastDrop(trace []TraceLine) TraceLine {
 	for i, l := range slices.Backward(trace) {
 		_, ignored := l.Event.(packet.OtherMAC)
 		if !l.Drop || ignored || (i > 0 && isFlooded(trace, trace[i-1])) {
 			continue
 		}
-		// A flow that drops says in the line before what it matched.
+		// If a flow dropped the packet, the previous line shows the flow's match.
 		_, byFlow := l.Event.(packet.FlowDropped)
 		if i > 0 && byFlow && trace[i-1].Where == l.Where && trace[i-1].Node == l.Node {
 			return trace[i-1]
@@ -191,8 +195,8 @@ func LastDrop(trace []TraceLine) TraceLine {
 	return TraceLine{}
 }
 
-// isFlooded reports whether a switch sent the frame of an output to other ports, too: who asks for an address (ARP)
-// asks all.
+// isFlooded reports whether l is a switch's output of a frame that the switch also sent to other ports, as it does with
+// an ARP request.
 func isFlooded(trace []TraceLine, l TraceLine) bool {
 	sent, ok := l.Event.(packet.Switched)
 	return ok && slices.ContainsFunc(trace, func(other TraceLine) bool {

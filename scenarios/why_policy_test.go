@@ -8,7 +8,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// The comment below a step is the sentence that says why.
+// In underPolicies, the comment below a step is its expected Step.Why.
 const underPolicies = `
 nodes n1 n2
 external ext

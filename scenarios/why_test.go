@@ -8,14 +8,14 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// stepRecorder collects why packets did not arrive, by the comment behind the line.
+// stepRecorder is an Observer that records every step.
 type stepRecorder struct{ steps []scenarios.Step }
 
 func (r *stepRecorder) Step(s scenarios.Step)       { r.steps = append(r.steps, s) }
 func (*stepRecorder) Invariant(scenarios.Invariant) {}
 func (*stepRecorder) End(scenarios.End)             {}
 
-// Each probe fails, and the comment after it is the sentence that says why.
+// In unanswered, the comment after a probe is its expected Step.Why.
 const unanswered = `
 nodes n1 n2
 external ext
@@ -127,7 +127,7 @@ metadata: {name: out}
 spec: {appliedTo: {podSelector: {matchLabels: {app: slow}}}, egressIP: 172.18.0.77}
 `
 
-// A stream that lost packets says when, and why the first one went missing.
+// A stream that lost packets reports when they were lost, and why the first was.
 func TestWhyAStreamLostPackets(t *testing.T) {
 	f, err := lang.Parse("why.scenario", []byte(`nodes n1 n2
 pod default/a node=n1
@@ -170,7 +170,7 @@ probe default/b -> default/a # n1 requires encryption, and n2 has no WireGuard k
 `)
 }
 
-// expectReasons runs a scenario in which the comment after a probe is the sentence that says why it fails.
+// expectReasons runs scenario, and checks that the Step.Why of each step with a trailing comment equals that comment.
 func expectReasons(t *testing.T, scenario string) {
 	t.Helper()
 	f, err := lang.Parse("why.scenario", []byte(scenario))

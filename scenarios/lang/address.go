@@ -27,8 +27,8 @@ const (
 	AddrEgress                          // egress/NAME: status.egressIP
 )
 
-// Address is an address as a scenario writes it, such as svc/default/web. Which IP address that is, is looked up when
-// the step runs.
+// Address is an address expression, such as svc/default/web. The runner resolves it to an IP address when the step
+// runs.
 type Address struct {
 	Kind AddressKind
 	// IP is set for AddrIP.
@@ -41,7 +41,7 @@ type Address struct {
 	Name string
 }
 
-// Pod returns the Pod of AddrPod and AddrBackend; ok is false for the others.
+// Pod returns a as a PodRef. ok is false unless the kind is AddrPod or AddrBackend.
 func (a Address) Pod() (p PodRef, ok bool) {
 	switch a.Kind {
 	case AddrPod:
@@ -60,8 +60,7 @@ func (a Address) IsService() bool {
 // String returns the address as a scenario writes it, without a port.
 func (a Address) String() string { return a.text(false) }
 
-// text returns the address as a scenario writes it. With port, an IPv6 address is in brackets, so that :PORT can
-// follow.
+// text formats a in scenario syntax. If port is set, it puts an IPv6 address in brackets, so that :PORT can follow.
 func (a Address) text(port bool) string {
 	ip := func(ip netip.Addr) string {
 		if port && ip.Is6() {
@@ -102,8 +101,8 @@ func (a Address) text(port bool) string {
 const addressForms = "an IP address, an external host, node/N, owner/IP, NS/POD, backend/NAME, gateway/N, svc/NS/NAME, " +
 	"lb/NS/NAME, nodeport/N/NS/NAME, egress/NAME"
 
-// ParseAddress reads an address expression without a port. A namespace can have the name of a word of the language,
-// such as svc: what has no other meaning is a Pod of it.
+// ParseAddress parses an address expression without a port. A namespace may be named like a keyword, so text such as
+// svc/web, which is valid only as NS/POD, is parsed as a Pod.
 func ParseAddress(s string) (Address, error) {
 	a, err := parseAddress(s)
 	if err != nil {
@@ -122,7 +121,7 @@ func parseAddress(s string) (Address, error) {
 		return Address{Kind: AddrIP, IP: ip}, nil
 	}
 	parts := strings.Split(s, "/")
-	// owner/IP stands for a node, wherever a node can be: it counts as one part.
+	// owner/IP can appear wherever a node can, so treat it as one part.
 	for i := 0; i+1 < len(parts) && i < 2; i++ {
 		if parts[i] == "owner" {
 			parts = slices.Concat(parts[:i], []string{parts[i] + "/" + parts[i+1]}, parts[i+2:])
@@ -202,7 +201,7 @@ func splitPort(s string) (addr, port string) {
 	return s[:i], s[i+1:]
 }
 
-// Endpoint is who answered a connection: an address and, if that matters, a port.
+// Endpoint identifies a backend that is expected to answer a connection, by its address and optionally its port.
 type Endpoint struct {
 	Address
 	Port uint16 // 0: any
@@ -238,12 +237,12 @@ const (
 // Target is where a connection goes: TO[:PORT[/PROTO]] or TO/icmp.
 type Target struct {
 	Address
-	// Port is 0 if the scenario gives none: then it is the only port of a Service, and 8080 for all others.
+	// Port is 0 if the scenario gives none. The default is then a Service's only port, or 8080 for other targets.
 	Port uint16
 	// PortName is the name of a port of a Service, given in place of Port.
 	PortName string
-	// Proto is tcp, udp, sctp, icmp or http. It is empty if the scenario gives none: then it is that of the Service's
-	// port, and tcp for all others.
+	// Proto is tcp, udp, sctp, icmp or http. If it is empty, the default is the protocol of the Service's port, or tcp
+	// for other targets.
 	Proto string
 }
 
@@ -312,10 +311,10 @@ type Match[T fmt.Stringer] struct {
 	Of  []T
 }
 
-// OneOf is the expectation that the value is one of these.
+// OneOf returns a Match that accepts any of the given values.
 func OneOf[T fmt.Stringer](of ...T) *Match[T] { return &Match[T]{Of: of} }
 
-// NoneOf is the expectation that the value is none of these.
+// NoneOf returns a Match that rejects all of the given values.
 func NoneOf[T fmt.Stringer](of ...T) *Match[T] { return &Match[T]{Not: true, Of: of} }
 
 // String returns A|B.

@@ -11,8 +11,7 @@ import (
 	"towtank/internal/ground/spelling"
 )
 
-// args are the words of one command while it is parsed. Mistakes are collected, so that all those of a line are
-// reported at once.
+// args parses the words of one command. It collects errors, so that all errors of a line are reported together.
 type args struct {
 	command *command
 	words   []string
@@ -32,12 +31,12 @@ func newArgs(t tokens) *args {
 	return a
 }
 
-// shellEquivalents are words of shells, and what does the same here.
+// shellEquivalents maps shell commands to the similar scenario commands, for "did you mean" hints.
 var shellEquivalents = map[string]string{
 	"sleep": "advance", "wait": "advance", "ping": "probe", "curl": "probe", "nc": "probe", "iperf": "stream",
 }
 
-// parse returns the step, or nil if there are mistakes: they are in errs then.
+// parse returns the parsed step. If the command is invalid, it returns nil, and the errors are in a.errs.
 func (a *args) parse() Step {
 	if a.command == nil {
 		word := firstOf(a.words)
@@ -58,7 +57,7 @@ func (a *args) parse() Step {
 	return step
 }
 
-// failf adds a mistake, with the name of the command before it.
+// failf records an error, prefixed with the name of the command.
 func (a *args) failf(format string, v ...any) {
 	text := fmt.Sprintf(format, v...)
 	if a.command != nil {
@@ -67,13 +66,14 @@ func (a *args) failf(format string, v ...any) {
 	a.errs = append(a.errs, text)
 }
 
-// hasMore reports whether there are words that were not read yet.
+// hasMore reports whether any words are still unread.
 func (a *args) hasMore() bool { return a.pos < len(a.words) }
 
-// next returns the next word. If there is none, that is a mistake: what is missing.
+// next consumes and returns the next word. At the end of the line it returns false, and records that the argument named
+// what is missing, unless there is already an error.
 func (a *args) next(what string) (string, bool) {
 	if !a.hasMore() {
-		if len(a.errs) == 0 { // else the word may be missing because of another mistake
+		if len(a.errs) == 0 { // otherwise the earlier error may be the cause
 			a.failf("%s is missing; usage: %s", what, a.command.usage)
 		}
 		return "", false
@@ -82,7 +82,7 @@ func (a *args) next(what string) (string, bool) {
 	return a.words[a.pos-1], true
 }
 
-// read has a part read a word, and reports the error if it cannot.
+// read parses word into the field that p describes, and records any error.
 func (a *args) read(p *part, op, word string) {
 	err := p.read(op, word)
 	var u usageError
@@ -96,11 +96,11 @@ func (a *args) read(p *part, op, word string) {
 	}
 }
 
-// usageError is an error after which the usage of the command is shown.
+// usageError marks an error whose message should be followed by the command's usage.
 type usageError struct{ error }
 
-// require reports that something is missing if it was not given. It is silent after another mistake, which may be the
-// reason.
+// require records the error that what is missing, unless given is true. It records nothing after another error, which
+// may be the cause.
 func (a *args) require(given bool, what string) {
 	if !given && len(a.errs) == 0 {
 		a.failf("%s is missing; usage: %s", what, a.command.usage)
@@ -119,7 +119,7 @@ func keyOpValue(word string) (key, op, value string) {
 	return word[:i], "=", word[i+1:]
 }
 
-// acceptsOp reports whether the option can be written with this operator.
+// acceptsOp reports whether the option can be written with the operator op, where "" means without a value.
 func (p *part) acceptsOp(op string) bool {
 	return op == p.ops || (op != "" && slices.Contains(strings.Fields(p.ops), op))
 }
@@ -140,7 +140,7 @@ func (a *args) options(parts []part) {
 		switch {
 		case i < 0 && op == "" && spelling.Closest(word, []string{"expect"}) != "":
 			err = fmt.Errorf("unknown word %q; did you mean \"expect\"?", word)
-			a.pos = len(a.words) // the words after it are expectations, and no options
+			a.pos = len(a.words) // the remaining words are expectations, not options
 		case i < 0 && catchAll >= 0 && parts[catchAll].acceptsOp(op):
 			given[catchAll] = true
 			err = parts[catchAll].readUnknown(parts, key, op, value)
@@ -194,7 +194,7 @@ func optionNames(parts []part) string {
 	return strings.Join(names, ", ")
 }
 
-// argumentUsage returns how usage shows an argument.
+// argumentUsage returns the usage text of p as a positional argument.
 func (p *part) argumentUsage() string {
 	if p.usageText != "" {
 		return p.usageText
@@ -202,7 +202,7 @@ func (p *part) argumentUsage() string {
 	return p.name
 }
 
-// usage returns how an option is written.
+// usage returns the usage text of p as an option, such as count=N.
 func (p *part) usage() string {
 	switch {
 	case p.readUnknown != nil:
@@ -213,7 +213,7 @@ func (p *part) usage() string {
 	return p.name + "=" + p.value
 }
 
-// optionsUsage returns how all options are written, with those in brackets that can be left out.
+// optionsUsage returns the usage text of a list of options, with the optional ones in brackets.
 func optionsUsage(parts []part) string {
 	var words []string
 	for i := range parts {
@@ -234,7 +234,7 @@ func optionsUsage(parts []part) string {
 	return strings.Join(words, " ")
 }
 
-// option writes an option, if it is given. options are all options of the command.
+// option prints o if it is set or required. options lists all options of the command.
 func (p *printer) option(o *part, options []part) {
 	switch {
 	case o.write != nil:

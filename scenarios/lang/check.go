@@ -12,12 +12,12 @@ import (
 	"towtank/internal/ground/spelling"
 )
 
-// checker finds mistakes before a run. It goes through the steps in order, and knows at each which nodes, external
-// hosts, networks, files and connections there are.
+// checker validates a file before it runs. It visits the steps in order, and tracks which nodes, external hosts,
+// networks, files and connections exist at each step.
 type checker struct {
 	file   *File
 	errors errorList
-	// readExternal reads a manifest that is not in the archive; nil if only those in the archive can be applied.
+	// readExternal reads a manifest that is not in the archive. If it is nil, only the archive's files can be applied.
 	readExternal func(name string) ([]byte, error)
 
 	commands     int // steps seen so far
@@ -27,9 +27,10 @@ type checker struct {
 	networks     map[string]bool
 	networkSteps []Network
 	options      map[string]bool
-	// commandByName has the names of probes, connections and streams, with the command that made each; "" after it was closed.
+	// commandByName maps the name of a probe, connection or stream to the command that created it, or to "" once it is
+	// closed.
 	commandByName map[string]string
-	// namespaces are those that steps and manifests name.
+	// namespaces holds the namespaces that steps and manifests have used so far.
 	namespaces map[string]bool
 }
 
@@ -44,7 +45,7 @@ func (c *checker) check() {
 		return
 	}
 	c.checkFileLevelCommands(c.file.Lines, 0)
-	// With prefixes such as [sim], each backend sees other lines, and so other names: check each by itself.
+	// With prefixes such as [sim], each backend runs different lines, so check the names for each backend separately.
 	backends := []string{""}
 	for i := range instances {
 		if instances[i].backends != nil {
@@ -76,13 +77,14 @@ func (c *checker) checkManifests() {
 	}
 }
 
-// checkFileLevelCommands checks that commands which concern the whole file are neither in a loop nor behind a prefix.
+// checkFileLevelCommands checks that backends, option and nodes are not inside a loop, and that only option has a
+// backend prefix. depth is the number of loops around lines.
 func (c *checker) checkFileLevelCommands(lines []Line, depth int) {
 	for i := range lines {
 		l := &lines[i]
 		switch l.Step.(type) {
 		case BackendList, Option, Nodes:
-			_, option := l.Step.(Option) // each backend can have its own
+			_, option := l.Step.(Option) // options can differ between backends
 			if depth > 0 || (len(l.Only)+len(l.Except) > 0 && !option) {
 				c.errors.add(c.file.Name, l.Number,
 					"%s: concerns the whole file, so it cannot be in a loop or behind a prefix", Command(l.Step))
@@ -94,6 +96,8 @@ func (c *checker) checkFileLevelCommands(lines []Line, depth int) {
 	}
 }
 
+// walk resets the checker's state, and checks the names in the steps that run on backend. If backend is "", it checks
+// all steps.
 func (c *checker) walk(instances []Instance, backend string) {
 	c.commands = 0
 	c.nodes = nil
@@ -123,11 +127,11 @@ func (c *checker) walk(instances []Instance, backend string) {
 type nameVisitor struct {
 	c  *checker
 	in *Instance
-	// pendingDeclarations are called after all checks of the step: it cannot use the name that it declares itself.
+	// pendingDeclarations run after all checks of the step, so that a step cannot use a name that it declares itself.
 	pendingDeclarations []func(*nameVisitor)
 }
 
-// check checks the names in one part of the step.
+// check checks the names that p uses, and queues the declaration of any name that p introduces.
 func (v *nameVisitor) check(p *part) {
 	if p.check != nil {
 		p.check(v)
@@ -140,24 +144,25 @@ func (v *nameVisitor) check(p *part) {
 func (v *nameVisitor) failf(format string, a ...any) {
 	number := v.in.Line.Number
 	if len(v.in.Iter) > 0 && v.c.errors.has(number) {
-		return // the first round of the loop has reported it
+		return // an earlier iteration has reported this line
 	}
 	a = append([]any{Command(v.in.Step)}, a...)
 	v.c.errors.add(v.c.file.Name, number, "%s: "+format+strings.ReplaceAll(v.in.iterationSuffix(), "%", "%%"), a...)
 }
 
-// These find the namespaces of a manifest that have the name of a word of the language, and the documents that make
-// one.
+// These patterns find namespaces in a manifest that are named like an address keyword, such as svc, and documents that
+// create a Namespace.
 var (
 	wordInYAML      = `"?:\s*["']?(` + strings.Join(addressWords, "|") + `)["']?\s*(?:[,}\n]|$)`
 	namespaceInYAML = regexp.MustCompile(`\bnamespace` + wordInYAML)
 	nameInYAML      = regexp.MustCompile(`\bname` + wordInYAML)
-	// mayHaveWord is much faster than those two, because it begins with a literal.
+	// mayHaveWord is a prefilter for the two patterns above. It is much faster, because it begins with a literal.
 	mayHaveWord    = regexp.MustCompile(`name(?:space)?` + wordInYAML)
 	makesNamespace = regexp.MustCompile(`\bkind"?:\s*["']?Namespace\b`)
 )
 
-// declare handles the steps that declare something for the rest of the file.
+// declare records the options, nodes, external hosts, namespaces and networks that the step declares, and reports
+// duplicates and misplaced commands.
 func (v *nameVisitor) declare() {
 	c := v.c
 	switch s := v.in.Step.(type) {
@@ -245,7 +250,8 @@ func (v *nameVisitor) declare() {
 	}
 }
 
-// failUnknown reports a name that no earlier line declares, with the names that are known.
+// failUnknown reports that no earlier line declares name, and lists the known names. what is the kind of name, such as
+// "node".
 func (v *nameVisitor) failUnknown(what, name string, known map[string]bool) {
 	names := slices.Sorted(maps.Keys(known))
 	if len(names) == 0 {
@@ -256,8 +262,8 @@ func (v *nameVisitor) failUnknown(what, name string, known map[string]bool) {
 	v.failf("unknown %s %q%s allowed: %s%s", what, name, hint(name, names), allowed, variableHint(name))
 }
 
-// node checks that there is such a node. Words such as controller pass: the parser accepts them only where they are
-// allowed.
+// node checks that the node n has been declared. It accepts keywords such as controller, because the parser permits
+// them only where they are valid.
 func (v *nameVisitor) node(n NodeRef) {
 	if n.Name == "" || n.Name == AllNodes || slices.Contains(reservedNames, n.Name) {
 		return
@@ -267,7 +273,7 @@ func (v *nameVisitor) node(n NodeRef) {
 	}
 }
 
-// machine checks that there is such a node or external host.
+// machine checks that n is a declared node or external host.
 func (v *nameVisitor) machine(n NodeRef) {
 	if !v.c.externals[n.Name] {
 		v.node(n)
@@ -316,7 +322,7 @@ func (v *nameVisitor) pod(p PodRef) {
 	}
 }
 
-// connection checks that there was a probe, connection or stream of this name, open or not.
+// connection checks that an earlier step created a probe, connection or stream with this name. It need not be open.
 func (v *nameVisitor) connection(name string) {
 	if _, ok := v.c.commandByName[name]; ok {
 		return
@@ -329,7 +335,7 @@ func (v *nameVisitor) connection(name string) {
 }
 
 func (v *nameVisitor) address(a Address) {
-	// A namespace can have the name of a word of the language: then it can be a Pod of it that is meant.
+	// If a namespace is named like the keyword that a begins with, a may refer to a Pod in that namespace.
 	if word, _, _ := strings.Cut(a.String(), "/"); slices.Contains(addressWords, word) && a.Kind != AddrNodePort {
 		if v.c.namespaces[word] {
 			return
@@ -364,15 +370,15 @@ func (v *nameVisitor) address(a Address) {
 	}
 }
 
-// probe declares the name of a probe, as=NAME. A later one can have it, too: the last counts.
+// probe declares the name that a probe sets with as=NAME. Several probes may use the same name.
 func (v *nameVisitor) probe(name string) {
 	if name != "" && v.c.commandByName[name] == "" {
 		v.c.commandByName[name] = "probe"
 	}
 }
 
-// open declares the name of a connection or stream. The name of a stream is free after stream-stop. That of a
-// connection is free after close, and once an end of it is gone: the run finds that out.
+// open declares the name of a connection or stream. A stream's name can be reused only after stream-stop. A
+// connection's name can always be reused, because only the run can tell whether one of its ends is gone.
 func (v *nameVisitor) open(command, name string) {
 	if v.c.commandByName[name] == "stream" {
 		v.failf("the name %s is taken by an earlier stream", name)

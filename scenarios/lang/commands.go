@@ -9,16 +9,16 @@ import (
 // command is the description of a command, taken from the syntax method of its step.
 type command struct {
 	name string
-	// forms are the ways in which it can be written; usage has all of them in one line.
+	// forms holds the usage text of each form of the command, and usage joins them in one line.
 	forms   []string
 	usage   string
 	meaning string
 	// restAfter is the number of words after which the rest of the line is taken literally; 0 if that never happens.
 	restAfter int
-	step      Step // without values
+	step      Step // zero value of the command's step type
 }
 
-// groups are the commands of each topic, in the order of the documentation.
+// groups lists all commands by topic, in the order of the documentation.
 var groups = []struct {
 	title string
 	steps []Step
@@ -69,14 +69,14 @@ func commandNames() []string {
 	return names
 }
 
-// Description is what a command says of itself.
+// Description is the help text of one command.
 type Description struct {
 	Name    string `json:"name"`
 	Usage   string `json:"usage"`
 	Meaning string `json:"meaning"`
 }
 
-// Descriptions returns those of all commands, for an editor.
+// Descriptions returns the help text of all commands, including for. Editors use it for hints.
 func Descriptions() []Description {
 	list := []Description{{"for", forUsage + " … }", "repeats the lines up to } with $VAR replaced"}}
 	for _, g := range groups {

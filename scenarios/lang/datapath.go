@@ -8,17 +8,17 @@ const (
 	Userspace = "userspace"
 )
 
-// SimKernel stands for the simulator with the kernel's datapath where a backend is asked for: in Instance.RunsOn and
-// File.Options. Both prefixes [sim] and [kernel] hold there.
+// SimKernel is the backend name to pass to Instance.RunsOn and File.Options for the simulator with the kernel datapath.
+// It matches both the prefixes [sim] and [kernel].
 const SimKernel = "sim+kernel"
 
-// prefixBackends are all in which a line can run.
+// prefixBackends lists all names that line prefixes are matched against: the backends, and SimKernel.
 var prefixBackends = append(slices.Clone(Backends), SimKernel)
 
-// fixedDatapaths has the datapath of each backend that has no choice; that of a cluster is not known.
+// fixedDatapaths maps each backend that offers no choice of datapath to its datapath. A cluster's datapath is unknown.
 var fixedDatapaths = map[string]string{"ovsdummy": Userspace, "netns": Userspace, "kernel": Kernel, "cluster": ""}
 
-// HasDatapath reports whether a backend can give a datapath. Each gives "", its own.
+// HasDatapath reports whether backend supports datapath. Every backend supports "", which means its default.
 func HasDatapath(backend, datapath string) bool {
 	own, fixed := fixedDatapaths[backend]
 	return !fixed || datapath == "" || datapath == own

@@ -11,17 +11,17 @@ import (
 type DNS struct {
 	Name      string
 	Addresses []Address
-	// TTL is that of the addresses. If it is nil, it is 30 s.
+	// TTL is the TTL of the address records. The default is 30 s.
 	TTL *time.Duration
 	// Aliases are the names through which CNAME records lead to the addresses.
 	Aliases []DomainName
-	// Pad is how many new, made-up addresses of each family come before the others.
+	// Pad is the number of generated filler addresses, per IP family, to put before Addresses.
 	Pad int
-	// Add keeps the addresses that the name has, with their TTLs.
+	// Add keeps the name's existing addresses, with their TTLs, instead of replacing them.
 	Add bool
 }
 
-// DomainName is a name of DNS, in any case.
+// DomainName is a DNS name, in upper or lower case.
 type DomainName string
 
 func (n DomainName) String() string { return string(n) }
@@ -59,19 +59,19 @@ func (s DNS) syntax(x *syntax) Step {
 	return s
 }
 
-// Lookup has a client ask a resolver for the addresses of a name.
+// Lookup sends a DNS query for Name from a client to a resolver.
 type Lookup struct {
 	From Address
 	Name string
 	// Server is the resolver. If it is not given, it is the Service kube-system/kube-dns.
 	Server Address
-	// Family is v4 or v6, for the addresses. If it is empty, the client asks for each of its families.
+	// Family is v4 or v6, and selects the type of the records. If it is empty, the client queries each of its families.
 	Family string
-	// TCP asks over TCP at once, and not only after a truncated reply.
+	// TCP sends the query over TCP from the start, instead of only after a truncated reply.
 	TCP bool
 	// Buffer is the longest reply over UDP that the client accepts, in bytes; 0 stands for 1232.
 	Buffer int
-	// Forge has the client tamper with its TCP connection, so that the reply seems to have these addresses.
+	// Forge makes the client tamper with its TCP connection, so that the reply appears to contain these addresses.
 	Forge  Address
 	Expect *Expect
 }

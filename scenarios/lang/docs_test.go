@@ -13,13 +13,13 @@ var updateDocs = goflag.Bool("update-docs", false, "write the usage of the comma
 var (
 	// commandsInDocs is the part of the document that has the commands.
 	commandsInDocs = regexp.MustCompile(`(?s)\n## Topology\n.*\n## Invariants`)
-	// usagesInDocs is the code with which a list item or a paragraph begins.
+	// usagesInDocs matches the code spans at the start of a list item or paragraph.
 	usagesInDocs = regexp.MustCompile("(?:\n- |\n\n)`[^`]*`(?:[\\s·…]+`[^`]*`)*")
 	code         = regexp.MustCompile("`[^`]*`")
 )
 
-// docs/reference/scenarios.md has the usage of every command, as the command describes itself. The rest of its text is
-// written by hand.
+// docs/reference/scenarios.md must show the generated usage text of every command. The rest of that page is written by
+// hand.
 func TestDocsHaveEveryCommand(t *testing.T) {
 	const name = "../../docs/reference/scenarios.md"
 	data, err := os.ReadFile(name)
@@ -40,7 +40,7 @@ func TestDocsHaveEveryCommand(t *testing.T) {
 			return span
 		}
 		if strings.Join(words, " ") == c.forms[n-1] {
-			return span // however its lines are broken
+			return span // ignore differences in line breaks
 		}
 		return "`" + c.forms[n-1] + "`"
 	}

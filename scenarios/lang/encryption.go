@@ -2,7 +2,7 @@ package lang
 
 import "fmt"
 
-// Encryption changes the setting encryption of a node. The node's agent reads it when it starts next.
+// Encryption changes a node's encryption setting. The change takes effect when the node's agent next starts.
 type Encryption struct {
 	// Node may also be AllNodes.
 	Node NodeRef
@@ -18,11 +18,12 @@ func (s Encryption) syntax(x *syntax) Step {
 	return s
 }
 
-// Forge has an external host send an unencrypted tunnel packet, with a datagram for a Pod, to that Pod's node.
+// Forge sends an unencrypted tunnel packet from an external host to a Pod's node. The packet contains a datagram for
+// the Pod.
 type Forge struct {
 	From Address // an external host
 	Pod  PodRef
-	// Family is v4 or v6; empty stands for the Pod's first one.
+	// Family is v4 or v6. The default is the Pod's first IP family.
 	Family string
 	Expect *Expect
 }

@@ -34,7 +34,7 @@ func (e Errors) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// Unwrap returns the single mistakes.
+// Unwrap returns the individual errors.
 func (e Errors) Unwrap() []error {
 	out := make([]error, len(e))
 	for i := range e {
@@ -43,7 +43,7 @@ func (e Errors) Unwrap() []error {
 	return out
 }
 
-// errorList collects mistakes, each once.
+// errorList collects errors without duplicates.
 type errorList struct {
 	list []Error
 	seen map[Error]bool

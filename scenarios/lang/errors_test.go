@@ -247,7 +247,7 @@ func TestCheckBuilt(t *testing.T) {
 	}
 }
 
-// Loops are refused before they are unrolled, also those around nothing.
+// Oversized loops are rejected before they are unrolled, even if their bodies are empty.
 func TestLoopsAroundNothing(t *testing.T) {
 	for text, want := range map[string]string{
 		"for A in 1..100000 {\nfor B in 1..100000 {\n}\n}\n": "allowed are 100000",

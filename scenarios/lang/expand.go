@@ -5,14 +5,15 @@ import (
 	"slices"
 )
 
-// Binding is a variable of a loop, with its value in one round.
+// Binding is a loop variable with its value in one iteration.
 type Binding struct{ Var, Value string }
 
-// Instance is one step to run. A line outside loops is one Instance, a line in a loop one for each round.
+// Instance is one step of an unrolled file. A line outside loops yields one Instance, and a line in a loop yields one
+// per iteration.
 type Instance struct {
-	// Line is the line it came from.
+	// Line is the source line of the step.
 	Line *Line
-	// Iter has the variables of the loops around the line, the outer one first.
+	// Iter holds the variables of the enclosing loops, outermost first.
 	Iter []Binding
 	Step Step
 
@@ -25,7 +26,8 @@ func (in *Instance) RunsOn(backend string) bool {
 	return in.backends == nil || slices.Contains(in.backends, backend)
 }
 
-// Data returns a manifest, with the values of the loops' variables filled in.
+// Data returns the manifest with the given name, after substituting the loop variables. It returns false if the file
+// has no such manifest.
 func (in *Instance) Data(name string) ([]byte, bool) {
 	data, ok := in.file.Manifest(name)
 	if !ok || len(in.Iter) == 0 {
@@ -34,7 +36,8 @@ func (in *Instance) Data(name string) ([]byte, bool) {
 	return []byte(substitute(string(data), in.Iter)), true
 }
 
-// Instance returns the step of the i-th line, which is in no loop and for all backends.
+// Instance returns f.Lines[i] as an Instance, without unrolling the file. The line must be a plain step; its prefixes
+// are ignored.
 func (f *File) Instance(i int) Instance {
 	return Instance{Line: &f.Lines[i], Step: f.Lines[i].Step, file: f}
 }
@@ -58,7 +61,8 @@ type expander struct {
 	errors errorList
 }
 
-// count returns how many steps the lines have when their loops are unrolled. It reports too many before they are made.
+// count returns the number of steps that lines have when unrolled, without unrolling them. It records an error if the
+// steps, a loop's size or the nesting depth exceed their limits.
 func (e *expander) count(lines []Line, depth int) int {
 	n := 0
 	for i := range lines {
@@ -71,7 +75,7 @@ func (e *expander) count(lines []Line, depth int) int {
 			e.errors.add(e.file.Name, l.Number, "for %s: found %d values, allowed 1 to %d", l.Loop.Var, l.Loop.size(),
 				MaxSteps)
 		case l.Loop != nil:
-			n += l.Loop.size() * max(1, e.count(l.Loop.Body, depth+1)) // a round of nothing takes its time, too
+			n += l.Loop.size() * max(1, e.count(l.Loop.Body, depth+1)) // empty iterations also cost time
 			if n > MaxSteps {
 				e.errors.add(e.file.Name, l.Number, "for %s: with this loop the file has %d steps, allowed are %d",
 					l.Loop.Var, n, MaxSteps)
@@ -107,7 +111,8 @@ func (e *expander) lines(lines []Line, vars []Binding, backends []string) {
 	}
 }
 
-// instantiate fills the variables into a line of a loop and parses it. Mistakes are reported for the first round only.
+// instantiate substitutes vars into the template t of line l, and parses the result. It returns nil on an error, and
+// reports only the first failing iteration of a line.
 func (e *expander) instantiate(l *Line, t Template, vars []Binding) Step {
 	if e.errors.has(l.Number) {
 		return nil
@@ -134,8 +139,8 @@ func formatBindings(vars []Binding) string {
 	return s
 }
 
-// filterBackends returns those of the backends on that are in only and not in except. nil for on and an empty only stand for all
-// backends.
+// filterBackends returns the backends in on that match only, and do not match except. A nil on, or an empty only, means
+// all backends.
 func filterBackends(on, only, except []string) []string {
 	if len(only)+len(except) == 0 {
 		return on
@@ -152,8 +157,8 @@ func filterBackends(on, only, except []string) []string {
 	return out
 }
 
-// includes reports whether a list of backends names one. The backend kernel is netns in a guest, so netns names it,
-// too.
+// includes reports whether a name in list matches backend. The name netns also matches the kernel backend, which runs
+// netns in a virtual machine. Both sim and kernel match SimKernel.
 func includes(list []string, backend string) bool {
 	if backend == SimKernel {
 		return slices.Contains(list, "sim") || slices.Contains(list, Kernel)

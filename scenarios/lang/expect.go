@@ -7,50 +7,52 @@ import (
 	"strings"
 )
 
-// Verdict is what became of a packet or connection.
+// Verdict is the result of sending a packet or opening a connection.
 type Verdict string
 
 // The verdicts.
 const (
 	OK     Verdict = "ok"     // answered end to end
 	Drop   Verdict = "drop"   // there was no answer
-	Reject Verdict = "reject" // refused in the name of the address dialled
-	Reset  Verdict = "reset"  // send: the connection was reset
+	Reject Verdict = "reject" // refused with an error that refers to the dialled address
+	Reset  Verdict = "reset"  // the connection was reset; only for send
 )
 
-// Allows reports whether a verdict is the one that is expected, or one of several: drop|reject.
+// Allows reports whether got satisfies the expected verdict v, which may list alternatives such as drop|reject.
 func (v Verdict) Allows(got Verdict) bool {
 	return slices.Contains(strings.Split(string(v), "|"), string(got))
 }
 
-// Expect is what must become of a probe or connection. Everything that is set must hold.
+// Expect is the expected result of a probe or connection. All fields that are set must match.
 type Expect struct {
-	// Verdict is the one that the scenario gives, or several joined by |; "" if it gives none. See Want.
+	// Verdict is the expected verdict, or several joined by |. It is "" if the scenario gives none; see Want.
 	Verdict Verdict
-	// Backend is who must have answered. Backends are, for a probe with count, exactly those who must have answered.
+	// Backend matches the backend that answers. For a probe with count, Backends is the exact set of backends that must
+	// answer.
 	Backend  *Match[Endpoint]
 	Backends []Endpoint
 	// Source and To are the source and destination address that the receiver must have seen.
 	Source, To *Match[Address]
-	// Via and ReplyVia are the nodes, or external hosts, from which the packet, and its reply, left for the other end.
+	// Via matches the node or external host from which the packet left for the other end. ReplyVia does the same for
+	// the reply.
 	Via, ReplyVia *Match[NodeRef]
 	// Tunnel is TunnelEncrypted or TunnelClear, or "" for any.
 	Tunnel string
-	// Sticky: one backend must have answered all connections.
+	// Sticky requires that the same backend answers all connections.
 	Sticky bool
-	// SameAs: the backend must be that of another probe or connection, or not.
+	// SameAs compares the backend with the backend of an earlier probe or connection.
 	SameAs *SameAs
 	// HTTP is the status that a health check node port must answer with.
 	HTTP *Match[HTTPStatus]
 }
 
-// How the packets of a connection must have crossed between nodes.
+// The values of Expect.Tunnel, which specify how a connection's packets must cross between nodes.
 const (
-	TunnelEncrypted = "encrypted" // there were some, and all were inside WireGuard
-	TunnelClear     = "clear"     // at least one was not
+	TunnelEncrypted = "encrypted" // at least one packet crossed, and all were inside WireGuard
+	TunnelClear     = "clear"     // at least one packet crossed unencrypted
 )
 
-// HTTPStatus is the status of an answer of HTTP.
+// HTTPStatus is an HTTP response status code.
 type HTTPStatus int
 
 // String returns the number.
@@ -61,14 +63,15 @@ func parseHTTPStatus(s string) (HTTPStatus, error) {
 	return HTTPStatus(n), err
 }
 
-// SameAs is same-as=NAME or same-as!=NAME.
+// SameAs is the expectation same-as=NAME: the backend must be the one that answered the probe or connection Name. With
+// Not (same-as!=NAME), it must not be.
 type SameAs struct {
 	Not  bool
 	Name string
 }
 
-// Want returns the verdict that must come: the one that the scenario gives; else ok, if anything expected needs an
-// answer; else "", which stands for any.
+// Want returns the required verdict. If e.Verdict is empty, that is OK if another expectation needs an answer, and
+// otherwise "", which accepts any verdict.
 func (e *Expect) Want() Verdict {
 	if e.Verdict == "" && e.needsAnswer() != "" {
 		return OK
@@ -76,7 +79,8 @@ func (e *Expect) Want() Verdict {
 	return e.Verdict
 }
 
-// needsAnswer returns an expectation that can only hold if there was an answer, "" if there is none.
+// needsAnswer returns the key, such as "source=", of the first expectation in e that requires an answer, or "" if none
+// does.
 func (e *Expect) needsAnswer() string {
 	switch {
 	case e.Backend != nil && !e.Backend.Not:
@@ -103,7 +107,8 @@ func (e *Expect) needsAnswer() string {
 	return ""
 }
 
-// parts describes all expectations. can are the verdicts that make sense for the command.
+// parts returns a part for each option that can follow the word expect. allowed lists the verdicts that the command
+// accepts.
 func (e *Expect) parts(allowed []string) []part {
 	var parts []part
 	for _, v := range []Verdict{OK, Drop, Reject, Reset} {
@@ -160,17 +165,17 @@ func (e *Expect) parts(allowed []string) []part {
 	)
 }
 
-// backendMatch is the expectation of who answered.
+// backendMatch returns the part for the expectation backend=A|B.
 func backendMatch(v **Match[Endpoint]) part {
 	return matching("backend", "A|…", v, parseEndpoint, func(c *nameVisitor, e Endpoint) { c.address(e.Address) })
 }
 
-// addressMatch is the expectation of an address that the receiver saw.
+// addressMatch returns the part for an expectation about an address that the receiver saw, such as source=A.
 func addressMatch(name string, v **Match[Address]) part {
 	return matching(name, "A", v, ParseAddress, (*nameVisitor).address)
 }
 
-// expect is for the expectations of a command. can are those that make sense for it.
+// expect declares the expect clause of a traffic command. allowed lists the verdicts and keys that the command accepts.
 func (x *syntax) expect(e **Expect, allowed ...string) {
 	verdicts := slices.DeleteFunc([]string{string(OK), string(Drop), string(Reject), string(Reset)},
 		func(v string) bool { return !slices.Contains(allowed, v) })
@@ -191,11 +196,12 @@ func (x *syntax) expect(e **Expect, allowed ...string) {
 
 func plainNode(s string) (NodeRef, error) { return parseNode(s) }
 
-// expectResult is for commands that expect one word, such as the answer to a CNI call.
+// expectResult declares an expect clause that consists of a single word, such as the result of a CNI call. read parses
+// that word into *v.
 func expectResult[T fmt.Stringer](x *syntax, v **T, usage string, read func(string) (*T, error)) {
 	switch {
 	case x.in != nil:
-		x.in.options(nil) // nothing else may be before it
+		x.in.options(nil) // report any unread words before expect
 		if !x.in.hasMore() {
 			return
 		}
@@ -211,7 +217,7 @@ func expectResult[T fmt.Stringer](x *syntax, v **T, usage string, read func(stri
 
 // CNIResult is the expected answer to a CNI call.
 type CNIResult struct {
-	// Fail is set for error.
+	// Fail is set if the call must return an error.
 	Fail bool
 	// Code is the CNI error code; 0: any.
 	Code int
@@ -245,7 +251,7 @@ func parseCNIResult(w string) (*CNIResult, error) {
 
 // APIResult is the expected answer of the API server to a change.
 type APIResult struct {
-	// Fail is set for error: at least one object is refused.
+	// Fail is set if the API server must reject at least one object.
 	Fail bool
 	// Text must be in the error of the API server; "" for any error.
 	Text string
@@ -270,7 +276,8 @@ func parseAPIResult(w string) (*APIResult, error) {
 	return &APIResult{Fail: name == "error", Text: text}, nil
 }
 
-// StreamExpect is what must have become of every packet of a stream.
+// StreamExpect is the expected result of a stream. Lost and Arrived limit packet counts. Source and Backend apply to
+// every packet that arrived.
 type StreamExpect struct {
 	Lost    *Bound
 	Source  *Match[Address]
@@ -279,10 +286,10 @@ type StreamExpect struct {
 	Arrived *Bound
 }
 
-// maxCount bounds every count.
+// maxCount is the upper limit for counts in a scenario, such as count=N.
 const maxCount = 1_000_000
 
-// parseBound reads N after = or <=; <=N after = is the same as <=.
+// parseBound parses the value s of KEY=N or KEY<=N, where op is the operator. KEY=<=N means the same as KEY<=N.
 func parseBound(op, s string) (*Bound, error) {
 	b := &Bound{AtMost: op == "<="}
 	if rest, ok := strings.CutPrefix(s, "<="); ok && op == "=" {

@@ -40,10 +40,10 @@ func (s OVS) syntax(x *syntax) Step {
 	return s
 }
 
-// NodeDown switches a node off.
+// NodeDown powers off a node.
 type NodeDown struct {
 	Node NodeRef
-	// Silent: only the agent dies. The kernel goes on, with its addresses and flows, and answers ARP.
+	// Silent kills only the agent. The kernel keeps its addresses and flows, and answers ARP.
 	Silent bool
 }
 
@@ -59,7 +59,7 @@ func (s NodeDown) syntax(x *syntax) Step {
 // NodeUp boots a node.
 type NodeUp struct {
 	Node NodeRef
-	// IPs are its new transport addresses; if empty, it keeps those that it had.
+	// IPs are the node's new transport addresses. If it is empty, the node keeps its addresses.
 	IPs []netip.Addr
 }
 
@@ -72,7 +72,7 @@ func (s NodeUp) syntax(x *syntax) Step {
 	return s
 }
 
-// Partition cuts groups of machines from each other.
+// Partition splits the network into groups that cannot reach each other.
 type Partition struct {
 	// Groups cannot reach each other. Their members are nodes, external hosts and API; AllNodes stands for all others.
 	Groups [][]NodeRef
@@ -111,7 +111,7 @@ func (s Heal) syntax(x *syntax) Step {
 	return s
 }
 
-// Loss loses packets between two machines.
+// Loss drops a percentage of the packets between two machines.
 type Loss struct {
 	A, B NodeRef
 	// Percent of the packets, 0 to 100.
@@ -132,7 +132,7 @@ func (s Loss) syntax(x *syntax) Step {
 	return s
 }
 
-// Clock makes the clock of a node wrong.
+// Clock skews the wall clock of a node.
 type Clock struct {
 	Node NodeRef
 	// Skew is added to the node's wall clock; it may be negative.
@@ -154,7 +154,7 @@ type Watch struct {
 	Node NodeRef
 	// Op is hold, close, lag or release.
 	Op string
-	// Kinds are in lower case; if empty, it concerns all kinds that the agent watches.
+	// Kinds lists the affected kinds, in lower case. If it is empty, all kinds that the agent watches are affected.
 	Kinds []string
 	// Count is how many events release delivers; 0: all.
 	Count int
@@ -175,7 +175,8 @@ func (s Watch) syntax(x *syntax) Step {
 	return s
 }
 
-// watchedKindList is a list of kinds, each of which agents watch.
+// watchedKindList returns the part for the KIND… list of a watch command. It accepts only kinds that agents or the
+// controller watch.
 func watchedKindList(v *[]string) part {
 	return part{
 		value: "KIND…",
@@ -191,22 +192,23 @@ func watchedKindList(v *[]string) part {
 	}
 }
 
-// effects are the sorts of effects that can fail.
+// effects lists the valid values of Fail.Effect.
 var effects = []string{
 	"switch", "ports", "meters", "flush", "iptables", "ipset", "route", "address", "link", "ipam", "api-status",
 	"api-get", "announce", "dump-conntrack", "any",
 }
 
-// Fail makes effects of an agent fail: what it does to its node, or writes to the API.
+// Fail injects failures into an agent's operations on its node or on the API server. With Clear, it removes the
+// injected faults instead.
 type Fail struct {
 	// Node may also be Controller or AllNodes.
 	Node  NodeRef
 	Clear bool
-	// Effect is the sort of effects that fails; any stands for all sorts.
+	// Effect is the class of operations that fail, such as "route", or "any" for all classes.
 	Effect string
-	// Skip is how many such effects succeed first.
+	// Skip is the number of matching operations that succeed before the first failure.
 	Skip int
-	// Count is how many fail. 0 stands for one, and with mode late for all until clear.
+	// Count is the number of operations that fail. 0 means one, or, in mode late, all until the fault is cleared.
 	Count int
 	// Mode is refuse (also if empty), timeout, lost-reply, conflict, late, die or die-after.
 	Mode string
@@ -237,7 +239,7 @@ func (s Fail) syntax(x *syntax) Step {
 	return s
 }
 
-// Host is a command that somebody types on a node or in a Pod; one of Node and Pod is set.
+// Host runs a command, such as ip or iptables, on a node or in a Pod. Exactly one of Node and Pod is set.
 type Host struct {
 	Node NodeRef
 	Pod  PodRef
@@ -283,7 +285,7 @@ type HostAddress struct {
 	// Op is add or del.
 	Op string
 	IP netip.Addr
-	// Bits is the prefix length; 0: not given, the whole address.
+	// Bits is the prefix length. 0 means the full length of the address.
 	Bits int
 }
 

@@ -28,7 +28,7 @@ type File struct {
 // Line is one line of a scenario, or a loop of several. At most one of Step and Loop is set;
 // without either it is a comment or a blank line.
 type Line struct {
-	// Number counts lines of the file from 1; 0 if the line was built, not read.
+	// Number is the line number, from 1. It is 0 if a program built the line.
 	Number int
 	// Only and Except are the backends in prefixes [NAME] and [!NAME]. The line runs on backends that are in Only, or
 	// on all if that is empty, and not in Except.
@@ -55,11 +55,11 @@ type Loop struct {
 type Manifest struct {
 	Name string
 	Data []byte
-	// Beside is set if it was read from a file of its own, and is not in the archive.
+	// Beside is set if the manifest was read from a separate file, and not from the archive.
 	Beside bool
 }
 
-// Template is a line of a loop that uses the variable of the loop. It can only be parsed when the variable has a value.
+// Template is a command that contains a loop variable. It stays unparsed until Expand substitutes the variable's value.
 type Template struct{ tokens tokens }
 
 func (t Template) String() string { return t.tokens.String() }
@@ -79,13 +79,14 @@ func (f *File) Backends() []string {
 	return nil
 }
 
-// RunsOn reports whether the file is for a backend, and asks for no datapath that the backend lacks.
+// RunsOn reports whether the file can run on backend: its backends command, if any, must include the backend, and the
+// backend must support the file's datapath.
 func (f *File) RunsOn(backend string) bool {
 	list := f.Backends()
 	return (len(list) == 0 || includes(list, backend)) && HasDatapath(backend, f.Options(backend).Datapath)
 }
 
-// Options returns the options of the file on a backend. Those that it does not set have their defaults.
+// Options returns the cluster options that the file sets for backend, with defaults for all other options.
 func (f *File) Options(backend string) Options {
 	o := DefaultOptions()
 	services := o.ServiceCIDRs
@@ -97,10 +98,10 @@ func (f *File) Options(backend string) Options {
 		}
 	}
 	for _, setting := range append(presets(own), own...) {
-		// It cannot fail: Parse and Check refuse wrong settings.
+		// This cannot fail, because Parse and Check reject invalid settings.
 		_ = o.set(setting)
 	}
-	// A file can give the network of one family only.
+	// If the file sets the Service CIDR of only one IP family, keep the default for the other.
 	for _, c := range services {
 		if !slices.ContainsFunc(o.ServiceCIDRs, func(p netip.Prefix) bool { return p.Addr().Is4() == c.Addr().Is4() }) {
 			o.ServiceCIDRs = append(o.ServiceCIDRs, c)
@@ -109,7 +110,7 @@ func (f *File) Options(backend string) Options {
 	return o
 }
 
-// presets returns the settings that the option defaults stands for, if it is in the list.
+// presets returns the settings that defaults=VERSION implies, or nil if list does not contain that option.
 func presets(list []Setting) (out []Setting) {
 	if i := slices.IndexFunc(list, func(s Setting) bool { return s.Key == "defaults" }); i >= 0 {
 		for _, s := range defaults.Of(list[i].Value) {
@@ -141,8 +142,9 @@ func (f *File) Manifest(name string) ([]byte, bool) {
 	return nil, false
 }
 
-// Format returns the canonical text of the file: with one blank between words, options in the order of the
-// documentation, loops indented by two blanks, and never two empty lines together. Comments stay where they are.
+// Format returns the canonical text of the file. Words are separated by one space, options are in their documented
+// order, and loop bodies are indented by two spaces. Comments stay where they are. A parsed file has no consecutive
+// empty lines.
 func (f *File) Format() []byte {
 	var b bytes.Buffer
 	formatLines(&b, f.Lines, "")
@@ -171,7 +173,7 @@ func formatLines(b *bytes.Buffer, lines []Line, indent string) {
 	}
 }
 
-// head returns the text of the line without indentation; for a loop, that of its first line.
+// head returns the text of the line without indentation. For a loop, it returns only the opening line.
 func (l *Line) head() string {
 	text := prefixes(l.Only, l.Except)
 	switch {
@@ -224,7 +226,8 @@ func joinWords(words ...string) string {
 
 var seedComment = regexp.MustCompile(`^# seed=(\S*)$`)
 
-// Seed returns the seed that a comment "# seed=N" names, as in the files of the fuzzer; false if there is none.
+// Seed returns the seed from the first comment of the form "# seed=N", which the fuzzer writes. ok is false if there is
+// no such comment.
 func (f *File) Seed() (seed uint64, ok bool, err error) {
 	for i := range f.Lines {
 		if m := seedComment.FindStringSubmatch(f.Lines[i].Comment); m != nil {

@@ -7,7 +7,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Files that were written for real nodes mean those of a guest, too.
+// The backend name netns also matches the kernel backend, in prefixes and in the backends command.
 func TestNetnsIncludesKernel(t *testing.T) {
 	for prefix, want := range map[string][]string{
 		"[netns]": {"netns", "kernel"}, "[kernel]": {"kernel"}, "[netns] [!kernel]": {"netns"},

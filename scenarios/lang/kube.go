@@ -10,7 +10,7 @@ import (
 // Apply creates or updates the objects of a file.
 type Apply struct {
 	File string
-	// Expect is how the API server must answer; nil stands for ok.
+	// Expect is the expected response of the API server. If it is nil, the server must accept all objects.
 	Expect *APIResult
 }
 
@@ -83,11 +83,11 @@ type Pod struct {
 	Namespace, Name string
 	Node            NodeRef
 	Labels          []KeyValue
-	// Serve are the ports that it serves; empty stands for 8080/tcp and 8080/udp.
+	// Serve lists the ports that the Pod listens on. The default is 8080/tcp and 8080/udp.
 	Serve []PortProto
 	// NotReady stands for ready=false.
 	NotReady bool
-	// IPs are its addresses; if empty, it gets the next free ones of its node.
+	// IPs are the Pod's addresses. By default, it gets the next free addresses of its node.
 	IPs         []netip.Addr
 	HostNetwork bool
 	// NoAdd stands for add=no: the object is created, but the Pod is not started.
@@ -186,9 +186,9 @@ type CNI struct {
 	Node NodeRef
 	// IfName is the name of the interface; empty stands for eth0.
 	IfName string
-	// Conf names the file with the network configuration; empty: the node's own.
+	// Conf names the file with the network configuration. By default, the node's configuration is used.
 	Conf string
-	// Settings is what that file says. It is no part of the text.
+	// Settings is the content of the file Conf. The runner sets it, and String does not print it.
 	Settings string
 	Expect   *CNIResult
 }
@@ -215,7 +215,7 @@ func (s CNI) syntax(x *syntax) Step {
 	return s
 }
 
-// containerIDs is a list of container ids. An empty one is written as none.
+// containerIDs returns the part for a comma-separated list of container IDs. The empty list is written as none.
 func containerIDs(v *[]string) part {
 	return part{
 		name: "ID,…|none",
@@ -264,11 +264,11 @@ func checkIfName(s string) error {
 	return nil
 }
 
-// Endpoints makes endpoints of a Service without selector.
+// Endpoints creates Count responding endpoints for a Service that has no selector.
 type Endpoints struct {
 	Namespace, Service string
 	Count              int
-	// Nodes are the nodes that the endpoints are on, in turn; empty stands for all nodes.
+	// Nodes lists the nodes over which the endpoints are spread, round-robin. The default is all nodes.
 	Nodes []NodeRef
 }
 

@@ -1,16 +1,13 @@
-// Package lang is the scenario language: what happens to a cluster, and what a packet must then
-// experience, in a form that runs on every backend.
+// Package lang parses and prints the scenario language. A scenario describes what happens to a cluster, and what must
+// then happen to its packets, in a form that runs on every backend.
 //
-// A .scenario file is a txtar archive: commands, one a line, then the Kubernetes manifests that the commands apply.
-// Parse turns it into a tree of lines, each with a typed Step. Format prints the tree as canonical text, which parses
-// to the same tree. Expand unrolls the loops into the Instances that a runner runs in order. Steps are plain structs,
-// so that Go tests and random generators can build scenarios, too.
+// A .scenario file is a txtar archive: one command per line, followed by the Kubernetes manifests that the commands
+// apply. [Parse] turns it into a tree of lines, each with a typed [Step]. [File.Format] prints the tree as canonical
+// text, which parses to the same tree. [File.Expand] unrolls the loops into the Instances that a runner runs in order.
+// Steps are plain structs, so that Go tests and random generators can build scenarios too.
 //
-//	topology.go, kube.go, time.go, traffic.go, faults.go, lifecycle.go, looking.go   the commands
-//	syntax.go    how commands describe themselves  parts.go   the parts of commands
-//	address.go, values.go, expect.go, options.go              the values in them
-//	file.go      the tree and its text          lex.go, parse.go, args.go   text to tree
-//	expand.go    loops to instances             check.go      mistakes that can be found before a run
+// Start reading at syntax.go, which explains how one method per command drives parsing, printing, checking and help.
+// time.go has the simplest examples, and README.md lists the other files.
 package lang
 
 import (
@@ -18,27 +15,28 @@ import (
 	"strings"
 )
 
-// Step is one command. Every Step is a struct value (not a pointer) of this package; its fields are
-// the command's options, typed.
+// Step is one command of a scenario. Every Step is a struct value (not a pointer) of this package, whose fields are the
+// command's arguments and options.
 type Step interface {
 	// String returns the whole command in canonical text.
 	String() string
-	// syntax describes the command: it passes its parts to x, in their order, and returns the step with what x has
-	// read. Reading, writing, checking and documenting the command all follow from this one description, see syntax.
+	// syntax passes the command's arguments and options to x, in order, and returns the step with any values that x has
+	// parsed. Parsing, printing, checking and help all use this method; see the type syntax.
 	syntax(x *syntax) Step
 }
 
-// Command returns the first word of a step.
+// Command returns the name of the command of s, such as "probe".
 func Command(s Step) string {
 	name, _, _ := strings.Cut(s.String(), " ")
 	return name
 }
 
-// maxTotalNodes is how many nodes a scenario may have.
+// maxTotalNodes is the maximum number of nodes in a nodes command.
 const maxTotalNodes = 1_000
 
-// Limits of a scenario file. The k-th external host has 172.18.0.(100+k). MaxNodes is how many nodes have
-// 172.18.0.(10+k), below them; there may be 1,000 in all.
+// Limits of a scenario file. The k-th node has the address 172.18.0.(10+k), and the k-th external host has
+// 172.18.0.(100+k). MaxNodes is the number of nodes whose addresses fit below those of the external hosts. In total, a
+// file may have 1,000 nodes.
 const (
 	MaxSteps     = 100_000 // after loops are unrolled
 	MaxLoopDepth = 2
@@ -50,7 +48,7 @@ const (
 // Backends are the names of the backends a file or a line can be limited to.
 var Backends = []string{"sim", "ovsdummy", "netns", "cluster", "kernel"}
 
-// ParseStep parses the text of one command, as a Go test writes it.
+// ParseStep parses a single command, without a prefix or a comment.
 func ParseStep(text string) (Step, error) {
 	p := &parser{name: "step", lines: []string{text}}
 	if strings.Contains(text, "\n") {

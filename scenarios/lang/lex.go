@@ -91,7 +91,8 @@ type tokens struct {
 	hasRest bool
 }
 
-// lex reads the command that begins at the next word.
+// lex splits the rest of l's line into the tokens of one command. It stops at a comment. For commands such as host, it
+// keeps the trailing text verbatim.
 func lex(l *lexer) (tokens, error) {
 	var t tokens
 	for {

@@ -9,10 +9,10 @@ import (
 // NodeJoin adds a node to a running cluster.
 type NodeJoin struct {
 	Name string
-	// IPs and PodCIDRs are its addresses and Pod networks. What is missing is the next of the address plan.
+	// IPs and PodCIDRs are the node's addresses and Pod CIDRs. Missing values are the next ones in the address plan.
 	IPs      []netip.Addr
 	PodCIDRs []netip.Prefix
-	// Labels are those with which its Node is created.
+	// Labels are the initial labels of the Node object.
 	Labels []KeyValue
 }
 
@@ -45,7 +45,7 @@ func (s NodeDrain) syntax(x *syntax) Step {
 	return s
 }
 
-// NodeShutdown shuts a node down in order.
+// NodeShutdown shuts a node down gracefully.
 type NodeShutdown struct{ Node NodeRef }
 
 func (s NodeShutdown) String() string { return text(s) }
@@ -56,7 +56,7 @@ func (s NodeShutdown) syntax(x *syntax) Step {
 	return s
 }
 
-// NodeRemove takes a machine away for good.
+// NodeRemove permanently removes a node's machine from the cluster.
 type NodeRemove struct {
 	Node NodeRef
 	// DeleteAfter is how long its Node and Pods stay in the API.
@@ -75,7 +75,7 @@ func (s NodeRemove) syntax(x *syntax) Step {
 // NodeChange changes the uplink of a running node.
 type NodeChange struct {
 	Node NodeRef
-	// IPs replace its transport addresses of their families.
+	// IPs replace the node's transport addresses of the same IP families.
 	IPs []netip.Addr
 	// MTU is in bytes; 0 keeps it.
 	MTU int
@@ -122,10 +122,10 @@ func (s NamespaceTerminate) syntax(x *syntax) Step {
 	return s
 }
 
-// ConntrackFill has other software use entries of a node's conntrack table.
+// ConntrackFill fills a node's conntrack table with idle connections of other software.
 type ConntrackFill struct {
 	Node NodeRef
-	// Count replaces that of an earlier step.
+	// Count is the number of entries. It replaces the count of any earlier conntrack-fill on the node.
 	Count int
 }
 

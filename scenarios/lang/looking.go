@@ -9,11 +9,11 @@ import (
 	"towtank/internal/ground/resources"
 )
 
-// ExpectOwner asks which node holds an address.
+// ExpectOwner checks which node has the address IP.
 type ExpectOwner struct {
 	IP netip.Addr
-	// Of are the nodes that may hold the address: exactly one of them must, and nobody else. NoNode and AnyNode are
-	// allowed, too.
+	// Of lists the acceptable nodes. Exactly one node must have the address, and it must be in the list. NoNode accepts
+	// that no node has the address, and AnyNode accepts any single node.
 	Of []NodeRef
 }
 
@@ -30,7 +30,7 @@ func (s ExpectOwner) syntax(x *syntax) Step {
 	return s
 }
 
-// FieldMatch is PATH=A|B or PATH!=A|B.
+// FieldMatch is an expectation about one field of an object or record: PATH=A|B, or PATH!=A|B if Not is set.
 type FieldMatch struct {
 	Path string
 	Not  bool
@@ -43,7 +43,8 @@ type ExpectStatus struct {
 	// Object names the object; the name * stands for all objects of the kind.
 	Object ObjectRef
 	Fields []FieldMatch
-	// Count is how many objects must match; nil: all that Object names.
+	// Count is how many objects must match. If it is nil, all selected objects must match, and there must be at least
+	// one.
 	Count *int
 }
 
@@ -58,7 +59,7 @@ func (s ExpectStatus) syntax(x *syntax) Step {
 	return s
 }
 
-// fieldMatches are options PATH=VALUE with any path that is no other option's name.
+// fieldMatches returns a part that parses every otherwise unknown option as PATH=VALUE or PATH!=VALUE.
 func fieldMatches(v *[]FieldMatch) part {
 	return part{
 		value: "PATH=VALUE…", ops: "= !=",
@@ -94,7 +95,7 @@ func (s ExpectEvent) syntax(x *syntax) Step {
 	return s
 }
 
-// Mark has later expect-writes count from here.
+// Mark sets the point from which later expect-writes steps count writes.
 type Mark struct{}
 
 func (s Mark) String() string { return text(s) }
@@ -132,9 +133,10 @@ func unitText(u ObjectRef) string { return u.Kind + "/" + u.String() }
 type ExpectWrites struct {
 	// Node may also be AllNodes.
 	Node NodeRef
-	// Unit, if set, has only the effects of this unit counted.
+	// Unit, if set, limits the count to the writes for this Kubernetes object.
 	Unit ObjectRef
-	// Switch, Host, API and PacketIn are how many effects of each sort there may be; nil: any number.
+	// Switch, Host, API and PacketIn are the expected counts of writes to OVS, the host and the API, and of packet-ins.
+	// A nil Bound accepts any count.
 	Switch, Host, API, PacketIn *Bound
 }
 
@@ -150,7 +152,7 @@ func (s ExpectWrites) syntax(x *syntax) Step {
 	return s
 }
 
-// ExpectClean checks that nothing of the agent is left on a node.
+// ExpectClean checks that a node has its agent's desired state, and no leftovers.
 type ExpectClean struct {
 	// Node may also be AllNodes.
 	Node NodeRef
@@ -164,7 +166,7 @@ func (s ExpectClean) syntax(x *syntax) Step {
 	return s
 }
 
-// ExpectObjects checks how many objects a unit has on a node.
+// ExpectObjects checks how many flows, routes and rules a node has for the Kubernetes object Unit.
 type ExpectObjects struct {
 	Node  NodeRef
 	Unit  ObjectRef
@@ -180,7 +182,7 @@ func (s ExpectObjects) syntax(x *syntax) Step {
 	return s
 }
 
-// ExpectDump checks that the dump of a node has a text, or lacks it.
+// ExpectDump checks whether the dump of a node contains Text.
 type ExpectDump struct {
 	Node NodeRef
 	// Where is host or switch.
@@ -199,7 +201,7 @@ func (s ExpectDump) syntax(x *syntax) Step {
 	return s
 }
 
-// Trace shows the way of a packet.
+// Trace prints the path of a packet.
 type Trace struct {
 	From Address
 	To   Target
@@ -215,7 +217,7 @@ func (s Trace) syntax(x *syntax) Step {
 	return s
 }
 
-// Dump shows what is on a node.
+// Dump prints the state of a node.
 type Dump struct {
 	Node NodeRef
 	// What is switch, host or store; empty: all.
@@ -231,13 +233,14 @@ func (s Dump) syntax(x *syntax) Step {
 	return s
 }
 
-// Get shows objects of the API.
+// Get prints API objects, like kubectl get.
 type Get struct {
-	// Object has no name for all objects of the kind. The name of a Service may be an address of it:
-	// ADDRESS:PORT/PROTOCOL.
+	// Object selects the objects; an empty name selects all objects of the kind. With On, a Service can also be given
+	// as ADDRESS:PORT/PROTOCOL.
 	Object ObjectRef
 	YAML   bool
-	// On has the agent of a node say where a Service leads from there, and From for whom; none: for a Pod of the node.
+	// On, if set, prints that node's endpoints and flows for the Service. From is the client to show them for; the
+	// default is a Pod on that node.
 	On   NodeRef
 	From Address
 }
@@ -258,7 +261,7 @@ func (s Get) syntax(x *syntax) Step {
 	return s
 }
 
-// serviceAddress takes ADDRESS:PORT/PROTOCOL for the name of a Service, too.
+// serviceAddress extends the part name to also accept ADDRESS:PORT/PROTOCOL if v is a Service.
 func serviceAddress(name part, v *ObjectRef) part {
 	read := name.read
 	name.read = func(key, w string) error {
@@ -272,7 +275,7 @@ func serviceAddress(name part, v *ObjectRef) part {
 	return name
 }
 
-// Keep keeps everything at the end of the file, where otherwise all is deleted.
+// Keep disables the cleanup at the end of the file, which otherwise deletes all objects.
 type Keep struct{}
 
 func (s Keep) String() string { return text(s) }

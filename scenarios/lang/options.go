@@ -20,7 +20,7 @@ type Options struct {
 	IP string
 	// Traffic is encap, noEncap or hybrid; Tunnel is geneve or vxlan.
 	Traffic, Tunnel string
-	// ProxyAll serves node ports and external addresses, ProxyLoadBalancerIPs load-balancer addresses.
+	// ProxyAll makes agents serve NodePorts and external IPs. ProxyLoadBalancerIPs does the same for load balancer IPs.
 	ProxyAll, ProxyLoadBalancerIPs bool
 	// MaxEgressIPsPerNode is 0 to 8191.
 	MaxEgressIPsPerNode int
@@ -38,13 +38,13 @@ type Options struct {
 	NodePortAddresses []netip.Prefix
 	// ExceptCIDRs are destinations that Pods reach with their node's address, whatever their Egress.
 	ExceptCIDRs []netip.Prefix
-	// OnLink are networks whose addresses all machines look for on the nodes' link, besides its own subnet.
+	// OnLink lists networks, in addition to the node subnet, that all machines treat as directly connected.
 	OnLink []netip.Prefix
 	// PodCIDRSize is the length of the nodes' IPv4 Pod networks, 24 to 30.
 	PodCIDRSize int
-	// NICs is how many network cards a node has: 1, or 2 of which nobody uses eth1.
+	// NICs is the number of network cards per node, 1 or 2. The second card, eth1, is unused.
 	NICs int
-	// Functions is how many virtual functions (SR-IOV) another card of each node has.
+	// Functions is the number of SR-IOV virtual functions on an additional card of each node.
 	Functions int
 	// ServiceCIDRs has one network of each family.
 	ServiceCIDRs []netip.Prefix
@@ -58,25 +58,27 @@ type Options struct {
 	FlowLog string
 	// Encryption is preferred or required; empty stands for off. It needs the kernel's datapath.
 	Encryption string
-	// ClusterCIDRs is that setting. If it is empty, nodes with required encryption get the network of the Pod CIDRs.
+	// ClusterCIDRs is the agents' clusterCIDRs setting. If it is empty, nodes that require encryption use the network
+	// that contains the Pod CIDRs.
 	ClusterCIDRs []netip.Prefix
-	// Resolvers are trusted for rules with domain names, as NS/NAME or address; empty stands for kube-system/kube-dns.
+	// Resolvers lists the DNS servers, as NS/NAME or address, that are trusted for rules with domain names. The default
+	// is kube-system/kube-dns.
 	Resolvers []string
-	// MinDomainTTL is how long their answers count at least; 0 stands for a minute.
+	// MinDomainTTL is the minimum time for which a DNS answer stays valid for those rules. 0 means one minute.
 	MinDomainTTL time.Duration
-	// ResolveNames has agents look up the exact names of rules themselves.
+	// ResolveNames makes agents resolve the exact domain names in rules themselves.
 	ResolveNames bool
-	// MemberTimeout is how long an agent may be away before its node is taken for dead, MemberRejoin how often dead
-	// ones are tried again, and AuditEvery how often agents compare the whole node with what they want.
+	// MemberTimeout is how long an agent may be unreachable before its node is treated as dead. MemberRejoin is how
+	// often agents retry dead peers. AuditEvery is how often agents compare the whole node with the desired state.
 	MemberTimeout, MemberRejoin, AuditEvery time.Duration
-	// OpenVSwitch is the oldest version that the file runs on, such as 3.3; empty stands for all. The simulator has
-	// what the newest have.
+	// OpenVSwitch is the oldest OVS version that the file runs on, such as 3.3, or "" for any. The simulator has the
+	// features of the newest version.
 	OpenVSwitch string
-	// Dirty: other software has left routes, rules, devices and a firewall on every node.
+	// Dirty starts every node with routes, rules, devices and a firewall that other software has left.
 	Dirty bool
-	// Datapath is kernel or userspace; empty stands for that of the backend. The simulator has both.
+	// Datapath is kernel or userspace, or "" for the backend's default. The simulator supports both.
 	Datapath string
-	// Thresholds lower the sizes at which agents change their method.
+	// Thresholds lowers the sizes at which agents switch to another strategy, so that small scenarios can reach them.
 	Thresholds config.Thresholds
 }
 
@@ -97,7 +99,7 @@ func (o Options) IPv4() bool { return o.IP != "v6" }
 // IPv6 reports whether the cluster has IPv6.
 func (o Options) IPv6() bool { return o.IP != "v4" }
 
-// parts describe the options, in the order of the documentation.
+// parts returns a part for each option, bound to the fields of o, in the order of the documentation.
 func (o *Options) parts() []part {
 	networks := func(name, value string, v *[]netip.Prefix) part {
 		return listField(name, value, ",", v, func(w string) ([]netip.Prefix, error) { return splitList(w, parsePrefix) })
@@ -173,7 +175,7 @@ func parseVersion(w string) (string, error) {
 	return w, nil
 }
 
-// servicesOrIPs is a list of the names of Services, and of addresses.
+// servicesOrIPs returns the part for a comma-separated list of Services (NS/NAME) and IP addresses.
 func servicesOrIPs(name, value string, v *[]string) part {
 	return part{
 		name: name, value: value, ops: "=",

@@ -19,8 +19,8 @@ import (
 // error, if any, is of type Errors.
 func Parse(name string, data []byte) (*File, error) { return ParseBeside(name, data, nil) }
 
-// ParseBeside is Parse for a scenario that may also apply manifests that are not in its archive. read returns them by
-// their names.
+// ParseBeside is like Parse, but also allows manifests that are not in the scenario's archive. It calls read with the
+// name of each such manifest.
 func ParseBeside(name string, data []byte, read func(name string) ([]byte, error)) (*File, error) {
 	a := txtar.Parse(bytes.ReplaceAll(bytes.TrimPrefix(data, []byte("\ufeff")), []byte("\r\n"), []byte("\n")))
 	if i := bytes.IndexByte(a.Comment, 0); i >= 0 {
@@ -49,8 +49,7 @@ func ParseBeside(name string, data []byte, read func(name string) ([]byte, error
 	return f, nil
 }
 
-// FilesIn returns a function for ParseBeside. It reads files by their names, which are absolute or relative to a
-// directory.
+// FilesIn returns a read function for ParseBeside that reads from disk, and resolves relative names against dir.
 func FilesIn(dir string) func(name string) ([]byte, error) {
 	return func(name string) ([]byte, error) {
 		path := filepath.FromSlash(name)
@@ -66,18 +65,18 @@ type parser struct {
 	lines          []string
 	next           int // index of the next line
 	errors         errorList
-	listedCommands bool     // an error has listed all commands: once is enough
-	aborted        bool     // the rest of the file cannot be read
+	listedCommands bool     // an error has already listed all commands
+	aborted        bool     // the rest of the file was skipped after an error
 	nodes          []string // the nodes of the file so far, for hints
-	lineOverride   int      // the number of the line that lines are parts of; 0: they are the file's own
+	lineOverride   int      // line number to report while a one-line loop is parsed; otherwise 0
 }
 
 func (p *parser) failf(number int, format string, v ...any) {
 	p.errors.add(p.name, number, format, v...)
 }
 
-// block reads lines up to the end of the file or, in a loop, up to its closing brace. opened is the line of the loop,
-// vars are the variables of all loops around the lines.
+// block parses lines up to the closing brace of loop, or to the end of the file if loop is nil. opened is the line
+// number of the loop's for, and vars are the variables of all enclosing loops.
 func (p *parser) block(loop *Loop, opened int, vars ...string) []Line {
 	var out []Line
 	for p.next < len(p.lines) {
@@ -182,7 +181,7 @@ func (p *parser) parseLine(number int, text string, vars []string) Line {
 			p.nodes = append(p.nodes, n.Names...)
 		}
 		if a.command == nil && !p.listedCommands {
-			p.listedCommands = true // once in a file is enough
+			p.listedCommands = true
 			a.errs[0] += " allowed: " + strings.Join(commandNames(), ", ")
 		}
 		for _, e := range a.errs {
@@ -221,7 +220,7 @@ func (p *parser) prefixes(line *Line, lx *lexer) {
 
 const forUsage = "for VAR in A..B | W,W,… {"
 
-// oneLineLoop is a loop on one line, with one command in it: its head, the command, and a comment.
+// oneLineLoop matches a loop with one command on a single line. It captures the head, the command and any comment.
 var oneLineLoop = regexp.MustCompile(`^((?:\[[^]]*\]\s*)*for\s+\S+\s+in\s+\S+\s+\{)\s+([^#\s].*?)\s+\}(\s*#.*)?$`)
 
 var (
@@ -262,8 +261,8 @@ func (p *parser) loop(number int, words []string, vars []string) *Loop {
 	return l
 }
 
-// Check finds all mistakes that can be found without running the scenario. Parse does so by itself; it is for a File
-// that was built by a program. The error, if any, is of type Errors.
+// Check finds all mistakes that can be found without running the scenario. Call it for a File that a program has built;
+// Parse already does these checks. The error, if any, is of type Errors.
 func (f *File) Check() error { return f.check(nil) }
 
 func (f *File) check(beside func(string) ([]byte, error)) error {
@@ -272,7 +271,8 @@ func (f *File) check(beside func(string) ([]byte, error)) error {
 	return c.errors.err()
 }
 
-// iterationSuffix says for errors in which round of its loops a step is, "" outside loops.
+// iterationSuffix returns a suffix for errors with the loop variables' values, such as " (with i=3)", or "" outside
+// loops.
 func (in *Instance) iterationSuffix() string {
 	if len(in.Iter) == 0 {
 		return ""

@@ -10,24 +10,25 @@ import (
 	"towtank/internal/ground/spelling"
 )
 
-// part describes an argument or an option of a command: a field of its step, and how it is written, read and checked.
-// The functions below make the usual ones.
+// part describes one argument or option of a command: how the corresponding field of the step is parsed, printed and
+// checked. The functions in this file create parts for the common types. Each takes a pointer to the field.
 type part struct {
-	// name is the KEY of an option, or what usage and errors call an argument.
+	// name is the KEY of an option, or the name of an argument in usage and errors.
 	name string
-	// value is what usage shows for the value of an option.
+	// value is the placeholder for an option's value in the usage text.
 	value string
 	// ops are the operators that can stand before the value of an option, separated by blanks; "" for an option without
 	// a value.
 	ops string
-	// required is set for an option that cannot be left out. or is set if usage shows the option as an alternative to the
-	// one before it: [ok|drop].
+	// required is set if the option cannot be omitted. alternative is set if the usage text shows the option as an
+	// alternative to the previous one, as in [ok|drop].
 	required, alternative bool
-	// joinable is set for an option without a value that can be joined with others of its kind by |: read gets them all.
+	// joinable is set for an option without a value that can be joined with others by |, as in drop|reject. read then
+	// receives the whole word.
 	joinable bool
 	// read sets the field from a word. op is the operator before it, "" if there is none.
 	read func(op, word string) error
-	// text returns the field as a word that read understands. given reports whether the field is set.
+	// text formats the field as a word that read accepts. isSet reports whether the field has a value.
 	text  func() string
 	isSet func() bool
 	// op returns the operator to write; nil for options that have only =.
@@ -35,30 +36,32 @@ type part struct {
 	// check checks the names in the field, and declare adds a new name for later steps. Both are nil for fields without
 	// names.
 	check, declare func(v *nameVisitor)
-	// usageText replaces what usage would show for the part. If silent is set, it shows nothing.
+	// usageText, if set, replaces the generated usage text of the part. hidden omits the option from the usage text.
 	usageText string
 	hidden    bool
-	// omitNameInErrors is set if errors need not name the part, because it is clear from what they say is allowed.
+	// omitNameInErrors is set if the part's errors are clear without its name as a prefix.
 	omitNameInErrors bool
-	// readUnknown reads an option that no other part describes, such as a label. Only one part of a command can have it.
+	// readUnknown parses an option that no other part describes, such as a label. At most one part of a command can set
+	// it.
 	readUnknown func(options []part, key, op, value string) error
-	// write writes the part, if text is not enough for that. options are all options of the command.
+	// write, if set, prints the part instead of text. options lists all options of the command.
 	write func(p *printer, options []part)
 }
 
-// required makes an option one that cannot be left out.
+// required returns p as an option that cannot be omitted.
 func required(p part) part {
 	p.required = true
 	return p
 }
 
-// withCheck adds a check of names.
+// withCheck returns p with check as the function that validates its names.
 func (p part) withCheck(check func(v *nameVisitor)) part {
 	p.check = check
 	return p
 }
 
-// field is a field of any type. Its zero value stands for a part that is not given.
+// field returns a part for *v that is parsed with read and printed with text. The zero value means that the part is not
+// set.
 func field[T comparable](name, value string, v *T, read func(string) (T, error), text func(T) string) part {
 	return part{
 		name: name, value: value, ops: "=",
@@ -68,7 +71,8 @@ func field[T comparable](name, value string, v *T, read func(string) (T, error),
 	}
 }
 
-// listField is a list. An empty one stands for a part that is not given.
+// listField returns a part for the list *v, which is parsed with read and printed with separator between its elements.
+// An empty list means that the part is not set.
 func listField[T fmt.Stringer](name, value, separator string, v *[]T, read func(string) ([]T, error)) part {
 	return part{
 		name: name, value: value, ops: "=",
@@ -80,12 +84,12 @@ func listField[T fmt.Stringer](name, value, separator string, v *[]T, read func(
 
 func identity(s string) string { return s }
 
-// word is any word that check accepts.
+// word returns a part for a string that check validates.
 func word(name, value string, v *string, check func(string) error) part {
 	return field(name, value, v, func(w string) (string, error) { return w, check(w) }, identity)
 }
 
-// literal is a fixed word, such as ->.
+// literal returns a part for the fixed word w, such as ->.
 func literal(w string) part {
 	return part{
 		name: w, omitNameInErrors: true,
@@ -99,7 +103,7 @@ func literal(w string) part {
 	}
 }
 
-// flag is an option without a value, such as yaml.
+// flag returns a part for an option without a value, such as yaml.
 func flag(name string, v *bool) part {
 	return part{
 		name:  name,
@@ -109,7 +113,7 @@ func flag(name string, v *bool) part {
 	}
 }
 
-// choice is one of several words. An argument needs no name.
+// choice returns a part that accepts one of words. For a positional argument, name can be empty.
 func choice(name string, v *string, words ...string) part {
 	p := field(name, strings.Join(words, "|"), v, func(w string) (string, error) { return oneOf(w, words...) }, identity)
 	if name == "" {
@@ -119,8 +123,8 @@ func choice(name string, v *string, words ...string) part {
 	return p
 }
 
-// boolChoice is a bool that is written as one of two words. The first word stands for the value first, the second for its
-// opposite.
+// boolChoice returns a part for a bool that is written as one of words. words[0] sets *v to first, and words[1], if
+// present, sets it to !first.
 func boolChoice(name string, v *bool, first bool, words ...string) part {
 	p := field(name, strings.Join(words, "|"), v, func(w string) (bool, error) {
 		w, err := oneOf(w, words...)
@@ -133,13 +137,13 @@ func boolChoice(name string, v *bool, first bool, words ...string) part {
 	return p
 }
 
-// number is a decimal number from low to high.
+// number returns a part for a decimal number from low to high.
 func number(name string, v *int, low, high int) part {
 	return field(name, "N", v, func(w string) (int, error) { return parseInt(w, low, high) },
 		func(n int) string { return fmt.Sprint(n) })
 }
 
-// count is a number that can also be 0: if it is not given, it is nil.
+// count returns a part for an optional number, where 0 is a valid value. *v stays nil if the option is omitted.
 func count(name string, v **int) part {
 	return part{
 		name: name, value: "N", ops: "=",
@@ -153,7 +157,7 @@ func count(name string, v **int) part {
 	}
 }
 
-// bound is KEY=N or KEY<=N.
+// bound returns a part for KEY=N or KEY<=N.
 func bound(name string, v **Bound) part {
 	return part{
 		name: name, value: "N|<=N", ops: "= <=",
@@ -169,7 +173,8 @@ func bound(name string, v **Bound) part {
 	}
 }
 
-// matching is KEY=A|B or KEY!=A|B. check checks each of the values.
+// matching returns a part for KEY=A|B or KEY!=A|B. read parses each value, and check, if not nil, validates the names
+// in it.
 func matching[T fmt.Stringer](name, value string, v **Match[T], read func(string) (T, error),
 	check func(*nameVisitor, T)) part {
 	return part{
@@ -195,7 +200,7 @@ func equalOrNot(not bool) string {
 	return "="
 }
 
-// duration is a duration of at least low.
+// duration returns a part for a duration of at least low.
 func duration(name, value string, v *time.Duration, low time.Duration) part {
 	return field(name, value, v, func(w string) (time.Duration, error) { return parseDuration(w, low) }, formatDuration)
 }
@@ -204,7 +209,7 @@ func ipAddress(name string, v *netip.Addr) part {
 	return field(name, "A", v, parseIP, netip.Addr.String)
 }
 
-// ips is one address, or one of each family.
+// ips returns a part for one IP address, or one of each family.
 func ips(name string, v *[]netip.Addr) part { return listField(name, "A[,B]", ",", v, parseIPs) }
 
 func network(name string, v *netip.Prefix) part {
@@ -215,7 +220,7 @@ func servedPorts(name string, v *[]PortProto) part {
 	return listField(name, "8080/tcp,8080/udp", ",", v, parseServe)
 }
 
-// node is a node, or one of the extra words, such as *.
+// node returns a part for a node's name, owner/IP, or one of the keywords in extra, such as *.
 func node(name string, v *NodeRef, extra ...string) part {
 	p := field(name, "N", v, func(w string) (NodeRef, error) { return parseNode(w, extra...) }, NodeRef.String)
 	if len(extra) > 0 {
@@ -224,15 +229,15 @@ func node(name string, v *NodeRef, extra ...string) part {
 	return p.withCheck(func(c *nameVisitor) { c.node(*v) })
 }
 
-// agentSelector is whose agent is meant: that of a node, the controller, or those of all nodes.
+// agentSelector returns a part that selects the agent of one node, the controller, or the agents of all nodes.
 func agentSelector(v *NodeRef) part { return node("N", v, Controller, AllNodes) }
 
-// machine is a node or an external host.
+// machine returns a part for a node or an external host.
 func machine(name string, v *NodeRef) part {
 	return node(name, v).withCheck(func(c *nameVisitor) { c.machine(*v) })
 }
 
-// nodes is a list of nodes. It can also have the extra words.
+// nodes returns a part for a list of nodes, which may include the keywords in extra.
 func nodes(name, value, separator string, v *[]NodeRef, extra ...string) part {
 	return listField(name, value, separator, v, func(w string) (out []NodeRef, err error) {
 		for one := range strings.SplitSeq(w, separator) {
@@ -250,15 +255,15 @@ func nodes(name, value, separator string, v *[]NodeRef, extra ...string) part {
 	})
 }
 
-// hostName is the name of a node, an external host or a network that need not exist yet.
+// hostName returns a part for the name of a node, an external host or a network that need not exist yet.
 func hostName(name, value string, v *string) part { return word(name, value, v, checkHostName) }
 
-// pod is a Pod, by its name or as backend/NAME.
+// pod returns a part for a Pod, written as NS/NAME or backend/NAME.
 func pod(v *PodRef) part {
 	return field("NS/NAME", "", v, parsePod, PodRef.String).withCheck(func(c *nameVisitor) { c.pod(*v) })
 }
 
-// namespaced is the name of an object with its namespace, NS/NAME.
+// namespaced returns a part that parses NS/NAME into *ns and *objName.
 func namespaced(name string, ns, objName *string) part {
 	return part{
 		name: name,
@@ -267,7 +272,8 @@ func namespaced(name string, ns, objName *string) part {
 	}
 }
 
-// object is a Kubernetes object, by its kind and name. extra are words that can stand in place of the name.
+// object returns the parts for the kind and the name of a Kubernetes object. extra lists keywords that can replace the
+// name.
 func object(v *ObjectRef, extra ...string) []part {
 	return []part{objectKind(v), objectName(v, extra...)}
 }
@@ -281,7 +287,7 @@ func objectName(v *ObjectRef, extra ...string) part {
 		name: "NAME", usageText: strings.Join(append([]string{"NS/NAME|NAME"}, extra...), "|"),
 		read: func(_, w string) (err error) {
 			if v.Kind == "" || slices.Contains(extra, w) {
-				v.Name = w // without a kind: that was reported
+				v.Name = w // if the kind is missing, that error is already recorded
 				return nil
 			}
 			*v, err = parseObject(v.Kind, w)
@@ -297,15 +303,15 @@ func objectName(v *ObjectRef, extra ...string) part {
 	}
 }
 
-// unit is a unit of an agent, as expect-writes and expect-objects name it.
+// unit returns the part for the option unit=KIND/NAME of expect-writes and expect-objects.
 func unit(v *ObjectRef) part { return field("unit", "KIND/NAME", v, parseUnit, unitText) }
 
-// address is an address expression.
+// address returns a part for an address expression, such as svc/default/web.
 func address(name string, v *Address) part {
 	return field(name, "A", v, ParseAddress, Address.String).withCheck(func(c *nameVisitor) { c.address(*v) })
 }
 
-// file is a file that the scenario applies.
+// file returns a part for the name of a manifest, which must exist.
 func file(v *string) part {
 	return word("FILE", "", v, notEmpty).withCheck(func(c *nameVisitor) { c.file(*v) })
 }
@@ -317,7 +323,8 @@ func notEmpty(w string) error {
 	return nil
 }
 
-// labels are options KEY=VALUE with any key that no other option has.
+// labels returns a part that parses every otherwise unknown option KEY=VALUE as a label. A key that resembles the name
+// of an option needs the prefix label:.
 func labels(v *[]KeyValue) part {
 	return part{
 		value: "KEY=VALUE…", ops: "=",
@@ -347,18 +354,18 @@ func labels(v *[]KeyValue) part {
 	}
 }
 
-// looksMisspelled reports whether a key is so close to the name of an option that it is probably misspelled, and not a label.
+// looksMisspelled reports whether key is so close to the name option that it is probably a typo, and not a label.
 func looksMisspelled(key, option string) bool {
 	return len(option) >= 4 && spelling.Distance(strings.ToLower(key), strings.ToLower(option)) <= 1
 }
 
-// settings are options that are kept as a list of KEY=VALUE, in the order in which they are written. known describes
-// each of them. shown, if not "", is what usage shows for all of them together.
+// settings returns parts that validate the options in known, and store them in *list in the order in which they are
+// written. If shown is not empty, the usage text shows it instead of the individual options.
 func settings(shown string, list *[]KeyValue, known []part) []part {
 	canonical := func(kv KeyValue) string {
 		i := slices.IndexFunc(known, func(p part) bool { return p.name == kv.Key })
 		if i < 0 || known[i].read("=", kv.Value) != nil {
-			return kv.Value // it is wrong: the checks report that
+			return kv.Value // invalid, which the checks report
 		}
 		return known[i].text()
 	}
@@ -369,7 +376,7 @@ func settings(shown string, list *[]KeyValue, known []part) []part {
 			*list = append(*list, KeyValue{p.name, canonical(KeyValue{p.name, value})})
 			return p.read("=", value)
 		}
-		parts[i].write = func(*printer, []part) {} // the first writes all
+		parts[i].write = func(*printer, []part) {} // parts[0] prints the whole list
 	}
 	parts[0].usageText = shown
 	parts[0].hidden = false
@@ -381,8 +388,8 @@ func settings(shown string, list *[]KeyValue, known []part) []part {
 	return parts
 }
 
-// argList is for a list of arguments, at least one, with separator between them. one returns the part that describes a
-// single element.
+// argList declares one or more positional arguments, with the word separator between them unless that is empty. element
+// returns the part for a single argument. Duplicates are an error.
 func argList[T any](x *syntax, list *[]T, separator string, element func(*T) part) {
 	if x.about != nil {
 		p := element(new(T))

@@ -80,7 +80,7 @@ func checkMAC(s string) error {
 	return nil
 }
 
-// inRange accepts numbers from low to high, decimal or with 0x, as OVS does.
+// inRange returns a check for numbers from low to high. Like OVS, it accepts decimal numbers and the prefix 0x.
 func inRange(low, high uint64) func(string) error {
 	return func(s string) error {
 		n, err := strconv.ParseUint(s, 0, 32)
@@ -107,8 +107,8 @@ var (
 	tcpFlagSet  = regexp.MustCompile(`\+([a-z]+)`)
 )
 
-// parseTCPFlags reads syn|ack, and the form that Open vSwitch matches and prints: +syn+ack-rst. It returns the flags
-// that are set, joined by |.
+// parseTCPFlags parses TCP flags, written as syn|ack or in the OVS form +syn+ack-rst. It returns the flags that are
+// set, joined by |.
 func parseTCPFlags(s string) (string, error) {
 	if tcpFlagsOVS.MatchString(s) && strings.Contains(s, "+") {
 		var set []string
@@ -129,8 +129,7 @@ func checkTCPFlags(s string) error {
 	return err
 }
 
-// layers says which packets have a field, by the beginning of its name: the Ethernet type and the IP protocol, 0 for
-// any.
+// layers maps prefixes of field names to the Ethernet type and IP protocol that the field implies. 0 means any.
 var layers = []struct {
 	prefix string
 	eth    uint64
@@ -149,7 +148,7 @@ var layers = []struct {
 	{"tp_", 0, 0},
 }
 
-// contradiction returns which two fields cannot be in the same packet, "" if all can.
+// contradiction returns an error message if two of fields cannot be in the same packet, or "" if all are compatible.
 func contradiction(fields []KeyValue) string {
 	var eth, proto uint64
 	var ethBy, protoBy string

@@ -1,6 +1,6 @@
 package lang
 
-// Observe has a node record allowed connections for a minute, as towtank observe does.
+// Observe makes a node record allowed connections for a minute, as towtank observe does.
 type Observe struct {
 	// Node may also be AllNodes.
 	Node NodeRef
@@ -14,11 +14,11 @@ func (s Observe) syntax(x *syntax) Step {
 	return s
 }
 
-// ExpectRecords checks the records of connections that agents have.
+// ExpectRecords checks the connection records that agents have collected.
 type ExpectRecords struct {
 	// Node may also be AllNodes, whose records are then added up.
 	Node NodeRef
-	// Fields are paths in the JSON of a record.
+	// Fields match paths in the JSON form of a record.
 	Fields []FieldMatch
 	// Count is how many records must match. If it is nil, at least one must.
 	Count *int

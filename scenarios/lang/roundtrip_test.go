@@ -128,7 +128,7 @@ func TestStepsRoundTrip(t *testing.T) {
 
 var cmpAddr = cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})
 
-// What may be written in several ways is printed in one.
+// Equivalent spellings of a command are printed in the same canonical form.
 func TestCanonical(t *testing.T) {
 	for written, want := range map[string]string{
 		`probe   default/a  ->  "ext"   expect`:                 "",
@@ -240,7 +240,7 @@ settle
 	}
 }
 
-// Backends can have options of their own, and the network of Services can be given for one family.
+// Options can differ between backends, and the Service CIDR can be set for a single IP family.
 func TestOptions(t *testing.T) {
 	f, err := Parse("f", []byte("[sim] option auditEvery=10s\noption ip=dual serviceCIDR=10.200.0.0/16\nnodes n1\n"))
 	if err != nil {
@@ -352,7 +352,7 @@ func TestUsage(t *testing.T) {
 	}
 }
 
-// Parse never panics, and the text of what it accepts parses to the same.
+// Parse never panics, and any file that it accepts parses to the same tree after formatting.
 func FuzzParse(f *testing.F) {
 	f.Add([]byte(wholeFile))
 	f.Add([]byte(strings.Join(canonicalSteps, "\n")))

@@ -7,11 +7,11 @@ import (
 	"towtank/internal/ground/reader"
 )
 
-// maxBytes limits the text that a scenario stands for when its loops are unrolled: once for its commands, and once for
-// the objects that they apply.
+// maxBytes limits the size of a scenario after its loops are unrolled. It applies separately to the text of the
+// commands, and to the objects that they apply.
 const maxBytes = 256 << 20
 
-// endpointBytes is about what one endpoint takes in an EndpointSlice.
+// endpointBytes is the approximate size of one endpoint in an EndpointSlice.
 const endpointBytes = 100
 
 // longestValue returns the length of the longest value of a loop's variable.
@@ -22,8 +22,8 @@ func (l *Loop) longestValue() (n int) {
 	return n
 }
 
-// commandBytes returns at least the size of the lines' loops when they are unrolled. It reports too much before the
-// text is made. Longest is the length of the longest value that a variable can have.
+// commandBytes returns an upper bound on the text size of the loops in lines, without unrolling them. It records an
+// error and returns 0 above maxBytes. longest is the length of the longest value of any enclosing loop's variable.
 func (e *expander) commandBytes(lines []Line, longest int, inLoop bool) (n int64) {
 	for i := range lines {
 		l := &lines[i]
@@ -42,10 +42,12 @@ func (e *expander) commandBytes(lines []Line, longest int, inLoop bool) (n int64
 	return n
 }
 
-// fileSize is what decides the size of a file that is applied.
+// fileSize caches the measures of a manifest: its length, its number of $ signs, and the bytes that its YAML aliases
+// add.
 type fileSize struct{ bytes, variables, aliased int64 }
 
-// appliesTooMuch reports the step with which the scenario applies more than maxBytes.
+// appliesTooMuch reports whether the steps apply more than maxBytes of objects in total. If so, it records an error for
+// the step that exceeds the limit.
 func (c *checker) appliesTooMuch(instances []Instance) bool {
 	sizes := map[string]*fileSize{}
 	total := int64(0)
@@ -74,7 +76,8 @@ func (c *checker) appliesTooMuch(instances []Instance) bool {
 	return false
 }
 
-// appliedBytes returns at least the size of a file with the variables of a step filled in, and its aliases expanded.
+// appliedBytes estimates the size of the manifest name after in's loop variables and the YAML aliases are expanded. It
+// errs on the large side. sizes caches the measures by file name.
 func (c *checker) appliedBytes(in *Instance, name string, sizes map[string]*fileSize) int64 {
 	var data []byte
 	size := sizes[name]
@@ -82,7 +85,7 @@ func (c *checker) appliedBytes(in *Instance, name string, sizes map[string]*file
 		var ok bool
 		data, ok = c.file.Manifest(name)
 		if !ok && c.readExternal != nil {
-			data, _ = c.readExternal(name) // the check of names reports an error
+			data, _ = c.readExternal(name) // nameVisitor.file reports any error
 		}
 		size = &fileSize{bytes: int64(len(data)), variables: int64(bytes.Count(data, []byte("$")))}
 		sizes[name] = size
@@ -92,7 +95,7 @@ func (c *checker) appliedBytes(in *Instance, name string, sizes map[string]*file
 		longest = max(longest, len(v.Value))
 	}
 	n := size.bytes + size.variables*int64(longest)
-	if n <= maxBytes && bytes.ContainsRune(data, '&') { // only the first time
+	if n <= maxBytes && bytes.ContainsRune(data, '&') { // data is nil if the size was cached
 		size.aliased = int64(reader.Aliased([]byte(substitute(string(data), in.Iter))))
 	}
 	return n + size.aliased

@@ -5,28 +5,29 @@ import (
 	"strings"
 )
 
-// syntax is what a command describes itself to. Its step has one method for that, which passes the parts of the command
-// in the order in which they are written:
+// syntax is a visitor for the arguments and options of a command. Each step type has a syntax method, which declares
+// them in the order in which they are written:
 //
 //	func (s Advance) syntax(x *syntax) Step {
 //		x.command("advance", "lets time pass")
-//		x.arg(length("DURATION", "", &s.Duration, 0))
+//		x.arg(duration("DURATION", "", &s.Duration, 0))
 //		return s
 //	}
 //
-// The method is called for one of four purposes, and only the field for that purpose is set.
+// That method serves four purposes. Exactly one of the fields in, out, names and about is set, and selects the purpose.
 type syntax struct {
-	in    *args        // read the parts from a line
-	out   *printer     // write them as text
+	in    *args        // parse the parts from a line
+	out   *printer     // print them as text
 	names *nameVisitor // check the names in them
-	about *command     // find out how the command is used, for errors and for "towtank language"
+	about *command     // collect the usage text, for errors and for "towtank language"
 
-	// With about: a command can have several forms, and is called once for each.
+	// These are used with about. The step's syntax method is called once for each form of the command. form is the
+	// current form, forms is their number, and usage collects the text of the current form.
 	form, forms int
 	usage       printer
 }
 
-// command gives the name of the command, and its meaning for "towtank language".
+// command declares the name of the command, and its description for "towtank language".
 func (x *syntax) command(name, meaning string) {
 	switch {
 	case x.out != nil:
@@ -38,7 +39,7 @@ func (x *syntax) command(name, meaning string) {
 	}
 }
 
-// arg is for arguments: parts without a KEY, each at its place.
+// arg declares required positional arguments, in order.
 func (x *syntax) arg(parts ...part) {
 	for i := range parts {
 		p := &parts[i]
@@ -59,8 +60,8 @@ func (x *syntax) arg(parts ...part) {
 	}
 }
 
-// optionalArg is for an argument that can be left out. next are words that can follow it: they are not taken for the
-// argument.
+// optionalArg declares a positional argument that can be omitted. next lists the words that may follow it, which are
+// never parsed as the argument.
 func (x *syntax) optionalArg(p part, next ...string) {
 	switch {
 	case x.in != nil:
@@ -78,7 +79,7 @@ func (x *syntax) optionalArg(p part, next ...string) {
 	}
 }
 
-// options is for parts KEY=VALUE, and for those without a value, in any order.
+// options declares KEY=VALUE options and flags, which can appear in any order.
 func (x *syntax) options(parts ...part) {
 	switch {
 	case x.in != nil:
@@ -96,11 +97,12 @@ func (x *syntax) options(parts ...part) {
 	}
 }
 
-// expect is for the expectations of a command, after the word expect. parts describes them.
+// expect declares a command's optional expect clause, which is stored in *e. parts returns the options that can follow
+// the word expect.
 func expect[E any](x *syntax, e **E, parts func(*E) []part) {
 	switch {
 	case x.in != nil:
-		x.in.options(nil) // nothing else may be before it
+		x.in.options(nil) // report any unread words before expect
 		if x.peek() != "expect" {
 			return
 		}
@@ -121,7 +123,7 @@ func expect[E any](x *syntax, e **E, parts func(*E) []part) {
 	}
 }
 
-// rest is for the rest of the line, taken literally. what is what usage calls it.
+// rest declares a last argument that takes the rest of the line verbatim. what is its name in the usage text.
 func (x *syntax) rest(what string, text *string, check func(string) error) {
 	switch {
 	case x.in != nil:
@@ -137,7 +139,8 @@ func (x *syntax) rest(what string, text *string, check func(string) error) {
 	}
 }
 
-// peek returns the next word of the line, without reading it; "" if there is none.
+// peek returns the next word of the line without consuming it. It returns "" at the end of the line, or if x is not
+// parsing.
 func (x *syntax) peek() string {
 	if x.in == nil || !x.in.hasMore() {
 		return ""
@@ -145,8 +148,8 @@ func (x *syntax) peek() string {
 	return x.in.words[x.in.pos]
 }
 
-// isSecondForm reports whether a command that has two forms is in its second one. reads reports that when a line is read, is
-// when there is a step already.
+// isSecondForm reports whether a command with two forms uses its second form. When parsing, it calls detect. When
+// printing or checking an existing step, it returns current. When collecting usage text, it selects each form in turn.
 func (x *syntax) isSecondForm(detect func() bool, current bool) bool {
 	switch {
 	case x.in != nil:
@@ -158,8 +161,8 @@ func (x *syntax) isSecondForm(detect func() bool, current bool) bool {
 	return current
 }
 
-// verb is for an argument that says what to do, one of A|B|C. If the parts after it depend on it, the words are split
-// into forms: each form has those words, as A|B, that have the same parts after them.
+// verb declares an argument that selects an operation, such as "add|del". Each string in forms groups the operations
+// that take the same further arguments, and has its own usage text.
 func (x *syntax) verb(v *string, forms ...string) {
 	if x.about != nil {
 		x.forms = len(forms)
@@ -170,14 +173,15 @@ func (x *syntax) verb(v *string, forms ...string) {
 	x.arg(choice("", v, strings.Split(strings.Join(forms, "|"), "|")...))
 }
 
-// failIf reports that parts contradict each other, though each by itself is right.
+// failIf records a parse error if wrong is true. Commands use it for parts that are valid alone but conflict with each
+// other.
 func (x *syntax) failIf(wrong bool, format string, v ...any) {
 	if wrong && x.in != nil {
 		x.in.failf(format, v...)
 	}
 }
 
-// require reports that something is missing, if it was not given.
+// require records the parse error that what is missing, unless given is true.
 func (x *syntax) require(given bool, what string) {
 	if x.in != nil {
 		x.in.require(given, what)
@@ -191,7 +195,7 @@ func text(s Step) string {
 	return p.String()
 }
 
-// commandOf returns the description of the command of a step.
+// commandOf collects the name, usage and description of the command of s.
 func commandOf(s Step) *command {
 	c := &command{step: s}
 	for x := (&syntax{about: c, forms: 1}); x.form < x.forms; x.form++ {

@@ -12,8 +12,8 @@ func ExpectText(e *Expect) string {
 	return p.String()
 }
 
-// ParseTemplate reads a line that uses the variable of its loop, for programs that build scenarios. It only checks the
-// name of the command: the rest can be checked when the variable has a value.
+// ParseTemplate parses a command that contains a loop variable, for programs that build scenarios. It checks only the
+// command's name; the arguments are checked when the loop is unrolled.
 func ParseTemplate(text string) (Template, error) {
 	t, err := lex(&lexer{text: text})
 	if err != nil {

@@ -8,7 +8,8 @@ import (
 	"towtank/agent/config"
 )
 
-// thresholdParts describe the thresholds. Each ranges from the least that works to its production value.
+// thresholdParts returns a part for each field of t. Each range goes from the smallest working value to the production
+// value.
 func thresholdParts(t *config.Thresholds) []part {
 	return []part{
 		number("groupBits", &t.GroupBits, 4, 8),
@@ -25,7 +26,7 @@ func thresholdParts(t *config.Thresholds) []part {
 	}
 }
 
-// thresholds is the option that lowers some of them.
+// thresholds returns the part for the option thresholds=NAME:N,…, which lowers some of the agent's thresholds.
 func thresholds(v *config.Thresholds) part {
 	return field("thresholds", "NAME:N,…", v, parseThresholds, func(t config.Thresholds) string {
 		var set []string

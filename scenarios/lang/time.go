@@ -2,13 +2,13 @@ package lang
 
 import "time"
 
-// Settle lets the cluster come to rest, and fails if it does not.
+// Settle runs the cluster until it has no work left, and fails if that takes too long.
 type Settle struct {
-	// Within is how much time may pass at most; 0 stands for DefaultSettle.
+	// Within is the time limit. 0 means DefaultSettle.
 	Within time.Duration
 }
 
-// DefaultSettle is how much time may pass in a settle without within=.
+// DefaultSettle is the time limit of a settle without within=.
 const DefaultSettle = 30 * time.Second
 
 func (s Settle) String() string { return text(s) }
@@ -19,7 +19,7 @@ func (s Settle) syntax(x *syntax) Step {
 	return s
 }
 
-// Advance lets time pass.
+// Advance runs the cluster for a fixed duration.
 type Advance struct{ Duration time.Duration }
 
 func (s Advance) String() string { return text(s) }
@@ -30,7 +30,7 @@ func (s Advance) syntax(x *syntax) Step {
 	return s
 }
 
-// StepEvents runs single events.
+// StepEvents runs the next N events of the simulator.
 type StepEvents struct {
 	// N is the number of events; 0 stands for 1.
 	N int

@@ -20,7 +20,7 @@ func (s BackendList) syntax(x *syntax) Step {
 	return s
 }
 
-// Nodes makes the nodes of the cluster: `nodes NAME…`.
+// Nodes creates the nodes of the cluster: `nodes NAME…`.
 type Nodes struct{ Names []string }
 
 func (s Nodes) String() string { return text(s) }
@@ -29,7 +29,7 @@ func (s Nodes) syntax(x *syntax) Step {
 	x.command("nodes",
 		"starts nodes; the k-th has 172.18.0.(10+k), fd00:18::(10+k), Pod CIDRs 10.10.k.0/24, fd00:10:k::/64")
 	argList(x, &s.Names, "", func(v *string) part {
-		// A cluster can have a node called controller. Where only a node's name may stand, that one is owner/IP.
+		// A node may be named like a keyword, such as controller. Other commands then refer to it as owner/IP.
 		return word("NAME", "", v, func(w string) error {
 			if slices.Contains(reservedNames, w) {
 				return nil
@@ -41,17 +41,17 @@ func (s Nodes) syntax(x *syntax) Step {
 	return s
 }
 
-// External is a host outside the cluster.
+// External adds a host outside the cluster.
 type External struct {
 	Name string
-	// IPs are its addresses; if empty, it gets the next ones of the address plan.
+	// IPs are the host's addresses. By default, it gets the next addresses of the address plan.
 	IPs []netip.Addr
-	// Net is the network that it is in; empty stands for the subnet of the nodes.
+	// Net is the name of the host's network. The default is the subnet of the nodes.
 	Net string
-	// Serve are the ports that it serves; empty stands for 8080/tcp and 8080/udp.
+	// Serve lists the ports that the host listens on. The default is 8080/tcp and 8080/udp.
 	Serve []PortProto
-	// Next is the node to which it sends packets for addresses that nobody on its link has; empty stands for the first
-	// node, NoNode for nobody.
+	// Next is the node that the host uses as next hop for addresses that no machine on its link has. The default is the
+	// first node, and NoNode means no next hop.
 	Next NodeRef
 }
 
@@ -74,7 +74,7 @@ func (s External) syntax(x *syntax) Step {
 	return s
 }
 
-// Network is a VLAN on the nodes' uplinks.
+// Network adds a VLAN to the nodes' uplinks.
 type Network struct {
 	Name string
 	CIDR netip.Prefix
@@ -97,14 +97,14 @@ type KeyChange struct {
 	Remove     bool
 }
 
-// keyChange is KEY=VALUE or KEY-.
+// keyChange returns a part for KEY=VALUE, which sets a label or annotation, or KEY-, which removes it.
 func keyChange(c *KeyChange, annotation bool) part {
 	return part{
 		name: "KEY=VALUE|KEY-", omitNameInErrors: true,
 		read: func(_, w string) error {
 			var set bool
 			if !annotation {
-				w = strings.TrimPrefix(w, "label:") // no label needs it here
+				w = strings.TrimPrefix(w, "label:") // the prefix is accepted, but never needed here
 			}
 			c.Key, c.Value, set = strings.Cut(w, "=")
 			if !set {
@@ -156,7 +156,7 @@ func (s Annotate) syntax(x *syntax) Step {
 	return s
 }
 
-// labelTarget is the node whose labels or annotations change, written node/N.
+// labelTarget returns the part for the node/N argument of label and annotate.
 func labelTarget(x *syntax, v *NodeRef) part {
 	p := node("node/N", v)
 	p.read = func(_, w string) error {

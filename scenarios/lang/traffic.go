@@ -8,19 +8,20 @@ import (
 
 // FlowOptions are the properties of the packets of a connection.
 type FlowOptions struct {
-	// SPort is the source port; 0 stands for the next one that the client has not used, from 40000 on.
+	// SPort is the source port. 0 selects the client's next unused port, starting at 40000.
 	SPort uint16
 	// Size is the length of each IP packet in bytes; 0 stands for the smallest possible.
 	Size int
 	// DF forbids fragmentation.
 	DF bool
-	// Family is v4 or v6; empty stands for the first one of the target.
+	// Family is v4 or v6. The default is the family of the target's first address.
 	Family string
-	// Next is the node to which the sender, an external host, sends its packets; if empty, its network decides that.
+	// Next is the node that the sender, an external host, uses as next hop. By default, the host's own routes decide.
 	Next NodeRef
 }
 
-// parts describes the options, and more. from is who sends the packets.
+// parts returns the parts for the flow options, followed by more. from is the step's sender, which must be an external
+// host or an IP address if next= is set.
 func (f *FlowOptions) parts(from *Address, more ...part) []part {
 	return append([]part{
 		field("sport", "N", &f.SPort, parsePort, func(n uint16) string { return fmt.Sprint(n) }),
@@ -38,7 +39,7 @@ func (f *FlowOptions) parts(from *Address, more ...part) []part {
 
 func packetSize(v *int) part { return number("size", v, 28, 65535) }
 
-// sourceAndTarget is the sender and the target of a connection: FROM -> TO.
+// sourceAndTarget returns the parts for the arguments FROM -> TO.
 func sourceAndTarget(from *Address, to *Target) []part {
 	sender := address("FROM", from)
 	read := sender.read
@@ -56,7 +57,7 @@ func sourceAndTarget(from *Address, to *Target) []part {
 	return []part{sender, literal("->"), target.withCheck(func(v *nameVisitor) { v.address(to.Address) })}
 }
 
-// Probe makes new connections, and checks what becomes of them.
+// Probe opens one or more new connections, checks their results, and closes them.
 type Probe struct {
 	From Address
 	To   Target
@@ -104,7 +105,8 @@ func (s Open) syntax(x *syntax) Step {
 	return s
 }
 
-// connectionName is the name of a connection or a stream. does says whether the command opens, uses or closes it.
+// connectionName returns the part for the name of a connection or stream. command is "open" or "stream". action is the
+// nameVisitor method that opens, uses or closes the name.
 func connectionName(command string, v *string, action func(v *nameVisitor, command, name string)) part {
 	p := word("NAME", "", v, checkName)
 	p.declare = func(c *nameVisitor) { action(c, command, *v) }
@@ -131,7 +133,7 @@ type Send struct {
 	Size   int
 	DF     bool
 	Expect *Expect
-	// FromServer has the server send, and checks what the client experiences.
+	// FromServer reverses the direction: the server sends, and Expect applies to what the client receives.
 	FromServer bool
 }
 
@@ -147,7 +149,8 @@ func (s Send) syntax(x *syntax) Step {
 	return s
 }
 
-// Stream makes a new connection at regular intervals, or sends on the same one.
+// Stream starts to send traffic at the interval Every, until a StreamStop. By default, each packet opens a new
+// connection.
 type Stream struct {
 	Name  string
 	From  Address
@@ -172,7 +175,7 @@ func (s Stream) syntax(x *syntax) Step {
 	return s
 }
 
-// StreamStop ends a stream.
+// StreamStop stops a stream, and checks its packets against Expect.
 type StreamStop struct {
 	Name   string
 	Expect *StreamExpect
@@ -209,7 +212,7 @@ func (s Inject) syntax(x *syntax) Step {
 	from.read = func(op, w string) error {
 		err := read(op, w)
 		if ns, name, podErr := parseNamespaced(w); podErr == nil && s.From.Kind != AddrBackend {
-			s.From = Address{Kind: AddrPod, Namespace: ns, Name: name} // no node, and no Egress
+			s.From = Address{Kind: AddrPod, Namespace: ns, Name: name} // here node/x and egress/x are Pods
 		}
 		if err == nil && s.From.Kind != AddrPod && s.From.Kind != AddrBackend && s.From.Kind != AddrExternal {
 			err = fmt.Errorf("found %q, allowed: NS/POD, backend/NAME, an external host", w)

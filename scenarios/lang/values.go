@@ -14,8 +14,8 @@ import (
 	"towtank/internal/ground/spelling"
 )
 
-// NodeRef names a node: by its name, or by owner/IP as the node that holds an address when the step runs. In some
-// commands the name can also be * (all nodes), controller, any, none, api, or that of an external host.
+// NodeRef refers to a node by name or, with owner/IP, as the node that has the address Owner when the step runs. In
+// some commands, Name can also be * (all nodes), controller, any, none, api, or an external host.
 type NodeRef struct {
 	Name  string
 	Owner netip.Addr
@@ -35,14 +35,14 @@ func (n NodeRef) IsZero() bool { return n == NodeRef{} }
 // Words that some commands take in place of the name of a node.
 const (
 	AllNodes   = "*"
-	Controller = "controller" // the pool allocation
-	AnyNode    = "any"        // expect-owner: exactly one
-	NoNode     = "none"       // expect-owner, next of external: nobody
-	API        = "api"        // partition: the API server
+	Controller = "controller" // the controller, which allocates addresses from pools
+	AnyNode    = "any"        // in expect-owner: exactly one node
+	NoNode     = "none"       // in expect-owner and in external's next=: no node
+	API        = "api"        // in partition: the API server
 )
 
-// addressWords begin addresses that are no Pods, such as svc/default/web. reservedNames are words of the language: no
-// node, external host or network can have such a name.
+// addressWords are the keywords that begin an address other than a Pod, such as svc in svc/default/web. reservedNames
+// are all keywords that checkHostName rejects as names.
 var (
 	addressWords  = []string{"node", "gateway", "svc", "lb", "nodeport", "egress", "owner", "backend"}
 	reservedNames = append([]string{Controller, AnyNode, NoNode, API}, addressWords...)
@@ -78,16 +78,17 @@ func checkHostName(s string) error {
 	return nil
 }
 
-// The rules for names of Kubernetes: for those of namespaces, and for those of most other objects.
+// These describe Kubernetes' naming rules in errors: labelRule for namespaces, and subdomainRule for most other
+// objects.
 const (
 	labelRule     = "at most 63 lower-case letters, digits and -, with a letter or digit at both ends"
 	subdomainRule = "at most 253 lower-case letters, digits, - and ., with a letter or digit at both ends"
 )
 
-// maxShownRunes is how many letters of a wrong word an error shows.
+// maxShownRunes is the maximum length of an invalid word in an error message.
 const maxShownRunes = 60
 
-// truncate cuts a word for an error.
+// truncate shortens s to maxShownRunes, for an error message.
 func truncate(s string) string {
 	if r := []rune(s); len(r) > maxShownRunes {
 		return string(r[:maxShownRunes-1]) + "…"
@@ -95,7 +96,8 @@ func truncate(s string) string {
 	return s
 }
 
-// variableHint returns an explanation for errors about a word with a $: it was not replaced.
+// variableHint returns a suffix for an error about s if s contains a $, which suggests an undefined loop variable.
+// Otherwise it returns "".
 func variableHint(s string) string {
 	if strings.Contains(s, "$") {
 		return "; no enclosing for has this variable"
@@ -166,7 +168,7 @@ func (o ObjectRef) String() string {
 	return o.Name
 }
 
-// Kinds are the Kubernetes kinds that a scenario can name, in lower case. watchedKinds are those of them that agents or
+// Kinds lists the Kubernetes kinds that a scenario can name, in lower case. watchedKinds is the subset that agents or
 // the controller watch.
 var (
 	Kinds        = resources.Words(func(*resources.Resource) bool { return true })
@@ -203,7 +205,8 @@ func parseObject(kind, s string) (ObjectRef, error) {
 	return o, nil
 }
 
-// hint returns "; did you mean x?", or ";" if nothing allowed is similar. The list of what is allowed follows it.
+// hint returns "; did you mean x?" if a word in allowed resembles word, and otherwise ";". The caller appends the list
+// of allowed words.
 func hint(word string, allowed []string) string {
 	if h := spelling.Hint(word, allowed); h != "" {
 		return h
@@ -211,7 +214,7 @@ func hint(word string, allowed []string) string {
 	return ";"
 }
 
-// oneOf returns the word if it is allowed.
+// oneOf returns s if it is in allowed, and otherwise an error that lists the allowed words.
 func oneOf(s string, allowed ...string) (string, error) {
 	if slices.Contains(allowed, s) {
 		return s, nil
@@ -270,7 +273,7 @@ func parsePrefix(s string) (netip.Prefix, error) {
 	return p, nil
 }
 
-// maxDuration is the longest duration that a scenario can give. Sums of many such durations are still valid.
+// maxDuration is the longest duration in a scenario. It is small enough that sums of many durations do not overflow.
 const maxDuration = 1000 * time.Hour
 
 func parseDuration(s string, low time.Duration) (time.Duration, error) {
@@ -282,8 +285,8 @@ func parseDuration(s string, low time.Duration) (time.Duration, error) {
 	return d, nil
 }
 
-// formatDuration writes a duration with a single unit: in seconds up to 600, and else in the largest unit that is
-// exact.
+// formatDuration formats d with a single unit. It uses seconds for whole seconds up to 600, and otherwise the largest
+// of h, m, s, ms and ns that is exact.
 func formatDuration(d time.Duration) string {
 	switch {
 	case d == 0:
@@ -302,16 +305,16 @@ func formatDuration(d time.Duration) string {
 	return fmt.Sprintf("%dns", d.Nanoseconds())
 }
 
-// PortProto is a port that a process serves.
+// PortProto is a port and protocol that a process listens on.
 type PortProto struct {
 	Port  uint16
 	Proto string // tcp, udp, sctp
 }
 
-// String returns 8080/tcp.
+// String returns PORT/PROTO, such as 8080/tcp.
 func (p PortProto) String() string { return fmt.Sprintf("%d/%s", p.Port, p.Proto) }
 
-// parseServe reads 8080/tcp,8080/udp.
+// parseServe parses a list such as 8080/tcp,8080/udp, and rejects duplicates.
 func parseServe(s string) ([]PortProto, error) {
 	var out []PortProto
 	for w := range strings.SplitSeq(s, ",") {
@@ -345,10 +348,10 @@ type Bound struct {
 	AtMost bool
 }
 
-// Exactly is the bound n.
+// Exactly returns a Bound that accepts only n.
 func Exactly(n int) *Bound { return &Bound{N: n} }
 
-// AtMost is the bound <=n.
+// AtMost returns a Bound that accepts any number up to n.
 func AtMost(n int) *Bound { return &Bound{N: n, AtMost: true} }
 
 // Holds reports whether n is within the bound.
@@ -374,7 +377,7 @@ func join[T fmt.Stringer](list []T, separator string) string {
 	return strings.Join(words, separator)
 }
 
-// splitList parses a comma separated list without empty and repeated entries.
+// splitList splits s at commas, and parses each element with parse. It rejects duplicates.
 func splitList[T comparable](s string, parse func(string) (T, error)) ([]T, error) {
 	var out []T
 	for w := range strings.SplitSeq(s, ",") {
