@@ -141,7 +141,7 @@ func callErrorf(format string, args ...any) error {
 	return invalidStepError{fmt.Errorf(format, args...)}
 }
 
-// LineError says at which line a file could not go on.
+// LineError adds the file, line number and text of a step to the step's error.
 type LineError struct {
 	File string
 	Line int
@@ -155,10 +155,13 @@ func (e *LineError) Error() string {
 
 func (e *LineError) Unwrap() error { return e.Err }
 
-// ErrCall is returned by Run for a file that cannot be run as it is written.
+// ErrCall is wrapped by the error that Run returns if the scenario is invalid, or if the API server unexpectedly
+// rejected one of its changes.
 var ErrCall = errors.New("the scenario cannot be run as it is written")
 
-// Run runs a file and returns its end. The error is ErrCall with the reason, or a fault of the tank.
+// Run runs file, reports the results to obs, and returns the overall result. A failed expectation is not an error;
+// check End.Outcome. If the scenario is invalid, the error wraps ErrCall. If the backend fails, Run returns the
+// backend's error.
 func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 	started := time.Now()
 	r := &Runner{
@@ -255,12 +258,13 @@ func (r *Runner) run() error {
 	return nil
 }
 
-// lineError adds where a step stands to its error.
+// lineError wraps err in a LineError with the position and text of the step in.
 func (r *Runner) lineError(in *lang.Instance, err error) error {
 	return &LineError{File: r.file.Name, Line: in.Line.Number, Step: in.Step.String(), Err: err}
 }
 
-// runInstance does one step, once for each round of the loops around it, and reports it.
+// runInstance runs or skips one step of the unrolled file, and reports the result to the observer. After a settle, it
+// also checks the invariants. It returns an error only if the run must stop.
 func (r *Runner) runInstance(index int, in *lang.Instance) error {
 	s := Step{File: r.file.Name, Line: in.Line.Number, Index: index, Text: in.Step.String()}
 	for _, b := range in.Iter {
@@ -277,7 +281,7 @@ func (r *Runner) runInstance(index int, in *lang.Instance) error {
 	if r.opts.Unseen != nil {
 		if why := r.opts.Unseen(in.Step); why != "" {
 			s.skip(why)
-			switch st := in.Step.(type) { // what is about them is skipped, too
+			switch st := in.Step.(type) { // skip later steps that use this name too
 			case lang.Probe:
 				r.skipReasons[st.As] = why
 			case lang.Open:
@@ -338,13 +342,13 @@ func (r *Runner) runInstance(index int, in *lang.Instance) error {
 	return nil
 }
 
-// fail marks a step as failed.
+// fail marks the step as failed, and appends a line to its Detail.
 func (s *Step) fail(format string, args ...any) {
 	s.Outcome = Fail
 	s.Detail = strings.TrimSpace(s.Detail + "\n" + fmt.Sprintf(format, args...))
 }
 
-// ensureTank makes the tank from the options when it is first needed.
+// ensureTank creates the backend, unless it already exists.
 func (r *Runner) ensureTank() error {
 	if r.tank != nil {
 		return nil
@@ -361,7 +365,7 @@ func (r *Runner) ensureTank() error {
 	return nil
 }
 
-// do does one step.
+// do passes a step to the handler for its type, which records the result in s.
 func (r *Runner) do(in *lang.Instance, s *Step) error {
 	if err := r.ensureTank(); err != nil {
 		return err

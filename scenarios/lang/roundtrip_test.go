@@ -352,7 +352,7 @@ func TestUsage(t *testing.T) {
 	}
 }
 
-// Parse never panics, and any file that it accepts parses to the same tree after formatting.
+// Parse never panics. The formatted text of any accepted file parses again, and formats to the same text.
 func FuzzParse(f *testing.F) {
 	f.Add([]byte(wholeFile))
 	f.Add([]byte(strings.Join(canonicalSteps, "\n")))
