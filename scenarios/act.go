@@ -102,7 +102,9 @@ func (r *Runner) resolveField(st lang.Step, v reflect.Value) error {
 func (r *Runner) resolveNodeName(st lang.Step, ref lang.NodeRef) (string, error) {
 	_, isPartition := st.(lang.Partition)
 	_, isLoss := st.(lang.Loss)
-	if ref.IsZero() || ref.Name == lang.AllNodes || ref.Name == lang.NoNode || (!ref.Owner.IsValid() && (isPartition || isLoss)) {
+	isKeyword := ref.Name == lang.AllNodes || ref.Name == lang.NoNode
+	isMachineName := !ref.Owner.IsValid() && (isPartition || isLoss)
+	if ref.IsZero() || isKeyword || isMachineName {
 		return ref.Name, nil // partition and loss can also name machines that are not nodes
 	}
 	n, err := r.node(ref)
@@ -203,7 +205,9 @@ func (r *Runner) runPodStep(st lang.Step, s *Step) error {
 		if err := r.runOnTank(t, s); err != nil {
 			return err
 		}
-		return r.changePod(t.Pod, func(k *kube.Cluster, ns, name string) error { return k.SetPodReady(ns, name, t.Ready) })
+		return r.changePod(t.Pod, func(k *kube.Cluster, ns, name string) error {
+			return k.SetPodReady(ns, name, t.Ready)
+		})
 	case lang.PodTerminate:
 		err := r.changePod(t.Pod, func(k *kube.Cluster, ns, name string) error {
 			return k.SetPodTerminating(ns, name, !t.NotServing)

@@ -157,7 +157,8 @@ func (r *Runner) showService(t lang.Get, s *Step) error {
 		return asInvalidStep(err)
 	}
 	if len(svc.Objects) == 0 {
-		return callErrorf("%s has no Service %s%s", node.Name, t.Object, r.spellingHint(kube.KindService, t.Object.String()))
+		hint := r.spellingHint(kube.KindService, t.Object.String())
+		return callErrorf("%s has no Service %s%s", node.Name, t.Object, hint)
 	}
 	var b strings.Builder
 	svc.Print(&b)
@@ -378,11 +379,9 @@ func (r *Runner) expectWrites(t lang.ExpectWrites, s *Step) error {
 			*lang.Bound
 		}{{"switch", t.Switch}, {"host", t.Host}, {"api", t.API}, {"packet-in", t.PacketIn}} {
 			if b.Bound != nil && !b.Holds(got.Count[b.name]) {
-				s.fail("%s",
-					strings.Join(
-						append([]string{fmt.Sprintf("%s: want %s, got %d", node, formatBound(b.name, b.Bound),
-							got.Count[b.name])},
-							got.First[b.name]...), "\n  "))
+				summary := fmt.Sprintf("%s: want %s, got %d", node, formatBound(b.name, b.Bound), got.Count[b.name])
+				lines := append([]string{summary}, got.First[b.name]...)
+				s.fail("%s", strings.Join(lines, "\n  "))
 			}
 		}
 		return nil

@@ -114,7 +114,8 @@ func (r *Runner) disambiguate(a lang.Address) lang.Address {
 // resolveObject replaces the Pod reference backend/NAME by the Pod that last answered NAME. It returns other references
 // unchanged.
 func (r *Runner) resolveObject(o lang.ObjectRef) (lang.ObjectRef, error) {
-	if o.Kind != "pod" || o.Namespace != "backend" || (r.lastBackends[o.Name] == nil && r.skipReasons[o.Name] == "") {
+	isConnectionName := r.lastBackends[o.Name] != nil || r.skipReasons[o.Name] != ""
+	if o.Kind != "pod" || o.Namespace != "backend" || !isConnectionName {
 		return o, nil
 	}
 	key, err := r.podKey(lang.PodRef{Backend: o.Name})
@@ -436,9 +437,10 @@ func (r *Runner) servicePort(to lang.Target) (uint16, string, error) {
 	var match []*corev1.ServicePort
 	for i := range svc.Spec.Ports {
 		p := &svc.Spec.Ports[i]
-		if (to.PortName == "" || p.Name == to.PortName) &&
-			(to.Port == 0 || uint16(p.Port) == to.Port || number(p) == to.Port) &&
-			(to.Proto == "" || proto(p) == to.Proto) {
+		nameMatches := to.PortName == "" || p.Name == to.PortName
+		portMatches := to.Port == 0 || uint16(p.Port) == to.Port || number(p) == to.Port
+		protoMatches := to.Proto == "" || proto(p) == to.Proto
+		if nameMatches && portMatches && protoMatches {
 			match = append(match, p)
 		}
 	}

@@ -165,9 +165,15 @@ var ErrCall = errors.New("the scenario cannot be run as it is written")
 func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 	started := time.Now()
 	r := &Runner{
-		file: file, opts: opts, observer: obs, prefixBackend: cmp.Or(opts.Backend, "sim"), lastBackends: map[string]*backendRef{},
-		conns: map[string]Conn{}, streamsByName: map[string]Stream{},
-		skipReasons: map[string]string{}, reported: map[reportedFailure]bool{},
+		file:          file,
+		opts:          opts,
+		observer:      obs,
+		prefixBackend: cmp.Or(opts.Backend, "sim"),
+		lastBackends:  map[string]*backendRef{},
+		conns:         map[string]Conn{},
+		streamsByName: map[string]Stream{},
+		skipReasons:   map[string]string{},
+		reported:      map[reportedFailure]bool{},
 	}
 	datapath := cmp.Or(file.Options(r.prefixBackend).Datapath, opts.Datapath)
 	if r.prefixBackend == "sim" && datapath == lang.Kernel {

@@ -75,9 +75,12 @@ probe 10.10.1.1 -> default/w expect ok source=gateway/n1
 `, "PASS"},
 		{"a Pod that is misspelt", "nodes n1\npod default/client node=n1\nprobe default/clint -> node/n1\n",
 			`pod default/clint is not known; did you mean "default/client"?`},
-		{"a drop that nobody asked about", "nodes n1\npod default/a node=n1\nsettle\nprobe default/a -> 10.96.0.99:80\n",
-			"x.scenario:4 info probe default/a -> 10.96.0.99:80\n  No Service has the address 10.96.0.99.\n  got   drop"},
-		{"a Pod that sends to the port of the tunnels", "nodes n1\nexternal e\npod default/a node=n1\nsettle\nprobe default/a -> e:6081/udp\n",
+		{"a drop that nobody asked about",
+			"nodes n1\npod default/a node=n1\nsettle\nprobe default/a -> 10.96.0.99:80\n",
+			"x.scenario:4 info probe default/a -> 10.96.0.99:80\n" +
+				"  No Service has the address 10.96.0.99.\n  got   drop"},
+		{"a Pod that sends to the port of the tunnels",
+			"nodes n1\nexternal e\npod default/a node=n1\nsettle\nprobe default/a -> e:6081/udp\n",
 			"n1 drops the packet: the nodes' tunnels end at this port, and Pods may not send to it."},
 		{"a command that no node has", "nodes n1\nhost n1 : ls\n",
 			"x.scenario:2: host n1 : ls: on n1: ls: command not modelled (known: ip, "},
@@ -95,10 +98,14 @@ probe default/a -> default/w expect drop
 `, "PASS"},
 		{"a pool of one address",
 			egressOfPool +
-				"expect-status egress e status.egressIP=172.18.0.50\nexpect-status externalippool pool status.usage.total=1 status.usage.used=1\n" + egressFiles("172.18.0.50/32"), "PASS"},
+				"expect-status egress e status.egressIP=172.18.0.50\n" +
+				"expect-status externalippool pool status.usage.total=1 status.usage.used=1\n" +
+				egressFiles("172.18.0.50/32"), "PASS"},
 		{"a pool of two addresses",
 			egressOfPool +
-				"expect-status egress e status.egressIP=172.18.0.50\nexpect-status externalippool pool status.usage.total=2\n" + egressFiles("172.18.0.50/31"), "PASS"},
+				"expect-status egress e status.egressIP=172.18.0.50\n" +
+				"expect-status externalippool pool status.usage.total=2\n" +
+				egressFiles("172.18.0.50/31"), "PASS"},
 		{"an allocation that the API refuses", egressOfPool + "expect-event egress e reason=AllocationError\n" +
 			egressFiles("127.0.0.48/30"), "PASS"},
 		{"a Namespace goes with all that is in it", `

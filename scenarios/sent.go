@@ -17,7 +17,9 @@ type Sent struct {
 
 // connectAndReport calls do to open a connection. If Options.Sent is set and the backend is the simulator, it also
 // traces the connection and passes it to Options.Sent.
-func (r *Runner) connectAndReport(from lang.Address, to lang.Target, f Flow, do func() (sim.Result, error)) (sim.Result, error) {
+func (r *Runner) connectAndReport(
+	from lang.Address, to lang.Target, f Flow, do func() (sim.Result, error),
+) (sim.Result, error) {
 	if _, simulated := r.tank.(simulator); r.opts.Sent == nil || !simulated {
 		return do()
 	}

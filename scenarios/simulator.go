@@ -276,7 +276,10 @@ func (s simulator) Writes(node string, match func(units []string) bool) (Writes,
 	w := Writes{Count: n.Writes(match), First: map[string][]string{}}
 	for _, e := range n.MarkedJournal() {
 		seam := effects.SeamOf(e.Class)
-		if len(w.First[seam]) == maxFirstWrites || (match != nil && !match(e.Units) && !match(e.About)) {
+		if len(w.First[seam]) == maxFirstWrites {
+			continue
+		}
+		if match != nil && !match(e.Units) && !match(e.About) {
 			continue
 		}
 		text := e.Text

@@ -64,7 +64,8 @@ func Cannot[T any, S lang.Step](why string) Deed[T] {
 func NewSteps[T any](list ...Deed[T]) Steps[T] {
 	s := Steps[T]{}
 	for _, st := range optional {
-		s[reflect.TypeOf(st)] = Deed[T]{stepType: reflect.TypeOf(st), unsupported: "this backend does not have the command"}
+		stepType := reflect.TypeOf(st)
+		s[stepType] = Deed[T]{stepType: stepType, unsupported: "this backend does not have the command"}
 	}
 	for _, d := range list {
 		s[d.stepType] = d

@@ -104,8 +104,8 @@ func (o *sweepObserver) Step(s Step) {
 
 func (o *sweepObserver) Invariant(i Invariant) {
 	if !i.OK {
-		o.res.failures = append(o.res.failures, fmt.Sprintf("invariant %d on %s after line %d: %s", i.ID, i.Node, i.After,
-			i.Detail))
+		failure := fmt.Sprintf("invariant %d on %s after line %d: %s", i.ID, i.Node, i.After, i.Detail)
+		o.res.failures = append(o.res.failures, failure)
 	}
 }
 

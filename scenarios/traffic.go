@@ -61,7 +61,8 @@ func (r *Runner) probe(st lang.Step, s *Step) error {
 	if len(branches.all) > 0 && r.checkBranches(s, p, last, branches) {
 		return nil
 	}
-	if s.Outcome == Fail || (p.Expect == nil && results[bad].Verdict != sim.OK && !r.opts.CheckProbes) {
+	failedUnchecked := p.Expect == nil && results[bad].Verdict != sim.OK && !r.opts.CheckProbes
+	if s.Outcome == Fail || failedUnchecked {
 		r.traceFailure(s, last, results[bad])
 		s.Why = r.explainConnection(p.From, p.To, p.Expect, last, results[bad], s.Trace)
 	}
@@ -264,31 +265,32 @@ func (r *Runner) compare(e *lang.Expect, res sim.Result) string {
 	if e.Verdict != lang.OK && e.Verdict.Allows(lang.OK) && !res.Arrived {
 		return "" // as in ok|drop; the other fields apply only if the packet arrived
 	}
-	if why := compareField(e.Backend, res.Arrived, "backend", func(w lang.Endpoint) bool { return r.isBackend(w, res) },
-		fmt.Sprintf("%s:%d", res.Backend, res.Port)); why != "" {
+	isBackend := func(w lang.Endpoint) bool { return r.isBackend(w, res) }
+	backend := fmt.Sprintf("%s:%d", res.Backend, res.Port)
+	if why := compareField(e.Backend, res.Arrived, "backend", isBackend, backend); why != "" {
 		return why
 	}
-	if why := compareField(e.Source, res.Arrived, "source", func(a lang.Address) bool { return r.isAddress(a, res.Source) },
-		formatSeenAddress(res.Source)); why != "" {
+	isSource := func(a lang.Address) bool { return r.isAddress(a, res.Source) }
+	if why := compareField(e.Source, res.Arrived, "source", isSource, formatSeenAddress(res.Source)); why != "" {
 		return why
 	}
-	if why := compareField(e.To, res.Arrived, "to", func(a lang.Address) bool { return r.isAddress(a, res.To) },
-		formatSeenAddress(res.To)); why != "" {
+	isTo := func(a lang.Address) bool { return r.isAddress(a, res.To) }
+	if why := compareField(e.To, res.Arrived, "to", isTo, formatSeenAddress(res.To)); why != "" {
 		return why
 	}
-	if why := compareField(e.Via, res.Via != "", "via", func(n lang.NodeRef) bool { return r.isNode(n, res.Via) },
-		res.Via); why != "" {
+	isVia := func(n lang.NodeRef) bool { return r.isNode(n, res.Via) }
+	if why := compareField(e.Via, res.Via != "", "via", isVia, res.Via); why != "" {
 		return why
 	}
-	if why := compareField(e.ReplyVia, res.ReplyVia != "", "reply-via",
-		func(n lang.NodeRef) bool { return r.isNode(n, res.ReplyVia) }, res.ReplyVia); why != "" {
+	isReplyVia := func(n lang.NodeRef) bool { return r.isNode(n, res.ReplyVia) }
+	if why := compareField(e.ReplyVia, res.ReplyVia != "", "reply-via", isReplyVia, res.ReplyVia); why != "" {
 		return why
 	}
 	if got := tunnelOf(res); e.Tunnel != "" && e.Tunnel != got {
 		return fmt.Sprintf("want tunnel=%s, got %s", e.Tunnel, got)
 	}
-	if why := compareField(e.HTTP, res.HTTP != 0, "http", func(h lang.HTTPStatus) bool { return int(h) == res.HTTP },
-		fmt.Sprint("http=", res.HTTP)); why != "" {
+	isStatus := func(h lang.HTTPStatus) bool { return int(h) == res.HTTP }
+	if why := compareField(e.HTTP, res.HTTP != 0, "http", isStatus, fmt.Sprint("http=", res.HTTP)); why != "" {
 		return why
 	}
 	if e.SameAs != nil {
@@ -495,7 +497,8 @@ func (r *Runner) startOrStopStream(st lang.Step, s *Step) error {
 		if r.skipIfUnsupported(s, c.Name, c.To.Address, f) {
 			return nil
 		}
-		f.EveryEndpoint, f.Unbound = r.mayBeService(c.To), r.opts.Live != nil && r.hasSessionAffinity(c.To)
+		f.EveryEndpoint = r.mayBeService(c.To)
+		f.Unbound = r.opts.Live != nil && r.hasSessionAffinity(c.To)
 		x := &trackedStream{Stream: r.tank.Stream(c.Name, f, c.Every, c.OneFlow)}
 		r.streamsByName[c.Name] = x
 		if s, ok := x.Stream.(simStream); ok {

@@ -98,8 +98,8 @@ func (a Address) text(port bool) string {
 }
 
 // addressForms lists the forms of an address, for errors.
-const addressForms = "an IP address, an external host, node/N, owner/IP, NS/POD, backend/NAME, gateway/N, svc/NS/NAME, " +
-	"lb/NS/NAME, nodeport/N/NS/NAME, egress/NAME"
+const addressForms = "an IP address, an external host, node/N, owner/IP, NS/POD, backend/NAME, gateway/N, " +
+	"svc/NS/NAME, lb/NS/NAME, nodeport/N/NS/NAME, egress/NAME"
 
 // ParseAddress parses an address expression without a port. A namespace may be named like a keyword, so text such as
 // svc/web, which is valid only as NS/POD, is parsed as a Pod.
@@ -219,7 +219,8 @@ func parseEndpoint(s string) (Endpoint, error) {
 	addr, port := splitPort(s)
 	a, err := ParseAddress(addr)
 	e := Endpoint{Address: a}
-	if err == nil && (port != "" || (strings.HasSuffix(s, ":") && addr != s)) {
+	hasEmptyPort := strings.HasSuffix(s, ":") && addr != s
+	if err == nil && (port != "" || hasEmptyPort) {
 		e.Port, err = parsePort(port)
 	}
 	return e, err

@@ -221,18 +221,7 @@ func (v *nameVisitor) declare() {
 		c.namespaces[s.Pod.Namespace] = true
 	case Apply:
 		data, _ := v.in.Data(s.File)
-		for document := range bytes.SplitSeq(data, []byte("\n---")) {
-			if !mayHaveWord.Match(document) {
-				continue
-			}
-			names := namespaceInYAML.FindAllSubmatch(document, -1)
-			if makesNamespace.Match(document) {
-				names = append(names, nameInYAML.FindAllSubmatch(document, -1)...)
-			}
-			for _, m := range names {
-				c.namespaces[string(m[1])] = true
-			}
-		}
+		c.declareNamespacesIn(data)
 	case Network:
 		if c.networks[s.Name] {
 			v.failf("there is already a network %s", s.Name)
@@ -247,6 +236,23 @@ func (v *nameVisitor) declare() {
 			}
 		}
 		c.networkSteps = append(c.networkSteps, s)
+	}
+}
+
+// declareNamespacesIn records the namespaces that a manifest uses or creates, if they are named like an address
+// keyword.
+func (c *checker) declareNamespacesIn(manifest []byte) {
+	for document := range bytes.SplitSeq(manifest, []byte("\n---")) {
+		if !mayHaveWord.Match(document) {
+			continue
+		}
+		names := namespaceInYAML.FindAllSubmatch(document, -1)
+		if makesNamespace.Match(document) {
+			names = append(names, nameInYAML.FindAllSubmatch(document, -1)...)
+		}
+		for _, m := range names {
+			c.namespaces[string(m[1])] = true
+		}
 	}
 }
 

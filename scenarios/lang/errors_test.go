@@ -48,15 +48,18 @@ func TestErrors(t *testing.T) {
 		{"pod default/a node=n3", `unknown node "n3"; did you mean "n1"? allowed: n1, n2`},
 		{"pod a node=n1", `NS/NAME: found "a", allowed: NAMESPACE/NAME`},
 		{"pod default/A node=n1",
-			`found "default/A", allowed: NAMESPACE/NAME; a NAME is at most 253 lower-case letters, digits, - and ., with`},
+			`found "default/A", allowed: NAMESPACE/NAME; ` +
+				`a NAME is at most 253 lower-case letters, digits, - and ., with`},
 		{"pod Default/A_b node=n1",
-			`found "Default/A_b", allowed: NAMESPACE/NAME; a NAMESPACE is at most 63 lower-case letters, digits and -, with`},
+			`found "Default/A_b", allowed: NAMESPACE/NAME; ` +
+				`a NAMESPACE is at most 63 lower-case letters, digits and -, with`},
 		{"pod default/" + strings.Repeat("x", 254) + " node=n1", `found "default/` + strings.Repeat("x", 51) +
 			`…", allowed: NAMESPACE/NAME; a NAME is at most 253 `},
 		{"namespace " + strings.Repeat("x", 64), `"` + strings.Repeat("x", 59) + `…" is not a name: at most 63 `},
 		{"pod default/p$i node=n1", "no enclosing for has this variable"},
 		{"pod default/a node=n1 hostNetwrok=true",
-			`unknown option "hostNetwrok"; did you mean "hostNetwork"? A label of this name is written label:hostNetwrok=`},
+			`unknown option "hostNetwrok"; did you mean "hostNetwork"? ` +
+				`A label of this name is written label:hostNetwrok=`},
 		{"pod default/a node=n1 app=web app=x", "label app is given twice"},
 		{"pod default/a node=n1 app=a/b", `value "a/b" of label app`},
 		{"pod default/a node=n1 ready=yes", `ready: found "yes"; allowed: true, false`},
@@ -220,13 +223,15 @@ func TestManyErrors(t *testing.T) {
 // A mistake that makes many lines wrong is reported once.
 func TestOneErrorForManyLines(t *testing.T) {
 	const nodes = "nodes n1\n"
-	for text, want := range map[string]string{
-		nodes + "apply web.yaml\n-- web.yaml\napiVersion: v1\nkind: Service\n-- b.yaml --\n": `f:3: found "-- web.yaml", allowed before a file: -- NAME --, at the start of the line`,
-		nodes + "for i in 1..2 {\n  -- web.yaml --\napiVersion: v1\n":                        `f:3: found "-- web.yaml --", allowed before a file: -- NAME --, at the start of the line`,
-		nodes + "\x7fELF\x02\x00\n\x80\n\x81\n\x82\n":                                        "f:2: found a byte 0: this is no text in UTF-8",
+	const allowed = "allowed before a file: -- NAME --, at the start of the line"
+	for _, c := range []struct{ text, want string }{
+		{nodes + "apply web.yaml\n-- web.yaml\napiVersion: v1\nkind: Service\n-- b.yaml --\n",
+			`f:3: found "-- web.yaml", ` + allowed},
+		{nodes + "for i in 1..2 {\n  -- web.yaml --\napiVersion: v1\n", `f:3: found "-- web.yaml --", ` + allowed},
+		{nodes + "\x7fELF\x02\x00\n\x80\n\x81\n\x82\n", "f:2: found a byte 0: this is no text in UTF-8"},
 	} {
-		if _, err := Parse("f", []byte(text)); err == nil || err.Error() != want {
-			t.Errorf("%q\n\tgot  %v\n\twant %s", text, err, want)
+		if _, err := Parse("f", []byte(c.text)); err == nil || err.Error() != c.want {
+			t.Errorf("%q\n\tgot  %v\n\twant %s", c.text, err, c.want)
 		}
 	}
 }

@@ -21,7 +21,11 @@ func (s NodeJoin) String() string { return text(s) }
 func (s NodeJoin) syntax(x *syntax) Step {
 	x.command("node-join", "boots a new machine, which may have the name, address or Pod CIDR of a removed one")
 	x.arg(hostName("NAME", "", &s.Name))
-	x.options(ips("ip", &s.IPs), listField("podCIDR", "CIDR[,CIDR]", ",", &s.PodCIDRs, parsePodCIDRs), labels(&s.Labels))
+	x.options(
+		ips("ip", &s.IPs),
+		listField("podCIDR", "CIDR[,CIDR]", ",", &s.PodCIDRs, parsePodCIDRs),
+		labels(&s.Labels),
+	)
 	return s
 }
 

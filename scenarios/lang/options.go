@@ -102,13 +102,16 @@ func (o Options) IPv6() bool { return o.IP != "v4" }
 // parts returns a part for each option, bound to the fields of o, in the order of the documentation.
 func (o *Options) parts() []part {
 	networks := func(name, value string, v *[]netip.Prefix) part {
-		return listField(name, value, ",", v, func(w string) ([]netip.Prefix, error) { return splitList(w, parsePrefix) })
+		parse := func(w string) ([]netip.Prefix, error) { return splitList(w, parsePrefix) }
+		return listField(name, value, ",", v, parse)
 	}
 	services := networks("serviceCIDR", "CIDR[,CIDR]", &o.ServiceCIDRs)
 	read := services.read
 	services.read = func(op, w string) error {
 		err := read(op, w)
-		if c := o.ServiceCIDRs; err == nil && (len(c) > 2 || (len(c) == 2 && c[0].Addr().Is4() == c[1].Addr().Is4())) {
+		cidrs := o.ServiceCIDRs
+		sameFamily := len(cidrs) == 2 && cidrs[0].Addr().Is4() == cidrs[1].Addr().Is4()
+		if err == nil && (len(cidrs) > 2 || sameFamily) {
 			err = fmt.Errorf("found %q, allowed: one network, or one of each family", w)
 		}
 		return err

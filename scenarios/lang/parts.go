@@ -115,7 +115,8 @@ func flag(name string, v *bool) part {
 
 // choice returns a part that accepts one of words. For a positional argument, name can be empty.
 func choice(name string, v *string, words ...string) part {
-	p := field(name, strings.Join(words, "|"), v, func(w string) (string, error) { return oneOf(w, words...) }, identity)
+	parse := func(w string) (string, error) { return oneOf(w, words...) }
+	p := field(name, strings.Join(words, "|"), v, parse, identity)
 	if name == "" {
 		p.name = p.value
 		p.omitNameInErrors = true
@@ -345,7 +346,8 @@ func labels(v *[]KeyValue) part {
 		write: func(p *printer, options []part) {
 			for _, kv := range *v {
 				key := kv.Key
-				if slices.ContainsFunc(options, func(o part) bool { return key == o.name || looksMisspelled(key, o.name) }) {
+				resemblesKey := func(o part) bool { return key == o.name || looksMisspelled(key, o.name) }
+				if slices.ContainsFunc(options, resemblesKey) {
 					key = "label:" + key
 				}
 				p.raw(quoteOption(key, "=", kv.Value))

@@ -34,6 +34,11 @@ func (s ExpectRecords) syntax(x *syntax) Step {
 	x.command("expect-records",
 		"counts the records with fields such as client.pod=web; conntrack compares the records with the switch's list")
 	x.arg(node("N", &s.Node, AllNodes))
-	x.options(fieldMatches(&s.Fields), count("count", &s.Count), bound("lost", &s.Lost), flag("conntrack", &s.Conntrack))
+	x.options(
+		fieldMatches(&s.Fields),
+		count("count", &s.Count),
+		bound("lost", &s.Lost),
+		flag("conntrack", &s.Conntrack),
+	)
 	return s
 }

@@ -13,7 +13,11 @@ import (
 // canonicalSteps has every command with every option in canonical text.
 var canonicalSteps = []string{
 	"backends sim netns",
-	"option ip=dual traffic=hybrid tunnel=vxlan proxyAll=false proxyLoadBalancerIPs=false maxEgressIPsPerNode=3 skipServices=a/b,10.96.0.10 loadBalancerMode=dsr nodePortAddresses=10.0.0.0/8,fd00::/16 exceptCIDRs=192.0.2.0/24 podCIDRSize=28 serviceCIDR=10.97.0.0/16,fd00:97::/112 membership=egressgroup memberTimeout=20s memberRejoin=90s auditEvery=15m",
+	"option ip=dual traffic=hybrid tunnel=vxlan proxyAll=false proxyLoadBalancerIPs=false " +
+		"maxEgressIPsPerNode=3 skipServices=a/b,10.96.0.10 " +
+		"loadBalancerMode=dsr nodePortAddresses=10.0.0.0/8,fd00::/16 exceptCIDRs=192.0.2.0/24 " +
+		"podCIDRSize=28 serviceCIDR=10.97.0.0/16,fd00:97::/112 membership=egressgroup " +
+		"memberTimeout=20s memberRejoin=90s auditEvery=15m",
 	"nodes n1 n2 n3",
 	"external ext",
 	"external ext next=none",
@@ -31,7 +35,8 @@ var canonicalSteps = []string{
 	`patch service default/web {"status":{"loadBalancer":{"ingress":[{"ip":"1.2.3.4"}]}}}`,
 	"namespace prod env=prod node=x",
 	"pod default/client node=n1",
-	"pod default/client node=n1 app=web label:node=x label:serve=y label:Ready=z serve=80/tcp ready=false ip=10.10.1.9,fd00:10:1::9 hostNetwork=true add=no",
+	"pod default/client node=n1 app=web label:node=x label:serve=y " +
+		"label:Ready=z serve=80/tcp ready=false ip=10.10.1.9,fd00:10:1::9 hostNetwork=true add=no",
 	"pod default/client node=owner/172.18.0.50",
 	"pod-start default/client", "pod-stop default/client", "pod-delete default/client", "pod-delete backend/p",
 	"pod-ready default/client true", "pod-ready default/client false",
@@ -40,7 +45,8 @@ var canonicalSteps = []string{
 	"cni add - default/client node=n1 ifname=net1 conf=storage.json",
 	"cni del c1 default/client node=n1 expect error",
 	"cni check c1 default/client node=n1 expect error=11",
-	"cni gc c1,c2 node=n1", "cni gc none node=n1 expect ok", "cni gc c1 node=n1 conf=storage.json", "cni status node=n1 expect error=50",
+	"cni gc c1,c2 node=n1", "cni gc none node=n1 expect ok", "cni gc c1 node=n1 conf=storage.json",
+	"cni status node=n1 expect error=50",
 	"endpoints default/web 250 node=n1,n2", "endpoints default/web 0",
 	"settle", "settle within=90s", "advance 100ms", "advance 0s", "advance 90m", "advance 1500ms", "step", "step 3",
 	"dns api.example.com ext", "dns Api.Example.com. ext,10.0.0.1 ttl=0s cname=a.example.net,b.example.org pad=3 add",
@@ -49,7 +55,9 @@ var canonicalSteps = []string{
 	"option resolvers=a/b,169.254.20.10 minDomainTTL=5s resolveNames=true",
 	"probe default/client -> ext",
 	"probe default/client -> ext expect ok source=172.18.0.50",
-	"probe default/client -> svc/default/web:http/tcp sport=40000 size=1400 df family=v6 count=20 as=p1 expect ok backend=default/a|default/b:8080 source=node/n1|node/owner/10.0.0.1 to=lb/default/web via=n1 reply-via!=n2 sticky",
+	"probe default/client -> svc/default/web:http/tcp sport=40000 size=1400 df family=v6 " +
+		"count=20 as=p1 expect ok backend=default/a|default/b:8080 source=node/n1|node/owner/10.0.0.1 " +
+		"to=lb/default/web via=n1 reply-via!=n2 sticky",
 	"probe default/client -> 172.18.0.1/icmp expect drop", "probe default/client -> ext expect drop|reject via!=n1",
 	"send c expect ok|reset source=node/n1", "probe egress/web -> ext",
 	"probe default/client -> fd00::1/icmp",
@@ -70,7 +78,8 @@ var canonicalSteps = []string{
 	"stream s default/client -> ext every=100ms",
 	"stream s default/client -> ext:8080/udp every=1s flow=one sport=5555 family=v4",
 	"stream-stop s", "stream-stop s expect lost<=3 source=node/n1 backend!=default/a", "stream-stop s expect lost=0",
-	"inject default/client dl_src=0a:00:00:00:00:01 nw_src=10.0.0.1 nw_proto=6 tp_dst=0x50 tcp_flags=syn|ack expect drop",
+	"inject default/client dl_src=0a:00:00:00:00:01 nw_src=10.0.0.1 nw_proto=6 tp_dst=0x50 " +
+		"tcp_flags=syn|ack expect drop",
 	"inject ext arp_op=2 arp_spa=172.18.0.50 arp_sha=0a:00:00:00:00:01",
 	"forge ext -> default/a family=v6 expect drop", "encryption * required",
 	"agent n1 stop", "agent controller kill", "agent * restart", "agent n1 antrea", "agent owner/1.2.3.4 pause",
@@ -86,7 +95,8 @@ var canonicalSteps = []string{
 	"host owner/1.2.3.4 : ip link",
 	"address n1 add 1.2.3.4", "address n1 del fd00::1/64",
 	"expect-owner 172.18.0.50 node=n1", "expect-owner 172.18.0.50 node=any", "expect-owner fd00::1 node=none",
-	"expect-status egress web egressNode=n1 condition.IPAssigned=True condition.IPAssigned.reason!=A|B egressIP= count=1",
+	"expect-status egress web egressNode=n1 condition.IPAssigned=True " +
+		"condition.IPAssigned.reason!=A|B egressIP= count=1",
 	"expect-status pod default/a podIP=10.0.0.1", "expect-status egress * count=3",
 	"expect-event egress web reason=IPAssigned count=2", "expect-event pod default/a reason=NetworkReady",
 	"mark", "expect-writes n1 unit=service/default/web switch=1 host<=2 api=0 packet-in=0", "expect-writes * switch=0",
@@ -131,21 +141,22 @@ var cmpAddr = cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})
 // Equivalent spellings of a command are printed in the same canonical form.
 func TestCanonical(t *testing.T) {
 	for written, want := range map[string]string{
-		`probe   default/a  ->  "ext"   expect`:                 "",
-		"probe  owner/10.0.0.1 -> [fd00::1]":                    "probe node/owner/10.0.0.1 -> fd00::1",
-		"probe a/b -> ext as=x count=2 df expect source=ext ok": "probe a/b -> ext df count=2 as=x expect ok source=ext",
-		"settle within=1m":                                      "settle within=60s",
-		"advance 1h30m":                                         "advance 90m",
-		"delete Service default/web":                            "delete service default/web",
-		"watch n1 hold EndpointSlice":                           "watch n1 hold endpointslice",
-		"pod a/b ready=true add=yes node=n1":                    "pod a/b node=n1",
-		"pod a/b node=n1 label:x=y":                             "pod a/b node=n1 x=y",
-		"expect-writes n1 switch=<=3":                           "expect-writes n1 switch<=3",
-		"loss a b 5%":                                           "loss a b 5",
-		"label node/n1 label:node=x label:ip- x=y":              "label node/n1 node=x ip- x=y",
-		"inject a/b tcp_flags=+syn+ack-rst":                     "inject a/b tcp_flags=syn|ack",
-		`namespace "x"`:                                         "namespace x",
-		"partition \"*\" | n1":                                  "partition * | n1",
+		`probe   default/a  ->  "ext"   expect`: "",
+		"probe  owner/10.0.0.1 -> [fd00::1]":    "probe node/owner/10.0.0.1 -> fd00::1",
+		"probe a/b -> ext as=x count=2 df expect source=ext ok": "probe a/b -> ext df count=2 as=x " +
+			"expect ok source=ext",
+		"settle within=1m":                         "settle within=60s",
+		"advance 1h30m":                            "advance 90m",
+		"delete Service default/web":               "delete service default/web",
+		"watch n1 hold EndpointSlice":              "watch n1 hold endpointslice",
+		"pod a/b ready=true add=yes node=n1":       "pod a/b node=n1",
+		"pod a/b node=n1 label:x=y":                "pod a/b node=n1 x=y",
+		"expect-writes n1 switch=<=3":              "expect-writes n1 switch<=3",
+		"loss a b 5%":                              "loss a b 5",
+		"label node/n1 label:node=x label:ip- x=y": "label node/n1 node=x ip- x=y",
+		"inject a/b tcp_flags=+syn+ack-rst":        "inject a/b tcp_flags=syn|ack",
+		`namespace "x"`:                            "namespace x",
+		"partition \"*\" | n1":                     "partition * | n1",
 	} {
 		step, err := ParseStep(written)
 		if want == "" {

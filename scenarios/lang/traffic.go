@@ -188,7 +188,10 @@ func (s StreamStop) syntax(x *syntax) Step {
 	x.arg(connectionName("stream", &s.Name, (*nameVisitor).closeOpen))
 	expect(x, &s.Expect, func(e *StreamExpect) []part {
 		return []part{
-			bound("lost", &e.Lost), bound("arrived", &e.Arrived), addressMatch("source", &e.Source), backendMatch(&e.Backend),
+			bound("lost", &e.Lost),
+			bound("arrived", &e.Arrived),
+			addressMatch("source", &e.Source),
+			backendMatch(&e.Backend),
 		}
 	})
 	return s
