@@ -13,11 +13,11 @@ import (
 	"towtank/sim/dns"
 )
 
-// asker is a Tank whose servers can answer queries of DNS.
-type asker interface {
-	// Ask is sim.World.Ask.
+// dnsTank is implemented by backends whose servers can answer DNS queries.
+type dnsTank interface {
+	// Ask sends the query of x on a new connection, like sim.World.Ask.
 	Ask(f Flow, x dns.Exchange) (sim.Result, error)
-	// Publish sets what all servers answer if an agent looks up a name.
+	// Publish sets the zone from which servers answer the agents' own lookups.
 	Publish(dns.Zone) error
 }
 
@@ -31,19 +31,21 @@ func (s simulator) Ask(f Flow, x dns.Exchange) (sim.Result, error) {
 	if err != nil {
 		return sim.Result{}, err
 	}
-	return s.World.Ask(patient(flow), x)
+	return s.World.Ask(waitingForHeldPackets(flow), x)
 }
 
-func patient(f sim.Flow) sim.Flow {
+// waitingForHeldPackets returns f with Patient set. Virtual time then passes while an agent holds a packet for a rule
+// with domain names; otherwise that packet would count as denied.
+func waitingForHeldPackets(f sim.Flow) sim.Flow {
 	f.Patient = true
 	return f
 }
 
-// names is what a scenario has said and asked about domain names.
-type names struct {
-	zone     dns.Zone
-	padded   int // how many addresses have been made up
-	received netpol.Answers
+// domainState holds the DNS records that a scenario has defined, and the answers that its clients have received.
+type domainState struct {
+	zone         dns.Zone
+	paddingCount int // number of padding addresses generated so far, per IP family
+	received     netpol.Answers
 }
 
 var clusterDNS = lang.Addr("svc/kube-system/kube-dns")
@@ -53,54 +55,61 @@ const (
 	defaultBuffer = 1232 // what most clients announce with EDNS
 )
 
-// setName runs the step dns.
-func (r *Runner) setName(st lang.DNS, s *Step) error {
+// setDNSRecords runs a dns step, which sets or adds to the records of a domain name.
+func (r *Runner) setDNSRecords(st lang.DNS, s *Step) error {
 	ttl := *cmp.Or(st.TTL, new(defaultTTL))
 	var name dns.Name
 	if st.Add {
-		name = r.names.zone[dns.Key(st.Name)]
+		name = r.domains.zone[dns.Key(st.Name)]
 	}
 	for _, alias := range st.Aliases {
 		name.Aliases = append(name.Aliases, string(alias))
 	}
 	for range st.Pad {
-		r.names.padded++
-		for _, a := range madeUp(r.names.padded) {
+		r.domains.paddingCount++
+		for _, a := range paddingAddresses(r.domains.paddingCount) {
 			name.Addresses = append(name.Addresses, dns.Address{Addr: a, TTL: ttl})
 		}
 	}
 	for _, written := range st.Addresses {
 		list, err := r.addresses(written)
 		if err != nil {
-			return r.soft(s, err)
+			return r.failOrAbort(s, err)
 		}
 		for _, a := range list {
 			name.Addresses = append(name.Addresses, dns.Address{Addr: a, TTL: ttl})
 		}
 	}
-	if r.names.zone == nil {
-		r.names.zone = dns.Zone{}
+	if r.domains.zone == nil {
+		r.domains.zone = dns.Zone{}
 	}
-	r.names.zone[dns.Key(st.Name)] = name
-	if tank, can := r.tank.(asker); can {
-		return tank.Publish(r.names.zone)
+	r.domains.zone[dns.Key(st.Name)] = name
+	if tank, can := r.tank.(dnsTank); can {
+		return tank.Publish(r.domains.zone)
 	}
 	return nil
 }
 
-// The made-up addresses are from the networks for benchmarks (RFC 2544, RFC 5180).
-var madeUp4, madeUp6 = netip.MustParsePrefix("198.18.0.0/15"), netip.MustParsePrefix("2001:2::/48")
+// Padding addresses come from the ranges that are reserved for benchmarks (RFC 2544, RFC 5180).
+var paddingPrefix4, paddingPrefix6 = netip.MustParsePrefix("198.18.0.0/15"), netip.MustParsePrefix("2001:2::/48")
 
-func madeUp(n int) []netip.Addr {
-	v4, v6 := madeUp4.Addr().As4(), madeUp6.Addr().As16()
-	v4[1], v4[2], v4[3] = v4[1]|byte(n>>16)&1, byte(n>>8), byte(n)
-	v6[13], v6[14], v6[15] = byte(n>>16), byte(n>>8), byte(n)
+// paddingAddresses returns the n-th IPv4 and IPv6 address for the pad option of a dns step.
+func paddingAddresses(n int) []netip.Addr {
+	v4 := paddingPrefix4.Addr().As4()
+	v6 := paddingPrefix6.Addr().As16()
+	v4[1] = v4[1] | byte(n>>16)&1
+	v4[2] = byte(n >> 8)
+	v4[3] = byte(n)
+	v6[13] = byte(n >> 16)
+	v6[14] = byte(n >> 8)
+	v6[15] = byte(n)
 	return []netip.Addr{netip.AddrFrom4(v4), netip.AddrFrom16(v6)}
 }
 
-// isDomain reports whether an address is a name of the step dns. An external host with the same name comes first.
+// isDomain reports whether a is a domain name that a dns step has defined. An external host with the same name takes
+// precedence.
 func (r *Runner) isDomain(a lang.Address) bool {
-	_, exists := r.names.zone[a.Name]
+	_, exists := r.domains.zone[a.Name]
 	if !exists || a.Kind != lang.AddrExternal {
 		return false
 	}
@@ -108,35 +117,36 @@ func (r *Runner) isDomain(a lang.Address) bool {
 	return !isHost
 }
 
-// addressesOfDomain returns the addresses that a scenario has given to a name, without the made-up ones.
+// addressesOfDomain returns the addresses that dns steps have assigned to name, without the padding addresses.
 func (r *Runner) addressesOfDomain(name string) (list []netip.Addr) {
-	for _, a := range r.names.zone[name].Addresses {
-		if !madeUp4.Contains(a.Addr) && !madeUp6.Contains(a.Addr) {
+	for _, a := range r.domains.zone[name].Addresses {
+		if !paddingPrefix4.Contains(a.Addr) && !paddingPrefix6.Contains(a.Addr) {
 			list = append(list, a.Addr)
 		}
 	}
 	return list
 }
 
-// lookup runs the step of that name. Without an expectation it only reports what has happened.
+// lookup runs a lookup step. If the step has no expectation, it only records the result.
 func (r *Runner) lookup(st lang.Lookup, s *Step) error {
 	res, f, err := r.resolveName(st)
 	if err != nil {
-		return r.unresolved(s, err)
+		return r.handleLookupError(s, err)
 	}
-	r.judge(s, st.Expect, []sim.Result{res})
+	r.checkResults(s, st.Expect, []sim.Result{res})
 	if s.Outcome == Fail {
-		r.explain(s, f, res)
-		s.Why = r.why(st.From, serverOf(st, overTCP(st)), st.Expect, f, res, s.Trace)
+		r.traceFailure(s, f, res)
+		s.Why = r.explainConnection(st.From, serverOf(st, overTCP(st)), st.Expect, f, res, s.Trace)
 	}
 	return nil
 }
 
-func (r *Runner) unresolved(s *Step, err error) error {
-	if errors.As(err, new(errSkipped)) || errors.Is(err, ErrTank) {
+// handleLookupError is like failOrAbort, but also returns a skippedError or a backend failure unchanged.
+func (r *Runner) handleLookupError(s *Step, err error) error {
+	if errors.As(err, new(skippedError)) || errors.Is(err, ErrTank) {
 		return err
 	}
-	return r.soft(s, err)
+	return r.failOrAbort(s, err)
 }
 
 func overTCP(st lang.Lookup) bool { return st.TCP || st.Forge != lang.Address{} }
@@ -149,8 +159,8 @@ func serverOf(st lang.Lookup, tcp bool) lang.Target {
 	return to
 }
 
-// resolveName asks for each family, over TCP again if a reply is truncated. It returns the last query, which is the
-// first that failed.
+// resolveName sends a DNS query for each requested IP family, and retries over TCP if a reply is truncated. It stops at
+// the first query that fails, and returns the result and flow of the last query sent.
 func (r *Runner) resolveName(st lang.Lookup) (res sim.Result, f Flow, err error) {
 	client, err := r.source(st.From)
 	if err != nil {
@@ -162,74 +172,86 @@ func (r *Runner) resolveName(st lang.Lookup) (res sim.Result, f Flow, err error)
 	}
 	for _, v6 := range families {
 		var x dns.Exchange
-		if x, res, f, err = r.ask(st, v6, overTCP(st)); err == nil && res.Verdict == sim.OK && x.Truncated {
-			x, res, f, err = r.ask(st, v6, true)
+		if x, res, f, err = r.queryDNS(st, v6, overTCP(st)); err == nil && res.Verdict == sim.OK && x.Truncated {
+			x, res, f, err = r.queryDNS(st, v6, true)
 		}
 		if err != nil || res.Verdict != sim.OK {
 			break
 		}
 		for _, a := range x.Addresses {
-			r.names.received.Add(client.Addr(v6), a.Addr, x.Name)
+			r.domains.received.Add(client.Addr(v6), a.Addr, x.Name)
 		}
 	}
 	return res, f, err
 }
 
-func (r *Runner) ask(st lang.Lookup, v6, tcp bool) (x dns.Exchange, res sim.Result, f Flow, err error) {
-	tank, can := r.tank.(asker)
+func (r *Runner) queryDNS(st lang.Lookup, v6, tcp bool) (x dns.Exchange, res sim.Result, f Flow, err error) {
+	tank, can := r.tank.(dnsTank)
 	if !can {
-		return x, res, f, errSkipped{"the servers of this backend do not answer queries of DNS"}
+		return x, res, f, skippedError{"the servers of this backend do not answer queries of DNS"}
 	}
-	if x, err = r.exchange(st, v6, tcp); err != nil {
+	if x, err = r.buildExchange(st, v6, tcp); err != nil {
 		return x, res, f, err
 	}
 	if f, err = r.flow(st.From, serverOf(st, tcp), lang.FlowOptions{}); err != nil && !errors.Is(err, errNoAddress) {
 		return x, res, f, err
 	}
 	res, err = tank.Ask(f, x)
-	return x, res, f, asCall(err)
+	return x, res, f, asInvalidStep(err)
 }
 
-func (r *Runner) exchange(st lang.Lookup, v6, tcp bool) (x dns.Exchange, err error) {
+func (r *Runner) buildExchange(st lang.Lookup, v6, tcp bool) (x dns.Exchange, err error) {
 	if st.Forge == (lang.Address{}) {
-		x, err = r.names.zone.Ask(st.Name, v6, tcp, cmp.Or(st.Buffer, defaultBuffer))
-		return x, asCall(err)
+		x, err = r.domains.zone.Ask(st.Name, v6, tcp, cmp.Or(st.Buffer, defaultBuffer))
+		return x, asInvalidStep(err)
 	}
 	forged, err := r.addresses(st.Forge)
 	if err != nil {
 		return x, err
 	}
-	x, err = r.names.zone.Forge(st.Name, v6, forged)
-	return x, asCall(err)
+	x, err = r.domains.zone.Forge(st.Name, v6, forged)
+	return x, asInvalidStep(err)
 }
 
-// lookUpTarget has the client of a step ask for its target, if that is a domain name. It returns false if the step
-// cannot go on. A failed lookup fails a step that expects anything, or a blocked resolver would pass for expect drop.
-func (r *Runner) lookUpTarget(st lang.Step, s *Step) (goOn bool, err error) {
+// lookUpTarget sends a DNS lookup from the client of st if the step's target is a domain name. It reports whether the
+// step can proceed.
+//
+// A failed lookup fails the step, except for a probe without an expectation. Otherwise a blocked resolver would satisfy
+// expect drop.
+func (r *Runner) lookUpTarget(st lang.Step, s *Step) (proceed bool, err error) {
 	var from lang.Address
 	var to lang.Target
-	name, expects := "", true
+	name := ""
+	expects := true
 	switch st := st.(type) {
 	case lang.Probe:
-		from, to, name, expects = st.From, st.To, st.As, st.Expect != nil
+		from = st.From
+		to = st.To
+		name = st.As
+		expects = st.Expect != nil
 	case lang.Open:
-		from, to, name = st.From, st.To, st.Name
+		from = st.From
+		to = st.To
+		name = st.Name
 	case lang.Stream:
-		from, to, name = st.From, st.To, st.Name
+		from = st.From
+		to = st.To
+		name = st.Name
 	case lang.Trace:
-		from, to = st.From, st.To
+		from = st.From
+		to = st.To
 	}
 	if !r.isDomain(to.Address) {
 		return true, nil
 	}
 	question := lang.Lookup{From: from, Name: to.Name}
 	res, f, err := r.resolveName(question)
-	var skipped errSkipped
+	var skipped skippedError
 	if errors.As(err, &skipped) && name != "" {
-		r.cannot[name] = skipped.why
+		r.skipReasons[name] = skipped.why
 	}
 	if err != nil {
-		return false, r.unresolved(s, err)
+		return false, r.handleLookupError(s, err)
 	}
 	if res.Verdict == sim.OK {
 		return true, nil
@@ -238,8 +260,8 @@ func (r *Runner) lookUpTarget(st lang.Step, s *Step) (goOn bool, err error) {
 	s.Detail = fmt.Sprintf("%s has no answer from %s for %s", from, clusterDNS, to.Name)
 	if expects {
 		s.Outcome = Fail
-		r.explain(s, f, res)
-		s.Why = r.why(from, serverOf(question, false), nil, f, res, s.Trace)
+		r.traceFailure(s, f, res)
+		s.Why = r.explainConnection(from, serverOf(question, false), nil, f, res, s.Trace)
 	}
 	return false, nil
 }

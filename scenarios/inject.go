@@ -7,13 +7,13 @@ import (
 	"towtank/sim"
 )
 
-// inject sends one raw packet. ok: it left a switch by a port; drop: it left by none, and changed no
-// neighbour entry anywhere.
+// inject runs an inject step, which sends one raw packet. The verdict is ok if the packet arrived, left a switch
+// through a port, or changed a neighbour entry. Otherwise it is drop.
 func (r *Runner) inject(st lang.Step, s *Step) error {
 	t := st.(lang.Inject)
 	src, err := r.source(t.From)
 	if err != nil {
-		return r.soft(s, err)
+		return r.failOrAbort(s, err)
 	}
 	var fields []sim.Field
 	for _, f := range t.Fields {
@@ -22,14 +22,16 @@ func (r *Runner) inject(st lang.Step, s *Step) error {
 	var res sim.Injected
 	steps := r.tank.Traced(func() { res, err = r.tank.Inject(src, fields) })
 	if err != nil {
-		return asCall(err)
+		return asInvalidStep(err)
 	}
 	got := sim.Drop
 	if res.Left || len(res.Changed) > 0 || res.Result.Arrived {
 		got = sim.OK
 	}
 	s.Got = gotOf([]sim.Result{res.Result})
-	s.Got.Verdict, s.Got.Sent, s.Got.Lost = string(got), 0, 0
+	s.Got.Verdict = string(got)
+	s.Got.Sent = 0
+	s.Got.Lost = 0
 	if len(res.Changed) > 0 {
 		s.Got.Note = "changed " + strings.Join(res.Changed, "; ")
 	}

@@ -14,19 +14,20 @@ import (
 // shutdownGracePeriod is how long a node that shuts down waits for its Pods.
 const shutdownGracePeriod = 30 * time.Second
 
-// lifecycle does the steps in the life of a cluster that consist of changes in the API and of other steps.
-func (r *Runner) lifecycle(st lang.Step, s *Step) error {
+// runLifecycleStep runs the steps api-backup, namespace-terminate, node-drain and node-shutdown. They consist of API
+// changes and of other steps, so backends need not implement them.
+func (r *Runner) runLifecycleStep(st lang.Step, s *Step) error {
 	switch t := st.(type) {
 	case lang.APIBackup:
 		r.tank.API((*kube.Cluster).Backup)
 	case lang.NamespaceTerminate:
-		return refusal(r.api(func(k *kube.Cluster) error { return k.TerminateNamespace(t.Name) }))
+		return asRejected(r.withAPI(func(k *kube.Cluster) error { return k.TerminateNamespace(t.Name) }))
 	case lang.NodeDrain:
 		n, err := r.node(t.Node)
 		if err != nil {
-			return asCall(err)
+			return asInvalidStep(err)
 		}
-		return refusal(r.api(func(k *kube.Cluster) error { return k.DrainNode(n.Name) }))
+		return asRejected(r.withAPI(func(k *kube.Cluster) error { return k.DrainNode(n.Name) }))
 	case lang.NodeShutdown:
 		return r.shutDown(t, s)
 	}
@@ -36,26 +37,27 @@ func (r *Runner) lifecycle(st lang.Step, s *Step) error {
 func (r *Runner) shutDown(t lang.NodeShutdown, s *Step) error {
 	n, err := r.node(t.Node)
 	if err != nil {
-		return asCall(err)
+		return asInvalidStep(err)
 	}
-	if err := r.api(func(k *kube.Cluster) error { return k.ShutDownNode(n.Name) }); err != nil {
-		return refusal(err)
+	if err := r.withAPI(func(k *kube.Cluster) error { return k.ShutDownNode(n.Name) }); err != nil {
+		return asRejected(err)
 	}
-	if err := r.time(lang.Settle{Within: shutdownGracePeriod}, s); err != nil {
+	if err := r.runTimeStep(lang.Settle{Within: shutdownGracePeriod}, s); err != nil {
 		return err
 	}
 	node := lang.NodeRef{Name: n.Name}
-	if err := r.act(lang.Agent{Node: node, Op: "stop"}, s); err != nil {
+	if err := r.runOnTank(lang.Agent{Node: node, Op: "stop"}, s); err != nil {
 		return err
 	}
-	return r.act(lang.NodeDown{Node: node}, s)
+	return r.runOnTank(lang.NodeDown{Node: node}, s)
 }
 
-// checkAddresses returns an error if a node cannot have these transport addresses.
+// checkAddresses returns an error if node cannot use ips as its transport addresses, because of a wrong IP family, a
+// wrong subnet or an address conflict.
 func (r *Runner) checkAddresses(node string, ips []netip.Addr) error {
 	for _, ip := range ips {
 		if !r.hasFamily(ip) {
-			return callErrorf("ip: found %s, but the cluster has ip=%s", ip, r.lopts.IP)
+			return callErrorf("ip: found %s, but the cluster has ip=%s", ip, r.fileOpts.IP)
 		}
 	}
 	if err := r.checkSubnet(node, ips); err != nil {
@@ -65,14 +67,14 @@ func (r *Runner) checkAddresses(node string, ips []netip.Addr) error {
 }
 
 func (r *Runner) hasFamily(ip netip.Addr) bool {
-	return ip.Is4() && r.lopts.IPv4() || ip.Is6() && r.lopts.IPv6()
+	return (ip.Is4() && r.fileOpts.IPv4()) || (ip.Is6() && r.fileOpts.IPv6())
 }
 
-// checkJoin returns an error if a new node conflicts with one that the cluster has.
+// checkJoin returns an error if the Pod CIDRs or addresses of a joining node conflict with the existing cluster.
 func (r *Runner) checkJoin(t lang.NodeJoin) error {
 	for _, cidr := range t.PodCIDRs {
 		if !r.hasFamily(cidr.Addr()) {
-			return callErrorf("podCIDR: found %s, but the cluster has ip=%s", cidr, r.lopts.IP)
+			return callErrorf("podCIDR: found %s, but the cluster has ip=%s", cidr, r.fileOpts.IP)
 		}
 		overlaps := func(text string) bool {
 			other, err := netip.ParsePrefix(text)
@@ -91,7 +93,7 @@ func (r *Runner) checkJoin(t lang.NodeJoin) error {
 	return r.checkAddresses(t.Name, t.IPs)
 }
 
-// NodeOf returns the node that a step adds.
+// NodeOf converts a node-join step to the configuration of the new node.
 func NodeOf(t lang.NodeJoin) kube.NodeConfig {
 	return kube.NodeConfig{Name: t.Name, IPs: t.IPs, PodCIDRs: t.PodCIDRs, Labels: keyValues(t.Labels)}
 }

@@ -11,13 +11,13 @@ import (
 	"towtank/sim/kube"
 )
 
-// api does something at the Kubernetes API, alone.
-func (r *Runner) api(f func(k *kube.Cluster) error) (err error) {
+// withAPI calls f with exclusive access to the Kubernetes API, and returns f's error.
+func (r *Runner) withAPI(f func(k *kube.Cluster) error) (err error) {
 	r.tank.API(func(k *kube.Cluster) { err = f(k) })
 	return err
 }
 
-// get returns an object as it is now.
+// get reads an object from the Kubernetes API.
 func (r *Runner) get(kind kube.Kind, namespace, name string) (o runtime.Object, err error) {
 	r.tank.API(func(k *kube.Cluster) { o, err = k.Get(kind, namespace, name) })
 	return o, err
@@ -28,7 +28,7 @@ func (r *Runner) list(kind kube.Kind) (list []runtime.Object) {
 	return list
 }
 
-// pod returns a Pod, nil if there is none.
+// pod returns the Pod with the key namespace/name, or nil if it does not exist.
 func (r *Runner) pod(key string) *corev1.Pod {
 	ns, name, _ := strings.Cut(key, "/")
 	o, err := r.get(kube.KindPod, ns, name)
@@ -39,7 +39,7 @@ func (r *Runner) pod(key string) *corev1.Pod {
 	return pod
 }
 
-// changeKeys changes labels or annotations of a node.
+// changeKeys sets and removes labels of a node, or its annotations if annotations is set.
 func (r *Runner) changeKeys(ref lang.NodeRef, changes []lang.KeyChange, annotations bool) error {
 	n, err := r.node(ref)
 	if err != nil {
@@ -54,7 +54,7 @@ func (r *Runner) changeKeys(ref lang.NodeRef, changes []lang.KeyChange, annotati
 			set[c.Key] = c.Value
 		}
 	}
-	return asCall(r.api(func(k *kube.Cluster) error {
+	return asInvalidStep(r.withAPI(func(k *kube.Cluster) error {
 		if annotations {
 			return k.ChangeAnnotations(kube.KindNode, "", n.Name, set, remove)
 		}
@@ -62,8 +62,8 @@ func (r *Runner) changeKeys(ref lang.NodeRef, changes []lang.KeyChange, annotati
 	}))
 }
 
-// objects changes the objects of the API.
-func (r *Runner) objects(in *lang.Instance, st lang.Step, s *Step) error {
+// runObjectStep runs the steps label, annotate, apply, delete, patch and namespace, which only change API objects.
+func (r *Runner) runObjectStep(in *lang.Instance, st lang.Step, s *Step) error {
 	switch t := st.(type) {
 	case lang.Label:
 		return r.changeKeys(t.Node, t.Changes, false)
@@ -75,65 +75,65 @@ func (r *Runner) objects(in *lang.Instance, st lang.Step, s *Step) error {
 			return callErrorf("no file %q in the archive", t.File)
 		}
 		var results []kube.Result
-		err := r.api(func(k *kube.Cluster) (err error) {
+		err := r.withAPI(func(k *kube.Cluster) (err error) {
 			results, err = k.Apply(data, t.File)
 			return err
 		})
-		noteEffect(s, results)
-		return checkAnswer(s, t.Expect, err)
+		noteIgnoredObjects(s, results)
+		return checkAPIResult(s, t.Expect, err)
 	case lang.Delete:
 		if t.File != "" {
 			data, ok := in.Data(t.File)
 			if !ok {
 				return callErrorf("no file %q in the archive", t.File)
 			}
-			return refusal(r.api(func(k *kube.Cluster) error {
+			return asRejected(r.withAPI(func(k *kube.Cluster) error {
 				_, err := k.DeleteFile(data, t.File)
 				return err
 			}))
 		}
 		k, err := kube.KindNamed(t.Object.Kind)
 		if err != nil {
-			return asCall(err)
+			return asInvalidStep(err)
 		}
-		o, err := r.object(t.Object)
+		o, err := r.resolveObject(t.Object)
 		if err != nil {
 			return err
 		}
-		return refusal(r.api(func(c *kube.Cluster) error { return c.Delete(k, o.Namespace, o.Name) }))
+		return asRejected(r.withAPI(func(c *kube.Cluster) error { return c.Delete(k, o.Namespace, o.Name) }))
 	case lang.Patch:
 		k, err := kube.KindNamed(t.Object.Kind)
 		if err != nil {
-			return asCall(err)
+			return asInvalidStep(err)
 		}
-		o, err := r.object(t.Object)
+		o, err := r.resolveObject(t.Object)
 		if err != nil {
 			return err
 		}
-		return refusal(r.patch(k, o.Namespace, o.Name, []byte(t.JSON)))
+		return asRejected(r.patch(k, o.Namespace, o.Name, []byte(t.JSON)))
 	case lang.Namespace:
-		return r.namespace(t)
+		return r.ensureNamespace(t)
 	}
 	return nil
 }
 
 func (r *Runner) patch(kind kube.Kind, namespace, name string, patch []byte) error {
-	return r.api(func(k *kube.Cluster) error {
+	return r.withAPI(func(k *kube.Cluster) error {
 		_, err := k.Patch(kind, namespace, name, patch)
 		return err
 	})
 }
 
-// refusal returns what the API said to a change that it did not take.
-func refusal(err error) error {
+// asRejected wraps an error of the API server in a rejectedError. It returns nil if err is nil.
+func asRejected(err error) error {
 	if err == nil {
 		return nil
 	}
-	return errRefused{err}
+	return rejectedError{err}
 }
 
-// noteEffect says which of the applied objects do nothing here.
-func noteEffect(s *Step, results []kube.Result) {
+// noteIgnoredObjects lists in s.Detail the applied objects that have no effect in the tank.
+func noteIgnoredObjects(s *Step, results []kube.Result) {
 	var none []string
 	for _, res := range results {
 		if res.NoEffect {
@@ -145,34 +145,34 @@ func noteEffect(s *Step, results []kube.Result) {
 	}
 }
 
-// checkAnswer compares what the API said to a change with what was expected. Without an expectation, a refusal is an
-// error of the file.
-func checkAnswer(s *Step, want *lang.APIResult, err error) error {
+// checkAPIResult fails s if err, the API server's response to a change, does not match want. If want is nil, it returns
+// a non-nil err as a rejectedError.
+func checkAPIResult(s *Step, want *lang.APIResult, err error) error {
 	if want == nil {
-		return refusal(err)
+		return asRejected(err)
 	}
 	s.Want = map[string]string{"expect": want.String()}
 	s.Got.Value = "ok"
 	if err != nil {
 		s.Got.Value = err.Error()
 	}
-	if want.Fail != (err != nil) || err != nil && !strings.Contains(err.Error(), want.Text) {
+	if want.Fail != (err != nil) || (err != nil && !strings.Contains(err.Error(), want.Text)) {
 		s.Outcome = Fail
 	}
 	return nil
 }
 
-// namespace creates a Namespace, or gives one that is there the labels.
-func (r *Runner) namespace(t lang.Namespace) error {
+// ensureNamespace creates the Namespace of a namespace step, or adds the labels if the Namespace exists.
+func (r *Runner) ensureNamespace(t lang.Namespace) error {
 	labels := keyValues(t.Labels)
 	if _, err := r.get(kube.KindNamespace, "", t.Name); err != nil {
-		return asCall(r.api(func(k *kube.Cluster) error { return k.CreateNamespace(t.Name, labels) }))
+		return asInvalidStep(r.withAPI(func(k *kube.Cluster) error { return k.CreateNamespace(t.Name, labels) }))
 	}
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"labels": labels}})
 	if err != nil {
 		return err
 	}
-	return asCall(r.patch(kube.KindNamespace, "", t.Name, patch))
+	return asInvalidStep(r.patch(kube.KindNamespace, "", t.Name, patch))
 }
 
 func keyValues(list []lang.KeyValue) map[string]string {

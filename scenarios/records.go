@@ -15,11 +15,12 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// recorder is a Tank that can read what its agents have recorded.
-type recorder interface {
-	// Connections asks the agent of a node. A real node has first handled the reports that are on their way.
+// recordingTank is implemented by backends that can read their agents' connection records.
+type recordingTank interface {
+	// Connections queries the records of a node's agent. On a real node, the agent first handles the reports that are
+	// in flight.
 	Connections(node string, q seen.Query) (seen.Page, error)
-	// Conntrack returns the entries of some zones of a node's switch.
+	// Conntrack returns the conntrack entries of a node's switch in the given zones.
 	Conntrack(node string, zones []uint16) ([]datapath.ConntrackEntry, error)
 }
 
@@ -31,15 +32,15 @@ func (s simulator) Conntrack(node string, zones []uint16) ([]datapath.ConntrackE
 	return s.node(node).Switch().DumpConntrack(zones), nil
 }
 
-// records runs the steps observe and expect-records.
-func (r *Runner) records(st lang.Step, s *Step) error {
-	tank, can := r.tank.(recorder)
+// runRecordsStep runs the steps observe and expect-records.
+func (r *Runner) runRecordsStep(st lang.Step, s *Step) error {
+	tank, can := r.tank.(recordingTank)
 	if !can {
 		s.skip("this backend does not read the agents' records")
 		return nil
 	}
 	if t, is := st.(lang.Observe); is {
-		return r.each(t.Node, func(node string) error {
+		return r.forEachNode(t.Node, func(node string) error {
 			_, _ = tank.Connections(node, seen.Query{Watch: true, Last: -1}) // an agent that is down is not observed
 			return nil
 		})
@@ -52,14 +53,15 @@ func (r *Runner) records(st lang.Step, s *Step) error {
 	}
 	var all []seen.Record
 	lost := 0
-	err := r.each(t.Node, func(node string) error {
+	err := r.forEachNode(t.Node, func(node string) error {
 		p, err := tank.Connections(node, seen.Query{})
-		all, lost = append(all, p.Records...), lost+int(p.Lost+p.LostDenied+p.Overwritten)
+		all = append(all, p.Records...)
+		lost = lost + int(p.Lost+p.LostDenied+p.Overwritten)
 		if err != nil || !t.Conntrack {
 			return err
 		}
 		entries, err := tank.Conntrack(node, []uint16{pipeline.ServiceZone(false), pipeline.ServiceZone(true)})
-		for _, why := range check.AgainstConntrack(p.Records, entries, p.Now.Add(-entriesLast)) {
+		for _, why := range check.AgainstConntrack(p.Records, entries, p.Now.Add(-minConntrackLifetime)) {
 			s.fail("%s: %s", node, why)
 		}
 		return err
@@ -76,31 +78,32 @@ func (r *Runner) records(st lang.Step, s *Step) error {
 	s.Got.Value = fmt.Sprintf("%d of %d", matching, len(all))
 	switch {
 	case t.Count != nil && matching != *t.Count:
-		s.fail("want %d matching records, got %d%s", *t.Count, matching, lastRecords(all))
+		s.fail("want %d matching records, got %d%s", *t.Count, matching, formatLastRecords(all))
 	case t.Count == nil && matching == 0:
-		s.fail("no record matches%s", lastRecords(all))
+		s.fail("no record matches%s", formatLastRecords(all))
 	}
 	if want := t.Lost; want == nil && lost > 0 {
 		s.fail("want lost=0, got %d", lost)
 	} else if want != nil && !want.Holds(lost) {
-		s.fail("want %s, got %d", bound("lost", want), lost)
+		s.fail("want %s, got %d", formatBound("lost", want), lost)
 	}
 	return nil
 }
 
-// entriesLast is how long conntrack keeps any entry: Linux removes that of a reset connection after 10 s.
-const entriesLast = 8 * time.Second
+// minConntrackLifetime is a lower bound on the lifetime of any conntrack entry. Linux removes the entry of a reset
+// connection after 10 s.
+const minConntrackLifetime = 8 * time.Second
 
-func lastRecords(all []seen.Record) (text string) {
-	const most = 10
-	for _, r := range all[max(0, len(all)-most):] {
-		line, _ := json.Marshal(r) // it is plain data
+func formatLastRecords(all []seen.Record) (text string) {
+	const maxShown = 10
+	for _, r := range all[max(0, len(all)-maxShown):] {
+		line, _ := json.Marshal(r) // a Record always marshals
 		text += "\n  " + string(line)
 	}
 	return text
 }
 
-// recordPaths are the fields in the JSON of a record.
+// recordPaths lists the JSON field paths of a connection record, which expect-records can match.
 var recordPaths = pathsOf(reflect.TypeFor[seen.Record](), "")
 
 func pathsOf(t reflect.Type, prefix string) (paths []string) {
@@ -115,10 +118,10 @@ func pathsOf(t reflect.Type, prefix string) (paths []string) {
 	return paths
 }
 
-// hasFields reports whether a record matches. An empty value matches a field that is absent.
+// hasFields reports whether the JSON form of r satisfies all of fields. An empty value matches an absent field.
 func hasFields(r *seen.Record, fields []lang.FieldMatch) bool {
 	var object map[string]any
-	data, _ := json.Marshal(r) // it is plain data
+	data, _ := json.Marshal(r) // a Record always marshals
 	_ = json.Unmarshal(data, &object)
 	return !slices.ContainsFunc(fields, func(f lang.FieldMatch) bool {
 		key, inner, nested := strings.Cut(f.Path, ".")

@@ -17,14 +17,15 @@ import (
 	"towtank/sim/packet"
 )
 
-// node finds a node by name, or as the one that holds an address now.
+// node resolves ref to a node, either by name or, for owner/IP, as the only node that has that address now. It also
+// accepts the name "controller".
 func (r *Runner) node(ref lang.NodeRef) (Machine, error) {
 	name := ref.Name
 	if ref.Owner.IsValid() {
 		holders := r.tank.Holders(ref.Owner)
 		if len(holders) != 1 {
 			return Machine{}, fmt.Errorf("owner/%s: want exactly one node that holds the address, found %d%s",
-				ref.Owner, len(holders), namesFound(holders))
+				ref.Owner, len(holders), namesSuffix(holders))
 		}
 		name = holders[0]
 	}
@@ -49,15 +50,15 @@ func (r *Runner) external(name string) (Machine, bool) {
 	return Machine{}, false
 }
 
-// namesFound returns ": n1, n2", for the end of a sentence that says how many were found.
-func namesFound(names []string) string {
+// namesSuffix formats names as ": n1, n2", to end an error message. It returns "" for an empty list.
+func namesSuffix(names []string) string {
 	if len(names) == 0 {
 		return ""
 	}
 	return ": " + strings.Join(names, ", ")
 }
 
-// nodesOf finds one node, or all for *.
+// nodesOf returns the node that ref refers to, or all nodes if ref is *.
 func (r *Runner) nodesOf(ref lang.NodeRef) ([]Machine, error) {
 	if ref.Name == lang.AllNodes {
 		return r.tank.Nodes(), nil
@@ -69,14 +70,15 @@ func (r *Runner) nodesOf(ref lang.NodeRef) ([]Machine, error) {
 	return []Machine{n}, nil
 }
 
-// podKey returns namespace/name of a Pod reference.
+// podKey returns the namespace/name of the Pod p. For backend/NAME, it returns the backend that last answered NAME,
+// which can also be a node or an external host.
 func (r *Runner) podKey(p lang.PodRef) (string, error) {
 	if p.Backend == "" {
 		return p.Namespace + "/" + p.Name, nil
 	}
-	n := r.named[p.Backend]
-	if why := r.cannot[p.Backend]; why != "" {
-		return "", errSkipped{why}
+	n := r.lastBackends[p.Backend]
+	if why := r.skipReasons[p.Backend]; why != "" {
+		return "", skippedError{why}
 	}
 	if n == nil && r.pod(p.String()) != nil {
 		return p.String(), nil // a namespace can be called backend
@@ -87,16 +89,17 @@ func (r *Runner) podKey(p lang.PodRef) (string, error) {
 	return n.backend, nil
 }
 
-// meant returns the Pod that an address such as egress/web names if there is no such Egress: a namespace can have the
-// name of a word of the language.
-func (r *Runner) meant(a lang.Address) lang.Address {
+// disambiguate handles namespaces that are named like a keyword of the language. For example, it returns egress/web as
+// a Pod address if there is no Egress "web", but there is a Pod "web" in the namespace "egress". Otherwise it returns a
+// unchanged.
+func (r *Runner) disambiguate(a lang.Address) lang.Address {
 	known := true
 	switch a.Kind {
 	case lang.AddrNode, lang.AddrGateway:
 		_, err := r.node(a.Node)
 		known = a.Node.Owner.IsValid() || err == nil
 	case lang.AddrBackend:
-		known = r.named[a.Name] != nil || r.cannot[a.Name] != ""
+		known = r.lastBackends[a.Name] != nil || r.skipReasons[a.Name] != ""
 	case lang.AddrEgress:
 		_, err := r.get(kube.KindEgress, "", a.Name)
 		known = err == nil
@@ -108,26 +111,29 @@ func (r *Runner) meant(a lang.Address) lang.Address {
 	return lang.Address{Kind: lang.AddrPod, Namespace: ns, Name: name}
 }
 
-// object returns an object as the API knows it: the Pod backend/NAME is the one that answered NAME.
-func (r *Runner) object(o lang.ObjectRef) (lang.ObjectRef, error) {
-	if o.Kind != "pod" || o.Namespace != "backend" || r.named[o.Name] == nil && r.cannot[o.Name] == "" {
+// resolveObject replaces the Pod reference backend/NAME by the Pod that last answered NAME. It returns other references
+// unchanged.
+func (r *Runner) resolveObject(o lang.ObjectRef) (lang.ObjectRef, error) {
+	isConnectionName := r.lastBackends[o.Name] != nil || r.skipReasons[o.Name] != ""
+	if o.Kind != "pod" || o.Namespace != "backend" || !isConnectionName {
 		return o, nil
 	}
 	key, err := r.podKey(lang.PodRef{Backend: o.Name})
 	if err != nil {
-		return o, asCall(err)
+		return o, asInvalidStep(err)
 	}
 	ns, name, ok := strings.Cut(key, "/")
-	if !ok || ns == "node" && r.pod(key) == nil {
+	if !ok || (ns == "node" && r.pod(key) == nil) {
 		return o, callErrorf("%s is %s, which is not a Pod", o, key)
 	}
-	o.Namespace, o.Name = ns, name
+	o.Namespace = ns
+	o.Name = name
 	return o, nil
 }
 
-// source finds where traffic comes from.
+// source returns the machine that sends traffic for a, the FROM argument of a step.
 func (r *Runner) source(a lang.Address) (Machine, error) {
-	a = r.meant(a)
+	a = r.disambiguate(a)
 	switch a.Kind {
 	case lang.AddrExternal:
 		if x, ok := r.external(a.Name); ok {
@@ -145,7 +151,7 @@ func (r *Runner) source(a lang.Address) (Machine, error) {
 		if err != nil {
 			return Machine{}, err
 		}
-		return r.whoAnswered(key)
+		return r.backendMachine(key)
 	case lang.AddrIP:
 		return r.sourceAt(a.IP)
 	case lang.AddrEgress:
@@ -159,9 +165,9 @@ func (r *Runner) source(a lang.Address) (Machine, error) {
 		callErrorf("%s: traffic comes from a Pod, an external host, node/N, gateway/N or an IP address of theirs", a)
 }
 
-// whoAnswered finds a Pod, or what else answered a Service: a node's process or an external host. If there is no such Pod,
-// the error names the one that was probably meant.
-func (r *Runner) whoAnswered(key string) (Machine, error) {
+// backendMachine returns the machine for key, which is node/N, the name of an external host, or a Pod's namespace/name.
+// If the Pod does not exist, the error suggests a similar name.
+func (r *Runner) backendMachine(key string) (Machine, error) {
 	if name, ok := strings.CutPrefix(key, "node/"); ok {
 		if n, err := r.node(lang.NodeRef{Name: name}); err == nil || r.pod(key) == nil {
 			return n, err
@@ -172,13 +178,14 @@ func (r *Runner) whoAnswered(key string) (Machine, error) {
 	}
 	m, err := r.tank.Pod(key)
 	if err != nil {
-		return m, callErrorf("%w%s", err, r.similar(kube.KindPod, key))
+		return m, callErrorf("%w%s", err, r.spellingHint(kube.KindPod, key))
 	}
 	return m, nil
 }
 
-// similar hints at the object of a kind with the closest name to namespace/name.
-func (r *Runner) similar(kind kube.Kind, key string) string {
+// spellingHint returns a "did you mean" suffix with the object of the given kind whose namespace/name is closest to
+// key, or "" if none is close.
+func (r *Runner) spellingHint(kind kube.Kind, key string) string {
 	var known []string
 	for _, o := range r.list(kind) {
 		if m, err := meta.Accessor(o); err == nil {
@@ -189,7 +196,7 @@ func (r *Runner) similar(kind kube.Kind, key string) string {
 	return spelling.Hint(key, known)
 }
 
-// sourceAt finds who has an address now: a Pod, an external host or a node.
+// sourceAt returns the Pod, external host or node that has the address ip now.
 func (r *Runner) sourceAt(ip netip.Addr) (Machine, error) {
 	for _, o := range r.list(kube.KindPod) {
 		pod, ok := o.(*corev1.Pod)
@@ -214,9 +221,10 @@ func (r *Runner) sourceAt(ip netip.Addr) (Machine, error) {
 	return Machine{}, fmt.Errorf("%s: no Pod, external host or node has this address now", ip)
 }
 
-// bind returns the address that a client binds to. It is valid only if FROM names one of several addresses of the
-// sender: the gateway's, or an IP address of a node or host. Otherwise the routes of the sender decide.
-func (r *Runner) bind(from lang.Address, sender Machine, v6 bool) netip.Addr {
+// bindAddress returns the source address that a client must bind to, if from selects one of the sender's several
+// addresses: a gateway address, an Egress IP, or an additional address of a node or external host. Otherwise the result
+// is invalid, and the sender's routes select the address.
+func (r *Runner) bindAddress(from lang.Address, sender Machine, v6 bool) netip.Addr {
 	switch {
 	case from.Kind == lang.AddrGateway:
 		return sender.Gateway(v6)
@@ -224,7 +232,7 @@ func (r *Runner) bind(from lang.Address, sender Machine, v6 bool) netip.Addr {
 		(slices.Contains(r.tank.Holders(from.IP), sender.Name) || r.isExternal(sender)):
 		return from.IP
 	case from.Kind == lang.AddrEgress:
-		ips, _ := r.addresses(from) // source has found them
+		ips, _ := r.addresses(from) // source has already resolved from without an error
 		return ofFamily(ips, v6)
 	}
 	return netip.Addr{}
@@ -234,12 +242,12 @@ func (r *Runner) isExternal(m Machine) bool {
 	return slices.ContainsFunc(r.tank.Externals(), func(x Machine) bool { return x.Name == m.Name })
 }
 
-// errNoAddress is the error of a Pod that has none.
+// errNoAddress is wrapped by the error for a Pod that has no IP address.
 var errNoAddress = errors.New("there is no address")
 
-// addresses returns what an address expression stands for, IPv4 first.
+// addresses resolves an address expression, such as svc/default/web, to its current IP addresses.
 func (r *Runner) addresses(a lang.Address) ([]netip.Addr, error) {
-	a = r.meant(a)
+	a = r.disambiguate(a)
 	switch a.Kind {
 	case lang.AddrIP:
 		return []netip.Addr{a.IP}, nil
@@ -263,10 +271,10 @@ func (r *Runner) addresses(a lang.Address) ([]netip.Addr, error) {
 		if err != nil {
 			return nil, err
 		}
-		if ip, err := netip.ParseAddr(key); err == nil { // one of `endpoints`
+		if ip, err := netip.ParseAddr(key); err == nil { // an endpoint that an endpoints step created
 			return []netip.Addr{ip}, nil
 		}
-		m, err := r.whoAnswered(key)
+		m, err := r.backendMachine(key)
 		if err != nil {
 			return nil, err
 		}
@@ -280,7 +288,7 @@ func (r *Runner) addresses(a lang.Address) ([]netip.Addr, error) {
 	case lang.AddrEgress:
 		o, err := r.get(kube.KindEgress, "", a.Name)
 		if err != nil {
-			return nil, errCall{err}
+			return nil, invalidStepError{err}
 		}
 		eg, _ := o.(*v1beta1.Egress)
 		var out []netip.Addr
@@ -338,20 +346,24 @@ func loadBalancerIPs(svc *corev1.Service) ([]netip.Addr, error) {
 func (r *Runner) service(a lang.Address) (*corev1.Service, error) {
 	o, err := r.get(kube.KindService, a.Namespace, a.Name)
 	if err != nil {
-		return nil, callErrorf("%w%s", err, r.similar(kube.KindService, a.Namespace+"/"+a.Name))
+		return nil, callErrorf("%w%s", err, r.spellingHint(kube.KindService, a.Namespace+"/"+a.Name))
 	}
 	svc, _ := o.(*corev1.Service)
 	return svc, nil
 }
 
-// flow builds the flow of a target. With errNoAddress it has no destination.
+// flow resolves the source, target and options of a step to a Flow. If the error wraps errNoAddress, the Flow has a
+// sender but no destination.
 func (r *Runner) flow(from lang.Address, to lang.Target, o lang.FlowOptions) (Flow, error) {
 	var f Flow
 	src, err := r.source(from)
 	if err != nil {
 		return f, err
 	}
-	f.From, f.SPort, f.Size, f.DF = src, o.SPort, o.Size, o.DF
+	f.From = src
+	f.SPort = o.SPort
+	f.Size = o.Size
+	f.DF = o.DF
 	if !o.Next.IsZero() {
 		next, err := r.node(o.Next)
 		if err != nil {
@@ -373,7 +385,7 @@ func (r *Runner) flow(from lang.Address, to lang.Target, o lang.FlowOptions) (Fl
 	if o.Family != "" && f.To.Is6() != (o.Family == "v6") {
 		return f, callErrorf("%s has no address of family %s", to.Address, o.Family)
 	}
-	f.Bind = r.bind(r.meant(from), src, f.To.Is6())
+	f.Bind = r.bindAddress(r.disambiguate(from), src, f.To.Is6())
 	proto := to.Proto
 	f.Port = to.Port
 	if to.IsService() && proto != lang.ProtoICMP && proto != lang.ProtoHTTP {
@@ -397,12 +409,14 @@ func (r *Runner) flow(from lang.Address, to lang.Target, o lang.FlowOptions) (Fl
 			f.Proto = packet.ProtoICMPv6
 		}
 	case lang.ProtoHTTP:
-		f.Proto, f.HTTP = packet.ProtoTCP, true
+		f.Proto = packet.ProtoTCP
+		f.HTTP = true
 	}
 	return f, nil
 }
 
-// servicePort finds number and protocol of a Service's port: by name, by number, or the only one.
+// servicePort returns the port number and protocol to dial for a Service target. It selects the Service's port by name
+// or by number. If the target has neither, only one port may match.
 func (r *Runner) servicePort(to lang.Target) (uint16, string, error) {
 	svc, err := r.service(to.Address)
 	if err != nil {
@@ -423,9 +437,10 @@ func (r *Runner) servicePort(to lang.Target) (uint16, string, error) {
 	var match []*corev1.ServicePort
 	for i := range svc.Spec.Ports {
 		p := &svc.Spec.Ports[i]
-		if (to.PortName == "" || p.Name == to.PortName) &&
-			(to.Port == 0 || uint16(p.Port) == to.Port || number(p) == to.Port) &&
-			(to.Proto == "" || proto(p) == to.Proto) {
+		nameMatches := to.PortName == "" || p.Name == to.PortName
+		portMatches := to.Port == 0 || uint16(p.Port) == to.Port || number(p) == to.Port
+		protoMatches := to.Proto == "" || proto(p) == to.Proto
+		if nameMatches && portMatches && protoMatches {
 			match = append(match, p)
 		}
 	}
@@ -444,7 +459,7 @@ func (r *Runner) servicePort(to lang.Target) (uint16, string, error) {
 		}
 		return 0, "", callErrorf("Service %s/%s has no port named %q", svc.Namespace, svc.Name, to.PortName)
 	case to.Port != 0:
-		// A port that the Service does not have, or has for several protocols: as it is written.
+		// The Service lacks this port, or has it for several protocols, so use the target as written.
 		p := to.Proto
 		if p == "" {
 			p = lang.ProtoTCP
@@ -455,7 +470,8 @@ func (r *Runner) servicePort(to lang.Target) (uint16, string, error) {
 		len(svc.Spec.Ports))
 }
 
-// statusAddresses returns the addresses in the status of a Pod that does not run.
+// statusAddresses returns the status.podIPs of the Pod namespace/name. It is the fallback for a Pod that is not
+// running.
 func (r *Runner) statusAddresses(key string) []netip.Addr {
 	pod := r.pod(key)
 	if pod == nil {

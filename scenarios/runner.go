@@ -16,120 +16,132 @@ import (
 	"towtank/sim/ovs"
 )
 
-// Options says how a file is run.
+// Options configures Run.
 type Options struct {
 	Seed uint64
-	// LogTo, if set, gets the event log.
+	// LogTo, if set, receives the simulator's event log.
 	LogTo io.Writer
-	// AgentLog, if set, gets what simulated agents and the controller log. It does not change the log hash.
+	// AgentLog, if set, receives the log entries of the simulated agents and controller. It does not change the log
+	// hash.
 	AgentLog func(sim.LogEntry)
-	// StopAfter, if positive, ends the run after that many steps, without the checks of the end of file, to look
-	// around.
+	// StopAfter, if positive, stops the run after that many steps, so that the caller can inspect the state. The
+	// end-of-file checks are then skipped.
 	StopAfter int
-	// Dirty runs the file on nodes with leftovers of other software, see sim.Dirt, unless it says option dirty=false.
+	// Dirty runs the file on nodes with leftovers of other software (see sim.Dirt), unless the file sets option
+	// dirty=false.
 	Dirty bool
-	// Datapath is lang.Kernel or lang.Userspace, for a file without the option datapath; "": that of the backend, and
-	// in the simulator userspace.
+	// Datapath is lang.Kernel or lang.Userspace. It applies only if the file does not set option datapath. If it is
+	// empty, the backend uses its default, which is userspace in the simulator.
 	Datapath string
-	// NoEnd leaves the checks of the end of file out (trace and dump commands).
+	// NoEnd skips the cleanup and the checks at the end of the file. The trace and dump commands set it.
 	NoEnd bool
-	// NoInvariants leaves out the invariants, which are checked in every run without being in the file. They take a
-	// third of its time: leave them out where somebody waits for the result, and a run with them follows.
+	// NoInvariants disables the invariants, which every run checks by default. They take a third of the run time, so
+	// disable them when a user is waiting for the result and a complete run follows.
 	NoInvariants bool
-	// RestartAfterDeath, if positive, starts an agent again that a fault killed, after that time.
+	// RestartAfterDeath, if positive, is the delay after which an agent restarts when an injected fault has killed it.
 	RestartAfterDeath time.Duration
-	// Backend is the name of what runs the file; "": sim. NewSwitch makes the switches of the simulator; nil: the
-	// model.
+	// Backend is the name of the backend that runs the file; the default is "sim". NewSwitch creates the simulator's
+	// switches; if it is nil, they use the OVS model.
 	Backend   string
 	NewSwitch func(node string, c ovs.Config) (sim.Switch, error)
-	// Cannot, if set, returns why the backend cannot carry some traffic, "" if it can. Steps with such traffic are
-	// skipped.
+	// Cannot, if set, returns the reason why the backend does not support a flow, or "" if it does. Steps with
+	// unsupported flows are skipped.
 	Cannot func(to lang.Address, f Flow) (reason string)
-	// Unseen, if set, returns why the backend leaves out a step that only looks at something, "" if it does not. It is
-	// set by backends that do not see by which node packets go: via and reply-via are not compared there.
+	// Unseen, if set, returns the reason why the backend skips a step that only observes state, or "" to run the step.
+	// Setting it also means that the backend cannot see which nodes a packet passes, so via and reply-via are not
+	// checked.
 	Unseen func(lang.Step) (reason string)
-	// CheckProbes compares the results of probes without an expectation with the reference model. It does so only where
-	// nothing has changed since a settle: in between, several results are right.
+	// CheckProbes compares the results of probes without an expectation with the reference model. It applies only if
+	// nothing has changed since the last settle, because otherwise several results are correct.
 	CheckProbes bool
 	// Judge, if set, counts the observations of the invariants. Package fuzz sets it.
 	Judge *invariant.Judge
 	// Hook, if set, is called with the world once it exists.
 	Hook func(*sim.World)
-	// Sent, if set, is called with each new connection and the way of its packets. The run is the same without it.
+	// Sent, if set, is called with the result and the trace of each new connection in the simulator. It does not affect
+	// the run.
 	Sent func(Sent)
-	// Live, if set, gets the tank of a run without an end (NoEnd), to try packets in it.
+	// Live, if set together with NoEnd, is called after the last step. The callback can use its argument to run more
+	// steps and probes.
 	Live func(*Live)
-	// NewTank, if set, makes the tank instead of the simulator, for instance real nodes. Fields above that configure
-	// the simulator mean nothing then. The tank calls found when an invariant is broken: it is reported with the step
-	// that runs.
+	// NewTank, if set, creates the backend to use instead of the simulator, for example real nodes. The fields that
+	// configure the simulator are then ignored. The tank calls found when it detects a violated invariant, which is
+	// then reported with the current step.
 	NewTank func(o lang.Options, found func([]check.Result)) (Tank, error)
 }
 
-// Runner runs one file, step by step, in a tank: the simulator or real nodes. Each step is reported to the observer. A
-// step whose expectation fails does not stop the run; one that cannot be done as it is written does.
+// Runner runs one file, step by step, on the simulator or on real nodes, and reports each step to an Observer. The run
+// continues after a failed expectation, and stops at an invalid step.
 type Runner struct {
-	file   *lang.File
-	opts   Options
-	obs    Observer
-	lopts  lang.Options
-	place  string            // what prefixes are compared with: the backend, or lang.SimKernel
-	tank   Tank              // nil until the first step that runs on this backend: options stand before it
-	keep   bool              // the file asks for what it made not to be deleted at its end
-	named  map[string]*named // by the name of a probe or connection: who answered it last
-	conns  map[string]Conn
-	stream map[string]Stream
-	// cannot says why connections and streams were skipped, by their names: later steps about them are skipped, too.
-	cannot map[string]string
-	names  names
-	failed int
-	steps  int
-	ended  bool
-	line   int // of the step that runs
-	// unsettled is the line of the first change since the last settle, 0 if there is none.
-	unsettled int
-	// refused are the changes that the API did not take. The file goes on, and has not run as it is written.
-	refused []error
-	// reported has the failures of invariants so far. One that lasts is reported only once.
+	file          *lang.File
+	opts          Options
+	observer      Observer
+	fileOpts      lang.Options
+	prefixBackend string                 // backend name that line prefixes are matched against; may be lang.SimKernel
+	tank          Tank                   // nil until the first step runs on this backend
+	keep          bool                   // set by the keep step, which disables the cleanup at the end
+	lastBackends  map[string]*backendRef // keyed by the name of a probe or connection
+	conns         map[string]Conn
+	streamsByName map[string]Stream
+	// skipReasons maps the name of a skipped probe, connection or stream to the reason. Later steps that use the name
+	// are skipped too.
+	skipReasons map[string]string
+	domains     domainState
+	failed      int
+	steps       int
+	ended       bool
+	line        int // line number of the current step
+	// unsettledLine is the line of the first change since the last settle, or 0 if there is none.
+	unsettledLine int
+	// rejections holds the errors of changes that the API server rejected. The run continues after them, but ends with
+	// an error.
+	rejections []error
+	// reported holds the invariant failures so far, so that a lasting failure is reported only once.
 	reported map[reportedFailure]bool
 }
 
-// named is who answered a probe or connection with a name last: later steps can dial the same backend, or expect it.
-type named struct {
-	backend string // namespace/name, or node/N, or an external
+// backendRef identifies the backend that last answered a named probe or connection. Later steps refer to that backend
+// with backend/NAME and same-as.
+type backendRef struct {
+	backend string // namespace/name, node/N, or the name of an external host
 	port    uint16
 }
 
-// errCall is a step that cannot be done as it is written: exit status 2.
-type errCall struct{ err error }
+// invalidStepError marks an error as a mistake in the scenario. It stops the run, with exit status 2.
+type invalidStepError struct{ err error }
 
-func (e errCall) Error() string { return e.err.Error() }
+func (e invalidStepError) Error() string { return e.err.Error() }
 
-func (e errCall) Unwrap() error { return e.err }
+func (e invalidStepError) Unwrap() error { return e.err }
 
-// errRefused is a change that the API server did not take. What follows in the file still runs, as after a kubectl
-// that failed; in the end the exit status is 2.
-type errRefused struct{ err error }
+// rejectedError wraps the API server's error for a rejected change. The rest of the file still runs, like a script
+// after a failed kubectl, but the exit status is 2.
+type rejectedError struct{ err error }
 
-func (e errRefused) Error() string { return e.err.Error() }
+func (e rejectedError) Error() string { return e.err.Error() }
 
-func (e errRefused) Unwrap() error { return e.err }
+func (e rejectedError) Unwrap() error { return e.err }
 
-// errSkipped is why a step is skipped: the backend cannot do it, or it is about what a skipped step would have made.
-type errSkipped struct{ why string }
+// skippedError means that a step is skipped, because the backend does not support it or because it depends on a skipped
+// step.
+type skippedError struct{ why string }
 
-func (e errSkipped) Error() string { return e.why }
+func (e skippedError) Error() string { return e.why }
 
-// asCall returns an error of the tank as an error of the file, unless the tank itself is at fault (ErrTank).
-func asCall(err error) error {
+// asInvalidStep wraps err in an invalidStepError. It returns nil, and errors that wrap ErrTank, unchanged.
+func asInvalidStep(err error) error {
 	if err == nil || errors.Is(err, ErrTank) {
 		return err
 	}
-	return errCall{err}
+	return invalidStepError{err}
 }
 
-func callErrorf(format string, args ...any) error { return errCall{fmt.Errorf(format, args...)} }
+// callErrorf formats an error for an invalid step. Run returns such an error wrapped in ErrCall.
+func callErrorf(format string, args ...any) error {
+	return invalidStepError{fmt.Errorf(format, args...)}
+}
 
-// LineError says at which line a file could not go on.
+// LineError adds the file, line number and text of a step to the step's error.
 type LineError struct {
 	File string
 	Line int
@@ -143,38 +155,47 @@ func (e *LineError) Error() string {
 
 func (e *LineError) Unwrap() error { return e.Err }
 
-// ErrCall is returned by Run for a file that cannot be run as it is written.
+// ErrCall is wrapped by the error that Run returns if the scenario is invalid, or if the API server unexpectedly
+// rejected one of its changes.
 var ErrCall = errors.New("the scenario cannot be run as it is written")
 
-// Run runs a file and returns its end. The error is ErrCall with the reason, or a fault of the tank.
+// Run runs file, reports the results to obs, and returns the overall result. A failed expectation is not an error;
+// check End.Outcome. If the scenario is invalid, the error wraps ErrCall. If the backend fails, Run returns the
+// backend's error.
 func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 	started := time.Now()
 	r := &Runner{
-		file: file, opts: opts, obs: obs, place: cmp.Or(opts.Backend, "sim"), named: map[string]*named{},
-		conns: map[string]Conn{}, stream: map[string]Stream{},
-		cannot: map[string]string{}, reported: map[reportedFailure]bool{},
+		file:          file,
+		opts:          opts,
+		observer:      obs,
+		prefixBackend: cmp.Or(opts.Backend, "sim"),
+		lastBackends:  map[string]*backendRef{},
+		conns:         map[string]Conn{},
+		streamsByName: map[string]Stream{},
+		skipReasons:   map[string]string{},
+		reported:      map[reportedFailure]bool{},
 	}
-	datapath := cmp.Or(file.Options(r.place).Datapath, opts.Datapath)
-	if r.place == "sim" && datapath == lang.Kernel {
-		r.place = lang.SimKernel
+	datapath := cmp.Or(file.Options(r.prefixBackend).Datapath, opts.Datapath)
+	if r.prefixBackend == "sim" && datapath == lang.Kernel {
+		r.prefixBackend = lang.SimKernel
 	}
-	r.lopts = file.Options(r.place)
-	r.lopts.Datapath = datapath
-	r.lopts.Dirty = r.lopts.Dirty || opts.Dirty && !file.Sets("dirty")
-	where := ""
+	r.fileOpts = file.Options(r.prefixBackend)
+	r.fileOpts.Datapath = datapath
+	r.fileOpts.Dirty = r.fileOpts.Dirty || (opts.Dirty && !file.Sets("dirty"))
+	replayFlags := ""
 	if opts.Backend == "" {
 		r.opts.Backend = "sim"
 	} else if opts.Backend != "sim" {
-		where = "--backend " + opts.Backend + " "
+		replayFlags = "--backend " + opts.Backend + " "
 	}
 	if opts.Dirty {
-		where += "--dirty "
+		replayFlags += "--dirty "
 	}
 	if opts.Datapath != "" {
-		where += "--datapath " + opts.Datapath + " "
+		replayFlags += "--datapath " + opts.Datapath + " "
 	}
 	end := End{File: file.Name, Backend: r.opts.Backend, Seed: opts.Seed,
-		Replay: fmt.Sprintf("towtank run %s--seed %d %s", where, opts.Seed, plain.Word(file.Name))}
+		Replay: fmt.Sprintf("towtank run %s--seed %d %s", replayFlags, opts.Seed, plain.Word(file.Name))}
 	if d := opts.Datapath; d != "" && d != lang.Kernel && d != lang.Userspace {
 		end.Outcome = Fail
 		return end, fmt.Errorf("%w: datapath: found %q, allowed: %s, %s", ErrCall, d, lang.Kernel, lang.Userspace)
@@ -192,11 +213,16 @@ func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 	err := r.run()
 	if r.tank != nil {
 		report := r.tank.Report()
-		end.Time, end.LogHash, end.FaultsUnused = r.tank.Now(), report.LogHash, report.FaultsUnused
+		end.Time = r.tank.Now()
+		end.LogHash = report.LogHash
+		end.FaultsUnused = report.FaultsUnused
 	}
-	end.Steps, end.Failed, end.Ended = r.steps, r.failed, r.ended
+	end.Steps = r.steps
+	end.Failed = r.failed
+	end.Ended = r.ended
 	end.Wall = time.Since(started)
-	end.Outcome, end.Err = Pass, err
+	end.Outcome = Pass
+	end.Err = err
 	if r.failed > 0 || err != nil {
 		end.Outcome = Fail
 	}
@@ -204,7 +230,7 @@ func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 	if r.tank != nil && r.opts.Live != nil && r.opts.NoEnd {
 		r.opts.Live(&Live{r})
 	}
-	var call errCall
+	var call invalidStepError
 	if errors.As(err, &call) {
 		return end, fmt.Errorf("%w: %w", ErrCall, err)
 	}
@@ -214,7 +240,7 @@ func Run(file *lang.File, opts Options, obs Observer) (End, error) {
 func (r *Runner) run() error {
 	list, err := r.file.Expand()
 	if err != nil {
-		return errCall{err}
+		return invalidStepError{err}
 	}
 	for i := range list {
 		in := &list[i]
@@ -222,8 +248,8 @@ func (r *Runner) run() error {
 		if r.opts.StopAfter > 0 && r.steps >= r.opts.StopAfter {
 			return nil
 		}
-		if err := r.instance(i, in); err != nil {
-			return errors.Join(append(r.refused, r.located(in, err))...)
+		if err := r.runInstance(i, in); err != nil {
+			return errors.Join(append(r.rejections, r.lineError(in, err))...)
 		}
 	}
 	if r.tank != nil && !r.opts.NoEnd {
@@ -232,19 +258,20 @@ func (r *Runner) run() error {
 		}
 		r.ended = true
 	}
-	if len(r.refused) > 0 {
-		return errCall{errors.Join(r.refused...)}
+	if len(r.rejections) > 0 {
+		return invalidStepError{errors.Join(r.rejections...)}
 	}
 	return nil
 }
 
-// located adds where a step stands to its error.
-func (r *Runner) located(in *lang.Instance, err error) error {
+// lineError wraps err in a LineError with the position and text of the step in.
+func (r *Runner) lineError(in *lang.Instance, err error) error {
 	return &LineError{File: r.file.Name, Line: in.Line.Number, Step: in.Step.String(), Err: err}
 }
 
-// instance does one step, once for each round of the loops around it, and reports it.
-func (r *Runner) instance(index int, in *lang.Instance) error {
+// runInstance runs or skips one step of the unrolled file, and reports the result to the observer. After a settle, it
+// also checks the invariants. It returns an error only if the run must stop.
+func (r *Runner) runInstance(index int, in *lang.Instance) error {
 	s := Step{File: r.file.Name, Line: in.Line.Number, Index: index, Text: in.Step.String()}
 	for _, b := range in.Iter {
 		if s.Iter == nil {
@@ -252,23 +279,23 @@ func (r *Runner) instance(index int, in *lang.Instance) error {
 		}
 		s.Iter[b.Var] = b.Value
 	}
-	if !in.RunsOn(r.place) {
+	if !in.RunsOn(r.prefixBackend) {
 		s.Outcome = Skip
-		r.obs.Step(s)
+		r.observer.Step(s)
 		return nil
 	}
 	if r.opts.Unseen != nil {
 		if why := r.opts.Unseen(in.Step); why != "" {
 			s.skip(why)
-			switch st := in.Step.(type) { // what is about them is skipped, too
+			switch st := in.Step.(type) { // skip later steps that use this name too
 			case lang.Probe:
-				r.cannot[st.As] = why
+				r.skipReasons[st.As] = why
 			case lang.Open:
-				r.cannot[st.Name] = why
+				r.skipReasons[st.Name] = why
 			case lang.Stream:
-				r.cannot[st.Name] = why
+				r.skipReasons[st.Name] = why
 			}
-			r.obs.Step(s)
+			r.observer.Step(s)
 			return nil
 		}
 	}
@@ -286,20 +313,20 @@ func (r *Runner) instance(index int, in *lang.Instance) error {
 		}
 		r.tank.Note(fmt.Sprint(in.Line.Number), string(s.Outcome)+" "+s.Got.String())
 	}
-	var skipped errSkipped
+	var skipped skippedError
 	if errors.As(err, &skipped) {
 		s.skip(skipped.why)
 		err = nil
 	}
-	var refusal errRefused
-	if errors.As(err, &refusal) {
-		s.fail("%v", refusal)
-		r.refused = append(r.refused, r.located(in, refusal))
+	var rejection rejectedError
+	if errors.As(err, &rejection) {
+		s.fail("%v", rejection)
+		r.rejections = append(r.rejections, r.lineError(in, rejection))
 		err = nil
 	}
 	if err != nil {
 		r.failed++
-		if o, ok := r.obs.(Stopped); ok {
+		if o, ok := r.observer.(Stopped); ok {
 			s.fail("%v", err)
 			o.Stopped(s)
 		}
@@ -308,12 +335,12 @@ func (r *Runner) instance(index int, in *lang.Instance) error {
 	if s.Outcome == Fail {
 		r.failed++
 	}
-	r.obs.Step(s)
-	if r.unsettled == 0 && changes(in.Step) {
-		r.unsettled = in.Line.Number
+	r.observer.Step(s)
+	if r.unsettledLine == 0 && changesAPIObjects(in.Step) {
+		r.unsettledLine = in.Line.Number
 	}
 	if _, ok := in.Step.(lang.Settle); ok {
-		r.unsettled = 0
+		r.unsettledLine = 0
 		if !r.opts.NoInvariants {
 			r.checkInvariants()
 		}
@@ -321,43 +348,43 @@ func (r *Runner) instance(index int, in *lang.Instance) error {
 	return nil
 }
 
-// fail marks a step as failed.
+// fail marks the step as failed, and appends a line to its Detail.
 func (s *Step) fail(format string, args ...any) {
 	s.Outcome = Fail
 	s.Detail = strings.TrimSpace(s.Detail + "\n" + fmt.Sprintf(format, args...))
 }
 
-// makeTank makes the tank from the options when it is first needed.
-func (r *Runner) makeTank() error {
+// ensureTank creates the backend, unless it already exists.
+func (r *Runner) ensureTank() error {
 	if r.tank != nil {
 		return nil
 	}
 	build := r.opts.NewTank
 	if build == nil {
-		build = r.simulate
+		build = r.newSimulator
 	}
-	t, err := build(r.lopts, r.report)
+	t, err := build(r.fileOpts, r.reportInvariants)
 	if err != nil {
-		return asCall(err)
+		return asInvalidStep(err)
 	}
 	r.tank = t
 	return nil
 }
 
-// do does one step.
+// do passes a step to the handler for its type, which records the result in s.
 func (r *Runner) do(in *lang.Instance, s *Step) error {
-	if err := r.makeTank(); err != nil {
+	if err := r.ensureTank(); err != nil {
 		return err
 	}
-	if tank, simulated := r.tank.(simulator); simulated && tank.check != nil {
-		defer tank.check.AfterStep()
+	if tank, simulated := r.tank.(simulator); simulated && tank.checker != nil {
+		defer tank.checker.AfterStep()
 	}
-	if goOn, err := r.lookUpTarget(in.Step, s); !goOn {
+	if proceed, err := r.lookUpTarget(in.Step, s); !proceed {
 		return err
 	}
 	switch st := in.Step.(type) {
 	case lang.DNS:
-		return r.setName(st, s)
+		return r.setDNSRecords(st, s)
 	case lang.Lookup:
 		return r.lookup(st, s)
 	case lang.BackendList, lang.Option:
@@ -366,21 +393,21 @@ func (r *Runner) do(in *lang.Instance, s *Step) error {
 		r.keep = true
 		return nil
 	case lang.Label, lang.Annotate, lang.Apply, lang.Delete, lang.Patch, lang.Namespace:
-		return r.objects(in, st, s)
+		return r.runObjectStep(in, st, s)
 	case lang.Pod, lang.PodDelete, lang.PodReady, lang.PodTerminate:
-		return r.pods(st, s)
+		return r.runPodStep(st, s)
 	case lang.NodeDrain, lang.NodeShutdown, lang.NamespaceTerminate, lang.APIBackup:
-		return r.lifecycle(st, s)
+		return r.runLifecycleStep(st, s)
 	case lang.CNI:
-		return r.cni(in, st, s)
+		return r.runCNI(in, st, s)
 	case lang.Settle, lang.Advance, lang.StepEvents:
-		return r.time(st, s)
+		return r.runTimeStep(st, s)
 	case lang.Probe:
 		return r.probe(st, s)
 	case lang.Open, lang.Close, lang.Send:
-		return r.connection(st, s)
+		return r.runConnectionStep(st, s)
 	case lang.Stream, lang.StreamStop:
-		return r.streams(st, s)
+		return r.startOrStopStream(st, s)
 	case lang.Forge:
 		return r.forge(st, s)
 	case lang.Inject:
@@ -391,16 +418,16 @@ func (r *Runner) do(in *lang.Instance, s *Step) error {
 				st.Nodes = append(st.Nodes, lang.NodeRef{Name: n.Name})
 			}
 		}
-		return r.act(st, s)
+		return r.runOnTank(st, s)
 	case lang.Host, lang.HostAddress:
-		return r.host(st, s)
+		return r.runHostCommand(st, s)
 	case lang.ExpectOwner, lang.ExpectStatus, lang.ExpectEvent, lang.ExpectWrites, lang.ExpectClean, lang.ExpectObjects,
 		lang.ExpectDump,
 		lang.Trace, lang.Get, lang.Dump:
-		return r.look(st, s)
+		return r.runInspectionStep(st, s)
 	case lang.Observe, lang.ExpectRecords:
-		return r.records(st, s)
+		return r.runRecordsStep(st, s)
 	default:
-		return r.act(st, s)
+		return r.runOnTank(st, s)
 	}
 }

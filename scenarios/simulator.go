@@ -19,8 +19,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// simulate makes a simulator.
-func (r *Runner) simulate(o lang.Options, found func([]check.Result)) (Tank, error) {
+// newSimulator creates the default backend: a simulated world and, unless invariants are disabled, their checker. It
+// passes violations that occur during a step to found.
+func (r *Runner) newSimulator(o lang.Options, found func([]check.Result)) (Tank, error) {
 	w, err := sim.New(worldOptions(o, r.opts))
 	if err != nil {
 		return nil, err
@@ -38,9 +39,9 @@ func (r *Runner) simulate(o lang.Options, found func([]check.Result)) (Tank, err
 }
 
 func worldOptions(o lang.Options, run Options) sim.Options {
-	most := o.MaxEgressIPsPerNode
-	if most == 0 {
-		most = -1
+	maxEgressIPs := o.MaxEgressIPsPerNode
+	if maxEgressIPs == 0 {
+		maxEgressIPs = -1
 	}
 	datapath := "netdev"
 	if o.Datapath == lang.Kernel {
@@ -48,7 +49,7 @@ func worldOptions(o lang.Options, run Options) sim.Options {
 	}
 	return sim.Options{
 		Seed: run.Seed, V4: o.IPv4(), V6: o.IPv6(), Traffic: o.Traffic, Tunnel: o.Tunnel, NoProxyAll: !o.ProxyAll,
-		NoProxyLoadBalancers: !o.ProxyLoadBalancerIPs, MaxEgressIPsPerNode: most, SkipServices: o.SkipServices,
+		NoProxyLoadBalancers: !o.ProxyLoadBalancerIPs, MaxEgressIPsPerNode: maxEgressIPs, SkipServices: o.SkipServices,
 		LoadBalancerMode: o.LoadBalancerMode, NodePortAddresses: o.NodePortAddresses, ExceptCIDRs: o.ExceptCIDRs,
 		PodCIDRSize: o.PodCIDRSize, SecondNIC: o.NICs > 1, Functions: o.Functions, ServiceCIDRs: o.ServiceCIDRs,
 		Membership: o.Membership, MemberTimeout: o.MemberTimeout, MemberRejoin: o.MemberRejoin,
@@ -62,13 +63,14 @@ func worldOptions(o lang.Options, run Options) sim.Options {
 	}
 }
 
-// simulator is a sim.World as a Tank. Methods that are not here are the world's own.
+// simulator adapts a sim.World to the Tank interface. The embedded World provides the methods that are not defined
+// here.
 type simulator struct {
 	*sim.World
-	check *rules.Checker // nil with Options.NoInvariants
+	checker *rules.Checker // nil with Options.NoInvariants
 }
 
-// machineOf returns what the Runner knows of a source of traffic.
+// machineOf returns a Machine with the valid IPv4 and IPv6 addresses that addr returns.
 func machineOf(name string, addr func(v6 bool) netip.Addr) Machine {
 	m := Machine{Name: name}
 	for _, v6 := range []bool{false, true} {
@@ -83,21 +85,22 @@ func (s simulator) API(f func(k *kube.Cluster)) { f(s.Kube) }
 
 func (s simulator) Invariants() Invariants { return simInvariants{s} }
 
-// simInvariants finds nothing with Options.NoInvariants, except in Clean, for which a step has asked.
+// simInvariants implements Invariants for the simulator. With Options.NoInvariants, only Clean checks anything, because
+// expect-clean requests it explicitly.
 type simInvariants struct{ s simulator }
 
 func (i simInvariants) AfterSettle() []check.Result {
-	if i.s.check == nil {
+	if i.s.checker == nil {
 		return nil
 	}
-	return i.s.check.AfterSettle()
+	return i.s.checker.AfterSettle()
 }
 
 func (i simInvariants) End(keep bool) []check.Result {
-	if i.s.check == nil {
+	if i.s.checker == nil {
 		return nil
 	}
-	return i.s.check.End(keep)
+	return i.s.checker.End(keep)
 }
 
 func (i simInvariants) Clean(name string) []string {
@@ -106,25 +109,27 @@ func (i simInvariants) Clean(name string) []string {
 
 func (i simInvariants) Probed(f Flow, r sim.Result) []check.Result {
 	flow, err := i.s.flow(f)
-	if err != nil || i.s.check == nil { // its machine may be gone
+	if err != nil || i.s.checker == nil { // the flow's sender may no longer exist
 		return nil
 	}
-	return i.s.check.Probed(flow, r)
+	return i.s.checker.Probed(flow, r)
 }
 
-// judging is called before a probe is sent, and returns the function to call with its result.
-func (s simulator) judging(f sim.Flow) func(sim.Result) {
-	if s.check == nil {
+// beginProbeCheck prepares the invariant checks for a connection. Call it before sending f, and pass the result to the
+// function that it returns.
+func (s simulator) beginProbeCheck(f sim.Flow) func(sim.Result) {
+	if s.checker == nil {
 		return func(sim.Result) {}
 	}
-	recorded := s.check.Recording(f)
+	recorded := s.checker.Recording(f)
 	return func(r sim.Result) {
 		recorded(r)
-		s.check.Awaited(f, r)
+		s.checker.Awaited(f, r)
 	}
 }
 
-// node finds a node, or the pool allocation.
+// node returns the simulated node with the given name, or nil. The name "controller" selects the controller, unless a
+// node has that name.
 func (s simulator) node(name string) *sim.Node {
 	if n := s.World.Node(name); n != nil || name != lang.Controller {
 		return n
@@ -135,7 +140,8 @@ func (s simulator) node(name string) *sim.Node {
 func (s simulator) Nodes() []Machine {
 	var out []Machine
 	for _, n := range s.World.Nodes() {
-		m, gateways := machineOf(n.Name(), n.Transport), machineOf("", n.Gateway)
+		m := machineOf(n.Name(), n.Transport)
+		gateways := machineOf("", n.Gateway)
 		m.Gateways = gateways.Addrs
 		out = append(out, m)
 	}
@@ -158,7 +164,7 @@ func (s simulator) Pod(key string) (Machine, error) {
 	return machineOf(key, src.Addr), nil
 }
 
-// source finds who sends as it is now: a Pod may have been started anew.
+// source looks up the current traffic source for m by name, because a Pod may have restarted since m was resolved.
 func (s simulator) source(m Machine) (*sim.Source, error) {
 	if n := s.World.Node(m.Name); n != nil {
 		return s.NodeSource(n), nil
@@ -182,13 +188,13 @@ func (s simulator) Probe(f Flow) (sim.Result, error) {
 	if err != nil {
 		return sim.Result{}, err
 	}
-	judge := s.judging(flow)
-	r, err := s.World.Probe(patient(flow))
+	judge := s.beginProbeCheck(flow)
+	r, err := s.World.Probe(waitingForHeldPackets(flow))
 	judge(r)
 	return r, err
 }
 
-// simConn is a sim.Conn as a Conn.
+// simConn adapts a sim.Conn to the Conn interface.
 type simConn struct{ *sim.Conn }
 
 func (c simConn) Send(size int, df bool) sim.Result {
@@ -203,8 +209,8 @@ func (s simulator) Open(f Flow) (Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	judge := s.judging(flow)
-	c, err := s.World.Open(patient(flow))
+	judge := s.beginProbeCheck(flow)
+	c, err := s.World.Open(waitingForHeldPackets(flow))
 	if err != nil {
 		return nil, err
 	}
@@ -212,7 +218,7 @@ func (s simulator) Open(f Flow) (Conn, error) {
 	return simConn{c}, nil
 }
 
-// simStream is a sim.Stream as a Stream.
+// simStream adapts a sim.Stream to the Stream interface.
 type simStream struct{ *sim.Stream }
 
 func (s simStream) Stop() []sim.Result {
@@ -221,7 +227,7 @@ func (s simStream) Stop() []sim.Result {
 }
 
 func (s simulator) Stream(name string, f Flow, every time.Duration, one bool) Stream {
-	flow, _ := s.flow(f) // where it comes from is asked at each connection
+	flow, _ := s.flow(f) // the source is looked up again for each connection
 	return simStream{s.StartStream(name, flow, func() (*sim.Source, error) { return s.source(f.From) }, every, one)}
 }
 
@@ -243,7 +249,7 @@ func (s simulator) Traced(do func()) []TraceLine {
 	return out
 }
 
-// owner names the owner of a flow on a node in Kubernetes' words.
+// owner returns the Kubernetes object that owns the OpenFlow flow of a trace step, or "" if the step is not on a node.
 func (s simulator) owner(t packet.TraceStep) string {
 	if n := s.World.Node(t.Node); n != nil {
 		return n.Owner(t.Cookie)
@@ -259,7 +265,7 @@ func (s simulator) Objects(node string, match func(unit string) bool) ([]string,
 	return out, nil
 }
 
-// Bounds of the writes that are told in text.
+// These limit the writes that Writes.First shows: their number per seam, and the bytes of text for each.
 const (
 	maxFirstWrites = 5
 	maxWriteText   = 300
@@ -270,7 +276,10 @@ func (s simulator) Writes(node string, match func(units []string) bool) (Writes,
 	w := Writes{Count: n.Writes(match), First: map[string][]string{}}
 	for _, e := range n.MarkedJournal() {
 		seam := effects.SeamOf(e.Class)
-		if len(w.First[seam]) == maxFirstWrites || match != nil && !match(e.Units) && !match(e.About) {
+		if len(w.First[seam]) == maxFirstWrites {
+			continue
+		}
+		if match != nil && !match(e.Units) && !match(e.About) {
 			continue
 		}
 		text := e.Text
@@ -295,7 +304,7 @@ func (s simulator) BeginStep(line, text string) {
 	s.Note(line, text)
 }
 
-func (s simulator) Do(st lang.Step) (string, error) { return simulated.Do(s, st) }
+func (s simulator) Do(st lang.Step) (string, error) { return simulatorSteps.Do(s, st) }
 
 func (s simulator) Report() Report {
 	return Report{LogHash: s.LogHash(), FaultsUnused: s.UnusedFaults()}

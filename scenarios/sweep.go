@@ -10,37 +10,41 @@ import (
 	"towtank/sim/effects"
 )
 
-// Sweep is the result of killing agents at one position.
+// Sweep is the result of one run of KillSweep, in which one agent was killed at one of its writes.
 type Sweep struct {
 	Node     string
-	Position int // effects of the node's agents that came before
+	Position int // number of effects (writes) of the node's agent before the kill
 	Mode     effects.Mode
 	Problems []string
 }
 
-// KillSweep runs a file once without faults, then once for every effect of every agent (and of the
-// pool allocation) and each of the modes die and die-after: the agent is killed there, and started again
-// a second later. Every verdict and the state at the end must be those of the undisturbed run, up to the
-// names of what chance decides.
+// KillSweep checks that agents recover from a crash at any write. It first runs file without faults. Then it repeats
+// the run for each agent and the controller, for each of their effects (writes), and in the modes die and die-after.
+// Each run kills the process at that effect, and restarts it a second later. If every is above 1, only one in that many
+// effects is tried.
+//
+// All expectations must still pass, and the nodes' final state must equal the state in the first run, apart from
+// identifiers that are assigned by chance. KillSweep passes the result of each run to report, and returns the number of
+// runs with a kill.
 func KillSweep(file *lang.File, seed uint64, every int, report func(Sweep)) (runs int, err error) {
 	base, err := sweepRun(file, seed, "", 0, "")
 	if err != nil {
 		return 0, err
 	}
-	if len(base.failed) > 0 {
-		return 0, fmt.Errorf("%s fails without a fault: %s", file.Name, strings.Join(base.failed, "; "))
+	if len(base.failures) > 0 {
+		return 0, fmt.Errorf("%s fails without a fault: %s", file.Name, strings.Join(base.failures, "; "))
 	}
-	for _, node := range base.names {
-		for pos := 0; pos < base.effects[node]; pos += max(every, 1) {
+	for _, node := range base.nodes {
+		for pos := 0; pos < base.effectCounts[node]; pos += max(every, 1) {
 			for _, mode := range []effects.Mode{effects.Die, effects.DieAfter} {
 				run, err := sweepRun(file, seed, node, pos, mode)
 				if err != nil {
 					return runs, fmt.Errorf("%s: effect %d of %s, %s: %w", file.Name, pos, node, mode, err)
 				}
 				runs++
-				s := Sweep{Node: node, Position: pos, Mode: mode, Problems: run.failed}
-				for _, n := range base.names {
-					for _, d := range sim.Diff(base.state[n], run.state[n]) {
+				s := Sweep{Node: node, Position: pos, Mode: mode, Problems: run.failures}
+				for _, n := range base.nodes {
+					for _, d := range sim.Diff(base.fingerprints[n], run.fingerprints[n]) {
 						s.Problems = append(s.Problems, n+": "+d)
 					}
 				}
@@ -52,18 +56,18 @@ func KillSweep(file *lang.File, seed uint64, every int, report func(Sweep)) (run
 }
 
 type sweepResult struct {
-	names   []string
-	effects map[string]int
-	state   map[string][]string
-	failed  []string
+	nodes        []string
+	effectCounts map[string]int
+	fingerprints map[string][]string
+	failures     []string
 }
 
-// restartAfter is how long a killed agent stays away.
+// restartAfter is how long a killed agent stays down.
 const restartAfter = time.Second
 
-// sweepRun runs the file with the agent of a node dying at one effect.
+// sweepRun runs file once, and kills the agent of node after pos effects. If mode is empty, it injects no fault.
 func sweepRun(file *lang.File, seed uint64, node string, pos int, mode effects.Mode) (*sweepResult, error) {
-	res := &sweepResult{effects: map[string]int{}, state: map[string][]string{}}
+	res := &sweepResult{effectCounts: map[string]int{}, fingerprints: map[string][]string{}}
 	obs := &sweepObserver{res: res}
 	var world *sim.World
 	_, err := Run(file, Options{
@@ -81,10 +85,10 @@ func sweepRun(file *lang.File, seed uint64, node string, pos int, mode effects.M
 		return nil, err
 	}
 	for _, n := range append(world.Nodes(), world.Controller()) {
-		res.names = append(res.names, n.Name())
-		res.effects[n.Name()] = n.Effects()
+		res.nodes = append(res.nodes, n.Name())
+		res.effectCounts[n.Name()] = n.Effects()
 		if n != world.Controller() {
-			res.state[n.Name()] = n.Fingerprint()
+			res.fingerprints[n.Name()] = n.Fingerprint()
 		}
 	}
 	return res, nil
@@ -94,14 +98,14 @@ type sweepObserver struct{ res *sweepResult }
 
 func (o *sweepObserver) Step(s Step) {
 	if s.Outcome == Fail {
-		o.res.failed = append(o.res.failed, fmt.Sprintf("line %d: %s: got %s: %s", s.Line, s.Text, s.Got, s.Detail))
+		o.res.failures = append(o.res.failures, fmt.Sprintf("line %d: %s: got %s: %s", s.Line, s.Text, s.Got, s.Detail))
 	}
 }
 
 func (o *sweepObserver) Invariant(i Invariant) {
 	if !i.OK {
-		o.res.failed = append(o.res.failed, fmt.Sprintf("invariant %d on %s after line %d: %s", i.ID, i.Node, i.After,
-			i.Detail))
+		failure := fmt.Sprintf("invariant %d on %s after line %d: %s", i.ID, i.Node, i.After, i.Detail)
+		o.res.failures = append(o.res.failures, failure)
 	}
 }
 

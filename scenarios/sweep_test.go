@@ -10,8 +10,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// The agent dies before and after its effects, and is started again: nobody may be able to tell afterwards. With -seeds
-// it dies at each of them, else at every fifth.
+// An agent that is killed before or after a write, and restarted, must reach the same state. With -seeds the test tries
+// every write, and otherwise every fifth.
 func TestKillSweep(t *testing.T) {
 	slow.Test(t)
 	name := filepath.Join("restart", "kill-sweep.scenario")
@@ -30,15 +30,19 @@ func TestKillSweep(t *testing.T) {
 
 func sweepAll(t *testing.T, f *lang.File, seed uint64) {
 	t.Helper()
-	bad, every, least := 0, 5, 20
+	bad := 0
+	every := 5
+	minRuns := 20
 	if *seeds > 1 {
-		every, least = 1, 100
+		every = 1
+		minRuns = 100
 	}
 	runs, err := scenarios.KillSweep(f, seed, every, func(s scenarios.Sweep) {
 		if len(s.Problems) == 0 {
 			return
 		}
-		if bad++; bad > 8 {
+		bad++
+		if bad > 8 {
 			t.Fail()
 			return
 		}
@@ -54,7 +58,7 @@ func sweepAll(t *testing.T, f *lang.File, seed uint64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if runs < least {
+	if runs < minRuns {
 		t.Errorf("only %d runs: the sweep covers too little", runs)
 	}
 	t.Logf("seed %d: %d runs, %d with problems", seed, runs, bad)

@@ -12,65 +12,67 @@ import (
 	"towtank/sim"
 )
 
-// probe makes new connections and compares each with what is expected.
+// probe runs a probe step, which opens one or more connections and checks each against the expectation.
 func (r *Runner) probe(st lang.Step, s *Step) error {
 	p := st.(lang.Probe)
 	count := max(p.Count, 1)
 	var results []sim.Result
 	var last Flow
-	var ways branches
+	var branches flowBranches
 	for i := range count {
 		f, err := r.flow(p.From, p.To, p.Flow)
-		// To a Pod that was never wired there is nothing to send: silence, as to an address that nobody has.
+		// A probe to a Pod without an address is not an error. It gets no answer, like a probe to an unused address.
 		if err != nil && !errors.Is(err, errNoAddress) {
-			return r.soft(s, err)
+			return r.failOrAbort(s, err)
 		}
-		if r.skips(s, p.As, p.To.Address, f) {
+		if r.skipIfUnsupported(s, p.As, p.To.Address, f) {
 			return nil
 		}
 		if i == 0 && p.Expect != nil {
-			if ways, err = r.branchesOf(p.To, f); err != nil {
-				return asCall(err)
+			if branches, err = r.branchesOf(p.To, f); err != nil {
+				return asInvalidStep(err)
 			}
 		}
-		res, err := r.sent(p.From, p.To, f, func() (sim.Result, error) {
+		res, err := r.connectAndReport(p.From, p.To, f, func() (sim.Result, error) {
 			// In a Go test, one matcher must not decide which endpoints the next one sees.
-			if r.opts.Live != nil && len(ways.all) > 0 && count == 1 && p.As == "" && r.pins(p.To) {
-				return ways.all[0].Result, nil
+			if r.opts.Live != nil && len(branches.all) > 0 && count == 1 && p.As == "" && r.hasSessionAffinity(p.To) {
+				return branches.all[0].Result, nil
 			}
 			return r.tank.Probe(f)
 		})
 		if err != nil {
-			return asCall(err)
+			return asInvalidStep(err)
 		}
 		results = append(results, res)
 		last = f
 		if r.opts.CheckProbes && p.Expect == nil {
-			r.report(r.tank.Invariants().Probed(f, res))
+			r.reportInvariants(r.tank.Invariants().Probed(f, res))
 		}
 	}
 	if p.As != "" {
 		final := results[len(results)-1]
-		r.named[p.As] = &named{final.Backend, final.Port}
+		r.lastBackends[p.As] = &backendRef{final.Backend, final.Port}
 	}
-	bad := r.judge(s, p.Expect, results)
+	bad := r.checkResults(s, p.Expect, results)
 	s.Got.Verdicts = map[string]int{}
 	for _, res := range results {
 		s.Got.Verdicts[string(res.Verdict)]++
 	}
-	if len(ways.all) > 0 && r.judgeBranches(s, p, last, ways) {
+	if len(branches.all) > 0 && r.checkBranches(s, p, last, branches) {
 		return nil
 	}
-	if s.Outcome == Fail || p.Expect == nil && results[bad].Verdict != sim.OK && !r.opts.CheckProbes {
-		r.explain(s, last, results[bad])
-		s.Why = r.why(p.From, p.To, p.Expect, last, results[bad], s.Trace)
+	failedUnchecked := p.Expect == nil && results[bad].Verdict != sim.OK && !r.opts.CheckProbes
+	if s.Outcome == Fail || failedUnchecked {
+		r.traceFailure(s, last, results[bad])
+		s.Why = r.explainConnection(p.From, p.To, p.Expect, last, results[bad], s.Trace)
 	}
 	return nil
 }
 
-// skips marks a step as skipped, with those of the same name after it, if the backend cannot carry its traffic.
-func (r *Runner) skips(s *Step, name string, to lang.Address, f Flow) bool {
-	delete(r.cannot, name)
+// skipIfUnsupported marks s as skipped and returns true if Options.Cannot rejects f. It records the reason under name,
+// so that later steps that use the name are skipped too.
+func (r *Runner) skipIfUnsupported(s *Step, name string, to lang.Address, f Flow) bool {
+	delete(r.skipReasons, name)
 	if r.opts.Cannot == nil {
 		return false
 	}
@@ -79,35 +81,40 @@ func (r *Runner) skips(s *Step, name string, to lang.Address, f Flow) bool {
 		return false
 	}
 	if name != "" {
-		r.cannot[name] = why
+		r.skipReasons[name] = why
 	}
 	s.skip(why)
 	return true
 }
 
-func (s *Step) skip(why string) { s.Outcome, s.Detail = Skip, why }
+func (s *Step) skip(why string) {
+	s.Outcome = Skip
+	s.Detail = why
+}
 
-// soft turns an error of the moment (an address that is not there yet) into a failed step, and passes
-// on one of the call.
-func (r *Runner) soft(s *Step, err error) error {
-	if _, ok := err.(errCall); ok {
+// failOrAbort returns err if it is an invalidStepError, which stops the run. Any other error, such as an address that
+// is not assigned yet, only marks s as failed.
+func (r *Runner) failOrAbort(s *Step, err error) error {
+	if _, ok := err.(invalidStepError); ok {
 		return err
 	}
 	s.fail("%v", err)
 	return nil
 }
 
-// alike is how many connections explain makes at most to find one that fares like the one that failed.
-const alike = 16
+// maxTraceAttempts is the maximum number of new connections that traceFailure opens to reproduce a failure.
+const maxTraceAttempts = 16
 
-// explain traces a flow once more, so that people see where it went: a new connection that fares like the one that
-// failed, or else that one's packet again, with a word about what became of it this time.
-func (r *Runner) explain(s *Step, f Flow, failed sim.Result) {
+// traceFailure stores a packet trace for the failed connection in s. It opens new connections for f until one has the
+// same result as failed. If none does, it retries with the failed connection's source port, if known, and notes in
+// s.Detail that the trace may differ.
+func (r *Runner) traceFailure(s *Step, f Flow, failed sim.Result) {
 	want := gotOf([]sim.Result{failed})
-	for range alike {
+	for range maxTraceAttempts {
 		f.SPort = 0
 		var got Got
-		if got, s.Trace = r.trace(f); fared(got) == fared(want) {
+		got, s.Trace = r.trace(f)
+		if summarize(got) == summarize(want) {
 			return
 		}
 	}
@@ -118,16 +125,18 @@ func (r *Runner) explain(s *Step, f Flow, failed sim.Result) {
 	f.SPort = failed.SPort
 	got, lines := r.trace(f)
 	s.Trace = lines
-	s.Detail += "\nthe same packet again: got " + fared(got)
+	s.Detail += "\nthe same packet again: got " + summarize(got)
 }
 
-// fared says what became of a connection.
-func fared(g Got) string {
-	g.Note, g.Sent, g.Lost = "", 0, 0
+// summarize formats g without its note and packet counts, so that the results of two connections can be compared.
+func summarize(g Got) string {
+	g.Note = ""
+	g.Sent = 0
+	g.Lost = 0
 	return g.String()
 }
 
-// trace makes a connection with a trace on, and returns what became of it.
+// trace probes f with tracing enabled, and returns the result and the packet trace.
 func (r *Runner) trace(f Flow) (Got, []TraceLine) {
 	var got Got
 	lines := r.tank.Traced(func() {
@@ -142,6 +151,8 @@ func (r *Runner) trace(f Flow) (Got, []TraceLine) {
 	return got, lines
 }
 
+// gotOf summarises results, which must not be empty. The counts cover all results, and the other fields describe the
+// last result.
 func gotOf(results []sim.Result) Got {
 	var g Got
 	for _, res := range results {
@@ -157,7 +168,11 @@ func gotOf(results []sim.Result) Got {
 		}
 	}
 	last := results[len(results)-1]
-	g.Verdict, g.Via, g.ReplyVia, g.HTTP, g.Note = string(last.Verdict), last.Via, last.ReplyVia, last.HTTP, last.Note
+	g.Verdict = string(last.Verdict)
+	g.Via = last.Via
+	g.ReplyVia = last.ReplyVia
+	g.HTTP = last.HTTP
+	g.Note = last.Note
 	g.Cause = last.Cause
 	if last.Source.IsValid() {
 		g.Source = last.Source.String()
@@ -166,14 +181,15 @@ func gotOf(results []sim.Result) Got {
 		g.To = last.To.String()
 	}
 	if len(results) == 1 {
-		g.Sent, g.Lost = 0, 0
+		g.Sent = 0
+		g.Lost = 0
 	}
 	return g
 }
 
-// judge compares results with an expectation, all of them, and returns which one is not as expected; the last, if it is
-// none in particular.
-func (r *Runner) judge(s *Step, e *lang.Expect, results []sim.Result) int {
+// checkResults records results in s, and fails s if they do not meet e, which may be nil. It returns the index of the
+// first offending result, or the last index if no single result is at fault.
+func (r *Runner) checkResults(s *Step, e *lang.Expect, results []sim.Result) int {
 	s.Got = gotOf(results)
 	last := len(results) - 1
 	if e == nil {
@@ -182,13 +198,15 @@ func (r *Runner) judge(s *Step, e *lang.Expect, results []sim.Result) int {
 	s.Want = map[string]string{"expect": strings.TrimPrefix(lang.ExpectText(e), "expect ")}
 	if r.opts.Unseen != nil && (e.Via != nil || e.ReplyVia != nil) {
 		seen := *e
-		seen.Via, seen.ReplyVia = nil, nil
+		seen.Via = nil
+		seen.ReplyVia = nil
 		e = &seen
 		s.Detail = "by which node packets go is not seen here, and not compared"
 	}
 	if _, simulated := r.tank.(simulator); !simulated && e.Tunnel != "" {
 		seen := *e
-		seen.Verdict, seen.Tunnel = e.Want(), ""
+		seen.Verdict = e.Want()
+		seen.Tunnel = ""
 		e = &seen
 		s.Detail = "whether packets are encrypted is not seen here, and not compared"
 	}
@@ -216,13 +234,14 @@ func (r *Runner) judge(s *Step, e *lang.Expect, results []sim.Result) int {
 		}
 	}
 	if len(e.Backends) > 0 {
-		return r.compareSet(s, e.Backends, results)
+		return r.checkBackendSet(s, e.Backends, results)
 	}
 	return last
 }
 
-// compareSet compares the set of all who answered, and returns who should not have; the last, if it is none.
-func (r *Runner) compareSet(s *Step, want []lang.Endpoint, results []sim.Result) int {
+// checkBackendSet fails s unless exactly the backends in want have answered. It returns the index of the first result
+// from another backend, or the last index if there is none.
+func (r *Runner) checkBackendSet(s *Step, want []lang.Endpoint, results []sim.Result) int {
 	for i, res := range results {
 		if !slices.ContainsFunc(want, func(w lang.Endpoint) bool { return r.isBackend(w, res) }) {
 			s.fail("%s:%d answered, which is not in the set", res.Backend, res.Port)
@@ -238,48 +257,49 @@ func (r *Runner) compareSet(s *Step, want []lang.Endpoint, results []sim.Result)
 	return len(results) - 1
 }
 
-// compare returns why a result is not what is expected, "" if it is.
+// compare returns a description of the first mismatch between e and res, or "" if res meets the expectation.
 func (r *Runner) compare(e *lang.Expect, res sim.Result) string {
 	if want := e.Want(); want != "" && !want.Allows(lang.Verdict(res.Verdict)) {
 		return fmt.Sprintf("want %s, got %s", want, res.Verdict)
 	}
 	if e.Verdict != lang.OK && e.Verdict.Allows(lang.OK) && !res.Arrived {
-		return "" // as with ok|drop: the rest is about what is answered
+		return "" // as in ok|drop; the other fields apply only if the packet arrived
 	}
-	if why := match(e.Backend, res.Arrived, "backend", func(w lang.Endpoint) bool { return r.isBackend(w, res) },
-		fmt.Sprintf("%s:%d", res.Backend, res.Port)); why != "" {
+	isBackend := func(w lang.Endpoint) bool { return r.isBackend(w, res) }
+	backend := fmt.Sprintf("%s:%d", res.Backend, res.Port)
+	if why := compareField(e.Backend, res.Arrived, "backend", isBackend, backend); why != "" {
 		return why
 	}
-	if why := match(e.Source, res.Arrived, "source", func(a lang.Address) bool { return r.isAddress(a, res.Source) },
-		seenAddress(res.Source)); why != "" {
+	isSource := func(a lang.Address) bool { return r.isAddress(a, res.Source) }
+	if why := compareField(e.Source, res.Arrived, "source", isSource, formatSeenAddress(res.Source)); why != "" {
 		return why
 	}
-	if why := match(e.To, res.Arrived, "to", func(a lang.Address) bool { return r.isAddress(a, res.To) },
-		seenAddress(res.To)); why != "" {
+	isTo := func(a lang.Address) bool { return r.isAddress(a, res.To) }
+	if why := compareField(e.To, res.Arrived, "to", isTo, formatSeenAddress(res.To)); why != "" {
 		return why
 	}
-	if why := match(e.Via, res.Via != "", "via", func(n lang.NodeRef) bool { return r.isNode(n, res.Via) },
-		res.Via); why != "" {
+	isVia := func(n lang.NodeRef) bool { return r.isNode(n, res.Via) }
+	if why := compareField(e.Via, res.Via != "", "via", isVia, res.Via); why != "" {
 		return why
 	}
-	if why := match(e.ReplyVia, res.ReplyVia != "", "reply-via",
-		func(n lang.NodeRef) bool { return r.isNode(n, res.ReplyVia) }, res.ReplyVia); why != "" {
+	isReplyVia := func(n lang.NodeRef) bool { return r.isNode(n, res.ReplyVia) }
+	if why := compareField(e.ReplyVia, res.ReplyVia != "", "reply-via", isReplyVia, res.ReplyVia); why != "" {
 		return why
 	}
 	if got := tunnelOf(res); e.Tunnel != "" && e.Tunnel != got {
 		return fmt.Sprintf("want tunnel=%s, got %s", e.Tunnel, got)
 	}
-	if why := match(e.HTTP, res.HTTP != 0, "http", func(h lang.HTTPStatus) bool { return int(h) == res.HTTP },
-		fmt.Sprint("http=", res.HTTP)); why != "" {
+	isStatus := func(h lang.HTTPStatus) bool { return int(h) == res.HTTP }
+	if why := compareField(e.HTTP, res.HTTP != 0, "http", isStatus, fmt.Sprint("http=", res.HTTP)); why != "" {
 		return why
 	}
 	if e.SameAs != nil {
-		return r.compareSame(e.SameAs, res)
+		return r.compareSameAs(e.SameAs, res)
 	}
 	return ""
 }
 
-// tunnelOf says how the packets of a connection crossed between nodes.
+// tunnelOf returns how a connection's packets crossed between nodes: "clear", "encrypted" or "none".
 func tunnelOf(res sim.Result) string {
 	switch {
 	case res.Clear:
@@ -290,8 +310,8 @@ func tunnelOf(res sim.Result) string {
 	return "none"
 }
 
-func (r *Runner) compareSame(e *lang.SameAs, res sim.Result) string {
-	o := r.named[e.Name]
+func (r *Runner) compareSameAs(e *lang.SameAs, res sim.Result) string {
+	o := r.lastBackends[e.Name]
 	if o == nil {
 		return "there is no " + e.Name + " to compare with"
 	}
@@ -306,8 +326,10 @@ func (r *Runner) compareSame(e *lang.SameAs, res sim.Result) string {
 	return ""
 }
 
-// match compares one field; if nothing arrived, = fails and != holds.
-func match[T fmt.Stringer](m *lang.Match[T], arrived bool, name string, is func(T) bool, got string) string {
+// compareField checks one expectation m of the form name=A|B or name!=A|B, and returns the mismatch or "". is reports
+// whether a listed value equals the observed value, and got is the observed value as text. If nothing arrived, = fails
+// and != passes.
+func compareField[T fmt.Stringer](m *lang.Match[T], arrived bool, name string, is func(T) bool, got string) string {
 	if m == nil {
 		return ""
 	}
@@ -317,11 +339,11 @@ func match[T fmt.Stringer](m *lang.Match[T], arrived bool, name string, is func(
 		}
 		return fmt.Sprintf("want %s=%s, but nothing arrived", name, m)
 	}
-	any := slices.ContainsFunc(m.Of, is)
+	found := slices.ContainsFunc(m.Of, is)
 	switch {
-	case !m.Not && !any:
+	case !m.Not && !found:
 		return fmt.Sprintf("want %s=%s, got %s", name, m, got)
-	case m.Not && any:
+	case m.Not && found:
 		return fmt.Sprintf("want %s!=%s, got %s", name, m, got)
 	}
 	return ""
@@ -331,12 +353,12 @@ func (r *Runner) isBackend(w lang.Endpoint, res sim.Result) bool {
 	if w.Port != 0 && w.Port != res.Port {
 		return false
 	}
-	w.Address = r.meant(w.Address)
+	w.Address = r.disambiguate(w.Address)
 	switch w.Kind {
 	case lang.AddrPod:
 		return res.Backend == w.Namespace+"/"+w.Name
 	case lang.AddrBackend:
-		o := r.named[w.Name]
+		o := r.lastBackends[w.Name]
 		return o != nil && o.backend == res.Backend
 	case lang.AddrExternal:
 		if !r.isDomain(w.Address) {
@@ -349,8 +371,9 @@ func (r *Runner) isBackend(w lang.Endpoint, res sim.Result) bool {
 	return r.isAddress(w.Address, res.To)
 }
 
-// seenAddress is an address that a receiver saw, where the backend can tell.
-func seenAddress(a netip.Addr) string {
+// formatSeenAddress formats an address that a receiver saw. It returns a placeholder if the backend did not report the
+// address.
+func formatSeenAddress(a netip.Addr) string {
 	if !a.IsValid() {
 		return "an address that is not known"
 	}
@@ -370,41 +393,41 @@ func (r *Runner) isNode(ref lang.NodeRef, got string) bool {
 	return n.Name == got
 }
 
-// connection opens, uses and closes connections.
-func (r *Runner) connection(st lang.Step, s *Step) error {
+// runConnectionStep runs the steps open, send and close.
+func (r *Runner) runConnectionStep(st lang.Step, s *Step) error {
 	switch c := st.(type) {
 	case lang.Open:
 		f, err := r.flow(c.From, c.To, c.Flow)
 		if err != nil {
-			return r.soft(s, err)
+			return r.failOrAbort(s, err)
 		}
-		if r.skips(s, c.Name, c.To.Address, f) {
+		if r.skipIfUnsupported(s, c.Name, c.To.Address, f) {
 			return nil
 		}
 		var conn Conn
-		_, err = r.sent(c.From, c.To, f, func() (res sim.Result, err error) {
+		_, err = r.connectAndReport(c.From, c.To, f, func() (res sim.Result, err error) {
 			if conn, err = r.tank.Open(f); err == nil {
 				res = conn.Last()
 			}
 			return res, err
 		})
 		if err != nil {
-			return asCall(err)
+			return asInvalidStep(err)
 		}
 		if old := r.conns[c.Name]; old != nil {
 			old.Close()
 		}
 		r.conns[c.Name] = conn
 		res := conn.Last()
-		r.named[c.Name] = &named{res.Backend, res.Port}
+		r.lastBackends[c.Name] = &backendRef{res.Backend, res.Port}
 		e := c.Expect
 		if e == nil {
 			e = &lang.Expect{Verdict: lang.OK}
 		}
-		r.judge(s, e, []sim.Result{res})
+		r.checkResults(s, e, []sim.Result{res})
 		if s.Outcome == Fail {
-			r.explain(s, f, res)
-			s.Why = r.why(c.From, c.To, e, f, res, s.Trace)
+			r.traceFailure(s, f, res)
+			s.Why = r.explainConnection(c.From, c.To, e, f, res, s.Trace)
 		}
 	case lang.Close:
 		if conn := r.conns[c.Name]; conn != nil {
@@ -413,7 +436,7 @@ func (r *Runner) connection(st lang.Step, s *Step) error {
 		}
 	case lang.Send:
 		conn := r.conns[c.Name]
-		if why := r.cannot[c.Name]; why != "" {
+		if why := r.skipReasons[c.Name]; why != "" {
 			s.skip(why)
 			return nil
 		}
@@ -439,16 +462,16 @@ func (r *Runner) send(c lang.Send, conn Conn, s *Step) error {
 	for range max(c.Count, 1) {
 		result, err := send()
 		if err != nil {
-			return asCall(err)
+			return asInvalidStep(err)
 		}
 		results = append(results, result)
 	}
 	if last := results[len(results)-1]; last.Arrived {
-		r.named[c.Name] = &named{last.Backend, last.Port}
+		r.lastBackends[c.Name] = &backendRef{last.Backend, last.Port}
 	}
 	e := c.Expect
 	reset := conn.WasReset() || results[len(results)-1].Verdict == sim.Reject
-	if e != nil && (e.Verdict == lang.Reset || reset && e.Verdict.Allows(lang.Reset)) {
+	if e != nil && (e.Verdict == lang.Reset || (reset && e.Verdict.Allows(lang.Reset))) {
 		s.Got = gotOf(results)
 		s.Want = map[string]string{"expect": string(e.Verdict)}
 		if !reset {
@@ -456,63 +479,68 @@ func (r *Runner) send(c lang.Send, conn Conn, s *Step) error {
 		}
 		return nil
 	}
-	r.judge(s, e, results)
+	r.checkResults(s, e, results)
 	if s.Outcome == Fail {
 		s.Trace = r.tank.Traced(func() { _, _ = send() })
 	}
 	return nil
 }
 
-// streams starts and ends streams.
-func (r *Runner) streams(st lang.Step, s *Step) error {
+// startOrStopStream runs the steps stream and stream-stop.
+func (r *Runner) startOrStopStream(st lang.Step, s *Step) error {
 	switch c := st.(type) {
 	case lang.Stream:
 		f, err := r.flow(c.From, c.To, c.Flow)
 		if err != nil {
-			return r.soft(s, err)
+			return r.failOrAbort(s, err)
 		}
-		if r.skips(s, c.Name, c.To.Address, f) {
+		if r.skipIfUnsupported(s, c.Name, c.To.Address, f) {
 			return nil
 		}
-		f.EveryEndpoint, f.Unbound = r.mayBalance(c.To), r.opts.Live != nil && r.pins(c.To)
-		x := &explained{Stream: r.tank.Stream(c.Name, f, c.Every, c.OneFlow)}
-		r.stream[c.Name] = x
+		f.EveryEndpoint = r.mayBeService(c.To)
+		f.Unbound = r.opts.Live != nil && r.hasSessionAffinity(c.To)
+		x := &trackedStream{Stream: r.tank.Stream(c.Name, f, c.Every, c.OneFlow)}
+		r.streamsByName[c.Name] = x
 		if s, ok := x.Stream.(simStream); ok {
-			// A single packet may be lost by chance: then there is nothing to explain.
-			s.OnLost(func() { x.loss = r.lostNow(lang.Probe{From: c.From, To: c.To, Flow: c.Flow}) })
+			// If the packet was lost by chance, the new attempt succeeds and there is nothing to explain.
+			s.OnLost(func() { x.loss = r.findLostConnection(lang.Probe{From: c.From, To: c.To, Flow: c.Flow}) })
 		}
 	case lang.StreamStop:
-		x := r.stream[c.Name]
-		if why := r.cannot[c.Name]; why != "" {
+		x := r.streamsByName[c.Name]
+		if why := r.skipReasons[c.Name]; why != "" {
 			s.skip(why)
 			return nil
 		}
 		if x == nil {
 			return callErrorf("no stream %q runs", c.Name)
 		}
-		delete(r.stream, c.Name)
-		r.streamEnd(c, x.Stop(), s)
-		if x, ok := x.(*explained); ok && s.Outcome == Fail && s.Got.Lost > 0 {
-			s.Why, s.Trace = x.loss.Why, x.loss.Way
+		delete(r.streamsByName, c.Name)
+		r.checkStream(c, x.Stop(), s)
+		if x, ok := x.(*trackedStream); ok && s.Outcome == Fail && s.Got.Lost > 0 {
+			s.Why = x.loss.Why
+			s.Trace = x.loss.Way
 		}
 	}
 	return nil
 }
 
-// explained is a stream, and a connection that was tried when it lost its first packet and was not answered either.
-type explained struct {
+// trackedStream is a Stream with an explanation for its packet loss. When the stream first loses a packet, the Runner
+// tries another connection, and keeps it in loss if it also gets no answer.
+type trackedStream struct {
 	Stream
 	loss Sent
 }
 
-func (r *Runner) streamEnd(c lang.StreamStop, beats []sim.Result, s *Step) {
+// checkStream records the results of a stopped stream in s, and checks them against the expectations of c.
+func (r *Runner) checkStream(c lang.StreamStop, results []sim.Result, s *Step) {
 	lost := 0
 	var first, last time.Duration
-	s.Want = wanted(c)
-	s.Got = Got{Sent: len(beats), Backends: map[string]int{}}
-	for _, b := range beats {
+	s.Want = expectationOf(c)
+	s.Got = Got{Sent: len(results), Backends: map[string]int{}}
+	for _, b := range results {
 		if b.Verdict != sim.OK {
-			if lost++; lost == 1 {
+			lost++
+			if lost == 1 {
 				first = b.At
 			}
 			last = b.At
@@ -521,10 +549,11 @@ func (r *Runner) streamEnd(c lang.StreamStop, beats []sim.Result, s *Step) {
 		}
 	}
 	s.Got.Lost = lost
-	if len(beats) > 0 && !slices.ContainsFunc(beats, func(b sim.Result) bool { return !b.Cause.Unsent() }) {
-		s.Got.Cause, s.Got.Note = beats[0].Cause, beats[0].Note
+	if len(results) > 0 && !slices.ContainsFunc(results, func(b sim.Result) bool { return !b.Cause.Unsent() }) {
+		s.Got.Cause = results[0].Cause
+		s.Got.Note = results[0].Note
 	}
-	if len(beats) == 0 {
+	if len(results) == 0 {
 		s.fail("the stream sent nothing")
 		return
 	}
@@ -533,21 +562,21 @@ func (r *Runner) streamEnd(c lang.StreamStop, beats []sim.Result, s *Step) {
 		return
 	}
 	if e.Lost != nil && !e.Lost.Holds(lost) {
-		s.fail("want %s, got lost=%d of %d", bound("lost", e.Lost), lost, len(beats))
+		s.fail("want %s, got lost=%d of %d", formatBound("lost", e.Lost), lost, len(results))
 		if lost > 0 {
 			s.Detail += fmt.Sprintf(": the first %s after the stream began, the last after %s",
 				first.Round(time.Millisecond), last.Round(time.Millisecond))
 		}
 	}
-	arrived := slices.DeleteFunc(slices.Clone(beats), func(b sim.Result) bool { return !b.Arrived })
+	arrived := slices.DeleteFunc(slices.Clone(results), func(b sim.Result) bool { return !b.Arrived })
 	if e.Arrived != nil && !e.Arrived.Holds(len(arrived)) {
-		s.fail("want %s, got arrived=%d of %d", bound("arrived", e.Arrived), len(arrived), len(beats))
+		s.fail("want %s, got arrived=%d of %d", formatBound("arrived", e.Arrived), len(arrived), len(results))
 	}
-	for i, b := range beats {
+	for i, b := range results {
 		if !b.Arrived {
 			continue
 		}
-		b.Verdict = sim.OK // if its reply was lost, that is counted above
+		b.Verdict = sim.OK // a lost reply was already counted above
 		why := r.compare(&lang.Expect{Source: e.Source, Backend: e.Backend}, b)
 		if why != "" {
 			s.fail("packet %d: %s", i+1, why)

@@ -11,8 +11,7 @@ import (
 	"towtank/internal/ground/spelling"
 )
 
-// args are the words of one command while it is parsed. Mistakes are collected, so that all those of a line are
-// reported at once.
+// args parses the words of one command. It collects errors, so that all errors of a line are reported together.
 type args struct {
 	command *command
 	words   []string
@@ -25,22 +24,23 @@ type args struct {
 
 func newArgs(t tokens) *args {
 	a := &args{words: t.words, rest: t.rest, hasRest: t.hasRest}
-	if a.command = commandNamed(firstOf(t.words)); a.command != nil {
+	a.command = commandNamed(firstOf(t.words))
+	if a.command != nil {
 		a.pos = 1
 	}
 	return a
 }
 
-// inShells are words of shells, and what does the same here.
-var inShells = map[string]string{
+// shellEquivalents maps shell commands to the similar scenario commands, for "did you mean" hints.
+var shellEquivalents = map[string]string{
 	"sleep": "advance", "wait": "advance", "ping": "probe", "curl": "probe", "nc": "probe", "iperf": "stream",
 }
 
-// parse returns the step, or nil if there are mistakes: they are in errs then.
+// parse returns the parsed step. If the command is invalid, it returns nil, and the errors are in a.errs.
 func (a *args) parse() Step {
 	if a.command == nil {
 		word := firstOf(a.words)
-		if ours := inShells[word]; ours != "" {
+		if ours := shellEquivalents[word]; ours != "" {
 			a.failf("unknown command %q; did you mean %q?", word, ours)
 			return nil
 		}
@@ -57,7 +57,7 @@ func (a *args) parse() Step {
 	return step
 }
 
-// failf adds a mistake, with the name of the command before it.
+// failf records an error, prefixed with the name of the command.
 func (a *args) failf(format string, v ...any) {
 	text := fmt.Sprintf(format, v...)
 	if a.command != nil {
@@ -66,13 +66,14 @@ func (a *args) failf(format string, v ...any) {
 	a.errs = append(a.errs, text)
 }
 
-// left reports whether there are words that were not read yet.
-func (a *args) left() bool { return a.pos < len(a.words) }
+// hasMore reports whether any words are still unread.
+func (a *args) hasMore() bool { return a.pos < len(a.words) }
 
-// next returns the next word. If there is none, that is a mistake: what is missing.
+// next consumes and returns the next word. At the end of the line it returns false, and records that the argument named
+// what is missing, unless there is already an error.
 func (a *args) next(what string) (string, bool) {
-	if !a.left() {
-		if len(a.errs) == 0 { // else the word may be missing because of another mistake
+	if !a.hasMore() {
+		if len(a.errs) == 0 { // otherwise the earlier error may be the cause
 			a.failf("%s is missing; usage: %s", what, a.command.usage)
 		}
 		return "", false
@@ -81,25 +82,25 @@ func (a *args) next(what string) (string, bool) {
 	return a.words[a.pos-1], true
 }
 
-// read has a part read a word, and reports the error if it cannot.
+// read parses word into the field that p describes, and records any error.
 func (a *args) read(p *part, op, word string) {
 	err := p.read(op, word)
-	var u errUsage
+	var u usageError
 	switch {
 	case errors.As(err, &u):
 		a.failf("%v; usage: %s", err, a.command.usage)
-	case err != nil && p.unnamed:
+	case err != nil && p.omitNameInErrors:
 		a.failf("%v", err)
 	case err != nil:
 		a.failf("%s: %v", p.name, err)
 	}
 }
 
-// errUsage is an error after which the usage of the command is shown.
-type errUsage struct{ error }
+// usageError marks an error whose message should be followed by the command's usage.
+type usageError struct{ error }
 
-// require reports that something is missing if it was not given. It is silent after another mistake, which may be the
-// reason.
+// require records the error that what is missing, unless given is true. It records nothing after another error, which
+// may be the cause.
 func (a *args) require(given bool, what string) {
 	if !given && len(a.errs) == 0 {
 		a.failf("%s is missing; usage: %s", what, a.command.usage)
@@ -118,31 +119,31 @@ func keyOpValue(word string) (key, op, value string) {
 	return word[:i], "=", word[i+1:]
 }
 
-// takes reports whether the option can be written with this operator.
-func (p *part) takes(op string) bool {
-	return op == p.ops || op != "" && slices.Contains(strings.Fields(p.ops), op)
+// acceptsOp reports whether the option can be written with the operator op, where "" means without a value.
+func (p *part) acceptsOp(op string) bool {
+	return op == p.ops || (op != "" && slices.Contains(strings.Fields(p.ops), op))
 }
 
 // options reads all words up to "expect", or up to the end, as options.
 func (a *args) options(parts []part) {
 	given := make([]bool, len(parts))
-	other := slices.IndexFunc(parts, func(p part) bool { return p.other != nil })
-	for a.left() && a.words[a.pos] != "expect" {
+	catchAll := slices.IndexFunc(parts, func(p part) bool { return p.readUnknown != nil })
+	for a.hasMore() && a.words[a.pos] != "expect" {
 		word := a.words[a.pos]
 		a.pos++
 		key, op, value := keyOpValue(word)
 		first, _, _ := strings.Cut(key, "|")
 		i := slices.IndexFunc(parts, func(p part) bool {
-			return p.name == key && p.other == nil || p.joined && op == "" && p.name == first
+			return (p.name == key && p.readUnknown == nil) || (p.joinable && op == "" && p.name == first)
 		})
 		var err error
 		switch {
 		case i < 0 && op == "" && spelling.Closest(word, []string{"expect"}) != "":
 			err = fmt.Errorf("unknown word %q; did you mean \"expect\"?", word)
-			a.pos = len(a.words) // the words after it are expectations, and no options
-		case i < 0 && other >= 0 && parts[other].takes(op):
-			given[other] = true
-			err = parts[other].other(parts, key, op, value)
+			a.pos = len(a.words) // the remaining words are expectations, not options
+		case i < 0 && catchAll >= 0 && parts[catchAll].acceptsOp(op):
+			given[catchAll] = true
+			err = parts[catchAll].readUnknown(parts, key, op, value)
 		case len(parts) == 0:
 			err = fmt.Errorf("unexpected %q; usage: %s", word, a.command.usage)
 		case i < 0:
@@ -151,11 +152,11 @@ func (a *args) options(parts []part) {
 			err = fmt.Errorf("%s is given twice", key)
 		case parts[i].ops == "" && op != "":
 			err = fmt.Errorf("found %q, allowed: %s without a value", word, key)
-		case !parts[i].takes(op):
+		case !parts[i].acceptsOp(op):
 			err = fmt.Errorf("found %q, allowed: %s", word, optionNames(parts[i:i+1]))
 		default:
 			given[i] = true
-			if parts[i].joined {
+			if parts[i].joinable {
 				value = key
 			}
 			a.read(&parts[i], op, value)
@@ -165,7 +166,7 @@ func (a *args) options(parts []part) {
 		}
 	}
 	for i := range parts {
-		a.require(given[i] || !parts[i].must, parts[i].usage())
+		a.require(given[i] || !parts[i].required, parts[i].usage())
 	}
 }
 
@@ -182,7 +183,7 @@ func optionNames(parts []part) string {
 	var names []string
 	for _, p := range parts {
 		name := p.name + "=…"
-		if p.other != nil || p.ops == "" {
+		if p.readUnknown != nil || p.ops == "" {
 			name = p.usage()
 		}
 		names = append(names, name)
@@ -193,18 +194,18 @@ func optionNames(parts []part) string {
 	return strings.Join(names, ", ")
 }
 
-// argument returns how usage shows an argument.
-func (p *part) argument() string {
-	if p.shown != "" {
-		return p.shown
+// argumentUsage returns the usage text of p as a positional argument.
+func (p *part) argumentUsage() string {
+	if p.usageText != "" {
+		return p.usageText
 	}
 	return p.name
 }
 
-// usage returns how an option is written.
+// usage returns the usage text of p as an option, such as count=N.
 func (p *part) usage() string {
 	switch {
-	case p.other != nil:
+	case p.readUnknown != nil:
 		return p.value
 	case p.ops == "":
 		return p.name
@@ -212,18 +213,19 @@ func (p *part) usage() string {
 	return p.name + "=" + p.value
 }
 
-// optionsUsage returns how all options are written, with those in brackets that can be left out.
+// optionsUsage returns the usage text of a list of options, with the optional ones in brackets.
 func optionsUsage(parts []part) string {
 	var words []string
 	for i := range parts {
-		w, last := parts[i].usage(), len(words)-1
+		w := parts[i].usage()
+		last := len(words) - 1
 		switch {
-		case parts[i].silent:
-		case parts[i].shown != "":
-			words = append(words, parts[i].shown)
-		case parts[i].or && last >= 0:
+		case parts[i].hidden:
+		case parts[i].usageText != "":
+			words = append(words, parts[i].usageText)
+		case parts[i].alternative && last >= 0:
 			words[last] = strings.TrimSuffix(words[last], "]") + "|" + w + "]"
-		case parts[i].must:
+		case parts[i].required:
 			words = append(words, w)
 		default:
 			words = append(words, "["+w+"]")
@@ -232,12 +234,12 @@ func optionsUsage(parts []part) string {
 	return strings.Join(words, " ")
 }
 
-// option writes an option, if it is given. options are all options of the command.
+// option prints o if it is set or required. options lists all options of the command.
 func (p *printer) option(o *part, options []part) {
 	switch {
 	case o.write != nil:
 		o.write(p, options)
-	case !o.must && !o.given():
+	case !o.required && !o.isSet():
 	case o.ops == "":
 		p.raw(o.text())
 	case o.op != nil:

@@ -12,29 +12,30 @@ import (
 	"towtank/internal/ground/spelling"
 )
 
-// checker finds mistakes before a run. It goes through the steps in order, and knows at each which nodes, external
-// hosts, networks, files and connections there are.
+// checker validates a file before it runs. It visits the steps in order, and tracks which nodes, external hosts,
+// networks, files and connections exist at each step.
 type checker struct {
 	file   *File
 	errors errorList
-	// beside reads a manifest that is not in the archive; nil if only those in the archive can be applied.
-	beside func(name string) ([]byte, error)
+	// readExternal reads a manifest that is not in the archive. If it is nil, only the archive's files can be applied.
+	readExternal func(name string) ([]byte, error)
 
-	commands  int // steps seen so far
-	nodes     map[string]bool
-	externals map[string]bool
-	domains   map[string]bool
-	networks  map[string]bool
-	nets      []Network
-	options   map[string]bool
-	// names has the names of probes, connections and streams, with the command that made each; "" after it was closed.
-	names map[string]string
-	// namespaces are those that steps and manifests name.
+	commands     int // steps seen so far
+	nodes        map[string]bool
+	externals    map[string]bool
+	domains      map[string]bool
+	networks     map[string]bool
+	networkSteps []Network
+	options      map[string]bool
+	// commandByName maps the name of a probe, connection or stream to the command that created it, or to "" once it is
+	// closed.
+	commandByName map[string]string
+	// namespaces holds the namespaces that steps and manifests have used so far.
 	namespaces map[string]bool
 }
 
 func (c *checker) check() {
-	c.manifests()
+	c.checkManifests()
 	instances, err := c.file.Expand()
 	if err != nil {
 		c.errors.list = append(c.errors.list, err.(Errors)...)
@@ -43,12 +44,12 @@ func (c *checker) check() {
 	if c.appliesTooMuch(instances) {
 		return
 	}
-	c.wellFormed(c.file.Lines, 0)
-	// With prefixes such as [sim], each backend sees other lines, and so other names: check each by itself.
+	c.checkFileLevelCommands(c.file.Lines, 0)
+	// With prefixes such as [sim], each backend runs different lines, so check the names for each backend separately.
 	backends := []string{""}
 	for i := range instances {
 		if instances[i].backends != nil {
-			backends = places
+			backends = prefixBackends
 			break
 		}
 	}
@@ -57,8 +58,8 @@ func (c *checker) check() {
 	}
 }
 
-// manifests checks that the manifests can be written into one archive and read back.
-func (c *checker) manifests() {
+// checkManifests checks that the manifests can be written into one archive and read back.
+func (c *checker) checkManifests() {
 	seen := map[string]bool{}
 	for _, m := range c.file.Files {
 		if seen[m.Name] || m.Name == "" || strings.TrimSpace(m.Name) != m.Name || strings.Contains(m.Name, "\n") {
@@ -76,28 +77,37 @@ func (c *checker) manifests() {
 	}
 }
 
-// wellFormed checks that commands which concern the whole file are neither in a loop nor behind a prefix.
-func (c *checker) wellFormed(lines []Line, depth int) {
+// checkFileLevelCommands checks that backends, option and nodes are not inside a loop, and that only option has a
+// backend prefix. depth is the number of loops around lines.
+func (c *checker) checkFileLevelCommands(lines []Line, depth int) {
 	for i := range lines {
 		l := &lines[i]
 		switch l.Step.(type) {
 		case BackendList, Option, Nodes:
-			_, option := l.Step.(Option) // each backend can have its own
-			if depth > 0 || len(l.Only)+len(l.Except) > 0 && !option {
+			_, option := l.Step.(Option) // options can differ between backends
+			if depth > 0 || (len(l.Only)+len(l.Except) > 0 && !option) {
 				c.errors.add(c.file.Name, l.Number,
 					"%s: concerns the whole file, so it cannot be in a loop or behind a prefix", Command(l.Step))
 			}
 		}
 		if l.Loop != nil {
-			c.wellFormed(l.Loop.Body, depth+1)
+			c.checkFileLevelCommands(l.Loop.Body, depth+1)
 		}
 	}
 }
 
+// walk resets the checker's state, and checks the names in the steps that run on backend. If backend is "", it checks
+// all steps.
 func (c *checker) walk(instances []Instance, backend string) {
-	c.commands, c.nodes, c.domains = 0, nil, map[string]bool{}
-	c.externals, c.networks, c.options = map[string]bool{}, map[string]bool{}, map[string]bool{}
-	c.names, c.nets, c.namespaces = map[string]string{}, nil, map[string]bool{}
+	c.commands = 0
+	c.nodes = nil
+	c.domains = map[string]bool{}
+	c.externals = map[string]bool{}
+	c.networks = map[string]bool{}
+	c.options = map[string]bool{}
+	c.commandByName = map[string]string{}
+	c.networkSteps = nil
+	c.namespaces = map[string]bool{}
 	for i := range instances {
 		in := &instances[i]
 		if !in.RunsOn(backend) && backend != "" {
@@ -105,7 +115,7 @@ func (c *checker) walk(instances []Instance, backend string) {
 		}
 		v := &nameVisitor{c: c, in: in}
 		in.Step.syntax(&syntax{names: v})
-		for _, declare := range v.declared {
+		for _, declare := range v.pendingDeclarations {
 			declare(v)
 		}
 		v.declare()
@@ -117,41 +127,42 @@ func (c *checker) walk(instances []Instance, backend string) {
 type nameVisitor struct {
 	c  *checker
 	in *Instance
-	// declared are called after all checks of the step: it cannot use the name that it declares itself.
-	declared []func(*nameVisitor)
+	// pendingDeclarations run after all checks of the step, so that a step cannot use a name that it declares itself.
+	pendingDeclarations []func(*nameVisitor)
 }
 
-// check checks the names in one part of the step.
+// check checks the names that p uses, and queues the declaration of any name that p introduces.
 func (v *nameVisitor) check(p *part) {
 	if p.check != nil {
 		p.check(v)
 	}
 	if p.declare != nil {
-		v.declared = append(v.declared, p.declare)
+		v.pendingDeclarations = append(v.pendingDeclarations, p.declare)
 	}
 }
 
 func (v *nameVisitor) failf(format string, a ...any) {
 	number := v.in.Line.Number
 	if len(v.in.Iter) > 0 && v.c.errors.has(number) {
-		return // the first round of the loop has reported it
+		return // an earlier iteration has reported this line
 	}
 	a = append([]any{Command(v.in.Step)}, a...)
-	v.c.errors.add(v.c.file.Name, number, "%s: "+format+strings.ReplaceAll(v.in.place(), "%", "%%"), a...)
+	v.c.errors.add(v.c.file.Name, number, "%s: "+format+strings.ReplaceAll(v.in.iterationSuffix(), "%", "%%"), a...)
 }
 
-// These find the namespaces of a manifest that have the name of a word of the language, and the documents that make
-// one.
+// These patterns find namespaces in a manifest that are named like an address keyword, such as svc, and documents that
+// create a Namespace.
 var (
 	wordInYAML      = `"?:\s*["']?(` + strings.Join(addressWords, "|") + `)["']?\s*(?:[,}\n]|$)`
 	namespaceInYAML = regexp.MustCompile(`\bnamespace` + wordInYAML)
 	nameInYAML      = regexp.MustCompile(`\bname` + wordInYAML)
-	// mayHaveWord is much faster than those two, because it begins with a literal.
+	// mayHaveWord is a prefilter for the two patterns above. It is much faster, because it begins with a literal.
 	mayHaveWord    = regexp.MustCompile(`name(?:space)?` + wordInYAML)
 	makesNamespace = regexp.MustCompile(`\bkind"?:\s*["']?Namespace\b`)
 )
 
-// declare handles the steps that declare something for the rest of the file.
+// declare records the options, nodes, external hosts, namespaces and networks that the step declares, and reports
+// duplicates and misplaced commands.
 func (v *nameVisitor) declare() {
 	c := v.c
 	switch s := v.in.Step.(type) {
@@ -210,24 +221,13 @@ func (v *nameVisitor) declare() {
 		c.namespaces[s.Pod.Namespace] = true
 	case Apply:
 		data, _ := v.in.Data(s.File)
-		for document := range bytes.SplitSeq(data, []byte("\n---")) {
-			if !mayHaveWord.Match(document) {
-				continue
-			}
-			names := namespaceInYAML.FindAllSubmatch(document, -1)
-			if makesNamespace.Match(document) {
-				names = append(names, nameInYAML.FindAllSubmatch(document, -1)...)
-			}
-			for _, m := range names {
-				c.namespaces[string(m[1])] = true
-			}
-		}
+		c.declareNamespacesIn(data)
 	case Network:
 		if c.networks[s.Name] {
 			v.failf("there is already a network %s", s.Name)
 		}
 		c.networks[s.Name] = true
-		for _, o := range c.nets {
+		for _, o := range c.networkSteps {
 			switch {
 			case o.CIDR.Overlaps(s.CIDR):
 				v.failf("cidr: found %s, which overlaps %s of network %s", s.CIDR, o.CIDR, o.Name)
@@ -235,12 +235,30 @@ func (v *nameVisitor) declare() {
 				v.failf("vlan: found %d, which is that of network %s", s.VLAN, o.Name)
 			}
 		}
-		c.nets = append(c.nets, s)
+		c.networkSteps = append(c.networkSteps, s)
 	}
 }
 
-// unknown reports a name that no earlier line declares, with the names that are known.
-func (v *nameVisitor) unknown(what, name string, known map[string]bool) {
+// declareNamespacesIn records the namespaces that a manifest uses or creates, if they are named like an address
+// keyword.
+func (c *checker) declareNamespacesIn(manifest []byte) {
+	for document := range bytes.SplitSeq(manifest, []byte("\n---")) {
+		if !mayHaveWord.Match(document) {
+			continue
+		}
+		names := namespaceInYAML.FindAllSubmatch(document, -1)
+		if makesNamespace.Match(document) {
+			names = append(names, nameInYAML.FindAllSubmatch(document, -1)...)
+		}
+		for _, m := range names {
+			c.namespaces[string(m[1])] = true
+		}
+	}
+}
+
+// failUnknown reports that no earlier line declares name, and lists the known names. what is the kind of name, such as
+// "node".
+func (v *nameVisitor) failUnknown(what, name string, known map[string]bool) {
 	names := slices.Sorted(maps.Keys(known))
 	if len(names) == 0 {
 		v.failf("unknown %s %q; none is declared before this line%s", what, name, variableHint(name))
@@ -250,19 +268,19 @@ func (v *nameVisitor) unknown(what, name string, known map[string]bool) {
 	v.failf("unknown %s %q%s allowed: %s%s", what, name, hint(name, names), allowed, variableHint(name))
 }
 
-// node checks that there is such a node. Words such as controller pass: the parser accepts them only where they are
-// allowed.
+// node checks that the node n has been declared. It accepts keywords such as controller, because the parser permits
+// them only where they are valid.
 func (v *nameVisitor) node(n NodeRef) {
 	if n.Name == "" || n.Name == AllNodes || slices.Contains(reservedNames, n.Name) {
 		return
 	}
 	if !v.c.nodes[n.Name] {
-		v.unknown("node", n.Name, v.c.nodes)
+		v.failUnknown("node", n.Name, v.c.nodes)
 	}
 }
 
-// peer checks that there is such a node or external host.
-func (v *nameVisitor) peer(n NodeRef) {
+// machine checks that n is a declared node or external host.
+func (v *nameVisitor) machine(n NodeRef) {
 	if !v.c.externals[n.Name] {
 		v.node(n)
 	}
@@ -270,7 +288,7 @@ func (v *nameVisitor) peer(n NodeRef) {
 
 func (v *nameVisitor) network(name string) {
 	if name != "" && !v.c.networks[name] {
-		v.unknown("network", name, v.c.networks)
+		v.failUnknown("network", name, v.c.networks)
 	}
 }
 
@@ -281,8 +299,8 @@ func (v *nameVisitor) file(name string) {
 	if _, ok := v.c.file.Manifest(name); ok {
 		return
 	}
-	if v.c.beside != nil {
-		data, err := v.c.beside(name)
+	if v.c.readExternal != nil {
+		data, err := v.c.readExternal(name)
 		if err == nil {
 			v.c.file.Files = append(v.c.file.Files, Manifest{Name: name, Data: data, Beside: true})
 			return
@@ -301,7 +319,7 @@ func (v *nameVisitor) file(name string) {
 			"-- "+name+" --")
 		return
 	}
-	v.unknown("file", name, known)
+	v.failUnknown("file", name, known)
 }
 
 func (v *nameVisitor) pod(p PodRef) {
@@ -310,20 +328,20 @@ func (v *nameVisitor) pod(p PodRef) {
 	}
 }
 
-// connection checks that there was a probe, connection or stream of this name, open or not.
+// connection checks that an earlier step created a probe, connection or stream with this name. It need not be open.
 func (v *nameVisitor) connection(name string) {
-	if _, ok := v.c.names[name]; ok {
+	if _, ok := v.c.commandByName[name]; ok {
 		return
 	}
 	known := map[string]bool{}
-	for n := range v.c.names {
+	for n := range v.c.commandByName {
 		known[n] = true
 	}
-	v.unknown("probe or connection", name, known)
+	v.failUnknown("probe or connection", name, known)
 }
 
 func (v *nameVisitor) address(a Address) {
-	// A namespace can have the name of a word of the language: then it can be a Pod of it that is meant.
+	// If a namespace is named like the keyword that a begins with, a may refer to a Pod in that namespace.
 	if word, _, _ := strings.Cut(a.String(), "/"); slices.Contains(addressWords, word) && a.Kind != AddrNodePort {
 		if v.c.namespaces[word] {
 			return
@@ -350,7 +368,7 @@ func (v *nameVisitor) address(a Address) {
 			v.failf("unknown external host %q; a Pod is written with its namespace: default/%s", a.Name, a.Name)
 			return
 		}
-		v.unknown("external host", a.Name, v.c.externals)
+		v.failUnknown("external host", a.Name, v.c.externals)
 	case AddrNode, AddrGateway, AddrNodePort:
 		v.node(a.Node)
 	case AddrBackend:
@@ -358,43 +376,43 @@ func (v *nameVisitor) address(a Address) {
 	}
 }
 
-// probe declares the name of a probe, as=NAME. A later one can have it, too: the last counts.
+// probe declares the name that a probe sets with as=NAME. Several probes may use the same name.
 func (v *nameVisitor) probe(name string) {
-	if name != "" && v.c.names[name] == "" {
-		v.c.names[name] = "probe"
+	if name != "" && v.c.commandByName[name] == "" {
+		v.c.commandByName[name] = "probe"
 	}
 }
 
-// open declares the name of a connection or stream. The name of a stream is free after stream-stop. That of a
-// connection is free after close, and once an end of it is gone: the run finds that out.
+// open declares the name of a connection or stream. A stream's name can be reused only after stream-stop. A
+// connection's name can always be reused, because only the run can tell whether one of its ends is gone.
 func (v *nameVisitor) open(command, name string) {
-	if v.c.names[name] == "stream" {
+	if v.c.commandByName[name] == "stream" {
 		v.failf("the name %s is taken by an earlier stream", name)
 	}
-	v.c.names[name] = command
+	v.c.commandByName[name] = command
 }
 
 // useOpen checks that the connection or stream is open.
 func (v *nameVisitor) useOpen(command, name string) {
-	if v.c.names[name] == command {
+	if v.c.commandByName[name] == command {
 		return
 	}
 	known := map[string]bool{}
-	for n, c := range v.c.names {
+	for n, c := range v.c.commandByName {
 		if c == command {
 			known[n] = true
 		}
 	}
-	if c := spelling.Closest(name, slices.Sorted(maps.Keys(known))); c == "" && v.c.names[name] != "" {
-		v.failf("%s is not an %s but a %s", name, command, v.c.names[name])
+	if c := spelling.Closest(name, slices.Sorted(maps.Keys(known))); c == "" && v.c.commandByName[name] != "" {
+		v.failf("%s is not an %s but a %s", name, command, v.c.commandByName[name])
 		return
 	}
-	v.unknown(command, name, known)
+	v.failUnknown(command, name, known)
 }
 
 func (v *nameVisitor) closeOpen(command, name string) {
 	v.useOpen(command, name)
-	if v.c.names[name] == command {
-		v.c.names[name] = ""
+	if v.c.commandByName[name] == command {
+		v.c.commandByName[name] = ""
 	}
 }

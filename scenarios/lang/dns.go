@@ -11,17 +11,17 @@ import (
 type DNS struct {
 	Name      string
 	Addresses []Address
-	// TTL is that of the addresses. If it is nil, it is 30 s.
+	// TTL is the TTL of the address records. The default is 30 s.
 	TTL *time.Duration
 	// Aliases are the names through which CNAME records lead to the addresses.
 	Aliases []DomainName
-	// Pad is how many new, made-up addresses of each family come before the others.
+	// Pad is the number of generated filler addresses, per IP family, to put before Addresses.
 	Pad int
-	// Add keeps the addresses that the name has, with their TTLs.
+	// Add keeps the name's existing addresses, with their TTLs, instead of replacing them.
 	Add bool
 }
 
-// DomainName is a name of DNS, in any case.
+// DomainName is a DNS name, in upper or lower case.
 type DomainName string
 
 func (n DomainName) String() string { return string(n) }
@@ -30,7 +30,7 @@ var domainName = regexp.MustCompile(`^([-\w]{1,63}\.)+[a-zA-Z][-\w]{0,62}\.?$`)
 
 func checkDomainName(w string) error {
 	if len(w) > 253 || !domainName.MatchString(w) {
-		return fmt.Errorf("found %q, allowed: a domain name such as api.example.com%s", shortened(w), variableHint(w))
+		return fmt.Errorf("found %q, allowed: a domain name such as api.example.com%s", truncate(w), variableHint(w))
 	}
 	return nil
 }
@@ -41,9 +41,9 @@ func (s DNS) syntax(x *syntax) Step {
 	x.command("dns", "sets the addresses that resolvers return for a domain name; the name can then be a TO")
 	name := word("NAME", "", &s.Name, checkDomainName)
 	name.declare = func(v *nameVisitor) { v.c.domains[strings.TrimSuffix(strings.ToLower(s.Name), ".")] = true }
-	addresses := fields("ADDRESS,…", "", ",", &s.Addresses,
+	addresses := listField("ADDRESS,…", "", ",", &s.Addresses,
 		func(w string) ([]Address, error) { return splitList(w, ParseAddress) })
-	x.arg(name, addresses.checked(func(v *nameVisitor) {
+	x.arg(name, addresses.withCheck(func(v *nameVisitor) {
 		for _, a := range s.Addresses {
 			v.address(a)
 		}
@@ -52,26 +52,26 @@ func (s DNS) syntax(x *syntax) Step {
 		d, err := parseDuration(w, 0)
 		return &d, err
 	}, func(d *time.Duration) string { return formatDuration(*d) })
-	aliases := fields("cname", "NAME,…", ",", &s.Aliases, func(w string) ([]DomainName, error) {
+	aliases := listField("cname", "NAME,…", ",", &s.Aliases, func(w string) ([]DomainName, error) {
 		return splitList(w, func(one string) (DomainName, error) { return DomainName(one), checkDomainName(one) })
 	})
 	x.options(ttl, aliases, number("pad", &s.Pad, 1, 2000), flag("add", &s.Add))
 	return s
 }
 
-// Lookup has a client ask a resolver for the addresses of a name.
+// Lookup sends a DNS query for Name from a client to a resolver.
 type Lookup struct {
 	From Address
 	Name string
 	// Server is the resolver. If it is not given, it is the Service kube-system/kube-dns.
 	Server Address
-	// Family is v4 or v6, for the addresses. If it is empty, the client asks for each of its families.
+	// Family is v4 or v6, and selects the type of the records. If it is empty, the client queries each of its families.
 	Family string
-	// TCP asks over TCP at once, and not only after a truncated reply.
+	// TCP sends the query over TCP from the start, instead of only after a truncated reply.
 	TCP bool
 	// Buffer is the longest reply over UDP that the client accepts, in bytes; 0 stands for 1232.
 	Buffer int
-	// Forge has the client tamper with its TCP connection, so that the reply seems to have these addresses.
+	// Forge makes the client tamper with its TCP connection, so that the reply appears to contain these addresses.
 	Forge  Address
 	Expect *Expect
 }

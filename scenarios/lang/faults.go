@@ -20,7 +20,7 @@ func (s Agent) String() string { return text(s) }
 func (s Agent) syntax(x *syntax) Step {
 	x.command("agent",
 		"controls the agent: stop is graceful, kill is not, pause freezes it; antrea leaves the node as Antrea would")
-	x.arg(agents(&s.Node))
+	x.arg(agentSelector(&s.Node))
 	x.verb(&s.Op, "stop|kill|start|restart|pause|resume|antrea")
 	return s
 }
@@ -40,10 +40,10 @@ func (s OVS) syntax(x *syntax) Step {
 	return s
 }
 
-// NodeDown switches a node off.
+// NodeDown powers off a node.
 type NodeDown struct {
 	Node NodeRef
-	// Silent: only the agent dies. The kernel goes on, with its addresses and flows, and answers ARP.
+	// Silent kills only the agent. The kernel keeps its addresses and flows, and answers ARP.
 	Silent bool
 }
 
@@ -59,7 +59,7 @@ func (s NodeDown) syntax(x *syntax) Step {
 // NodeUp boots a node.
 type NodeUp struct {
 	Node NodeRef
-	// IPs are its new transport addresses; if empty, it keeps those that it had.
+	// IPs are the node's new transport addresses. If it is empty, the node keeps its addresses.
 	IPs []netip.Addr
 }
 
@@ -72,7 +72,7 @@ func (s NodeUp) syntax(x *syntax) Step {
 	return s
 }
 
-// Partition cuts groups of machines from each other.
+// Partition splits the network into groups that cannot reach each other.
 type Partition struct {
 	// Groups cannot reach each other. Their members are nodes, external hosts and API; AllNodes stands for all others.
 	Groups [][]NodeRef
@@ -83,17 +83,17 @@ func (s Partition) String() string { return text(s) }
 func (s Partition) syntax(x *syntax) Step {
 	x.command("partition",
 		"splits the network into groups: comma-separated nodes, external hosts and api; * is all others")
-	many(x, &s.Groups, "|", func(g *[]NodeRef) part {
-		return nodes("G", "", ",", g, API, AllNodes).checked(func(v *nameVisitor) {
+	argList(x, &s.Groups, "|", func(g *[]NodeRef) part {
+		return nodes("G", "", ",", g, API, AllNodes).withCheck(func(v *nameVisitor) {
 			for _, n := range *g {
-				v.peer(n)
+				v.machine(n)
 			}
 		})
 	})
 	seen := map[NodeRef]bool{}
 	for _, g := range s.Groups {
 		for _, n := range g {
-			x.refuse(seen[n], "%s is in two groups", n)
+			x.failIf(seen[n], "%s is in two groups", n)
 			seen[n] = true
 		}
 	}
@@ -111,7 +111,7 @@ func (s Heal) syntax(x *syntax) Step {
 	return s
 }
 
-// Loss loses packets between two machines.
+// Loss drops a percentage of the packets between two machines.
 type Loss struct {
 	A, B NodeRef
 	// Percent of the packets, 0 to 100.
@@ -132,7 +132,7 @@ func (s Loss) syntax(x *syntax) Step {
 	return s
 }
 
-// Clock makes the clock of a node wrong.
+// Clock skews the wall clock of a node.
 type Clock struct {
 	Node NodeRef
 	// Skew is added to the node's wall clock; it may be negative.
@@ -144,7 +144,7 @@ func (s Clock) String() string { return text(s) }
 func (s Clock) syntax(x *syntax) Step {
 	x.command("clock", "shifts the node's wall clock by D")
 	x.arg(node("N", &s.Node))
-	x.options(required(length("skew", "D", &s.Skew, -maxDuration)))
+	x.options(required(duration("skew", "D", &s.Skew, -maxDuration)))
 	return s
 }
 
@@ -154,7 +154,7 @@ type Watch struct {
 	Node NodeRef
 	// Op is hold, close, lag or release.
 	Op string
-	// Kinds are in lower case; if empty, it concerns all kinds that the agent watches.
+	// Kinds lists the affected kinds, in lower case. If it is empty, all kinds that the agent watches are affected.
 	Kinds []string
 	// Count is how many events release delivers; 0: all.
 	Count int
@@ -165,21 +165,22 @@ func (s Watch) String() string { return text(s) }
 func (s Watch) syntax(x *syntax) Step {
 	x.command("watch",
 		"hold queues API events, close loses them, lag also serves stale lists; release resumes the watch")
-	x.arg(agents(&s.Node))
+	x.arg(agentSelector(&s.Node))
 	x.verb(&s.Op, "hold|close|lag", "release")
 	if s.Op == "release" {
-		x.options(watched(&s.Kinds), number("count", &s.Count, 1, maxCount))
+		x.options(watchedKindList(&s.Kinds), number("count", &s.Count, 1, maxCount))
 	} else {
-		x.options(watched(&s.Kinds))
+		x.options(watchedKindList(&s.Kinds))
 	}
 	return s
 }
 
-// watched is a list of kinds, each of which agents watch.
-func watched(v *[]string) part {
+// watchedKindList returns the part for the KIND… list of a watch command. It accepts only kinds that agents or the
+// controller watch.
+func watchedKindList(v *[]string) part {
 	return part{
 		value: "KIND…",
-		other: func(_ []part, w, _, _ string) error {
+		readUnknown: func(_ []part, w, _, _ string) error {
 			kind, err := parseKind(w, watchedKinds)
 			if err == nil && slices.Contains(*v, kind) {
 				err = fmt.Errorf("%s is given twice", kind)
@@ -191,22 +192,23 @@ func watched(v *[]string) part {
 	}
 }
 
-// effects are the sorts of effects that can fail.
+// effects lists the valid values of Fail.Effect.
 var effects = []string{
 	"switch", "ports", "meters", "flush", "iptables", "ipset", "route", "address", "link", "ipam", "api-status",
 	"api-get", "announce", "dump-conntrack", "any",
 }
 
-// Fail makes effects of an agent fail: what it does to its node, or writes to the API.
+// Fail injects failures into an agent's operations on its node or on the API server. With Clear, it removes the
+// injected faults instead.
 type Fail struct {
 	// Node may also be Controller or AllNodes.
 	Node  NodeRef
 	Clear bool
-	// Effect is the sort of effects that fails; any stands for all sorts.
+	// Effect is the class of operations that fail, such as "route", or "any" for all classes.
 	Effect string
-	// Skip is how many such effects succeed first.
+	// Skip is the number of matching operations that succeed before the first failure.
 	Skip int
-	// Count is how many fail. 0 stands for one, and with mode late for all until clear.
+	// Count is the number of operations that fail. 0 means one, or, in mode late, all until the fault is cleared.
 	Count int
 	// Mode is refuse (also if empty), timeout, lost-reply, conflict, late, die or die-after.
 	Mode string
@@ -217,8 +219,9 @@ func (s Fail) String() string { return text(s) }
 func (s Fail) syntax(x *syntax) Step {
 	x.command("fail",
 		"lets skip operations succeed, then makes count of them fail. EFFECT: "+strings.Join(effects, ", "))
-	x.arg(agents(&s.Node))
-	if s.Clear = x.other(func() bool { return x.next() == "clear" }, s.Clear); s.Clear {
+	x.arg(agentSelector(&s.Node))
+	s.Clear = x.isSecondForm(func() bool { return x.peek() == "clear" }, s.Clear)
+	if s.Clear {
 		x.arg(literal("clear"))
 		return s
 	}
@@ -229,14 +232,14 @@ func (s Fail) syntax(x *syntax) Step {
 		number("count", &s.Count, 1, maxCount),
 		choice("mode", &s.Mode, "refuse", "timeout", "lost-reply", "conflict", "late", "die", "die-after"),
 	)
-	x.refuse(s.Mode == "late" && s.Effect != "ports", "mode=late is for ports (no ofport until clear), found %s",
+	x.failIf(s.Mode == "late" && s.Effect != "ports", "mode=late is for ports (no ofport until clear), found %s",
 		s.Effect)
-	x.refuse(s.Mode == "conflict" && s.Effect != "api-status" && s.Effect != "any",
+	x.failIf(s.Mode == "conflict" && s.Effect != "api-status" && s.Effect != "any",
 		"mode=conflict is for api-status, found %s", s.Effect)
 	return s
 }
 
-// Host is a command that somebody types on a node or in a Pod; one of Node and Pod is set.
+// Host runs a command, such as ip or iptables, on a node or in a Pod. Exactly one of Node and Pod is set.
 type Host struct {
 	Node NodeRef
 	Pod  PodRef
@@ -249,7 +252,7 @@ func (s Host) String() string { return text(s) }
 func (s Host) syntax(x *syntax) Step {
 	x.command("host", "runs ip, iptables, ipset, sysctl, conntrack, ovs-vsctl or ovs-ofctl on a node or in a Pod")
 	where := part{
-		name: "N|NS/POD", unnamed: true,
+		name: "N|NS/POD", omitNameInErrors: true,
 		read: func(_, w string) (err error) {
 			if strings.Contains(w, "/") && !strings.HasPrefix(w, "owner/") {
 				s.Pod, err = parsePod(w)
@@ -282,7 +285,7 @@ type HostAddress struct {
 	// Op is add or del.
 	Op string
 	IP netip.Addr
-	// Bits is the prefix length; 0: not given, the whole address.
+	// Bits is the prefix length. 0 means the full length of the address.
 	Bits int
 }
 

@@ -10,7 +10,7 @@ import (
 // Apply creates or updates the objects of a file.
 type Apply struct {
 	File string
-	// Expect is how the API server must answer; nil stands for ok.
+	// Expect is the expected response of the API server. If it is nil, the server must accept all objects.
 	Expect *APIResult
 }
 
@@ -19,7 +19,7 @@ func (s Apply) String() string { return text(s) }
 func (s Apply) syntax(x *syntax) Step {
 	x.command("apply", "creates or updates the objects in FILE; expect error requires that one is rejected")
 	x.arg(file(&s.File))
-	answer(x, &s.Expect, "ok|error[=TEXT]", parseAPIResult)
+	expectResult(x, &s.Expect, "ok|error[=TEXT]", parseAPIResult)
 	return s
 }
 
@@ -33,7 +33,7 @@ func (s Delete) String() string { return text(s) }
 
 func (s Delete) syntax(x *syntax) Step {
 	x.command("delete", "deletes one object, or every object of FILE")
-	if x.other(func() bool { return len(x.in.words) == 2 }, s.File != "") {
+	if x.isSecondForm(func() bool { return len(x.in.words) == 2 }, s.File != "") {
 		x.arg(file(&s.File))
 		return s
 	}
@@ -83,11 +83,11 @@ type Pod struct {
 	Namespace, Name string
 	Node            NodeRef
 	Labels          []KeyValue
-	// Serve are the ports that it serves; empty stands for 8080/tcp and 8080/udp.
+	// Serve lists the ports that the Pod listens on. The default is 8080/tcp and 8080/udp.
 	Serve []PortProto
 	// NotReady stands for ready=false.
 	NotReady bool
-	// IPs are its addresses; if empty, it gets the next free ones of its node.
+	// IPs are the Pod's addresses. By default, it gets the next free addresses of its node.
 	IPs         []netip.Addr
 	HostNetwork bool
 	// NoAdd stands for add=no: the object is created, but the Pod is not started.
@@ -102,11 +102,11 @@ func (s Pod) syntax(x *syntax) Step {
 	x.options(
 		required(node("node", &s.Node)),
 		labels(&s.Labels),
-		serves("serve", &s.Serve),
-		either("ready", &s.NotReady, false, "true", "false"),
+		servedPorts("serve", &s.Serve),
+		boolChoice("ready", &s.NotReady, false, "true", "false"),
 		ips("ip", &s.IPs),
-		either("hostNetwork", &s.HostNetwork, true, "true", "false"),
-		either("add", &s.NoAdd, false, "yes", "no"),
+		boolChoice("hostNetwork", &s.HostNetwork, true, "true", "false"),
+		boolChoice("add", &s.NoAdd, false, "yes", "no"),
 	)
 	return s
 }
@@ -154,7 +154,7 @@ func (s PodReady) String() string { return text(s) }
 
 func (s PodReady) syntax(x *syntax) Step {
 	x.command("pod-ready", "sets the result of the Pod's readiness probe")
-	x.arg(pod(&s.Pod), either("", &s.Ready, true, "true", "false"))
+	x.arg(pod(&s.Pod), boolChoice("", &s.Ready, true, "true", "false"))
 	return s
 }
 
@@ -170,7 +170,7 @@ func (s PodTerminate) String() string { return text(s) }
 func (s PodTerminate) syntax(x *syntax) Step {
 	x.command("pod-terminate", "marks the Pod as terminating; with serving=false it also stops serving")
 	x.arg(pod(&s.Pod))
-	x.options(either("serving", &s.NotServing, false, "true", "false"))
+	x.options(boolChoice("serving", &s.NotServing, false, "true", "false"))
 	return s
 }
 
@@ -186,9 +186,9 @@ type CNI struct {
 	Node NodeRef
 	// IfName is the name of the interface; empty stands for eth0.
 	IfName string
-	// Conf names the file with the network configuration; empty: the node's own.
+	// Conf names the file with the network configuration. By default, the node's configuration is used.
 	Conf string
-	// Settings is what that file says. It is no part of the text.
+	// Settings is the content of the file Conf. The runner sets it, and String does not print it.
 	Settings string
 	Expect   *CNIResult
 }
@@ -199,7 +199,7 @@ func (s CNI) syntax(x *syntax) Step {
 	x.command("cni", "makes one raw CNI call for the container ID")
 	x.verb(&s.Op, "add|del|check", "gc", "status")
 	options := []part{required(node("node", &s.Node))}
-	conf := word("conf", "FILE", &s.Conf, notEmpty).checked(func(c *nameVisitor) { c.file(s.Conf) })
+	conf := word("conf", "FILE", &s.Conf, notEmpty).withCheck(func(c *nameVisitor) { c.file(s.Conf) })
 	switch s.Op {
 	case "add", "del", "check":
 		x.arg(word("ID", "", &s.ID, checkContainer), pod(&s.Pod))
@@ -211,11 +211,11 @@ func (s CNI) syntax(x *syntax) Step {
 		return s
 	}
 	x.options(options...)
-	answer(x, &s.Expect, "ok|error[=CODE]", parseCNIResult)
+	expectResult(x, &s.Expect, "ok|error[=CODE]", parseCNIResult)
 	return s
 }
 
-// containerIDs is a list of container ids. An empty one is written as none.
+// containerIDs returns the part for a comma-separated list of container IDs. The empty list is written as none.
 func containerIDs(v *[]string) part {
 	return part{
 		name: "ID,…|none",
@@ -247,8 +247,8 @@ func checkContainer(s string) error {
 func checkContainerID(s string) error {
 	ok := s != "" && s != "none" && len(s) <= 128
 	for i, r := range s {
-		alnum := r >= '0' && r <= '9' || r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z'
-		ok = ok && (alnum || i > 0 && strings.ContainsRune("_.-", r))
+		alnum := (r >= '0' && r <= '9') || (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
+		ok = ok && (alnum || (i > 0 && strings.ContainsRune("_.-", r)))
 	}
 	if !ok {
 		return fmt.Errorf("found %q, allowed: a container id of letters, digits, _, . and -%s", s, variableHint(s))
@@ -264,11 +264,11 @@ func checkIfName(s string) error {
 	return nil
 }
 
-// Endpoints makes endpoints of a Service without selector.
+// Endpoints creates Count responding endpoints for a Service that has no selector.
 type Endpoints struct {
 	Namespace, Service string
 	Count              int
-	// Nodes are the nodes that the endpoints are on, in turn; empty stands for all nodes.
+	// Nodes lists the nodes over which the endpoints are spread, round-robin. The default is all nodes.
 	Nodes []NodeRef
 }
 

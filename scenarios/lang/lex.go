@@ -34,7 +34,8 @@ func (l *lexer) next() (word string, ok bool, err error) {
 		case c == '"':
 			quoted = !quoted
 		case quoted && c == '\\':
-			if l.pos++; l.pos == len(l.text) || (l.text[l.pos] != '"' && l.text[l.pos] != '\\') {
+			l.pos++
+			if l.pos == len(l.text) || (l.text[l.pos] != '"' && l.text[l.pos] != '\\') {
 				return "", false, fmt.Errorf(`in %s: after \ in quotes only " or \ may follow`, l.text[start:])
 			}
 			b.WriteByte(l.text[l.pos])
@@ -90,12 +91,14 @@ type tokens struct {
 	hasRest bool
 }
 
-// lex reads the command that begins at the next word.
+// lex splits the rest of l's line into the tokens of one command. It stops at a comment. For commands such as host, it
+// keeps the trailing text verbatim.
 func lex(l *lexer) (tokens, error) {
 	var t tokens
 	for {
 		if c := commandNamed(firstOf(t.words)); c != nil && c.restAfter > 0 && len(t.words) == c.restAfter {
-			t.rest, t.hasRest = l.rest(), true
+			t.rest = l.rest()
+			t.hasRest = true
 			return t, nil
 		}
 		w, ok, err := l.next()

@@ -9,10 +9,10 @@ import (
 // NodeJoin adds a node to a running cluster.
 type NodeJoin struct {
 	Name string
-	// IPs and PodCIDRs are its addresses and Pod networks. What is missing is the next of the address plan.
+	// IPs and PodCIDRs are the node's addresses and Pod CIDRs. Missing values are the next ones in the address plan.
 	IPs      []netip.Addr
 	PodCIDRs []netip.Prefix
-	// Labels are those with which its Node is created.
+	// Labels are the initial labels of the Node object.
 	Labels []KeyValue
 }
 
@@ -21,14 +21,18 @@ func (s NodeJoin) String() string { return text(s) }
 func (s NodeJoin) syntax(x *syntax) Step {
 	x.command("node-join", "boots a new machine, which may have the name, address or Pod CIDR of a removed one")
 	x.arg(hostName("NAME", "", &s.Name))
-	x.options(ips("ip", &s.IPs), fields("podCIDR", "CIDR[,CIDR]", ",", &s.PodCIDRs, parsePodCIDRs), labels(&s.Labels))
+	x.options(
+		ips("ip", &s.IPs),
+		listField("podCIDR", "CIDR[,CIDR]", ",", &s.PodCIDRs, parsePodCIDRs),
+		labels(&s.Labels),
+	)
 	return s
 }
 
 // parsePodCIDRs reads one network, or one of each family.
 func parsePodCIDRs(w string) ([]netip.Prefix, error) {
 	list, err := splitList(w, parsePrefix)
-	if len(list) > 2 || len(list) == 2 && list[0].Addr().Is4() == list[1].Addr().Is4() {
+	if len(list) > 2 || (len(list) == 2 && list[0].Addr().Is4() == list[1].Addr().Is4()) {
 		return nil, fmt.Errorf("found %q, allowed: one network, or one of each family", w)
 	}
 	return list, err
@@ -45,7 +49,7 @@ func (s NodeDrain) syntax(x *syntax) Step {
 	return s
 }
 
-// NodeShutdown shuts a node down in order.
+// NodeShutdown shuts a node down gracefully.
 type NodeShutdown struct{ Node NodeRef }
 
 func (s NodeShutdown) String() string { return text(s) }
@@ -56,7 +60,7 @@ func (s NodeShutdown) syntax(x *syntax) Step {
 	return s
 }
 
-// NodeRemove takes a machine away for good.
+// NodeRemove permanently removes a node's machine from the cluster.
 type NodeRemove struct {
 	Node NodeRef
 	// DeleteAfter is how long its Node and Pods stay in the API.
@@ -68,14 +72,14 @@ func (s NodeRemove) String() string { return text(s) }
 func (s NodeRemove) syntax(x *syntax) Step {
 	x.command("node-remove", "takes a machine away for good; its Node and Pods are deleted at once, or after D")
 	x.arg(node("N", &s.Node))
-	x.options(length("delete-after", "D", &s.DeleteAfter, time.Second))
+	x.options(duration("delete-after", "D", &s.DeleteAfter, time.Second))
 	return s
 }
 
 // NodeChange changes the uplink of a running node.
 type NodeChange struct {
 	Node NodeRef
-	// IPs replace its transport addresses of their families.
+	// IPs replace the node's transport addresses of the same IP families.
 	IPs []netip.Addr
 	// MTU is in bytes; 0 keeps it.
 	MTU int
@@ -122,18 +126,18 @@ func (s NamespaceTerminate) syntax(x *syntax) Step {
 	return s
 }
 
-// ConntrackFill has other software use entries of a node's conntrack table.
+// ConntrackFill fills a node's conntrack table with idle connections of other software.
 type ConntrackFill struct {
 	Node NodeRef
-	// Count replaces that of an earlier step.
+	// Count is the number of entries. It replaces the count of any earlier conntrack-fill on the node.
 	Count int
 }
 
 func (s ConntrackFill) String() string { return text(s) }
 
 func (s ConntrackFill) syntax(x *syntax) Step {
-	const most = 100_000_000
+	const maxEntries = 100_000_000
 	x.command("conntrack-fill", "has COUNT idle TCP connections of other software use the kernel's conntrack table")
-	x.arg(node("N", &s.Node), number("COUNT", &s.Count, 0, most))
+	x.arg(node("N", &s.Node), number("COUNT", &s.Count, 0, maxEntries))
 	return s
 }

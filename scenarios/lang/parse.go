@@ -19,8 +19,8 @@ import (
 // error, if any, is of type Errors.
 func Parse(name string, data []byte) (*File, error) { return ParseBeside(name, data, nil) }
 
-// ParseBeside is Parse for a scenario that may also apply manifests that are not in its archive. read returns them by
-// their names.
+// ParseBeside is like Parse, but also allows manifests that are not in the scenario's archive. It calls read with the
+// name of each such manifest.
 func ParseBeside(name string, data []byte, read func(name string) ([]byte, error)) (*File, error) {
 	a := txtar.Parse(bytes.ReplaceAll(bytes.TrimPrefix(data, []byte("\ufeff")), []byte("\r\n"), []byte("\n")))
 	if i := bytes.IndexByte(a.Comment, 0); i >= 0 {
@@ -49,8 +49,7 @@ func ParseBeside(name string, data []byte, read func(name string) ([]byte, error
 	return f, nil
 }
 
-// FilesIn returns a function for ParseBeside. It reads files by their names, which are absolute or relative to a
-// directory.
+// FilesIn returns a read function for ParseBeside that reads from disk, and resolves relative names against dir.
 func FilesIn(dir string) func(name string) ([]byte, error) {
 	return func(name string) ([]byte, error) {
 		path := filepath.FromSlash(name)
@@ -62,29 +61,30 @@ func FilesIn(dir string) func(name string) ([]byte, error) {
 }
 
 type parser struct {
-	name   string
-	lines  []string
-	next   int // index of the next line
-	errors errorList
-	told   bool     // an error has listed all commands: once is enough
-	ended  bool     // the rest of the file cannot be read
-	nodes  []string // the nodes of the file so far, for hints
-	at     int      // the number of the line that lines are parts of; 0: they are the file's own
+	name           string
+	lines          []string
+	next           int // index of the next line
+	errors         errorList
+	listedCommands bool     // an error has already listed all commands
+	aborted        bool     // the rest of the file was skipped after an error
+	nodes          []string // the nodes of the file so far, for hints
+	lineOverride   int      // line number to report while a one-line loop is parsed; otherwise 0
 }
 
 func (p *parser) failf(number int, format string, v ...any) {
 	p.errors.add(p.name, number, format, v...)
 }
 
-// block reads lines up to the end of the file or, in a loop, up to its closing brace. opened is the line of the loop,
-// vars are the variables of all loops around the lines.
+// block parses lines up to the closing brace of loop, or to the end of the file if loop is nil. opened is the line
+// number of the loop's for, and vars are the variables of all enclosing loops.
 func (p *parser) block(loop *Loop, opened int, vars ...string) []Line {
 	var out []Line
 	for p.next < len(p.lines) {
-		text, number := strings.Trim(p.lines[p.next], " \t"), max(p.at, p.next+1)
+		text := strings.Trim(p.lines[p.next], " \t")
+		number := max(p.lineOverride, p.next+1)
 		p.next++
 		if i := strings.IndexFunc(text, func(r rune) bool {
-			return r < ' ' && r != '\t' || r == 0x7f || r == utf8.RuneError
+			return (r < ' ' && r != '\t') || r == 0x7f || r == utf8.RuneError
 		}); i >= 0 {
 			p.failf(number, "found a control character or a byte that is not UTF-8 at column %d", i+1)
 			continue
@@ -103,45 +103,51 @@ func (p *parser) block(loop *Loop, opened int, vars ...string) []Line {
 		}
 		if strings.HasPrefix(text, "--") {
 			// The lines that follow were meant as a manifest: an error for each of them would hide this one.
-			p.failf(number, "found %q, allowed before a file: -- NAME --, at the start of the line", shortened(text))
-			p.next, p.ended = len(p.lines), true
+			p.failf(number, "found %q, allowed before a file: -- NAME --, at the start of the line", truncate(text))
+			p.next = len(p.lines)
+			p.aborted = true
 			break
 		}
 		if m := oneLineLoop.FindStringSubmatch(text); m != nil {
-			whole := *p
-			p.lines, p.next, p.at = []string{m[1], m[2], "}" + m[3]}, 0, number
+			saved := *p
+			p.lines = []string{m[1], m[2], "}" + m[3]}
+			p.next = 0
+			p.lineOverride = number
 			out = append(out, p.block(nil, 0, vars...)...)
-			p.lines, p.next, p.at = whole.lines, whole.next, whole.at
+			p.lines = saved.lines
+			p.next = saved.next
+			p.lineOverride = saved.lineOverride
 			continue
 		}
 		line := p.parseLine(number, text, vars)
 		if line.Loop != nil && len(vars) >= MaxLoopDepth {
 			p.failf(number, "for: loops nest at most %d deep", MaxLoopDepth)
-			p.next, p.ended = len(p.lines), true
+			p.next = len(p.lines)
+			p.aborted = true
 			break
 		}
 		if line.Loop != nil {
 			line.Loop.Body = p.block(line.Loop, number, append(slices.Clip(vars), line.Loop.Var)...)
 		}
-		if line.blank() && len(out) > 0 && out[len(out)-1].blank() {
+		if line.isBlank() && len(out) > 0 && out[len(out)-1].isBlank() {
 			continue
 		}
 		out = append(out, line)
 	}
-	if loop != nil && !p.ended {
+	if loop != nil && !p.aborted {
 		p.failf(opened, "for %s: the closing } is missing", loop.Var)
 	}
 	return trimBlank(out)
 }
 
-func (l *Line) blank() bool { return l.Step == nil && l.Loop == nil && l.Comment == "" }
+func (l *Line) isBlank() bool { return l.Step == nil && l.Loop == nil && l.Comment == "" }
 
 // trimBlank removes blank lines at both ends.
 func trimBlank(lines []Line) []Line {
-	for len(lines) > 0 && lines[0].blank() {
+	for len(lines) > 0 && lines[0].isBlank() {
 		lines = lines[1:]
 	}
-	for len(lines) > 0 && lines[len(lines)-1].blank() {
+	for len(lines) > 0 && lines[len(lines)-1].isBlank() {
 		lines = lines[:len(lines)-1]
 	}
 	return lines
@@ -174,8 +180,8 @@ func (p *parser) parseLine(number int, text string, vars []string) Line {
 		if n, ok := line.Step.(Nodes); ok {
 			p.nodes = append(p.nodes, n.Names...)
 		}
-		if a.command == nil && !p.told {
-			p.told = true // once in a file is enough
+		if a.command == nil && !p.listedCommands {
+			p.listedCommands = true
 			a.errs[0] += " allowed: " + strings.Join(commandNames(), ", ")
 		}
 		for _, e := range a.errs {
@@ -214,7 +220,7 @@ func (p *parser) prefixes(line *Line, lx *lexer) {
 
 const forUsage = "for VAR in A..B | W,W,… {"
 
-// oneLineLoop is a loop on one line, with one command in it: its head, the command, and a comment.
+// oneLineLoop matches a loop with one command on a single line. It captures the head, the command and any comment.
 var oneLineLoop = regexp.MustCompile(`^((?:\[[^]]*\]\s*)*for\s+\S+\s+in\s+\S+\s+\{)\s+([^#\s].*?)\s+\}(\s*#.*)?$`)
 
 var (
@@ -243,7 +249,8 @@ func (p *parser) loop(number int, words []string, vars []string) *Loop {
 		if err1 != nil || err2 != nil || l.From > l.To || l.From < -maxCount || l.To > maxCount {
 			p.failf(number, "for %s: found %q, allowed: A..B with A not above B, both at most %d", l.Var, words[2],
 				maxCount)
-			l.From, l.To = 0, 0
+			l.From = 0
+			l.To = 0
 		}
 		return l
 	}
@@ -254,20 +261,21 @@ func (p *parser) loop(number int, words []string, vars []string) *Loop {
 	return l
 }
 
-// Check finds all mistakes that can be found without running the scenario. Parse does so by itself; it is for a File
-// that was built by a program. The error, if any, is of type Errors.
+// Check finds all mistakes that can be found without running the scenario. Call it for a File that a program has built;
+// Parse already does these checks. The error, if any, is of type Errors.
 func (f *File) Check() error { return f.check(nil) }
 
 func (f *File) check(beside func(string) ([]byte, error)) error {
-	c := &checker{file: f, beside: beside}
+	c := &checker{file: f, readExternal: beside}
 	c.check()
 	return c.errors.err()
 }
 
-// place says for errors in which round of its loops a step is, "" outside loops.
-func (in *Instance) place() string {
+// iterationSuffix returns a suffix for errors with the loop variables' values, such as " (with i=3)", or "" outside
+// loops.
+func (in *Instance) iterationSuffix() string {
 	if len(in.Iter) == 0 {
 		return ""
 	}
-	return fmt.Sprintf(" (with %s)", describe(in.Iter))
+	return fmt.Sprintf(" (with %s)", formatBindings(in.Iter))
 }

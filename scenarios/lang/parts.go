@@ -10,88 +10,92 @@ import (
 	"towtank/internal/ground/spelling"
 )
 
-// part describes an argument or an option of a command: a field of its step, and how it is written, read and checked.
-// The functions below make the usual ones.
+// part describes one argument or option of a command: how the corresponding field of the step is parsed, printed and
+// checked. The functions in this file create parts for the common types. Each takes a pointer to the field.
 type part struct {
-	// name is the KEY of an option, or what usage and errors call an argument.
+	// name is the KEY of an option, or the name of an argument in usage and errors.
 	name string
-	// value is what usage shows for the value of an option.
+	// value is the placeholder for an option's value in the usage text.
 	value string
 	// ops are the operators that can stand before the value of an option, separated by blanks; "" for an option without
 	// a value.
 	ops string
-	// must is set for an option that cannot be left out. or is set if usage shows the option as an alternative to the
-	// one before it: [ok|drop].
-	must, or bool
-	// joined is set for an option without a value that can be joined with others of its kind by |: read gets them all.
-	joined bool
+	// required is set if the option cannot be omitted. alternative is set if the usage text shows the option as an
+	// alternative to the previous one, as in [ok|drop].
+	required, alternative bool
+	// joinable is set for an option without a value that can be joined with others by |, as in drop|reject. read then
+	// receives the whole word.
+	joinable bool
 	// read sets the field from a word. op is the operator before it, "" if there is none.
 	read func(op, word string) error
-	// text returns the field as a word that read understands. given reports whether the field is set.
+	// text formats the field as a word that read accepts. isSet reports whether the field has a value.
 	text  func() string
-	given func() bool
+	isSet func() bool
 	// op returns the operator to write; nil for options that have only =.
 	op func() string
 	// check checks the names in the field, and declare adds a new name for later steps. Both are nil for fields without
 	// names.
 	check, declare func(v *nameVisitor)
-	// shown replaces what usage would show for the part. If silent is set, it shows nothing.
-	shown  string
-	silent bool
-	// unnamed is set if errors need not name the part, because it is clear from what they say is allowed.
-	unnamed bool
-	// other reads an option that no other part describes, such as a label. Only one part of a command can have it.
-	other func(options []part, key, op, value string) error
-	// write writes the part, if text is not enough for that. options are all options of the command.
+	// usageText, if set, replaces the generated usage text of the part. hidden omits the option from the usage text.
+	usageText string
+	hidden    bool
+	// omitNameInErrors is set if the part's errors are clear without its name as a prefix.
+	omitNameInErrors bool
+	// readUnknown parses an option that no other part describes, such as a label. At most one part of a command can set
+	// it.
+	readUnknown func(options []part, key, op, value string) error
+	// write, if set, prints the part instead of text. options lists all options of the command.
 	write func(p *printer, options []part)
 }
 
-// required makes an option one that cannot be left out.
+// required returns p as an option that cannot be omitted.
 func required(p part) part {
-	p.must = true
+	p.required = true
 	return p
 }
 
-// checked adds a check of names.
-func (p part) checked(check func(v *nameVisitor)) part {
+// withCheck returns p with check as the function that validates its names.
+func (p part) withCheck(check func(v *nameVisitor)) part {
 	p.check = check
 	return p
 }
 
-// field is a field of any type. Its zero value stands for a part that is not given.
+// field returns a part for *v that is parsed with read and printed with text. The zero value means that the part is not
+// set.
 func field[T comparable](name, value string, v *T, read func(string) (T, error), text func(T) string) part {
 	return part{
 		name: name, value: value, ops: "=",
 		read:  func(_, word string) (err error) { *v, err = read(word); return err },
 		text:  func() string { return text(*v) },
-		given: func() bool { return *v != *new(T) },
+		isSet: func() bool { return *v != *new(T) },
 	}
 }
 
-// fields is a list. An empty one stands for a part that is not given.
-func fields[T fmt.Stringer](name, value, separator string, v *[]T, read func(string) ([]T, error)) part {
+// listField returns a part for the list *v, which is parsed with read and printed with separator between its elements.
+// An empty list means that the part is not set.
+func listField[T fmt.Stringer](name, value, separator string, v *[]T, read func(string) ([]T, error)) part {
 	return part{
 		name: name, value: value, ops: "=",
 		read:  func(_, word string) (err error) { *v, err = read(word); return err },
 		text:  func() string { return join(*v, separator) },
-		given: func() bool { return len(*v) > 0 },
+		isSet: func() bool { return len(*v) > 0 },
 	}
 }
 
-func itself(s string) string { return s }
+func identity(s string) string { return s }
 
-// word is any word that check accepts.
+// word returns a part for a string that check validates.
 func word(name, value string, v *string, check func(string) error) part {
-	return field(name, value, v, func(w string) (string, error) { return w, check(w) }, itself)
+	return field(name, value, v, func(w string) (string, error) { return w, check(w) }, identity)
 }
 
-// literal is a fixed word, such as ->.
+// literal returns a part for the fixed word w, such as ->.
 func literal(w string) part {
 	return part{
-		name: w, unnamed: true,
+		name: w, omitNameInErrors: true,
 		read: func(_, found string) error {
 			if found != w {
-				return errUsage{fmt.Errorf("found %q instead of %q", found, w)}
+				return usageError{fmt.Errorf("found %q instead of %q", found, w)}
 			}
 			return nil
 		},
@@ -99,45 +103,48 @@ func literal(w string) part {
 	}
 }
 
-// flag is an option without a value, such as yaml.
+// flag returns a part for an option without a value, such as yaml.
 func flag(name string, v *bool) part {
 	return part{
 		name:  name,
 		read:  func(_, _ string) error { *v = true; return nil },
 		text:  func() string { return name },
-		given: func() bool { return *v },
+		isSet: func() bool { return *v },
 	}
 }
 
-// choice is one of several words. An argument needs no name.
+// choice returns a part that accepts one of words. For a positional argument, name can be empty.
 func choice(name string, v *string, words ...string) part {
-	p := field(name, strings.Join(words, "|"), v, func(w string) (string, error) { return oneOf(w, words...) }, itself)
+	parse := func(w string) (string, error) { return oneOf(w, words...) }
+	p := field(name, strings.Join(words, "|"), v, parse, identity)
 	if name == "" {
-		p.name, p.unnamed = p.value, true
+		p.name = p.value
+		p.omitNameInErrors = true
 	}
 	return p
 }
 
-// either is a bool that is written as one of two words. The first word stands for the value first, the second for its
-// opposite.
-func either(name string, v *bool, first bool, words ...string) part {
+// boolChoice returns a part for a bool that is written as one of words. words[0] sets *v to first, and words[1], if
+// present, sets it to !first.
+func boolChoice(name string, v *bool, first bool, words ...string) part {
 	p := field(name, strings.Join(words, "|"), v, func(w string) (bool, error) {
 		w, err := oneOf(w, words...)
 		return (w == words[0]) == first, err
 	}, func(set bool) string { return words[map[bool]int{first: 0, !first: 1}[set]] })
 	if name == "" {
-		p.name, p.unnamed = p.value, true
+		p.name = p.value
+		p.omitNameInErrors = true
 	}
 	return p
 }
 
-// number is a decimal number from low to high.
+// number returns a part for a decimal number from low to high.
 func number(name string, v *int, low, high int) part {
 	return field(name, "N", v, func(w string) (int, error) { return parseInt(w, low, high) },
 		func(n int) string { return fmt.Sprint(n) })
 }
 
-// count is a number that can also be 0: if it is not given, it is nil.
+// count returns a part for an optional number, where 0 is a valid value. *v stays nil if the option is omitted.
 func count(name string, v **int) part {
 	return part{
 		name: name, value: "N", ops: "=",
@@ -147,17 +154,17 @@ func count(name string, v **int) part {
 			return err
 		},
 		text:  func() string { return fmt.Sprint(**v) },
-		given: func() bool { return *v != nil },
+		isSet: func() bool { return *v != nil },
 	}
 }
 
-// bound is KEY=N or KEY<=N.
+// bound returns a part for KEY=N or KEY<=N.
 func bound(name string, v **Bound) part {
 	return part{
 		name: name, value: "N|<=N", ops: "= <=",
 		read:  func(op, word string) (err error) { *v, err = parseBound(op, word); return err },
 		text:  func() string { return fmt.Sprint((*v).N) },
-		given: func() bool { return *v != nil },
+		isSet: func() bool { return *v != nil },
 		op: func() string {
 			if (*v).AtMost {
 				return "<="
@@ -167,14 +174,15 @@ func bound(name string, v **Bound) part {
 	}
 }
 
-// matching is KEY=A|B or KEY!=A|B. check checks each of the values.
+// matching returns a part for KEY=A|B or KEY!=A|B. read parses each value, and check, if not nil, validates the names
+// in it.
 func matching[T fmt.Stringer](name, value string, v **Match[T], read func(string) (T, error),
 	check func(*nameVisitor, T)) part {
 	return part{
 		name: name, value: value, ops: "= !=",
 		read:  func(op, word string) (err error) { *v, err = parseMatch(op, word, read); return err },
 		text:  func() string { return (*v).String() },
-		given: func() bool { return *v != nil },
+		isSet: func() bool { return *v != nil },
 		op:    func() string { return equalOrNot((*v).Not) },
 		check: func(c *nameVisitor) {
 			if *v != nil && check != nil {
@@ -193,8 +201,8 @@ func equalOrNot(not bool) string {
 	return "="
 }
 
-// length is a duration of at least low.
-func length(name, value string, v *time.Duration, low time.Duration) part {
+// duration returns a part for a duration of at least low.
+func duration(name, value string, v *time.Duration, low time.Duration) part {
 	return field(name, value, v, func(w string) (time.Duration, error) { return parseDuration(w, low) }, formatDuration)
 }
 
@@ -202,37 +210,37 @@ func ipAddress(name string, v *netip.Addr) part {
 	return field(name, "A", v, parseIP, netip.Addr.String)
 }
 
-// ips is one address, or one of each family.
-func ips(name string, v *[]netip.Addr) part { return fields(name, "A[,B]", ",", v, parseIPs) }
+// ips returns a part for one IP address, or one of each family.
+func ips(name string, v *[]netip.Addr) part { return listField(name, "A[,B]", ",", v, parseIPs) }
 
 func network(name string, v *netip.Prefix) part {
 	return field(name, "CIDR", v, parsePrefix, netip.Prefix.String)
 }
 
-func serves(name string, v *[]PortProto) part {
-	return fields(name, "8080/tcp,8080/udp", ",", v, parseServe)
+func servedPorts(name string, v *[]PortProto) part {
+	return listField(name, "8080/tcp,8080/udp", ",", v, parseServe)
 }
 
-// node is a node, or one of the extra words, such as *.
+// node returns a part for a node's name, owner/IP, or one of the keywords in extra, such as *.
 func node(name string, v *NodeRef, extra ...string) part {
 	p := field(name, "N", v, func(w string) (NodeRef, error) { return parseNode(w, extra...) }, NodeRef.String)
 	if len(extra) > 0 {
-		p.shown = strings.Join(append([]string{name}, extra...), "|")
+		p.usageText = strings.Join(append([]string{name}, extra...), "|")
 	}
-	return p.checked(func(c *nameVisitor) { c.node(*v) })
+	return p.withCheck(func(c *nameVisitor) { c.node(*v) })
 }
 
-// agents is whose agent is meant: that of a node, the controller, or those of all nodes.
-func agents(v *NodeRef) part { return node("N", v, Controller, AllNodes) }
+// agentSelector returns a part that selects the agent of one node, the controller, or the agents of all nodes.
+func agentSelector(v *NodeRef) part { return node("N", v, Controller, AllNodes) }
 
-// machine is a node or an external host.
+// machine returns a part for a node or an external host.
 func machine(name string, v *NodeRef) part {
-	return node(name, v).checked(func(c *nameVisitor) { c.peer(*v) })
+	return node(name, v).withCheck(func(c *nameVisitor) { c.machine(*v) })
 }
 
-// nodes is a list of nodes. It can also have the extra words.
+// nodes returns a part for a list of nodes, which may include the keywords in extra.
 func nodes(name, value, separator string, v *[]NodeRef, extra ...string) part {
-	return fields(name, value, separator, v, func(w string) (out []NodeRef, err error) {
+	return listField(name, value, separator, v, func(w string) (out []NodeRef, err error) {
 		for one := range strings.SplitSeq(w, separator) {
 			n, err := parseNode(one, extra...)
 			if err != nil {
@@ -241,52 +249,53 @@ func nodes(name, value, separator string, v *[]NodeRef, extra ...string) part {
 			out = append(out, n)
 		}
 		return out, nil
-	}).checked(func(c *nameVisitor) {
+	}).withCheck(func(c *nameVisitor) {
 		for _, n := range *v {
 			c.node(n)
 		}
 	})
 }
 
-// hostName is the name of a node, an external host or a network that need not exist yet.
+// hostName returns a part for the name of a node, an external host or a network that need not exist yet.
 func hostName(name, value string, v *string) part { return word(name, value, v, checkHostName) }
 
-// pod is a Pod, by its name or as backend/NAME.
+// pod returns a part for a Pod, written as NS/NAME or backend/NAME.
 func pod(v *PodRef) part {
-	return field("NS/NAME", "", v, parsePod, PodRef.String).checked(func(c *nameVisitor) { c.pod(*v) })
+	return field("NS/NAME", "", v, parsePod, PodRef.String).withCheck(func(c *nameVisitor) { c.pod(*v) })
 }
 
-// namespaced is the name of an object with its namespace, NS/NAME.
-func namespaced(name string, ns, of *string) part {
+// namespaced returns a part that parses NS/NAME into *ns and *objName.
+func namespaced(name string, ns, objName *string) part {
 	return part{
 		name: name,
-		read: func(_, w string) (err error) { *ns, *of, err = parseNamespaced(w); return err },
-		text: func() string { return *ns + "/" + *of },
+		read: func(_, w string) (err error) { *ns, *objName, err = parseNamespaced(w); return err },
+		text: func() string { return *ns + "/" + *objName },
 	}
 }
 
-// object is a Kubernetes object, by its kind and name. extra are words that can stand in place of the name.
+// object returns the parts for the kind and the name of a Kubernetes object. extra lists keywords that can replace the
+// name.
 func object(v *ObjectRef, extra ...string) []part {
 	return []part{objectKind(v), objectName(v, extra...)}
 }
 
 func objectKind(v *ObjectRef) part {
-	return field("KIND", "", &v.Kind, func(w string) (string, error) { return parseKind(w, Kinds) }, itself)
+	return field("KIND", "", &v.Kind, func(w string) (string, error) { return parseKind(w, Kinds) }, identity)
 }
 
 func objectName(v *ObjectRef, extra ...string) part {
 	return part{
-		name: "NAME", shown: strings.Join(append([]string{"NS/NAME|NAME"}, extra...), "|"),
+		name: "NAME", usageText: strings.Join(append([]string{"NS/NAME|NAME"}, extra...), "|"),
 		read: func(_, w string) (err error) {
 			if v.Kind == "" || slices.Contains(extra, w) {
-				v.Name = w // without a kind: that was reported
+				v.Name = w // if the kind is missing, that error is already recorded
 				return nil
 			}
 			*v, err = parseObject(v.Kind, w)
 			return err
 		},
 		text:  v.String,
-		given: func() bool { return v.Name != "" },
+		isSet: func() bool { return v.Name != "" },
 		check: func(c *nameVisitor) {
 			if v.Kind == "pod" && v.Namespace == "backend" {
 				c.pod(PodRef{Backend: v.Name})
@@ -295,17 +304,17 @@ func objectName(v *ObjectRef, extra ...string) part {
 	}
 }
 
-// unit is a unit of an agent, as expect-writes and expect-objects name it.
+// unit returns the part for the option unit=KIND/NAME of expect-writes and expect-objects.
 func unit(v *ObjectRef) part { return field("unit", "KIND/NAME", v, parseUnit, unitText) }
 
-// address is an address expression.
+// address returns a part for an address expression, such as svc/default/web.
 func address(name string, v *Address) part {
-	return field(name, "A", v, ParseAddress, Address.String).checked(func(c *nameVisitor) { c.address(*v) })
+	return field(name, "A", v, ParseAddress, Address.String).withCheck(func(c *nameVisitor) { c.address(*v) })
 }
 
-// file is a file that the scenario applies.
+// file returns a part for the name of a manifest, which must exist.
 func file(v *string) part {
-	return word("FILE", "", v, notEmpty).checked(func(c *nameVisitor) { c.file(*v) })
+	return word("FILE", "", v, notEmpty).withCheck(func(c *nameVisitor) { c.file(*v) })
 }
 
 func notEmpty(w string) error {
@@ -315,14 +324,15 @@ func notEmpty(w string) error {
 	return nil
 }
 
-// labels are options KEY=VALUE with any key that no other option has.
+// labels returns a part that parses every otherwise unknown option KEY=VALUE as a label. A key that resembles the name
+// of an option needs the prefix label:.
 func labels(v *[]KeyValue) part {
 	return part{
 		value: "KEY=VALUE…", ops: "=",
-		other: func(options []part, key, _, value string) error {
+		readUnknown: func(options []part, key, _, value string) error {
 			label, marked := strings.CutPrefix(key, "label:")
 			for _, o := range options {
-				if !marked && nearly(key, o.name) {
+				if !marked && looksMisspelled(key, o.name) {
 					return fmt.Errorf("unknown option %q; did you mean %q? A label of this name is written label:%s=…",
 						key, o.name, key)
 				}
@@ -336,7 +346,8 @@ func labels(v *[]KeyValue) part {
 		write: func(p *printer, options []part) {
 			for _, kv := range *v {
 				key := kv.Key
-				if slices.ContainsFunc(options, func(o part) bool { return key == o.name || nearly(key, o.name) }) {
+				resemblesKey := func(o part) bool { return key == o.name || looksMisspelled(key, o.name) }
+				if slices.ContainsFunc(options, resemblesKey) {
 					key = "label:" + key
 				}
 				p.raw(quoteOption(key, "=", kv.Value))
@@ -345,31 +356,32 @@ func labels(v *[]KeyValue) part {
 	}
 }
 
-// nearly reports whether a key is so close to the name of an option that it is probably misspelled, and not a label.
-func nearly(key, option string) bool {
+// looksMisspelled reports whether key is so close to the name option that it is probably a typo, and not a label.
+func looksMisspelled(key, option string) bool {
 	return len(option) >= 4 && spelling.Distance(strings.ToLower(key), strings.ToLower(option)) <= 1
 }
 
-// settings are options that are kept as a list of KEY=VALUE, in the order in which they are written. known describes
-// each of them. shown, if not "", is what usage shows for all of them together.
+// settings returns parts that validate the options in known, and store them in *list in the order in which they are
+// written. If shown is not empty, the usage text shows it instead of the individual options.
 func settings(shown string, list *[]KeyValue, known []part) []part {
 	canonical := func(kv KeyValue) string {
 		i := slices.IndexFunc(known, func(p part) bool { return p.name == kv.Key })
 		if i < 0 || known[i].read("=", kv.Value) != nil {
-			return kv.Value // it is wrong: the checks report that
+			return kv.Value // invalid, which the checks report
 		}
 		return known[i].text()
 	}
 	parts := slices.Clone(known)
 	for i, p := range known {
-		parts[i].silent = shown != ""
+		parts[i].hidden = shown != ""
 		parts[i].read = func(_, value string) error {
 			*list = append(*list, KeyValue{p.name, canonical(KeyValue{p.name, value})})
 			return p.read("=", value)
 		}
-		parts[i].write = func(*printer, []part) {} // the first writes all
+		parts[i].write = func(*printer, []part) {} // parts[0] prints the whole list
 	}
-	parts[0].shown, parts[0].silent = shown, false
+	parts[0].usageText = shown
+	parts[0].hidden = false
 	parts[0].write = func(out *printer, _ []part) {
 		for _, kv := range *list {
 			out.raw(quoteOption(kv.Key, "=", canonical(kv)))
@@ -378,12 +390,12 @@ func settings(shown string, list *[]KeyValue, known []part) []part {
 	return parts
 }
 
-// many is for a list of arguments, at least one, with separator between them. one returns the part that describes a
-// single element.
-func many[T any](x *syntax, list *[]T, separator string, one func(*T) part) {
+// argList declares one or more positional arguments, with the word separator between them unless that is empty. element
+// returns the part for a single argument. Duplicates are an error.
+func argList[T any](x *syntax, list *[]T, separator string, element func(*T) part) {
 	if x.about != nil {
-		p := one(new(T))
-		name := p.argument()
+		p := element(new(T))
+		name := p.argumentUsage()
 		x.usage.raw(strings.TrimPrefix(name+" "+separator+" "+name, name+"  ") + "…")
 		return
 	}
@@ -394,13 +406,14 @@ func many[T any](x *syntax, list *[]T, separator string, one func(*T) part) {
 	}
 	for i := range *list {
 		between(i)
-		x.arg(one(&(*list)[i]))
+		x.arg(element(&(*list)[i]))
 	}
 	seen := map[string]bool{}
-	for i := 0; x.in != nil && (i == 0 || x.in.left()); i++ {
+	for i := 0; x.in != nil && (i == 0 || x.in.hasMore()); i++ {
 		between(i)
 		var v T
-		p, errs := one(&v), len(x.in.errs)
+		p := element(&v)
+		errs := len(x.in.errs)
 		x.arg(p)
 		if len(x.in.errs) == errs {
 			if seen[p.text()] {

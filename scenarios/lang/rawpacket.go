@@ -65,7 +65,7 @@ func rawFields() []part {
 	for i, f := range injectFields {
 		parts[i] = word(f.name, "", new(string), f.check)
 		if f.name == "tcp_flags" {
-			parts[i] = field(f.name, "", new(string), parseTCPFlags, itself)
+			parts[i] = field(f.name, "", new(string), parseTCPFlags, identity)
 		}
 	}
 	return parts
@@ -80,7 +80,7 @@ func checkMAC(s string) error {
 	return nil
 }
 
-// inRange accepts numbers from low to high, decimal or with 0x, as OVS does.
+// inRange returns a check for numbers from low to high. Like OVS, it accepts decimal numbers and the prefix 0x.
 func inRange(low, high uint64) func(string) error {
 	return func(s string) error {
 		n, err := strconv.ParseUint(s, 0, 32)
@@ -107,8 +107,8 @@ var (
 	tcpFlagSet  = regexp.MustCompile(`\+([a-z]+)`)
 )
 
-// parseTCPFlags reads syn|ack, and the form that Open vSwitch matches and prints: +syn+ack-rst. It returns the flags
-// that are set, joined by |.
+// parseTCPFlags parses TCP flags, written as syn|ack or in the OVS form +syn+ack-rst. It returns the flags that are
+// set, joined by |.
 func parseTCPFlags(s string) (string, error) {
 	if tcpFlagsOVS.MatchString(s) && strings.Contains(s, "+") {
 		var set []string
@@ -129,8 +129,7 @@ func checkTCPFlags(s string) error {
 	return err
 }
 
-// layers says which packets have a field, by the beginning of its name: the Ethernet type and the IP protocol, 0 for
-// any.
+// layers maps prefixes of field names to the Ethernet type and IP protocol that the field implies. 0 means any.
 var layers = []struct {
 	prefix string
 	eth    uint64
@@ -149,7 +148,7 @@ var layers = []struct {
 	{"tp_", 0, 0},
 }
 
-// contradiction returns which two fields cannot be in the same packet, "" if all can.
+// contradiction returns an error message if two of fields cannot be in the same packet, or "" if all are compatible.
 func contradiction(fields []KeyValue) string {
 	var eth, proto uint64
 	var ethBy, protoBy string
@@ -159,7 +158,8 @@ func contradiction(fields []KeyValue) string {
 			strings.HasPrefix(f.Key, "icmpv6_")
 	})
 	for _, f := range fields {
-		e, p := uint64(0), uint64(0)
+		e := uint64(0)
+		p := uint64(0)
 		switch f.Key {
 		case "dl_type":
 			e, _ = strconv.ParseUint(f.Value, 0, 32)
@@ -171,7 +171,8 @@ func contradiction(fields []KeyValue) string {
 		default:
 			for _, l := range layers {
 				if strings.HasPrefix(f.Key, l.prefix) {
-					e, p = l.eth, l.proto
+					e = l.eth
+					p = l.proto
 					if l.prefix == "icmp_" && v6 {
 						e, p = 0x86dd, 58 // Open vSwitch prints icmp_type for ICMPv6, too
 					}
@@ -187,14 +188,16 @@ func contradiction(fields []KeyValue) string {
 				return fmt.Sprintf("found %s and %s, allowed: fields of one sort of packet (dl_type 0x%04x or 0x%04x)",
 					ethBy, text, eth, e)
 			}
-			eth, ethBy = e, text
+			eth = e
+			ethBy = text
 		}
 		if p != 0 {
 			if proto != 0 && proto != p {
 				return fmt.Sprintf("found %s and %s, allowed: fields of one protocol (%d or %d)", protoBy, text, proto,
 					p)
 			}
-			proto, protoBy = p, text
+			proto = p
+			protoBy = text
 		}
 	}
 	if ip != "" && eth != 0 && eth != 0x0800 && eth != 0x86dd {

@@ -2,35 +2,35 @@ package lang
 
 import "time"
 
-// Settle lets the cluster come to rest, and fails if it does not.
+// Settle runs the cluster until it has no work left, and fails if that takes too long.
 type Settle struct {
-	// Within is how much time may pass at most; 0 stands for DefaultSettle.
+	// Within is the time limit. 0 means DefaultSettle.
 	Within time.Duration
 }
 
-// DefaultSettle is how much time may pass in a settle without within=.
+// DefaultSettle is the time limit of a settle without within=.
 const DefaultSettle = 30 * time.Second
 
 func (s Settle) String() string { return text(s) }
 
 func (s Settle) syntax(x *syntax) Step {
 	x.command("settle", "runs the cluster until it has no work left; fails if that takes longer than within")
-	x.options(length("within", "30s", &s.Within, time.Nanosecond))
+	x.options(duration("within", "30s", &s.Within, time.Nanosecond))
 	return s
 }
 
-// Advance lets time pass.
+// Advance runs the cluster for a fixed duration.
 type Advance struct{ Duration time.Duration }
 
 func (s Advance) String() string { return text(s) }
 
 func (s Advance) syntax(x *syntax) Step {
 	x.command("advance", "lets time pass")
-	x.arg(length("DURATION", "", &s.Duration, 0))
+	x.arg(duration("DURATION", "", &s.Duration, 0))
 	return s
 }
 
-// StepEvents runs single events.
+// StepEvents runs the next N events of the simulator.
 type StepEvents struct {
 	// N is the number of events; 0 stands for 1.
 	N int
@@ -40,6 +40,6 @@ func (s StepEvents) String() string { return text(s) }
 
 func (s StepEvents) syntax(x *syntax) Step {
 	x.command("step", "runs N single events (simulator only)")
-	x.maybe(number("N", &s.N, 1, maxCount))
+	x.optionalArg(number("N", &s.N, 1, maxCount))
 	return s
 }

@@ -14,13 +14,13 @@ func (s BackendList) String() string { return text(s) }
 
 func (s BackendList) syntax(x *syntax) Step {
 	x.command("backends", "runs the file only on these backends; must be the first command")
-	many(x, &s.Names, "", func(v *string) part {
+	argList(x, &s.Names, "", func(v *string) part {
 		return word("NAME", "", v, func(w string) error { _, err := oneOf(w, Backends...); return err })
 	})
 	return s
 }
 
-// Nodes makes the nodes of the cluster: `nodes NAME…`.
+// Nodes creates the nodes of the cluster: `nodes NAME…`.
 type Nodes struct{ Names []string }
 
 func (s Nodes) String() string { return text(s) }
@@ -28,8 +28,8 @@ func (s Nodes) String() string { return text(s) }
 func (s Nodes) syntax(x *syntax) Step {
 	x.command("nodes",
 		"starts nodes; the k-th has 172.18.0.(10+k), fd00:18::(10+k), Pod CIDRs 10.10.k.0/24, fd00:10:k::/64")
-	many(x, &s.Names, "", func(v *string) part {
-		// A cluster can have a node called controller. Where only a node's name may stand, that one is owner/IP.
+	argList(x, &s.Names, "", func(v *string) part {
+		// A node may be named like a keyword, such as controller. Other commands then refer to it as owner/IP.
 		return word("NAME", "", v, func(w string) error {
 			if slices.Contains(reservedNames, w) {
 				return nil
@@ -37,21 +37,21 @@ func (s Nodes) syntax(x *syntax) Step {
 			return checkHostName(w)
 		})
 	})
-	x.refuse(len(s.Names) > mostNodes, "found %d nodes, allowed: at most %d", len(s.Names), mostNodes)
+	x.failIf(len(s.Names) > maxTotalNodes, "found %d nodes, allowed: at most %d", len(s.Names), maxTotalNodes)
 	return s
 }
 
-// External is a host outside the cluster.
+// External adds a host outside the cluster.
 type External struct {
 	Name string
-	// IPs are its addresses; if empty, it gets the next ones of the address plan.
+	// IPs are the host's addresses. By default, it gets the next addresses of the address plan.
 	IPs []netip.Addr
-	// Net is the network that it is in; empty stands for the subnet of the nodes.
+	// Net is the name of the host's network. The default is the subnet of the nodes.
 	Net string
-	// Serve are the ports that it serves; empty stands for 8080/tcp and 8080/udp.
+	// Serve lists the ports that the host listens on. The default is 8080/tcp and 8080/udp.
 	Serve []PortProto
-	// Next is the node to which it sends packets for addresses that nobody on its link has; empty stands for the first
-	// node, NoNode for nobody.
+	// Next is the node that the host uses as next hop for addresses that no machine on its link has. The default is the
+	// first node, and NoNode means no next hop.
 	Next NodeRef
 }
 
@@ -63,17 +63,18 @@ func (s External) syntax(x *syntax) Step {
 			"it sends packets for addresses that do not answer ARP to the node next")
 	x.arg(hostName("NAME", "", &s.Name))
 	next := node("next", &s.Next, NoNode)
-	next.value, next.shown = "N|none", ""
+	next.value = "N|none"
+	next.usageText = ""
 	x.options(
-		fields("ip", "A,…", ",", &s.IPs, parseAnyIPs),
-		hostName("net", "NET", &s.Net).checked(func(v *nameVisitor) { v.network(s.Net) }),
-		serves("serve", &s.Serve),
+		listField("ip", "A,…", ",", &s.IPs, parseAnyIPs),
+		hostName("net", "NET", &s.Net).withCheck(func(v *nameVisitor) { v.network(s.Net) }),
+		servedPorts("serve", &s.Serve),
 		next,
 	)
 	return s
 }
 
-// Network is a VLAN on the nodes' uplinks.
+// Network adds a VLAN to the nodes' uplinks.
 type Network struct {
 	Name string
 	CIDR netip.Prefix
@@ -96,17 +97,19 @@ type KeyChange struct {
 	Remove     bool
 }
 
-// keyChange is KEY=VALUE or KEY-.
+// keyChange returns a part for KEY=VALUE, which sets a label or annotation, or KEY-, which removes it.
 func keyChange(c *KeyChange, annotation bool) part {
 	return part{
-		name: "KEY=VALUE|KEY-", unnamed: true,
+		name: "KEY=VALUE|KEY-", omitNameInErrors: true,
 		read: func(_, w string) error {
 			var set bool
 			if !annotation {
-				w = strings.TrimPrefix(w, "label:") // no label needs it here
+				w = strings.TrimPrefix(w, "label:") // the prefix is accepted, but never needed here
 			}
-			if c.Key, c.Value, set = strings.Cut(w, "="); !set {
-				if c.Key, c.Remove = strings.CutSuffix(w, "-"); !c.Remove {
+			c.Key, c.Value, set = strings.Cut(w, "=")
+			if !set {
+				c.Key, c.Remove = strings.CutSuffix(w, "-")
+				if !c.Remove {
 					return fmt.Errorf("found %q, allowed: KEY=VALUE, KEY-", w)
 				}
 			}
@@ -133,8 +136,8 @@ func (s Label) String() string { return text(s) }
 
 func (s Label) syntax(x *syntax) Step {
 	x.command("label", "sets and removes labels of a node")
-	x.arg(labelled(x, &s.Node))
-	many(x, &s.Changes, "", func(c *KeyChange) part { return keyChange(c, false) })
+	x.arg(labelTarget(x, &s.Node))
+	argList(x, &s.Changes, "", func(c *KeyChange) part { return keyChange(c, false) })
 	return s
 }
 
@@ -148,17 +151,18 @@ func (s Annotate) String() string { return text(s) }
 
 func (s Annotate) syntax(x *syntax) Step {
 	x.command("annotate", "sets and removes annotations of a node")
-	x.arg(labelled(x, &s.Node))
-	many(x, &s.Changes, "", func(c *KeyChange) part { return keyChange(c, true) })
+	x.arg(labelTarget(x, &s.Node))
+	argList(x, &s.Changes, "", func(c *KeyChange) part { return keyChange(c, true) })
 	return s
 }
 
-// labelled is the node whose labels or annotations change, written node/N.
-func labelled(x *syntax, v *NodeRef) part {
+// labelTarget returns the part for the node/N argument of label and annotate.
+func labelTarget(x *syntax, v *NodeRef) part {
 	p := node("node/N", v)
 	p.read = func(_, w string) error {
 		addr, err := ParseAddress(w)
-		if *v = addr.Node; err == nil && addr.Kind == AddrNode {
+		*v = addr.Node
+		if err == nil && addr.Kind == AddrNode {
 			return nil
 		}
 		meant := ""

@@ -8,26 +8,27 @@ import (
 
 // FlowOptions are the properties of the packets of a connection.
 type FlowOptions struct {
-	// SPort is the source port; 0 stands for the next one that the client has not used, from 40000 on.
+	// SPort is the source port. 0 selects the client's next unused port, starting at 40000.
 	SPort uint16
 	// Size is the length of each IP packet in bytes; 0 stands for the smallest possible.
 	Size int
 	// DF forbids fragmentation.
 	DF bool
-	// Family is v4 or v6; empty stands for the first one of the target.
+	// Family is v4 or v6. The default is the family of the target's first address.
 	Family string
-	// Next is the node to which the sender, an external host, sends its packets; if empty, its network decides that.
+	// Next is the node that the sender, an external host, uses as next hop. By default, the host's own routes decide.
 	Next NodeRef
 }
 
-// parts describes the options, and more. from is who sends the packets.
+// parts returns the parts for the flow options, followed by more. from is the step's sender, which must be an external
+// host or an IP address if next= is set.
 func (f *FlowOptions) parts(from *Address, more ...part) []part {
 	return append([]part{
 		field("sport", "N", &f.SPort, parsePort, func(n uint16) string { return fmt.Sprint(n) }),
 		packetSize(&f.Size),
 		flag("df", &f.DF),
 		choice("family", &f.Family, "v4", "v6"),
-		node("next", &f.Next).checked(func(v *nameVisitor) {
+		node("next", &f.Next).withCheck(func(v *nameVisitor) {
 			v.node(f.Next)
 			if !f.Next.IsZero() && from.Kind != AddrExternal && from.Kind != AddrIP {
 				v.failf("next=%s is for external hosts, found FROM %s", f.Next, from)
@@ -38,8 +39,8 @@ func (f *FlowOptions) parts(from *Address, more ...part) []part {
 
 func packetSize(v *int) part { return number("size", v, 28, 65535) }
 
-// between is the sender and the target of a connection: FROM -> TO.
-func between(from *Address, to *Target) []part {
+// sourceAndTarget returns the parts for the arguments FROM -> TO.
+func sourceAndTarget(from *Address, to *Target) []part {
 	sender := address("FROM", from)
 	read := sender.read
 	sender.read = func(op, w string) error {
@@ -52,11 +53,11 @@ func between(from *Address, to *Target) []part {
 		return err
 	}
 	target := field("TO", "", to, ParseTarget, Target.String)
-	target.shown = "TO[:PORT[/PROTO]]"
-	return []part{sender, literal("->"), target.checked(func(v *nameVisitor) { v.address(to.Address) })}
+	target.usageText = "TO[:PORT[/PROTO]]"
+	return []part{sender, literal("->"), target.withCheck(func(v *nameVisitor) { v.address(to.Address) })}
 }
 
-// Probe makes new connections, and checks what becomes of them.
+// Probe opens one or more new connections, checks their results, and closes them.
 type Probe struct {
 	From Address
 	To   Target
@@ -73,13 +74,13 @@ func (s Probe) String() string { return text(s) }
 func (s Probe) syntax(x *syntax) Step {
 	x.command("probe",
 		"opens a connection, checks it and closes it; PROTO is tcp, udp, sctp or http; TO/icmp sends a ping")
-	x.arg(between(&s.From, &s.To)...)
+	x.arg(sourceAndTarget(&s.From, &s.To)...)
 	as := word("as", "NAME", &s.As, checkName)
 	as.declare = func(v *nameVisitor) { v.probe(s.As) }
 	x.options(s.Flow.parts(&s.From, number("count", &s.Count, 1, maxCount), as)...)
 	x.expect(&s.Expect, "ok", "drop", "reject", "backend", "backends", "source", "to", "via", "reply-via", "tunnel",
 		"sticky", "same-as", "http")
-	x.refuse(s.Expect != nil && s.Expect.HTTP != nil && s.To.Proto != ProtoHTTP,
+	x.failIf(s.Expect != nil && s.Expect.HTTP != nil && s.To.Proto != ProtoHTTP,
 		"expect http= needs a target with /http, found %s", s.To)
 	return s
 }
@@ -97,17 +98,18 @@ func (s Open) String() string { return text(s) }
 
 func (s Open) syntax(x *syntax) Step {
 	x.command("open", "opens a named connection that stays open")
-	x.arg(opened("open", &s.Name, (*nameVisitor).open))
-	x.arg(between(&s.From, &s.To)...)
+	x.arg(connectionName("open", &s.Name, (*nameVisitor).open))
+	x.arg(sourceAndTarget(&s.From, &s.To)...)
 	x.options(s.Flow.parts(&s.From)...)
 	x.expect(&s.Expect, "ok", "reject", "backend", "source", "to", "via", "reply-via", "tunnel", "same-as")
 	return s
 }
 
-// opened is the name of a connection or a stream. does says whether the command opens, uses or closes it.
-func opened(command string, v *string, does func(v *nameVisitor, command, name string)) part {
+// connectionName returns the part for the name of a connection or stream. command is "open" or "stream". action is the
+// nameVisitor method that opens, uses or closes the name.
+func connectionName(command string, v *string, action func(v *nameVisitor, command, name string)) part {
 	p := word("NAME", "", v, checkName)
-	p.declare = func(c *nameVisitor) { does(c, command, *v) }
+	p.declare = func(c *nameVisitor) { action(c, command, *v) }
 	return p
 }
 
@@ -118,7 +120,7 @@ func (s Close) String() string { return text(s) }
 
 func (s Close) syntax(x *syntax) Step {
 	x.command("close", "closes a connection")
-	x.arg(opened("open", &s.Name, (*nameVisitor).closeOpen))
+	x.arg(connectionName("open", &s.Name, (*nameVisitor).closeOpen))
 	return s
 }
 
@@ -131,7 +133,7 @@ type Send struct {
 	Size   int
 	DF     bool
 	Expect *Expect
-	// FromServer has the server send, and checks what the client experiences.
+	// FromServer reverses the direction: the server sends, and Expect applies to what the client receives.
 	FromServer bool
 }
 
@@ -139,15 +141,16 @@ func (s Send) String() string { return text(s) }
 
 func (s Send) syntax(x *syntax) Step {
 	x.command("send", "sends on an open connection")
-	x.arg(opened("open", &s.Name, (*nameVisitor).useOpen))
+	x.arg(connectionName("open", &s.Name, (*nameVisitor).useOpen))
 	x.options(number("count", &s.Count, 1, maxCount), packetSize(&s.Size), flag("df", &s.DF),
-		either("from", &s.FromServer, true, "server"))
-	x.refuse(s.FromServer && (s.Size != 0 || s.DF), "from=server takes neither size nor df")
+		boolChoice("from", &s.FromServer, true, "server"))
+	x.failIf(s.FromServer && (s.Size != 0 || s.DF), "from=server takes neither size nor df")
 	x.expect(&s.Expect, "ok", "drop", "reset", "backend", "source", "to", "via", "reply-via", "tunnel")
 	return s
 }
 
-// Stream makes a new connection at regular intervals, or sends on the same one.
+// Stream starts to send traffic at the interval Every, until a StreamStop. By default, each packet opens a new
+// connection.
 type Stream struct {
 	Name  string
 	From  Address
@@ -162,17 +165,17 @@ func (s Stream) String() string { return text(s) }
 
 func (s Stream) syntax(x *syntax) Step {
 	x.command("stream", "opens a connection at each interval D; flow=one sends on a single connection")
-	x.arg(opened("stream", &s.Name, (*nameVisitor).open))
-	x.arg(between(&s.From, &s.To)...)
+	x.arg(connectionName("stream", &s.Name, (*nameVisitor).open))
+	x.arg(sourceAndTarget(&s.From, &s.To)...)
 	x.options(slices.Concat([]part{
-		required(length("every", "D", &s.Every, time.Millisecond)),
-		either("flow", &s.OneFlow, true, "one"),
+		required(duration("every", "D", &s.Every, time.Millisecond)),
+		boolChoice("flow", &s.OneFlow, true, "one"),
 	}, s.Flow.parts(&s.From))...)
-	x.refuse(s.Flow.SPort != 0 && !s.OneFlow, "sport=%d needs flow=one: every beat is a new connection", s.Flow.SPort)
+	x.failIf(s.Flow.SPort != 0 && !s.OneFlow, "sport=%d needs flow=one: every beat is a new connection", s.Flow.SPort)
 	return s
 }
 
-// StreamStop ends a stream.
+// StreamStop stops a stream, and checks its packets against Expect.
 type StreamStop struct {
 	Name   string
 	Expect *StreamExpect
@@ -182,10 +185,13 @@ func (s StreamStop) String() string { return text(s) }
 
 func (s StreamStop) syntax(x *syntax) Step {
 	x.command("stream-stop", "stops a stream, and checks every packet against the expectations")
-	x.arg(opened("stream", &s.Name, (*nameVisitor).closeOpen))
+	x.arg(connectionName("stream", &s.Name, (*nameVisitor).closeOpen))
 	expect(x, &s.Expect, func(e *StreamExpect) []part {
 		return []part{
-			bound("lost", &e.Lost), bound("arrived", &e.Arrived), seen("source", &e.Source), answeredBy(&e.Backend),
+			bound("lost", &e.Lost),
+			bound("arrived", &e.Arrived),
+			addressMatch("source", &e.Source),
+			backendMatch(&e.Backend),
 		}
 	})
 	return s
@@ -208,15 +214,15 @@ func (s Inject) syntax(x *syntax) Step {
 	read := from.read
 	from.read = func(op, w string) error {
 		err := read(op, w)
-		if ns, name, other := parseNamespaced(w); other == nil && s.From.Kind != AddrBackend {
-			s.From = Address{Kind: AddrPod, Namespace: ns, Name: name} // no node, and no Egress
+		if ns, name, podErr := parseNamespaced(w); podErr == nil && s.From.Kind != AddrBackend {
+			s.From = Address{Kind: AddrPod, Namespace: ns, Name: name} // here node/x and egress/x are Pods
 		}
 		if err == nil && s.From.Kind != AddrPod && s.From.Kind != AddrBackend && s.From.Kind != AddrExternal {
 			err = fmt.Errorf("found %q, allowed: NS/POD, backend/NAME, an external host", w)
 		}
 		return err
 	}
-	x.arg(from.checked(func(v *nameVisitor) {
+	x.arg(from.withCheck(func(v *nameVisitor) {
 		if ns := s.From.Namespace; slices.Contains(addressWords, ns) && !v.c.namespaces[ns] {
 			v.failf("found %q, allowed: NS/POD, backend/NAME, an external host", s.From)
 			return
@@ -226,7 +232,7 @@ func (s Inject) syntax(x *syntax) Step {
 	x.options(settings("FIELD=VALUE…", &s.Fields, rawFields())...)
 	x.require(len(s.Fields) > 0, "FIELD=VALUE")
 	why := contradiction(s.Fields)
-	x.refuse(why != "", "%s", why)
+	x.failIf(why != "", "%s", why)
 	x.expect(&s.Expect, "ok", "drop")
 	return s
 }

@@ -8,7 +8,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// The comment below a step is the sentence that says why.
+// In underPolicies, the comment below a step is its expected Step.Why.
 const underPolicies = `
 nodes n1 n2
 external ext
@@ -90,7 +90,7 @@ func TestWhyPoliciesDropOrPass(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var got reasons
+		var got stepRecorder
 		if _, err := scenarios.Run(f, scenarios.Options{Seed: 1, NoEnd: true}, &got); err != nil {
 			t.Fatal(err)
 		}

@@ -17,9 +17,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// look compares objects, Events, writes and dumps with what is expected, and shows traces and dumps.
-func (r *Runner) look(st lang.Step, s *Step) error {
-	s.Want = wanted(st)
+// runInspectionStep runs the steps trace, get and dump, and all expect-* steps except expect-records.
+func (r *Runner) runInspectionStep(st lang.Step, s *Step) error {
+	s.Want = expectationOf(st)
 	switch t := st.(type) {
 	case lang.ExpectOwner:
 		return r.expectOwner(t, s)
@@ -30,7 +30,7 @@ func (r *Runner) look(st lang.Step, s *Step) error {
 	case lang.ExpectWrites:
 		return r.expectWrites(t, s)
 	case lang.ExpectClean:
-		return r.each(t.Node, func(node string) error {
+		return r.forEachNode(t.Node, func(node string) error {
 			for _, why := range r.tank.Invariants().Clean(node) {
 				s.fail("%s: %s", node, why)
 			}
@@ -38,10 +38,10 @@ func (r *Runner) look(st lang.Step, s *Step) error {
 		})
 	case lang.ExpectObjects:
 		var err error
-		if t.Unit, err = r.object(t.Unit); err != nil {
+		if t.Unit, err = r.resolveObject(t.Unit); err != nil {
 			return err
 		}
-		return r.each(t.Node, func(node string) error {
+		return r.forEachNode(t.Node, func(node string) error {
 			objs, err := r.tank.Objects(node, unitMatch(t.Unit))
 			if err != nil {
 				return err
@@ -55,7 +55,7 @@ func (r *Runner) look(st lang.Step, s *Step) error {
 			return nil
 		})
 	case lang.ExpectDump:
-		return r.each(t.Node, func(node string) error {
+		return r.forEachNode(t.Node, func(node string) error {
 			text, err := r.tank.Dump(node, t.Where)
 			if err != nil {
 				return err
@@ -70,19 +70,19 @@ func (r *Runner) look(st lang.Step, s *Step) error {
 	case lang.Trace:
 		f, err := r.flow(t.From, t.To, t.Flow)
 		if err != nil {
-			return r.soft(s, err)
+			return r.failOrAbort(s, err)
 		}
 		s.Outcome = Info
 		s.Got, s.Trace = r.trace(f)
 		if verdict := sim.Verdict(s.Got.Verdict); verdict != "" && verdict != sim.OK {
-			s.Why = r.why(t.From, t.To, nil, f, sim.Result{Verdict: verdict}, s.Trace)
+			s.Why = r.explainConnection(t.From, t.To, nil, f, sim.Result{Verdict: verdict}, s.Trace)
 		}
 		return nil
 	case lang.Get:
-		return r.show(t, s)
+		return r.showObjects(t, s)
 	case lang.Dump:
 		s.Outcome = Info
-		return r.each(t.Node, func(node string) error {
+		return r.forEachNode(t.Node, func(node string) error {
 			text, err := r.tank.Dump(node, t.What)
 			s.Detail += text
 			return err
@@ -91,11 +91,11 @@ func (r *Runner) look(st lang.Step, s *Step) error {
 	return callErrorf("%s is not known to the runner", lang.Command(st))
 }
 
-// show shows objects as kubectl does.
-func (r *Runner) show(t lang.Get, s *Step) error {
+// showObjects runs a get step, which prints API objects like kubectl get.
+func (r *Runner) showObjects(t lang.Get, s *Step) error {
 	kind, err := kube.KindNamed(t.Object.Kind)
 	if err != nil {
-		return asCall(err)
+		return asInvalidStep(err)
 	}
 	if kind == kube.KindEvent {
 		if t.YAML {
@@ -106,14 +106,14 @@ func (r *Runner) show(t lang.Get, s *Step) error {
 	if !t.On.IsZero() {
 		return r.showService(t, s)
 	}
-	if t.Object, err = r.object(t.Object); err != nil {
+	if t.Object, err = r.resolveObject(t.Object); err != nil {
 		return err
 	}
 	list := r.list(kind)
 	if t.Object.Name != "" {
 		o, err := r.get(kind, t.Object.Namespace, t.Object.Name)
 		if err != nil {
-			return callErrorf("%w%s", err, r.similar(kind, t.Object.String()))
+			return callErrorf("%w%s", err, r.spellingHint(kind, t.Object.String()))
 		}
 		list = []runtime.Object{o}
 	}
@@ -138,26 +138,27 @@ func (r *Runner) show(t lang.Get, s *Step) error {
 	return nil
 }
 
-// showService shows what the agent of a node says of a Service.
+// showService runs a get step with on=N, which prints how the agent of that node implements a Service.
 func (r *Runner) showService(t lang.Get, s *Step) error {
 	node, err := r.node(t.On)
 	if err != nil {
-		return asCall(err)
+		return asInvalidStep(err)
 	}
 	var client netip.Addr
 	if t.From != (lang.Address{}) {
 		ips, err := r.addresses(t.From)
 		if err != nil {
-			return asCall(err)
+			return asInvalidStep(err)
 		}
 		client = ips[0]
 	}
 	svc, err := r.tank.Service(node.Name, t.Object.String(), client)
 	if err != nil {
-		return asCall(err)
+		return asInvalidStep(err)
 	}
 	if len(svc.Objects) == 0 {
-		return callErrorf("%s has no Service %s%s", node.Name, t.Object, r.similar(kube.KindService, t.Object.String()))
+		hint := r.spellingHint(kube.KindService, t.Object.String())
+		return callErrorf("%s has no Service %s%s", node.Name, t.Object, hint)
 	}
 	var b strings.Builder
 	svc.Print(&b)
@@ -165,13 +166,13 @@ func (r *Runner) showService(t lang.Get, s *Step) error {
 	return nil
 }
 
-// showEvents shows what was reported, about everything or about the objects of one name.
+// showEvents prints the Kubernetes Events of the objects with the name in about, or all Events if about has no name.
 func (r *Runner) showEvents(about lang.ObjectRef, s *Step) error {
 	var events []kube.RecordedEvent
 	r.tank.API(func(k *kube.Cluster) { events = k.AllEvents() })
 	if about.Name != "" {
 		events = slices.DeleteFunc(events, func(e kube.RecordedEvent) bool {
-			return e.Name != about.Name || e.Namespace != "" && e.Namespace != about.Namespace
+			return e.Name != about.Name || (e.Namespace != "" && e.Namespace != about.Namespace)
 		})
 	}
 	s.Outcome = Info
@@ -179,8 +180,9 @@ func (r *Runner) showEvents(about lang.ObjectRef, s *Step) error {
 	return nil
 }
 
-// wanted returns what an expectation says, as --json shows it: its text without the command and whom it is about.
-func wanted(st lang.Step) map[string]string {
+// expectationOf returns the value of Step.Want for st, as --json prints it: the step's text without the command and its
+// subject. It returns nil for the steps that it does not cover.
+func expectationOf(st lang.Step) map[string]string {
 	text := st.String()
 	words := 2
 	switch st.(type) {
@@ -201,15 +203,16 @@ func wanted(st lang.Step) map[string]string {
 	return map[string]string{"expect": parts[len(parts)-1]}
 }
 
-// each looks at one node, or at all.
-func (r *Runner) each(ref lang.NodeRef, look func(node string) error) error {
+// forEachNode calls look with the name of the node that ref refers to, or of every node if ref is *. It stops at the
+// first error.
+func (r *Runner) forEachNode(ref lang.NodeRef, look func(node string) error) error {
 	list, err := r.nodesOf(ref)
 	if err != nil {
-		return errCall{err}
+		return invalidStepError{err}
 	}
 	for _, n := range list {
 		if err := look(n.Name); err != nil {
-			return asCall(err)
+			return asInvalidStep(err)
 		}
 	}
 	return nil
@@ -246,10 +249,10 @@ func (r *Runner) expectOwner(t lang.ExpectOwner, s *Step) error {
 		}
 	}
 	if unresolved != nil {
-		return errCall{unresolved}
+		return invalidStepError{unresolved}
 	}
 	s.fail("want %s to hold %s, got: %s", strings.Join(names, " or "), t.IP, orNobody(holders))
-	s.Why = r.whyHeld(t.IP)
+	s.Why = r.explainHolders(t.IP)
 	return nil
 }
 
@@ -263,14 +266,14 @@ func orNobody(list []string) string {
 func (r *Runner) expectStatus(t lang.ExpectStatus, s *Step) error {
 	k, err := kube.KindNamed(t.Object.Kind)
 	if err != nil {
-		return errCall{err}
+		return invalidStepError{err}
 	}
 	for _, f := range t.Fields {
 		if err := kube.CheckField(k, f.Path); err != nil {
-			return errCall{err}
+			return invalidStepError{err}
 		}
 	}
-	if t.Object, err = r.object(t.Object); err != nil {
+	if t.Object, err = r.resolveObject(t.Object); err != nil {
 		return err
 	}
 	objs := r.objectsNamed(k, t.Object)
@@ -281,7 +284,7 @@ func (r *Runner) expectStatus(t lang.ExpectStatus, s *Step) error {
 		for _, f := range t.Fields {
 			got, err := kube.Field(o, f.Path)
 			if err != nil {
-				return errCall{err}
+				return invalidStepError{err}
 			}
 			in := slices.Contains(f.Of, got)
 			if in == f.Not {
@@ -318,7 +321,7 @@ func (r *Runner) objectsNamed(k kube.Kind, ref lang.ObjectRef) []runtime.Object 
 	}
 	o, err := r.get(k, ref.Namespace, ref.Name)
 	if err != nil {
-		return nil // an object that is not there is compared as such
+		return nil // the caller reports a missing object as a failed expectation
 	}
 	return []runtime.Object{o}
 }
@@ -326,9 +329,9 @@ func (r *Runner) objectsNamed(k kube.Kind, ref lang.ObjectRef) []runtime.Object 
 func (r *Runner) expectEvent(t lang.ExpectEvent, s *Step) error {
 	k, err := kube.KindNamed(t.Object.Kind)
 	if err != nil {
-		return errCall{err}
+		return invalidStepError{err}
 	}
-	if t.Object, err = r.object(t.Object); err != nil {
+	if t.Object, err = r.resolveObject(t.Object); err != nil {
 		return err
 	}
 	n := 0
@@ -346,7 +349,8 @@ func (r *Runner) expectEvent(t lang.ExpectEvent, s *Step) error {
 	want := "at least one"
 	bad := n == 0
 	if t.Count != nil {
-		want, bad = fmt.Sprint(*t.Count), n != *t.Count
+		want = fmt.Sprint(*t.Count)
+		bad = n != *t.Count
 	}
 	if bad {
 		s.fail("want %s Event %s, got %d (others: %s)", want, t.Reason, n, strings.Join(others, ", "))
@@ -356,7 +360,7 @@ func (r *Runner) expectEvent(t lang.ExpectEvent, s *Step) error {
 
 func (r *Runner) expectWrites(t lang.ExpectWrites, s *Step) error {
 	var err error
-	if t.Unit, err = r.object(t.Unit); err != nil {
+	if t.Unit, err = r.resolveObject(t.Unit); err != nil {
 		return err
 	}
 	var matchUnits func([]string) bool
@@ -364,7 +368,7 @@ func (r *Runner) expectWrites(t lang.ExpectWrites, s *Step) error {
 		m := unitMatch(t.Unit)
 		matchUnits = func(units []string) bool { return slices.ContainsFunc(units, m) }
 	}
-	return r.each(t.Node, func(node string) error {
+	return r.forEachNode(t.Node, func(node string) error {
 		got, err := r.tank.Writes(node, matchUnits)
 		if err != nil {
 			return err
@@ -375,24 +379,22 @@ func (r *Runner) expectWrites(t lang.ExpectWrites, s *Step) error {
 			*lang.Bound
 		}{{"switch", t.Switch}, {"host", t.Host}, {"api", t.API}, {"packet-in", t.PacketIn}} {
 			if b.Bound != nil && !b.Holds(got.Count[b.name]) {
-				s.fail("%s",
-					strings.Join(
-						append([]string{fmt.Sprintf("%s: want %s, got %d", node, bound(b.name, b.Bound),
-							got.Count[b.name])},
-							got.First[b.name]...), "\n  "))
+				summary := fmt.Sprintf("%s: want %s, got %d", node, formatBound(b.name, b.Bound), got.Count[b.name])
+				lines := append([]string{summary}, got.First[b.name]...)
+				s.fail("%s", strings.Join(lines, "\n  "))
 			}
 		}
 		return nil
 	})
 }
 
-// unitMatch returns whether a unit of the agent belongs to an object that a scenario names.
+// unitMatch returns a predicate that reports whether an agent's unit belongs to the Kubernetes object u.
 func unitMatch(u lang.ObjectRef) func(string) bool {
 	return func(unit string) bool { return sim.UnitBelongs(unit, u.Kind, u.Namespace, u.Name) }
 }
 
-// bound is an expected number as it is written: switch=2, lost<=0.
-func bound(name string, b *lang.Bound) string {
+// formatBound formats an expected count in scenario syntax, such as switch=2 or lost<=0.
+func formatBound(name string, b *lang.Bound) string {
 	if b.AtMost {
 		return name + b.String()
 	}

@@ -15,41 +15,43 @@ import (
 	"towtank/sim/packet"
 )
 
-// why says in a sentence or two why a connection was not answered, or not by whom it should have been.
-func (r *Runner) why(from lang.Address, to lang.Target, e *lang.Expect, f Flow, res sim.Result,
+// explainConnection returns a sentence or two that explain, in terms of Kubernetes objects, why a connection got no
+// answer, or an answer that e does not allow. e may be nil.
+func (r *Runner) explainConnection(from lang.Address, to lang.Target, e *lang.Expect, f Flow, res sim.Result,
 	trace []TraceLine) string {
 	if res.Verdict == sim.Unclosed {
-		return r.addUnsettled(res.Backend + " answered, but " + res.Note)
+		return r.addUnsettledNote(res.Backend + " answered, but " + res.Note)
 	}
 	if res.Gap != nil {
 		return res.Gap.String()
 	}
 	if !f.To.IsValid() {
-		return r.addUnsettled(r.withoutAddress(to.Address))
+		return r.addUnsettledNote(r.explainMissingAddress(to.Address))
 	}
 	if _, ok := from.Pod(); ok && !f.From.Addr(f.To.Is6()).IsValid() {
-		return r.addUnsettled(r.withoutAddress(from))
+		return r.addUnsettledNote(r.explainMissingAddress(from))
 	}
 	x := r.connectionOf(from, to, f, trace)
 	x.Answered, x.Wanted = res.Verdict == sim.OK, r.wantedPods(e)
 	if e != nil && x.Answered && e.Want() != "" && e.Want() != lang.OK {
 		x.Backend = res.Backend
 		if e.Want().Allows(lang.Drop) {
-			x.At, x.Seen = netip.AddrPortFrom(res.To, res.Port), res.Source
+			x.At = netip.AddrPortFrom(res.To, res.Port)
+			x.Seen = res.Source
 		}
 	}
 	if tank, ok := r.tank.(simulator); ok {
 		if n := tank.World.Node(x.End.Node); n != nil && n.EnforcesEncryption() {
-			x.ClusterCIDRs = sim.ClusterCIDRsWith(n.Encryption(), r.lopts.ClusterCIDRs)
+			x.ClusterCIDRs = sim.ClusterCIDRsWith(n.Encryption(), r.fileOpts.ClusterCIDRs)
 		}
 	}
 	var why string
 	r.tank.API(func(k *kube.Cluster) {
-		c := reason.Cluster{Objects: k, ServiceCIDRs: r.lopts.ServiceCIDRs, NetworkPolicy: r.lopts.NetworkPolicy,
-			StrictEgress: r.lopts.StrictEgress}
-		why = c.WhyWithNames(x, r.names.received.Maybe)
+		c := reason.Cluster{Objects: k, ServiceCIDRs: r.fileOpts.ServiceCIDRs, NetworkPolicy: r.fileOpts.NetworkPolicy,
+			StrictEgress: r.fileOpts.StrictEgress}
+		why = c.WhyWithNames(x, r.domains.received.Maybe)
 	})
-	return r.addUnsettled(why)
+	return r.addUnsettledNote(why)
 }
 
 // connectionOf describes a flow in terms of Kubernetes objects. The trace may be empty.
@@ -84,8 +86,8 @@ func (r *Runner) connectionOf(from lang.Address, to lang.Target, f Flow, trace [
 	return x
 }
 
-// withoutAddress says that something has no address, and why if it is a Pod.
-func (r *Runner) withoutAddress(a lang.Address) string {
+// explainMissingAddress returns a sentence that says that a has no IP address. For a Pod, it includes the reason.
+func (r *Runner) explainMissingAddress(a lang.Address) string {
 	why := "has no address"
 	if ref, ok := a.Pod(); ok {
 		key, _ := r.podKey(ref)
@@ -100,21 +102,22 @@ func (r *Runner) withoutAddress(a lang.Address) string {
 	return a.String() + " " + why
 }
 
-// addUnsettled adds to a reason that nodes may not have been told everything yet.
-func (r *Runner) addUnsettled(why string) string {
-	if r.unsettled == 0 {
+// addUnsettledNote appends a warning to why if the cluster has changed since the last settle, because nodes may not
+// have seen the change yet.
+func (r *Runner) addUnsettledNote(why string) string {
+	if r.unsettledLine == 0 {
 		return why
 	}
 	if why != "" {
 		why += ". "
 	}
 	return why + fmt.Sprintf("Nothing has settled since line %d: nodes may not know yet what changed there",
-		r.unsettled)
+		r.unsettledLine)
 }
 
-// whyHeld says why the nodes that have an address have it, and others do not.
-func (r *Runner) whyHeld(ip netip.Addr) (why string) {
-	held := reason.Held{IP: ip, By: r.tank.Holders(ip), Failback: !r.lopts.NoFailback}
+// explainHolders explains why ip is assigned to its current nodes, and not to others.
+func (r *Runner) explainHolders(ip netip.Addr) (why string) {
+	held := reason.Held{IP: ip, By: r.tank.Holders(ip), Failback: !r.fileOpts.NoFailback}
 	if tank, ok := r.tank.(simulator); ok {
 		for _, n := range tank.World.Nodes() {
 			if !n.AgentRuns() {
@@ -123,10 +126,10 @@ func (r *Runner) whyHeld(ip netip.Addr) (why string) {
 		}
 	}
 	r.tank.API(func(k *kube.Cluster) { why = (&reason.Cluster{Objects: k}).WhyHeld(held) })
-	return r.addUnsettled(why)
+	return r.addUnsettledNote(why)
 }
 
-// wantedPods returns the Pods that should have answered.
+// wantedPods returns the namespace/name of the Pods that e expects to answer.
 func (r *Runner) wantedPods(e *lang.Expect) []string {
 	if e == nil {
 		return nil
@@ -146,8 +149,9 @@ func (r *Runner) wantedPods(e *lang.Expect) []string {
 	return out
 }
 
-// changes reports whether a step changes what nodes have to be told.
-func changes(st lang.Step) bool {
+// changesAPIObjects reports whether st is one of the steps that change API objects, after which nodes need a settle to
+// catch up.
+func changesAPIObjects(st lang.Step) bool {
 	switch st.(type) {
 	case lang.Nodes, lang.Label, lang.Apply, lang.Delete, lang.Patch, lang.Namespace, lang.Endpoints, lang.Pod,
 		lang.PodStart, lang.PodStop, lang.NodeJoin, lang.NodeDrain, lang.NodeRemove, lang.NodeChange, lang.APIRestore,
@@ -158,7 +162,7 @@ func changes(st lang.Step) bool {
 	return false
 }
 
-// nodeOf returns the node of a Pod, "" if it has none.
+// nodeOf returns the node name of the Pod namespace/name, or "" if the Pod does not exist or is not scheduled.
 func (r *Runner) nodeOf(key string) string {
 	if pod := r.pod(key); pod != nil {
 		return pod.Spec.NodeName
@@ -166,21 +170,22 @@ func (r *Runner) nodeOf(key string) string {
 	return ""
 }
 
-// endOf returns where a packet ended.
+// endOf converts the last drop in trace to a reason.End.
 func endOf(trace []TraceLine) reason.End {
 	l := LastDrop(trace)
 	return reason.End{Node: l.Node, Where: l.Where, Text: l.Text, Event: l.Event}
 }
 
-// LastDrop returns what ended a packet, by its trace: the last drop. A frame that others than its receiver see on a
-// link ends nothing, nor does one copy of a flood. It is zero if nothing dropped the packet.
+// LastDrop returns the line of trace that explains where the packet was finally dropped, or the zero TraceLine if it
+// was not dropped. It ignores frames that a machine discards because they are for another MAC address, and drops of a
+// flooded copy.
 func LastDrop(trace []TraceLine) TraceLine {
 	for i, l := range slices.Backward(trace) {
 		_, ignored := l.Event.(packet.OtherMAC)
-		if !l.Drop || ignored || i > 0 && oneOfMany(trace, trace[i-1]) {
+		if !l.Drop || ignored || (i > 0 && isFlooded(trace, trace[i-1])) {
 			continue
 		}
-		// A flow that drops says in the line before what it matched.
+		// If a flow dropped the packet, the previous line shows the flow's match.
 		_, byFlow := l.Event.(packet.FlowDropped)
 		if i > 0 && byFlow && trace[i-1].Where == l.Where && trace[i-1].Node == l.Node {
 			return trace[i-1]
@@ -190,9 +195,9 @@ func LastDrop(trace []TraceLine) TraceLine {
 	return TraceLine{}
 }
 
-// oneOfMany reports whether a switch sent the frame of an output to other ports, too: who asks for an address (ARP)
-// asks all.
-func oneOfMany(trace []TraceLine, l TraceLine) bool {
+// isFlooded reports whether l is a switch's output of a frame that the switch also sent to other ports, as it does with
+// an ARP request.
+func isFlooded(trace []TraceLine, l TraceLine) bool {
 	sent, ok := l.Event.(packet.Switched)
 	return ok && slices.ContainsFunc(trace, func(other TraceLine) bool {
 		also, ok := other.Event.(packet.Switched)

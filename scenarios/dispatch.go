@@ -17,8 +17,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// act has the tank do a step: once for each node, if it is for all.
-func (r *Runner) act(st lang.Step, s *Step) error {
+// runOnTank resolves and validates a step, and passes it to Tank.Do. A step for all nodes runs once per node. Any
+// output is stored in s.Detail.
+func (r *Runner) runOnTank(st lang.Step, s *Step) error {
 	if n, ok := st.(lang.Nodes); ok && r.opts.NewTank != nil && len(n.Names) > lang.MaxNodes {
 		return callErrorf("found %d nodes, allowed with backend %s: %d", len(n.Names), r.opts.Backend, lang.MaxNodes)
 	}
@@ -27,29 +28,30 @@ func (r *Runner) act(st lang.Step, s *Step) error {
 		return err
 	}
 	for _, st := range list {
-		if err := r.refuse(st); err != nil {
+		if err := r.validateStep(st); err != nil {
 			return err
 		}
 		text, err := r.tank.Do(st)
 		if err != nil {
-			return asCall(err)
+			return asInvalidStep(err)
 		}
-		if text = strings.TrimRight(text, "\n"); text != "" {
-			s.Outcome, s.Detail = Info, text
+		text = strings.TrimRight(text, "\n")
+		if text != "" {
+			s.Outcome = Info
+			s.Detail = text
 		}
 	}
 	return nil
 }
 
-// resolve returns a step as a Tank takes it, with the plain names of nodes and Pods. A scenario may name a node by an
-// address that it holds (owner/IP), and a Pod by what it answered (backend/NAME). A step for all nodes becomes one for
-// each.
+// resolve returns a copy of st in which references to nodes (owner/IP) and Pods (backend/NAME) are replaced by plain
+// names, as a Tank requires. If the step is for all nodes, resolve returns one copy per node.
 func (r *Runner) resolve(st lang.Step) ([]lang.Step, error) {
 	v := reflect.New(reflect.TypeOf(st)).Elem()
 	v.Set(reflect.ValueOf(st))
 	for i := range v.NumField() {
 		if err := r.resolveField(st, v.Field(i)); err != nil {
-			return nil, asCall(err)
+			return nil, asInvalidStep(err)
 		}
 	}
 	node := v.FieldByName("Node")
@@ -64,11 +66,12 @@ func (r *Runner) resolve(st lang.Step) ([]lang.Step, error) {
 	return out, nil
 }
 
-// resolveField sets one of the fields of a step, and all of a list, if it names nodes or a Pod.
+// resolveField replaces the NodeRef or PodRef in v, a field of st, by a plain name. If v is a slice, it resolves each
+// element.
 func (r *Runner) resolveField(st lang.Step, v reflect.Value) error {
 	switch ref := v.Interface().(type) {
 	case lang.NodeRef:
-		name, err := r.nameOf(st, ref)
+		name, err := r.resolveNodeName(st, ref)
 		v.Set(reflect.ValueOf(lang.NodeRef{Name: name}))
 		return err
 	case lang.PodRef:
@@ -83,7 +86,7 @@ func (r *Runner) resolveField(st lang.Step, v reflect.Value) error {
 	if v.Kind() != reflect.Slice || v.Len() == 0 {
 		return nil
 	}
-	list := reflect.MakeSlice(v.Type(), v.Len(), v.Len()) // the step itself is used again
+	list := reflect.MakeSlice(v.Type(), v.Len(), v.Len()) // copy, so that the original step can run again
 	reflect.Copy(list, v)
 	v.Set(list)
 	for i := range list.Len() {
@@ -94,18 +97,22 @@ func (r *Runner) resolveField(st lang.Step, v reflect.Value) error {
 	return nil
 }
 
-func (r *Runner) nameOf(st lang.Step, ref lang.NodeRef) (string, error) {
-	_, side := st.(lang.Partition)
-	_, end := st.(lang.Loss)
-	if ref.IsZero() || ref.Name == lang.AllNodes || ref.Name == lang.NoNode || !ref.Owner.IsValid() && (side || end) {
-		return ref.Name, nil // the network has other machines, too
+// resolveNodeName returns the name of the node that ref refers to. It returns * and none unchanged, and also plain
+// names in partition and loss steps.
+func (r *Runner) resolveNodeName(st lang.Step, ref lang.NodeRef) (string, error) {
+	_, isPartition := st.(lang.Partition)
+	_, isLoss := st.(lang.Loss)
+	isKeyword := ref.Name == lang.AllNodes || ref.Name == lang.NoNode
+	isMachineName := !ref.Owner.IsValid() && (isPartition || isLoss)
+	if ref.IsZero() || isKeyword || isMachineName {
+		return ref.Name, nil // partition and loss can also name machines that are not nodes
 	}
 	n, err := r.node(ref)
 	return n.Name, err
 }
 
-// refuse says what is wrong with a step that no tank could do.
-func (r *Runner) refuse(st lang.Step) error {
+// validateStep returns an error if st conflicts with the current state of the cluster, so that no backend could run it.
+func (r *Runner) validateStep(st lang.Step) error {
 	switch t := st.(type) {
 	case lang.External:
 		return r.checkUnused(t.IPs, "")
@@ -123,7 +130,7 @@ func (r *Runner) refuse(st lang.Step) error {
 			return callErrorf("%s is the last node: add another one first", t.Node)
 		}
 	case lang.Pod:
-		// Addresses that the node cannot give are for its address management to refuse, as in a cluster.
+		// As in a real cluster, it is up to the node's IPAM to reject addresses that it cannot allocate.
 		if len(t.IPs) > 0 && t.HostNetwork {
 			return callErrorf("ip: found %s, but a Pod with hostNetwork=true has the addresses of its node", t.IPs[0])
 		}
@@ -136,13 +143,13 @@ func (r *Runner) refuse(st lang.Step) error {
 	return nil
 }
 
-// checkSubnet returns an error if a node moves to another subnet and there are no tunnels: no router between subnets
-// knows the Pod networks.
+// checkSubnet returns an error if the traffic mode is noEncap and one of ips, the new addresses of node, is outside the
+// subnet of another node. The routers between subnets have no routes to the Pod CIDRs.
 func (r *Runner) checkSubnet(node string, ips []netip.Addr) error {
 	for _, n := range r.tank.Nodes() {
 		for _, ip := range ips {
 			a := n.Addr(ip.Is6())
-			if r.lopts.Traffic == "noEncap" && n.Name != node && a.IsValid() && !sim.Subnet(a).Contains(ip) {
+			if r.fileOpts.Traffic == "noEncap" && n.Name != node && a.IsValid() && !sim.Subnet(a).Contains(ip) {
 				return callErrorf("ip: found %s, allowed with traffic=noEncap: an address in %s, the subnet of node %s",
 					ip, sim.Subnet(a), n.Name)
 			}
@@ -151,11 +158,11 @@ func (r *Runner) checkSubnet(node string, ips []netip.Addr) error {
 	return nil
 }
 
-// checkUnused returns an error if another machine has one of the addresses.
-func (r *Runner) checkUnused(ips []netip.Addr, but string) error {
+// checkUnused returns an error if an external host, or a node other than exceptNode, already has one of ips.
+func (r *Runner) checkUnused(ips []netip.Addr, exceptNode string) error {
 	for _, ip := range ips {
 		for _, n := range r.tank.Nodes() {
-			if n.Name != but && n.Addr(ip.Is6()) == ip {
+			if n.Name != exceptNode && n.Addr(ip.Is6()) == ip {
 				return callErrorf("ip: found %s, which is that of node %s", ip, n.Name)
 			}
 		}
@@ -168,59 +175,64 @@ func (r *Runner) checkUnused(ips []netip.Addr, but string) error {
 	return nil
 }
 
-// pods makes and changes Pods: what their node does, and what the API says.
-func (r *Runner) pods(st lang.Step, s *Step) error {
+// runPodStep runs the steps pod, pod-delete, pod-ready and pod-terminate. It changes the Pod in the API, and passes the
+// step to the backend if the node is affected directly.
+func (r *Runner) runPodStep(st lang.Step, s *Step) error {
 	switch t := st.(type) {
 	case lang.Pod:
-		if err := r.act(t, s); err != nil {
+		if err := r.runOnTank(t, s); err != nil {
 			return err
 		}
 		n, err := r.node(t.Node)
 		if err != nil {
-			return asCall(err)
+			return asInvalidStep(err)
 		}
 		c := kube.PodConfig{
 			Namespace: t.Namespace, Name: t.Name, Node: n.Name, Labels: keyValues(t.Labels), HostNetwork: t.HostNetwork,
 		}
 		if len(t.Serve) == 0 && !t.HostNetwork {
-			c.Ports = kube.DefaultPorts() // declared, so that it does not listen wherever a Service points
+			c.Ports = kube.DefaultPorts() // without declared ports, the Pod would listen on any Service's targetPort
 		}
 		for _, p := range t.Serve {
 			c.Ports = append(c.Ports, kube.PodPort{Port: p.Port, Protocol: corev1.Protocol(strings.ToUpper(p.Proto))})
 		}
-		if err := r.api(func(k *kube.Cluster) error { return k.CreatePod(c) }); err != nil {
-			return errRefused{err}
+		if err := r.withAPI(func(k *kube.Cluster) error { return k.CreatePod(c) }); err != nil {
+			return rejectedError{err}
 		}
 	case lang.PodDelete:
-		return r.onPod(t.Pod, func(k *kube.Cluster, ns, name string) error { return k.RemovePod(ns, name) })
+		return r.changePod(t.Pod, func(k *kube.Cluster, ns, name string) error { return k.RemovePod(ns, name) })
 	case lang.PodReady:
-		if err := r.act(t, s); err != nil {
+		if err := r.runOnTank(t, s); err != nil {
 			return err
 		}
-		return r.onPod(t.Pod, func(k *kube.Cluster, ns, name string) error { return k.SetPodReady(ns, name, t.Ready) })
+		return r.changePod(t.Pod, func(k *kube.Cluster, ns, name string) error {
+			return k.SetPodReady(ns, name, t.Ready)
+		})
 	case lang.PodTerminate:
-		err := r.onPod(t.Pod, func(k *kube.Cluster, ns, name string) error {
+		err := r.changePod(t.Pod, func(k *kube.Cluster, ns, name string) error {
 			return k.SetPodTerminating(ns, name, !t.NotServing)
 		})
 		if err != nil {
 			return err
 		}
-		return r.act(t, s)
+		return r.runOnTank(t, s)
 	}
 	return nil
 }
 
-func (r *Runner) onPod(ref lang.PodRef, do func(k *kube.Cluster, namespace, name string) error) error {
+// changePod resolves ref, and calls do with the API and the Pod's namespace and name.
+func (r *Runner) changePod(ref lang.PodRef, do func(k *kube.Cluster, namespace, name string) error) error {
 	key, err := r.podKey(ref)
 	if err != nil {
-		return asCall(err)
+		return asInvalidStep(err)
 	}
 	ns, name, _ := strings.Cut(key, "/")
-	return asCall(r.api(func(k *kube.Cluster) error { return do(k, ns, name) }))
+	return asInvalidStep(r.withAPI(func(k *kube.Cluster) error { return do(k, ns, name) }))
 }
 
-// cni makes a bare CNI call. With an expectation the tank waits for the answer.
-func (r *Runner) cni(in *lang.Instance, t lang.CNI, s *Step) error {
+// runCNI runs a cni step, which calls the CNI plugin directly. If the step has an expectation, the backend waits for
+// the reply, and runCNI checks it.
+func (r *Runner) runCNI(in *lang.Instance, t lang.CNI, s *Step) error {
 	if t.Node.IsZero() {
 		return callErrorf("cni %s: node=N is missing", t.Op)
 	}
@@ -234,9 +246,9 @@ func (r *Runner) cni(in *lang.Instance, t lang.CNI, s *Step) error {
 		}
 		t.Settings = string(data)
 	}
-	err := r.act(t, s)
+	err := r.runOnTank(t, s)
 	var refused *boundary.CNIError
-	if err != nil && !errors.As(err, &refused) || t.Expect == nil {
+	if (err != nil && !errors.As(err, &refused)) || t.Expect == nil {
 		return err
 	}
 	s.Want = map[string]string{"expect": t.Expect.String()}
@@ -255,25 +267,26 @@ func (r *Runner) cni(in *lang.Instance, t lang.CNI, s *Step) error {
 	return nil
 }
 
-// time lets time pass.
-func (r *Runner) time(st lang.Step, s *Step) error {
+// runTimeStep runs the steps settle, advance and step. An error in settle or advance fails the step, but does not stop
+// the run.
+func (r *Runner) runTimeStep(st lang.Step, s *Step) error {
 	var err error
 	switch t := st.(type) {
 	case lang.Settle:
 		if t.Within == 0 {
 			t.Within = lang.DefaultSettle
 		}
-		if err = r.act(t, s); err != nil {
+		if err = r.runOnTank(t, s); err != nil {
 			err = fmt.Errorf("not settled within %s: %w", t.Within, err)
 		}
 		r.tank.API(func(k *kube.Cluster) {
 			s.Why = strings.Join((&reason.Cluster{Objects: k}).NotStarted(), ". ")
 		})
 	case lang.Advance:
-		err = r.act(t, s)
+		err = r.runOnTank(t, s)
 	case lang.StepEvents:
 		t.N = max(t.N, 1)
-		return r.act(t, s)
+		return r.runOnTank(t, s)
 	}
 	if err != nil {
 		s.fail("%v", err)
@@ -281,11 +294,12 @@ func (r *Runner) time(st lang.Step, s *Step) error {
 	return nil
 }
 
-// notThere is what Linux says to who deletes a route, a rule or a neighbour that does not exist.
-const notThere = "RTNETLINK answers: No such process"
+// netlinkNotFound is the error that ip prints when it deletes a route, rule or neighbour that does not exist.
+const netlinkNotFound = "RTNETLINK answers: No such process"
 
-// host has somebody type a command.
-func (r *Runner) host(st lang.Step, s *Step) error {
+// runHostCommand runs a host step, which executes a command on a node or in a Pod. It also runs an address step, as the
+// equivalent ip addr command.
+func (r *Runner) runHostCommand(st lang.Step, s *Step) error {
 	if t, ok := st.(lang.HostAddress); ok {
 		ip := "ip"
 		if t.IP.Is6() {
@@ -299,24 +313,24 @@ func (r *Runner) host(st lang.Step, s *Step) error {
 		return err
 	}
 	t := list[0].(lang.Host)
-	who := t.Node.Name
+	target := t.Node.Name
 	if !t.Pod.IsZero() {
-		who = t.Pod.String()
+		target = t.Pod.String()
 	}
-	switch err := r.act(t, s); {
+	switch err := r.runOnTank(t, s); {
 	case err == nil:
-	case strings.Contains(err.Error(), notThere):
-		// Somebody wanted it gone, and it is. A shell would go on, too.
+	case strings.Contains(err.Error(), netlinkNotFound):
+		// The object to delete is already gone. Continue, as a shell script would.
 		s.Outcome, s.Detail = Info, err.Error()
-	case !strings.HasPrefix(err.Error(), who+": "):
-		return asCall(fmt.Errorf("on %s: %w", who, err))
+	case !strings.HasPrefix(err.Error(), target+": "):
+		return asInvalidStep(fmt.Errorf("on %s: %w", target, err))
 	default:
 		return err
 	}
 	return nil
 }
 
-// prefixOf returns an address with a length; 0 is its whole length.
+// prefixOf returns ip with the prefix length bits. If bits is 0, it uses the full length of the address.
 func prefixOf(ip netip.Addr, bits int) netip.Prefix {
 	if bits == 0 {
 		bits = ip.BitLen()
