@@ -55,7 +55,8 @@ func TestSmallUserCompilesNoMethodOfTheAgent(t *testing.T) {
 
 // Rendering also works if the test has changed its directory and its PATH.
 func TestApplyRendersAKustomization(t *testing.T) {
-	g, dir := NewWithT(t), t.TempDir()
+	g := NewWithT(t)
+	dir := t.TempDir()
 	for name, text := range map[string]string{
 		"kustomization.yaml": "{namePrefix: blue-, resources: [web.yaml]}",
 		"web.yaml":           "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{port: 80}]}}",

@@ -21,7 +21,8 @@ import (
 )
 
 func TestScaleAndEgresses(t *testing.T) {
-	g, ctx := NewWithT(t), t.Context()
+	g := NewWithT(t)
+	ctx := t.Context()
 	k := tank.Start(t).Apply(deployment(1)).Settle()
 	deployments := k.Client().AppsV1().Deployments("default")
 	scale, err := deployments.GetScale(ctx, "web", metav1.GetOptions{})
@@ -48,7 +49,8 @@ func TestScaleAndEgresses(t *testing.T) {
 
 // The informer is put together as a generated one is. Those take over a minute to compile.
 func TestInformerSyncs(t *testing.T) {
-	g, client := NewWithT(t), tank.Start(t).Apply(deployment(2)).Settle().Client()
+	g := NewWithT(t)
+	client := tank.Start(t).Apply(deployment(2)).Settle().Client()
 	pods := client.CoreV1().Pods("default")
 	informer := cache.NewSharedInformer(cache.ToListWatcherWithWatchListSemantics(&cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (apiruntime.Object, error) {
@@ -64,7 +66,8 @@ func TestInformerSyncs(t *testing.T) {
 }
 
 func TestManifestsByPath(t *testing.T) {
-	g, dir := NewWithT(t), t.TempDir()
+	g := NewWithT(t)
+	dir := t.TempDir()
 	file := filepath.Join(dir, "closed.yaml")
 	g.Expect(os.WriteFile(file, []byte(closed), 0o600)).To(Succeed())
 	k := tank.Start(t).Do("pod default/a node=n1", "pod default/b node=n2 app=web")
@@ -122,9 +125,11 @@ func TestFailuresAreAtTheCallersLine(t *testing.T) {
 func errorOf(_ any, err error) error { return err }
 
 func TestClientIgnoresNoOption(t *testing.T) {
-	g, ctx := NewWithT(t), t.Context()
+	g := NewWithT(t)
+	ctx := t.Context()
 	k := tank.Start(t).Apply(deployment(2)).Settle()
-	pods, deployments := k.Client().CoreV1().Pods("default"), k.Client().AppsV1().Deployments("default")
+	pods := k.Client().CoreV1().Pods("default")
+	deployments := k.Client().AppsV1().Deployments("default")
 	g.Expect(pods.List(ctx, metav1.ListOptions{FieldSelector: "status.phase=Running"})).
 		To(HaveField("Items", HaveLen(2)))
 	unknown := metav1.ListOptions{FieldSelector: "spec.restartPolicy=Always"}

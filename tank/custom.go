@@ -85,7 +85,8 @@ func (k *Tank) standIns(verb string, data []byte, kinds map[string]bool) (object
 		k.foreign = map[string]foreignPolicy{}
 	}
 	for _, f := range p.Foreign {
-		if k.foreign[f.ID] = f; verb == "delete" {
+		k.foreign[f.ID] = f
+		if verb == "delete" {
 			delete(k.foreign, f.ID)
 		}
 	}
@@ -144,10 +145,11 @@ func (k *Tank) checkForeign(p lang.Probe) (err error) {
 			if namespace, err := c.Get(kube.KindNamespace, "", pod.Namespace); err == nil {
 				namespaceLabels = namespace.(*corev1.Namespace).Labels
 			}
-			client, server := mayBe(c, p.From, pod), mayBe(c, p.To.Address, pod)
+			client := mayBe(c, p.From, pod)
+			server := mayBe(c, p.To.Address, pod)
 			for _, id := range slices.Sorted(maps.Keys(k.foreign)) {
 				f := k.foreign[id]
-				applies := f.Egress && client || f.Ingress && server
+				applies := (f.Egress && client) || (f.Ingress && server)
 				if applies && f.MaySelect(pod.Namespace, namespaceLabels, pod.Labels) {
 					err = fmt.Errorf("the result is unknown, because %s may select Pod %s/%s and is not enforced here",
 						id, pod.Namespace, pod.Name)

@@ -53,7 +53,8 @@ spec: {endpointSelector: {matchLabels: {app: web}}, ingress: [{}]}
 `
 
 func TestCustomResources(t *testing.T) {
-	g, k := NewWithT(t), withClient(t).Apply(monitor, monitor+"---"+rollout+"---"+baseline)
+	g := NewWithT(t)
+	k := withClient(t).Apply(monitor, monitor+"---"+rollout+"---"+baseline)
 	c := k.Connection("default/client", "shop/web-0")
 	g.Expect(c).To(tank.BeDenied())
 	k.Apply(admin)
@@ -81,7 +82,8 @@ func TestAdminNetworkPoliciesWarn(t *testing.T) {
 }
 
 func TestForeignPolicyMakesResultsUnknown(t *testing.T) {
-	g, k := NewWithT(t), withClient(t).Apply(deployment(1), service(), cilium)
+	g := NewWithT(t)
+	k := withClient(t).Apply(deployment(1), service(), cilium)
 	c := k.Connection("default/client", "svc/default/web")
 	expectError(t, tank.BeAnswered(), c, "CiliumNetworkPolicy default/web may select Pod default/web-0")
 	g.Expect(k.Connection("default/web-0", "default/client")).To(tank.BeAnswered())
@@ -102,7 +104,8 @@ func TestMisspelledKindIsNoCustomResource(t *testing.T) {
 }
 
 func TestKustomizationIsRendered(t *testing.T) {
-	g, dir := NewWithT(t), t.TempDir()
+	g := NewWithT(t)
+	dir := t.TempDir()
 	for name, text := range map[string]string{
 		"kustomization.yaml": "resources: [pod.yaml]\nnamePrefix: my-\n", "pod.yaml": undeclared,
 	} {

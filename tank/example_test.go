@@ -33,7 +33,8 @@ func Example() {
 // A Pod gets the address of a deleted Pod, but not the access that a NetworkPolicy gave to that Pod.
 func Example_podChurn() {
 	t := &exampleT{} // in a test, use its *testing.T or GinkgoT()
-	g, k := gomega.NewWithT(t), tank.Start(t, tank.AutoSettle())
+	g := gomega.NewWithT(t)
+	k := tank.Start(t, tank.AutoSettle())
 	defer t.cleanup()
 
 	k.CreatePod("default/db", "n1", tank.Labels{"app": "db"}).Apply(`
@@ -58,7 +59,8 @@ func Example_podChurn() {
 // A Service switches from one version of an application to the next, without losing a connection.
 func Example_serviceUpdate() {
 	t := &exampleT{} // in a test, use its *testing.T or GinkgoT()
-	g, k := gomega.NewWithT(t), tank.Start(t, tank.AutoSettle())
+	g := gomega.NewWithT(t)
+	k := tank.Start(t, tank.AutoSettle())
 	defer t.cleanup()
 
 	k.CreatePod("default/blue", "n1", tank.Labels{"version": "blue"})
@@ -86,7 +88,8 @@ func Example_serviceUpdate() {
 // The node that holds an Egress IP loses power. The address moves to another node, and the Pod keeps using it.
 func Example_egressMigration() {
 	t := &exampleT{} // in a test, use its *testing.T or GinkgoT()
-	g, k := gomega.NewWithT(t), tank.Start(t, tank.AutoSettle(), tank.Nodes("n1", "n2", "n3"))
+	g := gomega.NewWithT(t)
+	k := tank.Start(t, tank.AutoSettle(), tank.Nodes("n1", "n2", "n3"))
 	defer t.cleanup()
 
 	const ip = "172.18.0.50"
@@ -120,7 +123,8 @@ func Example_egressMigration() {
 
 func ExampleBeDenied() {
 	t := &exampleT{}
-	g, k := gomega.NewWithT(t), tank.Start(t, tank.AutoSettle())
+	g := gomega.NewWithT(t)
+	k := tank.Start(t, tank.AutoSettle())
 	defer t.cleanup()
 
 	k.Apply(deployment(1), closed).CreatePod("default/client", "n2")

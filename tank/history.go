@@ -24,7 +24,9 @@ type history struct {
 
 func (h *history) update(live *scenarios.Live) {
 	if h.pods == nil {
-		h.pods, h.addresses, h.machines = map[string]*corev1.Pod{}, map[netip.Addr]bool{}, map[string]bool{}
+		h.pods = map[string]*corev1.Pod{}
+		h.addresses = map[netip.Addr]bool{}
+		h.machines = map[string]bool{}
 	}
 	for _, m := range live.Machines() {
 		h.machines[m.Name] = true
@@ -130,7 +132,7 @@ func (k *Tank) checkNames(e *lang.Expect, negatedOnly bool) error {
 }
 
 func valuesOf[T fmt.Stringer](m *lang.Match[T], negatedOnly bool) []T {
-	if m == nil || negatedOnly && !m.Not {
+	if m == nil || (negatedOnly && !m.Not) {
 		return nil
 	}
 	return m.Of

@@ -71,7 +71,8 @@ func Join(t T, config *rest.Config, options ...Option) *Tank {
 			t.Errorf("%v", fmt.Errorf("leaving the cluster: %w", err))
 		}
 	})
-	k.live, k.lock = nodes.Live, nodes
+	k.live = nodes.Live
+	k.lock = nodes
 	k.remote = &remote{nodes, objects,
 		restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(client.Discovery()))}
 	return k

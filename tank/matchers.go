@@ -81,13 +81,15 @@ func (m *matcher) Match(actual any) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		m.k, m.dial = a.k, d
+		m.k = a.k
+		m.dial = d
 		return m.send(d.String())
 	case Socket:
 		if !m.denied { // policies do not apply to open connections
 			a.of.k.t.Helper()
 			a.of.k.settleOrWarn()
-			m.k, m.dial = a.of.k, a.dial
+			m.k = a.of.k
+			m.dial = a.dial
 			return m.send("send " + a.name)
 		}
 	case Stream:
@@ -173,11 +175,13 @@ func (m *matcher) isDenied() (bool, error) {
 // split returns a probe or send step without its expectation, and the expectation.
 func split(step lang.Step) (bare lang.Step, e *lang.Expect) {
 	if s, is := step.(lang.Send); is {
-		e, s.Expect = s.Expect, nil
+		e = s.Expect
+		s.Expect = nil
 		return s, e
 	}
 	p := step.(lang.Probe)
-	e, p.Expect = p.Expect, nil
+	e = p.Expect
+	p.Expect = nil
 	return p, e
 }
 

@@ -50,7 +50,8 @@ func expectError(t *testing.T, m types.GomegaMatcher, actual any, text string) {
 }
 
 func TestConnectionDialsTheOnlyPort(t *testing.T) {
-	g, k := NewWithT(t), withClient(t).Apply(onlyPort, undeclared).Do("external ext serve=53/udp")
+	g := NewWithT(t)
+	k := withClient(t).Apply(onlyPort, undeclared).Do("external ext serve=53/udp")
 	k.CreatePod("default/db", "n2", tank.Labels{"app": "db"}, tank.TCP(5432), tank.PodIP("10.10.2.54"))
 	for _, to := range []string{"default/db", "10.10.2.54", "default/undeclared", "10.96.0.54", "ext"} {
 		c := k.Connection("default/client", to)
@@ -79,7 +80,8 @@ func TestOneOfSeveralPortsMustBeNamed(t *testing.T) {
 }
 
 func TestNamesThatNothingCouldMatch(t *testing.T) {
-	g, k := NewWithT(t), withClient(t).Apply(service())
+	g := NewWithT(t)
+	k := withClient(t).Apply(service())
 	k.CreatePod("default/web", "n2", tank.Labels(web)).CreatePod("default/old", "n2", tank.Labels(web)).Settle()
 	c := k.DeletePod("default/old").Connection("default/client", "svc/default/web")
 	g.Expect(c).NotTo(tank.BeAnsweredBy("default/old"))
@@ -98,7 +100,8 @@ func TestNamesThatNothingCouldMatch(t *testing.T) {
 }
 
 func TestAddressThatNothingHas(t *testing.T) {
-	g, k := NewWithT(t), withClient(t).Apply(noEgress).CreatePod("default/closed", "n1", tank.Labels{"app": "closed"})
+	g := NewWithT(t)
+	k := withClient(t).Apply(noEgress).CreatePod("default/closed", "n1", tank.Labels{"app": "closed"})
 	for _, to := range []string{"10.10.2.99", "10.96.0.99:80", "192.0.2.1:443"} {
 		c := k.Connection("default/client", to)
 		for _, m := range []types.GomegaMatcher{tank.BeDropped(), tank.BeDenied(), tank.BeAnswered()} {
@@ -113,14 +116,16 @@ func TestAddressThatNothingHas(t *testing.T) {
 }
 
 func TestOnlyAPolicyDenies(t *testing.T) {
-	g, k := NewWithT(t), withClient(t).Apply(deployment(2), service(), noEgress)
+	g := NewWithT(t)
+	k := withClient(t).Apply(deployment(2), service(), noEgress)
 	k.CreatePod("default/far", "n2").Apply(closed).AddExternal("ext")
 	k.Patch("service", "default/web", `{"spec": {"type": "NodePort"}}`)
 	g.Expect(k.Connection("default/client", "svc/default/web")).To(tank.BeDenied())
 	g.Expect(k.Connection("default/client", "default/web-0")).To(tank.BeDenied())
 	g.Expect(k.Connection("ext", "nodeport/n1/default/web")).To(tank.BeDenied())
 
-	far, m := k.Connection("default/client", "default/far"), tank.BeDenied()
+	far := k.Connection("default/client", "default/far")
+	m := tank.BeDenied()
 	g.Expect(far).NotTo(m)
 	k.PowerOff("n2")
 	g.Expect(far).To(tank.BeDropped())
@@ -145,7 +150,8 @@ func TestAutoSettle(t *testing.T) {
 		k.Advance(time.Second).Restart("deployment", "default/web")
 		return stream
 	}
-	g, log := NewWithT(t), &logged{T: t}
+	g := NewWithT(t)
+	log := &logged{T: t}
 	g.Expect(restart(log, tank.AutoSettle())).NotTo(tank.LoseNothing())
 	g.Expect(log.lines).To(BeEmpty())
 	g.Expect(restart(log)).To(tank.LoseNothing())
@@ -153,7 +159,8 @@ func TestAutoSettle(t *testing.T) {
 }
 
 func TestStreamsAreJudgedByEachConnection(t *testing.T) {
-	g, k := NewWithT(t), withClient(t).Apply(deployment(2), service())
+	g := NewWithT(t)
+	k := withClient(t).Apply(deployment(2), service())
 	stream := func(change func()) tank.Stream {
 		s := k.Connection("default/client", "svc/default/web").Stream()
 		k.Advance(time.Second)
@@ -184,7 +191,8 @@ func TestBackendIsNotIgnored(t *testing.T) {
 }
 
 func TestNoPortIsNeededIfAllAreDenied(t *testing.T) {
-	g, k := NewWithT(t), withClient(t).Apply(onlyPort)
+	g := NewWithT(t)
+	k := withClient(t).Apply(onlyPort)
 	k.CreatePod("default/db", "n2", tank.Labels{"app": "db"}, tank.TCP(3306), tank.TCP(9187))
 	g.Expect(k.Connection("default/client", "default/db")).To(And(tank.BeDropped(), tank.BeDenied()))
 }

@@ -79,7 +79,8 @@ func (k *Tank) withManifest(verb string, objects []any) *Tank {
 			k.t.Fatalf("%s: %v", verb, err)
 		}
 		if k.remote == nil {
-			if data = k.adapt(verb, data); data == nil {
+			data = k.adapt(verb, data)
+			if data == nil {
 				continue
 			}
 		}
@@ -144,7 +145,8 @@ func fieldsOf(o runtime.Object) (map[string]any, error) {
 		if err != nil {
 			return nil, err
 		}
-		fields["apiVersion"], fields["kind"] = kind.APIVersion(), string(kind)
+		fields["apiVersion"] = kind.APIVersion()
+		fields["kind"] = string(kind)
 	}
 	metadata, _ := fields["metadata"].(map[string]any)
 	for _, set := range []string{"uid", "resourceVersion", "generation", "creationTimestamp", "managedFields"} {

@@ -9,7 +9,8 @@ import (
 )
 
 func TestChartThatCannotBeRenderedIsAnError(t *testing.T) {
-	g, dir := NewWithT(t), t.TempDir()
+	g := NewWithT(t)
+	dir := t.TempDir()
 	g.Expect(os.CopyFS(dir, fstest.MapFS{
 		"app/shop.yaml":       {Data: []byte("{apiVersion: v1, kind: Namespace, metadata: {name: shop}}\n")},
 		"policies/Chart.yaml": {Data: []byte("apiVersion: v2\nname: policies\nversion: 1.0.0\n")},

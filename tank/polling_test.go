@@ -35,7 +35,8 @@ func TestStrictPollingFailsForAStillCluster(t *testing.T) {
 }
 
 func TestPollingThatCanSucceedIsAllowed(t *testing.T) {
-	g, k := NewWithT(t), withEgress(t, tank.StrictPolling())
+	g := NewWithT(t)
+	k := withEgress(t, tank.StrictPolling())
 	for range 3 {
 		g.Eventually(k.Address(egressIP)).Should(tank.BeHeldBy("n2"))
 	}

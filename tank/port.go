@@ -36,9 +36,11 @@ func (c Connection) dial() (dial, error) {
 	switch ports := c.k.portsOf(d.To.Address); {
 	case len(ports) == 0 || slices.Contains(ports, defaultPort):
 	case len(ports) == 1:
-		d.To.Port, d.To.Proto = ports[0].Port, ports[0].Proto
+		d.To.Port = ports[0].Port
+		d.To.Proto = ports[0].Proto
 	case c.k.deniesAll(d.Probe, ports):
-		d.To.Port, d.To.Proto = ports[0].Port, ports[0].Proto
+		d.To.Port = ports[0].Port
+		d.To.Proto = ports[0].Proto
 	default:
 		d.guessed = fmt.Errorf("%s has the ports %v: name one of them, as in %s", d.To, ports,
 			lang.Target{Address: d.To.Address, Port: ports[0].Port, Proto: ports[0].Proto})
@@ -53,7 +55,7 @@ func (k *Tank) warnOfPort(p lang.Probe) {
 	ports := k.portsOf(p.To.Address)
 	dialled := lang.PortProto{Port: p.To.Port, Proto: cmp.Or(p.To.Proto, lang.ProtoTCP)}
 	isDialled := func(port lang.PortProto) bool {
-		return port == dialled || port.Port == dialled.Port && p.To.Proto == "" && p.To.IsService()
+		return port == dialled || (port.Port == dialled.Port && p.To.Proto == "" && p.To.IsService())
 	}
 	if len(ports) > 0 && dialled.Port != 0 && !slices.ContainsFunc(ports, isDialled) {
 		k.t.Logf("tank: warning: %s cannot reply, because its target has only the ports %v.", p.To, ports)
@@ -65,7 +67,8 @@ func (k *Tank) deniesAll(p lang.Probe, ports []lang.PortProto) bool {
 	k.lock.Lock()
 	defer k.lock.Unlock()
 	for _, port := range ports {
-		p.To.Port, p.To.Proto = port.Port, port.Proto
+		p.To.Port = port.Port
+		p.To.Proto = port.Proto
 		if d, err := k.live.Denial(p); err != nil || d.Sure == 0 || d.Sure < d.Endpoints {
 			return false
 		}

@@ -116,7 +116,8 @@ func (r *remote) patch(kindName, key, patch string) error {
 	}
 	namespace, name, named := strings.Cut(key, "/")
 	if !named {
-		namespace, name = metav1.NamespaceDefault, key
+		namespace = metav1.NamespaceDefault
+		name = key
 	}
 	o := &unstructured.Unstructured{}
 	o.SetAPIVersion(kind.APIVersion())

@@ -27,7 +27,9 @@ type settling struct {
 func (s *settling) after(step lang.Step) {
 	switch step.(type) {
 	case lang.Settle:
-		s.change, s.due, s.warned = nil, false, false
+		s.change = nil
+		s.due = false
+		s.warned = false
 		s.moves++
 	case lang.Advance, lang.StepEvents:
 		s.due = true

@@ -93,11 +93,12 @@ func (m *streamMatcher) Match(actual any) (bool, error) {
 	if m.last, err = s.k.step("stream-stop " + s.name + " expect " + m.expect); err != nil {
 		return false, err
 	}
-	got, met := m.last.Got, m.last.Outcome != scenarios.Fail
+	got := m.last.Got
+	met := m.last.Outcome != scenarios.Fail
 	switch {
 	case got.Cause.Unsent():
 		return false, fmt.Errorf("%s: no packet was sent: %s", s.text, got.Note)
-	case m.last.broken || got.Sent == 0 || m.strict && !met:
+	case m.last.broken || got.Sent == 0 || (m.strict && !met):
 		return false, errors.New(m.last.report)
 	case met && got.Lost == 0 && s.k.stuckRollout() != nil: // the old Pods answer, and were never replaced
 		return false, fmt.Errorf("%s: %w", s.text, s.k.stuckRollout())

@@ -122,7 +122,9 @@ func Start(t T, options ...Option) *Tank {
 		run = scenarios.Run
 	}
 	// A backend takes its nodes down when its run returns, so that waits for the end of the test.
-	started, over, ended := make(chan *scenarios.Live), make(chan struct{}), make(chan error, 1)
+	started := make(chan *scenarios.Live)
+	over := make(chan struct{})
+	ended := make(chan error, 1)
 	go func() {
 		defer close(started)
 		live := func(l *scenarios.Live) {
@@ -132,7 +134,8 @@ func Start(t T, options ...Option) *Tank {
 		_, err := run(f, scenarios.Options{Seed: s.seed, NoEnd: true, Live: live, AgentLog: k.log.Add}, k.heard)
 		ended <- err
 	}()
-	if k.live = <-started; k.live == nil {
+	k.live = <-started
+	if k.live == nil {
 		if err := <-ended; err != nil {
 			t.Fatalf("%v", err)
 		}
@@ -182,7 +185,8 @@ func (k *Tank) Do(lines ...string) *Tank {
 	// The body of a loop over an iterator would be a function that is no test helper, and failures would point at it.
 	split := strings.Split(strings.Join(lines, "\n"), "\n")
 	for _, line := range split {
-		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
+		line = strings.TrimSpace(line)
+		if line != "" && !strings.HasPrefix(line, "#") {
 			k.do(line)
 		}
 	}
@@ -306,7 +310,8 @@ type results struct {
 }
 
 func (r *results) Step(s scenarios.Step) {
-	if r.last = s; s.Outcome == scenarios.Fail {
+	r.last = s
+	if s.Outcome == scenarios.Fail {
 		(&report.Text{W: &r.failed}).Step(s)
 	}
 }

@@ -53,9 +53,11 @@ func replay(t *testing.T, text string) string {
 
 // What a client writes reaches the nodes and its watches, and is in the scenario.
 func TestClient(t *testing.T) {
-	g, ctx := NewWithT(t), t.Context()
+	g := NewWithT(t)
+	ctx := t.Context()
 	k := tank.Start(t).Do("pod default/client node=n1")
-	deployments, services := k.Client().AppsV1().Deployments("default"), k.Client().CoreV1().Services("default")
+	deployments := k.Client().AppsV1().Deployments("default")
+	services := k.Client().CoreV1().Services("default")
 	pods, err := k.Client().CoreV1().Pods("default").Watch(ctx, metav1.ListOptions{LabelSelector: "app=web"})
 	g.Expect(err).NotTo(HaveOccurred())
 	defer pods.Stop()
@@ -87,7 +89,8 @@ func TestClient(t *testing.T) {
 func TestFailure(t *testing.T) {
 	g := NewWithT(t)
 	k := tank.Start(t).Apply(deployment(1), service()).Do("pod default/client node=n2").Settle()
-	toWeb, m := k.Connection("default/client", "svc/default/web"), tank.BeAnswered()
+	toWeb := k.Connection("default/client", "svc/default/web")
+	m := tank.BeAnswered()
 	g.Expect(m.Match(toWeb)).To(BeTrue())
 	g.Expect(m.NegatedFailureMessage(toWeb)).To(And(ContainSubstring("want  not ok"), ContainSubstring("ServiceLB")))
 

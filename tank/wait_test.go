@@ -38,7 +38,8 @@ func failureOf(actual any, m OmegaMatcher) (message string) {
 }
 
 func TestWithinAndThroughout(t *testing.T) {
-	g, k := NewWithT(t), withEgress(t)
+	g := NewWithT(t)
+	k := withEgress(t)
 	outside := k.Connection("default/a", "ext")
 	g.Expect(k.Address(egressIP)).To(k.Throughout(time.Minute, tank.BeHeldBy("n2")))
 
@@ -54,13 +55,15 @@ func TestWithinAndThroughout(t *testing.T) {
 }
 
 func TestThroughoutRefusesASnapshot(t *testing.T) {
-	g, k := NewWithT(t), withEgress(t)
+	g := NewWithT(t)
+	k := withEgress(t)
 	g.Expect(k.Throughout(time.Second, ConsistOf("n2")).Match(k.Holders(egressIP))).Error().
 		To(MatchError(ContainSubstring("pass a function")))
 }
 
 func TestFailuresExplainTheHolder(t *testing.T) {
-	g, k := NewWithT(t), withEgress(t)
+	g := NewWithT(t)
+	k := withEgress(t)
 	g.Expect(failureOf(k.Address(egressIP), tank.BeHeldBy("n3"))).To(ContainSubstring("present holder keeps"))
 	g.Expect(replay(t, k.Scenario())).To(ContainSubstring("Egress all has 172.18.0.50 from pool pool"))
 	g.Expect(failureOf(k.Address(egressIP), Not(tank.BeHeldBy("n9")))).To(ContainSubstring("never been a node n9"))
@@ -73,7 +76,8 @@ func TestFailuresExplainTheHolder(t *testing.T) {
 }
 
 func TestAgentLog(t *testing.T) {
-	g, k := NewWithT(t), tank.Start(t, tank.AutoSettle())
+	g := NewWithT(t)
+	k := tank.Start(t, tank.AutoSettle())
 	k.InjectFault("n2", tank.Fault{Operation: "switch"}).CreatePod("default/a", "n2").Settle()
 	const refusal = `(?m)^ +\d+\.\d+s n2 E .*refused`
 	g.Expect(k.AgentLog("n2")).To(MatchRegexp(refusal))
@@ -83,7 +87,8 @@ func TestAgentLog(t *testing.T) {
 
 // The suites use the other calls for the life of a cluster.
 func TestFillConntrack(t *testing.T) {
-	g, k := NewWithT(t), withEgress(t)
+	g := NewWithT(t)
+	k := withEgress(t)
 	g.Expect(k.FillConntrack("n1", 300_000).Connection("default/a", "ext")).To(tank.BeDropped())
 	g.Expect(k.FillConntrack("n1", 0).Connection("default/a", "ext")).To(tank.BeAnswered())
 }

@@ -28,7 +28,8 @@ func actionSet(list []openflow.Action) []openflow.Action {
 	rank := finalNone
 	end := func(a openflow.Action, r int) {
 		if r >= rank {
-			final, rank = a, r
+			final = a
+			rank = r
 		}
 	}
 	for _, a := range list {

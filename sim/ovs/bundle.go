@@ -58,7 +58,8 @@ func (s *Switch) ApplyBundle(ops []datapath.Op) []datapath.OpResult {
 		res[i] = datapath.OpResult{Outcome: datapath.Refused, Err: fmt.Errorf("%s: %w", ops[i].Key(), err)}
 		return res
 	}
-	s.undo, s.bundling = nil, false
+	s.undo = nil
+	s.bundling = false
 	s.thaw()
 	return make([]datapath.OpResult, len(ops))
 }
@@ -385,7 +386,8 @@ func (s *Switch) count(r *rule, by int) {
 	for _, a := range r.flow.Actions() {
 		if l, ok := a.(openflow.Learn); ok && l.DeleteLearned {
 			k := learnKey{l.Table, l.Cookie}
-			if s.learning[k] += by; s.learning[k] == 0 {
+			s.learning[k] += by
+			if s.learning[k] == 0 {
 				delete(s.learning, k)
 			}
 		}

@@ -36,9 +36,10 @@ type cache struct {
 
 // cached notes a pass of a packet through the datapath, and reports whether the packet goes on.
 func (r *run) cached() bool {
-	s, p := r.s, r.pkt
+	s := r.s
+	p := r.pkt
 	c := s.cache
-	if c == nil || s.peek != nil && c.frozen != s {
+	if c == nil || (s.peek != nil && c.frozen != s) {
 		return true
 	}
 	k := cacheKey{
@@ -47,7 +48,9 @@ func (r *run) cached() bool {
 	}
 	switch {
 	case p.ARPOp != 0:
-		k.src, k.dst, k.ports = p.ARPSPA, p.ARPTPA, uint32(p.ARPOp)
+		k.src = p.ARPSPA
+		k.dst = p.ARPTPA
+		k.ports = uint32(p.ARPOp)
 	case p.NDTarget.IsValid():
 		k.dst = p.NDTarget
 	}
@@ -58,7 +61,8 @@ func (r *run) cached() bool {
 		}
 		return ok
 	}
-	if c.used[k] = s.now(); len(c.used) > c.sweepAt {
+	c.used[k] = s.now()
+	if len(c.used) > c.sweepAt {
 		c.sweep(s.now())
 	}
 	return true
@@ -77,7 +81,8 @@ func (s *Switch) stopInKernel() {
 	s.ct = old.ct
 	s.watchConns()
 	if s.cache.frozen == nil && len(s.cache.used) > 0 {
-		old.stopped, old.timers = false, timers{}
+		old.stopped = false
+		old.timers = timers{}
 		s.cache.sweep(s.now())
 		s.cache.frozen = &old
 	}
@@ -90,7 +95,9 @@ func (s *Switch) forwarder() *Switch {
 	}
 	s.Tick()
 	f := s.cache.frozen
-	f.tracer, f.node, f.peek = s.tracer, s.node, s.peek
+	f.tracer = s.tracer
+	f.node = s.node
+	f.peek = s.peek
 	return f
 }
 

@@ -126,7 +126,8 @@ func (s *connState) updateTCP(f uint8, reply bool) updateResult {
 	if invalidTCPFlags(f) {
 		return updateInvalid
 	}
-	src, dst := &s.peer[0], &s.peer[1]
+	src := &s.peer[0]
+	dst := &s.peer[1]
 	if reply {
 		src, dst = dst, src
 	}
@@ -154,14 +155,16 @@ func (s *connState) updateTCP(f uint8, reply bool) updateResult {
 		}
 	}
 	if f&packet.RST != 0 {
-		*src, *dst = tcpTimeWait, tcpTimeWait
+		*src = tcpTimeWait
+		*dst = tcpTimeWait
 	}
 	return updateValid
 }
 
 // timeout returns how long the connection lives without a packet, in nanoseconds.
 func (s *connState) timeout(proto uint8) int64 {
-	a, b := s.peer[0], s.peer[1]
+	a := s.peer[0]
+	b := s.peer[1]
 	seconds := 0
 	switch proto {
 	case packet.ProtoTCP:

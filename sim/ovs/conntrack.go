@@ -159,7 +159,9 @@ type ctMeta struct {
 
 func (r *run) clearCT() {
 	r.ct = ctMeta{}
-	r.k[wCT], r.k[wCTLabel], r.k[wCTLabel+1] = 0, 0, 0
+	r.k[wCT] = 0
+	r.k[wCTLabel] = 0
+	r.k[wCTLabel+1] = 0
 	r.k.setNum(openflow.CTZone, 0)
 	for w := wCTIPv4; w < keyWords; w++ {
 		r.k[w] = 0
@@ -186,7 +188,9 @@ func (r *run) track(a openflow.CT, rl *rule, t uint8) {
 	r.passed()
 	sub := *r
 	sub.recircs++
-	sub.depth, sub.resubmits, sub.groupDepth = 0, 0, 0
+	sub.depth = 0
+	sub.resubmits = 0
+	sub.groupDepth = 0
 	// It is tracked even if it may not recirculate after that.
 	if sub.process(a, zone, rl, t) && r.again(t, rl) && sub.cached() {
 		sub.lookup(table)
@@ -295,7 +299,8 @@ func (r *run) find(meta *ctMeta, a openflow.CT, zone uint16) {
 	create := false
 	switch {
 	case found:
-		meta.conn, meta.reply = ref.c, ref.reply
+		meta.conn = ref.c
+		meta.reply = ref.reply
 		create = r.update(meta, related, now)
 		if a.NAT != nil && !create && meta.state&openflow.CTInv == 0 {
 			r.translate(meta, related)
@@ -305,7 +310,8 @@ func (r *run) find(meta *ctMeta, a openflow.CT, zone uint16) {
 	case r.ct.conn != nil && !r.ct.conn.gone && a.NAT == nil && r.ct.zone == zone &&
 		r.ct.state&(openflow.CTSNAT|openflow.CTDNAT) != 0:
 		// An earlier ct in this zone has translated the packet: no connection has the tuple that it has now.
-		meta.conn, meta.reply = r.ct.conn, r.ct.reply
+		meta.conn = r.ct.conn
+		meta.reply = r.ct.reply
 		create = r.update(meta, false, now)
 	default:
 		if _, taken := s.ct.byTuple[tp]; taken { // by a connection that was not looked for: OVS makes no second one
@@ -315,7 +321,8 @@ func (r *run) find(meta *ctMeta, a openflow.CT, zone uint16) {
 		create = true
 	}
 	if create {
-		meta.conn, meta.reply = nil, false
+		meta.conn = nil
+		meta.reply = false
 		r.unfound(meta, a, tp, now)
 	}
 	if meta.conn != nil {
@@ -351,7 +358,8 @@ func (r *run) update(meta *ctMeta, related bool, now int64) (create bool) {
 		}
 	}
 	was := c.expires
-	if c.expires = now + c.state.timeout(c.orig.proto); c.expires < was {
+	c.expires = now + c.state.timeout(c.orig.proto)
+	if c.expires < was {
 		r.s.watchConn(c) // the timer that it has would be too late
 	}
 	return false
@@ -430,10 +438,13 @@ func (r *run) execCT(list []openflow.Action) (mark, label openflow.FieldMatch) {
 
 // exposeCT writes the ct fields into the key, where flows can match them.
 func (r *run) exposeCT(setMark, setLabel openflow.FieldMatch) {
-	k, m := &r.k, &r.ct
-	mark, label := uint32(0), openflow.Value{}
+	k := &r.k
+	m := &r.ct
+	mark := uint32(0)
+	label := openflow.Value{}
 	if m.conn != nil {
-		mark, label = m.conn.mark, m.conn.label
+		mark = m.conn.mark
+		label = m.conn.label
 	}
 	k[wCT] = uint64(m.state)<<32 | uint64(mark)
 	k.setVal(openflow.CTLabel, label)
@@ -450,9 +461,11 @@ func (r *run) exposeCT(setMark, setLabel openflow.FieldMatch) {
 		k.setVal(openflow.CTIPv6Src, openflow.AddrValue(m.orig.src.Addr()))
 		k.setVal(openflow.CTIPv6Dst, openflow.AddrValue(m.orig.dst.Addr()))
 	}
-	src, dst := m.orig.src.Port(), m.orig.dst.Port()
+	src := m.orig.src.Port()
+	dst := m.orig.dst.Port()
 	if m.orig.icmp != 0 || m.orig.proto == packet.ProtoICMP || m.orig.proto == packet.ProtoICMPv6 {
-		src, dst = m.orig.icmp>>8, m.orig.icmp&0xff
+		src = m.orig.icmp >> 8
+		dst = m.orig.icmp & 0xff
 	}
 	k[wCTL4] = uint64(src)<<48 | uint64(dst)<<32 | uint64(m.orig.proto)
 }
@@ -493,10 +506,12 @@ func (s *Switch) tupleOf(p *packet.Packet, zone uint16) (t tuple, ok bool) {
 	var src, dst uint16
 	switch p.Proto {
 	case packet.ProtoTCP, packet.ProtoUDP:
-		src, dst = p.SrcPort, p.DstPort
+		src = p.SrcPort
+		dst = p.DstPort
 	case packet.ProtoSCTP:
 		if !s.cfg.SCTPByAddress {
-			src, dst = p.SrcPort, p.DstPort
+			src = p.SrcPort
+			dst = p.DstPort
 		}
 	case packet.ProtoICMP:
 		switch p.ICMPType {
@@ -505,14 +520,16 @@ func (s *Switch) tupleOf(p *packet.Packet, zone uint16) (t tuple, ok bool) {
 		default:
 			return t, false
 		}
-		src, t.icmp = p.ICMPID, uint16(p.ICMPType)<<8
+		src = p.ICMPID
+		t.icmp = uint16(p.ICMPType) << 8
 	case packet.ProtoICMPv6:
 		switch p.ICMPType {
 		case packet.ICMPv6EchoRequest, packet.ICMPv6EchoReply:
 		default:
 			return t, false
 		}
-		src, t.icmp = p.ICMPID, uint16(p.ICMPType)<<8
+		src = p.ICMPID
+		t.icmp = uint16(p.ICMPType) << 8
 	}
 	t.src, t.dst = netip.AddrPortFrom(p.Src.Unmap(), src), netip.AddrPortFrom(p.Dst.Unmap(), dst)
 	return t, true

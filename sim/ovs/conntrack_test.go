@@ -76,7 +76,8 @@ func icmp(src, dst string, typ, code uint8, inner *packet.Packet) *packet.Packet
 
 func TestOtherStates(t *testing.T) {
 	b := tracker(t)
-	c, s := "10.0.0.1:1000", "10.0.0.2:80"
+	c := "10.0.0.1:1000"
+	s := "10.0.0.2:80"
 	for _, x := range []struct {
 		p    *packet.Packet
 		want string
@@ -110,7 +111,8 @@ func TestOtherStates(t *testing.T) {
 
 func TestConntrackTimeouts(t *testing.T) {
 	b := tracker(t)
-	c, s := "10.0.0.1:1000", "10.0.0.2:80"
+	c := "10.0.0.1:1000"
+	s := "10.0.0.2:80"
 	for _, x := range []struct {
 		after time.Duration
 		p     *packet.Packet

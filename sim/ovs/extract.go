@@ -40,16 +40,20 @@ func (k *key) extract(p *packet.Packet) {
 	var src, dst uint16
 	switch p.Proto {
 	case packet.ProtoTCP:
-		src, dst = p.SrcPort, p.DstPort
+		src = p.SrcPort
+		dst = p.DstPort
 		k[wIP] |= uint64(p.TCPFlags)
 	case packet.ProtoUDP, packet.ProtoSCTP:
-		src, dst = p.SrcPort, p.DstPort
+		src = p.SrcPort
+		dst = p.DstPort
 	case packet.ProtoICMP, packet.ProtoICMPv6:
-		src, dst = uint16(p.ICMPType), uint16(p.ICMPCode)
+		src = uint16(p.ICMPType)
+		dst = uint16(p.ICMPCode)
 	}
 	if frag&openflow.FragLater != 0 {
 		k[wIP] &^= 0xffff
-		src, dst = 0, 0
+		src = 0
+		dst = 0
 	}
 	k[wL4] = k[wL4]&0xffff0000 | uint64(src)<<48 | uint64(dst)<<32
 	if p.EthType == packet.EthIPv6 && p.Proto == packet.ProtoICMPv6 &&
@@ -64,9 +68,11 @@ func (k *key) deposit(p *packet.Packet) {
 	p.EthDst = toMAC(k[wEthDst] >> 16)
 	p.EthSrc = toMAC(k[wEthSrc] >> 16)
 	p.EthType = k.ethType()
-	p.VLAN, p.VLANPriority = 0, 0
+	p.VLAN = 0
+	p.VLANPriority = 0
 	if tci := uint16(k[wEthSrc]); tci&0x1000 != 0 {
-		p.VLAN, p.VLANPriority = tci&0x1fff, uint8(tci>>13)
+		p.VLAN = tci & 0x1fff
+		p.VLANPriority = uint8(tci >> 13)
 	}
 	switch p.EthType {
 	case packet.EthARP:
@@ -81,13 +87,17 @@ func (k *key) deposit(p *packet.Packet) {
 	default:
 		return
 	}
-	p.TOS, p.TTL = uint8(k[wIP]>>32), uint8(k[wIP]>>24)
-	src, dst := uint16(k[wL4]>>48), uint16(k[wL4]>>32)
+	p.TOS = uint8(k[wIP] >> 32)
+	p.TTL = uint8(k[wIP] >> 24)
+	src := uint16(k[wL4] >> 48)
+	dst := uint16(k[wL4] >> 32)
 	switch p.Proto {
 	case packet.ProtoICMP, packet.ProtoICMPv6:
-		p.ICMPType, p.ICMPCode = uint8(src), uint8(dst)
+		p.ICMPType = uint8(src)
+		p.ICMPCode = uint8(dst)
 	case packet.ProtoTCP, packet.ProtoUDP, packet.ProtoSCTP:
-		p.SrcPort, p.DstPort = src, dst
+		p.SrcPort = src
+		p.DstPort = dst
 	}
 	if p.EthType == packet.EthIPv6 && p.Proto == packet.ProtoICMPv6 &&
 		(p.ICMPType == packet.ICMPv6NeighSolicit || p.ICMPType == packet.ICMPv6NeighAdvert) {

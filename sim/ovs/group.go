@@ -42,7 +42,8 @@ func (r *run) group(id uint32, rl *rule, table uint8) {
 		r.drop(s.tableName(table), cookieOf(rl), "group %d does not exist", id)
 		return
 	}
-	if r.groupDepth++; r.groupDepth > maxDepth {
+	r.groupDepth++
+	if r.groupDepth > maxDepth {
 		r.abort(table, rl, "groups are nested too deep")
 		return
 	}
@@ -104,15 +105,18 @@ const maxSlots = 256
 // because it says so, or would need more than maxSlots.
 func (g *group) hashSlots() []uint32 {
 	buckets := g.g.Buckets()
-	total, least := 0, 1<<16
+	total := 0
+	least := 1 << 16
 	for _, i := range g.live {
-		total, least = total+int(buckets[i].Weight), min(least, int(buckets[i].Weight))
+		total = total + int(buckets[i].Weight)
+		least = min(least, int(buckets[i].Weight))
 	}
 	n := max(16, 1<<bits.Len(uint((total-1)/least)))
 	if g.g.SelectionMethod() == "hash" || n > maxSlots {
 		return []uint32{}
 	}
-	slots, hits := make([]uint32, n), make([]int, len(buckets))
+	slots := make([]uint32, n)
+	hits := make([]int, len(buckets))
 	for at := range slots {
 		best := g.live[0]
 		for _, i := range g.live {
@@ -141,11 +145,13 @@ func (g *group) pick(hash uint32) int {
 	if len(g.slots) > 0 {
 		return int(g.slots[int(hash)&(len(g.slots)-1)])
 	}
-	best, bestScore := g.live[0], uint64(0)
+	best := g.live[0]
+	bestScore := uint64(0)
 	for _, i := range g.live {
 		score := uint64(finish(mix(uint64(hash), uint64(buckets[i].ID)))&0xffff) * uint64(buckets[i].Weight)
 		if score > bestScore {
-			best, bestScore = i, score
+			best = i
+			bestScore = score
 		}
 	}
 	return int(best)
@@ -163,9 +169,13 @@ func (r *run) bucket(g *group, i int, rl *rule, table uint8, of string) {
 			fmt.Sprintf("bucket %d%s: %s", b.ID, of, openflow.ActionsText(b.Actions)),
 			cookieOf(rl), false)
 	}
-	k, inner, ct := r.k, r.inner, r.ct
+	k := r.k
+	inner := r.inner
+	ct := r.ct
 	r.actions(actionSet(b.Actions), rl, table)
-	r.k, r.inner, r.ct = k, inner, ct
+	r.k = k
+	r.inner = inner
+	r.ct = ct
 }
 
 // hashFlow returns a hash over addresses, protocol and ports, as the datapath of OVS computes it. OVS includes UDP
@@ -182,7 +192,7 @@ func (r *run) hashFlow(udp bool) uint32 {
 		h = mix(h, k[wIPv4])
 	}
 	switch p := k.proto(); {
-	case p == packet.ProtoTCP || p == packet.ProtoSCTP || p == packet.ProtoUDP && udp:
+	case p == packet.ProtoTCP || p == packet.ProtoSCTP || (p == packet.ProtoUDP && udp):
 		h = mix(h, k[wL4]>>32)
 	}
 	return finish(h)
@@ -210,7 +220,8 @@ func finish(h uint64) uint32 {
 
 // has reports whether the packet has the header that a field belongs to.
 func (k *key) has(f openflow.Field) bool {
-	ip, p := k.isIP(), k.proto()
+	ip := k.isIP()
+	p := k.proto()
 	switch f {
 	case openflow.IPSrc, openflow.IPDst:
 		return k.ethType() == packet.EthIPv4

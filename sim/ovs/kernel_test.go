@@ -10,7 +10,8 @@ import (
 
 // inKernel gives a switch without flows the kernel's datapath.
 func inKernel(b *bench) *bench {
-	b.s.cfg.Datapath, b.s.cache = "system", &cache{used: map[cacheKey]int64{}}
+	b.s.cfg.Datapath = "system"
+	b.s.cache = &cache{used: map[cacheKey]int64{}}
 	return b
 }
 
@@ -44,10 +45,12 @@ func TestTCPStatesInKernel(t *testing.T) {
 func TestKernelForwardsWhatItHasCached(t *testing.T) {
 	b := inKernel(newBench(t, "p1", "p2"))
 	b.must("table=0,priority=1,cookie=1,in_port=1,actions=output:2")
-	idle, busy := tcp("10.0.0.1:1000", "10.0.0.2:80", packet.ACK), tcp("10.0.0.1:1001", "10.0.0.2:80", packet.ACK)
+	idle := tcp("10.0.0.1:1000", "10.0.0.2:80", packet.ACK)
+	busy := tcp("10.0.0.1:1001", "10.0.0.2:80", packet.ACK)
 	passes := func(when string, p *packet.Packet, want int) {
 		t.Helper()
-		if b.send(1, p); len(b.out) != want {
+		b.send(1, p)
+		if len(b.out) != want {
 			t.Errorf("%s: %d of %s left, want %d\n%s", when, len(b.out), p, want, b.path())
 		}
 	}
@@ -75,7 +78,8 @@ func TestKernelShowsTheHostsState(t *testing.T) {
 	b.must("table=0,priority=1,cookie=1,ct_state=+trk,ct_mark=7,actions=output:2")
 	p := tcp("10.0.0.1:1000", "10.0.0.2:80", packet.ACK)
 	p.CTState, p.CTMark = 0x22, 7 // +est+trk
-	if b.send(1, p); len(b.out) != 1 {
+	b.send(1, p)
+	if len(b.out) != 1 {
 		t.Errorf("it is not forwarded:\n%s", b.path())
 	}
 }

@@ -29,7 +29,7 @@ func (r *run) findInKernel(meta *ctMeta, a openflow.CT, zone uint16) bool {
 		*meta = r.ct // the packet carries its entry
 	} else {
 		*meta = ctMeta{zone: zone, orig: tp, state: openflow.CTInv}
-		if !ok || related && !netfilter.Reports(r.packetForCT()) {
+		if !ok || (related && !netfilter.Reports(r.packetForCT())) {
 			return true
 		}
 		if r.lookInKernel(meta, a, related) {
@@ -65,21 +65,27 @@ func (r *run) lookInKernel(meta *ctMeta, a openflow.CT, related bool) (unknown b
 		case netfilter.Refuses:
 			s.ct.remove(c)
 		}
-		if meta.state = openflow.CTNew; ref.reply || c.linux.Replied {
+		meta.state = openflow.CTNew
+		if ref.reply || c.linux.Replied {
 			meta.state = openflow.CTEst
 		}
 	}
-	if meta.conn, meta.reply, meta.orig = c, ref.reply, c.orig; ref.reply {
+	meta.conn = c
+	meta.reply = ref.reply
+	meta.orig = c.orig
+	if ref.reply {
 		meta.state |= openflow.CTRpl
 	}
 	return false
 }
 
 func (s *Switch) updateInKernel(c *conn, r *run, reply bool) netfilter.Verdict {
-	now, was := s.now(), c.expires
+	now := s.now()
+	was := c.expires
 	verdict, lives := c.linux.Update(r.pkt, reply, time.Duration(now-c.created))
 	if lives != "" {
-		if c.expires = now + int64(netfilter.Defaults[lives])*second; c.expires < was {
+		c.expires = now + int64(netfilter.Defaults[lives])*second
+		if c.expires < was {
 			s.watchConn(c) // the timer that it has would be too late
 		}
 	}
@@ -95,7 +101,8 @@ func (r *run) openInKernel(meta *ctMeta, a openflow.CT) bool {
 	if s.tableFull() { // Linux allocates the entry even without commit
 		return false
 	}
-	if meta.state = openflow.CTNew; !a.Commit {
+	meta.state = openflow.CTNew
+	if !a.Commit {
 		return true
 	}
 	c := &conn{orig: meta.orig, reply: meta.orig.reversed(), created: s.now()}
@@ -107,7 +114,8 @@ func (r *run) openInKernel(meta *ctMeta, a openflow.CT) bool {
 		return false
 	}
 	if c.reply == c.orig.reversed() { // Linux remembers a NAT only if it changes something
-		c.snat, c.dnat = false, false
+		c.snat = false
+		c.dnat = false
 	}
 	s.updateInKernel(c, r, false)
 	s.commit(c)
@@ -123,7 +131,7 @@ func (m *ctMeta) translatedBy(a openflow.CT) bool {
 		return true
 	}
 	both := c.dnat && c.orig.src != c.reply.dst // the source port had to change, too
-	return a.NAT.Kind == openflow.NATDst && c.dnat || a.NAT.Kind == openflow.NATSrc && (c.snat || both)
+	return (a.NAT.Kind == openflow.NATDst && c.dnat) || (a.NAT.Kind == openflow.NATSrc && (c.snat || both))
 }
 
 // kernelStateNames are the states of TCP that dump-conntrack calls otherwise than Linux does.

@@ -11,10 +11,12 @@ import (
 // is kept if no other connection needs it; else the next free one is taken. It returns false if none is free.
 func (s *Switch) allocate(c *conn, n *openflow.NAT) bool {
 	hasPorts := c.orig.proto == packet.ProtoTCP || c.orig.proto == packet.ProtoUDP ||
-		c.orig.proto == packet.ProtoSCTP &&
-			!s.cfg.SCTPByAddress
-	c.snat, c.dnat = n.Kind == openflow.NATSrc, n.Kind == openflow.NATDst
-	first, last := n.Addr, n.Addr
+		(c.orig.proto == packet.ProtoSCTP &&
+			!s.cfg.SCTPByAddress)
+	c.snat = n.Kind == openflow.NATSrc
+	c.dnat = n.Kind == openflow.NATDst
+	first := n.Addr
+	last := n.Addr
 	if n.Max.IsValid() {
 		last = n.Max
 	}
@@ -40,7 +42,8 @@ func (s *Switch) allocate(c *conn, n *openflow.NAT) bool {
 		case n.Port != 0:
 			hi := max(n.Port, n.MaxPort)
 			for p := int(n.Port); p <= int(hi); p++ {
-				if *end = netip.AddrPortFrom(addr, uint16(p)); s.free(t) {
+				*end = netip.AddrPortFrom(addr, uint16(p))
+				if s.free(t) {
 					c.reply = t
 					return true
 				}
@@ -78,12 +81,15 @@ func (s *Switch) free(t tuple) bool {
 // anotherPort looks for a free port, from the present one upwards, and within its range: 1 to 511, 600 to 1023, or 1024
 // to 65535.
 func (s *Switch) anotherPort(t *tuple, end *netip.AddrPort) bool {
-	lo, hi := 1024, 65535
+	lo := 1024
+	hi := 65535
 	switch p := end.Port(); {
 	case p < 512:
-		lo, hi = 1, 511
+		lo = 1
+		hi = 511
 	case p < 1024:
-		lo, hi = 600, 1023
+		lo = 600
+		hi = 1023
 	}
 	start := int(end.Port())
 	for i := 1; i <= hi-lo; i++ {
@@ -91,7 +97,8 @@ func (s *Switch) anotherPort(t *tuple, end *netip.AddrPort) bool {
 		if p > hi {
 			p -= hi - lo + 1
 		}
-		if *end = netip.AddrPortFrom(end.Addr(), uint16(p)); s.free(*t) {
+		*end = netip.AddrPortFrom(end.Addr(), uint16(p))
+		if s.free(*t) {
 			return true
 		}
 	}
@@ -102,15 +109,19 @@ func (s *Switch) anotherPort(t *tuple, end *netip.AddrPort) bool {
 // too.
 func (r *run) translate(meta *ctMeta, related bool) {
 	c := meta.conn
-	if c == nil || !c.snat && !c.dnat {
+	if c == nil || (!c.snat && !c.dnat) {
 		return
 	}
 	if r.ct.zone == meta.zone && meta.state&(openflow.CTSNAT|openflow.CTDNAT) != 0 {
 		return // already translated in this zone
 	}
-	to, changeSrc, changeDst := c.reply.reversed(), c.snat, c.dnat
+	to := c.reply.reversed()
+	changeSrc := c.snat
+	changeDst := c.dnat
 	if meta.reply {
-		to, changeSrc, changeDst = c.orig.reversed(), c.dnat, c.snat
+		to = c.orig.reversed()
+		changeSrc = c.dnat
+		changeDst = c.snat
 	}
 	if changeSrc {
 		meta.state |= openflow.CTSNAT
@@ -119,7 +130,8 @@ func (r *run) translate(meta *ctMeta, related bool) {
 		meta.state |= openflow.CTDNAT
 	}
 	if c.dnat && c.orig.src.Port() != c.reply.dst.Port() { // DNAT has changed the source port as well
-		changeSrc, changeDst = true, true
+		changeSrc = true
+		changeDst = true
 	}
 	src, dst := r.k.addrs()
 	if changeSrc {
@@ -130,8 +142,8 @@ func (r *run) translate(meta *ctMeta, related bool) {
 	}
 	r.k.setAddrs(src, dst)
 	if !related {
-		if c.orig.proto == packet.ProtoTCP || c.orig.proto == packet.ProtoUDP || c.orig.proto == packet.ProtoSCTP &&
-			!r.s.cfg.SCTPByAddress {
+		if c.orig.proto == packet.ProtoTCP || c.orig.proto == packet.ProtoUDP || (c.orig.proto == packet.ProtoSCTP &&
+			!r.s.cfg.SCTPByAddress) {
 			r.k[wL4] = r.k[wL4]&0xffffffff | uint64(to.src.Port())<<48 | uint64(to.dst.Port())<<32
 		}
 		return

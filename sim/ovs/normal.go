@@ -32,7 +32,8 @@ func (r *run) normal(rl *rule, t uint8) {
 		vlan = st.tag()
 	}
 	now := s.now()
-	src, dst := toMAC(r.k[wEthSrc]>>16), toMAC(r.k[wEthDst]>>16)
+	src := toMAC(r.k[wEthSrc] >> 16)
+	dst := toMAC(r.k[wEthDst] >> 16)
 	if !src.IsMulticast() {
 		s.sawMAC(macKey{src, vlan}, macEntry{in, now})
 	}
@@ -45,8 +46,8 @@ func (r *run) normal(rl *rule, t uint8) {
 		return
 	}
 	for _, st := range s.Ports() {
-		if st.OFPort == 0 || !st.Up || st.OFPort == in || st.tag() != 0 && st.tag() != vlan || st.IsTunnel() &&
-			!r.hasTunnelDst(st) {
+		if st.OFPort == 0 || !st.Up || st.OFPort == in || (st.tag() != 0 && st.tag() != vlan) || (st.IsTunnel() &&
+			!r.hasTunnelDst(st)) {
 			continue
 		}
 		r.emitVLAN(st.OFPort, vlan, rl, t)

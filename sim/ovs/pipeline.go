@@ -61,7 +61,8 @@ func (s *Switch) ReceiveTunnel(port uint32, p *packet.Packet, tunSrc, tunDst net
 		return
 	}
 	r.recircs = 1 // it went through the datapath before, as a tunnel packet
-	r.k[wTunID], r.cameTo = tunID, tunDst
+	r.k[wTunID] = tunID
+	r.cameTo = tunDst
 	if tunSrc.Is6() || tunDst.Is6() {
 		r.k.setVal(openflow.TunIPv6Src, openflow.AddrValue(tunSrc))
 		r.k.setVal(openflow.TunIPv6Dst, openflow.AddrValue(tunDst))
@@ -93,7 +94,8 @@ func (s *Switch) PacketOut(inPort uint32, p *packet.Packet, actions ...openflow.
 }
 
 func (s *Switch) begin(inPort uint32, p *packet.Packet) (*run, bool) {
-	if s = s.forwarder(); s.stopped {
+	s = s.forwarder()
+	if s.stopped {
 		s.counters.Stopped++
 		if s.cfg.Lost != nil {
 			s.cfg.Lost(p, packet.SwitchDown{})
@@ -288,7 +290,8 @@ func (r *run) resubmit(a openflow.ResubmitAction, rl *rule, t uint8) {
 	if to > openflow.MaxTable {
 		return
 	}
-	if r.resubmits++; r.resubmits > maxResubmits {
+	r.resubmits++
+	if r.resubmits > maxResubmits {
 		r.abort(t, rl, "over %d resubmits", maxResubmits)
 		return
 	}
@@ -375,7 +378,8 @@ func (r *run) meter(id uint32, rl *rule, t uint8) {
 // pass reports whether a meter lets the packet pass. Each of its fragments counts. If one of them is dropped, so is the
 // whole packet.
 func (r *run) pass(m *meter) bool {
-	n, size := 1, frameSize(r.pkt)
+	n := 1
+	size := frameSize(r.pkt)
 	if r.k.fragment() && r.pkt.Fragmented() {
 		n = (r.pkt.Size + r.pkt.MaxFragment - 1) / r.pkt.MaxFragment
 	}
@@ -406,7 +410,9 @@ func (r *run) packet() *packet.Packet {
 	if p.Inner != nil {
 		p.Inner = p.Inner.Clone()
 	}
-	p.Mark, p.CTState, p.CTMark = 0, 0, 0
+	p.Mark = 0
+	p.CTState = 0
+	p.CTMark = 0
 	if r.s.kernel() {
 		p.Mark = uint32(r.k.num(openflow.PktMark))
 	}
@@ -444,7 +450,8 @@ func (r *run) controller(a openflow.Controller, rl *rule, t uint8) {
 	}
 	in.TunSrc = optionAddr("", uint32(r.k[wTunIPv4]>>32), r.k.val(openflow.TunIPv6Src))
 	in.TunDst = optionAddr("", uint32(r.k[wTunIPv4]), r.k.val(openflow.TunIPv6Dst))
-	src, dst := r.k.val(openflow.CTNwSrc).Addr4(), r.k.val(openflow.CTNwDst).Addr4()
+	src := r.k.val(openflow.CTNwSrc).Addr4()
+	dst := r.k.val(openflow.CTNwDst).Addr4()
 	if in.Packet.EthType == packet.EthIPv6 {
 		src, dst = r.k.val(openflow.CTIPv6Src).Addr6(), r.k.val(openflow.CTIPv6Dst).Addr6()
 	}

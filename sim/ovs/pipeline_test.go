@@ -205,8 +205,10 @@ func TestTunnels(t *testing.T) {
 		t.Errorf("%d frames without tun_dst counted", n)
 	}
 	b.expect(1, udp("10.1.0.1:1", "10.4.0.1:2"), "tun0 to fd00::7 from invalid IP id 0: udp 10.1.0.1:1 -> 10.4.0.1:2")
-	b.out, b.tun = nil, nil
-	src, dst := netip.MustParseAddr("192.0.2.7"), netip.MustParseAddr("192.0.2.1")
+	b.out = nil
+	b.tun = nil
+	src := netip.MustParseAddr("192.0.2.7")
+	dst := netip.MustParseAddr("192.0.2.1")
 	b.s.ReceiveTunnel(2, udp("10.2.0.1:2", "10.1.0.1:1"), src, dst, 5)
 	b.s.ReceiveTunnel(2, udp("10.2.0.1:2", "10.1.0.1:1"), src, dst, 6)
 	if len(b.out) != 1 || b.out[0] != "1 udp 10.2.0.1:2 -> 10.1.0.1:1" {
@@ -229,7 +231,8 @@ func TestOutputToOwnAddressClearsTunnelSource(t *testing.T) {
 	b.must(`
 		table=0,priority=1,cookie=1,ip,actions=IN_PORT,goto_table:1
 		table=1,priority=1,cookie=1,ip,tun_src=0.0.0.0,actions=output:1`)
-	src, dst := netip.MustParseAddr("192.0.2.7"), netip.MustParseAddr("192.0.2.1")
+	src := netip.MustParseAddr("192.0.2.7")
+	dst := netip.MustParseAddr("192.0.2.1")
 	b.s.ReceiveTunnel(2, udp("10.2.0.1:2", "10.1.0.1:1"), src, dst, 5)
 	if len(b.out) != 1 {
 		t.Errorf("left: %v", b.out)
@@ -436,7 +439,8 @@ func TestTrace(t *testing.T) {
 		}
 	}
 	b.send(2, udp("10.10.1.1:1000", "10.96.0.99:80"))
-	if b.s.ApplyBundle(ops(t, "+ table=0,priority=100,cookie=0x55,udp,actions=drop")); len(b.send(2,
+	b.s.ApplyBundle(ops(t, "+ table=0,priority=100,cookie=0x55,udp,actions=drop"))
+	if len(b.send(2,
 		udp("10.10.1.1:1000", "10.96.0.99:80"))) != 0 {
 		t.Error("the packet was not dropped")
 	}

@@ -71,8 +71,8 @@ func (s *Switch) applyPort(op datapath.Op) error {
 	if !ok {
 		return fmt.Errorf("not a port but %T", op.New)
 	}
-	if st != nil && (st.Type != p.Type() || st.OFPort != 0 && p.OFPortRequest() != 0 &&
-		uint32(p.OFPortRequest()) != st.OFPort) {
+	if st != nil && (st.Type != p.Type() || (st.OFPort != 0 && p.OFPortRequest() != 0 &&
+		uint32(p.OFPortRequest()) != st.OFPort)) {
 		s.unnumber(st) // OVS makes the interface anew
 	}
 	if st == nil {

@@ -149,9 +149,12 @@ func (s *Switch) forget() {
 	for i := range s.tables {
 		s.tables[i] = table{}
 	}
-	s.groups, s.meters = map[uint32]*group{}, map[uint32]*meter{}
-	s.groupUsers, s.meterUsers = map[uint32][]*rule{}, map[uint32]map[*rule]struct{}{}
-	s.learning, s.learned = map[learnKey]int{}, map[learnKey]map[*rule]struct{}{}
+	s.groups = map[uint32]*group{}
+	s.meters = map[uint32]*meter{}
+	s.groupUsers = map[uint32][]*rule{}
+	s.meterUsers = map[uint32]map[*rule]struct{}{}
+	s.learning = map[learnKey]int{}
+	s.learned = map[learnKey]map[*rule]struct{}{}
 	s.ct = newConntrack()
 	s.macs = map[macKey]macEntry{}
 	s.timers = timers{}
@@ -188,7 +191,10 @@ func (s *Switch) Stopped() bool { return s.stopped }
 func (s *Switch) Counters() Counters { return s.counters }
 
 // SetTracer has t told of every step of every packet; nil ends that. node is the name of the node in the trace.
-func (s *Switch) SetTracer(t packet.Tracer, node string) { s.tracer, s.node = t, node }
+func (s *Switch) SetTracer(t packet.Tracer, node string) {
+	s.tracer = t
+	s.node = node
+}
 
 func (s *Switch) step(where, text string, cookie uint64, drop bool) {
 	if s.silent {

@@ -130,7 +130,11 @@ func (b *bench) must(text string) {
 // send has a packet come in, and returns what left.
 func (b *bench) send(port uint32, p *packet.Packet) []string {
 	b.t.Helper()
-	b.out, b.tun, b.ins, b.last, b.trace = nil, nil, nil, nil, nil
+	b.out = nil
+	b.tun = nil
+	b.ins = nil
+	b.last = nil
+	b.trace = nil
 	b.s.SetTracer(b, "n1")
 	b.s.Receive(port, p)
 	return append(b.out, b.tun...)
@@ -159,7 +163,8 @@ func (b *bench) advance(d time.Duration) {
 }
 
 func pkt(proto uint8, src, dst string) *packet.Packet {
-	s, d := netip.MustParseAddrPort(src), netip.MustParseAddrPort(dst)
+	s := netip.MustParseAddrPort(src)
+	d := netip.MustParseAddrPort(dst)
 	p := &packet.Packet{
 		EthSrc: packet.MAC{0x0a, 0, 0, 0, 0, 1}, EthDst: packet.MAC{0x0a, 0, 0, 0, 0, 2},
 		Proto: proto, TTL: 64, SrcPort: s.Port(), DstPort: d.Port(), Size: 100,

@@ -121,7 +121,8 @@ func (t *table) insert(r *rule, mask []maskWord) {
 	if s == nil {
 		s = &subtable{mask: slices.Clone(mask), id: string(id), rules: map[uint64]*rule{}, prios: map[uint16]int{}}
 		if t.byMask == nil {
-			t.byMask, t.matched = map[string]*subtable{}, map[uint32]uint64{}
+			t.byMask = map[string]*subtable{}
+			t.matched = map[uint32]uint64{}
 		}
 		t.byMask[s.id] = s
 		t.subs = append(t.subs, s)
@@ -164,13 +165,15 @@ func (t *table) remove(r *rule) {
 		}
 		at.next = r.next
 	}
-	r.next, r.sub = nil, nil
+	r.next = nil
+	r.sub = nil
 	t.n--
 	if r.clause {
 		t.clauses--
 	}
 	p := r.flow.Priority()
-	if s.prios[p]--; s.prios[p] > 0 {
+	s.prios[p]--
+	if s.prios[p] > 0 {
 		return
 	}
 	delete(s.prios, p)

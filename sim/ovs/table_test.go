@@ -91,7 +91,8 @@ func TestLookupEqualsLinearScan(t *testing.T) {
 			for range 50 {
 				r := b.s.newRun(uint32(1+rng.IntN(3)), randomPacket(rng))
 				r.k.setNum(openflow.Reg(rng.IntN(16)), rng.Uint64()&0xff)
-				got, want := b.s.tables[0].lookup(&r.k), lookupLinear(rules, &r.k)
+				got := b.s.tables[0].lookup(&r.k)
+				want := lookupLinear(rules, &r.k)
 				switch {
 				case got == want:
 				case got == nil || want == nil:

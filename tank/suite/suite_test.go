@@ -38,7 +38,8 @@ var _ = suite.Describe("Start", func() {
 })
 
 var _ = It("A Replay makes each change once per round, and checks after several", func() {
-	replay, checks := suite.NewReplay(suite.Start()), 0
+	replay := suite.NewReplay(suite.Start())
+	checks := 0
 	var made []int
 	var changes []func()
 	for i := range 12 {
@@ -71,7 +72,8 @@ var _ = os.Getenv(failing) != "" && Describe("Failing", func() {
 })
 
 func TestFailures(t *testing.T) {
-	g, dir := NewWithT(t), t.TempDir()
+	g := NewWithT(t)
+	dir := t.TempDir()
 	const wrong = "# seed=7\nnodes n1 n2\nsettle\nprobe node/n1 -> node/n2 expect drop\n"
 	g.Expect(os.WriteFile(filepath.Join(dir, "wrong.scenario"), []byte(wrong), 0o600)).To(Succeed())
 	for focus, want := range map[string]string{

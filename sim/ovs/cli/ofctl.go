@@ -59,7 +59,8 @@ func ofctlOptions(words []string) (args []string, strict bool, err error) {
 		if !isVersion {
 			version, isVersion = strings.CutPrefix(w, "--protocols=")
 		} else if version == "" && len(words) > 0 {
-			version, words = words[0], words[1:]
+			version = words[0]
+			words = words[1:]
 		}
 		switch {
 		case isVersion:
@@ -237,7 +238,7 @@ func parseSelection(text string, strict bool) (*selection, error) {
 // has reports whether a flow is selected. With --strict only the flow with exactly this priority and match is, else
 // every flow whose match is at least as specific.
 func (s *selection) has(f *openflow.Flow) bool {
-	if s.table >= 0 && int(f.Table()) != s.table || f.Cookie()&s.cookieMask != s.cookie {
+	if (s.table >= 0 && int(f.Table()) != s.table) || f.Cookie()&s.cookieMask != s.cookie {
 		return false
 	}
 	if s.strict {

@@ -17,7 +17,8 @@ func (b Bridge) vsctl(words []string) (string, error) {
 	for len(words) > 0 {
 		command := words
 		if i := slices.Index(words, "--"); i >= 0 {
-			command, words = words[:i], words[i+1:]
+			command = words[:i]
+			words = words[i+1:]
 		} else {
 			words = nil
 		}
@@ -109,7 +110,8 @@ func (t *transaction) do(words []string) error {
 		return fmt.Errorf("no command after %s", option)
 	}
 	t.any = true
-	name, args := words[0], words[1:]
+	name := words[0]
+	args := words[1:]
 	allowed := map[string]string{"add-port": "--may-exist", "del-port": "--if-exists", "set": "--if-exists"}[name]
 	if option != "" && option != allowed {
 		return fmt.Errorf("'%s' command has no '%s' option", name, option)
@@ -202,7 +204,8 @@ func (t *transaction) setColumns(args []string, ifExists bool) error {
 	if len(args) < 3 {
 		return fmt.Errorf("set: want TABLE RECORD COLUMN=VALUE…")
 	}
-	table, name := strings.ToLower(args[0]), args[1]
+	table := strings.ToLower(args[0])
+	name := args[1]
 	if table != "port" && table != "interface" {
 		return fmt.Errorf("set %s is not modelled; there are Port, Interface", args[0])
 	}
