@@ -26,7 +26,7 @@ func actionSet(list []openflow.Action) []openflow.Action {
 	var sets []openflow.Action
 	var final openflow.Action
 	rank := finalNone
-	end := func(a openflow.Action, r int) {
+	setFinal := func(a openflow.Action, r int) {
 		if r >= rank {
 			final = a
 			rank = r
@@ -43,15 +43,15 @@ func actionSet(list []openflow.Action) []openflow.Action {
 		case openflow.SetFieldAction, openflow.MoveAction:
 			sets = append(sets, a)
 		case openflow.CT:
-			end(a, finalCT)
+			setFinal(a, finalCT)
 		case openflow.CTClearAction:
-			end(a, finalCTClear)
+			setFinal(a, finalCTClear)
 		case openflow.ResubmitAction:
-			end(a, finalResubmit)
+			setFinal(a, finalResubmit)
 		case openflow.OutputAction:
-			end(a, finalOutput)
+			setFinal(a, finalOutput)
 		case openflow.GroupAction:
-			end(a, finalGroup)
+			setFinal(a, finalGroup)
 		}
 	}
 	if final == nil {

@@ -33,8 +33,8 @@ func TestBucketIsAnActionSet(t *testing.T) {
 // dec_ttl in a bucket lets ARP pass, which has no TTL: found by comparing with an OVS 3.1.
 func TestDecTTLOfARPDoesNothing(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.must("group_id=1,type=all,bucket=actions=dec_ttl,output:2")
-	b.must("table=0,priority=1,cookie=1,actions=group:1")
+	b.mustApply("group_id=1,type=all,bucket=actions=dec_ttl,output:2")
+	b.mustApply("table=0,priority=1,cookie=1,actions=group:1")
 	out := b.send(1, &packet.Packet{EthType: packet.EthARP, ARPOp: 1, ARPSPA: netip.MustParseAddr("10.0.0.1"),
 		ARPTPA: netip.MustParseAddr("10.0.0.2")})
 	if len(out) != 1 {

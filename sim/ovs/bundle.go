@@ -33,7 +33,7 @@ func (s *Switch) ApplyBundle(ops []datapath.Op) []datapath.OpResult {
 	}
 	s.Tick()
 	order := datapath.Arrange(len(ops), func(i int) int { return ops[i].BundlePhase() })
-	s.bundling = true
+	s.inBundle = true
 	for i := range ops {
 		if order != nil {
 			i = order[i]
@@ -42,7 +42,7 @@ func (s *Switch) ApplyBundle(ops []datapath.Op) []datapath.OpResult {
 		if err == nil {
 			continue
 		}
-		s.bundling = false
+		s.inBundle = false
 		for k := len(s.undo) - 1; k >= 0; k-- {
 			s.undo[k]()
 		}
@@ -59,7 +59,7 @@ func (s *Switch) ApplyBundle(ops []datapath.Op) []datapath.OpResult {
 		return res
 	}
 	s.undo = nil
-	s.bundling = false
+	s.inBundle = false
 	s.thaw()
 	return make([]datapath.OpResult, len(ops))
 }
@@ -85,7 +85,7 @@ func (s *Switch) applyOp(op datapath.Op) error {
 		if !ok {
 			break
 		}
-		if r := s.rule(f); r != nil {
+		if r := s.findRule(f); r != nil {
 			s.removeRule(r)
 		}
 		return nil
@@ -98,7 +98,7 @@ func (s *Switch) applyOp(op datapath.Op) error {
 			return err
 		}
 		if old, _ := op.Old.(*openflow.Flow); old != nil && (old.Learns() || f.Learns()) {
-			if r := s.rule(f); r != nil && r.flow.String() != f.String() {
+			if r := s.findRule(f); r != nil && r.flow.String() != f.String() {
 				s.removeRule(r)
 			}
 		}
@@ -122,7 +122,7 @@ func (s *Switch) deleteRound(round openflow.Round) {
 
 // onUndo records how to take back a change, in case the bundle in progress fails.
 func (s *Switch) onUndo(f func()) {
-	if s.bundling {
+	if s.inBundle {
 		s.undo = append(s.undo, f)
 	}
 }
@@ -137,7 +137,7 @@ func (s *Switch) putGroup(g *openflow.Group) error {
 		}
 	}
 	for _, f := range g.HashFields() {
-		if places[f].word == unmodelled {
+		if fieldLocations[f].word == unmodelled {
 			return fmt.Errorf("field %s is not modelled", f)
 		}
 	}
@@ -180,7 +180,7 @@ func (s *Switch) checkFlow(f *openflow.Flow) error {
 		}
 	}
 	for _, m := range f.Match().Fields() {
-		if places[m.Field].word == unmodelled {
+		if fieldLocations[m.Field].word == unmodelled {
 			return fmt.Errorf("match %s is not modelled", m)
 		}
 	}
@@ -191,10 +191,10 @@ func (s *Switch) checkFlow(f *openflow.Flow) error {
 }
 
 // checkActions refuses actions that are not modelled.
-func (s *Switch) checkActions(actions []openflow.Action, bucket bool) error {
-	var few [4]openflow.Field
+func (s *Switch) checkActions(actions []openflow.Action, inBucket bool) error {
+	var fieldBuf [4]openflow.Field
 	for _, a := range actions {
-		fields := few[:0]
+		fields := fieldBuf[:0]
 		switch a := a.(type) {
 		case openflow.OutputAction:
 			if a.Port == openflow.PortTable {
@@ -203,7 +203,7 @@ func (s *Switch) checkActions(actions []openflow.Action, bucket bool) error {
 		case openflow.GroupAction, openflow.ResubmitAction, openflow.MeterAction, openflow.DecTTLAction,
 			openflow.PushVLANAction, openflow.PopVLANAction, openflow.CTClearAction:
 		case openflow.GotoAction:
-			if bucket {
+			if inBucket {
 				return fmt.Errorf("action %s is not allowed in a bucket", openflow.ActionText(a))
 			}
 		case openflow.OutputRegAction:
@@ -220,7 +220,7 @@ func (s *Switch) checkActions(actions []openflow.Action, bucket bool) error {
 			if a.ZoneFrom.Field != openflow.FieldNone {
 				fields = append(fields, a.ZoneFrom.Field)
 			}
-			if err := s.checkActions(a.Exec, bucket); err != nil {
+			if err := s.checkActions(a.Exec, inBucket); err != nil {
 				return err
 			}
 		case openflow.Learn:
@@ -238,7 +238,7 @@ func (s *Switch) checkActions(actions []openflow.Action, bucket bool) error {
 			return fmt.Errorf("action %s is not modelled", openflow.ActionText(a))
 		}
 		for _, f := range fields {
-			if places[f].word == unmodelled {
+			if fieldLocations[f].word == unmodelled {
 				return fmt.Errorf("action %s: field %s is not modelled", openflow.ActionText(a), f)
 			}
 		}
@@ -246,11 +246,11 @@ func (s *Switch) checkActions(actions []openflow.Action, bucket bool) error {
 	return nil
 }
 
-// rule returns the rule with the table, priority and match of a flow, nil if there is none.
-func (s *Switch) rule(f *openflow.Flow) *rule {
+// findRule returns the rule with the table, priority and match of a flow, nil if there is none.
+func (s *Switch) findRule(f *openflow.Flow) *rule {
 	var maskBuf [16]maskWord
 	var valBuf [16]uint64
-	mask, values, bad := compile(f.Match(), maskBuf[:0], valBuf[:0])
+	mask, values, bad := compileMatch(f.Match(), maskBuf[:0], valBuf[:0])
 	if bad != openflow.FieldNone {
 		return nil
 	}
@@ -261,7 +261,7 @@ func (s *Switch) rule(f *openflow.Flow) *rule {
 func (s *Switch) rules() iter.Seq[*rule] {
 	return func(yield func(*rule) bool) {
 		for i := range s.tables {
-			for _, sub := range s.tables[i].subs {
+			for _, sub := range s.tables[i].subtables {
 				//determinism:ignore the caller is told that the order is any
 				for _, r := range sub.rules {
 					for ; r != nil; r = r.next {
@@ -279,81 +279,81 @@ func (s *Switch) rules() iter.Seq[*rule] {
 func (s *Switch) putFlow(f *openflow.Flow, learned bool) error {
 	var maskBuf [16]maskWord
 	var valBuf [16]uint64
-	mask, values, bad := compile(f.Match(), maskBuf[:0], valBuf[:0])
+	mask, values, bad := compileMatch(f.Match(), maskBuf[:0], valBuf[:0])
 	if bad != openflow.FieldNone {
 		return fmt.Errorf("match on %s is not modelled", bad)
 	}
 	now := s.now()
-	r := &rule{flow: f, clause: isClause(f), learned: learned, created: now, used: now}
-	r.values = append(r.few[:0], values...)
+	r := &rule{flow: f, clause: isClause(f), learned: learned, created: now, lastUsed: now}
+	r.values = append(r.inlineValues[:0], values...)
 	old := s.tables[f.Table()].find(mask, values, f.Priority())
-	s.count(r, 1)
+	s.countLearner(r, 1)
 	if old != nil {
 		s.unlink(old)
 	}
 	s.link(r, mask)
 	s.onUndo(func() {
 		s.unlink(r)
-		s.count(r, -1)
+		s.countLearner(r, -1)
 		if old != nil {
 			s.relink(old)
 		}
 	})
 	if old != nil {
-		s.uncount(old)
+		s.releaseLearner(old)
 	}
-	s.watch(r)
+	s.scheduleRuleExpiry(r)
 	return nil
 }
 
 // removeRule deletes a flow, and with it flows that it has learned, see uncount.
 func (s *Switch) removeRule(r *rule) {
-	if r.gone {
+	if r.removed {
 		return
 	}
 	s.unlink(r)
 	s.onUndo(func() { s.relink(r) })
-	s.uncount(r)
+	s.releaseLearner(r)
 }
 
 // link puts a rule into its table and indexes.
 func (s *Switch) link(r *rule, mask []maskWord) {
-	r.gone = false
+	r.removed = false
 	s.tables[r.flow.Table()].insert(r, mask)
-	s.index(r, true)
+	s.updateIndexes(r, true)
 }
 
 func (s *Switch) unlink(r *rule) {
-	r.gone = true
+	r.removed = true
 	s.tables[r.flow.Table()].remove(r)
-	s.index(r, false)
+	s.updateIndexes(r, false)
 }
 
 func (s *Switch) relink(r *rule) {
 	var maskBuf [16]maskWord
 	var valBuf [16]uint64
-	mask, _, _ := compile(r.flow.Match(), maskBuf[:0], valBuf[:0])
+	mask, _, _ := compileMatch(r.flow.Match(), maskBuf[:0], valBuf[:0])
 	s.link(r, mask)
-	s.watch(r)
+	s.scheduleRuleExpiry(r)
 }
 
-func (s *Switch) index(r *rule, add bool) {
+func (s *Switch) updateIndexes(r *rule, add bool) {
 	var ids [4]uint32
 	for _, id := range r.flow.Groups(ids[:0]) {
-		s.useGroup(id, r, add)
+		s.setGroupUser(id, r, add)
 	}
 	for _, a := range r.flow.Actions() {
 		if m, ok := a.(openflow.MeterAction); ok {
-			setUser(s.meterUsers, m.ID, r, add)
+			setMember(s.meterUsers, m.ID, r, add)
 		}
 	}
 	if r.learned {
-		setUser(s.learned, learnKey{r.flow.Table(), r.flow.Cookie()}, r, add)
+		setMember(s.learned, learnKey{r.flow.Table(), r.flow.Cookie()}, r, add)
 	}
 }
 
-// useGroup records that a rule uses a group, or no longer does.
-func (s *Switch) useGroup(id uint32, r *rule, add bool) {
+// setGroupUser records that a rule uses a group, or no longer does.
+func (s *Switch) setGroupUser(id uint32, r *rule, add bool) {
 	users := s.groupUsers[id]
 	i := slices.Index(users, r)
 	switch {
@@ -366,7 +366,7 @@ func (s *Switch) useGroup(id uint32, r *rule, add bool) {
 	}
 }
 
-func setUser[K comparable](users map[K]map[*rule]struct{}, k K, r *rule, add bool) {
+func setMember[K comparable](users map[K]map[*rule]struct{}, k K, r *rule, add bool) {
 	set := users[k]
 	switch {
 	case add && set == nil:
@@ -381,27 +381,27 @@ func setUser[K comparable](users map[K]map[*rule]struct{}, k K, r *rule, add boo
 	}
 }
 
-// count adds a rule to, or takes it from, the number of flows that learn with delete_learned.
-func (s *Switch) count(r *rule, by int) {
+// countLearner adds a rule to, or takes it from, the number of flows that learn with delete_learned.
+func (s *Switch) countLearner(r *rule, delta int) {
 	for _, a := range r.flow.Actions() {
 		if l, ok := a.(openflow.Learn); ok && l.DeleteLearned {
 			k := learnKey{l.Table, l.Cookie}
-			s.learning[k] += by
-			if s.learning[k] == 0 {
-				delete(s.learning, k)
+			s.learnerCounts[k] += delta
+			if s.learnerCounts[k] == 0 {
+				delete(s.learnerCounts, k)
 			}
 		}
 	}
 }
 
-// uncount takes a deleted rule out of that number, and deletes learned flows if it was the last that learned such ones.
-func (s *Switch) uncount(r *rule) {
-	s.count(r, -1)
-	s.onUndo(func() { s.count(r, 1) })
+// releaseLearner takes a deleted rule out of that number, and deletes learned flows if it was the last that learned such ones.
+func (s *Switch) releaseLearner(r *rule) {
+	s.countLearner(r, -1)
+	s.onUndo(func() { s.countLearner(r, 1) })
 	for _, a := range r.flow.Actions() {
 		if l, ok := a.(openflow.Learn); ok && l.DeleteLearned {
-			if k := (learnKey{l.Table, l.Cookie}); s.learning[k] == 0 {
-				for _, lr := range sortedRules(members(s.learned[k])) {
+			if k := (learnKey{l.Table, l.Cookie}); s.learnerCounts[k] == 0 {
+				for _, lr := range sortedRules(ruleList(s.learned[k])) {
 					s.removeRule(lr)
 				}
 			}
@@ -409,7 +409,7 @@ func (s *Switch) uncount(r *rule) {
 	}
 }
 
-func members(set map[*rule]struct{}) []*rule {
+func ruleList(set map[*rule]struct{}) []*rule {
 	list := make([]*rule, 0, len(set))
 	//determinism:ignore the caller sorts
 	for r := range set {
@@ -424,11 +424,11 @@ func sortedRules(list []*rule) []*rule {
 	return list
 }
 
-// watch sets a timer that deletes a rule at its timeout, if it has one.
-func (s *Switch) watch(r *rule) {
+// scheduleRuleExpiry sets a timer that deletes a rule at its timeout, if it has one.
+func (s *Switch) scheduleRuleExpiry(r *rule) {
 	if at := r.deadline(); at != 0 {
 		s.timers.add(at, func(now int64) int64 {
-			if r.gone {
+			if r.removed {
 				return 0
 			}
 			if at := r.deadline(); at > now {
@@ -448,7 +448,7 @@ func (r *rule) deadline() int64 {
 		at = r.created + int64(h)*second + millisecond
 	}
 	if i := r.flow.IdleTimeout(); i != 0 {
-		if t := r.used + int64(i)*second + millisecond; at == 0 || t < at {
+		if t := r.lastUsed + int64(i)*second + millisecond; at == 0 || t < at {
 			at = t
 		}
 	}

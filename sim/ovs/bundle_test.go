@@ -21,7 +21,7 @@ func outcomes(res []datapath.OpResult) string {
 // With a group, all flows that use it are deleted. If the bundle fails, all of them are there again.
 func TestGroupOfSeveralFlows(t *testing.T) {
 	b := newBench(t, "p1")
-	b.must(`
+	b.mustApply(`
 		group_id=1,type=select,bucket=bucket_id:0,actions=output:1
 		table=0,priority=1,cookie=1,ip,actions=group:1
 		table=0,priority=2,cookie=1,udp,actions=group:1
@@ -33,7 +33,7 @@ func TestGroupOfSeveralFlows(t *testing.T) {
 	if after := b.s.DumpText(); after != before {
 		t.Errorf("after a refused bundle:\n%s\nbefore:\n%s", after, before)
 	}
-	b.must("- group_id=1,type=select")
+	b.mustApply("- group_id=1,type=select")
 	if left := b.s.DumpText(); left != "" {
 		t.Errorf("left:\n%s", left)
 	}
@@ -42,7 +42,7 @@ func TestGroupOfSeveralFlows(t *testing.T) {
 // If one message is refused, the whole bundle is undone, and the error names the message.
 func TestBundleIsAtomic(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.must(`
+	b.mustApply(`
 		meter=3,pktps,bands=type=drop,rate=10
 		group_id=1,type=select,bucket=bucket_id:0,actions=output:1
 		group_id=2,type=select,bucket=bucket_id:0,actions=output:2
@@ -81,11 +81,11 @@ func TestBundleIsAtomic(t *testing.T) {
 		}
 	}
 	// The indexes are undone as well: flows are still deleted with the groups and meters that they use.
-	b.must("- group_id=2,type=select\n- group_id=1,type=select\n- meter=3,pktps,bands=type=drop,rate=10")
+	b.mustApply("- group_id=2,type=select\n- group_id=1,type=select\n- meter=3,pktps,bands=type=drop,rate=10")
 	if got := b.s.DumpText(); strings.Count(got, "\n") != 2 || !strings.Contains(got, "learn(") {
 		t.Errorf("left:\n%s", got)
 	}
-	b.must("- table=0,priority=4,cookie=1,tcp,actions=drop")
+	b.mustApply("- table=0,priority=4,cookie=1,tcp,actions=drop")
 	if got := b.s.DumpText(); got != "" {
 		t.Errorf("left:\n%s", got)
 	}
@@ -95,8 +95,8 @@ func TestBundleIsAtomic(t *testing.T) {
 // with the flows that used it.
 func TestBundleOrder(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.must("table=0,priority=1,cookie=1,actions=group:1\ngroup_id=1,type=select,bucket=bucket_id:0,actions=output:2")
-	b.must("- group_id=1,type=select\n+ table=0,priority=1,cookie=1,actions=output:2\n+ group_id=2,type=select")
+	b.mustApply("table=0,priority=1,cookie=1,actions=group:1\ngroup_id=1,type=select,bucket=bucket_id:0,actions=output:2")
+	b.mustApply("- group_id=1,type=select\n+ table=0,priority=1,cookie=1,actions=output:2\n+ group_id=2,type=select")
 	if got := b.s.DumpText(); got != "cookie=0x1, table=0, priority=1 actions=output:2\ngroup_id=2,type=select\n" {
 		t.Errorf("left:\n%s", got)
 	}
@@ -116,8 +116,8 @@ func TestTooLongMessage(t *testing.T) {
 		t.Fatal(err)
 	}
 	res := b.s.ApplyBundle(append(ops(t, "table=1,priority=1,cookie=1,actions=drop"), datapath.Op{New: g}))
-	if outcomes(res) != "unknown unknown" || len(b.lost) != 1 || !strings.Contains(b.lost[0], "group_id=1") {
-		t.Errorf("%s, disconnected %q", outcomes(res), b.lost)
+	if outcomes(res) != "unknown unknown" || len(b.disconnects) != 1 || !strings.Contains(b.disconnects[0], "group_id=1") {
+		t.Errorf("%s, disconnected %q", outcomes(res), b.disconnects)
 	}
 	if n := len(b.s.DumpText()); n != 0 {
 		t.Errorf("%d bytes of flows and groups are left", n)
@@ -128,17 +128,17 @@ func TestTooLongMessage(t *testing.T) {
 // says why.
 func TestUnknownPortsAndEmptyTablesAreAccepted(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.must("table=0,priority=1,cookie=1,udp,actions=output:77\ntable=0,priority=2,cookie=1,tcp,actions=resubmit(,99)")
+	b.mustApply("table=0,priority=1,cookie=1,udp,actions=output:77\ntable=0,priority=2,cookie=1,tcp,actions=resubmit(,99)")
 	b.expect(1, udp("10.0.0.1:1", "10.0.0.2:2"))
-	if !strings.Contains(b.path(), "no such port") || b.s.Counters().ToMissingPort != 1 {
-		t.Errorf("trace:\n%s", b.path())
+	if !strings.Contains(b.traceText(), "no such port") || b.s.Counters().ToMissingPort != 1 {
+		t.Errorf("trace:\n%s", b.traceText())
 	}
 	b.expect(1, tcp("10.0.0.1:1", "10.0.0.2:2", 2))
-	if !strings.Contains(b.path(), "table 99: miss") {
-		t.Errorf("trace:\n%s", b.path())
+	if !strings.Contains(b.traceText(), "table 99: miss") {
+		t.Errorf("trace:\n%s", b.traceText())
 	}
 	b.s.SetPortUp("p2", false)
-	b.must("table=0,priority=1,cookie=1,udp,actions=output:2")
+	b.mustApply("table=0,priority=1,cookie=1,udp,actions=output:2")
 	b.expect(1, udp("10.0.0.1:1", "10.0.0.2:2"))
 	b.s.SetPortUp("p2", true)
 	b.expect(1, udp("10.0.0.1:1", "10.0.0.2:2"), "2 udp 10.0.0.1:1 -> 10.0.0.2:2")
@@ -146,7 +146,7 @@ func TestUnknownPortsAndEmptyTablesAreAccepted(t *testing.T) {
 
 func TestDumpShowsOursAndDumpAllEverything(t *testing.T) {
 	b := newBench(t, "p1 external_ids:towtank-unit=sandbox/1/eth0", "p2")
-	b.must("table=0,priority=1,cookie=0x100000000000001,actions=drop\ntable=0,priority=2,cookie=1,ip,actions=drop\ntable=0,priority=0,actions=NORMAL\ngroup_id=1,type=select\nmeter=3,pktps,bands=type=drop,rate=10")
+	b.mustApply("table=0,priority=1,cookie=0x100000000000001,actions=drop\ntable=0,priority=2,cookie=1,ip,actions=drop\ntable=0,priority=0,actions=NORMAL\ngroup_id=1,type=select\nmeter=3,pktps,bands=type=drop,rate=10")
 	var ours, all []string
 	for _, o := range b.s.Dump() {
 		ours = append(ours, o.Key().String())
@@ -223,7 +223,7 @@ func TestPortsWithoutNumber(t *testing.T) {
 // A stopped vswitchd forwards nothing and answers nothing; it starts empty, with its ports.
 func TestStopAndRestart(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.must("group_id=1,type=select,bucket=bucket_id:0,actions=output:2\nmeter=3,pktps,bands=type=drop,rate=10\ntable=0,priority=1,cookie=1,ip,actions=ct(commit,table=1)\ntable=1,priority=0,cookie=1,actions=group:1")
+	b.mustApply("group_id=1,type=select,bucket=bucket_id:0,actions=output:2\nmeter=3,pktps,bands=type=drop,rate=10\ntable=0,priority=1,cookie=1,ip,actions=ct(commit,table=1)\ntable=1,priority=0,cookie=1,actions=group:1")
 	b.expect(1, udp("10.0.0.1:1", "10.0.0.2:2"), "2 udp 10.0.0.1:1 -> 10.0.0.2:2")
 	b.s.Stop()
 	b.expect(1, udp("10.0.0.1:1", "10.0.0.2:2"))
@@ -249,7 +249,7 @@ func TestStopAndRestart(t *testing.T) {
 
 func TestFlushConntrack(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.must(`
+	b.mustApply(`
 		table=0,priority=2,cookie=1,udp,nw_dst=10.96.0.1,actions=ct(commit,zone=5,nat(dst=10.0.0.2:5353),table=1)
 		table=0,priority=2,cookie=1,udp,nw_dst=10.96.0.2,actions=ct(commit,zone=5,nat(dst=10.0.0.3:5353),table=1)
 		table=1,priority=0,cookie=1,actions=output:2`)

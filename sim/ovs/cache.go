@@ -14,8 +14,8 @@ import (
 // Packets are alike if they have the same port, addresses, transport ports and ct_state after each ct. Real megaflows
 // have wildcards, so some new connections pass, too: nobody can count on that.
 
-// cacheIdle is how long the kernel keeps a flow that is not used (other_config:max-idle).
-const cacheIdle = 10 * second
+// cacheIdleTimeout is how long the kernel keeps a flow that is not used (other_config:max-idle).
+const cacheIdleTimeout = 10 * second
 
 // cacheKey is a packet in one pass through the datapath.
 type cacheKey struct {
@@ -27,15 +27,15 @@ type cacheKey struct {
 	proto    uint8
 }
 
-type cache struct {
-	used    map[cacheKey]int64
-	sweepAt int // the size at which what is idle is removed
+type flowCache struct {
+	lastUsed map[cacheKey]int64
+	sweepAt  int // the size at which what is idle is removed
 	// frozen has the tables that vswitchd had when it stopped; nil once it has flows again.
 	frozen *Switch
 }
 
-// cached notes a pass of a packet through the datapath, and reports whether the packet goes on.
-func (r *run) cached() bool {
+// checkFlowCache notes a pass of a packet through the datapath, and reports whether the packet goes on.
+func (r *packetRun) checkFlowCache() bool {
 	s := r.s
 	p := r.pkt
 	c := s.cache
@@ -55,32 +55,32 @@ func (r *run) cached() bool {
 		k.dst = p.NDTarget
 	}
 	if c.frozen == s {
-		_, ok := c.used[k]
+		_, ok := c.lastUsed[k]
 		if !ok {
 			r.drop("datapath", 0, "the kernel has no cached flow for it, and ovs-vswitchd has no flows")
 		}
 		return ok
 	}
-	c.used[k] = s.now()
-	if len(c.used) > c.sweepAt {
+	c.lastUsed[k] = s.now()
+	if len(c.lastUsed) > c.sweepAt {
 		c.sweep(s.now())
 	}
 	return true
 }
 
-func (c *cache) sweep(now int64) {
-	maps.DeleteFunc(c.used, func(_ cacheKey, at int64) bool { return now-at > cacheIdle })
-	c.sweepAt = max(1024, 2*len(c.used))
+func (c *flowCache) sweep(now int64) {
+	maps.DeleteFunc(c.lastUsed, func(_ cacheKey, at int64) bool { return now-at > cacheIdleTimeout })
+	c.sweepAt = max(1024, 2*len(c.lastUsed))
 }
 
 // stopInKernel is Stop on the kernel's datapath: connections and cached flows stay.
 func (s *Switch) stopInKernel() {
 	s.Tick()
 	old := *s
-	s.forget()
+	s.resetMemory()
 	s.ct = old.ct
-	s.watchConns()
-	if s.cache.frozen == nil && len(s.cache.used) > 0 {
+	s.scheduleAllConnExpiry()
+	if s.cache.frozen == nil && len(s.cache.lastUsed) > 0 {
 		old.stopped = false
 		old.timers = timers{}
 		s.cache.sweep(s.now())
@@ -101,28 +101,28 @@ func (s *Switch) forwarder() *Switch {
 	return f
 }
 
-// frozen reports whether this is what the kernel has left of a switch: it learns nothing, and has no controller.
-func (s *Switch) frozen() bool { return s.cache != nil && s.cache.frozen == s }
+// isFrozen reports whether this is what the kernel has left of a switch: it learns nothing, and has no controller.
+func (s *Switch) isFrozen() bool { return s.cache != nil && s.cache.frozen == s }
 
 // thaw ends flow-restore-wait: the flows of vswitchd decide again.
 func (s *Switch) thaw() {
 	if s.cache != nil && s.cache.frozen != nil {
 		s.cache.frozen = nil
-		s.watchConns() // cached flows may have committed some
+		s.scheduleAllConnExpiry() // cached flows may have committed some
 	}
 }
 
-func (s *Switch) watchConns() {
+func (s *Switch) scheduleAllConnExpiry() {
 	for _, c := range s.ct.all() {
-		s.watchConn(c)
+		s.scheduleConnExpiry(c)
 	}
 }
 
 // PowerOff is Stop for the whole machine: the kernel's connections and cached flows are lost, too.
 func (s *Switch) PowerOff() {
 	s.stopped = true
-	s.forget()
+	s.resetMemory()
 	if s.cache != nil {
-		*s.cache = cache{used: map[cacheKey]int64{}}
+		*s.cache = flowCache{lastUsed: map[cacheKey]int64{}}
 	}
 }

@@ -21,24 +21,24 @@ func isClause(f *openflow.Flow) bool {
 // complete a conjunction, the best hard match with that conj_id is the result, whatever its priority, and also if it
 // ignores conj_id: lower conjunctions are tried only if there is none at all.
 func (t *table) lookupConjunctive(k *key) *rule {
-	var few [16]*rule
-	hard, soft := t.matches(k, few[:0])
+	var softBuf [16]*rule
+	hard, soft := t.matches(k, softBuf[:0])
 	for {
-		soft = slices.DeleteFunc(soft, func(r *rule) bool { return r == nil || !r.above(hard) })
+		soft = slices.DeleteFunc(soft, func(r *rule) bool { return r == nil || !r.outranks(hard) })
 		if len(soft) == 0 {
 			return hard
 		}
 		slices.SortStableFunc(soft, func(a, b *rule) int { return int(b.flow.Priority()) - int(a.flow.Priority()) })
 		n := 1
-		for n < len(soft) && !soft[0].above(soft[n]) {
+		for n < len(soft) && !soft[0].outranks(soft[n]) {
 			n++
 		}
-		if r := t.complete(k, soft[:n]); r != nil {
+		if r := t.lookupCompleted(k, soft[:n]); r != nil {
 			return r
 		}
 		for i, r := range soft[:n] {
-			soft[i] = r.below()
-			if r := soft[i]; r != nil && !r.clause && r.above(hard) {
+			soft[i] = r.nextWithSameMatch()
+			if r := soft[i]; r != nil && !r.clause && r.outranks(hard) {
 				hard = r
 			}
 		}
@@ -49,12 +49,12 @@ func (t *table) lookupConjunctive(k *key) *rule {
 // the highest is seen, so a clause hides a hard match under it.
 func (t *table) matches(k *key, soft []*rule) (*rule, []*rule) {
 	var hard *rule
-	for _, s := range t.subs {
-		if hard != nil && hard.flow.Priority() >= s.max {
+	for _, s := range t.subtables {
+		if hard != nil && hard.flow.Priority() >= s.maxPriority {
 			break
 		}
 		switch r := s.lookup(k); {
-		case r == nil || !r.above(hard):
+		case r == nil || !r.outranks(hard):
 		case r.clause:
 			soft = append(soft, r)
 		default:
@@ -64,20 +64,20 @@ func (t *table) matches(k *key, soft []*rule) (*rule, []*rule) {
 	return hard, soft
 }
 
-// complete returns the flow of the first conjunction that soft matches of one priority complete, nil if there is none.
-func (t *table) complete(k *key, soft []*rule) *rule {
+// lookupCompleted returns the flow of the first conjunction that soft matches of one priority complete, nil if there is none.
+func (t *table) lookupCompleted(k *key, soft []*rule) *rule {
 	if len(soft) < 2 {
 		return nil
 	}
-	defer clear(t.matched)
+	defer clear(t.matchedClauses)
 	for _, r := range soft {
 		for _, a := range r.flow.Actions() {
 			c := a.(openflow.Conjunction)
 			if int(c.Clauses) > len(soft) { // OVS takes each flow for one clause at most
 				continue
 			}
-			seen := t.matched[c.ID] | 1<<(c.Clause-1)
-			t.matched[c.ID] = seen
+			seen := t.matchedClauses[c.ID] | 1<<(c.Clause-1)
+			t.matchedClauses[c.ID] = seen
 			if all := uint64(1)<<c.Clauses - 1; seen&all != all {
 				continue
 			}
@@ -93,13 +93,13 @@ func (t *table) complete(k *key, soft []*rule) *rule {
 	return nil
 }
 
-// above reports whether the rule has a higher priority than another one, which may be nil.
-func (r *rule) above(other *rule) bool {
+// outranks reports whether the rule has a higher priority than another one, which may be nil.
+func (r *rule) outranks(other *rule) bool {
 	return other == nil || r.flow.Priority() > other.flow.Priority()
 }
 
-// below returns the rule with the same match and the next lower priority, nil if there is none.
-func (r *rule) below() *rule {
+// nextWithSameMatch returns the rule with the same match and the next lower priority, nil if there is none.
+func (r *rule) nextWithSameMatch() *rule {
 	next := r.next
 	for next != nil && !slices.Equal(next.values, r.values) {
 		next = next.next

@@ -41,10 +41,10 @@ func TestConjunctionLookup(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			b := newBench(t, "p1", "p2", "p3", "p4")
-			b.must(c.flows)
+			b.mustApply(c.flows)
 			port, _, _ := strings.Cut(strings.Join(b.send(1, udp("10.0.0.1:1", c.dst)), ""), " ")
 			if port != c.port {
-				t.Errorf("out of port %q, want %q\n%s", port, c.port, b.path())
+				t.Errorf("out of port %q, want %q\n%s", port, c.port, b.traceText())
 			}
 		})
 	}
@@ -52,14 +52,14 @@ func TestConjunctionLookup(t *testing.T) {
 
 func TestConjunctionIsTracedAndCountedByItsID(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.must(`priority=9,ip,actions=conjunction(1,1/2)
+	b.mustApply(`priority=9,ip,actions=conjunction(1,1/2)
 		priority=9,udp,actions=conjunction(1,2/2)
 		priority=8,conj_id=1,actions=goto_table:1
 		table=1,priority=1,conj_id=0,actions=output:2`)
 	if out := b.send(1, udp("10.0.0.1:1", "10.0.0.2:53")); len(out) != 1 {
-		t.Errorf("conj_id is not 0 in the next table\n%s", b.path())
+		t.Errorf("conj_id is not 0 in the next table\n%s", b.traceText())
 	}
-	if path := b.path(); !strings.Contains(path, "conj_id=1") || strings.Contains(path, "conjunction(") {
+	if path := b.traceText(); !strings.Contains(path, "conj_id=1") || strings.Contains(path, "conjunction(") {
 		t.Errorf("the trace should have the flow of the id, and no clause\n%s", path)
 	}
 	for r := range b.s.rules() {

@@ -61,7 +61,7 @@ type updateResult uint8
 const (
 	updateValid updateResult = iota
 	updateStillNew
-	updateNew // the packet begins another connection with the same addresses and ports
+	updateReopened // the packet begins another connection with the same addresses and ports
 	updateInvalid
 )
 
@@ -83,8 +83,8 @@ func invalidTCPFlags(f uint8) bool {
 	return f&packet.ACK == 0 && f&(packet.FIN|packet.PSH) != 0
 }
 
-// validNew reports whether a packet can begin a connection. If not, it is +inv.
-func validNew(p *packet.Packet, t tuple) bool {
+// canStartConnection reports whether a packet can begin a connection. If not, it is +inv.
+func canStartConnection(p *packet.Packet, t tuple) bool {
 	switch t.proto {
 	case packet.ProtoTCP:
 		return !invalidTCPFlags(p.TCPFlags) && p.TCPFlags&(packet.SYN|packet.ACK) != packet.SYN|packet.ACK
@@ -134,7 +134,7 @@ func (s *connState) updateTCP(f uint8, reply bool) updateResult {
 	if f&(packet.SYN|packet.ACK) == packet.SYN {
 		switch {
 		case *src >= tcpFinWait2 && *dst >= tcpFinWait2:
-			return updateNew
+			return updateReopened
 		case *src <= tcpSynSent: // it is sent again, or both ends have begun at the same time
 			*src = tcpSynSent
 			return updateStillNew

@@ -43,15 +43,15 @@ func (t tuple) reversed() tuple {
 	if t.proto == packet.ProtoICMP || t.proto == packet.ProtoICMPv6 {
 		r.src = netip.AddrPortFrom(t.dst.Addr(), t.src.Port())
 		r.dst = netip.AddrPortFrom(t.src.Addr(), t.dst.Port())
-		r.icmp = uint16(answerType(uint8(t.icmp>>8))) << 8
+		r.icmp = uint16(pairedICMPType(uint8(t.icmp>>8))) << 8
 		return r
 	}
 	r.src, r.dst = t.dst, t.src
 	return r
 }
 
-// answerType returns the ICMP type of the answer to a query and of the query to an answer.
-func answerType(n uint8) uint8 {
+// pairedICMPType returns the ICMP type of the answer to a query and of the query to an answer.
+func pairedICMPType(n uint8) uint8 {
 	switch n {
 	case packet.ICMPEchoRequest:
 		return packet.ICMPEchoReply
@@ -77,9 +77,9 @@ type conn struct {
 	linux       netfilter.State // on the kernel's datapath
 	created     int64           // the same
 	expires     int64
-	gone        bool
+	removed     bool
 	seq         uint64
-	hides       connRef // an older connection that had the reply tuple: it has it again when this one is gone
+	shadowed    connRef // an older connection that had the reply tuple: it has it again when this one is gone
 }
 
 type connRef struct {
@@ -99,25 +99,25 @@ func (c *conntrack) add(x *conn) {
 	x.seq = c.seq
 	c.byTuple[x.orig] = connRef{x, false}
 	if x.reply != x.orig { // if two connections have the same reply tuple, answers belong to the newer, as in OVS
-		x.hides = c.byTuple[x.reply]
+		x.shadowed = c.byTuple[x.reply]
 		c.byTuple[x.reply] = connRef{x, true}
 	}
 }
 
 func (c *conntrack) remove(x *conn) {
-	if x.gone {
+	if x.removed {
 		return
 	}
-	x.gone = true
+	x.removed = true
 	if ref := c.byTuple[x.orig]; ref.c == x && !ref.reply {
 		delete(c.byTuple, x.orig)
 	}
 	if c.byTuple[x.reply] != (connRef{x, true}) {
 		return
 	}
-	older := x.hides
-	for older.c != nil && older.c.gone {
-		older = older.c.hides
+	older := x.shadowed
+	for older.c != nil && older.c.removed {
+		older = older.c.shadowed
 	}
 	if older.c != nil {
 		c.byTuple[x.reply] = older
@@ -133,8 +133,8 @@ func (c *conntrack) all() []*conn {
 	//determinism:ignore each connection comes once, and they are sorted below
 	for _, ref := range c.byTuple {
 		// A reply tuple leads to the newest of its connections: the older ones are behind it.
-		for x := ref.c; x != nil; x = x.hides.c {
-			if !x.gone && !seen[x] {
+		for x := ref.c; x != nil; x = x.shadowed.c {
+			if !x.removed && !seen[x] {
 				seen[x] = true
 				list = append(list, x)
 			}
@@ -152,12 +152,12 @@ type ctMeta struct {
 	// state is its ct_state after the recirculation. A ct in another zone clears the NAT bits.
 	state uint32
 	orig  tuple
-	// after is the tuple of the packet after that ct, if the packet keeps its connection for the next one. In userspace
+	// tupleAfter is the tuple of the packet after that ct, if the packet keeps its connection for the next one. In userspace
 	// it does not after a ct with nat.
-	after tuple
+	tupleAfter tuple
 }
 
-func (r *run) clearCT() {
+func (r *packetRun) clearCT() {
 	r.ct = ctMeta{}
 	r.k[wCT] = 0
 	r.k[wCTLabel] = 0
@@ -168,40 +168,40 @@ func (r *run) clearCT() {
 	}
 }
 
-// track runs the action ct.
-func (r *run) track(a openflow.CT, rl *rule, t uint8) {
+// executeCT runs the action ct.
+func (r *packetRun) executeCT(a openflow.CT, rl *rule, t uint8) {
 	zone := a.Zone
 	if a.ZoneFrom.Field != openflow.FieldNone {
 		zone = uint16(r.k.get(a.ZoneFrom).Lo)
 	}
 	table, recirc := a.Table.Table()
-	if r.shared.metered {
+	if r.outcome.metered {
 		return
 	}
 	if !recirc { // the packet is tracked and translated, and the flows that follow see it as untracked
-		r.aborted = !r.process(a, zone, rl, t)
+		r.aborted = !r.trackInZone(a, zone, rl, t)
 		carried := r.ct
 		r.clearCT()
 		r.ct = carried
 		return
 	}
-	r.passed()
+	r.endPass()
 	sub := *r
 	sub.recircs++
 	sub.depth = 0
 	sub.resubmits = 0
 	sub.groupDepth = 0
 	// It is tracked even if it may not recirculate after that.
-	if sub.process(a, zone, rl, t) && r.again(t, rl) && sub.cached() {
+	if sub.trackInZone(a, zone, rl, t) && r.checkRecircLimit(t, rl) && sub.checkFlowCache() {
 		sub.lookup(table)
-		sub.passed()
+		sub.endPass()
 	}
-	r.shared.metered, r.s.silent = false, false // a meter after the ct dropped the copy only
+	r.outcome.metered, r.s.muteTrace = false, false // a meter after the ct dropped the copy only
 }
 
-// process looks the packet up in a zone, commits and translates it, and sets the ct fields. It reports whether the
+// trackInZone looks the packet up in a zone, commits and translates it, and sets the ct fields. It reports whether the
 // packet goes on.
-func (r *run) process(a openflow.CT, zone uint16, rl *rule, t uint8) bool {
+func (r *packetRun) trackInZone(a openflow.CT, zone uint16, rl *rule, t uint8) bool {
 	s := r.s
 	before := ""
 	if s.tracer != nil {
@@ -211,29 +211,29 @@ func (r *run) process(a openflow.CT, zone uint16, rl *rule, t uint8) bool {
 	if r.ct.zone == zone {
 		meta.state = r.ct.state & (openflow.CTSNAT | openflow.CTDNAT)
 	}
-	if !s.kernel() {
-		r.find(&meta, a, zone)
-	} else if !r.findInKernel(&meta, a, zone) {
-		if s.tableFull() {
+	if !s.usesKernel() {
+		r.trackInUserspace(&meta, a, zone)
+	} else if !r.trackInKernel(&meta, a, zone) {
+		if s.conntrackFull() {
 			r.drop(s.tableName(t), cookieOf(rl), "%s", packet.ConntrackFull{})
 		} else {
 			r.drop(s.tableName(t), cookieOf(rl), "ct commit zone %d: another connection has the reply tuple", zone)
 		}
 		return false
 	}
-	meta.after = tuple{}
-	if meta.conn != nil && (a.NAT == nil || s.kernel()) {
-		meta.after, _, _ = r.tuple(zone)
+	meta.tupleAfter = tuple{}
+	if meta.conn != nil && (a.NAT == nil || s.usesKernel()) {
+		meta.tupleAfter, _, _ = r.tuple(zone)
 	}
-	setMark, setLabel := r.execCT(a.Exec)
-	if c := meta.conn; c != nil && !c.gone {
+	setMark, setLabel := r.evalCTExec(a.Exec)
+	if c := meta.conn; c != nil && !c.removed {
 		c.mark = c.mark&^uint32(setMark.Mask.Lo) | uint32(setMark.Value.Lo&setMark.Mask.Lo)
 		c.label = c.label.AndNot(setLabel.Mask).Or(setLabel.Value.And(setLabel.Mask))
 	}
 	meta.state |= openflow.CTTrk
 	r.ct = meta
 	r.exposeCT(setMark, setLabel)
-	if s.kernel() {
+	if s.usesKernel() {
 		r.k[wIP] &^= 0xff << 16 // the kernel has put the fragments together
 	}
 	if s.tracer != nil {
@@ -247,9 +247,9 @@ func (r *run) process(a openflow.CT, zone uint16, rl *rule, t uint8) bool {
 		}
 		if after := r.packet().String(); after != before {
 			text += fmt.Sprintf(", nat %s => %s", before, after)
-			s.record(s.tableName(t), packet.Translated(text), cookieOf(rl), false)
+			s.traceEvent(s.tableName(t), packet.Translated(text), cookieOf(rl), false)
 		} else {
-			s.step(s.tableName(t), text, cookieOf(rl), false)
+			s.traceText(s.tableName(t), text, cookieOf(rl), false)
 		}
 	}
 	return true
@@ -261,12 +261,12 @@ func stateText(state uint32) string {
 		Mask: openflow.Num(uint64(state))}.String(), "ct_state=")
 }
 
-// find finds the connection of the packet or, with commit, makes one. It applies the NAT, and sets meta.state.
-func (r *run) find(meta *ctMeta, a openflow.CT, zone uint16) {
+// trackInUserspace finds the connection of the packet or, with commit, makes one. It applies the NAT, and sets meta.state.
+func (r *packetRun) trackInUserspace(meta *ctMeta, a openflow.CT, zone uint16) {
 	s := r.s
 	now := s.now()
 	tp, related, ok := r.tuple(zone)
-	if c := r.ct.conn; c != nil && !c.gone && r.ct.zone == zone && r.ct.after == tp && !a.Force {
+	if c := r.ct.conn; c != nil && !c.removed && r.ct.zone == zone && r.ct.tupleAfter == tp && !a.Force {
 		// The packet was in this zone before, and still has the same addresses and ports: it keeps its connection. OVS
 		// then neither looks it up, nor makes one, nor changes its state (process_one_fast).
 		*meta = r.ct
@@ -286,7 +286,7 @@ func (r *run) find(meta *ctMeta, a openflow.CT, zone uint16) {
 		// belong to (initial_conn_lookup).
 		ref, found = s.ct.byTuple[tp.reversed()]
 		ref.reply = !ref.reply
-		if !found && a.NAT == nil && r.ct.conn != nil && !r.ct.conn.gone {
+		if !found && a.NAT == nil && r.ct.conn != nil && !r.ct.conn.removed {
 			// A flow has rewritten the packet since. OVS treats it as a packet of the earlier connection, in a
 			// direction that need not be the packet's (check_orig_tuple).
 			s.counters.Unmodelled++
@@ -301,18 +301,18 @@ func (r *run) find(meta *ctMeta, a openflow.CT, zone uint16) {
 	case found:
 		meta.conn = ref.c
 		meta.reply = ref.reply
-		create = r.update(meta, related, now)
+		create = r.updateConn(meta, related, now)
 		if a.NAT != nil && !create && meta.state&openflow.CTInv == 0 {
 			r.translate(meta, related)
 		}
 	case related:
 		meta.state = openflow.CTInv
-	case r.ct.conn != nil && !r.ct.conn.gone && a.NAT == nil && r.ct.zone == zone &&
+	case r.ct.conn != nil && !r.ct.conn.removed && a.NAT == nil && r.ct.zone == zone &&
 		r.ct.state&(openflow.CTSNAT|openflow.CTDNAT) != 0:
 		// An earlier ct in this zone has translated the packet: no connection has the tuple that it has now.
 		meta.conn = r.ct.conn
 		meta.reply = r.ct.reply
-		create = r.update(meta, false, now)
+		create = r.updateConn(meta, false, now)
 	default:
 		if _, taken := s.ct.byTuple[tp]; taken { // by a connection that was not looked for: OVS makes no second one
 			meta.state = r.ct.state
@@ -323,16 +323,16 @@ func (r *run) find(meta *ctMeta, a openflow.CT, zone uint16) {
 	if create {
 		meta.conn = nil
 		meta.reply = false
-		r.unfound(meta, a, tp, now)
+		r.handleNew(meta, a, tp, now)
 	}
 	if meta.conn != nil {
 		meta.orig = meta.conn.orig
 	}
 }
 
-// update changes the state of the packet's connection, and sets meta.state. It reports whether the packet begins a new
+// updateConn changes the state of the packet's connection, and sets meta.state. It reports whether the packet begins a new
 // connection in place of this one, which has ended.
-func (r *run) update(meta *ctMeta, related bool, now int64) (create bool) {
+func (r *packetRun) updateConn(meta *ctMeta, related bool, now int64) (create bool) {
 	c := meta.conn
 	if related {
 		meta.state |= openflow.CTRel
@@ -346,7 +346,7 @@ func (r *run) update(meta *ctMeta, related bool, now int64) (create bool) {
 		meta.state = openflow.CTInv
 		meta.conn = nil
 		return false
-	case updateNew:
+	case updateReopened:
 		r.s.ct.remove(c)
 		return true
 	case updateStillNew:
@@ -357,18 +357,18 @@ func (r *run) update(meta *ctMeta, related bool, now int64) (create bool) {
 			meta.state |= openflow.CTRpl
 		}
 	}
-	was := c.expires
+	oldExpiry := c.expires
 	c.expires = now + c.state.timeout(c.orig.proto)
-	if c.expires < was {
-		r.s.watchConn(c) // the timer that it has would be too late
+	if c.expires < oldExpiry {
+		r.s.scheduleConnExpiry(c) // the timer that it has would be too late
 	}
 	return false
 }
 
-// watchConn sets a timer that removes a connection when it has expired.
-func (s *Switch) watchConn(c *conn) {
+// scheduleConnExpiry sets a timer that removes a connection when it has expired.
+func (s *Switch) scheduleConnExpiry(c *conn) {
 	s.timers.add(c.expires, func(now int64) int64 {
-		if c.gone {
+		if c.removed {
 			return 0
 		}
 		if c.expires > now {
@@ -379,10 +379,10 @@ func (s *Switch) watchConn(c *conn) {
 	})
 }
 
-// unfound handles a packet that no connection was found for: it is new or invalid, and with commit it gets one.
-func (r *run) unfound(meta *ctMeta, a openflow.CT, tp tuple, now int64) {
+// handleNew handles a packet that no connection was found for: it is new or invalid, and with commit it gets one.
+func (r *packetRun) handleNew(meta *ctMeta, a openflow.CT, tp tuple, now int64) {
 	s := r.s
-	if !validNew(r.pkt, tp) {
+	if !canStartConnection(r.pkt, tp) {
 		meta.state = openflow.CTInv
 		return
 	}
@@ -392,7 +392,7 @@ func (r *run) unfound(meta *ctMeta, a openflow.CT, tp tuple, now int64) {
 	}
 	c := &conn{orig: tp, reply: tp.reversed(), state: newConnState(tp.proto)}
 	if a.NAT != nil && (a.NAT.Kind == openflow.NATSrc || a.NAT.Addr.IsValid()) {
-		if !s.allocate(c, a.NAT) {
+		if !s.allocateNAT(c, a.NAT) {
 			// No port is free. As in OVS, the packet goes on untranslated, and there is no connection.
 			s.counters.NATExhausted++
 			return
@@ -411,11 +411,11 @@ func (s *Switch) commit(c *conn) {
 	if s.peek != nil {
 		s.peek.conns = append(s.peek.conns, c)
 	}
-	s.watchConn(c)
+	s.scheduleConnExpiry(c)
 }
 
-// execCT returns which bits of ct_mark and ct_label the actions in exec(…) set, and to what.
-func (r *run) execCT(list []openflow.Action) (mark, label openflow.FieldMatch) {
+// evalCTExec returns which bits of ct_mark and ct_label the actions in exec(…) set, and to what.
+func (r *packetRun) evalCTExec(list []openflow.Action) (mark, label openflow.FieldMatch) {
 	mark.Field, label.Field = openflow.CTMark, openflow.CTLabel
 	put := func(f openflow.Field, v, mask openflow.Value) {
 		m := &mark
@@ -437,7 +437,7 @@ func (r *run) execCT(list []openflow.Action) (mark, label openflow.FieldMatch) {
 }
 
 // exposeCT writes the ct fields into the key, where flows can match them.
-func (r *run) exposeCT(setMark, setLabel openflow.FieldMatch) {
+func (r *packetRun) exposeCT(setMark, setLabel openflow.FieldMatch) {
 	k := &r.k
 	m := &r.ct
 	mark := uint32(0)
@@ -456,7 +456,7 @@ func (r *run) exposeCT(setMark, setLabel openflow.FieldMatch) {
 		return
 	}
 	if m.orig.src.Addr().Is4() {
-		k[wCTIPv4] = v4(m.orig.src.Addr())<<32 | v4(m.orig.dst.Addr())
+		k[wCTIPv4] = ipv4Bits(m.orig.src.Addr())<<32 | ipv4Bits(m.orig.dst.Addr())
 	} else {
 		k.setVal(openflow.CTIPv6Src, openflow.AddrValue(m.orig.src.Addr()))
 		k.setVal(openflow.CTIPv6Dst, openflow.AddrValue(m.orig.dst.Addr()))
@@ -472,7 +472,7 @@ func (r *run) exposeCT(setMark, setLabel openflow.FieldMatch) {
 
 // tuple returns the packet's tuple in a zone. For an ICMP error, related is true, and it is the reversed tuple of the
 // packet that the error carries: the error goes in the direction opposite to that packet.
-func (r *run) tuple(zone uint16) (t tuple, related, ok bool) {
+func (r *packetRun) tuple(zone uint16) (t tuple, related, ok bool) {
 	k := &r.k
 	if !k.isIP() {
 		return t, false, false
@@ -492,9 +492,9 @@ func (r *run) tuple(zone uint16) (t tuple, related, ok bool) {
 
 // packetForCT returns the packet as it is now. It has ports even if it is a later fragment, as ct puts fragments
 // together.
-func (r *run) packetForCT() *packet.Packet {
+func (r *packetRun) packetForCT() *packet.Packet {
 	p := *r.pkt
-	r.k.deposit(&p)
+	r.k.writeTo(&p)
 	if r.inner != nil {
 		p.Inner = r.inner
 	}
@@ -561,7 +561,7 @@ func (s *Switch) FlushConntrack(tuples []datapath.Tuple) int {
 	n := 0
 	for _, c := range s.ct.all() {
 		for _, t := range tuples {
-			if c.selected(t) {
+			if c.matchesFlush(t) {
 				s.ct.remove(c)
 				n++
 				break
@@ -571,20 +571,20 @@ func (s *Switch) FlushConntrack(tuples []datapath.Tuple) int {
 	return n
 }
 
-func (c *conn) selected(t datapath.Tuple) bool {
+func (c *conn) matchesFlush(t datapath.Tuple) bool {
 	if t.Proto == 0 {
 		panic("a flush of every protocol: Open vSwitch 3.1 may crash")
 	}
 	if t.Proto == packet.ProtoICMP || t.Proto == packet.ProtoICMPv6 {
 		return false // it wants identifier, type and code, which a tuple does not have
 	}
-	return c.orig.zone == t.Zone && t.Proto == c.orig.proto && sameEnd(t.Frontend, c.orig.dst) &&
-		sameEnd(t.Backend, c.reply.src) && (!t.Source.IsValid() || t.Source.Unmap() == c.orig.src.Addr()) &&
+	return c.orig.zone == t.Zone && t.Proto == c.orig.proto && addrPortMatches(t.Frontend, c.orig.dst) &&
+		addrPortMatches(t.Backend, c.reply.src) && (!t.Source.IsValid() || t.Source.Unmap() == c.orig.src.Addr()) &&
 		(!t.As.IsValid() || t.As.Unmap() == c.reply.dst.Addr())
 }
 
-// sameEnd reports whether an end of a connection has the address and port wanted. Either may be left out.
-func sameEnd(want, have netip.AddrPort) bool {
+// addrPortMatches reports whether an end of a connection has the address and port wanted. Either may be left out.
+func addrPortMatches(want, have netip.AddrPort) bool {
 	return (!want.Addr().IsValid() || want.Addr().Unmap() == have.Addr()) &&
 		(want.Port() == 0 || want.Port() == have.Port())
 }
@@ -609,7 +609,7 @@ func (s *Switch) ConntrackText() string {
 		}
 		if c.orig.proto == packet.ProtoTCP {
 			state := c.state.text()
-			if s.kernel() {
+			if s.usesKernel() {
 				state = cmp.Or(kernelStateNames[c.linux.TCP()], c.linux.TCP())
 			}
 			fmt.Fprintf(&b, ",protoinfo=(state=%s)", state)

@@ -10,10 +10,10 @@ import (
 	"towtank/sim/packet"
 )
 
-// tracker is a switch that commits every packet to zone 5, and sends it out of port 3.
-func tracker(t *testing.T) *bench {
+// newConntrackBench is a switch that commits every packet to zone 5, and sends it out of port 3.
+func newConntrackBench(t *testing.T) *bench {
 	b := newBench(t, "p1", "p2", "p3")
-	b.must(`
+	b.mustApply(`
 		table=0,priority=1,cookie=1,ip,actions=ct(commit,zone=5,table=1)
 		table=0,priority=1,cookie=1,ipv6,actions=ct(commit,zone=5,table=1)
 		table=1,priority=1,cookie=1,actions=controller(userdata=01)`)
@@ -24,10 +24,10 @@ func tracker(t *testing.T) *bench {
 func (b *bench) state(p *packet.Packet) string {
 	b.t.Helper()
 	b.send(1, p)
-	if len(b.ins) != 1 {
-		b.t.Fatalf("%s: %d packet-ins\n%s", p, len(b.ins), b.path())
+	if len(b.packetIns) != 1 {
+		b.t.Fatalf("%s: %d packet-ins\n%s", p, len(b.packetIns), b.traceText())
 	}
-	return strings.ReplaceAll(stateText(b.ins[0].CTState), "+trk", "")
+	return strings.ReplaceAll(stateText(b.packetIns[0].CTState), "+trk", "")
 }
 
 // The states are those that the userspace datapath of OVS 3.1 reported. c stands for a packet of the client, s for one
@@ -46,7 +46,7 @@ func TestTCPStates(t *testing.T) {
 		{"cS sRA cS cS sSA", "+new +est+rpl +new +new +est+rpl"},
 		{"cS sS cSA", "+new +new +est"},
 	} {
-		b := tracker(t)
+		b := newConntrackBench(t)
 		var states []string
 		for _, x := range strings.Fields(c.packets) {
 			var flags uint8
@@ -75,7 +75,7 @@ func icmp(src, dst string, typ, code uint8, inner *packet.Packet) *packet.Packet
 }
 
 func TestOtherStates(t *testing.T) {
-	b := tracker(t)
+	b := newConntrackBench(t)
 	c := "10.0.0.1:1000"
 	s := "10.0.0.2:80"
 	for _, x := range []struct {
@@ -110,7 +110,7 @@ func TestOtherStates(t *testing.T) {
 }
 
 func TestConntrackTimeouts(t *testing.T) {
-	b := tracker(t)
+	b := newConntrackBench(t)
 	c := "10.0.0.1:1000"
 	s := "10.0.0.2:80"
 	for _, x := range []struct {
@@ -143,7 +143,7 @@ func TestConntrackTimeouts(t *testing.T) {
 // Nothing is stored without commit.
 func TestOnlyCommitStores(t *testing.T) {
 	b := newBench(t, "p1")
-	b.must("table=0,priority=1,cookie=1,ip,actions=ct(zone=5,table=1)\ntable=1,priority=1,cookie=1,actions=controller(userdata=01)")
+	b.mustApply("table=0,priority=1,cookie=1,ip,actions=ct(zone=5,table=1)\ntable=1,priority=1,cookie=1,actions=controller(userdata=01)")
 	for range 3 {
 		if got := b.state(udp("10.0.0.1:1", "10.0.0.2:2")); got != "+new" {
 			t.Errorf("state %s", got)
@@ -168,7 +168,7 @@ const natFlows = `
 // the zone finds the connection although the packet was translated, and changes only the bits it names.
 func TestNATPortsAndMarks(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.must(natFlows)
+	b.mustApply(natFlows)
 	for _, x := range []struct {
 		port uint32
 		p    *packet.Packet
@@ -197,7 +197,7 @@ func TestNATPortsAndMarks(t *testing.T) {
 func TestSCTPByAddress(t *testing.T) {
 	b := newBench(t, "p1", "p2")
 	b.s.cfg.SCTPByAddress = true
-	b.must(natFlows)
+	b.mustApply(natFlows)
 	b.expect(1, pkt(132, "10.0.0.1:1000", "10.96.0.1:53"), "2 sctp 10.0.0.1:1000 -> 10.0.0.2:53")
 	b.expect(2, pkt(132, "10.0.0.2:53", "10.0.0.1:1000"), "1 sctp 10.96.0.1:53 -> 10.0.0.1:1000")
 }
@@ -205,7 +205,7 @@ func TestSCTPByAddress(t *testing.T) {
 // An ICMP error is translated with the packet in it, in both directions.
 func TestICMPErrorsAreTranslated(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.must(natFlows)
+	b.mustApply(natFlows)
 	b.send(1, udp("10.0.0.1:1000", "10.96.0.1:53"))
 	b.send(1, udp("10.0.0.7:1000", "10.96.0.2:53"))
 	b.expect(2, icmp("10.0.0.2", "10.0.0.1", 3, 3, udp("10.0.0.1:1000", "10.0.0.2:8080")),
@@ -219,7 +219,7 @@ func TestICMPErrorsAreTranslated(t *testing.T) {
 // The snat and dnat bits, the original tuple, the mark and the zone can be matched; ct_clear ends that.
 func TestMatchOnConntrackFields(t *testing.T) {
 	b := newBench(t, "p1", "p2", "p3")
-	b.must(natFlows + `
+	b.mustApply(natFlows + `
 		table=3,priority=5,cookie=1,ct_state=+snat-dnat+rpl+trk,ct_nw_dst=10.96.0.1,ct_nw_proto=17,ct_tp_dst=53,ct_zone=5,ct_mark=0x12,udp,actions=ct_clear,resubmit(,4)
 		table=4,priority=2,cookie=1,ct_state=+trk,actions=output:1
 		table=4,priority=1,cookie=1,ct_state=-trk,ct_mark=0,ct_zone=0,actions=output:3`)
@@ -228,9 +228,9 @@ func TestMatchOnConntrackFields(t *testing.T) {
 }
 
 // force makes the direction of the packet the original one.
-func TestForceTurnsAConnection(t *testing.T) {
+func TestForceReversesConnection(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.must(`
+	b.mustApply(`
 		table=0,priority=1,cookie=1,ip,in_port=1,actions=ct(commit,zone=5),output:2
 		table=0,priority=1,cookie=1,ip,in_port=2,actions=ct(commit,force,zone=5),output:1`)
 	b.send(1, udp("10.0.0.1:1", "10.0.0.2:2"))
@@ -243,7 +243,7 @@ func TestForceTurnsAConnection(t *testing.T) {
 // A flow that sends packets to ct again and again is stopped by the limit of the datapath.
 func TestRecirculationLimit(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.must("table=0,priority=1,cookie=1,ip,actions=ct(zone=5,table=0)")
+	b.mustApply("table=0,priority=1,cookie=1,ip,actions=ct(zone=5,table=0)")
 	b.expect(1, udp("10.0.0.1:1", "10.0.0.2:2"))
 	if n := b.s.Counters().Recirculations; n != 1 {
 		t.Errorf("%d packets counted", n)
@@ -253,7 +253,7 @@ func TestRecirculationLimit(t *testing.T) {
 // If no port is free for NAT, the packet goes on untranslated, as +new, and there is no connection.
 func TestNATExhausted(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.must(`
+	b.mustApply(`
 		table=0,priority=1,cookie=1,udp,actions=ct(commit,zone=5,nat(src=10.0.0.99:1000-1001),table=1)
 		table=1,priority=2,cookie=1,ct_state=+new+trk,ip,nw_src=10.0.0.99,actions=drop
 		table=1,priority=1,cookie=1,ct_state=+new+trk,ip,actions=output:2`)

@@ -77,7 +77,7 @@ func (s *Switch) Learned() []*openflow.Flow {
 // BucketPackets returns how many packets each bucket of a group got, nil if there is no such group.
 func (s *Switch) BucketPackets(groupID uint32) []uint64 {
 	if g := s.groups[groupID]; g != nil {
-		return slices.Clone(g.picks)
+		return slices.Clone(g.bucketPackets)
 	}
 	return nil
 }

@@ -9,20 +9,20 @@ import (
 
 // extract fills the header fields of the key from a packet. Metadata, such as registers, stay as they are.
 func (k *key) extract(p *packet.Packet) {
-	k[wEthDst] = mac(p.EthDst)<<16 | uint64(p.EthType)
+	k[wEthDst] = macBits(p.EthDst)<<16 | uint64(p.EthType)
 	tci := p.VLAN
 	if tci != 0 {
 		tci = tci&0xfff | 0x1000 | uint16(p.VLANPriority)<<13
 	}
-	k[wEthSrc] = mac(p.EthSrc)<<16 | uint64(tci)
+	k[wEthSrc] = macBits(p.EthSrc)<<16 | uint64(tci)
 	switch p.EthType {
 	case packet.EthARP:
-		k[wIPv4] = v4(p.ARPSPA)<<32 | v4(p.ARPTPA)
+		k[wIPv4] = ipv4Bits(p.ARPSPA)<<32 | ipv4Bits(p.ARPTPA)
 		k[wL4] = k[wL4]&^0xffff | uint64(p.ARPOp)
-		k[wARPSHA], k[wARPTHA] = mac(p.ARPSHA), mac(p.ARPTHA)
+		k[wARPSHA], k[wARPTHA] = macBits(p.ARPSHA), macBits(p.ARPTHA)
 		return
 	case packet.EthIPv4:
-		k[wIPv4] = v4(p.Src)<<32 | v4(p.Dst)
+		k[wIPv4] = ipv4Bits(p.Src)<<32 | ipv4Bits(p.Dst)
 	case packet.EthIPv6:
 		k.setVal(openflow.IPv6Src, openflow.AddrValue(p.Src))
 		k.setVal(openflow.IPv6Dst, openflow.AddrValue(p.Dst))
@@ -59,12 +59,12 @@ func (k *key) extract(p *packet.Packet) {
 	if p.EthType == packet.EthIPv6 && p.Proto == packet.ProtoICMPv6 &&
 		(p.ICMPType == packet.ICMPv6NeighSolicit || p.ICMPType == packet.ICMPv6NeighAdvert) {
 		k.setVal(openflow.NDTarget, openflow.AddrValue(p.NDTarget))
-		k[wARPSHA], k[wARPTHA] = mac(p.NDSLL), mac(p.NDTLL)
+		k[wARPSHA], k[wARPTHA] = macBits(p.NDSLL), macBits(p.NDTLL)
 	}
 }
 
-// deposit writes the header fields of the key back into a packet.
-func (k *key) deposit(p *packet.Packet) {
+// writeTo writes the header fields of the key back into a packet.
+func (k *key) writeTo(p *packet.Packet) {
 	p.EthDst = toMAC(k[wEthDst] >> 16)
 	p.EthSrc = toMAC(k[wEthSrc] >> 16)
 	p.EthType = k.ethType()
@@ -106,7 +106,7 @@ func (k *key) deposit(p *packet.Packet) {
 	}
 }
 
-func (k *key) fragment() bool { return k[wIP]>>16&openflow.FragAny != 0 }
+func (k *key) isFragment() bool { return k[wIP]>>16&openflow.FragAny != 0 }
 
 func (k *key) isIP() bool {
 	return k.ethType() == packet.EthIPv4 || k.ethType() == packet.EthIPv6
@@ -126,13 +126,13 @@ func (k *key) setAddrs(src, dst netip.Addr) {
 		k.setVal(openflow.IPv6Dst, openflow.AddrValue(dst))
 		return
 	}
-	k[wIPv4] = v4(src)<<32 | v4(dst)
+	k[wIPv4] = ipv4Bits(src)<<32 | ipv4Bits(dst)
 }
 
-func mac(m packet.MAC) uint64 { return openflow.MACValue(openflow.MAC(m)).Lo }
+func macBits(m packet.MAC) uint64 { return openflow.MACValue(openflow.MAC(m)).Lo }
 
 func toMAC(n uint64) packet.MAC { return packet.MAC(openflow.Num(n).MAC()) }
 
-func v4(a netip.Addr) uint64 { return openflow.AddrValue(a.Unmap()).Lo & 0xffffffff }
+func ipv4Bits(a netip.Addr) uint64 { return openflow.AddrValue(a.Unmap()).Lo & 0xffffffff }
 
 func addr4(n uint32) netip.Addr { return openflow.Num(uint64(n)).Addr4() }

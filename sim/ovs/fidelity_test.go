@@ -27,7 +27,7 @@ func TestSecondCTInOneZone(t *testing.T) {
 		if c.name == "after another zone" {
 			second = c.between
 		}
-		b.must(`
+		b.mustApply(`
 			table=0,priority=1,cookie=1,udp,actions=ct(commit,zone=1,table=6,nat(dst=10.0.0.2))
 			table=6,priority=1,cookie=1,udp,actions=` + second + `
 			table=7,priority=1,cookie=1,udp,actions=ct(commit,zone=1,table=9,nat(dst=10.0.0.9))
@@ -43,7 +43,7 @@ func TestSecondCTInOneZone(t *testing.T) {
 // down, give 1.998.
 func TestMeterFillsInWholeMilliseconds(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.must("meter=1,pktps,burst,bands=type=drop,rate=3,burst_size=2\ntable=0,priority=0,cookie=1,actions=meter:1,output:2")
+	b.mustApply("meter=1,pktps,burst,bands=type=drop,rate=3,burst_size=2\ntable=0,priority=0,cookie=1,actions=meter:1,output:2")
 	for i, want := range []int{2, 1, 2} {
 		passed := 0
 		for range 4 {
@@ -60,7 +60,7 @@ func TestMeterFillsInWholeMilliseconds(t *testing.T) {
 // comes afterwards.
 func TestMeteredPacketIsLearnedFrom(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.must(`
+	b.mustApply(`
 		meter=1,pktps,burst,bands=type=drop,rate=1,burst_size=1
 		table=0,priority=0,cookie=1,tcp,actions=meter:1,learn(table=5,priority=1,cookie=0x2,eth_type=0x800,nw_proto=6,NXM_OF_IP_DST[],load:1->NXM_NX_REG1[]),output:2,ct(commit,zone=3)`)
 	b.expect(1, tcp("10.0.0.1:1", "10.0.0.2:80", packet.SYN), "2 tcp 10.0.0.1:1 -> 10.0.0.2:80 [SYN]")
@@ -76,7 +76,7 @@ func TestMeteredPacketIsLearnedFrom(t *testing.T) {
 // A flow with a timeout ends in the millisecond after it.
 func TestTimeoutIsStrict(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.must("table=0,priority=0,cookie=1,tcp,actions=learn(table=5,hard_timeout=3,priority=1,cookie=0x2,eth_type=0x800,nw_proto=6,NXM_OF_IP_DST[],load:1->NXM_NX_REG1[])")
+	b.mustApply("table=0,priority=0,cookie=1,tcp,actions=learn(table=5,hard_timeout=3,priority=1,cookie=0x2,eth_type=0x800,nw_proto=6,NXM_OF_IP_DST[],load:1->NXM_NX_REG1[])")
 	b.send(1, tcp("10.0.0.1:1", "10.0.0.2:80", packet.SYN))
 	for _, c := range []struct {
 		after time.Duration
@@ -97,7 +97,7 @@ func TestLearnedFlowIsForTheNextPass(t *testing.T) {
 		{"behind a ct", "ct(table=1)", "2"},
 	} {
 		b := newBench(t, "p1", "p2", "p3", "p4", "p5", "p6", "p7")
-		b.must(`
+		b.mustApply(`
 			table=0,priority=0,cookie=1,tcp,actions=set_field:7->reg1,learn(table=5,priority=1,cookie=0x2,eth_type=0x800,nw_proto=6,NXM_OF_IP_DST[],load:2->NXM_NX_REG1[]),` + c.between + `
 			table=1,priority=0,cookie=1,tcp,actions=resubmit(,5),output:NXM_NX_REG1[]`)
 		syn := tcp("10.0.0.1:1", "10.0.0.2:80", packet.SYN)
@@ -113,7 +113,7 @@ func TestLearnedFlowIsForTheNextPass(t *testing.T) {
 func TestTwoLearnTheSameFlow(t *testing.T) {
 	b := newBench(t, "p1", "p2")
 	const learn = "learn(table=5,hard_timeout=3,priority=2,cookie=%s,eth_type=0x800,nw_proto=6,NXM_OF_IP_DST[],load:1->NXM_NX_REG1[])"
-	b.must("table=0,priority=0,cookie=1,tcp,actions=" + fmt.Sprintf(learn, "0x1") + "," + fmt.Sprintf(learn, "0x3"))
+	b.mustApply("table=0,priority=0,cookie=1,tcp,actions=" + fmt.Sprintf(learn, "0x1") + "," + fmt.Sprintf(learn, "0x3"))
 	for i := range 3 {
 		b.send(1, tcp("10.0.0.1:1", "10.0.0.2:80", packet.SYN))
 		if l := b.s.Learned(); len(l) != 1 || l[0].Cookie() != 3 {

@@ -10,15 +10,15 @@ import (
 
 // group is a group, prepared for the choice of a bucket.
 type group struct {
-	g     *openflow.Group
-	live  []uint32 // the buckets with a weight, by their index
-	slots []uint32 // see hashSlots; nil until the first packet
-	picks []uint64 // how many packets each bucket got
+	g             *openflow.Group
+	live          []uint32 // the buckets with a weight, by their index
+	slots         []uint32 // see hashSlots; nil until the first packet
+	bucketPackets []uint64 // how many packets each bucket got
 }
 
 func newGroup(g *openflow.Group) *group {
 	n := len(g.Buckets())
-	x := &group{g: g, live: make([]uint32, 0, n), picks: make([]uint64, n)}
+	x := &group{g: g, live: make([]uint32, 0, n), bucketPackets: make([]uint64, n)}
 	for i := range g.Buckets() {
 		if g.Buckets()[i].Weight > 0 {
 			x.live = append(x.live, uint32(i))
@@ -33,9 +33,9 @@ func (s *Switch) SetPickBucket(pick func(groupID uint32, n int, hash uint32) int
 }
 
 // OnBucket has f called with each bucket that a packet takes; nil ends that.
-func (s *Switch) OnBucket(f func(*openflow.Bucket)) { s.picked = f }
+func (s *Switch) OnBucket(f func(*openflow.Bucket)) { s.onBucket = f }
 
-func (r *run) group(id uint32, rl *rule, table uint8) {
+func (r *packetRun) group(id uint32, rl *rule, table uint8) {
 	s := r.s
 	g := s.groups[id]
 	if g == nil {
@@ -58,7 +58,7 @@ func (r *run) group(id uint32, rl *rule, table uint8) {
 	}
 }
 
-func (r *run) selectBucket(g *group, rl *rule, table uint8) {
+func (r *packetRun) selectBucket(g *group, rl *rule, table uint8) {
 	s := r.s
 	id := g.g.ID()
 	if len(g.live) == 0 {
@@ -106,12 +106,12 @@ const maxSlots = 256
 func (g *group) hashSlots() []uint32 {
 	buckets := g.g.Buckets()
 	total := 0
-	least := 1 << 16
+	minWeight := 1 << 16
 	for _, i := range g.live {
 		total = total + int(buckets[i].Weight)
-		least = min(least, int(buckets[i].Weight))
+		minWeight = min(minWeight, int(buckets[i].Weight))
 	}
-	n := max(16, 1<<bits.Len(uint((total-1)/least)))
+	n := max(16, 1<<bits.Len(uint((total-1)/minWeight)))
 	if g.g.SelectionMethod() == "hash" || n > maxSlots {
 		return []uint32{}
 	}
@@ -130,8 +130,8 @@ func (g *group) hashSlots() []uint32 {
 	return slots
 }
 
-// read returns bits of a field. Those of dp_hash are a choice, as a bucket is.
-func (r *run) read(from openflow.Range) openflow.Value {
+// readField returns bits of a field. Those of dp_hash are a choice, as a bucket is.
+func (r *packetRun) readField(from openflow.Range) openflow.Value {
 	if pick := r.s.cfg.PickBucket; pick != nil && from.Field == openflow.DPHash {
 		return openflow.Num(uint64(pick(0, 1<<min(from.Bits(), 16), uint32(r.k[wDPHash]))))
 	}
@@ -148,7 +148,7 @@ func (g *group) pick(hash uint32) int {
 	best := g.live[0]
 	bestScore := uint64(0)
 	for _, i := range g.live {
-		score := uint64(finish(mix(uint64(hash), uint64(buckets[i].ID)))&0xffff) * uint64(buckets[i].Weight)
+		score := uint64(finishHash(mix(uint64(hash), uint64(buckets[i].ID)))&0xffff) * uint64(buckets[i].Weight)
 		if score > bestScore {
 			best = i
 			bestScore = score
@@ -158,15 +158,15 @@ func (g *group) pick(hash uint32) int {
 }
 
 // bucket runs the actions of a bucket. As in OVS, the packet is afterwards as it was before them.
-func (r *run) bucket(g *group, i int, rl *rule, table uint8, of string) {
+func (r *packetRun) bucket(g *group, i int, rl *rule, table uint8, countText string) {
 	b := &g.g.Buckets()[i]
-	g.picks[i]++
-	if r.s.picked != nil {
-		r.s.picked(b)
+	g.bucketPackets[i]++
+	if r.s.onBucket != nil {
+		r.s.onBucket(b)
 	}
 	if r.s.tracer != nil {
-		r.s.step(fmt.Sprintf("group %d", g.g.ID()),
-			fmt.Sprintf("bucket %d%s: %s", b.ID, of, openflow.ActionsText(b.Actions)),
+		r.s.traceText(fmt.Sprintf("group %d", g.g.ID()),
+			fmt.Sprintf("bucket %d%s: %s", b.ID, countText, openflow.ActionsText(b.Actions)),
 			cookieOf(rl), false)
 	}
 	k := r.k
@@ -180,7 +180,7 @@ func (r *run) bucket(g *group, i int, rl *rule, table uint8, of string) {
 
 // hashFlow returns a hash over addresses, protocol and ports, as the datapath of OVS computes it. OVS includes UDP
 // ports only with selection_method=dp_hash.
-func (r *run) hashFlow(udp bool) uint32 {
+func (r *packetRun) hashFlow(withUDPPorts bool) uint32 {
 	k := &r.k
 	h := mix(hashInit, r.s.cfg.HashSeed)
 	h = mix(h, uint64(k.ethType())<<8|uint64(k.proto()))
@@ -192,34 +192,34 @@ func (r *run) hashFlow(udp bool) uint32 {
 		h = mix(h, k[wIPv4])
 	}
 	switch p := k.proto(); {
-	case p == packet.ProtoTCP || p == packet.ProtoSCTP || (p == packet.ProtoUDP && udp):
+	case p == packet.ProtoTCP || p == packet.ProtoSCTP || (p == packet.ProtoUDP && withUDPPorts):
 		h = mix(h, k[wL4]>>32)
 	}
-	return finish(h)
+	return finishHash(h)
 }
 
 // hashFields returns the hash of selection_method=hash, over those of the fields given that the packet has.
-func (r *run) hashFields(fields []openflow.Field) uint32 {
+func (r *packetRun) hashFields(fields []openflow.Field) uint32 {
 	k := &r.k
 	h := mix(hashInit, r.s.cfg.HashSeed)
 	for _, f := range fields {
-		if !k.has(f) {
+		if !k.hasField(f) {
 			continue
 		}
 		v := k.val(f)
 		h = mix(mix(mix(h, uint64(f)), v.Hi), v.Lo)
 	}
-	return finish(h)
+	return finishHash(h)
 }
 
-func finish(h uint64) uint32 {
+func finishHash(h uint64) uint32 {
 	h ^= h >> 29
 	h *= 0xc4ceb9fe1a85ec53
 	return uint32(h >> 32)
 }
 
-// has reports whether the packet has the header that a field belongs to.
-func (k *key) has(f openflow.Field) bool {
+// hasField reports whether the packet has the header that a field belongs to.
+func (k *key) hasField(f openflow.Field) bool {
 	ip := k.isIP()
 	p := k.proto()
 	switch f {

@@ -8,10 +8,10 @@ import (
 	"towtank/sim/packet"
 )
 
-// inKernel gives a switch without flows the kernel's datapath.
-func inKernel(b *bench) *bench {
+// withKernelDatapath gives a switch without flows the kernel's datapath.
+func withKernelDatapath(b *bench) *bench {
 	b.s.cfg.Datapath = "system"
-	b.s.cache = &cache{used: map[cacheKey]int64{}}
+	b.s.cache = &flowCache{lastUsed: map[cacheKey]int64{}}
 	return b
 }
 
@@ -24,7 +24,7 @@ func TestTCPStatesInKernel(t *testing.T) {
 		"cS cA cFA":                  "+new +inv +inv", // the server's packets go another way
 		"cS sRA sRA":                 "+new +est+rpl +inv",
 	} {
-		b := inKernel(tracker(t))
+		b := withKernelDatapath(newConntrackBench(t))
 		var states []string
 		for _, x := range strings.Fields(packets) {
 			p := tcp("10.0.0.1:1000", "10.0.0.2:80", 0)
@@ -42,16 +42,16 @@ func TestTCPStatesInKernel(t *testing.T) {
 	}
 }
 
-func TestKernelForwardsWhatItHasCached(t *testing.T) {
-	b := inKernel(newBench(t, "p1", "p2"))
-	b.must("table=0,priority=1,cookie=1,in_port=1,actions=output:2")
+func TestKernelForwardsCachedFlows(t *testing.T) {
+	b := withKernelDatapath(newBench(t, "p1", "p2"))
+	b.mustApply("table=0,priority=1,cookie=1,in_port=1,actions=output:2")
 	idle := tcp("10.0.0.1:1000", "10.0.0.2:80", packet.ACK)
 	busy := tcp("10.0.0.1:1001", "10.0.0.2:80", packet.ACK)
 	passes := func(when string, p *packet.Packet, want int) {
 		t.Helper()
 		b.send(1, p)
 		if len(b.out) != want {
-			t.Errorf("%s: %d of %s left, want %d\n%s", when, len(b.out), p, want, b.path())
+			t.Errorf("%s: %d of %s left, want %d\n%s", when, len(b.out), p, want, b.traceText())
 		}
 	}
 	passes("at first", idle, 1)
@@ -62,10 +62,10 @@ func TestKernelForwardsWhatItHasCached(t *testing.T) {
 	passes("without vswitchd", idle, 0)
 	b.s.Start()
 	passes("before it has flows", busy, 1)
-	b.must("table=0,priority=1,cookie=1,in_port=2,actions=output:1")
+	b.mustApply("table=0,priority=1,cookie=1,in_port=2,actions=output:1")
 	passes("with other flows", busy, 0)
 
-	b.must("table=0,priority=1,cookie=1,in_port=1,actions=output:2")
+	b.mustApply("table=0,priority=1,cookie=1,in_port=1,actions=output:2")
 	passes("with its flow again", busy, 1)
 	b.s.PowerOff()
 	b.s.Start()
@@ -73,13 +73,13 @@ func TestKernelForwardsWhatItHasCached(t *testing.T) {
 }
 
 // Until their first ct, flows see what the host's conntrack has said.
-func TestKernelShowsTheHostsState(t *testing.T) {
-	b := inKernel(newBench(t, "p1", "p2"))
-	b.must("table=0,priority=1,cookie=1,ct_state=+trk,ct_mark=7,actions=output:2")
+func TestKernelExposesHostConntrackState(t *testing.T) {
+	b := withKernelDatapath(newBench(t, "p1", "p2"))
+	b.mustApply("table=0,priority=1,cookie=1,ct_state=+trk,ct_mark=7,actions=output:2")
 	p := tcp("10.0.0.1:1000", "10.0.0.2:80", packet.ACK)
 	p.CTState, p.CTMark = 0x22, 7 // +est+trk
 	b.send(1, p)
 	if len(b.out) != 1 {
-		t.Errorf("it is not forwarded:\n%s", b.path())
+		t.Errorf("it is not forwarded:\n%s", b.traceText())
 	}
 }

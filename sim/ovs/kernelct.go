@@ -17,33 +17,33 @@ import (
 //   - A commit whose reply tuple another connection has drops the packet.
 //   - Fragments go on as one packet.
 
-// kernel reports whether the switch has the kernel's datapath.
-func (s *Switch) kernel() bool { return s.cfg.Datapath == "system" }
+// usesKernel reports whether the switch has the kernel's datapath.
+func (s *Switch) usesKernel() bool { return s.cfg.Datapath == "system" }
 
-func (s *Switch) tableFull() bool { return s.cfg.ConntrackFull != nil && s.cfg.ConntrackFull() }
+func (s *Switch) conntrackFull() bool { return s.cfg.ConntrackFull != nil && s.cfg.ConntrackFull() }
 
-// findInKernel is find on the kernel's datapath. It reports whether the packet goes on.
-func (r *run) findInKernel(meta *ctMeta, a openflow.CT, zone uint16) bool {
+// trackInKernel is find on the kernel's datapath. It reports whether the packet goes on.
+func (r *packetRun) trackInKernel(meta *ctMeta, a openflow.CT, zone uint16) bool {
 	tp, related, ok := r.tuple(zone)
-	if r.ct.conn != nil && r.ct.zone == zone && r.ct.after == tp && !(a.Force && r.ct.reply) {
+	if r.ct.conn != nil && r.ct.zone == zone && r.ct.tupleAfter == tp && !(a.Force && r.ct.reply) {
 		*meta = r.ct // the packet carries its entry
 	} else {
 		*meta = ctMeta{zone: zone, orig: tp, state: openflow.CTInv}
 		if !ok || (related && !netfilter.Reports(r.packetForCT())) {
 			return true
 		}
-		if r.lookInKernel(meta, a, related) {
-			return r.openInKernel(meta, a)
+		if r.lookupInKernel(meta, a, related) {
+			return r.handleNewInKernel(meta, a)
 		}
 	}
-	if meta.conn != nil && a.NAT != nil && meta.translatedBy(a) {
+	if meta.conn != nil && a.NAT != nil && meta.shouldTranslate(a) {
 		r.translate(meta, related)
 	}
 	return true
 }
 
-// lookInKernel finds the entry of a packet and updates it. It reports whether the packet may begin a connection.
-func (r *run) lookInKernel(meta *ctMeta, a openflow.CT, related bool) (unknown bool) {
+// lookupInKernel finds the entry of a packet and updates it. It reports whether the packet may begin a connection.
+func (r *packetRun) lookupInKernel(meta *ctMeta, a openflow.CT, related bool) (untracked bool) {
 	s := r.s
 	ref, found := s.ct.byTuple[meta.orig]
 	c := ref.c
@@ -79,26 +79,26 @@ func (r *run) lookInKernel(meta *ctMeta, a openflow.CT, related bool) (unknown b
 	return false
 }
 
-func (s *Switch) updateInKernel(c *conn, r *run, reply bool) netfilter.Verdict {
+func (s *Switch) updateInKernel(c *conn, r *packetRun, reply bool) netfilter.Verdict {
 	now := s.now()
-	was := c.expires
-	verdict, lives := c.linux.Update(r.pkt, reply, time.Duration(now-c.created))
-	if lives != "" {
-		c.expires = now + int64(netfilter.Defaults[lives])*second
-		if c.expires < was {
-			s.watchConn(c) // the timer that it has would be too late
+	oldExpiry := c.expires
+	verdict, timeout := c.linux.Update(r.pkt, reply, time.Duration(now-c.created))
+	if timeout != "" {
+		c.expires = now + int64(netfilter.Defaults[timeout])*second
+		if c.expires < oldExpiry {
+			s.scheduleConnExpiry(c) // the timer that it has would be too late
 		}
 	}
 	return verdict
 }
 
-// openInKernel handles a packet without an entry. It reports whether the packet goes on.
-func (r *run) openInKernel(meta *ctMeta, a openflow.CT) bool {
+// handleNewInKernel handles a packet without an entry. It reports whether the packet goes on.
+func (r *packetRun) handleNewInKernel(meta *ctMeta, a openflow.CT) bool {
 	s := r.s
 	if !netfilter.Opens(r.pkt, true) {
 		return true
 	}
-	if s.tableFull() { // Linux allocates the entry even without commit
+	if s.conntrackFull() { // Linux allocates the entry even without commit
 		return false
 	}
 	meta.state = openflow.CTNew
@@ -106,11 +106,11 @@ func (r *run) openInKernel(meta *ctMeta, a openflow.CT) bool {
 		return true
 	}
 	c := &conn{orig: meta.orig, reply: meta.orig.reversed(), created: s.now()}
-	if a.NAT != nil && (a.NAT.Kind == openflow.NATSrc || a.NAT.Addr.IsValid()) && !s.allocate(c, a.NAT) {
+	if a.NAT != nil && (a.NAT.Kind == openflow.NATSrc || a.NAT.Addr.IsValid()) && !s.allocateNAT(c, a.NAT) {
 		s.counters.NATExhausted++
 		return false
 	}
-	if !s.free(c.reply) {
+	if !s.isTupleFree(c.reply) {
 		return false
 	}
 	if c.reply == c.orig.reversed() { // Linux remembers a NAT only if it changes something
@@ -124,14 +124,14 @@ func (r *run) openInKernel(meta *ctMeta, a openflow.CT) bool {
 	return true
 }
 
-// translatedBy reports whether a ct action with nat applies the NAT that the packet's entry has.
-func (m *ctMeta) translatedBy(a openflow.CT) bool {
+// shouldTranslate reports whether a ct action with nat applies the NAT that the packet's entry has.
+func (m *ctMeta) shouldTranslate(a openflow.CT) bool {
 	c := m.conn
 	if m.state&openflow.CTNew == 0 && (m.state&openflow.CTRel == 0 || m.reply || a.Commit) {
 		return true
 	}
-	both := c.dnat && c.orig.src != c.reply.dst // the source port had to change, too
-	return (a.NAT.Kind == openflow.NATDst && c.dnat) || (a.NAT.Kind == openflow.NATSrc && (c.snat || both))
+	sourceChanged := c.dnat && c.orig.src != c.reply.dst // the source port had to change, too
+	return (a.NAT.Kind == openflow.NATDst && c.dnat) || (a.NAT.Kind == openflow.NATSrc && (c.snat || sourceChanged))
 }
 
 // kernelStateNames are the states of TCP that dump-conntrack calls otherwise than Linux does.
@@ -139,7 +139,7 @@ var kernelStateNames = map[string]string{"SYN_SENT2": "SYN_SENT", "FIN_WAIT": "F
 
 // KernelConnections returns how many entries the switch has in the kernel's conntrack table.
 func (s *Switch) KernelConnections() int {
-	if !s.kernel() {
+	if !s.usesKernel() {
 		return 0
 	}
 	return (len(s.ct.byTuple) + 1) / 2
@@ -149,7 +149,7 @@ func (s *Switch) KernelConnections() int {
 func (s *Switch) OpenConnections() (list []datapath.OpenConnection) {
 	s.Tick()
 	for _, c := range s.ct.all() {
-		if s.kernel() && c.linux.IsOpen(c.orig.proto) {
+		if s.usesKernel() && c.linux.IsOpen(c.orig.proto) {
 			list = append(list, datapath.OpenConnection{ConntrackEntry: c.entry(), Replied: c.linux.Replied,
 				Closing: c.linux.Closing(), Seconds: uint32((c.expires - s.now()) / second)})
 		}

@@ -36,19 +36,19 @@ const (
 	keyWords   = 39
 )
 
-// place says where a field is in the key: in which word, and from which bit on. Fields of 128 bits take two words, the
+// fieldLocation says where a field is in the key: in which word, and from which bit on. Fields of 128 bits take two words, the
 // upper half first.
-type place struct{ word, shift uint8 }
+type fieldLocation struct{ word, shift uint8 }
 
 // unmodelled is the word of fields that the model does not have.
 const unmodelled = 255
 
-// places is indexed by openflow.Field.
-var places = func() (p [256]place) {
+// fieldLocations is indexed by openflow.Field.
+var fieldLocations = func() (p [256]fieldLocation) {
 	for i := range p {
 		p[i].word = unmodelled
 	}
-	for f, at := range map[openflow.Field]place{
+	for f, at := range map[openflow.Field]fieldLocation{
 		openflow.PktMark: {wPktMark, 0}, openflow.CTState: {wCT, 32}, openflow.CTMark: {wCT, 0},
 		openflow.CTLabel: {wCTLabel, 0},
 		openflow.CTZone:  {wL4, 16}, openflow.ARPOp: {wL4, 0}, openflow.Metadata: {wMetadata, 0},
@@ -77,20 +77,20 @@ var places = func() (p [256]place) {
 		p[f] = at
 	}
 	for n := range 16 {
-		p[openflow.Reg(n)] = place{uint8(wRegs + n/2), uint8(32 * (1 - n%2))}
+		p[openflow.Reg(n)] = fieldLocation{uint8(wRegs + n/2), uint8(32 * (1 - n%2))}
 	}
 	for n := range 8 {
-		p[openflow.XReg0+openflow.Field(n)] = place{uint8(wRegs + n), 0}
+		p[openflow.XReg0+openflow.Field(n)] = fieldLocation{uint8(wRegs + n), 0}
 	}
 	for n := range 4 {
-		p[openflow.XXReg(n)] = place{uint8(wRegs + 2*n), 0}
+		p[openflow.XXReg(n)] = fieldLocation{uint8(wRegs + 2*n), 0}
 	}
 	return p
 }()
 
 // get returns a range of bits of a field.
 func (k *key) get(r openflow.Range) openflow.Value {
-	at := places[r.Field]
+	at := fieldLocations[r.Field]
 	if r.Field.Bits() > 64 {
 		v := openflow.Value{Hi: k[at.word], Lo: k[at.word+1]}
 		return v.Shr(uint(r.Lo)).And(openflow.Ones(r.Bits()))
@@ -100,7 +100,7 @@ func (k *key) get(r openflow.Range) openflow.Value {
 
 // set replaces those bits of a field that are in mask.
 func (k *key) set(f openflow.Field, v, mask openflow.Value) {
-	at := places[f]
+	at := fieldLocations[f]
 	if f.Bits() > 64 {
 		k[at.word] = k[at.word]&^mask.Hi | v.Hi&mask.Hi
 		k[at.word+1] = k[at.word+1]&^mask.Lo | v.Lo&mask.Lo
@@ -150,12 +150,12 @@ type maskWord struct {
 	bits uint64
 }
 
-// compile turns a match into masks of words and the values under them, in the order of the words. If the match has a
+// compileMatch turns a match into masks of words and the values under them, in the order of the words. If the match has a
 // field that is not modelled, it returns that field, else FieldNone.
-func compile(m openflow.Match, mask []maskWord, values []uint64) ([]maskWord, []uint64, openflow.Field) {
+func compileMatch(m openflow.Match, mask []maskWord, values []uint64) ([]maskWord, []uint64, openflow.Field) {
 	var bits, vals key
 	for _, f := range m.Fields() {
-		at := places[f.Field]
+		at := fieldLocations[f.Field]
 		if at.word == unmodelled {
 			return nil, nil, f.Field
 		}

@@ -4,19 +4,19 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// learned is a flow that the packet has learned in the present pass through the tables.
-type learned struct {
-	flow  *openflow.Flow
-	by    *rule
-	table uint8
+// pendingFlow is a flow that the packet has learned in the present pass through the tables.
+type pendingFlow struct {
+	flow    *openflow.Flow
+	learner *rule
+	table   uint8
 }
 
 // learn makes the flow that a learn action describes. It enters its table only after the present pass, see passed: OVS
 // translates a whole pass on one version of the tables, so that the packet neither matches the new flow nor misses the
 // one that it replaces.
-func (r *run) learn(a openflow.Learn, rl *rule, t uint8) {
+func (r *packetRun) learn(a openflow.Learn, rl *rule, t uint8) {
 	s := r.s
-	if s.frozen() {
+	if s.isFrozen() {
 		return
 	}
 	b := openflow.NewFlow(a.Table, a.Priority, a.Cookie).Timeouts(a.IdleTimeout, a.HardTimeout)
@@ -44,29 +44,29 @@ func (r *run) learn(a openflow.Learn, rl *rule, t uint8) {
 		return
 	}
 	if s.tracer != nil {
-		s.step(s.tableName(t), "learn: "+f.String(), cookieOf(rl), false)
+		s.traceText(s.tableName(t), "learn: "+f.String(), cookieOf(rl), false)
 	}
-	r.learned = append(r.learned, learned{f, rl, t})
+	r.pendingFlows = append(r.pendingFlows, pendingFlow{f, rl, t})
 }
 
-// passed ends a pass through the tables: the flows that it has learned are there from now on. If a flow is there
+// endPass ends a pass through the tables: the flows that it has learned are there from now on. If a flow is there
 // already, its timeout begins anew.
-func (r *run) passed() {
+func (r *packetRun) endPass() {
 	s := r.s
-	for _, l := range r.learned {
-		instead := s.rule(l.flow)
-		if instead != nil && instead.learned && instead.flow.String() == l.flow.String() {
+	for _, l := range r.pendingFlows {
+		existing := s.findRule(l.flow)
+		if existing != nil && existing.learned && existing.flow.String() == l.flow.String() {
 			if s.peek != nil {
-				s.peek.renewed = append(s.peek.renewed, renewedRule{instead, instead.created})
+				s.peek.renewed = append(s.peek.renewed, renewedRule{existing, existing.created})
 			}
-			instead.created = s.now()
+			existing.created = s.now()
 			continue
 		}
 		if err := s.putFlow(l.flow, true); err != nil {
-			r.drop(s.tableName(l.table), cookieOf(l.by), "learn: %v", err)
+			r.drop(s.tableName(l.table), cookieOf(l.learner), "learn: %v", err)
 		} else if s.peek != nil {
-			s.peek.learned = append(s.peek.learned, learnedRule{s.rule(l.flow), instead})
+			s.peek.learned = append(s.peek.learned, learnedRule{s.findRule(l.flow), existing})
 		}
 	}
-	r.learned = nil
+	r.pendingFlows = nil
 }

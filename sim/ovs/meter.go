@@ -13,15 +13,15 @@ import (
 // meter is a token bucket. A token is a thousandth of what the rate counts: of a packet, or of a kilobit, which is a
 // bit.
 type meter struct {
-	m      *openflow.Meter
-	tokens uint64
-	at     int64 // ns, when tokens was computed
-	passed uint64
-	drops  uint64
+	m          *openflow.Meter
+	tokens     uint64
+	refilledAt int64 // ns, when tokens was computed
+	passed     uint64
+	drops      uint64
 }
 
 func newMeter(m *openflow.Meter, now int64) *meter {
-	return &meter{m: m, tokens: burstOf(m), at: now}
+	return &meter{m: m, tokens: burstOf(m), refilledAt: now}
 }
 
 // burstOf returns the size of the bucket: the burst of the meter, or, without one, the tokens of a second.
@@ -32,14 +32,14 @@ func burstOf(m *openflow.Meter) uint64 {
 	return uint64(m.Rate) * 1000
 }
 
-// pass takes the tokens of a packet of size bytes; false drops the packet.
-func (b *meter) pass(now int64, size int) bool {
+// allow takes the tokens of a packet of size bytes; false drops the packet.
+func (b *meter) allow(now int64, size int) bool {
 	limit := burstOf(b.m)
 	// As OVS does (dpif-netdev.c, max_delta_t), count whole milliseconds, and at most as many as fill the bucket,
 	// rounded down. So a bucket of 2 packets with a rate of 3 packets a second never fills from 0 to 2 again, only to
 	// 1.998.
-	elapsed := min(uint64(now/1e6-b.at/1e6), limit/uint64(b.m.Rate))
-	b.at = now
+	elapsed := min(uint64(now/1e6-b.refilledAt/1e6), limit/uint64(b.m.Rate))
+	b.refilledAt = now
 	b.tokens = min(b.tokens+elapsed*uint64(b.m.Rate), limit)
 	cost := uint64(1000)
 	if !b.m.PktPS {
@@ -75,7 +75,7 @@ func (s *Switch) ApplyMeters(ops []datapath.Op) []datapath.OpResult {
 				Err: fmt.Errorf("%s: not a meter but %T", op.Key(), o)}
 		case op.Delete():
 			delete(s.meters, m.ID)
-			for _, r := range sortedRules(members(s.meterUsers[m.ID])) {
+			for _, r := range sortedRules(ruleList(s.meterUsers[m.ID])) {
 				s.removeRule(r)
 			}
 		default:

@@ -7,9 +7,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// allocate chooses the reply tuple of a connection with NAT, within the addresses and ports that the NAT allows. A port
+// allocateNAT chooses the reply tuple of a connection with NAT, within the addresses and ports that the NAT allows. A port
 // is kept if no other connection needs it; else the next free one is taken. It returns false if none is free.
-func (s *Switch) allocate(c *conn, n *openflow.NAT) bool {
+func (s *Switch) allocateNAT(c *conn, n *openflow.NAT) bool {
 	hasPorts := c.orig.proto == packet.ProtoTCP || c.orig.proto == packet.ProtoUDP ||
 		(c.orig.proto == packet.ProtoSCTP &&
 			!s.cfg.SCTPByAddress)
@@ -34,7 +34,7 @@ func (s *Switch) allocate(c *conn, n *openflow.NAT) bool {
 		switch {
 		case !hasPorts:
 			*end = netip.AddrPortFrom(addr, end.Port())
-			if s.free(t) {
+			if s.isTupleFree(t) {
 				c.reply = t
 				return true
 			}
@@ -43,14 +43,14 @@ func (s *Switch) allocate(c *conn, n *openflow.NAT) bool {
 			hi := max(n.Port, n.MaxPort)
 			for p := int(n.Port); p <= int(hi); p++ {
 				*end = netip.AddrPortFrom(addr, uint16(p))
-				if s.free(t) {
+				if s.isTupleFree(t) {
 					c.reply = t
 					return true
 				}
 			}
 		default:
 			*end = netip.AddrPortFrom(addr, end.Port())
-			if s.free(t) {
+			if s.isTupleFree(t) {
 				c.reply = t
 				return true
 			}
@@ -65,7 +65,7 @@ func (s *Switch) allocate(c *conn, n *openflow.NAT) bool {
 				*end = netip.AddrPortFrom(addr, base.src.Port())
 			}
 		}
-		if s.anotherPort(&t, &t.dst) {
+		if s.findFreePort(&t, &t.dst) {
 			c.reply = t
 			return true
 		}
@@ -73,14 +73,14 @@ func (s *Switch) allocate(c *conn, n *openflow.NAT) bool {
 	return false
 }
 
-func (s *Switch) free(t tuple) bool {
+func (s *Switch) isTupleFree(t tuple) bool {
 	_, taken := s.ct.byTuple[t]
 	return !taken
 }
 
-// anotherPort looks for a free port, from the present one upwards, and within its range: 1 to 511, 600 to 1023, or 1024
+// findFreePort looks for a free port, from the present one upwards, and within its range: 1 to 511, 600 to 1023, or 1024
 // to 65535.
-func (s *Switch) anotherPort(t *tuple, end *netip.AddrPort) bool {
+func (s *Switch) findFreePort(t *tuple, end *netip.AddrPort) bool {
 	lo := 1024
 	hi := 65535
 	switch p := end.Port(); {
@@ -98,7 +98,7 @@ func (s *Switch) anotherPort(t *tuple, end *netip.AddrPort) bool {
 			p -= hi - lo + 1
 		}
 		*end = netip.AddrPortFrom(end.Addr(), uint16(p))
-		if s.free(*t) {
+		if s.isTupleFree(*t) {
 			return true
 		}
 	}
@@ -107,7 +107,7 @@ func (s *Switch) anotherPort(t *tuple, end *netip.AddrPort) bool {
 
 // translate applies the NAT of a connection to the packet. In an ICMP error, the packet that it carries is translated,
 // too.
-func (r *run) translate(meta *ctMeta, related bool) {
+func (r *packetRun) translate(meta *ctMeta, related bool) {
 	c := meta.conn
 	if c == nil || (!c.snat && !c.dnat) {
 		return

@@ -13,13 +13,13 @@ type macKey struct {
 }
 
 type macEntry struct {
-	port uint32
-	at   int64
+	port     uint32
+	lastSeen int64
 }
 
 // normal runs the action NORMAL: the bridge acts as a learning switch with VLANs. Access ports have a tag: they are in
 // that VLAN, and their frames carry no tag. All other ports are trunks, where frames carry the tag of their VLAN.
-func (r *run) normal(rl *rule, t uint8) {
+func (r *packetRun) normal(rl *rule, t uint8) {
 	s := r.s
 	in := r.k.inPort()
 	tci := uint16(r.k[wEthSrc])
@@ -35,9 +35,9 @@ func (r *run) normal(rl *rule, t uint8) {
 	src := toMAC(r.k[wEthSrc] >> 16)
 	dst := toMAC(r.k[wEthDst] >> 16)
 	if !src.IsMulticast() {
-		s.sawMAC(macKey{src, vlan}, macEntry{in, now})
+		s.learnMAC(macKey{src, vlan}, macEntry{in, now})
 	}
-	if m, ok := s.macs[macKey{dst, vlan}]; ok && !dst.IsMulticast() && now-m.at < macAge {
+	if m, ok := s.macs[macKey{dst, vlan}]; ok && !dst.IsMulticast() && now-m.lastSeen < macAge {
 		if m.port == in {
 			r.drop(s.tableName(t), cookieOf(rl), "NORMAL: %s is where the frame came from", dst)
 			return
@@ -54,13 +54,13 @@ func (r *run) normal(rl *rule, t uint8) {
 	}
 }
 
-func (r *run) hasTunnelDst(st *PortState) bool {
-	dst, _, _ := r.s.tunnelEnds(st, &r.k)
+func (r *packetRun) hasTunnelDst(st *PortState) bool {
+	dst, _, _ := r.s.tunnelHeader(st, &r.k)
 	return dst.IsValid()
 }
 
 // emitVLAN sends a frame of a VLAN out of a port: without a tag if it is an access port, with one if it is a trunk.
-func (r *run) emitVLAN(port uint32, vlan uint16, rl *rule, t uint8) {
+func (r *packetRun) emitVLAN(port uint32, vlan uint16, rl *rule, t uint8) {
 	word := r.k[wEthSrc]
 	tci := uint16(word)
 	switch st := r.s.byNumber[port]; {

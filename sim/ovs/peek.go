@@ -1,8 +1,8 @@
 package ovs
 
-// peek has what packets changed on a switch since BeginPeek, so that EndPeek can undo it. The counters of flows and
+// peekLog has what packets changed on a switch since BeginPeek, so that EndPeek can undo it. The counters of flows and
 // buckets are not undone.
-type peek struct {
+type peekLog struct {
 	conns    []*conn
 	learned  []learnedRule
 	renewed  []renewedRule
@@ -12,7 +12,7 @@ type peek struct {
 }
 
 // learnedRule is a flow that was learned, and the one that it has replaced, if any.
-type learnedRule struct{ rule, instead *rule }
+type learnedRule struct{ rule, replaced *rule }
 
 // renewedRule is a learned flow that was learned again, and when it had been made before.
 type renewedRule struct {
@@ -23,11 +23,11 @@ type renewedRule struct {
 // oldMAC is what was known of a MAC before; was is false if nothing was.
 type oldMAC struct {
 	macEntry
-	was bool
+	existed bool
 }
 
 // BeginPeek begins to record what packets change: connections, learned flows, learned MACs, and tokens of meters.
-func (s *Switch) BeginPeek() { s.peek = &peek{counters: s.counters} }
+func (s *Switch) BeginPeek() { s.peek = &peekLog{counters: s.counters} }
 
 // EndPeek undoes what packets have changed since BeginPeek. In between no time may pass, and nothing but packets may
 // change the switch.
@@ -41,15 +41,15 @@ func (s *Switch) EndPeek() {
 		p.renewed[i].rule.created = p.renewed[i].created
 	}
 	for i := len(p.learned) - 1; i >= 0; i-- {
-		if l := p.learned[i]; !l.rule.gone {
+		if l := p.learned[i]; !l.rule.removed {
 			s.unlink(l.rule)
-			if l.instead != nil {
-				s.relink(l.instead)
+			if l.replaced != nil {
+				s.relink(l.replaced)
 			}
 		}
 	}
 	for k, m := range p.macs {
-		if m.was {
+		if m.existed {
 			s.macs[k] = m.macEntry
 		} else {
 			delete(s.macs, k)
@@ -62,8 +62,8 @@ func (s *Switch) EndPeek() {
 	s.counters = p.counters
 }
 
-// pass takes the tokens of a packet from a meter; false drops the packet.
-func (s *Switch) pass(m *meter, size int) bool {
+// meterAllows takes the tokens of a packet from a meter; false drops the packet.
+func (s *Switch) meterAllows(m *meter, size int) bool {
 	if p := s.peek; p != nil {
 		if _, noted := p.meters[m]; !noted {
 			if p.meters == nil {
@@ -72,18 +72,18 @@ func (s *Switch) pass(m *meter, size int) bool {
 			p.meters[m] = *m
 		}
 	}
-	return m.pass(s.now(), size)
+	return m.allow(s.now(), size)
 }
 
-// sawMAC learns behind which port a MAC is.
-func (s *Switch) sawMAC(k macKey, e macEntry) {
+// learnMAC learns behind which port a MAC is.
+func (s *Switch) learnMAC(k macKey, e macEntry) {
 	if p := s.peek; p != nil {
 		if _, noted := p.macs[k]; !noted {
 			if p.macs == nil {
 				p.macs = map[macKey]oldMAC{}
 			}
-			old, was := s.macs[k]
-			p.macs[k] = oldMAC{old, was}
+			old, existed := s.macs[k]
+			p.macs[k] = oldMAC{old, existed}
 		}
 	}
 	s.macs[k] = e

@@ -15,39 +15,39 @@ const (
 	maxResubmits = maxDepth * maxDepth
 )
 
-// run is one packet on its way through the tables. A recirculation goes on with a copy of it.
-type run struct {
-	s          *Switch
-	pkt        *packet.Packet // as it arrived; it is never changed
-	k          key            // as it is now
-	inner      *packet.Packet // if NAT has changed the packet in an ICMP error: what it is now, in place of pkt.Inner
-	ct         ctMeta
-	depth      int
-	resubmits  int
-	groupDepth int
-	recircs    int // how often the packet went through the datapath before this pass
-	aborted    bool
-	learned    []learned  // flows that this pass has learned
-	cameTo     netip.Addr // the outer destination, if the packet came by a tunnel
-	shared     *shared
+// packetRun is one packet on its way through the tables. A recirculation goes on with a copy of it.
+type packetRun struct {
+	s            *Switch
+	pkt          *packet.Packet // as it arrived; it is never changed
+	k            key            // as it is now
+	inner        *packet.Packet // if NAT has changed the packet in an ICMP error: what it is now, in place of pkt.Inner
+	ct           ctMeta
+	depth        int
+	resubmits    int
+	groupDepth   int
+	recircs      int // how often the packet went through the datapath before this pass
+	aborted      bool
+	pendingFlows []pendingFlow // flows that this pass has learned
+	outerDst     netip.Addr    // the outer destination, if the packet came by a tunnel
+	outcome      *packetOutcome
 }
 
-// shared is what a run and its recirculated copies have in common.
-type shared struct {
-	metered bool  // a meter has dropped the packet in the present pass through the datapath
-	left    int   // how many frames have left the switch, or gone to the controller
-	ended   bool  // the trace says why the packet went nowhere
-	dropped *rule // the last flow without actions: it ended the packet only if nothing has left
+// packetOutcome is what a run and its recirculated copies have in common.
+type packetOutcome struct {
+	metered    bool  // a meter has dropped the packet in the present pass through the datapath
+	sent       int   // how many frames have left the switch, or gone to the controller
+	dropTraced bool  // the trace says why the packet went nowhere
+	dropRule   *rule // the last flow without actions: it ended the packet only if nothing has left
 	// These are for Config.Lost: how many of the frames went to the controller, the meter that has dropped the packet,
 	// and the packet's fields at its last lookup.
 	toController int
-	overRate     packet.Event
-	last         key
+	meterDrop    packet.Event
+	lastKey      key
 }
 
 // Receive handles a frame that arrives at a port.
 func (s *Switch) Receive(inPort uint32, p *packet.Packet) {
-	r, ok := s.begin(inPort, p)
+	r, ok := s.admit(inPort, p)
 	if !ok {
 		return
 	}
@@ -56,18 +56,18 @@ func (s *Switch) Receive(inPort uint32, p *packet.Packet) {
 
 // ReceiveTunnel handles a frame that arrived in a tunnel and was decapsulated.
 func (s *Switch) ReceiveTunnel(port uint32, p *packet.Packet, tunSrc, tunDst netip.Addr, tunID uint64) {
-	r, ok := s.begin(port, p)
+	r, ok := s.admit(port, p)
 	if !ok {
 		return
 	}
 	r.recircs = 1 // it went through the datapath before, as a tunnel packet
 	r.k[wTunID] = tunID
-	r.cameTo = tunDst
+	r.outerDst = tunDst
 	if tunSrc.Is6() || tunDst.Is6() {
 		r.k.setVal(openflow.TunIPv6Src, openflow.AddrValue(tunSrc))
 		r.k.setVal(openflow.TunIPv6Dst, openflow.AddrValue(tunDst))
 	} else {
-		r.k[wTunIPv4] = v4(tunSrc)<<32 | v4(tunDst)
+		r.k[wTunIPv4] = ipv4Bits(tunSrc)<<32 | ipv4Bits(tunDst)
 	}
 	r.start()
 }
@@ -83,17 +83,17 @@ func (s *Switch) PacketOut(inPort uint32, p *packet.Packet, actions ...openflow.
 	s.Tick()
 	r := s.newRun(inPort, p)
 	if s.tracer != nil {
-		s.step("packet-out", openflow.ActionsText(actions), 0, false)
+		s.traceText("packet-out", openflow.ActionsText(actions), 0, false)
 	}
 	next := r.actions(actions, nil, 0)
 	if next >= 0 {
 		r.lookup(uint8(next))
 	}
-	r.end()
+	r.finish()
 	return nil
 }
 
-func (s *Switch) begin(inPort uint32, p *packet.Packet) (*run, bool) {
+func (s *Switch) admit(inPort uint32, p *packet.Packet) (*packetRun, bool) {
 	s = s.forwarder()
 	if s.stopped {
 		s.counters.Stopped++
@@ -110,68 +110,68 @@ func (s *Switch) begin(inPort uint32, p *packet.Packet) (*run, bool) {
 		return nil, false
 	}
 	if s.tracer != nil {
-		s.step("in_port "+openflow.PortName(inPort)+" "+st.Name, p.String(), 0, false)
+		s.traceText("in_port "+openflow.PortName(inPort)+" "+st.Name, p.String(), 0, false)
 	}
 	return s.newRun(inPort, p), true
 }
 
-func (s *Switch) newRun(inPort uint32, p *packet.Packet) *run {
-	r := &run{s: s, pkt: p, shared: &shared{}}
+func (s *Switch) newRun(inPort uint32, p *packet.Packet) *packetRun {
+	r := &packetRun{s: s, pkt: p, outcome: &packetOutcome{}}
 	r.k.extract(p)
 	r.k.setInPort(inPort)
-	if s.kernel() {
+	if s.usesKernel() {
 		r.k.setNum(openflow.PktMark, uint64(p.Mark))
 		r.k[wCT] = uint64(p.CTState)<<32 | uint64(p.CTMark)
 	}
-	r.shared.last = r.k
+	r.outcome.lastKey = r.k
 	return r
 }
 
-func (r *run) start() {
-	if r.cached() {
+func (r *packetRun) start() {
+	if r.checkFlowCache() {
 		r.lookup(0)
 	}
-	r.end()
+	r.finish()
 }
 
-// end finishes the packet. If it went nowhere, and the trace does not say why yet, it says that.
-func (r *run) end() {
-	r.passed()
-	r.s.silent = false
+// finish finishes the packet. If it went nowhere, and the trace does not say why yet, it says that.
+func (r *packetRun) finish() {
+	r.endPass()
+	r.s.muteTrace = false
 	r.reportLoss()
-	if r.s.tracer == nil || r.shared.left > 0 || r.shared.ended {
+	if r.s.tracer == nil || r.outcome.sent > 0 || r.outcome.dropTraced {
 		return
 	}
-	if by := r.shared.dropped; by != nil {
-		r.s.record(r.s.tableName(by.flow.Table()), packet.FlowDropped{}, by.flow.Cookie(), true)
+	if dropRule := r.outcome.dropRule; dropRule != nil {
+		r.s.traceEvent(r.s.tableName(dropRule.flow.Table()), packet.FlowDropped{}, dropRule.flow.Cookie(), true)
 		return
 	}
-	r.s.record("end", packet.NoOutput{}, 0, true)
+	r.s.traceEvent("end", packet.NoOutput{}, 0, true)
 }
 
 // reportLoss calls Config.Lost if no frame has left by a port.
-func (r *run) reportLoss() {
-	if r.s.cfg.Lost == nil || r.pkt.Trace == 0 || r.shared.left > r.shared.toController {
+func (r *packetRun) reportLoss() {
+	if r.s.cfg.Lost == nil || r.pkt.Trace == 0 || r.outcome.sent > r.outcome.toController {
 		return
 	}
-	why := r.shared.overRate
+	why := r.outcome.meterDrop
 	if why == nil {
 		why = packet.NoOutput{}
 	}
-	r.k = r.shared.last
+	r.k = r.outcome.lastKey
 	r.s.cfg.Lost(r.packet(), why)
 }
 
 // drop records in the trace why this copy of the packet was dropped.
-func (r *run) drop(where string, cookie uint64, format string, args ...any) {
+func (r *packetRun) drop(where string, cookie uint64, format string, args ...any) {
 	if r.s.tracer != nil {
-		r.shared.ended = true
-		r.s.step(where, fmt.Sprintf(format, args...), cookie, true)
+		r.outcome.dropTraced = true
+		r.s.traceText(where, fmt.Sprintf(format, args...), cookie, true)
 	}
 }
 
 // abort ends all processing of the packet, because it is over a limit.
-func (r *run) abort(table uint8, rl *rule, format string, args ...any) {
+func (r *packetRun) abort(table uint8, rl *rule, format string, args ...any) {
 	r.aborted = true
 	r.s.counters.TooDeep++
 	r.drop(r.s.tableName(table), cookieOf(rl), format, args...)
@@ -187,9 +187,9 @@ func cookieOf(r *rule) uint64 {
 // match returns the flow that the packet matches in a table, nil if there is none. Flows see no ports in any fragment,
 // not even in the first one, which has them, nor those that a flow has set. Of conntrack's ports, only the first
 // fragment has a copy, so a flow that matches them never takes a whole datagram.
-func (r *run) match(t uint8) *rule {
+func (r *packetRun) match(t uint8) *rule {
 	k := &r.k
-	if k.fragment() {
+	if k.isFragment() {
 		without := *k
 		without[wL4] &= 0xffffffff
 		if r.pkt.Frag != 1 {
@@ -201,23 +201,23 @@ func (r *run) match(t uint8) *rule {
 }
 
 // lookup runs the actions of the flow that the packet matches in a table, and goes on in the table of a goto_table.
-func (r *run) lookup(t uint8) {
+func (r *packetRun) lookup(t uint8) {
 	s := r.s
-	r.shared.last = r.k
+	r.outcome.lastKey = r.k
 	for {
 		rl := r.match(t)
 		if rl == nil {
 			if s.tracer != nil {
-				s.record(s.tableName(t), packet.Missed{}, 0, false)
+				s.traceEvent(s.tableName(t), packet.Missed{}, 0, false)
 			}
 			return
 		}
 		rl.packets++
-		rl.used = s.now()
+		rl.lastUsed = s.now()
 		if s.tracer != nil {
-			s.record(s.tableName(t), packet.Matched{Flow: rl.flow}, rl.flow.Cookie(), false)
+			s.traceEvent(s.tableName(t), packet.Matched{Flow: rl.flow}, rl.flow.Cookie(), false)
 			if len(rl.flow.Actions()) == 0 {
-				r.shared.dropped = rl
+				r.outcome.dropRule = rl
 			}
 		}
 		next := r.actions(rl.flow.Actions(), rl, t)
@@ -230,7 +230,7 @@ func (r *run) lookup(t uint8) {
 
 // actions runs a list of actions. It returns the table of a goto_table at its end, else -1. rl is the flow that has the
 // actions, nil for a packet-out.
-func (r *run) actions(list []openflow.Action, rl *rule, t uint8) (next int) {
+func (r *packetRun) actions(list []openflow.Action, rl *rule, t uint8) (next int) {
 	for _, a := range list {
 		if r.aborted {
 			return -1
@@ -242,7 +242,7 @@ func (r *run) actions(list []openflow.Action, rl *rule, t uint8) (next int) {
 				r.k[wEthSrc] |= 0x1000
 			}
 		case openflow.MoveAction:
-			r.k.setRange(a.Dst, r.read(a.Src))
+			r.k.setRange(a.Dst, r.readField(a.Src))
 		case openflow.GotoAction:
 			return int(a.Table)
 		case openflow.ResubmitAction:
@@ -254,7 +254,7 @@ func (r *run) actions(list []openflow.Action, rl *rule, t uint8) (next int) {
 		case openflow.GroupAction:
 			r.group(a.ID, rl, t)
 		case openflow.CT:
-			r.track(a, rl, t)
+			r.executeCT(a, rl, t)
 		case openflow.CTClearAction:
 			r.clearCT()
 		case openflow.Learn:
@@ -282,7 +282,7 @@ func (r *run) actions(list []openflow.Action, rl *rule, t uint8) (next int) {
 	return -1
 }
 
-func (r *run) resubmit(a openflow.ResubmitAction, rl *rule, t uint8) {
+func (r *packetRun) resubmit(a openflow.ResubmitAction, rl *rule, t uint8) {
 	to := a.Table
 	if to == 255 {
 		to = t
@@ -316,9 +316,9 @@ func (r *run) resubmit(a openflow.ResubmitAction, rl *rule, t uint8) {
 		return
 	}
 	found.packets++
-	found.used = r.s.now()
+	found.lastUsed = r.s.now()
 	if r.s.tracer != nil {
-		r.s.record(r.s.tableName(to), packet.Matched{Flow: found.flow}, found.flow.Cookie(), false)
+		r.s.traceEvent(r.s.tableName(to), packet.Matched{Flow: found.flow}, found.flow.Cookie(), false)
 	}
 	if next := r.actions(found.flow.Actions(), found, to); next >= 0 {
 		r.lookup(uint8(next))
@@ -327,16 +327,16 @@ func (r *run) resubmit(a openflow.ResubmitAction, rl *rule, t uint8) {
 
 // recirculate ends a pass through the tables, and reports whether the packet may go through the datapath again. If it
 // may not, only the copy that would do so is dropped: the actions that follow are run.
-func (r *run) recirculate(t uint8, rl *rule) bool {
-	if r.shared.metered {
+func (r *packetRun) recirculate(t uint8, rl *rule) bool {
+	if r.outcome.metered {
 		return false
 	}
-	r.passed()
-	return r.again(t, rl)
+	r.endPass()
+	return r.checkRecircLimit(t, rl)
 }
 
-// again reports whether the limit allows the packet to go through the datapath once more.
-func (r *run) again(t uint8, rl *rule) bool {
+// checkRecircLimit reports whether the limit allows the packet to go through the datapath once more.
+func (r *packetRun) checkRecircLimit(t uint8, rl *rule) bool {
 	if r.recircs >= r.s.cfg.MaxRecirculations {
 		r.s.counters.Recirculations++
 		r.drop(r.s.tableName(t), cookieOf(rl), "over %d recirculations", r.s.cfg.MaxRecirculations)
@@ -345,7 +345,7 @@ func (r *run) again(t uint8, rl *rule) bool {
 	return true
 }
 
-func (r *run) decTTL(rl *rule, t uint8) bool {
+func (r *packetRun) decTTL(rl *rule, t uint8) bool {
 	if !r.k.isIP() {
 		return true // only in a bucket: a flow with dec_ttl must match ip
 	}
@@ -360,31 +360,31 @@ func (r *run) decTTL(rl *rule, t uint8) bool {
 
 // meter drops the packet if it is over the rate: nothing of it leaves the switch any more. Flows are still learned from
 // it: OVS does that while it translates the packet, before the datapath applies the meter.
-func (r *run) meter(id uint32, rl *rule, t uint8) {
+func (r *packetRun) meter(id uint32, rl *rule, t uint8) {
 	m := r.s.meters[id]
-	if r.shared.metered || m == nil || r.pass(m) {
+	if r.outcome.metered || m == nil || r.meterAllows(m) {
 		return
 	}
 	r.s.counters.Metered++
-	r.shared.overRate = packet.Metered{Meter: *m.m}
+	r.outcome.meterDrop = packet.Metered{Meter: *m.m}
 	if r.s.tracer != nil {
-		r.shared.ended = true
-		r.s.record(r.s.tableName(t), r.shared.overRate, cookieOf(rl), true)
+		r.outcome.dropTraced = true
+		r.s.traceEvent(r.s.tableName(t), r.outcome.meterDrop, cookieOf(rl), true)
 	}
-	r.shared.metered = true
-	r.s.silent = true
+	r.outcome.metered = true
+	r.s.muteTrace = true
 }
 
-// pass reports whether a meter lets the packet pass. Each of its fragments counts. If one of them is dropped, so is the
+// meterAllows reports whether a meter lets the packet pass. Each of its fragments counts. If one of them is dropped, so is the
 // whole packet.
-func (r *run) pass(m *meter) bool {
+func (r *packetRun) meterAllows(m *meter) bool {
 	n := 1
 	size := frameSize(r.pkt)
-	if r.k.fragment() && r.pkt.Fragmented() {
+	if r.k.isFragment() && r.pkt.Fragmented() {
 		n = (r.pkt.Size + r.pkt.MaxFragment - 1) / r.pkt.MaxFragment
 	}
 	for i := range n {
-		if !r.s.pass(m, size/n) {
+		if !r.s.meterAllows(m, size/n) {
 			if i > 0 { // in real OVS the fragments before it may wait in conntrack, and go on 15 s later
 				r.s.counters.Unmodelled++
 			}
@@ -396,14 +396,14 @@ func (r *run) pass(m *meter) bool {
 
 // frameSize is the length of the frame in bytes.
 func frameSize(p *packet.Packet) int {
-	const header, least = 14, 60
-	return max(p.Size+header, least)
+	const header, minFrame = 14, 60
+	return max(p.Size+header, minFrame)
 }
 
 // packet returns the packet as it is now.
-func (r *run) packet() *packet.Packet {
+func (r *packetRun) packet() *packet.Packet {
 	p := *r.pkt
-	r.k.deposit(&p)
+	r.k.writeTo(&p)
 	if r.inner != nil {
 		p.Inner = r.inner
 	}
@@ -413,28 +413,28 @@ func (r *run) packet() *packet.Packet {
 	p.Mark = 0
 	p.CTState = 0
 	p.CTMark = 0
-	if r.s.kernel() {
+	if r.s.usesKernel() {
 		p.Mark = uint32(r.k.num(openflow.PktMark))
 	}
 	return &p
 }
 
-func (r *run) controller(a openflow.Controller, rl *rule, t uint8) {
+func (r *packetRun) controller(a openflow.Controller, rl *rule, t uint8) {
 	s := r.s
-	if r.shared.metered || s.frozen() {
+	if r.outcome.metered || s.isFrozen() {
 		return
 	}
-	if m := s.meters[a.MeterID]; a.MeterID != 0 && m != nil && !r.pass(m) {
+	if m := s.meters[a.MeterID]; a.MeterID != 0 && m != nil && !r.meterAllows(m) {
 		s.counters.Metered++
-		r.shared.overRate = packet.Unreported{Table: t, Meter: a.MeterID}
+		r.outcome.meterDrop = packet.Unreported{Table: t, Meter: a.MeterID}
 		if s.tracer != nil {
-			r.shared.ended = true
-			s.record(s.tableName(t), r.shared.overRate, cookieOf(rl), true)
+			r.outcome.dropTraced = true
+			s.traceEvent(s.tableName(t), r.outcome.meterDrop, cookieOf(rl), true)
 		}
 		return
 	}
-	r.shared.left++
-	r.shared.toController++
+	r.outcome.sent++
+	r.outcome.toController++
 	in := PacketIn{
 		Packet: r.packet(), InPort: r.k.inPort(), Userdata: a.Userdata, Cookie: cookieOf(rl), TableID: t,
 		Reason:  a.Reason,
@@ -442,7 +442,7 @@ func (r *run) controller(a openflow.Controller, rl *rule, t uint8) {
 		CTMark: uint32(r.k.num(openflow.CTMark)),
 		CTZone: uint16(r.k.num(openflow.CTZone)), TunID: r.k[wTunID],
 	}
-	if s.kernel() && !r.k.fragment() {
+	if s.usesKernel() && !r.k.isFragment() {
 		in.Packet.MaxFragment = 0 // ct has put it together
 	}
 	if in.Reason == "" {
@@ -461,7 +461,7 @@ func (r *run) controller(a openflow.Controller, rl *rule, t uint8) {
 		in.Regs[i] = uint32(r.k.num(openflow.Reg(i)))
 	}
 	if s.tracer != nil {
-		s.step(s.tableName(t), "packet-in: "+in.Packet.String(), cookieOf(rl), false)
+		s.traceText(s.tableName(t), "packet-in: "+in.Packet.String(), cookieOf(rl), false)
 	}
 	if s.cfg.PacketIn != nil {
 		s.cfg.PacketIn(in)
@@ -469,7 +469,7 @@ func (r *run) controller(a openflow.Controller, rl *rule, t uint8) {
 }
 
 // output sends the packet, as it is now, to a port; that may be a reserved one such as NORMAL.
-func (r *run) output(port uint32, rl *rule, t uint8) {
+func (r *packetRun) output(port uint32, rl *rule, t uint8) {
 	switch port {
 	case openflow.PortInPort:
 		r.emit(r.k.inPort(), rl, t, "IN_PORT ")
@@ -500,38 +500,38 @@ func (r *run) output(port uint32, rl *rule, t uint8) {
 const byNormal = "NORMAL "
 
 // emit sends the packet out of a port, or into a tunnel. how goes into the trace, before the port.
-func (r *run) emit(port uint32, rl *rule, t uint8, how string) {
+func (r *packetRun) emit(port uint32, rl *rule, t uint8, tracePrefix string) {
 	s := r.s
-	if r.shared.metered {
+	if r.outcome.metered {
 		return
 	}
 	st := s.byNumber[port]
 	if st == nil || !st.Up {
 		s.counters.ToMissingPort++
-		r.drop(s.tableName(t), cookieOf(rl), "output %sto port %s: there is no such port, or it is down", how,
+		r.drop(s.tableName(t), cookieOf(rl), "output %sto port %s: there is no such port, or it is down", tracePrefix,
 			openflow.PortName(port))
 		return
 	}
 	if st.IsTunnel() {
-		dst, src, id := s.tunnelEnds(st, &r.k)
+		dst, src, id := s.tunnelHeader(st, &r.k)
 		if !dst.IsValid() {
 			s.counters.TunnelWithoutDst++
-			r.drop(s.tableName(t), cookieOf(rl), "output %sto tunnel port %d %s: tun_dst is not set", how, port,
+			r.drop(s.tableName(t), cookieOf(rl), "output %sto tunnel port %d %s: tun_dst is not set", tracePrefix, port,
 				st.Name)
 			return
 		}
-		if dst == r.cameTo {
+		if dst == r.outerDst {
 			// OVS does not tunnel to its own address, and does not restore the source that it has cleared for the port.
 			r.k.setVal(openflow.TunSrc, openflow.Value{})
 			r.k.setVal(openflow.TunIPv6Src, openflow.Value{})
-			r.drop(s.tableName(t), cookieOf(rl), "output %sto tunnel port %d %s: %s is the node's own address", how,
+			r.drop(s.tableName(t), cookieOf(rl), "output %sto tunnel port %d %s: %s is the node's own address", tracePrefix,
 				port, st.Name, dst)
 			return
 		}
 		p := r.packet()
-		r.shared.left++
+		r.outcome.sent++
 		if s.tracer != nil {
-			s.step(s.tableName(t), fmt.Sprintf("output %sto tunnel port %d %s to %s id %#x: %s", how, port, st.Name,
+			s.traceText(s.tableName(t), fmt.Sprintf("output %sto tunnel port %d %s to %s id %#x: %s", tracePrefix, port, st.Name,
 				dst, id, p),
 				cookieOf(rl), false)
 		}
@@ -541,13 +541,13 @@ func (r *run) emit(port uint32, rl *rule, t uint8, how string) {
 		return
 	}
 	p := r.packet()
-	r.shared.left++
+	r.outcome.sent++
 	if s.tracer != nil {
 		to := openflow.PortName(port) + " " + st.Name
-		if how == byNormal {
-			s.record(s.tableName(t), packet.Switched{Port: to, Frame: p.String()}, cookieOf(rl), false)
+		if tracePrefix == byNormal {
+			s.traceEvent(s.tableName(t), packet.Switched{Port: to, Frame: p.String()}, cookieOf(rl), false)
 		} else {
-			s.step(s.tableName(t), fmt.Sprintf("output %sto port %s: %s", how, to, p), cookieOf(rl), false)
+			s.traceText(s.tableName(t), fmt.Sprintf("output %sto port %s: %s", tracePrefix, to, p), cookieOf(rl), false)
 		}
 	}
 	if s.cfg.Output != nil {

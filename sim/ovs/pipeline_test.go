@@ -108,7 +108,7 @@ func TestSessionAffinity(t *testing.T) {
 }
 
 // A flow that learns is changed by deleting and adding it: what the old one has learned is gone.
-func TestChangedLearnFlowForgetsWhatItLearned(t *testing.T) {
+func TestChangingLearnFlowDeletesLearnedFlows(t *testing.T) {
 	b := newBench(t, servicePorts...)
 	b.load(pipeline)
 	b.send(2, tcp("10.10.1.1:1", "10.96.0.20:80", packet.SYN))
@@ -139,35 +139,35 @@ func TestChangedLearnFlowForgetsWhatItLearned(t *testing.T) {
 func TestARPResponderAndNormal(t *testing.T) {
 	b := newBench(t, servicePorts...)
 	b.load(pipeline)
-	ask := &packet.Packet{
+	request := &packet.Packet{
 		EthSrc: packet.MAC{0x0a, 0, 0, 0, 1, 0x0b}, EthDst: packet.Broadcast, EthType: packet.EthARP, ARPOp: 1,
 		ARPSHA: packet.MAC{0x0a, 0, 0, 0, 1, 0x0b}, ARPSPA: netip.MustParseAddr("10.10.1.11"),
 		ARPTPA: netip.MustParseAddr("169.254.0.253"),
 	}
-	b.expect(111, ask, "111 arp reply spa=169.254.0.253 tpa=10.10.1.11 sha=aa:bb:cc:dd:ee:ff")
-	if b.last.EthDst != ask.ARPSHA || b.last.ARPTHA != ask.ARPSHA || b.last.EthSrc.String() != "aa:bb:cc:dd:ee:ff" {
+	b.expect(111, request, "111 arp reply spa=169.254.0.253 tpa=10.10.1.11 sha=aa:bb:cc:dd:ee:ff")
+	if b.last.EthDst != request.ARPSHA || b.last.ARPTHA != request.ARPSHA || b.last.EthSrc.String() != "aa:bb:cc:dd:ee:ff" {
 		t.Errorf("the answer is %+v", b.last)
 	}
-	ask.ARPTPA = netip.MustParseAddr("10.10.1.12")
+	request.ARPTPA = netip.MustParseAddr("10.10.1.12")
 	text := "arp request spa=10.10.1.11 tpa=10.10.1.12 sha=0a:00:00:00:01:0b"
-	b.expect(111, ask, "LOCAL "+text, "2 "+text, "112 "+text)
+	b.expect(111, request, "LOCAL "+text, "2 "+text, "112 "+text)
 	// The switch has learned from the first frame where the answer has to go, and learns from the answer for the next
 	// frame.
-	answer := &packet.Packet{
-		EthSrc: packet.MAC{0x0a, 0, 0, 0, 1, 0x0c}, EthDst: ask.EthSrc, EthType: packet.EthARP, ARPOp: 2,
-		ARPSHA: packet.MAC{0x0a, 0, 0, 0, 1, 0x0c}, ARPTHA: ask.ARPSHA, ARPSPA: ask.ARPTPA, ARPTPA: ask.ARPSPA,
+	reply := &packet.Packet{
+		EthSrc: packet.MAC{0x0a, 0, 0, 0, 1, 0x0c}, EthDst: request.EthSrc, EthType: packet.EthARP, ARPOp: 2,
+		ARPSHA: packet.MAC{0x0a, 0, 0, 0, 1, 0x0c}, ARPTHA: request.ARPSHA, ARPSPA: request.ARPTPA, ARPTPA: request.ARPSPA,
 	}
-	b.expect(112, answer, "111 arp reply spa=10.10.1.12 tpa=10.10.1.11 sha=0a:00:00:00:01:0c")
-	ask.EthDst = answer.EthSrc
-	b.expect(111, ask, "112 "+text)
+	b.expect(112, reply, "111 arp reply spa=10.10.1.12 tpa=10.10.1.11 sha=0a:00:00:00:01:0c")
+	request.EthDst = reply.EthSrc
+	b.expect(111, request, "112 "+text)
 	b.advance(301 * time.Second)
-	b.expect(111, ask, "LOCAL "+text, "2 "+text, "112 "+text)
+	b.expect(111, request, "LOCAL "+text, "2 "+text, "112 "+text)
 }
 
 // The VLAN tag of a port matters for the action NORMAL, and not for output.
 func TestNormalWithTags(t *testing.T) {
 	b := newBench(t, "a tag=5", "b tag=5", "c tag=6", "trunk")
-	b.must("table=0,priority=0,cookie=1,actions=NORMAL")
+	b.mustApply("table=0,priority=0,cookie=1,actions=NORMAL")
 	b.expect(1, udp("10.0.0.1:1", "10.0.0.2:2"), "2 udp 10.0.0.1:1 -> 10.0.0.2:2",
 		"LOCAL vlan 5 udp 10.0.0.1:1 -> 10.0.0.2:2", "4 vlan 5 udp 10.0.0.1:1 -> 10.0.0.2:2")
 	p := udp("10.0.0.2:2", "10.0.0.1:1")
@@ -177,7 +177,7 @@ func TestNormalWithTags(t *testing.T) {
 
 func TestVLANActions(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.must(`
+	b.mustApply(`
 		table=0,priority=2,cookie=1,dl_vlan=7,actions=pop_vlan,output:2
 		table=0,priority=1,cookie=1,vlan_tci=0/0x1fff,actions=push_vlan:0x8100,set_field:4101->vlan_vid,set_field:3->vlan_pcp,output:2`)
 	b.expect(1, udp("10.0.0.1:1", "10.0.0.2:2"), "2 vlan 5 udp 10.0.0.1:1 -> 10.0.0.2:2")
@@ -193,7 +193,7 @@ func TestVLANActions(t *testing.T) {
 
 func TestTunnels(t *testing.T) {
 	b := newBench(t, "p1", "tun0 type=geneve options:remote_ip=flow options:key=flow ofport_request=2")
-	b.must(`
+	b.mustApply(`
 		table=0,priority=2,cookie=1,ip,in_port=1,nw_dst=10.2.0.0/16,actions=set_field:192.0.2.7->tun_dst,set_field:5->tun_id,output:2
 		table=0,priority=2,cookie=1,ip,in_port=1,nw_dst=10.3.0.0/16,actions=output:2
 		table=0,priority=2,cookie=1,ip,in_port=1,nw_dst=10.4.0.0/16,actions=set_field:fd00::7->tun_ipv6_dst,output:2
@@ -219,7 +219,7 @@ func TestTunnels(t *testing.T) {
 		t.Errorf("tunnelled: %v", b.tun)
 	}
 	// With another tun_dst, it goes back into the tunnel only by IN_PORT.
-	b.must("table=0,priority=3,cookie=1,tun_id=7,actions=set_field:192.0.2.8->tun_dst,output:2,IN_PORT")
+	b.mustApply("table=0,priority=3,cookie=1,tun_id=7,actions=set_field:192.0.2.8->tun_dst,output:2,IN_PORT")
 	b.s.ReceiveTunnel(2, udp("10.2.0.1:2", "10.1.0.1:1"), src, dst, 7)
 	if len(b.tun) != 1 || !strings.HasPrefix(b.tun[0], "tun0 to 192.0.2.8 ") {
 		t.Errorf("tunnelled: %v", b.tun)
@@ -228,7 +228,7 @@ func TestTunnels(t *testing.T) {
 
 func TestOutputToOwnAddressClearsTunnelSource(t *testing.T) {
 	b := newBench(t, "p1", "tun0 type=geneve options:remote_ip=flow options:key=flow ofport_request=2")
-	b.must(`
+	b.mustApply(`
 		table=0,priority=1,cookie=1,ip,actions=IN_PORT,goto_table:1
 		table=1,priority=1,cookie=1,ip,tun_src=0.0.0.0,actions=output:1`)
 	src := netip.MustParseAddr("192.0.2.7")
@@ -241,7 +241,7 @@ func TestOutputToOwnAddressClearsTunnelSource(t *testing.T) {
 
 func TestDecTTL(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.must("table=0,priority=0,cookie=1,ip,actions=dec_ttl,output:2")
+	b.mustApply("table=0,priority=0,cookie=1,ip,actions=dec_ttl,output:2")
 	p := udp("10.0.0.1:1", "10.0.0.2:2")
 	p.TTL = 2
 	b.send(1, p)
@@ -265,7 +265,7 @@ func TestMeterOfPacketIns(t *testing.T) {
 	count := func() (n int) {
 		for i := range 100 {
 			b.send(2, tcp(fmt.Sprintf("10.10.1.1:%d", i+1), "10.96.0.30:80", packet.SYN))
-			n += len(b.ins)
+			n += len(b.packetIns)
 		}
 		return n
 	}
@@ -281,15 +281,15 @@ func TestMeterOfPacketIns(t *testing.T) {
 	}
 	b.advance(time.Second)
 	b.send(2, tcp("10.10.1.1:999", "10.96.0.30:80", packet.SYN))
-	if len(b.ins) != 1 || string(b.ins[0].Userdata) != "\x01\x02\x03" || b.ins[0].InPort != 2 || b.ins[0].TableID != 30 ||
-		b.ins[0].Reason != "no_match" {
-		t.Errorf("packet-in %+v", b.ins)
+	if len(b.packetIns) != 1 || string(b.packetIns[0].Userdata) != "\x01\x02\x03" || b.packetIns[0].InPort != 2 || b.packetIns[0].TableID != 30 ||
+		b.packetIns[0].Reason != "no_match" {
+		t.Errorf("packet-in %+v", b.packetIns)
 	}
 }
 
 func TestMeterOfBytes(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.must("meter=7,kbps,burst,bands=type=drop,rate=80,burst_size=16\ntable=0,priority=0,cookie=1,actions=meter:7,output:2")
+	b.mustApply("meter=7,kbps,burst,bands=type=drop,rate=80,burst_size=16\ntable=0,priority=0,cookie=1,actions=meter:7,output:2")
 	passed := 0
 	for range 100 {
 		p := udp("10.0.0.1:1", "10.0.0.2:2")
@@ -305,7 +305,7 @@ func TestMeterOfBytes(t *testing.T) {
 // An endless resubmit is stopped by the limit of OVS, and is counted and in the trace.
 func TestResubmitLimits(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.must("table=0,priority=0,cookie=7,actions=resubmit(,0)")
+	b.mustApply("table=0,priority=0,cookie=7,actions=resubmit(,0)")
 	b.expect(1, udp("10.0.0.1:1", "10.0.0.2:2"))
 	if n := b.s.Counters().TooDeep; n != 1 {
 		t.Errorf("%d packets counted as too deep", n)
@@ -314,7 +314,7 @@ func TestResubmitLimits(t *testing.T) {
 	for i := range 13 { // 2^13 resubmits, all forward
 		text += fmt.Sprintf("table=%d,priority=0,cookie=7,actions=resubmit(,%d),resubmit(,%d)\n", i, i+1, i+1)
 	}
-	b.must(text)
+	b.mustApply(text)
 	b.expect(1, udp("10.0.0.1:1", "10.0.0.2:2"))
 	if n := b.s.Counters().TooDeep; n != 2 {
 		t.Errorf("%d packets counted as too deep", n)
@@ -322,9 +322,9 @@ func TestResubmitLimits(t *testing.T) {
 }
 
 // Registers that a resubmitted table sets are there afterwards; what a bucket sets is not.
-func TestResubmitKeepsAndBucketForgets(t *testing.T) {
+func TestRegistersSurviveResubmitButNotBucket(t *testing.T) {
 	b := newBench(t, "p1", "p2", "p3")
-	b.must(`
+	b.mustApply(`
 		group_id=1,type=select,bucket=bucket_id:0,actions=set_field:3->reg1,resubmit(,2)
 		table=0,priority=0,cookie=1,actions=resubmit(,1),output:reg1[],group:1,output:reg1[]
 		table=1,priority=0,cookie=1,actions=set_field:2->reg1
@@ -335,7 +335,7 @@ func TestResubmitKeepsAndBucketForgets(t *testing.T) {
 
 func TestAllGroupAndInPort(t *testing.T) {
 	b := newBench(t, "p1", "p2", "p3")
-	b.must(`
+	b.mustApply(`
 		group_id=1,type=all,bucket=bucket_id:0,actions=output:2,bucket=bucket_id:1,actions=set_field:9->udp_dst,output:3,bucket=bucket_id:2,actions=output:1,bucket=bucket_id:3,actions=IN_PORT
 		table=0,priority=0,cookie=1,udp,actions=group:1`)
 	b.expect(1, udp("10.0.0.1:1", "10.0.0.2:2"), "2 udp 10.0.0.1:1 -> 10.0.0.2:2", "3 udp 10.0.0.1:1 -> 10.0.0.2:9",
@@ -346,7 +346,7 @@ func TestAllGroupAndInPort(t *testing.T) {
 func TestGroupSpread(t *testing.T) {
 	spread := func(method string, proto uint8) []uint64 {
 		b := newBench(t, "p1", "p2", "p3")
-		b.must("group_id=1,type=select" + method + `,bucket=bucket_id:0,weight:100,actions=output:2,bucket=bucket_id:1,weight:300,actions=output:3
+		b.mustApply("group_id=1,type=select" + method + `,bucket=bucket_id:0,weight:100,actions=output:2,bucket=bucket_id:1,weight:300,actions=output:3
 			table=0,priority=0,cookie=1,actions=group:1`)
 		for i := range 1000 {
 			b.s.Receive(1, pkt(proto, fmt.Sprintf("10.0.0.1:%d", 1000+i), "10.0.0.2:2"))
@@ -390,7 +390,7 @@ func TestTwoLevelsOfGroups(t *testing.T) {
 			text += fmt.Sprintf(",bucket=bucket_id:%d,weight:100,actions=output:2", 1000+10*i+k)
 		}
 	}
-	b.must(text)
+	b.mustApply(text)
 	for i := range 4000 {
 		b.s.Receive(1, udp(fmt.Sprintf("10.0.0.1:%d", 1000+i), "10.0.0.2:2"))
 	}
@@ -426,7 +426,7 @@ func TestTrace(t *testing.T) {
 	b.s.cfg.PickBucket = func(uint32, int, uint32) int { return 1 }
 	b.s.cfg.TableName = func(n uint8) string { return map[uint8]string{30: "ServiceLB"}[n] }
 	b.send(2, tcp("10.10.1.1:1000", "10.96.0.10:80", packet.SYN))
-	text := b.path()
+	text := b.traceText()
 	for _, want := range []string{
 		"in_port 2 gw0: tcp 10.10.1.1:1000 -> 10.96.0.10:80 [SYN]",
 		"table 30 ServiceLB: cookie=0x0, table=30, priority=200,tcp,reg4=0x10000/0x70000,nw_dst=10.96.0.10,tp_dst=80 actions=",
@@ -452,11 +452,11 @@ func TestTrace(t *testing.T) {
 // A flow without actions ends the packet only if no other branch goes on.
 func TestTraceOfABranchThatEnds(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.must("table=0,priority=1,cookie=1,udp,actions=resubmit(,1),output:2\n" +
+	b.mustApply("table=0,priority=1,cookie=1,udp,actions=resubmit(,1),output:2\n" +
 		"table=0,priority=0,cookie=1,actions=resubmit(,1),resubmit(,2)\ntable=1,priority=0,cookie=7,actions=drop")
 	b.expect(1, udp("10.0.0.1:1", "10.0.0.2:2"), "2 udp 10.0.0.1:1 -> 10.0.0.2:2")
 	if slices.ContainsFunc(b.trace, func(s packet.TraceStep) bool { return s.Drop }) {
-		t.Errorf("the packet went on, and the trace has a drop:\n%s", b.path())
+		t.Errorf("the packet went on, and the trace has a drop:\n%s", b.traceText())
 	}
 	b.expect(1, tcp("10.0.0.1:1", "10.0.0.2:2", packet.SYN))
 	if last := b.trace[len(b.trace)-1]; !last.Drop || last.Cookie != 7 || last.Where != "table 1" {
@@ -466,7 +466,7 @@ func TestTraceOfABranchThatEnds(t *testing.T) {
 
 func TestFragmentsMatchWithoutPorts(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.must("table=0,priority=3,cookie=1,udp,tp_dst=53,actions=output:2\ntable=0,priority=2,cookie=1,ip,ip_frag=later,actions=IN_PORT\ntable=0,priority=1,cookie=1,ip,ip_frag=yes,actions=output:2,IN_PORT")
+	b.mustApply("table=0,priority=3,cookie=1,udp,tp_dst=53,actions=output:2\ntable=0,priority=2,cookie=1,ip,ip_frag=later,actions=IN_PORT\ntable=0,priority=1,cookie=1,ip,ip_frag=yes,actions=output:2,IN_PORT")
 	p := udp("10.0.0.1:1", "10.0.0.2:53")
 	for _, frag := range []uint8{1, 2} {
 		p.Frag = frag

@@ -17,14 +17,14 @@ import (
 
 // PortState is a port of the bridge. The switch owns it; callers must not change it.
 type PortState struct {
-	Name   string
-	OFPort uint32 // 0 as long as it has none
-	Type   string
-	Up     bool
-	Port   *ovsdb.Port // nil for the local port
-	MAC    packet.MAC
-	late   bool // a fault keeps it from getting a number, see Config.Late
-	absent bool // the host has no such network device
+	Name          string
+	OFPort        uint32 // 0 as long as it has none
+	Type          string
+	Up            bool
+	Port          *ovsdb.Port // nil for the local port
+	MAC           packet.MAC
+	late          bool // a fault keeps it from getting a number, see Config.Late
+	deviceMissing bool // the host has no such network device
 }
 
 // IsTunnel reports whether frames that leave by the port are encapsulated.
@@ -62,9 +62,9 @@ func (s *Switch) applyPort(op datapath.Op) error {
 		if st == nil {
 			return nil
 		}
-		s.unnumber(st)
+		s.releaseOFPort(st)
 		delete(s.ports, name)
-		s.byName = slices.DeleteFunc(s.byName, func(other *PortState) bool { return other == st })
+		s.sortedPorts = slices.DeleteFunc(s.sortedPorts, func(other *PortState) bool { return other == st })
 		return nil
 	}
 	p, ok := op.New.(*ovsdb.Port)
@@ -73,7 +73,7 @@ func (s *Switch) applyPort(op datapath.Op) error {
 	}
 	if st != nil && (st.Type != p.Type() || (st.OFPort != 0 && p.OFPortRequest() != 0 &&
 		uint32(p.OFPortRequest()) != st.OFPort)) {
-		s.unnumber(st) // OVS makes the interface anew
+		s.releaseOFPort(st) // OVS makes the interface anew
 	}
 	if st == nil {
 		st = &PortState{Name: name, Up: true, late: s.cfg.Late != nil && s.cfg.Late(name)}
@@ -87,25 +87,25 @@ func (s *Switch) applyPort(op datapath.Op) error {
 		}
 		st.MAC = packet.MAC(mac)
 	}
-	st.absent = st.Type == "" && s.cfg.Device != nil && !s.cfg.Device(name)
-	s.number(st)
+	st.deviceMissing = st.Type == "" && s.cfg.Device != nil && !s.cfg.Device(name)
+	s.assignOFPort(st)
 	return nil
 }
 
 func (s *Switch) addPort(st *PortState) {
-	i, _ := slices.BinarySearchFunc(s.byName, st, func(a, b *PortState) int { return cmp.Compare(a.Name, b.Name) })
-	s.ports[st.Name], s.byName = st, slices.Insert(s.byName, i, st)
+	i, _ := slices.BinarySearchFunc(s.sortedPorts, st, func(a, b *PortState) int { return cmp.Compare(a.Name, b.Name) })
+	s.ports[st.Name], s.sortedPorts = st, slices.Insert(s.sortedPorts, i, st)
 }
 
-// number gives a port its number, if it can have one now, and reports the change.
-func (s *Switch) number(st *PortState) {
-	if st.OFPort != 0 || st.late || st.absent || s.stopped {
+// assignOFPort gives a port its number, if it can have one now, and reports the change.
+func (s *Switch) assignOFPort(st *PortState) {
+	if st.OFPort != 0 || st.late || st.deviceMissing || s.stopped {
 		return
 	}
 	n := cmp.Or(uint32(st.Port.OFPortRequest()), s.cfg.Numbers[st.Name])
 	if n == 0 || s.byNumber[n] != nil {
-		kept := slices.Sorted(maps.Values(s.cfg.Numbers))
-		for n = 1; n <= maxAutoPort && (s.byNumber[n] != nil || slices.Contains(kept, n)); n++ {
+		reserved := slices.Sorted(maps.Values(s.cfg.Numbers))
+		for n = 1; n <= maxAutoPort && (s.byNumber[n] != nil || slices.Contains(reserved, n)); n++ {
 		}
 		if n > maxAutoPort {
 			return
@@ -116,7 +116,7 @@ func (s *Switch) number(st *PortState) {
 	s.portChanged(st)
 }
 
-func (s *Switch) unnumber(st *PortState) {
+func (s *Switch) releaseOFPort(st *PortState) {
 	if st.OFPort == 0 {
 		return
 	}
@@ -136,14 +136,14 @@ func (s *Switch) portChanged(st *PortState) {
 	}
 }
 
-func (s *Switch) numberPorts() {
+func (s *Switch) refreshOFPorts() {
 	for _, name := range slices.Sorted(maps.Keys(s.ports)) {
 		if st := s.ports[name]; st.Port != nil {
-			st.absent = st.Type == "" && s.cfg.Device != nil && !s.cfg.Device(name)
-			if st.absent {
-				s.unnumber(st)
+			st.deviceMissing = st.Type == "" && s.cfg.Device != nil && !s.cfg.Device(name)
+			if st.deviceMissing {
+				s.releaseOFPort(st)
 			}
-			s.number(st)
+			s.assignOFPort(st)
 		}
 	}
 }
@@ -153,13 +153,13 @@ func (s *Switch) ReleaseLate() {
 	for _, st := range s.ports {
 		st.late = false
 	}
-	s.numberPorts()
+	s.refreshOFPorts()
 }
 
 // DeviceChanged tells the switch that a network device has appeared on the host, or is gone.
 func (s *Switch) DeviceChanged(name string) {
 	if st := s.ports[name]; st != nil && st.Port != nil {
-		s.numberPorts()
+		s.refreshOFPorts()
 	}
 }
 
@@ -179,12 +179,12 @@ func (s *Switch) PortByNumber(n uint32) *PortState { return s.byNumber[n] }
 
 // Ports returns all ports sorted by name.
 func (s *Switch) Ports() []*PortState {
-	return slices.Clone(s.byName)
+	return slices.Clone(s.sortedPorts)
 }
 
-// tunnelEnds returns the outer addresses and the id of a frame that leaves by a tunnel port. They come from the options
+// tunnelHeader returns the outer addresses and the id of a frame that leaves by a tunnel port. They come from the options
 // of the port, or else from the fields that flows have set. Without the option local_ip, the host picks the source.
-func (s *Switch) tunnelEnds(st *PortState, k *key) (dst, src netip.Addr, id uint64) {
+func (s *Switch) tunnelHeader(st *PortState, k *key) (dst, src netip.Addr, id uint64) {
 	id = k[wTunID]
 	if v := st.Port.Option("key"); v != "" && v != "flow" {
 		id, _ = strconv.ParseUint(v, 0, 64)

@@ -97,32 +97,32 @@ type Counters struct {
 
 // Switch is one bridge. It has no goroutines and no clock of its own; calls must not overlap.
 type Switch struct {
-	picked func(*openflow.Bucket) // see OnBucket
+	onBucket func(*openflow.Bucket) // see OnBucket
 
 	cfg    Config
 	tables [openflow.MaxTable + 1]table
 	groups map[uint32]*group
 	meters map[uint32]*meter
 	// groupUsers and meterUsers are the rules that use a group or a meter, and are deleted with it.
-	groupUsers map[uint32][]*rule
-	meterUsers map[uint32]map[*rule]struct{}
-	learning   map[learnKey]int                // how many learn actions with delete_learned there are
-	learned    map[learnKey]map[*rule]struct{} // flows that learn actions made
-	ports      map[string]*PortState
-	byName     []*PortState // sorted
-	byNumber   map[uint32]*PortState
-	ct         *conntrack
-	cache      *cache // nil in userspace
-	macs       map[macKey]macEntry
-	timers     timers
-	stopped    bool
-	tracer     packet.Tracer
-	node       string
-	silent     bool // a meter has dropped the packet: the trace does not show what would become of it
-	counters   Counters
-	undo       []func() // takes back the changes of the bundle in progress
-	bundling   bool     // a bundle is in progress
-	peek       *peek    // set between BeginPeek and EndPeek
+	groupUsers    map[uint32][]*rule
+	meterUsers    map[uint32]map[*rule]struct{}
+	learnerCounts map[learnKey]int                // how many learn actions with delete_learned there are
+	learned       map[learnKey]map[*rule]struct{} // flows that learn actions made
+	ports         map[string]*PortState
+	sortedPorts   []*PortState // sorted
+	byNumber      map[uint32]*PortState
+	ct            *conntrack
+	cache         *flowCache // nil in userspace
+	macs          map[macKey]macEntry
+	timers        timers
+	stopped       bool
+	tracer        packet.Tracer
+	node          string
+	muteTrace     bool // a meter has dropped the packet: the trace does not show what would become of it
+	counters      Counters
+	undo          []func() // takes back the changes of the bundle in progress
+	inBundle      bool     // a bundle is in progress
+	peek          *peekLog // set between BeginPeek and EndPeek
 }
 
 // New returns a switch with its local port and nothing else.
@@ -137,15 +137,15 @@ func New(cfg Config) *Switch {
 	local := &PortState{Name: cfg.Name, OFPort: openflow.PortLocal, Type: "internal", Up: true, MAC: cfg.LocalMAC}
 	s.addPort(local)
 	s.byNumber[openflow.PortLocal] = local
-	s.forget()
-	if s.kernel() {
-		s.cache = &cache{used: map[cacheKey]int64{}}
+	s.resetMemory()
+	if s.usesKernel() {
+		s.cache = &flowCache{lastUsed: map[cacheKey]int64{}}
 	}
 	return s
 }
 
-// forget deletes everything that vswitchd has only in memory.
-func (s *Switch) forget() {
+// resetMemory deletes everything that vswitchd has only in memory.
+func (s *Switch) resetMemory() {
 	for i := range s.tables {
 		s.tables[i] = table{}
 	}
@@ -153,7 +153,7 @@ func (s *Switch) forget() {
 	s.meters = map[uint32]*meter{}
 	s.groupUsers = map[uint32][]*rule{}
 	s.meterUsers = map[uint32]map[*rule]struct{}{}
-	s.learning = map[learnKey]int{}
+	s.learnerCounts = map[learnKey]int{}
 	s.learned = map[learnKey]map[*rule]struct{}{}
 	s.ct = newConntrack()
 	s.macs = map[macKey]macEntry{}
@@ -171,17 +171,17 @@ func (s *Switch) Restart() {
 // connections, and forwards by its cached flows until the first bundle after Start.
 func (s *Switch) Stop() {
 	s.stopped = true
-	if s.kernel() {
+	if s.usesKernel() {
 		s.stopInKernel()
 		return
 	}
-	s.forget()
+	s.resetMemory()
 }
 
 // Start starts vswitchd with an empty memory.
 func (s *Switch) Start() {
 	s.stopped = false
-	s.numberPorts()
+	s.refreshOFPorts()
 }
 
 // Stopped reports whether vswitchd is not running.
@@ -196,16 +196,16 @@ func (s *Switch) SetTracer(t packet.Tracer, node string) {
 	s.node = node
 }
 
-func (s *Switch) step(where, text string, cookie uint64, drop bool) {
-	if s.silent {
+func (s *Switch) traceText(where, text string, cookie uint64, drop bool) {
+	if s.muteTrace {
 		return
 	}
 	s.tracer.Step(packet.TraceStep{Node: s.node, Where: where, Text: text, Cookie: cookie, Drop: drop})
 }
 
-// record is step with a typed event.
-func (s *Switch) record(where string, e packet.Event, cookie uint64, drop bool) {
-	if s.silent {
+// traceEvent is step with a typed event.
+func (s *Switch) traceEvent(where string, e packet.Event, cookie uint64, drop bool) {
+	if s.muteTrace {
 		return
 	}
 	step := packet.StepOf(s.node, where, e, drop)
@@ -228,7 +228,7 @@ func (s *Switch) now() int64 { return s.cfg.Now().UnixNano() }
 // dropf records in the trace why a packet was dropped.
 func (s *Switch) dropf(where string, cookie uint64, format string, args ...any) {
 	if s.tracer != nil {
-		s.step(where, fmt.Sprintf(format, args...), cookie, true)
+		s.traceText(where, fmt.Sprintf(format, args...), cookie, true)
 	}
 }
 

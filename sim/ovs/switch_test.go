@@ -16,16 +16,16 @@ import (
 
 // bench is a switch with ports p1, p2, …, and records what leaves it.
 type bench struct {
-	t     *testing.T
-	s     *Switch
-	now   time.Time
-	out   []string // "PORT packet", in order
-	last  *packet.Packet
-	tun   []string
-	ins   []PacketIn
-	ports []datapath.PortEvent
-	lost  []string
-	trace []packet.TraceStep
+	t           *testing.T
+	s           *Switch
+	now         time.Time
+	out         []string // "PORT packet", in order
+	last        *packet.Packet
+	tun         []string
+	packetIns   []PacketIn
+	ports       []datapath.PortEvent
+	disconnects []string
+	trace       []packet.TraceStep
 }
 
 func newBench(t *testing.T, ports ...string) *bench {
@@ -41,9 +41,9 @@ func newBench(t *testing.T, ports ...string) *bench {
 			b.tun = append(b.tun, fmt.Sprintf("%s to %s from %s id %d: %s", port.Name, dst, src, id, p))
 			b.last = p
 		},
-		PacketIn:     func(in PacketIn) { b.ins = append(b.ins, in) },
+		PacketIn:     func(in PacketIn) { b.packetIns = append(b.packetIns, in) },
 		PortChanged:  func(e datapath.PortEvent) { b.ports = append(b.ports, e) },
-		Disconnected: func(reason string) { b.lost = append(b.lost, reason) },
+		Disconnected: func(reason string) { b.disconnects = append(b.disconnects, reason) },
 	})
 	for i, p := range ports {
 		if !strings.Contains(p, " ") {
@@ -117,8 +117,8 @@ func (b *bench) apply(text string) []datapath.OpResult {
 	return append(b.s.ApplyMeters(meters), b.s.ApplyBundle(rest)...)
 }
 
-// must applies, and fails the test if anything was refused.
-func (b *bench) must(text string) {
+// mustApply applies, and fails the test if anything was refused.
+func (b *bench) mustApply(text string) {
 	b.t.Helper()
 	for _, r := range b.apply(text) {
 		if r.Outcome != datapath.Done {
@@ -132,7 +132,7 @@ func (b *bench) send(port uint32, p *packet.Packet) []string {
 	b.t.Helper()
 	b.out = nil
 	b.tun = nil
-	b.ins = nil
+	b.packetIns = nil
 	b.last = nil
 	b.trace = nil
 	b.s.SetTracer(b, "n1")
@@ -146,11 +146,11 @@ func (b *bench) expect(port uint32, p *packet.Packet, want ...string) {
 	in := p.String()
 	got := b.send(port, p)
 	if strings.Join(got, "\n") != strings.Join(want, "\n") {
-		b.t.Errorf("%s from port %d\n got %q\nwant %q\n%s", in, port, got, want, b.path())
+		b.t.Errorf("%s from port %d\n got %q\nwant %q\n%s", in, port, got, want, b.traceText())
 	}
 }
 
-func (b *bench) path() string {
+func (b *bench) traceText() string {
 	var w strings.Builder
 	for _, s := range b.trace {
 		fmt.Fprintf(&w, "  %s: %s\n", s.Where, s.Text)
@@ -192,5 +192,5 @@ func (b *bench) load(file string) {
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	b.must(string(data))
+	b.mustApply(string(data))
 }

@@ -15,36 +15,36 @@ import (
 // A lookup goes through the subtables until no later one can have a rule of a higher priority than the best one found.
 // So it takes at most one hash lookup for each mask, whatever the number of rules.
 type rule struct {
-	flow    *openflow.Flow
-	values  []uint64  // what the match wants, one for each word of the subtable's mask
-	few     [6]uint64 // room for values, to save an allocation if there are no more
-	hash    uint64
-	next    *rule // the next rule with the same hash
-	sub     *subtable
-	clause  bool // its actions are conjunctions
-	learned bool
-	gone    bool
-	packets uint64
-	created int64 // ns; for a learned flow, when it was last learned
-	used    int64 // ns of the last packet
+	flow         *openflow.Flow
+	values       []uint64  // what the match wants, one for each word of the subtable's mask
+	inlineValues [6]uint64 // room for values, to save an allocation if there are no more
+	hash         uint64
+	next         *rule // the next rule with the same hash
+	sub          *subtable
+	clause       bool // its actions are conjunctions
+	learned      bool
+	removed      bool
+	packets      uint64
+	created      int64 // ns; for a learned flow, when it was last learned
+	lastUsed     int64 // ns of the last packet
 }
 
 type subtable struct {
-	mask  []maskWord
-	id    string
-	rules map[uint64]*rule
-	prios map[uint16]int // number of rules of each priority
-	max   uint16
+	mask           []maskWord
+	id             string
+	rules          map[uint64]*rule
+	priorityCounts map[uint16]int // number of rules of each priority
+	maxPriority    uint16
 }
 
 type table struct {
-	subs   []*subtable // sorted by max priority (falling), then id
-	byMask map[string]*subtable
-	n      int
+	subtables []*subtable // sorted by max priority (falling), then id
+	byMask    map[string]*subtable
+	size      int
 	// clauses is the number of rules that are clauses. matched has, during a lookup, a bit for each clause of a
 	// conjunction that the packet matches.
-	clauses int
-	matched map[uint32]uint64
+	clauses        int
+	matchedClauses map[uint32]uint64
 }
 
 // lookup returns the matching rule of the highest priority, nil if none matches. If there are several, which OpenFlow
@@ -54,8 +54,8 @@ func (t *table) lookup(k *key) *rule {
 		return t.lookupConjunctive(k)
 	}
 	var best *rule
-	for _, s := range t.subs {
-		if best != nil && best.flow.Priority() >= s.max {
+	for _, s := range t.subtables {
+		if best != nil && best.flow.Priority() >= s.maxPriority {
 			break
 		}
 		if r := s.lookup(k); r != nil && (best == nil || r.flow.Priority() > best.flow.Priority()) {
@@ -119,13 +119,13 @@ func (t *table) insert(r *rule, mask []maskWord) {
 	id := maskID(buf[:0], mask)
 	s := t.byMask[string(id)]
 	if s == nil {
-		s = &subtable{mask: slices.Clone(mask), id: string(id), rules: map[uint64]*rule{}, prios: map[uint16]int{}}
+		s = &subtable{mask: slices.Clone(mask), id: string(id), rules: map[uint64]*rule{}, priorityCounts: map[uint16]int{}}
 		if t.byMask == nil {
 			t.byMask = map[string]*subtable{}
-			t.matched = map[uint32]uint64{}
+			t.matchedClauses = map[uint32]uint64{}
 		}
 		t.byMask[s.id] = s
-		t.subs = append(t.subs, s)
+		t.subtables = append(t.subtables, s)
 	}
 	r.sub = s
 	r.hash = hashOf(r.values)
@@ -139,13 +139,13 @@ func (t *table) insert(r *rule, mask []maskWord) {
 		}
 		r.next, at.next = at.next, r
 	}
-	t.n++
+	t.size++
 	if r.clause {
 		t.clauses++
 	}
-	s.prios[r.flow.Priority()]++
-	if s.max < r.flow.Priority() || len(s.prios) == 1 {
-		s.max = r.flow.Priority()
+	s.priorityCounts[r.flow.Priority()]++
+	if s.maxPriority < r.flow.Priority() || len(s.priorityCounts) == 1 {
+		s.maxPriority = r.flow.Priority()
 		t.sort()
 	}
 }
@@ -167,34 +167,34 @@ func (t *table) remove(r *rule) {
 	}
 	r.next = nil
 	r.sub = nil
-	t.n--
+	t.size--
 	if r.clause {
 		t.clauses--
 	}
 	p := r.flow.Priority()
-	s.prios[p]--
-	if s.prios[p] > 0 {
+	s.priorityCounts[p]--
+	if s.priorityCounts[p] > 0 {
 		return
 	}
-	delete(s.prios, p)
-	if len(s.prios) == 0 {
+	delete(s.priorityCounts, p)
+	if len(s.priorityCounts) == 0 {
 		delete(t.byMask, s.id)
-		t.subs = slices.DeleteFunc(t.subs, func(x *subtable) bool { return x == s })
+		t.subtables = slices.DeleteFunc(t.subtables, func(x *subtable) bool { return x == s })
 		return
 	}
-	if p == s.max {
-		s.max = 0
-		for q := range s.prios {
-			s.max = max(s.max, q)
+	if p == s.maxPriority {
+		s.maxPriority = 0
+		for q := range s.priorityCounts {
+			s.maxPriority = max(s.maxPriority, q)
 		}
 		t.sort()
 	}
 }
 
 func (t *table) sort() {
-	slices.SortFunc(t.subs, func(a, b *subtable) int {
-		if a.max != b.max {
-			return int(b.max) - int(a.max)
+	slices.SortFunc(t.subtables, func(a, b *subtable) int {
+		if a.maxPriority != b.maxPriority {
+			return int(b.maxPriority) - int(a.maxPriority)
 		}
 		return strings.Compare(a.id, b.id)
 	})

@@ -68,7 +68,7 @@ func TestLookupEqualsLinearScan(t *testing.T) {
 			rules = rules[:0]
 			for _, o := range b.s.DumpAll() {
 				if o.Kind() == datapath.KindFlow {
-					rules = append(rules, b.s.rule(o.(*openflow.Flow)))
+					rules = append(rules, b.s.findRule(o.(*openflow.Flow)))
 				}
 			}
 		}
@@ -106,7 +106,7 @@ func TestLookupEqualsLinearScan(t *testing.T) {
 }
 
 // serviceTable is a table of n flows as a Service table has them, and a packet that meets one.
-func serviceTable(tb testing.TB, n int) (*Switch, []*rule, *run) {
+func serviceTable(tb testing.TB, n int) (*Switch, []*rule, *packetRun) {
 	s := New(Config{Name: "br-int", Now: func() time.Time { return time.Unix(0, 0) }})
 	list := make([]datapath.Op, 0, n)
 	for i := range n {
@@ -124,7 +124,7 @@ func serviceTable(tb testing.TB, n int) (*Switch, []*rule, *run) {
 	}
 	var rules []*rule
 	for _, o := range list {
-		rules = append(rules, s.rule(o.New.(*openflow.Flow)))
+		rules = append(rules, s.findRule(o.New.(*openflow.Flow)))
 	}
 	return s, rules, s.newRun(1, pkt(packet.ProtoTCP, "10.0.0.1:1", fmt.Sprintf("10.96.%d.%d:80", n/2>>8, n/2&0xfe)))
 }

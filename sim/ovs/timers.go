@@ -10,8 +10,8 @@ import (
 type timer struct {
 	at  int64
 	seq uint64
-	// end removes what has expired by now, and returns 0; or it returns the later time at which to call it again.
-	end func(now int64) int64
+	// expire removes what has expired by now, and returns 0; or it returns the later time at which to call it again.
+	expire func(now int64) int64
 }
 
 type timers struct {
@@ -35,16 +35,16 @@ func (h *timerHeap) Pop() any {
 	return x
 }
 
-func (t *timers) add(at int64, end func(now int64) int64) {
+func (t *timers) add(at int64, expire func(now int64) int64) {
 	t.seq++
-	heap.Push(&t.heap, timer{at, t.seq, end})
+	heap.Push(&t.heap, timer{at, t.seq, expire})
 }
 
 // run calls all timers that are due.
 func (t *timers) run(now int64) {
 	for len(t.heap) > 0 && t.heap[0].at <= now {
-		if again := t.heap[0].end(now); again > now {
-			t.heap[0].at = again
+		if next := t.heap[0].expire(now); next > now {
+			t.heap[0].at = next
 			heap.Fix(&t.heap, 0)
 		} else {
 			heap.Pop(&t.heap)

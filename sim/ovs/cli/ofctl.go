@@ -104,13 +104,13 @@ func (b Bridge) ofctl(words []string) (string, error) {
 		return out.String(), err
 	case "dump-groups":
 		only, err := parseID(args[0], rest, "group_id=")
-		return b.print(func(o datapath.Object) bool {
+		return b.formatObjects(func(o datapath.Object) bool {
 			g, ok := o.(*openflow.Group)
 			return ok && (only == nil || *only == g.ID())
 		}), err
 	case "dump-meters":
 		only, err := parseID(args[0], rest, "meter=")
-		return b.print(func(o datapath.Object) bool {
+		return b.formatObjects(func(o datapath.Object) bool {
 			m, ok := o.(*openflow.Meter)
 			return ok && (only == nil || *only == m.ID)
 		}), err
@@ -166,19 +166,19 @@ func parseID(command, text, prefix string) (*uint32, error) {
 	return &id, nil
 }
 
-// print returns objects of the switch, one a line.
-func (b Bridge) print(which func(datapath.Object) bool) string {
+// formatObjects returns objects of the switch, one a line.
+func (b Bridge) formatObjects(include func(datapath.Object) bool) string {
 	var out strings.Builder
 	for _, o := range b.DumpAll() {
-		if which(o) {
+		if include(o) {
 			out.WriteString(o.String() + "\n")
 		}
 	}
 	return out.String()
 }
 
-// selection says which flows del-flows deletes, or dump-flows prints.
-type selection struct {
+// flowFilter says which flows del-flows deletes, or dump-flows prints.
+type flowFilter struct {
 	table              int // -1: any
 	cookie, cookieMask uint64
 	strict             bool
@@ -186,9 +186,9 @@ type selection struct {
 	match              openflow.Match
 }
 
-// parseSelection reads a selection as ovs-ofctl does: a priority needs --strict, and a cookie needs a mask.
-func parseSelection(text string, strict bool) (*selection, error) {
-	s := &selection{table: -1, strict: strict}
+// parseFlowFilter reads a selection as ovs-ofctl does: a priority needs --strict, and a cookie needs a mask.
+func parseFlowFilter(text string, strict bool) (*flowFilter, error) {
+	s := &flowFilter{table: -1, strict: strict}
 	var rest []string
 	for _, item := range strings.FieldsFunc(text, func(r rune) bool { return r == ',' || r == ' ' }) {
 		name, value, _ := strings.Cut(item, "=")
@@ -235,9 +235,9 @@ func parseSelection(text string, strict bool) (*selection, error) {
 	return s, nil
 }
 
-// has reports whether a flow is selected. With --strict only the flow with exactly this priority and match is, else
+// matches reports whether a flow is selected. With --strict only the flow with exactly this priority and match is, else
 // every flow whose match is at least as specific.
-func (s *selection) has(f *openflow.Flow) bool {
+func (s *flowFilter) matches(f *openflow.Flow) bool {
 	if (s.table >= 0 && int(f.Table()) != s.table) || f.Cookie()&s.cookieMask != s.cookie {
 		return false
 	}
@@ -255,11 +255,11 @@ func (s *selection) has(f *openflow.Flow) bool {
 
 // selectFlows returns the flows that the argument of a command selects, learned ones among them.
 func (b Bridge) selectFlows(text string, strict bool) ([]*openflow.Flow, error) {
-	s, err := parseSelection(text, strict)
+	s, err := parseFlowFilter(text, strict)
 	if err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(b.Flows(), func(f *openflow.Flow) bool { return !s.has(f) }), nil
+	return slices.DeleteFunc(b.Flows(), func(f *openflow.Flow) bool { return !s.matches(f) }), nil
 }
 
 // firstError returns the error of the first op that was not done.

@@ -29,7 +29,7 @@ func (b Bridge) vsctl(words []string) (string, error) {
 			return "", fmt.Errorf("ovs-vsctl: %w", err)
 		}
 	}
-	if !t.any {
+	if !t.hasCommand {
 		return "", fmt.Errorf("ovs-vsctl: no command")
 	}
 	return t.out.String(), t.commit()
@@ -37,11 +37,11 @@ func (b Bridge) vsctl(words []string) (string, error) {
 
 // transaction collects what the commands of one ovs-vsctl change and print.
 type transaction struct {
-	bridge Bridge
-	out    strings.Builder
-	any    bool                       // there was a command
-	order  []string                   // ports that change, in the order of the commands
-	ports  map[string]*ovsdb.PortSpec // the ports as they become, nil for one that is deleted
+	bridge     Bridge
+	out        strings.Builder
+	hasCommand bool                       // there was a command
+	order      []string                   // ports that change, in the order of the commands
+	ports      map[string]*ovsdb.PortSpec // the ports as they become, nil for one that is deleted
 }
 
 // port returns a port as the commands so far have left it, nil if there is none.
@@ -109,7 +109,7 @@ func (t *transaction) do(words []string) error {
 	if len(words) == 0 {
 		return fmt.Errorf("no command after %s", option)
 	}
-	t.any = true
+	t.hasCommand = true
 	name := words[0]
 	args := words[1:]
 	allowed := map[string]string{"add-port": "--may-exist", "del-port": "--if-exists", "set": "--if-exists"}[name]
@@ -123,7 +123,7 @@ func (t *transaction) do(words []string) error {
 		}
 		return nil
 	case "list-ports":
-		if err := t.onBridge(args, 1); err != nil {
+		if err := t.checkBridgeArgs(args, 1); err != nil {
 			return err
 		}
 		for _, st := range t.bridge.Ports() {
@@ -136,7 +136,7 @@ func (t *transaction) do(words []string) error {
 		return t.addPort(args, option != "")
 	case "del-port":
 		if len(args) == 2 {
-			if err := t.onBridge(args, 2); err != nil {
+			if err := t.checkBridgeArgs(args, 2); err != nil {
 				return err
 			}
 			args = args[1:]
@@ -169,7 +169,7 @@ func (t *transaction) do(words []string) error {
 	return fmt.Errorf("%s is not modelled; there are show, list-ports, add-port, del-port, set, clear", name)
 }
 
-func (t *transaction) onBridge(args []string, want int) error {
+func (t *transaction) checkBridgeArgs(args []string, want int) error {
 	switch {
 	case len(args) != want:
 		return fmt.Errorf("found %d arguments, want %d", len(args), want)
@@ -184,7 +184,7 @@ func (t *transaction) addPort(args []string, mayExist bool) error {
 	if len(args) < 2 {
 		return fmt.Errorf("add-port: want %s PORT", t.bridge.Name)
 	}
-	if err := t.onBridge(args[:2], 2); err != nil {
+	if err := t.checkBridgeArgs(args[:2], 2); err != nil {
 		return err
 	}
 	name := args[1]
@@ -196,7 +196,7 @@ func (t *transaction) addPort(args []string, mayExist bool) error {
 			name, name, t.bridge.Name)
 	}
 	t.set(name, &ovsdb.PortSpec{Name: name})
-	return t.columns("port", name, args[2:])
+	return t.assignColumns("port", name, args[2:])
 }
 
 // setColumns is set TABLE RECORD COLUMN=VALUE….
@@ -217,14 +217,14 @@ func (t *transaction) setColumns(args []string, ifExists bool) error {
 		return fmt.Errorf("no row %q in table %s", name, args[0])
 	}
 	t.set(name, s)
-	return t.columns(table, name, args[2:])
+	return t.assignColumns(table, name, args[2:])
 }
 
 // interfaceTypes are the types of interfaces that are modelled.
 var interfaceTypes = []string{"system", "internal", "geneve", "vxlan"}
 
-// columns sets columns of a port or its interface.
-func (t *transaction) columns(table, name string, words []string) error {
+// assignColumns sets columns of a port or its interface.
+func (t *transaction) assignColumns(table, name string, words []string) error {
 	s := t.ports[name]
 	for _, w := range words {
 		column, value, ok := strings.Cut(w, "=")
