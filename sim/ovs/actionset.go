@@ -2,8 +2,8 @@ package ovs
 
 import "towtank/datapath/openflow"
 
-// Ranks of the final actions of an action set. Only one of them is run: that of the highest rank, and among equals the
-// last (OVS, ofp-actions.c, ACTION_SET_FINAL_PRIORITY).
+// These constants rank the actions that can end an action set. Only the highest-ranked action runs. If several have
+// that rank, the last of them runs (OVS, ofp-actions.c, ACTION_SET_FINAL_PRIORITY).
 const (
 	finalNone = iota
 	finalCT
@@ -13,11 +13,12 @@ const (
 	finalGroup
 )
 
-// actionSet returns the actions of a bucket as OVS runs them. A bucket is an action set (OpenFlow 1.5, section 5.6) and
-// not a list: first come the last pop_vlan, push_vlan and dec_ttl, then all set_field and move in their order, then one
-// final action. All others (learn, output:reg, meter) are ignored. Without a final action, nothing is run at all.
+// actionSet returns the actions of a bucket in the order in which OVS runs them. A bucket is an action set (OpenFlow
+// 1.5, section 5.6), not a list: first come the last pop_vlan, push_vlan and dec_ttl, then all set_field and move
+// actions in their order, then one final action. All other actions (learn, output:reg, meter) are ignored. Without a
+// final action, the result is nil.
 //
-// The actions of nearly all buckets are in this form already, and are returned as they are.
+// Nearly all buckets already have this form, and their list is returned without a copy.
 func actionSet(list []openflow.Action) []openflow.Action {
 	if isActionSet(list) {
 		return list
@@ -66,7 +67,7 @@ func actionSet(list []openflow.Action) []openflow.Action {
 	return append(append(out, sets...), final)
 }
 
-// isActionSet reports whether a list has nothing but set_field and move before one final action.
+// isActionSet reports whether list consists of any number of set_field and move actions followed by one final action.
 func isActionSet(list []openflow.Action) bool {
 	for i, a := range list {
 		switch a.(type) {

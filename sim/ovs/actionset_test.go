@@ -8,7 +8,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// A bucket is an action set: compared with an OVS 3.1, by random pipelines.
+// A bucket runs as an action set. The expected results match OVS 3.1.
 func TestBucketIsAnActionSet(t *testing.T) {
 	for in, want := range map[string]string{
 		"set_field:1->reg0,set_field:2->reg1,resubmit(,5)":       "set_field:0x1->reg0,set_field:0x2->reg1,resubmit(,5)",
@@ -30,7 +30,7 @@ func TestBucketIsAnActionSet(t *testing.T) {
 	}
 }
 
-// dec_ttl in a bucket lets ARP pass, which has no TTL: found by comparing with an OVS 3.1.
+// As in OVS 3.1, dec_ttl in a bucket does not drop ARP packets, which have no TTL.
 func TestDecTTLOfARPDoesNothing(t *testing.T) {
 	b := newBench(t, "p1", "p2")
 	b.mustApply("group_id=1,type=all,bucket=actions=dec_ttl,output:2")

@@ -11,22 +11,23 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// learnKey identifies learned flows by table and cookie. With delete_learned they are deleted when no flow is left that
-// learns such flows.
+// learnKey identifies a set of learned flows by their table and cookie. With delete_learned, the set is deleted
+// together with the last flow whose learn action has this table and cookie.
 type learnKey struct {
 	table  uint8
 	cookie uint64
 }
 
-// errTooLong is why the OpenFlow connection ends: OVS closes it instead of refusing the message.
+// errTooLong reports an oversized OpenFlow message. OVS closes the connection instead of rejecting such a message.
 var errTooLong = fmt.Errorf("message over %d bytes: the OpenFlow connection is lost", openflow.MaxMessage)
 
-// ApplyBundle applies groups and flows as one bundle: all or none. First groups are made, then flows made, flows
-// deleted and groups deleted. If one op is refused, it is Refused and all others are Skipped. If one is too long for an
-// OpenFlow message, the connection ends, nothing is applied, and all ops are Unknown.
+// ApplyBundle applies group and flow operations atomically, and returns one result for each. It adds groups first, then
+// adds flows, deletes flows, and deletes groups. If an op is rejected, its result is Refused and all other results are
+// Skipped. If a group is too long for an OpenFlow message, the connection is closed, nothing is applied, and all
+// results are Unknown.
 //
-// A flow that learns, or that replaces one which did, is deleted and added anew: so the flows that the old one learned
-// are deleted, if it has delete_learned.
+// If an op changes a flow and either op.Old or op.New has a learn action, the flow is deleted and added again. With
+// delete_learned, this also deletes the flows that the old version learned.
 func (s *Switch) ApplyBundle(ops []datapath.Op) []datapath.OpResult {
 	if s.stopped {
 		return datapath.AllResults(len(ops), datapath.Unknown, errNotConnected)
@@ -107,7 +108,7 @@ func (s *Switch) applyOp(op datapath.Op) error {
 	return fmt.Errorf("not a flow or group but %T %T", op.Old, op.New)
 }
 
-// deleteRound deletes all flows of a run of Antrea's agent.
+// deleteRound deletes all flows whose cookie belongs to round, which identifies one run of Antrea's agent.
 func (s *Switch) deleteRound(round openflow.Round) {
 	var list []*rule
 	for r := range s.rules() {
@@ -120,7 +121,7 @@ func (s *Switch) deleteRound(round openflow.Round) {
 	}
 }
 
-// onUndo records how to take back a change, in case the bundle in progress fails.
+// onUndo registers f to be called if the current bundle is rolled back. Outside a bundle, it does nothing.
 func (s *Switch) onUndo(f func()) {
 	if s.inBundle {
 		s.undo = append(s.undo, f)
@@ -165,8 +166,8 @@ func (s *Switch) deleteGroup(id uint32) {
 	s.onUndo(func() { s.groups[id] = old })
 }
 
-// checkFlow refuses a flow with a group or meter that does not exist, as OVS does, and one that uses something which is
-// not modelled.
+// checkFlow returns an error if f refers to a missing group or meter, as OVS does, or if f uses a field or action that
+// is not modelled.
 func (s *Switch) checkFlow(f *openflow.Flow) error {
 	var ids [4]uint32
 	for _, id := range f.Groups(ids[:0]) {
@@ -190,7 +191,8 @@ func (s *Switch) checkFlow(f *openflow.Flow) error {
 	return s.checkActions(f.Actions(), false)
 }
 
-// checkActions refuses actions that are not modelled.
+// checkActions returns an error for the first action that is not modelled. If inBucket is set, it also rejects
+// goto_table.
 func (s *Switch) checkActions(actions []openflow.Action, inBucket bool) error {
 	var fieldBuf [4]openflow.Field
 	for _, a := range actions {
@@ -246,7 +248,7 @@ func (s *Switch) checkActions(actions []openflow.Action, inBucket bool) error {
 	return nil
 }
 
-// findRule returns the rule with the table, priority and match of a flow, nil if there is none.
+// findRule returns the installed rule with the same table, priority and match as f, or nil.
 func (s *Switch) findRule(f *openflow.Flow) *rule {
 	var maskBuf [16]maskWord
 	var valBuf [16]uint64
@@ -257,7 +259,7 @@ func (s *Switch) findRule(f *openflow.Flow) *rule {
 	return s.tables[f.Table()].find(mask, values, f.Priority())
 }
 
-// rules returns all rules, in any order.
+// rules iterates over the rules of all tables, in no particular order.
 func (s *Switch) rules() iter.Seq[*rule] {
 	return func(yield func(*rule) bool) {
 		for i := range s.tables {
@@ -275,7 +277,8 @@ func (s *Switch) rules() iter.Seq[*rule] {
 	}
 }
 
-// putFlow adds a flow, or replaces the one with its table, priority and match.
+// putFlow installs f, replacing any flow with the same table, priority and match. learned marks f as the product of a
+// learn action.
 func (s *Switch) putFlow(f *openflow.Flow, learned bool) error {
 	var maskBuf [16]maskWord
 	var valBuf [16]uint64
@@ -306,7 +309,7 @@ func (s *Switch) putFlow(f *openflow.Flow, learned bool) error {
 	return nil
 }
 
-// removeRule deletes a flow, and with it flows that it has learned, see uncount.
+// removeRule deletes r, and possibly the flows that r has learned; see releaseLearner.
 func (s *Switch) removeRule(r *rule) {
 	if r.removed {
 		return
@@ -337,6 +340,7 @@ func (s *Switch) relink(r *rule) {
 	s.scheduleRuleExpiry(r)
 }
 
+// updateIndexes adds r to groupUsers, meterUsers and learned as applicable, or removes it if add is false.
 func (s *Switch) updateIndexes(r *rule, add bool) {
 	var ids [4]uint32
 	for _, id := range r.flow.Groups(ids[:0]) {
@@ -352,7 +356,7 @@ func (s *Switch) updateIndexes(r *rule, add bool) {
 	}
 }
 
-// setGroupUser records that a rule uses a group, or no longer does.
+// setGroupUser adds r to the users of group id, or removes it if add is false.
 func (s *Switch) setGroupUser(id uint32, r *rule, add bool) {
 	users := s.groupUsers[id]
 	i := slices.Index(users, r)
@@ -366,6 +370,7 @@ func (s *Switch) setGroupUser(id uint32, r *rule, add bool) {
 	}
 }
 
+// setMember adds r to the set users[k], or removes it if add is false. Empty sets are deleted.
 func setMember[K comparable](users map[K]map[*rule]struct{}, k K, r *rule, add bool) {
 	set := users[k]
 	switch {
@@ -381,7 +386,7 @@ func setMember[K comparable](users map[K]map[*rule]struct{}, k K, r *rule, add b
 	}
 }
 
-// countLearner adds a rule to, or takes it from, the number of flows that learn with delete_learned.
+// countLearner adds delta to learnerCounts for each learn action of r that has delete_learned.
 func (s *Switch) countLearner(r *rule, delta int) {
 	for _, a := range r.flow.Actions() {
 		if l, ok := a.(openflow.Learn); ok && l.DeleteLearned {
@@ -394,7 +399,8 @@ func (s *Switch) countLearner(r *rule, delta int) {
 	}
 }
 
-// releaseLearner takes a deleted rule out of that number, and deletes learned flows if it was the last that learned such ones.
+// releaseLearner subtracts the deleted rule r from learnerCounts. When a count reaches zero, it deletes the learned
+// flows with that table and cookie.
 func (s *Switch) releaseLearner(r *rule) {
 	s.countLearner(r, -1)
 	s.onUndo(func() { s.countLearner(r, 1) })
@@ -418,13 +424,13 @@ func ruleList(set map[*rule]struct{}) []*rule {
 	return list
 }
 
-// sortedRules sorts the rules by key, so that they are deleted in the same order in every run.
+// sortedRules sorts list in place by flow key and returns it, so that every run deletes rules in the same order.
 func sortedRules(list []*rule) []*rule {
 	slices.SortFunc(list, func(a, b *rule) int { return strings.Compare(a.flow.Key().Name, b.flow.Key().Name) })
 	return list
 }
 
-// scheduleRuleExpiry sets a timer that deletes a rule at its timeout, if it has one.
+// scheduleRuleExpiry sets a timer that deletes r when it expires. It does nothing if r has no timeout.
 func (s *Switch) scheduleRuleExpiry(r *rule) {
 	if at := r.deadline(); at != 0 {
 		s.timers.add(at, func(now int64) int64 {
@@ -440,8 +446,8 @@ func (s *Switch) scheduleRuleExpiry(r *rule) {
 	}
 }
 
-// deadline returns when the rule expires if no further packet matches it; 0 for never. OVS counts in milliseconds, and
-// a rule expires in the one after its timeout (ofproto-dpif.c, rule_expire).
+// deadline returns the Unix time in nanoseconds at which r expires if no further packet matches it, or 0 if r has no
+// timeout. As in OVS, a rule expires one millisecond after its timeout (ofproto-dpif.c, rule_expire).
 func (r *rule) deadline() int64 {
 	var at int64
 	if h := r.flow.HardTimeout(); h != 0 {

@@ -18,7 +18,7 @@ func outcomes(res []datapath.OpResult) string {
 	return strings.Join(s, " ")
 }
 
-// With a group, all flows that use it are deleted. If the bundle fails, all of them are there again.
+// Deleting a group deletes all flows that use it. If the bundle fails, they are all restored.
 func TestGroupOfSeveralFlows(t *testing.T) {
 	b := newBench(t, "p1")
 	b.mustApply(`
@@ -91,8 +91,8 @@ func TestBundleIsAtomic(t *testing.T) {
 	}
 }
 
-// A bundle may use a group that it makes itself, in whatever order it names them, and delete a group
-// with the flows that used it.
+// A bundle may use a group that it creates, in any order of ops. It may also delete a group and replace the flows that
+// used it.
 func TestBundleOrder(t *testing.T) {
 	b := newBench(t, "p1", "p2")
 	b.mustApply("table=0,priority=1,cookie=1,actions=group:1\ngroup_id=1,type=select,bucket=bucket_id:0,actions=output:2")
@@ -102,7 +102,7 @@ func TestBundleOrder(t *testing.T) {
 	}
 }
 
-// A message that is too long ends the connection; what became of the bundle is not known to the caller.
+// An oversized message closes the connection, so the caller does not learn the result of the bundle.
 func TestTooLongMessage(t *testing.T) {
 	b := newBench(t, "p1", "p2")
 	spec := openflow.GroupSpec{ID: 1, Type: openflow.GroupSelect}
@@ -177,7 +177,7 @@ func TestPortNumbers(t *testing.T) {
 		}
 		return s
 	}
-	// c asked for the number that b has, and got another.
+	// c requested b's number, so it got a different one.
 	if got := numbers(); got != "a=1 b=2 c=3 d=9 gw0=32769 " {
 		t.Errorf("numbers %s", got)
 	}
@@ -199,7 +199,7 @@ func TestPortNumbers(t *testing.T) {
 	}
 }
 
-// A port without device, and one that is late, have no number until that ends.
+// A port has no number while its device is missing, or while Config.Late delays it.
 func TestPortsWithoutNumber(t *testing.T) {
 	b := newBench(t)
 	present := map[string]bool{}
@@ -220,7 +220,7 @@ func TestPortsWithoutNumber(t *testing.T) {
 	}
 }
 
-// A stopped vswitchd forwards nothing and answers nothing; it starts empty, with its ports.
+// A stopped vswitchd forwards nothing and acknowledges no bundle. After Start, it has only its ports.
 func TestStopAndRestart(t *testing.T) {
 	b := newBench(t, "p1", "p2")
 	b.mustApply("group_id=1,type=select,bucket=bucket_id:0,actions=output:2\nmeter=3,pktps,bands=type=drop,rate=10\ntable=0,priority=1,cookie=1,ip,actions=ct(commit,table=1)\ntable=1,priority=0,cookie=1,actions=group:1")

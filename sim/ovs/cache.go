@@ -5,36 +5,42 @@ import (
 	"net/netip"
 )
 
-// The kernel caches what vswitchd has decided, and goes on with that while vswitchd is away. A new vswitchd with
-// flow-restore-wait, as the image starts it, leaves the cache alone until it has flows again.
+// The kernel datapath caches the forwarding decisions of vswitchd, and keeps using them while vswitchd is down.
+// Towtank's image starts vswitchd with flow-restore-wait, so a restarted vswitchd keeps the cache until it has flows
+// again.
 //
-//	packet ──▶ a like one came in the 10 s before Stop? ──yes──▶ the tables as they were, and conntrack
-//	                                                    └─no───▶ dropped
+//	packet ──▶ similar packet in the 10 s before Stop? ──yes──▶ the old tables, and conntrack
+//	                                                   └─no───▶ dropped
 //
-// Packets are alike if they have the same port, addresses, transport ports and ct_state after each ct. Real megaflows
-// have wildcards, so some new connections pass, too: nobody can count on that.
+// Packets are similar if they have the same input port, addresses, transport ports and ct_state after each ct action.
+// Real megaflows have wildcards, so some new connections also pass on a real node, but that is not guaranteed.
 
-// cacheIdleTimeout is how long the kernel keeps a flow that is not used (other_config:max-idle).
+// cacheIdleTimeout is how long the kernel keeps an unused cached flow (other_config:max-idle).
 const cacheIdleTimeout = 10 * second
 
-// cacheKey is a packet in one pass through the datapath.
+// cacheKey identifies a cached kernel flow. It has the fields of a packet at the start of one pass through the
+// datapath.
 type cacheKey struct {
 	src, dst netip.Addr
-	ports    uint32 // of ICMP and ARP: the type
+	ports    uint32 // both transport ports, or the ICMP type, or the ARP operation
 	inPort   uint32
 	ctState  uint32
 	zone     uint16
 	proto    uint8
 }
 
+// flowCache models the flow cache of the kernel datapath.
 type flowCache struct {
 	lastUsed map[cacheKey]int64
-	sweepAt  int // the size at which what is idle is removed
-	// frozen has the tables that vswitchd had when it stopped; nil once it has flows again.
+	sweepAt  int // the size of lastUsed above which idle entries are removed
+	// frozen is a copy of the switch from when vswitchd stopped. It forwards cached traffic until vswitchd has flows
+	// again, and is nil otherwise.
 	frozen *Switch
 }
 
-// checkFlowCache notes a pass of a packet through the datapath, and reports whether the packet goes on.
+// checkFlowCache reports whether the packet may start a pass through the datapath. Normally it records the pass in the
+// kernel's flow cache, if there is one, and returns true. While the switch is frozen, it returns true only if the flow
+// is already cached.
 func (r *packetRun) checkFlowCache() bool {
 	s := r.s
 	p := r.pkt
@@ -73,7 +79,7 @@ func (c *flowCache) sweep(now int64) {
 	c.sweepAt = max(1024, 2*len(c.lastUsed))
 }
 
-// stopInKernel is Stop on the kernel's datapath: connections and cached flows stay.
+// stopInKernel implements Stop for the kernel datapath, which keeps its connections and cached flows.
 func (s *Switch) stopInKernel() {
 	s.Tick()
 	old := *s
@@ -88,7 +94,7 @@ func (s *Switch) stopInKernel() {
 	}
 }
 
-// forwarder returns who takes a packet: the switch, or what the kernel has left of it.
+// forwarder returns the Switch that should process packets: the frozen copy if there is one, and otherwise s.
 func (s *Switch) forwarder() *Switch {
 	if s.cache == nil || s.cache.frozen == nil {
 		return s
@@ -101,14 +107,15 @@ func (s *Switch) forwarder() *Switch {
 	return f
 }
 
-// isFrozen reports whether this is what the kernel has left of a switch: it learns nothing, and has no controller.
+// isFrozen reports whether s is the copy that forwards cached traffic while vswitchd has no flows. That copy learns no
+// flows, and sends nothing to the controller.
 func (s *Switch) isFrozen() bool { return s.cache != nil && s.cache.frozen == s }
 
-// thaw ends flow-restore-wait: the flows of vswitchd decide again.
+// thaw ends flow-restore-wait: it discards the frozen copy, so that packets use the current tables again.
 func (s *Switch) thaw() {
 	if s.cache != nil && s.cache.frozen != nil {
 		s.cache.frozen = nil
-		s.scheduleAllConnExpiry() // cached flows may have committed some
+		s.scheduleAllConnExpiry() // the frozen copy may have committed connections
 	}
 }
 
@@ -118,7 +125,8 @@ func (s *Switch) scheduleAllConnExpiry() {
 	}
 }
 
-// PowerOff is Stop for the whole machine: the kernel's connections and cached flows are lost, too.
+// PowerOff simulates a power loss of the node. It is like Stop, but the kernel's connections and cached flows are also
+// lost.
 func (s *Switch) PowerOff() {
 	s.stopped = true
 	s.resetMemory()

@@ -6,7 +6,8 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// isClause reports whether a flow is part of conjunctive matches. Such a flow has no other actions.
+// isClause reports whether f is a clause of a conjunctive match, that is, whether its actions are conjunction actions.
+// Such a flow has no other actions.
 func isClause(f *openflow.Flow) bool {
 	actions := f.Actions()
 	if len(actions) == 0 {
@@ -16,10 +17,12 @@ func isClause(f *openflow.Flow) bool {
 	return ok
 }
 
-// lookupConjunctive is lookup in a table with clauses, as the classifier of OVS does it. An ordinary flow is a hard
-// match, a clause a soft one. The soft matches above the best hard one are tried, one priority at a time. If they
-// complete a conjunction, the best hard match with that conj_id is the result, whatever its priority, and also if it
-// ignores conj_id: lower conjunctions are tried only if there is none at all.
+// lookupConjunctive implements lookup for a table with conjunction clauses, following the OVS classifier. A matching
+// ordinary flow is a "hard" match, and a matching clause is a "soft" match.
+//
+// The soft matches that outrank the best hard match are tried one priority at a time. If they complete a conjunction,
+// the lookup is repeated with that conj_id. Its best hard match is the result, whatever its priority, even if that flow
+// ignores conj_id. Lower priorities are tried only if the repeated lookup finds no hard match.
 func (t *table) lookupConjunctive(k *key) *rule {
 	var softBuf [16]*rule
 	hard, soft := t.matches(k, softBuf[:0])
@@ -45,8 +48,9 @@ func (t *table) lookupConjunctive(k *key) *rule {
 	}
 }
 
-// matches returns the best hard match, and appends the soft ones that may be above it. Of flows with one match only
-// the highest is seen, so a clause hides a hard match under it.
+// matches returns the best ordinary flow that matches k, and appends to soft the matching clauses that may outrank it.
+// Among flows with an identical match, only the highest priority is considered, so a clause hides an ordinary flow
+// below it.
 func (t *table) matches(k *key, soft []*rule) (*rule, []*rule) {
 	var hard *rule
 	for _, s := range t.subtables {
@@ -64,7 +68,8 @@ func (t *table) matches(k *key, soft []*rule) (*rule, []*rule) {
 	return hard, soft
 }
 
-// lookupCompleted returns the flow of the first conjunction that soft matches of one priority complete, nil if there is none.
+// lookupCompleted finds the conjunctions that the clauses in soft complete, and repeats the lookup with each conj_id.
+// It returns the first ordinary flow found, or nil. All rules in soft must have the same priority.
 func (t *table) lookupCompleted(k *key, soft []*rule) *rule {
 	if len(soft) < 2 {
 		return nil
@@ -73,7 +78,7 @@ func (t *table) lookupCompleted(k *key, soft []*rule) *rule {
 	for _, r := range soft {
 		for _, a := range r.flow.Actions() {
 			c := a.(openflow.Conjunction)
-			if int(c.Clauses) > len(soft) { // OVS takes each flow for one clause at most
+			if int(c.Clauses) > len(soft) { // OVS counts each flow as at most one clause
 				continue
 			}
 			seen := t.matchedClauses[c.ID] | 1<<(c.Clause-1)
@@ -93,12 +98,12 @@ func (t *table) lookupCompleted(k *key, soft []*rule) *rule {
 	return nil
 }
 
-// outranks reports whether the rule has a higher priority than another one, which may be nil.
+// outranks reports whether r has a higher priority than other. Every rule outranks nil.
 func (r *rule) outranks(other *rule) bool {
 	return other == nil || r.flow.Priority() > other.flow.Priority()
 }
 
-// nextWithSameMatch returns the rule with the same match and the next lower priority, nil if there is none.
+// nextWithSameMatch returns the rule with the same match as r and the next lower priority, or nil.
 func (r *rule) nextWithSameMatch() *rule {
 	next := r.next
 	for next != nil && !slices.Equal(next.values, r.values) {

@@ -11,7 +11,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// e2e/fidelity holds such tables against Open vSwitch.
+// e2e/fidelity compares tables like these with real Open vSwitch.
 func TestConjunctionLookup(t *testing.T) {
 	const both = `
 		priority=9,ip,nw_src=10.0.0.1,actions=conjunction(1,1/2)

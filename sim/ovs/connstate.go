@@ -4,10 +4,10 @@ import (
 	"towtank/sim/packet"
 )
 
-// connState is the state of a connection. With TCP each end has a state, as in OVS (lib/conntrack-tcp.c); with other
-// protocols it only matters whether there was an answer.
+// connState is the protocol state of a connection on the userspace datapath. For TCP, each peer has a state, as in OVS
+// (lib/conntrack-tcp.c). For other protocols, it records whether a reply has been seen.
 type connState struct {
-	peer  [2]tcpState // TCP: the end that began, the other end
+	peer  [2]tcpState // TCP only: the initiator, then the responder
 	other otherState
 }
 
@@ -32,6 +32,7 @@ var tcpStateNames = [...]string{
 	"FIN_WAIT_2", "TIME_WAIT",
 }
 
+// otherState is the state of a connection whose protocol is not TCP.
 type otherState uint8
 
 const (
@@ -61,18 +62,18 @@ type updateResult uint8
 const (
 	updateValid updateResult = iota
 	updateStillNew
-	updateReopened // the packet begins another connection with the same addresses and ports
+	updateReopened // the packet starts a new connection with the same tuple
 	updateInvalid
 )
 
-// Types of ICMP queries. The type of the answer is the next number.
+// These are ICMP request types. The type of each reply is the next number.
 const (
 	icmpTimestamp   = 13
 	icmpInformation = 15
 	icmpAddressMask = 17
 )
 
-// invalidTCPFlags reports whether no TCP sends such a combination of flags.
+// invalidTCPFlags reports whether f is a combination of flags that a correct TCP stack never sends.
 func invalidTCPFlags(f uint8) bool {
 	switch {
 	case f&packet.SYN != 0 && f&(packet.RST|packet.FIN) != 0:
@@ -83,7 +84,7 @@ func invalidTCPFlags(f uint8) bool {
 	return f&packet.ACK == 0 && f&(packet.FIN|packet.PSH) != 0
 }
 
-// canStartConnection reports whether a packet can begin a connection. If not, it is +inv.
+// canStartConnection reports whether p, whose tuple is t, is a valid first packet. If it is not, its ct_state is +inv.
 func canStartConnection(p *packet.Packet, t tuple) bool {
 	switch t.proto {
 	case packet.ProtoTCP:
@@ -108,7 +109,8 @@ func newConnState(proto uint8) connState {
 	return s
 }
 
-// update changes the state for another packet of the connection.
+// update advances the state for a further packet p of the connection. reply is true if p travels in the reply
+// direction.
 func (s *connState) update(p *packet.Packet, proto uint8, reply bool) updateResult {
 	switch {
 	case proto == packet.ProtoTCP:
@@ -135,7 +137,7 @@ func (s *connState) updateTCP(f uint8, reply bool) updateResult {
 		switch {
 		case *src >= tcpFinWait2 && *dst >= tcpFinWait2:
 			return updateReopened
-		case *src <= tcpSynSent: // it is sent again, or both ends have begun at the same time
+		case *src <= tcpSynSent: // a retransmitted SYN, or a simultaneous open
 			*src = tcpSynSent
 			return updateStillNew
 		}
@@ -161,7 +163,7 @@ func (s *connState) updateTCP(f uint8, reply bool) updateResult {
 	return updateValid
 }
 
-// timeout returns how long the connection lives without a packet, in nanoseconds.
+// timeout returns the idle timeout of a connection in this state, in nanoseconds.
 func (s *connState) timeout(proto uint8) int64 {
 	a := s.peer[0]
 	b := s.peer[1]
@@ -193,5 +195,5 @@ func (s *connState) timeout(proto uint8) int64 {
 	return int64(seconds) * second
 }
 
-// text is the state as dump-conntrack shows it.
+// text returns the name of the TCP state, as dump-conntrack prints it.
 func (s *connState) text() string { return tcpStateNames[max(s.peer[0], s.peer[1])] }

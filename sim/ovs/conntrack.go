@@ -13,31 +13,30 @@ import (
 	"towtank/sim/packet"
 )
 
-// Connection tracking follows OVS's userspace implementation (lib/conntrack.c), which the netdev
-// datapath uses. kernelct.go says how the kernel's differs.
+// This file follows the connection tracking of the OVS userspace datapath (lib/conntrack.c). kernelct.go describes how
+// the kernel datapath differs.
 //
-//   - A connection is stored by ct(commit) only. Until then each of its packets is +new.
-//   - A connection is found by its original tuple or by its reply tuple. With NAT, the one is not just the other
-//     reversed.
-//   - TCP without an entry: a SYN is +new, and so is any packet of a connection whose beginning was not
-//     seen (ACK, FIN+ACK, RST); SYN+ACK and nonsense (no flags, SYN+FIN, FIN without ACK) are +inv.
-//     Sequence numbers are not checked.
-//   - ICMP without an entry: a query is +new, an answer +inv, and so is neighbour discovery. An ICMP error is
-//     +rel if the packet in it belongs to a connection, else +inv.
-//   - UDP and others are +new until there was an answer, and so is a SYN that is sent again.
-//   - The snat and dnat bits of ct_state say which end of this very packet was translated: if the first packets of a
-//     connection have +snat, its answers have +dnat.
-//   - ct_mark and ct_label of a packet without an entry are 0.
+//   - Only ct(commit) stores a connection. Until then, each of its packets is +new.
+//   - A connection is found by its original tuple or its reply tuple. With NAT, the reply tuple is not simply the
+//     original tuple reversed.
+//   - TCP without an entry: a SYN is +new, and so is a packet from the middle of a connection (ACK, FIN+ACK, RST).
+//     SYN+ACK and invalid flags (none, SYN+FIN, FIN without ACK) are +inv. Sequence numbers are not checked.
+//   - ICMP without an entry: a request is +new, while replies and neighbour discovery are +inv. An ICMP error is +rel
+//     if the embedded packet belongs to a connection, and otherwise +inv.
+//   - Packets of UDP and other protocols are +new until a reply is seen. A retransmitted SYN is also +new.
+//   - The snat and dnat bits of ct_state show which end of the current packet was translated: if the first packets of a
+//     connection have +snat, the replies have +dnat.
+//   - ct_mark and ct_label are 0 for a packet without an entry.
 
-// tuple is one direction of a connection in a zone.
+// tuple identifies one direction of a connection in a conntrack zone.
 type tuple struct {
-	src, dst netip.AddrPort // the port of ICMP: the identifier in src, 0 in dst
+	src, dst netip.AddrPort // for ICMP, the port of src is the identifier, and the port of dst is 0
 	icmp     uint16         // type<<8 | code
 	zone     uint16
 	proto    uint8
 }
 
-// reversed returns the tuple of the answer.
+// reversed returns the tuple of a packet that travels in the opposite direction.
 func (t tuple) reversed() tuple {
 	r := t
 	if t.proto == packet.ProtoICMP || t.proto == packet.ProtoICMPv6 {
@@ -50,7 +49,7 @@ func (t tuple) reversed() tuple {
 	return r
 }
 
-// pairedICMPType returns the ICMP type of the answer to a query and of the query to an answer.
+// pairedICMPType returns the reply type for the ICMP request type n, or the request type for the reply type n.
 func pairedICMPType(n uint8) uint8 {
 	switch n {
 	case packet.ICMPEchoRequest:
@@ -67,21 +66,23 @@ func (t tuple) String() string {
 	return fmt.Sprintf("%s %s -> %s", packet.ProtoName(t.proto), t.src, t.dst)
 }
 
-// conn is a connection that was committed. reply is the tuple of its answers as they arrive, before NAT is undone.
+// conn is a committed conntrack entry. reply is the tuple of reply packets as they arrive, before NAT is reversed.
 type conn struct {
 	orig, reply tuple
 	snat, dnat  bool
 	mark        uint32
 	label       openflow.Value
-	state       connState       // in userspace
-	linux       netfilter.State // on the kernel's datapath
-	created     int64           // the same
+	state       connState       // userspace datapath only
+	linux       netfilter.State // kernel datapath only
+	created     int64           // Unix nanoseconds; kernel datapath only
 	expires     int64
 	removed     bool
 	seq         uint64
-	shadowed    connRef // an older connection that had the reply tuple: it has it again when this one is gone
+	// the older connection with the same reply tuple, which gets the tuple back when this entry is removed
+	shadowed connRef
 }
 
+// connRef refers to one direction of a connection: the original direction, or the reply direction if reply is set.
 type connRef struct {
 	c     *conn
 	reply bool
@@ -98,7 +99,7 @@ func (c *conntrack) add(x *conn) {
 	c.seq++
 	x.seq = c.seq
 	c.byTuple[x.orig] = connRef{x, false}
-	if x.reply != x.orig { // if two connections have the same reply tuple, answers belong to the newer, as in OVS
+	if x.reply != x.orig { // as in OVS, replies go to the newest connection with this reply tuple
 		x.shadowed = c.byTuple[x.reply]
 		c.byTuple[x.reply] = connRef{x, true}
 	}
@@ -132,7 +133,7 @@ func (c *conntrack) all() []*conn {
 	seen := map[*conn]bool{}
 	//determinism:ignore each connection comes once, and they are sorted below
 	for _, ref := range c.byTuple {
-		// A reply tuple leads to the newest of its connections: the older ones are behind it.
+		// A reply tuple maps only to its newest connection. Follow the chain to the older connections.
 		for x := ref.c; x != nil; x = x.shadowed.c {
 			if !x.removed && !seen[x] {
 				seen[x] = true
@@ -144,16 +145,16 @@ func (c *conntrack) all() []*conn {
 	return list
 }
 
-// ctMeta is what a packet knows from the last ct action that it went through.
+// ctMeta is the conntrack metadata that the last ct action attached to a packet.
 type ctMeta struct {
 	conn  *conn
 	reply bool
 	zone  uint16
-	// state is its ct_state after the recirculation. A ct in another zone clears the NAT bits.
+	// state is the packet's ct_state after recirculation. A ct action in another zone clears the NAT bits.
 	state uint32
 	orig  tuple
-	// tupleAfter is the tuple of the packet after that ct, if the packet keeps its connection for the next one. In userspace
-	// it does not after a ct with nat.
+	// tupleAfter is the packet's tuple after the ct action. The next ct action in this zone reuses conn if the tuple is
+	// unchanged. It is zero if conn must not be reused, as after a ct action with nat in userspace.
 	tupleAfter tuple
 }
 
@@ -168,7 +169,8 @@ func (r *packetRun) clearCT() {
 	}
 }
 
-// executeCT runs the action ct.
+// executeCT runs the ct action a, which belongs to rule rl in table t. If a names a table, a tracked copy of the packet
+// is recirculated to that table.
 func (r *packetRun) executeCT(a openflow.CT, rl *rule, t uint8) {
 	zone := a.Zone
 	if a.ZoneFrom.Field != openflow.FieldNone {
@@ -178,7 +180,7 @@ func (r *packetRun) executeCT(a openflow.CT, rl *rule, t uint8) {
 	if r.outcome.metered {
 		return
 	}
-	if !recirc { // the packet is tracked and translated, and the flows that follow see it as untracked
+	if !recirc { // the packet is tracked and translated, but later flows see it as untracked
 		r.aborted = !r.trackInZone(a, zone, rl, t)
 		carried := r.ct
 		r.clearCT()
@@ -191,7 +193,7 @@ func (r *packetRun) executeCT(a openflow.CT, rl *rule, t uint8) {
 	sub.depth = 0
 	sub.resubmits = 0
 	sub.groupDepth = 0
-	// It is tracked even if it may not recirculate after that.
+	// Conntrack processes the packet even if the recirculation limit then drops it.
 	if sub.trackInZone(a, zone, rl, t) && r.checkRecircLimit(t, rl) && sub.checkFlowCache() {
 		sub.lookup(table)
 		sub.endPass()
@@ -199,8 +201,8 @@ func (r *packetRun) executeCT(a openflow.CT, rl *rule, t uint8) {
 	r.outcome.metered, r.s.muteTrace = false, false // a meter after the ct dropped the copy only
 }
 
-// trackInZone looks the packet up in a zone, commits and translates it, and sets the ct fields. It reports whether the
-// packet goes on.
+// trackInZone looks up the packet in zone, commits and translates it as the action a requests, and sets the ct fields
+// of the key. It returns false if the packet is dropped, which happens only on the kernel datapath.
 func (r *packetRun) trackInZone(a openflow.CT, zone uint16, rl *rule, t uint8) bool {
 	s := r.s
 	before := ""
@@ -234,7 +236,7 @@ func (r *packetRun) trackInZone(a openflow.CT, zone uint16, rl *rule, t uint8) b
 	r.ct = meta
 	r.exposeCT(setMark, setLabel)
 	if s.usesKernel() {
-		r.k[wIP] &^= 0xff << 16 // the kernel has put the fragments together
+		r.k[wIP] &^= 0xff << 16 // clear ip_frag: the kernel has reassembled the fragments
 	}
 	if s.tracer != nil {
 		verb := "ct"
@@ -255,20 +257,21 @@ func (r *packetRun) trackInZone(a openflow.CT, zone uint16, rl *rule, t uint8) b
 	return true
 }
 
-// stateText writes ct_state as in a match: +est+trk.
+// stateText formats ct_state bits as in a flow match, for example "+est+trk".
 func stateText(state uint32) string {
 	return strings.TrimPrefix(openflow.FieldMatch{Field: openflow.CTState, Value: openflow.Num(uint64(state)),
 		Mask: openflow.Num(uint64(state))}.String(), "ct_state=")
 }
 
-// trackInUserspace finds the connection of the packet or, with commit, makes one. It applies the NAT, and sets meta.state.
+// trackInUserspace looks up the packet's connection on the userspace datapath, or creates it if the action a commits.
+// It applies NAT if a requests it, and stores the result in meta.
 func (r *packetRun) trackInUserspace(meta *ctMeta, a openflow.CT, zone uint16) {
 	s := r.s
 	now := s.now()
 	tp, related, ok := r.tuple(zone)
 	if c := r.ct.conn; c != nil && !c.removed && r.ct.zone == zone && r.ct.tupleAfter == tp && !a.Force {
-		// The packet was in this zone before, and still has the same addresses and ports: it keeps its connection. OVS
-		// then neither looks it up, nor makes one, nor changes its state (process_one_fast).
+		// The packet has passed through this zone and its tuple is unchanged, so it keeps its connection. OVS skips the
+		// lookup, and neither creates nor updates an entry (process_one_fast).
 		*meta = r.ct
 		if a.NAT != nil {
 			r.translate(meta, related)
@@ -282,8 +285,8 @@ func (r *packetRun) trackInUserspace(meta *ctMeta, a openflow.CT, zone uint16) {
 	}
 	ref, found := s.ct.byTuple[tp]
 	if meta.state != 0 {
-		// An earlier ct in this zone has translated the packet. OVS then looks for the connection that its answer would
-		// belong to (initial_conn_lookup).
+		// An earlier ct action in this zone has translated the packet. OVS then looks up the reversed tuple
+		// (initial_conn_lookup).
 		ref, found = s.ct.byTuple[tp.reversed()]
 		ref.reply = !ref.reply
 		if !found && a.NAT == nil && r.ct.conn != nil && !r.ct.conn.removed {
@@ -309,12 +312,12 @@ func (r *packetRun) trackInUserspace(meta *ctMeta, a openflow.CT, zone uint16) {
 		meta.state = openflow.CTInv
 	case r.ct.conn != nil && !r.ct.conn.removed && a.NAT == nil && r.ct.zone == zone &&
 		r.ct.state&(openflow.CTSNAT|openflow.CTDNAT) != 0:
-		// An earlier ct in this zone has translated the packet: no connection has the tuple that it has now.
+		// An earlier ct action in this zone has translated the packet, so no connection has its current tuple.
 		meta.conn = r.ct.conn
 		meta.reply = r.ct.reply
 		create = r.updateConn(meta, false, now)
 	default:
-		if _, taken := s.ct.byTuple[tp]; taken { // by a connection that was not looked for: OVS makes no second one
+		if _, taken := s.ct.byTuple[tp]; taken { // the lookup above used the reversed tuple; OVS creates no duplicate
 			meta.state = r.ct.state
 			return
 		}
@@ -330,8 +333,9 @@ func (r *packetRun) trackInUserspace(meta *ctMeta, a openflow.CT, zone uint16) {
 	}
 }
 
-// updateConn changes the state of the packet's connection, and sets meta.state. It reports whether the packet begins a new
-// connection in place of this one, which has ended.
+// updateConn advances the state and the expiry of meta.conn for the current packet, and sets meta.state. If the
+// connection has ended and the packet starts a new one with the same tuple, updateConn removes the old entry and
+// returns true.
 func (r *packetRun) updateConn(meta *ctMeta, related bool, now int64) (create bool) {
 	c := meta.conn
 	if related {
@@ -360,12 +364,12 @@ func (r *packetRun) updateConn(meta *ctMeta, related bool, now int64) (create bo
 	oldExpiry := c.expires
 	c.expires = now + c.state.timeout(c.orig.proto)
 	if c.expires < oldExpiry {
-		r.s.scheduleConnExpiry(c) // the timer that it has would be too late
+		r.s.scheduleConnExpiry(c) // the existing timer would fire too late
 	}
 	return false
 }
 
-// scheduleConnExpiry sets a timer that removes a connection when it has expired.
+// scheduleConnExpiry sets a timer that removes c when it expires.
 func (s *Switch) scheduleConnExpiry(c *conn) {
 	s.timers.add(c.expires, func(now int64) int64 {
 		if c.removed {
@@ -379,7 +383,8 @@ func (s *Switch) scheduleConnExpiry(c *conn) {
 	})
 }
 
-// handleNew handles a packet that no connection was found for: it is new or invalid, and with commit it gets one.
+// handleNew classifies a packet without a conntrack entry as +new or +inv, on the userspace datapath. If the packet is
+// new and the action a commits, handleNew creates an entry for the tuple tp and applies its NAT.
 func (r *packetRun) handleNew(meta *ctMeta, a openflow.CT, tp tuple, now int64) {
 	s := r.s
 	if !canStartConnection(r.pkt, tp) {
@@ -393,7 +398,7 @@ func (r *packetRun) handleNew(meta *ctMeta, a openflow.CT, tp tuple, now int64) 
 	c := &conn{orig: tp, reply: tp.reversed(), state: newConnState(tp.proto)}
 	if a.NAT != nil && (a.NAT.Kind == openflow.NATSrc || a.NAT.Addr.IsValid()) {
 		if !s.allocateNAT(c, a.NAT) {
-			// No port is free. As in OVS, the packet goes on untranslated, and there is no connection.
+			// No port is free. As in OVS, the packet continues untranslated, and no entry is created.
 			s.counters.NATExhausted++
 			return
 		}
@@ -414,7 +419,8 @@ func (s *Switch) commit(c *conn) {
 	s.scheduleConnExpiry(c)
 }
 
-// evalCTExec returns which bits of ct_mark and ct_label the actions in exec(…) set, and to what.
+// evalCTExec evaluates the actions in ct(exec(…)), and returns the values and masks that they write to ct_mark and
+// ct_label.
 func (r *packetRun) evalCTExec(list []openflow.Action) (mark, label openflow.FieldMatch) {
 	mark.Field, label.Field = openflow.CTMark, openflow.CTLabel
 	put := func(f openflow.Field, v, mask openflow.Value) {
@@ -436,7 +442,7 @@ func (r *packetRun) evalCTExec(list []openflow.Action) (mark, label openflow.Fie
 	return mark, label
 }
 
-// exposeCT writes the ct fields into the key, where flows can match them.
+// exposeCT copies the packet's conntrack metadata into the key, where flows can match it.
 func (r *packetRun) exposeCT(setMark, setLabel openflow.FieldMatch) {
 	k := &r.k
 	m := &r.ct
@@ -470,8 +476,9 @@ func (r *packetRun) exposeCT(setMark, setLabel openflow.FieldMatch) {
 	k[wCTL4] = uint64(src)<<48 | uint64(dst)<<32 | uint64(m.orig.proto)
 }
 
-// tuple returns the packet's tuple in a zone. For an ICMP error, related is true, and it is the reversed tuple of the
-// packet that the error carries: the error goes in the direction opposite to that packet.
+// tuple returns the packet's conntrack tuple in zone. ok is false if the packet cannot be tracked. For an ICMP error,
+// related is true and t is the reversed tuple of the embedded packet, because the error travels in the opposite
+// direction.
 func (r *packetRun) tuple(zone uint16) (t tuple, related, ok bool) {
 	k := &r.k
 	if !k.isIP() {
@@ -490,8 +497,8 @@ func (r *packetRun) tuple(zone uint16) (t tuple, related, ok bool) {
 	return t, false, ok
 }
 
-// packetForCT returns the packet as it is now. It has ports even if it is a later fragment, as ct puts fragments
-// together.
+// packetForCT returns a shallow copy of the packet with its current header fields, from which conntrack builds the
+// tuple.
 func (r *packetRun) packetForCT() *packet.Packet {
 	p := *r.pkt
 	r.k.writeTo(&p)
@@ -501,6 +508,7 @@ func (r *packetRun) packetForCT() *packet.Packet {
 	return &p
 }
 
+// tupleOf returns the tuple of p in zone. ok is false for ICMP types that conntrack does not track.
 func (s *Switch) tupleOf(p *packet.Packet, zone uint16) (t tuple, ok bool) {
 	t = tuple{zone: zone, proto: p.Proto}
 	var src, dst uint16
@@ -535,7 +543,8 @@ func (s *Switch) tupleOf(p *packet.Packet, zone uint16) (t tuple, ok bool) {
 	return t, true
 }
 
-// DumpConntrack returns the entries of the zones given, or of all zones, the oldest first.
+// DumpConntrack returns the conntrack entries of the given zones, oldest first. If zones is empty, it returns all
+// entries.
 func (s *Switch) DumpConntrack(zones []uint16) []datapath.ConntrackEntry {
 	s.Tick()
 	var list []datapath.ConntrackEntry
@@ -555,7 +564,7 @@ func (c *conn) entry() datapath.ConntrackEntry {
 	}
 }
 
-// FlushConntrack deletes the entries that match any of the tuples, and returns how many there were.
+// FlushConntrack deletes the conntrack entries that match any of the tuples, and returns their number.
 func (s *Switch) FlushConntrack(tuples []datapath.Tuple) int {
 	s.Tick()
 	n := 0
@@ -576,20 +585,21 @@ func (c *conn) matchesFlush(t datapath.Tuple) bool {
 		panic("a flush of every protocol: Open vSwitch 3.1 may crash")
 	}
 	if t.Proto == packet.ProtoICMP || t.Proto == packet.ProtoICMPv6 {
-		return false // it wants identifier, type and code, which a tuple does not have
+		return false // OVS also compares identifier, type and code, which a datapath.Tuple lacks
 	}
 	return c.orig.zone == t.Zone && t.Proto == c.orig.proto && addrPortMatches(t.Frontend, c.orig.dst) &&
 		addrPortMatches(t.Backend, c.reply.src) && (!t.Source.IsValid() || t.Source.Unmap() == c.orig.src.Addr()) &&
 		(!t.As.IsValid() || t.As.Unmap() == c.reply.dst.Addr())
 }
 
-// addrPortMatches reports whether an end of a connection has the address and port wanted. Either may be left out.
+// addrPortMatches reports whether have matches want. An unset address or a zero port in want matches anything.
 func addrPortMatches(want, have netip.AddrPort) bool {
 	return (!want.Addr().IsValid() || want.Addr().Unmap() == have.Addr()) &&
 		(want.Port() == 0 || want.Port() == have.Port())
 }
 
-// ConntrackText returns the entries as "ovs-appctl dpctl/dump-conntrack" prints them, one a line, the oldest first.
+// ConntrackText returns the conntrack entries in the format of "ovs-appctl dpctl/dump-conntrack", one per line, oldest
+// first.
 func (s *Switch) ConntrackText() string {
 	s.Tick()
 	var b strings.Builder

@@ -10,7 +10,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// newConntrackBench is a switch that commits every packet to zone 5, and sends it out of port 3.
+// newConntrackBench returns a switch that commits every IP packet to zone 5, and sends it to the controller.
 func newConntrackBench(t *testing.T) *bench {
 	b := newBench(t, "p1", "p2", "p3")
 	b.mustApply(`
@@ -35,8 +35,8 @@ func (b *bench) state(p *packet.Packet) string {
 func TestTCPStates(t *testing.T) {
 	for _, c := range []struct{ packets, states string }{
 		{"cS cS sSA cA sA cFA sA sFA cA cA", "+new +new +est+rpl +est +est+rpl +est +est+rpl +est+rpl +est +est"},
-		{"cS sSA cA cFA sFA cA cS sSA", "+new +est+rpl +est +est +est+rpl +est +new +est+rpl"}, // the ports are used again
-		{"cA cA sA", "+new +est +est+rpl"}, // its beginning was not seen
+		{"cS sSA cA cFA sFA cA cS sSA", "+new +est+rpl +est +est +est+rpl +est +new +est+rpl"}, // tuple reuse
+		{"cA cA sA", "+new +est +est+rpl"}, // picked up mid-connection
 		{"cSA", "+inv"},
 		{"cR", "+new"},
 		{"cF", "+inv"},
@@ -121,7 +121,7 @@ func TestConntrackTimeouts(t *testing.T) {
 		{0, udp(c, s), "+new"},
 		{59 * time.Second, udp(s, c), "+est+rpl"},
 		{29 * time.Second, udp(c, s), "+est"},
-		{31 * time.Second, udp(s, c), "+new"}, // forgotten: the answer is a beginning
+		{31 * time.Second, udp(s, c), "+new"}, // the entry has expired, so the reply starts a new connection
 		{0, tcp(c, s, packet.SYN), "+new"},
 		{29 * time.Second, tcp(s, c, packet.SYN|packet.ACK), "+est+rpl"},
 		{29 * time.Second, tcp(c, s, packet.ACK), "+est"},
@@ -216,7 +216,7 @@ func TestICMPErrorsAreTranslated(t *testing.T) {
 		"2 icmp 10.0.0.1 -> 10.0.0.2 type=3 code=3 {udp 10.0.0.2:8080 -> 10.0.0.1:1000}")
 }
 
-// The snat and dnat bits, the original tuple, the mark and the zone can be matched; ct_clear ends that.
+// Flows can match the snat and dnat bits, the original tuple, the mark and the zone, until ct_clear resets them.
 func TestMatchOnConntrackFields(t *testing.T) {
 	b := newBench(t, "p1", "p2", "p3")
 	b.mustApply(natFlows + `

@@ -1,5 +1,5 @@
-// Package ovs models one Open vSwitch bridge: OpenFlow tables, groups, meters, connection tracking and OVSDB ports. It
-// has no clock of its own and no chance: the same calls give the same packets.
+// Package ovs models one Open vSwitch (OVS) bridge: OpenFlow tables, groups, meters, connection tracking and OVSDB
+// ports. The model has no clock and no randomness, so the same calls always produce the same packets.
 //
 //	               ApplyPorts ApplyMeters ApplyBundle         Tick, NextDeadline
 //	                    │          │          │                      │
@@ -8,19 +8,20 @@
 //	PacketOut                 space)    ct ┘ conntrack: zones, NAT, recirculation
 //	                                    └──► Output, Tunnel, PacketIn
 //
-// A packet becomes a key, an array of words with all its fields (layout.go, extract.go). Flows match words under masks
-// (table.go), and actions change words (pipeline.go). When the packet leaves, it is made from the key again.
+// The fields of an incoming packet are packed into a key, an array of 64-bit words (layout.go, extract.go). Flows match
+// masked words (table.go, conjunction.go), and actions modify words (pipeline.go). On output, the packet is rebuilt
+// from the key.
 //
-// Files: switch.go (Config, New, Stop, Start, Restart), ports.go, bundle.go (atomic bundles), meter.go,
-// table.go and conjunction.go (lookup), pipeline.go (actions), group.go, learn.go, normal.go, conntrack.go,
-// connstate.go (protocol states and timeouts), nat.go, dump.go, timers.go; of the kernel's datapath, kernelct.go and
-// cache.go.
+// Start reading at switch.go, which has Config and the life cycle, then bundle.go, which installs flows, and
+// pipeline.go, which runs them. Connection tracking is in conntrack.go, connstate.go and nat.go. The differences of the
+// kernel datapath are in kernelct.go and cache.go.
 //
-// A flow, group or port that uses something which is not modelled is refused, with an error that names it. What OVS
-// refuses is refused with OVS's name of the error. What OVS accepts is accepted, even a flow to a port that does not
-// exist. Where OpenFlow leaves a choice, as between two matching flows of one priority, it is always made in the same
-// way.
+// The switch rejects a flow, group or port that uses a feature which is not modelled, and the error names the feature.
+// Input that OVS rejects is rejected with the OVS error code. Other input that OVS accepts is accepted, even a flow
+// that outputs to a missing port. Where OpenFlow leaves a choice, such as between two matching flows of equal priority,
+// the model chooses deterministically.
 //
-// Inspect: SetTracer, DumpText, ConntrackText, BucketPackets, Counters. Benchmark:
-// go test -bench . ./sim/ovs
+// To inspect a switch, use SetTracer, DumpText, ConntrackText, BucketPackets and Counters. To benchmark it, run:
+//
+//	go test -bench . ./sim/ovs
 package ovs

@@ -10,8 +10,9 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Dump returns the agent's objects, sorted by key: flows with its cookies, without learned ones, ports with its
-// external id, and all groups and meters, as those carry no mark.
+// Dump returns the agent's objects, sorted by key: flows with an agent cookie (except learned flows), ports with the
+// agent's external ID, and all groups and meters, which have no owner mark. It also returns an openflow.Round for each
+// run of Antrea's agent that has left flows.
 func (s *Switch) Dump() []datapath.Object {
 	list := s.dump(func(r *rule) bool { return !r.learned && openflow.OurCookie(r.flow.Cookie()) }, isOurs)
 	if rounds := s.rounds(); len(rounds) > 0 {
@@ -21,7 +22,8 @@ func (s *Switch) Dump() []datapath.Object {
 	return list
 }
 
-// rounds returns the runs of Antrea's agent of which there are flows, in any order.
+// rounds returns an openflow.Round for each run of Antrea's agent that still has flows on the switch, in no particular
+// order.
 func (s *Switch) rounds() []datapath.Object {
 	var list []datapath.Object
 	for r := range s.rules() {
@@ -32,7 +34,8 @@ func (s *Switch) rounds() []datapath.Object {
 	return list
 }
 
-// DumpAll returns everything on the switch, whoever made it, but no learned flows.
+// DumpAll returns the flows, groups, meters and ports of every owner, sorted by key. It omits learned flows and the
+// local port.
 func (s *Switch) DumpAll() []datapath.Object {
 	return s.dump(func(r *rule) bool { return !r.learned }, func(*PortState) bool { return true })
 }
@@ -61,7 +64,7 @@ func (s *Switch) dump(flow func(*rule) bool, port func(*PortState) bool) []datap
 	return list
 }
 
-// Learned returns the flows that learn actions have made, sorted by key.
+// Learned returns the flows that learn actions have created, sorted by key.
 func (s *Switch) Learned() []*openflow.Flow {
 	s.Tick()
 	var list []*openflow.Flow
@@ -74,7 +77,8 @@ func (s *Switch) Learned() []*openflow.Flow {
 	return list
 }
 
-// BucketPackets returns how many packets each bucket of a group got, nil if there is no such group.
+// BucketPackets returns the number of packets that each bucket of a group has handled, or nil if the group does not
+// exist.
 func (s *Switch) BucketPackets(groupID uint32) []uint64 {
 	if g := s.groups[groupID]; g != nil {
 		return slices.Clone(g.bucketPackets)
@@ -82,7 +86,7 @@ func (s *Switch) BucketPackets(groupID uint32) []uint64 {
 	return nil
 }
 
-// Flows returns all flows, learned ones too, in the order of SortFlows.
+// Flows returns all flows, including learned flows, in the order of SortFlows.
 func (s *Switch) Flows() []*openflow.Flow {
 	s.Tick()
 	var list []*openflow.Flow
@@ -93,7 +97,7 @@ func (s *Switch) Flows() []*openflow.Flow {
 	return list
 }
 
-// SortFlows sorts flows by table, falling priority and key.
+// SortFlows sorts flows by table, then by descending priority, then by key.
 func SortFlows(list []*openflow.Flow) {
 	slices.SortFunc(list, func(a, b *openflow.Flow) int {
 		return cmp.Or(cmp.Compare(a.Table(), b.Table()), cmp.Compare(b.Priority(), a.Priority()),
@@ -101,8 +105,8 @@ func SortFlows(list []*openflow.Flow) {
 	})
 }
 
-// DumpText prints all flows, with learned ones, then groups and meters, as ovs-ofctl dump-flows --no-stats, dump-groups
-// and dump-meters do. Flows are sorted by table and falling priority.
+// DumpText returns all flows (including learned flows), groups and meters as text, like ovs-ofctl dump-flows
+// --no-stats, dump-groups and dump-meters. Flows are sorted by table and descending priority.
 func (s *Switch) DumpText() string {
 	var b strings.Builder
 	for _, f := range s.Flows() {

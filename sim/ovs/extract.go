@@ -7,7 +7,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// extract fills the header fields of the key from a packet. Metadata, such as registers, stay as they are.
+// extract fills the header fields of the key from p. It does not change metadata, such as registers.
 func (k *key) extract(p *packet.Packet) {
 	k[wEthDst] = macBits(p.EthDst)<<16 | uint64(p.EthType)
 	tci := p.VLAN
@@ -63,7 +63,7 @@ func (k *key) extract(p *packet.Packet) {
 	}
 }
 
-// writeTo writes the header fields of the key back into a packet.
+// writeTo copies the header fields of the key into p. It is the inverse of extract.
 func (k *key) writeTo(p *packet.Packet) {
 	p.EthDst = toMAC(k[wEthDst] >> 16)
 	p.EthSrc = toMAC(k[wEthSrc] >> 16)
@@ -112,7 +112,7 @@ func (k *key) isIP() bool {
 	return k.ethType() == packet.EthIPv4 || k.ethType() == packet.EthIPv6
 }
 
-// addrs returns the IP addresses.
+// addrs returns the source and destination IP addresses.
 func (k *key) addrs() (src, dst netip.Addr) {
 	if k.ethType() == packet.EthIPv6 {
 		return k.val(openflow.IPv6Src).Addr6(), k.val(openflow.IPv6Dst).Addr6()

@@ -8,7 +8,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// Each test here is a case in which e2e/fidelity found that the model differed from Open vSwitch 3.1.
+// These tests cover subtle behaviour of Open vSwitch 3.1, which e2e/fidelity compares with the model.
 
 // A packet that was translated in a zone, and comes to ct in that zone again, keeps its connection, whatever NAT the
 // second ct asks for. There is a second connection only if a flow has changed the packet's address meanwhile, or if it
@@ -73,7 +73,7 @@ func TestMeteredPacketIsLearnedFrom(t *testing.T) {
 	}
 }
 
-// A flow with a timeout ends in the millisecond after it.
+// A flow expires one millisecond after its timeout.
 func TestTimeoutIsStrict(t *testing.T) {
 	b := newBench(t, "p1", "p2")
 	b.mustApply("table=0,priority=0,cookie=1,tcp,actions=learn(table=5,hard_timeout=3,priority=1,cookie=0x2,eth_type=0x800,nw_proto=6,NXM_OF_IP_DST[],load:1->NXM_NX_REG1[])")

@@ -6,9 +6,9 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Foreign returns what somebody else than the agent has put on the switch, one line for each object, sorted: flows
-// without the agent's cookies, and ports without its external id. Groups and meters carry no mark, and all count as the
-// agent's. Learned flows are left out.
+// Foreign describes the objects on the switch that the agent did not install, one per line, sorted. These are flows
+// without an agent cookie, and ports without the agent's external ID. Learned flows are omitted. Groups and meters have
+// no owner mark, so they are never foreign.
 func (s *Switch) Foreign() []string {
 	s.Tick()
 	var out []string

@@ -8,12 +8,12 @@ import (
 	"towtank/sim/packet"
 )
 
-// group is a group, prepared for the choice of a bucket.
+// group is an installed OpenFlow group, with the state needed to select a bucket.
 type group struct {
 	g             *openflow.Group
-	live          []uint32 // the buckets with a weight, by their index
+	live          []uint32 // indexes of the buckets with a non-zero weight
 	slots         []uint32 // see hashSlots; nil until the first packet
-	bucketPackets []uint64 // how many packets each bucket got
+	bucketPackets []uint64 // number of packets that each bucket has handled
 }
 
 func newGroup(g *openflow.Group) *group {
@@ -32,7 +32,7 @@ func (s *Switch) SetPickBucket(pick func(groupID uint32, n int, hash uint32) int
 	s.cfg.PickBucket = pick
 }
 
-// OnBucket has f called with each bucket that a packet takes; nil ends that.
+// OnBucket registers f to be called whenever a packet enters a group bucket. A nil f removes the callback.
 func (s *Switch) OnBucket(f func(*openflow.Bucket)) { s.onBucket = f }
 
 func (r *packetRun) group(id uint32, rl *rule, table uint8) {
@@ -74,9 +74,9 @@ func (r *packetRun) selectBucket(g *group, rl *rule, table uint8) {
 		hash = r.hashFields(g.g.HashFields())
 	case len(g.slots) == 0:
 		hash = r.hashFlow(false)
-	case r.k[wDPHash] != 0: // a group behind another one sees the same bits
+	case r.k[wDPHash] != 0: // a chained group reuses the dp_hash of the earlier group
 		hash = uint32(r.k[wDPHash])
-	case !r.recirculate(table, rl): // to have the datapath compute the hash
+	case !r.recirculate(table, rl): // the datapath computes dp_hash in a recirculation
 		return
 	default:
 		r.recircs++
@@ -97,12 +97,12 @@ func (r *packetRun) selectBucket(g *group, rl *rule, table uint8) {
 	r.bucket(g, pick, rl, table, fmt.Sprintf(" of %d", len(g.live)))
 }
 
-// maxSlots is how many values of dp_hash OVS tells apart in a group.
+// maxSlots is the largest dp_hash table that OVS builds for a select group.
 const maxSlots = 256
 
-// hashSlots returns the bucket for each value of the lowest bits of dp_hash, as OVS 3.1 deals them out: a power of two,
-// 16 or more, with which the lightest bucket gets one, by Webster's method. It is empty if the group hashes fields:
-// because it says so, or would need more than maxSlots.
+// hashSlots returns a table that maps the low bits of dp_hash to bucket indexes, as OVS 3.1 builds it. Its size is a
+// power of two, at least 16, and large enough to give the lightest bucket a slot. Slots are apportioned by weight with
+// Webster's method. The table is empty if the group uses selection_method=hash, or would need more than maxSlots.
 func (g *group) hashSlots() []uint32 {
 	buckets := g.g.Buckets()
 	total := 0
@@ -130,7 +130,8 @@ func (g *group) hashSlots() []uint32 {
 	return slots
 }
 
-// readField returns bits of a field. Those of dp_hash are a choice, as a bucket is.
+// readField returns the bits in the range from. If they belong to dp_hash and Config.PickBucket is set, PickBucket
+// chooses the value instead.
 func (r *packetRun) readField(from openflow.Range) openflow.Value {
 	if pick := r.s.cfg.PickBucket; pick != nil && from.Field == openflow.DPHash {
 		return openflow.Num(uint64(pick(0, 1<<min(from.Bits(), 16), uint32(r.k[wDPHash]))))
@@ -138,8 +139,8 @@ func (r *packetRun) readField(from openflow.Range) openflow.Value {
 	return r.k.get(from)
 }
 
-// pick chooses a bucket by hash and weight. As in OVS, selection_method=hash mixes the ids of the buckets into the
-// hash: so a group behind another group chooses independently of it.
+// pick returns the index of the bucket for hash, taking weights into account. As in OVS, selection_method=hash mixes
+// the bucket IDs into the hash, so that chained groups choose independently.
 func (g *group) pick(hash uint32) int {
 	buckets := g.g.Buckets()
 	if len(g.slots) > 0 {
@@ -157,7 +158,8 @@ func (g *group) pick(hash uint32) int {
 	return int(best)
 }
 
-// bucket runs the actions of a bucket. As in OVS, the packet is afterwards as it was before them.
+// bucket runs the actions of bucket i of g. As in OVS, it then restores the packet's fields and conntrack metadata.
+// countText follows the bucket ID in the trace.
 func (r *packetRun) bucket(g *group, i int, rl *rule, table uint8, countText string) {
 	b := &g.g.Buckets()[i]
 	g.bucketPackets[i]++
@@ -178,8 +180,8 @@ func (r *packetRun) bucket(g *group, i int, rl *rule, table uint8, countText str
 	r.ct = ct
 }
 
-// hashFlow returns a hash over addresses, protocol and ports, as the datapath of OVS computes it. OVS includes UDP
-// ports only with selection_method=dp_hash.
+// hashFlow hashes the packet's addresses, protocol and ports, the fields that the OVS datapath uses. UDP ports count
+// only if withUDPPorts is set, because OVS includes them only with selection_method=dp_hash.
 func (r *packetRun) hashFlow(withUDPPorts bool) uint32 {
 	k := &r.k
 	h := mix(hashInit, r.s.cfg.HashSeed)
@@ -198,7 +200,7 @@ func (r *packetRun) hashFlow(withUDPPorts bool) uint32 {
 	return finishHash(h)
 }
 
-// hashFields returns the hash of selection_method=hash, over those of the fields given that the packet has.
+// hashFields hashes the given fields for selection_method=hash. It skips fields that the packet does not have.
 func (r *packetRun) hashFields(fields []openflow.Field) uint32 {
 	k := &r.k
 	h := mix(hashInit, r.s.cfg.HashSeed)
@@ -218,7 +220,7 @@ func finishHash(h uint64) uint32 {
 	return uint32(h >> 32)
 }
 
-// hasField reports whether the packet has the header that a field belongs to.
+// hasField reports whether the packet has the header that contains f.
 func (k *key) hasField(f openflow.Field) bool {
 	ip := k.isIP()
 	p := k.proto()

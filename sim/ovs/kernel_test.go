@@ -8,7 +8,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// withKernelDatapath gives a switch without flows the kernel's datapath.
+// withKernelDatapath switches b to the kernel datapath, and returns b.
 func withKernelDatapath(b *bench) *bench {
 	b.s.cfg.Datapath = "system"
 	b.s.cache = &flowCache{lastUsed: map[cacheKey]int64{}}
@@ -72,7 +72,7 @@ func TestKernelForwardsCachedFlows(t *testing.T) {
 	passes("after a reboot", busy, 0)
 }
 
-// Until their first ct, flows see what the host's conntrack has said.
+// Before the first ct action, flows see the ct_state and ct_mark from the host's conntrack.
 func TestKernelExposesHostConntrackState(t *testing.T) {
 	b := withKernelDatapath(newBench(t, "p1", "p2"))
 	b.mustApply("table=0,priority=1,cookie=1,ct_state=+trk,ct_mark=7,actions=output:2")

@@ -8,21 +8,23 @@ import (
 	"towtank/sim/internal/netfilter"
 )
 
-// On the kernel's datapath ct is Linux's conntrack (net/openvswitch/conntrack.c). It differs from that of conntrack.go:
+// The kernel datapath uses Linux conntrack (net/openvswitch/conntrack.c), which differs from conntrack.go as follows:
 //
-//   - States, invalid packets and timeouts are those of package netfilter: a FIN or RST without an entry is +inv, and
-//     so is the client's ACK if the SYN+ACK was not seen.
-//   - A bare nat translates neither a +new packet, even if its connection is committed and waits for a reply, nor,
-//     without commit, an ICMP error in the original direction. nat(dst) and nat(src) apply what is stored.
-//   - A commit whose reply tuple another connection has drops the packet.
-//   - Fragments go on as one packet.
+//   - States, validity and timeouts come from package netfilter. A FIN or RST without an entry is +inv, and so is the
+//     client's ACK if the SYN+ACK was not seen.
+//   - A nat without arguments does not translate a +new packet, even if its connection is committed and awaits a reply.
+//     Without commit, it also does not translate an ICMP error in the original direction. nat(dst) and nat(src) apply
+//     the stored translation.
+//   - A commit drops the packet if another connection has the same reply tuple.
+//   - Fragments are reassembled, and continue as one packet.
 
-// usesKernel reports whether the switch has the kernel's datapath.
+// usesKernel reports whether the switch uses the kernel datapath.
 func (s *Switch) usesKernel() bool { return s.cfg.Datapath == "system" }
 
 func (s *Switch) conntrackFull() bool { return s.cfg.ConntrackFull != nil && s.cfg.ConntrackFull() }
 
-// trackInKernel is find on the kernel's datapath. It reports whether the packet goes on.
+// trackInKernel looks up the packet's connection on the kernel datapath, or creates it if the action a commits. It
+// applies NAT and stores the result in meta. It returns false if the packet must be dropped.
 func (r *packetRun) trackInKernel(meta *ctMeta, a openflow.CT, zone uint16) bool {
 	tp, related, ok := r.tuple(zone)
 	if r.ct.conn != nil && r.ct.zone == zone && r.ct.tupleAfter == tp && !(a.Force && r.ct.reply) {
@@ -42,7 +44,8 @@ func (r *packetRun) trackInKernel(meta *ctMeta, a openflow.CT, zone uint16) bool
 	return true
 }
 
-// lookupInKernel finds the entry of a packet and updates it. It reports whether the packet may begin a connection.
+// lookupInKernel finds and updates the entry for the tuple meta.orig, and stores the result in meta. It returns true if
+// the packet has no usable entry and is not an ICMP error, so that the caller should try to start a connection.
 func (r *packetRun) lookupInKernel(meta *ctMeta, a openflow.CT, related bool) (untracked bool) {
 	s := r.s
 	ref, found := s.ct.byTuple[meta.orig]
@@ -86,13 +89,15 @@ func (s *Switch) updateInKernel(c *conn, r *packetRun, reply bool) netfilter.Ver
 	if timeout != "" {
 		c.expires = now + int64(netfilter.Defaults[timeout])*second
 		if c.expires < oldExpiry {
-			s.scheduleConnExpiry(c) // the timer that it has would be too late
+			s.scheduleConnExpiry(c) // the existing timer would fire too late
 		}
 	}
 	return verdict
 }
 
-// handleNewInKernel handles a packet without an entry. It reports whether the packet goes on.
+// handleNewInKernel handles a packet without an entry on the kernel datapath, and creates the entry if the action a
+// commits. It returns false if the packet must be dropped, because the table is full or no unique reply tuple is
+// available.
 func (r *packetRun) handleNewInKernel(meta *ctMeta, a openflow.CT) bool {
 	s := r.s
 	if !netfilter.Opens(r.pkt, true) {
@@ -113,7 +118,7 @@ func (r *packetRun) handleNewInKernel(meta *ctMeta, a openflow.CT) bool {
 	if !s.isTupleFree(c.reply) {
 		return false
 	}
-	if c.reply == c.orig.reversed() { // Linux remembers a NAT only if it changes something
+	if c.reply == c.orig.reversed() { // Linux records a NAT only if it changes the tuple
 		c.snat = false
 		c.dnat = false
 	}
@@ -124,17 +129,17 @@ func (r *packetRun) handleNewInKernel(meta *ctMeta, a openflow.CT) bool {
 	return true
 }
 
-// shouldTranslate reports whether a ct action with nat applies the NAT that the packet's entry has.
+// shouldTranslate reports whether the ct action a applies the NAT stored in m.conn to this packet. a.NAT must be set.
 func (m *ctMeta) shouldTranslate(a openflow.CT) bool {
 	c := m.conn
 	if m.state&openflow.CTNew == 0 && (m.state&openflow.CTRel == 0 || m.reply || a.Commit) {
 		return true
 	}
-	sourceChanged := c.dnat && c.orig.src != c.reply.dst // the source port had to change, too
+	sourceChanged := c.dnat && c.orig.src != c.reply.dst // DNAT also had to change the source port
 	return (a.NAT.Kind == openflow.NATDst && c.dnat) || (a.NAT.Kind == openflow.NATSrc && (c.snat || sourceChanged))
 }
 
-// kernelStateNames are the states of TCP that dump-conntrack calls otherwise than Linux does.
+// kernelStateNames maps Linux TCP state names to the names that dump-conntrack prints, where the two differ.
 var kernelStateNames = map[string]string{"SYN_SENT2": "SYN_SENT", "FIN_WAIT": "FIN_WAIT_1", "CLOSE": "CLOSING"}
 
 // KernelConnections returns how many entries the switch has in the kernel's conntrack table.
@@ -145,7 +150,8 @@ func (s *Switch) KernelConnections() int {
 	return (len(s.ct.byTuple) + 1) / 2
 }
 
-// OpenConnections is that method of datapath.KernelConnections, for the zones of the switch.
+// OpenConnections returns the switch's open connections, as described by datapath.KernelConnections. On the userspace
+// datapath, it returns nil.
 func (s *Switch) OpenConnections() (list []datapath.OpenConnection) {
 	s.Tick()
 	for _, c := range s.ct.all() {
@@ -157,7 +163,8 @@ func (s *Switch) OpenConnections() (list []datapath.OpenConnection) {
 	return list
 }
 
-// RestoreConnection creates an entry in a zone of the switch, as datapath.KernelConnections describes.
+// RestoreConnection creates a conntrack entry from e, as described by datapath.KernelConnections. It replaces any entry
+// that has the same original or reply tuple.
 func (s *Switch) RestoreConnection(e datapath.OpenConnection) {
 	c := &conn{
 		orig:  tuple{src: e.OrigSrc, dst: e.OrigDst, zone: e.Zone, proto: e.Proto},

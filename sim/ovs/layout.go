@@ -4,10 +4,11 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// key has all fields of a packet, and its metadata, packed into words: flows match them, and actions change them.
-// Fields that no packet has together, such as those of ARP and IPv4, share their place, as in OVS.
+// key holds the header fields and metadata of a packet, packed into 64-bit words. Flows match the words, and actions
+// modify them. As in OVS, fields that never occur together, such as ARP and IPv4 addresses, share storage.
 type key [keyWords]uint64
 
+// These constants are indexes into a key. The comments list the fields of each word with their widths in bits.
 const (
 	wEthDst    = 0 // eth_dst 48, eth_type 16
 	wEthSrc    = 1 // eth_src 48, vlan_tci 16
@@ -18,7 +19,7 @@ const (
 	wL4        = 8 // source port or icmp type 16, destination port or icmp code 16, ct_zone 16, arp_op 16
 	wCT        = 9 // ct_state 32, ct_mark 32
 	wCTLabel   = 10
-	wRegs      = 12 // two registers a word, the even one in the upper half
+	wRegs      = 12 // two registers per word, the even one in the upper half
 	wPktMark   = 20 // 32
 	wMetadata  = 21
 	wTunID     = 22
@@ -36,14 +37,14 @@ const (
 	keyWords   = 39
 )
 
-// fieldLocation says where a field is in the key: in which word, and from which bit on. Fields of 128 bits take two words, the
-// upper half first.
+// fieldLocation is the position of a field in a key: the index of its word, and the offset of its lowest bit. A 128-bit
+// field takes two words, with the upper half first.
 type fieldLocation struct{ word, shift uint8 }
 
-// unmodelled is the word of fields that the model does not have.
+// unmodelled is the fieldLocation.word of a field that the model does not support.
 const unmodelled = 255
 
-// fieldLocations is indexed by openflow.Field.
+// fieldLocations gives the position in a key of each openflow.Field.
 var fieldLocations = func() (p [256]fieldLocation) {
 	for i := range p {
 		p[i].word = unmodelled
@@ -88,7 +89,7 @@ var fieldLocations = func() (p [256]fieldLocation) {
 	return p
 }()
 
-// get returns a range of bits of a field.
+// get returns the bits of the field range r.
 func (k *key) get(r openflow.Range) openflow.Value {
 	at := fieldLocations[r.Field]
 	if r.Field.Bits() > 64 {
@@ -98,7 +99,7 @@ func (k *key) get(r openflow.Range) openflow.Value {
 	return openflow.Num(k[at.word] >> (uint(at.shift) + uint(r.Lo))).And(openflow.Ones(r.Bits()))
 }
 
-// set replaces those bits of a field that are in mask.
+// set writes v to the field f, changing only the bits in mask.
 func (k *key) set(f openflow.Field, v, mask openflow.Value) {
 	at := fieldLocations[f]
 	if f.Bits() > 64 {
@@ -135,8 +136,8 @@ func (k *key) inPort() uint32  { return portNumber(uint16(k[wIP] >> 48)) }
 
 func (k *key) setInPort(p uint32) { k[wIP] = k[wIP]&^(0xffff<<48) | uint64(uint16(p))<<48 }
 
-// portNumber turns a port number of 16 bits, as registers and old OpenFlow have it, into one of 32. The last ones are
-// reserved ports in both.
+// portNumber converts a 16-bit port number, as used in registers and old OpenFlow versions, to 32 bits. Reserved ports
+// (0xfff8 and above) map to their 32-bit equivalents.
 func portNumber(n uint16) uint32 {
 	if n >= 0xfff8 {
 		return uint32(n) | 0xffff0000
@@ -144,14 +145,14 @@ func portNumber(n uint16) uint32 {
 	return uint32(n)
 }
 
-// maskWord is the mask of one word of the key.
+// maskWord selects bits in one word of a key.
 type maskWord struct {
 	word uint8
 	bits uint64
 }
 
-// compileMatch turns a match into masks of words and the values under them, in the order of the words. If the match has a
-// field that is not modelled, it returns that field, else FieldNone.
+// compileMatch converts m into masks of key words and the values required under them, and appends these to mask and
+// values in word order. The third result is the first field of m that is not modelled, or FieldNone.
 func compileMatch(m openflow.Match, mask []maskWord, values []uint64) ([]maskWord, []uint64, openflow.Field) {
 	var bits, vals key
 	for _, f := range m.Fields() {

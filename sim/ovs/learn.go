@@ -4,16 +4,17 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// pendingFlow is a flow that the packet has learned in the present pass through the tables.
+// pendingFlow is a flow that a learn action has built in the current pass, and that is not installed yet. learner and
+// table locate that action, for the trace.
 type pendingFlow struct {
 	flow    *openflow.Flow
 	learner *rule
 	table   uint8
 }
 
-// learn makes the flow that a learn action describes. It enters its table only after the present pass, see passed: OVS
-// translates a whole pass on one version of the tables, so that the packet neither matches the new flow nor misses the
-// one that it replaces.
+// learn builds the flow that the learn action a describes, and queues it for endPass. OVS translates a whole pass
+// against one version of the tables, so in this pass the packet neither matches the new flow nor misses the flow that
+// it replaces.
 func (r *packetRun) learn(a openflow.Learn, rl *rule, t uint8) {
 	s := r.s
 	if s.isFrozen() {
@@ -49,8 +50,8 @@ func (r *packetRun) learn(a openflow.Learn, rl *rule, t uint8) {
 	r.pendingFlows = append(r.pendingFlows, pendingFlow{f, rl, t})
 }
 
-// endPass ends a pass through the tables: the flows that it has learned are there from now on. If a flow is there
-// already, its timeout begins anew.
+// endPass ends a pass through the tables by installing the flows learned in it. If an identical learned flow already
+// exists, endPass restarts its hard timeout instead.
 func (r *packetRun) endPass() {
 	s := r.s
 	for _, l := range r.pendingFlows {

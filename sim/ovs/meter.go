@@ -10,12 +10,12 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// meter is a token bucket. A token is a thousandth of what the rate counts: of a packet, or of a kilobit, which is a
-// bit.
+// meter implements an OpenFlow meter as a token bucket. A token is a thousandth of a packet for a packet rate, and one
+// bit for a rate in kilobits.
 type meter struct {
 	m          *openflow.Meter
 	tokens     uint64
-	refilledAt int64 // ns, when tokens was computed
+	refilledAt int64 // Unix nanoseconds
 	passed     uint64
 	drops      uint64
 }
@@ -24,7 +24,7 @@ func newMeter(m *openflow.Meter, now int64) *meter {
 	return &meter{m: m, tokens: burstOf(m), refilledAt: now}
 }
 
-// burstOf returns the size of the bucket: the burst of the meter, or, without one, the tokens of a second.
+// burstOf returns the capacity of m's token bucket: the burst size if it is set, and otherwise one second of tokens.
 func burstOf(m *openflow.Meter) uint64 {
 	if m.Burst {
 		return uint64(m.BurstSize) * 1000
@@ -32,7 +32,8 @@ func burstOf(m *openflow.Meter) uint64 {
 	return uint64(m.Rate) * 1000
 }
 
-// allow takes the tokens of a packet of size bytes; false drops the packet.
+// allow refills the bucket up to the time now, and takes the tokens for a packet of size bytes. It returns false if
+// there are too few tokens, and the packet must be dropped.
 func (b *meter) allow(now int64, size int) bool {
 	limit := burstOf(b.m)
 	// As OVS does (dpif-netdev.c, max_delta_t), count whole milliseconds, and at most as many as fill the bucket,
@@ -56,7 +57,8 @@ func (b *meter) allow(now int64, size int) bool {
 
 var errNotConnected = errors.New("the switch is not running")
 
-// ApplyMeters makes and deletes meters one by one. With a meter, the flows that use it are deleted.
+// ApplyMeters adds and deletes meters one at a time, and returns a result for each op. Deleting a meter also deletes
+// the flows that use it.
 func (s *Switch) ApplyMeters(ops []datapath.Op) []datapath.OpResult {
 	if s.stopped {
 		return datapath.AllResults(len(ops), datapath.Unknown, errNotConnected)
@@ -85,7 +87,7 @@ func (s *Switch) ApplyMeters(ops []datapath.Op) []datapath.OpResult {
 	return res
 }
 
-// MeterCounts returns the counters of all meters, by rising id.
+// MeterCounts returns the counters of all meters, sorted by ID.
 func (s *Switch) MeterCounts() (list []openflow.MeterCount) {
 	for _, id := range slices.Sorted(maps.Keys(s.meters)) {
 		m := s.meters[id]

@@ -7,8 +7,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// allocateNAT chooses the reply tuple of a connection with NAT, within the addresses and ports that the NAT allows. A port
-// is kept if no other connection needs it; else the next free one is taken. It returns false if none is free.
+// allocateNAT sets the NAT type of c, and chooses an unused reply tuple within the addresses and ports that n allows.
+// If n has no port range, it keeps the original ports where possible, and otherwise takes the next free source port. It
+// returns false if no tuple is free.
 func (s *Switch) allocateNAT(c *conn, n *openflow.NAT) bool {
 	hasPorts := c.orig.proto == packet.ProtoTCP || c.orig.proto == packet.ProtoUDP ||
 		(c.orig.proto == packet.ProtoSCTP &&
@@ -26,7 +27,7 @@ func (s *Switch) allocateNAT(c *conn, n *openflow.NAT) bool {
 	base := c.orig.reversed()
 	for addr := first; addr.IsValid() && addr.Compare(last) <= 0; addr = addr.Next() {
 		t := base
-		// With SNAT answers go to the new address, with DNAT they come from it.
+		// With SNAT, replies go to the new address. With DNAT, they come from it.
 		end := &t.dst
 		if c.dnat {
 			end = &t.src
@@ -78,8 +79,9 @@ func (s *Switch) isTupleFree(t tuple) bool {
 	return !taken
 }
 
-// findFreePort looks for a free port, from the present one upwards, and within its range: 1 to 511, 600 to 1023, or 1024
-// to 65535.
+// findFreePort changes the port of end, which must point into t, until no connection uses t. It searches upwards from
+// the current port, and wraps around within that port's range: 1 to 511, 600 to 1023, or 1024 to 65535. It returns
+// false if no port is free.
 func (s *Switch) findFreePort(t *tuple, end *netip.AddrPort) bool {
 	lo := 1024
 	hi := 65535
@@ -105,8 +107,8 @@ func (s *Switch) findFreePort(t *tuple, end *netip.AddrPort) bool {
 	return false
 }
 
-// translate applies the NAT of a connection to the packet. In an ICMP error, the packet that it carries is translated,
-// too.
+// translate applies the NAT of meta.conn to the packet, and sets the snat and dnat bits in meta.state. If related is
+// set, the packet is an ICMP error, and its embedded packet is also translated.
 func (r *packetRun) translate(meta *ctMeta, related bool) {
 	c := meta.conn
 	if c == nil || (!c.snat && !c.dnat) {
@@ -153,7 +155,7 @@ func (r *packetRun) translate(meta *ctMeta, related bool) {
 		inner = r.pkt.Inner
 	}
 	in := *inner
-	// The packet in the error went the other way.
+	// The embedded packet travelled in the opposite direction.
 	back := to.reversed()
 	if changeDst {
 		in.Src = back.src.Addr()

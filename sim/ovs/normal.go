@@ -17,8 +17,8 @@ type macEntry struct {
 	lastSeen int64
 }
 
-// normal runs the action NORMAL: the bridge acts as a learning switch with VLANs. Access ports have a tag: they are in
-// that VLAN, and their frames carry no tag. All other ports are trunks, where frames carry the tag of their VLAN.
+// normal runs the NORMAL action, in which the bridge acts as a learning switch with VLANs. A port with a tag is an
+// access port of that VLAN, and its frames are untagged. All other ports are trunks, whose frames carry their VLAN tag.
 func (r *packetRun) normal(rl *rule, t uint8) {
 	s := r.s
 	in := r.k.inPort()
@@ -59,7 +59,7 @@ func (r *packetRun) hasTunnelDst(st *PortState) bool {
 	return dst.IsValid()
 }
 
-// emitVLAN sends a frame of a VLAN out of a port: without a tag if it is an access port, with one if it is a trunk.
+// emitVLAN sends a frame that belongs to vlan out of port: untagged on an access port, and tagged on a trunk.
 func (r *packetRun) emitVLAN(port uint32, vlan uint16, rl *rule, t uint8) {
 	word := r.k[wEthSrc]
 	tci := uint16(word)

@@ -1,7 +1,7 @@
 package ovs
 
-// peekLog has what packets changed on a switch since BeginPeek, so that EndPeek can undo it. The counters of flows and
-// buckets are not undone.
+// peekLog records the changes that packets have made to a switch since BeginPeek, so that EndPeek can undo them.
+// Per-flow and per-bucket packet counters are not restored.
 type peekLog struct {
 	conns    []*conn
 	learned  []learnedRule
@@ -11,26 +11,27 @@ type peekLog struct {
 	counters Counters
 }
 
-// learnedRule is a flow that was learned, and the one that it has replaced, if any.
+// learnedRule records a newly learned rule, and the rule that it replaced, if any.
 type learnedRule struct{ rule, replaced *rule }
 
-// renewedRule is a learned flow that was learned again, and when it had been made before.
+// renewedRule records a learned rule whose timeout was restarted, and its previous creation time.
 type renewedRule struct {
 	rule    *rule
 	created int64
 }
 
-// oldMAC is what was known of a MAC before; was is false if nothing was.
+// oldMAC is a MAC table entry as it was at BeginPeek. existed is false if there was no entry.
 type oldMAC struct {
 	macEntry
 	existed bool
 }
 
-// BeginPeek begins to record what packets change: connections, learned flows, learned MACs, and tokens of meters.
+// BeginPeek starts recording the state that packets change, so that EndPeek can restore it: connections, learned flows,
+// learned MAC addresses, meter tokens and Counters.
 func (s *Switch) BeginPeek() { s.peek = &peekLog{counters: s.counters} }
 
-// EndPeek undoes what packets have changed since BeginPeek. In between no time may pass, and nothing but packets may
-// change the switch.
+// EndPeek undoes the changes recorded since BeginPeek. Between the two calls, the clock must not advance, and only
+// packets may change the switch.
 func (s *Switch) EndPeek() {
 	p := s.peek
 	s.peek = nil
@@ -62,7 +63,8 @@ func (s *Switch) EndPeek() {
 	s.counters = p.counters
 }
 
-// meterAllows takes the tokens of a packet from a meter; false drops the packet.
+// meterAllows charges a packet of size bytes to m, and reports whether it is within the rate. During a peek, it first
+// saves the state of m.
 func (s *Switch) meterAllows(m *meter, size int) bool {
 	if p := s.peek; p != nil {
 		if _, noted := p.meters[m]; !noted {
@@ -75,7 +77,7 @@ func (s *Switch) meterAllows(m *meter, size int) bool {
 	return m.allow(s.now(), size)
 }
 
-// learnMAC learns behind which port a MAC is.
+// learnMAC stores e in the MAC table under k. During a peek, it first saves the old entry.
 func (s *Switch) learnMAC(k macKey, e macEntry) {
 	if p := s.peek; p != nil {
 		if _, noted := p.macs[k]; !noted {

@@ -15,31 +15,31 @@ const (
 	maxResubmits = maxDepth * maxDepth
 )
 
-// packetRun is one packet on its way through the tables. A recirculation goes on with a copy of it.
+// packetRun holds the state of one packet as it passes through the tables. A ct action recirculates a copy of it.
 type packetRun struct {
 	s            *Switch
-	pkt          *packet.Packet // as it arrived; it is never changed
-	k            key            // as it is now
-	inner        *packet.Packet // if NAT has changed the packet in an ICMP error: what it is now, in place of pkt.Inner
+	pkt          *packet.Packet // the packet as it arrived; never modified
+	k            key            // the current header fields and metadata
+	inner        *packet.Packet // the embedded packet of an ICMP error after NAT; overrides pkt.Inner
 	ct           ctMeta
 	depth        int
 	resubmits    int
 	groupDepth   int
-	recircs      int // how often the packet went through the datapath before this pass
+	recircs      int // number of datapath passes before the current pass
 	aborted      bool
-	pendingFlows []pendingFlow // flows that this pass has learned
-	outerDst     netip.Addr    // the outer destination, if the packet came by a tunnel
+	pendingFlows []pendingFlow // flows learned in this pass, which endPass installs
+	outerDst     netip.Addr    // the outer destination, if the packet arrived through a tunnel
 	outcome      *packetOutcome
 }
 
-// packetOutcome is what a run and its recirculated copies have in common.
+// packetOutcome records what happened to a packet. A packetRun shares it with its recirculated copies.
 type packetOutcome struct {
 	metered    bool  // a meter has dropped the packet in the present pass through the datapath
-	sent       int   // how many frames have left the switch, or gone to the controller
-	dropTraced bool  // the trace says why the packet went nowhere
-	dropRule   *rule // the last flow without actions: it ended the packet only if nothing has left
-	// These are for Config.Lost: how many of the frames went to the controller, the meter that has dropped the packet,
-	// and the packet's fields at its last lookup.
+	sent       int   // number of frames sent to a port or to the controller
+	dropTraced bool  // the trace already has a reason for a drop
+	dropRule   *rule // the last matched flow without actions; it counts as the drop only if nothing was sent
+	// These fields serve Config.Lost: the number of frames sent to the controller, the event of the meter that dropped
+	// the packet, and the packet's fields at its last table lookup.
 	toController int
 	meterDrop    packet.Event
 	lastKey      key
@@ -60,7 +60,7 @@ func (s *Switch) ReceiveTunnel(port uint32, p *packet.Packet, tunSrc, tunDst net
 	if !ok {
 		return
 	}
-	r.recircs = 1 // it went through the datapath before, as a tunnel packet
+	r.recircs = 1 // decapsulation was the first pass through the datapath
 	r.k[wTunID] = tunID
 	r.outerDst = tunDst
 	if tunSrc.Is6() || tunDst.Is6() {
@@ -72,7 +72,7 @@ func (s *Switch) ReceiveTunnel(port uint32, p *packet.Packet, tunSrc, tunDst net
 	r.start()
 }
 
-// PacketOut runs actions on a packet of the controller, as if it had arrived at inPort.
+// PacketOut runs actions on a packet that the controller injects, as if the packet had arrived at inPort.
 func (s *Switch) PacketOut(inPort uint32, p *packet.Packet, actions ...openflow.Action) error {
 	if err := s.checkActions(actions, false); err != nil {
 		return fmt.Errorf("packet-out: %w", err)
@@ -93,6 +93,8 @@ func (s *Switch) PacketOut(inPort uint32, p *packet.Packet, actions ...openflow.
 	return nil
 }
 
+// admit returns a packetRun for a frame that arrives at inPort. It returns false if the frame is dropped, because the
+// switch is stopped or the port is missing or down.
 func (s *Switch) admit(inPort uint32, p *packet.Packet) (*packetRun, bool) {
 	s = s.forwarder()
 	if s.stopped {
@@ -134,7 +136,8 @@ func (r *packetRun) start() {
 	r.finish()
 }
 
-// finish finishes the packet. If it went nowhere, and the trace does not say why yet, it says that.
+// finish completes the processing of the packet. If nothing was sent and the trace has no drop reason yet, it adds the
+// reason.
 func (r *packetRun) finish() {
 	r.endPass()
 	r.s.muteTrace = false
@@ -149,7 +152,7 @@ func (r *packetRun) finish() {
 	r.s.traceEvent("end", packet.NoOutput{}, 0, true)
 }
 
-// reportLoss calls Config.Lost if no frame has left by a port.
+// reportLoss calls Config.Lost if the packet belongs to a probe and no frame has left through a port.
 func (r *packetRun) reportLoss() {
 	if r.s.cfg.Lost == nil || r.pkt.Trace == 0 || r.outcome.sent > r.outcome.toController {
 		return
@@ -170,7 +173,8 @@ func (r *packetRun) drop(where string, cookie uint64, format string, args ...any
 	}
 }
 
-// abort ends all processing of the packet, because it is over a limit.
+// abort stops processing a packet that has exceeded a limit on resubmits or group nesting. It counts and traces the
+// drop.
 func (r *packetRun) abort(table uint8, rl *rule, format string, args ...any) {
 	r.aborted = true
 	r.s.counters.TooDeep++
@@ -184,9 +188,11 @@ func cookieOf(r *rule) uint64 {
 	return r.flow.Cookie()
 }
 
-// match returns the flow that the packet matches in a table, nil if there is none. Flows see no ports in any fragment,
-// not even in the first one, which has them, nor those that a flow has set. Of conntrack's ports, only the first
-// fragment has a copy, so a flow that matches them never takes a whole datagram.
+// match returns the rule that the packet matches in table t, or nil.
+//
+// For fragments, the transport ports match as zero, even in the first fragment and even if a flow has set them. The
+// conntrack ports (ct_tp_src, ct_tp_dst) are visible only in the first fragment, so a flow that matches them never
+// matches a whole fragmented datagram.
 func (r *packetRun) match(t uint8) *rule {
 	k := &r.k
 	if k.isFragment() {
@@ -200,7 +206,7 @@ func (r *packetRun) match(t uint8) *rule {
 	return r.s.tables[t].lookup(k)
 }
 
-// lookup runs the actions of the flow that the packet matches in a table, and goes on in the table of a goto_table.
+// lookup finds the matching flow in table t and runs its actions. It follows goto_table until the pipeline ends.
 func (r *packetRun) lookup(t uint8) {
 	s := r.s
 	r.outcome.lastKey = r.k
@@ -228,8 +234,8 @@ func (r *packetRun) lookup(t uint8) {
 	}
 }
 
-// actions runs a list of actions. It returns the table of a goto_table at its end, else -1. rl is the flow that has the
-// actions, nil for a packet-out.
+// actions runs list, which belongs to rule rl in table t. rl is nil for a packet-out. It returns the target table if
+// the list ends with goto_table, and otherwise -1.
 func (r *packetRun) actions(list []openflow.Action, rl *rule, t uint8) (next int) {
 	for _, a := range list {
 		if r.aborted {
@@ -325,8 +331,8 @@ func (r *packetRun) resubmit(a openflow.ResubmitAction, rl *rule, t uint8) {
 	}
 }
 
-// recirculate ends a pass through the tables, and reports whether the packet may go through the datapath again. If it
-// may not, only the copy that would do so is dropped: the actions that follow are run.
+// recirculate ends the current pass through the tables, and reports whether the packet may re-enter the datapath. If it
+// may not, only the recirculated copy is dropped, and the remaining actions still run.
 func (r *packetRun) recirculate(t uint8, rl *rule) bool {
 	if r.outcome.metered {
 		return false
@@ -335,7 +341,7 @@ func (r *packetRun) recirculate(t uint8, rl *rule) bool {
 	return r.checkRecircLimit(t, rl)
 }
 
-// checkRecircLimit reports whether the limit allows the packet to go through the datapath once more.
+// checkRecircLimit reports whether the packet may recirculate once more. If not, it counts and traces the drop.
 func (r *packetRun) checkRecircLimit(t uint8, rl *rule) bool {
 	if r.recircs >= r.s.cfg.MaxRecirculations {
 		r.s.counters.Recirculations++
@@ -358,8 +364,8 @@ func (r *packetRun) decTTL(rl *rule, t uint8) bool {
 	return true
 }
 
-// meter drops the packet if it is over the rate: nothing of it leaves the switch any more. Flows are still learned from
-// it: OVS does that while it translates the packet, before the datapath applies the meter.
+// meter applies the meter with the given id. If the packet exceeds the rate, all its later outputs are suppressed. Its
+// learn actions still run, because OVS runs them while it translates the packet, before the datapath applies the meter.
 func (r *packetRun) meter(id uint32, rl *rule, t uint8) {
 	m := r.s.meters[id]
 	if r.outcome.metered || m == nil || r.meterAllows(m) {
@@ -375,8 +381,8 @@ func (r *packetRun) meter(id uint32, rl *rule, t uint8) {
 	r.s.muteTrace = true
 }
 
-// meterAllows reports whether a meter lets the packet pass. Each of its fragments counts. If one of them is dropped, so is the
-// whole packet.
+// meterAllows charges the packet to m, and reports whether it is within the rate. Each fragment is charged separately.
+// If any fragment is dropped, the whole packet is dropped.
 func (r *packetRun) meterAllows(m *meter) bool {
 	n := 1
 	size := frameSize(r.pkt)
@@ -385,7 +391,7 @@ func (r *packetRun) meterAllows(m *meter) bool {
 	}
 	for i := range n {
 		if !r.s.meterAllows(m, size/n) {
-			if i > 0 { // in real OVS the fragments before it may wait in conntrack, and go on 15 s later
+			if i > 0 { // in real OVS, the earlier fragments may wait in conntrack and continue 15 s later
 				r.s.counters.Unmodelled++
 			}
 			return false
@@ -394,13 +400,13 @@ func (r *packetRun) meterAllows(m *meter) bool {
 	return true
 }
 
-// frameSize is the length of the frame in bytes.
+// frameSize returns the length of p in bytes, including the Ethernet header and the padding to the minimum frame size.
 func frameSize(p *packet.Packet) int {
 	const header, minFrame = 14, 60
 	return max(p.Size+header, minFrame)
 }
 
-// packet returns the packet as it is now.
+// packet returns a copy of the packet with the changes that actions have made so far, ready for output.
 func (r *packetRun) packet() *packet.Packet {
 	p := *r.pkt
 	r.k.writeTo(&p)
@@ -443,7 +449,7 @@ func (r *packetRun) controller(a openflow.Controller, rl *rule, t uint8) {
 		CTZone: uint16(r.k.num(openflow.CTZone)), TunID: r.k[wTunID],
 	}
 	if s.usesKernel() && !r.k.isFragment() {
-		in.Packet.MaxFragment = 0 // ct has put it together
+		in.Packet.MaxFragment = 0 // ct has reassembled the packet
 	}
 	if in.Reason == "" {
 		in.Reason = "action"
@@ -468,7 +474,7 @@ func (r *packetRun) controller(a openflow.Controller, rl *rule, t uint8) {
 	}
 }
 
-// output sends the packet, as it is now, to a port; that may be a reserved one such as NORMAL.
+// output runs an output action. port is an ordinary port, or a reserved port such as NORMAL or IN_PORT.
 func (r *packetRun) output(port uint32, rl *rule, t uint8) {
 	switch port {
 	case openflow.PortInPort:
@@ -496,10 +502,11 @@ func (r *packetRun) output(port uint32, rl *rule, t uint8) {
 	r.emit(port, rl, t, "")
 }
 
-// byNormal is how the action NORMAL emits a packet.
+// byNormal is the trace prefix that the NORMAL action passes to emit.
 const byNormal = "NORMAL "
 
-// emit sends the packet out of a port, or into a tunnel. how goes into the trace, before the port.
+// emit sends the packet out of one port, which may be a tunnel. tracePrefix names the reserved port that caused the
+// output, such as "FLOOD ", and is otherwise empty.
 func (r *packetRun) emit(port uint32, rl *rule, t uint8, tracePrefix string) {
 	s := r.s
 	if r.outcome.metered {

@@ -15,7 +15,7 @@ import (
 
 var servicePorts = []string{"gw0 type=internal ofport_request=2", "p11 ofport_request=111", "p12 ofport_request=112"}
 
-// A connection to a Service is sent to an endpoint and its answers come from the Service again.
+// A connection to a Service is translated to an endpoint, and the replies are translated back to the Service address.
 func TestServiceDNATAndReply(t *testing.T) {
 	b := newBench(t, servicePorts...)
 	b.load(pipeline)
@@ -40,7 +40,7 @@ func TestServiceDNATAndReply(t *testing.T) {
 	}
 }
 
-// A Pod that is balanced to itself: a second zone gives it a source that brings the answer back.
+// When a Pod is load-balanced to itself, SNAT in a second zone makes the reply return through the switch.
 func TestHairpinThroughTwoZones(t *testing.T) {
 	b := newBench(t, servicePorts...)
 	b.load(pipeline)
@@ -107,7 +107,7 @@ func TestSessionAffinity(t *testing.T) {
 	}
 }
 
-// A flow that learns is changed by deleting and adding it: what the old one has learned is gone.
+// Changing a flow with a learn action deletes and adds it, which removes the flows that it learned.
 func TestChangingLearnFlowDeletesLearnedFlows(t *testing.T) {
 	b := newBench(t, servicePorts...)
 	b.load(pipeline)
@@ -128,7 +128,7 @@ func TestChangingLearnFlowDeletesLearnedFlows(t *testing.T) {
 	if l := b.s.Learned(); len(l) != 0 {
 		t.Errorf("still learned: %v", l)
 	}
-	// As a plain modification, which a client that does not know the old body makes, it keeps them.
+	// A plain modification, without op.Old, keeps the learned flows.
 	b.send(2, tcp("10.10.1.1:2", "10.96.0.20:80", packet.SYN))
 	b.s.ApplyBundle([]datapath.Op{{New: old}})
 	if l := b.s.Learned(); len(l) != 1 {
@@ -151,8 +151,7 @@ func TestARPResponderAndNormal(t *testing.T) {
 	request.ARPTPA = netip.MustParseAddr("10.10.1.12")
 	text := "arp request spa=10.10.1.11 tpa=10.10.1.12 sha=0a:00:00:00:01:0b"
 	b.expect(111, request, "LOCAL "+text, "2 "+text, "112 "+text)
-	// The switch has learned from the first frame where the answer has to go, and learns from the answer for the next
-	// frame.
+	// The switch learned the reply's output port from the request. The reply teaches it the port for the next request.
 	reply := &packet.Packet{
 		EthSrc: packet.MAC{0x0a, 0, 0, 0, 1, 0x0c}, EthDst: request.EthSrc, EthType: packet.EthARP, ARPOp: 2,
 		ARPSHA: packet.MAC{0x0a, 0, 0, 0, 1, 0x0c}, ARPTHA: request.ARPSHA, ARPSPA: request.ARPTPA, ARPTPA: request.ARPSPA,
@@ -258,7 +257,7 @@ func TestDecTTL(t *testing.T) {
 	}
 }
 
-// 100 SYNs in no time: the burst passes. A second later the rate passes.
+// Of 100 simultaneous SYNs, only the burst passes. Afterwards, packets pass at the meter's rate.
 func TestMeterOfPacketIns(t *testing.T) {
 	b := newBench(t, servicePorts...)
 	b.load(pipeline)
@@ -321,7 +320,7 @@ func TestResubmitLimits(t *testing.T) {
 	}
 }
 
-// Registers that a resubmitted table sets are there afterwards; what a bucket sets is not.
+// A register that a resubmitted table sets keeps its value. A register that a bucket sets is restored afterwards.
 func TestRegistersSurviveResubmitButNotBucket(t *testing.T) {
 	b := newBench(t, "p1", "p2", "p3")
 	b.mustApply(`
@@ -342,7 +341,7 @@ func TestAllGroupAndInPort(t *testing.T) {
 		"1 udp 10.0.0.1:1 -> 10.0.0.2:2")
 }
 
-// How a group spreads connections: by weight with dp_hash; UDP ports do not count without a method.
+// A select group spreads connections by weight. Without a selection method, it ignores UDP ports.
 func TestGroupSpread(t *testing.T) {
 	spread := func(method string, proto uint8) []uint64 {
 		b := newBench(t, "p1", "p2", "p3")
@@ -419,7 +418,7 @@ func TestPacketOut(t *testing.T) {
 	}
 }
 
-// The trace names every table, the choice of the group, the translation and the way out.
+// The trace shows the tables, the chosen bucket, the NAT and the output port.
 func TestTrace(t *testing.T) {
 	b := newBench(t, servicePorts...)
 	b.load(pipeline)
@@ -449,7 +448,7 @@ func TestTrace(t *testing.T) {
 	}
 }
 
-// A flow without actions ends the packet only if no other branch goes on.
+// The trace reports a flow without actions as a drop only if no other branch sends the packet.
 func TestTraceOfABranchThatEnds(t *testing.T) {
 	b := newBench(t, "p1", "p2")
 	b.mustApply("table=0,priority=1,cookie=1,udp,actions=resubmit(,1),output:2\n" +

@@ -15,19 +15,19 @@ import (
 	"towtank/sim/packet"
 )
 
-// PortState is a port of the bridge. The switch owns it; callers must not change it.
+// PortState is the current state of a bridge port. The switch owns it; callers must not modify it.
 type PortState struct {
 	Name          string
-	OFPort        uint32 // 0 as long as it has none
+	OFPort        uint32 // 0 while the port has no number
 	Type          string
 	Up            bool
 	Port          *ovsdb.Port // nil for the local port
 	MAC           packet.MAC
-	late          bool // a fault keeps it from getting a number, see Config.Late
+	late          bool // Config.Late is delaying the port's number
 	deviceMissing bool // the host has no such network device
 }
 
-// IsTunnel reports whether frames that leave by the port are encapsulated.
+// IsTunnel reports whether the port encapsulates the frames that it sends.
 func (p *PortState) IsTunnel() bool {
 	switch p.Type {
 	case "geneve", "vxlan", "gre", "stt":
@@ -36,11 +36,12 @@ func (p *PortState) IsTunnel() bool {
 	return false
 }
 
-// maxAutoPort is the largest port number that OVS chooses by itself.
+// maxAutoPort is the largest port number that OVS assigns automatically.
 const maxAutoPort = 32767
 
-// ApplyPorts makes and deletes ports in the database. A new port gets its number at once: the one that it requests if
-// that is free, else the lowest free one. So the number of a deleted port is soon used again by another.
+// ApplyPorts adds, updates and deletes ports in OVSDB, and returns a result for each op. A new port normally gets its
+// number immediately: the requested number if it is free, and otherwise the lowest free number. The number of a deleted
+// port is therefore soon reused.
 func (s *Switch) ApplyPorts(ops []datapath.Op) []datapath.OpResult {
 	s.Tick()
 	res := make([]datapath.OpResult, len(ops))
@@ -73,7 +74,7 @@ func (s *Switch) applyPort(op datapath.Op) error {
 	}
 	if st != nil && (st.Type != p.Type() || (st.OFPort != 0 && p.OFPortRequest() != 0 &&
 		uint32(p.OFPortRequest()) != st.OFPort)) {
-		s.releaseOFPort(st) // OVS makes the interface anew
+		s.releaseOFPort(st) // OVS recreates the interface
 	}
 	if st == nil {
 		st = &PortState{Name: name, Up: true, late: s.cfg.Late != nil && s.cfg.Late(name)}
@@ -97,7 +98,8 @@ func (s *Switch) addPort(st *PortState) {
 	s.ports[st.Name], s.sortedPorts = st, slices.Insert(s.sortedPorts, i, st)
 }
 
-// assignOFPort gives a port its number, if it can have one now, and reports the change.
+// assignOFPort gives st an OpenFlow port number and calls Config.PortChanged. It does nothing if st already has a
+// number, is delayed by Config.Late or lacks its device, or if vswitchd is stopped.
 func (s *Switch) assignOFPort(st *PortState) {
 	if st.OFPort != 0 || st.late || st.deviceMissing || s.stopped {
 		return
@@ -136,6 +138,7 @@ func (s *Switch) portChanged(st *PortState) {
 	}
 }
 
+// refreshOFPorts checks the device of every port again, and assigns or releases port numbers accordingly.
 func (s *Switch) refreshOFPorts() {
 	for _, name := range slices.Sorted(maps.Keys(s.ports)) {
 		if st := s.ports[name]; st.Port != nil {
@@ -148,7 +151,7 @@ func (s *Switch) refreshOFPorts() {
 	}
 }
 
-// ReleaseLate ends the fault of Config.Late: the ports get their numbers.
+// ReleaseLate assigns numbers to the ports that Config.Late has delayed.
 func (s *Switch) ReleaseLate() {
 	for _, st := range s.ports {
 		st.late = false
@@ -156,7 +159,7 @@ func (s *Switch) ReleaseLate() {
 	s.refreshOFPorts()
 }
 
-// DeviceChanged tells the switch that a network device has appeared on the host, or is gone.
+// DeviceChanged notifies the switch that the named network device was added to or removed from the host.
 func (s *Switch) DeviceChanged(name string) {
 	if st := s.ports[name]; st != nil && st.Port != nil {
 		s.refreshOFPorts()
@@ -171,10 +174,10 @@ func (s *Switch) SetPortUp(name string, up bool) {
 	}
 }
 
-// PortByName returns a port, nil if there is none.
+// PortByName returns the named port, or nil.
 func (s *Switch) PortByName(name string) *PortState { return s.ports[name] }
 
-// PortByNumber returns the port with the number, nil if there is none.
+// PortByNumber returns the port with OpenFlow port number n, or nil.
 func (s *Switch) PortByNumber(n uint32) *PortState { return s.byNumber[n] }
 
 // Ports returns all ports sorted by name.
@@ -182,8 +185,9 @@ func (s *Switch) Ports() []*PortState {
 	return slices.Clone(s.sortedPorts)
 }
 
-// tunnelHeader returns the outer addresses and the id of a frame that leaves by a tunnel port. They come from the options
-// of the port, or else from the fields that flows have set. Without the option local_ip, the host picks the source.
+// tunnelHeader returns the outer addresses and the tunnel ID for a frame that leaves through the tunnel port st. Fixed
+// values in the port's options take precedence over the tunnel fields in k. Without the local_ip option, src is zero,
+// and the host picks the source.
 func (s *Switch) tunnelHeader(st *PortState, k *key) (dst, src netip.Addr, id uint64) {
 	id = k[wTunID]
 	if v := st.Port.Option("key"); v != "" && v != "flow" {
@@ -195,6 +199,7 @@ func (s *Switch) tunnelHeader(st *PortState, k *key) (dst, src netip.Addr, id ui
 	return optionAddr(st.Port.Option("remote_ip"), uint32(k[wTunIPv4]), k.val(openflow.TunIPv6Dst)), src, id
 }
 
+// optionAddr returns option if it is an IP address, and otherwise the first non-zero address of v4 and v6.
 func optionAddr(option string, v4 uint32, v6 openflow.Value) netip.Addr {
 	if a, err := netip.ParseAddr(option); err == nil {
 		return a

@@ -11,57 +11,61 @@ import (
 	"towtank/sim/packet"
 )
 
-// Config connects a switch to its world. All functions are optional but Now, and are called within calls of the switch.
+// Config configures a Switch and connects it to its environment. All callbacks except Now are optional. The switch
+// calls them synchronously from its methods.
 type Config struct {
 	// Name is the name of the bridge, and of its local port.
 	Name string
 	// Now is the (virtual) time. Required.
 	Now func() time.Time
-	// Datapath is "netdev" (the default: pkt_mark does not cross ports) or "system", the kernel's: see kernelct.go and
-	// cache.go.
+	// Datapath is "netdev" for the userspace datapath, which is the default, or "system" for the kernel datapath. In
+	// userspace, pkt_mark does not cross ports. kernelct.go and cache.go describe the other differences.
 	Datapath string
-	// Output gets a frame that leaves by an ordinary port, and may keep and change it.
+	// Output receives each frame that leaves through a non-tunnel port. It may keep and modify p.
 	Output func(port uint32, p *packet.Packet)
-	// Tunnel gets a frame that leaves by a tunnel port, with its outer addresses. src is zero if neither a flow nor
-	// local_ip of the port sets it.
+	// Tunnel receives each frame that leaves through a tunnel port, with the outer addresses and the tunnel ID. src is
+	// zero unless the port's local_ip option sets it, directly or from a flow.
 	Tunnel func(port *PortState, p *packet.Packet, dst, src netip.Addr, id uint64)
-	// PacketIn gets a packet for the controller.
+	// PacketIn receives each packet that is sent to the OpenFlow controller.
 	PacketIn func(PacketIn)
 	// PortChanged is called when a port gets or loses its number, or its link goes up or down.
 	PortChanged func(datapath.PortEvent)
 	// Disconnected is called when the OpenFlow connection ends because a message was too long.
 	Disconnected func(reason string)
-	// Device reports whether the host has a network device; nil: it has all. A port of type "" gets no number without
-	// its device.
+	// Device reports whether the host has the named network device. A port of type "" gets no number while its device
+	// is missing. If Device is nil, every device exists.
 	Device func(name string) bool
-	// ConntrackFull reports whether the kernel's conntrack table is full; nil: it never is. The userspace datapath has
-	// a table of its own.
+	// ConntrackFull reports whether the kernel's conntrack table is full. If it is nil, the table is never full. The
+	// userspace datapath has a separate table, and does not call it.
 	ConntrackFull func() bool
-	// Late reports whether a new port gets no number before ReleaseLate, which is a fault; nil: none.
+	// Late injects a fault: if it returns true for a new port, the port gets no number until ReleaseLate is called.
 	Late func(name string) bool
-	// Numbers are those that ports of these names get, unless they request one. No other port gets them.
+	// Numbers reserves OpenFlow port numbers by port name. A port's ofport_request takes precedence. A reserved number
+	// is never assigned automatically to another port.
 	Numbers map[string]uint32
-	// PickBucket chooses among n live buckets of a select group, and as group 0 among the values of dp_hash that an
-	// action reads; nil: by hash and weight.
+	// PickBucket overrides the choice of a bucket in a select group. It returns an index among the n buckets that have
+	// a non-zero weight. It is also called with groupID 0 when a move action reads dp_hash, and then picks one of n
+	// values. If it is nil, buckets are chosen by hash and weight.
 	PickBucket func(groupID uint32, n int, hash uint32) int
 	// HashSeed varies the hashes of select groups.
 	HashSeed uint64
-	// Lost, if set, is told of each packet of a probe that leaves by no port, with the addresses that it had last.
+	// Lost is called for a probe packet that leaves through no port, with p as it was at its last table lookup. It is
+	// also called for any packet that is dropped because the switch is stopped.
 	Lost func(p *packet.Packet, why packet.Event)
-	// TableName names a table in traces; nil: the number alone.
+	// TableName returns the name of a table for traces. If it is nil, traces show only the table number.
 	TableName func(table uint8) string
 	// LocalMAC is the Ethernet address of the local port.
 	LocalMAC packet.MAC
-	// SCTPByAddress makes ct ignore the ports of SCTP, as in the userspace datapath of OVS: it neither tells
-	// connections apart by them nor translates them. By default they are treated like those of UDP, as in the kernel.
+	// SCTPByAddress makes ct ignore SCTP ports, as the userspace datapath of OVS does: the ports neither distinguish
+	// connections nor get translated. By default, SCTP ports are treated like UDP ports, as in the kernel.
 	SCTPByAddress bool
-	// MaxRecirculations is how often a packet may go through the datapath again, for ct(table=…), for select groups,
-	// and for a tunnel that it arrived in. 0 stands for 6, as in the userspace datapath of OVS 3.1 (MAX_RECIRC_DEPTH;
-	// later versions have 8).
+	// MaxRecirculations limits how often a packet may re-enter the datapath. ct(table=…), computing dp_hash for a
+	// select group, and tunnel decapsulation each count once. The default is 6, as in the userspace datapath of OVS 3.1
+	// (MAX_RECIRC_DEPTH; later versions allow 8).
 	MaxRecirculations int
 }
 
-// PacketIn is a packet for the controller, as NXT_PACKET_IN2 carries it.
+// PacketIn is a packet sent to the OpenFlow controller, with the metadata of an NXT_PACKET_IN2 message.
 type PacketIn struct {
 	Packet   *packet.Packet
 	InPort   uint32
@@ -77,25 +81,25 @@ type PacketIn struct {
 	TunID    uint64
 	TunSrc   netip.Addr // zero if the packet did not come through a tunnel
 	TunDst   netip.Addr
-	// CTSrc and CTDst are the original direction of the connection, if the packet is tracked.
+	// CTSrc and CTDst are the source and destination of the connection's original direction, if the packet is tracked.
 	CTSrc, CTDst netip.AddrPort
 }
 
-// Counters count what a good pipeline never does. Invariants check that.
+// Counters counts unusual packet outcomes. Invariants use it to detect mistakes in a pipeline.
 type Counters struct {
-	TooDeep          uint64 // resubmits over the limits
+	TooDeep          uint64 // packets that exceeded a limit on resubmits or group nesting
 	Recirculations   uint64 // recirculations over the limit
 	NATExhausted     uint64 // no free tuple for a NAT
 	Metered          uint64 // packets that a meter dropped
-	Stopped          uint64 // packets that came while the switch was stopped
-	ToMissingPort    uint64 // outputs to a port that is down or not there
+	Stopped          uint64 // packets that arrived while the switch was stopped
+	ToMissingPort    uint64 // outputs to a port that is down or missing
 	TunnelWithoutDst uint64 // outputs to a tunnel port without tun_dst
-	// Unmodelled counts packets that real OVS may treat otherwise: packets with a second VLAN tag, fragments that a
-	// meter has dropped in part, and packets that are rewritten between two passes through a zone that translates them.
+	// Unmodelled counts packets that real OVS may treat differently: packets with a second VLAN tag, packets of which a
+	// meter dropped only some fragments, and packets that are rewritten between two passes through a NAT zone.
 	Unmodelled uint64
 }
 
-// Switch is one bridge. It has no goroutines and no clock of its own; calls must not overlap.
+// Switch is one simulated OVS bridge. It has no goroutines and no clock, and is not safe for concurrent use.
 type Switch struct {
 	onBucket func(*openflow.Bucket) // see OnBucket
 
@@ -103,29 +107,30 @@ type Switch struct {
 	tables [openflow.MaxTable + 1]table
 	groups map[uint32]*group
 	meters map[uint32]*meter
-	// groupUsers and meterUsers are the rules that use a group or a meter, and are deleted with it.
+	// groupUsers and meterUsers list the rules that refer to each group ID and meter ID. Deleting a group or meter also
+	// deletes these rules.
 	groupUsers    map[uint32][]*rule
 	meterUsers    map[uint32]map[*rule]struct{}
-	learnerCounts map[learnKey]int                // how many learn actions with delete_learned there are
-	learned       map[learnKey]map[*rule]struct{} // flows that learn actions made
+	learnerCounts map[learnKey]int                // number of installed learn actions with delete_learned
+	learned       map[learnKey]map[*rule]struct{} // rules that learn actions created
 	ports         map[string]*PortState
-	sortedPorts   []*PortState // sorted
+	sortedPorts   []*PortState // sorted by name
 	byNumber      map[uint32]*PortState
 	ct            *conntrack
-	cache         *flowCache // nil in userspace
+	cache         *flowCache // nil on the userspace datapath
 	macs          map[macKey]macEntry
 	timers        timers
 	stopped       bool
 	tracer        packet.Tracer
 	node          string
-	muteTrace     bool // a meter has dropped the packet: the trace does not show what would become of it
+	muteTrace     bool // set after a meter drops the packet, to hide its remaining steps
 	counters      Counters
-	undo          []func() // takes back the changes of the bundle in progress
+	undo          []func() // steps that roll back the bundle in progress
 	inBundle      bool     // a bundle is in progress
 	peek          *peekLog // set between BeginPeek and EndPeek
 }
 
-// New returns a switch with its local port and nothing else.
+// New returns a running switch that has only its local port.
 func New(cfg Config) *Switch {
 	if cfg.Datapath == "" {
 		cfg.Datapath = "netdev"
@@ -144,7 +149,8 @@ func New(cfg Config) *Switch {
 	return s
 }
 
-// resetMemory deletes everything that vswitchd has only in memory.
+// resetMemory discards the state that vswitchd keeps only in memory: flows, groups, meters, connections, learned MAC
+// addresses and timers.
 func (s *Switch) resetMemory() {
 	for i := range s.tables {
 		s.tables[i] = table{}
@@ -160,15 +166,16 @@ func (s *Switch) resetMemory() {
 	s.timers = timers{}
 }
 
-// Restart restarts vswitchd. Flows, groups, meters and, in userspace, connections are lost. Ports are in the
-// database: they stay and keep their numbers, and one that had none gets one.
+// Restart restarts vswitchd. Flows, groups and meters are lost, and so are connections on the userspace datapath. Ports
+// are stored in OVSDB, so they remain and keep their numbers. Ports that were waiting for a number get one.
 func (s *Switch) Restart() {
 	s.Stop()
 	s.Start()
 }
 
-// Stop kills vswitchd: every packet is dropped, and Apply answers Unknown, until Start. The kernel's datapath keeps its
-// connections, and forwards by its cached flows until the first bundle after Start.
+// Stop kills vswitchd. Until Start is called, ApplyBundle and ApplyMeters return Unknown, and the userspace datapath
+// drops every packet. The kernel datapath keeps its connections, and forwards by its cached flows until the first
+// successful bundle after Start.
 func (s *Switch) Stop() {
 	s.stopped = true
 	if s.usesKernel() {
@@ -178,7 +185,7 @@ func (s *Switch) Stop() {
 	s.resetMemory()
 }
 
-// Start starts vswitchd with an empty memory.
+// Start starts vswitchd after Stop or PowerOff, and assigns numbers to the ports that are waiting for one.
 func (s *Switch) Start() {
 	s.stopped = false
 	s.refreshOFPorts()
@@ -187,15 +194,17 @@ func (s *Switch) Start() {
 // Stopped reports whether vswitchd is not running.
 func (s *Switch) Stopped() bool { return s.stopped }
 
-// Counters returns what was counted since New.
+// Counters returns the totals since the switch was created.
 func (s *Switch) Counters() Counters { return s.counters }
 
-// SetTracer has t told of every step of every packet; nil ends that. node is the name of the node in the trace.
+// SetTracer makes the switch report every step of every packet to t, labelled with the given node name. A nil t turns
+// tracing off.
 func (s *Switch) SetTracer(t packet.Tracer, node string) {
 	s.tracer = t
 	s.node = node
 }
 
+// traceText adds a free-text step to the trace. The caller must check that a tracer is set.
 func (s *Switch) traceText(where, text string, cookie uint64, drop bool) {
 	if s.muteTrace {
 		return
@@ -203,7 +212,7 @@ func (s *Switch) traceText(where, text string, cookie uint64, drop bool) {
 	s.tracer.Step(packet.TraceStep{Node: s.node, Where: where, Text: text, Cookie: cookie, Drop: drop})
 }
 
-// traceEvent is step with a typed event.
+// traceEvent adds a typed event to the trace. The caller must check that a tracer is set.
 func (s *Switch) traceEvent(where string, e packet.Event, cookie uint64, drop bool) {
 	if s.muteTrace {
 		return

@@ -14,7 +14,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// bench is a switch with ports p1, p2, …, and records what leaves it.
+// bench is a test fixture that wraps a Switch and records its output.
 type bench struct {
 	t           *testing.T
 	s           *Switch
@@ -86,7 +86,7 @@ func parse(t *testing.T, text string) datapath.Object {
 	return o
 }
 
-// ops are "+ text" and "- text", one a line.
+// ops parses one operation per line: "- text" deletes an object, and "+ text" or plain text adds it.
 func ops(t *testing.T, text string) []datapath.Op {
 	t.Helper()
 	var list []datapath.Op
@@ -117,7 +117,7 @@ func (b *bench) apply(text string) []datapath.OpResult {
 	return append(b.s.ApplyMeters(meters), b.s.ApplyBundle(rest)...)
 }
 
-// mustApply applies, and fails the test if anything was refused.
+// mustApply applies the operations in text, and fails the test unless all succeed.
 func (b *bench) mustApply(text string) {
 	b.t.Helper()
 	for _, r := range b.apply(text) {
@@ -127,7 +127,7 @@ func (b *bench) mustApply(text string) {
 	}
 }
 
-// send has a packet come in, and returns what left.
+// send delivers p to port, and returns the frames that the switch sent.
 func (b *bench) send(port uint32, p *packet.Packet) []string {
 	b.t.Helper()
 	b.out = nil
@@ -140,7 +140,7 @@ func (b *bench) send(port uint32, p *packet.Packet) []string {
 	return append(b.out, b.tun...)
 }
 
-// expect has a packet come in, and compares what left.
+// expect delivers p to port, and checks that the switch sends exactly the frames in want.
 func (b *bench) expect(port uint32, p *packet.Packet, want ...string) {
 	b.t.Helper()
 	in := p.String()

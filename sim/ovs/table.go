@@ -7,17 +7,11 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// rule is a flow in a table.
-//
-//	table ── subtables, one for each mask, the highest priority first
-//	          └─ hash of the masked words ── chain of rules, the highest priority first
-//
-// A lookup goes through the subtables until no later one can have a rule of a higher priority than the best one found.
-// So it takes at most one hash lookup for each mask, whatever the number of rules.
+// rule is an installed flow, with its compiled match and its counters.
 type rule struct {
 	flow         *openflow.Flow
-	values       []uint64  // what the match wants, one for each word of the subtable's mask
-	inlineValues [6]uint64 // room for values, to save an allocation if there are no more
+	values       []uint64  // the required value for each word of the subtable's mask
+	inlineValues [6]uint64 // backing array for a short values slice, to save an allocation
 	hash         uint64
 	next         *rule // the next rule with the same hash
 	sub          *subtable
@@ -25,10 +19,11 @@ type rule struct {
 	learned      bool
 	removed      bool
 	packets      uint64
-	created      int64 // ns; for a learned flow, when it was last learned
-	lastUsed     int64 // ns of the last packet
+	created      int64 // Unix nanoseconds; reset when a learned flow is learned again
+	lastUsed     int64 // Unix nanoseconds of the last matching packet
 }
 
+// subtable holds the rules of a table that share one mask, indexed by the hash of their values.
 type subtable struct {
 	mask           []maskWord
 	id             string
@@ -37,18 +32,25 @@ type subtable struct {
 	maxPriority    uint16
 }
 
+// table is one OpenFlow table, implemented by tuple space search:
+//
+//	table ── subtables, one for each mask, the highest priority first
+//	          └─ hash of the masked words ── chain of rules, the highest priority first
+//
+// A lookup visits the subtables until none of the rest can beat the best rule found. It therefore takes at most one
+// hash lookup per mask, regardless of the number of rules.
 type table struct {
-	subtables []*subtable // sorted by max priority (falling), then id
+	subtables []*subtable // sorted by descending maxPriority, then by id
 	byMask    map[string]*subtable
 	size      int
-	// clauses is the number of rules that are clauses. matched has, during a lookup, a bit for each clause of a
-	// conjunction that the packet matches.
+	// clauses is the number of rules that are conjunction clauses. matchedClauses is scratch space for a lookup: it
+	// maps a conjunction ID to a bitmap of the clauses that the packet matches.
 	clauses        int
 	matchedClauses map[uint32]uint64
 }
 
-// lookup returns the matching rule of the highest priority, nil if none matches. If there are several, which OpenFlow
-// leaves open, it is always the same one.
+// lookup returns the highest-priority rule that matches k, or nil. OpenFlow leaves ties undefined; lookup breaks them
+// deterministically.
 func (t *table) lookup(k *key) *rule {
 	if t.clauses > 0 {
 		return t.lookupConjunctive(k)
@@ -98,7 +100,7 @@ func hashOf(values []uint64) uint64 {
 	return h
 }
 
-// find returns the rule with exactly this mask, these values and this priority, nil if there is none.
+// find returns the rule with exactly the given mask, values and priority, or nil.
 func (t *table) find(mask []maskWord, values []uint64, priority uint16) *rule {
 	var buf [keyWords * 9]byte
 	s := t.byMask[string(maskID(buf[:0], mask))]
@@ -113,7 +115,7 @@ func (t *table) find(mask []maskWord, values []uint64, priority uint16) *rule {
 	return nil
 }
 
-// insert adds a rule to the subtable of its mask. The caller may use mask again.
+// insert adds r to the subtable for mask, creating the subtable if necessary. It does not retain mask.
 func (t *table) insert(r *rule, mask []maskWord) {
 	var buf [keyWords * 9]byte
 	id := maskID(buf[:0], mask)
@@ -150,7 +152,7 @@ func (t *table) insert(r *rule, mask []maskWord) {
 	}
 }
 
-// remove takes a rule out of its subtable, and deletes that if it is empty.
+// remove removes r from its subtable, and deletes the subtable if it becomes empty.
 func (t *table) remove(r *rule) {
 	s := r.sub
 	if at := s.rules[r.hash]; at == r {

@@ -13,7 +13,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// lookupLinear finds a rule by looking at all of them: lookup must find the same.
+// lookupLinear is the reference for table.lookup: it scans all rules for the best match.
 func lookupLinear(rules []*rule, k *key) *rule {
 	var best *rule
 next:
@@ -58,7 +58,7 @@ func randomPacket(rng *rand.Rand) *packet.Packet {
 		fmt.Sprintf("10.0.0.%d:%d", rng.IntN(8), rng.IntN(4)))
 }
 
-// Over random flows that come and go, a lookup finds what a linear scan finds.
+// While random flows are added and deleted, lookup agrees with a linear scan.
 func TestLookupEqualsLinearScan(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 1))
@@ -105,7 +105,7 @@ func TestLookupEqualsLinearScan(t *testing.T) {
 	}
 }
 
-// serviceTable is a table of n flows as a Service table has them, and a packet that meets one.
+// serviceTable returns a switch with n Service-like flows, their rules, and a packet that matches one of them.
 func serviceTable(tb testing.TB, n int) (*Switch, []*rule, *packetRun) {
 	s := New(Config{Name: "br-int", Now: func() time.Time { return time.Unix(0, 0) }})
 	list := make([]datapath.Op, 0, n)

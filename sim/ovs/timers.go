@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// timer is when a flow or connection may expire. If a packet has put that off meanwhile, this is noticed only when the
-// timer is due, and it is set again: so packets need not change timers.
+// timer marks the earliest time at which a flow or connection may expire. Packets that extend the lifetime do not
+// update the timer. Instead, the timer checks the real deadline when it fires, and is rescheduled if necessary.
 type timer struct {
 	at  int64
 	seq uint64
-	// expire removes what has expired by now, and returns 0; or it returns the later time at which to call it again.
+	// expire removes the flow or connection and returns 0 if it has expired. Otherwise it returns the new deadline.
 	expire func(now int64) int64
 }
 
@@ -52,8 +52,8 @@ func (t *timers) run(now int64) {
 	}
 }
 
-// Tick removes the flows and connections that have expired. Calls that bring packets, or show or change the switch, do
-// so first by themselves.
+// Tick removes expired flows and connections. Methods that process packets, or that dump or change the switch, call it
+// automatically.
 func (s *Switch) Tick() { s.timers.run(s.now()) }
 
 // NextDeadline returns the next time at which something may expire. ok is false if nothing has a timeout.

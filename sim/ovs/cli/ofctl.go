@@ -1,5 +1,5 @@
-// Package cli runs ovs-ofctl and ovs-vsctl commands as somebody types them on a simulated node. A command or option
-// that is not modelled is an error that names it.
+// Package cli runs ovs-ofctl and ovs-vsctl command lines against a simulated switch, as a user would on a node. A
+// command or option that is not modelled returns an error that names it. The entry point is Bridge.Exec.
 package cli
 
 import (
@@ -14,7 +14,7 @@ import (
 	"towtank/sim/ovs"
 )
 
-// Tools are the commands that Exec knows.
+// Tools lists the programs that Exec supports.
 var Tools = []string{"ovs-vsctl", "ovs-ofctl"}
 
 // Bridge is the bridge that the commands read and change.
@@ -23,19 +23,19 @@ type Bridge struct {
 	Switch
 }
 
-// Switch is what the commands need of a switch.
+// Switch is the subset of ovs.Switch that the commands use.
 type Switch interface {
 	Ports() []*ovs.PortState
 	PortByName(name string) *ovs.PortState
 	ApplyPorts(ops []datapath.Op) []datapath.OpResult
-	// Flows returns all flows, with learned ones.
+	// Flows returns all flows, including learned flows.
 	Flows() []*openflow.Flow
 	// DumpAll returns everything on the switch, without learned flows.
 	DumpAll() []datapath.Object
 	ApplyBundle(ops []datapath.Op) []datapath.OpResult
 }
 
-// Exec runs a command and returns what it prints. The command must begin with one of Tools.
+// Exec runs a command line and returns its output. The first word of command must be in Tools.
 func (b Bridge) Exec(command string) (string, error) {
 	words, err := datahost.SplitWords(command)
 	if err != nil {
@@ -47,7 +47,7 @@ func (b Bridge) Exec(command string) (string, error) {
 	return b.ofctl(words[1:])
 }
 
-// openFlowVersions are the values of -O. All of them do the same here.
+// openFlowVersions lists the accepted values of -O. The version has no effect in the model.
 var openFlowVersions = []string{"OpenFlow10", "OpenFlow11", "OpenFlow12", "OpenFlow13", "OpenFlow14", "OpenFlow15"}
 
 // ofctlOptions separates the options of an ovs-ofctl command from its arguments.
@@ -71,7 +71,8 @@ func ofctlOptions(words []string) (args []string, strict bool, err error) {
 			}
 		case w == "--strict":
 			strict = true
-		case w == "--no-stats", w == "--stats", w == "--no-names", w == "--names": // neither is ever printed
+		// the model never prints statistics or port names
+		case w == "--no-stats", w == "--stats", w == "--no-names", w == "--names":
 		case strings.HasPrefix(w, "-"):
 			return nil, false, fmt.Errorf("ovs-ofctl: option %s is not modelled", w)
 		default:
@@ -153,7 +154,8 @@ func (b Bridge) ofctl(words []string) (string, error) {
 		"del-flows, add-group, del-groups", args[0])
 }
 
-// parseID reads the number of the group or meter that a command is about; nil for all.
+// parseID parses a group or meter ID from text, which may start with prefix. For empty text it returns nil, which
+// selects all IDs. command is used only in the error.
 func parseID(command, text, prefix string) (*uint32, error) {
 	if text == "" {
 		return nil, nil
@@ -166,7 +168,7 @@ func parseID(command, text, prefix string) (*uint32, error) {
 	return &id, nil
 }
 
-// formatObjects returns objects of the switch, one a line.
+// formatObjects returns the switch's objects for which include returns true, one per line.
 func (b Bridge) formatObjects(include func(datapath.Object) bool) string {
 	var out strings.Builder
 	for _, o := range b.DumpAll() {
@@ -177,7 +179,7 @@ func (b Bridge) formatObjects(include func(datapath.Object) bool) string {
 	return out.String()
 }
 
-// flowFilter says which flows del-flows deletes, or dump-flows prints.
+// flowFilter selects the flows that del-flows deletes or dump-flows prints.
 type flowFilter struct {
 	table              int // -1: any
 	cookie, cookieMask uint64
@@ -186,7 +188,8 @@ type flowFilter struct {
 	match              openflow.Match
 }
 
-// parseFlowFilter reads a selection as ovs-ofctl does: a priority needs --strict, and a cookie needs a mask.
+// parseFlowFilter parses the flow argument of del-flows or dump-flows. As in ovs-ofctl, a priority requires --strict,
+// and a cookie requires a mask.
 func parseFlowFilter(text string, strict bool) (*flowFilter, error) {
 	s := &flowFilter{table: -1, strict: strict}
 	var rest []string
@@ -235,8 +238,8 @@ func parseFlowFilter(text string, strict bool) (*flowFilter, error) {
 	return s, nil
 }
 
-// matches reports whether a flow is selected. With --strict only the flow with exactly this priority and match is, else
-// every flow whose match is at least as specific.
+// matches reports whether the filter selects f. With --strict, f must have exactly the filter's priority and match.
+// Otherwise, f's match must be at least as specific as the filter's.
 func (s *flowFilter) matches(f *openflow.Flow) bool {
 	if (s.table >= 0 && int(f.Table()) != s.table) || f.Cookie()&s.cookieMask != s.cookie {
 		return false
@@ -253,7 +256,7 @@ func (s *flowFilter) matches(f *openflow.Flow) bool {
 	return true
 }
 
-// selectFlows returns the flows that the argument of a command selects, learned ones among them.
+// selectFlows returns the flows, including learned flows, that match the ovs-ofctl flow argument text.
 func (b Bridge) selectFlows(text string, strict bool) ([]*openflow.Flow, error) {
 	s, err := parseFlowFilter(text, strict)
 	if err != nil {
@@ -262,7 +265,7 @@ func (b Bridge) selectFlows(text string, strict bool) ([]*openflow.Flow, error) 
 	return slices.DeleteFunc(b.Flows(), func(f *openflow.Flow) bool { return !s.matches(f) }), nil
 }
 
-// firstError returns the error of the first op that was not done.
+// firstError returns the error of the first result whose outcome is not Done, or nil.
 func firstError(results []datapath.OpResult) error {
 	for _, r := range results {
 		if r.Outcome != datapath.Done {

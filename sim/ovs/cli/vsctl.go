@@ -10,8 +10,8 @@ import (
 	"towtank/datapath/ovsdb"
 )
 
-// vsctl runs an ovs-vsctl command line, which may have several commands with -- between them. All of them are done, or
-// none.
+// vsctl runs an ovs-vsctl command line, which may contain several commands separated by "--". It writes the changes
+// only if every command succeeds.
 func (b Bridge) vsctl(words []string) (string, error) {
 	t := &transaction{bridge: b, ports: map[string]*ovsdb.PortSpec{}}
 	for len(words) > 0 {
@@ -35,16 +35,16 @@ func (b Bridge) vsctl(words []string) (string, error) {
 	return t.out.String(), t.commit()
 }
 
-// transaction collects what the commands of one ovs-vsctl change and print.
+// transaction collects the port changes and the output of one ovs-vsctl invocation.
 type transaction struct {
 	bridge     Bridge
 	out        strings.Builder
-	hasCommand bool                       // there was a command
-	order      []string                   // ports that change, in the order of the commands
-	ports      map[string]*ovsdb.PortSpec // the ports as they become, nil for one that is deleted
+	hasCommand bool
+	order      []string                   // names of the changed ports, in command order
+	ports      map[string]*ovsdb.PortSpec // the new state of each changed port; nil if it is deleted
 }
 
-// port returns a port as the commands so far have left it, nil if there is none.
+// port returns the named port, including the transaction's uncommitted changes, or nil if it does not exist.
 func (t *transaction) port(name string) *ovsdb.PortSpec {
 	if s, changed := t.ports[name]; changed {
 		return s
@@ -68,7 +68,7 @@ func (t *transaction) set(name string, s *ovsdb.PortSpec) {
 	t.ports[name] = s
 }
 
-// commit writes what the commands have changed.
+// commit applies the collected port changes to the switch.
 func (t *transaction) commit() error {
 	var ops []datapath.Op
 	for _, name := range t.order {
@@ -93,7 +93,7 @@ func (t *transaction) commit() error {
 	return firstError(t.bridge.ApplyPorts(ops))
 }
 
-// do runs one command: options, name, arguments.
+// do runs one command. words holds its options, its name and its arguments, in that order.
 func (t *transaction) do(words []string) error {
 	option := ""
 	for len(words) > 0 && strings.HasPrefix(words[0], "-") {
@@ -169,6 +169,7 @@ func (t *transaction) do(words []string) error {
 	return fmt.Errorf("%s is not modelled; there are show, list-ports, add-port, del-port, set, clear", name)
 }
 
+// checkBridgeArgs returns an error unless args has exactly want elements and starts with the bridge's name.
 func (t *transaction) checkBridgeArgs(args []string, want int) error {
 	switch {
 	case len(args) != want:
@@ -179,7 +180,7 @@ func (t *transaction) checkBridgeArgs(args []string, want int) error {
 	return nil
 }
 
-// addPort is add-port BRIDGE PORT [COLUMN=VALUE…] with columns of the table Port.
+// addPort implements "add-port BRIDGE PORT [COLUMN=VALUE…]". The columns belong to the Port table.
 func (t *transaction) addPort(args []string, mayExist bool) error {
 	if len(args) < 2 {
 		return fmt.Errorf("add-port: want %s PORT", t.bridge.Name)
@@ -199,7 +200,7 @@ func (t *transaction) addPort(args []string, mayExist bool) error {
 	return t.assignColumns("port", name, args[2:])
 }
 
-// setColumns is set TABLE RECORD COLUMN=VALUE….
+// setColumns implements "set TABLE RECORD COLUMN=VALUE…".
 func (t *transaction) setColumns(args []string, ifExists bool) error {
 	if len(args) < 3 {
 		return fmt.Errorf("set: want TABLE RECORD COLUMN=VALUE…")
@@ -223,7 +224,7 @@ func (t *transaction) setColumns(args []string, ifExists bool) error {
 // interfaceTypes are the types of interfaces that are modelled.
 var interfaceTypes = []string{"system", "internal", "geneve", "vxlan"}
 
-// assignColumns sets columns of a port or its interface.
+// assignColumns applies the COLUMN=VALUE assignments in words to the named port. table is "port" or "interface".
 func (t *transaction) assignColumns(table, name string, words []string) error {
 	s := t.ports[name]
 	for _, w := range words {
@@ -270,7 +271,7 @@ func (t *transaction) assignColumns(table, name string, words []string) error {
 	return nil
 }
 
-// withEntry returns the map with one more entry.
+// withEntry sets m[key] to value and returns m, allocating the map if it is nil.
 func withEntry(m map[string]string, key, value string) map[string]string {
 	if m == nil {
 		m = map[string]string{}
