@@ -58,7 +58,8 @@ func TestBundleIsAtomic(t *testing.T) {
 	for _, c := range []struct{ culprit, why string }{
 		{"+ table=5,priority=1,cookie=1,actions=group:9", "group 9 does not exist (OFPBAC_BAD_OUT_GROUP)"},
 		{"+ table=5,priority=1,cookie=1,actions=meter:9,output:1", "meter 9 does not exist"},
-		{"+ table=5,priority=1,cookie=1,tcp,actions=learn(table=9,fin_idle_timeout=5)", "fin timeouts are not modelled"},
+		{"+ table=5,priority=1,cookie=1,tcp,actions=learn(table=9,fin_idle_timeout=5)",
+			"fin timeouts are not modelled"},
 		{"+ table=5,priority=1,cookie=1,actions=controller(id=5)", "a controller id is not modelled"},
 	} {
 		res := b.apply(`
@@ -95,7 +96,8 @@ func TestBundleIsAtomic(t *testing.T) {
 // used it.
 func TestBundleOrder(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.mustApply("table=0,priority=1,cookie=1,actions=group:1\ngroup_id=1,type=select,bucket=bucket_id:0,actions=output:2")
+	b.mustApply("table=0,priority=1,cookie=1,actions=group:1\n" +
+		"group_id=1,type=select,bucket=bucket_id:0,actions=output:2")
 	b.mustApply("- group_id=1,type=select\n+ table=0,priority=1,cookie=1,actions=output:2\n+ group_id=2,type=select")
 	if got := b.s.DumpText(); got != "cookie=0x1, table=0, priority=1 actions=output:2\ngroup_id=2,type=select\n" {
 		t.Errorf("left:\n%s", got)
@@ -116,7 +118,8 @@ func TestTooLongMessage(t *testing.T) {
 		t.Fatal(err)
 	}
 	res := b.s.ApplyBundle(append(ops(t, "table=1,priority=1,cookie=1,actions=drop"), datapath.Op{New: g}))
-	if outcomes(res) != "unknown unknown" || len(b.disconnects) != 1 || !strings.Contains(b.disconnects[0], "group_id=1") {
+	if outcomes(res) != "unknown unknown" || len(b.disconnects) != 1 ||
+		!strings.Contains(b.disconnects[0], "group_id=1") {
 		t.Errorf("%s, disconnected %q", outcomes(res), b.disconnects)
 	}
 	if n := len(b.s.DumpText()); n != 0 {
@@ -128,7 +131,8 @@ func TestTooLongMessage(t *testing.T) {
 // says why.
 func TestUnknownPortsAndEmptyTablesAreAccepted(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.mustApply("table=0,priority=1,cookie=1,udp,actions=output:77\ntable=0,priority=2,cookie=1,tcp,actions=resubmit(,99)")
+	b.mustApply("table=0,priority=1,cookie=1,udp,actions=output:77\n" +
+		"table=0,priority=2,cookie=1,tcp,actions=resubmit(,99)")
 	b.expect(1, udp("10.0.0.1:1", "10.0.0.2:2"))
 	if !strings.Contains(b.traceText(), "no such port") || b.s.Counters().ToMissingPort != 1 {
 		t.Errorf("trace:\n%s", b.traceText())
@@ -146,7 +150,11 @@ func TestUnknownPortsAndEmptyTablesAreAccepted(t *testing.T) {
 
 func TestDumpShowsOursAndDumpAllEverything(t *testing.T) {
 	b := newBench(t, "p1 external_ids:towtank-unit=sandbox/1/eth0", "p2")
-	b.mustApply("table=0,priority=1,cookie=0x100000000000001,actions=drop\ntable=0,priority=2,cookie=1,ip,actions=drop\ntable=0,priority=0,actions=NORMAL\ngroup_id=1,type=select\nmeter=3,pktps,bands=type=drop,rate=10")
+	b.mustApply("table=0,priority=1,cookie=0x100000000000001,actions=drop\n" +
+		"table=0,priority=2,cookie=1,ip,actions=drop\n" +
+		"table=0,priority=0,actions=NORMAL\n" +
+		"group_id=1,type=select\n" +
+		"meter=3,pktps,bands=type=drop,rate=10")
 	var ours, all []string
 	for _, o := range b.s.Dump() {
 		ours = append(ours, o.Key().String())
@@ -157,8 +165,9 @@ func TestDumpShowsOursAndDumpAllEverything(t *testing.T) {
 	if got := strings.Join(ours, "; "); got != "flow table=0,priority=1; group group_id=1; meter meter=3; port p1" {
 		t.Errorf("ours: %s", got)
 	}
-	if got := strings.Join(all,
-		"; "); got != "flow table=0,priority=0; flow table=0,priority=1; flow table=0,priority=2,ip; group group_id=1; meter meter=3; port p1; port p2" {
+	wantAll := "flow table=0,priority=0; flow table=0,priority=1; flow table=0,priority=2,ip; " +
+		"group group_id=1; meter meter=3; port p1; port p2"
+	if got := strings.Join(all, "; "); got != wantAll {
 		t.Errorf("all: %s", got)
 	}
 }
@@ -223,7 +232,10 @@ func TestPortsWithoutNumber(t *testing.T) {
 // A stopped vswitchd forwards nothing and acknowledges no bundle. After Start, it has only its ports.
 func TestStopAndRestart(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.mustApply("group_id=1,type=select,bucket=bucket_id:0,actions=output:2\nmeter=3,pktps,bands=type=drop,rate=10\ntable=0,priority=1,cookie=1,ip,actions=ct(commit,table=1)\ntable=1,priority=0,cookie=1,actions=group:1")
+	b.mustApply("group_id=1,type=select,bucket=bucket_id:0,actions=output:2\n" +
+		"meter=3,pktps,bands=type=drop,rate=10\n" +
+		"table=0,priority=1,cookie=1,ip,actions=ct(commit,table=1)\n" +
+		"table=1,priority=0,cookie=1,actions=group:1")
 	b.expect(1, udp("10.0.0.1:1", "10.0.0.2:2"), "2 udp 10.0.0.1:1 -> 10.0.0.2:2")
 	b.s.Stop()
 	b.expect(1, udp("10.0.0.1:1", "10.0.0.2:2"))

@@ -198,7 +198,9 @@ func (r *packetRun) executeCT(a openflow.CT, rl *rule, t uint8) {
 		sub.lookup(table)
 		sub.endPass()
 	}
-	r.outcome.metered, r.s.muteTrace = false, false // a meter after the ct dropped the copy only
+	// A meter after the ct action drops only the recirculated copy.
+	r.outcome.metered = false
+	r.s.muteTrace = false
 }
 
 // trackInZone looks up the packet in zone, commits and translates it as the action a requests, and sets the ct fields
@@ -259,8 +261,9 @@ func (r *packetRun) trackInZone(a openflow.CT, zone uint16, rl *rule, t uint8) b
 
 // stateText formats ct_state bits as in a flow match, for example "+est+trk".
 func stateText(state uint32) string {
-	return strings.TrimPrefix(openflow.FieldMatch{Field: openflow.CTState, Value: openflow.Num(uint64(state)),
-		Mask: openflow.Num(uint64(state))}.String(), "ct_state=")
+	bits := openflow.Num(uint64(state))
+	match := openflow.FieldMatch{Field: openflow.CTState, Value: bits, Mask: bits}
+	return strings.TrimPrefix(match.String(), "ct_state=")
 }
 
 // trackInUserspace looks up the packet's connection on the userspace datapath, or creates it if the action a commits.
@@ -396,7 +399,7 @@ func (r *packetRun) handleNew(meta *ctMeta, a openflow.CT, tp tuple, now int64) 
 		return
 	}
 	c := &conn{orig: tp, reply: tp.reversed(), state: newConnState(tp.proto)}
-	if a.NAT != nil && (a.NAT.Kind == openflow.NATSrc || a.NAT.Addr.IsValid()) {
+	if createsNAT(a) {
 		if !s.allocateNAT(c, a.NAT) {
 			// No port is free. As in OVS, the packet continues untranslated, and no entry is created.
 			s.counters.NATExhausted++
@@ -587,15 +590,20 @@ func (c *conn) matchesFlush(t datapath.Tuple) bool {
 	if t.Proto == packet.ProtoICMP || t.Proto == packet.ProtoICMPv6 {
 		return false // OVS also compares identifier, type and code, which a datapath.Tuple lacks
 	}
-	return c.orig.zone == t.Zone && t.Proto == c.orig.proto && addrPortMatches(t.Frontend, c.orig.dst) &&
-		addrPortMatches(t.Backend, c.reply.src) && (!t.Source.IsValid() || t.Source.Unmap() == c.orig.src.Addr()) &&
-		(!t.As.IsValid() || t.As.Unmap() == c.reply.dst.Addr())
+	if c.orig.zone != t.Zone || c.orig.proto != t.Proto {
+		return false
+	}
+	serverMatches := addrPortMatches(t.Frontend, c.orig.dst) && addrPortMatches(t.Backend, c.reply.src)
+	sourceMatches := !t.Source.IsValid() || t.Source.Unmap() == c.orig.src.Addr()
+	snatMatches := !t.As.IsValid() || t.As.Unmap() == c.reply.dst.Addr()
+	return serverMatches && sourceMatches && snatMatches
 }
 
 // addrPortMatches reports whether have matches want. An unset address or a zero port in want matches anything.
 func addrPortMatches(want, have netip.AddrPort) bool {
-	return (!want.Addr().IsValid() || want.Addr().Unmap() == have.Addr()) &&
-		(want.Port() == 0 || want.Port() == have.Port())
+	addrMatches := !want.Addr().IsValid() || want.Addr().Unmap() == have.Addr()
+	portMatches := want.Port() == 0 || want.Port() == have.Port()
+	return addrMatches && portMatches
 }
 
 // ConntrackText returns the conntrack entries in the format of "ovs-appctl dpctl/dump-conntrack", one per line, oldest
@@ -612,10 +620,8 @@ func (s *Switch) ConntrackText() string {
 			fmt.Fprintf(&b, ",mark=%d", c.mark)
 		}
 		if !c.label.IsZero() {
-			fmt.Fprintf(&b, ",labels=%s",
-				strings.TrimPrefix(openflow.FieldMatch{Field: openflow.CTLabel, Value: c.label,
-					Mask: openflow.Ones(128)}.String(),
-					"ct_label="))
+			label := openflow.FieldMatch{Field: openflow.CTLabel, Value: c.label, Mask: openflow.Ones(128)}
+			fmt.Fprintf(&b, ",labels=%s", strings.TrimPrefix(label.String(), "ct_label="))
 		}
 		if c.orig.proto == packet.ProtoTCP {
 			state := c.state.text()

@@ -33,6 +33,7 @@ func (b *bench) state(p *packet.Packet) string {
 // The states are those that the userspace datapath of OVS 3.1 reported. c stands for a packet of the client, s for one
 // of the server.
 func TestTCPStates(t *testing.T) {
+	flagByLetter := map[rune]uint8{'S': packet.SYN, 'A': packet.ACK, 'F': packet.FIN, 'R': packet.RST, 'P': packet.PSH}
 	for _, c := range []struct{ packets, states string }{
 		{"cS cS sSA cA sA cFA sA sFA cA cA", "+new +new +est+rpl +est +est+rpl +est +est+rpl +est+rpl +est +est"},
 		{"cS sSA cA cFA sFA cA cS sSA", "+new +est+rpl +est +est +est+rpl +est +new +est+rpl"}, // tuple reuse
@@ -51,7 +52,7 @@ func TestTCPStates(t *testing.T) {
 		for _, x := range strings.Fields(c.packets) {
 			var flags uint8
 			for _, f := range x[1:] {
-				flags |= map[rune]uint8{'S': packet.SYN, 'A': packet.ACK, 'F': packet.FIN, 'R': packet.RST, 'P': packet.PSH}[f]
+				flags |= flagByLetter[f]
 			}
 			if x[0] == 'c' {
 				states = append(states, b.state(tcp("10.0.0.1:1000", "10.0.0.2:80", flags)))
@@ -143,7 +144,8 @@ func TestConntrackTimeouts(t *testing.T) {
 // Nothing is stored without commit.
 func TestOnlyCommitStores(t *testing.T) {
 	b := newBench(t, "p1")
-	b.mustApply("table=0,priority=1,cookie=1,ip,actions=ct(zone=5,table=1)\ntable=1,priority=1,cookie=1,actions=controller(userdata=01)")
+	b.mustApply("table=0,priority=1,cookie=1,ip,actions=ct(zone=5,table=1)\n" +
+		"table=1,priority=1,cookie=1,actions=controller(userdata=01)")
 	for range 3 {
 		if got := b.state(udp("10.0.0.1:1", "10.0.0.2:2")); got != "+new" {
 			t.Errorf("state %s", got)

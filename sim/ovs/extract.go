@@ -56,8 +56,7 @@ func (k *key) extract(p *packet.Packet) {
 		dst = 0
 	}
 	k[wL4] = k[wL4]&0xffff0000 | uint64(src)<<48 | uint64(dst)<<32
-	if p.EthType == packet.EthIPv6 && p.Proto == packet.ProtoICMPv6 &&
-		(p.ICMPType == packet.ICMPv6NeighSolicit || p.ICMPType == packet.ICMPv6NeighAdvert) {
+	if isNeighborDiscovery(p) {
 		k.setVal(openflow.NDTarget, openflow.AddrValue(p.NDTarget))
 		k[wARPSHA], k[wARPTHA] = macBits(p.NDSLL), macBits(p.NDTLL)
 	}
@@ -99,11 +98,18 @@ func (k *key) writeTo(p *packet.Packet) {
 		p.SrcPort = src
 		p.DstPort = dst
 	}
-	if p.EthType == packet.EthIPv6 && p.Proto == packet.ProtoICMPv6 &&
-		(p.ICMPType == packet.ICMPv6NeighSolicit || p.ICMPType == packet.ICMPv6NeighAdvert) {
+	if isNeighborDiscovery(p) {
 		p.NDTarget = k.val(openflow.NDTarget).Addr6()
 		p.NDSLL, p.NDTLL = toMAC(k[wARPSHA]), toMAC(k[wARPTHA])
 	}
+}
+
+// isNeighborDiscovery reports whether p is an IPv6 neighbour solicitation or advertisement.
+func isNeighborDiscovery(p *packet.Packet) bool {
+	if p.EthType != packet.EthIPv6 || p.Proto != packet.ProtoICMPv6 {
+		return false
+	}
+	return p.ICMPType == packet.ICMPv6NeighSolicit || p.ICMPType == packet.ICMPv6NeighAdvert
 }
 
 func (k *key) isFragment() bool { return k[wIP]>>16&openflow.FragAny != 0 }

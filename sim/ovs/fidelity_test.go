@@ -43,7 +43,8 @@ func TestSecondCTInOneZone(t *testing.T) {
 // down, give 1.998.
 func TestMeterFillsInWholeMilliseconds(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.mustApply("meter=1,pktps,burst,bands=type=drop,rate=3,burst_size=2\ntable=0,priority=0,cookie=1,actions=meter:1,output:2")
+	b.mustApply("meter=1,pktps,burst,bands=type=drop,rate=3,burst_size=2\n" +
+		"table=0,priority=0,cookie=1,actions=meter:1,output:2")
 	for i, want := range []int{2, 1, 2} {
 		passed := 0
 		for range 4 {
@@ -76,7 +77,8 @@ func TestMeteredPacketIsLearnedFrom(t *testing.T) {
 // A flow expires one millisecond after its timeout.
 func TestTimeoutIsStrict(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.mustApply("table=0,priority=0,cookie=1,tcp,actions=learn(table=5,hard_timeout=3,priority=1,cookie=0x2,eth_type=0x800,nw_proto=6,NXM_OF_IP_DST[],load:1->NXM_NX_REG1[])")
+	b.mustApply("table=0,priority=0,cookie=1,tcp,actions=learn(table=5,hard_timeout=3,priority=1,cookie=0x2," +
+		"eth_type=0x800,nw_proto=6,NXM_OF_IP_DST[],load:1->NXM_NX_REG1[])")
 	b.send(1, tcp("10.0.0.1:1", "10.0.0.2:80", packet.SYN))
 	for _, c := range []struct {
 		after time.Duration
@@ -112,8 +114,10 @@ func TestLearnedFlowIsForTheNextPass(t *testing.T) {
 // wins.
 func TestTwoLearnTheSameFlow(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	const learn = "learn(table=5,hard_timeout=3,priority=2,cookie=%s,eth_type=0x800,nw_proto=6,NXM_OF_IP_DST[],load:1->NXM_NX_REG1[])"
-	b.mustApply("table=0,priority=0,cookie=1,tcp,actions=" + fmt.Sprintf(learn, "0x1") + "," + fmt.Sprintf(learn, "0x3"))
+	const learn = "learn(table=5,hard_timeout=3,priority=2,cookie=%s," +
+		"eth_type=0x800,nw_proto=6,NXM_OF_IP_DST[],load:1->NXM_NX_REG1[])"
+	b.mustApply("table=0,priority=0,cookie=1,tcp,actions=" +
+		fmt.Sprintf(learn, "0x1") + "," + fmt.Sprintf(learn, "0x3"))
 	for i := range 3 {
 		b.send(1, tcp("10.0.0.1:1", "10.0.0.2:80", packet.SYN))
 		if l := b.s.Learned(); len(l) != 1 || l[0].Cookie() != 3 {

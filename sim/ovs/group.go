@@ -108,7 +108,7 @@ func (g *group) hashSlots() []uint32 {
 	total := 0
 	minWeight := 1 << 16
 	for _, i := range g.live {
-		total = total + int(buckets[i].Weight)
+		total += int(buckets[i].Weight)
 		minWeight = min(minWeight, int(buckets[i].Weight))
 	}
 	n := max(16, 1<<bits.Len(uint((total-1)/minWeight)))
@@ -193,8 +193,9 @@ func (r *packetRun) hashFlow(withUDPPorts bool) uint32 {
 	} else {
 		h = mix(h, k[wIPv4])
 	}
-	switch p := k.proto(); {
-	case p == packet.ProtoTCP || p == packet.ProtoSCTP || (p == packet.ProtoUDP && withUDPPorts):
+	proto := k.proto()
+	alwaysHashed := proto == packet.ProtoTCP || proto == packet.ProtoSCTP
+	if alwaysHashed || (proto == packet.ProtoUDP && withUDPPorts) {
 		h = mix(h, k[wL4]>>32)
 	}
 	return finishHash(h)

@@ -10,7 +10,7 @@ import (
 
 // withKernelDatapath switches b to the kernel datapath, and returns b.
 func withKernelDatapath(b *bench) *bench {
-	b.s.cfg.Datapath = "system"
+	b.s.cfg.Datapath = kernelDatapath
 	b.s.cache = &flowCache{lastUsed: map[cacheKey]int64{}}
 	return b
 }

@@ -19,7 +19,7 @@ import (
 //   - Fragments are reassembled, and continue as one packet.
 
 // usesKernel reports whether the switch uses the kernel datapath.
-func (s *Switch) usesKernel() bool { return s.cfg.Datapath == "system" }
+func (s *Switch) usesKernel() bool { return s.cfg.Datapath == kernelDatapath }
 
 func (s *Switch) conntrackFull() bool { return s.cfg.ConntrackFull != nil && s.cfg.ConntrackFull() }
 
@@ -111,7 +111,7 @@ func (r *packetRun) handleNewInKernel(meta *ctMeta, a openflow.CT) bool {
 		return true
 	}
 	c := &conn{orig: meta.orig, reply: meta.orig.reversed(), created: s.now()}
-	if a.NAT != nil && (a.NAT.Kind == openflow.NATSrc || a.NAT.Addr.IsValid()) && !s.allocateNAT(c, a.NAT) {
+	if createsNAT(a) && !s.allocateNAT(c, a.NAT) {
 		s.counters.NATExhausted++
 		return false
 	}
@@ -132,11 +132,15 @@ func (r *packetRun) handleNewInKernel(meta *ctMeta, a openflow.CT) bool {
 // shouldTranslate reports whether the ct action a applies the NAT stored in m.conn to this packet. a.NAT must be set.
 func (m *ctMeta) shouldTranslate(a openflow.CT) bool {
 	c := m.conn
-	if m.state&openflow.CTNew == 0 && (m.state&openflow.CTRel == 0 || m.reply || a.Commit) {
+	isNew := m.state&openflow.CTNew != 0
+	isOriginalICMPError := m.state&openflow.CTRel != 0 && !m.reply
+	if !isNew && (!isOriginalICMPError || a.Commit) {
 		return true
 	}
 	sourceChanged := c.dnat && c.orig.src != c.reply.dst // DNAT also had to change the source port
-	return (a.NAT.Kind == openflow.NATDst && c.dnat) || (a.NAT.Kind == openflow.NATSrc && (c.snat || sourceChanged))
+	appliesDNAT := a.NAT.Kind == openflow.NATDst && c.dnat
+	appliesSNAT := a.NAT.Kind == openflow.NATSrc && (c.snat || sourceChanged)
+	return appliesDNAT || appliesSNAT
 }
 
 // kernelStateNames maps Linux TCP state names to the names that dump-conntrack prints, where the two differ.

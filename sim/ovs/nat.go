@@ -7,13 +7,27 @@ import (
 	"towtank/sim/packet"
 )
 
+// createsNAT reports whether the ct action a sets up a translation when it commits a new connection.
+func createsNAT(a openflow.CT) bool {
+	return a.NAT != nil && (a.NAT.Kind == openflow.NATSrc || a.NAT.Addr.IsValid())
+}
+
+// tracksPorts reports whether conntrack distinguishes and translates the transport ports of the IP protocol proto.
+func (s *Switch) tracksPorts(proto uint8) bool {
+	switch proto {
+	case packet.ProtoTCP, packet.ProtoUDP:
+		return true
+	case packet.ProtoSCTP:
+		return !s.cfg.SCTPByAddress
+	}
+	return false
+}
+
 // allocateNAT sets the NAT type of c, and chooses an unused reply tuple within the addresses and ports that n allows.
 // If n has no port range, it keeps the original ports where possible, and otherwise takes the next free source port. It
 // returns false if no tuple is free.
 func (s *Switch) allocateNAT(c *conn, n *openflow.NAT) bool {
-	hasPorts := c.orig.proto == packet.ProtoTCP || c.orig.proto == packet.ProtoUDP ||
-		(c.orig.proto == packet.ProtoSCTP &&
-			!s.cfg.SCTPByAddress)
+	hasPorts := s.tracksPorts(c.orig.proto)
 	c.snat = n.Kind == openflow.NATSrc
 	c.dnat = n.Kind == openflow.NATDst
 	first := n.Addr
@@ -144,8 +158,7 @@ func (r *packetRun) translate(meta *ctMeta, related bool) {
 	}
 	r.k.setAddrs(src, dst)
 	if !related {
-		if c.orig.proto == packet.ProtoTCP || c.orig.proto == packet.ProtoUDP || (c.orig.proto == packet.ProtoSCTP &&
-			!r.s.cfg.SCTPByAddress) {
+		if r.s.tracksPorts(c.orig.proto) {
 			r.k[wL4] = r.k[wL4]&0xffffffff | uint64(to.src.Port())<<48 | uint64(to.dst.Port())<<32
 		}
 		return
@@ -163,11 +176,8 @@ func (r *packetRun) translate(meta *ctMeta, related bool) {
 	if changeSrc {
 		in.Dst = back.dst.Addr()
 	}
-	switch c.orig.proto {
-	case packet.ProtoTCP, packet.ProtoUDP, packet.ProtoSCTP:
-		if c.orig.proto != packet.ProtoSCTP || !r.s.cfg.SCTPByAddress {
-			in.SrcPort, in.DstPort = back.src.Port(), back.dst.Port()
-		}
+	if r.s.tracksPorts(c.orig.proto) {
+		in.SrcPort, in.DstPort = back.src.Port(), back.dst.Port()
 	}
 	r.inner = &in
 }

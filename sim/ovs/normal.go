@@ -46,8 +46,11 @@ func (r *packetRun) normal(rl *rule, t uint8) {
 		return
 	}
 	for _, st := range s.Ports() {
-		if st.OFPort == 0 || !st.Up || st.OFPort == in || (st.tag() != 0 && st.tag() != vlan) || (st.IsTunnel() &&
-			!r.hasTunnelDst(st)) {
+		if st.OFPort == 0 || !st.Up || st.OFPort == in {
+			continue
+		}
+		inOtherVLAN := st.tag() != 0 && st.tag() != vlan
+		if inOtherVLAN || (st.IsTunnel() && !r.hasTunnelDst(st)) {
 			continue
 		}
 		r.emitVLAN(st.OFPort, vlan, rl, t)

@@ -531,16 +531,16 @@ func (r *packetRun) emit(port uint32, rl *rule, t uint8, tracePrefix string) {
 			// OVS does not tunnel to its own address, and does not restore the source that it has cleared for the port.
 			r.k.setVal(openflow.TunSrc, openflow.Value{})
 			r.k.setVal(openflow.TunIPv6Src, openflow.Value{})
-			r.drop(s.tableName(t), cookieOf(rl), "output %sto tunnel port %d %s: %s is the node's own address", tracePrefix,
-				port, st.Name, dst)
+			r.drop(s.tableName(t), cookieOf(rl), "output %sto tunnel port %d %s: %s is the node's own address",
+				tracePrefix, port, st.Name, dst)
 			return
 		}
 		p := r.packet()
 		r.outcome.sent++
 		if s.tracer != nil {
-			s.traceText(s.tableName(t), fmt.Sprintf("output %sto tunnel port %d %s to %s id %#x: %s", tracePrefix, port, st.Name,
-				dst, id, p),
-				cookieOf(rl), false)
+			text := fmt.Sprintf("output %sto tunnel port %d %s to %s id %#x: %s",
+				tracePrefix, port, st.Name, dst, id, p)
+			s.traceText(s.tableName(t), text, cookieOf(rl), false)
 		}
 		if s.cfg.Tunnel != nil {
 			s.cfg.Tunnel(st, p, dst, src, id)

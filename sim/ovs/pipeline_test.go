@@ -26,14 +26,14 @@ func TestServiceDNATAndReply(t *testing.T) {
 	}
 	b.expect(112, tcp("10.10.1.12:8080", "10.10.1.1:1000", packet.SYN|packet.ACK),
 		"2 tcp 10.96.0.10:80 -> 10.10.1.1:1000 [SYN+ACK]")
-	b.s.cfg.PickBucket = func(uint32, int,
-		uint32) int {
+	b.s.cfg.PickBucket = func(uint32, int, uint32) int {
 		t.Error("an established connection was balanced again")
 		return 0
 	}
 	b.expect(2, tcp("10.10.1.1:1000", "10.96.0.10:80", packet.ACK), "112 tcp 10.10.1.1:1000 -> 10.10.1.12:8080 [ACK]")
 	text := b.s.ConntrackText()
-	want := "tcp,orig=(src=10.10.1.1,dst=10.96.0.10,sport=1000,dport=80),reply=(src=10.10.1.12,dst=10.10.1.1,sport=8080,dport=1000)," +
+	want := "tcp,orig=(src=10.10.1.1,dst=10.96.0.10,sport=1000,dport=80)," +
+		"reply=(src=10.10.1.12,dst=10.10.1.1,sport=8080,dport=1000)," +
 		"zone=65520,mark=18,labels=0x0,protoinfo=(state=ESTABLISHED)"
 	if got := strings.TrimSpace(text); got != strings.Replace(want, ",labels=0x0", "", 1) {
 		t.Errorf("conntrack\n got %s\nwant %s", got, want)
@@ -79,7 +79,8 @@ func TestSessionAffinity(t *testing.T) {
 	}
 	learned := b.s.Learned()
 	want := "cookie=0x123, table=25, hard_timeout=5, priority=200,tcp,nw_src=10.10.1.1,nw_dst=10.96.0.20,tp_dst=80 " +
-		"actions=set_field:0xa0a010c->reg3,set_field:0x1f90/0xffff->reg4,set_field:0x20000/0x70000->reg4,set_field:0x200/0x200->reg0"
+		"actions=set_field:0xa0a010c->reg3,set_field:0x1f90/0xffff->reg4," +
+		"set_field:0x20000/0x70000->reg4,set_field:0x200/0x200->reg0"
 	if len(learned) != 1 || learned[0].String() != want {
 		t.Errorf("learned\n got %v\nwant %s", learned, want)
 	}
@@ -145,7 +146,8 @@ func TestARPResponderAndNormal(t *testing.T) {
 		ARPTPA: netip.MustParseAddr("169.254.0.253"),
 	}
 	b.expect(111, request, "111 arp reply spa=169.254.0.253 tpa=10.10.1.11 sha=aa:bb:cc:dd:ee:ff")
-	if b.last.EthDst != request.ARPSHA || b.last.ARPTHA != request.ARPSHA || b.last.EthSrc.String() != "aa:bb:cc:dd:ee:ff" {
+	if b.last.EthDst != request.ARPSHA || b.last.ARPTHA != request.ARPSHA ||
+		b.last.EthSrc.String() != "aa:bb:cc:dd:ee:ff" {
 		t.Errorf("the answer is %+v", b.last)
 	}
 	request.ARPTPA = netip.MustParseAddr("10.10.1.12")
@@ -154,7 +156,8 @@ func TestARPResponderAndNormal(t *testing.T) {
 	// The switch learned the reply's output port from the request. The reply teaches it the port for the next request.
 	reply := &packet.Packet{
 		EthSrc: packet.MAC{0x0a, 0, 0, 0, 1, 0x0c}, EthDst: request.EthSrc, EthType: packet.EthARP, ARPOp: 2,
-		ARPSHA: packet.MAC{0x0a, 0, 0, 0, 1, 0x0c}, ARPTHA: request.ARPSHA, ARPSPA: request.ARPTPA, ARPTPA: request.ARPSPA,
+		ARPSHA: packet.MAC{0x0a, 0, 0, 0, 1, 0x0c}, ARPTHA: request.ARPSHA,
+		ARPSPA: request.ARPTPA, ARPTPA: request.ARPSPA,
 	}
 	b.expect(112, reply, "111 arp reply spa=10.10.1.12 tpa=10.10.1.11 sha=0a:00:00:00:01:0c")
 	request.EthDst = reply.EthSrc
@@ -170,7 +173,8 @@ func TestNormalWithTags(t *testing.T) {
 	b.expect(1, udp("10.0.0.1:1", "10.0.0.2:2"), "2 udp 10.0.0.1:1 -> 10.0.0.2:2",
 		"LOCAL vlan 5 udp 10.0.0.1:1 -> 10.0.0.2:2", "4 vlan 5 udp 10.0.0.1:1 -> 10.0.0.2:2")
 	p := udp("10.0.0.2:2", "10.0.0.1:1")
-	p.EthSrc, p.EthDst, p.VLAN = p.EthDst, p.EthSrc, 0x1005
+	p.EthSrc, p.EthDst = p.EthDst, p.EthSrc
+	p.VLAN = 0x1005
 	b.expect(4, p, "1 udp 10.0.0.2:2 -> 10.0.0.1:1")
 }
 
@@ -280,15 +284,16 @@ func TestMeterOfPacketIns(t *testing.T) {
 	}
 	b.advance(time.Second)
 	b.send(2, tcp("10.10.1.1:999", "10.96.0.30:80", packet.SYN))
-	if len(b.packetIns) != 1 || string(b.packetIns[0].Userdata) != "\x01\x02\x03" || b.packetIns[0].InPort != 2 || b.packetIns[0].TableID != 30 ||
-		b.packetIns[0].Reason != "no_match" {
+	if len(b.packetIns) != 1 || string(b.packetIns[0].Userdata) != "\x01\x02\x03" ||
+		b.packetIns[0].InPort != 2 || b.packetIns[0].TableID != 30 || b.packetIns[0].Reason != "no_match" {
 		t.Errorf("packet-in %+v", b.packetIns)
 	}
 }
 
 func TestMeterOfBytes(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.mustApply("meter=7,kbps,burst,bands=type=drop,rate=80,burst_size=16\ntable=0,priority=0,cookie=1,actions=meter:7,output:2")
+	b.mustApply("meter=7,kbps,burst,bands=type=drop,rate=80,burst_size=16\n" +
+		"table=0,priority=0,cookie=1,actions=meter:7,output:2")
 	passed := 0
 	for range 100 {
 		p := udp("10.0.0.1:1", "10.0.0.2:2")
@@ -345,7 +350,8 @@ func TestAllGroupAndInPort(t *testing.T) {
 func TestGroupSpread(t *testing.T) {
 	spread := func(method string, proto uint8) []uint64 {
 		b := newBench(t, "p1", "p2", "p3")
-		b.mustApply("group_id=1,type=select" + method + `,bucket=bucket_id:0,weight:100,actions=output:2,bucket=bucket_id:1,weight:300,actions=output:3
+		b.mustApply("group_id=1,type=select" + method +
+			`,bucket=bucket_id:0,weight:100,actions=output:2,bucket=bucket_id:1,weight:300,actions=output:3
 			table=0,priority=0,cookie=1,actions=group:1`)
 		for i := range 1000 {
 			b.s.Receive(1, pkt(proto, fmt.Sprintf("10.0.0.1:%d", 1000+i), "10.0.0.2:2"))
@@ -379,7 +385,8 @@ func TestGroupSpread(t *testing.T) {
 // A group of groups spreads connections as evenly as a single group.
 func TestTwoLevelsOfGroups(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	text := "table=0,priority=0,cookie=1,actions=group:1\n+ group_id=1,type=select,selection_method=hash,fields(ip_src,udp_src)"
+	text := "table=0,priority=0,cookie=1,actions=group:1\n" +
+		"+ group_id=1,type=select,selection_method=hash,fields(ip_src,udp_src)"
 	for i := range 4 {
 		text += fmt.Sprintf(",bucket=bucket_id:%d,weight:10,actions=group:%d", i, i+2)
 	}
@@ -428,9 +435,11 @@ func TestTrace(t *testing.T) {
 	text := b.traceText()
 	for _, want := range []string{
 		"in_port 2 gw0: tcp 10.10.1.1:1000 -> 10.96.0.10:80 [SYN]",
-		"table 30 ServiceLB: cookie=0x0, table=30, priority=200,tcp,reg4=0x10000/0x70000,nw_dst=10.96.0.10,tp_dst=80 actions=",
+		"table 30 ServiceLB: cookie=0x0, table=30, " +
+			"priority=200,tcp,reg4=0x10000/0x70000,nw_dst=10.96.0.10,tp_dst=80 actions=",
 		"group 1: bucket 1 of 2: set_field:0xa0a010c->reg3",
-		"ct commit zone 65520: ct_state=+new+trk+dnat ct_mark=0x12, nat tcp 10.10.1.1:1000 -> 10.96.0.10:80 [SYN] => tcp 10.10.1.1:1000 -> 10.10.1.12:8080 [SYN]",
+		"ct commit zone 65520: ct_state=+new+trk+dnat ct_mark=0x12, " +
+			"nat tcp 10.10.1.1:1000 -> 10.96.0.10:80 [SYN] => tcp 10.10.1.1:1000 -> 10.10.1.12:8080 [SYN]",
 		"output to port 112 p12: tcp 10.10.1.1:1000 -> 10.10.1.12:8080 [SYN]",
 	} {
 		if !strings.Contains(text, want) {
@@ -439,8 +448,7 @@ func TestTrace(t *testing.T) {
 	}
 	b.send(2, udp("10.10.1.1:1000", "10.96.0.99:80"))
 	b.s.ApplyBundle(ops(t, "+ table=0,priority=100,cookie=0x55,udp,actions=drop"))
-	if len(b.send(2,
-		udp("10.10.1.1:1000", "10.96.0.99:80"))) != 0 {
+	if len(b.send(2, udp("10.10.1.1:1000", "10.96.0.99:80"))) != 0 {
 		t.Error("the packet was not dropped")
 	}
 	if last := b.trace[len(b.trace)-1]; !last.Drop || last.Cookie != 0x55 || last.Node != "n1" {
@@ -465,7 +473,9 @@ func TestTraceOfABranchThatEnds(t *testing.T) {
 
 func TestFragmentsMatchWithoutPorts(t *testing.T) {
 	b := newBench(t, "p1", "p2")
-	b.mustApply("table=0,priority=3,cookie=1,udp,tp_dst=53,actions=output:2\ntable=0,priority=2,cookie=1,ip,ip_frag=later,actions=IN_PORT\ntable=0,priority=1,cookie=1,ip,ip_frag=yes,actions=output:2,IN_PORT")
+	b.mustApply("table=0,priority=3,cookie=1,udp,tp_dst=53,actions=output:2\n" +
+		"table=0,priority=2,cookie=1,ip,ip_frag=later,actions=IN_PORT\n" +
+		"table=0,priority=1,cookie=1,ip,ip_frag=yes,actions=output:2,IN_PORT")
 	p := udp("10.0.0.1:1", "10.0.0.2:53")
 	for _, frag := range []uint8{1, 2} {
 		p.Frag = frag

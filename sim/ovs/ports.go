@@ -72,9 +72,12 @@ func (s *Switch) applyPort(op datapath.Op) error {
 	if !ok {
 		return fmt.Errorf("not a port but %T", op.New)
 	}
-	if st != nil && (st.Type != p.Type() || (st.OFPort != 0 && p.OFPortRequest() != 0 &&
-		uint32(p.OFPortRequest()) != st.OFPort)) {
-		s.releaseOFPort(st) // OVS recreates the interface
+	if st != nil {
+		requested := uint32(p.OFPortRequest())
+		wantsOtherNumber := st.OFPort != 0 && requested != 0 && requested != st.OFPort
+		if st.Type != p.Type() || wantsOtherNumber {
+			s.releaseOFPort(st) // OVS recreates the interface
+		}
 	}
 	if st == nil {
 		st = &PortState{Name: name, Up: true, late: s.cfg.Late != nil && s.cfg.Late(name)}
@@ -95,7 +98,8 @@ func (s *Switch) applyPort(op datapath.Op) error {
 
 func (s *Switch) addPort(st *PortState) {
 	i, _ := slices.BinarySearchFunc(s.sortedPorts, st, func(a, b *PortState) int { return cmp.Compare(a.Name, b.Name) })
-	s.ports[st.Name], s.sortedPorts = st, slices.Insert(s.sortedPorts, i, st)
+	s.ports[st.Name] = st
+	s.sortedPorts = slices.Insert(s.sortedPorts, i, st)
 }
 
 // assignOFPort gives st an OpenFlow port number and calls Config.PortChanged. It does nothing if st already has a

@@ -65,6 +65,12 @@ type Config struct {
 	MaxRecirculations int
 }
 
+// These are the values of Config.Datapath.
+const (
+	userspaceDatapath = "netdev"
+	kernelDatapath    = "system"
+)
+
 // PacketIn is a packet sent to the OpenFlow controller, with the metadata of an NXT_PACKET_IN2 message.
 type PacketIn struct {
 	Packet   *packet.Packet
@@ -133,7 +139,7 @@ type Switch struct {
 // New returns a running switch that has only its local port.
 func New(cfg Config) *Switch {
 	if cfg.Datapath == "" {
-		cfg.Datapath = "netdev"
+		cfg.Datapath = userspaceDatapath
 	}
 	if cfg.MaxRecirculations == 0 {
 		cfg.MaxRecirculations = 6

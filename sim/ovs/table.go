@@ -121,7 +121,12 @@ func (t *table) insert(r *rule, mask []maskWord) {
 	id := maskID(buf[:0], mask)
 	s := t.byMask[string(id)]
 	if s == nil {
-		s = &subtable{mask: slices.Clone(mask), id: string(id), rules: map[uint64]*rule{}, priorityCounts: map[uint16]int{}}
+		s = &subtable{
+			mask:           slices.Clone(mask),
+			id:             string(id),
+			rules:          map[uint64]*rule{},
+			priorityCounts: map[uint16]int{},
+		}
 		if t.byMask == nil {
 			t.byMask = map[string]*subtable{}
 			t.matchedClauses = map[uint32]uint64{}

@@ -112,9 +112,9 @@ func serviceTable(tb testing.TB, n int) (*Switch, []*rule, *packetRun) {
 	for i := range n {
 		vip := netip.AddrFrom4([4]byte{10, 96, byte(i >> 8), byte(i)})
 		state := openflow.Reg(4).Range(16, 18)
+		proto := []uint8{6, 17}[i%2]
 		list = append(list, datapath.Op{New: openflow.NewFlow(0, uint16(190+10*(i%3)), uint64(i)+1).
-			Match(openflow.L4(false, []uint8{6, 17}[i%2]), openflow.IPDst.IsAddr(vip), openflow.DstPort([]uint8{6, 17}[i%2], 80),
-				state.Is(0)).
+			Match(openflow.L4(false, proto), openflow.IPDst.IsAddr(vip), openflow.DstPort(proto, 80), state.Is(0)).
 			Actions(state.Set(2), openflow.Resubmit(1)).Must()})
 	}
 	for _, r := range s.ApplyBundle(list) {
@@ -178,8 +178,8 @@ func bigSwitch(tb testing.TB) (*Switch, uint64) {
 		spec := openflow.GroupSpec{ID: uint32(i + 1), Type: openflow.GroupSelect, SelectionMethod: "dp_hash"}
 		for k := range 5 {
 			spec.Buckets = append(spec.Buckets, openflow.Bucket{ID: uint32(k), Weight: 100, Actions: []openflow.Action{
-				openflow.Reg(3).Set(uint64(i*5 + k)), openflow.Reg(4).Range(0, 15).Set(80), openflow.Reg(4).Range(16, 18).Set(2),
-				openflow.Resubmit(12),
+				openflow.Reg(3).Set(uint64(i*5 + k)), openflow.Reg(4).Range(0, 15).Set(80),
+				openflow.Reg(4).Range(16, 18).Set(2), openflow.Resubmit(12),
 			}})
 		}
 		g, err := openflow.NewGroup(spec)
@@ -191,7 +191,8 @@ func bigSwitch(tb testing.TB) (*Switch, uint64) {
 	for i := range 150000 {
 		vip := netip.AddrFrom4([4]byte{10, byte(96 + i>>16), byte(i >> 8), byte(i)})
 		list = append(list, datapath.Op{New: openflow.NewFlow(11, 200, uint64(i)+1).
-			Match(openflow.TCP, openflow.IPDst.IsAddr(vip), openflow.TCPDst.Is(80), openflow.Reg(4).Range(16, 18).Is(1)).
+			Match(openflow.TCP, openflow.IPDst.IsAddr(vip), openflow.TCPDst.Is(80),
+				openflow.Reg(4).Range(16, 18).Is(1)).
 			Actions(openflow.Reg(0).Range(9, 9).Set(1), openflow.Reg(4).Range(16, 18).Set(2), openflow.Reg(7).Set(5),
 				openflow.ToGroup(uint32(i%10000)+1)).Must()})
 	}

@@ -261,7 +261,8 @@ func (t *transaction) assignColumns(table, name string, words []string) error {
 		case at == "port.external_ids" && keyed:
 			s.ExternalIDs = withEntry(s.ExternalIDs, key, value)
 		default:
-			return fmt.Errorf("%s: %s of %s is not modelled; there are type, ofport_request, mtu_request, mac and options:KEY of an Interface, "+
+			return fmt.Errorf("%s: %s of %s is not modelled; "+
+				"there are type, ofport_request, mtu_request, mac and options:KEY of an Interface, "+
 				"tag and external_ids:KEY of a Port", name, column, table)
 		}
 		if err != nil {
