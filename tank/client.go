@@ -25,15 +25,17 @@ func (k *Tank) CRDClient() clientset.Interface { return k.crds }
 
 var errUnsupported = errors.New("the simulated API server does not support this call; tank.Join has a real one")
 
-// refusing is a transport that sends nothing.
-type refusing struct{}
+// unsupportedTransport is a transport that sends nothing.
+type unsupportedTransport struct{}
 
-func (refusing) RoundTrip(*http.Request) (*http.Response, error) { return nil, errUnsupported }
+func (unsupportedTransport) RoundTrip(*http.Request) (*http.Response, error) {
+	return nil, errUnsupported
+}
 
-// notFound is a transport that answers as an API server does for a group or a version that it does not have.
-type notFound struct{}
+// notFoundTransport is a transport that answers as an API server does for a group or a version that it does not have.
+type notFoundTransport struct{}
 
-func (notFound) RoundTrip(r *http.Request) (*http.Response, error) {
+func (notFoundTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusNotFound, Body: http.NoBody, Request: r}, nil
 }
 
@@ -42,37 +44,37 @@ func (notFound) RoundTrip(r *http.Request) (*http.Response, error) {
 type safeClient struct {
 	kubernetes.Interface // for the other groups
 	fake                 *testing.Fake
-	refuser              kubernetes.Interface
+	unsupported          kubernetes.Interface
 }
 
 func newSafeClient(simulated *testing.Fake) kubernetes.Interface {
 	simulated.PrependProxyReactor("*", func(testing.Action) (bool, rest.ResponseWrapper, error) {
 		return true, noProxy{}, nil
 	})
-	over := func(transport http.RoundTripper) kubernetes.Interface {
+	clientWith := func(transport http.RoundTripper) kubernetes.Interface {
 		return kubernetes.NewForConfigOrDie(&rest.Config{Host: "tank", Transport: transport, QPS: -1})
 	}
-	return safeClient{Interface: over(notFound{}), fake: simulated, refuser: over(refusing{})}
+	return safeClient{Interface: clientWith(notFoundTransport{}), fake: simulated, unsupported: clientWith(unsupportedTransport{})}
 }
 
 // IsWatchListSemanticsUnSupported makes informers list before they watch, as they do with client-go's fake clientset.
 func (safeClient) IsWatchListSemanticsUnSupported() bool { return true }
 
 func (c safeClient) Discovery() discovery.DiscoveryInterfaces {
-	return safeDiscovery{&fakediscovery.FakeDiscovery{Fake: c.fake}, c.refuser.Discovery()}
+	return safeDiscovery{&fakediscovery.FakeDiscovery{Fake: c.fake}, c.unsupported.Discovery()}
 }
 
 type safeDiscovery struct {
 	*fakediscovery.FakeDiscovery
-	refuser discovery.DiscoveryInterfaces
+	unsupported discovery.DiscoveryInterfaces
 }
 
-func (d safeDiscovery) OpenAPIV3() openapi.Client                { return d.refuser.OpenAPIV3() }
-func (d safeDiscovery) RESTClient() rest.Interface               { return d.refuser.RESTClient() }
+func (d safeDiscovery) OpenAPIV3() openapi.Client                { return d.unsupported.OpenAPIV3() }
+func (d safeDiscovery) RESTClient() rest.Interface               { return d.unsupported.RESTClient() }
 func (d safeDiscovery) WithLegacy() discovery.DiscoveryInterface { return d }
 
 func (d safeDiscovery) OpenAPIV3WithContext(ctx context.Context) openapi.ClientWithContext {
-	return d.refuser.OpenAPIV3WithContext(ctx)
+	return d.unsupported.OpenAPIV3WithContext(ctx)
 }
 
 func (d safeDiscovery) WithLegacyWithContext(context.Context) discovery.DiscoveryInterfaceWithContext {
@@ -81,29 +83,29 @@ func (d safeDiscovery) WithLegacyWithContext(context.Context) discovery.Discover
 
 type safeApps struct {
 	typedapps.AppsV1Interface
-	refuser rest.Interface
+	unsupported rest.Interface
 }
 
-func (a safeApps) RESTClient() rest.Interface { return a.refuser }
+func (a safeApps) RESTClient() rest.Interface { return a.unsupported }
 
 type safeCore struct {
 	typedcore.CoreV1Interface
-	refuser typedcore.CoreV1Interface
+	unsupported typedcore.CoreV1Interface
 }
 
-func (c safeCore) RESTClient() rest.Interface { return c.refuser.RESTClient() }
+func (c safeCore) RESTClient() rest.Interface { return c.unsupported.RESTClient() }
 
 func (c safeCore) Pods(namespace string) typedcore.PodInterface {
-	return safePods{c.CoreV1Interface.Pods(namespace), c.refuser.Pods(namespace)}
+	return safePods{c.CoreV1Interface.Pods(namespace), c.unsupported.Pods(namespace)}
 }
 
 type safePods struct {
 	typedcore.PodInterface
-	refuser typedcore.PodInterface
+	unsupported typedcore.PodInterface
 }
 
 func (p safePods) GetLogs(name string, o *corev1.PodLogOptions) *rest.Request {
-	return p.refuser.GetLogs(name, o)
+	return p.unsupported.GetLogs(name, o)
 }
 
 type noProxy struct{}

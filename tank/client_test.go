@@ -79,20 +79,20 @@ func TestManifestsByPath(t *testing.T) {
 	g.Expect(replay(t, k.Scenario())).To(BeEmpty())
 }
 
-// located finds the file of each message as package testing does: the first caller that is no helper.
-type located struct {
-	ended
+// callerTrackingT finds the file of each message as package testing does: the first caller that is no helper.
+type callerTrackingT struct {
+	failingT
 	helpers map[string]bool
 	files   []string
 }
 
-func (l *located) Helper() {
+func (l *callerTrackingT) Helper() {
 	pc, _, _, _ := runtime.Caller(1)
 	l.helpers[runtime.FuncForPC(pc).Name()] = true
 }
 
-func (l *located) Logf(format string, args ...any) {
-	l.said += fmt.Sprintf(format, args...)
+func (l *callerTrackingT) Logf(format string, args ...any) {
+	l.output += fmt.Sprintf(format, args...)
 	for up := 1; ; up++ {
 		if pc, file, _, _ := runtime.Caller(up); !l.helpers[runtime.FuncForPC(pc).Name()] {
 			l.files = append(l.files, filepath.Base(file))
@@ -101,7 +101,7 @@ func (l *located) Logf(format string, args ...any) {
 	}
 }
 
-func (l *located) Fatalf(format string, args ...any) {
+func (l *callerTrackingT) Fatalf(format string, args ...any) {
 	l.Helper()
 	l.Logf(format, args...)
 	panic(l)
@@ -114,7 +114,7 @@ func TestFailuresAreAtTheCallersLine(t *testing.T) {
 		func(k *tank.Tank) { k.Delete(closed) },
 		func(k *tank.Tank) { k.Read("get nothing") },
 	} {
-		l, g := &located{ended: ended{T: t}, helpers: map[string]bool{}}, NewWithT(t)
+		l, g := &callerTrackingT{failingT: failingT{T: t}, helpers: map[string]bool{}}, NewWithT(t)
 		g.Expect(func() { do(tank.Start(l)) }).To(PanicWith(l))
 		l.cleanup()
 		g.Expect(l.files).To(HaveExactElements("client_test.go", "client_test.go"))

@@ -56,10 +56,10 @@ type Result struct {
 func (c Connection) Try() Result {
 	c.k.t.Helper()
 	c.k.settleOrWarn()
-	d := c.mustDial()
+	d := c.mustResolve()
 	s := c.k.mustSend(d.String())
-	if d.guessed != nil && s.Got.Verdict != string(lang.OK) {
-		c.k.t.Fatalf("%s: %v", c, d.guessed)
+	if d.ambiguousPort != nil && s.Got.Verdict != string(lang.OK) {
+		c.k.t.Fatalf("%s: %v", c, d.ambiguousPort)
 	}
 	return Result{
 		Verdict: s.Got.Verdict, Verdicts: s.Got.Verdicts, Backends: slices.Sorted(maps.Keys(s.Got.Backends)),
@@ -70,39 +70,39 @@ func (c Connection) Try() Result {
 // A Socket is an open connection. Each matcher sends a packet on it, so a test can check that the connection survives a
 // change.
 type Socket struct {
-	of   Connection
-	name string
-	dial dial
+	conn  Connection
+	name  string
+	probe resolvedProbe
 }
 
 // Open opens the connection and keeps it open. It fails the test if the connection gets no reply.
 func (c Connection) Open() Socket {
 	c.k.t.Helper()
 	c.k.settleOrWarn()
-	s := Socket{c, c.k.newName("socket"), c.mustDial()}
-	c.k.mustSend("open " + s.name + " " + s.dial.words())
+	s := Socket{c, c.k.newName("socket"), c.mustResolve()}
+	c.k.mustSend("open " + s.name + " " + s.probe.args())
 	return s
 }
 
 // GomegaString returns the short description that Gomega prints in failure messages.
-func (s Socket) GomegaString() string { return s.of.text }
+func (s Socket) GomegaString() string { return s.conn.text }
 
-func (c Connection) mustDial() dial {
+func (c Connection) mustResolve() resolvedProbe {
 	c.k.t.Helper()
-	d, err := c.dial()
+	d, err := c.resolve()
 	if err != nil {
 		c.k.t.Fatalf("%v", err)
 	}
 	return d
 }
 
-// words returns the connection as the commands open, stream and trace take it.
-func (d dial) words() string { return strings.TrimPrefix(d.String(), "probe ") }
+// args returns the connection as the commands open, stream and trace take it.
+func (d resolvedProbe) args() string { return strings.TrimPrefix(d.String(), "probe ") }
 
 // mustSend does a step that sends packets, and skips the test if the backend cannot send them.
 func (k *Tank) mustSend(line string) scenarios.Step {
 	k.t.Helper()
-	s := k.must(line)
+	s := k.mustRunStep(line)
 	if s.Outcome == scenarios.Skip {
 		k.t.Skipf("%s: %s", line, s.Detail)
 	}

@@ -21,9 +21,9 @@ import (
 // foreignPolicy is a policy of another network plugin, which the simulated nodes do not enforce.
 type foreignPolicy = plan.Foreign
 
-// adapt prepares a manifest for the simulated API server, which has no custom resource definitions. It returns the
+// adaptManifest prepares a manifest for the simulated API server, which has no custom resource definitions. It returns the
 // manifest with the stand-ins that towtank try uses for custom resources, or nil if no object is left.
-func (k *Tank) adapt(verb string, data []byte) []byte {
+func (k *Tank) adaptManifest(verb string, data []byte) []byte {
 	k.t.Helper()
 	list, err := kube.ReadManifests(data, "")
 	if err != nil {
@@ -81,13 +81,13 @@ func (k *Tank) standIns(verb string, data []byte, kinds map[string]bool) (object
 	if verb == "apply" && len(ignored) > 0 {
 		k.t.Logf("tank: these kinds have no effect here: %s", strings.Join(slices.Sorted(maps.Keys(ignored)), ", "))
 	}
-	if k.foreign == nil {
-		k.foreign = map[string]foreignPolicy{}
+	if k.foreignPolicies == nil {
+		k.foreignPolicies = map[string]foreignPolicy{}
 	}
 	for _, f := range p.Foreign {
-		k.foreign[f.ID] = f
+		k.foreignPolicies[f.ID] = f
 		if verb == "delete" {
-			delete(k.foreign, f.ID)
+			delete(k.foreignPolicies, f.ID)
 		}
 	}
 	return objects
@@ -125,15 +125,15 @@ func (k *Tank) createNamespaces(objects []*unstructured.Unstructured) {
 			exists[o.GetName()] = true
 		} else if name := o.GetNamespace(); kind.Namespaced() && !exists[name] {
 			k.t.Logf("tank: creating Namespace %s for %s %s", name, kind, o.GetName())
-			k.must(lang.Namespace{Name: name}.String())
+			k.mustRunStep(lang.Namespace{Name: name}.String())
 			exists[name] = true
 		}
 	}
 }
 
-// checkForeign returns an error if a foreign policy may decide a connection in a real cluster.
-func (k *Tank) checkForeign(p lang.Probe) (err error) {
-	if len(k.foreign) == 0 {
+// checkForeignPolicies returns an error if a foreign policy may decide a connection in a real cluster.
+func (k *Tank) checkForeignPolicies(p lang.Probe) (err error) {
+	if len(k.foreignPolicies) == 0 {
 		return nil
 	}
 	k.lock.Lock()
@@ -145,10 +145,10 @@ func (k *Tank) checkForeign(p lang.Probe) (err error) {
 			if namespace, err := c.Get(kube.KindNamespace, "", pod.Namespace); err == nil {
 				namespaceLabels = namespace.(*corev1.Namespace).Labels
 			}
-			client := mayBe(c, p.From, pod)
-			server := mayBe(c, p.To.Address, pod)
-			for _, id := range slices.Sorted(maps.Keys(k.foreign)) {
-				f := k.foreign[id]
+			client := mayReferTo(c, p.From, pod)
+			server := mayReferTo(c, p.To.Address, pod)
+			for _, id := range slices.Sorted(maps.Keys(k.foreignPolicies)) {
+				f := k.foreignPolicies[id]
 				applies := (f.Egress && client) || (f.Ingress && server)
 				if applies && f.MaySelect(pod.Namespace, namespaceLabels, pod.Labels) {
 					err = fmt.Errorf("the result is unknown, because %s may select Pod %s/%s and is not enforced here",
@@ -161,8 +161,8 @@ func (k *Tank) checkForeign(p lang.Probe) (err error) {
 	return err
 }
 
-// mayBe reports whether a Pod may be the end of a connection that an address names.
-func mayBe(c *kube.Cluster, a lang.Address, pod *corev1.Pod) bool {
+// mayReferTo reports whether a Pod may be the end of a connection that an address names.
+func mayReferTo(c *kube.Cluster, a lang.Address, pod *corev1.Pod) bool {
 	switch {
 	case a.Kind == lang.AddrPod:
 		return a.Namespace == pod.Namespace && a.Name == pod.Name

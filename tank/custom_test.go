@@ -65,20 +65,20 @@ func TestCustomResources(t *testing.T) {
 }
 
 func TestAdminNetworkPoliciesWarn(t *testing.T) {
-	e, g := &ended{T: t}, NewWithT(t)
+	e, g := &failingT{T: t}, NewWithT(t)
 	k := tank.Start(e)
 	defer e.cleanup()
 	k.Apply(closed, monitor)
-	g.Expect(e.said).NotTo(ContainSubstring("warning"))
+	g.Expect(e.output).NotTo(ContainSubstring("warning"))
 
 	k.Apply(admin, baseline)
 	for _, kind := range []string{"AdminNetworkPolicy", "BaselineAdminNetworkPolicy"} {
-		g.Expect(e.said).To(ContainSubstring("warning: %s default is enforced in this test, but", kind))
+		g.Expect(e.output).To(ContainSubstring("warning: %s default is enforced in this test, but", kind))
 	}
 
-	e.said = ""
+	e.output = ""
 	k.Delete(admin, baseline)
-	g.Expect(e.said).To(BeEmpty())
+	g.Expect(e.output).To(BeEmpty())
 }
 
 func TestForeignPolicyMakesResultsUnknown(t *testing.T) {
@@ -96,10 +96,10 @@ func TestMisspelledKindIsNoCustomResource(t *testing.T) {
 		"did you mean":    "{apiVersion: networking.k8s.io/v1, kind: NetworkPolcy, metadata: {name: a}}",
 		"allowed: apps/v": "{apiVersion: v1, kind: Deployment, metadata: {name: a}}",
 	} {
-		e, g := &ended{T: t}, NewWithT(t)
+		e, g := &failingT{T: t}, NewWithT(t)
 		g.Expect(func() { tank.Start(e).Apply(manifest) }).To(PanicWith(e))
 		e.cleanup()
-		g.Expect(e.said).To(ContainSubstring(want))
+		g.Expect(e.output).To(ContainSubstring(want))
 	}
 }
 

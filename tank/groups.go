@@ -39,7 +39,7 @@ func (c safeClient) AdmissionregistrationV1() admissionv1.AdmissionregistrationV
 }
 
 func (c safeClient) AppsV1() appsv1.AppsV1Interface {
-	return safeApps{&fakeappsv1.FakeAppsV1{Fake: c.fake}, c.refuser.AppsV1().RESTClient()}
+	return safeApps{&fakeappsv1.FakeAppsV1{Fake: c.fake}, c.unsupported.AppsV1().RESTClient()}
 }
 
 func (c safeClient) AutoscalingV1() autoscalingv1.AutoscalingV1Interface {
@@ -59,7 +59,7 @@ func (c safeClient) CoordinationV1() coordinationv1.CoordinationV1Interface {
 }
 
 func (c safeClient) CoreV1() corev1.CoreV1Interface {
-	return safeCore{&fakecorev1.FakeCoreV1{Fake: c.fake}, c.refuser.CoreV1()}
+	return safeCore{&fakecorev1.FakeCoreV1{Fake: c.fake}, c.unsupported.CoreV1()}
 }
 
 func (c safeClient) DiscoveryV1() discoveryv1.DiscoveryV1Interface {

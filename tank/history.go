@@ -16,10 +16,10 @@ import (
 // history has the machines, Pods and addresses that have existed during the test. A test may check that a deleted Pod
 // or Service no longer answers, but one that never existed is a mistake in the test.
 type history struct {
-	version   uint64                 // of the API at the last update
-	pods      map[string]*corev1.Pod // the latest version, by namespace/name
-	addresses map[netip.Addr]bool
-	machines  map[string]bool
+	apiVersion uint64                 // of the API at the last update
+	pods       map[string]*corev1.Pod // the latest version, by namespace/name
+	addresses  map[netip.Addr]bool
+	machines   map[string]bool
 }
 
 func (h *history) update(live *scenarios.Live) {
@@ -35,10 +35,10 @@ func (h *history) update(live *scenarios.Live) {
 		}
 	}
 	live.API(func(c *kube.Cluster) {
-		if c.Version() == h.version {
+		if c.Version() == h.apiVersion {
 			return
 		}
-		h.version = c.Version()
+		h.apiVersion = c.Version()
 		for _, o := range c.List(kube.KindPod) {
 			pod := o.(*corev1.Pod)
 			h.pods[pod.Namespace+"/"+pod.Name] = pod

@@ -22,7 +22,7 @@ func (k *Tank) Holders(ip string) []string {
 	holders := a.holders()
 	k.lock.Lock()
 	defer k.lock.Unlock()
-	k.asked = a.ip
+	k.lastHoldersQuery = a.ip
 	return holders
 }
 
@@ -64,7 +64,7 @@ func (a Address) holders() []string {
 	return a.k.live.Holders(a.ip)
 }
 
-func (a Address) why() string {
+func (a Address) explainHolders() string {
 	a.k.lock.Lock()
 	defer a.k.lock.Unlock()
 	return report.Sentence(a.k.live.WhyHeld(a.ip))
@@ -84,7 +84,7 @@ func (m *holderMatcher) Match(actual any) (bool, error) {
 	a.k.t.Helper()
 	m.holders = a.holders()
 	for _, node := range m.nodes {
-		if !a.k.hasHadNode(node) {
+		if !a.k.nodeEverExisted(node) {
 			return false, fmt.Errorf("there has never been a node %s", node)
 		}
 	}
@@ -94,7 +94,7 @@ func (m *holderMatcher) Match(actual any) (bool, error) {
 	return len(m.holders) == 1 && slices.Contains(m.nodes, m.holders[0]), nil
 }
 
-func (k *Tank) hasHadNode(name string) bool {
+func (k *Tank) nodeEverExisted(name string) bool {
 	k.lock.Lock()
 	defer k.lock.Unlock()
 	k.history.update(k.live)
@@ -111,7 +111,7 @@ func (m *holderMatcher) FailureMessage(actual any) string {
 		step.Of = []lang.NodeRef{{Name: lang.NoNode}}
 	}
 	a.k.lock.Lock()
-	a.k.note(step)
+	a.k.recordStep(step)
 	a.k.lock.Unlock()
 	return m.explain(a, "")
 }
@@ -122,5 +122,5 @@ func (m *holderMatcher) NegatedFailureMessage(actual any) string {
 
 func (m *holderMatcher) explain(a Address, not string) string {
 	return fmt.Sprintf("the holder of %s\n  want  %s%s\n  got   %s\n  %s\n", a.ip, not,
-		cmp.Or(strings.Join(m.nodes, " or "), "no node"), cmp.Or(strings.Join(m.holders, " and "), "no node"), a.why())
+		cmp.Or(strings.Join(m.nodes, " or "), "no node"), cmp.Or(strings.Join(m.holders, " and "), "no node"), a.explainHolders())
 }

@@ -11,9 +11,9 @@ import (
 // kernelDatapath is the one option of the installation that not every backend has.
 const kernelDatapath = "datapath=kernel"
 
-// installation has the cluster options in which the documented installation differs from a scenario without options.
+// installedOptions has the cluster options in which the documented installation differs from a scenario without options.
 // TestInstalledIsAsDocumented compares it with the README and the chart.
-var installation = []string{
+var installedOptions = []string{
 	kernelDatapath, "proxyAll=false", "leaveOnStop=false", "defaults=" + defaults.Latest,
 }
 
@@ -24,16 +24,16 @@ var installation = []string{
 // A test that needs them adds With("proxyAll=true").
 //
 // The backends netns and ovsdummy have only the userspace datapath. They use it, and the test's log says so.
-func Installed() Option { return func(s *setup) { s.installed = true } }
+func Installed() Option { return func(s *startConfig) { s.installed = true } }
 
 // addInstallation adds those options of the installation that the test has not set itself.
-func (s *setup) addInstallation(t T) {
+func (s *startConfig) addInstallation(t T) {
 	t.Helper()
-	own := strings.Fields(strings.Join(s.settings, " "))
-	for _, option := range installation {
+	explicit := strings.Fields(strings.Join(s.settings, " "))
+	for _, option := range installedOptions {
 		key, _, _ := strings.Cut(option, "=")
 		switch {
-		case slices.ContainsFunc(own, func(o string) bool { return strings.HasPrefix(o, key+"=") }):
+		case slices.ContainsFunc(explicit, func(o string) bool { return strings.HasPrefix(o, key+"=") }):
 		case option == kernelDatapath && backend.LacksKernelDatapath():
 			t.Logf("tank: the backend %s has no kernel datapath, so this test uses the userspace datapath",
 				backend.Requested())

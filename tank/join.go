@@ -18,13 +18,13 @@ import (
 
 // BesideRealNodes allows [Join] to join a cluster that already has real nodes. Real and simulated Pods cannot reach
 // each other.
-func BesideRealNodes() Option { return func(s *setup) { s.beside = true } }
+func BesideRealNodes() Option { return func(s *startConfig) { s.besideRealNodes = true } }
 
 // Volumes makes [Join] create a default StorageClass, and bind PersistentVolumeClaims to volumes that store nothing.
-func Volumes() Option { return func(s *setup) { s.volumes = true } }
+func Volumes() Option { return func(s *startConfig) { s.volumes = true } }
 
 // LoadBalancers makes [Join] assign addresses to Services of type LoadBalancer, as a cloud provider would.
-func LoadBalancers() Option { return func(s *setup) { s.balancers = true } }
+func LoadBalancers() Option { return func(s *startConfig) { s.loadBalancers = true } }
 
 // Join adds simulated nodes to a real API server, such as that of envtest, and removes them when the test ends. It
 // simulates their kubelets. If no controller manager or scheduler is running, it also creates and schedules the Pods of
@@ -41,14 +41,14 @@ func Join(t T, config *rest.Config, options ...Option) *Tank {
 	if name := backend.Requested(); name != "" {
 		t.Skipf("%s is %q, but tank.Join has only simulated nodes", backend.Variable, name)
 	}
-	s := setupOf(t, options)
+	s := applyOptions(t, options)
 	config = rest.CopyConfig(config)
 	config.QPS = -1 // discovery alone exceeds the default limit
 	client, err := kubernetes.NewForConfig(config)
 	if err != nil {
 		t.Fatalf("%v", err)
 	}
-	k := &Tank{t: t, heard: &results{}, file: lang.File{Name: fileName}, client: client}
+	k := &Tank{t: t, results: &resultCollector{}, file: lang.File{Name: fileName}, client: client}
 	k.auto = s.autoSettle
 	if k.crds, err = clientset.NewForConfig(config); err != nil {
 		t.Fatalf("%v", err)
@@ -58,8 +58,8 @@ func Join(t T, config *rest.Config, options ...Option) *Tank {
 		t.Fatalf("%v", err)
 	}
 	nodes, err := join.Start(context.Background(), config, join.Options{
-		Nodes: s.nodes, Settings: s.settings, Seed: s.seed, Beside: s.beside, Observer: k.heard,
-		Volumes: s.volumes, LoadBalancers: s.balancers,
+		Nodes: s.nodes, Settings: s.settings, Seed: s.seed, Beside: s.besideRealNodes, Observer: k.results,
+		Volumes: s.volumes, LoadBalancers: s.loadBalancers,
 		Warn: func(text string) { t.Logf("tank: %s", text) },
 	})
 	if err != nil {
@@ -73,7 +73,7 @@ func Join(t T, config *rest.Config, options ...Option) *Tank {
 	})
 	k.live = nodes.Live
 	k.lock = nodes
-	k.remote = &remote{nodes, objects,
+	k.remote = &remoteCluster{nodes, objects,
 		restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(client.Discovery()))}
 	return k
 }

@@ -23,7 +23,7 @@ func BeAnswered() types.GomegaMatcher { return &matcher{expect: "ok"} }
 // Given a [Stream], the matcher stops it, and succeeds if every connection got such a reply.
 func BeAnsweredBy(backends ...string) types.GomegaMatcher {
 	field := "backend=" + strings.Join(backends, "|")
-	return &matcher{expect: "ok " + field, ofStream: "lost=0 " + field}
+	return &matcher{expect: "ok " + field, streamExpect: "lost=0 " + field}
 }
 
 // BeSpreadOver succeeds if each of the given backends replies to a [Connection] at least once, and no other backend
@@ -37,7 +37,7 @@ func BeSpreadOver(backends ...string) types.GomegaMatcher {
 //
 // Given a [Stream], the matcher stops it, and succeeds if this is true of every connection.
 func ArriveFrom(source string) types.GomegaMatcher {
-	return &matcher{expect: "ok source=" + source, ofStream: "lost=0 source=" + source}
+	return &matcher{expect: "ok source=" + source, streamExpect: "lost=0 source=" + source}
 }
 
 // BeDenied succeeds if a [Connection] gets no reply, and a network policy denies it at every endpoint.
@@ -58,15 +58,15 @@ func Experience(expectation string) types.GomegaMatcher {
 }
 
 type matcher struct {
-	expect     string
-	ofStream   string // the expectation for a Stream, if the matcher takes one
-	denied     bool   // a policy must be the reason
-	anyAddress bool   // the target may be an address that nothing has
+	expect       string
+	streamExpect string // the expectation for a Stream, if the matcher takes one
+	denied       bool   // a policy must be the reason
+	anyAddress   bool   // the target may be an address that nothing has
 
-	k    *Tank
-	dial dial
-	last done
-	step lang.Step // with the expectation
+	k     *Tank
+	probe resolvedProbe
+	last  stepResult
+	step  lang.Step // with the expectation
 }
 
 // GomegaString is what matchers such as Or and HaveEach print of this one.
@@ -77,24 +77,24 @@ func (m *matcher) Match(actual any) (bool, error) {
 	case Connection:
 		a.k.t.Helper()
 		a.k.settleOrWarn()
-		d, err := a.dial()
+		d, err := a.resolve()
 		if err != nil {
 			return false, err
 		}
 		m.k = a.k
-		m.dial = d
+		m.probe = d
 		return m.send(d.String())
 	case Socket:
 		if !m.denied { // policies do not apply to open connections
-			a.of.k.t.Helper()
-			a.of.k.settleOrWarn()
-			m.k = a.of.k
-			m.dial = a.dial
+			a.conn.k.t.Helper()
+			a.conn.k.settleOrWarn()
+			m.k = a.conn.k
+			m.probe = a.probe
 			return m.send("send " + a.name)
 		}
 	case Stream:
-		if m.ofStream != "" {
-			return (&streamMatcher{expect: m.ofStream, strict: true}).Match(a)
+		if m.streamExpect != "" {
+			return (&streamMatcher{expect: m.streamExpect, strict: true}).Match(a)
 		}
 	}
 	return false, fmt.Errorf("found %T, want a tank.Connection", actual)
@@ -104,31 +104,31 @@ func (m *matcher) Match(actual any) (bool, error) {
 func (m *matcher) send(line string) (bool, error) {
 	m.k.t.Helper()
 	var err error
-	if m.last, err = m.k.step(line + " expect " + m.expect); err != nil {
+	if m.last, err = m.k.runStep(line + " expect " + m.expect); err != nil {
 		return false, err
 	}
 	if m.last.Outcome == scenarios.Skip {
-		m.k.t.Skipf("%s: %s", m.dial.words(), m.last.Detail) // the backend cannot make this connection
+		m.k.t.Skipf("%s: %s", m.probe.args(), m.last.Detail) // the backend cannot make this connection
 	}
-	m.step = m.k.stepAt(m.last.at)
-	bare, expect := split(m.step)
+	m.step = m.k.stepAt(m.last.index)
+	bare, expect := splitExpectation(m.step)
 	met := m.last.Outcome != scenarios.Fail
 	if m.last.Got.Cause.Unsent() { // that must not pass for a policy that works
-		m.k.rewrite(m.last.at, bare)
-		return false, fmt.Errorf("%s: no packet was sent: %s", m.dial.words(), cmp.Or(m.last.Why, m.last.Got.Note))
+		m.k.replaceStep(m.last.index, bare)
+		return false, fmt.Errorf("%s: no packet was sent: %s", m.probe.args(), cmp.Or(m.last.Why, m.last.Got.Note))
 	}
-	if m.last.broken || m.last.Partly { // with Partly, neither the matcher nor its negation is true of all endpoints
+	if m.last.violated || m.last.Partly { // with Partly, neither the matcher nor its negation is true of all endpoints
 		return false, errors.New(m.last.report)
 	}
 	if !met {
 		// That may be what the test wants, or it may try again: the scenario expects it only if it is reported.
-		m.k.rewrite(m.last.at, bare)
+		m.k.replaceStep(m.last.index, bare)
 	}
 	if m.last.Got.Verdict == "" { // nothing was sent, which must not pass for "not answered"
 		return false, errors.New(m.last.report)
 	}
-	if err := errors.Join(m.k.checkNames(expect, met), m.checkDial()); err != nil {
-		return false, fmt.Errorf("%s: %w", m.dial.words(), err)
+	if err := errors.Join(m.k.checkNames(expect, met), m.checkConclusive()); err != nil {
+		return false, fmt.Errorf("%s: %w", m.probe.args(), err)
 	}
 	if met && m.denied {
 		return m.isDenied()
@@ -136,25 +136,25 @@ func (m *matcher) send(line string) (bool, error) {
 	return met, nil
 }
 
-// checkDial returns an error if the result says nothing about what the test meant to dial.
-func (m *matcher) checkDial() error {
-	if err := m.k.checkForeign(m.dial.Probe); err != nil || m.last.Got.Verdict == string(lang.OK) {
+// checkConclusive returns an error if the result says nothing about what the test meant to dial.
+func (m *matcher) checkConclusive() error {
+	if err := m.k.checkForeignPolicies(m.probe.Probe); err != nil || m.last.Got.Verdict == string(lang.OK) {
 		return err
 	}
-	if m.dial.guessed != nil || m.anyAddress {
-		return m.dial.guessed
+	if m.probe.ambiguousPort != nil || m.anyAddress {
+		return m.probe.ambiguousPort
 	}
 	if m.expect != "reject" {
-		m.k.warnOfPort(m.dial.Probe)
+		m.k.warnIfUnknownPort(m.probe.Probe)
 	}
-	return m.k.checkTarget(m.dial.Probe)
+	return m.k.checkTarget(m.probe.Probe)
 }
 
 // isDenied reports whether policies explain a connection that was dropped at every endpoint. It asks the reference
 // model, because real nodes do not say why they drop a packet.
 func (m *matcher) isDenied() (bool, error) {
 	m.k.lock.Lock()
-	d, err := m.k.live.Denial(m.dial.Probe)
+	d, err := m.k.live.Denial(m.probe.Probe)
 	m.k.lock.Unlock()
 	denied := d.Sure
 	if m.last.Got.Cause == sim.CauseDenied {
@@ -165,15 +165,15 @@ func (m *matcher) isDenied() (bool, error) {
 		return false, err
 	case denied < d.Endpoints:
 		return false, fmt.Errorf("%s: there was no reply, but policies certainly deny only %d of %d endpoints",
-			m.dial.words(), denied, d.Endpoints)
+			m.probe.args(), denied, d.Endpoints)
 	case m.last.Got.Source != "":
-		return false, fmt.Errorf("%s: there was no reply, but the request arrived", m.dial.words())
+		return false, fmt.Errorf("%s: there was no reply, but the request arrived", m.probe.args())
 	}
 	return true, nil
 }
 
-// split returns a probe or send step without its expectation, and the expectation.
-func split(step lang.Step) (bare lang.Step, e *lang.Expect) {
+// splitExpectation returns a probe or send step without its expectation, and the expectation.
+func splitExpectation(step lang.Step) (bare lang.Step, e *lang.Expect) {
 	if s, is := step.(lang.Send); is {
 		e = s.Expect
 		s.Expect = nil
@@ -185,30 +185,30 @@ func split(step lang.Step) (bare lang.Step, e *lang.Expect) {
 	return p, e
 }
 
-func (k *Tank) stepAt(at int) lang.Step {
+func (k *Tank) stepAt(index int) lang.Step {
 	k.lock.Lock()
 	defer k.lock.Unlock()
-	return k.file.Lines[at].Step
+	return k.file.Lines[index].Step
 }
 
-// rewrite replaces a step of the file.
-func (k *Tank) rewrite(at int, to lang.Step) {
+// replaceStep replaces a step of the file.
+func (k *Tank) replaceStep(index int, step lang.Step) {
 	k.lock.Lock()
 	defer k.lock.Unlock()
-	k.file.Lines[at].Step = to
+	k.file.Lines[index].Step = step
 }
 
 func (m *matcher) FailureMessage(any) string {
 	if m.last.Outcome != scenarios.Fail {
 		return m.explain("a policy to deny it", "drop, but no policy denies it")
 	}
-	m.k.rewrite(m.last.at, m.step)
+	m.k.replaceStep(m.last.index, m.step)
 	return m.last.report
 }
 
 func (m *matcher) NegatedFailureMessage(actual any) string {
 	if s, is := actual.(Stream); is {
-		return fmt.Sprintf("%s\n  want  not %s\n", s.text, m.ofStream)
+		return fmt.Sprintf("%s\n  want  not %s\n", s.text, m.streamExpect)
 	}
 	return m.explain("not "+m.expect, m.last.Got.String())
 }
@@ -216,16 +216,16 @@ func (m *matcher) NegatedFailureMessage(actual any) string {
 // explain describes a result that the step itself has accepted, with the path of another connection.
 func (m *matcher) explain(want, got string) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s\n  want  %s\n  got   %s\n", m.dial.words(), want, got)
+	fmt.Fprintf(&b, "%s\n  want  %s\n  got   %s\n", m.probe.args(), want, got)
 	if _, open := m.step.(lang.Send); open {
 		return b.String()
 	}
-	trace := lang.Trace{From: m.dial.From, To: m.dial.To, Flow: m.dial.Flow}
-	if again, err := m.k.step(trace.String()); err == nil {
-		if again.Why != "" {
-			fmt.Fprintf(&b, "  %s\n", report.Sentence(again.Why))
+	trace := lang.Trace{From: m.probe.From, To: m.probe.To, Flow: m.probe.Flow}
+	if traced, err := m.k.runStep(trace.String()); err == nil {
+		if traced.Why != "" {
+			fmt.Fprintf(&b, "  %s\n", report.Sentence(traced.Why))
 		}
-		report.Path{Drop: again.Got.Verdict == "drop", Mark: report.Mark(false)}.Write(&b, again.Trace)
+		report.Path{Drop: traced.Got.Verdict == "drop", Mark: report.Mark(false)}.Write(&b, traced.Trace)
 	}
 	return b.String()
 }

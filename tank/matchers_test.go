@@ -133,13 +133,13 @@ func TestOnlyAPolicyDenies(t *testing.T) {
 	g.Expect(m.FailureMessage(far)).To(And(ContainSubstring("no policy denies it"), ContainSubstring("n2 is off")))
 }
 
-// logged is a test that keeps its log.
-type logged struct {
+// loggingT is a test that keeps its log.
+type loggingT struct {
 	*testing.T
 	lines []string
 }
 
-func (l *logged) Logf(format string, args ...any) {
+func (l *loggingT) Logf(format string, args ...any) {
 	l.lines = append(l.lines, fmt.Sprintf(format, args...))
 }
 
@@ -151,7 +151,7 @@ func TestAutoSettle(t *testing.T) {
 		return stream
 	}
 	g := NewWithT(t)
-	log := &logged{T: t}
+	log := &loggingT{T: t}
 	g.Expect(restart(log, tank.AutoSettle())).NotTo(tank.LoseNothing())
 	g.Expect(log.lines).To(BeEmpty())
 	g.Expect(restart(log)).To(tank.LoseNothing())
@@ -179,14 +179,14 @@ func TestStreamsAreJudgedByEachConnection(t *testing.T) {
 
 func TestBackendIsNotIgnored(t *testing.T) {
 	t.Setenv("TOWTANK_BACKEND", "netns")
-	for _, start := range []func(*ended){
-		func(e *ended) { tank.Start(e) },
-		func(e *ended) { spec.New(e).Nodes("n1").Run() },
-		func(e *ended) { spec.New(e).Nodes("n1").Inspect(1, nil) },
+	for _, start := range []func(*failingT){
+		func(e *failingT) { tank.Start(e) },
+		func(e *failingT) { spec.New(e).Nodes("n1").Run() },
+		func(e *failingT) { spec.New(e).Nodes("n1").Inspect(1, nil) },
 	} {
-		e, g := &ended{T: t}, NewWithT(t)
+		e, g := &failingT{T: t}, NewWithT(t)
 		g.Expect(func() { start(e) }).To(PanicWith(e))
-		g.Expect(e.said).To(ContainSubstring(`TOWTANK_BACKEND is "netns"`))
+		g.Expect(e.output).To(ContainSubstring(`TOWTANK_BACKEND is "netns"`))
 	}
 }
 

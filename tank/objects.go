@@ -43,13 +43,13 @@ import (
 // a kustomization.
 func (k *Tank) Apply(objects ...any) *Tank {
 	k.t.Helper()
-	return k.withManifest("apply", objects)
+	return k.changeObjects("apply", objects)
 }
 
 // Delete deletes objects. It takes the same arguments as [Tank.Apply].
 func (k *Tank) Delete(objects ...any) *Tank {
 	k.t.Helper()
-	return k.withManifest("delete", objects)
+	return k.changeObjects("delete", objects)
 }
 
 // Patch applies a JSON merge patch to an object. The kind is written as for kubectl, and the name as NAMESPACE/NAME or
@@ -71,24 +71,24 @@ func (k *Tank) Patch(kind, name, patch string) *Tank {
 	return k
 }
 
-func (k *Tank) withManifest(verb string, objects []any) *Tank {
+func (k *Tank) changeObjects(verb string, objects []any) *Tank {
 	k.t.Helper()
 	for _, o := range objects {
-		data, err := manifest(o)
+		data, err := toManifest(o)
 		if err != nil {
 			k.t.Fatalf("%s: %v", verb, err)
 		}
 		if k.remote == nil {
-			data = k.adapt(verb, data)
+			data = k.adaptManifest(verb, data)
 			if data == nil {
 				continue
 			}
 		}
 		k.lock.Lock()
-		name := k.keep(data)
+		name := k.embedManifest(data)
 		k.lock.Unlock()
 		if k.remote == nil {
-			k.must(verb + " " + name)
+			k.mustRunStep(verb + " " + name)
 		} else if err := k.remote.change(verb, lang.Manifest{Name: name, Data: data}); err != nil {
 			k.t.Fatalf("%s: %v", verb, err)
 		}
@@ -96,8 +96,8 @@ func (k *Tank) withManifest(verb string, objects []any) *Tank {
 	return k
 }
 
-// keep adds a manifest to the file, and returns its name.
-func (k *Tank) keep(data []byte) string {
+// embedManifest adds a manifest to the file, and returns its name.
+func (k *Tank) embedManifest(data []byte) string {
 	for _, m := range k.file.Files {
 		if bytes.Equal(m.Data, data) {
 			return m.Name
@@ -108,7 +108,7 @@ func (k *Tank) keep(data []byte) string {
 	return name
 }
 
-func manifest(o any) ([]byte, error) {
+func toManifest(o any) ([]byte, error) {
 	switch o := o.(type) {
 	case string:
 		if isPath(o) {
@@ -116,12 +116,12 @@ func manifest(o any) ([]byte, error) {
 			if err != nil {
 				return nil, err
 			}
-			return manifest(data)
+			return toManifest(data)
 		}
 		if strings.HasPrefix(strings.TrimLeft(o, "\r\n"), "\t") { // as in Go's source
-			return manifest(dedent.Tabs([]byte(o)))
+			return toManifest(dedent.Tabs([]byte(o)))
 		}
-		return manifest([]byte(o))
+		return toManifest([]byte(o))
 	case []byte:
 		return append(bytes.Clone(bytes.Trim(o, "\r\n")), '\n'), nil
 	case runtime.Object:
@@ -149,8 +149,8 @@ func fieldsOf(o runtime.Object) (map[string]any, error) {
 		fields["kind"] = string(kind)
 	}
 	metadata, _ := fields["metadata"].(map[string]any)
-	for _, set := range []string{"uid", "resourceVersion", "generation", "creationTimestamp", "managedFields"} {
-		delete(metadata, set)
+	for _, field := range []string{"uid", "resourceVersion", "generation", "creationTimestamp", "managedFields"} {
+		delete(metadata, field)
 	}
 	return fields, nil
 }
@@ -165,7 +165,7 @@ func (k *Tank) Client() kubernetes.Interface { return k.client }
 func (k *Tank) newClient() kubernetes.Interface {
 	inner := &testing.Fake{}
 	k.live.API(func(c *kube.Cluster) { reactors.Add(inner, c) })
-	alone := func(f func()) {
+	withClusterLock := func(f func()) {
 		k.lock.Lock()
 		defer k.lock.Unlock()
 		k.live.API(func(*kube.Cluster) { f() })
@@ -181,7 +181,7 @@ func (k *Tank) newClient() kubernetes.Interface {
 			afterRead := k.checkClientPolling(a.GetResource().Group == crd.GroupName)
 			defer afterRead()
 		}
-		alone(func() {
+		withClusterLock(func() {
 			if create, is := a.(testing.CreateActionImpl); is {
 				if m, err := meta.Accessor(create.Object); err == nil && m.GetName() == "" &&
 					m.GetGenerateName() != "" {
@@ -190,13 +190,13 @@ func (k *Tank) newClient() kubernetes.Interface {
 				}
 			}
 			if o, err = inner.Invokes(a, nil); err == nil {
-				err = k.noteWrite(a, o)
+				err = k.recordClientWrite(a, o)
 			}
 		})
 		return true, o, err
 	})
 	outer.PrependWatchReactor("*", func(a testing.Action) (_ bool, w watch.Interface, err error) {
-		alone(func() {
+		withClusterLock(func() {
 			k.polling.watched = true
 			w, err = inner.InvokesWatch(a)
 		})
@@ -206,8 +206,8 @@ func (k *Tank) newClient() kubernetes.Interface {
 	return newSafeClient(outer)
 }
 
-// noteWrite adds the step that does what a call of the client has done. stored is what that has returned.
-func (k *Tank) noteWrite(a testing.Action, stored runtime.Object) error {
+// recordClientWrite adds the step that does what a call of the client has done. stored is what that has returned.
+func (k *Tank) recordClientWrite(a testing.Action, stored runtime.Object) error {
 	kind, _ := kube.KindOfResource(a.GetResource().GroupResource())
 	named := func(name string) string {
 		return strings.ToLower(string(kind)) + " " + kube.Key(kind, a.GetNamespace(), name)
@@ -241,13 +241,13 @@ func (k *Tank) noteWrite(a testing.Action, stored runtime.Object) error {
 		if err != nil {
 			return err
 		}
-		text = "apply " + k.keep(data)
+		text = "apply " + k.embedManifest(data)
 	default:
 		return nil
 	}
 	step, err := lang.ParseStep(text)
 	if err == nil {
-		k.note(step)
+		k.recordStep(step)
 	}
 	return err
 }

@@ -26,7 +26,7 @@ func readManifests(path string) ([]byte, error) {
 			paths = append(paths, filepath.Join(path, e.Name()))
 		}
 	}
-	if len(paths) == 0 || slices.ContainsFunc(entries, isRendered) {
+	if len(paths) == 0 || slices.ContainsFunc(entries, needsRendering) {
 		paths = []string{path}
 	}
 	found, err := inputs.Find(paths, strings.NewReader(""), inputs.Options{})
@@ -43,6 +43,6 @@ func readManifests(path string) ([]byte, error) {
 	return bytes.Join(texts, []byte("\n---\n")), nil
 }
 
-func isRendered(e os.DirEntry) bool {
+func needsRendering(e os.DirEntry) bool {
 	return slices.Contains([]string{"Chart.yaml", "kustomization.yaml", "kustomization.yml", "Kustomization"}, e.Name())
 }

@@ -14,7 +14,7 @@ import (
 // A goroutine, such as your controller, may change the cluster while the test polls it through a client. Such polling
 // therefore fails only if the cluster does not change for 100 attempts, or has not changed when the polling ends. Once
 // a client has a watch, only the second rule applies, and only to Towtank's own resources, such as Egresses.
-func StrictPolling() Option { return func(s *setup) { s.strictPolling = true } }
+func StrictPolling() Option { return func(s *startConfig) { s.strictPolling = true } }
 
 const pollingHint = "Eventually and Consistently wait in real time, while the simulated cluster stands still. " +
 	"Write Expect(x).To(k.Within(limit, matcher)) or Expect(x).To(k.Throughout(duration, matcher))."
@@ -25,14 +25,14 @@ const pollingFunction = "github.com/onsi/gomega/internal.(*AsyncAssertion).match
 // maxIdleReads is how often a client may poll an unchanged cluster. That takes a second with Gomega's default interval.
 const maxIdleReads = 100
 
-// polling tracks the calls that Eventually and Consistently make. The tank's lock guards it.
-type polling struct {
+// pollTracker tracks the calls that Eventually and Consistently make. The tank's lock guards it.
+type pollTracker struct {
 	strict bool
 	// watched is set once a client has a watch, because another goroutine may then change the cluster at any time.
 	watched bool
 	byStack map[string]*poll
-	// earlier has the positions of vacuous polls that are no longer in byStack, because their code ran again.
-	earlier []string
+	// vacuousPositions has the positions of vacuous polls that are no longer in byStack, because their code ran again.
+	vacuousPositions []string
 }
 
 // poll is one Eventually or Consistently that calls the tank.
@@ -41,10 +41,10 @@ type poll struct {
 	position string
 	// firstLine is a line of pollingFunction. Gomega makes the first attempt in one place, and all others in another.
 	firstLine int
-	// firstMoves and lastMoves are the cluster's count of moves before the first attempt and before the latest one.
-	firstMoves int
-	lastMoves  int
-	attempts   int
+	// firstGeneration and lastMoves are the cluster's count of moves before the first attempt and before the latest one.
+	firstGeneration int
+	lastGeneration  int
+	attempts        int
 	// idleAttempts counts the attempts since the cluster last moved.
 	idleAttempts int
 	// vacuous is set while all attempts of a client have seen the same cluster.
@@ -69,7 +69,7 @@ func (k *Tank) checkClientPolling(isOwnResource bool) (afterRead func()) {
 		k.lock.Lock()
 		defer k.lock.Unlock()
 		testsController := k.polling.watched && !isOwnResource
-		p.vacuous = p.attempts > 1 && p.firstMoves == k.moves && !testsController
+		p.vacuous = p.attempts > 1 && p.firstGeneration == k.generation && !testsController
 	}
 }
 
@@ -85,7 +85,7 @@ func (k *Tank) recordAttempt(maxIdle int) *poll {
 		return nil
 	}
 	k.lock.Lock()
-	p := k.polling.attempt(site, k.moves)
+	p := k.polling.attempt(site, k.generation)
 	idle := p.idleAttempts
 	mustFail := k.polling.strict && !k.polling.watched && idle > maxIdle
 	k.lock.Unlock()
@@ -98,21 +98,21 @@ func (k *Tank) recordAttempt(maxIdle int) *poll {
 }
 
 // attempt counts an attempt at a site, and returns its poll.
-func (s *polling) attempt(site pollingSite, moves int) *poll {
+func (s *pollTracker) attempt(site pollingSite, generation int) *poll {
 	p := s.byStack[site.stack]
 	if p == nil || p.firstLine == site.line {
 		if p != nil && p.vacuous {
-			s.earlier = append(s.earlier, p.position)
+			s.vacuousPositions = append(s.vacuousPositions, p.position)
 		}
-		p = &poll{position: site.position, firstLine: site.line, firstMoves: moves}
+		p = &poll{position: site.position, firstLine: site.line, firstGeneration: generation}
 		s.byStack[site.stack] = p
-	} else if p.lastMoves == moves {
+	} else if p.lastGeneration == generation {
 		p.idleAttempts++
 	} else {
 		p.idleAttempts = 0
 	}
 	p.attempts++
-	p.lastMoves = moves
+	p.lastGeneration = generation
 	return p
 }
 
@@ -120,7 +120,7 @@ func (s *polling) attempt(site pollingSite, moves int) *poll {
 func (k *Tank) failVacuousPolls() {
 	k.t.Helper()
 	k.lock.Lock()
-	positions := slices.Clone(k.polling.earlier)
+	positions := slices.Clone(k.polling.vacuousPositions)
 	for p := range maps.Values(k.polling.byStack) {
 		if p.vacuous {
 			positions = append(positions, p.position)

@@ -26,10 +26,10 @@ func TestStrictPollingFailsForAStillCluster(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			e, g := &ended{T: t}, NewWithT(t)
+			e, g := &failingT{T: t}, NewWithT(t)
 			k := withEgress(e, tank.StrictPolling())
 			g.Expect(func() { poll(g, k) }).To(PanicWith(e))
-			g.Expect(e.said).To(ContainSubstring("k.Within("))
+			g.Expect(e.output).To(ContainSubstring("k.Within("))
 		})
 	}
 }

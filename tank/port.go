@@ -15,21 +15,21 @@ import (
 // defaultPort is what a scenario dials if it names no port.
 var defaultPort = lang.PortProto{Port: 8080, Proto: lang.ProtoTCP}
 
-// dial is a connection whose port has been chosen.
-type dial struct {
+// resolvedProbe is a connection whose port has been chosen.
+type resolvedProbe struct {
 	lang.Probe
-	// guessed is set if the target has several ports, none of them the default, and the test has named none. Then
+	// ambiguousPort is set if the target has several ports, none of them the default, and the test has named none. Then
 	// only a reply proves anything, unless policies deny all of those ports.
-	guessed error
+	ambiguousPort error
 }
 
-// dial parses a connection. If it names no port, and the target has only one, it dials that one.
-func (c Connection) dial() (dial, error) {
-	step, err := parse("probe " + c.String())
+// resolve parses a connection. If it names no port, and the target has only one, it dials that one.
+func (c Connection) resolve() (resolvedProbe, error) {
+	step, err := parseStep("probe " + c.String())
 	if err != nil {
-		return dial{}, err
+		return resolvedProbe{}, err
 	}
-	d := dial{Probe: step.(lang.Probe)}
+	d := resolvedProbe{Probe: step.(lang.Probe)}
 	if d.To.Port != 0 || d.To.Proto != "" || d.To.IsService() {
 		return d, nil
 	}
@@ -42,15 +42,15 @@ func (c Connection) dial() (dial, error) {
 		d.To.Port = ports[0].Port
 		d.To.Proto = ports[0].Proto
 	default:
-		d.guessed = fmt.Errorf("%s has the ports %v: name one of them, as in %s", d.To, ports,
+		d.ambiguousPort = fmt.Errorf("%s has the ports %v: name one of them, as in %s", d.To, ports,
 			lang.Target{Address: d.To.Address, Port: ports[0].Port, Proto: ports[0].Proto})
 	}
 	return d, nil
 }
 
-// warnOfPort is called for a connection without a reply. It is no error to test a port that the target does not have,
+// warnIfUnknownPort is called for a connection without a reply. It is no error to test a port that the target does not have,
 // but it is often a typo.
-func (k *Tank) warnOfPort(p lang.Probe) {
+func (k *Tank) warnIfUnknownPort(p lang.Probe) {
 	k.t.Helper()
 	ports := k.portsOf(p.To.Address)
 	dialled := lang.PortProto{Port: p.To.Port, Proto: cmp.Or(p.To.Proto, lang.ProtoTCP)}
@@ -86,20 +86,20 @@ func (k *Tank) portsOf(a lang.Address) []lang.PortProto {
 	}
 	for _, m := range k.live.Machines() {
 		if slices.Contains(m.Addrs, ips[0]) && a.Kind != lang.AddrPod { // a Pod may use its node's network
-			return k.servedBy(m.Name)
+			return k.externalHostPorts(m.Name)
 		}
 	}
 	var ports []kube.PodPort
 	k.live.API(func(c *kube.Cluster) {
 		for _, o := range c.List(kube.KindPod) {
 			pod := o.(*corev1.Pod)
-			meant := pod.Namespace == a.Namespace && pod.Name == a.Name
+			isTarget := pod.Namespace == a.Namespace && pod.Name == a.Name
 			if a.Kind != lang.AddrPod {
-				meant = pod.Status.Phase == corev1.PodRunning && slices.Contains(podAddresses(pod), ips[0].String())
+				isTarget = pod.Status.Phase == corev1.PodRunning && slices.Contains(podAddresses(pod), ips[0].String())
 			}
-			if meant && kube.DeclaresPorts(&pod.Spec) {
+			if isTarget && kube.DeclaresPorts(&pod.Spec) {
 				ports = declaredPorts(pod)
-			} else if meant {
+			} else if isTarget {
 				ports = c.TargetedPorts(pod) // the ports of probes and of a mesh are not the application's
 			}
 		}
@@ -121,8 +121,8 @@ func (k *Tank) portsOf(a lang.Address) []lang.PortProto {
 	return out
 }
 
-// servedBy returns the ports that the test has given an external host.
-func (k *Tank) servedBy(name string) []lang.PortProto {
+// externalHostPorts returns the ports that the test has given an external host.
+func (k *Tank) externalHostPorts(name string) []lang.PortProto {
 	for _, line := range k.file.Lines {
 		if x, is := line.Step.(lang.External); is && x.Name == name {
 			return x.Serve

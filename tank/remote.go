@@ -21,15 +21,15 @@ import (
 	"towtank/sim/kube"
 )
 
-// remote is the real API server that a tank has joined.
-type remote struct {
+// remoteCluster is the real API server that a tank has joined.
+type remoteCluster struct {
 	nodes   *join.Nodes
 	objects dynamic.Interface
 	mapper  *restmapper.DeferredDiscoveryRESTMapper
 }
 
 // change applies or deletes the objects of a manifest, and waits until the simulated nodes have seen that.
-func (r *remote) change(verb string, m lang.Manifest) error {
+func (r *remoteCluster) change(verb string, m lang.Manifest) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	list, err := kube.ReadManifests(m.Data, m.Name)
@@ -43,19 +43,19 @@ func (r *remote) change(verb string, m lang.Manifest) error {
 	}
 	for _, item := range list {
 		o := &unstructured.Unstructured{Object: item.Fields}
-		client, failed := r.clientOf(ctx, o)
-		if failed == nil {
-			failed = do(ctx, client, o)
+		client, itemErr := r.clientFor(ctx, o)
+		if itemErr == nil {
+			itemErr = do(ctx, client, o)
 		}
-		if failed != nil {
-			failed = fmt.Errorf("%s:%d: %s %s: %w", m.Name, item.Line(""), o.GetKind(), o.GetName(), failed)
-			err = errors.Join(err, failed)
+		if itemErr != nil {
+			itemErr = fmt.Errorf("%s:%d: %s %s: %w", m.Name, item.Line(""), o.GetKind(), o.GetName(), itemErr)
+			err = errors.Join(err, itemErr)
 		}
 	}
 	return errors.Join(err, r.nodes.Sync(ctx))
 }
 
-func (r *remote) clientOf(ctx context.Context, o *unstructured.Unstructured) (dynamic.ResourceInterface, error) {
+func (r *remoteCluster) clientFor(ctx context.Context, o *unstructured.Unstructured) (dynamic.ResourceInterface, error) {
 	var mapping *meta.RESTMapping
 	var err error
 	// The definition of the kind may have been created just now. If the wait runs out, err has the reason.
@@ -78,7 +78,7 @@ func (r *remote) clientOf(ctx context.Context, o *unstructured.Unstructured) (dy
 	return r.objects.Resource(mapping.Resource).Namespace(o.GetNamespace()), nil
 }
 
-func (r *remote) apply(ctx context.Context, client dynamic.ResourceInterface, o *unstructured.Unstructured) error {
+func (r *remoteCluster) apply(ctx context.Context, client dynamic.ResourceInterface, o *unstructured.Unstructured) error {
 	options := metav1.ApplyOptions{FieldManager: "tank", Force: true}
 	if _, err := client.Apply(ctx, o.GetName(), o, options); err != nil {
 		return err
@@ -101,13 +101,13 @@ func isEmpty(value any) bool {
 	return isMap || value == nil || strings.Trim(fmt.Sprint(value), "0") == ""
 }
 
-func (r *remote) delete(ctx context.Context, client dynamic.ResourceInterface, o *unstructured.Unstructured) error {
+func (r *remoteCluster) delete(ctx context.Context, client dynamic.ResourceInterface, o *unstructured.Unstructured) error {
 	background := metav1.DeletePropagationBackground // the default of a Job is to keep its Pods
 	return client.Delete(ctx, o.GetName(), metav1.DeleteOptions{PropagationPolicy: &background})
 }
 
 // patch changes an object in the API server. Beside a controller manager the simulator has no copy of a Deployment.
-func (r *remote) patch(kindName, key, patch string) error {
+func (r *remoteCluster) patch(kindName, key, patch string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	kind, err := kube.KindNamed(kindName)
@@ -123,7 +123,7 @@ func (r *remote) patch(kindName, key, patch string) error {
 	o.SetAPIVersion(kind.APIVersion())
 	o.SetKind(string(kind))
 	o.SetNamespace(namespace)
-	client, err := r.clientOf(ctx, o)
+	client, err := r.clientFor(ctx, o)
 	if err != nil {
 		return err
 	}

@@ -16,7 +16,7 @@ import (
 func (k *Tank) AgentLog(nodes ...string) string {
 	k.t.Helper()
 	for _, node := range nodes {
-		if !k.hasHadNode(node) {
+		if !k.nodeEverExisted(node) {
 			k.t.Fatalf("tank: AgentLog: there has never been a node %s", node)
 		}
 	}
@@ -33,16 +33,16 @@ func (k *Tank) Report() string {
 	defer k.lock.Unlock()
 	k.reported = true
 	return fmt.Sprintf("%sTo replay, save the text below as %s and run: towtank run --seed %d %[2]s\n\n%[4]s",
-		k.clues(), fileName, k.seed, k.file.Format())
+		k.failureContext(), fileName, k.seed, k.file.Format())
 }
 
-// clues returns the part of the report that comes before the scenario. The caller holds the lock.
-func (k *Tank) clues() string {
-	if !k.asked.IsValid() {
+// failureContext returns the part of the report that comes before the scenario. The caller holds the lock.
+func (k *Tank) failureContext() string {
+	if !k.lastHoldersQuery.IsValid() {
 		return k.log.Errors()
 	}
-	holders := cmp.Or(strings.Join(k.live.Holders(k.asked), " and "), "no node")
-	return fmt.Sprintf("%s is on %s. %s\n\n%s", k.asked, holders, report.Sentence(k.live.WhyHeld(k.asked)),
+	holders := cmp.Or(strings.Join(k.live.Holders(k.lastHoldersQuery), " and "), "no node")
+	return fmt.Sprintf("%s is on %s. %s\n\n%s", k.lastHoldersQuery, holders, report.Sentence(k.live.WhyHeld(k.lastHoldersQuery)),
 		k.log.Errors())
 }
 
@@ -59,7 +59,7 @@ func (k *Tank) logFailure() {
 		if path, err := saveScenario(k.Scenario()); err == nil {
 			k.lock.Lock()
 			defer k.lock.Unlock()
-			k.t.Logf("%sTo replay, run: towtank run --seed %d %s", k.clues(), k.seed, path)
+			k.t.Logf("%sTo replay, run: towtank run --seed %d %s", k.failureContext(), k.seed, path)
 			return
 		}
 	}

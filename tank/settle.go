@@ -11,48 +11,48 @@ import (
 //
 // Without this option, these calls see the cluster as it is, and log a warning if it has not settled since the last
 // change.
-func AutoSettle() Option { return func(s *setup) { s.autoSettle = true } }
+func AutoSettle() Option { return func(s *startConfig) { s.autoSettle = true } }
 
-// settling is what has happened since the cluster last settled.
-type settling struct {
-	auto    bool
-	waiting bool      // AdvanceUntil is running, whose condition looks at an unsettled cluster on purpose
-	change  lang.Step // the first change, or nil
-	due     bool      // there is a change, or time has passed
-	warned  bool      // about this change
-	changes int       // counts all changes
-	moves   int       // counts the changes, and the steps that let the cluster run
+// settleState is what has happened since the cluster last settled.
+type settleState struct {
+	auto           bool
+	inAdvanceUntil bool      // AdvanceUntil is running, whose condition looks at an unsettled cluster on purpose
+	firstChange    lang.Step // the first change, or nil
+	needsSettle    bool      // there is a change, or time has passed
+	warned         bool      // about this change
+	changes        int       // counts all changes
+	generation     int       // counts the changes, and the steps that let the cluster run
 }
 
-func (s *settling) after(step lang.Step) {
+func (s *settleState) observe(step lang.Step) {
 	switch step.(type) {
 	case lang.Settle:
-		s.change = nil
-		s.due = false
+		s.firstChange = nil
+		s.needsSettle = false
 		s.warned = false
-		s.moves++
+		s.generation++
 	case lang.Advance, lang.StepEvents:
-		s.due = true
-		s.moves++
+		s.needsSettle = true
+		s.generation++
 	case lang.Close, lang.Stream, lang.DNS, lang.Mark, lang.Keep, lang.APIBackup:
 	default:
-		if !looks(step) {
-			s.changed(step)
+		if !isReadOnly(step) {
+			s.recordChange(step)
 		}
 	}
 }
 
-func (s *settling) changed(step lang.Step) {
-	s.due = true
+func (s *settleState) recordChange(step lang.Step) {
+	s.needsSettle = true
 	s.changes++
-	s.moves++
-	if s.change == nil {
-		s.change = step
+	s.generation++
+	if s.firstChange == nil {
+		s.firstChange = step
 	}
 }
 
-// looks reports whether a step judges or shows the cluster, and does not change it.
-func looks(step lang.Step) bool {
+// isReadOnly reports whether a step judges or shows the cluster, and does not change it.
+func isReadOnly(step lang.Step) bool {
 	switch step.(type) {
 	case lang.Probe, lang.Open, lang.Send, lang.StreamStop, lang.Inject, lang.Forge, lang.Lookup, lang.Trace, lang.Get,
 		lang.Dump, lang.ExpectOwner, lang.ExpectStatus, lang.ExpectEvent, lang.ExpectWrites, lang.ExpectClean,
@@ -93,8 +93,8 @@ const pollInterval = 250 * time.Millisecond
 // Use it to wait for something that a timer causes, such as a failover. [Tank.Settle] does not wait for that.
 func (k *Tank) AdvanceUntil(limit time.Duration, condition func() bool) bool {
 	k.t.Helper()
-	defer func(was bool) { k.waiting = was }(k.waiting)
-	k.waiting = true
+	defer func(was bool) { k.inAdvanceUntil = was }(k.inAdvanceUntil)
+	k.inAdvanceUntil = true
 	for ; !condition(); limit -= pollInterval {
 		if limit <= 0 {
 			return false
@@ -108,7 +108,7 @@ func (k *Tank) AdvanceUntil(limit time.Duration, condition func() bool) bool {
 func (k *Tank) settleIfAuto() {
 	k.t.Helper()
 	k.lock.Lock()
-	due := k.auto && !k.waiting && (k.due || k.remote != nil) // writes to a real API server are no steps
+	due := k.auto && !k.inAdvanceUntil && (k.needsSettle || k.remote != nil) // writes to a real API server are no steps
 	k.lock.Unlock()
 	if due {
 		k.Settle()
@@ -123,9 +123,9 @@ func (k *Tank) settleOrWarn() {
 	k.settleIfAuto()
 	k.lock.Lock()
 	defer k.lock.Unlock()
-	if k.change != nil && !k.warned && !k.waiting && k.remote == nil {
+	if k.firstChange != nil && !k.warned && !k.inAdvanceUntil && k.remote == nil {
 		k.warned = true
 		k.t.Logf("tank: warning: the cluster has not settled since %q, so this result may not show its effect. "+
-			"Call Settle first, or start the cluster with tank.AutoSettle().", k.change)
+			"Call Settle first, or start the cluster with tank.AutoSettle().", k.firstChange)
 	}
 }

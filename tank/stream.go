@@ -19,11 +19,11 @@ import (
 // [NeverArrive], [OnlyArriveFrom], [BeAnsweredBy] or [ArriveFrom], each of which stops it. A failure says why a
 // connection was lost. A stream without losses still fails if a rollout of [Tank.Restart] is stuck on a Pending Pod.
 type Stream struct {
-	k          *Tank
-	name, text string
-	dial       *dial
-	every      time.Duration
-	changes    int // of the cluster, before the stream began
+	k              *Tank
+	name, text     string
+	probe          *resolvedProbe
+	every          time.Duration
+	changesAtStart int // of the cluster, before the stream began
 }
 
 // Stream starts opening the connection every 10 ms. The simulator also opens it after every write by an agent, so that
@@ -36,17 +36,17 @@ func (c Connection) Stream(options ...string) Stream {
 	c.k.settleIfAuto()
 	// The options of a stream may also have been given to Connection, and a probe does not take them.
 	words := slices.Concat(strings.Fields(c.text), options)
-	ofStream := func(w string) bool { return strings.HasPrefix(w, "every=") || strings.HasPrefix(w, "flow=") }
-	d := Connection{c.k, strings.Join(slices.DeleteFunc(slices.Clone(words), ofStream), " ")}.mustDial()
-	words = slices.DeleteFunc(words, func(w string) bool { return !ofStream(w) })
+	isStreamOption := func(w string) bool { return strings.HasPrefix(w, "every=") || strings.HasPrefix(w, "flow=") }
+	d := Connection{c.k, strings.Join(slices.DeleteFunc(slices.Clone(words), isStreamOption), " ")}.mustResolve()
+	words = slices.DeleteFunc(words, func(w string) bool { return !isStreamOption(w) })
 	if !slices.ContainsFunc(words, func(w string) bool { return strings.HasPrefix(w, "every=") }) {
 		words = append(words, "every=10ms")
 	}
 	name := c.k.newName("stream")
-	c.k.mustSend("stream " + name + " " + d.words() + " " + strings.Join(words, " "))
+	c.k.mustSend("stream " + name + " " + d.args() + " " + strings.Join(words, " "))
 	c.k.lock.Lock()
 	defer c.k.lock.Unlock()
-	s := Stream{k: c.k, name: name, text: c.text, dial: &d, changes: c.k.changes}
+	s := Stream{k: c.k, name: name, text: c.text, probe: &d, changesAtStart: c.k.changes}
 	for _, line := range c.k.file.Lines {
 		if started, is := line.Step.(lang.Stream); is && started.Name == name {
 			s.every = started.Every
@@ -75,7 +75,7 @@ type streamMatcher struct {
 	// strict is set if the expectation is about each answered connection. Then there must be one, and a mismatch fails
 	// NotTo as well: it does not show that no connection matched.
 	strict bool
-	last   done
+	last   stepResult
 }
 
 // GomegaString is what matchers such as Or and HaveEach print of this one.
@@ -88,9 +88,9 @@ func (m *streamMatcher) Match(actual any) (bool, error) {
 	}
 	s.k.t.Helper()
 	s.k.settleOrWarn()
-	s.seeLastChange()
+	s.probeAfterLastChange()
 	var err error
-	if m.last, err = s.k.step("stream-stop " + s.name + " expect " + m.expect); err != nil {
+	if m.last, err = s.k.runStep("stream-stop " + s.name + " expect " + m.expect); err != nil {
 		return false, err
 	}
 	got := m.last.Got
@@ -98,38 +98,38 @@ func (m *streamMatcher) Match(actual any) (bool, error) {
 	switch {
 	case got.Cause.Unsent():
 		return false, fmt.Errorf("%s: no packet was sent: %s", s.text, got.Note)
-	case m.last.broken || got.Sent == 0 || (m.strict && !met):
+	case m.last.violated || got.Sent == 0 || (m.strict && !met):
 		return false, errors.New(m.last.report)
-	case met && got.Lost == 0 && s.k.stuckRollout() != nil: // the old Pods answer, and were never replaced
-		return false, fmt.Errorf("%s: %w", s.text, s.k.stuckRollout())
+	case met && got.Lost == 0 && s.k.checkRollout() != nil: // the old Pods answer, and were never replaced
+		return false, fmt.Errorf("%s: %w", s.text, s.k.checkRollout())
 	case met && got.Sent < 2:
 		return false, fmt.Errorf("%s: no time has passed since the stream began: call Settle or Advance", s.text)
 	case m.strict && got.Lost == got.Sent:
 		return false, fmt.Errorf("%s: none of %d connections was answered", s.text, got.Sent)
 	}
-	if err := s.check(got); err != nil {
+	if err := s.checkConclusive(got); err != nil {
 		return false, fmt.Errorf("%s: %w", s.text, err)
 	}
 	return met, nil
 }
 
-// seeLastChange lets the stream send once more if the cluster has changed and settled. A change such as a power loss
+// probeAfterLastChange lets the stream send once more if the cluster has changed and settled. A change such as a power loss
 // gives the agents no work, so it settles before any time passes.
-func (s Stream) seeLastChange() {
+func (s Stream) probeAfterLastChange() {
 	s.k.t.Helper()
 	s.k.lock.Lock()
-	due := s.k.changes != s.changes && s.k.change == nil && s.k.remote == nil
+	due := s.k.changes != s.changesAtStart && s.k.firstChange == nil && s.k.remote == nil
 	s.k.lock.Unlock()
 	if due {
 		s.k.Advance(s.every)
 	}
 }
 
-// stuckRollout returns an error if the cluster has settled with a Pod of [Tank.Restart] that could not start.
-func (k *Tank) stuckRollout() (err error) {
+// checkRollout returns an error if the cluster has settled with a Pod of [Tank.Restart] that could not start.
+func (k *Tank) checkRollout() (err error) {
 	k.lock.Lock()
 	defer k.lock.Unlock()
-	if k.change != nil || k.remote != nil {
+	if k.firstChange != nil || k.remote != nil {
 		return nil
 	}
 	k.live.API(func(c *kube.Cluster) {
@@ -142,13 +142,13 @@ func (k *Tank) stuckRollout() (err error) {
 	return err
 }
 
-// check returns an error if the result says nothing about what the test meant to dial.
-func (s Stream) check(got scenarios.Got) error {
-	if err := s.k.checkForeign(s.dial.Probe); err != nil || got.Lost < got.Sent {
+// checkConclusive returns an error if the result says nothing about what the test meant to dial.
+func (s Stream) checkConclusive(got scenarios.Got) error {
+	if err := s.k.checkForeignPolicies(s.probe.Probe); err != nil || got.Lost < got.Sent {
 		return err
 	}
-	s.k.warnOfPort(s.dial.Probe)
-	return errors.Join(s.dial.guessed, s.k.checkTarget(s.dial.Probe))
+	s.k.warnIfUnknownPort(s.probe.Probe)
+	return errors.Join(s.probe.ambiguousPort, s.k.checkTarget(s.probe.Probe))
 }
 
 func (m *streamMatcher) FailureMessage(any) string { return m.last.report }

@@ -31,34 +31,34 @@ type T interface {
 }
 
 // An Option configures the cluster of [Start] or [Join].
-type Option func(*setup)
+type Option func(*startConfig)
 
-type setup struct {
-	nodes              []string
-	settings           []string
-	seed               uint64
-	beside             bool
-	volumes, balancers bool
-	autoSettle         bool
-	strictPolling      bool
-	installed          bool
+type startConfig struct {
+	nodes                  []string
+	settings               []string
+	seed                   uint64
+	besideRealNodes        bool
+	volumes, loadBalancers bool
+	autoSettle             bool
+	strictPolling          bool
+	installed              bool
 }
 
 // Nodes sets the names of the nodes. The default is two nodes, n1 and n2.
-func Nodes(names ...string) Option { return func(s *setup) { s.nodes = names } }
+func Nodes(names ...string) Option { return func(s *startConfig) { s.nodes = names } }
 
 // With sets cluster options of the scenario language, such as "ip=dual" or "networkPolicy=audit".
 // docs/reference/scenarios.md lists them.
 func With(settings ...string) Option {
-	return func(s *setup) { s.settings = append(s.settings, settings...) }
+	return func(s *startConfig) { s.settings = append(s.settings, settings...) }
 }
 
 // Seed sets the random seed, which decides the order of simultaneous events. The default is 1.
-func Seed(seed uint64) Option { return func(s *setup) { s.seed = seed } }
+func Seed(seed uint64) Option { return func(s *startConfig) { s.seed = seed } }
 
-func setupOf(t T, options []Option) setup {
+func applyOptions(t T, options []Option) startConfig {
 	t.Helper()
-	s := setup{nodes: []string{"n1", "n2"}, seed: 1}
+	s := startConfig{nodes: []string{"n1", "n2"}, seed: 1}
 	for _, o := range options {
 		o(&s)
 	}
@@ -71,25 +71,25 @@ func setupOf(t T, options []Option) setup {
 // A Tank is a running cluster. Its methods fail the test if they cannot do their work, so call them only from the
 // test's goroutine. The clients that [Tank.Client] and [Tank.CRDClient] return are safe for concurrent use.
 type Tank struct {
-	t      T
-	lock   sync.Locker
-	live   *scenarios.Live
-	heard  *results
-	file   lang.File // all steps so far
-	client kubernetes.Interface
-	crds   clientset.Interface
-	remote *remote // nil unless the tank has joined an API server
-	settling
-	history history
-	foreign map[string]foreignPolicy // by kind and name
+	t       T
+	lock    sync.Locker
+	live    *scenarios.Live
+	results *resultCollector
+	file    lang.File // all steps so far
+	client  kubernetes.Interface
+	crds    clientset.Interface
+	remote  *remoteCluster // nil unless the tank has joined an API server
+	settleState
+	history         history
+	foreignPolicies map[string]foreignPolicy // by kind and name
 
-	polling    polling
+	polling    pollTracker
 	violations int // counts the steps that have violated an invariant
 
-	seed     uint64
-	log      agentlog.Log
-	asked    netip.Addr // whose holders the test has asked for since its last step
-	reported bool       // the test has called Report
+	seed             uint64
+	log              agentlog.Log
+	lastHoldersQuery netip.Addr // whose holders the test has asked for since its last step
+	reported         bool       // the test has called Report
 }
 
 // fileName is the name of the scenario in reports.
@@ -105,7 +105,7 @@ func Start(t T, options ...Option) *Tank {
 	if err := backend.Check(); err != nil {
 		t.Fatalf("%v", err)
 	}
-	s := setupOf(t, options)
+	s := applyOptions(t, options)
 	text := "nodes " + strings.Join(s.nodes, " ") + "\nsettle\n"
 	if len(s.settings) > 0 {
 		text = "option " + strings.Join(s.settings, " ") + "\n" + text
@@ -114,24 +114,24 @@ func Start(t T, options ...Option) *Tank {
 	if err != nil {
 		t.Fatalf("%v", err)
 	}
-	k := &Tank{t: t, lock: &sync.Mutex{}, heard: &results{}, file: *f, settling: settling{auto: s.autoSettle}}
+	k := &Tank{t: t, lock: &sync.Mutex{}, results: &resultCollector{}, file: *f, settleState: settleState{auto: s.autoSettle}}
 	k.seed = s.seed
-	k.polling = polling{strict: s.strictPolling, byStack: map[string]*poll{}}
+	k.polling = pollTracker{strict: s.strictPolling, byStack: map[string]*poll{}}
 	run := backend.Run
 	if run == nil {
 		run = scenarios.Run
 	}
 	// A backend takes its nodes down when its run returns, so that waits for the end of the test.
 	started := make(chan *scenarios.Live)
-	over := make(chan struct{})
+	testDone := make(chan struct{})
 	ended := make(chan error, 1)
 	go func() {
 		defer close(started)
 		live := func(l *scenarios.Live) {
 			started <- l
-			<-over
+			<-testDone
 		}
-		_, err := run(f, scenarios.Options{Seed: s.seed, NoEnd: true, Live: live, AgentLog: k.log.Add}, k.heard)
+		_, err := run(f, scenarios.Options{Seed: s.seed, NoEnd: true, Live: live, AgentLog: k.log.Add}, k.results)
 		ended <- err
 	}()
 	k.live = <-started
@@ -139,16 +139,16 @@ func Start(t T, options ...Option) *Tank {
 		if err := <-ended; err != nil {
 			t.Fatalf("%v", err)
 		}
-		t.Skipf("%s", k.heard.end.Why)
+		t.Skipf("%s", k.results.end.Why)
 	}
 	t.Cleanup(func() {
 		t.Helper()
-		defer func() { close(over); <-ended }()
+		defer func() { close(testDone); <-ended }()
 		k.failVacuousPolls()
 		k.end()
 	})
-	if failed := k.heard.take(); failed != "" || k.heard.end.Err != nil {
-		t.Fatalf("%s%v", failed, k.heard.end.Err)
+	if failed := k.results.takeFailures(); failed != "" || k.results.end.Err != nil {
+		t.Fatalf("%s%v", failed, k.results.end.Err)
 	}
 	k.client = k.newClient()
 	return k
@@ -166,14 +166,14 @@ func (k *Tank) end() {
 		return
 	}
 	k.lock.Lock()
-	k.asked = netip.Addr{}
+	k.lastHoldersQuery = netip.Addr{}
 	err := k.live.End()
-	left := k.heard.take()
+	failures := k.results.takeFailures()
 	k.lock.Unlock()
 	if err != nil {
 		k.t.Errorf("%v", err)
-	} else if left != "" {
-		k.t.Errorf("at the end of the test:\n%s", left)
+	} else if failures != "" {
+		k.t.Errorf("at the end of the test:\n%s", failures)
 	}
 }
 
@@ -187,31 +187,31 @@ func (k *Tank) Do(lines ...string) *Tank {
 	for _, line := range split {
 		line = strings.TrimSpace(line)
 		if line != "" && !strings.HasPrefix(line, "#") {
-			k.do(line)
+			k.runCommand(line)
 		}
 	}
 	return k
 }
 
-func (k *Tank) do(line string) {
+func (k *Tank) runCommand(line string) {
 	k.t.Helper()
 	step, _ := lang.ParseStep(line) // must reports the error
 	switch s := step.(type) {
 	case lang.Apply:
-		if s.Expect == nil && k.onDisk(s.File) {
+		if s.Expect == nil && k.isOnDisk(s.File) {
 			k.Apply(s.File)
 			return
 		}
 	case lang.Delete:
-		if s.File != "" && k.onDisk(s.File) {
+		if s.File != "" && k.isOnDisk(s.File) {
 			k.Delete(s.File)
 			return
 		}
 	}
-	if looks(step) {
+	if isReadOnly(step) {
 		k.settleOrWarn()
 	}
-	if done := k.must(line); done.Outcome == scenarios.Skip {
+	if done := k.mustRunStep(line); done.Outcome == scenarios.Skip {
 		k.t.Logf("tank: skipped %s: %s", line, done.Detail)
 	}
 	if k.remote != nil {
@@ -221,8 +221,8 @@ func (k *Tank) do(line string) {
 	}
 }
 
-// onDisk reports whether a step names a file that is not one of the scenario's own.
-func (k *Tank) onDisk(name string) bool {
+// isOnDisk reports whether a step names a file that is not one of the scenario's own.
+func (k *Tank) isOnDisk(name string) bool {
 	k.lock.Lock()
 	defer k.lock.Unlock()
 	_, embedded := k.file.Manifest(name)
@@ -233,7 +233,7 @@ func (k *Tank) onDisk(name string) bool {
 func (k *Tank) Read(line string) string {
 	k.t.Helper()
 	k.settleIfAuto()
-	return k.must(line).Detail
+	return k.mustRunStep(line).Detail
 }
 
 // Scenario returns the text of a scenario file that repeats the test's calls so far.
@@ -243,10 +243,10 @@ func (k *Tank) Scenario() string {
 	return string(k.file.Format())
 }
 
-// must does a step, and ends the test if that fails, or if the backend cannot do it.
-func (k *Tank) must(line string) scenarios.Step {
+// mustRunStep does a step, and ends the test if that fails, or if the backend cannot do it.
+func (k *Tank) mustRunStep(line string) scenarios.Step {
 	k.t.Helper()
-	done, err := k.step(line)
+	done, err := k.runStep(line)
 	if unable := new(scenarios.UnableError); errors.As(err, &unable) {
 		k.t.Skipf("%v", unable)
 	} else if err != nil {
@@ -257,15 +257,15 @@ func (k *Tank) must(line string) scenarios.Step {
 	return done.Step
 }
 
-// done is a step that was done. report says what has failed, "" if nothing has.
-type done struct {
+// stepResult is a step that was done. report says what has failed, "" if nothing has.
+type stepResult struct {
 	scenarios.Step
-	report string
-	broken bool // an invariant or a model has failed, whatever became of the step's expectation
-	at     int  // its index in the file's lines
+	report   string
+	violated bool // an invariant or a model has failed, whatever became of the step's expectation
+	index    int  // its index in the file's lines
 }
 
-func parse(text string) (lang.Step, error) {
+func parseStep(text string) (lang.Step, error) {
 	step, err := lang.ParseStep(text)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %s", text, strings.TrimPrefix(err.Error(), "step:1: "))
@@ -273,62 +273,62 @@ func parse(text string) (lang.Step, error) {
 	return step, nil
 }
 
-func (k *Tank) step(text string) (done, error) {
-	step, err := parse(text)
+func (k *Tank) runStep(text string) (stepResult, error) {
+	step, err := parseStep(text)
 	if err != nil {
-		return done{}, err
+		return stepResult{}, err
 	}
 	k.lock.Lock()
 	defer k.lock.Unlock()
-	line := k.note(step)
+	line := k.recordStep(step)
 	if err := k.live.Do(line, k.file.Files...); err != nil {
-		return done{}, fmt.Errorf("%s: %w", text, err)
+		return stepResult{}, fmt.Errorf("%s: %w", text, err)
 	}
 	k.history.update(k.live)
-	broken := k.heard.broken || k.heard.last.ModelFailed
+	broken := k.results.violated || k.results.last.ModelFailed
 	if broken {
 		k.violations++
 	}
-	return done{k.heard.last, k.heard.take(), broken, line.Number - 1}, nil
+	return stepResult{k.results.last, k.results.takeFailures(), broken, line.Number - 1}, nil
 }
 
-// note adds a step to the file.
-func (k *Tank) note(step lang.Step) lang.Line {
+// recordStep adds a step to the file.
+func (k *Tank) recordStep(step lang.Step) lang.Line {
 	line := lang.Line{Number: len(k.file.Lines) + 1, Step: step}
 	k.file.Lines = append(k.file.Lines, line)
-	k.settling.after(step)
-	k.asked = netip.Addr{}
+	k.settleState.observe(step)
+	k.lastHoldersQuery = netip.Addr{}
 	return line
 }
 
-// results hears of the steps of a tank.
-type results struct {
-	last   scenarios.Step
-	end    scenarios.End
-	failed bytes.Buffer
-	broken bool // failed has an invariant
+// resultCollector hears of the steps of a tank.
+type resultCollector struct {
+	last     scenarios.Step
+	end      scenarios.End
+	failures bytes.Buffer
+	violated bool // failed has an invariant
 }
 
-func (r *results) Step(s scenarios.Step) {
+func (r *resultCollector) Step(s scenarios.Step) {
 	r.last = s
 	if s.Outcome == scenarios.Fail {
-		(&report.Text{W: &r.failed}).Step(s)
+		(&report.Text{W: &r.failures}).Step(s)
 	}
 }
 
-func (r *results) Invariant(i scenarios.Invariant) {
+func (r *resultCollector) Invariant(i scenarios.Invariant) {
 	if !i.OK {
-		r.broken = true
-		fmt.Fprint(&r.failed, fileName)
-		(&report.Text{W: &r.failed}).Invariant(i)
+		r.violated = true
+		fmt.Fprint(&r.failures, fileName)
+		(&report.Text{W: &r.failures}).Invariant(i)
 	}
 }
 
-func (r *results) End(e scenarios.End) { r.end = e }
+func (r *resultCollector) End(e scenarios.End) { r.end = e }
 
-// take returns the report of what has failed since it was called last.
-func (r *results) take() string {
-	defer r.failed.Reset()
-	r.broken = false
-	return r.failed.String()
+// takeFailures returns the report of what has failed since it was called last.
+func (r *resultCollector) takeFailures() string {
+	defer r.failures.Reset()
+	r.violated = false
+	return r.failures.String()
 }

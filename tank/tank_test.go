@@ -119,17 +119,17 @@ func TestNothingSentIsNoDrop(t *testing.T) {
 	g.Expect(k.Client().Discovery().ServerVersion()).To(HaveField("GitVersion", HavePrefix("v")))
 }
 
-// ended is a test that is failed on purpose.
-type ended struct {
+// failingT is a test that is failed on purpose.
+type failingT struct {
 	*testing.T
 	cleanup func()
-	said    string
+	output  string
 }
 
-func (e *ended) Cleanup(f func())                  { e.cleanup = f }
-func (e *ended) Failed() bool                      { return e.said != "" }
-func (e *ended) Logf(format string, args ...any)   { e.said += fmt.Sprintf(format, args...) }
-func (e *ended) Fatalf(format string, args ...any) { e.Logf(format, args...); panic(e) }
+func (e *failingT) Cleanup(f func())                  { e.cleanup = f }
+func (e *failingT) Failed() bool                      { return e.output != "" }
+func (e *failingT) Logf(format string, args ...any)   { e.output += fmt.Sprintf(format, args...) }
+func (e *failingT) Fatalf(format string, args ...any) { e.Logf(format, args...); panic(e) }
 
 func TestMistakesEndTheTest(t *testing.T) {
 	bad := service()
@@ -140,9 +140,9 @@ func TestMistakesEndTheTest(t *testing.T) {
 		"agent":              func(k *tank.Tank) { k.Do("agnet n1 kill") },
 		"n7":                 func(k *tank.Tank) { k.Do("agent n7 kill") },
 	} {
-		e, g := &ended{T: t}, NewWithT(t)
+		e, g := &failingT{T: t}, NewWithT(t)
 		g.Expect(func() { do(tank.Start(e)) }).To(PanicWith(e))
 		e.cleanup()
-		g.Expect(e.said).To(And(ContainSubstring(want), ContainSubstring("nodes n1 n2")))
+		g.Expect(e.output).To(And(ContainSubstring(want), ContainSubstring("nodes n1 n2")))
 	}
 }

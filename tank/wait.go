@@ -35,8 +35,8 @@ type timedMatcher struct {
 	inner  types.GomegaMatcher
 	stopAt bool // the result that ends the wait
 
-	last   any // the value of the last attempt
-	passed time.Duration
+	last    any // the value of the last attempt
+	elapsed time.Duration
 }
 
 // GomegaString is what matchers such as Or and HaveEach print of this one.
@@ -57,7 +57,7 @@ func (m *timedMatcher) Match(actual any) (met bool, err error) {
 	attempts := 0
 	k.AdvanceUntil(m.span, func() bool {
 		k.t.Helper()
-		m.passed = min(time.Duration(attempts)*pollInterval, m.span)
+		m.elapsed = min(time.Duration(attempts)*pollInterval, m.span)
 		attempts++
 		first, violations := k.progress()
 		m.last = valueOf(actual)
@@ -67,13 +67,13 @@ func (m *timedMatcher) Match(actual any) (met bool, err error) {
 			met = false
 			return true
 		}
-		if err != nil && m.stopAt && m.passed < m.span { // such as a Service of which only some endpoints answer yet
+		if err != nil && m.stopAt && m.elapsed < m.span { // such as a Service of which only some endpoints answer yet
 			k.dropExpectations(first)
 		}
 		return met == m.stopAt
 	})
 	if err != nil {
-		err = fmt.Errorf("after %s: %w", m.passed, err)
+		err = fmt.Errorf("after %s: %w", m.elapsed, err)
 	}
 	return met, err
 }
@@ -97,11 +97,11 @@ func valueOf(actual any) any {
 }
 
 func (m *timedMatcher) FailureMessage(any) string {
-	return fmt.Sprintf("After %s: %s", m.passed, m.inner.FailureMessage(m.last))
+	return fmt.Sprintf("After %s: %s", m.elapsed, m.inner.FailureMessage(m.last))
 }
 
 func (m *timedMatcher) NegatedFailureMessage(any) string {
-	return fmt.Sprintf("After %s: %s", m.passed, m.inner.NegatedFailureMessage(m.last))
+	return fmt.Sprintf("After %s: %s", m.elapsed, m.inner.NegatedFailureMessage(m.last))
 }
 
 // progress returns the number of steps so far, and of those that have violated an invariant.
@@ -118,7 +118,7 @@ func (k *Tank) dropExpectations(from int) {
 	for i := range k.file.Lines[from:] {
 		switch line := &k.file.Lines[from+i]; line.Step.(type) {
 		case lang.Probe, lang.Send:
-			line.Step, _ = split(line.Step)
+			line.Step, _ = splitExpectation(line.Step)
 		}
 	}
 }

@@ -48,7 +48,7 @@ type fileT interface {
 
 func runFile(t fileT, name string, seed uint64) {
 	f := spec.File(t, name)
-	own, generated, err := f.Seed()
+	fileSeed, generated, err := f.Seed()
 	if err == nil {
 		err = backend.Check()
 	}
@@ -56,7 +56,7 @@ func runFile(t fileT, name string, seed uint64) {
 		t.Fatalf("%v", err)
 	}
 	if generated {
-		seed = own
+		seed = fileSeed
 	}
 	run := backend.Run
 	if run == nil {

@@ -50,12 +50,12 @@ func Run(t *testing.T, name string) {
 	ginkgo.RunSpecs(t, name, config, reporter)
 }
 
-// running are the clusters of the current spec. A process runs one spec at a time.
-var running []*tank.Tank
+// runningTanks are the clusters of the current spec. A process runs one spec at a time.
+var runningTanks []*tank.Tank
 
 // Fail is like Ginkgo's Fail, and appends the [tank.Tank.Report] of each cluster that the spec has started.
 func Fail(message string, callerSkip ...int) {
-	for _, k := range running {
+	for _, k := range runningTanks {
 		message = strings.TrimRight(message, "\n") + "\n\n" + k.Report()
 	}
 	ginkgo.Fail(message, append(callerSkip, 0)[0]+1)
@@ -91,10 +91,10 @@ func Start(options ...tank.Option) *tank.Tank {
 	}
 	var k *tank.Tank
 	ginkgo.DeferCleanup(func() { // runs after the cluster's own cleanup
-		running = slices.DeleteFunc(running, func(other *tank.Tank) bool { return other == k })
+		runningTanks = slices.DeleteFunc(runningTanks, func(other *tank.Tank) bool { return other == k })
 	})
 	k = tank.Start(specT{ginkgo.GinkgoT()}, append(defaults, options...)...)
-	running = append(running, k)
+	runningTanks = append(runningTanks, k)
 	return k
 }
 
