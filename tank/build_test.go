@@ -41,7 +41,7 @@ func TestSmallUserCompilesLittle(t *testing.T) {
 	g.Expect(dependencies("-test", "../scenarios/suites/...")).NotTo(ContainElement(unwanted))
 }
 
-// A package that can reach a generic type compiles its methods again, which takes long for the agent's tables.
+// A package that can reach a generic type compiles its methods again, which is slow for the agent's tables.
 func TestSmallUserCompilesNoMethodOfTheAgent(t *testing.T) {
 	g := NewWithT(t)
 	symbols := func(pkg string) []string {

@@ -25,7 +25,7 @@ func (k *Tank) CRDClient() clientset.Interface { return k.crds }
 
 var errUnsupported = errors.New("the simulated API server does not support this call; tank.Join has a real one")
 
-// unsupportedTransport is a transport that sends nothing.
+// unsupportedTransport is an http.RoundTripper that fails every request with errUnsupported.
 type unsupportedTransport struct{}
 
 func (unsupportedTransport) RoundTrip(*http.Request) (*http.Response, error) {
@@ -39,8 +39,7 @@ func (notFoundTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusNotFound, Body: http.NoBody, Request: r}, nil
 }
 
-// safeClient has client-go's fakes for the API groups of the simulator, see groups.go. The calls that bypass their
-// reactors would panic or invent an answer, so they go to a real client whose every request fails.
+// returns NotFound for the groups that are not simulated
 type safeClient struct {
 	kubernetes.Interface // for the other groups
 	fake                 *testing.Fake

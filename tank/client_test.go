@@ -47,7 +47,7 @@ func TestScaleAndEgresses(t *testing.T) {
 	g.Expect(pods.Delete(ctx, "web-0", metav1.DeleteOptions{DryRun: []string{"All"}})).NotTo(Succeed())
 }
 
-// The informer is put together as a generated one is. Those take over a minute to compile.
+// The test assembles the informer by hand, because the generated informers take over a minute to compile.
 func TestInformerSyncs(t *testing.T) {
 	g := NewWithT(t)
 	client := tank.Start(t).Apply(deployment(2)).Settle().Client()
@@ -79,7 +79,7 @@ func TestManifestsByPath(t *testing.T) {
 	g.Expect(replay(t, k.Scenario())).To(BeEmpty())
 }
 
-// callerTrackingT finds the file of each message as package testing does: the first caller that is no helper.
+// callerTrackingT attributes each message to a file as package testing does: the first caller that is not a helper.
 type callerTrackingT struct {
 	failingT
 	helpers map[string]bool

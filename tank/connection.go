@@ -96,10 +96,11 @@ func (c Connection) mustResolve() resolvedProbe {
 	return d
 }
 
-// args returns the connection as the commands open, stream and trace take it.
+// args returns the connection in the argument syntax of the open, stream and trace commands.
 func (d resolvedProbe) args() string { return strings.TrimPrefix(d.String(), "probe ") }
 
-// mustSend does a step that sends packets, and skips the test if the backend cannot send them.
+// mustSend is like mustRunStep for a command that sends packets. It also skips the test if the backend cannot send
+// them.
 func (k *Tank) mustSend(line string) scenarios.Step {
 	k.t.Helper()
 	s := k.mustRunStep(line)
@@ -109,7 +110,7 @@ func (k *Tank) mustSend(line string) scenarios.Step {
 	return s
 }
 
-// newName returns a name for what the next step opens.
+// newName returns a unique name for a socket or stream: prefix followed by the line number of the next step.
 func (k *Tank) newName(prefix string) string {
 	k.lock.Lock()
 	defer k.lock.Unlock()

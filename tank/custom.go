@@ -21,13 +21,14 @@ import (
 // foreignPolicy is a policy of another network plugin, which the simulated nodes do not enforce.
 type foreignPolicy = plan.Foreign
 
-// adaptManifest prepares a manifest for the simulated API server, which has no custom resource definitions. It returns the
-// manifest with the stand-ins that towtank try uses for custom resources, or nil if no object is left.
+// adaptManifest prepares a manifest for the simulated API server, which has no custom resource definitions. It replaces
+// custom resources with the stand-ins that towtank try uses, and returns nil if no object remains. If verb is "apply",
+// it also creates missing Namespaces.
 func (k *Tank) adaptManifest(verb string, data []byte) []byte {
 	k.t.Helper()
 	list, err := kube.ReadManifests(data, "")
 	if err != nil {
-		return data // the step reports that
+		return data // the apply or delete step reports the error
 	}
 	var objects []*unstructured.Unstructured
 	custom := map[string]bool{}
@@ -48,13 +49,15 @@ func (k *Tank) adaptManifest(verb string, data []byte) []byte {
 	return data
 }
 
-// isCustom reports whether the simulated API server does not know an object's kind in its API group.
+// isCustom reports whether o is a custom resource: the simulated API server does not know its kind, or knows it only in
+// another API group.
 func isCustom(o *unstructured.Unstructured) bool {
 	known := kube.Kind(o.GetKind()).APIVersion()
 	return known == "" || schema.FromAPIVersionAndKind(known, "").Group != o.GroupVersionKind().Group
 }
 
-// standIns returns what takes the place of a manifest's objects of some kinds, and notes its foreign policies.
+// standIns returns built-in objects that replace the custom resources of the given kinds in the manifest data. It also
+// adds the manifest's foreign policies to k.foreignPolicies, or removes them if verb is "delete".
 func (k *Tank) standIns(verb string, data []byte, kinds map[string]bool) (objects []*unstructured.Unstructured) {
 	k.t.Helper()
 	p, err := plan.New("", lang.Manifest{Name: "manifest", Data: data})
@@ -109,7 +112,7 @@ func (k *Tank) marshal(objects []*unstructured.Unstructured) []byte {
 	return bytes.Join(documents, []byte("---\n"))
 }
 
-// createNamespaces creates each Namespace that an object needs, unless it exists or an earlier object creates it.
+// createNamespaces creates the missing Namespaces of objects. It skips a Namespace that is defined earlier in objects.
 func (k *Tank) createNamespaces(objects []*unstructured.Unstructured) {
 	k.t.Helper()
 	exists := map[string]bool{"": true}
@@ -131,7 +134,8 @@ func (k *Tank) createNamespaces(objects []*unstructured.Unstructured) {
 	}
 }
 
-// checkForeignPolicies returns an error if a foreign policy may decide a connection in a real cluster.
+// checkForeignPolicies returns an error if another plugin's policy may select the client or the server of p. Such
+// policies are not enforced here, so the result could differ in a real cluster.
 func (k *Tank) checkForeignPolicies(p lang.Probe) (err error) {
 	if len(k.foreignPolicies) == 0 {
 		return nil
@@ -161,7 +165,7 @@ func (k *Tank) checkForeignPolicies(p lang.Probe) (err error) {
 	return err
 }
 
-// mayReferTo reports whether a Pod may be the end of a connection that an address names.
+// mayReferTo reports whether the address a may lead to pod, either directly or through a Service.
 func mayReferTo(c *kube.Cluster, a lang.Address, pod *corev1.Pod) bool {
 	switch {
 	case a.Kind == lang.AddrPod:

@@ -56,7 +56,7 @@ func (k *Tank) Isolate(nodes ...string) *Tank {
 	return k.Do("partition " + strings.Join(nodes, ",") + " | *")
 }
 
-// Heal ends a network partition, such as that of [Tank.Isolate].
+// Heal ends a network partition, such as one created by [Tank.Isolate].
 func (k *Tank) Heal() *Tank {
 	k.t.Helper()
 	return k.Do("heal")

@@ -31,8 +31,8 @@ import (
 	fakestoragev1 "k8s.io/client-go/kubernetes/typed/storage/v1/fake"
 )
 
-// These are the API groups that the simulator has. client-go's fake clientset has four times as many, and each takes
-// about a second to compile.
+// These methods provide fakes for only the API groups that the simulator supports. client-go's fake clientset has four
+// times as many groups, and each takes about a second to compile.
 
 func (c safeClient) AdmissionregistrationV1() admissionv1.AdmissionregistrationV1Interface {
 	return &fakeadmissionv1.FakeAdmissionregistrationV1{Fake: c.fake}

@@ -10,7 +10,7 @@ import (
 	"towtank/internal/ground/resources"
 )
 
-// A kind that the simulator has must not reach the client that answers NotFound.
+// Requests for a simulated kind must not fall through to the client that returns NotFound.
 func TestClientHasEveryGroupOfTheSimulator(t *testing.T) {
 	client := reflect.ValueOf(Start(t).Client())
 	title := func(s string) string { return strings.ToUpper(s[:1]) + s[1:] }

@@ -13,10 +13,10 @@ import (
 	"towtank/sim/kube"
 )
 
-// history has the machines, Pods and addresses that have existed during the test. A test may check that a deleted Pod
-// or Service no longer answers, but one that never existed is a mistake in the test.
+// history records the machines, Pods and addresses that have existed during the test. A test may check that a deleted
+// Pod or Service no longer replies, but naming an object that never existed is a mistake in the test.
 type history struct {
-	apiVersion uint64                 // of the API at the last update
+	apiVersion uint64                 // the API's resourceVersion at the last update
 	pods       map[string]*corev1.Pod // the latest version, by namespace/name
 	addresses  map[netip.Addr]bool
 	machines   map[string]bool
@@ -78,8 +78,9 @@ func serviceAddresses(svc *corev1.Service) []string {
 	return out
 }
 
-// checkTarget returns an error if a connection that got no reply went to an address that nothing ever had. That is no
-// mistake if a policy denies the connection: the address may stand for a host on the internet.
+// checkTarget is called for a probe that got no reply. It returns an error if no Pod, Service or machine has ever had
+// the target address. It accepts such an address if a policy denies the connection, because the address may stand for a
+// host on the internet.
 func (k *Tank) checkTarget(p lang.Probe) error {
 	k.lock.Lock()
 	defer k.lock.Unlock()
@@ -95,8 +96,8 @@ func (k *Tank) checkTarget(p lang.Probe) error {
 		"If that is intended, use Experience(\"drop\")", ips[0])
 }
 
-// checkNames returns an error if an expectation names something that no connection could match. With negatedOnly, it
-// looks only at the parts of the form KEY!=VALUE.
+// checkNames returns an error if e names a Pod, port, address or node that no connection could match, such as a Pod
+// that never existed. If negatedOnly is set, it checks only the terms of the form KEY!=VALUE.
 func (k *Tank) checkNames(e *lang.Expect, negatedOnly bool) error {
 	k.lock.Lock()
 	defer k.lock.Unlock()
@@ -131,6 +132,8 @@ func (k *Tank) checkNames(e *lang.Expect, negatedOnly bool) error {
 	return nil
 }
 
+// valuesOf returns the values that m compares with. It returns nil if m is nil, or if negatedOnly is set and m is not
+// negated.
 func valuesOf[T fmt.Stringer](m *lang.Match[T], negatedOnly bool) []T {
 	if m == nil || (negatedOnly && !m.Not) {
 		return nil

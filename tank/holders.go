@@ -13,9 +13,9 @@ import (
 	"towtank/scenarios/report"
 )
 
-// Holders returns the names of the running nodes that have an IP address, such as an Egress IP, on one of their
+// Holders returns the names of the running nodes that have the address ip, such as an Egress IP, on one of their
 // interfaces. It inspects the nodes, and ignores the status of Egresses and Services. If the test fails before its next
-// step, [Tank.Report] says why these nodes have the address.
+// step, [Tank.Report] explains why these nodes have the address.
 func (k *Tank) Holders(ip string) []string {
 	k.t.Helper()
 	a := k.Address(ip)
@@ -43,7 +43,7 @@ type Address struct {
 	ip netip.Addr
 }
 
-// Address describes an IP address, without looking at the nodes.
+// Address parses ip into an [Address] for [BeHeldBy]. It does not inspect the nodes.
 func (k *Tank) Address(ip string) Address {
 	k.t.Helper()
 	address, err := netip.ParseAddr(ip)
@@ -70,8 +70,8 @@ func (a Address) explainHolders() string {
 	return report.Sentence(a.k.live.WhyHeld(a.ip))
 }
 
-// BeHeldBy succeeds if exactly one node has an [Address], and that is one of the given nodes. Without arguments, it
-// succeeds if no node has the address. A failure says why the holders have it.
+// BeHeldBy succeeds if exactly one node has an [Address], and that node is among the given nodes. Without arguments, it
+// succeeds if no node has the address. The failure message explains why the current holders have it.
 func BeHeldBy(nodes ...string) types.GomegaMatcher { return &holderMatcher{nodes: nodes} }
 
 type holderMatcher struct{ nodes, holders []string }

@@ -8,25 +8,25 @@ import (
 	"towtank/internal/plugin/defaults"
 )
 
-// kernelDatapath is the one option of the installation that not every backend has.
+// kernelDatapath is the only entry of installedOptions that some backends do not support.
 const kernelDatapath = "datapath=kernel"
 
-// installedOptions has the cluster options in which the documented installation differs from a scenario without options.
-// TestInstalledIsAsDocumented compares it with the README and the chart.
+// installedOptions lists the cluster options in which the documented installation differs from the scenario defaults.
+// TestInstalledIsAsDocumented compares them with the README and the chart.
 var installedOptions = []string{
 	kernelDatapath, "proxyAll=false", "leaveOnStop=false", "defaults=" + defaults.Latest,
 }
 
-// Installed configures the cluster as the documented installation does: it has the kernel datapath, the chart's
-// settings, and the recommended ones of defaults=0.5. [With] overrides single options.
+// Installed configures the cluster like the documented installation: it uses the kernel datapath, the chart's settings,
+// and the recommended settings of defaults=0.5. [With] overrides individual options.
 //
 // That installation leaves node ports, and connections from nodes to Services, to kube-proxy, which does not run here.
 // A test that needs them adds With("proxyAll=true").
 //
-// The backends netns and ovsdummy have only the userspace datapath. They use it, and the test's log says so.
+// The netns and ovsdummy backends support only the userspace datapath. They use it instead, and log a note.
 func Installed() Option { return func(s *startConfig) { s.installed = true } }
 
-// addInstallation adds those options of the installation that the test has not set itself.
+// addInstallation appends installedOptions to the settings, except for options that the test has set with With.
 func (s *startConfig) addInstallation(t T) {
 	t.Helper()
 	explicit := strings.Fields(strings.Join(s.settings, " "))

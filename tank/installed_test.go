@@ -36,7 +36,7 @@ func TestInstalledIsAsDocumented(t *testing.T) {
 	command := regexp.MustCompile(helm).FindSubmatch(readme)
 	g.Expect(command).To(HaveLen(2), "the README has no such helm command")
 
-	// These are the defaults of agents that scenarios do not share. The chart and the command come on top.
+	// These agent defaults differ from the scenario defaults. The chart and the install command override them.
 	var defaults settings.File[string]
 	documented := map[string]any{"proxyAll": defaults.ProxyAll, "leaveOnStop": defaults.LeaveOnStop}
 	documented["networkPolicy"] = "off"

@@ -2,5 +2,5 @@
 
 package tank
 
-// A test contains kustomize, so that it can render kustomizations on a machine without Go.
+// Link kustomize into the test binary, so that it can render kustomizations on a machine without Go.
 import _ "towtank/internal/try/kustomize"

@@ -55,26 +55,27 @@ func (k *Tank) DrainNode(node string) *Tank {
 	return k.Do("node-drain " + node)
 }
 
-// ShutDown shuts a node down gracefully: it becomes unready, its Pods terminate, its agent stops, and it powers off.
-// Let time pass for that before you call [Tank.PowerOn].
+// ShutDown starts a graceful shutdown of a node: it becomes unready, its Pods terminate, its agent stops, and it powers
+// off. Use [Tank.Advance] to let the shutdown finish before you call [Tank.PowerOn].
 func (k *Tank) ShutDown(node string) *Tank {
 	k.t.Helper()
 	return k.Do("node-shutdown " + node)
 }
 
-// RemoveNode takes a machine away for good, without warning, and deletes its Node and Pods.
+// RemoveNode removes a machine abruptly and permanently, and deletes its Node and Pods.
 func (k *Tank) RemoveNode(node string) *Tank {
 	k.t.Helper()
 	return k.Do("node-remove " + node)
 }
 
-// LoseNode is like [Tank.RemoveNode], but the Node and its Pods stay in the API for some time, of at least a second.
+// LoseNode is like [Tank.RemoveNode], but the Node and its Pods stay in the API for deleteAfter, which must be at least
+// a second.
 func (k *Tank) LoseNode(node string, deleteAfter time.Duration) *Tank {
 	k.t.Helper()
 	return k.Do(fmt.Sprintf("node-remove %s delete-after=%s", node, deleteAfter))
 }
 
-// SetNodeIP replaces the address that a running node has in the family of ip.
+// SetNodeIP changes a running node's address to ip. Its address of the other IP family is unchanged.
 func (k *Tank) SetNodeIP(node, ip string) *Tank {
 	k.t.Helper()
 	return k.Do("node-change " + node + " ip=" + ip)
@@ -86,8 +87,8 @@ func (k *Tank) SetMTU(node string, mtu int) *Tank {
 	return k.Do(fmt.Sprint("node-change ", node, " mtu=", mtu))
 }
 
-// FillConntrack simulates other software that uses a number of entries in a node's conntrack table. Each call replaces
-// the previous number. On real nodes it skips the test.
+// FillConntrack simulates other software that occupies the given number of entries in a node's conntrack table. Each
+// call replaces the previous number. On real nodes it skips the test.
 func (k *Tank) FillConntrack(node string, entries int) *Tank {
 	k.t.Helper()
 	return k.Do(fmt.Sprint("conntrack-fill ", node, " ", entries))
@@ -106,7 +107,7 @@ func (k *Tank) BackUpAPI() *Tank {
 	return k.Do("api-backup")
 }
 
-// RestoreAPI restores the API server from the last backup, so that objects and resource versions go back.
+// RestoreAPI restores the API server from the last backup, which rolls back both objects and resource versions.
 func (k *Tank) RestoreAPI() *Tank {
 	k.t.Helper()
 	return k.Do("api-restore")

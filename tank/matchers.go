@@ -57,19 +57,20 @@ func Experience(expectation string) types.GomegaMatcher {
 	return &matcher{expect: expectation, anyAddress: true}
 }
 
+// matcher checks a Connection or Socket by running a probe or send step with an expectation of the scenario language.
 type matcher struct {
 	expect       string
-	streamExpect string // the expectation for a Stream, if the matcher takes one
-	denied       bool   // a policy must be the reason
-	anyAddress   bool   // the target may be an address that nothing has
+	streamExpect string // the expectation for a Stream; empty if Streams are not supported
+	denied       bool   // a policy must be the cause of the drop
+	anyAddress   bool   // accept a target address that has never existed
 
 	k     *Tank
 	probe resolvedProbe
 	last  stepResult
-	step  lang.Step // with the expectation
+	step  lang.Step // the last step, including its expectation
 }
 
-// GomegaString is what matchers such as Or and HaveEach print of this one.
+// GomegaString returns the description that composite matchers, such as Or and HaveEach, print for m.
 func (m *matcher) GomegaString() string { return m.expect }
 
 func (m *matcher) Match(actual any) (bool, error) {
@@ -100,7 +101,8 @@ func (m *matcher) Match(actual any) (bool, error) {
 	return false, fmt.Errorf("found %T, want a tank.Connection", actual)
 }
 
-// send does a probe or send step with the expectation.
+// send runs the probe or send command in line with m's expectation, and reports whether the expectation was met. It
+// returns an error, which fails both To and NotTo, if the result is inconclusive.
 func (m *matcher) send(line string) (bool, error) {
 	m.k.t.Helper()
 	var err error
@@ -113,18 +115,19 @@ func (m *matcher) send(line string) (bool, error) {
 	m.step = m.k.stepAt(m.last.index)
 	bare, expect := splitExpectation(m.step)
 	met := m.last.Outcome != scenarios.Fail
-	if m.last.Got.Cause.Unsent() { // that must not pass for a policy that works
+	if m.last.Got.Cause.Unsent() { // an unsent packet must not be mistaken for a policy drop
 		m.k.replaceStep(m.last.index, bare)
 		return false, fmt.Errorf("%s: no packet was sent: %s", m.probe.args(), cmp.Or(m.last.Why, m.last.Got.Note))
 	}
-	if m.last.violated || m.last.Partly { // with Partly, neither the matcher nor its negation is true of all endpoints
+	if m.last.violated || m.last.Partly { // with Partly, the endpoints disagree, so neither To nor NotTo may pass
 		return false, errors.New(m.last.report)
 	}
 	if !met {
-		// That may be what the test wants, or it may try again: the scenario expects it only if it is reported.
+		// The test may use NotTo or retry, so record the step without its expectation. FailureMessage restores the
+		// expectation if the mismatch fails the test.
 		m.k.replaceStep(m.last.index, bare)
 	}
-	if m.last.Got.Verdict == "" { // nothing was sent, which must not pass for "not answered"
+	if m.last.Got.Verdict == "" { // nothing was sent, which must not count as "no reply"
 		return false, errors.New(m.last.report)
 	}
 	if err := errors.Join(m.k.checkNames(expect, met), m.checkConclusive()); err != nil {
@@ -136,7 +139,8 @@ func (m *matcher) send(line string) (bool, error) {
 	return met, nil
 }
 
-// checkConclusive returns an error if the result says nothing about what the test meant to dial.
+// checkConclusive returns an error if the last result proves nothing: a foreign policy may apply, or there was no reply
+// and the port was ambiguous or the target address never existed.
 func (m *matcher) checkConclusive() error {
 	if err := m.k.checkForeignPolicies(m.probe.Probe); err != nil || m.last.Got.Verdict == string(lang.OK) {
 		return err
@@ -150,8 +154,8 @@ func (m *matcher) checkConclusive() error {
 	return m.k.checkTarget(m.probe.Probe)
 }
 
-// isDenied reports whether policies explain a connection that was dropped at every endpoint. It asks the reference
-// model, because real nodes do not say why they drop a packet.
+// isDenied reports whether policies explain a connection that was dropped at every endpoint. It consults the reference
+// model, because real nodes do not report why they drop a packet.
 func (m *matcher) isDenied() (bool, error) {
 	m.k.lock.Lock()
 	d, err := m.k.live.Denial(m.probe.Probe)
@@ -172,7 +176,7 @@ func (m *matcher) isDenied() (bool, error) {
 	return true, nil
 }
 
-// splitExpectation returns a probe or send step without its expectation, and the expectation.
+// splitExpectation returns a copy of a probe or send step without its expectation, and the expectation.
 func splitExpectation(step lang.Step) (bare lang.Step, e *lang.Expect) {
 	if s, is := step.(lang.Send); is {
 		e = s.Expect
@@ -191,7 +195,7 @@ func (k *Tank) stepAt(index int) lang.Step {
 	return k.file.Lines[index].Step
 }
 
-// replaceStep replaces a step of the file.
+// replaceStep replaces the step at index in the recorded scenario.
 func (k *Tank) replaceStep(index int, step lang.Step) {
 	k.lock.Lock()
 	defer k.lock.Unlock()
@@ -213,7 +217,8 @@ func (m *matcher) NegatedFailureMessage(actual any) string {
 	return m.explain("not "+m.expect, m.last.Got.String())
 }
 
-// explain describes a result that the step itself has accepted, with the path of another connection.
+// explain builds the failure message for cases in which the step itself passed, such as a failed NotTo. Unless the
+// matcher checked a Socket, it traces a new connection and appends the packet's path.
 func (m *matcher) explain(want, got string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\n  want  %s\n  got   %s\n", m.probe.args(), want, got)

@@ -12,7 +12,7 @@ import (
 	"towtank/tank"
 )
 
-// onlyPort opens one port of the Pods with the label app=db to everybody, and closes their other ports.
+// onlyPort opens one port of the Pods with the label app=db to all clients, and closes their other ports.
 const onlyPort = `
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -133,7 +133,7 @@ func TestOnlyAPolicyDenies(t *testing.T) {
 	g.Expect(m.FailureMessage(far)).To(And(ContainSubstring("no policy denies it"), ContainSubstring("n2 is off")))
 }
 
-// loggingT is a test that keeps its log.
+// loggingT wraps a test and records its log.
 type loggingT struct {
 	*testing.T
 	lines []string

@@ -71,6 +71,7 @@ func (k *Tank) Patch(kind, name, patch string) *Tank {
 	return k
 }
 
+// changeObjects implements Apply and Delete. verb is "apply" or "delete".
 func (k *Tank) changeObjects(verb string, objects []any) *Tank {
 	k.t.Helper()
 	for _, o := range objects {
@@ -96,7 +97,8 @@ func (k *Tank) changeObjects(verb string, objects []any) *Tank {
 	return k
 }
 
-// embedManifest adds a manifest to the file, and returns its name.
+// embedManifest embeds data in the recorded scenario, and returns its file name. It reuses an identical manifest. The
+// caller must hold the lock.
 func (k *Tank) embedManifest(data []byte) string {
 	for _, m := range k.file.Files {
 		if bytes.Equal(m.Data, data) {
@@ -108,6 +110,7 @@ func (k *Tank) embedManifest(data []byte) string {
 	return name
 }
 
+// toManifest converts an argument of Apply or Delete to manifest text.
 func toManifest(o any) ([]byte, error) {
 	switch o := o.(type) {
 	case string:
@@ -118,7 +121,7 @@ func toManifest(o any) ([]byte, error) {
 			}
 			return toManifest(data)
 		}
-		if strings.HasPrefix(strings.TrimLeft(o, "\r\n"), "\t") { // as in Go's source
+		if strings.HasPrefix(strings.TrimLeft(o, "\r\n"), "\t") { // indented with tabs, as in a Go string literal
 			return toManifest(dedent.Tabs([]byte(o)))
 		}
 		return toManifest([]byte(o))
@@ -134,7 +137,8 @@ func toManifest(o any) ([]byte, error) {
 	return nil, fmt.Errorf("found %T, allowed: a pointer to a Kubernetes object, or YAML as a string or []byte", o)
 }
 
-// fieldsOf returns an object as a manifest has it: with its kind, and without what the API server sets.
+// fieldsOf converts o to the fields of a manifest. It adds a missing kind and apiVersion, and removes the metadata that
+// the API server sets.
 func fieldsOf(o runtime.Object) (map[string]any, error) {
 	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(o.DeepCopyObject())
 	if err != nil {
@@ -174,7 +178,7 @@ func (k *Tank) newClient() kubernetes.Interface {
 	generated := 0
 	outer := &testing.Fake{}
 	outer.PrependReactor("*", "*", func(a testing.Action) (_ bool, o runtime.Object, err error) {
-		if a.GetResource().Version == "" { // Discovery asks
+		if a.GetResource().Version == "" { // a request of the discovery client
 			return true, nil, nil
 		}
 		if a.GetVerb() == "get" || a.GetVerb() == "list" {
@@ -206,7 +210,8 @@ func (k *Tank) newClient() kubernetes.Interface {
 	return newSafeClient(outer)
 }
 
-// recordClientWrite adds the step that does what a call of the client has done. stored is what that has returned.
+// recordClientWrite records the successful client call a as a scenario step, so that a replay repeats it. stored is the
+// object that the call returned. Reads are not recorded. The caller must hold the lock.
 func (k *Tank) recordClientWrite(a testing.Action, stored runtime.Object) error {
 	kind, _ := kube.KindOfResource(a.GetResource().GroupResource())
 	named := func(name string) string {

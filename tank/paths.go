@@ -11,15 +11,16 @@ import (
 	"towtank/internal/try/inputs"
 )
 
-// isPath reports whether a string is a path and not YAML, which has several lines or a colon before a space.
+// isPath reports whether s is a file path and not an inline manifest. A manifest has several lines, contains ": ", or
+// starts with "{".
 func isPath(s string) bool {
 	return s != "" && !strings.Contains(s, "\n") && !strings.Contains(s, ": ") && !strings.HasPrefix(s, "{")
 }
 
-// readManifests returns the text of a file, or of the YAML and JSON files in a directory. It reads a chart, a
-// kustomization, and a directory that has manifests only in its subdirectories, as towtank try does.
+// readManifests returns the contents of the file at path, or of the YAML and JSON files in that directory. It handles a
+// chart, a kustomization, and a directory that has manifests only in subdirectories as towtank try does.
 func readManifests(path string) ([]byte, error) {
-	entries, _ := os.ReadDir(path) // a file has none
+	entries, _ := os.ReadDir(path) // empty if path is a file
 	var paths []string
 	for _, e := range entries {
 		if !e.IsDir() && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(e.Name())) {
@@ -33,7 +34,7 @@ func readManifests(path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(found.Unread) > 0 { // a test would pass without the policies in it
+	if len(found.Unread) > 0 { // otherwise the test could pass without the policies in the unread input
 		return nil, errors.New(found.Unread[0].Text)
 	}
 	var texts [][]byte
@@ -43,6 +44,7 @@ func readManifests(path string) ([]byte, error) {
 	return bytes.Join(texts, []byte("\n---\n")), nil
 }
 
+// needsRendering reports whether e marks its directory as a Helm chart or a kustomization.
 func needsRendering(e os.DirEntry) bool {
 	return slices.Contains([]string{"Chart.yaml", "kustomization.yaml", "kustomization.yml", "Kustomization"}, e.Name())
 }

@@ -117,7 +117,8 @@ func (k *Tank) UnlabelPod(pod string, keys ...string) *Tank {
 	return k.Patch("pod", pod, metadataPatch("labels", nil, keys))
 }
 
-// metadataPatch returns a merge patch of the labels or the annotations.
+// metadataPatch returns a JSON merge patch that sets and removes keys in metadata.labels or metadata.annotations, as
+// selected by field.
 func metadataPatch(field string, set map[string]string, remove []string) string {
 	values := map[string]*string{}
 	for key, value := range set {
@@ -145,5 +146,5 @@ func (k *Tank) Restart(kind, name string) *Tank {
 	return k.Patch(kind, name, fmt.Sprintf(patch, restartedAt, stamp))
 }
 
-// restartedAt is the annotation of the Pods that Restart creates.
+// restartedAt is the annotation that Restart sets on the Pod template, and so on the new Pods.
 const restartedAt = "kubectl.kubernetes.io/restartedAt"

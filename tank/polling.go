@@ -19,46 +19,52 @@ func StrictPolling() Option { return func(s *startConfig) { s.strictPolling = tr
 const pollingHint = "Eventually and Consistently wait in real time, while the simulated cluster stands still. " +
 	"Write Expect(x).To(k.Within(limit, matcher)) or Expect(x).To(k.Throughout(duration, matcher))."
 
-// pollingFunction is the method in which Gomega's Eventually and Consistently call a function or a matcher.
+// pollingFunction is the name of the Gomega method that makes each attempt of Eventually and Consistently.
 const pollingFunction = "github.com/onsi/gomega/internal.(*AsyncAssertion).match"
 
-// maxIdleReads is how often a client may poll an unchanged cluster. That takes a second with Gomega's default interval.
+// maxIdleReads is how many times a client may poll an unchanged cluster under StrictPolling. With Gomega's default
+// interval, this takes one second.
 const maxIdleReads = 100
 
-// pollTracker tracks the calls that Eventually and Consistently make. The tank's lock guards it.
+// pollTracker detects Eventually and Consistently assertions that poll a cluster which is not changing. The Tank's lock
+// guards it.
 type pollTracker struct {
 	strict bool
 	// watched is set once a client has a watch, because another goroutine may then change the cluster at any time.
 	watched bool
 	byStack map[string]*poll
-	// vacuousPositions has the positions of vacuous polls that are no longer in byStack, because their code ran again.
+	// vacuousPositions has the source positions of vacuous polls that were replaced in byStack, because their assertion
+	// ran again.
 	vacuousPositions []string
 }
 
-// poll is one Eventually or Consistently that calls the tank.
+// poll tracks one run of an Eventually or Consistently assertion that reads the cluster.
 type poll struct {
 	// position is the file and line of the assertion.
 	position string
-	// firstLine is a line of pollingFunction. Gomega makes the first attempt in one place, and all others in another.
+	// firstLine is the line in pollingFunction that made the first attempt. Gomega makes later attempts from another
+	// line, so a call from firstLine starts a new poll.
 	firstLine int
-	// firstGeneration and lastMoves are the cluster's count of moves before the first attempt and before the latest one.
+	// firstGeneration and lastGeneration are the values of settleState.generation at the first and the latest attempt.
 	firstGeneration int
 	lastGeneration  int
 	attempts        int
-	// idleAttempts counts the attempts since the cluster last moved.
+	// idleAttempts counts the attempts since the generation last changed.
 	idleAttempts int
-	// vacuous is set while all attempts of a client have seen the same cluster.
+	// vacuous is set if the poll has read through a client more than once, and the cluster has not changed since its
+	// first attempt.
 	vacuous bool
 }
 
-// checkPolling is called before the test inspects the cluster. If Eventually or Consistently repeats that call although
-// the cluster cannot have changed, the former waits in vain, and the latter passes without testing anything.
+// checkPolling warns, or fails the test under StrictPolling, if Eventually or Consistently inspects the cluster again
+// although it cannot have changed. Eventually would wait in vain, and Consistently would pass without testing anything.
 func (k *Tank) checkPolling() {
 	k.t.Helper()
 	k.recordAttempt(0)
 }
 
-// checkClientPolling is like checkPolling for a read through a client. Call the result after the read.
+// checkClientPolling is like checkPolling for a read through a client. isOwnResource is true for Towtank's custom
+// resources. Call afterRead when the read is complete.
 func (k *Tank) checkClientPolling(isOwnResource bool) (afterRead func()) {
 	k.t.Helper()
 	p := k.recordAttempt(maxIdleReads)
@@ -73,8 +79,10 @@ func (k *Tank) checkClientPolling(isOwnResource bool) (afterRead func()) {
 	}
 }
 
-// recordAttempt returns the poll that the caller is part of, or nil. It logs the hint at the first idle attempt. With
-// StrictPolling, it fails the test after more than maxIdle of them.
+// recordAttempt counts the current call as an attempt of the enclosing Eventually or Consistently, and returns its
+// poll. It returns nil outside such an assertion, and for clusters that run in real time. It logs pollingHint at the
+// first idle attempt. With StrictPolling, it fails the test after more than maxIdle idle attempts, unless a client has
+// a watch.
 func (k *Tank) recordAttempt(maxIdle int) *poll {
 	k.t.Helper()
 	if k.remote != nil || k.live.World() == nil { // these run in real time
@@ -97,7 +105,7 @@ func (k *Tank) recordAttempt(maxIdle int) *poll {
 	return p
 }
 
-// attempt counts an attempt at a site, and returns its poll.
+// attempt records an attempt from site at the given cluster generation, and returns the poll that it belongs to.
 func (s *pollTracker) attempt(site pollingSite, generation int) *poll {
 	p := s.byStack[site.stack]
 	if p == nil || p.firstLine == site.line {
@@ -116,7 +124,8 @@ func (s *pollTracker) attempt(site pollingSite, generation int) *poll {
 	return p
 }
 
-// failVacuousPolls is called when the test ends. Only then is it certain that a poll makes no further attempt.
+// failVacuousPolls fails the test under StrictPolling if a poll through a client never saw the cluster change. It runs
+// when the test ends, because only then is it certain that a poll has finished.
 func (k *Tank) failVacuousPolls() {
 	k.t.Helper()
 	k.lock.Lock()
@@ -132,7 +141,7 @@ func (k *Tank) failVacuousPolls() {
 	}
 }
 
-// pollingSite is the place from which Eventually or Consistently calls the tank.
+// pollingSite identifies the call stack from which Eventually or Consistently calls the Tank.
 type pollingSite struct {
 	// stack is the call stack without pollingFunction, and line is the line in that function.
 	stack string

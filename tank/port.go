@@ -12,18 +12,19 @@ import (
 	"towtank/sim/kube"
 )
 
-// defaultPort is what a scenario dials if it names no port.
+// defaultPort is the port that a probe uses if it names none.
 var defaultPort = lang.PortProto{Port: 8080, Proto: lang.ProtoTCP}
 
-// resolvedProbe is a connection whose port has been chosen.
+// resolvedProbe is a parsed Connection, with the target port filled in if it could be inferred.
 type resolvedProbe struct {
 	lang.Probe
-	// ambiguousPort is set if the target has several ports, none of them the default, and the test has named none. Then
-	// only a reply proves anything, unless policies deny all of those ports.
+	// ambiguousPort is set if the test named no port, and the target has several ports, none of which is defaultPort.
+	// It is the error to report if there is no reply. It stays nil if policies deny all those ports.
 	ambiguousPort error
 }
 
-// resolve parses a connection. If it names no port, and the target has only one, it dials that one.
+// resolve parses c into a probe. If c names no port and the target does not listen on defaultPort, resolve picks the
+// target's only port, or its first port if policies deny them all.
 func (c Connection) resolve() (resolvedProbe, error) {
 	step, err := parseStep("probe " + c.String())
 	if err != nil {
@@ -48,8 +49,8 @@ func (c Connection) resolve() (resolvedProbe, error) {
 	return d, nil
 }
 
-// warnIfUnknownPort is called for a connection without a reply. It is no error to test a port that the target does not have,
-// but it is often a typo.
+// warnIfUnknownPort logs a warning if p got no reply from a port that its target does not have. Testing such a port is
+// allowed, but it is often a typo.
 func (k *Tank) warnIfUnknownPort(p lang.Probe) {
 	k.t.Helper()
 	ports := k.portsOf(p.To.Address)
@@ -62,7 +63,7 @@ func (k *Tank) warnIfUnknownPort(p lang.Probe) {
 	}
 }
 
-// deniesAll reports whether policies certainly deny a connection on each of the ports.
+// deniesAll reports whether policies certainly deny the connection p at every endpoint, on each of the ports.
 func (k *Tank) deniesAll(p lang.Probe, ports []lang.PortProto) bool {
 	k.lock.Lock()
 	defer k.lock.Unlock()
@@ -76,13 +77,13 @@ func (k *Tank) deniesAll(p lang.Probe, ports []lang.PortProto) bool {
 	return true
 }
 
-// portsOf returns the ports of the Pod, Service or external host that has an address, or none if they are not known.
+// portsOf returns the ports of the Pod, Service or external host at address a, or nil if they are unknown.
 func (k *Tank) portsOf(a lang.Address) []lang.PortProto {
 	k.lock.Lock()
 	defer k.lock.Unlock()
 	ips, err := k.live.Addresses(a)
 	if err != nil || len(ips) == 0 {
-		return nil // the step reports that
+		return nil // the probe step reports the error
 	}
 	for _, m := range k.live.Machines() {
 		if slices.Contains(m.Addrs, ips[0]) && a.Kind != lang.AddrPod { // a Pod may use its node's network
@@ -121,7 +122,8 @@ func (k *Tank) portsOf(a lang.Address) []lang.PortProto {
 	return out
 }
 
-// externalHostPorts returns the ports that the test has given an external host.
+// externalHostPorts returns the ports that the test has configured for the named external host. The caller must hold
+// the lock.
 func (k *Tank) externalHostPorts(name string) []lang.PortProto {
 	for _, line := range k.file.Lines {
 		if x, is := line.Step.(lang.External); is && x.Name == name {
@@ -139,6 +141,7 @@ func declaredPorts(pod *corev1.Pod) (ports []kube.PodPort) {
 	return ports
 }
 
+// mayListen reports whether pod declares port, or declares no ports and so might listen on any.
 func mayListen(pod *corev1.Pod, port uint16) bool {
 	declared := slices.ContainsFunc(declaredPorts(pod), func(p kube.PodPort) bool { return p.Port == port })
 	return declared || !kube.DeclaresPorts(&pod.Spec)

@@ -21,14 +21,15 @@ import (
 	"towtank/sim/kube"
 )
 
-// remoteCluster is the real API server that a tank has joined.
+// remoteCluster holds the simulated nodes and the API clients of a Tank that has joined a real API server.
 type remoteCluster struct {
 	nodes   *join.Nodes
 	objects dynamic.Interface
 	mapper  *restmapper.DeferredDiscoveryRESTMapper
 }
 
-// change applies or deletes the objects of a manifest, and waits until the simulated nodes have seen that.
+// change applies or deletes the objects in m, depending on verb, and waits until the simulated nodes have seen the
+// change.
 func (r *remoteCluster) change(verb string, m lang.Manifest) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -55,10 +56,12 @@ func (r *remoteCluster) change(verb string, m lang.Manifest) error {
 	return errors.Join(err, r.nodes.Sync(ctx))
 }
 
+// clientFor returns the dynamic client for o's kind and namespace. It also defaults or clears o's namespace, depending
+// on the scope of the kind.
 func (r *remoteCluster) clientFor(ctx context.Context, o *unstructured.Unstructured) (dynamic.ResourceInterface, error) {
 	var mapping *meta.RESTMapping
 	var err error
-	// The definition of the kind may have been created just now. If the wait runs out, err has the reason.
+	// The kind's CRD may have just been created, so retry. After a timeout, err has the last failure.
 	const interval, limit = 100 * time.Millisecond, 5 * time.Second
 	_ = wait.PollUntilContextTimeout(ctx, interval, limit, true, func(context.Context) (bool, error) {
 		kind := o.GroupVersionKind()
@@ -90,7 +93,8 @@ func (r *remoteCluster) apply(ctx context.Context, client dynamic.ResourceInterf
 	return err
 }
 
-// isEmpty reports whether a value has only zeros, like the status of a typed object that the test did not fill in.
+// isEmpty reports whether value contains only zero values, like the status of a typed object that the test did not fill
+// in.
 func isEmpty(value any) bool {
 	fields, isMap := value.(map[string]any)
 	for _, field := range fields {
@@ -102,11 +106,13 @@ func isEmpty(value any) bool {
 }
 
 func (r *remoteCluster) delete(ctx context.Context, client dynamic.ResourceInterface, o *unstructured.Unstructured) error {
-	background := metav1.DeletePropagationBackground // the default of a Job is to keep its Pods
+	background := metav1.DeletePropagationBackground // by default, deleting a Job orphans its Pods
 	return client.Delete(ctx, o.GetName(), metav1.DeleteOptions{PropagationPolicy: &background})
 }
 
-// patch changes an object in the API server. Beside a controller manager the simulator has no copy of a Deployment.
+// patch applies a JSON merge patch through the real API server, and waits until the simulated nodes have seen it. A
+// patch step would not work: if a controller manager is running, the simulator has no copy of workloads such as
+// Deployments.
 func (r *remoteCluster) patch(kindName, key, patch string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

@@ -10,7 +10,7 @@ import (
 	"towtank/scenarios/report"
 )
 
-// AgentLog returns what the agents of the given nodes have logged so far, by default those of all nodes and the
+// AgentLog returns the log so far of the agents on the given nodes. Without arguments, it includes all nodes and the
 // controller. Each line has the virtual time, the node, and I or E for the severity. The log is empty on real nodes and
 // in a cluster from [Join].
 func (k *Tank) AgentLog(nodes ...string) string {
@@ -25,9 +25,9 @@ func (k *Tank) AgentLog(nodes ...string) string {
 	return k.log.Text(nodes...)
 }
 
-// Report returns what helps to understand a failure: the errors that agents have logged, and the test's steps as a
-// scenario file. A failed test logs this when it ends, unless it has called Report. Package [towtank/tank/suite]
-// appends it to the message of a failed assertion.
+// Report returns a failure report with the errors that agents have logged, and the test's steps as a scenario file. A
+// failed test logs the report when it ends, unless it has called Report. Package [towtank/tank/suite] appends it to the
+// message of a failed assertion.
 func (k *Tank) Report() string {
 	k.lock.Lock()
 	defer k.lock.Unlock()
@@ -36,7 +36,8 @@ func (k *Tank) Report() string {
 		k.failureContext(), fileName, k.seed, k.file.Format())
 }
 
-// failureContext returns the part of the report that comes before the scenario. The caller holds the lock.
+// failureContext returns the part of the report before the scenario: an explanation of the last Holders query, if any,
+// and the agents' errors. The caller must hold the lock.
 func (k *Tank) failureContext() string {
 	if !k.lastHoldersQuery.IsValid() {
 		return k.log.Errors()
@@ -46,13 +47,13 @@ func (k *Tank) failureContext() string {
 		k.log.Errors())
 }
 
-// ginkgoT is what tells the result of GinkgoT() from a *testing.T.
+// ginkgoT distinguishes the result of GinkgoT() from a *testing.T, which lacks this method.
 type ginkgoT interface {
 	AddReportEntryVisibilityAlways(name string, args ...any)
 }
 
-// logFailure logs the report of a failed test. Ginkgo prints a spec's log before its failure, where a long scenario
-// would bury the assertion. So there the scenario goes to a file.
+// logFailure logs the report of a failed test. Under Ginkgo, it saves the scenario to a temporary file instead of
+// logging it, because Ginkgo prints the log first, and a long scenario would bury the assertion.
 func (k *Tank) logFailure() {
 	k.t.Helper()
 	if _, is := k.t.(ginkgoT); is {

@@ -13,17 +13,20 @@ import (
 // change.
 func AutoSettle() Option { return func(s *startConfig) { s.autoSettle = true } }
 
-// settleState is what has happened since the cluster last settled.
+// settleState tracks the changes to the cluster, so that the Tank knows when it needs to settle.
 type settleState struct {
-	auto           bool
-	inAdvanceUntil bool      // AdvanceUntil is running, whose condition looks at an unsettled cluster on purpose
-	firstChange    lang.Step // the first change, or nil
-	needsSettle    bool      // there is a change, or time has passed
-	warned         bool      // about this change
-	changes        int       // counts all changes
-	generation     int       // counts the changes, and the steps that let the cluster run
+	// auto is set by AutoSettle.
+	auto bool
+	// inAdvanceUntil is set while AdvanceUntil runs, whose condition inspects an unsettled cluster on purpose.
+	inAdvanceUntil bool
+	firstChange    lang.Step // the first change since the last settle, or nil
+	needsSettle    bool      // there was a change, or time has passed, since the last settle
+	warned         bool      // a warning about firstChange was logged
+	changes        int       // total number of changes
+	generation     int       // total number of changes and of steps that run the cluster
 }
 
+// observe updates the state for a newly recorded step.
 func (s *settleState) observe(step lang.Step) {
 	switch step.(type) {
 	case lang.Settle:
@@ -51,7 +54,7 @@ func (s *settleState) recordChange(step lang.Step) {
 	}
 }
 
-// isReadOnly reports whether a step judges or shows the cluster, and does not change it.
+// isReadOnly reports whether step only checks or displays the cluster, without changing it.
 func isReadOnly(step lang.Step) bool {
 	switch step.(type) {
 	case lang.Probe, lang.Open, lang.Send, lang.StreamStop, lang.Inject, lang.Forge, lang.Lookup, lang.Trace, lang.Get,
@@ -63,8 +66,8 @@ func isReadOnly(step lang.Step) bool {
 }
 
 // Settle runs the cluster until the agents have no work left, and then checks the invariants, such as that each node
-// has exactly the state that its agent wants. It fails the test if an invariant is violated, or if work remains after
-// 30 s that no injected fault explains.
+// has exactly the state that its agent wants. It fails the test if an invariant is violated, or if the agents are still
+// busy after 30 s and no injected fault explains that.
 func (k *Tank) Settle() *Tank {
 	k.t.Helper()
 	return k.Do("settle")
@@ -104,11 +107,12 @@ func (k *Tank) AdvanceUntil(limit time.Duration, condition func() bool) bool {
 	return true
 }
 
-// settleIfAuto is called before the test inspects the cluster.
+// settleIfAuto prepares for inspecting the cluster. With AutoSettle, it settles the cluster if necessary. It also
+// checks for pointless polling.
 func (k *Tank) settleIfAuto() {
 	k.t.Helper()
 	k.lock.Lock()
-	due := k.auto && !k.inAdvanceUntil && (k.needsSettle || k.remote != nil) // writes to a real API server are no steps
+	due := k.auto && !k.inAdvanceUntil && (k.needsSettle || k.remote != nil)
 	k.lock.Unlock()
 	if due {
 		k.Settle()
@@ -116,8 +120,8 @@ func (k *Tank) settleIfAuto() {
 	k.checkPolling()
 }
 
-// settleOrWarn is called before a result is judged. The nodes of a joined cluster run on their own, so there is nothing
-// to warn of.
+// settleOrWarn is like settleIfAuto, and logs a warning once if the cluster still has an unsettled change. A joined
+// cluster runs on its own, so it gets no warning.
 func (k *Tank) settleOrWarn() {
 	k.t.Helper()
 	k.settleIfAuto()

@@ -16,14 +16,15 @@ import (
 )
 
 // A Stream opens connections in the background while the test changes the cluster. Check it with [LoseNothing],
-// [NeverArrive], [OnlyArriveFrom], [BeAnsweredBy] or [ArriveFrom], each of which stops it. A failure says why a
-// connection was lost. A stream without losses still fails if a rollout of [Tank.Restart] is stuck on a Pending Pod.
+// [NeverArrive], [OnlyArriveFrom], [BeAnsweredBy] or [ArriveFrom], each of which stops it. The failure message explains
+// why a connection was lost. A stream without losses still fails if a rollout of [Tank.Restart] is stuck on a Pending
+// Pod.
 type Stream struct {
 	k              *Tank
 	name, text     string
 	probe          *resolvedProbe
 	every          time.Duration
-	changesAtStart int // of the cluster, before the stream began
+	changesAtStart int // settleState.changes when the stream started
 }
 
 // Stream starts opening the connection every 10 ms. The simulator also opens it after every write by an agent, so that
@@ -34,7 +35,7 @@ type Stream struct {
 func (c Connection) Stream(options ...string) Stream {
 	c.k.t.Helper()
 	c.k.settleIfAuto()
-	// The options of a stream may also have been given to Connection, and a probe does not take them.
+	// Stream options may also have been passed to Connection. Separate them out, because a probe rejects them.
 	words := slices.Concat(strings.Fields(c.text), options)
 	isStreamOption := func(w string) bool { return strings.HasPrefix(w, "every=") || strings.HasPrefix(w, "flow=") }
 	d := Connection{c.k, strings.Join(slices.DeleteFunc(slices.Clone(words), isStreamOption), " ")}.mustResolve()
@@ -70,15 +71,16 @@ func OnlyArriveFrom(sources ...string) types.GomegaMatcher {
 	return &streamMatcher{expect: "source=" + strings.Join(sources, "|"), strict: true}
 }
 
+// streamMatcher stops a Stream, and checks its totals against an expectation of the stream-stop command.
 type streamMatcher struct {
 	expect string
-	// strict is set if the expectation is about each answered connection. Then there must be one, and a mismatch fails
-	// NotTo as well: it does not show that no connection matched.
+	// strict is set if the expectation applies to each answered connection. At least one connection must then be
+	// answered. A mismatch also fails NotTo, because it does not prove that no connection matched.
 	strict bool
 	last   stepResult
 }
 
-// GomegaString is what matchers such as Or and HaveEach print of this one.
+// GomegaString returns the description that composite matchers, such as Or and HaveEach, print for m.
 func (m *streamMatcher) GomegaString() string { return m.expect }
 
 func (m *streamMatcher) Match(actual any) (bool, error) {
@@ -100,7 +102,7 @@ func (m *streamMatcher) Match(actual any) (bool, error) {
 		return false, fmt.Errorf("%s: no packet was sent: %s", s.text, got.Note)
 	case m.last.violated || got.Sent == 0 || (m.strict && !met):
 		return false, errors.New(m.last.report)
-	case met && got.Lost == 0 && s.k.checkRollout() != nil: // the old Pods answer, and were never replaced
+	case met && got.Lost == 0 && s.k.checkRollout() != nil: // only the old Pods have replied
 		return false, fmt.Errorf("%s: %w", s.text, s.k.checkRollout())
 	case met && got.Sent < 2:
 		return false, fmt.Errorf("%s: no time has passed since the stream began: call Settle or Advance", s.text)
@@ -113,8 +115,9 @@ func (m *streamMatcher) Match(actual any) (bool, error) {
 	return met, nil
 }
 
-// probeAfterLastChange lets the stream send once more if the cluster has changed and settled. A change such as a power loss
-// gives the agents no work, so it settles before any time passes.
+// probeAfterLastChange advances the clock by one stream interval if the cluster has changed and settled since the
+// stream started. A change such as a power loss gives the agents no work, so it settles in no time, and the stream
+// would otherwise miss it.
 func (s Stream) probeAfterLastChange() {
 	s.k.t.Helper()
 	s.k.lock.Lock()
@@ -125,7 +128,7 @@ func (s Stream) probeAfterLastChange() {
 	}
 }
 
-// checkRollout returns an error if the cluster has settled with a Pod of [Tank.Restart] that could not start.
+// checkRollout returns an error if the cluster has settled, and a Pod created by [Tank.Restart] is still Pending.
 func (k *Tank) checkRollout() (err error) {
 	k.lock.Lock()
 	defer k.lock.Unlock()
@@ -142,7 +145,8 @@ func (k *Tank) checkRollout() (err error) {
 	return err
 }
 
-// checkConclusive returns an error if the result says nothing about what the test meant to dial.
+// checkConclusive returns an error if the stream's result proves nothing: a foreign policy may apply, or no connection
+// got a reply and the port was ambiguous or the target address never existed.
 func (s Stream) checkConclusive(got scenarios.Got) error {
 	if err := s.k.checkForeignPolicies(s.probe.Probe); err != nil || got.Lost < got.Sent {
 		return err

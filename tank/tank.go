@@ -19,7 +19,7 @@ import (
 	"towtank/tank/internal/agentlog"
 )
 
-// T is the part of a test that this package uses. Both *testing.T and the result of GinkgoT() implement it.
+// T is the subset of testing.T that this package uses. Both *testing.T and the result of GinkgoT() implement it.
 type T interface {
 	Helper()
 	Cleanup(func())
@@ -33,6 +33,7 @@ type T interface {
 // An Option configures the cluster of [Start] or [Join].
 type Option func(*startConfig)
 
+// startConfig holds the values of the options passed to Start or Join.
 type startConfig struct {
 	nodes                  []string
 	settings               []string
@@ -75,7 +76,7 @@ type Tank struct {
 	lock    sync.Locker
 	live    *scenarios.Live
 	results *resultCollector
-	file    lang.File // all steps so far
+	file    lang.File // the scenario recorded so far
 	client  kubernetes.Interface
 	crds    clientset.Interface
 	remote  *remoteCluster // nil unless the tank has joined an API server
@@ -84,15 +85,15 @@ type Tank struct {
 	foreignPolicies map[string]foreignPolicy // by kind and name
 
 	polling    pollTracker
-	violations int // counts the steps that have violated an invariant
+	violations int // number of steps that have violated an invariant
 
 	seed             uint64
 	log              agentlog.Log
-	lastHoldersQuery netip.Addr // whose holders the test has asked for since its last step
+	lastHoldersQuery netip.Addr // the address passed to Holders since the last step, if any
 	reported         bool       // the test has called Report
 }
 
-// fileName is the name of the scenario in reports.
+// fileName is the name that reports give to the recorded scenario.
 const fileName = "test.scenario"
 
 // Start starts a cluster, and waits until its nodes are ready. When the test ends, the cluster deletes all objects, and
@@ -121,7 +122,7 @@ func Start(t T, options ...Option) *Tank {
 	if run == nil {
 		run = scenarios.Run
 	}
-	// A backend takes its nodes down when its run returns, so that waits for the end of the test.
+	// A backend tears down its nodes when run returns, so the Live callback blocks until the test ends.
 	started := make(chan *scenarios.Live)
 	testDone := make(chan struct{})
 	ended := make(chan error, 1)
@@ -154,6 +155,7 @@ func Start(t T, options ...Option) *Tank {
 	return k
 }
 
+// end runs the final cleanup checks unless the test has already failed. It logs the report of a failed test.
 func (k *Tank) end() {
 	k.t.Helper()
 	defer func() { // Ginkgo's Errorf does not return
@@ -182,7 +184,8 @@ func (k *Tank) end() {
 //	k.Do("agent n1 kill", "loss n1 n2 10")
 func (k *Tank) Do(lines ...string) *Tank {
 	k.t.Helper()
-	// The body of a loop over an iterator would be a function that is no test helper, and failures would point at it.
+	// Do not range over an iterator here: the loop body would become a function that is not a test helper, and failures
+	// would point at it.
 	split := strings.Split(strings.Join(lines, "\n"), "\n")
 	for _, line := range split {
 		line = strings.TrimSpace(line)
@@ -195,7 +198,7 @@ func (k *Tank) Do(lines ...string) *Tank {
 
 func (k *Tank) runCommand(line string) {
 	k.t.Helper()
-	step, _ := lang.ParseStep(line) // must reports the error
+	step, _ := lang.ParseStep(line) // mustRunStep reports the error
 	switch s := step.(type) {
 	case lang.Apply:
 		if s.Expect == nil && k.isOnDisk(s.File) {
@@ -221,7 +224,8 @@ func (k *Tank) runCommand(line string) {
 	}
 }
 
-// isOnDisk reports whether a step names a file that is not one of the scenario's own.
+// isOnDisk reports whether the manifest name refers to a file on disk, that is, whether it is not embedded in the
+// scenario.
 func (k *Tank) isOnDisk(name string) bool {
 	k.lock.Lock()
 	defer k.lock.Unlock()
@@ -243,7 +247,8 @@ func (k *Tank) Scenario() string {
 	return string(k.file.Format())
 }
 
-// mustRunStep does a step, and ends the test if that fails, or if the backend cannot do it.
+// mustRunStep runs one scenario command. It fails the test if the step fails, and skips the test if the backend does
+// not support the step.
 func (k *Tank) mustRunStep(line string) scenarios.Step {
 	k.t.Helper()
 	done, err := k.runStep(line)
@@ -257,12 +262,12 @@ func (k *Tank) mustRunStep(line string) scenarios.Step {
 	return done.Step
 }
 
-// stepResult is a step that was done. report says what has failed, "" if nothing has.
+// stepResult is the outcome of a step that has run.
 type stepResult struct {
 	scenarios.Step
 	report   string
-	violated bool // an invariant or a model has failed, whatever became of the step's expectation
-	index    int  // its index in the file's lines
+	violated bool // an invariant or a model failed, regardless of the step's expectation
+	index    int  // the step's index in Tank.file.Lines
 }
 
 func parseStep(text string) (lang.Step, error) {
@@ -273,6 +278,8 @@ func parseStep(text string) (lang.Step, error) {
 	return step, nil
 }
 
+// runStep parses, records and runs one scenario command. It returns an error only if the command cannot run. Failed
+// expectations and invariants are in the result.
 func (k *Tank) runStep(text string) (stepResult, error) {
 	step, err := parseStep(text)
 	if err != nil {
@@ -292,7 +299,8 @@ func (k *Tank) runStep(text string) (stepResult, error) {
 	return stepResult{k.results.last, k.results.takeFailures(), broken, line.Number - 1}, nil
 }
 
-// recordStep adds a step to the file.
+// recordStep appends step to the scenario without running it, and updates the settle state. The caller must hold the
+// lock.
 func (k *Tank) recordStep(step lang.Step) lang.Line {
 	line := lang.Line{Number: len(k.file.Lines) + 1, Step: step}
 	k.file.Lines = append(k.file.Lines, line)
@@ -301,12 +309,13 @@ func (k *Tank) recordStep(step lang.Step) lang.Line {
 	return line
 }
 
-// resultCollector hears of the steps of a tank.
+// resultCollector receives the results of steps and invariant checks from the scenario runner, and formats the failures
+// as text.
 type resultCollector struct {
 	last     scenarios.Step
 	end      scenarios.End
 	failures bytes.Buffer
-	violated bool // failed has an invariant
+	violated bool // failures includes a violated invariant
 }
 
 func (r *resultCollector) Step(s scenarios.Step) {
@@ -326,7 +335,7 @@ func (r *resultCollector) Invariant(i scenarios.Invariant) {
 
 func (r *resultCollector) End(e scenarios.End) { r.end = e }
 
-// takeFailures returns the report of what has failed since it was called last.
+// takeFailures returns the text of the failures since the previous call, and clears it.
 func (r *resultCollector) takeFailures() string {
 	defer r.failures.Reset()
 	r.violated = false

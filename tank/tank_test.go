@@ -42,7 +42,7 @@ metadata: {name: closed}
 spec: {podSelector: {matchLabels: {app: web}}}
 `
 
-// replay runs the scenario of a tank, and returns the report of what fails.
+// replay runs the scenario in text, and returns the report of its failures.
 func replay(t *testing.T, text string) string {
 	f, err := lang.Parse("test.scenario", []byte(text))
 	if err != nil {
@@ -51,7 +51,7 @@ func replay(t *testing.T, text string) string {
 	return spec.Check(f, scenarios.Options{Seed: 1}, 1)
 }
 
-// What a client writes reaches the nodes and its watches, and is in the scenario.
+// A client's writes reach the nodes and the watches, and are recorded in the scenario.
 func TestClient(t *testing.T) {
 	g := NewWithT(t)
 	ctx := t.Context()
@@ -85,7 +85,7 @@ func TestClient(t *testing.T) {
 	g.Expect(replay(t, k.Scenario())).To(BeEmpty())
 }
 
-// A matcher that fails gives the reason and the packet's way, and the scenario then fails in the same line.
+// A failed matcher reports the reason and the packet's path, and the recorded scenario fails at the same step.
 func TestFailure(t *testing.T) {
 	g := NewWithT(t)
 	k := tank.Start(t).Apply(deployment(1), service()).Do("pod default/client node=n2").Settle()
@@ -101,7 +101,7 @@ func TestFailure(t *testing.T) {
 	line, _, _ := strings.Cut(message, "\n")
 	g.Expect(replay(t, k.Scenario())).To(ContainSubstring("\n" + line + "\n"))
 
-	// Neither of these may pass for a connection that is not answered.
+	// Neither of these errors may count as an unanswered connection.
 	for _, to := range []string{"svc/default/none", "no such thing"} {
 		_, err := tank.BeAnswered().Match(k.Connection("default/client", to))
 		g.Expect(err).To(HaveOccurred(), to)
@@ -119,7 +119,7 @@ func TestNothingSentIsNoDrop(t *testing.T) {
 	g.Expect(k.Client().Discovery().ServerVersion()).To(HaveField("GitVersion", HavePrefix("v")))
 }
 
-// failingT is a test that is failed on purpose.
+// failingT is a fake test that records an expected failure.
 type failingT struct {
 	*testing.T
 	cleanup func()

@@ -12,34 +12,34 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Within is Gomega's Eventually for the cluster's clock. It succeeds if a matcher succeeds before the limit has passed,
-// and tries it as often as [Tank.AdvanceUntil] does. The actual value is a [Connection], a [Socket], an [Address], or a
-// function without arguments that returns one value.
+// Within is like Gomega's Eventually, but uses the cluster's clock. It succeeds if m succeeds before limit has passed,
+// and tries m every 250 ms, like [Tank.AdvanceUntil]. The actual value is a [Connection], a [Socket], an [Address], or
+// a function without arguments that returns one value.
 //
 //	Expect(k.Address("172.18.0.50")).To(k.Within(5*time.Second, tank.BeHeldBy("n3")))
 func (k *Tank) Within(limit time.Duration, m types.GomegaMatcher) types.GomegaMatcher {
 	return &timedMatcher{k: k, span: limit, inner: m, stopAt: true}
 }
 
-// Throughout is Gomega's Consistently for the cluster's clock. It succeeds if a matcher keeps succeeding while that
-// time passes. It takes the same values as [Tank.Within], and with [AutoSettle] it settles first. Use a [Stream] to
-// find outages that are shorter than its interval.
+// Throughout is like Gomega's Consistently, but uses the cluster's clock. It succeeds if m keeps succeeding for the
+// duration d. It takes the same values as [Tank.Within], and with [AutoSettle] it settles first. It tries m every 250
+// ms, so use a [Stream] to find shorter outages.
 func (k *Tank) Throughout(d time.Duration, m types.GomegaMatcher) types.GomegaMatcher {
 	return &timedMatcher{k: k, span: d, inner: m}
 }
 
-// timedMatcher repeats a matcher while time passes.
+// timedMatcher implements Within and Throughout: it retries an inner matcher while it advances the cluster's clock.
 type timedMatcher struct {
 	k      *Tank
 	span   time.Duration
 	inner  types.GomegaMatcher
-	stopAt bool // the result that ends the wait
+	stopAt bool // the inner result that ends the wait: true for Within, false for Throughout
 
 	last    any // the value of the last attempt
 	elapsed time.Duration
 }
 
-// GomegaString is what matchers such as Or and HaveEach print of this one.
+// GomegaString returns the description that composite matchers, such as Or and HaveEach, print for m.
 func (m *timedMatcher) GomegaString() string { return format.Object(m.inner, 0) }
 
 func (m *timedMatcher) Match(actual any) (met bool, err error) {
@@ -67,7 +67,7 @@ func (m *timedMatcher) Match(actual any) (met bool, err error) {
 			met = false
 			return true
 		}
-		if err != nil && m.stopAt && m.elapsed < m.span { // such as a Service of which only some endpoints answer yet
+		if err != nil && m.stopAt && m.elapsed < m.span { // for example, only some endpoints reply so far
 			k.dropExpectations(first)
 		}
 		return met == m.stopAt
@@ -78,7 +78,8 @@ func (m *timedMatcher) Match(actual any) (met bool, err error) {
 	return met, err
 }
 
-// isLive reports whether a matcher looks at the cluster again each time that it gets the value.
+// isLive reports whether actual can yield a different result on each attempt, because it is a function or refers to the
+// cluster.
 func isLive(actual any) bool {
 	switch actual.(type) {
 	case Connection, Socket, Address:
@@ -87,7 +88,8 @@ func isLive(actual any) bool {
 	return reflect.ValueOf(actual).Kind() == reflect.Func
 }
 
-// valueOf returns the result of a function that has no arguments and one result, and any other value as it is.
+// valueOf calls actual and returns its result, if actual is a function without arguments and with one result. Otherwise
+// it returns actual.
 func valueOf(actual any) any {
 	f := reflect.ValueOf(actual)
 	if f.Kind() != reflect.Func || f.Type().NumIn() != 0 || f.Type().NumOut() != 1 {
@@ -104,14 +106,15 @@ func (m *timedMatcher) NegatedFailureMessage(any) string {
 	return fmt.Sprintf("After %s: %s", m.elapsed, m.inner.NegatedFailureMessage(m.last))
 }
 
-// progress returns the number of steps so far, and of those that have violated an invariant.
+// progress returns the number of recorded steps, and the number of steps that have violated an invariant.
 func (k *Tank) progress() (steps, violations int) {
 	k.lock.Lock()
 	defer k.lock.Unlock()
 	return len(k.file.Lines), k.violations
 }
 
-// dropExpectations keeps the steps from an index on from failing in a replay.
+// dropExpectations removes the expectations from the recorded probe and send steps, starting at index from, so that
+// they do not fail in a replay.
 func (k *Tank) dropExpectations(from int) {
 	k.lock.Lock()
 	defer k.lock.Unlock()

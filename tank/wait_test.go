@@ -85,7 +85,7 @@ func TestAgentLog(t *testing.T) {
 	g.Expect(k.Report()).To(MatchRegexp(refusal + `(?s:.*)To replay`))
 }
 
-// The suites use the other calls for the life of a cluster.
+// The Ginkgo suites cover the other life-cycle methods.
 func TestFillConntrack(t *testing.T) {
 	g := NewWithT(t)
 	k := withEgress(t)

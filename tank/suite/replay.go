@@ -11,7 +11,8 @@ import (
 	"towtank/tank"
 )
 
-// Nodes returns the names of the nodes for a replay: n1 to n5 in the simulator, and n1 to n3 on the other backends.
+// Nodes returns node names for a cluster that a [Replay] changes: n1 to n5 in the simulator, and n1 to n3 on the other
+// backends.
 func Nodes() []string {
 	count := 3
 	if Simulated() {
@@ -24,8 +25,8 @@ func Nodes() []string {
 	return names
 }
 
-// A Replay makes changes to a cluster in an order that Ginkgo's seed decides. Use its Rand, or [Pick], for the choices
-// of a change.
+// A Replay applies changes to a cluster in a random order that Ginkgo's seed determines. For random choices inside a
+// change, use its Rand or [Pick].
 type Replay struct {
 	*rand.Rand
 	// Rounds is how often Play makes each change. It is 3 in the simulator, and 1 on the other backends.
@@ -43,10 +44,11 @@ func NewReplay(k *tank.Tank) *Replay {
 	return r
 }
 
-// Play makes all changes once per round, so that no seed leaves one out. It makes two to four at a time, with at most a
-// few milliseconds between them, so each meets the unfinished work of the others. After each such batch it calls check.
+// Play runs each of the changes once per round, in random order, so that no seed omits a change. It runs them in
+// batches of up to four, with pauses of at most 20 ms, so that each change overlaps the unfinished work of the others.
+// It calls check after each batch.
 //
-// Matchers settle the cluster, so keep them out of the changes.
+// Matchers settle the cluster, so do not use them inside the changes.
 func (r *Replay) Play(check func(), changes ...func()) {
 	ginkgo.GinkgoHelper()
 	for range r.Rounds {
@@ -62,5 +64,5 @@ func (r *Replay) Play(check func(), changes ...func()) {
 	}
 }
 
-// Pick returns one of some values.
+// Pick returns a random element of values, using r's random source.
 func Pick[T any](r *Replay, values ...T) T { return values[r.IntN(len(values))] }

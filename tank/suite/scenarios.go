@@ -14,15 +14,15 @@ import (
 	"towtank/tank/internal/agentlog"
 )
 
-// maxFailures is how many failures of a file are shown in full.
+// maxFailures is the maximum number of failures that are shown in full for one scenario file.
 const maxFailures = 5
 
-// Scenarios adds a spec for each scenario file that a pattern of filepath.Glob matches, or a failing spec if it matches
-// none. The specs run on the same backend as those that call [Start], but with the file's own options. The arguments
+// Scenarios adds a spec for each scenario file that matches the filepath.Glob pattern, or a failing spec if no file
+// matches. The specs run on the same backend as specs that call [Start], but with the file's own options. decorators
 // are Ginkgo decorators, such as labels.
 //
-// A file from towtank shrink runs as with towtank replay: with its own seed, and the reference model judges its probes.
-// Other files run with Ginkgo's seed.
+// A file from towtank shrink runs as with towtank replay: it uses its own seed, and the reference model checks its
+// probes. Other files run with Ginkgo's seed.
 func Scenarios(pattern string, decorators ...any) bool {
 	add := func(name string, body func()) {
 		ginkgo.It("Scenario "+name, append([]any{ginkgo.Offset(2), body}, decorators...)...)
@@ -40,7 +40,7 @@ func Scenarios(pattern string, decorators ...any) bool {
 	return true
 }
 
-// fileT is the part of a test that runFile uses.
+// fileT is the subset of testing.T that runFile uses.
 type fileT interface {
 	spec.T
 	Skipf(format string, args ...any)

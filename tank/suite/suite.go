@@ -1,5 +1,6 @@
-// Package suite adapts package [towtank/tank] to Ginkgo. Its clusters are configured as the documented installation,
-// and follow Ginkgo's seed. Towtank's own suites are written with it, and docs/simulator/suites.md is a guide.
+// Package suite adapts package [towtank/tank] to Ginkgo. Call [Run] from a test function, and [Start] in each spec. The
+// clusters are configured like the documented installation, and use Ginkgo's seed. Towtank's own suites are written
+// with this package, and docs/simulator/suites.md is a guide.
 //
 //	func TestShop(t *testing.T) { suite.Run(t, "Shop") }
 //
@@ -26,8 +27,8 @@ import (
 	"towtank/tank"
 )
 
-// ReleasedDefaults is the label of the specs for which [Start] leaves out [tank.Installed]. Their clusters have the
-// options of a scenario that sets none.
+// ReleasedDefaults is a Ginkgo label. For specs with this label, [Start] omits [tank.Installed], so their clusters use
+// the default options of the scenario language.
 const ReleasedDefaults = "released-defaults"
 
 // HasReleasedDefaults reports whether the current spec has the label [ReleasedDefaults].
@@ -50,7 +51,7 @@ func Run(t *testing.T, name string) {
 	ginkgo.RunSpecs(t, name, config, reporter)
 }
 
-// runningTanks are the clusters of the current spec. A process runs one spec at a time.
+// runningTanks lists the clusters of the current spec. It needs no lock, because a process runs one spec at a time.
 var runningTanks []*tank.Tank
 
 // Fail is like Ginkgo's Fail, and appends the [tank.Tank.Report] of each cluster that the spec has started.
@@ -61,14 +62,14 @@ func Fail(message string, callerSkip ...int) {
 	ginkgo.Fail(message, append(callerSkip, 0)[0]+1)
 }
 
-// specT has the failures of a cluster's own calls go through Fail.
+// specT wraps GinkgoT(), so that failures inside a Tank's methods go through Fail and include its report.
 type specT struct{ ginkgo.FullGinkgoTInterface }
 
 func (specT) Fatalf(format string, args ...any) { Fail(fmt.Sprintf(format, args...), skipToSpec()) }
 func (specT) Errorf(format string, args ...any) { Fail(fmt.Sprintf(format, args...), skipToSpec()) }
 
-// skipToSpec returns how many frames lie between its caller and the spec's own code. Helper is not enough for that,
-// because a cluster also fails inside of Gomega's assertions.
+// skipToSpec returns the number of stack frames between its caller and the spec's code, so that a failure points at the
+// spec. Helper is not enough, because a Tank can also fail inside a Gomega assertion.
 func skipToSpec() (skip int) {
 	var callers [64]uintptr
 	frames := runtime.CallersFrames(callers[:runtime.Callers(2, callers[:])])
@@ -110,7 +111,8 @@ func Describe(text string, args ...any) bool {
 	return true
 }
 
-// ExpectEach expects each of some values to satisfy a matcher. Unlike HaveEach, it fails with that matcher's message.
+// ExpectEach asserts that values is not empty, and that every element satisfies m. Unlike HaveEach, it fails with m's
+// own message.
 func ExpectEach[T any](values []T, m gomega.OmegaMatcher) {
 	ginkgo.GinkgoHelper()
 	gomega.Expect(values).NotTo(gomega.BeEmpty())

@@ -17,7 +17,7 @@ import (
 	"towtank/tank/suite"
 )
 
-// failing is the variable with which TestFailures adds the specs that must fail. It names a directory.
+// failing is the environment variable that TestFailures sets to add the specs that must fail. Its value is a directory.
 const failing = "SUITE_TEST_FAILING"
 
 func TestSuite(t *testing.T) { suite.Run(t, "Package suite") }

@@ -1,4 +1,5 @@
-// Package agentlog keeps what simulated agents log during a test.
+// Package agentlog collects the log entries of simulated agents during a test, and formats them for failure reports.
+// Its only type is Log.
 package agentlog
 
 import (
@@ -9,10 +10,10 @@ import (
 	"towtank/sim"
 )
 
-// maxErrors is how many errors a failed test shows.
+// maxErrors is the maximum number of errors that Log.Errors lists.
 const maxErrors = 10
 
-// Log has the entries in the order of their time.
+// Log is a list of agent log entries in chronological order.
 type Log []sim.LogEntry
 
 // Add appends an entry.
@@ -29,7 +30,7 @@ func (l Log) Text(nodes ...string) string {
 	return b.String()
 }
 
-// Errors returns a paragraph with the last errors, or "" if there are none.
+// Errors returns a heading and the last maxErrors error entries, or "" if there are none.
 func (l Log) Errors() string {
 	all := slices.DeleteFunc(slices.Clone(l), func(e sim.LogEntry) bool { return !e.Error })
 	if len(all) == 0 {
