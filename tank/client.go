@@ -32,16 +32,19 @@ func (unsupportedTransport) RoundTrip(*http.Request) (*http.Response, error) {
 	return nil, errUnsupported
 }
 
-// notFoundTransport is a transport that answers as an API server does for a group or a version that it does not have.
+// notFoundTransport is an http.RoundTripper that returns 404 for every request, as an API server does for an unknown
+// group or version.
 type notFoundTransport struct{}
 
 func (notFoundTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return &http.Response{StatusCode: http.StatusNotFound, Body: http.NoBody, Request: r}, nil
 }
 
-// returns NotFound for the groups that are not simulated
+// safeClient is the clientset of a simulated cluster. It uses client-go's fakes for the simulated API groups (see
+// apigroups.go). Fake calls that bypass the reactors, such as GetLogs, would panic or invent a response, so safeClient
+// redirects them to a real client whose requests all fail.
 type safeClient struct {
-	kubernetes.Interface // for the other groups
+	kubernetes.Interface // returns NotFound for the groups that are not simulated
 	fake                 *testing.Fake
 	unsupported          kubernetes.Interface
 }
@@ -53,7 +56,11 @@ func newSafeClient(simulated *testing.Fake) kubernetes.Interface {
 	clientWith := func(transport http.RoundTripper) kubernetes.Interface {
 		return kubernetes.NewForConfigOrDie(&rest.Config{Host: "tank", Transport: transport, QPS: -1})
 	}
-	return safeClient{Interface: clientWith(notFoundTransport{}), fake: simulated, unsupported: clientWith(unsupportedTransport{})}
+	return safeClient{
+		Interface:   clientWith(notFoundTransport{}),
+		fake:        simulated,
+		unsupported: clientWith(unsupportedTransport{}),
+	}
 }
 
 // IsWatchListSemanticsUnSupported makes informers list before they watch, as they do with client-go's fake clientset.

@@ -121,6 +121,7 @@ func (m *holderMatcher) NegatedFailureMessage(actual any) string {
 }
 
 func (m *holderMatcher) explain(a Address, not string) string {
-	return fmt.Sprintf("the holder of %s\n  want  %s%s\n  got   %s\n  %s\n", a.ip, not,
-		cmp.Or(strings.Join(m.nodes, " or "), "no node"), cmp.Or(strings.Join(m.holders, " and "), "no node"), a.explainHolders())
+	want := cmp.Or(strings.Join(m.nodes, " or "), "no node")
+	got := cmp.Or(strings.Join(m.holders, " and "), "no node")
+	return fmt.Sprintf("the holder of %s\n  want  %s%s\n  got   %s\n  %s\n", a.ip, not, want, got, a.explainHolders())
 }

@@ -73,7 +73,7 @@ func Join(t T, config *rest.Config, options ...Option) *Tank {
 	})
 	k.live = nodes.Live
 	k.lock = nodes
-	k.remote = &remoteCluster{nodes, objects,
+	k.remote = &remoteAPI{nodes, objects,
 		restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(client.Discovery()))}
 	return k
 }

@@ -21,8 +21,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// remoteCluster holds the simulated nodes and the API clients of a Tank that has joined a real API server.
-type remoteCluster struct {
+// remoteAPI holds the simulated nodes and the API clients of a Tank that has joined a real API server.
+type remoteAPI struct {
 	nodes   *join.Nodes
 	objects dynamic.Interface
 	mapper  *restmapper.DeferredDiscoveryRESTMapper
@@ -30,7 +30,7 @@ type remoteCluster struct {
 
 // change applies or deletes the objects in m, depending on verb, and waits until the simulated nodes have seen the
 // change.
-func (r *remoteCluster) change(verb string, m lang.Manifest) error {
+func (r *remoteAPI) change(verb string, m lang.Manifest) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	list, err := kube.ReadManifests(m.Data, m.Name)
@@ -58,7 +58,7 @@ func (r *remoteCluster) change(verb string, m lang.Manifest) error {
 
 // clientFor returns the dynamic client for o's kind and namespace. It also defaults or clears o's namespace, depending
 // on the scope of the kind.
-func (r *remoteCluster) clientFor(ctx context.Context, o *unstructured.Unstructured) (dynamic.ResourceInterface, error) {
+func (r *remoteAPI) clientFor(ctx context.Context, o *unstructured.Unstructured) (dynamic.ResourceInterface, error) {
 	var mapping *meta.RESTMapping
 	var err error
 	// The kind's CRD may have just been created, so retry. After a timeout, err has the last failure.
@@ -81,7 +81,7 @@ func (r *remoteCluster) clientFor(ctx context.Context, o *unstructured.Unstructu
 	return r.objects.Resource(mapping.Resource).Namespace(o.GetNamespace()), nil
 }
 
-func (r *remoteCluster) apply(ctx context.Context, client dynamic.ResourceInterface, o *unstructured.Unstructured) error {
+func (r *remoteAPI) apply(ctx context.Context, client dynamic.ResourceInterface, o *unstructured.Unstructured) error {
 	options := metav1.ApplyOptions{FieldManager: "tank", Force: true}
 	if _, err := client.Apply(ctx, o.GetName(), o, options); err != nil {
 		return err
@@ -105,7 +105,7 @@ func isEmpty(value any) bool {
 	return isMap || value == nil || strings.Trim(fmt.Sprint(value), "0") == ""
 }
 
-func (r *remoteCluster) delete(ctx context.Context, client dynamic.ResourceInterface, o *unstructured.Unstructured) error {
+func (r *remoteAPI) delete(ctx context.Context, client dynamic.ResourceInterface, o *unstructured.Unstructured) error {
 	background := metav1.DeletePropagationBackground // by default, deleting a Job orphans its Pods
 	return client.Delete(ctx, o.GetName(), metav1.DeleteOptions{PropagationPolicy: &background})
 }
@@ -113,7 +113,7 @@ func (r *remoteCluster) delete(ctx context.Context, client dynamic.ResourceInter
 // patch applies a JSON merge patch through the real API server, and waits until the simulated nodes have seen it. A
 // patch step would not work: if a controller manager is running, the simulator has no copy of workloads such as
 // Deployments.
-func (r *remoteCluster) patch(kindName, key, patch string) error {
+func (r *remoteAPI) patch(kindName, key, patch string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	kind, err := kube.KindNamed(kindName)

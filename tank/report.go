@@ -43,8 +43,8 @@ func (k *Tank) failureContext() string {
 		return k.log.Errors()
 	}
 	holders := cmp.Or(strings.Join(k.live.Holders(k.lastHoldersQuery), " and "), "no node")
-	return fmt.Sprintf("%s is on %s. %s\n\n%s", k.lastHoldersQuery, holders, report.Sentence(k.live.WhyHeld(k.lastHoldersQuery)),
-		k.log.Errors())
+	why := report.Sentence(k.live.WhyHeld(k.lastHoldersQuery))
+	return fmt.Sprintf("%s is on %s. %s\n\n%s", k.lastHoldersQuery, holders, why, k.log.Errors())
 }
 
 // ginkgoT distinguishes the result of GinkgoT() from a *testing.T, which lacks this method.

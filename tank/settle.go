@@ -112,7 +112,9 @@ func (k *Tank) AdvanceUntil(limit time.Duration, condition func() bool) bool {
 func (k *Tank) settleIfAuto() {
 	k.t.Helper()
 	k.lock.Lock()
-	due := k.auto && !k.inAdvanceUntil && (k.needsSettle || k.remote != nil)
+	// Writes to a real API server are not recorded as steps, so a joined cluster may always have changed.
+	mayBeUnsettled := k.needsSettle || k.remote != nil
+	due := k.auto && !k.inAdvanceUntil && mayBeUnsettled
 	k.lock.Unlock()
 	if due {
 		k.Settle()

@@ -79,7 +79,7 @@ type Tank struct {
 	file    lang.File // the scenario recorded so far
 	client  kubernetes.Interface
 	crds    clientset.Interface
-	remote  *remoteCluster // nil unless the tank has joined an API server
+	remote  *remoteAPI // nil unless the tank has joined an API server
 	settleState
 	history         history
 	foreignPolicies map[string]foreignPolicy // by kind and name
@@ -115,7 +115,13 @@ func Start(t T, options ...Option) *Tank {
 	if err != nil {
 		t.Fatalf("%v", err)
 	}
-	k := &Tank{t: t, lock: &sync.Mutex{}, results: &resultCollector{}, file: *f, settleState: settleState{auto: s.autoSettle}}
+	k := &Tank{
+		t:           t,
+		lock:        &sync.Mutex{},
+		results:     &resultCollector{},
+		file:        *f,
+		settleState: settleState{auto: s.autoSettle},
+	}
 	k.seed = s.seed
 	k.polling = pollTracker{strict: s.strictPolling, byStack: map[string]*poll{}}
 	run := backend.Run
@@ -265,9 +271,9 @@ func (k *Tank) mustRunStep(line string) scenarios.Step {
 // stepResult is the outcome of a step that has run.
 type stepResult struct {
 	scenarios.Step
-	report   string
-	violated bool // an invariant or a model failed, regardless of the step's expectation
-	index    int  // the step's index in Tank.file.Lines
+	report   string // describes the failures; empty if there are none
+	violated bool   // an invariant or a model failed, regardless of the step's expectation
+	index    int    // the step's index in Tank.file.Lines
 }
 
 func parseStep(text string) (lang.Step, error) {

@@ -14,7 +14,7 @@
 //
 // Start reading at switch.go, which has Config and the life cycle, then bundle.go, which installs flows, and
 // pipeline.go, which runs them. Connection tracking is in conntrack.go, connstate.go and nat.go. The differences of the
-// kernel datapath are in kernelct.go and cache.go.
+// kernel datapath are in kernelct.go and flowcache.go.
 //
 // The switch rejects a flow, group or port that uses a feature which is not modelled, and the error names the feature.
 // Input that OVS rejects is rejected with the OVS error code. Other input that OVS accepts is accepted, even a flow

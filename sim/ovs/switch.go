@@ -19,7 +19,7 @@ type Config struct {
 	// Now is the (virtual) time. Required.
 	Now func() time.Time
 	// Datapath is "netdev" for the userspace datapath, which is the default, or "system" for the kernel datapath. In
-	// userspace, pkt_mark does not cross ports. kernelct.go and cache.go describe the other differences.
+	// userspace, pkt_mark does not cross ports. kernelct.go and flowcache.go describe the other differences.
 	Datapath string
 	// Output receives each frame that leaves through a non-tunnel port. It may keep and modify p.
 	Output func(port uint32, p *packet.Packet)

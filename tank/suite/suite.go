@@ -76,7 +76,8 @@ func skipToSpec() (skip int) {
 	for ; ; skip++ {
 		f, more := frames.Next()
 		in := func(prefix string) bool { return strings.HasPrefix(f.Function, prefix) }
-		if !more || (!in("towtank/tank.") && !in("towtank/tank/suite.") && !in("github.com/onsi/gomega")) {
+		inLibrary := in("towtank/tank.") || in("towtank/tank/suite.") || in("github.com/onsi/gomega")
+		if !more || !inLibrary {
 			return skip
 		}
 	}

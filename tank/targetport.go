@@ -56,7 +56,8 @@ func (k *Tank) warnIfUnknownPort(p lang.Probe) {
 	ports := k.portsOf(p.To.Address)
 	dialled := lang.PortProto{Port: p.To.Port, Proto: cmp.Or(p.To.Proto, lang.ProtoTCP)}
 	isDialled := func(port lang.PortProto) bool {
-		return port == dialled || (port.Port == dialled.Port && p.To.Proto == "" && p.To.IsService())
+		anyProtocol := p.To.Proto == "" && p.To.IsService()
+		return port == dialled || (anyProtocol && port.Port == dialled.Port)
 	}
 	if len(ports) > 0 && dialled.Port != 0 && !slices.ContainsFunc(ports, isDialled) {
 		k.t.Logf("tank: warning: %s cannot reply, because its target has only the ports %v.", p.To, ports)
