@@ -42,8 +42,7 @@ var _ = It("keeps a connection when the holder of its Egress IP dies", func() {
 	Expect(k.Address(ip)).To(tank.BeHeldBy("n2"))
 
 	toBank := k.LabelNode("n3", mayHold).Connection("default/shop", "bank")
-	call := toBank.Open()
-	traffic := toBank.Stream("every=100ms")
+	call, traffic := toBank.Open(), toBank.Stream("every=100ms")
 	k.PowerOff("n2")
 
 	Expect(k.Address(ip)).To(k.Within(20*time.Second, tank.BeHeldBy("n3")))
