@@ -41,7 +41,7 @@ func TestSmallUserCompilesLittle(t *testing.T) {
 	g.Expect(dependencies("-test", "../scenarios/suites/...")).NotTo(ContainElement(unwanted))
 }
 
-// A package that can reach a generic type compiles its methods again, which takes long for the agent's tables.
+// A package that can reach a generic type compiles its methods again, which is slow for the agent's tables.
 func TestSmallUserCompilesNoMethodOfTheAgent(t *testing.T) {
 	g := NewWithT(t)
 	symbols := func(pkg string) []string {
@@ -55,7 +55,8 @@ func TestSmallUserCompilesNoMethodOfTheAgent(t *testing.T) {
 
 // Rendering also works if the test has changed its directory and its PATH.
 func TestApplyRendersAKustomization(t *testing.T) {
-	g, dir := NewWithT(t), t.TempDir()
+	g := NewWithT(t)
+	dir := t.TempDir()
 	for name, text := range map[string]string{
 		"kustomization.yaml": "{namePrefix: blue-, resources: [web.yaml]}",
 		"web.yaml":           "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{port: 80}]}}",

@@ -21,7 +21,8 @@ import (
 )
 
 func TestScaleAndEgresses(t *testing.T) {
-	g, ctx := NewWithT(t), t.Context()
+	g := NewWithT(t)
+	ctx := t.Context()
 	k := tank.Start(t).Apply(deployment(1)).Settle()
 	deployments := k.Client().AppsV1().Deployments("default")
 	scale, err := deployments.GetScale(ctx, "web", metav1.GetOptions{})
@@ -46,9 +47,10 @@ func TestScaleAndEgresses(t *testing.T) {
 	g.Expect(pods.Delete(ctx, "web-0", metav1.DeleteOptions{DryRun: []string{"All"}})).NotTo(Succeed())
 }
 
-// The informer is put together as a generated one is. Those take over a minute to compile.
+// The test assembles the informer by hand, because the generated informers take over a minute to compile.
 func TestInformerSyncs(t *testing.T) {
-	g, client := NewWithT(t), tank.Start(t).Apply(deployment(2)).Settle().Client()
+	g := NewWithT(t)
+	client := tank.Start(t).Apply(deployment(2)).Settle().Client()
 	pods := client.CoreV1().Pods("default")
 	informer := cache.NewSharedInformer(cache.ToListWatcherWithWatchListSemantics(&cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (apiruntime.Object, error) {
@@ -64,7 +66,8 @@ func TestInformerSyncs(t *testing.T) {
 }
 
 func TestManifestsByPath(t *testing.T) {
-	g, dir := NewWithT(t), t.TempDir()
+	g := NewWithT(t)
+	dir := t.TempDir()
 	file := filepath.Join(dir, "closed.yaml")
 	g.Expect(os.WriteFile(file, []byte(closed), 0o600)).To(Succeed())
 	k := tank.Start(t).Do("pod default/a node=n1", "pod default/b node=n2 app=web")
@@ -76,20 +79,20 @@ func TestManifestsByPath(t *testing.T) {
 	g.Expect(replay(t, k.Scenario())).To(BeEmpty())
 }
 
-// located finds the file of each message as package testing does: the first caller that is no helper.
-type located struct {
-	ended
+// callerTrackingT attributes each message to a file as package testing does: the first caller that is not a helper.
+type callerTrackingT struct {
+	failingT
 	helpers map[string]bool
 	files   []string
 }
 
-func (l *located) Helper() {
+func (l *callerTrackingT) Helper() {
 	pc, _, _, _ := runtime.Caller(1)
 	l.helpers[runtime.FuncForPC(pc).Name()] = true
 }
 
-func (l *located) Logf(format string, args ...any) {
-	l.said += fmt.Sprintf(format, args...)
+func (l *callerTrackingT) Logf(format string, args ...any) {
+	l.output += fmt.Sprintf(format, args...)
 	for up := 1; ; up++ {
 		if pc, file, _, _ := runtime.Caller(up); !l.helpers[runtime.FuncForPC(pc).Name()] {
 			l.files = append(l.files, filepath.Base(file))
@@ -98,7 +101,7 @@ func (l *located) Logf(format string, args ...any) {
 	}
 }
 
-func (l *located) Fatalf(format string, args ...any) {
+func (l *callerTrackingT) Fatalf(format string, args ...any) {
 	l.Helper()
 	l.Logf(format, args...)
 	panic(l)
@@ -111,7 +114,7 @@ func TestFailuresAreAtTheCallersLine(t *testing.T) {
 		func(k *tank.Tank) { k.Delete(closed) },
 		func(k *tank.Tank) { k.Read("get nothing") },
 	} {
-		l, g := &located{ended: ended{T: t}, helpers: map[string]bool{}}, NewWithT(t)
+		l, g := &callerTrackingT{failingT: failingT{T: t}, helpers: map[string]bool{}}, NewWithT(t)
 		g.Expect(func() { do(tank.Start(l)) }).To(PanicWith(l))
 		l.cleanup()
 		g.Expect(l.files).To(HaveExactElements("client_test.go", "client_test.go"))
@@ -122,9 +125,11 @@ func TestFailuresAreAtTheCallersLine(t *testing.T) {
 func errorOf(_ any, err error) error { return err }
 
 func TestClientIgnoresNoOption(t *testing.T) {
-	g, ctx := NewWithT(t), t.Context()
+	g := NewWithT(t)
+	ctx := t.Context()
 	k := tank.Start(t).Apply(deployment(2)).Settle()
-	pods, deployments := k.Client().CoreV1().Pods("default"), k.Client().AppsV1().Deployments("default")
+	pods := k.Client().CoreV1().Pods("default")
+	deployments := k.Client().AppsV1().Deployments("default")
 	g.Expect(pods.List(ctx, metav1.ListOptions{FieldSelector: "status.phase=Running"})).
 		To(HaveField("Items", HaveLen(2)))
 	unknown := metav1.ListOptions{FieldSelector: "spec.restartPolicy=Always"}

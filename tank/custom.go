@@ -21,13 +21,14 @@ import (
 // foreignPolicy is a policy of another network plugin, which the simulated nodes do not enforce.
 type foreignPolicy = plan.Foreign
 
-// adapt prepares a manifest for the simulated API server, which has no custom resource definitions. It returns the
-// manifest with the stand-ins that towtank try uses for custom resources, or nil if no object is left.
-func (k *Tank) adapt(verb string, data []byte) []byte {
+// adaptManifest prepares a manifest for the simulated API server, which has no custom resource definitions. It replaces
+// custom resources with the stand-ins that towtank try uses, and returns nil if no object remains. If verb is "apply",
+// it also creates missing Namespaces.
+func (k *Tank) adaptManifest(verb string, data []byte) []byte {
 	k.t.Helper()
 	list, err := kube.ReadManifests(data, "")
 	if err != nil {
-		return data // the step reports that
+		return data // the apply or delete step reports the error
 	}
 	var objects []*unstructured.Unstructured
 	custom := map[string]bool{}
@@ -48,13 +49,15 @@ func (k *Tank) adapt(verb string, data []byte) []byte {
 	return data
 }
 
-// isCustom reports whether the simulated API server does not know an object's kind in its API group.
+// isCustom reports whether o is a custom resource: the simulated API server does not know its kind, or knows it only in
+// another API group.
 func isCustom(o *unstructured.Unstructured) bool {
 	known := kube.Kind(o.GetKind()).APIVersion()
 	return known == "" || schema.FromAPIVersionAndKind(known, "").Group != o.GroupVersionKind().Group
 }
 
-// standIns returns what takes the place of a manifest's objects of some kinds, and notes its foreign policies.
+// standIns returns built-in objects that replace the custom resources of the given kinds in the manifest data. It also
+// adds the manifest's foreign policies to k.foreignPolicies, or removes them if verb is "delete".
 func (k *Tank) standIns(verb string, data []byte, kinds map[string]bool) (objects []*unstructured.Unstructured) {
 	k.t.Helper()
 	p, err := plan.New("", lang.Manifest{Name: "manifest", Data: data})
@@ -81,12 +84,13 @@ func (k *Tank) standIns(verb string, data []byte, kinds map[string]bool) (object
 	if verb == "apply" && len(ignored) > 0 {
 		k.t.Logf("tank: these kinds have no effect here: %s", strings.Join(slices.Sorted(maps.Keys(ignored)), ", "))
 	}
-	if k.foreign == nil {
-		k.foreign = map[string]foreignPolicy{}
+	if k.foreignPolicies == nil {
+		k.foreignPolicies = map[string]foreignPolicy{}
 	}
 	for _, f := range p.Foreign {
-		if k.foreign[f.ID] = f; verb == "delete" {
-			delete(k.foreign, f.ID)
+		k.foreignPolicies[f.ID] = f
+		if verb == "delete" {
+			delete(k.foreignPolicies, f.ID)
 		}
 	}
 	return objects
@@ -108,7 +112,7 @@ func (k *Tank) marshal(objects []*unstructured.Unstructured) []byte {
 	return bytes.Join(documents, []byte("---\n"))
 }
 
-// createNamespaces creates each Namespace that an object needs, unless it exists or an earlier object creates it.
+// createNamespaces creates the missing Namespaces of objects. It skips a Namespace that is defined earlier in objects.
 func (k *Tank) createNamespaces(objects []*unstructured.Unstructured) {
 	k.t.Helper()
 	exists := map[string]bool{"": true}
@@ -124,15 +128,16 @@ func (k *Tank) createNamespaces(objects []*unstructured.Unstructured) {
 			exists[o.GetName()] = true
 		} else if name := o.GetNamespace(); kind.Namespaced() && !exists[name] {
 			k.t.Logf("tank: creating Namespace %s for %s %s", name, kind, o.GetName())
-			k.must(lang.Namespace{Name: name}.String())
+			k.mustRunStep(lang.Namespace{Name: name}.String())
 			exists[name] = true
 		}
 	}
 }
 
-// checkForeign returns an error if a foreign policy may decide a connection in a real cluster.
-func (k *Tank) checkForeign(p lang.Probe) (err error) {
-	if len(k.foreign) == 0 {
+// checkForeignPolicies returns an error if another plugin's policy may select the client or the server of p. Such
+// policies are not enforced here, so the result could differ in a real cluster.
+func (k *Tank) checkForeignPolicies(p lang.Probe) (err error) {
+	if len(k.foreignPolicies) == 0 {
 		return nil
 	}
 	k.lock.Lock()
@@ -144,10 +149,11 @@ func (k *Tank) checkForeign(p lang.Probe) (err error) {
 			if namespace, err := c.Get(kube.KindNamespace, "", pod.Namespace); err == nil {
 				namespaceLabels = namespace.(*corev1.Namespace).Labels
 			}
-			client, server := mayBe(c, p.From, pod), mayBe(c, p.To.Address, pod)
-			for _, id := range slices.Sorted(maps.Keys(k.foreign)) {
-				f := k.foreign[id]
-				applies := f.Egress && client || f.Ingress && server
+			client := mayReferTo(c, p.From, pod)
+			server := mayReferTo(c, p.To.Address, pod)
+			for _, id := range slices.Sorted(maps.Keys(k.foreignPolicies)) {
+				f := k.foreignPolicies[id]
+				applies := (f.Egress && client) || (f.Ingress && server)
 				if applies && f.MaySelect(pod.Namespace, namespaceLabels, pod.Labels) {
 					err = fmt.Errorf("the result is unknown, because %s may select Pod %s/%s and is not enforced here",
 						id, pod.Namespace, pod.Name)
@@ -159,8 +165,8 @@ func (k *Tank) checkForeign(p lang.Probe) (err error) {
 	return err
 }
 
-// mayBe reports whether a Pod may be the end of a connection that an address names.
-func mayBe(c *kube.Cluster, a lang.Address, pod *corev1.Pod) bool {
+// mayReferTo reports whether the address a may lead to pod, either directly or through a Service.
+func mayReferTo(c *kube.Cluster, a lang.Address, pod *corev1.Pod) bool {
 	switch {
 	case a.Kind == lang.AddrPod:
 		return a.Namespace == pod.Namespace && a.Name == pod.Name

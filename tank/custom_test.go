@@ -53,7 +53,8 @@ spec: {endpointSelector: {matchLabels: {app: web}}, ingress: [{}]}
 `
 
 func TestCustomResources(t *testing.T) {
-	g, k := NewWithT(t), withClient(t).Apply(monitor, monitor+"---"+rollout+"---"+baseline)
+	g := NewWithT(t)
+	k := withClient(t).Apply(monitor, monitor+"---"+rollout+"---"+baseline)
 	c := k.Connection("default/client", "shop/web-0")
 	g.Expect(c).To(tank.BeDenied())
 	k.Apply(admin)
@@ -64,24 +65,25 @@ func TestCustomResources(t *testing.T) {
 }
 
 func TestAdminNetworkPoliciesWarn(t *testing.T) {
-	e, g := &ended{T: t}, NewWithT(t)
+	e, g := &failingT{T: t}, NewWithT(t)
 	k := tank.Start(e)
 	defer e.cleanup()
 	k.Apply(closed, monitor)
-	g.Expect(e.said).NotTo(ContainSubstring("warning"))
+	g.Expect(e.output).NotTo(ContainSubstring("warning"))
 
 	k.Apply(admin, baseline)
 	for _, kind := range []string{"AdminNetworkPolicy", "BaselineAdminNetworkPolicy"} {
-		g.Expect(e.said).To(ContainSubstring("warning: %s default is enforced in this test, but", kind))
+		g.Expect(e.output).To(ContainSubstring("warning: %s default is enforced in this test, but", kind))
 	}
 
-	e.said = ""
+	e.output = ""
 	k.Delete(admin, baseline)
-	g.Expect(e.said).To(BeEmpty())
+	g.Expect(e.output).To(BeEmpty())
 }
 
 func TestForeignPolicyMakesResultsUnknown(t *testing.T) {
-	g, k := NewWithT(t), withClient(t).Apply(deployment(1), service(), cilium)
+	g := NewWithT(t)
+	k := withClient(t).Apply(deployment(1), service(), cilium)
 	c := k.Connection("default/client", "svc/default/web")
 	expectError(t, tank.BeAnswered(), c, "CiliumNetworkPolicy default/web may select Pod default/web-0")
 	g.Expect(k.Connection("default/web-0", "default/client")).To(tank.BeAnswered())
@@ -94,15 +96,16 @@ func TestMisspelledKindIsNoCustomResource(t *testing.T) {
 		"did you mean":    "{apiVersion: networking.k8s.io/v1, kind: NetworkPolcy, metadata: {name: a}}",
 		"allowed: apps/v": "{apiVersion: v1, kind: Deployment, metadata: {name: a}}",
 	} {
-		e, g := &ended{T: t}, NewWithT(t)
+		e, g := &failingT{T: t}, NewWithT(t)
 		g.Expect(func() { tank.Start(e).Apply(manifest) }).To(PanicWith(e))
 		e.cleanup()
-		g.Expect(e.said).To(ContainSubstring(want))
+		g.Expect(e.output).To(ContainSubstring(want))
 	}
 }
 
 func TestKustomizationIsRendered(t *testing.T) {
-	g, dir := NewWithT(t), t.TempDir()
+	g := NewWithT(t)
+	dir := t.TempDir()
 	for name, text := range map[string]string{
 		"kustomization.yaml": "resources: [pod.yaml]\nnamePrefix: my-\n", "pod.yaml": undeclared,
 	} {

@@ -13,16 +13,16 @@ import (
 	"towtank/scenarios/report"
 )
 
-// Holders returns the names of the running nodes that have an IP address, such as an Egress IP, on one of their
+// Holders returns the names of the running nodes that have the address ip, such as an Egress IP, on one of their
 // interfaces. It inspects the nodes, and ignores the status of Egresses and Services. If the test fails before its next
-// step, [Tank.Report] says why these nodes have the address.
+// step, [Tank.Report] explains why these nodes have the address.
 func (k *Tank) Holders(ip string) []string {
 	k.t.Helper()
 	a := k.Address(ip)
 	holders := a.holders()
 	k.lock.Lock()
 	defer k.lock.Unlock()
-	k.asked = a.ip
+	k.lastHoldersQuery = a.ip
 	return holders
 }
 
@@ -43,7 +43,7 @@ type Address struct {
 	ip netip.Addr
 }
 
-// Address describes an IP address, without looking at the nodes.
+// Address parses ip into an [Address] for [BeHeldBy]. It does not inspect the nodes.
 func (k *Tank) Address(ip string) Address {
 	k.t.Helper()
 	address, err := netip.ParseAddr(ip)
@@ -64,14 +64,14 @@ func (a Address) holders() []string {
 	return a.k.live.Holders(a.ip)
 }
 
-func (a Address) why() string {
+func (a Address) explainHolders() string {
 	a.k.lock.Lock()
 	defer a.k.lock.Unlock()
 	return report.Sentence(a.k.live.WhyHeld(a.ip))
 }
 
-// BeHeldBy succeeds if exactly one node has an [Address], and that is one of the given nodes. Without arguments, it
-// succeeds if no node has the address. A failure says why the holders have it.
+// BeHeldBy succeeds if exactly one node has an [Address], and that node is among the given nodes. Without arguments, it
+// succeeds if no node has the address. The failure message explains why the current holders have it.
 func BeHeldBy(nodes ...string) types.GomegaMatcher { return &holderMatcher{nodes: nodes} }
 
 type holderMatcher struct{ nodes, holders []string }
@@ -84,7 +84,7 @@ func (m *holderMatcher) Match(actual any) (bool, error) {
 	a.k.t.Helper()
 	m.holders = a.holders()
 	for _, node := range m.nodes {
-		if !a.k.hasHadNode(node) {
+		if !a.k.nodeEverExisted(node) {
 			return false, fmt.Errorf("there has never been a node %s", node)
 		}
 	}
@@ -94,7 +94,7 @@ func (m *holderMatcher) Match(actual any) (bool, error) {
 	return len(m.holders) == 1 && slices.Contains(m.nodes, m.holders[0]), nil
 }
 
-func (k *Tank) hasHadNode(name string) bool {
+func (k *Tank) nodeEverExisted(name string) bool {
 	k.lock.Lock()
 	defer k.lock.Unlock()
 	k.history.update(k.live)
@@ -111,7 +111,7 @@ func (m *holderMatcher) FailureMessage(actual any) string {
 		step.Of = []lang.NodeRef{{Name: lang.NoNode}}
 	}
 	a.k.lock.Lock()
-	a.k.note(step)
+	a.k.recordStep(step)
 	a.k.lock.Unlock()
 	return m.explain(a, "")
 }
@@ -121,6 +121,7 @@ func (m *holderMatcher) NegatedFailureMessage(actual any) string {
 }
 
 func (m *holderMatcher) explain(a Address, not string) string {
-	return fmt.Sprintf("the holder of %s\n  want  %s%s\n  got   %s\n  %s\n", a.ip, not,
-		cmp.Or(strings.Join(m.nodes, " or "), "no node"), cmp.Or(strings.Join(m.holders, " and "), "no node"), a.why())
+	want := cmp.Or(strings.Join(m.nodes, " or "), "no node")
+	got := cmp.Or(strings.Join(m.holders, " and "), "no node")
+	return fmt.Sprintf("the holder of %s\n  want  %s%s\n  got   %s\n  %s\n", a.ip, not, want, got, a.explainHolders())
 }

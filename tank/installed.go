@@ -8,32 +8,32 @@ import (
 	"towtank/internal/plugin/defaults"
 )
 
-// kernelDatapath is the one option of the installation that not every backend has.
+// kernelDatapath is the only entry of installedOptions that some backends do not support.
 const kernelDatapath = "datapath=kernel"
 
-// installation has the cluster options in which the documented installation differs from a scenario without options.
-// TestInstalledIsAsDocumented compares it with the README and the chart.
-var installation = []string{
+// installedOptions lists the cluster options in which the documented installation differs from the scenario defaults.
+// TestInstalledIsAsDocumented compares them with the README and the chart.
+var installedOptions = []string{
 	kernelDatapath, "proxyAll=false", "leaveOnStop=false", "defaults=" + defaults.Latest,
 }
 
-// Installed configures the cluster as the documented installation does: it has the kernel datapath, the chart's
-// settings, and the recommended ones of defaults=0.5. [With] overrides single options.
+// Installed configures the cluster like the documented installation: it uses the kernel datapath, the chart's settings,
+// and the recommended settings of defaults=0.5. [With] overrides individual options.
 //
 // That installation leaves node ports, and connections from nodes to Services, to kube-proxy, which does not run here.
 // A test that needs them adds With("proxyAll=true").
 //
-// The backends netns and ovsdummy have only the userspace datapath. They use it, and the test's log says so.
-func Installed() Option { return func(s *setup) { s.installed = true } }
+// The netns and ovsdummy backends support only the userspace datapath. They use it instead, and log a note.
+func Installed() Option { return func(s *startConfig) { s.installed = true } }
 
-// addInstallation adds those options of the installation that the test has not set itself.
-func (s *setup) addInstallation(t T) {
+// addInstallation appends installedOptions to the settings, except for options that the test has set with With.
+func (s *startConfig) addInstallation(t T) {
 	t.Helper()
-	own := strings.Fields(strings.Join(s.settings, " "))
-	for _, option := range installation {
+	explicit := strings.Fields(strings.Join(s.settings, " "))
+	for _, option := range installedOptions {
 		key, _, _ := strings.Cut(option, "=")
 		switch {
-		case slices.ContainsFunc(own, func(o string) bool { return strings.HasPrefix(o, key+"=") }):
+		case slices.ContainsFunc(explicit, func(o string) bool { return strings.HasPrefix(o, key+"=") }):
 		case option == kernelDatapath && backend.LacksKernelDatapath():
 			t.Logf("tank: the backend %s has no kernel datapath, so this test uses the userspace datapath",
 				backend.Requested())

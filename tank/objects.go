@@ -43,13 +43,13 @@ import (
 // a kustomization.
 func (k *Tank) Apply(objects ...any) *Tank {
 	k.t.Helper()
-	return k.withManifest("apply", objects)
+	return k.changeObjects("apply", objects)
 }
 
 // Delete deletes objects. It takes the same arguments as [Tank.Apply].
 func (k *Tank) Delete(objects ...any) *Tank {
 	k.t.Helper()
-	return k.withManifest("delete", objects)
+	return k.changeObjects("delete", objects)
 }
 
 // Patch applies a JSON merge patch to an object. The kind is written as for kubectl, and the name as NAMESPACE/NAME or
@@ -71,23 +71,25 @@ func (k *Tank) Patch(kind, name, patch string) *Tank {
 	return k
 }
 
-func (k *Tank) withManifest(verb string, objects []any) *Tank {
+// changeObjects implements Apply and Delete. verb is "apply" or "delete".
+func (k *Tank) changeObjects(verb string, objects []any) *Tank {
 	k.t.Helper()
 	for _, o := range objects {
-		data, err := manifest(o)
+		data, err := toManifest(o)
 		if err != nil {
 			k.t.Fatalf("%s: %v", verb, err)
 		}
 		if k.remote == nil {
-			if data = k.adapt(verb, data); data == nil {
+			data = k.adaptManifest(verb, data)
+			if data == nil {
 				continue
 			}
 		}
 		k.lock.Lock()
-		name := k.keep(data)
+		name := k.embedManifest(data)
 		k.lock.Unlock()
 		if k.remote == nil {
-			k.must(verb + " " + name)
+			k.mustRunStep(verb + " " + name)
 		} else if err := k.remote.change(verb, lang.Manifest{Name: name, Data: data}); err != nil {
 			k.t.Fatalf("%s: %v", verb, err)
 		}
@@ -95,8 +97,9 @@ func (k *Tank) withManifest(verb string, objects []any) *Tank {
 	return k
 }
 
-// keep adds a manifest to the file, and returns its name.
-func (k *Tank) keep(data []byte) string {
+// embedManifest embeds data in the recorded scenario, and returns its file name. It reuses an identical manifest. The
+// caller must hold the lock.
+func (k *Tank) embedManifest(data []byte) string {
 	for _, m := range k.file.Files {
 		if bytes.Equal(m.Data, data) {
 			return m.Name
@@ -107,7 +110,8 @@ func (k *Tank) keep(data []byte) string {
 	return name
 }
 
-func manifest(o any) ([]byte, error) {
+// toManifest converts an argument of Apply or Delete to manifest text.
+func toManifest(o any) ([]byte, error) {
 	switch o := o.(type) {
 	case string:
 		if isPath(o) {
@@ -115,12 +119,12 @@ func manifest(o any) ([]byte, error) {
 			if err != nil {
 				return nil, err
 			}
-			return manifest(data)
+			return toManifest(data)
 		}
-		if strings.HasPrefix(strings.TrimLeft(o, "\r\n"), "\t") { // as in Go's source
-			return manifest(dedent.Tabs([]byte(o)))
+		if strings.HasPrefix(strings.TrimLeft(o, "\r\n"), "\t") { // indented with tabs, as in a Go string literal
+			return toManifest(dedent.Tabs([]byte(o)))
 		}
-		return manifest([]byte(o))
+		return toManifest([]byte(o))
 	case []byte:
 		return append(bytes.Clone(bytes.Trim(o, "\r\n")), '\n'), nil
 	case runtime.Object:
@@ -133,7 +137,8 @@ func manifest(o any) ([]byte, error) {
 	return nil, fmt.Errorf("found %T, allowed: a pointer to a Kubernetes object, or YAML as a string or []byte", o)
 }
 
-// fieldsOf returns an object as a manifest has it: with its kind, and without what the API server sets.
+// fieldsOf converts o to the fields of a manifest. It adds a missing kind and apiVersion, and removes the metadata that
+// the API server sets.
 func fieldsOf(o runtime.Object) (map[string]any, error) {
 	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(o.DeepCopyObject())
 	if err != nil {
@@ -144,11 +149,12 @@ func fieldsOf(o runtime.Object) (map[string]any, error) {
 		if err != nil {
 			return nil, err
 		}
-		fields["apiVersion"], fields["kind"] = kind.APIVersion(), string(kind)
+		fields["apiVersion"] = kind.APIVersion()
+		fields["kind"] = string(kind)
 	}
 	metadata, _ := fields["metadata"].(map[string]any)
-	for _, set := range []string{"uid", "resourceVersion", "generation", "creationTimestamp", "managedFields"} {
-		delete(metadata, set)
+	for _, field := range []string{"uid", "resourceVersion", "generation", "creationTimestamp", "managedFields"} {
+		delete(metadata, field)
 	}
 	return fields, nil
 }
@@ -163,7 +169,7 @@ func (k *Tank) Client() kubernetes.Interface { return k.client }
 func (k *Tank) newClient() kubernetes.Interface {
 	inner := &testing.Fake{}
 	k.live.API(func(c *kube.Cluster) { reactors.Add(inner, c) })
-	alone := func(f func()) {
+	withClusterLock := func(f func()) {
 		k.lock.Lock()
 		defer k.lock.Unlock()
 		k.live.API(func(*kube.Cluster) { f() })
@@ -172,14 +178,14 @@ func (k *Tank) newClient() kubernetes.Interface {
 	generated := 0
 	outer := &testing.Fake{}
 	outer.PrependReactor("*", "*", func(a testing.Action) (_ bool, o runtime.Object, err error) {
-		if a.GetResource().Version == "" { // Discovery asks
+		if a.GetResource().Version == "" { // a request of the discovery client
 			return true, nil, nil
 		}
 		if a.GetVerb() == "get" || a.GetVerb() == "list" {
 			afterRead := k.checkClientPolling(a.GetResource().Group == crd.GroupName)
 			defer afterRead()
 		}
-		alone(func() {
+		withClusterLock(func() {
 			if create, is := a.(testing.CreateActionImpl); is {
 				if m, err := meta.Accessor(create.Object); err == nil && m.GetName() == "" &&
 					m.GetGenerateName() != "" {
@@ -188,13 +194,13 @@ func (k *Tank) newClient() kubernetes.Interface {
 				}
 			}
 			if o, err = inner.Invokes(a, nil); err == nil {
-				err = k.noteWrite(a, o)
+				err = k.recordClientWrite(a, o)
 			}
 		})
 		return true, o, err
 	})
 	outer.PrependWatchReactor("*", func(a testing.Action) (_ bool, w watch.Interface, err error) {
-		alone(func() {
+		withClusterLock(func() {
 			k.polling.watched = true
 			w, err = inner.InvokesWatch(a)
 		})
@@ -204,8 +210,9 @@ func (k *Tank) newClient() kubernetes.Interface {
 	return newSafeClient(outer)
 }
 
-// noteWrite adds the step that does what a call of the client has done. stored is what that has returned.
-func (k *Tank) noteWrite(a testing.Action, stored runtime.Object) error {
+// recordClientWrite records the successful client call a as a scenario step, so that a replay repeats it. stored is the
+// object that the call returned. Reads are not recorded. The caller must hold the lock.
+func (k *Tank) recordClientWrite(a testing.Action, stored runtime.Object) error {
 	kind, _ := kube.KindOfResource(a.GetResource().GroupResource())
 	named := func(name string) string {
 		return strings.ToLower(string(kind)) + " " + kube.Key(kind, a.GetNamespace(), name)
@@ -239,13 +246,13 @@ func (k *Tank) noteWrite(a testing.Action, stored runtime.Object) error {
 		if err != nil {
 			return err
 		}
-		text = "apply " + k.keep(data)
+		text = "apply " + k.embedManifest(data)
 	default:
 		return nil
 	}
 	step, err := lang.ParseStep(text)
 	if err == nil {
-		k.note(step)
+		k.recordStep(step)
 	}
 	return err
 }

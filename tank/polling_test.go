@@ -26,16 +26,17 @@ func TestStrictPollingFailsForAStillCluster(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			e, g := &ended{T: t}, NewWithT(t)
+			e, g := &failingT{T: t}, NewWithT(t)
 			k := withEgress(e, tank.StrictPolling())
 			g.Expect(func() { poll(g, k) }).To(PanicWith(e))
-			g.Expect(e.said).To(ContainSubstring("k.Within("))
+			g.Expect(e.output).To(ContainSubstring("k.Within("))
 		})
 	}
 }
 
 func TestPollingThatCanSucceedIsAllowed(t *testing.T) {
-	g, k := NewWithT(t), withEgress(t, tank.StrictPolling())
+	g := NewWithT(t)
+	k := withEgress(t, tank.StrictPolling())
 	for range 3 {
 		g.Eventually(k.Address(egressIP)).Should(tank.BeHeldBy("n2"))
 	}

@@ -21,15 +21,16 @@ import (
 	"towtank/sim/kube"
 )
 
-// remote is the real API server that a tank has joined.
-type remote struct {
+// remoteAPI holds the simulated nodes and the API clients of a Tank that has joined a real API server.
+type remoteAPI struct {
 	nodes   *join.Nodes
 	objects dynamic.Interface
 	mapper  *restmapper.DeferredDiscoveryRESTMapper
 }
 
-// change applies or deletes the objects of a manifest, and waits until the simulated nodes have seen that.
-func (r *remote) change(verb string, m lang.Manifest) error {
+// change applies or deletes the objects in m, depending on verb, and waits until the simulated nodes have seen the
+// change.
+func (r *remoteAPI) change(verb string, m lang.Manifest) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	list, err := kube.ReadManifests(m.Data, m.Name)
@@ -43,22 +44,24 @@ func (r *remote) change(verb string, m lang.Manifest) error {
 	}
 	for _, item := range list {
 		o := &unstructured.Unstructured{Object: item.Fields}
-		client, failed := r.clientOf(ctx, o)
-		if failed == nil {
-			failed = do(ctx, client, o)
+		client, itemErr := r.clientFor(ctx, o)
+		if itemErr == nil {
+			itemErr = do(ctx, client, o)
 		}
-		if failed != nil {
-			failed = fmt.Errorf("%s:%d: %s %s: %w", m.Name, item.Line(""), o.GetKind(), o.GetName(), failed)
-			err = errors.Join(err, failed)
+		if itemErr != nil {
+			itemErr = fmt.Errorf("%s:%d: %s %s: %w", m.Name, item.Line(""), o.GetKind(), o.GetName(), itemErr)
+			err = errors.Join(err, itemErr)
 		}
 	}
 	return errors.Join(err, r.nodes.Sync(ctx))
 }
 
-func (r *remote) clientOf(ctx context.Context, o *unstructured.Unstructured) (dynamic.ResourceInterface, error) {
+// clientFor returns the dynamic client for o's kind and namespace. It also defaults or clears o's namespace, depending
+// on the scope of the kind.
+func (r *remoteAPI) clientFor(ctx context.Context, o *unstructured.Unstructured) (dynamic.ResourceInterface, error) {
 	var mapping *meta.RESTMapping
 	var err error
-	// The definition of the kind may have been created just now. If the wait runs out, err has the reason.
+	// The kind's CRD may have just been created, so retry. After a timeout, err has the last failure.
 	const interval, limit = 100 * time.Millisecond, 5 * time.Second
 	_ = wait.PollUntilContextTimeout(ctx, interval, limit, true, func(context.Context) (bool, error) {
 		kind := o.GroupVersionKind()
@@ -78,7 +81,7 @@ func (r *remote) clientOf(ctx context.Context, o *unstructured.Unstructured) (dy
 	return r.objects.Resource(mapping.Resource).Namespace(o.GetNamespace()), nil
 }
 
-func (r *remote) apply(ctx context.Context, client dynamic.ResourceInterface, o *unstructured.Unstructured) error {
+func (r *remoteAPI) apply(ctx context.Context, client dynamic.ResourceInterface, o *unstructured.Unstructured) error {
 	options := metav1.ApplyOptions{FieldManager: "tank", Force: true}
 	if _, err := client.Apply(ctx, o.GetName(), o, options); err != nil {
 		return err
@@ -90,7 +93,8 @@ func (r *remote) apply(ctx context.Context, client dynamic.ResourceInterface, o 
 	return err
 }
 
-// isEmpty reports whether a value has only zeros, like the status of a typed object that the test did not fill in.
+// isEmpty reports whether value contains only zero values, like the status of a typed object that the test did not fill
+// in.
 func isEmpty(value any) bool {
 	fields, isMap := value.(map[string]any)
 	for _, field := range fields {
@@ -101,13 +105,15 @@ func isEmpty(value any) bool {
 	return isMap || value == nil || strings.Trim(fmt.Sprint(value), "0") == ""
 }
 
-func (r *remote) delete(ctx context.Context, client dynamic.ResourceInterface, o *unstructured.Unstructured) error {
-	background := metav1.DeletePropagationBackground // the default of a Job is to keep its Pods
+func (r *remoteAPI) delete(ctx context.Context, client dynamic.ResourceInterface, o *unstructured.Unstructured) error {
+	background := metav1.DeletePropagationBackground // by default, deleting a Job orphans its Pods
 	return client.Delete(ctx, o.GetName(), metav1.DeleteOptions{PropagationPolicy: &background})
 }
 
-// patch changes an object in the API server. Beside a controller manager the simulator has no copy of a Deployment.
-func (r *remote) patch(kindName, key, patch string) error {
+// patch applies a JSON merge patch through the real API server, and waits until the simulated nodes have seen it. A
+// patch step would not work: if a controller manager is running, the simulator has no copy of workloads such as
+// Deployments.
+func (r *remoteAPI) patch(kindName, key, patch string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	kind, err := kube.KindNamed(kindName)
@@ -116,13 +122,14 @@ func (r *remote) patch(kindName, key, patch string) error {
 	}
 	namespace, name, named := strings.Cut(key, "/")
 	if !named {
-		namespace, name = metav1.NamespaceDefault, key
+		namespace = metav1.NamespaceDefault
+		name = key
 	}
 	o := &unstructured.Unstructured{}
 	o.SetAPIVersion(kind.APIVersion())
 	o.SetKind(string(kind))
 	o.SetNamespace(namespace)
-	client, err := r.clientOf(ctx, o)
+	client, err := r.clientFor(ctx, o)
 	if err != nil {
 		return err
 	}

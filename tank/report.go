@@ -10,13 +10,13 @@ import (
 	"towtank/scenarios/report"
 )
 
-// AgentLog returns what the agents of the given nodes have logged so far, by default those of all nodes and the
+// AgentLog returns the log so far of the agents on the given nodes. Without arguments, it includes all nodes and the
 // controller. Each line has the virtual time, the node, and I or E for the severity. The log is empty on real nodes and
 // in a cluster from [Join].
 func (k *Tank) AgentLog(nodes ...string) string {
 	k.t.Helper()
 	for _, node := range nodes {
-		if !k.hasHadNode(node) {
+		if !k.nodeEverExisted(node) {
 			k.t.Fatalf("tank: AgentLog: there has never been a node %s", node)
 		}
 	}
@@ -25,41 +25,42 @@ func (k *Tank) AgentLog(nodes ...string) string {
 	return k.log.Text(nodes...)
 }
 
-// Report returns what helps to understand a failure: the errors that agents have logged, and the test's steps as a
-// scenario file. A failed test logs this when it ends, unless it has called Report. Package [towtank/tank/suite]
-// appends it to the message of a failed assertion.
+// Report returns a failure report with the errors that agents have logged, and the test's steps as a scenario file. A
+// failed test logs the report when it ends, unless it has called Report. Package [towtank/tank/suite] appends it to the
+// message of a failed assertion.
 func (k *Tank) Report() string {
 	k.lock.Lock()
 	defer k.lock.Unlock()
 	k.reported = true
 	return fmt.Sprintf("%sTo replay, save the text below as %s and run: towtank run --seed %d %[2]s\n\n%[4]s",
-		k.clues(), fileName, k.seed, k.file.Format())
+		k.failureContext(), fileName, k.seed, k.file.Format())
 }
 
-// clues returns the part of the report that comes before the scenario. The caller holds the lock.
-func (k *Tank) clues() string {
-	if !k.asked.IsValid() {
+// failureContext returns the part of the report before the scenario: an explanation of the last Holders query, if any,
+// and the agents' errors. The caller must hold the lock.
+func (k *Tank) failureContext() string {
+	if !k.lastHoldersQuery.IsValid() {
 		return k.log.Errors()
 	}
-	holders := cmp.Or(strings.Join(k.live.Holders(k.asked), " and "), "no node")
-	return fmt.Sprintf("%s is on %s. %s\n\n%s", k.asked, holders, report.Sentence(k.live.WhyHeld(k.asked)),
-		k.log.Errors())
+	holders := cmp.Or(strings.Join(k.live.Holders(k.lastHoldersQuery), " and "), "no node")
+	why := report.Sentence(k.live.WhyHeld(k.lastHoldersQuery))
+	return fmt.Sprintf("%s is on %s. %s\n\n%s", k.lastHoldersQuery, holders, why, k.log.Errors())
 }
 
-// ginkgoT is what tells the result of GinkgoT() from a *testing.T.
+// ginkgoT distinguishes the result of GinkgoT() from a *testing.T, which lacks this method.
 type ginkgoT interface {
 	AddReportEntryVisibilityAlways(name string, args ...any)
 }
 
-// logFailure logs the report of a failed test. Ginkgo prints a spec's log before its failure, where a long scenario
-// would bury the assertion. So there the scenario goes to a file.
+// logFailure logs the report of a failed test. Under Ginkgo, it saves the scenario to a temporary file instead of
+// logging it, because Ginkgo prints the log first, and a long scenario would bury the assertion.
 func (k *Tank) logFailure() {
 	k.t.Helper()
 	if _, is := k.t.(ginkgoT); is {
 		if path, err := saveScenario(k.Scenario()); err == nil {
 			k.lock.Lock()
 			defer k.lock.Unlock()
-			k.t.Logf("%sTo replay, run: towtank run --seed %d %s", k.clues(), k.seed, path)
+			k.t.Logf("%sTo replay, run: towtank run --seed %d %s", k.failureContext(), k.seed, path)
 			return
 		}
 	}

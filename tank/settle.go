@@ -11,46 +11,51 @@ import (
 //
 // Without this option, these calls see the cluster as it is, and log a warning if it has not settled since the last
 // change.
-func AutoSettle() Option { return func(s *setup) { s.autoSettle = true } }
+func AutoSettle() Option { return func(s *startConfig) { s.autoSettle = true } }
 
-// settling is what has happened since the cluster last settled.
-type settling struct {
-	auto    bool
-	waiting bool      // AdvanceUntil is running, whose condition looks at an unsettled cluster on purpose
-	change  lang.Step // the first change, or nil
-	due     bool      // there is a change, or time has passed
-	warned  bool      // about this change
-	changes int       // counts all changes
-	moves   int       // counts the changes, and the steps that let the cluster run
+// settleState tracks the changes to the cluster, so that the Tank knows when it needs to settle.
+type settleState struct {
+	// auto is set by AutoSettle.
+	auto bool
+	// inAdvanceUntil is set while AdvanceUntil runs, whose condition inspects an unsettled cluster on purpose.
+	inAdvanceUntil bool
+	firstChange    lang.Step // the first change since the last settle, or nil
+	needsSettle    bool      // there was a change, or time has passed, since the last settle
+	warned         bool      // a warning about firstChange was logged
+	changes        int       // total number of changes
+	generation     int       // total number of changes and of steps that run the cluster
 }
 
-func (s *settling) after(step lang.Step) {
+// observe updates the state for a newly recorded step.
+func (s *settleState) observe(step lang.Step) {
 	switch step.(type) {
 	case lang.Settle:
-		s.change, s.due, s.warned = nil, false, false
-		s.moves++
+		s.firstChange = nil
+		s.needsSettle = false
+		s.warned = false
+		s.generation++
 	case lang.Advance, lang.StepEvents:
-		s.due = true
-		s.moves++
+		s.needsSettle = true
+		s.generation++
 	case lang.Close, lang.Stream, lang.DNS, lang.Mark, lang.Keep, lang.APIBackup:
 	default:
-		if !looks(step) {
-			s.changed(step)
+		if !isReadOnly(step) {
+			s.recordChange(step)
 		}
 	}
 }
 
-func (s *settling) changed(step lang.Step) {
-	s.due = true
+func (s *settleState) recordChange(step lang.Step) {
+	s.needsSettle = true
 	s.changes++
-	s.moves++
-	if s.change == nil {
-		s.change = step
+	s.generation++
+	if s.firstChange == nil {
+		s.firstChange = step
 	}
 }
 
-// looks reports whether a step judges or shows the cluster, and does not change it.
-func looks(step lang.Step) bool {
+// isReadOnly reports whether step only checks or displays the cluster, without changing it.
+func isReadOnly(step lang.Step) bool {
 	switch step.(type) {
 	case lang.Probe, lang.Open, lang.Send, lang.StreamStop, lang.Inject, lang.Forge, lang.Lookup, lang.Trace, lang.Get,
 		lang.Dump, lang.ExpectOwner, lang.ExpectStatus, lang.ExpectEvent, lang.ExpectWrites, lang.ExpectClean,
@@ -61,8 +66,8 @@ func looks(step lang.Step) bool {
 }
 
 // Settle runs the cluster until the agents have no work left, and then checks the invariants, such as that each node
-// has exactly the state that its agent wants. It fails the test if an invariant is violated, or if work remains after
-// 30 s that no injected fault explains.
+// has exactly the state that its agent wants. It fails the test if an invariant is violated, or if the agents are still
+// busy after 30 s and no injected fault explains that.
 func (k *Tank) Settle() *Tank {
 	k.t.Helper()
 	return k.Do("settle")
@@ -91,8 +96,8 @@ const pollInterval = 250 * time.Millisecond
 // Use it to wait for something that a timer causes, such as a failover. [Tank.Settle] does not wait for that.
 func (k *Tank) AdvanceUntil(limit time.Duration, condition func() bool) bool {
 	k.t.Helper()
-	defer func(was bool) { k.waiting = was }(k.waiting)
-	k.waiting = true
+	defer func(was bool) { k.inAdvanceUntil = was }(k.inAdvanceUntil)
+	k.inAdvanceUntil = true
 	for ; !condition(); limit -= pollInterval {
 		if limit <= 0 {
 			return false
@@ -102,11 +107,14 @@ func (k *Tank) AdvanceUntil(limit time.Duration, condition func() bool) bool {
 	return true
 }
 
-// settleIfAuto is called before the test inspects the cluster.
+// settleIfAuto prepares for inspecting the cluster. With AutoSettle, it settles the cluster if necessary. It also
+// checks for pointless polling.
 func (k *Tank) settleIfAuto() {
 	k.t.Helper()
 	k.lock.Lock()
-	due := k.auto && !k.waiting && (k.due || k.remote != nil) // writes to a real API server are no steps
+	// Writes to a real API server are not recorded as steps, so a joined cluster may always have changed.
+	mayBeUnsettled := k.needsSettle || k.remote != nil
+	due := k.auto && !k.inAdvanceUntil && mayBeUnsettled
 	k.lock.Unlock()
 	if due {
 		k.Settle()
@@ -114,16 +122,16 @@ func (k *Tank) settleIfAuto() {
 	k.checkPolling()
 }
 
-// settleOrWarn is called before a result is judged. The nodes of a joined cluster run on their own, so there is nothing
-// to warn of.
+// settleOrWarn is like settleIfAuto, and logs a warning once if the cluster still has an unsettled change. A joined
+// cluster runs on its own, so it gets no warning.
 func (k *Tank) settleOrWarn() {
 	k.t.Helper()
 	k.settleIfAuto()
 	k.lock.Lock()
 	defer k.lock.Unlock()
-	if k.change != nil && !k.warned && !k.waiting && k.remote == nil {
+	if k.firstChange != nil && !k.warned && !k.inAdvanceUntil && k.remote == nil {
 		k.warned = true
 		k.t.Logf("tank: warning: the cluster has not settled since %q, so this result may not show its effect. "+
-			"Call Settle first, or start the cluster with tank.AutoSettle().", k.change)
+			"Call Settle first, or start the cluster with tank.AutoSettle().", k.firstChange)
 	}
 }

@@ -42,7 +42,7 @@ metadata: {name: closed}
 spec: {podSelector: {matchLabels: {app: web}}}
 `
 
-// replay runs the scenario of a tank, and returns the report of what fails.
+// replay runs the scenario in text, and returns the report of its failures.
 func replay(t *testing.T, text string) string {
 	f, err := lang.Parse("test.scenario", []byte(text))
 	if err != nil {
@@ -51,11 +51,13 @@ func replay(t *testing.T, text string) string {
 	return spec.Check(f, scenarios.Options{Seed: 1}, 1)
 }
 
-// What a client writes reaches the nodes and its watches, and is in the scenario.
+// A client's writes reach the nodes and the watches, and are recorded in the scenario.
 func TestClient(t *testing.T) {
-	g, ctx := NewWithT(t), t.Context()
+	g := NewWithT(t)
+	ctx := t.Context()
 	k := tank.Start(t).Do("pod default/client node=n1")
-	deployments, services := k.Client().AppsV1().Deployments("default"), k.Client().CoreV1().Services("default")
+	deployments := k.Client().AppsV1().Deployments("default")
+	services := k.Client().CoreV1().Services("default")
 	pods, err := k.Client().CoreV1().Pods("default").Watch(ctx, metav1.ListOptions{LabelSelector: "app=web"})
 	g.Expect(err).NotTo(HaveOccurred())
 	defer pods.Stop()
@@ -83,11 +85,12 @@ func TestClient(t *testing.T) {
 	g.Expect(replay(t, k.Scenario())).To(BeEmpty())
 }
 
-// A matcher that fails gives the reason and the packet's way, and the scenario then fails in the same line.
+// A failed matcher reports the reason and the packet's path, and the recorded scenario fails at the same step.
 func TestFailure(t *testing.T) {
 	g := NewWithT(t)
 	k := tank.Start(t).Apply(deployment(1), service()).Do("pod default/client node=n2").Settle()
-	toWeb, m := k.Connection("default/client", "svc/default/web"), tank.BeAnswered()
+	toWeb := k.Connection("default/client", "svc/default/web")
+	m := tank.BeAnswered()
 	g.Expect(m.Match(toWeb)).To(BeTrue())
 	g.Expect(m.NegatedFailureMessage(toWeb)).To(And(ContainSubstring("want  not ok"), ContainSubstring("ServiceLB")))
 
@@ -98,7 +101,7 @@ func TestFailure(t *testing.T) {
 	line, _, _ := strings.Cut(message, "\n")
 	g.Expect(replay(t, k.Scenario())).To(ContainSubstring("\n" + line + "\n"))
 
-	// Neither of these may pass for a connection that is not answered.
+	// Neither of these errors may count as an unanswered connection.
 	for _, to := range []string{"svc/default/none", "no such thing"} {
 		_, err := tank.BeAnswered().Match(k.Connection("default/client", to))
 		g.Expect(err).To(HaveOccurred(), to)
@@ -116,17 +119,17 @@ func TestNothingSentIsNoDrop(t *testing.T) {
 	g.Expect(k.Client().Discovery().ServerVersion()).To(HaveField("GitVersion", HavePrefix("v")))
 }
 
-// ended is a test that is failed on purpose.
-type ended struct {
+// failingT is a fake test that records an expected failure.
+type failingT struct {
 	*testing.T
 	cleanup func()
-	said    string
+	output  string
 }
 
-func (e *ended) Cleanup(f func())                  { e.cleanup = f }
-func (e *ended) Failed() bool                      { return e.said != "" }
-func (e *ended) Logf(format string, args ...any)   { e.said += fmt.Sprintf(format, args...) }
-func (e *ended) Fatalf(format string, args ...any) { e.Logf(format, args...); panic(e) }
+func (e *failingT) Cleanup(f func())                  { e.cleanup = f }
+func (e *failingT) Failed() bool                      { return e.output != "" }
+func (e *failingT) Logf(format string, args ...any)   { e.output += fmt.Sprintf(format, args...) }
+func (e *failingT) Fatalf(format string, args ...any) { e.Logf(format, args...); panic(e) }
 
 func TestMistakesEndTheTest(t *testing.T) {
 	bad := service()
@@ -137,9 +140,9 @@ func TestMistakesEndTheTest(t *testing.T) {
 		"agent":              func(k *tank.Tank) { k.Do("agnet n1 kill") },
 		"n7":                 func(k *tank.Tank) { k.Do("agent n7 kill") },
 	} {
-		e, g := &ended{T: t}, NewWithT(t)
+		e, g := &failingT{T: t}, NewWithT(t)
 		g.Expect(func() { do(tank.Start(e)) }).To(PanicWith(e))
 		e.cleanup()
-		g.Expect(e.said).To(And(ContainSubstring(want), ContainSubstring("nodes n1 n2")))
+		g.Expect(e.output).To(And(ContainSubstring(want), ContainSubstring("nodes n1 n2")))
 	}
 }

@@ -11,29 +11,30 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// learnKey identifies learned flows by table and cookie. With delete_learned they are deleted when no flow is left that
-// learns such flows.
+// learnKey identifies a set of learned flows by their table and cookie. With delete_learned, the set is deleted
+// together with the last flow whose learn action has this table and cookie.
 type learnKey struct {
 	table  uint8
 	cookie uint64
 }
 
-// errTooLong is why the OpenFlow connection ends: OVS closes it instead of refusing the message.
+// errTooLong reports an oversized OpenFlow message. OVS closes the connection instead of rejecting such a message.
 var errTooLong = fmt.Errorf("message over %d bytes: the OpenFlow connection is lost", openflow.MaxMessage)
 
-// ApplyBundle applies groups and flows as one bundle: all or none. First groups are made, then flows made, flows
-// deleted and groups deleted. If one op is refused, it is Refused and all others are Skipped. If one is too long for an
-// OpenFlow message, the connection ends, nothing is applied, and all ops are Unknown.
+// ApplyBundle applies group and flow operations atomically, and returns one result for each. It adds groups first, then
+// adds flows, deletes flows, and deletes groups. If an op is rejected, its result is Refused and all other results are
+// Skipped. If a group is too long for an OpenFlow message, the connection is closed, nothing is applied, and all
+// results are Unknown.
 //
-// A flow that learns, or that replaces one which did, is deleted and added anew: so the flows that the old one learned
-// are deleted, if it has delete_learned.
+// If an op changes a flow and either op.Old or op.New has a learn action, the flow is deleted and added again. With
+// delete_learned, this also deletes the flows that the old version learned.
 func (s *Switch) ApplyBundle(ops []datapath.Op) []datapath.OpResult {
 	if s.stopped {
 		return datapath.AllResults(len(ops), datapath.Unknown, errNotConnected)
 	}
 	s.Tick()
 	order := datapath.Arrange(len(ops), func(i int) int { return ops[i].BundlePhase() })
-	s.bundling = true
+	s.inBundle = true
 	for i := range ops {
 		if order != nil {
 			i = order[i]
@@ -42,7 +43,7 @@ func (s *Switch) ApplyBundle(ops []datapath.Op) []datapath.OpResult {
 		if err == nil {
 			continue
 		}
-		s.bundling = false
+		s.inBundle = false
 		for k := len(s.undo) - 1; k >= 0; k-- {
 			s.undo[k]()
 		}
@@ -58,7 +59,8 @@ func (s *Switch) ApplyBundle(ops []datapath.Op) []datapath.OpResult {
 		res[i] = datapath.OpResult{Outcome: datapath.Refused, Err: fmt.Errorf("%s: %w", ops[i].Key(), err)}
 		return res
 	}
-	s.undo, s.bundling = nil, false
+	s.undo = nil
+	s.inBundle = false
 	s.thaw()
 	return make([]datapath.OpResult, len(ops))
 }
@@ -84,7 +86,7 @@ func (s *Switch) applyOp(op datapath.Op) error {
 		if !ok {
 			break
 		}
-		if r := s.rule(f); r != nil {
+		if r := s.findRule(f); r != nil {
 			s.removeRule(r)
 		}
 		return nil
@@ -97,7 +99,7 @@ func (s *Switch) applyOp(op datapath.Op) error {
 			return err
 		}
 		if old, _ := op.Old.(*openflow.Flow); old != nil && (old.Learns() || f.Learns()) {
-			if r := s.rule(f); r != nil && r.flow.String() != f.String() {
+			if r := s.findRule(f); r != nil && r.flow.String() != f.String() {
 				s.removeRule(r)
 			}
 		}
@@ -106,7 +108,7 @@ func (s *Switch) applyOp(op datapath.Op) error {
 	return fmt.Errorf("not a flow or group but %T %T", op.Old, op.New)
 }
 
-// deleteRound deletes all flows of a run of Antrea's agent.
+// deleteRound deletes all flows whose cookie belongs to round, which identifies one run of Antrea's agent.
 func (s *Switch) deleteRound(round openflow.Round) {
 	var list []*rule
 	for r := range s.rules() {
@@ -119,9 +121,9 @@ func (s *Switch) deleteRound(round openflow.Round) {
 	}
 }
 
-// onUndo records how to take back a change, in case the bundle in progress fails.
+// onUndo registers f to be called if the current bundle is rolled back. Outside a bundle, it does nothing.
 func (s *Switch) onUndo(f func()) {
-	if s.bundling {
+	if s.inBundle {
 		s.undo = append(s.undo, f)
 	}
 }
@@ -136,7 +138,7 @@ func (s *Switch) putGroup(g *openflow.Group) error {
 		}
 	}
 	for _, f := range g.HashFields() {
-		if places[f].word == unmodelled {
+		if fieldLocations[f].word == unmodelled {
 			return fmt.Errorf("field %s is not modelled", f)
 		}
 	}
@@ -164,8 +166,8 @@ func (s *Switch) deleteGroup(id uint32) {
 	s.onUndo(func() { s.groups[id] = old })
 }
 
-// checkFlow refuses a flow with a group or meter that does not exist, as OVS does, and one that uses something which is
-// not modelled.
+// checkFlow returns an error if f refers to a missing group or meter, as OVS does, or if f uses a field or action that
+// is not modelled.
 func (s *Switch) checkFlow(f *openflow.Flow) error {
 	var ids [4]uint32
 	for _, id := range f.Groups(ids[:0]) {
@@ -179,7 +181,7 @@ func (s *Switch) checkFlow(f *openflow.Flow) error {
 		}
 	}
 	for _, m := range f.Match().Fields() {
-		if places[m.Field].word == unmodelled {
+		if fieldLocations[m.Field].word == unmodelled {
 			return fmt.Errorf("match %s is not modelled", m)
 		}
 	}
@@ -189,11 +191,12 @@ func (s *Switch) checkFlow(f *openflow.Flow) error {
 	return s.checkActions(f.Actions(), false)
 }
 
-// checkActions refuses actions that are not modelled.
-func (s *Switch) checkActions(actions []openflow.Action, bucket bool) error {
-	var few [4]openflow.Field
+// checkActions returns an error for the first action that is not modelled. If inBucket is set, it also rejects
+// goto_table.
+func (s *Switch) checkActions(actions []openflow.Action, inBucket bool) error {
+	var fieldBuf [4]openflow.Field
 	for _, a := range actions {
-		fields := few[:0]
+		fields := fieldBuf[:0]
 		switch a := a.(type) {
 		case openflow.OutputAction:
 			if a.Port == openflow.PortTable {
@@ -202,7 +205,7 @@ func (s *Switch) checkActions(actions []openflow.Action, bucket bool) error {
 		case openflow.GroupAction, openflow.ResubmitAction, openflow.MeterAction, openflow.DecTTLAction,
 			openflow.PushVLANAction, openflow.PopVLANAction, openflow.CTClearAction:
 		case openflow.GotoAction:
-			if bucket {
+			if inBucket {
 				return fmt.Errorf("action %s is not allowed in a bucket", openflow.ActionText(a))
 			}
 		case openflow.OutputRegAction:
@@ -219,7 +222,7 @@ func (s *Switch) checkActions(actions []openflow.Action, bucket bool) error {
 			if a.ZoneFrom.Field != openflow.FieldNone {
 				fields = append(fields, a.ZoneFrom.Field)
 			}
-			if err := s.checkActions(a.Exec, bucket); err != nil {
+			if err := s.checkActions(a.Exec, inBucket); err != nil {
 				return err
 			}
 		case openflow.Learn:
@@ -237,7 +240,7 @@ func (s *Switch) checkActions(actions []openflow.Action, bucket bool) error {
 			return fmt.Errorf("action %s is not modelled", openflow.ActionText(a))
 		}
 		for _, f := range fields {
-			if places[f].word == unmodelled {
+			if fieldLocations[f].word == unmodelled {
 				return fmt.Errorf("action %s: field %s is not modelled", openflow.ActionText(a), f)
 			}
 		}
@@ -245,22 +248,22 @@ func (s *Switch) checkActions(actions []openflow.Action, bucket bool) error {
 	return nil
 }
 
-// rule returns the rule with the table, priority and match of a flow, nil if there is none.
-func (s *Switch) rule(f *openflow.Flow) *rule {
+// findRule returns the installed rule with the same table, priority and match as f, or nil.
+func (s *Switch) findRule(f *openflow.Flow) *rule {
 	var maskBuf [16]maskWord
 	var valBuf [16]uint64
-	mask, values, bad := compile(f.Match(), maskBuf[:0], valBuf[:0])
+	mask, values, bad := compileMatch(f.Match(), maskBuf[:0], valBuf[:0])
 	if bad != openflow.FieldNone {
 		return nil
 	}
 	return s.tables[f.Table()].find(mask, values, f.Priority())
 }
 
-// rules returns all rules, in any order.
+// rules iterates over the rules of all tables, in no particular order.
 func (s *Switch) rules() iter.Seq[*rule] {
 	return func(yield func(*rule) bool) {
 		for i := range s.tables {
-			for _, sub := range s.tables[i].subs {
+			for _, sub := range s.tables[i].subtables {
 				//determinism:ignore the caller is told that the order is any
 				for _, r := range sub.rules {
 					for ; r != nil; r = r.next {
@@ -274,85 +277,87 @@ func (s *Switch) rules() iter.Seq[*rule] {
 	}
 }
 
-// putFlow adds a flow, or replaces the one with its table, priority and match.
+// putFlow installs f, replacing any flow with the same table, priority and match. learned marks f as the product of a
+// learn action.
 func (s *Switch) putFlow(f *openflow.Flow, learned bool) error {
 	var maskBuf [16]maskWord
 	var valBuf [16]uint64
-	mask, values, bad := compile(f.Match(), maskBuf[:0], valBuf[:0])
+	mask, values, bad := compileMatch(f.Match(), maskBuf[:0], valBuf[:0])
 	if bad != openflow.FieldNone {
 		return fmt.Errorf("match on %s is not modelled", bad)
 	}
 	now := s.now()
-	r := &rule{flow: f, clause: isClause(f), learned: learned, created: now, used: now}
-	r.values = append(r.few[:0], values...)
+	r := &rule{flow: f, clause: isClause(f), learned: learned, created: now, lastUsed: now}
+	r.values = append(r.inlineValues[:0], values...)
 	old := s.tables[f.Table()].find(mask, values, f.Priority())
-	s.count(r, 1)
+	s.countLearner(r, 1)
 	if old != nil {
 		s.unlink(old)
 	}
 	s.link(r, mask)
 	s.onUndo(func() {
 		s.unlink(r)
-		s.count(r, -1)
+		s.countLearner(r, -1)
 		if old != nil {
 			s.relink(old)
 		}
 	})
 	if old != nil {
-		s.uncount(old)
+		s.releaseLearner(old)
 	}
-	s.watch(r)
+	s.scheduleRuleExpiry(r)
 	return nil
 }
 
-// removeRule deletes a flow, and with it flows that it has learned, see uncount.
+// removeRule deletes r, and possibly the flows that r has learned; see releaseLearner.
 func (s *Switch) removeRule(r *rule) {
-	if r.gone {
+	if r.removed {
 		return
 	}
 	s.unlink(r)
 	s.onUndo(func() { s.relink(r) })
-	s.uncount(r)
+	s.releaseLearner(r)
 }
 
 // link puts a rule into its table and indexes.
 func (s *Switch) link(r *rule, mask []maskWord) {
-	r.gone = false
+	r.removed = false
 	s.tables[r.flow.Table()].insert(r, mask)
-	s.index(r, true)
+	s.updateIndexes(r, true)
 }
 
 func (s *Switch) unlink(r *rule) {
-	r.gone = true
+	r.removed = true
 	s.tables[r.flow.Table()].remove(r)
-	s.index(r, false)
+	s.updateIndexes(r, false)
 }
 
 func (s *Switch) relink(r *rule) {
 	var maskBuf [16]maskWord
 	var valBuf [16]uint64
-	mask, _, _ := compile(r.flow.Match(), maskBuf[:0], valBuf[:0])
+	mask, _, _ := compileMatch(r.flow.Match(), maskBuf[:0], valBuf[:0])
 	s.link(r, mask)
-	s.watch(r)
+	s.scheduleRuleExpiry(r)
 }
 
-func (s *Switch) index(r *rule, add bool) {
+// updateIndexes adds r to groupUsers, meterUsers and learned as applicable, or removes it if add is false.
+func (s *Switch) updateIndexes(r *rule, add bool) {
 	var ids [4]uint32
 	for _, id := range r.flow.Groups(ids[:0]) {
-		s.useGroup(id, r, add)
+		s.setGroupUser(id, r, add)
 	}
 	for _, a := range r.flow.Actions() {
 		if m, ok := a.(openflow.MeterAction); ok {
-			setUser(s.meterUsers, m.ID, r, add)
+			setMember(s.meterUsers, m.ID, r, add)
 		}
 	}
 	if r.learned {
-		setUser(s.learned, learnKey{r.flow.Table(), r.flow.Cookie()}, r, add)
+		setMember(s.learned, learnKey{r.flow.Table(), r.flow.Cookie()}, r, add)
 	}
 }
 
-// useGroup records that a rule uses a group, or no longer does.
-func (s *Switch) useGroup(id uint32, r *rule, add bool) {
+// setGroupUser adds r to the users of group id, or removes it if add is false.
+func (s *Switch) setGroupUser(id uint32, r *rule, add bool) {
 	users := s.groupUsers[id]
 	i := slices.Index(users, r)
 	switch {
@@ -365,7 +370,8 @@ func (s *Switch) useGroup(id uint32, r *rule, add bool) {
 	}
 }
 
-func setUser[K comparable](users map[K]map[*rule]struct{}, k K, r *rule, add bool) {
+// setMember adds r to the set users[k], or removes it if add is false. Empty sets are deleted.
+func setMember[K comparable](users map[K]map[*rule]struct{}, k K, r *rule, add bool) {
 	set := users[k]
 	switch {
 	case add && set == nil:
@@ -380,26 +386,28 @@ func setUser[K comparable](users map[K]map[*rule]struct{}, k K, r *rule, add boo
 	}
 }
 
-// count adds a rule to, or takes it from, the number of flows that learn with delete_learned.
-func (s *Switch) count(r *rule, by int) {
+// countLearner adds delta to learnerCounts for each learn action of r that has delete_learned.
+func (s *Switch) countLearner(r *rule, delta int) {
 	for _, a := range r.flow.Actions() {
 		if l, ok := a.(openflow.Learn); ok && l.DeleteLearned {
 			k := learnKey{l.Table, l.Cookie}
-			if s.learning[k] += by; s.learning[k] == 0 {
-				delete(s.learning, k)
+			s.learnerCounts[k] += delta
+			if s.learnerCounts[k] == 0 {
+				delete(s.learnerCounts, k)
 			}
 		}
 	}
 }
 
-// uncount takes a deleted rule out of that number, and deletes learned flows if it was the last that learned such ones.
-func (s *Switch) uncount(r *rule) {
-	s.count(r, -1)
-	s.onUndo(func() { s.count(r, 1) })
+// releaseLearner subtracts the deleted rule r from learnerCounts. When a count reaches zero, it deletes the learned
+// flows with that table and cookie.
+func (s *Switch) releaseLearner(r *rule) {
+	s.countLearner(r, -1)
+	s.onUndo(func() { s.countLearner(r, 1) })
 	for _, a := range r.flow.Actions() {
 		if l, ok := a.(openflow.Learn); ok && l.DeleteLearned {
-			if k := (learnKey{l.Table, l.Cookie}); s.learning[k] == 0 {
-				for _, lr := range sortedRules(members(s.learned[k])) {
+			if k := (learnKey{l.Table, l.Cookie}); s.learnerCounts[k] == 0 {
+				for _, lr := range sortedRules(ruleList(s.learned[k])) {
 					s.removeRule(lr)
 				}
 			}
@@ -407,7 +415,7 @@ func (s *Switch) uncount(r *rule) {
 	}
 }
 
-func members(set map[*rule]struct{}) []*rule {
+func ruleList(set map[*rule]struct{}) []*rule {
 	list := make([]*rule, 0, len(set))
 	//determinism:ignore the caller sorts
 	for r := range set {
@@ -416,17 +424,17 @@ func members(set map[*rule]struct{}) []*rule {
 	return list
 }
 
-// sortedRules sorts the rules by key, so that they are deleted in the same order in every run.
+// sortedRules sorts list in place by flow key and returns it, so that every run deletes rules in the same order.
 func sortedRules(list []*rule) []*rule {
 	slices.SortFunc(list, func(a, b *rule) int { return strings.Compare(a.flow.Key().Name, b.flow.Key().Name) })
 	return list
 }
 
-// watch sets a timer that deletes a rule at its timeout, if it has one.
-func (s *Switch) watch(r *rule) {
+// scheduleRuleExpiry sets a timer that deletes r when it expires. It does nothing if r has no timeout.
+func (s *Switch) scheduleRuleExpiry(r *rule) {
 	if at := r.deadline(); at != 0 {
 		s.timers.add(at, func(now int64) int64 {
-			if r.gone {
+			if r.removed {
 				return 0
 			}
 			if at := r.deadline(); at > now {
@@ -438,15 +446,15 @@ func (s *Switch) watch(r *rule) {
 	}
 }
 
-// deadline returns when the rule expires if no further packet matches it; 0 for never. OVS counts in milliseconds, and
-// a rule expires in the one after its timeout (ofproto-dpif.c, rule_expire).
+// deadline returns the Unix time in nanoseconds at which r expires if no further packet matches it, or 0 if r has no
+// timeout. As in OVS, a rule expires one millisecond after its timeout (ofproto-dpif.c, rule_expire).
 func (r *rule) deadline() int64 {
 	var at int64
 	if h := r.flow.HardTimeout(); h != 0 {
 		at = r.created + int64(h)*second + millisecond
 	}
 	if i := r.flow.IdleTimeout(); i != 0 {
-		if t := r.used + int64(i)*second + millisecond; at == 0 || t < at {
+		if t := r.lastUsed + int64(i)*second + millisecond; at == 0 || t < at {
 			at = t
 		}
 	}

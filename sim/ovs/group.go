@@ -8,17 +8,17 @@ import (
 	"towtank/sim/packet"
 )
 
-// group is a group, prepared for the choice of a bucket.
+// group is an installed OpenFlow group, with the state needed to select a bucket.
 type group struct {
-	g     *openflow.Group
-	live  []uint32 // the buckets with a weight, by their index
-	slots []uint32 // see hashSlots; nil until the first packet
-	picks []uint64 // how many packets each bucket got
+	g             *openflow.Group
+	live          []uint32 // indexes of the buckets with a non-zero weight
+	slots         []uint32 // see hashSlots; nil until the first packet
+	bucketPackets []uint64 // number of packets that each bucket has handled
 }
 
 func newGroup(g *openflow.Group) *group {
 	n := len(g.Buckets())
-	x := &group{g: g, live: make([]uint32, 0, n), picks: make([]uint64, n)}
+	x := &group{g: g, live: make([]uint32, 0, n), bucketPackets: make([]uint64, n)}
 	for i := range g.Buckets() {
 		if g.Buckets()[i].Weight > 0 {
 			x.live = append(x.live, uint32(i))
@@ -32,17 +32,18 @@ func (s *Switch) SetPickBucket(pick func(groupID uint32, n int, hash uint32) int
 	s.cfg.PickBucket = pick
 }
 
-// OnBucket has f called with each bucket that a packet takes; nil ends that.
-func (s *Switch) OnBucket(f func(*openflow.Bucket)) { s.picked = f }
+// OnBucket registers f to be called whenever a packet enters a group bucket. A nil f removes the callback.
+func (s *Switch) OnBucket(f func(*openflow.Bucket)) { s.onBucket = f }
 
-func (r *run) group(id uint32, rl *rule, table uint8) {
+func (r *packetRun) group(id uint32, rl *rule, table uint8) {
 	s := r.s
 	g := s.groups[id]
 	if g == nil {
 		r.drop(s.tableName(table), cookieOf(rl), "group %d does not exist", id)
 		return
 	}
-	if r.groupDepth++; r.groupDepth > maxDepth {
+	r.groupDepth++
+	if r.groupDepth > maxDepth {
 		r.abort(table, rl, "groups are nested too deep")
 		return
 	}
@@ -57,7 +58,7 @@ func (r *run) group(id uint32, rl *rule, table uint8) {
 	}
 }
 
-func (r *run) selectBucket(g *group, rl *rule, table uint8) {
+func (r *packetRun) selectBucket(g *group, rl *rule, table uint8) {
 	s := r.s
 	id := g.g.ID()
 	if len(g.live) == 0 {
@@ -73,9 +74,9 @@ func (r *run) selectBucket(g *group, rl *rule, table uint8) {
 		hash = r.hashFields(g.g.HashFields())
 	case len(g.slots) == 0:
 		hash = r.hashFlow(false)
-	case r.k[wDPHash] != 0: // a group behind another one sees the same bits
+	case r.k[wDPHash] != 0: // a chained group reuses the dp_hash of the earlier group
 		hash = uint32(r.k[wDPHash])
-	case !r.recirculate(table, rl): // to have the datapath compute the hash
+	case !r.recirculate(table, rl): // the datapath computes dp_hash in a recirculation
 		return
 	default:
 		r.recircs++
@@ -96,23 +97,26 @@ func (r *run) selectBucket(g *group, rl *rule, table uint8) {
 	r.bucket(g, pick, rl, table, fmt.Sprintf(" of %d", len(g.live)))
 }
 
-// maxSlots is how many values of dp_hash OVS tells apart in a group.
+// maxSlots is the largest dp_hash table that OVS builds for a select group.
 const maxSlots = 256
 
-// hashSlots returns the bucket for each value of the lowest bits of dp_hash, as OVS 3.1 deals them out: a power of two,
-// 16 or more, with which the lightest bucket gets one, by Webster's method. It is empty if the group hashes fields:
-// because it says so, or would need more than maxSlots.
+// hashSlots returns a table that maps the low bits of dp_hash to bucket indexes, as OVS 3.1 builds it. Its size is a
+// power of two, at least 16, and large enough to give the lightest bucket a slot. Slots are apportioned by weight with
+// Webster's method. The table is empty if the group uses selection_method=hash, or would need more than maxSlots.
 func (g *group) hashSlots() []uint32 {
 	buckets := g.g.Buckets()
-	total, least := 0, 1<<16
+	total := 0
+	minWeight := 1 << 16
 	for _, i := range g.live {
-		total, least = total+int(buckets[i].Weight), min(least, int(buckets[i].Weight))
+		total += int(buckets[i].Weight)
+		minWeight = min(minWeight, int(buckets[i].Weight))
 	}
-	n := max(16, 1<<bits.Len(uint((total-1)/least)))
+	n := max(16, 1<<bits.Len(uint((total-1)/minWeight)))
 	if g.g.SelectionMethod() == "hash" || n > maxSlots {
 		return []uint32{}
 	}
-	slots, hits := make([]uint32, n), make([]int, len(buckets))
+	slots := make([]uint32, n)
+	hits := make([]int, len(buckets))
 	for at := range slots {
 		best := g.live[0]
 		for _, i := range g.live {
@@ -126,51 +130,59 @@ func (g *group) hashSlots() []uint32 {
 	return slots
 }
 
-// read returns bits of a field. Those of dp_hash are a choice, as a bucket is.
-func (r *run) read(from openflow.Range) openflow.Value {
+// readField returns the bits in the range from. If they belong to dp_hash and Config.PickBucket is set, PickBucket
+// chooses the value instead.
+func (r *packetRun) readField(from openflow.Range) openflow.Value {
 	if pick := r.s.cfg.PickBucket; pick != nil && from.Field == openflow.DPHash {
 		return openflow.Num(uint64(pick(0, 1<<min(from.Bits(), 16), uint32(r.k[wDPHash]))))
 	}
 	return r.k.get(from)
 }
 
-// pick chooses a bucket by hash and weight. As in OVS, selection_method=hash mixes the ids of the buckets into the
-// hash: so a group behind another group chooses independently of it.
+// pick returns the index of the bucket for hash, taking weights into account. As in OVS, selection_method=hash mixes
+// the bucket IDs into the hash, so that chained groups choose independently.
 func (g *group) pick(hash uint32) int {
 	buckets := g.g.Buckets()
 	if len(g.slots) > 0 {
 		return int(g.slots[int(hash)&(len(g.slots)-1)])
 	}
-	best, bestScore := g.live[0], uint64(0)
+	best := g.live[0]
+	bestScore := uint64(0)
 	for _, i := range g.live {
-		score := uint64(finish(mix(uint64(hash), uint64(buckets[i].ID)))&0xffff) * uint64(buckets[i].Weight)
+		score := uint64(finishHash(mix(uint64(hash), uint64(buckets[i].ID)))&0xffff) * uint64(buckets[i].Weight)
 		if score > bestScore {
-			best, bestScore = i, score
+			best = i
+			bestScore = score
 		}
 	}
 	return int(best)
 }
 
-// bucket runs the actions of a bucket. As in OVS, the packet is afterwards as it was before them.
-func (r *run) bucket(g *group, i int, rl *rule, table uint8, of string) {
+// bucket runs the actions of bucket i of g. As in OVS, it then restores the packet's fields and conntrack metadata.
+// countText follows the bucket ID in the trace.
+func (r *packetRun) bucket(g *group, i int, rl *rule, table uint8, countText string) {
 	b := &g.g.Buckets()[i]
-	g.picks[i]++
-	if r.s.picked != nil {
-		r.s.picked(b)
+	g.bucketPackets[i]++
+	if r.s.onBucket != nil {
+		r.s.onBucket(b)
 	}
 	if r.s.tracer != nil {
-		r.s.step(fmt.Sprintf("group %d", g.g.ID()),
-			fmt.Sprintf("bucket %d%s: %s", b.ID, of, openflow.ActionsText(b.Actions)),
+		r.s.traceText(fmt.Sprintf("group %d", g.g.ID()),
+			fmt.Sprintf("bucket %d%s: %s", b.ID, countText, openflow.ActionsText(b.Actions)),
 			cookieOf(rl), false)
 	}
-	k, inner, ct := r.k, r.inner, r.ct
+	k := r.k
+	inner := r.inner
+	ct := r.ct
 	r.actions(actionSet(b.Actions), rl, table)
-	r.k, r.inner, r.ct = k, inner, ct
+	r.k = k
+	r.inner = inner
+	r.ct = ct
 }
 
-// hashFlow returns a hash over addresses, protocol and ports, as the datapath of OVS computes it. OVS includes UDP
-// ports only with selection_method=dp_hash.
-func (r *run) hashFlow(udp bool) uint32 {
+// hashFlow hashes the packet's addresses, protocol and ports, the fields that the OVS datapath uses. UDP ports count
+// only if withUDPPorts is set, because OVS includes them only with selection_method=dp_hash.
+func (r *packetRun) hashFlow(withUDPPorts bool) uint32 {
 	k := &r.k
 	h := mix(hashInit, r.s.cfg.HashSeed)
 	h = mix(h, uint64(k.ethType())<<8|uint64(k.proto()))
@@ -181,36 +193,38 @@ func (r *run) hashFlow(udp bool) uint32 {
 	} else {
 		h = mix(h, k[wIPv4])
 	}
-	switch p := k.proto(); {
-	case p == packet.ProtoTCP || p == packet.ProtoSCTP || p == packet.ProtoUDP && udp:
+	proto := k.proto()
+	alwaysHashed := proto == packet.ProtoTCP || proto == packet.ProtoSCTP
+	if alwaysHashed || (proto == packet.ProtoUDP && withUDPPorts) {
 		h = mix(h, k[wL4]>>32)
 	}
-	return finish(h)
+	return finishHash(h)
 }
 
-// hashFields returns the hash of selection_method=hash, over those of the fields given that the packet has.
-func (r *run) hashFields(fields []openflow.Field) uint32 {
+// hashFields hashes the given fields for selection_method=hash. It skips fields that the packet does not have.
+func (r *packetRun) hashFields(fields []openflow.Field) uint32 {
 	k := &r.k
 	h := mix(hashInit, r.s.cfg.HashSeed)
 	for _, f := range fields {
-		if !k.has(f) {
+		if !k.hasField(f) {
 			continue
 		}
 		v := k.val(f)
 		h = mix(mix(mix(h, uint64(f)), v.Hi), v.Lo)
 	}
-	return finish(h)
+	return finishHash(h)
 }
 
-func finish(h uint64) uint32 {
+func finishHash(h uint64) uint32 {
 	h ^= h >> 29
 	h *= 0xc4ceb9fe1a85ec53
 	return uint32(h >> 32)
 }
 
-// has reports whether the packet has the header that a field belongs to.
-func (k *key) has(f openflow.Field) bool {
-	ip, p := k.isIP(), k.proto()
+// hasField reports whether the packet has the header that contains f.
+func (k *key) hasField(f openflow.Field) bool {
+	ip := k.isIP()
+	p := k.proto()
 	switch f {
 	case openflow.IPSrc, openflow.IPDst:
 		return k.ethType() == packet.EthIPv4

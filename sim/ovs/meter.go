@@ -10,21 +10,21 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// meter is a token bucket. A token is a thousandth of what the rate counts: of a packet, or of a kilobit, which is a
-// bit.
+// meter implements an OpenFlow meter as a token bucket. A token is a thousandth of a packet for a packet rate, and one
+// bit for a rate in kilobits.
 type meter struct {
-	m      *openflow.Meter
-	tokens uint64
-	at     int64 // ns, when tokens was computed
-	passed uint64
-	drops  uint64
+	m          *openflow.Meter
+	tokens     uint64
+	refilledAt int64 // Unix nanoseconds
+	passed     uint64
+	drops      uint64
 }
 
 func newMeter(m *openflow.Meter, now int64) *meter {
-	return &meter{m: m, tokens: burstOf(m), at: now}
+	return &meter{m: m, tokens: burstOf(m), refilledAt: now}
 }
 
-// burstOf returns the size of the bucket: the burst of the meter, or, without one, the tokens of a second.
+// burstOf returns the capacity of m's token bucket: the burst size if it is set, and otherwise one second of tokens.
 func burstOf(m *openflow.Meter) uint64 {
 	if m.Burst {
 		return uint64(m.BurstSize) * 1000
@@ -32,14 +32,15 @@ func burstOf(m *openflow.Meter) uint64 {
 	return uint64(m.Rate) * 1000
 }
 
-// pass takes the tokens of a packet of size bytes; false drops the packet.
-func (b *meter) pass(now int64, size int) bool {
+// allow refills the bucket up to the time now, and takes the tokens for a packet of size bytes. It returns false if
+// there are too few tokens, and the packet must be dropped.
+func (b *meter) allow(now int64, size int) bool {
 	limit := burstOf(b.m)
 	// As OVS does (dpif-netdev.c, max_delta_t), count whole milliseconds, and at most as many as fill the bucket,
 	// rounded down. So a bucket of 2 packets with a rate of 3 packets a second never fills from 0 to 2 again, only to
 	// 1.998.
-	elapsed := min(uint64(now/1e6-b.at/1e6), limit/uint64(b.m.Rate))
-	b.at = now
+	elapsed := min(uint64(now/1e6-b.refilledAt/1e6), limit/uint64(b.m.Rate))
+	b.refilledAt = now
 	b.tokens = min(b.tokens+elapsed*uint64(b.m.Rate), limit)
 	cost := uint64(1000)
 	if !b.m.PktPS {
@@ -56,7 +57,8 @@ func (b *meter) pass(now int64, size int) bool {
 
 var errNotConnected = errors.New("the switch is not running")
 
-// ApplyMeters makes and deletes meters one by one. With a meter, the flows that use it are deleted.
+// ApplyMeters adds and deletes meters one at a time, and returns a result for each op. Deleting a meter also deletes
+// the flows that use it.
 func (s *Switch) ApplyMeters(ops []datapath.Op) []datapath.OpResult {
 	if s.stopped {
 		return datapath.AllResults(len(ops), datapath.Unknown, errNotConnected)
@@ -75,7 +77,7 @@ func (s *Switch) ApplyMeters(ops []datapath.Op) []datapath.OpResult {
 				Err: fmt.Errorf("%s: not a meter but %T", op.Key(), o)}
 		case op.Delete():
 			delete(s.meters, m.ID)
-			for _, r := range sortedRules(members(s.meterUsers[m.ID])) {
+			for _, r := range sortedRules(ruleList(s.meterUsers[m.ID])) {
 				s.removeRule(r)
 			}
 		default:
@@ -85,7 +87,7 @@ func (s *Switch) ApplyMeters(ops []datapath.Op) []datapath.OpResult {
 	return res
 }
 
-// MeterCounts returns the counters of all meters, by rising id.
+// MeterCounts returns the counters of all meters, sorted by ID.
 func (s *Switch) MeterCounts() (list []openflow.MeterCount) {
 	for _, id := range slices.Sorted(maps.Keys(s.meters)) {
 		m := s.meters[id]

@@ -7,14 +7,31 @@ import (
 	"towtank/sim/packet"
 )
 
-// allocate chooses the reply tuple of a connection with NAT, within the addresses and ports that the NAT allows. A port
-// is kept if no other connection needs it; else the next free one is taken. It returns false if none is free.
-func (s *Switch) allocate(c *conn, n *openflow.NAT) bool {
-	hasPorts := c.orig.proto == packet.ProtoTCP || c.orig.proto == packet.ProtoUDP ||
-		c.orig.proto == packet.ProtoSCTP &&
-			!s.cfg.SCTPByAddress
-	c.snat, c.dnat = n.Kind == openflow.NATSrc, n.Kind == openflow.NATDst
-	first, last := n.Addr, n.Addr
+// createsNAT reports whether the ct action a sets up a translation when it commits a new connection.
+func createsNAT(a openflow.CT) bool {
+	return a.NAT != nil && (a.NAT.Kind == openflow.NATSrc || a.NAT.Addr.IsValid())
+}
+
+// tracksPorts reports whether conntrack distinguishes and translates the transport ports of the IP protocol proto.
+func (s *Switch) tracksPorts(proto uint8) bool {
+	switch proto {
+	case packet.ProtoTCP, packet.ProtoUDP:
+		return true
+	case packet.ProtoSCTP:
+		return !s.cfg.SCTPByAddress
+	}
+	return false
+}
+
+// allocateNAT sets the NAT type of c, and chooses an unused reply tuple within the addresses and ports that n allows.
+// If n has no port range, it keeps the original ports where possible, and otherwise takes the next free source port. It
+// returns false if no tuple is free.
+func (s *Switch) allocateNAT(c *conn, n *openflow.NAT) bool {
+	hasPorts := s.tracksPorts(c.orig.proto)
+	c.snat = n.Kind == openflow.NATSrc
+	c.dnat = n.Kind == openflow.NATDst
+	first := n.Addr
+	last := n.Addr
 	if n.Max.IsValid() {
 		last = n.Max
 	}
@@ -24,7 +41,7 @@ func (s *Switch) allocate(c *conn, n *openflow.NAT) bool {
 	base := c.orig.reversed()
 	for addr := first; addr.IsValid() && addr.Compare(last) <= 0; addr = addr.Next() {
 		t := base
-		// With SNAT answers go to the new address, with DNAT they come from it.
+		// With SNAT, replies go to the new address. With DNAT, they come from it.
 		end := &t.dst
 		if c.dnat {
 			end = &t.src
@@ -32,7 +49,7 @@ func (s *Switch) allocate(c *conn, n *openflow.NAT) bool {
 		switch {
 		case !hasPorts:
 			*end = netip.AddrPortFrom(addr, end.Port())
-			if s.free(t) {
+			if s.isTupleFree(t) {
 				c.reply = t
 				return true
 			}
@@ -40,14 +57,15 @@ func (s *Switch) allocate(c *conn, n *openflow.NAT) bool {
 		case n.Port != 0:
 			hi := max(n.Port, n.MaxPort)
 			for p := int(n.Port); p <= int(hi); p++ {
-				if *end = netip.AddrPortFrom(addr, uint16(p)); s.free(t) {
+				*end = netip.AddrPortFrom(addr, uint16(p))
+				if s.isTupleFree(t) {
 					c.reply = t
 					return true
 				}
 			}
 		default:
 			*end = netip.AddrPortFrom(addr, end.Port())
-			if s.free(t) {
+			if s.isTupleFree(t) {
 				c.reply = t
 				return true
 			}
@@ -62,7 +80,7 @@ func (s *Switch) allocate(c *conn, n *openflow.NAT) bool {
 				*end = netip.AddrPortFrom(addr, base.src.Port())
 			}
 		}
-		if s.anotherPort(&t, &t.dst) {
+		if s.findFreePort(&t, &t.dst) {
 			c.reply = t
 			return true
 		}
@@ -70,20 +88,24 @@ func (s *Switch) allocate(c *conn, n *openflow.NAT) bool {
 	return false
 }
 
-func (s *Switch) free(t tuple) bool {
+func (s *Switch) isTupleFree(t tuple) bool {
 	_, taken := s.ct.byTuple[t]
 	return !taken
 }
 
-// anotherPort looks for a free port, from the present one upwards, and within its range: 1 to 511, 600 to 1023, or 1024
-// to 65535.
-func (s *Switch) anotherPort(t *tuple, end *netip.AddrPort) bool {
-	lo, hi := 1024, 65535
+// findFreePort changes the port of end, which must point into t, until no connection uses t. It searches upwards from
+// the current port, and wraps around within that port's range: 1 to 511, 600 to 1023, or 1024 to 65535. It returns
+// false if no port is free.
+func (s *Switch) findFreePort(t *tuple, end *netip.AddrPort) bool {
+	lo := 1024
+	hi := 65535
 	switch p := end.Port(); {
 	case p < 512:
-		lo, hi = 1, 511
+		lo = 1
+		hi = 511
 	case p < 1024:
-		lo, hi = 600, 1023
+		lo = 600
+		hi = 1023
 	}
 	start := int(end.Port())
 	for i := 1; i <= hi-lo; i++ {
@@ -91,26 +113,31 @@ func (s *Switch) anotherPort(t *tuple, end *netip.AddrPort) bool {
 		if p > hi {
 			p -= hi - lo + 1
 		}
-		if *end = netip.AddrPortFrom(end.Addr(), uint16(p)); s.free(*t) {
+		*end = netip.AddrPortFrom(end.Addr(), uint16(p))
+		if s.isTupleFree(*t) {
 			return true
 		}
 	}
 	return false
 }
 
-// translate applies the NAT of a connection to the packet. In an ICMP error, the packet that it carries is translated,
-// too.
-func (r *run) translate(meta *ctMeta, related bool) {
+// translate applies the NAT of meta.conn to the packet, and sets the snat and dnat bits in meta.state. If related is
+// set, the packet is an ICMP error, and its embedded packet is also translated.
+func (r *packetRun) translate(meta *ctMeta, related bool) {
 	c := meta.conn
-	if c == nil || !c.snat && !c.dnat {
+	if c == nil || (!c.snat && !c.dnat) {
 		return
 	}
 	if r.ct.zone == meta.zone && meta.state&(openflow.CTSNAT|openflow.CTDNAT) != 0 {
 		return // already translated in this zone
 	}
-	to, changeSrc, changeDst := c.reply.reversed(), c.snat, c.dnat
+	to := c.reply.reversed()
+	changeSrc := c.snat
+	changeDst := c.dnat
 	if meta.reply {
-		to, changeSrc, changeDst = c.orig.reversed(), c.dnat, c.snat
+		to = c.orig.reversed()
+		changeSrc = c.dnat
+		changeDst = c.snat
 	}
 	if changeSrc {
 		meta.state |= openflow.CTSNAT
@@ -119,7 +146,8 @@ func (r *run) translate(meta *ctMeta, related bool) {
 		meta.state |= openflow.CTDNAT
 	}
 	if c.dnat && c.orig.src.Port() != c.reply.dst.Port() { // DNAT has changed the source port as well
-		changeSrc, changeDst = true, true
+		changeSrc = true
+		changeDst = true
 	}
 	src, dst := r.k.addrs()
 	if changeSrc {
@@ -130,8 +158,7 @@ func (r *run) translate(meta *ctMeta, related bool) {
 	}
 	r.k.setAddrs(src, dst)
 	if !related {
-		if c.orig.proto == packet.ProtoTCP || c.orig.proto == packet.ProtoUDP || c.orig.proto == packet.ProtoSCTP &&
-			!r.s.cfg.SCTPByAddress {
+		if r.s.tracksPorts(c.orig.proto) {
 			r.k[wL4] = r.k[wL4]&0xffffffff | uint64(to.src.Port())<<48 | uint64(to.dst.Port())<<32
 		}
 		return
@@ -141,7 +168,7 @@ func (r *run) translate(meta *ctMeta, related bool) {
 		inner = r.pkt.Inner
 	}
 	in := *inner
-	// The packet in the error went the other way.
+	// The embedded packet travelled in the opposite direction.
 	back := to.reversed()
 	if changeDst {
 		in.Src = back.src.Addr()
@@ -149,11 +176,8 @@ func (r *run) translate(meta *ctMeta, related bool) {
 	if changeSrc {
 		in.Dst = back.dst.Addr()
 	}
-	switch c.orig.proto {
-	case packet.ProtoTCP, packet.ProtoUDP, packet.ProtoSCTP:
-		if c.orig.proto != packet.ProtoSCTP || !r.s.cfg.SCTPByAddress {
-			in.SrcPort, in.DstPort = back.src.Port(), back.dst.Port()
-		}
+	if r.s.tracksPorts(c.orig.proto) {
+		in.SrcPort, in.DstPort = back.src.Port(), back.dst.Port()
 	}
 	r.inner = &in
 }

@@ -13,13 +13,13 @@ type macKey struct {
 }
 
 type macEntry struct {
-	port uint32
-	at   int64
+	port     uint32
+	lastSeen int64
 }
 
-// normal runs the action NORMAL: the bridge acts as a learning switch with VLANs. Access ports have a tag: they are in
-// that VLAN, and their frames carry no tag. All other ports are trunks, where frames carry the tag of their VLAN.
-func (r *run) normal(rl *rule, t uint8) {
+// normal runs the NORMAL action, in which the bridge acts as a learning switch with VLANs. A port with a tag is an
+// access port of that VLAN, and its frames are untagged. All other ports are trunks, whose frames carry their VLAN tag.
+func (r *packetRun) normal(rl *rule, t uint8) {
 	s := r.s
 	in := r.k.inPort()
 	tci := uint16(r.k[wEthSrc])
@@ -32,11 +32,12 @@ func (r *run) normal(rl *rule, t uint8) {
 		vlan = st.tag()
 	}
 	now := s.now()
-	src, dst := toMAC(r.k[wEthSrc]>>16), toMAC(r.k[wEthDst]>>16)
+	src := toMAC(r.k[wEthSrc] >> 16)
+	dst := toMAC(r.k[wEthDst] >> 16)
 	if !src.IsMulticast() {
-		s.sawMAC(macKey{src, vlan}, macEntry{in, now})
+		s.learnMAC(macKey{src, vlan}, macEntry{in, now})
 	}
-	if m, ok := s.macs[macKey{dst, vlan}]; ok && !dst.IsMulticast() && now-m.at < macAge {
+	if m, ok := s.macs[macKey{dst, vlan}]; ok && !dst.IsMulticast() && now-m.lastSeen < macAge {
 		if m.port == in {
 			r.drop(s.tableName(t), cookieOf(rl), "NORMAL: %s is where the frame came from", dst)
 			return
@@ -45,21 +46,24 @@ func (r *run) normal(rl *rule, t uint8) {
 		return
 	}
 	for _, st := range s.Ports() {
-		if st.OFPort == 0 || !st.Up || st.OFPort == in || st.tag() != 0 && st.tag() != vlan || st.IsTunnel() &&
-			!r.hasTunnelDst(st) {
+		if st.OFPort == 0 || !st.Up || st.OFPort == in {
+			continue
+		}
+		inOtherVLAN := st.tag() != 0 && st.tag() != vlan
+		if inOtherVLAN || (st.IsTunnel() && !r.hasTunnelDst(st)) {
 			continue
 		}
 		r.emitVLAN(st.OFPort, vlan, rl, t)
 	}
 }
 
-func (r *run) hasTunnelDst(st *PortState) bool {
-	dst, _, _ := r.s.tunnelEnds(st, &r.k)
+func (r *packetRun) hasTunnelDst(st *PortState) bool {
+	dst, _, _ := r.s.tunnelHeader(st, &r.k)
 	return dst.IsValid()
 }
 
-// emitVLAN sends a frame of a VLAN out of a port: without a tag if it is an access port, with one if it is a trunk.
-func (r *run) emitVLAN(port uint32, vlan uint16, rl *rule, t uint8) {
+// emitVLAN sends a frame that belongs to vlan out of port: untagged on an access port, and tagged on a trunk.
+func (r *packetRun) emitVLAN(port uint32, vlan uint16, rl *rule, t uint8) {
 	word := r.k[wEthSrc]
 	tci := uint16(word)
 	switch st := r.s.byNumber[port]; {

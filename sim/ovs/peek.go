@@ -1,8 +1,8 @@
 package ovs
 
-// peek has what packets changed on a switch since BeginPeek, so that EndPeek can undo it. The counters of flows and
-// buckets are not undone.
-type peek struct {
+// peekLog records the changes that packets have made to a switch since BeginPeek, so that EndPeek can undo them.
+// Per-flow and per-bucket packet counters are not restored.
+type peekLog struct {
 	conns    []*conn
 	learned  []learnedRule
 	renewed  []renewedRule
@@ -11,26 +11,27 @@ type peek struct {
 	counters Counters
 }
 
-// learnedRule is a flow that was learned, and the one that it has replaced, if any.
-type learnedRule struct{ rule, instead *rule }
+// learnedRule records a newly learned rule, and the rule that it replaced, if any.
+type learnedRule struct{ rule, replaced *rule }
 
-// renewedRule is a learned flow that was learned again, and when it had been made before.
+// renewedRule records a learned rule whose timeout was restarted, and its previous creation time.
 type renewedRule struct {
 	rule    *rule
 	created int64
 }
 
-// oldMAC is what was known of a MAC before; was is false if nothing was.
+// oldMAC is a MAC table entry as it was at BeginPeek. existed is false if there was no entry.
 type oldMAC struct {
 	macEntry
-	was bool
+	existed bool
 }
 
-// BeginPeek begins to record what packets change: connections, learned flows, learned MACs, and tokens of meters.
-func (s *Switch) BeginPeek() { s.peek = &peek{counters: s.counters} }
+// BeginPeek starts recording the state that packets change, so that EndPeek can restore it: connections, learned flows,
+// learned MAC addresses, meter tokens and Counters.
+func (s *Switch) BeginPeek() { s.peek = &peekLog{counters: s.counters} }
 
-// EndPeek undoes what packets have changed since BeginPeek. In between no time may pass, and nothing but packets may
-// change the switch.
+// EndPeek undoes the changes recorded since BeginPeek. Between the two calls, the clock must not advance, and only
+// packets may change the switch.
 func (s *Switch) EndPeek() {
 	p := s.peek
 	s.peek = nil
@@ -41,15 +42,15 @@ func (s *Switch) EndPeek() {
 		p.renewed[i].rule.created = p.renewed[i].created
 	}
 	for i := len(p.learned) - 1; i >= 0; i-- {
-		if l := p.learned[i]; !l.rule.gone {
+		if l := p.learned[i]; !l.rule.removed {
 			s.unlink(l.rule)
-			if l.instead != nil {
-				s.relink(l.instead)
+			if l.replaced != nil {
+				s.relink(l.replaced)
 			}
 		}
 	}
 	for k, m := range p.macs {
-		if m.was {
+		if m.existed {
 			s.macs[k] = m.macEntry
 		} else {
 			delete(s.macs, k)
@@ -62,8 +63,9 @@ func (s *Switch) EndPeek() {
 	s.counters = p.counters
 }
 
-// pass takes the tokens of a packet from a meter; false drops the packet.
-func (s *Switch) pass(m *meter, size int) bool {
+// meterAllows charges a packet of size bytes to m, and reports whether it is within the rate. During a peek, it first
+// saves the state of m.
+func (s *Switch) meterAllows(m *meter, size int) bool {
 	if p := s.peek; p != nil {
 		if _, noted := p.meters[m]; !noted {
 			if p.meters == nil {
@@ -72,18 +74,18 @@ func (s *Switch) pass(m *meter, size int) bool {
 			p.meters[m] = *m
 		}
 	}
-	return m.pass(s.now(), size)
+	return m.allow(s.now(), size)
 }
 
-// sawMAC learns behind which port a MAC is.
-func (s *Switch) sawMAC(k macKey, e macEntry) {
+// learnMAC stores e in the MAC table under k. During a peek, it first saves the old entry.
+func (s *Switch) learnMAC(k macKey, e macEntry) {
 	if p := s.peek; p != nil {
 		if _, noted := p.macs[k]; !noted {
 			if p.macs == nil {
 				p.macs = map[macKey]oldMAC{}
 			}
-			old, was := s.macs[k]
-			p.macs[k] = oldMAC{old, was}
+			old, existed := s.macs[k]
+			p.macs[k] = oldMAC{old, existed}
 		}
 	}
 	s.macs[k] = e

@@ -15,19 +15,19 @@ import (
 	"towtank/sim/packet"
 )
 
-// PortState is a port of the bridge. The switch owns it; callers must not change it.
+// PortState is the current state of a bridge port. The switch owns it; callers must not modify it.
 type PortState struct {
-	Name   string
-	OFPort uint32 // 0 as long as it has none
-	Type   string
-	Up     bool
-	Port   *ovsdb.Port // nil for the local port
-	MAC    packet.MAC
-	late   bool // a fault keeps it from getting a number, see Config.Late
-	absent bool // the host has no such network device
+	Name          string
+	OFPort        uint32 // 0 while the port has no number
+	Type          string
+	Up            bool
+	Port          *ovsdb.Port // nil for the local port
+	MAC           packet.MAC
+	late          bool // Config.Late is delaying the port's number
+	deviceMissing bool // the host has no such network device
 }
 
-// IsTunnel reports whether frames that leave by the port are encapsulated.
+// IsTunnel reports whether the port encapsulates the frames that it sends.
 func (p *PortState) IsTunnel() bool {
 	switch p.Type {
 	case "geneve", "vxlan", "gre", "stt":
@@ -36,11 +36,12 @@ func (p *PortState) IsTunnel() bool {
 	return false
 }
 
-// maxAutoPort is the largest port number that OVS chooses by itself.
+// maxAutoPort is the largest port number that OVS assigns automatically.
 const maxAutoPort = 32767
 
-// ApplyPorts makes and deletes ports in the database. A new port gets its number at once: the one that it requests if
-// that is free, else the lowest free one. So the number of a deleted port is soon used again by another.
+// ApplyPorts adds, updates and deletes ports in OVSDB, and returns a result for each op. A new port normally gets its
+// number immediately: the requested number if it is free, and otherwise the lowest free number. The number of a deleted
+// port is therefore soon reused.
 func (s *Switch) ApplyPorts(ops []datapath.Op) []datapath.OpResult {
 	s.Tick()
 	res := make([]datapath.OpResult, len(ops))
@@ -62,18 +63,21 @@ func (s *Switch) applyPort(op datapath.Op) error {
 		if st == nil {
 			return nil
 		}
-		s.unnumber(st)
+		s.releaseOFPort(st)
 		delete(s.ports, name)
-		s.byName = slices.DeleteFunc(s.byName, func(other *PortState) bool { return other == st })
+		s.sortedPorts = slices.DeleteFunc(s.sortedPorts, func(other *PortState) bool { return other == st })
 		return nil
 	}
 	p, ok := op.New.(*ovsdb.Port)
 	if !ok {
 		return fmt.Errorf("not a port but %T", op.New)
 	}
-	if st != nil && (st.Type != p.Type() || st.OFPort != 0 && p.OFPortRequest() != 0 &&
-		uint32(p.OFPortRequest()) != st.OFPort) {
-		s.unnumber(st) // OVS makes the interface anew
+	if st != nil {
+		requested := uint32(p.OFPortRequest())
+		wantsOtherNumber := st.OFPort != 0 && requested != 0 && requested != st.OFPort
+		if st.Type != p.Type() || wantsOtherNumber {
+			s.releaseOFPort(st) // OVS recreates the interface
+		}
 	}
 	if st == nil {
 		st = &PortState{Name: name, Up: true, late: s.cfg.Late != nil && s.cfg.Late(name)}
@@ -87,25 +91,27 @@ func (s *Switch) applyPort(op datapath.Op) error {
 		}
 		st.MAC = packet.MAC(mac)
 	}
-	st.absent = st.Type == "" && s.cfg.Device != nil && !s.cfg.Device(name)
-	s.number(st)
+	st.deviceMissing = st.Type == "" && s.cfg.Device != nil && !s.cfg.Device(name)
+	s.assignOFPort(st)
 	return nil
 }
 
 func (s *Switch) addPort(st *PortState) {
-	i, _ := slices.BinarySearchFunc(s.byName, st, func(a, b *PortState) int { return cmp.Compare(a.Name, b.Name) })
-	s.ports[st.Name], s.byName = st, slices.Insert(s.byName, i, st)
+	i, _ := slices.BinarySearchFunc(s.sortedPorts, st, func(a, b *PortState) int { return cmp.Compare(a.Name, b.Name) })
+	s.ports[st.Name] = st
+	s.sortedPorts = slices.Insert(s.sortedPorts, i, st)
 }
 
-// number gives a port its number, if it can have one now, and reports the change.
-func (s *Switch) number(st *PortState) {
-	if st.OFPort != 0 || st.late || st.absent || s.stopped {
+// assignOFPort gives st an OpenFlow port number and calls Config.PortChanged. It does nothing if st already has a
+// number, is delayed by Config.Late or lacks its device, or if vswitchd is stopped.
+func (s *Switch) assignOFPort(st *PortState) {
+	if st.OFPort != 0 || st.late || st.deviceMissing || s.stopped {
 		return
 	}
 	n := cmp.Or(uint32(st.Port.OFPortRequest()), s.cfg.Numbers[st.Name])
 	if n == 0 || s.byNumber[n] != nil {
-		kept := slices.Sorted(maps.Values(s.cfg.Numbers))
-		for n = 1; n <= maxAutoPort && (s.byNumber[n] != nil || slices.Contains(kept, n)); n++ {
+		reserved := slices.Sorted(maps.Values(s.cfg.Numbers))
+		for n = 1; n <= maxAutoPort && (s.byNumber[n] != nil || slices.Contains(reserved, n)); n++ {
 		}
 		if n > maxAutoPort {
 			return
@@ -116,7 +122,7 @@ func (s *Switch) number(st *PortState) {
 	s.portChanged(st)
 }
 
-func (s *Switch) unnumber(st *PortState) {
+func (s *Switch) releaseOFPort(st *PortState) {
 	if st.OFPort == 0 {
 		return
 	}
@@ -136,30 +142,31 @@ func (s *Switch) portChanged(st *PortState) {
 	}
 }
 
-func (s *Switch) numberPorts() {
+// refreshOFPorts checks the device of every port again, and assigns or releases port numbers accordingly.
+func (s *Switch) refreshOFPorts() {
 	for _, name := range slices.Sorted(maps.Keys(s.ports)) {
 		if st := s.ports[name]; st.Port != nil {
-			st.absent = st.Type == "" && s.cfg.Device != nil && !s.cfg.Device(name)
-			if st.absent {
-				s.unnumber(st)
+			st.deviceMissing = st.Type == "" && s.cfg.Device != nil && !s.cfg.Device(name)
+			if st.deviceMissing {
+				s.releaseOFPort(st)
 			}
-			s.number(st)
+			s.assignOFPort(st)
 		}
 	}
 }
 
-// ReleaseLate ends the fault of Config.Late: the ports get their numbers.
+// ReleaseLate assigns numbers to the ports that Config.Late has delayed.
 func (s *Switch) ReleaseLate() {
 	for _, st := range s.ports {
 		st.late = false
 	}
-	s.numberPorts()
+	s.refreshOFPorts()
 }
 
-// DeviceChanged tells the switch that a network device has appeared on the host, or is gone.
+// DeviceChanged notifies the switch that the named network device was added to or removed from the host.
 func (s *Switch) DeviceChanged(name string) {
 	if st := s.ports[name]; st != nil && st.Port != nil {
-		s.numberPorts()
+		s.refreshOFPorts()
 	}
 }
 
@@ -171,20 +178,21 @@ func (s *Switch) SetPortUp(name string, up bool) {
 	}
 }
 
-// PortByName returns a port, nil if there is none.
+// PortByName returns the named port, or nil.
 func (s *Switch) PortByName(name string) *PortState { return s.ports[name] }
 
-// PortByNumber returns the port with the number, nil if there is none.
+// PortByNumber returns the port with OpenFlow port number n, or nil.
 func (s *Switch) PortByNumber(n uint32) *PortState { return s.byNumber[n] }
 
 // Ports returns all ports sorted by name.
 func (s *Switch) Ports() []*PortState {
-	return slices.Clone(s.byName)
+	return slices.Clone(s.sortedPorts)
 }
 
-// tunnelEnds returns the outer addresses and the id of a frame that leaves by a tunnel port. They come from the options
-// of the port, or else from the fields that flows have set. Without the option local_ip, the host picks the source.
-func (s *Switch) tunnelEnds(st *PortState, k *key) (dst, src netip.Addr, id uint64) {
+// tunnelHeader returns the outer addresses and the tunnel ID for a frame that leaves through the tunnel port st. Fixed
+// values in the port's options take precedence over the tunnel fields in k. Without the local_ip option, src is zero,
+// and the host picks the source.
+func (s *Switch) tunnelHeader(st *PortState, k *key) (dst, src netip.Addr, id uint64) {
 	id = k[wTunID]
 	if v := st.Port.Option("key"); v != "" && v != "flow" {
 		id, _ = strconv.ParseUint(v, 0, 64)
@@ -195,6 +203,7 @@ func (s *Switch) tunnelEnds(st *PortState, k *key) (dst, src netip.Addr, id uint
 	return optionAddr(st.Port.Option("remote_ip"), uint32(k[wTunIPv4]), k.val(openflow.TunIPv6Dst)), src, id
 }
 
+// optionAddr returns option if it is an IP address, and otherwise the first non-zero address of v4 and v6.
 func optionAddr(option string, v4 uint32, v6 openflow.Value) netip.Addr {
 	if a, err := netip.ParseAddr(option); err == nil {
 		return a

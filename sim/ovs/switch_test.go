@@ -14,18 +14,18 @@ import (
 	"towtank/sim/packet"
 )
 
-// bench is a switch with ports p1, p2, …, and records what leaves it.
+// bench is a test fixture that wraps a Switch and records its output.
 type bench struct {
-	t     *testing.T
-	s     *Switch
-	now   time.Time
-	out   []string // "PORT packet", in order
-	last  *packet.Packet
-	tun   []string
-	ins   []PacketIn
-	ports []datapath.PortEvent
-	lost  []string
-	trace []packet.TraceStep
+	t           *testing.T
+	s           *Switch
+	now         time.Time
+	out         []string // "PORT packet", in order
+	last        *packet.Packet
+	tun         []string
+	packetIns   []PacketIn
+	ports       []datapath.PortEvent
+	disconnects []string
+	trace       []packet.TraceStep
 }
 
 func newBench(t *testing.T, ports ...string) *bench {
@@ -41,9 +41,9 @@ func newBench(t *testing.T, ports ...string) *bench {
 			b.tun = append(b.tun, fmt.Sprintf("%s to %s from %s id %d: %s", port.Name, dst, src, id, p))
 			b.last = p
 		},
-		PacketIn:     func(in PacketIn) { b.ins = append(b.ins, in) },
+		PacketIn:     func(in PacketIn) { b.packetIns = append(b.packetIns, in) },
 		PortChanged:  func(e datapath.PortEvent) { b.ports = append(b.ports, e) },
-		Disconnected: func(reason string) { b.lost = append(b.lost, reason) },
+		Disconnected: func(reason string) { b.disconnects = append(b.disconnects, reason) },
 	})
 	for i, p := range ports {
 		if !strings.Contains(p, " ") {
@@ -86,7 +86,7 @@ func parse(t *testing.T, text string) datapath.Object {
 	return o
 }
 
-// ops are "+ text" and "- text", one a line.
+// ops parses one operation per line: "- text" deletes an object, and "+ text" or plain text adds it.
 func ops(t *testing.T, text string) []datapath.Op {
 	t.Helper()
 	var list []datapath.Op
@@ -117,8 +117,8 @@ func (b *bench) apply(text string) []datapath.OpResult {
 	return append(b.s.ApplyMeters(meters), b.s.ApplyBundle(rest)...)
 }
 
-// must applies, and fails the test if anything was refused.
-func (b *bench) must(text string) {
+// mustApply applies the operations in text, and fails the test unless all succeed.
+func (b *bench) mustApply(text string) {
 	b.t.Helper()
 	for _, r := range b.apply(text) {
 		if r.Outcome != datapath.Done {
@@ -127,26 +127,30 @@ func (b *bench) must(text string) {
 	}
 }
 
-// send has a packet come in, and returns what left.
+// send delivers p to port, and returns the frames that the switch sent.
 func (b *bench) send(port uint32, p *packet.Packet) []string {
 	b.t.Helper()
-	b.out, b.tun, b.ins, b.last, b.trace = nil, nil, nil, nil, nil
+	b.out = nil
+	b.tun = nil
+	b.packetIns = nil
+	b.last = nil
+	b.trace = nil
 	b.s.SetTracer(b, "n1")
 	b.s.Receive(port, p)
 	return append(b.out, b.tun...)
 }
 
-// expect has a packet come in, and compares what left.
+// expect delivers p to port, and checks that the switch sends exactly the frames in want.
 func (b *bench) expect(port uint32, p *packet.Packet, want ...string) {
 	b.t.Helper()
 	in := p.String()
 	got := b.send(port, p)
 	if strings.Join(got, "\n") != strings.Join(want, "\n") {
-		b.t.Errorf("%s from port %d\n got %q\nwant %q\n%s", in, port, got, want, b.path())
+		b.t.Errorf("%s from port %d\n got %q\nwant %q\n%s", in, port, got, want, b.traceText())
 	}
 }
 
-func (b *bench) path() string {
+func (b *bench) traceText() string {
 	var w strings.Builder
 	for _, s := range b.trace {
 		fmt.Fprintf(&w, "  %s: %s\n", s.Where, s.Text)
@@ -159,7 +163,8 @@ func (b *bench) advance(d time.Duration) {
 }
 
 func pkt(proto uint8, src, dst string) *packet.Packet {
-	s, d := netip.MustParseAddrPort(src), netip.MustParseAddrPort(dst)
+	s := netip.MustParseAddrPort(src)
+	d := netip.MustParseAddrPort(dst)
 	p := &packet.Packet{
 		EthSrc: packet.MAC{0x0a, 0, 0, 0, 0, 1}, EthDst: packet.MAC{0x0a, 0, 0, 0, 0, 2},
 		Proto: proto, TTL: 64, SrcPort: s.Port(), DstPort: d.Port(), Size: 100,
@@ -187,5 +192,5 @@ func (b *bench) load(file string) {
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	b.must(string(data))
+	b.mustApply(string(data))
 }

@@ -7,55 +7,57 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// rule is a flow in a table.
+// rule is an installed flow, with its compiled match and its counters.
+type rule struct {
+	flow         *openflow.Flow
+	values       []uint64  // the required value for each word of the subtable's mask
+	inlineValues [6]uint64 // backing array for a short values slice, to save an allocation
+	hash         uint64
+	next         *rule // the next rule with the same hash
+	sub          *subtable
+	clause       bool // its actions are conjunctions
+	learned      bool
+	removed      bool
+	packets      uint64
+	created      int64 // Unix nanoseconds; reset when a learned flow is learned again
+	lastUsed     int64 // Unix nanoseconds of the last matching packet
+}
+
+// subtable holds the rules of a table that share one mask, indexed by the hash of their values.
+type subtable struct {
+	mask           []maskWord
+	id             string
+	rules          map[uint64]*rule
+	priorityCounts map[uint16]int // number of rules of each priority
+	maxPriority    uint16
+}
+
+// table is one OpenFlow table, implemented by tuple space search:
 //
 //	table ── subtables, one for each mask, the highest priority first
 //	          └─ hash of the masked words ── chain of rules, the highest priority first
 //
-// A lookup goes through the subtables until no later one can have a rule of a higher priority than the best one found.
-// So it takes at most one hash lookup for each mask, whatever the number of rules.
-type rule struct {
-	flow    *openflow.Flow
-	values  []uint64  // what the match wants, one for each word of the subtable's mask
-	few     [6]uint64 // room for values, to save an allocation if there are no more
-	hash    uint64
-	next    *rule // the next rule with the same hash
-	sub     *subtable
-	clause  bool // its actions are conjunctions
-	learned bool
-	gone    bool
-	packets uint64
-	created int64 // ns; for a learned flow, when it was last learned
-	used    int64 // ns of the last packet
-}
-
-type subtable struct {
-	mask  []maskWord
-	id    string
-	rules map[uint64]*rule
-	prios map[uint16]int // number of rules of each priority
-	max   uint16
-}
-
+// A lookup visits the subtables until none of the rest can beat the best rule found. It therefore takes at most one
+// hash lookup per mask, regardless of the number of rules.
 type table struct {
-	subs   []*subtable // sorted by max priority (falling), then id
-	byMask map[string]*subtable
-	n      int
-	// clauses is the number of rules that are clauses. matched has, during a lookup, a bit for each clause of a
-	// conjunction that the packet matches.
-	clauses int
-	matched map[uint32]uint64
+	subtables []*subtable // sorted by descending maxPriority, then by id
+	byMask    map[string]*subtable
+	size      int
+	// clauses is the number of rules that are conjunction clauses. matchedClauses is scratch space for a lookup: it
+	// maps a conjunction ID to a bitmap of the clauses that the packet matches.
+	clauses        int
+	matchedClauses map[uint32]uint64
 }
 
-// lookup returns the matching rule of the highest priority, nil if none matches. If there are several, which OpenFlow
-// leaves open, it is always the same one.
+// lookup returns the highest-priority rule that matches k, or nil. OpenFlow leaves ties undefined; lookup breaks them
+// deterministically.
 func (t *table) lookup(k *key) *rule {
 	if t.clauses > 0 {
 		return t.lookupConjunctive(k)
 	}
 	var best *rule
-	for _, s := range t.subs {
-		if best != nil && best.flow.Priority() >= s.max {
+	for _, s := range t.subtables {
+		if best != nil && best.flow.Priority() >= s.maxPriority {
 			break
 		}
 		if r := s.lookup(k); r != nil && (best == nil || r.flow.Priority() > best.flow.Priority()) {
@@ -98,7 +100,7 @@ func hashOf(values []uint64) uint64 {
 	return h
 }
 
-// find returns the rule with exactly this mask, these values and this priority, nil if there is none.
+// find returns the rule with exactly the given mask, values and priority, or nil.
 func (t *table) find(mask []maskWord, values []uint64, priority uint16) *rule {
 	var buf [keyWords * 9]byte
 	s := t.byMask[string(maskID(buf[:0], mask))]
@@ -113,18 +115,24 @@ func (t *table) find(mask []maskWord, values []uint64, priority uint16) *rule {
 	return nil
 }
 
-// insert adds a rule to the subtable of its mask. The caller may use mask again.
+// insert adds r to the subtable for mask, creating the subtable if necessary. It does not retain mask.
 func (t *table) insert(r *rule, mask []maskWord) {
 	var buf [keyWords * 9]byte
 	id := maskID(buf[:0], mask)
 	s := t.byMask[string(id)]
 	if s == nil {
-		s = &subtable{mask: slices.Clone(mask), id: string(id), rules: map[uint64]*rule{}, prios: map[uint16]int{}}
+		s = &subtable{
+			mask:           slices.Clone(mask),
+			id:             string(id),
+			rules:          map[uint64]*rule{},
+			priorityCounts: map[uint16]int{},
+		}
 		if t.byMask == nil {
-			t.byMask, t.matched = map[string]*subtable{}, map[uint32]uint64{}
+			t.byMask = map[string]*subtable{}
+			t.matchedClauses = map[uint32]uint64{}
 		}
 		t.byMask[s.id] = s
-		t.subs = append(t.subs, s)
+		t.subtables = append(t.subtables, s)
 	}
 	r.sub = s
 	r.hash = hashOf(r.values)
@@ -138,18 +146,18 @@ func (t *table) insert(r *rule, mask []maskWord) {
 		}
 		r.next, at.next = at.next, r
 	}
-	t.n++
+	t.size++
 	if r.clause {
 		t.clauses++
 	}
-	s.prios[r.flow.Priority()]++
-	if s.max < r.flow.Priority() || len(s.prios) == 1 {
-		s.max = r.flow.Priority()
+	s.priorityCounts[r.flow.Priority()]++
+	if s.maxPriority < r.flow.Priority() || len(s.priorityCounts) == 1 {
+		s.maxPriority = r.flow.Priority()
 		t.sort()
 	}
 }
 
-// remove takes a rule out of its subtable, and deletes that if it is empty.
+// remove removes r from its subtable, and deletes the subtable if it becomes empty.
 func (t *table) remove(r *rule) {
 	s := r.sub
 	if at := s.rules[r.hash]; at == r {
@@ -164,34 +172,36 @@ func (t *table) remove(r *rule) {
 		}
 		at.next = r.next
 	}
-	r.next, r.sub = nil, nil
-	t.n--
+	r.next = nil
+	r.sub = nil
+	t.size--
 	if r.clause {
 		t.clauses--
 	}
 	p := r.flow.Priority()
-	if s.prios[p]--; s.prios[p] > 0 {
+	s.priorityCounts[p]--
+	if s.priorityCounts[p] > 0 {
 		return
 	}
-	delete(s.prios, p)
-	if len(s.prios) == 0 {
+	delete(s.priorityCounts, p)
+	if len(s.priorityCounts) == 0 {
 		delete(t.byMask, s.id)
-		t.subs = slices.DeleteFunc(t.subs, func(x *subtable) bool { return x == s })
+		t.subtables = slices.DeleteFunc(t.subtables, func(x *subtable) bool { return x == s })
 		return
 	}
-	if p == s.max {
-		s.max = 0
-		for q := range s.prios {
-			s.max = max(s.max, q)
+	if p == s.maxPriority {
+		s.maxPriority = 0
+		for q := range s.priorityCounts {
+			s.maxPriority = max(s.maxPriority, q)
 		}
 		t.sort()
 	}
 }
 
 func (t *table) sort() {
-	slices.SortFunc(t.subs, func(a, b *subtable) int {
-		if a.max != b.max {
-			return int(b.max) - int(a.max)
+	slices.SortFunc(t.subtables, func(a, b *subtable) int {
+		if a.maxPriority != b.maxPriority {
+			return int(b.maxPriority) - int(a.maxPriority)
 		}
 		return strings.Compare(a.id, b.id)
 	})

@@ -13,7 +13,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// lookupLinear finds a rule by looking at all of them: lookup must find the same.
+// lookupLinear is the reference for table.lookup: it scans all rules for the best match.
 func lookupLinear(rules []*rule, k *key) *rule {
 	var best *rule
 next:
@@ -58,7 +58,7 @@ func randomPacket(rng *rand.Rand) *packet.Packet {
 		fmt.Sprintf("10.0.0.%d:%d", rng.IntN(8), rng.IntN(4)))
 }
 
-// Over random flows that come and go, a lookup finds what a linear scan finds.
+// While random flows are added and deleted, lookup agrees with a linear scan.
 func TestLookupEqualsLinearScan(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 1))
@@ -68,7 +68,7 @@ func TestLookupEqualsLinearScan(t *testing.T) {
 			rules = rules[:0]
 			for _, o := range b.s.DumpAll() {
 				if o.Kind() == datapath.KindFlow {
-					rules = append(rules, b.s.rule(o.(*openflow.Flow)))
+					rules = append(rules, b.s.findRule(o.(*openflow.Flow)))
 				}
 			}
 		}
@@ -91,7 +91,8 @@ func TestLookupEqualsLinearScan(t *testing.T) {
 			for range 50 {
 				r := b.s.newRun(uint32(1+rng.IntN(3)), randomPacket(rng))
 				r.k.setNum(openflow.Reg(rng.IntN(16)), rng.Uint64()&0xff)
-				got, want := b.s.tables[0].lookup(&r.k), lookupLinear(rules, &r.k)
+				got := b.s.tables[0].lookup(&r.k)
+				want := lookupLinear(rules, &r.k)
 				switch {
 				case got == want:
 				case got == nil || want == nil:
@@ -104,16 +105,16 @@ func TestLookupEqualsLinearScan(t *testing.T) {
 	}
 }
 
-// serviceTable is a table of n flows as a Service table has them, and a packet that meets one.
-func serviceTable(tb testing.TB, n int) (*Switch, []*rule, *run) {
+// serviceTable returns a switch with n Service-like flows, their rules, and a packet that matches one of them.
+func serviceTable(tb testing.TB, n int) (*Switch, []*rule, *packetRun) {
 	s := New(Config{Name: "br-int", Now: func() time.Time { return time.Unix(0, 0) }})
 	list := make([]datapath.Op, 0, n)
 	for i := range n {
 		vip := netip.AddrFrom4([4]byte{10, 96, byte(i >> 8), byte(i)})
 		state := openflow.Reg(4).Range(16, 18)
+		proto := []uint8{6, 17}[i%2]
 		list = append(list, datapath.Op{New: openflow.NewFlow(0, uint16(190+10*(i%3)), uint64(i)+1).
-			Match(openflow.L4(false, []uint8{6, 17}[i%2]), openflow.IPDst.IsAddr(vip), openflow.DstPort([]uint8{6, 17}[i%2], 80),
-				state.Is(0)).
+			Match(openflow.L4(false, proto), openflow.IPDst.IsAddr(vip), openflow.DstPort(proto, 80), state.Is(0)).
 			Actions(state.Set(2), openflow.Resubmit(1)).Must()})
 	}
 	for _, r := range s.ApplyBundle(list) {
@@ -123,7 +124,7 @@ func serviceTable(tb testing.TB, n int) (*Switch, []*rule, *run) {
 	}
 	var rules []*rule
 	for _, o := range list {
-		rules = append(rules, s.rule(o.New.(*openflow.Flow)))
+		rules = append(rules, s.findRule(o.New.(*openflow.Flow)))
 	}
 	return s, rules, s.newRun(1, pkt(packet.ProtoTCP, "10.0.0.1:1", fmt.Sprintf("10.96.%d.%d:80", n/2>>8, n/2&0xfe)))
 }
@@ -177,8 +178,8 @@ func bigSwitch(tb testing.TB) (*Switch, uint64) {
 		spec := openflow.GroupSpec{ID: uint32(i + 1), Type: openflow.GroupSelect, SelectionMethod: "dp_hash"}
 		for k := range 5 {
 			spec.Buckets = append(spec.Buckets, openflow.Bucket{ID: uint32(k), Weight: 100, Actions: []openflow.Action{
-				openflow.Reg(3).Set(uint64(i*5 + k)), openflow.Reg(4).Range(0, 15).Set(80), openflow.Reg(4).Range(16, 18).Set(2),
-				openflow.Resubmit(12),
+				openflow.Reg(3).Set(uint64(i*5 + k)), openflow.Reg(4).Range(0, 15).Set(80),
+				openflow.Reg(4).Range(16, 18).Set(2), openflow.Resubmit(12),
 			}})
 		}
 		g, err := openflow.NewGroup(spec)
@@ -190,7 +191,8 @@ func bigSwitch(tb testing.TB) (*Switch, uint64) {
 	for i := range 150000 {
 		vip := netip.AddrFrom4([4]byte{10, byte(96 + i>>16), byte(i >> 8), byte(i)})
 		list = append(list, datapath.Op{New: openflow.NewFlow(11, 200, uint64(i)+1).
-			Match(openflow.TCP, openflow.IPDst.IsAddr(vip), openflow.TCPDst.Is(80), openflow.Reg(4).Range(16, 18).Is(1)).
+			Match(openflow.TCP, openflow.IPDst.IsAddr(vip), openflow.TCPDst.Is(80),
+				openflow.Reg(4).Range(16, 18).Is(1)).
 			Actions(openflow.Reg(0).Range(9, 9).Set(1), openflow.Reg(4).Range(16, 18).Set(2), openflow.Reg(7).Set(5),
 				openflow.ToGroup(uint32(i%10000)+1)).Must()})
 	}

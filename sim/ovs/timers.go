@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// timer is when a flow or connection may expire. If a packet has put that off meanwhile, this is noticed only when the
-// timer is due, and it is set again: so packets need not change timers.
+// timer marks the earliest time at which a flow or connection may expire. Packets that extend the lifetime do not
+// update the timer. Instead, the timer checks the real deadline when it fires, and is rescheduled if necessary.
 type timer struct {
 	at  int64
 	seq uint64
-	// end removes what has expired by now, and returns 0; or it returns the later time at which to call it again.
-	end func(now int64) int64
+	// expire removes the flow or connection and returns 0 if it has expired. Otherwise it returns the new deadline.
+	expire func(now int64) int64
 }
 
 type timers struct {
@@ -23,7 +23,7 @@ type timerHeap []timer
 
 func (h timerHeap) Len() int { return len(h) }
 func (h timerHeap) Less(i, j int) bool {
-	return h[i].at < h[j].at || h[i].at == h[j].at && h[i].seq < h[j].seq
+	return h[i].at < h[j].at || (h[i].at == h[j].at && h[i].seq < h[j].seq)
 }
 func (h timerHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
 func (h *timerHeap) Push(x any)   { *h = append(*h, x.(timer)) }
@@ -35,16 +35,16 @@ func (h *timerHeap) Pop() any {
 	return x
 }
 
-func (t *timers) add(at int64, end func(now int64) int64) {
+func (t *timers) add(at int64, expire func(now int64) int64) {
 	t.seq++
-	heap.Push(&t.heap, timer{at, t.seq, end})
+	heap.Push(&t.heap, timer{at, t.seq, expire})
 }
 
 // run calls all timers that are due.
 func (t *timers) run(now int64) {
 	for len(t.heap) > 0 && t.heap[0].at <= now {
-		if again := t.heap[0].end(now); again > now {
-			t.heap[0].at = again
+		if next := t.heap[0].expire(now); next > now {
+			t.heap[0].at = next
 			heap.Fix(&t.heap, 0)
 		} else {
 			heap.Pop(&t.heap)
@@ -52,8 +52,8 @@ func (t *timers) run(now int64) {
 	}
 }
 
-// Tick removes the flows and connections that have expired. Calls that bring packets, or show or change the switch, do
-// so first by themselves.
+// Tick removes expired flows and connections. Methods that process packets, or that dump or change the switch, call it
+// automatically.
 func (s *Switch) Tick() { s.timers.run(s.now()) }
 
 // NextDeadline returns the next time at which something may expire. ok is false if nothing has a timeout.

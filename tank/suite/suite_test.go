@@ -17,7 +17,7 @@ import (
 	"towtank/tank/suite"
 )
 
-// failing is the variable with which TestFailures adds the specs that must fail. It names a directory.
+// failing is the environment variable that TestFailures sets to add the specs that must fail. Its value is a directory.
 const failing = "SUITE_TEST_FAILING"
 
 func TestSuite(t *testing.T) { suite.Run(t, "Package suite") }
@@ -38,7 +38,8 @@ var _ = suite.Describe("Start", func() {
 })
 
 var _ = It("A Replay makes each change once per round, and checks after several", func() {
-	replay, checks := suite.NewReplay(suite.Start()), 0
+	replay := suite.NewReplay(suite.Start())
+	checks := 0
 	var made []int
 	var changes []func()
 	for i := range 12 {
@@ -71,7 +72,8 @@ var _ = os.Getenv(failing) != "" && Describe("Failing", func() {
 })
 
 func TestFailures(t *testing.T) {
-	g, dir := NewWithT(t), t.TempDir()
+	g := NewWithT(t)
+	dir := t.TempDir()
 	const wrong = "# seed=7\nnodes n1 n2\nsettle\nprobe node/n1 -> node/n2 expect drop\n"
 	g.Expect(os.WriteFile(filepath.Join(dir, "wrong.scenario"), []byte(wrong), 0o600)).To(Succeed())
 	for focus, want := range map[string]string{

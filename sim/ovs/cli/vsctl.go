@@ -10,14 +10,15 @@ import (
 	"towtank/datapath/ovsdb"
 )
 
-// vsctl runs an ovs-vsctl command line, which may have several commands with -- between them. All of them are done, or
-// none.
+// vsctl runs an ovs-vsctl command line, which may contain several commands separated by "--". It writes the changes
+// only if every command succeeds.
 func (b Bridge) vsctl(words []string) (string, error) {
 	t := &transaction{bridge: b, ports: map[string]*ovsdb.PortSpec{}}
 	for len(words) > 0 {
 		command := words
 		if i := slices.Index(words, "--"); i >= 0 {
-			command, words = words[:i], words[i+1:]
+			command = words[:i]
+			words = words[i+1:]
 		} else {
 			words = nil
 		}
@@ -28,22 +29,22 @@ func (b Bridge) vsctl(words []string) (string, error) {
 			return "", fmt.Errorf("ovs-vsctl: %w", err)
 		}
 	}
-	if !t.any {
+	if !t.hasCommand {
 		return "", fmt.Errorf("ovs-vsctl: no command")
 	}
 	return t.out.String(), t.commit()
 }
 
-// transaction collects what the commands of one ovs-vsctl change and print.
+// transaction collects the port changes and the output of one ovs-vsctl invocation.
 type transaction struct {
-	bridge Bridge
-	out    strings.Builder
-	any    bool                       // there was a command
-	order  []string                   // ports that change, in the order of the commands
-	ports  map[string]*ovsdb.PortSpec // the ports as they become, nil for one that is deleted
+	bridge     Bridge
+	out        strings.Builder
+	hasCommand bool
+	order      []string                   // names of the changed ports, in command order
+	ports      map[string]*ovsdb.PortSpec // the new state of each changed port; nil if it is deleted
 }
 
-// port returns a port as the commands so far have left it, nil if there is none.
+// port returns the named port, including the transaction's uncommitted changes, or nil if it does not exist.
 func (t *transaction) port(name string) *ovsdb.PortSpec {
 	if s, changed := t.ports[name]; changed {
 		return s
@@ -67,7 +68,7 @@ func (t *transaction) set(name string, s *ovsdb.PortSpec) {
 	t.ports[name] = s
 }
 
-// commit writes what the commands have changed.
+// commit applies the collected port changes to the switch.
 func (t *transaction) commit() error {
 	var ops []datapath.Op
 	for _, name := range t.order {
@@ -92,7 +93,7 @@ func (t *transaction) commit() error {
 	return firstError(t.bridge.ApplyPorts(ops))
 }
 
-// do runs one command: options, name, arguments.
+// do runs one command. words holds its options, its name and its arguments, in that order.
 func (t *transaction) do(words []string) error {
 	option := ""
 	for len(words) > 0 && strings.HasPrefix(words[0], "-") {
@@ -108,8 +109,9 @@ func (t *transaction) do(words []string) error {
 	if len(words) == 0 {
 		return fmt.Errorf("no command after %s", option)
 	}
-	t.any = true
-	name, args := words[0], words[1:]
+	t.hasCommand = true
+	name := words[0]
+	args := words[1:]
 	allowed := map[string]string{"add-port": "--may-exist", "del-port": "--if-exists", "set": "--if-exists"}[name]
 	if option != "" && option != allowed {
 		return fmt.Errorf("'%s' command has no '%s' option", name, option)
@@ -121,7 +123,7 @@ func (t *transaction) do(words []string) error {
 		}
 		return nil
 	case "list-ports":
-		if err := t.onBridge(args, 1); err != nil {
+		if err := t.checkBridgeArgs(args, 1); err != nil {
 			return err
 		}
 		for _, st := range t.bridge.Ports() {
@@ -134,7 +136,7 @@ func (t *transaction) do(words []string) error {
 		return t.addPort(args, option != "")
 	case "del-port":
 		if len(args) == 2 {
-			if err := t.onBridge(args, 2); err != nil {
+			if err := t.checkBridgeArgs(args, 2); err != nil {
 				return err
 			}
 			args = args[1:]
@@ -167,7 +169,8 @@ func (t *transaction) do(words []string) error {
 	return fmt.Errorf("%s is not modelled; there are show, list-ports, add-port, del-port, set, clear", name)
 }
 
-func (t *transaction) onBridge(args []string, want int) error {
+// checkBridgeArgs returns an error unless args has exactly want elements and starts with the bridge's name.
+func (t *transaction) checkBridgeArgs(args []string, want int) error {
 	switch {
 	case len(args) != want:
 		return fmt.Errorf("found %d arguments, want %d", len(args), want)
@@ -177,12 +180,12 @@ func (t *transaction) onBridge(args []string, want int) error {
 	return nil
 }
 
-// addPort is add-port BRIDGE PORT [COLUMN=VALUE…] with columns of the table Port.
+// addPort implements "add-port BRIDGE PORT [COLUMN=VALUE…]". The columns belong to the Port table.
 func (t *transaction) addPort(args []string, mayExist bool) error {
 	if len(args) < 2 {
 		return fmt.Errorf("add-port: want %s PORT", t.bridge.Name)
 	}
-	if err := t.onBridge(args[:2], 2); err != nil {
+	if err := t.checkBridgeArgs(args[:2], 2); err != nil {
 		return err
 	}
 	name := args[1]
@@ -194,15 +197,16 @@ func (t *transaction) addPort(args []string, mayExist bool) error {
 			name, name, t.bridge.Name)
 	}
 	t.set(name, &ovsdb.PortSpec{Name: name})
-	return t.columns("port", name, args[2:])
+	return t.assignColumns("port", name, args[2:])
 }
 
-// setColumns is set TABLE RECORD COLUMN=VALUE….
+// setColumns implements "set TABLE RECORD COLUMN=VALUE…".
 func (t *transaction) setColumns(args []string, ifExists bool) error {
 	if len(args) < 3 {
 		return fmt.Errorf("set: want TABLE RECORD COLUMN=VALUE…")
 	}
-	table, name := strings.ToLower(args[0]), args[1]
+	table := strings.ToLower(args[0])
+	name := args[1]
 	if table != "port" && table != "interface" {
 		return fmt.Errorf("set %s is not modelled; there are Port, Interface", args[0])
 	}
@@ -214,14 +218,14 @@ func (t *transaction) setColumns(args []string, ifExists bool) error {
 		return fmt.Errorf("no row %q in table %s", name, args[0])
 	}
 	t.set(name, s)
-	return t.columns(table, name, args[2:])
+	return t.assignColumns(table, name, args[2:])
 }
 
 // interfaceTypes are the types of interfaces that are modelled.
 var interfaceTypes = []string{"system", "internal", "geneve", "vxlan"}
 
-// columns sets columns of a port or its interface.
-func (t *transaction) columns(table, name string, words []string) error {
+// assignColumns applies the COLUMN=VALUE assignments in words to the named port. table is "port" or "interface".
+func (t *transaction) assignColumns(table, name string, words []string) error {
 	s := t.ports[name]
 	for _, w := range words {
 		column, value, ok := strings.Cut(w, "=")
@@ -257,7 +261,8 @@ func (t *transaction) columns(table, name string, words []string) error {
 		case at == "port.external_ids" && keyed:
 			s.ExternalIDs = withEntry(s.ExternalIDs, key, value)
 		default:
-			return fmt.Errorf("%s: %s of %s is not modelled; there are type, ofport_request, mtu_request, mac and options:KEY of an Interface, "+
+			return fmt.Errorf("%s: %s of %s is not modelled; "+
+				"there are type, ofport_request, mtu_request, mac and options:KEY of an Interface, "+
 				"tag and external_ids:KEY of a Port", name, column, table)
 		}
 		if err != nil {
@@ -267,7 +272,7 @@ func (t *transaction) columns(table, name string, words []string) error {
 	return nil
 }
 
-// withEntry returns the map with one more entry.
+// withEntry sets m[key] to value and returns m, allocating the map if it is nil.
 func withEntry(m map[string]string, key, value string) map[string]string {
 	if m == nil {
 		m = map[string]string{}

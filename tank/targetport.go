@@ -12,60 +12,65 @@ import (
 	"towtank/sim/kube"
 )
 
-// defaultPort is what a scenario dials if it names no port.
+// defaultPort is the port that a probe uses if it names none.
 var defaultPort = lang.PortProto{Port: 8080, Proto: lang.ProtoTCP}
 
-// dial is a connection whose port has been chosen.
-type dial struct {
+// resolvedProbe is a parsed Connection, with the target port filled in if it could be inferred.
+type resolvedProbe struct {
 	lang.Probe
-	// guessed is set if the target has several ports, none of them the default, and the test has named none. Then
-	// only a reply proves anything, unless policies deny all of those ports.
-	guessed error
+	// ambiguousPort is set if the test named no port, and the target has several ports, none of which is defaultPort.
+	// It is the error to report if there is no reply. It stays nil if policies deny all those ports.
+	ambiguousPort error
 }
 
-// dial parses a connection. If it names no port, and the target has only one, it dials that one.
-func (c Connection) dial() (dial, error) {
-	step, err := parse("probe " + c.String())
+// resolve parses c into a probe. If c names no port and the target does not listen on defaultPort, resolve picks the
+// target's only port, or its first port if policies deny them all.
+func (c Connection) resolve() (resolvedProbe, error) {
+	step, err := parseStep("probe " + c.String())
 	if err != nil {
-		return dial{}, err
+		return resolvedProbe{}, err
 	}
-	d := dial{Probe: step.(lang.Probe)}
+	d := resolvedProbe{Probe: step.(lang.Probe)}
 	if d.To.Port != 0 || d.To.Proto != "" || d.To.IsService() {
 		return d, nil
 	}
 	switch ports := c.k.portsOf(d.To.Address); {
 	case len(ports) == 0 || slices.Contains(ports, defaultPort):
 	case len(ports) == 1:
-		d.To.Port, d.To.Proto = ports[0].Port, ports[0].Proto
+		d.To.Port = ports[0].Port
+		d.To.Proto = ports[0].Proto
 	case c.k.deniesAll(d.Probe, ports):
-		d.To.Port, d.To.Proto = ports[0].Port, ports[0].Proto
+		d.To.Port = ports[0].Port
+		d.To.Proto = ports[0].Proto
 	default:
-		d.guessed = fmt.Errorf("%s has the ports %v: name one of them, as in %s", d.To, ports,
+		d.ambiguousPort = fmt.Errorf("%s has the ports %v: name one of them, as in %s", d.To, ports,
 			lang.Target{Address: d.To.Address, Port: ports[0].Port, Proto: ports[0].Proto})
 	}
 	return d, nil
 }
 
-// warnOfPort is called for a connection without a reply. It is no error to test a port that the target does not have,
-// but it is often a typo.
-func (k *Tank) warnOfPort(p lang.Probe) {
+// warnIfUnknownPort logs a warning if p got no reply from a port that its target does not have. Testing such a port is
+// allowed, but it is often a typo.
+func (k *Tank) warnIfUnknownPort(p lang.Probe) {
 	k.t.Helper()
 	ports := k.portsOf(p.To.Address)
 	dialled := lang.PortProto{Port: p.To.Port, Proto: cmp.Or(p.To.Proto, lang.ProtoTCP)}
 	isDialled := func(port lang.PortProto) bool {
-		return port == dialled || port.Port == dialled.Port && p.To.Proto == "" && p.To.IsService()
+		anyProtocol := p.To.Proto == "" && p.To.IsService()
+		return port == dialled || (anyProtocol && port.Port == dialled.Port)
 	}
 	if len(ports) > 0 && dialled.Port != 0 && !slices.ContainsFunc(ports, isDialled) {
 		k.t.Logf("tank: warning: %s cannot reply, because its target has only the ports %v.", p.To, ports)
 	}
 }
 
-// deniesAll reports whether policies certainly deny a connection on each of the ports.
+// deniesAll reports whether policies certainly deny the connection p at every endpoint, on each of the ports.
 func (k *Tank) deniesAll(p lang.Probe, ports []lang.PortProto) bool {
 	k.lock.Lock()
 	defer k.lock.Unlock()
 	for _, port := range ports {
-		p.To.Port, p.To.Proto = port.Port, port.Proto
+		p.To.Port = port.Port
+		p.To.Proto = port.Proto
 		if d, err := k.live.Denial(p); err != nil || d.Sure == 0 || d.Sure < d.Endpoints {
 			return false
 		}
@@ -73,30 +78,30 @@ func (k *Tank) deniesAll(p lang.Probe, ports []lang.PortProto) bool {
 	return true
 }
 
-// portsOf returns the ports of the Pod, Service or external host that has an address, or none if they are not known.
+// portsOf returns the ports of the Pod, Service or external host at address a, or nil if they are unknown.
 func (k *Tank) portsOf(a lang.Address) []lang.PortProto {
 	k.lock.Lock()
 	defer k.lock.Unlock()
 	ips, err := k.live.Addresses(a)
 	if err != nil || len(ips) == 0 {
-		return nil // the step reports that
+		return nil // the probe step reports the error
 	}
 	for _, m := range k.live.Machines() {
 		if slices.Contains(m.Addrs, ips[0]) && a.Kind != lang.AddrPod { // a Pod may use its node's network
-			return k.servedBy(m.Name)
+			return k.externalHostPorts(m.Name)
 		}
 	}
 	var ports []kube.PodPort
 	k.live.API(func(c *kube.Cluster) {
 		for _, o := range c.List(kube.KindPod) {
 			pod := o.(*corev1.Pod)
-			meant := pod.Namespace == a.Namespace && pod.Name == a.Name
+			isTarget := pod.Namespace == a.Namespace && pod.Name == a.Name
 			if a.Kind != lang.AddrPod {
-				meant = pod.Status.Phase == corev1.PodRunning && slices.Contains(podAddresses(pod), ips[0].String())
+				isTarget = pod.Status.Phase == corev1.PodRunning && slices.Contains(podAddresses(pod), ips[0].String())
 			}
-			if meant && kube.DeclaresPorts(&pod.Spec) {
+			if isTarget && kube.DeclaresPorts(&pod.Spec) {
 				ports = declaredPorts(pod)
-			} else if meant {
+			} else if isTarget {
 				ports = c.TargetedPorts(pod) // the ports of probes and of a mesh are not the application's
 			}
 		}
@@ -118,8 +123,9 @@ func (k *Tank) portsOf(a lang.Address) []lang.PortProto {
 	return out
 }
 
-// servedBy returns the ports that the test has given an external host.
-func (k *Tank) servedBy(name string) []lang.PortProto {
+// externalHostPorts returns the ports that the test has configured for the named external host. The caller must hold
+// the lock.
+func (k *Tank) externalHostPorts(name string) []lang.PortProto {
 	for _, line := range k.file.Lines {
 		if x, is := line.Step.(lang.External); is && x.Name == name {
 			return x.Serve
@@ -136,6 +142,7 @@ func declaredPorts(pod *corev1.Pod) (ports []kube.PodPort) {
 	return ports
 }
 
+// mayListen reports whether pod declares port, or declares no ports and so might listen on any.
 func mayListen(pod *corev1.Pod, port uint16) bool {
 	declared := slices.ContainsFunc(declaredPorts(pod), func(p kube.PodPort) bool { return p.Port == port })
 	return declared || !kube.DeclaresPorts(&pod.Spec)
