@@ -63,7 +63,10 @@ func (c *Cluster) Restore() error {
 	}
 	defer c.done()
 	b := c.backup.clone()
-	c.version, c.clusterIPs, c.nodePorts, c.givenIP = b.version, b.clusterIPs, b.nodePorts, b.givenIP
+	c.version = b.version
+	c.clusterIPs = b.clusterIPs
+	c.nodePorts = b.nodePorts
+	c.givenIP = b.givenIP
 	c.index, c.dirty = newIndex(), newDirty()
 	var difference []Event
 	for _, info := range kinds {
@@ -78,7 +81,8 @@ func (c *Cluster) Restore() error {
 			c.indexed(info.kind, Added, key, nil, t.objects[key])
 		}
 	}
-	c.index.rolledOut, c.index.terminating = b.rolledOut, b.terminating
+	c.index.rolledOut = b.rolledOut
+	c.index.terminating = b.terminating
 	for _, e := range difference {
 		for _, observe := range c.observers {
 			observe(e)

@@ -39,7 +39,8 @@ func (c *Cluster) round() (worked bool) {
 		c.syncWorkload(k)
 	}
 	if d.schedule {
-		worked, d.schedule = true, false
+		worked = true
+		d.schedule = false
 		c.schedulePods()
 	}
 	if len(d.services) > 0 && !c.postponeSlices() {

@@ -68,7 +68,8 @@ func decode(data []byte, file string) ([]manifest, error) {
 	var out []manifest
 	for _, doc := range f.Objects {
 		list, err := decodeObject(doc, file)
-		out, errs = append(out, list...), append(errs, err)
+		out = append(out, list...)
+		errs = append(errs, err)
 	}
 	for _, w := range f.Warnings {
 		if i := slices.IndexFunc(out, func(m manifest) bool { return m.doc.Document() == w.Document }); i >= 0 {
@@ -248,7 +249,8 @@ func typeProblem(doc reader.Object, path, key string, v any, err error) Problem 
 	if !errors.As(err, &wrong) {
 		return p
 	}
-	found, read := "", ""
+	found := ""
+	read := ""
 	switch v := v.(type) {
 	case []any:
 		found = "a list"
@@ -257,9 +259,11 @@ func typeProblem(doc reader.Object, path, key string, v any, err error) Problem 
 	case string:
 		found = strconv.Quote(v)
 	case bool:
-		found, read = cmp.Or(written, fmt.Sprint(v)), "boolean"
+		found = cmp.Or(written, fmt.Sprint(v))
+		read = "boolean"
 	default:
-		found, read = cmp.Or(written, fmt.Sprint(v)), "number"
+		found = cmp.Or(written, fmt.Sprint(v))
+		read = "number"
 	}
 	if read != "" && typeName(wrong.Type) == "a string" {
 		if key != "" {

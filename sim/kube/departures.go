@@ -66,7 +66,8 @@ func (c *Cluster) TerminateNamespace(name string) error {
 	}
 	err := change(c, KindNamespace, name, func(ns *corev1.Namespace) {
 		if ns.DeletionTimestamp == nil {
-			ns.DeletionTimestamp, ns.Status.Phase = ptr.To(c.now()), corev1.NamespaceTerminating
+			ns.DeletionTimestamp = ptr.To(c.now())
+			ns.Status.Phase = corev1.NamespaceTerminating
 		}
 	})
 	if err != nil {

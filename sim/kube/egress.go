@@ -41,7 +41,8 @@ const maxEgressIPs = 16
 
 // admitLists checks that the lists of addresses and pools belong together, and that nothing is given twice.
 func admitLists(p *problems, s *v1beta1.EgressSpec) {
-	ips, pools := len(s.EgressIPs), len(s.ExternalIPPools)
+	ips := len(s.EgressIPs)
+	pools := len(s.ExternalIPPools)
 	switch {
 	case ips+pools == 0:
 	case s.EgressIP != "" || s.ExternalIPPool != "":
@@ -211,7 +212,7 @@ func (c *Cluster) admitPool(old, pool *v1beta1.ExternalIPPool) []Problem {
 		has := func(r v1beta1.IPRange) bool {
 			n, err := parseRange(r)
 			return err == nil && n.overlaps(a) && !a.first.Less(n.wholeFirst) && !n.wholeLast.Less(a.last) &&
-				(r.CIDR != "" || sameGroups(r.Start, allocated.Start) && sameGroups(r.End, allocated.End))
+				(r.CIDR != "" || (sameGroups(r.Start, allocated.Start) && sameGroups(r.End, allocated.End)))
 		}
 		if err == nil && !slices.ContainsFunc(pool.Spec.IPRanges, has) {
 			p.textf("spec.ipRanges", "no range has the allocated addresses %s", rangeText(allocated))

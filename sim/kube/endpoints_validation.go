@@ -75,7 +75,8 @@ func admitSlice(old, s *discoveryv1.EndpointSlice, p *problems) {
 // validateHints checks the zones and nodes that an endpoint is for.
 func validateHints(p *problems, path string, h *discoveryv1.EndpointHints) {
 	const maxHints = 8
-	zones, nodes := make([]string, len(h.ForZones)), make([]string, len(h.ForNodes))
+	zones := make([]string, len(h.ForZones))
+	nodes := make([]string, len(h.ForNodes))
 	for i, z := range h.ForZones {
 		zones[i] = z.Name
 	}

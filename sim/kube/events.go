@@ -50,12 +50,15 @@ func (c *Cluster) record(e RecordedEvent) {
 	if len(c.events) >= maxEvents {
 		c.events = append(c.events[:0], c.events[maxEvents/2:]...)
 		for k, i := range c.eventAt {
-			if c.eventAt[k] = i - maxEvents/2; i < maxEvents/2 {
+			c.eventAt[k] = i - maxEvents/2
+			if i < maxEvents/2 {
 				delete(c.eventAt, k)
 			}
 		}
 	}
-	e.Count, e.First, e.Last = 1, now, now
+	e.Count = 1
+	e.First = now
+	e.Last = now
 	c.eventAt[key] = len(c.events)
 	c.events = append(c.events, e)
 }

@@ -26,7 +26,10 @@ func (c *Cluster) Holds(pod *corev1.Pod) bool {
 
 // Follow makes the Cluster the copy of a real one, whose objects Put brings. The real API server allocates and
 // validates: updates are taken as they are.
-func (c *Cluster) Follow(f Following) { c.following, c.cfg.Now = &f, f.Now }
+func (c *Cluster) Follow(f Following) {
+	c.following = &f
+	c.cfg.Now = f.Now
+}
 
 // Put stores an object as it is but for its resource version, and removes the one with the key if o is nil. The caller
 // may not change o any more. Controllers and watches learn of it with the next Sync.
@@ -41,7 +44,8 @@ func (c *Cluster) Put(kind Kind, key string, o runtime.Object) {
 	if now == nil {
 		return
 	}
-	if clearType(t, now); old != nil {
+	clearType(t, now)
+	if old != nil {
 		c.store(t, old, now)
 		return
 	}
@@ -78,7 +82,8 @@ func (c *Cluster) leaveToOthers() {
 func (c *Cluster) Forget() {
 	for _, info := range kinds {
 		if t := c.tables[info.kind]; len(t.deleted) > 0 {
-			t.forgotten, t.deleted = t.deleted[len(t.deleted)-1].version, nil
+			t.forgotten = t.deleted[len(t.deleted)-1].version
+			t.deleted = nil
 		}
 	}
 	events := c.events

@@ -24,7 +24,8 @@ func (s sets) add(name, key string) {
 }
 
 func (s sets) remove(name, key string) {
-	if delete(s[name], key); len(s[name]) == 0 {
+	delete(s[name], key)
+	if len(s[name]) == 0 {
 		delete(s, name)
 	}
 }
@@ -168,7 +169,8 @@ func (c *Cluster) indexOwners(kind Kind, typ EventType, key string, old, o objec
 	}
 	if old != nil {
 		each(old.GetOwnerReferences(), func(uid types.UID) {
-			if delete(c.index.owned[uid], k); len(c.index.owned[uid]) == 0 {
+			delete(c.index.owned[uid], k)
+			if len(c.index.owned[uid]) == 0 {
 				delete(c.index.owned, uid)
 			}
 			// The owner may have to replace it.
@@ -258,7 +260,8 @@ func (c *Cluster) countSibling(pod *corev1.Pod, n int) {
 		byNode = make(map[string]int)
 		c.index.siblings[ref.UID] = byNode
 	}
-	if byNode[pod.Spec.NodeName] += n; byNode[pod.Spec.NodeName] == 0 {
+	byNode[pod.Spec.NodeName] += n
+	if byNode[pod.Spec.NodeName] == 0 {
 		delete(byNode, pod.Spec.NodeName)
 	}
 	if len(byNode) == 0 {

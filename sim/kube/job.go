@@ -28,7 +28,8 @@ func (s *workload) job(job *batchv1.Job) {
 	}
 	var attempts int32 // that have failed
 	overdue := false
-	status.Succeeded, status.Failed = 0, 0
+	status.Succeeded = 0
+	status.Failed = 0
 	for _, pod := range s.pods {
 		status.Succeeded += int32(truth(pod.Status.Phase == corev1.PodSucceeded))
 		status.Failed += int32(truth(pod.Status.Phase == corev1.PodFailed))
@@ -74,7 +75,8 @@ func (s *workload) job(job *batchv1.Job) {
 
 // ofJob gives a new Pod what the Job controller adds to the template.
 func (s *workload) ofJob(job *batchv1.Job, pod *corev1.Pod) {
-	pod.Labels["job-name"], pod.Labels[batchv1.JobNameLabel] = job.Name, job.Name
+	pod.Labels["job-name"] = job.Name
+	pod.Labels[batchv1.JobNameLabel] = job.Name
 	pod.Spec.ActiveDeadlineSeconds = cmp.Or(pod.Spec.ActiveDeadlineSeconds, job.Spec.ActiveDeadlineSeconds)
 	if pod.Spec.RestartPolicy == corev1.RestartPolicyAlways || pod.Spec.RestartPolicy == "" {
 		pod.Spec.RestartPolicy = corev1.RestartPolicyNever

@@ -91,7 +91,8 @@ func New(cfg Config) (*Cluster, error) {
 	if r := cfg.NodePorts; r != [2]uint16{} {
 		first := c.nodePorts.from
 		// Ports that nobody asks for are the same as in other clusters, and none of those that nodes use themselves.
-		if c.nodePorts = newPortPool(int32(r[0]), int32(r[1])); c.nodePorts.contains(first) {
+		c.nodePorts = newPortPool(int32(r[0]), int32(r[1]))
+		if c.nodePorts.contains(first) {
 			c.nodePorts.last = first - 1
 		}
 	}
@@ -99,7 +100,7 @@ func New(cfg Config) (*Cluster, error) {
 		c.tables[k.kind] = &table{info: k, objects: make(map[string]object)}
 	}
 	for _, v6 := range []bool{false, true} {
-		if v6 && !cfg.IPv6 || !v6 && !cfg.IPv4 {
+		if (v6 && !cfg.IPv6) || (!v6 && !cfg.IPv4) {
 			continue
 		}
 		i := slices.IndexFunc(cfg.ServiceCIDRs, func(p netip.Prefix) bool { return p.Addr().Is6() == v6 })

@@ -62,19 +62,24 @@ func LifeOf(pod *corev1.Pod) Life {
 		l.NeverReady = cmp.Or(l.NeverReady, UnknownProbePort(c))
 	}
 	owner := metav1.GetControllerOfNoCopy(pod)
-	batch := owner != nil && owner.Kind == string(KindJob) || pod.Annotations[helmHook] != ""
+	batch := (owner != nil && owner.Kind == string(KindJob)) || pod.Annotations[helmHook] != ""
 	code, failing := exitCode(pod.Annotations[ExitCodeAnnotation])
 	runsFor, stated := delay(pod.Annotations[RunForAnnotation])
 	if !stated {
 		runsFor = DefaultRunFor
 	}
 	if pod.Annotations[RunForAnnotation] != Forever &&
-		(stated || failing || batch && pod.Spec.RestartPolicy != corev1.RestartPolicyAlways) {
-		l.Exits, l.RunsFor, l.ExitCode = true, runsFor, code
+		(stated || failing || (batch && pod.Spec.RestartPolicy != corev1.RestartPolicyAlways)) {
+		l.Exits = true
+		l.RunsFor = runsFor
+		l.ExitCode = code
 	}
 	limit := seconds(ptr.Deref(pod.Spec.ActiveDeadlineSeconds, 0))
 	if limit > 0 && limit < maxDelay && (!l.Exits || limit < l.RunsFor) {
-		l.Exits, l.RunsFor, l.ExitCode, l.Overdue = true, limit, 137, true
+		l.Exits = true
+		l.RunsFor = limit
+		l.ExitCode = 137
+		l.Overdue = true
 	}
 	return l
 }
@@ -90,9 +95,11 @@ func UnknownProbePort(c *corev1.Container) string {
 		switch {
 		case p.Probe == nil:
 		case p.HTTPGet != nil:
-			how, name = "httpGet", p.HTTPGet.Port.StrVal
+			how = "httpGet"
+			name = p.HTTPGet.Port.StrVal
 		case p.TCPSocket != nil:
-			how, name = "tcpSocket", p.TCPSocket.Port.StrVal
+			how = "tcpSocket"
+			name = p.TCPSocket.Port.StrVal
 		}
 		declared := slices.ContainsFunc(c.Ports, func(port corev1.ContainerPort) bool { return port.Name == name })
 		if _, err := strconv.Atoi(name); name != "" && err != nil && !declared {
@@ -197,7 +204,8 @@ func StopsOf(pod *corev1.Pod) []Stop {
 			regular = max(regular, s.After)
 		} else {
 			at := slices.IndexFunc(pod.Spec.InitContainers, func(o corev1.Container) bool { return o.Name == c.Name })
-			s.Field, s.After = fmt.Sprintf("initContainers[%d]", at), max(s.After, regular)
+			s.Field = fmt.Sprintf("initContainers[%d]", at)
+			s.After = max(s.After, regular)
 		}
 		s.After, s.Killed = min(s.After, limit), s.After > limit
 		stops = append(stops, s)

@@ -73,7 +73,8 @@ func ContainerOf(containers []Stop, port PodPort) (owner Stop, known bool) {
 			return s, true
 		}
 		if !known && slices.Contains(ContainerPorts(s.Container), port) {
-			owner, known = s, true
+			owner = s
+			known = true
 		}
 	}
 	return owner, known

@@ -109,19 +109,22 @@ func setNodeReady(n *corev1.Node, ready bool, now metav1.Time) {
 		Message: "kubelet is posting ready status",
 	}
 	if !ready {
-		cond.Status, cond.Reason, cond.Message = corev1.ConditionUnknown, "NodeStatusUnknown",
-			"Kubelet stopped posting node status."
+		cond.Status = corev1.ConditionUnknown
+		cond.Reason = "NodeStatusUnknown"
+		cond.Message = "Kubelet stopped posting node status."
 	}
 	for i := range n.Status.Conditions {
 		if old := &n.Status.Conditions[i]; old.Type == corev1.NodeReady {
 			if old.Status != cond.Status {
-				cond.LastTransitionTime, cond.LastHeartbeatTime = now, now
+				cond.LastTransitionTime = now
+				cond.LastHeartbeatTime = now
 				*old = cond
 			}
 			return
 		}
 	}
-	cond.LastTransitionTime, cond.LastHeartbeatTime = now, now
+	cond.LastTransitionTime = now
+	cond.LastHeartbeatTime = now
 	n.Status.Conditions = append(n.Status.Conditions, cond)
 }
 

@@ -15,7 +15,7 @@ import (
 func untolerated(tolerations []corev1.Toleration, node *corev1.Node, runs bool) *corev1.Taint {
 	for i := range node.Spec.Taints {
 		taint := &node.Spec.Taints[i]
-		if (taint.Effect == corev1.TaintEffectNoExecute || taint.Effect == corev1.TaintEffectNoSchedule && !runs) &&
+		if (taint.Effect == corev1.TaintEffectNoExecute || (taint.Effect == corev1.TaintEffectNoSchedule && !runs)) &&
 			!tolerates(tolerations, taint) {
 			return taint
 		}
@@ -130,7 +130,8 @@ func (a *affinities) of(pod *corev1.Pod) (near, far []*term) {
 }
 
 func (a *affinities) term(of *corev1.Pod, t *corev1.PodAffinityTerm) *term {
-	pods, namespaces := withLabelsOf(of, selectorOf(t.LabelSelector), t.MatchLabelKeys), t.Namespaces
+	pods := withLabelsOf(of, selectorOf(t.LabelSelector), t.MatchLabelKeys)
+	namespaces := t.Namespaces
 	if len(namespaces) == 0 && t.NamespaceSelector == nil {
 		namespaces = []string{of.Namespace}
 	}
@@ -187,8 +188,8 @@ func (a *affinities) against(pod *corev1.Pod) func(*corev1.Node) string {
 	return func(node *corev1.Node) string {
 		for _, t := range near {
 			// The first of Pods that want to be together may go anywhere.
-			if domain, ok := node.Labels[t.key]; !ok || !t.selected[domain] && (len(t.selected) > 0 ||
-				!t.selects(pod)) {
+			if domain, ok := node.Labels[t.key]; !ok || (!t.selected[domain] && (len(t.selected) > 0 ||
+				!t.selects(pod))) {
 				return "no Pod that its podAffinity asks for"
 			}
 		}

@@ -87,7 +87,8 @@ func (c *Cluster) changePodStatus(namespace, name string, f func(*corev1.Pod)) e
 	}
 	pod := *old
 	old.Status.DeepCopyInto(&pod.Status)
-	if f(&pod); !apiequality.Semantic.DeepEqual(&old.Status, &pod.Status) {
+	f(&pod)
+	if !apiequality.Semantic.DeepEqual(&old.Status, &pod.Status) {
 		c.store(c.tables[KindPod], old, &pod)
 	}
 	return nil
@@ -97,7 +98,8 @@ func (c *Cluster) changePodStatus(namespace, name string, f func(*corev1.Pod)) e
 func (c *Cluster) SetPodIPs(namespace, name string, ips []netip.Addr) error {
 	defer c.done()
 	return c.changePodStatus(namespace, name, func(p *corev1.Pod) {
-		p.Status.PodIP, p.Status.PodIPs = "", nil
+		p.Status.PodIP = ""
+		p.Status.PodIPs = nil
 		for i, ip := range ips {
 			if i == 0 {
 				p.Status.PodIP = ip.String()
@@ -112,7 +114,8 @@ func (c *Cluster) SetPodIPs(namespace, name string, ips []netip.Addr) error {
 			p.Status.StartTime = ptr.To(c.now())
 		}
 		if node, ok := get[*corev1.Node](c, KindNode, p.Spec.NodeName); ok && len(ips) > 0 {
-			p.Status.HostIP, p.Status.HostIPs = "", nil
+			p.Status.HostIP = ""
+			p.Status.HostIPs = nil
 			for _, a := range node.Status.Addresses {
 				if a.Type != corev1.NodeInternalIP {
 					continue
@@ -176,7 +179,10 @@ func setPodCondition(p *corev1.Pod, typ corev1.PodConditionType, status bool, no
 	for i := range p.Status.Conditions {
 		if cond := &p.Status.Conditions[i]; cond.Type == typ {
 			if cond.Status != s {
-				cond.Status, cond.Reason, cond.Message, cond.LastTransitionTime = s, "", "", now
+				cond.Status = s
+				cond.Reason = ""
+				cond.Message = ""
+				cond.LastTransitionTime = now
 			}
 			return
 		}
@@ -200,7 +206,8 @@ func ServedPorts(pod *corev1.Pod) []PodPort {
 					protocol = corev1.ProtocolTCP
 				}
 				if port := (PodPort{p.Name, uint16(p.ContainerPort), protocol}); !seen[port] {
-					out, seen[port] = append(out, port), true
+					out = append(out, port)
+					seen[port] = true
 				}
 			}
 		}

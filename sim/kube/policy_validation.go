@@ -145,7 +145,8 @@ type clusterPolicyCheck struct {
 const TranslatedAnnotation = "towtank/translated-from"
 
 func checkClusterPolicy(o *policyv1beta1.ClusterNetworkPolicy) *clusterPolicyCheck {
-	c, s := &clusterPolicyCheck{maxItems: maxPolicyItems}, &o.Spec
+	c := &clusterPolicyCheck{maxItems: maxPolicyItems}
+	s := &o.Spec
 	if o.Annotations[TranslatedAnnotation] != "" {
 		c.maxItems = maxAdminItems
 	}

@@ -22,7 +22,8 @@ func (p *packer) repackOnePod(last *packed) bool {
 	if last == nil || len(last.changed) != 1 || hintsDependOnAll || !slices.Equal(last.slices, p.existing()) {
 		return false
 	}
-	name, one := last.changed.sorted()[0], *p
+	name := last.changed.sorted()[0]
+	one := *p
 	if pod, ok := get[*corev1.Pod](p.c, KindPod, p.svc.Namespace+"/"+name); ok && isEndpointOf(p.svc, pod) {
 		one.addPods([]*corev1.Pod{pod})
 	}

@@ -12,19 +12,24 @@ import (
 
 // Two clusters get the same random changes. One of them always packs all Pods.
 func TestRepackingOnePodEqualsPackingAll(t *testing.T) {
-	fast, slow := newWorld(t, "dual"), newWorld(t, "dual")
-	random, shortcuts := rand.New(rand.NewPCG(1, 1)), 0
+	fast := newWorld(t, "dual")
+	slow := newWorld(t, "dual")
+	random := rand.New(rand.NewPCG(1, 1))
+	shortcuts := 0
 	slow.AddObserver(func(Event) { clear(slow.index.packed) })
 	for _, w := range []*world{fast, slow} {
 		w.apply(`{apiVersion: v1, kind: Service, metadata: {name: app}, spec: {selector: {app: web},
   ipFamilyPolicy: RequireDualStack, trafficDistribution: PreferSameNode, ports: [{port: 80, targetPort: web}]}}`)
 	}
 	for step := range 1000 {
-		pod, change := random.IntN(160), random.IntN(8)
+		pod := random.IntN(160)
+		change := random.IntN(8)
 		if step < 160 {
-			pod, change = step, 0
+			pod = step
+			change = 0
 		}
-		name, n := fmt.Sprint("p", pod), random.IntN(250)
+		name := fmt.Sprint("p", pod)
+		n := random.IntN(250)
 		addresses := []netip.Addr{netip.MustParseAddr(fmt.Sprint("10.10.1.", n)),
 			netip.MustParseAddr(fmt.Sprint("fd00::", n))}[:1+n%2]
 		shortcuts += len(fast.index.packed)

@@ -124,15 +124,17 @@ func firstOrdinal(set *appsv1.StatefulSet) int {
 // available.
 func (s *workload) statefulSet(set *appsv1.StatefulSet) {
 	ordered := set.Spec.PodManagementPolicy != appsv1.ParallelPodManagement
-	start, partition := firstOrdinal(set), 0
+	start := firstOrdinal(set)
+	partition := 0
 	if r := set.Spec.UpdateStrategy.RollingUpdate; r != nil {
 		partition = int(ptr.Deref(r.Partition, 0))
 	}
-	if _, old := s.split(); s.c.index.rolledOut[set.UID] == nil || partition == 0 && len(old) == 0 {
+	if _, old := s.split(); s.c.index.rolledOut[set.UID] == nil || (partition == 0 && len(old) == 0) {
 		s.c.index.rolledOut[set.UID] = s.template
 	}
 	life := LifeOf(&corev1.Pod{ObjectMeta: s.template.ObjectMeta, Spec: s.template.Spec})
-	slow, waiting := life.ReadyAfter+s.minReady > 0, false
+	slow := life.ReadyAfter+s.minReady > 0
+	waiting := false
 	byName := s.byName()
 	for i, name := range s.names {
 		pod := byName[name]
@@ -148,7 +150,7 @@ func (s *workload) statefulSet(set *appsv1.StatefulSet) {
 			s.create(name, start+i, "")
 		}
 		// Pods that will be ready at once are created together, so that their nodes do not depend on the seed.
-		pending := pod == nil || pod.DeletionTimestamp == nil && pod.Status.Phase == corev1.PodPending
+		pending := pod == nil || (pod.DeletionTimestamp == nil && pod.Status.Phase == corev1.PodPending)
 		if ordered && !s.available(pod) && (slow || !pending) {
 			return
 		}
@@ -165,7 +167,7 @@ func (s *workload) statefulSet(set *appsv1.StatefulSet) {
 			return
 		}
 	}
-	if ordered && waiting || set.Spec.UpdateStrategy.Type == appsv1.OnDeleteStatefulSetStrategyType {
+	if (ordered && waiting) || set.Spec.UpdateStrategy.Type == appsv1.OnDeleteStatefulSetStrategyType {
 		return
 	}
 	limit := 1
@@ -350,5 +352,5 @@ func validShare(p *problems, field string, v *intstr.IntOrString, atMostAll bool
 }
 
 func isZero(v *intstr.IntOrString) bool {
-	return v.Type == intstr.Int && v.IntVal == 0 || v.Type == intstr.String && strings.Trim(v.StrVal, "0") == "%"
+	return (v.Type == intstr.Int && v.IntVal == 0) || (v.Type == intstr.String && strings.Trim(v.StrVal, "0") == "%")
 }

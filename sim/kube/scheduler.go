@@ -56,7 +56,9 @@ const notSelected = "not selected"
 
 // obstacles returns a function that says what a node has that keeps a Pod from it, "" if it has nothing.
 func (c *Cluster) obstacles(pod *corev1.Pod, a *affinities) func(*corev1.Node) string {
-	ports, byAffinity, bySpread := hostPorts(&pod.Spec), a.against(pod), c.bySpread(pod)
+	ports := hostPorts(&pod.Spec)
+	byAffinity := a.against(pod)
+	bySpread := c.bySpread(pod)
 	cordon := &corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule}
 	return func(node *corev1.Node) string {
 		if !nodeReady(node) || !selectsNode(&pod.Spec, node) {
@@ -107,7 +109,8 @@ func (c *Cluster) unschedulable(pod *corev1.Pod, nodes []*corev1.Node, a *affini
 	_ = change(c, KindPod, key, func(p *corev1.Pod) {
 		setPodCondition(p, corev1.PodScheduled, false, c.now())
 		last := &p.Status.Conditions[len(p.Status.Conditions)-1]
-		last.Reason, last.Message = corev1.PodReasonUnschedulable, message
+		last.Reason = corev1.PodReasonUnschedulable
+		last.Message = message
 	})
 	c.record(RecordedEvent{
 		Kind: KindPod, Namespace: pod.Namespace, Name: pod.Name, Type: corev1.EventTypeWarning,

@@ -57,9 +57,11 @@ func fieldsOf(o metav1.Object) fields.Set {
 	f := fields.Set{"metadata.name": o.GetName(), "metadata.namespace": o.GetNamespace()}
 	switch o := o.(type) {
 	case *corev1.Pod:
-		f["spec.nodeName"], f["status.phase"] = o.Spec.NodeName, string(o.Status.Phase)
+		f["spec.nodeName"] = o.Spec.NodeName
+		f["status.phase"] = string(o.Status.Phase)
 	case *corev1.Service:
-		f["spec.clusterIP"], f["spec.type"] = o.Spec.ClusterIP, string(o.Spec.Type)
+		f["spec.clusterIP"] = o.Spec.ClusterIP
+		f["spec.type"] = string(o.Spec.Type)
 	}
 	return f
 }

@@ -38,7 +38,7 @@ func hasNodePorts(s *corev1.Service) bool {
 // wantsNodePorts reports whether ports without a node port are given one. Those that a Service has stay in any case.
 func wantsNodePorts(s *corev1.Service) bool {
 	return s.Spec.Type == corev1.ServiceTypeNodePort ||
-		s.Spec.Type == corev1.ServiceTypeLoadBalancer && ptr.Deref(s.Spec.AllocateLoadBalancerNodePorts, true)
+		(s.Spec.Type == corev1.ServiceTypeLoadBalancer && ptr.Deref(s.Spec.AllocateLoadBalancerNodePorts, true))
 }
 
 func hasHealthPort(s *corev1.Service) bool {
@@ -48,7 +48,7 @@ func hasHealthPort(s *corev1.Service) bool {
 
 // externallyAccessible reports whether a Service has an external traffic policy.
 func externallyAccessible(s *corev1.Service) bool {
-	return hasNodePorts(s) || s.Spec.Type == corev1.ServiceTypeClusterIP && len(s.Spec.ExternalIPs) > 0
+	return hasNodePorts(s) || (s.Spec.Type == corev1.ServiceTypeClusterIP && len(s.Spec.ExternalIPs) > 0)
 }
 
 // keepAllocated copies what an update leaves out from the old Service: cluster IPs, node ports (by the names of the
@@ -100,7 +100,8 @@ func dropUnneeded(old, s *corev1.Service) {
 	if hasClusterIP(old) && !hasClusterIP(s) {
 		if (s.Spec.ClusterIP == "" || s.Spec.ClusterIP == old.Spec.ClusterIP) &&
 			(len(s.Spec.ClusterIPs) == 0 || slices.Equal(s.Spec.ClusterIPs, old.Spec.ClusterIPs)) {
-			s.Spec.ClusterIP, s.Spec.ClusterIPs = "", nil
+			s.Spec.ClusterIP = ""
+			s.Spec.ClusterIPs = nil
 		}
 		if slices.Equal(s.Spec.IPFamilies, old.Spec.IPFamilies) {
 			s.Spec.IPFamilies = nil
@@ -224,8 +225,8 @@ func (c *Cluster) defaultFamilies(old, s *corev1.Service, p *problems) {
 		p.bad("spec.ipFamilyPolicy", string(*spec.IPFamilyPolicy),
 			"RequireDualStack or PreferDualStack, as there are two cluster IPs or ipFamilies")
 	}
-	if !single && old != nil && (len(spec.ClusterIPs) == 1 && len(old.Spec.ClusterIPs) == 2 ||
-		len(spec.IPFamilies) == 1 && len(old.Spec.IPFamilies) == 2) {
+	if !single && old != nil && ((len(spec.ClusterIPs) == 1 && len(old.Spec.ClusterIPs) == 2) ||
+		(len(spec.IPFamilies) == 1 && len(old.Spec.IPFamilies) == 2)) {
 		p.bad("spec.ipFamilyPolicy", string(*spec.IPFamilyPolicy), "SingleStack, to give up the second family")
 	}
 	if !headless {
@@ -292,7 +293,8 @@ func (c *Cluster) allocate(old, s *corev1.Service, p *problems) {
 					p.textf("spec.ports", "no free node port is left")
 					return
 				}
-				port.NodePort, givenPort = n, n
+				port.NodePort = n
+				givenPort = n
 			}
 			taken[port.NodePort] = true
 		}
@@ -303,7 +305,8 @@ func (c *Cluster) allocate(old, s *corev1.Service, p *problems) {
 			p.textf("spec.healthCheckNodePort", "no free node port is left")
 			return
 		}
-		s.Spec.HealthCheckNodePort, givenPort = n, n
+		s.Spec.HealthCheckNodePort = n
+		givenPort = n
 	}
 	//determinism:ignore each pool is an entry of its own
 	for pool, ip := range given {
@@ -340,7 +343,8 @@ func (c *Cluster) poolOf(ip netip.Addr) *addressPool {
 
 // allocated returns the addresses and node ports that a Service has; none for nil.
 func allocated(s *corev1.Service) (ips map[netip.Addr]bool, ports map[int32]bool) {
-	ips, ports = make(map[netip.Addr]bool), make(map[int32]bool)
+	ips = make(map[netip.Addr]bool)
+	ports = make(map[int32]bool)
 	if s == nil || !hasClusterIP(s) {
 		return ips, ports
 	}

@@ -50,7 +50,8 @@ func (c *Cluster) validateService(old, s *corev1.Service, p *problems) {
 // validateBalancer checks the fields that only Services of type LoadBalancer have. loadBalancerIP is not one of them:
 // the API server takes any text there.
 func validateBalancer(old, s *corev1.Service, p *problems) {
-	ranges, class := s.Spec.LoadBalancerSourceRanges, s.Spec.LoadBalancerClass
+	ranges := s.Spec.LoadBalancerSourceRanges
+	class := s.Spec.LoadBalancerClass
 	if s.Spec.Type != corev1.ServiceTypeLoadBalancer {
 		for _, f := range []struct {
 			name string
@@ -159,7 +160,7 @@ func (c *Cluster) validateClusterIPs(old, s *corev1.Service, p *problems) {
 		p.textf("spec.clusterIPs[0]", "found %q, allowed: the same as spec.clusterIP, %q", s.Spec.ClusterIPs[0],
 			s.Spec.ClusterIP)
 	}
-	if len(s.Spec.ClusterIPs) > 2 || headless && len(s.Spec.ClusterIPs) > 1 {
+	if len(s.Spec.ClusterIPs) > 2 || (headless && len(s.Spec.ClusterIPs) > 1) {
 		p.textf("spec.clusterIPs", "found %d, allowed: at most one of each family, or None alone",
 			len(s.Spec.ClusterIPs))
 		return
@@ -218,7 +219,9 @@ func (c *Cluster) validatePorts(old, s *corev1.Service, p *problems) {
 		port  int32
 		proto corev1.Protocol
 	}
-	names, ports, nodePorts := map[string]bool{}, map[portProto]bool{}, map[portProto]bool{}
+	names := map[string]bool{}
+	ports := map[portProto]bool{}
+	nodePorts := map[portProto]bool{}
 	for i := range s.Spec.Ports {
 		port := &s.Spec.Ports[i]
 		at := func(f string) string { return fmt.Sprintf("spec.ports[%d].%s", i, f) }

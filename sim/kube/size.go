@@ -48,7 +48,8 @@ func tooManyEntries(v any, key string, all *int) *Problem {
 		if len(v) > maxEntries {
 			return &Problem{Text: fmt.Sprintf("found %d %s, allowed: at most %d", len(v), entriesOf(key), maxEntries)}
 		}
-		if *all += len(v); *all > maxAllEntries {
+		*all += len(v)
+		if *all > maxAllEntries {
 			return &Problem{Text: fmt.Sprintf("with this list, the object's lists have %d entries, allowed: at most %d",
 				*all, maxAllEntries)}
 		}

@@ -139,7 +139,7 @@ func (p *packer) addPod(family corev1.IPFamily, pod *corev1.Pod) {
 	e := discoveryv1.Endpoint{
 		Addresses: []string{ip},
 		Conditions: discoveryv1.EndpointConditions{
-			Ready:       ptr.To(p.svc.Spec.PublishNotReadyAddresses || serving && !terminating),
+			Ready:       ptr.To(p.svc.Spec.PublishNotReadyAddresses || (serving && !terminating)),
 			Serving:     ptr.To(serving),
 			Terminating: ptr.To(terminating),
 		},
@@ -167,7 +167,8 @@ func (c *Cluster) zoneOf(node string) *string {
 // endpointPorts returns the ports of a Pod that serve the ports of a Service. A named target port that the Pod does not
 // have is left out.
 func endpointPorts(svc *corev1.Service, pod *corev1.Pod) []discoveryv1.EndpointPort {
-	ports, named := []discoveryv1.EndpointPort{}, namedPorts(pod)
+	ports := []discoveryv1.EndpointPort{}
+	named := namedPorts(pod)
 	for i := range svc.Spec.Ports {
 		sp := &svc.Spec.Ports[i]
 		if number, ok := targetPort(sp, named); ok {
@@ -262,7 +263,8 @@ func (p *packer) packFamily(family corev1.IPFamily,
 		// One empty slice says that the Service has no endpoints.
 		var s *discoveryv1.EndpointSlice
 		if len(free) > 0 {
-			s, free = free[0], free[1:]
+			s = free[0]
+			free = free[1:]
 		}
 		p.write(s, &sliceGroup{family: family}, nil)
 	}
@@ -319,7 +321,8 @@ func (p *packer) packGroup(g *sliceGroup, existing []*discoveryv1.EndpointSlice,
 	}
 	fill := func(pl *plan) {
 		n := min(MaxEndpointsPerSlice-len(pl.endpoints), len(added))
-		pl.endpoints, added = append(pl.endpoints, added[:n]...), added[n:]
+		pl.endpoints = append(pl.endpoints, added[:n]...)
+		added = added[n:]
 		pl.changed = pl.changed || n > 0
 	}
 	for _, changed := range []bool{true, false} {
@@ -355,8 +358,8 @@ func sameEndpoint(a, b *discoveryv1.Endpoint) bool {
 		ptr.Equal(a.Conditions.Terminating, b.Conditions.Terminating) &&
 		ptr.Equal(a.NodeName, b.NodeName) && ptr.Equal(a.Zone, b.Zone) && ptr.Equal(a.Hostname, b.Hostname) &&
 		slices.Equal(a.Addresses, b.Addresses) && ptr.Equal(a.TargetRef, b.TargetRef) &&
-		(a.Hints == b.Hints || a.Hints != nil && b.Hints != nil &&
-			slices.Equal(a.Hints.ForZones, b.Hints.ForZones) && slices.Equal(a.Hints.ForNodes, b.Hints.ForNodes))
+		(a.Hints == b.Hints || (a.Hints != nil && b.Hints != nil &&
+			slices.Equal(a.Hints.ForZones, b.Hints.ForZones) && slices.Equal(a.Hints.ForNodes, b.Hints.ForNodes)))
 }
 
 // endpointID identifies an endpoint, whatever its conditions are: by its addresses and the UID of its Pod.

@@ -33,7 +33,8 @@ func (c *Cluster) bySpread(pod *corev1.Pod) func(*corev1.Node) string {
 		if len(l.pods) < int(ptr.Deref(t.MinDomains, 1)) {
 			fewest = 0
 		}
-		if l.most = fewest + int(t.MaxSkew); selector.Matches(labels.Set(pod.Labels)) {
+		l.most = fewest + int(t.MaxSkew)
+		if selector.Matches(labels.Set(pod.Labels)) {
 			l.most--
 		}
 		limits = append(limits, l)
@@ -57,8 +58,8 @@ func (c *Cluster) podsByDomain(of *corev1.Pod, t *corev1.TopologySpreadConstrain
 	for _, name := range c.tables[KindNode].keys() {
 		node, _ := get[*corev1.Node](c, KindNode, name)
 		domain, ok := node.Labels[t.TopologyKey]
-		if !ok || ptr.Deref(t.NodeAffinityPolicy, honor) == honor && !selectsNode(&of.Spec, node) ||
-			ptr.Deref(t.NodeTaintsPolicy, "") == honor && untolerated(of.Spec.Tolerations, node, false) != nil {
+		if !ok || (ptr.Deref(t.NodeAffinityPolicy, honor) == honor && !selectsNode(&of.Spec, node)) ||
+			(ptr.Deref(t.NodeTaintsPolicy, "") == honor && untolerated(of.Spec.Tolerations, node, false) != nil) {
 			continue
 		}
 		counts[domain] += 0

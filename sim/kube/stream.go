@@ -142,7 +142,7 @@ func (s *Stream) Stop() {
 // push queues a change, unless the watch is closed.
 func (s *Stream) push(e Event) {
 	q := s.queues[e.Kind]
-	if q.selects != nil && !q.selects(e.Object) || s.c.gate(s.client, e.Kind).closed {
+	if (q.selects != nil && !q.selects(e.Object)) || s.c.gate(s.client, e.Kind).closed {
 		return
 	}
 	q.events = append(q.events, e)
@@ -152,12 +152,14 @@ func (s *Stream) push(e Event) {
 // list queues the difference between the objects as the client knows them and as they are. At the start these are all
 // objects; after the watch was closed there is one event for each object that has changed, come or gone meanwhile.
 func (s *Stream) list(k Kind) {
-	q, t := s.queues[k], s.c.tables[k]
+	q := s.queues[k]
+	t := s.c.tables[k]
 	objects, keys, version := t.objects, t.keys(), s.c.version
 	if g := s.c.gate(s.client, k); g.then != nil {
 		objects, keys, version = g.then, slices.SortedFunc(maps.Keys(g.then), compareKeys), g.thenVersion
 	}
-	q.events, q.head = nil, 0
+	q.events = nil
+	q.head = 0
 	// Deletions first: an object of the same name with another UID is a deletion and an addition.
 	for _, key := range slices.SortedFunc(maps.Keys(q.seen), compareKeys) {
 		if now, ok := objects[key]; ok && now.GetUID() == q.seen[key].GetUID() {
@@ -166,7 +168,8 @@ func (s *Stream) list(k Kind) {
 		q.events = append(q.events, Event{Type: Deleted, Kind: k, Key: key, Object: q.seen[key], Tombstone: true})
 	}
 	for _, key := range keys {
-		o, typ := objects[key], Added
+		o := objects[key]
+		typ := Added
 		if was, ok := q.seen[key]; ok && was.GetUID() == o.GetUID() {
 			if was.GetResourceVersion() == o.GetResourceVersion() {
 				continue
@@ -223,7 +226,8 @@ func (s *Stream) Next(k Kind) (Event, bool) {
 	case q.head == len(q.events) && q.head > 1024:
 		q.events, q.head = nil, 0 // the first list was long: free its memory, what follows is short
 	case q.head == len(q.events):
-		q.events, q.head = q.events[:0], 0
+		q.events = q.events[:0]
+		q.head = 0
 	case q.head > 1024 && q.head > len(q.events)/2:
 		q.events = append(q.events[:0], q.events[q.head:]...)
 		q.head = 0
@@ -266,7 +270,8 @@ func (s *Stream) of(kinds []Kind) []Kind {
 func (c *Cluster) HoldWatch(client string, kinds ...Kind) {
 	for _, k := range kinds {
 		g := c.gate(client, k)
-		g.held, g.allowance = true, 0
+		g.held = true
+		g.allowance = 0
 	}
 }
 
@@ -275,10 +280,12 @@ func (c *Cluster) HoldWatch(client string, kinds ...Kind) {
 func (c *Cluster) CloseWatch(client string, kinds ...Kind) {
 	for _, k := range kinds {
 		g := c.gate(client, k)
-		g.closed, g.then = true, nil
+		g.closed = true
+		g.then = nil
 		for _, s := range c.streamsOf(client, k) {
 			q := s.queues[k]
-			q.events, q.head = nil, 0
+			q.events = nil
+			q.head = 0
 		}
 	}
 }
@@ -289,7 +296,8 @@ func (c *Cluster) LagWatch(client string, kinds ...Kind) {
 	c.CloseWatch(client, kinds...)
 	for _, k := range kinds {
 		g := c.gate(client, k)
-		g.then, g.thenVersion = maps.Clone(c.tables[k].objects), c.version
+		g.then = maps.Clone(c.tables[k].objects)
+		g.thenVersion = c.version
 	}
 }
 
@@ -299,12 +307,14 @@ func (c *Cluster) ReleaseWatch(client string, count int, kinds ...Kind) {
 		g := c.gate(client, k)
 		faulted := g.held || g.closed
 		if g.closed {
-			g.closed, g.then = false, nil
+			g.closed = false
+			g.then = nil
 			for _, s := range c.streamsOf(client, k) {
 				s.list(k)
 			}
 		}
-		if g.held = faulted && count > 0; g.held {
+		g.held = faulted && count > 0
+		if g.held {
 			g.allowance += count
 		} else {
 			g.allowance = 0

@@ -70,7 +70,8 @@ func (c *Cluster) SetPodExited(namespace, name string, exit Exit) error {
 		}}
 		phase := corev1.PodSucceeded
 		if exit.Code != 0 {
-			end.Terminated.Reason, phase = "Error", corev1.PodFailed
+			end.Terminated.Reason = "Error"
+			phase = corev1.PodFailed
 		}
 		if !exit.Restarts {
 			p.Status.Phase = phase

@@ -193,7 +193,8 @@ func (c *Cluster) admitPod(old, pod *corev1.Pod, p *problems) {
 	if old == nil || len(p.list) > 0 {
 		return
 	}
-	was, is := old.Spec.DeepCopy(), pod.Spec.DeepCopy()
+	was := old.Spec.DeepCopy()
+	is := pod.Spec.DeepCopy()
 	for _, s := range []*corev1.PodSpec{was, is} {
 		for i := range s.Containers {
 			s.Containers[i].Image = ""
@@ -225,7 +226,9 @@ func validatePodSpec(p *problems, path string, s *corev1.PodSpec) {
 		p.textf(path+".containers", "is required: found no container")
 	}
 	validateSelector(p, path+".nodeSelector", s.NodeSelector)
-	names, hostPorts, ports := map[string]bool{}, map[string]bool{}, 0
+	names := map[string]bool{}
+	hostPorts := map[string]bool{}
+	ports := 0
 	for _, list := range []struct {
 		field      string
 		containers []corev1.Container
@@ -246,7 +249,8 @@ func validatePodSpec(p *problems, path string, s *corev1.PodSpec) {
 			if container.Image == "" {
 				p.textf(at("image"), "is required")
 			}
-			if ports += len(container.Ports); tooManyPorts(p, at("ports"), ports) {
+			ports += len(container.Ports)
+			if tooManyPorts(p, at("ports"), ports) {
 				return
 			}
 			for j, port := range container.Ports {
@@ -325,8 +329,8 @@ func admitPodCIDRs(old, n *corev1.Node, p *problems) {
 		n.Spec.PodCIDR, n.Spec.PodCIDRs = old.Spec.PodCIDR, slices.Clone(old.Spec.PodCIDRs)
 		return
 	}
-	if old.Spec.PodCIDR != "" && old.Spec.PodCIDR != n.Spec.PodCIDR || len(old.Spec.PodCIDRs) > 0 &&
-		!slices.Equal(old.Spec.PodCIDRs, n.Spec.PodCIDRs) {
+	if (old.Spec.PodCIDR != "" && old.Spec.PodCIDR != n.Spec.PodCIDR) || (len(old.Spec.PodCIDRs) > 0 &&
+		!slices.Equal(old.Spec.PodCIDRs, n.Spec.PodCIDRs)) {
 		p.textf("spec.podCIDR", "Forbidden: node updates may not change podCIDR except from \"\" to valid: found %v, it is %v", n.Spec.PodCIDRs, old.Spec.PodCIDRs)
 	}
 }

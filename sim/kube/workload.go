@@ -127,17 +127,20 @@ func (s *workload) available(pod *corev1.Pod) bool {
 // delete deletes a Pod. It stays in s.pods while it terminates.
 func (s *workload) delete(pod *corev1.Pod) {
 	i := slices.IndexFunc(s.pods, func(p *corev1.Pod) bool { return p.Name == pod.Name })
-	if s.pods[i] = s.c.removeGracefully(s.c.tables[KindPod], pod); s.pods[i] == nil {
+	s.pods[i] = s.c.removeGracefully(s.c.tables[KindPod], pod)
+	if s.pods[i] == nil {
 		s.pods = slices.Delete(s.pods, i, i+1)
 	}
 }
 
 // withTemplate runs f, which creates its Pods from another template than the workload's newest.
 func (s *workload) withTemplate(template *corev1.PodTemplateSpec, f func()) {
-	newest, hash := s.template, s.hash
+	newest := s.template
+	hash := s.hash
 	s.template, s.hash = template, templateHash(template)
 	f()
-	s.template, s.hash = newest, hash
+	s.template = newest
+	s.hash = hash
 }
 
 // create makes a Pod with this name. If a Pod of somebody else has the name, an Event says so.
@@ -281,7 +284,8 @@ func (c *Cluster) countReplicas(t *table, w object, want int, hash string) {
 		n.available += int32(truth(c.available(pod, wait)))
 		n.updated += int32(truth(pod.Labels[labelTemplate] == hash))
 	}
-	if delete(c.index.resting, w.GetUID()); rests && int(n.updated) == want {
+	delete(c.index.resting, w.GetUID())
+	if rests && int(n.updated) == want {
 		c.index.resting[w.GetUID()] = &rest{w.GetGeneration(), n.pods, n.ready}
 	}
 	c.writeReplicas(t, w, n)
@@ -292,21 +296,33 @@ func (c *Cluster) writeReplicas(t *table, w object, n counts) {
 	switch o := o.(type) {
 	case *appsv1.Deployment:
 		s := &o.Status
-		s.ObservedGeneration, s.Replicas, s.UpdatedReplicas = o.Generation, n.pods, n.updated
-		s.ReadyReplicas, s.AvailableReplicas = n.ready, n.available
+		s.ObservedGeneration = o.Generation
+		s.Replicas = n.pods
+		s.UpdatedReplicas = n.updated
+		s.ReadyReplicas = n.ready
+		s.AvailableReplicas = n.available
 		s.UnavailableReplicas = max(max(n.pods, n.want)-n.available, 0)
 	case *appsv1.ReplicaSet:
 		s := &o.Status
-		s.ObservedGeneration, s.Replicas = o.Generation, n.pods
-		s.ReadyReplicas, s.AvailableReplicas = n.ready, n.available
+		s.ObservedGeneration = o.Generation
+		s.Replicas = n.pods
+		s.ReadyReplicas = n.ready
+		s.AvailableReplicas = n.available
 	case *appsv1.StatefulSet:
 		s := &o.Status
-		s.ObservedGeneration, s.Replicas, s.UpdatedReplicas = o.Generation, n.pods, n.updated
-		s.ReadyReplicas, s.AvailableReplicas = n.ready, n.available
+		s.ObservedGeneration = o.Generation
+		s.Replicas = n.pods
+		s.UpdatedReplicas = n.updated
+		s.ReadyReplicas = n.ready
+		s.AvailableReplicas = n.available
 	case *appsv1.DaemonSet:
 		s := &o.Status
-		s.ObservedGeneration, s.DesiredNumberScheduled, s.CurrentNumberScheduled = o.Generation, n.want, n.pods
-		s.UpdatedNumberScheduled, s.NumberReady, s.NumberAvailable = n.updated, n.ready, n.available
+		s.ObservedGeneration = o.Generation
+		s.DesiredNumberScheduled = n.want
+		s.CurrentNumberScheduled = n.pods
+		s.UpdatedNumberScheduled = n.updated
+		s.NumberReady = n.ready
+		s.NumberAvailable = n.available
 		s.NumberUnavailable = max(n.want-n.available, 0)
 	}
 	status := func(o object) any { return reflect.ValueOf(o).Elem().FieldByName("Status").Interface() }

@@ -148,7 +148,8 @@ func (k *Kubelet[N]) of(key string) *pod[N] {
 	r := k.pods[key]
 	if r == nil {
 		r = &pod[N]{key: key}
-		k.pods[key], k.sorted = r, nil
+		k.pods[key] = r
+		k.sorted = nil
 	}
 	return r
 }
@@ -202,7 +203,9 @@ func (k *Kubelet[N]) Look(key string) {
 	if r == nil {
 		r = k.of(key)
 	}
-	r.uid, r.node, r.prepared = object.UID, node, false
+	r.uid = object.UID
+	r.node = node
+	r.prepared = false
 	if terminates {
 		if up {
 			k.terminate(r, object)
@@ -233,7 +236,8 @@ func (k *Kubelet[N]) replaced(old *pod[N]) *pod[N] {
 	if old.prepared {
 		r.options = old.options
 	}
-	k.pods[r.key], k.sorted = r, nil
+	k.pods[r.key] = r
+	k.sorted = nil
 	return r
 }
 
@@ -306,7 +310,8 @@ func (k *Kubelet[N]) start(r *pod[N]) {
 		}
 	}
 	s := k.newSandbox(id, r.key, r.node, boundary.FirstInterface)
-	r.sandbox, s.own = s, true
+	r.sandbox = s
+	s.own = true
 	k.shell.Call(boundary.CNIAdd, s, func(reply boundary.CNIReply) {
 		if k.byID[s.ID] != s || s.Lost() {
 			return // the node went away meanwhile
@@ -321,7 +326,8 @@ func (k *Kubelet[N]) start(r *pod[N]) {
 			return
 		}
 		s.Result = reply.Result
-		r.backoff, r.ports = 0, s.ports
+		r.backoff = 0
+		r.ports = s.ports
 		k.run(r, s.Addresses(), func() bool { return !r.options.NotReady })
 	})
 }
@@ -463,7 +469,8 @@ func (k *Kubelet[N]) NodeDown(node string) {
 	for _, s := range k.Sandboxes() {
 		if s.Node == node {
 			k.shell.Drop(s)
-			s.Net, s.deleting = none, false
+			s.Net = none
+			s.deleting = false
 		}
 	}
 	for _, key := range k.keys() {
@@ -471,8 +478,10 @@ func (k *Kubelet[N]) NodeDown(node string) {
 			k.stopTimer(r)
 			k.cancel(r)
 			k.leaveHost(r)
-			r.life, r.ports = life{}, nil
-			r.hostNet, r.starting = false, false
+			r.life = life{}
+			r.ports = nil
+			r.hostNet = false
+			r.starting = false
 			r.sandbox = nil // its DEL comes when the node is up
 		}
 	}

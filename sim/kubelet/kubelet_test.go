@@ -111,7 +111,8 @@ func TestNodeDown(t *testing.T) {
 	if got := k.Running(); len(got) > 0 {
 		t.Errorf("running on a node that is off: %v", got)
 	}
-	s.down, s.did = false, nil
+	s.down = false
+	s.did = nil
 	again := k.NodeUp("n1")
 	if !slices.Equal(again, []string{"default/a"}) || !slices.Equal(s.did, []string{"DEL kubelet-1"}) {
 		t.Errorf("after the boot: to look at %v, did %v", again, s.did)

@@ -56,7 +56,8 @@ func (k *Kubelet[N]) Busy() bool { return k.awaited > 0 }
 // after calls f after d, unless the Pod's processes end before. Awaited timers count for Busy.
 func (k *Kubelet[N]) after(r *pod[N], d time.Duration, awaited bool, what string, f func()) {
 	awaited = awaited && !k.RealTime
-	t, start := &lifeTimer{awaited: awaited}, k.later
+	t := &lifeTimer{awaited: awaited}
+	start := k.later
 	if awaited {
 		start = k.shell.After
 		k.awaited++
@@ -91,7 +92,8 @@ func (k *Kubelet[N]) cancel(r *pod[N]) {
 		t.Stop()
 		k.release(t)
 	}
-	r.life.timers, r.life.counting = nil, false
+	r.life.timers = nil
+	r.life.counting = false
 }
 
 // run starts the processes of a Pod that has its addresses. Only the first start is waited for.
@@ -100,7 +102,9 @@ func (k *Kubelet[N]) run(r *pod[N], ips []netip.Addr, mayBeReady func() bool) {
 	if object == nil {
 		return
 	}
-	l, first, ports := kube.LifeOf(object), r.life.restartWait == 0, r.ports
+	l := kube.LifeOf(object)
+	first := r.life.restartWait == 0
+	ports := r.ports
 	for _, p := range kube.LifeProblems("metadata", object.Annotations) {
 		k.event(r.node, r.key, "InvalidAnnotation", p.Field+": "+p.Text)
 	}
@@ -133,7 +137,7 @@ func (k *Kubelet[N]) exit(r *pod[N], object *corev1.Pod, l kube.Life, again func
 	policy := object.Spec.RestartPolicy
 	exit := kube.Exit{Code: l.ExitCode, Overdue: l.Overdue}
 	exit.Restarts = !l.Overdue &&
-		(policy == corev1.RestartPolicyAlways || policy == corev1.RestartPolicyOnFailure && l.ExitCode != 0)
+		(policy == corev1.RestartPolicyAlways || (policy == corev1.RestartPolicyOnFailure && l.ExitCode != 0))
 	k.cancel(r)
 	k.closePorts(r.ports, &Gap{Kind: Exited, Pod: r.key, After: l.RunsFor})
 	if exit.Restarts {
@@ -160,7 +164,7 @@ func (k *Kubelet[N]) terminate(r *pod[N], object *corev1.Pod) {
 		}
 	}
 	ports := r.ports
-	if ports == nil || r.starting || ports.gap != nil && ports.gap.Kind == Exited {
+	if ports == nil || r.starting || (ports.gap != nil && ports.gap.Kind == Exited) {
 		remove()
 		return
 	}

@@ -32,7 +32,8 @@ func union(list, more []kube.PodPort) []kube.PodPort {
 	}
 	for _, p := range more {
 		if !has[p] {
-			list, has[p] = append(list, p), true
+			list = append(list, p)
+			has[p] = true
 		}
 	}
 	return list
@@ -118,7 +119,7 @@ func (k *Kubelet[N]) Listens(s *Sandbox[N], port kube.PodPort, served bool) (boo
 }
 
 func (k *Kubelet[N]) listens(p *ports, port kube.PodPort, served bool) (bool, *Gap) {
-	if p.refusing || !served && !slices.Contains(k.targeted(p), port) {
+	if p.refusing || (!served && !slices.Contains(k.targeted(p), port)) {
 		return false, nil
 	}
 	gap := p.gapAt(port)

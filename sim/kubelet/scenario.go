@@ -17,7 +17,8 @@ import (
 // Prepare notes what a Pod is to get, before its object is made.
 func (k *Kubelet[N]) Prepare(key string, o Options) {
 	r := k.of(key)
-	r.options, r.prepared = o, true
+	r.options = o
+	r.prepared = true
 }
 
 // AddressesAnnotation has the addresses that a Pod is to get of its node's Pod networks, separated by commas.
@@ -58,7 +59,8 @@ func (k *Kubelet[N]) Start(key string) error {
 	if err != nil {
 		return err
 	}
-	r.options.NoAdd, r.manual = false, false
+	r.options.NoAdd = false
+	r.manual = false
 	return nil
 }
 
@@ -110,7 +112,10 @@ type Bare struct {
 // Call makes a bare CNI call on a node; the Pod object is made if there is none. The interfaces of a container are in
 // one namespace.
 func (k *Kubelet[N]) Call(node string, c Bare, done func(boundary.CNIReply)) (err error) {
-	verb, id, key, ifname := c.Verb, c.ID, c.Pod, c.Ifname
+	verb := c.Verb
+	id := c.ID
+	key := c.Pod
+	ifname := c.Ifname
 	if ifname == "" {
 		ifname = boundary.FirstInterface
 	}
@@ -122,7 +127,8 @@ func (k *Kubelet[N]) Call(node string, c Bare, done func(boundary.CNIReply)) (er
 		id = running.ID
 	} else if verb == boundary.CNIAdd {
 		r := k.of(key)
-		r.manual, r.node = true, node
+		r.manual = true
+		r.node = node
 		if k.Pod(key) == nil {
 			ns, name, _ := strings.Cut(key, "/")
 			object := kube.PodConfig{Namespace: ns, Name: name, Node: node}
@@ -151,7 +157,8 @@ func (k *Kubelet[N]) Call(node string, c Bare, done func(boundary.CNIReply)) (er
 	k.shell.Call(verb, s, func(r boundary.CNIReply) {
 		switch {
 		case verb == boundary.CNIAdd && r.Err == nil:
-			s.Result, s.removed = r.Result, false
+			s.Result = r.Result
+			s.removed = false
 			if ifname == boundary.FirstInterface {
 				k.of(key)
 				k.report(key, s.Addresses(), true)
@@ -160,7 +167,8 @@ func (k *Kubelet[N]) Call(node string, c Bare, done func(boundary.CNIReply)) (er
 			k.refused(s, r.Err)
 		case verb == boundary.CNIDel && r.Err == nil && first != nil && k.byID[id] == first:
 			s.Result = nil
-			if first.removed = first.removed || s == first; s != first {
+			first.removed = first.removed || s == first
+			if s != first {
 				first.without(s)
 			}
 			if first.removed && len(first.others) == 0 {
@@ -204,7 +212,7 @@ func (k *Kubelet[N]) Collect(node, conf string, ids []string) []boundary.Attachm
 	}
 	for _, id := range slices.Sorted(maps.Keys(k.byID)) {
 		s := k.byID[id]
-		stays := slices.Contains(ids, id) || slices.Contains(ids, "-") && s.own
+		stays := slices.Contains(ids, id) || (slices.Contains(ids, "-") && s.own)
 		for _, i := range s.interfaces() {
 			if stays {
 				valid = append(valid, boundary.Attachment{ContainerID: id, Ifname: i.Ifname})

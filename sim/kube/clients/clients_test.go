@@ -38,7 +38,8 @@ func service(name string) *corev1.Service {
 
 // The typed clients see an API server: defaults, validation, conflicts, the status subresource.
 func TestCalls(t *testing.T) {
-	cl, ctx := newClients(t), context.Background()
+	cl := newClients(t)
+	ctx := context.Background()
 	services := cl.Kubernetes.CoreV1().Services("default")
 	s, err := services.Create(ctx, service("a"), metav1.CreateOptions{})
 	if err != nil || s.Spec.ClusterIP != "10.96.0.2" {
@@ -76,7 +77,8 @@ func TestCalls(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	e.Spec.EgressIP, e.Status.EgressNode = "2.2.2.2", "n1"
+	e.Spec.EgressIP = "2.2.2.2"
+	e.Status.EgressNode = "n1"
 	if e, err = cl.CRD.Egresses().UpdateStatus(ctx, e, metav1.UpdateOptions{}); err != nil ||
 		e.Spec.EgressIP != "1.1.1.1" || e.Status.EgressNode != "n1" {
 		t.Errorf("status: %+v, %v", e, err)
@@ -96,7 +98,8 @@ func TestCalls(t *testing.T) {
 // A watch that begins at the version of a list misses nothing that was written between, and sees objects
 // come and go as its selector does.
 func TestWatch(t *testing.T) {
-	cl, ctx := newClients(t), context.Background()
+	cl := newClients(t)
+	ctx := context.Background()
 	services := cl.Kubernetes.CoreV1().Services("default")
 	for _, n := range []string{"a", "b"} {
 		if _, err := services.Create(ctx, service(n), metav1.CreateOptions{}); err != nil {
