@@ -11,8 +11,8 @@ type addressPool struct {
 	network     netip.Prefix
 	used        map[netip.Addr]bool
 	first, last netip.Addr // last is invalid before the first one is given
-	// more are the networks of ServiceCIDR objects: they are used when this network is full.
-	more []*addressPool
+	// extra are the networks of ServiceCIDR objects: they are used when this network is full.
+	extra []*addressPool
 }
 
 // newAddressPool begins at the second address after the network's own: the first is kept for the
@@ -41,7 +41,7 @@ func (p *addressPool) next() (netip.Addr, bool) {
 			return a, true
 		}
 	}
-	for _, m := range p.more {
+	for _, m := range p.extra {
 		if a, ok := m.next(); ok {
 			return a, true
 		}
@@ -49,12 +49,12 @@ func (p *addressPool) next() (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// of returns the pool that an address belongs to, this one or one of more; nil if none.
-func (p *addressPool) of(a netip.Addr) *addressPool {
+// poolFor returns the pool that an address belongs to, this one or one of more; nil if none.
+func (p *addressPool) poolFor(a netip.Addr) *addressPool {
 	if p.contains(a) {
 		return p
 	}
-	for _, m := range p.more {
+	for _, m := range p.extra {
 		if m.contains(a) {
 			return m
 		}

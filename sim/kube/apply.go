@@ -55,22 +55,22 @@ func (r Result) String() string {
 // As with kubectl, an object that cannot be read or is refused does not stop the others. The error names all of them,
 // with filename.
 func (c *Cluster) Apply(data []byte, filename string) ([]Result, error) {
-	defer c.done()
+	defer c.finishWrite()
 	list, err := decode(data, filename)
 	var out []Result
-	var refused []error
+	var errs []error
 	if err != nil {
-		refused = append(refused, err)
+		errs = append(errs, err)
 	}
 	for _, m := range list {
 		r, err := c.applyOne(m)
 		if err != nil {
-			refused = append(refused, locate(err, m, filename))
+			errs = append(errs, locate(err, m, filename))
 			continue
 		}
 		out = append(out, r)
 	}
-	return out, errors.Join(refused...)
+	return out, errors.Join(errs...)
 }
 
 // locate adds file, document and lines to an error about an object that was read from a file.
@@ -92,13 +92,13 @@ func (c *Cluster) applyOne(m manifest) (Result, error) {
 	if m.info.Namespaced && o.GetNamespace() == "" {
 		o.SetNamespace("default")
 	}
-	r := Result{Kind: m.info.kind, Namespace: o.GetNamespace(), Name: o.GetName(), NoEffect: !m.info.effect,
-		Notes: append(notes(o), m.warnings...)}
+	r := Result{Kind: m.info.kind, Namespace: o.GetNamespace(), Name: o.GetName(), NoEffect: !m.info.hasEffect,
+		Notes: append(unmodelledNotes(o), m.warnings...)}
 	old, exists := t.objects[t.key(o)]
 	if !exists {
 		_, err := c.create(m.info, o)
-		if err == nil && m.givenIP {
-			c.givenIP[o.GetName()] = true
+		if err == nil && m.explicitEgressIP {
+			c.explicitEgressIP[o.GetName()] = true
 		}
 		r.Action = "created"
 		return r, err
@@ -117,13 +117,13 @@ func (c *Cluster) applyOne(m manifest) (Result, error) {
 	}
 	o.SetDeletionTimestamp(old.GetDeletionTimestamp())
 	o.SetDeletionGracePeriodSeconds(old.GetDeletionGracePeriodSeconds())
-	c.keepFilled(old, o)
+	c.keepAssignedFields(old, o)
 	stored, err := c.update(t, old, o)
 	if err != nil {
 		return r, err
 	}
 	if _, ok := o.(*v1beta1.Egress); ok {
-		c.givenIP[o.GetName()] = m.givenIP
+		c.explicitEgressIP[o.GetName()] = m.explicitEgressIP
 	}
 	r.Action = "configured"
 	if stored == old {
@@ -132,9 +132,9 @@ func (c *Cluster) applyOne(m manifest) (Result, error) {
 	return r, nil
 }
 
-// keepFilled copies what the cluster has filled in, and the file does not give, from the old version of an object. Most
+// keepAssignedFields copies what the cluster has filled in, and the file does not give, from the old version of an object. Most
 // of a Service is kept by every update, see keepAllocated.
-func (c *Cluster) keepFilled(old, o object) {
+func (c *Cluster) keepAssignedFields(old, o object) {
 	switch o := o.(type) {
 	case *corev1.Service:
 		// kubectl merges the ports, so that node ports stay when no new ones are to be allocated.
@@ -145,7 +145,7 @@ func (c *Cluster) keepFilled(old, o object) {
 		was := old.(*v1beta1.Egress)
 		samePools := o.Spec.ExternalIPPool == was.Spec.ExternalIPPool &&
 			slices.Equal(o.Spec.ExternalIPPools, was.Spec.ExternalIPPools)
-		if samePools && !c.givenIP[o.Name] && o.Spec.EgressIP == "" && len(o.Spec.EgressIPs) == 0 {
+		if samePools && !c.explicitEgressIP[o.Name] && o.Spec.EgressIP == "" && len(o.Spec.EgressIPs) == 0 {
 			o.Spec.EgressIP, o.Spec.EgressIPs = was.Spec.EgressIP, slices.Clone(was.Spec.EgressIPs)
 		}
 	case *corev1.Node:
@@ -156,8 +156,8 @@ func (c *Cluster) keepFilled(old, o object) {
 	}
 }
 
-// notes returns what an object asks for that is not modelled, although its kind is.
-func notes(o object) []string {
+// unmodelledNotes returns what an object asks for that is not modelled, although its kind is.
+func unmodelledNotes(o object) []string {
 	var template *corev1.PodSpec
 	switch o := o.(type) {
 	case *corev1.Pod:
@@ -172,7 +172,7 @@ func notes(o object) []string {
 		template = &o.Spec.Template.Spec
 	case *policyv1beta1.ClusterNetworkPolicy:
 		var out []string
-		for _, p := range checkClusterPolicy(o).selectors.list {
+		for _, p := range checkClusterPolicy(o).selectorWarnings.list {
 			out = append(out, p.Field+": "+p.Text+" (the API server takes it, but it is no valid selector)")
 		}
 		return out
@@ -183,7 +183,7 @@ func notes(o object) []string {
 	}
 	var out []string
 	if template != nil {
-		for _, n := range notModelled(template) {
+		for _, n := range ignoredSchedulingFields(template) {
 			out = append(out, n+" is not modelled: Pods of a workload are spread over the nodes")
 		}
 	}
@@ -193,8 +193,8 @@ func notes(o object) []string {
 // DeleteFile deletes every object of a file, the last one first. As with kubectl, an object that does not exist or
 // cannot be read is an error, and does not stop the others.
 func (c *Cluster) DeleteFile(data []byte, filename string) ([]Result, error) {
-	defer c.done()
-	list, refused := decode(data, filename)
+	defer c.finishWrite()
+	list, errs := decode(data, filename)
 	slices.Reverse(list)
 	var out []Result
 	emptied := map[string]bool{}
@@ -209,24 +209,24 @@ func (c *Cluster) DeleteFile(data []byte, filename string) ([]Result, error) {
 			continue // it went with its Namespace
 		}
 		if !ok {
-			refused = errors.Join(refused, locate(m.info.notFound(o.GetName()), m, filename))
+			errs = errors.Join(errs, locate(m.info.notFound(o.GetName()), m, filename))
 			continue
 		}
 		if err := c.delete(t, old); err != nil {
-			refused = errors.Join(refused, locate(err, m, filename))
+			errs = errors.Join(errs, locate(err, m, filename))
 			continue
 		}
 		emptied[o.GetName()] = emptied[o.GetName()] || m.info.kind == KindNamespace
 		out = append(out, Result{Kind: m.info.kind, Namespace: o.GetNamespace(), Name: o.GetName(), Action: "deleted",
-			NoEffect: !m.info.effect})
+			NoEffect: !m.info.hasEffect})
 	}
-	return out, refused
+	return out, errs
 }
 
 // Patch changes an object by a JSON merge patch (RFC 7396). A status in it goes to the status
 // subresource, the rest to the object.
 func (c *Cluster) Patch(kind Kind, namespace, name string, patch []byte) (runtime.Object, error) {
-	defer c.done()
+	defer c.finishWrite()
 	t, err := c.table(kind)
 	if err != nil {
 		return nil, err
@@ -326,7 +326,7 @@ func patched(info *kindInfo, old object, patch map[string]any) (object, error) {
 	if v := old.GetObjectKind().GroupVersionKind().Version; v != "" {
 		version = v
 	}
-	o, err := info.object(version)
+	o, err := info.emptyObject(version)
 	if err != nil {
 		return nil, err
 	}

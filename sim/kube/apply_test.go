@@ -79,9 +79,9 @@ func TestAllocation(t *testing.T) {
 	w.equal("node port", w.service("d").Spec.Ports[0].NodePort, int32(0))
 	w.equal("external policy", string(w.service("d").Spec.ExternalTrafficPolicy), "")
 	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: e}, spec: {type: NodePort, ports: [{port: 80, nodePort: 30003}]}}`)
-	w.refuse(`{apiVersion: v1, kind: Service, metadata: {name: f}, spec: {type: NodePort, ports: [{port: 80, nodePort: 30003}]}}`,
+	w.wantRejected(`{apiVersion: v1, kind: Service, metadata: {name: f}, spec: {type: NodePort, ports: [{port: 80, nodePort: 30003}]}}`,
 		"spec.ports[0].nodePort: found 30003, which another Service has")
-	w.refuse(`{apiVersion: v1, kind: Service, metadata: {name: f}, spec: {clusterIP: 10.96.0.5, ports: [{port: 80}]}}`,
+	w.wantRejected(`{apiVersion: v1, kind: Service, metadata: {name: f}, spec: {clusterIP: 10.96.0.5, ports: [{port: 80}]}}`,
 		"spec.clusterIP: found 10.96.0.5, which another Service has")
 
 	// With SingleStack it loses its second address.
@@ -169,7 +169,7 @@ func TestAllocationWrapsAround(t *testing.T) {
 		w.equal("address", w.service(s.name).Spec.ClusterIP, s.ip)
 		w.equal("node port", w.service(s.name).Spec.Ports[0].NodePort, s.port)
 	}
-	w.refuse(service("h"), "no free")
+	w.wantRejected(service("h"), "no free")
 }
 
 // The status of a Service is what the file says, and stays if it says nothing.
@@ -299,7 +299,7 @@ func TestDeterminism(t *testing.T) {
 	dump := func() string {
 		w := newWorld(t, "dual")
 		w.apply(guestbook)
-		w.run("a", "n1", "10.10.1.2", map[string]string{"app": "guestbook", "tier": "frontend"})
+		w.runPod("a", "n1", "10.10.1.2", map[string]string{"app": "guestbook", "tier": "frontend"})
 		var b strings.Builder
 		for _, k := range kinds {
 			for _, o := range w.List(k.kind) {
@@ -405,7 +405,7 @@ ingress shop/in created (has no effect here)`
 }
 
 // Charts render a label twice, and kubectl takes the last one.
-func TestAKeyTwiceIsAWarning(t *testing.T) {
+func TestDuplicateKeyIsAWarning(t *testing.T) {
 	w := newWorld(t, "v4")
 	w.equal("result", w.apply("apiVersion: v1\nkind: Namespace\nmetadata:\n  name: a\n  name: b\n"),
 		`namespace b created; f.yaml:5: the key "name" is given twice: the last one counts`)

@@ -11,18 +11,18 @@ import (
 
 // backup is the data of a Cluster at one moment. Stored objects never change, so it shares them.
 type backup struct {
-	version     uint64
-	objects     map[Kind]map[string]object
-	clusterIPs  map[bool]*addressPool
-	nodePorts   *portPool
-	givenIP     map[string]bool
-	rolledOut   map[types.UID]*corev1.PodTemplateSpec
-	terminating map[types.UID]bool
+	version          uint64
+	objects          map[Kind]map[string]object
+	clusterIPs       map[bool]*addressPool
+	nodePorts        *portPool
+	explicitEgressIP map[string]bool
+	rolloutTemplates map[types.UID]*corev1.PodTemplateSpec
+	terminating      map[types.UID]bool
 }
 
 // Backup saves all objects for Restore. It replaces an earlier backup.
 func (c *Cluster) Backup() {
-	b := backup{c.version, map[Kind]map[string]object{}, c.clusterIPs, c.nodePorts, c.givenIP, c.index.rolledOut,
+	b := backup{c.version, map[Kind]map[string]object{}, c.clusterIPs, c.nodePorts, c.explicitEgressIP, c.index.rolloutTemplates,
 		c.index.terminating}
 	for _, info := range kinds {
 		b.objects[info.kind] = c.tables[info.kind].objects
@@ -43,14 +43,14 @@ func (b backup) clone() *backup {
 	ports := *b.nodePorts
 	ports.used = maps.Clone(ports.used)
 	b.nodePorts = &ports
-	b.givenIP, b.rolledOut, b.terminating = maps.Clone(b.givenIP), maps.Clone(b.rolledOut), maps.Clone(b.terminating)
+	b.explicitEgressIP, b.rolloutTemplates, b.terminating = maps.Clone(b.explicitEgressIP), maps.Clone(b.rolloutTemplates), maps.Clone(b.terminating)
 	return &b
 }
 
 func (p addressPool) clone() *addressPool {
-	p.used, p.more = maps.Clone(p.used), slices.Clone(p.more)
-	for i, m := range p.more {
-		p.more[i] = m.clone()
+	p.used, p.extra = maps.Clone(p.used), slices.Clone(p.extra)
+	for i, m := range p.extra {
+		p.extra[i] = m.clone()
 	}
 	return &p
 }
@@ -61,27 +61,27 @@ func (c *Cluster) Restore() error {
 	if c.backup == nil {
 		return errors.New("there is no backup: take one with api-backup")
 	}
-	defer c.done()
+	defer c.finishWrite()
 	b := c.backup.clone()
 	c.version = b.version
 	c.clusterIPs = b.clusterIPs
 	c.nodePorts = b.nodePorts
-	c.givenIP = b.givenIP
-	c.index, c.dirty = newIndex(), newDirty()
+	c.explicitEgressIP = b.explicitEgressIP
+	c.index, c.dirty = newIndex(), newWorkQueue()
 	var difference []Event
 	for _, info := range kinds {
 		t := c.tables[info.kind]
-		restored := &table{info: info, objects: b.objects[info.kind], forgotten: b.version}
-		difference = append(difference, restored.since(t)...)
+		restored := &table{info: info, objects: b.objects[info.kind], compactedVersion: b.version}
+		difference = append(difference, restored.eventsSince(t)...)
 		*t = *restored
 	}
 	for _, info := range kinds {
 		t := c.tables[info.kind]
 		for _, key := range t.keys() {
-			c.indexed(info.kind, Added, key, nil, t.objects[key])
+			c.updateIndexes(info.kind, Added, key, nil, t.objects[key])
 		}
 	}
-	c.index.rolledOut = b.rolledOut
+	c.index.rolloutTemplates = b.rolloutTemplates
 	c.index.terminating = b.terminating
 	for _, e := range difference {
 		for _, observe := range c.observers {
@@ -90,14 +90,14 @@ func (c *Cluster) Restore() error {
 	}
 	for _, info := range kinds {
 		for _, s := range c.watchers[info.kind] {
-			s.restored(info.kind)
+			s.relistAfterRestore(info.kind)
 		}
 	}
 	return nil
 }
 
-// since returns the events that lead from another table of the same kind to this one.
-func (t *table) since(old *table) (events []Event) {
+// eventsSince returns the events that lead from another table of the same kind to this one.
+func (t *table) eventsSince(old *table) (events []Event) {
 	for _, key := range old.keys() {
 		if o := t.objects[key]; o == nil || o.GetUID() != old.objects[key].GetUID() {
 			events = append(events, Event{Type: Deleted, Kind: t.info.kind, Key: key, Object: old.objects[key]})
@@ -118,9 +118,9 @@ func (t *table) since(old *table) (events []Event) {
 // ReportRestores has the list that follows a Restore end with a Listed event, for every kind.
 func (s *Stream) ReportRestores() { s.reportsRestores = true }
 
-// restored lists a kind again, unless its watch is closed.
-func (s *Stream) restored(k Kind) {
-	if s.c.gate(s.client, k).closed {
+// relistAfterRestore lists a kind again, unless its watch is closed.
+func (s *Stream) relistAfterRestore(k Kind) {
+	if s.c.watchFault(s.client, k).closed {
 		return
 	}
 	q := s.queues[k]

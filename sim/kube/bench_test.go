@@ -52,7 +52,7 @@ func BenchmarkPodReady(b *testing.B) {
 	w := newWorld(b, "v4")
 	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: app}, spec: {selector: {app: web}, ports: [{port: 80}]}}`)
 	for i := range 1000 {
-		w.run(fmt.Sprintf("p%d", i), "n1", fmt.Sprintf("10.10.%d.%d", i>>8, i&255), map[string]string{"app": "web"})
+		w.runPod(fmt.Sprintf("p%d", i), "n1", fmt.Sprintf("10.10.%d.%d", i>>8, i&255), map[string]string{"app": "web"})
 	}
 	ready := false
 	for b.Loop() {

@@ -13,28 +13,28 @@ const maxRounds = 100
 // runControllers runs the controllers until nothing is dirty any more.
 func (c *Cluster) runControllers() {
 	for range maxRounds {
-		if !c.round() {
+		if !c.runControllersOnce() {
 			return
 		}
 	}
 	panic("sim/kube: the controllers do not come to rest: a bug of theirs")
 }
 
-// round runs every controller once, in a fixed order, and each on its dirty keys in their order: the outcome is the
+// runControllersOnce runs every controller once, in a fixed order, and each on its dirty keys in their order: the outcome is the
 // same in every run.
-func (c *Cluster) round() (worked bool) {
+func (c *Cluster) runControllersOnce() (worked bool) {
 	if c.following != nil {
-		c.leaveToOthers()
+		c.dropExternalWork()
 	}
 	d := &c.dirty
 	worked = c.finishNamespaces()
-	for _, k := range takeOwned(&d.orphans) {
+	for _, k := range drainObjectKeys(&d.orphans) {
 		worked = true
 		if o, ok := c.tables[k.kind].objects[k.key]; ok {
 			c.removeGracefully(c.tables[k.kind], o)
 		}
 	}
-	for _, k := range takeOwned(&d.workloads) {
+	for _, k := range drainObjectKeys(&d.workloads) {
 		worked = true
 		c.syncWorkload(k)
 	}
@@ -47,7 +47,7 @@ func (c *Cluster) round() (worked bool) {
 		worked = true
 		c.syncServices()
 	}
-	for _, key := range takeSet(&d.endpoints) {
+	for _, key := range drainSet(&d.endpoints) {
 		worked = true
 		c.syncMirror(key)
 	}
@@ -55,7 +55,7 @@ func (c *Cluster) round() (worked bool) {
 }
 
 func (c *Cluster) syncServices() {
-	for _, key := range takeSet(&c.dirty.services) {
+	for _, key := range drainSet(&c.dirty.services) {
 		c.syncEndpointSlices(key)
 	}
 }
@@ -64,11 +64,11 @@ func (c *Cluster) syncServices() {
 func (c *Cluster) postponeSlices() bool {
 	return c.cfg.PostponeSlices != nil && c.cfg.PostponeSlices(func() {
 		c.syncServices()
-		c.done()
+		c.finishWrite()
 	})
 }
 
-func takeSet(s *set) []string {
+func drainSet(s *set) []string {
 	if len(*s) == 0 {
 		return nil
 	}
@@ -77,16 +77,16 @@ func takeSet(s *set) []string {
 	return keys
 }
 
-func takeOwned(m *map[ownedKey]struct{}) []ownedKey {
+func drainObjectKeys(m *map[objectKey]struct{}) []objectKey {
 	if len(*m) == 0 {
 		return nil
 	}
-	keys := slices.SortedFunc(maps.Keys(*m), compareOwned)
+	keys := slices.SortedFunc(maps.Keys(*m), compareObjectKeys)
 	clear(*m)
 	return keys
 }
 
-func compareOwned(a, b ownedKey) int {
+func compareObjectKeys(a, b objectKey) int {
 	if c := strings.Compare(string(a.kind), string(b.kind)); c != 0 {
 		return c
 	}

@@ -21,12 +21,12 @@ import (
 
 // manifest is one object of a file.
 type manifest struct {
-	info      *kindInfo
-	object    object
-	hasStatus bool
-	givenIP   bool // it is an Egress, and gives its egressIP itself
-	doc       reader.Object
-	warnings  []string
+	info             *kindInfo
+	object           object
+	hasStatus        bool
+	explicitEgressIP bool // it is an Egress, and gives its egressIP itself
+	doc              reader.Object
+	warnings         []string
 }
 
 // header has the fields that tell what a manifest is.
@@ -40,17 +40,17 @@ type header struct {
 	Status json.RawMessage `json:"status"`
 }
 
-// object is Kind namespace/name, as far as they are given.
-func (h *header) object() string {
+// describe is Kind namespace/name, as far as they are given.
+func (h *header) describe() string {
 	return strings.TrimSpace(h.Kind + " " + strings.Trim(h.Metadata.Namespace+"/"+h.Metadata.Name, "/"))
 }
 
 func (h *header) version() string { return h.APIVersion[strings.LastIndexByte(h.APIVersion, '/')+1:] }
 
-// typed returns an empty object of the kind, whose fields have types, or the header itself if these are not known.
-func (h *header) typed() any {
+// decodeTarget returns an empty object of the kind, whose fields have types, or the header itself if these are not known.
+func (h *header) decodeTarget() any {
 	if info, _ := headerKind(*h); info != nil {
-		o, err := info.object(h.version())
+		o, err := info.emptyObject(h.version())
 		if _, untyped := o.(*unstructured.Unstructured); err == nil && !untyped {
 			return o
 		}
@@ -61,7 +61,7 @@ func (h *header) typed() any {
 // decode reads all objects of a file. The error has the problems of all that cannot be read; the others are returned.
 func decode(data []byte, file string) ([]manifest, error) {
 	f := reader.Read(data)
-	errs := unread(f, file)
+	errs := documentErrors(f, file)
 	if len(f.Objects)+len(errs) == 0 {
 		return nil, fmt.Errorf("%s: found no object", file)
 	}
@@ -79,8 +79,8 @@ func decode(data []byte, file string) ([]manifest, error) {
 	return out, errors.Join(errs...)
 }
 
-// unread returns the errors of documents that cannot be read.
-func unread(f *reader.File, file string) (errs []error) {
+// documentErrors returns the errors of documents that cannot be read.
+func documentErrors(f *reader.File, file string) (errs []error) {
 	for _, p := range f.Errors {
 		errs = append(errs,
 			&InvalidError{File: file, Document: p.Document, Problems: []Problem{{Text: p.Text, Line: p.Line}}})
@@ -95,7 +95,7 @@ func decodeObject(doc reader.Object, file string) ([]manifest, error) {
 	var h header
 	data := doc.JSON
 	if err := json.Unmarshal(data, &h); err != nil { // h has what is right
-		return nil, invalid(h.object(), typeProblems(h.typed(), doc, data, err)...)
+		return nil, invalid(h.describe(), typeProblems(h.decodeTarget(), doc, data, err)...)
 	}
 	info, problem := headerKind(h)
 	if info == nil {
@@ -105,14 +105,14 @@ func decodeObject(doc reader.Object, file string) ([]manifest, error) {
 	if len(data) >= 2*maxEntries {
 		large := Manifest{doc: doc}
 		_ = json.Unmarshal(data, &large.Fields) // it has a header
-		if p := large.tooLarge(); p != nil {
-			return nil, invalid(h.object(), *p)
+		if p := large.checkSize(); p != nil {
+			return nil, invalid(h.describe(), *p)
 		}
 	}
-	m := manifest{info: info, hasStatus: !emptyJSON(h.Status), doc: doc}
-	object := h.object()
+	m := manifest{info: info, hasStatus: !isEmptyJSON(h.Status), doc: doc}
+	object := h.describe()
 	var err error
-	if m.object, err = info.object(h.version()); err != nil {
+	if m.object, err = info.emptyObject(h.version()); err != nil {
 		return nil, invalid(object, Problem{Text: err.Error()})
 	}
 	if u, ok := m.object.(*unstructured.Unstructured); ok {
@@ -129,14 +129,14 @@ func decodeObject(doc reader.Object, file string) ([]manifest, error) {
 		return nil, invalid(object, p...)
 	}
 	if e, ok := m.object.(*v1beta1.Egress); ok {
-		m.givenIP = e.Spec.EgressIP != "" || len(e.Spec.EgressIPs) > 0
+		m.explicitEgressIP = e.Spec.EgressIP != "" || len(e.Spec.EgressIPs) > 0
 	}
 	return []manifest{m}, nil
 }
 
-// emptyJSON reports whether a value is absent or has nothing but empty objects, such as the status that code generators
+// isEmptyJSON reports whether a value is absent or has nothing but empty objects, such as the status that code generators
 // and kubectl's dry run write. Such a status does not replace the stored one.
-func emptyJSON(data json.RawMessage) bool {
+func isEmptyJSON(data json.RawMessage) bool {
 	var v any
 	if len(data) == 0 || json.Unmarshal(data, &v) != nil {
 		return true
@@ -250,7 +250,7 @@ func typeProblem(doc reader.Object, path, key string, v any, err error) Problem 
 		return p
 	}
 	found := ""
-	read := ""
+	yamlType := ""
 	switch v := v.(type) {
 	case []any:
 		found = "a list"
@@ -260,16 +260,16 @@ func typeProblem(doc reader.Object, path, key string, v any, err error) Problem 
 		found = strconv.Quote(v)
 	case bool:
 		found = cmp.Or(written, fmt.Sprint(v))
-		read = "boolean"
+		yamlType = "boolean"
 	default:
 		found = cmp.Or(written, fmt.Sprint(v))
-		read = "number"
+		yamlType = "number"
 	}
-	if read != "" && typeName(wrong.Type) == "a string" {
+	if yamlType != "" && typeName(wrong.Type) == "a string" {
 		if key != "" {
 			key += ": "
 		}
-		p.Text = fmt.Sprintf("found %s, which YAML reads as a %s, allowed: a string; write %s%q", found, read, key,
+		p.Text = fmt.Sprintf("found %s, which YAML reads as a %s, allowed: a string; write %s%q", found, yamlType, key,
 			found)
 		return p
 	}

@@ -14,8 +14,8 @@ import (
 
 // DrainNode cordons a node and deletes its Pods gracefully, as kubectl drain --force --ignore-daemonsets does.
 func (c *Cluster) DrainNode(name string) error {
-	defer c.done()
-	if err := change(c, KindNode, name, func(n *corev1.Node) { n.Spec.Unschedulable = true }); err != nil {
+	defer c.finishWrite()
+	if err := mutate(c, KindNode, name, func(n *corev1.Node) { n.Spec.Unschedulable = true }); err != nil {
 		return err
 	}
 	c.evict(name)
@@ -25,7 +25,7 @@ func (c *Cluster) DrainNode(name string) error {
 // ShutDownNode does what a kubelet does when its machine begins to shut down: the Node becomes unready, and its Pods
 // terminate. Unlike in Kubernetes, they are deleted and do not stay as failed Pods.
 func (c *Cluster) ShutDownNode(name string) error {
-	defer c.done()
+	defer c.finishWrite()
 	if err := c.SetNodeReady(name, false); err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ func (c *Cluster) evict(node string) {
 // RemoveNode deletes a Node, if it exists, and its Pods. A cloud controller and the Pod garbage collector do that after
 // a machine has gone.
 func (c *Cluster) RemoveNode(name string) {
-	defer c.done()
+	defer c.finishWrite()
 	if node, ok := c.tables[KindNode].objects[name]; ok {
 		c.remove(c.tables[KindNode], node)
 	}
@@ -60,11 +60,11 @@ func (c *Cluster) RemoveNode(name string) {
 // TerminateNamespace deletes a Namespace as Kubernetes 1.34 does (KEP-5080). It takes no new objects, and its Pods
 // terminate. Its other objects, such as policies, stay until the last Pod is gone.
 func (c *Cluster) TerminateNamespace(name string) error {
-	defer c.done()
-	if slices.Contains(immortal, name) {
-		return errImmortal(name)
+	defer c.finishWrite()
+	if slices.Contains(protectedNamespaces, name) {
+		return errProtectedNamespace(name)
 	}
-	err := change(c, KindNamespace, name, func(ns *corev1.Namespace) {
+	err := mutate(c, KindNamespace, name, func(ns *corev1.Namespace) {
 		if ns.DeletionTimestamp == nil {
 			ns.DeletionTimestamp = ptr.To(c.now())
 			ns.Status.Phase = corev1.NamespaceTerminating
@@ -79,7 +79,7 @@ func (c *Cluster) TerminateNamespace(name string) error {
 	return nil
 }
 
-func errImmortal(namespace string) error {
+func errProtectedNamespace(namespace string) error {
 	return apierrors.NewForbidden(kindByName[KindNamespace].resource(), namespace,
 		errors.New("this namespace may not be deleted"))
 }
@@ -96,25 +96,25 @@ func (c *Cluster) podsIn(namespace string) (pods []object) {
 
 // indexNamespace notes whether a Namespace terminates. A real control plane finishes its own Namespaces.
 func (c *Cluster) indexNamespace(ns *corev1.Namespace, gone bool) {
-	delete(c.index.closing, ns.Name)
+	delete(c.index.terminatingNamespaces, ns.Name)
 	if !gone && c.following == nil && ns.DeletionTimestamp != nil && ns.Status.Phase == corev1.NamespaceTerminating {
-		c.index.closing[ns.Name] = struct{}{}
+		c.index.terminatingNamespaces[ns.Name] = struct{}{}
 	}
 }
 
-// closing reports whether a Namespace terminates, and takes no new objects.
-func (c *Cluster) closing(namespace string) bool {
-	_, closing := c.index.closing[namespace]
+// isNamespaceTerminating reports whether a Namespace terminates, and takes no new objects.
+func (c *Cluster) isNamespaceTerminating(namespace string) bool {
+	_, closing := c.index.terminatingNamespaces[namespace]
 	return closing
 }
 
 // finishNamespaces deletes the terminating Namespaces that have no Pods left, and reports whether there were any.
 func (c *Cluster) finishNamespaces() (worked bool) {
-	if len(c.index.closing) == 0 {
+	if len(c.index.terminatingNamespaces) == 0 {
 		return false
 	}
 	t := c.tables[KindNamespace]
-	for _, name := range c.index.closing.sorted() {
+	for _, name := range c.index.terminatingNamespaces.sorted() {
 		if len(c.podsIn(name)) == 0 && c.delete(t, t.objects[name]) == nil {
 			worked = true
 		}

@@ -19,18 +19,18 @@ func (c *Cluster) admitEgress(old, e *v1beta1.Egress) []Problem {
 	validateLabelSelector(p, "spec.appliedTo.namespaceSelector", e.Spec.AppliedTo.NamespaceSelector)
 	addresses := e.Spec.Addresses()
 	if old == nil && !slices.ContainsFunc(addresses, func(a v1beta1.EgressAddress) bool { return a.IP+a.Pool != "" }) {
-		p.textf("spec", "found neither egressIP nor externalIPPool, allowed: at least one")
+		p.addf("spec", "found neither egressIP nor externalIPPool, allowed: at least one")
 	}
-	admitLists(p, &e.Spec)
-	admitDestinations(p, e.Spec.To)
+	validateEgressLists(p, &e.Spec)
+	validateEgressDestinations(p, e.Spec.To)
 	if b := e.Spec.Bandwidth; b != nil {
-		quantity(p, "spec.bandwidth.rate", b.Rate)
-		quantity(p, "spec.bandwidth.burst", b.Burst)
+		validateQuantity(p, "spec.bandwidth.rate", b.Rate)
+		validateQuantity(p, "spec.bandwidth.burst", b.Burst)
 	}
 	for i, a := range addresses {
-		c.admitAddress(p, a, old != nil && slices.Contains(old.Spec.Addresses(), a))
+		c.validateEgressAddress(p, a, old != nil && slices.Contains(old.Spec.Addresses(), a))
 		if a.IP != "" && slices.ContainsFunc(addresses[:i], func(b v1beta1.EgressAddress) bool { return b.IP == a.IP }) {
-			p.textf("spec."+a.IPField, "found %s twice, allowed: once", a.IP)
+			p.addf("spec."+a.IPField, "found %s twice, allowed: once", a.IP)
 		}
 	}
 	return p.list
@@ -39,56 +39,56 @@ func (c *Cluster) admitEgress(old, e *v1beta1.Egress) []Problem {
 // maxEgressIPs is how many addresses one Egress may have.
 const maxEgressIPs = 16
 
-// admitLists checks that the lists of addresses and pools belong together, and that nothing is given twice.
-func admitLists(p *problems, s *v1beta1.EgressSpec) {
+// validateEgressLists checks that the lists of addresses and pools belong together, and that nothing is given twice.
+func validateEgressLists(p *problems, s *v1beta1.EgressSpec) {
 	ips := len(s.EgressIPs)
 	pools := len(s.ExternalIPPools)
 	switch {
 	case ips+pools == 0:
 	case s.EgressIP != "" || s.ExternalIPPool != "":
-		p.textf("spec", "found egressIP or externalIPPool beside egressIPs or externalIPPools, allowed: either the "+
+		p.addf("spec", "found egressIP or externalIPPool beside egressIPs or externalIPPools, allowed: either the "+
 			"single "+
 			"fields or the lists")
 	case pools > 0 && ips > pools:
-		p.textf("spec.egressIPs", "found %d addresses and %d externalIPPools, allowed: at most one address for each "+
+		p.addf("spec.egressIPs", "found %d addresses and %d externalIPPools, allowed: at most one address for each "+
 			"pool",
 			ips, pools)
 	case max(ips, pools) > maxEgressIPs:
-		p.textf("spec", "found %d addresses, allowed: at most %d", max(ips, pools), maxEgressIPs)
+		p.addf("spec", "found %d addresses, allowed: at most %d", max(ips, pools), maxEgressIPs)
 	case slices.Contains(s.ExternalIPPools, ""):
-		p.textf("spec.externalIPPools", "found an empty name, allowed: names of ExternalIPPools")
+		p.addf("spec.externalIPPools", "found an empty name, allowed: names of ExternalIPPools")
 	case pools == 0 && slices.Contains(s.EgressIPs, ""):
-		p.textf("spec.egressIPs", "found an empty address without externalIPPools, allowed: IP addresses")
+		p.addf("spec.egressIPs", "found an empty address without externalIPPools, allowed: IP addresses")
 	}
 }
 
-// admitDestinations checks spec.to.
-func admitDestinations(p *problems, to []v1beta1.EgressDestination) {
+// validateEgressDestinations checks spec.to.
+func validateEgressDestinations(p *problems, to []v1beta1.EgressDestination) {
 	const maxDestinations, maxExceptions = 64, 16
 	if len(to) > maxDestinations {
-		p.textf("spec.to", "found %d destinations, allowed: at most %d", len(to), maxDestinations)
+		p.addf("spec.to", "found %d destinations, allowed: at most %d", len(to), maxDestinations)
 	}
 	for i, d := range to {
 		field := fmt.Sprintf("spec.to[%d]", i)
 		network, err := netip.ParsePrefix(d.CIDR)
 		if err != nil || network.Addr().Is4In6() {
-			p.bad(field+".cidr", d.CIDR, "a network such as 203.0.113.0/24")
+			p.invalid(field+".cidr", d.CIDR, "a network such as 203.0.113.0/24")
 			continue
 		}
 		if len(d.Except) > maxExceptions {
-			p.textf(field+".except", "found %d networks, allowed: at most %d", len(d.Except), maxExceptions)
+			p.addf(field+".except", "found %d networks, allowed: at most %d", len(d.Except), maxExceptions)
 		}
 		for j, text := range d.Except {
 			part, err := netip.ParsePrefix(text)
 			if err != nil || part.Bits() < network.Bits() || !network.Contains(part.Addr()) {
-				p.bad(fmt.Sprintf("%s.except[%d]", field, j), text, "a network inside %s", d.CIDR)
+				p.invalid(fmt.Sprintf("%s.except[%d]", field, j), text, "a network inside %s", d.CIDR)
 			}
 		}
 	}
 }
 
-// admitAddress checks one address of an Egress. If it is as it was, its pool may have gone meanwhile.
-func (c *Cluster) admitAddress(p *problems, a v1beta1.EgressAddress, unchanged bool) {
+// validateEgressAddress checks one address of an Egress. If it is as it was, its pool may have gone meanwhile.
+func (c *Cluster) validateEgressAddress(p *problems, a v1beta1.EgressAddress, unchanged bool) {
 	if a.IP == "" {
 		return
 	}
@@ -97,7 +97,7 @@ func (c *Cluster) admitAddress(p *problems, a v1beta1.EgressAddress, unchanged b
 		return
 	}
 	if ip.IsUnspecified() || ip.IsLoopback() || ip.IsMulticast() {
-		p.bad("spec."+a.IPField, a.IP, "an address that a node can have")
+		p.invalid("spec."+a.IPField, a.IP, "an address that a node can have")
 	}
 	if a.Pool == "" || unchanged {
 		return
@@ -105,16 +105,16 @@ func (c *Cluster) admitAddress(p *problems, a v1beta1.EgressAddress, unchanged b
 	pool, ok := get[*v1beta1.ExternalIPPool](c, KindExternalIPPool, a.Pool)
 	switch {
 	case !ok:
-		p.textf("spec."+a.PoolField, "there is no ExternalIPPool %q", a.Pool)
+		p.addf("spec."+a.PoolField, "there is no ExternalIPPool %q", a.Pool)
 	case !PoolContains(pool, ip):
-		p.textf("spec."+a.IPField, "found %s, allowed: an address of ExternalIPPool %s", ip, pool.Name)
+		p.addf("spec."+a.IPField, "found %s, allowed: an address of ExternalIPPool %s", ip, pool.Name)
 	}
 }
 
-// quantity checks a Kubernetes quantity above zero.
-func quantity(p *problems, field, s string) {
+// validateQuantity checks a Kubernetes quantity above zero.
+func validateQuantity(p *problems, field, s string) {
 	if q, err := resource.ParseQuantity(s); err != nil || q.Sign() <= 0 {
-		p.bad(field, s, "a quantity above 0 as 500k or 10M")
+		p.invalid(field, s, "a quantity above 0 as 500k or 10M")
 	}
 }
 
@@ -145,7 +145,7 @@ func parseRange(r v1beta1.IPRange) (ipRange, error) {
 			return ipRange{}, fmt.Errorf("found cidr %q, allowed: a network as 10.0.0.0/24", r.CIDR)
 		}
 		p = p.Masked()
-		last := lastOf(p)
+		last := lastAddress(p)
 		out := ipRange{p.Addr(), last, p.Addr(), last}
 		// A network of one or two addresses has no network and broadcast address of its own (RFC 3021, RFC 6164).
 		if p.Bits() < p.Addr().BitLen()-1 {
@@ -171,8 +171,8 @@ func parseRange(r v1beta1.IPRange) (ipRange, error) {
 	return ipRange{start, end, start, end}, nil
 }
 
-// lastOf returns the last address of a network.
-func lastOf(p netip.Prefix) netip.Addr {
+// lastAddress returns the last address of a network.
+func lastAddress(p netip.Prefix) netip.Addr {
 	b := p.Addr().AsSlice()
 	for i := p.Bits(); i < len(b)*8; i++ {
 		b[i/8] |= 1 << (7 - i%8)
@@ -191,17 +191,17 @@ func PoolContains(pool *v1beta1.ExternalIPPool, ip netip.Addr) bool {
 	return false
 }
 
-// admitPool validates an ExternalIPPool as Antrea's schema and webhook do.
-func (c *Cluster) admitPool(old, pool *v1beta1.ExternalIPPool) []Problem {
+// admitExternalIPPool validates an ExternalIPPool as Antrea's schema and webhook do.
+func (c *Cluster) admitExternalIPPool(old, pool *v1beta1.ExternalIPPool) []Problem {
 	p := &problems{}
 	validateLabelSelector(p, "spec.nodeSelector", &pool.Spec.NodeSelector)
 	var before []v1beta1.IPRange
 	if old != nil && old.Status.Addresses == nil {
 		before = old.Spec.IPRanges
 	}
-	admitRanges(p, before, pool.Spec.IPRanges, pool.Spec.SubnetInfo,
+	validatePoolRanges(p, before, pool.Spec.IPRanges, pool.Spec.SubnetInfo,
 		func(field string, r v1beta1.IPRange, parsed ipRange) {
-			c.overlapsOthers(p, pool.Name, field, r, parsed)
+			c.validateNoPoolOverlap(p, pool.Name, field, r, parsed)
 		})
 	removed := func(r v1beta1.IPRange) bool { return !slices.Contains(pool.Spec.IPRanges, r) }
 	if old == nil || old.Status.Addresses == nil || !slices.ContainsFunc(old.Spec.IPRanges, removed) {
@@ -212,17 +212,17 @@ func (c *Cluster) admitPool(old, pool *v1beta1.ExternalIPPool) []Problem {
 		has := func(r v1beta1.IPRange) bool {
 			n, err := parseRange(r)
 			return err == nil && n.overlaps(a) && !a.first.Less(n.wholeFirst) && !n.wholeLast.Less(a.last) &&
-				(r.CIDR != "" || (sameGroups(r.Start, allocated.Start) && sameGroups(r.End, allocated.End)))
+				(r.CIDR != "" || (sameLeadingGroups(r.Start, allocated.Start) && sameLeadingGroups(r.End, allocated.End)))
 		}
 		if err == nil && !slices.ContainsFunc(pool.Spec.IPRanges, has) {
-			p.textf("spec.ipRanges", "no range has the allocated addresses %s", rangeText(allocated))
+			p.addf("spec.ipRanges", "no range has the allocated addresses %s", rangeText(allocated))
 		}
 	}
 	return p.list
 }
 
-// sameGroups reports whether the schema can order two addresses: they are of IPv4, or differ only in their last group.
-func sameGroups(a, b string) bool {
+// sameLeadingGroups reports whether the schema can order two addresses: they are of IPv4, or differ only in their last group.
+func sameLeadingGroups(a, b string) bool {
 	return a[:strings.LastIndex(a, ":")+1] == b[:strings.LastIndex(b, ":")+1]
 }
 
@@ -233,15 +233,15 @@ func admitIPPool(old, pool *v1beta1.IPPool) []Problem {
 	if old != nil {
 		before = old.Spec.IPRanges
 	}
-	admitRanges(p, before, pool.Spec.IPRanges, pool.Spec.SubnetInfo, func(string, v1beta1.IPRange, ipRange) {})
+	validatePoolRanges(p, before, pool.Spec.IPRanges, pool.Spec.SubnetInfo, func(string, v1beta1.IPRange, ipRange) {})
 	return p.list
 }
 
-// admitRanges checks the ranges of a pool, which had those of before. each is called for those that can be read.
-func admitRanges(p *problems, before, now []v1beta1.IPRange, s *v1beta1.SubnetInfo,
+// validatePoolRanges checks the ranges of a pool, which had those of before. each is called for those that can be read.
+func validatePoolRanges(p *problems, before, now []v1beta1.IPRange, s *v1beta1.SubnetInfo,
 	each func(field string, r v1beta1.IPRange, parsed ipRange)) {
 	if len(now) == 0 {
-		p.textf("spec.ipRanges", "is required: found no range")
+		p.addf("spec.ipRanges", "is required: found no range")
 	}
 	var subnet netip.Prefix
 	if s != nil {
@@ -252,28 +252,28 @@ func admitRanges(p *problems, before, now []v1beta1.IPRange, s *v1beta1.SubnetIn
 		field := fmt.Sprintf("spec.ipRanges[%d]", i)
 		parsed, err := parseRange(r)
 		if err != nil {
-			p.textf(field, "%v", err)
+			p.addf(field, "%v", err)
 			continue
 		}
 		for j, o := range ranges {
 			if parsed.overlaps(o) {
-				p.textf(field, "%s overlaps spec.ipRanges[%d]", rangeText(r), j)
+				p.addf(field, "%s overlaps spec.ipRanges[%d]", rangeText(r), j)
 			}
 		}
 		ranges = append(ranges, parsed)
 		if subnet.IsValid() && !(subnet.Contains(parsed.first) && subnet.Contains(parsed.last)) {
-			p.textf(field, "%s is not in the subnet %s of spec.subnetInfo", rangeText(r), subnet)
+			p.addf(field, "%s is not in the subnet %s of spec.subnetInfo", rangeText(r), subnet)
 		}
 		each(field, r, parsed)
 	}
 	for _, r := range before {
 		if !slices.Contains(now, r) {
-			p.textf("spec.ipRanges", "range %s cannot be changed or removed", rangeText(r))
+			p.addf("spec.ipRanges", "range %s cannot be changed or removed", rangeText(r))
 		}
 	}
 }
 
-func (c *Cluster) overlapsOthers(p *problems, name, field string, r v1beta1.IPRange, parsed ipRange) {
+func (c *Cluster) validateNoPoolOverlap(p *problems, name, field string, r v1beta1.IPRange, parsed ipRange) {
 	for _, key := range c.tables[KindExternalIPPool].keys() {
 		o, ok := get[*v1beta1.ExternalIPPool](c, KindExternalIPPool, key)
 		if !ok || key == name {
@@ -281,7 +281,7 @@ func (c *Cluster) overlapsOthers(p *problems, name, field string, r v1beta1.IPRa
 		}
 		for _, or := range o.Spec.IPRanges {
 			if other, err := parseRange(or); err == nil && parsed.overlaps(other) {
-				p.textf(field, "%s overlaps %s of ExternalIPPool %s", rangeText(r), rangeText(or), key)
+				p.addf(field, "%s overlaps %s of ExternalIPPool %s", rangeText(r), rangeText(or), key)
 			}
 		}
 	}
@@ -297,14 +297,14 @@ func rangeText(r v1beta1.IPRange) string {
 // validateSubnet checks spec.subnetInfo and returns the subnet; it is invalid if there is a problem.
 func validateSubnet(p *problems, s *v1beta1.SubnetInfo) netip.Prefix {
 	if s.VLAN < 0 || s.VLAN > 4094 {
-		p.bad("spec.subnetInfo.vlan", s.VLAN, "0 to 4094")
+		p.invalid("spec.subnetInfo.vlan", s.VLAN, "0 to 4094")
 	}
 	gateway, ok := parseIP(p, "spec.subnetInfo.gateway", s.Gateway)
 	if !ok {
 		return netip.Prefix{}
 	}
 	if s.PrefixLength < 1 || int(s.PrefixLength) >= gateway.BitLen() {
-		p.bad("spec.subnetInfo.prefixLength", s.PrefixLength, "1 to %d", gateway.BitLen()-1)
+		p.invalid("spec.subnetInfo.prefixLength", s.PrefixLength, "1 to %d", gateway.BitLen()-1)
 		return netip.Prefix{}
 	}
 	return netip.PrefixFrom(gateway, int(s.PrefixLength)).Masked()

@@ -42,24 +42,24 @@ func (c *Cluster) record(e RecordedEvent) {
 		e.Message,
 		e.Source}
 	now := c.cfg.Now()
-	if i, ok := c.eventAt[key]; ok {
+	if i, ok := c.eventIndex[key]; ok {
 		c.events[i].Count++
 		c.events[i].Last = now
 		return
 	}
 	if len(c.events) >= maxEvents {
 		c.events = append(c.events[:0], c.events[maxEvents/2:]...)
-		for k, i := range c.eventAt {
-			c.eventAt[k] = i - maxEvents/2
+		for k, i := range c.eventIndex {
+			c.eventIndex[k] = i - maxEvents/2
 			if i < maxEvents/2 {
-				delete(c.eventAt, k)
+				delete(c.eventIndex, k)
 			}
 		}
 	}
 	e.Count = 1
 	e.First = now
 	e.Last = now
-	c.eventAt[key] = len(c.events)
+	c.eventIndex[key] = len(c.events)
 	c.events = append(c.events, e)
 }
 

@@ -49,7 +49,7 @@ func Field(o runtime.Object, path string) (string, error) {
 	case "kind":
 		return string(info.kind), nil
 	case "apiVersion":
-		if v := text(tree["apiVersion"]); v != "" {
+		if v := fieldText(tree["apiVersion"]); v != "" {
 			return v, nil
 		}
 		return info.apiVersion(), nil
@@ -60,13 +60,13 @@ func Field(o runtime.Object, path string) (string, error) {
 		}
 		list, _ := lookup(tree, []string{"status", "conditions"}).([]any)
 		for _, c := range list {
-			if text(lookup(c, []string{"type"})) == parts[1] {
-				return text(lookup(c, []string{field})), nil
+			if fieldText(lookup(c, []string{"type"})) == parts[1] {
+				return fieldText(lookup(c, []string{field})), nil
 			}
 		}
 		return "", nil
 	}
-	return text(lookup(tree, parts)), nil
+	return fieldText(lookup(tree, parts)), nil
 }
 
 // CheckField returns an error if no object of the kind can have a field with this path, as Field reads it.
@@ -75,7 +75,7 @@ func CheckField(kind Kind, path string) error {
 	if info == nil {
 		return fmt.Errorf("field %s: there is no kind %s", path, kind)
 	}
-	o, err := info.object(info.Versions[0])
+	o, err := info.emptyObject(info.Versions[0])
 	if err != nil {
 		return fmt.Errorf("field %s: %w", path, err)
 	}
@@ -175,7 +175,7 @@ func lookup(v any, parts []string) any {
 	return v
 }
 
-func text(v any) string {
+func fieldText(v any) string {
 	switch v := v.(type) {
 	case nil:
 		return ""

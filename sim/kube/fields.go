@@ -13,7 +13,7 @@ import (
 // fieldHint returns `; did you mean "x"?` for an unknown field, if the type of o has one with nearly that name at the
 // same place; else "".
 func fieldHint(o any, path string) string {
-	parts := strings.Split(indexes.ReplaceAllString(path, ""), ".")
+	parts := strings.Split(listIndexPattern.ReplaceAllString(path, ""), ".")
 	t := reflect.TypeOf(o)
 	for _, p := range parts[:len(parts)-1] {
 		f, ok := jsonFields(t)[p]
@@ -25,7 +25,7 @@ func fieldHint(o any, path string) string {
 	return spelling.Hint(parts[len(parts)-1], slices.Sorted(maps.Keys(jsonFields(t))))
 }
 
-var indexes = regexp.MustCompile(`\[[^]]*\]`)
+var listIndexPattern = regexp.MustCompile(`\[[^]]*\]`)
 
 // jsonFields returns the types of a struct's fields by their names in JSON. Pointers and lists are followed to their
 // struct; for anything else it returns nil.

@@ -56,18 +56,18 @@ func (c *Cluster) Put(kind Kind, key string, o runtime.Object) {
 }
 
 // Sync runs the controllers, and wakes the watches.
-func (c *Cluster) Sync() { c.done() }
+func (c *Cluster) Sync() { c.finishWrite() }
 
 // New returns an empty object of a kind that has an effect, nil of another.
 func (k Kind) New() runtime.Object {
-	if info := kindByName[k]; info != nil && info.effect {
-		return info.empty()
+	if info := kindByName[k]; info != nil && info.hasEffect {
+		return info.newObject()
 	}
 	return nil
 }
 
-// leaveToOthers forgets the work of controllers that the real cluster has.
-func (c *Cluster) leaveToOthers() {
+// dropExternalWork forgets the work of controllers that the real cluster has.
+func (c *Cluster) dropExternalWork() {
 	d := &c.dirty
 	if !c.following.Controllers {
 		clear(d.orphans)
@@ -82,13 +82,13 @@ func (c *Cluster) leaveToOthers() {
 func (c *Cluster) Forget() {
 	for _, info := range kinds {
 		if t := c.tables[info.kind]; len(t.deleted) > 0 {
-			t.forgotten = t.deleted[len(t.deleted)-1].version
+			t.compactedVersion = t.deleted[len(t.deleted)-1].version
 			t.deleted = nil
 		}
 	}
 	events := c.events
 	c.events = nil
-	clear(c.eventAt)
+	clear(c.eventIndex)
 	for _, e := range events {
 		if _, err := c.Get(e.Kind, e.Namespace, e.Name); err == nil {
 			c.record(e)

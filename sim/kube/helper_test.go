@@ -56,8 +56,8 @@ func (w *world) apply(yaml string) string {
 	return strings.Join(lines, "\n")
 }
 
-// refuse applies YAML that must be refused with this text.
-func (w *world) refuse(yaml, want string) {
+// wantRejected applies YAML that must be refused with this text.
+func (w *world) wantRejected(yaml, want string) {
 	w.t.Helper()
 	_, err := w.Apply([]byte(yaml), "f.yaml")
 	if err == nil || !strings.Contains(err.Error(), want) {
@@ -65,7 +65,7 @@ func (w *world) refuse(yaml, want string) {
 	}
 }
 
-func object1[T runtime.Object](w *world, kind Kind, ns, name string) T {
+func mustGet[T runtime.Object](w *world, kind Kind, ns, name string) T {
 	w.t.Helper()
 	o, err := w.Get(kind, ns, name)
 	w.ok(err)
@@ -74,21 +74,21 @@ func object1[T runtime.Object](w *world, kind Kind, ns, name string) T {
 
 func (w *world) service(name string) *corev1.Service {
 	w.t.Helper()
-	return object1[*corev1.Service](w, KindService, "default", name)
+	return mustGet[*corev1.Service](w, KindService, "default", name)
 }
 
 func (w *world) pod(name string) *corev1.Pod {
 	w.t.Helper()
-	return object1[*corev1.Pod](w, KindPod, "default", name)
+	return mustGet[*corev1.Pod](w, KindPod, "default", name)
 }
 
 func (w *world) egress(name string) *v1beta1.Egress {
 	w.t.Helper()
-	return object1[*v1beta1.Egress](w, KindEgress, "", name)
+	return mustGet[*v1beta1.Egress](w, KindEgress, "", name)
 }
 
-// run creates a Pod that has an address and is ready.
-func (w *world) run(name, node, ip string, labels map[string]string, ports ...PodPort) {
+// runPod creates a Pod that has an address and is ready.
+func (w *world) runPod(name, node, ip string, labels map[string]string, ports ...PodPort) {
 	w.t.Helper()
 	w.ok(w.CreatePod(PodConfig{Namespace: "default", Name: name, Node: node, Labels: labels, Ports: ports}))
 	w.ok(w.SetPodIPs("default", name, []netip.Addr{netip.MustParseAddr(ip)}))

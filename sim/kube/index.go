@@ -42,25 +42,25 @@ type index struct {
 	// slicesByService has EndpointSlices by the Service that their label names.
 	slicesByService sets
 	// owned has the objects that an object owns, by the owner's UID.
-	owned map[types.UID]map[ownedKey]struct{}
-	// siblings counts the Pods on each node by the UID of their controller.
-	siblings map[types.UID]map[string]int
+	owned map[types.UID]map[objectKey]struct{}
+	// replicasPerNode counts the Pods on each node by the UID of their controller.
+	replicasPerNode map[types.UID]map[string]int
 	// daemonSets has all DaemonSets, unbound the Pods without a node, affine those with a required podAffinity or
 	// podAntiAffinity.
-	daemonSets, unbound, affine set
-	// resting has the workloads that have all their Pods and no others, by UID.
-	resting map[types.UID]*rest
-	// rolledOut has the template that a workload's Pods are created from while its newest one is held back.
-	rolledOut map[types.UID]*corev1.PodTemplateSpec
+	daemonSets, unboundPods, podsWithAffinity set
+	// steady has the workloads that have all their Pods and no others, by UID.
+	steady map[types.UID]*steadyState
+	// rolloutTemplates has the template that a workload's Pods are created from while its newest one is held back.
+	rolloutTemplates map[types.UID]*corev1.PodTemplateSpec
 	// terminating has the Pods that were deleted with a grace period.
 	terminating map[types.UID]bool
-	// closing has the Namespaces that terminate.
-	closing set
-	// packed has the large Services, as the EndpointSlice controller has left them.
-	packed map[string]*packed
+	// terminatingNamespaces has the Namespaces that terminate.
+	terminatingNamespaces set
+	// sliceCaches has the large Services, as the EndpointSlice controller has left them.
+	sliceCaches map[string]*sliceCache
 }
 
-type ownedKey struct {
+type objectKey struct {
 	kind Kind
 	key  string
 }
@@ -68,26 +68,26 @@ type ownedKey struct {
 func newIndex() index {
 	return index{
 		podsByLabel: make(sets), podsByNode: make(sets), servicesByLabel: make(sets), slicesByService: make(sets),
-		owned: make(map[types.UID]map[ownedKey]struct{}), siblings: make(map[types.UID]map[string]int),
-		daemonSets: make(set),
-		unbound:    make(set), affine: make(set), resting: make(map[types.UID]*rest),
-		rolledOut: make(map[types.UID]*corev1.PodTemplateSpec), terminating: make(map[types.UID]bool),
-		packed: make(map[string]*packed), closing: make(set),
+		owned: make(map[types.UID]map[objectKey]struct{}), replicasPerNode: make(map[types.UID]map[string]int),
+		daemonSets:  make(set),
+		unboundPods: make(set), podsWithAffinity: make(set), steady: make(map[types.UID]*steadyState),
+		rolloutTemplates: make(map[types.UID]*corev1.PodTemplateSpec), terminating: make(map[types.UID]bool),
+		sliceCaches: make(map[string]*sliceCache), terminatingNamespaces: make(set),
 	}
 }
 
-// dirty is what the controllers have to look at again.
-type dirty struct {
-	services, endpoints set                   // keys
-	workloads           map[ownedKey]struct{} // Deployments, ReplicaSets, StatefulSets, DaemonSets
-	orphans             map[ownedKey]struct{} // objects whose owner is gone
-	schedule            bool                  // Pods without a node, or nodes, changed
+// workQueue is what the controllers have to look at again.
+type workQueue struct {
+	services, endpoints set                    // keys
+	workloads           map[objectKey]struct{} // Deployments, ReplicaSets, StatefulSets, DaemonSets
+	orphans             map[objectKey]struct{} // objects whose owner is gone
+	schedule            bool                   // Pods without a node, or nodes, changed
 }
 
-func newDirty() dirty {
-	return dirty{
+func newWorkQueue() workQueue {
+	return workQueue{
 		services: make(set), endpoints: make(set),
-		workloads: make(map[ownedKey]struct{}), orphans: make(map[ownedKey]struct{}),
+		workloads: make(map[objectKey]struct{}), orphans: make(map[objectKey]struct{}),
 	}
 }
 
@@ -105,9 +105,9 @@ func firstLabel(namespace string, selector map[string]string) string {
 	return namespace + "/" + k + "=" + selector[k]
 }
 
-// indexed updates the indexes after a write, and marks as dirty what depends on the object. For a deletion, old and o
+// updateIndexes updates the indexes after a write, and marks as dirty what depends on the object. For a deletion, old and o
 // are both the deleted object.
-func (c *Cluster) indexed(kind Kind, typ EventType, key string, old, o object) {
+func (c *Cluster) updateIndexes(kind Kind, typ EventType, key string, old, o object) {
 	c.indexOwners(kind, typ, key, old, o)
 	gone := typ == Deleted
 	switch kind {
@@ -121,7 +121,7 @@ func (c *Cluster) indexed(kind Kind, typ EventType, key string, old, o object) {
 		if s := o.(*corev1.Service); !gone && len(s.Spec.Selector) > 0 {
 			c.index.servicesByLabel.add(firstLabel(s.Namespace, s.Spec.Selector), key)
 		}
-		delete(c.index.packed, key)
+		delete(c.index.sliceCaches, key)
 		c.dirty.services[key] = struct{}{}
 		c.dirty.endpoints[key] = struct{}{}
 	case KindEndpoints:
@@ -144,11 +144,11 @@ func (c *Cluster) indexed(kind Kind, typ EventType, key string, old, o object) {
 		c.indexNode(oldNode, o.(*corev1.Node), gone)
 	case KindDeployment, KindReplicaSet, KindStatefulSet, KindDaemonSet, KindJob:
 		if !gone {
-			c.dirty.workloads[ownedKey{kind, key}] = struct{}{}
+			c.dirty.workloads[objectKey{kind, key}] = struct{}{}
 		}
 		if gone {
-			delete(c.index.resting, o.GetUID())
-			delete(c.index.rolledOut, o.GetUID())
+			delete(c.index.steady, o.GetUID())
+			delete(c.index.rolloutTemplates, o.GetUID())
 		}
 		if kind == KindDaemonSet {
 			c.index.daemonSets[key] = struct{}{}
@@ -161,7 +161,7 @@ func (c *Cluster) indexed(kind Kind, typ EventType, key string, old, o object) {
 
 // indexOwners updates who owns what. What a deleted object owned becomes an orphan, and is deleted by the controllers.
 func (c *Cluster) indexOwners(kind Kind, typ EventType, key string, old, o object) {
-	k := ownedKey{kind, key}
+	k := objectKey{kind, key}
 	each := func(refs []metav1.OwnerReference, f func(uid types.UID)) {
 		for i := range refs {
 			f(refs[i].UID)
@@ -187,14 +187,14 @@ func (c *Cluster) indexOwners(kind Kind, typ EventType, key string, old, o objec
 	}
 	each(o.GetOwnerReferences(), func(uid types.UID) {
 		if c.index.owned[uid] == nil {
-			c.index.owned[uid] = make(map[ownedKey]struct{})
+			c.index.owned[uid] = make(map[objectKey]struct{})
 		}
 		c.index.owned[uid][k] = struct{}{}
 	})
 }
 
 // workloadOf returns the workload with a UID that owns o, if it still exists.
-func (c *Cluster) workloadOf(o object, uid types.UID) (ownedKey, bool) {
+func (c *Cluster) workloadOf(o object, uid types.UID) (objectKey, bool) {
 	for _, ref := range o.GetOwnerReferences() {
 		kind := Kind(ref.Kind)
 		if ref.UID != uid || !isWorkload(kind) {
@@ -202,10 +202,10 @@ func (c *Cluster) workloadOf(o object, uid types.UID) (ownedKey, bool) {
 		}
 		key := o.GetNamespace() + "/" + ref.Name
 		if w, ok := c.tables[kind].objects[key]; ok && w.GetUID() == uid {
-			return ownedKey{kind, key}, true
+			return objectKey{kind, key}, true
 		}
 	}
-	return ownedKey{}, false
+	return objectKey{}, false
 }
 
 func isWorkload(k Kind) bool {
@@ -215,9 +215,9 @@ func isWorkload(k Kind) bool {
 func (c *Cluster) indexPod(key string, old, pod *corev1.Pod, gone bool) {
 	if endpointChanged(old, pod, gone) {
 		if old != nil {
-			c.dirtyServicesOf(old)
+			c.markServicesDirty(old)
 		}
-		c.dirtyServicesOf(pod)
+		c.markServicesDirty(pod)
 	}
 	if old != nil {
 		eachLabel(old.Namespace, old.Labels, func(p string) { c.index.podsByLabel.remove(p, key) })
@@ -226,25 +226,25 @@ func (c *Cluster) indexPod(key string, old, pod *corev1.Pod, gone bool) {
 			c.countSibling(old, -1)
 		}
 	}
-	c.countReady(old, pod, gone)
-	delete(c.index.unbound, key)
-	delete(c.index.affine, key)
-	if len(c.index.unbound) > 0 && (gone || old == nil || ended(pod) || !maps.Equal(old.Labels, pod.Labels)) {
+	c.updateSteadyState(old, pod, gone)
+	delete(c.index.unboundPods, key)
+	delete(c.index.podsWithAffinity, key)
+	if len(c.index.unboundPods) > 0 && (gone || old == nil || hasFinished(pod) || !maps.Equal(old.Labels, pod.Labels)) {
 		c.dirty.schedule = true // one that waits may fit now
 	}
 	if gone {
 		delete(c.index.terminating, pod.UID)
 		return
 	}
-	if near, far := requiredTerms(&pod.Spec); len(near)+len(far) > 0 {
-		c.index.affine[key] = struct{}{}
+	if affinity, antiAffinity := requiredTerms(&pod.Spec); len(affinity)+len(antiAffinity) > 0 {
+		c.index.podsWithAffinity[key] = struct{}{}
 	}
 	eachLabel(pod.Namespace, pod.Labels, func(p string) { c.index.podsByLabel.add(p, key) })
 	if pod.Spec.NodeName != "" {
 		c.index.podsByNode.add(pod.Spec.NodeName, key)
 		c.countSibling(pod, 1)
 	} else {
-		c.index.unbound[key] = struct{}{}
+		c.index.unboundPods[key] = struct{}{}
 		c.dirty.schedule = true
 	}
 }
@@ -255,17 +255,17 @@ func (c *Cluster) countSibling(pod *corev1.Pod, n int) {
 	if ref == nil {
 		return
 	}
-	byNode := c.index.siblings[ref.UID]
+	byNode := c.index.replicasPerNode[ref.UID]
 	if byNode == nil {
 		byNode = make(map[string]int)
-		c.index.siblings[ref.UID] = byNode
+		c.index.replicasPerNode[ref.UID] = byNode
 	}
 	byNode[pod.Spec.NodeName] += n
 	if byNode[pod.Spec.NodeName] == 0 {
 		delete(byNode, pod.Spec.NodeName)
 	}
 	if len(byNode) == 0 {
-		delete(c.index.siblings, ref.UID)
+		delete(c.index.replicasPerNode, ref.UID)
 	}
 }
 
@@ -281,14 +281,14 @@ func endpointChanged(old, pod *corev1.Pod, gone bool) bool {
 		old.UID != pod.UID || !maps.Equal(old.Labels, pod.Labels)
 }
 
-// dirtyServicesOf marks the Services as dirty that may select a Pod.
-func (c *Cluster) dirtyServicesOf(pod *corev1.Pod) {
+// markServicesDirty marks the Services as dirty that may select a Pod.
+func (c *Cluster) markServicesDirty(pod *corev1.Pod) {
 	eachLabel(pod.Namespace, pod.Labels, func(p string) {
 		//determinism:ignore each Service is marked by itself
 		for key := range c.index.servicesByLabel[p] {
 			c.dirty.services[key] = struct{}{}
-			if large := c.index.packed[key]; large != nil {
-				large.changed[pod.Name] = struct{}{}
+			if cache := c.index.sliceCaches[key]; cache != nil {
+				cache.changedPods[pod.Name] = struct{}{}
 			}
 		}
 	})
@@ -301,12 +301,12 @@ func (c *Cluster) indexNode(old, node *corev1.Node, gone bool) {
 		//determinism:ignore marks Services, which are looked at in the order of their keys
 		for key := range c.index.podsByNode[node.Name] {
 			if pod, ok := get[*corev1.Pod](c, KindPod, key); ok {
-				c.dirtyServicesOf(pod)
+				c.markServicesDirty(pod)
 			}
 		}
 	}
 	c.dirty.schedule = true
 	for key := range c.index.daemonSets {
-		c.dirty.workloads[ownedKey{KindDaemonSet, key}] = struct{}{}
+		c.dirty.workloads[objectKey{KindDaemonSet, key}] = struct{}{}
 	}
 }

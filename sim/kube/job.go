@@ -16,9 +16,9 @@ import (
 // defaultBackoffLimit is the default of a Job's spec.backoffLimit.
 const defaultBackoffLimit = 6
 
-// job runs the Pods of a Job until enough of them have succeeded, or too many have failed. Unlike in Kubernetes, a
+// syncJob runs the Pods of a Job until enough of them have succeeded, or too many have failed. Unlike in Kubernetes, a
 // failed Pod is replaced without a delay.
-func (s *workload) job(job *batchv1.Job) {
+func (s *workloadSync) syncJob(job *batchv1.Job) {
 	status := job.Status.DeepCopy()
 	finished := slices.ContainsFunc(status.Conditions, func(c batchv1.JobCondition) bool {
 		return c.Status == corev1.ConditionTrue && (c.Type == batchv1.JobComplete || c.Type == batchv1.JobFailed)
@@ -26,14 +26,14 @@ func (s *workload) job(job *batchv1.Job) {
 	if finished {
 		return
 	}
-	var attempts int32 // that have failed
+	var containerRestarts int32 // that have failed
 	overdue := false
 	status.Succeeded = 0
 	status.Failed = 0
 	for _, pod := range s.pods {
-		status.Succeeded += int32(truth(pod.Status.Phase == corev1.PodSucceeded))
-		status.Failed += int32(truth(pod.Status.Phase == corev1.PodFailed))
-		attempts += restarts(pod)
+		status.Succeeded += int32(boolToInt(pod.Status.Phase == corev1.PodSucceeded))
+		status.Failed += int32(boolToInt(pod.Status.Phase == corev1.PodFailed))
+		containerRestarts += restartCount(pod)
 		overdue = overdue || pod.Status.Reason == reasonDeadline
 	}
 	parallelism := ptr.Deref(job.Spec.Parallelism, 1)
@@ -58,13 +58,13 @@ func (s *workload) job(job *batchv1.Job) {
 		want = 0
 	case overdue:
 		finish(reasonDeadline, batchv1.JobFailureTarget, batchv1.JobFailed)
-	case attempts+status.Failed > ptr.Deref(job.Spec.BackoffLimit, defaultBackoffLimit):
+	case containerRestarts+status.Failed > ptr.Deref(job.Spec.BackoffLimit, defaultBackoffLimit):
 		finish(batchv1.JobReasonBackoffLimitExceeded, batchv1.JobFailureTarget, batchv1.JobFailed)
 	case status.Succeeded >= ptr.Deref(job.Spec.Completions, 1) && len(s.active()) == 0:
 		finish(batchv1.JobReasonCompletionsReached, batchv1.JobSuccessCriteriaMet, batchv1.JobComplete)
 		status.CompletionTime = ptr.To(s.c.now())
 	}
-	s.replicas(s.active(), int(max(want, 0)))
+	s.scaleTo(s.active(), int(max(want, 0)))
 	status.Active, status.Ready = int32(len(s.active())), ptr.To(int32(countReady(s.active())))
 	if !reflect.DeepEqual(status, &job.Status) {
 		updated := *job
@@ -73,8 +73,8 @@ func (s *workload) job(job *batchv1.Job) {
 	}
 }
 
-// ofJob gives a new Pod what the Job controller adds to the template.
-func (s *workload) ofJob(job *batchv1.Job, pod *corev1.Pod) {
+// addJobFields gives a new Pod what the Job controller adds to the template.
+func (s *workloadSync) addJobFields(job *batchv1.Job, pod *corev1.Pod) {
 	pod.Labels["job-name"] = job.Name
 	pod.Labels[batchv1.JobNameLabel] = job.Name
 	pod.Spec.ActiveDeadlineSeconds = cmp.Or(pod.Spec.ActiveDeadlineSeconds, job.Spec.ActiveDeadlineSeconds)
@@ -103,7 +103,7 @@ func (s *workload) ofJob(job *batchv1.Job, pod *corev1.Pod) {
 func admitJob(p *problems, spec *batchv1.JobSpec) {
 	count := func(field string, n *int32) {
 		if n != nil && (*n < 0 || *n > MaxReplicas) {
-			p.bad(field, *n, "0 to %d", MaxReplicas)
+			p.invalid(field, *n, "0 to %d", MaxReplicas)
 		}
 	}
 	count("spec.parallelism", spec.Parallelism)
@@ -115,9 +115,9 @@ func admitJob(p *problems, spec *batchv1.JobSpec) {
 	defaultPodSpec(pod)
 	validatePodSpec(p, "spec.template.spec", pod)
 	p.list = append(p.list, LifeProblems("spec.template.metadata", spec.Template.Annotations)...)
-	code, _ := exitCode(spec.Template.Annotations[ExitCodeAnnotation])
+	code, _ := parseExitCode(spec.Template.Annotations[ExitCodeAnnotation])
 	if code != 0 && (spec.PodFailurePolicy != nil || spec.BackoffLimitPerIndex != nil) {
-		p.textf("spec.template.metadata.annotations["+ExitCodeAnnotation+"]",
+		p.addf("spec.template.metadata.annotations["+ExitCodeAnnotation+"]",
 			"is not modelled together with spec.podFailurePolicy or spec.backoffLimitPerIndex")
 	}
 }

@@ -17,9 +17,9 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 )
 
-// kept makes an empty object of each kind that is stored but has no effect here. The types serve to find misspelled
+// storedOnlyTypes makes an empty object of each kind that is stored but has no effect here. The types serve to find misspelled
 // fields in manifests.
-var kept = map[Kind]func() object{
+var storedOnlyTypes = map[Kind]func() object{
 	"CronJob":                      func() object { return &batchv1.CronJob{} },
 	"ConfigMap":                    func() object { return &corev1.ConfigMap{} },
 	"Secret":                       func() object { return &corev1.Secret{} },
@@ -50,10 +50,10 @@ var kept = map[Kind]func() object{
 	"ValidatingWebhookConfiguration": func() object { return &admissionregistrationv1.ValidatingWebhookConfiguration{} },
 }
 
-// keptType returns a constructor of empty objects for a kind without effect, nil if its type is not known here.
-func keptType(k Kind, version string) func() object {
+// storedOnlyType returns a constructor of empty objects for a kind without effect, nil if its type is not known here.
+func storedOnlyType(k Kind, version string) func() object {
 	if k == "HorizontalPodAutoscaler" && version == "v1" {
 		return func() object { return &autoscalingv1.HorizontalPodAutoscaler{} }
 	}
-	return kept[k]
+	return storedOnlyTypes[k]
 }

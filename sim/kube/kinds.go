@@ -52,8 +52,8 @@ type object interface {
 type kindInfo struct {
 	resources.Resource
 	kind Kind
-	// effect is set for the kinds that have an effect here. Only they have a goType.
-	effect bool
+	// hasEffect is set for the kinds that have an effect here. Only they have a goType.
+	hasEffect bool
 	goType
 }
 
@@ -62,7 +62,7 @@ var kinds = func() []*kindInfo {
 	all := make([]*kindInfo, len(resources.All))
 	for i, r := range resources.All {
 		t, effect := goTypes[Kind(r.Kind)]
-		all[i] = &kindInfo{Resource: r, kind: Kind(r.Kind), effect: effect, goType: t}
+		all[i] = &kindInfo{Resource: r, kind: Kind(r.Kind), hasEffect: effect, goType: t}
 	}
 	return all
 }()
@@ -75,8 +75,8 @@ var (
 func init() {
 	for _, k := range kinds {
 		kindByName[k.kind] = k
-		if k.effect {
-			kindByType[k.is] = k
+		if k.hasEffect {
+			kindByType[k.reflectType] = k
 		}
 	}
 	for k := range goTypes {

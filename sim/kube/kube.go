@@ -53,22 +53,22 @@ type Cluster struct {
 
 	clusterIPs map[bool]*addressPool // by IPv6
 	nodePorts  *portPool
-	// givenIP has the Egresses whose egressIP the last manifest applied gave: it came from a user, not from a pool.
-	givenIP map[string]bool
+	// explicitEgressIP has the Egresses whose egressIP the last manifest applied gave: it came from a user, not from a pool.
+	explicitEgressIP map[string]bool
 
 	index    index
-	dirty    dirty
+	dirty    workQueue
 	watchers map[Kind][]*Stream
 	// observers see every write.
-	observers []func(Event)
-	gates     map[string]map[Kind]*gate // by client
-	events    []RecordedEvent
-	eventAt   map[recordedKey]int
-	following *Following // nil unless it is the copy of a real cluster
-	backup    *backup    // see Backup
+	observers   []func(Event)
+	watchFaults map[string]map[Kind]*watchFault // by client
+	events      []RecordedEvent
+	eventIndex  map[recordedKey]int
+	following   *Following // nil unless it is the copy of a real cluster
+	backup      *backup    // see Backup
 	// respectsSpread is set by RespectSpread.
 	respectsSpread bool
-	queued         bool // a stream has a new event since the last Wake
+	needsWake      bool // a stream has a new event since the last Wake
 }
 
 // New returns a cluster that has the Namespaces default and kube-system and nothing else.
@@ -84,9 +84,9 @@ func New(cfg Config) (*Cluster, error) {
 	}
 	c := &Cluster{
 		cfg: cfg, tables: make(map[Kind]*table), clusterIPs: make(map[bool]*addressPool),
-		nodePorts: newPortPool(30000, 32767), givenIP: make(map[string]bool),
-		index: newIndex(), dirty: newDirty(), watchers: make(map[Kind][]*Stream),
-		gates: make(map[string]map[Kind]*gate), eventAt: make(map[recordedKey]int),
+		nodePorts: newPortPool(30000, 32767), explicitEgressIP: make(map[string]bool),
+		index: newIndex(), dirty: newWorkQueue(), watchers: make(map[Kind][]*Stream),
+		watchFaults: make(map[string]map[Kind]*watchFault), eventIndex: make(map[recordedKey]int),
 	}
 	if r := cfg.NodePorts; r != [2]uint16{} {
 		first := c.nodePorts.from
@@ -147,7 +147,7 @@ func (c *Cluster) DeletedSince(kind Kind, version uint64) (deleted []Event, comp
 			deleted = append(deleted, Event{Type: Deleted, Kind: kind, Key: t.key(d.object), Object: d.object})
 		}
 	}
-	return deleted, version >= t.forgotten
+	return deleted, version >= t.compactedVersion
 }
 
 // Get returns an object, which must not be changed. The error is a NotFound StatusError.
@@ -176,11 +176,11 @@ func (c *Cluster) List(kind Kind) []runtime.Object {
 	return out
 }
 
-// done ends every call that writes: it runs the controllers, and wakes whoever delivers the streams.
-func (c *Cluster) done() {
+// finishWrite ends every call that writes: it runs the controllers, and wakes whoever delivers the streams.
+func (c *Cluster) finishWrite() {
 	c.runControllers()
-	if c.queued && c.cfg.Wake != nil {
-		c.queued = false
+	if c.needsWake && c.cfg.Wake != nil {
+		c.needsWake = false
 		c.cfg.Wake()
 	}
 }

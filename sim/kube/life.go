@@ -55,7 +55,7 @@ type Life struct {
 // LifeOf returns the life of a Pod. It ignores annotations that are not valid; LifeProblems returns those.
 func LifeOf(pod *corev1.Pod) Life {
 	var l Life
-	l.ListensAfter, _ = delay(pod.Annotations[StartAfterAnnotation])
+	l.ListensAfter, _ = parseDelay(pod.Annotations[StartAfterAnnotation])
 	for _, c := range Running(&pod.Spec) {
 		started := firstSuccess(c.StartupProbe, 0, l.ListensAfter)
 		l.ReadyAfter = max(l.ReadyAfter, firstSuccess(c.ReadinessProbe, started, l.ListensAfter))
@@ -63,13 +63,13 @@ func LifeOf(pod *corev1.Pod) Life {
 	}
 	owner := metav1.GetControllerOfNoCopy(pod)
 	batch := (owner != nil && owner.Kind == string(KindJob)) || pod.Annotations[helmHook] != ""
-	code, failing := exitCode(pod.Annotations[ExitCodeAnnotation])
-	runsFor, stated := delay(pod.Annotations[RunForAnnotation])
-	if !stated {
+	code, hasExitCode := parseExitCode(pod.Annotations[ExitCodeAnnotation])
+	runsFor, hasRunFor := parseDelay(pod.Annotations[RunForAnnotation])
+	if !hasRunFor {
 		runsFor = DefaultRunFor
 	}
 	if pod.Annotations[RunForAnnotation] != Forever &&
-		(stated || failing || (batch && pod.Spec.RestartPolicy != corev1.RestartPolicyAlways)) {
+		(hasRunFor || hasExitCode || (batch && pod.Spec.RestartPolicy != corev1.RestartPolicyAlways)) {
 		l.Exits = true
 		l.RunsFor = runsFor
 		l.ExitCode = code
@@ -130,7 +130,7 @@ func seconds(n int64) time.Duration {
 	return time.Duration(min(max(n, 0), int64(maxDelay/time.Second))) * time.Second
 }
 
-func delay(text string) (d time.Duration, valid bool) {
+func parseDelay(text string) (d time.Duration, valid bool) {
 	d, err := time.ParseDuration(text)
 	if err != nil || d < 0 || d > maxDelay {
 		return 0, false
@@ -138,7 +138,7 @@ func delay(text string) (d time.Duration, valid bool) {
 	return d, true
 }
 
-func exitCode(text string) (code int32, valid bool) {
+func parseExitCode(text string) (code int32, valid bool) {
 	n, err := strconv.ParseUint(text, 10, 8)
 	if err != nil {
 		return 0, false
@@ -151,16 +151,16 @@ func LifeProblems(path string, annotations map[string]string) []Problem {
 	p := &problems{}
 	for _, key := range []string{StartAfterAnnotation, StopAfterAnnotation, RunForAnnotation, ExitCodeAnnotation} {
 		text, given := annotations[key]
-		_, isDelay := delay(text)
-		_, isCode := exitCode(text)
+		_, isDelay := parseDelay(text)
+		_, isCode := parseExitCode(text)
 		switch field := path + ".annotations[" + key + "]"; {
 		case !given:
 		case key == ExitCodeAnnotation && !isCode:
-			p.bad(field, text, "0 to 255")
+			p.invalid(field, text, "0 to 255")
 		case key == RunForAnnotation && !isDelay && text != Forever:
-			p.bad(field, text, "a duration from 0s to 1h, or %s", Forever)
+			p.invalid(field, text, "a duration from 0s to 1h, or %s", Forever)
 		case key != ExitCodeAnnotation && key != RunForAnnotation && !isDelay:
-			p.bad(field, text, "a duration from 0s to 1h")
+			p.invalid(field, text, "a duration from 0s to 1h")
 		}
 	}
 	return p.list
@@ -193,7 +193,7 @@ type Stop struct {
 func StopsOf(pod *corev1.Pod) []Stop {
 	grace := ptr.Deref(pod.Spec.TerminationGracePeriodSeconds, corev1.DefaultTerminationGracePeriodSeconds)
 	limit := seconds(ptr.Deref(pod.DeletionGracePeriodSeconds, grace))
-	drains, _ := delay(pod.Annotations[StopAfterAnnotation])
+	drains, _ := parseDelay(pod.Annotations[StopAfterAnnotation])
 	var stops []Stop
 	var regular time.Duration
 	for i, c := range Running(&pod.Spec) {

@@ -19,8 +19,8 @@ func DefaultPorts() []PodPort {
 	return []PodPort{{Port: 8080, Protocol: corev1.ProtocolTCP}, {Port: 8080, Protocol: corev1.ProtocolUDP}}
 }
 
-// meshes are containers that are injected into Pods. Their ports say nothing about those of the application.
-var meshes = []string{"istio-proxy", "linkerd-proxy"}
+// meshProxies are containers that are injected into Pods. Their ports say nothing about those of the application.
+var meshProxies = []string{"istio-proxy", "linkerd-proxy"}
 
 // Running returns the containers of a Pod that keep running: the regular ones, and then the sidecars.
 func Running(spec *corev1.PodSpec) []*corev1.Container {
@@ -83,7 +83,7 @@ func ContainerOf(containers []Stop, port PodPort) (owner Stop, known bool) {
 // DeclaresPorts reports whether a Pod says where its application listens.
 func DeclaresPorts(spec *corev1.PodSpec) bool {
 	return slices.ContainsFunc(Running(spec), func(c *corev1.Container) bool {
-		return len(c.Ports)+len(agnhostPorts(c)) > 0 && !slices.Contains(meshes, c.Name)
+		return len(c.Ports)+len(agnhostPorts(c)) > 0 && !slices.Contains(meshProxies, c.Name)
 	})
 }
 

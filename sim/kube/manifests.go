@@ -25,7 +25,7 @@ func (m *Manifest) Line(field string) int { return lineOf(m.doc, field) }
 // ReadManifests returns the objects of a file, also those of its Lists.
 func ReadManifests(data []byte, file string) ([]Manifest, error) {
 	f := reader.Read(data)
-	errs := unread(f, file)
+	errs := documentErrors(f, file)
 	var out []Manifest
 	for _, doc := range f.Objects {
 		m := Manifest{File: file, InList: doc.InList(), doc: doc}
@@ -50,15 +50,15 @@ func (m *Manifest) decode() error {
 	data := m.doc.JSON
 	_ = json.Unmarshal(data, &m.Fields) // what is no map is no header either
 	err := json.Unmarshal(data, &h)
-	if p := m.tooLarge(); p != nil {
-		return &InvalidError{File: m.File, Document: m.doc.Document(), Object: h.object(), Problems: []Problem{*p}}
+	if p := m.checkSize(); p != nil {
+		return &InvalidError{File: m.File, Document: m.doc.Document(), Object: h.describe(), Problems: []Problem{*p}}
 	}
 	if err == nil {
-		err = json.Unmarshal(data, h.typed())
+		err = json.Unmarshal(data, h.decodeTarget())
 	}
 	if err == nil {
 		return nil
 	}
-	return &InvalidError{File: m.File, Document: m.doc.Document(), Object: h.object(),
-		Problems: typeProblems(h.typed(), m.doc, data, err)}
+	return &InvalidError{File: m.File, Document: m.doc.Document(), Object: h.describe(),
+		Problems: typeProblems(h.decodeTarget(), m.doc, data, err)}
 }

@@ -96,7 +96,7 @@ type SliceEndpoint struct {
 // SetEndpoints makes EndpointSlices with these endpoints for a Service without a selector, in place of those that an
 // earlier call made. Each endpoint serves all ports of the Service at their target ports, which must be numbers.
 func (c *Cluster) SetEndpoints(namespace, service string, endpoints []SliceEndpoint) error {
-	defer c.done()
+	defer c.finishWrite()
 	svc, ok := get[*corev1.Service](c, KindService, namespace+"/"+service)
 	if !ok {
 		return c.tables[KindService].info.notFound(service)
@@ -136,7 +136,7 @@ func (c *Cluster) SetEndpoints(namespace, service string, endpoints []SliceEndpo
 	if len(svc.Spec.IPFamilies) > 0 && len(families) == 0 {
 		families = svc.Spec.IPFamilies
 	}
-	p.hints()
+	p.setHints()
 	p.pack(families)
 	return nil
 }

@@ -24,7 +24,7 @@ type NodeConfig struct {
 
 // CreateNode creates a node that is ready.
 func (c *Cluster) CreateNode(n NodeConfig) error {
-	defer c.done()
+	defer c.finishWrite()
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: n.Name, Labels: map[string]string{
 		corev1.LabelHostname: n.Name, corev1.LabelOSStable: "linux", corev1.LabelArchStable: "amd64",
 		"beta.kubernetes.io/os": "linux", "beta.kubernetes.io/arch": "amd64",
@@ -62,10 +62,10 @@ func (c *Cluster) RegisterNode(n NodeConfig) error {
 	if err != nil {
 		return err
 	}
-	defer c.done()
+	defer c.finishWrite()
 	addresses := nodeAddresses(n.Name, n.IPs)
 	if !slices.Equal(o.(*corev1.Node).Status.Addresses, addresses) {
-		if err := change(c, KindNode, n.Name, func(n *corev1.Node) { n.Status.Addresses = addresses }); err != nil {
+		if err := mutate(c, KindNode, n.Name, func(n *corev1.Node) { n.Status.Addresses = addresses }); err != nil {
 			return err
 		}
 	}
@@ -87,15 +87,15 @@ func (c *Cluster) SetNodeReady(name string, ready bool) error {
 	if _, err := c.Get(KindNode, "", name); apierrors.IsNotFound(err) {
 		return nil
 	}
-	defer c.done()
-	if err := change(c, KindNode, name, func(n *corev1.Node) { setNodeReady(n, ready, c.now()) }); err != nil {
+	defer c.finishWrite()
+	if err := mutate(c, KindNode, name, func(n *corev1.Node) { setNodeReady(n, ready, c.now()) }); err != nil {
 		return err
 	}
 	if ready {
 		return nil
 	}
 	for _, key := range c.index.podsByNode[name].sorted() {
-		if err := change(c, KindPod, key,
+		if err := mutate(c, KindPod, key,
 			func(p *corev1.Pod) { setPodCondition(p, corev1.PodReady, false, c.now()) }); err != nil {
 			return err
 		}
@@ -131,19 +131,19 @@ func setNodeReady(n *corev1.Node, ready bool, now metav1.Time) {
 // ChangeLabels sets and removes labels of an object.
 func (c *Cluster) ChangeLabels(kind Kind, namespace, name string, set map[string]string, remove []string) error {
 	return c.changeMeta(kind, namespace, name, func(o object) {
-		o.SetLabels(changed(o.GetLabels(), set, remove))
+		o.SetLabels(withChanges(o.GetLabels(), set, remove))
 	})
 }
 
 // ChangeAnnotations sets and removes annotations of an object.
 func (c *Cluster) ChangeAnnotations(kind Kind, namespace, name string, set map[string]string, remove []string) error {
 	return c.changeMeta(kind, namespace, name, func(o object) {
-		o.SetAnnotations(changed(o.GetAnnotations(), set, remove))
+		o.SetAnnotations(withChanges(o.GetAnnotations(), set, remove))
 	})
 }
 
 func (c *Cluster) changeMeta(kind Kind, namespace, name string, f func(object)) error {
-	defer c.done()
+	defer c.finishWrite()
 	t, err := c.table(kind)
 	if err != nil {
 		return err
@@ -158,7 +158,7 @@ func (c *Cluster) changeMeta(kind Kind, namespace, name string, f func(object)) 
 	return err
 }
 
-func changed(m, set map[string]string, remove []string) map[string]string {
+func withChanges(m, set map[string]string, remove []string) map[string]string {
 	out := maps.Clone(m)
 	if out == nil {
 		out = make(map[string]string)
@@ -172,7 +172,7 @@ func changed(m, set map[string]string, remove []string) map[string]string {
 
 // CreateNamespace creates a Namespace with labels. As in Kubernetes, its name is added as a label.
 func (c *Cluster) CreateNamespace(name string, labels map[string]string) error {
-	defer c.done()
+	defer c.finishWrite()
 	ns := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: maps.Clone(labels)}}
 	if _, err := c.create(kindByName[KindNamespace], ns); err != nil {
 		return fmt.Errorf("create Namespace %s: %w", name, err)

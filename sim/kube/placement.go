@@ -10,12 +10,12 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// untolerated returns a taint of a node that keeps a Pod away, nil if there is none. A Pod that runs there already is
+// untoleratedTaint returns a taint of a node that keeps a Pod away, nil if there is none. A Pod that runs there already is
 // concerned by NoExecute only.
-func untolerated(tolerations []corev1.Toleration, node *corev1.Node, runs bool) *corev1.Taint {
+func untoleratedTaint(tolerations []corev1.Toleration, node *corev1.Node, alreadyRunning bool) *corev1.Taint {
 	for i := range node.Spec.Taints {
 		taint := &node.Spec.Taints[i]
-		if (taint.Effect == corev1.TaintEffectNoExecute || (taint.Effect == corev1.TaintEffectNoSchedule && !runs)) &&
+		if (taint.Effect == corev1.TaintEffectNoExecute || (taint.Effect == corev1.TaintEffectNoSchedule && !alreadyRunning)) &&
 			!tolerates(tolerations, taint) {
 			return taint
 		}
@@ -30,8 +30,8 @@ func tolerates(tolerations []corev1.Toleration, taint *corev1.Taint) bool {
 	})
 }
 
-// ofDaemons are the tolerations that the DaemonSet controller adds to its Pods.
-var ofDaemons = func() (out []corev1.Toleration) {
+// daemonSetTolerations are the tolerations that the DaemonSet controller adds to its Pods.
+var daemonSetTolerations = func() (out []corev1.Toleration) {
 	for _, key := range []string{
 		corev1.TaintNodeNotReady, corev1.TaintNodeUnreachable, corev1.TaintNodeUnschedulable,
 		corev1.TaintNodeDiskPressure, corev1.TaintNodeMemoryPressure, corev1.TaintNodePIDPressure,
@@ -53,60 +53,60 @@ func hostPorts(spec *corev1.PodSpec) (out []corev1.ContainerPort) {
 	return out
 }
 
-// takenPort returns one of the host ports that a Pod of the node has already, 0 if all are free.
-func (c *Cluster) takenPort(wanted []corev1.ContainerPort, node string) int32 {
+// conflictingHostPort returns one of the host ports that a Pod of the node has already, 0 if all are free.
+func (c *Cluster) conflictingHostPort(wanted []corev1.ContainerPort, node string) int32 {
 	if len(wanted) == 0 {
 		return 0
 	}
-	all := func(ip string) bool { return ip == "" || ip == "0.0.0.0" }
+	isWildcard := func(ip string) bool { return ip == "" || ip == "0.0.0.0" }
 	for _, key := range c.index.podsByNode[node].sorted() {
 		pod, _ := get[*corev1.Pod](c, KindPod, key)
-		for _, has := range hostPorts(&pod.Spec) {
-			if !ended(pod) && slices.ContainsFunc(wanted, func(p corev1.ContainerPort) bool {
-				return p.HostPort == has.HostPort && p.Protocol == has.Protocol &&
-					(all(p.HostIP) || all(has.HostIP) || p.HostIP == has.HostIP)
+		for _, used := range hostPorts(&pod.Spec) {
+			if !hasFinished(pod) && slices.ContainsFunc(wanted, func(p corev1.ContainerPort) bool {
+				return p.HostPort == used.HostPort && p.Protocol == used.Protocol &&
+					(isWildcard(p.HostIP) || isWildcard(used.HostIP) || p.HostIP == used.HostIP)
 			}) {
-				return has.HostPort
+				return used.HostPort
 			}
 		}
 	}
 	return 0
 }
 
-func ended(pod *corev1.Pod) bool {
+func hasFinished(pod *corev1.Pod) bool {
 	return pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
 }
 
-// term is a required podAffinity or podAntiAffinity, of however many Pods. A domain is a value of its topology key.
-type term struct {
-	key      string
-	selects  func(*corev1.Pod) bool
-	selected map[string]bool // domains with a Pod that it selects
-	repelled map[string]bool // domains with a Pod that has it as podAntiAffinity
+// affinityTerm is a required podAffinity or podAntiAffinity, of however many Pods. A domain is a value of its topology key.
+type affinityTerm struct {
+	topologyKey      string
+	selects          func(*corev1.Pod) bool
+	matchingDomains  map[string]bool // domains with a Pod that it selects
+	forbiddenDomains map[string]bool // domains with a Pod that has it as podAntiAffinity
 }
 
-// affinities says where the Pods are that terms are about, during one run of the scheduler.
-type affinities struct {
-	c     *Cluster
-	terms []*term
-	named map[string]*term
+// affinityState says where the Pods are that terms are about, during one run of the scheduler.
+type affinityState struct {
+	c         *Cluster
+	terms     []*affinityTerm
+	termsByID map[string]*affinityTerm
 }
 
-func requiredTerms(spec *corev1.PodSpec) (near, far []corev1.PodAffinityTerm) {
+func requiredTerms(spec *corev1.PodSpec) (affinity, antiAffinity []corev1.PodAffinityTerm) {
 	if a := spec.Affinity; a != nil && a.PodAffinity != nil {
-		near = a.PodAffinity.RequiredDuringSchedulingIgnoredDuringExecution
+		affinity = a.PodAffinity.RequiredDuringSchedulingIgnoredDuringExecution
 	}
 	if a := spec.Affinity; a != nil && a.PodAntiAffinity != nil {
-		far = a.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution
+		antiAffinity = a.PodAntiAffinity.RequiredDuringSchedulingIgnoredDuringExecution
 	}
-	return near, far
+	return affinity, antiAffinity
 }
 
-func (c *Cluster) newAffinities() *affinities {
-	a := &affinities{c: c, named: map[string]*term{}}
-	for _, key := range c.index.affine.sorted() {
+func (c *Cluster) newAffinities() *affinityState {
+	a := &affinityState{c: c, termsByID: map[string]*affinityTerm{}}
+	for _, key := range c.index.podsWithAffinity.sorted() {
 		pod, _ := get[*corev1.Pod](c, KindPod, key)
-		a.of(pod)
+		a.termsOf(pod)
 	}
 	if len(a.terms) > 0 {
 		for _, key := range c.tables[KindPod].keys() {
@@ -117,28 +117,28 @@ func (c *Cluster) newAffinities() *affinities {
 	return a
 }
 
-// of returns the terms of a Pod.
-func (a *affinities) of(pod *corev1.Pod) (near, far []*term) {
+// termsOf returns the terms of a Pod.
+func (a *affinityState) termsOf(pod *corev1.Pod) (affinity, antiAffinity []*affinityTerm) {
 	n, f := requiredTerms(&pod.Spec)
 	for i := range n {
-		near = append(near, a.term(pod, &n[i]))
+		affinity = append(affinity, a.termFor(pod, &n[i]))
 	}
 	for i := range f {
-		far = append(far, a.term(pod, &f[i]))
+		antiAffinity = append(antiAffinity, a.termFor(pod, &f[i]))
 	}
-	return near, far
+	return affinity, antiAffinity
 }
 
-func (a *affinities) term(of *corev1.Pod, t *corev1.PodAffinityTerm) *term {
-	pods := withLabelsOf(of, selectorOf(t.LabelSelector), t.MatchLabelKeys)
+func (a *affinityState) termFor(owner *corev1.Pod, t *corev1.PodAffinityTerm) *affinityTerm {
+	pods := withMatchLabelKeys(owner, selectorOf(t.LabelSelector), t.MatchLabelKeys)
 	namespaces := t.Namespaces
 	if len(namespaces) == 0 && t.NamespaceSelector == nil {
-		namespaces = []string{of.Namespace}
+		namespaces = []string{owner.Namespace}
 	}
 	byLabels := selectorOf(t.NamespaceSelector)
 	name := fmt.Sprint(t.TopologyKey, namespaces, pods.Empty(), pods, byLabels.Empty(), byLabels)
-	if a.named[name] == nil {
-		a.named[name] = &term{key: t.TopologyKey, selected: map[string]bool{}, repelled: map[string]bool{},
+	if a.termsByID[name] == nil {
+		a.termsByID[name] = &affinityTerm{topologyKey: t.TopologyKey, matchingDomains: map[string]bool{}, forbiddenDomains: map[string]bool{},
 			selects: func(pod *corev1.Pod) bool {
 				if !slices.Contains(namespaces, pod.Namespace) && (t.NamespaceSelector == nil ||
 					!byLabels.Matches(labels.Set(a.c.tables[KindNamespace].objects[pod.Namespace].GetLabels()))) {
@@ -146,9 +146,9 @@ func (a *affinities) term(of *corev1.Pod, t *corev1.PodAffinityTerm) *term {
 				}
 				return pods.Matches(labels.Set(pod.Labels))
 			}}
-		a.terms = append(a.terms, a.named[name])
+		a.terms = append(a.terms, a.termsByID[name])
 	}
-	return a.named[name]
+	return a.termsByID[name]
 }
 
 // selectorOf returns a selector; one that is missing or malformed selects nothing.
@@ -158,48 +158,48 @@ func selectorOf(s *metav1.LabelSelector) labels.Selector {
 }
 
 // place notes that a Pod is on a node.
-func (a *affinities) place(pod *corev1.Pod, name string) {
+func (a *affinityState) place(pod *corev1.Pod, name string) {
 	node, ok := get[*corev1.Node](a.c, KindNode, name)
-	if !ok || ended(pod) {
+	if !ok || hasFinished(pod) {
 		return
 	}
-	_, far := a.of(pod)
+	_, antiAffinity := a.termsOf(pod)
 	for _, t := range a.terms {
-		if domain, ok := node.Labels[t.key]; ok && t.selects(pod) {
-			t.selected[domain] = true
+		if domain, ok := node.Labels[t.topologyKey]; ok && t.selects(pod) {
+			t.matchingDomains[domain] = true
 		}
 	}
-	for _, t := range far {
-		if domain, ok := node.Labels[t.key]; ok {
-			t.repelled[domain] = true
+	for _, t := range antiAffinity {
+		if domain, ok := node.Labels[t.topologyKey]; ok {
+			t.forbiddenDomains[domain] = true
 		}
 	}
 }
 
-// against returns a function that says what of affinities keeps a Pod from a node, "" if nothing does.
-func (a *affinities) against(pod *corev1.Pod) func(*corev1.Node) string {
-	near, far := a.of(pod)
-	var repelling []*term
+// filterFor returns a function that says what of affinities keeps a Pod from a node, "" if nothing does.
+func (a *affinityState) filterFor(pod *corev1.Pod) func(*corev1.Node) string {
+	affinity, antiAffinity := a.termsOf(pod)
+	var repelling []*affinityTerm
 	for _, t := range a.terms {
-		if len(t.repelled) > 0 && t.selects(pod) {
+		if len(t.forbiddenDomains) > 0 && t.selects(pod) {
 			repelling = append(repelling, t)
 		}
 	}
 	return func(node *corev1.Node) string {
-		for _, t := range near {
+		for _, t := range affinity {
 			// The first of Pods that want to be together may go anywhere.
-			if domain, ok := node.Labels[t.key]; !ok || (!t.selected[domain] && (len(t.selected) > 0 ||
+			if domain, ok := node.Labels[t.topologyKey]; !ok || (!t.matchingDomains[domain] && (len(t.matchingDomains) > 0 ||
 				!t.selects(pod))) {
 				return "no Pod that its podAffinity asks for"
 			}
 		}
-		for _, t := range far {
-			if domain, ok := node.Labels[t.key]; ok && t.selected[domain] {
+		for _, t := range antiAffinity {
+			if domain, ok := node.Labels[t.topologyKey]; ok && t.matchingDomains[domain] {
 				return "a Pod that its podAntiAffinity rules out"
 			}
 		}
 		for _, t := range repelling {
-			if domain, ok := node.Labels[t.key]; ok && t.repelled[domain] {
+			if domain, ok := node.Labels[t.topologyKey]; ok && t.forbiddenDomains[domain] {
 				return "a Pod whose podAntiAffinity rules it out"
 			}
 		}
@@ -212,9 +212,9 @@ func (a *affinities) against(pod *corev1.Pod) func(*corev1.Node) string {
 func Admits(node *corev1.Node, spec *corev1.PodSpec, daemon bool) bool {
 	tolerations := spec.Tolerations
 	if daemon {
-		tolerations = slices.Concat(tolerations, ofDaemons)
+		tolerations = slices.Concat(tolerations, daemonSetTolerations)
 	}
 	cordon := &corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule}
-	return selectsNode(spec, node) && untolerated(tolerations, node, false) == nil &&
+	return selectsNode(spec, node) && untoleratedTaint(tolerations, node, false) == nil &&
 		(!node.Spec.Unschedulable || tolerates(tolerations, cordon))
 }

@@ -45,7 +45,7 @@ type PodConfig struct {
 // CreatePod creates a Pod with one container. It has no address and is not ready until its kubelet calls SetPodIPs and
 // SetPodReady.
 func (c *Cluster) CreatePod(p PodConfig) error {
-	defer c.done()
+	defer c.finishWrite()
 	container := corev1.Container{Name: "main", Image: "main"}
 	for _, port := range p.Ports {
 		container.Ports = append(container.Ports,
@@ -62,7 +62,7 @@ func (c *Cluster) CreatePod(p PodConfig) error {
 
 // BindPod puts a Pod on a node, as a scheduler does. It cannot be moved later.
 func (c *Cluster) BindPod(namespace, name, node string) error {
-	defer c.done()
+	defer c.finishWrite()
 	pod, ok := get[*corev1.Pod](c, KindPod, namespace+"/"+name)
 	switch {
 	case !ok:
@@ -96,7 +96,7 @@ func (c *Cluster) changePodStatus(namespace, name string, f func(*corev1.Pod)) e
 
 // SetPodIPs sets the addresses of a Pod and its phase: Running, or Pending without an address.
 func (c *Cluster) SetPodIPs(namespace, name string, ips []netip.Addr) error {
-	defer c.done()
+	defer c.finishWrite()
 	return c.changePodStatus(namespace, name, func(p *corev1.Pod) {
 		p.Status.PodIP = ""
 		p.Status.PodIPs = nil
@@ -131,16 +131,16 @@ func (c *Cluster) SetPodIPs(namespace, name string, ips []netip.Addr) error {
 
 // SetPodReady sets the conditions Ready and ContainersReady of a Pod.
 func (c *Cluster) SetPodReady(namespace, name string, ready bool) error {
-	defer c.done()
+	defer c.finishWrite()
 	return c.changePodStatus(namespace, name, func(p *corev1.Pod) {
 		setPodCondition(p, corev1.ContainersReady, ready, c.now())
-		setPodCondition(p, corev1.PodReady, ready && (c.following == nil || gatesOpen(p)), c.now())
+		setPodCondition(p, corev1.PodReady, ready && (c.following == nil || readinessGatesPassed(p)), c.now())
 	})
 }
 
-// gatesOpen reports whether the conditions of all readiness gates are true. Only under a real API server can a
+// readinessGatesPassed reports whether the conditions of all readiness gates are true. Only under a real API server can a
 // controller set them, so other clusters treat all gates as open.
-func gatesOpen(pod *corev1.Pod) bool {
+func readinessGatesPassed(pod *corev1.Pod) bool {
 	return !slices.ContainsFunc(pod.Spec.ReadinessGates, func(gate corev1.PodReadinessGate) bool {
 		return !slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
 			return c.Type == gate.ConditionType && c.Status == corev1.ConditionTrue
@@ -150,16 +150,16 @@ func gatesOpen(pod *corev1.Pod) bool {
 
 // SetPodCondition sets a condition of a Pod, as its agent does for NetworkReady.
 func (c *Cluster) SetPodCondition(namespace, name string, condition corev1.PodConditionType, status bool) error {
-	defer c.done()
-	return change(c, KindPod, namespace+"/"+name,
+	defer c.finishWrite()
+	return mutate(c, KindPod, namespace+"/"+name,
 		func(p *corev1.Pod) { setPodCondition(p, condition, status, c.now()) })
 }
 
 // SetPodTerminating begins the deletion of a Pod: the object stays until Delete. If the Pod does not serve any more, it
 // is also not ready.
 func (c *Cluster) SetPodTerminating(namespace, name string, serving bool) error {
-	defer c.done()
-	return change(c, KindPod, namespace+"/"+name, func(p *corev1.Pod) {
+	defer c.finishWrite()
+	return mutate(c, KindPod, namespace+"/"+name, func(p *corev1.Pod) {
 		if p.DeletionTimestamp == nil {
 			p.DeletionTimestamp = ptr.To(c.now())
 			p.DeletionGracePeriodSeconds = p.Spec.TerminationGracePeriodSeconds

@@ -36,7 +36,7 @@ func admitPolicy(s *networkingv1.NetworkPolicySpec, p *problems) {
 		admitPolicyRule(p, fmt.Sprintf("spec.egress[%d]", i), "to", r.To, r.Ports)
 	}
 	if len(s.PolicyTypes) > 2 {
-		p.textf("spec.policyTypes", "found %d types, allowed: at most 2", len(s.PolicyTypes))
+		p.addf("spec.policyTypes", "found %d types, allowed: at most 2", len(s.PolicyTypes))
 		return
 	}
 	for i, t := range s.PolicyTypes {
@@ -57,9 +57,9 @@ func admitPolicyRule(p *problems, rule, list string, peers []networkingv1.Networ
 		selects := peer.PodSelector != nil || peer.NamespaceSelector != nil
 		switch {
 		case peer.IPBlock == nil && !selects:
-			p.textf(at, "found an empty peer, allowed: podSelector, namespaceSelector, both, or ipBlock")
+			p.addf(at, "found an empty peer, allowed: podSelector, namespaceSelector, both, or ipBlock")
 		case peer.IPBlock != nil && selects:
-			p.textf(at, "found ipBlock beside a selector, allowed: each as a peer of its own")
+			p.addf(at, "found ipBlock beside a selector, allowed: each as a peer of its own")
 		}
 		if peer.IPBlock != nil {
 			validateIPBlock(p, at+".ipBlock", peer.IPBlock)
@@ -76,21 +76,21 @@ func admitPolicyPort(p *problems, at string, port *networkingv1.NetworkPolicyPor
 	case !named:
 		validatePortNumber(p, at+".port", port.Port.IntVal)
 	case len(validation.IsValidPortName(port.Port.StrVal)) > 0:
-		p.bad(at+".port", port.Port.StrVal,
+		p.invalid(at+".port", port.Port.StrVal,
 			"a number without quotes, or a name of at most 15 lower case letters, digits and -, with a letter")
 	}
 	switch end := port.EndPort; {
 	case end == nil:
 	case port.Port == nil || named:
-		p.textf(at+".endPort", "found %d without a number in port, allowed: only with one", *end)
+		p.addf(at+".endPort", "found %d without a number in port, allowed: only with one", *end)
 	case *end < port.Port.IntVal || *end > 65535:
-		p.bad(at+".endPort", *end, "%d, the port, to 65535", port.Port.IntVal)
+		p.invalid(at+".endPort", *end, "%d, the port, to 65535", port.Port.IntVal)
 	}
 }
 
 func validatePortNumber(p *problems, field string, n int32) {
 	if n < 1 || n > 65535 {
-		p.bad(field, n, "1 to 65535")
+		p.invalid(field, n, "1 to 65535")
 	}
 }
 
@@ -100,7 +100,7 @@ func validateIPBlock(p *problems, at string, b *networkingv1.IPBlock) {
 		field := fmt.Sprintf("%s.except[%d]", at, i)
 		except, ok := parseNetwork(p, field, b.Except[i])
 		if ok && (!block.Contains(except.Addr()) || except.Bits() <= block.Bits()) {
-			p.bad(field, b.Except[i], "a smaller network inside %s", block)
+			p.invalid(field, b.Except[i], "a smaller network inside %s", block)
 		}
 	}
 }
@@ -110,11 +110,11 @@ func parseNetwork(p *problems, field, s string) (netip.Prefix, bool) {
 	n, err := netip.ParsePrefix(s)
 	switch {
 	case s == "":
-		p.textf(field, "is required")
+		p.addf(field, "is required")
 	case err != nil || n.Addr().Is4In6():
-		p.bad(field, s, "a network as 10.0.0.0/24 or fd00::/64")
+		p.invalid(field, s, "a network as 10.0.0.0/24 or fd00::/64")
 	case n != n.Masked():
-		p.bad(field, s, "a network without host bits: %s, or %s for the one address", n.Masked(),
+		p.invalid(field, s, "a network without host bits: %s, or %s for the one address", n.Masked(),
 			netip.PrefixFrom(n.Addr(), n.Addr().BitLen()))
 	default:
 		return n, true
@@ -136,8 +136,8 @@ var domainName = regexp.MustCompile(
 // clusterPolicyCheck validates a ClusterNetworkPolicy as the schema of the experimental channel does. That takes any
 // selector: what is wrong with those is kept apart.
 type clusterPolicyCheck struct {
-	refused, selectors problems
-	maxItems           int
+	rejections, selectorWarnings problems
+	maxItems                     int
 }
 
 // TranslatedAnnotation marks a ClusterNetworkPolicy that stands for an AdminNetworkPolicy or its baseline. Its lists
@@ -150,34 +150,34 @@ func checkClusterPolicy(o *policyv1beta1.ClusterNetworkPolicy) *clusterPolicyChe
 	if o.Annotations[TranslatedAnnotation] != "" {
 		c.maxItems = maxAdminItems
 	}
-	p := &c.refused
+	p := &c.rejections
 	oneOf(p, "spec.tier", s.Tier, policyv1beta1.AdminTier, policyv1beta1.BaselineTier)
 	if s.Priority < 0 || s.Priority > maxPolicyPriority {
-		p.bad("spec.priority", s.Priority, "0 to %d", maxPolicyPriority)
+		p.invalid("spec.priority", s.Priority, "0 to %d", maxPolicyPriority)
 	}
-	c.pods("spec.subject", s.Subject.Namespaces, s.Subject.Pods)
+	c.checkPodSelectors("spec.subject", s.Subject.Namespaces, s.Subject.Pods)
 	exactlyOne(p, "spec.subject", "namespaces pods", s.Subject.Namespaces != nil, s.Subject.Pods != nil)
-	c.items("spec.ingress", len(s.Ingress), 0)
+	c.checkListLength("spec.ingress", len(s.Ingress), 0)
 	for i, r := range s.Ingress {
 		rule := fmt.Sprintf("spec.ingress[%d]", i)
-		c.rule(rule, r.Name, r.Action, r.Protocols, false)
-		c.items(rule+".from", len(r.From), 1)
+		c.checkRule(rule, r.Name, r.Action, r.Protocols, false)
+		c.checkListLength(rule+".from", len(r.From), 1)
 		for j, peer := range r.From {
 			at := fmt.Sprintf("%s.from[%d]", rule, j)
-			c.pods(at, peer.Namespaces, peer.Pods)
+			c.checkPodSelectors(at, peer.Namespaces, peer.Pods)
 			exactlyOne(p, at, "namespaces pods", peer.Namespaces != nil, peer.Pods != nil)
 		}
 	}
-	c.items("spec.egress", len(s.Egress), 0)
+	c.checkListLength("spec.egress", len(s.Egress), 0)
 	for i, r := range s.Egress {
 		rule := fmt.Sprintf("spec.egress[%d]", i)
-		c.rule(rule, r.Name, r.Action, r.Protocols,
+		c.checkRule(rule, r.Name, r.Action, r.Protocols,
 			slices.ContainsFunc(r.To, func(peer policyv1beta1.ClusterNetworkPolicyEgressPeer) bool {
 				return peer.Nodes != nil || peer.Networks != nil || peer.DomainNames != nil
 			}))
-		c.items(rule+".to", len(r.To), 1)
+		c.checkListLength(rule+".to", len(r.To), 1)
 		for j := range r.To {
-			c.egressPeer(fmt.Sprintf("%s.to[%d]", rule, j), &r.To[j])
+			c.checkEgressPeer(fmt.Sprintf("%s.to[%d]", rule, j), &r.To[j])
 		}
 	}
 	return c
@@ -198,61 +198,61 @@ func exactlyOne(p *problems, at, names string, set ...bool) {
 	if found == nil {
 		found = []string{"nothing"}
 	}
-	p.textf(at, "found %s, allowed: exactly one of %s", strings.Join(found, " and "), strings.Join(all, ", "))
+	p.addf(at, "found %s, allowed: exactly one of %s", strings.Join(found, " and "), strings.Join(all, ", "))
 }
 
-func (c *clusterPolicyCheck) items(field string, n, least int) {
+func (c *clusterPolicyCheck) checkListLength(field string, n, least int) {
 	if n < least || n > c.maxItems {
-		c.refused.textf(field, "found %d items, allowed: %d to %d", n, least, c.maxItems)
+		c.rejections.addf(field, "found %d items, allowed: %d to %d", n, least, c.maxItems)
 	}
 }
 
-func (c *clusterPolicyCheck) pods(at string, namespaces *metav1.LabelSelector, pods *policyv1beta1.NamespacedPod) {
-	validateLabelSelector(&c.selectors, at+".namespaces", namespaces)
+func (c *clusterPolicyCheck) checkPodSelectors(at string, namespaces *metav1.LabelSelector, pods *policyv1beta1.NamespacedPod) {
+	validateLabelSelector(&c.selectorWarnings, at+".namespaces", namespaces)
 	if pods != nil {
-		validateLabelSelector(&c.selectors, at+".pods.namespaceSelector", &pods.NamespaceSelector)
-		validateLabelSelector(&c.selectors, at+".pods.podSelector", &pods.PodSelector)
+		validateLabelSelector(&c.selectorWarnings, at+".pods.namespaceSelector", &pods.NamespaceSelector)
+		validateLabelSelector(&c.selectorWarnings, at+".pods.podSelector", &pods.PodSelector)
 	}
 }
 
-func (c *clusterPolicyCheck) egressPeer(at string, peer *policyv1beta1.ClusterNetworkPolicyEgressPeer) {
-	p := &c.refused
-	c.pods(at, peer.Namespaces, peer.Pods)
-	validateLabelSelector(&c.selectors, at+".nodes", peer.Nodes)
+func (c *clusterPolicyCheck) checkEgressPeer(at string, peer *policyv1beta1.ClusterNetworkPolicyEgressPeer) {
+	p := &c.rejections
+	c.checkPodSelectors(at, peer.Namespaces, peer.Pods)
+	validateLabelSelector(&c.selectorWarnings, at+".nodes", peer.Nodes)
 	exactlyOne(p, at, "namespaces pods nodes networks domainNames", peer.Namespaces != nil, peer.Pods != nil,
 		peer.Nodes != nil, peer.Networks != nil, peer.DomainNames != nil)
 	if peer.Networks != nil {
-		c.items(at+".networks", len(peer.Networks), 1)
+		c.checkListLength(at+".networks", len(peer.Networks), 1)
 	}
 	for i, n := range peer.Networks[:min(len(peer.Networks), c.maxItems)] {
 		field := fmt.Sprintf("%s.networks[%d]", at, i)
 		if _, ok := parseNetwork(p, field, string(n)); ok && slices.Contains(peer.Networks[:i], n) {
-			p.textf(field, "found %q twice", n)
+			p.addf(field, "found %q twice", n)
 		}
 	}
 	if peer.DomainNames != nil {
-		c.items(at+".domainNames", len(peer.DomainNames), 1)
+		c.checkListLength(at+".domainNames", len(peer.DomainNames), 1)
 	}
 	for i, n := range peer.DomainNames[:min(len(peer.DomainNames), c.maxItems)] {
 		field := fmt.Sprintf("%s.domainNames[%d]", at, i)
 		if !domainName.MatchString(string(n)) {
-			p.bad(field, string(n), "a name as example.com or *.example.com")
+			p.invalid(field, string(n), "a name as example.com or *.example.com")
 		} else if slices.Contains(peer.DomainNames[:i], n) {
-			p.textf(field, "found %q twice", n)
+			p.addf(field, "found %q twice", n)
 		}
 	}
 }
 
-// rule checks what rules of both directions have. nameless is set if a peer has no named ports.
-func (c *clusterPolicyCheck) rule(rule, name string, action policyv1beta1.ClusterNetworkPolicyRuleAction,
-	protocols []policyv1beta1.ClusterNetworkPolicyProtocol, nameless bool) {
-	p := &c.refused
+// checkRule checks what rules of both directions have. nameless is set if a peer has no named ports.
+func (c *clusterPolicyCheck) checkRule(rule, name string, action policyv1beta1.ClusterNetworkPolicyRuleAction,
+	protocols []policyv1beta1.ClusterNetworkPolicyProtocol, forbidsNamedPorts bool) {
+	p := &c.rejections
 	if n := utf8.RuneCountInString(name); n > maxRuleName {
-		p.textf(rule+".name", "found %d characters, allowed: at most %d", n, maxRuleName)
+		p.addf(rule+".name", "found %d characters, allowed: at most %d", n, maxRuleName)
 	}
 	oneOf(p, rule+".action", action, "Accept", "Deny", "Pass")
 	if protocols != nil {
-		c.items(rule+".protocols", len(protocols), 1)
+		c.checkListLength(rule+".protocols", len(protocols), 1)
 	}
 	for i, q := range protocols {
 		at := fmt.Sprintf("%s.protocols[%d]", rule, i)
@@ -265,8 +265,8 @@ func (c *clusterPolicyCheck) rule(rule, name string, action policyv1beta1.Cluste
 			validateDestinationPort(p, at+".udp", q.UDP.DestinationPort)
 		case q.SCTP != nil:
 			validateDestinationPort(p, at+".sctp", q.SCTP.DestinationPort)
-		case q.DestinationNamedPort != "" && nameless:
-			p.textf(at+".destinationNamedPort",
+		case q.DestinationNamedPort != "" && forbidsNamedPorts:
+			p.addf(at+".destinationNamedPort",
 				"found %q in a rule with networks, nodes or domainNames, allowed: only with namespaces and pods",
 				q.DestinationNamedPort)
 		}
@@ -277,9 +277,9 @@ func validateDestinationPort(p *problems, protocol string, port *policyv1beta1.P
 	at := protocol + ".destinationPort"
 	switch {
 	case port == nil:
-		p.textf(at, "is required")
+		p.addf(at, "is required")
 	case port.Range == nil && port.Number == 0:
-		p.textf(at, "found no port, allowed: number, 1 to 65535, or range")
+		p.addf(at, "found no port, allowed: number, 1 to 65535, or range")
 	case port.Range == nil:
 		validatePortNumber(p, at+".number", port.Number)
 	case port.Number != 0:
@@ -288,7 +288,7 @@ func validateDestinationPort(p *problems, protocol string, port *policyv1beta1.P
 		validatePortNumber(p, at+".range.start", port.Range.Start)
 		validatePortNumber(p, at+".range.end", port.Range.End)
 		if port.Range.Start >= port.Range.End {
-			p.textf(at+".range", "found start %d and end %d, allowed: start below end", port.Range.Start,
+			p.addf(at+".range", "found start %d and end %d, allowed: start below end", port.Range.Start,
 				port.Range.End)
 		}
 	}

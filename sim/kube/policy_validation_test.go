@@ -28,7 +28,7 @@ func TestPolicyDefaults(t *testing.T) {
 		"ingress: [{ports: [{port: 1}]}]": "[Ingress] TCP",
 	} {
 		w.apply(networkPolicy(spec))
-		s := object1[*networkingv1.NetworkPolicy](w, KindNetworkPolicy, "default", "p").Spec
+		s := mustGet[*networkingv1.NetworkPolicy](w, KindNetworkPolicy, "default", "p").Spec
 		got := fmt.Sprint(s.PolicyTypes)
 		if len(s.Ingress) > 0 {
 			got += " " + string(*s.Ingress[0].Ports[0].Protocol)
@@ -81,7 +81,7 @@ func TestPoliciesRefused(t *testing.T) {
 		{protocol("udp: {destinationPort: {range: {start: 5, end: 5}}}"), "allowed: start below end"},
 		{protocol("destinationNamedPort: web"), "allowed: only with namespaces and pods"},
 	} {
-		w.refuse(c[0], c[1])
+		w.wantRejected(c[0], c[1])
 	}
 	// The schema takes any selector.
 	got := w.apply(to("namespaces: {matchExpressions: [{key: a, operator: Is}]}"))

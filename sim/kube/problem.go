@@ -74,24 +74,24 @@ func (e *InvalidError) Status() metav1.Status {
 // problems collects what is wrong with an object.
 type problems struct{ list []Problem }
 
-// bad adds a problem of a field: what was found there, and what is allowed.
-func (p *problems) bad(field string, found any, allowed string, a ...any) {
-	p.textf(field, "found %s, allowed: %s", show(found), fmt.Sprintf(allowed, a...))
+// invalid adds a problem of a field: what was found there, and what is allowed.
+func (p *problems) invalid(field string, found any, allowed string, a ...any) {
+	p.addf(field, "found %s, allowed: %s", formatValue(found), fmt.Sprintf(allowed, a...))
 }
 
-// textf adds a problem of a field in other words.
-func (p *problems) textf(field, format string, a ...any) {
+// addf adds a problem of a field in other words.
+func (p *problems) addf(field, format string, a ...any) {
 	p.list = append(p.list, Problem{Field: field, Text: fmt.Sprintf(format, a...)})
 }
 
-// fields adds the problems that Kubernetes' own validation found.
-func (p *problems) fields(list field.ErrorList) {
+// addFieldErrors adds the problems that Kubernetes' own validation found.
+func (p *problems) addFieldErrors(list field.ErrorList) {
 	for _, e := range list {
 		p.list = append(p.list, Problem{Field: e.Field, Text: e.ErrorBody()})
 	}
 }
 
-func show(v any) string {
+func formatValue(v any) string {
 	switch v := v.(type) {
 	case string:
 		return fmt.Sprintf("%q", v)
@@ -110,5 +110,5 @@ func oneOf[T ~string](p *problems, field string, v T, allowed ...T) {
 	for i, a := range allowed {
 		words[i] = string(a)
 	}
-	p.bad(field, string(v), "%s", strings.Join(words, ", "))
+	p.invalid(field, string(v), "%s", strings.Join(words, ", "))
 }

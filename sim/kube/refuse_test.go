@@ -228,7 +228,7 @@ func TestRefused(t *testing.T) {
 	} {
 		w := newWorld(t, "v4")
 		w.apply(`{apiVersion: crd.antrea.io/v1beta1, kind: ExternalIPPool, metadata: {name: pool}, spec: {nodeSelector: {}, ipRanges: [{start: 172.18.0.50, end: 172.18.0.59}, {cidr: 10.50.0.0/30}]}}`)
-		w.refuse(c.yaml, c.want)
+		w.wantRejected(c.yaml, c.want)
 	}
 }
 
@@ -236,14 +236,14 @@ func TestRefused(t *testing.T) {
 func TestImmutable(t *testing.T) {
 	w := newWorld(t, "v4")
 	w.apply(webService)
-	w.refuse(strings.Replace(webService, "type: NodePort", "type: NodePort\n  clusterIP: 10.96.0.77", 1),
+	w.wantRejected(strings.Replace(webService, "type: NodePort", "type: NodePort\n  clusterIP: 10.96.0.77", 1),
 		`f.yaml:6: Service default/web: spec.clusterIP: cannot be changed: it is "10.96.0.2", found "10.96.0.77"`)
 	w.apply(pool)
-	w.refuse(strings.Replace(pool, ", {cidr: 10.50.0.0/30}", "", 1),
+	w.wantRejected(strings.Replace(pool, ", {cidr: 10.50.0.0/30}", "", 1),
 		"spec.ipRanges: range 10.50.0.0/30 cannot be changed or removed")
 	w.apply(strings.Replace(pool, "[{start", "[{cidr: 10.60.0.0/24}, {start", 1)) // adding one is fine
 	w.apply(`{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {containers: [{name: a, image: b}]}}`)
-	w.refuse(`{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {containers: [{name: a, image: b, ports: [{containerPort: 1}]}]}}`, "spec: cannot be changed")
+	w.wantRejected(`{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {containers: [{name: a, image: b, ports: [{containerPort: 1}]}]}}`, "spec: cannot be changed")
 	w.apply(`{apiVersion: v1, kind: Pod, metadata: {name: p, labels: {a: b}}, spec: {containers: [{name: a, image: c}]}}`)
 	if _, err := w.Patch(KindService, "default", "web", []byte(`{"spec":{"bogus":1}}`)); err == nil ||
 		!strings.Contains(err.Error(), "Service default/web: spec.bogus: unknown field") {

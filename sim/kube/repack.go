@@ -8,21 +8,21 @@ import (
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 )
 
-// packed is a Service with several EndpointSlices that were in line with its Pods.
-type packed struct {
+// sliceCache is a Service with several EndpointSlices that were in line with its Pods.
+type sliceCache struct {
 	slices []*discoveryv1.EndpointSlice
-	// changed are the names of the Pods that have changed since then.
-	changed set
+	// changedPods are the names of the Pods that have changed since then.
+	changedPods set
 }
 
 // repackOnePod writes what pack would write if a single Pod has changed, without looking at the other Pods. It returns
 // false, and writes nothing, if the change is not that simple.
-func (p *packer) repackOnePod(last *packed) bool {
+func (p *packer) repackOnePod(last *sliceCache) bool {
 	hintsDependOnAll := p.svc.Annotations[corev1.AnnotationTopologyMode] != ""
-	if last == nil || len(last.changed) != 1 || hintsDependOnAll || !slices.Equal(last.slices, p.existing()) {
+	if last == nil || len(last.changedPods) != 1 || hintsDependOnAll || !slices.Equal(last.slices, p.existing()) {
 		return false
 	}
-	name := last.changed.sorted()[0]
+	name := last.changedPods.sorted()[0]
 	one := *p
 	if pod, ok := get[*corev1.Pod](p.c, KindPod, p.svc.Namespace+"/"+name); ok && isEndpointOf(p.svc, pod) {
 		one.addPods([]*corev1.Pod{pod})

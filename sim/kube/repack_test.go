@@ -16,7 +16,7 @@ func TestRepackingOnePodEqualsPackingAll(t *testing.T) {
 	slow := newWorld(t, "dual")
 	random := rand.New(rand.NewPCG(1, 1))
 	shortcuts := 0
-	slow.AddObserver(func(Event) { clear(slow.index.packed) })
+	slow.AddObserver(func(Event) { clear(slow.index.sliceCaches) })
 	for _, w := range []*world{fast, slow} {
 		w.apply(`{apiVersion: v1, kind: Service, metadata: {name: app}, spec: {selector: {app: web},
   ipFamilyPolicy: RequireDualStack, trafficDistribution: PreferSameNode, ports: [{port: 80, targetPort: web}]}}`)
@@ -32,7 +32,7 @@ func TestRepackingOnePodEqualsPackingAll(t *testing.T) {
 		n := random.IntN(250)
 		addresses := []netip.Addr{netip.MustParseAddr(fmt.Sprint("10.10.1.", n)),
 			netip.MustParseAddr(fmt.Sprint("fd00::", n))}[:1+n%2]
-		shortcuts += len(fast.index.packed)
+		shortcuts += len(fast.index.sliceCaches)
 		for _, w := range []*world{fast, slow} { // a change of a Pod that is missing fails in both
 			switch change {
 			case 0, 1, 2:

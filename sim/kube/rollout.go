@@ -11,44 +11,44 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// deployment replaces Pods of an older template as the Deployment's strategy says. With Recreate, all of them are
+// syncDeployment replaces Pods of an older template as the Deployment's strategy says. With Recreate, all of them are
 // deleted first. With RollingUpdate, there are never more than maxSurge Pods too many, nor more than maxUnavailable too
 // few ready ones: with the defaults a new Pod is made first, and an old one is deleted when the new one is ready.
-func (s *workload) deployment(d *appsv1.Deployment) {
+func (s *workloadSync) syncDeployment(d *appsv1.Deployment) {
 	want := len(s.names)
 	if d.Spec.Paused {
-		s.paused(d)
+		s.syncPausedDeployment(d)
 		return
 	}
-	s.c.index.rolledOut[d.UID] = s.template
-	fresh, old := s.split()
+	s.c.index.rolloutTemplates[d.UID] = s.template
+	fresh, old := s.splitByTemplate()
 	if d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType {
 		for _, pod := range old {
 			s.delete(pod)
 		}
-		if !slices.ContainsFunc(s.pods, func(p *corev1.Pod) bool { return !s.current(p) && !ended(p) }) {
-			s.replicas(fresh, want)
+		if !slices.ContainsFunc(s.pods, func(p *corev1.Pod) bool { return !s.isUpToDate(p) && !hasFinished(p) }) {
+			s.scaleTo(fresh, want)
 		}
 		return
 	}
-	surge, unavailable := rolling(d.Spec.Strategy.RollingUpdate, want)
+	surge, unavailable := rollingUpdateLimits(d.Spec.Strategy.RollingUpdate, want)
 	switch room := want + surge - len(fresh) - len(old); {
 	case len(fresh) > want:
-		s.replicas(fresh, want)
+		s.scaleTo(fresh, want)
 	case len(fresh) < want && room > 0:
 		s.createNumbered(min(want-len(fresh), room))
 	}
-	fresh, old = s.split()
+	fresh, old = s.splitByTemplate()
 	ready := s.countAvailable(fresh)
 	spare := len(fresh) + len(old) - (want - unavailable) - (len(fresh) - ready)
 	// Old ones that are not ready go first: they serve nobody.
 	for _, pod := range old {
-		if spare > 0 && !s.available(pod) {
+		if spare > 0 && !s.isAvailable(pod) {
 			s.delete(pod)
 			spare--
 		}
 	}
-	_, old = s.split()
+	_, old = s.splitByTemplate()
 	spare = min(spare, ready+s.countAvailable(old)-(want-unavailable))
 	for i := len(old) - 1; i >= 0 && spare > 0; i-- {
 		s.delete(old[i])
@@ -56,34 +56,34 @@ func (s *workload) deployment(d *appsv1.Deployment) {
 	}
 }
 
-// paused scales a paused Deployment without replacing Pods. One that was created paused has no Pods yet.
-func (s *workload) paused(d *appsv1.Deployment) {
-	template := s.c.index.rolledOut[d.UID]
+// syncPausedDeployment scales a paused Deployment without replacing Pods. One that was created paused has no Pods yet.
+func (s *workloadSync) syncPausedDeployment(d *appsv1.Deployment) {
+	template := s.c.index.rolloutTemplates[d.UID]
 	if template == nil {
 		return
 	}
 	s.withTemplate(template, func() {
 		want := len(s.names)
 		// A rollout that was paused halfway keeps its surge.
-		if fresh, old := s.split(); len(fresh) > 0 && len(old) > 0 && d.Spec.Strategy.RollingUpdate != nil {
-			surge, _ := rolling(d.Spec.Strategy.RollingUpdate, want)
+		if fresh, old := s.splitByTemplate(); len(fresh) > 0 && len(old) > 0 && d.Spec.Strategy.RollingUpdate != nil {
+			surge, _ := rollingUpdateLimits(d.Spec.Strategy.RollingUpdate, want)
 			want = min(max(want, len(fresh)+len(old)), want+surge)
 		}
-		s.replicas(s.active(), want)
+		s.scaleTo(s.active(), want)
 	})
 }
 
-func (s *workload) countAvailable(pods []*corev1.Pod) (n int) {
+func (s *workloadSync) countAvailable(pods []*corev1.Pod) (n int) {
 	for _, pod := range pods {
-		n += truth(s.available(pod))
+		n += boolToInt(s.isAvailable(pod))
 	}
 	return n
 }
 
-// split returns the active Pods: fresh ones of the present template, and old ones of an earlier template.
-func (s *workload) split() (fresh, old []*corev1.Pod) {
+// splitByTemplate returns the active Pods: fresh ones of the present template, and old ones of an earlier template.
+func (s *workloadSync) splitByTemplate() (fresh, old []*corev1.Pod) {
 	for _, pod := range s.active() {
-		if s.current(pod) {
+		if s.isUpToDate(pod) {
 			fresh = append(fresh, pod)
 		} else {
 			old = append(old, pod)
@@ -94,14 +94,14 @@ func (s *workload) split() (fresh, old []*corev1.Pod) {
 
 func countReady(pods []*corev1.Pod) (n int) {
 	for _, pod := range pods {
-		n += truth(isReady(pod))
+		n += boolToInt(isReady(pod))
 	}
 	return n
 }
 
-// rolling returns maxSurge and maxUnavailable as numbers of Pods. A percentage of maxSurge is rounded up, one of
+// rollingUpdateLimits returns maxSurge and maxUnavailable as numbers of Pods. A percentage of maxSurge is rounded up, one of
 // maxUnavailable down. At least one of them is not 0, or nothing could ever be replaced.
-func rolling(r *appsv1.RollingUpdateDeployment, want int) (surge, unavailable int) {
+func rollingUpdateLimits(r *appsv1.RollingUpdateDeployment, want int) (surge, unavailable int) {
 	// They cannot fail: the fields were defaulted and validated.
 	surge, _ = intstr.GetScaledValueFromIntOrPercent(r.MaxSurge, want, true)
 	unavailable, _ = intstr.GetScaledValueFromIntOrPercent(r.MaxUnavailable, want, false)
@@ -119,18 +119,18 @@ func firstOrdinal(set *appsv1.StatefulSet) int {
 	return int(set.Spec.Ordinals.Start)
 }
 
-// statefulSet creates the missing Pods and deletes those with other numbers. Then it replaces Pods of an older template
+// syncStatefulSet creates the missing Pods and deletes those with other numbers. Then it replaces Pods of an older template
 // one by one, from the highest number down. With OrderedReady, each of these steps waits until the other Pods are
 // available.
-func (s *workload) statefulSet(set *appsv1.StatefulSet) {
+func (s *workloadSync) syncStatefulSet(set *appsv1.StatefulSet) {
 	ordered := set.Spec.PodManagementPolicy != appsv1.ParallelPodManagement
 	start := firstOrdinal(set)
 	partition := 0
 	if r := set.Spec.UpdateStrategy.RollingUpdate; r != nil {
 		partition = int(ptr.Deref(r.Partition, 0))
 	}
-	if _, old := s.split(); s.c.index.rolledOut[set.UID] == nil || (partition == 0 && len(old) == 0) {
-		s.c.index.rolledOut[set.UID] = s.template
+	if _, old := s.splitByTemplate(); s.c.index.rolloutTemplates[set.UID] == nil || (partition == 0 && len(old) == 0) {
+		s.c.index.rolloutTemplates[set.UID] = s.template
 	}
 	life := LifeOf(&corev1.Pod{ObjectMeta: s.template.ObjectMeta, Spec: s.template.Spec})
 	slow := life.ReadyAfter+s.minReady > 0
@@ -139,22 +139,22 @@ func (s *workload) statefulSet(set *appsv1.StatefulSet) {
 	for i, name := range s.names {
 		pod := byName[name]
 		delete(byName, name)
-		if pod != nil && ended(pod) {
+		if pod != nil && hasFinished(pod) {
 			s.delete(pod)
 			pod = nil
 		}
 		switch {
 		case pod == nil && i < partition:
-			s.withTemplate(s.c.index.rolledOut[set.UID], func() { s.create(name, start+i, "") })
+			s.withTemplate(s.c.index.rolloutTemplates[set.UID], func() { s.create(name, start+i, "") })
 		case pod == nil:
 			s.create(name, start+i, "")
 		}
 		// Pods that will be ready at once are created together, so that their nodes do not depend on the seed.
 		pending := pod == nil || (pod.DeletionTimestamp == nil && pod.Status.Phase == corev1.PodPending)
-		if ordered && !s.available(pod) && (slow || !pending) {
+		if ordered && !s.isAvailable(pod) && (slow || !pending) {
 			return
 		}
-		waiting = waiting || !s.available(pod)
+		waiting = waiting || !s.isAvailable(pod)
 	}
 	for _, pod := range slices.Backward(slices.Clone(s.pods)) {
 		if byName[pod.Name] == nil {
@@ -171,26 +171,26 @@ func (s *workload) statefulSet(set *appsv1.StatefulSet) {
 		return
 	}
 	limit := 1
-	if most := set.Spec.UpdateStrategy.RollingUpdate.MaxUnavailable; most != nil && !ordered {
-		limit, _ = intstr.GetScaledValueFromIntOrPercent(most, len(s.names), false) // it was validated
+	if maxUnavailable := set.Spec.UpdateStrategy.RollingUpdate.MaxUnavailable; maxUnavailable != nil && !ordered {
+		limit, _ = intstr.GetScaledValueFromIntOrPercent(maxUnavailable, len(s.names), false) // it was validated
 	}
 	byName = s.byName()
 	for i, left := len(s.names)-1, max(limit, 1); i >= partition && left > 0; i-- {
 		switch pod := byName[s.names[i]]; {
-		case pod != nil && pod.DeletionTimestamp == nil && !s.current(pod):
+		case pod != nil && pod.DeletionTimestamp == nil && !s.isUpToDate(pod):
 			s.delete(pod)
 			s.create(s.names[i], start+i, "")
 			left--
-		case !s.available(pod):
+		case !s.isAvailable(pod):
 			left--
 		}
 	}
 }
 
-// daemonSet makes the missing Pods and deletes those on nodes that are not selected any more. Then it replaces Pods of
+// syncDaemonSet makes the missing Pods and deletes those on nodes that are not selected any more. Then it replaces Pods of
 // an older template, as long as at most maxUnavailable nodes are without a ready Pod.
-func (s *workload) daemonSet(set *appsv1.DaemonSet) {
-	s.named()
+func (s *workloadSync) syncDaemonSet(set *appsv1.DaemonSet) {
+	s.syncDaemonPods()
 	if set.Spec.UpdateStrategy.Type == appsv1.OnDeleteDaemonSetStrategyType {
 		return
 	}
@@ -201,14 +201,14 @@ func (s *workload) daemonSet(set *appsv1.DaemonSet) {
 	byName := s.byName()
 	unavailable := 0
 	for _, name := range s.names {
-		unavailable += truth(!s.available(byName[name]))
+		unavailable += boolToInt(!s.isAvailable(byName[name]))
 	}
 	for i, name := range s.names {
 		pod := byName[name]
-		if pod == nil || pod.DeletionTimestamp != nil || s.current(pod) {
+		if pod == nil || pod.DeletionTimestamp != nil || s.isUpToDate(pod) {
 			continue
 		}
-		if s.available(pod) {
+		if s.isAvailable(pod) {
 			if unavailable >= max(limit, 1) {
 				continue
 			}
@@ -219,8 +219,8 @@ func (s *workload) daemonSet(set *appsv1.DaemonSet) {
 	}
 }
 
-// named makes the Pods whose names are wanted and missing, and deletes those with other names.
-func (s *workload) named() {
+// syncDaemonPods makes the Pods whose names are wanted and missing, and deletes those with other names.
+func (s *workloadSync) syncDaemonPods() {
 	byName := s.byName()
 	wanted := make(map[string]bool, len(s.names))
 	for _, name := range s.names {
@@ -238,7 +238,7 @@ func (s *workload) named() {
 	}
 }
 
-func (s *workload) byName() map[string]*corev1.Pod {
+func (s *workloadSync) byName() map[string]*corev1.Pod {
 	out := make(map[string]*corev1.Pod, len(s.pods))
 	for _, pod := range s.pods {
 		out[pod.Name] = pod
@@ -255,7 +255,7 @@ func admitDeploymentStrategy(p *problems, s *appsv1.DeploymentStrategy) {
 		appsv1.RecreateDeploymentStrategyType)
 	if s.Type != appsv1.RollingUpdateDeploymentStrategyType {
 		if s.RollingUpdate != nil {
-			p.textf("spec.strategy.rollingUpdate", "may only be set for type RollingUpdate; found %s", s.Type)
+			p.addf("spec.strategy.rollingUpdate", "may only be set for type RollingUpdate; found %s", s.Type)
 		}
 		return
 	}
@@ -265,10 +265,10 @@ func admitDeploymentStrategy(p *problems, s *appsv1.DeploymentStrategy) {
 	r := s.RollingUpdate
 	quarter := intstr.FromString("25%")
 	r.MaxSurge, r.MaxUnavailable = ptr.To(ptr.Deref(r.MaxSurge, quarter)), ptr.To(ptr.Deref(r.MaxUnavailable, quarter))
-	validShare(p, "spec.strategy.rollingUpdate.maxSurge", r.MaxSurge, false)
-	validShare(p, "spec.strategy.rollingUpdate.maxUnavailable", r.MaxUnavailable, true)
+	validateIntOrPercent(p, "spec.strategy.rollingUpdate.maxSurge", r.MaxSurge, false)
+	validateIntOrPercent(p, "spec.strategy.rollingUpdate.maxUnavailable", r.MaxUnavailable, true)
 	if isZero(r.MaxSurge) && isZero(r.MaxUnavailable) {
-		p.textf("spec.strategy.rollingUpdate.maxUnavailable", "may not be 0 when maxSurge is 0")
+		p.addf("spec.strategy.rollingUpdate.maxUnavailable", "may not be 0 when maxSurge is 0")
 	}
 }
 
@@ -280,7 +280,7 @@ func admitStatefulSetStrategy(p *problems, s *appsv1.StatefulSetSpec) {
 	oneOf(p, "spec.podManagementPolicy", s.PodManagementPolicy, appsv1.OrderedReadyPodManagement,
 		appsv1.ParallelPodManagement)
 	if s.Ordinals != nil && s.Ordinals.Start < 0 {
-		p.bad("spec.ordinals.start", s.Ordinals.Start, "0 and more")
+		p.invalid("spec.ordinals.start", s.Ordinals.Start, "0 and more")
 	}
 	u := &s.UpdateStrategy
 	if u.Type == "" {
@@ -290,19 +290,19 @@ func admitStatefulSetStrategy(p *problems, s *appsv1.StatefulSetSpec) {
 		appsv1.OnDeleteStatefulSetStrategyType)
 	if u.Type != appsv1.RollingUpdateStatefulSetStrategyType {
 		if u.RollingUpdate != nil {
-			p.textf("spec.updateStrategy.rollingUpdate", "may only be set for type RollingUpdate; found %s", u.Type)
+			p.addf("spec.updateStrategy.rollingUpdate", "may only be set for type RollingUpdate; found %s", u.Type)
 		}
 		return
 	}
 	if u.RollingUpdate == nil {
 		u.RollingUpdate = &appsv1.RollingUpdateStatefulSetStrategy{}
 	}
-	if most := u.RollingUpdate.MaxUnavailable; most != nil {
-		validShare(p, "spec.updateStrategy.rollingUpdate.maxUnavailable", most, true)
+	if maxUnavailable := u.RollingUpdate.MaxUnavailable; maxUnavailable != nil {
+		validateIntOrPercent(p, "spec.updateStrategy.rollingUpdate.maxUnavailable", maxUnavailable, true)
 	}
 	u.RollingUpdate.Partition = ptr.To(ptr.Deref(u.RollingUpdate.Partition, 0))
 	if n := *u.RollingUpdate.Partition; n < 0 {
-		p.bad("spec.updateStrategy.rollingUpdate.partition", n, "0 and more")
+		p.invalid("spec.updateStrategy.rollingUpdate.partition", n, "0 and more")
 	}
 }
 
@@ -322,32 +322,32 @@ func admitDaemonSetStrategy(p *problems, u *appsv1.DaemonSetUpdateStrategy) {
 	r := u.RollingUpdate
 	r.MaxUnavailable, r.MaxSurge = ptr.To(ptr.Deref(r.MaxUnavailable, intstr.FromInt32(1))),
 		ptr.To(ptr.Deref(r.MaxSurge, intstr.FromInt32(0)))
-	validShare(p, "spec.updateStrategy.rollingUpdate.maxUnavailable", r.MaxUnavailable, true)
-	validShare(p, "spec.updateStrategy.rollingUpdate.maxSurge", r.MaxSurge, true)
+	validateIntOrPercent(p, "spec.updateStrategy.rollingUpdate.maxUnavailable", r.MaxUnavailable, true)
+	validateIntOrPercent(p, "spec.updateStrategy.rollingUpdate.maxSurge", r.MaxSurge, true)
 	if isZero(r.MaxSurge) && isZero(r.MaxUnavailable) {
-		p.textf("spec.updateStrategy.rollingUpdate.maxUnavailable", "may not be 0 when maxSurge is 0")
+		p.addf("spec.updateStrategy.rollingUpdate.maxUnavailable", "may not be 0 when maxSurge is 0")
 	}
 }
 
-// refuseSurge refuses a new template of a DaemonSet whose Pods would be replaced with a surge.
-func refuseSurge(p *problems, old, set *appsv1.DaemonSet) {
+// rejectDaemonSetSurge refuses a new template of a DaemonSet whose Pods would be replaced with a surge.
+func rejectDaemonSetSurge(p *problems, old, set *appsv1.DaemonSet) {
 	if u := set.Spec.UpdateStrategy; u.Type == appsv1.RollingUpdateDaemonSetStrategyType &&
 		!isZero(u.RollingUpdate.MaxSurge) && templateHash(&old.Spec.Template) != templateHash(&set.Spec.Template) {
-		p.textf("spec.updateStrategy.rollingUpdate.maxSurge",
+		p.addf("spec.updateStrategy.rollingUpdate.maxSurge",
 			"is not modelled: found %s, allowed with a new template: 0",
 			u.RollingUpdate.MaxSurge)
 	}
 }
 
-// validShare checks a number of Pods, or a percentage of them.
-func validShare(p *problems, field string, v *intstr.IntOrString, atMostAll bool) {
+// validateIntOrPercent checks a number of Pods, or a percentage of them.
+func validateIntOrPercent(p *problems, field string, v *intstr.IntOrString, max100Percent bool) {
 	switch {
 	case v.Type == intstr.Int && v.IntVal < 0:
-		p.bad(field, v.IntVal, "0 and more, or a share as 25%%")
+		p.invalid(field, v.IntVal, "0 and more, or a share as 25%%")
 	case v.Type == intstr.String && len(validation.IsValidPercent(v.StrVal)) > 0:
-		p.bad(field, v.StrVal, "0 and more, or a share as 25%%")
-	case v.Type == intstr.String && atMostAll && len(v.StrVal) > 3 && v.StrVal != "100%":
-		p.bad(field, v.StrVal, "at most 100%%")
+		p.invalid(field, v.StrVal, "0 and more, or a share as 25%%")
+	case v.Type == intstr.String && max100Percent && len(v.StrVal) > 3 && v.StrVal != "100%":
+		p.invalid(field, v.StrVal, "at most 100%%")
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 // oldest.
 func (c *Cluster) schedulePods() {
 	var waiting []*corev1.Pod
-	for _, key := range c.index.unbound.sorted() {
+	for _, key := range c.index.unboundPods.sorted() {
 		if pod, ok := get[*corev1.Pod](c, KindPod, key); ok && pod.DeletionTimestamp == nil &&
 			len(pod.Spec.SchedulingGates) == 0 && (c.following == nil || c.following.Schedules(pod)) {
 			waiting = append(waiting, pod)
@@ -38,7 +38,7 @@ func (c *Cluster) schedulePods() {
 	for before := 0; before != len(waiting); {
 		before = len(waiting)
 		waiting = slices.DeleteFunc(waiting, func(pod *corev1.Pod) bool {
-			node := c.nodeFor(pod, nodes, c.obstacles(pod, affinities))
+			node := c.bestNode(pod, nodes, c.nodeFilter(pod, affinities))
 			if node != "" {
 				c.bind(pod.Namespace+"/"+pod.Name, node)
 				affinities.place(pod, node)
@@ -47,18 +47,18 @@ func (c *Cluster) schedulePods() {
 		})
 	}
 	for _, pod := range waiting {
-		c.unschedulable(pod, nodes, affinities)
+		c.markUnschedulable(pod, nodes, affinities)
 	}
 }
 
 // notSelected is the obstacle of a node that is not ready, or not the one that a Pod asks for.
 const notSelected = "not selected"
 
-// obstacles returns a function that says what a node has that keeps a Pod from it, "" if it has nothing.
-func (c *Cluster) obstacles(pod *corev1.Pod, a *affinities) func(*corev1.Node) string {
+// nodeFilter returns a function that says what a node has that keeps a Pod from it, "" if it has nothing.
+func (c *Cluster) nodeFilter(pod *corev1.Pod, a *affinityState) func(*corev1.Node) string {
 	ports := hostPorts(&pod.Spec)
-	byAffinity := a.against(pod)
-	bySpread := c.bySpread(pod)
+	byAffinity := a.filterFor(pod)
+	bySpread := c.spreadFilter(pod)
 	cordon := &corev1.Taint{Key: corev1.TaintNodeUnschedulable, Effect: corev1.TaintEffectNoSchedule}
 	return func(node *corev1.Node) string {
 		if !nodeReady(node) || !selectsNode(&pod.Spec, node) {
@@ -67,10 +67,10 @@ func (c *Cluster) obstacles(pod *corev1.Pod, a *affinities) func(*corev1.Node) s
 		if node.Spec.Unschedulable && !tolerates(pod.Spec.Tolerations, cordon) {
 			return "a cordon (spec.unschedulable)"
 		}
-		if taint := untolerated(pod.Spec.Tolerations, node, false); taint != nil {
+		if taint := untoleratedTaint(pod.Spec.Tolerations, node, false); taint != nil {
 			return "the taint " + taint.Key + ", which is not in its tolerations"
 		}
-		if port := c.takenPort(ports, node.Name); port != 0 {
+		if port := c.conflictingHostPort(ports, node.Name); port != 0 {
 			return fmt.Sprint("another Pod at its hostPort ", port)
 		}
 		return cmp.Or(byAffinity(node), bySpread(node))
@@ -80,21 +80,21 @@ func (c *Cluster) obstacles(pod *corev1.Pod, a *affinities) func(*corev1.Node) s
 // bind sets the node of a Pod.
 func (c *Cluster) bind(key, node string) {
 	// The Pod was just read.
-	_ = change(c, KindPod, key, func(p *corev1.Pod) {
+	_ = mutate(c, KindPod, key, func(p *corev1.Pod) {
 		p.Spec.NodeName = node
 		setPodCondition(p, corev1.PodScheduled, true, c.now())
 	})
 }
 
-// unschedulable reports that no node fits a Pod, once, in its condition and as an Event.
-func (c *Cluster) unschedulable(pod *corev1.Pod, nodes []*corev1.Node, a *affinities) {
+// markUnschedulable reports that no node fits a Pod, once, in its condition and as an Event.
+func (c *Cluster) markUnschedulable(pod *corev1.Pod, nodes []*corev1.Node, a *affinityState) {
 	for i := range pod.Status.Conditions {
 		if pod.Status.Conditions[i].Type == corev1.PodScheduled {
 			return
 		}
 	}
 	var found []string
-	obstacle := c.obstacles(pod, a)
+	obstacle := c.nodeFilter(pod, a)
 	for _, node := range nodes {
 		if why := obstacle(node); why != notSelected {
 			found = appendMissing(found, why)
@@ -106,7 +106,7 @@ func (c *Cluster) unschedulable(pod *corev1.Pod, nodes []*corev1.Node, a *affini
 	}
 	key := pod.Namespace + "/" + pod.Name
 	// The Pod was just read.
-	_ = change(c, KindPod, key, func(p *corev1.Pod) {
+	_ = mutate(c, KindPod, key, func(p *corev1.Pod) {
 		setPodCondition(p, corev1.PodScheduled, false, c.now())
 		last := &p.Status.Conditions[len(p.Status.Conditions)-1]
 		last.Reason = corev1.PodReasonUnschedulable
@@ -121,7 +121,7 @@ func (c *Cluster) unschedulable(pod *corev1.Pod, nodes []*corev1.Node, a *affini
 	})
 }
 
-func (c *Cluster) nodeFor(pod *corev1.Pod, nodes []*corev1.Node, obstacle func(*corev1.Node) string) string {
+func (c *Cluster) bestNode(pod *corev1.Pod, nodes []*corev1.Node, obstacle func(*corev1.Node) string) string {
 	type candidate struct {
 		name         string
 		siblings     int
@@ -130,7 +130,7 @@ func (c *Cluster) nodeFor(pod *corev1.Pod, nodes []*corev1.Node, obstacle func(*
 	}
 	var siblings map[string]int
 	if ref := metav1.GetControllerOf(pod); ref != nil {
-		siblings = c.index.siblings[ref.UID]
+		siblings = c.index.replicasPerNode[ref.UID]
 	}
 	var best *candidate
 	for _, node := range nodes {
@@ -193,8 +193,8 @@ func nodeReady(node *corev1.Node) bool {
 	return false
 }
 
-// notModelled names the fields of a Pod's spec that a real scheduler obeys and this one ignores.
-func notModelled(spec *corev1.PodSpec) []string {
+// ignoredSchedulingFields names the fields of a Pod's spec that a real scheduler obeys and this one ignores.
+func ignoredSchedulingFields(spec *corev1.PodSpec) []string {
 	var out []string
 	if len(spec.TopologySpreadConstraints) > 0 {
 		out = append(out, "topologySpreadConstraints")

@@ -35,8 +35,8 @@ func hasNodePorts(s *corev1.Service) bool {
 	return s.Spec.Type == corev1.ServiceTypeNodePort || s.Spec.Type == corev1.ServiceTypeLoadBalancer
 }
 
-// wantsNodePorts reports whether ports without a node port are given one. Those that a Service has stay in any case.
-func wantsNodePorts(s *corev1.Service) bool {
+// allocatesNodePorts reports whether ports without a node port are given one. Those that a Service has stay in any case.
+func allocatesNodePorts(s *corev1.Service) bool {
 	return s.Spec.Type == corev1.ServiceTypeNodePort ||
 		(s.Spec.Type == corev1.ServiceTypeLoadBalancer && ptr.Deref(s.Spec.AllocateLoadBalancerNodePorts, true))
 }
@@ -62,7 +62,7 @@ func keepAllocated(old, s *corev1.Service) {
 			s.Spec.ClusterIPs = slices.Clone(old.Spec.ClusterIPs)
 		}
 	}
-	if wantsNodePorts(old) && wantsNodePorts(s) {
+	if allocatesNodePorts(old) && allocatesNodePorts(s) {
 		keepNodePorts(old, s)
 	}
 	if hasHealthPort(old) && hasHealthPort(s) && s.Spec.HealthCheckNodePort == 0 {
@@ -201,12 +201,12 @@ func (c *Cluster) defaultFamilies(old, s *corev1.Service, p *problems) {
 	spec, cluster := &s.Spec, c.clusterFamilies()
 	headless := spec.ClusterIP == corev1.ClusterIPNone
 	// Somebody else writes the endpoints of a headless Service without selector: they may be of both families.
-	either := headless && len(spec.Selector) == 0
+	anyFamily := headless && len(spec.Selector) == 0
 	switch {
 	case spec.IPFamilyPolicy != nil:
 	case old != nil && old.Spec.IPFamilyPolicy != nil:
 		spec.IPFamilyPolicy = ptr.To(*old.Spec.IPFamilyPolicy)
-	case either:
+	case anyFamily:
 		spec.IPFamilyPolicy = ptr.To(corev1.IPFamilyPolicyRequireDualStack)
 	default:
 		spec.IPFamilyPolicy = ptr.To(corev1.IPFamilyPolicySingleStack)
@@ -222,12 +222,12 @@ func (c *Cluster) defaultFamilies(old, s *corev1.Service, p *problems) {
 		}
 	}
 	if single && (len(spec.ClusterIPs) == 2 || len(spec.IPFamilies) == 2) {
-		p.bad("spec.ipFamilyPolicy", string(*spec.IPFamilyPolicy),
+		p.invalid("spec.ipFamilyPolicy", string(*spec.IPFamilyPolicy),
 			"RequireDualStack or PreferDualStack, as there are two cluster IPs or ipFamilies")
 	}
 	if !single && old != nil && ((len(spec.ClusterIPs) == 1 && len(old.Spec.ClusterIPs) == 2) ||
 		(len(spec.IPFamilies) == 1 && len(old.Spec.IPFamilies) == 2)) {
-		p.bad("spec.ipFamilyPolicy", string(*spec.IPFamilyPolicy), "SingleStack, to give up the second family")
+		p.invalid("spec.ipFamilyPolicy", string(*spec.IPFamilyPolicy), "SingleStack, to give up the second family")
 	}
 	if !headless {
 		for _, ip := range spec.ClusterIPs[min(len(spec.IPFamilies), len(spec.ClusterIPs)):] {
@@ -237,17 +237,17 @@ func (c *Cluster) defaultFamilies(old, s *corev1.Service, p *problems) {
 	if len(spec.IPFamilies) == 0 {
 		spec.IPFamilies = cluster[:1]
 	}
-	if *spec.IPFamilyPolicy == corev1.IPFamilyPolicyRequireDualStack && len(cluster) < 2 && !either {
-		p.bad("spec.ipFamilyPolicy", "RequireDualStack",
+	if *spec.IPFamilyPolicy == corev1.IPFamilyPolicyRequireDualStack && len(cluster) < 2 && !anyFamily {
+		p.invalid("spec.ipFamilyPolicy", "RequireDualStack",
 			"SingleStack or PreferDualStack: the cluster has one family only")
 		return
 	}
-	if !single && len(spec.IPFamilies) == 1 && (len(cluster) == 2 || either) {
-		spec.IPFamilies = append(slices.Clone(spec.IPFamilies), other(spec.IPFamilies[0]))
+	if !single && len(spec.IPFamilies) == 1 && (len(cluster) == 2 || anyFamily) {
+		spec.IPFamilies = append(slices.Clone(spec.IPFamilies), otherFamily(spec.IPFamilies[0]))
 	}
 }
 
-func other(f corev1.IPFamily) corev1.IPFamily {
+func otherFamily(f corev1.IPFamily) corev1.IPFamily {
 	if f == corev1.IPv4Protocol {
 		return corev1.IPv6Protocol
 	}
@@ -258,8 +258,8 @@ func other(f corev1.IPFamily) corev1.IPFamily {
 // only the old version had is freed. If there is a problem, nothing is allocated.
 func (c *Cluster) allocate(old, s *corev1.Service, p *problems) {
 	had, hadPorts := allocated(old)
-	given := make(map[*addressPool]netip.Addr) // the last address picked from each pool
-	givenPort := c.nodePorts.last
+	lastPicked := make(map[*addressPool]netip.Addr) // the last address picked from each pool
+	lastPickedPort := c.nodePorts.last
 	if hasClusterIP(s) && s.Spec.ClusterIP != corev1.ClusterIPNone {
 		for i, f := range s.Spec.IPFamilies {
 			if i < len(s.Spec.ClusterIPs) {
@@ -268,15 +268,15 @@ func (c *Cluster) allocate(old, s *corev1.Service, p *problems) {
 			pool := c.clusterIPs[f == corev1.IPv6Protocol]
 			ip, ok := pool.next()
 			if !ok {
-				p.textf("spec.clusterIPs", "no free %s address is left in %s", f, pool.network)
+				p.addf("spec.clusterIPs", "no free %s address is left in %s", f, pool.network)
 				return
 			}
-			given[pool.of(ip)] = ip
+			lastPicked[pool.poolFor(ip)] = ip
 			s.Spec.ClusterIPs = append(slices.Clone(s.Spec.ClusterIPs), ip.String())
 		}
 		s.Spec.ClusterIP = s.Spec.ClusterIPs[0]
 	}
-	if wantsNodePorts(s) {
+	if allocatesNodePorts(s) {
 		taken := nodePortsOf(s)
 		for i := range s.Spec.Ports {
 			port := &s.Spec.Ports[i]
@@ -290,11 +290,11 @@ func (c *Cluster) allocate(old, s *corev1.Service, p *problems) {
 			if port.NodePort == 0 {
 				n, ok := c.nodePorts.next(taken)
 				if !ok {
-					p.textf("spec.ports", "no free node port is left")
+					p.addf("spec.ports", "no free node port is left")
 					return
 				}
 				port.NodePort = n
-				givenPort = n
+				lastPickedPort = n
 			}
 			taken[port.NodePort] = true
 		}
@@ -302,17 +302,17 @@ func (c *Cluster) allocate(old, s *corev1.Service, p *problems) {
 	if hasHealthPort(s) && s.Spec.HealthCheckNodePort == 0 {
 		n, ok := c.nodePorts.next(nodePortsOf(s))
 		if !ok {
-			p.textf("spec.healthCheckNodePort", "no free node port is left")
+			p.addf("spec.healthCheckNodePort", "no free node port is left")
 			return
 		}
 		s.Spec.HealthCheckNodePort = n
-		givenPort = n
+		lastPickedPort = n
 	}
 	//determinism:ignore each pool is an entry of its own
-	for pool, ip := range given {
+	for pool, ip := range lastPicked {
 		pool.last = ip
 	}
-	c.nodePorts.last = givenPort
+	c.nodePorts.last = lastPickedPort
 	//determinism:ignore each address is an entry of its own
 	for ip := range had {
 		c.poolOf(ip).free(ip)
@@ -335,8 +335,8 @@ func (c *Cluster) allocate(old, s *corev1.Service, p *problems) {
 // poolOf returns the pool that a cluster IP belongs to. If its ServiceCIDR was deleted, it is an empty one that nothing
 // is allocated from.
 func (c *Cluster) poolOf(ip netip.Addr) *addressPool {
-	if pool := c.clusterIPs[ip.Is6()]; pool != nil && pool.of(ip) != nil {
-		return pool.of(ip)
+	if pool := c.clusterIPs[ip.Is6()]; pool != nil && pool.poolFor(ip) != nil {
+		return pool.poolFor(ip)
 	}
 	return &addressPool{used: map[netip.Addr]bool{}}
 }

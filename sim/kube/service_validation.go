@@ -23,14 +23,14 @@ func (c *Cluster) validateService(old, s *corev1.Service, p *problems) {
 	oneOf(p, "spec.sessionAffinity", s.Spec.SessionAffinity, corev1.ServiceAffinityNone, corev1.ServiceAffinityClientIP)
 	if a := s.Spec.SessionAffinityConfig; a != nil && a.ClientIP != nil && a.ClientIP.TimeoutSeconds != nil {
 		if n := *a.ClientIP.TimeoutSeconds; n < 1 || n > 86400 {
-			p.bad("spec.sessionAffinityConfig.clientIP.timeoutSeconds", n, "1 to 86400")
+			p.invalid("spec.sessionAffinityConfig.clientIP.timeoutSeconds", n, "1 to 86400")
 		}
 	}
-	c.validatePolicies(old, s, p)
+	c.validateTrafficPolicies(old, s, p)
 	for i, ip := range s.Spec.ExternalIPs {
-		parseOrdinaryIP(p, fmt.Sprintf("spec.externalIPs[%d]", i), ip)
+		parseNonSpecialIP(p, fmt.Sprintf("spec.externalIPs[%d]", i), ip)
 	}
-	validateBalancer(old, s, p)
+	validateLoadBalancerFields(old, s, p)
 	if d := s.Spec.TrafficDistribution; d != nil {
 		oneOf(p, "spec.trafficDistribution", *d,
 			corev1.ServiceTrafficDistributionPreferClose, corev1.ServiceTrafficDistributionPreferSameZone,
@@ -39,17 +39,17 @@ func (c *Cluster) validateService(old, s *corev1.Service, p *problems) {
 	if s.Spec.Type == corev1.ServiceTypeExternalName {
 		switch name := strings.TrimSuffix(s.Spec.ExternalName, "."); {
 		case name == "":
-			p.textf("spec.externalName", "is required for type ExternalName")
+			p.addf("spec.externalName", "is required for type ExternalName")
 		case len(validation.IsDNS1123Subdomain(name)) > 0:
-			p.bad("spec.externalName", s.Spec.ExternalName, "a DNS name")
+			p.invalid("spec.externalName", s.Spec.ExternalName, "a DNS name")
 		}
 	}
 	validateLoadBalancerStatus(s, p)
 }
 
-// validateBalancer checks the fields that only Services of type LoadBalancer have. loadBalancerIP is not one of them:
+// validateLoadBalancerFields checks the fields that only Services of type LoadBalancer have. loadBalancerIP is not one of them:
 // the API server takes any text there.
-func validateBalancer(old, s *corev1.Service, p *problems) {
+func validateLoadBalancerFields(old, s *corev1.Service, p *problems) {
 	ranges := s.Spec.LoadBalancerSourceRanges
 	class := s.Spec.LoadBalancerClass
 	if s.Spec.Type != corev1.ServiceTypeLoadBalancer {
@@ -61,7 +61,7 @@ func validateBalancer(old, s *corev1.Service, p *problems) {
 			{"allocateLoadBalancerNodePorts", s.Spec.AllocateLoadBalancerNodePorts != nil},
 		} {
 			if f.set {
-				p.textf("spec."+f.name, "may only be set if spec.type is LoadBalancer, found %s", s.Spec.Type)
+				p.addf("spec."+f.name, "may only be set if spec.type is LoadBalancer, found %s", s.Spec.Type)
 			}
 		}
 		return
@@ -72,20 +72,20 @@ func validateBalancer(old, s *corev1.Service, p *problems) {
 			had = append(had, strings.TrimSpace(r))
 		}
 		if old.Spec.Type == s.Spec.Type && !ptr.Equal(old.Spec.LoadBalancerClass, class) {
-			p.textf("spec.loadBalancerClass", "cannot be changed")
+			p.addf("spec.loadBalancerClass", "cannot be changed")
 		}
 	}
 	for i, r := range ranges {
 		// The API server allows blanks around a range, as the annotation did that came before the field.
-		p.fields(validation.IsValidCIDRForLegacyField(field.NewPath("spec", "loadBalancerSourceRanges").Index(i),
+		p.addFieldErrors(validation.IsValidCIDRForLegacyField(field.NewPath("spec", "loadBalancerSourceRanges").Index(i),
 			strings.TrimSpace(r), true, had))
 	}
 	if class != nil && len(validation.IsQualifiedName(*class)) > 0 {
-		p.bad("spec.loadBalancerClass", *class, "a name as example.com/internal")
+		p.invalid("spec.loadBalancerClass", *class, "a name as example.com/internal")
 	}
 }
 
-func (c *Cluster) validatePolicies(old, s *corev1.Service, p *problems) {
+func (c *Cluster) validateTrafficPolicies(old, s *corev1.Service, p *problems) {
 	if i := s.Spec.InternalTrafficPolicy; i != nil {
 		oneOf(p, "spec.internalTrafficPolicy", *i, corev1.ServiceInternalTrafficPolicyCluster,
 			corev1.ServiceInternalTrafficPolicyLocal)
@@ -94,7 +94,7 @@ func (c *Cluster) validatePolicies(old, s *corev1.Service, p *problems) {
 		oneOf(p, "spec.externalTrafficPolicy", s.Spec.ExternalTrafficPolicy, corev1.ServiceExternalTrafficPolicyCluster,
 			corev1.ServiceExternalTrafficPolicyLocal)
 	} else if s.Spec.ExternalTrafficPolicy != "" {
-		p.textf("spec.externalTrafficPolicy",
+		p.addf("spec.externalTrafficPolicy",
 			"may only be set for NodePort and LoadBalancer, and with externalIPs; found %s for type %s",
 			s.Spec.ExternalTrafficPolicy, s.Spec.Type)
 	}
@@ -102,12 +102,12 @@ func (c *Cluster) validatePolicies(old, s *corev1.Service, p *problems) {
 	switch {
 	case n == 0:
 	case !hasHealthPort(s):
-		p.textf("spec.healthCheckNodePort",
+		p.addf("spec.healthCheckNodePort",
 			"may only be set if spec.type is LoadBalancer and spec.externalTrafficPolicy Local; found %d", n)
 	case old != nil && hasHealthPort(old) && old.Spec.HealthCheckNodePort != n:
-		p.textf("spec.healthCheckNodePort", "cannot be changed: it is %d, found %d", old.Spec.HealthCheckNodePort, n)
+		p.addf("spec.healthCheckNodePort", "cannot be changed: it is %d, found %d", old.Spec.HealthCheckNodePort, n)
 	case nodePortsOf(s)[n]:
-		p.textf("spec.healthCheckNodePort", "found %d, which is a node port of the Service, too", n)
+		p.addf("spec.healthCheckNodePort", "found %d, which is a node port of the Service, too", n)
 	default:
 		c.validateNodePort(old, "spec.healthCheckNodePort", n, p)
 	}
@@ -116,21 +116,21 @@ func (c *Cluster) validatePolicies(old, s *corev1.Service, p *problems) {
 // validateNodePort checks that a node port is in the range, and that no other Service has it.
 func (c *Cluster) validateNodePort(old *corev1.Service, field string, n int32, p *problems) {
 	if !c.nodePorts.contains(n) {
-		p.bad(field, n, "%d to %d", c.nodePorts.from, c.nodePorts.to)
+		p.invalid(field, n, "%d to %d", c.nodePorts.from, c.nodePorts.to)
 		return
 	}
 	if _, own := allocated(old); c.nodePorts.used[n] && !own[n] {
-		p.textf(field, "found %d, which another Service has", n)
+		p.addf(field, "found %d, which another Service has", n)
 	}
 }
 
 func (c *Cluster) validateClusterIPs(old, s *corev1.Service, p *problems) {
 	if !hasClusterIP(s) {
 		if s.Spec.ClusterIP != "" || len(s.Spec.ClusterIPs) > 0 {
-			p.textf("spec.clusterIP", "may not be set for type ExternalName; found %q", s.Spec.ClusterIP)
+			p.addf("spec.clusterIP", "may not be set for type ExternalName; found %q", s.Spec.ClusterIP)
 		}
 		if len(s.Spec.IPFamilies) > 0 || s.Spec.IPFamilyPolicy != nil {
-			p.textf("spec.ipFamilies", "and spec.ipFamilyPolicy may not be set for type ExternalName")
+			p.addf("spec.ipFamilies", "and spec.ipFamilyPolicy may not be set for type ExternalName")
 		}
 		return
 	}
@@ -140,28 +140,28 @@ func (c *Cluster) validateClusterIPs(old, s *corev1.Service, p *problems) {
 	}
 	headless := s.Spec.ClusterIP == corev1.ClusterIPNone
 	if headless && (s.Spec.Type == corev1.ServiceTypeNodePort || s.Spec.Type == corev1.ServiceTypeLoadBalancer) {
-		p.textf("spec.clusterIP", "may not be None for type %s", s.Spec.Type)
+		p.addf("spec.clusterIP", "may not be None for type %s", s.Spec.Type)
 	}
 	cluster := c.clusterFamilies()
 	for i, f := range s.Spec.IPFamilies {
 		field := fmt.Sprintf("spec.ipFamilies[%d]", i)
 		oneOf(p, field, f, corev1.IPv4Protocol, corev1.IPv6Protocol)
 		if slices.Index(s.Spec.IPFamilies, f) != i {
-			p.textf(field, "found %s twice", f)
+			p.addf(field, "found %s twice", f)
 		}
 		if !slices.Contains(cluster, f) && (!headless || len(s.Spec.Selector) > 0) {
-			p.bad(field, string(f), "%v, the families of the cluster", cluster)
+			p.invalid(field, string(f), "%v, the families of the cluster", cluster)
 		}
 	}
 	if len(s.Spec.IPFamilies) > 2 {
-		p.textf("spec.ipFamilies", "found %d, allowed: at most 2", len(s.Spec.IPFamilies))
+		p.addf("spec.ipFamilies", "found %d, allowed: at most 2", len(s.Spec.IPFamilies))
 	}
 	if len(s.Spec.ClusterIPs) > 0 && s.Spec.ClusterIPs[0] != s.Spec.ClusterIP {
-		p.textf("spec.clusterIPs[0]", "found %q, allowed: the same as spec.clusterIP, %q", s.Spec.ClusterIPs[0],
+		p.addf("spec.clusterIPs[0]", "found %q, allowed: the same as spec.clusterIP, %q", s.Spec.ClusterIPs[0],
 			s.Spec.ClusterIP)
 	}
 	if len(s.Spec.ClusterIPs) > 2 || (headless && len(s.Spec.ClusterIPs) > 1) {
-		p.textf("spec.clusterIPs", "found %d, allowed: at most one of each family, or None alone",
+		p.addf("spec.clusterIPs", "found %d, allowed: at most one of each family, or None alone",
 			len(s.Spec.ClusterIPs))
 		return
 	}
@@ -181,28 +181,28 @@ func (c *Cluster) validateClusterIPs(old, s *corev1.Service, p *problems) {
 		pool := c.clusterIPs[a.Is6()]
 		switch {
 		case i < len(s.Spec.IPFamilies) && familyOf(ip) != s.Spec.IPFamilies[i]:
-			p.textf(field, "found %s, which is not of family %s in spec.ipFamilies[%d]", ip, s.Spec.IPFamilies[i], i)
+			p.addf(field, "found %s, which is not of family %s in spec.ipFamilies[%d]", ip, s.Spec.IPFamilies[i], i)
 		case pool == nil:
-			p.textf(field, "found %s, but the cluster has no %s", ip, familyOf(ip))
-		case pool.of(a) == nil && !hadIPs[a]:
-			p.bad(field, ip, "an address of the Service network %s", pool.network)
-		case !hadIPs[a] && pool.of(a).used[a]:
-			p.textf(field, "found %s, which another Service has", ip)
+			p.addf(field, "found %s, but the cluster has no %s", ip, familyOf(ip))
+		case pool.poolFor(a) == nil && !hadIPs[a]:
+			p.invalid(field, ip, "an address of the Service network %s", pool.network)
+		case !hadIPs[a] && pool.poolFor(a).used[a]:
+			p.addf(field, "found %s, which another Service has", ip)
 		}
 	}
 	if old == nil || !hasClusterIP(old) {
 		return
 	}
 	if old.Spec.ClusterIP != "" && s.Spec.ClusterIP != old.Spec.ClusterIP {
-		p.textf("spec.clusterIP", "cannot be changed: it is %q, found %q", old.Spec.ClusterIP, s.Spec.ClusterIP)
+		p.addf("spec.clusterIP", "cannot be changed: it is %q, found %q", old.Spec.ClusterIP, s.Spec.ClusterIP)
 		return
 	}
 	if !headless && old.Spec.IPFamilies[0] != s.Spec.IPFamilies[0] {
-		p.textf("spec.ipFamilies[0]", "cannot be changed: it is %s, found %s", old.Spec.IPFamilies[0],
+		p.addf("spec.ipFamilies[0]", "cannot be changed: it is %s, found %s", old.Spec.IPFamilies[0],
 			s.Spec.IPFamilies[0])
 	}
 	if len(old.Spec.ClusterIPs) == 2 && len(s.Spec.ClusterIPs) == 2 && old.Spec.ClusterIPs[1] != s.Spec.ClusterIPs[1] {
-		p.textf("spec.clusterIPs[1]", "cannot be changed: it is %q, found %q", old.Spec.ClusterIPs[1],
+		p.addf("spec.clusterIPs[1]", "cannot be changed: it is %q, found %q", old.Spec.ClusterIPs[1],
 			s.Spec.ClusterIPs[1])
 	}
 }
@@ -213,7 +213,7 @@ func (c *Cluster) validatePorts(old, s *corev1.Service, p *problems) {
 		return
 	}
 	if len(s.Spec.Ports) == 0 && !headless && s.Spec.Type != corev1.ServiceTypeExternalName {
-		p.textf("spec.ports", "is required: found no port")
+		p.addf("spec.ports", "is required: found no port")
 	}
 	type portProto struct {
 		port  int32
@@ -227,41 +227,41 @@ func (c *Cluster) validatePorts(old, s *corev1.Service, p *problems) {
 		at := func(f string) string { return fmt.Sprintf("spec.ports[%d].%s", i, f) }
 		switch {
 		case port.Name == "" && len(s.Spec.Ports) > 1:
-			p.textf(at("name"), "is required if there are several ports")
+			p.addf(at("name"), "is required if there are several ports")
 		case port.Name != "" && len(validation.IsDNS1123Label(port.Name)) > 0:
-			p.bad(at("name"), port.Name, "lower case letters, digits and -")
+			p.invalid(at("name"), port.Name, "lower case letters, digits and -")
 		case names[port.Name]:
-			p.textf(at("name"), "found %q twice", port.Name)
+			p.addf(at("name"), "found %q twice", port.Name)
 		}
 		names[port.Name] = true
 		if port.Port < 1 || port.Port > 65535 {
-			p.bad(at("port"), port.Port, "1 to 65535")
+			p.invalid(at("port"), port.Port, "1 to 65535")
 		}
 		oneOf(p, at("protocol"), port.Protocol, corev1.ProtocolTCP, corev1.ProtocolUDP, corev1.ProtocolSCTP)
 		if pp := (portProto{port.Port, port.Protocol}); ports[pp] {
-			p.textf(at("port"), "found %d/%s twice", port.Port, port.Protocol)
+			p.addf(at("port"), "found %d/%s twice", port.Port, port.Protocol)
 		} else {
 			ports[pp] = true
 		}
 		switch t := port.TargetPort; {
 		case t.Type == intstr.Int && (t.IntVal < 1 || t.IntVal > 65535):
-			p.bad(at("targetPort"), t.IntVal, "1 to 65535, or the name of a container's port")
+			p.invalid(at("targetPort"), t.IntVal, "1 to 65535, or the name of a container's port")
 		case t.Type == intstr.String && len(validation.IsValidPortName(t.StrVal)) > 0:
-			p.bad(at("targetPort"), t.StrVal,
+			p.invalid(at("targetPort"), t.StrVal,
 				"a port's name: at most 15 lower case letters, digits and -, with a letter")
 		}
 		if a := port.AppProtocol; a != nil && len(validation.IsQualifiedName(*a)) > 0 {
-			p.bad(at("appProtocol"), *a, "a name as http or example.com/protocol")
+			p.invalid(at("appProtocol"), *a, "a name as http or example.com/protocol")
 		}
 		if port.NodePort == 0 {
 			continue
 		}
 		if s.Spec.Type == corev1.ServiceTypeClusterIP {
-			p.textf(at("nodePort"), "may not be set for type %s; found %d", s.Spec.Type, port.NodePort)
+			p.addf(at("nodePort"), "may not be set for type %s; found %d", s.Spec.Type, port.NodePort)
 			continue
 		}
 		if np := (portProto{port.NodePort, port.Protocol}); nodePorts[np] {
-			p.textf(at("nodePort"), "found %d/%s twice", port.NodePort, port.Protocol)
+			p.addf(at("nodePort"), "found %d/%s twice", port.NodePort, port.Protocol)
 		} else {
 			nodePorts[np] = true
 		}
@@ -278,41 +278,41 @@ func validateLoadBalancerStatus(s *corev1.Service, p *problems) {
 		if in.IP != "" {
 			parseIP(p, at("ip"), in.IP)
 		} else if in.Hostname == "" {
-			p.textf(at("ip"), "found neither ip nor hostname")
+			p.addf(at("ip"), "found neither ip nor hostname")
 		}
 		if _, err := netip.ParseAddr(in.Hostname); err == nil {
-			p.bad(at("hostname"), in.Hostname, "a DNS name, not an IP address")
+			p.invalid(at("hostname"), in.Hostname, "a DNS name, not an IP address")
 		} else if in.Hostname != "" && len(validation.IsDNS1123Subdomain(in.Hostname)) > 0 {
-			p.bad(at("hostname"), in.Hostname, "a DNS name")
+			p.invalid(at("hostname"), in.Hostname, "a DNS name")
 		}
 		if in.IPMode != nil {
 			oneOf(p, at("ipMode"), *in.IPMode, corev1.LoadBalancerIPModeVIP, corev1.LoadBalancerIPModeProxy)
 			if in.IP == "" {
-				p.textf(at("ipMode"), "may only be set with ip")
+				p.addf(at("ipMode"), "may only be set with ip")
 			}
 		}
 	}
 	if len(s.Status.LoadBalancer.Ingress) > 0 && s.Spec.Type != corev1.ServiceTypeLoadBalancer {
-		p.textf("status.loadBalancer", "may only be set if spec.type is LoadBalancer; found %s", s.Spec.Type)
+		p.addf("status.loadBalancer", "may only be set if spec.type is LoadBalancer; found %s", s.Spec.Type)
 	}
 }
 
 // parseIP reads an address, and adds a problem if it is none, or in a form that Kubernetes refuses.
 func parseIP(p *problems, field, s string) (netip.Addr, bool) {
 	if !isIP(s) {
-		p.bad(field, s, "an IP address")
+		p.invalid(field, s, "an IP address")
 		return netip.Addr{}, false
 	}
 	return netip.MustParseAddr(s), true
 }
 
-// parseOrdinaryIP is parseIP for endpoints and external IPs, which may not be loopback, link-local and the like
+// parseNonSpecialIP is parseIP for endpoints and external IPs, which may not be loopback, link-local and the like
 // (Kubernetes' ValidateNonSpecialIP). Kubernetes allows multicast addresses beyond the link; here no packet reaches
 // them, so they are refused, too.
-func parseOrdinaryIP(p *problems, field, s string) (netip.Addr, bool) {
+func parseNonSpecialIP(p *problems, field, s string) (netip.Addr, bool) {
 	a, ok := parseIP(p, field, s)
 	if ok && (a.IsUnspecified() || a.IsLoopback() || a.IsLinkLocalUnicast() || a.IsMulticast()) {
-		p.bad(field, s, "an address that is not unspecified, loopback, link-local or multicast")
+		p.invalid(field, s, "an address that is not unspecified, loopback, link-local or multicast")
 		return a, false
 	}
 	return a, ok

@@ -11,23 +11,23 @@ import (
 // admitServiceCIDR validates a ServiceCIDR. The networks of a new one are added to those that cluster IPs come from.
 func (c *Cluster) admitServiceCIDR(old, o *networkingv1.ServiceCIDR, p *problems) {
 	if old != nil {
-		immutable(p, "spec.cidrs", old.Spec.CIDRs, o.Spec.CIDRs)
+		validateImmutable(p, "spec.cidrs", old.Spec.CIDRs, o.Spec.CIDRs)
 		return
 	}
 	if n := len(o.Spec.CIDRs); n == 0 || n > 2 {
-		p.textf("spec.cidrs", "found %d, allowed: one network, or one of each family", n)
+		p.addf("spec.cidrs", "found %d, allowed: one network, or one of each family", n)
 	}
 	var pools []*addressPool
 	for i, text := range o.Spec.CIDRs {
 		field := fmt.Sprintf("spec.cidrs[%d]", i)
 		network, err := netip.ParsePrefix(text)
 		if err != nil || network != network.Masked() {
-			p.bad(field, text, "a network as 10.97.0.0/16")
+			p.invalid(field, text, "a network as 10.97.0.0/16")
 			continue
 		}
 		pool, err := newAddressPool(network)
 		if err != nil || c.clusterIPs[network.Addr().Is6()] == nil {
-			p.bad(field, text, "a network with room, of a family of the cluster")
+			p.invalid(field, text, "a network with room, of a family of the cluster")
 			continue
 		}
 		pools = append(pools, pool)
@@ -37,14 +37,14 @@ func (c *Cluster) admitServiceCIDR(old, o *networkingv1.ServiceCIDR, p *problems
 	}
 	for _, pool := range pools {
 		first := c.clusterIPs[pool.network.Addr().Is6()]
-		first.more = append(first.more, pool)
+		first.extra = append(first.extra, pool)
 	}
 }
 
 // releaseServiceCIDR stops allocating addresses of a deleted ServiceCIDR. Services keep those that they have.
 func (c *Cluster) releaseServiceCIDR(o *networkingv1.ServiceCIDR) {
 	for _, first := range c.clusterIPs { //determinism:ignore each family by itself
-		first.more = slices.DeleteFunc(first.more,
+		first.extra = slices.DeleteFunc(first.extra,
 			func(m *addressPool) bool { return slices.Contains(o.Spec.CIDRs, m.network.String()) })
 	}
 }

@@ -14,8 +14,8 @@ const (
 	maxAllEntries = 100_000 // of all lists together
 )
 
-// tooLarge finds a list or a map that is beyond the limits, in a kind that has an effect on the network.
-func (m *Manifest) tooLarge() *Problem {
+// checkSize finds a list or a map that is beyond the limits, in a kind that has an effect on the network.
+func (m *Manifest) checkSize() *Problem {
 	kind, _ := m.Fields["kind"].(string)
 	spec, _ := m.Fields["spec"].(map[string]any)
 	matters := kindByName[Kind(kind)] != nil || kind == "Ingress" || strings.HasSuffix(kind, "NetworkPolicy") ||
@@ -32,14 +32,14 @@ func (m *Manifest) tooLarge() *Problem {
 }
 
 // tooManyEntries checks a value that stands under a key. All counts the entries of lists.
-func tooManyEntries(v any, key string, all *int) *Problem {
+func tooManyEntries(v any, key string, total *int) *Problem {
 	switch v := v.(type) {
 	case map[string]any:
 		if len(v) > maxEntries {
 			return &Problem{Text: fmt.Sprintf("found %d keys, allowed: at most %d", len(v), maxEntries)}
 		}
 		for _, key := range slices.Sorted(maps.Keys(v)) {
-			if p := tooManyEntries(v[key], key, all); p != nil {
+			if p := tooManyEntries(v[key], key, total); p != nil {
 				p.Field = "." + key + p.Field
 				return p
 			}
@@ -48,13 +48,13 @@ func tooManyEntries(v any, key string, all *int) *Problem {
 		if len(v) > maxEntries {
 			return &Problem{Text: fmt.Sprintf("found %d %s, allowed: at most %d", len(v), entriesOf(key), maxEntries)}
 		}
-		*all += len(v)
-		if *all > maxAllEntries {
+		*total += len(v)
+		if *total > maxAllEntries {
 			return &Problem{Text: fmt.Sprintf("with this list, the object's lists have %d entries, allowed: at most %d",
-				*all, maxAllEntries)}
+				*total, maxAllEntries)}
 		}
 		for i, item := range v {
-			if p := tooManyEntries(item, "", all); p != nil {
+			if p := tooManyEntries(item, "", total); p != nil {
 				p.Field = fmt.Sprintf("[%d]%s", i, p.Field)
 				return p
 			}

@@ -40,13 +40,13 @@ func (c *Cluster) syncEndpointSlices(key string) {
 	if len(svc.Spec.Selector) == 0 {
 		return // as in Kubernetes: slices that it has stay, and somebody else writes new ones
 	}
-	if !p.repackOnePod(c.index.packed[key]) {
+	if !p.repackOnePod(c.index.sliceCaches[key]) {
 		p.addPods(c.selectedPods(svc))
 		p.pack(svc.Spec.IPFamilies)
 	}
-	delete(c.index.packed, key)
+	delete(c.index.sliceCaches, key)
 	if len(c.index.slicesByService[key]) > len(svc.Spec.IPFamilies) {
-		c.index.packed[key] = &packed{slices: p.existing(), changed: make(set)}
+		c.index.sliceCaches[key] = &sliceCache{slices: p.existing(), changedPods: make(set)}
 	}
 }
 
@@ -57,7 +57,7 @@ func (p *packer) addPods(pods []*corev1.Pod) {
 			p.addPod(family, pod)
 		}
 	}
-	p.hints()
+	p.setHints()
 }
 
 // AssumedAnnotation marks a Pod that towtank try adds because a policy names it. Such a Pod is no endpoint of any
@@ -77,7 +77,7 @@ func (c *Cluster) selectedPods(svc *corev1.Service) []*corev1.Pod {
 }
 
 func isEndpointOf(svc *corev1.Service, pod *corev1.Pod) bool {
-	return !ended(pod) && pod.Annotations[AssumedAnnotation] == "" && selects(svc, pod)
+	return !hasFinished(pod) && pod.Annotations[AssumedAnnotation] == "" && selects(svc, pod)
 }
 
 func hasLabel(labels map[string]string, key, value string) bool {
@@ -180,10 +180,10 @@ func endpointPorts(svc *corev1.Service, pod *corev1.Pod) []discoveryv1.EndpointP
 	return ports
 }
 
-// hints sets the topology hints of the endpoints, if spec.trafficDistribution or the topology-mode annotation asks for
+// setHints sets the topology hints of the endpoints, if spec.trafficDistribution or the topology-mode annotation asks for
 // them: each endpoint is for clients of its own zone, or of its own node. As in Kubernetes, the annotation counts only
 // if every ready endpoint has a zone.
-func (p *packer) hints() {
+func (p *packer) setHints() {
 	distribution := ptr.Deref(p.svc.Spec.TrafficDistribution, "")
 	mode := p.svc.Annotations[corev1.AnnotationTopologyMode]
 	auto := mode == "Auto" || mode == "auto"
@@ -390,7 +390,7 @@ func (p *packer) write(old *discoveryv1.EndpointSlice, g *sliceGroup, endpoints 
 		return
 	}
 	for n := 0; ; n++ {
-		s.Name = p.svc.Name + "-" + suffix(fmt.Sprintf("%s %s %s %s %d", p.svc.Namespace, p.svc.Name, p.managedBy,
+		s.Name = p.svc.Name + "-" + nameSuffix(fmt.Sprintf("%s %s %s %s %d", p.svc.Namespace, p.svc.Name, p.managedBy,
 			g.family,
 			n))
 		if _, exists := t.objects[t.key(s)]; !exists {
@@ -416,9 +416,9 @@ func (p *packer) labels() map[string]string {
 	return labels
 }
 
-// suffix hashes a text to five characters, of those that Kubernetes uses in generated names. The same text gives the
+// nameSuffix hashes a text to five characters, of those that Kubernetes uses in generated names. The same text gives the
 // same suffix in every run.
-func suffix(text string) string {
+func nameSuffix(text string) string {
 	const letters = "bcdfghjklmnpqrstvwxz2456789"
 	h := fnv.New64a()
 	h.Write([]byte(text))

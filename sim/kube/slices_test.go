@@ -34,8 +34,8 @@ func TestEndpointsFollowPods(t *testing.T) {
 	w.equal("not ready", w.endpoints("app"), "10.10.1.2")
 	w.ok(w.SetPodReady("default", "a", true))
 	w.equal("ready", w.endpoints("app"), "10.10.1.2 ready serving")
-	w.run("b", "n2", "10.10.2.2", web, port)
-	w.run("other", "n2", "10.10.2.3", map[string]string{"app": "db"}, port)
+	w.runPod("b", "n2", "10.10.2.2", web, port)
+	w.runPod("other", "n2", "10.10.2.3", map[string]string{"app": "db"}, port)
 	w.equal("two", w.endpoints("app"), "10.10.1.2 ready serving, 10.10.2.2 ready serving")
 	w.ok(w.SetPodTerminating("default", "a", true))
 	w.equal("terminating", w.endpoints("app"), "10.10.1.2 serving terminating, 10.10.2.2 ready serving")
@@ -65,7 +65,7 @@ func TestSlicesChangeInPlace(t *testing.T) {
 	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: app}, spec: {selector: {app: web}, ports: [{port: 80}]}}`)
 	web := map[string]string{"app": "web"}
 	for i := range 250 {
-		w.run(fmt.Sprintf("p%03d", i), "n1", fmt.Sprintf("10.10.1.%d", i+2), web)
+		w.runPod(fmt.Sprintf("p%03d", i), "n1", fmt.Sprintf("10.10.1.%d", i+2), web)
 	}
 	sizes := func() string {
 		var out []string
@@ -94,7 +94,7 @@ func TestSlicesChangeInPlace(t *testing.T) {
 	}
 	w.equal("slices that changed", changed, 1)
 	w.ok(w.Delete(KindPod, "default", "p000"))
-	w.run("q", "n1", "10.10.1.254", web)
+	w.runPod("q", "n1", "10.10.1.254", web)
 	w.equal("the new one fills the gap", len(w.slices("app")), 3)
 	for i := 1; i < 250; i++ {
 		w.ok(w.Delete(KindPod, "default", fmt.Sprintf("p%03d", i)))
@@ -107,10 +107,10 @@ func TestSlicesFamiliesAndPorts(t *testing.T) {
 	w := newWorld(t, "dual")
 	w.apply(strings.Replace(appService, "selector:", "ipFamilyPolicy: PreferDualStack\n  selector:", 1))
 	web := map[string]string{"app": "web"}
-	w.run("a", "n1", "10.10.1.2", web, PodPort{"web", 8080, corev1.ProtocolTCP})
+	w.runPod("a", "n1", "10.10.1.2", web, PodPort{"web", 8080, corev1.ProtocolTCP})
 	w.ok(w.SetPodIPs("default", "a", []netip.Addr{netip.MustParseAddr("10.10.1.2"), netip.MustParseAddr("fd00:10:1::2")}))
-	w.run("b", "n1", "10.10.1.3", web, PodPort{"web", 9090, corev1.ProtocolTCP})
-	w.run("c", "n1", "10.10.1.4", web)
+	w.runPod("b", "n1", "10.10.1.3", web, PodPort{"web", 9090, corev1.ProtocolTCP})
+	w.runPod("c", "n1", "10.10.1.4", web)
 	var got []string
 	for _, s := range w.slices("app") {
 		text := string(s.AddressType)
@@ -152,9 +152,9 @@ func TestHints(t *testing.T) {
 	zone("n1", "a")
 	zone("n2", "b")
 	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: app}, spec: {selector: {app: web}, trafficDistribution: PreferSameNode, ports: [{port: 80}]}}`)
-	w.run("p1", "n1", "10.10.1.2", map[string]string{"app": "web"})
-	w.run("p2", "n2", "10.10.2.2", map[string]string{"app": "web"})
-	w.run("p3", "n2", "10.10.2.3", map[string]string{"app": "web"})
+	w.runPod("p1", "n1", "10.10.1.2", map[string]string{"app": "web"})
+	w.runPod("p2", "n2", "10.10.2.2", map[string]string{"app": "web"})
+	w.runPod("p3", "n2", "10.10.2.3", map[string]string{"app": "web"})
 	w.ok(w.SetPodReady("default", "p3", false))
 	hints := func() string {
 		var out []string

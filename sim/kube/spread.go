@@ -12,19 +12,19 @@ import (
 // the nodes of a scenario rarely have the labels that such constraints need.
 func (c *Cluster) RespectSpread() { c.respectsSpread = true }
 
-// bySpread returns a function that says which constraint keeps a Pod from a node, "" if none does.
-func (c *Cluster) bySpread(pod *corev1.Pod) func(*corev1.Node) string {
+// spreadFilter returns a function that says which constraint keeps a Pod from a node, "" if none does.
+func (c *Cluster) spreadFilter(pod *corev1.Pod) func(*corev1.Node) string {
 	type limit struct {
-		key  string
-		pods map[string]int // by domain
-		most int            // how many Pods a domain may have before it gets this one
+		key     string
+		pods    map[string]int // by domain
+		maxPods int            // how many Pods a domain may have before it gets this one
 	}
 	var limits []limit
 	for _, t := range pod.Spec.TopologySpreadConstraints {
 		if !c.respectsSpread || t.WhenUnsatisfiable != corev1.DoNotSchedule {
 			continue
 		}
-		selector := withLabelsOf(pod, selectorOf(t.LabelSelector), t.MatchLabelKeys)
+		selector := withMatchLabelKeys(pod, selectorOf(t.LabelSelector), t.MatchLabelKeys)
 		l := limit{key: t.TopologyKey, pods: c.podsByDomain(pod, &t, selector)}
 		fewest := math.MaxInt32
 		for _, n := range l.pods { //determinism:ordered a minimum
@@ -33,9 +33,9 @@ func (c *Cluster) bySpread(pod *corev1.Pod) func(*corev1.Node) string {
 		if len(l.pods) < int(ptr.Deref(t.MinDomains, 1)) {
 			fewest = 0
 		}
-		l.most = fewest + int(t.MaxSkew)
+		l.maxPods = fewest + int(t.MaxSkew)
 		if selector.Matches(labels.Set(pod.Labels)) {
-			l.most--
+			l.maxPods--
 		}
 		limits = append(limits, l)
 	}
@@ -43,7 +43,7 @@ func (c *Cluster) bySpread(pod *corev1.Pod) func(*corev1.Node) string {
 		for _, l := range limits {
 			if domain, ok := node.Labels[l.key]; !ok {
 				return "no label " + l.key + " for its topologySpreadConstraints"
-			} else if l.pods[domain] > l.most {
+			} else if l.pods[domain] > l.maxPods {
 				return "too many of its Pods for its topologySpreadConstraints"
 			}
 		}
@@ -52,20 +52,20 @@ func (c *Cluster) bySpread(pod *corev1.Pod) func(*corev1.Node) string {
 }
 
 // podsByDomain counts the Pods that a constraint is about, in each domain that counts.
-func (c *Cluster) podsByDomain(of *corev1.Pod, t *corev1.TopologySpreadConstraint, s labels.Selector) map[string]int {
+func (c *Cluster) podsByDomain(incoming *corev1.Pod, t *corev1.TopologySpreadConstraint, s labels.Selector) map[string]int {
 	const honor = corev1.NodeInclusionPolicyHonor
 	counts := map[string]int{}
 	for _, name := range c.tables[KindNode].keys() {
 		node, _ := get[*corev1.Node](c, KindNode, name)
 		domain, ok := node.Labels[t.TopologyKey]
-		if !ok || (ptr.Deref(t.NodeAffinityPolicy, honor) == honor && !selectsNode(&of.Spec, node)) ||
-			(ptr.Deref(t.NodeTaintsPolicy, "") == honor && untolerated(of.Spec.Tolerations, node, false) != nil) {
+		if !ok || (ptr.Deref(t.NodeAffinityPolicy, honor) == honor && !selectsNode(&incoming.Spec, node)) ||
+			(ptr.Deref(t.NodeTaintsPolicy, "") == honor && untoleratedTaint(incoming.Spec.Tolerations, node, false) != nil) {
 			continue
 		}
 		counts[domain] += 0
 		for _, key := range c.index.podsByNode[name].sorted() {
 			pod, _ := get[*corev1.Pod](c, KindPod, key)
-			if pod.Namespace == of.Namespace && pod.DeletionTimestamp == nil && !ended(pod) &&
+			if pod.Namespace == incoming.Namespace && pod.DeletionTimestamp == nil && !hasFinished(pod) &&
 				s.Matches(labels.Set(pod.Labels)) {
 				counts[domain]++
 			}
@@ -74,8 +74,8 @@ func (c *Cluster) podsByDomain(of *corev1.Pod, t *corev1.TopologySpreadConstrain
 	return counts
 }
 
-// withLabelsOf narrows a selector to the Pods that share some labels with a Pod, as matchLabelKeys does.
-func withLabelsOf(pod *corev1.Pod, s labels.Selector, keys []string) labels.Selector {
+// withMatchLabelKeys narrows a selector to the Pods that share some labels with a Pod, as matchLabelKeys does.
+func withMatchLabelKeys(pod *corev1.Pod, s labels.Selector, keys []string) labels.Selector {
 	for _, key := range keys {
 		if value, ok := pod.Labels[key]; ok {
 			same, _ := labels.SelectorFromValidatedSet(labels.Set{key: value}).Requirements()

@@ -25,8 +25,8 @@ type table struct {
 	objects map[string]object
 	// deleted are the last deletions, in order, for watches that begin at an earlier version.
 	deleted []deletion
-	// forgotten is the version of the newest deletion that is not in deleted any more.
-	forgotten uint64
+	// compactedVersion is the version of the newest deletion that is not in deleted any more.
+	compactedVersion uint64
 }
 
 // maxDeletions is how many deletions of each kind are remembered at least. A watch from before them has expired.
@@ -112,7 +112,7 @@ func (c *Cluster) add(t *table, o object) {
 // clearType removes kind and apiVersion from an object, as client-go does. Objects of kinds without effect keep them:
 // they may be of several versions.
 func clearType(t *table, o object) {
-	if t.info.effect {
+	if t.info.hasEffect {
 		o.GetObjectKind().SetGroupVersionKind(schema.GroupVersionKind{})
 	}
 }
@@ -158,7 +158,7 @@ func (c *Cluster) remove(t *table, o object) {
 	t.deleted = append(t.deleted, deletion{c.version, last})
 	if len(t.deleted) > 2*maxDeletions {
 		n := len(t.deleted) - maxDeletions
-		t.forgotten = t.deleted[n-1].version
+		t.compactedVersion = t.deleted[n-1].version
 		t.deleted = slices.Clone(t.deleted[n:])
 	}
 	if c.following == nil {
@@ -175,7 +175,7 @@ func (c *Cluster) release(o object) {
 	case KindServiceCIDR:
 		c.releaseServiceCIDR(o.(*networkingv1.ServiceCIDR))
 	case KindEgress:
-		delete(c.givenIP, o.GetName())
+		delete(c.explicitEgressIP, o.GetName())
 	}
 }
 
@@ -188,7 +188,7 @@ func kindName(o object) Kind {
 
 // notify tells the indexes, the observers and the streams of a write.
 func (c *Cluster) notify(t *table, typ EventType, key string, old, o object) {
-	c.indexed(t.info.kind, typ, key, old, o)
+	c.updateIndexes(t.info.kind, typ, key, old, o)
 	e := Event{Type: typ, Kind: t.info.kind, Key: key, Object: o}
 	for _, f := range c.observers {
 		f(e)
@@ -202,9 +202,9 @@ func (c *Cluster) notify(t *table, typ EventType, key string, old, o object) {
 var errModified = errors.New("the object has been modified; please apply your changes to the latest version and try " +
 	"again")
 
-// current returns the stored object that a client wants to replace with o. The error is NotFound if there is none, and
+// storedForUpdate returns the stored object that a client wants to replace with o. The error is NotFound if there is none, and
 // Conflict if it has another UID or resource version than o.
-func (c *Cluster) current(o runtime.Object) (*table, object, error) {
+func (c *Cluster) storedForUpdate(o runtime.Object) (*table, object, error) {
 	info, err := kindOf(o)
 	if err != nil {
 		return nil, nil, err
@@ -231,7 +231,7 @@ func (c *Cluster) current(o runtime.Object) (*table, object, error) {
 // Create stores a new object, with defaults filled in; the caller's object stays as it is. The error is an
 // *InvalidError or a StatusError: AlreadyExists, or NotFound if its Namespace does not exist.
 func (c *Cluster) Create(o runtime.Object) (runtime.Object, error) {
-	defer c.done()
+	defer c.finishWrite()
 	info, err := kindOf(o)
 	if err != nil {
 		return nil, err
@@ -255,7 +255,7 @@ func (c *Cluster) create(info *kindInfo, o object) (object, error) {
 		if _, ok := c.tables[KindNamespace].objects[o.GetNamespace()]; !ok {
 			return nil, c.tables[KindNamespace].info.notFound(o.GetNamespace())
 		}
-		if c.closing(o.GetNamespace()) {
+		if c.isNamespaceTerminating(o.GetNamespace()) {
 			return nil, apierrors.NewForbidden(info.resource(), o.GetName(), fmt.Errorf(
 				"unable to create new content in namespace %s because it is being terminated", o.GetNamespace()))
 		}
@@ -270,8 +270,8 @@ func (c *Cluster) create(info *kindInfo, o object) (object, error) {
 // Update replaces metadata and spec of an object, and keeps its status. If o has a resource version, and it is not the
 // stored one, the error is a Conflict.
 func (c *Cluster) Update(o runtime.Object) (runtime.Object, error) {
-	defer c.done()
-	t, old, err := c.current(o)
+	defer c.finishWrite()
+	t, old, err := c.storedForUpdate(o)
 	if err != nil {
 		return nil, err
 	}
@@ -297,8 +297,8 @@ func (c *Cluster) update(t *table, old, o object) (object, error) {
 // UpdateStatus replaces the status of an object and nothing else. If o has a resource version, and it is not the stored
 // one, the error is a Conflict.
 func (c *Cluster) UpdateStatus(o runtime.Object) (runtime.Object, error) {
-	defer c.done()
-	t, old, err := c.current(o)
+	defer c.finishWrite()
+	t, old, err := c.storedForUpdate(o)
 	if err != nil {
 		return nil, err
 	}
@@ -319,7 +319,7 @@ func (c *Cluster) UpdateStatus(o runtime.Object) (runtime.Object, error) {
 // a Pod outside a deleted Namespace terminates first, see Lingers. The error is a StatusError: NotFound, or Forbidden
 // for the Namespaces that a cluster always has.
 func (c *Cluster) Delete(kind Kind, namespace, name string) error {
-	defer c.done()
+	defer c.finishWrite()
 	t, err := c.table(kind)
 	if err != nil {
 		return err
@@ -331,18 +331,18 @@ func (c *Cluster) Delete(kind Kind, namespace, name string) error {
 	return c.delete(t, o)
 }
 
-// immortal are the Namespaces that Kubernetes does not let anybody delete.
-var immortal = []string{"default", "kube-system", "kube-public"}
+// protectedNamespaces are the Namespaces that Kubernetes does not let anybody delete.
+var protectedNamespaces = []string{"default", "kube-system", "kube-public"}
 
 // delete deletes an object as a user does: of a Namespace everything in it, too.
 func (c *Cluster) delete(t *table, o object) error {
 	if t.info.kind == KindNamespace {
-		if slices.Contains(immortal, o.GetName()) {
-			return errImmortal(o.GetName())
+		if slices.Contains(protectedNamespaces, o.GetName()) {
+			return errProtectedNamespace(o.GetName())
 		}
 		for _, info := range kinds {
 			if info.Namespaced {
-				c.empty(c.tables[info.kind], o.GetName())
+				c.removeAllInNamespace(c.tables[info.kind], o.GetName())
 			}
 		}
 	}
@@ -350,8 +350,8 @@ func (c *Cluster) delete(t *table, o object) error {
 	return nil
 }
 
-// empty deletes the objects of one kind in a Namespace.
-func (c *Cluster) empty(t *table, namespace string) {
+// removeAllInNamespace deletes the objects of one kind in a Namespace.
+func (c *Cluster) removeAllInNamespace(t *table, namespace string) {
 	for _, key := range t.keys() {
 		if o := t.objects[key]; o.GetNamespace() == namespace {
 			c.remove(t, o)
@@ -359,9 +359,9 @@ func (c *Cluster) empty(t *table, namespace string) {
 	}
 }
 
-// change lets f change a copy of an object, and stores it. It is for the cluster's own writes, which need no
+// mutate lets f change a copy of an object, and stores it. It is for the cluster's own writes, which need no
 // validation.
-func change[T object](c *Cluster, kind Kind, key string, f func(T)) error {
+func mutate[T object](c *Cluster, kind Kind, key string, f func(T)) error {
 	old, ok := get[T](c, kind, key)
 	if !ok {
 		_, name := splitKey(key)

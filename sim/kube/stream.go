@@ -64,14 +64,14 @@ type queue struct {
 	selects func(runtime.Object) bool
 }
 
-// gate says what a fault does to a client's watch of a kind. It outlives the stream: an agent that restarts has the
+// watchFault says what a fault does to a client's watch of a kind. It outlives the stream: an agent that restarts has the
 // same trouble with its new watch.
-type gate struct {
+type watchFault struct {
 	held, closed bool
 	allowance    int // events that may pass a held gate
-	// then are the objects when the watch was closed, if lists are answered with those.
-	then        map[string]object
-	thenVersion uint64
+	// staleObjects are the objects when the watch was closed, if lists are answered with those.
+	staleObjects map[string]object
+	staleVersion uint64
 }
 
 // Watch opens a stream. For each kind it begins with all objects, sorted, and a Synced event; then come the changes.
@@ -79,7 +79,7 @@ type gate struct {
 func (c *Cluster) Watch(client string, kinds []Kind) (*Stream, error) {
 	s := &Stream{c: c, client: client, queues: make(map[Kind]*queue)}
 	for _, k := range kinds {
-		if info := kindByName[k]; info == nil || !info.effect {
+		if info := kindByName[k]; info == nil || !info.hasEffect {
 			return nil, fmt.Errorf("watch of %s: kind %q cannot be watched", client, k)
 		}
 		if s.queues[k] != nil {
@@ -90,22 +90,22 @@ func (c *Cluster) Watch(client string, kinds []Kind) (*Stream, error) {
 	}
 	for _, k := range s.kinds {
 		c.watchers[k] = append(c.watchers[k], s)
-		if g := c.gate(client, k); !g.closed || g.then != nil {
+		if g := c.watchFault(client, k); !g.closed || g.staleObjects != nil {
 			s.list(k)
 		}
 	}
-	c.done()
+	c.finishWrite()
 	return s, nil
 }
 
-func (c *Cluster) gate(client string, k Kind) *gate {
-	if c.gates[client] == nil {
-		c.gates[client] = make(map[Kind]*gate)
+func (c *Cluster) watchFault(client string, k Kind) *watchFault {
+	if c.watchFaults[client] == nil {
+		c.watchFaults[client] = make(map[Kind]*watchFault)
 	}
-	g := c.gates[client][k]
+	g := c.watchFaults[client][k]
 	if g == nil {
-		g = &gate{}
-		c.gates[client][k] = g
+		g = &watchFault{}
+		c.watchFaults[client][k] = g
 	}
 	return g
 }
@@ -142,11 +142,11 @@ func (s *Stream) Stop() {
 // push queues a change, unless the watch is closed.
 func (s *Stream) push(e Event) {
 	q := s.queues[e.Kind]
-	if (q.selects != nil && !q.selects(e.Object)) || s.c.gate(s.client, e.Kind).closed {
+	if (q.selects != nil && !q.selects(e.Object)) || s.c.watchFault(s.client, e.Kind).closed {
 		return
 	}
 	q.events = append(q.events, e)
-	s.c.queued = true
+	s.c.needsWake = true
 }
 
 // list queues the difference between the objects as the client knows them and as they are. At the start these are all
@@ -155,8 +155,8 @@ func (s *Stream) list(k Kind) {
 	q := s.queues[k]
 	t := s.c.tables[k]
 	objects, keys, version := t.objects, t.keys(), s.c.version
-	if g := s.c.gate(s.client, k); g.then != nil {
-		objects, keys, version = g.then, slices.SortedFunc(maps.Keys(g.then), compareKeys), g.thenVersion
+	if g := s.c.watchFault(s.client, k); g.staleObjects != nil {
+		objects, keys, version = g.staleObjects, slices.SortedFunc(maps.Keys(g.staleObjects), compareKeys), g.staleVersion
 	}
 	q.events = nil
 	q.head = 0
@@ -184,20 +184,20 @@ func (s *Stream) list(k Kind) {
 	if !q.synced {
 		q.events = append(q.events, Event{Type: Synced, Kind: k})
 	}
-	s.c.queued = s.c.queued || len(q.events) > 0
+	s.c.needsWake = s.c.needsWake || len(q.events) > 0
 }
 
-// open reports whether an event of a kind may be delivered now.
-func (s *Stream) open(k Kind) bool {
-	g := s.c.gate(s.client, k)
-	return !s.stopped && !s.suspended && (!g.closed || g.then != nil) && (!g.held || g.allowance > 0)
+// canDeliver reports whether an event of a kind may be delivered now.
+func (s *Stream) canDeliver(k Kind) bool {
+	g := s.c.watchFault(s.client, k)
+	return !s.stopped && !s.suspended && (!g.closed || g.staleObjects != nil) && (!g.held || g.allowance > 0)
 }
 
 // Pending returns the kinds that have an event that Next would deliver, in the order given to Watch.
 func (s *Stream) Pending() []Kind {
 	var out []Kind
 	for _, k := range s.kinds {
-		if q := s.queues[k]; q.head < len(q.events) && s.open(k) {
+		if q := s.queues[k]; q.head < len(q.events) && s.canDeliver(k) {
 			out = append(out, k)
 		}
 	}
@@ -216,7 +216,7 @@ func (s *Stream) Queued(k Kind) int {
 // Next delivers the next event of a kind; false if there is none, or its watch is held or closed.
 func (s *Stream) Next(k Kind) (Event, bool) {
 	q := s.queues[k]
-	if q == nil || q.head == len(q.events) || !s.open(k) {
+	if q == nil || q.head == len(q.events) || !s.canDeliver(k) {
 		return Event{}, false
 	}
 	e := q.events[q.head]
@@ -232,7 +232,7 @@ func (s *Stream) Next(k Kind) (Event, bool) {
 		q.events = append(q.events[:0], q.events[q.head:]...)
 		q.head = 0
 	}
-	if g := s.c.gate(s.client, k); g.held && e.Type != Listed {
+	if g := s.c.watchFault(s.client, k); g.held && e.Type != Listed {
 		g.allowance--
 	}
 	switch e.Type {
@@ -248,18 +248,20 @@ func (s *Stream) Next(k Kind) (Event, bool) {
 }
 
 // Hold delays the events of the kinds given, or of all kinds, until Release. They are then delivered in order.
-func (s *Stream) Hold(kinds ...Kind) { s.c.HoldWatch(s.client, s.of(kinds)...) }
+func (s *Stream) Hold(kinds ...Kind) { s.c.HoldWatch(s.client, s.kindsOrAll(kinds)...) }
 
 // Close breaks the watches of the kinds given, or of all kinds. Events that were not delivered yet are lost; Release
 // lists anew.
-func (s *Stream) Close(kinds ...Kind) { s.c.CloseWatch(s.client, s.of(kinds)...) }
+func (s *Stream) Close(kinds ...Kind) { s.c.CloseWatch(s.client, s.kindsOrAll(kinds)...) }
 
 // Release ends Hold and Close for the kinds given, or for all kinds. After Close the client gets the difference to what
 // it knows: deletions as tombstones, and several changes of an object as one. If count is positive, only so many events
 // of each kind are delivered, and the rest stays held.
-func (s *Stream) Release(count int, kinds ...Kind) { s.c.ReleaseWatch(s.client, count, s.of(kinds)...) }
+func (s *Stream) Release(count int, kinds ...Kind) {
+	s.c.ReleaseWatch(s.client, count, s.kindsOrAll(kinds)...)
+}
 
-func (s *Stream) of(kinds []Kind) []Kind {
+func (s *Stream) kindsOrAll(kinds []Kind) []Kind {
 	if len(kinds) == 0 {
 		return s.kinds
 	}
@@ -269,7 +271,7 @@ func (s *Stream) of(kinds []Kind) []Kind {
 // HoldWatch is Stream.Hold for a client by its name, including streams that it opens later.
 func (c *Cluster) HoldWatch(client string, kinds ...Kind) {
 	for _, k := range kinds {
-		g := c.gate(client, k)
+		g := c.watchFault(client, k)
 		g.held = true
 		g.allowance = 0
 	}
@@ -279,9 +281,9 @@ func (c *Cluster) HoldWatch(client string, kinds ...Kind) {
 // release.
 func (c *Cluster) CloseWatch(client string, kinds ...Kind) {
 	for _, k := range kinds {
-		g := c.gate(client, k)
+		g := c.watchFault(client, k)
 		g.closed = true
-		g.then = nil
+		g.staleObjects = nil
 		for _, s := range c.streamsOf(client, k) {
 			q := s.queues[k]
 			q.events = nil
@@ -295,20 +297,20 @@ func (c *Cluster) CloseWatch(client string, kinds ...Kind) {
 func (c *Cluster) LagWatch(client string, kinds ...Kind) {
 	c.CloseWatch(client, kinds...)
 	for _, k := range kinds {
-		g := c.gate(client, k)
-		g.then = maps.Clone(c.tables[k].objects)
-		g.thenVersion = c.version
+		g := c.watchFault(client, k)
+		g.staleObjects = maps.Clone(c.tables[k].objects)
+		g.staleVersion = c.version
 	}
 }
 
 // ReleaseWatch is Stream.Release for a client by its name.
 func (c *Cluster) ReleaseWatch(client string, count int, kinds ...Kind) {
 	for _, k := range kinds {
-		g := c.gate(client, k)
+		g := c.watchFault(client, k)
 		faulted := g.held || g.closed
 		if g.closed {
 			g.closed = false
-			g.then = nil
+			g.staleObjects = nil
 			for _, s := range c.streamsOf(client, k) {
 				s.list(k)
 			}
@@ -320,13 +322,13 @@ func (c *Cluster) ReleaseWatch(client string, count int, kinds ...Kind) {
 			g.allowance = 0
 		}
 	}
-	c.queued = true
-	c.done()
+	c.needsWake = true
+	c.finishWrite()
 }
 
 // Faulted reports whether a watch of the client is held or closed.
 func (c *Cluster) Faulted(client string) bool {
-	for _, g := range c.gates[client] {
+	for _, g := range c.watchFaults[client] {
 		if g.held || g.closed {
 			return true
 		}
@@ -352,12 +354,12 @@ func (s *Stream) Suspend() { s.suspended = true }
 func (s *Stream) Resume(relist bool) {
 	s.suspended = false
 	for _, k := range s.kinds {
-		if relist && !s.c.gate(s.client, k).closed {
+		if relist && !s.c.watchFault(s.client, k).closed {
 			s.list(k)
 		}
 	}
-	s.c.queued = true
-	s.c.done()
+	s.c.needsWake = true
+	s.c.finishWrite()
 }
 
 // Synced reports whether the client was told of every object of a kind that existed when its watch began.

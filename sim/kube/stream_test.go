@@ -73,7 +73,7 @@ func TestHold(t *testing.T) {
 	w.label("a", "1")
 	w.label("a", "2")
 	w.apply(svc("b"))
-	w.run("p", "n1", "10.10.1.2", nil)
+	w.runPod("p", "n1", "10.10.1.2", nil)
 	w.equal("only the other kind", drain(s), "Added default/p, Modified default/p, Modified default/p")
 	w.equal("queued", s.Queued(KindService), 3)
 	s.Release(2, KindService)

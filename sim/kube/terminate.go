@@ -37,7 +37,7 @@ func (c *Cluster) Terminates(pod *corev1.Pod) bool {
 
 // RemovePod deletes a Pod without a grace period.
 func (c *Cluster) RemovePod(namespace, name string) error {
-	defer c.done()
+	defer c.finishWrite()
 	t := c.tables[KindPod]
 	pod, ok := t.objects[namespace+"/"+name]
 	if !ok {
@@ -61,7 +61,7 @@ const reasonDeadline = "DeadlineExceeded"
 
 // SetPodExited writes the status of a Pod whose processes have exited.
 func (c *Cluster) SetPodExited(namespace, name string, exit Exit) error {
-	defer c.done()
+	defer c.finishWrite()
 	return c.changePodStatus(namespace, name, func(p *corev1.Pod) {
 		setPodCondition(p, corev1.ContainersReady, false, c.now())
 		setPodCondition(p, corev1.PodReady, false, c.now())
@@ -79,7 +79,7 @@ func (c *Cluster) SetPodExited(namespace, name string, exit Exit) error {
 		if exit.Overdue {
 			p.Status.Reason = reasonDeadline
 		}
-		count := restarts(p)
+		count := restartCount(p)
 		p.Status.ContainerStatuses = nil
 		for _, container := range p.Spec.Containers {
 			s := corev1.ContainerStatus{Name: container.Name, Image: container.Image, RestartCount: count, State: end}
@@ -94,7 +94,7 @@ func (c *Cluster) SetPodExited(namespace, name string, exit Exit) error {
 
 // SetPodRestarted writes the status of a Pod whose processes were started again after SetPodExited.
 func (c *Cluster) SetPodRestarted(namespace, name string) error {
-	defer c.done()
+	defer c.finishWrite()
 	return c.changePodStatus(namespace, name, func(p *corev1.Pod) {
 		for i := range p.Status.ContainerStatuses {
 			s := &p.Status.ContainerStatuses[i]
@@ -104,7 +104,7 @@ func (c *Cluster) SetPodRestarted(namespace, name string) error {
 	})
 }
 
-func restarts(pod *corev1.Pod) int32 {
+func restartCount(pod *corev1.Pod) int32 {
 	if len(pod.Status.ContainerStatuses) == 0 {
 		return 0
 	}
@@ -126,8 +126,8 @@ func minReady(w object) time.Duration {
 	return 0
 }
 
-// available reports whether a Pod has been ready for long enough.
-func (c *Cluster) available(pod *corev1.Pod, minReady time.Duration) bool {
+// isAvailable reports whether a Pod has been ready for long enough.
+func (c *Cluster) isAvailable(pod *corev1.Pod, minReady time.Duration) bool {
 	for i := range pod.Status.Conditions {
 		if cond := &pod.Status.Conditions[i]; cond.Type == corev1.PodReady {
 			return cond.Status == corev1.ConditionTrue &&
@@ -148,7 +148,7 @@ func (c *Cluster) AvailableAfter(pod *corev1.Pod) time.Duration {
 	if !ok {
 		return 0
 	}
-	if wait := minReady(c.tables[k.kind].objects[k.key]); !c.available(pod, wait) {
+	if wait := minReady(c.tables[k.kind].objects[k.key]); !c.isAvailable(pod, wait) {
 		return wait
 	}
 	return 0
@@ -165,7 +165,7 @@ func (c *Cluster) PodsOf(kind Kind, namespace, name string) []*corev1.Pod {
 
 // Recount runs the controller of a Pod's workload again.
 func (c *Cluster) Recount(pod *corev1.Pod) {
-	defer c.done()
+	defer c.finishWrite()
 	for _, ref := range pod.OwnerReferences {
 		if k, ok := c.workloadOf(pod, ref.UID); ok {
 			c.dirty.workloads[k] = struct{}{}

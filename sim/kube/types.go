@@ -17,35 +17,35 @@ import (
 // goTypes has the Go type of each kind that has an effect. client-go's scheme could make the objects as well, but it
 // contains every version of every Kubernetes type, and a browser would have to download them.
 var goTypes = map[Kind]goType{
-	KindService: typed(func(o *corev1.Service) any { return &o.Spec },
+	KindService: newGoType(func(o *corev1.Service) any { return &o.Spec },
 		func(to, from *corev1.Service) { from.Status.DeepCopyInto(&to.Status) }),
-	KindEndpointSlice: typed(func(o *discoveryv1.EndpointSlice) any { return sliceSpec{o.Endpoints, o.Ports} }, nil),
-	KindEndpoints:     typed(func(o *legacyEndpoints) any { return o.Subsets }, nil),
-	KindPod: typed(func(o *corev1.Pod) any { return &o.Spec },
+	KindEndpointSlice: newGoType(func(o *discoveryv1.EndpointSlice) any { return sliceSpec{o.Endpoints, o.Ports} }, nil),
+	KindEndpoints:     newGoType(func(o *legacyEndpoints) any { return o.Subsets }, nil),
+	KindPod: newGoType(func(o *corev1.Pod) any { return &o.Spec },
 		func(to, from *corev1.Pod) { from.Status.DeepCopyInto(&to.Status) }),
-	KindDeployment: typed(func(o *appsv1.Deployment) any { return &o.Spec },
+	KindDeployment: newGoType(func(o *appsv1.Deployment) any { return &o.Spec },
 		func(to, from *appsv1.Deployment) { from.Status.DeepCopyInto(&to.Status) }),
-	KindReplicaSet: typed(func(o *appsv1.ReplicaSet) any { return &o.Spec },
+	KindReplicaSet: newGoType(func(o *appsv1.ReplicaSet) any { return &o.Spec },
 		func(to, from *appsv1.ReplicaSet) { from.Status.DeepCopyInto(&to.Status) }),
-	KindStatefulSet: typed(func(o *appsv1.StatefulSet) any { return &o.Spec },
+	KindStatefulSet: newGoType(func(o *appsv1.StatefulSet) any { return &o.Spec },
 		func(to, from *appsv1.StatefulSet) { from.Status.DeepCopyInto(&to.Status) }),
-	KindDaemonSet: typed(func(o *appsv1.DaemonSet) any { return &o.Spec },
+	KindDaemonSet: newGoType(func(o *appsv1.DaemonSet) any { return &o.Spec },
 		func(to, from *appsv1.DaemonSet) { from.Status.DeepCopyInto(&to.Status) }),
-	KindJob: typed(func(o *batchv1.Job) any { return &o.Spec },
+	KindJob: newGoType(func(o *batchv1.Job) any { return &o.Spec },
 		func(to, from *batchv1.Job) { from.Status.DeepCopyInto(&to.Status) }),
-	KindNamespace: typed(nil, func(to, from *corev1.Namespace) { from.Status.DeepCopyInto(&to.Status) }),
-	KindNode: typed(func(o *corev1.Node) any { return &o.Spec },
+	KindNamespace: newGoType(nil, func(to, from *corev1.Namespace) { from.Status.DeepCopyInto(&to.Status) }),
+	KindNode: newGoType(func(o *corev1.Node) any { return &o.Spec },
 		func(to, from *corev1.Node) { from.Status.DeepCopyInto(&to.Status) }),
-	KindEgress: typed(func(o *v1beta1.Egress) any { return &o.Spec },
+	KindEgress: newGoType(func(o *v1beta1.Egress) any { return &o.Spec },
 		func(to, from *v1beta1.Egress) { from.Status.DeepCopyInto(&to.Status) }),
-	KindExternalIPPool: typed(func(o *v1beta1.ExternalIPPool) any { return &o.Spec },
+	KindExternalIPPool: newGoType(func(o *v1beta1.ExternalIPPool) any { return &o.Spec },
 		func(to, from *v1beta1.ExternalIPPool) { to.Status = from.Status }),
-	KindIPPool: typed(func(o *v1beta1.IPPool) any { return &o.Spec },
+	KindIPPool: newGoType(func(o *v1beta1.IPPool) any { return &o.Spec },
 		func(to, from *v1beta1.IPPool) { from.Status.DeepCopyInto(&to.Status) }),
-	KindEgressGroup:   typed(func(o *v1beta1.EgressGroup) any { return o.GroupMembers }, nil),
-	KindServiceCIDR:   typed[networkingv1.ServiceCIDR](nil, nil),
-	KindNetworkPolicy: typed(func(o *networkingv1.NetworkPolicy) any { return &o.Spec }, nil),
-	KindClusterNetworkPolicy: typed(func(o *policyv1beta1.ClusterNetworkPolicy) any { return &o.Spec },
+	KindEgressGroup:   newGoType(func(o *v1beta1.EgressGroup) any { return o.GroupMembers }, nil),
+	KindServiceCIDR:   newGoType[networkingv1.ServiceCIDR](nil, nil),
+	KindNetworkPolicy: newGoType(func(o *networkingv1.NetworkPolicy) any { return &o.Spec }, nil),
+	KindClusterNetworkPolicy: newGoType(func(o *policyv1beta1.ClusterNetworkPolicy) any { return &o.Spec },
 		func(to, from *policyv1beta1.ClusterNetworkPolicy) { from.Status.DeepCopyInto(&to.Status) }),
 }
 
@@ -58,23 +58,23 @@ type sliceSpec struct {
 
 // goType is the Go type of the objects of a kind.
 type goType struct {
-	// is has a name: if it were embedded, programs that put a kindInfo into an interface would have reflect's Method,
+	// reflectType has a name: if it were embedded, programs that put a kindInfo into an interface would have reflect's Method,
 	// and the linker would keep every exported method of every type.
-	is reflect.Type
-	// empty makes an empty object.
-	empty func() object
+	reflectType reflect.Type
+	// newObject makes an empty object.
+	newObject func() object
 	// spec returns the part of an object whose changes raise its generation; nil for kinds without a generation.
 	spec func(object) any
 	// copyStatus copies the status of from to to; nil for kinds without a status.
 	copyStatus func(to, from object)
 }
 
-func typed[T any, O interface {
+func newGoType[T any, O interface {
 	*T
 	object
 }](spec func(O) any, copyStatus func(to, from O),
 ) goType {
-	t := goType{is: reflect.TypeFor[O](), empty: func() object { return O(new(T)) }}
+	t := goType{reflectType: reflect.TypeFor[O](), newObject: func() object { return O(new(T)) }}
 	if spec != nil {
 		t.spec = func(o object) any { return spec(o.(O)) }
 	}
@@ -102,12 +102,12 @@ func copyStatus(to, from object) bool {
 	return true
 }
 
-// object returns an empty object of the kind, to decode a manifest into.
-func (k *kindInfo) object(version string) (object, error) {
-	if k.effect {
-		return k.empty(), nil
+// emptyObject returns an empty object of the kind, to decode a manifest into.
+func (k *kindInfo) emptyObject(version string) (object, error) {
+	if k.hasEffect {
+		return k.newObject(), nil
 	}
-	if make := keptType(k.kind, version); make != nil && !k.Untyped {
+	if make := storedOnlyType(k.kind, version); make != nil && !k.Untyped {
 		return make(), nil
 	}
 	return &unstructured.Unstructured{}, nil

@@ -41,20 +41,20 @@ func validateMeta(info *kindInfo, o object) []Problem {
 	}
 	switch {
 	case name == "" && o.GetGenerateName() != "":
-		p.textf("metadata.generateName",
+		p.addf("metadata.generateName",
 			"is not supported here: names must be the same in every run; use metadata.name")
 	case name == "":
-		p.textf("metadata.name", "is required")
+		p.addf("metadata.name", "is required")
 	case len(why) > 0:
-		p.bad("metadata.name", name, "%s", why[0])
+		p.invalid("metadata.name", name, "%s", why[0])
 	}
 	if ns := o.GetNamespace(); !info.Namespaced && ns != "" {
-		p.textf("metadata.namespace", "found %q, but objects of kind %s have no namespace", ns, info.kind)
+		p.addf("metadata.namespace", "found %q, but objects of kind %s have no namespace", ns, info.kind)
 	} else if ns != "" && len(validation.IsDNS1123Label(ns)) > 0 {
-		p.bad("metadata.namespace", ns, "the name of a Namespace")
+		p.invalid("metadata.namespace", ns, "the name of a Namespace")
 	}
-	p.fields(metav1validation.ValidateLabels(o.GetLabels(), field.NewPath("metadata", "labels")))
-	p.fields(apivalidation.ValidateAnnotations(o.GetAnnotations(), field.NewPath("metadata", "annotations")))
+	p.addFieldErrors(metav1validation.ValidateLabels(o.GetLabels(), field.NewPath("metadata", "labels")))
+	p.addFieldErrors(apivalidation.ValidateAnnotations(o.GetAnnotations(), field.NewPath("metadata", "annotations")))
 	return p.list
 }
 
@@ -71,7 +71,7 @@ func (c *Cluster) admit(info *kindInfo, old, o object) []Problem {
 		return c.admitEgress(was, o)
 	case *v1beta1.ExternalIPPool:
 		was, _ := old.(*v1beta1.ExternalIPPool)
-		return c.admitPool(was, o)
+		return c.admitExternalIPPool(was, o)
 	case *v1beta1.IPPool:
 		was, _ := old.(*v1beta1.IPPool)
 		return admitIPPool(was, o)
@@ -89,7 +89,7 @@ func (c *Cluster) admit(info *kindInfo, old, o object) []Problem {
 	case *networkingv1.NetworkPolicy:
 		admitPolicy(&o.Spec, p)
 	case *policyv1beta1.ClusterNetworkPolicy:
-		return checkClusterPolicy(o).refused.list
+		return checkClusterPolicy(o).rejections.list
 	case *networkingv1.ServiceCIDR:
 		was, _ := old.(*networkingv1.ServiceCIDR)
 		c.admitServiceCIDR(was, o, p)
@@ -108,21 +108,21 @@ func (c *Cluster) admit(info *kindInfo, old, o object) []Problem {
 		admitWorkload(p, o.Spec.Replicas, o.Spec.Selector, &o.Spec.Template)
 		admitDeploymentStrategy(p, &o.Spec.Strategy)
 		if was, ok := old.(*appsv1.Deployment); ok {
-			immutable(p, "spec.selector", was.Spec.Selector, o.Spec.Selector)
+			validateImmutable(p, "spec.selector", was.Spec.Selector, o.Spec.Selector)
 		}
 	case *appsv1.ReplicaSet:
 		o.Spec.Replicas = ptr.To(ptr.Deref(o.Spec.Replicas, 1))
 		admitWorkload(p, o.Spec.Replicas, o.Spec.Selector, &o.Spec.Template)
 		if was, ok := old.(*appsv1.ReplicaSet); ok {
-			immutable(p, "spec.selector", was.Spec.Selector, o.Spec.Selector)
+			validateImmutable(p, "spec.selector", was.Spec.Selector, o.Spec.Selector)
 		}
 	case *appsv1.StatefulSet:
 		o.Spec.Replicas = ptr.To(ptr.Deref(o.Spec.Replicas, 1))
 		admitWorkload(p, o.Spec.Replicas, o.Spec.Selector, &o.Spec.Template)
 		admitStatefulSetStrategy(p, &o.Spec)
 		if was, ok := old.(*appsv1.StatefulSet); ok {
-			immutable(p, "spec.selector", was.Spec.Selector, o.Spec.Selector)
-			immutable(p, "spec.serviceName", was.Spec.ServiceName, o.Spec.ServiceName)
+			validateImmutable(p, "spec.selector", was.Spec.Selector, o.Spec.Selector)
+			validateImmutable(p, "spec.serviceName", was.Spec.ServiceName, o.Spec.ServiceName)
 		}
 	case *batchv1.Job:
 		admitJob(p, &o.Spec)
@@ -130,8 +130,8 @@ func (c *Cluster) admit(info *kindInfo, old, o object) []Problem {
 		admitWorkload(p, nil, o.Spec.Selector, &o.Spec.Template)
 		admitDaemonSetStrategy(p, &o.Spec.UpdateStrategy)
 		if was, ok := old.(*appsv1.DaemonSet); ok {
-			refuseSurge(p, was, o)
-			immutable(p, "spec.selector", was.Spec.Selector, o.Spec.Selector)
+			rejectDaemonSetSurge(p, was, o)
+			validateImmutable(p, "spec.selector", was.Spec.Selector, o.Spec.Selector)
 		}
 	}
 	return p.list
@@ -165,18 +165,18 @@ func validateStatus(o object) []Problem {
 	return p.list
 }
 
-func immutable(p *problems, field string, was, is any) {
+func validateImmutable(p *problems, field string, was, is any) {
 	if !apiequality.Semantic.DeepEqual(was, is) {
-		p.textf(field, "cannot be changed")
+		p.addf(field, "cannot be changed")
 	}
 }
 
 func validateSelector(p *problems, path string, selector map[string]string) {
-	p.fields(metav1validation.ValidateLabels(selector, field.NewPath(path)))
+	p.addFieldErrors(metav1validation.ValidateLabels(selector, field.NewPath(path)))
 }
 
 func validateLabelSelector(p *problems, path string, s *metav1.LabelSelector) {
-	p.fields(metav1validation.ValidateLabelSelector(s, metav1validation.LabelSelectorValidationOptions{},
+	p.addFieldErrors(metav1validation.ValidateLabelSelector(s, metav1validation.LabelSelectorValidationOptions{},
 		field.NewPath(path)))
 }
 
@@ -207,7 +207,7 @@ func (c *Cluster) admitPod(old, pod *corev1.Pod, p *problems) {
 		was.NodeName = is.NodeName // a binding
 	}
 	if !apiequality.Semantic.DeepEqual(was, is) {
-		p.textf("spec", "cannot be changed, apart from the containers' images; delete the Pod first")
+		p.addf("spec", "cannot be changed, apart from the containers' images; delete the Pod first")
 	}
 }
 
@@ -216,14 +216,14 @@ const maxPorts = 20_000
 
 func tooManyPorts(p *problems, field string, n int) bool {
 	if n > maxPorts {
-		p.textf(field, "found %d ports, allowed: at most %d", n, maxPorts)
+		p.addf(field, "found %d ports, allowed: at most %d", n, maxPorts)
 	}
 	return n > maxPorts
 }
 
 func validatePodSpec(p *problems, path string, s *corev1.PodSpec) {
 	if len(s.Containers) == 0 {
-		p.textf(path+".containers", "is required: found no container")
+		p.addf(path+".containers", "is required: found no container")
 	}
 	validateSelector(p, path+".nodeSelector", s.NodeSelector)
 	names := map[string]bool{}
@@ -239,15 +239,15 @@ func validatePodSpec(p *problems, path string, s *corev1.PodSpec) {
 			at := func(f string) string { return fmt.Sprintf("%s.%s[%d].%s", path, list.field, i, f) }
 			switch {
 			case container.Name == "":
-				p.textf(at("name"), "is required")
+				p.addf(at("name"), "is required")
 			case len(validation.IsDNS1123Label(container.Name)) > 0:
-				p.bad(at("name"), container.Name, "lower case letters, digits and -")
+				p.invalid(at("name"), container.Name, "lower case letters, digits and -")
 			case names[container.Name]:
-				p.textf(at("name"), "found %q twice", container.Name)
+				p.addf(at("name"), "found %q twice", container.Name)
 			}
 			names[container.Name] = true
 			if container.Image == "" {
-				p.textf(at("image"), "is required")
+				p.addf(at("image"), "is required")
 			}
 			ports += len(container.Ports)
 			if tooManyPorts(p, at("ports"), ports) {
@@ -256,28 +256,28 @@ func validatePodSpec(p *problems, path string, s *corev1.PodSpec) {
 			for j, port := range container.Ports {
 				at := func(f string) string { return fmt.Sprintf("%s.%s[%d].ports[%d].%s", path, list.field, i, j, f) }
 				if port.ContainerPort < 1 || port.ContainerPort > 65535 {
-					p.bad(at("containerPort"), port.ContainerPort, "1 to 65535")
+					p.invalid(at("containerPort"), port.ContainerPort, "1 to 65535")
 				}
 				oneOf(p, at("protocol"), port.Protocol, corev1.ProtocolTCP, corev1.ProtocolUDP, corev1.ProtocolSCTP)
 				if port.HostPort != 0 && list.field == "containers" {
 					key := fmt.Sprintf("%s/%s/%d", port.Protocol, port.HostIP, port.HostPort)
 					switch {
 					case port.HostPort < 0 || port.HostPort > 65535:
-						p.bad(at("hostPort"), port.HostPort, "1 to 65535")
+						p.invalid(at("hostPort"), port.HostPort, "1 to 65535")
 					case s.HostNetwork && port.HostPort != port.ContainerPort:
-						p.bad(at("hostPort"), port.HostPort, "%d, the containerPort, as hostNetwork is true",
+						p.invalid(at("hostPort"), port.HostPort, "%d, the containerPort, as hostNetwork is true",
 							port.ContainerPort)
 					case hostPorts[key]:
-						p.textf(at("hostPort"), "found %d/%s twice", port.HostPort, port.Protocol)
+						p.addf(at("hostPort"), "found %d/%s twice", port.HostPort, port.Protocol)
 					}
 					hostPorts[key] = true
 				}
 				if port.Name != "" {
 					if len(validation.IsValidPortName(port.Name)) > 0 {
-						p.bad(at("name"), port.Name, "at most 15 lower case letters, digits and -, with a letter")
+						p.invalid(at("name"), port.Name, "at most 15 lower case letters, digits and -, with a letter")
 					}
 					if portNames[port.Name] {
-						p.textf(at("name"), "found %q twice", port.Name)
+						p.addf(at("name"), "found %q twice", port.Name)
 					}
 					portNames[port.Name] = true
 				}
@@ -292,19 +292,19 @@ const MaxReplicas = 10_000
 // admitWorkload fills in the defaults of what all workloads have, and validates it.
 func admitWorkload(p *problems, replicas *int32, selector *metav1.LabelSelector, template *corev1.PodTemplateSpec) {
 	if replicas != nil && (*replicas < 0 || *replicas > MaxReplicas) {
-		p.bad("spec.replicas", *replicas, "0 to %d", MaxReplicas)
+		p.invalid("spec.replicas", *replicas, "0 to %d", MaxReplicas)
 	}
 	defaultPodSpec(&template.Spec)
 	validatePodSpec(p, "spec.template.spec", &template.Spec)
 	p.list = append(p.list, LifeProblems("spec.template.metadata", template.Annotations)...)
-	p.fields(metav1validation.ValidateLabels(template.Labels, field.NewPath("spec", "template", "metadata", "labels")))
+	p.addFieldErrors(metav1validation.ValidateLabels(template.Labels, field.NewPath("spec", "template", "metadata", "labels")))
 	if selector == nil || len(selector.MatchLabels)+len(selector.MatchExpressions) == 0 {
-		p.textf("spec.selector", "is required, and may not be empty")
+		p.addf("spec.selector", "is required, and may not be empty")
 		return
 	}
 	validateLabelSelector(p, "spec.selector", selector)
 	if s, err := metav1.LabelSelectorAsSelector(selector); err == nil && !s.Matches(labels.Set(template.Labels)) {
-		p.textf("spec.template.metadata.labels", "found %v, which spec.selector (%s) does not select", template.Labels,
+		p.addf("spec.template.metadata.labels", "found %v, which spec.selector (%s) does not select", template.Labels,
 			s)
 	}
 }
@@ -312,7 +312,7 @@ func admitWorkload(p *problems, replicas *int32, selector *metav1.LabelSelector,
 func validateNode(n *corev1.Node, p *problems) {
 	for i, cidr := range n.Spec.PodCIDRs {
 		if _, err := netip.ParsePrefix(cidr); err != nil {
-			p.bad(fmt.Sprintf("spec.podCIDRs[%d]", i), cidr, "a network as 10.10.1.0/24")
+			p.invalid(fmt.Sprintf("spec.podCIDRs[%d]", i), cidr, "a network as 10.10.1.0/24")
 		}
 	}
 	for i, a := range n.Status.Addresses {
@@ -331,6 +331,6 @@ func admitPodCIDRs(old, n *corev1.Node, p *problems) {
 	}
 	if (old.Spec.PodCIDR != "" && old.Spec.PodCIDR != n.Spec.PodCIDR) || (len(old.Spec.PodCIDRs) > 0 &&
 		!slices.Equal(old.Spec.PodCIDRs, n.Spec.PodCIDRs)) {
-		p.textf("spec.podCIDR", "Forbidden: node updates may not change podCIDR except from \"\" to valid: found %v, it is %v", n.Spec.PodCIDRs, old.Spec.PodCIDRs)
+		p.addf("spec.podCIDR", "Forbidden: node updates may not change podCIDR except from \"\" to valid: found %v, it is %v", n.Spec.PodCIDRs, old.Spec.PodCIDRs)
 	}
 }

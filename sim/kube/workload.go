@@ -25,34 +25,34 @@ const labelTemplate = "pod-template-hash"
 //
 // Unlike in Kubernetes, a Deployment owns its Pods itself, without a ReplicaSet in between, and Pods have names that a
 // scenario can know in advance: NAME-0, NAME-1, …, and for a DaemonSet NAME-NODE. A new Pod gets the first free number.
-func (c *Cluster) syncWorkload(k ownedKey) {
+func (c *Cluster) syncWorkload(k objectKey) {
 	t := c.tables[k.kind]
 	w, ok := t.objects[k.key]
-	if !ok || c.closing(w.GetNamespace()) {
+	if !ok || c.isNamespaceTerminating(w.GetNamespace()) {
 		return
 	}
-	if r := c.index.resting[w.GetUID()]; r != nil && r.generation == w.GetGeneration() {
-		c.writeReplicas(t, w, counts{r.pods, r.pods, r.ready, r.ready, r.pods})
+	if r := c.index.steady[w.GetUID()]; r != nil && r.generation == w.GetGeneration() {
+		c.writeWorkloadStatus(t, w, replicaCounts{r.pods, r.pods, r.ready, r.ready, r.pods})
 		return
 	}
-	s := &workload{c: c, kind: k.kind, object: w, minReady: minReady(w)}
+	s := &workloadSync{c: c, kind: k.kind, object: w, minReady: minReady(w)}
 	s.template, s.names, s.nodes = c.wantedPods(w)
 	s.hash = templateHash(s.template)
 	s.pods = c.podsOf(w)
 	switch w := w.(type) {
 	case *appsv1.Deployment:
-		s.deployment(w)
+		s.syncDeployment(w)
 	case *appsv1.ReplicaSet:
-		s.replicas(s.active(), len(s.names))
+		s.scaleTo(s.active(), len(s.names))
 	case *appsv1.StatefulSet:
-		s.statefulSet(w)
+		s.syncStatefulSet(w)
 	case *appsv1.DaemonSet:
-		s.daemonSet(w)
+		s.syncDaemonSet(w)
 	case *batchv1.Job:
-		s.job(w)
+		s.syncJob(w)
 		return
 	}
-	c.countReplicas(t, w, len(s.names), s.hash)
+	c.updateWorkloadStatus(t, w, len(s.names), s.hash)
 }
 
 func (c *Cluster) podsOf(w object) (pods []*corev1.Pod) {
@@ -65,34 +65,34 @@ func (c *Cluster) podsOf(w object) (pods []*corev1.Pod) {
 	return pods
 }
 
-// rest is what is known of a workload that has nothing to do but count: a Pod that gets ready then costs the same
+// steadyState is what is known of a workload that has nothing to do but count: a Pod that gets ready then costs the same
 // however many replicas there are.
-type rest struct {
+type steadyState struct {
 	generation  int64
 	pods, ready int32
 }
 
-// countReady follows a write of a Pod in the rest of its workload, or ends that rest.
-func (c *Cluster) countReady(old, pod *corev1.Pod, gone bool) {
-	same := old != nil && !gone && pod.DeletionTimestamp == nil && !ended(pod) &&
+// updateSteadyState follows a write of a Pod in the rest of its workload, or ends that rest.
+func (c *Cluster) updateSteadyState(old, pod *corev1.Pod, gone bool) {
+	same := old != nil && !gone && pod.DeletionTimestamp == nil && !hasFinished(pod) &&
 		old.Labels[labelTemplate] == pod.Labels[labelTemplate] && slices.EqualFunc(old.OwnerReferences,
 		pod.OwnerReferences, func(a, b metav1.OwnerReference) bool { return a.UID == b.UID })
 	for _, ref := range pod.OwnerReferences {
-		if r := c.index.resting[ref.UID]; r != nil && same {
-			r.ready += int32(truth(isReady(pod)) - truth(isReady(old)))
+		if r := c.index.steady[ref.UID]; r != nil && same {
+			r.ready += int32(boolToInt(isReady(pod)) - boolToInt(isReady(old)))
 		} else {
-			delete(c.index.resting, ref.UID)
+			delete(c.index.steady, ref.UID)
 		}
 	}
 	if old != nil && !same {
 		for _, ref := range old.OwnerReferences {
-			delete(c.index.resting, ref.UID)
+			delete(c.index.steady, ref.UID)
 		}
 	}
 }
 
-// workload is one workload during syncWorkload, with the Pods that it has and that it should have.
-type workload struct {
+// workloadSync is one workload during syncWorkload, with the Pods that it has and that it should have.
+type workloadSync struct {
 	c        *Cluster
 	kind     Kind
 	object   object
@@ -104,11 +104,11 @@ type workload struct {
 	pods     []*corev1.Pod // the Pods that it has
 }
 
-// current reports whether a Pod was made from the present template.
-func (s *workload) current(pod *corev1.Pod) bool { return pod.Labels[labelTemplate] == s.hash }
+// isUpToDate reports whether a Pod was made from the present template.
+func (s *workloadSync) isUpToDate(pod *corev1.Pod) bool { return pod.Labels[labelTemplate] == s.hash }
 
 // active returns the Pods that count as replicas: neither terminating nor finished.
-func (s *workload) active() []*corev1.Pod {
+func (s *workloadSync) active() []*corev1.Pod {
 	var out []*corev1.Pod
 	for _, pod := range s.pods {
 		if pod.DeletionTimestamp == nil && pod.Status.Phase != corev1.PodSucceeded &&
@@ -119,13 +119,13 @@ func (s *workload) active() []*corev1.Pod {
 	return out
 }
 
-// available reports whether a Pod counts as a working replica during a rollout.
-func (s *workload) available(pod *corev1.Pod) bool {
-	return pod != nil && pod.DeletionTimestamp == nil && s.c.available(pod, s.minReady)
+// isAvailable reports whether a Pod counts as a working replica during a rollout.
+func (s *workloadSync) isAvailable(pod *corev1.Pod) bool {
+	return pod != nil && pod.DeletionTimestamp == nil && s.c.isAvailable(pod, s.minReady)
 }
 
 // delete deletes a Pod. It stays in s.pods while it terminates.
-func (s *workload) delete(pod *corev1.Pod) {
+func (s *workloadSync) delete(pod *corev1.Pod) {
 	i := slices.IndexFunc(s.pods, func(p *corev1.Pod) bool { return p.Name == pod.Name })
 	s.pods[i] = s.c.removeGracefully(s.c.tables[KindPod], pod)
 	if s.pods[i] == nil {
@@ -134,7 +134,7 @@ func (s *workload) delete(pod *corev1.Pod) {
 }
 
 // withTemplate runs f, which creates its Pods from another template than the workload's newest.
-func (s *workload) withTemplate(template *corev1.PodTemplateSpec, f func()) {
+func (s *workloadSync) withTemplate(template *corev1.PodTemplateSpec, f func()) {
 	newest := s.template
 	hash := s.hash
 	s.template, s.hash = template, templateHash(template)
@@ -144,7 +144,7 @@ func (s *workload) withTemplate(template *corev1.PodTemplateSpec, f func()) {
 }
 
 // create makes a Pod with this name. If a Pod of somebody else has the name, an Event says so.
-func (s *workload) create(name string, index int, node string) {
+func (s *workloadSync) create(name string, index int, node string) {
 	w, key := s.object, s.object.GetNamespace()+"/"+name
 	if old, exists := s.c.tables[KindPod].objects[key]; exists {
 		if !metav1.IsControlledBy(old, w) {
@@ -170,7 +170,7 @@ func (s *workload) create(name string, index int, node string) {
 		pod.Spec.Subdomain = set.Spec.ServiceName
 	}
 	if job, ok := w.(*batchv1.Job); ok {
-		s.ofJob(job, pod)
+		s.addJobFields(job, pod)
 	}
 	if node != "" {
 		pod.Spec.NodeName = node
@@ -182,7 +182,7 @@ func (s *workload) create(name string, index int, node string) {
 }
 
 // createNumbered makes Pods with the first numbers that are free.
-func (s *workload) createNumbered(count int) {
+func (s *workloadSync) createNumbered(count int) {
 	used := make(map[string]bool, len(s.pods))
 	for _, pod := range s.pods {
 		used[pod.Name] = true
@@ -197,15 +197,15 @@ func (s *workload) createNumbered(count int) {
 	}
 }
 
-// replicas makes or deletes Pods until there are as many as wanted. Those that serve least go first: Pods without a
+// scaleTo makes or deletes Pods until there are as many as wanted. Those that serve least go first: Pods without a
 // node, then Pods that are not ready, then those with the highest number.
-func (s *workload) replicas(have []*corev1.Pod, want int) {
+func (s *workloadSync) scaleTo(have []*corev1.Pod, want int) {
 	if len(have) <= want {
 		s.createNumbered(want - len(have))
 		return
 	}
 	have = slices.SortedFunc(slices.Values(have), func(a, b *corev1.Pod) int {
-		return cmp.Or(truth(a.Spec.NodeName != "")-truth(b.Spec.NodeName != ""), truth(isReady(a))-truth(isReady(b)),
+		return cmp.Or(boolToInt(a.Spec.NodeName != "")-boolToInt(b.Spec.NodeName != ""), boolToInt(isReady(a))-boolToInt(isReady(b)),
 			byNumber(b, a))
 	})
 	for _, pod := range have[:len(have)-want] {
@@ -218,7 +218,7 @@ func byNumber(a, b *corev1.Pod) int {
 	return cmp.Or(len(a.Name)-len(b.Name), cmp.Compare(a.Name, b.Name))
 }
 
-func truth(b bool) int {
+func boolToInt(b bool) int {
 	if b {
 		return 1
 	}
@@ -241,11 +241,11 @@ func (c *Cluster) wantedPods(w object) (template *corev1.PodTemplateSpec, names,
 		template = &w.Spec.Template
 	case *appsv1.DaemonSet:
 		template = &w.Spec.Template
-		tolerations := slices.Concat(template.Spec.Tolerations, ofDaemons)
+		tolerations := slices.Concat(template.Spec.Tolerations, daemonSetTolerations)
 		for _, key := range c.tables[KindNode].keys() {
 			node, _ := get[*corev1.Node](c, KindNode, key)
 			_, runs := c.tables[KindPod].objects[w.Namespace+"/"+w.Name+"-"+node.Name]
-			if selectsNode(&template.Spec, node) && untolerated(tolerations, node, runs) == nil {
+			if selectsNode(&template.Spec, node) && untoleratedTaint(tolerations, node, runs) == nil {
 				names = append(names, w.Name+"-"+node.Name)
 				nodes = append(nodes, node.Name)
 			}
@@ -261,17 +261,17 @@ func (c *Cluster) wantedPods(w object) (template *corev1.PodTemplateSpec, names,
 func templateHash(template *corev1.PodTemplateSpec) string {
 	// It cannot fail: a template is plain data. Keys are sorted, so that equal templates have equal hashes.
 	data, _ := json.Marshal(template)
-	return suffix(string(data))
+	return nameSuffix(string(data))
 }
 
-// counts are the numbers of Pods in the status of a workload.
-type counts struct{ want, pods, ready, available, updated int32 }
+// replicaCounts are the numbers of Pods in the status of a workload.
+type replicaCounts struct{ want, pods, ready, available, updated int32 }
 
-// countReplicas writes the status of a workload: how many Pods it has, how many are ready, and how many are up to date.
-func (c *Cluster) countReplicas(t *table, w object, want int, hash string) {
-	n, wait := counts{want: int32(want)}, minReady(w)
+// updateWorkloadStatus writes the status of a workload: how many Pods it has, how many are ready, and how many are up to date.
+func (c *Cluster) updateWorkloadStatus(t *table, w object, want int, hash string) {
+	n, wait := replicaCounts{want: int32(want)}, minReady(w)
 	_, daemons := w.(*appsv1.DaemonSet) // what it wants changes with the nodes
-	rests := !daemons && wait == 0 && len(c.index.owned[w.GetUID()]) == want
+	steady := !daemons && wait == 0 && len(c.index.owned[w.GetUID()]) == want
 	//determinism:ignore it only counts
 	for k := range c.index.owned[w.GetUID()] {
 		pod, ok := get[*corev1.Pod](c, KindPod, k.key)
@@ -279,19 +279,19 @@ func (c *Cluster) countReplicas(t *table, w object, want int, hash string) {
 			continue
 		}
 		n.pods++
-		rests = rests && !ended(pod)
-		n.ready += int32(truth(isReady(pod)))
-		n.available += int32(truth(c.available(pod, wait)))
-		n.updated += int32(truth(pod.Labels[labelTemplate] == hash))
+		steady = steady && !hasFinished(pod)
+		n.ready += int32(boolToInt(isReady(pod)))
+		n.available += int32(boolToInt(c.isAvailable(pod, wait)))
+		n.updated += int32(boolToInt(pod.Labels[labelTemplate] == hash))
 	}
-	delete(c.index.resting, w.GetUID())
-	if rests && int(n.updated) == want {
-		c.index.resting[w.GetUID()] = &rest{w.GetGeneration(), n.pods, n.ready}
+	delete(c.index.steady, w.GetUID())
+	if steady && int(n.updated) == want {
+		c.index.steady[w.GetUID()] = &steadyState{w.GetGeneration(), n.pods, n.ready}
 	}
-	c.writeReplicas(t, w, n)
+	c.writeWorkloadStatus(t, w, n)
 }
 
-func (c *Cluster) writeReplicas(t *table, w object, n counts) {
+func (c *Cluster) writeWorkloadStatus(t *table, w object, n replicaCounts) {
 	o := w.DeepCopyObject().(object)
 	switch o := o.(type) {
 	case *appsv1.Deployment:

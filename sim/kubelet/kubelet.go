@@ -44,18 +44,18 @@ type Shell[N comparable] interface {
 // Kubelet is for one goroutine, or one at a time.
 type Kubelet[N comparable] struct {
 	shell Shell[N]
-	pods  map[string]*pod[N]
-	// sorted has the keys of pods, or is nil if they have changed.
-	sorted []string
-	byID   map[string]*Sandbox[N]
-	next   int // of the ids
-	made   int // how many sandboxes there were
-	// onHost has the running Pods with hostNetwork, by node.
-	onHost map[string][]*pod[N]
+	pods  map[string]*podState[N]
+	// sortedKeys has the keys of pods, or is nil if they have changed.
+	sortedKeys      []string
+	sandboxesByID   map[string]*Sandbox[N]
+	lastContainerID int // of the ids
+	sandboxCount    int // how many sandboxes there were
+	// hostPodsByNode has the running Pods with hostNetwork, by node.
+	hostPodsByNode map[string][]*podState[N]
 	// RealTime makes no timer of a Pod's life count as work, so that settling does not skip ahead to it.
 	RealTime bool
-	// awaited counts the timers that Busy reports.
-	awaited int
+	// awaitedTimers counts the timers that Busy reports.
+	awaitedTimers int
 }
 
 // Options is what a scenario says of a Pod beyond its object.
@@ -65,41 +65,41 @@ type Options struct {
 	NoAdd    bool         // it is not started
 }
 
-// pod is a Pod that was started.
-type pod[N comparable] struct {
-	key, node string
-	uid       types.UID // of the Pod that was looked at last
-	prepared  bool      // the options are those of the next Pod of this name
-	options   Options
-	manual    bool // started and stopped by the scenario only
-	hostNet   bool
-	sandbox   *Sandbox[N]
-	backoff   time.Duration
-	timer     boundary.Timer
-	starting  bool
-	// open are the ports that it serves on its node's network.
-	open []kube.PodPort
+// podState is a Pod that was started.
+type podState[N comparable] struct {
+	key, node  string
+	uid        types.UID // of the Pod that was looked at last
+	prepared   bool      // the options are those of the next Pod of this name
+	options    Options
+	manual     bool // started and stopped by the scenario only
+	hostNet    bool
+	sandbox    *Sandbox[N]
+	backoff    time.Duration
+	retryTimer boundary.Timer
+	starting   bool
+	// hostPorts are the ports that it serves on its node's network.
+	hostPorts []kube.PodPort
 	// ports is nil unless its processes were started.
-	ports *ports
-	life  life
+	ports     *portState
+	processes processState
 }
 
 // Sandbox is a container: its network namespace, and what CNI returned for it.
 type Sandbox[N comparable] struct {
-	ID, Pod, Node string
-	UID           types.UID // of the Pod, as kubelet knows it
-	Ifname        string
-	Conf          string              // network configuration as JSON, less what the shell adds; "": the node's own
-	Net           N                   // zero: lost with its node
-	Result        *boundary.CNIResult // nil until an ADD was answered
-	own           bool                // the kubelet has started it, and no step of a scenario
-	deleting      bool
-	ended         bool // a step of the scenario made a DEL or a GC: the processes have ended before
-	order         int  // in which they were made
-	// others are secondary interfaces of the container, in the order in which they were added.
-	others  []*Sandbox[N]
-	removed bool // by a DEL, while others are left
-	ports   *ports
+	ID, Pod, Node    string
+	UID              types.UID // of the Pod, as kubelet knows it
+	Ifname           string
+	Conf             string              // network configuration as JSON, less what the shell adds; "": the node's own
+	Net              N                   // zero: lost with its node
+	Result           *boundary.CNIResult // nil until an ADD was answered
+	startedByKubelet bool                // the kubelet has started it, and no step of a scenario
+	deleting         bool
+	ended            bool // a step of the scenario made a DEL or a GC: the processes have ended before
+	order            int  // in which they were made
+	// secondaries are secondary interfaces of the container, in the order in which they were added.
+	secondaries []*Sandbox[N]
+	removed     bool // by a DEL, while others are left
+	ports       *portState
 }
 
 // Addresses are those that CNI gave.
@@ -113,9 +113,9 @@ func (s *Sandbox[N]) Addresses() []netip.Addr {
 	return out
 }
 
-// without forgets a secondary interface.
-func (s *Sandbox[N]) without(o *Sandbox[N]) {
-	s.others = slices.DeleteFunc(s.others, func(x *Sandbox[N]) bool { return x == o })
+// removeSecondary forgets a secondary interface.
+func (s *Sandbox[N]) removeSecondary(o *Sandbox[N]) {
+	s.secondaries = slices.DeleteFunc(s.secondaries, func(x *Sandbox[N]) bool { return x == o })
 }
 
 // Lost reports whether the namespace went with the node.
@@ -129,37 +129,37 @@ func (s *Sandbox[N]) Runs() bool { return !s.Lost() && s.Result != nil && !s.del
 
 // Limits of a retry: it waits twice as long each time.
 const (
-	firstRetry = time.Second
-	lastRetry  = time.Minute
+	initialRetryBackoff = time.Second
+	maxRetryBackoff     = time.Minute
 )
 
 // New returns a Kubelet that knows no Pod.
 func New[N comparable](shell Shell[N]) *Kubelet[N] {
 	return &Kubelet[N]{
-		shell: shell, pods: map[string]*pod[N]{}, byID: map[string]*Sandbox[N]{}, onHost: map[string][]*pod[N]{},
+		shell: shell, pods: map[string]*podState[N]{}, sandboxesByID: map[string]*Sandbox[N]{}, hostPodsByNode: map[string][]*podState[N]{},
 	}
 }
 
 // Len returns how many Pods there are.
 func (k *Kubelet[N]) Len() int { return len(k.pods) }
 
-// of returns the record of a Pod, making it.
-func (k *Kubelet[N]) of(key string) *pod[N] {
+// ensurePod returns the record of a Pod, making it.
+func (k *Kubelet[N]) ensurePod(key string) *podState[N] {
 	r := k.pods[key]
 	if r == nil {
-		r = &pod[N]{key: key}
+		r = &podState[N]{key: key}
 		k.pods[key] = r
-		k.sorted = nil
+		k.sortedKeys = nil
 	}
 	return r
 }
 
 // keys returns the keys of all Pods in order. Callers do not change the list.
 func (k *Kubelet[N]) keys() []string {
-	if k.sorted == nil {
-		k.sorted = slices.Sorted(maps.Keys(k.pods))
+	if k.sortedKeys == nil {
+		k.sortedKeys = slices.Sorted(maps.Keys(k.pods))
 	}
-	return k.sorted
+	return k.sortedKeys
 }
 
 // Pod returns the object of a Pod, nil if there is none.
@@ -181,27 +181,27 @@ func (k *Kubelet[N]) Look(key string) {
 		if r != nil {
 			k.stop(r)
 			delete(k.pods, key)
-			k.sorted = nil
+			k.sortedKeys = nil
 		}
 		return
 	}
 	if r != nil && r.uid != "" && r.uid != object.UID {
-		r = k.replaced(r)
+		r = k.replacePod(r)
 	}
 	node := object.Spec.NodeName
-	there, up, _ := k.shell.Node(node)
+	exists, up, _ := k.shell.Node(node)
 	terminates := false
 	if object.DeletionTimestamp != nil {
 		k.shell.API(func(c *kube.Cluster) { terminates = c.Terminates(object) })
 	}
-	if !there {
+	if !exists {
 		if node != "" {
-			k.record("pod-garbage-collector", key, "NodeNotFound", "There is no node "+node+" to run it")
+			k.recordWarning("pod-garbage-collector", key, "NodeNotFound", "There is no node "+node+" to run it")
 		}
 		return
 	}
 	if r == nil {
-		r = k.of(key)
+		r = k.ensurePod(key)
 	}
 	r.uid = object.UID
 	r.node = node
@@ -213,7 +213,7 @@ func (k *Kubelet[N]) Look(key string) {
 		return
 	}
 	k.awaitAvailable(r, object)
-	if !up || r.manual || r.options.NoAdd || r.sandbox != nil || r.starting || r.timer != nil {
+	if !up || r.manual || r.options.NoAdd || r.sandbox != nil || r.starting || r.retryTimer != nil {
 		return
 	}
 	held := false
@@ -221,7 +221,7 @@ func (k *Kubelet[N]) Look(key string) {
 	switch {
 	case object.Status.Phase == corev1.PodSucceeded, object.Status.Phase == corev1.PodFailed:
 	case held:
-		r.timer = k.later(firstRetry, "retry "+key, func() { k.retry(r) })
+		r.retryTimer = k.later(initialRetryBackoff, "retry "+key, func() { k.retry(r) })
 	case object.Spec.HostNetwork:
 		k.startOnHost(r, object)
 	default:
@@ -229,47 +229,47 @@ func (k *Kubelet[N]) Look(key string) {
 	}
 }
 
-// replaced stops the Pod that had the name before, and returns a record for the new one.
-func (k *Kubelet[N]) replaced(old *pod[N]) *pod[N] {
+// replacePod stops the Pod that had the name before, and returns a record for the new one.
+func (k *Kubelet[N]) replacePod(old *podState[N]) *podState[N] {
 	k.stop(old)
-	r := &pod[N]{key: old.key}
+	r := &podState[N]{key: old.key}
 	if old.prepared {
 		r.options = old.options
 	}
 	k.pods[r.key] = r
-	k.sorted = nil
+	k.sortedKeys = nil
 	return r
 }
 
 // startOnHost starts a Pod that uses the network of its node.
-func (k *Kubelet[N]) startOnHost(r *pod[N], object *corev1.Pod) {
+func (k *Kubelet[N]) startOnHost(r *podState[N], object *corev1.Pod) {
 	if r.hostNet {
 		return
 	}
-	r.hostNet, r.open, r.ports = true, Served(object), portsOf(r.key, object)
-	k.onHost[r.node] = append(k.onHost[r.node], r)
-	k.shell.Serve(r.node, r.key, r.open)
+	r.hostNet, r.hostPorts, r.ports = true, Served(object), newPortState(r.key, object)
+	k.hostPodsByNode[r.node] = append(k.hostPodsByNode[r.node], r)
+	k.shell.Serve(r.node, r.key, r.hostPorts)
 	k.run(r, k.shell.Addresses(r.node), func() bool { return true })
 }
 
 // closeOnHost ends the servers of a Pod on its node's network. What else serves one of their ports there, serves it
 // again.
-func (k *Kubelet[N]) closeOnHost(r *pod[N]) {
-	if len(r.open) == 0 {
+func (k *Kubelet[N]) closeOnHost(r *podState[N]) {
+	if len(r.hostPorts) == 0 {
 		return
 	}
-	k.shell.Serve(r.node, "", r.open)
-	r.open = nil
-	k.leaveHost(r)
+	k.shell.Serve(r.node, "", r.hostPorts)
+	r.hostPorts = nil
+	k.removeHostPod(r)
 	for _, key := range k.keys() {
-		if o := k.pods[key]; o.node == r.node && len(o.open) > 0 {
-			k.shell.Serve(o.node, o.key, o.open)
+		if o := k.pods[key]; o.node == r.node && len(o.hostPorts) > 0 {
+			k.shell.Serve(o.node, o.key, o.hostPorts)
 		}
 	}
 }
 
-func (k *Kubelet[N]) leaveHost(r *pod[N]) {
-	k.onHost[r.node] = slices.DeleteFunc(k.onHost[r.node], func(o *pod[N]) bool { return o == r })
+func (k *Kubelet[N]) removeHostPod(r *podState[N]) {
+	k.hostPodsByNode[r.node] = slices.DeleteFunc(k.hostPodsByNode[r.node], func(o *podState[N]) bool { return o == r })
 }
 
 // uidOf returns the UID by which kubelet knows a Pod. A static Pod has it from its file; the API server shows a mirror
@@ -282,38 +282,38 @@ func uidOf(pod *corev1.Pod) types.UID {
 }
 
 func (k *Kubelet[N]) newSandbox(id, key, node, ifname string) *Sandbox[N] {
-	k.made++
-	s := &Sandbox[N]{ID: id, Pod: key, Node: node, Ifname: ifname, order: k.made}
-	k.byID[id] = s
+	k.sandboxCount++
+	s := &Sandbox[N]{ID: id, Pod: key, Node: node, Ifname: ifname, order: k.sandboxCount}
+	k.sandboxesByID[id] = s
 	pod := k.Pod(key)
 	if pod != nil {
 		s.UID = uidOf(pod)
 	}
-	s.ports = portsOf(key, pod)
-	k.shell.Make(s, k.toOpen(s.ports, pod))
+	s.ports = newPortState(key, pod)
+	k.shell.Make(s, k.portsToOpen(s.ports, pod))
 	return s
 }
 
-// ownPrefix begins the ids of containers that the kubelet starts. Scenarios give theirs other ids.
-const ownPrefix = "kubelet-"
+// containerIDPrefix begins the ids of containers that the kubelet starts. Scenarios give theirs other ids.
+const containerIDPrefix = "kubelet-"
 
-func (k *Kubelet[N]) start(r *pod[N]) {
+func (k *Kubelet[N]) start(r *podState[N]) {
 	r.starting = true
-	k.next++
-	for k.byID[fmt.Sprint(ownPrefix, k.next)] != nil { // by an annotation
-		k.next++
+	k.lastContainerID++
+	for k.sandboxesByID[fmt.Sprint(containerIDPrefix, k.lastContainerID)] != nil { // by an annotation
+		k.lastContainerID++
 	}
-	id := fmt.Sprint(ownPrefix, k.next)
+	id := fmt.Sprint(containerIDPrefix, k.lastContainerID)
 	if pod := k.Pod(r.key); pod != nil && r.sandbox == nil {
-		if given := pod.Annotations[ContainerAnnotation]; given != "" && k.byID[given] == nil {
+		if given := pod.Annotations[ContainerAnnotation]; given != "" && k.sandboxesByID[given] == nil {
 			id = given
 		}
 	}
 	s := k.newSandbox(id, r.key, r.node, boundary.FirstInterface)
 	r.sandbox = s
-	s.own = true
+	s.startedByKubelet = true
 	k.shell.Call(boundary.CNIAdd, s, func(reply boundary.CNIReply) {
-		if k.byID[s.ID] != s || s.Lost() {
+		if k.sandboxesByID[s.ID] != s || s.Lost() {
 			return // the node went away meanwhile
 		}
 		r.starting = false
@@ -321,8 +321,8 @@ func (k *Kubelet[N]) start(r *pod[N]) {
 			return // stopped meanwhile: the DEL follows the ADD
 		}
 		if reply.Err != nil {
-			k.refused(s, reply.Err)
-			k.failed(r, s)
+			k.recordAddFailure(s, reply.Err)
+			k.handleAddFailure(r, s)
 			return
 		}
 		s.Result = reply.Result
@@ -332,8 +332,8 @@ func (k *Kubelet[N]) start(r *pod[N]) {
 	})
 }
 
-// report writes a Pod's status.
-func (k *Kubelet[N]) report(key string, ips []netip.Addr, ready bool) {
+// reportStatus writes a Pod's status.
+func (k *Kubelet[N]) reportStatus(key string, ips []netip.Addr, ready bool) {
 	ns, name, _ := strings.Cut(key, "/")
 	k.shell.API(func(c *kube.Cluster) {
 		if err := c.SetPodIPs(ns, name, ips); err != nil {
@@ -343,7 +343,7 @@ func (k *Kubelet[N]) report(key string, ips []netip.Addr, ready bool) {
 	})
 }
 
-func (k *Kubelet[N]) record(source, key, reason, message string) {
+func (k *Kubelet[N]) recordWarning(source, key, reason, message string) {
 	ns, name, _ := strings.Cut(key, "/")
 	k.shell.API(func(c *kube.Cluster) {
 		c.RecordEvent(source, boundary.Ref{Kind: string(kube.KindPod), Namespace: ns, Name: name}, "Warning", reason,
@@ -351,38 +351,38 @@ func (k *Kubelet[N]) record(source, key, reason, message string) {
 	})
 }
 
-// event records what a node's kubelet says about a Pod, if it reaches the API.
-func (k *Kubelet[N]) event(node, key, reason, message string) {
+// recordKubeletWarning records what a node's kubelet says about a Pod, if it reaches the API.
+func (k *Kubelet[N]) recordKubeletWarning(node, key, reason, message string) {
 	if _, _, online := k.shell.Node(node); online && strings.Contains(key, "/") {
-		k.record("kubelet/"+node, key, reason, message)
+		k.recordWarning("kubelet/"+node, key, reason, message)
 	}
 }
 
-// refused records why a sandbox has no network.
-func (k *Kubelet[N]) refused(s *Sandbox[N], err error) {
-	k.event(s.Node, s.Pod, "FailedCreatePodSandBox", "The sandbox could not be made: "+err.Error())
+// recordAddFailure records why a sandbox has no network.
+func (k *Kubelet[N]) recordAddFailure(s *Sandbox[N], err error) {
+	k.recordKubeletWarning(s.Node, s.Pod, "FailedCreatePodSandBox", "The sandbox could not be made: "+err.Error())
 }
 
-// failed takes a sandbox down whose ADD failed, and has the next one tried later.
-func (k *Kubelet[N]) failed(r *pod[N], s *Sandbox[N]) {
+// handleAddFailure takes a sandbox down whose ADD failed, and has the next one tried later.
+func (k *Kubelet[N]) handleAddFailure(r *podState[N], s *Sandbox[N]) {
 	r.sandbox = nil
 	k.remove(s)
-	r.backoff = min(max(2*r.backoff, firstRetry), lastRetry)
-	r.timer = k.shell.After(r.backoff, "retry "+r.key, func() { k.retry(r) })
+	r.backoff = min(max(2*r.backoff, initialRetryBackoff), maxRetryBackoff)
+	r.retryTimer = k.shell.After(r.backoff, "retry "+r.key, func() { k.retry(r) })
 }
 
-func (k *Kubelet[N]) retry(r *pod[N]) {
-	r.timer = nil
+func (k *Kubelet[N]) retry(r *podState[N]) {
+	r.retryTimer = nil
 	if k.pods[r.key] == r {
 		k.Look(r.key)
 	}
 }
 
 // stop takes a Pod's sandbox down.
-func (k *Kubelet[N]) stop(r *pod[N]) {
+func (k *Kubelet[N]) stop(r *podState[N]) {
 	k.stopTimer(r)
 	r.starting = false
-	k.endLife(r)
+	k.killProcesses(r)
 	k.closeOnHost(r)
 	r.hostNet = false
 	if s := r.sandbox; s != nil {
@@ -391,10 +391,10 @@ func (k *Kubelet[N]) stop(r *pod[N]) {
 	}
 }
 
-func (k *Kubelet[N]) stopTimer(r *pod[N]) {
-	if r.timer != nil {
-		r.timer.Stop()
-		r.timer = nil
+func (k *Kubelet[N]) stopTimer(r *podState[N]) {
+	if r.retryTimer != nil {
+		r.retryTimer.Stop()
+		r.retryTimer = nil
 	}
 }
 
@@ -404,30 +404,30 @@ func (k *Kubelet[N]) remove(s *Sandbox[N]) {
 		return
 	}
 	s.deleting = true
-	k.tryRemove(s, firstRetry)
+	k.tryRemove(s, initialRetryBackoff)
 }
 
 // tryRemove calls DEL for each interface that is left. One that cannot be taken down does not keep the others.
 func (k *Kubelet[N]) tryRemove(s *Sandbox[N], backoff time.Duration) {
-	there, up, _ := k.shell.Node(s.Node)
-	if !there || k.byID[s.ID] != s {
+	exists, up, _ := k.shell.Node(s.Node)
+	if !exists || k.sandboxesByID[s.ID] != s {
 		return
 	}
 	if !up {
 		s.deleting = false // it is looked at again when the node is up
 		return
 	}
-	left := slices.Clone(s.others)
+	left := slices.Clone(s.secondaries)
 	slices.Reverse(left)
 	if !s.removed {
 		left = append(left, s)
 	}
 	k.removeEach(s, left, func() {
-		if s.removed && len(s.others) == 0 {
+		if s.removed && len(s.secondaries) == 0 {
 			k.forget(s)
 			return
 		}
-		k.shell.After(backoff, "retry DEL "+s.ID, func() { k.tryRemove(s, min(2*backoff, lastRetry)) })
+		k.shell.After(backoff, "retry DEL "+s.ID, func() { k.tryRemove(s, min(2*backoff, maxRetryBackoff)) })
 	})
 }
 
@@ -436,20 +436,20 @@ func (k *Kubelet[N]) removeEach(s *Sandbox[N], left []*Sandbox[N], done func()) 
 		done()
 		return
 	}
-	i := left[0]
-	i.Net = s.Net
-	k.shell.Call(boundary.CNIDel, i, func(reply boundary.CNIReply) {
-		if k.byID[s.ID] != s {
+	iface := left[0]
+	iface.Net = s.Net
+	k.shell.Call(boundary.CNIDel, iface, func(reply boundary.CNIReply) {
+		if k.sandboxesByID[s.ID] != s {
 			return
 		}
 		switch {
 		case reply.Err != nil:
-			s.ports.outlive()
-			k.event(s.Node, s.Pod, "FailedKillPod", "The sandbox could not be taken down: "+reply.Err.Error())
-		case i == s:
+			s.ports.keepServing()
+			k.recordKubeletWarning(s.Node, s.Pod, "FailedKillPod", "The sandbox could not be taken down: "+reply.Err.Error())
+		case iface == s:
 			s.removed = true
 		default:
-			s.without(i)
+			s.removeSecondary(iface)
 		}
 		k.removeEach(s, left[1:], done)
 	})
@@ -457,7 +457,7 @@ func (k *Kubelet[N]) removeEach(s *Sandbox[N], left []*Sandbox[N], done func()) 
 
 // forget drops a sandbox that CNI has let go.
 func (k *Kubelet[N]) forget(s *Sandbox[N]) {
-	delete(k.byID, s.ID)
+	delete(k.sandboxesByID, s.ID)
 	if !s.Lost() {
 		k.shell.Drop(s)
 	}
@@ -476,9 +476,9 @@ func (k *Kubelet[N]) NodeDown(node string) {
 	for _, key := range k.keys() {
 		if r := k.pods[key]; r.node == node {
 			k.stopTimer(r)
-			k.cancel(r)
-			k.leaveHost(r)
-			r.life = life{}
+			k.cancelProcessTimers(r)
+			k.removeHostPod(r)
+			r.processes = processState{}
 			r.ports = nil
 			r.hostNet = false
 			r.starting = false
@@ -489,8 +489,8 @@ func (k *Kubelet[N]) NodeDown(node string) {
 
 // NodeUp takes down what is left of the sandboxes of the last boot, and returns the Pods to look at: each starts anew.
 func (k *Kubelet[N]) NodeUp(node string) (pods []string) {
-	for _, id := range slices.Sorted(maps.Keys(k.byID)) {
-		if s := k.byID[id]; s.Node == node {
+	for _, id := range slices.Sorted(maps.Keys(k.sandboxesByID)) {
+		if s := k.sandboxesByID[id]; s.Node == node {
 			k.remove(s)
 		}
 	}

@@ -12,49 +12,53 @@ import (
 	"towtank/sim/kube"
 )
 
-// shell notes what a Kubelet does. CNI calls and timers wait until the test answers them.
-type shell struct {
-	api   *kube.Cluster
-	down  bool
-	did   []string
-	calls []func(boundary.CNIReply)
-	due   []func()
+// fakeShell notes what a Kubelet does. CNI calls and timers wait until the test answers them.
+type fakeShell struct {
+	api    *kube.Cluster
+	down   bool
+	log    []string
+	calls  []func(boundary.CNIReply)
+	timers []func()
 }
 
-func (s *shell) note(format string, args ...any) { s.did = append(s.did, fmt.Sprintf(format, args...)) }
+func (s *fakeShell) note(format string, args ...any) {
+	s.log = append(s.log, fmt.Sprintf(format, args...))
+}
 
-func (s *shell) API(f func(k *kube.Cluster))               { f(s.api) }
-func (s *shell) Node(name string) (there, up, online bool) { return name == "n1", !s.down, true }
-func (s *shell) Addresses(string) []netip.Addr {
+func (s *fakeShell) API(f func(k *kube.Cluster))               { f(s.api) }
+func (s *fakeShell) Node(name string) (there, up, online bool) { return name == "n1", !s.down, true }
+func (s *fakeShell) Addresses(string) []netip.Addr {
 	return []netip.Addr{netip.MustParseAddr("172.18.0.11")}
 }
-func (s *shell) Drop(b *Sandbox[int])                         { s.note("drop %s", b.ID) }
-func (s *shell) Serve(node, pod string, ports []kube.PodPort) { s.note("serve %q on %s", pod, node) }
-func (s *shell) Make(b *Sandbox[int], _ []kube.PodPort)       { b.Net = 1; s.note("make %s", b.ID) }
-func (s *shell) After(d time.Duration, what string, f func()) boundary.Timer {
+func (s *fakeShell) Drop(b *Sandbox[int]) { s.note("drop %s", b.ID) }
+func (s *fakeShell) Serve(node, pod string, ports []kube.PodPort) {
+	s.note("serve %q on %s", pod, node)
+}
+func (s *fakeShell) Make(b *Sandbox[int], _ []kube.PodPort) { b.Net = 1; s.note("make %s", b.ID) }
+func (s *fakeShell) After(d time.Duration, what string, f func()) boundary.Timer {
 	s.note("in %s: %s", d, what)
-	s.due = append(s.due, f)
-	return stopped{}
+	s.timers = append(s.timers, f)
+	return noopTimer{}
 }
 
-func (s *shell) Call(verb boundary.CNIVerb, b *Sandbox[int], done func(boundary.CNIReply)) {
+func (s *fakeShell) Call(verb boundary.CNIVerb, b *Sandbox[int], done func(boundary.CNIReply)) {
 	s.note("%s %s", verb, b.ID)
 	s.calls = append(s.calls, done)
 }
 
-type stopped struct{}
+type noopTimer struct{}
 
-func (stopped) Stop() {}
+func (noopTimer) Stop() {}
 
 // answer answers the oldest call.
-func (s *shell) answer(r boundary.CNIReply) {
+func (s *fakeShell) answer(r boundary.CNIReply) {
 	done := s.calls[0]
 	s.calls = s.calls[1:]
 	done(r)
 }
 
 // onePod returns a Kubelet that has not looked at the Pod default/a yet.
-func onePod(t *testing.T) (*shell, *Kubelet[int]) {
+func onePod(t *testing.T) (*fakeShell, *Kubelet[int]) {
 	t.Helper()
 	api, err := kube.New(kube.Config{IPv4: true, Now: func() time.Time { return time.Unix(1, 0) }})
 	if err == nil {
@@ -63,7 +67,7 @@ func onePod(t *testing.T) (*shell, *Kubelet[int]) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &shell{api: api}
+	s := &fakeShell{api: api}
 	return s, New[int](s)
 }
 
@@ -73,10 +77,10 @@ func TestRetryAndStop(t *testing.T) {
 	s, k := onePod(t)
 	want := func(list ...string) {
 		t.Helper()
-		if !slices.Equal(s.did, list) {
-			t.Errorf("got\n  %s\nwant\n  %s", strings.Join(s.did, "\n  "), strings.Join(list, "\n  "))
+		if !slices.Equal(s.log, list) {
+			t.Errorf("got\n  %s\nwant\n  %s", strings.Join(s.log, "\n  "), strings.Join(list, "\n  "))
 		}
-		s.did = nil
+		s.log = nil
 	}
 	k.Look("default/a")
 	want("make kubelet-1", "ADD kubelet-1")
@@ -84,7 +88,7 @@ func TestRetryAndStop(t *testing.T) {
 	want("DEL kubelet-1", "in 1s: retry default/a")
 	s.answer(boundary.CNIReply{})
 	want("drop kubelet-1")
-	s.due[0]()
+	s.timers[0]()
 	want("make kubelet-2", "ADD kubelet-2")
 	if err := k.Stop("default/a"); err != nil {
 		t.Fatal(err)
@@ -112,9 +116,9 @@ func TestNodeDown(t *testing.T) {
 		t.Errorf("running on a node that is off: %v", got)
 	}
 	s.down = false
-	s.did = nil
+	s.log = nil
 	again := k.NodeUp("n1")
-	if !slices.Equal(again, []string{"default/a"}) || !slices.Equal(s.did, []string{"DEL kubelet-1"}) {
-		t.Errorf("after the boot: to look at %v, did %v", again, s.did)
+	if !slices.Equal(again, []string{"default/a"}) || !slices.Equal(s.log, []string{"DEL kubelet-1"}) {
+		t.Errorf("after the boot: to look at %v, did %v", again, s.log)
 	}
 }

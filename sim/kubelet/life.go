@@ -26,46 +26,46 @@ type Watcher interface {
 	PortsClosed()
 }
 
-// patient is a Shell that has such timers, whether or not it is a Watcher.
-type patient interface {
+// timerShell is a Shell that has such timers, whether or not it is a Watcher.
+type timerShell interface {
 	Later(d time.Duration, what string, f func()) boundary.Timer
 }
 
 // The backoff of containers that keep exiting, as in Kubernetes.
 const (
-	firstRestart = 10 * time.Second
-	lastRestart  = 5 * time.Minute
+	initialRestartBackoff = 10 * time.Second
+	maxRestartBackoff     = 5 * time.Minute
 )
 
-// life is the state of a Pod's processes since its network came up.
-type life struct {
-	timers      []*lifeTimer
-	restartWait time.Duration
-	terminating bool
-	counting    bool // a timer waits for minReadySeconds
+// processState is the state of a Pod's processes since its network came up.
+type processState struct {
+	timers            []*processTimer
+	restartBackoff    time.Duration
+	terminating       bool
+	awaitingAvailable bool // a timer waits for minReadySeconds
 }
 
-type lifeTimer struct {
+type processTimer struct {
 	boundary.Timer
 	awaited bool
 }
 
 // Busy reports whether a Pod is waiting to start listening, to become ready or available, or to terminate.
-func (k *Kubelet[N]) Busy() bool { return k.awaited > 0 }
+func (k *Kubelet[N]) Busy() bool { return k.awaitedTimers > 0 }
 
 // after calls f after d, unless the Pod's processes end before. Awaited timers count for Busy.
-func (k *Kubelet[N]) after(r *pod[N], d time.Duration, awaited bool, what string, f func()) {
+func (k *Kubelet[N]) after(r *podState[N], d time.Duration, awaited bool, what string, f func()) {
 	awaited = awaited && !k.RealTime
-	t := &lifeTimer{awaited: awaited}
+	t := &processTimer{awaited: awaited}
 	start := k.later
 	if awaited {
 		start = k.shell.After
-		k.awaited++
+		k.awaitedTimers++
 	}
-	r.life.timers = append(r.life.timers, t)
+	r.processes.timers = append(r.processes.timers, t)
 	t.Timer = start(d, what+" "+r.key, func() {
-		if i := slices.Index(r.life.timers, t); i >= 0 {
-			r.life.timers = slices.Delete(r.life.timers, i, i+1)
+		if i := slices.Index(r.processes.timers, t); i >= 0 {
+			r.processes.timers = slices.Delete(r.processes.timers, i, i+1)
 			k.release(t)
 			f()
 		}
@@ -74,39 +74,39 @@ func (k *Kubelet[N]) after(r *pod[N], d time.Duration, awaited bool, what string
 
 // later starts a timer that nobody waits for, if the shell has such timers.
 func (k *Kubelet[N]) later(d time.Duration, what string, f func()) boundary.Timer {
-	if w, ok := k.shell.(patient); ok {
+	if w, ok := k.shell.(timerShell); ok {
 		return w.Later(d, what, f)
 	}
 	return k.shell.After(d, what, f)
 }
 
-func (k *Kubelet[N]) release(t *lifeTimer) {
+func (k *Kubelet[N]) release(t *processTimer) {
 	if t.awaited {
-		k.awaited--
+		k.awaitedTimers--
 	}
 }
 
-// cancel stops the timers of a Pod's processes.
-func (k *Kubelet[N]) cancel(r *pod[N]) {
-	for _, t := range r.life.timers {
+// cancelProcessTimers stops the timers of a Pod's processes.
+func (k *Kubelet[N]) cancelProcessTimers(r *podState[N]) {
+	for _, t := range r.processes.timers {
 		t.Stop()
 		k.release(t)
 	}
-	r.life.timers = nil
-	r.life.counting = false
+	r.processes.timers = nil
+	r.processes.awaitingAvailable = false
 }
 
 // run starts the processes of a Pod that has its addresses. Only the first start is waited for.
-func (k *Kubelet[N]) run(r *pod[N], ips []netip.Addr, mayBeReady func() bool) {
+func (k *Kubelet[N]) run(r *podState[N], ips []netip.Addr, mayBeReady func() bool) {
 	object := k.Pod(r.key)
 	if object == nil {
 		return
 	}
 	l := kube.LifeOf(object)
-	first := r.life.restartWait == 0
+	first := r.processes.restartBackoff == 0
 	ports := r.ports
 	for _, p := range kube.LifeProblems("metadata", object.Annotations) {
-		k.event(r.node, r.key, "InvalidAnnotation", p.Field+": "+p.Text)
+		k.recordKubeletWarning(r.node, r.key, "InvalidAnnotation", p.Field+": "+p.Text)
 	}
 	if l.ListensAfter > 0 {
 		ports.gap = &Gap{Kind: Starting, Pod: r.key, After: l.ListensAfter, Stop: firstStop(object)}
@@ -114,11 +114,11 @@ func (k *Kubelet[N]) run(r *pod[N], ips []netip.Addr, mayBeReady func() bool) {
 	} else {
 		ports.gap = nil
 	}
-	k.report(r.key, ips, mayBeReady() && l.ReadyAfter == 0 && l.NeverReady == "")
+	k.reportStatus(r.key, ips, mayBeReady() && l.ReadyAfter == 0 && l.NeverReady == "")
 	if l.NeverReady != "" {
-		k.event(r.node, r.key, "Unhealthy", l.NeverReady)
+		k.recordKubeletWarning(r.node, r.key, "Unhealthy", l.NeverReady)
 	} else if l.ReadyAfter > 0 {
-		k.after(r, l.ReadyAfter, first, "ready", func() { k.report(r.key, ips, mayBeReady()) })
+		k.after(r, l.ReadyAfter, first, "ready", func() { k.reportStatus(r.key, ips, mayBeReady()) })
 	}
 	if l.Exits {
 		k.after(r, l.RunsFor, false, "exit", func() {
@@ -128,7 +128,7 @@ func (k *Kubelet[N]) run(r *pod[N], ips []netip.Addr, mayBeReady func() bool) {
 }
 
 // exit ends the processes of a Pod. They are started again if its restartPolicy says so.
-func (k *Kubelet[N]) exit(r *pod[N], object *corev1.Pod, l kube.Life, again func()) {
+func (k *Kubelet[N]) exit(r *podState[N], object *corev1.Pod, l kube.Life, again func()) {
 	now := k.Pod(r.key)
 	if now == nil || now.Status.Phase == corev1.PodSucceeded || now.Status.Phase == corev1.PodFailed {
 		k.stop(r) // somebody else has given it its result, which must stay
@@ -138,11 +138,11 @@ func (k *Kubelet[N]) exit(r *pod[N], object *corev1.Pod, l kube.Life, again func
 	exit := kube.Exit{Code: l.ExitCode, Overdue: l.Overdue}
 	exit.Restarts = !l.Overdue &&
 		(policy == corev1.RestartPolicyAlways || (policy == corev1.RestartPolicyOnFailure && l.ExitCode != 0))
-	k.cancel(r)
+	k.cancelProcessTimers(r)
 	k.closePorts(r.ports, &Gap{Kind: Exited, Pod: r.key, After: l.RunsFor})
 	if exit.Restarts {
-		r.life.restartWait = min(max(2*r.life.restartWait, firstRestart), lastRestart)
-		k.after(r, r.life.restartWait, false, "restart", func() {
+		r.processes.restartBackoff = min(max(2*r.processes.restartBackoff, initialRestartBackoff), maxRestartBackoff)
+		k.after(r, r.processes.restartBackoff, false, "restart", func() {
 			k.shell.API(func(c *kube.Cluster) { _ = c.SetPodRestarted(object.Namespace, object.Name) })
 			again()
 		})
@@ -154,8 +154,8 @@ func (k *Kubelet[N]) exit(r *pod[N], object *corev1.Pod, l kube.Life, again func
 }
 
 // terminate stops the containers of a deleted Pod, each in its time, and then removes the Pod.
-func (k *Kubelet[N]) terminate(r *pod[N], object *corev1.Pod) {
-	if r.life.terminating {
+func (k *Kubelet[N]) terminate(r *podState[N], object *corev1.Pod) {
+	if r.processes.terminating {
 		return
 	}
 	remove := func() {
@@ -168,31 +168,31 @@ func (k *Kubelet[N]) terminate(r *pod[N], object *corev1.Pod) {
 		remove()
 		return
 	}
-	k.cancel(r)
-	r.life.terminating = true
+	k.cancelProcessTimers(r)
+	r.processes.terminating = true
 	for _, s := range kube.StopsOf(object) {
 		k.after(r, s.After, true, "stop "+s.Container.Name+" of", func() {
 			ports.stop(&Gap{Kind: Stopped, Pod: r.key, After: s.After, Stop: s})
-			k.portsClosed()
+			k.notifyPortsClosed()
 		})
 	}
 	k.after(r, kube.Lingers(object), true, "remove", func() {
-		if shell, ok := k.shell.(realServers[N]); ok && r.sandbox != nil {
+		if shell, ok := k.shell.(serverStopper[N]); ok && r.sandbox != nil {
 			shell.StopServers(r.sandbox, Served(object))
 		}
 		remove()
 	})
 }
 
-// realServers is a Shell whose Pods have real sockets. They must be closed before the Pod's object goes, because its
+// serverStopper is a Shell whose Pods have real sockets. They must be closed before the Pod's object goes, because its
 // policies may go with it.
-type realServers[N comparable] interface {
+type serverStopper[N comparable] interface {
 	StopServers(s *Sandbox[N], ports []kube.PodPort)
 }
 
 // awaitAvailable tells the controllers when a ready Pod has been ready for minReadySeconds.
-func (k *Kubelet[N]) awaitAvailable(r *pod[N], object *corev1.Pod) {
-	if r.life.counting || len(object.OwnerReferences) == 0 {
+func (k *Kubelet[N]) awaitAvailable(r *podState[N], object *corev1.Pod) {
+	if r.processes.awaitingAvailable || len(object.OwnerReferences) == 0 {
 		return
 	}
 	var wait time.Duration
@@ -200,18 +200,18 @@ func (k *Kubelet[N]) awaitAvailable(r *pod[N], object *corev1.Pod) {
 	if wait == 0 {
 		return
 	}
-	r.life.counting = true
-	k.after(r, wait, r.life.restartWait == 0, "available", func() {
-		r.life.counting = false
+	r.processes.awaitingAvailable = true
+	k.after(r, wait, r.processes.restartBackoff == 0, "available", func() {
+		r.processes.awaitingAvailable = false
 		k.shell.API(func(c *kube.Cluster) { c.Recount(object) })
 		k.Look(r.key) // it may have been unready in between
 	})
 }
 
-// endLife ends the processes of a Pod at once.
-func (k *Kubelet[N]) endLife(r *pod[N]) {
-	k.cancel(r)
-	r.life = life{}
+// killProcesses ends the processes of a Pod at once.
+func (k *Kubelet[N]) killProcesses(r *podState[N]) {
+	k.cancelProcessTimers(r)
+	r.processes = processState{}
 	if p := r.ports; p != nil {
 		// A node that is cut off from the API server does not learn of a deletion, so its processes go on.
 		if _, _, online := k.shell.Node(r.node); online && (p.gap == nil || p.gap.Kind != Exited) {
@@ -219,18 +219,18 @@ func (k *Kubelet[N]) endLife(r *pod[N]) {
 				s.After = 0
 				p.stop(&Gap{Kind: Stopped, Pod: r.key, Stop: s})
 			}
-			k.portsClosed()
+			k.notifyPortsClosed()
 		}
 		r.ports = nil
 	}
 }
 
-func (k *Kubelet[N]) closePorts(p *ports, gap *Gap) {
+func (k *Kubelet[N]) closePorts(p *portState, gap *Gap) {
 	p.gap = gap
-	k.portsClosed()
+	k.notifyPortsClosed()
 }
 
-func (k *Kubelet[N]) portsClosed() {
+func (k *Kubelet[N]) notifyPortsClosed() {
 	if w, ok := k.shell.(Watcher); ok {
 		w.PortsClosed()
 	}

@@ -10,7 +10,7 @@ import (
 
 // NodeGone forgets the containers of a node that is down and will not come back. They get no DEL.
 func (k *Kubelet[N]) NodeGone(node string) {
-	maps.DeleteFunc(k.byID, func(_ string, s *Sandbox[N]) bool { return s.Node == node })
+	maps.DeleteFunc(k.sandboxesByID, func(_ string, s *Sandbox[N]) bool { return s.Node == node })
 }
 
 // NodeMoved reports a node's new addresses for the Pods that use its network.
@@ -34,15 +34,15 @@ func (k *Kubelet[N]) Resync() {
 		}
 		ready := !r.options.NotReady && (r.ports == nil || r.ports.gap == nil) && kube.LifeOf(object).NeverReady == ""
 		switch s := k.SandboxOf(key); {
-		case r.life.terminating && object.DeletionTimestamp == nil:
+		case r.processes.terminating && object.DeletionTimestamp == nil:
 			k.stop(r) // its containers are stopping, so it needs new ones
 			k.Look(key)
 		case r.hostNet:
-			k.report(key, k.shell.Addresses(r.node), ready)
+			k.reportStatus(key, k.shell.Addresses(r.node), ready)
 		case s != nil && s.Runs():
-			k.report(key, s.Addresses(), ready)
+			k.reportStatus(key, s.Addresses(), ready)
 		case object.Status.Phase == corev1.PodRunning:
-			k.report(key, nil, false)
+			k.reportStatus(key, nil, false)
 		}
 	}
 }

@@ -39,41 +39,41 @@ func union(list, more []kube.PodPort) []kube.PodPort {
 	return list
 }
 
-// ports is where the processes of one Pod listen.
-type ports struct {
+// portState is where the processes of one Pod listen.
+type portState struct {
 	pod string
 	// object is the Pod as it was last seen.
 	object *corev1.Pod
-	// undeclared is set if the Pod also listens on the target ports of its Services.
-	undeclared bool
+	// listensOnTargetPorts is set if the Pod also listens on the target ports of its Services.
+	listensOnTargetPorts bool
 	// gap, if set, closes all ports.
 	gap *Gap
 	// stops has the containers, and stopped has those of them that have stopped, in that order.
 	stops   []kube.Stop
 	stopped []*Gap
-	// refusing is set once a scenario has ended the servers.
-	refusing bool
+	// serversEnded is set once a scenario has ended the servers.
+	serversEnded bool
 }
 
-func portsOf(key string, object *corev1.Pod) *ports {
+func newPortState(key string, object *corev1.Pod) *portState {
 	if object == nil {
-		return &ports{pod: key}
+		return &portState{pod: key}
 	}
-	return &ports{pod: key, object: object, undeclared: !kube.DeclaresPorts(&object.Spec), stops: kube.StopsOf(object)}
+	return &portState{pod: key, object: object, listensOnTargetPorts: !kube.DeclaresPorts(&object.Spec), stops: kube.StopsOf(object)}
 }
 
-func (p *ports) stop(g *Gap) { p.stopped = append(p.stopped, g) }
+func (p *portState) stop(g *Gap) { p.stopped = append(p.stopped, g) }
 
-// outlive keeps a Pod without a controller answering when its sandbox cannot be taken down. Scenarios use such Pods to
+// keepServing keeps a Pod without a controller answering when its sandbox cannot be taken down. Scenarios use such Pods to
 // test containers that are left behind.
-func (p *ports) outlive() {
+func (p *portState) keepServing() {
 	if p.object != nil && len(p.object.OwnerReferences) == 0 {
 		p.stopped = nil
 	}
 }
 
 // gapAt returns why a port of the Pod is closed, nil if it is open.
-func (p *ports) gapAt(port kube.PodPort) *Gap {
+func (p *portState) gapAt(port kube.PodPort) *Gap {
 	if p.gap == nil && len(p.stopped) == 0 {
 		return nil
 	}
@@ -91,9 +91,9 @@ func (p *ports) gapAt(port kube.PodPort) *Gap {
 	return &g
 }
 
-// targeted returns the ports on which a Pod listens because of its Services.
-func (k *Kubelet[N]) targeted(p *ports) (list []kube.PodPort) {
-	if !p.undeclared {
+// serviceTargetPorts returns the ports on which a Pod listens because of its Services.
+func (k *Kubelet[N]) serviceTargetPorts(p *portState) (list []kube.PodPort) {
+	if !p.listensOnTargetPorts {
 		return nil
 	}
 	if now := k.Pod(p.pod); now != nil && now.UID == p.object.UID {
@@ -103,13 +103,13 @@ func (k *Kubelet[N]) targeted(p *ports) (list []kube.PodPort) {
 	return list
 }
 
-// toOpen returns the ports that a Shell opens in a new sandbox. A Watcher asks Listens about the target ports of
+// portsToOpen returns the ports that a Shell opens in a new sandbox. A Watcher asks Listens about the target ports of
 // Services. Any other Shell gets those of the Services that exist now.
-func (k *Kubelet[N]) toOpen(p *ports, object *corev1.Pod) []kube.PodPort {
-	if _, asks := k.shell.(Watcher); asks {
+func (k *Kubelet[N]) portsToOpen(p *portState, object *corev1.Pod) []kube.PodPort {
+	if _, isWatcher := k.shell.(Watcher); isWatcher {
 		return Served(object)
 	}
-	return union(Served(object), k.targeted(p))
+	return union(Served(object), k.serviceTargetPorts(p))
 }
 
 // Listens reports whether a process in a sandbox listens on a port now. served says whether the port is one of Served.
@@ -118,8 +118,8 @@ func (k *Kubelet[N]) Listens(s *Sandbox[N], port kube.PodPort, served bool) (boo
 	return k.listens(s.ports, port, served)
 }
 
-func (k *Kubelet[N]) listens(p *ports, port kube.PodPort, served bool) (bool, *Gap) {
-	if p.refusing || (!served && !slices.Contains(k.targeted(p), port)) {
+func (k *Kubelet[N]) listens(p *portState, port kube.PodPort, served bool) (bool, *Gap) {
+	if p.serversEnded || (!served && !slices.Contains(k.serviceTargetPorts(p), port)) {
 		return false, nil
 	}
 	gap := p.gapAt(port)
@@ -128,8 +128,8 @@ func (k *Kubelet[N]) listens(p *ports, port kube.PodPort, served bool) (bool, *G
 
 // ListensOnHost is Listens for the Pods that use the network of a node. It returns the Pod that listens, or "".
 func (k *Kubelet[N]) ListensOnHost(node string, port kube.PodPort) (pod string, gap *Gap) {
-	for _, r := range k.onHost[node] {
-		served := slices.ContainsFunc(r.open, func(o kube.PodPort) bool {
+	for _, r := range k.hostPodsByNode[node] {
+		served := slices.ContainsFunc(r.hostPorts, func(o kube.PodPort) bool {
 			return o.Port == port.Port && o.Protocol == port.Protocol
 		})
 		if open, g := k.listens(r.ports, port, served); open {

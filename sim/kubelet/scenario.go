@@ -16,7 +16,7 @@ import (
 
 // Prepare notes what a Pod is to get, before its object is made.
 func (k *Kubelet[N]) Prepare(key string, o Options) {
-	r := k.of(key)
+	r := k.ensurePod(key)
 	r.options = o
 	r.prepared = true
 }
@@ -30,7 +30,7 @@ const ContainerAnnotation = "towtank/container"
 
 // Requested returns the addresses that a container was asked to get.
 func (k *Kubelet[N]) Requested(id string) (ips []netip.Addr) {
-	if s := k.byID[id]; s != nil {
+	if s := k.sandboxesByID[id]; s != nil {
 		if r := k.pods[s.Pod]; r != nil && len(r.options.IPs) > 0 {
 			return r.options.IPs
 		}
@@ -45,17 +45,17 @@ func (k *Kubelet[N]) Requested(id string) (ips []netip.Addr) {
 	return ips
 }
 
-// known returns the record of a Pod. There need not be one yet: a Pod that was just applied has only its object.
-func (k *Kubelet[N]) known(key string) (*pod[N], error) {
+// existingPod returns the record of a Pod. There need not be one yet: a Pod that was just applied has only its object.
+func (k *Kubelet[N]) existingPod(key string) (*podState[N], error) {
 	if k.pods[key] == nil && k.Pod(key) == nil {
 		return nil, fmt.Errorf("pod %s does not exist", key)
 	}
-	return k.of(key), nil
+	return k.ensurePod(key), nil
 }
 
 // Start has a Pod started that was stopped, or not started.
 func (k *Kubelet[N]) Start(key string) error {
-	r, err := k.known(key)
+	r, err := k.existingPod(key)
 	if err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func (k *Kubelet[N]) Start(key string) error {
 
 // Stop takes a Pod down; its object stays.
 func (k *Kubelet[N]) Stop(key string) error {
-	r, err := k.known(key)
+	r, err := k.existingPod(key)
 	if err != nil {
 		return err
 	}
@@ -77,12 +77,12 @@ func (k *Kubelet[N]) Stop(key string) error {
 			k.remove(s)
 		}
 	}
-	k.report(key, nil, false)
+	k.reportStatus(key, nil, false)
 	return nil
 }
 
 // SetReady notes the readiness of a Pod: one that is started anew keeps it.
-func (k *Kubelet[N]) SetReady(key string, ready bool) { k.of(key).options.NotReady = !ready }
+func (k *Kubelet[N]) SetReady(key string, ready bool) { k.ensurePod(key).options.NotReady = !ready }
 
 // EndServers ends the processes of a Pod, whose network stays. It returns the sandboxes in which the shell has to do
 // so.
@@ -92,7 +92,7 @@ func (k *Kubelet[N]) EndServers(key string) (in []*Sandbox[N]) {
 	}
 	for _, s := range k.Sandboxes() {
 		if s.Pod == key {
-			s.ports.refusing = true
+			s.ports.serversEnded = true
 			in = append(in, s)
 		}
 	}
@@ -126,7 +126,7 @@ func (k *Kubelet[N]) Call(node string, c Bare, done func(boundary.CNIReply)) (er
 		}
 		id = running.ID
 	} else if verb == boundary.CNIAdd {
-		r := k.of(key)
+		r := k.ensurePod(key)
 		r.manual = true
 		r.node = node
 		if k.Pod(key) == nil {
@@ -138,19 +138,19 @@ func (k *Kubelet[N]) Call(node string, c Bare, done func(boundary.CNIReply)) (er
 			}
 		}
 	}
-	s := k.byID[id]
+	s := k.sandboxesByID[id]
 	switch {
 	case s == nil && verb == boundary.CNIAdd:
 		s = k.newSandbox(id, key, node, ifname)
 	case s == nil:
 		s = &Sandbox[N]{ID: id, Pod: key, Node: node, Ifname: ifname}
 	case s.Ifname != ifname:
-		s = s.other(ifname, verb == boundary.CNIAdd)
+		s = s.secondary(ifname, verb == boundary.CNIAdd)
 	}
 	if c.Conf != "" {
 		s.Conf = c.Conf
 	}
-	first := k.byID[id]
+	first := k.sandboxesByID[id]
 	if verb != boundary.CNICheck {
 		s.ended = verb == boundary.CNIDel
 	}
@@ -160,18 +160,18 @@ func (k *Kubelet[N]) Call(node string, c Bare, done func(boundary.CNIReply)) (er
 			s.Result = r.Result
 			s.removed = false
 			if ifname == boundary.FirstInterface {
-				k.of(key)
-				k.report(key, s.Addresses(), true)
+				k.ensurePod(key)
+				k.reportStatus(key, s.Addresses(), true)
 			}
 		case verb == boundary.CNIAdd:
-			k.refused(s, r.Err)
-		case verb == boundary.CNIDel && r.Err == nil && first != nil && k.byID[id] == first:
+			k.recordAddFailure(s, r.Err)
+		case verb == boundary.CNIDel && r.Err == nil && first != nil && k.sandboxesByID[id] == first:
 			s.Result = nil
 			first.removed = first.removed || s == first
 			if s != first {
-				first.without(s)
+				first.removeSecondary(s)
 			}
-			if first.removed && len(first.others) == 0 {
+			if first.removed && len(first.secondaries) == 0 {
 				k.forget(first)
 			}
 		}
@@ -180,23 +180,23 @@ func (k *Kubelet[N]) Call(node string, c Bare, done func(boundary.CNIReply)) (er
 	return nil
 }
 
-// other returns a secondary interface of a container. One that an ADD makes is kept.
-func (s *Sandbox[N]) other(ifname string, add bool) *Sandbox[N] {
-	for i, o := range s.others {
+// secondary returns a secondary interface of a container. One that an ADD makes is kept.
+func (s *Sandbox[N]) secondary(ifname string, add bool) *Sandbox[N] {
+	for i, o := range s.secondaries {
 		if o.Ifname != ifname {
 			continue
 		}
 		if add { // a DEL that is not answered yet is about the one before
 			again := *o
 			o = &again
-			s.others[i] = o
+			s.secondaries[i] = o
 		}
 		o.Net = s.Net
 		return o
 	}
 	o := &Sandbox[N]{ID: s.ID, Pod: s.Pod, Node: s.Node, Ifname: ifname, Net: s.Net}
 	if add {
-		s.others = append(s.others, o)
+		s.secondaries = append(s.secondaries, o)
 	}
 	return o
 }
@@ -206,13 +206,13 @@ func (s *Sandbox[N]) other(ifname string, add bool) *Sandbox[N] {
 func (k *Kubelet[N]) Collect(node, conf string, ids []string) []boundary.Attachment {
 	valid := []boundary.Attachment{}
 	for _, id := range ids {
-		if id != "-" && k.byID[id] == nil {
+		if id != "-" && k.sandboxesByID[id] == nil {
 			valid = append(valid, boundary.Attachment{ContainerID: id, Ifname: boundary.FirstInterface})
 		}
 	}
-	for _, id := range slices.Sorted(maps.Keys(k.byID)) {
-		s := k.byID[id]
-		stays := slices.Contains(ids, id) || (slices.Contains(ids, "-") && s.own)
+	for _, id := range slices.Sorted(maps.Keys(k.sandboxesByID)) {
+		s := k.sandboxesByID[id]
+		stays := slices.Contains(ids, id) || (slices.Contains(ids, "-") && s.startedByKubelet)
 		for _, i := range s.interfaces() {
 			if stays {
 				valid = append(valid, boundary.Attachment{ContainerID: id, Ifname: i.Ifname})
@@ -233,7 +233,7 @@ func networkName(conf string) string {
 	return c.Name
 }
 
-func (s *Sandbox[N]) interfaces() []*Sandbox[N] { return append([]*Sandbox[N]{s}, s.others...) }
+func (s *Sandbox[N]) interfaces() []*Sandbox[N] { return append([]*Sandbox[N]{s}, s.secondaries...) }
 
 // Secondary returns the secondary interfaces that are in use.
 func (k *Kubelet[N]) Secondary() []*Sandbox[N] {
@@ -271,7 +271,7 @@ func (k *Kubelet[N]) SandboxOf(key string) *Sandbox[N] {
 	}
 	var best *Sandbox[N]
 	//determinism:ignore no two of them have the same order
-	for _, s := range k.byID {
+	for _, s := range k.sandboxesByID {
 		if s.Pod == key && !s.deleting && s.Result != nil && (best == nil || s.order > best.order) {
 			best = s
 		}
@@ -282,8 +282,8 @@ func (k *Kubelet[N]) SandboxOf(key string) *Sandbox[N] {
 // Sandboxes returns those that have a namespace, sorted by id.
 func (k *Kubelet[N]) Sandboxes() []*Sandbox[N] {
 	var out []*Sandbox[N]
-	for _, id := range slices.Sorted(maps.Keys(k.byID)) {
-		if s := k.byID[id]; !s.Lost() {
+	for _, id := range slices.Sorted(maps.Keys(k.sandboxesByID)) {
+		if s := k.sandboxesByID[id]; !s.Lost() {
 			out = append(out, s)
 		}
 	}
@@ -312,7 +312,7 @@ func (k *Kubelet[N]) Runs(key string) bool {
 
 // Exit ends the processes of a Pod for good, so that it succeeds or fails.
 func (k *Kubelet[N]) Exit(key string, code int32) error {
-	r, err := k.known(key)
+	r, err := k.existingPod(key)
 	if err != nil {
 		return err
 	}
