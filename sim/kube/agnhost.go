@@ -8,8 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// agnhostPorts returns the ports that a container opens if it runs one of the servers of agnhost, the image of
-// Kubernetes' own tests. Their Pods declare few of them.
+// agnhostPorts derives the listening ports of c from its arguments and environment, if it runs a server of agnhost, the
+// image of Kubernetes' e2e tests. The Pods of these tests rarely declare their ports.
 func agnhostPorts(c *corev1.Container) (ports []PodPort) {
 	if len(c.Command)+len(c.Args) == 0 {
 		return nil

@@ -5,18 +5,18 @@ import (
 	"net/netip"
 )
 
-// addressPool allocates the addresses of a Service network in ascending order, beginning after the last one allocated:
-// an address that was freed is allocated again only after all others.
+// addressPool allocates cluster IPs from a Service network in round-robin order, so a freed address is not reused until
+// the allocation wraps around.
 type addressPool struct {
 	network     netip.Prefix
 	used        map[netip.Addr]bool
-	first, last netip.Addr // last is invalid before the first one is given
-	// extra are the networks of ServiceCIDR objects: they are used when this network is full.
+	first, last netip.Addr // last is the latest automatic allocation, or invalid
+	// extra holds the pools of ServiceCIDR objects, which are used when network is full.
 	extra []*addressPool
 }
 
-// newAddressPool begins at the second address after the network's own: the first is kept for the
-// API server's Service.
+// newAddressPool returns a pool for the network p. Allocation starts at the second host address, because the first is
+// reserved for the API server's Service.
 func newAddressPool(p netip.Prefix) (*addressPool, error) {
 	first := p.Masked().Addr().Next().Next()
 	if !p.Contains(first) {
@@ -25,7 +25,7 @@ func newAddressPool(p netip.Prefix) (*addressPool, error) {
 	return &addressPool{network: p.Masked(), used: make(map[netip.Addr]bool), first: first}, nil
 }
 
-// next returns the next free address without allocating it: see take.
+// next returns the next free address, or false if the pool is full. It does not allocate the address; take does.
 func (p *addressPool) next() (netip.Addr, bool) {
 	start := p.first
 	if p.last.IsValid() {
@@ -49,7 +49,7 @@ func (p *addressPool) next() (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// poolFor returns the pool that an address belongs to, this one or one of more; nil if none.
+// poolFor returns the pool that contains a: p itself, one of p.extra, or nil.
 func (p *addressPool) poolFor(a netip.Addr) *addressPool {
 	if p.contains(a) {
 		return p
@@ -62,8 +62,8 @@ func (p *addressPool) poolFor(a netip.Addr) *addressPool {
 	return nil
 }
 
-// contains reports whether an address can be allocated: it is in the network, and is neither its first address nor, for
-// IPv4, its last.
+// contains reports whether a is a host address of the pool's network, which excludes the network address and the IPv4
+// broadcast address.
 func (p *addressPool) contains(a netip.Addr) bool {
 	return p.network.Contains(a) && a != p.network.Addr() && (a.Is6() || p.network.Contains(a.Next()))
 }
@@ -72,7 +72,7 @@ func (p *addressPool) take(a netip.Addr) { p.used[a] = true }
 
 func (p *addressPool) free(a netip.Addr) { delete(p.used, a) }
 
-// portPool allocates node ports in ascending order, as addressPool does with addresses.
+// portPool allocates node ports from the inclusive range from..to, in round-robin order.
 type portPool struct {
 	from, to, last int32
 	used           map[int32]bool

@@ -20,19 +20,19 @@ import (
 	"towtank/internal/ground/reader"
 )
 
-// Result is what happened to one object of a file.
+// Result describes the outcome of Apply or DeleteFile for one object.
 type Result struct {
 	Kind            Kind
 	Namespace, Name string
-	// Action is created, configured, unchanged or deleted, as kubectl says it.
+	// Action is "created", "configured", "unchanged" or "deleted", as in the output of kubectl.
 	Action string
 	// NoEffect is set for kinds that the simulated cluster only stores.
 	NoEffect bool
-	// Notes say what of the object is not modelled.
+	// Notes are warnings about the manifest, such as fields that the simulation does not model.
 	Notes []string
 }
 
-// String returns the result as kubectl prints it, with what has no effect.
+// String formats the result like a line of kubectl's output, followed by any notes.
 func (r Result) String() string {
 	name := r.Name
 	if r.Namespace != "" {
@@ -48,12 +48,12 @@ func (r Result) String() string {
 	return s
 }
 
-// Apply creates or updates every object of a file, which may have several YAML documents, and Lists. Labels,
-// annotations and spec become those of the file. The status, and what the cluster has filled in (cluster IPs, node
-// ports, an Egress IP from a pool), stay unless the file gives them.
+// Apply creates or updates every object in data, which may contain several YAML documents and Lists. It replaces the
+// labels, annotations and spec of an existing object. The status and the allocated values (cluster IPs, node ports, an
+// Egress IP from a pool) are kept unless the manifest sets them.
 //
-// As with kubectl, an object that cannot be read or is refused does not stop the others. The error names all of them,
-// with filename.
+// As with kubectl, an unreadable or rejected object does not stop the others. The returned error lists all failures,
+// and uses filename for their positions.
 func (c *Cluster) Apply(data []byte, filename string) ([]Result, error) {
 	defer c.finishWrite()
 	list, err := decode(data, filename)
@@ -73,7 +73,7 @@ func (c *Cluster) Apply(data []byte, filename string) ([]Result, error) {
 	return out, errors.Join(errs...)
 }
 
-// locate adds file, document and lines to an error about an object that was read from a file.
+// locate adds the file name and the line numbers in manifest m to err.
 func locate(err error, m manifest, filename string) error {
 	var invalid *InvalidError
 	if !errors.As(err, &invalid) {
@@ -132,12 +132,12 @@ func (c *Cluster) applyOne(m manifest) (Result, error) {
 	return r, nil
 }
 
-// keepAssignedFields copies what the cluster has filled in, and the file does not give, from the old version of an object. Most
-// of a Service is kept by every update, see keepAllocated.
+// keepAssignedFields copies the values that the cluster has assigned from old to o, if the manifest omits them: node
+// ports, Egress IPs from a pool, and Pod CIDRs. Every update of a Service keeps further fields; see keepAllocated.
 func (c *Cluster) keepAssignedFields(old, o object) {
 	switch o := o.(type) {
 	case *corev1.Service:
-		// kubectl merges the ports, so that node ports stay when no new ones are to be allocated.
+		// kubectl merges the ports, so existing node ports stay even if allocateLoadBalancerNodePorts is false.
 		if was := old.(*corev1.Service); hasNodePorts(was) && hasNodePorts(o) {
 			keepNodePorts(was, o)
 		}
@@ -156,7 +156,8 @@ func (c *Cluster) keepAssignedFields(old, o object) {
 	}
 }
 
-// unmodelledNotes returns what an object asks for that is not modelled, although its kind is.
+// unmodelledNotes returns warnings about parts of o that are accepted but will not work as intended, such as scheduling
+// fields that the simulation ignores, or invalid selectors.
 func unmodelledNotes(o object) []string {
 	var template *corev1.PodSpec
 	switch o := o.(type) {
@@ -190,8 +191,8 @@ func unmodelledNotes(o object) []string {
 	return out
 }
 
-// DeleteFile deletes every object of a file, the last one first. As with kubectl, an object that does not exist or
-// cannot be read is an error, and does not stop the others.
+// DeleteFile deletes every object listed in data, in reverse order. As with kubectl, a missing or unreadable object is
+// an error, but does not stop the others.
 func (c *Cluster) DeleteFile(data []byte, filename string) ([]Result, error) {
 	defer c.finishWrite()
 	list, errs := decode(data, filename)
@@ -206,7 +207,7 @@ func (c *Cluster) DeleteFile(data []byte, filename string) ([]Result, error) {
 		t := c.tables[m.info.kind]
 		old, ok := t.objects[t.key(o)]
 		if !ok && m.info.Namespaced && emptied[o.GetNamespace()] {
-			continue // it went with its Namespace
+			continue // already deleted with its Namespace
 		}
 		if !ok {
 			errs = errors.Join(errs, locate(m.info.notFound(o.GetName()), m, filename))
@@ -223,8 +224,8 @@ func (c *Cluster) DeleteFile(data []byte, filename string) ([]Result, error) {
 	return out, errs
 }
 
-// Patch changes an object by a JSON merge patch (RFC 7396). A status in it goes to the status
-// subresource, the rest to the object.
+// Patch applies a JSON merge patch (RFC 7396) to an object. It applies the status field of the patch to the status
+// subresource, and the other fields to the object itself.
 func (c *Cluster) Patch(kind Kind, namespace, name string, patch []byte) (runtime.Object, error) {
 	defer c.finishWrite()
 	t, err := c.table(kind)
@@ -264,7 +265,7 @@ func (c *Cluster) Patch(kind Kind, namespace, name string, patch []byte) (runtim
 	return old, nil
 }
 
-// PatchObject is a PATCH of the object itself: a status in the patch is ignored, as the API server does.
+// PatchObject applies a JSON merge patch to the main resource. Like the API server, it ignores a status in the patch.
 func (c *Cluster) PatchObject(kind Kind, namespace, name string, patch []byte) (runtime.Object, error) {
 	return c.patchPart(kind, namespace, name, patch, func(p map[string]any) map[string]any {
 		delete(p, "status")
@@ -272,8 +273,8 @@ func (c *Cluster) PatchObject(kind Kind, namespace, name string, patch []byte) (
 	})
 }
 
-// PatchStatus is a PATCH of the status subresource: all but the status, the resource version and a Node's annotations
-// is ignored.
+// PatchStatus applies a JSON merge patch to the status subresource. It ignores all fields of the patch except the
+// status, the resource version and, for a Node, the annotations.
 func (c *Cluster) PatchStatus(kind Kind, namespace, name string, patch []byte) (runtime.Object, error) {
 	return c.patchPart(kind, namespace, name, patch, func(p map[string]any) map[string]any {
 		part := map[string]any{}
@@ -295,6 +296,7 @@ func (c *Cluster) PatchStatus(kind Kind, namespace, name string, patch []byte) (
 	})
 }
 
+// patchPart filters a JSON merge patch through part, and passes the result to Patch.
 func (c *Cluster) patchPart(kind Kind, namespace, name string, patch []byte,
 	part func(map[string]any) map[string]any) (runtime.Object, error) {
 	var p map[string]any

@@ -37,7 +37,7 @@ func TestServiceDefaults(t *testing.T) {
 	w.equal("generation", s.Generation, int64(1))
 	w.equal("created", s.CreationTimestamp.UTC().Format("15:04:05.000"), "03:04:05.000")
 
-	// The same file again changes nothing; what was filled in stays on a change.
+	// Applying the same file again changes nothing. Allocated values survive a change.
 	w.equal("again", w.apply(webService), "service default/web unchanged")
 	version := w.Version()
 	w.equal("changed", w.apply(strings.Replace(webService, "8080", "9090", 1)), "service default/web configured")
@@ -47,15 +47,14 @@ func TestServiceDefaults(t *testing.T) {
 	w.equal("generation", s.Generation, int64(2))
 	w.equal("version ascends", w.Version() > version, true)
 
-	// A label is metadata: it makes no new generation. A label that is not in the file any more is removed.
+	// Changing a label does not increment the generation. A label that is no longer in the file is removed.
 	w.apply(strings.Replace(strings.Replace(webService, "8080", "9090", 1), "labels: {app: web}", "labels: {x: z}", 1))
 	s = w.service("web")
 	w.equal("generation", s.Generation, int64(2))
 	w.equal("labels", cmp.Equal(s.Labels, map[string]string{"x": "z"}), true)
 }
 
-// Addresses and ports are allocated in ascending order, freed ones after all others. No two Services ever have the
-// same.
+// Addresses and ports are allocated in round-robin order, and no two Services share one.
 func TestAllocation(t *testing.T) {
 	w := newWorld(t, "dual")
 	w.apply(webService)
@@ -105,8 +104,8 @@ func TestAllocation(t *testing.T) {
 	w.equal("one node port for both protocols", a.Spec.Ports[0].NodePort, a.Spec.Ports[1].NodePort)
 }
 
-// What was allocated stays as long as the type has it, and goes with the type. What the user has written stays, and is
-// refused if the new type does not have it.
+// Allocated values stay as long as the Service's type needs them. Fields that the user has set also stay after a change
+// of type, and are rejected if the new type does not allow them.
 func TestServiceChanges(t *testing.T) {
 	w := newWorld(t, "dual")
 	patch := func(spec string) error {
@@ -147,7 +146,7 @@ func TestServiceChanges(t *testing.T) {
 	}
 }
 
-// At the end of a network, and of the range of node ports, the first free ones come again.
+// Allocation wraps around at the end of the Service network and of the node port range.
 func TestAllocationWrapsAround(t *testing.T) {
 	w := newWorld(t, "v4")
 	pool, err := newAddressPool(netip.MustParsePrefix("10.97.0.0/29")) // .2 to .6
@@ -172,7 +171,7 @@ func TestAllocationWrapsAround(t *testing.T) {
 	w.wantRejected(service("h"), "no free")
 }
 
-// The status of a Service is what the file says, and stays if it says nothing.
+// Apply sets the status of a Service if the file has one, and keeps the stored status otherwise.
 func TestLoadBalancerStatus(t *testing.T) {
 	w := newWorld(t, "v4")
 	lb := `{apiVersion: v1, kind: Service, metadata: {name: lb}, spec: {type: LoadBalancer, ports: [{port: 80}]}`
@@ -205,8 +204,8 @@ spec:
   nodeSelector: {matchLabels: {egress: "yes"}}
 `
 
-// An Egress IP that was allocated from a pool stays when the file is applied again, until the pool changes. One that
-// the file gave is removed when the file gives it no more.
+// An Egress IP from a pool survives applying the file again. An IP that the file specified is removed once the file
+// omits it.
 func TestEgressKeepsPoolIP(t *testing.T) {
 	w := newWorld(t, "v4")
 	w.apply(pool)
@@ -375,7 +374,7 @@ metadata: {name: in, namespace: shop}
 spec: {defaultBackend: {service: {name: frontend, port: {number: 80}}}}
 `
 
-// A manifest as people write them: with several documents, a List, and kinds that have no effect here.
+// Apply accepts a typical manifest, with several documents, a List, and kinds that are only stored.
 func TestGuestbook(t *testing.T) {
 	w := newWorld(t, "v4")
 	want := `namespace shop created
@@ -404,7 +403,7 @@ ingress shop/in created (has no effect here)`
 	w.equal("slices", len(w.List(KindEndpointSlice)), 0)
 }
 
-// Charts render a label twice, and kubectl takes the last one.
+// Helm charts sometimes render a key twice. As with kubectl, the last value wins.
 func TestDuplicateKeyIsAWarning(t *testing.T) {
 	w := newWorld(t, "v4")
 	w.equal("result", w.apply("apiVersion: v1\nkind: Namespace\nmetadata:\n  name: a\n  name: b\n"),

@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// backup is the data of a Cluster at one moment. Stored objects never change, so it shares them.
+// backup is a snapshot of the data of a Cluster. It shares the stored objects, which are immutable.
 type backup struct {
 	version          uint64
 	objects          map[Kind]map[string]object
@@ -55,8 +55,8 @@ func (p addressPool) clone() *addressPool {
 	return &p
 }
 
-// Restore puts the objects and the resource version back to those of the last Backup, as a restore of etcd does.
-// Observers see the difference, and all watches list again. Recorded Events stay.
+// Restore resets the objects and the resource version to the last Backup, like a restore of etcd. Observers receive the
+// difference as events, and all open watches relist. Recorded Events are kept.
 func (c *Cluster) Restore() error {
 	if c.backup == nil {
 		return errors.New("there is no backup: take one with api-backup")
@@ -96,7 +96,7 @@ func (c *Cluster) Restore() error {
 	return nil
 }
 
-// eventsSince returns the events that lead from another table of the same kind to this one.
+// eventsSince returns the events that turn old, another table of the same kind, into t.
 func (t *table) eventsSince(old *table) (events []Event) {
 	for _, key := range old.keys() {
 		if o := t.objects[key]; o == nil || o.GetUID() != old.objects[key].GetUID() {
@@ -115,10 +115,11 @@ func (t *table) eventsSince(old *table) (events []Event) {
 	return events
 }
 
-// ReportRestores has the list that follows a Restore end with a Listed event, for every kind.
+// ReportRestores makes the relist that follows a Restore end with a Listed event, for every kind.
 func (s *Stream) ReportRestores() { s.reportsRestores = true }
 
-// relistAfterRestore lists a kind again, unless its watch is closed.
+// relistAfterRestore relists kind k, unless its watch is closed. It adds a Listed event if the client has requested
+// one.
 func (s *Stream) relistAfterRestore(k Kind) {
 	if s.c.watchFault(s.client, k).closed {
 		return

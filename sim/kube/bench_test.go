@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// manifestOf is a Service without selector and an EndpointSlice of ten endpoints for it.
+// manifestOf returns the YAML of the i-th Service, which has no selector, and of its EndpointSlice with ten endpoints.
 func manifestOf(i int) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "apiVersion: v1\nkind: Service\nmetadata: {name: s%d}\nspec: {ports: [{name: http, port: 80, targetPort: 8080}]}\n---\n", i)
@@ -47,7 +47,7 @@ func BenchmarkLoad(b *testing.B) {
 	}
 }
 
-// One Pod of a Service of 1000 becomes ready and not ready.
+// BenchmarkPodReady toggles the readiness of one Pod in a Service with 1,000 Pods.
 func BenchmarkPodReady(b *testing.B) {
 	w := newWorld(b, "v4")
 	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: app}, spec: {selector: {app: web}, ports: [{port: 80}]}}`)

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// maxRounds bounds how often the controllers react to each other's writes within one call. They need about three
-// rounds: workloads make Pods, Pods get nodes, Services get endpoints.
+// maxRounds limits how often the controllers run within one call. They normally need about three rounds: workloads
+// create Pods, Pods get nodes, and Services get endpoints.
 const maxRounds = 100
 
 // runControllers runs the controllers until nothing is dirty any more.
@@ -20,8 +20,8 @@ func (c *Cluster) runControllers() {
 	panic("sim/kube: the controllers do not come to rest: a bug of theirs")
 }
 
-// runControllersOnce runs every controller once, in a fixed order, and each on its dirty keys in their order: the outcome is the
-// same in every run.
+// runControllersOnce runs every controller once, and reports whether any of them had work. The order of the controllers
+// and of their keys is fixed, so the result is deterministic.
 func (c *Cluster) runControllersOnce() (worked bool) {
 	if c.following != nil {
 		c.dropExternalWork()
@@ -60,7 +60,7 @@ func (c *Cluster) syncServices() {
 	}
 }
 
-// postponeSlices reports whether the dirty Services are synced later.
+// postponeSlices reports whether Config.PostponeSlices postpones the EndpointSlice updates of the dirty Services.
 func (c *Cluster) postponeSlices() bool {
 	return c.cfg.PostponeSlices != nil && c.cfg.PostponeSlices(func() {
 		c.syncServices()

@@ -19,17 +19,17 @@ import (
 	"towtank/internal/ground/spelling"
 )
 
-// manifest is one object of a file.
+// manifest is one decoded object of a file, with its position in the file.
 type manifest struct {
 	info             *kindInfo
 	object           object
 	hasStatus        bool
-	explicitEgressIP bool // it is an Egress, and gives its egressIP itself
+	explicitEgressIP bool // the object is an Egress that specifies its own IP
 	doc              reader.Object
 	warnings         []string
 }
 
-// header has the fields that tell what a manifest is.
+// header holds the fields of a manifest that are decoded before its Go type is known.
 type header struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
@@ -40,14 +40,15 @@ type header struct {
 	Status json.RawMessage `json:"status"`
 }
 
-// describe is Kind namespace/name, as far as they are given.
+// describe returns "Kind namespace/name", omitting the parts that the manifest lacks.
 func (h *header) describe() string {
 	return strings.TrimSpace(h.Kind + " " + strings.Trim(h.Metadata.Namespace+"/"+h.Metadata.Name, "/"))
 }
 
 func (h *header) version() string { return h.APIVersion[strings.LastIndexByte(h.APIVersion, '/')+1:] }
 
-// decodeTarget returns an empty object of the kind, whose fields have types, or the header itself if these are not known.
+// decodeTarget returns an empty typed object to decode the manifest into. If no Go type is known for the kind, it
+// returns h itself.
 func (h *header) decodeTarget() any {
 	if info, _ := headerKind(*h); info != nil {
 		o, err := info.emptyObject(h.version())
@@ -58,7 +59,8 @@ func (h *header) decodeTarget() any {
 	return h
 }
 
-// decode reads all objects of a file. The error has the problems of all that cannot be read; the others are returned.
+// decode decodes all objects in data. It returns the objects that could be decoded, and an error that lists the
+// problems of the others.
 func decode(data []byte, file string) ([]manifest, error) {
 	f := reader.Read(data)
 	errs := documentErrors(f, file)
@@ -79,7 +81,7 @@ func decode(data []byte, file string) ([]manifest, error) {
 	return out, errors.Join(errs...)
 }
 
-// documentErrors returns the errors of documents that cannot be read.
+// documentErrors returns an InvalidError for each document of f that could not be parsed.
 func documentErrors(f *reader.File, file string) (errs []error) {
 	for _, p := range f.Errors {
 		errs = append(errs,
@@ -94,7 +96,7 @@ func decodeObject(doc reader.Object, file string) ([]manifest, error) {
 	}
 	var h header
 	data := doc.JSON
-	if err := json.Unmarshal(data, &h); err != nil { // h has what is right
+	if err := json.Unmarshal(data, &h); err != nil { // h still holds the fields that could be decoded
 		return nil, invalid(h.describe(), typeProblems(h.decodeTarget(), doc, data, err)...)
 	}
 	info, problem := headerKind(h)
@@ -104,7 +106,7 @@ func decodeObject(doc reader.Object, file string) ([]manifest, error) {
 	}
 	if len(data) >= 2*maxEntries {
 		large := Manifest{doc: doc}
-		_ = json.Unmarshal(data, &large.Fields) // it has a header
+		_ = json.Unmarshal(data, &large.Fields) // cannot fail: the header was decoded from the same data
 		if p := large.checkSize(); p != nil {
 			return nil, invalid(h.describe(), *p)
 		}
@@ -134,8 +136,8 @@ func decodeObject(doc reader.Object, file string) ([]manifest, error) {
 	return []manifest{m}, nil
 }
 
-// isEmptyJSON reports whether a value is absent or has nothing but empty objects, such as the status that code generators
-// and kubectl's dry run write. Such a status does not replace the stored one.
+// isEmptyJSON reports whether data is absent, null, or consists only of empty objects. Code generators and kubectl's
+// dry run write such a status, and it must not replace the stored status.
 func isEmptyJSON(data json.RawMessage) bool {
 	var v any
 	if len(data) == 0 || json.Unmarshal(data, &v) != nil {
@@ -153,7 +155,8 @@ func isEmptyJSON(data json.RawMessage) bool {
 	return empty(v)
 }
 
-// headerKind returns the kind that a manifest names, or what is wrong with its kind or apiVersion.
+// headerKind returns the kind that h names. If the kind or apiVersion is missing or unknown, it returns nil and a
+// Problem.
 func headerKind(h header) (*kindInfo, Problem) {
 	switch {
 	case h.Kind == "":
@@ -179,7 +182,8 @@ func headerKind(h header) (*kindInfo, Problem) {
 		Text: fmt.Sprintf("found %q for kind %s, allowed: %s", h.APIVersion, h.Kind, info.apiVersions())}
 }
 
-// decodeProblems explains what the strict decoder found: unknown fields, and values of the wrong type.
+// decodeProblems converts the results of strict JSON decoding into Problems. strict lists the unknown fields, and err
+// reports a value of the wrong type.
 func decodeProblems(into any, doc reader.Object, data []byte, strict []error, err error) []Problem {
 	var out []Problem
 	for _, e := range strict {
@@ -198,11 +202,11 @@ func decodeProblems(into any, doc reader.Object, data []byte, strict []error, er
 	return out
 }
 
-// typeProblems finds the fields whose values are of another type than those of into, after that was found to be so: err
-// says it of one of them.
+// typeProblems returns a Problem for every value in data that does not match the type of its field in into. It is
+// called after decoding has failed with err, which names only one such value.
 func typeProblems(into any, doc reader.Object, data []byte, err error) []Problem {
 	var out []Problem
-	// walk reports whether it found something in a value or below it; key is that of the value, "" in a list.
+	// walk reports whether it found a mismatch in v or its children. key is the map key of v, or "" for a list item.
 	var walk func(path, key string, t reflect.Type, v any) bool
 	walk = func(path, key string, t reflect.Type, v any) (found bool) {
 		for t.Kind() == reflect.Pointer {
@@ -240,8 +244,8 @@ func typeProblems(into any, doc reader.Object, data []byte, err error) []Problem
 	return out
 }
 
-// typeProblem says what is wrong with a value that the decoder refuses. If it is to be a string, somebody usually
-// forgot the quotes of a number, or of a word that YAML 1.1 reads as a boolean (yes, no, on, off, y, n).
+// typeProblem describes why the decoder rejected the value v at path. If a string was expected, it suggests quotes,
+// because the usual cause is an unquoted number, or a word that YAML 1.1 reads as a boolean (yes, no, on, off, y, n).
 func typeProblem(doc reader.Object, path, key string, v any, err error) Problem {
 	line, written := doc.Find(path)
 	p := Problem{Field: path, Line: line, Text: strings.TrimPrefix(err.Error(), "json: ")}
@@ -281,7 +285,7 @@ func typeProblem(doc reader.Object, path, key string, v any, err error) Problem 
 	return p
 }
 
-// typeName puts a Go type into the words of somebody who writes manifests.
+// typeName describes t for error messages in YAML terms, such as "a map" or "a list".
 func typeName(t reflect.Type) string {
 	switch t.Kind() {
 	case reflect.Bool:
@@ -324,7 +328,7 @@ func requiredFields(info *kindInfo, data []byte, doc reader.Object) []Problem {
 	return out
 }
 
-// lineOf returns the line of a field in the file. If the field is missing, it is the line of its nearest parent.
+// lineOf returns the line number of the field at path, or of its nearest parent if the field is missing.
 func lineOf(doc reader.Object, path string) int {
 	line, _ := doc.Find(path)
 	return line

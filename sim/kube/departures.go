@@ -22,8 +22,8 @@ func (c *Cluster) DrainNode(name string) error {
 	return nil
 }
 
-// ShutDownNode does what a kubelet does when its machine begins to shut down: the Node becomes unready, and its Pods
-// terminate. Unlike in Kubernetes, they are deleted and do not stay as failed Pods.
+// ShutDownNode simulates a graceful node shutdown: the Node becomes unready, and its Pods terminate, except static Pods
+// and DaemonSet Pods. Unlike in Kubernetes, the Pods are deleted instead of remaining as failed Pods.
 func (c *Cluster) ShutDownNode(name string) error {
 	defer c.finishWrite()
 	if err := c.SetNodeReady(name, false); err != nil {
@@ -45,8 +45,8 @@ func (c *Cluster) evict(node string) {
 	}
 }
 
-// RemoveNode deletes a Node, if it exists, and its Pods. A cloud controller and the Pod garbage collector do that after
-// a machine has gone.
+// RemoveNode immediately deletes a Node, if it exists, and all its Pods. In a real cluster, the cloud controller and
+// the Pod garbage collector do this after a machine is removed.
 func (c *Cluster) RemoveNode(name string) {
 	defer c.finishWrite()
 	if node, ok := c.tables[KindNode].objects[name]; ok {
@@ -57,8 +57,8 @@ func (c *Cluster) RemoveNode(name string) {
 	}
 }
 
-// TerminateNamespace deletes a Namespace as Kubernetes 1.34 does (KEP-5080). It takes no new objects, and its Pods
-// terminate. Its other objects, such as policies, stay until the last Pod is gone.
+// TerminateNamespace deletes a Namespace in the order that Kubernetes 1.34 uses (KEP-5080). The Namespace rejects new
+// objects, and its Pods terminate. Its other objects, such as policies, stay until the last Pod is gone.
 func (c *Cluster) TerminateNamespace(name string) error {
 	defer c.finishWrite()
 	if slices.Contains(protectedNamespaces, name) {
@@ -94,7 +94,8 @@ func (c *Cluster) podsIn(namespace string) (pods []object) {
 	return pods
 }
 
-// indexNamespace notes whether a Namespace terminates. A real control plane finishes its own Namespaces.
+// indexNamespace records whether ns is terminating. It records nothing for a mirrored cluster, where the real control
+// plane finalizes Namespaces.
 func (c *Cluster) indexNamespace(ns *corev1.Namespace, gone bool) {
 	delete(c.index.terminatingNamespaces, ns.Name)
 	if !gone && c.following == nil && ns.DeletionTimestamp != nil && ns.Status.Phase == corev1.NamespaceTerminating {
@@ -102,7 +103,7 @@ func (c *Cluster) indexNamespace(ns *corev1.Namespace, gone bool) {
 	}
 }
 
-// isNamespaceTerminating reports whether a Namespace terminates, and takes no new objects.
+// isNamespaceTerminating reports whether the namespace is terminating, and therefore rejects new objects.
 func (c *Cluster) isNamespaceTerminating(namespace string) bool {
 	_, closing := c.index.terminatingNamespaces[namespace]
 	return closing

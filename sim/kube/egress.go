@@ -11,8 +11,8 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-// admitEgress validates an Egress as Antrea's schema and webhook do. It allocates no address: the controller does that
-// later. An address that the user gives together with a pool must be in the pool.
+// admitEgress validates an Egress as Antrea's schema and webhook do. An address that is specified together with a pool
+// must be in that pool. It does not allocate addresses, which is the job of the controller.
 func (c *Cluster) admitEgress(old, e *v1beta1.Egress) []Problem {
 	p := &problems{}
 	validateLabelSelector(p, "spec.appliedTo.podSelector", e.Spec.AppliedTo.PodSelector)
@@ -39,7 +39,8 @@ func (c *Cluster) admitEgress(old, e *v1beta1.Egress) []Problem {
 // maxEgressIPs is how many addresses one Egress may have.
 const maxEgressIPs = 16
 
-// validateEgressLists checks that the lists of addresses and pools belong together, and that nothing is given twice.
+// validateEgressLists checks that egressIPs and externalIPPools are consistent with each other and within the limit,
+// and are not combined with egressIP or externalIPPool.
 func validateEgressLists(p *problems, s *v1beta1.EgressSpec) {
 	ips := len(s.EgressIPs)
 	pools := len(s.ExternalIPPools)
@@ -62,7 +63,7 @@ func validateEgressLists(p *problems, s *v1beta1.EgressSpec) {
 	}
 }
 
-// validateEgressDestinations checks spec.to.
+// validateEgressDestinations validates the CIDRs and exceptions in spec.to of an Egress.
 func validateEgressDestinations(p *problems, to []v1beta1.EgressDestination) {
 	const maxDestinations, maxExceptions = 64, 16
 	if len(to) > maxDestinations {
@@ -87,7 +88,8 @@ func validateEgressDestinations(p *problems, to []v1beta1.EgressDestination) {
 	}
 }
 
-// validateEgressAddress checks one address of an Egress. If it is as it was, its pool may have gone meanwhile.
+// validateEgressAddress validates one address of an Egress, and checks that it is in its pool. It skips the pool check
+// for an unchanged address, because the pool may have been deleted since.
 func (c *Cluster) validateEgressAddress(p *problems, a v1beta1.EgressAddress, unchanged bool) {
 	if a.IP == "" {
 		return
@@ -111,17 +113,17 @@ func (c *Cluster) validateEgressAddress(p *problems, a v1beta1.EgressAddress, un
 	}
 }
 
-// validateQuantity checks a Kubernetes quantity above zero.
+// validateQuantity adds a problem unless s is a positive Kubernetes quantity.
 func validateQuantity(p *problems, field, s string) {
 	if q, err := resource.ParseQuantity(s); err != nil || q.Sign() <= 0 {
 		p.invalid(field, s, "a quantity above 0 as 500k or 10M")
 	}
 }
 
-// ipRange is a range of a pool.
+// ipRange is a parsed address range of an ExternalIPPool or IPPool.
 type ipRange struct {
-	first, last           netip.Addr // what may be allocated
-	wholeFirst, wholeLast netip.Addr // with network and broadcast address of a CIDR: what other ranges may not overlap
+	first, last           netip.Addr // bounds of the allocatable addresses
+	wholeFirst, wholeLast netip.Addr // bounds for overlap checks, with network and broadcast address
 }
 
 func (r ipRange) contains(a netip.Addr) bool {
@@ -133,8 +135,8 @@ func (r ipRange) overlaps(o ipRange) bool {
 		o.wholeFirst.Compare(r.wholeLast) <= 0
 }
 
-// parseRange reads a range of a pool. The first address of a CIDR is never allocated, and for IPv4 neither is the last
-// one; a /31, /32, /127 or /128 is used whole.
+// parseRange parses a pool range, given as a CIDR or as start and end. The first address of a CIDR is not allocatable,
+// nor is the last for IPv4. A /31, /32, /127 or /128 is allocatable in full.
 func parseRange(r v1beta1.IPRange) (ipRange, error) {
 	switch {
 	case r.CIDR != "" && (r.Start != "" || r.End != ""):
@@ -181,7 +183,7 @@ func lastAddress(p netip.Prefix) netip.Addr {
 	return a
 }
 
-// PoolContains reports whether a pool can allocate an address.
+// PoolContains reports whether ip is in an allocatable range of pool. It does not check whether ip is free.
 func PoolContains(pool *v1beta1.ExternalIPPool, ip netip.Addr) bool {
 	for _, r := range pool.Spec.IPRanges {
 		if parsed, err := parseRange(r); err == nil && parsed.contains(ip) {
@@ -221,12 +223,13 @@ func (c *Cluster) admitExternalIPPool(old, pool *v1beta1.ExternalIPPool) []Probl
 	return p.list
 }
 
-// sameLeadingGroups reports whether the schema can order two addresses: they are of IPv4, or differ only in their last group.
+// sameLeadingGroups reports whether a and b are IPv4 addresses, or IPv6 addresses whose text differs at most in the
+// last group. The CRD schema can only order such addresses.
 func sameLeadingGroups(a, b string) bool {
 	return a[:strings.LastIndex(a, ":")+1] == b[:strings.LastIndex(b, ":")+1]
 }
 
-// admitIPPool validates an IPPool as the schema does. Nobody looks whether another pool has the same addresses.
+// admitIPPool validates an IPPool as its schema does. It does not check for overlaps with other pools.
 func admitIPPool(old, pool *v1beta1.IPPool) []Problem {
 	p := &problems{}
 	var before []v1beta1.IPRange
@@ -237,7 +240,8 @@ func admitIPPool(old, pool *v1beta1.IPPool) []Problem {
 	return p.list
 }
 
-// validatePoolRanges checks the ranges of a pool, which had those of before. each is called for those that can be read.
+// validatePoolRanges checks that the ranges in now are valid, disjoint and inside the subnet s, if any, and that no
+// range in before was changed or removed. It calls each for every range that can be parsed.
 func validatePoolRanges(p *problems, before, now []v1beta1.IPRange, s *v1beta1.SubnetInfo,
 	each func(field string, r v1beta1.IPRange, parsed ipRange)) {
 	if len(now) == 0 {
@@ -294,7 +298,8 @@ func rangeText(r v1beta1.IPRange) string {
 	return r.Start + "-" + r.End
 }
 
-// validateSubnet checks spec.subnetInfo and returns the subnet; it is invalid if there is a problem.
+// validateSubnet validates spec.subnetInfo and returns the subnet, or the zero Prefix if the gateway or prefix length
+// is invalid.
 func validateSubnet(p *problems, s *v1beta1.SubnetInfo) netip.Prefix {
 	if s.VLAN < 0 || s.VLAN > 4094 {
 		p.invalid("spec.subnetInfo.vlan", s.VLAN, "0 to 4094")

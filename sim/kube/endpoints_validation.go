@@ -10,7 +10,7 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// admitSlice defaults and validates an EndpointSlice that was not made by a controller.
+// admitSlice defaults and validates an EndpointSlice that a client writes. old is nil for a new slice.
 func admitSlice(old, s *discoveryv1.EndpointSlice, p *problems) {
 	const maxEndpoints, maxPorts, maxAddresses = 1000, 20000, 100
 	oneOf(p, "addressType", s.AddressType, discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6,
@@ -72,7 +72,7 @@ func admitSlice(old, s *discoveryv1.EndpointSlice, p *problems) {
 	}
 }
 
-// validateHints checks the zones and nodes that an endpoint is for.
+// validateHints validates the zone and node hints of an endpoint.
 func validateHints(p *problems, path string, h *discoveryv1.EndpointHints) {
 	const maxHints = 8
 	zones := make([]string, len(h.ForZones))

@@ -7,16 +7,17 @@ import (
 	"towtank/agent/boundary"
 )
 
-// RecordedEvent is a Kubernetes Event: what a component has reported about an object, once or often.
+// RecordedEvent is a Kubernetes Event that a component has reported about an object. Repeated reports share one
+// RecordedEvent.
 type RecordedEvent struct {
-	// Kind, Namespace and Name are the object it is about.
+	// Kind, Namespace and Name identify the involved object.
 	Kind            Kind
 	Namespace, Name string
 	// Type is Normal or Warning.
 	Type, Reason, Message string
-	// Source is who reported it: the agent of a node, the controller.
+	// Source is the reporting component, such as the agent of a node or the controller.
 	Source string
-	// Count is how often it was reported; First and Last are when.
+	// Count is the number of reports. First and Last are the times of the first and the last report.
 	Count       int
 	First, Last time.Time
 }
@@ -26,10 +27,12 @@ type recordedKey struct {
 	typ, reason, message, source string
 }
 
-// maxEvents is how many Events are kept. The oldest go first: a real cluster forgets them after an hour.
+// maxEvents limits the number of stored Events. At the limit, the older half is dropped, much as a real cluster expires
+// Events after an hour.
 const maxEvents = 100_000
 
-// RecordEvent records what source reports about an object. The same Event again only raises its count.
+// RecordEvent records an Event from source about the object ref. Repeating an identical Event only updates its count
+// and time.
 func (c *Cluster) RecordEvent(source string, ref boundary.Ref, eventType, reason, message string) {
 	c.record(RecordedEvent{
 		Kind: Kind(ref.Kind), Namespace: ref.Namespace, Name: ref.Name,

@@ -15,15 +15,15 @@ import (
 	"towtank/internal/ground/spelling"
 )
 
-// Field returns the text of a field of an object, "" if it is empty or absent; lists and objects are in JSON. A path is
-// one of
+// Field returns the value of the field at path as text, or "" if the field is empty or absent. Lists and objects are
+// returned as JSON. The path has one of these forms:
 //
-//	spec.type, endpoints[0].addresses[0], data.KEY   from the object on
-//	podIP                                            from its status on, if the object has no such field
+//	spec.type, endpoints[0].addresses[0], data.KEY   relative to the object
+//	podIP                                            relative to the status, if the object has no such field
 //	condition.Ready                                  the status of the condition of type Ready
 //	condition.Ready.reason                           another field of that condition
 //
-// A path that no object of the kind can have is an error, see CheckField.
+// A path that does not exist in the schema of the kind is an error; see CheckField.
 func Field(o runtime.Object, path string) (string, error) {
 	typed, ok := o.(object)
 	if !ok {
@@ -69,7 +69,7 @@ func Field(o runtime.Object, path string) (string, error) {
 	return fieldText(lookup(tree, parts)), nil
 }
 
-// CheckField returns an error if no object of the kind can have a field with this path, as Field reads it.
+// CheckField returns an error if path does not exist in the schema of the kind. See Field for the syntax of path.
 func CheckField(kind Kind, path string) error {
 	info := kindByName[kind]
 	if info == nil {
@@ -83,7 +83,8 @@ func CheckField(kind Kind, path string) error {
 	return err
 }
 
-// fullPath splits a path, checks it, and puts status before it if it begins there.
+// fullPath splits path into its parts and validates it against the type of o. If the path is relative to the status, it
+// prepends "status".
 func fullPath(info *kindInfo, o object, path string) ([]string, error) {
 	parts := reader.PathParts(path)
 	if len(parts) == 0 {
@@ -119,7 +120,8 @@ func fullPath(info *kindInfo, o object, path string) ([]string, error) {
 	return nil, fmt.Errorf("field %s: %s has no field %q%s", path, info.kind, parts[0], spelling.Hint(parts[0], known))
 }
 
-// checkPath follows a path through the fields of a type.
+// checkPath returns an error unless parts is a valid path through the JSON fields of t. kind and path are only used in
+// the error message.
 func checkPath(kind Kind, path string, t reflect.Type, parts []string) error {
 	for i, part := range parts {
 		for t.Kind() == reflect.Pointer {
@@ -149,10 +151,12 @@ func checkPath(kind Kind, path string, t reflect.Type, parts []string) error {
 	return nil
 }
 
-// marshaler is implemented by types that are one value in JSON, such as times and quantities.
+// marshaler is the type of json.Marshaler. Structs that implement it, such as times and quantities, are treated as
+// scalars.
 var marshaler = reflect.TypeFor[json.Marshaler]()
 
-// lookup returns the value at a path. A key with dots, such as a label, is found if it is the last part of the path.
+// lookup returns the value at the path parts in the decoded JSON value v, or nil. A map key that contains dots, such as
+// a label, is only found at the end of the path.
 func lookup(v any, parts []string) any {
 	for i, part := range parts {
 		switch t := v.(type) {

@@ -10,8 +10,8 @@ import (
 	"towtank/internal/ground/spelling"
 )
 
-// fieldHint returns `; did you mean "x"?` for an unknown field, if the type of o has one with nearly that name at the
-// same place; else "".
+// fieldHint returns a suggestion such as `; did you mean "x"?` for the unknown field at path. It returns "" if the type
+// of o has no field with a similar name at that position.
 func fieldHint(o any, path string) string {
 	parts := strings.Split(listIndexPattern.ReplaceAllString(path, ""), ".")
 	t := reflect.TypeOf(o)
@@ -27,8 +27,8 @@ func fieldHint(o any, path string) string {
 
 var listIndexPattern = regexp.MustCompile(`\[[^]]*\]`)
 
-// jsonFields returns the types of a struct's fields by their names in JSON. Pointers and lists are followed to their
-// struct; for anything else it returns nil.
+// jsonFields maps the JSON names of a struct's fields to their types. t may also be a pointer to, or a slice of, the
+// struct. For any other type it returns nil.
 func jsonFields(t reflect.Type) map[string]reflect.Type {
 	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
 		t = t.Elem()

@@ -8,31 +8,35 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-// Following says what a Cluster still does itself when it is the copy of a real one.
+// Following configures a Cluster that mirrors a real cluster. It specifies which control plane tasks the Cluster still
+// performs itself.
 type Following struct {
 	Now func() time.Time
-	// Controllers are those of workloads and EndpointSlices, and the garbage collector.
+	// Controllers enables the workload and EndpointSlice controllers and the garbage collector. Scheduler enables the
+	// scheduler.
 	Controllers, Scheduler bool
-	// Schedules reports whether the scheduler places a Pod.
+	// Schedules reports whether the simulated scheduler is responsible for a Pod.
 	Schedules func(*corev1.Pod) bool
 	// Holds reports whether a kubelet must not start a Pod yet. It may be nil.
 	Holds func(*corev1.Pod) bool
 }
 
-// Holds reports whether a Pod waits for something in the real cluster before it starts.
+// Holds reports whether the kubelet must delay the start of pod, as decided by Following.Holds. It is always false
+// unless the Cluster mirrors a real cluster.
 func (c *Cluster) Holds(pod *corev1.Pod) bool {
 	return c.following != nil && c.following.Holds != nil && c.following.Holds(pod)
 }
 
-// Follow makes the Cluster the copy of a real one, whose objects Put brings. The real API server allocates and
-// validates: updates are taken as they are.
+// Follow turns the Cluster into a mirror of a real cluster, whose objects the caller copies in with Put. From then on,
+// updates are stored without validation or allocation, because the real API server does both.
 func (c *Cluster) Follow(f Following) {
 	c.following = &f
 	c.cfg.Now = f.Now
 }
 
-// Put stores an object as it is but for its resource version, and removes the one with the key if o is nil. The caller
-// may not change o any more. Controllers and watches learn of it with the next Sync.
+// Put stores o under key without validation, and gives it a new resource version. If o is nil, Put removes the object
+// with that key. The caller must not modify o afterwards, and must call Sync to run the controllers and wake the
+// watches.
 func (c *Cluster) Put(kind Kind, key string, o runtime.Object) {
 	t := c.tables[kind]
 	old := t.objects[key]
@@ -58,7 +62,7 @@ func (c *Cluster) Put(kind Kind, key string, o runtime.Object) {
 // Sync runs the controllers, and wakes the watches.
 func (c *Cluster) Sync() { c.finishWrite() }
 
-// New returns an empty object of a kind that has an effect, nil of another.
+// New returns an empty object of kind k. It returns nil if the kind is unknown, or if the cluster only stores it.
 func (k Kind) New() runtime.Object {
 	if info := kindByName[k]; info != nil && info.hasEffect {
 		return info.newObject()
@@ -66,7 +70,7 @@ func (k Kind) New() runtime.Object {
 	return nil
 }
 
-// dropExternalWork forgets the work of controllers that the real cluster has.
+// dropExternalWork discards the pending work of the controllers that run in the real cluster instead of here.
 func (c *Cluster) dropExternalWork() {
 	d := &c.dirty
 	if !c.following.Controllers {
@@ -78,7 +82,7 @@ func (c *Cluster) dropExternalWork() {
 	d.schedule = d.schedule && c.following.Scheduler
 }
 
-// Forget drops what is remembered of deleted objects: their last versions and their Events.
+// Forget frees the memory used for deleted objects: it drops the deletion history and their Events.
 func (c *Cluster) Forget() {
 	for _, info := range kinds {
 		if t := c.tables[info.kind]; len(t.deleted) > 0 {

@@ -2,7 +2,7 @@ package kube
 
 import "testing"
 
-// Whatever is applied, nothing panics, and what was applied can be applied again and deleted.
+// Apply never panics, and accepts a second time any input that it has accepted once.
 func FuzzApply(f *testing.F) {
 	for _, seed := range []string{guestbook, webService, pool, appService, manifestOf(1),
 		deploymentOf("DaemonSet", "d", "", "")} {

@@ -13,7 +13,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-// world is a cluster of three nodes whose clock the test moves.
+// world is a test cluster with three nodes and a manual clock.
 type world struct {
 	*Cluster
 	t   testing.TB
@@ -44,7 +44,7 @@ func (w *world) ok(err error) {
 	}
 }
 
-// apply applies YAML and returns what kubectl would say.
+// apply applies YAML and returns the kubectl-style output.
 func (w *world) apply(yaml string) string {
 	w.t.Helper()
 	results, err := w.Apply([]byte(yaml), "f.yaml")
@@ -56,7 +56,7 @@ func (w *world) apply(yaml string) string {
 	return strings.Join(lines, "\n")
 }
 
-// wantRejected applies YAML that must be refused with this text.
+// wantRejected applies yaml, and fails the test unless the error contains want.
 func (w *world) wantRejected(yaml, want string) {
 	w.t.Helper()
 	_, err := w.Apply([]byte(yaml), "f.yaml")

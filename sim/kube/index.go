@@ -10,10 +10,10 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// set is a set of keys. Walk it with sorted where the order can matter.
+// set is a set of object keys. Iterate with sorted wherever the order can matter.
 type set map[string]struct{}
 
-// sets has a set of keys for each name; names without keys are removed.
+// sets maps names to sets of object keys. A name is removed when its set becomes empty.
 type sets map[string]set
 
 func (s sets) add(name, key string) {
@@ -32,31 +32,31 @@ func (s sets) remove(name, key string) {
 
 func (s set) sorted() []string { return slices.SortedFunc(maps.Keys(s), compareKeys) }
 
-// index finds objects without walking all of them, so that the cost of a write does not grow with
-// the cluster.
+// index holds secondary indexes and controller state, so that the cost of a write does not grow with the size of the
+// cluster.
 type index struct {
-	// podsByLabel has Pods by namespace/label=value, podsByNode by the node that they are on.
+	// podsByLabel indexes Pods by namespace/label=value, and podsByNode by node name.
 	podsByLabel, podsByNode sets
-	// servicesByLabel has Services by the first label of their selector, as namespace/label=value.
+	// servicesByLabel indexes Services by the first label of their selector; see firstLabel.
 	servicesByLabel sets
-	// slicesByService has EndpointSlices by the Service that their label names.
+	// slicesByService indexes EndpointSlices by the namespace/name of their Service.
 	slicesByService sets
-	// owned has the objects that an object owns, by the owner's UID.
+	// owned maps the UID of an owner to its dependents.
 	owned map[types.UID]map[objectKey]struct{}
-	// replicasPerNode counts the Pods on each node by the UID of their controller.
+	// replicasPerNode counts Pods by the UID of their controller, and then by node name.
 	replicasPerNode map[types.UID]map[string]int
-	// daemonSets has all DaemonSets, unbound the Pods without a node, affine those with a required podAffinity or
-	// podAntiAffinity.
+	// daemonSets holds all DaemonSets, unboundPods the Pods without a node, and podsWithAffinity the Pods with a
+	// required podAffinity or podAntiAffinity.
 	daemonSets, unboundPods, podsWithAffinity set
-	// steady has the workloads that have all their Pods and no others, by UID.
+	// steady holds, by UID, the workloads that have exactly the Pods that they need.
 	steady map[types.UID]*steadyState
-	// rolloutTemplates has the template that a workload's Pods are created from while its newest one is held back.
+	// rolloutTemplates holds, by workload UID, the template for new Pods while a pause or a partition holds back the
+	// newest template.
 	rolloutTemplates map[types.UID]*corev1.PodTemplateSpec
-	// terminating has the Pods that were deleted with a grace period.
-	terminating map[types.UID]bool
-	// terminatingNamespaces has the Namespaces that terminate.
+	// terminating holds the UIDs of the Pods that were deleted with a grace period.
+	terminating           map[types.UID]bool
 	terminatingNamespaces set
-	// sliceCaches has the large Services, as the EndpointSlice controller has left them.
+	// sliceCaches holds, by Service key, the result of the last sync of each Service with more slices than IP families.
 	sliceCaches map[string]*sliceCache
 }
 
@@ -76,12 +76,12 @@ func newIndex() index {
 	}
 }
 
-// workQueue is what the controllers have to look at again.
+// workQueue holds the objects that the controllers must reconcile.
 type workQueue struct {
-	services, endpoints set                    // keys
-	workloads           map[objectKey]struct{} // Deployments, ReplicaSets, StatefulSets, DaemonSets
+	services, endpoints set                    // keys of Services, for slices and for mirroring
+	workloads           map[objectKey]struct{} // Deployments, ReplicaSets, StatefulSets, DaemonSets, Jobs
 	orphans             map[objectKey]struct{} // objects whose owner is gone
-	schedule            bool                   // Pods without a node, or nodes, changed
+	schedule            bool                   // the scheduler must run
 }
 
 func newWorkQueue() workQueue {
@@ -99,14 +99,14 @@ func eachLabel(namespace string, labels map[string]string, f func(label string))
 	}
 }
 
-// firstLabel is the label of a selector that its Service is found by, as namespace/label=value.
+// firstLabel returns the index key for a non-empty selector: its alphabetically first label, as namespace/label=value.
 func firstLabel(namespace string, selector map[string]string) string {
 	k := slices.Sorted(maps.Keys(selector))[0]
 	return namespace + "/" + k + "=" + selector[k]
 }
 
-// updateIndexes updates the indexes after a write, and marks as dirty what depends on the object. For a deletion, old and o
-// are both the deleted object.
+// updateIndexes updates the indexes after a write, and marks the objects that depend on o as dirty. For an addition,
+// old is nil. For a deletion, old and o are both the deleted object.
 func (c *Cluster) updateIndexes(kind Kind, typ EventType, key string, old, o object) {
 	c.indexOwners(kind, typ, key, old, o)
 	gone := typ == Deleted
@@ -159,7 +159,8 @@ func (c *Cluster) updateIndexes(kind Kind, typ EventType, key string, old, o obj
 	}
 }
 
-// indexOwners updates who owns what. What a deleted object owned becomes an orphan, and is deleted by the controllers.
+// indexOwners updates the ownership index after a write, and marks the workloads that owned old as dirty. After a
+// deletion, it queues the dependents of o for garbage collection.
 func (c *Cluster) indexOwners(kind Kind, typ EventType, key string, old, o object) {
 	k := objectKey{kind, key}
 	each := func(refs []metav1.OwnerReference, f func(uid types.UID)) {
@@ -173,7 +174,7 @@ func (c *Cluster) indexOwners(kind Kind, typ EventType, key string, old, o objec
 			if len(c.index.owned[uid]) == 0 {
 				delete(c.index.owned, uid)
 			}
-			// The owner may have to replace it.
+			// The owning workload may have to replace the object.
 			if w, ok := c.workloadOf(old, uid); ok {
 				c.dirty.workloads[w] = struct{}{}
 			}
@@ -193,7 +194,7 @@ func (c *Cluster) indexOwners(kind Kind, typ EventType, key string, old, o objec
 	})
 }
 
-// workloadOf returns the workload with a UID that owns o, if it still exists.
+// workloadOf returns the key of the workload with the given UID, if that workload owns o and still exists.
 func (c *Cluster) workloadOf(o object, uid types.UID) (objectKey, bool) {
 	for _, ref := range o.GetOwnerReferences() {
 		kind := Kind(ref.Kind)
@@ -230,7 +231,7 @@ func (c *Cluster) indexPod(key string, old, pod *corev1.Pod, gone bool) {
 	delete(c.index.unboundPods, key)
 	delete(c.index.podsWithAffinity, key)
 	if len(c.index.unboundPods) > 0 && (gone || old == nil || hasFinished(pod) || !maps.Equal(old.Labels, pod.Labels)) {
-		c.dirty.schedule = true // one that waits may fit now
+		c.dirty.schedule = true // a pending Pod may fit now
 	}
 	if gone {
 		delete(c.index.terminating, pod.UID)
@@ -249,7 +250,8 @@ func (c *Cluster) indexPod(key string, old, pod *corev1.Pod, gone bool) {
 	}
 }
 
-// countSibling adds n to the number of Pods that a Pod's controller has on its node: the scheduler spreads them.
+// countSibling adds n to the count of Pods that pod's controller has on pod's node. The scheduler uses these counts to
+// spread replicas.
 func (c *Cluster) countSibling(pod *corev1.Pod, n int) {
 	ref := metav1.GetControllerOf(pod)
 	if ref == nil {
@@ -269,8 +271,8 @@ func (c *Cluster) countSibling(pod *corev1.Pod, n int) {
 	}
 }
 
-// endpointChanged reports whether a write of a Pod can change the endpoints of a Service. Most writes cannot, and to
-// compute endpoints anew takes a walk over all Pods of the Service.
+// endpointChanged reports whether a write of a Pod can change the endpoints of a Service. Most writes cannot, and
+// recomputing the endpoints is expensive because it visits all Pods of the Service.
 func endpointChanged(old, pod *corev1.Pod, gone bool) bool {
 	if old == nil || gone {
 		return len(pod.Status.PodIPs) > 0
@@ -281,7 +283,7 @@ func endpointChanged(old, pod *corev1.Pod, gone bool) bool {
 		old.UID != pod.UID || !maps.Equal(old.Labels, pod.Labels)
 }
 
-// markServicesDirty marks the Services as dirty that may select a Pod.
+// markServicesDirty marks every Service that may select pod as dirty.
 func (c *Cluster) markServicesDirty(pod *corev1.Pod) {
 	eachLabel(pod.Namespace, pod.Labels, func(p string) {
 		//determinism:ignore each Service is marked by itself
@@ -294,8 +296,8 @@ func (c *Cluster) markServicesDirty(pod *corev1.Pod) {
 	})
 }
 
-// indexNode marks what depends on a node: the endpoints on it if its zone has changed, the Pods that wait for a node,
-// and the DaemonSets.
+// indexNode queues the work that follows a write of a Node: the scheduler and all DaemonSets. If the Node was added or
+// deleted, or its zone has changed, it also marks the Services of its Pods as dirty.
 func (c *Cluster) indexNode(old, node *corev1.Node, gone bool) {
 	if old == nil || gone || (old.Labels[corev1.LabelTopologyZone] != node.Labels[corev1.LabelTopologyZone]) {
 		//determinism:ignore marks Services, which are looked at in the order of their keys

@@ -16,8 +16,8 @@ import (
 // defaultBackoffLimit is the default of a Job's spec.backoffLimit.
 const defaultBackoffLimit = 6
 
-// syncJob runs the Pods of a Job until enough of them have succeeded, or too many have failed. Unlike in Kubernetes, a
-// failed Pod is replaced without a delay.
+// syncJob runs the Pods of a Job until enough have succeeded or too many have failed, and updates the Job's status.
+// Unlike in Kubernetes, a failed Pod is replaced without a delay.
 func (s *workloadSync) syncJob(job *batchv1.Job) {
 	status := job.Status.DeepCopy()
 	finished := slices.ContainsFunc(status.Conditions, func(c batchv1.JobCondition) bool {
@@ -26,7 +26,7 @@ func (s *workloadSync) syncJob(job *batchv1.Job) {
 	if finished {
 		return
 	}
-	var containerRestarts int32 // that have failed
+	var containerRestarts int32
 	overdue := false
 	status.Succeeded = 0
 	status.Failed = 0
@@ -39,7 +39,7 @@ func (s *workloadSync) syncJob(job *batchv1.Job) {
 	parallelism := ptr.Deref(job.Spec.Parallelism, 1)
 	want := min(parallelism, ptr.Deref(job.Spec.Completions, parallelism)-status.Succeeded)
 	if job.Spec.Completions == nil && status.Succeeded > 0 {
-		want = int32(len(s.active())) // the first success ends a work queue, once the other Pods have ended too
+		want = int32(len(s.active())) // work queue: start no more Pods after the first success
 	}
 	finish := func(reason string, types ...batchv1.JobConditionType) {
 		want = 0
@@ -73,7 +73,8 @@ func (s *workloadSync) syncJob(job *batchv1.Job) {
 	}
 }
 
-// addJobFields gives a new Pod what the Job controller adds to the template.
+// addJobFields sets the fields that the Job controller adds to a new Pod: labels, deadline, restart policy and, for an
+// indexed Job, the completion index.
 func (s *workloadSync) addJobFields(job *batchv1.Job, pod *corev1.Pod) {
 	pod.Labels["job-name"] = job.Name
 	pod.Labels[batchv1.JobNameLabel] = job.Name
@@ -99,7 +100,7 @@ func (s *workloadSync) addJobFields(job *batchv1.Job, pod *corev1.Pod) {
 	pod.Spec.Hostname = fmt.Sprint(job.Name, "-", index)
 }
 
-// admitJob validates a Job.
+// admitJob defaults and validates the spec of a Job.
 func admitJob(p *problems, spec *batchv1.JobSpec) {
 	count := func(field string, n *int32) {
 		if n != nil && (*n < 0 || *n > MaxReplicas) {

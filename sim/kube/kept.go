@@ -17,8 +17,8 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 )
 
-// storedOnlyTypes makes an empty object of each kind that is stored but has no effect here. The types serve to find misspelled
-// fields in manifests.
+// storedOnlyTypes holds constructors for the kinds that are stored but have no effect in the simulation. Their Go types
+// are needed to detect misspelled fields in manifests.
 var storedOnlyTypes = map[Kind]func() object{
 	"CronJob":                      func() object { return &batchv1.CronJob{} },
 	"ConfigMap":                    func() object { return &corev1.ConfigMap{} },
@@ -50,7 +50,7 @@ var storedOnlyTypes = map[Kind]func() object{
 	"ValidatingWebhookConfiguration": func() object { return &admissionregistrationv1.ValidatingWebhookConfiguration{} },
 }
 
-// storedOnlyType returns a constructor of empty objects for a kind without effect, nil if its type is not known here.
+// storedOnlyType returns a constructor for a kind that the cluster only stores, or nil if its Go type is unknown.
 func storedOnlyType(k Kind, version string) func() object {
 	if k == "HorizontalPodAutoscaler" && version == "v1" {
 		return func() object { return &autoscalingv1.HorizontalPodAutoscaler{} }

@@ -15,7 +15,7 @@ import (
 	"towtank/internal/ground/spelling"
 )
 
-// Kind is the kind of a Kubernetes object as manifests write it: Service, Pod, Egress.
+// Kind is the kind of a Kubernetes object as written in manifests, such as Service, Pod or Egress.
 type Kind string
 
 // The kinds that have an effect in the simulated cluster. All others are only stored.
@@ -36,28 +36,28 @@ const (
 	KindEgressGroup    Kind = "EgressGroup"
 	KindIPPool         Kind = "IPPool"
 	KindServiceCIDR    Kind = "ServiceCIDR"
-	KindEvent          Kind = "Event" // what components report is kept apart: AllEvents
+	KindEvent          Kind = "Event" // reported Events are stored separately; see AllEvents
 	KindNetworkPolicy  Kind = "NetworkPolicy"
 
 	KindClusterNetworkPolicy Kind = "ClusterNetworkPolicy"
 )
 
-// object is what the store holds.
+// object is a Kubernetes object with metadata. All stored objects implement it.
 type object interface {
 	runtime.Object
 	metav1.Object
 }
 
-// kindInfo is what the API server knows of a kind.
+// kindInfo describes a kind: its REST resource and, if it has an effect in the simulation, its Go type.
 type kindInfo struct {
 	resources.Resource
 	kind Kind
-	// hasEffect is set for the kinds that have an effect here. Only they have a goType.
+	// hasEffect is set if the simulation acts on the kind instead of only storing it. Otherwise goType is zero.
 	hasEffect bool
 	goType
 }
 
-// kinds is every kind the API server knows.
+// kinds lists every kind that the API server accepts.
 var kinds = func() []*kindInfo {
 	all := make([]*kindInfo, len(resources.All))
 	for i, r := range resources.All {
@@ -86,7 +86,8 @@ func init() {
 	}
 }
 
-// KindNamed returns the kind that a word means to kubectl: its name in any case, its plural, or a short name.
+// KindNamed resolves word to a kind as kubectl does. word may be the kind's name in any case, its plural, or a short
+// name.
 func KindNamed(word string) (Kind, error) {
 	if r := resources.Named(word); r != nil {
 		return Kind(r.Kind), nil
@@ -95,7 +96,7 @@ func KindNamed(word string) (Kind, error) {
 	return "", fmt.Errorf("unknown kind %q%s", word, spelling.Hint(strings.ToLower(word), names))
 }
 
-// ShortNames returns what kubectl calls the kind in short.
+// ShortNames returns the short names that kubectl accepts for k, such as "svc".
 func ShortNames(k Kind) []string {
 	if info := kindByName[k]; info != nil {
 		return info.Short
@@ -109,7 +110,7 @@ func (k Kind) Namespaced() bool {
 	return info != nil && info.Namespaced
 }
 
-// Resource is the REST resource of the kind.
+// Resource returns the API group and the plural resource name of k.
 func (k Kind) Resource() schema.GroupResource {
 	if info := kindByName[k]; info != nil {
 		return info.resource()
@@ -127,7 +128,7 @@ func KindOfResource(r schema.GroupResource) (Kind, bool) {
 	return "", false
 }
 
-// Key is the key of an object in Events: namespace/name, or name for cluster-scoped kinds.
+// Key returns the key that identifies an object in watch events: namespace/name, or just name for cluster-scoped kinds.
 func Key(kind Kind, namespace, name string) string {
 	if !kind.Namespaced() {
 		return name
@@ -135,7 +136,7 @@ func Key(kind Kind, namespace, name string) string {
 	return namespace + "/" + name
 }
 
-// apiVersion is the version under which objects are stored, with the group, as a manifest writes it.
+// apiVersion returns the storage version of the kind in the form of a manifest's apiVersion, such as "apps/v1".
 func (k *kindInfo) apiVersion() string { return k.groupVersion(k.Versions[0]) }
 
 func (k *kindInfo) groupVersion(version string) string {
@@ -145,7 +146,7 @@ func (k *kindInfo) groupVersion(version string) string {
 	return k.Group + "/" + version
 }
 
-// apiVersions are all accepted versions, for errors.
+// apiVersions returns all accepted apiVersion values as a comma-separated list, for error messages.
 func (k *kindInfo) apiVersions() string {
 	var out []string
 	for _, v := range k.Versions {
@@ -168,7 +169,7 @@ func kindOf(o runtime.Object) (*kindInfo, error) {
 	if info := kindByType[reflect.TypeOf(o)]; info != nil {
 		return info, nil
 	}
-	// Kinds without effect are named like their Go types. An object without a type of its own says its kind.
+	// An Unstructured object carries its kind. Other stored-only kinds have the name of their Go type.
 	k := Kind(o.GetObjectKind().GroupVersionKind().Kind)
 	if k == "" {
 		k = Kind(reflect.TypeOf(o).Elem().Name())
@@ -180,7 +181,7 @@ func kindOf(o runtime.Object) (*kindInfo, error) {
 	return info, nil
 }
 
-// AllKinds returns every kind that the API server knows, those without an effect included.
+// AllKinds returns every kind that the API server accepts, including the kinds that it only stores.
 func AllKinds() []Kind {
 	out := make([]Kind, len(kinds))
 	for i, k := range kinds {
@@ -189,8 +190,7 @@ func AllKinds() []Kind {
 	return out
 }
 
-// APIVersion is the version under which objects of the kind are stored, with its group as a manifest
-// writes it.
+// APIVersion returns the storage version of k in the form of a manifest's apiVersion, such as "apps/v1".
 func (k Kind) APIVersion() string {
 	if info := kindByName[k]; info != nil {
 		return info.apiVersion()

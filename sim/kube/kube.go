@@ -1,7 +1,7 @@
-// Package kube is the simulated Kubernetes: an API server with defaulting, validation, allocation, resource versions
-// and conflicts; the controllers that turn Services and workloads into EndpointSlices and Pods; and watches that a
-// fault can hold, close and list anew. It has no goroutine, no clock of its own and no randomness: the same calls give
-// the same objects, names and versions.
+// Package kube simulates a Kubernetes control plane. It has an API server with defaulting, validation, allocation,
+// resource versions and conflicts, the controllers that create Pods and EndpointSlices, and watches that can be
+// delayed or broken. It is deterministic: it has no goroutines, clock or randomness, so the same calls produce the same
+// objects, names and versions. Start reading at Cluster, and then store.go.
 //
 //	     Apply, Patch, Delete, Create, Update, UpdateStatus        client-go (package clients)
 //	                            │                                         │
@@ -11,9 +11,9 @@
 //	                                  │ dirty                                        for each client and kind
 //	             controllers: workload.go, scheduler.go, slices.go, mirror.go
 //
-// Every call that writes runs the controllers until they have nothing left to do, and only then returns; only
-// Config.PostponeSlices changes that. Stored objects are shared by all readers: nobody may change them. A Cluster is
-// for one goroutine.
+// Every call that writes runs the controllers to completion before it returns, unless Config.PostponeSlices defers
+// EndpointSlice updates. Stored objects are shared by all readers and must not be modified. A Cluster is not safe for
+// concurrent use.
 package kube
 
 import (
@@ -25,25 +25,25 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-// Config is the world around the cluster.
+// Config configures a Cluster.
 type Config struct {
-	// Now is the world's clock.
+	// Now returns the current time. It is required.
 	Now func() time.Time
-	// IPv4 and IPv6 are the families of the cluster, at least one. With both, IPv4 is the primary one.
+	// IPv4 and IPv6 enable the IP families of the cluster. At least one must be set. With both, IPv4 is primary.
 	IPv4, IPv6 bool
-	// ServiceCIDRs are the networks of cluster IPs, at most one of each family; empty: 10.96.0.0/16
-	// and fd00:96::/112.
+	// ServiceCIDRs are the networks that cluster IPs are allocated from, at most one per family. The default is
+	// 10.96.0.0/16 and fd00:96::/112.
 	ServiceCIDRs []netip.Prefix
-	// NodePorts are the first and the last node port that a Service may ask for; zero: 30000 to 32767.
+	// NodePorts are the first and the last port of the node port range. The default is 30000 to 32767.
 	NodePorts [2]uint16
 	// Wake, if set, is called when an event was queued on a stream.
 	Wake func()
-	// PostponeSlices, if set, is called when Services need new EndpointSlices. If it returns true, they wait until it
-	// calls sync, or until it returns false.
+	// PostponeSlices, if set, is called when the EndpointSlices of some Services are out of date. If it returns true,
+	// the update is postponed until the function sync is called, or until a later call of PostponeSlices returns false.
 	PostponeSlices func(sync func()) bool
 }
 
-// Cluster is the API server and its controllers.
+// Cluster is a simulated Kubernetes API server together with its controllers.
 type Cluster struct {
 	cfg    Config
 	tables map[Kind]*table
@@ -51,9 +51,10 @@ type Cluster struct {
 	version uint64 // resource version of the last write
 	lastUID uint64
 
-	clusterIPs map[bool]*addressPool // by IPv6
+	clusterIPs map[bool]*addressPool // keyed by whether the family is IPv6
 	nodePorts  *portPool
-	// explicitEgressIP has the Egresses whose egressIP the last manifest applied gave: it came from a user, not from a pool.
+	// explicitEgressIP is true, by name, for each Egress whose last applied manifest specified its IP. Such an IP was
+	// chosen by the user, not allocated from a pool.
 	explicitEgressIP map[string]bool
 
 	index    index
@@ -61,17 +62,18 @@ type Cluster struct {
 	watchers map[Kind][]*Stream
 	// observers see every write.
 	observers   []func(Event)
-	watchFaults map[string]map[Kind]*watchFault // by client
+	watchFaults map[string]map[Kind]*watchFault // by client name, then kind
 	events      []RecordedEvent
-	eventIndex  map[recordedKey]int
-	following   *Following // nil unless it is the copy of a real cluster
-	backup      *backup    // see Backup
+	// eventIndex holds the position of each Event in events.
+	eventIndex map[recordedKey]int
+	following  *Following // nil unless the Cluster mirrors a real cluster
+	backup     *backup    // see Backup
 	// respectsSpread is set by RespectSpread.
 	respectsSpread bool
-	needsWake      bool // a stream has a new event since the last Wake
+	needsWake      bool // a stream has a new event since the last call of Config.Wake
 }
 
-// New returns a cluster that has the Namespaces default and kube-system and nothing else.
+// New returns a cluster that contains only the Namespaces default and kube-system.
 func New(cfg Config) (*Cluster, error) {
 	if !cfg.IPv4 && !cfg.IPv6 {
 		return nil, fmt.Errorf("cluster: neither IPv4 nor IPv6")
@@ -90,7 +92,8 @@ func New(cfg Config) (*Cluster, error) {
 	}
 	if r := cfg.NodePorts; r != [2]uint16{} {
 		first := c.nodePorts.from
-		// Ports that nobody asks for are the same as in other clusters, and none of those that nodes use themselves.
+		// If the range includes port 30000, start automatic allocation there. The allocated ports then match those of a
+		// default cluster, and avoid the ports that the nodes themselves use.
 		c.nodePorts = newPortPool(int32(r[0]), int32(r[1]))
 		if c.nodePorts.contains(first) {
 			c.nodePorts.last = first - 1
@@ -128,15 +131,16 @@ func familyName(v6 bool) string {
 	return "IPv4"
 }
 
-// Version returns the resource version of the last write; versions ascend over all kinds.
+// Version returns the resource version of the last write. All kinds share one version counter.
 func (c *Cluster) Version() uint64 { return c.version }
 
-// AddObserver has f called for every write, in order, before any stream delivers it. f must not call
+// AddObserver registers f to be called for every write, in order, before any stream delivers the write. f must not call
 // the Cluster.
 func (c *Cluster) AddObserver(f func(Event)) { c.observers = append(c.observers, f) }
 
-// DeletedSince returns the deletions of a kind after a resource version, in order. If the cluster has forgotten some of
-// them, complete is false, and a watch from this version has expired.
+// DeletedSince returns, in order, the deletions of objects of a kind that happened after the given resource version.
+// complete is false if some of these deletions are no longer in the history, in which case a watch from that version
+// has expired.
 func (c *Cluster) DeletedSince(kind Kind, version uint64) (deleted []Event, complete bool) {
 	t, err := c.table(kind)
 	if err != nil {
@@ -150,7 +154,8 @@ func (c *Cluster) DeletedSince(kind Kind, version uint64) (deleted []Event, comp
 	return deleted, version >= t.compactedVersion
 }
 
-// Get returns an object, which must not be changed. The error is a NotFound StatusError.
+// Get returns a stored object, which the caller must not modify. If there is no such object, it returns a NotFound
+// StatusError.
 func (c *Cluster) Get(kind Kind, namespace, name string) (runtime.Object, error) {
 	t, err := c.table(kind)
 	if err != nil {
@@ -163,7 +168,7 @@ func (c *Cluster) Get(kind Kind, namespace, name string) (runtime.Object, error)
 	return o, nil
 }
 
-// List returns the objects of a kind sorted by namespace and name; they must not be changed.
+// List returns all objects of a kind, sorted by namespace and name. The caller must not modify them.
 func (c *Cluster) List(kind Kind) []runtime.Object {
 	t, err := c.table(kind)
 	if err != nil {
@@ -176,7 +181,8 @@ func (c *Cluster) List(kind Kind) []runtime.Object {
 	return out
 }
 
-// finishWrite ends every call that writes: it runs the controllers, and wakes whoever delivers the streams.
+// finishWrite must end every exported call that writes. It runs the controllers, and then calls Config.Wake if a stream
+// has new events.
 func (c *Cluster) finishWrite() {
 	c.runControllers()
 	if c.needsWake && c.cfg.Wake != nil {

@@ -14,7 +14,7 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// These annotations of a Pod say what its processes would do if they ran.
+// These Pod annotations describe the behaviour of the Pod's simulated processes.
 const (
 	// StartAfterAnnotation is how long the processes need before they listen, as in "20s".
 	StartAfterAnnotation = "towtank/start-after"
@@ -22,7 +22,7 @@ const (
 	StopAfterAnnotation = "towtank/stop-after"
 	// RunForAnnotation is how long the processes run before they exit, or "forever".
 	RunForAnnotation = "towtank/run-for"
-	// ExitCodeAnnotation is the status with which they exit.
+	// ExitCodeAnnotation is the exit code of the processes.
 	ExitCodeAnnotation = "towtank/exit-code"
 )
 
@@ -32,27 +32,30 @@ const (
 	// Forever is the value of RunForAnnotation for processes that never exit.
 	Forever = "forever"
 
-	// maxDelay bounds each delay in a Pod's life. Waiting costs the simulator the periodic work of all nodes.
+	// maxDelay limits each simulated delay of a Pod. Long delays are expensive, because the simulator runs the periodic
+	// work of all nodes in the meantime.
 	maxDelay = time.Hour
 	helmHook = "helm.sh/hook"
 	// defaultProbePeriod is the default of periodSeconds.
 	defaultProbePeriod = 10 * time.Second
 )
 
-// Life is what a Pod's containers do. The times count from their start.
+// Life describes when the simulated containers of a Pod start listening, become ready and exit. All durations count
+// from the start of the containers.
 type Life struct {
 	ListensAfter, ReadyAfter time.Duration
-	// NeverReady says why a probe cannot succeed. It is "" if all can.
+	// NeverReady is the reason why a probe can never succeed, or "" if all probes can.
 	NeverReady string
 	// Exits is set if the processes exit by themselves, after RunsFor and with ExitCode.
 	Exits    bool
 	RunsFor  time.Duration
 	ExitCode int32
-	// Overdue is set if it is activeDeadlineSeconds that ends them.
+	// Overdue is set if the processes are killed because activeDeadlineSeconds expires.
 	Overdue bool
 }
 
-// LifeOf returns the life of a Pod. It ignores annotations that are not valid; LifeProblems returns those.
+// LifeOf derives the behaviour of a Pod's containers from its spec and annotations. It ignores invalid annotations,
+// which LifeProblems reports.
 func LifeOf(pod *corev1.Pod) Life {
 	var l Life
 	l.ListensAfter, _ = parseDelay(pod.Annotations[StartAfterAnnotation])
@@ -84,8 +87,8 @@ func LifeOf(pod *corev1.Pod) Life {
 	return l
 }
 
-// UnknownProbePort describes a startup or readiness probe that names a port which its container does not have. Such a
-// probe never succeeds. The result is "" if there is none.
+// UnknownProbePort returns a message if a startup or readiness probe of c uses a port name that c does not declare, and
+// "" otherwise. Such a probe never succeeds.
 func UnknownProbePort(c *corev1.Container) string {
 	for _, p := range []struct {
 		field string
@@ -110,7 +113,8 @@ func UnknownProbePort(c *corev1.Container) string {
 	return ""
 }
 
-// firstSuccess returns when a probe that may not run before from first succeeds. Without a probe that is from.
+// firstSuccess returns the time at which probe p first reaches its success threshold, given that probing may begin at
+// from and that the container starts listening at listens. If p is nil, it returns from.
 func firstSuccess(p *corev1.Probe, from, listens time.Duration) time.Duration {
 	if p == nil {
 		return from
@@ -126,6 +130,7 @@ func firstSuccess(p *corev1.Probe, from, listens time.Duration) time.Duration {
 	return min(maxDelay, at+time.Duration(min(max(p.SuccessThreshold, 1)-1, 100))*period)
 }
 
+// seconds converts n seconds to a Duration between 0 and maxDelay.
 func seconds(n int64) time.Duration {
 	return time.Duration(min(max(n, 0), int64(maxDelay/time.Second))) * time.Second
 }
@@ -146,7 +151,8 @@ func parseExitCode(text string) (code int32, valid bool) {
 	return int32(n), true
 }
 
-// LifeProblems checks the annotations of this file. The fields of the problems begin with path.
+// LifeProblems validates the annotations that describe a Pod's simulated processes, such as StartAfterAnnotation. path
+// is the field path of the metadata that holds them.
 func LifeProblems(path string, annotations map[string]string) []Problem {
 	p := &problems{}
 	for _, key := range []string{StartAfterAnnotation, StopAfterAnnotation, RunForAnnotation, ExitCodeAnnotation} {
@@ -166,30 +172,30 @@ func LifeProblems(path string, annotations map[string]string) []Problem {
 	return p.list
 }
 
-// Hook is the kind of a container's preStop hook.
+// Hook classifies the preStop hook of a container.
 type Hook int
 
 // The kinds of hooks.
 const (
 	NoHook      Hook = iota
-	SleepHook        // it sleeps for a known time
-	UnknownHook      // it runs a program or sends a request, which is assumed to take no time
+	SleepHook        // sleeps for a known time
+	UnknownHook      // runs a program or sends a request; assumed to take no time
 )
 
-// Stop says when a container of a deleted Pod stops serving.
+// Stop describes when one container of a deleted Pod stops serving.
 type Stop struct {
 	Container *corev1.Container
-	// Field is the container in the Pod's spec, as in "containers[0]".
+	// Field is the path of the container in the Pod's spec, such as "containers[0]".
 	Field string
-	// After counts from the deletion.
+	// After is the time from the deletion of the Pod until the container stops.
 	After time.Duration
 	Hook  Hook
 	// Killed is set if the grace period ends before the container would stop by itself.
 	Killed bool
 }
 
-// StopsOf returns when the containers of a deleted Pod stop, in the order of Running. Each runs its own preStop hook,
-// and then gets SIGTERM. A sidecar gets SIGTERM only when the regular containers have stopped.
+// StopsOf returns, for each container in Running, when it stops after the Pod is deleted. Each container runs its
+// preStop hook and then receives SIGTERM. Sidecars receive SIGTERM only after the regular containers have stopped.
 func StopsOf(pod *corev1.Pod) []Stop {
 	grace := ptr.Deref(pod.Spec.TerminationGracePeriodSeconds, corev1.DefaultTerminationGracePeriodSeconds)
 	limit := seconds(ptr.Deref(pod.DeletionGracePeriodSeconds, grace))
@@ -213,7 +219,7 @@ func StopsOf(pod *corev1.Pod) []Stop {
 	return stops
 }
 
-// Lingers returns how long a Pod exists after its deletion.
+// Lingers returns how long a Pod keeps running after its deletion, which is the time until its last container stops.
 func Lingers(pod *corev1.Pod) time.Duration {
 	var longest time.Duration
 	for _, s := range StopsOf(pod) {

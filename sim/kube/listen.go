@@ -9,20 +9,22 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// This file has the one rule for where a Pod listens. No container runs, so the rule reads it from the manifests:
+// This file defines which ports a Pod listens on. Because no real containers run, the ports are derived from the
+// manifests:
 //
-//   - A container listens on the ports that it declares, and on those that its probes use.
+//   - A container listens on the ports that it declares, and on the ports that its probes use.
 //   - A Pod that declares no port also listens on the target ports of its Services, and on DefaultPorts.
 
-// DefaultPorts are open in every Pod that declares no port.
+// DefaultPorts returns the ports that are open in every Pod that declares no port.
 func DefaultPorts() []PodPort {
 	return []PodPort{{Port: 8080, Protocol: corev1.ProtocolTCP}, {Port: 8080, Protocol: corev1.ProtocolUDP}}
 }
 
-// meshProxies are containers that are injected into Pods. Their ports say nothing about those of the application.
+// meshProxies are the names of the sidecars that service meshes inject. Their ports do not count as ports that the
+// application declares.
 var meshProxies = []string{"istio-proxy", "linkerd-proxy"}
 
-// Running returns the containers of a Pod that keep running: the regular ones, and then the sidecars.
+// Running returns the long-running containers of a Pod: first the regular containers, then the sidecars.
 func Running(spec *corev1.PodSpec) []*corev1.Container {
 	var out []*corev1.Container
 	for i := range spec.Containers {
@@ -36,7 +38,8 @@ func Running(spec *corev1.PodSpec) []*corev1.Container {
 	return out
 }
 
-// ContainerPorts returns the ports on which a container is known to listen.
+// ContainerPorts returns the ports on which c listens: its declared ports, the numeric ports of its probes, and the
+// ports of an agnhost server.
 func ContainerPorts(c *corev1.Container) []PodPort {
 	ports := agnhostPorts(c)
 	for _, p := range c.Ports {
@@ -65,7 +68,8 @@ func ContainerPorts(c *corev1.Container) []PodPort {
 	return ports
 }
 
-// ContainerOf returns the container that listens on a port: the one that declares it, or else one that probes it.
+// ContainerOf returns the entry of containers whose container listens on port. It prefers a container that declares the
+// port to one that only uses it, for example in a probe. known is false if no container has the port.
 func ContainerOf(containers []Stop, port PodPort) (owner Stop, known bool) {
 	for _, s := range containers {
 		declared := corev1.Container{Ports: s.Container.Ports}
@@ -80,14 +84,15 @@ func ContainerOf(containers []Stop, port PodPort) (owner Stop, known bool) {
 	return owner, known
 }
 
-// DeclaresPorts reports whether a Pod says where its application listens.
+// DeclaresPorts reports whether any long-running container, other than a service mesh proxy, declares a port or runs an
+// agnhost server.
 func DeclaresPorts(spec *corev1.PodSpec) bool {
 	return slices.ContainsFunc(Running(spec), func(c *corev1.Container) bool {
 		return len(c.Ports)+len(agnhostPorts(c)) > 0 && !slices.Contains(meshProxies, c.Name)
 	})
 }
 
-// TargetPorts returns the ports that a Service targets by number.
+// TargetPorts returns the numeric target ports of a Service. It skips named target ports.
 func TargetPorts(spec *corev1.ServiceSpec) []PodPort {
 	var ports []PodPort
 	for i := range spec.Ports {
@@ -103,7 +108,7 @@ func TargetPorts(spec *corev1.ServiceSpec) []PodPort {
 	return ports
 }
 
-// TargetedPorts returns the ports that the Services which select a Pod target by number.
+// TargetedPorts returns the numeric target ports of all Services that select pod.
 func (c *Cluster) TargetedPorts(pod *corev1.Pod) []PodPort {
 	var ports []PodPort
 	for _, label := range slices.Sorted(maps.Keys(pod.Labels)) {

@@ -8,21 +8,23 @@ import (
 	"towtank/internal/ground/reader"
 )
 
-// Manifest is an object as it stands in a file. That it is YAML was checked, and the types of its values.
+// Manifest is an object as written in a file, without defaults. Only its YAML syntax, its size and the types of its
+// values have been checked.
 type Manifest struct {
 	Fields map[string]any
 	File   string
-	// InList is set if it is an item of a List.
+	// InList is set if the object is an item of a List.
 	InList bool
-	// Warnings say with file and line what is doubtful in the file. Its first object has them.
+	// Warnings are the warnings for the whole file, each with file name and line. Only the file's first object has
+	// them.
 	Warnings []string
 	doc      reader.Object
 }
 
-// Line returns the line of a field in the file. If the field is missing, it is the line of its nearest parent.
+// Line returns the line number of field, or of its nearest parent if the field is missing.
 func (m *Manifest) Line(field string) int { return lineOf(m.doc, field) }
 
-// ReadManifests returns the objects of a file, also those of its Lists.
+// ReadManifests parses data and returns its objects, including the items of Lists. file is the name for error messages.
 func ReadManifests(data []byte, file string) ([]Manifest, error) {
 	f := reader.Read(data)
 	errs := documentErrors(f, file)
@@ -44,11 +46,12 @@ func ReadManifests(data []byte, file string) ([]Manifest, error) {
 	return out, errors.Join(errs...)
 }
 
-// decode fills in the fields, and refuses values that are not of their types while it is known how they are written.
+// decode fills m.Fields, and rejects oversized objects and values of the wrong type. It checks the types at this point
+// because the error messages quote the original YAML text.
 func (m *Manifest) decode() error {
 	var h header
 	data := m.doc.JSON
-	_ = json.Unmarshal(data, &m.Fields) // what is no map is no header either
+	_ = json.Unmarshal(data, &m.Fields) // if data is not a map, decoding the header fails below
 	err := json.Unmarshal(data, &h)
 	if p := m.checkSize(); p != nil {
 		return &InvalidError{File: m.File, Document: m.doc.Document(), Object: h.describe(), Problems: []Problem{*p}}

@@ -10,13 +10,13 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// legacyEndpoints is the old API in place of EndpointSlices. It is deprecated, and people still write such objects.
+// legacyEndpoints is the deprecated predecessor of EndpointSlice, which manifests still use.
 //
 //lint:ignore SA1019 clusters have such objects, so the simulated one takes them
 type legacyEndpoints = corev1.Endpoints
 
-// syncMirror copies Endpoints that somebody wrote for a Service without a selector into EndpointSlices, as the
-// mirroring controller of kube-controller-manager does.
+// syncMirror copies the Endpoints object of a Service without a selector into EndpointSlices, like the mirroring
+// controller of kube-controller-manager. It deletes the mirrored slices if mirroring no longer applies.
 func (c *Cluster) syncMirror(key string) {
 	svc, ok := get[*corev1.Service](c, KindService, key)
 	if !ok {
@@ -85,16 +85,16 @@ func appendMissing[T comparable](list []T, v T) []T {
 	return append(list, v)
 }
 
-// SliceEndpoint is one endpoint of SetEndpoints.
+// SliceEndpoint describes an endpoint for SetEndpoints.
 type SliceEndpoint struct {
 	IP   netip.Addr
-	Node string // empty: on no node
+	Node string // empty if the endpoint is not on a node
 	// NotReady endpoints get no traffic.
 	NotReady bool
 }
 
-// SetEndpoints makes EndpointSlices with these endpoints for a Service without a selector, in place of those that an
-// earlier call made. Each endpoint serves all ports of the Service at their target ports, which must be numbers.
+// SetEndpoints creates EndpointSlices with the given endpoints for a Service without a selector, and replaces the
+// endpoints of any earlier call. Each endpoint serves all target ports of the Service, which must be numeric.
 func (c *Cluster) SetEndpoints(namespace, service string, endpoints []SliceEndpoint) error {
 	defer c.finishWrite()
 	svc, ok := get[*corev1.Service](c, KindService, namespace+"/"+service)

@@ -15,7 +15,8 @@ import (
 // NodeConfig describes a node to create.
 type NodeConfig struct {
 	Name string
-	// IPs are its internal addresses, PodCIDRs its Pod networks. The first of each is of the cluster's primary family.
+	// IPs are the internal addresses of the node, and PodCIDRs are its Pod networks. Both list the cluster's primary
+	// family first.
 	IPs      []netip.Addr
 	PodCIDRs []netip.Prefix
 	// Labels are set in addition to those that a kubelet sets, such as kubernetes.io/hostname.
@@ -52,8 +53,8 @@ func nodeAddresses(name string, ips []netip.Addr) []corev1.NodeAddress {
 
 func (c *Cluster) now() metav1.Time { return metav1.NewTime(c.cfg.Now().Truncate(time.Second)) }
 
-// RegisterNode does what a kubelet does after a boot: it creates the Node if there is none; else it updates its
-// addresses and reports that it is ready.
+// RegisterNode registers a node as a kubelet does after a boot. It creates the Node if it is missing, and otherwise
+// updates its addresses and marks it as ready.
 func (c *Cluster) RegisterNode(n NodeConfig) error {
 	o, err := c.Get(KindNode, "", n.Name)
 	if apierrors.IsNotFound(err) {
@@ -72,7 +73,8 @@ func (c *Cluster) RegisterNode(n NodeConfig) error {
 	return c.SetNodeReady(n.Name, true)
 }
 
-// ReportNode brings a Node up to date with its machine. The Node of a machine that is off becomes unready.
+// ReportNode updates a Node after its machine has started or stopped. If up is true, it calls RegisterNode. Otherwise
+// it marks the Node as not ready.
 func (c *Cluster) ReportNode(n NodeConfig, up bool) error {
 	if up {
 		return c.RegisterNode(n)
@@ -80,9 +82,9 @@ func (c *Cluster) ReportNode(n NodeConfig, up bool) error {
 	return c.SetNodeReady(n.Name, false)
 }
 
-// SetNodeReady sets the condition Ready of a Node; without the Node it does nothing. If it is not ready, neither are
-// its Pods, as the node controller has it. If it is ready again, its Pods stay as they are until their kubelet calls
-// SetPodReady.
+// SetNodeReady sets the Ready condition of a Node, and does nothing if the Node does not exist. Like the node
+// controller, it marks the Pods of an unready Node as unready. When the Node recovers, they stay unready until their
+// kubelet calls SetPodReady.
 func (c *Cluster) SetNodeReady(name string, ready bool) error {
 	if _, err := c.Get(KindNode, "", name); apierrors.IsNotFound(err) {
 		return nil

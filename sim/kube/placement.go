@@ -10,8 +10,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// untoleratedTaint returns a taint of a node that keeps a Pod away, nil if there is none. A Pod that runs there already is
-// concerned by NoExecute only.
+// untoleratedTaint returns the first NoSchedule or NoExecute taint of node that tolerations do not cover, or nil. If
+// the Pod is already running on the node, only NoExecute taints count.
 func untoleratedTaint(tolerations []corev1.Toleration, node *corev1.Node, alreadyRunning bool) *corev1.Taint {
 	for i := range node.Spec.Taints {
 		taint := &node.Spec.Taints[i]
@@ -41,7 +41,7 @@ var daemonSetTolerations = func() (out []corev1.Toleration) {
 	return out
 }()
 
-// hostPorts returns the ports of its node that a Pod takes.
+// hostPorts returns the container ports in spec that have a hostPort.
 func hostPorts(spec *corev1.PodSpec) (out []corev1.ContainerPort) {
 	for i := range spec.Containers {
 		for _, p := range spec.Containers[i].Ports {
@@ -53,7 +53,7 @@ func hostPorts(spec *corev1.PodSpec) (out []corev1.ContainerPort) {
 	return out
 }
 
-// conflictingHostPort returns one of the host ports that a Pod of the node has already, 0 if all are free.
+// conflictingHostPort returns a host port in wanted that a Pod on the node already uses, or 0 if all are free.
 func (c *Cluster) conflictingHostPort(wanted []corev1.ContainerPort, node string) int32 {
 	if len(wanted) == 0 {
 		return 0
@@ -77,15 +77,17 @@ func hasFinished(pod *corev1.Pod) bool {
 	return pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
 }
 
-// affinityTerm is a required podAffinity or podAntiAffinity, of however many Pods. A domain is a value of its topology key.
+// affinityTerm is a required podAffinity or podAntiAffinity term, shared by all Pods that specify it. A domain is a
+// value of the node label topologyKey.
 type affinityTerm struct {
 	topologyKey      string
 	selects          func(*corev1.Pod) bool
-	matchingDomains  map[string]bool // domains with a Pod that it selects
-	forbiddenDomains map[string]bool // domains with a Pod that has it as podAntiAffinity
+	matchingDomains  map[string]bool // domains with a Pod that the term selects
+	forbiddenDomains map[string]bool // domains with a Pod that has the term as podAntiAffinity
 }
 
-// affinityState says where the Pods are that terms are about, during one run of the scheduler.
+// affinityState tracks, during one run of the scheduler, all required affinity terms and the topology domains that
+// their Pods occupy.
 type affinityState struct {
 	c         *Cluster
 	terms     []*affinityTerm
@@ -117,7 +119,7 @@ func (c *Cluster) newAffinities() *affinityState {
 	return a
 }
 
-// termsOf returns the terms of a Pod.
+// termsOf returns the required podAffinity and podAntiAffinity terms of pod, and registers any that are new.
 func (a *affinityState) termsOf(pod *corev1.Pod) (affinity, antiAffinity []*affinityTerm) {
 	n, f := requiredTerms(&pod.Spec)
 	for i := range n {
@@ -151,13 +153,13 @@ func (a *affinityState) termFor(owner *corev1.Pod, t *corev1.PodAffinityTerm) *a
 	return a.termsByID[name]
 }
 
-// selectorOf returns a selector; one that is missing or malformed selects nothing.
+// selectorOf converts s to a labels.Selector. A nil or malformed s selects nothing.
 func selectorOf(s *metav1.LabelSelector) labels.Selector {
 	out, _ := metav1.LabelSelectorAsSelector(s)
 	return cmp.Or(out, labels.Nothing())
 }
 
-// place notes that a Pod is on a node.
+// place records in all affinity terms that pod runs on the named node.
 func (a *affinityState) place(pod *corev1.Pod, name string) {
 	node, ok := get[*corev1.Node](a.c, KindNode, name)
 	if !ok || hasFinished(pod) {
@@ -176,7 +178,8 @@ func (a *affinityState) place(pod *corev1.Pod, name string) {
 	}
 }
 
-// filterFor returns a function that says what of affinities keeps a Pod from a node, "" if nothing does.
+// filterFor returns a function that gives the reason why Pod affinity or anti-affinity excludes a node for pod, or ""
+// if neither does.
 func (a *affinityState) filterFor(pod *corev1.Pod) func(*corev1.Node) string {
 	affinity, antiAffinity := a.termsOf(pod)
 	var repelling []*affinityTerm
@@ -187,7 +190,7 @@ func (a *affinityState) filterFor(pod *corev1.Pod) func(*corev1.Node) string {
 	}
 	return func(node *corev1.Node) string {
 		for _, t := range affinity {
-			// The first of Pods that want to be together may go anywhere.
+			// If no Pod matches the term yet, a Pod that matches its own term may go to any domain.
 			if domain, ok := node.Labels[t.topologyKey]; !ok || (!t.matchingDomains[domain] && (len(t.matchingDomains) > 0 ||
 				!t.selects(pod))) {
 				return "no Pod that its podAffinity asks for"

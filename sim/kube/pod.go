@@ -35,7 +35,7 @@ func ProtocolNumber(p corev1.Protocol) uint8 {
 // PodConfig describes a Pod to create.
 type PodConfig struct {
 	Namespace, Name string
-	// Node is where it runs; empty: the scheduler finds one.
+	// Node is the node to run on. If it is empty, the scheduler picks one.
 	Node        string
 	Labels      map[string]string
 	Ports       []PodPort
@@ -60,7 +60,7 @@ func (c *Cluster) CreatePod(p PodConfig) error {
 	return err
 }
 
-// BindPod puts a Pod on a node, as a scheduler does. It cannot be moved later.
+// BindPod assigns a Pod to a node, as a scheduler does. It fails if the Pod is already bound to another node.
 func (c *Cluster) BindPod(namespace, name, node string) error {
 	defer c.finishWrite()
 	pod, ok := get[*corev1.Pod](c, KindPod, namespace+"/"+name)
@@ -79,7 +79,8 @@ func (c *Cluster) BindPod(namespace, name, node string) error {
 	return nil
 }
 
-// changePodStatus is change for the status alone: the spec, which is most of a Pod, is neither copied nor compared.
+// changePodStatus calls f on a copy of the Pod, and stores the copy if its status has changed. f may only modify the
+// status. This is faster than mutate, because the spec is neither deep-copied nor compared.
 func (c *Cluster) changePodStatus(namespace, name string, f func(*corev1.Pod)) error {
 	old, ok := get[*corev1.Pod](c, KindPod, namespace+"/"+name)
 	if !ok {
@@ -94,7 +95,8 @@ func (c *Cluster) changePodStatus(namespace, name string, f func(*corev1.Pod)) e
 	return nil
 }
 
-// SetPodIPs sets the addresses of a Pod and its phase: Running, or Pending without an address.
+// SetPodIPs sets the IP addresses of a Pod. If there are any, it also sets the start time and the host IPs, and the
+// phase becomes Running. Otherwise the phase becomes Pending.
 func (c *Cluster) SetPodIPs(namespace, name string, ips []netip.Addr) error {
 	defer c.finishWrite()
 	return c.changePodStatus(namespace, name, func(p *corev1.Pod) {
@@ -138,8 +140,8 @@ func (c *Cluster) SetPodReady(namespace, name string, ready bool) error {
 	})
 }
 
-// readinessGatesPassed reports whether the conditions of all readiness gates are true. Only under a real API server can a
-// controller set them, so other clusters treat all gates as open.
+// readinessGatesPassed reports whether the conditions of all readiness gates of pod are true. Gates are only checked in
+// a mirrored cluster, because only there can an external controller set the conditions.
 func readinessGatesPassed(pod *corev1.Pod) bool {
 	return !slices.ContainsFunc(pod.Spec.ReadinessGates, func(gate corev1.PodReadinessGate) bool {
 		return !slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
@@ -148,15 +150,15 @@ func readinessGatesPassed(pod *corev1.Pod) bool {
 	})
 }
 
-// SetPodCondition sets a condition of a Pod, as its agent does for NetworkReady.
+// SetPodCondition sets one condition in the status of a Pod, such as the agent's NetworkReady.
 func (c *Cluster) SetPodCondition(namespace, name string, condition corev1.PodConditionType, status bool) error {
 	defer c.finishWrite()
 	return mutate(c, KindPod, namespace+"/"+name,
 		func(p *corev1.Pod) { setPodCondition(p, condition, status, c.now()) })
 }
 
-// SetPodTerminating begins the deletion of a Pod: the object stays until Delete. If the Pod does not serve any more, it
-// is also not ready.
+// SetPodTerminating sets the deletion timestamp of a Pod. The Pod stays until the caller deletes it. If serving is
+// false, the Pod also becomes unready.
 func (c *Cluster) SetPodTerminating(namespace, name string, serving bool) error {
 	defer c.finishWrite()
 	return mutate(c, KindPod, namespace+"/"+name, func(p *corev1.Pod) {
@@ -191,7 +193,7 @@ func setPodCondition(p *corev1.Pod, typ corev1.PodConditionType, status bool, no
 		corev1.PodCondition{Type: typ, Status: s, LastTransitionTime: now})
 }
 
-// ServedPorts returns the ports that a Pod's containers and sidecars declare, each once, in their order.
+// ServedPorts returns the ports that the containers and sidecars of pod declare, in order and without duplicates.
 func ServedPorts(pod *corev1.Pod) []PodPort {
 	var out []PodPort
 	seen := map[PodPort]bool{}
@@ -217,8 +219,8 @@ func ServedPorts(pod *corev1.Pod) []PodPort {
 	return out
 }
 
-// targetPort returns the port of a Pod to which a port of a Service leads. It returns false if the Service names a port
-// that the Pod does not have.
+// targetPort resolves the target port of sp to a number, and looks up a port name in the map that named returns. It
+// returns false if the name is not in the map.
 func targetPort(sp *corev1.ServicePort, named func() map[PodPort]uint16) (int32, bool) {
 	if sp.TargetPort.Type == intstr.Int {
 		if sp.TargetPort.IntVal == 0 {
@@ -230,7 +232,7 @@ func targetPort(sp *corev1.ServicePort, named func() map[PodPort]uint16) (int32,
 	return int32(port), ok
 }
 
-// namedPorts returns a function that gives the ports of a Pod by name and protocol. It finds them when first called.
+// namedPorts returns a function that lazily builds a map from the name and protocol of pod's ports to their numbers.
 func namedPorts(pod *corev1.Pod) func() map[PodPort]uint16 {
 	var byName map[PodPort]uint16
 	return func() map[PodPort]uint16 {
@@ -244,7 +246,7 @@ func namedPorts(pod *corev1.Pod) func() map[PodPort]uint16 {
 	}
 }
 
-// defaultPod fills in those defaults of the API server that matter here.
+// defaultPod fills in the API server's Pod defaults that matter to the simulation.
 func defaultPod(pod *corev1.Pod) {
 	defaultPodSpec(&pod.Spec)
 	if pod.Status.Phase == "" {

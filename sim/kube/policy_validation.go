@@ -105,7 +105,7 @@ func validateIPBlock(p *problems, at string, b *networkingv1.IPBlock) {
 	}
 }
 
-// parseNetwork reads a CIDR without host bits.
+// parseNetwork parses s as a CIDR. If s is invalid or has host bits set, it adds a problem and returns false.
 func parseNetwork(p *problems, field, s string) (netip.Prefix, bool) {
 	n, err := netip.ParsePrefix(s)
 	switch {
@@ -125,23 +125,23 @@ func parseNetwork(p *problems, field, s string) (netip.Prefix, bool) {
 // Limits of the CustomResourceDefinition of ClusterNetworkPolicy.
 const (
 	maxPolicyPriority = 1000
-	maxPolicyItems    = 25  // of each list
-	maxAdminItems     = 100 // of each list of an AdminNetworkPolicy
+	maxPolicyItems    = 25  // per list
+	maxAdminItems     = 100 // per list of an AdminNetworkPolicy
 	maxRuleName       = 100
 )
 
 var domainName = regexp.MustCompile(
 	`^(\*\.)?([a-zA-Z0-9]([-a-zA-Z0-9_]*[a-zA-Z0-9])?\.)+[a-zA-Z0-9]([-a-zA-Z0-9_]*[a-zA-Z0-9])?\.?$`)
 
-// clusterPolicyCheck validates a ClusterNetworkPolicy as the schema of the experimental channel does. That takes any
-// selector: what is wrong with those is kept apart.
+// clusterPolicyCheck collects the results of validating a ClusterNetworkPolicy against the CRD schema of the
+// experimental channel. That schema accepts any label selector, so invalid selectors are warnings, not rejections.
 type clusterPolicyCheck struct {
 	rejections, selectorWarnings problems
 	maxItems                     int
 }
 
-// TranslatedAnnotation marks a ClusterNetworkPolicy that stands for an AdminNetworkPolicy or its baseline. Its lists
-// may be as long as that API allows.
+// TranslatedAnnotation marks a ClusterNetworkPolicy that was translated from an AdminNetworkPolicy or a
+// BaselineAdminNetworkPolicy. The higher list limits of that API apply to it.
 const TranslatedAnnotation = "towtank/translated-from"
 
 func checkClusterPolicy(o *policyv1beta1.ClusterNetworkPolicy) *clusterPolicyCheck {
@@ -183,7 +183,8 @@ func checkClusterPolicy(o *policyv1beta1.ClusterNetworkPolicy) *clusterPolicyChe
 	return c
 }
 
-// exactlyOne adds a problem unless one of the fields is set, whose names are separated by spaces.
+// exactlyOne adds a problem unless exactly one element of set is true. names holds the corresponding field names,
+// separated by spaces.
 func exactlyOne(p *problems, at, names string, set ...bool) {
 	all := strings.Fields(names)
 	var found []string
@@ -243,7 +244,8 @@ func (c *clusterPolicyCheck) checkEgressPeer(at string, peer *policyv1beta1.Clus
 	}
 }
 
-// checkRule checks what rules of both directions have. nameless is set if a peer has no named ports.
+// checkRule validates the fields that ingress and egress rules share. forbidsNamedPorts is set if the rule has a peer
+// that cannot have named ports: networks, nodes or domain names.
 func (c *clusterPolicyCheck) checkRule(rule, name string, action policyv1beta1.ClusterNetworkPolicyRuleAction,
 	protocols []policyv1beta1.ClusterNetworkPolicyProtocol, forbidsNamedPorts bool) {
 	p := &c.rejections
@@ -294,7 +296,8 @@ func validateDestinationPort(p *problems, protocol string, port *policyv1beta1.P
 	}
 }
 
-// missingPodSelectors reports each pods of a ClusterNetworkPolicy's manifest that lacks its podSelector.
+// missingPodSelectors returns a Problem for each "pods" field in the manifest of a ClusterNetworkPolicy that lacks a
+// podSelector.
 func missingPodSelectors(data []byte, doc reader.Object) (out []Problem) {
 	type peer struct {
 		Pods map[string]json.RawMessage `json:"pods"`
@@ -305,7 +308,7 @@ func missingPodSelectors(data []byte, doc reader.Object) (out []Problem) {
 			Ingress, Egress []struct{ From, To []peer }
 		}
 	}
-	_ = json.Unmarshal(data, &o) // it was decoded before
+	_ = json.Unmarshal(data, &o) // cannot fail: data was decoded before
 	check := func(at string, p peer) {
 		if s := string(p.Pods["podSelector"]); p.Pods != nil && (s == "" || s == "null") {
 			out = append(out, Problem{Field: at + ".pods.podSelector", Text: "is required; {} selects all Pods",

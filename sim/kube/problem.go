@@ -13,22 +13,22 @@ import (
 	"towtank/internal/ground/plain"
 )
 
-// Problem is what is wrong with one field of an object.
+// Problem is a validation error in one field of an object.
 type Problem struct {
-	// Field is its path: spec.ports[0].port.
+	// Field is the path of the field, such as spec.ports[0].port.
 	Field string
-	// Text says what was found and what is allowed.
+	// Text describes the error, usually as "found X, allowed: Y".
 	Text string
-	// Line is the field's line in the file, if the object came from one; else 0.
+	// Line is the line number of the field, or 0 if the object did not come from a file.
 	Line int
 }
 
-// InvalidError says why an object is refused.
+// InvalidError lists the reasons why an object was rejected.
 type InvalidError struct {
-	// File and Document (from 1) are where the object stands; "" and 0 if it did not come from a file.
+	// File and Document, which counts from 1, locate the object. Both are zero if it did not come from a file.
 	File     string
 	Document int
-	// Object is Kind namespace/name.
+	// Object identifies the object as "Kind namespace/name".
 	Object   string
 	Problems []Problem
 }
@@ -56,7 +56,7 @@ func (e *InvalidError) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// Status makes it an error of the API server: apierrors.IsInvalid is true of it.
+// Status converts e to an API status with the reason Invalid, so that apierrors.IsInvalid(e) is true.
 func (e *InvalidError) Status() metav1.Status {
 	kind, key, _ := strings.Cut(e.Object, " ")
 	gk := schema.GroupKind{Kind: kind}
@@ -71,20 +71,20 @@ func (e *InvalidError) Status() metav1.Status {
 	return apierrors.NewInvalid(gk, name, list).Status()
 }
 
-// problems collects what is wrong with an object.
+// problems collects the validation errors of one object.
 type problems struct{ list []Problem }
 
-// invalid adds a problem of a field: what was found there, and what is allowed.
+// invalid adds a problem with the text "found X, allowed: Y". allowed is a format string for the arguments a.
 func (p *problems) invalid(field string, found any, allowed string, a ...any) {
 	p.addf(field, "found %s, allowed: %s", formatValue(found), fmt.Sprintf(allowed, a...))
 }
 
-// addf adds a problem of a field in other words.
+// addf adds a problem with a free-form text.
 func (p *problems) addf(field, format string, a ...any) {
 	p.list = append(p.list, Problem{Field: field, Text: fmt.Sprintf(format, a...)})
 }
 
-// addFieldErrors adds the problems that Kubernetes' own validation found.
+// addFieldErrors adds the errors that Kubernetes' own validation functions returned.
 func (p *problems) addFieldErrors(list field.ErrorList) {
 	for _, e := range list {
 		p.list = append(p.list, Problem{Field: e.Field, Text: e.ErrorBody()})
@@ -101,7 +101,7 @@ func formatValue(v any) string {
 	return fmt.Sprint(v)
 }
 
-// oneOf adds a problem if the value is not one of the allowed.
+// oneOf adds a problem to p unless v is one of the allowed values.
 func oneOf[T ~string](p *problems, field string, v T, allowed ...T) {
 	if slices.Contains(allowed, v) {
 		return

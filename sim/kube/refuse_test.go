@@ -5,8 +5,7 @@ import (
 	"testing"
 )
 
-// Every mistake in a manifest is refused with file, line, object, field, what was found and what is
-// allowed.
+// An invalid manifest is rejected with the file, line, object, field, found value and allowed values.
 func TestRefused(t *testing.T) {
 	svc := func(spec string) string {
 		return "apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec: {" + spec + "}\n"
@@ -232,7 +231,7 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// What cannot be changed is refused on an update.
+// Updates of immutable fields are rejected.
 func TestImmutable(t *testing.T) {
 	w := newWorld(t, "v4")
 	w.apply(webService)
@@ -255,7 +254,7 @@ func TestImmutable(t *testing.T) {
 	if _, err := w.Patch(KindService, "default", "web", []byte(`[]`)); err == nil {
 		t.Error("patch by a list")
 	}
-	// All mistakes of a file are reported together, and what of it is right is applied, as by kubectl.
+	// As with kubectl, all errors in a file are reported together, and its valid objects are applied.
 	_, err := w.Apply([]byte("apiVersion: v1\nkind: Namespace\nmetadata: {name: new}\n---\napiVersion: v1\nkind: Bogus\n---\napiVersion: v1\nkind: Service\nspeck: {}\n"), "f.yaml")
 	if err == nil || len(strings.Split(err.Error(), "\n")) != 2 {
 		t.Errorf("got %v", err)

@@ -8,15 +8,16 @@ import (
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
 )
 
-// sliceCache is a Service with several EndpointSlices that were in line with its Pods.
+// sliceCache holds the EndpointSlices of a large Service as of its last sync, so that repackOnePod can update them
+// incrementally.
 type sliceCache struct {
 	slices []*discoveryv1.EndpointSlice
-	// changedPods are the names of the Pods that have changed since then.
+	// changedPods holds the names of the Pods that have changed since that sync.
 	changedPods set
 }
 
-// repackOnePod writes what pack would write if a single Pod has changed, without looking at the other Pods. It returns
-// false, and writes nothing, if the change is not that simple.
+// repackOnePod is a fast path with the same result as pack, for the case that exactly one Pod has changed since last
+// was cached. It does not visit the other Pods. It returns false, and writes nothing, if a full pack is needed.
 func (p *packer) repackOnePod(last *sliceCache) bool {
 	hintsDependOnAll := p.svc.Annotations[corev1.AnnotationTopologyMode] != ""
 	if last == nil || len(last.changedPods) != 1 || hintsDependOnAll || !slices.Equal(last.slices, p.existing()) {
@@ -47,14 +48,15 @@ func (p *packer) repackOnePod(last *sliceCache) bool {
 	return true
 }
 
-// sliceEdit has the new endpoints of a slice. The zero value changes nothing.
+// sliceEdit holds the new list of endpoints for an existing EndpointSlice. The zero value means no change.
 type sliceEdit struct {
 	slice     *discoveryv1.EndpointSlice
 	endpoints []discoveryv1.Endpoint
 }
 
-// editFor returns the edit that gives a Pod the one endpoint in wanted, or none if wanted is nil. A change is simple
-// if it does not create, delete or fill an empty slice, and does not move an endpoint.
+// editFor returns the edit to one slice in all that adds or updates the named Pod's endpoint, which is the only entry
+// of wanted. If wanted is nil, the edit removes the endpoint. simple is false if one edit is not enough, because the
+// change would create, delete or fill an empty slice, or move an endpoint.
 func editFor(all []*discoveryv1.EndpointSlice, family corev1.IPFamily, pod string, wanted *sliceGroup) (
 	_ sliceEdit, simple bool,
 ) {

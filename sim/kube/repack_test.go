@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Two clusters get the same random changes. One of them always packs all Pods.
+// Two clusters get the same random changes, and must have the same slices. The slow cluster never uses repackOnePod.
 func TestRepackingOnePodEqualsPackingAll(t *testing.T) {
 	fast := newWorld(t, "dual")
 	slow := newWorld(t, "dual")
@@ -33,7 +33,7 @@ func TestRepackingOnePodEqualsPackingAll(t *testing.T) {
 		addresses := []netip.Addr{netip.MustParseAddr(fmt.Sprint("10.10.1.", n)),
 			netip.MustParseAddr(fmt.Sprint("fd00::", n))}[:1+n%2]
 		shortcuts += len(fast.index.sliceCaches)
-		for _, w := range []*world{fast, slow} { // a change of a Pod that is missing fails in both
+		for _, w := range []*world{fast, slow} { // a change to a missing Pod fails in both
 			switch change {
 			case 0, 1, 2:
 				_ = w.CreatePod(PodConfig{Namespace: "default", Name: name, Node: "n1", Labels: map[string]string{"app": "web"},

@@ -11,9 +11,9 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// syncDeployment replaces Pods of an older template as the Deployment's strategy says. With Recreate, all of them are
-// deleted first. With RollingUpdate, there are never more than maxSurge Pods too many, nor more than maxUnavailable too
-// few ready ones: with the defaults a new Pod is made first, and an old one is deleted when the new one is ready.
+// syncDeployment scales a Deployment, and replaces outdated Pods according to its strategy. Recreate deletes all
+// outdated Pods first. RollingUpdate stays within maxSurge and maxUnavailable, so by default it creates a new Pod
+// first, and deletes an old Pod once the new Pod is available.
 func (s *workloadSync) syncDeployment(d *appsv1.Deployment) {
 	want := len(s.names)
 	if d.Spec.Paused {
@@ -41,7 +41,7 @@ func (s *workloadSync) syncDeployment(d *appsv1.Deployment) {
 	fresh, old = s.splitByTemplate()
 	ready := s.countAvailable(fresh)
 	spare := len(fresh) + len(old) - (want - unavailable) - (len(fresh) - ready)
-	// Old ones that are not ready go first: they serve nobody.
+	// Delete unavailable old Pods first, because they serve no traffic.
 	for _, pod := range old {
 		if spare > 0 && !s.isAvailable(pod) {
 			s.delete(pod)
@@ -56,7 +56,8 @@ func (s *workloadSync) syncDeployment(d *appsv1.Deployment) {
 	}
 }
 
-// syncPausedDeployment scales a paused Deployment without replacing Pods. One that was created paused has no Pods yet.
+// syncPausedDeployment scales a paused Deployment without replacing Pods. A Deployment that was created paused gets no
+// Pods.
 func (s *workloadSync) syncPausedDeployment(d *appsv1.Deployment) {
 	template := s.c.index.rolloutTemplates[d.UID]
 	if template == nil {
@@ -80,7 +81,7 @@ func (s *workloadSync) countAvailable(pods []*corev1.Pod) (n int) {
 	return n
 }
 
-// splitByTemplate returns the active Pods: fresh ones of the present template, and old ones of an earlier template.
+// splitByTemplate divides the active Pods into fresh Pods, which use the current template, and old Pods.
 func (s *workloadSync) splitByTemplate() (fresh, old []*corev1.Pod) {
 	for _, pod := range s.active() {
 		if s.isUpToDate(pod) {
@@ -99,8 +100,9 @@ func countReady(pods []*corev1.Pod) (n int) {
 	return n
 }
 
-// rollingUpdateLimits returns maxSurge and maxUnavailable as numbers of Pods. A percentage of maxSurge is rounded up, one of
-// maxUnavailable down. At least one of them is not 0, or nothing could ever be replaced.
+// rollingUpdateLimits converts maxSurge and maxUnavailable to numbers of Pods for want replicas. It rounds a percentage
+// up for maxSurge, and down for maxUnavailable. If both come to 0, it allows one unavailable Pod so that the rollout
+// can progress.
 func rollingUpdateLimits(r *appsv1.RollingUpdateDeployment, want int) (surge, unavailable int) {
 	// They cannot fail: the fields were defaulted and validated.
 	surge, _ = intstr.GetScaledValueFromIntOrPercent(r.MaxSurge, want, true)
@@ -119,8 +121,8 @@ func firstOrdinal(set *appsv1.StatefulSet) int {
 	return int(set.Spec.Ordinals.Start)
 }
 
-// syncStatefulSet creates the missing Pods and deletes those with other numbers. Then it replaces Pods of an older template
-// one by one, from the highest number down. With OrderedReady, each of these steps waits until the other Pods are
+// syncStatefulSet creates the missing Pods of a StatefulSet, and deletes Pods whose ordinals are out of range. It then
+// replaces outdated Pods, from the highest ordinal down. With OrderedReady, each step waits until the other Pods are
 // available.
 func (s *workloadSync) syncStatefulSet(set *appsv1.StatefulSet) {
 	ordered := set.Spec.PodManagementPolicy != appsv1.ParallelPodManagement
@@ -187,8 +189,8 @@ func (s *workloadSync) syncStatefulSet(set *appsv1.StatefulSet) {
 	}
 }
 
-// syncDaemonSet makes the missing Pods and deletes those on nodes that are not selected any more. Then it replaces Pods of
-// an older template, as long as at most maxUnavailable nodes are without a ready Pod.
+// syncDaemonSet creates the missing Pods of a DaemonSet, and deletes its Pods on nodes that are no longer eligible. It
+// then replaces outdated Pods, leaving at most maxUnavailable nodes without an available Pod.
 func (s *workloadSync) syncDaemonSet(set *appsv1.DaemonSet) {
 	s.syncDaemonPods()
 	if set.Spec.UpdateStrategy.Type == appsv1.OnDeleteDaemonSetStrategyType {
@@ -219,7 +221,7 @@ func (s *workloadSync) syncDaemonSet(set *appsv1.DaemonSet) {
 	}
 }
 
-// syncDaemonPods makes the Pods whose names are wanted and missing, and deletes those with other names.
+// syncDaemonPods deletes the active Pods that are not in s.names, and creates each missing Pod on its node.
 func (s *workloadSync) syncDaemonPods() {
 	byName := s.byName()
 	wanted := make(map[string]bool, len(s.names))
@@ -272,7 +274,8 @@ func admitDeploymentStrategy(p *problems, s *appsv1.DeploymentStrategy) {
 	}
 }
 
-// admitStatefulSetStrategy defaults and validates spec.updateStrategy of a StatefulSet.
+// admitStatefulSetStrategy defaults and validates the podManagementPolicy, ordinals and updateStrategy of a
+// StatefulSet.
 func admitStatefulSetStrategy(p *problems, s *appsv1.StatefulSetSpec) {
 	if s.PodManagementPolicy == "" {
 		s.PodManagementPolicy = appsv1.OrderedReadyPodManagement
@@ -329,7 +332,8 @@ func admitDaemonSetStrategy(p *problems, u *appsv1.DaemonSetUpdateStrategy) {
 	}
 }
 
-// rejectDaemonSetSurge refuses a new template of a DaemonSet whose Pods would be replaced with a surge.
+// rejectDaemonSetSurge adds a problem if an update changes the template of a DaemonSet whose maxSurge is not 0, because
+// such a rollout is not modelled.
 func rejectDaemonSetSurge(p *problems, old, set *appsv1.DaemonSet) {
 	if u := set.Spec.UpdateStrategy; u.Type == appsv1.RollingUpdateDaemonSetStrategyType &&
 		!isZero(u.RollingUpdate.MaxSurge) && templateHash(&old.Spec.Template) != templateHash(&set.Spec.Template) {
@@ -339,7 +343,8 @@ func rejectDaemonSetSurge(p *problems, old, set *appsv1.DaemonSet) {
 	}
 }
 
-// validateIntOrPercent checks a number of Pods, or a percentage of them.
+// validateIntOrPercent checks that v is a non-negative number or a percentage. If max100Percent is set, a percentage
+// must not exceed 100%.
 func validateIntOrPercent(p *problems, field string, v *intstr.IntOrString, max100Percent bool) {
 	switch {
 	case v.Type == intstr.Int && v.IntVal < 0:

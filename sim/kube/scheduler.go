@@ -13,9 +13,8 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// schedulePods puts every Pod without a node, and without schedulingGates, on a ready one that nothing keeps it from.
-// Of these it takes the node with the fewest Pods of the same controller, then the one with the fewest Pods, then the
-// oldest.
+// schedulePods binds each unbound Pod without schedulingGates to the best feasible node; see nodeFilter and bestNode.
+// It marks Pods that fit on no node as unschedulable.
 func (c *Cluster) schedulePods() {
 	var waiting []*corev1.Pod
 	for _, key := range c.index.unboundPods.sorted() {
@@ -34,7 +33,7 @@ func (c *Cluster) schedulePods() {
 		}
 	}
 	affinities := c.newAffinities()
-	// A Pod may have to wait for the one that it wants to be near.
+	// Repeat until there is no progress, because a Pod with a podAffinity may fit only after another Pod is bound.
 	for before := 0; before != len(waiting); {
 		before = len(waiting)
 		waiting = slices.DeleteFunc(waiting, func(pod *corev1.Pod) bool {
@@ -51,10 +50,11 @@ func (c *Cluster) schedulePods() {
 	}
 }
 
-// notSelected is the obstacle of a node that is not ready, or not the one that a Pod asks for.
+// notSelected is the result of nodeFilter for a node that is not ready, or that does not match the Pod's node selector
+// or node affinity.
 const notSelected = "not selected"
 
-// nodeFilter returns a function that says what a node has that keeps a Pod from it, "" if it has nothing.
+// nodeFilter returns a function that gives the reason why pod cannot run on a node, or "" if it can.
 func (c *Cluster) nodeFilter(pod *corev1.Pod, a *affinityState) func(*corev1.Node) string {
 	ports := hostPorts(&pod.Spec)
 	byAffinity := a.filterFor(pod)
@@ -79,14 +79,15 @@ func (c *Cluster) nodeFilter(pod *corev1.Pod, a *affinityState) func(*corev1.Nod
 
 // bind sets the node of a Pod.
 func (c *Cluster) bind(key, node string) {
-	// The Pod was just read.
+	// This cannot fail: the caller has just read the Pod.
 	_ = mutate(c, KindPod, key, func(p *corev1.Pod) {
 		p.Spec.NodeName = node
 		setPodCondition(p, corev1.PodScheduled, true, c.now())
 	})
 }
 
-// markUnschedulable reports that no node fits a Pod, once, in its condition and as an Event.
+// markUnschedulable sets PodScheduled to false and records a FailedScheduling Event. It does nothing if the Pod already
+// has that condition.
 func (c *Cluster) markUnschedulable(pod *corev1.Pod, nodes []*corev1.Node, a *affinityState) {
 	for i := range pod.Status.Conditions {
 		if pod.Status.Conditions[i].Type == corev1.PodScheduled {
@@ -105,7 +106,7 @@ func (c *Cluster) markUnschedulable(pod *corev1.Pod, nodes []*corev1.Node, a *af
 		message = "those that it selects have " + strings.Join(found, ", or ")
 	}
 	key := pod.Namespace + "/" + pod.Name
-	// The Pod was just read.
+	// This cannot fail: the caller has just read the Pod.
 	_ = mutate(c, KindPod, key, func(p *corev1.Pod) {
 		setPodCondition(p, corev1.PodScheduled, false, c.now())
 		last := &p.Status.Conditions[len(p.Status.Conditions)-1]
@@ -121,6 +122,8 @@ func (c *Cluster) markUnschedulable(pod *corev1.Pod, nodes []*corev1.Node, a *af
 	})
 }
 
+// bestNode returns the name of the best node for which obstacle returns "", or "" if there is none. It prefers the node
+// with the fewest Pods of the same controller, then the node with the fewest Pods, and then the oldest node.
 func (c *Cluster) bestNode(pod *corev1.Pod, nodes []*corev1.Node, obstacle func(*corev1.Node) string) string {
 	type candidate struct {
 		name         string
@@ -193,7 +196,8 @@ func nodeReady(node *corev1.Node) bool {
 	return false
 }
 
-// ignoredSchedulingFields names the fields of a Pod's spec that a real scheduler obeys and this one ignores.
+// ignoredSchedulingFields returns the fields set in spec that a real scheduler obeys and that this scheduler ignores by
+// default.
 func ignoredSchedulingFields(spec *corev1.PodSpec) []string {
 	var out []string
 	if len(spec.TopologySpreadConstraints) > 0 {

@@ -11,16 +11,16 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// Selection says which objects a list or a watch has: those of one namespace ("" for all) that match the selectors. A
-// nil selector matches everything.
+// Selection filters the objects of a list or a watch by namespace, labels and fields. An empty Namespace or a nil
+// selector matches everything.
 type Selection struct {
 	Namespace string
 	Labels    labels.Selector
 	Fields    fields.Selector
 }
 
-// selectable has the fields of each kind that a field selector may name, besides the name and the namespace. Kubernetes
-// has more of them: these are the ones that are used here.
+// selectable lists, by kind, the fields that a field selector may use in addition to the name and the namespace.
+// Kubernetes supports more fields, which Towtank does not need.
 var selectable = map[Kind][]string{
 	KindPod:     {"spec.nodeName", "status.phase"},
 	KindService: {"spec.clusterIP", "spec.type"},
@@ -41,7 +41,7 @@ func (s Selection) Check(kind Kind) error {
 	return nil
 }
 
-// Takes reports whether the selection has an object.
+// Takes reports whether o matches the namespace and both selectors of s.
 func (s Selection) Takes(o metav1.Object) bool {
 	if s.Namespace != "" && o.GetNamespace() != s.Namespace {
 		return false

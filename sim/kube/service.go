@@ -9,8 +9,9 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// admitService does with a Service what the API server does before it stores one: it fills in defaults, keeps what was
-// allocated, drops fields that its new type does not have, validates, and allocates addresses and node ports.
+// admitService prepares s for storage as the API server does. It fills in defaults, keeps the allocations of old, drops
+// fields that do not apply to a new type, validates, and allocates addresses and node ports. old is nil for a new
+// Service.
 func (c *Cluster) admitService(old, s *corev1.Service) []Problem {
 	defaultService(s)
 	if old != nil {
@@ -35,7 +36,7 @@ func hasNodePorts(s *corev1.Service) bool {
 	return s.Spec.Type == corev1.ServiceTypeNodePort || s.Spec.Type == corev1.ServiceTypeLoadBalancer
 }
 
-// allocatesNodePorts reports whether ports without a node port are given one. Those that a Service has stay in any case.
+// allocatesNodePorts reports whether the ports of s that have no node port get one automatically.
 func allocatesNodePorts(s *corev1.Service) bool {
 	return s.Spec.Type == corev1.ServiceTypeNodePort ||
 		(s.Spec.Type == corev1.ServiceTypeLoadBalancer && ptr.Deref(s.Spec.AllocateLoadBalancerNodePorts, true))
@@ -46,13 +47,13 @@ func hasHealthPort(s *corev1.Service) bool {
 		s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 }
 
-// externallyAccessible reports whether a Service has an external traffic policy.
+// externallyAccessible reports whether s has node ports or external IPs, so that externalTrafficPolicy applies to it.
 func externallyAccessible(s *corev1.Service) bool {
 	return hasNodePorts(s) || (s.Spec.Type == corev1.ServiceTypeClusterIP && len(s.Spec.ExternalIPs) > 0)
 }
 
-// keepAllocated copies what an update leaves out from the old Service: cluster IPs, node ports (by the names of the
-// ports) and the health check node port.
+// keepAllocated copies allocated values from old to s if the update omits them: cluster IPs, node ports (matched by
+// port name) and the health check node port.
 func keepAllocated(old, s *corev1.Service) {
 	if hasClusterIP(old) && hasClusterIP(s) {
 		if s.Spec.ClusterIP == "" {
@@ -93,9 +94,9 @@ func nodePortsOf(s *corev1.Service) map[int32]bool {
 	return out
 }
 
-// dropUnneeded clears what was filled in for the old type of a Service and the new one does not have, unless the user
-// has changed it, too: a patch of spec.type alone works. What only users write stays, and may be refused for the new
-// type, as loadBalancerSourceRanges is.
+// dropUnneeded clears the defaulted and allocated fields that no longer apply to s after an update, unless the update
+// also changes them. This lets a patch change spec.type alone. Fields that only users set, such as
+// loadBalancerSourceRanges, stay and may then fail validation.
 func dropUnneeded(old, s *corev1.Service) {
 	if hasClusterIP(old) && !hasClusterIP(s) {
 		if (s.Spec.ClusterIP == "" || s.Spec.ClusterIP == old.Spec.ClusterIP) &&
@@ -171,7 +172,7 @@ func defaultService(s *corev1.Service) {
 		s.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyCluster
 	}
 	if s.Spec.Type == corev1.ServiceTypeExternalName {
-		s.Spec.InternalTrafficPolicy = nil // the API server stores it, and shows it to nobody
+		s.Spec.InternalTrafficPolicy = nil // the API server stores this field, but never returns it
 	} else if s.Spec.InternalTrafficPolicy == nil {
 		s.Spec.InternalTrafficPolicy = ptr.To(corev1.ServiceInternalTrafficPolicyCluster)
 	}
@@ -180,7 +181,7 @@ func defaultService(s *corev1.Service) {
 	}
 }
 
-// clusterFamilies are the families of the cluster, the first one first.
+// clusterFamilies returns the IP families of the cluster, with the primary family first.
 func (c *Cluster) clusterFamilies() []corev1.IPFamily {
 	var f []corev1.IPFamily
 	if c.cfg.IPv4 {
@@ -192,15 +193,15 @@ func (c *Cluster) clusterFamilies() []corev1.IPFamily {
 	return f
 }
 
-// defaultFamilies fills in ipFamilies and ipFamilyPolicy: from the cluster IPs if the user gives some, else from the
-// families of the cluster.
+// defaultFamilies fills in ipFamilyPolicy and ipFamilies, and adds a problem if the policy cannot be met. It derives
+// the families from the cluster IPs if the user specifies any, and otherwise from the families of the cluster.
 func (c *Cluster) defaultFamilies(old, s *corev1.Service, p *problems) {
 	if !hasClusterIP(s) {
 		return
 	}
 	spec, cluster := &s.Spec, c.clusterFamilies()
 	headless := spec.ClusterIP == corev1.ClusterIPNone
-	// Somebody else writes the endpoints of a headless Service without selector: they may be of both families.
+	// The user manages the endpoints of a headless Service without a selector, so they may have either family.
 	anyFamily := headless && len(spec.Selector) == 0
 	switch {
 	case spec.IPFamilyPolicy != nil:
@@ -213,7 +214,7 @@ func (c *Cluster) defaultFamilies(old, s *corev1.Service, p *problems) {
 	}
 	single := *spec.IPFamilyPolicy == corev1.IPFamilyPolicySingleStack
 	if old != nil && single {
-		// Who changes a dual-stack Service to SingleStack need not remove the second family and address.
+		// A change from dual-stack to SingleStack drops the second family and address automatically.
 		if len(spec.ClusterIPs) == 2 && slices.Equal(spec.ClusterIPs, old.Spec.ClusterIPs) {
 			spec.ClusterIPs = spec.ClusterIPs[:1]
 		}
@@ -254,8 +255,8 @@ func otherFamily(f corev1.IPFamily) corev1.IPFamily {
 	return corev1.IPv4Protocol
 }
 
-// allocate allocates the addresses and node ports that a Service asks for, and picks those that it leaves open. What
-// only the old version had is freed. If there is a problem, nothing is allocated.
+// allocate picks the cluster IPs and node ports that s leaves unspecified, and reserves all addresses and ports of s.
+// It frees any that only old used. If a pool is exhausted, it adds a problem and changes no pool.
 func (c *Cluster) allocate(old, s *corev1.Service, p *problems) {
 	had, hadPorts := allocated(old)
 	lastPicked := make(map[*addressPool]netip.Addr) // the last address picked from each pool
@@ -281,7 +282,7 @@ func (c *Cluster) allocate(old, s *corev1.Service, p *problems) {
 		for i := range s.Spec.Ports {
 			port := &s.Spec.Ports[i]
 			if old == nil && port.NodePort == 0 {
-				// A new Service has the same node port for both protocols of a port, one that is changed does not.
+				// On creation, but not on update, ports with the same number share a node port across protocols.
 				same := func(o corev1.ServicePort) bool { return o.Port == port.Port && o.NodePort != 0 }
 				if i := slices.IndexFunc(s.Spec.Ports, same); i >= 0 {
 					port.NodePort = s.Spec.Ports[i].NodePort
@@ -332,8 +333,8 @@ func (c *Cluster) allocate(old, s *corev1.Service, p *problems) {
 	}
 }
 
-// poolOf returns the pool that a cluster IP belongs to. If its ServiceCIDR was deleted, it is an empty one that nothing
-// is allocated from.
+// poolOf returns the pool that contains the cluster IP. If the IP's ServiceCIDR was deleted, it returns a temporary
+// empty pool, so that callers need no nil check.
 func (c *Cluster) poolOf(ip netip.Addr) *addressPool {
 	if pool := c.clusterIPs[ip.Is6()]; pool != nil && pool.poolFor(ip) != nil {
 		return pool.poolFor(ip)
@@ -341,7 +342,7 @@ func (c *Cluster) poolOf(ip netip.Addr) *addressPool {
 	return &addressPool{used: map[netip.Addr]bool{}}
 }
 
-// allocated returns the addresses and node ports that a Service has; none for nil.
+// allocated returns the cluster IPs and node ports of s, including the health check node port. s may be nil.
 func allocated(s *corev1.Service) (ips map[netip.Addr]bool, ports map[int32]bool) {
 	ips = make(map[netip.Addr]bool)
 	ports = make(map[int32]bool)
@@ -364,7 +365,7 @@ func allocated(s *corev1.Service) (ips map[netip.Addr]bool, ports map[int32]bool
 	return ips, ports
 }
 
-// releaseService frees what a deleted Service had.
+// releaseService frees the cluster IPs and node ports of a deleted Service.
 func (c *Cluster) releaseService(o object) {
 	ips, ports := allocated(o.(*corev1.Service))
 	//determinism:ignore each address is an entry of its own

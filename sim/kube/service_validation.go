@@ -47,8 +47,8 @@ func (c *Cluster) validateService(old, s *corev1.Service, p *problems) {
 	validateLoadBalancerStatus(s, p)
 }
 
-// validateLoadBalancerFields checks the fields that only Services of type LoadBalancer have. loadBalancerIP is not one of them:
-// the API server takes any text there.
+// validateLoadBalancerFields checks the fields that only Services of type LoadBalancer may set. Like the API server, it
+// does not check loadBalancerIP.
 func validateLoadBalancerFields(old, s *corev1.Service, p *problems) {
 	ranges := s.Spec.LoadBalancerSourceRanges
 	class := s.Spec.LoadBalancerClass
@@ -76,7 +76,7 @@ func validateLoadBalancerFields(old, s *corev1.Service, p *problems) {
 		}
 	}
 	for i, r := range ranges {
-		// The API server allows blanks around a range, as the annotation did that came before the field.
+		// The API server allows spaces around a range, for compatibility with the older annotation.
 		p.addFieldErrors(validation.IsValidCIDRForLegacyField(field.NewPath("spec", "loadBalancerSourceRanges").Index(i),
 			strings.TrimSpace(r), true, had))
 	}
@@ -113,7 +113,7 @@ func (c *Cluster) validateTrafficPolicies(old, s *corev1.Service, p *problems) {
 	}
 }
 
-// validateNodePort checks that a node port is in the range, and that no other Service has it.
+// validateNodePort checks that n is in the node port range, and is either free or already allocated to old.
 func (c *Cluster) validateNodePort(old *corev1.Service, field string, n int32, p *problems) {
 	if !c.nodePorts.contains(n) {
 		p.invalid(field, n, "%d to %d", c.nodePorts.from, c.nodePorts.to)
@@ -265,7 +265,7 @@ func (c *Cluster) validatePorts(old, s *corev1.Service, p *problems) {
 		} else {
 			nodePorts[np] = true
 		}
-		if hasNodePorts(s) { // that of type ExternalName is stored, and nobody has it
+		if hasNodePorts(s) { // the node port of an ExternalName Service is stored, but not allocated
 			c.validateNodePort(old, at("nodePort"), port.NodePort, p)
 		}
 	}
@@ -297,7 +297,8 @@ func validateLoadBalancerStatus(s *corev1.Service, p *problems) {
 	}
 }
 
-// parseIP reads an address, and adds a problem if it is none, or in a form that Kubernetes refuses.
+// parseIP parses s as an IP address. If s is invalid, or has a form that Kubernetes rejects, it adds a problem and
+// returns false.
 func parseIP(p *problems, field, s string) (netip.Addr, bool) {
 	if !isIP(s) {
 		p.invalid(field, s, "an IP address")
@@ -306,9 +307,9 @@ func parseIP(p *problems, field, s string) (netip.Addr, bool) {
 	return netip.MustParseAddr(s), true
 }
 
-// parseNonSpecialIP is parseIP for endpoints and external IPs, which may not be loopback, link-local and the like
-// (Kubernetes' ValidateNonSpecialIP). Kubernetes allows multicast addresses beyond the link; here no packet reaches
-// them, so they are refused, too.
+// parseNonSpecialIP parses the address of an endpoint or an external IP. Like Kubernetes' ValidateNonSpecialIP, it
+// rejects unspecified, loopback and link-local addresses. It also rejects all multicast addresses, because no simulated
+// packet can reach them.
 func parseNonSpecialIP(p *problems, field, s string) (netip.Addr, bool) {
 	a, ok := parseIP(p, field, s)
 	if ok && (a.IsUnspecified() || a.IsLoopback() || a.IsLinkLocalUnicast() || a.IsMulticast()) {

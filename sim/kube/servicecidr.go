@@ -8,7 +8,8 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 )
 
-// admitServiceCIDR validates a ServiceCIDR. The networks of a new one are added to those that cluster IPs come from.
+// admitServiceCIDR validates a ServiceCIDR. If it is new (old is nil) and valid, its networks become available for
+// cluster IP allocation.
 func (c *Cluster) admitServiceCIDR(old, o *networkingv1.ServiceCIDR, p *problems) {
 	if old != nil {
 		validateImmutable(p, "spec.cidrs", old.Spec.CIDRs, o.Spec.CIDRs)
@@ -41,7 +42,7 @@ func (c *Cluster) admitServiceCIDR(old, o *networkingv1.ServiceCIDR, p *problems
 	}
 }
 
-// releaseServiceCIDR stops allocating addresses of a deleted ServiceCIDR. Services keep those that they have.
+// releaseServiceCIDR stops allocating cluster IPs from a deleted ServiceCIDR. Existing Services keep their addresses.
 func (c *Cluster) releaseServiceCIDR(o *networkingv1.ServiceCIDR) {
 	for _, first := range c.clusterIPs { //determinism:ignore each family by itself
 		first.extra = slices.DeleteFunc(first.extra,

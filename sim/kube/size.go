@@ -14,7 +14,8 @@ const (
 	maxAllEntries = 100_000 // of all lists together
 )
 
-// checkSize finds a list or a map that is beyond the limits, in a kind that has an effect on the network.
+// checkSize returns a Problem if a list or map in m exceeds the size limits. It skips unknown kinds, unless they look
+// like policies, routes or workloads.
 func (m *Manifest) checkSize() *Problem {
 	kind, _ := m.Fields["kind"].(string)
 	spec, _ := m.Fields["spec"].(map[string]any)
@@ -31,7 +32,8 @@ func (m *Manifest) checkSize() *Problem {
 	return p
 }
 
-// tooManyEntries checks a value that stands under a key. All counts the entries of lists.
+// tooManyEntries returns a Problem if v, or a value nested in it, exceeds the size limits. key is the map key of v, for
+// the message. total accumulates the number of entries in all lists.
 func tooManyEntries(v any, key string, total *int) *Problem {
 	switch v := v.(type) {
 	case map[string]any:
@@ -63,7 +65,7 @@ func tooManyEntries(v any, key string, total *int) *Problem {
 	return nil
 }
 
-// entriesOf names the entries of a list.
+// entriesOf returns the noun that error messages use for the entries of the list under key, such as "peers".
 func entriesOf(key string) string {
 	switch key {
 	case "ports":

@@ -19,18 +19,18 @@ import (
 // kube-controller-manager.
 const MaxEndpointsPerSlice = 100
 
-// Who manages an EndpointSlice, as its label endpointslice.kubernetes.io/managed-by says. Nobody touches another one's.
+// Values of the label endpointslice.kubernetes.io/managed-by. Each manager only modifies its own EndpointSlices.
 const (
 	managedBySlices = "endpointslice-controller.k8s.io"
 	managedByMirror = "endpointslicemirroring-controller.k8s.io"
 	managedByWorld  = "towtank"
 )
 
-// syncEndpointSlices brings the EndpointSlices of a Service with a selector in line with its Pods.
+// syncEndpointSlices updates the EndpointSlices of the Service with the given key to match the Pods that it selects.
 func (c *Cluster) syncEndpointSlices(key string) {
 	svc, ok := get[*corev1.Service](c, KindService, key)
 	if !ok {
-		return // its slices are orphans: they are deleted as such
+		return // the garbage collector deletes its slices
 	}
 	p := &packer{c: c, svc: svc, managedBy: managedBySlices, owner: ownerRef(KindService, svc, true)}
 	if svc.Spec.Type == corev1.ServiceTypeExternalName {
@@ -38,7 +38,7 @@ func (c *Cluster) syncEndpointSlices(key string) {
 		return
 	}
 	if len(svc.Spec.Selector) == 0 {
-		return // as in Kubernetes: slices that it has stay, and somebody else writes new ones
+		return // as in Kubernetes, existing slices stay, and the user manages the endpoints
 	}
 	if !p.repackOnePod(c.index.sliceCaches[key]) {
 		p.addPods(c.selectedPods(svc))
@@ -50,7 +50,7 @@ func (c *Cluster) syncEndpointSlices(key string) {
 	}
 }
 
-// addPods adds the endpoints of Pods, with their hints.
+// addPods adds an endpoint for each Pod and each IP family of the Service, and then sets the topology hints.
 func (p *packer) addPods(pods []*corev1.Pod) {
 	for _, family := range p.svc.Spec.IPFamilies {
 		for _, pod := range pods {
@@ -60,11 +60,11 @@ func (p *packer) addPods(pods []*corev1.Pod) {
 	p.setHints()
 }
 
-// AssumedAnnotation marks a Pod that towtank try adds because a policy names it. Such a Pod is no endpoint of any
-// Service, so that a Service without Pods of its own is not reported to work.
+// AssumedAnnotation marks a placeholder Pod that "towtank try" adds because a policy selects it. Such a Pod never
+// becomes an endpoint, so that a Service without real Pods is not reported as working.
 const AssumedAnnotation = "towtank/assumed"
 
-// selectedPods returns the Pods that a Service selects and that have not ended, sorted.
+// selectedPods returns the Pods that svc selects, sorted by name, without finished Pods and placeholder Pods.
 func (c *Cluster) selectedPods(svc *corev1.Service) []*corev1.Pod {
 	var out []*corev1.Pod
 	for key := range c.index.podsByLabel[firstLabel(svc.Namespace, svc.Spec.Selector)] {
@@ -85,19 +85,19 @@ func hasLabel(labels map[string]string, key, value string) bool {
 	return ok && v == value
 }
 
-// packer puts the endpoints of a Service into EndpointSlices. An endpoint stays in its slice, so that a change of one
-// endpoint is a write of one slice.
+// packer distributes the endpoints of one Service over EndpointSlices. An endpoint stays in its slice, so changing one
+// endpoint rewrites only one slice.
 type packer struct {
 	c         *Cluster
 	svc       *corev1.Service
 	managedBy string
 	owner     []metav1.OwnerReference
 	groups    []*sliceGroup
-	// byPorts finds a group without comparing all their ports.
+	// byPorts indexes groups by their family and ports.
 	byPorts map[string]*sliceGroup
 }
 
-// sliceGroup has the endpoints that may share a slice: they are of one family and have the same ports.
+// sliceGroup holds endpoints that may share an EndpointSlice, because they have the same IP family and ports.
 type sliceGroup struct {
 	family    corev1.IPFamily
 	ports     []discoveryv1.EndpointPort
@@ -129,7 +129,8 @@ func (p *packer) addPod(family corev1.IPFamily, pod *corev1.Pod) {
 	if ip == "" {
 		return
 	}
-	// As in Kubernetes, a Pod whose Node was deleted is no endpoint, unless the Service wants unready ones as well.
+	// As in Kubernetes, a Pod whose Node was deleted is not an endpoint, unless the Service sets
+	// publishNotReadyAddresses.
 	if _, ok := p.c.tables[KindNode].objects[pod.Spec.NodeName]; !ok && pod.Spec.NodeName != "" &&
 		!p.svc.Spec.PublishNotReadyAddresses {
 		return
@@ -164,8 +165,7 @@ func (c *Cluster) zoneOf(node string) *string {
 	return nil
 }
 
-// endpointPorts returns the ports of a Pod that serve the ports of a Service. A named target port that the Pod does not
-// have is left out.
+// endpointPorts resolves the target ports of svc for pod. It omits named target ports that the Pod does not have.
 func endpointPorts(svc *corev1.Service, pod *corev1.Pod) []discoveryv1.EndpointPort {
 	ports := []discoveryv1.EndpointPort{}
 	named := namedPorts(pod)
@@ -180,9 +180,9 @@ func endpointPorts(svc *corev1.Service, pod *corev1.Pod) []discoveryv1.EndpointP
 	return ports
 }
 
-// setHints sets the topology hints of the endpoints, if spec.trafficDistribution or the topology-mode annotation asks for
-// them: each endpoint is for clients of its own zone, or of its own node. As in Kubernetes, the annotation counts only
-// if every ready endpoint has a zone.
+// setHints sets the topology hints of the ready endpoints to their own zone or node, if spec.trafficDistribution or the
+// topology-mode annotation requests hints. As in Kubernetes, the annotation only applies if every ready endpoint has a
+// zone.
 func (p *packer) setHints() {
 	distribution := ptr.Deref(p.svc.Spec.TrafficDistribution, "")
 	mode := p.svc.Annotations[corev1.AnnotationTopologyMode]
@@ -214,7 +214,7 @@ func (p *packer) setHints() {
 	}
 }
 
-// existing returns the slices that the packer manages, sorted by name.
+// existing returns the stored EndpointSlices of the Service that belong to p.managedBy, sorted by name.
 func (p *packer) existing() []*discoveryv1.EndpointSlice {
 	var existing []*discoveryv1.EndpointSlice
 	for _, key := range p.c.index.slicesByService[p.svc.Namespace+"/"+p.svc.Name].sorted() {
@@ -226,8 +226,8 @@ func (p *packer) existing() []*discoveryv1.EndpointSlice {
 	return existing
 }
 
-// pack writes the slices of the families given, and deletes those of other families. Each family has at least one
-// slice, which is empty if there are no endpoints.
+// pack writes the collected endpoints to EndpointSlices for the given families, and deletes the existing slices that
+// are no longer needed. A family without endpoints gets one empty slice.
 func (p *packer) pack(families []corev1.IPFamily) {
 	existing := p.existing()
 	for _, family := range families {
@@ -260,7 +260,7 @@ func (p *packer) packFamily(family corev1.IPFamily,
 		}
 	}
 	if len(taken) == 0 && !p.hasEndpoints(family) {
-		// One empty slice says that the Service has no endpoints.
+		// A Service without endpoints has one empty placeholder slice.
 		var s *discoveryv1.EndpointSlice
 		if len(free) > 0 {
 			s = free[0]
@@ -275,8 +275,8 @@ func (p *packer) hasEndpoints(family corev1.IPFamily) bool {
 	return slices.ContainsFunc(p.groups, func(g *sliceGroup) bool { return g.family == family && len(g.endpoints) > 0 })
 }
 
-// packGroup writes the slices of a group, and marks the existing ones that it uses as taken. Endpoints stay in the
-// slices that they are in. New ones go first into slices that have to be written anyway, then into others with room,
+// packGroup writes the EndpointSlices of g, and adds the existing slices that it uses to taken. Existing endpoints stay
+// in their slices. New endpoints go first into slices that must be written anyway, then into other slices with room,
 // and then into new slices.
 func (p *packer) packGroup(g *sliceGroup, existing []*discoveryv1.EndpointSlice,
 	taken map[*discoveryv1.EndpointSlice]bool) {
@@ -290,7 +290,7 @@ func (p *packer) packGroup(g *sliceGroup, existing []*discoveryv1.EndpointSlice,
 		}
 	}
 	type plan struct {
-		slice     *discoveryv1.EndpointSlice // nil: a new one
+		slice     *discoveryv1.EndpointSlice // nil for a new slice
 		endpoints []discoveryv1.Endpoint
 		changed   bool
 	}
@@ -351,8 +351,8 @@ func (p *packer) packGroup(g *sliceGroup, existing []*discoveryv1.EndpointSlice,
 	}
 }
 
-// sameEndpoint reports whether an endpoint is unchanged. It is much faster than reflection, and large Services need
-// that.
+// sameEndpoint reports whether a and b are equal. It compares the fields by hand, because reflection is too slow for
+// large Services.
 func sameEndpoint(a, b *discoveryv1.Endpoint) bool {
 	return ptr.Equal(a.Conditions.Ready, b.Conditions.Ready) && ptr.Equal(a.Conditions.Serving, b.Conditions.Serving) &&
 		ptr.Equal(a.Conditions.Terminating, b.Conditions.Terminating) &&
@@ -362,7 +362,7 @@ func sameEndpoint(a, b *discoveryv1.Endpoint) bool {
 			slices.Equal(a.Hints.ForZones, b.Hints.ForZones) && slices.Equal(a.Hints.ForNodes, b.Hints.ForNodes)))
 }
 
-// endpointID identifies an endpoint, whatever its conditions are: by its addresses and the UID of its Pod.
+// endpointID returns a key that identifies e regardless of its conditions: its addresses and the UID of its Pod.
 func endpointID(e discoveryv1.Endpoint) string {
 	id := strings.Join(e.Addresses, ",")
 	if e.TargetRef != nil {
@@ -400,7 +400,8 @@ func (p *packer) write(old *discoveryv1.EndpointSlice, g *sliceGroup, endpoints 
 	p.c.add(t, s)
 }
 
-// labels returns the labels of a slice: those of the Service, and those that say which Service and who manages it.
+// labels returns the labels for an EndpointSlice: the labels of the Service, plus the service-name, managed-by and
+// headless labels.
 func (p *packer) labels() map[string]string {
 	labels := make(map[string]string, len(p.svc.Labels)+3)
 	for k, v := range p.svc.Labels {
@@ -416,8 +417,8 @@ func (p *packer) labels() map[string]string {
 	return labels
 }
 
-// nameSuffix hashes a text to five characters, of those that Kubernetes uses in generated names. The same text gives the
-// same suffix in every run.
+// nameSuffix deterministically hashes text to five characters from the alphabet that Kubernetes uses for generated
+// names.
 func nameSuffix(text string) string {
 	const letters = "bcdfghjklmnpqrstvwxz2456789"
 	h := fnv.New64a()
@@ -448,7 +449,7 @@ func podIP(pod *corev1.Pod, family corev1.IPFamily) string {
 	return ""
 }
 
-// isReady reports the condition Ready of a Pod.
+// isReady reports whether the Ready condition of pod is true.
 func isReady(pod *corev1.Pod) bool {
 	for i := range pod.Status.Conditions {
 		if pod.Status.Conditions[i].Type == corev1.PodReady {

@@ -59,7 +59,7 @@ func TestEndpointsFollowPods(t *testing.T) {
 	w.equal("no slices", len(w.List(KindEndpointSlice)), 0)
 }
 
-// A write that changes nothing for a Service writes no slice; one Pod changes one slice.
+// A Pod write that does not affect the endpoints rewrites no slice. A change to one endpoint rewrites one slice.
 func TestSlicesChangeInPlace(t *testing.T) {
 	w := newWorld(t, "v4")
 	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: app}, spec: {selector: {app: web}, ports: [{port: 80}]}}`)
@@ -143,7 +143,7 @@ func TestSlicesFamiliesAndPorts(t *testing.T) {
 			!strings.Contains(w.endpoints("app"), "10.10.1.2 ready serving"), true)
 }
 
-// Hints say for which zone or node an endpoint is, and follow the node's label.
+// Topology hints name the zone or node of an endpoint, and follow the node's zone label.
 func TestHints(t *testing.T) {
 	w := newWorld(t, "v4")
 	zone := func(node, zone string) {
@@ -186,8 +186,7 @@ func TestHints(t *testing.T) {
 	w.equal("a node without zone", hints(), ",,")
 }
 
-// A Service without a selector has the endpoints that somebody writes: as EndpointSlices, as Endpoints, or by
-// SetEndpoints.
+// A Service without a selector gets its endpoints from EndpointSlices, from an Endpoints object, or from SetEndpoints.
 func TestServiceWithoutSelector(t *testing.T) {
 	w := newWorld(t, "v4")
 	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: app}, spec: {ports: [{name: http, port: 80, targetPort: 8080}]}}`)

@@ -12,12 +12,13 @@ import (
 // the nodes of a scenario rarely have the labels that such constraints need.
 func (c *Cluster) RespectSpread() { c.respectsSpread = true }
 
-// spreadFilter returns a function that says which constraint keeps a Pod from a node, "" if none does.
+// spreadFilter returns a function that gives the reason why a topology spread constraint excludes a node for pod, or ""
+// if none does. Constraints only apply after RespectSpread.
 func (c *Cluster) spreadFilter(pod *corev1.Pod) func(*corev1.Node) string {
 	type limit struct {
 		key     string
 		pods    map[string]int // by domain
-		maxPods int            // how many Pods a domain may have before it gets this one
+		maxPods int            // the most Pods that a domain may already have to accept pod
 	}
 	var limits []limit
 	for _, t := range pod.Spec.TopologySpreadConstraints {
@@ -51,7 +52,8 @@ func (c *Cluster) spreadFilter(pod *corev1.Pod) func(*corev1.Node) string {
 	}
 }
 
-// podsByDomain counts the Pods that a constraint is about, in each domain that counts.
+// podsByDomain counts the active Pods that match s in the namespace of incoming, for each topology domain that is
+// eligible under constraint t.
 func (c *Cluster) podsByDomain(incoming *corev1.Pod, t *corev1.TopologySpreadConstraint, s labels.Selector) map[string]int {
 	const honor = corev1.NodeInclusionPolicyHonor
 	counts := map[string]int{}
@@ -74,7 +76,8 @@ func (c *Cluster) podsByDomain(incoming *corev1.Pod, t *corev1.TopologySpreadCon
 	return counts
 }
 
-// withMatchLabelKeys narrows a selector to the Pods that share some labels with a Pod, as matchLabelKeys does.
+// withMatchLabelKeys implements matchLabelKeys: it narrows s to Pods that have the same values as pod for the given
+// label keys.
 func withMatchLabelKeys(pod *corev1.Pod, s labels.Selector, keys []string) labels.Selector {
 	for _, key := range keys {
 		if value, ok := pod.Labels[key]; ok {

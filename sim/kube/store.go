@@ -19,17 +19,18 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// table has the objects of one kind by key.
+// table stores the objects of one kind by key.
 type table struct {
 	info    *kindInfo
 	objects map[string]object
-	// deleted are the last deletions, in order, for watches that begin at an earlier version.
+	// deleted holds the most recent deletions, in order, for watches that start at an earlier resource version.
 	deleted []deletion
-	// compactedVersion is the version of the newest deletion that is not in deleted any more.
+	// compactedVersion is the resource version of the newest deletion that was dropped from deleted.
 	compactedVersion uint64
 }
 
-// maxDeletions is how many deletions of each kind are remembered at least. A watch from before them has expired.
+// maxDeletions is the number of deletions per kind that are kept when the deletion history is trimmed. A watch that
+// starts before the remaining history has expired.
 const maxDeletions = 4096
 
 type deletion struct {
@@ -51,7 +52,7 @@ func (c *Cluster) table(kind Kind) (*table, error) {
 // keys returns the keys sorted by namespace and name.
 func (t *table) keys() []string { return slices.SortedFunc(maps.Keys(t.objects), compareKeys) }
 
-// compareKeys orders keys by namespace, then by name. Comparing them as texts would put a-b/c before a/b.
+// compareKeys orders keys by namespace, then by name. A plain string comparison would put a-b/c before a/b.
 func compareKeys(a, b string) int {
 	ans, an := splitKey(a)
 	bns, bn := splitKey(b)
@@ -61,7 +62,7 @@ func compareKeys(a, b string) int {
 	return strings.Compare(an, bn)
 }
 
-// keyOf is namespace/name, or name for cluster-scoped kinds.
+// keyOf returns the key of an object in its table: namespace/name, or just name for cluster-scoped kinds.
 func keyOf(info *kindInfo, namespace, name string) string {
 	if !info.Namespaced {
 		return name
@@ -76,10 +77,10 @@ func splitKey(key string) (namespace, name string) {
 	return "", key
 }
 
-// key of an object of its kind.
+// key returns the key under which t stores o.
 func (t *table) key(o object) string { return keyOf(t.info, o.GetNamespace(), o.GetName()) }
 
-// get returns a typed object by its key.
+// get returns the stored object with the given kind and key. ok is false if there is none, or if it is not a T.
 func get[T object](c *Cluster, kind Kind, key string) (o T, ok bool) {
 	v, found := c.tables[kind].objects[key]
 	if !found {
@@ -89,8 +90,8 @@ func get[T object](c *Cluster, kind Kind, key string) (o T, ok bool) {
 	return o, ok
 }
 
-// add stores a new object that was defaulted and validated, and sets its UID, creation time and version. The caller may
-// not change it any more.
+// add stores a new object that is already defaulted and validated, and sets its UID, creation time, generation and
+// resource version. The caller must not modify o afterwards.
 func (c *Cluster) add(t *table, o object) {
 	c.version++
 	c.lastUID++
@@ -109,16 +110,17 @@ func (c *Cluster) add(t *table, o object) {
 	c.notify(t, Added, key, nil, o)
 }
 
-// clearType removes kind and apiVersion from an object, as client-go does. Objects of kinds without effect keep them:
-// they may be of several versions.
+// clearType removes kind and apiVersion from o, as client-go does. Kinds that are only stored keep both fields, because
+// their objects may have different API versions.
 func clearType(t *table, o object) {
 	if t.info.hasEffect {
 		o.GetObjectKind().SetGroupVersionKind(schema.GroupVersionKind{})
 	}
 }
 
-// replace stores a new version of an object; the caller may not change it any more. It returns what is stored: if
-// nothing differs, that is the old one, and there is no write.
+// replace stores o as the new version of old, keeping the server-managed metadata, and increments the generation if the
+// spec has changed. It returns the stored object. If o equals old, it writes nothing and returns old. The caller must
+// not modify o afterwards.
 func (c *Cluster) replace(t *table, old, o object) object {
 	o.SetNamespace(old.GetNamespace())
 	o.SetUID(old.GetUID())
@@ -138,7 +140,8 @@ func (c *Cluster) replace(t *table, old, o object) object {
 	return c.store(t, old, o)
 }
 
-// store is replace for an object that is known to differ, and has the metadata of the old one.
+// store writes o over old with a new resource version, and returns o. Unlike replace, it assumes that o differs from
+// old and already has the right metadata.
 func (c *Cluster) store(t *table, old, o object) object {
 	c.version++
 	o.SetResourceVersion(strconv.FormatUint(c.version, 10))
@@ -148,7 +151,7 @@ func (c *Cluster) store(t *table, old, o object) object {
 	return o
 }
 
-// remove deletes an object. What it owns is deleted by the controllers, see indexOwners.
+// remove deletes o immediately. The controllers delete the objects that o owns later; see indexOwners.
 func (c *Cluster) remove(t *table, o object) {
 	c.version++
 	last := o.DeepCopyObject().(object)
@@ -167,7 +170,7 @@ func (c *Cluster) remove(t *table, o object) {
 	c.notify(t, Deleted, key, o, last)
 }
 
-// release frees what a deleted object had allocated.
+// release frees the resources of a deleted object, such as the cluster IPs and node ports of a Service.
 func (c *Cluster) release(o object) {
 	switch t := kindName(o); t {
 	case KindService:
@@ -186,7 +189,7 @@ func kindName(o object) Kind {
 	return ""
 }
 
-// notify tells the indexes, the observers and the streams of a write.
+// notify passes a write on to the indexes, the observers and the streams.
 func (c *Cluster) notify(t *table, typ EventType, key string, old, o object) {
 	c.updateIndexes(t.info.kind, typ, key, old, o)
 	e := Event{Type: typ, Kind: t.info.kind, Key: key, Object: o}
@@ -202,8 +205,8 @@ func (c *Cluster) notify(t *table, typ EventType, key string, old, o object) {
 var errModified = errors.New("the object has been modified; please apply your changes to the latest version and try " +
 	"again")
 
-// storedForUpdate returns the stored object that a client wants to replace with o. The error is NotFound if there is none, and
-// Conflict if it has another UID or resource version than o.
+// storedForUpdate returns the stored object that a client wants to replace with o, and its table. It returns NotFound
+// if there is no such object, and Conflict if o specifies a UID or resource version that differs from the stored one.
 func (c *Cluster) storedForUpdate(o runtime.Object) (*table, object, error) {
 	info, err := kindOf(o)
 	if err != nil {
@@ -228,8 +231,9 @@ func (c *Cluster) storedForUpdate(o runtime.Object) (*table, object, error) {
 	return t, old, nil
 }
 
-// Create stores a new object, with defaults filled in; the caller's object stays as it is. The error is an
-// *InvalidError or a StatusError: AlreadyExists, or NotFound if its Namespace does not exist.
+// Create stores a copy of o with the defaults filled in, and returns the copy. It returns an *InvalidError if o is
+// invalid. Other errors are StatusErrors: AlreadyExists, NotFound if the Namespace does not exist, or Forbidden if the
+// Namespace is terminating.
 func (c *Cluster) Create(o runtime.Object) (runtime.Object, error) {
 	defer c.finishWrite()
 	info, err := kindOf(o)
@@ -239,7 +243,7 @@ func (c *Cluster) Create(o runtime.Object) (runtime.Object, error) {
 	return c.create(info, o.DeepCopyObject().(object))
 }
 
-// create is Create without a copy: the caller may not change the object any more.
+// create defaults, validates and stores a new object without copying it. The caller must not modify o afterwards.
 func (c *Cluster) create(info *kindInfo, o object) (object, error) {
 	t := c.tables[info.kind]
 	if info.Namespaced && o.GetNamespace() == "" {
@@ -267,8 +271,8 @@ func (c *Cluster) create(info *kindInfo, o object) (object, error) {
 	return o, nil
 }
 
-// Update replaces metadata and spec of an object, and keeps its status. If o has a resource version, and it is not the
-// stored one, the error is a Conflict.
+// Update replaces the metadata and spec of a stored object with those of o, and keeps the stored status. It returns a
+// Conflict error if o specifies a resource version other than the stored one.
 func (c *Cluster) Update(o runtime.Object) (runtime.Object, error) {
 	defer c.finishWrite()
 	t, old, err := c.storedForUpdate(o)
@@ -280,7 +284,8 @@ func (c *Cluster) Update(o runtime.Object) (runtime.Object, error) {
 	return c.update(t, old, n)
 }
 
-// update replaces an object, status included. The caller may not change o any more.
+// update validates o and stores it in place of old, including the status. A Cluster that mirrors a real cluster skips
+// the validation. The caller must not modify o afterwards.
 func (c *Cluster) update(t *table, old, o object) (object, error) {
 	if c.following != nil {
 		return c.replace(t, old, o), nil
@@ -294,8 +299,8 @@ func (c *Cluster) update(t *table, old, o object) (object, error) {
 	return c.replace(t, old, o), nil
 }
 
-// UpdateStatus replaces the status of an object and nothing else. If o has a resource version, and it is not the stored
-// one, the error is a Conflict.
+// UpdateStatus replaces the status of a stored object with the status of o. For a Node, it also replaces the
+// annotations. It returns a Conflict error if o specifies a resource version other than the stored one.
 func (c *Cluster) UpdateStatus(o runtime.Object) (runtime.Object, error) {
 	defer c.finishWrite()
 	t, old, err := c.storedForUpdate(o)
@@ -306,7 +311,7 @@ func (c *Cluster) UpdateStatus(o runtime.Object) (runtime.Object, error) {
 	if !copyStatus(n, o.(object)) {
 		return nil, apierrors.NewNotFound(t.info.resource(), o.(object).GetName()+"/status")
 	}
-	if _, isNode := n.(*corev1.Node); isNode { // a real API server takes all annotations of such a write
+	if _, isNode := n.(*corev1.Node); isNode { // a real API server also accepts a Node's annotations here
 		n.SetAnnotations(maps.Clone(o.(object).GetAnnotations()))
 	}
 	if p := validateStatus(n); len(p) > 0 {
@@ -315,9 +320,9 @@ func (c *Cluster) UpdateStatus(o runtime.Object) (runtime.Object, error) {
 	return c.replace(t, old, n), nil
 }
 
-// Delete deletes an object with what it owns, and a Namespace with everything in it. That happens at once, except that
-// a Pod outside a deleted Namespace terminates first, see Lingers. The error is a StatusError: NotFound, or Forbidden
-// for the Namespaces that a cluster always has.
+// Delete deletes an object and the objects that it owns. Deleting a Namespace deletes all objects in it immediately. In
+// other cases a running Pod may terminate gracefully first; see Lingers. The error is a StatusError: NotFound, or
+// Forbidden for the Namespaces default, kube-system and kube-public.
 func (c *Cluster) Delete(kind Kind, namespace, name string) error {
 	defer c.finishWrite()
 	t, err := c.table(kind)
@@ -331,10 +336,10 @@ func (c *Cluster) Delete(kind Kind, namespace, name string) error {
 	return c.delete(t, o)
 }
 
-// protectedNamespaces are the Namespaces that Kubernetes does not let anybody delete.
+// protectedNamespaces are the Namespaces that Kubernetes does not allow to be deleted.
 var protectedNamespaces = []string{"default", "kube-system", "kube-public"}
 
-// delete deletes an object as a user does: of a Namespace everything in it, too.
+// delete handles a user's request to delete o. If o is a Namespace, it first removes all objects in it.
 func (c *Cluster) delete(t *table, o object) error {
 	if t.info.kind == KindNamespace {
 		if slices.Contains(protectedNamespaces, o.GetName()) {
@@ -350,7 +355,7 @@ func (c *Cluster) delete(t *table, o object) error {
 	return nil
 }
 
-// removeAllInNamespace deletes the objects of one kind in a Namespace.
+// removeAllInNamespace immediately deletes all objects of table t that are in the given namespace.
 func (c *Cluster) removeAllInNamespace(t *table, namespace string) {
 	for _, key := range t.keys() {
 		if o := t.objects[key]; o.GetNamespace() == namespace {
@@ -359,8 +364,8 @@ func (c *Cluster) removeAllInNamespace(t *table, namespace string) {
 	}
 }
 
-// mutate lets f change a copy of an object, and stores it. It is for the cluster's own writes, which need no
-// validation.
+// mutate calls f on a copy of the stored object with the given kind and key, and stores the result. It skips
+// validation, because it is only used for the cluster's own writes.
 func mutate[T object](c *Cluster, kind Kind, key string, f func(T)) error {
 	old, ok := get[T](c, kind, key)
 	if !ok {
@@ -373,7 +378,7 @@ func mutate[T object](c *Cluster, kind Kind, key string, f func(T)) error {
 	return nil
 }
 
-// describe names an object in errors: Kind namespace/name.
+// describe returns "Kind namespace/name", which identifies o in error messages.
 func describe(info *kindInfo, o object) string {
 	return string(info.kind) + " " + keyOf(info, o.GetNamespace(), o.GetName())
 }

@@ -8,7 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-// EventType says what happened to an object.
+// EventType is the type of a watch event.
 type EventType string
 
 // The types of events.
@@ -16,9 +16,9 @@ const (
 	Added    EventType = "Added"
 	Modified EventType = "Modified"
 	Deleted  EventType = "Deleted"
-	// Synced has no object. It comes when every object of the kind that existed at the start was delivered.
+	// Synced marks the end of the initial list of a kind. It carries no object.
 	Synced EventType = "Synced"
-	// Listed has no object. It ends each list of a kind for which ReportLists was called.
+	// Listed marks the end of each list, if the client has called ReportLists or ReportRestores. It carries no object.
 	Listed EventType = "Listed"
 )
 
@@ -27,55 +27,57 @@ type Event struct {
 	Type EventType
 	Kind Kind
 	Key  string // namespace/name, or name
-	// Object is the object after the change, or before its deletion. It is shared: nobody may change it.
+	// Object is the object after the change, or before its deletion. It is shared and must not be modified.
 	Object runtime.Object
-	// Tombstone is set for a deletion that the client has missed, and that a new list shows. Object is then the last
+	// Tombstone is set for a deletion that the client missed and that a relist has revealed. Object is then the last
 	// version that the client has seen.
 	Tombstone bool
 	// Version is the resource version of the list that a Listed event ends.
 	Version uint64
 }
 
-// Stream has the watches of one client, such as the agent of a node: a queue for each kind. Within a kind, events come
-// in the order of the writes; which kind comes next is for the caller to choose, as in a real cluster it is chance.
+// Stream holds the watches of one client, such as the agent of a node, with one event queue per kind. Events of one
+// kind arrive in the order of the writes. The caller chooses which kind to read next, because a real cluster guarantees
+// no order between kinds.
 type Stream struct {
 	c       *Cluster
 	client  string
 	kinds   []Kind
 	queues  map[Kind]*queue
 	stopped bool
-	// suspended: the API server cannot be reached, see Suspend.
+	// suspended is set while the client cannot reach the API server; see Suspend.
 	suspended bool
 	// reportsRestores is set by ReportRestores.
 	reportsRestores bool
 }
 
-// queue has the events of one kind that were not delivered yet.
+// queue holds the undelivered events of one kind for one Stream.
 type queue struct {
 	events []Event
 	head   int
-	// seen are the objects as the client knows them: a new list is compared with them.
+	// seen holds, by key, the objects as last delivered to the client. A relist is compared with them.
 	seen map[string]object
 	// synced is set once the Synced event was delivered.
 	synced bool
 	// reportsLists is set if each list ends with a Listed event.
 	reportsLists bool
-	// selects, if set, says of which objects changes are queued.
+	// selects, if set, reports whether changes to an object should be queued.
 	selects func(runtime.Object) bool
 }
 
-// watchFault says what a fault does to a client's watch of a kind. It outlives the stream: an agent that restarts has the
-// same trouble with its new watch.
+// watchFault is the state of the faults injected into one client's watch of one kind. It outlives the Stream, so the
+// faults also affect the new watch of an agent that restarts.
 type watchFault struct {
 	held, closed bool
-	allowance    int // events that may pass a held gate
-	// staleObjects are the objects when the watch was closed, if lists are answered with those.
+	allowance    int // number of events that may still be delivered while held
+	// staleObjects, if not nil, is the snapshot taken by LagWatch at staleVersion. Lists return it instead of the
+	// current objects.
 	staleObjects map[string]object
 	staleVersion uint64
 }
 
-// Watch opens a stream. For each kind it begins with all objects, sorted, and a Synced event; then come the changes.
-// Only kinds with an effect can be watched.
+// Watch opens a stream for the named client. For each kind, the stream delivers all existing objects in sorted order,
+// then a Synced event, and then the changes. Kinds that the cluster only stores cannot be watched.
 func (c *Cluster) Watch(client string, kinds []Kind) (*Stream, error) {
 	s := &Stream{c: c, client: client, queues: make(map[Kind]*queue)}
 	for _, k := range kinds {
@@ -110,11 +112,12 @@ func (c *Cluster) watchFault(client string, k Kind) *watchFault {
 	return g
 }
 
-// Kinds returns what the stream watches, in the order given to Watch.
+// Kinds returns the kinds that the stream watches, in the order given to Watch.
 func (s *Stream) Kinds() []Kind { return slices.Clone(s.kinds) }
 
-// Select is a field selector for a kind that is watched: events of other objects are dropped, but for those of a later
-// list. An object that it selects has to stay selected.
+// Select filters the watch of kind k, like a field selector: it drops queued and future events of objects for which
+// selects returns false. Later relists are not filtered. Once selects has accepted an object, it must keep accepting
+// that object.
 func (s *Stream) Select(k Kind, selects func(runtime.Object) bool) {
 	q := s.queues[k]
 	q.selects = selects
@@ -123,7 +126,7 @@ func (s *Stream) Select(k Kind, selects func(runtime.Object) bool) {
 	q.head = 0
 }
 
-// ReportLists has every list of a kind end with a Listed event. Call it before the first event is taken.
+// ReportLists makes every list of kind k end with a Listed event. Call it before reading the first event.
 func (s *Stream) ReportLists(k Kind) {
 	s.queues[k].reportsLists = true
 	if len(s.queues[k].events) > 0 {
@@ -131,7 +134,7 @@ func (s *Stream) ReportLists(k Kind) {
 	}
 }
 
-// Stop ends the stream: nothing is delivered any more.
+// Stop ends the stream, which then delivers no more events.
 func (s *Stream) Stop() {
 	s.stopped = true
 	for _, k := range s.kinds {
@@ -139,7 +142,7 @@ func (s *Stream) Stop() {
 	}
 }
 
-// push queues a change, unless the watch is closed.
+// push queues e, unless the stream's selector rejects the object or the watch is closed.
 func (s *Stream) push(e Event) {
 	q := s.queues[e.Kind]
 	if (q.selects != nil && !q.selects(e.Object)) || s.c.watchFault(s.client, e.Kind).closed {
@@ -149,8 +152,8 @@ func (s *Stream) push(e Event) {
 	s.c.needsWake = true
 }
 
-// list queues the difference between the objects as the client knows them and as they are. At the start these are all
-// objects; after the watch was closed there is one event for each object that has changed, come or gone meanwhile.
+// list lists or relists kind k. It replaces the queued events with one event for each object that differs from the
+// version last delivered to the client. The initial list therefore adds all objects.
 func (s *Stream) list(k Kind) {
 	q := s.queues[k]
 	t := s.c.tables[k]
@@ -160,7 +163,7 @@ func (s *Stream) list(k Kind) {
 	}
 	q.events = nil
 	q.head = 0
-	// Deletions first: an object of the same name with another UID is a deletion and an addition.
+	// Queue deletions first, so that an object that was recreated with a new UID is deleted and then added.
 	for _, key := range slices.SortedFunc(maps.Keys(q.seen), compareKeys) {
 		if now, ok := objects[key]; ok && now.GetUID() == q.seen[key].GetUID() {
 			continue
@@ -187,7 +190,7 @@ func (s *Stream) list(k Kind) {
 	s.c.needsWake = s.c.needsWake || len(q.events) > 0
 }
 
-// canDeliver reports whether an event of a kind may be delivered now.
+// canDeliver reports whether the stream and its faults allow an event of kind k to be delivered now.
 func (s *Stream) canDeliver(k Kind) bool {
 	g := s.c.watchFault(s.client, k)
 	return !s.stopped && !s.suspended && (!g.closed || g.staleObjects != nil) && (!g.held || g.allowance > 0)
@@ -204,7 +207,7 @@ func (s *Stream) Pending() []Kind {
 	return out
 }
 
-// Queued returns how many events of a kind wait, held ones included.
+// Queued returns the number of undelivered events of kind k, including held events.
 func (s *Stream) Queued(k Kind) int {
 	q := s.queues[k]
 	if q == nil {
@@ -213,7 +216,8 @@ func (s *Stream) Queued(k Kind) int {
 	return len(q.events) - q.head
 }
 
-// Next delivers the next event of a kind; false if there is none, or its watch is held or closed.
+// Next removes and returns the next event of kind k. It returns false if there is no event, if the watch is held or
+// closed, or if the stream is stopped or suspended.
 func (s *Stream) Next(k Kind) (Event, bool) {
 	q := s.queues[k]
 	if q == nil || q.head == len(q.events) || !s.canDeliver(k) {
@@ -224,7 +228,7 @@ func (s *Stream) Next(k Kind) (Event, bool) {
 	q.head++
 	switch {
 	case q.head == len(q.events) && q.head > 1024:
-		q.events, q.head = nil, 0 // the first list was long: free its memory, what follows is short
+		q.events, q.head = nil, 0 // free the large buffer of the initial list
 	case q.head == len(q.events):
 		q.events = q.events[:0]
 		q.head = 0
@@ -247,16 +251,17 @@ func (s *Stream) Next(k Kind) (Event, bool) {
 	return e, true
 }
 
-// Hold delays the events of the kinds given, or of all kinds, until Release. They are then delivered in order.
+// Hold delays the events of the given kinds until Release, after which they are delivered in order. Without arguments,
+// it applies to all watched kinds.
 func (s *Stream) Hold(kinds ...Kind) { s.c.HoldWatch(s.client, s.kindsOrAll(kinds)...) }
 
-// Close breaks the watches of the kinds given, or of all kinds. Events that were not delivered yet are lost; Release
-// lists anew.
+// Close breaks the watches of the given kinds, and discards their undelivered events. Release then relists them.
+// Without arguments, Close applies to all watched kinds.
 func (s *Stream) Close(kinds ...Kind) { s.c.CloseWatch(s.client, s.kindsOrAll(kinds)...) }
 
-// Release ends Hold and Close for the kinds given, or for all kinds. After Close the client gets the difference to what
-// it knows: deletions as tombstones, and several changes of an object as one. If count is positive, only so many events
-// of each kind are delivered, and the rest stays held.
+// Release ends Hold and Close for the given kinds, or for all watched kinds if none are given. A closed watch is
+// relisted: missed deletions arrive as tombstones, and several changes of one object as a single event. If count is
+// positive, only count events of each kind are released, and the rest stay held.
 func (s *Stream) Release(count int, kinds ...Kind) {
 	s.c.ReleaseWatch(s.client, count, s.kindsOrAll(kinds)...)
 }
@@ -268,7 +273,8 @@ func (s *Stream) kindsOrAll(kinds []Kind) []Kind {
 	return kinds
 }
 
-// HoldWatch is Stream.Hold for a client by its name, including streams that it opens later.
+// HoldWatch delays the named client's events of the given kinds until ReleaseWatch. It also affects streams that the
+// client opens later.
 func (c *Cluster) HoldWatch(client string, kinds ...Kind) {
 	for _, k := range kinds {
 		g := c.watchFault(client, k)
@@ -277,8 +283,8 @@ func (c *Cluster) HoldWatch(client string, kinds ...Kind) {
 	}
 }
 
-// CloseWatch is Stream.Close for a client by its name. Streams that it opens later get their first list with the
-// release.
+// CloseWatch breaks the named client's watches of the given kinds, and discards their undelivered events. Streams that
+// the client opens later get their initial list only after ReleaseWatch.
 func (c *Cluster) CloseWatch(client string, kinds ...Kind) {
 	for _, k := range kinds {
 		g := c.watchFault(client, k)
@@ -292,8 +298,9 @@ func (c *Cluster) CloseWatch(client string, kinds ...Kind) {
 	}
 }
 
-// LagWatch is CloseWatch, but a stream that the client opens later gets its first list at once: as the objects are now.
-// So answers an API server that does not hear the others.
+// LagWatch simulates an API server that no longer receives updates from the rest of the control plane. Like CloseWatch,
+// it breaks the client's watches of the given kinds. However, a stream that the client opens later gets an initial list
+// immediately, with the objects as they were when LagWatch was called.
 func (c *Cluster) LagWatch(client string, kinds ...Kind) {
 	c.CloseWatch(client, kinds...)
 	for _, k := range kinds {
@@ -303,7 +310,8 @@ func (c *Cluster) LagWatch(client string, kinds ...Kind) {
 	}
 }
 
-// ReleaseWatch is Stream.Release for a client by its name.
+// ReleaseWatch ends HoldWatch, CloseWatch and LagWatch for the named client and the given kinds. See Stream.Release for
+// the relist and the meaning of count.
 func (c *Cluster) ReleaseWatch(client string, count int, kinds ...Kind) {
 	for _, k := range kinds {
 		g := c.watchFault(client, k)
@@ -346,11 +354,12 @@ func (c *Cluster) streamsOf(client string, k Kind) []*Stream {
 	return out
 }
 
-// Suspend stops all deliveries of the stream, because its client cannot reach the API server. Watches that a fault
-// holds stay held.
+// Suspend stops all deliveries until Resume, to simulate a client that cannot reach the API server. It is independent
+// of Hold and Close.
 func (s *Stream) Suspend() { s.suspended = true }
 
-// Resume ends Suspend. The stream delivers what was queued meanwhile, or, if relist is set, lists anew as after Close.
+// Resume ends Suspend. The stream delivers the events that were queued in the meantime. If relist is set, it instead
+// relists every kind whose watch is not closed.
 func (s *Stream) Resume(relist bool) {
 	s.suspended = false
 	for _, k := range s.kinds {
@@ -362,5 +371,5 @@ func (s *Stream) Resume(relist bool) {
 	s.c.finishWrite()
 }
 
-// Synced reports whether the client was told of every object of a kind that existed when its watch began.
+// Synced reports whether the initial list of kind k has been delivered completely, including its Synced event.
 func (s *Stream) Synced(k Kind) bool { return s.queues[k] != nil && s.queues[k].synced }

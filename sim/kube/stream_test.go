@@ -38,7 +38,7 @@ func (w *world) label(name, value string) {
 	w.ok(w.ChangeLabels(KindService, "default", name, map[string]string{"v": value}, nil))
 }
 
-// A watch lists, says that it is synced, and then delivers each change in order.
+// A watch delivers the initial list, then Synced, and then each change in order.
 func TestWatch(t *testing.T) {
 	w := newWorld(t, "v4")
 	w.apply(svc("b") + svc("a"))
@@ -63,7 +63,7 @@ func TestWatch(t *testing.T) {
 	}
 }
 
-// Held events come late and in order, as many as are released.
+// Held events are delivered in order after Release, which can limit their number.
 func TestHold(t *testing.T) {
 	w := newWorld(t, "v4")
 	w.apply(svc("a"))
@@ -84,7 +84,7 @@ func TestHold(t *testing.T) {
 	s.Release(0)
 	w.equal("the rest", drain(s), "Added default/b, Deleted default/b")
 	w.equal("not held", w.Faulted("n1"), false)
-	s.Release(1, KindService) // of what is not held: nothing
+	s.Release(1, KindService) // no effect on a watch that is not held
 	w.label("a", "3")
 	w.label("a", "4")
 	w.equal("both", drain(s), "Modified default/a, Modified default/a")
@@ -95,8 +95,7 @@ func TestHold(t *testing.T) {
 	w.equal("resumed", drain(s), "Modified default/a")
 }
 
-// After a watch was closed, a new list tells what has happened: there is one event for each object that has changed,
-// and a tombstone for each that is gone, with the last version that the client has seen.
+// The relist after Close has one event for each changed object, and a tombstone for each deleted object.
 func TestCloseAndRelist(t *testing.T) {
 	w := newWorld(t, "v4")
 	w.apply(svc("a") + svc("b") + svc("c") + svc("d"))
@@ -113,7 +112,7 @@ func TestCloseAndRelist(t *testing.T) {
 	w.apply(svc("f"))
 	w.ok(w.Delete(KindService, "default", "f"))
 	w.ok(w.Delete(KindService, "default", "c"))
-	w.apply(svc("c")) // another object of the name
+	w.apply(svc("c")) // same name, new UID
 	w.ok(w.Delete(KindService, "default", "d"))
 	w.equal("closed", drain(s), "")
 	s.Release(0)

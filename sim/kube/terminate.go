@@ -9,8 +9,8 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// removeGracefully deletes an object. A Pod whose containers keep running for a while only starts to terminate, and
-// its kubelet removes it later. The result is the terminating Pod, or nil if the object is gone.
+// removeGracefully deletes o. If o is a running Pod whose containers take time to stop, it only marks the Pod as
+// terminating and returns it; the kubelet removes the Pod later. It returns nil if the object is gone.
 func (c *Cluster) removeGracefully(t *table, o object) *corev1.Pod {
 	pod, isPod := o.(*corev1.Pod)
 	if isPod && c.Terminates(pod) {
@@ -29,8 +29,8 @@ func (c *Cluster) removeGracefully(t *table, o object) *corev1.Pod {
 	return &terminating
 }
 
-// Terminates reports whether a Pod was deleted, so that its kubelet has to stop it and call RemovePod. That is not so
-// after SetPodTerminating, whose caller removes the Pod.
+// Terminates reports whether pod is being deleted gracefully, so that its kubelet must stop it and call RemovePod. It
+// is false for a Pod marked by SetPodTerminating, because that function's caller removes the Pod.
 func (c *Cluster) Terminates(pod *corev1.Pod) bool {
 	return pod.DeletionTimestamp != nil && (c.following != nil || c.index.terminating[pod.UID])
 }
@@ -47,16 +47,16 @@ func (c *Cluster) RemovePod(namespace, name string) error {
 	return nil
 }
 
-// Exit is the end of a Pod's processes.
+// Exit describes how the processes of a Pod exited.
 type Exit struct {
 	Code int32
-	// Restarts is set if the kubelet starts them again. Otherwise the Pod has succeeded or failed.
+	// Restarts is set if the kubelet will restart the processes. Otherwise the Pod has succeeded or failed.
 	Restarts bool
-	// Overdue is set if activeDeadlineSeconds has ended them.
+	// Overdue is set if the processes were killed because activeDeadlineSeconds expired.
 	Overdue bool
 }
 
-// reasonDeadline is the reason of a Pod or a Job that ran out of time.
+// reasonDeadline is the status reason of a Pod or Job that exceeded activeDeadlineSeconds.
 const reasonDeadline = "DeadlineExceeded"
 
 // SetPodExited writes the status of a Pod whose processes have exited.
@@ -126,7 +126,7 @@ func minReady(w object) time.Duration {
 	return 0
 }
 
-// isAvailable reports whether a Pod has been ready for long enough.
+// isAvailable reports whether pod has been ready for at least minReady.
 func (c *Cluster) isAvailable(pod *corev1.Pod, minReady time.Duration) bool {
 	for i := range pod.Status.Conditions {
 		if cond := &pod.Status.Conditions[i]; cond.Type == corev1.PodReady {
@@ -137,8 +137,8 @@ func (c *Cluster) isAvailable(pod *corev1.Pod, minReady time.Duration) bool {
 	return false
 }
 
-// AvailableAfter returns the minReadySeconds of a ready Pod's workload, and 0 once the Pod is available. The Cluster
-// has no timers, so the Pod's kubelet calls Recount after that time.
+// AvailableAfter returns the minReadySeconds of pod's workload if the Pod is ready but not yet available, and 0
+// otherwise. The Cluster has no timers, so the kubelet must call Recount after that time.
 func (c *Cluster) AvailableAfter(pod *corev1.Pod) time.Duration {
 	ref := metav1.GetControllerOfNoCopy(pod)
 	if ref == nil || !isReady(pod) {
@@ -163,7 +163,7 @@ func (c *Cluster) PodsOf(kind Kind, namespace, name string) []*corev1.Pod {
 	return c.podsOf(t.objects[namespace+"/"+name])
 }
 
-// Recount runs the controller of a Pod's workload again.
+// Recount reruns the controller of the workload that owns pod, so that it notices when the Pod has become available.
 func (c *Cluster) Recount(pod *corev1.Pod) {
 	defer c.finishWrite()
 	for _, ref := range pod.OwnerReferences {

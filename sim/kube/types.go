@@ -14,8 +14,8 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-// goTypes has the Go type of each kind that has an effect. client-go's scheme could make the objects as well, but it
-// contains every version of every Kubernetes type, and a browser would have to download them.
+// goTypes describes the Go type of each kind that has an effect in the simulation. It replaces client-go's scheme,
+// which would add every version of every Kubernetes type to the WebAssembly download.
 var goTypes = map[Kind]goType{
 	KindService: newGoType(func(o *corev1.Service) any { return &o.Spec },
 		func(to, from *corev1.Service) { from.Status.DeepCopyInto(&to.Status) }),
@@ -49,26 +49,28 @@ var goTypes = map[Kind]goType{
 		func(to, from *policyv1beta1.ClusterNetworkPolicy) { from.Status.DeepCopyInto(&to.Status) }),
 }
 
-// sliceSpec is what an EndpointSlice has in place of a spec. Its fields are exported because DeepEqual compares no
-// others.
+// sliceSpec groups the fields of an EndpointSlice that play the role of a spec. They are exported because DeepEqual
+// cannot compare unexported fields.
 type sliceSpec struct {
 	Endpoints []discoveryv1.Endpoint
 	Ports     []discoveryv1.EndpointPort
 }
 
-// goType is the Go type of the objects of a kind.
+// goType holds the type-specific operations on the objects of one kind.
 type goType struct {
-	// reflectType has a name: if it were embedded, programs that put a kindInfo into an interface would have reflect's Method,
-	// and the linker would keep every exported method of every type.
+	// reflectType must not be embedded. If it were, storing a kindInfo in an interface would make reflect's Method
+	// reachable, and the linker would keep every exported method of every type.
 	reflectType reflect.Type
-	// newObject makes an empty object.
+	// newObject returns an empty object.
 	newObject func() object
-	// spec returns the part of an object whose changes raise its generation; nil for kinds without a generation.
+	// spec returns the part of an object whose changes increment its generation. It is nil for kinds without a
+	// generation.
 	spec func(object) any
-	// copyStatus copies the status of from to to; nil for kinds without a status.
+	// copyStatus copies the status from one object to another. It is nil for kinds without a status.
 	copyStatus func(to, from object)
 }
 
+// newGoType builds the goType of *T from typed accessors, each of which may be nil.
 func newGoType[T any, O interface {
 	*T
 	object
@@ -84,7 +86,7 @@ func newGoType[T any, O interface {
 	return t
 }
 
-// spec returns the part of an object whose changes raise its generation, nil for kinds without a generation.
+// spec returns the part of o whose changes increment metadata.generation, or nil if its kind has no generation.
 func spec(o object) any {
 	if t := kindByType[reflect.TypeOf(o)]; t != nil && t.spec != nil {
 		return t.spec(o)
@@ -92,7 +94,7 @@ func spec(o object) any {
 	return nil
 }
 
-// copyStatus copies the status of from to to, which are of the same type; false if the kind has no status.
+// copyStatus copies the status between two objects of the same type. It returns false if their kind has no status.
 func copyStatus(to, from object) bool {
 	t := kindByType[reflect.TypeOf(to)]
 	if t == nil || t.copyStatus == nil {
@@ -102,7 +104,8 @@ func copyStatus(to, from object) bool {
 	return true
 }
 
-// emptyObject returns an empty object of the kind, to decode a manifest into.
+// emptyObject returns an empty object of the kind, to decode a manifest into. The object is Unstructured if no Go type
+// is known for the kind.
 func (k *kindInfo) emptyObject(version string) (object, error) {
 	if k.hasEffect {
 		return k.newObject(), nil

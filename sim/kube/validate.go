@@ -24,7 +24,7 @@ import (
 	"towtank/agent/apis/crd/v1beta1"
 )
 
-// validateMeta checks name, namespace, labels and annotations.
+// validateMeta validates the name, namespace, labels and annotations of o.
 func validateMeta(info *kindInfo, o object) []Problem {
 	p := &problems{}
 	name := o.GetName()
@@ -58,8 +58,8 @@ func validateMeta(info *kindInfo, o object) []Problem {
 	return p.list
 }
 
-// admit fills in the defaults of an object that is to be stored, and validates it; old is nil for a new one. For a
-// Service it also allocates addresses and node ports.
+// admit defaults and validates o before it is stored. old is the stored version, or nil for a new object. For a
+// Service, admit also allocates addresses and node ports.
 func (c *Cluster) admit(info *kindInfo, old, o object) []Problem {
 	p := &problems{}
 	switch o := o.(type) {
@@ -137,7 +137,7 @@ func (c *Cluster) admit(info *kindInfo, old, o object) []Problem {
 	return p.list
 }
 
-// validateStatus checks those parts of a status that agents or the model read.
+// validateStatus validates the status fields of o that the agents or the simulation read.
 func validateStatus(o object) []Problem {
 	p := &problems{}
 	switch o := o.(type) {
@@ -180,8 +180,8 @@ func validateLabelSelector(p *problems, path string, s *metav1.LabelSelector) {
 		field.NewPath(path)))
 }
 
-// admitPod fills in the defaults of a Pod and validates it. Of the spec, only the images can be changed later:
-// Kubernetes allows a few more changes, none of which matters here.
+// admitPod defaults and validates a Pod. An update may only change the images in the spec, or bind the Pod. Kubernetes
+// allows a few more changes, which do not matter to the simulation.
 func (c *Cluster) admitPod(old, pod *corev1.Pod, p *problems) {
 	if old != nil && pod.Spec.NodeName == "" {
 		pod.Spec.NodeName = old.Spec.NodeName
@@ -204,14 +204,14 @@ func (c *Cluster) admitPod(old, pod *corev1.Pod, p *problems) {
 		}
 	}
 	if was.NodeName == "" {
-		was.NodeName = is.NodeName // a binding
+		was.NodeName = is.NodeName // binding an unbound Pod is allowed
 	}
 	if !apiequality.Semantic.DeepEqual(was, is) {
 		p.addf("spec", "cannot be changed, apart from the containers' images; delete the Pod first")
 	}
 }
 
-// maxPorts is how many ports a Service or a Pod may have: as many as Kubernetes allows in an EndpointSlice.
+// maxPorts limits the ports of a Service or a Pod. It is the limit that Kubernetes has for an EndpointSlice.
 const maxPorts = 20_000
 
 func tooManyPorts(p *problems, field string, n int) bool {
@@ -289,7 +289,7 @@ func validatePodSpec(p *problems, path string, s *corev1.PodSpec) {
 // MaxReplicas is the most replicas that a simulated workload may have.
 const MaxReplicas = 10_000
 
-// admitWorkload fills in the defaults of what all workloads have, and validates it.
+// admitWorkload defaults and validates the fields that workloads share: replicas, selector and Pod template.
 func admitWorkload(p *problems, replicas *int32, selector *metav1.LabelSelector, template *corev1.PodTemplateSpec) {
 	if replicas != nil && (*replicas < 0 || *replicas > MaxReplicas) {
 		p.invalid("spec.replicas", *replicas, "0 to %d", MaxReplicas)
@@ -322,10 +322,11 @@ func validateNode(n *corev1.Node, p *problems) {
 	}
 }
 
-// admitPodCIDRs refuses to change the Pod networks of a Node, in the words of the API server.
+// admitPodCIDRs rejects an update that changes the Pod CIDRs of a Node once they are set, with the API server's error
+// text.
 func admitPodCIDRs(old, n *corev1.Node, p *problems) {
 	if len(n.Spec.PodCIDRs) == 0 && n.Spec.PodCIDR == "" {
-		// An update without them keeps them, as a kubelet's does.
+		// An update that omits the CIDRs, such as a kubelet's, keeps the old values.
 		n.Spec.PodCIDR, n.Spec.PodCIDRs = old.Spec.PodCIDR, slices.Clone(old.Spec.PodCIDRs)
 		return
 	}

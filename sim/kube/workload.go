@@ -17,14 +17,15 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// labelTemplate is the label of a Pod with the hash of the template that it was made from.
+// labelTemplate is the Pod label that holds the hash of the Pod's template.
 const labelTemplate = "pod-template-hash"
 
-// syncWorkload makes and deletes Pods of a Deployment, ReplicaSet, StatefulSet, DaemonSet or Job, as its spec says. How
-// Pods of an older template are replaced is in rollout.go.
+// syncWorkload reconciles a Deployment, ReplicaSet, StatefulSet, DaemonSet or Job: it creates and deletes Pods to match
+// the spec, and updates the status. The rollout strategies are in rollout.go.
 //
-// Unlike in Kubernetes, a Deployment owns its Pods itself, without a ReplicaSet in between, and Pods have names that a
-// scenario can know in advance: NAME-0, NAME-1, …, and for a DaemonSet NAME-NODE. A new Pod gets the first free number.
+// Unlike in Kubernetes, a Deployment owns its Pods directly, without a ReplicaSet. Pod names are predictable, so that
+// scenarios can refer to them: NAME-0, NAME-1 and so on, or NAME-NODE for a DaemonSet. A new Pod gets the lowest free
+// number.
 func (c *Cluster) syncWorkload(k objectKey) {
 	t := c.tables[k.kind]
 	w, ok := t.objects[k.key]
@@ -65,14 +66,15 @@ func (c *Cluster) podsOf(w object) (pods []*corev1.Pod) {
 	return pods
 }
 
-// steadyState is what is known of a workload that has nothing to do but count: a Pod that gets ready then costs the same
-// however many replicas there are.
+// steadyState caches the Pod counts of a workload that needs no Pods created or deleted. With it, a readiness change
+// updates the workload's status in constant time.
 type steadyState struct {
 	generation  int64
 	pods, ready int32
 }
 
-// updateSteadyState follows a write of a Pod in the rest of its workload, or ends that rest.
+// updateSteadyState updates the cached steadyState of pod's owners after a write of the Pod. It adjusts the ready
+// count, or drops the cache if the write may require a full sync.
 func (c *Cluster) updateSteadyState(old, pod *corev1.Pod, gone bool) {
 	same := old != nil && !gone && pod.DeletionTimestamp == nil && !hasFinished(pod) &&
 		old.Labels[labelTemplate] == pod.Labels[labelTemplate] && slices.EqualFunc(old.OwnerReferences,
@@ -91,7 +93,7 @@ func (c *Cluster) updateSteadyState(old, pod *corev1.Pod, gone bool) {
 	}
 }
 
-// workloadSync is one workload during syncWorkload, with the Pods that it has and that it should have.
+// workloadSync is the state of one call of syncWorkload: the workload, its current Pods and its desired Pods.
 type workloadSync struct {
 	c        *Cluster
 	kind     Kind
@@ -99,12 +101,12 @@ type workloadSync struct {
 	template *corev1.PodTemplateSpec
 	hash     string
 	minReady time.Duration
-	names    []string      // of the Pods that it should have; for a Deployment or ReplicaSet only their number counts
-	nodes    []string      // for a DaemonSet: the node of each name
-	pods     []*corev1.Pod // the Pods that it has
+	names    []string      // desired Pod names; a Deployment or ReplicaSet only uses their count
+	nodes    []string      // for a DaemonSet, the node of each entry in names
+	pods     []*corev1.Pod // current Pods
 }
 
-// isUpToDate reports whether a Pod was made from the present template.
+// isUpToDate reports whether pod was created from s.template.
 func (s *workloadSync) isUpToDate(pod *corev1.Pod) bool { return pod.Labels[labelTemplate] == s.hash }
 
 // active returns the Pods that count as replicas: neither terminating nor finished.
@@ -119,7 +121,7 @@ func (s *workloadSync) active() []*corev1.Pod {
 	return out
 }
 
-// isAvailable reports whether a Pod counts as a working replica during a rollout.
+// isAvailable reports whether pod exists, is not terminating, and has been ready for minReadySeconds.
 func (s *workloadSync) isAvailable(pod *corev1.Pod) bool {
 	return pod != nil && pod.DeletionTimestamp == nil && s.c.isAvailable(pod, s.minReady)
 }
@@ -133,7 +135,7 @@ func (s *workloadSync) delete(pod *corev1.Pod) {
 	}
 }
 
-// withTemplate runs f, which creates its Pods from another template than the workload's newest.
+// withTemplate calls f with s.template temporarily replaced, so that f creates Pods from an older template.
 func (s *workloadSync) withTemplate(template *corev1.PodTemplateSpec, f func()) {
 	newest := s.template
 	hash := s.hash
@@ -143,7 +145,8 @@ func (s *workloadSync) withTemplate(template *corev1.PodTemplateSpec, f func()) 
 	s.hash = hash
 }
 
-// create makes a Pod with this name. If a Pod of somebody else has the name, an Event says so.
+// create creates a Pod from s.template. index is its ordinal in a StatefulSet, and node, if set, binds it. If the name
+// is taken, create does nothing, except to record a FailedCreate Event if the workload does not control that Pod.
 func (s *workloadSync) create(name string, index int, node string) {
 	w, key := s.object, s.object.GetNamespace()+"/"+name
 	if old, exists := s.c.tables[KindPod].objects[key]; exists {
@@ -181,7 +184,7 @@ func (s *workloadSync) create(name string, index int, node string) {
 	s.pods = append(s.pods, pod)
 }
 
-// createNumbered makes Pods with the first numbers that are free.
+// createNumbered creates count Pods named NAME-N, using the lowest free numbers.
 func (s *workloadSync) createNumbered(count int) {
 	used := make(map[string]bool, len(s.pods))
 	for _, pod := range s.pods {
@@ -197,8 +200,8 @@ func (s *workloadSync) createNumbered(count int) {
 	}
 }
 
-// scaleTo makes or deletes Pods until there are as many as wanted. Those that serve least go first: Pods without a
-// node, then Pods that are not ready, then those with the highest number.
+// scaleTo creates Pods, or deletes some of have, to reach want replicas. It deletes unscheduled Pods first, then
+// unready Pods, and then the Pods with the highest numbers.
 func (s *workloadSync) scaleTo(have []*corev1.Pod, want int) {
 	if len(have) <= want {
 		s.createNumbered(want - len(have))
@@ -225,8 +228,8 @@ func boolToInt(b bool) int {
 	return 0
 }
 
-// wantedPods returns the template and the names of the Pods that a workload should have; for a DaemonSet also their
-// nodes.
+// wantedPods returns the Pod template of w and the names of the Pods that w should have. For a DaemonSet, it also
+// returns the node of each Pod.
 func (c *Cluster) wantedPods(w object) (template *corev1.PodTemplateSpec, names, nodes []string) {
 	var first, replicas int32
 	switch w := w.(type) {
@@ -264,13 +267,14 @@ func templateHash(template *corev1.PodTemplateSpec) string {
 	return nameSuffix(string(data))
 }
 
-// replicaCounts are the numbers of Pods in the status of a workload.
+// replicaCounts holds the numbers of Pods that the status of a workload reports.
 type replicaCounts struct{ want, pods, ready, available, updated int32 }
 
-// updateWorkloadStatus writes the status of a workload: how many Pods it has, how many are ready, and how many are up to date.
+// updateWorkloadStatus counts the Pods of w and writes the counts to its status. want is the desired number of Pods,
+// and hash identifies the current template. It also caches the counts if w has reached a steady state.
 func (c *Cluster) updateWorkloadStatus(t *table, w object, want int, hash string) {
 	n, wait := replicaCounts{want: int32(want)}, minReady(w)
-	_, daemons := w.(*appsv1.DaemonSet) // what it wants changes with the nodes
+	_, daemons := w.(*appsv1.DaemonSet) // its desired count changes with the nodes
 	steady := !daemons && wait == 0 && len(c.index.owned[w.GetUID()]) == want
 	//determinism:ignore it only counts
 	for k := range c.index.owned[w.GetUID()] {

@@ -22,7 +22,7 @@ func deploymentOf(kind, name, replicas, spec string) string {
 	return fmt.Sprintf("apiVersion: apps/v1\nkind: %s\nmetadata: {name: %s}\nspec: {%s selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {%s containers: [{name: a, image: b}]}}}\n", kind, name, replicas, spec)
 }
 
-// Replicas become Pods with predictable names, spread over the nodes that take them.
+// Replicas become Pods with predictable names, spread over the eligible nodes.
 func TestReplicas(t *testing.T) {
 	w := newWorld(t, "v4")
 	w.apply(deploymentOf("Deployment", "d", "replicas: 4,", ""))
@@ -55,7 +55,7 @@ func TestReplicas(t *testing.T) {
 	}
 }
 
-// makeReady makes Pods ready, which then have addresses.
+// makeReady gives the named Pods an address and marks them as ready.
 func (w *world) makeReady(names ...string) {
 	for _, name := range names {
 		w.ok(w.SetPodIPs("default", name, []netip.Addr{netip.MustParseAddr("10.10.3.2")}))
@@ -63,7 +63,7 @@ func (w *world) makeReady(names ...string) {
 	}
 }
 
-// podImages lists the Pods with their images; those that are ready are marked.
+// podImages lists the Pods as name=image, with "!" after each ready Pod.
 func (w *world) podImages() string {
 	var out []string
 	for _, o := range w.List(KindPod) {
@@ -73,9 +73,8 @@ func (w *world) podImages() string {
 	return strings.Join(out, " ")
 }
 
-// A change of the template replaces Pods in steps: a Deployment's new ones are there before old ones go, a
-// StatefulSet's go from the highest number down, a DaemonSet's a node at a time; each waits for what is not ready
-// yet.
+// A template change replaces Pods in steps, each of which waits for readiness. A Deployment creates new Pods before it
+// deletes old Pods, a StatefulSet goes from the highest ordinal down, and a DaemonSet goes node by node.
 func TestRollout(t *testing.T) {
 	w := newWorld(t, "v4")
 	apply := func(kind, spec, image string) {
@@ -105,7 +104,7 @@ func TestRollout(t *testing.T) {
 	steps("Deployment with maxUnavailable", "d-0=a! d-1=a! d-2=b d-3=b", "d-0=a! d-1=b d-2=b! d-3=b",
 		"d-0=b d-1=b! d-2=b! d-3=b", "d-0=b! d-1=b! d-2=b! d-3=b")
 
-	// An old Pod that is not ready is deleted at once: it serves nobody.
+	// An unready old Pod is deleted immediately, because it serves no traffic.
 	apply("Deployment", "replicas: 2,", "a")
 	w.makeReady("d-0")
 	apply("Deployment", "replicas: 2, strategy: {rollingUpdate: {maxUnavailable: 1}},", "b")
@@ -125,18 +124,18 @@ func TestRollout(t *testing.T) {
 
 	apply("DaemonSet", "", "a")
 	w.makeReady("d-n1", "d-n2")
-	apply("DaemonSet", "", "b") // the Pod on n3 is not ready: it is the first
+	apply("DaemonSet", "", "b") // the unready Pod on n3 is replaced first
 	steps("DaemonSet", "d-n1=a! d-n2=a! d-n3=b", "d-n1=b d-n2=a! d-n3=b!", "d-n1=b! d-n2=b d-n3=b!",
 		"d-n1=b! d-n2=b! d-n3=b!")
 
-	// A ReplicaSet leaves the Pods that it has alone.
+	// A ReplicaSet does not replace existing Pods.
 	apply("ReplicaSet", "replicas: 1,", "a")
 	w.makeReady("d-0")
 	apply("ReplicaSet", "replicas: 2,", "b")
 	steps("ReplicaSet", "d-0=a! d-1=b")
 }
 
-// A DaemonSet has a Pod on every node that it selects, also on one that comes later.
+// A DaemonSet has a Pod on every node that it selects, including nodes that are added later.
 func TestDaemonSet(t *testing.T) {
 	w := newWorld(t, "v4")
 	w.apply(deploymentOf("DaemonSet", "ds", "",
@@ -148,7 +147,7 @@ func TestDaemonSet(t *testing.T) {
 	w.equal("a node less", w.podPlacement(), "ds-n3@n3 ds-n4@n4")
 }
 
-// A Pod that no node takes waits until one does.
+// A Pod stays pending until a node fits.
 func TestScheduling(t *testing.T) {
 	w := newWorld(t, "v4")
 	result := w.apply(`{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {nodeSelector: {disk: ssd}, topologySpreadConstraints: [{maxSkew: 1, topologyKey: zone, whenUnsatisfiable: DoNotSchedule}], containers: [{name: a, image: b}]}}`)

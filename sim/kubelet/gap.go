@@ -7,7 +7,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// GapKind is the moment of a Pod's life at which a port is closed.
+// GapKind is the phase of a Pod's lifecycle that causes a port to be closed.
 type GapKind string
 
 // The kinds of gaps.
@@ -17,17 +17,19 @@ const (
 	Exited   GapKind = "exited"
 )
 
-// Gap says why a port on which a Pod normally listens is closed.
+// Gap explains why a port on which a Pod normally listens is closed: the container is still starting, was stopped, or
+// has exited.
 type Gap struct {
 	Kind GapKind
 	Pod  string // namespace/name
-	// After is how long the Pod needs to start, how long it served after its deletion, or how long it ran.
+	// After depends on Kind: it is the Pod's startup time, how long it served after its deletion, or how long it ran.
 	After time.Duration
-	// Stop is the container that has the port.
+	// Stop identifies the container that owns the port.
 	Stop kube.Stop
 }
 
-// Field returns the field of the Pod's spec that would keep connections from the closed port, "" if there is none.
+// Field returns the path of the field in the Pod's spec that the user should change so that no connections reach the
+// closed port, or "" if no field would help.
 func (g *Gap) Field() string {
 	switch {
 	case g.Stop.Container == nil:
@@ -41,7 +43,7 @@ func (g *Gap) Field() string {
 	return ""
 }
 
-// String says what happened, and how to prevent it.
+// String describes why the port is closed and how to prevent it, including the name of the Pod and the field to change.
 func (g *Gap) String() string {
 	text := fmt.Sprintf("Pod %s does not listen: %s", g.Pod, g.Advice())
 	if g.Field() != "" {
@@ -50,7 +52,8 @@ func (g *Gap) String() string {
 	return text
 }
 
-// Advice is String without the names of the Pod and of the field.
+// Advice describes why the port is closed and how to prevent it. Unlike String, it omits the name of the Pod and the
+// field.
 func (g *Gap) Advice() string {
 	name := "its container"
 	if g.Stop.Container != nil {

@@ -1,8 +1,10 @@
-// Package kubelet is the kubelet and container runtime of every node: it makes sandboxes for Pods, calls CNI, and
-// reports addresses and readiness. It only decides. It has no clock, goroutine, lock or network: a Shell has those,
-// the simulator's in virtual time, and that of real nodes with namespaces of the kernel.
+// Package kubelet simulates the kubelets and container runtimes of all nodes. It creates Pod sandboxes, calls CNI, and
+// reports Pod IPs and readiness. It contains only the logic, and has no clock, goroutines, locks or network. A Shell
+// provides these: in virtual time for the simulator, or with kernel network namespaces for real nodes.
 //
-//	Pod object ──Look──▶ Kubelet ──Make, Call──▶ Shell ──▶ CNI ──answer──▶ Kubelet ──▶ status, Events of the Pod
+//	Pod object ──Look──▶ Kubelet ──Make, Call──▶ Shell ──▶ CNI ──reply──▶ Kubelet ──▶ status, Events of the Pod
+//
+// Start reading at Kubelet.Look. A Pod's key is its namespace/name.
 package kubelet
 
 import (
@@ -20,56 +22,58 @@ import (
 	"towtank/sim/kube"
 )
 
-// Shell is where a Kubelet acts. N is a network namespace; the zero N is none.
+// Shell is the environment of a Kubelet: the API server, the nodes, network namespaces, CNI and timers. N is the type
+// of a network namespace, and its zero value means no namespace.
 type Shell[N comparable] interface {
-	// API runs f alone with the objects of the API.
+	// API calls f with exclusive access to the API server.
 	API(f func(k *kube.Cluster))
-	// Node says whether there is a node of the name, whether it is up, and whether it reaches the API.
+	// Node reports whether the named node exists, whether it is up, and whether it can reach the API server.
 	Node(name string) (there, up, online bool)
-	// Addresses are those of a node, as its kubelet reports them for Pods that use its network.
+	// Addresses returns the IP addresses of a node, which are also the IPs of its hostNetwork Pods.
 	Addresses(node string) []netip.Addr
 
-	// Make makes the namespace of a sandbox, in which its Pod's ports are served.
+	// Make creates the network namespace of s, and starts servers on the given ports in it.
 	Make(s *Sandbox[N], ports []kube.PodPort)
-	// Drop ends what Make made.
+	// Drop destroys the network namespace and the servers that Make created.
 	Drop(s *Sandbox[N])
-	// Serve has a Pod serve ports on the network of its node; nobody serves them there if pod is "", but for the node.
+	// Serve starts servers for a hostNetwork Pod on the given ports of a node. If pod is "", it stops the Pods' servers
+	// on these ports, and leaves only the node's own servers.
 	Serve(node, pod string, ports []kube.PodPort)
-	// Call makes a CNI call about a sandbox; done is called with the answer.
+	// Call makes a CNI call for s, and passes the reply to done.
 	Call(verb boundary.CNIVerb, s *Sandbox[N], done func(boundary.CNIReply))
-	// After calls f once that time has passed; what names it.
+	// After calls f once d has passed. what is a descriptive name for the timer.
 	After(d time.Duration, what string, f func()) boundary.Timer
 }
 
-// Kubelet is for one goroutine, or one at a time.
+// Kubelet runs the Pods of all nodes, using a Shell. It is not safe for concurrent use.
 type Kubelet[N comparable] struct {
 	shell Shell[N]
 	pods  map[string]*podState[N]
-	// sortedKeys has the keys of pods, or is nil if they have changed.
+	// sortedKeys caches the sorted keys of pods. It is nil when the cache is invalid.
 	sortedKeys      []string
 	sandboxesByID   map[string]*Sandbox[N]
-	lastContainerID int // of the ids
-	sandboxCount    int // how many sandboxes there were
-	// hostPodsByNode has the running Pods with hostNetwork, by node.
+	lastContainerID int // number in the last generated container ID
+	sandboxCount    int // number of sandboxes created so far
+	// hostPodsByNode holds the running hostNetwork Pods by node name.
 	hostPodsByNode map[string][]*podState[N]
-	// RealTime makes no timer of a Pod's life count as work, so that settling does not skip ahead to it.
+	// RealTime turns the lifecycle timers of Pods into background timers, so that settling does not skip ahead to them.
 	RealTime bool
-	// awaitedTimers counts the timers that Busy reports.
+	// awaitedTimers counts the pending timers that make Busy true.
 	awaitedTimers int
 }
 
-// Options is what a scenario says of a Pod beyond its object.
+// Options holds the settings that a scenario gives a Pod in addition to its API object.
 type Options struct {
-	IPs      []netip.Addr // asked for
-	NotReady bool         // stays unready
-	NoAdd    bool         // it is not started
+	IPs      []netip.Addr // the addresses to request
+	NotReady bool         // the Pod stays unready
+	NoAdd    bool         // the Pod is not started, so it gets no CNI ADD
 }
 
-// podState is a Pod that was started.
+// podState is the kubelet's runtime state for one Pod.
 type podState[N comparable] struct {
 	key, node  string
-	uid        types.UID // of the Pod that was looked at last
-	prepared   bool      // the options are those of the next Pod of this name
+	uid        types.UID // UID of the Pod object at the last Look
+	prepared   bool      // options apply to the next Pod with this key
 	options    Options
 	manual     bool // started and stopped by the scenario only
 	hostNet    bool
@@ -77,32 +81,34 @@ type podState[N comparable] struct {
 	backoff    time.Duration
 	retryTimer boundary.Timer
 	starting   bool
-	// hostPorts are the ports that it serves on its node's network.
+	// hostPorts are the ports that a hostNetwork Pod serves on its node.
 	hostPorts []kube.PodPort
-	// ports is nil unless its processes were started.
+	// ports is nil unless the Pod's processes have been started.
 	ports     *portState
 	processes processState
 }
 
-// Sandbox is a container: its network namespace, and what CNI returned for it.
+// Sandbox is a Pod sandbox: its network namespace, one of its interfaces, and the CNI result for that interface. Each
+// secondary interface has another Sandbox value with the same ID.
 type Sandbox[N comparable] struct {
-	ID, Pod, Node    string
-	UID              types.UID // of the Pod, as kubelet knows it
-	Ifname           string
-	Conf             string              // network configuration as JSON, less what the shell adds; "": the node's own
-	Net              N                   // zero: lost with its node
-	Result           *boundary.CNIResult // nil until an ADD was answered
-	startedByKubelet bool                // the kubelet has started it, and no step of a scenario
+	ID, Pod, Node string
+	UID           types.UID // the Pod's UID as the kubelet knows it; see uidOf
+	Ifname        string
+	// CNI configuration in JSON, without the Shell's additions; "" for the default
+	Conf             string
+	Net              N                   // zero after the node has gone down
+	Result           *boundary.CNIResult // nil until an ADD has succeeded
+	startedByKubelet bool                // false if a scenario step created the sandbox
 	deleting         bool
-	ended            bool // a step of the scenario made a DEL or a GC: the processes have ended before
-	order            int  // in which they were made
-	// secondaries are secondary interfaces of the container, in the order in which they were added.
+	ended            bool // a scenario step issued a DEL or GC, which implies that the processes have exited
+	order            int  // creation sequence number
+	// secondaries are the secondary interfaces, in the order in which they were added.
 	secondaries []*Sandbox[N]
-	removed     bool // by a DEL, while others are left
+	removed     bool // DEL has succeeded for this interface; secondaries may remain
 	ports       *portState
 }
 
-// Addresses are those that CNI gave.
+// Addresses returns the IP addresses that CNI assigned to s.
 func (s *Sandbox[N]) Addresses() []netip.Addr {
 	var out []netip.Addr
 	if s.Result != nil {
@@ -113,37 +119,37 @@ func (s *Sandbox[N]) Addresses() []netip.Addr {
 	return out
 }
 
-// removeSecondary forgets a secondary interface.
+// removeSecondary removes o from the secondary interfaces of s.
 func (s *Sandbox[N]) removeSecondary(o *Sandbox[N]) {
 	s.secondaries = slices.DeleteFunc(s.secondaries, func(x *Sandbox[N]) bool { return x == o })
 }
 
-// Lost reports whether the namespace went with the node.
+// Lost reports whether s has no network namespace, which is the case after its node has gone down.
 func (s *Sandbox[N]) Lost() bool {
 	var none N
 	return s.Net == none
 }
 
-// Runs reports whether the containers of a Pod have a network: they start when the ADD has been answered.
+// Runs reports whether s is in use: its namespace exists, its CNI ADD has succeeded, and its teardown has not begun.
 func (s *Sandbox[N]) Runs() bool { return !s.Lost() && s.Result != nil && !s.deleting && !s.ended }
 
-// Limits of a retry: it waits twice as long each time.
+// Bounds of the exponential backoff for failed CNI calls.
 const (
 	initialRetryBackoff = time.Second
 	maxRetryBackoff     = time.Minute
 )
 
-// New returns a Kubelet that knows no Pod.
+// New returns a Kubelet that uses shell and has no Pods yet.
 func New[N comparable](shell Shell[N]) *Kubelet[N] {
 	return &Kubelet[N]{
 		shell: shell, pods: map[string]*podState[N]{}, sandboxesByID: map[string]*Sandbox[N]{}, hostPodsByNode: map[string][]*podState[N]{},
 	}
 }
 
-// Len returns how many Pods there are.
+// Len returns the number of Pods that the Kubelet tracks.
 func (k *Kubelet[N]) Len() int { return len(k.pods) }
 
-// ensurePod returns the record of a Pod, making it.
+// ensurePod returns the state of the Pod with the given key, and creates it if necessary.
 func (k *Kubelet[N]) ensurePod(key string) *podState[N] {
 	r := k.pods[key]
 	if r == nil {
@@ -154,7 +160,7 @@ func (k *Kubelet[N]) ensurePod(key string) *podState[N] {
 	return r
 }
 
-// keys returns the keys of all Pods in order. Callers do not change the list.
+// keys returns the sorted keys of all tracked Pods. The caller must not modify the result.
 func (k *Kubelet[N]) keys() []string {
 	if k.sortedKeys == nil {
 		k.sortedKeys = slices.Sorted(maps.Keys(k.pods))
@@ -162,7 +168,7 @@ func (k *Kubelet[N]) keys() []string {
 	return k.sortedKeys
 }
 
-// Pod returns the object of a Pod, nil if there is none.
+// Pod returns the API object of the Pod with the given key, or nil if it does not exist.
 func (k *Kubelet[N]) Pod(key string) (found *corev1.Pod) {
 	ns, name, _ := strings.Cut(key, "/")
 	k.shell.API(func(c *kube.Cluster) {
@@ -173,7 +179,8 @@ func (k *Kubelet[N]) Pod(key string) (found *corev1.Pod) {
 	return found
 }
 
-// Look brings what runs in line with a Pod object. It is called when that changed.
+// Look reconciles the Pod with the given key: it starts, terminates or stops the Pod to match its API object. Call it
+// whenever that object changes.
 func (k *Kubelet[N]) Look(key string) {
 	object := k.Pod(key)
 	r := k.pods[key]
@@ -229,7 +236,7 @@ func (k *Kubelet[N]) Look(key string) {
 	}
 }
 
-// replacePod stops the Pod that had the name before, and returns a record for the new one.
+// replacePod stops old, and returns fresh state for the new Pod that has the same name but another UID.
 func (k *Kubelet[N]) replacePod(old *podState[N]) *podState[N] {
 	k.stop(old)
 	r := &podState[N]{key: old.key}
@@ -241,7 +248,7 @@ func (k *Kubelet[N]) replacePod(old *podState[N]) *podState[N] {
 	return r
 }
 
-// startOnHost starts a Pod that uses the network of its node.
+// startOnHost starts a hostNetwork Pod, unless it is already running.
 func (k *Kubelet[N]) startOnHost(r *podState[N], object *corev1.Pod) {
 	if r.hostNet {
 		return
@@ -252,8 +259,8 @@ func (k *Kubelet[N]) startOnHost(r *podState[N], object *corev1.Pod) {
 	k.run(r, k.shell.Addresses(r.node), func() bool { return true })
 }
 
-// closeOnHost ends the servers of a Pod on its node's network. What else serves one of their ports there, serves it
-// again.
+// closeOnHost stops the servers of a hostNetwork Pod. It then restarts the servers of the node's other hostNetwork
+// Pods, because they may use the same ports.
 func (k *Kubelet[N]) closeOnHost(r *podState[N]) {
 	if len(r.hostPorts) == 0 {
 		return
@@ -272,8 +279,8 @@ func (k *Kubelet[N]) removeHostPod(r *podState[N]) {
 	k.hostPodsByNode[r.node] = slices.DeleteFunc(k.hostPodsByNode[r.node], func(o *podState[N]) bool { return o == r })
 }
 
-// uidOf returns the UID by which kubelet knows a Pod. A static Pod has it from its file; the API server shows a mirror
-// of it, with another one.
+// uidOf returns the UID by which the kubelet knows pod. For a static Pod, this is the UID in the mirror annotation,
+// which differs from the UID of the mirror Pod in the API.
 func uidOf(pod *corev1.Pod) types.UID {
 	if uid := pod.Annotations[corev1.MirrorPodAnnotationKey]; uid != "" {
 		return types.UID(uid)
@@ -294,13 +301,16 @@ func (k *Kubelet[N]) newSandbox(id, key, node, ifname string) *Sandbox[N] {
 	return s
 }
 
-// containerIDPrefix begins the ids of containers that the kubelet starts. Scenarios give theirs other ids.
+// containerIDPrefix is the prefix of the container IDs that the Kubelet generates. Scenarios use other IDs.
 const containerIDPrefix = "kubelet-"
 
+// start creates a sandbox for r and calls CNI ADD. On success it starts the Pod's processes, and on failure it
+// schedules a retry.
 func (k *Kubelet[N]) start(r *podState[N]) {
 	r.starting = true
 	k.lastContainerID++
-	for k.sandboxesByID[fmt.Sprint(containerIDPrefix, k.lastContainerID)] != nil { // by an annotation
+	// skip IDs that a ContainerAnnotation has taken
+	for k.sandboxesByID[fmt.Sprint(containerIDPrefix, k.lastContainerID)] != nil {
 		k.lastContainerID++
 	}
 	id := fmt.Sprint(containerIDPrefix, k.lastContainerID)
@@ -332,12 +342,12 @@ func (k *Kubelet[N]) start(r *podState[N]) {
 	})
 }
 
-// reportStatus writes a Pod's status.
+// reportStatus writes the IPs and readiness of a Pod to the API. A Pod without IPs is never reported as ready.
 func (k *Kubelet[N]) reportStatus(key string, ips []netip.Addr, ready bool) {
 	ns, name, _ := strings.Cut(key, "/")
 	k.shell.API(func(c *kube.Cluster) {
 		if err := c.SetPodIPs(ns, name, ips); err != nil {
-			return // the Pod went meanwhile
+			return // the Pod was deleted in the meantime
 		}
 		_ = c.SetPodReady(ns, name, ready && len(ips) > 0)
 	})
@@ -351,19 +361,20 @@ func (k *Kubelet[N]) recordWarning(source, key, reason, message string) {
 	})
 }
 
-// recordKubeletWarning records what a node's kubelet says about a Pod, if it reaches the API.
+// recordKubeletWarning records a warning Event about a Pod from the kubelet of node, if the node can reach the API
+// server.
 func (k *Kubelet[N]) recordKubeletWarning(node, key, reason, message string) {
 	if _, _, online := k.shell.Node(node); online && strings.Contains(key, "/") {
 		k.recordWarning("kubelet/"+node, key, reason, message)
 	}
 }
 
-// recordAddFailure records why a sandbox has no network.
+// recordAddFailure records a FailedCreatePodSandBox Event for a failed CNI ADD.
 func (k *Kubelet[N]) recordAddFailure(s *Sandbox[N], err error) {
 	k.recordKubeletWarning(s.Node, s.Pod, "FailedCreatePodSandBox", "The sandbox could not be made: "+err.Error())
 }
 
-// handleAddFailure takes a sandbox down whose ADD failed, and has the next one tried later.
+// handleAddFailure tears down a sandbox whose CNI ADD failed, and schedules a new attempt with exponential backoff.
 func (k *Kubelet[N]) handleAddFailure(r *podState[N], s *Sandbox[N]) {
 	r.sandbox = nil
 	k.remove(s)
@@ -378,7 +389,7 @@ func (k *Kubelet[N]) retry(r *podState[N]) {
 	}
 }
 
-// stop takes a Pod's sandbox down.
+// stop kills the processes of a Pod, cancels its timers, and tears down its sandbox.
 func (k *Kubelet[N]) stop(r *podState[N]) {
 	k.stopTimer(r)
 	r.starting = false
@@ -398,7 +409,8 @@ func (k *Kubelet[N]) stopTimer(r *podState[N]) {
 	}
 }
 
-// remove calls DEL for each interface of a sandbox until it succeeds, the last one first, then drops its namespace.
+// remove tears down s. It calls CNI DEL for each interface in reverse order of creation, retries until all calls have
+// succeeded, and then destroys the network namespace.
 func (k *Kubelet[N]) remove(s *Sandbox[N]) {
 	if s.deleting {
 		return
@@ -407,14 +419,15 @@ func (k *Kubelet[N]) remove(s *Sandbox[N]) {
 	k.tryRemove(s, initialRetryBackoff)
 }
 
-// tryRemove calls DEL for each interface that is left. One that cannot be taken down does not keep the others.
+// tryRemove calls CNI DEL for each remaining interface of s. A failure does not block the other interfaces, and is
+// retried after backoff.
 func (k *Kubelet[N]) tryRemove(s *Sandbox[N], backoff time.Duration) {
 	exists, up, _ := k.shell.Node(s.Node)
 	if !exists || k.sandboxesByID[s.ID] != s {
 		return
 	}
 	if !up {
-		s.deleting = false // it is looked at again when the node is up
+		s.deleting = false // NodeUp will remove it
 		return
 	}
 	left := slices.Clone(s.secondaries)
@@ -455,7 +468,7 @@ func (k *Kubelet[N]) removeEach(s *Sandbox[N], left []*Sandbox[N], done func()) 
 	})
 }
 
-// forget drops a sandbox that CNI has let go.
+// forget stops tracking a sandbox whose interfaces are all deleted, and destroys its network namespace.
 func (k *Kubelet[N]) forget(s *Sandbox[N]) {
 	delete(k.sandboxesByID, s.ID)
 	if !s.Lost() {
@@ -463,7 +476,8 @@ func (k *Kubelet[N]) forget(s *Sandbox[N]) {
 	}
 }
 
-// NodeDown loses what ran on a node.
+// NodeDown handles a node that has lost power: it discards the network namespaces, processes and timers of the node's
+// Pods. The sandboxes get their CNI DEL in NodeUp.
 func (k *Kubelet[N]) NodeDown(node string) {
 	var none N
 	for _, s := range k.Sandboxes() {
@@ -482,12 +496,13 @@ func (k *Kubelet[N]) NodeDown(node string) {
 			r.ports = nil
 			r.hostNet = false
 			r.starting = false
-			r.sandbox = nil // its DEL comes when the node is up
+			r.sandbox = nil // NodeUp sends its DEL
 		}
 	}
 }
 
-// NodeUp takes down what is left of the sandboxes of the last boot, and returns the Pods to look at: each starts anew.
+// NodeUp handles a node that has booted. It tears down the sandboxes left from the previous boot, and returns the keys
+// of the node's Pods. The caller must pass each key to Look to restart the Pod.
 func (k *Kubelet[N]) NodeUp(node string) (pods []string) {
 	for _, id := range slices.Sorted(maps.Keys(k.sandboxesByID)) {
 		if s := k.sandboxesByID[id]; s.Node == node {

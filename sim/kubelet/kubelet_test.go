@@ -12,7 +12,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// fakeShell notes what a Kubelet does. CNI calls and timers wait until the test answers them.
+// fakeShell logs the calls of a Kubelet. CNI calls and timers stay pending until the test completes them.
 type fakeShell struct {
 	api    *kube.Cluster
 	down   bool
@@ -50,14 +50,14 @@ type noopTimer struct{}
 
 func (noopTimer) Stop() {}
 
-// answer answers the oldest call.
+// answer completes the oldest pending CNI call with r.
 func (s *fakeShell) answer(r boundary.CNIReply) {
 	done := s.calls[0]
 	s.calls = s.calls[1:]
 	done(r)
 }
 
-// onePod returns a Kubelet that has not looked at the Pod default/a yet.
+// onePod returns a Kubelet and its Shell. The Pod default/a exists, but has not been passed to Look yet.
 func onePod(t *testing.T) (*fakeShell, *Kubelet[int]) {
 	t.Helper()
 	api, err := kube.New(kube.Config{IPv4: true, Now: func() time.Time { return time.Unix(1, 0) }})
@@ -71,8 +71,8 @@ func onePod(t *testing.T) (*fakeShell, *Kubelet[int]) {
 	return s, New[int](s)
 }
 
-// A sandbox whose ADD fails is taken down, and another one made a second later. Who stops a Pod while its ADD is under
-// way has the DEL follow.
+// A sandbox whose ADD fails is torn down, and a new sandbox is created a second later. Stopping a Pod during its ADD
+// sends a DEL.
 func TestRetryAndStop(t *testing.T) {
 	s, k := onePod(t)
 	want := func(list ...string) {
@@ -102,7 +102,7 @@ func TestRetryAndStop(t *testing.T) {
 	want("drop kubelet-2")
 }
 
-// What ran on a node is lost with it, and goes by DEL when it is up again.
+// The sandboxes of a node are lost when it goes down, and get their DEL when it is up again.
 func TestNodeDown(t *testing.T) {
 	s, k := onePod(t)
 	k.Look("default/a")

@@ -18,15 +18,16 @@ import (
 //	    └────────────│── backoff ─┘
 //	                 └── deleted: each container stops after its preStop hook ──▶ the Pod is removed
 
-// Watcher is a Shell that also follows the processes of Pods. A Shell need not be one.
+// Watcher is an optional extension of Shell for environments that follow the lifecycle of Pods' processes.
 type Watcher interface {
-	// Later is After for a timer that nobody should wait for, because it may be followed by others without end.
+	// Later is like Shell.After, but starts a background timer. Settling does not wait for such timers, because they
+	// may repeat forever.
 	Later(d time.Duration, what string, f func()) boundary.Timer
 	// PortsClosed is called when a Pod has stopped listening on some ports.
 	PortsClosed()
 }
 
-// timerShell is a Shell that has such timers, whether or not it is a Watcher.
+// timerShell is a Shell that supports background timers, whether or not it implements the rest of Watcher.
 type timerShell interface {
 	Later(d time.Duration, what string, f func()) boundary.Timer
 }
@@ -42,7 +43,7 @@ type processState struct {
 	timers            []*processTimer
 	restartBackoff    time.Duration
 	terminating       bool
-	awaitingAvailable bool // a timer waits for minReadySeconds
+	awaitingAvailable bool // a timer is waiting for minReadySeconds
 }
 
 type processTimer struct {
@@ -50,10 +51,11 @@ type processTimer struct {
 	awaited bool
 }
 
-// Busy reports whether a Pod is waiting to start listening, to become ready or available, or to terminate.
+// Busy reports whether any Pod is waiting to start listening, to become ready or available, or to terminate.
 func (k *Kubelet[N]) Busy() bool { return k.awaitedTimers > 0 }
 
-// after calls f after d, unless the Pod's processes end before. Awaited timers count for Busy.
+// after calls f after d, unless the processes of r are stopped first. If awaited is set and k.RealTime is not, Busy is
+// true while the timer is pending.
 func (k *Kubelet[N]) after(r *podState[N], d time.Duration, awaited bool, what string, f func()) {
 	awaited = awaited && !k.RealTime
 	t := &processTimer{awaited: awaited}
@@ -72,7 +74,7 @@ func (k *Kubelet[N]) after(r *podState[N], d time.Duration, awaited bool, what s
 	})
 }
 
-// later starts a timer that nobody waits for, if the shell has such timers.
+// later starts a background timer if the Shell supports them, and an ordinary timer otherwise.
 func (k *Kubelet[N]) later(d time.Duration, what string, f func()) boundary.Timer {
 	if w, ok := k.shell.(timerShell); ok {
 		return w.Later(d, what, f)
@@ -86,7 +88,7 @@ func (k *Kubelet[N]) release(t *processTimer) {
 	}
 }
 
-// cancelProcessTimers stops the timers of a Pod's processes.
+// cancelProcessTimers stops all pending lifecycle timers of r.
 func (k *Kubelet[N]) cancelProcessTimers(r *podState[N]) {
 	for _, t := range r.processes.timers {
 		t.Stop()
@@ -96,7 +98,8 @@ func (k *Kubelet[N]) cancelProcessTimers(r *podState[N]) {
 	r.processes.awaitingAvailable = false
 }
 
-// run starts the processes of a Pod that has its addresses. Only the first start is waited for.
+// run starts the processes of a Pod whose network is ready, reports its status, and sets the timers for listening,
+// readiness and exit. The timers make Busy true only for the first start, not after restarts.
 func (k *Kubelet[N]) run(r *podState[N], ips []netip.Addr, mayBeReady func() bool) {
 	object := k.Pod(r.key)
 	if object == nil {
@@ -127,11 +130,12 @@ func (k *Kubelet[N]) run(r *podState[N], ips []netip.Addr, mayBeReady func() boo
 	}
 }
 
-// exit ends the processes of a Pod. They are started again if its restartPolicy says so.
+// exit handles the exit of a Pod's processes, and reports it to the API. If the restartPolicy requires a restart, it
+// calls again after a backoff. Otherwise it tears down the sandbox.
 func (k *Kubelet[N]) exit(r *podState[N], object *corev1.Pod, l kube.Life, again func()) {
 	now := k.Pod(r.key)
 	if now == nil || now.Status.Phase == corev1.PodSucceeded || now.Status.Phase == corev1.PodFailed {
-		k.stop(r) // somebody else has given it its result, which must stay
+		k.stop(r) // the Pod is gone or already has a final phase, which must stay
 		return
 	}
 	policy := object.Spec.RestartPolicy
@@ -153,7 +157,8 @@ func (k *Kubelet[N]) exit(r *podState[N], object *corev1.Pod, l kube.Life, again
 	k.shell.API(func(c *kube.Cluster) { _ = c.SetPodExited(object.Namespace, object.Name, exit) })
 }
 
-// terminate stops the containers of a deleted Pod, each in its time, and then removes the Pod.
+// terminate gracefully stops a deleted Pod. It stops each container at the time that kube.StopsOf gives, and then
+// removes the Pod from the API.
 func (k *Kubelet[N]) terminate(r *podState[N], object *corev1.Pod) {
 	if r.processes.terminating {
 		return
@@ -184,13 +189,13 @@ func (k *Kubelet[N]) terminate(r *podState[N], object *corev1.Pod) {
 	})
 }
 
-// serverStopper is a Shell whose Pods have real sockets. They must be closed before the Pod's object goes, because its
-// policies may go with it.
+// serverStopper is implemented by a Shell whose Pods have real sockets. These must be closed before the Pod object is
+// removed, because the Pod's network policies may be removed with it.
 type serverStopper[N comparable] interface {
 	StopServers(s *Sandbox[N], ports []kube.PodPort)
 }
 
-// awaitAvailable tells the controllers when a ready Pod has been ready for minReadySeconds.
+// awaitAvailable sets a timer that reruns the controller of a ready Pod's workload after minReadySeconds.
 func (k *Kubelet[N]) awaitAvailable(r *podState[N], object *corev1.Pod) {
 	if r.processes.awaitingAvailable || len(object.OwnerReferences) == 0 {
 		return
@@ -204,16 +209,16 @@ func (k *Kubelet[N]) awaitAvailable(r *podState[N], object *corev1.Pod) {
 	k.after(r, wait, r.processes.restartBackoff == 0, "available", func() {
 		r.processes.awaitingAvailable = false
 		k.shell.API(func(c *kube.Cluster) { c.Recount(object) })
-		k.Look(r.key) // it may have been unready in between
+		k.Look(r.key) // the Pod may have been unready in between
 	})
 }
 
-// killProcesses ends the processes of a Pod at once.
+// killProcesses stops the processes of a Pod immediately, and cancels their timers.
 func (k *Kubelet[N]) killProcesses(r *podState[N]) {
 	k.cancelProcessTimers(r)
 	r.processes = processState{}
 	if p := r.ports; p != nil {
-		// A node that is cut off from the API server does not learn of a deletion, so its processes go on.
+		// A node that is cut off from the API server does not learn of a deletion, so its processes keep running.
 		if _, _, online := k.shell.Node(r.node); online && (p.gap == nil || p.gap.Kind != Exited) {
 			for _, s := range p.stops {
 				s.After = 0

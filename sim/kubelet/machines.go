@@ -8,12 +8,12 @@ import (
 	"towtank/sim/kube"
 )
 
-// NodeGone forgets the containers of a node that is down and will not come back. They get no DEL.
+// NodeGone forgets the sandboxes of a node that is down permanently. They get no CNI DEL.
 func (k *Kubelet[N]) NodeGone(node string) {
 	maps.DeleteFunc(k.sandboxesByID, func(_ string, s *Sandbox[N]) bool { return s.Node == node })
 }
 
-// NodeMoved reports a node's new addresses for the Pods that use its network.
+// NodeMoved updates the IPs of a node's hostNetwork Pods after the node's addresses have changed.
 func (k *Kubelet[N]) NodeMoved(node string) {
 	for _, key := range k.keys() {
 		if r, object := k.pods[key], k.Pod(key); r.node == node && r.hostNet && object != nil {

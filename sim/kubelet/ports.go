@@ -8,7 +8,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// Served returns the ports on which a Pod listens whatever its Services are. sim/kube/listen.go has the rule.
+// Served returns the ports on which a Pod listens regardless of its Services. The rule is in sim/kube/listen.go.
 func Served(object *corev1.Pod) []kube.PodPort {
 	if object == nil {
 		return kube.DefaultPorts()
@@ -23,7 +23,7 @@ func Served(object *corev1.Pod) []kube.PodPort {
 	return list
 }
 
-// union appends the ports that a list does not have yet.
+// union appends to list the ports of more that it does not contain yet, ignoring the port names in list.
 func union(list, more []kube.PodPort) []kube.PodPort {
 	has := make(map[kube.PodPort]bool, len(list))
 	for _, p := range list {
@@ -39,19 +39,21 @@ func union(list, more []kube.PodPort) []kube.PodPort {
 	return list
 }
 
-// portState is where the processes of one Pod listen.
+// portState tracks which ports the processes of one Pod listen on.
 type portState struct {
 	pod string
 	// object is the Pod as it was last seen.
 	object *corev1.Pod
-	// listensOnTargetPorts is set if the Pod also listens on the target ports of its Services.
+	// listensOnTargetPorts is set if the Pod declares no ports, and therefore also listens on the target ports of its
+	// Services.
 	listensOnTargetPorts bool
-	// gap, if set, closes all ports.
+	// gap, if set, is the reason why all ports are closed.
 	gap *Gap
-	// stops has the containers, and stopped has those of them that have stopped, in that order.
+	// stops has an entry for each container. stopped lists the containers that have stopped, in the order in which they
+	// did.
 	stops   []kube.Stop
 	stopped []*Gap
-	// serversEnded is set once a scenario has ended the servers.
+	// serversEnded is set once a scenario has called EndServers.
 	serversEnded bool
 }
 
@@ -64,20 +66,21 @@ func newPortState(key string, object *corev1.Pod) *portState {
 
 func (p *portState) stop(g *Gap) { p.stopped = append(p.stopped, g) }
 
-// keepServing keeps a Pod without a controller answering when its sandbox cannot be taken down. Scenarios use such Pods to
-// test containers that are left behind.
+// keepServing reopens the ports of a Pod without an owner after the CNI DEL for its sandbox has failed. Scenarios use
+// such Pods to test leaked containers.
 func (p *portState) keepServing() {
 	if p.object != nil && len(p.object.OwnerReferences) == 0 {
 		p.stopped = nil
 	}
 }
 
-// gapAt returns why a port of the Pod is closed, nil if it is open.
+// gapAt returns the reason why port is closed, or nil if it is open.
 func (p *portState) gapAt(port kube.PodPort) *Gap {
 	if p.gap == nil && len(p.stopped) == 0 {
 		return nil
 	}
-	owner, known := kube.ContainerOf(p.stops, port) // a port that none has may be that of the first to stop
+	// a port without a known owner closes when the first container stops
+	owner, known := kube.ContainerOf(p.stops, port)
 	for _, g := range p.stopped {
 		if !known || g.Stop.Field == owner.Field {
 			return g
@@ -91,7 +94,8 @@ func (p *portState) gapAt(port kube.PodPort) *Gap {
 	return &g
 }
 
-// serviceTargetPorts returns the ports on which a Pod listens because of its Services.
+// serviceTargetPorts returns the target ports of the Services that select the Pod, or nil if the Pod declares its own
+// ports.
 func (k *Kubelet[N]) serviceTargetPorts(p *portState) (list []kube.PodPort) {
 	if !p.listensOnTargetPorts {
 		return nil
@@ -103,8 +107,8 @@ func (k *Kubelet[N]) serviceTargetPorts(p *portState) (list []kube.PodPort) {
 	return list
 }
 
-// portsToOpen returns the ports that a Shell opens in a new sandbox. A Watcher asks Listens about the target ports of
-// Services. Any other Shell gets those of the Services that exist now.
+// portsToOpen returns the ports that the Shell should open in a new sandbox. They include the target ports of the Pod's
+// current Services, unless the Shell is a Watcher, which checks those on demand with Listens.
 func (k *Kubelet[N]) portsToOpen(p *portState, object *corev1.Pod) []kube.PodPort {
 	if _, isWatcher := k.shell.(Watcher); isWatcher {
 		return Served(object)
@@ -112,8 +116,9 @@ func (k *Kubelet[N]) portsToOpen(p *portState, object *corev1.Pod) []kube.PodPor
 	return union(Served(object), k.serviceTargetPorts(p))
 }
 
-// Listens reports whether a process in a sandbox listens on a port now. served says whether the port is one of Served.
-// If the port is closed only at this moment of the Pod's life, the gap says why.
+// Listens reports whether a process in s is listening on port now. The caller sets served if the port is among the
+// Pod's Served ports. If the port is only closed because the Pod is starting, stopped or exited, the Gap gives the
+// reason.
 func (k *Kubelet[N]) Listens(s *Sandbox[N], port kube.PodPort, served bool) (bool, *Gap) {
 	return k.listens(s.ports, port, served)
 }
@@ -126,7 +131,8 @@ func (k *Kubelet[N]) listens(p *portState, port kube.PodPort, served bool) (bool
 	return gap == nil, gap
 }
 
-// ListensOnHost is Listens for the Pods that use the network of a node. It returns the Pod that listens, or "".
+// ListensOnHost returns the key of the hostNetwork Pod that listens on port on the given node. If there is none, it
+// returns "", and a Gap if a Pod would listen but is starting, stopped or exited.
 func (k *Kubelet[N]) ListensOnHost(node string, port kube.PodPort) (pod string, gap *Gap) {
 	for _, r := range k.hostPodsByNode[node] {
 		served := slices.ContainsFunc(r.hostPorts, func(o kube.PodPort) bool {

@@ -12,23 +12,24 @@ import (
 	"towtank/sim/kube"
 )
 
-// What a scenario does to Pods and containers, and looks at.
+// This file has the methods with which scenarios control and inspect Pods and containers.
 
-// Prepare notes what a Pod is to get, before its object is made.
+// Prepare sets the options for the next Pod with the given key. Call it before creating the Pod object.
 func (k *Kubelet[N]) Prepare(key string, o Options) {
 	r := k.ensurePod(key)
 	r.options = o
 	r.prepared = true
 }
 
-// AddressesAnnotation has the addresses that a Pod is to get of its node's Pod networks, separated by commas.
+// AddressesAnnotation is the Pod annotation that requests specific IPs from the node's Pod CIDRs, separated by commas.
 const AddressesAnnotation = "towtank/addresses"
 
-// ContainerAnnotation has the id of the first container that the kubelet starts for a Pod. Its port, MAC address and
-// cookie follow from it.
+// ContainerAnnotation is the Pod annotation that sets the ID of the first container that the kubelet starts for the
+// Pod. The OVS port, MAC address and cookie are derived from this ID.
 const ContainerAnnotation = "towtank/container"
 
-// Requested returns the addresses that a container was asked to get.
+// Requested returns the IPs requested for the container with the given ID, from Options.IPs or else from
+// AddressesAnnotation.
 func (k *Kubelet[N]) Requested(id string) (ips []netip.Addr) {
 	if s := k.sandboxesByID[id]; s != nil {
 		if r := k.pods[s.Pod]; r != nil && len(r.options.IPs) > 0 {
@@ -45,7 +46,8 @@ func (k *Kubelet[N]) Requested(id string) (ips []netip.Addr) {
 	return ips
 }
 
-// existingPod returns the record of a Pod. There need not be one yet: a Pod that was just applied has only its object.
+// existingPod returns the state of a Pod, or an error if the Pod does not exist. It creates the state for a Pod that so
+// far exists only in the API.
 func (k *Kubelet[N]) existingPod(key string) (*podState[N], error) {
 	if k.pods[key] == nil && k.Pod(key) == nil {
 		return nil, fmt.Errorf("pod %s does not exist", key)
@@ -53,7 +55,7 @@ func (k *Kubelet[N]) existingPod(key string) (*podState[N], error) {
 	return k.ensurePod(key), nil
 }
 
-// Start has a Pod started that was stopped, or not started.
+// Start allows a Pod to run that was stopped or never started. The next call of Look starts it.
 func (k *Kubelet[N]) Start(key string) error {
 	r, err := k.existingPod(key)
 	if err != nil {
@@ -64,7 +66,8 @@ func (k *Kubelet[N]) Start(key string) error {
 	return nil
 }
 
-// Stop takes a Pod down; its object stays.
+// Stop tears down the sandboxes of a Pod, and clears the IPs in its status. The Pod object stays, and the Pod does not
+// run again until Start.
 func (k *Kubelet[N]) Stop(key string) error {
 	r, err := k.existingPod(key)
 	if err != nil {
@@ -81,11 +84,12 @@ func (k *Kubelet[N]) Stop(key string) error {
 	return nil
 }
 
-// SetReady notes the readiness of a Pod: one that is started anew keeps it.
+// SetReady sets whether a Pod may be reported as ready, which also applies after a restart. It does not update the
+// Pod's status.
 func (k *Kubelet[N]) SetReady(key string, ready bool) { k.ensurePod(key).options.NotReady = !ready }
 
-// EndServers ends the processes of a Pod, whose network stays. It returns the sandboxes in which the shell has to do
-// so.
+// EndServers stops the servers of a Pod, but keeps its network. It returns the Pod's sandboxes, in which the caller
+// must close any real sockets.
 func (k *Kubelet[N]) EndServers(key string) (in []*Sandbox[N]) {
 	if r := k.pods[key]; r != nil {
 		k.closeOnHost(r)
@@ -99,18 +103,18 @@ func (k *Kubelet[N]) EndServers(key string) (in []*Sandbox[N]) {
 	return in
 }
 
-// Bare is a CNI call of a scenario.
+// Bare describes a CNI call that a scenario makes directly, outside the Pod lifecycle.
 type Bare struct {
 	Verb boundary.CNIVerb
-	ID   string // of the container; "-": the one in which Pod runs
+	ID   string // container ID, or "-" for the Pod's running container
 	Pod  string // namespace/name
-	// Ifname is the interface; "": the first one.
+	// Ifname is the interface name. If it is empty, the primary interface is used.
 	Ifname string
-	Conf   string // see Sandbox.Conf; "": that of the ADD
+	Conf   string // see Sandbox.Conf; "" reuses the configuration of the ADD
 }
 
-// Call makes a bare CNI call on a node; the Pod object is made if there is none. The interfaces of a container are in
-// one namespace.
+// Call makes the CNI call c on a node, and passes the reply to done. An ADD creates the sandbox and the Pod object if
+// they are missing. All interfaces of a container share one network namespace.
 func (k *Kubelet[N]) Call(node string, c Bare, done func(boundary.CNIReply)) (err error) {
 	verb := c.Verb
 	id := c.ID
@@ -180,13 +184,14 @@ func (k *Kubelet[N]) Call(node string, c Bare, done func(boundary.CNIReply)) (er
 	return nil
 }
 
-// secondary returns a secondary interface of a container. One that an ADD makes is kept.
+// secondary returns the Sandbox for the secondary interface ifname of s. If the interface is unknown, it returns a new
+// value, which it stores in s only if add is set.
 func (s *Sandbox[N]) secondary(ifname string, add bool) *Sandbox[N] {
 	for i, o := range s.secondaries {
 		if o.Ifname != ifname {
 			continue
 		}
-		if add { // a DEL that is not answered yet is about the one before
+		if add { // copy it, because a pending DEL still refers to the previous interface
 			again := *o
 			o = &again
 			s.secondaries[i] = o
@@ -201,8 +206,9 @@ func (s *Sandbox[N]) secondary(ifname string, add bool) *Sandbox[N] {
 	return o
 }
 
-// Collect returns the interfaces of the containers that a GC call names as valid; "-" stands for all that the kubelet
-// has started. The node's other interfaces on the network that conf describes are not in use any more.
+// Collect prepares a CNI GC call. It returns the valid attachments, which are the interfaces of the containers in ids;
+// the ID "-" stands for all containers that the kubelet has started. It marks the node's other interfaces on the
+// network that conf names as no longer in use.
 func (k *Kubelet[N]) Collect(node, conf string, ids []string) []boundary.Attachment {
 	valid := []boundary.Attachment{}
 	for _, id := range ids {
@@ -224,12 +230,12 @@ func (k *Kubelet[N]) Collect(node, conf string, ids []string) []boundary.Attachm
 	return valid
 }
 
-// DefaultNetwork is the name of the network configuration that nodes have.
+// DefaultNetwork is the name of the nodes' default CNI network configuration.
 const DefaultNetwork = "towtank"
 
 func networkName(conf string) string {
 	c := struct{ Name string }{DefaultNetwork}
-	_ = json.Unmarshal([]byte(conf), &c) // the plugin reports what is wrong with it
+	_ = json.Unmarshal([]byte(conf), &c) // the plugin reports an invalid configuration
 	return c.Name
 }
 
@@ -248,14 +254,15 @@ func (k *Kubelet[N]) Secondary() []*Sandbox[N] {
 	return out
 }
 
-// RemoveAll takes down every container that is left: those of bare calls go with no Pod.
+// RemoveAll tears down all remaining sandboxes. Sandboxes created by Call need this, because deleting a Pod does not
+// remove them.
 func (k *Kubelet[N]) RemoveAll() {
 	for _, s := range k.Sandboxes() {
 		k.remove(s)
 	}
 }
 
-// NodeOf returns the node of a Pod, and whether it uses that one's network; "" if the Pod is not known.
+// NodeOf returns the node of a Pod, whether the Kubelet tracks the Pod, and whether the Pod runs with hostNetwork.
 func (k *Kubelet[N]) NodeOf(key string) (node string, known, hostNet bool) {
 	r := k.pods[key]
 	if r == nil {
@@ -264,7 +271,8 @@ func (k *Kubelet[N]) NodeOf(key string) (node string, known, hostNet bool) {
 	return r.node, true, r.hostNet
 }
 
-// SandboxOf returns the newest running sandbox of a Pod, nil if there is none.
+// SandboxOf returns the sandbox that the kubelet has started for a Pod, or else the Pod's newest sandbox that has a CNI
+// result and is not being removed. It returns nil if there is none.
 func (k *Kubelet[N]) SandboxOf(key string) *Sandbox[N] {
 	if r := k.pods[key]; r != nil && r.sandbox != nil {
 		return r.sandbox
@@ -279,7 +287,7 @@ func (k *Kubelet[N]) SandboxOf(key string) *Sandbox[N] {
 	return best
 }
 
-// Sandboxes returns those that have a namespace, sorted by id.
+// Sandboxes returns all sandboxes that have a network namespace, sorted by ID.
 func (k *Kubelet[N]) Sandboxes() []*Sandbox[N] {
 	var out []*Sandbox[N]
 	for _, id := range slices.Sorted(maps.Keys(k.sandboxesByID)) {
@@ -290,7 +298,7 @@ func (k *Kubelet[N]) Sandboxes() []*Sandbox[N] {
 	return out
 }
 
-// Running returns the Pods that have a network of their own, sorted by name. A second interface alone is none.
+// Running returns the sorted keys of all Pods for which Runs is true.
 func (k *Kubelet[N]) Running() []string {
 	var out []string
 	for _, key := range k.keys() {
@@ -301,7 +309,8 @@ func (k *Kubelet[N]) Running() []string {
 	return out
 }
 
-// Runs reports whether a Pod is one of Running.
+// Runs reports whether a Pod has a running sandbox with a primary interface. It is false for hostNetwork Pods, and for
+// Pods that only have secondary interfaces.
 func (k *Kubelet[N]) Runs(key string) bool {
 	if k.pods[key] == nil {
 		return false
@@ -310,7 +319,7 @@ func (k *Kubelet[N]) Runs(key string) bool {
 	return s != nil && s.Runs() && s.Ifname == boundary.FirstInterface
 }
 
-// Exit ends the processes of a Pod for good, so that it succeeds or fails.
+// Exit stops a Pod permanently with the given exit code. The Pod succeeds if code is 0, and fails otherwise.
 func (k *Kubelet[N]) Exit(key string, code int32) error {
 	r, err := k.existingPod(key)
 	if err != nil {

@@ -1,6 +1,6 @@
-// Package clients lets code that needs client-go's interfaces, such as the production agent with its informers, talk to
-// a simulated cluster. It answers as an API server does: with resource versions, conflicts, the status subresource, and
-// watches that begin at a version.
+// Package clients provides client-go clientsets that are backed by a simulated cluster, for code such as the production
+// agent's informers. They behave like clients of a real API server, with resource versions, conflicts, the status
+// subresource, and watches that start at a resource version. Start with New.
 package clients
 
 import (
@@ -13,14 +13,14 @@ import (
 	"towtank/sim/kube"
 )
 
-// Clients are the clientsets of one cluster. Several goroutines may use them, because every call holds a lock. Nobody
-// may then use the Cluster directly.
+// Clients holds the clientsets of one simulated cluster. They are safe for concurrent use, because every call takes a
+// lock. The Cluster must not be used directly at the same time.
 type Clients struct {
 	Kubernetes kubernetes.Interface
 	CRD        clientset.Interface
 }
 
-// New returns clients of the cluster.
+// New returns clientsets that read and write the objects of c.
 func New(c *kube.Cluster) *Clients {
 	set := &fake.Clientset{}
 	reactors.Add(&set.Fake, c)

@@ -53,7 +53,7 @@ func TestCalls(t *testing.T) {
 	if _, err := services.Create(ctx, bad, metav1.CreateOptions{}); !apierrors.IsInvalid(err) {
 		t.Errorf("invalid: %v", err)
 	}
-	s.Labels["x"] = "y" // a copy: the stored one must not see it
+	s.Labels["x"] = "y" // s is a copy, so this must not change the stored object
 	if got, _ := services.Get(ctx, "a", metav1.GetOptions{}); got.Labels["x"] != "" {
 		t.Error("the client's object is the stored one")
 	}
@@ -95,8 +95,8 @@ func TestCalls(t *testing.T) {
 	}
 }
 
-// A watch that begins at the version of a list misses nothing that was written between, and sees objects
-// come and go as its selector does.
+// A watch that starts at the resource version of a list misses no write. Objects are added and deleted as they start
+// and stop matching its selector.
 func TestWatch(t *testing.T) {
 	cl := newClients(t)
 	ctx := context.Background()
