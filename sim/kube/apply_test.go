@@ -61,7 +61,8 @@ func TestAllocation(t *testing.T) {
 	w.apply(strings.Replace(webService, "name: web,", "name: b,", 1))
 	w.apply(strings.Replace(webService, "name: web,", "name: c,", 1))
 	w.ok(w.Delete(KindService, "default", "b"))
-	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: d}, spec: {type: LoadBalancer, externalTrafficPolicy: Local, ipFamilyPolicy: RequireDualStack, ports: [{port: 80}]}}`)
+	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: d}, spec: {type: LoadBalancer, ` +
+		`externalTrafficPolicy: Local, ipFamilyPolicy: RequireDualStack, ports: [{port: 80}]}}`)
 	d := w.service("d")
 	// The addresses that b had are allocated again only after all others.
 	w.equal("addresses", strings.Join(d.Spec.ClusterIPs, ","), "10.96.0.5,fd00:96::2")
@@ -77,10 +78,13 @@ func TestAllocation(t *testing.T) {
 	w.ok(err)
 	w.equal("node port", w.service("d").Spec.Ports[0].NodePort, int32(0))
 	w.equal("external policy", string(w.service("d").Spec.ExternalTrafficPolicy), "")
-	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: e}, spec: {type: NodePort, ports: [{port: 80, nodePort: 30003}]}}`)
-	w.wantRejected(`{apiVersion: v1, kind: Service, metadata: {name: f}, spec: {type: NodePort, ports: [{port: 80, nodePort: 30003}]}}`,
+	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: e}, spec: {type: NodePort, ports: [{port: 80, ` +
+		`nodePort: 30003}]}}`)
+	w.wantRejected(`{apiVersion: v1, kind: Service, metadata: {name: f}, spec: {type: NodePort, ports: [{port: 80, `+
+		`nodePort: 30003}]}}`,
 		"spec.ports[0].nodePort: found 30003, which another Service has")
-	w.wantRejected(`{apiVersion: v1, kind: Service, metadata: {name: f}, spec: {clusterIP: 10.96.0.5, ports: [{port: 80}]}}`,
+	w.wantRejected(`{apiVersion: v1, kind: Service, metadata: {name: f}, spec: {clusterIP: 10.96.0.5, `+
+		`ports: [{port: 80}]}}`,
 		"spec.clusterIP: found 10.96.0.5, which another Service has")
 
 	// With SingleStack it loses its second address.
@@ -98,7 +102,8 @@ func TestAllocation(t *testing.T) {
 	w.equal("headless", strings.Join(w.service("h").Spec.ClusterIPs, ","), "None")
 	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: x}, spec: {type: ExternalName, externalName: a.b}}`)
 	w.equal("external name", w.service("x").Spec.ClusterIP, "")
-	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: a}, spec: {sessionAffinity: ClientIP, type: NodePort, ports: [{name: t, port: 80}, {port: 80, protocol: UDP, name: u}]}}`)
+	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: a}, spec: {sessionAffinity: ClientIP, type: NodePort, ` +
+		`ports: [{name: t, port: 80}, {port: 80, protocol: UDP, name: u}]}}`)
 	a := w.service("a")
 	w.equal("affinity timeout", *a.Spec.SessionAffinityConfig.ClientIP.TimeoutSeconds, int32(10800))
 	w.equal("one node port for both protocols", a.Spec.Ports[0].NodePort, a.Spec.Ports[1].NodePort)
@@ -126,7 +131,8 @@ func TestServiceChanges(t *testing.T) {
 		t.Error("another loadBalancerClass")
 	}
 	w.ok(patch(`{"loadBalancerSourceRanges":["10.0.0.0/8"]}`))
-	if err := patch(`{"type":"ClusterIP"}`); err == nil || !strings.Contains(err.Error(), "spec.loadBalancerSourceRanges") {
+	if err := patch(`{"type":"ClusterIP"}`); err == nil ||
+		!strings.Contains(err.Error(), "spec.loadBalancerSourceRanges") {
 		t.Errorf("source ranges of type ClusterIP: %v", err)
 	}
 	w.ok(patch(`{"type":"ClusterIP","loadBalancerSourceRanges":null}`))
@@ -153,7 +159,8 @@ func TestAllocationWrapsAround(t *testing.T) {
 	w.ok(err)
 	w.clusterIPs[false], w.nodePorts = pool, newPortPool(30000, 30004)
 	service := func(name string) string {
-		return `{apiVersion: v1, kind: Service, metadata: {name: ` + name + `}, spec: {type: NodePort, ports: [{port: 80}]}}`
+		return `{apiVersion: v1, kind: Service, metadata: {name: ` + name + `}, spec: {type: NodePort, ` +
+			`ports: [{port: 80}]}}`
 	}
 	for _, name := range []string{"a", "b", "c", "d"} {
 		w.apply(service(name))
@@ -209,7 +216,8 @@ spec:
 func TestEgressKeepsPoolIP(t *testing.T) {
 	w := newWorld(t, "v4")
 	w.apply(pool)
-	egress := `{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: web}, spec: {appliedTo: {podSelector: {}}, externalIPPool: pool`
+	egress := `{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: web}, ` +
+		`spec: {appliedTo: {podSelector: {}}, externalIPPool: pool`
 	w.apply(egress + `}}`)
 	e := w.egress("web").DeepCopy()
 	e.Spec.EgressIP = "172.18.0.50" // the controller
@@ -223,7 +231,8 @@ func TestEgressKeepsPoolIP(t *testing.T) {
 	w.apply(egress + `}}`)
 	w.equal("given by the file, then not", w.egress("web").Spec.EgressIP, "")
 	_, err = w.Patch(KindEgress, "", "web",
-		[]byte(`{"status":{"egressNode":"n1","egressIP":"172.18.0.50","conditions":[{"type":"IPAssigned","status":"True","reason":"Assigned"}]}}`))
+		[]byte(`{"status":{"egressNode":"n1","egressIP":"172.18.0.50","conditions":[{"type":"IPAssigned",`+
+			`"status":"True","reason":"Assigned"}]}}`))
 	w.ok(err)
 	w.equal("generation", w.egress("web").Generation, int64(4))
 	w.apply(egress + `, bandwidth: {rate: 10M, burst: 20M}}}`)
@@ -243,7 +252,8 @@ func TestEgressKeepsPoolIP(t *testing.T) {
 func TestConflicts(t *testing.T) {
 	w := newWorld(t, "v4")
 	w.apply(pool)
-	w.apply(`{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: web}, spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}}`)
+	w.apply(`{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: web}, ` +
+		`spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}}`)
 	first := w.egress("web")
 	a := first.DeepCopy()
 	a.Status.EgressNode = "n1"
@@ -279,7 +289,8 @@ func TestConflicts(t *testing.T) {
 	if _, err = w.UpdateStatus(first); !apierrors.IsNotFound(err) {
 		t.Errorf("status of what is gone: %v", err)
 	}
-	w.apply(`{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: web}, spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}}`)
+	w.apply(`{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: web}, ` +
+		`spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}}`)
 	c := first.DeepCopy()
 	c.ResourceVersion = ""
 	if _, err = w.UpdateStatus(c); !apierrors.IsConflict(err) {

@@ -22,8 +22,15 @@ type backup struct {
 
 // Backup saves all objects for Restore. It replaces an earlier backup.
 func (c *Cluster) Backup() {
-	b := backup{c.version, map[Kind]map[string]object{}, c.clusterIPs, c.nodePorts, c.explicitEgressIP, c.index.rolloutTemplates,
-		c.index.terminating}
+	b := backup{
+		version:          c.version,
+		objects:          map[Kind]map[string]object{},
+		clusterIPs:       c.clusterIPs,
+		nodePorts:        c.nodePorts,
+		explicitEgressIP: c.explicitEgressIP,
+		rolloutTemplates: c.index.rolloutTemplates,
+		terminating:      c.index.terminating,
+	}
 	for _, info := range kinds {
 		b.objects[info.kind] = c.tables[info.kind].objects
 	}
@@ -43,7 +50,9 @@ func (b backup) clone() *backup {
 	ports := *b.nodePorts
 	ports.used = maps.Clone(ports.used)
 	b.nodePorts = &ports
-	b.explicitEgressIP, b.rolloutTemplates, b.terminating = maps.Clone(b.explicitEgressIP), maps.Clone(b.rolloutTemplates), maps.Clone(b.terminating)
+	b.explicitEgressIP = maps.Clone(b.explicitEgressIP)
+	b.rolloutTemplates = maps.Clone(b.rolloutTemplates)
+	b.terminating = maps.Clone(b.terminating)
 	return &b
 }
 

@@ -10,10 +10,14 @@ import (
 // manifestOf returns the YAML of the i-th Service, which has no selector, and of its EndpointSlice with ten endpoints.
 func manifestOf(i int) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "apiVersion: v1\nkind: Service\nmetadata: {name: s%d}\nspec: {ports: [{name: http, port: 80, targetPort: 8080}]}\n---\n", i)
-	fmt.Fprintf(&b, "apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\nmetadata:\n  name: s%d-a\n  labels: {kubernetes.io/service-name: s%d}\naddressType: IPv4\nports: [{name: http, port: 8080}]\nendpoints:\n", i, i)
+	fmt.Fprintf(&b, "apiVersion: v1\nkind: Service\nmetadata: {name: s%d}\nspec: {ports: [{name: http, port: 80, "+
+		"targetPort: 8080}]}\n---\n", i)
+	fmt.Fprintf(&b, "apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\nmetadata:\n  name: s%d-a\n"+
+		"  labels: {kubernetes.io/service-name: s%d}\naddressType: IPv4\nports: [{name: http, port: 8080}]\n"+
+		"endpoints:\n", i, i)
 	for j := range 10 {
-		fmt.Fprintf(&b, "- {addresses: [10.%d.%d.%d], nodeName: n%d, conditions: {ready: true}}\n", i>>8, i&255, j+1, j%3+1)
+		fmt.Fprintf(&b,
+			"- {addresses: [10.%d.%d.%d], nodeName: n%d, conditions: {ready: true}}\n", i>>8, i&255, j+1, j%3+1)
 	}
 	return b.String() + "---\n"
 }

@@ -29,7 +29,8 @@ func (c *Cluster) admitEgress(old, e *v1beta1.Egress) []Problem {
 	}
 	for i, a := range addresses {
 		c.validateEgressAddress(p, a, old != nil && slices.Contains(old.Spec.Addresses(), a))
-		if a.IP != "" && slices.ContainsFunc(addresses[:i], func(b v1beta1.EgressAddress) bool { return b.IP == a.IP }) {
+		sameIP := func(b v1beta1.EgressAddress) bool { return b.IP == a.IP }
+		if a.IP != "" && slices.ContainsFunc(addresses[:i], sameIP) {
 			p.addf("spec."+a.IPField, "found %s twice, allowed: once", a.IP)
 		}
 	}
@@ -213,8 +214,9 @@ func (c *Cluster) admitExternalIPPool(old, pool *v1beta1.ExternalIPPool) []Probl
 		a, err := parseRange(allocated)
 		has := func(r v1beta1.IPRange) bool {
 			n, err := parseRange(r)
-			return err == nil && n.overlaps(a) && !a.first.Less(n.wholeFirst) && !n.wholeLast.Less(a.last) &&
-				(r.CIDR != "" || (sameLeadingGroups(r.Start, allocated.Start) && sameLeadingGroups(r.End, allocated.End)))
+			covers := err == nil && n.overlaps(a) && !a.first.Less(n.wholeFirst) && !n.wholeLast.Less(a.last)
+			canOrder := sameLeadingGroups(r.Start, allocated.Start) && sameLeadingGroups(r.End, allocated.End)
+			return covers && (r.CIDR != "" || canOrder)
 		}
 		if err == nil && !slices.ContainsFunc(pool.Spec.IPRanges, has) {
 			p.addf("spec.ipRanges", "no range has the allocated addresses %s", rangeText(allocated))

@@ -115,7 +115,11 @@ func (w *world) endpoints(service string) string {
 			for _, c := range []struct {
 				name string
 				set  *bool
-			}{{"ready", e.Conditions.Ready}, {"serving", e.Conditions.Serving}, {"terminating", e.Conditions.Terminating}} {
+			}{
+				{"ready", e.Conditions.Ready},
+				{"serving", e.Conditions.Serving},
+				{"terminating", e.Conditions.Terminating},
+			} {
 				if c.set != nil && *c.set {
 					text += " " + c.name
 				}

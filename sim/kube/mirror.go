@@ -109,8 +109,8 @@ func (c *Cluster) SetEndpoints(namespace, service string, endpoints []SliceEndpo
 		sp := &svc.Spec.Ports[i]
 		number, ok := targetPort(sp, namedPorts(&corev1.Pod{}))
 		if !ok {
-			return fmt.Errorf("endpoints of Service %s/%s: spec.ports[%d].targetPort: found the name %q, allowed: a number",
-				namespace, service, i, sp.TargetPort.StrVal)
+			const format = "endpoints of Service %s/%s: spec.ports[%d].targetPort: found the name %q, allowed: a number"
+			return fmt.Errorf(format, namespace, service, i, sp.TargetPort.StrVal)
 		}
 		ports = append(ports, discoveryv1.EndpointPort{
 			Name: ptr.To(sp.Name), Protocol: ptr.To(sp.Protocol), Port: ptr.To(number), AppProtocol: sp.AppProtocol,

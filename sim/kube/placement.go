@@ -15,8 +15,9 @@ import (
 func untoleratedTaint(tolerations []corev1.Toleration, node *corev1.Node, alreadyRunning bool) *corev1.Taint {
 	for i := range node.Spec.Taints {
 		taint := &node.Spec.Taints[i]
-		if (taint.Effect == corev1.TaintEffectNoExecute || (taint.Effect == corev1.TaintEffectNoSchedule && !alreadyRunning)) &&
-			!tolerates(tolerations, taint) {
+		applies := taint.Effect == corev1.TaintEffectNoExecute ||
+			(taint.Effect == corev1.TaintEffectNoSchedule && !alreadyRunning)
+		if applies && !tolerates(tolerations, taint) {
 			return taint
 		}
 	}
@@ -25,8 +26,10 @@ func untoleratedTaint(tolerations []corev1.Toleration, node *corev1.Node, alread
 
 func tolerates(tolerations []corev1.Toleration, taint *corev1.Taint) bool {
 	return slices.ContainsFunc(tolerations, func(t corev1.Toleration) bool {
-		return (t.Effect == "" || t.Effect == taint.Effect) && (t.Key == "" || t.Key == taint.Key) &&
-			(t.Operator == corev1.TolerationOpExists || t.Value == taint.Value)
+		effectMatches := t.Effect == "" || t.Effect == taint.Effect
+		keyMatches := t.Key == "" || t.Key == taint.Key
+		valueMatches := t.Operator == corev1.TolerationOpExists || t.Value == taint.Value
+		return effectMatches && keyMatches && valueMatches
 	})
 }
 
@@ -63,8 +66,8 @@ func (c *Cluster) conflictingHostPort(wanted []corev1.ContainerPort, node string
 		pod, _ := get[*corev1.Pod](c, KindPod, key)
 		for _, used := range hostPorts(&pod.Spec) {
 			if !hasFinished(pod) && slices.ContainsFunc(wanted, func(p corev1.ContainerPort) bool {
-				return p.HostPort == used.HostPort && p.Protocol == used.Protocol &&
-					(isWildcard(p.HostIP) || isWildcard(used.HostIP) || p.HostIP == used.HostIP)
+				ipsOverlap := isWildcard(p.HostIP) || isWildcard(used.HostIP) || p.HostIP == used.HostIP
+				return p.HostPort == used.HostPort && p.Protocol == used.Protocol && ipsOverlap
 			}) {
 				return used.HostPort
 			}
@@ -140,14 +143,18 @@ func (a *affinityState) termFor(owner *corev1.Pod, t *corev1.PodAffinityTerm) *a
 	byLabels := selectorOf(t.NamespaceSelector)
 	name := fmt.Sprint(t.TopologyKey, namespaces, pods.Empty(), pods, byLabels.Empty(), byLabels)
 	if a.termsByID[name] == nil {
-		a.termsByID[name] = &affinityTerm{topologyKey: t.TopologyKey, matchingDomains: map[string]bool{}, forbiddenDomains: map[string]bool{},
+		a.termsByID[name] = &affinityTerm{
+			topologyKey:      t.TopologyKey,
+			matchingDomains:  map[string]bool{},
+			forbiddenDomains: map[string]bool{},
 			selects: func(pod *corev1.Pod) bool {
 				if !slices.Contains(namespaces, pod.Namespace) && (t.NamespaceSelector == nil ||
 					!byLabels.Matches(labels.Set(a.c.tables[KindNamespace].objects[pod.Namespace].GetLabels()))) {
 					return false
 				}
 				return pods.Matches(labels.Set(pod.Labels))
-			}}
+			},
+		}
 		a.terms = append(a.terms, a.termsByID[name])
 	}
 	return a.termsByID[name]
@@ -191,8 +198,9 @@ func (a *affinityState) filterFor(pod *corev1.Pod) func(*corev1.Node) string {
 	return func(node *corev1.Node) string {
 		for _, t := range affinity {
 			// If no Pod matches the term yet, a Pod that matches its own term may go to any domain.
-			if domain, ok := node.Labels[t.topologyKey]; !ok || (!t.matchingDomains[domain] && (len(t.matchingDomains) > 0 ||
-				!t.selects(pod))) {
+			domain, hasDomain := node.Labels[t.topologyKey]
+			fits := hasDomain && (t.matchingDomains[domain] || (len(t.matchingDomains) == 0 && t.selects(pod)))
+			if !fits {
 				return "no Pod that its podAffinity asks for"
 			}
 		}

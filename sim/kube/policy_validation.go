@@ -208,7 +208,9 @@ func (c *clusterPolicyCheck) checkListLength(field string, n, least int) {
 	}
 }
 
-func (c *clusterPolicyCheck) checkPodSelectors(at string, namespaces *metav1.LabelSelector, pods *policyv1beta1.NamespacedPod) {
+func (c *clusterPolicyCheck) checkPodSelectors(
+	at string, namespaces *metav1.LabelSelector, pods *policyv1beta1.NamespacedPod,
+) {
 	validateLabelSelector(&c.selectorWarnings, at+".namespaces", namespaces)
 	if pods != nil {
 		validateLabelSelector(&c.selectorWarnings, at+".pods.namespaceSelector", &pods.NamespaceSelector)

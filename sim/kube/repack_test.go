@@ -36,8 +36,10 @@ func TestRepackingOnePodEqualsPackingAll(t *testing.T) {
 		for _, w := range []*world{fast, slow} { // a change to a missing Pod fails in both
 			switch change {
 			case 0, 1, 2:
-				_ = w.CreatePod(PodConfig{Namespace: "default", Name: name, Node: "n1", Labels: map[string]string{"app": "web"},
-					Ports: []PodPort{{Name: "web", Port: 8080 + uint16(n/245), Protocol: corev1.ProtocolTCP}}})
+				_ = w.CreatePod(PodConfig{
+					Namespace: "default", Name: name, Node: "n1", Labels: map[string]string{"app": "web"},
+					Ports: []PodPort{{Name: "web", Port: 8080 + uint16(n/245), Protocol: corev1.ProtocolTCP}},
+				})
 				_ = w.SetPodIPs("default", name, addresses)
 			case 3, 4:
 				_ = w.SetPodReady("default", name, n%3 > 0)

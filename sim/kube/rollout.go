@@ -172,11 +172,18 @@ func (s *workloadSync) syncStatefulSet(set *appsv1.StatefulSet) {
 	if (ordered && waiting) || set.Spec.UpdateStrategy.Type == appsv1.OnDeleteStatefulSetStrategyType {
 		return
 	}
+	s.rollStatefulSet(set, partition, ordered)
+}
+
+// rollStatefulSet replaces outdated Pods of a StatefulSet, from the highest ordinal down to partition. It stops once
+// maxUnavailable Pods are replaced or unavailable. That limit is 1 if it is unset, or if ordered is true.
+func (s *workloadSync) rollStatefulSet(set *appsv1.StatefulSet, partition int, ordered bool) {
+	start := firstOrdinal(set)
 	limit := 1
 	if maxUnavailable := set.Spec.UpdateStrategy.RollingUpdate.MaxUnavailable; maxUnavailable != nil && !ordered {
 		limit, _ = intstr.GetScaledValueFromIntOrPercent(maxUnavailable, len(s.names), false) // it was validated
 	}
-	byName = s.byName()
+	byName := s.byName()
 	for i, left := len(s.names)-1, max(limit, 1); i >= partition && left > 0; i-- {
 		switch pod := byName[s.names[i]]; {
 		case pod != nil && pod.DeletionTimestamp == nil && !s.isUpToDate(pod):

@@ -99,8 +99,9 @@ func nodePortsOf(s *corev1.Service) map[int32]bool {
 // loadBalancerSourceRanges, stay and may then fail validation.
 func dropUnneeded(old, s *corev1.Service) {
 	if hasClusterIP(old) && !hasClusterIP(s) {
-		if (s.Spec.ClusterIP == "" || s.Spec.ClusterIP == old.Spec.ClusterIP) &&
-			(len(s.Spec.ClusterIPs) == 0 || slices.Equal(s.Spec.ClusterIPs, old.Spec.ClusterIPs)) {
+		ipUnchanged := s.Spec.ClusterIP == "" || s.Spec.ClusterIP == old.Spec.ClusterIP
+		ipsUnchanged := len(s.Spec.ClusterIPs) == 0 || slices.Equal(s.Spec.ClusterIPs, old.Spec.ClusterIPs)
+		if ipUnchanged && ipsUnchanged {
 			s.Spec.ClusterIP = ""
 			s.Spec.ClusterIPs = nil
 		}
@@ -214,20 +215,13 @@ func (c *Cluster) defaultFamilies(old, s *corev1.Service, p *problems) {
 	}
 	single := *spec.IPFamilyPolicy == corev1.IPFamilyPolicySingleStack
 	if old != nil && single {
-		// A change from dual-stack to SingleStack drops the second family and address automatically.
-		if len(spec.ClusterIPs) == 2 && slices.Equal(spec.ClusterIPs, old.Spec.ClusterIPs) {
-			spec.ClusterIPs = spec.ClusterIPs[:1]
-		}
-		if len(spec.IPFamilies) == 2 && slices.Equal(spec.IPFamilies, old.Spec.IPFamilies) {
-			spec.IPFamilies = spec.IPFamilies[:1]
-		}
+		dropSecondFamily(&old.Spec, spec)
 	}
 	if single && (len(spec.ClusterIPs) == 2 || len(spec.IPFamilies) == 2) {
 		p.invalid("spec.ipFamilyPolicy", string(*spec.IPFamilyPolicy),
 			"RequireDualStack or PreferDualStack, as there are two cluster IPs or ipFamilies")
 	}
-	if !single && old != nil && ((len(spec.ClusterIPs) == 1 && len(old.Spec.ClusterIPs) == 2) ||
-		(len(spec.IPFamilies) == 1 && len(old.Spec.IPFamilies) == 2)) {
+	if !single && old != nil && losesSecondFamily(&old.Spec, spec) {
 		p.invalid("spec.ipFamilyPolicy", string(*spec.IPFamilyPolicy), "SingleStack, to give up the second family")
 	}
 	if !headless {
@@ -246,6 +240,23 @@ func (c *Cluster) defaultFamilies(old, s *corev1.Service, p *problems) {
 	if !single && len(spec.IPFamilies) == 1 && (len(cluster) == 2 || anyFamily) {
 		spec.IPFamilies = append(slices.Clone(spec.IPFamilies), otherFamily(spec.IPFamilies[0]))
 	}
+}
+
+// dropSecondFamily removes the second cluster IP and IP family from spec if they are unchanged from old, so that a
+// change from dual-stack to SingleStack only needs to set the policy.
+func dropSecondFamily(old, spec *corev1.ServiceSpec) {
+	if len(spec.ClusterIPs) == 2 && slices.Equal(spec.ClusterIPs, old.ClusterIPs) {
+		spec.ClusterIPs = spec.ClusterIPs[:1]
+	}
+	if len(spec.IPFamilies) == 2 && slices.Equal(spec.IPFamilies, old.IPFamilies) {
+		spec.IPFamilies = spec.IPFamilies[:1]
+	}
+}
+
+// losesSecondFamily reports whether spec has only one cluster IP or IP family where old has two.
+func losesSecondFamily(old, spec *corev1.ServiceSpec) bool {
+	return (len(spec.ClusterIPs) == 1 && len(old.ClusterIPs) == 2) ||
+		(len(spec.IPFamilies) == 1 && len(old.IPFamilies) == 2)
 }
 
 func otherFamily(f corev1.IPFamily) corev1.IPFamily {

@@ -77,8 +77,8 @@ func validateLoadBalancerFields(old, s *corev1.Service, p *problems) {
 	}
 	for i, r := range ranges {
 		// The API server allows spaces around a range, for compatibility with the older annotation.
-		p.addFieldErrors(validation.IsValidCIDRForLegacyField(field.NewPath("spec", "loadBalancerSourceRanges").Index(i),
-			strings.TrimSpace(r), true, had))
+		path := field.NewPath("spec", "loadBalancerSourceRanges").Index(i)
+		p.addFieldErrors(validation.IsValidCIDRForLegacyField(path, strings.TrimSpace(r), true, had))
 	}
 	if class != nil && len(validation.IsQualifiedName(*class)) > 0 {
 		p.invalid("spec.loadBalancerClass", *class, "a name as example.com/internal")
@@ -165,14 +165,22 @@ func (c *Cluster) validateClusterIPs(old, s *corev1.Service, p *problems) {
 			len(s.Spec.ClusterIPs))
 		return
 	}
+	if !headless {
+		c.validateRequestedIPs(old, s, p)
+	}
+	if old != nil && hasClusterIP(old) {
+		validateClusterIPUpdate(old, s, p)
+	}
+}
+
+// validateRequestedIPs checks that each cluster IP of s has the right family, and is either free in a Service network
+// or already allocated to old.
+func (c *Cluster) validateRequestedIPs(old, s *corev1.Service, p *problems) {
 	hadIPs, _ := allocated(old)
 	for i, ip := range s.Spec.ClusterIPs {
 		field := fmt.Sprintf("spec.clusterIPs[%d]", i)
 		if i == 0 {
 			field = "spec.clusterIP"
-		}
-		if headless {
-			break
 		}
 		a, ok := parseIP(p, field, ip)
 		if !ok {
@@ -190,9 +198,11 @@ func (c *Cluster) validateClusterIPs(old, s *corev1.Service, p *problems) {
 			p.addf(field, "found %s, which another Service has", ip)
 		}
 	}
-	if old == nil || !hasClusterIP(old) {
-		return
-	}
+}
+
+// validateClusterIPUpdate rejects an update that changes a cluster IP or the primary IP family of a Service.
+func validateClusterIPUpdate(old, s *corev1.Service, p *problems) {
+	headless := s.Spec.ClusterIP == corev1.ClusterIPNone
 	if old.Spec.ClusterIP != "" && s.Spec.ClusterIP != old.Spec.ClusterIP {
 		p.addf("spec.clusterIP", "cannot be changed: it is %q, found %q", old.Spec.ClusterIP, s.Spec.ClusterIP)
 		return

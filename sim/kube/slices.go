@@ -354,12 +354,21 @@ func (p *packer) packGroup(g *sliceGroup, existing []*discoveryv1.EndpointSlice,
 // sameEndpoint reports whether a and b are equal. It compares the fields by hand, because reflection is too slow for
 // large Services.
 func sameEndpoint(a, b *discoveryv1.Endpoint) bool {
-	return ptr.Equal(a.Conditions.Ready, b.Conditions.Ready) && ptr.Equal(a.Conditions.Serving, b.Conditions.Serving) &&
-		ptr.Equal(a.Conditions.Terminating, b.Conditions.Terminating) &&
-		ptr.Equal(a.NodeName, b.NodeName) && ptr.Equal(a.Zone, b.Zone) && ptr.Equal(a.Hostname, b.Hostname) &&
-		slices.Equal(a.Addresses, b.Addresses) && ptr.Equal(a.TargetRef, b.TargetRef) &&
-		(a.Hints == b.Hints || (a.Hints != nil && b.Hints != nil &&
-			slices.Equal(a.Hints.ForZones, b.Hints.ForZones) && slices.Equal(a.Hints.ForNodes, b.Hints.ForNodes)))
+	sameConditions := ptr.Equal(a.Conditions.Ready, b.Conditions.Ready) &&
+		ptr.Equal(a.Conditions.Serving, b.Conditions.Serving) &&
+		ptr.Equal(a.Conditions.Terminating, b.Conditions.Terminating)
+	samePlace := ptr.Equal(a.NodeName, b.NodeName) && ptr.Equal(a.Zone, b.Zone)
+	sameTarget := ptr.Equal(a.Hostname, b.Hostname) && slices.Equal(a.Addresses, b.Addresses) &&
+		ptr.Equal(a.TargetRef, b.TargetRef)
+	return sameConditions && samePlace && sameTarget && sameHints(a.Hints, b.Hints)
+}
+
+// sameHints reports whether a and b, which may be nil, name the same zones and nodes.
+func sameHints(a, b *discoveryv1.EndpointHints) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+	return slices.Equal(a.ForZones, b.ForZones) && slices.Equal(a.ForNodes, b.ForNodes)
 }
 
 // endpointID returns a key that identifies e regardless of its conditions: its addresses and the UID of its Pod.

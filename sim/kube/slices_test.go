@@ -50,7 +50,8 @@ func TestEndpointsFollowPods(t *testing.T) {
 	s = w.slices("app")
 	w.equal("the same slice", len(s) == 1 && s[0].Name == name, true)
 	w.equal("its labels", fmt.Sprint(s[0].Labels),
-		"map[endpointslice.kubernetes.io/managed-by:endpointslice-controller.k8s.io kubernetes.io/service-name:app x:z]")
+		"map[endpointslice.kubernetes.io/managed-by:endpointslice-controller.k8s.io kubernetes.io/service-name:app "+
+			"x:z]")
 	w.equal("ports", fmt.Sprint(len(s[0].Ports), *s[0].Ports[0].Port, *s[0].Ports[1].Port), "2 8080 53")
 	e := s[0].Endpoints[0]
 	w.equal("node and target", *e.NodeName+" "+e.TargetRef.Name, "n2 b")
@@ -108,7 +109,8 @@ func TestSlicesFamiliesAndPorts(t *testing.T) {
 	w.apply(strings.Replace(appService, "selector:", "ipFamilyPolicy: PreferDualStack\n  selector:", 1))
 	web := map[string]string{"app": "web"}
 	w.runPod("a", "n1", "10.10.1.2", web, PodPort{"web", 8080, corev1.ProtocolTCP})
-	w.ok(w.SetPodIPs("default", "a", []netip.Addr{netip.MustParseAddr("10.10.1.2"), netip.MustParseAddr("fd00:10:1::2")}))
+	dualStack := []netip.Addr{netip.MustParseAddr("10.10.1.2"), netip.MustParseAddr("fd00:10:1::2")}
+	w.ok(w.SetPodIPs("default", "a", dualStack))
 	w.runPod("b", "n1", "10.10.1.3", web, PodPort{"web", 9090, corev1.ProtocolTCP})
 	w.runPod("c", "n1", "10.10.1.4", web)
 	var got []string
@@ -151,7 +153,8 @@ func TestHints(t *testing.T) {
 	}
 	zone("n1", "a")
 	zone("n2", "b")
-	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: app}, spec: {selector: {app: web}, trafficDistribution: PreferSameNode, ports: [{port: 80}]}}`)
+	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: app}, spec: {selector: {app: web}, ` +
+		`trafficDistribution: PreferSameNode, ports: [{port: 80}]}}`)
 	w.runPod("p1", "n1", "10.10.1.2", map[string]string{"app": "web"})
 	w.runPod("p2", "n2", "10.10.2.2", map[string]string{"app": "web"})
 	w.runPod("p3", "n2", "10.10.2.3", map[string]string{"app": "web"})
@@ -179,7 +182,8 @@ func TestHints(t *testing.T) {
 	zone("n2", "c")
 	w.equal("another zone", hints(), "za,zc,")
 	_, err = w.Patch(KindService, "default", "app",
-		[]byte(`{"spec":{"trafficDistribution":null},"metadata":{"annotations":{"service.kubernetes.io/topology-mode":"Auto"}}}`))
+		[]byte(`{"spec":{"trafficDistribution":null},`+
+			`"metadata":{"annotations":{"service.kubernetes.io/topology-mode":"Auto"}}}`))
 	w.ok(err)
 	w.equal("annotation", hints(), "za,zc,")
 	w.ok(w.ChangeLabels(KindNode, "", "n1", nil, []string{corev1.LabelTopologyZone}))
@@ -189,20 +193,26 @@ func TestHints(t *testing.T) {
 // A Service without a selector gets its endpoints from EndpointSlices, from an Endpoints object, or from SetEndpoints.
 func TestServiceWithoutSelector(t *testing.T) {
 	w := newWorld(t, "v4")
-	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: app}, spec: {ports: [{name: http, port: 80, targetPort: 8080}]}}`)
+	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: app}, spec: {ports: [{name: http, port: 80, ` +
+		`targetPort: 8080}]}}`)
 	w.equal("none", len(w.slices("app")), 0)
-	w.apply(`{apiVersion: v1, kind: Endpoints, metadata: {name: app}, subsets: [{addresses: [{ip: 1.1.1.1, nodeName: n1}], notReadyAddresses: [{ip: 1.1.1.2}], ports: [{name: http, port: 8080}]}]}`)
+	w.apply(`{apiVersion: v1, kind: Endpoints, metadata: {name: app}, subsets: [{addresses: [{ip: 1.1.1.1, ` +
+		`nodeName: n1}], notReadyAddresses: [{ip: 1.1.1.2}], ports: [{name: http, port: 8080}]}]}`)
 	w.equal("mirrored", w.endpoints("app"), "1.1.1.1 ready, 1.1.1.2")
 	w.equal("by whom", w.slices("app")[0].Labels[discoveryv1.LabelManagedBy], managedByMirror)
-	w.apply(`{apiVersion: v1, kind: Endpoints, metadata: {name: app}, subsets: [{addresses: [{ip: 1.1.1.2}], ports: [{name: http, port: 8080}]}]}`)
+	w.apply(`{apiVersion: v1, kind: Endpoints, metadata: {name: app}, subsets: [{addresses: [{ip: 1.1.1.2}], ` +
+		`ports: [{name: http, port: 8080}]}]}`)
 	w.equal("changed", w.endpoints("app"), "1.1.1.2 ready")
 	w.ok(w.Delete(KindEndpoints, "default", "app"))
 	w.equal("gone", len(w.slices("app")), 0)
 
-	w.apply("apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\nmetadata: {name: mine, labels: {kubernetes.io/service-name: app}}\naddressType: IPv4\nendpoints: [{addresses: [1.1.1.3], conditions: {ready: true}}]\nports: [{port: 80}]\n")
+	w.apply("apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\n" +
+		"metadata: {name: mine, labels: {kubernetes.io/service-name: app}}\naddressType: IPv4\n" +
+		"endpoints: [{addresses: [1.1.1.3], conditions: {ready: true}}]\nports: [{port: 80}]\n")
 	s := w.slices("app")[0]
 	w.equal("defaults", *s.Ports[0].Name+string(*s.Ports[0].Protocol), "TCP")
-	w.equal("note", strings.Contains(w.apply("apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\nmetadata: {name: stray}\naddressType: IPv4\n"), "belongs to no Service"), true)
+	w.equal("note", strings.Contains(w.apply("apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\n"+
+		"metadata: {name: stray}\naddressType: IPv4\n"), "belongs to no Service"), true)
 	w.ok(w.Delete(KindEndpointSlice, "default", "mine"))
 
 	var list []SliceEndpoint

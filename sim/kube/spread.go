@@ -54,14 +54,20 @@ func (c *Cluster) spreadFilter(pod *corev1.Pod) func(*corev1.Node) string {
 
 // podsByDomain counts the active Pods that match s in the namespace of incoming, for each topology domain that is
 // eligible under constraint t.
-func (c *Cluster) podsByDomain(incoming *corev1.Pod, t *corev1.TopologySpreadConstraint, s labels.Selector) map[string]int {
+func (c *Cluster) podsByDomain(
+	incoming *corev1.Pod, t *corev1.TopologySpreadConstraint, s labels.Selector,
+) map[string]int {
 	const honor = corev1.NodeInclusionPolicyHonor
+	honorsAffinity := ptr.Deref(t.NodeAffinityPolicy, honor) == honor
+	honorsTaints := ptr.Deref(t.NodeTaintsPolicy, "") == honor
 	counts := map[string]int{}
 	for _, name := range c.tables[KindNode].keys() {
 		node, _ := get[*corev1.Node](c, KindNode, name)
 		domain, ok := node.Labels[t.TopologyKey]
-		if !ok || (ptr.Deref(t.NodeAffinityPolicy, honor) == honor && !selectsNode(&incoming.Spec, node)) ||
-			(ptr.Deref(t.NodeTaintsPolicy, "") == honor && untoleratedTaint(incoming.Spec.Tolerations, node, false) != nil) {
+		if !ok || (honorsAffinity && !selectsNode(&incoming.Spec, node)) {
+			continue
+		}
+		if honorsTaints && untoleratedTaint(incoming.Spec.Tolerations, node, false) != nil {
 			continue
 		}
 		counts[domain] += 0

@@ -157,9 +157,13 @@ func (s *Stream) push(e Event) {
 func (s *Stream) list(k Kind) {
 	q := s.queues[k]
 	t := s.c.tables[k]
-	objects, keys, version := t.objects, t.keys(), s.c.version
+	objects := t.objects
+	keys := t.keys()
+	version := s.c.version
 	if g := s.c.watchFault(s.client, k); g.staleObjects != nil {
-		objects, keys, version = g.staleObjects, slices.SortedFunc(maps.Keys(g.staleObjects), compareKeys), g.staleVersion
+		objects = g.staleObjects
+		keys = slices.SortedFunc(maps.Keys(g.staleObjects), compareKeys)
+		version = g.staleVersion
 	}
 	q.events = nil
 	q.head = 0
@@ -193,7 +197,9 @@ func (s *Stream) list(k Kind) {
 // canDeliver reports whether the stream and its faults allow an event of kind k to be delivered now.
 func (s *Stream) canDeliver(k Kind) bool {
 	g := s.c.watchFault(s.client, k)
-	return !s.stopped && !s.suspended && (!g.closed || g.staleObjects != nil) && (!g.held || g.allowance > 0)
+	connected := !g.closed || g.staleObjects != nil
+	released := !g.held || g.allowance > 0
+	return !s.stopped && !s.suspended && connected && released
 }
 
 // Pending returns the kinds that have an event that Next would deliver, in the order given to Watch.

@@ -119,7 +119,8 @@ func TestCloseAndRelist(t *testing.T) {
 	e, _ := s.Next(KindService)
 	w.equal("tombstone", fmt.Sprint(e.Type, e.Key, e.Tombstone), "Deleteddefault/btrue")
 	w.equal("the rest", drain(s),
-		"Deleted default/c (tombstone), Deleted default/d (tombstone), Modified default/a, Added default/c, Added default/e")
+		"Deleted default/c (tombstone), Deleted default/d (tombstone), Modified default/a, Added default/c, "+
+			"Added default/e")
 	w.label("e", "1")
 	w.equal("live again", drain(s), "Modified default/e")
 

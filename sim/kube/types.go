@@ -19,8 +19,10 @@ import (
 var goTypes = map[Kind]goType{
 	KindService: newGoType(func(o *corev1.Service) any { return &o.Spec },
 		func(to, from *corev1.Service) { from.Status.DeepCopyInto(&to.Status) }),
-	KindEndpointSlice: newGoType(func(o *discoveryv1.EndpointSlice) any { return sliceSpec{o.Endpoints, o.Ports} }, nil),
-	KindEndpoints:     newGoType(func(o *legacyEndpoints) any { return o.Subsets }, nil),
+	KindEndpointSlice: newGoType(func(o *discoveryv1.EndpointSlice) any {
+		return sliceSpec{o.Endpoints, o.Ports}
+	}, nil),
+	KindEndpoints: newGoType(func(o *legacyEndpoints) any { return o.Subsets }, nil),
 	KindPod: newGoType(func(o *corev1.Pod) any { return &o.Spec },
 		func(to, from *corev1.Pod) { from.Status.DeepCopyInto(&to.Status) }),
 	KindDeployment: newGoType(func(o *appsv1.Deployment) any { return &o.Spec },

@@ -297,7 +297,8 @@ func admitWorkload(p *problems, replicas *int32, selector *metav1.LabelSelector,
 	defaultPodSpec(&template.Spec)
 	validatePodSpec(p, "spec.template.spec", &template.Spec)
 	p.list = append(p.list, LifeProblems("spec.template.metadata", template.Annotations)...)
-	p.addFieldErrors(metav1validation.ValidateLabels(template.Labels, field.NewPath("spec", "template", "metadata", "labels")))
+	labelsPath := field.NewPath("spec", "template", "metadata", "labels")
+	p.addFieldErrors(metav1validation.ValidateLabels(template.Labels, labelsPath))
 	if selector == nil || len(selector.MatchLabels)+len(selector.MatchExpressions) == 0 {
 		p.addf("spec.selector", "is required, and may not be empty")
 		return
@@ -330,8 +331,10 @@ func admitPodCIDRs(old, n *corev1.Node, p *problems) {
 		n.Spec.PodCIDR, n.Spec.PodCIDRs = old.Spec.PodCIDR, slices.Clone(old.Spec.PodCIDRs)
 		return
 	}
-	if (old.Spec.PodCIDR != "" && old.Spec.PodCIDR != n.Spec.PodCIDR) || (len(old.Spec.PodCIDRs) > 0 &&
-		!slices.Equal(old.Spec.PodCIDRs, n.Spec.PodCIDRs)) {
-		p.addf("spec.podCIDR", "Forbidden: node updates may not change podCIDR except from \"\" to valid: found %v, it is %v", n.Spec.PodCIDRs, old.Spec.PodCIDRs)
+	cidrChanged := old.Spec.PodCIDR != "" && old.Spec.PodCIDR != n.Spec.PodCIDR
+	cidrsChanged := len(old.Spec.PodCIDRs) > 0 && !slices.Equal(old.Spec.PodCIDRs, n.Spec.PodCIDRs)
+	if cidrChanged || cidrsChanged {
+		const format = "Forbidden: node updates may not change podCIDR except from \"\" to valid: found %v, it is %v"
+		p.addf("spec.podCIDR", format, n.Spec.PodCIDRs, old.Spec.PodCIDRs)
 	}
 }

@@ -76,9 +76,10 @@ type steadyState struct {
 // updateSteadyState updates the cached steadyState of pod's owners after a write of the Pod. It adjusts the ready
 // count, or drops the cache if the write may require a full sync.
 func (c *Cluster) updateSteadyState(old, pod *corev1.Pod, gone bool) {
-	same := old != nil && !gone && pod.DeletionTimestamp == nil && !hasFinished(pod) &&
-		old.Labels[labelTemplate] == pod.Labels[labelTemplate] && slices.EqualFunc(old.OwnerReferences,
-		pod.OwnerReferences, func(a, b metav1.OwnerReference) bool { return a.UID == b.UID })
+	sameOwner := func(a, b metav1.OwnerReference) bool { return a.UID == b.UID }
+	stillActive := old != nil && !gone && pod.DeletionTimestamp == nil && !hasFinished(pod)
+	same := stillActive && old.Labels[labelTemplate] == pod.Labels[labelTemplate] &&
+		slices.EqualFunc(old.OwnerReferences, pod.OwnerReferences, sameOwner)
 	for _, ref := range pod.OwnerReferences {
 		if r := c.index.steady[ref.UID]; r != nil && same {
 			r.ready += int32(boolToInt(isReady(pod)) - boolToInt(isReady(old)))
@@ -160,7 +161,9 @@ func (s *workloadSync) create(name string, index int, node string) {
 		return
 	}
 	pod := &corev1.Pod{ObjectMeta: *s.template.ObjectMeta.DeepCopy(), Spec: *s.template.Spec.DeepCopy()}
-	pod.Namespace, pod.Name, pod.GenerateName = w.GetNamespace(), name, w.GetName()+"-"
+	pod.Namespace = w.GetNamespace()
+	pod.Name = name
+	pod.GenerateName = w.GetName() + "-"
 	pod.Labels = maps.Clone(pod.Labels)
 	if pod.Labels == nil {
 		pod.Labels = map[string]string{}
@@ -208,8 +211,9 @@ func (s *workloadSync) scaleTo(have []*corev1.Pod, want int) {
 		return
 	}
 	have = slices.SortedFunc(slices.Values(have), func(a, b *corev1.Pod) int {
-		return cmp.Or(boolToInt(a.Spec.NodeName != "")-boolToInt(b.Spec.NodeName != ""), boolToInt(isReady(a))-boolToInt(isReady(b)),
-			byNumber(b, a))
+		byScheduled := boolToInt(a.Spec.NodeName != "") - boolToInt(b.Spec.NodeName != "")
+		byReady := boolToInt(isReady(a)) - boolToInt(isReady(b))
+		return cmp.Or(byScheduled, byReady, byNumber(b, a))
 	})
 	for _, pod := range have[:len(have)-want] {
 		s.delete(pod)

@@ -19,7 +19,9 @@ func (w *world) podPlacement() string {
 }
 
 func deploymentOf(kind, name, replicas, spec string) string {
-	return fmt.Sprintf("apiVersion: apps/v1\nkind: %s\nmetadata: {name: %s}\nspec: {%s selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {%s containers: [{name: a, image: b}]}}}\n", kind, name, replicas, spec)
+	return fmt.Sprintf("apiVersion: apps/v1\nkind: %s\nmetadata: {name: %s}\n"+
+		"spec: {%s selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, "+
+		"spec: {%s containers: [{name: a, image: b}]}}}\n", kind, name, replicas, spec)
 }
 
 // Replicas become Pods with predictable names, spread over the eligible nodes.
@@ -139,7 +141,8 @@ func TestRollout(t *testing.T) {
 func TestDaemonSet(t *testing.T) {
 	w := newWorld(t, "v4")
 	w.apply(deploymentOf("DaemonSet", "ds", "",
-		"affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: NotIn, values: [n2]}]}]}}},"))
+		"affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: "+
+			"[{matchExpressions: [{key: kubernetes.io/hostname, operator: NotIn, values: [n2]}]}]}}},"))
 	w.equal("selected", w.podPlacement(), "ds-n1@n1 ds-n3@n3")
 	w.ok(w.CreateNode(NodeConfig{Name: "n4"}))
 	w.equal("a new node", w.podPlacement(), "ds-n1@n1 ds-n3@n3 ds-n4@n4")
@@ -150,7 +153,9 @@ func TestDaemonSet(t *testing.T) {
 // A Pod stays pending until a node fits.
 func TestScheduling(t *testing.T) {
 	w := newWorld(t, "v4")
-	result := w.apply(`{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {nodeSelector: {disk: ssd}, topologySpreadConstraints: [{maxSkew: 1, topologyKey: zone, whenUnsatisfiable: DoNotSchedule}], containers: [{name: a, image: b}]}}`)
+	result := w.apply(`{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {nodeSelector: {disk: ssd}, ` +
+		`topologySpreadConstraints: [{maxSkew: 1, topologyKey: zone, whenUnsatisfiable: DoNotSchedule}], ` +
+		`containers: [{name: a, image: b}]}}`)
 	w.equal("note", strings.Contains(result, "topologySpreadConstraints is not modelled"), true)
 	w.equal("waits", w.podPlacement(), "p@")
 	w.ok(w.SetNodeReady("n2", false))
@@ -166,6 +171,9 @@ func TestScheduling(t *testing.T) {
 
 func TestServedPorts(t *testing.T) {
 	w := newWorld(t, "v4")
-	w.apply(`{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {initContainers: [{name: i, image: b, ports: [{containerPort: 1}]}, {name: side, image: b, restartPolicy: Always, ports: [{containerPort: 9}]}], containers: [{name: a, image: b, ports: [{name: x, containerPort: 80}, {containerPort: 53, protocol: UDP}]}]}}`)
+	w.apply(`{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {initContainers: [{name: i, image: b, ` +
+		`ports: [{containerPort: 1}]}, {name: side, image: b, restartPolicy: Always, ports: [{containerPort: 9}]}], ` +
+		`containers: [{name: a, image: b, ports: [{name: x, containerPort: 80}, {containerPort: 53, ` +
+		`protocol: UDP}]}]}}`)
 	w.equal("ports", fmt.Sprint(ServedPorts(w.pod("p"))), "[{x 80 TCP} { 53 UDP} { 9 TCP}]")
 }

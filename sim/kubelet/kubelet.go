@@ -28,7 +28,7 @@ type Shell[N comparable] interface {
 	// API calls f with exclusive access to the API server.
 	API(f func(k *kube.Cluster))
 	// Node reports whether the named node exists, whether it is up, and whether it can reach the API server.
-	Node(name string) (there, up, online bool)
+	Node(name string) (exists, up, online bool)
 	// Addresses returns the IP addresses of a node, which are also the IPs of its hostNetwork Pods.
 	Addresses(node string) []netip.Addr
 
@@ -94,7 +94,7 @@ type Sandbox[N comparable] struct {
 	ID, Pod, Node string
 	UID           types.UID // the Pod's UID as the kubelet knows it; see uidOf
 	Ifname        string
-	// CNI configuration in JSON, without the Shell's additions; "" for the default
+	// Conf is the CNI configuration in JSON, without the Shell's additions; "" for the default
 	Conf             string
 	Net              N                   // zero after the node has gone down
 	Result           *boundary.CNIResult // nil until an ADD has succeeded
@@ -142,7 +142,10 @@ const (
 // New returns a Kubelet that uses shell and has no Pods yet.
 func New[N comparable](shell Shell[N]) *Kubelet[N] {
 	return &Kubelet[N]{
-		shell: shell, pods: map[string]*podState[N]{}, sandboxesByID: map[string]*Sandbox[N]{}, hostPodsByNode: map[string][]*podState[N]{},
+		shell:          shell,
+		pods:           map[string]*podState[N]{},
+		sandboxesByID:  map[string]*Sandbox[N]{},
+		hostPodsByNode: map[string][]*podState[N]{},
 	}
 }
 
@@ -220,7 +223,9 @@ func (k *Kubelet[N]) Look(key string) {
 		return
 	}
 	k.awaitAvailable(r, object)
-	if !up || r.manual || r.options.NoAdd || r.sandbox != nil || r.starting || r.retryTimer != nil {
+	controlledByScenario := r.manual || r.options.NoAdd
+	alreadyAttempted := r.sandbox != nil || r.starting || r.retryTimer != nil
+	if !up || controlledByScenario || alreadyAttempted {
 		return
 	}
 	held := false
@@ -253,7 +258,9 @@ func (k *Kubelet[N]) startOnHost(r *podState[N], object *corev1.Pod) {
 	if r.hostNet {
 		return
 	}
-	r.hostNet, r.hostPorts, r.ports = true, Served(object), newPortState(r.key, object)
+	r.hostNet = true
+	r.hostPorts = Served(object)
+	r.ports = newPortState(r.key, object)
 	k.hostPodsByNode[r.node] = append(k.hostPodsByNode[r.node], r)
 	k.shell.Serve(r.node, r.key, r.hostPorts)
 	k.run(r, k.shell.Addresses(r.node), func() bool { return true })
@@ -309,7 +316,7 @@ const containerIDPrefix = "kubelet-"
 func (k *Kubelet[N]) start(r *podState[N]) {
 	r.starting = true
 	k.lastContainerID++
-	// skip IDs that a ContainerAnnotation has taken
+	// Skip IDs that a ContainerAnnotation has taken.
 	for k.sandboxesByID[fmt.Sprint(containerIDPrefix, k.lastContainerID)] != nil {
 		k.lastContainerID++
 	}
@@ -458,7 +465,8 @@ func (k *Kubelet[N]) removeEach(s *Sandbox[N], left []*Sandbox[N], done func()) 
 		switch {
 		case reply.Err != nil:
 			s.ports.keepServing()
-			k.recordKubeletWarning(s.Node, s.Pod, "FailedKillPod", "The sandbox could not be taken down: "+reply.Err.Error())
+			message := "The sandbox could not be taken down: " + reply.Err.Error()
+			k.recordKubeletWarning(s.Node, s.Pod, "FailedKillPod", message)
 		case iface == s:
 			s.removed = true
 		default:

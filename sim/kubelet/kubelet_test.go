@@ -25,8 +25,8 @@ func (s *fakeShell) note(format string, args ...any) {
 	s.log = append(s.log, fmt.Sprintf(format, args...))
 }
 
-func (s *fakeShell) API(f func(k *kube.Cluster))               { f(s.api) }
-func (s *fakeShell) Node(name string) (there, up, online bool) { return name == "n1", !s.down, true }
+func (s *fakeShell) API(f func(k *kube.Cluster))                { f(s.api) }
+func (s *fakeShell) Node(name string) (exists, up, online bool) { return name == "n1", !s.down, true }
 func (s *fakeShell) Addresses(string) []netip.Addr {
 	return []netip.Addr{netip.MustParseAddr("172.18.0.11")}
 }

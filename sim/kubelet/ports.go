@@ -61,7 +61,12 @@ func newPortState(key string, object *corev1.Pod) *portState {
 	if object == nil {
 		return &portState{pod: key}
 	}
-	return &portState{pod: key, object: object, listensOnTargetPorts: !kube.DeclaresPorts(&object.Spec), stops: kube.StopsOf(object)}
+	return &portState{
+		pod:                  key,
+		object:               object,
+		listensOnTargetPorts: !kube.DeclaresPorts(&object.Spec),
+		stops:                kube.StopsOf(object),
+	}
 }
 
 func (p *portState) stop(g *Gap) { p.stopped = append(p.stopped, g) }
@@ -79,7 +84,7 @@ func (p *portState) gapAt(port kube.PodPort) *Gap {
 	if p.gap == nil && len(p.stopped) == 0 {
 		return nil
 	}
-	// a port without a known owner closes when the first container stops
+	// A port without a known owner closes when the first container stops.
 	owner, known := kube.ContainerOf(p.stops, port)
 	for _, g := range p.stopped {
 		if !known || g.Stop.Field == owner.Field {

@@ -39,7 +39,8 @@ func TestRefused(t *testing.T) {
 			`f.yaml:3: a: kind: unknown kind "Servce" of v1; did you mean "Service"?`},
 		{"apiVersion: v1\nkind: Deployment\nmetadata: {name: a}\n",
 			`f.yaml:1: a: apiVersion: found "v1" for kind Deployment, allowed: apps/v1`},
-		{"apiVersion: crd.antrea.io/v1beta2\nkind: Egress\nmetadata: {name: a}\n", `allowed: crd.antrea.io/v1beta1, crd.antrea.io/v1alpha2`},
+		{"apiVersion: crd.antrea.io/v1beta2\nkind: Egress\nmetadata: {name: a}\n",
+			`allowed: crd.antrea.io/v1beta1, crd.antrea.io/v1alpha2`},
 		{svc("ports: [{port: 80}]") + "  typo: x\n", "not YAML"},
 		{"apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec:\n  ports:\n  - port: 80\n    targtPort: 90\n",
 			"f.yaml:7: Service web: spec.ports[0].targtPort: unknown field"},
@@ -47,9 +48,13 @@ func TestRefused(t *testing.T) {
 			"f.yaml:7: Service web: metadata.label: unknown field"},
 		{svc("ports: [{port: eighty}]"),
 			`f.yaml:4: Service web: spec.ports[0].port: found "eighty", allowed: a whole number of 32 bits`},
-		{"apiVersion: v1\nkind: Service\nmetadata:\n  name: web\n  labels:\n    egress: yes\nspec: {ports: [{port: 80}]}\n",
-			`f.yaml:6: Service web: metadata.labels.egress: found yes, which YAML reads as a boolean, allowed: a string; write egress: "yes"`},
-		{"apiVersion: v1\nkind: Service\nmetadata:\n  name: web\n  labels:\n    a.b/version: 1.10\nspec: {ports: [{port: 80}]}\n", `f.yaml:6: Service web: metadata.labels.a.b/version: found 1.10, which YAML reads as a number, allowed: a string; write a.b/version: "1.10"`},
+		{"apiVersion: v1\nkind: Service\nmetadata:\n  name: web\n  labels:\n    egress: yes\n" +
+			"spec: {ports: [{port: 80}]}\n",
+			`f.yaml:6: Service web: metadata.labels.egress: found yes, which YAML reads as a boolean, ` +
+				`allowed: a string; write egress: "yes"`},
+		{"apiVersion: v1\nkind: Service\nmetadata:\n  name: web\n  labels:\n    a.b/version: 1.10\n" +
+			"spec: {ports: [{port: 80}]}\n", `f.yaml:6: Service web: metadata.labels.a.b/version: found 1.10, ` +
+			`which YAML reads as a number, allowed: a string; write a.b/version: "1.10"`},
 		{egress(`appliedTo: {podSelector: {matchLabels: {on: "1", web: on}}}, egressIP: 1.2.3.4`),
 			`spec.appliedTo.podSelector.matchLabels.web: found on, which YAML reads as a boolean`},
 		{"apiVersion: v1\nkind: Service\nmetadata:\n  name: y\n  namespace: 404\nspec: {ports: [{port: 80}]}\n",
@@ -87,7 +92,8 @@ func TestRefused(t *testing.T) {
 			`Service nowhere/web: namespaces "nowhere" not found`},
 		{"apiVersion: v1\nkind: Namespace\nmetadata: {name: a, namespace: b}\n",
 			`metadata.namespace: found "b", but objects of kind Namespace have no namespace`},
-		{svc("clusterIP: None, type: NodePort, ports: [{port: 80}]"), "spec.clusterIP: may not be None for type NodePort"},
+		{svc("clusterIP: None, type: NodePort, ports: [{port: 80}]"),
+			"spec.clusterIP: may not be None for type NodePort"},
 		{svc("clusterIP: None, type: LoadBalancer, ports: [{port: 80}]"),
 			"spec.clusterIP: may not be None for type LoadBalancer"},
 		{svc("externalIPs: [224.0.0.1], ports: [{port: 80}]"),
@@ -101,16 +107,26 @@ func TestRefused(t *testing.T) {
 			`endpoints[0].hints.forZones[1].name: found "a" twice`},
 		{slice("addressType: IPv4\nendpoints: [{addresses: [10.0.0.1], hints: {forNodes: [{name: A_}]}}]\n"),
 			`endpoints[0].hints.forNodes[0].name: found "A_", allowed: the name of a Node`},
-		{slice("addressType: IPv4\nendpoints: [{addresses: [10.0.0.1], hints: {forZones: [{name: a},{name: b},{name: c},{name: d},{name: e},{name: f},{name: g},{name: h},{name: i}]}}]\n"), "endpoints[0].hints.forZones: found 9, allowed: at most 8"},
+		{slice("addressType: IPv4\nendpoints: [{addresses: [10.0.0.1], hints: {forZones: [{name: a},{name: b}," +
+			"{name: c},{name: d},{name: e},{name: f},{name: g},{name: h},{name: i}]}}]\n"),
+			"endpoints[0].hints.forZones: found 9, allowed: at most 8"},
 		{endpoints("[{addresses: [{ip: 127.0.0.1}], ports: [{port: 80}]}]"),
 			`subsets[0].addresses[0].ip: found "127.0.0.1", allowed: an address that is not`},
 		{endpoints("[{notReadyAddresses: [{ip: 224.0.0.1}], ports: [{port: 80}]}]"),
 			`subsets[0].notReadyAddresses[0].ip: found "224.0.0.1"`},
 		{endpoints("[{ports: [{port: 80}]}]"), "subsets[0]: must specify addresses or notReadyAddresses"},
-		{deployment("strategy: {type: Slow}, selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: a, image: b}]}}"), `spec.strategy.type: found "Slow", allowed: RollingUpdate, Recreate`},
-		{deployment("strategy: {type: Recreate, rollingUpdate: {maxSurge: 1}}, selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: a, image: b}]}}"), "spec.strategy.rollingUpdate: may only be set for type RollingUpdate"},
-		{deployment("strategy: {rollingUpdate: {maxSurge: 0, maxUnavailable: 0}}, selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: a, image: b}]}}"), "maxUnavailable: may not be 0 when maxSurge is 0"},
-		{deployment("strategy: {rollingUpdate: {maxSurge: many}}, selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: a, image: b}]}}"), `maxSurge: found "many", allowed: 0 and more, or a share as 25%`},
+		{deployment("strategy: {type: Slow}, selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, " +
+			"spec: {containers: [{name: a, image: b}]}}"),
+			`spec.strategy.type: found "Slow", allowed: RollingUpdate, Recreate`},
+		{deployment("strategy: {type: Recreate, rollingUpdate: {maxSurge: 1}}, selector: {matchLabels: {a: b}}, " +
+			"template: {metadata: {labels: {a: b}}, spec: {containers: [{name: a, image: b}]}}"),
+			"spec.strategy.rollingUpdate: may only be set for type RollingUpdate"},
+		{deployment("strategy: {rollingUpdate: {maxSurge: 0, maxUnavailable: 0}}, selector: {matchLabels: {a: b}}, " +
+			"template: {metadata: {labels: {a: b}}, spec: {containers: [{name: a, image: b}]}}"),
+			"maxUnavailable: may not be 0 when maxSurge is 0"},
+		{deployment("strategy: {rollingUpdate: {maxSurge: many}}, selector: {matchLabels: {a: b}}, " +
+			"template: {metadata: {labels: {a: b}}, spec: {containers: [{name: a, image: b}]}}"),
+			`maxSurge: found "many", allowed: 0 and more, or a share as 25%`},
 		{svc("type: Nodeport, ports: [{port: 80}]"),
 			`spec.type: found "Nodeport", allowed: ClusterIP, NodePort, LoadBalancer, ExternalName`},
 		{svc("selector: {a: b}"), "spec.ports: is required"},
@@ -133,7 +149,8 @@ func TestRefused(t *testing.T) {
 			"spec.externalTrafficPolicy: may only be set for NodePort and LoadBalancer"},
 		{svc("internalTrafficPolicy: local, ports: [{port: 80}]"),
 			`spec.internalTrafficPolicy: found "local", allowed: Cluster, Local`},
-		{svc("type: NodePort, healthCheckNodePort: 30009, ports: [{port: 80}]"), "spec.healthCheckNodePort: may only be set"},
+		{svc("type: NodePort, healthCheckNodePort: 30009, ports: [{port: 80}]"),
+			"spec.healthCheckNodePort: may only be set"},
 		{svc("loadBalancerSourceRanges: [10.0.0.0/8], ports: [{port: 80}]"),
 			"spec.loadBalancerSourceRanges: may only be set"},
 		{svc("type: LoadBalancer, loadBalancerSourceRanges: [10.0.0.0], ports: [{port: 80}]"),
@@ -153,24 +170,31 @@ func TestRefused(t *testing.T) {
 		{svc("type: ExternalName, externalName: A_"), `spec.externalName: found "A_", allowed: a DNS name`},
 		{svc("type: ExternalName, externalName: a.b, ipFamilies: [IPv4]"), "spec.ipFamilies: and " +
 			"spec.ipFamilyPolicy may not be"},
-		{svc("sessionAffinity: ClientIP, sessionAffinityConfig: {clientIP: {timeoutSeconds: 86401}}, ports: [{port: 80}]"),
+		{svc("sessionAffinity: ClientIP, sessionAffinityConfig: {clientIP: {timeoutSeconds: 86401}}, " +
+			"ports: [{port: 80}]"),
 			"timeoutSeconds: found 86401, allowed: 1 to 86400"},
 		{svc("type: ExternalName"), "spec.externalName: is required"},
 		{svc("trafficDistribution: Near, ports: [{port: 80}]"), "spec.trafficDistribution"},
 		{svc("ports: [{port: 80}]") + "status: {loadBalancer: {ingress: [{ip: 1.2.3.4}]}}\n",
 			"status.loadBalancer: may only be set if spec.type is LoadBalancer"},
-		{svc("type: LoadBalancer, ports: [{port: 80}]") + "status: {loadBalancer: {ingress: [{ip: 1.2.3.4, hostname: 10.0.0.1}]}}\n",
+		{svc("type: LoadBalancer, ports: [{port: 80}]") + "status: {loadBalancer: {ingress: [{ip: 1.2.3.4, " +
+			"hostname: 10.0.0.1}]}}\n",
 			`status.loadBalancer.ingress[0].hostname: found "10.0.0.1", allowed: a DNS name, not an IP address`},
 		{egress("egressIP: 1.2.3.4"), "spec.appliedTo: is required"},
 		{egress("appliedTo: {}"), "found neither egressIP nor externalIPPool"},
 		{egress("appliedTo: {}, egressIP: 1.2.3"), `spec.egressIP: found "1.2.3", allowed: an IP address`},
-		{egress("appliedTo: {}, egressIP: 1.2.3.4, egressIPs: [1.2.3.5]"), "allowed: either the single fields or the lists"},
-		{egress("appliedTo: {}, externalIPPool: pool, egressIPs: [1.2.3.5]"), "allowed: either the single fields or the lists"},
+		{egress("appliedTo: {}, egressIP: 1.2.3.4, egressIPs: [1.2.3.5]"),
+			"allowed: either the single fields or the lists"},
+		{egress("appliedTo: {}, externalIPPool: pool, egressIPs: [1.2.3.5]"),
+			"allowed: either the single fields or the lists"},
 		{egress("appliedTo: {}, egressIPs: [172.18.0.51, 172.18.0.52], externalIPPools: [pool]"),
 			"found 2 addresses and 1 externalIPPools, allowed: at most one address for each pool"},
-		{egress("appliedTo: {}, egressIPs: [1.2.3.4, 1.2.3]"), `spec.egressIPs[1]: found "1.2.3", allowed: an IP address`},
-		{egress("appliedTo: {}, egressIPs: [1.2.3.4, '']"), "spec.egressIPs: found an empty address without externalIPPools"},
-		{egress("appliedTo: {}, egressIPs: [1.2.3.4, 1.2.3.4]"), "spec.egressIPs[1]: found 1.2.3.4 twice, allowed: once"},
+		{egress("appliedTo: {}, egressIPs: [1.2.3.4, 1.2.3]"),
+			`spec.egressIPs[1]: found "1.2.3", allowed: an IP address`},
+		{egress("appliedTo: {}, egressIPs: [1.2.3.4, '']"),
+			"spec.egressIPs: found an empty address without externalIPPools"},
+		{egress("appliedTo: {}, egressIPs: [1.2.3.4, 1.2.3.4]"),
+			"spec.egressIPs[1]: found 1.2.3.4 twice, allowed: once"},
 		{egress("appliedTo: {}, egressIPs: [172.18.0.51, 1.2.3.4], externalIPPools: [pool, pool]"),
 			"spec.egressIPs[1]: found 1.2.3.4, allowed: an address of ExternalIPPool pool"},
 		{egress("appliedTo: {}, externalIPPools: [pool, '']"), "spec.externalIPPools: found an empty name"},
@@ -190,7 +214,8 @@ func TestRefused(t *testing.T) {
 		{pool("nodeSelector: {}"), "spec.ipRanges: is required"},
 		{pool("nodeSelector: {}, ipRanges: [{cidr: 10.0.0.0}]"), `spec.ipRanges[0]: found cidr "10.0.0.0"`},
 		{pool("nodeSelector: {}, ipRanges: [{start: 10.0.0.9, end: 10.0.0.1}]"), "allowed: start not above end"},
-		{pool(`nodeSelector: {}, ipRanges: [{start: 10.0.0.9, end: "fd00::1"}]`), "allowed: two addresses of one family"},
+		{pool(`nodeSelector: {}, ipRanges: [{start: 10.0.0.9, end: "fd00::1"}]`),
+			"allowed: two addresses of one family"},
 		{pool("nodeSelector: {}, ipRanges: [{start: 10.0.0.9}]"), "allowed: cidr, or start and end"},
 		{pool("nodeSelector: {}, ipRanges: [{cidr: 10.0.0.0/24, start: 10.0.0.9, end: 10.0.0.10}]"),
 			"found cidr and start or end"},
@@ -204,7 +229,8 @@ func TestRefused(t *testing.T) {
 			"prefixLength: found 32, allowed: 1 to 31"},
 		{pool("nodeSelector: {}, ipRanges: [{cidr: 10.0.0.0/24}], subnetInfo: {gateway: x, prefixLength: 24}"),
 			"spec.subnetInfo.gateway"},
-		{pool("nodeSelector: {}, ipRanges: [{cidr: 10.0.0.0/24}], subnetInfo: {gateway: 10.0.0.1, prefixLength: 24, vlan: 4095}"), "vlan: found 4095, allowed: 0 to 4094"},
+		{pool("nodeSelector: {}, ipRanges: [{cidr: 10.0.0.0/24}], subnetInfo: {gateway: 10.0.0.1, prefixLength: 24, " +
+			"vlan: 4095}"), "vlan: found 4095, allowed: 0 to 4094"},
 		{pod("hostNetwork: true"), "spec.containers: is required"},
 		{pod("containers: [{name: a}]"), "spec.containers[0].image: is required"},
 		{pod("containers: [{name: a, image: b}, {name: a, image: b}]"), `spec.containers[1].name: found "a" twice`},
@@ -221,12 +247,16 @@ func TestRefused(t *testing.T) {
 			"endpoints[0].addresses[0]: found \"fd00::1\", allowed: an address of type IPv4"},
 		{slice("endpoints: []\n"), "addressType: found \"\", allowed: IPv4, IPv6, FQDN"},
 		{slice("addressType: IPv4\nendpoints: [{addresses: []}]\n"), "endpoints[0].addresses: found 0"},
-		{deployment("selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: c}}, spec: {containers: [{name: a, image: b}]}}"), "spec.template.metadata.labels: found map[a:c], which spec.selector (a=b) does not select"},
+		{deployment("selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: c}}, " +
+			"spec: {containers: [{name: a, image: b}]}}"),
+			"spec.template.metadata.labels: found map[a:c], which spec.selector (a=b) does not select"},
 		{deployment("template: {spec: {containers: [{name: a, image: b}]}}"), "spec.selector: is required"},
-		{deployment("replicas: -1, selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: a, image: b}]}}"), "spec.replicas: found -1"},
+		{deployment("replicas: -1, selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, " +
+			"spec: {containers: [{name: a, image: b}]}}"), "spec.replicas: found -1"},
 	} {
 		w := newWorld(t, "v4")
-		w.apply(`{apiVersion: crd.antrea.io/v1beta1, kind: ExternalIPPool, metadata: {name: pool}, spec: {nodeSelector: {}, ipRanges: [{start: 172.18.0.50, end: 172.18.0.59}, {cidr: 10.50.0.0/30}]}}`)
+		w.apply(`{apiVersion: crd.antrea.io/v1beta1, kind: ExternalIPPool, metadata: {name: pool}, ` +
+			`spec: {nodeSelector: {}, ipRanges: [{start: 172.18.0.50, end: 172.18.0.59}, {cidr: 10.50.0.0/30}]}}`)
 		w.wantRejected(c.yaml, c.want)
 	}
 }
@@ -242,8 +272,10 @@ func TestImmutable(t *testing.T) {
 		"spec.ipRanges: range 10.50.0.0/30 cannot be changed or removed")
 	w.apply(strings.Replace(pool, "[{start", "[{cidr: 10.60.0.0/24}, {start", 1)) // adding one is fine
 	w.apply(`{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {containers: [{name: a, image: b}]}}`)
-	w.wantRejected(`{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {containers: [{name: a, image: b, ports: [{containerPort: 1}]}]}}`, "spec: cannot be changed")
-	w.apply(`{apiVersion: v1, kind: Pod, metadata: {name: p, labels: {a: b}}, spec: {containers: [{name: a, image: c}]}}`)
+	w.wantRejected(`{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {containers: [{name: a, image: b, `+
+		`ports: [{containerPort: 1}]}]}}`, "spec: cannot be changed")
+	w.apply(`{apiVersion: v1, kind: Pod, metadata: {name: p, labels: {a: b}}, spec: {containers: [{name: a, ` +
+		`image: c}]}}`)
 	if _, err := w.Patch(KindService, "default", "web", []byte(`{"spec":{"bogus":1}}`)); err == nil ||
 		!strings.Contains(err.Error(), "Service default/web: spec.bogus: unknown field") {
 		t.Errorf("patch of an unknown field: %v", err)
@@ -255,14 +287,16 @@ func TestImmutable(t *testing.T) {
 		t.Error("patch by a list")
 	}
 	// As with kubectl, all errors in a file are reported together, and its valid objects are applied.
-	_, err := w.Apply([]byte("apiVersion: v1\nkind: Namespace\nmetadata: {name: new}\n---\napiVersion: v1\nkind: Bogus\n---\napiVersion: v1\nkind: Service\nspeck: {}\n"), "f.yaml")
+	_, err := w.Apply([]byte("apiVersion: v1\nkind: Namespace\nmetadata: {name: new}\n---\napiVersion: v1\n"+
+		"kind: Bogus\n---\napiVersion: v1\nkind: Service\nspeck: {}\n"), "f.yaml")
 	if err == nil || len(strings.Split(err.Error(), "\n")) != 2 {
 		t.Errorf("got %v", err)
 	}
 	if _, err := w.Get(KindNamespace, "", "new"); err != nil {
 		t.Error("the first document was not applied:", err)
 	}
-	list, err := w.DeleteFile([]byte("apiVersion: v1\nkind: Namespace\nmetadata: {name: new}\n---\napiVersion: v1\nkind: Bogus\n---\napiVersion: v1\nkind: Namespace\nmetadata: {name: nobody}\n"), "f.yaml")
+	list, err := w.DeleteFile([]byte("apiVersion: v1\nkind: Namespace\nmetadata: {name: new}\n---\napiVersion: v1\n"+
+		"kind: Bogus\n---\napiVersion: v1\nkind: Namespace\nmetadata: {name: nobody}\n"), "f.yaml")
 	if len(list) != 1 || list[0].Name != "new" || err == nil || !strings.Contains(err.Error(), "Bogus") ||
 		!strings.Contains(err.Error(), "nobody") {
 		t.Errorf("deleted %v, %v", list, err)

@@ -47,7 +47,9 @@ var storedOnlyTypes = map[Kind]func() object{
 		return &admissionregistrationv1.ValidatingAdmissionPolicyBinding{}
 	},
 
-	"ValidatingWebhookConfiguration": func() object { return &admissionregistrationv1.ValidatingWebhookConfiguration{} },
+	"ValidatingWebhookConfiguration": func() object {
+		return &admissionregistrationv1.ValidatingWebhookConfiguration{}
+	},
 }
 
 // storedOnlyType returns a constructor for a kind that the cluster only stores, or nil if its Go type is unknown.

@@ -71,8 +71,9 @@ func LifeOf(pod *corev1.Pod) Life {
 	if !hasRunFor {
 		runsFor = DefaultRunFor
 	}
-	if pod.Annotations[RunForAnnotation] != Forever &&
-		(hasRunFor || hasExitCode || (batch && pod.Spec.RestartPolicy != corev1.RestartPolicyAlways)) {
+	runsToCompletion := batch && pod.Spec.RestartPolicy != corev1.RestartPolicyAlways
+	runsForever := pod.Annotations[RunForAnnotation] == Forever
+	if !runsForever && (hasRunFor || hasExitCode || runsToCompletion) {
 		l.Exits = true
 		l.RunsFor = runsFor
 		l.ExitCode = code
