@@ -37,7 +37,7 @@ func TestServiceDefaults(t *testing.T) {
 	w.equal("generation", s.Generation, int64(1))
 	w.equal("created", s.CreationTimestamp.UTC().Format("15:04:05.000"), "03:04:05.000")
 
-	// The same file again changes nothing; what was filled in stays on a change.
+	// Applying the same file again changes nothing. Allocated values survive a change.
 	w.equal("again", w.apply(webService), "service default/web unchanged")
 	version := w.Version()
 	w.equal("changed", w.apply(strings.Replace(webService, "8080", "9090", 1)), "service default/web configured")
@@ -47,22 +47,22 @@ func TestServiceDefaults(t *testing.T) {
 	w.equal("generation", s.Generation, int64(2))
 	w.equal("version ascends", w.Version() > version, true)
 
-	// A label is metadata: it makes no new generation. A label that is not in the file any more is removed.
+	// Changing a label does not increment the generation. A label that is no longer in the file is removed.
 	w.apply(strings.Replace(strings.Replace(webService, "8080", "9090", 1), "labels: {app: web}", "labels: {x: z}", 1))
 	s = w.service("web")
 	w.equal("generation", s.Generation, int64(2))
 	w.equal("labels", cmp.Equal(s.Labels, map[string]string{"x": "z"}), true)
 }
 
-// Addresses and ports are allocated in ascending order, freed ones after all others. No two Services ever have the
-// same.
+// Addresses and ports are allocated in round-robin order, and no two Services share one.
 func TestAllocation(t *testing.T) {
 	w := newWorld(t, "dual")
 	w.apply(webService)
 	w.apply(strings.Replace(webService, "name: web,", "name: b,", 1))
 	w.apply(strings.Replace(webService, "name: web,", "name: c,", 1))
 	w.ok(w.Delete(KindService, "default", "b"))
-	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: d}, spec: {type: LoadBalancer, externalTrafficPolicy: Local, ipFamilyPolicy: RequireDualStack, ports: [{port: 80}]}}`)
+	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: d}, spec: {type: LoadBalancer, ` +
+		`externalTrafficPolicy: Local, ipFamilyPolicy: RequireDualStack, ports: [{port: 80}]}}`)
 	d := w.service("d")
 	// The addresses that b had are allocated again only after all others.
 	w.equal("addresses", strings.Join(d.Spec.ClusterIPs, ","), "10.96.0.5,fd00:96::2")
@@ -78,10 +78,13 @@ func TestAllocation(t *testing.T) {
 	w.ok(err)
 	w.equal("node port", w.service("d").Spec.Ports[0].NodePort, int32(0))
 	w.equal("external policy", string(w.service("d").Spec.ExternalTrafficPolicy), "")
-	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: e}, spec: {type: NodePort, ports: [{port: 80, nodePort: 30003}]}}`)
-	w.refuse(`{apiVersion: v1, kind: Service, metadata: {name: f}, spec: {type: NodePort, ports: [{port: 80, nodePort: 30003}]}}`,
+	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: e}, spec: {type: NodePort, ports: [{port: 80, ` +
+		`nodePort: 30003}]}}`)
+	w.wantRejected(`{apiVersion: v1, kind: Service, metadata: {name: f}, spec: {type: NodePort, ports: [{port: 80, `+
+		`nodePort: 30003}]}}`,
 		"spec.ports[0].nodePort: found 30003, which another Service has")
-	w.refuse(`{apiVersion: v1, kind: Service, metadata: {name: f}, spec: {clusterIP: 10.96.0.5, ports: [{port: 80}]}}`,
+	w.wantRejected(`{apiVersion: v1, kind: Service, metadata: {name: f}, spec: {clusterIP: 10.96.0.5, `+
+		`ports: [{port: 80}]}}`,
 		"spec.clusterIP: found 10.96.0.5, which another Service has")
 
 	// With SingleStack it loses its second address.
@@ -99,14 +102,15 @@ func TestAllocation(t *testing.T) {
 	w.equal("headless", strings.Join(w.service("h").Spec.ClusterIPs, ","), "None")
 	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: x}, spec: {type: ExternalName, externalName: a.b}}`)
 	w.equal("external name", w.service("x").Spec.ClusterIP, "")
-	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: a}, spec: {sessionAffinity: ClientIP, type: NodePort, ports: [{name: t, port: 80}, {port: 80, protocol: UDP, name: u}]}}`)
+	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: a}, spec: {sessionAffinity: ClientIP, type: NodePort, ` +
+		`ports: [{name: t, port: 80}, {port: 80, protocol: UDP, name: u}]}}`)
 	a := w.service("a")
 	w.equal("affinity timeout", *a.Spec.SessionAffinityConfig.ClientIP.TimeoutSeconds, int32(10800))
 	w.equal("one node port for both protocols", a.Spec.Ports[0].NodePort, a.Spec.Ports[1].NodePort)
 }
 
-// What was allocated stays as long as the type has it, and goes with the type. What the user has written stays, and is
-// refused if the new type does not have it.
+// Allocated values stay as long as the Service's type needs them. Fields that the user has set also stay after a change
+// of type, and are rejected if the new type does not allow them.
 func TestServiceChanges(t *testing.T) {
 	w := newWorld(t, "dual")
 	patch := func(spec string) error {
@@ -127,7 +131,8 @@ func TestServiceChanges(t *testing.T) {
 		t.Error("another loadBalancerClass")
 	}
 	w.ok(patch(`{"loadBalancerSourceRanges":["10.0.0.0/8"]}`))
-	if err := patch(`{"type":"ClusterIP"}`); err == nil || !strings.Contains(err.Error(), "spec.loadBalancerSourceRanges") {
+	if err := patch(`{"type":"ClusterIP"}`); err == nil ||
+		!strings.Contains(err.Error(), "spec.loadBalancerSourceRanges") {
 		t.Errorf("source ranges of type ClusterIP: %v", err)
 	}
 	w.ok(patch(`{"type":"ClusterIP","loadBalancerSourceRanges":null}`))
@@ -147,14 +152,15 @@ func TestServiceChanges(t *testing.T) {
 	}
 }
 
-// At the end of a network, and of the range of node ports, the first free ones come again.
+// Allocation wraps around at the end of the Service network and of the node port range.
 func TestAllocationWrapsAround(t *testing.T) {
 	w := newWorld(t, "v4")
 	pool, err := newAddressPool(netip.MustParsePrefix("10.97.0.0/29")) // .2 to .6
 	w.ok(err)
 	w.clusterIPs[false], w.nodePorts = pool, newPortPool(30000, 30004)
 	service := func(name string) string {
-		return `{apiVersion: v1, kind: Service, metadata: {name: ` + name + `}, spec: {type: NodePort, ports: [{port: 80}]}}`
+		return `{apiVersion: v1, kind: Service, metadata: {name: ` + name + `}, spec: {type: NodePort, ` +
+			`ports: [{port: 80}]}}`
 	}
 	for _, name := range []string{"a", "b", "c", "d"} {
 		w.apply(service(name))
@@ -169,10 +175,10 @@ func TestAllocationWrapsAround(t *testing.T) {
 		w.equal("address", w.service(s.name).Spec.ClusterIP, s.ip)
 		w.equal("node port", w.service(s.name).Spec.Ports[0].NodePort, s.port)
 	}
-	w.refuse(service("h"), "no free")
+	w.wantRejected(service("h"), "no free")
 }
 
-// The status of a Service is what the file says, and stays if it says nothing.
+// Apply sets the status of a Service if the file has one, and keeps the stored status otherwise.
 func TestLoadBalancerStatus(t *testing.T) {
 	w := newWorld(t, "v4")
 	lb := `{apiVersion: v1, kind: Service, metadata: {name: lb}, spec: {type: LoadBalancer, ports: [{port: 80}]}`
@@ -205,12 +211,13 @@ spec:
   nodeSelector: {matchLabels: {egress: "yes"}}
 `
 
-// An Egress IP that was allocated from a pool stays when the file is applied again, until the pool changes. One that
-// the file gave is removed when the file gives it no more.
+// An Egress IP from a pool survives applying the file again. An IP that the file specified is removed once the file
+// omits it.
 func TestEgressKeepsPoolIP(t *testing.T) {
 	w := newWorld(t, "v4")
 	w.apply(pool)
-	egress := `{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: web}, spec: {appliedTo: {podSelector: {}}, externalIPPool: pool`
+	egress := `{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: web}, ` +
+		`spec: {appliedTo: {podSelector: {}}, externalIPPool: pool`
 	w.apply(egress + `}}`)
 	e := w.egress("web").DeepCopy()
 	e.Spec.EgressIP = "172.18.0.50" // the controller
@@ -224,7 +231,8 @@ func TestEgressKeepsPoolIP(t *testing.T) {
 	w.apply(egress + `}}`)
 	w.equal("given by the file, then not", w.egress("web").Spec.EgressIP, "")
 	_, err = w.Patch(KindEgress, "", "web",
-		[]byte(`{"status":{"egressNode":"n1","egressIP":"172.18.0.50","conditions":[{"type":"IPAssigned","status":"True","reason":"Assigned"}]}}`))
+		[]byte(`{"status":{"egressNode":"n1","egressIP":"172.18.0.50","conditions":[{"type":"IPAssigned",`+
+			`"status":"True","reason":"Assigned"}]}}`))
 	w.ok(err)
 	w.equal("generation", w.egress("web").Generation, int64(4))
 	w.apply(egress + `, bandwidth: {rate: 10M, burst: 20M}}}`)
@@ -244,7 +252,8 @@ func TestEgressKeepsPoolIP(t *testing.T) {
 func TestConflicts(t *testing.T) {
 	w := newWorld(t, "v4")
 	w.apply(pool)
-	w.apply(`{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: web}, spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}}`)
+	w.apply(`{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: web}, ` +
+		`spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}}`)
 	first := w.egress("web")
 	a := first.DeepCopy()
 	a.Status.EgressNode = "n1"
@@ -280,7 +289,8 @@ func TestConflicts(t *testing.T) {
 	if _, err = w.UpdateStatus(first); !apierrors.IsNotFound(err) {
 		t.Errorf("status of what is gone: %v", err)
 	}
-	w.apply(`{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: web}, spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}}`)
+	w.apply(`{apiVersion: crd.antrea.io/v1beta1, kind: Egress, metadata: {name: web}, ` +
+		`spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}}`)
 	c := first.DeepCopy()
 	c.ResourceVersion = ""
 	if _, err = w.UpdateStatus(c); !apierrors.IsConflict(err) {
@@ -299,7 +309,7 @@ func TestDeterminism(t *testing.T) {
 	dump := func() string {
 		w := newWorld(t, "dual")
 		w.apply(guestbook)
-		w.run("a", "n1", "10.10.1.2", map[string]string{"app": "guestbook", "tier": "frontend"})
+		w.runPod("a", "n1", "10.10.1.2", map[string]string{"app": "guestbook", "tier": "frontend"})
 		var b strings.Builder
 		for _, k := range kinds {
 			for _, o := range w.List(k.kind) {
@@ -375,7 +385,7 @@ metadata: {name: in, namespace: shop}
 spec: {defaultBackend: {service: {name: frontend, port: {number: 80}}}}
 `
 
-// A manifest as people write them: with several documents, a List, and kinds that have no effect here.
+// Apply accepts a typical manifest, with several documents, a List, and kinds that are only stored.
 func TestGuestbook(t *testing.T) {
 	w := newWorld(t, "v4")
 	want := `namespace shop created
@@ -404,8 +414,8 @@ ingress shop/in created (has no effect here)`
 	w.equal("slices", len(w.List(KindEndpointSlice)), 0)
 }
 
-// Charts render a label twice, and kubectl takes the last one.
-func TestAKeyTwiceIsAWarning(t *testing.T) {
+// Helm charts sometimes render a key twice. As with kubectl, the last value wins.
+func TestDuplicateKeyIsAWarning(t *testing.T) {
 	w := newWorld(t, "v4")
 	w.equal("result", w.apply("apiVersion: v1\nkind: Namespace\nmetadata:\n  name: a\n  name: b\n"),
 		`namespace b created; f.yaml:5: the key "name" is given twice: the last one counts`)

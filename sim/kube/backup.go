@@ -9,21 +9,28 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// backup is the data of a Cluster at one moment. Stored objects never change, so it shares them.
+// backup is a snapshot of the data of a Cluster. It shares the stored objects, which are immutable.
 type backup struct {
-	version     uint64
-	objects     map[Kind]map[string]object
-	clusterIPs  map[bool]*addressPool
-	nodePorts   *portPool
-	givenIP     map[string]bool
-	rolledOut   map[types.UID]*corev1.PodTemplateSpec
-	terminating map[types.UID]bool
+	version          uint64
+	objects          map[Kind]map[string]object
+	clusterIPs       map[bool]*addressPool
+	nodePorts        *portPool
+	explicitEgressIP map[string]bool
+	rolloutTemplates map[types.UID]*corev1.PodTemplateSpec
+	terminating      map[types.UID]bool
 }
 
 // Backup saves all objects for Restore. It replaces an earlier backup.
 func (c *Cluster) Backup() {
-	b := backup{c.version, map[Kind]map[string]object{}, c.clusterIPs, c.nodePorts, c.givenIP, c.index.rolledOut,
-		c.index.terminating}
+	b := backup{
+		version:          c.version,
+		objects:          map[Kind]map[string]object{},
+		clusterIPs:       c.clusterIPs,
+		nodePorts:        c.nodePorts,
+		explicitEgressIP: c.explicitEgressIP,
+		rolloutTemplates: c.index.rolloutTemplates,
+		terminating:      c.index.terminating,
+	}
 	for _, info := range kinds {
 		b.objects[info.kind] = c.tables[info.kind].objects
 	}
@@ -43,42 +50,48 @@ func (b backup) clone() *backup {
 	ports := *b.nodePorts
 	ports.used = maps.Clone(ports.used)
 	b.nodePorts = &ports
-	b.givenIP, b.rolledOut, b.terminating = maps.Clone(b.givenIP), maps.Clone(b.rolledOut), maps.Clone(b.terminating)
+	b.explicitEgressIP = maps.Clone(b.explicitEgressIP)
+	b.rolloutTemplates = maps.Clone(b.rolloutTemplates)
+	b.terminating = maps.Clone(b.terminating)
 	return &b
 }
 
 func (p addressPool) clone() *addressPool {
-	p.used, p.more = maps.Clone(p.used), slices.Clone(p.more)
-	for i, m := range p.more {
-		p.more[i] = m.clone()
+	p.used, p.extra = maps.Clone(p.used), slices.Clone(p.extra)
+	for i, m := range p.extra {
+		p.extra[i] = m.clone()
 	}
 	return &p
 }
 
-// Restore puts the objects and the resource version back to those of the last Backup, as a restore of etcd does.
-// Observers see the difference, and all watches list again. Recorded Events stay.
+// Restore resets the objects and the resource version to the last Backup, like a restore of etcd. Observers receive the
+// difference as events, and all open watches relist. Recorded Events are kept.
 func (c *Cluster) Restore() error {
 	if c.backup == nil {
 		return errors.New("there is no backup: take one with api-backup")
 	}
-	defer c.done()
+	defer c.finishWrite()
 	b := c.backup.clone()
-	c.version, c.clusterIPs, c.nodePorts, c.givenIP = b.version, b.clusterIPs, b.nodePorts, b.givenIP
-	c.index, c.dirty = newIndex(), newDirty()
+	c.version = b.version
+	c.clusterIPs = b.clusterIPs
+	c.nodePorts = b.nodePorts
+	c.explicitEgressIP = b.explicitEgressIP
+	c.index, c.dirty = newIndex(), newWorkQueue()
 	var difference []Event
 	for _, info := range kinds {
 		t := c.tables[info.kind]
-		restored := &table{info: info, objects: b.objects[info.kind], forgotten: b.version}
-		difference = append(difference, restored.since(t)...)
+		restored := &table{info: info, objects: b.objects[info.kind], compactedVersion: b.version}
+		difference = append(difference, restored.eventsSince(t)...)
 		*t = *restored
 	}
 	for _, info := range kinds {
 		t := c.tables[info.kind]
 		for _, key := range t.keys() {
-			c.indexed(info.kind, Added, key, nil, t.objects[key])
+			c.updateIndexes(info.kind, Added, key, nil, t.objects[key])
 		}
 	}
-	c.index.rolledOut, c.index.terminating = b.rolledOut, b.terminating
+	c.index.rolloutTemplates = b.rolloutTemplates
+	c.index.terminating = b.terminating
 	for _, e := range difference {
 		for _, observe := range c.observers {
 			observe(e)
@@ -86,14 +99,14 @@ func (c *Cluster) Restore() error {
 	}
 	for _, info := range kinds {
 		for _, s := range c.watchers[info.kind] {
-			s.restored(info.kind)
+			s.relistAfterRestore(info.kind)
 		}
 	}
 	return nil
 }
 
-// since returns the events that lead from another table of the same kind to this one.
-func (t *table) since(old *table) (events []Event) {
+// eventsSince returns the events that turn old, another table of the same kind, into t.
+func (t *table) eventsSince(old *table) (events []Event) {
 	for _, key := range old.keys() {
 		if o := t.objects[key]; o == nil || o.GetUID() != old.objects[key].GetUID() {
 			events = append(events, Event{Type: Deleted, Kind: t.info.kind, Key: key, Object: old.objects[key]})
@@ -111,12 +124,13 @@ func (t *table) since(old *table) (events []Event) {
 	return events
 }
 
-// ReportRestores has the list that follows a Restore end with a Listed event, for every kind.
+// ReportRestores makes the relist that follows a Restore end with a Listed event, for every kind.
 func (s *Stream) ReportRestores() { s.reportsRestores = true }
 
-// restored lists a kind again, unless its watch is closed.
-func (s *Stream) restored(k Kind) {
-	if s.c.gate(s.client, k).closed {
+// relistAfterRestore relists kind k, unless its watch is closed. It adds a Listed event if the client has requested
+// one.
+func (s *Stream) relistAfterRestore(k Kind) {
+	if s.c.watchFault(s.client, k).closed {
 		return
 	}
 	q := s.queues[k]

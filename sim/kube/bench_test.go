@@ -7,13 +7,17 @@ import (
 	"testing"
 )
 
-// manifestOf is a Service without selector and an EndpointSlice of ten endpoints for it.
+// manifestOf returns the YAML of the i-th Service, which has no selector, and of its EndpointSlice with ten endpoints.
 func manifestOf(i int) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "apiVersion: v1\nkind: Service\nmetadata: {name: s%d}\nspec: {ports: [{name: http, port: 80, targetPort: 8080}]}\n---\n", i)
-	fmt.Fprintf(&b, "apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\nmetadata:\n  name: s%d-a\n  labels: {kubernetes.io/service-name: s%d}\naddressType: IPv4\nports: [{name: http, port: 8080}]\nendpoints:\n", i, i)
+	fmt.Fprintf(&b, "apiVersion: v1\nkind: Service\nmetadata: {name: s%d}\nspec: {ports: [{name: http, port: 80, "+
+		"targetPort: 8080}]}\n---\n", i)
+	fmt.Fprintf(&b, "apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\nmetadata:\n  name: s%d-a\n"+
+		"  labels: {kubernetes.io/service-name: s%d}\naddressType: IPv4\nports: [{name: http, port: 8080}]\n"+
+		"endpoints:\n", i, i)
 	for j := range 10 {
-		fmt.Fprintf(&b, "- {addresses: [10.%d.%d.%d], nodeName: n%d, conditions: {ready: true}}\n", i>>8, i&255, j+1, j%3+1)
+		fmt.Fprintf(&b,
+			"- {addresses: [10.%d.%d.%d], nodeName: n%d, conditions: {ready: true}}\n", i>>8, i&255, j+1, j%3+1)
 	}
 	return b.String() + "---\n"
 }
@@ -47,12 +51,12 @@ func BenchmarkLoad(b *testing.B) {
 	}
 }
 
-// One Pod of a Service of 1000 becomes ready and not ready.
+// BenchmarkPodReady toggles the readiness of one Pod in a Service with 1,000 Pods.
 func BenchmarkPodReady(b *testing.B) {
 	w := newWorld(b, "v4")
 	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: app}, spec: {selector: {app: web}, ports: [{port: 80}]}}`)
 	for i := range 1000 {
-		w.run(fmt.Sprintf("p%d", i), "n1", fmt.Sprintf("10.10.%d.%d", i>>8, i&255), map[string]string{"app": "web"})
+		w.runPod(fmt.Sprintf("p%d", i), "n1", fmt.Sprintf("10.10.%d.%d", i>>8, i&255), map[string]string{"app": "web"})
 	}
 	ready := false
 	for b.Loop() {

@@ -6,47 +6,48 @@ import (
 	"strings"
 )
 
-// maxRounds bounds how often the controllers react to each other's writes within one call. They need about three
-// rounds: workloads make Pods, Pods get nodes, Services get endpoints.
+// maxRounds limits how often the controllers run within one call. They normally need about three rounds: workloads
+// create Pods, Pods get nodes, and Services get endpoints.
 const maxRounds = 100
 
 // runControllers runs the controllers until nothing is dirty any more.
 func (c *Cluster) runControllers() {
 	for range maxRounds {
-		if !c.round() {
+		if !c.runControllersOnce() {
 			return
 		}
 	}
 	panic("sim/kube: the controllers do not come to rest: a bug of theirs")
 }
 
-// round runs every controller once, in a fixed order, and each on its dirty keys in their order: the outcome is the
-// same in every run.
-func (c *Cluster) round() (worked bool) {
+// runControllersOnce runs every controller once, and reports whether any of them had work. The order of the controllers
+// and of their keys is fixed, so the result is deterministic.
+func (c *Cluster) runControllersOnce() (worked bool) {
 	if c.following != nil {
-		c.leaveToOthers()
+		c.dropExternalWork()
 	}
 	d := &c.dirty
 	worked = c.finishNamespaces()
-	for _, k := range takeOwned(&d.orphans) {
+	for _, k := range drainObjectKeys(&d.orphans) {
 		worked = true
 		if o, ok := c.tables[k.kind].objects[k.key]; ok {
 			c.removeGracefully(c.tables[k.kind], o)
 		}
 	}
-	for _, k := range takeOwned(&d.workloads) {
+	for _, k := range drainObjectKeys(&d.workloads) {
 		worked = true
 		c.syncWorkload(k)
 	}
 	if d.schedule {
-		worked, d.schedule = true, false
+		worked = true
+		d.schedule = false
 		c.schedulePods()
 	}
 	if len(d.services) > 0 && !c.postponeSlices() {
 		worked = true
 		c.syncServices()
 	}
-	for _, key := range takeSet(&d.endpoints) {
+	for _, key := range drainSet(&d.endpoints) {
 		worked = true
 		c.syncMirror(key)
 	}
@@ -54,20 +55,20 @@ func (c *Cluster) round() (worked bool) {
 }
 
 func (c *Cluster) syncServices() {
-	for _, key := range takeSet(&c.dirty.services) {
+	for _, key := range drainSet(&c.dirty.services) {
 		c.syncEndpointSlices(key)
 	}
 }
 
-// postponeSlices reports whether the dirty Services are synced later.
+// postponeSlices reports whether Config.PostponeSlices postpones the EndpointSlice updates of the dirty Services.
 func (c *Cluster) postponeSlices() bool {
 	return c.cfg.PostponeSlices != nil && c.cfg.PostponeSlices(func() {
 		c.syncServices()
-		c.done()
+		c.finishWrite()
 	})
 }
 
-func takeSet(s *set) []string {
+func drainSet(s *set) []string {
 	if len(*s) == 0 {
 		return nil
 	}
@@ -76,16 +77,16 @@ func takeSet(s *set) []string {
 	return keys
 }
 
-func takeOwned(m *map[ownedKey]struct{}) []ownedKey {
+func drainObjectKeys(m *map[objectKey]struct{}) []objectKey {
 	if len(*m) == 0 {
 		return nil
 	}
-	keys := slices.SortedFunc(maps.Keys(*m), compareOwned)
+	keys := slices.SortedFunc(maps.Keys(*m), compareObjectKeys)
 	clear(*m)
 	return keys
 }
 
-func compareOwned(a, b ownedKey) int {
+func compareObjectKeys(a, b objectKey) int {
 	if c := strings.Compare(string(a.kind), string(b.kind)); c != 0 {
 		return c
 	}

@@ -7,16 +7,17 @@ import (
 	"towtank/agent/boundary"
 )
 
-// RecordedEvent is a Kubernetes Event: what a component has reported about an object, once or often.
+// RecordedEvent is a Kubernetes Event that a component has reported about an object. Repeated reports share one
+// RecordedEvent.
 type RecordedEvent struct {
-	// Kind, Namespace and Name are the object it is about.
+	// Kind, Namespace and Name identify the involved object.
 	Kind            Kind
 	Namespace, Name string
 	// Type is Normal or Warning.
 	Type, Reason, Message string
-	// Source is who reported it: the agent of a node, the controller.
+	// Source is the reporting component, such as the agent of a node or the controller.
 	Source string
-	// Count is how often it was reported; First and Last are when.
+	// Count is the number of reports. First and Last are the times of the first and the last report.
 	Count       int
 	First, Last time.Time
 }
@@ -26,10 +27,12 @@ type recordedKey struct {
 	typ, reason, message, source string
 }
 
-// maxEvents is how many Events are kept. The oldest go first: a real cluster forgets them after an hour.
+// maxEvents limits the number of stored Events. At the limit, the older half is dropped, much as a real cluster expires
+// Events after an hour.
 const maxEvents = 100_000
 
-// RecordEvent records what source reports about an object. The same Event again only raises its count.
+// RecordEvent records an Event from source about the object ref. Repeating an identical Event only updates its count
+// and time.
 func (c *Cluster) RecordEvent(source string, ref boundary.Ref, eventType, reason, message string) {
 	c.record(RecordedEvent{
 		Kind: Kind(ref.Kind), Namespace: ref.Namespace, Name: ref.Name,
@@ -42,21 +45,24 @@ func (c *Cluster) record(e RecordedEvent) {
 		e.Message,
 		e.Source}
 	now := c.cfg.Now()
-	if i, ok := c.eventAt[key]; ok {
+	if i, ok := c.eventIndex[key]; ok {
 		c.events[i].Count++
 		c.events[i].Last = now
 		return
 	}
 	if len(c.events) >= maxEvents {
 		c.events = append(c.events[:0], c.events[maxEvents/2:]...)
-		for k, i := range c.eventAt {
-			if c.eventAt[k] = i - maxEvents/2; i < maxEvents/2 {
-				delete(c.eventAt, k)
+		for k, i := range c.eventIndex {
+			c.eventIndex[k] = i - maxEvents/2
+			if i < maxEvents/2 {
+				delete(c.eventIndex, k)
 			}
 		}
 	}
-	e.Count, e.First, e.Last = 1, now, now
-	c.eventAt[key] = len(c.events)
+	e.Count = 1
+	e.First = now
+	e.Last = now
+	c.eventIndex[key] = len(c.events)
 	c.events = append(c.events, e)
 }
 

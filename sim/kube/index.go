@@ -10,10 +10,10 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// set is a set of keys. Walk it with sorted where the order can matter.
+// set is a set of object keys. Iterate with sorted wherever the order can matter.
 type set map[string]struct{}
 
-// sets has a set of keys for each name; names without keys are removed.
+// sets maps names to sets of object keys. A name is removed when its set becomes empty.
 type sets map[string]set
 
 func (s sets) add(name, key string) {
@@ -24,42 +24,43 @@ func (s sets) add(name, key string) {
 }
 
 func (s sets) remove(name, key string) {
-	if delete(s[name], key); len(s[name]) == 0 {
+	delete(s[name], key)
+	if len(s[name]) == 0 {
 		delete(s, name)
 	}
 }
 
 func (s set) sorted() []string { return slices.SortedFunc(maps.Keys(s), compareKeys) }
 
-// index finds objects without walking all of them, so that the cost of a write does not grow with
-// the cluster.
+// index holds secondary indexes and controller state, so that the cost of a write does not grow with the size of the
+// cluster.
 type index struct {
-	// podsByLabel has Pods by namespace/label=value, podsByNode by the node that they are on.
+	// podsByLabel indexes Pods by namespace/label=value, and podsByNode by node name.
 	podsByLabel, podsByNode sets
-	// servicesByLabel has Services by the first label of their selector, as namespace/label=value.
+	// servicesByLabel indexes Services by the first label of their selector; see firstLabel.
 	servicesByLabel sets
-	// slicesByService has EndpointSlices by the Service that their label names.
+	// slicesByService indexes EndpointSlices by the namespace/name of their Service.
 	slicesByService sets
-	// owned has the objects that an object owns, by the owner's UID.
-	owned map[types.UID]map[ownedKey]struct{}
-	// siblings counts the Pods on each node by the UID of their controller.
-	siblings map[types.UID]map[string]int
-	// daemonSets has all DaemonSets, unbound the Pods without a node, affine those with a required podAffinity or
-	// podAntiAffinity.
-	daemonSets, unbound, affine set
-	// resting has the workloads that have all their Pods and no others, by UID.
-	resting map[types.UID]*rest
-	// rolledOut has the template that a workload's Pods are created from while its newest one is held back.
-	rolledOut map[types.UID]*corev1.PodTemplateSpec
-	// terminating has the Pods that were deleted with a grace period.
-	terminating map[types.UID]bool
-	// closing has the Namespaces that terminate.
-	closing set
-	// packed has the large Services, as the EndpointSlice controller has left them.
-	packed map[string]*packed
+	// owned maps the UID of an owner to its dependents.
+	owned map[types.UID]map[objectKey]struct{}
+	// replicasPerNode counts Pods by the UID of their controller, and then by node name.
+	replicasPerNode map[types.UID]map[string]int
+	// daemonSets holds all DaemonSets, unboundPods the Pods without a node, and podsWithAffinity the Pods with a
+	// required podAffinity or podAntiAffinity.
+	daemonSets, unboundPods, podsWithAffinity set
+	// steady holds, by UID, the workloads that have exactly the Pods that they need.
+	steady map[types.UID]*steadyState
+	// rolloutTemplates holds, by workload UID, the template for new Pods while a pause or a partition holds back the
+	// newest template.
+	rolloutTemplates map[types.UID]*corev1.PodTemplateSpec
+	// terminating holds the UIDs of the Pods that were deleted with a grace period.
+	terminating           map[types.UID]bool
+	terminatingNamespaces set
+	// sliceCaches holds, by Service key, the result of the last sync of each Service with more slices than IP families.
+	sliceCaches map[string]*sliceCache
 }
 
-type ownedKey struct {
+type objectKey struct {
 	kind Kind
 	key  string
 }
@@ -67,26 +68,26 @@ type ownedKey struct {
 func newIndex() index {
 	return index{
 		podsByLabel: make(sets), podsByNode: make(sets), servicesByLabel: make(sets), slicesByService: make(sets),
-		owned: make(map[types.UID]map[ownedKey]struct{}), siblings: make(map[types.UID]map[string]int),
-		daemonSets: make(set),
-		unbound:    make(set), affine: make(set), resting: make(map[types.UID]*rest),
-		rolledOut: make(map[types.UID]*corev1.PodTemplateSpec), terminating: make(map[types.UID]bool),
-		packed: make(map[string]*packed), closing: make(set),
+		owned: make(map[types.UID]map[objectKey]struct{}), replicasPerNode: make(map[types.UID]map[string]int),
+		daemonSets:  make(set),
+		unboundPods: make(set), podsWithAffinity: make(set), steady: make(map[types.UID]*steadyState),
+		rolloutTemplates: make(map[types.UID]*corev1.PodTemplateSpec), terminating: make(map[types.UID]bool),
+		sliceCaches: make(map[string]*sliceCache), terminatingNamespaces: make(set),
 	}
 }
 
-// dirty is what the controllers have to look at again.
-type dirty struct {
-	services, endpoints set                   // keys
-	workloads           map[ownedKey]struct{} // Deployments, ReplicaSets, StatefulSets, DaemonSets
-	orphans             map[ownedKey]struct{} // objects whose owner is gone
-	schedule            bool                  // Pods without a node, or nodes, changed
+// workQueue holds the objects that the controllers must reconcile.
+type workQueue struct {
+	services, endpoints set                    // keys of Services, for slices and for mirroring
+	workloads           map[objectKey]struct{} // Deployments, ReplicaSets, StatefulSets, DaemonSets, Jobs
+	orphans             map[objectKey]struct{} // objects whose owner is gone
+	schedule            bool                   // the scheduler must run
 }
 
-func newDirty() dirty {
-	return dirty{
+func newWorkQueue() workQueue {
+	return workQueue{
 		services: make(set), endpoints: make(set),
-		workloads: make(map[ownedKey]struct{}), orphans: make(map[ownedKey]struct{}),
+		workloads: make(map[objectKey]struct{}), orphans: make(map[objectKey]struct{}),
 	}
 }
 
@@ -98,15 +99,15 @@ func eachLabel(namespace string, labels map[string]string, f func(label string))
 	}
 }
 
-// firstLabel is the label of a selector that its Service is found by, as namespace/label=value.
+// firstLabel returns the index key for a non-empty selector: its alphabetically first label, as namespace/label=value.
 func firstLabel(namespace string, selector map[string]string) string {
 	k := slices.Sorted(maps.Keys(selector))[0]
 	return namespace + "/" + k + "=" + selector[k]
 }
 
-// indexed updates the indexes after a write, and marks as dirty what depends on the object. For a deletion, old and o
-// are both the deleted object.
-func (c *Cluster) indexed(kind Kind, typ EventType, key string, old, o object) {
+// updateIndexes updates the indexes after a write, and marks the objects that depend on o as dirty. For an addition,
+// old is nil. For a deletion, old and o are both the deleted object.
+func (c *Cluster) updateIndexes(kind Kind, typ EventType, key string, old, o object) {
 	c.indexOwners(kind, typ, key, old, o)
 	gone := typ == Deleted
 	switch kind {
@@ -120,7 +121,7 @@ func (c *Cluster) indexed(kind Kind, typ EventType, key string, old, o object) {
 		if s := o.(*corev1.Service); !gone && len(s.Spec.Selector) > 0 {
 			c.index.servicesByLabel.add(firstLabel(s.Namespace, s.Spec.Selector), key)
 		}
-		delete(c.index.packed, key)
+		delete(c.index.sliceCaches, key)
 		c.dirty.services[key] = struct{}{}
 		c.dirty.endpoints[key] = struct{}{}
 	case KindEndpoints:
@@ -143,11 +144,11 @@ func (c *Cluster) indexed(kind Kind, typ EventType, key string, old, o object) {
 		c.indexNode(oldNode, o.(*corev1.Node), gone)
 	case KindDeployment, KindReplicaSet, KindStatefulSet, KindDaemonSet, KindJob:
 		if !gone {
-			c.dirty.workloads[ownedKey{kind, key}] = struct{}{}
+			c.dirty.workloads[objectKey{kind, key}] = struct{}{}
 		}
 		if gone {
-			delete(c.index.resting, o.GetUID())
-			delete(c.index.rolledOut, o.GetUID())
+			delete(c.index.steady, o.GetUID())
+			delete(c.index.rolloutTemplates, o.GetUID())
 		}
 		if kind == KindDaemonSet {
 			c.index.daemonSets[key] = struct{}{}
@@ -158,9 +159,10 @@ func (c *Cluster) indexed(kind Kind, typ EventType, key string, old, o object) {
 	}
 }
 
-// indexOwners updates who owns what. What a deleted object owned becomes an orphan, and is deleted by the controllers.
+// indexOwners updates the ownership index after a write, and marks the workloads that owned old as dirty. After a
+// deletion, it queues the dependents of o for garbage collection.
 func (c *Cluster) indexOwners(kind Kind, typ EventType, key string, old, o object) {
-	k := ownedKey{kind, key}
+	k := objectKey{kind, key}
 	each := func(refs []metav1.OwnerReference, f func(uid types.UID)) {
 		for i := range refs {
 			f(refs[i].UID)
@@ -168,10 +170,11 @@ func (c *Cluster) indexOwners(kind Kind, typ EventType, key string, old, o objec
 	}
 	if old != nil {
 		each(old.GetOwnerReferences(), func(uid types.UID) {
-			if delete(c.index.owned[uid], k); len(c.index.owned[uid]) == 0 {
+			delete(c.index.owned[uid], k)
+			if len(c.index.owned[uid]) == 0 {
 				delete(c.index.owned, uid)
 			}
-			// The owner may have to replace it.
+			// The owning workload may have to replace the object.
 			if w, ok := c.workloadOf(old, uid); ok {
 				c.dirty.workloads[w] = struct{}{}
 			}
@@ -185,14 +188,14 @@ func (c *Cluster) indexOwners(kind Kind, typ EventType, key string, old, o objec
 	}
 	each(o.GetOwnerReferences(), func(uid types.UID) {
 		if c.index.owned[uid] == nil {
-			c.index.owned[uid] = make(map[ownedKey]struct{})
+			c.index.owned[uid] = make(map[objectKey]struct{})
 		}
 		c.index.owned[uid][k] = struct{}{}
 	})
 }
 
-// workloadOf returns the workload with a UID that owns o, if it still exists.
-func (c *Cluster) workloadOf(o object, uid types.UID) (ownedKey, bool) {
+// workloadOf returns the key of the workload with the given UID, if that workload owns o and still exists.
+func (c *Cluster) workloadOf(o object, uid types.UID) (objectKey, bool) {
 	for _, ref := range o.GetOwnerReferences() {
 		kind := Kind(ref.Kind)
 		if ref.UID != uid || !isWorkload(kind) {
@@ -200,10 +203,10 @@ func (c *Cluster) workloadOf(o object, uid types.UID) (ownedKey, bool) {
 		}
 		key := o.GetNamespace() + "/" + ref.Name
 		if w, ok := c.tables[kind].objects[key]; ok && w.GetUID() == uid {
-			return ownedKey{kind, key}, true
+			return objectKey{kind, key}, true
 		}
 	}
-	return ownedKey{}, false
+	return objectKey{}, false
 }
 
 func isWorkload(k Kind) bool {
@@ -213,9 +216,9 @@ func isWorkload(k Kind) bool {
 func (c *Cluster) indexPod(key string, old, pod *corev1.Pod, gone bool) {
 	if endpointChanged(old, pod, gone) {
 		if old != nil {
-			c.dirtyServicesOf(old)
+			c.markServicesDirty(old)
 		}
-		c.dirtyServicesOf(pod)
+		c.markServicesDirty(pod)
 	}
 	if old != nil {
 		eachLabel(old.Namespace, old.Labels, func(p string) { c.index.podsByLabel.remove(p, key) })
@@ -224,50 +227,52 @@ func (c *Cluster) indexPod(key string, old, pod *corev1.Pod, gone bool) {
 			c.countSibling(old, -1)
 		}
 	}
-	c.countReady(old, pod, gone)
-	delete(c.index.unbound, key)
-	delete(c.index.affine, key)
-	if len(c.index.unbound) > 0 && (gone || old == nil || ended(pod) || !maps.Equal(old.Labels, pod.Labels)) {
-		c.dirty.schedule = true // one that waits may fit now
+	c.updateSteadyState(old, pod, gone)
+	delete(c.index.unboundPods, key)
+	delete(c.index.podsWithAffinity, key)
+	if len(c.index.unboundPods) > 0 && (gone || old == nil || hasFinished(pod) || !maps.Equal(old.Labels, pod.Labels)) {
+		c.dirty.schedule = true // a pending Pod may fit now
 	}
 	if gone {
 		delete(c.index.terminating, pod.UID)
 		return
 	}
-	if near, far := requiredTerms(&pod.Spec); len(near)+len(far) > 0 {
-		c.index.affine[key] = struct{}{}
+	if affinity, antiAffinity := requiredTerms(&pod.Spec); len(affinity)+len(antiAffinity) > 0 {
+		c.index.podsWithAffinity[key] = struct{}{}
 	}
 	eachLabel(pod.Namespace, pod.Labels, func(p string) { c.index.podsByLabel.add(p, key) })
 	if pod.Spec.NodeName != "" {
 		c.index.podsByNode.add(pod.Spec.NodeName, key)
 		c.countSibling(pod, 1)
 	} else {
-		c.index.unbound[key] = struct{}{}
+		c.index.unboundPods[key] = struct{}{}
 		c.dirty.schedule = true
 	}
 }
 
-// countSibling adds n to the number of Pods that a Pod's controller has on its node: the scheduler spreads them.
+// countSibling adds n to the count of Pods that pod's controller has on pod's node. The scheduler uses these counts to
+// spread replicas.
 func (c *Cluster) countSibling(pod *corev1.Pod, n int) {
 	ref := metav1.GetControllerOf(pod)
 	if ref == nil {
 		return
 	}
-	byNode := c.index.siblings[ref.UID]
+	byNode := c.index.replicasPerNode[ref.UID]
 	if byNode == nil {
 		byNode = make(map[string]int)
-		c.index.siblings[ref.UID] = byNode
+		c.index.replicasPerNode[ref.UID] = byNode
 	}
-	if byNode[pod.Spec.NodeName] += n; byNode[pod.Spec.NodeName] == 0 {
+	byNode[pod.Spec.NodeName] += n
+	if byNode[pod.Spec.NodeName] == 0 {
 		delete(byNode, pod.Spec.NodeName)
 	}
 	if len(byNode) == 0 {
-		delete(c.index.siblings, ref.UID)
+		delete(c.index.replicasPerNode, ref.UID)
 	}
 }
 
-// endpointChanged reports whether a write of a Pod can change the endpoints of a Service. Most writes cannot, and to
-// compute endpoints anew takes a walk over all Pods of the Service.
+// endpointChanged reports whether a write of a Pod can change the endpoints of a Service. Most writes cannot, and
+// recomputing the endpoints is expensive because it visits all Pods of the Service.
 func endpointChanged(old, pod *corev1.Pod, gone bool) bool {
 	if old == nil || gone {
 		return len(pod.Status.PodIPs) > 0
@@ -278,32 +283,32 @@ func endpointChanged(old, pod *corev1.Pod, gone bool) bool {
 		old.UID != pod.UID || !maps.Equal(old.Labels, pod.Labels)
 }
 
-// dirtyServicesOf marks the Services as dirty that may select a Pod.
-func (c *Cluster) dirtyServicesOf(pod *corev1.Pod) {
+// markServicesDirty marks every Service that may select pod as dirty.
+func (c *Cluster) markServicesDirty(pod *corev1.Pod) {
 	eachLabel(pod.Namespace, pod.Labels, func(p string) {
 		//determinism:ignore each Service is marked by itself
 		for key := range c.index.servicesByLabel[p] {
 			c.dirty.services[key] = struct{}{}
-			if large := c.index.packed[key]; large != nil {
-				large.changed[pod.Name] = struct{}{}
+			if cache := c.index.sliceCaches[key]; cache != nil {
+				cache.changedPods[pod.Name] = struct{}{}
 			}
 		}
 	})
 }
 
-// indexNode marks what depends on a node: the endpoints on it if its zone has changed, the Pods that wait for a node,
-// and the DaemonSets.
+// indexNode queues the work that follows a write of a Node: the scheduler and all DaemonSets. If the Node was added or
+// deleted, or its zone has changed, it also marks the Services of its Pods as dirty.
 func (c *Cluster) indexNode(old, node *corev1.Node, gone bool) {
 	if old == nil || gone || (old.Labels[corev1.LabelTopologyZone] != node.Labels[corev1.LabelTopologyZone]) {
 		//determinism:ignore marks Services, which are looked at in the order of their keys
 		for key := range c.index.podsByNode[node.Name] {
 			if pod, ok := get[*corev1.Pod](c, KindPod, key); ok {
-				c.dirtyServicesOf(pod)
+				c.markServicesDirty(pod)
 			}
 		}
 	}
 	c.dirty.schedule = true
 	for key := range c.index.daemonSets {
-		c.dirty.workloads[ownedKey{KindDaemonSet, key}] = struct{}{}
+		c.dirty.workloads[objectKey{KindDaemonSet, key}] = struct{}{}
 	}
 }

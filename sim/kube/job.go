@@ -16,9 +16,9 @@ import (
 // defaultBackoffLimit is the default of a Job's spec.backoffLimit.
 const defaultBackoffLimit = 6
 
-// job runs the Pods of a Job until enough of them have succeeded, or too many have failed. Unlike in Kubernetes, a
-// failed Pod is replaced without a delay.
-func (s *workload) job(job *batchv1.Job) {
+// syncJob runs the Pods of a Job until enough have succeeded or too many have failed, and updates the Job's status.
+// Unlike in Kubernetes, a failed Pod is replaced without a delay.
+func (s *workloadSync) syncJob(job *batchv1.Job) {
 	status := job.Status.DeepCopy()
 	finished := slices.ContainsFunc(status.Conditions, func(c batchv1.JobCondition) bool {
 		return c.Status == corev1.ConditionTrue && (c.Type == batchv1.JobComplete || c.Type == batchv1.JobFailed)
@@ -26,19 +26,20 @@ func (s *workload) job(job *batchv1.Job) {
 	if finished {
 		return
 	}
-	var attempts int32 // that have failed
+	var containerRestarts int32
 	overdue := false
-	status.Succeeded, status.Failed = 0, 0
+	status.Succeeded = 0
+	status.Failed = 0
 	for _, pod := range s.pods {
-		status.Succeeded += int32(truth(pod.Status.Phase == corev1.PodSucceeded))
-		status.Failed += int32(truth(pod.Status.Phase == corev1.PodFailed))
-		attempts += restarts(pod)
+		status.Succeeded += int32(boolToInt(pod.Status.Phase == corev1.PodSucceeded))
+		status.Failed += int32(boolToInt(pod.Status.Phase == corev1.PodFailed))
+		containerRestarts += restartCount(pod)
 		overdue = overdue || pod.Status.Reason == reasonDeadline
 	}
 	parallelism := ptr.Deref(job.Spec.Parallelism, 1)
 	want := min(parallelism, ptr.Deref(job.Spec.Completions, parallelism)-status.Succeeded)
 	if job.Spec.Completions == nil && status.Succeeded > 0 {
-		want = int32(len(s.active())) // the first success ends a work queue, once the other Pods have ended too
+		want = int32(len(s.active())) // work queue: start no more Pods after the first success
 	}
 	finish := func(reason string, types ...batchv1.JobConditionType) {
 		want = 0
@@ -57,13 +58,13 @@ func (s *workload) job(job *batchv1.Job) {
 		want = 0
 	case overdue:
 		finish(reasonDeadline, batchv1.JobFailureTarget, batchv1.JobFailed)
-	case attempts+status.Failed > ptr.Deref(job.Spec.BackoffLimit, defaultBackoffLimit):
+	case containerRestarts+status.Failed > ptr.Deref(job.Spec.BackoffLimit, defaultBackoffLimit):
 		finish(batchv1.JobReasonBackoffLimitExceeded, batchv1.JobFailureTarget, batchv1.JobFailed)
 	case status.Succeeded >= ptr.Deref(job.Spec.Completions, 1) && len(s.active()) == 0:
 		finish(batchv1.JobReasonCompletionsReached, batchv1.JobSuccessCriteriaMet, batchv1.JobComplete)
 		status.CompletionTime = ptr.To(s.c.now())
 	}
-	s.replicas(s.active(), int(max(want, 0)))
+	s.scaleTo(s.active(), int(max(want, 0)))
 	status.Active, status.Ready = int32(len(s.active())), ptr.To(int32(countReady(s.active())))
 	if !reflect.DeepEqual(status, &job.Status) {
 		updated := *job
@@ -72,9 +73,11 @@ func (s *workload) job(job *batchv1.Job) {
 	}
 }
 
-// ofJob gives a new Pod what the Job controller adds to the template.
-func (s *workload) ofJob(job *batchv1.Job, pod *corev1.Pod) {
-	pod.Labels["job-name"], pod.Labels[batchv1.JobNameLabel] = job.Name, job.Name
+// addJobFields sets the fields that the Job controller adds to a new Pod: labels, deadline, restart policy and, for an
+// indexed Job, the completion index.
+func (s *workloadSync) addJobFields(job *batchv1.Job, pod *corev1.Pod) {
+	pod.Labels["job-name"] = job.Name
+	pod.Labels[batchv1.JobNameLabel] = job.Name
 	pod.Spec.ActiveDeadlineSeconds = cmp.Or(pod.Spec.ActiveDeadlineSeconds, job.Spec.ActiveDeadlineSeconds)
 	if pod.Spec.RestartPolicy == corev1.RestartPolicyAlways || pod.Spec.RestartPolicy == "" {
 		pod.Spec.RestartPolicy = corev1.RestartPolicyNever
@@ -97,11 +100,11 @@ func (s *workload) ofJob(job *batchv1.Job, pod *corev1.Pod) {
 	pod.Spec.Hostname = fmt.Sprint(job.Name, "-", index)
 }
 
-// admitJob validates a Job.
+// admitJob defaults and validates the spec of a Job.
 func admitJob(p *problems, spec *batchv1.JobSpec) {
 	count := func(field string, n *int32) {
 		if n != nil && (*n < 0 || *n > MaxReplicas) {
-			p.bad(field, *n, "0 to %d", MaxReplicas)
+			p.invalid(field, *n, "0 to %d", MaxReplicas)
 		}
 	}
 	count("spec.parallelism", spec.Parallelism)
@@ -113,9 +116,9 @@ func admitJob(p *problems, spec *batchv1.JobSpec) {
 	defaultPodSpec(pod)
 	validatePodSpec(p, "spec.template.spec", pod)
 	p.list = append(p.list, LifeProblems("spec.template.metadata", spec.Template.Annotations)...)
-	code, _ := exitCode(spec.Template.Annotations[ExitCodeAnnotation])
+	code, _ := parseExitCode(spec.Template.Annotations[ExitCodeAnnotation])
 	if code != 0 && (spec.PodFailurePolicy != nil || spec.BackoffLimitPerIndex != nil) {
-		p.textf("spec.template.metadata.annotations["+ExitCodeAnnotation+"]",
+		p.addf("spec.template.metadata.annotations["+ExitCodeAnnotation+"]",
 			"is not modelled together with spec.podFailurePolicy or spec.backoffLimitPerIndex")
 	}
 }

@@ -15,7 +15,8 @@ import (
 // NodeConfig describes a node to create.
 type NodeConfig struct {
 	Name string
-	// IPs are its internal addresses, PodCIDRs its Pod networks. The first of each is of the cluster's primary family.
+	// IPs are the internal addresses of the node, and PodCIDRs are its Pod networks. Both list the cluster's primary
+	// family first.
 	IPs      []netip.Addr
 	PodCIDRs []netip.Prefix
 	// Labels are set in addition to those that a kubelet sets, such as kubernetes.io/hostname.
@@ -24,7 +25,7 @@ type NodeConfig struct {
 
 // CreateNode creates a node that is ready.
 func (c *Cluster) CreateNode(n NodeConfig) error {
-	defer c.done()
+	defer c.finishWrite()
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: n.Name, Labels: map[string]string{
 		corev1.LabelHostname: n.Name, corev1.LabelOSStable: "linux", corev1.LabelArchStable: "amd64",
 		"beta.kubernetes.io/os": "linux", "beta.kubernetes.io/arch": "amd64",
@@ -52,8 +53,8 @@ func nodeAddresses(name string, ips []netip.Addr) []corev1.NodeAddress {
 
 func (c *Cluster) now() metav1.Time { return metav1.NewTime(c.cfg.Now().Truncate(time.Second)) }
 
-// RegisterNode does what a kubelet does after a boot: it creates the Node if there is none; else it updates its
-// addresses and reports that it is ready.
+// RegisterNode registers a node as a kubelet does after a boot. It creates the Node if it is missing, and otherwise
+// updates its addresses and marks it as ready.
 func (c *Cluster) RegisterNode(n NodeConfig) error {
 	o, err := c.Get(KindNode, "", n.Name)
 	if apierrors.IsNotFound(err) {
@@ -62,17 +63,18 @@ func (c *Cluster) RegisterNode(n NodeConfig) error {
 	if err != nil {
 		return err
 	}
-	defer c.done()
+	defer c.finishWrite()
 	addresses := nodeAddresses(n.Name, n.IPs)
 	if !slices.Equal(o.(*corev1.Node).Status.Addresses, addresses) {
-		if err := change(c, KindNode, n.Name, func(n *corev1.Node) { n.Status.Addresses = addresses }); err != nil {
+		if err := mutate(c, KindNode, n.Name, func(n *corev1.Node) { n.Status.Addresses = addresses }); err != nil {
 			return err
 		}
 	}
 	return c.SetNodeReady(n.Name, true)
 }
 
-// ReportNode brings a Node up to date with its machine. The Node of a machine that is off becomes unready.
+// ReportNode updates a Node after its machine has started or stopped. If up is true, it calls RegisterNode. Otherwise
+// it marks the Node as not ready.
 func (c *Cluster) ReportNode(n NodeConfig, up bool) error {
 	if up {
 		return c.RegisterNode(n)
@@ -80,22 +82,22 @@ func (c *Cluster) ReportNode(n NodeConfig, up bool) error {
 	return c.SetNodeReady(n.Name, false)
 }
 
-// SetNodeReady sets the condition Ready of a Node; without the Node it does nothing. If it is not ready, neither are
-// its Pods, as the node controller has it. If it is ready again, its Pods stay as they are until their kubelet calls
-// SetPodReady.
+// SetNodeReady sets the Ready condition of a Node, and does nothing if the Node does not exist. Like the node
+// controller, it marks the Pods of an unready Node as unready. When the Node recovers, they stay unready until their
+// kubelet calls SetPodReady.
 func (c *Cluster) SetNodeReady(name string, ready bool) error {
 	if _, err := c.Get(KindNode, "", name); apierrors.IsNotFound(err) {
 		return nil
 	}
-	defer c.done()
-	if err := change(c, KindNode, name, func(n *corev1.Node) { setNodeReady(n, ready, c.now()) }); err != nil {
+	defer c.finishWrite()
+	if err := mutate(c, KindNode, name, func(n *corev1.Node) { setNodeReady(n, ready, c.now()) }); err != nil {
 		return err
 	}
 	if ready {
 		return nil
 	}
 	for _, key := range c.index.podsByNode[name].sorted() {
-		if err := change(c, KindPod, key,
+		if err := mutate(c, KindPod, key,
 			func(p *corev1.Pod) { setPodCondition(p, corev1.PodReady, false, c.now()) }); err != nil {
 			return err
 		}
@@ -109,38 +111,41 @@ func setNodeReady(n *corev1.Node, ready bool, now metav1.Time) {
 		Message: "kubelet is posting ready status",
 	}
 	if !ready {
-		cond.Status, cond.Reason, cond.Message = corev1.ConditionUnknown, "NodeStatusUnknown",
-			"Kubelet stopped posting node status."
+		cond.Status = corev1.ConditionUnknown
+		cond.Reason = "NodeStatusUnknown"
+		cond.Message = "Kubelet stopped posting node status."
 	}
 	for i := range n.Status.Conditions {
 		if old := &n.Status.Conditions[i]; old.Type == corev1.NodeReady {
 			if old.Status != cond.Status {
-				cond.LastTransitionTime, cond.LastHeartbeatTime = now, now
+				cond.LastTransitionTime = now
+				cond.LastHeartbeatTime = now
 				*old = cond
 			}
 			return
 		}
 	}
-	cond.LastTransitionTime, cond.LastHeartbeatTime = now, now
+	cond.LastTransitionTime = now
+	cond.LastHeartbeatTime = now
 	n.Status.Conditions = append(n.Status.Conditions, cond)
 }
 
 // ChangeLabels sets and removes labels of an object.
 func (c *Cluster) ChangeLabels(kind Kind, namespace, name string, set map[string]string, remove []string) error {
 	return c.changeMeta(kind, namespace, name, func(o object) {
-		o.SetLabels(changed(o.GetLabels(), set, remove))
+		o.SetLabels(withChanges(o.GetLabels(), set, remove))
 	})
 }
 
 // ChangeAnnotations sets and removes annotations of an object.
 func (c *Cluster) ChangeAnnotations(kind Kind, namespace, name string, set map[string]string, remove []string) error {
 	return c.changeMeta(kind, namespace, name, func(o object) {
-		o.SetAnnotations(changed(o.GetAnnotations(), set, remove))
+		o.SetAnnotations(withChanges(o.GetAnnotations(), set, remove))
 	})
 }
 
 func (c *Cluster) changeMeta(kind Kind, namespace, name string, f func(object)) error {
-	defer c.done()
+	defer c.finishWrite()
 	t, err := c.table(kind)
 	if err != nil {
 		return err
@@ -155,7 +160,7 @@ func (c *Cluster) changeMeta(kind Kind, namespace, name string, f func(object)) 
 	return err
 }
 
-func changed(m, set map[string]string, remove []string) map[string]string {
+func withChanges(m, set map[string]string, remove []string) map[string]string {
 	out := maps.Clone(m)
 	if out == nil {
 		out = make(map[string]string)
@@ -169,7 +174,7 @@ func changed(m, set map[string]string, remove []string) map[string]string {
 
 // CreateNamespace creates a Namespace with labels. As in Kubernetes, its name is added as a label.
 func (c *Cluster) CreateNamespace(name string, labels map[string]string) error {
-	defer c.done()
+	defer c.finishWrite()
 	ns := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: maps.Clone(labels)}}
 	if _, err := c.create(kindByName[KindNamespace], ns); err != nil {
 		return fmt.Errorf("create Namespace %s: %w", name, err)

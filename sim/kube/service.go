@@ -9,8 +9,9 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// admitService does with a Service what the API server does before it stores one: it fills in defaults, keeps what was
-// allocated, drops fields that its new type does not have, validates, and allocates addresses and node ports.
+// admitService prepares s for storage as the API server does. It fills in defaults, keeps the allocations of old, drops
+// fields that do not apply to a new type, validates, and allocates addresses and node ports. old is nil for a new
+// Service.
 func (c *Cluster) admitService(old, s *corev1.Service) []Problem {
 	defaultService(s)
 	if old != nil {
@@ -35,10 +36,10 @@ func hasNodePorts(s *corev1.Service) bool {
 	return s.Spec.Type == corev1.ServiceTypeNodePort || s.Spec.Type == corev1.ServiceTypeLoadBalancer
 }
 
-// wantsNodePorts reports whether ports without a node port are given one. Those that a Service has stay in any case.
-func wantsNodePorts(s *corev1.Service) bool {
+// allocatesNodePorts reports whether the ports of s that have no node port get one automatically.
+func allocatesNodePorts(s *corev1.Service) bool {
 	return s.Spec.Type == corev1.ServiceTypeNodePort ||
-		s.Spec.Type == corev1.ServiceTypeLoadBalancer && ptr.Deref(s.Spec.AllocateLoadBalancerNodePorts, true)
+		(s.Spec.Type == corev1.ServiceTypeLoadBalancer && ptr.Deref(s.Spec.AllocateLoadBalancerNodePorts, true))
 }
 
 func hasHealthPort(s *corev1.Service) bool {
@@ -46,13 +47,13 @@ func hasHealthPort(s *corev1.Service) bool {
 		s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
 }
 
-// externallyAccessible reports whether a Service has an external traffic policy.
+// externallyAccessible reports whether s has node ports or external IPs, so that externalTrafficPolicy applies to it.
 func externallyAccessible(s *corev1.Service) bool {
-	return hasNodePorts(s) || s.Spec.Type == corev1.ServiceTypeClusterIP && len(s.Spec.ExternalIPs) > 0
+	return hasNodePorts(s) || (s.Spec.Type == corev1.ServiceTypeClusterIP && len(s.Spec.ExternalIPs) > 0)
 }
 
-// keepAllocated copies what an update leaves out from the old Service: cluster IPs, node ports (by the names of the
-// ports) and the health check node port.
+// keepAllocated copies allocated values from old to s if the update omits them: cluster IPs, node ports (matched by
+// port name) and the health check node port.
 func keepAllocated(old, s *corev1.Service) {
 	if hasClusterIP(old) && hasClusterIP(s) {
 		if s.Spec.ClusterIP == "" {
@@ -62,7 +63,7 @@ func keepAllocated(old, s *corev1.Service) {
 			s.Spec.ClusterIPs = slices.Clone(old.Spec.ClusterIPs)
 		}
 	}
-	if wantsNodePorts(old) && wantsNodePorts(s) {
+	if allocatesNodePorts(old) && allocatesNodePorts(s) {
 		keepNodePorts(old, s)
 	}
 	if hasHealthPort(old) && hasHealthPort(s) && s.Spec.HealthCheckNodePort == 0 {
@@ -93,14 +94,16 @@ func nodePortsOf(s *corev1.Service) map[int32]bool {
 	return out
 }
 
-// dropUnneeded clears what was filled in for the old type of a Service and the new one does not have, unless the user
-// has changed it, too: a patch of spec.type alone works. What only users write stays, and may be refused for the new
-// type, as loadBalancerSourceRanges is.
+// dropUnneeded clears the defaulted and allocated fields that no longer apply to s after an update, unless the update
+// also changes them. This lets a patch change spec.type alone. Fields that only users set, such as
+// loadBalancerSourceRanges, stay and may then fail validation.
 func dropUnneeded(old, s *corev1.Service) {
 	if hasClusterIP(old) && !hasClusterIP(s) {
-		if (s.Spec.ClusterIP == "" || s.Spec.ClusterIP == old.Spec.ClusterIP) &&
-			(len(s.Spec.ClusterIPs) == 0 || slices.Equal(s.Spec.ClusterIPs, old.Spec.ClusterIPs)) {
-			s.Spec.ClusterIP, s.Spec.ClusterIPs = "", nil
+		ipUnchanged := s.Spec.ClusterIP == "" || s.Spec.ClusterIP == old.Spec.ClusterIP
+		ipsUnchanged := len(s.Spec.ClusterIPs) == 0 || slices.Equal(s.Spec.ClusterIPs, old.Spec.ClusterIPs)
+		if ipUnchanged && ipsUnchanged {
+			s.Spec.ClusterIP = ""
+			s.Spec.ClusterIPs = nil
 		}
 		if slices.Equal(s.Spec.IPFamilies, old.Spec.IPFamilies) {
 			s.Spec.IPFamilies = nil
@@ -170,7 +173,7 @@ func defaultService(s *corev1.Service) {
 		s.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyCluster
 	}
 	if s.Spec.Type == corev1.ServiceTypeExternalName {
-		s.Spec.InternalTrafficPolicy = nil // the API server stores it, and shows it to nobody
+		s.Spec.InternalTrafficPolicy = nil // the API server stores this field, but never returns it
 	} else if s.Spec.InternalTrafficPolicy == nil {
 		s.Spec.InternalTrafficPolicy = ptr.To(corev1.ServiceInternalTrafficPolicyCluster)
 	}
@@ -179,7 +182,7 @@ func defaultService(s *corev1.Service) {
 	}
 }
 
-// clusterFamilies are the families of the cluster, the first one first.
+// clusterFamilies returns the IP families of the cluster, with the primary family first.
 func (c *Cluster) clusterFamilies() []corev1.IPFamily {
 	var f []corev1.IPFamily
 	if c.cfg.IPv4 {
@@ -191,42 +194,35 @@ func (c *Cluster) clusterFamilies() []corev1.IPFamily {
 	return f
 }
 
-// defaultFamilies fills in ipFamilies and ipFamilyPolicy: from the cluster IPs if the user gives some, else from the
-// families of the cluster.
+// defaultFamilies fills in ipFamilyPolicy and ipFamilies, and adds a problem if the policy cannot be met. It derives
+// the families from the cluster IPs if the user specifies any, and otherwise from the families of the cluster.
 func (c *Cluster) defaultFamilies(old, s *corev1.Service, p *problems) {
 	if !hasClusterIP(s) {
 		return
 	}
 	spec, cluster := &s.Spec, c.clusterFamilies()
 	headless := spec.ClusterIP == corev1.ClusterIPNone
-	// Somebody else writes the endpoints of a headless Service without selector: they may be of both families.
-	either := headless && len(spec.Selector) == 0
+	// The user manages the endpoints of a headless Service without a selector, so they may have either family.
+	anyFamily := headless && len(spec.Selector) == 0
 	switch {
 	case spec.IPFamilyPolicy != nil:
 	case old != nil && old.Spec.IPFamilyPolicy != nil:
 		spec.IPFamilyPolicy = ptr.To(*old.Spec.IPFamilyPolicy)
-	case either:
+	case anyFamily:
 		spec.IPFamilyPolicy = ptr.To(corev1.IPFamilyPolicyRequireDualStack)
 	default:
 		spec.IPFamilyPolicy = ptr.To(corev1.IPFamilyPolicySingleStack)
 	}
 	single := *spec.IPFamilyPolicy == corev1.IPFamilyPolicySingleStack
 	if old != nil && single {
-		// Who changes a dual-stack Service to SingleStack need not remove the second family and address.
-		if len(spec.ClusterIPs) == 2 && slices.Equal(spec.ClusterIPs, old.Spec.ClusterIPs) {
-			spec.ClusterIPs = spec.ClusterIPs[:1]
-		}
-		if len(spec.IPFamilies) == 2 && slices.Equal(spec.IPFamilies, old.Spec.IPFamilies) {
-			spec.IPFamilies = spec.IPFamilies[:1]
-		}
+		dropSecondFamily(&old.Spec, spec)
 	}
 	if single && (len(spec.ClusterIPs) == 2 || len(spec.IPFamilies) == 2) {
-		p.bad("spec.ipFamilyPolicy", string(*spec.IPFamilyPolicy),
+		p.invalid("spec.ipFamilyPolicy", string(*spec.IPFamilyPolicy),
 			"RequireDualStack or PreferDualStack, as there are two cluster IPs or ipFamilies")
 	}
-	if !single && old != nil && (len(spec.ClusterIPs) == 1 && len(old.Spec.ClusterIPs) == 2 ||
-		len(spec.IPFamilies) == 1 && len(old.Spec.IPFamilies) == 2) {
-		p.bad("spec.ipFamilyPolicy", string(*spec.IPFamilyPolicy), "SingleStack, to give up the second family")
+	if !single && old != nil && losesSecondFamily(&old.Spec, spec) {
+		p.invalid("spec.ipFamilyPolicy", string(*spec.IPFamilyPolicy), "SingleStack, to give up the second family")
 	}
 	if !headless {
 		for _, ip := range spec.ClusterIPs[min(len(spec.IPFamilies), len(spec.ClusterIPs)):] {
@@ -236,29 +232,46 @@ func (c *Cluster) defaultFamilies(old, s *corev1.Service, p *problems) {
 	if len(spec.IPFamilies) == 0 {
 		spec.IPFamilies = cluster[:1]
 	}
-	if *spec.IPFamilyPolicy == corev1.IPFamilyPolicyRequireDualStack && len(cluster) < 2 && !either {
-		p.bad("spec.ipFamilyPolicy", "RequireDualStack",
+	if *spec.IPFamilyPolicy == corev1.IPFamilyPolicyRequireDualStack && len(cluster) < 2 && !anyFamily {
+		p.invalid("spec.ipFamilyPolicy", "RequireDualStack",
 			"SingleStack or PreferDualStack: the cluster has one family only")
 		return
 	}
-	if !single && len(spec.IPFamilies) == 1 && (len(cluster) == 2 || either) {
-		spec.IPFamilies = append(slices.Clone(spec.IPFamilies), other(spec.IPFamilies[0]))
+	if !single && len(spec.IPFamilies) == 1 && (len(cluster) == 2 || anyFamily) {
+		spec.IPFamilies = append(slices.Clone(spec.IPFamilies), otherFamily(spec.IPFamilies[0]))
 	}
 }
 
-func other(f corev1.IPFamily) corev1.IPFamily {
+// dropSecondFamily removes the second cluster IP and IP family from spec if they are unchanged from old, so that a
+// change from dual-stack to SingleStack only needs to set the policy.
+func dropSecondFamily(old, spec *corev1.ServiceSpec) {
+	if len(spec.ClusterIPs) == 2 && slices.Equal(spec.ClusterIPs, old.ClusterIPs) {
+		spec.ClusterIPs = spec.ClusterIPs[:1]
+	}
+	if len(spec.IPFamilies) == 2 && slices.Equal(spec.IPFamilies, old.IPFamilies) {
+		spec.IPFamilies = spec.IPFamilies[:1]
+	}
+}
+
+// losesSecondFamily reports whether spec has only one cluster IP or IP family where old has two.
+func losesSecondFamily(old, spec *corev1.ServiceSpec) bool {
+	return (len(spec.ClusterIPs) == 1 && len(old.ClusterIPs) == 2) ||
+		(len(spec.IPFamilies) == 1 && len(old.IPFamilies) == 2)
+}
+
+func otherFamily(f corev1.IPFamily) corev1.IPFamily {
 	if f == corev1.IPv4Protocol {
 		return corev1.IPv6Protocol
 	}
 	return corev1.IPv4Protocol
 }
 
-// allocate allocates the addresses and node ports that a Service asks for, and picks those that it leaves open. What
-// only the old version had is freed. If there is a problem, nothing is allocated.
+// allocate picks the cluster IPs and node ports that s leaves unspecified, and reserves all addresses and ports of s.
+// It frees any that only old used. If a pool is exhausted, it adds a problem and changes no pool.
 func (c *Cluster) allocate(old, s *corev1.Service, p *problems) {
 	had, hadPorts := allocated(old)
-	given := make(map[*addressPool]netip.Addr) // the last address picked from each pool
-	givenPort := c.nodePorts.last
+	lastPicked := make(map[*addressPool]netip.Addr) // the last address picked from each pool
+	lastPickedPort := c.nodePorts.last
 	if hasClusterIP(s) && s.Spec.ClusterIP != corev1.ClusterIPNone {
 		for i, f := range s.Spec.IPFamilies {
 			if i < len(s.Spec.ClusterIPs) {
@@ -267,20 +280,20 @@ func (c *Cluster) allocate(old, s *corev1.Service, p *problems) {
 			pool := c.clusterIPs[f == corev1.IPv6Protocol]
 			ip, ok := pool.next()
 			if !ok {
-				p.textf("spec.clusterIPs", "no free %s address is left in %s", f, pool.network)
+				p.addf("spec.clusterIPs", "no free %s address is left in %s", f, pool.network)
 				return
 			}
-			given[pool.of(ip)] = ip
+			lastPicked[pool.poolFor(ip)] = ip
 			s.Spec.ClusterIPs = append(slices.Clone(s.Spec.ClusterIPs), ip.String())
 		}
 		s.Spec.ClusterIP = s.Spec.ClusterIPs[0]
 	}
-	if wantsNodePorts(s) {
+	if allocatesNodePorts(s) {
 		taken := nodePortsOf(s)
 		for i := range s.Spec.Ports {
 			port := &s.Spec.Ports[i]
 			if old == nil && port.NodePort == 0 {
-				// A new Service has the same node port for both protocols of a port, one that is changed does not.
+				// On creation, but not on update, ports with the same number share a node port across protocols.
 				same := func(o corev1.ServicePort) bool { return o.Port == port.Port && o.NodePort != 0 }
 				if i := slices.IndexFunc(s.Spec.Ports, same); i >= 0 {
 					port.NodePort = s.Spec.Ports[i].NodePort
@@ -289,10 +302,11 @@ func (c *Cluster) allocate(old, s *corev1.Service, p *problems) {
 			if port.NodePort == 0 {
 				n, ok := c.nodePorts.next(taken)
 				if !ok {
-					p.textf("spec.ports", "no free node port is left")
+					p.addf("spec.ports", "no free node port is left")
 					return
 				}
-				port.NodePort, givenPort = n, n
+				port.NodePort = n
+				lastPickedPort = n
 			}
 			taken[port.NodePort] = true
 		}
@@ -300,16 +314,17 @@ func (c *Cluster) allocate(old, s *corev1.Service, p *problems) {
 	if hasHealthPort(s) && s.Spec.HealthCheckNodePort == 0 {
 		n, ok := c.nodePorts.next(nodePortsOf(s))
 		if !ok {
-			p.textf("spec.healthCheckNodePort", "no free node port is left")
+			p.addf("spec.healthCheckNodePort", "no free node port is left")
 			return
 		}
-		s.Spec.HealthCheckNodePort, givenPort = n, n
+		s.Spec.HealthCheckNodePort = n
+		lastPickedPort = n
 	}
 	//determinism:ignore each pool is an entry of its own
-	for pool, ip := range given {
+	for pool, ip := range lastPicked {
 		pool.last = ip
 	}
-	c.nodePorts.last = givenPort
+	c.nodePorts.last = lastPickedPort
 	//determinism:ignore each address is an entry of its own
 	for ip := range had {
 		c.poolOf(ip).free(ip)
@@ -329,18 +344,19 @@ func (c *Cluster) allocate(old, s *corev1.Service, p *problems) {
 	}
 }
 
-// poolOf returns the pool that a cluster IP belongs to. If its ServiceCIDR was deleted, it is an empty one that nothing
-// is allocated from.
+// poolOf returns the pool that contains the cluster IP. If the IP's ServiceCIDR was deleted, it returns a temporary
+// empty pool, so that callers need no nil check.
 func (c *Cluster) poolOf(ip netip.Addr) *addressPool {
-	if pool := c.clusterIPs[ip.Is6()]; pool != nil && pool.of(ip) != nil {
-		return pool.of(ip)
+	if pool := c.clusterIPs[ip.Is6()]; pool != nil && pool.poolFor(ip) != nil {
+		return pool.poolFor(ip)
 	}
 	return &addressPool{used: map[netip.Addr]bool{}}
 }
 
-// allocated returns the addresses and node ports that a Service has; none for nil.
+// allocated returns the cluster IPs and node ports of s, including the health check node port. s may be nil.
 func allocated(s *corev1.Service) (ips map[netip.Addr]bool, ports map[int32]bool) {
-	ips, ports = make(map[netip.Addr]bool), make(map[int32]bool)
+	ips = make(map[netip.Addr]bool)
+	ports = make(map[int32]bool)
 	if s == nil || !hasClusterIP(s) {
 		return ips, ports
 	}
@@ -360,7 +376,7 @@ func allocated(s *corev1.Service) (ips map[netip.Addr]bool, ports map[int32]bool
 	return ips, ports
 }
 
-// releaseService frees what a deleted Service had.
+// releaseService frees the cluster IPs and node ports of a deleted Service.
 func (c *Cluster) releaseService(o object) {
 	ips, ports := allocated(o.(*corev1.Service))
 	//determinism:ignore each address is an entry of its own

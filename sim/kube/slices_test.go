@@ -34,8 +34,8 @@ func TestEndpointsFollowPods(t *testing.T) {
 	w.equal("not ready", w.endpoints("app"), "10.10.1.2")
 	w.ok(w.SetPodReady("default", "a", true))
 	w.equal("ready", w.endpoints("app"), "10.10.1.2 ready serving")
-	w.run("b", "n2", "10.10.2.2", web, port)
-	w.run("other", "n2", "10.10.2.3", map[string]string{"app": "db"}, port)
+	w.runPod("b", "n2", "10.10.2.2", web, port)
+	w.runPod("other", "n2", "10.10.2.3", map[string]string{"app": "db"}, port)
 	w.equal("two", w.endpoints("app"), "10.10.1.2 ready serving, 10.10.2.2 ready serving")
 	w.ok(w.SetPodTerminating("default", "a", true))
 	w.equal("terminating", w.endpoints("app"), "10.10.1.2 serving terminating, 10.10.2.2 ready serving")
@@ -50,7 +50,8 @@ func TestEndpointsFollowPods(t *testing.T) {
 	s = w.slices("app")
 	w.equal("the same slice", len(s) == 1 && s[0].Name == name, true)
 	w.equal("its labels", fmt.Sprint(s[0].Labels),
-		"map[endpointslice.kubernetes.io/managed-by:endpointslice-controller.k8s.io kubernetes.io/service-name:app x:z]")
+		"map[endpointslice.kubernetes.io/managed-by:endpointslice-controller.k8s.io kubernetes.io/service-name:app "+
+			"x:z]")
 	w.equal("ports", fmt.Sprint(len(s[0].Ports), *s[0].Ports[0].Port, *s[0].Ports[1].Port), "2 8080 53")
 	e := s[0].Endpoints[0]
 	w.equal("node and target", *e.NodeName+" "+e.TargetRef.Name, "n2 b")
@@ -59,13 +60,13 @@ func TestEndpointsFollowPods(t *testing.T) {
 	w.equal("no slices", len(w.List(KindEndpointSlice)), 0)
 }
 
-// A write that changes nothing for a Service writes no slice; one Pod changes one slice.
+// A Pod write that does not affect the endpoints rewrites no slice. A change to one endpoint rewrites one slice.
 func TestSlicesChangeInPlace(t *testing.T) {
 	w := newWorld(t, "v4")
 	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: app}, spec: {selector: {app: web}, ports: [{port: 80}]}}`)
 	web := map[string]string{"app": "web"}
 	for i := range 250 {
-		w.run(fmt.Sprintf("p%03d", i), "n1", fmt.Sprintf("10.10.1.%d", i+2), web)
+		w.runPod(fmt.Sprintf("p%03d", i), "n1", fmt.Sprintf("10.10.1.%d", i+2), web)
 	}
 	sizes := func() string {
 		var out []string
@@ -94,7 +95,7 @@ func TestSlicesChangeInPlace(t *testing.T) {
 	}
 	w.equal("slices that changed", changed, 1)
 	w.ok(w.Delete(KindPod, "default", "p000"))
-	w.run("q", "n1", "10.10.1.254", web)
+	w.runPod("q", "n1", "10.10.1.254", web)
 	w.equal("the new one fills the gap", len(w.slices("app")), 3)
 	for i := 1; i < 250; i++ {
 		w.ok(w.Delete(KindPod, "default", fmt.Sprintf("p%03d", i)))
@@ -107,10 +108,11 @@ func TestSlicesFamiliesAndPorts(t *testing.T) {
 	w := newWorld(t, "dual")
 	w.apply(strings.Replace(appService, "selector:", "ipFamilyPolicy: PreferDualStack\n  selector:", 1))
 	web := map[string]string{"app": "web"}
-	w.run("a", "n1", "10.10.1.2", web, PodPort{"web", 8080, corev1.ProtocolTCP})
-	w.ok(w.SetPodIPs("default", "a", []netip.Addr{netip.MustParseAddr("10.10.1.2"), netip.MustParseAddr("fd00:10:1::2")}))
-	w.run("b", "n1", "10.10.1.3", web, PodPort{"web", 9090, corev1.ProtocolTCP})
-	w.run("c", "n1", "10.10.1.4", web)
+	w.runPod("a", "n1", "10.10.1.2", web, PodPort{"web", 8080, corev1.ProtocolTCP})
+	dualStack := []netip.Addr{netip.MustParseAddr("10.10.1.2"), netip.MustParseAddr("fd00:10:1::2")}
+	w.ok(w.SetPodIPs("default", "a", dualStack))
+	w.runPod("b", "n1", "10.10.1.3", web, PodPort{"web", 9090, corev1.ProtocolTCP})
+	w.runPod("c", "n1", "10.10.1.4", web)
 	var got []string
 	for _, s := range w.slices("app") {
 		text := string(s.AddressType)
@@ -143,7 +145,7 @@ func TestSlicesFamiliesAndPorts(t *testing.T) {
 			!strings.Contains(w.endpoints("app"), "10.10.1.2 ready serving"), true)
 }
 
-// Hints say for which zone or node an endpoint is, and follow the node's label.
+// Topology hints name the zone or node of an endpoint, and follow the node's zone label.
 func TestHints(t *testing.T) {
 	w := newWorld(t, "v4")
 	zone := func(node, zone string) {
@@ -151,10 +153,11 @@ func TestHints(t *testing.T) {
 	}
 	zone("n1", "a")
 	zone("n2", "b")
-	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: app}, spec: {selector: {app: web}, trafficDistribution: PreferSameNode, ports: [{port: 80}]}}`)
-	w.run("p1", "n1", "10.10.1.2", map[string]string{"app": "web"})
-	w.run("p2", "n2", "10.10.2.2", map[string]string{"app": "web"})
-	w.run("p3", "n2", "10.10.2.3", map[string]string{"app": "web"})
+	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: app}, spec: {selector: {app: web}, ` +
+		`trafficDistribution: PreferSameNode, ports: [{port: 80}]}}`)
+	w.runPod("p1", "n1", "10.10.1.2", map[string]string{"app": "web"})
+	w.runPod("p2", "n2", "10.10.2.2", map[string]string{"app": "web"})
+	w.runPod("p3", "n2", "10.10.2.3", map[string]string{"app": "web"})
 	w.ok(w.SetPodReady("default", "p3", false))
 	hints := func() string {
 		var out []string
@@ -179,31 +182,37 @@ func TestHints(t *testing.T) {
 	zone("n2", "c")
 	w.equal("another zone", hints(), "za,zc,")
 	_, err = w.Patch(KindService, "default", "app",
-		[]byte(`{"spec":{"trafficDistribution":null},"metadata":{"annotations":{"service.kubernetes.io/topology-mode":"Auto"}}}`))
+		[]byte(`{"spec":{"trafficDistribution":null},`+
+			`"metadata":{"annotations":{"service.kubernetes.io/topology-mode":"Auto"}}}`))
 	w.ok(err)
 	w.equal("annotation", hints(), "za,zc,")
 	w.ok(w.ChangeLabels(KindNode, "", "n1", nil, []string{corev1.LabelTopologyZone}))
 	w.equal("a node without zone", hints(), ",,")
 }
 
-// A Service without a selector has the endpoints that somebody writes: as EndpointSlices, as Endpoints, or by
-// SetEndpoints.
+// A Service without a selector gets its endpoints from EndpointSlices, from an Endpoints object, or from SetEndpoints.
 func TestServiceWithoutSelector(t *testing.T) {
 	w := newWorld(t, "v4")
-	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: app}, spec: {ports: [{name: http, port: 80, targetPort: 8080}]}}`)
+	w.apply(`{apiVersion: v1, kind: Service, metadata: {name: app}, spec: {ports: [{name: http, port: 80, ` +
+		`targetPort: 8080}]}}`)
 	w.equal("none", len(w.slices("app")), 0)
-	w.apply(`{apiVersion: v1, kind: Endpoints, metadata: {name: app}, subsets: [{addresses: [{ip: 1.1.1.1, nodeName: n1}], notReadyAddresses: [{ip: 1.1.1.2}], ports: [{name: http, port: 8080}]}]}`)
+	w.apply(`{apiVersion: v1, kind: Endpoints, metadata: {name: app}, subsets: [{addresses: [{ip: 1.1.1.1, ` +
+		`nodeName: n1}], notReadyAddresses: [{ip: 1.1.1.2}], ports: [{name: http, port: 8080}]}]}`)
 	w.equal("mirrored", w.endpoints("app"), "1.1.1.1 ready, 1.1.1.2")
 	w.equal("by whom", w.slices("app")[0].Labels[discoveryv1.LabelManagedBy], managedByMirror)
-	w.apply(`{apiVersion: v1, kind: Endpoints, metadata: {name: app}, subsets: [{addresses: [{ip: 1.1.1.2}], ports: [{name: http, port: 8080}]}]}`)
+	w.apply(`{apiVersion: v1, kind: Endpoints, metadata: {name: app}, subsets: [{addresses: [{ip: 1.1.1.2}], ` +
+		`ports: [{name: http, port: 8080}]}]}`)
 	w.equal("changed", w.endpoints("app"), "1.1.1.2 ready")
 	w.ok(w.Delete(KindEndpoints, "default", "app"))
 	w.equal("gone", len(w.slices("app")), 0)
 
-	w.apply("apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\nmetadata: {name: mine, labels: {kubernetes.io/service-name: app}}\naddressType: IPv4\nendpoints: [{addresses: [1.1.1.3], conditions: {ready: true}}]\nports: [{port: 80}]\n")
+	w.apply("apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\n" +
+		"metadata: {name: mine, labels: {kubernetes.io/service-name: app}}\naddressType: IPv4\n" +
+		"endpoints: [{addresses: [1.1.1.3], conditions: {ready: true}}]\nports: [{port: 80}]\n")
 	s := w.slices("app")[0]
 	w.equal("defaults", *s.Ports[0].Name+string(*s.Ports[0].Protocol), "TCP")
-	w.equal("note", strings.Contains(w.apply("apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\nmetadata: {name: stray}\naddressType: IPv4\n"), "belongs to no Service"), true)
+	w.equal("note", strings.Contains(w.apply("apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\n"+
+		"metadata: {name: stray}\naddressType: IPv4\n"), "belongs to no Service"), true)
 	w.ok(w.Delete(KindEndpointSlice, "default", "mine"))
 
 	var list []SliceEndpoint

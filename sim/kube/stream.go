@@ -8,7 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-// EventType says what happened to an object.
+// EventType is the type of a watch event.
 type EventType string
 
 // The types of events.
@@ -16,9 +16,9 @@ const (
 	Added    EventType = "Added"
 	Modified EventType = "Modified"
 	Deleted  EventType = "Deleted"
-	// Synced has no object. It comes when every object of the kind that existed at the start was delivered.
+	// Synced marks the end of the initial list of a kind. It carries no object.
 	Synced EventType = "Synced"
-	// Listed has no object. It ends each list of a kind for which ReportLists was called.
+	// Listed marks the end of each list, if the client has called ReportLists or ReportRestores. It carries no object.
 	Listed EventType = "Listed"
 )
 
@@ -27,59 +27,61 @@ type Event struct {
 	Type EventType
 	Kind Kind
 	Key  string // namespace/name, or name
-	// Object is the object after the change, or before its deletion. It is shared: nobody may change it.
+	// Object is the object after the change, or before its deletion. It is shared and must not be modified.
 	Object runtime.Object
-	// Tombstone is set for a deletion that the client has missed, and that a new list shows. Object is then the last
+	// Tombstone is set for a deletion that the client missed and that a relist has revealed. Object is then the last
 	// version that the client has seen.
 	Tombstone bool
 	// Version is the resource version of the list that a Listed event ends.
 	Version uint64
 }
 
-// Stream has the watches of one client, such as the agent of a node: a queue for each kind. Within a kind, events come
-// in the order of the writes; which kind comes next is for the caller to choose, as in a real cluster it is chance.
+// Stream holds the watches of one client, such as the agent of a node, with one event queue per kind. Events of one
+// kind arrive in the order of the writes. The caller chooses which kind to read next, because a real cluster guarantees
+// no order between kinds.
 type Stream struct {
 	c       *Cluster
 	client  string
 	kinds   []Kind
 	queues  map[Kind]*queue
 	stopped bool
-	// suspended: the API server cannot be reached, see Suspend.
+	// suspended is set while the client cannot reach the API server; see Suspend.
 	suspended bool
 	// reportsRestores is set by ReportRestores.
 	reportsRestores bool
 }
 
-// queue has the events of one kind that were not delivered yet.
+// queue holds the undelivered events of one kind for one Stream.
 type queue struct {
 	events []Event
 	head   int
-	// seen are the objects as the client knows them: a new list is compared with them.
+	// seen holds, by key, the objects as last delivered to the client. A relist is compared with them.
 	seen map[string]object
 	// synced is set once the Synced event was delivered.
 	synced bool
 	// reportsLists is set if each list ends with a Listed event.
 	reportsLists bool
-	// selects, if set, says of which objects changes are queued.
+	// selects, if set, reports whether changes to an object should be queued.
 	selects func(runtime.Object) bool
 }
 
-// gate says what a fault does to a client's watch of a kind. It outlives the stream: an agent that restarts has the
-// same trouble with its new watch.
-type gate struct {
+// watchFault is the state of the faults injected into one client's watch of one kind. It outlives the Stream, so the
+// faults also affect the new watch of an agent that restarts.
+type watchFault struct {
 	held, closed bool
-	allowance    int // events that may pass a held gate
-	// then are the objects when the watch was closed, if lists are answered with those.
-	then        map[string]object
-	thenVersion uint64
+	allowance    int // number of events that may still be delivered while held
+	// staleObjects, if not nil, is the snapshot taken by LagWatch at staleVersion. Lists return it instead of the
+	// current objects.
+	staleObjects map[string]object
+	staleVersion uint64
 }
 
-// Watch opens a stream. For each kind it begins with all objects, sorted, and a Synced event; then come the changes.
-// Only kinds with an effect can be watched.
+// Watch opens a stream for the named client. For each kind, the stream delivers all existing objects in sorted order,
+// then a Synced event, and then the changes. Kinds that the cluster only stores cannot be watched.
 func (c *Cluster) Watch(client string, kinds []Kind) (*Stream, error) {
 	s := &Stream{c: c, client: client, queues: make(map[Kind]*queue)}
 	for _, k := range kinds {
-		if info := kindByName[k]; info == nil || !info.effect {
+		if info := kindByName[k]; info == nil || !info.hasEffect {
 			return nil, fmt.Errorf("watch of %s: kind %q cannot be watched", client, k)
 		}
 		if s.queues[k] != nil {
@@ -90,31 +92,32 @@ func (c *Cluster) Watch(client string, kinds []Kind) (*Stream, error) {
 	}
 	for _, k := range s.kinds {
 		c.watchers[k] = append(c.watchers[k], s)
-		if g := c.gate(client, k); !g.closed || g.then != nil {
+		if g := c.watchFault(client, k); !g.closed || g.staleObjects != nil {
 			s.list(k)
 		}
 	}
-	c.done()
+	c.finishWrite()
 	return s, nil
 }
 
-func (c *Cluster) gate(client string, k Kind) *gate {
-	if c.gates[client] == nil {
-		c.gates[client] = make(map[Kind]*gate)
+func (c *Cluster) watchFault(client string, k Kind) *watchFault {
+	if c.watchFaults[client] == nil {
+		c.watchFaults[client] = make(map[Kind]*watchFault)
 	}
-	g := c.gates[client][k]
+	g := c.watchFaults[client][k]
 	if g == nil {
-		g = &gate{}
-		c.gates[client][k] = g
+		g = &watchFault{}
+		c.watchFaults[client][k] = g
 	}
 	return g
 }
 
-// Kinds returns what the stream watches, in the order given to Watch.
+// Kinds returns the kinds that the stream watches, in the order given to Watch.
 func (s *Stream) Kinds() []Kind { return slices.Clone(s.kinds) }
 
-// Select is a field selector for a kind that is watched: events of other objects are dropped, but for those of a later
-// list. An object that it selects has to stay selected.
+// Select filters the watch of kind k, like a field selector: it drops queued and future events of objects for which
+// selects returns false. Later relists are not filtered. Once selects has accepted an object, it must keep accepting
+// that object.
 func (s *Stream) Select(k Kind, selects func(runtime.Object) bool) {
 	q := s.queues[k]
 	q.selects = selects
@@ -123,7 +126,7 @@ func (s *Stream) Select(k Kind, selects func(runtime.Object) bool) {
 	q.head = 0
 }
 
-// ReportLists has every list of a kind end with a Listed event. Call it before the first event is taken.
+// ReportLists makes every list of kind k end with a Listed event. Call it before reading the first event.
 func (s *Stream) ReportLists(k Kind) {
 	s.queues[k].reportsLists = true
 	if len(s.queues[k].events) > 0 {
@@ -131,7 +134,7 @@ func (s *Stream) ReportLists(k Kind) {
 	}
 }
 
-// Stop ends the stream: nothing is delivered any more.
+// Stop ends the stream, which then delivers no more events.
 func (s *Stream) Stop() {
 	s.stopped = true
 	for _, k := range s.kinds {
@@ -139,26 +142,32 @@ func (s *Stream) Stop() {
 	}
 }
 
-// push queues a change, unless the watch is closed.
+// push queues e, unless the stream's selector rejects the object or the watch is closed.
 func (s *Stream) push(e Event) {
 	q := s.queues[e.Kind]
-	if q.selects != nil && !q.selects(e.Object) || s.c.gate(s.client, e.Kind).closed {
+	if (q.selects != nil && !q.selects(e.Object)) || s.c.watchFault(s.client, e.Kind).closed {
 		return
 	}
 	q.events = append(q.events, e)
-	s.c.queued = true
+	s.c.needsWake = true
 }
 
-// list queues the difference between the objects as the client knows them and as they are. At the start these are all
-// objects; after the watch was closed there is one event for each object that has changed, come or gone meanwhile.
+// list lists or relists kind k. It replaces the queued events with one event for each object that differs from the
+// version last delivered to the client. The initial list therefore adds all objects.
 func (s *Stream) list(k Kind) {
-	q, t := s.queues[k], s.c.tables[k]
-	objects, keys, version := t.objects, t.keys(), s.c.version
-	if g := s.c.gate(s.client, k); g.then != nil {
-		objects, keys, version = g.then, slices.SortedFunc(maps.Keys(g.then), compareKeys), g.thenVersion
+	q := s.queues[k]
+	t := s.c.tables[k]
+	objects := t.objects
+	keys := t.keys()
+	version := s.c.version
+	if g := s.c.watchFault(s.client, k); g.staleObjects != nil {
+		objects = g.staleObjects
+		keys = slices.SortedFunc(maps.Keys(g.staleObjects), compareKeys)
+		version = g.staleVersion
 	}
-	q.events, q.head = nil, 0
-	// Deletions first: an object of the same name with another UID is a deletion and an addition.
+	q.events = nil
+	q.head = 0
+	// Queue deletions first, so that an object that was recreated with a new UID is deleted and then added.
 	for _, key := range slices.SortedFunc(maps.Keys(q.seen), compareKeys) {
 		if now, ok := objects[key]; ok && now.GetUID() == q.seen[key].GetUID() {
 			continue
@@ -166,7 +175,8 @@ func (s *Stream) list(k Kind) {
 		q.events = append(q.events, Event{Type: Deleted, Kind: k, Key: key, Object: q.seen[key], Tombstone: true})
 	}
 	for _, key := range keys {
-		o, typ := objects[key], Added
+		o := objects[key]
+		typ := Added
 		if was, ok := q.seen[key]; ok && was.GetUID() == o.GetUID() {
 			if was.GetResourceVersion() == o.GetResourceVersion() {
 				continue
@@ -181,27 +191,29 @@ func (s *Stream) list(k Kind) {
 	if !q.synced {
 		q.events = append(q.events, Event{Type: Synced, Kind: k})
 	}
-	s.c.queued = s.c.queued || len(q.events) > 0
+	s.c.needsWake = s.c.needsWake || len(q.events) > 0
 }
 
-// open reports whether an event of a kind may be delivered now.
-func (s *Stream) open(k Kind) bool {
-	g := s.c.gate(s.client, k)
-	return !s.stopped && !s.suspended && (!g.closed || g.then != nil) && (!g.held || g.allowance > 0)
+// canDeliver reports whether the stream and its faults allow an event of kind k to be delivered now.
+func (s *Stream) canDeliver(k Kind) bool {
+	g := s.c.watchFault(s.client, k)
+	connected := !g.closed || g.staleObjects != nil
+	released := !g.held || g.allowance > 0
+	return !s.stopped && !s.suspended && connected && released
 }
 
 // Pending returns the kinds that have an event that Next would deliver, in the order given to Watch.
 func (s *Stream) Pending() []Kind {
 	var out []Kind
 	for _, k := range s.kinds {
-		if q := s.queues[k]; q.head < len(q.events) && s.open(k) {
+		if q := s.queues[k]; q.head < len(q.events) && s.canDeliver(k) {
 			out = append(out, k)
 		}
 	}
 	return out
 }
 
-// Queued returns how many events of a kind wait, held ones included.
+// Queued returns the number of undelivered events of kind k, including held events.
 func (s *Stream) Queued(k Kind) int {
 	q := s.queues[k]
 	if q == nil {
@@ -210,10 +222,11 @@ func (s *Stream) Queued(k Kind) int {
 	return len(q.events) - q.head
 }
 
-// Next delivers the next event of a kind; false if there is none, or its watch is held or closed.
+// Next removes and returns the next event of kind k. It returns false if there is no event, if the watch is held or
+// closed, or if the stream is stopped or suspended.
 func (s *Stream) Next(k Kind) (Event, bool) {
 	q := s.queues[k]
-	if q == nil || q.head == len(q.events) || !s.open(k) {
+	if q == nil || q.head == len(q.events) || !s.canDeliver(k) {
 		return Event{}, false
 	}
 	e := q.events[q.head]
@@ -221,14 +234,15 @@ func (s *Stream) Next(k Kind) (Event, bool) {
 	q.head++
 	switch {
 	case q.head == len(q.events) && q.head > 1024:
-		q.events, q.head = nil, 0 // the first list was long: free its memory, what follows is short
+		q.events, q.head = nil, 0 // free the large buffer of the initial list
 	case q.head == len(q.events):
-		q.events, q.head = q.events[:0], 0
+		q.events = q.events[:0]
+		q.head = 0
 	case q.head > 1024 && q.head > len(q.events)/2:
 		q.events = append(q.events[:0], q.events[q.head:]...)
 		q.head = 0
 	}
-	if g := s.c.gate(s.client, k); g.held && e.Type != Listed {
+	if g := s.c.watchFault(s.client, k); g.held && e.Type != Listed {
 		g.allowance--
 	}
 	switch e.Type {
@@ -243,80 +257,92 @@ func (s *Stream) Next(k Kind) (Event, bool) {
 	return e, true
 }
 
-// Hold delays the events of the kinds given, or of all kinds, until Release. They are then delivered in order.
-func (s *Stream) Hold(kinds ...Kind) { s.c.HoldWatch(s.client, s.of(kinds)...) }
+// Hold delays the events of the given kinds until Release, after which they are delivered in order. Without arguments,
+// it applies to all watched kinds.
+func (s *Stream) Hold(kinds ...Kind) { s.c.HoldWatch(s.client, s.kindsOrAll(kinds)...) }
 
-// Close breaks the watches of the kinds given, or of all kinds. Events that were not delivered yet are lost; Release
-// lists anew.
-func (s *Stream) Close(kinds ...Kind) { s.c.CloseWatch(s.client, s.of(kinds)...) }
+// Close breaks the watches of the given kinds, and discards their undelivered events. Release then relists them.
+// Without arguments, Close applies to all watched kinds.
+func (s *Stream) Close(kinds ...Kind) { s.c.CloseWatch(s.client, s.kindsOrAll(kinds)...) }
 
-// Release ends Hold and Close for the kinds given, or for all kinds. After Close the client gets the difference to what
-// it knows: deletions as tombstones, and several changes of an object as one. If count is positive, only so many events
-// of each kind are delivered, and the rest stays held.
-func (s *Stream) Release(count int, kinds ...Kind) { s.c.ReleaseWatch(s.client, count, s.of(kinds)...) }
+// Release ends Hold and Close for the given kinds, or for all watched kinds if none are given. A closed watch is
+// relisted: missed deletions arrive as tombstones, and several changes of one object as a single event. If count is
+// positive, only count events of each kind are released, and the rest stay held.
+func (s *Stream) Release(count int, kinds ...Kind) {
+	s.c.ReleaseWatch(s.client, count, s.kindsOrAll(kinds)...)
+}
 
-func (s *Stream) of(kinds []Kind) []Kind {
+func (s *Stream) kindsOrAll(kinds []Kind) []Kind {
 	if len(kinds) == 0 {
 		return s.kinds
 	}
 	return kinds
 }
 
-// HoldWatch is Stream.Hold for a client by its name, including streams that it opens later.
+// HoldWatch delays the named client's events of the given kinds until ReleaseWatch. It also affects streams that the
+// client opens later.
 func (c *Cluster) HoldWatch(client string, kinds ...Kind) {
 	for _, k := range kinds {
-		g := c.gate(client, k)
-		g.held, g.allowance = true, 0
+		g := c.watchFault(client, k)
+		g.held = true
+		g.allowance = 0
 	}
 }
 
-// CloseWatch is Stream.Close for a client by its name. Streams that it opens later get their first list with the
-// release.
+// CloseWatch breaks the named client's watches of the given kinds, and discards their undelivered events. Streams that
+// the client opens later get their initial list only after ReleaseWatch.
 func (c *Cluster) CloseWatch(client string, kinds ...Kind) {
 	for _, k := range kinds {
-		g := c.gate(client, k)
-		g.closed, g.then = true, nil
+		g := c.watchFault(client, k)
+		g.closed = true
+		g.staleObjects = nil
 		for _, s := range c.streamsOf(client, k) {
 			q := s.queues[k]
-			q.events, q.head = nil, 0
+			q.events = nil
+			q.head = 0
 		}
 	}
 }
 
-// LagWatch is CloseWatch, but a stream that the client opens later gets its first list at once: as the objects are now.
-// So answers an API server that does not hear the others.
+// LagWatch simulates an API server that no longer receives updates from the rest of the control plane. Like CloseWatch,
+// it breaks the client's watches of the given kinds. However, a stream that the client opens later gets an initial list
+// immediately, with the objects as they were when LagWatch was called.
 func (c *Cluster) LagWatch(client string, kinds ...Kind) {
 	c.CloseWatch(client, kinds...)
 	for _, k := range kinds {
-		g := c.gate(client, k)
-		g.then, g.thenVersion = maps.Clone(c.tables[k].objects), c.version
+		g := c.watchFault(client, k)
+		g.staleObjects = maps.Clone(c.tables[k].objects)
+		g.staleVersion = c.version
 	}
 }
 
-// ReleaseWatch is Stream.Release for a client by its name.
+// ReleaseWatch ends HoldWatch, CloseWatch and LagWatch for the named client and the given kinds. See Stream.Release for
+// the relist and the meaning of count.
 func (c *Cluster) ReleaseWatch(client string, count int, kinds ...Kind) {
 	for _, k := range kinds {
-		g := c.gate(client, k)
+		g := c.watchFault(client, k)
 		faulted := g.held || g.closed
 		if g.closed {
-			g.closed, g.then = false, nil
+			g.closed = false
+			g.staleObjects = nil
 			for _, s := range c.streamsOf(client, k) {
 				s.list(k)
 			}
 		}
-		if g.held = faulted && count > 0; g.held {
+		g.held = faulted && count > 0
+		if g.held {
 			g.allowance += count
 		} else {
 			g.allowance = 0
 		}
 	}
-	c.queued = true
-	c.done()
+	c.needsWake = true
+	c.finishWrite()
 }
 
 // Faulted reports whether a watch of the client is held or closed.
 func (c *Cluster) Faulted(client string) bool {
-	for _, g := range c.gates[client] {
+	for _, g := range c.watchFaults[client] {
 		if g.held || g.closed {
 			return true
 		}
@@ -334,21 +360,22 @@ func (c *Cluster) streamsOf(client string, k Kind) []*Stream {
 	return out
 }
 
-// Suspend stops all deliveries of the stream, because its client cannot reach the API server. Watches that a fault
-// holds stay held.
+// Suspend stops all deliveries until Resume, to simulate a client that cannot reach the API server. It is independent
+// of Hold and Close.
 func (s *Stream) Suspend() { s.suspended = true }
 
-// Resume ends Suspend. The stream delivers what was queued meanwhile, or, if relist is set, lists anew as after Close.
+// Resume ends Suspend. The stream delivers the events that were queued in the meantime. If relist is set, it instead
+// relists every kind whose watch is not closed.
 func (s *Stream) Resume(relist bool) {
 	s.suspended = false
 	for _, k := range s.kinds {
-		if relist && !s.c.gate(s.client, k).closed {
+		if relist && !s.c.watchFault(s.client, k).closed {
 			s.list(k)
 		}
 	}
-	s.c.queued = true
-	s.c.done()
+	s.c.needsWake = true
+	s.c.finishWrite()
 }
 
-// Synced reports whether the client was told of every object of a kind that existed when its watch began.
+// Synced reports whether the initial list of kind k has been delivered completely, including its Synced event.
 func (s *Stream) Synced(k Kind) bool { return s.queues[k] != nil && s.queues[k].synced }

@@ -9,8 +9,8 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// removeGracefully deletes an object. A Pod whose containers keep running for a while only starts to terminate, and
-// its kubelet removes it later. The result is the terminating Pod, or nil if the object is gone.
+// removeGracefully deletes o. If o is a running Pod whose containers take time to stop, it only marks the Pod as
+// terminating and returns it; the kubelet removes the Pod later. It returns nil if the object is gone.
 func (c *Cluster) removeGracefully(t *table, o object) *corev1.Pod {
 	pod, isPod := o.(*corev1.Pod)
 	if isPod && c.Terminates(pod) {
@@ -29,15 +29,15 @@ func (c *Cluster) removeGracefully(t *table, o object) *corev1.Pod {
 	return &terminating
 }
 
-// Terminates reports whether a Pod was deleted, so that its kubelet has to stop it and call RemovePod. That is not so
-// after SetPodTerminating, whose caller removes the Pod.
+// Terminates reports whether pod is being deleted gracefully, so that its kubelet must stop it and call RemovePod. It
+// is false for a Pod marked by SetPodTerminating, because that function's caller removes the Pod.
 func (c *Cluster) Terminates(pod *corev1.Pod) bool {
 	return pod.DeletionTimestamp != nil && (c.following != nil || c.index.terminating[pod.UID])
 }
 
 // RemovePod deletes a Pod without a grace period.
 func (c *Cluster) RemovePod(namespace, name string) error {
-	defer c.done()
+	defer c.finishWrite()
 	t := c.tables[KindPod]
 	pod, ok := t.objects[namespace+"/"+name]
 	if !ok {
@@ -47,21 +47,21 @@ func (c *Cluster) RemovePod(namespace, name string) error {
 	return nil
 }
 
-// Exit is the end of a Pod's processes.
+// Exit describes how the processes of a Pod exited.
 type Exit struct {
 	Code int32
-	// Restarts is set if the kubelet starts them again. Otherwise the Pod has succeeded or failed.
+	// Restarts is set if the kubelet will restart the processes. Otherwise the Pod has succeeded or failed.
 	Restarts bool
-	// Overdue is set if activeDeadlineSeconds has ended them.
+	// Overdue is set if the processes were killed because activeDeadlineSeconds expired.
 	Overdue bool
 }
 
-// reasonDeadline is the reason of a Pod or a Job that ran out of time.
+// reasonDeadline is the status reason of a Pod or Job that exceeded activeDeadlineSeconds.
 const reasonDeadline = "DeadlineExceeded"
 
 // SetPodExited writes the status of a Pod whose processes have exited.
 func (c *Cluster) SetPodExited(namespace, name string, exit Exit) error {
-	defer c.done()
+	defer c.finishWrite()
 	return c.changePodStatus(namespace, name, func(p *corev1.Pod) {
 		setPodCondition(p, corev1.ContainersReady, false, c.now())
 		setPodCondition(p, corev1.PodReady, false, c.now())
@@ -70,7 +70,8 @@ func (c *Cluster) SetPodExited(namespace, name string, exit Exit) error {
 		}}
 		phase := corev1.PodSucceeded
 		if exit.Code != 0 {
-			end.Terminated.Reason, phase = "Error", corev1.PodFailed
+			end.Terminated.Reason = "Error"
+			phase = corev1.PodFailed
 		}
 		if !exit.Restarts {
 			p.Status.Phase = phase
@@ -78,7 +79,7 @@ func (c *Cluster) SetPodExited(namespace, name string, exit Exit) error {
 		if exit.Overdue {
 			p.Status.Reason = reasonDeadline
 		}
-		count := restarts(p)
+		count := restartCount(p)
 		p.Status.ContainerStatuses = nil
 		for _, container := range p.Spec.Containers {
 			s := corev1.ContainerStatus{Name: container.Name, Image: container.Image, RestartCount: count, State: end}
@@ -93,7 +94,7 @@ func (c *Cluster) SetPodExited(namespace, name string, exit Exit) error {
 
 // SetPodRestarted writes the status of a Pod whose processes were started again after SetPodExited.
 func (c *Cluster) SetPodRestarted(namespace, name string) error {
-	defer c.done()
+	defer c.finishWrite()
 	return c.changePodStatus(namespace, name, func(p *corev1.Pod) {
 		for i := range p.Status.ContainerStatuses {
 			s := &p.Status.ContainerStatuses[i]
@@ -103,7 +104,7 @@ func (c *Cluster) SetPodRestarted(namespace, name string) error {
 	})
 }
 
-func restarts(pod *corev1.Pod) int32 {
+func restartCount(pod *corev1.Pod) int32 {
 	if len(pod.Status.ContainerStatuses) == 0 {
 		return 0
 	}
@@ -125,8 +126,8 @@ func minReady(w object) time.Duration {
 	return 0
 }
 
-// available reports whether a Pod has been ready for long enough.
-func (c *Cluster) available(pod *corev1.Pod, minReady time.Duration) bool {
+// isAvailable reports whether pod has been ready for at least minReady.
+func (c *Cluster) isAvailable(pod *corev1.Pod, minReady time.Duration) bool {
 	for i := range pod.Status.Conditions {
 		if cond := &pod.Status.Conditions[i]; cond.Type == corev1.PodReady {
 			return cond.Status == corev1.ConditionTrue &&
@@ -136,8 +137,8 @@ func (c *Cluster) available(pod *corev1.Pod, minReady time.Duration) bool {
 	return false
 }
 
-// AvailableAfter returns the minReadySeconds of a ready Pod's workload, and 0 once the Pod is available. The Cluster
-// has no timers, so the Pod's kubelet calls Recount after that time.
+// AvailableAfter returns the minReadySeconds of pod's workload if the Pod is ready but not yet available, and 0
+// otherwise. The Cluster has no timers, so the kubelet must call Recount after that time.
 func (c *Cluster) AvailableAfter(pod *corev1.Pod) time.Duration {
 	ref := metav1.GetControllerOfNoCopy(pod)
 	if ref == nil || !isReady(pod) {
@@ -147,7 +148,7 @@ func (c *Cluster) AvailableAfter(pod *corev1.Pod) time.Duration {
 	if !ok {
 		return 0
 	}
-	if wait := minReady(c.tables[k.kind].objects[k.key]); !c.available(pod, wait) {
+	if wait := minReady(c.tables[k.kind].objects[k.key]); !c.isAvailable(pod, wait) {
 		return wait
 	}
 	return 0
@@ -162,9 +163,9 @@ func (c *Cluster) PodsOf(kind Kind, namespace, name string) []*corev1.Pod {
 	return c.podsOf(t.objects[namespace+"/"+name])
 }
 
-// Recount runs the controller of a Pod's workload again.
+// Recount reruns the controller of the workload that owns pod, so that it notices when the Pod has become available.
 func (c *Cluster) Recount(pod *corev1.Pod) {
-	defer c.done()
+	defer c.finishWrite()
 	for _, ref := range pod.OwnerReferences {
 		if k, ok := c.workloadOf(pod, ref.UID); ok {
 			c.dirty.workloads[k] = struct{}{}

@@ -17,42 +17,43 @@ import (
 	"k8s.io/utils/ptr"
 )
 
-// labelTemplate is the label of a Pod with the hash of the template that it was made from.
+// labelTemplate is the Pod label that holds the hash of the Pod's template.
 const labelTemplate = "pod-template-hash"
 
-// syncWorkload makes and deletes Pods of a Deployment, ReplicaSet, StatefulSet, DaemonSet or Job, as its spec says. How
-// Pods of an older template are replaced is in rollout.go.
+// syncWorkload reconciles a Deployment, ReplicaSet, StatefulSet, DaemonSet or Job: it creates and deletes Pods to match
+// the spec, and updates the status. The rollout strategies are in rollout.go.
 //
-// Unlike in Kubernetes, a Deployment owns its Pods itself, without a ReplicaSet in between, and Pods have names that a
-// scenario can know in advance: NAME-0, NAME-1, …, and for a DaemonSet NAME-NODE. A new Pod gets the first free number.
-func (c *Cluster) syncWorkload(k ownedKey) {
+// Unlike in Kubernetes, a Deployment owns its Pods directly, without a ReplicaSet. Pod names are predictable, so that
+// scenarios can refer to them: NAME-0, NAME-1 and so on, or NAME-NODE for a DaemonSet. A new Pod gets the lowest free
+// number.
+func (c *Cluster) syncWorkload(k objectKey) {
 	t := c.tables[k.kind]
 	w, ok := t.objects[k.key]
-	if !ok || c.closing(w.GetNamespace()) {
+	if !ok || c.isNamespaceTerminating(w.GetNamespace()) {
 		return
 	}
-	if r := c.index.resting[w.GetUID()]; r != nil && r.generation == w.GetGeneration() {
-		c.writeReplicas(t, w, counts{r.pods, r.pods, r.ready, r.ready, r.pods})
+	if r := c.index.steady[w.GetUID()]; r != nil && r.generation == w.GetGeneration() {
+		c.writeWorkloadStatus(t, w, replicaCounts{r.pods, r.pods, r.ready, r.ready, r.pods})
 		return
 	}
-	s := &workload{c: c, kind: k.kind, object: w, minReady: minReady(w)}
+	s := &workloadSync{c: c, kind: k.kind, object: w, minReady: minReady(w)}
 	s.template, s.names, s.nodes = c.wantedPods(w)
 	s.hash = templateHash(s.template)
 	s.pods = c.podsOf(w)
 	switch w := w.(type) {
 	case *appsv1.Deployment:
-		s.deployment(w)
+		s.syncDeployment(w)
 	case *appsv1.ReplicaSet:
-		s.replicas(s.active(), len(s.names))
+		s.scaleTo(s.active(), len(s.names))
 	case *appsv1.StatefulSet:
-		s.statefulSet(w)
+		s.syncStatefulSet(w)
 	case *appsv1.DaemonSet:
-		s.daemonSet(w)
+		s.syncDaemonSet(w)
 	case *batchv1.Job:
-		s.job(w)
+		s.syncJob(w)
 		return
 	}
-	c.countReplicas(t, w, len(s.names), s.hash)
+	c.updateWorkloadStatus(t, w, len(s.names), s.hash)
 }
 
 func (c *Cluster) podsOf(w object) (pods []*corev1.Pod) {
@@ -65,50 +66,52 @@ func (c *Cluster) podsOf(w object) (pods []*corev1.Pod) {
 	return pods
 }
 
-// rest is what is known of a workload that has nothing to do but count: a Pod that gets ready then costs the same
-// however many replicas there are.
-type rest struct {
+// steadyState caches the Pod counts of a workload that needs no Pods created or deleted. With it, a readiness change
+// updates the workload's status in constant time.
+type steadyState struct {
 	generation  int64
 	pods, ready int32
 }
 
-// countReady follows a write of a Pod in the rest of its workload, or ends that rest.
-func (c *Cluster) countReady(old, pod *corev1.Pod, gone bool) {
-	same := old != nil && !gone && pod.DeletionTimestamp == nil && !ended(pod) &&
-		old.Labels[labelTemplate] == pod.Labels[labelTemplate] && slices.EqualFunc(old.OwnerReferences,
-		pod.OwnerReferences, func(a, b metav1.OwnerReference) bool { return a.UID == b.UID })
+// updateSteadyState updates the cached steadyState of pod's owners after a write of the Pod. It adjusts the ready
+// count, or drops the cache if the write may require a full sync.
+func (c *Cluster) updateSteadyState(old, pod *corev1.Pod, gone bool) {
+	sameOwner := func(a, b metav1.OwnerReference) bool { return a.UID == b.UID }
+	stillActive := old != nil && !gone && pod.DeletionTimestamp == nil && !hasFinished(pod)
+	same := stillActive && old.Labels[labelTemplate] == pod.Labels[labelTemplate] &&
+		slices.EqualFunc(old.OwnerReferences, pod.OwnerReferences, sameOwner)
 	for _, ref := range pod.OwnerReferences {
-		if r := c.index.resting[ref.UID]; r != nil && same {
-			r.ready += int32(truth(isReady(pod)) - truth(isReady(old)))
+		if r := c.index.steady[ref.UID]; r != nil && same {
+			r.ready += int32(boolToInt(isReady(pod)) - boolToInt(isReady(old)))
 		} else {
-			delete(c.index.resting, ref.UID)
+			delete(c.index.steady, ref.UID)
 		}
 	}
 	if old != nil && !same {
 		for _, ref := range old.OwnerReferences {
-			delete(c.index.resting, ref.UID)
+			delete(c.index.steady, ref.UID)
 		}
 	}
 }
 
-// workload is one workload during syncWorkload, with the Pods that it has and that it should have.
-type workload struct {
+// workloadSync is the state of one call of syncWorkload: the workload, its current Pods and its desired Pods.
+type workloadSync struct {
 	c        *Cluster
 	kind     Kind
 	object   object
 	template *corev1.PodTemplateSpec
 	hash     string
 	minReady time.Duration
-	names    []string      // of the Pods that it should have; for a Deployment or ReplicaSet only their number counts
-	nodes    []string      // for a DaemonSet: the node of each name
-	pods     []*corev1.Pod // the Pods that it has
+	names    []string      // desired Pod names; a Deployment or ReplicaSet only uses their count
+	nodes    []string      // for a DaemonSet, the node of each entry in names
+	pods     []*corev1.Pod // current Pods
 }
 
-// current reports whether a Pod was made from the present template.
-func (s *workload) current(pod *corev1.Pod) bool { return pod.Labels[labelTemplate] == s.hash }
+// isUpToDate reports whether pod was created from s.template.
+func (s *workloadSync) isUpToDate(pod *corev1.Pod) bool { return pod.Labels[labelTemplate] == s.hash }
 
 // active returns the Pods that count as replicas: neither terminating nor finished.
-func (s *workload) active() []*corev1.Pod {
+func (s *workloadSync) active() []*corev1.Pod {
 	var out []*corev1.Pod
 	for _, pod := range s.pods {
 		if pod.DeletionTimestamp == nil && pod.Status.Phase != corev1.PodSucceeded &&
@@ -119,29 +122,33 @@ func (s *workload) active() []*corev1.Pod {
 	return out
 }
 
-// available reports whether a Pod counts as a working replica during a rollout.
-func (s *workload) available(pod *corev1.Pod) bool {
-	return pod != nil && pod.DeletionTimestamp == nil && s.c.available(pod, s.minReady)
+// isAvailable reports whether pod exists, is not terminating, and has been ready for minReadySeconds.
+func (s *workloadSync) isAvailable(pod *corev1.Pod) bool {
+	return pod != nil && pod.DeletionTimestamp == nil && s.c.isAvailable(pod, s.minReady)
 }
 
 // delete deletes a Pod. It stays in s.pods while it terminates.
-func (s *workload) delete(pod *corev1.Pod) {
+func (s *workloadSync) delete(pod *corev1.Pod) {
 	i := slices.IndexFunc(s.pods, func(p *corev1.Pod) bool { return p.Name == pod.Name })
-	if s.pods[i] = s.c.removeGracefully(s.c.tables[KindPod], pod); s.pods[i] == nil {
+	s.pods[i] = s.c.removeGracefully(s.c.tables[KindPod], pod)
+	if s.pods[i] == nil {
 		s.pods = slices.Delete(s.pods, i, i+1)
 	}
 }
 
-// withTemplate runs f, which creates its Pods from another template than the workload's newest.
-func (s *workload) withTemplate(template *corev1.PodTemplateSpec, f func()) {
-	newest, hash := s.template, s.hash
+// withTemplate calls f with s.template temporarily replaced, so that f creates Pods from an older template.
+func (s *workloadSync) withTemplate(template *corev1.PodTemplateSpec, f func()) {
+	newest := s.template
+	hash := s.hash
 	s.template, s.hash = template, templateHash(template)
 	f()
-	s.template, s.hash = newest, hash
+	s.template = newest
+	s.hash = hash
 }
 
-// create makes a Pod with this name. If a Pod of somebody else has the name, an Event says so.
-func (s *workload) create(name string, index int, node string) {
+// create creates a Pod from s.template. index is its ordinal in a StatefulSet, and node, if set, binds it. If the name
+// is taken, create does nothing, except to record a FailedCreate Event if the workload does not control that Pod.
+func (s *workloadSync) create(name string, index int, node string) {
 	w, key := s.object, s.object.GetNamespace()+"/"+name
 	if old, exists := s.c.tables[KindPod].objects[key]; exists {
 		if !metav1.IsControlledBy(old, w) {
@@ -154,7 +161,9 @@ func (s *workload) create(name string, index int, node string) {
 		return
 	}
 	pod := &corev1.Pod{ObjectMeta: *s.template.ObjectMeta.DeepCopy(), Spec: *s.template.Spec.DeepCopy()}
-	pod.Namespace, pod.Name, pod.GenerateName = w.GetNamespace(), name, w.GetName()+"-"
+	pod.Namespace = w.GetNamespace()
+	pod.Name = name
+	pod.GenerateName = w.GetName() + "-"
 	pod.Labels = maps.Clone(pod.Labels)
 	if pod.Labels == nil {
 		pod.Labels = map[string]string{}
@@ -167,7 +176,7 @@ func (s *workload) create(name string, index int, node string) {
 		pod.Spec.Subdomain = set.Spec.ServiceName
 	}
 	if job, ok := w.(*batchv1.Job); ok {
-		s.ofJob(job, pod)
+		s.addJobFields(job, pod)
 	}
 	if node != "" {
 		pod.Spec.NodeName = node
@@ -178,8 +187,8 @@ func (s *workload) create(name string, index int, node string) {
 	s.pods = append(s.pods, pod)
 }
 
-// createNumbered makes Pods with the first numbers that are free.
-func (s *workload) createNumbered(count int) {
+// createNumbered creates count Pods named NAME-N, using the lowest free numbers.
+func (s *workloadSync) createNumbered(count int) {
 	used := make(map[string]bool, len(s.pods))
 	for _, pod := range s.pods {
 		used[pod.Name] = true
@@ -194,16 +203,17 @@ func (s *workload) createNumbered(count int) {
 	}
 }
 
-// replicas makes or deletes Pods until there are as many as wanted. Those that serve least go first: Pods without a
-// node, then Pods that are not ready, then those with the highest number.
-func (s *workload) replicas(have []*corev1.Pod, want int) {
+// scaleTo creates Pods, or deletes some of have, to reach want replicas. It deletes unscheduled Pods first, then
+// unready Pods, and then the Pods with the highest numbers.
+func (s *workloadSync) scaleTo(have []*corev1.Pod, want int) {
 	if len(have) <= want {
 		s.createNumbered(want - len(have))
 		return
 	}
 	have = slices.SortedFunc(slices.Values(have), func(a, b *corev1.Pod) int {
-		return cmp.Or(truth(a.Spec.NodeName != "")-truth(b.Spec.NodeName != ""), truth(isReady(a))-truth(isReady(b)),
-			byNumber(b, a))
+		byScheduled := boolToInt(a.Spec.NodeName != "") - boolToInt(b.Spec.NodeName != "")
+		byReady := boolToInt(isReady(a)) - boolToInt(isReady(b))
+		return cmp.Or(byScheduled, byReady, byNumber(b, a))
 	})
 	for _, pod := range have[:len(have)-want] {
 		s.delete(pod)
@@ -215,15 +225,15 @@ func byNumber(a, b *corev1.Pod) int {
 	return cmp.Or(len(a.Name)-len(b.Name), cmp.Compare(a.Name, b.Name))
 }
 
-func truth(b bool) int {
+func boolToInt(b bool) int {
 	if b {
 		return 1
 	}
 	return 0
 }
 
-// wantedPods returns the template and the names of the Pods that a workload should have; for a DaemonSet also their
-// nodes.
+// wantedPods returns the Pod template of w and the names of the Pods that w should have. For a DaemonSet, it also
+// returns the node of each Pod.
 func (c *Cluster) wantedPods(w object) (template *corev1.PodTemplateSpec, names, nodes []string) {
 	var first, replicas int32
 	switch w := w.(type) {
@@ -238,11 +248,11 @@ func (c *Cluster) wantedPods(w object) (template *corev1.PodTemplateSpec, names,
 		template = &w.Spec.Template
 	case *appsv1.DaemonSet:
 		template = &w.Spec.Template
-		tolerations := slices.Concat(template.Spec.Tolerations, ofDaemons)
+		tolerations := slices.Concat(template.Spec.Tolerations, daemonSetTolerations)
 		for _, key := range c.tables[KindNode].keys() {
 			node, _ := get[*corev1.Node](c, KindNode, key)
 			_, runs := c.tables[KindPod].objects[w.Namespace+"/"+w.Name+"-"+node.Name]
-			if selectsNode(&template.Spec, node) && untolerated(tolerations, node, runs) == nil {
+			if selectsNode(&template.Spec, node) && untoleratedTaint(tolerations, node, runs) == nil {
 				names = append(names, w.Name+"-"+node.Name)
 				nodes = append(nodes, node.Name)
 			}
@@ -258,17 +268,18 @@ func (c *Cluster) wantedPods(w object) (template *corev1.PodTemplateSpec, names,
 func templateHash(template *corev1.PodTemplateSpec) string {
 	// It cannot fail: a template is plain data. Keys are sorted, so that equal templates have equal hashes.
 	data, _ := json.Marshal(template)
-	return suffix(string(data))
+	return nameSuffix(string(data))
 }
 
-// counts are the numbers of Pods in the status of a workload.
-type counts struct{ want, pods, ready, available, updated int32 }
+// replicaCounts holds the numbers of Pods that the status of a workload reports.
+type replicaCounts struct{ want, pods, ready, available, updated int32 }
 
-// countReplicas writes the status of a workload: how many Pods it has, how many are ready, and how many are up to date.
-func (c *Cluster) countReplicas(t *table, w object, want int, hash string) {
-	n, wait := counts{want: int32(want)}, minReady(w)
-	_, daemons := w.(*appsv1.DaemonSet) // what it wants changes with the nodes
-	rests := !daemons && wait == 0 && len(c.index.owned[w.GetUID()]) == want
+// updateWorkloadStatus counts the Pods of w and writes the counts to its status. want is the desired number of Pods,
+// and hash identifies the current template. It also caches the counts if w has reached a steady state.
+func (c *Cluster) updateWorkloadStatus(t *table, w object, want int, hash string) {
+	n, wait := replicaCounts{want: int32(want)}, minReady(w)
+	_, daemons := w.(*appsv1.DaemonSet) // its desired count changes with the nodes
+	steady := !daemons && wait == 0 && len(c.index.owned[w.GetUID()]) == want
 	//determinism:ignore it only counts
 	for k := range c.index.owned[w.GetUID()] {
 		pod, ok := get[*corev1.Pod](c, KindPod, k.key)
@@ -276,37 +287,50 @@ func (c *Cluster) countReplicas(t *table, w object, want int, hash string) {
 			continue
 		}
 		n.pods++
-		rests = rests && !ended(pod)
-		n.ready += int32(truth(isReady(pod)))
-		n.available += int32(truth(c.available(pod, wait)))
-		n.updated += int32(truth(pod.Labels[labelTemplate] == hash))
+		steady = steady && !hasFinished(pod)
+		n.ready += int32(boolToInt(isReady(pod)))
+		n.available += int32(boolToInt(c.isAvailable(pod, wait)))
+		n.updated += int32(boolToInt(pod.Labels[labelTemplate] == hash))
 	}
-	if delete(c.index.resting, w.GetUID()); rests && int(n.updated) == want {
-		c.index.resting[w.GetUID()] = &rest{w.GetGeneration(), n.pods, n.ready}
+	delete(c.index.steady, w.GetUID())
+	if steady && int(n.updated) == want {
+		c.index.steady[w.GetUID()] = &steadyState{w.GetGeneration(), n.pods, n.ready}
 	}
-	c.writeReplicas(t, w, n)
+	c.writeWorkloadStatus(t, w, n)
 }
 
-func (c *Cluster) writeReplicas(t *table, w object, n counts) {
+func (c *Cluster) writeWorkloadStatus(t *table, w object, n replicaCounts) {
 	o := w.DeepCopyObject().(object)
 	switch o := o.(type) {
 	case *appsv1.Deployment:
 		s := &o.Status
-		s.ObservedGeneration, s.Replicas, s.UpdatedReplicas = o.Generation, n.pods, n.updated
-		s.ReadyReplicas, s.AvailableReplicas = n.ready, n.available
+		s.ObservedGeneration = o.Generation
+		s.Replicas = n.pods
+		s.UpdatedReplicas = n.updated
+		s.ReadyReplicas = n.ready
+		s.AvailableReplicas = n.available
 		s.UnavailableReplicas = max(max(n.pods, n.want)-n.available, 0)
 	case *appsv1.ReplicaSet:
 		s := &o.Status
-		s.ObservedGeneration, s.Replicas = o.Generation, n.pods
-		s.ReadyReplicas, s.AvailableReplicas = n.ready, n.available
+		s.ObservedGeneration = o.Generation
+		s.Replicas = n.pods
+		s.ReadyReplicas = n.ready
+		s.AvailableReplicas = n.available
 	case *appsv1.StatefulSet:
 		s := &o.Status
-		s.ObservedGeneration, s.Replicas, s.UpdatedReplicas = o.Generation, n.pods, n.updated
-		s.ReadyReplicas, s.AvailableReplicas = n.ready, n.available
+		s.ObservedGeneration = o.Generation
+		s.Replicas = n.pods
+		s.UpdatedReplicas = n.updated
+		s.ReadyReplicas = n.ready
+		s.AvailableReplicas = n.available
 	case *appsv1.DaemonSet:
 		s := &o.Status
-		s.ObservedGeneration, s.DesiredNumberScheduled, s.CurrentNumberScheduled = o.Generation, n.want, n.pods
-		s.UpdatedNumberScheduled, s.NumberReady, s.NumberAvailable = n.updated, n.ready, n.available
+		s.ObservedGeneration = o.Generation
+		s.DesiredNumberScheduled = n.want
+		s.CurrentNumberScheduled = n.pods
+		s.UpdatedNumberScheduled = n.updated
+		s.NumberReady = n.ready
+		s.NumberAvailable = n.available
 		s.NumberUnavailable = max(n.want-n.available, 0)
 	}
 	status := func(o object) any { return reflect.ValueOf(o).Elem().FieldByName("Status").Interface() }

@@ -1,8 +1,10 @@
-// Package kubelet is the kubelet and container runtime of every node: it makes sandboxes for Pods, calls CNI, and
-// reports addresses and readiness. It only decides. It has no clock, goroutine, lock or network: a Shell has those,
-// the simulator's in virtual time, and that of real nodes with namespaces of the kernel.
+// Package kubelet simulates the kubelets and container runtimes of all nodes. It creates Pod sandboxes, calls CNI, and
+// reports Pod IPs and readiness. It contains only the logic, and has no clock, goroutines, locks or network. A Shell
+// provides these: in virtual time for the simulator, or with kernel network namespaces for real nodes.
 //
-//	Pod object ──Look──▶ Kubelet ──Make, Call──▶ Shell ──▶ CNI ──answer──▶ Kubelet ──▶ status, Events of the Pod
+//	Pod object ──Look──▶ Kubelet ──Make, Call──▶ Shell ──▶ CNI ──reply──▶ Kubelet ──▶ status, Events of the Pod
+//
+// Start reading at Kubelet.Look. A Pod's key is its namespace/name.
 package kubelet
 
 import (
@@ -20,89 +22,93 @@ import (
 	"towtank/sim/kube"
 )
 
-// Shell is where a Kubelet acts. N is a network namespace; the zero N is none.
+// Shell is the environment of a Kubelet: the API server, the nodes, network namespaces, CNI and timers. N is the type
+// of a network namespace, and its zero value means no namespace.
 type Shell[N comparable] interface {
-	// API runs f alone with the objects of the API.
+	// API calls f with exclusive access to the API server.
 	API(f func(k *kube.Cluster))
-	// Node says whether there is a node of the name, whether it is up, and whether it reaches the API.
-	Node(name string) (there, up, online bool)
-	// Addresses are those of a node, as its kubelet reports them for Pods that use its network.
+	// Node reports whether the named node exists, whether it is up, and whether it can reach the API server.
+	Node(name string) (exists, up, online bool)
+	// Addresses returns the IP addresses of a node, which are also the IPs of its hostNetwork Pods.
 	Addresses(node string) []netip.Addr
 
-	// Make makes the namespace of a sandbox, in which its Pod's ports are served.
+	// Make creates the network namespace of s, and starts servers on the given ports in it.
 	Make(s *Sandbox[N], ports []kube.PodPort)
-	// Drop ends what Make made.
+	// Drop destroys the network namespace and the servers that Make created.
 	Drop(s *Sandbox[N])
-	// Serve has a Pod serve ports on the network of its node; nobody serves them there if pod is "", but for the node.
+	// Serve starts servers for a hostNetwork Pod on the given ports of a node. If pod is "", it stops the Pods' servers
+	// on these ports, and leaves only the node's own servers.
 	Serve(node, pod string, ports []kube.PodPort)
-	// Call makes a CNI call about a sandbox; done is called with the answer.
+	// Call makes a CNI call for s, and passes the reply to done.
 	Call(verb boundary.CNIVerb, s *Sandbox[N], done func(boundary.CNIReply))
-	// After calls f once that time has passed; what names it.
+	// After calls f once d has passed. what is a descriptive name for the timer.
 	After(d time.Duration, what string, f func()) boundary.Timer
 }
 
-// Kubelet is for one goroutine, or one at a time.
+// Kubelet runs the Pods of all nodes, using a Shell. It is not safe for concurrent use.
 type Kubelet[N comparable] struct {
 	shell Shell[N]
-	pods  map[string]*pod[N]
-	// sorted has the keys of pods, or is nil if they have changed.
-	sorted []string
-	byID   map[string]*Sandbox[N]
-	next   int // of the ids
-	made   int // how many sandboxes there were
-	// onHost has the running Pods with hostNetwork, by node.
-	onHost map[string][]*pod[N]
-	// RealTime makes no timer of a Pod's life count as work, so that settling does not skip ahead to it.
+	pods  map[string]*podState[N]
+	// sortedKeys caches the sorted keys of pods. It is nil when the cache is invalid.
+	sortedKeys      []string
+	sandboxesByID   map[string]*Sandbox[N]
+	lastContainerID int // number in the last generated container ID
+	sandboxCount    int // number of sandboxes created so far
+	// hostPodsByNode holds the running hostNetwork Pods by node name.
+	hostPodsByNode map[string][]*podState[N]
+	// RealTime turns the lifecycle timers of Pods into background timers, so that settling does not skip ahead to them.
 	RealTime bool
-	// awaited counts the timers that Busy reports.
-	awaited int
+	// awaitedTimers counts the pending timers that make Busy true.
+	awaitedTimers int
 }
 
-// Options is what a scenario says of a Pod beyond its object.
+// Options holds the settings that a scenario gives a Pod in addition to its API object.
 type Options struct {
-	IPs      []netip.Addr // asked for
-	NotReady bool         // stays unready
-	NoAdd    bool         // it is not started
+	IPs      []netip.Addr // the addresses to request
+	NotReady bool         // the Pod stays unready
+	NoAdd    bool         // the Pod is not started, so it gets no CNI ADD
 }
 
-// pod is a Pod that was started.
-type pod[N comparable] struct {
-	key, node string
-	uid       types.UID // of the Pod that was looked at last
-	prepared  bool      // the options are those of the next Pod of this name
-	options   Options
-	manual    bool // started and stopped by the scenario only
-	hostNet   bool
-	sandbox   *Sandbox[N]
-	backoff   time.Duration
-	timer     boundary.Timer
-	starting  bool
-	// open are the ports that it serves on its node's network.
-	open []kube.PodPort
-	// ports is nil unless its processes were started.
-	ports *ports
-	life  life
+// podState is the kubelet's runtime state for one Pod.
+type podState[N comparable] struct {
+	key, node  string
+	uid        types.UID // UID of the Pod object at the last Look
+	prepared   bool      // options apply to the next Pod with this key
+	options    Options
+	manual     bool // started and stopped by the scenario only
+	hostNet    bool
+	sandbox    *Sandbox[N]
+	backoff    time.Duration
+	retryTimer boundary.Timer
+	starting   bool
+	// hostPorts are the ports that a hostNetwork Pod serves on its node.
+	hostPorts []kube.PodPort
+	// ports is nil unless the Pod's processes have been started.
+	ports     *portState
+	processes processState
 }
 
-// Sandbox is a container: its network namespace, and what CNI returned for it.
+// Sandbox is a Pod sandbox: its network namespace, one of its interfaces, and the CNI result for that interface. Each
+// secondary interface has another Sandbox value with the same ID.
 type Sandbox[N comparable] struct {
 	ID, Pod, Node string
-	UID           types.UID // of the Pod, as kubelet knows it
+	UID           types.UID // the Pod's UID as the kubelet knows it; see uidOf
 	Ifname        string
-	Conf          string              // network configuration as JSON, less what the shell adds; "": the node's own
-	Net           N                   // zero: lost with its node
-	Result        *boundary.CNIResult // nil until an ADD was answered
-	own           bool                // the kubelet has started it, and no step of a scenario
-	deleting      bool
-	ended         bool // a step of the scenario made a DEL or a GC: the processes have ended before
-	order         int  // in which they were made
-	// others are secondary interfaces of the container, in the order in which they were added.
-	others  []*Sandbox[N]
-	removed bool // by a DEL, while others are left
-	ports   *ports
+	// Conf is the CNI configuration in JSON, without the Shell's additions; "" for the default
+	Conf             string
+	Net              N                   // zero after the node has gone down
+	Result           *boundary.CNIResult // nil until an ADD has succeeded
+	startedByKubelet bool                // false if a scenario step created the sandbox
+	deleting         bool
+	ended            bool // a scenario step issued a DEL or GC, which implies that the processes have exited
+	order            int  // creation sequence number
+	// secondaries are the secondary interfaces, in the order in which they were added.
+	secondaries []*Sandbox[N]
+	removed     bool // DEL has succeeded for this interface; secondaries may remain
+	ports       *portState
 }
 
-// Addresses are those that CNI gave.
+// Addresses returns the IP addresses that CNI assigned to s.
 func (s *Sandbox[N]) Addresses() []netip.Addr {
 	var out []netip.Addr
 	if s.Result != nil {
@@ -113,55 +119,59 @@ func (s *Sandbox[N]) Addresses() []netip.Addr {
 	return out
 }
 
-// without forgets a secondary interface.
-func (s *Sandbox[N]) without(o *Sandbox[N]) {
-	s.others = slices.DeleteFunc(s.others, func(x *Sandbox[N]) bool { return x == o })
+// removeSecondary removes o from the secondary interfaces of s.
+func (s *Sandbox[N]) removeSecondary(o *Sandbox[N]) {
+	s.secondaries = slices.DeleteFunc(s.secondaries, func(x *Sandbox[N]) bool { return x == o })
 }
 
-// Lost reports whether the namespace went with the node.
+// Lost reports whether s has no network namespace, which is the case after its node has gone down.
 func (s *Sandbox[N]) Lost() bool {
 	var none N
 	return s.Net == none
 }
 
-// Runs reports whether the containers of a Pod have a network: they start when the ADD has been answered.
+// Runs reports whether s is in use: its namespace exists, its CNI ADD has succeeded, and its teardown has not begun.
 func (s *Sandbox[N]) Runs() bool { return !s.Lost() && s.Result != nil && !s.deleting && !s.ended }
 
-// Limits of a retry: it waits twice as long each time.
+// Bounds of the exponential backoff for failed CNI calls.
 const (
-	firstRetry = time.Second
-	lastRetry  = time.Minute
+	initialRetryBackoff = time.Second
+	maxRetryBackoff     = time.Minute
 )
 
-// New returns a Kubelet that knows no Pod.
+// New returns a Kubelet that uses shell and has no Pods yet.
 func New[N comparable](shell Shell[N]) *Kubelet[N] {
 	return &Kubelet[N]{
-		shell: shell, pods: map[string]*pod[N]{}, byID: map[string]*Sandbox[N]{}, onHost: map[string][]*pod[N]{},
+		shell:          shell,
+		pods:           map[string]*podState[N]{},
+		sandboxesByID:  map[string]*Sandbox[N]{},
+		hostPodsByNode: map[string][]*podState[N]{},
 	}
 }
 
-// Len returns how many Pods there are.
+// Len returns the number of Pods that the Kubelet tracks.
 func (k *Kubelet[N]) Len() int { return len(k.pods) }
 
-// of returns the record of a Pod, making it.
-func (k *Kubelet[N]) of(key string) *pod[N] {
+// ensurePod returns the state of the Pod with the given key, and creates it if necessary.
+func (k *Kubelet[N]) ensurePod(key string) *podState[N] {
 	r := k.pods[key]
 	if r == nil {
-		r = &pod[N]{key: key}
-		k.pods[key], k.sorted = r, nil
+		r = &podState[N]{key: key}
+		k.pods[key] = r
+		k.sortedKeys = nil
 	}
 	return r
 }
 
-// keys returns the keys of all Pods in order. Callers do not change the list.
+// keys returns the sorted keys of all tracked Pods. The caller must not modify the result.
 func (k *Kubelet[N]) keys() []string {
-	if k.sorted == nil {
-		k.sorted = slices.Sorted(maps.Keys(k.pods))
+	if k.sortedKeys == nil {
+		k.sortedKeys = slices.Sorted(maps.Keys(k.pods))
 	}
-	return k.sorted
+	return k.sortedKeys
 }
 
-// Pod returns the object of a Pod, nil if there is none.
+// Pod returns the API object of the Pod with the given key, or nil if it does not exist.
 func (k *Kubelet[N]) Pod(key string) (found *corev1.Pod) {
 	ns, name, _ := strings.Cut(key, "/")
 	k.shell.API(func(c *kube.Cluster) {
@@ -172,7 +182,8 @@ func (k *Kubelet[N]) Pod(key string) (found *corev1.Pod) {
 	return found
 }
 
-// Look brings what runs in line with a Pod object. It is called when that changed.
+// Look reconciles the Pod with the given key: it starts, terminates or stops the Pod to match its API object. Call it
+// whenever that object changes.
 func (k *Kubelet[N]) Look(key string) {
 	object := k.Pod(key)
 	r := k.pods[key]
@@ -180,29 +191,31 @@ func (k *Kubelet[N]) Look(key string) {
 		if r != nil {
 			k.stop(r)
 			delete(k.pods, key)
-			k.sorted = nil
+			k.sortedKeys = nil
 		}
 		return
 	}
 	if r != nil && r.uid != "" && r.uid != object.UID {
-		r = k.replaced(r)
+		r = k.replacePod(r)
 	}
 	node := object.Spec.NodeName
-	there, up, _ := k.shell.Node(node)
+	exists, up, _ := k.shell.Node(node)
 	terminates := false
 	if object.DeletionTimestamp != nil {
 		k.shell.API(func(c *kube.Cluster) { terminates = c.Terminates(object) })
 	}
-	if !there {
+	if !exists {
 		if node != "" {
-			k.record("pod-garbage-collector", key, "NodeNotFound", "There is no node "+node+" to run it")
+			k.recordWarning("pod-garbage-collector", key, "NodeNotFound", "There is no node "+node+" to run it")
 		}
 		return
 	}
 	if r == nil {
-		r = k.of(key)
+		r = k.ensurePod(key)
 	}
-	r.uid, r.node, r.prepared = object.UID, node, false
+	r.uid = object.UID
+	r.node = node
+	r.prepared = false
 	if terminates {
 		if up {
 			k.terminate(r, object)
@@ -210,7 +223,9 @@ func (k *Kubelet[N]) Look(key string) {
 		return
 	}
 	k.awaitAvailable(r, object)
-	if !up || r.manual || r.options.NoAdd || r.sandbox != nil || r.starting || r.timer != nil {
+	controlledByScenario := r.manual || r.options.NoAdd
+	alreadyAttempted := r.sandbox != nil || r.starting || r.retryTimer != nil
+	if !up || controlledByScenario || alreadyAttempted {
 		return
 	}
 	held := false
@@ -218,7 +233,7 @@ func (k *Kubelet[N]) Look(key string) {
 	switch {
 	case object.Status.Phase == corev1.PodSucceeded, object.Status.Phase == corev1.PodFailed:
 	case held:
-		r.timer = k.later(firstRetry, "retry "+key, func() { k.retry(r) })
+		r.retryTimer = k.later(initialRetryBackoff, "retry "+key, func() { k.retry(r) })
 	case object.Spec.HostNetwork:
 		k.startOnHost(r, object)
 	default:
@@ -226,50 +241,53 @@ func (k *Kubelet[N]) Look(key string) {
 	}
 }
 
-// replaced stops the Pod that had the name before, and returns a record for the new one.
-func (k *Kubelet[N]) replaced(old *pod[N]) *pod[N] {
+// replacePod stops old, and returns fresh state for the new Pod that has the same name but another UID.
+func (k *Kubelet[N]) replacePod(old *podState[N]) *podState[N] {
 	k.stop(old)
-	r := &pod[N]{key: old.key}
+	r := &podState[N]{key: old.key}
 	if old.prepared {
 		r.options = old.options
 	}
-	k.pods[r.key], k.sorted = r, nil
+	k.pods[r.key] = r
+	k.sortedKeys = nil
 	return r
 }
 
-// startOnHost starts a Pod that uses the network of its node.
-func (k *Kubelet[N]) startOnHost(r *pod[N], object *corev1.Pod) {
+// startOnHost starts a hostNetwork Pod, unless it is already running.
+func (k *Kubelet[N]) startOnHost(r *podState[N], object *corev1.Pod) {
 	if r.hostNet {
 		return
 	}
-	r.hostNet, r.open, r.ports = true, Served(object), portsOf(r.key, object)
-	k.onHost[r.node] = append(k.onHost[r.node], r)
-	k.shell.Serve(r.node, r.key, r.open)
+	r.hostNet = true
+	r.hostPorts = Served(object)
+	r.ports = newPortState(r.key, object)
+	k.hostPodsByNode[r.node] = append(k.hostPodsByNode[r.node], r)
+	k.shell.Serve(r.node, r.key, r.hostPorts)
 	k.run(r, k.shell.Addresses(r.node), func() bool { return true })
 }
 
-// closeOnHost ends the servers of a Pod on its node's network. What else serves one of their ports there, serves it
-// again.
-func (k *Kubelet[N]) closeOnHost(r *pod[N]) {
-	if len(r.open) == 0 {
+// closeOnHost stops the servers of a hostNetwork Pod. It then restarts the servers of the node's other hostNetwork
+// Pods, because they may use the same ports.
+func (k *Kubelet[N]) closeOnHost(r *podState[N]) {
+	if len(r.hostPorts) == 0 {
 		return
 	}
-	k.shell.Serve(r.node, "", r.open)
-	r.open = nil
-	k.leaveHost(r)
+	k.shell.Serve(r.node, "", r.hostPorts)
+	r.hostPorts = nil
+	k.removeHostPod(r)
 	for _, key := range k.keys() {
-		if o := k.pods[key]; o.node == r.node && len(o.open) > 0 {
-			k.shell.Serve(o.node, o.key, o.open)
+		if o := k.pods[key]; o.node == r.node && len(o.hostPorts) > 0 {
+			k.shell.Serve(o.node, o.key, o.hostPorts)
 		}
 	}
 }
 
-func (k *Kubelet[N]) leaveHost(r *pod[N]) {
-	k.onHost[r.node] = slices.DeleteFunc(k.onHost[r.node], func(o *pod[N]) bool { return o == r })
+func (k *Kubelet[N]) removeHostPod(r *podState[N]) {
+	k.hostPodsByNode[r.node] = slices.DeleteFunc(k.hostPodsByNode[r.node], func(o *podState[N]) bool { return o == r })
 }
 
-// uidOf returns the UID by which kubelet knows a Pod. A static Pod has it from its file; the API server shows a mirror
-// of it, with another one.
+// uidOf returns the UID by which the kubelet knows pod. For a static Pod, this is the UID in the mirror annotation,
+// which differs from the UID of the mirror Pod in the API.
 func uidOf(pod *corev1.Pod) types.UID {
 	if uid := pod.Annotations[corev1.MirrorPodAnnotationKey]; uid != "" {
 		return types.UID(uid)
@@ -278,37 +296,41 @@ func uidOf(pod *corev1.Pod) types.UID {
 }
 
 func (k *Kubelet[N]) newSandbox(id, key, node, ifname string) *Sandbox[N] {
-	k.made++
-	s := &Sandbox[N]{ID: id, Pod: key, Node: node, Ifname: ifname, order: k.made}
-	k.byID[id] = s
+	k.sandboxCount++
+	s := &Sandbox[N]{ID: id, Pod: key, Node: node, Ifname: ifname, order: k.sandboxCount}
+	k.sandboxesByID[id] = s
 	pod := k.Pod(key)
 	if pod != nil {
 		s.UID = uidOf(pod)
 	}
-	s.ports = portsOf(key, pod)
-	k.shell.Make(s, k.toOpen(s.ports, pod))
+	s.ports = newPortState(key, pod)
+	k.shell.Make(s, k.portsToOpen(s.ports, pod))
 	return s
 }
 
-// ownPrefix begins the ids of containers that the kubelet starts. Scenarios give theirs other ids.
-const ownPrefix = "kubelet-"
+// containerIDPrefix is the prefix of the container IDs that the Kubelet generates. Scenarios use other IDs.
+const containerIDPrefix = "kubelet-"
 
-func (k *Kubelet[N]) start(r *pod[N]) {
+// start creates a sandbox for r and calls CNI ADD. On success it starts the Pod's processes, and on failure it
+// schedules a retry.
+func (k *Kubelet[N]) start(r *podState[N]) {
 	r.starting = true
-	k.next++
-	for k.byID[fmt.Sprint(ownPrefix, k.next)] != nil { // by an annotation
-		k.next++
+	k.lastContainerID++
+	// Skip IDs that a ContainerAnnotation has taken.
+	for k.sandboxesByID[fmt.Sprint(containerIDPrefix, k.lastContainerID)] != nil {
+		k.lastContainerID++
 	}
-	id := fmt.Sprint(ownPrefix, k.next)
+	id := fmt.Sprint(containerIDPrefix, k.lastContainerID)
 	if pod := k.Pod(r.key); pod != nil && r.sandbox == nil {
-		if given := pod.Annotations[ContainerAnnotation]; given != "" && k.byID[given] == nil {
+		if given := pod.Annotations[ContainerAnnotation]; given != "" && k.sandboxesByID[given] == nil {
 			id = given
 		}
 	}
 	s := k.newSandbox(id, r.key, r.node, boundary.FirstInterface)
-	r.sandbox, s.own = s, true
+	r.sandbox = s
+	s.startedByKubelet = true
 	k.shell.Call(boundary.CNIAdd, s, func(reply boundary.CNIReply) {
-		if k.byID[s.ID] != s || s.Lost() {
+		if k.sandboxesByID[s.ID] != s || s.Lost() {
 			return // the node went away meanwhile
 		}
 		r.starting = false
@@ -316,28 +338,29 @@ func (k *Kubelet[N]) start(r *pod[N]) {
 			return // stopped meanwhile: the DEL follows the ADD
 		}
 		if reply.Err != nil {
-			k.refused(s, reply.Err)
-			k.failed(r, s)
+			k.recordAddFailure(s, reply.Err)
+			k.handleAddFailure(r, s)
 			return
 		}
 		s.Result = reply.Result
-		r.backoff, r.ports = 0, s.ports
+		r.backoff = 0
+		r.ports = s.ports
 		k.run(r, s.Addresses(), func() bool { return !r.options.NotReady })
 	})
 }
 
-// report writes a Pod's status.
-func (k *Kubelet[N]) report(key string, ips []netip.Addr, ready bool) {
+// reportStatus writes the IPs and readiness of a Pod to the API. A Pod without IPs is never reported as ready.
+func (k *Kubelet[N]) reportStatus(key string, ips []netip.Addr, ready bool) {
 	ns, name, _ := strings.Cut(key, "/")
 	k.shell.API(func(c *kube.Cluster) {
 		if err := c.SetPodIPs(ns, name, ips); err != nil {
-			return // the Pod went meanwhile
+			return // the Pod was deleted in the meantime
 		}
 		_ = c.SetPodReady(ns, name, ready && len(ips) > 0)
 	})
 }
 
-func (k *Kubelet[N]) record(source, key, reason, message string) {
+func (k *Kubelet[N]) recordWarning(source, key, reason, message string) {
 	ns, name, _ := strings.Cut(key, "/")
 	k.shell.API(func(c *kube.Cluster) {
 		c.RecordEvent(source, boundary.Ref{Kind: string(kube.KindPod), Namespace: ns, Name: name}, "Warning", reason,
@@ -345,38 +368,39 @@ func (k *Kubelet[N]) record(source, key, reason, message string) {
 	})
 }
 
-// event records what a node's kubelet says about a Pod, if it reaches the API.
-func (k *Kubelet[N]) event(node, key, reason, message string) {
+// recordKubeletWarning records a warning Event about a Pod from the kubelet of node, if the node can reach the API
+// server.
+func (k *Kubelet[N]) recordKubeletWarning(node, key, reason, message string) {
 	if _, _, online := k.shell.Node(node); online && strings.Contains(key, "/") {
-		k.record("kubelet/"+node, key, reason, message)
+		k.recordWarning("kubelet/"+node, key, reason, message)
 	}
 }
 
-// refused records why a sandbox has no network.
-func (k *Kubelet[N]) refused(s *Sandbox[N], err error) {
-	k.event(s.Node, s.Pod, "FailedCreatePodSandBox", "The sandbox could not be made: "+err.Error())
+// recordAddFailure records a FailedCreatePodSandBox Event for a failed CNI ADD.
+func (k *Kubelet[N]) recordAddFailure(s *Sandbox[N], err error) {
+	k.recordKubeletWarning(s.Node, s.Pod, "FailedCreatePodSandBox", "The sandbox could not be made: "+err.Error())
 }
 
-// failed takes a sandbox down whose ADD failed, and has the next one tried later.
-func (k *Kubelet[N]) failed(r *pod[N], s *Sandbox[N]) {
+// handleAddFailure tears down a sandbox whose CNI ADD failed, and schedules a new attempt with exponential backoff.
+func (k *Kubelet[N]) handleAddFailure(r *podState[N], s *Sandbox[N]) {
 	r.sandbox = nil
 	k.remove(s)
-	r.backoff = min(max(2*r.backoff, firstRetry), lastRetry)
-	r.timer = k.shell.After(r.backoff, "retry "+r.key, func() { k.retry(r) })
+	r.backoff = min(max(2*r.backoff, initialRetryBackoff), maxRetryBackoff)
+	r.retryTimer = k.shell.After(r.backoff, "retry "+r.key, func() { k.retry(r) })
 }
 
-func (k *Kubelet[N]) retry(r *pod[N]) {
-	r.timer = nil
+func (k *Kubelet[N]) retry(r *podState[N]) {
+	r.retryTimer = nil
 	if k.pods[r.key] == r {
 		k.Look(r.key)
 	}
 }
 
-// stop takes a Pod's sandbox down.
-func (k *Kubelet[N]) stop(r *pod[N]) {
+// stop kills the processes of a Pod, cancels its timers, and tears down its sandbox.
+func (k *Kubelet[N]) stop(r *podState[N]) {
 	k.stopTimer(r)
 	r.starting = false
-	k.endLife(r)
+	k.killProcesses(r)
 	k.closeOnHost(r)
 	r.hostNet = false
 	if s := r.sandbox; s != nil {
@@ -385,43 +409,45 @@ func (k *Kubelet[N]) stop(r *pod[N]) {
 	}
 }
 
-func (k *Kubelet[N]) stopTimer(r *pod[N]) {
-	if r.timer != nil {
-		r.timer.Stop()
-		r.timer = nil
+func (k *Kubelet[N]) stopTimer(r *podState[N]) {
+	if r.retryTimer != nil {
+		r.retryTimer.Stop()
+		r.retryTimer = nil
 	}
 }
 
-// remove calls DEL for each interface of a sandbox until it succeeds, the last one first, then drops its namespace.
+// remove tears down s. It calls CNI DEL for each interface in reverse order of creation, retries until all calls have
+// succeeded, and then destroys the network namespace.
 func (k *Kubelet[N]) remove(s *Sandbox[N]) {
 	if s.deleting {
 		return
 	}
 	s.deleting = true
-	k.tryRemove(s, firstRetry)
+	k.tryRemove(s, initialRetryBackoff)
 }
 
-// tryRemove calls DEL for each interface that is left. One that cannot be taken down does not keep the others.
+// tryRemove calls CNI DEL for each remaining interface of s. A failure does not block the other interfaces, and is
+// retried after backoff.
 func (k *Kubelet[N]) tryRemove(s *Sandbox[N], backoff time.Duration) {
-	there, up, _ := k.shell.Node(s.Node)
-	if !there || k.byID[s.ID] != s {
+	exists, up, _ := k.shell.Node(s.Node)
+	if !exists || k.sandboxesByID[s.ID] != s {
 		return
 	}
 	if !up {
-		s.deleting = false // it is looked at again when the node is up
+		s.deleting = false // NodeUp will remove it
 		return
 	}
-	left := slices.Clone(s.others)
+	left := slices.Clone(s.secondaries)
 	slices.Reverse(left)
 	if !s.removed {
 		left = append(left, s)
 	}
 	k.removeEach(s, left, func() {
-		if s.removed && len(s.others) == 0 {
+		if s.removed && len(s.secondaries) == 0 {
 			k.forget(s)
 			return
 		}
-		k.shell.After(backoff, "retry DEL "+s.ID, func() { k.tryRemove(s, min(2*backoff, lastRetry)) })
+		k.shell.After(backoff, "retry DEL "+s.ID, func() { k.tryRemove(s, min(2*backoff, maxRetryBackoff)) })
 	})
 }
 
@@ -430,58 +456,64 @@ func (k *Kubelet[N]) removeEach(s *Sandbox[N], left []*Sandbox[N], done func()) 
 		done()
 		return
 	}
-	i := left[0]
-	i.Net = s.Net
-	k.shell.Call(boundary.CNIDel, i, func(reply boundary.CNIReply) {
-		if k.byID[s.ID] != s {
+	iface := left[0]
+	iface.Net = s.Net
+	k.shell.Call(boundary.CNIDel, iface, func(reply boundary.CNIReply) {
+		if k.sandboxesByID[s.ID] != s {
 			return
 		}
 		switch {
 		case reply.Err != nil:
-			s.ports.outlive()
-			k.event(s.Node, s.Pod, "FailedKillPod", "The sandbox could not be taken down: "+reply.Err.Error())
-		case i == s:
+			s.ports.keepServing()
+			message := "The sandbox could not be taken down: " + reply.Err.Error()
+			k.recordKubeletWarning(s.Node, s.Pod, "FailedKillPod", message)
+		case iface == s:
 			s.removed = true
 		default:
-			s.without(i)
+			s.removeSecondary(iface)
 		}
 		k.removeEach(s, left[1:], done)
 	})
 }
 
-// forget drops a sandbox that CNI has let go.
+// forget stops tracking a sandbox whose interfaces are all deleted, and destroys its network namespace.
 func (k *Kubelet[N]) forget(s *Sandbox[N]) {
-	delete(k.byID, s.ID)
+	delete(k.sandboxesByID, s.ID)
 	if !s.Lost() {
 		k.shell.Drop(s)
 	}
 }
 
-// NodeDown loses what ran on a node.
+// NodeDown handles a node that has lost power: it discards the network namespaces, processes and timers of the node's
+// Pods. The sandboxes get their CNI DEL in NodeUp.
 func (k *Kubelet[N]) NodeDown(node string) {
 	var none N
 	for _, s := range k.Sandboxes() {
 		if s.Node == node {
 			k.shell.Drop(s)
-			s.Net, s.deleting = none, false
+			s.Net = none
+			s.deleting = false
 		}
 	}
 	for _, key := range k.keys() {
 		if r := k.pods[key]; r.node == node {
 			k.stopTimer(r)
-			k.cancel(r)
-			k.leaveHost(r)
-			r.life, r.ports = life{}, nil
-			r.hostNet, r.starting = false, false
-			r.sandbox = nil // its DEL comes when the node is up
+			k.cancelProcessTimers(r)
+			k.removeHostPod(r)
+			r.processes = processState{}
+			r.ports = nil
+			r.hostNet = false
+			r.starting = false
+			r.sandbox = nil // NodeUp sends its DEL
 		}
 	}
 }
 
-// NodeUp takes down what is left of the sandboxes of the last boot, and returns the Pods to look at: each starts anew.
+// NodeUp handles a node that has booted. It tears down the sandboxes left from the previous boot, and returns the keys
+// of the node's Pods. The caller must pass each key to Look to restart the Pod.
 func (k *Kubelet[N]) NodeUp(node string) (pods []string) {
-	for _, id := range slices.Sorted(maps.Keys(k.byID)) {
-		if s := k.byID[id]; s.Node == node {
+	for _, id := range slices.Sorted(maps.Keys(k.sandboxesByID)) {
+		if s := k.sandboxesByID[id]; s.Node == node {
 			k.remove(s)
 		}
 	}
