@@ -237,7 +237,8 @@ func (a *antrea) host(objs []datapath.Object) {
 	for _, t := range sections[datapath.KindRule] {
 		ip := "ip"
 		if rest, v6 := strings.CutPrefix(t, "-6 "); v6 {
-			ip, t = "ip -6", rest
+			ip = "ip -6"
+			t = rest
 		}
 		pref, _, _ := strings.Cut(t, ":")
 		a.add("%s rule del pref %s", ip, pref)
@@ -296,7 +297,8 @@ func (w *World) leaveToAntrea(n *Node) error {
 		}
 	}
 	n.ipam = hostlocal.New(n.podCIDRs) // Antrea's addresses are in files of its own
-	n.antrea, n.ofAntrea = true, map[string]bool{}
+	n.antrea = true
+	n.ofAntrea = map[string]bool{}
 	for _, p := range n.sw.Ports() {
 		n.ofAntrea[p.Name] = true
 	}

@@ -32,7 +32,8 @@ func (w *World) Branches(f Flow) (out []Branch, err error) {
 	var choices []choice
 	made := 0
 	// An endpoint may have several buckets: a way is what its buckets do.
-	way, taken := "", map[string]bool{}
+	way := ""
+	taken := map[string]bool{}
 	w.pickBuckets(func(_ uint32, n int, _ uint32) int {
 		if n == 1 || made == maxChoices {
 			return 0
@@ -55,7 +56,8 @@ func (w *World) Branches(f Flow) (out []Branch, err error) {
 		tick := w.branched != w.Events()+1
 		w.branched = w.Events() + 1
 		if err := w.peekAt(spaces, tick, func() {
-			if c, dialled = w.traffic.dial(&f); dialled == nil {
+			c, dialled = w.traffic.dial(&f)
+			if dialled == nil {
 				c.close()
 			}
 		}); err != nil {

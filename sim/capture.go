@@ -40,7 +40,7 @@ func (w *World) seen(name string) func(string, bool, *packet.Packet) {
 	}
 	return func(link string, in bool, p *packet.Packet) {
 		// A Pod's link is seen from the Pod, not once more from its node.
-		if n := w.nodes[name]; w.peek != nil || n != nil && link != Uplink && !slices.Contains(n.internal, link) {
+		if n := w.nodes[name]; w.peek != nil || (n != nil && link != Uplink && !slices.Contains(n.internal, link)) {
 			return
 		}
 		c := w.capture

@@ -23,5 +23,8 @@ func (c Cause) Unsent() bool { return c == CauseNoAddress || c == CauseNotRunnin
 
 // explain replaces the cause of a result.
 func (r *Result) explain(cause Cause, note string) {
-	r.Cause, r.Note, r.Denied, r.Gap = cause, note, nil, nil
+	r.Cause = cause
+	r.Note = note
+	r.Denied = nil
+	r.Gap = nil
 }

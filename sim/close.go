@@ -13,7 +13,9 @@ func (c *Conn) finish() {
 	}
 	traced := w.tracer.length()
 	fin := c.packet()
-	fin.TCPFlags, fin.Size, fin.Ack = packet.FIN|packet.ACK, 0, c.answer.Seq+1
+	fin.TCPFlags = packet.FIN | packet.ACK
+	fin.Size = 0
+	fin.Ack = c.answer.Seq + 1
 	c.answer = nil
 	fl, _ := c.send(fin, &Result{}) // one that cannot be sent does not arrive
 	var lost string
@@ -34,7 +36,9 @@ func (c *Conn) finish() {
 		return
 	}
 	w.tracer.keep(traced, w.tracer.length())
-	c.last.Verdict, c.last.Cause, c.last.Note = Unclosed, CauseLostFIN, lost
+	c.last.Verdict = Unclosed
+	c.last.Cause = CauseLostFIN
+	c.last.Note = lost
 }
 
 func isMetered(end packet.Event) bool {

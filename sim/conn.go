@@ -69,7 +69,8 @@ func (c *Conn) close() {
 // do the same (SO_LINGER of 0 s) with streams and open connections.
 func (c *Conn) reset() {
 	p := c.packet()
-	p.TCPFlags, p.Size = packet.RST|packet.ACK, 0
+	p.TCPFlags = packet.RST | packet.ACK
+	p.Size = 0
 	c.send(p, &Result{})
 }
 
@@ -82,7 +83,8 @@ func (t *traffic) dial(f *Flow) (*Conn, error) {
 }
 
 func (c *Conn) dial() error {
-	t, f := c.t, &c.flow
+	t := c.t
+	f := &c.flow
 	t.landed(&flight{}) // it may send nothing
 	if !f.To.IsValid() {
 		c.last = Result{Verdict: Drop, Cause: CauseNoAddress, Note: "the other end has no address"}
@@ -119,7 +121,7 @@ func (c *Conn) dial() error {
 	}
 	closeFn, err := f.From.NS.Connect(f.Proto, c.sport, remote, func(in *packet.Packet) {
 		c.answer = in.Clone()
-		c.Reset = c.Reset || c.established && in.Trace == 0 && in.TCPFlags&packet.RST != 0 // outside any exchange
+		c.Reset = c.Reset || (c.established && in.Trace == 0 && in.TCPFlags&packet.RST != 0) // outside any exchange
 		if t.cur != nil && t.cur.id == in.Trace {
 			t.cur.answered = true
 		}
@@ -127,7 +129,8 @@ func (c *Conn) dial() error {
 	if err != nil {
 		return fmt.Errorf("%s: port %d: %w", f.From.Name, c.sport, err)
 	}
-	c.closeFn, c.open = closeFn, true
+	c.closeFn = closeFn
+	c.open = true
 	first := c.packet()
 	if f.Proto == packet.ProtoTCP {
 		first.TCPFlags = packet.SYN
@@ -168,9 +171,15 @@ func (c *Conn) packet() *packet.Packet {
 	p.SetIPs(src, f.To)
 	switch f.Proto {
 	case packet.ProtoICMP:
-		p.ICMPType, p.ICMPID, p.SrcPort, p.DstPort = packet.ICMPEchoRequest, c.sport, 0, 0
+		p.ICMPType = packet.ICMPEchoRequest
+		p.ICMPID = c.sport
+		p.SrcPort = 0
+		p.DstPort = 0
 	case packet.ProtoICMPv6:
-		p.ICMPType, p.ICMPID, p.SrcPort, p.DstPort = packet.ICMPv6EchoRequest, c.sport, 0, 0
+		p.ICMPType = packet.ICMPv6EchoRequest
+		p.ICMPID = c.sport
+		p.SrcPort = 0
+		p.DstPort = 0
 	}
 	return p
 }
@@ -196,7 +205,7 @@ func (c *Conn) Send() Result {
 
 // Push has the server send a packet. The verdict is Reject if the client has been reset, and Drop if it hears nothing.
 func (c *Conn) Push() (Result, error) {
-	if c.server == nil || c.flow.Proto != packet.ProtoTCP && c.flow.Proto != packet.ProtoUDP {
+	if c.server == nil || (c.flow.Proto != packet.ProtoTCP && c.flow.Proto != packet.ProtoUDP) {
 		return Result{}, errors.New("only an external host can send first, on an accepted connection of TCP or UDP")
 	}
 	if c.Reset {
@@ -325,4 +334,7 @@ func (c *Conn) judge(r *Result, fl *flight, err error) {
 }
 
 // Shape sets size and don't-fragment of the packets that follow.
-func (c *Conn) Shape(size int, df bool) { c.flow.Size, c.flow.DF = size, df }
+func (c *Conn) Shape(size int, df bool) {
+	c.flow.Size = size
+	c.flow.DF = df
+}

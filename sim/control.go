@@ -118,7 +118,8 @@ func (w *World) ovsUp(n *Node, restored []datapath.Object) {
 	if n.ovsUp || !n.up {
 		return
 	}
-	n.ovsUp, n.lostObjects = true, nil
+	n.ovsUp = true
+	n.lostObjects = nil
 	n.ByHand()
 	n.sw.Start()
 	n.internalDevices()
@@ -162,7 +163,8 @@ func (w *World) NodeDown(n *Node, silent bool) {
 	}
 	w.killAgent(n, "power off")
 	n.process.end()
-	n.up, n.ovsUp = false, false
+	n.up = false
+	n.ovsUp = false
 	n.powerOff()
 	if err := w.fabric.SetDown(n.name, true); err != nil {
 		w.problem(err.Error())
@@ -184,7 +186,8 @@ func (w *World) NodeUp(n *Node, ips []netip.Addr) error {
 		w.startAgent(n)
 		return nil
 	}
-	n.up, n.ovsUp = true, true
+	n.up = true
+	n.ovsUp = true
 	n.ByHand()
 	if n.downTimer != nil {
 		n.downTimer.Stop()

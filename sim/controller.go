@@ -32,7 +32,8 @@ func (w *World) startController() {
 	seams := pools.Seams{
 		Cluster: clusterSeam{p}, Clock: clockSeam{p}, Post: func(f func()) { p.post("turn", f) }, Log: n.logger(),
 	}
-	allocation, owners := pools.New(seams), pools.NewOwners(seams)
+	allocation := pools.New(seams)
+	owners := pools.NewOwners(seams)
 	p.handle = func(ev any) {
 		allocation.Handle(ev)
 		owners.Handle(ev)
@@ -42,7 +43,8 @@ func (w *World) startController() {
 		owners.Stop()
 	}
 	if w.byGroup() {
-		handle, stop := p.handle, p.stop
+		handle := p.handle
+		stop := p.stop
 		g := groups.New(groups.Seams{
 			Cluster: clusterSeam{p}, Clock: clockSeam{p}, Post: func(f func()) {
 				p.post("groups",

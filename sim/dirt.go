@@ -21,10 +21,17 @@ func Dirt(k int, podCIDRs, serviceCIDRs []netip.Prefix) []string {
 	add := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }
 	for _, own := range podCIDRs {
 		v6 := own.Addr().Is6()
-		ip, iptables, icmp, vpn, dead := "ip", "iptables", "icmp", []string{"10.0.0.0/8"}, "10.10.99.99"
+		ip := "ip"
+		iptables := "iptables"
+		icmp := "icmp"
+		vpn := []string{"10.0.0.0/8"}
+		dead := "10.10.99.99"
 		if v6 {
-			ip, iptables, icmp, vpn, dead = "ip -6", "ip6tables", "ipv6-icmp", []string{"fd00:10::/32", "fd00:96::/32"},
-				"fd00:10:99::99"
+			ip = "ip -6"
+			iptables = "ip6tables"
+			icmp = "ipv6-icmp"
+			vpn = []string{"fd00:10::/32", "fd00:96::/32"}
+			dead = "fd00:10:99::99"
 		}
 		bits := own.Addr().BitLen()
 		add("ip addr add %s/%d dev cni0", own.Addr().Next(), own.Bits())

@@ -191,7 +191,7 @@ const maxOpsText, maxOpsTextIfLarge = 500, 20
 // opsText renders ops for the journal and the log. The log's hash covers what was written either way: of
 // many ops the text is a hash.
 func (w *World) opsText(ops []datapath.Op) string {
-	if len(ops) > maxOpsText || w.isLarge() && len(ops) > maxOpsTextIfLarge {
+	if len(ops) > maxOpsText || (w.isLarge() && len(ops) > maxOpsTextIfLarge) {
 		h := fnv.New64a()
 		var text []byte
 		for _, op := range ops {

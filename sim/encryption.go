@@ -119,8 +119,8 @@ func (w *World) isPodSource(a netip.Addr) bool {
 
 // betweenNodes reports whether a frame on the fabric is a tunnel packet, or goes from one node to another.
 func (w *World) betweenNodes(from string, p *packet.Packet) bool {
-	return p.Inner != nil && !p.IsICMPError() || w.Node(from) != nil &&
-		slices.ContainsFunc(w.nodeOrder, func(n *Node) bool { return n.mac == p.EthDst })
+	return (p.Inner != nil && !p.IsICMPError()) || (w.Node(from) != nil &&
+		slices.ContainsFunc(w.nodeOrder, func(n *Node) bool { return n.mac == p.EthDst }))
 }
 
 // closedPort returns the kernel's reply to a decrypted tunnel packet for which no tunnel port listens. The error quotes
@@ -131,7 +131,9 @@ func closedPort(in *packet.Packet) *packet.Packet {
 	}
 	e := &packet.Packet{Proto: packet.ProtoICMP, ICMPType: packet.ICMPUnreachable, ICMPCode: 3, Inner: in}
 	if in.EthType == packet.EthIPv6 {
-		e.Proto, e.ICMPType, e.ICMPCode = packet.ProtoICMPv6, packet.ICMPv6Unreachable, 4
+		e.Proto = packet.ProtoICMPv6
+		e.ICMPType = packet.ICMPv6Unreachable
+		e.ICMPCode = 4
 	}
 	e.SetIPs(in.Dst, in.Src)
 	return e

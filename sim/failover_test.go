@@ -27,7 +27,8 @@ func TestFailoverDuringHundredADDs(t *testing.T) {
 		}
 		settle(t, w)
 		ip := mustAddr("172.18.0.50")
-		owner, heir := w.Node("n2"), w.Node("n3")
+		owner := w.Node("n2")
+		heir := w.Node("n3")
 		if heir.ns.HasAddress(ip) {
 			owner, heir = heir, owner
 		}
@@ -71,7 +72,8 @@ func TestMovedEgressIPIsResolvedAtOnce(t *testing.T) {
 	}
 	settle(t, w)
 	ip := mustAddr("172.18.0.50")
-	owner, heir := w.Node("n2"), w.Node("n3")
+	owner := w.Node("n2")
+	heir := w.Node("n3")
 	if heir.ns.HasAddress(ip) {
 		owner, heir = heir, owner
 	}

@@ -84,7 +84,8 @@ func (n *Node) renames() *strings.Replacer {
 // Diff returns the lines that only one of two sorted lists has, with - and +.
 func Diff(a, b []string) []string {
 	var out []string
-	i, j := 0, 0
+	i := 0
+	j := 0
 	for i < len(a) || j < len(b) {
 		switch {
 		case j == len(b) || (i < len(a) && a[i] < b[j]):

@@ -74,8 +74,10 @@ func (n *Node) register(given *corev1.Node) error {
 	}
 	node := n.world.givenNode(n.name).DeepCopy()
 	maps.Copy(node.Labels, given.Labels)
-	node.Annotations, node.ResourceVersion = given.Annotations, ""
-	node.Spec.Taints, node.Spec.Unschedulable = given.Spec.Taints, given.Spec.Unschedulable
+	node.Annotations = given.Annotations
+	node.ResourceVersion = ""
+	node.Spec.Taints = given.Spec.Taints
+	node.Spec.Unschedulable = given.Spec.Unschedulable
 	for _, a := range given.Status.Addresses {
 		if a.Type == corev1.NodeExternalIP {
 			node.Status.Addresses = append(node.Status.Addresses, a)

@@ -12,7 +12,8 @@ import (
 
 // sendHandover is the agent's seam SendHandover. A message is lost if the nodes cannot reach each other.
 func (p *proc) sendHandover(node string, m boundary.Handover) {
-	from, w := p.node, p.node.world
+	from := p.node
+	w := p.node.world
 	w.queue.After(time.Millisecond, boundary.Work, from.name+"/handover", "to "+node, func() {
 		if to := w.nodes[node]; to != nil && to.agent != nil && (to == from || w.connected(from.name, node)) {
 			receiver := to.agent

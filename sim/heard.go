@@ -37,7 +37,9 @@ func (t *Told) note(ev any) {
 		t.noteObject(e)
 	case boundary.MembersEvent:
 		e.Joined = e.Joined || t.members.Joined
-		t.Alive, t.Readiness, t.members = e.Alive, e.Readiness, e
+		t.Alive = e.Alive
+		t.Readiness = e.Readiness
+		t.members = e
 	case datapath.DisconnectEvent:
 		t.SwitchDown = !e.Connected
 	case datapath.AddressEvent:
@@ -82,7 +84,8 @@ func (t *Told) noteObject(e boundary.ObjectEvent) {
 		// Found by its key: an agent that starts is told of thousands.
 		if was, ok := t.serviceOf[e.Key]; ok {
 			delete(t.serviceOf, e.Key)
-			if delete(t.Slices[was], e.Key); len(t.Slices[was]) == 0 {
+			delete(t.Slices[was], e.Key)
+			if len(t.Slices[was]) == 0 {
 				delete(t.Slices, was)
 			}
 		}

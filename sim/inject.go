@@ -139,11 +139,15 @@ func RawPacket(src RawSender, fields []Field) (*packet.Packet, error) {
 	gw := src.Gateway(v6)
 	switch {
 	case has("arp_") || v["dl_type"] == "0x0806" || v["dl_type"] == "2054":
-		p.EthType, p.EthDst = packet.EthARP, packet.Broadcast
+		p.EthType = packet.EthARP
+		p.EthDst = packet.Broadcast
 		p.ARPOp, p.ARPSHA, p.ARPSPA, p.ARPTPA = 1, p.EthSrc, src.Addr(false), gw
 	default:
 		p.SetIPs(src.Addr(v6), gw)
-		p.Proto, p.SrcPort, p.DstPort, p.TCPFlags = packet.ProtoTCP, 50000, 8080, packet.SYN
+		p.Proto = packet.ProtoTCP
+		p.SrcPort = 50000
+		p.DstPort = 8080
+		p.TCPFlags = packet.SYN
 		if has("udp_") {
 			p.Proto = packet.ProtoUDP
 		}
@@ -151,10 +155,12 @@ func RawPacket(src RawSender, fields []Field) (*packet.Packet, error) {
 			p.Proto = packet.ProtoSCTP
 		}
 		if has("icmp_") || is("nw_proto", packet.ProtoICMP) {
-			p.Proto, p.ICMPType = packet.ProtoICMP, packet.ICMPEchoRequest
+			p.Proto = packet.ProtoICMP
+			p.ICMPType = packet.ICMPEchoRequest
 		}
-		if has("icmpv6_") || has("nd_") || has("icmp_") && v6 || is("nw_proto", packet.ProtoICMPv6) {
-			p.Proto, p.ICMPType = packet.ProtoICMPv6, packet.ICMPv6EchoRequest
+		if has("icmpv6_") || has("nd_") || (has("icmp_") && v6) || is("nw_proto", packet.ProtoICMPv6) {
+			p.Proto = packet.ProtoICMPv6
+			p.ICMPType = packet.ICMPv6EchoRequest
 		}
 		if has("nd_") {
 			p.ICMPType = packet.ICMPv6NeighSolicit

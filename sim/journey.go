@@ -55,19 +55,21 @@ func (t *traffic) crossed(from, to string, p *packet.Packet, lost packet.Event) 
 		return
 	}
 	hop := journey.Hop{From: from, To: to, Dst: p.Dst, Reply: f.delivered, Lost: lost != nil}
-	hop.Tunnel = p.Sealed != nil || p.Inner != nil && !p.IsICMPError()
+	hop.Tunnel = p.Sealed != nil || (p.Inner != nil && !p.IsICMPError())
 	if n := t.w.nodes[from]; n != nil && hop.Tunnel {
 		hop.CachedFor = n.tunnels.neighbours.age(p.Dst, p.EthDst)
 	}
-	f.journey.Hops, f.journey.End = append(f.journey.Hops, hop), lost
+	f.journey.Hops = append(f.journey.Hops, hop)
+	f.journey.End = lost
 }
 
 // noteDestination notes it if a request has another destination than before.
 func (f *flight) noteDestination(node string, p *packet.Packet) {
-	if f.delivered || refusal(p) || p.Inner != nil || p.Src == f.dialled && p.DstPort == f.sport {
+	if f.delivered || refusal(p) || p.Inner != nil || (p.Src == f.dialled && p.DstPort == f.sport) {
 		return
 	}
-	to, was := netip.AddrPortFrom(p.Dst, p.DstPort), f.journey.Endpoint()
+	to := netip.AddrPortFrom(p.Dst, p.DstPort)
+	was := f.journey.Endpoint()
 	if !was.IsValid() {
 		was = netip.AddrPortFrom(f.dialled, f.port)
 	}

@@ -209,7 +209,8 @@ func (n *Node) DryRestart() ([]datapath.Op, error) {
 	if !loopOf(n.agent).Left() {
 		return nil, nil // it keeps an address for its next holder, and a dry run takes no part in a handover
 	}
-	cfg, t := n.config(), n.agent.told
+	cfg := n.config()
+	t := n.agent.told
 	if loopOf(n.agent).Observed() { // whoever observes the node asks the new agent, too
 		cfg.FlowLog = config.FlowLogAll
 	}

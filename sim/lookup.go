@@ -17,7 +17,9 @@ func (w *World) Ask(f Flow, x dns.Exchange) (Result, error) {
 	c := &Conn{t: w.traffic, flow: f}
 	pieces := x.Reply
 	if f.Proto != packet.ProtoTCP {
-		c.question, c.reply, pieces = string(x.Query), string(pieces[0]), nil
+		c.question = string(x.Query)
+		c.reply = string(pieces[0])
+		pieces = nil
 	}
 	if err := c.dial(); err != nil {
 		return Result{}, err
@@ -62,7 +64,8 @@ func replyTo(in *packet.Packet, data string) *packet.Packet {
 
 // copyAnswer gives the agent a packet that a resolver has sent to a Pod.
 func (n *Node) copyAnswer(in ovs.PacketIn) {
-	w, p := n.world, n.agent
+	w := n.world
+	p := n.agent
 	if w.peek != nil || p == nil || p.dead || p.loop == nil {
 		return
 	}
@@ -101,7 +104,8 @@ func (n *Node) copyAnswer(in ovs.PacketIn) {
 // isLate decides whether the agent gets the copy of an answer only after the Pod's next packet, which happens in real
 // Open vSwitch because another thread passes that on.
 func (n *Node) isLate(copied *packet.Packet) bool {
-	w, p := n.world, n.agent
+	w := n.world
+	p := n.agent
 	// Records would lack the name, so it happens only where no record depends on it.
 	mayBeLate := w.opts.NetworkPolicy == config.PolicyEnforce && !loopOf(p).Observed()
 	switch {
@@ -118,7 +122,8 @@ func (n *Node) isLate(copied *packet.Packet) bool {
 
 // packetOut is the agent's seam of that name. It is for TCP and UDP.
 func (p *proc) packetOut(port uint32, actions []openflow.Action, frame []byte) {
-	n, w := p.node, p.node.world
+	n := p.node
+	w := p.node.world
 	out, _, err := packet.Unmarshal(frame)
 	if err != nil {
 		w.problem(n.name + ": " + err.Error())
@@ -186,7 +191,8 @@ func (t *traffic) replyToAgent(server string, in *packet.Packet) *packet.Packet 
 
 // hold gives the agent a denied packet, which it will send again.
 func (n *Node) hold(in ovs.PacketIn, wire *openflow.PacketIn) {
-	w, p := n.world, n.agent
+	w := n.world
+	p := n.agent
 	if w.peek != nil || p == nil || p.dead || p.loop == nil {
 		return
 	}

@@ -30,7 +30,8 @@ func (w *World) JoinNode(c kube.NodeConfig) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.IPs, c.PodCIDRs = n.addresses(), n.podCIDRs
+	c.IPs = n.addresses()
+	c.PodCIDRs = n.podCIDRs
 	if err := errors.Join(w.Kube.RegisterNode(c), n.announce()); err != nil {
 		return nil, err
 	}
@@ -60,7 +61,8 @@ func (n *Node) announce() (err error) {
 func (w *World) RemoveNode(n *Node, deleteAfter time.Duration) error {
 	w.NodeDown(n, false)
 	w.unused = append(w.unused, n.unusedFaults()...)
-	n.gone, n.faults = true, nil
+	n.gone = true
+	n.faults = nil
 	w.nodeOrder = slices.DeleteFunc(slices.Clone(w.nodeOrder), func(o *Node) bool { return o == n })
 	kubeletOf(w).NodeGone(n.name)
 	if deleteAfter == 0 {

@@ -172,8 +172,10 @@ func (w *World) AddExternal(c ExternalConfig) (*External, error) {
 			}
 		}
 	}
-	if x.alone = c.Next == NoNext; c.Next != "" && !x.alone {
-		if x.next = w.nodes[c.Next]; x.next == nil {
+	x.alone = c.Next == NoNext
+	if c.Next != "" && !x.alone {
+		x.next = w.nodes[c.Next]
+		if x.next == nil {
 			return nil, fmt.Errorf("external %s: node %s does not exist", c.Name, c.Next)
 		}
 	}
@@ -337,7 +339,8 @@ func (w *World) reachable(a, b string) bool {
 	if w.partition == nil {
 		return true
 	}
-	ga, gb := w.partition.groupOf(a), w.partition.groupOf(b)
+	ga := w.partition.groupOf(a)
+	gb := w.partition.groupOf(b)
 	return ga < 0 || gb < 0 || ga == gb
 }
 

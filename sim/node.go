@@ -164,7 +164,11 @@ func (w *World) addMachine(name string, ips [2]netip.Addr, cidrs [2]netip.Prefix
 		return nil, err
 	}
 	w.machinesMade++
-	n.index, n.up, n.ovsUp, n.about, n.ofPTP = w.machinesMade, true, true, map[string][]string{}, map[string]bool{}
+	n.index = w.machinesMade
+	n.up = true
+	n.ovsUp = true
+	n.about = map[string][]string{}
+	n.ofPTP = map[string]bool{}
 	for i, wanted := range []bool{w.opts.V4, w.opts.V6} {
 		if !wanted {
 			continue
@@ -176,7 +180,8 @@ func (w *World) addMachine(name string, ips [2]netip.Addr, cidrs [2]netip.Prefix
 		n.setTransport(cmp.Or(ips[i], nodeAddress(n.index, i == 1)))
 		n.podCIDRs = append(n.podCIDRs, cmp.Or(cidrs[i], cidr))
 	}
-	n.ipam, n.networks = hostlocal.New(n.podCIDRs), map[string]*hostlocal.Store{}
+	n.ipam = hostlocal.New(n.podCIDRs)
+	n.networks = map[string]*hostlocal.Store{}
 	n.tunnels = newTunnels(n)
 	n.encryption.next = w.opts.Encryption
 	if len(w.nodeOrder) > 0 { // the setting may have changed since the cluster began
@@ -342,8 +347,8 @@ func (n *Node) hasChecksum(l *host.Link, p *packet.Packet) bool {
 	if n.world.kernel() || l == nil || !l.TxOffload() {
 		return true
 	}
-	if p.Proto != packet.ProtoUDP && (p.Proto != packet.ProtoTCP || l.Peer() == nil) || l.Peer() == nil &&
-		p.EthType != packet.EthIPv6 {
+	if (p.Proto != packet.ProtoUDP && (p.Proto != packet.ProtoTCP || l.Peer() == nil)) || (l.Peer() == nil &&
+		p.EthType != packet.EthIPv6) {
 		return true
 	}
 	n.world.trace(packet.TraceStep{Node: n.name, Where: "link " + l.Name(),

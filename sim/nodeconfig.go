@@ -33,7 +33,8 @@ func (n *Node) learn() error {
 	if err := nodeconfig.Learn(&l.Config, node, n.find); err != nil {
 		return err
 	}
-	n.learned, n.podCIDRs = l, l.PodCIDRs
+	n.learned = l
+	n.podCIDRs = l.PodCIDRs
 	n.ipam.SetNetworks(l.PodCIDRs)
 	return nil
 }
@@ -76,7 +77,8 @@ func (n *Node) tuneConntrack() {
 // restartWhenOutdated puts the checks before p.handle with which a real process decides to start again. The
 // configuration is nil for the controller.
 func (p *proc) restartWhenOutdated(cfg *config.Config) {
-	n, handle := p.node, p.handle
+	n := p.node
+	handle := p.handle
 	again := func(reason error) {
 		n.logger().Info("Starting again", "reason", reason)
 		if err := n.world.AgentOp(n, "restart"); err != nil {
@@ -102,7 +104,8 @@ func (p *proc) restartWhenOutdated(cfg *config.Config) {
 
 // config returns the configuration of the node's agent.
 func (n *Node) config() *config.Config {
-	o, l := n.world.opts, n.learned
+	o := n.world.opts
+	l := n.learned
 	c := &config.Config{
 		NodeName: n.name, PodCIDRs: l.PodCIDRs, TransportV4: l.TransportV4, TransportV6: l.TransportV6,
 		Uplink: l.Uplink, UplinkMTU: l.UplinkMTU, Traffic: config.Traffic(o.Traffic), Tunnel: o.Tunnel,
@@ -112,10 +115,15 @@ func (n *Node) config() *config.Config {
 		Membership:          o.Membership, AuditEvery: o.AuditEvery, GossipPort: gossipPort,
 		NetworkPolicy: o.NetworkPolicy,
 	}
-	c.Thresholds, c.FlowLog = o.Thresholds, o.FlowLog
+	c.Thresholds = o.Thresholds
+	c.FlowLog = o.FlowLog
 	c.Encryption, c.ClusterCIDRs = n.encryption.running, ClusterCIDRsWith(n.encryption.running, o.ClusterCIDRs)
-	c.Resolvers, c.MinDomainTTL, c.ResolveNames = o.Resolvers, o.MinDomainTTL, o.ResolveNames
-	c.NoFailback, c.StrictEgress, c.HostRulesFirst = o.NoFailback, o.StrictEgress, o.HostRulesFirst
+	c.Resolvers = o.Resolvers
+	c.MinDomainTTL = o.MinDomainTTL
+	c.ResolveNames = o.ResolveNames
+	c.NoFailback = o.NoFailback
+	c.StrictEgress = o.StrictEgress
+	c.HostRulesFirst = o.HostRulesFirst
 	c.UsePorts(n.ports())
 	for _, s := range o.ServiceCIDRs {
 		if (s.Addr().Is6() && o.V6) || (!s.Addr().Is6() && o.V4) {

@@ -72,7 +72,7 @@ func startWithoutKey(t *testing.T, room bool, pool ...string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r := probe(t, w, from, "172.18.0.101", 8080); r.Verdict != want || want == OK && r.Source.String() != source {
+		if r := probe(t, w, from, "172.18.0.101", 8080); r.Verdict != want || (want == OK && r.Source.String() != source) {
 			t.Errorf("%s: %+v, want %s source=%s", pod, r, want, source)
 		}
 	}

@@ -57,7 +57,8 @@ func (n *Node) replyBy(in ovs.PacketIn, received []byte) func([]openflow.Action,
 			if out, _, err = packet.Unmarshal(frame); err != nil {
 				return err
 			}
-			out.Trace, out.Size = in.Packet.Trace, 0
+			out.Trace = in.Packet.Trace
+			out.Size = 0
 		}
 		if refusal(out) {
 			if out.Inner != nil {

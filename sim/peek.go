@@ -56,7 +56,8 @@ func (w *World) Peek(f func(probe func(Flow) (Result, error))) error {
 // nextPeekPort skips the ports that flows have asked for, because a connection may still have one.
 func (w *World) nextPeekPort() uint16 {
 	for range peekPorts {
-		if w.peekPort = (w.peekPort + 1) % peekPorts; !w.traffic.chosenPorts[peekPortFirst+uint16(w.peekPort)] {
+		w.peekPort = (w.peekPort + 1) % peekPorts
+		if !w.traffic.chosenPorts[peekPortFirst+uint16(w.peekPort)] {
 			break
 		}
 	}
@@ -99,7 +100,8 @@ func (w *World) peekAt(spaces []*host.Netns, tick bool, f func()) error {
 		n.tunnels.neighbours.endPeek()
 	}
 	p := w.peek
-	w.peek, w.log = nil, p.log
+	w.peek = nil
+	w.log = p.log
 	//determinism:ignore each route is restored by itself, and an error is a fault of the model
 	for k, via := range p.via {
 		if err := k.x.route(k.dst, via); err != nil {

@@ -16,7 +16,9 @@ func (p *proc) watchPeers(on bool) {
 	if p.peers != nil {
 		p.peers.Stop()
 	}
-	if p.peers, p.told.Peers = nil, nil; !on || p.dead {
+	p.peers = nil
+	p.told.Peers = nil
+	if !on || p.dead {
 		return
 	}
 	w := p.node.world
@@ -25,7 +27,8 @@ func (p *proc) watchPeers(on bool) {
 		w.problem(fmt.Sprintf("agent of %s: %v", p.node.name, err))
 		return
 	}
-	p.peers, p.told.Peers = stream, map[string]*corev1.Pod{}
+	p.peers = stream
+	p.told.Peers = map[string]*corev1.Pod{}
 	if !w.apiReachable(p.node.name) {
 		stream.Suspend()
 	}

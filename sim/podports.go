@@ -87,7 +87,7 @@ func (w *World) settleQueue(within time.Duration) error {
 		if err := w.queue.Settle(within); err != nil {
 			return err
 		}
-		if !waited && !kubeletOf(w).Busy() || within < settleGrace {
+		if (!waited && !kubeletOf(w).Busy()) || within < settleGrace {
 			return nil
 		}
 		if w.Now() > limit {

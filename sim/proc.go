@@ -77,17 +77,20 @@ func (w *World) startAgent(n *Node) {
 	if (n.agent != nil && !n.agent.dead) || !n.up {
 		return
 	}
-	if n.awaitsAPI = n.heldBack || !w.apiReachable(n.name); n.awaitsAPI {
+	n.awaitsAPI = n.heldBack || !w.apiReachable(n.name)
+	if n.awaitsAPI {
 		return
 	}
 	if err := n.learn(); err != nil {
 		n.logger().Error(err, "The node is not ready to be configured")
-		n.awaitsAPI, n.unconfigured = true, true
+		n.awaitsAPI = true
+		n.unconfigured = true
 		return
 	}
 	n.takeEncryption(false)
 	n.tuneConntrack()
-	p, cfg := newProc(n, w.agentKinds()), n.config()
+	p := newProc(n, w.agentKinds())
+	cfg := n.config()
 	loop, err := agent.New(cfg, agent.Seams{
 		Switch: switchSeam{p}, Host: hostSeam{p}, Cluster: clusterSeam{p}, IPAM: ipamSeam{p}, Members: membersSeam{p},
 		Clock: clockSeam{p}, WatchPeers: p.watchPeers, PacketOut: p.packetOut, Random: p.sequenceNumber,
@@ -309,7 +312,8 @@ func (p *proc) hear(ev any) {
 
 // killAgent ends an agent at once: what it has in flight and did not do is not done.
 func (w *World) killAgent(n *Node, why string) {
-	n.awaitsAPI, n.heldBack = false, false
+	n.awaitsAPI = false
+	n.heldBack = false
 	p := n.agent
 	if p == nil || p.dead {
 		return
@@ -334,12 +338,13 @@ func (w *World) leave(n *Node) error {
 		p.hear(loopOf(p).Leaving())
 		told = true
 	})
-	return w.queue.Until(leaveTime, func() bool { return p.dead || told && loopOf(p).Left() })
+	return w.queue.Until(leaveTime, func() bool { return p.dead || (told && loopOf(p).Left()) })
 }
 
 // stopAgent ends an agent on purpose.
 func (w *World) stopAgent(n *Node) {
-	n.awaitsAPI, n.heldBack = false, false
+	n.awaitsAPI = false
+	n.heldBack = false
 	p := n.agent
 	if p == nil || p.dead {
 		return

@@ -69,7 +69,8 @@ func (p *Process) Write(class, text string, do func() error) error {
 	if p.dead {
 		return errFault
 	}
-	n, w := p.Node, p.Node.world
+	n := p.Node
+	w := p.Node.world
 	var mode effects.Mode
 	if w.alone() {
 		mode = n.faults.Hit(class)
@@ -101,7 +102,7 @@ func (p *Process) Fail(err error) {
 
 // startProgram starts the world's Program on a node, unless it is running.
 func (w *World) startProgram(n *Node) {
-	if w.program == nil || !n.up || n.process != nil && !n.process.dead {
+	if w.program == nil || !n.up || (n.process != nil && !n.process.dead) {
 		return
 	}
 	if n.process == nil {
@@ -169,7 +170,8 @@ func (p *Process) end() {
 
 // Quiet reports whether the process gets all watch events, and no fault waits for its writes.
 func (p *Process) Quiet() bool {
-	w, name := p.Node.world, p.Node.name
+	w := p.Node.world
+	name := p.Node.name
 	return w.apiReachable(name) && !w.Kube.Faulted(name) && !p.Node.faulted() && len(p.stream.Pending()) == 0
 }
 
@@ -203,6 +205,6 @@ func (s *Stream) Socket() (Flow, uint16, bool) {
 }
 
 func portUnreachable(p *packet.Packet) bool {
-	return p.Proto == packet.ProtoICMP && p.ICMPType == packet.ICMPUnreachable && p.ICMPCode == 3 ||
-		p.Proto == packet.ProtoICMPv6 && p.ICMPType == packet.ICMPv6Unreachable && p.ICMPCode == 4
+	return (p.Proto == packet.ProtoICMP && p.ICMPType == packet.ICMPUnreachable && p.ICMPCode == 3) ||
+		(p.Proto == packet.ProtoICMPv6 && p.ICMPType == packet.ICMPv6Unreachable && p.ICMPCode == 4)
 }

@@ -26,8 +26,8 @@ func TestNotReadyWhileRefused(t *testing.T) {
 	w.AddFault(n, effects.Fault{Effect: effects.Switch, Count: 1000})
 	w.Advance(2 * time.Minute)
 	loop := loopOf(n.agent)
-	if why := loop.Unready(); loop.Ready() || !strings.Contains(why, "refused: flow ") &&
-		!strings.Contains(why, "refused: group ") {
+	if why := loop.Unready(); loop.Ready() || (!strings.Contains(why, "refused: flow ") &&
+		!strings.Contains(why, "refused: group ")) {
 		t.Errorf("ready %v: %q", loop.Ready(), why)
 	}
 	count := map[string]int{}

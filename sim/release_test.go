@@ -61,7 +61,8 @@ func TestAddressesArePlacedAsEarlierReleasesDo(t *testing.T) {
   spec: {ipRanges: [{start: 172.18.0.50, end: 172.18.0.50}], nodeSelector: {}}}`))
 			apply(w, service("a", "Cluster"))
 			has := func(node string) bool { return w.Node(node).ns.HasAddress(mustAddr("172.18.0.50")) }
-			holder, other := "n1", "n2"
+			holder := "n1"
+			other := "n2"
 			if has(other) {
 				holder, other = other, holder
 			}

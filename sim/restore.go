@@ -40,7 +40,8 @@ func (w *World) EndFaults() error {
 			return fmt.Errorf("node %s: %w", n.name, err)
 		}
 		w.pauseAgent(n, false)
-		if n.encryption.next = w.opts.Encryption; n.encryption.running != n.encryption.next {
+		n.encryption.next = w.opts.Encryption
+		if n.encryption.running != n.encryption.next {
 			w.stopAgent(n)
 		}
 		w.startAgent(n)

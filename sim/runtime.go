@@ -34,7 +34,8 @@ func (w *World) wakeKubelet() {
 	w.queue.Post("kubelet", "pods", func() {
 		w.kubeletWoken = false
 		keys := w.changedPods
-		w.changedPods, w.isChanged = nil, map[string]bool{}
+		w.changedPods = nil
+		w.isChanged = map[string]bool{}
 		for _, k := range keys {
 			kubeletOf(w).Look(k)
 		}
@@ -168,7 +169,8 @@ func (c containers) agent(verb boundary.CNIVerb, s *sandbox, conf string, prev *
 	n := c.w.nodes[s.Node]
 	agent := func(verb boundary.CNIVerb, given *boundary.Given, done func(boundary.CNIReply)) {
 		one := req
-		one.Verb, one.Given = verb, given
+		one.Verb = verb
+		one.Given = given
 		c.send(n, &one, done)
 	}
 	ipam, err := n.plugin(conf, verb, &req)
@@ -197,7 +199,8 @@ func (c containers) send(n *Node, req *boundary.CNIRequest, done func(boundary.C
 		}
 		c.w.log.Add(c.w.queue.Now(), "cni", n.name, string(req.Verb)+" "+req.ContainerID+" "+what)
 		c.w.queue.Post("kubelet/"+n.name, "cni "+string(req.Verb), func() {
-			if done(r); req.Verb == boundary.CNIAdd && c.w.AfterEffect != nil {
+			done(r)
+			if req.Verb == boundary.CNIAdd && c.w.AfterEffect != nil {
 				c.w.AfterEffect()
 			}
 		})

@@ -132,7 +132,8 @@ func BenchmarkColdLoad(b *testing.B) {
 	collectLikeTowtank(b)
 	for _, s := range scales {
 		b.Run(s.String(), func(b *testing.B) {
-			w, n := scaleWorld(b), s.services
+			w := scaleWorld(b)
+			n := s.services
 			before := liveBytes()
 			s.load(b, w)
 			live := liveBytes() - before

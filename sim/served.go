@@ -38,7 +38,9 @@ func (w *World) Forget() {
 	w.queue.ForgetIdle()
 	w.flows = flowcache.Cache{} // it has every former version of each group
 	forget := func(n *Node) {
-		n.journal, n.marked, n.units = nil, 0, nil
+		n.journal = nil
+		n.marked = 0
+		n.units = nil
 		clear(n.about)
 		if n.agent != nil {
 			n.agent.beliefs.pods.ForgetDeleted()

@@ -30,7 +30,7 @@ func (s *Source) Addr(v6 bool) netip.Addr {
 
 // AddrTo returns the address with which the source sends to dst. A Pod with several interfaces has one for each.
 func (s *Source) AddrTo(dst netip.Addr) netip.Addr {
-	if s.NS != nil && (s.Pod != "" && len(s.addrs) > 1 || dst.IsLoopback()) {
+	if s.NS != nil && ((s.Pod != "" && len(s.addrs) > 1) || dst.IsLoopback()) {
 		if a := s.NS.SourceTo(dst); a.IsValid() {
 			return a
 		}

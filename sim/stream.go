@@ -44,7 +44,8 @@ func arrivalOf(r Result) arrival { return arrival{r.Backend, r.Port, r.Source} }
 
 // branches returns the ways that a connection of the stream can take now.
 func (s *Stream) branches() []Branch {
-	if s.tried = s.w.changes; s.w.peek != nil {
+	s.tried = s.w.changes
+	if s.w.peek != nil {
 		return nil
 	}
 	f := s.flow
@@ -60,8 +61,8 @@ func (s *Stream) branches() []Branch {
 // arrives at its endpoint.
 func (s *Stream) addNew(branches []Branch) {
 	for _, b := range branches {
-		lost := b.Verdict != OK && (!s.lost || b.Gap != nil && !s.gaps[b.Gap.Field()])
-		if lost || b.Arrived && !s.arrived[arrivalOf(b.Result)] {
+		lost := b.Verdict != OK && (!s.lost || (b.Gap != nil && !s.gaps[b.Gap.Field()]))
+		if lost || (b.Arrived && !s.arrived[arrivalOf(b.Result)]) {
 			s.add(b.Result)
 		}
 	}
@@ -81,7 +82,8 @@ func (w *World) lookForLoss() {
 func (w *World) StartStream(name string, flow Flow, from func() (*Source, error), every time.Duration,
 	one bool) *Stream {
 	s := &Stream{w: w, name: name, flow: flow, from: from, every: every, one: one, began: w.Now()}
-	s.gaps, s.arrived = map[string]bool{}, map[arrival]bool{}
+	s.gaps = map[string]bool{}
+	s.arrived = map[arrival]bool{}
 	s.everyEndpoint = flow.EveryEndpoint && !one && flow.SPort == 0 && w.CanPeek()
 	w.streams = append(w.streams, s)
 	s.beat()
@@ -101,7 +103,8 @@ func (s *Stream) arm() {
 
 // OnLost has f called at the moment at which the first packet is lost: at once if one was. f may only peek.
 func (s *Stream) OnLost(f func()) {
-	if s.onLost = f; s.lost {
+	s.onLost = f
+	if s.lost {
 		f()
 	}
 }

@@ -146,7 +146,8 @@ func (t *traffic) server(name string, proto uint8, port uint16) host.Handler {
 			}
 			f.reached = true
 			f.result.Arrived = true
-			f.result.Backend, f.result.Port = name, port
+			f.result.Backend = name
+			f.result.Port = port
 			f.result.Source, f.result.To = in.Src, in.Dst
 			if f.reply != "" {
 				return replyTo(in, f.reply)
@@ -173,7 +174,10 @@ func (t *traffic) delivered(p *packet.Packet) {
 		return
 	}
 	f.noteDestination("", p)
-	f.delivered, f.seenSrc, f.seenDst, f.seenPort = true, p.Src, p.Dst, p.SrcPort
+	f.delivered = true
+	f.seenSrc = p.Src
+	f.seenDst = p.Dst
+	f.seenPort = p.SrcPort
 	if !refusal(p) {
 		f.at = netip.AddrPortFrom(p.Dst, p.DstPort)
 		f.reached = f.reached || p.TCPFlags&packet.FIN != 0 // the kernel answers it
@@ -191,7 +195,7 @@ func (f *flight) noteStray(p *packet.Packet) {
 
 // refusal reports whether a packet says that another one was refused.
 func refusal(p *packet.Packet) bool {
-	return p.IsICMPError() || p.Proto == packet.ProtoTCP && p.TCPFlags&packet.RST != 0
+	return p.IsICMPError() || (p.Proto == packet.ProtoTCP && p.TCPFlags&packet.RST != 0)
 }
 
 // left hears of a frame of the current flight that a machine sends on the fabric.
@@ -207,7 +211,7 @@ func (t *traffic) left(from string, p *packet.Packet) {
 	}
 	inner := p.Unsealed()
 	f.result.Encrypted = f.result.Encrypted || inner != p
-	f.result.Clear = f.result.Clear || inner == p && t.w.betweenNodes(from, p)
+	f.result.Clear = f.result.Clear || (inner == p && t.w.betweenNodes(from, p))
 	for inner.Inner != nil && !inner.IsICMPError() {
 		inner = inner.Inner
 	}
@@ -250,7 +254,8 @@ func (t *traffic) sport(f *Flow) uint16 {
 // kernelAnswer fills in who answered where no process of ours did: echo requests are answered by the kernel.
 func (t *traffic) kernelAnswer(r *Result, f *flight) {
 	r.Arrived = true
-	r.Source, r.To = f.seenSrc, f.seenDst
+	r.Source = f.seenSrc
+	r.To = f.seenDst
 	r.Backend = t.owner(f.seenDst)
 }
 
@@ -293,7 +298,9 @@ const endpointHost = "endpoints"
 func endpointAddress(i int, v6 bool) netip.Addr {
 	if v6 {
 		b := netip.MustParseAddr("fd00:18::1:0").As16()
-		b[13], b[14], b[15] = byte(1+i>>16), byte(i>>8), byte(i)
+		b[13] = byte(1 + i>>16)
+		b[14] = byte(i >> 8)
+		b[15] = byte(i)
 		return netip.AddrFrom16(b)
 	}
 	return netip.AddrFrom4([4]byte{172, 18, byte(128 + i>>8), byte(i)})
@@ -334,7 +341,8 @@ func (t *traffic) endpoints(namespace, service string, count int, on []*Node) er
 	}
 	t.given += count
 	for _, p := range svc.Spec.Ports {
-		proto, port := kube.ProtocolNumber(p.Protocol), uint16(p.TargetPort.IntVal)
+		proto := kube.ProtocolNumber(p.Protocol)
+		port := uint16(p.TargetPort.IntVal)
 		if port == 0 {
 			port = uint16(p.Port)
 		}

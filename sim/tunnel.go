@@ -127,7 +127,7 @@ func (t *tunnels) sendByKernel(port *ovs.PortState, p *packet.Packet, dst, src n
 	n := t.n
 	outer := t.around(p, dst, src, id)
 	over := outer.Length() - n.ns.Link(Uplink).MTU()
-	if over <= 0 || p.IsICMPError() || p.EthType != packet.EthIPv6 && !p.DF {
+	if over <= 0 || p.IsICMPError() || (p.EthType != packet.EthIPv6 && !p.DF) {
 		n.world.resolving = dst
 		t.transmit(outer, n.ns.Send)
 		return
@@ -136,8 +136,11 @@ func (t *tunnels) sendByKernel(port *ovs.PortState, p *packet.Packet, dst, src n
 		EthSrc: p.EthDst, EthDst: p.EthSrc, TTL: 64, Inner: p, PathMTU: p.Length() - over, Trace: p.Trace,
 		Proto: packet.ProtoICMP, ICMPType: packet.ICMPUnreachable, ICMPCode: packet.CodeFragmentationNeeded,
 	}
-	if e.SetIPs(p.Dst, p.Src); p.EthType == packet.EthIPv6 {
-		e.Proto, e.ICMPType, e.ICMPCode = packet.ProtoICMPv6, packet.ICMPv6PacketTooBig, 0
+	e.SetIPs(p.Dst, p.Src)
+	if p.EthType == packet.EthIPv6 {
+		e.Proto = packet.ProtoICMPv6
+		e.ICMPType = packet.ICMPv6PacketTooBig
+		e.ICMPCode = 0
 	}
 	e.Mark = outer.Mark // Linux turns the packet itself into the error
 	n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel", Drop: true,
@@ -156,7 +159,7 @@ func (t *tunnels) endsInBridge(p *packet.Packet) bool {
 
 // snoop shows a frame from the uplink to the neighbour table of a userspace switch.
 func (t *tunnels) snoop(p *packet.Packet) {
-	if t.n.world.kernel() || p.VLAN != 0 || !p.EthDst.IsMulticast() && p.EthDst != t.n.ns.Link(Uplink).MAC() {
+	if t.n.world.kernel() || p.VLAN != 0 || (!p.EthDst.IsMulticast() && p.EthDst != t.n.ns.Link(Uplink).MAC()) {
 		return
 	}
 	switch {

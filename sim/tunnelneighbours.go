@@ -50,7 +50,8 @@ func (t *tunnelNeighbours) lookup(a netip.Addr) (packet.MAC, bool) {
 // set stores a MAC address, as ovs-appctl tnl/neigh/set does.
 func (t *tunnelNeighbours) set(a netip.Addr, mac packet.MAC) {
 	e := t.entries.of[a]
-	if e.used = t.now(); e.mac != mac {
+	e.used = t.now()
+	if e.mac != mac {
 		e.mac, e.learned = mac, t.now()
 	}
 	t.entries.set(a, e)
@@ -71,7 +72,8 @@ func (t *tunnelNeighbours) snoop(flow uplinkFlow, a netip.Addr, mac packet.MAC) 
 	if e, known := t.entries.of[a]; !cached || now.Sub(matched) > flowIdle || !known || now.Sub(e.used) > tunnelIdle {
 		t.set(a, mac)
 	}
-	if t.flows.set(flow, now); len(t.flows.of) > t.sweepAt && !t.flows.peeking {
+	t.flows.set(flow, now)
+	if len(t.flows.of) > t.sweepAt && !t.flows.peeking {
 		maps.DeleteFunc(t.flows.of, func(_ uplinkFlow, at time.Time) bool { return now.Sub(at) > flowIdle })
 		t.sweepAt = max(64, 2*len(t.flows.of))
 	}
@@ -120,5 +122,6 @@ func (u *undoable[K, V]) undo() {
 			delete(u.of, e.key)
 		}
 	}
-	u.peeking, u.before = false, u.before[:0]
+	u.peeking = false
+	u.before = u.before[:0]
 }

@@ -15,7 +15,7 @@ func (n *Node) noteUnannounced(before []datapath.Object) {
 	}
 	silent := false
 	for _, o := range before {
-		silent = silent || !datapath.Equal(o, now[o.Key()]) && !announced(o, now[o.Key()])
+		silent = silent || (!datapath.Equal(o, now[o.Key()]) && !announced(o, now[o.Key()]))
 		delete(now, o.Key())
 	}
 	if silent || len(now) > 0 { // nobody tells of what is added in the agent's name

@@ -311,7 +311,8 @@ const (
 )
 
 func (w *World) mostEvents() int {
-	pods, nodes := kubeletOf(w).Len(), len(w.nodeOrder)
+	pods := kubeletOf(w).Len()
+	nodes := len(w.nodeOrder)
 	return eventsOfPod*pods + eventsOnNode*nodes*(pods+len(w.Kube.List(kube.KindService))+nodes)
 }
 

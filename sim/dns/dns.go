@@ -70,7 +70,8 @@ func (z Zone) Ask(name string, v6, tcp bool, buffer int) (Exchange, error) {
 
 	known, exists := z[x.Name]
 	x.Addresses = slices.DeleteFunc(slices.Clone(known.Addresses), func(a Address) bool { return a.Is6() != v6 })
-	m.Response, m.RecursionAvailable = true, true
+	m.Response = true
+	m.RecursionAvailable = true
 	if !exists {
 		m.RCode = dnsmessage.RCodeNameError
 	}

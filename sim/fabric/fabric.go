@@ -196,7 +196,8 @@ func (f *Fabric) Heal() { f.group = map[string]int{} }
 
 // Reaches reports whether frames pass from a to b: both have power and no partition is between them.
 func (f *Fabric) Reaches(a, b string) bool {
-	p, q := f.byName[a], f.byName[b]
+	p := f.byName[a]
+	q := f.byName[b]
 	return p != nil && q != nil && !p.down && !q.down && !f.cut(a, b)
 }
 
@@ -382,7 +383,8 @@ func (f *Fabric) Network(name string, prefixes []netip.Prefix, vlan uint16, nati
 	if vlan < 1 || vlan > 4094 {
 		return nil, fmt.Errorf("network %s: VLAN %d: want 1 to 4094", name, vlan)
 	}
-	cfg.Name, cfg.Queue = name, f.q
+	cfg.Name = name
+	cfg.Queue = f.q
 	ns := host.New(cfg)
 	if err := f.Attach(name, 0, ns, NativeLink); err != nil {
 		return nil, fmt.Errorf("network %s: %w", name, err)

@@ -100,7 +100,7 @@ func (m *Members) StartAs(node string, r boundary.Readiness) {
 // SetReadiness spreads what an agent reports about its node.
 func (m *Members) SetReadiness(node string, r boundary.Readiness) {
 	for _, v := range m.sorted() {
-		if v.node == node || v.heard[node] && m.connected(v.node, node) {
+		if v.node == node || (v.heard[node] && m.connected(v.node, node)) {
 			v.note(node, r)
 			m.tell(v)
 		}
@@ -112,7 +112,8 @@ func (v *view) note(name string, r boundary.Readiness) {
 	if v.readiness[name] == r {
 		return
 	}
-	v.readiness[name], v.news = r, true
+	v.readiness[name] = r
+	v.news = true
 	if r == boundary.Ready {
 		delete(v.readiness, name)
 	}
@@ -143,8 +144,10 @@ func (m *Members) passOn(from *view, news []boundary.Claim) {
 			if seen[o] || !m.connected(reached[0].node, name) {
 				continue
 			}
-			if seen[o] = true; len(o.claims.Merge(news, m.time())) > 0 {
-				o.news, reached = true, append(reached, o)
+			seen[o] = true
+			if len(o.claims.Merge(news, m.time())) > 0 {
+				o.news = true
+				reached = append(reached, o)
 			}
 		}
 	}
@@ -203,7 +206,8 @@ func (m *Members) SetPeers(node string, peers map[string]netip.Addr) {
 			v.claims.Forget(name)
 		}
 	}
-	v.peers, v.news = peers, true
+	v.peers = peers
+	v.news = true
 	v.detector.SetPeers(peers)
 	m.join(v)
 	if !v.started {
@@ -243,7 +247,10 @@ func (m *Members) begin(v *view) {
 		v.joined = true
 	} else {
 		known := v.detector.Silent()
-		v.detector.Await(func() { v.joined, v.news = true, true })
+		v.detector.Await(func() {
+			v.joined = true
+			v.news = true
+		})
 		for _, name := range v.detector.Silent() {
 			if _, is := slices.BinarySearch(known, name); !is {
 				v.note(name, boundary.Recovering)
@@ -262,7 +269,8 @@ func (m *Members) join(v *view) {
 			continue
 		}
 		m.meet(v, m.views[name])
-		if joined++; joined <= exchanges {
+		joined++
+		if joined <= exchanges {
 			m.exchange(v, m.views[name])
 		}
 	}
@@ -287,7 +295,8 @@ func (m *Members) joinOne(v *view, name string) {
 	if !m.connected(v.node, name) {
 		return
 	}
-	o, news := m.views[name], !v.heard[name]
+	o := m.views[name]
+	news := !v.heard[name]
 	m.meet(v, o)
 	m.exchange(v, o)
 	for _, other := range m.sorted() {
@@ -362,7 +371,7 @@ func (m *Members) Changed() {
 func (m *Members) changed(v *view) (out []string) {
 	for name := range v.heard { //determinism:ignore they are sorted below
 		connected := m.connected(v.node, name)
-		if connected == (v.missing[name] != nil) || connected && m.views[name].hasDropped(v.node) {
+		if connected == (v.missing[name] != nil) || (connected && m.views[name].hasDropped(v.node)) {
 			out = append(out, name)
 		}
 	}
@@ -377,7 +386,8 @@ func (v *view) hasDropped(name string) bool {
 
 func (m *Members) miss(v *view, name string) {
 	v.missing[name] = m.after(v, missedAfter, "misses "+name, func() {
-		if v.stopMissing(name); v.heard[name] && !m.connected(v.node, name) {
+		v.stopMissing(name)
+		if v.heard[name] && !m.connected(v.node, name) {
 			delete(v.heard, name)
 			v.detector.Lost(name)
 		}
@@ -392,7 +402,7 @@ func (m *Members) tellAll() {
 
 // tell sends the news of a view to its agent, now or when Config.Postpone says.
 func (m *Members) tell(v *view) {
-	if !v.news || v.postponed && !v.urgent {
+	if !v.news || (v.postponed && !v.urgent) {
 		return
 	}
 	v.postponed = !v.urgent && m.Postpone != nil && m.Postpone(v.node, func() {
@@ -415,6 +425,8 @@ func (m *Members) tellNow(v *view) {
 		return !counts
 	})
 	v.detector.Describe(&e)
-	v.news, v.urgent, v.postponed = false, false, false
+	v.news = false
+	v.urgent = false
+	v.postponed = false
 	m.Tell(v.node, e)
 }

@@ -76,7 +76,8 @@ func (m *Members) ask(v *view, replies func() bool, done func(bool)) {
 // soon runs f in the next event. All functions until then share that event, because a large cluster that starts has a
 // ping for each pair of nodes.
 func (m *Members) soon(v *view, f func()) {
-	if v.replies = append(v.replies, f); len(v.replies) > 1 {
+	v.replies = append(v.replies, f)
+	if len(v.replies) > 1 {
 		return
 	}
 	m.after(v, 0, "replies", func() {
@@ -95,7 +96,8 @@ func (m *Members) after(v *view, d time.Duration, label string, f func()) bounda
 		after = m.Starting
 	}
 	return after(d, v.node+" "+label, func() {
-		switch m.now = due; {
+		m.now = due
+		switch {
 		case m.views[v.node] != v:
 		case !m.Runs(v.node):
 			v.paused = append(v.paused, f)

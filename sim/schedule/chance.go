@@ -25,7 +25,8 @@ const (
 
 // NewChance returns the random streams of a seed.
 func NewChance(seed uint64) *Chance {
-	order, network := rand.NewPCG(seed, orderStream), rand.NewPCG(seed, networkStream)
+	order := rand.NewPCG(seed, orderStream)
+	network := rand.NewPCG(seed, networkStream)
 	return &Chance{
 		Order: rand.New(order), Network: rand.New(network),
 		seed: seed, order: order, network: network, begun: map[string]uint64{},

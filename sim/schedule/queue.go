@@ -138,7 +138,8 @@ func (q *Queue) Hold(laneName string, held bool) {
 // steps. Their functions go at once, and with them the memory of whoever owned the lane.
 func (q *Queue) Drop(laneName string) {
 	l := q.lane(laneName)
-	l.events, l.head = nil, 0
+	l.events = nil
+	l.head = 0
 	q.update(l)
 	for _, timers := range q.timers {
 		for _, t := range timers {
@@ -174,7 +175,8 @@ func (q *Queue) update(l *lane) {
 		l.at = -1
 	}
 	if l.head == len(l.events) && l.head > 0 {
-		l.events, l.head = l.events[:0], 0
+		l.events = l.events[:0]
+		l.head = 0
 	}
 }
 
@@ -243,7 +245,8 @@ func (q *Queue) endless(ran, times int) bool {
 // other.
 func (q *Queue) drain(ran *int, times int) error {
 	for q.Step() {
-		if *ran++; q.endless(*ran, times) {
+		*ran++
+		if q.endless(*ran, times) {
 			return fmt.Errorf("%w: too many events without an end", ErrLivelock)
 		}
 	}
@@ -290,7 +293,8 @@ func (q *Queue) Until(within time.Duration, done func() bool) error {
 // Advance lets time pass, and runs everything that becomes due on the way.
 func (q *Queue) Advance(d time.Duration) error {
 	target := q.now.Add(d)
-	ran, minutes := 0, 1+int(d/time.Minute)
+	ran := 0
+	minutes := 1 + int(d/time.Minute)
 	for {
 		if err := q.drain(&ran, minutes); err != nil {
 			return err
