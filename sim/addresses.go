@@ -25,11 +25,11 @@ func addressOf(offset, k int, v6 bool) netip.Addr {
 	return netip.AddrFrom4([4]byte{172, 18, byte((offset + k) >> 8), byte(offset + k)})
 }
 
-// nodeAddress returns the address of the k-th node, counted from 1. Beyond lowNodes it is the k-th after 172.18.96.0,
+// nodeAddress returns the address of the k-th node, counted from 1. Beyond maxLowAddressNodes it is the k-th after 172.18.96.0,
 // and fd00:18::96:k.
 func nodeAddress(k int, v6 bool) netip.Addr {
 	switch {
-	case k <= lowNodes:
+	case k <= maxLowAddressNodes:
 		return addressOf(10, k, v6)
 	case v6:
 		return netip.MustParseAddr(fmt.Sprintf("fd00:18::96:%d", k))

@@ -45,7 +45,7 @@ const antreaCookie = "cookie=0x5030000000000"
 // Antrea returns the commands that make of a node with these objects of our agent, which has ended, one that Antrea's
 // has left. For a Pod there is AntreaInPod.
 func Antrea(objs []datapath.Object) ([]string, error) {
-	a := &antrea{groups: map[string]int{}, egress: map[string]bool{}, own: map[string]bool{}, marks: lowMarks(objs)}
+	a := &antreaConverter{groups: map[string]int{}, egressIPs: map[string]bool{}, own: map[string]bool{}, marks: markReplacer(objs)}
 	for _, o := range objs {
 		switch o := o.(type) {
 		case *ovsdb.Port:
@@ -62,19 +62,19 @@ func Antrea(objs []datapath.Object) ([]string, error) {
 	if a.gateway == nil {
 		return nil, fmt.Errorf("the node has no gateway port: no agent ran there")
 	}
-	a.bridge(objs)
-	a.host(objs)
+	a.convertBridge(objs)
+	a.convertHost(objs)
 	return a.commands, a.err
 }
 
 // AntreaInPod has a Pod forget the address that the gateway had before.
 const AntreaInPod = "ip neigh flush dev eth0"
 
-type antrea struct {
+type antreaConverter struct {
 	gateway, tunnel *ovsdb.Port
 	mac             string         // of the gateway
 	groups          map[string]int // Antrea's ids of groups, by those of ours
-	egress, own     map[string]bool
+	egressIPs, own  map[string]bool
 	marks           *strings.Replacer
 	commands        []string
 	err             error
@@ -82,9 +82,9 @@ type antrea struct {
 
 var egressMark = regexp.MustCompile(`mark 0x([0-9a-f]+)/0x1fff`)
 
-// lowMarks gives Egress IPs marks that Antrea's agent would give: it has 255. Ours uses higher ones while what Antrea
+// markReplacer gives Egress IPs marks that Antrea's agent would give: it has 255. Ours uses higher ones while what Antrea
 // left is still there.
-func lowMarks(objs []datapath.Object) *strings.Replacer {
+func markReplacer(objs []datapath.Object) *strings.Replacer {
 	used := map[uint64]bool{}
 	for _, o := range objs {
 		for _, m := range egressMark.FindAllStringSubmatch(o.String(), -1) {
@@ -113,20 +113,20 @@ func lowMarks(objs []datapath.Object) *strings.Replacer {
 // markMAC is the source address that carries a mark from the bridge to the host.
 func markMAC(mark uint64) string { return fmt.Sprintf("0e:00:00:00:%02x:%02x", mark>>8, mark&0xff) }
 
-func (a *antrea) add(format string, args ...any) {
+func (a *antreaConverter) add(format string, args ...any) {
 	a.commands = append(a.commands, fmt.Sprintf(format, args...))
 }
 
-// names writes a text of ours with Antrea's names and addresses.
-func (a *antrea) names(text string) string {
+// translateNames writes a text of ours with Antrea's names and addresses.
+func (a *antreaConverter) translateNames(text string) string {
 	text = strings.NewReplacer(" proto 116", "", " table 11600", "", " table 11856", "").Replace(a.marks.Replace(text))
 	return strings.NewReplacer("TOWTANK-", "ANTREA-", "towtank-", "antrea-",
 		" "+a.gateway.Name()+" ", " "+antreaGateway+" ", a.gateway.MAC(), a.mac,
 		"0e:01:00:00:00:01", "aa:bb:cc:dd:ee:ff").Replace(text)
 }
 
-// bridge writes ports, groups and flows.
-func (a *antrea) bridge(objs []datapath.Object) {
+// convertBridge writes ports, groups and flows.
+func (a *antreaConverter) convertBridge(objs []datapath.Object) {
 	a.add("ovs-ofctl -O OpenFlow15 del-flows %s", Bridge)
 	a.add("ovs-ofctl -O OpenFlow15 del-groups %s", Bridge)
 	// In one transaction: there cannot be two tunnel ports.
@@ -165,15 +165,15 @@ func (a *antrea) bridge(objs []datapath.Object) {
 				continue // Antrea copies no connections to its agent
 			}
 			if o.Kind() == []datapath.Kind{datapath.KindGroup, datapath.KindFlow}[kind] {
-				a.add("ovs-ofctl -O OpenFlow15 %s %s '%s'", command, Bridge, a.layout(o.String()))
+				a.add("ovs-ofctl -O OpenFlow15 %s %s '%s'", command, Bridge, a.translateLayout(o.String()))
 			}
 		}
 	}
 }
 
-// layout writes a flow or group of ours in the layout of Antrea's.
-func (a *antrea) layout(text string) string {
-	text = flowTables.ReplaceAllStringFunc(a.names(text), func(s string) string {
+// translateLayout writes a flow or group of ours in the layout of Antrea's.
+func (a *antreaConverter) translateLayout(text string) string {
+	text = flowTables.ReplaceAllStringFunc(a.translateNames(text), func(s string) string {
 		m := flowTables.FindStringSubmatch(s)
 		n, _ := strconv.Atoi(m[2])
 		to, ok := antreaTables[n]
@@ -189,8 +189,8 @@ func (a *antrea) layout(text string) string {
 	return flowCookie.ReplaceAllString(text, antreaCookie)
 }
 
-// host writes what is on the host.
-func (a *antrea) host(objs []datapath.Object) {
+// convertHost writes what is on the host.
+func (a *antreaConverter) convertHost(objs []datapath.Object) {
 	a.add("ip link set %s up", antreaGateway)
 	sections := map[datapath.Kind][]string{}
 	for _, o := range objs {
@@ -210,10 +210,10 @@ func (a *antrea) host(objs []datapath.Object) {
 		if strings.Contains(w[2], ".") {
 			a.err = fmt.Errorf("found Egress IP %s on %s, a VLAN: what Antrea leaves there is not known", w[0], w[2])
 		}
-		if len(a.egress) == 0 {
+		if len(a.egressIPs) == 0 {
 			a.add("ip link add %s type bridge", antreaEgress) // a dummy device, where the kernel has those
 		}
-		a.egress[w[0]] = true
+		a.egressIPs[w[0]] = true
 		a.add("ip addr del %s dev %s", w[0], w[2])
 		a.add("ip addr add %s dev %s", w[0], antreaEgress)
 	}
@@ -224,14 +224,14 @@ func (a *antrea) host(objs []datapath.Object) {
 	}
 	for _, t := range sections[datapath.KindNeighbour] {
 		if strings.HasPrefix(t, "proxy ") { // Antrea's agent answers for such an address itself, and leaves nothing
-			a.add("ip neigh del %s", a.names(t))
+			a.add("ip neigh del %s", a.translateNames(t))
 			continue
 		}
-		a.add("ip neigh replace %s", a.names(t))
+		a.add("ip neigh replace %s", a.translateNames(t))
 	}
 	for _, t := range sections[datapath.KindRoute] {
 		if strings.Contains(t, " via ") || strings.HasPrefix(t, "169.254.") || strings.HasPrefix(t, "fc01:") {
-			a.add("ip route replace %s", a.names(t)) // the others the kernel makes
+			a.add("ip route replace %s", a.translateNames(t)) // the others the kernel makes
 		}
 	}
 	for _, t := range sections[datapath.KindRule] {
@@ -245,29 +245,29 @@ func (a *antrea) host(objs []datapath.Object) {
 		a.add("%s route flush table 11600", ip)
 	}
 	for _, t := range slices.Concat(sections[datapath.KindIPSet], sections[datapath.KindIPSetEntry]) {
-		a.add("ipset %s", a.names(t))
+		a.add("ipset %s", a.translateNames(t))
 	}
-	a.netfilter(sections[datapath.KindIPTables])
+	a.convertNetfilter(sections[datapath.KindIPTables])
 	for _, t := range sections[datapath.KindIPSet] {
 		a.add("ipset destroy %s", strings.Fields(t)[1])
 	}
 }
 
-// netfilter writes chains, then rules, and removes ours: rules that lead to a chain before it.
-func (a *antrea) netfilter(list []string) {
+// convertNetfilter writes chains, then rules, and removes ours: rules that lead to a chain before it.
+func (a *antreaConverter) convertNetfilter(list []string) {
 	var chains, rules, hooks, jumps, flushes, removals []string
 	for _, t := range list {
 		w := strings.Fields(t) // iptables -t TABLE -A CHAIN …
 		tool, op, ours := strings.Join(w[:3], " "), w[3], strings.HasPrefix(w[4], "TOWTANK-")
 		switch {
 		case op == "-N":
-			chains = append(chains, a.names(t))
+			chains = append(chains, a.translateNames(t))
 			flushes = append(flushes, tool+" -F "+w[4])
 			removals = append(removals, tool+" -X "+w[4])
 		case ours:
-			rules = append(rules, a.names(t))
+			rules = append(rules, a.translateNames(t))
 		default:
-			hooks = slices.Insert(hooks, 0, strings.Replace(a.names(t), " -A ", " -I ", 1)) // -I reverses them again
+			hooks = slices.Insert(hooks, 0, strings.Replace(a.translateNames(t), " -A ", " -I ", 1)) // -I reverses them again
 			jumps = append(jumps, strings.Replace(t, " -A ", " -D ", 1))
 		}
 	}
@@ -298,9 +298,9 @@ func (w *World) leaveToAntrea(n *Node) error {
 	}
 	n.ipam = hostlocal.New(n.podCIDRs) // Antrea's addresses are in files of its own
 	n.antrea = true
-	n.ofAntrea = map[string]bool{}
+	n.antreaPorts = map[string]bool{}
 	for _, p := range n.sw.Ports() {
-		n.ofAntrea[p.Name] = true
+		n.antreaPorts[p.Name] = true
 	}
 	for _, s := range kubeletOf(w).Sandboxes() {
 		if s.Node == n.name && s.Runs() {

@@ -9,11 +9,11 @@ import (
 	"towtank/sim/kube"
 )
 
-// beliefs orders what a process receives about the kinds that come from live reads as well as from a watch.
-type beliefs struct{ pods, namespaces belief.Record }
+// versionFilters orders what a process receives about the kinds that come from live reads as well as from a watch.
+type versionFilters struct{ pods, namespaces belief.Record }
 
 // of returns the record of a kind, or nil for a kind that comes from one watch alone, and therefore in order.
-func (b *beliefs) of(k kube.Kind) *belief.Record {
+func (b *versionFilters) of(k kube.Kind) *belief.Record {
 	switch k {
 	case kube.KindPod:
 		return &b.pods
@@ -23,9 +23,9 @@ func (b *beliefs) of(k kube.Kind) *belief.Record {
 	return nil
 }
 
-// believeWatch records an event of a watch, which the process gets next.
-func (p *proc) believeWatch(k kube.Kind, e kube.Event) {
-	if r := p.beliefs.of(k); r != nil && !r.Watched(e) {
+// recordWatchEvent records an event of a watch, which the process gets next.
+func (p *proc) recordWatchEvent(k kube.Kind, e kube.Event) {
+	if r := p.filters.of(k); r != nil && !r.Watched(e) {
 		return
 	}
 	if e.Type == kube.Deleted {
@@ -34,9 +34,9 @@ func (p *proc) believeWatch(k kube.Kind, e kube.Event) {
 	p.record(boundary.ObjectEvent{Kind: string(k), Key: e.Key, Object: e.Object})
 }
 
-// believeList records the end of a list, which the process gets next.
-func (p *proc) believeList(k kube.Kind, version uint64) {
-	r := p.beliefs.of(k)
+// recordListEnd records the end of a list, which the process gets next.
+func (p *proc) recordListEnd(k kube.Kind, version uint64) {
+	r := p.filters.of(k)
 	if r == nil {
 		return
 	}
@@ -45,19 +45,19 @@ func (p *proc) believeList(k kube.Kind, version uint64) {
 	}
 }
 
-// believeAnswer records the answer to a live read, which the process gets next.
-func (p *proc) believeAnswer(o runtime.Object) {
-	p.beforeTold(o)
+// recordLiveRead records the answer to a live read, which the process gets next.
+func (p *proc) recordLiveRead(o runtime.Object) {
+	p.callBeforeTold(o)
 	if p.loop == nil {
 		return
 	}
 	switch o := o.(type) {
 	case *corev1.Pod:
-		if key := o.Namespace + "/" + o.Name; o.Spec.NodeName == p.node.name && p.beliefs.pods.Read(key, o) {
+		if key := o.Namespace + "/" + o.Name; o.Spec.NodeName == p.node.name && p.filters.pods.Read(key, o) {
 			p.record(boundary.ObjectEvent{Kind: boundary.KindPod, Key: key, Object: o})
 		}
 	case *corev1.Namespace:
-		if p.beliefs.namespaces.Read(o.Name, o) {
+		if p.filters.namespaces.Read(o.Name, o) {
 			p.record(boundary.ObjectEvent{Kind: boundary.KindNamespace, Key: o.Name, Object: o})
 		}
 	}
@@ -65,11 +65,11 @@ func (p *proc) believeAnswer(o runtime.Object) {
 
 // record notes what the process has to believe from now on.
 func (p *proc) record(ev any) {
-	p.beforeTold(ev)
-	p.told.note(ev)
+	p.callBeforeTold(ev)
+	p.received.apply(ev)
 }
 
-func (p *proc) beforeTold(ev any) {
+func (p *proc) callBeforeTold(ev any) {
 	if w := p.node.world; w.BeforeTold != nil {
 		w.BeforeTold(p.node, ev)
 	}

@@ -30,56 +30,56 @@ func (w *World) Branches(f Flow) (out []Branch, err error) {
 	// choices count as the digits of a number do: the last one goes through its buckets first.
 	type choice struct{ bucket, of int }
 	var choices []choice
-	made := 0
+	depth := 0
 	// An endpoint may have several buckets: a way is what its buckets do.
-	way := ""
+	actions := ""
 	taken := map[string]bool{}
 	w.pickBuckets(func(_ uint32, n int, _ uint32) int {
-		if n == 1 || made == maxChoices {
+		if n == 1 || depth == maxChoices {
 			return 0
 		}
-		if made == len(choices) {
+		if depth == len(choices) {
 			choices = append(choices, choice{0, n})
 		}
-		made++
-		return min(choices[made-1].bucket, n-1)
-	}, func(b *openflow.Bucket) { way += openflow.ActionsText(b.Actions) + ";" })
+		depth++
+		return min(choices[depth-1].bucket, n-1)
+	}, func(b *openflow.Bucket) { actions += openflow.ActionsText(b.Actions) + ";" })
 	defer w.pickBuckets(nil, nil)
-	spaces := w.machines()
+	spaces := w.machineNamespaces()
 	if f.From.Pod != "" && f.From.NS != nil {
 		spaces = append(spaces, f.From.NS)
 	}
 	for {
 		var c *Conn
-		var dialled error
-		way, made, f.SPort = "", 0, w.nextPeekPort()
-		tick := w.branched != w.Events()+1
-		w.branched = w.Events() + 1
-		if err := w.peekAt(spaces, tick, func() {
-			c, dialled = w.traffic.dial(&f)
-			if dialled == nil {
+		var dialErr error
+		actions, depth, f.SPort = "", 0, w.nextPeekPort()
+		tick := w.lastBranchEvent != w.Events()+1
+		w.lastBranchEvent = w.Events() + 1
+		if err := w.withRollback(spaces, tick, func() {
+			c, dialErr = w.traffic.dial(&f)
+			if dialErr == nil {
 				c.close()
 			}
 		}); err != nil {
 			return nil, err
 		}
-		if dialled != nil {
-			return nil, dialled
+		if dialErr != nil {
+			return nil, dialErr
 		}
-		if !taken[way] {
+		if !taken[actions] {
 			b := Branch{Result: c.last, At: c.at, Endpoint: c.endpoint}
-			for i, chosen := range choices[:made] {
+			for i, chosen := range choices[:depth] {
 				b.buckets[i] = chosen.bucket
 			}
-			taken[way], out = true, append(out, b)
+			taken[actions], out = true, append(out, b)
 		}
-		for choices = choices[:made]; made > 0 && choices[made-1].bucket+1 >= choices[made-1].of; made-- {
-			choices = choices[:made-1]
+		for choices = choices[:depth]; depth > 0 && choices[depth-1].bucket+1 >= choices[depth-1].of; depth-- {
+			choices = choices[:depth-1]
 		}
-		if made == 0 {
+		if depth == 0 {
 			return out, nil
 		}
-		choices[made-1].bucket++
+		choices[depth-1].bucket++
 	}
 }
 
@@ -96,8 +96,8 @@ func (w *World) Retrace(f Flow, b Branch) (res Result, err error) {
 	}, nil)
 	defer w.pickBuckets(nil, nil)
 	f.SPort = b.SPort
-	if peek := w.Peek(func(probe func(Flow) (Result, error)) { res, err = probe(f) }); peek != nil {
-		return res, peek
+	if peekErr := w.Peek(func(probe func(Flow) (Result, error)) { res, err = probe(f) }); peekErr != nil {
+		return res, peekErr
 	}
 	return res, err
 }

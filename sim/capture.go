@@ -30,11 +30,11 @@ type capture struct {
 // and of nothing that the invariants try. f must neither keep nor change a packet.
 func (w *World) Capture(f func(Frame)) {
 	w.capture = &capture{w: w, frame: f}
-	w.setTracers(w.tracerFor())
+	w.setTracers(w.activeTracer())
 }
 
-// seen returns what a machine does with the frames on its links, nil if nobody captures.
-func (w *World) seen(name string) func(string, bool, *packet.Packet) {
+// captureHook returns what a machine does with the frames on its links, nil if nobody captures.
+func (w *World) captureHook(name string) func(string, bool, *packet.Packet) {
 	if w.capture == nil {
 		return nil
 	}

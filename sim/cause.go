@@ -21,8 +21,8 @@ const (
 // Unsent reports whether no packet was sent because one end of the connection does not exist yet.
 func (c Cause) Unsent() bool { return c == CauseNoAddress || c == CauseNotRunning }
 
-// explain replaces the cause of a result.
-func (r *Result) explain(cause Cause, note string) {
+// setCause replaces the cause of a result.
+func (r *Result) setCause(cause Cause, note string) {
 	r.Cause = cause
 	r.Note = note
 	r.Denied = nil

@@ -15,15 +15,15 @@ func (c *Conn) finish() {
 	fin := c.packet()
 	fin.TCPFlags = packet.FIN | packet.ACK
 	fin.Size = 0
-	fin.Ack = c.answer.Seq + 1
-	c.answer = nil
+	fin.Ack = c.lastReply.Seq + 1
+	c.lastReply = nil
 	fl, _ := c.send(fin, &Result{}) // one that cannot be sent does not arrive
 	var lost string
-	switch a := c.answer; {
+	switch a := c.lastReply; {
 	case a != nil && a.Src == c.flow.To && !a.IsICMPError() && a.TCPFlags&packet.FIN != 0:
 		c.established = false
 	case isMetered(fl.journey.End):
-	case a != nil && refusal(a):
+	case a != nil && isRefusal(a):
 		lost = "the client's FIN was refused"
 	case fl.at != c.at:
 		lost = "the client's FIN did not reach the server"

@@ -44,8 +44,8 @@ func (c clusterSeam) write(obj runtime.Object, call func(runtime.Object) (runtim
 			}
 			out, err = call(obj)
 		},
-		refuse: func(e error, _ bool) { done(nil, e) },
-		answer: func() { done(out, err) },
+		fail:    func(e error, _ bool) { done(nil, e) },
+		respond: func() { done(out, err) },
 	})
 }
 
@@ -74,10 +74,10 @@ func (c clusterSeam) Get(kind, namespace, name string, done func(runtime.Object,
 			}
 			out, err = p.node.world.Kube.Get(kube.Kind(kind), namespace, name)
 		},
-		refuse: func(e error, _ bool) { done(nil, e) },
-		answer: func() {
+		fail: func(e error, _ bool) { done(nil, e) },
+		respond: func() {
 			if err == nil {
-				p.believeAnswer(out)
+				p.recordLiveRead(out)
 			}
 			done(out, err)
 		},
@@ -95,13 +95,13 @@ func (c clusterSeam) Record(ref boundary.Ref, eventType, reason, message string)
 				p.node.world.Kube.RecordEvent(p.node.name, ref, eventType, reason, message)
 			}
 		},
-		refuse: func(error, bool) {},
-		answer: func() {},
+		fail:    func(error, bool) {},
+		respond: func() {},
 	})
 }
 
-// mine reports whether the Pod of an event is on the agent's node.
-func (p *proc) mine(e kube.Event) bool {
+// isLocalPod reports whether the Pod of an event is on the agent's node.
+func (p *proc) isLocalPod(e kube.Event) bool {
 	pod, ok := e.Object.(*corev1.Pod)
 	return ok && pod.Spec.NodeName == p.node.name
 }

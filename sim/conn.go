@@ -23,22 +23,22 @@ func (w *World) Probe(f Flow) (Result, error) {
 
 // Conn is a connection that stays open: its packets have one 5-tuple.
 type Conn struct {
-	t        *traffic
-	flow     Flow
-	src      netip.Addr
-	sport    uint16
-	open     bool
-	closeFn  func() bool // closes the socket, false if it is gone already
-	last     Result
-	at       netip.AddrPort // where the last packet came to
-	endpoint netip.AddrPort // where it was sent to
-	answer   *packet.Packet
-	seq, ack uint32
+	t         *traffic
+	flow      Flow
+	src       netip.Addr
+	sport     uint16
+	open      bool
+	closeFn   func() bool // closes the socket, false if it is gone already
+	last      Result
+	at        netip.AddrPort // where the last packet came to
+	endpoint  netip.AddrPort // where it was sent to
+	lastReply *packet.Packet
+	seq, ack  uint32
 	// server is the external host that has accepted the connection at serverAt, from seenAs, or else nil.
-	server           *External
-	serverAt, seenAs netip.AddrPort
-	// question and reply are the data of the next packet and of its answer, unless reply is empty.
-	question, reply string
+	server                  *External
+	serverAt, translatedSrc netip.AddrPort
+	// requestData and reply are the data of the next packet and of its answer, unless reply is empty.
+	requestData, replyData string
 	// established is set once the other end has accepted a TCP connection.
 	established bool
 	// Reset is set once the connection was refused or reset.
@@ -85,7 +85,7 @@ func (t *traffic) dial(f *Flow) (*Conn, error) {
 func (c *Conn) dial() error {
 	t := c.t
 	f := &c.flow
-	t.landed(&flight{}) // it may send nothing
+	t.saveJourney(&flight{}) // it may send nothing
 	if !f.To.IsValid() {
 		c.last = Result{Verdict: Drop, Cause: CauseNoAddress, Note: "the other end has no address"}
 		return nil
@@ -120,7 +120,7 @@ func (c *Conn) dial() error {
 		remote = netip.AddrPortFrom(f.To, 0)
 	}
 	closeFn, err := f.From.NS.Connect(f.Proto, c.sport, remote, func(in *packet.Packet) {
-		c.answer = in.Clone()
+		c.lastReply = in.Clone()
 		c.Reset = c.Reset || (c.established && in.Trace == 0 && in.TCPFlags&packet.RST != 0) // outside any exchange
 		if t.cur != nil && t.cur.id == in.Trace {
 			t.cur.answered = true
@@ -136,7 +136,7 @@ func (c *Conn) dial() error {
 		first.TCPFlags = packet.SYN
 	}
 	fl := c.exchange(first)
-	c.server, c.serverAt, c.seenAs = t.w.External(c.last.Backend), fl.at, netip.AddrPortFrom(fl.seenSrc, fl.seenPort)
+	c.server, c.serverAt, c.translatedSrc = t.w.External(c.last.Backend), fl.at, netip.AddrPortFrom(fl.seenSrc, fl.seenPort)
 	if t.takePort(f.SPort) && t.w.OnArrival != nil && fl.at.IsValid() {
 		t.w.OnArrival(*f, fl.seenSrc, fl.at)
 	}
@@ -211,17 +211,17 @@ func (c *Conn) Push() (Result, error) {
 	if c.Reset {
 		return Result{Verdict: Reject}, nil
 	}
-	p := &packet.Packet{Proto: c.flow.Proto, TTL: 64, SrcPort: c.serverAt.Port(), DstPort: c.seenAs.Port(),
+	p := &packet.Packet{Proto: c.flow.Proto, TTL: 64, SrcPort: c.serverAt.Port(), DstPort: c.translatedSrc.Port(),
 		Ack: c.seq, Payload: "data"}
-	p.SetIPs(c.serverAt.Addr(), c.seenAs.Addr())
+	p.SetIPs(c.serverAt.Addr(), c.translatedSrc.Addr())
 	if p.Proto == packet.ProtoTCP {
 		p.TCPFlags = packet.ACK | packet.PSH
 	}
-	c.answer = nil
-	if c.server.ns.Send(p) != nil || c.answer == nil || c.answer.Src != c.flow.To {
+	c.lastReply = nil
+	if c.server.ns.Send(p) != nil || c.lastReply == nil || c.lastReply.Src != c.flow.To {
 		return Result{Verdict: Drop, Note: "the server's packet did not reach the client"}, nil
 	}
-	return Result{Verdict: OK, Arrived: true, Backend: c.server.name, Port: c.serverAt.Port(), Source: c.seenAs.Addr(),
+	return Result{Verdict: OK, Arrived: true, Backend: c.server.name, Port: c.serverAt.Port(), Source: c.translatedSrc.Addr(),
 		To: c.serverAt.Addr()}, nil
 }
 
@@ -231,15 +231,15 @@ func (c *Conn) exchange(p *packet.Packet) *flight {
 	if c.flow.HTTP {
 		p.Payload = "GET /healthz"
 	}
-	if c.reply != "" {
-		p.Payload = c.question
+	if c.replyData != "" {
+		p.Payload = c.requestData
 	}
 	var r Result
-	c.answer = nil
+	c.lastReply = nil
 	fl, err := c.send(p, &r)
-	t.landed(fl)
+	t.saveJourney(fl)
 	r.SPort = c.sport
-	c.judge(&r, fl, err)
+	c.setVerdict(&r, fl, err)
 	c.last, c.at, c.endpoint = r, fl.at, cmp.Or(fl.at, fl.endpoint)
 	if r.Denied != nil && !fl.at.IsValid() {
 		c.endpoint = r.Denied.To
@@ -255,8 +255,8 @@ func (c *Conn) exchange(p *packet.Packet) *flight {
 // send sends a packet, and notes in r where it came.
 func (c *Conn) send(p *packet.Packet, r *Result) (*flight, error) {
 	t := c.t
-	t.next++
-	p.Trace = t.next
+	t.lastTraceID++
+	p.Trace = t.lastTraceID
 	// Open vSwitch ignores an RST with another sequence number than the next one. A payload has no length on the wire.
 	if p.TCPFlags&packet.SYN != 0 {
 		c.seq++
@@ -267,7 +267,7 @@ func (c *Conn) send(p *packet.Packet, r *Result) (*flight, error) {
 	}
 	prev := t.cur
 	fl := &flight{id: p.Trace, result: r, from: c.flow.From, src: c.src, sport: c.sport, dialled: c.flow.To,
-		port: p.DstPort, size: p.Size, reply: c.reply}
+		port: p.DstPort, size: p.Size, reply: c.replyData}
 	fl.journey.Start = c.flow.From.Name
 	if n := c.flow.From.Node; n != nil {
 		fl.journey.Start = n.name
@@ -284,8 +284,8 @@ func (c *Conn) send(p *packet.Packet, r *Result) (*flight, error) {
 // TooBig is the note of a packet whose sender was told that it is too big for the path.
 const TooBig = "too big for the path"
 
-// judge turns the answer into a verdict.
-func (c *Conn) judge(r *Result, fl *flight, err error) {
+// setVerdict turns the answer into a verdict.
+func (c *Conn) setVerdict(r *Result, fl *flight, err error) {
 	f := &c.flow
 	if r.Via == "" && f.From.Node != nil {
 		r.Via = f.From.Node.name
@@ -293,26 +293,26 @@ func (c *Conn) judge(r *Result, fl *flight, err error) {
 	if r.ReplyVia == "" && r.Arrived {
 		r.ReplyVia = c.t.nodeOf(r.Backend)
 	}
-	a := c.answer
+	a := c.lastReply
 	r.Verdict = Drop
 	switch {
 	case err != nil && a == nil:
-		r.explain(CauseSendFailed, err.Error())
+		r.setCause(CauseSendFailed, err.Error())
 		return
 	case a == nil && fl.stray.IsValid() && fl.stray.Addr() == f.To:
-		r.explain(CauseWrongSource, fmt.Sprintf("an answer came from port %d, not from %d", fl.stray.Port(), f.Port))
+		r.setCause(CauseWrongSource, fmt.Sprintf("an answer came from port %d, not from %d", fl.stray.Port(), f.Port))
 		return
 	case a == nil && fl.stray.IsValid():
-		r.explain(CauseWrongSource, "an answer came from "+fl.stray.Addr().String()+", not from "+f.To.String())
+		r.setCause(CauseWrongSource, "an answer came from "+fl.stray.Addr().String()+", not from "+f.To.String())
 		return
 	case a == nil:
 		return
 	case a.TooBig():
-		r.explain(CauseTooBig, TooBig)
-	case c.t.w.program != nil && portUnreachable(a):
+		r.setCause(CauseTooBig, TooBig)
+	case c.t.w.program != nil && isPortUnreachable(a):
 		r.Verdict = Reject // iptables' REJECT, which kube-proxy uses, answers from an address of the node
 	case a.Src != f.To:
-		r.explain(CauseWrongSource, "an answer came from "+a.Src.String()+", not from "+f.To.String())
+		r.setCause(CauseWrongSource, "an answer came from "+a.Src.String()+", not from "+f.To.String())
 		return
 	case a.IsICMPError():
 		r.Verdict = Reject
@@ -320,7 +320,7 @@ func (c *Conn) judge(r *Result, fl *flight, err error) {
 		r.Verdict = Reject
 		c.Reset = true
 	case f.HTTP && a.Payload == "":
-		r.explain(CauseNoResponse, "the connection was accepted, and nothing answered the request")
+		r.setCause(CauseNoResponse, "the connection was accepted, and nothing answered the request")
 	default:
 		r.Verdict = OK
 		c.established = f.Proto == packet.ProtoTCP
@@ -328,7 +328,7 @@ func (c *Conn) judge(r *Result, fl *flight, err error) {
 			_, _ = fmt.Sscanf(a.Payload, "HTTP/1.1 %d", &r.HTTP)
 		}
 		if !r.Arrived {
-			c.t.kernelAnswer(r, fl)
+			c.t.recordKernelReply(r, fl)
 		}
 	}
 }

@@ -20,11 +20,11 @@ const notReadyAfter = 40 * time.Second
 
 // AgentOp starts, stops, kills, restarts, pauses or resumes the agent of a node.
 func (w *World) AgentOp(n *Node, op string) error {
-	if w.alone() && n != w.control {
+	if w.programReplacesAgent() && n != w.controllerNode {
 		return w.programOp(n, op)
 	}
 	start := func() {
-		if n == w.control {
+		if n == w.controllerNode {
 			w.startController()
 		} else {
 			w.startAgent(n)
@@ -49,7 +49,7 @@ func (w *World) AgentOp(n *Node, op string) error {
 	case "resume":
 		w.pauseAgent(n, false)
 	case "antrea":
-		if n == w.control {
+		if n == w.controllerNode {
 			return fmt.Errorf("agent controller antrea: want a node")
 		}
 		return w.leaveToAntrea(n)
@@ -65,14 +65,14 @@ func (w *World) OVSOp(n *Node, op string) error {
 	wasDown := w.uplinkDown(n.name)
 	switch op {
 	case "restart":
-		w.ovsDown(n)
-		w.ovsUp(n, nil)
+		w.stopOVS(n)
+		w.startOVS(n, nil)
 	case "kill":
-		w.ovsDown(n)
+		w.stopOVS(n)
 	case "start":
-		w.ovsUp(n, nil)
+		w.startOVS(n, nil)
 	case "restore":
-		w.ovsUp(n, n.lostObjects)
+		w.startOVS(n, n.lostObjects)
 	default:
 		return fmt.Errorf("ovs %s: want restart, kill, start or restore", op)
 	}
@@ -85,22 +85,22 @@ func (w *World) OVSOp(n *Node, op string) error {
 // Times that the membership may take to follow a userspace switch. A node that is cut off needs Options.MemberTimeout
 // more to notice that. A node whose switch is back rejoins at once.
 const (
-	followsLostUplink = 5 * time.Second
-	followsNewUplink  = 2 * time.Second
+	uplinkLossDelay     = 5 * time.Second
+	uplinkRecoveryDelay = 2 * time.Second
 )
 
 // uplinkChanged is called when a node has lost or regained its network together with its switch.
 func (w *World) uplinkChanged(n *Node) {
-	w.lastNetwork = w.queue.Now()
+	w.lastNetworkChange = w.queue.Now()
 	if w.uplinkDown(n.name) {
-		w.disturbedFor(w.opts.MemberTimeout + followsLostUplink)
+		w.unsettleGossipFor(w.opts.MemberTimeout + uplinkLossDelay)
 	} else {
-		w.disturbedFor(followsNewUplink)
+		w.unsettleGossipFor(uplinkRecoveryDelay)
 	}
 	w.members.Changed()
 }
 
-func (w *World) ovsDown(n *Node) {
+func (w *World) stopOVS(n *Node) {
 	if !n.ovsUp {
 		return
 	}
@@ -109,12 +109,12 @@ func (w *World) ovsDown(n *Node) {
 	n.lostObjects = n.sw.DumpAll()
 	n.sw.Stop()
 	n.sw.Restart()
-	n.tunnels.neighbours.forget()
-	n.tell("disconnected", datapath.DisconnectEvent{})
+	n.tunnels.neighbours.reset()
+	n.postEvent("disconnected", datapath.DisconnectEvent{})
 }
 
-// ovsUp starts a switch. It has some flows, groups and meters before the agent connects.
-func (w *World) ovsUp(n *Node, restored []datapath.Object) {
+// startOVS starts a switch. It has some flows, groups and meters before the agent connects.
+func (w *World) startOVS(n *Node, restored []datapath.Object) {
 	if n.ovsUp || !n.up {
 		return
 	}
@@ -122,15 +122,15 @@ func (w *World) ovsUp(n *Node, restored []datapath.Object) {
 	n.lostObjects = nil
 	n.ByHand()
 	n.sw.Start()
-	n.internalDevices()
+	n.syncInternalDevices()
 	hasFlows := n.restore(restored)
 	// A new connection brings the ports there are: an agent that started meanwhile does not know them.
 	for _, st := range n.sw.Ports() {
 		if st.OFPort != 0 && st.Port != nil {
-			n.tell("port", datapath.PortEvent{Name: st.Name, OFPort: st.OFPort, Up: st.Up})
+			n.postEvent("port", datapath.PortEvent{Name: st.Name, OFPort: st.OFPort, Up: st.Up})
 		}
 	}
-	n.tell("connected", datapath.DisconnectEvent{Connected: true, Restarted: !hasFlows})
+	n.postEvent("connected", datapath.DisconnectEvent{Connected: true, Restarted: !hasFlows})
 }
 
 // restore puts the meters, groups and flows among some objects on the switch, and reports whether there are flows.
@@ -146,7 +146,7 @@ func (n *Node) restore(objects []datapath.Object) (hasFlows bool) {
 	results = append(results, n.sw.ApplyBundle(slices.Concat(ops[datapath.KindGroup], ops[datapath.KindFlow]))...)
 	for _, r := range results {
 		if r.Outcome == datapath.Refused {
-			n.world.problem(fmt.Sprintf("%s: the switch does not take its flows back: %v", n.name, r.Err))
+			n.world.reportProblem(fmt.Sprintf("%s: the switch does not take its flows back: %v", n.name, r.Err))
 		}
 	}
 	return true
@@ -167,13 +167,13 @@ func (w *World) NodeDown(n *Node, silent bool) {
 	n.ovsUp = false
 	n.powerOff()
 	if err := w.fabric.SetDown(n.name, true); err != nil {
-		w.problem(err.Error())
+		w.reportProblem(err.Error())
 	}
 	kubeletOf(w).NodeDown(n.name)
 	w.networkChanged()
 	n.downTimer = w.queue.After(notReadyAfter, boundary.Background, "node-controller", "not ready "+n.name, func() {
 		if err := w.Kube.SetNodeReady(n.name, false); err != nil {
-			w.problem(err.Error())
+			w.reportProblem(err.Error())
 		}
 	})
 }
@@ -193,11 +193,11 @@ func (w *World) NodeUp(n *Node, ips []netip.Addr) error {
 		n.downTimer.Stop()
 	}
 	n.ns.Reboot()
-	n.takeEncryption(true)
+	n.applyEncryptionSetting(true)
 	if n.world.opts.SecondNIC {
 		n.spareDown()
 	}
-	n.tunnels.neighbours.forget()
+	n.tunnels.neighbours.reset()
 	for _, ip := range ips {
 		n.setTransport(ip)
 	}
@@ -205,13 +205,13 @@ func (w *World) NodeUp(n *Node, ips []netip.Addr) error {
 		return err
 	}
 	for _, a := range n.addresses() {
-		if err := n.ns.AddAddress(Uplink, netip.PrefixFrom(a, w.bitsOf(a))); err != nil {
+		if err := n.ns.AddAddress(Uplink, netip.PrefixFrom(a, w.prefixLen(a))); err != nil {
 			return err
 		}
 	}
-	w.routes(n.ns)
-	w.newSubnet()
-	if err := n.leaveDirt(); err != nil {
+	w.addRoutes(n.ns)
+	w.updateSubnetRoutes()
+	if err := n.addForeignState(); err != nil {
 		return err
 	}
 	n.listen()
@@ -220,17 +220,17 @@ func (w *World) NodeUp(n *Node, ips []netip.Addr) error {
 	for _, st := range n.sw.Ports() {
 		n.sw.DeviceChanged(st.Name)
 	}
-	n.internalDevices()
+	n.syncInternalDevices()
 	if err := w.Kube.RegisterNode(n.registration()); err != nil {
 		return err
 	}
 	w.startAgent(n)
-	w.cameUp(n)
+	w.afterBoot(n)
 	return nil
 }
 
-// cameUp is called after a machine has booted and registered. Its kubelet starts the Pods that are bound to it.
-func (w *World) cameUp(n *Node) {
+// afterBoot is called after a machine has booted and registered. Its kubelet starts the Pods that are bound to it.
+func (w *World) afterBoot(n *Node) {
 	w.networkChanged()
 	for _, key := range kubeletOf(w).NodeUp(n.name) {
 		w.podChanged(key)
@@ -246,19 +246,19 @@ func (w *World) AddFault(n *Node, f effects.Fault) {
 // ClearFaults ends the faults of a node; ports that were held back get their numbers.
 func (w *World) ClearFaults(n *Node) {
 	n.faults = nil
-	if n == w.control {
+	if n == w.controllerNode {
 		return // it has no switch
 	}
 	n.sw.ReleaseLate()
-	n.internalDevices()
+	n.syncInternalDevices()
 }
 
 // UnusedFaults returns the faults of all nodes that hit less than they were to hit.
 func (w *World) UnusedFaults() []string {
-	out := slices.Clone(w.unused)
+	out := slices.Clone(w.unusedFaults)
 	nodes := w.nodeOrder
-	if w.control != nil {
-		nodes = append(slices.Clip(nodes), w.control)
+	if w.controllerNode != nil {
+		nodes = append(slices.Clip(nodes), w.controllerNode)
 	}
 	for _, n := range nodes {
 		out = append(out, n.unusedFaults()...)
@@ -280,7 +280,7 @@ func (w *World) SetSkew(n *Node, skew time.Duration) { n.skew = int64(skew) }
 func (w *World) Watch(n *Node, op string, kinds []kube.Kind, count int) error {
 	if len(kinds) == 0 {
 		kinds = w.agentKinds()
-		if n == w.control {
+		if n == w.controllerNode {
 			kinds = w.controllerKinds()
 		}
 	}
@@ -290,7 +290,7 @@ func (w *World) Watch(n *Node, op string, kinds []kube.Kind, count int) error {
 	case "close":
 		w.Kube.CloseWatch(n.name, kinds...)
 	case "lag":
-		if n == w.control { // it asks for lists that are not older than the question
+		if n == w.controllerNode { // it asks for lists that are not older than the question
 			w.Kube.CloseWatch(n.name, kinds...)
 			break
 		}
@@ -341,19 +341,19 @@ func (w *World) CNIGC(n *Node, conf string, keep []string, done func(boundary.CN
 	req := &boundary.CNIRequest{
 		Verb: boundary.CNIGC, Network: kubelet.DefaultNetwork, Valid: kubeletOf(w).Collect(n.name, conf, keep),
 	}
-	ipam, err := n.plugin(conf, boundary.CNIGC, req)
+	ipam, err := n.parseNetworkConfig(conf, boundary.CNIGC, req)
 	if err != nil {
 		w.queue.Post("kubelet/"+n.name, "cni gc", func() { done(boundary.CNIReply{Err: err}) })
 		return
 	}
 	netconf.Call(boundary.CNIGC, ipam, func(_ boundary.CNIVerb, _ *boundary.Given, done func(boundary.CNIReply)) {
-		containers{w}.send(n, req, done)
+		containerRuntime{w}.send(n, req, done)
 	}, done)
 }
 
 // CNIStatus makes a STATUS call. As with the plugin, a node that has Pods passes without an agent that is ready.
 func (w *World) CNIStatus(n *Node, done func(boundary.CNIReply)) {
-	containers{w}.send(n, &boundary.CNIRequest{Verb: boundary.CNIStatus}, func(r boundary.CNIReply) {
+	containerRuntime{w}.send(n, &boundary.CNIRequest{Verb: boundary.CNIStatus}, func(r boundary.CNIReply) {
 		r.Err = n.pluginStatus(r.Err)
 		done(r)
 	})

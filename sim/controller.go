@@ -11,14 +11,16 @@ import (
 const ControllerName = "controller"
 
 // controllerKinds returns the kinds that the controller watches.
-func (w *World) controllerKinds() []kube.Kind { return kindsOf(boundary.ControllerKinds(w.byGroup())) }
+func (w *World) controllerKinds() []kube.Kind {
+	return kindsOf(boundary.ControllerKinds(w.usesEgressGroups()))
+}
 
 // Controller returns the machine that the controller runs on: a node without a network.
 func (w *World) Controller() *Node {
-	if w.control == nil {
-		w.control = &Node{world: w, name: ControllerName, up: true, ovsUp: true, about: map[string][]string{}}
+	if w.controllerNode == nil {
+		w.controllerNode = &Node{world: w, name: ControllerName, up: true, ovsUp: true, objectsByUnit: map[string][]string{}}
 	}
-	return w.control
+	return w.controllerNode
 }
 
 // startController starts the controller, if it does not run: the pool allocation, and with membership=egressgroup the
@@ -42,7 +44,7 @@ func (w *World) startController() {
 		allocation.Stop()
 		owners.Stop()
 	}
-	if w.byGroup() {
+	if w.usesEgressGroups() {
 		handle := p.handle
 		stop := p.stop
 		g := groups.New(groups.Seams{

@@ -87,8 +87,8 @@ func Dirt(k int, podCIDRs, serviceCIDRs []netip.Prefix) []string {
 	return out
 }
 
-// leaveDirt leaves the dirt of others on a node that boots.
-func (n *Node) leaveDirt() error {
+// addForeignState leaves the dirt of others on a node that boots.
+func (n *Node) addForeignState() error {
 	if !n.world.opts.Dirty {
 		return nil
 	}

@@ -32,10 +32,10 @@ type effect struct {
 	lane string
 	// do performs it.
 	do func()
-	// answer tells the agent the result.
-	answer func()
-	// refuse tells the agent that it failed with err. With unknown there was no answer: it may have been done.
-	refuse func(err error, unknown bool)
+	// respond tells the agent the result.
+	respond func()
+	// fail tells the agent that it failed with err. With unknown there was no answer: it may have been done.
+	fail func(err error, unknown bool)
 }
 
 // effect performs an effect after its latency. The agent hears the result as an event.
@@ -60,19 +60,19 @@ func (p *proc) effect(e effect) {
 		if p.dead {
 			return
 		}
-		p.happen(&e)
+		p.runEffect(&e)
 	})
 }
 
-// happen performs an effect, or does to it what a fault of the scenario says.
-func (p *proc) happen(e *effect) {
+// runEffect performs an effect, or does to it what a fault of the scenario says.
+func (p *proc) runEffect(e *effect) {
 	n := p.node
 	w := n.world
 	mode := n.faults.Hit(e.class)
 	if mode == effects.Die {
 		n.record(e, mode)
 		w.killAgent(n, "fault before "+e.class)
-		w.revive(n)
+		w.scheduleRestart(n)
 		return
 	}
 	performed := false
@@ -93,32 +93,32 @@ func (p *proc) happen(e *effect) {
 	post := func(fn func()) { p.post("result "+e.class, fn) }
 	switch mode {
 	case "", effects.Late:
-		post(e.answer)
+		post(e.respond)
 	case effects.Refuse:
-		post(func() { e.refuse(errFault, false) })
+		post(func() { e.fail(errFault, false) })
 	case effects.Conflict:
-		post(func() { e.refuse(errConflict, false) })
+		post(func() { e.fail(errConflict, false) })
 	case effects.Timeout, effects.LostReply:
-		n.unanswered++
+		n.pendingTimeouts++
 		w.queue.After(timeoutAfter, boundary.Work, n.name+"/"+e.lane, "timeout "+e.class, func() {
-			n.unanswered--
+			n.pendingTimeouts--
 			if !p.dead {
-				post(func() { e.refuse(errTimeout, true) })
+				post(func() { e.fail(errTimeout, true) })
 			}
 		})
 	case effects.DieAfter:
 		w.killAgent(n, "fault after "+e.class)
-		w.revive(n)
+		w.scheduleRestart(n)
 	}
 }
 
-// revive starts an agent again that a fault killed, if the world is to do that.
-func (w *World) revive(n *Node) {
+// scheduleRestart starts an agent again that a fault killed, if the world is to do that.
+func (w *World) scheduleRestart(n *Node) {
 	if w.opts.RestartAfterDeath <= 0 {
 		return
 	}
 	w.queue.After(w.opts.RestartAfterDeath, boundary.Work, n.name+"/init", "start", func() {
-		if n == w.control {
+		if n == w.controllerNode {
 			w.startController()
 		} else {
 			w.startAgent(n)
@@ -155,13 +155,13 @@ func (n *Node) aboutUnits(units []string) []string {
 		default:
 			continue
 		}
-		last := n.about[u]
+		last := n.objectsByUnit[u]
 		out = append(out, last...)
 		if n.agent == nil || n.agent.loop == nil {
 			continue
 		}
 		if now := loopOf(n.agent).About(u); len(now) > 0 && !slices.Equal(now, last) {
-			n.about[u] = now
+			n.objectsByUnit[u] = now
 			out = append(out, now...)
 		}
 	}

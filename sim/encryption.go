@@ -79,8 +79,8 @@ func (n *Node) SentBeforeEnforcing(p *packet.Packet) bool {
 // sends that by its default route until an agent has written its rules.
 func (n *Node) GuardsHost() bool { return n.EnforcesEncryption() && n.encryption.ready }
 
-// takeEncryption is called before an agent starts, and with boot set when the machine does.
-func (n *Node) takeEncryption(boot bool) {
+// applyEncryptionSetting is called before an agent starts, and with boot set when the machine does.
+func (n *Node) applyEncryptionSetting(boot bool) {
 	e := &n.encryption
 	e.running = e.next
 	e.ever = e.ever || n.Encryption() != config.EncryptionOff
@@ -123,9 +123,9 @@ func (w *World) betweenNodes(from string, p *packet.Packet) bool {
 		slices.ContainsFunc(w.nodeOrder, func(n *Node) bool { return n.mac == p.EthDst }))
 }
 
-// closedPort returns the kernel's reply to a decrypted tunnel packet for which no tunnel port listens. The error quotes
+// portUnreachableReply returns the kernel's reply to a decrypted tunnel packet for which no tunnel port listens. The error quotes
 // the packet. For an unencrypted packet it is left out, as it changes nothing.
-func closedPort(in *packet.Packet) *packet.Packet {
+func portUnreachableReply(in *packet.Packet) *packet.Packet {
 	if !in.Decrypted {
 		return nil
 	}
@@ -161,13 +161,13 @@ func (w *World) Forge(from, pod *Source, v6 bool) (bool, error) {
 		return false, fmt.Errorf("forge %s -> %s: want an external host, and a Pod that runs", from.Name, pod.Name)
 	}
 	t, inner := w.traffic, ForgedFrame(pod.Addr(v6))
-	t.next++
-	inner.Trace = t.next
+	t.lastTraceID++
+	inner.Trace = t.lastTraceID
 	f := &flight{
 		id: inner.Trace, result: &Result{}, from: from, src: inner.Src, dialled: inner.Dst, sport: inner.SrcPort,
 	}
 	t.cur = f
-	err := from.NS.Send(pod.Node.tunnels.around(inner, pod.Node.transport(v6), netip.Addr{}, 0))
+	err := from.NS.Send(pod.Node.tunnels.encapsulate(inner, pod.Node.transport(v6), netip.Addr{}, 0))
 	t.cur = nil
 	return f.delivered && f.seenDst == pod.Addr(v6), err
 }

@@ -14,7 +14,7 @@ import (
 // what is derived from them, port numbers, cookies, group ids, marks and ages are renamed by their
 // meaning. Two nodes that came to the same state by different ways have the same fingerprint.
 func (n *Node) Fingerprint() []string {
-	r := n.renames()
+	r := n.canonicalNames()
 	var out []string
 	for _, o := range n.Dump() {
 		text := o.String()
@@ -28,8 +28,8 @@ func (n *Node) Fingerprint() []string {
 	return out
 }
 
-// renames maps the names that depend on chance to what they stand for.
-func (n *Node) renames() *strings.Replacer {
+// canonicalNames maps the names that depend on chance to what they stand for.
+func (n *Node) canonicalNames() *strings.Replacer {
 	pairs := map[string]string{}
 	if n.agent == nil || n.agent.loop == nil {
 		return strings.NewReplacer()

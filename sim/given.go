@@ -13,15 +13,15 @@ import (
 	"towtank/sim/kube"
 )
 
-// givenNode returns the Node object that was made before its machine, nil if there is none.
-func (w *World) givenNode(name string) *corev1.Node {
+// nodeObject returns the Node object that was made before its machine, nil if there is none.
+func (w *World) nodeObject(name string) *corev1.Node {
 	o, _ := w.Kube.Get(kube.KindNode, "", name)
 	node, _ := o.(*corev1.Node)
 	return node
 }
 
-// givenAddress returns the first InternalIP of a family that a Node has; invalid if it has none.
-func givenAddress(node *corev1.Node, v6 bool) netip.Addr {
+// internalIP returns the first InternalIP of a family that a Node has; invalid if it has none.
+func internalIP(node *corev1.Node, v6 bool) netip.Addr {
 	for _, a := range cmp.Or(node, &corev1.Node{}).Status.Addresses {
 		if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP && ip.Is6() == v6 {
 			return ip
@@ -30,13 +30,13 @@ func givenAddress(node *corev1.Node, v6 bool) netip.Addr {
 	return netip.Addr{}
 }
 
-// givenNetworks returns the Pod networks of a Node, by familyIndex.
-func givenNetworks(node *corev1.Node) [2]netip.Prefix {
-	return [2]netip.Prefix{givenNetwork(node, false), givenNetwork(node, true)}
+// podCIDRsOf returns the Pod networks of a Node, by familyIndex.
+func podCIDRsOf(node *corev1.Node) [2]netip.Prefix {
+	return [2]netip.Prefix{podCIDROf(node, false), podCIDROf(node, true)}
 }
 
-// givenNetwork returns the Pod network of a family that a Node has; invalid if it has none.
-func givenNetwork(node *corev1.Node, v6 bool) netip.Prefix {
+// podCIDROf returns the Pod network of a family that a Node has; invalid if it has none.
+func podCIDROf(node *corev1.Node, v6 bool) netip.Prefix {
 	spec := &cmp.Or(node, &corev1.Node{}).Spec
 	for _, text := range append(slices.Clip(spec.PodCIDRs), spec.PodCIDR) {
 		if p, err := netip.ParsePrefix(text); err == nil && p.Addr().Is6() == v6 {
@@ -49,7 +49,7 @@ func givenNetwork(node *corev1.Node, v6 bool) netip.Prefix {
 // PortsAnnotation of a Node has the numbers that ports of its bridge are to get: NAME=NUMBER, separated by commas.
 const PortsAnnotation = "towtank/ports"
 
-func givenPorts(node *corev1.Node) map[string]uint32 {
+func requestedPortNumbers(node *corev1.Node) map[string]uint32 {
 	numbers := map[string]uint32{}
 	for item := range strings.SplitSeq(cmp.Or(node, &corev1.Node{}).Annotations[PortsAnnotation], ",") {
 		name, text, _ := strings.Cut(item, "=")
@@ -72,7 +72,7 @@ func (n *Node) register(given *corev1.Node) error {
 	if err := k.CreateNode(n.registration()); err != nil {
 		return err
 	}
-	node := n.world.givenNode(n.name).DeepCopy()
+	node := n.world.nodeObject(n.name).DeepCopy()
 	maps.Copy(node.Labels, given.Labels)
 	node.Annotations = given.Annotations
 	node.ResourceVersion = ""
@@ -94,8 +94,8 @@ func (n *Node) register(given *corev1.Node) error {
 	return err
 }
 
-// opensSubnet reports whether an address of the newest node is in a subnet that machines have no route to yet.
-func (w *World) opensSubnet(a netip.Addr) bool {
+// isInNewSubnet reports whether an address of the newest node is in a subnet that machines have no route to yet.
+func (w *World) isInNewSubnet(a netip.Addr) bool {
 	before := w.nodeOrder[:len(w.nodeOrder)-1]
 	return (len(before) > 0 || !InFirstSubnet(a)) && !slices.ContainsFunc(before, func(n *Node) bool {
 		return Subnet(a).Contains(n.transport(a.Is6()))

@@ -49,7 +49,7 @@ func (s connectionsSeam) RestoreConnections(list []datapath.OpenConnection, done
 				}
 			}
 		},
-		refuse: func(err error, _ bool) { done(err) },
-		answer: func() { done(nil) },
+		fail:    func(err error, _ bool) { done(err) },
+		respond: func() { done(nil) },
 	})
 }

@@ -29,12 +29,12 @@ func newTold() *Told {
 	}
 }
 
-// note keeps what an event says. It is the simulator's own record: an agent that forgets, mixes up or ignores what it
+// apply keeps what an event says. It is the simulator's own record: an agent that forgets, mixes up or ignores what it
 // is told is judged by what it was told.
-func (t *Told) note(ev any) {
+func (t *Told) apply(ev any) {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:
-		t.noteObject(e)
+		t.applyObject(e)
 	case boundary.MembersEvent:
 		e.Joined = e.Joined || t.members.Joined
 		t.Alive = e.Alive
@@ -56,30 +56,30 @@ func (t *Told) note(ev any) {
 	}
 }
 
-func (t *Told) noteObject(e boundary.ObjectEvent) {
+func (t *Told) applyObject(e boundary.ObjectEvent) {
 	switch e.Kind {
 	case boundary.KindService:
-		keep(t.Services, e)
+		storeObject(t.Services, e)
 	case boundary.KindNode:
-		keep(t.Nodes, e)
+		storeObject(t.Nodes, e)
 	case boundary.KindPod:
-		keep(t.Pods, e)
+		storeObject(t.Pods, e)
 	case boundary.KindNamespace:
-		keep(t.Namespaces, e)
+		storeObject(t.Namespaces, e)
 	case boundary.KindEgress:
-		keep(t.Egresses, e)
+		storeObject(t.Egresses, e)
 	case boundary.KindExternalIPPool:
-		keep(t.Pools, e)
+		storeObject(t.Pools, e)
 	case boundary.KindIPPool:
-		keep(t.IPPools, e)
+		storeObject(t.IPPools, e)
 	case boundary.KindEgressGroup:
-		keep(t.Groups, e)
+		storeObject(t.Groups, e)
 	case boundary.KindNetworkPolicy:
-		keep(t.Policies, e)
+		storeObject(t.Policies, e)
 	case boundary.KindClusterNetworkPolicy:
-		keep(t.ClusterPolicies, e)
+		storeObject(t.ClusterPolicies, e)
 	case boundary.KindPeerPod:
-		keep(t.Peers, e)
+		storeObject(t.Peers, e)
 	case boundary.KindEndpointSlice:
 		// Found by its key: an agent that starts is told of thousands.
 		if was, ok := t.serviceOf[e.Key]; ok {
@@ -99,7 +99,7 @@ func (t *Told) noteObject(e boundary.ObjectEvent) {
 	}
 }
 
-func keep[T any, P interface {
+func storeObject[T any, P interface {
 	*T
 	runtime.Object
 }](m map[string]P, e boundary.ObjectEvent,

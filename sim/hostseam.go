@@ -18,10 +18,10 @@ func (h hostSeam) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapat
 	if effects.ClassOf(ops[0].Kind()) == effects.Link && len(ops[0].Units) > 0 {
 		lane = "link " + ops[0].Units[0]
 	}
-	h.part(lane, ops, results, done)
+	h.applyParts(lane, ops, results, done)
 }
 
-func (h hostSeam) part(lane string, ops []datapath.Op, results []datapath.OpResult, done func([]datapath.OpResult)) {
+func (h hostSeam) applyParts(lane string, ops []datapath.Op, results []datapath.OpResult, done func([]datapath.OpResult)) {
 	if len(ops) == 0 {
 		done(results)
 		return
@@ -38,16 +38,16 @@ func (h hostSeam) part(lane string, ops []datapath.Op, results []datapath.OpResu
 				return
 			}
 		}
-		h.part(lane, rest, results, done)
+		h.applyParts(lane, rest, results, done)
 	}
 	h.p.effect(effect{
 		class: class, units: unitsOf(part), text: h.p.node.world.opsText(part), lane: lane,
 		do: func() { got = n.ns.Apply(part) },
-		refuse: func(err error, unknown bool) {
+		fail: func(err error, unknown bool) {
 			got = datapath.AllResults(len(part), outcome(unknown), err)
 			next()
 		},
-		answer: next,
+		respond: next,
 	})
 }
 
@@ -71,8 +71,8 @@ func (h hostSeam) Announce(list []datapath.Announcement, done func(error)) {
 				}
 			}
 		},
-		refuse: func(e error, _ bool) { done(e) },
-		answer: func() { done(err) },
+		fail:    func(e error, _ bool) { done(e) },
+		respond: func() { done(err) },
 	})
 }
 
@@ -80,9 +80,9 @@ func (h hostSeam) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
 	n := h.p.node
 	h.p.effect(effect{
 		class: effects.Flush, text: tuplesText(tuples), lane: "host",
-		do:     func() { n.ns.FlushConntrack(tuples) },
-		refuse: func(e error, _ bool) { done(e) },
-		answer: func() { done(nil) },
+		do:      func() { n.ns.FlushConntrack(tuples) },
+		fail:    func(e error, _ bool) { done(e) },
+		respond: func() { done(nil) },
 	})
 }
 

@@ -22,15 +22,15 @@ func (w *World) Refused(f Flow) (r Result, told bool, err error) {
 		return c.last, false, nil
 	}
 	fl, err := c.send(c.packet(), &Result{})
-	w.traffic.landed(fl)
-	return c.last, fl.told, err
+	w.traffic.saveJourney(fl)
+	return c.last, fl.gotICMPError, err
 }
 
 // noteError notes an ICMP error about the reply that has come to the server's sockets.
 func (f *flight) noteError(p *packet.Packet) {
 	if p.IsICMPError() && p.Inner != nil && p.Dst == f.at.Addr() && p.Inner.Dst == f.seenSrc &&
 		netip.AddrPortFrom(p.Inner.Src, p.Inner.SrcPort) == f.at {
-		f.told = true
+		f.gotICMPError = true
 	}
 }
 

@@ -40,8 +40,8 @@ func (w *World) Inject(src *Source, fields []Field) (Injected, error) {
 		return out, err
 	}
 	t := w.traffic
-	t.next++
-	p.Trace, p.Unauthenticated = t.next, src.Ext != nil && w.isPodSource(p.Src)
+	t.lastTraceID++
+	p.Trace, p.Unauthenticated = t.lastTraceID, src.Ext != nil && w.isPodSource(p.Src)
 	v6 := p.Src.Is6()
 	t.cur = &flight{id: p.Trace, result: &out.Result, from: src, src: src.Addr(v6), dialled: p.Dst, sport: p.SrcPort}
 	before := w.neighbours()
@@ -63,7 +63,7 @@ func (w *World) neighbours() map[string]string {
 	add := func(name string, ns *host.Netns) {
 		text, err := ns.Exec("ip neigh show")
 		if err != nil {
-			w.problem(name + ": " + err.Error())
+			w.reportProblem(name + ": " + err.Error())
 			return
 		}
 		for l := range strings.Lines(text) {

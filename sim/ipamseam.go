@@ -17,10 +17,10 @@ func (s ipamSeam) Add(a boundary.Attachment, done func([]netip.Prefix, error)) {
 	var err error
 	s.p.effect(effect{
 		class: effects.IPAM, units: []string{unit.Sandbox.Of(a)}, text: "add " + a.ContainerID,
-		lane:   "ipam " + a.ContainerID,
-		do:     func() { ips, err = n.ipam.Add(a, kubeletOf(n.world).Requested(a.ContainerID)) },
-		refuse: func(e error, _ bool) { done(nil, e) },
-		answer: func() { done(ips, err) },
+		lane:    "ipam " + a.ContainerID,
+		do:      func() { ips, err = n.ipam.Add(a, kubeletOf(n.world).Requested(a.ContainerID)) },
+		fail:    func(e error, _ bool) { done(nil, e) },
+		respond: func() { done(ips, err) },
 	})
 }
 
@@ -28,10 +28,10 @@ func (s ipamSeam) Del(a boundary.Attachment, done func(error)) {
 	n := s.p.node
 	s.p.effect(effect{
 		class: effects.IPAM, units: []string{unit.Sandbox.Of(a)}, text: "del " + a.ContainerID,
-		lane:   "ipam " + a.ContainerID,
-		do:     func() { n.ipam.Del(a) },
-		refuse: func(e error, _ bool) { done(e) },
-		answer: func() { done(nil) },
+		lane:    "ipam " + a.ContainerID,
+		do:      func() { n.ipam.Del(a) },
+		fail:    func(e error, _ bool) { done(e) },
+		respond: func() { done(nil) },
 	})
 }
 
@@ -49,7 +49,7 @@ func (s ipamSeam) GC(keep []boundary.Attachment, keepIPs []netip.Addr, done func
 				n.ipam.Del(a)
 			}
 		},
-		refuse: func(e error, _ bool) { done(e) },
-		answer: func() { done(nil) },
+		fail:    func(e error, _ bool) { done(e) },
+		respond: func() { done(nil) },
 	})
 }

@@ -16,8 +16,8 @@ func (w *World) LastJourney() journey.Journey {
 	return w.traffic.journey
 }
 
-// landed makes a flight the last one.
-func (t *traffic) landed(f *flight) {
+// saveJourney makes a flight the last one.
+func (t *traffic) saveJourney(f *flight) {
 	if t.w.peek != nil {
 		t.w.peek.journey = f.journey
 		return
@@ -33,8 +33,8 @@ func (t *traffic) flightOf(p *packet.Packet) *flight {
 	return nil
 }
 
-// lost notes why a packet goes no further. A packet that waits for a neighbour may still go on.
-func (t *traffic) lost(p *packet.Packet, why packet.Event) {
+// recordLoss notes why a packet goes no further. A packet that waits for a neighbour may still go on.
+func (t *traffic) recordLoss(p *packet.Packet, why packet.Event) {
 	if f := t.flightOf(p); f != nil {
 		f.journey.End = why
 	}
@@ -48,8 +48,8 @@ func (n *Node) lostInSwitch(p *packet.Packet, why packet.Event) {
 	}
 }
 
-// crossed notes a frame on its way to the machine that has its MAC address. lost is nil if it arrives.
-func (t *traffic) crossed(from, to string, p *packet.Packet, lost packet.Event) {
+// recordHop notes a frame on its way to the machine that has its MAC address. lost is nil if it arrives.
+func (t *traffic) recordHop(from, to string, p *packet.Packet, lost packet.Event) {
 	f := t.flightOf(p)
 	if f == nil {
 		return
@@ -65,7 +65,7 @@ func (t *traffic) crossed(from, to string, p *packet.Packet, lost packet.Event) 
 
 // noteDestination notes it if a request has another destination than before.
 func (f *flight) noteDestination(node string, p *packet.Packet) {
-	if f.delivered || refusal(p) || p.Inner != nil || (p.Src == f.dialled && p.DstPort == f.sport) {
+	if f.delivered || isRefusal(p) || p.Inner != nil || (p.Src == f.dialled && p.DstPort == f.sport) {
 		return
 	}
 	to := netip.AddrPortFrom(p.Dst, p.DstPort)

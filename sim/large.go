@@ -6,10 +6,10 @@ import (
 	"towtank/agent/boundary"
 )
 
-// fewNodes is the size of the largest cluster that takes none of the shortcuts in docs/reference/simulator.md.
-const fewNodes = 32
+// maxSmallClusterNodes is the size of the largest cluster that takes none of the shortcuts in docs/reference/simulator.md.
+const maxSmallClusterNodes = 32
 
-func (w *World) isLarge() bool { return len(w.nodeOrder) > fewNodes }
+func (w *World) isLarge() bool { return len(w.nodeOrder) > maxSmallClusterNodes }
 
 // slicesBatch is how long a large cluster gathers changes of Pods before it writes EndpointSlices, as
 // kube-controller-manager does with --endpointslice-updates-batch-period. Each write of a slice wakes every agent.

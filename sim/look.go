@@ -47,7 +47,7 @@ func (w *World) Exec(n *Node, command string) (string, error) {
 	n.ByHand()
 	n.commands++
 	if n.agent != nil && !n.agent.dead && n.agent.loop != nil {
-		defer n.noteUnannounced(n.Dump())
+		defer n.checkSilentChange(n.Dump())
 	}
 	word := ""
 	if words := strings.Fields(command); len(words) > 0 {
@@ -192,7 +192,7 @@ func (w *World) SetEndpoints(namespace, service string, count int, on []*Node) e
 	if len(on) == 0 {
 		return errors.New("there is no node to put endpoints on")
 	}
-	return w.traffic.endpoints(namespace, service, count, on)
+	return w.traffic.addEndpoints(namespace, service, count, on)
 }
 
 // Kinds returns every kind that an agent may watch, with whatever options.
@@ -210,13 +210,13 @@ func (n *Node) DryRestart() ([]datapath.Op, error) {
 		return nil, nil // it keeps an address for its next holder, and a dry run takes no part in a handover
 	}
 	cfg := n.config()
-	t := n.agent.told
+	t := n.agent.received
 	if loopOf(n.agent).Observed() { // whoever observes the node asks the new agent, too
 		cfg.FlowLog = config.FlowLogAll
 	}
 	return dryrun.Restart(dryrun.Node{
 		Config: cfg, Features: n.features(), Now: n.world.queue.Now, Switch: n.sw.Dump(), Host: n.ns.Dump(),
-		Facts: n.factsTo, ClusterPolicies: t.ClusterPolicies, Peers: t.Peers,
+		Facts: n.sendFacts, ClusterPolicies: t.ClusterPolicies, Peers: t.Peers,
 		Tables: &tables.Tables{
 			Cfg: cfg, Services: t.Services, Slices: t.Slices, Nodes: t.Nodes, Pods: t.Pods, Namespaces: t.Namespaces,
 			Egresses: t.Egresses, Pools: t.Pools, IPPools: t.IPPools, EgressGroups: t.Groups,

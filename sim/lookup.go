@@ -17,14 +17,14 @@ func (w *World) Ask(f Flow, x dns.Exchange) (Result, error) {
 	c := &Conn{t: w.traffic, flow: f}
 	pieces := x.Reply
 	if f.Proto != packet.ProtoTCP {
-		c.question = string(x.Query)
-		c.reply = string(pieces[0])
+		c.requestData = string(x.Query)
+		c.replyData = string(pieces[0])
 		pieces = nil
 	}
 	if err := c.dial(); err != nil {
 		return Result{}, err
 	}
-	c.question = string(x.Query)
+	c.requestData = string(x.Query)
 	if c.last.Verdict == OK && x.Cached != nil && w.peek == nil {
 		w.traffic.cacheOf(c.last.Backend).Put(x.Cached)
 	}
@@ -33,17 +33,17 @@ func (w *World) Ask(f Flow, x dns.Exchange) (Result, error) {
 			break
 		}
 		c.ack = max(c.ack, 1) // the server's SYN counts as a byte
-		c.reply = string(piece)
+		c.replyData = string(piece)
 		c.Send()
-		c.question = ""
+		c.requestData = ""
 		c.ack += uint32(len(piece))
 	}
-	if c.last.Verdict == OK && c.answer.Payload != c.reply {
+	if c.last.Verdict == OK && c.lastReply.Payload != c.replyData {
 		c.last.Verdict = Drop
-		c.last.explain(CauseNoResponse, "the reply was no answer of DNS")
+		c.last.setCause(CauseNoResponse, "the reply was no answer of DNS")
 	}
 	result := c.last
-	c.reply = ""
+	c.replyData = ""
 	c.finish()
 	c.close()
 	if result.Verdict == OK && w.OnAnswer != nil && w.peek == nil {
@@ -62,8 +62,8 @@ func replyTo(in *packet.Packet, data string) *packet.Packet {
 	return out
 }
 
-// copyAnswer gives the agent a packet that a resolver has sent to a Pod.
-func (n *Node) copyAnswer(in ovs.PacketIn) {
+// copyDNSReply gives the agent a packet that a resolver has sent to a Pod.
+func (n *Node) copyDNSReply(in ovs.PacketIn) {
 	w := n.world
 	p := n.agent
 	if w.peek != nil || p == nil || p.dead || p.loop == nil {
@@ -80,30 +80,30 @@ func (n *Node) copyAnswer(in ovs.PacketIn) {
 	if in.Packet.Fragmented() {
 		frames = packet.FragmentsOf(frame, uint32(in.Packet.Trace), in.Packet.MaxFragment)
 	}
-	wire := onWire(in)
+	wire := toWirePacketIn(in)
 	deliver := func() {
 		for _, wire.Packet = range frames {
-			n.report(inboxOf(p).Take(&wire, n.replyBy(in, wire.Packet)))
+			n.reportError(inboxOf(p).Take(&wire, n.replySender(in, wire.Packet)))
 		}
 	}
-	if !n.isLate(in.Packet) {
+	if !n.shouldDelayCopy(in.Packet) {
 		deliver()
 		return
 	}
-	p.untold++
-	p.lateAnswers++
+	p.pendingEvents++
+	p.lateDNSReplies++
 	w.queue.After(time.Millisecond, boundary.Work, p.lane, "answer", func() {
-		p.untold--
-		p.lateAnswers--
+		p.pendingEvents--
+		p.lateDNSReplies--
 		if !p.dead {
 			w.packets.Run(deliver)
 		}
 	})
 }
 
-// isLate decides whether the agent gets the copy of an answer only after the Pod's next packet, which happens in real
+// shouldDelayCopy decides whether the agent gets the copy of an answer only after the Pod's next packet, which happens in real
 // Open vSwitch because another thread passes that on.
-func (n *Node) isLate(copied *packet.Packet) bool {
+func (n *Node) shouldDelayCopy(copied *packet.Packet) bool {
 	w := n.world
 	p := n.agent
 	// Records would lack the name, so it happens only where no record depends on it.
@@ -114,7 +114,7 @@ func (n *Node) isLate(copied *packet.Packet) bool {
 	case copied.Proto == packet.ProtoTCP:
 		// The agent asks again before the scenario goes on, so that it gets the same answer. Only that may be late.
 		mayBeLate = mayBeLate && copied.Trace == 0 && copied.Payload != ""
-	case p.lateAnswers > 0:
+	case p.lateDNSReplies > 0:
 		return true
 	}
 	return mayBeLate && w.chance.Order.IntN(2) > 0
@@ -126,7 +126,7 @@ func (p *proc) packetOut(port uint32, actions []openflow.Action, frame []byte) {
 	w := p.node.world
 	out, _, err := packet.Unmarshal(frame)
 	if err != nil {
-		w.problem(n.name + ": " + err.Error())
+		w.reportProblem(n.name + ": " + err.Error())
 		return
 	}
 	empty := packet.Packet{EthType: out.EthType, Proto: out.Proto}
@@ -159,11 +159,11 @@ func (p *proc) sequenceNumber() uint32 {
 	return t.sequence
 }
 
-// checkUnseen reports a packet that has reached a Pod although it belongs to an agent's connection to a resolver, and
+// checkResolverLeak reports a packet that has reached a Pod although it belongs to an agent's connection to a resolver, and
 // so to no probe. The Pod could use its sequence numbers to forge an answer.
-func (t *traffic) checkUnseen(p *packet.Packet) {
+func (t *traffic) checkResolverLeak(p *packet.Packet) {
 	if p.Trace == 0 && p.Proto == packet.ProtoTCP && p.SrcPort == dns.Port {
-		t.w.problem("a Pod has received a segment of the agent's connection to a resolver: " + p.String())
+		t.w.reportProblem("a Pod has received a segment of the agent's connection to a resolver: " + p.String())
 	}
 }
 
@@ -202,7 +202,7 @@ func (n *Node) hold(in ovs.PacketIn, wire *openflow.PacketIn) {
 	}
 	sender.heldBy = p
 	p.post("held", func() {
-		n.report(inboxOf(p).Take(wire, func(actions []openflow.Action, _ []byte) error {
+		n.reportError(inboxOf(p).Take(wire, func(actions []openflow.Action, _ []byte) error {
 			w.queue.Post(n.name+"/packet-out", "release", func() {
 				sender.heldBy = nil
 				// An error says that the switch has stopped, and then the packet is lost.
@@ -214,8 +214,8 @@ func (n *Node) hold(in ovs.PacketIn, wire *openflow.PacketIn) {
 	})
 }
 
-// heldAtMost is longer than any agent keeps a packet.
-const heldAtMost = 4 * time.Second
+// maxHoldTime is longer than any agent keeps a packet.
+const maxHoldTime = 4 * time.Second
 
 // await lets time pass until the agent has sent a held packet again. What happens meanwhile is not in a trace.
 func (t *traffic) await(f *flight) error {
@@ -225,7 +225,7 @@ func (t *traffic) await(f *flight) error {
 	}
 	f.awaited = true
 	defer func() { f.awaited = false }()
-	return t.w.queue.Until(heldAtMost, func() bool { return f.heldBy == nil || f.heldBy.dead || f.heldBy.paused })
+	return t.w.queue.Until(maxHoldTime, func() bool { return f.heldBy == nil || f.heldBy.dead || f.heldBy.paused })
 }
 
 // resume calls send, and attributes its packets to a flight if the client still waits for that.
@@ -238,7 +238,7 @@ func (t *traffic) resume(f *flight, send func()) {
 		tr.on = true
 		defer func() { tr.on = false }()
 	}
-	f.result.explain("", "")
+	f.result.setCause("", "")
 	before := t.cur
 	t.cur = f
 	send()

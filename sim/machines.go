@@ -22,7 +22,7 @@ func (w *World) JoinNode(c kube.NodeConfig) (*Node, error) {
 	for _, ip := range c.IPs {
 		ips[familyIndex(ip)] = ip
 	}
-	cidrs := givenNetworks(w.givenNode(c.Name))
+	cidrs := podCIDRsOf(w.nodeObject(c.Name))
 	for _, p := range c.PodCIDRs {
 		cidrs[familyIndex(p.Addr())] = cmp.Or(cidrs[familyIndex(p.Addr())], p)
 	}
@@ -36,7 +36,7 @@ func (w *World) JoinNode(c kube.NodeConfig) (*Node, error) {
 		return nil, err
 	}
 	w.startAgent(n)
-	w.cameUp(n)
+	w.afterBoot(n)
 	return n, nil
 }
 
@@ -60,8 +60,8 @@ func (n *Node) announce() (err error) {
 // machine of the same name has joined by then. World.Nodes no longer has the node.
 func (w *World) RemoveNode(n *Node, deleteAfter time.Duration) error {
 	w.NodeDown(n, false)
-	w.unused = append(w.unused, n.unusedFaults()...)
-	n.gone = true
+	w.unusedFaults = append(w.unusedFaults, n.unusedFaults()...)
+	n.removed = true
 	n.faults = nil
 	w.nodeOrder = slices.DeleteFunc(slices.Clone(w.nodeOrder), func(o *Node) bool { return o == n })
 	kubeletOf(w).NodeGone(n.name)
@@ -77,20 +77,20 @@ func (w *World) RemoveNode(n *Node, deleteAfter time.Duration) error {
 // deleteRemovedNodes deletes the Nodes and Pods of all removed machines now.
 func (w *World) deleteRemovedNodes() {
 	for _, name := range slices.Sorted(maps.Keys(w.nodes)) {
-		if w.nodes[name].gone {
+		if w.nodes[name].removed {
 			w.Kube.RemoveNode(name)
 		}
 	}
 }
 
-// successor returns the Node for a new machine. It reuses that of a removed machine with the same name, because the
+// newOrReusedNode returns the Node for a new machine. It reuses that of a removed machine with the same name, because the
 // lives of agents and their effects are counted by name.
-func (w *World) successor(name string) (*Node, error) {
+func (w *World) newOrReusedNode(name string) (*Node, error) {
 	n := w.nodes[name]
 	switch {
 	case n == nil:
 		return &Node{world: w, name: name, mac: macOf(name)}, nil
-	case !n.gone:
+	case !n.removed:
 		return nil, fmt.Errorf("node %s exists", name)
 	}
 	for _, t := range []interface{ Stop() }{n.downTimer, n.deleteTimer} {
@@ -99,9 +99,9 @@ func (w *World) successor(name string) (*Node, error) {
 		}
 	}
 	*n = Node{
-		world: w, name: name, mac: macOf(fmt.Sprint(name, " ", w.machinesMade+1)), agent: n.agent, lives: n.lives,
-		effects: n.effects, journal: n.journal, marked: n.marked, hand: n.hand + 1, commands: n.commands,
-		unanswered: n.unanswered, pauses: n.pauses, learned: n.learned,
+		world: w, name: name, mac: macOf(fmt.Sprint(name, " ", w.machinesCreated+1)), agent: n.agent, agentStarts: n.agentStarts,
+		effects: n.effects, journal: n.journal, marked: n.marked, foreignVersion: n.foreignVersion + 1, commands: n.commands,
+		pendingTimeouts: n.pendingTimeouts, pauses: n.pauses, nodeConfig: n.nodeConfig,
 		encryption: encryption{ticking: n.encryption.ticking},
 	}
 	if spare := name + "/" + Spare; slices.Contains(w.fabric.Ports(), spare) {
@@ -132,8 +132,8 @@ func (w *World) ChangeNode(n *Node, ips []netip.Addr, mtu int) error {
 			return err
 		}
 	}
-	w.onLinkRoutes(n.ns)
-	w.newSubnet()
+	w.addOnLinkRoutes(n.ns)
+	w.updateSubnetRoutes()
 	w.networkChanged()
 	if err := errors.Join(n.announce(), w.Kube.RegisterNode(n.registration())); err != nil {
 		return err
@@ -146,17 +146,17 @@ func (n *Node) replaceAddress(ip netip.Addr) error {
 	w, old := n.world, n.transport(ip.Is6())
 	n.setTransport(ip)
 	if n.ns.HasAddress(old) { // it may have been deleted by hand
-		if err := n.ns.DelAddress(Uplink, netip.PrefixFrom(old, w.bitsOf(old))); err != nil {
+		if err := n.ns.DelAddress(Uplink, netip.PrefixFrom(old, w.prefixLen(old))); err != nil {
 			return err
 		}
 	}
-	if err := n.ns.AddAddress(Uplink, netip.PrefixFrom(ip, w.bitsOf(ip))); err != nil {
+	if err := n.ns.AddAddress(Uplink, netip.PrefixFrom(ip, w.prefixLen(ip))); err != nil {
 		return err
 	}
 	// A link loses its routes with its last IPv4 address.
 	for _, name := range slices.Sorted(maps.Keys(w.nets)) {
 		if nw := w.nets[name]; !n.ns.SourceTo(nw.cidr.Addr().Next()).IsValid() && ip.Is4() && nw.router.Is4() {
-			w.routeTo(n.ns, nw, Uplink)
+			w.addRouteTo(n.ns, nw, Uplink)
 		}
 	}
 	return nil

@@ -25,26 +25,26 @@ func newMembers(w *World) *gossip.Members {
 		Tell: func(node string, e boundary.MembersEvent) {
 			if n := w.nodes[node]; n != nil && n.agent != nil {
 				p := n.agent
-				p.post("members", func() { p.hear(e) })
+				p.post("members", func() { p.receive(e) })
 			}
 		},
 		Postpone: func(node string, tell func()) bool {
 			if !w.isLarge() {
 				return false
 			}
-			w.queue.After(gatherNews, boundary.Work, "gossip", "news "+node, tell)
+			w.queue.After(memberBatchDelay, boundary.Work, "gossip", "news "+node, tell)
 			return true
 		},
 	})
 }
 
-// gatherNews is how long an agent in a large cluster waits for more joins and changes of readiness. A cluster that
+// memberBatchDelay is how long an agent in a large cluster waits for more joins and changes of readiness. A cluster that
 // starts has several of them for each pair of nodes, and each event lists all members.
-const gatherNews = 10 * time.Millisecond
+const memberBatchDelay = 10 * time.Millisecond
 
 // uplinkDown reports whether a machine is a node whose uplink is a port of a userspace switch that does not run.
 func (w *World) uplinkDown(machine string) bool {
-	if w.kernel() || w.opts.PlainUplinks {
+	if w.usesKernelDatapath() || w.opts.PlainUplinks {
 		return false
 	}
 	n := w.nodes[machine]
@@ -62,10 +62,10 @@ func (w *World) reachesWitness(node string) bool {
 		slices.ContainsFunc(w.extOrder, func(x *External) bool { return w.connected(node, x.name) })
 }
 
-// disturbed notes that an agent or the network changed: it takes a while until every agent has noticed.
-func (w *World) disturbed() { w.disturbedFor(w.opts.MemberTimeout + w.opts.MemberRejoin) }
+// unsettleGossip notes that an agent or the network changed: it takes a while until every agent has noticed.
+func (w *World) unsettleGossip() { w.unsettleGossipFor(w.opts.MemberTimeout + w.opts.MemberRejoin) }
 
-func (w *World) disturbedFor(d time.Duration) {
+func (w *World) unsettleGossipFor(d time.Duration) {
 	if until := w.queue.Now().Add(d); until.After(w.gossipSettlesAt) {
 		w.gossipSettlesAt = until
 	}

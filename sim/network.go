@@ -14,15 +14,15 @@ import (
 
 // External is a host outside the cluster, on the nodes' subnet or on a network of its own.
 type External struct {
-	world *World
-	name  string
-	index int
-	addrs []netip.Addr
-	net   string // "" for the nodes' subnet
-	next  *Node  // to whom it sends what nobody on its link answers for; nil: the first node, or nobody if alone
-	alone bool
-	ns    *host.Netns
-	via   map[netip.Addr]netip.Addr // next hops of addresses that nobody on its link answers for
+	world     *World
+	name      string
+	index     int
+	addrs     []netip.Addr
+	net       string // "" for the nodes' subnet
+	next      *Node  // to whom it sends what nobody on its link answers for; nil: the first node, or nobody if alone
+	noNextHop bool
+	ns        *host.Netns
+	via       map[netip.Addr]netip.Addr // next hops of addresses that nobody on its link answers for
 }
 
 // Name returns the host's name.
@@ -54,11 +54,11 @@ type network struct {
 	ns     *host.Netns // of the router
 }
 
-// routeTo gives a machine the route to a network, by its router on the nodes' subnet, in which the machine is
+// addRouteTo gives a machine the route to a network, by its router on the nodes' subnet, in which the machine is
 // with its link dev.
-func (w *World) routeTo(ns *host.Netns, nw *network, dev string) {
+func (w *World) addRouteTo(ns *host.Netns, nw *network, dev string) {
 	if err := ns.AddRoute(datahost.Route{Dst: nw.cidr, Via: nw.router, Dev: dev}); err != nil {
-		w.problem(nw.name + ": " + err.Error())
+		w.reportProblem(nw.name + ": " + err.Error())
 	}
 }
 
@@ -95,7 +95,7 @@ func (w *World) AddNetwork(name string, cidr netip.Prefix, vlan int) error {
 	w.nets[name] = &network{name: name, cidr: cidr.Masked(), vlan: uint16(vlan),
 		router: addressOf(250, len(w.nets)+1, cidr.Addr().Is6())}
 	a := w.nets[name].router
-	native := []netip.Prefix{netip.PrefixFrom(a, w.bitsOf(a))}
+	native := []netip.Prefix{netip.PrefixFrom(a, w.prefixLen(a))}
 	router, err := w.fabric.Network(name, []netip.Prefix{cidr.Masked()}, uint16(vlan), native,
 		host.Config{Now: w.queue.Now})
 	if err != nil {
@@ -105,20 +105,20 @@ func (w *World) AddNetwork(name string, cidr netip.Prefix, vlan int) error {
 	w.nets[name].ns = router
 	// The nodes' subnet knows the way to the network: by its router.
 	for _, n := range w.nodeOrder {
-		w.routeTo(n.ns, w.nets[name], Uplink)
+		w.addRouteTo(n.ns, w.nets[name], Uplink)
 	}
 	for _, x := range w.extOrder {
-		w.routeTo(x.ns, w.nets[name], Uplink)
+		w.addRouteTo(x.ns, w.nets[name], Uplink)
 	}
 	// So do the routers.
 	for _, other := range slices.Sorted(maps.Keys(w.nets)) {
 		if o := w.nets[other]; other != name && o.cidr.Addr().Is6() == cidr.Addr().Is6() {
-			w.routeTo(o.ns, w.nets[name], fabric.NativeLink)
-			w.routeTo(router, o, fabric.NativeLink)
+			w.addRouteTo(o.ns, w.nets[name], fabric.NativeLink)
+			w.addRouteTo(router, o, fabric.NativeLink)
 		}
 	}
-	if ns := w.traffic.endpointNS; ns != nil && w.traffic.given > 0 {
-		w.routeTo(ns, w.nets[name], Uplink)
+	if ns := w.traffic.endpointNS; ns != nil && w.traffic.endpointCount > 0 {
+		w.addRouteTo(ns, w.nets[name], Uplink)
 	}
 	return nil
 }
@@ -172,16 +172,16 @@ func (w *World) AddExternal(c ExternalConfig) (*External, error) {
 			}
 		}
 	}
-	x.alone = c.Next == NoNext
-	if c.Next != "" && !x.alone {
+	x.noNextHop = c.Next == NoNext
+	if c.Next != "" && !x.noNextHop {
 		x.next = w.nodes[c.Next]
 		if x.next == nil {
 			return nil, fmt.Errorf("external %s: node %s does not exist", c.Name, c.Next)
 		}
 	}
-	x.ns = host.New(host.Config{Name: c.Name, Now: w.queue.Now, Queue: w.packets, Delivered: w.traffic.delivered,
-		Seen: w.seen(c.Name)})
-	x.ns.SetTracer(w.tracerFor(), c.Name)
+	x.ns = host.New(host.Config{Name: c.Name, Now: w.queue.Now, Queue: w.packets, Delivered: w.traffic.onDelivery,
+		Seen: w.captureHook(c.Name)})
+	x.ns.SetTracer(w.activeTracer(), c.Name)
 	var vlan uint16
 	if nw := w.nets[c.Net]; nw != nil {
 		vlan = nw.vlan
@@ -193,10 +193,10 @@ func (w *World) AddExternal(c ExternalConfig) (*External, error) {
 			anywhere = netip.PrefixFrom(netip.IPv6Unspecified(), 0)
 		}
 		if err := x.ns.AddRoute(datahost.Route{Dst: anywhere, Via: nw.cidr.Addr().Next(), Dev: Uplink}); err != nil {
-			w.problem(c.Name + ": " + err.Error())
+			w.reportProblem(c.Name + ": " + err.Error())
 		}
 	} else {
-		w.routes(x.ns)
+		w.addRoutes(x.ns)
 	}
 	serve := c.Serve
 	if len(serve) == 0 {
@@ -214,18 +214,18 @@ func (w *World) AddExternal(c ExternalConfig) (*External, error) {
 func (w *World) attach(name string, ns *host.Netns, mac packet.MAC, vlan uint16, addrs []netip.Addr) {
 	ns.AddLink(Uplink, mac, 1500, nil)
 	if err := w.fabric.Attach(name, vlan, ns, Uplink); err != nil {
-		w.problem(name + ": " + err.Error())
+		w.reportProblem(name + ": " + err.Error())
 		return
 	}
 	for _, a := range addrs {
-		if err := ns.AddAddress(Uplink, netip.PrefixFrom(a, w.bitsOf(a))); err != nil {
-			w.problem(name + ": " + err.Error())
+		if err := ns.AddAddress(Uplink, netip.PrefixFrom(a, w.prefixLen(a))); err != nil {
+			w.reportProblem(name + ": " + err.Error())
 		}
 	}
 }
 
-// bitsOf returns the length of the subnet that an address on the fabric is in.
-func (w *World) bitsOf(a netip.Addr) int {
+// prefixLen returns the length of the subnet that an address on the fabric is in.
+func (w *World) prefixLen(a netip.Addr) int {
 	for _, name := range slices.Sorted(maps.Keys(w.nets)) { // two may overlap
 		if nw := w.nets[name]; nw.cidr.Contains(a) {
 			return nw.cidr.Bits()
@@ -309,8 +309,8 @@ func (w *World) Heal() {
 
 // networkChanged is called when somebody was cut off or reconnected: watches and the membership follow.
 func (w *World) networkChanged() {
-	w.disturbed()
-	w.lastNetwork = w.queue.Now()
+	w.unsettleGossip()
+	w.lastNetworkChange = w.queue.Now()
 	w.members.Changed()
 	for _, n := range w.nodeOrder {
 		if n.awaitsAPI {
@@ -352,7 +352,7 @@ func (w *World) SetLoss(a, b string, percent int) error { return w.fabric.Loss(a
 // onFrame hears of every frame that a machine sends on the fabric.
 func (w *World) onFrame(from string, p *packet.Packet) {
 	if p.Trace != 0 && p.IsIP() {
-		w.traffic.left(from, p)
+		w.traffic.onTransmit(from, p)
 	}
 	if w.OnFrame != nil {
 		w.OnFrame(from, p)
@@ -362,7 +362,7 @@ func (w *World) onFrame(from string, p *packet.Packet) {
 // nextHop returns the node that the host sends to what nobody on its link answers for; nil if there is
 // no node.
 func (x *External) nextHop() *Node {
-	if (x.next == nil || x.next.gone) && !x.alone && len(x.world.nodeOrder) > 0 {
+	if (x.next == nil || x.next.removed) && !x.noNextHop && len(x.world.nodeOrder) > 0 {
 		return x.world.nodeOrder[0]
 	}
 	return x.next
@@ -381,10 +381,10 @@ func (x *External) prepare(dst netip.Addr, next *Node) error {
 	if next != nil {
 		via = next.transport(dst.Is6())
 	}
-	if !via.IsValid() && !x.alone {
+	if !via.IsValid() && !x.noNextHop {
 		return nil
 	}
-	if x.world.answersFor(x, dst) {
+	if x.world.hasOwnerOnLink(x, dst) {
 		via = netip.Addr{}
 		if !x.onLink(dst) && !x.world.inNetwork(dst) {
 			via = dst
@@ -444,9 +444,9 @@ func (x *External) route(dst, via netip.Addr) error {
 	return err
 }
 
-// answersFor reports whether a machine answers ARP for an address, or is known to own it while it is
+// hasOwnerOnLink reports whether a machine answers ARP for an address, or is known to own it while it is
 // off or cut off.
-func (w *World) answersFor(x *External, dst netip.Addr) bool {
+func (w *World) hasOwnerOnLink(x *External, dst netip.Addr) bool {
 	for _, n := range w.nodeOrder {
 		if n.v4 == dst || n.v6 == dst {
 			return true
@@ -472,41 +472,41 @@ func ipCommand(a netip.Addr) string {
 	return "ip"
 }
 
-// routes gives a machine on the nodes' link the routes to all networks, and to the other subnets of nodes.
-func (w *World) routes(ns *host.Netns) {
+// addRoutes gives a machine on the nodes' link the routes to all networks, and to the other subnets of nodes.
+func (w *World) addRoutes(ns *host.Netns) {
 	for _, name := range slices.Sorted(maps.Keys(w.nets)) {
-		w.routeTo(ns, w.nets[name], Uplink)
+		w.addRouteTo(ns, w.nets[name], Uplink)
 	}
-	w.onLinkRoutes(ns)
+	w.addOnLinkRoutes(ns)
 }
 
-// onLinkRoutes gives a machine the routes to all networks on the nodes' link.
-func (w *World) onLinkRoutes(ns *host.Netns) {
+// addOnLinkRoutes gives a machine the routes to all networks on the nodes' link.
+func (w *World) addOnLinkRoutes(ns *host.Netns) {
 	for _, p := range w.opts.OnLink {
 		if _, err := ns.Exec(ipCommand(p.Addr()) + " route replace " + p.String() + " dev " + Uplink); err != nil {
-			w.problem("onLink: " + err.Error())
+			w.reportProblem("onLink: " + err.Error())
 		}
 	}
-	w.subnets(ns)
+	w.addSubnetRoutes(ns)
 }
 
-// newSubnet is called when a node may have come to another subnet: all machines on the nodes' link get a route to it.
-func (w *World) newSubnet() {
+// updateSubnetRoutes is called when a node may have come to another subnet: all machines on the nodes' link get a route to it.
+func (w *World) updateSubnetRoutes() {
 	for _, n := range w.nodeOrder {
-		if n.up && w.subnets(n.ns) {
+		if n.up && w.addSubnetRoutes(n.ns) {
 			n.ByHand()
 		}
 	}
 	for _, x := range w.extOrder {
 		if x.net == "" {
-			w.subnets(x.ns)
+			w.addSubnetRoutes(x.ns)
 		}
 	}
 }
 
-// subnets gives a machine on the nodes' link routes to those subnets of nodes in which it is not: they are on the link,
+// addSubnetRoutes gives a machine on the nodes' link routes to those subnets of nodes in which it is not: they are on the link,
 // too. It reports whether there are any.
-func (w *World) subnets(ns *host.Netns) (others bool) {
+func (w *World) addSubnetRoutes(ns *host.Netns) (others bool) {
 	for _, n := range w.nodeOrder {
 		for _, a := range n.addresses() {
 			subnet := Subnet(a)
@@ -514,7 +514,7 @@ func (w *World) subnets(ns *host.Netns) (others bool) {
 				continue
 			}
 			if _, err := ns.Exec(ipCommand(a) + " route replace " + subnet.String() + " dev " + Uplink); err != nil {
-				w.problem(n.name + ": " + err.Error())
+				w.reportProblem(n.name + ": " + err.Error())
 			}
 			others = true
 		}

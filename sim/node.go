@@ -32,22 +32,22 @@ const (
 
 // Node is one machine of the cluster: its kernel (ns), its switch (sw), and the agent that runs on it.
 type Node struct {
-	mappings []mapping // of host ports
+	mappings []portMapping // of host ports
 
 	world *World
 	name  string
 	index int // from 1
 
-	v4, v6   netip.Addr
-	podCIDRs []netip.Prefix
-	mac      packet.MAC // of the uplink
-	learned  *learned   // by the last agent, nil before the first
-	ns       *host.Netns
-	sw       Switch
-	internal []string // devices of internal ports, sorted
-	tunnels  *tunnels
-	ipam     *hostlocal.Store
-	ipamFree time.Time // when the lock of the address files is free
+	v4, v6     netip.Addr
+	podCIDRs   []netip.Prefix
+	mac        packet.MAC     // of the uplink
+	nodeConfig *learnedConfig // by the last agent, nil before the first
+	ns         *host.Netns
+	sw         Switch
+	internal   []string // devices of internal ports, sorted
+	tunnels    *tunnels
+	ipam       *hostlocal.Store
+	ipamFree   time.Time // when the lock of the address files is free
 	// networks are the files of the plugin host-local, by the network for which it was called.
 	networks map[string]*hostlocal.Store
 	agent    *proc
@@ -61,29 +61,29 @@ type Node struct {
 	faults        effects.Faults
 	withholdPorts bool // ports that are added now get no number
 
-	effects     int
-	journal     []effects.Entry
-	marked      int                 // length of the journal at the last mark
-	about       map[string][]string // what a unit was about at its last effect
-	packetIns   int                 // since the last mark
-	downTimer   interface{ Stop() }
-	deleteTimer interface{ Stop() } // see RemoveNode
-	gone        bool                // the machine was removed
-	hand        int                 // see HandVersion
-	commands    int                 // see Commands
-	// units are the names of units by their cookies, as of the last time that Owner missed one.
-	units map[uint64]string
-	// unanswered is how many effects wait for an answer that a fault has swallowed.
-	unanswered   int
-	lives        int // see Life
-	pauses       int
-	awaitsAPI    bool            // its agent was started, and has not got its configuration from the API server yet
-	unconfigured bool            // that agent has found a Node or links with which it cannot start
-	heldBack     bool            // its agent is paused while it waits for that
-	antrea       bool            // see TakenOver
-	ofAntrea     map[string]bool // ports that Antrea's agent left
-	ofPTP        map[string]bool // links that the plugin ptp made
-	encryption   encryption
+	effects        int
+	journal        []effects.Entry
+	marked         int                 // length of the journal at the last mark
+	objectsByUnit  map[string][]string // what a unit was about at its last effect
+	packetIns      int                 // since the last mark
+	downTimer      interface{ Stop() }
+	deleteTimer    interface{ Stop() } // see RemoveNode
+	removed        bool                // the machine was removed
+	foreignVersion int                 // see HandVersion
+	commands       int                 // see Commands
+	// unitByCookie are the names of units by their cookies, as of the last time that Owner missed one.
+	unitByCookie map[uint64]string
+	// pendingTimeouts is how many effects wait for an answer that a fault has swallowed.
+	pendingTimeouts   int
+	agentStarts       int // see Life
+	pauses            int
+	awaitsAPI         bool            // its agent was started, and has not got its configuration from the API server yet
+	unconfigured      bool            // that agent has found a Node or links with which it cannot start
+	pausedBeforeStart bool            // its agent is paused while it waits for that
+	antrea            bool            // see TakenOver
+	antreaPorts       map[string]bool // ports that Antrea's agent left
+	ptpLinks          map[string]bool // links that the plugin ptp made
+	encryption        encryption
 }
 
 // Name returns the node's name.
@@ -133,19 +133,19 @@ func (n *Node) UplinkMTU() int { return n.ns.Link(Uplink).MTU() }
 // PodCIDRs returns the node's Pod networks.
 func (n *Node) PodCIDRs() []netip.Prefix { return n.podCIDRs }
 
-// lowNodes is how many nodes have their addresses below those of the external hosts.
-const lowNodes = 89
+// maxLowAddressNodes is how many nodes have their addresses below those of the external hosts.
+const maxLowAddressNodes = 89
 
 // AddNode adds the next node: its machine, its Node object, and its agent, which starts.
 // If the Node object is there already, the machine has the addresses and Pod networks that it names.
 func (w *World) AddNode(name string) (*Node, error) {
-	given := w.givenNode(name)
-	return w.addNode(name, givenAddress(given, false), givenAddress(given, true))
+	given := w.nodeObject(name)
+	return w.addNode(name, internalIP(given, false), internalIP(given, true))
 }
 
 func (w *World) addNode(name string, v4, v6 netip.Addr) (*Node, error) {
-	given := w.givenNode(name)
-	n, err := w.addMachine(name, [2]netip.Addr{v4, v6}, givenNetworks(given))
+	given := w.nodeObject(name)
+	n, err := w.addMachine(name, [2]netip.Addr{v4, v6}, podCIDRsOf(given))
 	if err != nil {
 		return nil, err
 	}
@@ -159,16 +159,16 @@ func (w *World) addNode(name string, v4, v6 netip.Addr) (*Node, error) {
 // addMachine boots the next machine. Its addresses and Pod CIDRs are by familyIndex; the address plan gives those that
 // are not valid.
 func (w *World) addMachine(name string, ips [2]netip.Addr, cidrs [2]netip.Prefix) (*Node, error) {
-	n, err := w.successor(name)
+	n, err := w.newOrReusedNode(name)
 	if err != nil {
 		return nil, err
 	}
-	w.machinesMade++
-	n.index = w.machinesMade
+	w.machinesCreated++
+	n.index = w.machinesCreated
 	n.up = true
 	n.ovsUp = true
-	n.about = map[string][]string{}
-	n.ofPTP = map[string]bool{}
+	n.objectsByUnit = map[string][]string{}
+	n.ptpLinks = map[string]bool{}
 	for i, wanted := range []bool{w.opts.V4, w.opts.V6} {
 		if !wanted {
 			continue
@@ -187,9 +187,9 @@ func (w *World) addMachine(name string, ips [2]netip.Addr, cidrs [2]netip.Prefix
 	if len(w.nodeOrder) > 0 { // the setting may have changed since the cluster began
 		n.encryption.next = w.nodeOrder[0].encryption.next
 	}
-	n.takeEncryption(true)
+	n.applyEncryptionSetting(true)
 	n.build()
-	if err := n.leaveDirt(); err != nil {
+	if err := n.addForeignState(); err != nil {
 		return nil, err
 	}
 	w.nodes[name] = n
@@ -198,8 +198,8 @@ func (w *World) addMachine(name string, ips [2]netip.Addr, cidrs [2]netip.Prefix
 	for _, f := range w.onNode[name] {
 		f(n)
 	}
-	if slices.ContainsFunc(n.addresses(), w.opensSubnet) {
-		w.newSubnet()
+	if slices.ContainsFunc(n.addresses(), w.isInNewSubnet) {
+		w.updateSubnetRoutes()
 	}
 	return n, nil
 }
@@ -235,8 +235,8 @@ func (n *Node) addresses() []netip.Addr {
 func (n *Node) build() {
 	w := n.world
 	n.ns = host.New(host.Config{
-		Name: n.name, Now: w.queue.Now, Queue: w.packets, Events: n.hostEvent, Delivered: w.traffic.delivered,
-		Seen: w.seen(n.name), KernelSwitch: w.kernel(), SwitchConnections: n.switchConnections,
+		Name: n.name, Now: w.queue.Now, Queue: w.packets, Events: n.hostEvent, Delivered: w.traffic.onDelivery,
+		Seen: w.captureHook(n.name), KernelSwitch: w.usesKernelDatapath(), SwitchConnections: n.switchConnections,
 		Netns: func(name string) (*host.Netns, bool) { ns := w.namespaces[name]; return ns, ns != nil },
 	})
 	w.attach(n.name, n.ns, n.mac, 0, n.addresses())
@@ -246,20 +246,20 @@ func (n *Node) build() {
 	for i := range w.opts.Functions {
 		_, device, representor := Function(i)
 		if err := n.ns.AddFunction(device, representor); err != nil {
-			w.problem(n.name + ": " + err.Error())
+			w.reportProblem(n.name + ": " + err.Error())
 		}
 	}
-	w.routes(n.ns)
+	w.addRoutes(n.ns)
 	n.sw = w.newSwitch(n, ovs.Config{
 		Name: Bridge, Now: w.queue.Now, Datapath: w.opts.Datapath, Output: n.output, Tunnel: n.tunnels.send,
 		PacketIn: n.packetIn, Lost: n.lostInSwitch, ConntrackFull: n.ns.ConntrackFull,
 		PortChanged: n.portChanged, Device: func(name string) bool { return n.ns.Link(name) != nil },
 		Late: func(string) bool { return n.withholdPorts }, HashSeed: w.opts.Seed<<8 | uint64(n.index),
-		TableName: pipeline.TableName, Numbers: givenPorts(w.givenNode(n.name)),
-		Disconnected: func(reason string) { w.problem(n.name + ": the OpenFlow connection died: " + reason) },
+		TableName: pipeline.TableName, Numbers: requestedPortNumbers(w.nodeObject(n.name)),
+		Disconnected: func(reason string) { w.reportProblem(n.name + ": the OpenFlow connection died: " + reason) },
 	})
-	n.ns.SetTracer(w.tracerFor(), n.name)
-	n.sw.SetTracer(w.tracerFor(), n.name)
+	n.ns.SetTracer(w.activeTracer(), n.name)
+	n.sw.SetTracer(w.activeTracer(), n.name)
 	n.listen()
 }
 
@@ -290,7 +290,7 @@ func (n *Node) plugSpare() {
 	port := n.name + "/" + Spare
 	n.ns.AddLink(Spare, macOf(port), 1500, nil)
 	if err := n.world.fabric.Attach(port, 0, n.ns, Spare); err != nil {
-		n.world.problem(port + ": " + err.Error())
+		n.world.reportProblem(port + ": " + err.Error())
 	}
 	n.spareDown()
 }
@@ -298,7 +298,7 @@ func (n *Node) plugSpare() {
 // spareDown leaves the second network card as a boot does: nobody has configured it.
 func (n *Node) spareDown() {
 	if _, err := n.ns.Exec("ip link set " + Spare + " down"); err != nil {
-		n.world.problem(n.name + ": " + err.Error())
+		n.world.reportProblem(n.name + ": " + err.Error())
 	}
 }
 
@@ -309,7 +309,7 @@ func (n *Node) listen() {
 	}
 	n.ns.Listen(packet.ProtoUDP, n.tunnels.port(), n.tunnels.receive)
 	if up := n.ns.Link(Uplink); up != nil && n.world.opts.Traffic != "noEncap" {
-		up.Take = n.tunnels.take
+		up.Take = n.tunnels.interceptFrame
 		up.Unfiltered = n.tunnels.endsInBridge
 	}
 }
@@ -334,7 +334,7 @@ func (n *Node) output(port uint32, p *packet.Packet) {
 // applyPorts writes ports to the database, and brings the devices of internal ports in line.
 func (n *Node) applyPorts(ops []datapath.Op) []datapath.OpResult {
 	res := n.sw.ApplyPorts(ops)
-	n.internalDevices()
+	n.syncInternalDevices()
 	return res
 }
 
@@ -344,7 +344,7 @@ func (n *Node) applyPorts(ops []datapath.Op) []datapath.OpResult {
 // add it. Then conntrack calls a Pod's TCP and UDP packets invalid, and who receives the node's UDP over IPv6 drops
 // it. From Open vSwitch 3.5 on, the devices of internal ports have this offload, too.
 func (n *Node) hasChecksum(l *host.Link, p *packet.Packet) bool {
-	if n.world.kernel() || l == nil || !l.TxOffload() {
+	if n.world.usesKernelDatapath() || l == nil || !l.TxOffload() {
 		return true
 	}
 	if (p.Proto != packet.ProtoUDP && (p.Proto != packet.ProtoTCP || l.Peer() == nil)) || (l.Peer() == nil &&
@@ -356,9 +356,9 @@ func (n *Node) hasChecksum(l *host.Link, p *packet.Packet) bool {
 	return false
 }
 
-// internalDevices makes the devices of internal ports that have a number, and removes those of ports
+// syncInternalDevices makes the devices of internal ports that have a number, and removes those of ports
 // that are gone.
-func (n *Node) internalDevices() {
+func (n *Node) syncInternalDevices() {
 	want := map[string]bool{}
 	for _, st := range n.sw.Ports() {
 		if st.Type != "internal" || st.Port == nil || st.OFPort == 0 {
@@ -376,13 +376,13 @@ func (n *Node) internalDevices() {
 					n.sw.Receive(st.OFPort, p)
 				}
 			})
-			n.ns.Link(name).KeepMark = n.world.kernel()
+			n.ns.Link(name).KeepMark = n.world.usesKernelDatapath()
 		}
 	}
 	for _, name := range n.internal {
 		if n.ns.Link(name) != nil && !want[name] {
 			if err := n.ns.DelLink(name); err != nil {
-				n.world.problem(n.name + ": " + err.Error())
+				n.world.reportProblem(n.name + ": " + err.Error())
 			}
 		}
 	}
@@ -400,15 +400,15 @@ func (n *Node) portChanged(e datapath.PortEvent) {
 				n.sw.Receive(number, p)
 			}
 		}); err != nil {
-			n.world.problem(n.name + ": port " + e.Name + ": " + err.Error())
+			n.world.reportProblem(n.name + ": port " + e.Name + ": " + err.Error())
 		}
 	}
 	if (st == nil || e.OFPort == 0) && n.ns.Link(e.Name) != nil && !slices.Contains(n.internal, e.Name) {
 		if err := n.ns.SetUpper(e.Name, nil); err != nil {
-			n.world.problem(n.name + ": port " + e.Name + ": " + err.Error())
+			n.world.reportProblem(n.name + ": port " + e.Name + ": " + err.Error())
 		}
 	}
-	n.tell("port", e)
+	n.postEvent("port", e)
 }
 
 // hostEvent is called when a link or an address of the node changes.
@@ -425,19 +425,19 @@ func (n *Node) hostEvent(ev any) {
 		}
 		n.retryStart()
 	}
-	n.tell("host", ev)
+	n.postEvent("host", ev)
 }
 
-// tell posts an event to the node's agent.
-func (n *Node) tell(label string, ev any) {
+// postEvent posts an event to the node's agent.
+func (n *Node) postEvent(label string, ev any) {
 	if p := n.agent; p != nil && !p.dead {
-		if e, ok := ev.(datapath.PortEvent); ok && !p.isNews(e) {
+		if e, ok := ev.(datapath.PortEvent); ok && !p.updatePortState(e) {
 			return
 		}
-		p.untold++
+		p.pendingEvents++
 		p.post(label, func() {
-			p.untold--
-			p.hear(ev)
+			p.pendingEvents--
+			p.receive(ev)
 		})
 	}
 }
@@ -455,7 +455,7 @@ func (n *Node) ports() []*ovsdb.Port {
 
 // unsettled returns why a node is not settled, nil if it is or a fault of the scenario explains it.
 func (n *Node) unsettled() error {
-	if n.agent == nil || n.agent.dead || n.agent.paused || !n.up || !n.ovsUp || n.faulted() ||
+	if n.agent == nil || n.agent.dead || n.agent.paused || !n.up || !n.ovsUp || n.hasActiveFault() ||
 		!n.world.apiReachable(n.name) || n.world.Kube.Faulted(n.name) {
 		return nil
 	}
@@ -465,8 +465,8 @@ func (n *Node) unsettled() error {
 	return nil
 }
 
-// faulted reports whether a fault of the node is not spent, or its agent still waits for an answer that a
+// hasActiveFault reports whether a fault of the node is not spent, or its agent still waits for an answer that a
 // fault has swallowed.
-func (n *Node) faulted() bool {
-	return n.unanswered > 0 || n.faults.Unspent()
+func (n *Node) hasActiveFault() bool {
+	return n.pendingTimeouts > 0 || n.faults.Unspent()
 }

@@ -17,30 +17,30 @@ const gossipPort = 10351
 // processors is how many a simulated node has. It decides the size of a tuned conntrack table.
 const processors = 16
 
-// learned is what an agent has read from its Node and links when it started.
-type learned struct {
+// learnedConfig is what an agent has read from its Node and links when it started.
+type learnedConfig struct {
 	config.Config
 	version uint64 // of the Node
 }
 
-// learn reads the node's part of the configuration, as a starting agent does. After an error the agent waits.
-func (n *Node) learn() error {
-	node := n.world.givenNode(n.name)
+// readNodeConfig reads the node's part of the configuration, as a starting agent does. After an error the agent waits.
+func (n *Node) readNodeConfig() error {
+	node := n.world.nodeObject(n.name)
 	if node == nil {
 		return fmt.Errorf("there is no Node %s", n.name)
 	}
-	l := &learned{version: boundary.VersionOf(node)}
-	if err := nodeconfig.Learn(&l.Config, node, n.find); err != nil {
+	l := &learnedConfig{version: boundary.VersionOf(node)}
+	if err := nodeconfig.Learn(&l.Config, node, n.findAddress); err != nil {
 		return err
 	}
-	n.learned = l
+	n.nodeConfig = l
 	n.podCIDRs = l.PodCIDRs
 	n.ipam.SetNetworks(l.PodCIDRs)
 	return nil
 }
 
-// find is nodeconfig.Find.
-func (n *Node) find(ip netip.Addr) (places []nodeconfig.Place, _ error) {
+// findAddress is nodeconfig.Find.
+func (n *Node) findAddress(ip netip.Addr) (places []nodeconfig.Place, _ error) {
 	for _, l := range n.ns.LinksWith(ip) {
 		for _, p := range l.Addresses() {
 			if p.Addr() == ip {
@@ -70,7 +70,7 @@ func (n *Node) tuneConntrack() {
 		return
 	}
 	if err := conntrack.Tune(n.ns, processors); err != nil {
-		n.world.problem(n.name + ": " + err.Error())
+		n.world.reportProblem(n.name + ": " + err.Error())
 	}
 }
 
@@ -79,23 +79,23 @@ func (n *Node) tuneConntrack() {
 func (p *proc) restartWhenOutdated(cfg *config.Config) {
 	n := p.node
 	handle := p.handle
-	again := func(reason error) {
+	restartProcess := func(reason error) {
 		n.logger().Info("Starting again", "reason", reason)
 		if err := n.world.AgentOp(n, "restart"); err != nil {
-			n.world.problem(n.name + ": " + err.Error())
+			n.world.reportProblem(n.name + ": " + err.Error())
 		}
 	}
 	current := func(any) bool { return true }
 	if cfg != nil {
 		watcher := &nodeconfig.Watcher{
-			Config: cfg, Version: n.learned.version, Find: n.find, Clock: clockSeam{p}, Restart: again,
+			Config: cfg, Version: n.nodeConfig.version, Find: n.findAddress, Clock: clockSeam{p}, Restart: restartProcess,
 		}
 		current = watcher.Handle
 	}
 	var versions restart.Versions
 	p.handle = func(ev any) {
 		if err := versions.Check(ev); err != nil {
-			again(err)
+			restartProcess(err)
 		} else if current(ev) {
 			handle(ev)
 		}
@@ -105,7 +105,7 @@ func (p *proc) restartWhenOutdated(cfg *config.Config) {
 // config returns the configuration of the node's agent.
 func (n *Node) config() *config.Config {
 	o := n.world.opts
-	l := n.learned
+	l := n.nodeConfig
 	c := &config.Config{
 		NodeName: n.name, PodCIDRs: l.PodCIDRs, TransportV4: l.TransportV4, TransportV6: l.TransportV6,
 		Uplink: l.Uplink, UplinkMTU: l.UplinkMTU, Traffic: config.Traffic(o.Traffic), Tunnel: o.Tunnel,

@@ -23,34 +23,34 @@ func (n *Node) packetIn(in ovs.PacketIn) {
 	}
 	switch {
 	case pipeline.IsAnswer(in.Userdata):
-		n.copyAnswer(in)
+		n.copyDNSReply(in)
 		return
 	case pipeline.IsCopy(in.Userdata) && n.world.peek != nil:
 		return
 	}
-	wire := onWire(in)
+	wire := toWirePacketIn(in)
 	n.noteDenied(in.Packet, &wire)
-	switch send := n.replyBy(in, wire.Packet); {
+	switch send := n.replySender(in, wire.Packet); {
 	case pipeline.IsHeld(in.Userdata):
 		n.hold(in, &wire)
-	case !n.answers():
+	case !n.agentResponds():
 	case n.world.peek != nil: // it must leave no trace in the agent
 		_, err := inboxOf(n.agent).Reply(&wire, send)
-		n.report(err)
+		n.reportError(err)
 	default:
-		n.report(inboxOf(n.agent).Take(&wire, send))
+		n.reportError(inboxOf(n.agent).Take(&wire, send))
 	}
 }
 
-func (n *Node) report(err error) {
+func (n *Node) reportError(err error) {
 	if err != nil {
-		n.world.problem(n.name + ": " + err.Error())
+		n.world.reportProblem(n.name + ": " + err.Error())
 	}
 }
 
-// replyBy returns how the agent replies to a packet that it has received as a frame. Its packets are part of the same
+// replySender returns how the agent replies to a packet that it has received as a frame. Its packets are part of the same
 // probe.
-func (n *Node) replyBy(in ovs.PacketIn, received []byte) func([]openflow.Action, []byte) error {
+func (n *Node) replySender(in ovs.PacketIn, received []byte) func([]openflow.Action, []byte) error {
 	return func(actions []openflow.Action, frame []byte) (err error) {
 		out := in.Packet // a frame has only the first of its fragments
 		if !bytes.Equal(frame, received) {
@@ -60,13 +60,13 @@ func (n *Node) replyBy(in ovs.PacketIn, received []byte) func([]openflow.Action,
 			out.Trace = in.Packet.Trace
 			out.Size = 0
 		}
-		if refusal(out) {
+		if isRefusal(out) {
 			if out.Inner != nil {
 				out.Inner.Trace = out.Trace
 			}
 			n.world.trace(packet.TraceStep{Node: n.name, Where: "agent", Text: "refused with " + out.String()})
 		}
-		n.world.packets.Add(func() { n.report(n.sw.PacketOut(in.InPort, out, actions...)) })
+		n.world.packets.Add(func() { n.reportError(n.sw.PacketOut(in.InPort, out, actions...)) })
 		return nil
 	}
 }

@@ -18,8 +18,8 @@ const (
 	peekPorts     = 9000
 )
 
-// peeking is what Peek has to put back besides what machines note themselves.
-type peeking struct {
+// peekState is what Peek has to put back besides what machines note themselves.
+type peekState struct {
 	via map[externalDst]netip.Addr // routes of externals as they were; invalid: none
 	log *schedule.Log
 	// joined are the namespaces of Pods that packets came to, if the peek began without them.
@@ -36,11 +36,11 @@ type externalDst struct {
 // counters are afterwards as they were, and no client's next source port is another. Within f a probe
 // finds what an earlier one left. Nothing but probes may happen in f.
 func (w *World) Peek(f func(probe func(Flow) (Result, error))) error {
-	spaces := w.spaces
+	spaces := w.allNamespaces
 	if w.isLarge() { // a Pod joins the peek with its first packet
-		spaces = w.machines
+		spaces = w.machineNamespaces
 	}
-	return w.peekAt(spaces(), true, func() {
+	return w.withRollback(spaces(), true, func() {
 		f(func(fl Flow) (Result, error) {
 			if fl.From.NS != nil {
 				w.joinPeek(fl.From.NS)
@@ -64,15 +64,15 @@ func (w *World) nextPeekPort() uint16 {
 	return peekPortFirst + uint16(w.peekPort)
 }
 
-// peekAt runs f, and undoes what its packets did to the switches and to these namespaces.
-func (w *World) peekAt(spaces []*host.Netns, tick bool, f func()) error {
+// withRollback runs f, and undoes what its packets did to the switches and to these namespaces.
+func (w *World) withRollback(spaces []*host.Netns, tick bool, f func()) error {
 	if w.peek != nil {
 		return fmt.Errorf("a peek inside a peek")
 	}
 	if !w.CanPeek() {
 		return fmt.Errorf("the switches of this world cannot undo what packets do to them")
 	}
-	w.peek = &peeking{via: map[externalDst]netip.Addr{}, log: w.log}
+	w.peek = &peekState{via: map[externalDst]netip.Addr{}, log: w.log}
 	w.log = schedule.NewLog(epoch, nil)
 	ins := make([]int, len(w.nodeOrder))
 	for _, ns := range spaces {
@@ -111,17 +111,17 @@ func (w *World) peekAt(spaces []*host.Netns, tick bool, f func()) error {
 	return nil
 }
 
-// spaces returns every network namespace of the world, in a fixed order.
-func (w *World) spaces() []*host.Netns {
-	out := w.machines()
+// allNamespaces returns every network namespace of the world, in a fixed order.
+func (w *World) allNamespaces() []*host.Netns {
+	out := w.machineNamespaces()
 	for _, s := range kubeletOf(w).Sandboxes() {
 		out = append(out, s.Net)
 	}
 	return out
 }
 
-// machines returns the network namespaces that are not those of Pods, in a fixed order.
-func (w *World) machines() []*host.Netns {
+// machineNamespaces returns the network namespaces that are not those of Pods, in a fixed order.
+func (w *World) machineNamespaces() []*host.Netns {
 	out := make([]*host.Netns, 0, len(w.nodeOrder)+len(w.extOrder)+len(w.nets)+2)
 	for _, n := range w.nodeOrder {
 		out = append(out, n.ns)

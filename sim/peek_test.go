@@ -17,7 +17,7 @@ func everything(w *World) string {
 			b.WriteString(a + "\n")
 		}
 		for _, p := range w.nodeOrder {
-			if e, ok := n.tunnels.neighbours.entries.of[p.v4]; ok {
+			if e, ok := n.tunnels.neighbours.entries.values[p.v4]; ok {
 				b.WriteString("tunnel " + p.name + " " + e.mac.String() + " " + e.used.String() + "\n")
 			}
 		}
@@ -104,7 +104,7 @@ spec: {selector: {app: none}, ports: [{port: 80, targetPort: 8080}]}
 	if r := probe(t, w, a, "172.18.0.101", 8080); r.Verdict != OK {
 		t.Errorf("%+v", r)
 	}
-	if got := w.traffic.ports["default/a"]; got != 40001 {
+	if got := w.traffic.lastPortBySource["default/a"]; got != 40001 {
 		t.Errorf("the next source port of the client follows %d, want 40001", got)
 	}
 }

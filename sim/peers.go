@@ -17,26 +17,26 @@ func (p *proc) watchPeers(on bool) {
 		p.peers.Stop()
 	}
 	p.peers = nil
-	p.told.Peers = nil
+	p.received.Peers = nil
 	if !on || p.dead {
 		return
 	}
 	w := p.node.world
 	stream, err := w.Kube.Watch(p.node.name, []kube.Kind{kube.KindPod})
 	if err != nil {
-		w.problem(fmt.Sprintf("agent of %s: %v", p.node.name, err))
+		w.reportProblem(fmt.Sprintf("agent of %s: %v", p.node.name, err))
 		return
 	}
 	p.peers = stream
-	p.told.Peers = map[string]*corev1.Pod{}
+	p.received.Peers = map[string]*corev1.Pod{}
 	if !w.apiReachable(p.node.name) {
 		stream.Suspend()
 	}
 	p.pump()
 }
 
-// watched returns the kinds that have a lane.
-func (p *proc) watched() []kube.Kind { return append(slices.Clip(p.kinds), boundary.KindPeerPod) }
+// watchedKinds returns the kinds that have a lane.
+func (p *proc) watchedKinds() []kube.Kind { return append(slices.Clip(p.kinds), boundary.KindPeerPod) }
 
 // streams returns the watches that are open.
 func (p *proc) streams() []*kube.Stream {

@@ -26,9 +26,9 @@ func (n *Node) plainNetwork() string {
 		strings.Join(routes, ","))
 }
 
-// routePlainly connects the Pods of nodes without an agent, as kind's network does. Each node has a route to the Pods
+// addPlainRoutes connects the Pods of nodes without an agent, as kind's network does. Each node has a route to the Pods
 // of every other node, and masquerades what leaves the cluster.
-func (w *World) routePlainly() {
+func (w *World) addPlainRoutes() {
 	for _, n := range w.nodeOrder {
 		if !n.up {
 			continue
@@ -53,7 +53,7 @@ func (w *World) routePlainly() {
 		}
 		for _, c := range commands {
 			if _, err := n.ns.Exec(c); err != nil {
-				w.problem(err.Error())
+				w.reportProblem(err.Error())
 			}
 		}
 	}

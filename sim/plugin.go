@@ -15,9 +15,9 @@ import (
 	"towtank/sim/hostlocal"
 )
 
-// plugin reads a network configuration as the CNI plugin does. It returns the IPAM plugin that the configuration names,
+// parseNetworkConfig reads a network configuration as the CNI plugin does. It returns the IPAM plugin that the configuration names,
 // nil if that is none.
-func (n *Node) plugin(conf string, verb boundary.CNIVerb, req *boundary.CNIRequest) (netconf.IPAM, *boundary.CNIError) {
+func (n *Node) parseNetworkConfig(conf string, verb boundary.CNIVerb, req *boundary.CNIRequest) (netconf.IPAM, *boundary.CNIError) {
 	if conf == "" {
 		return nil, nil
 	}

@@ -26,13 +26,13 @@ func podPort(proto uint8, port uint16) kube.PodPort {
 	return kube.PodPort{Port: port, Protocol: corev1.ProtocolTCP}
 }
 
-// portsOfPod returns the host.Gate of a sandbox.
-func (w *World) portsOfPod(s *sandbox) host.Gate {
+// podGate returns the host.Gate of a sandbox.
+func (w *World) podGate(s *sandbox) host.Gate {
 	return func(proto uint8, port uint16, listener host.Handler) host.Handler {
 		open, gap := kubeletOf(w).Listens(s, podPort(proto, port), listener != nil)
 		switch {
 		case !open:
-			w.traffic.closedBy(gap)
+			w.traffic.recordClosedPort(gap)
 			return nil
 		case listener == nil:
 			return w.traffic.server(s.Pod, proto, port)
@@ -41,15 +41,15 @@ func (w *World) portsOfPod(s *sandbox) host.Gate {
 	}
 }
 
-// portsOfNode returns the host.Gate of a node that has Pods with hostNetwork.
-func (w *World) portsOfNode(n *Node) host.Gate {
+// nodeGate returns the host.Gate of a node that has Pods with hostNetwork.
+func (w *World) nodeGate(n *Node) host.Gate {
 	return func(proto uint8, port uint16, listener host.Handler) host.Handler {
 		if proto == packet.ProtoUDP && port == n.tunnels.port() {
 			return listener
 		}
 		switch pod, gap := kubeletOf(w).ListensOnHost(n.name, podPort(proto, port)); {
 		case gap != nil:
-			w.traffic.closedBy(gap)
+			w.traffic.recordClosedPort(gap)
 			return nil
 		case listener == nil && pod != "":
 			return w.traffic.server(pod, proto, port)
@@ -58,21 +58,21 @@ func (w *World) portsOfNode(n *Node) host.Gate {
 	}
 }
 
-// closedBy notes why the packet that is under way found its port closed.
-func (t *traffic) closedBy(gap *kubelet.Gap) {
+// recordClosedPort notes why the packet that is under way found its port closed.
+func (t *traffic) recordClosedPort(gap *kubelet.Gap) {
 	if f := t.cur; f != nil && gap != nil && !f.reached {
-		f.result.explain(CausePortClosed, gap.String())
+		f.result.setCause(CausePortClosed, gap.String())
 		f.result.Gap = gap
 	}
 }
 
 // Later implements kubelet.Watcher.
-func (c containers) Later(d time.Duration, what string, f func()) boundary.Timer {
+func (c containerRuntime) Later(d time.Duration, what string, f func()) boundary.Timer {
 	return c.w.queue.After(d, boundary.Background, "kubelet", what, f)
 }
 
 // PortsClosed implements kubelet.Watcher.
-func (c containers) PortsClosed() { c.w.lookForLoss() }
+func (c containerRuntime) PortsClosed() { c.w.checkStreamsForLoss() }
 
 // maxPodWait bounds how long Settle waits for Pods to start and to terminate.
 const maxPodWait = 6 * time.Hour

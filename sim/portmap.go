@@ -11,8 +11,8 @@ import (
 	"towtank/internal/plugin/portmap"
 )
 
-// mapping is what the CNI plugin portmap has done for one container.
-type mapping struct {
+// portMapping is what the CNI plugin portmap has done for one container.
+type portMapping struct {
 	sandbox *sandbox
 	ports   []corev1.ContainerPort
 	rules   []portmap.Rule
@@ -24,21 +24,21 @@ func (n *Node) portmap(verb boundary.CNIVerb, s *sandbox, prev *boundary.CNIResu
 		return nil
 	}
 	// The rules of containers from before a reboot were lost with the node.
-	n.mappings = slices.DeleteFunc(n.mappings, func(m mapping) bool { return m.sandbox.Lost() })
-	i := slices.IndexFunc(n.mappings, func(m mapping) bool { return m.sandbox == s })
+	n.mappings = slices.DeleteFunc(n.mappings, func(m portMapping) bool { return m.sandbox.Lost() })
+	i := slices.IndexFunc(n.mappings, func(m portMapping) bool { return m.sandbox == s })
 	if verb == boundary.CNIDel && i >= 0 {
 		m := n.mappings[i]
 		n.mappings = slices.Delete(n.mappings, i, i+1)
 		for _, r := range m.rules {
 			_, _ = n.ns.Exec(r.Delete()) // like portmap, it accepts that somebody else has deleted the rule
 		}
-		return n.remapped(m)
+		return n.flushHostPorts(m)
 	}
 	pod := kubeletOf(n.world).Pod(s.Pod)
 	if verb != boundary.CNIAdd || i >= 0 || pod == nil || prev == nil || s.Lost() {
 		return nil
 	}
-	m := mapping{sandbox: s, ports: portmap.Ports(pod)}
+	m := portMapping{sandbox: s, ports: portmap.Ports(pod)}
 	if len(m.ports) == 0 {
 		return nil
 	}
@@ -51,11 +51,11 @@ func (n *Node) portmap(verb boundary.CNIVerb, s *sandbox, prev *boundary.CNIResu
 			return err
 		}
 	}
-	return n.remapped(m)
+	return n.flushHostPorts(m)
 }
 
-// remapped deletes the conntrack entries of the UDP host ports, which would keep their clients on the old way.
-func (n *Node) remapped(m mapping) error {
+// flushHostPorts deletes the conntrack entries of the UDP host ports, which would keep their clients on the old way.
+func (n *Node) flushHostPorts(m portMapping) error {
 	n.ByHand()
 	for _, p := range m.ports {
 		if p.Protocol != corev1.ProtocolUDP {

@@ -34,21 +34,21 @@ type proc struct {
 	dead        bool
 	paused      bool
 	// sawSwitch is set once it has read the switch. Before that, an agent changes nothing on the host either.
-	sawSwitch bool
-	pumped    map[kube.Kind]bool // kinds whose next event is on its way
-	calls     map[*boundary.CNIRequest]bool
-	ports     map[string]datapath.PortEvent // what it was told of the ports that have a number
-	told      *Told                         // what it was told of everything else
-	// beliefs decides what of that enters told.
-	beliefs beliefs
-	untold  int // events of the switch and the kernel that wait in its lane
-	// lateAnswers is how many of those are copies of DNS answers, which keep their order.
-	lateAnswers int
+	sawSwitch      bool
+	deliveryQueued map[kube.Kind]bool // kinds whose next event is on its way
+	calls          map[*boundary.CNIRequest]bool
+	ports          map[string]datapath.PortEvent // what it was told of the ports that have a number
+	received       *Told                         // what it was told of everything else
+	// filters decides what of that enters told.
+	filters       versionFilters
+	pendingEvents int // events of the switch and the kernel that wait in its lane
+	// lateDNSReplies is how many of those are copies of DNS answers, which keep their order.
+	lateDNSReplies int
 }
 
 // agentKinds returns the kinds that an agent watches.
 func (w *World) agentKinds() []kube.Kind {
-	kinds := kindsOf(boundary.AgentKinds(w.byGroup()))
+	kinds := kindsOf(boundary.AgentKinds(w.usesEgressGroups()))
 	if w.opts.NetworkPolicy != config.PolicyOff {
 		kinds = append(kinds, kube.KindClusterNetworkPolicy)
 	}
@@ -63,59 +63,59 @@ func kindsOf(names []string) []kube.Kind {
 	return kinds
 }
 
-// byGroup reports whether agents read from EgressGroups which Pods an Egress applies to.
-func (w *World) byGroup() bool { return w.opts.Membership == "egressgroup" }
+// usesEgressGroups reports whether agents read from EgressGroups which Pods an Egress applies to.
+func (w *World) usesEgressGroups() bool { return w.opts.Membership == "egressgroup" }
 
 // startAgent starts the agent of a node, if it does not run. Like a real agent, it does nothing before it reaches the
 // API server, and finds its Node there with addresses that the machine has.
 func (w *World) startAgent(n *Node) {
 	w.startProgram(n)
-	if w.alone() {
-		w.routePlainly()
+	if w.programReplacesAgent() {
+		w.addPlainRoutes()
 		return
 	}
 	if (n.agent != nil && !n.agent.dead) || !n.up {
 		return
 	}
-	n.awaitsAPI = n.heldBack || !w.apiReachable(n.name)
+	n.awaitsAPI = n.pausedBeforeStart || !w.apiReachable(n.name)
 	if n.awaitsAPI {
 		return
 	}
-	if err := n.learn(); err != nil {
+	if err := n.readNodeConfig(); err != nil {
 		n.logger().Error(err, "The node is not ready to be configured")
 		n.awaitsAPI = true
 		n.unconfigured = true
 		return
 	}
-	n.takeEncryption(false)
+	n.applyEncryptionSetting(false)
 	n.tuneConntrack()
 	p := newProc(n, w.agentKinds())
 	cfg := n.config()
 	loop, err := agent.New(cfg, agent.Seams{
 		Switch: switchSeam{p}, Host: hostSeam{p}, Cluster: clusterSeam{p}, IPAM: ipamSeam{p}, Members: membersSeam{p},
 		Clock: clockSeam{p}, WatchPeers: p.watchPeers, PacketOut: p.packetOut, Random: p.sequenceNumber,
-		Post: func(f func()) { p.post("turn", f) }, Log: n.logger(), Decision: w.decision(),
+		Post: func(f func()) { p.post("turn", f) }, Log: n.logger(), Decision: w.decisionHook(),
 		SetReadiness: membersSeam{p}.setReadiness, SendHandover: p.sendHandover, Connections: connectionsSeam{p},
 		Rejoin: membersSeam{p}.rejoin, Claim: membersSeam{p}.claim, Flows: &w.flows,
 	})
 	if err != nil {
-		w.problem(fmt.Sprintf("agent of %s: %v", n.name, err))
+		w.reportProblem(fmt.Sprintf("agent of %s: %v", n.name, err))
 		return
 	}
 	p.loop, p.inbox, p.handle, p.stop = loop, newInbox(n, loop), loop.Handle, loop.Stop
 	p.restartWhenOutdated(cfg)
 	n.agent = p
-	n.lives++
+	n.agentStarts++
 	n.countLosses()
 	p.resumeLanes()
-	w.disturbed()
+	w.unsettleGossip()
 	p.post("start", func() {
 		loop.Start()
-		n.factsTo(func(ev any) {
+		n.sendFacts(func(ev any) {
 			if e, ok := ev.(datapath.PortEvent); ok {
-				p.isNews(e)
+				p.updatePortState(e)
 			}
-			p.told.note(ev)
+			p.received.apply(ev)
 			loop.Handle(ev)
 		})
 		p.watch()
@@ -127,7 +127,7 @@ func (w *World) startAgent(n *Node) {
 func (p *proc) resumeLanes() {
 	q := p.node.world.queue
 	q.Hold(p.lane, false)
-	for _, k := range p.watched() {
+	for _, k := range p.watchedKinds() {
 		q.Hold(p.watchLane(k), false)
 	}
 }
@@ -136,8 +136,8 @@ func (p *proc) resumeLanes() {
 func newProc(n *Node, kinds []kube.Kind) *proc {
 	return &proc{
 		node: n, kinds: kinds, lane: n.name +
-			"/agent", pumped: map[kube.Kind]bool{}, calls: map[*boundary.CNIRequest]bool{},
-		ports: map[string]datapath.PortEvent{}, told: newTold(),
+			"/agent", deliveryQueued: map[kube.Kind]bool{}, calls: map[*boundary.CNIRequest]bool{},
+		ports: map[string]datapath.PortEvent{}, received: newTold(),
 	}
 }
 
@@ -146,7 +146,7 @@ func (p *proc) watch() {
 	w := p.node.world
 	stream, err := w.Kube.Watch(p.node.name, p.kinds)
 	if err != nil {
-		w.problem(fmt.Sprintf("agent of %s: %v", p.node.name, err))
+		w.reportProblem(fmt.Sprintf("agent of %s: %v", p.node.name, err))
 		return
 	}
 	p.stream = stream
@@ -157,7 +157,7 @@ func (p *proc) watch() {
 	}
 	const manyNodes = 16 // in a larger cluster, nearly all events would be about other nodes' Pods
 	if (w.OwnPodsOnly || len(w.nodeOrder) > manyNodes) && p.loop != nil && slices.Contains(p.kinds, kube.KindPod) {
-		stream.Select(kube.KindPod, func(o runtime.Object) bool { return p.mine(kube.Event{Object: o}) })
+		stream.Select(kube.KindPod, func(o runtime.Object) bool { return p.isLocalPod(kube.Event{Object: o}) })
 	}
 	if !w.apiReachable(p.node.name) {
 		stream.Suspend()
@@ -165,9 +165,9 @@ func (p *proc) watch() {
 	p.pump()
 }
 
-// isNews reports whether an event of a port is not what the agent was told last, and notes it. As on a real node, a new
+// updatePortState reports whether an event of a port is not what the agent was told last, and notes it. As on a real node, a new
 // connection to the switch brings only what changed.
-func (p *proc) isNews(e datapath.PortEvent) bool {
+func (p *proc) updatePortState(e datapath.PortEvent) bool {
 	before, known := p.ports[e.Name]
 	if e == before || (e.OFPort == 0 && !known) {
 		return false
@@ -180,8 +180,8 @@ func (p *proc) isNews(e datapath.PortEvent) bool {
 	return true
 }
 
-// factsTo tells a starting agent the ports, links and addresses of its node.
-func (n *Node) factsTo(handle func(any)) {
+// sendFacts tells a starting agent the ports, links and addresses of its node.
+func (n *Node) sendFacts(handle func(any)) {
 	for _, st := range n.sw.Ports() {
 		if st.OFPort != 0 && st.Port != nil && n.ovsUp {
 			handle(datapath.PortEvent{Name: st.Name, OFPort: st.OFPort, Up: st.Up})
@@ -233,7 +233,7 @@ func (p *proc) readConntrack(lane string, read func() func(), fail func(error)) 
 			return read()
 		case effects.Die, effects.DieAfter:
 			n.world.killAgent(n, "fault at "+effects.DumpConntrack)
-			n.world.revive(n)
+			n.world.scheduleRestart(n)
 			return func() {}
 		default:
 			return func() { fail(errFault) }
@@ -255,12 +255,12 @@ func (p *proc) pump() {
 }
 
 func (p *proc) pumpKind(k kube.Kind) {
-	if p.pumped[k] {
+	if p.deliveryQueued[k] {
 		return
 	}
-	p.pumped[k] = true
+	p.deliveryQueued[k] = true
 	p.node.world.queue.Post(p.watchLane(k), "watch", func() {
-		p.pumped[k] = false
+		p.deliveryQueued[k] = false
 		if p.dead {
 			return
 		}
@@ -278,17 +278,17 @@ func (p *proc) deliver(k kube.Kind) {
 		return
 	}
 	if e.Type == kube.Synced {
-		p.hear(boundary.SyncedEvent{Kind: string(k)})
+		p.receive(boundary.SyncedEvent{Kind: string(k)})
 		return
 	}
 	if e.Type == kube.Listed {
-		p.believeList(k, e.Version)
+		p.recordListEnd(k, e.Version)
 		p.handle(boundary.ListedEvent{Kind: string(k), Version: e.Version})
 		return
 	}
-	if k == kube.KindPod && p.loop != nil && !p.mine(e) {
+	if k == kube.KindPod && p.loop != nil && !p.isLocalPod(e) {
 		// The agent's watch selects by node: a Pod that is bound elsewhere is not in it.
-		if !p.beliefs.pods.InWatch(e.Key) {
+		if !p.filters.pods.InWatch(e.Key) {
 			return
 		}
 		e.Type = kube.Deleted
@@ -300,12 +300,12 @@ func (p *proc) deliver(k kube.Kind) {
 	if e.Type == kube.Deleted {
 		ev.Object = nil
 	}
-	p.believeWatch(k, e)
+	p.recordWatchEvent(k, e)
 	p.handle(ev)
 }
 
-// hear hands the process an event that is not about an object of the API.
-func (p *proc) hear(ev any) {
+// receive hands the process an event that is not about an object of the API.
+func (p *proc) receive(ev any) {
 	p.record(ev)
 	p.handle(ev)
 }
@@ -313,7 +313,7 @@ func (p *proc) hear(ev any) {
 // killAgent ends an agent at once: what it has in flight and did not do is not done.
 func (w *World) killAgent(n *Node, why string) {
 	n.awaitsAPI = false
-	n.heldBack = false
+	n.pausedBeforeStart = false
 	p := n.agent
 	if p == nil || p.dead {
 		return
@@ -329,22 +329,22 @@ const leaveTime = 2 * time.Second
 // leave has an agent leave the membership, and give up what others take over, if it has leaveOnStop.
 func (w *World) leave(n *Node) error {
 	p := n.agent
-	if w.opts.NoLeaveOnStop || n == w.control || p == nil || p.dead || p.paused {
+	if w.opts.NoLeaveOnStop || n == w.controllerNode || p == nil || p.dead || p.paused {
 		return nil
 	}
 	w.members.Stop(n.name, true)
-	told := false
+	delivered := false
 	p.post("members", func() { // after what it was told of the members before
-		p.hear(loopOf(p).Leaving())
-		told = true
+		p.receive(loopOf(p).Leaving())
+		delivered = true
 	})
-	return w.queue.Until(leaveTime, func() bool { return p.dead || (told && loopOf(p).Left()) })
+	return w.queue.Until(leaveTime, func() bool { return p.dead || (delivered && loopOf(p).Left()) })
 }
 
 // stopAgent ends an agent on purpose.
 func (w *World) stopAgent(n *Node) {
 	n.awaitsAPI = false
-	n.heldBack = false
+	n.pausedBeforeStart = false
 	p := n.agent
 	if p == nil || p.dead {
 		return
@@ -358,9 +358,9 @@ func (w *World) stopAgent(n *Node) {
 func (w *World) endAgent(p *proc) {
 	p.node.EnforcesEncryption() // it can tell only while the agent runs
 	p.dead = true
-	w.disturbed()
+	w.unsettleGossip()
 	w.queue.Drop(p.lane)
-	for _, k := range p.watched() {
+	for _, k := range p.watchedKinds() {
 		w.queue.Drop(p.watchLane(k))
 	}
 	for _, s := range p.streams() {
@@ -369,13 +369,13 @@ func (w *World) endAgent(p *proc) {
 	if p.node.ns != nil {
 		p.node.ns.CloseHealth()
 	}
-	containers{w}.connectionLost(p)
+	containerRuntime{w}.connectionLost(p)
 }
 
 // pauseAgent stops an agent's process without ending it: memory and sockets stay.
 func (w *World) pauseAgent(n *Node, paused bool) {
 	if n.awaitsAPI {
-		n.heldBack = paused
+		n.pausedBeforeStart = paused
 		w.startAgent(n)
 		return
 	}
@@ -391,10 +391,10 @@ func (w *World) pauseAgent(n *Node, paused bool) {
 		n.ns.PauseHealth(paused)
 	}
 	w.queue.Hold(p.lane, paused)
-	for _, k := range p.watched() {
+	for _, k := range p.watchedKinds() {
 		w.queue.Hold(p.watchLane(k), paused)
 	}
-	w.disturbed()
+	w.unsettleGossip()
 	w.members.Changed()
 }
 

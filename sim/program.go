@@ -27,17 +27,17 @@ type Program struct {
 // SetProgram makes every node run a program. Call it before the first node is added.
 func (w *World) SetProgram(p Program) { w.program = &p }
 
-func (w *World) alone() bool { return w.program != nil && w.program.Alone }
+func (w *World) programReplacesAgent() bool { return w.program != nil && w.program.Alone }
 
 // Process is a Program on one node, from its start to its end.
 type Process struct {
 	Node *Node
 
-	handle       func(kube.Event)
-	stream       *kube.Stream
-	lane         string
-	pumped       map[kube.Kind]bool
-	dead, paused bool
+	handle         func(kube.Event)
+	stream         *kube.Stream
+	lane           string
+	deliveryQueued map[kube.Kind]bool
+	dead, paused   bool
 }
 
 // Process returns the process of the world's Program on the node, or nil if it is not running or is paused.
@@ -72,7 +72,7 @@ func (p *Process) Write(class, text string, do func() error) error {
 	n := p.Node
 	w := p.Node.world
 	var mode effects.Mode
-	if w.alone() {
+	if w.programReplacesAgent() {
 		mode = n.faults.Hit(class)
 	}
 	w.log.Add(w.queue.Now(), w.program.Name, n.name, class, " ", string(mode), " ", text)
@@ -97,7 +97,7 @@ func (p *Process) Write(class, text string, do func() error) error {
 // Fail fails the run. A program calls it if the model of Linux rejects a write that should work.
 func (p *Process) Fail(err error) {
 	w := p.Node.world
-	w.problem(fmt.Sprintf("%s on %s: %v", w.program.Name, p.Node.name, err))
+	w.reportProblem(fmt.Sprintf("%s on %s: %v", w.program.Name, p.Node.name, err))
 }
 
 // startProgram starts the world's Program on a node, unless it is running.
@@ -108,7 +108,7 @@ func (w *World) startProgram(n *Node) {
 	if n.process == nil {
 		n.ns.Reseed(w.opts.Seed<<8 | uint64(n.index))
 	}
-	p := &Process{Node: n, lane: n.name + "/" + w.program.Name, pumped: map[kube.Kind]bool{}}
+	p := &Process{Node: n, lane: n.name + "/" + w.program.Name, deliveryQueued: map[kube.Kind]bool{}}
 	n.process = p
 	p.pause(false)
 	var err error
@@ -128,12 +128,12 @@ func (p *Process) pump() {
 		return
 	}
 	for _, k := range p.stream.Pending() {
-		if p.pumped[k] {
+		if p.deliveryQueued[k] {
 			continue
 		}
-		p.pumped[k] = true
+		p.deliveryQueued[k] = true
 		p.Node.world.queue.Post(p.lane+"/"+string(k), "watch", func() {
-			p.pumped[k] = false
+			p.deliveryQueued[k] = false
 			if p.dead {
 				return
 			}
@@ -172,7 +172,7 @@ func (p *Process) end() {
 func (p *Process) Quiet() bool {
 	w := p.Node.world
 	name := p.Node.name
-	return w.apiReachable(name) && !w.Kube.Faulted(name) && !p.Node.faulted() && len(p.stream.Pending()) == 0
+	return w.apiReachable(name) && !w.Kube.Faulted(name) && !p.Node.hasActiveFault() && len(p.stream.Pending()) == 0
 }
 
 // programOp is AgentOp for a program that runs instead of the agent.
@@ -204,7 +204,7 @@ func (s *Stream) Socket() (Flow, uint16, bool) {
 	return s.conn.flow, s.conn.sport, true
 }
 
-func portUnreachable(p *packet.Packet) bool {
+func isPortUnreachable(p *packet.Packet) bool {
 	return (p.Proto == packet.ProtoICMP && p.ICMPType == packet.ICMPUnreachable && p.ICMPCode == 3) ||
 		(p.Proto == packet.ProtoICMPv6 && p.ICMPType == packet.ICMPv6Unreachable && p.ICMPCode == 4)
 }

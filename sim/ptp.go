@@ -16,10 +16,10 @@ import (
 // referencePlugins are those that come after one that makes the interface.
 var referencePlugins = []string{"bandwidth", "firewall", "portmap", "sbr", "tuning", "vrf"}
 
-// otherPlugin calls a plugin that is not the agent's; false if the configuration names the agent's. The reference
+// callOtherPlugin calls a plugin that is not the agent's; false if the configuration names the agent's. The reference
 // plugins ptp and portmap have a model. Portmap hands on prev, the result of the plugin
 // before it. The other reference plugins made nothing here, so that there is nothing to take back by a DEL.
-func (n *Node) otherPlugin(conf string, verb boundary.CNIVerb, s *sandbox, prev *boundary.CNIResult) (
+func (n *Node) callOtherPlugin(conf string, verb boundary.CNIVerb, s *sandbox, prev *boundary.CNIResult) (
 	boundary.CNIReply, bool) {
 	if conf == "" {
 		return boundary.CNIReply{}, false
@@ -51,13 +51,13 @@ func (n *Node) otherPlugin(conf string, verb boundary.CNIVerb, s *sandbox, prev 
 		return refused(err)
 	}
 	var made *boundary.CNIResult
-	there := !s.Lost() && s.Net.Link(s.Ifname) != nil
+	exists := !s.Lost() && s.Net.Link(s.Ifname) != nil
 	switch {
 	case verb == boundary.CNIAdd:
 		made, err = n.ptp(s, given)
-	case verb == boundary.CNICheck && !there:
+	case verb == boundary.CNICheck && !exists:
 		err = fmt.Errorf("no interface %s", s.Ifname)
-	case verb == boundary.CNIDel && there:
+	case verb == boundary.CNIDel && exists:
 		_, err = s.Net.Exec("ip link delete " + s.Ifname)
 	}
 	if err != nil {
@@ -78,7 +78,7 @@ func (n *Node) ptp(s *sandbox, g *boundary.Given) (*boundary.CNIResult, error) {
 	if err != nil {
 		return nil, err
 	}
-	n.ofPTP[name] = true
+	n.ptpLinks[name] = true
 	type command struct {
 		in   *host.Netns
 		text string

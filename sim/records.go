@@ -10,8 +10,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// onWire returns a packet-in as a real agent gets it. A packet that cannot be on a wire has no frame.
-func onWire(in ovs.PacketIn) openflow.PacketIn {
+// toWirePacketIn returns a packet-in as a real agent gets it. A packet that cannot be on a wire has no frame.
+func toWirePacketIn(in ovs.PacketIn) openflow.PacketIn {
 	p := *in.Packet
 	if p.Fragmented() { // it stands for all its fragments
 		p.Frag = 1
@@ -44,8 +44,8 @@ func onWire(in ovs.PacketIn) openflow.PacketIn {
 	return wire
 }
 
-// answers reports whether the node's agent runs and is not paused.
-func (n *Node) answers() bool {
+// agentResponds reports whether the node's agent runs and is not paused.
+func (n *Node) agentResponds() bool {
 	return n.up && n.agent != nil && n.agent.loop != nil && !n.agent.dead && !n.agent.paused
 }
 
@@ -58,7 +58,7 @@ func (n *Node) countLosses() {
 
 // Connections returns what the node's agent has recorded. Unless the query watches, it leaves no trace in the run.
 func (n *Node) Connections(q seen.Query) (seen.Page, error) {
-	if !n.answers() {
+	if !n.agentResponds() {
 		return seen.Page{}, fmt.Errorf("the agent of %s does not run", n.name)
 	}
 	n.countLosses()

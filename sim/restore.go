@@ -11,7 +11,7 @@ import (
 // that hit less than they were to hit stay in UnusedFaults.
 func (w *World) EndFaults() error {
 	w.StopStreams()
-	w.unused = w.UnusedFaults()
+	w.unusedFaults = w.UnusedFaults()
 	w.ClearLoss()
 	w.Heal()
 	w.deleteRemovedNodes()
@@ -21,7 +21,7 @@ func (w *World) EndFaults() error {
 		if err := w.Watch(n, "release", nil, 0); err != nil {
 			return err
 		}
-		if n == w.control {
+		if n == w.controllerNode {
 			w.pauseAgent(n, false)
 			w.startController()
 			continue

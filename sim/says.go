@@ -31,8 +31,8 @@ func (n *Node) Status() *boundary.CNIError {
 
 // pluginStatus returns what the CNI plugin makes of the agent's answer to STATUS.
 func (n *Node) pluginStatus(err *boundary.CNIError) *boundary.CNIError {
-	away := err != nil && (err.Code == boundary.CNITryAgainLater || err.Code == boundary.CNIPluginNotAvailable)
-	if away && n.HasPodPorts() {
+	unavailable := err != nil && (err.Code == boundary.CNITryAgainLater || err.Code == boundary.CNIPluginNotAvailable)
+	if unavailable && n.HasPodPorts() {
 		return nil
 	}
 	return err
@@ -65,7 +65,7 @@ func (n *Node) Explain(r Result) (Explanation, bool) {
 }
 
 // Informed reports whether the node's agent has received every event of its switch and its kernel.
-func (n *Node) Informed() bool { return n.agent != nil && n.agent.untold == 0 }
+func (n *Node) Informed() bool { return n.agent != nil && n.agent.pendingEvents == 0 }
 
 // Clock returns the time of the node's own clock, counted from the beginning of the world.
 func (n *Node) Clock() time.Duration { return n.world.Now() + time.Duration(n.skew) }

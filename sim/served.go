@@ -40,18 +40,18 @@ func (w *World) Forget() {
 	forget := func(n *Node) {
 		n.journal = nil
 		n.marked = 0
-		n.units = nil
-		clear(n.about)
+		n.unitByCookie = nil
+		clear(n.objectsByUnit)
 		if n.agent != nil {
-			n.agent.beliefs.pods.ForgetDeleted()
-			n.agent.beliefs.namespaces.ForgetDeleted()
+			n.agent.filters.pods.ForgetDeleted()
+			n.agent.filters.namespaces.ForgetDeleted()
 		}
 	}
 	for _, n := range w.nodeOrder {
 		forget(n)
 	}
 	forget(w.Controller())
-	maps.DeleteFunc(w.traffic.ports, func(source string, _ uint16) bool {
+	maps.DeleteFunc(w.traffic.lastPortBySource, func(source string, _ uint16) bool {
 		return strings.Contains(source, "/") && !strings.HasPrefix(source, "node/") && kubeletOf(w).Pod(source) == nil
 	})
 }

@@ -77,9 +77,9 @@ func (w *World) PodSource(key string) (*Source, error) {
 		}
 		// Those of secondary interfaces come last.
 		given := s.Addresses()
-		further := func(a netip.Addr) bool { return !slices.Contains(given, a) }
-		src.addrs = append(slices.DeleteFunc(slices.Clone(src.addrs), further),
-			slices.DeleteFunc(src.addrs, func(a netip.Addr) bool { return !further(a) })...)
+		isSecondary := func(a netip.Addr) bool { return !slices.Contains(given, a) }
+		src.addrs = append(slices.DeleteFunc(slices.Clone(src.addrs), isSecondary),
+			slices.DeleteFunc(src.addrs, func(a netip.Addr) bool { return !isSecondary(a) })...)
 	}
 	return src, nil
 }

@@ -10,15 +10,15 @@ import (
 // Stream sends at a steady beat: a new connection each time, or one packet of one connection. In the
 // simulator it also sends after every effect of any agent, so that no step of a Change goes unseen.
 type Stream struct {
-	w     *World
-	name  string
-	flow  Flow
-	from  func() (*Source, error) // where it comes from now: a Pod may have been started anew
-	every time.Duration
-	one   bool
-	conn  *Conn
-	timer boundary.Timer
-	ended bool
+	w          *World
+	name       string
+	flow       Flow
+	from       func() (*Source, error) // where it comes from now: a Pod may have been started anew
+	every      time.Duration
+	singleConn bool
+	conn       *Conn
+	timer      boundary.Timer
+	ended      bool
 	// Beats are what every packet experienced, in order.
 	Beats []Result
 
@@ -29,8 +29,8 @@ type Stream struct {
 	arrived map[arrival]bool
 	gaps    map[string]bool // the fields that would have prevented the losses so far
 	// everyEndpoint is set if Flow.EveryEndpoint applies, and tried is World.changes when they were tried last.
-	everyEndpoint bool
-	tried         uint64
+	everyEndpoint   bool
+	lastTriedChange uint64
 }
 
 // arrival is what the expectations of a stream can say about a packet that arrived.
@@ -44,7 +44,7 @@ func arrivalOf(r Result) arrival { return arrival{r.Backend, r.Port, r.Source} }
 
 // branches returns the ways that a connection of the stream can take now.
 func (s *Stream) branches() []Branch {
-	s.tried = s.w.changes
+	s.lastTriedChange = s.w.changes
 	if s.w.peek != nil {
 		return nil
 	}
@@ -68,8 +68,8 @@ func (s *Stream) addNew(branches []Branch) {
 	}
 }
 
-// lookForLoss is called when a change may have begun a loss that ends before the next beat.
-func (w *World) lookForLoss() {
+// checkStreamsForLoss is called when a change may have begun a loss that ends before the next beat.
+func (w *World) checkStreamsForLoss() {
 	w.changes++
 	for _, s := range w.streams {
 		if s.everyEndpoint && !w.inBeat {
@@ -81,7 +81,7 @@ func (w *World) lookForLoss() {
 // StartStream starts a stream. from is asked before every new connection.
 func (w *World) StartStream(name string, flow Flow, from func() (*Source, error), every time.Duration,
 	one bool) *Stream {
-	s := &Stream{w: w, name: name, flow: flow, from: from, every: every, one: one, began: w.Now()}
+	s := &Stream{w: w, name: name, flow: flow, from: from, every: every, singleConn: one, began: w.Now()}
 	s.gaps = map[string]bool{}
 	s.arrived = map[arrival]bool{}
 	s.everyEndpoint = flow.EveryEndpoint && !one && flow.SPort == 0 && w.CanPeek()
@@ -129,7 +129,7 @@ func (s *Stream) Stop() {
 
 func (s *Stream) beat() {
 	var branches []Branch
-	if s.everyEndpoint && (s.tried != s.w.changes || len(s.Beats) == 0) {
+	if s.everyEndpoint && (s.lastTriedChange != s.w.changes || len(s.Beats) == 0) {
 		branches = s.branches() // before the connection, which session affinity would bind to one endpoint
 	}
 	s.add(s.send())
@@ -154,7 +154,7 @@ func (s *Stream) add(r Result) {
 }
 
 func (s *Stream) send() Result {
-	if s.one && s.conn != nil {
+	if s.singleConn && s.conn != nil {
 		return s.conn.Send()
 	}
 	src, err := s.from()
@@ -172,7 +172,7 @@ func (s *Stream) send() Result {
 	if err != nil {
 		return Result{Verdict: Drop, Cause: CauseSendFailed, Note: err.Error()}
 	}
-	if s.one {
+	if s.singleConn {
 		s.conn = c
 	} else {
 		defer c.Close()

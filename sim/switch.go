@@ -63,7 +63,7 @@ func (w *World) newSwitch(n *Node, c ovs.Config) Switch {
 	}
 	sw, err := w.opts.NewSwitch(n.name, c)
 	if err != nil {
-		w.problem(n.name + ": " + err.Error())
+		w.reportProblem(n.name + ": " + err.Error())
 		return ovs.New(c)
 	}
 	return sw

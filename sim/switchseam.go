@@ -13,7 +13,7 @@ type switchSeam struct{ p *proc }
 
 func (s switchSeam) Features() datapath.Features {
 	f := s.p.node.features()
-	if s.p.node.tunnels.nowhere() {
+	if s.p.node.tunnels.unavailable() {
 		f.NoTunnels = Uplink + " is no bridge of Open vSwitch"
 	}
 	return f
@@ -55,8 +55,8 @@ func (s switchSeam) Apply(stage datapath.Stage, ops []datapath.Op, done func([]d
 					fmt.Errorf("stage %s is not one of the switch", stage))
 			}
 		},
-		refuse: func(err error, unknown bool) { done(datapath.AllResults(len(ops), outcome(unknown), err)) },
-		answer: func() { done(results) },
+		fail:    func(err error, unknown bool) { done(datapath.AllResults(len(ops), outcome(unknown), err)) },
+		respond: func() { done(results) },
 	})
 }
 
@@ -93,8 +93,8 @@ func (s switchSeam) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
 			}
 			n.sw.FlushConntrack(tuples)
 		},
-		refuse: func(e error, _ bool) { done(e) },
-		answer: func() { done(err) },
+		fail:    func(e error, _ bool) { done(e) },
+		respond: func() { done(err) },
 	})
 }
 
@@ -126,7 +126,7 @@ func (s switchSeam) ResolveTunnel(peers []netip.Addr, done func(error)) {
 				}
 			}
 		},
-		refuse: func(e error, _ bool) { done(e) },
-		answer: func() { done(err) },
+		fail:    func(e error, _ bool) { done(e) },
+		respond: func() { done(err) },
 	})
 }

@@ -54,7 +54,7 @@ func (n *Node) Hearing() func() Told {
 	if n.agent == nil {
 		return func() Told { return Told{} }
 	}
-	told := n.agent.told
+	told := n.agent.received
 	return func() Told { return *told }
 }
 
@@ -109,7 +109,7 @@ func (n *Node) CaughtUp() bool {
 func (n *Node) AgentRuns() bool { return n.up && n.agent != nil && !n.agent.dead && !n.agent.paused }
 
 // Life tells the lives of the node's agents apart: it grows with every start.
-func (n *Node) Life() int { return n.lives }
+func (n *Node) Life() int { return n.agentStarts }
 
 // Unquiet returns why a node is not quiet, as far as it is not about membership: "" if it is.
 func (n *Node) Unquiet() string {
@@ -140,7 +140,7 @@ func (n *Node) UnquietHost() string {
 		return "it does not reach the API"
 	case w.Kube.Faulted(n.name):
 		return "a watch is held or closed"
-	case n.faulted():
+	case n.hasActiveFault():
 		return "a fault is not spent"
 	}
 	for _, o := range w.nodeOrder {
@@ -153,20 +153,22 @@ func (n *Node) UnquietHost() string {
 
 // Faulty reports whether a node is not quiet for a reason other than a partition.
 func (n *Node) Faulty() bool {
-	return !n.AgentRuns() || !n.ovsUp || n.world.Kube.Faulted(n.name) || n.faulted() || n.awaitsAudit() ||
+	return !n.AgentRuns() || !n.ovsUp || n.world.Kube.Faulted(n.name) || n.hasActiveFault() || n.awaitsAudit() ||
 		n.ns.ConntrackFull()
 }
 
 // HasFault reports whether the node's switch is down, or a fault or a change by hand may hinder its agent.
-func (n *Node) HasFault() bool { return !n.ovsUp || n.faulted() || n.awaitsAudit() }
+func (n *Node) HasFault() bool { return !n.ovsUp || n.hasActiveFault() || n.awaitsAudit() }
 
-// neighboursSettle is how long neighbour tables take to find out that somebody is there again, or not any
+// neighbourSettleTime is how long neighbour tables take to find out that somebody is there again, or not any
 // more: the kernel's delay_first_probe_time of 5 s, three questions of 1 s each, and one more.
-const neighboursSettle = 9 * time.Second
+const neighbourSettleTime = 9 * time.Second
 
 // NetworkSettled reports whether who reaches whom has been the same for so long that neighbour tables
 // have found it out.
-func (w *World) NetworkSettled() bool { return w.queue.Now().Sub(w.lastNetwork) >= neighboursSettle }
+func (w *World) NetworkSettled() bool {
+	return w.queue.Now().Sub(w.lastNetworkChange) >= neighbourSettleTime
+}
 
 // Reachable reports whether two machines, or a machine and the API server ("api"), are not cut off from
 // each other.
@@ -174,11 +176,11 @@ func (w *World) Reachable(a, b string) bool { return w.reachable(a, b) }
 
 // ByHand notes that somebody other than an agent changed the node: what is foreign there may be another
 // than before.
-func (n *Node) ByHand() { n.hand++ }
+func (n *Node) ByHand() { n.foreignVersion++ }
 
 // HandVersion grows whenever what is foreign on the node may have changed: by hand, by a boot, or by a
 // restart of vswitchd.
-func (n *Node) HandVersion() int { return n.hand }
+func (n *Node) HandVersion() int { return n.foreignVersion }
 
 // Foreign returns what is on the node and is neither the agent's nor the kernel's, one object a line. A Pod's link that
 // Antrea's agent made goes with the Pod, also if that is gone before our agent takes the link over. The agent
@@ -187,7 +189,7 @@ func (n *Node) Foreign() []string {
 	links := slices.DeleteFunc(n.ns.Foreign(), func(line string) bool {
 		rest, link := strings.CutPrefix(line, "link dev ")
 		name, _, _ := strings.Cut(rest, " ")
-		return link && (n.ofAntrea[name] || n.ofPTP[name])
+		return link && (n.antreaPorts[name] || n.ptpLinks[name])
 	})
 	return append(links, n.sw.Foreign()...)
 }

@@ -46,8 +46,8 @@ func (w *World) trace(s packet.TraceStep) {
 	}
 }
 
-// tracerFor returns the tracer for a device, nil while no trace is on.
-func (w *World) tracerFor() packet.Tracer {
+// activeTracer returns the tracer for a device, nil while no trace is on.
+func (w *World) activeTracer() packet.Tracer {
 	switch {
 	case w.tracer != nil && w.tracer.on:
 		return w.tracer
@@ -64,7 +64,7 @@ func (w *World) Traced(fn func()) []packet.TraceStep {
 	fn()
 	steps := w.tracer.steps
 	w.tracer = nil
-	w.setTracers(w.tracerFor())
+	w.setTracers(w.activeTracer())
 	return steps
 }
 
@@ -94,13 +94,13 @@ func (n *Node) Owner(cookie uint64) string {
 		return "a Service address"
 	}
 	store := loopOf(n.agent).Env().Store
-	if u, ok := n.units[cookie]; !ok || len(store.Objects(u)) == 0 {
-		n.units = map[uint64]string{}
+	if u, ok := n.unitByCookie[cookie]; !ok || len(store.Objects(u)) == 0 {
+		n.unitByCookie = map[uint64]string{}
 		for _, u := range slices.Backward(store.Units()) { // the first of those that share a cookie counts
-			n.units[pipeline.CookieOf(u)] = u
+			n.unitByCookie[pipeline.CookieOf(u)] = u
 		}
 	}
-	if u, ok := n.units[cookie]; ok {
+	if u, ok := n.unitByCookie[cookie]; ok {
 		return n.describe(u)
 	}
 	return ""

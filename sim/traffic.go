@@ -83,17 +83,17 @@ type Result struct {
 
 // traffic makes packets and sees who gets them.
 type traffic struct {
-	w     *World
-	next  uint64
-	ports map[string]uint16 // next source port by source name
-	cur   *flight
+	w                *World
+	lastTraceID      uint64
+	lastPortBySource map[string]uint16 // next source port by source name
+	cur              *flight
 	// chosenPorts has the source ports that flows have asked for.
 	chosenPorts map[uint16]bool
 	// journey is that of the last exchange outside a peek.
 	journey journey.Journey
-	// given counts the addresses of endpoints, and endpointNS answers for them.
-	given      int
-	endpointNS *host.Netns
+	// endpointCount counts the addresses of endpoints, and endpointNS answers for them.
+	endpointCount int
+	endpointNS    *host.Netns
 	// caches has what servers have answered over TCP, and sequence the last initial sequence number of an agent.
 	caches   map[string]dns.Cache
 	sequence uint32
@@ -120,8 +120,8 @@ type flight struct {
 	journey      journey.Journey
 	// stray is the sender of a reply that the client's socket does not accept.
 	stray netip.AddrPort
-	// told is set once the receiver got an ICMP error about its answer.
-	told bool
+	// gotICMPError is set once the receiver got an ICMP error about its answer.
+	gotICMPError bool
 	// switched is set once it left a switch.
 	switched bool
 	// endpoint is the last destination, other than the dialled one, with which the request left a switch.
@@ -134,7 +134,7 @@ type flight struct {
 }
 
 func newTraffic(w *World) *traffic {
-	return &traffic{w: w, ports: map[string]uint16{}, chosenPorts: map[uint16]bool{}, caches: map[string]dns.Cache{}}
+	return &traffic{w: w, lastPortBySource: map[string]uint16{}, chosenPorts: map[uint16]bool{}, caches: map[string]dns.Cache{}}
 }
 
 // server returns what a process does that serves a port: it answers, and notes what it saw.
@@ -160,9 +160,9 @@ func (t *traffic) server(name string, proto uint8, port uint16) host.Handler {
 	}
 }
 
-// delivered hears of a packet that comes to sockets.
-func (t *traffic) delivered(p *packet.Packet) {
-	t.checkUnseen(p)
+// onDelivery hears of a packet that comes to sockets.
+func (t *traffic) onDelivery(p *packet.Packet) {
+	t.checkResolverLeak(p)
 	f := t.cur
 	if f != nil && p.Trace == f.id {
 		f.noteError(p)
@@ -178,7 +178,7 @@ func (t *traffic) delivered(p *packet.Packet) {
 	f.seenSrc = p.Src
 	f.seenDst = p.Dst
 	f.seenPort = p.SrcPort
-	if !refusal(p) {
+	if !isRefusal(p) {
 		f.at = netip.AddrPortFrom(p.Dst, p.DstPort)
 		f.reached = f.reached || p.TCPFlags&packet.FIN != 0 // the kernel answers it
 	}
@@ -187,19 +187,19 @@ func (t *traffic) delivered(p *packet.Packet) {
 // noteStray notes a reply to the client's port that is not from the address and port that were dialled.
 func (f *flight) noteStray(p *packet.Packet) {
 	from := netip.AddrPortFrom(p.Src, p.SrcPort)
-	isReply := p.Inner == nil && p.DstPort == f.sport && (f.delivered || refusal(p))
+	isReply := p.Inner == nil && p.DstPort == f.sport && (f.delivered || isRefusal(p))
 	if isReply && !f.stray.IsValid() && from != netip.AddrPortFrom(f.dialled, f.port) {
 		f.stray = from
 	}
 }
 
-// refusal reports whether a packet says that another one was refused.
-func refusal(p *packet.Packet) bool {
+// isRefusal reports whether a packet says that another one was refused.
+func isRefusal(p *packet.Packet) bool {
 	return p.IsICMPError() || (p.Proto == packet.ProtoTCP && p.TCPFlags&packet.RST != 0)
 }
 
-// left hears of a frame of the current flight that a machine sends on the fabric.
-func (t *traffic) left(from string, p *packet.Packet) {
+// onTransmit hears of a frame of the current flight that a machine sends on the fabric.
+func (t *traffic) onTransmit(from string, p *packet.Packet) {
 	f := t.cur
 	if f == nil || p.Trace != f.id {
 		return
@@ -216,7 +216,7 @@ func (t *traffic) left(from string, p *packet.Packet) {
 		inner = inner.Inner
 	}
 	switch {
-	case !f.delivered && !refusal(inner):
+	case !f.delivered && !isRefusal(inner):
 		f.result.Via = from
 	case !f.answered:
 		f.result.ReplyVia = from
@@ -231,7 +231,7 @@ func (t *traffic) leftSwitch(node string, p *packet.Packet) {
 			f.noteDestination(node, p)
 			f.journey.End = nil
 		}
-		if !f.delivered && !refusal(p) && p.Inner == nil && p.Dst != f.dialled && p.Src != f.dialled {
+		if !f.delivered && !isRefusal(p) && p.Inner == nil && p.Dst != f.dialled && p.Src != f.dialled {
 			f.endpoint = netip.AddrPortFrom(p.Dst, p.DstPort)
 		}
 	}
@@ -242,17 +242,17 @@ func (t *traffic) sport(f *Flow) uint16 {
 	if f.SPort != 0 {
 		return f.SPort
 	}
-	n := t.ports[f.From.Name]
+	n := t.lastPortBySource[f.From.Name]
 	if n < 40000 || n == 65535 {
 		n = 39999
 	}
 	n++
-	t.ports[f.From.Name] = n
+	t.lastPortBySource[f.From.Name] = n
 	return n
 }
 
-// kernelAnswer fills in who answered where no process of ours did: echo requests are answered by the kernel.
-func (t *traffic) kernelAnswer(r *Result, f *flight) {
+// recordKernelReply fills in who answered where no process of ours did: echo requests are answered by the kernel.
+func (t *traffic) recordKernelReply(r *Result, f *flight) {
 	r.Arrived = true
 	r.Source = f.seenSrc
 	r.To = f.seenDst
@@ -309,12 +309,12 @@ func endpointAddress(i int, v6 bool) netip.Addr {
 // maxEndpoints is how many addresses there are for endpoints.
 const maxEndpoints = 32000
 
-// endpoints gives a Service without selector endpoints that answer, spread over nodes in turn.
-func (t *traffic) endpoints(namespace, service string, count int, on []*Node) error {
+// addEndpoints gives a Service without selector endpoints that answer, spread over nodes in turn.
+func (t *traffic) addEndpoints(namespace, service string, count int, on []*Node) error {
 	w := t.w
-	if count < 0 || t.given+count > maxEndpoints {
+	if count < 0 || t.endpointCount+count > maxEndpoints {
 		return fmt.Errorf("endpoints of %s/%s: %d: there are %d addresses left", namespace, service, count,
-			maxEndpoints-t.given)
+			maxEndpoints-t.endpointCount)
 	}
 	o, err := w.Kube.Get(kube.KindService, namespace, service)
 	if err != nil {
@@ -323,23 +323,23 @@ func (t *traffic) endpoints(namespace, service string, count int, on []*Node) er
 	svc, _ := o.(*corev1.Service)
 	if t.endpointNS == nil {
 		t.endpointNS = host.New(host.Config{Name: endpointHost, Now: w.queue.Now, Queue: w.packets,
-			Delivered: w.traffic.delivered})
+			Delivered: w.traffic.onDelivery})
 		w.attach(endpointHost, t.endpointNS, macOf(endpointHost), 0, nil)
 	}
 	var list []kube.SliceEndpoint
 	for i := range count {
 		for _, f := range svc.Spec.IPFamilies {
-			a := endpointAddress(t.given+i, f == corev1.IPv6Protocol)
-			if err := t.endpointNS.AddAddress(Uplink, netip.PrefixFrom(a, w.bitsOf(a))); err != nil {
+			a := endpointAddress(t.endpointCount+i, f == corev1.IPv6Protocol)
+			if err := t.endpointNS.AddAddress(Uplink, netip.PrefixFrom(a, w.prefixLen(a))); err != nil {
 				return err
 			}
 			list = append(list, kube.SliceEndpoint{IP: a, Node: on[i%len(on)].name})
 		}
 	}
-	if t.given == 0 && count > 0 {
-		w.routes(t.endpointNS) // a gateway is reachable only once there is an address
+	if t.endpointCount == 0 && count > 0 {
+		w.addRoutes(t.endpointNS) // a gateway is reachable only once there is an address
 	}
-	t.given += count
+	t.endpointCount += count
 	for _, p := range svc.Spec.Ports {
 		proto := kube.ProtocolNumber(p.Protocol)
 		port := uint16(p.TargetPort.IntVal)

@@ -76,13 +76,13 @@ func (t *tunnels) send(port *ovs.PortState, p *packet.Packet, dst, src netip.Add
 	if !dst.IsValid() || dst.IsUnspecified() {
 		return // flooded to a port without a fixed end: it goes nowhere
 	}
-	if t.nowhere() {
+	if t.unavailable() {
 		n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel",
 			Text: "no bridge of Open vSwitch leads to " + dst.String(), Drop: true})
 		return
 	}
 	n.leftSwitch(p)
-	if n.world.kernel() {
+	if n.world.usesKernelDatapath() {
 		t.sendByKernel(port, p, dst, src, id)
 		return
 	}
@@ -91,7 +91,7 @@ func (t *tunnels) send(port *ovs.PortState, p *packet.Packet, dst, src netip.Add
 	if !known {
 		lost := packet.NoTunnelNeighbour{Addr: hop}
 		n.world.trace(packet.StepOf(n.name, "tunnel", lost, true))
-		n.world.traffic.lost(p, lost)
+		n.world.traffic.recordLoss(p, lost)
 		n.world.resolving = hop
 		n.ns.Solicit(Uplink, hop)
 		return
@@ -100,11 +100,11 @@ func (t *tunnels) send(port *ovs.PortState, p *packet.Packet, dst, src netip.Add
 		src = n.transport(dst.Is6()) // else the route leads into the bridge, and the host picks its gateway's address
 	}
 	// In userspace nobody tells the sender of a packet that does not fit.
-	t.transmit(t.around(p, dst, src, id), func(p *packet.Packet) error { return n.ns.SendUnfilteredTo(Uplink, mac, p) })
+	t.transmit(t.encapsulate(p, dst, src, id), func(p *packet.Packet) error { return n.ns.SendUnfilteredTo(Uplink, mac, p) })
 }
 
-// around returns the tunnel packet that carries a frame. Open vSwitch sets DF (df_default).
-func (t *tunnels) around(p *packet.Packet, dst, src netip.Addr, id uint64) *packet.Packet {
+// encapsulate returns the tunnel packet that carries a frame. Open vSwitch sets DF (df_default).
+func (t *tunnels) encapsulate(p *packet.Packet, dst, src netip.Addr, id uint64) *packet.Packet {
 	outer := &packet.Packet{DF: true, Proto: packet.ProtoUDP, SrcPort: 49152 + uint16(id&0x3fff), DstPort: t.port(),
 		TTL: 64, Inner: p, TunnelID: id, Trace: p.Trace, Mark: p.Mark}
 	outer.SetIPs(src, dst)
@@ -125,7 +125,7 @@ func (t *tunnels) transmit(outer *packet.Packet, send func(*packet.Packet) error
 // tunnel and in the name of its destination (skb_tunnel_check_pmtu).
 func (t *tunnels) sendByKernel(port *ovs.PortState, p *packet.Packet, dst, src netip.Addr, id uint64) {
 	n := t.n
-	outer := t.around(p, dst, src, id)
+	outer := t.encapsulate(p, dst, src, id)
 	over := outer.Length() - n.ns.Link(Uplink).MTU()
 	if over <= 0 || p.IsICMPError() || (p.EthType != packet.EthIPv6 && !p.DF) {
 		n.world.resolving = dst
@@ -148,18 +148,20 @@ func (t *tunnels) sendByKernel(port *ovs.PortState, p *packet.Packet, dst, src n
 	n.world.packets.Add(func() { n.sw.ReceiveTunnel(port.OFPort, e, dst, n.transport(dst.Is6()), id) })
 }
 
-// nowhere reports whether tunnels lead nowhere: the userspace datapath sends by its own bridges only.
-func (t *tunnels) nowhere() bool { return t.n.world.opts.PlainUplinks && !t.n.world.kernel() }
+// unavailable reports whether tunnels lead nowhere: the userspace datapath sends by its own bridges only.
+func (t *tunnels) unavailable() bool {
+	return t.n.world.opts.PlainUplinks && !t.n.world.usesKernelDatapath()
+}
 
 // endsInBridge reports whether the switch gets a packet from the uplink before the host sees it. The userspace datapath
 // ends tunnels in the bridge on the uplink, by address and port alone. With the kernel's datapath the host comes first.
 func (t *tunnels) endsInBridge(p *packet.Packet) bool {
-	return !t.n.world.kernel() && p.Proto == packet.ProtoUDP && p.DstPort == t.port() && t.n.ns.HasAddress(p.Dst)
+	return !t.n.world.usesKernelDatapath() && p.Proto == packet.ProtoUDP && p.DstPort == t.port() && t.n.ns.HasAddress(p.Dst)
 }
 
 // snoop shows a frame from the uplink to the neighbour table of a userspace switch.
 func (t *tunnels) snoop(p *packet.Packet) {
-	if t.n.world.kernel() || p.VLAN != 0 || (!p.EthDst.IsMulticast() && p.EthDst != t.n.ns.Link(Uplink).MAC()) {
+	if t.n.world.usesKernelDatapath() || p.VLAN != 0 || (!p.EthDst.IsMulticast() && p.EthDst != t.n.ns.Link(Uplink).MAC()) {
 		return
 	}
 	switch {
@@ -172,8 +174,8 @@ func (t *tunnels) snoop(p *packet.Packet) {
 	}
 }
 
-// take sees every frame from the uplink. It drops what comes to the tunnel port and is no tunnel packet.
-func (t *tunnels) take(p *packet.Packet) bool {
+// interceptFrame sees every frame from the uplink. It drops what comes to the tunnel port and is no tunnel packet.
+func (t *tunnels) interceptFrame(p *packet.Packet) bool {
 	n := t.n
 	t.snoop(p)
 	if p.Inner != nil || !t.endsInBridge(p) {
@@ -190,20 +192,20 @@ func (t *tunnels) receive(in *packet.Packet) *packet.Packet {
 	if in.Inner == nil {
 		return nil
 	}
-	if !n.ovsUp && !n.world.kernel() {
+	if !n.ovsUp && !n.world.usesKernelDatapath() {
 		n.world.trace(packet.StepOf(n.name, "tunnel", packet.SwitchDown{}, true))
 		return nil
 	}
 	st := cmp.Or(n.sw.PortByName("tun0"), n.sw.PortByName(antreaTunnel))
 	if st == nil || st.OFPort == 0 {
 		n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel", Text: "no tunnel port", Drop: true})
-		return closedPort(in)
+		return portUnreachableReply(in)
 	}
 	n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel",
 		Text: "from " + in.Src.String() + " to " + in.Dst.String()})
 	inner := in.Inner
 	inner.Mark = in.Mark // only the kernel's datapath sees it
-	inner.Unauthenticated = n.world.kernel() && !in.Decrypted
+	inner.Unauthenticated = n.world.usesKernelDatapath() && !in.Decrypted
 	n.world.packets.Add(func() { n.sw.ReceiveTunnel(st.OFPort, inner, in.Src, in.Dst, in.TunnelID) })
 	return nil
 }

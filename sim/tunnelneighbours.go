@@ -20,8 +20,8 @@ const (
 // frame that matches a cached flow teaches it nothing. It never checks an entry that is in use.
 type tunnelNeighbours struct {
 	now     func() time.Time
-	entries undoable[netip.Addr, tunnelNeighbour]
-	flows   undoable[uplinkFlow, time.Time] // when each cached flow last matched
+	entries undoableMap[netip.Addr, tunnelNeighbour]
+	flows   undoableMap[uplinkFlow, time.Time] // when each cached flow last matched
 	sweepAt int
 }
 
@@ -38,7 +38,7 @@ type uplinkFlow struct {
 
 // lookup returns the MAC address of a neighbour, and keeps its entry alive.
 func (t *tunnelNeighbours) lookup(a netip.Addr) (packet.MAC, bool) {
-	e, known := t.entries.of[a]
+	e, known := t.entries.values[a]
 	if !known || t.now().Sub(e.used) > tunnelIdle {
 		return packet.MAC{}, false
 	}
@@ -49,7 +49,7 @@ func (t *tunnelNeighbours) lookup(a netip.Addr) (packet.MAC, bool) {
 
 // set stores a MAC address, as ovs-appctl tnl/neigh/set does.
 func (t *tunnelNeighbours) set(a netip.Addr, mac packet.MAC) {
-	e := t.entries.of[a]
+	e := t.entries.values[a]
 	e.used = t.now()
 	if e.mac != mac {
 		e.mac, e.learned = mac, t.now()
@@ -59,7 +59,7 @@ func (t *tunnelNeighbours) set(a netip.Addr, mac packet.MAC) {
 
 // age returns for how long an address has had a MAC address in the table, or 0 if it has another one.
 func (t *tunnelNeighbours) age(a netip.Addr, mac packet.MAC) time.Duration {
-	if e := t.entries.of[a]; e.mac == mac {
+	if e := t.entries.values[a]; e.mac == mac {
 		return t.now().Sub(e.learned)
 	}
 	return 0
@@ -68,14 +68,14 @@ func (t *tunnelNeighbours) age(a netip.Addr, mac packet.MAC) time.Duration {
 // snoop learns the MAC address of a from a frame, unless a cached flow handles the frame.
 func (t *tunnelNeighbours) snoop(flow uplinkFlow, a netip.Addr, mac packet.MAC) {
 	now := t.now()
-	matched, cached := t.flows.of[flow]
-	if e, known := t.entries.of[a]; !cached || now.Sub(matched) > flowIdle || !known || now.Sub(e.used) > tunnelIdle {
+	matched, cached := t.flows.values[flow]
+	if e, known := t.entries.values[a]; !cached || now.Sub(matched) > flowIdle || !known || now.Sub(e.used) > tunnelIdle {
 		t.set(a, mac)
 	}
 	t.flows.set(flow, now)
-	if len(t.flows.of) > t.sweepAt && !t.flows.peeking {
-		maps.DeleteFunc(t.flows.of, func(_ uplinkFlow, at time.Time) bool { return now.Sub(at) > flowIdle })
-		t.sweepAt = max(64, 2*len(t.flows.of))
+	if len(t.flows.values) > t.sweepAt && !t.flows.peeking {
+		maps.DeleteFunc(t.flows.values, func(_ uplinkFlow, at time.Time) bool { return now.Sub(at) > flowIdle })
+		t.sweepAt = max(64, 2*len(t.flows.values))
 	}
 }
 
@@ -86,14 +86,14 @@ func (t *tunnelNeighbours) endPeek() {
 	t.flows.undo()
 }
 
-// forget empties the table and the cache, as a restart of ovs-vswitchd does.
-func (t *tunnelNeighbours) forget() { *t = tunnelNeighbours{now: t.now} }
+// reset empties the table and the cache, as a restart of ovs-vswitchd does.
+func (t *tunnelNeighbours) reset() { *t = tunnelNeighbours{now: t.now} }
 
-// undoable is a map whose changes during a peek can be taken back.
-type undoable[K comparable, V any] struct {
-	of      map[K]V
+// undoableMap is a map whose changes during a peek can be taken back.
+type undoableMap[K comparable, V any] struct {
+	values  map[K]V
 	peeking bool
-	before  []formerEntry[K, V]
+	undoLog []formerEntry[K, V]
 }
 
 type formerEntry[K comparable, V any] struct {
@@ -102,26 +102,26 @@ type formerEntry[K comparable, V any] struct {
 	existed bool
 }
 
-func (u *undoable[K, V]) set(key K, value V) {
-	if u.of == nil {
-		u.of = map[K]V{}
+func (u *undoableMap[K, V]) set(key K, value V) {
+	if u.values == nil {
+		u.values = map[K]V{}
 	}
 	if u.peeking {
-		was, existed := u.of[key]
-		u.before = append(u.before, formerEntry[K, V]{key, was, existed})
+		was, existed := u.values[key]
+		u.undoLog = append(u.undoLog, formerEntry[K, V]{key, was, existed})
 	}
-	u.of[key] = value
+	u.values[key] = value
 }
 
 // undo ends a peek.
-func (u *undoable[K, V]) undo() {
-	for i := len(u.before) - 1; i >= 0; i-- {
-		if e := u.before[i]; e.existed {
-			u.of[e.key] = e.value
+func (u *undoableMap[K, V]) undo() {
+	for i := len(u.undoLog) - 1; i >= 0; i-- {
+		if e := u.undoLog[i]; e.existed {
+			u.values[e.key] = e.value
 		} else {
-			delete(u.of, e.key)
+			delete(u.values, e.key)
 		}
 	}
 	u.peeking = false
-	u.before = u.before[:0]
+	u.undoLog = u.undoLog[:0]
 }

@@ -6,16 +6,16 @@ import (
 	"towtank/sim/internal/netfilter"
 )
 
-// noteUnannounced compares the agent's objects with those from before a command. If one differs of which neither the
+// checkSilentChange compares the agent's objects with those from before a command. If one differs of which neither the
 // kernel nor OVSDB tells, the agent cannot know before its next audit.
-func (n *Node) noteUnannounced(before []datapath.Object) {
+func (n *Node) checkSilentChange(before []datapath.Object) {
 	now := map[datapath.Key]datapath.Object{}
 	for _, o := range n.Dump() {
 		now[o.Key()] = o
 	}
 	silent := false
 	for _, o := range before {
-		silent = silent || (!datapath.Equal(o, now[o.Key()]) && !announced(o, now[o.Key()]))
+		silent = silent || (!datapath.Equal(o, now[o.Key()]) && !triggersEvent(o, now[o.Key()]))
 		delete(now, o.Key())
 	}
 	if silent || len(now) > 0 { // nobody tells of what is added in the agent's name
@@ -23,18 +23,18 @@ func (n *Node) noteUnannounced(before []datapath.Object) {
 	}
 }
 
-// announced reports whether an agent is told that an object was changed, or removed if is is nil.
-func announced(was, is datapath.Object) bool {
-	switch k := was.Key(); k.Kind {
+// triggersEvent reports whether an agent is told that an object was changed, or removed if is is nil.
+func triggersEvent(before, after datapath.Object) bool {
+	switch k := before.Key(); k.Kind {
 	case datapath.KindRoute, datapath.KindRule, datapath.KindNeighbour, datapath.KindIPTables:
 		return true
 	case datapath.KindSysctl:
 		return netfilter.Announced(k.Name)
 	case datapath.KindAddress, datapath.KindPort:
-		return is == nil
+		return after == nil
 	case datapath.KindLink:
-		l, ok := is.(host.Link)
-		return ok && l.Down && !was.(host.Link).Down
+		l, ok := after.(host.Link)
+		return ok && l.Down && !before.(host.Link).Down
 	}
 	return false
 }

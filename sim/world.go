@@ -80,23 +80,23 @@ func (o *Options) defaults() {
 	if !o.V4 && !o.V6 {
 		o.V4 = true
 	}
-	set(&o.Traffic, "encap")
-	set(&o.Tunnel, "geneve")
-	set(&o.Datapath, "netdev")
-	set(&o.LoadBalancerMode, "nat")
-	set(&o.Membership, "local")
-	set(&o.NetworkPolicy, "enforce")
-	set(&o.MaxEgressIPsPerNode, 255)
-	set(&o.PodCIDRSize, 24)
-	set(&o.MemberTimeout, 15*time.Second)
-	set(&o.MemberRejoin, 60*time.Second)
-	set(&o.AuditEvery, 60*time.Second)
+	setDefault(&o.Traffic, "encap")
+	setDefault(&o.Tunnel, "geneve")
+	setDefault(&o.Datapath, "netdev")
+	setDefault(&o.LoadBalancerMode, "nat")
+	setDefault(&o.Membership, "local")
+	setDefault(&o.NetworkPolicy, "enforce")
+	setDefault(&o.MaxEgressIPsPerNode, 255)
+	setDefault(&o.PodCIDRSize, 24)
+	setDefault(&o.MemberTimeout, 15*time.Second)
+	setDefault(&o.MemberRejoin, 60*time.Second)
+	setDefault(&o.AuditEvery, 60*time.Second)
 	if len(o.ServiceCIDRs) == 0 {
 		o.ServiceCIDRs = []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16"), netip.MustParsePrefix("fd00:96::/112")}
 	}
 }
 
-func set[T comparable](p *T, v T) {
+func setDefault[T comparable](p *T, v T) {
 	var zero T
 	if *p == zero {
 		*p = v
@@ -126,27 +126,27 @@ type World struct {
 	// kubeletWoken is set while the kubelet is about to look at changedPods.
 	kubeletWoken bool
 
-	nodes      map[string]*Node
-	nodeOrder  []*Node // without those that were removed
-	externals  map[string]*External
-	extOrder   []*External
-	nets       map[string]*network
-	namespaces map[string]*host.Netns // by name: those of containers
-	control    *Node                  // the machine of the pool allocation
+	nodes          map[string]*Node
+	nodeOrder      []*Node // without those that were removed
+	externals      map[string]*External
+	extOrder       []*External
+	nets           map[string]*network
+	namespaces     map[string]*host.Netns // by name: those of containers
+	controllerNode *Node                  // the machine of the pool allocation
 
-	machinesMade int // counts the nodes that there have been
+	machinesCreated int // counts the nodes that there have been
 
 	program *Program // see SetProgram
 
-	gossipSettlesAt time.Time
-	lastNetwork     time.Time // when a partition, or its end, last changed who reaches whom
-	partition       *partition
-	tracer          *tracer
-	capture         *capture
-	traffic         *traffic
-	streams         []*Stream
-	changes         uint64 // counts effects, steps and closed ports: what may change the fate of a packet
-	inBeat          bool   // the streams are sending: what they cause must not make them send again
+	gossipSettlesAt   time.Time
+	lastNetworkChange time.Time // when a partition, or its end, last changed who reaches whom
+	partition         *partition
+	tracer            *tracer
+	capture           *capture
+	traffic           *traffic
+	streams           []*Stream
+	changes           uint64 // counts effects, steps and closed ports: what may change the fate of a packet
+	inBeat            bool   // the streams are sending: what they cause must not make them send again
 	// OwnPodsOnly, if set before there are nodes, spares agents' watches the events of other nodes' Pods, which they
 	// ignore. A run is faster then, and takes its events in another order.
 	OwnPodsOnly bool
@@ -174,16 +174,16 @@ type World struct {
 	OnProgramWrite func(n *Node, write func() error) error
 	// BeforeTold, if set, is called before the agent of a node hears of an event, a CNI request, or an object that it
 	// has asked for.
-	BeforeTold  func(n *Node, ev any)
-	problems    []string                 // what went wrong inside the model itself
-	changedPods []string                 // Pods that the kubelet is to look at, in the order in which they changed
-	isChanged   map[string]bool          // the same Pods
-	onNode      map[string][]func(*Node) // by node: what to do once it exists
-	peek        *peeking                 // of the Peek in progress
-	branched    uint64                   // the event before which Branches last had the machines tick
-	peekPort    int                      // the last source port of a probe within a Peek, counted from peekPortFirst
-	tampered    []string                 // see Tampered
-	unused      []string                 // faults that EndFaults ended before they had hit
+	BeforeTold      func(n *Node, ev any)
+	problems        []string                 // what went wrong inside the model itself
+	changedPods     []string                 // Pods that the kubelet is to look at, in the order in which they changed
+	isChanged       map[string]bool          // the same Pods
+	onNode          map[string][]func(*Node) // by node: what to do once it exists
+	peek            *peekState               // of the Peek in progress
+	lastBranchEvent uint64                   // the event before which Branches last had the machines tick
+	peekPort        int                      // the last source port of a probe within a Peek, counted from peekPortFirst
+	tampered        []string                 // see Tampered
+	unusedFaults    []string                 // faults that EndFaults ended before they had hit
 	// resolving is the tunnel neighbour that a switch is asking for.
 	resolving netip.Addr
 }
@@ -202,18 +202,18 @@ func New(opts Options) (*World, error) {
 		chance: schedule.NewChance(opts.Seed),
 	}
 	w.queue = schedule.NewQueue(epoch, w.chance.Order)
-	w.queue.Limit = w.mostEvents
+	w.queue.Limit = w.maxEvents
 	w.log = schedule.NewLog(epoch, opts.LogTo)
 	w.queue.OnEvent = func(lane, label string) { w.log.Add(w.queue.Now(), "event", lane, label) }
-	w.packets = &packet.Queue{OnLoop: func(err error) { w.problem(err.Error()) }}
+	w.packets = &packet.Queue{OnLoop: func(err error) { w.reportProblem(err.Error()) }}
 	w.traffic = newTraffic(w)
-	w.packets.OnStop = w.traffic.lost
+	w.packets.OnStop = w.traffic.recordLoss
 	w.fabric = fabric.New(fabric.Config{
 		Rand: w.chance.Network, Queue: w.packets, OnFrame: w.onFrame, Owner: w.tunnelPeer,
-		OnUnicast: w.traffic.crossed, SwitchDown: w.uplinkDown,
+		OnUnicast: w.traffic.recordHop, SwitchDown: w.uplinkDown,
 	})
 	w.members = newMembers(w)
-	w.kubelet = kubelet.New[*host.Netns](containers{w})
+	w.kubelet = kubelet.New[*host.Netns](containerRuntime{w})
 	var err error
 	w.Kube, err = kube.New(kube.Config{
 		Now: w.queue.Now, IPv4: opts.V4, IPv6: opts.V6, ServiceCIDRs: opts.ServiceCIDRs, Wake: w.pump,
@@ -227,16 +227,16 @@ func New(opts Options) (*World, error) {
 	return w, nil
 }
 
-// decision is what agents tell their decisions to: nil if nobody listens.
-func (w *World) decision() func(string) {
+// decisionHook is what agents tell their decisions to: nil if nobody listens.
+func (w *World) decisionHook() func(string) {
 	if w.OnDecision == nil {
 		return nil
 	}
 	return func(name string) { w.OnDecision(name) }
 }
 
-// problem notes something that went wrong inside the model: it fails the run.
-func (w *World) problem(text string) {
+// reportProblem notes something that went wrong inside the model: it fails the run.
+func (w *World) reportProblem(text string) {
 	w.problems = append(w.problems, text)
 	w.log.Add(w.queue.Now(), "problem", "world", text)
 }
@@ -248,8 +248,8 @@ func (w *World) Problems() []string {
 	return p
 }
 
-// kernel reports whether nodes have the kernel's datapath.
-func (w *World) kernel() bool { return w.opts.Datapath == "system" }
+// usesKernelDatapath reports whether nodes have the kernel's datapath.
+func (w *World) usesKernelDatapath() bool { return w.opts.Datapath == "system" }
 
 // Options returns the options with defaults.
 func (w *World) Options() Options { return w.opts }
@@ -291,14 +291,14 @@ func (w *World) Settle(within time.Duration) error {
 		}
 	}
 	if err := w.settleQueue(within); err != nil {
-		return fmt.Errorf("%w; most often dirty: %s", err, w.busiest())
+		return fmt.Errorf("%w; most often dirty: %s", err, w.mostDirtyUnits())
 	}
 	if w.unsettled() == nil {
 		return nil
 	}
 	// A background event just before the end, such as a member that is missed, may have given work that had no time.
 	if err := w.queue.Settle(settleGrace); err != nil {
-		return fmt.Errorf("%w; most often dirty: %s", err, w.busiest())
+		return fmt.Errorf("%w; most often dirty: %s", err, w.mostDirtyUnits())
 	}
 	return w.unsettled()
 }
@@ -306,14 +306,14 @@ func (w *World) Settle(within time.Duration) error {
 // How many events there may be in a settle before that is called a livelock: for each Pod, and for each Pod, Service
 // and node on every node, which hears of all their changes.
 const (
-	eventsOfPod  = 2000
-	eventsOnNode = 100
+	eventsPerPod           = 2000
+	eventsPerObjectAndNode = 100
 )
 
-func (w *World) mostEvents() int {
+func (w *World) maxEvents() int {
 	pods := kubeletOf(w).Len()
 	nodes := len(w.nodeOrder)
-	return eventsOfPod*pods + eventsOnNode*nodes*(pods+len(w.Kube.List(kube.KindService))+nodes)
+	return eventsPerPod*pods + eventsPerObjectAndNode*nodes*(pods+len(w.Kube.List(kube.KindService))+nodes)
 }
 
 // settleGrace is how much longer a world that did not settle in time may take.
@@ -330,8 +330,8 @@ func (w *World) unsettled() error {
 	return errors.Join(errs...)
 }
 
-// busiest names the units that were dirty most often since the last Settle began.
-func (w *World) busiest() string {
+// mostDirtyUnits names the units that were dirty most often since the last Settle began.
+func (w *World) mostDirtyUnits() string {
 	type count struct {
 		who string
 		n   int
@@ -375,8 +375,8 @@ func (w *World) pump() {
 		}
 		n.process.pump()
 	}
-	if w.control != nil && w.control.agent != nil {
-		w.control.agent.pump()
+	if w.controllerNode != nil && w.controllerNode.agent != nil {
+		w.controllerNode.agent.pump()
 	}
 }
 
