@@ -28,7 +28,8 @@ func (e LogEntry) String() string {
 	return fmt.Sprintf("%9.3fs %s %s %s", e.Time.Seconds(), e.Node, severity, e.Text)
 }
 
-// logger returns the log of the node's agent. It is no part of the event log, so it does not change the log hash.
+// logger returns the logger for the node's agent, which writes to Options.AgentLog. Its lines are not part of the event
+// log, so they do not change the log hash.
 func (n *Node) logger() logr.Logger {
 	if n.world.opts.AgentLog == nil {
 		return logr.Discard()

@@ -15,18 +15,20 @@ import (
 	"towtank/sim/hostlocal"
 )
 
-// A node on which Antrea's agent ran until now is made of one of ours: what our agent has there is written anew as
-// Antrea's would be, with its names, external ids, tables, cookies and addresses. Only how a packet gets its Egress IP
-// is as ours: Antrea's own way needs the kernel's datapath.
+// This file simulates a node on which Antrea's agent ran until now, to test a migration to Towtank. It takes the
+// objects that Towtank's agent has installed, and rewrites them with Antrea's names, external IDs, tables, cookies and
+// addresses. Only the mechanism that gives a packet its Egress IP stays Towtank's, because Antrea's needs the kernel
+// datapath.
 
-// Names and addresses that Antrea gives.
+// Names of Antrea's gateway port, tunnel port and Egress device.
 const (
 	antreaGateway = "antrea-gw0"
 	antreaTunnel  = "antrea-tun0"
 	antreaEgress  = "antrea-egress0"
 )
 
-// antreaTables are the tables of Antrea's pipeline that do what ours do. Some have the number of another one of ours.
+// antreaTables maps the number of each Towtank flow table to the number of Antrea's equivalent table. Some of Antrea's
+// numbers belong to a different table in Towtank.
 var antreaTables = map[int]int{
 	0: 0, 1: 1, 2: 2, 3: 4, 10: 3, 20: 5, 21: 6, 22: 7, 30: 8, 31: 9, 32: 10, 33: 11, 35: 12, 36: 13, 40: 17, 41: 18,
 	42: 19, 43: 20, 50: 21, 51: 22, 60: 23, 61: 28, 70: 29,
@@ -39,11 +41,11 @@ var (
 	groupID    = regexp.MustCompile(`(group_id=|group:)(\d+)`)
 )
 
-// antreaCookie is that of a flow for a Service, of the fifth run of Antrea's agent.
+// antreaCookie is the cookie that Antrea's agent gives a Service flow in its fifth run.
 const antreaCookie = "cookie=0x5030000000000"
 
-// Antrea returns the commands that make of a node with these objects of our agent, which has ended, one that Antrea's
-// has left. For a Pod there is AntreaInPod.
+// Antrea returns the commands that convert a Towtank node into a node as Antrea's agent would have left it. objs are
+// the objects that Towtank's agent has installed; that agent must have stopped. Also run AntreaInPod in each Pod.
 func Antrea(objs []datapath.Object) ([]string, error) {
 	a := &antreaConverter{groups: map[string]int{}, egressIPs: map[string]bool{}, own: map[string]bool{}, marks: markReplacer(objs)}
 	for _, o := range objs {
@@ -67,13 +69,14 @@ func Antrea(objs []datapath.Object) ([]string, error) {
 	return a.commands, a.err
 }
 
-// AntreaInPod has a Pod forget the address that the gateway had before.
+// AntreaInPod is the command that makes a Pod forget the gateway's old MAC address after the conversion by Antrea.
 const AntreaInPod = "ip neigh flush dev eth0"
 
+// antreaConverter collects the commands that Antrea returns.
 type antreaConverter struct {
 	gateway, tunnel *ovsdb.Port
-	mac             string         // of the gateway
-	groups          map[string]int // Antrea's ids of groups, by those of ours
+	mac             string         // Antrea's MAC address for the gateway
+	groups          map[string]int // Antrea's group ID by Towtank's
 	egressIPs, own  map[string]bool
 	marks           *strings.Replacer
 	commands        []string
@@ -82,8 +85,8 @@ type antreaConverter struct {
 
 var egressMark = regexp.MustCompile(`mark 0x([0-9a-f]+)/0x1fff`)
 
-// markReplacer gives Egress IPs marks that Antrea's agent would give: it has 255. Ours uses higher ones while what Antrea
-// left is still there.
+// markReplacer returns a Replacer that changes each Egress mark above 255 in objs to an unused lower mark. Antrea has
+// only 255 marks, but Towtank uses higher ones while Antrea's leftovers are still on the node.
 func markReplacer(objs []datapath.Object) *strings.Replacer {
 	used := map[uint64]bool{}
 	for _, o := range objs {
@@ -110,14 +113,15 @@ func markReplacer(objs []datapath.Object) *strings.Replacer {
 	return strings.NewReplacer(pairs...)
 }
 
-// markMAC is the source address that carries a mark from the bridge to the host.
+// markMAC returns the source MAC address that carries an Egress mark from the bridge to the host.
 func markMAC(mark uint64) string { return fmt.Sprintf("0e:00:00:00:%02x:%02x", mark>>8, mark&0xff) }
 
 func (a *antreaConverter) add(format string, args ...any) {
 	a.commands = append(a.commands, fmt.Sprintf(format, args...))
 }
 
-// translateNames writes a text of ours with Antrea's names and addresses.
+// translateNames replaces Towtank's names, marks and MAC addresses in text with Antrea's, and removes Towtank's route
+// protocol and routing tables.
 func (a *antreaConverter) translateNames(text string) string {
 	text = strings.NewReplacer(" proto 116", "", " table 11600", "", " table 11856", "").Replace(a.marks.Replace(text))
 	return strings.NewReplacer("TOWTANK-", "ANTREA-", "towtank-", "antrea-",
@@ -125,7 +129,7 @@ func (a *antreaConverter) translateNames(text string) string {
 		"0e:01:00:00:00:01", "aa:bb:cc:dd:ee:ff").Replace(text)
 }
 
-// convertBridge writes ports, groups and flows.
+// convertBridge adds the commands that convert the OVS ports, groups and flows.
 func (a *antreaConverter) convertBridge(objs []datapath.Object) {
 	a.add("ovs-ofctl -O OpenFlow15 del-flows %s", Bridge)
 	a.add("ovs-ofctl -O OpenFlow15 del-groups %s", Bridge)
@@ -159,7 +163,7 @@ func (a *antreaConverter) convertBridge(objs []datapath.Object) {
 	for kind, command := range slices.All([]string{"add-group", "add-flow"}) {
 		for _, o := range objs {
 			if f, ok := o.(*openflow.Flow); ok && (unit.IsGuard(f.Cookie()) || unit.IsOfDomains(f.Cookie())) {
-				continue // Antrea's flows of policies are not modelled: until the takeover everything passes
+				continue // Antrea's policy flows are not modelled, so all traffic is allowed until the takeover
 			}
 			if f, ok := o.(*openflow.Flow); ok && f.Cookie() == unit.CookieOf(unit.Observe.Of(unit.Only)) {
 				continue // Antrea copies no connections to its agent
@@ -171,7 +175,7 @@ func (a *antreaConverter) convertBridge(objs []datapath.Object) {
 	}
 }
 
-// translateLayout writes a flow or group of ours in the layout of Antrea's.
+// translateLayout rewrites the text of a flow or group with Antrea's names, table numbers, group IDs and cookie.
 func (a *antreaConverter) translateLayout(text string) string {
 	text = flowTables.ReplaceAllStringFunc(a.translateNames(text), func(s string) string {
 		m := flowTables.FindStringSubmatch(s)
@@ -189,7 +193,8 @@ func (a *antreaConverter) translateLayout(text string) string {
 	return flowCookie.ReplaceAllString(text, antreaCookie)
 }
 
-// convertHost writes what is on the host.
+// convertHost adds the commands that convert the host's links, addresses, sysctls, neighbours, routes, ipsets and
+// iptables rules.
 func (a *antreaConverter) convertHost(objs []datapath.Object) {
 	a.add("ip link set %s up", antreaGateway)
 	sections := map[datapath.Kind][]string{}
@@ -223,7 +228,7 @@ func (a *antreaConverter) convertHost(objs []datapath.Object) {
 		}
 	}
 	for _, t := range sections[datapath.KindNeighbour] {
-		if strings.HasPrefix(t, "proxy ") { // Antrea's agent answers for such an address itself, and leaves nothing
+		if strings.HasPrefix(t, "proxy ") { // Antrea's agent answers these requests itself, without an entry
 			a.add("ip neigh del %s", a.translateNames(t))
 			continue
 		}
@@ -231,7 +236,7 @@ func (a *antreaConverter) convertHost(objs []datapath.Object) {
 	}
 	for _, t := range sections[datapath.KindRoute] {
 		if strings.Contains(t, " via ") || strings.HasPrefix(t, "169.254.") || strings.HasPrefix(t, "fc01:") {
-			a.add("ip route replace %s", a.translateNames(t)) // the others the kernel makes
+			a.add("ip route replace %s", a.translateNames(t)) // the kernel creates the other routes
 		}
 	}
 	for _, t := range sections[datapath.KindRule] {
@@ -253,7 +258,8 @@ func (a *antreaConverter) convertHost(objs []datapath.Object) {
 	}
 }
 
-// convertNetfilter writes chains, then rules, and removes ours: rules that lead to a chain before it.
+// convertNetfilter adds the commands that create Antrea's iptables chains and rules, and then remove Towtank's. Rules
+// that jump to a Towtank chain are removed before the chain.
 func (a *antreaConverter) convertNetfilter(list []string) {
 	var chains, rules, hooks, jumps, flushes, removals []string
 	for _, t := range list {
@@ -274,10 +280,10 @@ func (a *antreaConverter) convertNetfilter(list []string) {
 	a.commands = slices.Concat(a.commands, chains, rules, hooks, jumps, flushes, removals)
 }
 
-// TakenOver reports whether Antrea's agent ran on the node once: the ports of such a node keep the names that it gave.
+// TakenOver reports whether Antrea's agent has ever run on the node. The ports of such a node keep Antrea's names.
 func (n *Node) TakenOver() bool { return n.antrea }
 
-// leaveToAntrea has a node be as Antrea's agent left it.
+// leaveToAntrea kills the node's agent, and converts the node to the state in which Antrea's agent would have left it.
 func (w *World) leaveToAntrea(n *Node) error {
 	if !n.up || !n.ovsUp {
 		return fmt.Errorf("node %s: it is off, or Open vSwitch is", n.name)
@@ -296,7 +302,7 @@ func (w *World) leaveToAntrea(n *Node) error {
 			return err
 		}
 	}
-	n.ipam = hostlocal.New(n.podCIDRs) // Antrea's addresses are in files of its own
+	n.ipam = hostlocal.New(n.podCIDRs) // Antrea records its allocations in separate files
 	n.antrea = true
 	n.antreaPorts = map[string]bool{}
 	for _, p := range n.sw.Ports() {

@@ -9,7 +9,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// versionFilters orders what a process receives about the kinds that come from live reads as well as from a watch.
+// versionFilters orders the Pods and Namespaces that a process receives. These kinds come from live reads as well as
+// from a watch, so a stale version can arrive after a newer one.
 type versionFilters struct{ pods, namespaces belief.Record }
 
 // of returns the record of a kind, or nil for a kind that comes from one watch alone, and therefore in order.
@@ -23,7 +24,7 @@ func (b *versionFilters) of(k kube.Kind) *belief.Record {
 	return nil
 }
 
-// recordWatchEvent records an event of a watch, which the process gets next.
+// recordWatchEvent records a watch event that the process is about to receive, unless the event is stale.
 func (p *proc) recordWatchEvent(k kube.Kind, e kube.Event) {
 	if r := p.filters.of(k); r != nil && !r.Watched(e) {
 		return
@@ -34,7 +35,8 @@ func (p *proc) recordWatchEvent(k kube.Kind, e kube.Event) {
 	p.record(boundary.ObjectEvent{Kind: string(k), Key: e.Key, Object: e.Object})
 }
 
-// recordListEnd records the end of a list, which the process gets next.
+// recordListEnd is called before the process receives the end of a list of kind k. It records the deletion of each
+// object that the list shows to be gone.
 func (p *proc) recordListEnd(k kube.Kind, version uint64) {
 	r := p.filters.of(k)
 	if r == nil {
@@ -45,7 +47,8 @@ func (p *proc) recordListEnd(k kube.Kind, version uint64) {
 	}
 }
 
-// recordLiveRead records the answer to a live read, which the process gets next.
+// recordLiveRead records the result of an API Get that the process is about to receive. Only a Namespace or a Pod of
+// this node is recorded, and only if it is not stale.
 func (p *proc) recordLiveRead(o runtime.Object) {
 	p.callBeforeTold(o)
 	if p.loop == nil {
@@ -63,7 +66,7 @@ func (p *proc) recordLiveRead(o runtime.Object) {
 	}
 }
 
-// record notes what the process has to believe from now on.
+// record calls World.BeforeTold, and applies ev to the simulator's record of the state that the process has received.
 func (p *proc) record(ev any) {
 	p.callBeforeTold(ev)
 	p.received.apply(ev)

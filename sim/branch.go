@@ -8,30 +8,31 @@ import (
 	"towtank/sim/ovs"
 )
 
-// Branch is one of the ways that a new connection can take.
+// Branch is one possible path of a new connection, for one choice of OpenFlow group buckets.
 type Branch struct {
 	Result
-	// At is the socket that its first packet came to, whether or not a process listens there; invalid if it came to
-	// none.
+	// At is the address and port at which the first packet was delivered, whether or not a process listens there. It is
+	// invalid if the packet was not delivered.
 	At netip.AddrPort
-	// Endpoint is the address that a Service has translated the connection to, also if it never arrived there.
+	// Endpoint is the destination after Service translation. It is set even if the packet never arrived there.
 	Endpoint netip.AddrPort
 
-	buckets [maxChoices]int // the choices of the switches
+	buckets [maxChoices]int // the index of the chosen bucket in each group on the path
 }
 
-// maxChoices is how many choices of one connection Branches varies: Services that lead to each other have no end of
-// them.
+// maxChoices is the maximum number of bucket choices that Branches varies for one connection. Without a limit, Services
+// that point at each other would cause endless choices.
 const maxChoices = 6
 
-// Branches makes a connection for each bucket that the switches can choose for it, so for each endpoint of a Service.
-// As in Peek they leave no trace, and none finds what another one left, such as session affinity.
+// Branches opens the connection f once for each combination of group buckets that the switches can choose, and so once
+// for each endpoint of a Service. As in Peek, the effects of each connection are rolled back, so state such as session
+// affinity does not carry over to the next.
 func (w *World) Branches(f Flow) (out []Branch, err error) {
-	// choices count as the digits of a number do: the last one goes through its buckets first.
+	// choices is incremented like the digits of a number: the last choice runs through its buckets first.
 	type choice struct{ bucket, of int }
 	var choices []choice
 	depth := 0
-	// An endpoint may have several buckets: a way is what its buckets do.
+	// An endpoint may have several buckets, so a branch is identified by the actions of its buckets.
 	actions := ""
 	taken := map[string]bool{}
 	w.pickBuckets(func(_ uint32, n int, _ uint32) int {
@@ -83,7 +84,8 @@ func (w *World) Branches(f Flow) (out []Branch, err error) {
 	}
 }
 
-// Retrace makes the connection of a branch again, with the same port and the same choices. It leaves no trace.
+// Retrace repeats the connection of branch b, with the same source port and the same buckets. As in Peek, its effects
+// are rolled back.
 func (w *World) Retrace(f Flow, b Branch) (res Result, err error) {
 	left := b.buckets[:]
 	w.pickBuckets(func(_ uint32, n int, _ uint32) int {
@@ -102,6 +104,8 @@ func (w *World) Retrace(f Flow, b Branch) (res Result, err error) {
 	return res, err
 }
 
+// pickBuckets installs two hooks on all simulated switches: pick chooses the bucket of a group, and picked observes the
+// choice. nil removes a hook.
 func (w *World) pickBuckets(pick func(group uint32, n int, hash uint32) int, picked func(*openflow.Bucket)) {
 	for _, n := range w.nodeOrder {
 		if s, ok := n.sw.(*ovs.Switch); ok {
@@ -111,7 +115,7 @@ func (w *World) pickBuckets(pick func(group uint32, n int, hash uint32) int, pic
 	}
 }
 
-// joinPeek makes a Pod that a packet comes to a part of the peek in progress, if it is none yet.
+// joinPeek adds the Pod namespace ns to the peek in progress, if any, so that its changes are rolled back too.
 func (w *World) joinPeek(ns *host.Netns) {
 	if p := w.peek; p != nil && !ns.Peeking() {
 		ns.BeginPeek()

@@ -7,39 +7,40 @@ import (
 	"towtank/sim/packet"
 )
 
-// Frame is a frame as somebody sees it who captures on a link.
+// Frame is one entry of a packet capture, see World.Capture.
 type Frame struct {
 	At time.Duration
-	// On is the node, Pod or external host, Link its device, and In is set for what comes to it.
+	// On is the node, Pod or external host that saw the frame, and Link is the device. In is set for a received frame.
 	On, Link string
 	In       bool
 	Packet   *packet.Packet
-	// Notes say what switches did since the frame before: for which Kubernetes objects their flows are. What became of
-	// a frame that goes no further follows with an empty Packet.
+	// Notes name the Kubernetes objects whose flows matched in the switches since the previous Frame. A drop is
+	// reported as a separate Frame with a nil Packet, and its note gives the reason.
 	Notes []string
 }
 
-// capture hands on what is on the links.
+// capture passes frames and drops to the callback of World.Capture.
 type capture struct {
 	w     *World
 	frame func(Frame)
 	notes []string
 }
 
-// Capture has f called with every frame of every link of nodes, Pods and external hosts that are made from now on,
-// and of nothing that the invariants try. f must neither keep nor change a packet.
+// Capture calls f with every frame on the links of the nodes, Pods and external hosts that are created from now on.
+// Frames inside a Peek, which the invariants use, are left out. f must neither keep nor change a packet.
 func (w *World) Capture(f func(Frame)) {
 	w.capture = &capture{w: w, frame: f}
 	w.setTracers(w.activeTracer())
 }
 
-// captureHook returns what a machine does with the frames on its links, nil if nobody captures.
+// captureHook returns the function to which the machine or Pod called name reports its frames, or nil if there is no
+// capture.
 func (w *World) captureHook(name string) func(string, bool, *packet.Packet) {
 	if w.capture == nil {
 		return nil
 	}
 	return func(link string, in bool, p *packet.Packet) {
-		// A Pod's link is seen from the Pod, not once more from its node.
+		// A Pod's link is captured in the Pod, and not a second time on its node.
 		if n := w.nodes[name]; w.peek != nil || (n != nil && link != Uplink && !slices.Contains(n.internal, link)) {
 			return
 		}
@@ -50,13 +51,14 @@ func (w *World) captureHook(name string) func(string, bool, *packet.Packet) {
 	}
 }
 
+// Step implements packet.Tracer. It reports a drop at once, and keeps the owners of matched flows for the next Frame.
 func (c *capture) Step(s packet.TraceStep) {
 	if c.w.peek != nil {
 		return
 	}
 	if s.Drop {
 		c.notes = nil
-		// What others on a link see, too, and a copy of a flood that leads nowhere, end nothing.
+		// These are no real drops: another host on the link ignores the frame, or a flooded copy leads nowhere.
 		switch s.Event.(type) {
 		case packet.OtherMAC, packet.NoLink:
 		default:

@@ -1,7 +1,7 @@
 package sim
 
-// Cause says why a Result has its verdict, as far as the client can tell. The trace has the step at which a packet
-// ended. The zero value means that the verdict needs no explanation, or that nothing came back.
+// Cause is the reason for the verdict of a Result, as far as the client can tell. A packet trace shows the step at
+// which the packet was dropped. The zero value means that the verdict needs no explanation, or that no reply came back.
 type Cause string
 
 // The causes.
@@ -11,7 +11,7 @@ const (
 	CauseClosed      Cause = "closed"       // the connection was closed before
 	CauseSendFailed  Cause = "send-failed"  // the client's kernel refused to send, for example for lack of a route
 	CauseDenied      Cause = "denied"       // policies dropped it; see Result.Denied
-	CauseTooBig      Cause = "too-big"      // the client was told that the packet is too big for the path
+	CauseTooBig      Cause = "too-big"      // the client received an ICMP "packet too big" error
 	CauseWrongSource Cause = "wrong-source" // the reply came from an address or a port that was not dialled
 	CauseNoResponse  Cause = "no-response"  // the connection was accepted, but its HTTP request got no response
 	CausePortClosed  Cause = "port-closed"  // the Pod is starting or has stopped; see Result.Gap
@@ -21,7 +21,7 @@ const (
 // Unsent reports whether no packet was sent because one end of the connection does not exist yet.
 func (c Cause) Unsent() bool { return c == CauseNoAddress || c == CauseNotRunning }
 
-// setCause replaces the cause of a result.
+// setCause replaces the cause and note of r, and clears the details of the previous cause.
 func (r *Result) setCause(cause Cause, note string) {
 	r.Cause = cause
 	r.Note = note

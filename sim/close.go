@@ -2,10 +2,10 @@ package sim
 
 import "towtank/sim/packet"
 
-// finish closes the TCP connection of a probe in order: FIN, FIN, ACK. If a FIN is lost, the verdict is Unclosed.
+// finish closes the TCP connection of a probe gracefully: FIN, FIN, ACK. If a FIN is lost, the verdict is Unclosed.
 //
-// The model sends nothing again, so it does not judge where TCP would have to: on links with a loss, and if a meter
-// drops a FIN. Nor in a peek, whose connections are undone.
+// The model does not retransmit, so finish skips the check where TCP would need to: while any link is lossy, or if a
+// meter drops a FIN. It also does nothing in a peek, whose connections are rolled back.
 func (c *Conn) finish() {
 	w := c.t.w
 	if !c.open || !c.established || w.peek != nil || w.fabric.Lossy() {
@@ -17,7 +17,7 @@ func (c *Conn) finish() {
 	fin.Size = 0
 	fin.Ack = c.lastReply.Seq + 1
 	c.lastReply = nil
-	fl, _ := c.send(fin, &Result{}) // one that cannot be sent does not arrive
+	fl, _ := c.send(fin, &Result{}) // a send error counts as a lost FIN below
 	var lost string
 	switch a := c.lastReply; {
 	case a != nil && a.Src == c.flow.To && !a.IsICMPError() && a.TCPFlags&packet.FIN != 0:
@@ -30,7 +30,7 @@ func (c *Conn) finish() {
 	default:
 		lost = "the server's FIN did not reach the client"
 	}
-	// A trace shows one way: that of the close if it failed.
+	// The trace keeps only one exchange: the close if it failed, and otherwise the earlier steps.
 	if lost == "" {
 		w.tracer.keep(0, traced)
 		return

@@ -12,7 +12,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// clusterSeam is boundary.Cluster of one agent.
+// clusterSeam implements boundary.Cluster for one process, on the simulated API server.
 type clusterSeam struct{ p *proc }
 
 var errNoAPI = errors.New("the API server cannot be reached")
@@ -84,7 +84,7 @@ func (c clusterSeam) Get(kind, namespace, name string, done func(runtime.Object,
 	})
 }
 
-// Record writes an Event. One that cannot be written is lost, as with Kubernetes' own recorder.
+// Record writes a Kubernetes Event. If the write fails, the Event is lost, as with client-go's recorder.
 func (c clusterSeam) Record(ref boundary.Ref, eventType, reason, message string) {
 	p := c.p
 	p.effect(effect{
@@ -100,7 +100,7 @@ func (c clusterSeam) Record(ref boundary.Ref, eventType, reason, message string)
 	})
 }
 
-// isLocalPod reports whether the Pod of an event is on the agent's node.
+// isLocalPod reports whether e is about a Pod that is bound to the node of p.
 func (p *proc) isLocalPod(e kube.Event) bool {
 	pod, ok := e.Object.(*corev1.Pod)
 	return ok && pod.Spec.NodeName == p.node.name

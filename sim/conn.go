@@ -9,8 +9,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// Probe makes a new connection (or sends a datagram or an echo request) and returns what it
-// experienced, also at its close. It takes no virtual time.
+// Probe opens a new connection (or sends a datagram or an echo request), closes it, and returns the result, which also
+// covers the close. No virtual time passes, unless Flow.Patient is set.
 func (w *World) Probe(f Flow) (Result, error) {
 	c, err := w.traffic.dial(&f)
 	if err != nil {
@@ -21,7 +21,7 @@ func (w *World) Probe(f Flow) (Result, error) {
 	return c.last, nil
 }
 
-// Conn is a connection that stays open: its packets have one 5-tuple.
+// Conn is a connection that stays open. All its packets have the same 5-tuple.
 type Conn struct {
 	t         *traffic
 	flow      Flow
@@ -30,14 +30,15 @@ type Conn struct {
 	open      bool
 	closeFn   func() bool // closes the socket, false if it is gone already
 	last      Result
-	at        netip.AddrPort // where the last packet came to
-	endpoint  netip.AddrPort // where it was sent to
+	at        netip.AddrPort // where the last packet was delivered
+	endpoint  netip.AddrPort // its destination after Service translation
 	lastReply *packet.Packet
 	seq, ack  uint32
-	// server is the external host that has accepted the connection at serverAt, from seenAs, or else nil.
+	// server is the external host that accepted the connection, or nil for any other server. serverAt and translatedSrc
+	// are the destination and source as the server saw them.
 	server                  *External
 	serverAt, translatedSrc netip.AddrPort
-	// requestData and reply are the data of the next packet and of its answer, unless reply is empty.
+	// If replyData is not empty, the next packet carries requestData, and the server responds with replyData.
 	requestData, replyData string
 	// established is set once the other end has accepted a TCP connection.
 	established bool
@@ -45,10 +46,10 @@ type Conn struct {
 	Reset bool
 }
 
-// Last returns what the last packet of the connection experienced.
+// Last returns the result of the connection's most recent packet.
 func (c *Conn) Last() Result { return c.last }
 
-// Open makes a connection that is kept.
+// Open opens a connection, which stays open until Conn.Close. Conn.Last returns the result of its first packet.
 func (w *World) Open(f Flow) (*Conn, error) { return w.traffic.dial(&f) }
 
 // Close ends a connection.
@@ -59,14 +60,14 @@ func (c *Conn) close() {
 		return
 	}
 	c.open = false
-	// What a peek leaves behind is undone, and its connections have a port each.
+	// A peek needs no RST: its state is rolled back, and each of its connections has its own port.
 	if c.closeFn() && c.established && !c.Reset && c.t.w.peek == nil {
 		c.reset()
 	}
 }
 
-// reset ends a TCP connection for all who track it, so that its port can be used again at once. Clients on real nodes
-// do the same (SO_LINGER of 0 s) with streams and open connections.
+// reset sends an RST, which ends the TCP connection in every conntrack table, so that its port can be reused at once.
+// The test clients on real nodes close streams and open connections in the same way (SO_LINGER of 0 s).
 func (c *Conn) reset() {
 	p := c.packet()
 	p.TCPFlags = packet.RST | packet.ACK
@@ -85,7 +86,7 @@ func (t *traffic) dial(f *Flow) (*Conn, error) {
 func (c *Conn) dial() error {
 	t := c.t
 	f := &c.flow
-	t.saveJourney(&flight{}) // it may send nothing
+	t.saveJourney(&flight{}) // clear the last journey, in case nothing is sent
 	if !f.To.IsValid() {
 		c.last = Result{Verdict: Drop, Cause: CauseNoAddress, Note: "the other end has no address"}
 		return nil
@@ -143,12 +144,13 @@ func (c *Conn) dial() error {
 	return nil
 }
 
-// takePort notes the source port that a flow has asked for, and reports whether no earlier connection can have it.
+// takePort records the source port that a Flow requests, and reports whether the port is certain not to have been used
+// by an earlier connection. For port 0, which lets the simulator choose, it returns true.
 func (t *traffic) takePort(port uint16) bool {
 	if port == 0 {
 		return true
 	}
-	if t.w.peek != nil { // it gives its probes ports that no connection has
+	if t.w.peek != nil { // no connection uses a port that Peek assigns
 		return port-peekPortFirst < peekPorts
 	}
 	fresh := !t.chosenPorts[port] && port < firstEphemeralPort
@@ -156,7 +158,7 @@ func (t *traffic) takePort(port uint16) bool {
 	return fresh
 }
 
-// firstEphemeralPort is the lowest source port that a host or the simulator gives to a connection by itself.
+// firstEphemeralPort is the lowest source port that a host or the simulator assigns automatically.
 const firstEphemeralPort = 32768
 
 func (c *Conn) packet() *packet.Packet {
@@ -203,7 +205,8 @@ func (c *Conn) Send() Result {
 	return c.last
 }
 
-// Push has the server send a packet. The verdict is Reject if the client has been reset, and Drop if it hears nothing.
+// Push sends a packet from the server, which must be an external host, to the client. The verdict is Reject if the
+// connection has been reset, and Drop if the client receives nothing.
 func (c *Conn) Push() (Result, error) {
 	if c.server == nil || (c.flow.Proto != packet.ProtoTCP && c.flow.Proto != packet.ProtoUDP) {
 		return Result{}, errors.New("only an external host can send first, on an accepted connection of TCP or UDP")
@@ -225,7 +228,8 @@ func (c *Conn) Push() (Result, error) {
 		To: c.serverAt.Addr()}, nil
 }
 
-// exchange sends a packet and waits for what comes back at once.
+// exchange sends p, and stores the result in c.last. The verdict is based on the reply that has arrived when the send
+// returns.
 func (c *Conn) exchange(p *packet.Packet) *flight {
 	t := c.t
 	if c.flow.HTTP {
@@ -252,12 +256,14 @@ func (c *Conn) exchange(p *packet.Packet) *flight {
 	return fl
 }
 
-// send sends a packet, and notes in r where it came.
+// send sends p from the client, and records in r where it arrived. With Flow.Patient, it waits for a packet that an
+// agent holds.
 func (c *Conn) send(p *packet.Packet, r *Result) (*flight, error) {
 	t := c.t
 	t.lastTraceID++
 	p.Trace = t.lastTraceID
-	// Open vSwitch ignores an RST with another sequence number than the next one. A payload has no length on the wire.
+	// Open vSwitch ignores an RST that does not have the next sequence number. Only Size advances that number, because
+	// Payload has no length on the wire.
 	if p.TCPFlags&packet.SYN != 0 {
 		c.seq++
 	} else if p.Size > 0 {
@@ -281,10 +287,10 @@ func (c *Conn) send(p *packet.Packet, r *Result) (*flight, error) {
 	return fl, err
 }
 
-// TooBig is the note of a packet whose sender was told that it is too big for the path.
+// TooBig is the Result.Note of a packet whose sender received an ICMP "packet too big" error.
 const TooBig = "too big for the path"
 
-// setVerdict turns the answer into a verdict.
+// setVerdict sets the verdict and cause of r from the last reply, or from err, the error of sending.
 func (c *Conn) setVerdict(r *Result, fl *flight, err error) {
 	f := &c.flow
 	if r.Via == "" && f.From.Node != nil {
@@ -333,7 +339,7 @@ func (c *Conn) setVerdict(r *Result, fl *flight, err error) {
 	}
 }
 
-// Shape sets size and don't-fragment of the packets that follow.
+// Shape sets the size and the don't-fragment flag of the connection's following packets.
 func (c *Conn) Shape(size int, df bool) {
 	c.flow.Size = size
 	c.flow.DF = df

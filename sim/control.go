@@ -14,8 +14,8 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// notReadyAfter is when the control plane calls a node that does not report not ready
-// (kube-controller-manager, --node-monitor-grace-period).
+// notReadyAfter is how long after a node's last report the control plane marks it NotReady (kube-controller-manager,
+// --node-monitor-grace-period).
 const notReadyAfter = 40 * time.Second
 
 // AgentOp starts, stops, kills, restarts, pauses or resumes the agent of a node.
@@ -41,7 +41,7 @@ func (w *World) AgentOp(n *Node, op string) error {
 	case "kill":
 		w.killAgent(n, "by the scenario")
 	case "restart":
-		// The process is replaced: it is back before anybody misses it, so it does not leave.
+		// A restarted agent is back before its peers miss it, so it does not leave the membership.
 		w.stopAgent(n)
 		start()
 	case "pause":
@@ -59,8 +59,9 @@ func (w *World) AgentOp(n *Node, op string) error {
 	return nil
 }
 
-// OVSOp restarts, kills or starts the vswitchd of a node. Flows, groups and meters are lost, and in userspace
-// conntrack; the database stays. The op restore is start with the flows, groups and meters from before the kill.
+// OVSOp applies op to the ovs-vswitchd of a node: "restart", "kill", "start" or "restore". When ovs-vswitchd stops,
+// flows, groups and meters are lost, and with the userspace datapath also conntrack; OVSDB is kept. "restore" is like
+// "start", but reinstalls the flows, groups and meters from before the kill.
 func (w *World) OVSOp(n *Node, op string) error {
 	wasDown := w.uplinkDown(n.name)
 	switch op {
@@ -82,8 +83,8 @@ func (w *World) OVSOp(n *Node, op string) error {
 	return nil
 }
 
-// Times that the membership may take to follow a userspace switch. A node that is cut off needs Options.MemberTimeout
-// more to notice that. A node whose switch is back rejoins at once.
+// These bound how long the membership takes to react when a node loses or regains its uplink with its userspace switch.
+// A node that is cut off needs Options.MemberTimeout in addition. A node whose switch is back rejoins at once.
 const (
 	uplinkLossDelay     = 5 * time.Second
 	uplinkRecoveryDelay = 2 * time.Second
@@ -113,7 +114,8 @@ func (w *World) stopOVS(n *Node) {
 	n.postEvent("disconnected", datapath.DisconnectEvent{})
 }
 
-// startOVS starts a switch. It has some flows, groups and meters before the agent connects.
+// startOVS starts the node's switch if it is stopped. It installs the flows, groups and meters in restored before the
+// agent reconnects.
 func (w *World) startOVS(n *Node, restored []datapath.Object) {
 	if n.ovsUp || !n.up {
 		return
@@ -124,7 +126,7 @@ func (w *World) startOVS(n *Node, restored []datapath.Object) {
 	n.sw.Start()
 	n.syncInternalDevices()
 	hasFlows := n.restore(restored)
-	// A new connection brings the ports there are: an agent that started meanwhile does not know them.
+	// A new connection reports all existing ports, because an agent that started in the meantime does not know them.
 	for _, st := range n.sw.Ports() {
 		if st.OFPort != 0 && st.Port != nil {
 			n.postEvent("port", datapath.PortEvent{Name: st.Name, OFPort: st.OFPort, Up: st.Up})
@@ -133,7 +135,8 @@ func (w *World) startOVS(n *Node, restored []datapath.Object) {
 	n.postEvent("connected", datapath.DisconnectEvent{Connected: true, Restarted: !hasFlows})
 }
 
-// restore puts the meters, groups and flows among some objects on the switch, and reports whether there are flows.
+// restore installs the meters, groups and flows among objects on the node's switch. If objects has no flows, it
+// installs nothing and returns false.
 func (n *Node) restore(objects []datapath.Object) (hasFlows bool) {
 	ops := map[datapath.Kind][]datapath.Op{}
 	for _, o := range objects {
@@ -152,7 +155,8 @@ func (n *Node) restore(objects []datapath.Object) (hasFlows bool) {
 	return true
 }
 
-// NodeDown powers a node off, or with silent ends only its agent: kernel, addresses and flows stay.
+// NodeDown powers a node off. If silent is set, it only kills the agent, and the kernel, addresses and flows keep
+// working.
 func (w *World) NodeDown(n *Node, silent bool) {
 	if silent {
 		w.killAgent(n, "silent death")
@@ -178,8 +182,9 @@ func (w *World) NodeDown(n *Node, silent bool) {
 	})
 }
 
-// NodeUp boots a node: OVSDB and IPAM files are there; links, addresses, flows, netfilter and conntrack
-// are not. With addresses, it comes back under those.
+// NodeUp boots a node that is powered off. OVSDB and the IPAM files survive the reboot, but links, addresses, flows,
+// netfilter and conntrack do not. ips, if any, replace the node's transport addresses. If the node is already on,
+// NodeUp only starts its agent.
 func (w *World) NodeUp(n *Node, ips []netip.Addr) error {
 	if n.up {
 		// After a silent death only the agent has to start.
@@ -229,7 +234,8 @@ func (w *World) NodeUp(n *Node, ips []netip.Addr) error {
 	return nil
 }
 
-// afterBoot is called after a machine has booted and registered. Its kubelet starts the Pods that are bound to it.
+// afterBoot is called once a machine has booted and registered. It makes the kubelet start the Pods that are bound to
+// the node.
 func (w *World) afterBoot(n *Node) {
 	w.networkChanged()
 	for _, key := range kubeletOf(w).NodeUp(n.name) {
@@ -243,7 +249,7 @@ func (w *World) AddFault(n *Node, f effects.Fault) {
 	n.faults = append(n.faults, &f)
 }
 
-// ClearFaults ends the faults of a node; ports that were held back get their numbers.
+// ClearFaults removes all faults of a node. OVS ports that a fault has delayed get their numbers.
 func (w *World) ClearFaults(n *Node) {
 	n.faults = nil
 	if n == w.controllerNode {
@@ -253,7 +259,7 @@ func (w *World) ClearFaults(n *Node) {
 	n.syncInternalDevices()
 }
 
-// UnusedFaults returns the faults of all nodes that hit less than they were to hit.
+// UnusedFaults describes the faults, on any node or the controller, that have triggered fewer times than their Count.
 func (w *World) UnusedFaults() []string {
 	out := slices.Clone(w.unusedFaults)
 	nodes := w.nodeOrder
@@ -273,10 +279,11 @@ func (n *Node) unusedFaults() (out []string) {
 	return out
 }
 
-// SetSkew puts the clock of a node's agent ahead.
+// SetSkew sets how far the clock of a node's agent is ahead of the world's clock.
 func (w *World) SetSkew(n *Node, skew time.Duration) { n.skew = int64(skew) }
 
-// Watch holds, closes, lags or releases watches of a node's agent, or of the controller.
+// Watch applies op to the watches of a node's agent, or of the controller: "hold", "close", "lag" or "release". An
+// empty kinds means all watched kinds. count is passed to kube.Cluster.ReleaseWatch.
 func (w *World) Watch(n *Node, op string, kinds []kube.Kind, count int) error {
 	if len(kinds) == 0 {
 		kinds = w.agentKinds()
@@ -290,7 +297,7 @@ func (w *World) Watch(n *Node, op string, kinds []kube.Kind, count int) error {
 	case "close":
 		w.Kube.CloseWatch(n.name, kinds...)
 	case "lag":
-		if n == w.controllerNode { // it asks for lists that are not older than the question
+		if n == w.controllerNode { // the controller never accepts a stale list
 			w.Kube.CloseWatch(n.name, kinds...)
 			break
 		}
@@ -304,7 +311,7 @@ func (w *World) Watch(n *Node, op string, kinds []kube.Kind, count int) error {
 	return nil
 }
 
-// Mark begins a new count of effects on every node, and of the controller's.
+// Mark resets the counts that Node.Writes and Node.MarkedJournal report, for all nodes and the controller.
 func (w *World) Mark() {
 	for _, n := range append(slices.Clip(w.nodeOrder), w.Controller()) {
 		n.marked = len(n.journal)
@@ -312,8 +319,9 @@ func (w *World) Mark() {
 	}
 }
 
-// Writes counts the effects of a node since the last mark, by seam (switch, host, api) and packet-ins.
-// With a unit only those that touch it count.
+// Writes counts the node's effects since the last World.Mark, under the keys "switch", "host" and "api", and its
+// packet-ins under "packet-in". If match is not nil, an effect counts only if match accepts its units, or the
+// Kubernetes objects of those units.
 func (n *Node) Writes(match func(units []string) bool) map[string]int {
 	out := map[string]int{"switch": 0, "host": 0, "api": 0, "packet-in": n.packetIns}
 	for _, e := range n.journal[n.marked:] {
@@ -324,19 +332,20 @@ func (n *Node) Writes(match func(units []string) bool) map[string]int {
 	return out
 }
 
-// Effects returns how many effects a node's agents had so far.
+// Effects returns the total number of effects of the node's agents, across restarts.
 func (n *Node) Effects() int { return n.effects }
 
 // Journal returns the effects of a node's agents, in order.
 func (n *Node) Journal() []effects.Entry { return slices.Clone(n.journal) }
 
-// CNI makes a bare CNI call for a container of the scenario; the Pod object is made if there is none.
+// CNI makes a CNI call for a container that the scenario manages instead of the kubelet. It creates the Pod object if
+// none exists.
 func (w *World) CNI(n *Node, c kubelet.Bare, done func(boundary.CNIReply)) error {
 	return kubeletOf(w).Call(n.name, c, done)
 }
 
-// CNIGC makes a GC call for a network: keep are the container ids that stay. conf is its configuration, "" that of the
-// nodes.
+// CNIGC makes a CNI GC call on a node. keep lists the IDs of the containers to keep. conf is the network configuration,
+// or "" for the default network.
 func (w *World) CNIGC(n *Node, conf string, keep []string, done func(boundary.CNIReply)) {
 	req := &boundary.CNIRequest{
 		Verb: boundary.CNIGC, Network: kubelet.DefaultNetwork, Valid: kubeletOf(w).Collect(n.name, conf, keep),
@@ -351,7 +360,8 @@ func (w *World) CNIGC(n *Node, conf string, keep []string, done func(boundary.CN
 	}, done)
 }
 
-// CNIStatus makes a STATUS call. As with the plugin, a node that has Pods passes without an agent that is ready.
+// CNIStatus makes a CNI STATUS call. As with the real plugin, the call succeeds on a node that has Pods even if the
+// agent is down or not ready.
 func (w *World) CNIStatus(n *Node, done func(boundary.CNIReply)) {
 	containerRuntime{w}.send(n, &boundary.CNIRequest{Verb: boundary.CNIStatus}, func(r boundary.CNIReply) {
 		r.Err = n.pluginStatus(r.Err)
@@ -359,10 +369,10 @@ func (w *World) CNIStatus(n *Node, done func(boundary.CNIReply)) {
 	})
 }
 
-// PreparePod notes what a Pod is to get, before its object is made.
+// PreparePod sets the kubelet's options for the Pod with the given namespace/name. Call it before the Pod is created.
 func (w *World) PreparePod(key string, o kubelet.Options) { kubeletOf(w).Prepare(key, o) }
 
-// StartPod has the kubelet start a Pod (ADD).
+// StartPod makes the kubelet start a Pod, with a CNI ADD.
 func (w *World) StartPod(key string) error {
 	if err := kubeletOf(w).Start(key); err != nil {
 		return err
@@ -372,7 +382,7 @@ func (w *World) StartPod(key string) error {
 	return nil
 }
 
-// StopPod has the kubelet stop a Pod (DEL); its object stays.
+// StopPod makes the kubelet stop a Pod, with a CNI DEL. The Pod object stays.
 func (w *World) StopPod(key string) error { return kubeletOf(w).Stop(key) }
 
 // PodNetns returns the name of the network namespace of a Pod's newest sandbox, "" if none runs.
@@ -383,5 +393,5 @@ func (w *World) PodNetns(key string) string {
 	return ""
 }
 
-// IPAMCount returns how many addresses are given on a node.
+// IPAMCount returns the number of Pod addresses that are allocated on the node.
 func (n *Node) IPAMCount() int { return n.ipam.Len() }

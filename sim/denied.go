@@ -10,8 +10,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// noteDenied tells the trace and the sender's Result of a packet that policies have reported. It reads the report as a
-// real agent does.
+// noteDenied records a policy denial of p in the trace and in the sender's Result. In audit mode it only adds a trace
+// step. It decodes the packet-in as a real agent does, and ignores one that is not a denial.
 func (n *Node) noteDenied(p *packet.Packet, wire *openflow.PacketIn) {
 	d, ok := pipeline.Denied(wire)
 	if !ok {
@@ -23,7 +23,8 @@ func (n *Node) noteDenied(p *packet.Packet, wire *openflow.PacketIn) {
 		n.world.trace(packet.TraceStep{Node: n.name, Where: "policy", Text: "audit: " + drop.String()})
 		return
 	}
-	// In userspace, fragments follow the packet that the agent has sent ahead, and its denial is the cause.
+	// With the userspace datapath, the agent sends a packet ahead of the fragments. Keep that packet's denial as the
+	// cause.
 	if f := n.world.traffic.cur; f != nil && f.id == p.Trace && (f.result.Denied == nil || !p.Fragmented()) {
 		f.result.Cause, f.result.Note, f.result.Denied = CauseDenied, drop.String(), &drop
 		f.result.report = wire

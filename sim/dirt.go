@@ -5,10 +5,9 @@ import (
 	"net/netip"
 )
 
-// Dirt returns what others have left on the k-th node before its agent starts, as commands that somebody typed, in
-// order: flannel, kube-proxy, a routing daemon, a firewall that drops what it does not know, strict reverse path
-// filters, a VPN that has a route to all private networks, and a user's VLAN device. Of a VLAN device the kernel may
-// know nothing.
+// Dirt returns the commands, in order, that put other software's state on the k-th node before its agent starts:
+// flannel, kube-proxy, a routing daemon, a default-drop firewall, strict reverse path filters, a VPN with a route to
+// all private networks, and a user's VLAN device. The VLAN commands fail on a kernel without VLAN support.
 func Dirt(k int, podCIDRs, serviceCIDRs []netip.Prefix) []string {
 	out := []string{
 		"sysctl -w net.ipv4.conf.all.rp_filter=1 net.ipv4.conf.default.rp_filter=1 net.ipv4.conf.eth0.rp_filter=1",
@@ -70,8 +69,8 @@ func Dirt(k int, podCIDRs, serviceCIDRs []netip.Prefix) []string {
 		add("%s -t nat -A OUTPUT -j KUBE-SERVICES", iptables)
 		add("%s -t nat -A POSTROUTING -j KUBE-POSTROUTING", iptables)
 		add("%s -t nat -A POSTROUTING -j FLANNEL-POSTRTG", iptables)
-		// A firewall lets in what the node's own processes serve, and the answers to what they asked. What else is dialled it
-		// refuses, as a port on which nobody listens does: scenarios look for that.
+		// The firewall accepts the ports that the node's own processes serve, and replies to their connections. It
+		// rejects other connections as a closed port does, because scenarios expect that.
 		for _, rule := range []string{"-i lo", "-m conntrack --ctstate RELATED,ESTABLISHED", "-p " + icmp,
 			"-p tcp -m tcp --dport 8080", "-p udp -m udp --dport 8080",
 			"-p sctp -m sctp --dport 8080"} {
@@ -87,7 +86,7 @@ func Dirt(k int, podCIDRs, serviceCIDRs []netip.Prefix) []string {
 	return out
 }
 
-// addForeignState leaves the dirt of others on a node that boots.
+// addForeignState runs the commands of Dirt on a booting node, if Options.Dirty is set.
 func (n *Node) addForeignState() error {
 	if !n.world.opts.Dirty {
 		return nil

@@ -19,10 +19,10 @@ var (
 	errTimeout = errors.New("no answer")
 )
 
-// timeoutAfter is when a lost answer is given up.
+// timeoutAfter is how long an effect waits for a lost reply before it fails with errTimeout.
 const timeoutAfter = 2 * time.Second
 
-// effect is one thing that an agent does to its node or to the API.
+// effect is one operation of an agent on its node or on the API server. It has a latency, and faults can hit it.
 type effect struct {
 	class string
 	units []string
@@ -30,15 +30,15 @@ type effect struct {
 	cost  time.Duration // 0: the declared latency of the class
 	// lane orders the effects: those of one lane follow each other, those of different lanes may overtake each other.
 	lane string
-	// do performs it.
+	// do performs the operation.
 	do func()
-	// respond tells the agent the result.
+	// respond passes the result to the agent.
 	respond func()
-	// fail tells the agent that it failed with err. With unknown there was no answer: it may have been done.
+	// fail passes err to the agent. If unknown is set, the operation timed out, and may or may not have been performed.
 	fail func(err error, unknown bool)
 }
 
-// effect performs an effect after its latency. The agent hears the result as an event.
+// effect schedules e to run after its latency. The agent receives the result as an event.
 func (p *proc) effect(e effect) {
 	n := p.node
 	w := n.world
@@ -64,7 +64,8 @@ func (p *proc) effect(e effect) {
 	})
 }
 
-// runEffect performs an effect, or does to it what a fault of the scenario says.
+// runEffect performs e now, or applies the fault that hits it. It records e in the journal, and posts the result to the
+// agent.
 func (p *proc) runEffect(e *effect) {
 	n := p.node
 	w := n.world
@@ -112,7 +113,8 @@ func (p *proc) runEffect(e *effect) {
 	}
 }
 
-// scheduleRestart starts an agent again that a fault killed, if the world is to do that.
+// scheduleRestart restarts an agent or controller that a fault has killed, after Options.RestartAfterDeath. It does
+// nothing unless that option is positive.
 func (w *World) scheduleRestart(n *Node) {
 	if w.opts.RestartAfterDeath <= 0 {
 		return
@@ -146,7 +148,8 @@ func (n *Node) record(e *effect, mode effects.Mode) {
 	n.world.log.Add(n.world.queue.Now(), "effect", n.name, line...)
 }
 
-// aboutUnits returns what units are about now and were at their last effect.
+// aboutUnits returns the Kubernetes objects that the sandbox and Egress units among units belong to, both now and at
+// each unit's previous effect.
 func (n *Node) aboutUnits(units []string) []string {
 	var out []string
 	for _, u := range units {
@@ -184,12 +187,12 @@ func unitsOf(ops []datapath.Op) []string {
 	return out
 }
 
-// maxOpsText is up to how many ops the journal and the log have in full. The journals of a large cluster would take
-// much memory.
+// maxOpsText is the maximum number of ops that the journal and the log show in full for one effect. A large cluster
+// uses maxOpsTextIfLarge, because its journals would take too much memory.
 const maxOpsText, maxOpsTextIfLarge = 500, 20
 
-// opsText renders ops for the journal and the log. The log's hash covers what was written either way: of
-// many ops the text is a hash.
+// opsText formats ops for the journal and the log. If there are too many, it returns their count and hash instead, so
+// that the log hash still covers them.
 func (w *World) opsText(ops []datapath.Op) string {
 	if len(ops) > maxOpsText || (w.isLarge() && len(ops) > maxOpsTextIfLarge) {
 		h := fnv.New64a()
@@ -205,7 +208,7 @@ func (w *World) opsText(ops []datapath.Op) string {
 		}
 		return fmt.Sprintf("%d ops %016x", len(ops), h.Sum64())
 	}
-	var few [4096]byte // as long as the text of most Changes: what is kept is a copy of the right size
+	var few [4096]byte // enough for most Changes; the returned string is a copy of the exact size
 	text := few[:0]
 	for i, op := range ops {
 		if i > 0 {

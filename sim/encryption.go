@@ -14,11 +14,12 @@ import (
 	"towtank/sim/packet"
 )
 
-// encryption is the setting of that name on a node.
+// encryption tracks the encryption setting of a node, and since when the node must enforce it.
 type encryption struct {
-	running, next string // of the last agent, and of the next one
-	enforced      bool   // the node has booted with required
-	ready         bool   // an agent with required has been ready since the boot
+	running, next string // the setting of the latest agent, and of the next one
+	enforced      bool   // the node booted with "required"
+	ready         bool   // an agent with "required" has been ready since the boot
+	// ticking is set while the WireGuard timer is armed. ever is set once the node has used encryption.
 	ticking, ever bool
 	// readyAt is when ready was set.
 	readyAt time.Duration
@@ -42,8 +43,8 @@ func (o *Options) checkEncryption(mode string) error {
 	return c.ValidateSettings()
 }
 
-// ClusterCIDRsWith returns the setting clusterCIDRs for a value of the setting encryption. It is the given list.
-// Without one, required gets ClusterCIDR of both families.
+// ClusterCIDRsWith returns the clusterCIDRs setting to use with an encryption mode. It returns given, unless that is
+// empty and encryption is "required"; then it returns ClusterCIDR for both IP families.
 func ClusterCIDRsWith(encryption string, given []netip.Prefix) []netip.Prefix {
 	if len(given) > 0 || encryption != config.EncryptionRequired {
 		return given
@@ -51,15 +52,15 @@ func ClusterCIDRsWith(encryption string, given []netip.Prefix) []netip.Prefix {
 	return []netip.Prefix{ClusterCIDR(false), ClusterCIDR(true)}
 }
 
-// Encryption returns the setting of the node's last agent.
+// Encryption returns the encryption setting of the node's most recently started agent.
 func (n *Node) Encryption() string { return cmp.Or(n.encryption.running, config.EncryptionOff) }
 
-// HasEncrypted reports whether an agent of the node has ever run with encryption: its Pods keep the MTU from then.
+// HasEncrypted reports whether any agent of the node has run with encryption. Pods from that time keep their lower MTU.
 func (n *Node) HasEncrypted() bool { return n.encryption.ever }
 
-// EnforcesEncryption reports whether the node must neither send nor accept an unencrypted tunnel packet. That holds
-// from a boot with the setting required, or from when an agent with it was first ready, until an agent starts without
-// it.
+// EnforcesEncryption reports whether the node must neither send nor accept an unencrypted tunnel packet. This begins
+// when the node boots with encryption "required", or when an agent with that setting is first ready. It ends when an
+// agent starts with another setting.
 func (n *Node) EnforcesEncryption() bool {
 	e := &n.encryption
 	if !e.ready && e.running == config.EncryptionRequired && n.Heard() {
@@ -75,11 +76,12 @@ func (n *Node) SentBeforeEnforcing(p *packet.Packet) bool {
 	return p.Trace != 0 && !current && !n.encryption.enforced && n.world.Now()-n.encryption.readyAt <= 3*time.Second
 }
 
-// GuardsHost reports whether required encryption also covers what the node itself sends to Pods. After a boot, Linux
-// sends that by its default route until an agent has written its rules.
+// GuardsHost reports whether required encryption also covers traffic from the node itself to Pods. After a boot, Linux
+// sends that traffic by its default route until an agent has written its rules.
 func (n *Node) GuardsHost() bool { return n.EnforcesEncryption() && n.encryption.ready }
 
-// applyEncryptionSetting is called before an agent starts, and with boot set when the machine does.
+// applyEncryptionSetting makes the pending encryption setting the current one. It is called before an agent starts, and
+// with boot set when the machine boots.
 func (n *Node) applyEncryptionSetting(boot bool) {
 	e := &n.encryption
 	e.running = e.next
@@ -101,7 +103,7 @@ func (n *Node) tickWireGuard() {
 	})
 }
 
-// leftSwitch hears of a packet that leaves the node's switch by any port.
+// leftSwitch is called for each packet that leaves the node's switch by any port.
 func (n *Node) leftSwitch(p *packet.Packet) {
 	if p.Unauthenticated && n.world.OnUnauthenticated != nil {
 		n.world.OnUnauthenticated(n, p)
@@ -123,8 +125,9 @@ func (w *World) betweenNodes(from string, p *packet.Packet) bool {
 		slices.ContainsFunc(w.nodeOrder, func(n *Node) bool { return n.mac == p.EthDst }))
 }
 
-// portUnreachableReply returns the kernel's reply to a decrypted tunnel packet for which no tunnel port listens. The error quotes
-// the packet. For an unencrypted packet it is left out, as it changes nothing.
+// portUnreachableReply returns the ICMP error with which the kernel answers a decrypted tunnel packet if there is no
+// tunnel port. The error quotes the packet. For an unencrypted packet it returns nil, because the error would change
+// nothing.
 func portUnreachableReply(in *packet.Packet) *packet.Packet {
 	if !in.Decrypted {
 		return nil
@@ -139,8 +142,8 @@ func portUnreachableReply(in *packet.Packet) *packet.Packet {
 	return e
 }
 
-// ForgedFrame returns the frame inside a forged tunnel packet: a datagram for the discard port of a Pod, from an
-// address of the networks for documentation.
+// ForgedFrame returns the inner frame of a forged tunnel packet: a UDP datagram to the discard port of pod, from an
+// address that is reserved for documentation.
 func ForgedFrame(pod netip.Addr) *packet.Packet {
 	src := netip.MustParseAddr("192.0.2.66")
 	if pod.Is6() {
@@ -154,8 +157,8 @@ func ForgedFrame(pod netip.Addr) *packet.Packet {
 	return p
 }
 
-// Forge has an external host send ForgedFrame in an unencrypted tunnel packet to a Pod's node. It reports whether the
-// Pod received the datagram.
+// Forge sends ForgedFrame from an external host to a Pod's node, in an unencrypted tunnel packet. It reports whether
+// the Pod received the datagram.
 func (w *World) Forge(from, pod *Source, v6 bool) (bool, error) {
 	if from.Ext == nil || pod.Node == nil || !pod.Addr(v6).IsValid() {
 		return false, fmt.Errorf("forge %s -> %s: want an external host, and a Pod that runs", from.Name, pod.Name)

@@ -10,9 +10,9 @@ import (
 	"towtank/datapath/openflow"
 )
 
-// Fingerprint returns the objects of ours on a node, less what depends on chance: container ids and
-// what is derived from them, port numbers, cookies, group ids, marks and ages are renamed by their
-// meaning. Two nodes that came to the same state by different ways have the same fingerprint.
+// Fingerprint returns Towtank's objects on the node as sorted lines of text. Values that depend on history, such as
+// container IDs, port numbers, cookies, group IDs, marks and ages, are removed or replaced with stable names. Two nodes
+// that reached the same state in different ways therefore have the same fingerprint.
 func (n *Node) Fingerprint() []string {
 	r := n.canonicalNames()
 	var out []string
@@ -28,7 +28,8 @@ func (n *Node) Fingerprint() []string {
 	return out
 }
 
-// canonicalNames maps the names that depend on chance to what they stand for.
+// canonicalNames returns a Replacer that replaces the node's history-dependent values with stable names, such as
+// "PORT(default/a)" for a port number.
 func (n *Node) canonicalNames() *strings.Replacer {
 	pairs := map[string]string{}
 	if n.agent == nil || n.agent.loop == nil {
@@ -69,7 +70,7 @@ func (n *Node) canonicalNames() *strings.Replacer {
 		pairs[fmt.Sprintf("reg7=%#x", id)] = "reg7=" + owner
 	}
 	var list []string
-	// The longest first: no name may be cut by a shorter one.
+	// Replace the longest strings first, so that a shorter one cannot match a part of them.
 	for _, k := range slices.SortedFunc(maps.Keys(pairs), func(a, b string) int {
 		if len(a) != len(b) {
 			return len(b) - len(a)
@@ -81,7 +82,8 @@ func (n *Node) canonicalNames() *strings.Replacer {
 	return strings.NewReplacer(list...)
 }
 
-// Diff returns the lines that only one of two sorted lists has, with - and +.
+// Diff compares two sorted lists. It returns the lines that are only in a, prefixed with "- ", and those only in b,
+// prefixed with "+ ".
 func Diff(a, b []string) []string {
 	var out []string
 	i := 0

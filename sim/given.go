@@ -13,14 +13,14 @@ import (
 	"towtank/sim/kube"
 )
 
-// nodeObject returns the Node object that was made before its machine, nil if there is none.
+// nodeObject returns the named Node from the API server, or nil. A Node may be created before its machine.
 func (w *World) nodeObject(name string) *corev1.Node {
 	o, _ := w.Kube.Get(kube.KindNode, "", name)
 	node, _ := o.(*corev1.Node)
 	return node
 }
 
-// internalIP returns the first InternalIP of a family that a Node has; invalid if it has none.
+// internalIP returns the Node's first InternalIP of the IP family. It is invalid if there is none, or if node is nil.
 func internalIP(node *corev1.Node, v6 bool) netip.Addr {
 	for _, a := range cmp.Or(node, &corev1.Node{}).Status.Addresses {
 		if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeInternalIP && ip.Is6() == v6 {
@@ -30,12 +30,12 @@ func internalIP(node *corev1.Node, v6 bool) netip.Addr {
 	return netip.Addr{}
 }
 
-// podCIDRsOf returns the Pod networks of a Node, by familyIndex.
+// podCIDRsOf returns the Pod CIDRs of a Node, indexed by familyIndex.
 func podCIDRsOf(node *corev1.Node) [2]netip.Prefix {
 	return [2]netip.Prefix{podCIDROf(node, false), podCIDROf(node, true)}
 }
 
-// podCIDROf returns the Pod network of a family that a Node has; invalid if it has none.
+// podCIDROf returns the Node's Pod CIDR of the IP family. It is invalid if there is none, or if node is nil.
 func podCIDROf(node *corev1.Node, v6 bool) netip.Prefix {
 	spec := &cmp.Or(node, &corev1.Node{}).Spec
 	for _, text := range append(slices.Clip(spec.PodCIDRs), spec.PodCIDR) {
@@ -46,7 +46,8 @@ func podCIDROf(node *corev1.Node, v6 bool) netip.Prefix {
 	return netip.Prefix{}
 }
 
-// PortsAnnotation of a Node has the numbers that ports of its bridge are to get: NAME=NUMBER, separated by commas.
+// PortsAnnotation is the Node annotation that sets the OpenFlow port numbers on the node's bridge. Its value is a
+// comma-separated list of NAME=NUMBER.
 const PortsAnnotation = "towtank/ports"
 
 func requestedPortNumbers(node *corev1.Node) map[string]uint32 {
@@ -60,13 +61,14 @@ func requestedPortNumbers(node *corev1.Node) map[string]uint32 {
 	return numbers
 }
 
-// register makes the Node object of a new machine. One that was there keeps what it says, and gets what it lacks.
+// register creates the Node object of a new machine. If the Node already exists as given, it is recreated with the
+// machine's addresses and Pod CIDRs, and keeps its labels, annotations, taints, cordon, external IPs and readiness.
 func (n *Node) register(given *corev1.Node) error {
 	k := n.world.Kube
 	if given == nil {
 		return k.CreateNode(n.registration())
 	}
-	if err := k.Delete(kube.KindNode, "", n.name); err != nil { // its Pod networks cannot be changed
+	if err := k.Delete(kube.KindNode, "", n.name); err != nil { // Pod CIDRs are immutable
 		return err
 	}
 	if err := k.CreateNode(n.registration()); err != nil {
@@ -94,7 +96,8 @@ func (n *Node) register(given *corev1.Node) error {
 	return err
 }
 
-// isInNewSubnet reports whether an address of the newest node is in a subnet that machines have no route to yet.
+// isInNewSubnet reports whether a, an address of the newest node, is in a subnet to which the other machines have no
+// route yet.
 func (w *World) isInNewSubnet(a netip.Addr) bool {
 	before := w.nodeOrder[:len(w.nodeOrder)-1]
 	return (len(before) > 0 || !InFirstSubnet(a)) && !slices.ContainsFunc(before, func(n *Node) bool {

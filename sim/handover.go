@@ -10,7 +10,7 @@ import (
 	"towtank/sim/ovs"
 )
 
-// sendHandover is the agent's seam SendHandover. A message is lost if the nodes cannot reach each other.
+// sendHandover implements agent.Seams.SendHandover. The message is lost if the two nodes cannot reach each other.
 func (p *proc) sendHandover(node string, m boundary.Handover) {
 	from := p.node
 	w := p.node.world
@@ -22,7 +22,7 @@ func (p *proc) sendHandover(node string, m boundary.Handover) {
 	})
 }
 
-// connectionsSeam is datapath.KernelConnections on the models of a host and its switch.
+// connectionsSeam implements datapath.KernelConnections on the conntrack tables of a simulated host and its switch.
 type connectionsSeam struct{ p *proc }
 
 func (s connectionsSeam) OpenConnections(done func([]datapath.OpenConnection, error)) {

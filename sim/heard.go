@@ -15,7 +15,7 @@ import (
 	"towtank/datapath"
 )
 
-// newTold returns what an agent was told that was told nothing.
+// newTold returns an empty Told.
 func newTold() *Told {
 	return &Told{
 		Services: map[string]*corev1.Service{}, Slices: map[string]map[string]*discoveryv1.EndpointSlice{},
@@ -29,8 +29,8 @@ func newTold() *Told {
 	}
 }
 
-// apply keeps what an event says. It is the simulator's own record: an agent that forgets, mixes up or ignores what it
-// is told is judged by what it was told.
+// apply updates t with an event that the agent receives. The simulator keeps this record independently of the agent's
+// tables, so that checks can catch an agent that forgets, confuses or ignores its input.
 func (t *Told) apply(ev any) {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:
@@ -81,7 +81,7 @@ func (t *Told) applyObject(e boundary.ObjectEvent) {
 	case boundary.KindPeerPod:
 		storeObject(t.Peers, e)
 	case boundary.KindEndpointSlice:
-		// Found by its key: an agent that starts is told of thousands.
+		// Use the index instead of a search, because a starting agent receives thousands of slices.
 		if was, ok := t.serviceOf[e.Key]; ok {
 			delete(t.serviceOf, e.Key)
 			delete(t.Slices[was], e.Key)
@@ -99,6 +99,7 @@ func (t *Told) applyObject(e boundary.ObjectEvent) {
 	}
 }
 
+// storeObject stores the object of e in m, or deletes its key if e is a deletion.
 func storeObject[T any, P interface {
 	*T
 	runtime.Object

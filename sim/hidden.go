@@ -6,9 +6,10 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// A package that can reach a type through fields or methods pays for it: Go loads the type, and compiles the methods of
-// generic instances again. Every test of a user can reach World, so World keeps its largest parts in fields of type
-// any. These functions return them. They must be neither methods nor inlined, because both lead to the types again.
+// If a package can reach a type through fields or methods, Go loads that type when it compiles the package, and
+// compiles the methods of generic instances again. Every user's test can reach World, so to keep builds fast, World
+// stores its largest parts in fields of type any. The functions below return them with their real types. They must be
+// neither methods nor inlined, because either would make the types reachable again.
 
 // loopOf returns nil for the controller.
 //

@@ -7,11 +7,11 @@ import (
 	"towtank/sim/effects"
 )
 
-// hostSeam is datapath.Host on a simulated network namespace.
+// hostSeam implements datapath.Host on a simulated network namespace.
 type hostSeam struct{ p *proc }
 
-// Apply writes the objects of one stage, each class of them as an effect of its own, which a fault can hit. After an
-// effect without an answer the rest of the stage is not tried.
+// Apply writes the ops of one stage. Each class of ops is a separate effect, which a fault can hit. After an effect
+// with an unknown outcome, the rest of the stage is skipped.
 func (h hostSeam) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
 	results := make([]datapath.OpResult, 0, len(ops))
 	lane := "host"

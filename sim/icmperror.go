@@ -8,9 +8,9 @@ import (
 	"towtank/sim/packet"
 )
 
-// Refused sends a datagram from a client that closes its socket at once, so that its kernel answers the reply with an
-// ICMP error. It returns what the datagram experienced, and whether the error reached the server with the reply quoted
-// as the server sent it. Call it inside Peek.
+// Refused tests that ICMP errors reach a server. It sends a datagram from a client whose socket is already closed, so
+// that the client's kernel answers the reply with an ICMP error. r is the result of a first, ordinary exchange. told
+// reports whether the error reached the server, and quoted the reply as the server sent it. Call Refused inside Peek.
 func (w *World) Refused(f Flow) (r Result, told bool, err error) {
 	f.SPort = w.nextPeekPort()
 	c, err := w.traffic.dial(&f)
@@ -26,7 +26,7 @@ func (w *World) Refused(f Flow) (r Result, told bool, err error) {
 	return c.last, fl.gotICMPError, err
 }
 
-// noteError notes an ICMP error about the reply that has come to the server's sockets.
+// noteError sets f.gotICMPError if p is an ICMP error that has reached the server and quotes the server's reply.
 func (f *flight) noteError(p *packet.Packet) {
 	if p.IsICMPError() && p.Inner != nil && p.Dst == f.at.Addr() && p.Inner.Dst == f.seenSrc &&
 		netip.AddrPortFrom(p.Inner.Src, p.Inner.SrcPort) == f.at {
@@ -34,10 +34,10 @@ func (f *flight) noteError(p *packet.Packet) {
 	}
 }
 
-// Containers returns the containers of all nodes, with those whose Pod is gone.
+// Containers returns the sandboxes of all nodes, including those whose Pod has been deleted.
 func (w *World) Containers() []*kubelet.Sandbox[*host.Netns] { return kubeletOf(w).Sandboxes() }
 
-// SetOneWayLoss drops a share of the frames from one machine to another, in percent.
+// SetOneWayLoss drops the given percentage of the frames from one machine to another.
 func (w *World) SetOneWayLoss(from, to string, percent int) error {
 	return w.fabric.OneWayLoss(from, to, percent)
 }

@@ -12,11 +12,11 @@ import (
 	"towtank/sim/packet"
 )
 
-// Injected is what became of a raw packet.
+// Injected is the outcome of a raw packet that World.Inject sent.
 type Injected struct {
-	// Left is set if it left a switch by any port.
+	// Left is set if the packet left a switch by any port.
 	Left bool
-	// Changed names the neighbour entries that it changed.
+	// Changed lists the neighbour entries that the packet added or changed.
 	Changed []string
 	Result  Result // what a receiver saw, if one did
 }
@@ -24,8 +24,8 @@ type Injected struct {
 // Field is one field of a raw packet, named as OVS matches it.
 type Field struct{ Name, Value string }
 
-// Inject sends one raw packet out of a Pod's or external host's interface: the fields as given, the
-// rest as the sender would set it.
+// Inject sends one raw packet from the interface of a Pod or an external host. Header fields that are not in fields get
+// the values that the sender would normally use.
 func (w *World) Inject(src *Source, fields []Field) (Injected, error) {
 	var out Injected
 	if src.NS == nil {
@@ -57,7 +57,8 @@ func (w *World) Inject(src *Source, fields []Field) (Injected, error) {
 	return out, err
 }
 
-// neighbours returns every neighbour entry of every machine, as text.
+// neighbours returns the MAC address of each neighbour entry on all nodes, external hosts and Pods, by "OWNER IP
+// DEVICE".
 func (w *World) neighbours() map[string]string {
 	out := map[string]string{}
 	add := func(name string, ns *host.Netns) {
@@ -85,12 +86,12 @@ func (w *World) neighbours() map[string]string {
 	return out
 }
 
-// RawSender is who sends a raw packet, as its interface has it.
+// RawSender describes the interface that sends a raw packet. RawPacket takes default values from it.
 type RawSender struct {
 	MAC packet.MAC
 	// Addr and Gateway are invalid if there is none of the family.
 	Addr, Gateway func(v6 bool) netip.Addr
-	// Neighbour asks for the Ethernet address of a neighbour.
+	// Neighbour resolves the MAC address of a neighbour.
 	Neighbour func(ip netip.Addr) (packet.MAC, bool)
 }
 
@@ -115,7 +116,7 @@ func (s *Source) raw() (RawSender, error) {
 	}, nil
 }
 
-// RawPacket makes a packet: the fields as given, the rest as the sender would set it.
+// RawPacket builds a packet from fields. Other header fields get the values that src would normally use.
 func RawPacket(src RawSender, fields []Field) (*packet.Packet, error) {
 	v := map[string]string{}
 	for _, f := range fields {
@@ -201,11 +202,11 @@ func gatewayOf(src *Source, v6 bool) netip.Addr {
 	return netip.Addr{}
 }
 
-// resolve has the source look up the MAC of a neighbour, by sending it a packet that expires on the way.
+// resolve makes the source resolve the MAC address of ip, by sending it a packet with a TTL of 1.
 func (s *Source) resolve(ip netip.Addr) {
 	p := &packet.Packet{Proto: packet.ProtoUDP, SrcPort: 1, DstPort: 1, TTL: 1, Payload: "resolve"}
 	p.SetIPs(netip.Addr{}, ip)
-	_ = s.NS.Send(p) // whether it can be sent does not matter: that the neighbour was asked for does
+	_ = s.NS.Send(p) // only the ARP request or neighbour solicitation matters
 }
 
 func setField(p *packet.Packet, f Field) error {

@@ -8,7 +8,7 @@ import (
 	"towtank/sim/effects"
 )
 
-// ipamSeam is the boundary.IPAM of one agent.
+// ipamSeam implements boundary.IPAM for one agent, on the model of host-local.
 type ipamSeam struct{ p *proc }
 
 func (s ipamSeam) Add(a boundary.Attachment, done func([]netip.Prefix, error)) {
@@ -35,7 +35,7 @@ func (s ipamSeam) Del(a boundary.Attachment, done func(error)) {
 	})
 }
 
-// GC is an effect only if there is something to free.
+// GC frees the attachments that are not kept. It counts as an effect only if there is something to free.
 func (s ipamSeam) GC(keep []boundary.Attachment, keepIPs []netip.Addr, done func(error)) {
 	n := s.p.node
 	if len(n.ipam.Unused(keep, keepIPs)) == 0 {

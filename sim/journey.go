@@ -7,8 +7,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// LastJourney returns where the packets of the last probe went, for the invariants. Inside Peek that is the last probe
-// of the peek, and otherwise the last one that has left a trace.
+// LastJourney returns the path that the packets of the last probe took. The invariants use it. Inside Peek, it returns
+// the last probe of that peek; otherwise it returns the last probe outside any peek.
 func (w *World) LastJourney() journey.Journey {
 	if w.peek != nil {
 		return w.peek.journey
@@ -16,7 +16,7 @@ func (w *World) LastJourney() journey.Journey {
 	return w.traffic.journey
 }
 
-// saveJourney makes a flight the last one.
+// saveJourney makes the journey of f the one that World.LastJourney returns.
 func (t *traffic) saveJourney(f *flight) {
 	if t.w.peek != nil {
 		t.w.peek.journey = f.journey
@@ -33,14 +33,15 @@ func (t *traffic) flightOf(p *packet.Packet) *flight {
 	return nil
 }
 
-// recordLoss notes why a packet goes no further. A packet that waits for a neighbour may still go on.
+// recordLoss records why p stopped, if it belongs to the current flight. A packet that waits for neighbour resolution
+// may still continue.
 func (t *traffic) recordLoss(p *packet.Packet, why packet.Event) {
 	if f := t.flightOf(p); f != nil {
 		f.journey.End = why
 	}
 }
 
-// lostInSwitch notes that a node's switch has sent a packet to no port.
+// lostInSwitch records that the node's switch did not output p to any port.
 func (n *Node) lostInSwitch(p *packet.Packet, why packet.Event) {
 	if f := n.world.traffic.flightOf(p); f != nil {
 		f.noteDestination(n.name, p)
@@ -48,7 +49,8 @@ func (n *Node) lostInSwitch(p *packet.Packet, why packet.Event) {
 	}
 }
 
-// recordHop notes a frame on its way to the machine that has its MAC address. lost is nil if it arrives.
+// recordHop adds a frame's passage between two machines to the journey of the current flight. lost is the reason for
+// dropping the frame, or nil if it arrives.
 func (t *traffic) recordHop(from, to string, p *packet.Packet, lost packet.Event) {
 	f := t.flightOf(p)
 	if f == nil {
@@ -63,7 +65,7 @@ func (t *traffic) recordHop(from, to string, p *packet.Packet, lost packet.Event
 	f.journey.End = lost
 }
 
-// noteDestination notes it if a request has another destination than before.
+// noteDestination adds a Translation to the journey if p is the request and its destination has changed.
 func (f *flight) noteDestination(node string, p *packet.Packet) {
 	if f.delivered || isRefusal(p) || p.Inner != nil || (p.Src == f.dialled && p.DstPort == f.sport) {
 		return

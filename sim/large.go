@@ -6,7 +6,8 @@ import (
 	"towtank/agent/boundary"
 )
 
-// maxSmallClusterNodes is the size of the largest cluster that takes none of the shortcuts in docs/reference/simulator.md.
+// maxSmallClusterNodes is the size of the largest cluster that takes none of the shortcuts in
+// docs/reference/simulator.md.
 const maxSmallClusterNodes = 32
 
 func (w *World) isLarge() bool { return len(w.nodeOrder) > maxSmallClusterNodes }
@@ -17,12 +18,13 @@ const slicesBatch = 100 * time.Millisecond
 
 // sliceBatching is the state of postponeSlices.
 type sliceBatching struct {
-	kubeletWrites bool // at this moment
+	kubeletWrites bool // set while a kubelet is writing to the API
 	timerRuns     bool
 }
 
-// postponeSlices postpones only what follows from the writes of kubelets. A step of a scenario or a test sees the
-// effect of its own write at once, as in a small cluster.
+// postponeSlices schedules sync, the update of EndpointSlices, for the end of the current batch, and reports whether it
+// did. It only does so for a kubelet's write in a large cluster, so that a scenario or a test sees the effect of its
+// own write at once.
 func (w *World) postponeSlices(sync func()) bool {
 	b := &w.batching
 	if !w.isLarge() || !b.kubeletWrites {

@@ -21,11 +21,10 @@ import (
 	"towtank/sim/ovs/cli"
 )
 
-// MarkedJournal returns the effects since the last mark.
+// MarkedJournal returns the node's effects since the last World.Mark.
 func (n *Node) MarkedJournal() []effects.Entry { return n.journal[n.marked:] }
 
-// Holders returns the names of the machines that hold an address and are up, sorted by position: nodes
-// only.
+// Holders returns the names of the powered-on nodes that hold ip, in the order in which the nodes were added.
 func (w *World) Holders(ip netip.Addr) []string {
 	var out []string
 	for _, n := range w.nodeOrder {
@@ -36,10 +35,10 @@ func (w *World) Holders(ip netip.Addr) []string {
 	return out
 }
 
-// Await lets time pass until the condition holds, for at most limit.
+// Await runs events until cond returns true. It returns an error if that takes more virtual time than limit.
 func (w *World) Await(cond func() bool, limit time.Duration) error { return w.queue.Await(cond, limit) }
 
-// Exec has somebody type a command on a node.
+// Exec runs a command such as ip, iptables or ovs-ofctl on a node, as an administrator would, and returns its output.
 func (w *World) Exec(n *Node, command string) (string, error) {
 	if !n.up {
 		return "", fmt.Errorf("node %s is off", n.name)
@@ -67,13 +66,14 @@ func (w *World) Exec(n *Node, command string) (string, error) {
 	return n.ns.Exec(command)
 }
 
-// hostTools are the commands that somebody can type on a node, besides those of its switch.
+// hostTools are the commands that World.Exec accepts, besides the OVS tools.
 var hostTools = []string{
 	"ip", "iptables", "ip6tables", "iptables-restore", "ip6tables-restore", "iptables-save", "ip6tables-save",
 	"ipset", "sysctl", "conntrack",
 }
 
-// nodeSwitch is the switch of a node for tools: with a port, the device of the port comes and goes.
+// nodeSwitch adapts a node's switch for the OVS tools. Adding or deleting an internal port also creates or deletes its
+// device on the host.
 type nodeSwitch struct {
 	Switch
 	n *Node
@@ -81,7 +81,7 @@ type nodeSwitch struct {
 
 func (s nodeSwitch) ApplyPorts(ops []datapath.Op) []datapath.OpResult { return s.n.applyPorts(ops) }
 
-// ExecPod has somebody type a command in a Pod.
+// ExecPod runs a command in the network namespace of the Pod with the given namespace/name, and returns its output.
 func (w *World) ExecPod(key, command string) (string, error) {
 	s := kubeletOf(w).SandboxOf(key)
 	if s == nil || s.Lost() {
@@ -91,7 +91,8 @@ func (w *World) ExecPod(key, command string) (string, error) {
 	return s.Net.Exec(command)
 }
 
-// DumpText returns what is on a node, in the syntax of the tools: switch, host, store, or all for "".
+// DumpText returns a node's state in the syntax of ovs-ofctl, ip and similar tools. what selects "switch", "host" or
+// "store" (the agent's units), or all three if it is empty.
 func (w *World) DumpText(n *Node, what string) string {
 	var b strings.Builder
 	if what == "switch" || what == "" {
@@ -114,7 +115,8 @@ func (w *World) DumpText(n *Node, what string) string {
 	return b.String()
 }
 
-// Service returns what the agent says of a Service, and where that leads a client.
+// Service returns the agent's description of a Service, including where it would send a connection from client. of is
+// parsed by inspect.ParseQuestion.
 func (n *Node) Service(of string, client netip.Addr) (inspect.Service, error) {
 	if n.agent == nil || n.agent.loop == nil {
 		return inspect.Service{}, fmt.Errorf("the agent of %s does not run", n.name)
@@ -126,8 +128,9 @@ func (n *Node) Service(of string, client netip.Addr) (inspect.Service, error) {
 	return question.Ask(loopOf(n.agent), client), nil
 }
 
-// UnitBelongs reports whether a unit of an agent, or what it is about, is one of an object: pod, service,
-// egress or node. The flow that leaves a skipped Service to others is none of that Service (S-015).
+// UnitBelongs reports whether u belongs to the given Kubernetes object. u is a unit name, or an entry of
+// agent.Loop.About. kind is "pod", "service", "egress" or "node". The flow that bypasses a skipped Service does not
+// count as belonging to that Service.
 func UnitBelongs(u, kind, namespace, name string) bool {
 	k, rest := unit.Split(u)
 	switch kind {
@@ -144,7 +147,8 @@ func UnitBelongs(u, kind, namespace, name string) bool {
 	return false
 }
 
-// ObjectsOf returns the objects in the dumps of a node that its agent has for matching units.
+// ObjectsOf returns the installed datapath objects of the units that match accepts, either by their name or by a
+// Kubernetes object that they belong to.
 func (n *Node) ObjectsOf(match func(unit string) bool) []datapath.Object {
 	if n.agent == nil || n.agent.loop == nil {
 		return nil
@@ -170,24 +174,26 @@ func (n *Node) ObjectsOf(match func(unit string) bool) []datapath.Object {
 	return out
 }
 
-// Dump returns all objects of ours on a node.
+// Dump returns all of Towtank's objects on the node's switch and host.
 func (n *Node) Dump() []datapath.Object {
 	return append(n.sw.Dump(), n.ns.Dump()...)
 }
 
-// SetPodReady sets the readiness of a Pod; one that the kubelet starts anew keeps it.
+// SetPodReady sets the readiness of a Pod. The Pod keeps it if the kubelet starts it again.
 func (w *World) SetPodReady(key string, ready bool) error {
 	kubeletOf(w).SetReady(key, ready)
 	ns, name, _ := strings.Cut(key, "/")
 	return w.Kube.SetPodReady(ns, name, ready)
 }
 
-// EndServers ends the processes of a Pod, whose network stays until it is deleted: its ports are refused.
+// EndServers stops the processes of a Pod, so that connections to its ports are refused. Its network stays until the
+// Pod is deleted.
 func (w *World) EndServers(key string) {
 	kubeletOf(w).EndServers(key)
 }
 
-// SetEndpoints gives a Service without selector endpoints that answer, spread over nodes.
+// SetEndpoints gives a Service without a selector count endpoints that accept connections. They are assigned in turn to
+// the nodes in on.
 func (w *World) SetEndpoints(namespace, service string, count int, on []*Node) error {
 	if len(on) == 0 {
 		return errors.New("there is no node to put endpoints on")
@@ -195,23 +201,24 @@ func (w *World) SetEndpoints(namespace, service string, count int, on []*Node) e
 	return w.traffic.addEndpoints(namespace, service, count, on)
 }
 
-// Kinds returns every kind that an agent may watch, with whatever options.
+// Kinds returns every kind that an agent may watch, under any options.
 func Kinds() []kube.Kind {
 	return append(kindsOf(boundary.AgentKinds(true)), kube.KindClusterNetworkPolicy)
 }
 
-// DryRestart returns the ops that a restart of the node's agent would apply, if it heard of the same objects and
-// members. It is fed the simulator's record of those, so that it shows what the running agent has lost or mixed up.
+// DryRestart returns the ops that the node's agent would apply if it restarted now and received the same objects and
+// members. Its input is the simulator's record (see Told), so the ops reveal state that the running agent has lost or
+// confused.
 func (n *Node) DryRestart() ([]datapath.Op, error) {
 	if n.agent == nil || n.agent.loop == nil {
 		return nil, nil
 	}
 	if !loopOf(n.agent).Left() {
-		return nil, nil // it keeps an address for its next holder, and a dry run takes no part in a handover
+		return nil, nil // the agent keeps an address for its next holder, and a dry run cannot do a handover
 	}
 	cfg := n.config()
 	t := n.agent.received
-	if loopOf(n.agent).Observed() { // whoever observes the node asks the new agent, too
+	if loopOf(n.agent).Observed() { // a client that watches connections would also watch the new agent
 		cfg.FlowLog = config.FlowLogAll
 	}
 	return dryrun.Restart(dryrun.Node{
@@ -228,7 +235,7 @@ func (n *Node) DryRestart() ([]datapath.Op, error) {
 	})
 }
 
-// Desired returns what the node's agent wants on it, sorted by key.
+// Desired returns the objects that the node's agent wants installed, sorted by key.
 func (n *Node) Desired() []datapath.Object {
 	if n.agent == nil || n.agent.loop == nil {
 		return nil

@@ -11,8 +11,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// Ask sends a DNS query on a new connection. Any server that receives it gives the reply of the exchange. The verdict
-// is OK if the client has received all of that reply.
+// Ask sends the DNS query of x on a new connection. Whichever server receives it responds with the reply of x. The
+// verdict is OK if the client receives the whole reply.
 func (w *World) Ask(f Flow, x dns.Exchange) (Result, error) {
 	c := &Conn{t: w.traffic, flow: f}
 	pieces := x.Reply
@@ -52,7 +52,7 @@ func (w *World) Ask(f Flow, x dns.Exchange) (Result, error) {
 	return result, nil
 }
 
-// replyTo returns what a server answers in the place of an echo.
+// replyTo returns a server's response to in, with data as its payload.
 func replyTo(in *packet.Packet, data string) *packet.Packet {
 	out := &packet.Packet{Payload: data}
 	if in.Proto == packet.ProtoUDP { // so that it is fragmented if it is too long
@@ -62,7 +62,7 @@ func replyTo(in *packet.Packet, data string) *packet.Packet {
 	return out
 }
 
-// copyDNSReply gives the agent a packet that a resolver has sent to a Pod.
+// copyDNSReply passes the switch's copy of a DNS reply for a Pod to the agent, either at once or 1 ms later.
 func (n *Node) copyDNSReply(in ovs.PacketIn) {
 	w := n.world
 	p := n.agent
@@ -101,18 +101,19 @@ func (n *Node) copyDNSReply(in ovs.PacketIn) {
 	})
 }
 
-// shouldDelayCopy decides whether the agent gets the copy of an answer only after the Pod's next packet, which happens in real
-// Open vSwitch because another thread passes that on.
+// shouldDelayCopy decides, partly at random, whether the agent gets the copy of a DNS reply only after the Pod's next
+// packet. This happens in real Open vSwitch, where another thread forwards that packet.
 func (n *Node) shouldDelayCopy(copied *packet.Packet) bool {
 	w := n.world
 	p := n.agent
-	// Records would lack the name, so it happens only where no record depends on it.
+	// A late copy would leave flow records without the domain name, so delay it only if no record depends on it.
 	mayBeLate := w.opts.NetworkPolicy == config.PolicyEnforce && !loopOf(p).Observed()
 	switch {
 	case p.paused:
 		return true
 	case copied.Proto == packet.ProtoTCP:
-		// The agent asks again before the scenario goes on, so that it gets the same answer. Only that may be late.
+		// The agent must repeat the query before the scenario continues, so that it gets the same reply. Only the reply
+		// to that repeated query may be late.
 		mayBeLate = mayBeLate && copied.Trace == 0 && copied.Payload != ""
 	case p.lateDNSReplies > 0:
 		return true
@@ -120,7 +121,7 @@ func (n *Node) shouldDelayCopy(copied *packet.Packet) bool {
 	return mayBeLate && w.chance.Order.IntN(2) > 0
 }
 
-// packetOut is the agent's seam of that name. It is for TCP and UDP.
+// packetOut implements agent.Seams.PacketOut for TCP and UDP packets.
 func (p *proc) packetOut(port uint32, actions []openflow.Action, frame []byte) {
 	n := p.node
 	w := p.node.world
@@ -142,7 +143,7 @@ func (p *proc) packetOut(port uint32, actions []openflow.Action, frame []byte) {
 	w.queue.Post(n.name+"/packet-out", "segment", send) // the reply must not arrive while the loop runs
 }
 
-// noteQuery tells OnQuery of a packet of an agent, if that is a query over UDP.
+// noteQuery calls World.OnQuery if p, a packet from an agent, is a DNS query over UDP.
 func (w *World) noteQuery(n *Node, p *packet.Packet) {
 	if p.Proto != packet.ProtoUDP || w.OnQuery == nil {
 		return
@@ -152,15 +153,16 @@ func (w *World) noteQuery(n *Node, p *packet.Packet) {
 	}
 }
 
-// sequenceNumber is the agent's seam Random. No Pod of the tank guesses, so the numbers only differ.
+// sequenceNumber implements agent.Seams.Random, which supplies initial TCP sequence numbers. Simulated Pods do not
+// guess them, so they only need to be distinct.
 func (p *proc) sequenceNumber() uint32 {
 	t := p.node.world.traffic
 	t.sequence += 1 << 17
 	return t.sequence
 }
 
-// checkResolverLeak reports a packet that has reached a Pod although it belongs to an agent's connection to a resolver, and
-// so to no probe. The Pod could use its sequence numbers to forge an answer.
+// checkResolverLeak fails the run if a Pod receives a segment of an agent's TCP connection to a DNS resolver. The Pod
+// could use its sequence numbers to forge a reply. Such a segment belongs to no probe.
 func (t *traffic) checkResolverLeak(p *packet.Packet) {
 	if p.Trace == 0 && p.Proto == packet.ProtoTCP && p.SrcPort == dns.Port {
 		t.w.reportProblem("a Pod has received a segment of the agent's connection to a resolver: " + p.String())
@@ -174,7 +176,7 @@ func (t *traffic) cacheOf(server string) dns.Cache {
 	return t.caches[server]
 }
 
-// replyToAgent returns what a server answers to an agent's query, or nil for another packet.
+// replyToAgent returns the server's reply if in is a DNS query from an agent, and otherwise nil.
 func (t *traffic) replyToAgent(server string, in *packet.Packet) *packet.Packet {
 	if in.Trace != 0 || in.Payload == "" {
 		return nil
@@ -189,7 +191,7 @@ func (t *traffic) replyToAgent(server string, in *packet.Packet) *packet.Packet 
 		TCPFlags: packet.ACK | packet.PSH, Seq: in.Ack, Ack: in.Seq + uint32(len(in.Payload))}
 }
 
-// hold gives the agent a denied packet, which it will send again.
+// hold passes a denied packet to the agent, which holds it and later sends it through the switch again.
 func (n *Node) hold(in ovs.PacketIn, wire *openflow.PacketIn) {
 	w := n.world
 	p := n.agent
@@ -214,10 +216,11 @@ func (n *Node) hold(in ovs.PacketIn, wire *openflow.PacketIn) {
 	})
 }
 
-// maxHoldTime is longer than any agent keeps a packet.
+// maxHoldTime is how long a client waits for a held packet. It is longer than any agent holds one.
 const maxHoldTime = 4 * time.Second
 
-// await lets time pass until the agent has sent a held packet again. What happens meanwhile is not in a trace.
+// await runs events until the agent releases the held packet of f, dies or is paused, for at most maxHoldTime. Tracing
+// is suspended in the meantime.
 func (t *traffic) await(f *flight) error {
 	if tr := t.w.tracer; tr != nil {
 		tr.on = false
@@ -228,7 +231,8 @@ func (t *traffic) await(f *flight) error {
 	return t.w.queue.Until(maxHoldTime, func() bool { return f.heldBy == nil || f.heldBy.dead || f.heldBy.paused })
 }
 
-// resume calls send, and attributes its packets to a flight if the client still waits for that.
+// resume calls send, which releases a held packet. If the client is still waiting, the resulting packets count as part
+// of f.
 func (t *traffic) resume(f *flight, send func()) {
 	if !f.awaited {
 		send()

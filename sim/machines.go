@@ -13,10 +13,10 @@ import (
 	"towtank/sim/kube"
 )
 
-// This file has what happens to the machines of a running cluster: they join, leave for good, and change their uplinks.
+// This file changes the machines of a running cluster: they join, are removed, or change their uplinks.
 
-// JoinNode boots a new machine, and has its kubelet register it. Addresses and Pod CIDRs that the configuration lacks
-// are the next ones of the address plan. If a Node of that name exists, the machine takes over its Pod CIDRs and Pods.
+// JoinNode boots a new machine, registers its Node and starts its agent. Addresses and Pod CIDRs that are missing from
+// c get the next default values. If a Node of that name exists, the machine takes over its Pod CIDRs and Pods.
 func (w *World) JoinNode(c kube.NodeConfig) (*Node, error) {
 	var ips [2]netip.Addr
 	for _, ip := range c.IPs {
@@ -47,8 +47,8 @@ func familyIndex(ip netip.Addr) int {
 	return 0
 }
 
-// announce tells the neighbours where the node's addresses are, as network managers do. Another machine may have had
-// them a moment ago.
+// announce sends a gratuitous ARP or neighbour advertisement for each of the node's addresses, as network managers do.
+// Another machine may have had them a moment ago.
 func (n *Node) announce() (err error) {
 	for _, ip := range n.addresses() {
 		err = errors.Join(err, n.ns.Announce(ip, Uplink))
@@ -56,8 +56,8 @@ func (n *Node) announce() (err error) {
 	return err
 }
 
-// RemoveNode takes a machine away for good. Its Node and Pods are deleted after a delay, which may be 0, unless a
-// machine of the same name has joined by then. World.Nodes no longer has the node.
+// RemoveNode removes a machine permanently, also from World.Nodes. Its Node and Pods are deleted after deleteAfter,
+// which may be 0, unless a machine of the same name has joined by then.
 func (w *World) RemoveNode(n *Node, deleteAfter time.Duration) error {
 	w.NodeDown(n, false)
 	w.unusedFaults = append(w.unusedFaults, n.unusedFaults()...)
@@ -83,8 +83,8 @@ func (w *World) deleteRemovedNodes() {
 	}
 }
 
-// newOrReusedNode returns the Node for a new machine. It reuses that of a removed machine with the same name, because the
-// lives of agents and their effects are counted by name.
+// newOrReusedNode returns the Node for a new machine. If a removed machine had the same name, its Node is reset and
+// reused, because agent starts and effects are counted by name.
 func (w *World) newOrReusedNode(name string) (*Node, error) {
 	n := w.nodes[name]
 	switch {
@@ -178,7 +178,7 @@ func (w *World) RestoreAPI() error {
 	return nil
 }
 
-// FillConntrack has idle connections of other software use so many entries of a node's conntrack table.
+// FillConntrack occupies count entries of a node's conntrack table with idle connections of other software.
 func (w *World) FillConntrack(n *Node, count int) error {
 	if !n.up {
 		return fmt.Errorf("node %s is off", n.name)

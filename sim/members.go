@@ -9,7 +9,7 @@ import (
 	"towtank/sim/gossip"
 )
 
-// newMembers returns the membership of the world's agents.
+// newMembers creates the gossip model, and connects it to the world's clock, network and agents.
 func newMembers(w *World) *gossip.Members {
 	return gossip.New(gossip.Config{
 		Timeout: w.opts.MemberTimeout, Rejoin: w.opts.MemberRejoin, Reachable: w.connected,
@@ -38,8 +38,8 @@ func newMembers(w *World) *gossip.Members {
 	})
 }
 
-// memberBatchDelay is how long an agent in a large cluster waits for more joins and changes of readiness. A cluster that
-// starts has several of them for each pair of nodes, and each event lists all members.
+// memberBatchDelay is how long joins and readiness changes are batched for an agent in a large cluster. A starting
+// cluster has several of them for each pair of nodes, and each event lists all members.
 const memberBatchDelay = 10 * time.Millisecond
 
 // uplinkDown reports whether a machine is a node whose uplink is a port of a userspace switch that does not run.
@@ -62,7 +62,8 @@ func (w *World) reachesWitness(node string) bool {
 		slices.ContainsFunc(w.extOrder, func(x *External) bool { return w.connected(node, x.name) })
 }
 
-// unsettleGossip notes that an agent or the network changed: it takes a while until every agent has noticed.
+// unsettleGossip records that an agent or the network has changed. GossipSettled returns false until all agents have
+// had time to notice.
 func (w *World) unsettleGossip() { w.unsettleGossipFor(w.opts.MemberTimeout + w.opts.MemberRejoin) }
 
 func (w *World) unsettleGossipFor(d time.Duration) {
@@ -71,10 +72,11 @@ func (w *World) unsettleGossipFor(d time.Duration) {
 	}
 }
 
-// GossipSettled reports whether every agent has had the time to notice who is alive.
+// GossipSettled reports whether enough time has passed since the last change for every agent to know which members are
+// alive.
 func (w *World) GossipSettled() bool { return !w.queue.Now().Before(w.gossipSettlesAt) }
 
-// membersSeam is the boundary.Members of one agent.
+// membersSeam implements boundary.Members for one agent, on the gossip model.
 type membersSeam struct{ p *proc }
 
 func (m membersSeam) SetPeers(peers map[string]netip.Addr) {

@@ -19,10 +19,10 @@ type External struct {
 	index     int
 	addrs     []netip.Addr
 	net       string // "" for the nodes' subnet
-	next      *Node  // to whom it sends what nobody on its link answers for; nil: the first node, or nobody if alone
+	next      *Node  // next hop for addresses that are not on its link; nil means the first node, unless noNextHop
 	noNextHop bool
 	ns        *host.Netns
-	via       map[netip.Addr]netip.Addr // next hops of addresses that nobody on its link answers for
+	via       map[netip.Addr]netip.Addr // the next hop of each host route that prepare has added
 }
 
 // Name returns the host's name.
@@ -54,15 +54,15 @@ type network struct {
 	ns     *host.Netns // of the router
 }
 
-// addRouteTo gives a machine the route to a network, by its router on the nodes' subnet, in which the machine is
-// with its link dev.
+// addRouteTo adds a route to nw in ns, through the network's router. dev is the link of ns on the nodes' subnet.
 func (w *World) addRouteTo(ns *host.Netns, nw *network, dev string) {
 	if err := ns.AddRoute(datahost.Route{Dst: nw.cidr, Via: nw.router, Dev: dev}); err != nil {
 		w.reportProblem(nw.name + ": " + err.Error())
 	}
 }
 
-// address returns the address of the network with a number, which IPv6 has as its last decimal digits.
+// address returns the network's address with the given host number. For IPv6, the decimal digits of number become the
+// last group, so 101 gives ::101.
 func (nw *network) address(number int) netip.Addr {
 	if nw.cidr.Addr().Is6() {
 		b := nw.cidr.Addr().As16()
@@ -77,7 +77,7 @@ func (nw *network) address(number int) netip.Addr {
 	return a
 }
 
-// RouterAt returns the VLAN on which the router of a network has an address, and whether there is such a router.
+// RouterAt returns the VLAN of the network whose router has the address a on that VLAN, and whether there is one.
 func (w *World) RouterAt(a netip.Addr) (vlan int, found bool) {
 	for _, name := range slices.Sorted(maps.Keys(w.nets)) {
 		if n := w.nets[name]; n.cidr.Addr().Next() == a {
@@ -103,14 +103,14 @@ func (w *World) AddNetwork(name string, cidr netip.Prefix, vlan int) error {
 		return err
 	}
 	w.nets[name].ns = router
-	// The nodes' subnet knows the way to the network: by its router.
+	// Machines on the nodes' subnet reach the network through its router.
 	for _, n := range w.nodeOrder {
 		w.addRouteTo(n.ns, w.nets[name], Uplink)
 	}
 	for _, x := range w.extOrder {
 		w.addRouteTo(x.ns, w.nets[name], Uplink)
 	}
-	// So do the routers.
+	// So do the routers of the other networks.
 	for _, other := range slices.Sorted(maps.Keys(w.nets)) {
 		if o := w.nets[other]; other != name && o.cidr.Addr().Is6() == cidr.Addr().Is6() {
 			w.addRouteTo(o.ns, w.nets[name], fabric.NativeLink)
@@ -123,16 +123,18 @@ func (w *World) AddNetwork(name string, cidr netip.Prefix, vlan int) error {
 	return nil
 }
 
-// ExternalConfig says what an external host is like.
+// ExternalConfig configures an external host.
 type ExternalConfig struct {
 	Name  string
-	Addrs []netip.Addr // empty: given by position
+	Addrs []netip.Addr // if empty, the next default addresses
 	Net   string
 	Serve []Port // empty: 8080/tcp and 8080/udp
-	Next  string // node; empty: the first; NoNext: it sends nothing to addresses that nobody on its link has
+	// Next names the node that gets packets for addresses that are not on the host's link. If it is empty, the first
+	// node does. With NoNext, the host has no such next hop.
+	Next string
 }
 
-// NoNext is an ExternalConfig.Next that is no node.
+// NoNext is the value of ExternalConfig.Next for a host that uses no node as its next hop.
 const NoNext = "none"
 
 // Port is a port and IP protocol number.
@@ -224,7 +226,7 @@ func (w *World) attach(name string, ns *host.Netns, mac packet.MAC, vlan uint16,
 	}
 }
 
-// prefixLen returns the length of the subnet that an address on the fabric is in.
+// prefixLen returns the prefix length of the subnet or VLAN network that contains a.
 func (w *World) prefixLen(a netip.Addr) int {
 	for _, name := range slices.Sorted(maps.Keys(w.nets)) { // two may overlap
 		if nw := w.nets[name]; nw.cidr.Contains(a) {
@@ -234,7 +236,7 @@ func (w *World) prefixLen(a netip.Addr) int {
 	return Subnet(a).Bits()
 }
 
-// macOf returns the address of a machine on the fabric, made from its name.
+// macOf derives a locally administered MAC address from a hash of name.
 func macOf(name string) packet.MAC {
 	m := packet.MAC{0x02}
 	h := uint64(14695981039346656037)
@@ -247,14 +249,15 @@ func macOf(name string) packet.MAC {
 	return m
 }
 
-// partition says who is cut off from whom: members of different groups are; who is in no group is cut
-// off from nobody.
+// partition is a network partition. Machines in different groups cannot reach each other. A machine that is in no group
+// reaches all others.
 type partition struct{ groups [][]string }
 
 // apiServer is how a partition names the API server.
 const apiServer = "api"
 
-// SetPartition replaces the partition; the group "*" is everybody who is not named.
+// SetPartition replaces the current network partition. Machines in different groups cannot reach each other. In a
+// group, "api" stands for the API server, and "*" for all machines that are not named, including the API server.
 func (w *World) SetPartition(groups [][]string) error {
 	p := &partition{}
 	named := map[string]bool{}
@@ -307,7 +310,8 @@ func (w *World) Heal() {
 	w.networkChanged()
 }
 
-// networkChanged is called when somebody was cut off or reconnected: watches and the membership follow.
+// networkChanged is called when a machine is cut off or reconnected. It updates the membership, suspends or resumes
+// watches, and retries the start of agents that wait for the API server.
 func (w *World) networkChanged() {
 	w.unsettleGossip()
 	w.lastNetworkChange = w.queue.Now()
@@ -346,10 +350,10 @@ func (w *World) reachable(a, b string) bool {
 
 func (w *World) apiReachable(node string) bool { return w.reachable(node, apiServer) }
 
-// SetLoss drops a share of the frames between two machines, in percent.
+// SetLoss drops the given percentage of the frames between two machines, in both directions.
 func (w *World) SetLoss(a, b string, percent int) error { return w.fabric.Loss(a, b, percent) }
 
-// onFrame hears of every frame that a machine sends on the fabric.
+// onFrame is called for every frame that a machine sends on the fabric.
 func (w *World) onFrame(from string, p *packet.Packet) {
 	if p.Trace != 0 && p.IsIP() {
 		w.traffic.onTransmit(from, p)
@@ -359,8 +363,7 @@ func (w *World) onFrame(from string, p *packet.Packet) {
 	}
 }
 
-// nextHop returns the node that the host sends to what nobody on its link answers for; nil if there is
-// no node.
+// nextHop returns the node to which the host sends packets for addresses that are not on its link, or nil.
 func (x *External) nextHop() *Node {
 	if (x.next == nil || x.next.removed) && !x.noNextHop && len(x.world.nodeOrder) > 0 {
 		return x.world.nodeOrder[0]
@@ -368,11 +371,11 @@ func (x *External) nextHop() *Node {
 	return x.next
 }
 
-// prepare gives an external host the route that it needs to dial an address. Nobody on its link answers ARP for a
-// load-balancer address or a Pod: packets to those go to a node, the next hop.
+// prepare adds the host route that x needs to reach dst. No machine on its link answers ARP for a load-balancer address
+// or a Pod, so such packets go through the node next, or through x.nextHop() if next is nil.
 func (x *External) prepare(dst netip.Addr, next *Node) error {
 	if x.net != "" {
-		return nil // its router knows the way, and no node is on its link
+		return nil // its router has the routes, and no node is on its link
 	}
 	if next == nil {
 		next = x.nextHop()
@@ -398,8 +401,8 @@ func (x *External) prepare(dst netip.Addr, next *Node) error {
 	return x.route(dst, via)
 }
 
-// foundOnLink is called when a node gets an address. External hosts stop sending its packets to their next hop, which
-// they did only because no machine had it.
+// foundOnLink is called when a node gets the address a. External hosts on that link remove their host route for a,
+// which they needed only while no machine had it.
 func (w *World) foundOnLink(a netip.Addr) {
 	for _, x := range w.extOrder {
 		if x.onLink(a) {
@@ -408,7 +411,7 @@ func (w *World) foundOnLink(a netip.Addr) {
 	}
 }
 
-// inNetwork reports whether an address is in a VLAN, to which the routes of all machines lead.
+// inNetwork reports whether a is in one of the VLAN networks, to which all machines have routes.
 func (w *World) inNetwork(a netip.Addr) bool {
 	return slices.ContainsFunc(slices.Sorted(maps.Keys(w.nets)),
 		func(name string) bool { return w.nets[name].cidr.Contains(a) })
@@ -419,8 +422,8 @@ func (x *External) onLink(dst netip.Addr) bool {
 	return slices.ContainsFunc(x.ns.Addresses(), func(p netip.Prefix) bool { return p.Masked().Contains(dst) })
 }
 
-// route has the host reach an address by a next hop: by none if it is not valid, on its link if it is
-// the address itself.
+// route sets the host route for dst to go through via. An invalid via removes the route, and via == dst makes it an
+// on-link route.
 func (x *External) route(dst, via netip.Addr) error {
 	old := x.via[dst]
 	if old == via {
@@ -428,7 +431,7 @@ func (x *External) route(dst, via netip.Addr) error {
 	}
 	route := ipCommand(dst) + " route %s " + netip.PrefixFrom(dst, dst.BitLen()).String()
 	if old.IsValid() {
-		// Somebody may have deleted it by hand.
+		// Ignore errors, because the route may have been deleted by hand.
 		_, _ = x.ns.Exec(fmt.Sprintf(route, "del"))
 		delete(x.via, dst)
 	}
@@ -444,8 +447,9 @@ func (x *External) route(dst, via netip.Addr) error {
 	return err
 }
 
-// hasOwnerOnLink reports whether a machine answers ARP for an address, or is known to own it while it is
-// off or cut off.
+// hasOwnerOnLink reports whether x should reach dst without a node as next hop. That is the case for the address of a
+// node (even one that is down) or of an external host, for an address that a reachable node holds, and for a Pod's
+// secondary interface.
 func (w *World) hasOwnerOnLink(x *External, dst netip.Addr) bool {
 	for _, n := range w.nodeOrder {
 		if n.v4 == dst || n.v6 == dst {
@@ -472,7 +476,7 @@ func ipCommand(a netip.Addr) string {
 	return "ip"
 }
 
-// addRoutes gives a machine on the nodes' link the routes to all networks, and to the other subnets of nodes.
+// addRoutes adds routes in ns to all VLAN networks, to Options.OnLink, and to the other subnets of nodes.
 func (w *World) addRoutes(ns *host.Netns) {
 	for _, name := range slices.Sorted(maps.Keys(w.nets)) {
 		w.addRouteTo(ns, w.nets[name], Uplink)
@@ -480,7 +484,7 @@ func (w *World) addRoutes(ns *host.Netns) {
 	w.addOnLinkRoutes(ns)
 }
 
-// addOnLinkRoutes gives a machine the routes to all networks on the nodes' link.
+// addOnLinkRoutes adds on-link routes in ns for Options.OnLink and for the other subnets of nodes.
 func (w *World) addOnLinkRoutes(ns *host.Netns) {
 	for _, p := range w.opts.OnLink {
 		if _, err := ns.Exec(ipCommand(p.Addr()) + " route replace " + p.String() + " dev " + Uplink); err != nil {
@@ -490,7 +494,8 @@ func (w *World) addOnLinkRoutes(ns *host.Netns) {
 	w.addSubnetRoutes(ns)
 }
 
-// updateSubnetRoutes is called when a node may have come to another subnet: all machines on the nodes' link get a route to it.
+// updateSubnetRoutes gives all machines on the nodes' link a route to every node subnet. It is called when a node may
+// have moved to a new subnet.
 func (w *World) updateSubnetRoutes() {
 	for _, n := range w.nodeOrder {
 		if n.up && w.addSubnetRoutes(n.ns) {
@@ -504,8 +509,8 @@ func (w *World) updateSubnetRoutes() {
 	}
 }
 
-// addSubnetRoutes gives a machine on the nodes' link routes to those subnets of nodes in which it is not: they are on the link,
-// too. It reports whether there are any.
+// addSubnetRoutes adds an on-link route in ns for each node subnet in which ns has no address; all these subnets share
+// one link. It reports whether there are any.
 func (w *World) addSubnetRoutes(ns *host.Netns) (others bool) {
 	for _, n := range w.nodeOrder {
 		for _, a := range n.addresses() {

@@ -32,7 +32,7 @@ const (
 
 // Node is one machine of the cluster: its kernel (ns), its switch (sw), and the agent that runs on it.
 type Node struct {
-	mappings []portMapping // of host ports
+	mappings []portMapping // installed by the portmap plugin
 
 	world *World
 	name  string
@@ -41,14 +41,14 @@ type Node struct {
 	v4, v6     netip.Addr
 	podCIDRs   []netip.Prefix
 	mac        packet.MAC     // of the uplink
-	nodeConfig *learnedConfig // by the last agent, nil before the first
+	nodeConfig *learnedConfig // read by the latest agent; nil before the first
 	ns         *host.Netns
 	sw         Switch
 	internal   []string // devices of internal ports, sorted
 	tunnels    *tunnels
 	ipam       *hostlocal.Store
 	ipamFree   time.Time // when the lock of the address files is free
-	// networks are the files of the plugin host-local, by the network for which it was called.
+	// networks holds the allocations of host-local as a delegated IPAM plugin, by CNI network name.
 	networks map[string]*hostlocal.Store
 	agent    *proc
 	process  *Process // see World.SetProgram
@@ -64,22 +64,22 @@ type Node struct {
 	effects        int
 	journal        []effects.Entry
 	marked         int                 // length of the journal at the last mark
-	objectsByUnit  map[string][]string // what a unit was about at its last effect
+	objectsByUnit  map[string][]string // the Kubernetes objects of each unit at its last effect
 	packetIns      int                 // since the last mark
 	downTimer      interface{ Stop() }
 	deleteTimer    interface{ Stop() } // see RemoveNode
 	removed        bool                // the machine was removed
 	foreignVersion int                 // see HandVersion
 	commands       int                 // see Commands
-	// unitByCookie are the names of units by their cookies, as of the last time that Owner missed one.
+	// unitByCookie caches unit names for Owner, which rebuilds it on a miss.
 	unitByCookie map[uint64]string
-	// pendingTimeouts is how many effects wait for an answer that a fault has swallowed.
+	// pendingTimeouts counts the effects whose reply a fault has dropped, and that have not timed out yet.
 	pendingTimeouts   int
 	agentStarts       int // see Life
 	pauses            int
-	awaitsAPI         bool            // its agent was started, and has not got its configuration from the API server yet
-	unconfigured      bool            // that agent has found a Node or links with which it cannot start
-	pausedBeforeStart bool            // its agent is paused while it waits for that
+	awaitsAPI         bool            // the agent is starting, and waits for its configuration
+	unconfigured      bool            // it waits because the Node or the links are not usable yet
+	pausedBeforeStart bool            // it was paused while it waited
 	antrea            bool            // see TakenOver
 	antreaPorts       map[string]bool // ports that Antrea's agent left
 	ptpLinks          map[string]bool // links that the plugin ptp made
@@ -133,11 +133,11 @@ func (n *Node) UplinkMTU() int { return n.ns.Link(Uplink).MTU() }
 // PodCIDRs returns the node's Pod networks.
 func (n *Node) PodCIDRs() []netip.Prefix { return n.podCIDRs }
 
-// maxLowAddressNodes is how many nodes have their addresses below those of the external hosts.
+// maxLowAddressNodes is the number of nodes whose default addresses fit below those of the external hosts.
 const maxLowAddressNodes = 89
 
-// AddNode adds the next node: its machine, its Node object, and its agent, which starts.
-// If the Node object is there already, the machine has the addresses and Pod networks that it names.
+// AddNode boots a new machine, creates its Node object, and starts its agent. If the Node object already exists, the
+// machine takes its addresses and Pod CIDRs from it.
 func (w *World) AddNode(name string) (*Node, error) {
 	given := w.nodeObject(name)
 	return w.addNode(name, internalIP(given, false), internalIP(given, true))
@@ -156,8 +156,8 @@ func (w *World) addNode(name string, v4, v6 netip.Addr) (*Node, error) {
 	return n, nil
 }
 
-// addMachine boots the next machine. Its addresses and Pod CIDRs are by familyIndex; the address plan gives those that
-// are not valid.
+// addMachine creates and boots a machine, without a Node object or an agent. ips and cidrs are indexed by familyIndex,
+// and invalid entries get the next default values.
 func (w *World) addMachine(name string, ips [2]netip.Addr, cidrs [2]netip.Prefix) (*Node, error) {
 	n, err := w.newOrReusedNode(name)
 	if err != nil {
@@ -204,7 +204,8 @@ func (w *World) addMachine(name string, ips [2]netip.Addr, cidrs [2]netip.Prefix
 	return n, nil
 }
 
-// OnNode has f called with a node when it is made, or at once if it was.
+// OnNode calls f when the named node is created, before its agent starts. If the node already exists, or name is
+// ControllerName, it calls f at once.
 func (w *World) OnNode(name string, f func(*Node)) {
 	switch n := w.nodes[name]; {
 	case name == ControllerName:
@@ -216,7 +217,7 @@ func (w *World) OnNode(name string, f func(*Node)) {
 	}
 }
 
-// registration is the node as its kubelet registers it.
+// registration returns the configuration with which the kubelet registers the Node.
 func (n *Node) registration() kube.NodeConfig {
 	return kube.NodeConfig{Name: n.name, IPs: n.addresses(), PodCIDRs: n.podCIDRs}
 }
@@ -231,7 +232,7 @@ func (n *Node) addresses() []netip.Addr {
 	return out
 }
 
-// build makes the machine.
+// build creates the node's network namespace, uplink and switch, and starts its listeners.
 func (n *Node) build() {
 	w := n.world
 	n.ns = host.New(host.Config{
@@ -263,8 +264,8 @@ func (n *Node) build() {
 	n.listen()
 }
 
-// Function returns the PCI address of the i-th virtual function of a node's card, and the names of its device and of
-// its representor.
+// Function returns the PCI address of the i-th SR-IOV virtual function of a node's network card, and the names of its
+// device and its representor.
 func Function(i int) (address, device, representor string) {
 	return fmt.Sprintf("0000:03:00.%d", i+1), fmt.Sprintf("vf%d", i), fmt.Sprintf("rep%d", i)
 }
@@ -285,7 +286,7 @@ func (n *Node) device(address string) (*boundary.Device, error) {
 	return nil, fmt.Errorf("device %s: not on this node", address)
 }
 
-// plugSpare gives the node its second network card, on the network of the first.
+// plugSpare adds the node's second network card, on the same network as the first.
 func (n *Node) plugSpare() {
 	port := n.name + "/" + Spare
 	n.ns.AddLink(Spare, macOf(port), 1500, nil)
@@ -295,14 +296,14 @@ func (n *Node) plugSpare() {
 	n.spareDown()
 }
 
-// spareDown leaves the second network card as a boot does: nobody has configured it.
+// spareDown sets the second network card down, as it is after a boot.
 func (n *Node) spareDown() {
 	if _, err := n.ns.Exec("ip link set " + Spare + " down"); err != nil {
 		n.world.reportProblem(n.name + ": " + err.Error())
 	}
 }
 
-// listen starts the processes of the node itself, and the kernel's side of the tunnel.
+// listen starts the node's own servers on port 8080, and the receiver for tunnel packets.
 func (n *Node) listen() {
 	for _, proto := range []uint8{packet.ProtoTCP, packet.ProtoUDP} {
 		n.ns.Listen(proto, 8080, n.world.traffic.server("node/"+n.name, proto, 8080))
@@ -331,18 +332,18 @@ func (n *Node) output(port uint32, p *packet.Packet) {
 	}
 }
 
-// applyPorts writes ports to the database, and brings the devices of internal ports in line.
+// applyPorts writes ports to OVSDB, and then creates or deletes the devices of internal ports.
 func (n *Node) applyPorts(ops []datapath.Op) []datapath.OpResult {
 	res := n.sw.ApplyPorts(ops)
 	n.syncInternalDevices()
 	return res
 }
 
-// hasChecksum reports whether a packet that a link sends to the switch has its checksum.
+// hasChecksum reports whether a packet that link l sends to the switch has a valid checksum.
 //
-// With transmit checksum offload on, the kernel leaves the checksum to the device. A userspace Open vSwitch does not
-// add it. Then conntrack calls a Pod's TCP and UDP packets invalid, and who receives the node's UDP over IPv6 drops
-// it. From Open vSwitch 3.5 on, the devices of internal ports have this offload, too.
+// With transmit checksum offload on, the kernel leaves the checksum to the device, and a userspace Open vSwitch does
+// not add it. Conntrack then treats a Pod's TCP and UDP packets as invalid, and receivers drop the node's UDP over
+// IPv6. From Open vSwitch 3.5 on, the devices of internal ports have this offload, too.
 func (n *Node) hasChecksum(l *host.Link, p *packet.Packet) bool {
 	if n.world.usesKernelDatapath() || l == nil || !l.TxOffload() {
 		return true
@@ -356,8 +357,8 @@ func (n *Node) hasChecksum(l *host.Link, p *packet.Packet) bool {
 	return false
 }
 
-// syncInternalDevices makes the devices of internal ports that have a number, and removes those of ports
-// that are gone.
+// syncInternalDevices creates the host devices of internal ports that have a port number, and deletes the devices of
+// ports that are gone.
 func (n *Node) syncInternalDevices() {
 	want := map[string]bool{}
 	for _, st := range n.sw.Ports() {
@@ -389,8 +390,8 @@ func (n *Node) syncInternalDevices() {
 	n.internal = slices.Sorted(maps.Keys(want))
 }
 
-// portChanged is called when a port of the switch gets its number, or goes. It connects the device of the port to the
-// switch, or disconnects it, and tells the agent.
+// portChanged is called when a port of the switch gets its number or is removed. It connects or disconnects the port's
+// device, and posts the event to the agent.
 func (n *Node) portChanged(e datapath.PortEvent) {
 	st := n.sw.PortByName(e.Name)
 	if st != nil && st.Type == "" && e.OFPort != 0 {
@@ -428,7 +429,8 @@ func (n *Node) hostEvent(ev any) {
 	n.postEvent("host", ev)
 }
 
-// postEvent posts an event to the node's agent.
+// postEvent posts an event from the switch or the kernel to the node's agent, if it is alive. A PortEvent that changes
+// nothing is dropped.
 func (n *Node) postEvent(label string, ev any) {
 	if p := n.agent; p != nil && !p.dead {
 		if e, ok := ev.(datapath.PortEvent); ok && !p.updatePortState(e) {
@@ -453,7 +455,8 @@ func (n *Node) ports() []*ovsdb.Port {
 	return out
 }
 
-// unsettled returns why a node is not settled, nil if it is or a fault of the scenario explains it.
+// unsettled returns an error that lists the agent's unfinished work. It returns nil if there is none, or if an injected
+// failure explains it.
 func (n *Node) unsettled() error {
 	if n.agent == nil || n.agent.dead || n.agent.paused || !n.up || !n.ovsUp || n.hasActiveFault() ||
 		!n.world.apiReachable(n.name) || n.world.Kube.Faulted(n.name) {
@@ -465,8 +468,8 @@ func (n *Node) unsettled() error {
 	return nil
 }
 
-// hasActiveFault reports whether a fault of the node is not spent, or its agent still waits for an answer that a
-// fault has swallowed.
+// hasActiveFault reports whether a fault on the node can still trigger, or an effect is waiting for the timeout that a
+// fault has caused.
 func (n *Node) hasActiveFault() bool {
 	return n.pendingTimeouts > 0 || n.faults.Unspent()
 }

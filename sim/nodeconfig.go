@@ -11,19 +11,20 @@ import (
 	"towtank/internal/plugin/restart"
 )
 
-// gossipPort is the port that real agents have unless they are told another one. Here the membership is a model.
+// gossipPort is the default gossip port of real agents. The simulated membership does not listen on it.
 const gossipPort = 10351
 
-// processors is how many a simulated node has. It decides the size of a tuned conntrack table.
+// processors is the number of CPUs of a simulated node. It determines the size of a tuned conntrack table.
 const processors = 16
 
-// learnedConfig is what an agent has read from its Node and links when it started.
+// learnedConfig is the configuration that an agent read from its Node and links at startup.
 type learnedConfig struct {
 	config.Config
-	version uint64 // of the Node
+	version uint64 // the Node's resourceVersion
 }
 
-// readNodeConfig reads the node's part of the configuration, as a starting agent does. After an error the agent waits.
+// readNodeConfig reads the node-specific configuration from the Node and the links, as a starting agent does. If it
+// fails, the agent waits; see retryStart.
 func (n *Node) readNodeConfig() error {
 	node := n.world.nodeObject(n.name)
 	if node == nil {
@@ -39,7 +40,7 @@ func (n *Node) readNodeConfig() error {
 	return nil
 }
 
-// findAddress is nodeconfig.Find.
+// findAddress returns the links that have ip. It is the simulator's version of nodeconfig.Find.
 func (n *Node) findAddress(ip netip.Addr) (places []nodeconfig.Place, _ error) {
 	for _, l := range n.ns.LinksWith(ip) {
 		for _, p := range l.Addresses() {
@@ -51,7 +52,8 @@ func (n *Node) findAddress(ip netip.Addr) (places []nodeconfig.Place, _ error) {
 	return places, nil
 }
 
-// retryStart is called when the Node or the addresses of a node have changed. A real agent polls for that.
+// retryStart tries again to start an agent that could not read its configuration. It is called when the Node or the
+// node's addresses change; a real agent polls instead.
 func (n *Node) retryStart() {
 	if !n.unconfigured {
 		return
@@ -64,7 +66,7 @@ func (n *Node) retryStart() {
 	})
 }
 
-// tuneConntrack does what a starting agent does to the kernel's conntrack table.
+// tuneConntrack tunes the kernel's conntrack table as a starting agent does, unless the options disable that.
 func (n *Node) tuneConntrack() {
 	if o := &n.world.opts; o.NoProxyAll || o.NoTuneConntrack {
 		return
@@ -74,8 +76,8 @@ func (n *Node) tuneConntrack() {
 	}
 }
 
-// restartWhenOutdated puts the checks before p.handle with which a real process decides to start again. The
-// configuration is nil for the controller.
+// restartWhenOutdated wraps p.handle in the checks with which a real process restarts itself: for a restored API server
+// and, in an agent, for a changed node configuration. cfg is nil for the controller.
 func (p *proc) restartWhenOutdated(cfg *config.Config) {
 	n := p.node
 	handle := p.handle

@@ -10,13 +10,13 @@ import (
 	"towtank/sim/packet"
 )
 
-// newInbox returns the way from the switch to an agent. No packet moves while a loop runs, so the loop is free to
-// handle each one at once. When the switch delivers a packet is decided before that.
+// newInbox returns the inbox through which packet-ins reach the agent. It drains at once, which is safe because no
+// packet moves while an agent's loop runs. Any delay is applied before a packet reaches the inbox.
 func newInbox(n *Node, loop *agent.Loop) *agent.Inbox {
 	return &agent.Inbox{Post: func(drain func()) { drain() }, Handle: loop.Handle, Encryption: n.encryption.running}
 }
 
-// packetIn takes a packet that the switch has sent to the agent.
+// packetIn handles a packet that the switch has sent to the agent.
 func (n *Node) packetIn(in ovs.PacketIn) {
 	if !pipeline.IsCopy(in.Userdata) {
 		n.packetIns++
@@ -34,7 +34,7 @@ func (n *Node) packetIn(in ovs.PacketIn) {
 	case pipeline.IsHeld(in.Userdata):
 		n.hold(in, &wire)
 	case !n.agentResponds():
-	case n.world.peek != nil: // it must leave no trace in the agent
+	case n.world.peek != nil: // a peek must not change the agent's state
 		_, err := inboxOf(n.agent).Reply(&wire, send)
 		n.reportError(err)
 	default:
@@ -48,11 +48,11 @@ func (n *Node) reportError(err error) {
 	}
 }
 
-// replySender returns how the agent replies to a packet that it has received as a frame. Its packets are part of the same
-// probe.
+// replySender returns the function with which the agent sends a packet-out in response to in. received is the frame as
+// the agent got it. The packets that it sends belong to the same probe as in.
 func (n *Node) replySender(in ovs.PacketIn, received []byte) func([]openflow.Action, []byte) error {
 	return func(actions []openflow.Action, frame []byte) (err error) {
-		out := in.Packet // a frame has only the first of its fragments
+		out := in.Packet // reuse the packet, because the frame holds only its first fragment
 		if !bytes.Equal(frame, received) {
 			if out, _, err = packet.Unmarshal(frame); err != nil {
 				return err

@@ -11,18 +11,18 @@ import (
 	"towtank/sim/schedule"
 )
 
-// Source ports of packets that leave no trace: below those that scenarios' clients are given, and below
-// node ports.
+// The range of source ports for probes inside a peek. It lies below the ports that ordinary clients get, and below the
+// NodePort range.
 const (
 	peekPortFirst = 20000
 	peekPorts     = 9000
 )
 
-// peekState is what Peek has to put back besides what machines note themselves.
+// peekState is the state of a Peek in progress. Hosts and switches record their own changes; this has the rest.
 type peekState struct {
-	via map[externalDst]netip.Addr // routes of externals as they were; invalid: none
+	via map[externalDst]netip.Addr // earlier routes of external hosts; invalid if there was none
 	log *schedule.Log
-	// joined are the namespaces of Pods that packets came to, if the peek began without them.
+	// joined are the Pod namespaces that were added after the peek began, see joinPeek.
 	joined  []*host.Netns
 	journey journey.Journey // of its last probe
 }
@@ -32,9 +32,9 @@ type externalDst struct {
 	dst netip.Addr
 }
 
-// Peek runs f, whose probes leave no trace: connections, learned flows, neighbours, tokens of meters, and
-// counters are afterwards as they were, and no client's next source port is another. Within f a probe
-// finds what an earlier one left. Nothing but probes may happen in f.
+// Peek calls f, and then rolls back everything that its probes changed: conntrack entries, learned flows, neighbours,
+// meter tokens and counters. The source ports of later connections are not affected either. Within f, a probe sees the
+// state that earlier probes left. f must do nothing but send probes.
 func (w *World) Peek(f func(probe func(Flow) (Result, error))) error {
 	spaces := w.allNamespaces
 	if w.isLarge() { // a Pod joins the peek with its first packet
@@ -53,7 +53,8 @@ func (w *World) Peek(f func(probe func(Flow) (Result, error))) error {
 	})
 }
 
-// nextPeekPort skips the ports that flows have asked for, because a connection may still have one.
+// nextPeekPort returns the next source port for a probe inside a peek. It skips ports that a Flow has requested
+// explicitly, because a connection may still use them.
 func (w *World) nextPeekPort() uint16 {
 	for range peekPorts {
 		w.peekPort = (w.peekPort + 1) % peekPorts
@@ -64,7 +65,8 @@ func (w *World) nextPeekPort() uint16 {
 	return peekPortFirst + uint16(w.peekPort)
 }
 
-// withRollback runs f, and undoes what its packets did to the switches and to these namespaces.
+// withRollback calls f, and then undoes the effects of its packets on all switches and on the namespaces in spaces. If
+// tick is set, it first runs the timers that are due in those namespaces.
 func (w *World) withRollback(spaces []*host.Netns, tick bool, f func()) error {
 	if w.peek != nil {
 		return fmt.Errorf("a peek inside a peek")
@@ -77,7 +79,7 @@ func (w *World) withRollback(spaces []*host.Netns, tick bool, f func()) error {
 	ins := make([]int, len(w.nodeOrder))
 	for _, ns := range spaces {
 		if tick {
-			ns.Tick() // what was due before is no trace of ours
+			ns.Tick() // timers that were already due must not be rolled back
 		}
 	}
 	for i, n := range w.nodeOrder {
@@ -90,7 +92,7 @@ func (w *World) withRollback(spaces []*host.Netns, tick bool, f func()) error {
 	}
 	f()
 	for _, ns := range slices.Concat(spaces, w.peek.joined) {
-		if ns.Peeking() { // one that a packet came to in the ticks is there twice
+		if ns.Peeking() { // a namespace that got a packet during the ticks is listed twice
 			ns.EndPeek()
 		}
 	}
@@ -120,7 +122,7 @@ func (w *World) allNamespaces() []*host.Netns {
 	return out
 }
 
-// machineNamespaces returns the network namespaces that are not those of Pods, in a fixed order.
+// machineNamespaces returns all network namespaces except those of Pods, in a fixed order.
 func (w *World) machineNamespaces() []*host.Netns {
 	out := make([]*host.Netns, 0, len(w.nodeOrder)+len(w.extOrder)+len(w.nets)+2)
 	for _, n := range w.nodeOrder {

@@ -10,8 +10,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// watchPeers begins or ends an agent's second watch of Pods, that of all nodes. What a scenario does to the watches of
-// Pods hits both.
+// watchPeers starts or stops the agent's second Pod watch, which covers the Pods of all nodes. A fault on Pod watches
+// affects both watches.
 func (p *proc) watchPeers(on bool) {
 	if p.peers != nil {
 		p.peers.Stop()
@@ -35,7 +35,7 @@ func (p *proc) watchPeers(on bool) {
 	p.pump()
 }
 
-// watchedKinds returns the kinds that have a lane.
+// watchedKinds returns the kinds that have a watch lane: p.kinds and boundary.KindPeerPod.
 func (p *proc) watchedKinds() []kube.Kind { return append(slices.Clip(p.kinds), boundary.KindPeerPod) }
 
 // streams returns the watches that are open.
@@ -43,7 +43,7 @@ func (p *proc) streams() []*kube.Stream {
 	return slices.DeleteFunc([]*kube.Stream{p.stream, p.peers}, func(s *kube.Stream) bool { return s == nil })
 }
 
-// next takes the next event of a kind.
+// next removes and returns the next pending watch event of kind k, or false if there is none.
 func (p *proc) next(k kube.Kind) (kube.Event, bool) {
 	switch {
 	case k != boundary.KindPeerPod:

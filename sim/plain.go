@@ -26,8 +26,8 @@ func (n *Node) plainNetwork() string {
 		strings.Join(routes, ","))
 }
 
-// addPlainRoutes connects the Pods of nodes without an agent, as kind's network does. Each node has a route to the Pods
-// of every other node, and masquerades what leaves the cluster.
+// addPlainRoutes connects the Pods of nodes without an agent, as kind's default network does. Each node gets a route to
+// the Pod CIDRs of every other node, and masquerades traffic that leaves the cluster.
 func (w *World) addPlainRoutes() {
 	for _, n := range w.nodeOrder {
 		if !n.up {

@@ -15,8 +15,8 @@ import (
 	"towtank/sim/hostlocal"
 )
 
-// parseNetworkConfig reads a network configuration as the CNI plugin does. It returns the IPAM plugin that the configuration names,
-// nil if that is none.
+// parseNetworkConfig parses and validates conf as the real CNI plugin does, and copies its settings into req. It
+// returns the IPAM plugin to which conf delegates, or nil if there is none.
 func (n *Node) parseNetworkConfig(conf string, verb boundary.CNIVerb, req *boundary.CNIRequest) (netconf.IPAM, *boundary.CNIError) {
 	if conf == "" {
 		return nil, nil
@@ -48,7 +48,7 @@ func (n *Node) parseNetworkConfig(conf string, verb boundary.CNIVerb, req *bound
 	return n.delegate(conf, c, req), nil
 }
 
-// delegate returns the IPAM plugin that a configuration names.
+// delegate returns a function that calls the model of the IPAM plugin named in conf.
 func (n *Node) delegate(conf string, c *netconf.Config, req *boundary.CNIRequest) netconf.IPAM {
 	return func(verb boundary.CNIVerb) (*boundary.Given, error) {
 		var s struct {
@@ -68,15 +68,15 @@ func (n *Node) delegate(conf string, c *netconf.Config, req *boundary.CNIRequest
 	}
 }
 
-// ipamPlugin is the section ipam of a network configuration, and a model of the reference plugin that it names.
+// ipamPlugin is the "ipam" section of a network configuration. It models the reference plugins static and host-local.
 type ipamPlugin struct {
 	Type string `json:"type"`
-	// Of static.
+	// Settings of static.
 	Addresses []struct {
 		Address netip.Prefix `json:"address"`
 		Gateway netip.Addr   `json:"gateway"`
 	} `json:"addresses"`
-	// Of host-local.
+	// Settings of host-local.
 	Subnet netip.Prefix `json:"subnet"`
 	Ranges [][]struct {
 		Subnet netip.Prefix `json:"subnet"`
@@ -85,7 +85,7 @@ type ipamPlugin struct {
 		Dst netip.Prefix `json:"dst"`
 		GW  netip.Addr   `json:"gw"`
 	} `json:"routes"`
-	DNS json.RawMessage `json:"dns"` // passed on to the runtime, which the simulator's does not read
+	DNS json.RawMessage `json:"dns"` // accepted, but the simulated runtime ignores it
 }
 
 func (p *ipamPlugin) call(n *Node, network string, req *boundary.CNIRequest, verb boundary.CNIVerb) (*boundary.Given,
@@ -133,7 +133,7 @@ func (p *ipamPlugin) call(n *Node, network string, req *boundary.CNIRequest, ver
 	return g, nil
 }
 
-// subnets returns the networks of which host-local gives an address each.
+// subnets returns the configured subnets. host-local allocates one address from each.
 func (p *ipamPlugin) subnets() (out []netip.Prefix) {
 	if p.Subnet.IsValid() {
 		out = append(out, p.Subnet.Masked())

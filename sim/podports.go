@@ -13,8 +13,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// The kubelet decides at each packet whether a Pod listens, because that depends on the moment of the Pod's life and on
-// its Services.
+// For each packet, the kubelet decides whether a Pod listens on the port, because that depends on the Pod's lifecycle
+// phase and on its Services.
 
 func podPort(proto uint8, port uint16) kube.PodPort {
 	switch proto {
@@ -26,7 +26,7 @@ func podPort(proto uint8, port uint16) kube.PodPort {
 	return kube.PodPort{Port: port, Protocol: corev1.ProtocolTCP}
 }
 
-// podGate returns the host.Gate of a sandbox.
+// podGate returns the host.Gate that decides which ports of sandbox s are open.
 func (w *World) podGate(s *sandbox) host.Gate {
 	return func(proto uint8, port uint16, listener host.Handler) host.Handler {
 		open, gap := kubeletOf(w).Listens(s, podPort(proto, port), listener != nil)
@@ -41,7 +41,7 @@ func (w *World) podGate(s *sandbox) host.Gate {
 	}
 }
 
-// nodeGate returns the host.Gate of a node that has Pods with hostNetwork.
+// nodeGate returns the host.Gate that decides which ports of a node with hostNetwork Pods are open.
 func (w *World) nodeGate(n *Node) host.Gate {
 	return func(proto uint8, port uint16, listener host.Handler) host.Handler {
 		if proto == packet.ProtoUDP && port == n.tunnels.port() {
@@ -58,7 +58,7 @@ func (w *World) nodeGate(n *Node) host.Gate {
 	}
 }
 
-// recordClosedPort notes why the packet that is under way found its port closed.
+// recordClosedPort records in the current flight's Result why the Pod's port was closed. A nil gap is ignored.
 func (t *traffic) recordClosedPort(gap *kubelet.Gap) {
 	if f := t.cur; f != nil && gap != nil && !f.reached {
 		f.result.setCause(CausePortClosed, gap.String())
@@ -79,8 +79,8 @@ const maxPodWait = 6 * time.Hour
 
 var errPodsBusy = errors.New("some Pods are still starting or terminating after " + maxPodWait.String())
 
-// settleQueue is Queue.Settle, except that the time in which Pods start or terminate does not count towards within.
-// A within that is shorter than settleGrace asks for a look at an unfinished state, and is kept.
+// settleQueue is Queue.Settle, except that time spent waiting for Pods to start or terminate does not count towards
+// within. If within is shorter than settleGrace, the caller wants to see an unfinished state, so it is not extended.
 func (w *World) settleQueue(within time.Duration) error {
 	for limit := w.Now() + maxPodWait; ; {
 		waited := kubeletOf(w).Busy()

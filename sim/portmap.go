@@ -11,14 +11,15 @@ import (
 	"towtank/internal/plugin/portmap"
 )
 
-// portMapping is what the CNI plugin portmap has done for one container.
+// portMapping holds the host ports and iptables rules that the CNI plugin portmap has installed for one sandbox.
 type portMapping struct {
 	sandbox *sandbox
 	ports   []corev1.ContainerPort
 	rules   []portmap.Rule
 }
 
-// portmap does what the plugin portmap does after a successful ADD, or before a DEL.
+// portmap models the CNI plugin portmap. It adds the iptables rules for a Pod's host ports on ADD, and deletes them on
+// DEL. prev is the result of the previous plugin.
 func (n *Node) portmap(verb boundary.CNIVerb, s *sandbox, prev *boundary.CNIResult) error {
 	if s.Ifname != boundary.FirstInterface {
 		return nil
@@ -30,7 +31,7 @@ func (n *Node) portmap(verb boundary.CNIVerb, s *sandbox, prev *boundary.CNIResu
 		m := n.mappings[i]
 		n.mappings = slices.Delete(n.mappings, i, i+1)
 		for _, r := range m.rules {
-			_, _ = n.ns.Exec(r.Delete()) // like portmap, it accepts that somebody else has deleted the rule
+			_, _ = n.ns.Exec(r.Delete()) // like portmap, ignore a rule that is already gone
 		}
 		return n.flushHostPorts(m)
 	}
@@ -54,7 +55,7 @@ func (n *Node) portmap(verb boundary.CNIVerb, s *sandbox, prev *boundary.CNIResu
 	return n.flushHostPorts(m)
 }
 
-// flushHostPorts deletes the conntrack entries of the UDP host ports, which would keep their clients on the old way.
+// flushHostPorts deletes the conntrack entries for the UDP host ports of m, which would keep clients on the old path.
 func (n *Node) flushHostPorts(m portMapping) error {
 	n.ByHand()
 	for _, p := range m.ports {
@@ -68,8 +69,8 @@ func (n *Node) flushHostPorts(m portMapping) error {
 	return nil
 }
 
-// withPortmap has portmap follow the agent's plugin, as in the default network configuration. It returns the function
-// to call with the agent's reply.
+// withPortmap chains portmap after Towtank's plugin, as the default network configuration does. For DEL it runs portmap
+// at once. It returns a wrapper of done, which runs portmap after a successful ADD.
 func (n *Node) withPortmap(verb boundary.CNIVerb, s *sandbox, done func(boundary.CNIReply)) func(boundary.CNIReply) {
 	var err error
 	if verb == boundary.CNIDel {
@@ -87,8 +88,8 @@ func (n *Node) withPortmap(verb boundary.CNIVerb, s *sandbox, done func(boundary
 	}
 }
 
-// HostPort returns the Pod and the address that a host port on all addresses of the node leads to. It returns false
-// unless exactly one container has the port, and that container runs.
+// HostPort returns the Pod and the address to which a host port without a hostIP is forwarded. It returns false unless
+// exactly one container has the port, and that container is running.
 func (n *Node) HostPort(port uint16, protocol corev1.Protocol, v6 bool) (pod string, to netip.AddrPort, ok bool) {
 	found := 0
 	for _, m := range n.mappings {

@@ -17,9 +17,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// proc is a process of an agent, or of the controller, from its start to its end. A restart makes a new one.
+// proc is one run of an agent or of the controller. A restart creates a new proc.
 type proc struct {
-	// auditAwaited is the number of the first audit that can find what was changed by hand, see noteUnannounced.
+	// auditAwaited is the number of the first audit that can find a manual change, see checkSilentChange.
 	auditAwaited uint64
 
 	node *Node
@@ -29,20 +29,20 @@ type proc struct {
 	stop        func()
 	kinds       []kube.Kind
 	stream      *kube.Stream
-	peers       *kube.Stream // of all Pods, while the agent asks for them
+	peers       *kube.Stream // the watch of all Pods, while the agent needs it
 	lane        string
 	dead        bool
 	paused      bool
-	// sawSwitch is set once it has read the switch. Before that, an agent changes nothing on the host either.
+	// sawSwitch is set once the agent has dumped the switch. Before that, it changes nothing on the host either.
 	sawSwitch      bool
-	deliveryQueued map[kube.Kind]bool // kinds whose next event is on its way
+	deliveryQueued map[kube.Kind]bool // kinds whose next watch event is already queued
 	calls          map[*boundary.CNIRequest]bool
-	ports          map[string]datapath.PortEvent // what it was told of the ports that have a number
-	received       *Told                         // what it was told of everything else
-	// filters decides what of that enters told.
+	ports          map[string]datapath.PortEvent // the last event of each port that has a number
+	received       *Told                         // all other input that it has received
+	// filters keeps stale Pods and Namespaces out of received.
 	filters       versionFilters
-	pendingEvents int // events of the switch and the kernel that wait in its lane
-	// lateDNSReplies is how many of those are copies of DNS answers, which keep their order.
+	pendingEvents int // events from the switch and the kernel that wait in its lane
+	// lateDNSReplies counts the pending events that are copies of DNS replies. These must stay in order.
 	lateDNSReplies int
 }
 
@@ -66,8 +66,8 @@ func kindsOf(names []string) []kube.Kind {
 // usesEgressGroups reports whether agents read from EgressGroups which Pods an Egress applies to.
 func (w *World) usesEgressGroups() bool { return w.opts.Membership == "egressgroup" }
 
-// startAgent starts the agent of a node, if it does not run. Like a real agent, it does nothing before it reaches the
-// API server, and finds its Node there with addresses that the machine has.
+// startAgent starts the agent of a node, and the world's Program, unless they are running. Like a real agent, it waits
+// until it reaches the API server, and finds its Node there with addresses that the machine has.
 func (w *World) startAgent(n *Node) {
 	w.startProgram(n)
 	if w.programReplacesAgent() {
@@ -123,7 +123,7 @@ func (w *World) startAgent(n *Node) {
 	w.members.StartAs(n.name, boundary.Recovering)
 }
 
-// resumeLanes lets the lanes of a process run: an earlier life may have ended while it was paused.
+// resumeLanes releases the lanes of a new process, because its predecessor may have ended while it was paused.
 func (p *proc) resumeLanes() {
 	q := p.node.world.queue
 	q.Hold(p.lane, false)
@@ -132,7 +132,7 @@ func (p *proc) resumeLanes() {
 	}
 }
 
-// newProc returns a process that does nothing yet.
+// newProc returns a process that has no handler and no watches yet.
 func newProc(n *Node, kinds []kube.Kind) *proc {
 	return &proc{
 		node: n, kinds: kinds, lane: n.name +
@@ -165,8 +165,8 @@ func (p *proc) watch() {
 	p.pump()
 }
 
-// updatePortState reports whether an event of a port is not what the agent was told last, and notes it. As on a real node, a new
-// connection to the switch brings only what changed.
+// updatePortState records e, and reports whether it differs from the last event for that port. As on a real node, the
+// agent receives only changes after it reconnects to the switch.
 func (p *proc) updatePortState(e datapath.PortEvent) bool {
 	before, known := p.ports[e.Name]
 	if e == before || (e.OFPort == 0 && !known) {
@@ -180,7 +180,7 @@ func (p *proc) updatePortState(e datapath.PortEvent) bool {
 	return true
 }
 
-// sendFacts tells a starting agent the ports, links and addresses of its node.
+// sendFacts calls handle with the events that a starting agent receives for its node's ports, links and addresses.
 func (n *Node) sendFacts(handle func(any)) {
 	for _, st := range n.sw.Ports() {
 		if st.OFPort != 0 && st.Port != nil && n.ovsUp {
@@ -204,7 +204,7 @@ func (n *Node) sendFacts(handle func(any)) {
 	}
 }
 
-// post appends an event to the agent's lane; it runs if the process still lives then.
+// post queues fn in the lane of the process. fn is skipped if the process has died by then.
 func (p *proc) post(label string, fn func()) {
 	p.node.world.queue.Post(p.lane, label, func() {
 		if !p.dead {
@@ -213,7 +213,8 @@ func (p *proc) post(label string, fn func()) {
 	})
 }
 
-// read runs read after a short time, and what it returns as an event of the agent.
+// read simulates a read from the node. It calls read after 1 to 2 ms, and posts the function that read returns as an
+// event of the agent.
 func (p *proc) read(lane, label string, read func() func()) {
 	w := p.node.world
 	cost := time.Millisecond + time.Duration(w.chance.Order.Int64N(int64(time.Millisecond)))
@@ -224,7 +225,7 @@ func (p *proc) read(lane, label string, read func() func()) {
 	})
 }
 
-// readConntrack is read for a dump of conntrack, which faults can hit.
+// readConntrack is like proc.read for a conntrack dump. Unlike other reads, faults can fail it or kill the agent.
 func (p *proc) readConntrack(lane string, read func() func(), fail func(error)) {
 	p.read(lane, "dump conntrack", func() func() {
 		n := p.node
@@ -241,7 +242,7 @@ func (p *proc) readConntrack(lane string, read func() func(), fail func(error)) 
 	})
 }
 
-// pump delivers what waits on the watches: of each kind one event, whose delivery pumps again.
+// pump queues the delivery of one pending watch event of each kind. Each delivery calls pump again.
 func (p *proc) pump() {
 	if p.stream == nil || p.dead {
 		return
@@ -304,13 +305,13 @@ func (p *proc) deliver(k kube.Kind) {
 	p.handle(ev)
 }
 
-// receive hands the process an event that is not about an object of the API.
+// receive records ev and passes it to the process. Events about API objects go through deliver instead.
 func (p *proc) receive(ev any) {
 	p.record(ev)
 	p.handle(ev)
 }
 
-// killAgent ends an agent at once: what it has in flight and did not do is not done.
+// killAgent ends an agent at once. Its pending effects are never performed.
 func (w *World) killAgent(n *Node, why string) {
 	n.awaitsAPI = false
 	n.pausedBeforeStart = false
@@ -323,10 +324,11 @@ func (w *World) killAgent(n *Node, why string) {
 	w.members.Stop(n.name, false)
 }
 
-// leaveTime is how long an agent that leaves has to give up what others take over; agent/shell/daemon has the same.
+// leaveTime is how long a stopping agent may take to hand its addresses over. agent/shell/daemon uses the same value.
 const leaveTime = 2 * time.Second
 
-// leave has an agent leave the membership, and give up what others take over, if it has leaveOnStop.
+// leave makes an agent leave the membership, and runs events until it has handed its addresses over, for at most
+// leaveTime. It does nothing with Options.NoLeaveOnStop.
 func (w *World) leave(n *Node) error {
 	p := n.agent
 	if w.opts.NoLeaveOnStop || n == w.controllerNode || p == nil || p.dead || p.paused {
@@ -334,14 +336,14 @@ func (w *World) leave(n *Node) error {
 	}
 	w.members.Stop(n.name, true)
 	delivered := false
-	p.post("members", func() { // after what it was told of the members before
+	p.post("members", func() { // after any member events that are already queued
 		p.receive(loopOf(p).Leaving())
 		delivered = true
 	})
 	return w.queue.Until(leaveTime, func() bool { return p.dead || (delivered && loopOf(p).Left()) })
 }
 
-// stopAgent ends an agent on purpose.
+// stopAgent shuts an agent down cleanly. It does not announce that the agent leaves; see leave.
 func (w *World) stopAgent(n *Node) {
 	n.awaitsAPI = false
 	n.pausedBeforeStart = false
@@ -356,7 +358,7 @@ func (w *World) stopAgent(n *Node) {
 }
 
 func (w *World) endAgent(p *proc) {
-	p.node.EnforcesEncryption() // it can tell only while the agent runs
+	p.node.EnforcesEncryption() // update n.encryption.ready, which needs a live agent
 	p.dead = true
 	w.unsettleGossip()
 	w.queue.Drop(p.lane)
@@ -372,7 +374,7 @@ func (w *World) endAgent(p *proc) {
 	containerRuntime{w}.connectionLost(p)
 }
 
-// pauseAgent stops an agent's process without ending it: memory and sockets stay.
+// pauseAgent pauses or resumes an agent, as SIGSTOP and SIGCONT do. A paused agent keeps its memory and sockets.
 func (w *World) pauseAgent(n *Node, paused bool) {
 	if n.awaitsAPI {
 		n.pausedBeforeStart = paused
@@ -398,7 +400,7 @@ func (w *World) pauseAgent(n *Node, paused bool) {
 	w.members.Changed()
 }
 
-// clockSeam is boundary.Clock of one agent: the world's clock, with the node's skew.
+// clockSeam implements boundary.Clock for one process. Its time is the world's time plus the node's skew.
 type clockSeam struct{ p *proc }
 
 func (c clockSeam) Now() time.Time {

@@ -168,7 +168,7 @@ func (p *Process) end() {
 	}
 }
 
-// Quiet reports whether the process gets all watch events, and no fault waits for its writes.
+// Quiet reports whether the process has received all watch events, and no fault affects its watches or writes.
 func (p *Process) Quiet() bool {
 	w := p.Node.world
 	name := p.Node.name
@@ -193,7 +193,7 @@ func (w *World) programOp(n *Node, op string) error {
 	return nil
 }
 
-// Streams returns the streams that are sending.
+// Streams returns the traffic streams that have been started and not stopped.
 func (w *World) Streams() []*Stream { return slices.Clone(w.streams) }
 
 // Socket returns the flow and the source port of a stream that keeps one connection, and false for other streams.

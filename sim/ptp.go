@@ -13,12 +13,12 @@ import (
 	"towtank/sim/host"
 )
 
-// referencePlugins are those that come after one that makes the interface.
+// referencePlugins are the CNI reference plugins that are chained after the plugin that creates the interface.
 var referencePlugins = []string{"bandwidth", "firewall", "portmap", "sbr", "tuning", "vrf"}
 
-// callOtherPlugin calls a plugin that is not the agent's; false if the configuration names the agent's. The reference
-// plugins ptp and portmap have a model. Portmap hands on prev, the result of the plugin
-// before it. The other reference plugins made nothing here, so that there is nothing to take back by a DEL.
+// callOtherPlugin runs the CNI plugin named in conf, or returns false if conf is for Towtank's plugin. Only ptp and
+// portmap are modelled; portmap passes on prev, the result of the previous plugin. Other plugins fail, except that a
+// DEL succeeds for referencePlugins, which have nothing to undo.
 func (n *Node) callOtherPlugin(conf string, verb boundary.CNIVerb, s *sandbox, prev *boundary.CNIResult) (
 	boundary.CNIReply, bool) {
 	if conf == "" {
@@ -66,8 +66,8 @@ func (n *Node) callOtherPlugin(conf string, verb boundary.CNIVerb, s *sandbox, p
 	return boundary.CNIReply{Result: made}, true
 }
 
-// ptp makes a pair of links. The host's end has the addresses of the container's next hops, and the host a route to each
-// address of the container.
+// ptp models an ADD of the ptp plugin, and connects the sandbox with a veth pair. The host's end gets the gateway
+// addresses, and the host gets a route to each address of the container.
 func (n *Node) ptp(s *sandbox, g *boundary.Given) (*boundary.CNIResult, error) {
 	if len(g.Gateways) != len(g.IPs) {
 		return nil, fmt.Errorf("found addresses %v with next hops %v, allowed: one for each", g.IPs, g.Gateways)

@@ -10,7 +10,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// toWirePacketIn returns a packet-in as a real agent gets it. A packet that cannot be on a wire has no frame.
+// toWirePacketIn converts a packet-in to the form in which a real agent receives it. The frame is empty if the packet
+// cannot be serialised.
 func toWirePacketIn(in ovs.PacketIn) openflow.PacketIn {
 	p := *in.Packet
 	if p.Fragmented() { // it stands for all its fragments
@@ -44,19 +45,21 @@ func toWirePacketIn(in ovs.PacketIn) openflow.PacketIn {
 	return wire
 }
 
-// agentResponds reports whether the node's agent runs and is not paused.
+// agentResponds reports whether the node has an agent that is running and not paused.
 func (n *Node) agentResponds() bool {
 	return n.up && n.agent != nil && n.agent.loop != nil && !n.agent.dead && !n.agent.paused
 }
 
-// countLosses shows the meters to the agent. A real agent reads them once a second.
+// countLosses passes the switch's meter counters to the agent, which counts dropped packet-ins from them. A real agent
+// reads them once a second.
 func (n *Node) countLosses() {
 	if model, ok := n.sw.(*ovs.Switch); ok && n.ovsUp {
 		inboxOf(n.agent).CountLosses(model.MeterCounts())
 	}
 }
 
-// Connections returns what the node's agent has recorded. Unless the query watches, it leaves no trace in the run.
+// Connections returns the connections that the node's agent has recorded. The call does not affect the run, unless q is
+// a watch.
 func (n *Node) Connections(q seen.Query) (seen.Page, error) {
 	if !n.agentResponds() {
 		return seen.Page{}, fmt.Errorf("the agent of %s does not run", n.name)

@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// EndFaults ends everything that a scenario did to the world's machinery: streams stop; faults, losses,
-// the partition and the clocks' skew end; watches are released; nodes, vswitchds and agents run. Faults
-// that hit less than they were to hit stay in UnusedFaults.
+// EndFaults ends all injected failures. It stops streams, removes faults, packet loss, the partition and clock skew,
+// releases watches, and starts all nodes, switches and agents. Faults that triggered fewer times than their Count
+// remain in UnusedFaults.
 func (w *World) EndFaults() error {
 	w.StopStreams()
 	w.unusedFaults = w.UnusedFaults()
@@ -35,7 +35,7 @@ func (w *World) EndFaults() error {
 		if err := w.OVSOp(n, "start"); err != nil {
 			return err
 		}
-		// The kubelet reports its node again, whatever somebody did to the object.
+		// The kubelet registers its Node again, in case the object was changed or deleted.
 		if err := w.Kube.RegisterNode(n.registration()); err != nil {
 			return fmt.Errorf("node %s: %w", n.name, err)
 		}
@@ -49,12 +49,11 @@ func (w *World) EndFaults() error {
 	return nil
 }
 
-// RemoveContainers has the runtime take down every container that is left: those of bare CNI calls go
-// with no Pod.
+// RemoveContainers tears down all remaining containers. Containers that World.CNI created are not removed with a Pod,
+// so they need this call.
 func (w *World) RemoveContainers() { kubeletOf(w).RemoveAll() }
 
-// AddNodeAt adds the next node with transport addresses of its own; those that are not valid are given by
-// position.
+// AddNodeAt is like AddNode, but sets the node's transport addresses. An invalid address gets the next default value.
 func (w *World) AddNodeAt(name string, v4, v6 netip.Addr) (*Node, error) {
 	return w.addNode(name, v4, v6)
 }

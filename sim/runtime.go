@@ -19,13 +19,14 @@ import (
 // sandbox is a container with its simulated network.
 type sandbox = kubelet.Sandbox[*host.Netns]
 
-// containerRuntime is the kubelet.Shell of the simulator: Pods get simulated networks, and CNI calls go to simulated agents.
+// containerRuntime implements kubelet.Shell. It gives Pods simulated network namespaces, and sends CNI calls to
+// simulated agents.
 type containerRuntime struct{ w *World }
 
-// cniTimeout is how long the runtime waits for an answer.
+// cniTimeout is how long the runtime waits for the reply to a CNI call.
 const cniTimeout = 2 * time.Minute
 
-// wakeKubelet has the kubelet look at the Pods that changed, once for all that change now.
+// wakeKubelet queues one event in which the kubelet syncs all changed Pods, unless that event is already queued.
 func (w *World) wakeKubelet() {
 	if w.kubeletWoken {
 		return
@@ -55,7 +56,7 @@ func (c containerRuntime) Node(name string) (there, up, online bool) {
 
 func (c containerRuntime) Addresses(node string) []netip.Addr { return c.w.nodes[node].addresses() }
 
-// serve has a Pod serve ports in a network; nobody does if pod is "".
+// serve starts the servers of pod on the given ports in ns. If pod is "", it closes those ports instead.
 func (c containerRuntime) serve(ns *host.Netns, pod string, ports []kube.PodPort) {
 	for _, p := range ports {
 		var server host.Handler
@@ -76,7 +77,7 @@ func (c containerRuntime) Serve(node, pod string, ports []kube.PodPort) {
 	if pod == "" {
 		n.listen()
 	}
-	// An agent's Pod declares the tunnel's port, and no process listens there.
+	// The agent's Pod declares the tunnel port, but no process listens there, so restore the tunnel's receiver.
 	n.ns.Listen(packet.ProtoUDP, n.tunnels.port(), n.tunnels.receive)
 }
 
@@ -135,7 +136,7 @@ func (c containerRuntime) postReply(verb boundary.CNIVerb, s *sandbox, r boundar
 	c.w.queue.Post("kubelet/"+s.Node, "cni "+string(verb), func() { done(r) })
 }
 
-// callChain calls plugins one after the other, until one fails. Each ADD gets the result of the one before.
+// callChain calls the CNI plugins in order, until one fails. Each ADD gets the result of the previous plugin.
 func (c containerRuntime) callChain(verb boundary.CNIVerb, s *sandbox, plugins []string, prev *boundary.CNIResult,
 	done func(boundary.CNIReply)) {
 	next := func(r boundary.CNIReply) {
@@ -155,7 +156,8 @@ func (c containerRuntime) callChain(verb boundary.CNIVerb, s *sandbox, plugins [
 	c.callAgentPlugin(verb, s, plugins[0], prev, next)
 }
 
-// callAgentPlugin calls the plugin of the agent. Without an agent that answers that it is to be tried again later.
+// callAgentPlugin models Towtank's CNI plugin: it calls the IPAM plugin that conf delegates to, if any, and the node's
+// agent.
 func (c containerRuntime) callAgentPlugin(verb boundary.CNIVerb, s *sandbox, conf string, prev *boundary.CNIResult,
 	done func(boundary.CNIReply)) {
 	ns, name, _ := strings.Cut(s.Pod, "/")
@@ -181,7 +183,8 @@ func (c containerRuntime) callAgentPlugin(verb boundary.CNIVerb, s *sandbox, con
 	netconf.Call(verb, ipam, agent, done)
 }
 
-// send hands a request to an agent. An answer after cniTimeout is not waited for.
+// send passes a CNI request to the node's agent. The call fails with "try again later" if the agent is not running, or
+// does not reply within cniTimeout.
 func (c containerRuntime) send(n *Node, req *boundary.CNIRequest, done func(boundary.CNIReply)) {
 	answered := false
 	var limit boundary.Timer
@@ -223,7 +226,7 @@ func (c containerRuntime) send(n *Node, req *boundary.CNIRequest, done func(boun
 	p.post("cni "+string(req.Verb), func() { p.receive(req) })
 }
 
-// connectionLost answers the calls that an agent had when it ended.
+// connectionLost fails the CNI calls that were pending when agent p ended.
 func (c containerRuntime) connectionLost(p *proc) {
 	for _, req := range slices.SortedFunc(maps.Keys(p.calls), func(a, b *boundary.CNIRequest) int {
 		return cmp.Or(

@@ -9,7 +9,7 @@ import (
 	"towtank/sim/ovs"
 )
 
-// This file has what an agent says about its node. Asking leaves no trace in the run.
+// This file queries an agent's health and diagnostics. The queries do not affect the run.
 
 // Unready returns the reason with which /readyz of the node's agent fails, or "" if it succeeds.
 func (n *Node) Unready() string {
@@ -29,7 +29,8 @@ func (n *Node) Status() *boundary.CNIError {
 	return n.pluginStatus(err)
 }
 
-// pluginStatus returns what the CNI plugin makes of the agent's answer to STATUS.
+// pluginStatus converts the agent's reply to STATUS into the CNI plugin's result. The plugin ignores an unavailable
+// agent if the node has Pods.
 func (n *Node) pluginStatus(err *boundary.CNIError) *boundary.CNIError {
 	unavailable := err != nil && (err.Code == boundary.CNITryAgainLater || err.Code == boundary.CNIPluginNotAvailable)
 	if unavailable && n.HasPodPorts() {
@@ -45,7 +46,7 @@ func (n *Node) HasPodPorts() bool {
 	})
 }
 
-// Explanation is what an agent states about a connection that its policies have dropped, as in GET /drops.
+// Explanation is an agent's explanation of a connection that its policies dropped, as GET /drops returns it.
 type Explanation struct {
 	FromPod, ToPod string
 	Policies       []string // each with its kind: "NetworkPolicy shop/db"
@@ -64,14 +65,14 @@ func (n *Node) Explain(r Result) (Explanation, bool) {
 		Name: reason.Name}, ok
 }
 
-// Informed reports whether the node's agent has received every event of its switch and its kernel.
+// Informed reports whether the node's agent has received all pending events from its switch and its kernel.
 func (n *Node) Informed() bool { return n.agent != nil && n.agent.pendingEvents == 0 }
 
 // Clock returns the time of the node's own clock, counted from the beginning of the world.
 func (n *Node) Clock() time.Duration { return n.world.Now() + time.Duration(n.skew) }
 
-// Commands returns how many commands have been typed on the node.
+// Commands returns the number of calls of World.Exec and World.FillConntrack for the node.
 func (n *Node) Commands() int { return n.commands }
 
-// Tampered reports whether a command has been typed in a Pod of this name.
+// Tampered reports whether World.ExecPod has run a command in a Pod with this namespace/name.
 func (w *World) Tampered(pod string) bool { return slices.Contains(w.tampered, pod) }

@@ -8,8 +8,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// AddAPIServer adds a host that answers for the API server on a TCP port. It has the second address of the nodes'
-// subnet, and does not count in the address plan of external hosts.
+// AddAPIServer adds an external host that accepts TCP connections on port, in place of the API server. It gets the
+// second address of the nodes' subnet, and does not shift the default addresses of other external hosts.
 func (w *World) AddAPIServer(port uint16) (*External, error) {
 	c := ExternalConfig{Name: apiServer, Serve: []Port{{packet.ProtoTCP, port}}}
 	if w.opts.V4 {
@@ -24,15 +24,15 @@ func (w *World) AddAPIServer(port uint16) (*External, error) {
 // PodsInRealTime keeps Settle from waiting for Pods to start or terminate. Their time passes only with Advance.
 func (w *World) PodsInRealTime() { kubeletOf(w).RealTime = true }
 
-// ExitPod ends the processes of a running Pod for good, with an exit code.
+// ExitPod makes the processes of a running Pod exit with code. They are not restarted.
 func (w *World) ExitPod(key string, code int32) error { return kubeletOf(w).Exit(key, code) }
 
 // Online reports whether the node is powered on and reaches the API server.
 func (n *Node) Online() bool { return n.up && n.world.apiReachable(n.name) }
 
-// Forget drops the history that only the assertions of a scenario read: the nodes' journals, and what is remembered of
-// deleted objects. It also empties the cache of flows that the agents share. A world that runs without end calls it
-// regularly, between events.
+// Forget frees the history that only scenario assertions read: the nodes' journals, and the records of deleted objects.
+// It also empties the flow cache that the agents share. Call it regularly, between events, in a world that runs
+// indefinitely.
 func (w *World) Forget() {
 	w.Kube.Forget()
 	w.queue.ForgetIdle()

@@ -8,13 +8,13 @@ import (
 	"towtank/sim/host"
 )
 
-// Source is where traffic comes from.
+// Source is a sender of traffic: a Pod, a process on a node, or an external host.
 type Source struct {
 	Name  string // node/N, a Pod, an external
 	NS    *host.Netns
 	Node  *Node     // where the Pod or process runs; nil for an external
 	Ext   *External // set for an external
-	Pod   string    // namespace/name, "" if it is none
+	Pod   string    // namespace/name; "" if the source is not a Pod
 	addrs []netip.Addr
 }
 
@@ -38,7 +38,7 @@ func (s *Source) AddrTo(dst netip.Addr) netip.Addr {
 	return s.Addr(dst.Is6())
 }
 
-// NodeSource returns a node's own processes as a source.
+// NodeSource returns the Source for a process in the node's own network namespace.
 func (w *World) NodeSource(n *Node) *Source {
 	s := &Source{Name: "node/" + n.name, NS: n.ns, Node: n, addrs: n.addresses()}
 	if !n.up {
@@ -52,8 +52,8 @@ func (w *World) ExternalSource(x *External) *Source {
 	return &Source{Name: x.name, NS: x.ns, Ext: x, addrs: x.addrs}
 }
 
-// PodSource returns the newest running sandbox of a Pod as a source, or the node for a Pod that uses
-// its node's network.
+// PodSource returns the Source for the newest sandbox of the Pod with the given namespace/name. For a hostNetwork Pod,
+// it returns the node's Source. If the Pod is not running, the Source has no namespace and no addresses.
 func (w *World) PodSource(key string) (*Source, error) {
 	node, known, hostNet := kubeletOf(w).NodeOf(key)
 	if hostNet {
@@ -75,7 +75,7 @@ func (w *World) PodSource(key string) (*Source, error) {
 				src.addrs = append(src.addrs, p.Addr())
 			}
 		}
-		// Those of secondary interfaces come last.
+		// The addresses of secondary interfaces come last.
 		given := s.Addresses()
 		isSecondary := func(a netip.Addr) bool { return !slices.Contains(given, a) }
 		src.addrs = append(slices.DeleteFunc(slices.Clone(src.addrs), isSecondary),

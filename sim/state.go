@@ -6,14 +6,14 @@ import (
 	"towtank/sim/fabric"
 )
 
-// The states of an agent, as people are shown them.
+// The values that Node.AgentState returns, for display.
 const (
 	AgentRuns   = "runs"
 	AgentPaused = "paused"
 	AgentGone   = "stopped"
 )
 
-// AgentState returns whether the node's agent runs.
+// AgentState returns AgentRuns, AgentPaused or AgentGone for the node's agent.
 func (n *Node) AgentState() string {
 	switch {
 	case n.agent == nil || n.agent.dead:
@@ -39,7 +39,7 @@ func (n *Node) Addresses() []string {
 	return out
 }
 
-// Partition returns who is cut off from whom: the groups of the partition, nil if there is none.
+// Partition returns the groups of the current network partition, or nil if there is none.
 func (w *World) Partition() [][]string {
 	if w.partition == nil {
 		return nil

@@ -7,33 +7,35 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Stream sends at a steady beat: a new connection each time, or one packet of one connection. In the
-// simulator it also sends after every effect of any agent, so that no step of a Change goes unseen.
+// Stream sends traffic at a fixed interval: either a new connection each time, or one more packet of a single
+// connection. Each send is called a beat. In the simulator a stream also sends after every effect of any agent, so that
+// it tests each intermediate state of a Change.
 type Stream struct {
 	w          *World
 	name       string
 	flow       Flow
-	from       func() (*Source, error) // where it comes from now: a Pod may have been started anew
+	from       func() (*Source, error) // returns the current source; a Pod may have restarted
 	every      time.Duration
 	singleConn bool
 	conn       *Conn
 	timer      boundary.Timer
 	ended      bool
-	// Beats are what every packet experienced, in order.
+	// Beats are the results of all sends so far, in order.
 	Beats []Result
 
 	began  time.Duration
-	lost   bool   // a packet was
-	onLost func() // is called when the first one is
+	lost   bool   // set once a packet has been lost
+	onLost func() // called at the first loss
 
 	arrived map[arrival]bool
 	gaps    map[string]bool // the fields that would have prevented the losses so far
-	// everyEndpoint is set if Flow.EveryEndpoint applies, and tried is World.changes when they were tried last.
+	// everyEndpoint is set if Flow.EveryEndpoint applies. lastTriedChange is the value of World.changes when the
+	// endpoints were last tried.
 	everyEndpoint   bool
 	lastTriedChange uint64
 }
 
-// arrival is what the expectations of a stream can say about a packet that arrived.
+// arrival holds the properties of a delivered packet that a stream's expectations can check.
 type arrival struct {
 	backend string
 	port    uint16
@@ -42,7 +44,7 @@ type arrival struct {
 
 func arrivalOf(r Result) arrival { return arrival{r.Backend, r.Port, r.Source} }
 
-// branches returns the ways that a connection of the stream can take now.
+// branches tries every path that a connection of the stream can take now. It returns nil inside a peek, or on an error.
 func (s *Stream) branches() []Branch {
 	s.lastTriedChange = s.w.changes
 	if s.w.peek != nil {
@@ -57,8 +59,8 @@ func (s *Stream) branches() []Branch {
 	return branches
 }
 
-// addNew makes a branch a beat if it is the first that is lost, the first with its kind of Gap, or the first that
-// arrives at its endpoint.
+// addNew adds a branch to Beats only if it shows something new: the first loss, the first loss with its kind of Gap, or
+// the first arrival with its backend, port and source.
 func (s *Stream) addNew(branches []Branch) {
 	for _, b := range branches {
 		lost := b.Verdict != OK && (!s.lost || (b.Gap != nil && !s.gaps[b.Gap.Field()]))
@@ -68,7 +70,8 @@ func (s *Stream) addNew(branches []Branch) {
 	}
 }
 
-// checkStreamsForLoss is called when a change may have begun a loss that ends before the next beat.
+// checkStreamsForLoss makes the streams with everyEndpoint try all endpoints now. It is called after a change that may
+// cause a loss which ends before the next beat.
 func (w *World) checkStreamsForLoss() {
 	w.changes++
 	for _, s := range w.streams {
@@ -78,7 +81,8 @@ func (w *World) checkStreamsForLoss() {
 	}
 }
 
-// StartStream starts a stream. from is asked before every new connection.
+// StartStream starts a stream that sends flow now, and then at the interval every. If one is set, it keeps a single
+// connection. from is called for the source of each new connection.
 func (w *World) StartStream(name string, flow Flow, from func() (*Source, error), every time.Duration,
 	one bool) *Stream {
 	s := &Stream{w: w, name: name, flow: flow, from: from, every: every, singleConn: one, began: w.Now()}
@@ -101,7 +105,8 @@ func (s *Stream) arm() {
 	})
 }
 
-// OnLost has f called at the moment at which the first packet is lost: at once if one was. f may only peek.
+// OnLost calls f when the stream first loses a packet, or at once if it already has. f may send packets only inside
+// Peek.
 func (s *Stream) OnLost(f func()) {
 	s.onLost = f
 	if s.lost {
@@ -180,7 +185,8 @@ func (s *Stream) send() Result {
 	return c.last
 }
 
-// afterEffect has every stream send once more.
+// afterEffect makes every stream send once, and then calls World.AfterEffect. It does nothing while the streams are
+// already sending.
 func (w *World) afterEffect(*Node) {
 	if w.inBeat {
 		return

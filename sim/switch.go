@@ -9,17 +9,18 @@ import (
 	"towtank/sim/packet"
 )
 
-// Switch is what a node needs of its switch. The model (*ovs.Switch) is one; another has the code of Open
-// vSwitch behind it. Calls return when everything that they cause has happened.
+// Switch is the interface to a node's switch. The model *ovs.Switch implements it, and Options.NewSwitch can supply an
+// implementation that runs real Open vSwitch code. Each call returns after all its consequences have happened.
 type Switch interface {
 	// ApplyPorts, ApplyMeters and ApplyBundle put and delete objects; see the methods of the model.
 	ApplyPorts(ops []datapath.Op) []datapath.OpResult
 	ApplyMeters(ops []datapath.Op) []datapath.OpResult
 	ApplyBundle(ops []datapath.Op) []datapath.OpResult
-	// Dump returns what is the agent's, DumpAll everything but learned flows, Foreign what is neither.
+	// Dump returns the agent's objects, and DumpAll all objects except learned flows. Foreign describes the objects
+	// that are neither the agent's nor learned.
 	Dump() []datapath.Object
 	DumpAll() []datapath.Object
-	// Flows returns all flows, learned ones too, by table, falling priority and key.
+	// Flows returns all flows, including learned ones, sorted by table, descending priority and key.
 	Flows() []*openflow.Flow
 	DumpText() string
 	Foreign() []string
@@ -69,7 +70,8 @@ func (w *World) newSwitch(n *Node, c ovs.Config) Switch {
 	return sw
 }
 
-// CanPeek reports whether Peek works: only the model can undo what packets did to it.
+// CanPeek reports whether Peek is available. It needs the model of the switch, because only the model can roll packets
+// back.
 func (w *World) CanPeek() bool { return w.opts.NewSwitch == nil }
 
 // powerOff stops the node's switch with its machine.

@@ -8,7 +8,7 @@ import (
 	"towtank/sim/effects"
 )
 
-// switchSeam is datapath.Switch on a simulated switch.
+// switchSeam implements datapath.Switch on a simulated switch.
 type switchSeam struct{ p *proc }
 
 func (s switchSeam) Features() datapath.Features {
@@ -19,10 +19,12 @@ func (s switchSeam) Features() datapath.Features {
 	return f
 }
 
-// KeepPorts has the model's switches be as those of an old version, see datapath.Features. It is for before there are nodes.
+// KeepPorts sets Options.KeepsPorts, which makes the simulated switches behave like an old version of Open vSwitch; see
+// datapath.Features. Call it before adding nodes.
 func (w *World) KeepPorts(keep bool) { w.opts.KeepsPorts = keep }
 
-// features are those of the node's switch, which may be Open vSwitch's code.
+// features returns the features of the node's switch. A switch that runs real Open vSwitch code reports KeepsPorts
+// itself.
 func (n *Node) features() datapath.Features {
 	f := datapath.Features{Datapath: n.world.opts.Datapath, KeepsPorts: n.world.opts.KeepsPorts}
 	if real, ok := n.sw.(interface{ Features() datapath.Features }); ok {
@@ -107,7 +109,7 @@ func (s switchSeam) DumpConntrack(zones []uint16, done func([]datapath.Conntrack
 			return func() { done(nil, errOVSDown) }
 		}
 		var entries []datapath.ConntrackEntry
-		if len(zones) > 0 { // the model takes an empty list for all zones, and the real driver for none
+		if len(zones) > 0 { // an empty list means all zones to the model, but none to the real driver
 			entries = n.sw.DumpConntrack(zones)
 		}
 		return func() { done(entries, nil) }

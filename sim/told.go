@@ -20,12 +20,12 @@ import (
 	"towtank/sim/packet"
 )
 
-// Told is what the agent of a node was told so far: the objects by namespace/name or name, the members,
-// and the addresses of the node. The maps go on changing: callers only read.
+// Told is the simulator's record of the input that an agent has received: API objects by namespace/name or name, the
+// gossip members, and the node's addresses. The simulator keeps updating the maps, and callers must not modify them.
 type Told struct {
 	Services   map[string]*corev1.Service
 	Slices     map[string]map[string]*discoveryv1.EndpointSlice // by Service, then by slice
-	serviceOf  map[string]string                                // of a slice
+	serviceOf  map[string]string                                // the Service of each slice
 	Nodes      map[string]*corev1.Node
 	Pods       map[string]*corev1.Pod // of this node
 	Namespaces map[string]*corev1.Namespace
@@ -34,7 +34,7 @@ type Told struct {
 	IPPools    map[string]*v1beta1.IPPool
 	Groups     map[string]*v1beta1.EgressGroup // by Egress
 	// Policies and ClusterPolicies are the NetworkPolicies and ClusterNetworkPolicies. Peers are the Pods of all nodes,
-	// as far as they were told: nil while the agent does not watch them.
+	// and is nil while the agent does not watch them.
 	Policies        map[string]*networkingv1.NetworkPolicy
 	ClusterPolicies map[string]*policyv1beta1.ClusterNetworkPolicy
 	Peers           map[string]*corev1.Pod
@@ -45,11 +45,12 @@ type Told struct {
 	members         boundary.MembersEvent // the last one, with Joined set if any had it
 }
 
-// Told returns what the node's agent was told; a dead one keeps what it was told last. The zero Told if
-// no agent ever ran.
+// Told returns the input that the node's latest agent has received, even if that agent has since died. It returns the
+// zero Told if no agent has ever run.
 func (n *Node) Told() Told { return n.Hearing()() }
 
-// Hearing returns a function that is Told of the present agent, also when that is dead and another one runs.
+// Hearing returns a function that returns the Told of the node's current agent. The function stays bound to that agent,
+// even after a restart has replaced it.
 func (n *Node) Hearing() func() Told {
 	if n.agent == nil {
 		return func() Told { return Told{} }
@@ -78,8 +79,8 @@ func (n *Node) PodOfSandbox(unit string) string {
 	return ""
 }
 
-// Identifiers returns how many group ids the node's agent has given out, and the Egress IPs that have a
-// mark, sorted.
+// Identifiers returns the number of OpenFlow group IDs that the node's agent has allocated, and the Egress IPs that
+// have a mark, sorted.
 func (n *Node) Identifiers() (groups int, marks []netip.Addr) {
 	if n.agent == nil || n.agent.loop == nil {
 		return 0, nil
@@ -88,19 +89,19 @@ func (n *Node) Identifiers() (groups int, marks []netip.Addr) {
 	return t.Groups.Len(), t.Marks.All()
 }
 
-// Idle reports whether the node's agent has nothing left to do for what it was told: it heard every
-// source, and nothing is dirty, pending, or on its way.
+// Idle reports whether the node's agent has no work left: all its sources have synced, and nothing is dirty, pending or
+// in flight.
 func (n *Node) Idle() bool {
 	return n.agent != nil && !n.agent.dead && n.agent.loop != nil && loopOf(n.agent).Idle()
 }
 
-// Heard reports whether the node's agent has heard every source: before that, what is on the node is
-// what an earlier life of it was told.
+// Heard reports whether the node's agent is serving: its sources have synced, and it has written the flows and rules
+// that all Pods need. Until then, the node may still have the state of a previous agent.
 func (n *Node) Heard() bool {
 	return n.agent != nil && !n.agent.dead && n.agent.loop != nil && loopOf(n.agent).NotServing() == ""
 }
 
-// CaughtUp reports whether the watches of the node's agent have no event that they could deliver now.
+// CaughtUp reports whether the node's agent has opened its watches, and they have no event ready for delivery.
 func (n *Node) CaughtUp() bool {
 	return n.agent != nil && n.agent.stream != nil && len(n.agent.stream.Pending()) == 0
 }
@@ -108,10 +109,11 @@ func (n *Node) CaughtUp() bool {
 // AgentRuns reports whether the node's agent runs and is not paused.
 func (n *Node) AgentRuns() bool { return n.up && n.agent != nil && !n.agent.dead && !n.agent.paused }
 
-// Life tells the lives of the node's agents apart: it grows with every start.
+// Life returns the number of times that an agent has started on the node, which identifies the current run.
 func (n *Node) Life() int { return n.agentStarts }
 
-// Unquiet returns why a node is not quiet, as far as it is not about membership: "" if it is.
+// Unquiet returns the reason why the node may legitimately differ from its desired state, or "" if the node is quiet
+// (see the glossary in docs/architecture.md). It does not check whether gossip has converged.
 func (n *Node) Unquiet() string {
 	switch why := n.UnquietHost(); {
 	case why != "":
@@ -126,7 +128,7 @@ func (n *Node) Unquiet() string {
 	return ""
 }
 
-// UnquietHost is Unquiet for what is on the host and needs no switch, such as addresses.
+// UnquietHost is like Unquiet, for state on the host that does not depend on the switch, such as addresses.
 func (n *Node) UnquietHost() string {
 	w := n.world
 	switch {
@@ -151,7 +153,7 @@ func (n *Node) UnquietHost() string {
 	return ""
 }
 
-// Faulty reports whether a node is not quiet for a reason other than a partition.
+// Faulty reports whether the node is not quiet (see Unquiet) for a reason other than a network partition.
 func (n *Node) Faulty() bool {
 	return !n.AgentRuns() || !n.ovsUp || n.world.Kube.Faulted(n.name) || n.hasActiveFault() || n.awaitsAudit() ||
 		n.ns.ConntrackFull()
@@ -160,12 +162,11 @@ func (n *Node) Faulty() bool {
 // HasFault reports whether the node's switch is down, or a fault or a change by hand may hinder its agent.
 func (n *Node) HasFault() bool { return !n.ovsUp || n.hasActiveFault() || n.awaitsAudit() }
 
-// neighbourSettleTime is how long neighbour tables take to find out that somebody is there again, or not any
-// more: the kernel's delay_first_probe_time of 5 s, three questions of 1 s each, and one more.
+// neighbourSettleTime is how long neighbour tables take to notice that a machine has appeared or disappeared: the
+// kernel's delay_first_probe_time of 5 s, three probes of 1 s each, and one more second.
 const neighbourSettleTime = 9 * time.Second
 
-// NetworkSettled reports whether who reaches whom has been the same for so long that neighbour tables
-// have found it out.
+// NetworkSettled reports whether connectivity has been unchanged for long enough that all neighbour tables reflect it.
 func (w *World) NetworkSettled() bool {
 	return w.queue.Now().Sub(w.lastNetworkChange) >= neighbourSettleTime
 }
@@ -223,7 +224,7 @@ type Exchange struct {
 	Src, Dialled netip.Addr // the client's own address, and the one that it sends to
 	SrcPort      uint16
 	From         *Source
-	// Peek is set for a probe that is to leave no trace.
+	// Answered is set once the server has received the request, so the packet in flight is the reply.
 	Peek bool
 	// Answered is set once the receiver got the packet: what is under way is the answer.
 	Answered bool

@@ -9,7 +9,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// tracer collects what happens to packets while a trace is on.
+// tracer collects the steps of packets during World.Traced.
 type tracer struct {
 	w     *World
 	on    bool
@@ -25,7 +25,7 @@ func (t *tracer) Step(s packet.TraceStep) {
 	}
 }
 
-// length is how many steps there are; t may be nil.
+// length returns the number of steps collected so far; t may be nil.
 func (t *tracer) length() int {
 	if t == nil {
 		return 0
@@ -33,7 +33,7 @@ func (t *tracer) length() int {
 	return len(t.steps)
 }
 
-// keep forgets all steps but those in a range; t may be nil.
+// keep discards all steps outside steps[from:to]; t may be nil.
 func (t *tracer) keep(from, to int) {
 	if t != nil {
 		t.steps = t.steps[from:to]
@@ -46,7 +46,7 @@ func (w *World) trace(s packet.TraceStep) {
 	}
 }
 
-// activeTracer returns the tracer for a device, nil while no trace is on.
+// activeTracer returns the tracer that devices should report to: the running trace, or else the capture, or nil.
 func (w *World) activeTracer() packet.Tracer {
 	switch {
 	case w.tracer != nil && w.tracer.on:
@@ -57,7 +57,7 @@ func (w *World) activeTracer() packet.Tracer {
 	return nil
 }
 
-// Traced runs fn with a trace on, and returns what happened to the packets.
+// Traced calls fn with packet tracing on, and returns the steps that its packets took.
 func (w *World) Traced(fn func()) []packet.TraceStep {
 	w.tracer = &tracer{w: w, on: true}
 	w.setTracers(w.tracer)
@@ -82,7 +82,8 @@ func (w *World) setTracers(t packet.Tracer) {
 	w.fabric.SetTracer(t)
 }
 
-// Owner returns the unit that a flow with the cookie on a node belongs to, "" if it is not ours.
+// Owner describes the owner of the flows with the given cookie on the node, such as "Pod default/a". It returns "" if
+// the agent does not know the cookie.
 func (n *Node) Owner(cookie uint64) string {
 	if cookie == 0 || n.agent == nil || n.agent.loop == nil {
 		return ""
@@ -96,7 +97,7 @@ func (n *Node) Owner(cookie uint64) string {
 	store := loopOf(n.agent).Env().Store
 	if u, ok := n.unitByCookie[cookie]; !ok || len(store.Objects(u)) == 0 {
 		n.unitByCookie = map[uint64]string{}
-		for _, u := range slices.Backward(store.Units()) { // the first of those that share a cookie counts
+		for _, u := range slices.Backward(store.Units()) { // if units share a cookie, the first one wins
 			n.unitByCookie[pipeline.CookieOf(u)] = u
 		}
 	}
@@ -106,7 +107,7 @@ func (n *Node) Owner(cookie uint64) string {
 	return ""
 }
 
-// describe says a unit in Kubernetes' words.
+// describe returns a description of unit u in Kubernetes terms, such as "Pod default/a".
 func (n *Node) describe(u string) string {
 	kind, rest := unit.Split(u)
 	switch kind {
@@ -146,7 +147,7 @@ func (n *Node) describe(u string) string {
 	return u
 }
 
-// namesOf returns the names of the objects of a kind in what a unit is about.
+// namesOf returns the comma-separated names of the objects of kind want in about, a list of "kind/name" entries.
 func namesOf(want string, about []string) string {
 	var names []string
 	for _, a := range about {

@@ -19,22 +19,22 @@ import (
 	"towtank/sim/packet"
 )
 
-// Verdict is what a new connection or packet experienced.
+// Verdict is the outcome of a connection or a packet, as the client sees it.
 type Verdict string
 
 // The verdicts.
 const (
 	OK     Verdict = "ok"     // answered end to end
-	Drop   Verdict = "drop"   // silence
-	Reject Verdict = "reject" // refused in the name of the address that was dialled
-	// Unclosed is a probe of TCP that was answered, but whose close was lost in one direction. The note says in which.
+	Drop   Verdict = "drop"   // no valid reply
+	Reject Verdict = "reject" // refused with an RST or an ICMP error
+	// Unclosed means that a TCP probe was answered, but a FIN was lost. Result.Note gives the direction.
 	Unclosed Verdict = "unclosed"
 )
 
-// Flow is one connection, or one datagram and its answer.
+// Flow describes a connection to open, or a datagram to send. It is unrelated to an OpenFlow flow.
 type Flow struct {
 	From  *Source
-	Bind  netip.Addr // the source address; invalid: the sender's own, or for a node what its routes say
+	Bind  netip.Addr // the source address; if invalid, the sender's own, or for a node the route's
 	To    netip.Addr
 	Port  uint16
 	Proto uint8
@@ -42,76 +42,79 @@ type Flow struct {
 	Size  int    // bytes of the IP packet; 0: as small as possible
 	DF    bool
 	Next  *Node // next hop of an external
-	// HTTP asks a health port for its status.
+	// HTTP sends a health check request, whose status code is returned in Result.HTTP.
 	HTTP bool
 	// EveryEndpoint makes a stream try, after each change, every endpoint that a connection could be sent to. Whether
 	// it loses any connection, and whether any arrives, then does not depend on chance.
 	EveryEndpoint bool
-	// Unbound makes the connections of such a stream leave no trace, so that session affinity does not bind its client.
+	// Unbound rolls back the connections of a stream with EveryEndpoint, so that session affinity does not bind its
+	// client.
 	Unbound bool
 	// Patient lets virtual time pass if an agent holds a packet for a rule with domain names. It must not be set from
 	// within an event of the world. Without it, such a packet counts as denied.
 	Patient bool
 }
 
-// Result is what a flow experienced.
+// Result is the outcome of a Flow.
 type Result struct {
 	Verdict    Verdict
-	Arrived    bool // some receiver got it
+	Arrived    bool // the request reached a server
 	Backend    string
 	Port       uint16 // of the receiver
 	Source, To netip.Addr
 	SPort      uint16 // of the client; 0: not known
-	Via        string // node (or host) that it left last on its way there
-	ReplyVia   string // the same of the answer
-	// Encrypted and Clear say how its packets crossed between nodes, in both directions. Only the simulator sets them.
+	Via        string // the last node or host that the request left
+	ReplyVia   string // the last node or host that the reply left
+	// Encrypted is set if a packet crossed between nodes encrypted, and Clear if one crossed unencrypted, in either
+	// direction. Only the simulator sets them.
 	Encrypted, Clear bool
-	// Copied is set if a switch has copied the reply to its agent, as an answer of DNS.
+	// Copied is set if a switch copied the reply to its agent as a DNS reply.
 	Copied bool
 	HTTP   int
-	Note   string // why the verdict is what it is, where that is not plain
+	Note   string // explains the verdict, if it needs an explanation
 	// Cause is the typed form of Note. Programs compare it, and only print Note.
 	Cause Cause
-	// Denied is the connection as the node saw it whose policies dropped it, or nil. Note has its text.
+	// Denied is the connection as seen by the node whose policies dropped it, or nil. Note has its text.
 	Denied *netpol.Drop
 	// Gap says why the Pod that the packet reached did not listen at that moment, or is nil. Note has its text.
 	Gap    *kubelet.Gap
-	report *openflow.PacketIn // what the switch has told its agent of that drop
-	// At is when a stream sent it, since the stream began.
+	report *openflow.PacketIn // the packet-in that reported Denied to the agent
+	// At is the time at which a stream sent the packet, counted from the start of the stream.
 	At time.Duration
 }
 
-// traffic makes packets and sees who gets them.
+// traffic sends the packets of probes and connections, and records where they arrive.
 type traffic struct {
 	w                *World
 	lastTraceID      uint64
-	lastPortBySource map[string]uint16 // next source port by source name
+	lastPortBySource map[string]uint16 // the last source port assigned, by Source.Name
 	cur              *flight
-	// chosenPorts has the source ports that flows have asked for.
+	// chosenPorts holds the source ports that Flows have requested explicitly.
 	chosenPorts map[uint16]bool
-	// journey is that of the last exchange outside a peek.
+	// journey is the path of the last exchange outside a peek.
 	journey journey.Journey
-	// endpointCount counts the addresses of endpoints, and endpointNS answers for them.
+	// endpointCount is the number of endpoints that SetEndpoints has created, and endpointNS serves their addresses.
 	endpointCount int
 	endpointNS    *host.Netns
-	// caches has what servers have answered over TCP, and sequence the last initial sequence number of an agent.
+	// caches holds each server's DNS replies over TCP. sequence is the last initial sequence number given to an agent.
 	caches   map[string]dns.Cache
 	sequence uint32
 }
 
-// flight is the packet that is under way.
+// flight tracks one request and its reply on their way through the network.
 type flight struct {
 	id      uint64
 	result  *Result
 	size    int  // Flow.Size
-	reached bool // a process got it, and the result says who
-	// delivered is set once it came to the sockets of a machine or Pod; it had the addresses seenSrc and seenDst there.
-	// What leaves from then on is the answer.
+	reached bool // a server has received the request
+	// delivered is set once the request has reached the socket layer of a machine or Pod, with the addresses seenSrc
+	// and seenDst. Packets after that count as the reply.
 	delivered        bool
 	seenSrc, seenDst netip.Addr
 	seenPort         uint16         // of the source
-	at               netip.AddrPort // the same socket, unless what came there was a refusal
-	// answered is set once the answer is back: what leaves now (the last ACK of a handshake) counts no more.
+	at               netip.AddrPort // where it was delivered; invalid if the packet was a refusal
+	// answered is set once the client has the reply. Later packets, such as the last ACK of a handshake, do not change
+	// Result.ReplyVia.
 	answered bool
 	// src is the client's own address, dialled the one that it sends to.
 	src, dialled netip.Addr
@@ -120,13 +123,13 @@ type flight struct {
 	journey      journey.Journey
 	// stray is the sender of a reply that the client's socket does not accept.
 	stray netip.AddrPort
-	// gotICMPError is set once the receiver got an ICMP error about its answer.
+	// gotICMPError is set once the server has received an ICMP error about its reply.
 	gotICMPError bool
-	// switched is set once it left a switch.
+	// switched is set once the packet has left a switch.
 	switched bool
 	// endpoint is the last destination, other than the dialled one, with which the request left a switch.
 	endpoint netip.AddrPort
-	// reply is what a server answers in place of an echo.
+	// reply, if not empty, is the payload that the server returns instead of an echo.
 	reply string
 	// heldBy is the agent that holds the packet, and awaited is set while the client waits for that.
 	heldBy  *proc
@@ -137,7 +140,8 @@ func newTraffic(w *World) *traffic {
 	return &traffic{w: w, lastPortBySource: map[string]uint16{}, chosenPorts: map[uint16]bool{}, caches: map[string]dns.Cache{}}
 }
 
-// server returns what a process does that serves a port: it answers, and notes what it saw.
+// server returns the handler of a simulated server on a port. The handler echoes the payload or returns a DNS reply,
+// and records the arrival in the current flight's Result, with name as the backend.
 func (t *traffic) server(name string, proto uint8, port uint16) host.Handler {
 	return func(in *packet.Packet) *packet.Packet {
 		if f := t.cur; f != nil && in.Trace == f.id && !f.reached {
@@ -160,7 +164,8 @@ func (t *traffic) server(name string, proto uint8, port uint16) host.Handler {
 	}
 }
 
-// onDelivery hears of a packet that comes to sockets.
+// onDelivery is called for each packet that reaches the socket layer of a machine or Pod. It updates the current
+// flight.
 func (t *traffic) onDelivery(p *packet.Packet) {
 	t.checkResolverLeak(p)
 	f := t.cur
@@ -169,7 +174,7 @@ func (t *traffic) onDelivery(p *packet.Packet) {
 		f.noteStray(p)
 		f.journey.End = nil
 	}
-	// What a tunnel carries is not there yet when the packet around it is.
+	// The delivery of a tunnel packet is not the delivery of the packet inside it.
 	if f == nil || p.Trace != f.id || f.delivered || p.Inner != nil || p.Sealed != nil {
 		return
 	}
@@ -193,19 +198,20 @@ func (f *flight) noteStray(p *packet.Packet) {
 	}
 }
 
-// isRefusal reports whether a packet says that another one was refused.
+// isRefusal reports whether p is an ICMP error or a TCP RST.
 func isRefusal(p *packet.Packet) bool {
 	return p.IsICMPError() || (p.Proto == packet.ProtoTCP && p.TCPFlags&packet.RST != 0)
 }
 
-// onTransmit hears of a frame of the current flight that a machine sends on the fabric.
+// onTransmit is called when the machine from sends p on the fabric. If p belongs to the current flight, it records in
+// the Result which machine sent it, and whether it was encrypted.
 func (t *traffic) onTransmit(from string, p *packet.Packet) {
 	f := t.cur
 	if f == nil || p.Trace != f.id {
 		return
 	}
 	f.journey.End = nil
-	// What a router only passes on left the node before it.
+	// A router only forwards the packet, so keep the previous machine as the sender.
 	if t.w.nets[strings.TrimSuffix(from, fabric.VLANPort)] != nil {
 		return
 	}
@@ -223,7 +229,7 @@ func (t *traffic) onTransmit(from string, p *packet.Packet) {
 	}
 }
 
-// leftSwitch hears of a packet that leaves a switch by a port.
+// leftSwitch updates the current flight when its packet p leaves the switch of node by a port.
 func (t *traffic) leftSwitch(node string, p *packet.Packet) {
 	if f := t.cur; f != nil && p.Trace == f.id {
 		f.switched = true
@@ -251,7 +257,8 @@ func (t *traffic) sport(f *Flow) uint16 {
 	return n
 }
 
-// recordKernelReply fills in who answered where no process of ours did: echo requests are answered by the kernel.
+// recordKernelReply fills in the arrival fields of r for a request that the kernel answered instead of a server, such
+// as an echo request.
 func (t *traffic) recordKernelReply(r *Result, f *flight) {
 	r.Arrived = true
 	r.Source = f.seenSrc
@@ -279,7 +286,8 @@ func (t *traffic) owner(a netip.Addr) string {
 	return ""
 }
 
-// nodeOf returns the node on which who answered runs, or the external's name.
+// nodeOf returns the name of the node on which a Result.Backend runs. It returns any other backend, such as an external
+// host, unchanged.
 func (t *traffic) nodeOf(backend string) string {
 	if len(backend) > 5 && backend[:5] == "node/" {
 		return backend[5:]
@@ -293,8 +301,8 @@ func (t *traffic) nodeOf(backend string) string {
 // endpointHost is the machine that answers for the endpoints of Services without selector.
 const endpointHost = "endpoints"
 
-// endpointAddress returns the i-th address of such endpoints, in a part of the nodes' subnet that
-// nothing else uses: 172.18.128.0 and fd00:18::1:0 up.
+// endpointAddress returns the i-th address for the endpoints of Services without a selector. The addresses start at
+// 172.18.128.0 and fd00:18::1:0, an otherwise unused part of the nodes' subnet.
 func endpointAddress(i int, v6 bool) netip.Addr {
 	if v6 {
 		b := netip.MustParseAddr("fd00:18::1:0").As16()
@@ -309,7 +317,8 @@ func endpointAddress(i int, v6 bool) netip.Addr {
 // maxEndpoints is how many addresses there are for endpoints.
 const maxEndpoints = 32000
 
-// addEndpoints gives a Service without selector endpoints that answer, spread over nodes in turn.
+// addEndpoints implements World.SetEndpoints. One extra machine, endpointHost, serves the addresses of all these
+// endpoints.
 func (t *traffic) addEndpoints(namespace, service string, count int, on []*Node) error {
 	w := t.w
 	if count < 0 || t.endpointCount+count > maxEndpoints {

@@ -15,9 +15,9 @@ const (
 	portVXLAN  = 4789
 )
 
-// tunnels sends and receives the tunnel packets of a node's switch. In userspace it has a neighbour table of its
-// own: a packet to a neighbour that is not in the table is lost, and the neighbour asked for. The kernel's tunnel
-// packets are the host's like any other.
+// tunnels sends and receives the tunnel packets of a node's switch. The userspace datapath has its own neighbour table:
+// if the next hop is not in it, the packet is dropped and the next hop is resolved. With the kernel datapath, the host
+// sends tunnel packets like any others.
 type tunnels struct {
 	n          *Node
 	neighbours tunnelNeighbours
@@ -34,7 +34,7 @@ func (t *tunnels) port() uint16 {
 	return portGeneve
 }
 
-// hop returns the neighbour by which a peer is reached: itself, or the router of its network.
+// hop returns the next hop towards peer: the router of its VLAN network, or else peer itself.
 func (t *tunnels) hop(peer netip.Addr) netip.Addr {
 	for _, nw := range t.n.world.nets { //determinism:ignore networks do not overlap
 		if nw.cidr.Contains(peer) {
@@ -44,7 +44,8 @@ func (t *tunnels) hop(peer netip.Addr) netip.Addr {
 	return peer
 }
 
-// resolve has the kernel confirm a neighbour, and gives the result to the switch. The daemon does the same.
+// resolve makes the kernel confirm the MAC address of the next hop towards peer, and stores it in the switch's
+// neighbour table, as the real agent does. It reports whether the next hop replied.
 func (t *tunnels) resolve(peer netip.Addr) bool {
 	n, hop := t.n, t.hop(peer)
 	n.world.resolving = hop
@@ -56,8 +57,8 @@ func (t *tunnels) resolve(peer netip.Addr) bool {
 	return found
 }
 
-// tunnelPeer returns the only node that gets an ARP request or neighbour solicitation; "" if all machines do. Each
-// node asks for each other one, so in a large cluster these requests are not flooded.
+// tunnelPeer returns the only node that should receive an ARP request or neighbour solicitation for asked, or "" to
+// flood it. Every node resolves every other node as a tunnel peer, so a large cluster does not flood those requests.
 func (w *World) tunnelPeer(asked netip.Addr) string {
 	if asked != w.resolving || !w.isLarge() {
 		return ""
@@ -70,7 +71,7 @@ func (w *World) tunnelPeer(asked netip.Addr) string {
 	return ""
 }
 
-// send takes a frame that leaves by the tunnel port.
+// send encapsulates a frame that leaves the switch by the tunnel port, and sends it to dst.
 func (t *tunnels) send(port *ovs.PortState, p *packet.Packet, dst, src netip.Addr, id uint64) {
 	n := t.n
 	if !dst.IsValid() || dst.IsUnspecified() {
@@ -99,11 +100,11 @@ func (t *tunnels) send(port *ovs.PortState, p *packet.Packet, dst, src netip.Add
 	if gateway := n.Gateway(dst.Is6()); !src.IsValid() && n.ns.SourceTo(dst) != gateway {
 		src = n.transport(dst.Is6()) // else the route leads into the bridge, and the host picks its gateway's address
 	}
-	// In userspace nobody tells the sender of a packet that does not fit.
+	// The userspace datapath sends no ICMP error for a packet that exceeds the MTU.
 	t.transmit(t.encapsulate(p, dst, src, id), func(p *packet.Packet) error { return n.ns.SendUnfilteredTo(Uplink, mac, p) })
 }
 
-// encapsulate returns the tunnel packet that carries a frame. Open vSwitch sets DF (df_default).
+// encapsulate returns the tunnel packet that carries frame p. It sets DF, as Open vSwitch does (df_default).
 func (t *tunnels) encapsulate(p *packet.Packet, dst, src netip.Addr, id uint64) *packet.Packet {
 	outer := &packet.Packet{DF: true, Proto: packet.ProtoUDP, SrcPort: 49152 + uint16(id&0x3fff), DstPort: t.port(),
 		TTL: 64, Inner: p, TunnelID: id, Trace: p.Trace, Mark: p.Mark}
@@ -120,9 +121,9 @@ func (t *tunnels) transmit(outer *packet.Packet, send func(*packet.Packet) error
 	}
 }
 
-// sendByKernel is send on the kernel's datapath. The host's rules and routes decide, by the mark of the frame, and
-// choose the source address. The sender of what does not fit and may not be fragmented gets an ICMP error, out of the
-// tunnel and in the name of its destination (skb_tunnel_check_pmtu).
+// sendByKernel implements send for the kernel datapath. The host routes the tunnel packet by the frame's mark, and
+// chooses its source address. If the frame is too big and may not be fragmented, its sender gets an ICMP error instead,
+// which appears to come through the tunnel from the frame's destination (skb_tunnel_check_pmtu).
 func (t *tunnels) sendByKernel(port *ovs.PortState, p *packet.Packet, dst, src netip.Addr, id uint64) {
 	n := t.n
 	outer := t.encapsulate(p, dst, src, id)
@@ -148,7 +149,8 @@ func (t *tunnels) sendByKernel(port *ovs.PortState, p *packet.Packet, dst, src n
 	n.world.packets.Add(func() { n.sw.ReceiveTunnel(port.OFPort, e, dst, n.transport(dst.Is6()), id) })
 }
 
-// unavailable reports whether tunnels lead nowhere: the userspace datapath sends by its own bridges only.
+// unavailable reports whether the node cannot send tunnel packets. The userspace datapath can send them only through an
+// OVS bridge, and with Options.PlainUplinks the uplink is in none.
 func (t *tunnels) unavailable() bool {
 	return t.n.world.opts.PlainUplinks && !t.n.world.usesKernelDatapath()
 }

@@ -89,7 +89,7 @@ func (t *tunnelNeighbours) endPeek() {
 // reset empties the table and the cache, as a restart of ovs-vswitchd does.
 func (t *tunnelNeighbours) reset() { *t = tunnelNeighbours{now: t.now} }
 
-// undoableMap is a map whose changes during a peek can be taken back.
+// undoableMap is a map whose changes during a peek can be rolled back.
 type undoableMap[K comparable, V any] struct {
 	values  map[K]V
 	peeking bool
@@ -113,7 +113,7 @@ func (u *undoableMap[K, V]) set(key K, value V) {
 	u.values[key] = value
 }
 
-// undo ends a peek.
+// undo rolls back all changes since peeking was set, and clears that flag.
 func (u *undoableMap[K, V]) undo() {
 	for i := len(u.undoLog) - 1; i >= 0; i-- {
 		if e := u.undoLog[i]; e.existed {

@@ -6,8 +6,8 @@ import (
 	"towtank/sim/internal/netfilter"
 )
 
-// checkSilentChange compares the agent's objects with those from before a command. If one differs of which neither the
-// kernel nor OVSDB tells, the agent cannot know before its next audit.
+// checkSilentChange compares Towtank's objects on the node with before, a dump from before a manual command. If a
+// change triggers no event from the kernel or OVSDB, it records that the agent cannot notice it before the next audit.
 func (n *Node) checkSilentChange(before []datapath.Object) {
 	now := map[datapath.Key]datapath.Object{}
 	for _, o := range n.Dump() {
@@ -18,12 +18,13 @@ func (n *Node) checkSilentChange(before []datapath.Object) {
 		silent = silent || (!datapath.Equal(o, now[o.Key()]) && !triggersEvent(o, now[o.Key()]))
 		delete(now, o.Key())
 	}
-	if silent || len(now) > 0 { // nobody tells of what is added in the agent's name
+	if silent || len(now) > 0 { // an added object that looks like the agent's also counts as silent
 		n.agent.auditAwaited = loopOf(n.agent).Stats().Audits + 1
 	}
 }
 
-// triggersEvent reports whether an agent is told that an object was changed, or removed if is is nil.
+// triggersEvent reports whether the agent receives an event when an object changes from before to after. after is nil
+// for a removal.
 func triggersEvent(before, after datapath.Object) bool {
 	switch k := before.Key(); k.Kind {
 	case datapath.KindRoute, datapath.KindRule, datapath.KindNeighbour, datapath.KindIPTables:
@@ -39,7 +40,7 @@ func triggersEvent(before, after datapath.Object) bool {
 	return false
 }
 
-// awaitsAudit reports whether the running agent has not read its node since an unannounced change.
+// awaitsAudit reports whether the node has a silent manual change that its agent has not audited yet.
 func (n *Node) awaitsAudit() bool {
 	return n.agent.auditAwaited > 0 && loopOf(n.agent).Stats().Audits < n.agent.auditAwaited
 }

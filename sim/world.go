@@ -25,7 +25,7 @@ import (
 	"towtank/sim/schedule"
 )
 
-// Options is what a world is made with. A field that is zero gets its default.
+// Options configures a World. A zero field gets its default.
 type Options struct {
 	Seed                 uint64
 	V4, V6               bool   // families; neither: IPv4
@@ -33,7 +33,7 @@ type Options struct {
 	Tunnel               string // geneve, vxlan
 	Datapath             string // netdev (default), in userspace; or system, the kernel's
 	KeepsPorts           bool   // see datapath.Features
-	PlainUplinks         bool   // uplinks are in no bridge of Open vSwitch: with netdev nothing leaves by tunnels
+	PlainUplinks         bool   // uplinks are in no OVS bridge, so tunnels do not work with netdev
 	NoProxyAll           bool
 	NoProxyLoadBalancers bool
 	MaxEgressIPsPerNode  int // default 255; -1 for none
@@ -51,11 +51,11 @@ type Options struct {
 	SecondNIC            bool
 	Functions            int // virtual functions of a card, see Function
 	ServiceCIDRs         []netip.Prefix
-	NodePorts            [2]uint16 // the first and the last that a Service may ask for
+	NodePorts            [2]uint16 // the first and last port of the NodePort range
 	Membership           string
 	NetworkPolicy        string         // default enforce
 	FlowLog              string         // with all, the nodes always record allowed connections
-	Encryption           string         // the setting with which nodes begin; it needs the datapath system
+	Encryption           string         // the initial setting of all nodes; needs the datapath "system"
 	ClusterCIDRs         []netip.Prefix // see ClusterCIDRsWith
 	Resolvers            []string
 	MinDomainTTL         time.Duration
@@ -64,13 +64,13 @@ type Options struct {
 	MemberRejoin         time.Duration
 	AuditEvery           time.Duration
 	Thresholds           config.Thresholds
-	// Dirty has every node boot with what other software has left on it, see Dirt.
+	// Dirty makes every node boot with state that other software has left, see Dirt.
 	Dirty bool
 	// LogTo, if set, gets every line of the event log.
 	LogTo io.Writer
-	// AgentLog, if set, gets what the agents and the controller log.
+	// AgentLog, if set, gets the log lines of the agents and the controller.
 	AgentLog func(LogEntry)
-	// NewSwitch makes the switch of a node; nil: the model. Only the model can take packets back: see CanPeek.
+	// NewSwitch, if set, creates each node's switch instead of the model. Peek is then unavailable, see CanPeek.
 	NewSwitch func(node string, c ovs.Config) (Switch, error)
 	// RestartAfterDeath, if positive, is how long after a fault has killed an agent it is started again.
 	RestartAfterDeath time.Duration
@@ -103,13 +103,13 @@ func setDefault[T comparable](p *T, v T) {
 	}
 }
 
-// epoch is when every world begins.
+// epoch is the virtual time at which every world starts.
 var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 var errConflict = apierrors.NewConflict(schema.GroupResource{Group: "crd.antrea.io", Resource: "egresses"}, "",
 	errors.New("the object has been modified (a fault of the scenario)"))
 
-// World is one simulated cluster and what is around it. It is for one goroutine.
+// World is a simulated cluster with its network and external hosts. It is not safe for concurrent use.
 type World struct {
 	opts  Options
 	queue *schedule.Queue
@@ -123,7 +123,7 @@ type World struct {
 	members  *gossip.Members
 	kubelet  any // see hidden.go
 	batching sliceBatching
-	// kubeletWoken is set while the kubelet is about to look at changedPods.
+	// kubeletWoken is set while an event is queued in which the kubelet syncs changedPods.
 	kubeletWoken bool
 
 	nodes          map[string]*Node
@@ -131,60 +131,62 @@ type World struct {
 	externals      map[string]*External
 	extOrder       []*External
 	nets           map[string]*network
-	namespaces     map[string]*host.Netns // by name: those of containers
-	controllerNode *Node                  // the machine of the pool allocation
+	namespaces     map[string]*host.Netns // the namespaces of containers, by container ID
+	controllerNode *Node                  // see Controller
 
-	machinesCreated int // counts the nodes that there have been
+	machinesCreated int // including removed ones
 
 	program *Program // see SetProgram
 
 	gossipSettlesAt   time.Time
-	lastNetworkChange time.Time // when a partition, or its end, last changed who reaches whom
+	lastNetworkChange time.Time // when connectivity between machines last changed
 	partition         *partition
 	tracer            *tracer
 	capture           *capture
 	traffic           *traffic
 	streams           []*Stream
-	changes           uint64 // counts effects, steps and closed ports: what may change the fate of a packet
-	inBeat            bool   // the streams are sending: what they cause must not make them send again
-	// OwnPodsOnly, if set before there are nodes, spares agents' watches the events of other nodes' Pods, which they
-	// ignore. A run is faster then, and takes its events in another order.
+	changes           uint64 // counts effects, steps and closed ports, which can all change a verdict
+	inBeat            bool   // set while streams send, so that they do not trigger themselves
+	// OwnPodsOnly, if set before nodes are added, filters the Pods of other nodes out of the agents' watches. The
+	// agents ignore those Pods anyway. The run is faster, but its events have a different order.
 	OwnPodsOnly bool
-	// AfterEffect, if set, is called after every effect of any agent and every answer to an ADD, to check what must
-	// hold at every moment.
+	// AfterEffect, if set, is called after every effect of any agent and every reply to a CNI ADD, to check invariants
+	// that must always hold.
 	AfterEffect func()
 	// OnFrame, if set, sees every frame that a machine sends on the fabric. It must neither keep nor
 	// change it.
 	OnFrame func(from string, p *packet.Packet)
 	// OnUnauthenticated, if set, sees every packet that is marked as Unauthenticated as it leaves the switch.
 	OnUnauthenticated func(n *Node, p *packet.Packet)
-	// OnDecision, if set, is told of the decisions that agents take, by stable names.
+	// OnDecision, if set, is called with the stable name of each decision that an agent takes.
 	OnDecision func(name string)
-	// OnArrival, if set, is told of each new connection whose first packet came to a Pod or a machine, whether it is
-	// answered or not: of its source and destination there. One with a port of the client's choice may not be new.
+	// OnArrival, if set, is called for each new connection whose first packet reaches a Pod or a machine, whether or
+	// not it is answered. It gets the source and destination as seen there. Connections whose Flow.SPort may have been
+	// used before are skipped.
 	OnArrival func(f Flow, source netip.Addr, at netip.AddrPort)
-	// OnAnswer, if set, is told of each reply of DNS that has reached its client, see Ask.
+	// OnAnswer, if set, is called for each DNS reply that reaches its client, see Ask.
 	OnAnswer func(f Flow, x dns.Exchange, r Result)
-	// Zone is what all servers answer if an agent looks up a name. OnQuery, if set, is told of each such query.
+	// Zone holds the records with which all servers answer an agent's DNS queries over UDP. OnQuery, if set, is called
+	// for each such query.
 	Zone    dns.Zone
 	OnQuery func(n *Node, client, resolver netip.Addr, x dns.Exchange)
 	// BeforeEffect, if set, is called before a write of an agent takes effect.
 	BeforeEffect func(n *Node)
 	// OnProgramWrite, if set, gets each write of a Program to a node, and has to call it.
 	OnProgramWrite func(n *Node, write func() error) error
-	// BeforeTold, if set, is called before the agent of a node hears of an event, a CNI request, or an object that it
-	// has asked for.
+	// BeforeTold, if set, is called before the agent of a node receives an event, a CNI request, or the result of an
+	// API Get.
 	BeforeTold      func(n *Node, ev any)
-	problems        []string                 // what went wrong inside the model itself
-	changedPods     []string                 // Pods that the kubelet is to look at, in the order in which they changed
+	problems        []string                 // see Problems
+	changedPods     []string                 // Pods for the kubelet to sync, in order of change
 	isChanged       map[string]bool          // the same Pods
-	onNode          map[string][]func(*Node) // by node: what to do once it exists
+	onNode          map[string][]func(*Node) // callbacks of OnNode, by node name
 	peek            *peekState               // of the Peek in progress
-	lastBranchEvent uint64                   // the event before which Branches last had the machines tick
+	lastBranchEvent uint64                   // the event before which Branches last ran the hosts' timers
 	peekPort        int                      // the last source port of a probe within a Peek, counted from peekPortFirst
 	tampered        []string                 // see Tampered
-	unusedFaults    []string                 // faults that EndFaults ended before they had hit
-	// resolving is the tunnel neighbour that a switch is asking for.
+	unusedFaults    []string                 // see UnusedFaults; these have already been removed
+	// resolving is the address of the tunnel neighbour that a node is resolving, see tunnelPeer.
 	resolving netip.Addr
 }
 
@@ -227,7 +229,7 @@ func New(opts Options) (*World, error) {
 	return w, nil
 }
 
-// decisionHook is what agents tell their decisions to: nil if nobody listens.
+// decisionHook returns the function to which agents report their decisions, or nil if OnDecision is not set.
 func (w *World) decisionHook() func(string) {
 	if w.OnDecision == nil {
 		return nil
@@ -235,20 +237,20 @@ func (w *World) decisionHook() func(string) {
 	return func(name string) { w.OnDecision(name) }
 }
 
-// reportProblem notes something that went wrong inside the model: it fails the run.
+// reportProblem records an error inside the simulator's models, which fails the run.
 func (w *World) reportProblem(text string) {
 	w.problems = append(w.problems, text)
 	w.log.Add(w.queue.Now(), "problem", "world", text)
 }
 
-// Problems returns what went wrong inside the model itself, and forgets it.
+// Problems returns the errors inside the simulator's models since the last call. Each of them should fail the run.
 func (w *World) Problems() []string {
 	p := w.problems
 	w.problems = nil
 	return p
 }
 
-// usesKernelDatapath reports whether nodes have the kernel's datapath.
+// usesKernelDatapath reports whether the nodes use the kernel datapath of Open vSwitch instead of the userspace one.
 func (w *World) usesKernelDatapath() bool { return w.opts.Datapath == "system" }
 
 // Options returns the options with defaults.
@@ -260,19 +262,19 @@ func (w *World) Now() time.Duration { return w.queue.Now().Sub(epoch) }
 // LogHash returns the hash of everything that happened so far.
 func (w *World) LogHash() string { return w.log.Hash() }
 
-// Note writes a line of the caller to the log: a step and its verdict.
+// Note adds a line to the event log, such as a scenario step and its verdict.
 func (w *World) Note(who, what string) { w.log.Add(w.queue.Now(), "step", who, what) }
 
 // Events returns the number of events that ran so far.
 func (w *World) Events() uint64 { return w.queue.Ran() }
 
-// BeginStep begins the random streams anew for a step of a scenario; see schedule.Chance.
+// BeginStep reseeds the random streams for the scenario step with the given text; see schedule.Chance.BeginStep.
 func (w *World) BeginStep(text string) {
 	w.changes++
 	w.chance.BeginStep(text)
 }
 
-// Step runs n events; it returns how many there were to run.
+// Step runs up to n events that are due now, and returns the number that ran.
 func (w *World) Step(n int) int {
 	for i := range n {
 		if !w.queue.Step() {
@@ -282,8 +284,9 @@ func (w *World) Step(n int) int {
 	return n
 }
 
-// Settle runs what is due and the work that follows, for at most within. The error names what is not settled by then,
-// unless a fault of the scenario explains it.
+// Settle runs events until no work is left, for at most the virtual time within. Time in which Pods start or terminate,
+// and a short grace period, may be added. The error lists the agents' unfinished work, unless an injected failure
+// explains it.
 func (w *World) Settle(within time.Duration) error {
 	for _, n := range w.nodeOrder {
 		if n.agent != nil {
@@ -296,15 +299,16 @@ func (w *World) Settle(within time.Duration) error {
 	if w.unsettled() == nil {
 		return nil
 	}
-	// A background event just before the end, such as a member that is missed, may have given work that had no time.
+	// A background event just before the deadline, such as a member timeout, may have caused work that had no time to
+	// finish.
 	if err := w.queue.Settle(settleGrace); err != nil {
 		return fmt.Errorf("%w; most often dirty: %s", err, w.mostDirtyUnits())
 	}
 	return w.unsettled()
 }
 
-// How many events there may be in a settle before that is called a livelock: for each Pod, and for each Pod, Service
-// and node on every node, which hears of all their changes.
+// These set how many events may run in one Settle before it counts as a livelock. There is a budget for each Pod, and
+// another for each Pod, Service and node on every node, because each agent receives all their changes.
 const (
 	eventsPerPod           = 2000
 	eventsPerObjectAndNode = 100
@@ -316,10 +320,11 @@ func (w *World) maxEvents() int {
 	return eventsPerPod*pods + eventsPerObjectAndNode*nodes*(pods+len(w.Kube.List(kube.KindService))+nodes)
 }
 
-// settleGrace is how much longer a world that did not settle in time may take.
+// settleGrace is the extra virtual time that Settle allows if the agents still have work.
 const settleGrace = 5 * time.Second
 
-// unsettled names what is not settled, unless a fault of the scenario explains it.
+// unsettled returns an error that lists the unfinished work of all agents, except where an injected failure explains
+// it.
 func (w *World) unsettled() error {
 	var errs []error
 	for _, n := range w.nodeOrder {
@@ -330,7 +335,7 @@ func (w *World) unsettled() error {
 	return errors.Join(errs...)
 }
 
-// mostDirtyUnits names the units that were dirty most often since the last Settle began.
+// mostDirtyUnits lists the five units that became dirty most often since the last Settle began.
 func (w *World) mostDirtyUnits() string {
 	type count struct {
 		who string
@@ -380,7 +385,8 @@ func (w *World) pump() {
 	}
 }
 
-// observe sees every write to the API.
+// observe is called for every write to the API server. It logs the write, wakes the kubelet for a Pod, and retries the
+// agent's start for a Node.
 func (w *World) observe(e kube.Event) {
 	w.log.Add(w.queue.Now(), "api", string(e.Kind), string(e.Type)+" "+e.Key)
 	if e.Kind == kube.KindPod {
@@ -392,7 +398,7 @@ func (w *World) observe(e kube.Event) {
 	}
 }
 
-// podChanged notes a Pod for the kubelet to look at.
+// podChanged adds a Pod to those that the kubelet syncs next.
 func (w *World) podChanged(key string) {
 	if !w.isChanged[key] {
 		w.isChanged[key] = true
@@ -400,13 +406,13 @@ func (w *World) podChanged(key string) {
 	}
 }
 
-// Nodes returns the nodes in the order in which they were made.
+// Nodes returns the nodes in the order in which they were added, without removed nodes.
 func (w *World) Nodes() []*Node { return w.nodeOrder }
 
 // Node returns a node by name, nil if there has never been one. A node that was removed is off.
 func (w *World) Node(name string) *Node { return w.nodes[name] }
 
-// Externals returns the external hosts in the order in which they were made.
+// Externals returns the external hosts in the order in which they were added.
 func (w *World) Externals() []*External { return w.extOrder }
 
 // External returns an external host by name, nil if there is none.
