@@ -4,7 +4,7 @@ import "testing"
 
 // An Egress picks other Pods and gets another address in one change. Meanwhile somebody asks the agent what its flows are
 // for, after every event: the answer must not decide which Pods leave with the address.
-func TestAskingAnAgentChangesNothing(t *testing.T) {
+func TestQueryingAnAgentChangesNothing(t *testing.T) {
 	w := newWorld(t, 1)
 	for _, n := range []string{"n1", "n2"} {
 		if _, err := w.AddNode(n); err != nil {

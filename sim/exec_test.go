@@ -83,7 +83,7 @@ func TestDeleteFlowsByHand(t *testing.T) {
 }
 
 // The commands that an error offers are those that the host has.
-func TestHostToolsAreThoseOfTheHost(t *testing.T) {
+func TestHostToolsMatchHostModel(t *testing.T) {
 	w := newWorld(t, 1, "n1")
 	settle(t, w)
 	n := w.Node("n1")

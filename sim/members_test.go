@@ -8,7 +8,7 @@ import (
 )
 
 // Each event lists all members. With one for each pair of nodes, a large cluster would cost the cube of its size.
-func TestLargeClusterHearsOfMembersInFewEvents(t *testing.T) {
+func TestLargeClusterBatchesMemberEvents(t *testing.T) {
 	const nodes, most = maxSmallClusterNodes + 8, 8
 	w, err := New(Options{Seed: 1})
 	if err != nil {

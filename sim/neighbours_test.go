@@ -11,7 +11,7 @@ import (
 // node with 100 Pods Open vSwitch needs 20 ms to ask all of them, and forwards nothing meanwhile.
 //
 //	new ──who has b?──▶ bridge ──▶ b        not to bystander
-func TestBystandersAreNotAsked(t *testing.T) {
+func TestBystandersGetNoARP(t *testing.T) {
 	w := newWorld(t, 1, "n1")
 	pod(t, w, "default", "b", "n1", nil)
 	pod(t, w, "default", "bystander", "n1", nil)

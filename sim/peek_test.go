@@ -8,8 +8,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// everything is all that packets can change, as text.
-func everything(w *World) string {
+// dumpPacketState is all that packets can change, as text.
+func dumpPacketState(w *World) string {
 	var b strings.Builder
 	for _, n := range w.Nodes() {
 		b.WriteString(n.name + "\n" + n.ns.DumpText() + n.ns.ConntrackText() + n.sw.DumpText() + n.sw.ConntrackText())
@@ -60,7 +60,7 @@ spec: {selector: {app: none}, ports: [{port: 80, targetPort: 8080}]}
 		t.Fatal(err)
 	}
 	x := w.ExternalSource(w.External("ext"))
-	before := everything(w)
+	before := dumpPacketState(w)
 	var verdicts []Verdict
 	look := func() {
 		err := w.Peek(func(probe func(Flow) (Result, error)) {
@@ -82,7 +82,7 @@ spec: {selector: {app: none}, ports: [{port: 80, targetPort: 8080}]}
 		if err != nil {
 			t.Fatal(err)
 		}
-		if after := everything(w); after != before {
+		if after := dumpPacketState(w); after != before {
 			t.Errorf("a peek left a trace:\n--- before\n%s\n--- after\n%s", before, after)
 		}
 	}
@@ -99,7 +99,7 @@ spec: {selector: {app: none}, ports: [{port: 80, targetPort: 8080}]}
 	// Now with something there that a peek could disturb.
 	probe(t, w, a, "10.96.0.2", 80)
 	probe(t, w, x, "172.18.200.1", 80)
-	before = everything(w)
+	before = dumpPacketState(w)
 	look()
 	if r := probe(t, w, a, "172.18.0.101", 8080); r.Verdict != OK {
 		t.Errorf("%+v", r)

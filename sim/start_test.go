@@ -9,8 +9,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// ready returns how long a node takes until its agent has nothing left to do, and Pods can start.
-func ready(t *testing.T, w *World, n *Node, limit time.Duration) time.Duration {
+// timeUntilReady returns how long a node takes until its agent has nothing left to do, and Pods can start.
+func timeUntilReady(t *testing.T, w *World, n *Node, limit time.Duration) time.Duration {
 	t.Helper()
 	from := w.Now()
 	if err := w.Await(func() bool { return loopOf(n.agent).Ready() && loopOf(n.agent).Idle() }, limit); err != nil {
@@ -46,7 +46,7 @@ func TestGatewayGoesDownAtStart(t *testing.T) {
 				w.Advance(down)
 				run("ip link set gw0 up")
 			}
-			if took := ready(t, w, n, 2*time.Minute); took > 500*time.Millisecond {
+			if took := timeUntilReady(t, w, n, 2*time.Minute); took > 500*time.Millisecond {
 				t.Errorf("down for %s, %s after the agent set it up: ready %s later", down, at, took)
 			}
 		}
@@ -92,7 +92,7 @@ func TestReadyAfterTheLastSource(t *testing.T) {
 		if err := late.give(w, n); err != nil {
 			t.Fatal(err)
 		}
-		if took := ready(t, w, n, 2*time.Minute); took > 2*time.Second {
+		if took := timeUntilReady(t, w, n, 2*time.Minute); took > 2*time.Second {
 			t.Errorf("%s: the node was ready %s later", late.what, took)
 		}
 	}

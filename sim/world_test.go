@@ -105,7 +105,7 @@ spec: {type: NodePort, selector: {app: web}, ports: [{port: 80, targetPort: 8080
 }
 
 // An agent that was killed is forgotten with all that it knew, though its timers still fire.
-func TestKilledAgentIsForgotten(t *testing.T) {
+func TestKilledAgentIsGarbageCollected(t *testing.T) {
 	w := scaleWorld(t)
 	addServices(t, w, 20)
 	mustSettle(t, w)

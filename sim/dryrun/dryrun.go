@@ -39,11 +39,11 @@ type Node struct {
 
 // Restart returns the ops that an agent would apply that starts on the node now. After a clean run there are none.
 func Restart(n Node) ([]datapath.Op, error) {
-	d := &dry{Node: n}
+	d := &drySwitch{Node: n}
 	var loop *agent.Loop
 	peers := func(on bool) {
 		if on {
-			d.later(func() { tell(n.Peers, boundary.KindPeerPod, loop.Handle) })
+			d.later(func() { sendObjects(n.Peers, boundary.KindPeerPod, loop.Handle) })
 		}
 	}
 	loop, err := agent.New(n.Config, agent.Seams{
@@ -56,8 +56,8 @@ func Restart(n Node) ([]datapath.Op, error) {
 	}
 	loop.Start()
 	n.Facts(loop.Handle)
-	feed(n.Tables, loop.Handle)
-	tell(n.ClusterPolicies, boundary.KindClusterNetworkPolicy, loop.Handle)
+	sendTables(n.Tables, loop.Handle)
+	sendObjects(n.ClusterPolicies, boundary.KindClusterNetworkPolicy, loop.Handle)
 	for i := 0; i < len(d.queue); i++ {
 		if i == schedule.Livelock {
 			return nil, schedule.ErrLivelock
@@ -67,9 +67,9 @@ func Restart(n Node) ([]datapath.Op, error) {
 	return d.ops, nil
 }
 
-// feed tells an agent everything that another one was told.
-func feed(t *tables.Tables, handle func(any)) {
-	tell(t.Services, boundary.KindService, handle)
+// sendTables tells an agent everything that another one was told.
+func sendTables(t *tables.Tables, handle func(any)) {
+	sendObjects(t.Services, boundary.KindService, handle)
 	slicesByKey := map[string]runtime.Object{}
 	//determinism:ignore a slice is in the map of one Service, so that its key comes once
 	for _, m := range t.Slices {
@@ -77,55 +77,59 @@ func feed(t *tables.Tables, handle func(any)) {
 			slicesByKey[k] = s
 		}
 	}
-	tell(slicesByKey, boundary.KindEndpointSlice, handle)
-	tell(t.Nodes, boundary.KindNode, handle)
-	tell(t.Pods, boundary.KindPod, handle)
-	tell(t.Namespaces, boundary.KindNamespace, handle)
-	tell(t.Egresses, boundary.KindEgress, handle)
-	tell(t.Pools, boundary.KindExternalIPPool, handle)
-	tell(t.IPPools, boundary.KindIPPool, handle)
-	tell(t.NetworkPolicies, boundary.KindNetworkPolicy, handle)
+	sendObjects(slicesByKey, boundary.KindEndpointSlice, handle)
+	sendObjects(t.Nodes, boundary.KindNode, handle)
+	sendObjects(t.Pods, boundary.KindPod, handle)
+	sendObjects(t.Namespaces, boundary.KindNamespace, handle)
+	sendObjects(t.Egresses, boundary.KindEgress, handle)
+	sendObjects(t.Pools, boundary.KindExternalIPPool, handle)
+	sendObjects(t.IPPools, boundary.KindIPPool, handle)
+	sendObjects(t.NetworkPolicies, boundary.KindNetworkPolicy, handle)
 	if t.Cfg.ByGroup() {
-		tell(t.EgressGroups, boundary.KindEgressGroup, handle)
+		sendObjects(t.EgressGroups, boundary.KindEgressGroup, handle)
 	}
 	handle(t.Members())
 }
 
-func tell[T runtime.Object](m map[string]T, kind string, handle func(any)) {
+func sendObjects[T runtime.Object](m map[string]T, kind string, handle func(any)) {
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		handle(boundary.ObjectEvent{Kind: kind, Key: k, Object: m[k]})
 	}
 	handle(boundary.SyncedEvent{Kind: kind})
 }
 
-// dry is the switch of an agent on a dry run. It reads as what is on the node, and notes what the agent writes.
-type dry struct {
+// drySwitch is the switch of an agent on a dry run. It reads as what is on the node, and notes what the agent writes.
+type drySwitch struct {
 	Node
 	queue []func()
 	ops   []datapath.Op
 }
 
-func (d *dry) Features() datapath.Features { return d.Node.Features }
+func (d *drySwitch) Features() datapath.Features { return d.Node.Features }
 
 // Apply notes the ops, and answers that they are done.
-func (d *dry) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
+func (d *drySwitch) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
 	d.ops = append(d.ops, ops...)
 	d.later(func() { done(datapath.AllResults(len(ops), datapath.Done, nil)) })
 }
 
-func (d *dry) later(f func()) { d.queue = append(d.queue, f) }
+func (d *drySwitch) later(f func()) { d.queue = append(d.queue, f) }
 
-func (d *dry) Dump(done func([]datapath.Object, error)) { d.later(func() { done(d.Switch, nil) }) }
+func (d *drySwitch) Dump(done func([]datapath.Object, error)) {
+	d.later(func() { done(d.Switch, nil) })
+}
 
-func (d *dry) FlushConntrack(_ []datapath.Tuple, done func(error)) { d.later(func() { done(nil) }) }
+func (d *drySwitch) FlushConntrack(_ []datapath.Tuple, done func(error)) {
+	d.later(func() { done(nil) })
+}
 
-func (d *dry) DumpConntrack(_ []uint16, done func([]datapath.ConntrackEntry, error)) {
+func (d *drySwitch) DumpConntrack(_ []uint16, done func([]datapath.ConntrackEntry, error)) {
 	d.later(func() { done(nil, nil) })
 }
 
-func (d *dry) ResolveTunnel(_ []netip.Addr, done func(error)) { d.later(func() { done(nil) }) }
+func (d *drySwitch) ResolveTunnel(_ []netip.Addr, done func(error)) { d.later(func() { done(nil) }) }
 
-type dryHost struct{ *dry }
+type dryHost struct{ *drySwitch }
 
 func (d dryHost) Dump(done func([]datapath.Object, error)) { d.later(func() { done(d.Host, nil) }) }
 

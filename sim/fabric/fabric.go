@@ -198,10 +198,10 @@ func (f *Fabric) Heal() { f.group = map[string]int{} }
 func (f *Fabric) Reaches(a, b string) bool {
 	p := f.byName[a]
 	q := f.byName[b]
-	return p != nil && q != nil && !p.down && !q.down && !f.cut(a, b)
+	return p != nil && q != nil && !p.down && !q.down && !f.isPartitioned(a, b)
 }
 
-func (f *Fabric) cut(a, b string) bool {
+func (f *Fabric) isPartitioned(a, b string) bool {
 	i, ok1 := f.group[a]
 	j, ok2 := f.group[b]
 	return ok1 && ok2 && i != j
@@ -240,8 +240,8 @@ func (f *Fabric) Lossy() bool { return len(f.loss) > 0 }
 // ClearLoss ends every loss.
 func (f *Fabric) ClearLoss() { clear(f.loss) }
 
-// drop records that a frame ends between two ports.
-func (f *Fabric) drop(from, to *port, why string) {
+// traceDrop records that a frame ends between two ports.
+func (f *Fabric) traceDrop(from, to *port, why string) {
 	if f.tracer != nil {
 		f.tracer.Step(packet.TraceStep{Node: "fabric", Where: from.name + " -> " + to.name, Text: why, Drop: true})
 	}
@@ -250,12 +250,12 @@ func (f *Fabric) drop(from, to *port, why string) {
 // switchDown reports whether a port's own switch drops its frames.
 func (f *Fabric) switchDown(p *port) bool { return f.cfg.SwitchDown != nil && f.cfg.SwitchDown(p.name) }
 
-// fate returns why a frame does not get from one port to another, or nil if it does.
-func (f *Fabric) fate(from, to *port) packet.Event {
+// dropReason returns why a frame does not get from one port to another, or nil if it does.
+func (f *Fabric) dropReason(from, to *port) packet.Event {
 	switch percent := f.loss[[2]string{from.name, to.name}]; {
 	case to.down:
 		return packet.PoweredOff{Machine: to.name}
-	case f.cut(from.name, to.name):
+	case f.isPartitioned(from.name, to.name):
 		return packet.Partitioned{From: from.name, To: to.name}
 	case f.switchDown(to):
 		return packet.SwitchDown{}
@@ -265,8 +265,8 @@ func (f *Fabric) fate(from, to *port) packet.Event {
 	return nil
 }
 
-// end records why a frame ends between two ports.
-func (f *Fabric) end(from, to *port, e packet.Event) {
+// traceDropEvent records why a frame ends between two ports.
+func (f *Fabric) traceDropEvent(from, to *port, e packet.Event) {
 	switch {
 	case f.tracer == nil:
 	case e == packet.SwitchDown{}:
@@ -279,11 +279,11 @@ func (f *Fabric) end(from, to *port, e packet.Event) {
 // input takes a frame that a port sends; the fabric owns it.
 func (f *Fabric) input(from *port, p *packet.Packet) {
 	if from.down || f.byName[from.name] != from {
-		f.drop(from, from, "no power")
+		f.traceDrop(from, from, "no power")
 		return
 	}
 	if f.switchDown(from) {
-		f.end(from, from, packet.SwitchDown{})
+		f.traceDropEvent(from, from, packet.SwitchDown{})
 		return
 	}
 	if f.cfg.OnFrame != nil {
@@ -292,7 +292,7 @@ func (f *Fabric) input(from *port, p *packet.Packet) {
 	vlan := p.VLAN & 0xfff
 	if from.vlan != 0 {
 		if vlan != 0 {
-			f.drop(from, from, fmt.Sprintf("tagged frame on an access port of VLAN %d", from.vlan))
+			f.traceDrop(from, from, fmt.Sprintf("tagged frame on an access port of VLAN %d", from.vlan))
 			return
 		}
 		vlan = from.vlan
@@ -307,13 +307,13 @@ func (f *Fabric) input(from *port, p *packet.Packet) {
 		return
 	}
 	ports := f.ports
-	if asked := askedFor(p); asked.IsValid() && f.cfg.Owner != nil {
+	if asked := neighbourTarget(p); asked.IsValid() && f.cfg.Owner != nil {
 		if to := f.byName[f.cfg.Owner(asked)]; to != nil {
 			ports = []*port{to}
 		}
 	}
 	flood := slices.All(ports)
-	if f.lastFirst(p) {
+	if f.shouldFloodInReverse(p) {
 		flood = slices.Backward(ports)
 	}
 	for _, to := range flood {
@@ -323,19 +323,19 @@ func (f *Fabric) input(from *port, p *packet.Packet) {
 	}
 }
 
-// askedFor returns the target of an ARP or neighbour discovery packet; invalid of any other.
-func askedFor(p *packet.Packet) netip.Addr {
+// neighbourTarget returns the target of an ARP or neighbour discovery packet; invalid of any other.
+func neighbourTarget(p *packet.Packet) netip.Addr {
 	if p.EthType == packet.EthARP {
 		return p.ARPTPA
 	}
 	return p.NDTarget
 }
 
-// lastFirst reports whether the question who has an address reaches the last port first. If two machines have the
+// shouldFloodInReverse reports whether the question who has an address reaches the last port first. If two machines have the
 // address, both answer, and the first answer counts: it may be that of either. The seed decides for each asker and
 // address, so that a probe that is taken back leaves no trace here.
-func (f *Fabric) lastFirst(p *packet.Packet) bool {
-	asked := askedFor(p)
+func (f *Fabric) shouldFloodInReverse(p *packet.Packet) bool {
+	asked := neighbourTarget(p)
 	if !asked.IsValid() {
 		return false
 	}
@@ -347,14 +347,14 @@ func (f *Fabric) lastFirst(p *packet.Packet) bool {
 }
 
 func (f *Fabric) output(from, to *port, vlan uint16, p *packet.Packet) {
-	lost := f.fate(from, to)
+	lost := f.dropReason(from, to)
 	if f.cfg.OnUnicast != nil && p.Trace != 0 {
 		if l := to.ns.Link(to.link); l != nil && l.MAC() == p.EthDst {
 			f.cfg.OnUnicast(from.name, to.name, p, lost)
 		}
 	}
 	if lost != nil {
-		f.end(from, to, lost)
+		f.traceDropEvent(from, to, lost)
 		return
 	}
 	out := p.Clone()

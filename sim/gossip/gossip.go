@@ -48,10 +48,10 @@ type Config struct {
 
 const (
 	// NodeTimeout is how long after its last word a node is dropped that does not answer pings.
-	NodeTimeout = missedAfter + pingTime
+	NodeTimeout = memberlistTimeout + pingTime
 
-	// missedAfter is how long memberlist takes to give up an agent, and pingTime how long pings are tried.
-	missedAfter, pingTime = 600 * time.Millisecond, 200 * time.Millisecond
+	// memberlistTimeout is how long memberlist takes to give up an agent, and pingTime how long pings are tried.
+	memberlistTimeout, pingTime = 600 * time.Millisecond, 200 * time.Millisecond
 )
 
 // Members has the views of all agents.
@@ -66,7 +66,7 @@ type view struct {
 	node     string
 	detector *membership.Detector
 	claims   membership.Claims
-	heard    map[string]bool           // the members of memberlist, without this node
+	members  map[string]bool           // the members of memberlist, without this node
 	peers    map[string]netip.Addr     // the nodes that there are, as Kubernetes says
 	missing  map[string]boundary.Timer // heard members that do not answer, until memberlist gives them up
 	rejoin   boundary.Timer
@@ -74,8 +74,8 @@ type view struct {
 	started, joined bool
 	// readiness has the members that are not ready.
 	readiness map[string]boundary.Readiness
-	// news is set if the agent has something to hear. urgent news is not postponed.
-	news, urgent, postponed bool
+	// changed is set if the agent has something to hear. urgent news is not postponed.
+	changed, urgent, postponed bool
 	// replies are results for the detector that take no time. paused has what was due while the agent was paused.
 	replies, paused []func()
 }
@@ -88,10 +88,10 @@ func (m *Members) Start(node string) { m.StartAs(node, boundary.Ready) }
 
 // StartAs is Start for an agent that reports its readiness.
 func (m *Members) StartAs(node string, r boundary.Readiness) {
-	v := &view{node: node, heard: map[string]bool{}, missing: map[string]boundary.Timer{},
-		readiness: map[string]boundary.Readiness{}, news: true}
-	v.detector = membership.NewDetector(node, max(m.Timeout-missedAfter, 0), m.seams(v))
-	v.note(node, r)
+	v := &view{node: node, members: map[string]bool{}, missing: map[string]boundary.Timer{},
+		readiness: map[string]boundary.Readiness{}, changed: true}
+	v.detector = membership.NewDetector(node, max(m.Timeout-memberlistTimeout, 0), m.seams(v))
+	v.setReadiness(node, r)
 	m.views[node] = v
 	m.rejoinLater(v)
 	m.Changed()
@@ -99,21 +99,21 @@ func (m *Members) StartAs(node string, r boundary.Readiness) {
 
 // SetReadiness spreads what an agent reports about its node.
 func (m *Members) SetReadiness(node string, r boundary.Readiness) {
-	for _, v := range m.sorted() {
-		if v.node == node || (v.heard[node] && m.connected(v.node, node)) {
-			v.note(node, r)
-			m.tell(v)
+	for _, v := range m.sortedViews() {
+		if v.node == node || (v.members[node] && m.connected(v.node, node)) {
+			v.setReadiness(node, r)
+			m.notify(v)
 		}
 	}
 }
 
-// note records the readiness of a member.
-func (v *view) note(name string, r boundary.Readiness) {
+// setReadiness records the readiness of a member.
+func (v *view) setReadiness(name string, r boundary.Readiness) {
 	if v.readiness[name] == r {
 		return
 	}
 	v.readiness[name] = r
-	v.news = true
+	v.changed = true
 	if r == boundary.Ready {
 		delete(v.readiness, name)
 	}
@@ -122,31 +122,31 @@ func (v *view) note(name string, r boundary.Readiness) {
 // Claim spreads the claims and releases of an agent.
 func (m *Members) Claim(node string, claims []boundary.Claim) {
 	if v := m.views[node]; v != nil {
-		m.passOn(v, v.claims.Own(claims, m.time()))
-		m.tellAll()
+		m.propagateClaims(v, v.claims.Own(claims, m.time()))
+		m.notifyAll()
 	}
 }
 
-// spread gives claims to an agent, which passes the new ones on.
-func (m *Members) spread(to *view, claims []boundary.Claim) {
-	m.passOn(to, to.claims.Merge(claims, m.time()))
+// mergeClaims gives claims to an agent, which passes the new ones on.
+func (m *Members) mergeClaims(to *view, claims []boundary.Claim) {
+	m.propagateClaims(to, to.claims.Merge(claims, m.time()))
 }
 
-func (m *Members) passOn(from *view, news []boundary.Claim) {
+func (m *Members) propagateClaims(from *view, news []boundary.Claim) {
 	if len(news) == 0 {
 		return
 	}
-	from.news = true
+	from.changed = true
 	seen := map[*view]bool{from: true}
 	for reached := []*view{from}; len(reached) > 0 && len(seen) < len(m.views); reached = reached[1:] {
-		for _, name := range slices.Sorted(maps.Keys(reached[0].heard)) {
+		for _, name := range slices.Sorted(maps.Keys(reached[0].members)) {
 			o := m.views[name]
 			if seen[o] || !m.connected(reached[0].node, name) {
 				continue
 			}
 			seen[o] = true
 			if len(o.claims.Merge(news, m.time())) > 0 {
-				o.news = true
+				o.changed = true
 				reached = append(reached, o)
 			}
 		}
@@ -157,7 +157,7 @@ func (m *Members) rejoinLater(v *view) {
 	v.rejoin = m.after(v, m.Rejoin, "rejoin", func() {
 		m.join(v)
 		m.rejoinLater(v)
-		m.tellAll()
+		m.notifyAll()
 	})
 }
 
@@ -165,7 +165,7 @@ func (m *Members) rejoinLater(v *view) {
 func (m *Members) Retry(node string) {
 	if v := m.views[node]; v != nil {
 		m.join(v)
-		m.tellAll()
+		m.notifyAll()
 	}
 }
 
@@ -178,15 +178,15 @@ func (m *Members) Stop(node string, leave bool) {
 	}
 	v.rejoin.Stop()
 	delete(m.views, node)
-	for _, o := range m.sorted() {
+	for _, o := range m.sortedViews() {
 		if leave && m.Reachable(node, o.node) {
-			o.drop(node)
+			o.removeMember(node)
 		}
 	}
 	m.Changed()
 }
 
-func (m *Members) sorted() []*view {
+func (m *Members) sortedViews() []*view {
 	var out []*view
 	for _, name := range slices.Sorted(maps.Keys(m.views)) {
 		out = append(out, m.views[name])
@@ -202,40 +202,40 @@ func (m *Members) SetPeers(node string, peers map[string]netip.Addr) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(v.peers)) {
 		if _, known := peers[name]; !known && name != v.node {
-			v.drop(name)
+			v.removeMember(name)
 			v.claims.Forget(name)
 		}
 	}
 	v.peers = peers
-	v.news = true
+	v.changed = true
 	v.detector.SetPeers(peers)
 	m.join(v)
 	if !v.started {
 		v.started = true
-		m.begin(v)
+		m.initialSync(v)
 	}
-	m.tellAll()
+	m.notifyAll()
 }
 
-// begin has an agent that starts learn from the others which members are silent.
-func (m *Members) begin(v *view) {
+// initialSync has an agent that starts learn from the others which members are silent.
+func (m *Members) initialSync(v *view) {
 	informed := false
-	for _, name := range slices.Sorted(maps.Keys(v.heard)) {
+	for _, name := range slices.Sorted(maps.Keys(v.members)) {
 		o := m.views[name]
 		if !m.connected(v.node, name) {
 			continue
 		}
 		informed = informed || v.readiness[name] == boundary.Ready
-		others := slices.AppendSeq(o.detector.Silent(), maps.Keys(o.heard)) //determinism:ignore it is sorted
-		others = slices.DeleteFunc(others, func(name string) bool { return v.heard[name] || name == v.node })
+		others := slices.AppendSeq(o.detector.Silent(), maps.Keys(o.members)) //determinism:ignore it is sorted
+		others = slices.DeleteFunc(others, func(name string) bool { return v.members[name] || name == v.node })
 		slices.Sort(others)
 		for _, other := range others {
 			switch _, known := v.peers[other]; {
 			case !known:
-			case o.heard[other]: // memberlist has not missed it yet
-				v.hear(other, o.readiness[other])
+			case o.members[other]: // memberlist has not missed it yet
+				v.addMember(other, o.readiness[other])
 			default:
-				v.note(other, o.readiness[other])
+				v.setReadiness(other, o.readiness[other])
 				v.detector.Adopt(other, false)
 			}
 		}
@@ -249,11 +249,11 @@ func (m *Members) begin(v *view) {
 		known := v.detector.Silent()
 		v.detector.Await(func() {
 			v.joined = true
-			v.news = true
+			v.changed = true
 		})
 		for _, name := range v.detector.Silent() {
 			if _, is := slices.BinarySearch(known, name); !is {
-				v.note(name, boundary.Recovering)
+				v.setReadiness(name, boundary.Recovering)
 			}
 		}
 	}
@@ -265,10 +265,10 @@ func (m *Members) join(v *view) {
 	const exchanges = 3 // the further peers are learned by gossip
 	joined := 0
 	for _, name := range slices.Sorted(maps.Keys(v.peers)) {
-		if name == v.node || v.heard[name] || !m.connected(v.node, name) {
+		if name == v.node || v.members[name] || !m.connected(v.node, name) {
 			continue
 		}
-		m.meet(v, m.views[name])
+		m.addEachOther(v, m.views[name])
 		joined++
 		if joined <= exchanges {
 			m.exchange(v, m.views[name])
@@ -276,16 +276,16 @@ func (m *Members) join(v *view) {
 	}
 }
 
-func (m *Members) meet(v, o *view) {
-	v.hear(o.node, o.readiness[o.node])
+func (m *Members) addEachOther(v, o *view) {
+	v.addMember(o.node, o.readiness[o.node])
 	if _, known := o.peers[v.node]; known {
-		o.hear(v.node, v.readiness[v.node])
+		o.addMember(v.node, v.readiness[v.node])
 	}
 }
 
 func (m *Members) exchange(v, o *view) {
-	m.spread(v, o.claims.All())
-	m.spread(o, v.claims.All())
+	m.mergeClaims(v, o.claims.All())
+	m.mergeClaims(o, v.claims.All())
 	v.detector.Exchanged()
 	o.detector.Exchanged()
 }
@@ -296,28 +296,28 @@ func (m *Members) joinOne(v *view, name string) {
 		return
 	}
 	o := m.views[name]
-	news := !v.heard[name]
-	m.meet(v, o)
+	news := !v.members[name]
+	m.addEachOther(v, o)
 	m.exchange(v, o)
-	for _, other := range m.sorted() {
-		if news && (v.heard[other.node] || o.heard[other.node]) {
+	for _, other := range m.sortedViews() {
+		if news && (v.members[other.node] || o.members[other.node]) {
 			m.join(other)
 		}
 	}
-	m.tellAll()
+	m.notifyAll()
 }
 
-func (v *view) hear(name string, r boundary.Readiness) {
-	v.heard[name] = true
-	v.note(name, r)
+func (v *view) addMember(name string, r boundary.Readiness) {
+	v.members[name] = true
+	v.setReadiness(name, r)
 	v.stopMissing(name)
 	v.detector.Heard(name)
 }
 
-func (v *view) drop(name string) {
-	v.urgent = v.urgent || v.heard[name]
-	delete(v.heard, name)
-	v.note(name, boundary.Ready)
+func (v *view) removeMember(name string) {
+	v.urgent = v.urgent || v.members[name]
+	delete(v.members, name)
+	v.setReadiness(name, boundary.Ready)
 	v.stopMissing(name)
 	v.detector.Left(name)
 }
@@ -331,15 +331,15 @@ func (v *view) stopMissing(name string) {
 
 // connected reports whether two agents hear each other now.
 func (m *Members) connected(a, b string) bool {
-	return m.answers(a) && m.answers(b) && m.Reachable(a, b)
+	return m.isRunning(a) && m.isRunning(b) && m.Reachable(a, b)
 }
 
-func (m *Members) answers(node string) bool { return m.views[node] != nil && m.Runs(node) }
+func (m *Members) isRunning(node string) bool { return m.views[node] != nil && m.Runs(node) }
 
 // Changed is called when an agent or the network may have changed: it starts a timeout for each member that does not
 // answer any more, and stops that of each one that answers again.
 func (m *Members) Changed() {
-	for _, v := range m.sorted() {
+	for _, v := range m.sortedViews() {
 		if !m.Runs(v.node) {
 			continue
 		}
@@ -350,26 +350,26 @@ func (m *Members) Changed() {
 		if v.detector.IsIsolated() && m.Starting != nil && m.Witness != nil && m.Witness(v.node) {
 			m.Starting(NodeTimeout, v.node+" reconnects", func() {})
 		}
-		for _, name := range m.changed(v) {
+		for _, name := range m.changedMembers(v) {
 			switch o := m.views[name]; {
 			case !m.connected(v.node, name):
-				m.miss(v, name)
-			case o.heard[v.node] || !o.started:
-				v.hear(name, o.readiness[name])
-				m.spread(v, o.claims.All()) // as the next periodic exchange would
-				m.spread(o, v.claims.All())
+				m.startMemberTimeout(v, name)
+			case o.members[v.node] || !o.started:
+				v.addMember(name, o.readiness[name])
+				m.mergeClaims(v, o.claims.All()) // as the next periodic exchange would
+				m.mergeClaims(o, v.claims.All())
 			default: // the other agent has given this one up, which hears of that and objects
-				m.meet(v, o)
+				m.addEachOther(v, o)
 				m.exchange(v, o)
 			}
 		}
 	}
-	m.tellAll()
+	m.notifyAll()
 }
 
-// changed returns the heard members of a view that have stopped or begun to answer, or that do not hear it, sorted.
-func (m *Members) changed(v *view) (out []string) {
-	for name := range v.heard { //determinism:ignore they are sorted below
+// changedMembers returns the heard members of a view that have stopped or begun to answer, or that do not hear it, sorted.
+func (m *Members) changedMembers(v *view) (out []string) {
+	for name := range v.members { //determinism:ignore they are sorted below
 		connected := m.connected(v.node, name)
 		if connected == (v.missing[name] != nil) || (connected && m.views[name].hasDropped(v.node)) {
 			out = append(out, name)
@@ -381,42 +381,42 @@ func (m *Members) changed(v *view) (out []string) {
 
 func (v *view) hasDropped(name string) bool {
 	_, known := v.peers[name]
-	return known && !v.heard[name]
+	return known && !v.members[name]
 }
 
-func (m *Members) miss(v *view, name string) {
-	v.missing[name] = m.after(v, missedAfter, "misses "+name, func() {
+func (m *Members) startMemberTimeout(v *view, name string) {
+	v.missing[name] = m.after(v, memberlistTimeout, "misses "+name, func() {
 		v.stopMissing(name)
-		if v.heard[name] && !m.connected(v.node, name) {
-			delete(v.heard, name)
+		if v.members[name] && !m.connected(v.node, name) {
+			delete(v.members, name)
 			v.detector.Lost(name)
 		}
 	})
 }
 
-func (m *Members) tellAll() {
-	for _, v := range m.sorted() {
-		m.tell(v)
+func (m *Members) notifyAll() {
+	for _, v := range m.sortedViews() {
+		m.notify(v)
 	}
 }
 
-// tell sends the news of a view to its agent, now or when Config.Postpone says.
-func (m *Members) tell(v *view) {
-	if !v.news || (v.postponed && !v.urgent) {
+// notify sends the news of a view to its agent, now or when Config.Postpone says.
+func (m *Members) notify(v *view) {
+	if !v.changed || (v.postponed && !v.urgent) {
 		return
 	}
 	v.postponed = !v.urgent && m.Postpone != nil && m.Postpone(v.node, func() {
 		if v.postponed && m.views[v.node] == v {
-			m.tellNow(v)
+			m.notifyNow(v)
 		}
 	})
 	if !v.postponed {
-		m.tellNow(v)
+		m.notifyNow(v)
 	}
 }
 
-func (m *Members) tellNow(v *view) {
-	alive := slices.AppendSeq(append(v.detector.Silent(), v.node), maps.Keys(v.heard)) //determinism:ignore it is sorted
+func (m *Members) notifyNow(v *view) {
+	alive := slices.AppendSeq(append(v.detector.Silent(), v.node), maps.Keys(v.members)) //determinism:ignore it is sorted
 	slices.Sort(alive)
 	e := boundary.MembersEvent{Alive: alive, Joined: v.joined, Readiness: maps.Clone(v.readiness),
 		Claims: v.claims.All()}
@@ -425,7 +425,7 @@ func (m *Members) tellNow(v *view) {
 		return !counts
 	})
 	v.detector.Describe(&e)
-	v.news = false
+	v.changed = false
 	v.urgent = false
 	v.postponed = false
 	m.Tell(v.node, e)

@@ -17,14 +17,14 @@ func (m *Members) seams(v *view) membership.Seams {
 		Now:   m.time,
 		After: func(d time.Duration, f func()) { m.after(v, d, "timer", f) },
 		Ping: func(node string, done func(bool)) {
-			m.ask(v, func() bool { return m.Up(node) && m.Reachable(v.node, node) }, done)
+			m.ping(v, func() bool { return m.Up(node) && m.Reachable(v.node, node) }, done)
 		},
 		Witness: func(done func(membership.Testimony)) {
 			if m.Witness == nil {
 				m.soon(v, func() { done(membership.NoWitness) })
 				return
 			}
-			m.ask(v, func() bool { return m.Witness(v.node) }, func(replied bool) {
+			m.ping(v, func() bool { return m.Witness(v.node) }, func(replied bool) {
 				switch {
 				case replied:
 					done(membership.WitnessReplied)
@@ -41,17 +41,17 @@ func (m *Members) seams(v *view) membership.Seams {
 			}
 		},
 		Warn: func(node string) {
-			for _, o := range m.sorted() {
-				if v.heard[o.node] && m.connected(v.node, o.node) {
+			for _, o := range m.sortedViews() {
+				if v.members[o.node] && m.connected(v.node, o.node) {
 					m.soon(o, func() { o.detector.Warned(node) })
 				}
 			}
 		},
-		Sharing: func() int { return len(v.heard) + 1 },
+		Sharing: func() int { return len(v.members) + 1 },
 		Random:  rand.New(rand.NewPCG(name.Sum64(), uint64(m.time().UnixNano()))).IntN,
-		Changed: func() { v.news = true },
+		Changed: func() { v.changed = true },
 		Dead: func(node string) {
-			v.note(node, boundary.Ready)
+			v.setReadiness(node, boundary.Ready)
 			v.urgent = true
 		},
 	}
@@ -64,8 +64,8 @@ func (m *Members) time() time.Time {
 	return m.now.Add(time.Hour) // the detector takes the zero time for none
 }
 
-// ask reports a reply at once, and its absence after pingTime.
-func (m *Members) ask(v *view, replies func() bool, done func(bool)) {
+// ping reports a reply at once, and its absence after pingTime.
+func (m *Members) ping(v *view, replies func() bool, done func(bool)) {
 	if replies() {
 		m.soon(v, func() { done(true) })
 	} else {
@@ -103,7 +103,7 @@ func (m *Members) after(v *view, d time.Duration, label string, f func()) bounda
 			v.paused = append(v.paused, f)
 		default:
 			f()
-			m.tell(v)
+			m.notify(v)
 		}
 	})
 }

@@ -13,14 +13,14 @@ import (
 
 // Store is what host-local keeps on a node's disk. It survives a restart of the agent, and of the node.
 type Store struct {
-	cidrs []netip.Prefix
-	given map[netip.Addr]boundary.Attachment
-	last  map[bool]netip.Addr // the address given last, of IPv4 (false) and IPv6 (true)
+	cidrs     []netip.Prefix
+	ownerByIP map[netip.Addr]boundary.Attachment
+	last      map[bool]netip.Addr // the address given last, of IPv4 (false) and IPv6 (true)
 }
 
 // New returns a store in which all addresses of the networks are free.
 func New(cidrs []netip.Prefix) *Store {
-	return &Store{cidrs: cidrs, given: map[netip.Addr]boundary.Attachment{}, last: map[bool]netip.Addr{}}
+	return &Store{cidrs: cidrs, ownerByIP: map[netip.Addr]boundary.Attachment{}, last: map[bool]netip.Addr{}}
 }
 
 // SetNetworks replaces the networks from which addresses are given. Those that are given out stay.
@@ -38,13 +38,13 @@ func (s *Store) Add(a boundary.Attachment, want []netip.Addr) ([]netip.Prefix, e
 		out = append(out, netip.PrefixFrom(ip, c.Bits()))
 	}
 	for _, p := range out {
-		s.given[p.Addr()] = a
+		s.ownerByIP[p.Addr()] = a
 	}
 	return out, nil
 }
 
 func (s *Store) pick(a boundary.Attachment, cidr netip.Prefix, want []netip.Addr) (netip.Addr, error) {
-	for _, ip := range s.of(a) {
+	for _, ip := range s.addressesOf(a) {
 		if cidr.Contains(ip) {
 			return ip, nil
 		}
@@ -59,7 +59,7 @@ func (s *Store) pick(a boundary.Attachment, cidr netip.Prefix, want []netip.Addr
 		case ip == first.Next():
 			return netip.Addr{}, fmt.Errorf("requested IP %s is the gateway of %s", ip, cidr)
 		}
-		if o, used := s.given[ip]; used {
+		if o, used := s.ownerByIP[ip]; used {
 			return netip.Addr{}, fmt.Errorf("requested IP %s is reserved by container %s", ip, o.ContainerID)
 		}
 		return ip, nil
@@ -73,7 +73,7 @@ func (s *Store) pick(a boundary.Attachment, cidr netip.Prefix, want []netip.Addr
 	// Twice: a second round covers what is before the last one given.
 	for _, from := range []netip.Addr{start, first} {
 		for ip := from; cidr.Contains(ip) && !isBroadcast(ip, cidr); ip = ip.Next() {
-			if _, used := s.given[ip]; !used {
+			if _, used := s.ownerByIP[ip]; !used {
 				s.last[cidr.Addr().Is6()] = ip
 				return ip, nil
 			}
@@ -86,10 +86,10 @@ func isBroadcast(ip netip.Addr, cidr netip.Prefix) bool {
 	return ip.Is4() && !cidr.Contains(ip.Next())
 }
 
-// of returns the addresses of an attachment, sorted.
-func (s *Store) of(a boundary.Attachment) []netip.Addr {
+// addressesOf returns the addresses of an attachment, sorted.
+func (s *Store) addressesOf(a boundary.Attachment) []netip.Addr {
 	var out []netip.Addr
-	for ip, o := range s.given {
+	for ip, o := range s.ownerByIP {
 		if o == a {
 			out = append(out, ip)
 		}
@@ -100,8 +100,8 @@ func (s *Store) of(a boundary.Attachment) []netip.Addr {
 
 // Del frees the addresses of an attachment.
 func (s *Store) Del(a boundary.Attachment) {
-	for _, ip := range s.of(a) {
-		delete(s.given, ip)
+	for _, ip := range s.addressesOf(a) {
+		delete(s.ownerByIP, ip)
 	}
 }
 
@@ -109,7 +109,7 @@ func (s *Store) Del(a boundary.Attachment) {
 func (s *Store) Unused(keep []boundary.Attachment, keepIPs []netip.Addr) []boundary.Attachment {
 	var out []boundary.Attachment
 	//determinism:ignore adds each attachment once, and the list is sorted
-	for ip, a := range s.given {
+	for ip, a := range s.ownerByIP {
 		if !slices.Contains(keep, a) && !slices.Contains(keepIPs, ip) && !slices.Contains(out, a) {
 			out = append(out, a)
 		}
@@ -121,4 +121,4 @@ func (s *Store) Unused(keep []boundary.Attachment, keepIPs []netip.Addr) []bound
 }
 
 // Len returns how many addresses are given.
-func (s *Store) Len() int { return len(s.given) }
+func (s *Store) Len() int { return len(s.ownerByIP) }

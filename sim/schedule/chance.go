@@ -14,7 +14,7 @@ type Chance struct {
 
 	seed           uint64
 	order, network *rand.PCG
-	begun          map[string]uint64 // how often a step of that text began
+	stepCounts     map[string]uint64 // how often a step of that text began
 }
 
 // What sets the seeds of the two streams apart.
@@ -29,7 +29,7 @@ func NewChance(seed uint64) *Chance {
 	network := rand.NewPCG(seed, networkStream)
 	return &Chance{
 		Order: rand.New(order), Network: rand.New(network),
-		seed: seed, order: order, network: network, begun: map[string]uint64{},
+		seed: seed, order: order, network: network, stepCounts: map[string]uint64{},
 	}
 }
 
@@ -37,10 +37,10 @@ func NewChance(seed uint64) *Chance {
 // those before it used up: when one step is left out of a scenario, the others still meet the same order of events,
 // the same latencies and the same losses.
 func (c *Chance) BeginStep(text string) {
-	c.begun[text]++
+	c.stepCounts[text]++
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(text)) // a hash does not fail
-	step := h.Sum64() + c.begun[text]<<8
+	step := h.Sum64() + c.stepCounts[text]<<8
 	c.order.Seed(c.seed, step+orderStream)
 	c.network.Seed(c.seed, step+networkStream)
 }

@@ -37,11 +37,11 @@ type Queue struct {
 }
 
 type lane struct {
-	name   string
-	events []event
-	head   int
-	at     int // index in active, -1 if not there
-	held   bool
+	name        string
+	events      []event
+	head        int
+	activeIndex int // index in active, -1 if not there
+	held        bool
 }
 
 type event struct {
@@ -106,7 +106,7 @@ func (q *Queue) Now() time.Time { return q.now }
 func (q *Queue) lane(name string) *lane {
 	l := q.lanes[name]
 	if l == nil {
-		l = &lane{name: name, at: -1}
+		l = &lane{name: name, activeIndex: -1}
 		q.lanes[name] = l
 	}
 	return l
@@ -162,17 +162,17 @@ func (q *Queue) Empty(laneName string) bool {
 }
 
 func (q *Queue) update(l *lane) {
-	can := l.head < len(l.events) && !l.held
+	runnable := l.head < len(l.events) && !l.held
 	switch {
-	case can && l.at < 0:
-		l.at = len(q.active)
+	case runnable && l.activeIndex < 0:
+		l.activeIndex = len(q.active)
 		q.active = append(q.active, l)
-	case !can && l.at >= 0:
+	case !runnable && l.activeIndex >= 0:
 		last := len(q.active) - 1
-		q.active[l.at] = q.active[last]
-		q.active[l.at].at = l.at
+		q.active[l.activeIndex] = q.active[last]
+		q.active[l.activeIndex].activeIndex = l.activeIndex
 		q.active = q.active[:last]
-		l.at = -1
+		l.activeIndex = -1
 	}
 	if l.head == len(l.events) && l.head > 0 {
 		l.events = l.events[:0]
@@ -235,18 +235,18 @@ const Livelock = 100_000
 // ErrLivelock says that events kept causing events.
 var ErrLivelock = errors.New("livelock")
 
-// endless reports whether so many events are more than times the limit. Limit may be costly: it is asked once in
+// isLivelock reports whether so many events are more than times the limit. Limit may be costly: it is asked once in
 // Livelock events.
-func (q *Queue) endless(ran, times int) bool {
-	return ran%Livelock == 0 && ran >= Livelock*times && (q.Limit == nil || ran >= q.Limit()*times)
+func (q *Queue) isLivelock(ran, factor int) bool {
+	return ran%Livelock == 0 && ran >= Livelock*factor && (q.Limit == nil || ran >= q.Limit()*factor)
 }
 
 // drain runs everything that is due now. It counts the events in ran, of which times as many may run as follow each
 // other.
-func (q *Queue) drain(ran *int, times int) error {
+func (q *Queue) drain(ran *int, factor int) error {
 	for q.Step() {
 		*ran++
-		if q.endless(*ran, times) {
+		if q.isLivelock(*ran, factor) {
 			return fmt.Errorf("%w: too many events without an end", ErrLivelock)
 		}
 	}
@@ -275,7 +275,7 @@ func (q *Queue) Settle(within time.Duration) error {
 func (q *Queue) Until(within time.Duration, done func() bool) error {
 	deadline := q.now.Add(within)
 	for ran := 0; !done(); ran++ {
-		if q.endless(ran, 1) {
+		if q.isLivelock(ran, 1) {
 			return fmt.Errorf("%w: too many events without an end", ErrLivelock)
 		}
 		if q.Step() {
@@ -311,7 +311,7 @@ func (q *Queue) Advance(d time.Duration) error {
 // Await runs events until the condition holds, for at most limit.
 func (q *Queue) Await(cond func() bool, limit time.Duration) error {
 	deadline := q.now.Add(limit)
-	for ran := 0; !q.endless(ran, 1); ran++ {
+	for ran := 0; !q.isLivelock(ran, 1); ran++ {
 		if cond() {
 			return nil
 		}
