@@ -2,8 +2,8 @@ package sim
 
 import "testing"
 
-// An Egress picks other Pods and gets another address in one change. Meanwhile somebody asks the agent what its flows are
-// for, after every event: the answer must not decide which Pods leave with the address.
+// One update changes both the selector and the address of an Egress. Calling Loop.About after every event must not
+// affect which Pods use the address.
 func TestQueryingAnAgentChangesNothing(t *testing.T) {
 	w := newWorld(t, 1)
 	for _, n := range []string{"n1", "n2"} {

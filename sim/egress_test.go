@@ -21,8 +21,8 @@ spec:
   externalIPPool: pool
 `
 
-// The example of the scenario language: an Egress IP from a pool, on another node than the Pod, moves
-// when its node dies; another Pod's traffic does not notice.
+// An Egress IP from a pool is held by another node than the Pod's, and moves when that node dies. A Pod that the Egress
+// does not select keeps its node's address.
 func TestEgressFailover(t *testing.T) {
 	seeds := uint64(300)
 	if testing.Short() {

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// Flows that are deleted by hand are those that Open vSwitch would delete: every one whose match is at least as
-// specific, or with --strict the one with the same match and priority.
+// del-flows deletes the same flows as in Open vSwitch: each flow whose match is at least as specific, or with --strict
+// the flow with the same match and priority.
 func TestDeleteFlowsByHand(t *testing.T) {
 	w := newWorld(t, 1, "n1")
 	settle(t, w)
@@ -82,7 +82,7 @@ func TestDeleteFlowsByHand(t *testing.T) {
 	}
 }
 
-// The commands that an error offers are those that the host has.
+// The commands that an error message suggests are the commands that the host model implements.
 func TestHostToolsMatchHostModel(t *testing.T) {
 	w := newWorld(t, 1, "n1")
 	settle(t, w)

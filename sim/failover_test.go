@@ -33,7 +33,7 @@ func TestFailoverDuringHundredADDs(t *testing.T) {
 			owner, heir = heir, owner
 		}
 		w.NodeDown(owner, false)
-		// The owner is missed after less than a second; until just before that nothing happens.
+		// The owner's failure is detected after NodeTimeout. Stop just before that.
 		if err := w.Advance(gossip.NodeTimeout - time.Millisecond); err != nil {
 			t.Fatal(err)
 		}
@@ -92,8 +92,8 @@ func TestMovedEgressIPIsResolvedAtOnce(t *testing.T) {
 	}
 }
 
-// A node that is deleted and then switched off is not waited for: the others announce their addresses as often as
-// before.
+// The agents do not wait for a node that is deleted and then powered off. They keep announcing their addresses at the
+// usual interval.
 func TestAnnouncementsAfterANodeIsDeleted(t *testing.T) {
 	w := newWorld(t, 1, "n1", "n2")
 	if _, err := w.Kube.Apply([]byte(egressYAML), "egress.yaml"); err != nil {
@@ -127,8 +127,8 @@ func TestAnnouncementsAfterANodeIsDeleted(t *testing.T) {
 	}
 }
 
-// announcedSince reports whether the node announced an address since a time: the last effect of a
-// takeover, after rules and flows.
+// announcedSince reports whether the node has announced ip since the given time. The announcement is the last effect of
+// a takeover, after the rules and flows.
 func (n *Node) announcedSince(since time.Duration, ip string) bool {
 	for _, e := range n.journal {
 		if e.Class == effects.Announce && e.At.Sub(epoch) >= since && len(e.Text) > len(ip) && e.Text[2:2+len(ip)] == ip {

@@ -7,8 +7,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// A Pod starts and dials another one of its node. The two and the gateway hear of it, the other Pods do not: on a real
-// node with 100 Pods Open vSwitch needs 20 ms to ask all of them, and forwards nothing meanwhile.
+// A new Pod connects to another Pod on its node. Only the two Pods and the gateway may see its ARP requests. On a real
+// node with 100 Pods, Open vSwitch needs 20 ms to flood a request, and forwards nothing meanwhile.
 //
 //	new ──who has b?──▶ bridge ──▶ b        not to bystander
 func TestBystandersGetNoARP(t *testing.T) {

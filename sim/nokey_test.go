@@ -9,8 +9,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// On a new cluster agents have no key for their gossip until the controller's Pod has made one, which needs a network.
-// Each takes all others for alive, and itself not: Pods start, and no address of a pool is on two nodes.
+// In a new cluster, agents have no gossip key until the controller's Pod has created one, and that Pod needs a network.
+// Until then, each agent treats all nodes but itself as alive. Pods must start, and no pool address may be on two
+// nodes.
 func TestPodsStartBeforeThereIsAKey(t *testing.T) {
 	t.Run("a pool of two nodes", func(t *testing.T) { startWithoutKey(t, true, "n1", "n2") })
 	t.Run("a pool of one node", func(t *testing.T) { startWithoutKey(t, true, "n1") })

@@ -8,7 +8,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// dumpPacketState is all that packets can change, as text.
+// dumpPacketState returns all state that packets can change, as text.
 func dumpPacketState(w *World) string {
 	var b strings.Builder
 	for _, n := range w.Nodes() {
@@ -31,8 +31,7 @@ func dumpPacketState(w *World) string {
 	return b.String()
 }
 
-// A peek leaves no trace: not in switches, kernels, neighbour tables or tunnels, and the next probe finds
-// and uses what it would have found without it.
+// A peek changes nothing in switches, kernels, neighbour tables or tunnels, and does not affect the next probe.
 func TestPeekLeavesNoTrace(t *testing.T) {
 	w := newWorld(t, 1, "n1", "n2")
 	if _, err := w.AddExternal(ExternalConfig{Name: "ext"}); err != nil {

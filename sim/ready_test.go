@@ -9,8 +9,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// Open vSwitch refuses the flows that every Pod needs: the agent is not ready and says why, and the log has the
-// reason once, however often it is tried. It is ready when they are taken.
+// While Open vSwitch rejects the flows that every Pod needs, the agent is not ready and reports why. It logs each
+// reason once, however often it retries. It becomes ready when the flows are accepted.
 func TestNotReadyWhileRefused(t *testing.T) {
 	w := newWorld(t, 1)
 	var lines []string
@@ -51,7 +51,7 @@ func TestNotReadyWhileRefused(t *testing.T) {
 	}
 }
 
-// What no Pod needs is refused, too: the flows to another node. The node serves, and the agent is not ready.
+// If only the flows to another node are rejected, the node keeps serving, but the agent is not ready.
 func TestNotReadyWhileAnythingIsRefused(t *testing.T) {
 	w := newWorld(t, 1)
 	n, err := w.AddNode("n1")
@@ -75,7 +75,7 @@ func TestNotReadyWhileAnythingIsRefused(t *testing.T) {
 	}
 }
 
-// A set of ours that nobody wants cannot be deleted while a foreign rule uses it.
+// An orphaned Towtank ipset cannot be deleted while a foreign rule uses it.
 func TestNotReadyWhileADeleteIsRefused(t *testing.T) {
 	w := newWorld(t, 1, "n1")
 	n := w.Nodes()[0]
@@ -99,7 +99,7 @@ func TestNotReadyWhileADeleteIsRefused(t *testing.T) {
 	}
 }
 
-// One Service must not keep every agent unready, and a rollout from going on.
+// One Service whose health port is in use must not make every agent unready, because that would block a rollout.
 func TestReadyThoughAHealthPortIsTaken(t *testing.T) {
 	w := newWorld(t, 1, "n1")
 	n := w.Nodes()[0]

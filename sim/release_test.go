@@ -7,8 +7,8 @@ import (
 	"towtank/agent/boundary"
 )
 
-// While agents of an earlier release run, an address stays where they would have it, though something that they do not
-// know would move it: else a node of each release would hold it.
+// While agents of an earlier release run, an address stays where that release places it, even if a newer rule would
+// move it. Otherwise one node of each release would hold it.
 func TestAddressesArePlacedAsEarlierReleasesDo(t *testing.T) {
 	service := func(name, policy string) []byte {
 		return fmt.Appendf(nil, `{apiVersion: v1, kind: Service, metadata: {name: %s, namespace: default, annotations: {

@@ -21,7 +21,7 @@ import (
 
 const endpointsPerService = 10
 
-// addServices makes n Services with their EndpointSlices, as somebody applies them.
+// addServices creates n Services without selectors, and their EndpointSlices.
 func addServices(tb testing.TB, w *World, n int) {
 	tb.Helper()
 	for i := range n {
@@ -117,7 +117,7 @@ func liveBytes() float64 {
 	return float64(m.HeapAlloc)
 }
 
-// collectLikeTowtank has garbage collected as cmd/towtank has it, unless GOGC says otherwise.
+// collectLikeTowtank sets the GC percentage that cmd/towtank uses, unless GOGC is set.
 func collectLikeTowtank(b *testing.B) {
 	if os.Getenv("GOGC") != "" {
 		return
@@ -140,7 +140,7 @@ func BenchmarkColdLoad(b *testing.B) {
 			empty := func() {
 				w.killAgent(w.Node("n1"), "benchmark")
 				w.Node("n1").sw.Restart()
-				w.flows = flowcache.Cache{} // it would spare only the smaller cases the building of their flows
+				w.flows = flowcache.Cache{} // the cache would speed up only the smaller cases
 				runtime.GC()
 			}
 			load := func() float64 {
@@ -149,8 +149,8 @@ func BenchmarkColdLoad(b *testing.B) {
 				mustSettle(b, w)
 				return cpuSeconds() - began
 			}
-			// The first load gets its memory from the kernel, page by page: it is one of fifty rounds with few
-			// Services, and one of three with many.
+			// Measure the first load separately, because it pays for page faults. It would be one of fifty rounds with
+			// few Services, but one of three with many.
 			empty()
 			first := load()
 			var cpu float64
@@ -161,7 +161,7 @@ func BenchmarkColdLoad(b *testing.B) {
 				cpu += load()
 			}
 			b.ReportMetric(first*1e6/float64(n), "first-cpu-µs/service")
-			// Processor time: the machine is shared, and elapsed time says how busy it was.
+			// Report CPU time, because elapsed time depends on the other load on the machine.
 			b.ReportMetric(cpu*1e6/float64(b.N)/float64(n), "cpu-µs/service")
 			b.ReportMetric(live/1e3/float64(n), "live-kB/service")
 		})
@@ -175,11 +175,11 @@ func BenchmarkOneChange(b *testing.B) {
 		b.Run(s.String(), func(b *testing.B) {
 			w := scaleWorld(b)
 			s.load(b, w)
-			// The writer's own work is done before: what is measured is the API, the agent and the switch.
+			// Build the updates in advance, to measure only the API server, the agent and the switch.
 			updates := [2]*discoveryv1.EndpointSlice{slice("s00500", 500, endpointsPerService-1),
 				slice("s00500", 500, endpointsPerService)}
 			count := 0
-			runtime.GC() // what the set-up left is not the changes' to pay
+			runtime.GC() // do not measure the garbage of the setup
 			began := cpuSeconds()
 			defer func() { b.ReportMetric((cpuSeconds()-began)*1e6/float64(max(count, 1)), "cpu-µs/change") }()
 			for b.Loop() {
@@ -209,8 +209,7 @@ func BenchmarkAudit(b *testing.B) {
 	b.ReportMetric((cpuSeconds()-began)*1e6/float64(b.N)/services, "cpu-µs/service")
 }
 
-// The whole of 10,000 Services with 10 endpoints each fits: every Service port is served, and a packet
-// finds its way.
+// With 10,000 Services of 10 endpoints each, every Service gets its group, and the agent settles.
 func TestTenThousandServices(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes several seconds")
@@ -227,7 +226,7 @@ func TestTenThousandServices(t *testing.T) {
 	}
 }
 
-// An agent that starts has the first Services served before the last.
+// A starting agent installs Services in batches, so that the first are served before the last.
 func TestFirstServicesOfAStart(t *testing.T) {
 	const services = 1200
 	w := scaleWorld(t)

@@ -8,8 +8,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// Connections of a Pod are shared out evenly, also where the switch by itself would give some endpoints twice as many:
-// 9 endpoints in one group, 27 in two parts. Branches takes each endpoint once, though some have several buckets.
+// A Pod's connections are spread evenly, even where the switch's hashing would give some endpoints twice as many: 9
+// endpoints in one group, and 27 in two parts. Branches returns each endpoint once, although some have several buckets.
 func TestEndpointsGetEvenShares(t *testing.T) {
 	w := newWorld(t, 1, "n1")
 	pod(t, w, "default", "a", "n1", nil)

@@ -9,7 +9,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// timeUntilReady returns how long a node takes until its agent has nothing left to do, and Pods can start.
+// timeUntilReady runs the world until the node's agent is ready and idle, and returns the virtual time that this took.
 func timeUntilReady(t *testing.T, w *World, n *Node, limit time.Duration) time.Duration {
 	t.Helper()
 	from := w.Now()
@@ -19,12 +19,12 @@ func timeUntilReady(t *testing.T, w *World, n *Node, limit time.Duration) time.D
 	return w.Now() - from
 }
 
-// Open vSwitch sets the device of the gateway port down and up again when it gives it its address. It may read that the
-// device is down just before the agent sets it up, and leave it down. Whenever that happens, the agent notices, and
-// what the kernel refused meanwhile does not wait for a back-off.
+// Open vSwitch sets the gateway's device down and up when it assigns its MAC address. If that races with the agent
+// setting the device up, it can stay down. The agent must notice this at any moment, and retry the rejected writes
+// without a backoff.
 func TestGatewayGoesDownAtStart(t *testing.T) {
 	const step = 200 * time.Microsecond
-	for _, down := range []time.Duration{step, 0} { // 0: for good
+	for _, down := range []time.Duration{step, 0} { // 0 leaves it down
 		for at, idle := time.Duration(0), false; !idle; at += step {
 			w := newWorld(t, 1, "n1", "n2")
 			n := w.Node("n1")
@@ -53,7 +53,7 @@ func TestGatewayGoesDownAtStart(t *testing.T) {
 	}
 }
 
-// Whatever the agent hears last, the node is ready soon after it.
+// The node is ready soon after its last source has synced, whichever source that is.
 func TestReadyAfterTheLastSource(t *testing.T) {
 	for _, late := range []struct {
 		what       string

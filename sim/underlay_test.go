@@ -7,8 +7,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// On the userspace datapath tunnels lead nowhere if the uplink is in no bridge of Open vSwitch. The agent says so as
-// soon as there is another node: in its readiness and by an Event.
+// With the userspace datapath, tunnels do not work if the uplink is in no OVS bridge. As soon as there is a second
+// node, the agent reports this in its readiness and in an Event.
 func TestTunnelsThatLeadNowhere(t *testing.T) {
 	w, err := New(Options{PlainUplinks: true})
 	if err != nil {

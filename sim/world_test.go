@@ -54,8 +54,7 @@ func probe(t *testing.T, w *World, from *Source, to string, port uint16) Result 
 	return r
 }
 
-// Two Pods on two nodes, a Service with both behind it, an Egress for one: the first walk through every
-// seam.
+// A smoke test of every seam, with two Pods on two nodes, an external host, and a Service for both Pods.
 func TestFirstWalk(t *testing.T) {
 	w := newWorld(t, 1, "n1", "n2")
 	if _, err := w.AddExternal(ExternalConfig{Name: "ext"}); err != nil {
@@ -104,7 +103,7 @@ spec: {type: NodePort, selector: {app: web}, ports: [{port: 80, targetPort: 8080
 	check("unallocated", probe(t, w, a, "10.96.0.77", 81), Drop, "")
 }
 
-// An agent that was killed is forgotten with all that it knew, though its timers still fire.
+// A killed agent can be garbage collected, although its timers still fire.
 func TestKilledAgentIsGarbageCollected(t *testing.T) {
 	w := scaleWorld(t)
 	addServices(t, w, 20)

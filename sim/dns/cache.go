@@ -2,8 +2,9 @@ package dns
 
 import "golang.org/x/net/dns/dnsmessage"
 
-// Cache has the last reply of one server to each question over TCP. An agent asks such a question again, and a server
-// answers it only from here, so that a scenario notices if the agent asks another server than the client did.
+// Cache holds one server's last reply to each DNS question over TCP. An agent repeats a client's TCP query, and the
+// server answers it only from this cache. A scenario therefore notices if the agent queries a different server than the
+// client did.
 type Cache map[question][]byte
 
 type question struct {
@@ -11,7 +12,7 @@ type question struct {
 	kind dnsmessage.Type
 }
 
-// questionOf reads a message that follows its length.
+// questionOf returns the first question of a DNS message that has the two-byte length prefix of DNS over TCP.
 func questionOf(message []byte) question {
 	var p dnsmessage.Parser
 	if _, err := p.Start(message[min(len(message), 2):]); err != nil {
@@ -21,10 +22,10 @@ func questionOf(message []byte) question {
 	return question{Key(q.Name.String()), q.Type}
 }
 
-// Put stores a reply, with its length before it.
+// Put stores reply, which must have the two-byte length prefix of DNS over TCP.
 func (c Cache) Put(reply []byte) { c[questionOf(reply)] = reply }
 
-// Reply returns the reply to a query, or a refusal. Both follow their lengths.
+// Reply returns the cached reply to query, or REFUSED. Query and reply have the two-byte length prefix of DNS over TCP.
 func (c Cache) Reply(query []byte) []byte {
 	if reply, has := c[questionOf(query)]; has {
 		return reply

@@ -1,4 +1,5 @@
-// Package dns has the DNS messages of scenarios. Every server of a scenario answers from one Zone.
+// Package dns builds the DNS queries and replies that scenarios send. All servers of a scenario answer from one Zone.
+// Start with Zone.Ask.
 package dns
 
 import (
@@ -21,17 +22,17 @@ type Address struct {
 	TTL time.Duration
 }
 
-// Name is what a resolver answers for one name.
+// Name holds the records of one domain name.
 type Name struct {
 	// Aliases are the names through which CNAME records lead to the addresses.
 	Aliases   []string
 	Addresses []Address
 }
 
-// Zone has the names that exist, in lower case and without a final dot.
+// Zone maps each existing domain name to its records. Its keys are normalised by Key.
 type Zone map[string]Name
 
-// Key returns a name as a Zone has it.
+// Key normalises a domain name for use in a Zone: lower case, and without a final dot.
 func Key(name string) string { return strings.TrimSuffix(strings.ToLower(name), ".") }
 
 // Exchange is a query and its reply, as they are on the wire.
@@ -40,18 +41,19 @@ type Exchange struct {
 	Query []byte
 	// Reply is one datagram, or the segments of TCP.
 	Reply [][]byte
-	// Addresses are those that the reply has. There are none if it is Truncated.
+	// Addresses are the addresses in the reply. There are none if it is Truncated.
 	Addresses []Address
 	Truncated bool
-	// Cached is what the server answers if it is asked again over TCP. It is nil over UDP.
+	// Cached is the reply that the server gives if the query is repeated over TCP. It is nil for UDP.
 	Cached []byte
 }
 
 // segmentBytes is small, so that long replies over TCP have several segments.
 const segmentBytes = 500
 
-// Ask returns the exchange for the addresses of one family. Over UDP, a reply of more than buffer bytes is truncated.
-// Over TCP, the length of the reply is cut in two, as a client must expect.
+// Ask builds an A query for name, or an AAAA query if v6 is set, together with its reply. Over UDP, a reply of more
+// than buffer bytes is truncated. Over TCP, the reply is split into segments, even within its length prefix, which a
+// client must handle.
 func (z Zone) Ask(name string, v6, tcp bool, buffer int) (Exchange, error) {
 	x := Exchange{Name: Key(name)}
 	asked, err := dnsmessage.NewName(strings.TrimSuffix(name, ".") + ".")
@@ -119,11 +121,11 @@ func (z Zone) Answer(query []byte) (Exchange, bool) {
 	return x, true
 }
 
-// forgedTTL is longer than the TTLs of most scenarios.
+// forgedTTL is the TTL of forged records. It is longer than the TTLs of most scenarios.
 const forgedTTL = 24 * time.Hour
 
-// Forge returns the exchange of a client that tampers with its own TCP connection, so that whoever watches it reads an
-// answer with some addresses. The Addresses of the exchange are those of them that the name really has.
+// Forge returns the exchange of a client that tampers with its own TCP connection, so that an observer sees a reply
+// with the given addresses. Exchange.Addresses holds only those of them that name really has.
 func (z Zone) Forge(name string, v6 bool, addresses []netip.Addr) (Exchange, error) {
 	var invented Name
 	for _, a := range addresses {

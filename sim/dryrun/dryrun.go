@@ -1,4 +1,5 @@
-// Package dryrun starts an agent that changes nothing, to see what a restart would change.
+// Package dryrun computes the changes that an agent would make if it restarted now. Restart runs a real agent against
+// seams that record its writes instead of applying them.
 package dryrun
 
 import (
@@ -21,23 +22,25 @@ import (
 	"towtank/sim/schedule"
 )
 
-// Node is what a starting agent finds.
+// Node is the input of a dry run: the agent's configuration, the state of its node, and the Kubernetes objects.
 type Node struct {
 	Config   *config.Config
 	Features datapath.Features
 	Now      func() time.Time
 	// Switch and Host are the objects on the node.
 	Switch, Host []datapath.Object
-	// Facts tells an agent the ports, links and addresses of the node.
+	// Facts calls handle with the events for the node's ports, links and addresses.
 	Facts func(handle func(any))
-	// Tables has the Kubernetes objects and members to tell the agent of. Only its exported fields are read.
+	// Tables holds the Kubernetes objects and members that the agent receives. Only its exported fields are read.
 	Tables *tables.Tables
-	// ClusterPolicies and Peers are what it was told besides, by key: see boundary.KindPeerPod.
+	// ClusterPolicies and Peers are further objects that the agent receives, by key. For Peers, see
+	// boundary.KindPeerPod.
 	ClusterPolicies map[string]*policyv1beta1.ClusterNetworkPolicy
 	Peers           map[string]*corev1.Pod
 }
 
-// Restart returns the ops that an agent would apply that starts on the node now. After a clean run there are none.
+// Restart returns the ops that an agent would apply if it started on n now. There are none if the previous agent left
+// the node in the correct state.
 func Restart(n Node) ([]datapath.Op, error) {
 	d := &drySwitch{Node: n}
 	var loop *agent.Loop
@@ -67,7 +70,7 @@ func Restart(n Node) ([]datapath.Op, error) {
 	return d.ops, nil
 }
 
-// sendTables tells an agent everything that another one was told.
+// sendTables passes the objects and members in t to handle, as the events that a starting agent receives.
 func sendTables(t *tables.Tables, handle func(any)) {
 	sendObjects(t.Services, boundary.KindService, handle)
 	slicesByKey := map[string]runtime.Object{}
@@ -91,6 +94,7 @@ func sendTables(t *tables.Tables, handle func(any)) {
 	handle(t.Members())
 }
 
+// sendObjects passes the objects in m to handle, sorted by key, followed by the SyncedEvent for kind.
 func sendObjects[T runtime.Object](m map[string]T, kind string, handle func(any)) {
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		handle(boundary.ObjectEvent{Kind: kind, Key: k, Object: m[k]})
@@ -98,7 +102,8 @@ func sendObjects[T runtime.Object](m map[string]T, kind string, handle func(any)
 	handle(boundary.SyncedEvent{Kind: kind})
 }
 
-// drySwitch is the switch of an agent on a dry run. It reads as what is on the node, and notes what the agent writes.
+// drySwitch implements datapath.Switch for a dry run. Dump returns Node.Switch, and Apply only records the ops. It also
+// holds the run's event queue.
 type drySwitch struct {
 	Node
 	queue []func()
@@ -107,7 +112,7 @@ type drySwitch struct {
 
 func (d *drySwitch) Features() datapath.Features { return d.Node.Features }
 
-// Apply notes the ops, and answers that they are done.
+// Apply records the ops, and reports success.
 func (d *drySwitch) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
 	d.ops = append(d.ops, ops...)
 	d.later(func() { done(datapath.AllResults(len(ops), datapath.Done, nil)) })

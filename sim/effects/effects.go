@@ -1,5 +1,6 @@
-// Package effects says what an agent does to the world around it, class by class, what that costs, and which faults
-// can hit it. The simulator and the API server of real nodes count, log and break effects by it.
+// Package effects classifies an agent's operations on its node and on the API server, which are called effects. It
+// defines the latency of each class, and the faults that a scenario can inject (see Fault). The simulator, and the API
+// server of the backends with real nodes, use it to count, log and fail effects.
 package effects
 
 import (
@@ -34,13 +35,13 @@ const (
 	Record  = "record"                      // of an Event
 )
 
-// DumpConntrack is a class of its own, because only faults that name it hit it: to read is no effect, so it is neither
-// counted nor in the journal.
+// DumpConntrack is the class of conntrack dumps. A dump is a read, so it is neither counted nor in the journal. Only a
+// fault that names this class hits it; a fault on "any" does not.
 const DumpConntrack = string(datapath.ClassDumpConntrack)
 
-// class is what the simulator knows of a class.
+// class holds the properties of a class of effects.
 type class struct {
-	seam    string // the one that it is counted for: switch, host, api, or "" if it writes nothing that stays
+	seam    string // see SeamOf
 	latency time.Duration
 }
 
@@ -73,16 +74,18 @@ func init() {
 	}
 }
 
-// ClassOf returns the class of writes of a kind of object.
+// ClassOf returns the effect class for writes of objects of kind k.
 func ClassOf(k datapath.Kind) string { return string(datapath.ClassOf(k)) }
 
-// SeamOf returns the seam that a class is counted for: switch, host, api, or "" if it writes nothing that stays.
+// SeamOf returns the seam under which effects of a class are counted: "switch", "host" or "api". It returns "" for a
+// class that changes no lasting state.
 func SeamOf(class string) string { return classes[class].seam }
 
 // perMessage is how much longer a bundle takes with each message.
 const perMessage = 5 * time.Microsecond
 
-// Latency returns how long an effect of a class takes. messages is how many a write to the switch has, 0 for others.
+// Latency returns the simulated duration of an effect of a class. messages is the number of messages in a write to the
+// switch, and 0 for other effects.
 func Latency(class string, messages int) time.Duration {
 	return classes[class].latency + time.Duration(messages)*perMessage
 }
@@ -92,8 +95,8 @@ type Entry struct {
 	At    time.Time
 	Class string
 	Units []string
-	// About names the Kubernetes objects behind units whose names do not say it, as pod/NS/NAME for a sandbox: those
-	// of now, and those of the unit's effect before, which this one may undo.
+	// About names the Kubernetes objects of those Units whose names do not identify them, such as pod/NS/NAME for a
+	// sandbox. It includes the objects at the unit's previous effect, because this effect may undo that one.
 	About []string
 	Text  string
 	Fault Mode

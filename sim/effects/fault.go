@@ -6,10 +6,10 @@ import (
 	"slices"
 )
 
-// Mode is what a fault does to an effect.
+// Mode is the way in which a fault makes an effect fail.
 type Mode string
 
-// The modes; the empty one is Refuse.
+// The fault modes. An empty Fault.Mode means Refuse.
 const (
 	Refuse    Mode = "refuse"
 	Timeout   Mode = "timeout"    // not done, and no answer
@@ -30,19 +30,20 @@ type Fault struct {
 	hits   int
 }
 
-// spent reports whether a fault has hit as often as it was to. A late one lasts until it is cleared.
+// spent reports whether f has hit Count times. A Late fault is never spent; it lasts until it is cleared.
 func (f *Fault) spent() bool { return f.Mode != Late && f.hits >= max(f.Count, 1) }
 
-// String returns the fault as a scenario writes it.
+// String returns the fault in the syntax of scenarios, followed by its number of hits.
 func (f *Fault) String() string {
 	return fmt.Sprintf("%s skip=%d count=%d mode=%s (hit %d)",
 		f.Effect, f.Skip, max(f.Count, 1), cmp.Or(f.Mode, Refuse), f.hits)
 }
 
-// Faults are those that a scenario set on one node.
+// Faults is the list of faults on one node.
 type Faults []*Fault
 
-// Hit counts an effect against every fault, and returns what happens to it: "" if nothing does.
+// Hit counts one effect of a class against all matching faults. It returns the mode of the first fault that triggers,
+// or "" if the effect should succeed.
 func (fs Faults) Hit(class string) Mode {
 	var mode Mode
 	for _, f := range fs {
@@ -50,7 +51,7 @@ func (fs Faults) Hit(class string) Mode {
 			continue
 		}
 		if class == Health && f.Mode != Die && f.Mode != DieAfter {
-			continue // the agent listens on health ports itself: nobody else could refuse it
+			continue // the agent opens health ports itself, so there is nothing that could refuse or time out
 		}
 		f.seen++
 		if f.seen > f.Skip && !f.spent() && mode == "" {
@@ -61,7 +62,7 @@ func (fs Faults) Hit(class string) Mode {
 	return mode
 }
 
-// Unused returns the faults that hit less often than they were to, as a scenario writes them.
+// Unused describes the faults that have hit fewer times than their Count.
 func (fs Faults) Unused() []string {
 	var out []string
 	for _, f := range fs {
@@ -77,7 +78,7 @@ func (fs Faults) Late() bool {
 	return slices.ContainsFunc(fs, func(f *Fault) bool { return f.Mode == Late })
 }
 
-// Unspent reports whether one of them may still hit.
+// Unspent reports whether any of the faults can still hit.
 func (fs Faults) Unspent() bool {
 	return slices.ContainsFunc(fs, func(f *Fault) bool { return !f.spent() })
 }

@@ -12,14 +12,14 @@ import (
 	"towtank/sim/packet"
 )
 
-// Config is what a fabric needs from the world.
+// Config configures a Fabric.
 type Config struct {
 	// Rand decides which frames are lost; nil is a fixed seed.
 	Rand *rand.Rand
-	// Queue must be the one that the attached namespaces have; nil is one of its own.
+	// Queue must be the queue that the attached namespaces use. If it is nil, the fabric creates one.
 	Queue *packet.Queue
-	// OnFrame, if set, sees every frame that a port sends, before partitions and losses: by it one
-	// knows from which node a packet left. The frame must not be kept or changed.
+	// OnFrame, if set, sees every frame that a port sends, before partitions and losses apply. It shows which machine
+	// sent a packet. The frame must not be kept or changed.
 	OnFrame func(from string, p *packet.Packet)
 	// OnUnicast, if set, sees every frame on its way to the port that has its destination MAC address. lost is nil if
 	// the frame arrives.
@@ -32,7 +32,7 @@ type Config struct {
 	Owner func(asked netip.Addr) (port string)
 }
 
-// Fabric is the network. It is not safe for concurrent use.
+// Fabric is a simulated Ethernet switch that connects machines. It is not safe for concurrent use.
 type Fabric struct {
 	cfg    Config
 	rand   *rand.Rand
@@ -41,9 +41,9 @@ type Fabric struct {
 	ports  []*port // in the order of Attach
 	byName map[string]*port
 	fdb    map[fdbKey]*port
-	group  map[string]int // partition of a port; absent: cut from nobody
+	group  map[string]int // partition group by port name; absent if in none
 	loss   map[[2]string]int
-	salt   uint64 // draws who is the first to answer a question to all
+	salt   uint64 // see shouldFloodInReverse
 }
 
 type port struct {
@@ -76,12 +76,12 @@ func New(cfg Config) *Fabric {
 	return f
 }
 
-// SetTracer sends what happens to frames to t; nil ends it.
+// SetTracer makes the fabric report dropped frames to t. nil turns tracing off.
 func (f *Fabric) SetTracer(t packet.Tracer) { f.tracer = t }
 
-// Attach plugs a link of a namespace into a port. With vlan 0 the port is a trunk: untagged frames are
-// the native network's, tagged ones pass; else the port belongs to that VLAN and speaks untagged. The
-// link is made if the namespace does not have it.
+// Attach connects a link of ns to a new port, and creates the link if ns does not have it. With vlan 0, the port is a
+// trunk: untagged frames belong to the native network, and tagged frames pass through. Otherwise it is an untagged
+// access port of that VLAN.
 func (f *Fabric) Attach(name string, vlan uint16, ns *host.Netns, link string) error {
 	switch {
 	case f.byName[name] != nil:
@@ -134,7 +134,7 @@ func (f *Fabric) port(name string) (*port, error) {
 	return nil, fmt.Errorf("fabric: no port %s (there are %s)", name, strings.Join(f.Ports(), ", "))
 }
 
-// forget drops what was learnt at a port.
+// forget removes the MAC addresses that were learned on port p.
 func (f *Fabric) forget(p *port) {
 	for k, o := range f.fdb { // the order does not matter
 		if o == p {
@@ -143,8 +143,8 @@ func (f *Fabric) forget(p *port) {
 	}
 }
 
-// SetDown takes the power from a port's device, or gives it back: it neither sends nor receives, and the
-// switch forgets where its addresses were.
+// SetDown powers the machine on a port off or on. While it is off, the port neither sends nor receives, and the fabric
+// forgets its MAC addresses.
 func (f *Fabric) SetDown(name string, down bool) error {
 	p, err := f.port(name)
 	if err != nil {
@@ -157,8 +157,8 @@ func (f *Fabric) SetDown(name string, down bool) error {
 	return nil
 }
 
-// Partition cuts the groups of ports from each other; it replaces an earlier partition. The name * in
-// a group stands for all ports that no group names. A port in no group is cut from nobody.
+// Partition replaces the current partition, so that ports in different groups cannot reach each other. The name "*" in
+// a group stands for all ports that are not named. A port in no group reaches all others.
 func (f *Fabric) Partition(groups [][]string) error {
 	next := map[string]int{}
 	star := -1
@@ -207,7 +207,7 @@ func (f *Fabric) isPartitioned(a, b string) bool {
 	return ok1 && ok2 && i != j
 }
 
-// Loss loses that share of the frames between two ports, in both directions; 0 ends it.
+// Loss drops the given percentage of the frames between ports a and b, in both directions. 0 removes the loss.
 func (f *Fabric) Loss(a, b string, percent int) error {
 	if err := f.OneWayLoss(a, b, percent); err != nil {
 		return err
@@ -215,7 +215,7 @@ func (f *Fabric) Loss(a, b string, percent int) error {
 	return f.OneWayLoss(b, a, percent)
 }
 
-// OneWayLoss loses that share of the frames from port a to port b; 0 ends it.
+// OneWayLoss drops the given percentage of the frames from port a to port b. 0 removes the loss.
 func (f *Fabric) OneWayLoss(a, b string, percent int) error {
 	if _, err := f.port(a); err != nil {
 		return err
@@ -237,10 +237,10 @@ func (f *Fabric) OneWayLoss(a, b string, percent int) error {
 // Lossy reports whether frames are lost anywhere.
 func (f *Fabric) Lossy() bool { return len(f.loss) > 0 }
 
-// ClearLoss ends every loss.
+// ClearLoss removes the packet loss from all links.
 func (f *Fabric) ClearLoss() { clear(f.loss) }
 
-// traceDrop records that a frame ends between two ports.
+// traceDrop adds a trace step for a frame that is dropped between two ports.
 func (f *Fabric) traceDrop(from, to *port, why string) {
 	if f.tracer != nil {
 		f.tracer.Step(packet.TraceStep{Node: "fabric", Where: from.name + " -> " + to.name, Text: why, Drop: true})
@@ -250,7 +250,8 @@ func (f *Fabric) traceDrop(from, to *port, why string) {
 // switchDown reports whether a port's own switch drops its frames.
 func (f *Fabric) switchDown(p *port) bool { return f.cfg.SwitchDown != nil && f.cfg.SwitchDown(p.name) }
 
-// dropReason returns why a frame does not get from one port to another, or nil if it does.
+// dropReason returns why a frame from one port to another is dropped, or nil if it arrives. On a lossy link, it draws a
+// random number.
 func (f *Fabric) dropReason(from, to *port) packet.Event {
 	switch percent := f.loss[[2]string{from.name, to.name}]; {
 	case to.down:
@@ -265,7 +266,7 @@ func (f *Fabric) dropReason(from, to *port) packet.Event {
 	return nil
 }
 
-// traceDropEvent records why a frame ends between two ports.
+// traceDropEvent is like traceDrop, with a packet.Event as the reason.
 func (f *Fabric) traceDropEvent(from, to *port, e packet.Event) {
 	switch {
 	case f.tracer == nil:
@@ -276,7 +277,7 @@ func (f *Fabric) traceDropEvent(from, to *port, e packet.Event) {
 	}
 }
 
-// input takes a frame that a port sends; the fabric owns it.
+// input learns the source of a frame that a port sends, and forwards or floods the frame. It takes ownership of p.
 func (f *Fabric) input(from *port, p *packet.Packet) {
 	if from.down || f.byName[from.name] != from {
 		f.traceDrop(from, from, "no power")
@@ -323,7 +324,7 @@ func (f *Fabric) input(from *port, p *packet.Packet) {
 	}
 }
 
-// neighbourTarget returns the target of an ARP or neighbour discovery packet; invalid of any other.
+// neighbourTarget returns the target address of an ARP or neighbour discovery packet. It is invalid for other packets.
 func neighbourTarget(p *packet.Packet) netip.Addr {
 	if p.EthType == packet.EthARP {
 		return p.ARPTPA
@@ -331,9 +332,9 @@ func neighbourTarget(p *packet.Packet) netip.Addr {
 	return p.NDTarget
 }
 
-// shouldFloodInReverse reports whether the question who has an address reaches the last port first. If two machines have the
-// address, both answer, and the first answer counts: it may be that of either. The seed decides for each asker and
-// address, so that a probe that is taken back leaves no trace here.
+// shouldFloodInReverse reports whether an ARP or neighbour discovery packet is flooded starting from the last port. If
+// two machines have the target address, the first reply wins, and either machine should be able to win. The order is a
+// hash of the seed, the sender and the target, so that a probe that is rolled back consumes no random numbers.
 func (f *Fabric) shouldFloodInReverse(p *packet.Packet) bool {
 	asked := neighbourTarget(p)
 	if !asked.IsValid() {
@@ -369,15 +370,15 @@ func (f *Fabric) output(from, to *port, vlan uint16, p *packet.Packet) {
 	})
 }
 
-// NativeLink is the link of a router on the native network.
+// NativeLink is the name of a router's link on the native network.
 const NativeLink = "native"
 
-// VLANPort is what the name of a router's port on its VLAN ends in.
+// VLANPort is the suffix of the name of a router's port on its VLAN.
 const VLANPort = "-vlan"
 
-// Network makes the router of a VLAN network: a port named name on the native network with the addresses
-// native, and one on the VLAN (name-vlan) with the first address of each prefix. It forwards between
-// them, and answers ARP on the native side for the addresses of the VLAN.
+// Network creates the router of a VLAN network, and returns its namespace. The router has two ports: name, on the
+// native network with the addresses native, and name-vlan, on the VLAN with the first address of each prefix. It
+// forwards between them, and does proxy ARP on the native side for the VLAN's addresses.
 func (f *Fabric) Network(name string, prefixes []netip.Prefix, vlan uint16, native []netip.Prefix,
 	cfg host.Config) (*host.Netns, error) {
 	if vlan < 1 || vlan > 4094 {
@@ -412,7 +413,7 @@ func (f *Fabric) Network(name string, prefixes []netip.Prefix, vlan uint16, nati
 	return ns, nil
 }
 
-// LossyLink is a link that loses a share of the frames, in percent.
+// LossyLink describes the packet loss between the ports A and B.
 type LossyLink struct {
 	A, B    string
 	Percent int

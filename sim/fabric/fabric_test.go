@@ -221,7 +221,7 @@ func TestVLANNetwork(t *testing.T) {
 	}
 }
 
-// A cable from the switch to itself is a loop without end: the queue's bound ends it and says so.
+// A cable from the switch to itself makes an endless loop. The queue's limit stops the loop and reports it.
 func TestLoopIsBounded(t *testing.T) {
 	l := newLAN(t, "n1")
 	var loops []error

@@ -1,12 +1,12 @@
-// Package gossip simulates the membership of agents. It models what hashicorp/memberlist and pings do, and gives each
-// agent the failure detector and the table of claims that real agents have.
+// Package gossip simulates the membership of agents. It models hashicorp/memberlist and pings, and gives each agent the
+// real failure detector and the real table of claims. Start with Members.
 //
-//   - An agent that starts joins every peer that it is told of, at once.
-//   - An agent that does not answer is reported to the detectors of the others after 600 ms. They drop it after
+//   - A starting agent at once joins every peer that it is given.
+//   - An agent that does not respond is reported to the detectors of the others after 600 ms. They drop it after
 //     NodeTimeout if its node does not answer pings, and otherwise after Config.Timeout.
 //   - An agent that was dropped is found again when either side tries to join, at the latest after Config.Rejoin.
-//   - An agent that leaves says so, and is dropped at once.
-//   - Readiness and claims reach the agents that can hear them. The others remember what they heard last.
+//   - An agent that leaves announces it, and is dropped at once.
+//   - Readiness and claims spread to the connected agents. The others keep the last values that they received.
 package gossip
 
 import (
@@ -19,8 +19,10 @@ import (
 	"towtank/internal/plugin/membership"
 )
 
-// Config is what the membership knows of the world around it.
+// Config connects Members to the clock, the network and the agents.
 type Config struct {
+	// Timeout is how long an unresponsive agent stays a member while its node answers pings. Rejoin is the interval at
+	// which an agent tries to join its missing peers.
 	Timeout, Rejoin time.Duration
 	// After runs f when d has passed.
 	After func(d time.Duration, label string, f func()) boundary.Timer
@@ -30,13 +32,13 @@ type Config struct {
 	Up func(node string) bool
 	// Reachable reports whether the network connects two nodes.
 	Reachable func(a, b string) bool
-	// Tell tells the agent of a node who is alive.
+	// Tell delivers a membership event to the agent of a node.
 	Tell func(node string, e boundary.MembersEvent)
-	// Postpone may put off telling an agent that members have joined or changed their readiness. It returns true if it
-	// will call tell later. The agent then hears of everything since in one event. Postpone can be nil.
+	// Postpone, if set, may delay an event about joins or readiness changes. It returns true if it will call tell
+	// later. The agent then receives all changes up to that time in one event.
 	Postpone func(node string, tell func()) bool
-	// Starting is After for the timers that an agent waits for at its start, or when its network is back.
-	// If it is nil, After is used.
+	// Starting is like After, for the timers that an agent waits for at startup or after it reconnects, so that a
+	// settle can wait for them too. If it is nil, After is used.
 	Starting func(d time.Duration, label string, f func()) boundary.Timer
 	// Now returns the time. If it is nil, the time is that of the last timer that has run.
 	Now func() time.Time
@@ -47,46 +49,48 @@ type Config struct {
 }
 
 const (
-	// NodeTimeout is how long after its last word a node is dropped that does not answer pings.
+	// NodeTimeout is how long after its last message a node is dropped if it does not answer pings.
 	NodeTimeout = memberlistTimeout + pingTime
 
-	// memberlistTimeout is how long memberlist takes to give up an agent, and pingTime how long pings are tried.
+	// memberlistTimeout is how long memberlist takes to declare an agent dead, and pingTime is the timeout of a ping.
 	memberlistTimeout, pingTime = 600 * time.Millisecond, 200 * time.Millisecond
 )
 
-// Members has the views of all agents.
+// Members simulates the gossip among all agents. It holds each agent's view of the membership.
 type Members struct {
 	Config
 	views map[string]*view // by node
 	now   time.Time        // see Config.Now
 }
 
-// view is the gossip of one agent.
+// view is one agent's view of the membership.
 type view struct {
 	node     string
 	detector *membership.Detector
 	claims   membership.Claims
 	members  map[string]bool           // the members of memberlist, without this node
-	peers    map[string]netip.Addr     // the nodes that there are, as Kubernetes says
-	missing  map[string]boundary.Timer // heard members that do not answer, until memberlist gives them up
+	peers    map[string]netip.Addr     // the cluster's nodes, according to the API server
+	missing  map[string]boundary.Timer // the timeout of each member that has stopped responding
 	rejoin   boundary.Timer
-	// started is set when the peers are known, and joined when they were tried.
+	// started is set once the peers are known, and joined once the first attempt to join them has finished.
 	started, joined bool
 	// readiness has the members that are not ready.
 	readiness map[string]boundary.Readiness
-	// changed is set if the agent has something to hear. urgent news is not postponed.
+	// changed is set if the agent needs a new MembersEvent. An urgent change is not postponed. postponed is set while
+	// Config.Postpone delays the event.
 	changed, urgent, postponed bool
-	// replies are results for the detector that take no time. paused has what was due while the agent was paused.
+	// replies are the callbacks that soon has queued. paused are the callbacks that became due while the agent was
+	// paused.
 	replies, paused []func()
 }
 
 // New returns a membership without members.
 func New(c Config) *Members { return &Members{Config: c, views: map[string]*view{}} }
 
-// Start opens the view of an agent that starts. It knows itself, and joins others when it is told of its peers.
+// Start creates the view of a starting agent. The agent is its only member until SetPeers is called.
 func (m *Members) Start(node string) { m.StartAs(node, boundary.Ready) }
 
-// StartAs is Start for an agent that reports its readiness.
+// StartAs is like Start, with r as the agent's initial readiness.
 func (m *Members) StartAs(node string, r boundary.Readiness) {
 	v := &view{node: node, members: map[string]bool{}, missing: map[string]boundary.Timer{},
 		readiness: map[string]boundary.Readiness{}, changed: true}
@@ -97,7 +101,7 @@ func (m *Members) StartAs(node string, r boundary.Readiness) {
 	m.Changed()
 }
 
-// SetReadiness spreads what an agent reports about its node.
+// SetReadiness sets the readiness of a node, in its own view and in the views of the connected members.
 func (m *Members) SetReadiness(node string, r boundary.Readiness) {
 	for _, v := range m.sortedViews() {
 		if v.node == node || (v.members[node] && m.connected(v.node, node)) {
@@ -107,7 +111,7 @@ func (m *Members) SetReadiness(node string, r boundary.Readiness) {
 	}
 }
 
-// setReadiness records the readiness of a member.
+// setReadiness records the readiness of a member, and marks the view as changed if it differs.
 func (v *view) setReadiness(name string, r boundary.Readiness) {
 	if v.readiness[name] == r {
 		return
@@ -119,7 +123,7 @@ func (v *view) setReadiness(name string, r boundary.Readiness) {
 	}
 }
 
-// Claim spreads the claims and releases of an agent.
+// Claim publishes an agent's claims and releases of addresses to the members that it can reach, directly or indirectly.
 func (m *Members) Claim(node string, claims []boundary.Claim) {
 	if v := m.views[node]; v != nil {
 		m.propagateClaims(v, v.claims.Own(claims, m.time()))
@@ -127,11 +131,13 @@ func (m *Members) Claim(node string, claims []boundary.Claim) {
 	}
 }
 
-// mergeClaims gives claims to an agent, which passes the new ones on.
+// mergeClaims merges claims into the view to, and propagates those that are new to it.
 func (m *Members) mergeClaims(to *view, claims []boundary.Claim) {
 	m.propagateClaims(to, to.claims.Merge(claims, m.time()))
 }
 
+// propagateClaims spreads claims that are new in the view from. Each connected member that learns something from them
+// forwards them to its own members.
 func (m *Members) propagateClaims(from *view, news []boundary.Claim) {
 	if len(news) == 0 {
 		return
@@ -161,7 +167,7 @@ func (m *Members) rejoinLater(v *view) {
 	})
 }
 
-// Retry has an agent try its missing peers now, and not only at the next interval.
+// Retry makes an agent try to join its missing peers now, instead of at the next Config.Rejoin interval.
 func (m *Members) Retry(node string) {
 	if v := m.views[node]; v != nil {
 		m.join(v)
@@ -169,8 +175,8 @@ func (m *Members) Retry(node string) {
 	}
 }
 
-// Stop ends the view of an agent. With leave it tells the others, as an agent that is stopped does; one that is killed
-// does not.
+// Stop removes the view of an agent. If leave is set, the agents that it can reach drop it at once. Otherwise, as after
+// a crash, they have to detect the failure.
 func (m *Members) Stop(node string, leave bool) {
 	v := m.views[node]
 	if v == nil {
@@ -194,7 +200,8 @@ func (m *Members) sortedViews() []*view {
 	return out
 }
 
-// SetPeers tells an agent which nodes there are. It joins those that are new to it.
+// SetPeers gives an agent the list of the cluster's nodes. The agent drops the members that are no longer listed, and
+// joins the peers that are not members yet.
 func (m *Members) SetPeers(node string, peers map[string]netip.Addr) {
 	v := m.views[node]
 	if v == nil {
@@ -217,7 +224,8 @@ func (m *Members) SetPeers(node string, peers map[string]netip.Addr) {
 	m.notifyAll()
 }
 
-// initialSync has an agent that starts learn from the others which members are silent.
+// initialSync makes a starting agent adopt the unresponsive members that its peers know of. If none of the connected
+// peers is ready, the agent counts as joined only when its failure detector has finished waiting.
 func (m *Members) initialSync(v *view) {
 	informed := false
 	for _, name := range slices.Sorted(maps.Keys(v.members)) {
@@ -260,7 +268,7 @@ func (m *Members) initialSync(v *view) {
 	m.Changed()
 }
 
-// join tries every peer that is not a member. An agent that answers adds the one that asked, if it knows that node.
+// join tries to join every peer that is not a member of v. A peer that responds also adds v, if it knows that node.
 func (m *Members) join(v *view) {
 	const exchanges = 3 // the further peers are learned by gossip
 	joined := 0
@@ -290,7 +298,8 @@ func (m *Members) exchange(v, o *view) {
 	o.detector.Exchanged()
 }
 
-// joinOne joins a peer. If that is news, gossip tells the members of both agents about each other.
+// joinOne joins the named peer, if it is connected. If the peer was not a member yet, the members of both agents then
+// join their own missing peers, as gossip would introduce them.
 func (m *Members) joinOne(v *view, name string) {
 	if !m.connected(v.node, name) {
 		return
@@ -329,7 +338,7 @@ func (v *view) stopMissing(name string) {
 	}
 }
 
-// connected reports whether two agents hear each other now.
+// connected reports whether two agents are both running and can reach each other.
 func (m *Members) connected(a, b string) bool {
 	return m.isRunning(a) && m.isRunning(b) && m.Reachable(a, b)
 }
@@ -358,7 +367,7 @@ func (m *Members) Changed() {
 				v.addMember(name, o.readiness[name])
 				m.mergeClaims(v, o.claims.All()) // as the next periodic exchange would
 				m.mergeClaims(o, v.claims.All())
-			default: // the other agent has given this one up, which hears of that and objects
+			default: // the other agent has dropped this one, which learns of that and refutes it
 				m.addEachOther(v, o)
 				m.exchange(v, o)
 			}
@@ -367,7 +376,7 @@ func (m *Members) Changed() {
 	m.notifyAll()
 }
 
-// changedMembers returns the heard members of a view that have stopped or begun to answer, or that do not hear it, sorted.
+// changedMembers returns the members of v that have stopped or resumed responding, or that have dropped v, sorted.
 func (m *Members) changedMembers(v *view) (out []string) {
 	for name := range v.members { //determinism:ignore they are sorted below
 		connected := m.connected(v.node, name)
@@ -384,6 +393,8 @@ func (v *view) hasDropped(name string) bool {
 	return known && !v.members[name]
 }
 
+// startMemberTimeout reports the member name to the failure detector of v after memberlistTimeout, unless it responds
+// again.
 func (m *Members) startMemberTimeout(v *view, name string) {
 	v.missing[name] = m.after(v, memberlistTimeout, "misses "+name, func() {
 		v.stopMissing(name)
@@ -400,7 +411,8 @@ func (m *Members) notifyAll() {
 	}
 }
 
-// notify sends the news of a view to its agent, now or when Config.Postpone says.
+// notify sends a MembersEvent to the agent if its view has changed. Config.Postpone may delay a change that is not
+// urgent.
 func (m *Members) notify(v *view) {
 	if !v.changed || (v.postponed && !v.urgent) {
 		return

@@ -61,10 +61,11 @@ func (m *Members) time() time.Time {
 	if m.Now != nil {
 		return m.Now()
 	}
-	return m.now.Add(time.Hour) // the detector takes the zero time for none
+	return m.now.Add(time.Hour) // the detector treats the zero time as unset
 }
 
-// ping reports a reply at once, and its absence after pingTime.
+// ping calls done(true) without delay if replies returns true. Otherwise it checks again after pingTime, and passes
+// that result to done.
 func (m *Members) ping(v *view, replies func() bool, done func(bool)) {
 	if replies() {
 		m.soon(v, func() { done(true) })
@@ -89,7 +90,8 @@ func (m *Members) soon(v *view, f func()) {
 	})
 }
 
-// after runs f when d has passed and the agent is not paused, unless it has ended. Then the agent hears the news.
+// after runs f when d has passed, and then notifies the agent of any change. f is dropped if the agent has stopped, and
+// is deferred while the agent is paused.
 func (m *Members) after(v *view, d time.Duration, label string, f func()) boundary.Timer {
 	after, due := m.After, m.now.Add(d)
 	if m.Starting != nil && v.started && !v.joined && d <= pingTime && label != "timer" {

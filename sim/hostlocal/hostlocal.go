@@ -1,4 +1,4 @@
-// Package hostlocal is the CNI plugin host-local as a model: which Pod has which address of a node's Pod networks.
+// Package hostlocal models the CNI IPAM plugin host-local. A Store allocates Pod addresses from a node's Pod CIDRs.
 package hostlocal
 
 import (
@@ -11,11 +11,11 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Store is what host-local keeps on a node's disk. It survives a restart of the agent, and of the node.
+// Store holds the allocations that host-local keeps on a node's disk. They survive restarts of the agent and the node.
 type Store struct {
 	cidrs     []netip.Prefix
 	ownerByIP map[netip.Addr]boundary.Attachment
-	last      map[bool]netip.Addr // the address given last, of IPv4 (false) and IPv6 (true)
+	last      map[bool]netip.Addr // the last allocated address, for IPv4 (false) and IPv6 (true)
 }
 
 // New returns a store in which all addresses of the networks are free.
@@ -23,11 +23,11 @@ func New(cidrs []netip.Prefix) *Store {
 	return &Store{cidrs: cidrs, ownerByIP: map[netip.Addr]boundary.Attachment{}, last: map[bool]netip.Addr{}}
 }
 
-// SetNetworks replaces the networks from which addresses are given. Those that are given out stay.
+// SetNetworks replaces the networks from which addresses are allocated. Existing allocations are kept.
 func (s *Store) SetNetworks(cidrs []netip.Prefix) { s.cidrs = cidrs }
 
-// Add gives an attachment an address of each network: the one that it has, or the one in want, or the next free one
-// after the address given last.
+// Add allocates one address from each network to a. It prefers the address that a already has, then an address in want,
+// and then the next free address after the last allocated one.
 func (s *Store) Add(a boundary.Attachment, want []netip.Addr) ([]netip.Prefix, error) {
 	var out []netip.Prefix
 	for _, c := range s.cidrs {
@@ -70,7 +70,7 @@ func (s *Store) pick(a boundary.Attachment, cidr netip.Prefix, want []netip.Addr
 	if last.IsValid() {
 		start = last.Next()
 	}
-	// Twice: a second round covers what is before the last one given.
+	// The second pass wraps around to the addresses before the last allocated one.
 	for _, from := range []netip.Addr{start, first} {
 		for ip := from; cidr.Contains(ip) && !isBroadcast(ip, cidr); ip = ip.Next() {
 			if _, used := s.ownerByIP[ip]; !used {
@@ -105,7 +105,8 @@ func (s *Store) Del(a boundary.Attachment) {
 	}
 }
 
-// Unused returns the attachments that a GC frees: neither they nor their addresses are to be kept.
+// Unused returns the attachments that a GC should free, sorted: those that are not in keep, and have an address that is
+// not in keepIPs.
 func (s *Store) Unused(keep []boundary.Attachment, keepIPs []netip.Addr) []boundary.Attachment {
 	var out []boundary.Attachment
 	//determinism:ignore adds each attachment once, and the list is sorted
@@ -120,5 +121,5 @@ func (s *Store) Unused(keep []boundary.Attachment, keepIPs []netip.Addr) []bound
 	return out
 }
 
-// Len returns how many addresses are given.
+// Len returns the number of allocated addresses.
 func (s *Store) Len() int { return len(s.ownerByIP) }

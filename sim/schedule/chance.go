@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 )
 
-// Chance has the random streams of a world. They are apart, so that one more packet does not reorder events.
+// Chance holds the random streams of a world. They are separate, so that an extra packet does not reorder events.
 type Chance struct {
 	// Order decides which of several events comes first, and how long each takes.
 	Order *rand.Rand
@@ -14,10 +14,10 @@ type Chance struct {
 
 	seed           uint64
 	order, network *rand.PCG
-	stepCounts     map[string]uint64 // how often a step of that text began
+	stepCounts     map[string]uint64 // how often BeginStep was called with each text
 }
 
-// What sets the seeds of the two streams apart.
+// These offsets give the two streams different seeds.
 const (
 	orderStream   = 1
 	networkStream = 3
@@ -33,9 +33,9 @@ func NewChance(seed uint64) *Chance {
 	}
 }
 
-// BeginStep begins the streams anew, from the seed and the text of a step. So a step does the same however much chance
-// those before it used up: when one step is left out of a scenario, the others still meet the same order of events,
-// the same latencies and the same losses.
+// BeginStep reseeds both streams from the world's seed, the text of a scenario step, and the number of earlier steps
+// with that text. A step therefore does not depend on how many random numbers earlier steps used. If one step is
+// removed from a scenario, the others still get the same event order, latencies and losses.
 func (c *Chance) BeginStep(text string) {
 	c.stepCounts[text]++
 	h := fnv.New64a()

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Log has what happened, in order: events, effects, verdicts. Only its hash is kept. The same seed gives the same hash
-// on every machine.
+// Log is the event log of a run: events, effects and verdicts, in order. It keeps only a hash of its lines. The same
+// seed gives the same hash on every machine.
 type Log struct {
 	start time.Time
 	h     hash.Hash

@@ -1,6 +1,5 @@
-// Package schedule decides what happens next in a simulated world: one event queue with a virtual clock, and random
-// streams that begin with a seed. Its log has everything that happened; two runs were the same if their logs have the
-// same hash.
+// Package schedule makes a simulation deterministic. Queue is the event queue with its virtual clock, and Chance holds
+// the seeded random streams. Log hashes everything that happens, so that two runs can be compared.
 package schedule
 
 import (
@@ -30,7 +29,8 @@ type Queue struct {
 	timers [2]timerHeap
 	seq    uint64
 	ran    uint64
-	// Limit, if set, says how many events may follow each other at this moment if that is more than Livelock.
+	// Limit, if set, returns the current number of events after which a run counts as a livelock. It can only raise the
+	// limit above Livelock.
 	Limit func() int
 	// OnEvent, if set, is told of every event before it runs.
 	OnEvent func(lane, label string)
@@ -89,7 +89,7 @@ func (h *timerHeap) Push(x any)   { t := x.(*timer); t.index = len(*h); *h = app
 func (h *timerHeap) Pop() any {
 	old := *h
 	t := old[len(old)-1]
-	old[len(old)-1] = nil // or its function, and all that it holds, would stay in memory
+	old[len(old)-1] = nil // let the garbage collector free the timer's function
 	*h = old[:len(old)-1]
 	t.index = -1
 	return t
@@ -134,8 +134,9 @@ func (q *Queue) Hold(laneName string, held bool) {
 	q.update(l)
 }
 
-// Drop forgets the events of a lane. Its timers still fire, but do nothing: if they went, time would move on in other
-// steps. Their functions go at once, and with them the memory of whoever owned the lane.
+// Drop discards the events of a lane. Its timers still fire but do nothing, because removing them would change the
+// steps in which time advances. Their functions are released at once, so that the lane's owner can be garbage
+// collected.
 func (q *Queue) Drop(laneName string) {
 	l := q.lane(laneName)
 	l.events = nil
@@ -161,6 +162,7 @@ func (q *Queue) Empty(laneName string) bool {
 	return l == nil || l.head == len(l.events)
 }
 
+// update adds l to q.active or removes it, depending on whether it has an event that may run.
 func (q *Queue) update(l *lane) {
 	runnable := l.head < len(l.events) && !l.held
 	switch {
@@ -192,7 +194,7 @@ func (q *Queue) fire() {
 	}
 }
 
-// earliest returns the timer that fires next, among those of work, or with background among all.
+// earliest returns the next timer to fire. It considers background timers only if background is set.
 func (q *Queue) earliest(background bool) (*timer, bool) {
 	var best *timer
 	for class := range q.timers {
@@ -207,7 +209,7 @@ func (q *Queue) earliest(background bool) (*timer, bool) {
 	return best, best != nil
 }
 
-// Step runs one event that is due now; false if there is none.
+// Step runs one event that is due now. It returns false if there is none.
 func (q *Queue) Step() bool {
 	q.fire()
 	if len(q.active) == 0 {
@@ -229,20 +231,21 @@ func (q *Queue) Step() bool {
 	return true
 }
 
-// Livelock is how many events may follow each other before they are called a livelock.
+// Livelock is the number of events after which a call such as Settle fails with ErrLivelock, unless Queue.Limit allows
+// more.
 const Livelock = 100_000
 
-// ErrLivelock says that events kept causing events.
+// ErrLivelock means that events kept causing further events.
 var ErrLivelock = errors.New("livelock")
 
-// isLivelock reports whether so many events are more than times the limit. Limit may be costly: it is asked once in
-// Livelock events.
+// isLivelock reports whether ran events reach factor times the limit. It checks only once every Livelock events,
+// because Queue.Limit may be costly.
 func (q *Queue) isLivelock(ran, factor int) bool {
 	return ran%Livelock == 0 && ran >= Livelock*factor && (q.Limit == nil || ran >= q.Limit()*factor)
 }
 
-// drain runs everything that is due now. It counts the events in ran, of which times as many may run as follow each
-// other.
+// drain runs all events that are due now, and adds their number to *ran. It fails if *ran reaches factor times the
+// livelock limit.
 func (q *Queue) drain(ran *int, factor int) error {
 	for q.Step() {
 		*ran++
@@ -253,8 +256,8 @@ func (q *Queue) drain(ran *int, factor int) error {
 	return nil
 }
 
-// Settle runs events until no work is left, or within has passed. Time moves on to the next timer as long as there is
-// one of work. Background timers (audits, heartbeats) fire on the way, but nothing waits for them.
+// Settle runs events and advances the clock until no event is due and no work timer fires before within has passed.
+// Background timers, such as audits and heartbeats, fire on the way, but Settle does not wait for them.
 func (q *Queue) Settle(within time.Duration) error {
 	deadline := q.now.Add(within)
 	ran := 0
@@ -271,7 +274,8 @@ func (q *Queue) Settle(within time.Duration) error {
 	}
 }
 
-// Until runs events until done, or until within has passed. Time moves on to the next timer as long as it is not done.
+// Until runs events and advances the clock until done returns true, or no timer fires before within has passed. Unlike
+// in Await, a timeout is not an error.
 func (q *Queue) Until(within time.Duration, done func() bool) error {
 	deadline := q.now.Add(within)
 	for ran := 0; !done(); ran++ {
@@ -308,7 +312,7 @@ func (q *Queue) Advance(d time.Duration) error {
 	}
 }
 
-// Await runs events until the condition holds, for at most limit.
+// Await runs events until cond returns true. It returns an error if that takes more virtual time than limit.
 func (q *Queue) Await(cond func() bool, limit time.Duration) error {
 	deadline := q.now.Add(limit)
 	for ran := 0; !q.isLivelock(ran, 1); ran++ {
