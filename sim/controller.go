@@ -15,7 +15,7 @@ func (w *World) controllerKinds() []kube.Kind {
 	return kindsOf(boundary.ControllerKinds(w.usesEgressGroups()))
 }
 
-// Controller returns the machine that the controller runs on: a node without a network.
+// Controller returns the pseudo-node on which Towtank's controller runs. It has no network namespace and no switch.
 func (w *World) Controller() *Node {
 	if w.controllerNode == nil {
 		w.controllerNode = &Node{world: w, name: ControllerName, up: true, ovsUp: true, objectsByUnit: map[string][]string{}}
@@ -23,8 +23,8 @@ func (w *World) Controller() *Node {
 	return w.controllerNode
 }
 
-// startController starts the controller, if it does not run: the pool allocation, and with membership=egressgroup the
-// groups.
+// startController starts the controller, unless it is running. The controller allocates addresses from pools, and with
+// membership=egressgroup also maintains the EgressGroups.
 func (w *World) startController() {
 	n := w.Controller()
 	if n.agent != nil && !n.agent.dead {

@@ -175,17 +175,19 @@ func (w *World) NetworkSettled() bool {
 // each other.
 func (w *World) Reachable(a, b string) bool { return w.reachable(a, b) }
 
-// ByHand notes that somebody other than an agent changed the node: what is foreign there may be another
-// than before.
+// ByHand records that something other than an agent has changed the node, so the result of Foreign may have changed. It
+// increments HandVersion.
 func (n *Node) ByHand() { n.foreignVersion++ }
 
-// HandVersion grows whenever what is foreign on the node may have changed: by hand, by a boot, or by a
-// restart of vswitchd.
+// HandVersion returns a counter that grows whenever the result of Foreign may have changed: after a manual change, a
+// boot, or a restart of ovs-vswitchd.
 func (n *Node) HandVersion() int { return n.foreignVersion }
 
-// Foreign returns what is on the node and is neither the agent's nor the kernel's, one object a line. A Pod's link that
-// Antrea's agent made goes with the Pod, also if that is gone before our agent takes the link over. The agent
-// marks a link of ptp as its own while it is a Pod's, so only the addresses and routes of such a link are listed.
+// Foreign returns the objects on the node that belong neither to the agent nor to the kernel, one per line.
+//
+// It omits Pod links that Antrea created, because they disappear with their Pod, possibly before Towtank takes them
+// over. For a link of the ptp plugin it lists only the addresses and routes, because the agent marks the link as its
+// own while a Pod uses it.
 func (n *Node) Foreign() []string {
 	links := slices.DeleteFunc(n.ns.Foreign(), func(line string) bool {
 		rest, link := strings.CutPrefix(line, "link dev ")
@@ -213,25 +215,24 @@ func (n *Node) LastEffect() (effects.Entry, bool) {
 	return n.journal[len(n.journal)-1], true
 }
 
-// JournalSince returns the effects of the node's agents but for the first k.
+// JournalSince returns the node's journal without its first k entries.
 func (n *Node) JournalSince(k int) []effects.Entry { return n.journal[min(k, len(n.journal)):] }
 
-// ClearLoss ends every loss of frames.
+// ClearLoss removes the packet loss from all links.
 func (w *World) ClearLoss() { w.fabric.ClearLoss() }
 
-// Exchange is the connection whose packet is under way.
+// Exchange describes the connection whose packet is currently in flight.
 type Exchange struct {
 	Src, Dialled netip.Addr // the client's own address, and the one that it sends to
 	SrcPort      uint16
 	From         *Source
-	// Answered is set once the server has received the request, so the packet in flight is the reply.
+	// Peek is set for a probe inside World.Peek.
 	Peek bool
-	// Answered is set once the receiver got the packet: what is under way is the answer.
+	// Answered is set once the server has received the request, so the packet in flight is the reply.
 	Answered bool
 }
 
-// Exchange returns to which exchange of a client a packet belongs that is under way now; false if to
-// none.
+// Exchange returns the client's exchange that p belongs to, or false if p is not part of the exchange in flight.
 func (w *World) Exchange(p *packet.Packet) (Exchange, bool) {
 	f := w.traffic.cur
 	if f == nil || p.Trace == 0 || p.Trace != f.id {
@@ -248,7 +249,7 @@ func (w *World) RunningPods() []string { return kubeletOf(w).Running() }
 // PodRuns reports whether a Pod is one of RunningPods.
 func (w *World) PodRuns(key string) bool { return kubeletOf(w).Runs(key) }
 
-// SecondaryInterfaces returns those that Pods use.
+// SecondaryInterfaces returns the secondary network interfaces that Pods are using.
 func (w *World) SecondaryInterfaces() []*kubelet.Sandbox[*host.Netns] {
 	return kubeletOf(w).Secondary()
 }
@@ -260,8 +261,8 @@ func (n *Node) HasContainerAt(a netip.Addr) bool {
 	})
 }
 
-// Answers reports whether a process listens on an address and port, and the machine whose network that
-// is: a node (of a Pod, the one that it runs on), or an external host.
+// Answers reports whether a process listens on the address and port at. machine names the node or external host that
+// has the address; for a Pod, it names the Pod's node.
 func (w *World) Answers(at netip.AddrPort, proto uint8) (machine string, ok bool) {
 	for _, n := range w.nodeOrder {
 		if n.ns.HasAddress(at.Addr()) {

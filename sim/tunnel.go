@@ -161,7 +161,7 @@ func (t *tunnels) endsInBridge(p *packet.Packet) bool {
 	return !t.n.world.usesKernelDatapath() && p.Proto == packet.ProtoUDP && p.DstPort == t.port() && t.n.ns.HasAddress(p.Dst)
 }
 
-// snoop shows a frame from the uplink to the neighbour table of a userspace switch.
+// snoop lets the neighbour table of a userspace switch learn from a frame that arrives on the uplink.
 func (t *tunnels) snoop(p *packet.Packet) {
 	if t.n.world.usesKernelDatapath() || p.VLAN != 0 || (!p.EthDst.IsMulticast() && p.EthDst != t.n.ns.Link(Uplink).MAC()) {
 		return
@@ -176,7 +176,8 @@ func (t *tunnels) snoop(p *packet.Packet) {
 	}
 }
 
-// interceptFrame sees every frame from the uplink. It drops what comes to the tunnel port and is no tunnel packet.
+// interceptFrame is called for every frame from the uplink, and lets the neighbour table learn from it. It returns
+// true, to drop the frame, if it is addressed to a userspace switch's tunnel port but is not a tunnel packet.
 func (t *tunnels) interceptFrame(p *packet.Packet) bool {
 	n := t.n
 	t.snoop(p)
@@ -188,7 +189,8 @@ func (t *tunnels) interceptFrame(p *packet.Packet) bool {
 	return true
 }
 
-// receive takes a tunnel packet that arrived on the node.
+// receive decapsulates a tunnel packet that has arrived on the node, and passes the inner frame to the switch. It
+// returns an ICMP error for the sender, or nil.
 func (t *tunnels) receive(in *packet.Packet) *packet.Packet {
 	n := t.n
 	if in.Inner == nil {

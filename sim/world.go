@@ -183,7 +183,7 @@ type World struct {
 	onNode          map[string][]func(*Node) // callbacks of OnNode, by node name
 	peek            *peekState               // of the Peek in progress
 	lastBranchEvent uint64                   // the event before which Branches last ran the hosts' timers
-	peekPort        int                      // the last source port of a probe within a Peek, counted from peekPortFirst
+	peekPort        int                      // the last source port in a Peek, minus peekPortFirst
 	tampered        []string                 // see Tampered
 	unusedFaults    []string                 // see UnusedFaults; these have already been removed
 	// resolving is the address of the tunnel neighbour that a node is resolving, see tunnelPeer.
