@@ -47,7 +47,12 @@ const antreaCookie = "cookie=0x5030000000000"
 // Antrea returns the commands that convert a Towtank node into a node as Antrea's agent would have left it. objs are
 // the objects that Towtank's agent has installed; that agent must have stopped. Also run AntreaInPod in each Pod.
 func Antrea(objs []datapath.Object) ([]string, error) {
-	a := &antreaConverter{groups: map[string]int{}, egressIPs: map[string]bool{}, own: map[string]bool{}, marks: markReplacer(objs)}
+	a := &antreaConverter{
+		groups:    map[string]int{},
+		egressIPs: map[string]bool{},
+		own:       map[string]bool{},
+		marks:     markReplacer(objs),
+	}
 	for _, o := range objs {
 		switch o := o.(type) {
 		case *ovsdb.Port:
@@ -264,7 +269,9 @@ func (a *antreaConverter) convertNetfilter(list []string) {
 	var chains, rules, hooks, jumps, flushes, removals []string
 	for _, t := range list {
 		w := strings.Fields(t) // iptables -t TABLE -A CHAIN …
-		tool, op, ours := strings.Join(w[:3], " "), w[3], strings.HasPrefix(w[4], "TOWTANK-")
+		tool := strings.Join(w[:3], " ")
+		op := w[3]
+		ours := strings.HasPrefix(w[4], "TOWTANK-")
 		switch {
 		case op == "-N":
 			chains = append(chains, a.translateNames(t))
@@ -273,7 +280,8 @@ func (a *antreaConverter) convertNetfilter(list []string) {
 		case ours:
 			rules = append(rules, a.translateNames(t))
 		default:
-			hooks = slices.Insert(hooks, 0, strings.Replace(a.translateNames(t), " -A ", " -I ", 1)) // -I reverses them again
+			insert := strings.Replace(a.translateNames(t), " -A ", " -I ", 1)
+			hooks = slices.Insert(hooks, 0, insert) // -I reverses them again
 			jumps = append(jumps, strings.Replace(t, " -A ", " -D ", 1))
 		}
 	}

@@ -53,7 +53,9 @@ func (w *World) Branches(f Flow) (out []Branch, err error) {
 	for {
 		var c *Conn
 		var dialErr error
-		actions, depth, f.SPort = "", 0, w.nextPeekPort()
+		actions = ""
+		depth = 0
+		f.SPort = w.nextPeekPort()
 		tick := w.lastBranchEvent != w.Events()+1
 		w.lastBranchEvent = w.Events() + 1
 		if err := w.withRollback(spaces, tick, func() {
@@ -72,7 +74,8 @@ func (w *World) Branches(f Flow) (out []Branch, err error) {
 			for i, chosen := range choices[:depth] {
 				b.buckets[i] = chosen.bucket
 			}
-			taken[actions], out = true, append(out, b)
+			taken[actions] = true
+			out = append(out, b)
 		}
 		for choices = choices[:depth]; depth > 0 && choices[depth-1].bucket+1 >= choices[depth-1].of; depth-- {
 			choices = choices[:depth-1]

@@ -41,7 +41,9 @@ func (w *World) captureHook(name string) func(string, bool, *packet.Packet) {
 	}
 	return func(link string, in bool, p *packet.Packet) {
 		// A Pod's link is captured in the Pod, and not a second time on its node.
-		if n := w.nodes[name]; w.peek != nil || (n != nil && link != Uplink && !slices.Contains(n.internal, link)) {
+		n := w.nodes[name]
+		isPodLink := n != nil && link != Uplink && !slices.Contains(n.internal, link)
+		if w.peek != nil || isPodLink {
 			return
 		}
 		c := w.capture

@@ -122,7 +122,9 @@ func (c *Conn) dial() error {
 	}
 	closeFn, err := f.From.NS.Connect(f.Proto, c.sport, remote, func(in *packet.Packet) {
 		c.lastReply = in.Clone()
-		c.Reset = c.Reset || (c.established && in.Trace == 0 && in.TCPFlags&packet.RST != 0) // outside any exchange
+		if c.established && in.Trace == 0 && in.TCPFlags&packet.RST != 0 { // an RST outside any exchange
+			c.Reset = true
+		}
 		if t.cur != nil && t.cur.id == in.Trace {
 			t.cur.answered = true
 		}
@@ -137,7 +139,9 @@ func (c *Conn) dial() error {
 		first.TCPFlags = packet.SYN
 	}
 	fl := c.exchange(first)
-	c.server, c.serverAt, c.translatedSrc = t.w.External(c.last.Backend), fl.at, netip.AddrPortFrom(fl.seenSrc, fl.seenPort)
+	c.server = t.w.External(c.last.Backend)
+	c.serverAt = fl.at
+	c.translatedSrc = netip.AddrPortFrom(fl.seenSrc, fl.seenPort)
 	if t.takePort(f.SPort) && t.w.OnArrival != nil && fl.at.IsValid() {
 		t.w.OnArrival(*f, fl.seenSrc, fl.at)
 	}
@@ -224,8 +228,10 @@ func (c *Conn) Push() (Result, error) {
 	if c.server.ns.Send(p) != nil || c.lastReply == nil || c.lastReply.Src != c.flow.To {
 		return Result{Verdict: Drop, Note: "the server's packet did not reach the client"}, nil
 	}
-	return Result{Verdict: OK, Arrived: true, Backend: c.server.name, Port: c.serverAt.Port(), Source: c.translatedSrc.Addr(),
-		To: c.serverAt.Addr()}, nil
+	return Result{
+		Verdict: OK, Arrived: true, Backend: c.server.name, Port: c.serverAt.Port(),
+		Source: c.translatedSrc.Addr(), To: c.serverAt.Addr(),
+	}, nil
 }
 
 // exchange sends p, and stores the result in c.last. The verdict is based on the reply that has arrived when the send
@@ -244,7 +250,9 @@ func (c *Conn) exchange(p *packet.Packet) *flight {
 	t.saveJourney(fl)
 	r.SPort = c.sport
 	c.setVerdict(&r, fl, err)
-	c.last, c.at, c.endpoint = r, fl.at, cmp.Or(fl.at, fl.endpoint)
+	c.last = r
+	c.at = fl.at
+	c.endpoint = cmp.Or(fl.at, fl.endpoint)
 	if r.Denied != nil && !fl.at.IsValid() {
 		c.endpoint = r.Denied.To
 	}

@@ -18,7 +18,9 @@ func (w *World) controllerKinds() []kube.Kind {
 // Controller returns the pseudo-node on which Towtank's controller runs. It has no network namespace and no switch.
 func (w *World) Controller() *Node {
 	if w.controllerNode == nil {
-		w.controllerNode = &Node{world: w, name: ControllerName, up: true, ovsUp: true, objectsByUnit: map[string][]string{}}
+		w.controllerNode = &Node{
+			world: w, name: ControllerName, up: true, ovsUp: true, objectsByUnit: map[string][]string{},
+		}
 	}
 	return w.controllerNode
 }
@@ -48,10 +50,7 @@ func (w *World) startController() {
 		handle := p.handle
 		stop := p.stop
 		g := groups.New(groups.Seams{
-			Cluster: clusterSeam{p}, Clock: clockSeam{p}, Post: func(f func()) {
-				p.post("groups",
-					f)
-			}, Log: n.logger(),
+			Cluster: clusterSeam{p}, Clock: clockSeam{p}, Post: func(f func()) { p.post("groups", f) }, Log: n.logger(),
 		})
 		p.handle = func(ev any) {
 			handle(ev)

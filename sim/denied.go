@@ -26,7 +26,9 @@ func (n *Node) noteDenied(p *packet.Packet, wire *openflow.PacketIn) {
 	// With the userspace datapath, the agent sends a packet ahead of the fragments. Keep that packet's denial as the
 	// cause.
 	if f := n.world.traffic.cur; f != nil && f.id == p.Trace && (f.result.Denied == nil || !p.Fragmented()) {
-		f.result.Cause, f.result.Note, f.result.Denied = CauseDenied, drop.String(), &drop
+		f.result.Cause = CauseDenied
+		f.result.Note = drop.String()
+		f.result.Denied = &drop
 		f.result.report = wire
 	}
 	n.world.trace(packet.StepOf(n.name, "policy", drop, true))

@@ -36,7 +36,7 @@ func (w *World) SetEncryption(n *Node, mode string) error {
 
 func (o *Options) checkEncryption(mode string) error {
 	c := config.Config{Traffic: config.Traffic(o.Traffic), Encryption: mode, ClusterCIDRs: ClusterCIDRsWith(mode, nil)}
-	if c.Encrypts() && o.Datapath != "system" {
+	if c.Encrypts() && o.Datapath != kernelDatapath {
 		return fmt.Errorf("encryption %s needs the option datapath=kernel", mode)
 	}
 	c.Defaults()
@@ -121,8 +121,10 @@ func (w *World) isPodSource(a netip.Addr) bool {
 
 // betweenNodes reports whether a frame on the fabric is a tunnel packet, or goes from one node to another.
 func (w *World) betweenNodes(from string, p *packet.Packet) bool {
-	return (p.Inner != nil && !p.IsICMPError()) || (w.Node(from) != nil &&
-		slices.ContainsFunc(w.nodeOrder, func(n *Node) bool { return n.mac == p.EthDst }))
+	if p.Inner != nil && !p.IsICMPError() {
+		return true
+	}
+	return w.Node(from) != nil && slices.ContainsFunc(w.nodeOrder, func(n *Node) bool { return n.mac == p.EthDst })
 }
 
 // portUnreachableReply returns the ICMP error with which the kernel answers a decrypted tunnel packet if there is no

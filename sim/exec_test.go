@@ -20,7 +20,8 @@ func TestDeleteFlowsByHand(t *testing.T) {
 		{"table=99,ipv6", false},
 		{"table=99,ip,nw_dst=1.2.0.0/16", true}, {"table=99,ip,nw_dst=1.3.0.0/16", false},
 		{"table=99,tcp,nw_dst=1.2.3.4,tp_dst=80", false},
-		{"table=99,tcp,tp_dst=0x50/0xfff0", true}, {"table=99,reg0=0x10/0x30", true}, {"table=99,reg0=0x20/0x30", false},
+		{"table=99,tcp,tp_dst=0x50/0xfff0", true},
+		{"table=99,reg0=0x10/0x30", true}, {"table=99,reg0=0x20/0x30", false},
 		{"table=99,reg0=0x110", false},
 		{"table=99,ct_state=+trk", true}, {"table=99,ct_state=+trk+new", true}, {"table=99,ct_state=+est", false},
 		{"tcp,nw_dst=1.2.3.0/24", true},
@@ -32,11 +33,13 @@ func TestDeleteFlowsByHand(t *testing.T) {
 		{"--strict table=99,priority=7,tcp,nw_dst=1.2.3.0/24,tp_dst=80/0xfff0,reg0=0x10/0x31,ct_state=+trk+new", true},
 	} {
 		for _, command := range []string{
-			"ovs-ofctl add-flow br-int cookie=0x12,table=99,priority=7,tcp,nw_dst=1.2.3.0/24,tp_dst=80/0xfff0,reg0=0x10/0x31,ct_state=+trk+new,actions=drop",
+			"ovs-ofctl add-flow br-int cookie=0x12,table=99,priority=7,tcp,nw_dst=1.2.3.0/24,tp_dst=80/0xfff0," +
+				"reg0=0x10/0x31,ct_state=+trk+new,actions=drop",
 			"ovs-ofctl -O OpenFlow13 del-flows br-int " + c.del,
 		} {
 			if strings.Contains(command, "--strict ") {
-				command = strings.Replace(strings.Replace(command, "--strict ", "", 1), "del-flows", "del-flows --strict", 1)
+				command = strings.Replace(command, "--strict ", "", 1)
+				command = strings.Replace(command, "del-flows", "del-flows --strict", 1)
 			}
 			if _, err := w.Exec(n, command); err != nil {
 				t.Fatalf("%s: %v", command, err)
@@ -69,8 +72,10 @@ func TestDeleteFlowsByHand(t *testing.T) {
 		{"ovs-vsctl del-port nosuch", "no port named nosuch"},
 		{"ovs-vsctl --if-exists add-port br-int foo", "has no '--if-exists' option"},
 		{"ovs-vsctl add-port br-int foo -- blah", "blah is not modelled"},
-		{"ovs-vsctl add-port br-int foo -- set interface foo ingress_policing_rate=9", "ingress_policing_rate of interface is not modelled"},
-		{"ovs-vsctl add-port br-int foo -- set interface foo type=patch", `type: found "patch", allowed: system, internal`},
+		{"ovs-vsctl add-port br-int foo -- set interface foo ingress_policing_rate=9",
+			"ingress_policing_rate of interface is not modelled"},
+		{"ovs-vsctl add-port br-int foo -- set interface foo type=patch",
+			`type: found "patch", allowed: system, internal`},
 		{"ovs-vsctl add-port br-int foo vlan_mode=trunk", "vlan_mode of port is not modelled"},
 	} {
 		if _, err := w.Exec(n, c.command); err == nil || !strings.Contains(err.Error(), c.want) {

@@ -131,7 +131,8 @@ func TestAnnouncementsAfterANodeIsDeleted(t *testing.T) {
 // a takeover, after the rules and flows.
 func (n *Node) announcedSince(since time.Duration, ip string) bool {
 	for _, e := range n.journal {
-		if e.Class == effects.Announce && e.At.Sub(epoch) >= since && len(e.Text) > len(ip) && e.Text[2:2+len(ip)] == ip {
+		recent := e.At.Sub(epoch) >= since
+		if e.Class == effects.Announce && recent && len(e.Text) > len(ip) && e.Text[2:2+len(ip)] == ip {
 			return true
 		}
 	}

@@ -21,7 +21,11 @@ func (h hostSeam) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapat
 	h.applyParts(lane, ops, results, done)
 }
 
-func (h hostSeam) applyParts(lane string, ops []datapath.Op, results []datapath.OpResult, done func([]datapath.OpResult)) {
+// applyParts applies the first class of ops as one effect, and then recurses on the rest. results holds the results so
+// far.
+func (h hostSeam) applyParts(
+	lane string, ops []datapath.Op, results []datapath.OpResult, done func([]datapath.OpResult),
+) {
 	if len(ops) == 0 {
 		done(results)
 		return

@@ -41,7 +41,8 @@ func (w *World) Inject(src *Source, fields []Field) (Injected, error) {
 	}
 	t := w.traffic
 	t.lastTraceID++
-	p.Trace, p.Unauthenticated = t.lastTraceID, src.Ext != nil && w.isPodSource(p.Src)
+	p.Trace = t.lastTraceID
+	p.Unauthenticated = src.Ext != nil && w.isPodSource(p.Src)
 	v6 := p.Src.Is6()
 	t.cur = &flight{id: p.Trace, result: &out.Result, from: src, src: src.Addr(v6), dialled: p.Dst, sport: p.SrcPort}
 	before := w.neighbours()
@@ -142,7 +143,10 @@ func RawPacket(src RawSender, fields []Field) (*packet.Packet, error) {
 	case has("arp_") || v["dl_type"] == "0x0806" || v["dl_type"] == "2054":
 		p.EthType = packet.EthARP
 		p.EthDst = packet.Broadcast
-		p.ARPOp, p.ARPSHA, p.ARPSPA, p.ARPTPA = 1, p.EthSrc, src.Addr(false), gw
+		p.ARPOp = 1 // request
+		p.ARPSHA = p.EthSrc
+		p.ARPSPA = src.Addr(false)
+		p.ARPTPA = gw
 	default:
 		p.SetIPs(src.Addr(v6), gw)
 		p.Proto = packet.ProtoTCP

@@ -67,7 +67,8 @@ func (t *traffic) recordHop(from, to string, p *packet.Packet, lost packet.Event
 
 // noteDestination adds a Translation to the journey if p is the request and its destination has changed.
 func (f *flight) noteDestination(node string, p *packet.Packet) {
-	if f.delivered || isRefusal(p) || p.Inner != nil || (p.Src == f.dialled && p.DstPort == f.sport) {
+	isReply := f.delivered || (p.Src == f.dialled && p.DstPort == f.sport)
+	if isReply || isRefusal(p) || p.Inner != nil {
 		return
 	}
 	to := netip.AddrPortFrom(p.Dst, p.DstPort)

@@ -99,10 +99,20 @@ func (w *World) newOrReusedNode(name string) (*Node, error) {
 		}
 	}
 	*n = Node{
-		world: w, name: name, mac: macOf(fmt.Sprint(name, " ", w.machinesCreated+1)), agent: n.agent, agentStarts: n.agentStarts,
-		effects: n.effects, journal: n.journal, marked: n.marked, foreignVersion: n.foreignVersion + 1, commands: n.commands,
-		pendingTimeouts: n.pendingTimeouts, pauses: n.pauses, nodeConfig: n.nodeConfig,
-		encryption: encryption{ticking: n.encryption.ticking},
+		world:           w,
+		name:            name,
+		mac:             macOf(fmt.Sprint(name, " ", w.machinesCreated+1)),
+		agent:           n.agent,
+		agentStarts:     n.agentStarts,
+		effects:         n.effects,
+		journal:         n.journal,
+		marked:          n.marked,
+		foreignVersion:  n.foreignVersion + 1,
+		commands:        n.commands,
+		pendingTimeouts: n.pendingTimeouts,
+		pauses:          n.pauses,
+		nodeConfig:      n.nodeConfig,
+		encryption:      encryption{ticking: n.encryption.ticking},
 	}
 	if spare := name + "/" + Spare; slices.Contains(w.fabric.Ports(), spare) {
 		if err := w.fabric.Detach(spare); err != nil {

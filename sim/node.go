@@ -309,7 +309,7 @@ func (n *Node) listen() {
 		n.ns.Listen(proto, 8080, n.world.traffic.server("node/"+n.name, proto, 8080))
 	}
 	n.ns.Listen(packet.ProtoUDP, n.tunnels.port(), n.tunnels.receive)
-	if up := n.ns.Link(Uplink); up != nil && n.world.opts.Traffic != "noEncap" {
+	if up := n.ns.Link(Uplink); up != nil && config.Traffic(n.world.opts.Traffic) != config.NoEncap {
 		up.Take = n.tunnels.interceptFrame
 		up.Unfiltered = n.tunnels.endsInBridge
 	}
@@ -348,8 +348,10 @@ func (n *Node) hasChecksum(l *host.Link, p *packet.Packet) bool {
 	if n.world.usesKernelDatapath() || l == nil || !l.TxOffload() {
 		return true
 	}
-	if (p.Proto != packet.ProtoUDP && (p.Proto != packet.ProtoTCP || l.Peer() == nil)) || (l.Peer() == nil &&
-		p.EthType != packet.EthIPv6) {
+	isVeth := l.Peer() != nil
+	fromPod := isVeth && (p.Proto == packet.ProtoUDP || p.Proto == packet.ProtoTCP)
+	fromNode := !isVeth && p.Proto == packet.ProtoUDP && p.EthType == packet.EthIPv6
+	if !fromPod && !fromNode {
 		return true
 	}
 	n.world.trace(packet.TraceStep{Node: n.name, Where: "link " + l.Name(),

@@ -90,7 +90,11 @@ func (p *proc) restartWhenOutdated(cfg *config.Config) {
 	current := func(any) bool { return true }
 	if cfg != nil {
 		watcher := &nodeconfig.Watcher{
-			Config: cfg, Version: n.nodeConfig.version, Find: n.findAddress, Clock: clockSeam{p}, Restart: restartProcess,
+			Config:  cfg,
+			Version: n.nodeConfig.version,
+			Find:    n.findAddress,
+			Clock:   clockSeam{p},
+			Restart: restartProcess,
 		}
 		current = watcher.Handle
 	}

@@ -52,7 +52,8 @@ func startWithoutKey(t *testing.T, room bool, pool ...string) {
 	if _, err := w.Kube.Apply([]byte(egressYAML), "egress.yaml"); err != nil {
 		t.Fatal(err)
 	}
-	const policy = "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: all}, spec: {podSelector: {}}}"
+	const policy = "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, " +
+		"metadata: {name: all}, spec: {podSelector: {}}}"
 	if _, err := w.Kube.Apply([]byte(policy), "policy.yaml"); err != nil {
 		t.Fatal(err)
 	}
@@ -73,7 +74,8 @@ func startWithoutKey(t *testing.T, room bool, pool ...string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r := probe(t, w, from, "172.18.0.101", 8080); r.Verdict != want || (want == OK && r.Source.String() != source) {
+		r := probe(t, w, from, "172.18.0.101", 8080)
+		if r.Verdict != want || (want == OK && r.Source.String() != source) {
 			t.Errorf("%s: %+v, want %s source=%s", pod, r, want, source)
 		}
 	}

@@ -127,8 +127,8 @@ func BenchmarkPeek(b *testing.B) {
 	src := w.NodeSource(w.Node("n1"))
 	for range b.N {
 		_ = w.Peek(func(probe func(Flow) (Result, error)) {
-			if r, err := probe(Flow{From: src, To: mustAddr("172.18.0.101"), Port: 8080, Proto: packet.ProtoTCP}); err != nil ||
-				r.Verdict != OK {
+			r, err := probe(Flow{From: src, To: mustAddr("172.18.0.101"), Port: 8080, Proto: packet.ProtoTCP})
+			if err != nil || r.Verdict != OK {
 				b.Fatal(r, err)
 			}
 		})

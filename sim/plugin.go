@@ -17,7 +17,9 @@ import (
 
 // parseNetworkConfig parses and validates conf as the real CNI plugin does, and copies its settings into req. It
 // returns the IPAM plugin to which conf delegates, or nil if there is none.
-func (n *Node) parseNetworkConfig(conf string, verb boundary.CNIVerb, req *boundary.CNIRequest) (netconf.IPAM, *boundary.CNIError) {
+func (n *Node) parseNetworkConfig(
+	conf string, verb boundary.CNIVerb, req *boundary.CNIRequest,
+) (netconf.IPAM, *boundary.CNIError) {
 	if conf == "" {
 		return nil, nil
 	}
@@ -61,8 +63,9 @@ func (n *Node) delegate(conf string, c *netconf.Config, req *boundary.CNIRequest
 		d := json.NewDecoder(bytes.NewReader(s.IPAM))
 		d.DisallowUnknownFields()
 		if err := d.Decode(&p); err != nil {
-			return nil, fmt.Errorf("the simulator's model of %s: %w; allowed for host-local: subnet, ranges, routes, dns; "+
-				"for static: addresses, routes, dns", c.IPAM.Type, err)
+			return nil, fmt.Errorf(
+				"the simulator's model of %s: %w; allowed for host-local: subnet, ranges, routes, dns; "+
+					"for static: addresses, routes, dns", c.IPAM.Type, err)
 		}
 		return p.call(n, c.Name, req, verb)
 	}

@@ -64,7 +64,7 @@ func kindsOf(names []string) []kube.Kind {
 }
 
 // usesEgressGroups reports whether agents read from EgressGroups which Pods an Egress applies to.
-func (w *World) usesEgressGroups() bool { return w.opts.Membership == "egressgroup" }
+func (w *World) usesEgressGroups() bool { return w.opts.Membership == config.MembershipGroups }
 
 // startAgent starts the agent of a node, and the world's Program, unless they are running. Like a real agent, it waits
 // until it reaches the API server, and finds its Node there with addresses that the machine has.
@@ -102,7 +102,10 @@ func (w *World) startAgent(n *Node) {
 		w.reportProblem(fmt.Sprintf("agent of %s: %v", n.name, err))
 		return
 	}
-	p.loop, p.inbox, p.handle, p.stop = loop, newInbox(n, loop), loop.Handle, loop.Stop
+	p.loop = loop
+	p.inbox = newInbox(n, loop)
+	p.handle = loop.Handle
+	p.stop = loop.Stop
 	p.restartWhenOutdated(cfg)
 	n.agent = p
 	n.agentStarts++
@@ -135,9 +138,13 @@ func (p *proc) resumeLanes() {
 // newProc returns a process that has no handler and no watches yet.
 func newProc(n *Node, kinds []kube.Kind) *proc {
 	return &proc{
-		node: n, kinds: kinds, lane: n.name +
-			"/agent", deliveryQueued: map[kube.Kind]bool{}, calls: map[*boundary.CNIRequest]bool{},
-		ports: map[string]datapath.PortEvent{}, received: newTold(),
+		node:           n,
+		kinds:          kinds,
+		lane:           n.name + "/agent",
+		deliveryQueued: map[kube.Kind]bool{},
+		calls:          map[*boundary.CNIRequest]bool{},
+		ports:          map[string]datapath.PortEvent{},
+		received:       newTold(),
 	}
 }
 
@@ -156,7 +163,8 @@ func (p *proc) watch() {
 		stream.ReportLists(kube.KindNamespace)
 	}
 	const manyNodes = 16 // in a larger cluster, nearly all events would be about other nodes' Pods
-	if (w.OwnPodsOnly || len(w.nodeOrder) > manyNodes) && p.loop != nil && slices.Contains(p.kinds, kube.KindPod) {
+	ownPodsOnly := w.OwnPodsOnly || len(w.nodeOrder) > manyNodes
+	if ownPodsOnly && p.loop != nil && slices.Contains(p.kinds, kube.KindPod) {
 		stream.Select(kube.KindPod, func(o runtime.Object) bool { return p.isLocalPod(kube.Event{Object: o}) })
 	}
 	if !w.apiReachable(p.node.name) {

@@ -30,8 +30,8 @@ func (n *Node) callOtherPlugin(conf string, verb boundary.CNIVerb, s *sandbox, p
 	}
 	n.ByHand()
 	refused := func(err error) (boundary.CNIReply, bool) {
-		return boundary.CNIReply{Err: &boundary.CNIError{Code: boundary.CNIConfigInterface, Msg: c.Type + ": " + err.Error()}},
-			true
+		cniErr := &boundary.CNIError{Code: boundary.CNIConfigInterface, Msg: c.Type + ": " + err.Error()}
+		return boundary.CNIReply{Err: cniErr}, true
 	}
 	switch {
 	case c.Type == "ptp":
@@ -89,7 +89,9 @@ func (n *Node) ptp(s *sandbox, g *boundary.Given) (*boundary.CNIResult, error) {
 	all := []command{on(n.ns, "ip link set %s up", name), on(s.Net, "ip link set lo up"),
 		on(s.Net, "ip link set %s up", s.Ifname)}
 	for i, ip := range g.IPs {
-		gw, a, family := g.Gateways[i], ip.Addr(), "-4"
+		gw := g.Gateways[i]
+		a := ip.Addr()
+		family := "-4"
 		if a.Is6() {
 			family = "-6"
 		}

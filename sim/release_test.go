@@ -68,7 +68,8 @@ func TestAddressesArePlacedAsEarlierReleasesDo(t *testing.T) {
 			}
 			c.change(w, holder, other)
 			if has(holder) != earlier || has(other) == earlier {
-				t.Errorf("%s, earlier agents %t: on %s %t, on %s %t", name, earlier, holder, has(holder), other, has(other))
+				t.Errorf("%s, earlier agents %t: on %s %t, on %s %t",
+					name, earlier, holder, has(holder), other, has(other))
 			}
 		}
 	}

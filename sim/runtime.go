@@ -114,9 +114,8 @@ func (c containerRuntime) Call(verb boundary.CNIVerb, s *sandbox, done func(boun
 	}
 	plugins, err := netconf.Plugins(conf)
 	if err != nil {
-		c.postReply(verb, s, boundary.CNIReply{Err: &boundary.CNIError{Code: boundary.CNIInvalidNetworkConfig,
-			Msg: err.Error()}},
-			done)
+		cniErr := &boundary.CNIError{Code: boundary.CNIInvalidNetworkConfig, Msg: err.Error()}
+		c.postReply(verb, s, boundary.CNIReply{Err: cniErr}, done)
 		return
 	}
 	prev := s.Result
@@ -132,7 +131,9 @@ func (c containerRuntime) Call(verb boundary.CNIVerb, s *sandbox, done func(boun
 	c.callChain(verb, s, plugins, prev, done)
 }
 
-func (c containerRuntime) postReply(verb boundary.CNIVerb, s *sandbox, r boundary.CNIReply, done func(boundary.CNIReply)) {
+func (c containerRuntime) postReply(
+	verb boundary.CNIVerb, s *sandbox, r boundary.CNIReply, done func(boundary.CNIReply),
+) {
 	c.w.queue.Post("kubelet/"+s.Node, "cni "+string(verb), func() { done(r) })
 }
 

@@ -137,7 +137,12 @@ type flight struct {
 }
 
 func newTraffic(w *World) *traffic {
-	return &traffic{w: w, lastPortBySource: map[string]uint16{}, chosenPorts: map[uint16]bool{}, caches: map[string]dns.Cache{}}
+	return &traffic{
+		w:                w,
+		lastPortBySource: map[string]uint16{},
+		chosenPorts:      map[uint16]bool{},
+		caches:           map[string]dns.Cache{},
+	}
 }
 
 // server returns the handler of a simulated server on a port. The handler echoes the payload or returns a DNS reply,

@@ -101,7 +101,8 @@ func (t *tunnels) send(port *ovs.PortState, p *packet.Packet, dst, src netip.Add
 		src = n.transport(dst.Is6()) // else the route leads into the bridge, and the host picks its gateway's address
 	}
 	// The userspace datapath sends no ICMP error for a packet that exceeds the MTU.
-	t.transmit(t.encapsulate(p, dst, src, id), func(p *packet.Packet) error { return n.ns.SendUnfilteredTo(Uplink, mac, p) })
+	outer := t.encapsulate(p, dst, src, id)
+	t.transmit(outer, func(p *packet.Packet) error { return n.ns.SendUnfilteredTo(Uplink, mac, p) })
 }
 
 // encapsulate returns the tunnel packet that carries frame p. It sets DF, as Open vSwitch does (df_default).
@@ -128,7 +129,8 @@ func (t *tunnels) sendByKernel(port *ovs.PortState, p *packet.Packet, dst, src n
 	n := t.n
 	outer := t.encapsulate(p, dst, src, id)
 	over := outer.Length() - n.ns.Link(Uplink).MTU()
-	if over <= 0 || p.IsICMPError() || (p.EthType != packet.EthIPv6 && !p.DF) {
+	mayFragment := p.EthType != packet.EthIPv6 && !p.DF
+	if over <= 0 || p.IsICMPError() || mayFragment {
 		n.world.resolving = dst
 		t.transmit(outer, n.ns.Send)
 		return
@@ -158,12 +160,18 @@ func (t *tunnels) unavailable() bool {
 // endsInBridge reports whether the switch gets a packet from the uplink before the host sees it. The userspace datapath
 // ends tunnels in the bridge on the uplink, by address and port alone. With the kernel's datapath the host comes first.
 func (t *tunnels) endsInBridge(p *packet.Packet) bool {
-	return !t.n.world.usesKernelDatapath() && p.Proto == packet.ProtoUDP && p.DstPort == t.port() && t.n.ns.HasAddress(p.Dst)
+	if t.n.world.usesKernelDatapath() {
+		return false
+	}
+	return p.Proto == packet.ProtoUDP && p.DstPort == t.port() && t.n.ns.HasAddress(p.Dst)
 }
 
 // snoop lets the neighbour table of a userspace switch learn from a frame that arrives on the uplink.
 func (t *tunnels) snoop(p *packet.Packet) {
-	if t.n.world.usesKernelDatapath() || p.VLAN != 0 || (!p.EthDst.IsMulticast() && p.EthDst != t.n.ns.Link(Uplink).MAC()) {
+	if t.n.world.usesKernelDatapath() || p.VLAN != 0 {
+		return
+	}
+	if !p.EthDst.IsMulticast() && p.EthDst != t.n.ns.Link(Uplink).MAC() {
 		return
 	}
 	switch {

@@ -69,7 +69,10 @@ func (t *tunnelNeighbours) age(a netip.Addr, mac packet.MAC) time.Duration {
 func (t *tunnelNeighbours) snoop(flow uplinkFlow, a netip.Addr, mac packet.MAC) {
 	now := t.now()
 	matched, cached := t.flows.values[flow]
-	if e, known := t.entries.values[a]; !cached || now.Sub(matched) > flowIdle || !known || now.Sub(e.used) > tunnelIdle {
+	e, known := t.entries.values[a]
+	flowMissed := !cached || now.Sub(matched) > flowIdle
+	entryMissing := !known || now.Sub(e.used) > tunnelIdle
+	if flowMissed || entryMissing {
 		t.set(a, mac)
 	}
 	t.flows.set(flow, now)

@@ -76,13 +76,19 @@ type Options struct {
 	RestartAfterDeath time.Duration
 }
 
+// The values of Options.Datapath.
+const (
+	userspaceDatapath = "netdev"
+	kernelDatapath    = "system"
+)
+
 func (o *Options) defaults() {
 	if !o.V4 && !o.V6 {
 		o.V4 = true
 	}
 	setDefault(&o.Traffic, "encap")
 	setDefault(&o.Tunnel, "geneve")
-	setDefault(&o.Datapath, "netdev")
+	setDefault(&o.Datapath, userspaceDatapath)
 	setDefault(&o.LoadBalancerMode, "nat")
 	setDefault(&o.Membership, "local")
 	setDefault(&o.NetworkPolicy, "enforce")
@@ -251,7 +257,7 @@ func (w *World) Problems() []string {
 }
 
 // usesKernelDatapath reports whether the nodes use the kernel datapath of Open vSwitch instead of the userspace one.
-func (w *World) usesKernelDatapath() bool { return w.opts.Datapath == "system" }
+func (w *World) usesKernelDatapath() bool { return w.opts.Datapath == kernelDatapath }
 
 // Options returns the options with defaults.
 func (w *World) Options() Options { return w.opts }

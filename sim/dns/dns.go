@@ -82,7 +82,10 @@ func (z Zone) Ask(name string, v6, tcp bool, buffer int) (Exchange, error) {
 	}
 	reply, err := m.Pack()
 	if err == nil && !tcp && len(reply) > buffer {
-		m.Truncated, m.Answers, x.Truncated, x.Addresses = true, nil, true, nil
+		m.Truncated = true
+		m.Answers = nil
+		x.Truncated = true
+		x.Addresses = nil
 		reply, err = m.Pack()
 	}
 	switch {

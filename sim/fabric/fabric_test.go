@@ -103,7 +103,8 @@ func TestSwitchLearns(t *testing.T) {
 
 func TestPartition(t *testing.T) {
 	for _, addr := range []func(int) string{
-		func(i int) string { return fmt.Sprintf("172.18.0.%d", i) }, func(i int) string { return fmt.Sprintf("fd18::%d", i) },
+		func(i int) string { return fmt.Sprintf("172.18.0.%d", i) },
+		func(i int) string { return fmt.Sprintf("fd18::%d", i) },
 	} {
 		l := newLAN(t, "n1", "n2", "n3", "ext")
 		for _, c := range []struct {

@@ -428,7 +428,8 @@ func (m *Members) notify(v *view) {
 }
 
 func (m *Members) notifyNow(v *view) {
-	alive := slices.AppendSeq(append(v.detector.Silent(), v.node), maps.Keys(v.members)) //determinism:ignore it is sorted
+	alive := append(v.detector.Silent(), v.node)
+	alive = slices.AppendSeq(alive, maps.Keys(v.members)) //determinism:ignore it is sorted
 	slices.Sort(alive)
 	e := boundary.MembersEvent{Alive: alive, Joined: v.joined, Readiness: maps.Clone(v.readiness),
 		Claims: v.claims.All()}
