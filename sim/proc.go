@@ -23,7 +23,7 @@ type proc struct {
 	auditAwaited uint64
 
 	node *Node
-	// loop and inbox are nil for the controller. See hidden.go.
+	// loop and inbox are nil for the controller. See opaque.go.
 	loop, inbox any
 	handle      func(ev any)
 	stop        func()

@@ -127,7 +127,7 @@ type World struct {
 	packets  *packet.Queue
 	fabric   *fabric.Fabric
 	members  *gossip.Members
-	kubelet  any // see hidden.go
+	kubelet  any // see opaque.go
 	batching sliceBatching
 	// kubeletWoken is set while an event is queued in which the kubelet syncs changedPods.
 	kubeletWoken bool
