@@ -15,18 +15,20 @@ import (
 	"towtank/sim/hostlocal"
 )
 
-// A node on which Antrea's agent ran until now is made of one of ours: what our agent has there is written anew as
-// Antrea's would be, with its names, external ids, tables, cookies and addresses. Only how a packet gets its Egress IP
-// is as ours: Antrea's own way needs the kernel's datapath.
+// This file simulates a node on which Antrea's agent ran until now, to test a migration to Towtank. It takes the
+// objects that Towtank's agent has installed, and rewrites them with Antrea's names, external IDs, tables, cookies and
+// addresses. Only the mechanism that gives a packet its Egress IP stays Towtank's, because Antrea's needs the kernel
+// datapath.
 
-// Names and addresses that Antrea gives.
+// Names of Antrea's gateway port, tunnel port and Egress device.
 const (
 	antreaGateway = "antrea-gw0"
 	antreaTunnel  = "antrea-tun0"
 	antreaEgress  = "antrea-egress0"
 )
 
-// antreaTables are the tables of Antrea's pipeline that do what ours do. Some have the number of another one of ours.
+// antreaTables maps the number of each Towtank flow table to the number of Antrea's equivalent table. Some of Antrea's
+// numbers belong to a different table in Towtank.
 var antreaTables = map[int]int{
 	0: 0, 1: 1, 2: 2, 3: 4, 10: 3, 20: 5, 21: 6, 22: 7, 30: 8, 31: 9, 32: 10, 33: 11, 35: 12, 36: 13, 40: 17, 41: 18,
 	42: 19, 43: 20, 50: 21, 51: 22, 60: 23, 61: 28, 70: 29,
@@ -39,13 +41,18 @@ var (
 	groupID    = regexp.MustCompile(`(group_id=|group:)(\d+)`)
 )
 
-// antreaCookie is that of a flow for a Service, of the fifth run of Antrea's agent.
+// antreaCookie is the cookie that Antrea's agent gives a Service flow in its fifth run.
 const antreaCookie = "cookie=0x5030000000000"
 
-// Antrea returns the commands that make of a node with these objects of our agent, which has ended, one that Antrea's
-// has left. For a Pod there is AntreaInPod.
+// Antrea returns the commands that convert a Towtank node into a node as Antrea's agent would have left it. objs are
+// the objects that Towtank's agent has installed; that agent must have stopped. Also run AntreaInPod in each Pod.
 func Antrea(objs []datapath.Object) ([]string, error) {
-	a := &antrea{groups: map[string]int{}, egress: map[string]bool{}, own: map[string]bool{}, marks: lowMarks(objs)}
+	a := &antreaConverter{
+		groups:    map[string]int{},
+		egressIPs: map[string]bool{},
+		own:       map[string]bool{},
+		marks:     markReplacer(objs),
+	}
 	for _, o := range objs {
 		switch o := o.(type) {
 		case *ovsdb.Port:
@@ -62,19 +69,20 @@ func Antrea(objs []datapath.Object) ([]string, error) {
 	if a.gateway == nil {
 		return nil, fmt.Errorf("the node has no gateway port: no agent ran there")
 	}
-	a.bridge(objs)
-	a.host(objs)
+	a.convertBridge(objs)
+	a.convertHost(objs)
 	return a.commands, a.err
 }
 
-// AntreaInPod has a Pod forget the address that the gateway had before.
+// AntreaInPod is the command that makes a Pod forget the gateway's old MAC address after the conversion by Antrea.
 const AntreaInPod = "ip neigh flush dev eth0"
 
-type antrea struct {
+// antreaConverter collects the commands that Antrea returns.
+type antreaConverter struct {
 	gateway, tunnel *ovsdb.Port
-	mac             string         // of the gateway
-	groups          map[string]int // Antrea's ids of groups, by those of ours
-	egress, own     map[string]bool
+	mac             string         // Antrea's MAC address for the gateway
+	groups          map[string]int // Antrea's group ID by Towtank's
+	egressIPs, own  map[string]bool
 	marks           *strings.Replacer
 	commands        []string
 	err             error
@@ -82,9 +90,9 @@ type antrea struct {
 
 var egressMark = regexp.MustCompile(`mark 0x([0-9a-f]+)/0x1fff`)
 
-// lowMarks gives Egress IPs marks that Antrea's agent would give: it has 255. Ours uses higher ones while what Antrea
-// left is still there.
-func lowMarks(objs []datapath.Object) *strings.Replacer {
+// markReplacer returns a Replacer that changes each Egress mark above 255 in objs to an unused lower mark. Antrea has
+// only 255 marks, but Towtank uses higher ones while Antrea's leftovers are still on the node.
+func markReplacer(objs []datapath.Object) *strings.Replacer {
 	used := map[uint64]bool{}
 	for _, o := range objs {
 		for _, m := range egressMark.FindAllStringSubmatch(o.String(), -1) {
@@ -110,23 +118,24 @@ func lowMarks(objs []datapath.Object) *strings.Replacer {
 	return strings.NewReplacer(pairs...)
 }
 
-// markMAC is the source address that carries a mark from the bridge to the host.
+// markMAC returns the source MAC address that carries an Egress mark from the bridge to the host.
 func markMAC(mark uint64) string { return fmt.Sprintf("0e:00:00:00:%02x:%02x", mark>>8, mark&0xff) }
 
-func (a *antrea) add(format string, args ...any) {
+func (a *antreaConverter) add(format string, args ...any) {
 	a.commands = append(a.commands, fmt.Sprintf(format, args...))
 }
 
-// names writes a text of ours with Antrea's names and addresses.
-func (a *antrea) names(text string) string {
+// translateNames replaces Towtank's names, marks and MAC addresses in text with Antrea's, and removes Towtank's route
+// protocol and routing tables.
+func (a *antreaConverter) translateNames(text string) string {
 	text = strings.NewReplacer(" proto 116", "", " table 11600", "", " table 11856", "").Replace(a.marks.Replace(text))
 	return strings.NewReplacer("TOWTANK-", "ANTREA-", "towtank-", "antrea-",
 		" "+a.gateway.Name()+" ", " "+antreaGateway+" ", a.gateway.MAC(), a.mac,
 		"0e:01:00:00:00:01", "aa:bb:cc:dd:ee:ff").Replace(text)
 }
 
-// bridge writes ports, groups and flows.
-func (a *antrea) bridge(objs []datapath.Object) {
+// convertBridge adds the commands that convert the OVS ports, groups and flows.
+func (a *antreaConverter) convertBridge(objs []datapath.Object) {
 	a.add("ovs-ofctl -O OpenFlow15 del-flows %s", Bridge)
 	a.add("ovs-ofctl -O OpenFlow15 del-groups %s", Bridge)
 	// In one transaction: there cannot be two tunnel ports.
@@ -159,21 +168,21 @@ func (a *antrea) bridge(objs []datapath.Object) {
 	for kind, command := range slices.All([]string{"add-group", "add-flow"}) {
 		for _, o := range objs {
 			if f, ok := o.(*openflow.Flow); ok && (unit.IsGuard(f.Cookie()) || unit.IsOfDomains(f.Cookie())) {
-				continue // Antrea's flows of policies are not modelled: until the takeover everything passes
+				continue // Antrea's policy flows are not modelled, so all traffic is allowed until the takeover
 			}
 			if f, ok := o.(*openflow.Flow); ok && f.Cookie() == unit.CookieOf(unit.Observe.Of(unit.Only)) {
 				continue // Antrea copies no connections to its agent
 			}
 			if o.Kind() == []datapath.Kind{datapath.KindGroup, datapath.KindFlow}[kind] {
-				a.add("ovs-ofctl -O OpenFlow15 %s %s '%s'", command, Bridge, a.layout(o.String()))
+				a.add("ovs-ofctl -O OpenFlow15 %s %s '%s'", command, Bridge, a.translateLayout(o.String()))
 			}
 		}
 	}
 }
 
-// layout writes a flow or group of ours in the layout of Antrea's.
-func (a *antrea) layout(text string) string {
-	text = flowTables.ReplaceAllStringFunc(a.names(text), func(s string) string {
+// translateLayout rewrites the text of a flow or group with Antrea's names, table numbers, group IDs and cookie.
+func (a *antreaConverter) translateLayout(text string) string {
+	text = flowTables.ReplaceAllStringFunc(a.translateNames(text), func(s string) string {
 		m := flowTables.FindStringSubmatch(s)
 		n, _ := strconv.Atoi(m[2])
 		to, ok := antreaTables[n]
@@ -189,8 +198,9 @@ func (a *antrea) layout(text string) string {
 	return flowCookie.ReplaceAllString(text, antreaCookie)
 }
 
-// host writes what is on the host.
-func (a *antrea) host(objs []datapath.Object) {
+// convertHost adds the commands that convert the host's links, addresses, sysctls, neighbours, routes, ipsets and
+// iptables rules.
+func (a *antreaConverter) convertHost(objs []datapath.Object) {
 	a.add("ip link set %s up", antreaGateway)
 	sections := map[datapath.Kind][]string{}
 	for _, o := range objs {
@@ -210,10 +220,10 @@ func (a *antrea) host(objs []datapath.Object) {
 		if strings.Contains(w[2], ".") {
 			a.err = fmt.Errorf("found Egress IP %s on %s, a VLAN: what Antrea leaves there is not known", w[0], w[2])
 		}
-		if len(a.egress) == 0 {
+		if len(a.egressIPs) == 0 {
 			a.add("ip link add %s type bridge", antreaEgress) // a dummy device, where the kernel has those
 		}
-		a.egress[w[0]] = true
+		a.egressIPs[w[0]] = true
 		a.add("ip addr del %s dev %s", w[0], w[2])
 		a.add("ip addr add %s dev %s", w[0], antreaEgress)
 	}
@@ -223,60 +233,65 @@ func (a *antrea) host(objs []datapath.Object) {
 		}
 	}
 	for _, t := range sections[datapath.KindNeighbour] {
-		if strings.HasPrefix(t, "proxy ") { // Antrea's agent answers for such an address itself, and leaves nothing
-			a.add("ip neigh del %s", a.names(t))
+		if strings.HasPrefix(t, "proxy ") { // Antrea's agent answers these requests itself, without an entry
+			a.add("ip neigh del %s", a.translateNames(t))
 			continue
 		}
-		a.add("ip neigh replace %s", a.names(t))
+		a.add("ip neigh replace %s", a.translateNames(t))
 	}
 	for _, t := range sections[datapath.KindRoute] {
 		if strings.Contains(t, " via ") || strings.HasPrefix(t, "169.254.") || strings.HasPrefix(t, "fc01:") {
-			a.add("ip route replace %s", a.names(t)) // the others the kernel makes
+			a.add("ip route replace %s", a.translateNames(t)) // the kernel creates the other routes
 		}
 	}
 	for _, t := range sections[datapath.KindRule] {
 		ip := "ip"
 		if rest, v6 := strings.CutPrefix(t, "-6 "); v6 {
-			ip, t = "ip -6", rest
+			ip = "ip -6"
+			t = rest
 		}
 		pref, _, _ := strings.Cut(t, ":")
 		a.add("%s rule del pref %s", ip, pref)
 		a.add("%s route flush table 11600", ip)
 	}
 	for _, t := range slices.Concat(sections[datapath.KindIPSet], sections[datapath.KindIPSetEntry]) {
-		a.add("ipset %s", a.names(t))
+		a.add("ipset %s", a.translateNames(t))
 	}
-	a.netfilter(sections[datapath.KindIPTables])
+	a.convertNetfilter(sections[datapath.KindIPTables])
 	for _, t := range sections[datapath.KindIPSet] {
 		a.add("ipset destroy %s", strings.Fields(t)[1])
 	}
 }
 
-// netfilter writes chains, then rules, and removes ours: rules that lead to a chain before it.
-func (a *antrea) netfilter(list []string) {
+// convertNetfilter adds the commands that create Antrea's iptables chains and rules, and then remove Towtank's. Rules
+// that jump to a Towtank chain are removed before the chain.
+func (a *antreaConverter) convertNetfilter(list []string) {
 	var chains, rules, hooks, jumps, flushes, removals []string
 	for _, t := range list {
 		w := strings.Fields(t) // iptables -t TABLE -A CHAIN …
-		tool, op, ours := strings.Join(w[:3], " "), w[3], strings.HasPrefix(w[4], "TOWTANK-")
+		tool := strings.Join(w[:3], " ")
+		op := w[3]
+		ours := strings.HasPrefix(w[4], "TOWTANK-")
 		switch {
 		case op == "-N":
-			chains = append(chains, a.names(t))
+			chains = append(chains, a.translateNames(t))
 			flushes = append(flushes, tool+" -F "+w[4])
 			removals = append(removals, tool+" -X "+w[4])
 		case ours:
-			rules = append(rules, a.names(t))
+			rules = append(rules, a.translateNames(t))
 		default:
-			hooks = slices.Insert(hooks, 0, strings.Replace(a.names(t), " -A ", " -I ", 1)) // -I reverses them again
+			insert := strings.Replace(a.translateNames(t), " -A ", " -I ", 1)
+			hooks = slices.Insert(hooks, 0, insert) // -I reverses them again
 			jumps = append(jumps, strings.Replace(t, " -A ", " -D ", 1))
 		}
 	}
 	a.commands = slices.Concat(a.commands, chains, rules, hooks, jumps, flushes, removals)
 }
 
-// TakenOver reports whether Antrea's agent ran on the node once: the ports of such a node keep the names that it gave.
+// TakenOver reports whether Antrea's agent has ever run on the node. The ports of such a node keep Antrea's names.
 func (n *Node) TakenOver() bool { return n.antrea }
 
-// leaveToAntrea has a node be as Antrea's agent left it.
+// leaveToAntrea kills the node's agent, and converts the node to the state in which Antrea's agent would have left it.
 func (w *World) leaveToAntrea(n *Node) error {
 	if !n.up || !n.ovsUp {
 		return fmt.Errorf("node %s: it is off, or Open vSwitch is", n.name)
@@ -295,10 +310,11 @@ func (w *World) leaveToAntrea(n *Node) error {
 			return err
 		}
 	}
-	n.ipam = hostlocal.New(n.podCIDRs) // Antrea's addresses are in files of its own
-	n.antrea, n.ofAntrea = true, map[string]bool{}
+	n.ipam = hostlocal.New(n.podCIDRs) // Antrea records its allocations in separate files
+	n.antrea = true
+	n.antreaPorts = map[string]bool{}
 	for _, p := range n.sw.Ports() {
-		n.ofAntrea[p.Name] = true
+		n.antreaPorts[p.Name] = true
 	}
 	for _, s := range kubeletOf(w).Sandboxes() {
 		if s.Node == n.name && s.Runs() {

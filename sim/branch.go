@@ -8,80 +8,87 @@ import (
 	"towtank/sim/ovs"
 )
 
-// Branch is one of the ways that a new connection can take.
+// Branch is one possible path of a new connection, for one choice of OpenFlow group buckets.
 type Branch struct {
 	Result
-	// At is the socket that its first packet came to, whether or not a process listens there; invalid if it came to
-	// none.
+	// At is the address and port at which the first packet was delivered, whether or not a process listens there. It is
+	// invalid if the packet was not delivered.
 	At netip.AddrPort
-	// Endpoint is the address that a Service has translated the connection to, also if it never arrived there.
+	// Endpoint is the destination after Service translation. It is set even if the packet never arrived there.
 	Endpoint netip.AddrPort
 
-	buckets [maxChoices]int // the choices of the switches
+	buckets [maxChoices]int // the index of the chosen bucket in each group on the path
 }
 
-// maxChoices is how many choices of one connection Branches varies: Services that lead to each other have no end of
-// them.
+// maxChoices is the maximum number of bucket choices that Branches varies for one connection. Without a limit, Services
+// that point at each other would cause endless choices.
 const maxChoices = 6
 
-// Branches makes a connection for each bucket that the switches can choose for it, so for each endpoint of a Service.
-// As in Peek they leave no trace, and none finds what another one left, such as session affinity.
+// Branches opens the connection f once for each combination of group buckets that the switches can choose, and so once
+// for each endpoint of a Service. As in Peek, the effects of each connection are rolled back, so state such as session
+// affinity does not carry over to the next.
 func (w *World) Branches(f Flow) (out []Branch, err error) {
-	// choices count as the digits of a number do: the last one goes through its buckets first.
+	// choices is incremented like the digits of a number: the last choice runs through its buckets first.
 	type choice struct{ bucket, of int }
 	var choices []choice
-	made := 0
-	// An endpoint may have several buckets: a way is what its buckets do.
-	way, taken := "", map[string]bool{}
+	depth := 0
+	// An endpoint may have several buckets, so a branch is identified by the actions of its buckets.
+	actions := ""
+	taken := map[string]bool{}
 	w.pickBuckets(func(_ uint32, n int, _ uint32) int {
-		if n == 1 || made == maxChoices {
+		if n == 1 || depth == maxChoices {
 			return 0
 		}
-		if made == len(choices) {
+		if depth == len(choices) {
 			choices = append(choices, choice{0, n})
 		}
-		made++
-		return min(choices[made-1].bucket, n-1)
-	}, func(b *openflow.Bucket) { way += openflow.ActionsText(b.Actions) + ";" })
+		depth++
+		return min(choices[depth-1].bucket, n-1)
+	}, func(b *openflow.Bucket) { actions += openflow.ActionsText(b.Actions) + ";" })
 	defer w.pickBuckets(nil, nil)
-	spaces := w.machines()
+	spaces := w.machineNamespaces()
 	if f.From.Pod != "" && f.From.NS != nil {
 		spaces = append(spaces, f.From.NS)
 	}
 	for {
 		var c *Conn
-		var dialled error
-		way, made, f.SPort = "", 0, w.nextPeekPort()
-		tick := w.branched != w.Events()+1
-		w.branched = w.Events() + 1
-		if err := w.peekAt(spaces, tick, func() {
-			if c, dialled = w.traffic.dial(&f); dialled == nil {
+		var dialErr error
+		actions = ""
+		depth = 0
+		f.SPort = w.nextPeekPort()
+		tick := w.lastBranchEvent != w.Events()+1
+		w.lastBranchEvent = w.Events() + 1
+		if err := w.withRollback(spaces, tick, func() {
+			c, dialErr = w.traffic.dial(&f)
+			if dialErr == nil {
 				c.close()
 			}
 		}); err != nil {
 			return nil, err
 		}
-		if dialled != nil {
-			return nil, dialled
+		if dialErr != nil {
+			return nil, dialErr
 		}
-		if !taken[way] {
+		if !taken[actions] {
 			b := Branch{Result: c.last, At: c.at, Endpoint: c.endpoint}
-			for i, chosen := range choices[:made] {
+			for i, chosen := range choices[:depth] {
 				b.buckets[i] = chosen.bucket
 			}
-			taken[way], out = true, append(out, b)
+			taken[actions] = true
+			out = append(out, b)
 		}
-		for choices = choices[:made]; made > 0 && choices[made-1].bucket+1 >= choices[made-1].of; made-- {
-			choices = choices[:made-1]
+		for choices = choices[:depth]; depth > 0 && choices[depth-1].bucket+1 >= choices[depth-1].of; depth-- {
+			choices = choices[:depth-1]
 		}
-		if made == 0 {
+		if depth == 0 {
 			return out, nil
 		}
-		choices[made-1].bucket++
+		choices[depth-1].bucket++
 	}
 }
 
-// Retrace makes the connection of a branch again, with the same port and the same choices. It leaves no trace.
+// Retrace repeats the connection of branch b, with the same source port and the same buckets. As in Peek, its effects
+// are rolled back.
 func (w *World) Retrace(f Flow, b Branch) (res Result, err error) {
 	left := b.buckets[:]
 	w.pickBuckets(func(_ uint32, n int, _ uint32) int {
@@ -94,12 +101,14 @@ func (w *World) Retrace(f Flow, b Branch) (res Result, err error) {
 	}, nil)
 	defer w.pickBuckets(nil, nil)
 	f.SPort = b.SPort
-	if peek := w.Peek(func(probe func(Flow) (Result, error)) { res, err = probe(f) }); peek != nil {
-		return res, peek
+	if peekErr := w.Peek(func(probe func(Flow) (Result, error)) { res, err = probe(f) }); peekErr != nil {
+		return res, peekErr
 	}
 	return res, err
 }
 
+// pickBuckets installs two hooks on all simulated switches: pick chooses the bucket of a group, and picked observes the
+// choice. nil removes a hook.
 func (w *World) pickBuckets(pick func(group uint32, n int, hash uint32) int, picked func(*openflow.Bucket)) {
 	for _, n := range w.nodeOrder {
 		if s, ok := n.sw.(*ovs.Switch); ok {
@@ -109,7 +118,7 @@ func (w *World) pickBuckets(pick func(group uint32, n int, hash uint32) int, pic
 	}
 }
 
-// joinPeek makes a Pod that a packet comes to a part of the peek in progress, if it is none yet.
+// joinPeek adds the Pod namespace ns to the peek in progress, if any, so that its changes are rolled back too.
 func (w *World) joinPeek(ns *host.Netns) {
 	if p := w.peek; p != nil && !ns.Peeking() {
 		ns.BeginPeek()

@@ -2,10 +2,10 @@ package sim
 
 import "towtank/sim/packet"
 
-// finish closes the TCP connection of a probe in order: FIN, FIN, ACK. If a FIN is lost, the verdict is Unclosed.
+// finish closes the TCP connection of a probe gracefully: FIN, FIN, ACK. If a FIN is lost, the verdict is Unclosed.
 //
-// The model sends nothing again, so it does not judge where TCP would have to: on links with a loss, and if a meter
-// drops a FIN. Nor in a peek, whose connections are undone.
+// The model does not retransmit, so finish skips the check where TCP would need to: while any link is lossy, or if a
+// meter drops a FIN. It also does nothing in a peek, whose connections are rolled back.
 func (c *Conn) finish() {
 	w := c.t.w
 	if !c.open || !c.established || w.peek != nil || w.fabric.Lossy() {
@@ -13,28 +13,32 @@ func (c *Conn) finish() {
 	}
 	traced := w.tracer.length()
 	fin := c.packet()
-	fin.TCPFlags, fin.Size, fin.Ack = packet.FIN|packet.ACK, 0, c.answer.Seq+1
-	c.answer = nil
-	fl, _ := c.send(fin, &Result{}) // one that cannot be sent does not arrive
+	fin.TCPFlags = packet.FIN | packet.ACK
+	fin.Size = 0
+	fin.Ack = c.lastReply.Seq + 1
+	c.lastReply = nil
+	fl, _ := c.send(fin, &Result{}) // a send error counts as a lost FIN below
 	var lost string
-	switch a := c.answer; {
+	switch a := c.lastReply; {
 	case a != nil && a.Src == c.flow.To && !a.IsICMPError() && a.TCPFlags&packet.FIN != 0:
 		c.established = false
 	case isMetered(fl.journey.End):
-	case a != nil && refusal(a):
+	case a != nil && isRefusal(a):
 		lost = "the client's FIN was refused"
 	case fl.at != c.at:
 		lost = "the client's FIN did not reach the server"
 	default:
 		lost = "the server's FIN did not reach the client"
 	}
-	// A trace shows one way: that of the close if it failed.
+	// The trace keeps only one exchange: the close if it failed, and otherwise the earlier steps.
 	if lost == "" {
 		w.tracer.keep(0, traced)
 		return
 	}
 	w.tracer.keep(traced, w.tracer.length())
-	c.last.Verdict, c.last.Cause, c.last.Note = Unclosed, CauseLostFIN, lost
+	c.last.Verdict = Unclosed
+	c.last.Cause = CauseLostFIN
+	c.last.Note = lost
 }
 
 func isMetered(end packet.Event) bool {

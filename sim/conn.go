@@ -9,8 +9,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// Probe makes a new connection (or sends a datagram or an echo request) and returns what it
-// experienced, also at its close. It takes no virtual time.
+// Probe opens a new connection (or sends a datagram or an echo request), closes it, and returns the result, which also
+// covers the close. No virtual time passes, unless Flow.Patient is set.
 func (w *World) Probe(f Flow) (Result, error) {
 	c, err := w.traffic.dial(&f)
 	if err != nil {
@@ -21,34 +21,35 @@ func (w *World) Probe(f Flow) (Result, error) {
 	return c.last, nil
 }
 
-// Conn is a connection that stays open: its packets have one 5-tuple.
+// Conn is a connection that stays open. All its packets have the same 5-tuple.
 type Conn struct {
-	t        *traffic
-	flow     Flow
-	src      netip.Addr
-	sport    uint16
-	open     bool
-	closeFn  func() bool // closes the socket, false if it is gone already
-	last     Result
-	at       netip.AddrPort // where the last packet came to
-	endpoint netip.AddrPort // where it was sent to
-	answer   *packet.Packet
-	seq, ack uint32
-	// server is the external host that has accepted the connection at serverAt, from seenAs, or else nil.
-	server           *External
-	serverAt, seenAs netip.AddrPort
-	// question and reply are the data of the next packet and of its answer, unless reply is empty.
-	question, reply string
+	t         *traffic
+	flow      Flow
+	src       netip.Addr
+	sport     uint16
+	open      bool
+	closeFn   func() bool // closes the socket, false if it is gone already
+	last      Result
+	at        netip.AddrPort // where the last packet was delivered
+	endpoint  netip.AddrPort // its destination after Service translation
+	lastReply *packet.Packet
+	seq, ack  uint32
+	// server is the external host that accepted the connection, or nil for any other server. serverAt and translatedSrc
+	// are the destination and source as the server saw them.
+	server                  *External
+	serverAt, translatedSrc netip.AddrPort
+	// If replyData is not empty, the next packet carries requestData, and the server responds with replyData.
+	requestData, replyData string
 	// established is set once the other end has accepted a TCP connection.
 	established bool
 	// Reset is set once the connection was refused or reset.
 	Reset bool
 }
 
-// Last returns what the last packet of the connection experienced.
+// Last returns the result of the connection's most recent packet.
 func (c *Conn) Last() Result { return c.last }
 
-// Open makes a connection that is kept.
+// Open opens a connection, which stays open until Conn.Close. Conn.Last returns the result of its first packet.
 func (w *World) Open(f Flow) (*Conn, error) { return w.traffic.dial(&f) }
 
 // Close ends a connection.
@@ -59,17 +60,18 @@ func (c *Conn) close() {
 		return
 	}
 	c.open = false
-	// What a peek leaves behind is undone, and its connections have a port each.
+	// A peek needs no RST: its state is rolled back, and each of its connections has its own port.
 	if c.closeFn() && c.established && !c.Reset && c.t.w.peek == nil {
 		c.reset()
 	}
 }
 
-// reset ends a TCP connection for all who track it, so that its port can be used again at once. Clients on real nodes
-// do the same (SO_LINGER of 0 s) with streams and open connections.
+// reset sends an RST, which ends the TCP connection in every conntrack table, so that its port can be reused at once.
+// The test clients on real nodes close streams and open connections in the same way (SO_LINGER of 0 s).
 func (c *Conn) reset() {
 	p := c.packet()
-	p.TCPFlags, p.Size = packet.RST|packet.ACK, 0
+	p.TCPFlags = packet.RST | packet.ACK
+	p.Size = 0
 	c.send(p, &Result{})
 }
 
@@ -82,8 +84,9 @@ func (t *traffic) dial(f *Flow) (*Conn, error) {
 }
 
 func (c *Conn) dial() error {
-	t, f := c.t, &c.flow
-	t.landed(&flight{}) // it may send nothing
+	t := c.t
+	f := &c.flow
+	t.saveJourney(&flight{}) // clear the last journey, in case nothing is sent
 	if !f.To.IsValid() {
 		c.last = Result{Verdict: Drop, Cause: CauseNoAddress, Note: "the other end has no address"}
 		return nil
@@ -118,8 +121,10 @@ func (c *Conn) dial() error {
 		remote = netip.AddrPortFrom(f.To, 0)
 	}
 	closeFn, err := f.From.NS.Connect(f.Proto, c.sport, remote, func(in *packet.Packet) {
-		c.answer = in.Clone()
-		c.Reset = c.Reset || c.established && in.Trace == 0 && in.TCPFlags&packet.RST != 0 // outside any exchange
+		c.lastReply = in.Clone()
+		if c.established && in.Trace == 0 && in.TCPFlags&packet.RST != 0 { // an RST outside any exchange
+			c.Reset = true
+		}
 		if t.cur != nil && t.cur.id == in.Trace {
 			t.cur.answered = true
 		}
@@ -127,25 +132,29 @@ func (c *Conn) dial() error {
 	if err != nil {
 		return fmt.Errorf("%s: port %d: %w", f.From.Name, c.sport, err)
 	}
-	c.closeFn, c.open = closeFn, true
+	c.closeFn = closeFn
+	c.open = true
 	first := c.packet()
 	if f.Proto == packet.ProtoTCP {
 		first.TCPFlags = packet.SYN
 	}
 	fl := c.exchange(first)
-	c.server, c.serverAt, c.seenAs = t.w.External(c.last.Backend), fl.at, netip.AddrPortFrom(fl.seenSrc, fl.seenPort)
+	c.server = t.w.External(c.last.Backend)
+	c.serverAt = fl.at
+	c.translatedSrc = netip.AddrPortFrom(fl.seenSrc, fl.seenPort)
 	if t.takePort(f.SPort) && t.w.OnArrival != nil && fl.at.IsValid() {
 		t.w.OnArrival(*f, fl.seenSrc, fl.at)
 	}
 	return nil
 }
 
-// takePort notes the source port that a flow has asked for, and reports whether no earlier connection can have it.
+// takePort records the source port that a Flow requests, and reports whether the port is certain not to have been used
+// by an earlier connection. For port 0, which lets the simulator choose, it returns true.
 func (t *traffic) takePort(port uint16) bool {
 	if port == 0 {
 		return true
 	}
-	if t.w.peek != nil { // it gives its probes ports that no connection has
+	if t.w.peek != nil { // no connection uses a port that Peek assigns
 		return port-peekPortFirst < peekPorts
 	}
 	fresh := !t.chosenPorts[port] && port < firstEphemeralPort
@@ -153,7 +162,7 @@ func (t *traffic) takePort(port uint16) bool {
 	return fresh
 }
 
-// firstEphemeralPort is the lowest source port that a host or the simulator gives to a connection by itself.
+// firstEphemeralPort is the lowest source port that a host or the simulator assigns automatically.
 const firstEphemeralPort = 32768
 
 func (c *Conn) packet() *packet.Packet {
@@ -168,9 +177,15 @@ func (c *Conn) packet() *packet.Packet {
 	p.SetIPs(src, f.To)
 	switch f.Proto {
 	case packet.ProtoICMP:
-		p.ICMPType, p.ICMPID, p.SrcPort, p.DstPort = packet.ICMPEchoRequest, c.sport, 0, 0
+		p.ICMPType = packet.ICMPEchoRequest
+		p.ICMPID = c.sport
+		p.SrcPort = 0
+		p.DstPort = 0
 	case packet.ProtoICMPv6:
-		p.ICMPType, p.ICMPID, p.SrcPort, p.DstPort = packet.ICMPv6EchoRequest, c.sport, 0, 0
+		p.ICMPType = packet.ICMPv6EchoRequest
+		p.ICMPID = c.sport
+		p.SrcPort = 0
+		p.DstPort = 0
 	}
 	return p
 }
@@ -194,44 +209,50 @@ func (c *Conn) Send() Result {
 	return c.last
 }
 
-// Push has the server send a packet. The verdict is Reject if the client has been reset, and Drop if it hears nothing.
+// Push sends a packet from the server, which must be an external host, to the client. The verdict is Reject if the
+// connection has been reset, and Drop if the client receives nothing.
 func (c *Conn) Push() (Result, error) {
-	if c.server == nil || c.flow.Proto != packet.ProtoTCP && c.flow.Proto != packet.ProtoUDP {
+	if c.server == nil || (c.flow.Proto != packet.ProtoTCP && c.flow.Proto != packet.ProtoUDP) {
 		return Result{}, errors.New("only an external host can send first, on an accepted connection of TCP or UDP")
 	}
 	if c.Reset {
 		return Result{Verdict: Reject}, nil
 	}
-	p := &packet.Packet{Proto: c.flow.Proto, TTL: 64, SrcPort: c.serverAt.Port(), DstPort: c.seenAs.Port(),
+	p := &packet.Packet{Proto: c.flow.Proto, TTL: 64, SrcPort: c.serverAt.Port(), DstPort: c.translatedSrc.Port(),
 		Ack: c.seq, Payload: "data"}
-	p.SetIPs(c.serverAt.Addr(), c.seenAs.Addr())
+	p.SetIPs(c.serverAt.Addr(), c.translatedSrc.Addr())
 	if p.Proto == packet.ProtoTCP {
 		p.TCPFlags = packet.ACK | packet.PSH
 	}
-	c.answer = nil
-	if c.server.ns.Send(p) != nil || c.answer == nil || c.answer.Src != c.flow.To {
+	c.lastReply = nil
+	if c.server.ns.Send(p) != nil || c.lastReply == nil || c.lastReply.Src != c.flow.To {
 		return Result{Verdict: Drop, Note: "the server's packet did not reach the client"}, nil
 	}
-	return Result{Verdict: OK, Arrived: true, Backend: c.server.name, Port: c.serverAt.Port(), Source: c.seenAs.Addr(),
-		To: c.serverAt.Addr()}, nil
+	return Result{
+		Verdict: OK, Arrived: true, Backend: c.server.name, Port: c.serverAt.Port(),
+		Source: c.translatedSrc.Addr(), To: c.serverAt.Addr(),
+	}, nil
 }
 
-// exchange sends a packet and waits for what comes back at once.
+// exchange sends p, and stores the result in c.last. The verdict is based on the reply that has arrived when the send
+// returns.
 func (c *Conn) exchange(p *packet.Packet) *flight {
 	t := c.t
 	if c.flow.HTTP {
 		p.Payload = "GET /healthz"
 	}
-	if c.reply != "" {
-		p.Payload = c.question
+	if c.replyData != "" {
+		p.Payload = c.requestData
 	}
 	var r Result
-	c.answer = nil
+	c.lastReply = nil
 	fl, err := c.send(p, &r)
-	t.landed(fl)
+	t.saveJourney(fl)
 	r.SPort = c.sport
-	c.judge(&r, fl, err)
-	c.last, c.at, c.endpoint = r, fl.at, cmp.Or(fl.at, fl.endpoint)
+	c.setVerdict(&r, fl, err)
+	c.last = r
+	c.at = fl.at
+	c.endpoint = cmp.Or(fl.at, fl.endpoint)
 	if r.Denied != nil && !fl.at.IsValid() {
 		c.endpoint = r.Denied.To
 	}
@@ -243,12 +264,14 @@ func (c *Conn) exchange(p *packet.Packet) *flight {
 	return fl
 }
 
-// send sends a packet, and notes in r where it came.
+// send sends p from the client, and records in r where it arrived. With Flow.Patient, it waits for a packet that an
+// agent holds.
 func (c *Conn) send(p *packet.Packet, r *Result) (*flight, error) {
 	t := c.t
-	t.next++
-	p.Trace = t.next
-	// Open vSwitch ignores an RST with another sequence number than the next one. A payload has no length on the wire.
+	t.lastTraceID++
+	p.Trace = t.lastTraceID
+	// Open vSwitch ignores an RST that does not have the next sequence number. Only Size advances that number, because
+	// Payload has no length on the wire.
 	if p.TCPFlags&packet.SYN != 0 {
 		c.seq++
 	} else if p.Size > 0 {
@@ -258,7 +281,7 @@ func (c *Conn) send(p *packet.Packet, r *Result) (*flight, error) {
 	}
 	prev := t.cur
 	fl := &flight{id: p.Trace, result: r, from: c.flow.From, src: c.src, sport: c.sport, dialled: c.flow.To,
-		port: p.DstPort, size: p.Size, reply: c.reply}
+		port: p.DstPort, size: p.Size, reply: c.replyData}
 	fl.journey.Start = c.flow.From.Name
 	if n := c.flow.From.Node; n != nil {
 		fl.journey.Start = n.name
@@ -272,11 +295,11 @@ func (c *Conn) send(p *packet.Packet, r *Result) (*flight, error) {
 	return fl, err
 }
 
-// TooBig is the note of a packet whose sender was told that it is too big for the path.
+// TooBig is the Result.Note of a packet whose sender received an ICMP "packet too big" error.
 const TooBig = "too big for the path"
 
-// judge turns the answer into a verdict.
-func (c *Conn) judge(r *Result, fl *flight, err error) {
+// setVerdict sets the verdict and cause of r from the last reply, or from err, the error of sending.
+func (c *Conn) setVerdict(r *Result, fl *flight, err error) {
 	f := &c.flow
 	if r.Via == "" && f.From.Node != nil {
 		r.Via = f.From.Node.name
@@ -284,26 +307,26 @@ func (c *Conn) judge(r *Result, fl *flight, err error) {
 	if r.ReplyVia == "" && r.Arrived {
 		r.ReplyVia = c.t.nodeOf(r.Backend)
 	}
-	a := c.answer
+	a := c.lastReply
 	r.Verdict = Drop
 	switch {
 	case err != nil && a == nil:
-		r.explain(CauseSendFailed, err.Error())
+		r.setCause(CauseSendFailed, err.Error())
 		return
 	case a == nil && fl.stray.IsValid() && fl.stray.Addr() == f.To:
-		r.explain(CauseWrongSource, fmt.Sprintf("an answer came from port %d, not from %d", fl.stray.Port(), f.Port))
+		r.setCause(CauseWrongSource, fmt.Sprintf("an answer came from port %d, not from %d", fl.stray.Port(), f.Port))
 		return
 	case a == nil && fl.stray.IsValid():
-		r.explain(CauseWrongSource, "an answer came from "+fl.stray.Addr().String()+", not from "+f.To.String())
+		r.setCause(CauseWrongSource, "an answer came from "+fl.stray.Addr().String()+", not from "+f.To.String())
 		return
 	case a == nil:
 		return
 	case a.TooBig():
-		r.explain(CauseTooBig, TooBig)
-	case c.t.w.program != nil && portUnreachable(a):
+		r.setCause(CauseTooBig, TooBig)
+	case c.t.w.program != nil && isPortUnreachable(a):
 		r.Verdict = Reject // iptables' REJECT, which kube-proxy uses, answers from an address of the node
 	case a.Src != f.To:
-		r.explain(CauseWrongSource, "an answer came from "+a.Src.String()+", not from "+f.To.String())
+		r.setCause(CauseWrongSource, "an answer came from "+a.Src.String()+", not from "+f.To.String())
 		return
 	case a.IsICMPError():
 		r.Verdict = Reject
@@ -311,7 +334,7 @@ func (c *Conn) judge(r *Result, fl *flight, err error) {
 		r.Verdict = Reject
 		c.Reset = true
 	case f.HTTP && a.Payload == "":
-		r.explain(CauseNoResponse, "the connection was accepted, and nothing answered the request")
+		r.setCause(CauseNoResponse, "the connection was accepted, and nothing answered the request")
 	default:
 		r.Verdict = OK
 		c.established = f.Proto == packet.ProtoTCP
@@ -319,10 +342,13 @@ func (c *Conn) judge(r *Result, fl *flight, err error) {
 			_, _ = fmt.Sscanf(a.Payload, "HTTP/1.1 %d", &r.HTTP)
 		}
 		if !r.Arrived {
-			c.t.kernelAnswer(r, fl)
+			c.t.recordKernelReply(r, fl)
 		}
 	}
 }
 
-// Shape sets size and don't-fragment of the packets that follow.
-func (c *Conn) Shape(size int, df bool) { c.flow.Size, c.flow.DF = size, df }
+// Shape sets the size and the don't-fragment flag of the connection's following packets.
+func (c *Conn) Shape(size int, df bool) {
+	c.flow.Size = size
+	c.flow.DF = df
+}

@@ -11,18 +11,22 @@ import (
 const ControllerName = "controller"
 
 // controllerKinds returns the kinds that the controller watches.
-func (w *World) controllerKinds() []kube.Kind { return kindsOf(boundary.ControllerKinds(w.byGroup())) }
-
-// Controller returns the machine that the controller runs on: a node without a network.
-func (w *World) Controller() *Node {
-	if w.control == nil {
-		w.control = &Node{world: w, name: ControllerName, up: true, ovsUp: true, about: map[string][]string{}}
-	}
-	return w.control
+func (w *World) controllerKinds() []kube.Kind {
+	return kindsOf(boundary.ControllerKinds(w.usesEgressGroups()))
 }
 
-// startController starts the controller, if it does not run: the pool allocation, and with membership=egressgroup the
-// groups.
+// Controller returns the pseudo-node on which Towtank's controller runs. It has no network namespace and no switch.
+func (w *World) Controller() *Node {
+	if w.controllerNode == nil {
+		w.controllerNode = &Node{
+			world: w, name: ControllerName, up: true, ovsUp: true, objectsByUnit: map[string][]string{},
+		}
+	}
+	return w.controllerNode
+}
+
+// startController starts the controller, unless it is running. The controller allocates addresses from pools, and with
+// membership=egressgroup also maintains the EgressGroups.
 func (w *World) startController() {
 	n := w.Controller()
 	if n.agent != nil && !n.agent.dead {
@@ -32,7 +36,8 @@ func (w *World) startController() {
 	seams := pools.Seams{
 		Cluster: clusterSeam{p}, Clock: clockSeam{p}, Post: func(f func()) { p.post("turn", f) }, Log: n.logger(),
 	}
-	allocation, owners := pools.New(seams), pools.NewOwners(seams)
+	allocation := pools.New(seams)
+	owners := pools.NewOwners(seams)
 	p.handle = func(ev any) {
 		allocation.Handle(ev)
 		owners.Handle(ev)
@@ -41,13 +46,11 @@ func (w *World) startController() {
 		allocation.Stop()
 		owners.Stop()
 	}
-	if w.byGroup() {
-		handle, stop := p.handle, p.stop
+	if w.usesEgressGroups() {
+		handle := p.handle
+		stop := p.stop
 		g := groups.New(groups.Seams{
-			Cluster: clusterSeam{p}, Clock: clockSeam{p}, Post: func(f func()) {
-				p.post("groups",
-					f)
-			}, Log: n.logger(),
+			Cluster: clusterSeam{p}, Clock: clockSeam{p}, Post: func(f func()) { p.post("groups", f) }, Log: n.logger(),
 		})
 		p.handle = func(ev any) {
 			handle(ev)

@@ -10,9 +10,10 @@ import (
 	"towtank/sim/ovs"
 )
 
-// sendHandover is the agent's seam SendHandover. A message is lost if the nodes cannot reach each other.
+// sendHandover implements agent.Seams.SendHandover. The message is lost if the two nodes cannot reach each other.
 func (p *proc) sendHandover(node string, m boundary.Handover) {
-	from, w := p.node, p.node.world
+	from := p.node
+	w := p.node.world
 	w.queue.After(time.Millisecond, boundary.Work, from.name+"/handover", "to "+node, func() {
 		if to := w.nodes[node]; to != nil && to.agent != nil && (to == from || w.connected(from.name, node)) {
 			receiver := to.agent
@@ -21,7 +22,7 @@ func (p *proc) sendHandover(node string, m boundary.Handover) {
 	})
 }
 
-// connectionsSeam is datapath.KernelConnections on the models of a host and its switch.
+// connectionsSeam implements datapath.KernelConnections on the conntrack tables of a simulated host and its switch.
 type connectionsSeam struct{ p *proc }
 
 func (s connectionsSeam) OpenConnections(done func([]datapath.OpenConnection, error)) {
@@ -48,7 +49,7 @@ func (s connectionsSeam) RestoreConnections(list []datapath.OpenConnection, done
 				}
 			}
 		},
-		refuse: func(err error, _ bool) { done(err) },
-		answer: func() { done(nil) },
+		fail:    func(err error, _ bool) { done(err) },
+		respond: func() { done(nil) },
 	})
 }

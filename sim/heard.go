@@ -15,7 +15,7 @@ import (
 	"towtank/datapath"
 )
 
-// newTold returns what an agent was told that was told nothing.
+// newTold returns an empty Told.
 func newTold() *Told {
 	return &Told{
 		Services: map[string]*corev1.Service{}, Slices: map[string]map[string]*discoveryv1.EndpointSlice{},
@@ -29,15 +29,17 @@ func newTold() *Told {
 	}
 }
 
-// note keeps what an event says. It is the simulator's own record: an agent that forgets, mixes up or ignores what it
-// is told is judged by what it was told.
-func (t *Told) note(ev any) {
+// apply updates t with an event that the agent receives. The simulator keeps this record independently of the agent's
+// tables, so that checks can catch an agent that forgets, confuses or ignores its input.
+func (t *Told) apply(ev any) {
 	switch e := ev.(type) {
 	case boundary.ObjectEvent:
-		t.noteObject(e)
+		t.applyObject(e)
 	case boundary.MembersEvent:
 		e.Joined = e.Joined || t.members.Joined
-		t.Alive, t.Readiness, t.members = e.Alive, e.Readiness, e
+		t.Alive = e.Alive
+		t.Readiness = e.Readiness
+		t.members = e
 	case datapath.DisconnectEvent:
 		t.SwitchDown = !e.Connected
 	case datapath.AddressEvent:
@@ -54,35 +56,36 @@ func (t *Told) note(ev any) {
 	}
 }
 
-func (t *Told) noteObject(e boundary.ObjectEvent) {
+func (t *Told) applyObject(e boundary.ObjectEvent) {
 	switch e.Kind {
 	case boundary.KindService:
-		keep(t.Services, e)
+		storeObject(t.Services, e)
 	case boundary.KindNode:
-		keep(t.Nodes, e)
+		storeObject(t.Nodes, e)
 	case boundary.KindPod:
-		keep(t.Pods, e)
+		storeObject(t.Pods, e)
 	case boundary.KindNamespace:
-		keep(t.Namespaces, e)
+		storeObject(t.Namespaces, e)
 	case boundary.KindEgress:
-		keep(t.Egresses, e)
+		storeObject(t.Egresses, e)
 	case boundary.KindExternalIPPool:
-		keep(t.Pools, e)
+		storeObject(t.Pools, e)
 	case boundary.KindIPPool:
-		keep(t.IPPools, e)
+		storeObject(t.IPPools, e)
 	case boundary.KindEgressGroup:
-		keep(t.Groups, e)
+		storeObject(t.Groups, e)
 	case boundary.KindNetworkPolicy:
-		keep(t.Policies, e)
+		storeObject(t.Policies, e)
 	case boundary.KindClusterNetworkPolicy:
-		keep(t.ClusterPolicies, e)
+		storeObject(t.ClusterPolicies, e)
 	case boundary.KindPeerPod:
-		keep(t.Peers, e)
+		storeObject(t.Peers, e)
 	case boundary.KindEndpointSlice:
-		// Found by its key: an agent that starts is told of thousands.
+		// Use the index instead of a search, because a starting agent receives thousands of slices.
 		if was, ok := t.serviceOf[e.Key]; ok {
 			delete(t.serviceOf, e.Key)
-			if delete(t.Slices[was], e.Key); len(t.Slices[was]) == 0 {
+			delete(t.Slices[was], e.Key)
+			if len(t.Slices[was]) == 0 {
 				delete(t.Slices, was)
 			}
 		}
@@ -96,7 +99,8 @@ func (t *Told) noteObject(e boundary.ObjectEvent) {
 	}
 }
 
-func keep[T any, P interface {
+// storeObject stores the object of e in m, or deletes its key if e is a deletion.
+func storeObject[T any, P interface {
 	*T
 	runtime.Object
 }](m map[string]P, e boundary.ObjectEvent,

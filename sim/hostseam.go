@@ -7,21 +7,25 @@ import (
 	"towtank/sim/effects"
 )
 
-// hostSeam is datapath.Host on a simulated network namespace.
+// hostSeam implements datapath.Host on a simulated network namespace.
 type hostSeam struct{ p *proc }
 
-// Apply writes the objects of one stage, each class of them as an effect of its own, which a fault can hit. After an
-// effect without an answer the rest of the stage is not tried.
+// Apply writes the ops of one stage. Each class of ops is a separate effect, which a fault can hit. After an effect
+// with an unknown outcome, the rest of the stage is skipped.
 func (h hostSeam) Apply(_ datapath.Stage, ops []datapath.Op, done func([]datapath.OpResult)) {
 	results := make([]datapath.OpResult, 0, len(ops))
 	lane := "host"
 	if effects.ClassOf(ops[0].Kind()) == effects.Link && len(ops[0].Units) > 0 {
 		lane = "link " + ops[0].Units[0]
 	}
-	h.part(lane, ops, results, done)
+	h.applyParts(lane, ops, results, done)
 }
 
-func (h hostSeam) part(lane string, ops []datapath.Op, results []datapath.OpResult, done func([]datapath.OpResult)) {
+// applyParts applies the first class of ops as one effect, and then recurses on the rest. results holds the results so
+// far.
+func (h hostSeam) applyParts(
+	lane string, ops []datapath.Op, results []datapath.OpResult, done func([]datapath.OpResult),
+) {
 	if len(ops) == 0 {
 		done(results)
 		return
@@ -38,16 +42,16 @@ func (h hostSeam) part(lane string, ops []datapath.Op, results []datapath.OpResu
 				return
 			}
 		}
-		h.part(lane, rest, results, done)
+		h.applyParts(lane, rest, results, done)
 	}
 	h.p.effect(effect{
 		class: class, units: unitsOf(part), text: h.p.node.world.opsText(part), lane: lane,
 		do: func() { got = n.ns.Apply(part) },
-		refuse: func(err error, unknown bool) {
+		fail: func(err error, unknown bool) {
 			got = datapath.AllResults(len(part), outcome(unknown), err)
 			next()
 		},
-		answer: next,
+		respond: next,
 	})
 }
 
@@ -71,8 +75,8 @@ func (h hostSeam) Announce(list []datapath.Announcement, done func(error)) {
 				}
 			}
 		},
-		refuse: func(e error, _ bool) { done(e) },
-		answer: func() { done(err) },
+		fail:    func(e error, _ bool) { done(e) },
+		respond: func() { done(err) },
 	})
 }
 
@@ -80,9 +84,9 @@ func (h hostSeam) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
 	n := h.p.node
 	h.p.effect(effect{
 		class: effects.Flush, text: tuplesText(tuples), lane: "host",
-		do:     func() { n.ns.FlushConntrack(tuples) },
-		refuse: func(e error, _ bool) { done(e) },
-		answer: func() { done(nil) },
+		do:      func() { n.ns.FlushConntrack(tuples) },
+		fail:    func(e error, _ bool) { done(e) },
+		respond: func() { done(nil) },
 	})
 }
 

@@ -13,16 +13,16 @@ import (
 	"towtank/sim/kube"
 )
 
-// This file has what happens to the machines of a running cluster: they join, leave for good, and change their uplinks.
+// This file changes the machines of a running cluster: they join, are removed, or change their uplinks.
 
-// JoinNode boots a new machine, and has its kubelet register it. Addresses and Pod CIDRs that the configuration lacks
-// are the next ones of the address plan. If a Node of that name exists, the machine takes over its Pod CIDRs and Pods.
+// JoinNode boots a new machine, registers its Node and starts its agent. Addresses and Pod CIDRs that are missing from
+// c get the next default values. If a Node of that name exists, the machine takes over its Pod CIDRs and Pods.
 func (w *World) JoinNode(c kube.NodeConfig) (*Node, error) {
 	var ips [2]netip.Addr
 	for _, ip := range c.IPs {
 		ips[familyIndex(ip)] = ip
 	}
-	cidrs := givenNetworks(w.givenNode(c.Name))
+	cidrs := podCIDRsOf(w.nodeObject(c.Name))
 	for _, p := range c.PodCIDRs {
 		cidrs[familyIndex(p.Addr())] = cmp.Or(cidrs[familyIndex(p.Addr())], p)
 	}
@@ -30,12 +30,13 @@ func (w *World) JoinNode(c kube.NodeConfig) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.IPs, c.PodCIDRs = n.addresses(), n.podCIDRs
+	c.IPs = n.addresses()
+	c.PodCIDRs = n.podCIDRs
 	if err := errors.Join(w.Kube.RegisterNode(c), n.announce()); err != nil {
 		return nil, err
 	}
 	w.startAgent(n)
-	w.cameUp(n)
+	w.afterBoot(n)
 	return n, nil
 }
 
@@ -46,8 +47,8 @@ func familyIndex(ip netip.Addr) int {
 	return 0
 }
 
-// announce tells the neighbours where the node's addresses are, as network managers do. Another machine may have had
-// them a moment ago.
+// announce sends a gratuitous ARP or neighbour advertisement for each of the node's addresses, as network managers do.
+// Another machine may have had them a moment ago.
 func (n *Node) announce() (err error) {
 	for _, ip := range n.addresses() {
 		err = errors.Join(err, n.ns.Announce(ip, Uplink))
@@ -55,12 +56,13 @@ func (n *Node) announce() (err error) {
 	return err
 }
 
-// RemoveNode takes a machine away for good. Its Node and Pods are deleted after a delay, which may be 0, unless a
-// machine of the same name has joined by then. World.Nodes no longer has the node.
+// RemoveNode removes a machine permanently, also from World.Nodes. Its Node and Pods are deleted after deleteAfter,
+// which may be 0, unless a machine of the same name has joined by then.
 func (w *World) RemoveNode(n *Node, deleteAfter time.Duration) error {
 	w.NodeDown(n, false)
-	w.unused = append(w.unused, n.unusedFaults()...)
-	n.gone, n.faults = true, nil
+	w.unusedFaults = append(w.unusedFaults, n.unusedFaults()...)
+	n.removed = true
+	n.faults = nil
 	w.nodeOrder = slices.DeleteFunc(slices.Clone(w.nodeOrder), func(o *Node) bool { return o == n })
 	kubeletOf(w).NodeGone(n.name)
 	if deleteAfter == 0 {
@@ -75,20 +77,20 @@ func (w *World) RemoveNode(n *Node, deleteAfter time.Duration) error {
 // deleteRemovedNodes deletes the Nodes and Pods of all removed machines now.
 func (w *World) deleteRemovedNodes() {
 	for _, name := range slices.Sorted(maps.Keys(w.nodes)) {
-		if w.nodes[name].gone {
+		if w.nodes[name].removed {
 			w.Kube.RemoveNode(name)
 		}
 	}
 }
 
-// successor returns the Node for a new machine. It reuses that of a removed machine with the same name, because the
-// lives of agents and their effects are counted by name.
-func (w *World) successor(name string) (*Node, error) {
+// newOrReusedNode returns the Node for a new machine. If a removed machine had the same name, its Node is reset and
+// reused, because agent starts and effects are counted by name.
+func (w *World) newOrReusedNode(name string) (*Node, error) {
 	n := w.nodes[name]
 	switch {
 	case n == nil:
 		return &Node{world: w, name: name, mac: macOf(name)}, nil
-	case !n.gone:
+	case !n.removed:
 		return nil, fmt.Errorf("node %s exists", name)
 	}
 	for _, t := range []interface{ Stop() }{n.downTimer, n.deleteTimer} {
@@ -97,10 +99,20 @@ func (w *World) successor(name string) (*Node, error) {
 		}
 	}
 	*n = Node{
-		world: w, name: name, mac: macOf(fmt.Sprint(name, " ", w.machinesMade+1)), agent: n.agent, lives: n.lives,
-		effects: n.effects, journal: n.journal, marked: n.marked, hand: n.hand + 1, commands: n.commands,
-		unanswered: n.unanswered, pauses: n.pauses, learned: n.learned,
-		encryption: encryption{ticking: n.encryption.ticking},
+		world:           w,
+		name:            name,
+		mac:             macOf(fmt.Sprint(name, " ", w.machinesCreated+1)),
+		agent:           n.agent,
+		agentStarts:     n.agentStarts,
+		effects:         n.effects,
+		journal:         n.journal,
+		marked:          n.marked,
+		foreignVersion:  n.foreignVersion + 1,
+		commands:        n.commands,
+		pendingTimeouts: n.pendingTimeouts,
+		pauses:          n.pauses,
+		nodeConfig:      n.nodeConfig,
+		encryption:      encryption{ticking: n.encryption.ticking},
 	}
 	if spare := name + "/" + Spare; slices.Contains(w.fabric.Ports(), spare) {
 		if err := w.fabric.Detach(spare); err != nil {
@@ -130,8 +142,8 @@ func (w *World) ChangeNode(n *Node, ips []netip.Addr, mtu int) error {
 			return err
 		}
 	}
-	w.onLinkRoutes(n.ns)
-	w.newSubnet()
+	w.addOnLinkRoutes(n.ns)
+	w.updateSubnetRoutes()
 	w.networkChanged()
 	if err := errors.Join(n.announce(), w.Kube.RegisterNode(n.registration())); err != nil {
 		return err
@@ -144,17 +156,17 @@ func (n *Node) replaceAddress(ip netip.Addr) error {
 	w, old := n.world, n.transport(ip.Is6())
 	n.setTransport(ip)
 	if n.ns.HasAddress(old) { // it may have been deleted by hand
-		if err := n.ns.DelAddress(Uplink, netip.PrefixFrom(old, w.bitsOf(old))); err != nil {
+		if err := n.ns.DelAddress(Uplink, netip.PrefixFrom(old, w.prefixLen(old))); err != nil {
 			return err
 		}
 	}
-	if err := n.ns.AddAddress(Uplink, netip.PrefixFrom(ip, w.bitsOf(ip))); err != nil {
+	if err := n.ns.AddAddress(Uplink, netip.PrefixFrom(ip, w.prefixLen(ip))); err != nil {
 		return err
 	}
 	// A link loses its routes with its last IPv4 address.
 	for _, name := range slices.Sorted(maps.Keys(w.nets)) {
 		if nw := w.nets[name]; !n.ns.SourceTo(nw.cidr.Addr().Next()).IsValid() && ip.Is4() && nw.router.Is4() {
-			w.routeTo(n.ns, nw, Uplink)
+			w.addRouteTo(n.ns, nw, Uplink)
 		}
 	}
 	return nil
@@ -176,7 +188,7 @@ func (w *World) RestoreAPI() error {
 	return nil
 }
 
-// FillConntrack has idle connections of other software use so many entries of a node's conntrack table.
+// FillConntrack occupies count entries of a node's conntrack table with idle connections of other software.
 func (w *World) FillConntrack(n *Node, count int) error {
 	if !n.up {
 		return fmt.Errorf("node %s is off", n.name)

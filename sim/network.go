@@ -14,15 +14,15 @@ import (
 
 // External is a host outside the cluster, on the nodes' subnet or on a network of its own.
 type External struct {
-	world *World
-	name  string
-	index int
-	addrs []netip.Addr
-	net   string // "" for the nodes' subnet
-	next  *Node  // to whom it sends what nobody on its link answers for; nil: the first node, or nobody if alone
-	alone bool
-	ns    *host.Netns
-	via   map[netip.Addr]netip.Addr // next hops of addresses that nobody on its link answers for
+	world     *World
+	name      string
+	index     int
+	addrs     []netip.Addr
+	net       string // "" for the nodes' subnet
+	next      *Node  // next hop for addresses that are not on its link; nil means the first node, unless noNextHop
+	noNextHop bool
+	ns        *host.Netns
+	via       map[netip.Addr]netip.Addr // the next hop of each host route that prepare has added
 }
 
 // Name returns the host's name.
@@ -54,15 +54,15 @@ type network struct {
 	ns     *host.Netns // of the router
 }
 
-// routeTo gives a machine the route to a network, by its router on the nodes' subnet, in which the machine is
-// with its link dev.
-func (w *World) routeTo(ns *host.Netns, nw *network, dev string) {
+// addRouteTo adds a route to nw in ns, through the network's router. dev is the link of ns on the nodes' subnet.
+func (w *World) addRouteTo(ns *host.Netns, nw *network, dev string) {
 	if err := ns.AddRoute(datahost.Route{Dst: nw.cidr, Via: nw.router, Dev: dev}); err != nil {
-		w.problem(nw.name + ": " + err.Error())
+		w.reportProblem(nw.name + ": " + err.Error())
 	}
 }
 
-// address returns the address of the network with a number, which IPv6 has as its last decimal digits.
+// address returns the network's address with the given host number. For IPv6, the decimal digits of number become the
+// last group, so 101 gives ::101.
 func (nw *network) address(number int) netip.Addr {
 	if nw.cidr.Addr().Is6() {
 		b := nw.cidr.Addr().As16()
@@ -77,7 +77,7 @@ func (nw *network) address(number int) netip.Addr {
 	return a
 }
 
-// RouterAt returns the VLAN on which the router of a network has an address, and whether there is such a router.
+// RouterAt returns the VLAN of the network whose router has the address a on that VLAN, and whether there is one.
 func (w *World) RouterAt(a netip.Addr) (vlan int, found bool) {
 	for _, name := range slices.Sorted(maps.Keys(w.nets)) {
 		if n := w.nets[name]; n.cidr.Addr().Next() == a {
@@ -95,7 +95,7 @@ func (w *World) AddNetwork(name string, cidr netip.Prefix, vlan int) error {
 	w.nets[name] = &network{name: name, cidr: cidr.Masked(), vlan: uint16(vlan),
 		router: addressOf(250, len(w.nets)+1, cidr.Addr().Is6())}
 	a := w.nets[name].router
-	native := []netip.Prefix{netip.PrefixFrom(a, w.bitsOf(a))}
+	native := []netip.Prefix{netip.PrefixFrom(a, w.prefixLen(a))}
 	router, err := w.fabric.Network(name, []netip.Prefix{cidr.Masked()}, uint16(vlan), native,
 		host.Config{Now: w.queue.Now})
 	if err != nil {
@@ -103,36 +103,38 @@ func (w *World) AddNetwork(name string, cidr netip.Prefix, vlan int) error {
 		return err
 	}
 	w.nets[name].ns = router
-	// The nodes' subnet knows the way to the network: by its router.
+	// Machines on the nodes' subnet reach the network through its router.
 	for _, n := range w.nodeOrder {
-		w.routeTo(n.ns, w.nets[name], Uplink)
+		w.addRouteTo(n.ns, w.nets[name], Uplink)
 	}
 	for _, x := range w.extOrder {
-		w.routeTo(x.ns, w.nets[name], Uplink)
+		w.addRouteTo(x.ns, w.nets[name], Uplink)
 	}
-	// So do the routers.
+	// So do the routers of the other networks.
 	for _, other := range slices.Sorted(maps.Keys(w.nets)) {
 		if o := w.nets[other]; other != name && o.cidr.Addr().Is6() == cidr.Addr().Is6() {
-			w.routeTo(o.ns, w.nets[name], fabric.NativeLink)
-			w.routeTo(router, o, fabric.NativeLink)
+			w.addRouteTo(o.ns, w.nets[name], fabric.NativeLink)
+			w.addRouteTo(router, o, fabric.NativeLink)
 		}
 	}
-	if ns := w.traffic.endpointNS; ns != nil && w.traffic.given > 0 {
-		w.routeTo(ns, w.nets[name], Uplink)
+	if ns := w.traffic.endpointNS; ns != nil && w.traffic.endpointCount > 0 {
+		w.addRouteTo(ns, w.nets[name], Uplink)
 	}
 	return nil
 }
 
-// ExternalConfig says what an external host is like.
+// ExternalConfig configures an external host.
 type ExternalConfig struct {
 	Name  string
-	Addrs []netip.Addr // empty: given by position
+	Addrs []netip.Addr // if empty, the next default addresses
 	Net   string
 	Serve []Port // empty: 8080/tcp and 8080/udp
-	Next  string // node; empty: the first; NoNext: it sends nothing to addresses that nobody on its link has
+	// Next names the node that gets packets for addresses that are not on the host's link. If it is empty, the first
+	// node does. With NoNext, the host has no such next hop.
+	Next string
 }
 
-// NoNext is an ExternalConfig.Next that is no node.
+// NoNext is the value of ExternalConfig.Next for a host that uses no node as its next hop.
 const NoNext = "none"
 
 // Port is a port and IP protocol number.
@@ -172,14 +174,16 @@ func (w *World) AddExternal(c ExternalConfig) (*External, error) {
 			}
 		}
 	}
-	if x.alone = c.Next == NoNext; c.Next != "" && !x.alone {
-		if x.next = w.nodes[c.Next]; x.next == nil {
+	x.noNextHop = c.Next == NoNext
+	if c.Next != "" && !x.noNextHop {
+		x.next = w.nodes[c.Next]
+		if x.next == nil {
 			return nil, fmt.Errorf("external %s: node %s does not exist", c.Name, c.Next)
 		}
 	}
-	x.ns = host.New(host.Config{Name: c.Name, Now: w.queue.Now, Queue: w.packets, Delivered: w.traffic.delivered,
-		Seen: w.seen(c.Name)})
-	x.ns.SetTracer(w.tracerFor(), c.Name)
+	x.ns = host.New(host.Config{Name: c.Name, Now: w.queue.Now, Queue: w.packets, Delivered: w.traffic.onDelivery,
+		Seen: w.captureHook(c.Name)})
+	x.ns.SetTracer(w.activeTracer(), c.Name)
 	var vlan uint16
 	if nw := w.nets[c.Net]; nw != nil {
 		vlan = nw.vlan
@@ -191,10 +195,10 @@ func (w *World) AddExternal(c ExternalConfig) (*External, error) {
 			anywhere = netip.PrefixFrom(netip.IPv6Unspecified(), 0)
 		}
 		if err := x.ns.AddRoute(datahost.Route{Dst: anywhere, Via: nw.cidr.Addr().Next(), Dev: Uplink}); err != nil {
-			w.problem(c.Name + ": " + err.Error())
+			w.reportProblem(c.Name + ": " + err.Error())
 		}
 	} else {
-		w.routes(x.ns)
+		w.addRoutes(x.ns)
 	}
 	serve := c.Serve
 	if len(serve) == 0 {
@@ -212,18 +216,18 @@ func (w *World) AddExternal(c ExternalConfig) (*External, error) {
 func (w *World) attach(name string, ns *host.Netns, mac packet.MAC, vlan uint16, addrs []netip.Addr) {
 	ns.AddLink(Uplink, mac, 1500, nil)
 	if err := w.fabric.Attach(name, vlan, ns, Uplink); err != nil {
-		w.problem(name + ": " + err.Error())
+		w.reportProblem(name + ": " + err.Error())
 		return
 	}
 	for _, a := range addrs {
-		if err := ns.AddAddress(Uplink, netip.PrefixFrom(a, w.bitsOf(a))); err != nil {
-			w.problem(name + ": " + err.Error())
+		if err := ns.AddAddress(Uplink, netip.PrefixFrom(a, w.prefixLen(a))); err != nil {
+			w.reportProblem(name + ": " + err.Error())
 		}
 	}
 }
 
-// bitsOf returns the length of the subnet that an address on the fabric is in.
-func (w *World) bitsOf(a netip.Addr) int {
+// prefixLen returns the prefix length of the subnet or VLAN network that contains a.
+func (w *World) prefixLen(a netip.Addr) int {
 	for _, name := range slices.Sorted(maps.Keys(w.nets)) { // two may overlap
 		if nw := w.nets[name]; nw.cidr.Contains(a) {
 			return nw.cidr.Bits()
@@ -232,7 +236,7 @@ func (w *World) bitsOf(a netip.Addr) int {
 	return Subnet(a).Bits()
 }
 
-// macOf returns the address of a machine on the fabric, made from its name.
+// macOf derives a locally administered MAC address from a hash of name.
 func macOf(name string) packet.MAC {
 	m := packet.MAC{0x02}
 	h := uint64(14695981039346656037)
@@ -245,14 +249,15 @@ func macOf(name string) packet.MAC {
 	return m
 }
 
-// partition says who is cut off from whom: members of different groups are; who is in no group is cut
-// off from nobody.
+// partition is a network partition. Machines in different groups cannot reach each other. A machine that is in no group
+// reaches all others.
 type partition struct{ groups [][]string }
 
 // apiServer is how a partition names the API server.
 const apiServer = "api"
 
-// SetPartition replaces the partition; the group "*" is everybody who is not named.
+// SetPartition replaces the current network partition. Machines in different groups cannot reach each other. In a
+// group, "api" stands for the API server, and "*" for all machines that are not named, including the API server.
 func (w *World) SetPartition(groups [][]string) error {
 	p := &partition{}
 	named := map[string]bool{}
@@ -305,10 +310,11 @@ func (w *World) Heal() {
 	w.networkChanged()
 }
 
-// networkChanged is called when somebody was cut off or reconnected: watches and the membership follow.
+// networkChanged is called when a machine is cut off or reconnected. It updates the membership, suspends or resumes
+// watches, and retries the start of agents that wait for the API server.
 func (w *World) networkChanged() {
-	w.disturbed()
-	w.lastNetwork = w.queue.Now()
+	w.unsettleGossip()
+	w.lastNetworkChange = w.queue.Now()
 	w.members.Changed()
 	for _, n := range w.nodeOrder {
 		if n.awaitsAPI {
@@ -337,39 +343,39 @@ func (w *World) reachable(a, b string) bool {
 	if w.partition == nil {
 		return true
 	}
-	ga, gb := w.partition.groupOf(a), w.partition.groupOf(b)
+	ga := w.partition.groupOf(a)
+	gb := w.partition.groupOf(b)
 	return ga < 0 || gb < 0 || ga == gb
 }
 
 func (w *World) apiReachable(node string) bool { return w.reachable(node, apiServer) }
 
-// SetLoss drops a share of the frames between two machines, in percent.
+// SetLoss drops the given percentage of the frames between two machines, in both directions.
 func (w *World) SetLoss(a, b string, percent int) error { return w.fabric.Loss(a, b, percent) }
 
-// onFrame hears of every frame that a machine sends on the fabric.
+// onFrame is called for every frame that a machine sends on the fabric.
 func (w *World) onFrame(from string, p *packet.Packet) {
 	if p.Trace != 0 && p.IsIP() {
-		w.traffic.left(from, p)
+		w.traffic.onTransmit(from, p)
 	}
 	if w.OnFrame != nil {
 		w.OnFrame(from, p)
 	}
 }
 
-// nextHop returns the node that the host sends to what nobody on its link answers for; nil if there is
-// no node.
+// nextHop returns the node to which the host sends packets for addresses that are not on its link, or nil.
 func (x *External) nextHop() *Node {
-	if (x.next == nil || x.next.gone) && !x.alone && len(x.world.nodeOrder) > 0 {
+	if (x.next == nil || x.next.removed) && !x.noNextHop && len(x.world.nodeOrder) > 0 {
 		return x.world.nodeOrder[0]
 	}
 	return x.next
 }
 
-// prepare gives an external host the route that it needs to dial an address. Nobody on its link answers ARP for a
-// load-balancer address or a Pod: packets to those go to a node, the next hop.
+// prepare adds the host route that x needs to reach dst. No machine on its link answers ARP for a load-balancer address
+// or a Pod, so such packets go through the node next, or through x.nextHop() if next is nil.
 func (x *External) prepare(dst netip.Addr, next *Node) error {
 	if x.net != "" {
-		return nil // its router knows the way, and no node is on its link
+		return nil // its router has the routes, and no node is on its link
 	}
 	if next == nil {
 		next = x.nextHop()
@@ -378,10 +384,10 @@ func (x *External) prepare(dst netip.Addr, next *Node) error {
 	if next != nil {
 		via = next.transport(dst.Is6())
 	}
-	if !via.IsValid() && !x.alone {
+	if !via.IsValid() && !x.noNextHop {
 		return nil
 	}
-	if x.world.answersFor(x, dst) {
+	if x.world.hasOwnerOnLink(x, dst) {
 		via = netip.Addr{}
 		if !x.onLink(dst) && !x.world.inNetwork(dst) {
 			via = dst
@@ -395,8 +401,8 @@ func (x *External) prepare(dst netip.Addr, next *Node) error {
 	return x.route(dst, via)
 }
 
-// foundOnLink is called when a node gets an address. External hosts stop sending its packets to their next hop, which
-// they did only because no machine had it.
+// foundOnLink is called when a node gets the address a. External hosts on that link remove their host route for a,
+// which they needed only while no machine had it.
 func (w *World) foundOnLink(a netip.Addr) {
 	for _, x := range w.extOrder {
 		if x.onLink(a) {
@@ -405,7 +411,7 @@ func (w *World) foundOnLink(a netip.Addr) {
 	}
 }
 
-// inNetwork reports whether an address is in a VLAN, to which the routes of all machines lead.
+// inNetwork reports whether a is in one of the VLAN networks, to which all machines have routes.
 func (w *World) inNetwork(a netip.Addr) bool {
 	return slices.ContainsFunc(slices.Sorted(maps.Keys(w.nets)),
 		func(name string) bool { return w.nets[name].cidr.Contains(a) })
@@ -416,8 +422,8 @@ func (x *External) onLink(dst netip.Addr) bool {
 	return slices.ContainsFunc(x.ns.Addresses(), func(p netip.Prefix) bool { return p.Masked().Contains(dst) })
 }
 
-// route has the host reach an address by a next hop: by none if it is not valid, on its link if it is
-// the address itself.
+// route sets the host route for dst to go through via. An invalid via removes the route, and via == dst makes it an
+// on-link route.
 func (x *External) route(dst, via netip.Addr) error {
 	old := x.via[dst]
 	if old == via {
@@ -425,7 +431,7 @@ func (x *External) route(dst, via netip.Addr) error {
 	}
 	route := ipCommand(dst) + " route %s " + netip.PrefixFrom(dst, dst.BitLen()).String()
 	if old.IsValid() {
-		// Somebody may have deleted it by hand.
+		// Ignore errors, because the route may have been deleted by hand.
 		_, _ = x.ns.Exec(fmt.Sprintf(route, "del"))
 		delete(x.via, dst)
 	}
@@ -441,9 +447,10 @@ func (x *External) route(dst, via netip.Addr) error {
 	return err
 }
 
-// answersFor reports whether a machine answers ARP for an address, or is known to own it while it is
-// off or cut off.
-func (w *World) answersFor(x *External, dst netip.Addr) bool {
+// hasOwnerOnLink reports whether x should reach dst without a node as next hop. That is the case for the address of a
+// node (even one that is down) or of an external host, for an address that a reachable node holds, and for a Pod's
+// secondary interface.
+func (w *World) hasOwnerOnLink(x *External, dst netip.Addr) bool {
 	for _, n := range w.nodeOrder {
 		if n.v4 == dst || n.v6 == dst {
 			return true
@@ -469,41 +476,42 @@ func ipCommand(a netip.Addr) string {
 	return "ip"
 }
 
-// routes gives a machine on the nodes' link the routes to all networks, and to the other subnets of nodes.
-func (w *World) routes(ns *host.Netns) {
+// addRoutes adds routes in ns to all VLAN networks, to Options.OnLink, and to the other subnets of nodes.
+func (w *World) addRoutes(ns *host.Netns) {
 	for _, name := range slices.Sorted(maps.Keys(w.nets)) {
-		w.routeTo(ns, w.nets[name], Uplink)
+		w.addRouteTo(ns, w.nets[name], Uplink)
 	}
-	w.onLinkRoutes(ns)
+	w.addOnLinkRoutes(ns)
 }
 
-// onLinkRoutes gives a machine the routes to all networks on the nodes' link.
-func (w *World) onLinkRoutes(ns *host.Netns) {
+// addOnLinkRoutes adds on-link routes in ns for Options.OnLink and for the other subnets of nodes.
+func (w *World) addOnLinkRoutes(ns *host.Netns) {
 	for _, p := range w.opts.OnLink {
 		if _, err := ns.Exec(ipCommand(p.Addr()) + " route replace " + p.String() + " dev " + Uplink); err != nil {
-			w.problem("onLink: " + err.Error())
+			w.reportProblem("onLink: " + err.Error())
 		}
 	}
-	w.subnets(ns)
+	w.addSubnetRoutes(ns)
 }
 
-// newSubnet is called when a node may have come to another subnet: all machines on the nodes' link get a route to it.
-func (w *World) newSubnet() {
+// updateSubnetRoutes gives all machines on the nodes' link a route to every node subnet. It is called when a node may
+// have moved to a new subnet.
+func (w *World) updateSubnetRoutes() {
 	for _, n := range w.nodeOrder {
-		if n.up && w.subnets(n.ns) {
+		if n.up && w.addSubnetRoutes(n.ns) {
 			n.ByHand()
 		}
 	}
 	for _, x := range w.extOrder {
 		if x.net == "" {
-			w.subnets(x.ns)
+			w.addSubnetRoutes(x.ns)
 		}
 	}
 }
 
-// subnets gives a machine on the nodes' link routes to those subnets of nodes in which it is not: they are on the link,
-// too. It reports whether there are any.
-func (w *World) subnets(ns *host.Netns) (others bool) {
+// addSubnetRoutes adds an on-link route in ns for each node subnet in which ns has no address; all these subnets share
+// one link. It reports whether there are any.
+func (w *World) addSubnetRoutes(ns *host.Netns) (others bool) {
 	for _, n := range w.nodeOrder {
 		for _, a := range n.addresses() {
 			subnet := Subnet(a)
@@ -511,7 +519,7 @@ func (w *World) subnets(ns *host.Netns) (others bool) {
 				continue
 			}
 			if _, err := ns.Exec(ipCommand(a) + " route replace " + subnet.String() + " dev " + Uplink); err != nil {
-				w.problem(n.name + ": " + err.Error())
+				w.reportProblem(n.name + ": " + err.Error())
 			}
 			others = true
 		}

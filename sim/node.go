@@ -32,23 +32,23 @@ const (
 
 // Node is one machine of the cluster: its kernel (ns), its switch (sw), and the agent that runs on it.
 type Node struct {
-	mappings []mapping // of host ports
+	mappings []portMapping // installed by the portmap plugin
 
 	world *World
 	name  string
 	index int // from 1
 
-	v4, v6   netip.Addr
-	podCIDRs []netip.Prefix
-	mac      packet.MAC // of the uplink
-	learned  *learned   // by the last agent, nil before the first
-	ns       *host.Netns
-	sw       Switch
-	internal []string // devices of internal ports, sorted
-	tunnels  *tunnels
-	ipam     *hostlocal.Store
-	ipamFree time.Time // when the lock of the address files is free
-	// networks are the files of the plugin host-local, by the network for which it was called.
+	v4, v6     netip.Addr
+	podCIDRs   []netip.Prefix
+	mac        packet.MAC     // of the uplink
+	nodeConfig *learnedConfig // read by the latest agent; nil before the first
+	ns         *host.Netns
+	sw         Switch
+	internal   []string // devices of internal ports, sorted
+	tunnels    *tunnels
+	ipam       *hostlocal.Store
+	ipamFree   time.Time // when the lock of the address files is free
+	// networks holds the allocations of host-local as a delegated IPAM plugin, by CNI network name.
 	networks map[string]*hostlocal.Store
 	agent    *proc
 	process  *Process // see World.SetProgram
@@ -61,29 +61,29 @@ type Node struct {
 	faults        effects.Faults
 	withholdPorts bool // ports that are added now get no number
 
-	effects     int
-	journal     []effects.Entry
-	marked      int                 // length of the journal at the last mark
-	about       map[string][]string // what a unit was about at its last effect
-	packetIns   int                 // since the last mark
-	downTimer   interface{ Stop() }
-	deleteTimer interface{ Stop() } // see RemoveNode
-	gone        bool                // the machine was removed
-	hand        int                 // see HandVersion
-	commands    int                 // see Commands
-	// units are the names of units by their cookies, as of the last time that Owner missed one.
-	units map[uint64]string
-	// unanswered is how many effects wait for an answer that a fault has swallowed.
-	unanswered   int
-	lives        int // see Life
-	pauses       int
-	awaitsAPI    bool            // its agent was started, and has not got its configuration from the API server yet
-	unconfigured bool            // that agent has found a Node or links with which it cannot start
-	heldBack     bool            // its agent is paused while it waits for that
-	antrea       bool            // see TakenOver
-	ofAntrea     map[string]bool // ports that Antrea's agent left
-	ofPTP        map[string]bool // links that the plugin ptp made
-	encryption   encryption
+	effects        int
+	journal        []effects.Entry
+	marked         int                 // length of the journal at the last mark
+	objectsByUnit  map[string][]string // the Kubernetes objects of each unit at its last effect
+	packetIns      int                 // since the last mark
+	downTimer      interface{ Stop() }
+	deleteTimer    interface{ Stop() } // see RemoveNode
+	removed        bool                // the machine was removed
+	foreignVersion int                 // see HandVersion
+	commands       int                 // see Commands
+	// unitByCookie caches unit names for Owner, which rebuilds it on a miss.
+	unitByCookie map[uint64]string
+	// pendingTimeouts counts the effects whose reply a fault has dropped, and that have not timed out yet.
+	pendingTimeouts   int
+	agentStarts       int // see Life
+	pauses            int
+	awaitsAPI         bool            // the agent is starting, and waits for its configuration
+	unconfigured      bool            // it waits because the Node or the links are not usable yet
+	pausedBeforeStart bool            // it was paused while it waited
+	antrea            bool            // see TakenOver
+	antreaPorts       map[string]bool // ports that Antrea's agent left
+	ptpLinks          map[string]bool // links that the plugin ptp made
+	encryption        encryption
 }
 
 // Name returns the node's name.
@@ -133,19 +133,19 @@ func (n *Node) UplinkMTU() int { return n.ns.Link(Uplink).MTU() }
 // PodCIDRs returns the node's Pod networks.
 func (n *Node) PodCIDRs() []netip.Prefix { return n.podCIDRs }
 
-// lowNodes is how many nodes have their addresses below those of the external hosts.
-const lowNodes = 89
+// maxLowAddressNodes is the number of nodes whose default addresses fit below those of the external hosts.
+const maxLowAddressNodes = 89
 
-// AddNode adds the next node: its machine, its Node object, and its agent, which starts.
-// If the Node object is there already, the machine has the addresses and Pod networks that it names.
+// AddNode boots a new machine, creates its Node object, and starts its agent. If the Node object already exists, the
+// machine takes its addresses and Pod CIDRs from it.
 func (w *World) AddNode(name string) (*Node, error) {
-	given := w.givenNode(name)
-	return w.addNode(name, givenAddress(given, false), givenAddress(given, true))
+	given := w.nodeObject(name)
+	return w.addNode(name, internalIP(given, false), internalIP(given, true))
 }
 
 func (w *World) addNode(name string, v4, v6 netip.Addr) (*Node, error) {
-	given := w.givenNode(name)
-	n, err := w.addMachine(name, [2]netip.Addr{v4, v6}, givenNetworks(given))
+	given := w.nodeObject(name)
+	n, err := w.addMachine(name, [2]netip.Addr{v4, v6}, podCIDRsOf(given))
 	if err != nil {
 		return nil, err
 	}
@@ -156,15 +156,19 @@ func (w *World) addNode(name string, v4, v6 netip.Addr) (*Node, error) {
 	return n, nil
 }
 
-// addMachine boots the next machine. Its addresses and Pod CIDRs are by familyIndex; the address plan gives those that
-// are not valid.
+// addMachine creates and boots a machine, without a Node object or an agent. ips and cidrs are indexed by familyIndex,
+// and invalid entries get the next default values.
 func (w *World) addMachine(name string, ips [2]netip.Addr, cidrs [2]netip.Prefix) (*Node, error) {
-	n, err := w.successor(name)
+	n, err := w.newOrReusedNode(name)
 	if err != nil {
 		return nil, err
 	}
-	w.machinesMade++
-	n.index, n.up, n.ovsUp, n.about, n.ofPTP = w.machinesMade, true, true, map[string][]string{}, map[string]bool{}
+	w.machinesCreated++
+	n.index = w.machinesCreated
+	n.up = true
+	n.ovsUp = true
+	n.objectsByUnit = map[string][]string{}
+	n.ptpLinks = map[string]bool{}
 	for i, wanted := range []bool{w.opts.V4, w.opts.V6} {
 		if !wanted {
 			continue
@@ -176,15 +180,16 @@ func (w *World) addMachine(name string, ips [2]netip.Addr, cidrs [2]netip.Prefix
 		n.setTransport(cmp.Or(ips[i], nodeAddress(n.index, i == 1)))
 		n.podCIDRs = append(n.podCIDRs, cmp.Or(cidrs[i], cidr))
 	}
-	n.ipam, n.networks = hostlocal.New(n.podCIDRs), map[string]*hostlocal.Store{}
+	n.ipam = hostlocal.New(n.podCIDRs)
+	n.networks = map[string]*hostlocal.Store{}
 	n.tunnels = newTunnels(n)
 	n.encryption.next = w.opts.Encryption
 	if len(w.nodeOrder) > 0 { // the setting may have changed since the cluster began
 		n.encryption.next = w.nodeOrder[0].encryption.next
 	}
-	n.takeEncryption(true)
+	n.applyEncryptionSetting(true)
 	n.build()
-	if err := n.leaveDirt(); err != nil {
+	if err := n.addForeignState(); err != nil {
 		return nil, err
 	}
 	w.nodes[name] = n
@@ -193,13 +198,14 @@ func (w *World) addMachine(name string, ips [2]netip.Addr, cidrs [2]netip.Prefix
 	for _, f := range w.onNode[name] {
 		f(n)
 	}
-	if slices.ContainsFunc(n.addresses(), w.opensSubnet) {
-		w.newSubnet()
+	if slices.ContainsFunc(n.addresses(), w.isInNewSubnet) {
+		w.updateSubnetRoutes()
 	}
 	return n, nil
 }
 
-// OnNode has f called with a node when it is made, or at once if it was.
+// OnNode calls f when the named node is created, before its agent starts. If the node already exists, or name is
+// ControllerName, it calls f at once.
 func (w *World) OnNode(name string, f func(*Node)) {
 	switch n := w.nodes[name]; {
 	case name == ControllerName:
@@ -211,7 +217,7 @@ func (w *World) OnNode(name string, f func(*Node)) {
 	}
 }
 
-// registration is the node as its kubelet registers it.
+// registration returns the configuration with which the kubelet registers the Node.
 func (n *Node) registration() kube.NodeConfig {
 	return kube.NodeConfig{Name: n.name, IPs: n.addresses(), PodCIDRs: n.podCIDRs}
 }
@@ -226,12 +232,12 @@ func (n *Node) addresses() []netip.Addr {
 	return out
 }
 
-// build makes the machine.
+// build creates the node's network namespace, uplink and switch, and starts its listeners.
 func (n *Node) build() {
 	w := n.world
 	n.ns = host.New(host.Config{
-		Name: n.name, Now: w.queue.Now, Queue: w.packets, Events: n.hostEvent, Delivered: w.traffic.delivered,
-		Seen: w.seen(n.name), KernelSwitch: w.kernel(), SwitchConnections: n.switchConnections,
+		Name: n.name, Now: w.queue.Now, Queue: w.packets, Events: n.hostEvent, Delivered: w.traffic.onDelivery,
+		Seen: w.captureHook(n.name), KernelSwitch: w.usesKernelDatapath(), SwitchConnections: n.switchConnections,
 		Netns: func(name string) (*host.Netns, bool) { ns := w.namespaces[name]; return ns, ns != nil },
 	})
 	w.attach(n.name, n.ns, n.mac, 0, n.addresses())
@@ -241,25 +247,25 @@ func (n *Node) build() {
 	for i := range w.opts.Functions {
 		_, device, representor := Function(i)
 		if err := n.ns.AddFunction(device, representor); err != nil {
-			w.problem(n.name + ": " + err.Error())
+			w.reportProblem(n.name + ": " + err.Error())
 		}
 	}
-	w.routes(n.ns)
+	w.addRoutes(n.ns)
 	n.sw = w.newSwitch(n, ovs.Config{
 		Name: Bridge, Now: w.queue.Now, Datapath: w.opts.Datapath, Output: n.output, Tunnel: n.tunnels.send,
 		PacketIn: n.packetIn, Lost: n.lostInSwitch, ConntrackFull: n.ns.ConntrackFull,
 		PortChanged: n.portChanged, Device: func(name string) bool { return n.ns.Link(name) != nil },
 		Late: func(string) bool { return n.withholdPorts }, HashSeed: w.opts.Seed<<8 | uint64(n.index),
-		TableName: pipeline.TableName, Numbers: givenPorts(w.givenNode(n.name)),
-		Disconnected: func(reason string) { w.problem(n.name + ": the OpenFlow connection died: " + reason) },
+		TableName: pipeline.TableName, Numbers: requestedPortNumbers(w.nodeObject(n.name)),
+		Disconnected: func(reason string) { w.reportProblem(n.name + ": the OpenFlow connection died: " + reason) },
 	})
-	n.ns.SetTracer(w.tracerFor(), n.name)
-	n.sw.SetTracer(w.tracerFor(), n.name)
+	n.ns.SetTracer(w.activeTracer(), n.name)
+	n.sw.SetTracer(w.activeTracer(), n.name)
 	n.listen()
 }
 
-// Function returns the PCI address of the i-th virtual function of a node's card, and the names of its device and of
-// its representor.
+// Function returns the PCI address of the i-th SR-IOV virtual function of a node's network card, and the names of its
+// device and its representor.
 func Function(i int) (address, device, representor string) {
 	return fmt.Sprintf("0000:03:00.%d", i+1), fmt.Sprintf("vf%d", i), fmt.Sprintf("rep%d", i)
 }
@@ -280,31 +286,31 @@ func (n *Node) device(address string) (*boundary.Device, error) {
 	return nil, fmt.Errorf("device %s: not on this node", address)
 }
 
-// plugSpare gives the node its second network card, on the network of the first.
+// plugSpare adds the node's second network card, on the same network as the first.
 func (n *Node) plugSpare() {
 	port := n.name + "/" + Spare
 	n.ns.AddLink(Spare, macOf(port), 1500, nil)
 	if err := n.world.fabric.Attach(port, 0, n.ns, Spare); err != nil {
-		n.world.problem(port + ": " + err.Error())
+		n.world.reportProblem(port + ": " + err.Error())
 	}
 	n.spareDown()
 }
 
-// spareDown leaves the second network card as a boot does: nobody has configured it.
+// spareDown sets the second network card down, as it is after a boot.
 func (n *Node) spareDown() {
 	if _, err := n.ns.Exec("ip link set " + Spare + " down"); err != nil {
-		n.world.problem(n.name + ": " + err.Error())
+		n.world.reportProblem(n.name + ": " + err.Error())
 	}
 }
 
-// listen starts the processes of the node itself, and the kernel's side of the tunnel.
+// listen starts the node's own servers on port 8080, and the receiver for tunnel packets.
 func (n *Node) listen() {
 	for _, proto := range []uint8{packet.ProtoTCP, packet.ProtoUDP} {
 		n.ns.Listen(proto, 8080, n.world.traffic.server("node/"+n.name, proto, 8080))
 	}
 	n.ns.Listen(packet.ProtoUDP, n.tunnels.port(), n.tunnels.receive)
-	if up := n.ns.Link(Uplink); up != nil && n.world.opts.Traffic != "noEncap" {
-		up.Take = n.tunnels.take
+	if up := n.ns.Link(Uplink); up != nil && config.Traffic(n.world.opts.Traffic) != config.NoEncap {
+		up.Take = n.tunnels.interceptFrame
 		up.Unfiltered = n.tunnels.endsInBridge
 	}
 }
@@ -326,24 +332,26 @@ func (n *Node) output(port uint32, p *packet.Packet) {
 	}
 }
 
-// applyPorts writes ports to the database, and brings the devices of internal ports in line.
+// applyPorts writes ports to OVSDB, and then creates or deletes the devices of internal ports.
 func (n *Node) applyPorts(ops []datapath.Op) []datapath.OpResult {
 	res := n.sw.ApplyPorts(ops)
-	n.internalDevices()
+	n.syncInternalDevices()
 	return res
 }
 
-// hasChecksum reports whether a packet that a link sends to the switch has its checksum.
+// hasChecksum reports whether a packet that link l sends to the switch has a valid checksum.
 //
-// With transmit checksum offload on, the kernel leaves the checksum to the device. A userspace Open vSwitch does not
-// add it. Then conntrack calls a Pod's TCP and UDP packets invalid, and who receives the node's UDP over IPv6 drops
-// it. From Open vSwitch 3.5 on, the devices of internal ports have this offload, too.
+// With transmit checksum offload on, the kernel leaves the checksum to the device, and a userspace Open vSwitch does
+// not add it. Conntrack then treats a Pod's TCP and UDP packets as invalid, and receivers drop the node's UDP over
+// IPv6. From Open vSwitch 3.5 on, the devices of internal ports have this offload, too.
 func (n *Node) hasChecksum(l *host.Link, p *packet.Packet) bool {
-	if n.world.kernel() || l == nil || !l.TxOffload() {
+	if n.world.usesKernelDatapath() || l == nil || !l.TxOffload() {
 		return true
 	}
-	if p.Proto != packet.ProtoUDP && (p.Proto != packet.ProtoTCP || l.Peer() == nil) || l.Peer() == nil &&
-		p.EthType != packet.EthIPv6 {
+	isVeth := l.Peer() != nil
+	fromPod := isVeth && (p.Proto == packet.ProtoUDP || p.Proto == packet.ProtoTCP)
+	fromNode := !isVeth && p.Proto == packet.ProtoUDP && p.EthType == packet.EthIPv6
+	if !fromPod && !fromNode {
 		return true
 	}
 	n.world.trace(packet.TraceStep{Node: n.name, Where: "link " + l.Name(),
@@ -351,9 +359,9 @@ func (n *Node) hasChecksum(l *host.Link, p *packet.Packet) bool {
 	return false
 }
 
-// internalDevices makes the devices of internal ports that have a number, and removes those of ports
-// that are gone.
-func (n *Node) internalDevices() {
+// syncInternalDevices creates the host devices of internal ports that have a port number, and deletes the devices of
+// ports that are gone.
+func (n *Node) syncInternalDevices() {
 	want := map[string]bool{}
 	for _, st := range n.sw.Ports() {
 		if st.Type != "internal" || st.Port == nil || st.OFPort == 0 {
@@ -371,21 +379,21 @@ func (n *Node) internalDevices() {
 					n.sw.Receive(st.OFPort, p)
 				}
 			})
-			n.ns.Link(name).KeepMark = n.world.kernel()
+			n.ns.Link(name).KeepMark = n.world.usesKernelDatapath()
 		}
 	}
 	for _, name := range n.internal {
 		if n.ns.Link(name) != nil && !want[name] {
 			if err := n.ns.DelLink(name); err != nil {
-				n.world.problem(n.name + ": " + err.Error())
+				n.world.reportProblem(n.name + ": " + err.Error())
 			}
 		}
 	}
 	n.internal = slices.Sorted(maps.Keys(want))
 }
 
-// portChanged is called when a port of the switch gets its number, or goes. It connects the device of the port to the
-// switch, or disconnects it, and tells the agent.
+// portChanged is called when a port of the switch gets its number or is removed. It connects or disconnects the port's
+// device, and posts the event to the agent.
 func (n *Node) portChanged(e datapath.PortEvent) {
 	st := n.sw.PortByName(e.Name)
 	if st != nil && st.Type == "" && e.OFPort != 0 {
@@ -395,15 +403,15 @@ func (n *Node) portChanged(e datapath.PortEvent) {
 				n.sw.Receive(number, p)
 			}
 		}); err != nil {
-			n.world.problem(n.name + ": port " + e.Name + ": " + err.Error())
+			n.world.reportProblem(n.name + ": port " + e.Name + ": " + err.Error())
 		}
 	}
 	if (st == nil || e.OFPort == 0) && n.ns.Link(e.Name) != nil && !slices.Contains(n.internal, e.Name) {
 		if err := n.ns.SetUpper(e.Name, nil); err != nil {
-			n.world.problem(n.name + ": port " + e.Name + ": " + err.Error())
+			n.world.reportProblem(n.name + ": port " + e.Name + ": " + err.Error())
 		}
 	}
-	n.tell("port", e)
+	n.postEvent("port", e)
 }
 
 // hostEvent is called when a link or an address of the node changes.
@@ -420,19 +428,20 @@ func (n *Node) hostEvent(ev any) {
 		}
 		n.retryStart()
 	}
-	n.tell("host", ev)
+	n.postEvent("host", ev)
 }
 
-// tell posts an event to the node's agent.
-func (n *Node) tell(label string, ev any) {
+// postEvent posts an event from the switch or the kernel to the node's agent, if it is alive. A PortEvent that changes
+// nothing is dropped.
+func (n *Node) postEvent(label string, ev any) {
 	if p := n.agent; p != nil && !p.dead {
-		if e, ok := ev.(datapath.PortEvent); ok && !p.isNews(e) {
+		if e, ok := ev.(datapath.PortEvent); ok && !p.updatePortState(e) {
 			return
 		}
-		p.untold++
+		p.pendingEvents++
 		p.post(label, func() {
-			p.untold--
-			p.hear(ev)
+			p.pendingEvents--
+			p.receive(ev)
 		})
 	}
 }
@@ -448,9 +457,10 @@ func (n *Node) ports() []*ovsdb.Port {
 	return out
 }
 
-// unsettled returns why a node is not settled, nil if it is or a fault of the scenario explains it.
+// unsettled returns an error that lists the agent's unfinished work. It returns nil if there is none, or if an injected
+// failure explains it.
 func (n *Node) unsettled() error {
-	if n.agent == nil || n.agent.dead || n.agent.paused || !n.up || !n.ovsUp || n.faulted() ||
+	if n.agent == nil || n.agent.dead || n.agent.paused || !n.up || !n.ovsUp || n.hasActiveFault() ||
 		!n.world.apiReachable(n.name) || n.world.Kube.Faulted(n.name) {
 		return nil
 	}
@@ -460,8 +470,8 @@ func (n *Node) unsettled() error {
 	return nil
 }
 
-// faulted reports whether a fault of the node is not spent, or its agent still waits for an answer that a
-// fault has swallowed.
-func (n *Node) faulted() bool {
-	return n.unanswered > 0 || n.faults.Unspent()
+// hasActiveFault reports whether a fault on the node can still trigger, or an effect is waiting for the timeout that a
+// fault has caused.
+func (n *Node) hasActiveFault() bool {
+	return n.pendingTimeouts > 0 || n.faults.Unspent()
 }

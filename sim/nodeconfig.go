@@ -11,35 +11,37 @@ import (
 	"towtank/internal/plugin/restart"
 )
 
-// gossipPort is the port that real agents have unless they are told another one. Here the membership is a model.
+// gossipPort is the default gossip port of real agents. The simulated membership does not listen on it.
 const gossipPort = 10351
 
-// processors is how many a simulated node has. It decides the size of a tuned conntrack table.
+// processors is the number of CPUs of a simulated node. It determines the size of a tuned conntrack table.
 const processors = 16
 
-// learned is what an agent has read from its Node and links when it started.
-type learned struct {
+// learnedConfig is the configuration that an agent read from its Node and links at startup.
+type learnedConfig struct {
 	config.Config
-	version uint64 // of the Node
+	version uint64 // the Node's resourceVersion
 }
 
-// learn reads the node's part of the configuration, as a starting agent does. After an error the agent waits.
-func (n *Node) learn() error {
-	node := n.world.givenNode(n.name)
+// readNodeConfig reads the node-specific configuration from the Node and the links, as a starting agent does. If it
+// fails, the agent waits; see retryStart.
+func (n *Node) readNodeConfig() error {
+	node := n.world.nodeObject(n.name)
 	if node == nil {
 		return fmt.Errorf("there is no Node %s", n.name)
 	}
-	l := &learned{version: boundary.VersionOf(node)}
-	if err := nodeconfig.Learn(&l.Config, node, n.find); err != nil {
+	l := &learnedConfig{version: boundary.VersionOf(node)}
+	if err := nodeconfig.Learn(&l.Config, node, n.findAddress); err != nil {
 		return err
 	}
-	n.learned, n.podCIDRs = l, l.PodCIDRs
+	n.nodeConfig = l
+	n.podCIDRs = l.PodCIDRs
 	n.ipam.SetNetworks(l.PodCIDRs)
 	return nil
 }
 
-// find is nodeconfig.Find.
-func (n *Node) find(ip netip.Addr) (places []nodeconfig.Place, _ error) {
+// findAddress returns the links that have ip. It is the simulator's version of nodeconfig.Find.
+func (n *Node) findAddress(ip netip.Addr) (places []nodeconfig.Place, _ error) {
 	for _, l := range n.ns.LinksWith(ip) {
 		for _, p := range l.Addresses() {
 			if p.Addr() == ip {
@@ -50,7 +52,8 @@ func (n *Node) find(ip netip.Addr) (places []nodeconfig.Place, _ error) {
 	return places, nil
 }
 
-// retryStart is called when the Node or the addresses of a node have changed. A real agent polls for that.
+// retryStart tries again to start an agent that could not read its configuration. It is called when the Node or the
+// node's addresses change; a real agent polls instead.
 func (n *Node) retryStart() {
 	if !n.unconfigured {
 		return
@@ -63,37 +66,42 @@ func (n *Node) retryStart() {
 	})
 }
 
-// tuneConntrack does what a starting agent does to the kernel's conntrack table.
+// tuneConntrack tunes the kernel's conntrack table as a starting agent does, unless the options disable that.
 func (n *Node) tuneConntrack() {
 	if o := &n.world.opts; o.NoProxyAll || o.NoTuneConntrack {
 		return
 	}
 	if err := conntrack.Tune(n.ns, processors); err != nil {
-		n.world.problem(n.name + ": " + err.Error())
+		n.world.reportProblem(n.name + ": " + err.Error())
 	}
 }
 
-// restartWhenOutdated puts the checks before p.handle with which a real process decides to start again. The
-// configuration is nil for the controller.
+// restartWhenOutdated wraps p.handle in the checks with which a real process restarts itself: for a restored API server
+// and, in an agent, for a changed node configuration. cfg is nil for the controller.
 func (p *proc) restartWhenOutdated(cfg *config.Config) {
-	n, handle := p.node, p.handle
-	again := func(reason error) {
+	n := p.node
+	handle := p.handle
+	restartProcess := func(reason error) {
 		n.logger().Info("Starting again", "reason", reason)
 		if err := n.world.AgentOp(n, "restart"); err != nil {
-			n.world.problem(n.name + ": " + err.Error())
+			n.world.reportProblem(n.name + ": " + err.Error())
 		}
 	}
 	current := func(any) bool { return true }
 	if cfg != nil {
 		watcher := &nodeconfig.Watcher{
-			Config: cfg, Version: n.learned.version, Find: n.find, Clock: clockSeam{p}, Restart: again,
+			Config:  cfg,
+			Version: n.nodeConfig.version,
+			Find:    n.findAddress,
+			Clock:   clockSeam{p},
+			Restart: restartProcess,
 		}
 		current = watcher.Handle
 	}
 	var versions restart.Versions
 	p.handle = func(ev any) {
 		if err := versions.Check(ev); err != nil {
-			again(err)
+			restartProcess(err)
 		} else if current(ev) {
 			handle(ev)
 		}
@@ -102,7 +110,8 @@ func (p *proc) restartWhenOutdated(cfg *config.Config) {
 
 // config returns the configuration of the node's agent.
 func (n *Node) config() *config.Config {
-	o, l := n.world.opts, n.learned
+	o := n.world.opts
+	l := n.nodeConfig
 	c := &config.Config{
 		NodeName: n.name, PodCIDRs: l.PodCIDRs, TransportV4: l.TransportV4, TransportV6: l.TransportV6,
 		Uplink: l.Uplink, UplinkMTU: l.UplinkMTU, Traffic: config.Traffic(o.Traffic), Tunnel: o.Tunnel,
@@ -112,10 +121,15 @@ func (n *Node) config() *config.Config {
 		Membership:          o.Membership, AuditEvery: o.AuditEvery, GossipPort: gossipPort,
 		NetworkPolicy: o.NetworkPolicy,
 	}
-	c.Thresholds, c.FlowLog = o.Thresholds, o.FlowLog
+	c.Thresholds = o.Thresholds
+	c.FlowLog = o.FlowLog
 	c.Encryption, c.ClusterCIDRs = n.encryption.running, ClusterCIDRsWith(n.encryption.running, o.ClusterCIDRs)
-	c.Resolvers, c.MinDomainTTL, c.ResolveNames = o.Resolvers, o.MinDomainTTL, o.ResolveNames
-	c.NoFailback, c.StrictEgress, c.HostRulesFirst = o.NoFailback, o.StrictEgress, o.HostRulesFirst
+	c.Resolvers = o.Resolvers
+	c.MinDomainTTL = o.MinDomainTTL
+	c.ResolveNames = o.ResolveNames
+	c.NoFailback = o.NoFailback
+	c.StrictEgress = o.StrictEgress
+	c.HostRulesFirst = o.HostRulesFirst
 	c.UsePorts(n.ports())
 	for _, s := range o.ServiceCIDRs {
 		if (s.Addr().Is6() && o.V6) || (!s.Addr().Is6() && o.V4) {

@@ -9,8 +9,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// On a new cluster agents have no key for their gossip until the controller's Pod has made one, which needs a network.
-// Each takes all others for alive, and itself not: Pods start, and no address of a pool is on two nodes.
+// In a new cluster, agents have no gossip key until the controller's Pod has created one, and that Pod needs a network.
+// Until then, each agent treats all nodes but itself as alive. Pods must start, and no pool address may be on two
+// nodes.
 func TestPodsStartBeforeThereIsAKey(t *testing.T) {
 	t.Run("a pool of two nodes", func(t *testing.T) { startWithoutKey(t, true, "n1", "n2") })
 	t.Run("a pool of one node", func(t *testing.T) { startWithoutKey(t, true, "n1") })
@@ -51,7 +52,8 @@ func startWithoutKey(t *testing.T, room bool, pool ...string) {
 	if _, err := w.Kube.Apply([]byte(egressYAML), "egress.yaml"); err != nil {
 		t.Fatal(err)
 	}
-	const policy = "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: all}, spec: {podSelector: {}}}"
+	const policy = "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, " +
+		"metadata: {name: all}, spec: {podSelector: {}}}"
 	if _, err := w.Kube.Apply([]byte(policy), "policy.yaml"); err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +74,8 @@ func startWithoutKey(t *testing.T, room bool, pool ...string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if r := probe(t, w, from, "172.18.0.101", 8080); r.Verdict != want || want == OK && r.Source.String() != source {
+		r := probe(t, w, from, "172.18.0.101", 8080)
+		if r.Verdict != want || (want == OK && r.Source.String() != source) {
 			t.Errorf("%s: %+v, want %s source=%s", pod, r, want, source)
 		}
 	}

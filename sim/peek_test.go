@@ -8,8 +8,8 @@ import (
 	"towtank/sim/packet"
 )
 
-// everything is all that packets can change, as text.
-func everything(w *World) string {
+// dumpPacketState returns all state that packets can change, as text.
+func dumpPacketState(w *World) string {
 	var b strings.Builder
 	for _, n := range w.Nodes() {
 		b.WriteString(n.name + "\n" + n.ns.DumpText() + n.ns.ConntrackText() + n.sw.DumpText() + n.sw.ConntrackText())
@@ -17,7 +17,7 @@ func everything(w *World) string {
 			b.WriteString(a + "\n")
 		}
 		for _, p := range w.nodeOrder {
-			if e, ok := n.tunnels.neighbours.entries.of[p.v4]; ok {
+			if e, ok := n.tunnels.neighbours.entries.values[p.v4]; ok {
 				b.WriteString("tunnel " + p.name + " " + e.mac.String() + " " + e.used.String() + "\n")
 			}
 		}
@@ -31,8 +31,7 @@ func everything(w *World) string {
 	return b.String()
 }
 
-// A peek leaves no trace: not in switches, kernels, neighbour tables or tunnels, and the next probe finds
-// and uses what it would have found without it.
+// A peek changes nothing in switches, kernels, neighbour tables or tunnels, and does not affect the next probe.
 func TestPeekLeavesNoTrace(t *testing.T) {
 	w := newWorld(t, 1, "n1", "n2")
 	if _, err := w.AddExternal(ExternalConfig{Name: "ext"}); err != nil {
@@ -60,7 +59,7 @@ spec: {selector: {app: none}, ports: [{port: 80, targetPort: 8080}]}
 		t.Fatal(err)
 	}
 	x := w.ExternalSource(w.External("ext"))
-	before := everything(w)
+	before := dumpPacketState(w)
 	var verdicts []Verdict
 	look := func() {
 		err := w.Peek(func(probe func(Flow) (Result, error)) {
@@ -82,7 +81,7 @@ spec: {selector: {app: none}, ports: [{port: 80, targetPort: 8080}]}
 		if err != nil {
 			t.Fatal(err)
 		}
-		if after := everything(w); after != before {
+		if after := dumpPacketState(w); after != before {
 			t.Errorf("a peek left a trace:\n--- before\n%s\n--- after\n%s", before, after)
 		}
 	}
@@ -99,12 +98,12 @@ spec: {selector: {app: none}, ports: [{port: 80, targetPort: 8080}]}
 	// Now with something there that a peek could disturb.
 	probe(t, w, a, "10.96.0.2", 80)
 	probe(t, w, x, "172.18.200.1", 80)
-	before = everything(w)
+	before = dumpPacketState(w)
 	look()
 	if r := probe(t, w, a, "172.18.0.101", 8080); r.Verdict != OK {
 		t.Errorf("%+v", r)
 	}
-	if got := w.traffic.ports["default/a"]; got != 40001 {
+	if got := w.traffic.lastPortBySource["default/a"]; got != 40001 {
 		t.Errorf("the next source port of the client follows %d, want 40001", got)
 	}
 }
@@ -128,8 +127,8 @@ func BenchmarkPeek(b *testing.B) {
 	src := w.NodeSource(w.Node("n1"))
 	for range b.N {
 		_ = w.Peek(func(probe func(Flow) (Result, error)) {
-			if r, err := probe(Flow{From: src, To: mustAddr("172.18.0.101"), Port: 8080, Proto: packet.ProtoTCP}); err != nil ||
-				r.Verdict != OK {
+			r, err := probe(Flow{From: src, To: mustAddr("172.18.0.101"), Port: 8080, Proto: packet.ProtoTCP})
+			if err != nil || r.Verdict != OK {
 				b.Fatal(r, err)
 			}
 		})

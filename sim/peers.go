@@ -10,37 +10,40 @@ import (
 	"towtank/sim/kube"
 )
 
-// watchPeers begins or ends an agent's second watch of Pods, that of all nodes. What a scenario does to the watches of
-// Pods hits both.
+// watchPeers starts or stops the agent's second Pod watch, which covers the Pods of all nodes. A fault on Pod watches
+// affects both watches.
 func (p *proc) watchPeers(on bool) {
 	if p.peers != nil {
 		p.peers.Stop()
 	}
-	if p.peers, p.told.Peers = nil, nil; !on || p.dead {
+	p.peers = nil
+	p.received.Peers = nil
+	if !on || p.dead {
 		return
 	}
 	w := p.node.world
 	stream, err := w.Kube.Watch(p.node.name, []kube.Kind{kube.KindPod})
 	if err != nil {
-		w.problem(fmt.Sprintf("agent of %s: %v", p.node.name, err))
+		w.reportProblem(fmt.Sprintf("agent of %s: %v", p.node.name, err))
 		return
 	}
-	p.peers, p.told.Peers = stream, map[string]*corev1.Pod{}
+	p.peers = stream
+	p.received.Peers = map[string]*corev1.Pod{}
 	if !w.apiReachable(p.node.name) {
 		stream.Suspend()
 	}
 	p.pump()
 }
 
-// watched returns the kinds that have a lane.
-func (p *proc) watched() []kube.Kind { return append(slices.Clip(p.kinds), boundary.KindPeerPod) }
+// watchedKinds returns the kinds that have a watch lane: p.kinds and boundary.KindPeerPod.
+func (p *proc) watchedKinds() []kube.Kind { return append(slices.Clip(p.kinds), boundary.KindPeerPod) }
 
 // streams returns the watches that are open.
 func (p *proc) streams() []*kube.Stream {
 	return slices.DeleteFunc([]*kube.Stream{p.stream, p.peers}, func(s *kube.Stream) bool { return s == nil })
 }
 
-// next takes the next event of a kind.
+// next removes and returns the next pending watch event of kind k, or false if there is none.
 func (p *proc) next(k kube.Kind) (kube.Event, bool) {
 	switch {
 	case k != boundary.KindPeerPod:

@@ -17,38 +17,38 @@ import (
 	"towtank/sim/kube"
 )
 
-// proc is a process of an agent, or of the controller, from its start to its end. A restart makes a new one.
+// proc is one run of an agent or of the controller. A restart creates a new proc.
 type proc struct {
-	// auditAwaited is the number of the first audit that can find what was changed by hand, see noteUnannounced.
+	// auditAwaited is the number of the first audit that can find a manual change, see checkSilentChange.
 	auditAwaited uint64
 
 	node *Node
-	// loop and inbox are nil for the controller. See hidden.go.
+	// loop and inbox are nil for the controller. See opaque.go.
 	loop, inbox any
 	handle      func(ev any)
 	stop        func()
 	kinds       []kube.Kind
 	stream      *kube.Stream
-	peers       *kube.Stream // of all Pods, while the agent asks for them
+	peers       *kube.Stream // the watch of all Pods, while the agent needs it
 	lane        string
 	dead        bool
 	paused      bool
-	// sawSwitch is set once it has read the switch. Before that, an agent changes nothing on the host either.
-	sawSwitch bool
-	pumped    map[kube.Kind]bool // kinds whose next event is on its way
-	calls     map[*boundary.CNIRequest]bool
-	ports     map[string]datapath.PortEvent // what it was told of the ports that have a number
-	told      *Told                         // what it was told of everything else
-	// beliefs decides what of that enters told.
-	beliefs beliefs
-	untold  int // events of the switch and the kernel that wait in its lane
-	// lateAnswers is how many of those are copies of DNS answers, which keep their order.
-	lateAnswers int
+	// sawSwitch is set once the agent has dumped the switch. Before that, it changes nothing on the host either.
+	sawSwitch      bool
+	deliveryQueued map[kube.Kind]bool // kinds whose next watch event is already queued
+	calls          map[*boundary.CNIRequest]bool
+	ports          map[string]datapath.PortEvent // the last event of each port that has a number
+	received       *Told                         // all other input that it has received
+	// filters keeps stale Pods and Namespaces out of received.
+	filters       versionFilters
+	pendingEvents int // events from the switch and the kernel that wait in its lane
+	// lateDNSReplies counts the pending events that are copies of DNS replies. These must stay in order.
+	lateDNSReplies int
 }
 
 // agentKinds returns the kinds that an agent watches.
 func (w *World) agentKinds() []kube.Kind {
-	kinds := kindsOf(boundary.AgentKinds(w.byGroup()))
+	kinds := kindsOf(boundary.AgentKinds(w.usesEgressGroups()))
 	if w.opts.NetworkPolicy != config.PolicyOff {
 		kinds = append(kinds, kube.KindClusterNetworkPolicy)
 	}
@@ -63,56 +63,62 @@ func kindsOf(names []string) []kube.Kind {
 	return kinds
 }
 
-// byGroup reports whether agents read from EgressGroups which Pods an Egress applies to.
-func (w *World) byGroup() bool { return w.opts.Membership == "egressgroup" }
+// usesEgressGroups reports whether agents read from EgressGroups which Pods an Egress applies to.
+func (w *World) usesEgressGroups() bool { return w.opts.Membership == config.MembershipGroups }
 
-// startAgent starts the agent of a node, if it does not run. Like a real agent, it does nothing before it reaches the
-// API server, and finds its Node there with addresses that the machine has.
+// startAgent starts the agent of a node, and the world's Program, unless they are running. Like a real agent, it waits
+// until it reaches the API server, and finds its Node there with addresses that the machine has.
 func (w *World) startAgent(n *Node) {
 	w.startProgram(n)
-	if w.alone() {
-		w.routePlainly()
+	if w.programReplacesAgent() {
+		w.addPlainRoutes()
 		return
 	}
 	if (n.agent != nil && !n.agent.dead) || !n.up {
 		return
 	}
-	if n.awaitsAPI = n.heldBack || !w.apiReachable(n.name); n.awaitsAPI {
+	n.awaitsAPI = n.pausedBeforeStart || !w.apiReachable(n.name)
+	if n.awaitsAPI {
 		return
 	}
-	if err := n.learn(); err != nil {
+	if err := n.readNodeConfig(); err != nil {
 		n.logger().Error(err, "The node is not ready to be configured")
-		n.awaitsAPI, n.unconfigured = true, true
+		n.awaitsAPI = true
+		n.unconfigured = true
 		return
 	}
-	n.takeEncryption(false)
+	n.applyEncryptionSetting(false)
 	n.tuneConntrack()
-	p, cfg := newProc(n, w.agentKinds()), n.config()
+	p := newProc(n, w.agentKinds())
+	cfg := n.config()
 	loop, err := agent.New(cfg, agent.Seams{
 		Switch: switchSeam{p}, Host: hostSeam{p}, Cluster: clusterSeam{p}, IPAM: ipamSeam{p}, Members: membersSeam{p},
 		Clock: clockSeam{p}, WatchPeers: p.watchPeers, PacketOut: p.packetOut, Random: p.sequenceNumber,
-		Post: func(f func()) { p.post("turn", f) }, Log: n.logger(), Decision: w.decision(),
+		Post: func(f func()) { p.post("turn", f) }, Log: n.logger(), Decision: w.decisionHook(),
 		SetReadiness: membersSeam{p}.setReadiness, SendHandover: p.sendHandover, Connections: connectionsSeam{p},
 		Rejoin: membersSeam{p}.rejoin, Claim: membersSeam{p}.claim, Flows: &w.flows,
 	})
 	if err != nil {
-		w.problem(fmt.Sprintf("agent of %s: %v", n.name, err))
+		w.reportProblem(fmt.Sprintf("agent of %s: %v", n.name, err))
 		return
 	}
-	p.loop, p.inbox, p.handle, p.stop = loop, newInbox(n, loop), loop.Handle, loop.Stop
+	p.loop = loop
+	p.inbox = newInbox(n, loop)
+	p.handle = loop.Handle
+	p.stop = loop.Stop
 	p.restartWhenOutdated(cfg)
 	n.agent = p
-	n.lives++
+	n.agentStarts++
 	n.countLosses()
 	p.resumeLanes()
-	w.disturbed()
+	w.unsettleGossip()
 	p.post("start", func() {
 		loop.Start()
-		n.factsTo(func(ev any) {
+		n.sendFacts(func(ev any) {
 			if e, ok := ev.(datapath.PortEvent); ok {
-				p.isNews(e)
+				p.updatePortState(e)
 			}
-			p.told.note(ev)
+			p.received.apply(ev)
 			loop.Handle(ev)
 		})
 		p.watch()
@@ -120,21 +126,25 @@ func (w *World) startAgent(n *Node) {
 	w.members.StartAs(n.name, boundary.Recovering)
 }
 
-// resumeLanes lets the lanes of a process run: an earlier life may have ended while it was paused.
+// resumeLanes releases the lanes of a new process, because its predecessor may have ended while it was paused.
 func (p *proc) resumeLanes() {
 	q := p.node.world.queue
 	q.Hold(p.lane, false)
-	for _, k := range p.watched() {
+	for _, k := range p.watchedKinds() {
 		q.Hold(p.watchLane(k), false)
 	}
 }
 
-// newProc returns a process that does nothing yet.
+// newProc returns a process that has no handler and no watches yet.
 func newProc(n *Node, kinds []kube.Kind) *proc {
 	return &proc{
-		node: n, kinds: kinds, lane: n.name +
-			"/agent", pumped: map[kube.Kind]bool{}, calls: map[*boundary.CNIRequest]bool{},
-		ports: map[string]datapath.PortEvent{}, told: newTold(),
+		node:           n,
+		kinds:          kinds,
+		lane:           n.name + "/agent",
+		deliveryQueued: map[kube.Kind]bool{},
+		calls:          map[*boundary.CNIRequest]bool{},
+		ports:          map[string]datapath.PortEvent{},
+		received:       newTold(),
 	}
 }
 
@@ -143,7 +153,7 @@ func (p *proc) watch() {
 	w := p.node.world
 	stream, err := w.Kube.Watch(p.node.name, p.kinds)
 	if err != nil {
-		w.problem(fmt.Sprintf("agent of %s: %v", p.node.name, err))
+		w.reportProblem(fmt.Sprintf("agent of %s: %v", p.node.name, err))
 		return
 	}
 	p.stream = stream
@@ -153,8 +163,9 @@ func (p *proc) watch() {
 		stream.ReportLists(kube.KindNamespace)
 	}
 	const manyNodes = 16 // in a larger cluster, nearly all events would be about other nodes' Pods
-	if (w.OwnPodsOnly || len(w.nodeOrder) > manyNodes) && p.loop != nil && slices.Contains(p.kinds, kube.KindPod) {
-		stream.Select(kube.KindPod, func(o runtime.Object) bool { return p.mine(kube.Event{Object: o}) })
+	ownPodsOnly := w.OwnPodsOnly || len(w.nodeOrder) > manyNodes
+	if ownPodsOnly && p.loop != nil && slices.Contains(p.kinds, kube.KindPod) {
+		stream.Select(kube.KindPod, func(o runtime.Object) bool { return p.isLocalPod(kube.Event{Object: o}) })
 	}
 	if !w.apiReachable(p.node.name) {
 		stream.Suspend()
@@ -162,9 +173,9 @@ func (p *proc) watch() {
 	p.pump()
 }
 
-// isNews reports whether an event of a port is not what the agent was told last, and notes it. As on a real node, a new
-// connection to the switch brings only what changed.
-func (p *proc) isNews(e datapath.PortEvent) bool {
+// updatePortState records e, and reports whether it differs from the last event for that port. As on a real node, the
+// agent receives only changes after it reconnects to the switch.
+func (p *proc) updatePortState(e datapath.PortEvent) bool {
 	before, known := p.ports[e.Name]
 	if e == before || (e.OFPort == 0 && !known) {
 		return false
@@ -177,8 +188,8 @@ func (p *proc) isNews(e datapath.PortEvent) bool {
 	return true
 }
 
-// factsTo tells a starting agent the ports, links and addresses of its node.
-func (n *Node) factsTo(handle func(any)) {
+// sendFacts calls handle with the events that a starting agent receives for its node's ports, links and addresses.
+func (n *Node) sendFacts(handle func(any)) {
 	for _, st := range n.sw.Ports() {
 		if st.OFPort != 0 && st.Port != nil && n.ovsUp {
 			handle(datapath.PortEvent{Name: st.Name, OFPort: st.OFPort, Up: st.Up})
@@ -201,7 +212,7 @@ func (n *Node) factsTo(handle func(any)) {
 	}
 }
 
-// post appends an event to the agent's lane; it runs if the process still lives then.
+// post queues fn in the lane of the process. fn is skipped if the process has died by then.
 func (p *proc) post(label string, fn func()) {
 	p.node.world.queue.Post(p.lane, label, func() {
 		if !p.dead {
@@ -210,7 +221,8 @@ func (p *proc) post(label string, fn func()) {
 	})
 }
 
-// read runs read after a short time, and what it returns as an event of the agent.
+// read simulates a read from the node. It calls read after 1 to 2 ms, and posts the function that read returns as an
+// event of the agent.
 func (p *proc) read(lane, label string, read func() func()) {
 	w := p.node.world
 	cost := time.Millisecond + time.Duration(w.chance.Order.Int64N(int64(time.Millisecond)))
@@ -221,7 +233,7 @@ func (p *proc) read(lane, label string, read func() func()) {
 	})
 }
 
-// readConntrack is read for a dump of conntrack, which faults can hit.
+// readConntrack is like proc.read for a conntrack dump. Unlike other reads, faults can fail it or kill the agent.
 func (p *proc) readConntrack(lane string, read func() func(), fail func(error)) {
 	p.read(lane, "dump conntrack", func() func() {
 		n := p.node
@@ -230,7 +242,7 @@ func (p *proc) readConntrack(lane string, read func() func(), fail func(error)) 
 			return read()
 		case effects.Die, effects.DieAfter:
 			n.world.killAgent(n, "fault at "+effects.DumpConntrack)
-			n.world.revive(n)
+			n.world.scheduleRestart(n)
 			return func() {}
 		default:
 			return func() { fail(errFault) }
@@ -238,7 +250,7 @@ func (p *proc) readConntrack(lane string, read func() func(), fail func(error)) 
 	})
 }
 
-// pump delivers what waits on the watches: of each kind one event, whose delivery pumps again.
+// pump queues the delivery of one pending watch event of each kind. Each delivery calls pump again.
 func (p *proc) pump() {
 	if p.stream == nil || p.dead {
 		return
@@ -252,12 +264,12 @@ func (p *proc) pump() {
 }
 
 func (p *proc) pumpKind(k kube.Kind) {
-	if p.pumped[k] {
+	if p.deliveryQueued[k] {
 		return
 	}
-	p.pumped[k] = true
+	p.deliveryQueued[k] = true
 	p.node.world.queue.Post(p.watchLane(k), "watch", func() {
-		p.pumped[k] = false
+		p.deliveryQueued[k] = false
 		if p.dead {
 			return
 		}
@@ -275,17 +287,17 @@ func (p *proc) deliver(k kube.Kind) {
 		return
 	}
 	if e.Type == kube.Synced {
-		p.hear(boundary.SyncedEvent{Kind: string(k)})
+		p.receive(boundary.SyncedEvent{Kind: string(k)})
 		return
 	}
 	if e.Type == kube.Listed {
-		p.believeList(k, e.Version)
+		p.recordListEnd(k, e.Version)
 		p.handle(boundary.ListedEvent{Kind: string(k), Version: e.Version})
 		return
 	}
-	if k == kube.KindPod && p.loop != nil && !p.mine(e) {
+	if k == kube.KindPod && p.loop != nil && !p.isLocalPod(e) {
 		// The agent's watch selects by node: a Pod that is bound elsewhere is not in it.
-		if !p.beliefs.pods.InWatch(e.Key) {
+		if !p.filters.pods.InWatch(e.Key) {
 			return
 		}
 		e.Type = kube.Deleted
@@ -297,19 +309,20 @@ func (p *proc) deliver(k kube.Kind) {
 	if e.Type == kube.Deleted {
 		ev.Object = nil
 	}
-	p.believeWatch(k, e)
+	p.recordWatchEvent(k, e)
 	p.handle(ev)
 }
 
-// hear hands the process an event that is not about an object of the API.
-func (p *proc) hear(ev any) {
+// receive records ev and passes it to the process. Events about API objects go through deliver instead.
+func (p *proc) receive(ev any) {
 	p.record(ev)
 	p.handle(ev)
 }
 
-// killAgent ends an agent at once: what it has in flight and did not do is not done.
+// killAgent ends an agent at once. Its pending effects are never performed.
 func (w *World) killAgent(n *Node, why string) {
-	n.awaitsAPI, n.heldBack = false, false
+	n.awaitsAPI = false
+	n.pausedBeforeStart = false
 	p := n.agent
 	if p == nil || p.dead {
 		return
@@ -319,27 +332,29 @@ func (w *World) killAgent(n *Node, why string) {
 	w.members.Stop(n.name, false)
 }
 
-// leaveTime is how long an agent that leaves has to give up what others take over; agent/shell/daemon has the same.
+// leaveTime is how long a stopping agent may take to hand its addresses over. agent/shell/daemon uses the same value.
 const leaveTime = 2 * time.Second
 
-// leave has an agent leave the membership, and give up what others take over, if it has leaveOnStop.
+// leave makes an agent leave the membership, and runs events until it has handed its addresses over, for at most
+// leaveTime. It does nothing with Options.NoLeaveOnStop.
 func (w *World) leave(n *Node) error {
 	p := n.agent
-	if w.opts.NoLeaveOnStop || n == w.control || p == nil || p.dead || p.paused {
+	if w.opts.NoLeaveOnStop || n == w.controllerNode || p == nil || p.dead || p.paused {
 		return nil
 	}
 	w.members.Stop(n.name, true)
-	told := false
-	p.post("members", func() { // after what it was told of the members before
-		p.hear(loopOf(p).Leaving())
-		told = true
+	delivered := false
+	p.post("members", func() { // after any member events that are already queued
+		p.receive(loopOf(p).Leaving())
+		delivered = true
 	})
-	return w.queue.Until(leaveTime, func() bool { return p.dead || told && loopOf(p).Left() })
+	return w.queue.Until(leaveTime, func() bool { return p.dead || (delivered && loopOf(p).Left()) })
 }
 
-// stopAgent ends an agent on purpose.
+// stopAgent shuts an agent down cleanly. It does not announce that the agent leaves; see leave.
 func (w *World) stopAgent(n *Node) {
-	n.awaitsAPI, n.heldBack = false, false
+	n.awaitsAPI = false
+	n.pausedBeforeStart = false
 	p := n.agent
 	if p == nil || p.dead {
 		return
@@ -351,11 +366,11 @@ func (w *World) stopAgent(n *Node) {
 }
 
 func (w *World) endAgent(p *proc) {
-	p.node.EnforcesEncryption() // it can tell only while the agent runs
+	p.node.EnforcesEncryption() // update n.encryption.ready, which needs a live agent
 	p.dead = true
-	w.disturbed()
+	w.unsettleGossip()
 	w.queue.Drop(p.lane)
-	for _, k := range p.watched() {
+	for _, k := range p.watchedKinds() {
 		w.queue.Drop(p.watchLane(k))
 	}
 	for _, s := range p.streams() {
@@ -364,13 +379,13 @@ func (w *World) endAgent(p *proc) {
 	if p.node.ns != nil {
 		p.node.ns.CloseHealth()
 	}
-	containers{w}.connectionLost(p)
+	containerRuntime{w}.connectionLost(p)
 }
 
-// pauseAgent stops an agent's process without ending it: memory and sockets stay.
+// pauseAgent pauses or resumes an agent, as SIGSTOP and SIGCONT do. A paused agent keeps its memory and sockets.
 func (w *World) pauseAgent(n *Node, paused bool) {
 	if n.awaitsAPI {
-		n.heldBack = paused
+		n.pausedBeforeStart = paused
 		w.startAgent(n)
 		return
 	}
@@ -386,14 +401,14 @@ func (w *World) pauseAgent(n *Node, paused bool) {
 		n.ns.PauseHealth(paused)
 	}
 	w.queue.Hold(p.lane, paused)
-	for _, k := range p.watched() {
+	for _, k := range p.watchedKinds() {
 		w.queue.Hold(p.watchLane(k), paused)
 	}
-	w.disturbed()
+	w.unsettleGossip()
 	w.members.Changed()
 }
 
-// clockSeam is boundary.Clock of one agent: the world's clock, with the node's skew.
+// clockSeam implements boundary.Clock for one process. Its time is the world's time plus the node's skew.
 type clockSeam struct{ p *proc }
 
 func (c clockSeam) Now() time.Time {

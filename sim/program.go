@@ -27,17 +27,17 @@ type Program struct {
 // SetProgram makes every node run a program. Call it before the first node is added.
 func (w *World) SetProgram(p Program) { w.program = &p }
 
-func (w *World) alone() bool { return w.program != nil && w.program.Alone }
+func (w *World) programReplacesAgent() bool { return w.program != nil && w.program.Alone }
 
 // Process is a Program on one node, from its start to its end.
 type Process struct {
 	Node *Node
 
-	handle       func(kube.Event)
-	stream       *kube.Stream
-	lane         string
-	pumped       map[kube.Kind]bool
-	dead, paused bool
+	handle         func(kube.Event)
+	stream         *kube.Stream
+	lane           string
+	deliveryQueued map[kube.Kind]bool
+	dead, paused   bool
 }
 
 // Process returns the process of the world's Program on the node, or nil if it is not running or is paused.
@@ -69,9 +69,10 @@ func (p *Process) Write(class, text string, do func() error) error {
 	if p.dead {
 		return errFault
 	}
-	n, w := p.Node, p.Node.world
+	n := p.Node
+	w := p.Node.world
 	var mode effects.Mode
-	if w.alone() {
+	if w.programReplacesAgent() {
 		mode = n.faults.Hit(class)
 	}
 	w.log.Add(w.queue.Now(), w.program.Name, n.name, class, " ", string(mode), " ", text)
@@ -96,18 +97,18 @@ func (p *Process) Write(class, text string, do func() error) error {
 // Fail fails the run. A program calls it if the model of Linux rejects a write that should work.
 func (p *Process) Fail(err error) {
 	w := p.Node.world
-	w.problem(fmt.Sprintf("%s on %s: %v", w.program.Name, p.Node.name, err))
+	w.reportProblem(fmt.Sprintf("%s on %s: %v", w.program.Name, p.Node.name, err))
 }
 
 // startProgram starts the world's Program on a node, unless it is running.
 func (w *World) startProgram(n *Node) {
-	if w.program == nil || !n.up || n.process != nil && !n.process.dead {
+	if w.program == nil || !n.up || (n.process != nil && !n.process.dead) {
 		return
 	}
 	if n.process == nil {
 		n.ns.Reseed(w.opts.Seed<<8 | uint64(n.index))
 	}
-	p := &Process{Node: n, lane: n.name + "/" + w.program.Name, pumped: map[kube.Kind]bool{}}
+	p := &Process{Node: n, lane: n.name + "/" + w.program.Name, deliveryQueued: map[kube.Kind]bool{}}
 	n.process = p
 	p.pause(false)
 	var err error
@@ -127,12 +128,12 @@ func (p *Process) pump() {
 		return
 	}
 	for _, k := range p.stream.Pending() {
-		if p.pumped[k] {
+		if p.deliveryQueued[k] {
 			continue
 		}
-		p.pumped[k] = true
+		p.deliveryQueued[k] = true
 		p.Node.world.queue.Post(p.lane+"/"+string(k), "watch", func() {
-			p.pumped[k] = false
+			p.deliveryQueued[k] = false
 			if p.dead {
 				return
 			}
@@ -167,10 +168,11 @@ func (p *Process) end() {
 	}
 }
 
-// Quiet reports whether the process gets all watch events, and no fault waits for its writes.
+// Quiet reports whether the process has received all watch events, and no fault affects its watches or writes.
 func (p *Process) Quiet() bool {
-	w, name := p.Node.world, p.Node.name
-	return w.apiReachable(name) && !w.Kube.Faulted(name) && !p.Node.faulted() && len(p.stream.Pending()) == 0
+	w := p.Node.world
+	name := p.Node.name
+	return w.apiReachable(name) && !w.Kube.Faulted(name) && !p.Node.hasActiveFault() && len(p.stream.Pending()) == 0
 }
 
 // programOp is AgentOp for a program that runs instead of the agent.
@@ -191,7 +193,7 @@ func (w *World) programOp(n *Node, op string) error {
 	return nil
 }
 
-// Streams returns the streams that are sending.
+// Streams returns the traffic streams that have been started and not stopped.
 func (w *World) Streams() []*Stream { return slices.Clone(w.streams) }
 
 // Socket returns the flow and the source port of a stream that keeps one connection, and false for other streams.
@@ -202,7 +204,7 @@ func (s *Stream) Socket() (Flow, uint16, bool) {
 	return s.conn.flow, s.conn.sport, true
 }
 
-func portUnreachable(p *packet.Packet) bool {
-	return p.Proto == packet.ProtoICMP && p.ICMPType == packet.ICMPUnreachable && p.ICMPCode == 3 ||
-		p.Proto == packet.ProtoICMPv6 && p.ICMPType == packet.ICMPv6Unreachable && p.ICMPCode == 4
+func isPortUnreachable(p *packet.Packet) bool {
+	return (p.Proto == packet.ProtoICMP && p.ICMPType == packet.ICMPUnreachable && p.ICMPCode == 3) ||
+		(p.Proto == packet.ProtoICMPv6 && p.ICMPType == packet.ICMPv6Unreachable && p.ICMPCode == 4)
 }

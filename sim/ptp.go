@@ -13,13 +13,13 @@ import (
 	"towtank/sim/host"
 )
 
-// referencePlugins are those that come after one that makes the interface.
+// referencePlugins are the CNI reference plugins that are chained after the plugin that creates the interface.
 var referencePlugins = []string{"bandwidth", "firewall", "portmap", "sbr", "tuning", "vrf"}
 
-// otherPlugin calls a plugin that is not the agent's; false if the configuration names the agent's. The reference
-// plugins ptp and portmap have a model. Portmap hands on prev, the result of the plugin
-// before it. The other reference plugins made nothing here, so that there is nothing to take back by a DEL.
-func (n *Node) otherPlugin(conf string, verb boundary.CNIVerb, s *sandbox, prev *boundary.CNIResult) (
+// callOtherPlugin runs the CNI plugin named in conf, or returns false if conf is for Towtank's plugin. Only ptp and
+// portmap are modelled; portmap passes on prev, the result of the previous plugin. Other plugins fail, except that a
+// DEL succeeds for referencePlugins, which have nothing to undo.
+func (n *Node) callOtherPlugin(conf string, verb boundary.CNIVerb, s *sandbox, prev *boundary.CNIResult) (
 	boundary.CNIReply, bool) {
 	if conf == "" {
 		return boundary.CNIReply{}, false
@@ -30,8 +30,8 @@ func (n *Node) otherPlugin(conf string, verb boundary.CNIVerb, s *sandbox, prev 
 	}
 	n.ByHand()
 	refused := func(err error) (boundary.CNIReply, bool) {
-		return boundary.CNIReply{Err: &boundary.CNIError{Code: boundary.CNIConfigInterface, Msg: c.Type + ": " + err.Error()}},
-			true
+		cniErr := &boundary.CNIError{Code: boundary.CNIConfigInterface, Msg: c.Type + ": " + err.Error()}
+		return boundary.CNIReply{Err: cniErr}, true
 	}
 	switch {
 	case c.Type == "ptp":
@@ -51,13 +51,13 @@ func (n *Node) otherPlugin(conf string, verb boundary.CNIVerb, s *sandbox, prev 
 		return refused(err)
 	}
 	var made *boundary.CNIResult
-	there := !s.Lost() && s.Net.Link(s.Ifname) != nil
+	exists := !s.Lost() && s.Net.Link(s.Ifname) != nil
 	switch {
 	case verb == boundary.CNIAdd:
 		made, err = n.ptp(s, given)
-	case verb == boundary.CNICheck && !there:
+	case verb == boundary.CNICheck && !exists:
 		err = fmt.Errorf("no interface %s", s.Ifname)
-	case verb == boundary.CNIDel && there:
+	case verb == boundary.CNIDel && exists:
 		_, err = s.Net.Exec("ip link delete " + s.Ifname)
 	}
 	if err != nil {
@@ -66,8 +66,8 @@ func (n *Node) otherPlugin(conf string, verb boundary.CNIVerb, s *sandbox, prev 
 	return boundary.CNIReply{Result: made}, true
 }
 
-// ptp makes a pair of links. The host's end has the addresses of the container's next hops, and the host a route to each
-// address of the container.
+// ptp models an ADD of the ptp plugin, and connects the sandbox with a veth pair. The host's end gets the gateway
+// addresses, and the host gets a route to each address of the container.
 func (n *Node) ptp(s *sandbox, g *boundary.Given) (*boundary.CNIResult, error) {
 	if len(g.Gateways) != len(g.IPs) {
 		return nil, fmt.Errorf("found addresses %v with next hops %v, allowed: one for each", g.IPs, g.Gateways)
@@ -78,7 +78,7 @@ func (n *Node) ptp(s *sandbox, g *boundary.Given) (*boundary.CNIResult, error) {
 	if err != nil {
 		return nil, err
 	}
-	n.ofPTP[name] = true
+	n.ptpLinks[name] = true
 	type command struct {
 		in   *host.Netns
 		text string
@@ -89,7 +89,9 @@ func (n *Node) ptp(s *sandbox, g *boundary.Given) (*boundary.CNIResult, error) {
 	all := []command{on(n.ns, "ip link set %s up", name), on(s.Net, "ip link set lo up"),
 		on(s.Net, "ip link set %s up", s.Ifname)}
 	for i, ip := range g.IPs {
-		gw, a, family := g.Gateways[i], ip.Addr(), "-4"
+		gw := g.Gateways[i]
+		a := ip.Addr()
+		family := "-4"
 		if a.Is6() {
 			family = "-6"
 		}

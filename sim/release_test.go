@@ -7,8 +7,8 @@ import (
 	"towtank/agent/boundary"
 )
 
-// While agents of an earlier release run, an address stays where they would have it, though something that they do not
-// know would move it: else a node of each release would hold it.
+// While agents of an earlier release run, an address stays where that release places it, even if a newer rule would
+// move it. Otherwise one node of each release would hold it.
 func TestAddressesArePlacedAsEarlierReleasesDo(t *testing.T) {
 	service := func(name, policy string) []byte {
 		return fmt.Appendf(nil, `{apiVersion: v1, kind: Service, metadata: {name: %s, namespace: default, annotations: {
@@ -61,13 +61,15 @@ func TestAddressesArePlacedAsEarlierReleasesDo(t *testing.T) {
   spec: {ipRanges: [{start: 172.18.0.50, end: 172.18.0.50}], nodeSelector: {}}}`))
 			apply(w, service("a", "Cluster"))
 			has := func(node string) bool { return w.Node(node).ns.HasAddress(mustAddr("172.18.0.50")) }
-			holder, other := "n1", "n2"
+			holder := "n1"
+			other := "n2"
 			if has(other) {
 				holder, other = other, holder
 			}
 			c.change(w, holder, other)
 			if has(holder) != earlier || has(other) == earlier {
-				t.Errorf("%s, earlier agents %t: on %s %t, on %s %t", name, earlier, holder, has(holder), other, has(other))
+				t.Errorf("%s, earlier agents %t: on %s %t, on %s %t",
+					name, earlier, holder, has(holder), other, has(other))
 			}
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// ready returns how long a node takes until its agent has nothing left to do, and Pods can start.
-func ready(t *testing.T, w *World, n *Node, limit time.Duration) time.Duration {
+// timeUntilReady runs the world until the node's agent is ready and idle, and returns the virtual time that this took.
+func timeUntilReady(t *testing.T, w *World, n *Node, limit time.Duration) time.Duration {
 	t.Helper()
 	from := w.Now()
 	if err := w.Await(func() bool { return loopOf(n.agent).Ready() && loopOf(n.agent).Idle() }, limit); err != nil {
@@ -19,12 +19,12 @@ func ready(t *testing.T, w *World, n *Node, limit time.Duration) time.Duration {
 	return w.Now() - from
 }
 
-// Open vSwitch sets the device of the gateway port down and up again when it gives it its address. It may read that the
-// device is down just before the agent sets it up, and leave it down. Whenever that happens, the agent notices, and
-// what the kernel refused meanwhile does not wait for a back-off.
+// Open vSwitch sets the gateway's device down and up when it assigns its MAC address. If that races with the agent
+// setting the device up, it can stay down. The agent must notice this at any moment, and retry the rejected writes
+// without a backoff.
 func TestGatewayGoesDownAtStart(t *testing.T) {
 	const step = 200 * time.Microsecond
-	for _, down := range []time.Duration{step, 0} { // 0: for good
+	for _, down := range []time.Duration{step, 0} { // 0 leaves it down
 		for at, idle := time.Duration(0), false; !idle; at += step {
 			w := newWorld(t, 1, "n1", "n2")
 			n := w.Node("n1")
@@ -46,14 +46,14 @@ func TestGatewayGoesDownAtStart(t *testing.T) {
 				w.Advance(down)
 				run("ip link set gw0 up")
 			}
-			if took := ready(t, w, n, 2*time.Minute); took > 500*time.Millisecond {
+			if took := timeUntilReady(t, w, n, 2*time.Minute); took > 500*time.Millisecond {
 				t.Errorf("down for %s, %s after the agent set it up: ready %s later", down, at, took)
 			}
 		}
 	}
 }
 
-// Whatever the agent hears last, the node is ready soon after it.
+// The node is ready soon after its last source has synced, whichever source that is.
 func TestReadyAfterTheLastSource(t *testing.T) {
 	for _, late := range []struct {
 		what       string
@@ -92,7 +92,7 @@ func TestReadyAfterTheLastSource(t *testing.T) {
 		if err := late.give(w, n); err != nil {
 			t.Fatal(err)
 		}
-		if took := ready(t, w, n, 2*time.Minute); took > 2*time.Second {
+		if took := timeUntilReady(t, w, n, 2*time.Minute); took > 2*time.Second {
 			t.Errorf("%s: the node was ready %s later", late.what, took)
 		}
 	}

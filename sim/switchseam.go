@@ -8,21 +8,23 @@ import (
 	"towtank/sim/effects"
 )
 
-// switchSeam is datapath.Switch on a simulated switch.
+// switchSeam implements datapath.Switch on a simulated switch.
 type switchSeam struct{ p *proc }
 
 func (s switchSeam) Features() datapath.Features {
 	f := s.p.node.features()
-	if s.p.node.tunnels.nowhere() {
+	if s.p.node.tunnels.unavailable() {
 		f.NoTunnels = Uplink + " is no bridge of Open vSwitch"
 	}
 	return f
 }
 
-// KeepPorts has the model's switches be as those of an old version, see datapath.Features. It is for before there are nodes.
+// KeepPorts sets Options.KeepsPorts, which makes the simulated switches behave like an old version of Open vSwitch; see
+// datapath.Features. Call it before adding nodes.
 func (w *World) KeepPorts(keep bool) { w.opts.KeepsPorts = keep }
 
-// features are those of the node's switch, which may be Open vSwitch's code.
+// features returns the features of the node's switch. A switch that runs real Open vSwitch code reports KeepsPorts
+// itself.
 func (n *Node) features() datapath.Features {
 	f := datapath.Features{Datapath: n.world.opts.Datapath, KeepsPorts: n.world.opts.KeepsPorts}
 	if real, ok := n.sw.(interface{ Features() datapath.Features }); ok {
@@ -55,8 +57,8 @@ func (s switchSeam) Apply(stage datapath.Stage, ops []datapath.Op, done func([]d
 					fmt.Errorf("stage %s is not one of the switch", stage))
 			}
 		},
-		refuse: func(err error, unknown bool) { done(datapath.AllResults(len(ops), outcome(unknown), err)) },
-		answer: func() { done(results) },
+		fail:    func(err error, unknown bool) { done(datapath.AllResults(len(ops), outcome(unknown), err)) },
+		respond: func() { done(results) },
 	})
 }
 
@@ -93,8 +95,8 @@ func (s switchSeam) FlushConntrack(tuples []datapath.Tuple, done func(error)) {
 			}
 			n.sw.FlushConntrack(tuples)
 		},
-		refuse: func(e error, _ bool) { done(e) },
-		answer: func() { done(err) },
+		fail:    func(e error, _ bool) { done(e) },
+		respond: func() { done(err) },
 	})
 }
 
@@ -107,7 +109,7 @@ func (s switchSeam) DumpConntrack(zones []uint16, done func([]datapath.Conntrack
 			return func() { done(nil, errOVSDown) }
 		}
 		var entries []datapath.ConntrackEntry
-		if len(zones) > 0 { // the model takes an empty list for all zones, and the real driver for none
+		if len(zones) > 0 { // an empty list means all zones to the model, but none to the real driver
 			entries = n.sw.DumpConntrack(zones)
 		}
 		return func() { done(entries, nil) }
@@ -126,7 +128,7 @@ func (s switchSeam) ResolveTunnel(peers []netip.Addr, done func(error)) {
 				}
 			}
 		},
-		refuse: func(e error, _ bool) { done(e) },
-		answer: func() { done(err) },
+		fail:    func(e error, _ bool) { done(e) },
+		respond: func() { done(err) },
 	})
 }

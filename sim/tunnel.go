@@ -15,9 +15,9 @@ const (
 	portVXLAN  = 4789
 )
 
-// tunnels sends and receives the tunnel packets of a node's switch. In userspace it has a neighbour table of its
-// own: a packet to a neighbour that is not in the table is lost, and the neighbour asked for. The kernel's tunnel
-// packets are the host's like any other.
+// tunnels sends and receives the tunnel packets of a node's switch. The userspace datapath has its own neighbour table:
+// if the next hop is not in it, the packet is dropped and the next hop is resolved. With the kernel datapath, the host
+// sends tunnel packets like any others.
 type tunnels struct {
 	n          *Node
 	neighbours tunnelNeighbours
@@ -34,7 +34,7 @@ func (t *tunnels) port() uint16 {
 	return portGeneve
 }
 
-// hop returns the neighbour by which a peer is reached: itself, or the router of its network.
+// hop returns the next hop towards peer: the router of its VLAN network, or else peer itself.
 func (t *tunnels) hop(peer netip.Addr) netip.Addr {
 	for _, nw := range t.n.world.nets { //determinism:ignore networks do not overlap
 		if nw.cidr.Contains(peer) {
@@ -44,7 +44,8 @@ func (t *tunnels) hop(peer netip.Addr) netip.Addr {
 	return peer
 }
 
-// resolve has the kernel confirm a neighbour, and gives the result to the switch. The daemon does the same.
+// resolve makes the kernel confirm the MAC address of the next hop towards peer, and stores it in the switch's
+// neighbour table, as the real agent does. It reports whether the next hop replied.
 func (t *tunnels) resolve(peer netip.Addr) bool {
 	n, hop := t.n, t.hop(peer)
 	n.world.resolving = hop
@@ -56,8 +57,8 @@ func (t *tunnels) resolve(peer netip.Addr) bool {
 	return found
 }
 
-// tunnelPeer returns the only node that gets an ARP request or neighbour solicitation; "" if all machines do. Each
-// node asks for each other one, so in a large cluster these requests are not flooded.
+// tunnelPeer returns the only node that should receive an ARP request or neighbour solicitation for asked, or "" to
+// flood it. Every node resolves every other node as a tunnel peer, so a large cluster does not flood those requests.
 func (w *World) tunnelPeer(asked netip.Addr) string {
 	if asked != w.resolving || !w.isLarge() {
 		return ""
@@ -70,19 +71,19 @@ func (w *World) tunnelPeer(asked netip.Addr) string {
 	return ""
 }
 
-// send takes a frame that leaves by the tunnel port.
+// send encapsulates a frame that leaves the switch by the tunnel port, and sends it to dst.
 func (t *tunnels) send(port *ovs.PortState, p *packet.Packet, dst, src netip.Addr, id uint64) {
 	n := t.n
 	if !dst.IsValid() || dst.IsUnspecified() {
 		return // flooded to a port without a fixed end: it goes nowhere
 	}
-	if t.nowhere() {
+	if t.unavailable() {
 		n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel",
 			Text: "no bridge of Open vSwitch leads to " + dst.String(), Drop: true})
 		return
 	}
 	n.leftSwitch(p)
-	if n.world.kernel() {
+	if n.world.usesKernelDatapath() {
 		t.sendByKernel(port, p, dst, src, id)
 		return
 	}
@@ -91,7 +92,7 @@ func (t *tunnels) send(port *ovs.PortState, p *packet.Packet, dst, src netip.Add
 	if !known {
 		lost := packet.NoTunnelNeighbour{Addr: hop}
 		n.world.trace(packet.StepOf(n.name, "tunnel", lost, true))
-		n.world.traffic.lost(p, lost)
+		n.world.traffic.recordLoss(p, lost)
 		n.world.resolving = hop
 		n.ns.Solicit(Uplink, hop)
 		return
@@ -99,12 +100,13 @@ func (t *tunnels) send(port *ovs.PortState, p *packet.Packet, dst, src netip.Add
 	if gateway := n.Gateway(dst.Is6()); !src.IsValid() && n.ns.SourceTo(dst) != gateway {
 		src = n.transport(dst.Is6()) // else the route leads into the bridge, and the host picks its gateway's address
 	}
-	// In userspace nobody tells the sender of a packet that does not fit.
-	t.transmit(t.around(p, dst, src, id), func(p *packet.Packet) error { return n.ns.SendUnfilteredTo(Uplink, mac, p) })
+	// The userspace datapath sends no ICMP error for a packet that exceeds the MTU.
+	outer := t.encapsulate(p, dst, src, id)
+	t.transmit(outer, func(p *packet.Packet) error { return n.ns.SendUnfilteredTo(Uplink, mac, p) })
 }
 
-// around returns the tunnel packet that carries a frame. Open vSwitch sets DF (df_default).
-func (t *tunnels) around(p *packet.Packet, dst, src netip.Addr, id uint64) *packet.Packet {
+// encapsulate returns the tunnel packet that carries frame p. It sets DF, as Open vSwitch does (df_default).
+func (t *tunnels) encapsulate(p *packet.Packet, dst, src netip.Addr, id uint64) *packet.Packet {
 	outer := &packet.Packet{DF: true, Proto: packet.ProtoUDP, SrcPort: 49152 + uint16(id&0x3fff), DstPort: t.port(),
 		TTL: 64, Inner: p, TunnelID: id, Trace: p.Trace, Mark: p.Mark}
 	outer.SetIPs(src, dst)
@@ -120,14 +122,15 @@ func (t *tunnels) transmit(outer *packet.Packet, send func(*packet.Packet) error
 	}
 }
 
-// sendByKernel is send on the kernel's datapath. The host's rules and routes decide, by the mark of the frame, and
-// choose the source address. The sender of what does not fit and may not be fragmented gets an ICMP error, out of the
-// tunnel and in the name of its destination (skb_tunnel_check_pmtu).
+// sendByKernel implements send for the kernel datapath. The host routes the tunnel packet by the frame's mark, and
+// chooses its source address. If the frame is too big and may not be fragmented, its sender gets an ICMP error instead,
+// which appears to come through the tunnel from the frame's destination (skb_tunnel_check_pmtu).
 func (t *tunnels) sendByKernel(port *ovs.PortState, p *packet.Packet, dst, src netip.Addr, id uint64) {
 	n := t.n
-	outer := t.around(p, dst, src, id)
+	outer := t.encapsulate(p, dst, src, id)
 	over := outer.Length() - n.ns.Link(Uplink).MTU()
-	if over <= 0 || p.IsICMPError() || p.EthType != packet.EthIPv6 && !p.DF {
+	mayFragment := p.EthType != packet.EthIPv6 && !p.DF
+	if over <= 0 || p.IsICMPError() || mayFragment {
 		n.world.resolving = dst
 		t.transmit(outer, n.ns.Send)
 		return
@@ -136,8 +139,11 @@ func (t *tunnels) sendByKernel(port *ovs.PortState, p *packet.Packet, dst, src n
 		EthSrc: p.EthDst, EthDst: p.EthSrc, TTL: 64, Inner: p, PathMTU: p.Length() - over, Trace: p.Trace,
 		Proto: packet.ProtoICMP, ICMPType: packet.ICMPUnreachable, ICMPCode: packet.CodeFragmentationNeeded,
 	}
-	if e.SetIPs(p.Dst, p.Src); p.EthType == packet.EthIPv6 {
-		e.Proto, e.ICMPType, e.ICMPCode = packet.ProtoICMPv6, packet.ICMPv6PacketTooBig, 0
+	e.SetIPs(p.Dst, p.Src)
+	if p.EthType == packet.EthIPv6 {
+		e.Proto = packet.ProtoICMPv6
+		e.ICMPType = packet.ICMPv6PacketTooBig
+		e.ICMPCode = 0
 	}
 	e.Mark = outer.Mark // Linux turns the packet itself into the error
 	n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel", Drop: true,
@@ -145,18 +151,27 @@ func (t *tunnels) sendByKernel(port *ovs.PortState, p *packet.Packet, dst, src n
 	n.world.packets.Add(func() { n.sw.ReceiveTunnel(port.OFPort, e, dst, n.transport(dst.Is6()), id) })
 }
 
-// nowhere reports whether tunnels lead nowhere: the userspace datapath sends by its own bridges only.
-func (t *tunnels) nowhere() bool { return t.n.world.opts.PlainUplinks && !t.n.world.kernel() }
+// unavailable reports whether the node cannot send tunnel packets. The userspace datapath can send them only through an
+// OVS bridge, and with Options.PlainUplinks the uplink is in none.
+func (t *tunnels) unavailable() bool {
+	return t.n.world.opts.PlainUplinks && !t.n.world.usesKernelDatapath()
+}
 
 // endsInBridge reports whether the switch gets a packet from the uplink before the host sees it. The userspace datapath
 // ends tunnels in the bridge on the uplink, by address and port alone. With the kernel's datapath the host comes first.
 func (t *tunnels) endsInBridge(p *packet.Packet) bool {
-	return !t.n.world.kernel() && p.Proto == packet.ProtoUDP && p.DstPort == t.port() && t.n.ns.HasAddress(p.Dst)
+	if t.n.world.usesKernelDatapath() {
+		return false
+	}
+	return p.Proto == packet.ProtoUDP && p.DstPort == t.port() && t.n.ns.HasAddress(p.Dst)
 }
 
-// snoop shows a frame from the uplink to the neighbour table of a userspace switch.
+// snoop lets the neighbour table of a userspace switch learn from a frame that arrives on the uplink.
 func (t *tunnels) snoop(p *packet.Packet) {
-	if t.n.world.kernel() || p.VLAN != 0 || !p.EthDst.IsMulticast() && p.EthDst != t.n.ns.Link(Uplink).MAC() {
+	if t.n.world.usesKernelDatapath() || p.VLAN != 0 {
+		return
+	}
+	if !p.EthDst.IsMulticast() && p.EthDst != t.n.ns.Link(Uplink).MAC() {
 		return
 	}
 	switch {
@@ -169,8 +184,9 @@ func (t *tunnels) snoop(p *packet.Packet) {
 	}
 }
 
-// take sees every frame from the uplink. It drops what comes to the tunnel port and is no tunnel packet.
-func (t *tunnels) take(p *packet.Packet) bool {
+// interceptFrame is called for every frame from the uplink, and lets the neighbour table learn from it. It returns
+// true, to drop the frame, if it is addressed to a userspace switch's tunnel port but is not a tunnel packet.
+func (t *tunnels) interceptFrame(p *packet.Packet) bool {
 	n := t.n
 	t.snoop(p)
 	if p.Inner != nil || !t.endsInBridge(p) {
@@ -181,26 +197,27 @@ func (t *tunnels) take(p *packet.Packet) bool {
 	return true
 }
 
-// receive takes a tunnel packet that arrived on the node.
+// receive decapsulates a tunnel packet that has arrived on the node, and passes the inner frame to the switch. It
+// returns an ICMP error for the sender, or nil.
 func (t *tunnels) receive(in *packet.Packet) *packet.Packet {
 	n := t.n
 	if in.Inner == nil {
 		return nil
 	}
-	if !n.ovsUp && !n.world.kernel() {
+	if !n.ovsUp && !n.world.usesKernelDatapath() {
 		n.world.trace(packet.StepOf(n.name, "tunnel", packet.SwitchDown{}, true))
 		return nil
 	}
 	st := cmp.Or(n.sw.PortByName("tun0"), n.sw.PortByName(antreaTunnel))
 	if st == nil || st.OFPort == 0 {
 		n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel", Text: "no tunnel port", Drop: true})
-		return closedPort(in)
+		return portUnreachableReply(in)
 	}
 	n.world.trace(packet.TraceStep{Node: n.name, Where: "tunnel",
 		Text: "from " + in.Src.String() + " to " + in.Dst.String()})
 	inner := in.Inner
 	inner.Mark = in.Mark // only the kernel's datapath sees it
-	inner.Unauthenticated = n.world.kernel() && !in.Decrypted
+	inner.Unauthenticated = n.world.usesKernelDatapath() && !in.Decrypted
 	n.world.packets.Add(func() { n.sw.ReceiveTunnel(st.OFPort, inner, in.Src, in.Dst, in.TunnelID) })
 	return nil
 }

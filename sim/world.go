@@ -25,7 +25,7 @@ import (
 	"towtank/sim/schedule"
 )
 
-// Options is what a world is made with. A field that is zero gets its default.
+// Options configures a World. A zero field gets its default.
 type Options struct {
 	Seed                 uint64
 	V4, V6               bool   // families; neither: IPv4
@@ -33,7 +33,7 @@ type Options struct {
 	Tunnel               string // geneve, vxlan
 	Datapath             string // netdev (default), in userspace; or system, the kernel's
 	KeepsPorts           bool   // see datapath.Features
-	PlainUplinks         bool   // uplinks are in no bridge of Open vSwitch: with netdev nothing leaves by tunnels
+	PlainUplinks         bool   // uplinks are in no OVS bridge, so tunnels do not work with netdev
 	NoProxyAll           bool
 	NoProxyLoadBalancers bool
 	MaxEgressIPsPerNode  int // default 255; -1 for none
@@ -51,11 +51,11 @@ type Options struct {
 	SecondNIC            bool
 	Functions            int // virtual functions of a card, see Function
 	ServiceCIDRs         []netip.Prefix
-	NodePorts            [2]uint16 // the first and the last that a Service may ask for
+	NodePorts            [2]uint16 // the first and last port of the NodePort range
 	Membership           string
 	NetworkPolicy        string         // default enforce
 	FlowLog              string         // with all, the nodes always record allowed connections
-	Encryption           string         // the setting with which nodes begin; it needs the datapath system
+	Encryption           string         // the initial setting of all nodes; needs the datapath "system"
 	ClusterCIDRs         []netip.Prefix // see ClusterCIDRsWith
 	Resolvers            []string
 	MinDomainTTL         time.Duration
@@ -64,52 +64,58 @@ type Options struct {
 	MemberRejoin         time.Duration
 	AuditEvery           time.Duration
 	Thresholds           config.Thresholds
-	// Dirty has every node boot with what other software has left on it, see Dirt.
+	// Dirty makes every node boot with state that other software has left, see Dirt.
 	Dirty bool
 	// LogTo, if set, gets every line of the event log.
 	LogTo io.Writer
-	// AgentLog, if set, gets what the agents and the controller log.
+	// AgentLog, if set, gets the log lines of the agents and the controller.
 	AgentLog func(LogEntry)
-	// NewSwitch makes the switch of a node; nil: the model. Only the model can take packets back: see CanPeek.
+	// NewSwitch, if set, creates each node's switch instead of the model. Peek is then unavailable, see CanPeek.
 	NewSwitch func(node string, c ovs.Config) (Switch, error)
 	// RestartAfterDeath, if positive, is how long after a fault has killed an agent it is started again.
 	RestartAfterDeath time.Duration
 }
 
+// The values of Options.Datapath.
+const (
+	userspaceDatapath = "netdev"
+	kernelDatapath    = "system"
+)
+
 func (o *Options) defaults() {
 	if !o.V4 && !o.V6 {
 		o.V4 = true
 	}
-	set(&o.Traffic, "encap")
-	set(&o.Tunnel, "geneve")
-	set(&o.Datapath, "netdev")
-	set(&o.LoadBalancerMode, "nat")
-	set(&o.Membership, "local")
-	set(&o.NetworkPolicy, "enforce")
-	set(&o.MaxEgressIPsPerNode, 255)
-	set(&o.PodCIDRSize, 24)
-	set(&o.MemberTimeout, 15*time.Second)
-	set(&o.MemberRejoin, 60*time.Second)
-	set(&o.AuditEvery, 60*time.Second)
+	setDefault(&o.Traffic, "encap")
+	setDefault(&o.Tunnel, "geneve")
+	setDefault(&o.Datapath, userspaceDatapath)
+	setDefault(&o.LoadBalancerMode, "nat")
+	setDefault(&o.Membership, "local")
+	setDefault(&o.NetworkPolicy, "enforce")
+	setDefault(&o.MaxEgressIPsPerNode, 255)
+	setDefault(&o.PodCIDRSize, 24)
+	setDefault(&o.MemberTimeout, 15*time.Second)
+	setDefault(&o.MemberRejoin, 60*time.Second)
+	setDefault(&o.AuditEvery, 60*time.Second)
 	if len(o.ServiceCIDRs) == 0 {
 		o.ServiceCIDRs = []netip.Prefix{netip.MustParsePrefix("10.96.0.0/16"), netip.MustParsePrefix("fd00:96::/112")}
 	}
 }
 
-func set[T comparable](p *T, v T) {
+func setDefault[T comparable](p *T, v T) {
 	var zero T
 	if *p == zero {
 		*p = v
 	}
 }
 
-// epoch is when every world begins.
+// epoch is the virtual time at which every world starts.
 var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 var errConflict = apierrors.NewConflict(schema.GroupResource{Group: "crd.antrea.io", Resource: "egresses"}, "",
 	errors.New("the object has been modified (a fault of the scenario)"))
 
-// World is one simulated cluster and what is around it. It is for one goroutine.
+// World is a simulated cluster with its network and external hosts. It is not safe for concurrent use.
 type World struct {
 	opts  Options
 	queue *schedule.Queue
@@ -121,70 +127,72 @@ type World struct {
 	packets  *packet.Queue
 	fabric   *fabric.Fabric
 	members  *gossip.Members
-	kubelet  any // see hidden.go
+	kubelet  any // see opaque.go
 	batching sliceBatching
-	// kubeletWoken is set while the kubelet is about to look at changedPods.
+	// kubeletWoken is set while an event is queued in which the kubelet syncs changedPods.
 	kubeletWoken bool
 
-	nodes      map[string]*Node
-	nodeOrder  []*Node // without those that were removed
-	externals  map[string]*External
-	extOrder   []*External
-	nets       map[string]*network
-	namespaces map[string]*host.Netns // by name: those of containers
-	control    *Node                  // the machine of the pool allocation
+	nodes          map[string]*Node
+	nodeOrder      []*Node // without those that were removed
+	externals      map[string]*External
+	extOrder       []*External
+	nets           map[string]*network
+	namespaces     map[string]*host.Netns // the namespaces of containers, by container ID
+	controllerNode *Node                  // see Controller
 
-	machinesMade int // counts the nodes that there have been
+	machinesCreated int // including removed ones
 
 	program *Program // see SetProgram
 
-	gossipSettlesAt time.Time
-	lastNetwork     time.Time // when a partition, or its end, last changed who reaches whom
-	partition       *partition
-	tracer          *tracer
-	capture         *capture
-	traffic         *traffic
-	streams         []*Stream
-	changes         uint64 // counts effects, steps and closed ports: what may change the fate of a packet
-	inBeat          bool   // the streams are sending: what they cause must not make them send again
-	// OwnPodsOnly, if set before there are nodes, spares agents' watches the events of other nodes' Pods, which they
-	// ignore. A run is faster then, and takes its events in another order.
+	gossipSettlesAt   time.Time
+	lastNetworkChange time.Time // when connectivity between machines last changed
+	partition         *partition
+	tracer            *tracer
+	capture           *capture
+	traffic           *traffic
+	streams           []*Stream
+	changes           uint64 // counts effects, steps and closed ports, which can all change a verdict
+	inBeat            bool   // set while streams send, so that they do not trigger themselves
+	// OwnPodsOnly, if set before nodes are added, filters the Pods of other nodes out of the agents' watches. The
+	// agents ignore those Pods anyway. The run is faster, but its events have a different order.
 	OwnPodsOnly bool
-	// AfterEffect, if set, is called after every effect of any agent and every answer to an ADD, to check what must
-	// hold at every moment.
+	// AfterEffect, if set, is called after every effect of any agent and every reply to a CNI ADD, to check invariants
+	// that must always hold.
 	AfterEffect func()
 	// OnFrame, if set, sees every frame that a machine sends on the fabric. It must neither keep nor
 	// change it.
 	OnFrame func(from string, p *packet.Packet)
 	// OnUnauthenticated, if set, sees every packet that is marked as Unauthenticated as it leaves the switch.
 	OnUnauthenticated func(n *Node, p *packet.Packet)
-	// OnDecision, if set, is told of the decisions that agents take, by stable names.
+	// OnDecision, if set, is called with the stable name of each decision that an agent takes.
 	OnDecision func(name string)
-	// OnArrival, if set, is told of each new connection whose first packet came to a Pod or a machine, whether it is
-	// answered or not: of its source and destination there. One with a port of the client's choice may not be new.
+	// OnArrival, if set, is called for each new connection whose first packet reaches a Pod or a machine, whether or
+	// not it is answered. It gets the source and destination as seen there. Connections whose Flow.SPort may have been
+	// used before are skipped.
 	OnArrival func(f Flow, source netip.Addr, at netip.AddrPort)
-	// OnAnswer, if set, is told of each reply of DNS that has reached its client, see Ask.
+	// OnAnswer, if set, is called for each DNS reply that reaches its client, see Ask.
 	OnAnswer func(f Flow, x dns.Exchange, r Result)
-	// Zone is what all servers answer if an agent looks up a name. OnQuery, if set, is told of each such query.
+	// Zone holds the records with which all servers answer an agent's DNS queries over UDP. OnQuery, if set, is called
+	// for each such query.
 	Zone    dns.Zone
 	OnQuery func(n *Node, client, resolver netip.Addr, x dns.Exchange)
 	// BeforeEffect, if set, is called before a write of an agent takes effect.
 	BeforeEffect func(n *Node)
 	// OnProgramWrite, if set, gets each write of a Program to a node, and has to call it.
 	OnProgramWrite func(n *Node, write func() error) error
-	// BeforeTold, if set, is called before the agent of a node hears of an event, a CNI request, or an object that it
-	// has asked for.
-	BeforeTold  func(n *Node, ev any)
-	problems    []string                 // what went wrong inside the model itself
-	changedPods []string                 // Pods that the kubelet is to look at, in the order in which they changed
-	isChanged   map[string]bool          // the same Pods
-	onNode      map[string][]func(*Node) // by node: what to do once it exists
-	peek        *peeking                 // of the Peek in progress
-	branched    uint64                   // the event before which Branches last had the machines tick
-	peekPort    int                      // the last source port of a probe within a Peek, counted from peekPortFirst
-	tampered    []string                 // see Tampered
-	unused      []string                 // faults that EndFaults ended before they had hit
-	// resolving is the tunnel neighbour that a switch is asking for.
+	// BeforeTold, if set, is called before the agent of a node receives an event, a CNI request, or the result of an
+	// API Get.
+	BeforeTold      func(n *Node, ev any)
+	problems        []string                 // see Problems
+	changedPods     []string                 // Pods for the kubelet to sync, in order of change
+	isChanged       map[string]bool          // the same Pods
+	onNode          map[string][]func(*Node) // callbacks of OnNode, by node name
+	peek            *peekState               // of the Peek in progress
+	lastBranchEvent uint64                   // the event before which Branches last ran the hosts' timers
+	peekPort        int                      // the last source port in a Peek, minus peekPortFirst
+	tampered        []string                 // see Tampered
+	unusedFaults    []string                 // see UnusedFaults; these have already been removed
+	// resolving is the address of the tunnel neighbour that a node is resolving, see tunnelPeer.
 	resolving netip.Addr
 }
 
@@ -202,18 +210,18 @@ func New(opts Options) (*World, error) {
 		chance: schedule.NewChance(opts.Seed),
 	}
 	w.queue = schedule.NewQueue(epoch, w.chance.Order)
-	w.queue.Limit = w.mostEvents
+	w.queue.Limit = w.maxEvents
 	w.log = schedule.NewLog(epoch, opts.LogTo)
 	w.queue.OnEvent = func(lane, label string) { w.log.Add(w.queue.Now(), "event", lane, label) }
-	w.packets = &packet.Queue{OnLoop: func(err error) { w.problem(err.Error()) }}
+	w.packets = &packet.Queue{OnLoop: func(err error) { w.reportProblem(err.Error()) }}
 	w.traffic = newTraffic(w)
-	w.packets.OnStop = w.traffic.lost
+	w.packets.OnStop = w.traffic.recordLoss
 	w.fabric = fabric.New(fabric.Config{
 		Rand: w.chance.Network, Queue: w.packets, OnFrame: w.onFrame, Owner: w.tunnelPeer,
-		OnUnicast: w.traffic.crossed, SwitchDown: w.uplinkDown,
+		OnUnicast: w.traffic.recordHop, SwitchDown: w.uplinkDown,
 	})
 	w.members = newMembers(w)
-	w.kubelet = kubelet.New[*host.Netns](containers{w})
+	w.kubelet = kubelet.New[*host.Netns](containerRuntime{w})
 	var err error
 	w.Kube, err = kube.New(kube.Config{
 		Now: w.queue.Now, IPv4: opts.V4, IPv6: opts.V6, ServiceCIDRs: opts.ServiceCIDRs, Wake: w.pump,
@@ -227,29 +235,29 @@ func New(opts Options) (*World, error) {
 	return w, nil
 }
 
-// decision is what agents tell their decisions to: nil if nobody listens.
-func (w *World) decision() func(string) {
+// decisionHook returns the function to which agents report their decisions, or nil if OnDecision is not set.
+func (w *World) decisionHook() func(string) {
 	if w.OnDecision == nil {
 		return nil
 	}
 	return func(name string) { w.OnDecision(name) }
 }
 
-// problem notes something that went wrong inside the model: it fails the run.
-func (w *World) problem(text string) {
+// reportProblem records an error inside the simulator's models, which fails the run.
+func (w *World) reportProblem(text string) {
 	w.problems = append(w.problems, text)
 	w.log.Add(w.queue.Now(), "problem", "world", text)
 }
 
-// Problems returns what went wrong inside the model itself, and forgets it.
+// Problems returns the errors inside the simulator's models since the last call. Each of them should fail the run.
 func (w *World) Problems() []string {
 	p := w.problems
 	w.problems = nil
 	return p
 }
 
-// kernel reports whether nodes have the kernel's datapath.
-func (w *World) kernel() bool { return w.opts.Datapath == "system" }
+// usesKernelDatapath reports whether the nodes use the kernel datapath of Open vSwitch instead of the userspace one.
+func (w *World) usesKernelDatapath() bool { return w.opts.Datapath == kernelDatapath }
 
 // Options returns the options with defaults.
 func (w *World) Options() Options { return w.opts }
@@ -260,19 +268,19 @@ func (w *World) Now() time.Duration { return w.queue.Now().Sub(epoch) }
 // LogHash returns the hash of everything that happened so far.
 func (w *World) LogHash() string { return w.log.Hash() }
 
-// Note writes a line of the caller to the log: a step and its verdict.
+// Note adds a line to the event log, such as a scenario step and its verdict.
 func (w *World) Note(who, what string) { w.log.Add(w.queue.Now(), "step", who, what) }
 
 // Events returns the number of events that ran so far.
 func (w *World) Events() uint64 { return w.queue.Ran() }
 
-// BeginStep begins the random streams anew for a step of a scenario; see schedule.Chance.
+// BeginStep reseeds the random streams for the scenario step with the given text; see schedule.Chance.BeginStep.
 func (w *World) BeginStep(text string) {
 	w.changes++
 	w.chance.BeginStep(text)
 }
 
-// Step runs n events; it returns how many there were to run.
+// Step runs up to n events that are due now, and returns the number that ran.
 func (w *World) Step(n int) int {
 	for i := range n {
 		if !w.queue.Step() {
@@ -282,8 +290,9 @@ func (w *World) Step(n int) int {
 	return n
 }
 
-// Settle runs what is due and the work that follows, for at most within. The error names what is not settled by then,
-// unless a fault of the scenario explains it.
+// Settle runs events until no work is left, for at most the virtual time within. Time in which Pods start or terminate,
+// and a short grace period, may be added. The error lists the agents' unfinished work, unless an injected failure
+// explains it.
 func (w *World) Settle(within time.Duration) error {
 	for _, n := range w.nodeOrder {
 		if n.agent != nil {
@@ -291,34 +300,37 @@ func (w *World) Settle(within time.Duration) error {
 		}
 	}
 	if err := w.settleQueue(within); err != nil {
-		return fmt.Errorf("%w; most often dirty: %s", err, w.busiest())
+		return fmt.Errorf("%w; most often dirty: %s", err, w.mostDirtyUnits())
 	}
 	if w.unsettled() == nil {
 		return nil
 	}
-	// A background event just before the end, such as a member that is missed, may have given work that had no time.
+	// A background event just before the deadline, such as a member timeout, may have caused work that had no time to
+	// finish.
 	if err := w.queue.Settle(settleGrace); err != nil {
-		return fmt.Errorf("%w; most often dirty: %s", err, w.busiest())
+		return fmt.Errorf("%w; most often dirty: %s", err, w.mostDirtyUnits())
 	}
 	return w.unsettled()
 }
 
-// How many events there may be in a settle before that is called a livelock: for each Pod, and for each Pod, Service
-// and node on every node, which hears of all their changes.
+// These set how many events may run in one Settle before it counts as a livelock. There is a budget for each Pod, and
+// another for each Pod, Service and node on every node, because each agent receives all their changes.
 const (
-	eventsOfPod  = 2000
-	eventsOnNode = 100
+	eventsPerPod           = 2000
+	eventsPerObjectAndNode = 100
 )
 
-func (w *World) mostEvents() int {
-	pods, nodes := kubeletOf(w).Len(), len(w.nodeOrder)
-	return eventsOfPod*pods + eventsOnNode*nodes*(pods+len(w.Kube.List(kube.KindService))+nodes)
+func (w *World) maxEvents() int {
+	pods := kubeletOf(w).Len()
+	nodes := len(w.nodeOrder)
+	return eventsPerPod*pods + eventsPerObjectAndNode*nodes*(pods+len(w.Kube.List(kube.KindService))+nodes)
 }
 
-// settleGrace is how much longer a world that did not settle in time may take.
+// settleGrace is the extra virtual time that Settle allows if the agents still have work.
 const settleGrace = 5 * time.Second
 
-// unsettled names what is not settled, unless a fault of the scenario explains it.
+// unsettled returns an error that lists the unfinished work of all agents, except where an injected failure explains
+// it.
 func (w *World) unsettled() error {
 	var errs []error
 	for _, n := range w.nodeOrder {
@@ -329,8 +341,8 @@ func (w *World) unsettled() error {
 	return errors.Join(errs...)
 }
 
-// busiest names the units that were dirty most often since the last Settle began.
-func (w *World) busiest() string {
+// mostDirtyUnits lists the five units that became dirty most often since the last Settle began.
+func (w *World) mostDirtyUnits() string {
 	type count struct {
 		who string
 		n   int
@@ -374,12 +386,13 @@ func (w *World) pump() {
 		}
 		n.process.pump()
 	}
-	if w.control != nil && w.control.agent != nil {
-		w.control.agent.pump()
+	if w.controllerNode != nil && w.controllerNode.agent != nil {
+		w.controllerNode.agent.pump()
 	}
 }
 
-// observe sees every write to the API.
+// observe is called for every write to the API server. It logs the write, wakes the kubelet for a Pod, and retries the
+// agent's start for a Node.
 func (w *World) observe(e kube.Event) {
 	w.log.Add(w.queue.Now(), "api", string(e.Kind), string(e.Type)+" "+e.Key)
 	if e.Kind == kube.KindPod {
@@ -391,7 +404,7 @@ func (w *World) observe(e kube.Event) {
 	}
 }
 
-// podChanged notes a Pod for the kubelet to look at.
+// podChanged adds a Pod to those that the kubelet syncs next.
 func (w *World) podChanged(key string) {
 	if !w.isChanged[key] {
 		w.isChanged[key] = true
@@ -399,13 +412,13 @@ func (w *World) podChanged(key string) {
 	}
 }
 
-// Nodes returns the nodes in the order in which they were made.
+// Nodes returns the nodes in the order in which they were added, without removed nodes.
 func (w *World) Nodes() []*Node { return w.nodeOrder }
 
 // Node returns a node by name, nil if there has never been one. A node that was removed is off.
 func (w *World) Node(name string) *Node { return w.nodes[name] }
 
-// Externals returns the external hosts in the order in which they were made.
+// Externals returns the external hosts in the order in which they were added.
 func (w *World) Externals() []*External { return w.extOrder }
 
 // External returns an external host by name, nil if there is none.

@@ -103,7 +103,8 @@ func TestSwitchLearns(t *testing.T) {
 
 func TestPartition(t *testing.T) {
 	for _, addr := range []func(int) string{
-		func(i int) string { return fmt.Sprintf("172.18.0.%d", i) }, func(i int) string { return fmt.Sprintf("fd18::%d", i) },
+		func(i int) string { return fmt.Sprintf("172.18.0.%d", i) },
+		func(i int) string { return fmt.Sprintf("fd18::%d", i) },
 	} {
 		l := newLAN(t, "n1", "n2", "n3", "ext")
 		for _, c := range []struct {
@@ -221,7 +222,7 @@ func TestVLANNetwork(t *testing.T) {
 	}
 }
 
-// A cable from the switch to itself is a loop without end: the queue's bound ends it and says so.
+// A cable from the switch to itself makes an endless loop. The queue's limit stops the loop and reports it.
 func TestLoopIsBounded(t *testing.T) {
 	l := newLAN(t, "n1")
 	var loops []error

@@ -1,12 +1,12 @@
-// Package gossip simulates the membership of agents. It models what hashicorp/memberlist and pings do, and gives each
-// agent the failure detector and the table of claims that real agents have.
+// Package gossip simulates the membership of agents. It models hashicorp/memberlist and pings, and gives each agent the
+// real failure detector and the real table of claims. Start with Members.
 //
-//   - An agent that starts joins every peer that it is told of, at once.
-//   - An agent that does not answer is reported to the detectors of the others after 600 ms. They drop it after
+//   - A starting agent at once joins every peer that it is given.
+//   - An agent that does not respond is reported to the detectors of the others after 600 ms. They drop it after
 //     NodeTimeout if its node does not answer pings, and otherwise after Config.Timeout.
 //   - An agent that was dropped is found again when either side tries to join, at the latest after Config.Rejoin.
-//   - An agent that leaves says so, and is dropped at once.
-//   - Readiness and claims reach the agents that can hear them. The others remember what they heard last.
+//   - An agent that leaves announces it, and is dropped at once.
+//   - Readiness and claims spread to the connected agents. The others keep the last values that they received.
 package gossip
 
 import (
@@ -19,8 +19,10 @@ import (
 	"towtank/internal/plugin/membership"
 )
 
-// Config is what the membership knows of the world around it.
+// Config connects Members to the clock, the network and the agents.
 type Config struct {
+	// Timeout is how long an unresponsive agent stays a member while its node answers pings. Rejoin is the interval at
+	// which an agent tries to join its missing peers.
 	Timeout, Rejoin time.Duration
 	// After runs f when d has passed.
 	After func(d time.Duration, label string, f func()) boundary.Timer
@@ -30,13 +32,13 @@ type Config struct {
 	Up func(node string) bool
 	// Reachable reports whether the network connects two nodes.
 	Reachable func(a, b string) bool
-	// Tell tells the agent of a node who is alive.
+	// Tell delivers a membership event to the agent of a node.
 	Tell func(node string, e boundary.MembersEvent)
-	// Postpone may put off telling an agent that members have joined or changed their readiness. It returns true if it
-	// will call tell later. The agent then hears of everything since in one event. Postpone can be nil.
+	// Postpone, if set, may delay an event about joins or readiness changes. It returns true if it will call tell
+	// later. The agent then receives all changes up to that time in one event.
 	Postpone func(node string, tell func()) bool
-	// Starting is After for the timers that an agent waits for at its start, or when its network is back.
-	// If it is nil, After is used.
+	// Starting is like After, for the timers that an agent waits for at startup or after it reconnects, so that a
+	// settle can wait for them too. If it is nil, After is used.
 	Starting func(d time.Duration, label string, f func()) boundary.Timer
 	// Now returns the time. If it is nil, the time is that of the last timer that has run.
 	Now func() time.Time
@@ -47,104 +49,111 @@ type Config struct {
 }
 
 const (
-	// NodeTimeout is how long after its last word a node is dropped that does not answer pings.
-	NodeTimeout = missedAfter + pingTime
+	// NodeTimeout is how long after its last message a node is dropped if it does not answer pings.
+	NodeTimeout = memberlistTimeout + pingTime
 
-	// missedAfter is how long memberlist takes to give up an agent, and pingTime how long pings are tried.
-	missedAfter, pingTime = 600 * time.Millisecond, 200 * time.Millisecond
+	// memberlistTimeout is how long memberlist takes to declare an agent dead, and pingTime is the timeout of a ping.
+	memberlistTimeout, pingTime = 600 * time.Millisecond, 200 * time.Millisecond
 )
 
-// Members has the views of all agents.
+// Members simulates the gossip among all agents. It holds each agent's view of the membership.
 type Members struct {
 	Config
 	views map[string]*view // by node
 	now   time.Time        // see Config.Now
 }
 
-// view is the gossip of one agent.
+// view is one agent's view of the membership.
 type view struct {
 	node     string
 	detector *membership.Detector
 	claims   membership.Claims
-	heard    map[string]bool           // the members of memberlist, without this node
-	peers    map[string]netip.Addr     // the nodes that there are, as Kubernetes says
-	missing  map[string]boundary.Timer // heard members that do not answer, until memberlist gives them up
+	members  map[string]bool           // the members of memberlist, without this node
+	peers    map[string]netip.Addr     // the cluster's nodes, according to the API server
+	missing  map[string]boundary.Timer // the timeout of each member that has stopped responding
 	rejoin   boundary.Timer
-	// started is set when the peers are known, and joined when they were tried.
+	// started is set once the peers are known, and joined once the first attempt to join them has finished.
 	started, joined bool
 	// readiness has the members that are not ready.
 	readiness map[string]boundary.Readiness
-	// news is set if the agent has something to hear. urgent news is not postponed.
-	news, urgent, postponed bool
-	// replies are results for the detector that take no time. paused has what was due while the agent was paused.
+	// changed is set if the agent needs a new MembersEvent. An urgent change is not postponed. postponed is set while
+	// Config.Postpone delays the event.
+	changed, urgent, postponed bool
+	// replies are the callbacks that soon has queued. paused are the callbacks that became due while the agent was
+	// paused.
 	replies, paused []func()
 }
 
 // New returns a membership without members.
 func New(c Config) *Members { return &Members{Config: c, views: map[string]*view{}} }
 
-// Start opens the view of an agent that starts. It knows itself, and joins others when it is told of its peers.
+// Start creates the view of a starting agent. The agent is its only member until SetPeers is called.
 func (m *Members) Start(node string) { m.StartAs(node, boundary.Ready) }
 
-// StartAs is Start for an agent that reports its readiness.
+// StartAs is like Start, with r as the agent's initial readiness.
 func (m *Members) StartAs(node string, r boundary.Readiness) {
-	v := &view{node: node, heard: map[string]bool{}, missing: map[string]boundary.Timer{},
-		readiness: map[string]boundary.Readiness{}, news: true}
-	v.detector = membership.NewDetector(node, max(m.Timeout-missedAfter, 0), m.seams(v))
-	v.note(node, r)
+	v := &view{node: node, members: map[string]bool{}, missing: map[string]boundary.Timer{},
+		readiness: map[string]boundary.Readiness{}, changed: true}
+	v.detector = membership.NewDetector(node, max(m.Timeout-memberlistTimeout, 0), m.seams(v))
+	v.setReadiness(node, r)
 	m.views[node] = v
 	m.rejoinLater(v)
 	m.Changed()
 }
 
-// SetReadiness spreads what an agent reports about its node.
+// SetReadiness sets the readiness of a node, in its own view and in the views of the connected members.
 func (m *Members) SetReadiness(node string, r boundary.Readiness) {
-	for _, v := range m.sorted() {
-		if v.node == node || v.heard[node] && m.connected(v.node, node) {
-			v.note(node, r)
-			m.tell(v)
+	for _, v := range m.sortedViews() {
+		if v.node == node || (v.members[node] && m.connected(v.node, node)) {
+			v.setReadiness(node, r)
+			m.notify(v)
 		}
 	}
 }
 
-// note records the readiness of a member.
-func (v *view) note(name string, r boundary.Readiness) {
+// setReadiness records the readiness of a member, and marks the view as changed if it differs.
+func (v *view) setReadiness(name string, r boundary.Readiness) {
 	if v.readiness[name] == r {
 		return
 	}
-	v.readiness[name], v.news = r, true
+	v.readiness[name] = r
+	v.changed = true
 	if r == boundary.Ready {
 		delete(v.readiness, name)
 	}
 }
 
-// Claim spreads the claims and releases of an agent.
+// Claim publishes an agent's claims and releases of addresses to the members that it can reach, directly or indirectly.
 func (m *Members) Claim(node string, claims []boundary.Claim) {
 	if v := m.views[node]; v != nil {
-		m.passOn(v, v.claims.Own(claims, m.time()))
-		m.tellAll()
+		m.propagateClaims(v, v.claims.Own(claims, m.time()))
+		m.notifyAll()
 	}
 }
 
-// spread gives claims to an agent, which passes the new ones on.
-func (m *Members) spread(to *view, claims []boundary.Claim) {
-	m.passOn(to, to.claims.Merge(claims, m.time()))
+// mergeClaims merges claims into the view to, and propagates those that are new to it.
+func (m *Members) mergeClaims(to *view, claims []boundary.Claim) {
+	m.propagateClaims(to, to.claims.Merge(claims, m.time()))
 }
 
-func (m *Members) passOn(from *view, news []boundary.Claim) {
+// propagateClaims spreads claims that are new in the view from. Each connected member that learns something from them
+// forwards them to its own members.
+func (m *Members) propagateClaims(from *view, news []boundary.Claim) {
 	if len(news) == 0 {
 		return
 	}
-	from.news = true
+	from.changed = true
 	seen := map[*view]bool{from: true}
 	for reached := []*view{from}; len(reached) > 0 && len(seen) < len(m.views); reached = reached[1:] {
-		for _, name := range slices.Sorted(maps.Keys(reached[0].heard)) {
+		for _, name := range slices.Sorted(maps.Keys(reached[0].members)) {
 			o := m.views[name]
 			if seen[o] || !m.connected(reached[0].node, name) {
 				continue
 			}
-			if seen[o] = true; len(o.claims.Merge(news, m.time())) > 0 {
-				o.news, reached = true, append(reached, o)
+			seen[o] = true
+			if len(o.claims.Merge(news, m.time())) > 0 {
+				o.changed = true
+				reached = append(reached, o)
 			}
 		}
 	}
@@ -154,20 +163,20 @@ func (m *Members) rejoinLater(v *view) {
 	v.rejoin = m.after(v, m.Rejoin, "rejoin", func() {
 		m.join(v)
 		m.rejoinLater(v)
-		m.tellAll()
+		m.notifyAll()
 	})
 }
 
-// Retry has an agent try its missing peers now, and not only at the next interval.
+// Retry makes an agent try to join its missing peers now, instead of at the next Config.Rejoin interval.
 func (m *Members) Retry(node string) {
 	if v := m.views[node]; v != nil {
 		m.join(v)
-		m.tellAll()
+		m.notifyAll()
 	}
 }
 
-// Stop ends the view of an agent. With leave it tells the others, as an agent that is stopped does; one that is killed
-// does not.
+// Stop removes the view of an agent. If leave is set, the agents that it can reach drop it at once. Otherwise, as after
+// a crash, they have to detect the failure.
 func (m *Members) Stop(node string, leave bool) {
 	v := m.views[node]
 	if v == nil {
@@ -175,15 +184,15 @@ func (m *Members) Stop(node string, leave bool) {
 	}
 	v.rejoin.Stop()
 	delete(m.views, node)
-	for _, o := range m.sorted() {
+	for _, o := range m.sortedViews() {
 		if leave && m.Reachable(node, o.node) {
-			o.drop(node)
+			o.removeMember(node)
 		}
 	}
 	m.Changed()
 }
 
-func (m *Members) sorted() []*view {
+func (m *Members) sortedViews() []*view {
 	var out []*view
 	for _, name := range slices.Sorted(maps.Keys(m.views)) {
 		out = append(out, m.views[name])
@@ -191,7 +200,8 @@ func (m *Members) sorted() []*view {
 	return out
 }
 
-// SetPeers tells an agent which nodes there are. It joins those that are new to it.
+// SetPeers gives an agent the list of the cluster's nodes. The agent drops the members that are no longer listed, and
+// joins the peers that are not members yet.
 func (m *Members) SetPeers(node string, peers map[string]netip.Addr) {
 	v := m.views[node]
 	if v == nil {
@@ -199,39 +209,41 @@ func (m *Members) SetPeers(node string, peers map[string]netip.Addr) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(v.peers)) {
 		if _, known := peers[name]; !known && name != v.node {
-			v.drop(name)
+			v.removeMember(name)
 			v.claims.Forget(name)
 		}
 	}
-	v.peers, v.news = peers, true
+	v.peers = peers
+	v.changed = true
 	v.detector.SetPeers(peers)
 	m.join(v)
 	if !v.started {
 		v.started = true
-		m.begin(v)
+		m.initialSync(v)
 	}
-	m.tellAll()
+	m.notifyAll()
 }
 
-// begin has an agent that starts learn from the others which members are silent.
-func (m *Members) begin(v *view) {
+// initialSync makes a starting agent adopt the unresponsive members that its peers know of. If none of the connected
+// peers is ready, the agent counts as joined only when its failure detector has finished waiting.
+func (m *Members) initialSync(v *view) {
 	informed := false
-	for _, name := range slices.Sorted(maps.Keys(v.heard)) {
+	for _, name := range slices.Sorted(maps.Keys(v.members)) {
 		o := m.views[name]
 		if !m.connected(v.node, name) {
 			continue
 		}
 		informed = informed || v.readiness[name] == boundary.Ready
-		others := slices.AppendSeq(o.detector.Silent(), maps.Keys(o.heard)) //determinism:ignore it is sorted
-		others = slices.DeleteFunc(others, func(name string) bool { return v.heard[name] || name == v.node })
+		others := slices.AppendSeq(o.detector.Silent(), maps.Keys(o.members)) //determinism:ignore it is sorted
+		others = slices.DeleteFunc(others, func(name string) bool { return v.members[name] || name == v.node })
 		slices.Sort(others)
 		for _, other := range others {
 			switch _, known := v.peers[other]; {
 			case !known:
-			case o.heard[other]: // memberlist has not missed it yet
-				v.hear(other, o.readiness[other])
+			case o.members[other]: // memberlist has not missed it yet
+				v.addMember(other, o.readiness[other])
 			default:
-				v.note(other, o.readiness[other])
+				v.setReadiness(other, o.readiness[other])
 				v.detector.Adopt(other, false)
 			}
 		}
@@ -243,72 +255,78 @@ func (m *Members) begin(v *view) {
 		v.joined = true
 	} else {
 		known := v.detector.Silent()
-		v.detector.Await(func() { v.joined, v.news = true, true })
+		v.detector.Await(func() {
+			v.joined = true
+			v.changed = true
+		})
 		for _, name := range v.detector.Silent() {
 			if _, is := slices.BinarySearch(known, name); !is {
-				v.note(name, boundary.Recovering)
+				v.setReadiness(name, boundary.Recovering)
 			}
 		}
 	}
 	m.Changed()
 }
 
-// join tries every peer that is not a member. An agent that answers adds the one that asked, if it knows that node.
+// join tries to join every peer that is not a member of v. A peer that responds also adds v, if it knows that node.
 func (m *Members) join(v *view) {
 	const exchanges = 3 // the further peers are learned by gossip
 	joined := 0
 	for _, name := range slices.Sorted(maps.Keys(v.peers)) {
-		if name == v.node || v.heard[name] || !m.connected(v.node, name) {
+		if name == v.node || v.members[name] || !m.connected(v.node, name) {
 			continue
 		}
-		m.meet(v, m.views[name])
-		if joined++; joined <= exchanges {
+		m.addEachOther(v, m.views[name])
+		joined++
+		if joined <= exchanges {
 			m.exchange(v, m.views[name])
 		}
 	}
 }
 
-func (m *Members) meet(v, o *view) {
-	v.hear(o.node, o.readiness[o.node])
+func (m *Members) addEachOther(v, o *view) {
+	v.addMember(o.node, o.readiness[o.node])
 	if _, known := o.peers[v.node]; known {
-		o.hear(v.node, v.readiness[v.node])
+		o.addMember(v.node, v.readiness[v.node])
 	}
 }
 
 func (m *Members) exchange(v, o *view) {
-	m.spread(v, o.claims.All())
-	m.spread(o, v.claims.All())
+	m.mergeClaims(v, o.claims.All())
+	m.mergeClaims(o, v.claims.All())
 	v.detector.Exchanged()
 	o.detector.Exchanged()
 }
 
-// joinOne joins a peer. If that is news, gossip tells the members of both agents about each other.
+// joinOne joins the named peer, if it is connected. If the peer was not a member yet, the members of both agents then
+// join their own missing peers, as gossip would introduce them.
 func (m *Members) joinOne(v *view, name string) {
 	if !m.connected(v.node, name) {
 		return
 	}
-	o, news := m.views[name], !v.heard[name]
-	m.meet(v, o)
+	o := m.views[name]
+	news := !v.members[name]
+	m.addEachOther(v, o)
 	m.exchange(v, o)
-	for _, other := range m.sorted() {
-		if news && (v.heard[other.node] || o.heard[other.node]) {
+	for _, other := range m.sortedViews() {
+		if news && (v.members[other.node] || o.members[other.node]) {
 			m.join(other)
 		}
 	}
-	m.tellAll()
+	m.notifyAll()
 }
 
-func (v *view) hear(name string, r boundary.Readiness) {
-	v.heard[name] = true
-	v.note(name, r)
+func (v *view) addMember(name string, r boundary.Readiness) {
+	v.members[name] = true
+	v.setReadiness(name, r)
 	v.stopMissing(name)
 	v.detector.Heard(name)
 }
 
-func (v *view) drop(name string) {
-	v.urgent = v.urgent || v.heard[name]
-	delete(v.heard, name)
-	v.note(name, boundary.Ready)
+func (v *view) removeMember(name string) {
+	v.urgent = v.urgent || v.members[name]
+	delete(v.members, name)
+	v.setReadiness(name, boundary.Ready)
 	v.stopMissing(name)
 	v.detector.Left(name)
 }
@@ -320,17 +338,17 @@ func (v *view) stopMissing(name string) {
 	}
 }
 
-// connected reports whether two agents hear each other now.
+// connected reports whether two agents are both running and can reach each other.
 func (m *Members) connected(a, b string) bool {
-	return m.answers(a) && m.answers(b) && m.Reachable(a, b)
+	return m.isRunning(a) && m.isRunning(b) && m.Reachable(a, b)
 }
 
-func (m *Members) answers(node string) bool { return m.views[node] != nil && m.Runs(node) }
+func (m *Members) isRunning(node string) bool { return m.views[node] != nil && m.Runs(node) }
 
 // Changed is called when an agent or the network may have changed: it starts a timeout for each member that does not
 // answer any more, and stops that of each one that answers again.
 func (m *Members) Changed() {
-	for _, v := range m.sorted() {
+	for _, v := range m.sortedViews() {
 		if !m.Runs(v.node) {
 			continue
 		}
@@ -341,28 +359,28 @@ func (m *Members) Changed() {
 		if v.detector.IsIsolated() && m.Starting != nil && m.Witness != nil && m.Witness(v.node) {
 			m.Starting(NodeTimeout, v.node+" reconnects", func() {})
 		}
-		for _, name := range m.changed(v) {
+		for _, name := range m.changedMembers(v) {
 			switch o := m.views[name]; {
 			case !m.connected(v.node, name):
-				m.miss(v, name)
-			case o.heard[v.node] || !o.started:
-				v.hear(name, o.readiness[name])
-				m.spread(v, o.claims.All()) // as the next periodic exchange would
-				m.spread(o, v.claims.All())
-			default: // the other agent has given this one up, which hears of that and objects
-				m.meet(v, o)
+				m.startMemberTimeout(v, name)
+			case o.members[v.node] || !o.started:
+				v.addMember(name, o.readiness[name])
+				m.mergeClaims(v, o.claims.All()) // as the next periodic exchange would
+				m.mergeClaims(o, v.claims.All())
+			default: // the other agent has dropped this one, which learns of that and refutes it
+				m.addEachOther(v, o)
 				m.exchange(v, o)
 			}
 		}
 	}
-	m.tellAll()
+	m.notifyAll()
 }
 
-// changed returns the heard members of a view that have stopped or begun to answer, or that do not hear it, sorted.
-func (m *Members) changed(v *view) (out []string) {
-	for name := range v.heard { //determinism:ignore they are sorted below
+// changedMembers returns the members of v that have stopped or resumed responding, or that have dropped v, sorted.
+func (m *Members) changedMembers(v *view) (out []string) {
+	for name := range v.members { //determinism:ignore they are sorted below
 		connected := m.connected(v.node, name)
-		if connected == (v.missing[name] != nil) || connected && m.views[name].hasDropped(v.node) {
+		if connected == (v.missing[name] != nil) || (connected && m.views[name].hasDropped(v.node)) {
 			out = append(out, name)
 		}
 	}
@@ -372,41 +390,46 @@ func (m *Members) changed(v *view) (out []string) {
 
 func (v *view) hasDropped(name string) bool {
 	_, known := v.peers[name]
-	return known && !v.heard[name]
+	return known && !v.members[name]
 }
 
-func (m *Members) miss(v *view, name string) {
-	v.missing[name] = m.after(v, missedAfter, "misses "+name, func() {
-		if v.stopMissing(name); v.heard[name] && !m.connected(v.node, name) {
-			delete(v.heard, name)
+// startMemberTimeout reports the member name to the failure detector of v after memberlistTimeout, unless it responds
+// again.
+func (m *Members) startMemberTimeout(v *view, name string) {
+	v.missing[name] = m.after(v, memberlistTimeout, "misses "+name, func() {
+		v.stopMissing(name)
+		if v.members[name] && !m.connected(v.node, name) {
+			delete(v.members, name)
 			v.detector.Lost(name)
 		}
 	})
 }
 
-func (m *Members) tellAll() {
-	for _, v := range m.sorted() {
-		m.tell(v)
+func (m *Members) notifyAll() {
+	for _, v := range m.sortedViews() {
+		m.notify(v)
 	}
 }
 
-// tell sends the news of a view to its agent, now or when Config.Postpone says.
-func (m *Members) tell(v *view) {
-	if !v.news || v.postponed && !v.urgent {
+// notify sends a MembersEvent to the agent if its view has changed. Config.Postpone may delay a change that is not
+// urgent.
+func (m *Members) notify(v *view) {
+	if !v.changed || (v.postponed && !v.urgent) {
 		return
 	}
 	v.postponed = !v.urgent && m.Postpone != nil && m.Postpone(v.node, func() {
 		if v.postponed && m.views[v.node] == v {
-			m.tellNow(v)
+			m.notifyNow(v)
 		}
 	})
 	if !v.postponed {
-		m.tellNow(v)
+		m.notifyNow(v)
 	}
 }
 
-func (m *Members) tellNow(v *view) {
-	alive := slices.AppendSeq(append(v.detector.Silent(), v.node), maps.Keys(v.heard)) //determinism:ignore it is sorted
+func (m *Members) notifyNow(v *view) {
+	alive := append(v.detector.Silent(), v.node)
+	alive = slices.AppendSeq(alive, maps.Keys(v.members)) //determinism:ignore it is sorted
 	slices.Sort(alive)
 	e := boundary.MembersEvent{Alive: alive, Joined: v.joined, Readiness: maps.Clone(v.readiness),
 		Claims: v.claims.All()}
@@ -415,6 +438,8 @@ func (m *Members) tellNow(v *view) {
 		return !counts
 	})
 	v.detector.Describe(&e)
-	v.news, v.urgent, v.postponed = false, false, false
+	v.changed = false
+	v.urgent = false
+	v.postponed = false
 	m.Tell(v.node, e)
 }

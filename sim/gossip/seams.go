@@ -17,14 +17,14 @@ func (m *Members) seams(v *view) membership.Seams {
 		Now:   m.time,
 		After: func(d time.Duration, f func()) { m.after(v, d, "timer", f) },
 		Ping: func(node string, done func(bool)) {
-			m.ask(v, func() bool { return m.Up(node) && m.Reachable(v.node, node) }, done)
+			m.ping(v, func() bool { return m.Up(node) && m.Reachable(v.node, node) }, done)
 		},
 		Witness: func(done func(membership.Testimony)) {
 			if m.Witness == nil {
 				m.soon(v, func() { done(membership.NoWitness) })
 				return
 			}
-			m.ask(v, func() bool { return m.Witness(v.node) }, func(replied bool) {
+			m.ping(v, func() bool { return m.Witness(v.node) }, func(replied bool) {
 				switch {
 				case replied:
 					done(membership.WitnessReplied)
@@ -41,17 +41,17 @@ func (m *Members) seams(v *view) membership.Seams {
 			}
 		},
 		Warn: func(node string) {
-			for _, o := range m.sorted() {
-				if v.heard[o.node] && m.connected(v.node, o.node) {
+			for _, o := range m.sortedViews() {
+				if v.members[o.node] && m.connected(v.node, o.node) {
 					m.soon(o, func() { o.detector.Warned(node) })
 				}
 			}
 		},
-		Sharing: func() int { return len(v.heard) + 1 },
+		Sharing: func() int { return len(v.members) + 1 },
 		Random:  rand.New(rand.NewPCG(name.Sum64(), uint64(m.time().UnixNano()))).IntN,
-		Changed: func() { v.news = true },
+		Changed: func() { v.changed = true },
 		Dead: func(node string) {
-			v.note(node, boundary.Ready)
+			v.setReadiness(node, boundary.Ready)
 			v.urgent = true
 		},
 	}
@@ -61,11 +61,12 @@ func (m *Members) time() time.Time {
 	if m.Now != nil {
 		return m.Now()
 	}
-	return m.now.Add(time.Hour) // the detector takes the zero time for none
+	return m.now.Add(time.Hour) // the detector treats the zero time as unset
 }
 
-// ask reports a reply at once, and its absence after pingTime.
-func (m *Members) ask(v *view, replies func() bool, done func(bool)) {
+// ping calls done(true) without delay if replies returns true. Otherwise it checks again after pingTime, and passes
+// that result to done.
+func (m *Members) ping(v *view, replies func() bool, done func(bool)) {
 	if replies() {
 		m.soon(v, func() { done(true) })
 	} else {
@@ -76,7 +77,8 @@ func (m *Members) ask(v *view, replies func() bool, done func(bool)) {
 // soon runs f in the next event. All functions until then share that event, because a large cluster that starts has a
 // ping for each pair of nodes.
 func (m *Members) soon(v *view, f func()) {
-	if v.replies = append(v.replies, f); len(v.replies) > 1 {
+	v.replies = append(v.replies, f)
+	if len(v.replies) > 1 {
 		return
 	}
 	m.after(v, 0, "replies", func() {
@@ -88,20 +90,22 @@ func (m *Members) soon(v *view, f func()) {
 	})
 }
 
-// after runs f when d has passed and the agent is not paused, unless it has ended. Then the agent hears the news.
+// after runs f when d has passed, and then notifies the agent of any change. f is dropped if the agent has stopped, and
+// is deferred while the agent is paused.
 func (m *Members) after(v *view, d time.Duration, label string, f func()) boundary.Timer {
 	after, due := m.After, m.now.Add(d)
 	if m.Starting != nil && v.started && !v.joined && d <= pingTime && label != "timer" {
 		after = m.Starting
 	}
 	return after(d, v.node+" "+label, func() {
-		switch m.now = due; {
+		m.now = due
+		switch {
 		case m.views[v.node] != v:
 		case !m.Runs(v.node):
 			v.paused = append(v.paused, f)
 		default:
 			f()
-			m.tell(v)
+			m.notify(v)
 		}
 	})
 }

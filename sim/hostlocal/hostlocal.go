@@ -1,4 +1,4 @@
-// Package hostlocal is the CNI plugin host-local as a model: which Pod has which address of a node's Pod networks.
+// Package hostlocal models the CNI IPAM plugin host-local. A Store allocates Pod addresses from a node's Pod CIDRs.
 package hostlocal
 
 import (
@@ -11,23 +11,23 @@ import (
 	"towtank/agent/boundary"
 )
 
-// Store is what host-local keeps on a node's disk. It survives a restart of the agent, and of the node.
+// Store holds the allocations that host-local keeps on a node's disk. They survive restarts of the agent and the node.
 type Store struct {
-	cidrs []netip.Prefix
-	given map[netip.Addr]boundary.Attachment
-	last  map[bool]netip.Addr // the address given last, of IPv4 (false) and IPv6 (true)
+	cidrs     []netip.Prefix
+	ownerByIP map[netip.Addr]boundary.Attachment
+	last      map[bool]netip.Addr // the last allocated address, for IPv4 (false) and IPv6 (true)
 }
 
 // New returns a store in which all addresses of the networks are free.
 func New(cidrs []netip.Prefix) *Store {
-	return &Store{cidrs: cidrs, given: map[netip.Addr]boundary.Attachment{}, last: map[bool]netip.Addr{}}
+	return &Store{cidrs: cidrs, ownerByIP: map[netip.Addr]boundary.Attachment{}, last: map[bool]netip.Addr{}}
 }
 
-// SetNetworks replaces the networks from which addresses are given. Those that are given out stay.
+// SetNetworks replaces the networks from which addresses are allocated. Existing allocations are kept.
 func (s *Store) SetNetworks(cidrs []netip.Prefix) { s.cidrs = cidrs }
 
-// Add gives an attachment an address of each network: the one that it has, or the one in want, or the next free one
-// after the address given last.
+// Add allocates one address from each network to a. It prefers the address that a already has, then an address in want,
+// and then the next free address after the last allocated one.
 func (s *Store) Add(a boundary.Attachment, want []netip.Addr) ([]netip.Prefix, error) {
 	var out []netip.Prefix
 	for _, c := range s.cidrs {
@@ -38,13 +38,13 @@ func (s *Store) Add(a boundary.Attachment, want []netip.Addr) ([]netip.Prefix, e
 		out = append(out, netip.PrefixFrom(ip, c.Bits()))
 	}
 	for _, p := range out {
-		s.given[p.Addr()] = a
+		s.ownerByIP[p.Addr()] = a
 	}
 	return out, nil
 }
 
 func (s *Store) pick(a boundary.Attachment, cidr netip.Prefix, want []netip.Addr) (netip.Addr, error) {
-	for _, ip := range s.of(a) {
+	for _, ip := range s.addressesOf(a) {
 		if cidr.Contains(ip) {
 			return ip, nil
 		}
@@ -59,7 +59,7 @@ func (s *Store) pick(a boundary.Attachment, cidr netip.Prefix, want []netip.Addr
 		case ip == first.Next():
 			return netip.Addr{}, fmt.Errorf("requested IP %s is the gateway of %s", ip, cidr)
 		}
-		if o, used := s.given[ip]; used {
+		if o, used := s.ownerByIP[ip]; used {
 			return netip.Addr{}, fmt.Errorf("requested IP %s is reserved by container %s", ip, o.ContainerID)
 		}
 		return ip, nil
@@ -70,10 +70,10 @@ func (s *Store) pick(a boundary.Attachment, cidr netip.Prefix, want []netip.Addr
 	if last.IsValid() {
 		start = last.Next()
 	}
-	// Twice: a second round covers what is before the last one given.
+	// The second pass wraps around to the addresses before the last allocated one.
 	for _, from := range []netip.Addr{start, first} {
 		for ip := from; cidr.Contains(ip) && !isBroadcast(ip, cidr); ip = ip.Next() {
-			if _, used := s.given[ip]; !used {
+			if _, used := s.ownerByIP[ip]; !used {
 				s.last[cidr.Addr().Is6()] = ip
 				return ip, nil
 			}
@@ -86,10 +86,10 @@ func isBroadcast(ip netip.Addr, cidr netip.Prefix) bool {
 	return ip.Is4() && !cidr.Contains(ip.Next())
 }
 
-// of returns the addresses of an attachment, sorted.
-func (s *Store) of(a boundary.Attachment) []netip.Addr {
+// addressesOf returns the addresses of an attachment, sorted.
+func (s *Store) addressesOf(a boundary.Attachment) []netip.Addr {
 	var out []netip.Addr
-	for ip, o := range s.given {
+	for ip, o := range s.ownerByIP {
 		if o == a {
 			out = append(out, ip)
 		}
@@ -100,16 +100,17 @@ func (s *Store) of(a boundary.Attachment) []netip.Addr {
 
 // Del frees the addresses of an attachment.
 func (s *Store) Del(a boundary.Attachment) {
-	for _, ip := range s.of(a) {
-		delete(s.given, ip)
+	for _, ip := range s.addressesOf(a) {
+		delete(s.ownerByIP, ip)
 	}
 }
 
-// Unused returns the attachments that a GC frees: neither they nor their addresses are to be kept.
+// Unused returns the attachments that a GC should free, sorted: those that are not in keep, and have an address that is
+// not in keepIPs.
 func (s *Store) Unused(keep []boundary.Attachment, keepIPs []netip.Addr) []boundary.Attachment {
 	var out []boundary.Attachment
 	//determinism:ignore adds each attachment once, and the list is sorted
-	for ip, a := range s.given {
+	for ip, a := range s.ownerByIP {
 		if !slices.Contains(keep, a) && !slices.Contains(keepIPs, ip) && !slices.Contains(out, a) {
 			out = append(out, a)
 		}
@@ -120,5 +121,5 @@ func (s *Store) Unused(keep []boundary.Attachment, keepIPs []netip.Addr) []bound
 	return out
 }
 
-// Len returns how many addresses are given.
-func (s *Store) Len() int { return len(s.given) }
+// Len returns the number of allocated addresses.
+func (s *Store) Len() int { return len(s.ownerByIP) }

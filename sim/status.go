@@ -20,12 +20,12 @@ import (
 	"towtank/sim/packet"
 )
 
-// Told is what the agent of a node was told so far: the objects by namespace/name or name, the members,
-// and the addresses of the node. The maps go on changing: callers only read.
+// Told is the simulator's record of the input that an agent has received: API objects by namespace/name or name, the
+// gossip members, and the node's addresses. The simulator keeps updating the maps, and callers must not modify them.
 type Told struct {
 	Services   map[string]*corev1.Service
 	Slices     map[string]map[string]*discoveryv1.EndpointSlice // by Service, then by slice
-	serviceOf  map[string]string                                // of a slice
+	serviceOf  map[string]string                                // the Service of each slice
 	Nodes      map[string]*corev1.Node
 	Pods       map[string]*corev1.Pod // of this node
 	Namespaces map[string]*corev1.Namespace
@@ -34,7 +34,7 @@ type Told struct {
 	IPPools    map[string]*v1beta1.IPPool
 	Groups     map[string]*v1beta1.EgressGroup // by Egress
 	// Policies and ClusterPolicies are the NetworkPolicies and ClusterNetworkPolicies. Peers are the Pods of all nodes,
-	// as far as they were told: nil while the agent does not watch them.
+	// and is nil while the agent does not watch them.
 	Policies        map[string]*networkingv1.NetworkPolicy
 	ClusterPolicies map[string]*policyv1beta1.ClusterNetworkPolicy
 	Peers           map[string]*corev1.Pod
@@ -45,16 +45,17 @@ type Told struct {
 	members         boundary.MembersEvent // the last one, with Joined set if any had it
 }
 
-// Told returns what the node's agent was told; a dead one keeps what it was told last. The zero Told if
-// no agent ever ran.
+// Told returns the input that the node's latest agent has received, even if that agent has since died. It returns the
+// zero Told if no agent has ever run.
 func (n *Node) Told() Told { return n.Hearing()() }
 
-// Hearing returns a function that is Told of the present agent, also when that is dead and another one runs.
+// Hearing returns a function that returns the Told of the node's current agent. The function stays bound to that agent,
+// even after a restart has replaced it.
 func (n *Node) Hearing() func() Told {
 	if n.agent == nil {
 		return func() Told { return Told{} }
 	}
-	told := n.agent.told
+	told := n.agent.received
 	return func() Told { return *told }
 }
 
@@ -78,8 +79,8 @@ func (n *Node) PodOfSandbox(unit string) string {
 	return ""
 }
 
-// Identifiers returns how many group ids the node's agent has given out, and the Egress IPs that have a
-// mark, sorted.
+// Identifiers returns the number of OpenFlow group IDs that the node's agent has allocated, and the Egress IPs that
+// have a mark, sorted.
 func (n *Node) Identifiers() (groups int, marks []netip.Addr) {
 	if n.agent == nil || n.agent.loop == nil {
 		return 0, nil
@@ -88,19 +89,19 @@ func (n *Node) Identifiers() (groups int, marks []netip.Addr) {
 	return t.Groups.Len(), t.Marks.All()
 }
 
-// Idle reports whether the node's agent has nothing left to do for what it was told: it heard every
-// source, and nothing is dirty, pending, or on its way.
+// Idle reports whether the node's agent has no work left: all its sources have synced, and nothing is dirty, pending or
+// in flight.
 func (n *Node) Idle() bool {
 	return n.agent != nil && !n.agent.dead && n.agent.loop != nil && loopOf(n.agent).Idle()
 }
 
-// Heard reports whether the node's agent has heard every source: before that, what is on the node is
-// what an earlier life of it was told.
+// Heard reports whether the node's agent is serving: its sources have synced, and it has written the flows and rules
+// that all Pods need. Until then, the node may still have the state of a previous agent.
 func (n *Node) Heard() bool {
 	return n.agent != nil && !n.agent.dead && n.agent.loop != nil && loopOf(n.agent).NotServing() == ""
 }
 
-// CaughtUp reports whether the watches of the node's agent have no event that they could deliver now.
+// CaughtUp reports whether the node's agent has opened its watches, and they have no event ready for delivery.
 func (n *Node) CaughtUp() bool {
 	return n.agent != nil && n.agent.stream != nil && len(n.agent.stream.Pending()) == 0
 }
@@ -108,10 +109,11 @@ func (n *Node) CaughtUp() bool {
 // AgentRuns reports whether the node's agent runs and is not paused.
 func (n *Node) AgentRuns() bool { return n.up && n.agent != nil && !n.agent.dead && !n.agent.paused }
 
-// Life tells the lives of the node's agents apart: it grows with every start.
-func (n *Node) Life() int { return n.lives }
+// Life returns the number of times that an agent has started on the node, which identifies the current run.
+func (n *Node) Life() int { return n.agentStarts }
 
-// Unquiet returns why a node is not quiet, as far as it is not about membership: "" if it is.
+// Unquiet returns the reason why the node may legitimately differ from its desired state, or "" if the node is quiet
+// (see the glossary in docs/architecture.md). It does not check whether gossip has converged.
 func (n *Node) Unquiet() string {
 	switch why := n.UnquietHost(); {
 	case why != "":
@@ -126,7 +128,7 @@ func (n *Node) Unquiet() string {
 	return ""
 }
 
-// UnquietHost is Unquiet for what is on the host and needs no switch, such as addresses.
+// UnquietHost is like Unquiet, for state on the host that does not depend on the switch, such as addresses.
 func (n *Node) UnquietHost() string {
 	w := n.world
 	switch {
@@ -140,7 +142,7 @@ func (n *Node) UnquietHost() string {
 		return "it does not reach the API"
 	case w.Kube.Faulted(n.name):
 		return "a watch is held or closed"
-	case n.faulted():
+	case n.hasActiveFault():
 		return "a fault is not spent"
 	}
 	for _, o := range w.nodeOrder {
@@ -151,43 +153,46 @@ func (n *Node) UnquietHost() string {
 	return ""
 }
 
-// Faulty reports whether a node is not quiet for a reason other than a partition.
+// Faulty reports whether the node is not quiet (see Unquiet) for a reason other than a network partition.
 func (n *Node) Faulty() bool {
-	return !n.AgentRuns() || !n.ovsUp || n.world.Kube.Faulted(n.name) || n.faulted() || n.awaitsAudit() ||
+	return !n.AgentRuns() || !n.ovsUp || n.world.Kube.Faulted(n.name) || n.hasActiveFault() || n.awaitsAudit() ||
 		n.ns.ConntrackFull()
 }
 
 // HasFault reports whether the node's switch is down, or a fault or a change by hand may hinder its agent.
-func (n *Node) HasFault() bool { return !n.ovsUp || n.faulted() || n.awaitsAudit() }
+func (n *Node) HasFault() bool { return !n.ovsUp || n.hasActiveFault() || n.awaitsAudit() }
 
-// neighboursSettle is how long neighbour tables take to find out that somebody is there again, or not any
-// more: the kernel's delay_first_probe_time of 5 s, three questions of 1 s each, and one more.
-const neighboursSettle = 9 * time.Second
+// neighbourSettleTime is how long neighbour tables take to notice that a machine has appeared or disappeared: the
+// kernel's delay_first_probe_time of 5 s, three probes of 1 s each, and one more second.
+const neighbourSettleTime = 9 * time.Second
 
-// NetworkSettled reports whether who reaches whom has been the same for so long that neighbour tables
-// have found it out.
-func (w *World) NetworkSettled() bool { return w.queue.Now().Sub(w.lastNetwork) >= neighboursSettle }
+// NetworkSettled reports whether connectivity has been unchanged for long enough that all neighbour tables reflect it.
+func (w *World) NetworkSettled() bool {
+	return w.queue.Now().Sub(w.lastNetworkChange) >= neighbourSettleTime
+}
 
 // Reachable reports whether two machines, or a machine and the API server ("api"), are not cut off from
 // each other.
 func (w *World) Reachable(a, b string) bool { return w.reachable(a, b) }
 
-// ByHand notes that somebody other than an agent changed the node: what is foreign there may be another
-// than before.
-func (n *Node) ByHand() { n.hand++ }
+// ByHand records that something other than an agent has changed the node, so the result of Foreign may have changed. It
+// increments HandVersion.
+func (n *Node) ByHand() { n.foreignVersion++ }
 
-// HandVersion grows whenever what is foreign on the node may have changed: by hand, by a boot, or by a
-// restart of vswitchd.
-func (n *Node) HandVersion() int { return n.hand }
+// HandVersion returns a counter that grows whenever the result of Foreign may have changed: after a manual change, a
+// boot, or a restart of ovs-vswitchd.
+func (n *Node) HandVersion() int { return n.foreignVersion }
 
-// Foreign returns what is on the node and is neither the agent's nor the kernel's, one object a line. A Pod's link that
-// Antrea's agent made goes with the Pod, also if that is gone before our agent takes the link over. The agent
-// marks a link of ptp as its own while it is a Pod's, so only the addresses and routes of such a link are listed.
+// Foreign returns the objects on the node that belong neither to the agent nor to the kernel, one per line.
+//
+// It omits Pod links that Antrea created, because they disappear with their Pod, possibly before Towtank takes them
+// over. For a link of the ptp plugin it lists only the addresses and routes, because the agent marks the link as its
+// own while a Pod uses it.
 func (n *Node) Foreign() []string {
 	links := slices.DeleteFunc(n.ns.Foreign(), func(line string) bool {
 		rest, link := strings.CutPrefix(line, "link dev ")
 		name, _, _ := strings.Cut(rest, " ")
-		return link && (n.ofAntrea[name] || n.ofPTP[name])
+		return link && (n.antreaPorts[name] || n.ptpLinks[name])
 	})
 	return append(links, n.sw.Foreign()...)
 }
@@ -210,25 +215,24 @@ func (n *Node) LastEffect() (effects.Entry, bool) {
 	return n.journal[len(n.journal)-1], true
 }
 
-// JournalSince returns the effects of the node's agents but for the first k.
+// JournalSince returns the node's journal without its first k entries.
 func (n *Node) JournalSince(k int) []effects.Entry { return n.journal[min(k, len(n.journal)):] }
 
-// ClearLoss ends every loss of frames.
+// ClearLoss removes the packet loss from all links.
 func (w *World) ClearLoss() { w.fabric.ClearLoss() }
 
-// Exchange is the connection whose packet is under way.
+// Exchange describes the connection whose packet is currently in flight.
 type Exchange struct {
 	Src, Dialled netip.Addr // the client's own address, and the one that it sends to
 	SrcPort      uint16
 	From         *Source
-	// Peek is set for a probe that is to leave no trace.
+	// Peek is set for a probe inside World.Peek.
 	Peek bool
-	// Answered is set once the receiver got the packet: what is under way is the answer.
+	// Answered is set once the server has received the request, so the packet in flight is the reply.
 	Answered bool
 }
 
-// Exchange returns to which exchange of a client a packet belongs that is under way now; false if to
-// none.
+// Exchange returns the client's exchange that p belongs to, or false if p is not part of the exchange in flight.
 func (w *World) Exchange(p *packet.Packet) (Exchange, bool) {
 	f := w.traffic.cur
 	if f == nil || p.Trace == 0 || p.Trace != f.id {
@@ -245,7 +249,7 @@ func (w *World) RunningPods() []string { return kubeletOf(w).Running() }
 // PodRuns reports whether a Pod is one of RunningPods.
 func (w *World) PodRuns(key string) bool { return kubeletOf(w).Runs(key) }
 
-// SecondaryInterfaces returns those that Pods use.
+// SecondaryInterfaces returns the secondary network interfaces that Pods are using.
 func (w *World) SecondaryInterfaces() []*kubelet.Sandbox[*host.Netns] {
 	return kubeletOf(w).Secondary()
 }
@@ -257,8 +261,8 @@ func (n *Node) HasContainerAt(a netip.Addr) bool {
 	})
 }
 
-// Answers reports whether a process listens on an address and port, and the machine whose network that
-// is: a node (of a Pod, the one that it runs on), or an external host.
+// Answers reports whether a process listens on the address and port at. machine names the node or external host that
+// has the address; for a Pod, it names the Pod's node.
 func (w *World) Answers(at netip.AddrPort, proto uint8) (machine string, ok bool) {
 	for _, n := range w.nodeOrder {
 		if n.ns.HasAddress(at.Addr()) {

@@ -11,18 +11,20 @@ import (
 	"towtank/sim/packet"
 )
 
-// Ask sends a DNS query on a new connection. Any server that receives it gives the reply of the exchange. The verdict
-// is OK if the client has received all of that reply.
+// Ask sends the DNS query of x on a new connection. Whichever server receives it responds with the reply of x. The
+// verdict is OK if the client receives the whole reply.
 func (w *World) Ask(f Flow, x dns.Exchange) (Result, error) {
 	c := &Conn{t: w.traffic, flow: f}
 	pieces := x.Reply
 	if f.Proto != packet.ProtoTCP {
-		c.question, c.reply, pieces = string(x.Query), string(pieces[0]), nil
+		c.requestData = string(x.Query)
+		c.replyData = string(pieces[0])
+		pieces = nil
 	}
 	if err := c.dial(); err != nil {
 		return Result{}, err
 	}
-	c.question = string(x.Query)
+	c.requestData = string(x.Query)
 	if c.last.Verdict == OK && x.Cached != nil && w.peek == nil {
 		w.traffic.cacheOf(c.last.Backend).Put(x.Cached)
 	}
@@ -31,17 +33,17 @@ func (w *World) Ask(f Flow, x dns.Exchange) (Result, error) {
 			break
 		}
 		c.ack = max(c.ack, 1) // the server's SYN counts as a byte
-		c.reply = string(piece)
+		c.replyData = string(piece)
 		c.Send()
-		c.question = ""
+		c.requestData = ""
 		c.ack += uint32(len(piece))
 	}
-	if c.last.Verdict == OK && c.answer.Payload != c.reply {
+	if c.last.Verdict == OK && c.lastReply.Payload != c.replyData {
 		c.last.Verdict = Drop
-		c.last.explain(CauseNoResponse, "the reply was no answer of DNS")
+		c.last.setCause(CauseNoResponse, "the reply was no answer of DNS")
 	}
 	result := c.last
-	c.reply = ""
+	c.replyData = ""
 	c.finish()
 	c.close()
 	if result.Verdict == OK && w.OnAnswer != nil && w.peek == nil {
@@ -50,7 +52,7 @@ func (w *World) Ask(f Flow, x dns.Exchange) (Result, error) {
 	return result, nil
 }
 
-// replyTo returns what a server answers in the place of an echo.
+// replyTo returns a server's response to in, with data as its payload.
 func replyTo(in *packet.Packet, data string) *packet.Packet {
 	out := &packet.Packet{Payload: data}
 	if in.Proto == packet.ProtoUDP { // so that it is fragmented if it is too long
@@ -60,9 +62,10 @@ func replyTo(in *packet.Packet, data string) *packet.Packet {
 	return out
 }
 
-// copyAnswer gives the agent a packet that a resolver has sent to a Pod.
-func (n *Node) copyAnswer(in ovs.PacketIn) {
-	w, p := n.world, n.agent
+// copyDNSReply passes the switch's copy of a DNS reply for a Pod to the agent, either at once or 1 ms later.
+func (n *Node) copyDNSReply(in ovs.PacketIn) {
+	w := n.world
+	p := n.agent
 	if w.peek != nil || p == nil || p.dead || p.loop == nil {
 		return
 	}
@@ -77,51 +80,54 @@ func (n *Node) copyAnswer(in ovs.PacketIn) {
 	if in.Packet.Fragmented() {
 		frames = packet.FragmentsOf(frame, uint32(in.Packet.Trace), in.Packet.MaxFragment)
 	}
-	wire := onWire(in)
+	wire := toWirePacketIn(in)
 	deliver := func() {
 		for _, wire.Packet = range frames {
-			n.report(inboxOf(p).Take(&wire, n.replyBy(in, wire.Packet)))
+			n.reportError(inboxOf(p).Take(&wire, n.replySender(in, wire.Packet)))
 		}
 	}
-	if !n.isLate(in.Packet) {
+	if !n.shouldDelayCopy(in.Packet) {
 		deliver()
 		return
 	}
-	p.untold++
-	p.lateAnswers++
+	p.pendingEvents++
+	p.lateDNSReplies++
 	w.queue.After(time.Millisecond, boundary.Work, p.lane, "answer", func() {
-		p.untold--
-		p.lateAnswers--
+		p.pendingEvents--
+		p.lateDNSReplies--
 		if !p.dead {
 			w.packets.Run(deliver)
 		}
 	})
 }
 
-// isLate decides whether the agent gets the copy of an answer only after the Pod's next packet, which happens in real
-// Open vSwitch because another thread passes that on.
-func (n *Node) isLate(copied *packet.Packet) bool {
-	w, p := n.world, n.agent
-	// Records would lack the name, so it happens only where no record depends on it.
+// shouldDelayCopy decides, partly at random, whether the agent gets the copy of a DNS reply only after the Pod's next
+// packet. This happens in real Open vSwitch, where another thread forwards that packet.
+func (n *Node) shouldDelayCopy(copied *packet.Packet) bool {
+	w := n.world
+	p := n.agent
+	// A late copy would leave flow records without the domain name, so delay it only if no record depends on it.
 	mayBeLate := w.opts.NetworkPolicy == config.PolicyEnforce && !loopOf(p).Observed()
 	switch {
 	case p.paused:
 		return true
 	case copied.Proto == packet.ProtoTCP:
-		// The agent asks again before the scenario goes on, so that it gets the same answer. Only that may be late.
+		// The agent must repeat the query before the scenario continues, so that it gets the same reply. Only the reply
+		// to that repeated query may be late.
 		mayBeLate = mayBeLate && copied.Trace == 0 && copied.Payload != ""
-	case p.lateAnswers > 0:
+	case p.lateDNSReplies > 0:
 		return true
 	}
 	return mayBeLate && w.chance.Order.IntN(2) > 0
 }
 
-// packetOut is the agent's seam of that name. It is for TCP and UDP.
+// packetOut implements agent.Seams.PacketOut for TCP and UDP packets.
 func (p *proc) packetOut(port uint32, actions []openflow.Action, frame []byte) {
-	n, w := p.node, p.node.world
+	n := p.node
+	w := p.node.world
 	out, _, err := packet.Unmarshal(frame)
 	if err != nil {
-		w.problem(n.name + ": " + err.Error())
+		w.reportProblem(n.name + ": " + err.Error())
 		return
 	}
 	empty := packet.Packet{EthType: out.EthType, Proto: out.Proto}
@@ -137,7 +143,7 @@ func (p *proc) packetOut(port uint32, actions []openflow.Action, frame []byte) {
 	w.queue.Post(n.name+"/packet-out", "segment", send) // the reply must not arrive while the loop runs
 }
 
-// noteQuery tells OnQuery of a packet of an agent, if that is a query over UDP.
+// noteQuery calls World.OnQuery if p, a packet from an agent, is a DNS query over UDP.
 func (w *World) noteQuery(n *Node, p *packet.Packet) {
 	if p.Proto != packet.ProtoUDP || w.OnQuery == nil {
 		return
@@ -147,18 +153,19 @@ func (w *World) noteQuery(n *Node, p *packet.Packet) {
 	}
 }
 
-// sequenceNumber is the agent's seam Random. No Pod of the tank guesses, so the numbers only differ.
+// sequenceNumber implements agent.Seams.Random, which supplies initial TCP sequence numbers. Simulated Pods do not
+// guess them, so they only need to be distinct.
 func (p *proc) sequenceNumber() uint32 {
 	t := p.node.world.traffic
 	t.sequence += 1 << 17
 	return t.sequence
 }
 
-// checkUnseen reports a packet that has reached a Pod although it belongs to an agent's connection to a resolver, and
-// so to no probe. The Pod could use its sequence numbers to forge an answer.
-func (t *traffic) checkUnseen(p *packet.Packet) {
+// checkResolverLeak fails the run if a Pod receives a segment of an agent's TCP connection to a DNS resolver. The Pod
+// could use its sequence numbers to forge a reply. Such a segment belongs to no probe.
+func (t *traffic) checkResolverLeak(p *packet.Packet) {
 	if p.Trace == 0 && p.Proto == packet.ProtoTCP && p.SrcPort == dns.Port {
-		t.w.problem("a Pod has received a segment of the agent's connection to a resolver: " + p.String())
+		t.w.reportProblem("a Pod has received a segment of the agent's connection to a resolver: " + p.String())
 	}
 }
 
@@ -169,7 +176,7 @@ func (t *traffic) cacheOf(server string) dns.Cache {
 	return t.caches[server]
 }
 
-// replyToAgent returns what a server answers to an agent's query, or nil for another packet.
+// replyToAgent returns the server's reply if in is a DNS query from an agent, and otherwise nil.
 func (t *traffic) replyToAgent(server string, in *packet.Packet) *packet.Packet {
 	if in.Trace != 0 || in.Payload == "" {
 		return nil
@@ -184,9 +191,10 @@ func (t *traffic) replyToAgent(server string, in *packet.Packet) *packet.Packet 
 		TCPFlags: packet.ACK | packet.PSH, Seq: in.Ack, Ack: in.Seq + uint32(len(in.Payload))}
 }
 
-// hold gives the agent a denied packet, which it will send again.
+// hold passes a denied packet to the agent, which holds it and later sends it through the switch again.
 func (n *Node) hold(in ovs.PacketIn, wire *openflow.PacketIn) {
-	w, p := n.world, n.agent
+	w := n.world
+	p := n.agent
 	if w.peek != nil || p == nil || p.dead || p.loop == nil {
 		return
 	}
@@ -196,7 +204,7 @@ func (n *Node) hold(in ovs.PacketIn, wire *openflow.PacketIn) {
 	}
 	sender.heldBy = p
 	p.post("held", func() {
-		n.report(inboxOf(p).Take(wire, func(actions []openflow.Action, _ []byte) error {
+		n.reportError(inboxOf(p).Take(wire, func(actions []openflow.Action, _ []byte) error {
 			w.queue.Post(n.name+"/packet-out", "release", func() {
 				sender.heldBy = nil
 				// An error says that the switch has stopped, and then the packet is lost.
@@ -208,10 +216,11 @@ func (n *Node) hold(in ovs.PacketIn, wire *openflow.PacketIn) {
 	})
 }
 
-// heldAtMost is longer than any agent keeps a packet.
-const heldAtMost = 4 * time.Second
+// maxHoldTime is how long a client waits for a held packet. It is longer than any agent holds one.
+const maxHoldTime = 4 * time.Second
 
-// await lets time pass until the agent has sent a held packet again. What happens meanwhile is not in a trace.
+// await runs events until the agent releases the held packet of f, dies or is paused, for at most maxHoldTime. Tracing
+// is suspended in the meantime.
 func (t *traffic) await(f *flight) error {
 	if tr := t.w.tracer; tr != nil {
 		tr.on = false
@@ -219,10 +228,11 @@ func (t *traffic) await(f *flight) error {
 	}
 	f.awaited = true
 	defer func() { f.awaited = false }()
-	return t.w.queue.Until(heldAtMost, func() bool { return f.heldBy == nil || f.heldBy.dead || f.heldBy.paused })
+	return t.w.queue.Until(maxHoldTime, func() bool { return f.heldBy == nil || f.heldBy.dead || f.heldBy.paused })
 }
 
-// resume calls send, and attributes its packets to a flight if the client still waits for that.
+// resume calls send, which releases a held packet. If the client is still waiting, the resulting packets count as part
+// of f.
 func (t *traffic) resume(f *flight, send func()) {
 	if !f.awaited {
 		send()
@@ -232,7 +242,7 @@ func (t *traffic) resume(f *flight, send func()) {
 		tr.on = true
 		defer func() { tr.on = false }()
 	}
-	f.result.explain("", "")
+	f.result.setCause("", "")
 	before := t.cur
 	t.cur = f
 	send()
