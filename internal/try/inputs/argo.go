@@ -75,7 +75,8 @@ func (f *follower) argoValues(to *Release, r reference, s plan.Fields, all []pla
 		of := s
 		for _, other := range all {
 			if rest, ok := strings.CutPrefix(file, "$"+other.Text("ref")+"/"); ok {
-				of, file = other, "/"+rest
+				of = other
+				file = "/" + rest
 			}
 		}
 		if of.Text("chart") != "" {
@@ -92,7 +93,8 @@ func (f *follower) argoValues(to *Release, r reference, s plan.Fields, all []pla
 			return err
 		}
 	}
-	if to.addObject(helm.Map("valuesObject")); helm["valuesObject"] == nil {
+	to.addObject(helm.Map("valuesObject"))
+	if helm["valuesObject"] == nil {
 		to.values = append(to.values, []byte(helm.Text("values")))
 	}
 	for _, p := range helm.Maps("parameters") {
@@ -147,7 +149,8 @@ func mergePatch(o, patch plan.Fields) map[string]any {
 	out := map[string]any{}
 	maps.Copy(out, o)
 	for name, value := range patch {
-		if out[name] = value; patch.Map(name) != nil {
+		out[name] = value
+		if patch.Map(name) != nil {
 			out[name] = mergePatch(o.Map(name), patch.Map(name))
 		}
 	}
@@ -189,7 +192,8 @@ func (f *follower) applicationSet(r reference) ([]source, error) {
 		"spec":     r.Map("spec", "template", "spec")}) // it came from JSON
 	for _, g := range r.Maps("spec", "generators") {
 		elements, err := f.directories(g.Map("git"))
-		if elements = append(elements, g.Maps("list", "elements")...); elements == nil {
+		elements = append(elements, g.Maps("list", "elements")...)
+		if elements == nil {
 			err = cmp.Or(err, errGenerated)
 		}
 		size := len(from.generated)
@@ -197,7 +201,8 @@ func (f *follower) applicationSet(r reference) ([]source, error) {
 			size += len(template)
 			text := placeholder.ReplaceAllFunc(template, func(found []byte) []byte {
 				value, ok := parameters[string(placeholder.FindSubmatch(found)[1])].(string)
-				if size += len(value); !ok || size > reader.MaxAliasBytes {
+				size += len(value)
+				if !ok || size > reader.MaxAliasBytes {
 					err = errGenerated
 					return nil
 				}

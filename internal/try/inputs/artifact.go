@@ -75,7 +75,8 @@ func (f *follower) sourceIgnore(repository plan.Fields) func(file string) bool {
 		inside, _ := within(f.root, file)
 		for _, pattern := range patterns {
 			pattern, isException := strings.CutPrefix(strings.TrimSpace(pattern), "!")
-			if pattern = strings.TrimSuffix(pattern, "/"); pattern == "" || pattern[0] == '#' {
+			pattern = strings.TrimSuffix(pattern, "/")
+			if pattern == "" || pattern[0] == '#' {
 				continue
 			} else if !strings.Contains(pattern, "/") {
 				pattern = "**/" + pattern

@@ -226,7 +226,8 @@ func (l *listing) read(ctx context.Context, r resource) (name string, refused er
 		if err == nil {
 			err = l.list(ctx, at)
 		}
-		if name = at.GroupResource().String(); !apierrors.IsForbidden(err) {
+		name = at.GroupResource().String()
+		if !apierrors.IsForbidden(err) {
 			return name, err
 		}
 		refused = err
@@ -249,7 +250,8 @@ func (l *listing) list(ctx context.Context, at schema.GroupVersionResource) erro
 				return err
 			}
 		}
-		if o.Continue = page.GetContinue(); o.Continue == "" {
+		o.Continue = page.GetContinue()
+		if o.Continue == "" {
 			return nil
 		}
 	}
@@ -278,7 +280,8 @@ func (l *listing) add(o *unstructured.Unstructured) error {
 		unstructured.RemoveNestedField(o.Object, field...)
 	}
 	data, err := json.Marshal(o.Object)
-	if l.objects = append(append(l.objects, data...), '\n'); len(l.objects) > reader.MaxBytes {
+	l.objects = append(append(l.objects, data...), '\n')
+	if len(l.objects) > reader.MaxBytes {
 		return reader.ErrTooLarge
 	}
 	return err

@@ -13,7 +13,8 @@ import (
 
 // destination names the cluster of a reference. It is "" for the cluster in which Flux or Argo CD runs.
 func destination(o plan.Fields) string {
-	to, kubeConfig := o.Map("spec", "destination"), o.Map("spec", "kubeConfig")
+	to := o.Map("spec", "destination")
+	kubeConfig := o.Map("spec", "kubeConfig")
 	name := cmp.Or(to.Text("name"), strings.TrimSuffix(to.Text("server"), "/"),
 		kubeConfig.Text("secretRef", "name"), kubeConfig.Text("configMapRef", "name"))
 	if name == "in-cluster" || strings.HasPrefix(name, "https://kubernetes.default.svc") {
@@ -30,7 +31,8 @@ func (f *follower) keepOneCluster() {
 		chosen = f.dropOtherClusters()
 	}
 	for _, r := range f.followed {
-		syncPolicy, namespace := r.Map("spec", "syncPolicy"), r.Text("spec", "destination", "namespace")
+		syncPolicy := r.Map("spec", "syncPolicy")
+		namespace := r.Text("spec", "destination", "namespace")
 		has := syncPolicy.Map("managedNamespaceMetadata", "labels")
 		if r.cluster == chosen && has != nil && slices.Contains(syncPolicy.Texts("syncOptions"),
 			"CreateNamespace=true") {

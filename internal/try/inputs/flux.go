@@ -26,8 +26,11 @@ func (f *follower) fluxSource(r reference, ref plan.Fields) plan.Fields {
 }
 
 func (f *follower) fluxKustomization(r reference) ([]source, error) {
-	spec, ref := r.Map("spec"), r.Map("spec", "sourceRef")
-	path, only, err := r.path, []string(nil), error(nil)
+	spec := r.Map("spec")
+	ref := r.Map("spec", "sourceRef")
+	path := r.path
+	only := []string(nil)
+	err := error(nil)
 	if generator, artifact := f.artifactOf(r); artifact != nil {
 		if ref, path, only, err = f.inRepository(generator, artifact, r.path); err != nil {
 			return nil, err
@@ -35,7 +38,7 @@ func (f *follower) fluxKustomization(r reference) ([]source, error) {
 	}
 	url := f.fluxURL(r, ref)
 	// Every repository has a root, so that path does not show that the source is this one.
-	if ref.Text("kind") != "GitRepository" || url == "" && filepath.Join(".", path) == "." {
+	if ref.Text("kind") != "GitRepository" || (url == "" && filepath.Join(".", path) == ".") {
 		return nil, errors.New("its source is not known to be this repository; render it with flux build kustomization")
 	}
 	dir, err := f.locate(url, path)
@@ -54,7 +57,7 @@ func (f *follower) fluxKustomization(r reference) ([]source, error) {
 	}
 	isIgnored := f.sourceIgnore(f.fluxSource(r, ref))
 	from := source{dir: dir, edit: overlay, only: only, skips: func(file string) bool {
-		return filepath.Ext(file) != ".yaml" && filepath.Ext(file) != ".yml" || isIgnored(file)
+		return (filepath.Ext(file) != ".yaml" && filepath.Ext(file) != ".yml") || isIgnored(file)
 	}}
 	if post := spec.Map("postBuild"); post != nil {
 		from.variables = &variables{values: plan.Fields{}}
@@ -111,7 +114,8 @@ func (v *variables) substitute(o plan.Fields, text []byte) []byte {
 }
 
 func (f *follower) helmRelease(r reference) ([]source, error) {
-	spec, chart := r.Map("spec"), r.Map("spec", "chart", "spec")
+	spec := r.Map("spec")
+	chart := r.Map("spec", "chart", "spec")
 	name := strings.TrimPrefix(spec.Text("targetNamespace")+"-"+r.Text("metadata", "name"), "-")
 	from := source{namespace: cmp.Or(spec.Text("targetNamespace"), r.namespace)}
 	from.release = &Release{Name: cmp.Or(spec.Text("releaseName"), name), Namespace: from.namespace}

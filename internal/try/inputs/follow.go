@@ -127,7 +127,8 @@ func (f *follower) findRoot(args []string) bool {
 		if err != nil {
 			continue
 		}
-		if f.root = resolved(arg); !info.IsDir() {
+		f.root = resolved(arg)
+		if !info.IsDir() {
 			f.root = filepath.Dir(f.root)
 		}
 		if len(f.copies) > 0 {
@@ -216,7 +217,8 @@ func (f *follower) read(r reference) (parts []*part, err error) {
 func (f *follower) take(r reference, p *part) error {
 	name := f.shortPath(cmp.Or(p.dir, r.id))
 	for file := range p.Read {
-		if f.covered[file] = true; marksDirectory(filepath.ToSlash(file)) {
+		f.covered[file] = true
+		if marksDirectory(filepath.ToSlash(file)) {
 			f.covered[filepath.Dir(file)] = true
 		}
 	}
@@ -246,7 +248,8 @@ func (f *follower) take(r reference, p *part) error {
 		if err := f.budget.Spend(m.Data); err != nil {
 			return fmt.Errorf("%s: %w", m.Name, err)
 		}
-		f.applied, f.Unresolved[m.Name] = append(f.applied, appliedManifest{m, r}), p.unresolved
+		f.applied = append(f.applied, appliedManifest{m, r})
+		f.Unresolved[m.Name] = p.unresolved
 		f.index(m, "", r.cluster)
 	}
 	return nil

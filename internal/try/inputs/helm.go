@@ -157,7 +157,7 @@ func (s *Set) unbuilt(chart string) (found map[string]string, missing error) {
 	for _, d := range dependenciesOf(chart, chartFile, requirementsFile) {
 		isBuilt := func(e os.DirEntry) bool {
 			version, ok := strings.CutPrefix(e.Name(), d.Name+"-")
-			return e.Name() == d.Name || ok && archiveVersion.MatchString(version)
+			return e.Name() == d.Name || (ok && archiveVersion.MatchString(version))
 		}
 		if i := slices.IndexFunc(locked, func(l dependency) bool { return l.Name == d.Name }); i >= 0 {
 			d.Version = locked[i].Version
@@ -196,7 +196,8 @@ const maxUnbuilt = 200
 
 // assemble makes what helm dependency build would make of a chart, as symbolic links in a new directory.
 func (s *Set) assemble(chart, to string, count *int) error {
-	if *count++; *count > maxUnbuilt {
+	*count++
+	if *count > maxUnbuilt {
 		return fmt.Errorf("found more than %d local dependencies, allowed: %[1]d, and no cycle", maxUnbuilt)
 	}
 	chart, err := filepath.Abs(chart)

@@ -286,18 +286,19 @@ func hasObjects(data []byte) bool {
 		return true
 	}
 	f := reader.Read(text)
-	return len(f.Errors) > 0 && bytes.Contains(text, []byte("apiVersion")) ||
+	return (len(f.Errors) > 0 && bytes.Contains(text, []byte("apiVersion"))) ||
 		slices.ContainsFunc(f.Objects, func(o reader.Object) bool {
 			var has struct{ APIVersion, Kind, Metadata any }
 			_ = json.Unmarshal(o.JSON, &has) // what is no map has none of them
-			return has.APIVersion != nil || has.Kind != nil && has.Metadata != nil
+			return has.APIVersion != nil || (has.Kind != nil && has.Metadata != nil)
 		})
 }
 
 // directory reads the manifests of a directory and of those below it. It leaves kustomizations for later.
 func (s *Set) directory(dir string, kustomized *[]string) error {
 	real, err := filepath.EvalSymlinks(dir)
-	if real, _ = filepath.Abs(real); err != nil || s.seen[real] {
+	real, _ = filepath.Abs(real)
+	if err != nil || s.seen[real] {
 		return err
 	}
 	s.seen[real] = true
@@ -306,7 +307,8 @@ func (s *Set) directory(dir string, kustomized *[]string) error {
 		return err
 	}
 	for _, e := range entries {
-		path, name := filepath.Join(dir, e.Name()), e.Name()
+		path := filepath.Join(dir, e.Name())
+		name := e.Name()
 		var info fs.FileInfo
 		switch info, err = os.Stat(path); {
 		case name == ".git":

@@ -66,7 +66,8 @@ func (s *Set) kustomize(dir string, edit plan.Fields) (*rendered, error) {
 		if err != nil {
 			return nil, err
 		}
-		if maps.Copy(s.used, made.Read); len(edit) == 0 {
+		maps.Copy(s.used, made.Read)
+		if len(edit) == 0 {
 			s.kustomized[absolute] = made
 		}
 	}
@@ -132,7 +133,8 @@ func (c *counter) of(path string) (int, error) {
 		if err != nil {
 			return 0, err
 		}
-		if n += more; n > maxIncluded {
+		n += more
+		if n > maxIncluded {
 			return 0, fmt.Errorf("%s: with %s it includes %d objects and kustomizations, allowed: at most %d", file,
 				name, n, maxIncluded)
 		}

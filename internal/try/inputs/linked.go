@@ -88,6 +88,7 @@ var moduleDir = sync.OnceValues(func() (string, error) {
 
 func goCommand(dir string, args ...string) *exec.Cmd {
 	c := exec.Command(goProgram, args...)
-	c.Dir, c.Env = dir, append([]string{}, startEnv...)
+	c.Dir = dir
+	c.Env = append([]string{}, startEnv...)
 	return c
 }

@@ -28,7 +28,8 @@ func (s *Set) Places(findings []finding.Finding, revision string) []finding.Find
 				candidates = append(candidates, filepath.Join(dir, "values.yaml"))
 			}
 			if m.Name == f.File {
-				f.File, f.Line = filepath.Join(chart, templateAt(m.Data, f.Line)), 1
+				f.File = filepath.Join(chart, templateAt(m.Data, f.Line))
+				f.Line = 1
 				candidates = slices.Insert(candidates, 0, f.File)
 			}
 		}
@@ -37,7 +38,8 @@ func (s *Set) Places(findings []finding.Finding, revision string) []finding.Find
 				changed[file] = firstChange(revision, file)
 			}
 			if changed[file] > 0 {
-				f.File, f.Line = file, changed[file]
+				f.File = file
+				f.Line = changed[file]
 				break
 			}
 		}
@@ -48,7 +50,8 @@ func (s *Set) Places(findings []finding.Finding, revision string) []finding.Find
 // templateAt returns the template of a line of Helm's output, relative to the chart.
 func templateAt(output []byte, line int) (template string) {
 	for text := range bytes.Lines(output) {
-		if line--; line < 0 {
+		line--
+		if line < 0 {
 			break
 		}
 		if source, ok := bytes.CutPrefix(text, []byte("# Source: ")); ok {

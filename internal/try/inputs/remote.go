@@ -37,7 +37,8 @@ func (c remoteChart) stored() string {
 // chart that depends on it, which often has the same name.
 func (s *Set) findChart(c remoteChart, wrappers ...string) (string, error) {
 	if dir, name := path.Split(c.name); dir != "" {
-		c.repository, c.name = strings.TrimSuffix(c.repository, "/")+"/"+strings.TrimSuffix(dir, "/"), name
+		c.repository = strings.TrimSuffix(c.repository, "/") + "/" + strings.TrimSuffix(dir, "/")
+		c.name = name
 	}
 	if !chartName.MatchString(c.name) {
 		return "", fmt.Errorf("found the chart name %q, allowed: letters, digits, -, _ and dots", c.name)
@@ -53,7 +54,7 @@ func (s *Set) findChart(c remoteChart, wrappers ...string) (string, error) {
 		}
 		for _, at := range []string{s.atRevision(filepath.Join(dir, file)), filepath.Join(dir, file)} {
 			info, err := os.Stat(at)
-			if err == nil && (!info.IsDir() || isChart(at) && !slices.Contains(wrappers, resolved(at))) {
+			if err == nil && (!info.IsDir() || (isChart(at) && !slices.Contains(wrappers, resolved(at)))) {
 				return resolved(at), nil
 			}
 		}

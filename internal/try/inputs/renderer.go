@@ -62,13 +62,16 @@ func (s *Set) render(dir string, edit plan.Fields) (*rendered, error) {
 		return nil, err
 	}
 	var said bytes.Buffer
-	command.Env, command.Stderr = append(command.Env, rendererVariable+"="+dir), &said
+	command.Env = append(command.Env, rendererVariable+"="+dir)
+	command.Stderr = &said
 	in, errIn := command.StdinPipe() // it is closed if this process dies
 	out, errOut := command.StdoutPipe()
 	if err := cmp.Or(errIn, errOut, command.Start()); err != nil {
 		return nil, err
 	}
-	r, from, to := &rendered{}, gob.NewDecoder(out), gob.NewEncoder(in)
+	r := &rendered{}
+	from := gob.NewDecoder(out)
+	to := gob.NewEncoder(in)
 	text, _ := json.Marshal(edit) // it came from JSON
 	_ = to.Encode(text)           // if the renderer has ended, there is no answer
 	for err = from.Decode(r); err == nil && r.Chart != nil; err = from.Decode(r) {
@@ -118,8 +121,10 @@ func (r *renderer) run(dir string) {
 	jsonpatch.AccumulatedCopySizeLimit = reader.MaxAliasBytes
 	debug.SetMaxStack(baseMemory)
 	go r.watchMemory()
-	from, edit := gob.NewDecoder(os.Stdin), []byte(nil)
-	if r.root = dir; from.Decode(&edit) != nil || json.Unmarshal(edit, &r.edit) != nil {
+	from := gob.NewDecoder(os.Stdin)
+	edit := []byte(nil)
+	r.root = dir
+	if from.Decode(&edit) != nil || json.Unmarshal(edit, &r.edit) != nil {
 		os.Exit(1)
 	}
 	go func() {
@@ -142,7 +147,8 @@ func (r *renderer) run(dir string) {
 
 func (r *renderer) exit(answer rendered) {
 	r.exiting.Lock()
-	answer.Skipped, answer.Broken = r.skipped, r.broken
+	answer.Skipped = r.skipped
+	answer.Broken = r.broken
 	_ = r.parent.Encode(answer) // the parent notices a missing answer
 	os.Exit(0)
 }

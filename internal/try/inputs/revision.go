@@ -183,7 +183,8 @@ func (s *Set) closeCopies() {
 // shown replaces the names of copies in a text by their revisions: origin/main:deploy/web.yaml.
 func (s *Set) shown(text string) string {
 	for _, c := range s.copies {
-		dir, as := c.root.Name(), c.revision+":"
+		dir := c.root.Name()
+		as := c.revision + ":"
 		text = strings.NewReplacer(dir+string(filepath.Separator), as, filepath.ToSlash(dir)+"/", as, dir, as+".").
 			Replace(text)
 	}
@@ -218,7 +219,8 @@ func (s *Set) atRevision(name string) string {
 func (c *revisionCopy) take(name, resolved string) (string, error) {
 	candidates := []string{resolved}
 	here, _ := os.Getwd()
-	if here, _ = filepath.EvalSymlinks(here); !filepath.IsAbs(name) {
+	here, _ = filepath.EvalSymlinks(here)
+	if !filepath.IsAbs(name) {
 		name = filepath.Join(here, name)
 	}
 	if written, err := filepath.Rel(c.workTree, name); err == nil && filepath.IsLocal(written) {
@@ -247,7 +249,7 @@ func marksDirectory(name string) bool {
 
 func isBelow(name, dir string) bool {
 	rest, ok := strings.CutPrefix(name, dir)
-	return dir == "." || ok && (rest == "" || rest[0] == '/')
+	return dir == "." || (ok && (rest == "" || rest[0] == '/'))
 }
 
 // need copies a file or a directory, and everything that its links, kustomizations and charts refer to. Files that no
@@ -262,7 +264,8 @@ func (c *revisionCopy) copy(name string, whole bool) error {
 	c.needed[name] = whole
 	for i := 0; i < len(c.entries); i++ { // submodules add entries
 		e := c.entries[i]
-		inside, onTheWay := isBelow(e.path, name), isBelow(name, e.path)
+		inside := isBelow(e.path, name)
+		onTheWay := isBelow(name, e.path)
 		hidden := inside && strings.Contains("/"+strings.TrimPrefix(e.path, name+"/"), "/.")
 		var err error
 		switch {
@@ -347,7 +350,7 @@ func (c *revisionCopy) file(e entry, withContent bool) error {
 			"directory", c.at(e.path))
 	}
 	err = errors.Join(c.root.MkdirAll(path.Dir(e.path), 0o700), c.root.WriteFile(e.path, data, 0o600))
-	if err != nil || !marksDirectory(e.path) && path.Base(e.path) != requirementsFile {
+	if err != nil || (!marksDirectory(e.path) && path.Base(e.path) != requirementsFile) {
 		return err
 	}
 	references := append(includedBy(data), ".")
@@ -378,7 +381,8 @@ func (c *revisionCopy) read(e entry) ([]byte, error) {
 		c.blobs[e.repository] = b
 	}
 	data, err := c.blobs[e.repository].read(e.object)
-	if c.size += len(data); c.size > maxRevisionBytes {
+	c.size += len(data)
+	if c.size > maxRevisionBytes {
 		err = fmt.Errorf("found more than %d MiB of files in the revision, allowed: %[1]d MiB", maxRevisionBytes>>20)
 	}
 	if err != nil {

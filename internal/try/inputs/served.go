@@ -19,7 +19,7 @@ func IsServed(arg string) bool { return strings.HasPrefix(arg, "http://") }
 
 func (s *Set) served(address string) error {
 	u, err := url.Parse(address)
-	if err != nil || u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback() {
+	if err != nil || (u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback()) {
 		return fmt.Errorf("%s: of URLs only that of towtank serve is read, which is on this machine", address)
 	}
 	client := &http.Client{Timeout: time.Minute,

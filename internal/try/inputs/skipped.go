@@ -29,7 +29,8 @@ func (r *renderer) ReadFile(path string) ([]byte, error) {
 		return data, err
 	}
 	var skipped []string
-	dir, broken := filepath.Dir(path), false
+	dir := filepath.Dir(path)
+	broken := false
 	isEdited := dir == r.root && len(r.edit) > 0
 	if isEdited {
 		k = edited(k, r.edit)
@@ -69,7 +70,8 @@ func (r *renderer) ReadFile(path string) ([]byte, error) {
 		}
 	}
 	r.exiting.Lock()
-	r.skipped, r.broken = lists.Union(r.skipped, skipped...), r.broken || broken
+	r.skipped = lists.Union(r.skipped, skipped...)
+	r.broken = r.broken || broken
 	r.exiting.Unlock()
 	if skipped != nil {
 		k["patches"] = r.targetPatches(dir, k)

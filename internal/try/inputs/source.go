@@ -66,7 +66,8 @@ func (f *follower) render(from source) (p *part, err error) {
 	case kustomizationIn(from.dir) != "":
 		err = f.addKustomization(p, from.dir, from.edit)
 	default:
-		err, from.overlays = f.collect(p, from), []plan.Fields{from.edit}
+		err = f.collect(p, from)
+		from.overlays = []plan.Fields{from.edit}
 	}
 	for _, overlay := range from.overlays {
 		if err == nil && len(overlay) > 0 {
@@ -86,7 +87,8 @@ func (f *follower) render(from source) (p *part, err error) {
 		return nil, brokenError{errors.New(problems[0].Text)}
 	}
 	if from.plugin != "" {
-		p.Skipped, p.unresolved = append(p.Skipped, "the plugin "+from.plugin+" (kustomize is run instead)"), true
+		p.Skipped = append(p.Skipped, "the plugin "+from.plugin+" (kustomize is run instead)")
+		p.unresolved = true
 	}
 	var out []byte
 	for _, o := range objectsIn(p.YAML) {
@@ -96,9 +98,11 @@ func (f *follower) render(from source) (p *part, err error) {
 		data, _ := yaml.Marshal(o) // it came from JSON
 		if from.variables != nil {
 			data = from.variables.substitute(o, data)
-			p.unresolved, p.undefined = from.variables.unresolved, from.variables.undefined
+			p.unresolved = from.variables.unresolved
+			p.undefined = from.variables.undefined
 		}
-		if out = append(append(out, "---\n"...), data...); len(out) > reader.MaxBytes {
+		out = append(append(out, "---\n"...), data...)
+		if len(out) > reader.MaxBytes {
 			return nil, reader.ErrTooLarge
 		}
 	}
@@ -165,7 +169,8 @@ func (f *follower) collect(p *part, from source) error {
 
 func (p *part) add(more *rendered) {
 	p.YAML = append(append(p.YAML, "\n---\n"...), more.YAML...)
-	p.Skipped, p.Broken = lists.Union(p.Skipped, more.Skipped...), p.Broken || more.Broken
+	p.Skipped = lists.Union(p.Skipped, more.Skipped...)
+	p.Broken = p.Broken || more.Broken
 	maps.Copy(p.Read, more.Read)
 }
 
@@ -185,7 +190,8 @@ func (f *follower) overlay(p *part, k plan.Fields) error {
 		}
 		components[i], _ = filepath.Rel(scratch.Name(), path) // both are absolute
 	}
-	k["components"], k["resources"] = components, []string{"all.yaml"}
+	k["components"] = components
+	k["resources"] = []string{"all.yaml"}
 	data, _ := json.Marshal(k) // it came from JSON
 	err = errors.Join(scratch.WriteFile("all.yaml", p.YAML, 0o600), scratch.WriteFile(kustomizations[0], data, 0o600))
 	if err != nil {

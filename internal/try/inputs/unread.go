@@ -78,7 +78,8 @@ func (s *Set) findUnchecked(args []string, root string) {
 		if err != nil {
 			u.Content = s.shown(err.Error())
 		}
-		if u.Why = u.File + " was not read"; u.Object != "" {
+		u.Why = u.File + " was not read"
+		if u.Object != "" {
 			u.Why = u.File + " belongs to " + u.Object + ", which was not read completely"
 		}
 		s.Unchecked = append(s.Unchecked, u)
@@ -158,7 +159,8 @@ func eachPath(o plan.Fields, base string, note func(name string)) {
 				if strings.HasPrefix(name, "$") || strings.HasPrefix(name, "@") { // the alias of a source
 					_, name, _ = strings.Cut(name, "/")
 				}
-				if note(name); name != "" {
+				note(name)
+				if name != "" {
 					note(filepath.Join(base, name))
 				}
 			}

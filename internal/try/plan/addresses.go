@@ -121,7 +121,8 @@ func (p *Plan) address() {
 	}
 	var outside []netip.Addr
 	for _, family := range families {
-		next, network := firstNode[family], firstNetwork[family]
+		next := firstNode[family]
+		network := firstNetwork[family]
 		if i := slices.IndexFunc(p.nodes, func(n *node) bool { return n.addresses[family].IsValid() }); i >= 0 {
 			next = p.nodes[i].addresses[family]
 		}
@@ -133,7 +134,8 @@ func (p *Plan) address() {
 			}
 		}
 		host = used.take(policy.Host(host)).Addr()
-		if outside = append(outside, host); host != firstOutside[family] {
+		outside = append(outside, host)
+		if host != firstOutside[family] {
 			own = true
 		}
 		for i, n := range p.nodes {
@@ -149,7 +151,8 @@ func (p *Plan) address() {
 			}
 		}
 	}
-	p.used, p.outsideIPs = used, outside
+	p.used = used
+	p.outsideIPs = outside
 	if own {
 		p.outside.IPs = outside
 		for _, n := range p.nodes {
@@ -203,7 +206,8 @@ func (p *Plan) givenAddresses() (used spans) {
 			}
 		}
 		for family, list := range seen {
-			if list = slices.Compact(list); len(list) == 1 && !n.networks[family].IsValid() &&
+			list = slices.Compact(list)
+			if len(list) == 1 && !n.networks[family].IsValid() &&
 				!used.overlap(list[0]).IsValid() && !others.overlap(list[0]).IsValid() {
 				n.networks[family], used = list[0], append(used, spanOf(list[0]))
 			}
@@ -229,7 +233,8 @@ func (p *Plan) keepPodAddresses(n *node) {
 		for _, a := range podAddresses(pod) {
 			if all := n.networks[policy.Family(a)]; all.Contains(a) && !given[a] && a.Compare(all.Addr().Next()) > 0 &&
 				a != spanOf(all).last && n.addresses[policy.Family(a)].IsValid() {
-				texts, given[a] = append(texts, a.String()), true
+				texts = append(texts, a.String())
+				given[a] = true
 			}
 		}
 		if len(texts) > 0 {
@@ -246,7 +251,7 @@ func (p *Plan) families() []int {
 			func(n *node) bool { return n.addresses[family].IsValid() || n.networks[family].IsValid() })
 	}
 	switch {
-	case !has(v4) && (has(v6) || p.familiesOfSettings[v6] && !p.familiesOfSettings[v4]):
+	case !has(v4) && (has(v6) || (p.familiesOfSettings[v6] && !p.familiesOfSettings[v4])):
 		p.options = append(p.options, lang.Setting{Key: "ip", Value: "v6"})
 		return []int{v6}
 	case p.familiesOfSettings[v6],
@@ -272,7 +277,7 @@ func namesIPv6(part any) bool {
 		return slices.ContainsFunc(v, namesIPv6)
 	case string:
 		text, _, _ := strings.Cut(v, "/")
-		return strings.Contains(text, ":") && len(parse(text)) > 0 || v == string(corev1.IPv6Protocol) ||
+		return (strings.Contains(text, ":") && len(parse(text)) > 0) || v == string(corev1.IPv6Protocol) ||
 			v == string(corev1.IPFamilyPolicyRequireDualStack)
 	}
 	return false
@@ -359,7 +364,8 @@ func (p *Plan) serviceNetworks(families []int, used, named spans) (out spans) {
 			all := slices.Concat(used, named)
 			chosen[family] = all.take(usual[family])
 		}
-		if out = append(out, spanOf(chosen[family])); chosen[family] != usual[family] {
+		out = append(out, spanOf(chosen[family]))
+		if chosen[family] != usual[family] {
 			texts = append(texts, chosen[family].String())
 		}
 	}
@@ -413,13 +419,15 @@ func (p *Plan) poolNetworks(outside []netip.Addr) {
 // nodePorts widens the range of node ports if a Service has one outside the usual range.
 func (p *Plan) nodePorts() {
 	const usualFirst, usualLast = 30000, 32767
-	first, last := usualFirst, usualLast
+	first := usualFirst
+	last := usualLast
 	for _, o := range p.kept {
 		for _, n := range nodePortsOf(o) {
 			if n < 1 || n > 65535 {
 				continue // the API says so
 			}
-			first, last = min(first, n), max(last, n)
+			first = min(first, n)
+			last = max(last, n)
 			if !o.live && (n < usualFirst || n > usualLast) {
 				p.warn(finding.UnusualNodePort, o, "spec.ports", "%s has the node port %d, and most API servers "+
 					"accept only %d-%d", o.id(), n, usualFirst, usualLast)

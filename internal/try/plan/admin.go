@@ -60,7 +60,8 @@ func (p *Plan) translate(o *object) {
 		if spec["priority"] != nil {
 			p.refuse(o, "spec.priority", "unknown field")
 		}
-		spec["tier"], spec["priority"] = "Baseline", float64(0)
+		spec["tier"] = "Baseline"
+		spec["priority"] = float64(0)
 	}
 	for _, direction := range []string{"ingress", "egress"} {
 		for i, rule := range spec.Maps(direction) {
@@ -112,13 +113,15 @@ func (p *Plan) translatePort(o *object, field string, port Fields) map[string]an
 	if len(port) == 1 && port.Text("namedPort") != "" {
 		return map[string]any{"destinationNamedPort": port.Text("namedPort")}
 	}
-	given, numbers := port.Map("portNumber"), []string{"port"}
+	given := port.Map("portNumber")
+	numbers := []string{"port"}
 	switch {
 	case len(port) == 1 && given != nil:
 		field += ".portNumber"
 	case len(port) == 1 && port.Map("portRange") != nil:
 		field += ".portRange"
-		given, numbers = port.Map("portRange"), []string{"start", "end"}
+		given = port.Map("portRange")
+		numbers = []string{"start", "end"}
 	default:
 		p.refuse(o, field, "found something else, allowed: exactly one of portNumber, portRange, namedPort")
 		return nil
@@ -140,7 +143,8 @@ func (p *Plan) translatePort(o *object, field string, port Fields) map[string]an
 	if !slices.Contains(protocols, protocol) {
 		p.refuse(o, field+".protocol", "found %q, allowed: %s", protocol, strings.Join(protocols, ", "))
 	}
-	first, last := given.Number(numbers[0]), given.Number(numbers[len(numbers)-1])
+	first := given.Number(numbers[0])
+	last := given.Number(numbers[len(numbers)-1])
 	to := map[string]any{"number": float64(first)}
 	if first > last {
 		p.refuse(o, field, "found start %d and end %d, allowed: start below end", first, last)

@@ -66,7 +66,7 @@ func (p *Plan) routeOf(o *object) (r Route) {
 	add := func(name string, classes []*object, field string) {
 		i := slices.IndexFunc(classes, func(class *object) bool {
 			isDefault := class.Text("metadata", "annotations", "ingressclass.kubernetes.io/is-default-class") == "true"
-			return class.name == name || name == "" && isDefault
+			return class.name == name || (name == "" && isDefault)
 		})
 		if i >= 0 {
 			name = classes[i].Text("spec", field)

@@ -18,7 +18,7 @@ func (p *Plan) computeForeign() {
 	isCalico := func(o *object) bool { return o.group() == calicoAPI || o.group() == calicoCRDAPI }
 	isAdmin := func(o *object) bool { return o.group() == policyAPI }
 	if p.Foreign == nil || p.RunsTowtank || p.rollout || slices.ContainsFunc(p.all, isAdmin) ||
-		p.RunsCilium && slices.ContainsFunc(p.all, isCalico) {
+		(p.RunsCilium && slices.ContainsFunc(p.all, isCalico)) {
 		return
 	}
 	hasSets := slices.ContainsFunc(p.all, func(o *object) bool { return strings.HasSuffix(o.kind, "NetworkSet") })
@@ -40,7 +40,8 @@ func (p *Plan) computeForeign() {
 		if f.Computed == nil {
 			continue
 		}
-		if p.left[o.leftAs()]--; p.left[o.leftAs()] == 0 {
+		p.left[o.leftAs()]--
+		if p.left[o.leftAs()] == 0 {
 			delete(p.left, o.leftAs())
 		}
 		p.assume("the policies of %s are enforced with the plugin's default settings; their verdicts are computed, "+
@@ -56,7 +57,7 @@ func (p *Plan) checkNamedServices() {
 		check := func(field, namespace, name string) {
 			namespace = cmp.Or(namespace, o.namespace)
 			isBeside := func(s *object) bool { return s.is(kube.KindService) && s.namespace == namespace }
-			isOfSystem := namespace == "kube-system" || namespace == "default" && name == "kubernetes"
+			isOfSystem := namespace == "kube-system" || (namespace == "default" && name == "kubernetes")
 			if name != "" && !isOfSystem && p.named["Service "+namespace+"/"+name] == nil &&
 				slices.ContainsFunc(p.kept, isBeside) &&
 				p.creatorOf(kube.KindService, namespace, Fields{"name": name}) == "" {

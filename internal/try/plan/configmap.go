@@ -113,7 +113,10 @@ func (p *Plan) checkNodes(s *settings.Settings) error {
 		if !o.is(kube.KindNode) || !runsAgent(o) {
 			continue
 		}
-		c.NodeName, c.PodCIDRs, c.TransportV4, c.TransportV6 = o.name, nil, netip.Prefix{}, netip.Prefix{}
+		c.NodeName = o.name
+		c.PodCIDRs = nil
+		c.TransportV4 = netip.Prefix{}
+		c.TransportV6 = netip.Prefix{}
 		for _, text := range append(o.Texts("spec", "podCIDRs"), o.Text("spec", "podCIDR")) {
 			if network, err := netip.ParsePrefix(text); err == nil {
 				c.PodCIDRs = append(c.PodCIDRs, network)

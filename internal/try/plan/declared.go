@@ -98,7 +98,8 @@ func (p *Plan) labelJobs() {
 		has := o.template().make("metadata", "labels")
 		for key, value := range map[string]string{"job-name": name, "controller-uid": o.name} {
 			value = cmp.Or(has.Text(key), value)
-			has[key], has["batch.kubernetes.io/"+key] = value, value
+			has[key] = value
+			has["batch.kubernetes.io/"+key] = value
 		}
 	}
 }

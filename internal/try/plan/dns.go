@@ -57,7 +57,8 @@ func (p *Plan) findServedNames() {
 			names = strings.Split(o.Text("metadata", "annotations", "external-dns.alpha.kubernetes.io/hostname"), ",")
 		}
 		for _, name := range names {
-			if name = dns.Key(strings.TrimSpace(name)); name != "" {
+			name = dns.Key(strings.TrimSpace(name))
+			if name != "" {
 				p.ServedNames[name] = cmp.Or(p.ServedNames[name], o.id())
 			}
 		}

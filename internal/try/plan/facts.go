@@ -74,7 +74,8 @@ func (p *Plan) observeWorkload(o *object, spec Fields) {
 		for _, action := range []Fields{c.Map("readinessProbe"), c.Map("livenessProbe"), c.Map("startupProbe"),
 			c.Map("lifecycle", "postStart"), c.Map("lifecycle", "preStop")} {
 			for _, how := range []string{"httpGet", "tcpSocket", "grpc"} {
-				port, name := action.Number(how, "port"), action.Text(how, "port")
+				port := action.Number(how, "port")
+				name := action.Text(how, "port")
 				for _, declared := range c.Maps("ports") {
 					if name != "" && declared.Text("name") == name {
 						port = declared.Number("containerPort")
@@ -273,7 +274,8 @@ func (p *Plan) Untriable() error {
 	if p.pods > 0 || slices.ContainsFunc(p.kept, func(o *object) bool { return o.is(kube.KindService) }) {
 		return nil
 	}
-	counts, advice := map[string]int{}, map[string]string{}
+	counts := map[string]int{}
+	advice := map[string]string{}
 	for _, o := range p.all {
 		counts[o.kind]++
 		if how := renderers[o.kind+" "+o.group()]; how != "" && advice[o.kind] == "" {

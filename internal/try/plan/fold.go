@@ -51,7 +51,8 @@ func (p *Plan) fold(above int) {
 	staying, left := s.chooseDumped(homes)
 	networks, ok := s.widen(homes, staying)
 	if !ok {
-		homes, networks = s.homes(true), nil
+		homes = s.homes(true)
+		networks = nil
 		staying, left = s.chooseDumped(homes)
 	}
 	before := len(p.nodes)
@@ -72,7 +73,8 @@ func (p *Plan) fold(above int) {
 
 // homes returns, for each node, the node that takes its Pods: itself if it stays.
 func (s *survey) homes(keepAll bool) map[*node]*node {
-	homes, kinds := map[*node]*node{}, map[string][]*node{}
+	homes := map[*node]*node{}
+	kinds := map[string][]*node{}
 	byName := func(a, b *node) int { return cmp.Or(len(a.name)-len(b.name), strings.Compare(a.name, b.name)) }
 	for _, n := range slices.SortedFunc(slices.Values(s.nodes), byName) {
 		kind := s.traits[n].kind
@@ -88,7 +90,8 @@ func (s *survey) homes(keepAll bool) map[*node]*node {
 
 // chooseDumped returns the Pods with a node that stay, each with its new node, and how many others they stand for.
 func (s *survey) chooseDumped(homes map[*node]*node) (staying map[*object]*node, left map[string]int) {
-	staying, left = map[*object]*node{}, map[string]int{}
+	staying = map[*object]*node{}
+	left = map[string]int{}
 	for _, c := range s.classes {
 		var chosen []*object
 		if c.bound {
@@ -188,7 +191,7 @@ func (s *survey) widen(homes map[*node]*node, staying map[*object]*node) (map[*n
 		}
 		networks[n] = used.take(netip.PrefixFrom(old.Addr(), bits).Masked())
 		if !networks[n].Addr().IsGlobalUnicast() || networks[n].Overlaps(sim.Subnet(n.addresses[v4])) ||
-			n.givenNetwork && !s.blocks.alike(old, networks[n]) {
+			(n.givenNetwork && !s.blocks.alike(old, networks[n])) {
 			return nil, false
 		}
 	}
@@ -223,7 +226,8 @@ func (s *survey) foldWorkloads(homes map[*node]*node, left map[string]int) {
 func (s *survey) foldDumped(staying map[*object]*node) {
 	gone := map[lang.PodRef]bool{}
 	s.kept = slices.DeleteFunc(s.kept, func(o *object) bool {
-		was, is := s.nodeOf[o], staying[o]
+		was := s.nodeOf[o]
+		is := staying[o]
 		if was != nil && is == nil {
 			gone[lang.PodRef{Namespace: o.namespace, Name: o.name}] = true
 			s.pods--

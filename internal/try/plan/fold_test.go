@@ -93,7 +93,8 @@ func (g *generator) pods(app int, kind, labels, spec string, host bool) {
 		nodes = append(nodes, nodes[0])
 	}
 	for i, n := range nodes {
-		address, all := fmt.Sprintf("10.244.%d.%d", n, 10+len(g.addresses)), labels
+		address := fmt.Sprintf("10.244.%d.%d", n, 10+len(g.addresses))
+		all := labels
 		if host {
 			address = fmt.Sprint("192.168.0.1", n)
 		}
@@ -189,7 +190,8 @@ func simulate(t *testing.T, p *plan.Plan, err error) simulated {
 
 func TestFoldingKeepsVerdicts(t *testing.T) {
 	slow.Test(t)
-	fewerPods, fewerNodes := 0, 0
+	fewerPods := 0
+	fewerNodes := 0
 	for seed := range *seeds {
 		file := lang.Manifest{Name: fmt.Sprint("seed ", seed), Data: []byte(generate(seed))}
 		p, err := plan.New("", file)
@@ -249,7 +251,8 @@ func TestFoldedNodesHaveRoomForTheirPods(t *testing.T) {
 			verdict == facts.None {
 			continue
 		}
-		if reached++; verdict != facts.Reached {
+		reached++
+		if verdict != facts.Reached {
 			t.Fatalf("%s: found %s", cell, verdict)
 		}
 	}

@@ -133,7 +133,8 @@ func (p *Plan) findForeign(o *object) {
 	if kube.Kind(o.kind).APIVersion() != "" || p.Objects[f.ID] != nil {
 		f.ID = o.kind + "." + o.group() + " " + o.key() // as kubectl tells such kinds apart
 	}
-	selects, namespace := matcher(anything), o.namespace
+	selects := matcher(anything)
+	namespace := o.namespace
 	switch o.kind + " " + o.group() {
 	case "CiliumNetworkPolicy " + ciliumAPI, "CiliumClusterwideNetworkPolicy " + ciliumAPI:
 		selects, f.Ingress, f.Egress = cilium(o)
@@ -197,7 +198,7 @@ func cilium(o *object) (selects matcher, ingress, egress bool) {
 // calico reads a policy of Calico. hostEndpoints is set if the input puts nodes under Calico's policies.
 func calico(o *object, hostEndpoints bool) (selects matcher, ingress, egress bool) {
 	spec := o.Map("spec")
-	if o.namespace == "" && (spec["applyOnForward"] == true || hostEndpoints && spec.Text("namespaceSelector") == "") {
+	if o.namespace == "" && (spec["applyOnForward"] == true || (hostEndpoints && spec.Text("namespaceSelector") == "")) {
 		return anything, true, true
 	}
 	types := spec.Texts("types")
@@ -215,7 +216,8 @@ func calico(o *object, hostEndpoints bool) (selects matcher, ingress, egress boo
 }
 
 func antrea(o *object) (selects matcher, ingress, egress bool) {
-	in, out := o.Maps("spec", "ingress"), o.Maps("spec", "egress")
+	in := o.Maps("spec", "ingress")
+	out := o.Maps("spec", "egress")
 	targets := o.Maps("spec", "appliedTo")
 	for _, rule := range slices.Concat(in, out) {
 		targets = append(targets, rule.Maps("appliedTo")...)

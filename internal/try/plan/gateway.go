@@ -45,9 +45,11 @@ func (p *Plan) attach(o *object, r *Route) (hosts []string) {
 			common := commonHosts(wanted, cmp.Or(listener.Text("hostname"), AnyHost))
 			why, match := p.admits(gateway, listener, o)
 			if match != policy.No && common == nil {
-				why, match = "is only for the host "+listener.Text("hostname"), policy.No
+				why = "is only for the host " + listener.Text("hostname")
+				match = policy.No
 			}
-			if why = fmt.Sprintf("listener %s of %s %s", listener.Text("name"), id, why); match == policy.No {
+			why = fmt.Sprintf("listener %s of %s %s", listener.Text("name"), id, why)
+			if match == policy.No {
 				reasons = append(reasons, why)
 				continue
 			} else if match == policy.Maybe {
@@ -121,8 +123,10 @@ func (p *Plan) admits(gateway *object, listener Fields, route *object) (why stri
 		return fmt.Sprintf("accepts no route of namespace %s (allowedRoutes.namespaces.from is %s)", route.namespace,
 			from), policy.No
 	}
-	selector, described := allowed.Map("namespaces", "selector"), p.named["Namespace "+route.namespace]
-	of, isKnown := subject{namespace: route.namespace}, true
+	selector := allowed.Map("namespaces", "selector")
+	described := p.named["Namespace "+route.namespace]
+	of := subject{namespace: route.namespace}
+	isKnown := true
 	if described != nil {
 		of.namespaceLabels = typed[metav1.ObjectMeta](described.Map("metadata")).Labels
 	}

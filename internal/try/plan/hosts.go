@@ -101,7 +101,7 @@ func (d dial) withPort(text string) dial {
 }
 
 func inName(r rune) bool {
-	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-' || r == '.' || r == '_'
+	return (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || r == '-' || r == '.' || r == '_'
 }
 
 // find returns the Services that a text names, for a Pod in a namespace. The text is the value of a setting of the
@@ -110,7 +110,8 @@ func (h *hosts) find(namespace, name, text string) (out []dial) {
 	seen := map[dial]bool{}
 	outer := roleOf(name)
 	for line := range strings.Lines(text) {
-		if line = strings.TrimSpace(line); outer == notDialed || strings.HasPrefix(line, "#") ||
+		line = strings.TrimSpace(line)
+		if outer == notDialed || strings.HasPrefix(line, "#") ||
 			strings.HasPrefix(line, "//") {
 			continue
 		}
@@ -140,7 +141,7 @@ const wordEnds = " \t\r=\"'`;()[]{}<>|&"
 // named returns the Service that a word names: HOST, HOST:PORT or a URL, each maybe with a user and a path.
 func (h *hosts) named(namespace, word string, setting role) (dial, bool) {
 	scheme, rest, isURL := strings.Cut(word, "://")
-	if setting == notDialed || isURL && (scheme == "file" || scheme == "unix" || scheme == "s3" || scheme == "gs") {
+	if setting == notDialed || (isURL && (scheme == "file" || scheme == "unix" || scheme == "s3" || scheme == "gs")) {
 		return dial{}, false
 	}
 	if isURL && scheme == "dns" {
@@ -153,7 +154,8 @@ func (h *hosts) named(namespace, word string, setting role) (dial, bool) {
 	}
 	word = word[strings.LastIndexByte(word, '@')+1:]
 	if lookup, name, ok := strings.Cut(word, "+"); ok && strings.HasPrefix(lookup, "dns") { // as Thanos writes it
-		word, setting = name, hostValue
+		word = name
+		setting = hostValue
 	}
 	host, number, hasPort := strings.Cut(word, ":")
 	port, err := strconv.ParseUint(number, 10, 16)
@@ -161,12 +163,12 @@ func (h *hosts) named(namespace, word string, setting role) (dial, bool) {
 		port = 0
 	}
 	// "web:" is a key, and "web:latest" is an image. A port may be a variable, though.
-	malformed := hasPort && port == 0 && number != unknownValue && !strings.HasPrefix(number, "$") ||
+	malformed := (hasPort && port == 0 && number != unknownValue && !strings.HasPrefix(number, "$")) ||
 		strings.ContainsFunc(host, func(r rune) bool { return !inName(r) })
 	svc, qualified := h.resolve(namespace, host)
 	// An @ after a slash is usually part of the path. It ends a password with a slash only if the text before the slash
 	// is no plausible host, or if the URL is that of a database, whose path has no @.
-	isPlausible := !malformed && (svc != nil || strings.Contains(host, ".") && !isDatabase(scheme))
+	isPlausible := !malformed && (svc != nil || (strings.Contains(host, ".") && !isDatabase(scheme)))
 	before, _, _ := strings.Cut(rest, "?")
 	at := strings.LastIndexByte(before, '@')
 	if !isPlausible && at >= 0 && strings.Contains(before[:at], "/") && !strings.Contains(scheme, "http") {

@@ -25,8 +25,8 @@ func (m Match) String() string {
 
 // Covers reports whether a match is certain to take all requests of another one.
 func (m Match) Covers(other Match) bool {
-	hasPath := m.Type == "" && strings.HasPrefix(other.Path+"/", m.Path+"/") ||
-		m.Type == other.Type && m.Path == other.Path
+	hasPath := (m.Type == "" && strings.HasPrefix(other.Path+"/", m.Path+"/")) ||
+		(m.Type == other.Type && m.Path == other.Path)
 	return hasHost(m.Host, other.Host) && hasPath && (m.Conditions == "" || m.Conditions == other.Conditions)
 }
 
@@ -37,7 +37,8 @@ func hasHost(pattern, host string) bool {
 func newMatch(host, path, pathType string) Match {
 	m := Match{Host: cmp.Or(host, AnyHost), Path: strings.TrimSuffix(path, "/")}
 	if pathType == "Exact" || pathType == "RegularExpression" {
-		m.Path, m.Type = path, pathType
+		m.Path = path
+		m.Type = pathType
 	}
 	return m
 }
@@ -50,8 +51,10 @@ func matchesOf(rule Fields, hosts []string) (out []Match) {
 	}
 	for _, host := range hosts {
 		for _, fields := range all {
-			m, rest := newMatch(host, fields.Text("path", "value"), fields.Text("path", "type")), maps.Clone(fields)
-			if rest.without("path"); len(rest) > 0 {
+			m := newMatch(host, fields.Text("path", "value"), fields.Text("path", "type"))
+			rest := maps.Clone(fields)
+			rest.without("path")
+			if len(rest) > 0 {
 				// An API server fills in this default.
 				text := strings.ReplaceAll(asJSON(rest), `"type":"Exact",`, "")
 				m.Conditions = text[1 : len(text)-1]

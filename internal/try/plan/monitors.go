@@ -61,12 +61,12 @@ func (p *Plan) findMonitors() {
 		// Another namespace counts only if the input has workloads in it.
 		isElsewhere := m.namespaces == nil || slices.ContainsFunc(m.namespaces, func(namespace string) bool {
 			runsThere := func(w *object) bool { return w.namespace == namespace && w.pod() != nil }
-			return namespace != o.namespace && !slices.ContainsFunc(p.kept, runsThere) ||
+			return (namespace != o.namespace && !slices.ContainsFunc(p.kept, runsThere)) ||
 				p.creatorOf(m.Kind, namespace, asked) != ""
 		})
 		isIdle := func(w *Workload) bool { return m.Selects(kube.KindPod, w.Namespace, w.Pod.Labels) }
 		m.MayFindMore = isElsewhere || isOfSystem(asked) ||
-			m.Kind == kube.KindPod && slices.ContainsFunc(p.Templates(nil), isIdle)
+			(m.Kind == kube.KindPod && slices.ContainsFunc(p.Templates(nil), isIdle))
 		p.Monitors = append(p.Monitors, m)
 	}
 }

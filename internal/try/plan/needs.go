@@ -47,8 +47,9 @@ func (p *Plan) findNeeds() {
 	}
 	f.hosts.outside = p.HasPolicies() || p.Foreign != nil // nothing else can block a host outside the cluster
 	for _, o := range p.kept {
-		spec, field := o.pod().Map("spec"), "spec"
-		if spec == nil || len(f.links) == 0 && !f.hosts.outside {
+		spec := o.pod().Map("spec")
+		field := "spec"
+		if spec == nil || (len(f.links) == 0 && !f.hosts.outside) {
 			continue
 		}
 		if !o.is(kube.KindPod) {
@@ -58,7 +59,8 @@ func (p *Plan) findNeeds() {
 		for _, v := range spec.Maps("volumes") {
 			volumes[v.Text("name")] = v
 		}
-		f.of, f.seen = o, map[dial]bool{}
+		f.of = o
+		f.seen = map[dial]bool{}
 		for _, list := range []string{"containers", "initContainers"} {
 			for i, c := range spec.Maps(list) {
 				at := fmt.Sprintf("%s.%s[%d]", field, list, i)
@@ -101,7 +103,8 @@ func (f *needFinder) scan(part configPart) []configured {
 	if done || part.configMap == nil {
 		return found
 	}
-	data, keys := part.configMap.Map("data"), []string{part.key}
+	data := part.configMap.Map("data")
+	keys := []string{part.key}
 	if part.key == "" {
 		keys = slices.Sorted(maps.Keys(data))
 	}
@@ -136,7 +139,8 @@ func (f *needFinder) variables(field string, container Fields) {
 		})
 	}
 	for i, v := range container.Maps("env") {
-		name, at := v.Text("name"), fmt.Sprintf("%s.env[%d]", field, i)
+		name := v.Text("name")
+		at := fmt.Sprintf("%s.env[%d]", field, i)
 		ref := v.Map("valueFrom", "configMapKeyRef")
 		switch configMap := f.configMap(ref.Text("name")); {
 		case configMap != nil && ref.Text("key") != "":
@@ -203,7 +207,8 @@ func (f *needFinder) mounts(field string, container Fields, volumes map[string]F
 			sources = append(sources, s.Map("configMap"))
 		}
 		for _, source := range sources {
-			configMap, items := f.configMap(source.Text("name")), source.Maps("items")
+			configMap := f.configMap(source.Text("name"))
+			items := source.Maps("items")
 			var keys []string
 			if len(items) == 0 {
 				keys = []string{subPath} // all keys, if it is empty

@@ -44,9 +44,11 @@ func (p *Plan) findNodes() {
 	}
 	var unplaced []*object
 	for _, o := range p.kept {
-		field, name := "spec.nodeName", o.pod().Text("spec", "nodeName")
+		field := "spec.nodeName"
+		name := o.pod().Text("spec", "nodeName")
 		if o.is(kube.KindNode) {
-			field, name = "metadata.name", o.name
+			field = "metadata.name"
+			name = o.name
 		} else if !o.is(kube.KindPod) {
 			field = "spec.template." + field
 		}
@@ -97,7 +99,8 @@ func (p *Plan) makeUpNodes(unplaced []*object, add func(name string) *node) {
 		labels           labels.Set
 		pods, apart, all int
 	}
-	needs, topology := map[string]*need{"": {}}, map[string]bool{}
+	needs := map[string]*need{"": {}}
+	topology := map[string]bool{}
 	for _, o := range unplaced {
 		spec := o.pod().Map("spec")
 		asked := askedLabels(spec)
@@ -152,7 +155,8 @@ func (p *Plan) makeUpNodes(unplaced []*object, add func(name string) *node) {
 			maps.Copy(made.labels, n.labels)
 			names = append(names, made.name)
 		}
-		if names = slices.Compact(names); asked != "" && len(names) > 0 {
+		names = slices.Compact(names)
+		if asked != "" && len(names) > 0 {
 			p.assume("the input has no Nodes: %s is assumed to have %s", strings.Join(names, ", "), asked)
 		}
 	}
@@ -242,13 +246,15 @@ func (p *Plan) describe(n *node) {
 		}
 	}
 	for _, c := range o.Maps("status", "conditions") {
-		if c.only("type", "status"); c.Text("type") == "Ready" {
+		c.only("type", "status")
+		if c.Text("type") == "Ready" {
 			conditions = append(conditions, map[string]any(c))
 		}
 	}
 	o.make("spec").without("podCIDR", "providerID", "externalID", "configSource")
 	o.Map("spec")["podCIDRs"] = networks
-	if o.Fields["status"] = map[string]any{"addresses": addresses}; conditions != nil {
+	o.Fields["status"] = map[string]any{"addresses": addresses}
+	if conditions != nil {
 		o.Map("status")["conditions"] = conditions
 	}
 }

@@ -26,13 +26,15 @@ func (p *Plan) NotCheckedSince(earlier *Plan) (out []finding.Finding) {
 		}
 	}
 	for _, key := range lists.Sorted(parts) {
-		was, is := parts[key][0], parts[key][1]
+		was := parts[key][0]
+		is := parts[key][1]
 		if !slices.ContainsFunc(slices.Concat(was, is), func(u Unchecked) bool { return !u.isRedundant }) {
 			continue
 		}
 		if len(is) == 0 && slices.ContainsFunc(was[0].applies, p.hasUnapplied) {
 			was = slices.Clone(was)
-			was[0].onlyEdits, was[0].Why = false, was[0].Object+" applied manifests that are still in the input"
+			was[0].onlyEdits = false
+			was[0].Why = was[0].Object + " applied manifests that are still in the input"
 		}
 		for i := range max(len(was), len(is)) {
 			if f, differs := notChecked(was[min(i, len(was)):], is[min(i, len(is)):]); differs {
@@ -55,23 +57,31 @@ func (p *Plan) hasUnapplied(dir string) bool {
 
 // notChecked compares the first parts of two lists, one of which may be empty.
 func notChecked(was, is []Unchecked) (f finding.Finding, differs bool) {
-	u, how := slices.Concat(is, was)[0], "is new"
+	u := slices.Concat(is, was)[0]
+	how := "is new"
 	f = finding.Finding{Check: u.Check, Object: u.Object, Key: u.Key, File: u.File, Line: u.Line, NotChecked: true}
 	switch {
 	case len(was) > 0 && len(is) > 0 && u.whole != nil && reflect.DeepEqual(u.whole, was[0].whole):
 	case len(was) > 0 && len(is) > 0:
 		fields := changedFields(was[0].Content, u.Content, was[0].live && !u.live)
-		how, differs = "has changed", len(fields) > 0
+		how = "has changed"
+		differs = len(fields) > 0
 		if differs && fields[0] != "" {
-			how, f.Field = how+" in "+lists.Some(fields), fields[0]
+			how = how + " in " + lists.Some(fields)
+			f.Field = fields[0]
 		}
 		if was[0].Check == finding.InputNotRead && u.onlyEdits { // the earlier version of it was not read
-			f.Check, u.Why, differs = finding.InputNotRead, u.Object+" was not read in the earlier version", true
+			f.Check = finding.InputNotRead
+			u.Why = u.Object + " was not read in the earlier version"
+			differs = true
 			how = "is read now"
 		}
 	case u.onlyEdits:
 	case len(is) == 0:
-		how, differs, f.File, f.Line = "is gone", true, "", 0
+		how = "is gone"
+		differs = true
+		f.File = ""
+		f.Line = 0
 	default:
 		differs = true
 	}
@@ -129,7 +139,7 @@ func withoutImages(parent string, v any) any {
 				value = "null" // it removes a default of a chart
 			}
 			_, isMap := value.(map[string]any)
-			isImage := !isMap && (imageKey.MatchString(key) && parent != "ref" || imageKey.MatchString(parent))
+			isImage := !isMap && ((imageKey.MatchString(key) && parent != "ref") || imageKey.MatchString(parent))
 			if key == "images" {
 				value = besideImages(value)
 			}

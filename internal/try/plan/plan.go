@@ -166,7 +166,8 @@ func lay(real Real, foldAbove int, rollout bool, namespace string, files []lang.
 		func() { p.fold(foldAbove) },
 		func() { p.write(files[0].Name, verbatim()) },
 	} {
-		if stage(); len(p.errs) > 0 {
+		stage()
+		if len(p.errs) > 0 {
 			return nil, some(p.errs)
 		}
 	}
@@ -185,7 +186,8 @@ func some(errs []error) error {
 func (p *Plan) read(namespace string, files []lang.Manifest) {
 	size := 0
 	for _, f := range files {
-		if size += len(f.Data); size > reader.MaxBytes {
+		size += len(f.Data)
+		if size > reader.MaxBytes {
 			p.errs = append(p.errs, fmt.Errorf("%s: %w", f.Name, reader.ErrTooLarge))
 			return
 		}
@@ -196,7 +198,8 @@ func (p *Plan) read(namespace string, files []lang.Manifest) {
 			continue
 		}
 		list, err := kube.ReadManifests(f.Data, f.Name)
-		if p.errs = append(p.errs, leaves(err)...); err != nil {
+		p.errs = append(p.errs, leaves(err)...)
+		if err != nil {
 			continue
 		}
 		for i := range list {
@@ -246,7 +249,7 @@ func (p *Plan) add(m *kube.Manifest, namespace string) {
 	if prefix := meta.Text("generateName"); o.name == "" && prefix != "" {
 		o.name = fmt.Sprint(prefix, len(p.all))
 	}
-	if kind := kube.Kind(o.kind); kind.APIVersion() != "" && o.is(kind) && !kind.Namespaced() ||
+	if kind := kube.Kind(o.kind); (kind.APIVersion() != "" && o.is(kind) && !kind.Namespaced()) ||
 		slices.Contains(clusterWide, o.kind+" "+o.group()) {
 		o.namespace = "" // the API server ignores it
 	} else {
@@ -259,17 +262,19 @@ func (p *Plan) add(m *kube.Manifest, namespace string) {
 		}
 		id += " " + o.group()
 	}
-	p.hostEndpoints = p.hostEndpoints || o.kind == "HostEndpoint" && strings.HasSuffix(o.group(), calicoAPI)
+	p.hostEndpoints = p.hostEndpoints || (o.kind == "HostEndpoint" && strings.HasSuffix(o.group(), calicoAPI))
 	if before := p.named[id]; before != nil && o.name != "" {
 		p.replaces(o, before)
 		p.hide(before, o)
-		if before.Fields = nil; o.is(acting...) || o.template() != nil || o.is("Ingress") ||
+		before.Fields = nil
+		if o.is(acting...) || o.template() != nil || o.is("Ingress") ||
 			o.group() == gatewayAPI || o.isAdmin() {
 			p.warn(finding.DuplicateObject, o, "", "%s is in %s:%d, too: the last one counts", o.id(), before.from.File,
 				before.from.Line(""))
 		}
 	}
-	p.all, p.named[id] = append(p.all, o), o
+	p.all = append(p.all, o)
+	p.named[id] = o
 	for _, text := range m.Warnings {
 		p.warn(finding.DuplicateKey, o, "", "%s", text)
 	}
@@ -432,7 +437,8 @@ func (p *Plan) located(e kube.InvalidError) error {
 		id = strings.Replace(id, " ", " default/", 1)
 	}
 	if of := p.GivenAs[id]; of != "" && p.named[id] == nil {
-		id, e.Object = of, of
+		id = of
+		e.Object = of
 	}
 	o := p.named[id]
 	if o == nil {
@@ -440,8 +446,8 @@ func (p *Plan) located(e kube.InvalidError) error {
 			return o.id() == id ||
 				strings.TrimSpace(o.kind) == e.Object ||
 				// The API leaves the kind out if it does not have the object's version.
-				(o.key() == e.Object || o.name == e.Object) && o.is(acting...) &&
-					o.Text("apiVersion") != kube.Kind(o.kind).APIVersion()
+				((o.key() == e.Object || o.name == e.Object) && o.is(acting...) &&
+					o.Text("apiVersion") != kube.Kind(o.kind).APIVersion())
 		})
 		if i < 0 {
 			return &e

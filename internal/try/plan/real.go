@@ -92,7 +92,8 @@ func (d *Difference) Object() datapath.Object {
 }
 
 func (d *Difference) String() string {
-	kind, owner := string(d.Object().Kind()), ""
+	kind := string(d.Object().Kind())
+	owner := ""
 	if d.For != "" {
 		owner = " of " + d.For
 	}
@@ -120,14 +121,17 @@ func (d *Difference) String() string {
 
 // Command returns what makes the difference on a node without it, "" if it is not one of flows or groups.
 func (d *Difference) Command() string {
-	verb, argument := "", d.Object().String()
+	verb := ""
+	argument := d.Object().String()
 	switch o := d.Object().(type) {
 	case *openflow.Flow:
-		if verb = "add-flow"; d.Is == nil {
+		verb = "add-flow"
+		if d.Is == nil {
 			verb, argument = "--strict del-flows", o.Key().Name
 		}
 	case *openflow.Group:
-		if verb = "add-group"; d.Is == nil {
+		verb = "add-group"
+		if d.Is == nil {
 			verb, argument = "del-groups", fmt.Sprint("group_id=", o.ID())
 		}
 	default:

@@ -173,7 +173,8 @@ func (p *Plan) cleanPod(pod Fields, live bool) {
 			never = slices.DeleteFunc(slices.Clone(never), kept)
 			ofLive = slices.Concat(ofLive, fields)
 		}
-		if f.without(never...); live {
+		f.without(never...)
+		if live {
 			f.only(ofLive...)
 		}
 	}

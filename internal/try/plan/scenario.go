@@ -38,8 +38,8 @@ func (p *Plan) unchanged(files []lang.Manifest) func() []byte {
 	before := text(p.all)
 	return func() []byte {
 		if !bytes.Equal(before, text(p.kept)) || slices.ContainsFunc(p.kept, func(o *object) bool {
-			return o.first() || o.pod() == nil &&
-				!o.is(kube.KindService, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy)
+			return o.first() || (o.pod() == nil &&
+				!o.is(kube.KindService, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy))
 		}) || len(reader.Read(files[0].Data).Objects) != len(p.all) {
 			return nil
 		}
@@ -129,10 +129,12 @@ func (p *Plan) write(name string, verbatim []byte) {
 			do(s)
 		}
 	}
-	if start("workloads", workloads); len(workloads) > 0 {
+	start("workloads", workloads)
+	if len(workloads) > 0 {
 		states()
 	}
-	if apply("pasted.yaml", rest); verbatim != nil && len(f.Files) == 1 {
+	apply("pasted.yaml", rest)
+	if verbatim != nil && len(f.Files) == 1 {
 		f.Files[0].Data = verbatim
 	}
 	do(lang.Settle{})
@@ -150,7 +152,8 @@ func (p *Plan) write(name string, verbatim []byte) {
 func (p *Plan) stages() (nodes, addressed, workloads, rest []*object) {
 	rank := map[*object]int{}
 	for _, o := range p.kept {
-		if rank[o] = 2*slices.Index(acting, kube.Kind(o.kind)) + 1; o.first() {
+		rank[o] = 2*slices.Index(acting, kube.Kind(o.kind)) + 1
+		if o.first() {
 			rank[o]--
 		}
 	}
@@ -183,8 +186,9 @@ func (p *Plan) waves(list []*object) (out [][]*object) {
 	const podsPerNode = 16
 	room := 0
 	for _, o := range list {
-		if len(out) == 0 || room <= 0 && p.folded {
-			out, room = append(out, nil), podsPerNode*len(p.nodes)
+		if len(out) == 0 || (room <= 0 && p.folded) {
+			out = append(out, nil)
+			room = podsPerNode * len(p.nodes)
 		}
 		out[len(out)-1] = append(out[len(out)-1], o)
 		if o.pod() != nil {

@@ -60,7 +60,8 @@ func (p *Plan) readSettings() {
 		before = p.options[i].Value
 	}
 	mode, where, doubts := p.chooseMode(found, before)
-	fact, about := strings.Join(doubts, "; "), ""
+	fact := strings.Join(doubts, "; ")
+	about := ""
 	if where != nil {
 		about = where.id() + ": "
 	}
@@ -95,7 +96,8 @@ func (p *Plan) readSettings() {
 	switch {
 	case e.Reason == "" || e.State == NotEnforced:
 	case p.Real.Simulate == EnforceIfAllDo:
-		mode, e.State = config.PolicyAudit, NotEnforced
+		mode = config.PolicyAudit
+		e.State = NotEnforced
 	default:
 		e.State = AssumedEnforced
 	}
@@ -154,7 +156,7 @@ func (p *Plan) findSettings() (found settingsSources) {
 	for _, o := range p.kept {
 		names := settingsOf(o)
 		isOurs := o.pod().Text("metadata", "labels", "app.kubernetes.io/name") == "towtank"
-		found.bundle = found.bundle || p.Real.IsSet() && isOurs && isAgent(o) && names == nil
+		found.bundle = found.bundle || (p.Real.IsSet() && isOurs && isAgent(o) && names == nil)
 		for _, name := range names {
 			id := "ConfigMap " + o.namespace + "/" + name
 			if configMap := p.named[id]; configMap == nil {
@@ -200,7 +202,7 @@ func isAgent(o *object) bool {
 // NeedsBothModes reports whether the simulated agents ignore policies, and a gate must also test with enforced ones.
 // Only a bundle that shows that no node enforces policies is tested in one mode.
 func (p *Plan) NeedsBothModes() bool {
-	return p.Enforcement.byConfigMap || p.Enforcement.State == NotEnforced && len(p.Real.Unread) > 0
+	return p.Enforcement.byConfigMap || (p.Enforcement.State == NotEnforced && len(p.Real.Unread) > 0)
 }
 
 // describeUnread says that the mode of some nodes of a bundle is not known.

@@ -49,10 +49,11 @@ func longBlockList(text []byte) (start, end int, entries []byte) {
 		isEntry := bytes.HasPrefix(content, []byte("- ")) || bytes.HasPrefix(content, []byte("-\n"))
 		for len(open) > 0 && !isBlank {
 			l := open[len(open)-1]
-			if indent > l.indent || indent == l.indent && isEntry {
+			if indent > l.indent || (indent == l.indent && isEntry) {
 				break
 			}
-			if open = open[:len(open)-1]; l.count > longList && l.indent > 0 { // not the items of a dump
+			open = open[:len(open)-1]
+			if l.count > longList && l.indent > 0 { // not the items of a dump
 				empty := strings.Repeat(" ", l.indent) + "- {}\n"
 				return l.start, min(end, len(text)), bytes.Repeat([]byte(empty), l.count)
 			}
@@ -60,7 +61,8 @@ func longBlockList(text []byte) (start, end int, entries []byte) {
 		if isEntry && (len(open) == 0 || open[len(open)-1].indent < indent) {
 			open = append(open, list{start: end, indent: indent})
 		}
-		if end += len(line); isEntry {
+		end += len(line)
+		if isEntry {
 			open[len(open)-1].count++
 		}
 	}
@@ -70,7 +72,8 @@ func longBlockList(text []byte) (start, end int, entries []byte) {
 // longFlowList is longBlockList for a list in brackets.
 func longFlowList(text []byte) (start, end int, entries []byte) {
 	type bracket struct{ at, commas int }
-	open, quoted := []bracket{{}}, false
+	open := []bracket{{}}
+	quoted := false
 	for i := 0; i < len(text) && len(open) <= reader.MaxDepth; i++ {
 		switch c, last := text[i], &open[len(open)-1]; {
 		case c == '"':

@@ -79,7 +79,8 @@ func newSurvey(p *Plan) *survey {
 	for _, stage := range []func(){
 		s.index, s.readPolicies, s.readServices, s.findScheduled, s.findSeats, s.findClasses, s.checkScheduled,
 	} {
-		if stage(); s.obstacle != "" {
+		stage()
+		if s.obstacle != "" {
 			break
 		}
 	}
@@ -243,7 +244,7 @@ func (s *survey) readServices() {
 		is := locality{
 			internal: svc.Text("spec", "internalTrafficPolicy") == "Local",
 			external: svc.Text("spec", "externalTrafficPolicy") == "Local",
-			hinted:   sameNode || zoned && distribution+mode != "",
+			hinted:   sameNode || (zoned && distribution+mode != ""),
 		}
 		switch {
 		case is == locality{}:
@@ -269,8 +270,10 @@ func (s *survey) readServices() {
 
 // findScheduled finds the nodes that each workload can run on, and tells nodes apart by that.
 func (s *survey) findScheduled() {
-	fitting, asked := map[string][]*node{}, map[string]int{}
-	ports, total := 0, 0
+	fitting := map[string][]*node{}
+	asked := map[string]int{}
+	ports := 0
+	total := 0
 	for _, o := range s.kept {
 		spec := o.pod().Map("spec")
 		if spec == nil || s.nodeOf[o] != nil || spec.List("schedulingGates") != nil {
@@ -288,7 +291,7 @@ func (s *survey) findScheduled() {
 		w := &scheduled{object: o, fits: fitting[key], kept: min(o.replicas(), podsOfClass)}
 		s.scheduled = append(s.scheduled, w)
 		apart := len(spec.List("affinity", "podAntiAffinity", required)) > 0
-		if apart || takesHostPorts(spec) || s.local[o].external || s.perPod && o.is(kube.KindStatefulSet) {
+		if apart || takesHostPorts(spec) || s.local[o].external || (s.perPod && o.is(kube.KindStatefulSet)) {
 			w.kept = o.replicas()
 		}
 		if apart {
@@ -311,7 +314,7 @@ func (s *survey) findScheduled() {
 func (s *survey) fit(spec *corev1.PodSpec, daemon bool, number int) (out []*node) {
 	for _, n := range s.nodes {
 		t := s.traits[n]
-		if spec.NodeName == n.name || spec.NodeName == "" && (daemon || t.ready) && kube.Admits(t.typed, spec, daemon) {
+		if spec.NodeName == n.name || (spec.NodeName == "" && (daemon || t.ready) && kube.Admits(t.typed, spec, daemon)) {
 			out = append(out, n)
 			t.kind += fmt.Sprint(" fits", number)
 		}
@@ -327,14 +330,15 @@ func (s *survey) checkRoom(fitting map[string][]*node, asked map[string]int, tot
 		}
 		return free
 	}
-	open, full := map[*node]bool{}, false
+	open := map[*node]bool{}
+	full := false
 	for key, nodes := range fitting {
-		full = full || len(nodes) > 0 && asked[key] > room(nodes)
+		full = full || (len(nodes) > 0 && asked[key] > room(nodes))
 		for _, n := range nodes {
 			open[n] = true
 		}
 	}
-	if full || len(open) > 0 && total > room(slices.Collect(maps.Keys(open))) ||
+	if full || (len(open) > 0 && total > room(slices.Collect(maps.Keys(open)))) ||
 		slices.ContainsFunc(s.nodes, func(n *node) bool { return len(n.pods) > capacity(n) }) {
 		s.obstacle = cmp.Or(s.obstacle, "nodes may run out of Pod addresses")
 	}
@@ -342,7 +346,8 @@ func (s *survey) checkRoom(fitting map[string][]*node, asked map[string]int, tot
 
 // findSeats notes at each node what changes the verdicts of the Pods on it.
 func (s *survey) findSeats() {
-	near, hinted := map[*node][]string{}, false
+	near := map[*node][]string{}
+	hinted := false
 	for _, o := range s.kept {
 		if is, n := s.local[o], s.nodeOf[o]; n != nil && (is.internal || is.hinted) {
 			near[n] = append(near[n], s.identity(o))
@@ -391,7 +396,8 @@ func (s *survey) findSeats() {
 // identity is equal for dumped Pods that differ only in their names, nodes and addresses.
 func (s *survey) identity(pod *object) string {
 	id, owner := pod.id(), s.GivenAs[pod.id()]
-	has, spec := maps.Clone(pod.Map("metadata", "labels")), maps.Clone(pod.Map("spec"))
+	has := maps.Clone(pod.Map("metadata", "labels"))
+	spec := maps.Clone(pod.Map("spec"))
 	if owner != "" && !s.perPod {
 		has.without(perPodLabels...)
 	}
@@ -411,7 +417,8 @@ func (s *survey) identity(pod *object) string {
 }
 
 func (s *survey) findClasses() {
-	byKey, bound := map[string]*class{}, map[*node][]string{}
+	byKey := map[string]*class{}
+	bound := map[*node][]string{}
 	pods := slices.SortedFunc(maps.Keys(s.nodeOf), func(a, b *object) int {
 		return cmp.Or(strings.Compare(a.namespace, b.namespace), strings.Compare(a.name, b.name))
 	})
@@ -420,9 +427,10 @@ func (s *survey) findClasses() {
 		n, spec := s.nodeOf[pod], pod.Map("spec")
 		t := s.traits[n]
 		key := s.identity(pod) + t.seat
-		if s.local[pod].hinted || spec["hostNetwork"] != true &&
-			slices.ContainsFunc(s.Workload(pod.id()).Addresses, isAddressed) {
-			key, t.pinned = pod.id(), true
+		if s.local[pod].hinted || (spec["hostNetwork"] != true &&
+			slices.ContainsFunc(s.Workload(pod.id()).Addresses, isAddressed)) {
+			key = pod.id()
+			t.pinned = true
 		}
 		c := byKey[key]
 		if c == nil {

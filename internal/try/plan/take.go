@@ -38,7 +38,9 @@ const (
 
 // take decides of each object whether it goes into the cluster.
 func (p *Plan) take() {
-	uids, running, replaced := map[string]bool{}, map[string]bool{}, map[*object]bool{}
+	uids := map[string]bool{}
+	running := map[string]bool{}
+	replaced := map[*object]bool{}
 	for _, o := range p.all {
 		if uid := o.Text("metadata", "uid"); uid != "" && (o.is(acting...) || o.template() != nil) {
 			uids[uid] = true
@@ -93,7 +95,8 @@ func (p *Plan) ownersOf(pod *object) (out []string) {
 		if len(refs) == 0 || refs[0].Text("kind") == string(kube.KindNode) {
 			break
 		}
-		kind, name := refs[0].Text("kind"), refs[0].Text("name")
+		kind := refs[0].Text("kind")
+		name := refs[0].Text("name")
 		out = append(out, kind+" "+pod.namespace+"/"+name)
 		o = p.named[out[len(out)-1]]
 		hash := pod.Text("metadata", "labels", "pod-template-hash")
@@ -111,7 +114,8 @@ func (p *Plan) takePod(o *object) {
 		p.left[endedPod]++
 		return
 	}
-	p.kept, p.pods = append(p.kept, o), p.pods+1
+	p.kept = append(p.kept, o)
+	p.pods = p.pods + 1
 	if len(validation.IsDNS1123Subdomain(o.name))+len(validation.IsDNS1123Label(o.namespace)) > 0 {
 		return // the API says so
 	}
@@ -256,7 +260,8 @@ func (p *Plan) clean() {
 		meta := o.Map("metadata")
 		p.cleanMeta(o, meta)
 		if meta != nil {
-			if meta["name"] = o.name; o.namespace == "" {
+			meta["name"] = o.name
+			if o.namespace == "" {
 				meta.without("namespace")
 			} else if o.namespace != "default" {
 				meta["namespace"] = o.namespace
@@ -326,7 +331,8 @@ func (p *Plan) cleanMeta(o *object, meta Fields) {
 		annotations.without(serviceip.PoolAnnotation)
 	}
 	for pool := range strings.SplitSeq(annotations.Text(ipPools), ",") {
-		if pool = strings.TrimSpace(pool); o.live && pool != "" && p.named["IPPool "+pool] == nil {
+		pool = strings.TrimSpace(pool)
+		if o.live && pool != "" && p.named["IPPool "+pool] == nil {
 			annotations.without(ipPools, "ipam.antrea.io/pod-ips")
 			p.assume("IPPool %s is not in the input: its Pods have addresses of their nodes' networks", pool)
 		}

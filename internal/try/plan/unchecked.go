@@ -115,7 +115,8 @@ func (p *Plan) findUnchecked() {
 		if o.group() == gatewayAPI {
 			u.whole = o.Fields
 		}
-		u.File, u.Content = o.from.File, map[string]any(content)
+		u.File = o.from.File
+		u.Content = map[string]any(content)
 		p.Unchecked = append(p.Unchecked, u)
 	}
 }
@@ -179,7 +180,7 @@ func unlessEmpty(f Fields) Fields {
 func (o *object) isInert() bool {
 	isBuiltIn := o.is(kube.Kind(o.kind)) && kube.Kind(o.kind).APIVersion() != ""
 	return inertGroups[o.group()] || inertKinds[o.kind] || isStaged(o) ||
-		isBuiltIn && !o.is(acting...) && !o.is("Ingress", "IngressClass", kube.KindServiceCIDR, kube.KindEgressGroup)
+		(isBuiltIn && !o.is(acting...) && !o.is("Ingress", "IngressClass", kube.KindServiceCIDR, kube.KindEgressGroup))
 }
 
 func (p *Plan) isComputed(o *object) bool {
@@ -194,7 +195,7 @@ func ofComputed(body Fields) Fields {
 	isUntranslated := func(_, name string, v any) (keep, drop bool) {
 		text, isText := v.(string)
 		isSelector := isText && (name == "selector" || name == "namespaceSelector")
-		return untranslated[name] || isSelector && !policy.IsCalicoSelectorUnderstood(text, name != "selector"),
+		return untranslated[name] || (isSelector && !policy.IsCalicoSelectorUnderstood(text, name != "selector")),
 			name == "rules" && !hasNames && asJSON(v) == `[{"dns":[{"matchPattern":"*"}]}]`
 	}
 	return filter(body, func(path, name string, v any) (keep, drop bool) {
@@ -207,7 +208,8 @@ func ofComputed(body Fields) Fields {
 }
 
 func ofWorkload(o *object, body Fields) Fields {
-	pod, out := ofMetadata(o.pod()), Fields{}
+	pod := ofMetadata(o.pod())
+	out := Fields{}
 	spec := maps.Clone(o.pod().Map("spec"))
 	maps.DeleteFunc(spec, func(key string, v any) bool { return !uncheckedOfPod[key] || v == "ClusterFirst" })
 	pod["spec"] = map[string]any(spec)
@@ -359,7 +361,7 @@ func contentOf(o *object) any {
 
 // hide notes that an object replaces another one with the same name.
 func (p *Plan) hide(hidden, by *object) {
-	if hidden.live || by.live || hidden.isInert() && hidden.template() == nil && !hidden.is("ConfigMap") {
+	if hidden.live || by.live || (hidden.isInert() && hidden.template() == nil && !hidden.is("ConfigMap")) {
 		return
 	}
 	p.Unchecked = append(p.Unchecked, Unchecked{Key: "copy of " + by.id(), Check: finding.DuplicateObject,

@@ -14,7 +14,8 @@ import (
 
 // findUnknowable notes the Services whose endpoints may be missing from the input only.
 func (p *Plan) findUnknowable() {
-	pods, endpoints := false, false
+	pods := false
+	endpoints := false
 	for _, o := range p.all {
 		pods = pods || o.is(kube.KindPod) || o.template() != nil
 		endpoints = endpoints || o.is(kube.KindEndpoints, kube.KindEndpointSlice)
@@ -160,7 +161,8 @@ func (p *Plan) nearlySelects(svc *object) bool {
 		if o.template() != nil && o.key() == svc.key() {
 			return true
 		}
-		slips, labels := 0, o.pod().Map("metadata", "labels")
+		slips := 0
+		labels := o.pod().Map("metadata", "labels")
 		for key := range selector {
 			if labels[key] == nil || o.namespace != svc.namespace {
 				return false

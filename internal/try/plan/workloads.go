@@ -85,18 +85,20 @@ func (o *object) replicas() int {
 // ReplicaSet. dumped is set if the input has the Pods of other workloads.
 func (p *Plan) takeWorkload(o *object, dumped bool) {
 	if o.is(kindJob, kindCronJob) && (o.Map("spec")["suspend"] == true ||
-		o.live && (dumped || o.is(kindJob) && o.Number("status", "active") == 0)) {
+		(o.live && (dumped || (o.is(kindJob) && o.Number("status", "active") == 0)))) {
 		p.left[idleJob]++
 		return
 	}
-	given, w := o.id(), p.workloadOf(o)
+	given := o.id()
+	w := p.workloadOf(o)
 	if name := o.Text("spec", "serviceName"); o.is(kube.KindStatefulSet) && name != "" && !o.live &&
 		p.named["Service "+o.namespace+"/"+name] == nil {
 		p.warn(finding.NoGoverningService, o, "spec.serviceName", "%s: spec.serviceName is %q, and the input has no "+
 			"such Service: its Pods have no DNS names", given, name)
 	}
 	if !o.is(native...) {
-		template, replicas := o.template(), o.replicas()
+		template := o.template()
+		replicas := o.replicas()
 		labels := template.make("metadata", "labels")
 		if len(labels) == 0 {
 			labels["towtank/workload"] = strings.ToLower(o.kind)
@@ -165,7 +167,8 @@ func (p *Plan) listen() {
 				containers = append(containers, c)
 			}
 		}
-		spec, open := forListening(containers), map[kube.PodPort]bool{}
+		spec := forListening(containers)
+		open := map[kube.PodPort]bool{}
 		for _, declared := range kube.ServedPorts(&corev1.Pod{Spec: *spec}) {
 			declared.Name = ""
 			open[declared] = true
@@ -221,7 +224,8 @@ func forListening(containers []Fields) *corev1.PodSpec {
 
 // converted returns some fields as a Go type. It skips a field that is malformed, which the API server reports later.
 func converted[T any](from Fields, names ...string) *T {
-	out, fields := new(T), map[string]any{}
+	out := new(T)
+	fields := map[string]any{}
 	for _, name := range names {
 		if from[name] == nil {
 			continue
