@@ -18,7 +18,7 @@ import (
 	"towtank/internal/try/plan"
 )
 
-func (f *follower) application(r reference) (out []source, err error) {
+func (f *follower) applicationSources(r reference) (out []source, err error) {
 	all := r.Maps("spec", "sources")
 	if all == nil {
 		all = []plan.Fields{r.Map("spec", "source")}
@@ -34,7 +34,7 @@ func (f *follower) application(r reference) (out []source, err error) {
 			from.dir, err = f.findChart(remoteChart{url, s.Text("chart"), s.Text("targetRevision")})
 		case s.Text("path") != "":
 			if from.dir, err = f.locate(s.Text("repoURL"), s.Text("path")); err == nil {
-				s, err = f.overridden(s, r.Text("metadata", "name"))
+				s, err = f.applySourceOverrides(s, r.Text("metadata", "name"))
 			}
 		case s.Text("ref") != "": // it has only values
 			continue
@@ -58,7 +58,7 @@ func (f *follower) application(r reference) (out []source, err error) {
 		if err == nil && (s.Text("chart") != "" || isChart(from.dir)) {
 			name := cmp.Or(s.Text("helm", "releaseName"), r.Text("metadata", "name"))
 			from.release = &Release{Name: name, Namespace: cmp.Or(s.Text("helm", "namespace"), from.namespace)}
-			err = f.argoValues(from.release, r, s, all)
+			err = f.addArgoValues(from.release, r, s, all)
 		}
 		if err != nil {
 			return nil, err
@@ -68,8 +68,8 @@ func (f *follower) application(r reference) (out []source, err error) {
 	return out, nil
 }
 
-// argoValues adds the values of one of an Application's sources.
-func (f *follower) argoValues(to *Release, r reference, s plan.Fields, all []plan.Fields) error {
+// addArgoValues adds the values of one of an Application's sources.
+func (f *follower) addArgoValues(to *Release, r reference, s plan.Fields, all []plan.Fields) error {
 	helm := s.Map("helm")
 	for _, file := range helm.Texts("valueFiles") {
 		of := s
@@ -89,7 +89,7 @@ func (f *follower) argoValues(to *Release, r reference, s plan.Fields, all []pla
 		if !strings.HasPrefix(file, "/") {
 			file = filepath.Join(s.Text("path"), file)
 		}
-		if err := f.addFile(to, of.Text("repoURL"), file, helm["ignoreMissingValueFiles"] == true); err != nil {
+		if err := f.addValuesFile(to, of.Text("repoURL"), file, helm["ignoreMissingValueFiles"] == true); err != nil {
 			return err
 		}
 	}
@@ -120,8 +120,8 @@ func (f *follower) argoValues(to *Release, r reference, s plan.Fields, all []pla
 	return nil
 }
 
-// overridden returns a source with the overrides that its directory has for all Applications, and for one of them.
-func (f *follower) overridden(s plan.Fields, application string) (plan.Fields, error) {
+// applySourceOverrides returns a source with the overrides that its directory has for all Applications, and for one of them.
+func (f *follower) applySourceOverrides(s plan.Fields, application string) (plan.Fields, error) {
 	for _, name := range []string{".argocd-source.yaml", ".argocd-source-" + application + ".yaml"} {
 		file, err := f.locate("", filepath.Join(s.Text("path"), name))
 		if err != nil {
@@ -179,22 +179,22 @@ func withBuildEnvironment(text string, r reference, s plan.Fields) (_ string, er
 }
 
 var (
-	placeholder  = regexp.MustCompile(`\{\{\s*\.?(.*?)\s*\}\}`)
-	errGenerated = errors.New("only plain parameters of lists and git directories are supported; render its " +
+	placeholder             = regexp.MustCompile(`\{\{\s*\.?(.*?)\s*\}\}`)
+	errUnsupportedGenerator = errors.New("only plain parameters of lists and git directories are supported; render its " +
 		"Applications with argocd appset generate")
 )
 
-// applicationSet returns the Applications of a set as one source.
-func (f *follower) applicationSet(r reference) ([]source, error) {
+// applicationSetSources returns the Applications of a set as one source.
+func (f *follower) applicationSetSources(r reference) ([]source, error) {
 	from := source{namespace: r.namespace}
 	template, _ := json.Marshal(plan.Fields{"apiVersion": r.Text("apiVersion"), "kind": "Application",
 		"metadata": plan.Fields{"name": r.Text("spec", "template", "metadata", "name")},
 		"spec":     r.Map("spec", "template", "spec")}) // it came from JSON
 	for _, g := range r.Maps("spec", "generators") {
-		elements, err := f.directories(g.Map("git"))
+		elements, err := f.gitDirectoryParameters(g.Map("git"))
 		elements = append(elements, g.Maps("list", "elements")...)
 		if elements == nil {
-			err = cmp.Or(err, errGenerated)
+			err = cmp.Or(err, errUnsupportedGenerator)
 		}
 		size := len(from.generated)
 		for _, parameters := range elements {
@@ -203,7 +203,7 @@ func (f *follower) applicationSet(r reference) ([]source, error) {
 				value, ok := parameters[string(placeholder.FindSubmatch(found)[1])].(string)
 				size += len(value)
 				if !ok || size > reader.MaxAliasBytes {
-					err = errGenerated
+					err = errUnsupportedGenerator
 					return nil
 				}
 				quoted, _ := json.Marshal(value)
@@ -221,8 +221,8 @@ func (f *follower) applicationSet(r reference) ([]source, error) {
 	return []source{from}, refuseFields(r.Fields, "spec.templatePatch")
 }
 
-// directories returns the parameters of a git generator.
-func (f *follower) directories(generator plan.Fields) (out []plan.Fields, err error) {
+// gitDirectoryParameters returns the parameters of a git generator.
+func (f *follower) gitDirectoryParameters(generator plan.Fields) (out []plan.Fields, err error) {
 	excluded := map[string]bool{}
 	for _, d := range generator.Maps("directories") {
 		pattern := d.Text("path")

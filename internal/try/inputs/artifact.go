@@ -36,9 +36,9 @@ func (f *follower) artifactOf(r reference) (generator, artifact plan.Fields) {
 // copyOfDirectory matches the source of a copy that takes a whole directory.
 var copyOfDirectory = regexp.MustCompile(`^@([^/]+)/((?:[^*?[{]+/)?)\*\*$`)
 
-// inRepository returns the source and the path that a path of an artifact was copied from, and the directories that the
+// resolveArtifactPath returns the source and the path that a path of an artifact was copied from, and the directories that the
 // artifact has. All of these must keep their places relative to each other, so that they can be read where they are.
-func (f *follower) inRepository(generator, artifact plan.Fields, name string) (
+func (f *follower) resolveArtifactPath(generator, artifact plan.Fields, name string) (
 	ref plan.Fields, inside string, dirs []string, err error,
 ) {
 	var origins [][2]string // the alias of a source, and the directory in it that becomes the root
@@ -72,7 +72,7 @@ func (f *follower) sourceIgnore(repository plan.Fields) func(file string) bool {
 	}
 	patterns := strings.Split(string(text)+"\n"+repository.Text("spec", "ignore"), "\n")
 	return func(file string) (ignored bool) {
-		inside, _ := within(f.root, file)
+		inside, _ := relativeInside(f.root, file)
 		for _, pattern := range patterns {
 			pattern, isException := strings.CutPrefix(strings.TrimSpace(pattern), "!")
 			pattern = strings.TrimSuffix(pattern, "/")
@@ -82,7 +82,7 @@ func (f *follower) sourceIgnore(repository plan.Fields) func(file string) bool {
 				pattern = "**/" + pattern
 			}
 			steps := strings.Split(strings.TrimPrefix(pattern, "/"), "/")
-			if matchesStart(steps, strings.Split(filepath.ToSlash(inside), "/")) {
+			if matchesPathOrParent(steps, strings.Split(filepath.ToSlash(inside), "/")) {
 				ignored = !isException
 			}
 		}
@@ -90,14 +90,14 @@ func (f *follower) sourceIgnore(repository plan.Fields) func(file string) bool {
 	}
 }
 
-// matchesStart reports whether a pattern of .gitignore matches a path, or one of the directories above it.
-func matchesStart(pattern, names []string) bool {
+// matchesPathOrParent reports whether a pattern of .gitignore matches a path, or one of the directories above it.
+func matchesPathOrParent(pattern, names []string) bool {
 	if len(pattern) == 0 || len(names) == 0 {
 		return len(pattern) == 0
 	}
 	if pattern[0] == "**" {
-		return matchesStart(pattern[1:], names) || matchesStart(pattern, names[1:])
+		return matchesPathOrParent(pattern[1:], names) || matchesPathOrParent(pattern, names[1:])
 	}
 	matches, _ := path.Match(pattern[0], names[0]) // a malformed pattern matches nothing, as in git
-	return matches && matchesStart(pattern[1:], names[1:])
+	return matches && matchesPathOrParent(pattern[1:], names[1:])
 }

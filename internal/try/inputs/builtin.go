@@ -14,17 +14,17 @@ import (
 // Builtin begins the name of a shipped file or directory: builtin:tour/first.scenario. Alone it stands for all.
 const Builtin = "builtin:"
 
-const shippedRoot = "scenarios/"
+const builtinRoot = "scenarios/"
 
-// shipped returns the path in towtank.Scenarios that a name stands for.
-func shipped(name string) (at string, ok bool) {
+// builtinPath returns the path in towtank.Scenarios that a name stands for.
+func builtinPath(name string) (at string, ok bool) {
 	rest, ok := strings.CutPrefix(name, Builtin)
-	return path.Clean(shippedRoot + rest), ok
+	return path.Clean(builtinRoot + rest), ok
 }
 
 // ReadFile reads a file of the user's or a shipped one.
 func ReadFile(name string) ([]byte, error) {
-	at, ok := shipped(name)
+	at, ok := builtinPath(name)
 	if !ok {
 		return reader.ReadFile(name)
 	}
@@ -37,10 +37,10 @@ func ReadFile(name string) ([]byte, error) {
 
 // BuiltinScenarios returns the names of the shipped scenarios at or below a name.
 func BuiltinScenarios(name string) (names []string, err error) {
-	at, _ := shipped(name)
+	at, _ := builtinPath(name)
 	err = fs.WalkDir(towtank.Scenarios, at, func(file string, _ fs.DirEntry, err error) error {
 		if err == nil && strings.HasSuffix(file, ".scenario") {
-			names = append(names, Builtin+strings.TrimPrefix(file, shippedRoot))
+			names = append(names, Builtin+strings.TrimPrefix(file, builtinRoot))
 		}
 		return err
 	})

@@ -30,9 +30,9 @@ const (
 )
 
 const (
-	answerWithin  = 10 * time.Second // for the first request
-	requestWithin = time.Minute
-	pageSize      = 500
+	firstRequestTimeout = 10 * time.Second // for the first request
+	requestTimeout      = time.Minute
+	pageSize            = 500
 )
 
 // resource is something that is listed in a cluster.
@@ -40,16 +40,16 @@ type resource struct {
 	name string
 	// groups serve the same objects. The first one that the user may list is used.
 	groups []string
-	// without says what is missing from the result if the user may not list the resource. If it is empty, the result
+	// ifForbidden says what is missing from the result if the user may not list the resource. If it is empty, the result
 	// could be wrong, and there is none.
-	without string
-	// after is set if the resource matters only if the cluster has objects of one whose name ends like this.
-	after string
+	ifForbidden string
+	// dependsOn is set if the resource matters only if the cluster has objects of one whose name ends like this.
+	dependsOn string
 }
 
 func inGroup(group, without string, names ...string) (out []resource) {
 	for _, name := range names {
-		out = append(out, resource{name: name, groups: strings.Split(group, " "), without: without})
+		out = append(out, resource{name: name, groups: strings.Split(group, " "), ifForbidden: without})
 	}
 	return out
 }
@@ -57,7 +57,7 @@ func inGroup(group, without string, names ...string) (out []resource) {
 // onlyWith has some resources read only if the cluster has objects of another one.
 func onlyWith(other string, list []resource) []resource {
 	for i := range list {
-		list[i].after = other
+		list[i].dependsOn = other
 	}
 	return list
 }
@@ -80,11 +80,11 @@ var resources = slices.Concat(
 	inGroup("batch", "Pods may be grouped under the wrong workload", "jobs"),
 	inGroup("discovery.k8s.io", "Services without a selector are not tested", "endpointslices"),
 	inGroup("crd.antrea.io", "source addresses may differ", "egresses", "externalippools", "ippools"),
-	callers,
+	callerResources,
 )
 
-// callers are the resources that make a controller or the API server connect to a Service.
-var callers = slices.Concat(
+// callerResources are the resources that make a controller or the API server connect to a Service.
+var callerResources = slices.Concat(
 	inGroup("networking.k8s.io", "their backends are not tested", "ingresses"),
 	inGroup("gateway.networking.k8s.io", "their backends are not tested",
 		"httproutes", "grpcroutes", "tlsroutes", "tcproutes", "udproutes"),
@@ -96,8 +96,8 @@ var callers = slices.Concat(
 	inGroup("apiregistration.k8s.io", "the API server's calls are not tested", "apiservices"),
 )
 
-// listing is a cluster that is being read.
-type listing struct {
+// clusterReader is a cluster that is being read.
+type clusterReader struct {
 	*remote.Cluster
 	versions map[string][]string             // by group
 	served   map[string][]metav1.APIResource // by group and version
@@ -107,15 +107,15 @@ type listing struct {
 	unread     []finding.Finding
 	owners     map[string]bool // of Pods, by UID
 	configMaps map[string]bool // that Pods refer to, by namespace/name
-	// each is called with each object that is listed.
-	each func(*unstructured.Unstructured) error
+	// visit is called with each object that is listed.
+	visit func(*unstructured.Unstructured) error
 }
 
 // FromCluster lists the objects that decide who can reach whom in a cluster. It sends only GET requests.
 func FromCluster(ctx context.Context, c *remote.Cluster) (*Set, error) {
-	l := &listing{Cluster: c, versions: map[string][]string{}, served: map[string][]metav1.APIResource{},
+	l := &clusterReader{Cluster: c, versions: map[string][]string{}, served: map[string][]metav1.APIResource{},
 		owners: map[string]bool{}, configMaps: map[string]bool{}}
-	l.each = l.add
+	l.visit = l.add
 	if err := l.readAll(ctx, resources); err != nil {
 		return nil, err
 	}
@@ -130,8 +130,8 @@ func FromCluster(ctx context.Context, c *remote.Cluster) (*Set, error) {
 func Callers(ctx context.Context, c *remote.Cluster, restore func(*unstructured.Unstructured)) (
 	all []runtime.Object, err error,
 ) {
-	l := &listing{Cluster: c, versions: map[string][]string{}, served: map[string][]metav1.APIResource{}}
-	l.each = func(o *unstructured.Unstructured) error {
+	l := &clusterReader{Cluster: c, versions: map[string][]string{}, served: map[string][]metav1.APIResource{}}
+	l.visit = func(o *unstructured.Unstructured) error {
 		restore(o)
 		size := len(l.objects)
 		err := l.add(o)
@@ -140,13 +140,13 @@ func Callers(ctx context.Context, c *remote.Cluster, restore func(*unstructured.
 		}
 		return err
 	}
-	err = l.readAll(ctx, callers)
+	err = l.readAll(ctx, callerResources)
 	return all, err
 }
 
-func (l *listing) readAll(ctx context.Context, resources []resource) error {
+func (l *clusterReader) readAll(ctx context.Context, resources []resource) error {
 	var groups metav1.APIGroupList
-	if err := l.discover(ctx, answerWithin, "/apis", &groups); err != nil {
+	if err := l.discover(ctx, firstRequestTimeout, "/apis", &groups); err != nil {
 		return fmt.Errorf("cannot read the cluster at %s: %w", l.Config.Host, err)
 	}
 	for _, g := range groups.Groups {
@@ -156,8 +156,8 @@ func (l *listing) readAll(ctx context.Context, resources []resource) error {
 	}
 	var missing, found []string
 	for _, r := range resources {
-		isNeeded := func(name string) bool { return strings.HasSuffix(name, r.after) }
-		if r.after != "" && !slices.ContainsFunc(found, isNeeded) {
+		isNeeded := func(name string) bool { return strings.HasSuffix(name, r.dependsOn) }
+		if r.dependsOn != "" && !slices.ContainsFunc(found, isNeeded) {
 			continue
 		}
 		size := len(l.objects)
@@ -169,11 +169,11 @@ func (l *listing) readAll(ctx context.Context, resources []resource) error {
 		case err == nil:
 		case !apierrors.IsForbidden(err):
 			return fmt.Errorf("listing %s: %w", name, err)
-		case r.without == required:
+		case r.ifForbidden == required:
 			missing = append(missing, name)
 		default:
-			l.left = append(l.left, fmt.Sprintf("%s (you may not list them: %s)", name, r.without))
-			l.unread = append(l.unread, unread(name, name, "you may not list them"))
+			l.left = append(l.left, fmt.Sprintf("%s (you may not list them: %s)", name, r.ifForbidden))
+			l.unread = append(l.unread, unreadFinding(name, name, "you may not list them"))
 		}
 	}
 	if len(missing) > 0 {
@@ -183,8 +183,8 @@ func (l *listing) readAll(ctx context.Context, resources []resource) error {
 	return nil
 }
 
-func (l *listing) discover(ctx context.Context, within time.Duration, path string, into any) error {
-	ctx, cancel := context.WithTimeout(ctx, within)
+func (l *clusterReader) discover(ctx context.Context, timeout time.Duration, path string, into any) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	data, err := l.Kube.CoreV1().RESTClient().Get().AbsPath(path).SetHeader("Accept", "application/json").DoRaw(ctx)
 	if err != nil {
@@ -195,7 +195,7 @@ func (l *listing) discover(ctx context.Context, within time.Duration, path strin
 
 // version returns a version in which the cluster serves a resource, "" if there is none. A request for the resource
 // itself cannot tell: a user with few rights gets Forbidden, whether it exists or not.
-func (l *listing) version(ctx context.Context, group, name string) (string, error) {
+func (l *clusterReader) version(ctx context.Context, group, name string) (string, error) {
 	if group == "" || group == "networking.k8s.io" { // every cluster has them
 		return "v1", nil
 	}
@@ -203,7 +203,7 @@ func (l *listing) version(ctx context.Context, group, name string) (string, erro
 		path := "/apis/" + group + "/" + v
 		if _, known := l.served[path]; !known {
 			var list metav1.APIResourceList
-			if err := l.discover(ctx, requestWithin, path, &list); err != nil {
+			if err := l.discover(ctx, requestTimeout, path, &list); err != nil {
 				return "", err
 			}
 			l.served[path] = list.APIResources
@@ -216,7 +216,7 @@ func (l *listing) version(ctx context.Context, group, name string) (string, erro
 }
 
 // read lists a resource, if the cluster has it. With an error it returns the resource's name as RBAC has it.
-func (l *listing) read(ctx context.Context, r resource) (name string, refused error) {
+func (l *clusterReader) read(ctx context.Context, r resource) (name string, refused error) {
 	for _, group := range r.groups {
 		at := schema.GroupVersionResource{Group: group, Resource: r.name}
 		var err error
@@ -235,10 +235,10 @@ func (l *listing) read(ctx context.Context, r resource) (name string, refused er
 	return name, refused
 }
 
-func (l *listing) list(ctx context.Context, at schema.GroupVersionResource) error {
+func (l *clusterReader) list(ctx context.Context, at schema.GroupVersionResource) error {
 	for o := (metav1.ListOptions{Limit: pageSize}); ; {
-		within, cancel := context.WithTimeout(ctx, requestWithin)
-		page, err := l.Dynamic.Resource(at).List(within, o)
+		requestCtx, cancel := context.WithTimeout(ctx, requestTimeout)
+		page, err := l.Dynamic.Resource(at).List(requestCtx, o)
 		cancel()
 		if apierrors.IsNotFound(err) && o.Continue == "" && at.Resource == "ingresses" {
 			return nil // the only resource that is neither discovered nor required
@@ -246,7 +246,7 @@ func (l *listing) list(ctx context.Context, at schema.GroupVersionResource) erro
 			return err
 		}
 		for i := range page.Items {
-			if err := l.each(&page.Items[i]); err != nil {
+			if err := l.visit(&page.Items[i]); err != nil {
 				return err
 			}
 		}
@@ -258,10 +258,10 @@ func (l *listing) list(ctx context.Context, at schema.GroupVersionResource) erro
 }
 
 // add keeps an object, without the large fields that have no effect on the network.
-func (l *listing) add(o *unstructured.Unstructured) error {
+func (l *clusterReader) add(o *unstructured.Unstructured) error {
 	switch o.GetKind() {
 	case "Pod":
-		if err := l.noteReferences(o); err != nil {
+		if err := l.recordReferences(o); err != nil {
 			return err
 		}
 	case "ReplicaSet", "Job":
@@ -287,8 +287,8 @@ func (l *listing) add(o *unstructured.Unstructured) error {
 	return err
 }
 
-// noteReferences records the owners of a Pod, and the ConfigMaps that it uses.
-func (l *listing) noteReferences(o *unstructured.Unstructured) error {
+// recordReferences records the owners of a Pod, and the ConfigMaps that it uses.
+func (l *clusterReader) recordReferences(o *unstructured.Unstructured) error {
 	var pod corev1.Pod
 	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, &pod); err != nil {
 		return fmt.Errorf("reading Pod %s/%s: %w", o.GetNamespace(), o.GetName(), err)
@@ -330,13 +330,13 @@ func (l *listing) noteReferences(o *unstructured.Unstructured) error {
 }
 
 // readConfigMaps gets those that Pods refer to one by one, so that no others are read.
-func (l *listing) readConfigMaps(ctx context.Context) error {
+func (l *clusterReader) readConfigMaps(ctx context.Context) error {
 	configMaps := l.Dynamic.Resource(corev1.SchemeGroupVersion.WithResource("configmaps"))
 	var refused []string
 	for _, key := range slices.Sorted(maps.Keys(l.configMaps)) {
 		namespace, name, _ := strings.Cut(key, "/")
-		within, cancel := context.WithTimeout(ctx, requestWithin)
-		m, err := configMaps.Namespace(namespace).Get(within, name, metav1.GetOptions{})
+		requestCtx, cancel := context.WithTimeout(ctx, requestTimeout)
+		m, err := configMaps.Namespace(namespace).Get(requestCtx, name, metav1.GetOptions{})
 		cancel()
 		if err == nil {
 			err = l.add(m)
@@ -349,9 +349,9 @@ func (l *listing) readConfigMaps(ctx context.Context) error {
 		}
 	}
 	if len(refused) > 0 {
-		l.unread = append(l.unread, unread("a ConfigMap that Pods use", "configmaps", "you may not get it"))
+		l.unread = append(l.unread, unreadFinding("a ConfigMap that Pods use", "configmaps", "you may not get it"))
 		l.left = append(l.left, fmt.Sprintf("configmaps %s (you may not get them: the Services that they name are "+
-			"unknown)", someOf(refused)))
+			"unknown)", summarizeNames(refused)))
 	}
 	return nil
 }

@@ -47,9 +47,9 @@ func (f *follower) dropOtherClusters() (chosen string) {
 	}
 	isOther := func(o plan.Fields) bool {
 		group, _, _ := strings.Cut(o.Text("apiVersion"), "/")
-		return referring[o.Text("kind")+" "+group] == nil
+		return sourcesByKind[o.Text("kind")+" "+group] == nil
 	}
-	for _, is := range []func(plan.Fields) bool{isOther, isTarget} {
+	for _, is := range []func(plan.Fields) bool{isOther, isWorkloadOrService} {
 		if i := slices.IndexFunc(f.applied, func(m appliedManifest) bool { return has(m, is) }); i >= 0 {
 			chosen = f.applied[i].by.cluster
 		}
@@ -60,13 +60,13 @@ func (f *follower) dropOtherClusters() (chosen string) {
 		}
 		f.Referred[m.by.id] = fmt.Errorf("it deploys to the cluster %s, and only %s is tested; name only one of them",
 			cmp.Or(m.by.cluster, "in-cluster"), cmp.Or(chosen, "in-cluster"))
-		f.noteFilesOf(m.by)
+		f.recordUnreadFiles(m.by)
 		return true
 	})
 	return chosen
 }
 
-// isTarget reports whether an object is a workload or a Service.
-func isTarget(o plan.Fields) bool {
+// isWorkloadOrService reports whether an object is a workload or a Service.
+func isWorkloadOrService(o plan.Fields) bool {
 	return slices.Contains([]string{"Deployment", "StatefulSet", "DaemonSet", "Service"}, o.Text("kind"))
 }

@@ -25,14 +25,14 @@ func (f *follower) fluxSource(r reference, ref plan.Fields) plan.Fields {
 	return f.objects[ref.Text("kind")+" "+cmp.Or(ref.Text("namespace"), r.namespace)+"/"+ref.Text("name")]
 }
 
-func (f *follower) fluxKustomization(r reference) ([]source, error) {
+func (f *follower) fluxKustomizationSources(r reference) ([]source, error) {
 	spec := r.Map("spec")
 	ref := r.Map("spec", "sourceRef")
 	path := r.path
 	only := []string(nil)
 	err := error(nil)
 	if generator, artifact := f.artifactOf(r); artifact != nil {
-		if ref, path, only, err = f.inRepository(generator, artifact, r.path); err != nil {
+		if ref, path, only, err = f.resolveArtifactPath(generator, artifact, r.path); err != nil {
 			return nil, err
 		}
 	}
@@ -56,7 +56,7 @@ func (f *follower) fluxKustomization(r reference) ([]source, error) {
 		})
 	}
 	isIgnored := f.sourceIgnore(f.fluxSource(r, ref))
-	from := source{dir: dir, edit: overlay, only: only, skips: func(file string) bool {
+	from := source{dir: dir, edit: overlay, artifactDirs: only, skips: func(file string) bool {
 		return (filepath.Ext(file) != ".yaml" && filepath.Ext(file) != ".yml") || isIgnored(file)
 	}}
 	if post := spec.Map("postBuild"); post != nil {
@@ -113,7 +113,7 @@ func (v *variables) substitute(o plan.Fields, text []byte) []byte {
 	})
 }
 
-func (f *follower) helmRelease(r reference) ([]source, error) {
+func (f *follower) helmReleaseSources(r reference) ([]source, error) {
 	spec := r.Map("spec")
 	chart := r.Map("spec", "chart", "spec")
 	name := strings.TrimPrefix(spec.Text("targetNamespace")+"-"+r.Text("metadata", "name"), "-")
@@ -125,7 +125,7 @@ func (f *follower) helmRelease(r reference) ([]source, error) {
 		url := f.fluxURL(r, chart.Map("sourceRef"))
 		from.dir, err = f.locate(url, chart.Text("chart"))
 		for _, file := range chart.Texts("valuesFiles") {
-			err = cmp.Or(err, f.addFile(from.release, url, file, chart["ignoreMissingValuesFiles"] == true))
+			err = cmp.Or(err, f.addValuesFile(from.release, url, file, chart["ignoreMissingValuesFiles"] == true))
 		}
 		from.release.withoutDefaults = from.release.values != nil
 	case chart.Text("chart") != "":

@@ -44,11 +44,11 @@ type reference struct {
 	sources func(*follower, reference) ([]source, error)
 }
 
-var referring = map[string]func(*follower, reference) ([]source, error){
-	"Kustomization kustomize.toolkit.fluxcd.io": (*follower).fluxKustomization,
-	"HelmRelease helm.toolkit.fluxcd.io":        (*follower).helmRelease,
-	"Application argoproj.io":                   (*follower).application,
-	"ApplicationSet argoproj.io":                (*follower).applicationSet,
+var sourcesByKind = map[string]func(*follower, reference) ([]source, error){
+	"Kustomization kustomize.toolkit.fluxcd.io": (*follower).fluxKustomizationSources,
+	"HelmRelease helm.toolkit.fluxcd.io":        (*follower).helmReleaseSources,
+	"Application argoproj.io":                   (*follower).applicationSources,
+	"ApplicationSet argoproj.io":                (*follower).applicationSetSources,
 }
 
 // appliedManifest is what a reference has led to.
@@ -74,8 +74,8 @@ type follower struct {
 
 var mayRefer = regexp.MustCompile(`toolkit\.fluxcd\.io/|argoproj\.io/v`)
 
-// follow returns the root of the repository, or "" if the input has no reference.
-func (s *Set) follow(args []string) (root string, _ error) {
+// followReferences returns the root of the repository, or "" if the input has no reference.
+func (s *Set) followReferences(args []string) (root string, _ error) {
 	f := &follower{Set: s, objects: map[string]plan.Fields{}, covered: map[string]bool{},
 		owners: map[[4]string]string{}}
 	refers := func(m lang.Manifest) bool { return mayRefer.Match(m.Data) }
@@ -87,22 +87,22 @@ func (s *Set) follow(args []string) (root string, _ error) {
 	}
 	for len(f.pending) > 0 && len(s.Referred) < maxReferences {
 		r := f.next()
-		parts, err := f.read(r)
+		parts, err := f.renderReference(r)
 		if err == nil {
-			err = f.own(r, parts)
+			err = f.claimObjects(r, parts)
 		}
 		if isBroken(err) {
-			s.broken[r.id] = s.renamed(err)
+			s.broken[r.id] = s.displayError(err)
 		}
 		if err != nil {
-			parts, err = nil, s.renamed(err)
+			parts, err = nil, s.displayError(err)
 		}
 		s.Referred[r.id], f.followed = err, append(f.followed, r)
-		if err != nil || slices.ContainsFunc(parts, func(p *part) bool { return p.Skipped != nil }) {
-			f.noteFilesOf(r)
+		if err != nil || slices.ContainsFunc(parts, func(p *renderedSource) bool { return p.Skipped != nil }) {
+			f.recordUnreadFiles(r)
 		}
 		for _, p := range parts {
-			if err := f.take(r, p); err != nil {
+			if err := f.addPart(r, p); err != nil {
 				return "", err
 			}
 		}
@@ -113,8 +113,8 @@ func (s *Set) follow(args []string) (root string, _ error) {
 	}
 	f.keepOneCluster()
 	f.merge(args)
-	for why, names := range s.passed {
-		s.passed[why] = slices.DeleteFunc(names, func(name string) bool { return f.covered[resolved(name)] })
+	for why, names := range s.skippedByReason {
+		s.skippedByReason[why] = slices.DeleteFunc(names, func(name string) bool { return f.covered[realPath(name)] })
 	}
 	maps.Copy(s.used, f.covered)
 	return f.root, nil
@@ -127,7 +127,7 @@ func (f *follower) findRoot(args []string) bool {
 		if err != nil {
 			continue
 		}
-		f.root = resolved(arg)
+		f.root = realPath(arg)
 		if !info.IsDir() {
 			f.root = filepath.Dir(f.root)
 		}
@@ -138,7 +138,7 @@ func (f *follower) findRoot(args []string) bool {
 		} else if top, err := gitOutput(f.root, "rev-parse", "--show-toplevel"); err == nil {
 			f.root = filepath.FromSlash(top)
 		}
-		remotes, _ := gitOutput(cmp.Or(f.inWorkTree(f.root), f.root), "config", "--get-regexp", `^remote\..*\.url$`)
+		remotes, _ := gitOutput(cmp.Or(f.workTreePath(f.root), f.root), "config", "--get-regexp", `^remote\..*\.url$`)
 		for line := range strings.Lines(remotes) {
 			f.remotes = append(f.remotes, repositoryName(line))
 		}
@@ -169,7 +169,7 @@ func (f *follower) index(m lang.Manifest, origin, cluster string) {
 		id := o.Text("kind") + " " + namespace + "/" + o.Text("metadata", "name")
 		group, _, _ := strings.Cut(o.Text("apiVersion"), "/")
 		f.objects[id] = o
-		if sources := referring[o.Text("kind")+" "+group]; sources != nil {
+		if sources := sourcesByKind[o.Text("kind")+" "+group]; sources != nil {
 			path := cmp.Or(o.Text("spec", "path"), o.Text("spec", "source", "path"))
 			to := cmp.Or(destination(o), cluster)
 			f.pending = append(f.pending, reference{o, id, namespace, m.Name, origin, path, to, sources})
@@ -188,8 +188,8 @@ func (f *follower) next() reference {
 	return f.pending[max(i, 0)]
 }
 
-// read renders all sources of a reference, or none.
-func (f *follower) read(r reference) (parts []*part, err error) {
+// renderReference renders all sources of a reference, or none.
+func (f *follower) renderReference(r reference) (parts []*renderedSource, err error) {
 	files := []string{r.file}
 	for _, other := range f.pending {
 		if other.id == r.id && !reflect.DeepEqual(other.Map("spec"), r.Map("spec")) {
@@ -197,7 +197,7 @@ func (f *follower) read(r reference) (parts []*part, err error) {
 		}
 	}
 	if len(files) > 1 {
-		return nil, fmt.Errorf("the input has several environments; name one of them: %s", someOf(files))
+		return nil, fmt.Errorf("the input has several environments; name one of them: %s", summarizeNames(files))
 	}
 	sources, err := r.sources(f, r)
 	if err != nil {
@@ -213,16 +213,16 @@ func (f *follower) read(r reference) (parts []*part, err error) {
 	return parts, nil
 }
 
-// take adds a rendered source to the input.
-func (f *follower) take(r reference, p *part) error {
+// addPart adds a rendered source to the input.
+func (f *follower) addPart(r reference, p *renderedSource) error {
 	name := f.shortPath(cmp.Or(p.dir, r.id))
 	for file := range p.Read {
 		f.covered[file] = true
-		if marksDirectory(filepath.ToSlash(file)) {
+		if isChartOrKustomizationFile(filepath.ToSlash(file)) {
 			f.covered[filepath.Dir(file)] = true
 		}
 	}
-	isSame := func(failed Failure) bool { return resolved(failed.Name) == p.dir }
+	isSame := func(failed Failure) bool { return realPath(failed.Name) == p.dir }
 	if p.Skipped == nil { // a chart may have failed without its values
 		f.Failed = slices.DeleteFunc(f.Failed, isSame)
 	} else if !slices.ContainsFunc(f.Failed, isSame) {
@@ -230,7 +230,7 @@ func (f *follower) take(r reference, p *part) error {
 		f.Failed = append(f.Failed, Failure{name, skipped, true, p.namespaces()})
 	}
 	if p.Broken {
-		f.broken[r.id] = f.renamed(errors.New(p.describeSkipped()))
+		f.broken[r.id] = f.displayError(errors.New(p.describeSkipped()))
 	}
 	for _, name := range p.undefined {
 		f.Unread = append(f.Unread, finding.Finding{Check: finding.InputNotRead, Object: r.id, Key: name,
@@ -259,14 +259,14 @@ func objectKey(o plan.Fields) [4]string {
 	return [4]string{o.Text("apiVersion"), o.Text("kind"), o.Text("metadata", "namespace"), o.Text("metadata", "name")}
 }
 
-// own returns an error if another reference creates one of the same workloads or Services. Each would hide the other's
+// claimObjects returns an error if another reference creates one of the same workloads or Services. Each would hide the other's
 // changes.
-func (f *follower) own(r reference, parts []*part) error {
+func (f *follower) claimObjects(r reference, parts []*renderedSource) error {
 	var all []byte
 	for _, p := range parts {
 		all = append(all, p.YAML...)
 	}
-	objects := slices.DeleteFunc(objectsIn(all), func(o plan.Fields) bool { return !isTarget(o) })
+	objects := slices.DeleteFunc(objectsIn(all), func(o plan.Fields) bool { return !isWorkloadOrService(o) })
 	for _, o := range objects {
 		if other := f.owners[objectKey(o)]; other != "" && other != r.id {
 			return fmt.Errorf("%s and %s both create %s %s; if they are for different clusters, name only one of them",
@@ -282,14 +282,14 @@ func (f *follower) own(r reference, parts []*part) error {
 // isReferred reports whether a file is in a directory that a reference names, and not only in a base of it.
 func (f *follower) isReferred(file string) bool {
 	return f.covered[file] && slices.ContainsFunc(f.dirs, func(dir string) bool {
-		_, isInside := within(dir, file)
+		_, isInside := relativeInside(dir, file)
 		return isInside
 	})
 }
 
 // shortPath returns a path of the work tree relative to the working directory.
 func (s *Set) shortPath(path string) string {
-	if relative, err := filepath.Rel(resolved("."), path); err == nil && s.inWorkTree(path) == "" {
+	if relative, err := filepath.Rel(realPath("."), path); err == nil && s.workTreePath(path) == "" {
 		return relative
 	}
 	return path
@@ -314,8 +314,8 @@ func (f *follower) merge(args []string) {
 	}
 	f.Files = slices.DeleteFunc(f.Files, func(m lang.Manifest) bool { return f.covered[f.origins[m.Name]] })
 	for i, m := range f.Files {
-		made := f.kustomized[f.origins[m.Name]]
-		if made == nil || !slices.ContainsFunc(lists.Sorted(made.Read), f.isReferred) {
+		result := f.kustomized[f.origins[m.Name]]
+		if result == nil || !slices.ContainsFunc(lists.Sorted(result.Read), f.isReferred) {
 			continue
 		}
 		f.Files[i].Data = nil
@@ -344,12 +344,12 @@ func (f *follower) locate(url, name string) (string, error) {
 	}
 	name = filepath.Join(".", name)
 	if len(f.copies) > 0 && filepath.IsLocal(name) {
-		if err := f.copies[0].need(filepath.ToSlash(name)); err != nil {
+		if err := f.copies[0].ensure(filepath.ToSlash(name)); err != nil {
 			return "", err
 		}
 	}
 	path, err := filepath.EvalSymlinks(filepath.Join(f.root, name))
-	if _, isInside := within(f.root, path); err != nil || !isInside {
+	if _, isInside := relativeInside(f.root, path); err != nil || !isInside {
 		return "", brokenError{fmt.Errorf("the repository has no %s", name)}
 	}
 	return path, nil

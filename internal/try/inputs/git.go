@@ -22,10 +22,10 @@ import (
 func git(dir string, args ...string) *exec.Cmd {
 	command := exec.Command("git", append([]string{"-C", dir, "-c", "core.fsmonitor=false"}, args...)...)
 	// Git sets these for its hooks. With them, it would treat dir as the top of the work tree.
-	ofHook := []string{"GIT_DIR", "GIT_WORK_TREE", "GIT_COMMON_DIR", "GIT_INDEX_FILE", "GIT_PREFIX"}
+	hookVariables := []string{"GIT_DIR", "GIT_WORK_TREE", "GIT_COMMON_DIR", "GIT_INDEX_FILE", "GIT_PREFIX"}
 	command.Env = slices.DeleteFunc(os.Environ(), func(setting string) bool {
 		name, _, _ := strings.Cut(setting, "=")
-		return slices.Contains(ofHook, name)
+		return slices.Contains(hookVariables, name)
 	})
 	// Older versions of git know only the second.
 	command.Env = append(command.Env, "GIT_NO_LAZY_FETCH=1", "GIT_ALLOW_PROTOCOL=none")
@@ -35,8 +35,8 @@ func git(dir string, args ...string) *exec.Cmd {
 func gitOutput(dir string, args ...string) (string, error) {
 	out, err := git(dir, args...).Output()
 	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
-		said, _, _ := strings.Cut(strings.TrimSpace(string(exit.Stderr)), "\n")
-		err = errors.New("git: " + cmp.Or(strings.TrimPrefix(said, "fatal: "), exit.Error()))
+		message, _, _ := strings.Cut(strings.TrimSpace(string(exit.Stderr)), "\n")
+		err = errors.New("git: " + cmp.Or(strings.TrimPrefix(message, "fatal: "), exit.Error()))
 	}
 	return strings.TrimSuffix(string(out), "\n"), err
 }
@@ -47,40 +47,40 @@ const (
 	modeSubmodule = "160000"
 )
 
-// entry is a file, a link or a submodule of a revision.
-type entry struct {
+// treeEntry is a file, a link or a submodule of a revision.
+type treeEntry struct {
 	path, mode, object string
 	repository         string // the directory of the repository or submodule that has the object
 }
 
 // listTree returns all entries of a commit, with prefix before their paths.
-func listTree(repository, commit, prefix string) ([]entry, error) {
+func listTree(repository, commit, prefix string) ([]treeEntry, error) {
 	out, err := gitOutput(repository, "ls-tree", "-r", "-z", "--full-tree", commit)
 	if err != nil {
 		return nil, fmt.Errorf("cannot list the files of commit %s in %s, and nothing is fetched: %w", commit,
 			repository, err)
 	}
-	var entries []entry
+	var entries []treeEntry
 	for line := range strings.SplitSeq(out, "\x00") {
 		head, name, _ := strings.Cut(line, "\t")
 		fields := strings.Fields(head) // mode, type, object
 		if len(fields) != 3 || !filepath.IsLocal(name) {
 			continue
 		}
-		entries = append(entries, entry{path.Join(prefix, name), fields[0], fields[2], repository})
+		entries = append(entries, treeEntry{path.Join(prefix, name), fields[0], fields[2], repository})
 	}
 	return entries, nil
 }
 
-// blobs reads the contents of files from one repository.
-type blobs struct {
+// blobReader reads the contents of files from one repository.
+type blobReader struct {
 	command *exec.Cmd
 	in      io.WriteCloser
 	out     *bufio.Reader
 }
 
-func openBlobs(repository string) (*blobs, error) {
-	b := &blobs{command: git(repository, "cat-file", "--batch")}
+func newBlobReader(repository string) (*blobReader, error) {
+	b := &blobReader{command: git(repository, "cat-file", "--batch")}
 	out, err := b.command.StdoutPipe()
 	if err != nil {
 		return nil, err
@@ -92,14 +92,14 @@ func openBlobs(repository string) (*blobs, error) {
 	return b, b.command.Start()
 }
 
-func (b *blobs) close() {
+func (b *blobReader) close() {
 	_ = b.command.Process.Kill() // it only reads, and may be in the middle of a file that is too large
 	_ = b.command.Wait()
 }
 
 var errNotInClone = errors.New("this clone lacks the file's content, and nothing is fetched; clone without --filter")
 
-func (b *blobs) read(object string) ([]byte, error) {
+func (b *blobReader) read(object string) ([]byte, error) {
 	_, _ = fmt.Fprintln(b.in, object) // if git has ended, there is no answer
 	line, _ := b.out.ReadString('\n')
 	var size int

@@ -40,16 +40,16 @@ func isLibrary(dir string) bool {
 
 var errNoHelm = errors.New("helm is not installed")
 
-func (s *Set) helmLine(path string) string {
+func (s *Set) helmCommandLine(path string) string {
 	return "helm template " + plain.Word(path) + " | towtank try -"
 }
 
-// chart reads a chart that the arguments name or contain.
-func (s *Set) chart(path string) error {
+// readChart reads a chart that the arguments name or contain.
+func (s *Set) readChart(path string) error {
 	s.Charts++
 	data, err := s.renderChart(path, s.options.Release)
 	if errors.Is(err, errNoHelm) {
-		return fmt.Errorf("%s: found a Helm chart, and %w; with it: %s", path, err, s.helmLine(path))
+		return fmt.Errorf("%s: found a Helm chart, and %w; with it: %s", path, err, s.helmCommandLine(path))
 	} else if err != nil {
 		return s.fail(path, fmt.Errorf("%s: %w\nto give the chart values, use --values or --set", path, err))
 	}
@@ -62,16 +62,16 @@ func (s *Set) renderChart(path string, r Release) ([]byte, error) {
 	if err != nil {
 		return nil, errNoHelm
 	}
-	scratch, err := temporary()
+	scratch, err := newTempDir()
 	if err != nil {
 		return nil, err
 	}
-	defer remove(scratch)
+	defer removeTempDir(scratch)
 	complete := path
-	unbuilt, missing := s.unbuilt(path)
+	unbuilt, missing := s.findUnbuiltDependencies(path)
 	if len(unbuilt) > 0 || r.withoutDefaults {
 		complete = filepath.Join(scratch.Name(), "chart")
-		if err := s.assemble(path, complete, new(int)); err != nil {
+		if err := s.assembleChart(path, complete, new(int)); err != nil {
 			return nil, err
 		}
 	}
@@ -84,20 +84,20 @@ func (s *Set) renderChart(path string, r Release) ([]byte, error) {
 	}
 	// To validate the values, helm would download the schemas that values.schema.json refers to.
 	const noSchema = "--skip-schema-validation"
-	data, said, err := runHelm(helm, append(args, noSchema))
-	if err != nil && strings.Contains(said, "unknown flag: "+noSchema) { // before Helm 3.16
-		data, said, err = runHelm(helm, args)
+	data, stderr, err := runHelm(helm, append(args, noSchema))
+	if err != nil && strings.Contains(stderr, "unknown flag: "+noSchema) { // before Helm 3.16
+		data, stderr, err = runHelm(helm, args)
 	}
 	if err != nil && missing != nil {
-		return nil, fmt.Errorf("%w\nhelm template: %w: %s", missing, err, said)
+		return nil, fmt.Errorf("%w\nhelm template: %w: %s", missing, err, stderr)
 	} else if err != nil {
-		return nil, brokenError{fmt.Errorf("helm template: %w: %s", err, said)}
+		return nil, brokenError{fmt.Errorf("helm template: %w: %s", err, stderr)}
 	}
-	s.used[resolved(path)] = true
+	s.used[realPath(path)] = true
 	return data, nil
 }
 
-func runHelm(helm string, args []string) (data []byte, said string, err error) {
+func runHelm(helm string, args []string) (data []byte, messages string, err error) {
 	var stderr bytes.Buffer
 	command := exec.Command(helm, args...)
 	command.Stderr = &stderr
@@ -147,10 +147,10 @@ func dependenciesOf(chart string, files ...string) (all []dependency) {
 	return all
 }
 
-// unbuilt finds the dependencies that are missing from a chart's directory charts: local charts, remote ones, and, for
+// findUnbuiltDependencies finds the dependencies that are missing from a chart's directory charts: local charts, remote ones, and, for
 // a chart of a git revision, archives of the same version in the work tree. It returns their paths by the names that
 // they get in that directory. The error is about those that were not found.
-func (s *Set) unbuilt(chart string) (found map[string]string, missing error) {
+func (s *Set) findUnbuiltDependencies(chart string) (found map[string]string, missing error) {
 	found = map[string]string{}
 	built, _ := os.ReadDir(filepath.Join(chart, "charts")) // it is optional
 	locked := dependenciesOf(chart, "Chart.lock", "requirements.lock")
@@ -170,12 +170,12 @@ func (s *Set) unbuilt(chart string) (found map[string]string, missing error) {
 		case dir != "":
 			found[d.Name] = filepath.Join(chart, dir)
 		default:
-			inWorkTree := cmp.Or(s.inWorkTree(chart), chart)
+			inWorkTree := cmp.Or(s.workTreePath(chart), chart)
 			path := filepath.Join(inWorkTree, "charts", archive)
 			_, err := os.Stat(path)
 			if err != nil {
 				path, err = s.findChart(remoteChart{d.Repository, d.Name, d.Version},
-					resolved(chart), resolved(inWorkTree))
+					realPath(chart), realPath(inWorkTree))
 			}
 			if err != nil {
 				missing = cmp.Or(missing, err)
@@ -194,8 +194,8 @@ var archiveVersion = regexp.MustCompile(`^v?\d+\.\d.*\.tgz$`)
 // maxUnbuilt limits the dependencies that are put together for one chart, which may form a cycle.
 const maxUnbuilt = 200
 
-// assemble makes what helm dependency build would make of a chart, as symbolic links in a new directory.
-func (s *Set) assemble(chart, to string, count *int) error {
+// assembleChart makes what helm dependency build would make of a chart, as symbolic links in a new directory.
+func (s *Set) assembleChart(chart, to string, count *int) error {
 	*count++
 	if *count > maxUnbuilt {
 		return fmt.Errorf("found more than %d local dependencies, allowed: %[1]d, and no cycle", maxUnbuilt)
@@ -209,7 +209,7 @@ func (s *Set) assemble(chart, to string, count *int) error {
 	} else if !info.IsDir() {
 		return os.Symlink(chart, to)
 	}
-	s.used[resolved(chart)] = *count > 1 || s.used[resolved(chart)] // a dependency
+	s.used[realPath(chart)] = *count > 1 || s.used[realPath(chart)] // a dependency
 	if err := os.MkdirAll(filepath.Join(to, "charts"), 0o700); err != nil {
 		return err
 	}
@@ -221,10 +221,10 @@ func (s *Set) assemble(chart, to string, count *int) error {
 			}
 		}
 	}
-	unbuilt, _ := s.unbuilt(chart) // helm says what is missing
+	unbuilt, _ := s.findUnbuiltDependencies(chart) // helm says what is missing
 	for name, from := range unbuilt {
 		if err == nil {
-			err = s.assemble(from, filepath.Join(to, "charts", name), count)
+			err = s.assembleChart(from, filepath.Join(to, "charts", name), count)
 		}
 	}
 	return err

@@ -30,8 +30,8 @@ type chartReply struct {
 	Broken bool
 }
 
-// requestOf reads the values of an entry of helmCharts, in the order in which kustomize passes them to helm.
-func (r *renderer) requestOf(dir string, k, entry plan.Fields) (*chartRequest, error) {
+// newChartRequest reads the values of an entry of helmCharts, in the order in which kustomize passes them to helm.
+func (r *renderer) newChartRequest(dir string, k, entry plan.Fields) (*chartRequest, error) {
 	request := &chartRequest{Home: cmp.Or(k.Text("helmGlobals", "chartHome"), "charts")}
 	if !filepath.IsAbs(request.Home) {
 		request.Home = filepath.Join(dir, request.Home)
@@ -73,23 +73,23 @@ func (r *renderer) requestOf(dir string, k, entry plan.Fields) (*chartRequest, e
 
 // inflate returns the objects of an entry of helmCharts.
 func (r *renderer) inflate(dir string, k, entry plan.Fields) ([]byte, error) {
-	request, err := r.requestOf(dir, k, entry)
+	request, err := r.newChartRequest(dir, k, entry)
 	if err != nil {
 		return nil, err
 	}
-	reply := r.ask(request)
+	reply := r.requestChart(request)
 	if reply.Broken {
 		return nil, brokenError{errors.New(reply.Error)}
 	} else if reply.Error != "" {
 		return nil, errors.New(reply.Error)
 	}
 	r.read[reply.Path] = true
-	r.distinct.Add(int64(len(reply.YAML)))
+	r.inputBytes.Add(int64(len(reply.YAML)))
 	return reply.YAML, r.budget.Spend(reply.YAML)
 }
 
-// answer renders a chart for the renderer.
-func (s *Set) answer(request *chartRequest) chartReply {
+// handleChartRequest renders a chart for the renderer.
+func (s *Set) handleChartRequest(request *chartRequest) chartReply {
 	var entry plan.Fields
 	_ = json.Unmarshal(request.Entry, &entry) // the renderer has written it
 	c := remoteChart{entry.Text("repo"), entry.Text("name"), entry.Text("version")}
@@ -98,8 +98,8 @@ func (s *Set) answer(request *chartRequest) chartReply {
 		dir = filepath.Join(request.Home, c.name+"-"+c.version, c.name)
 	}
 	var err error
-	if inWorkTree := s.inWorkTree(dir); inWorkTree != "" {
-		s.atRevision(inWorkTree)
+	if inWorkTree := s.workTreePath(dir); inWorkTree != "" {
+		s.pathAtRevision(inWorkTree)
 		if c.repository != "" && c.version != "" && !isChart(dir) { // a download that git ignores
 			dir = inWorkTree
 		}
@@ -125,5 +125,5 @@ func (s *Set) answer(request *chartRequest) chartReply {
 	if err != nil {
 		return chartReply{Error: err.Error(), Broken: isBroken(err)}
 	}
-	return chartReply{YAML: data, Path: resolved(dir)}
+	return chartReply{YAML: data, Path: realPath(dir)}
 }

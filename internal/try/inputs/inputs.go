@@ -69,21 +69,21 @@ type Set struct {
 	// Unresolved has the names of the Files in which some variables of Flux have no value.
 	Unresolved map[string]bool
 
-	options Options
-	budget  reader.Budget
-	passed  map[string][]string // by why
-	order   []string
-	seen    map[string]bool // directories, which links may lead to again
+	options         Options
+	budget          reader.Budget
+	skippedByReason map[string][]string // by why
+	skipReasons     []string
+	seenDirs        map[string]bool // directories, which links may lead to again
 	// origins has, by the name of a file, its real path or that of its kustomization or chart. It lacks the files that
 	// references have led to.
 	origins    map[string]string
-	kustomized map[string]*rendered // by directory
+	kustomized map[string]*renderResult // by directory
 	// used has the real paths of the files and charts that were read. unreadFiles has those of Unchecked, each with
 	// the reference that it belongs to, or "".
 	used        map[string]bool
 	unreadFiles map[string]string
 	copies      []*revisionCopy
-	pulled      map[string]error // by the path of the archive
+	pullResults map[string]error // by the path of the archive
 }
 
 // Options say how the input is rendered.
@@ -112,7 +112,7 @@ func Find(args []string, stdin io.Reader, o Options) (*Set, error) {
 		}
 	}
 	for _, path := range args {
-		if err := s.argument(path, stdin); err != nil {
+		if err := s.readArgument(path, stdin); err != nil {
 			return nil, err
 		}
 	}
@@ -120,9 +120,9 @@ func Find(args []string, stdin io.Reader, o Options) (*Set, error) {
 }
 
 func newSet(o Options) *Set {
-	return &Set{options: o, passed: map[string][]string{}, seen: map[string]bool{},
-		origins: map[string]string{}, kustomized: map[string]*rendered{}, Referred: map[string]error{},
-		Unresolved: map[string]bool{}, broken: map[string]error{}, pulled: map[string]error{},
+	return &Set{options: o, skippedByReason: map[string][]string{}, seenDirs: map[string]bool{},
+		origins: map[string]string{}, kustomized: map[string]*renderResult{}, Referred: map[string]error{},
+		Unresolved: map[string]bool{}, broken: map[string]error{}, pullResults: map[string]error{},
 		used: map[string]bool{}, unreadFiles: map[string]string{}, NamespaceLabels: map[string]plan.Fields{}}
 }
 
@@ -169,7 +169,7 @@ func (s *Set) fail(path string, err error) error {
 // finish follows the references in what the arguments have led to.
 func (s *Set) finish(args []string) error {
 	if s.options.Repository {
-		root, err := s.follow(args)
+		root, err := s.followReferences(args)
 		if err != nil {
 			return err
 		}
@@ -179,29 +179,29 @@ func (s *Set) finish(args []string) error {
 		return s.Failed[0].Err
 	}
 	for i, f := range s.Failed {
-		s.Failed[i].Name, s.Failed[i].Err = s.shown(f.Name), s.renamed(f.Err)
+		s.Failed[i].Name, s.Failed[i].Err = s.displayPaths(f.Name), s.displayError(f.Err)
 	}
-	s.sayPassed()
+	s.describeSkippedPaths()
 	return nil
 }
 
-func (s *Set) sayPassed() {
-	for _, why := range s.order {
-		if len(s.passed[why]) == 0 {
+func (s *Set) describeSkippedPaths() {
+	for _, why := range s.skipReasons {
+		if len(s.skippedByReason[why]) == 0 {
 			continue
 		}
-		s.Left = append(s.Left, s.shown(fmt.Sprintf("%s (not read: %s)", someOf(s.passed[why]), why)))
+		s.Left = append(s.Left, s.displayPaths(fmt.Sprintf("%s (not read: %s)", summarizeNames(s.skippedByReason[why]), why)))
 	}
 }
 
-// unread returns the finding about a part of the input. The key is the same in another version of the input.
-func unread(what, key, why string) finding.Finding {
+// unreadFinding returns the finding about a part of the input. The key is the same in another version of the input.
+func unreadFinding(what, key, why string) finding.Finding {
 	return finding.Finding{Check: finding.InputNotRead, Key: filepath.Base(key),
 		Text: plain.Line(fmt.Sprintf("%s was not read: %s", filepath.ToSlash(what), why))}
 }
 
-// someOf lists the first names, and says how many more there are.
-func someOf(names []string) string {
+// summarizeNames lists the first names, and says how many more there are.
+func summarizeNames(names []string) string {
 	const shown = 10
 	if len(names) > shown {
 		return fmt.Sprintf("%s, and %d more", strings.Join(names[:shown], ", "), len(names)-shown)
@@ -211,7 +211,7 @@ func someOf(names []string) string {
 
 var errNoManifest = errors.New("found no manifest in the directory, allowed: files named *.yaml, *.yml or *.json")
 
-func (s *Set) argument(path string, stdin io.Reader) error {
+func (s *Set) readArgument(path string, stdin io.Reader) error {
 	if path == Stdin {
 		data, err := reader.All(stdin)
 		if err != nil {
@@ -220,14 +220,14 @@ func (s *Set) argument(path string, stdin io.Reader) error {
 		return s.add(StdinName, data)
 	}
 	if IsServed(path) {
-		return s.served(path)
+		return s.readFromServe(path)
 	}
 	info, err := os.Stat(path)
 	switch base := filepath.Base(path); {
-	case err == nil && !info.IsDir() && (base == chartFile || slices.Contains(kustomizations, base)):
+	case err == nil && !info.IsDir() && (base == chartFile || slices.Contains(kustomizationNames, base)):
 		path = filepath.Dir(path)
 	case err == nil && !info.IsDir() && strings.HasSuffix(base, ".tgz"):
-		return s.chart(path)
+		return s.readChart(path)
 	case err != nil || !info.IsDir():
 		data, err := ReadFile(path)
 		if err != nil {
@@ -237,24 +237,24 @@ func (s *Set) argument(path string, stdin io.Reader) error {
 	}
 	switch {
 	case kustomizationIn(path) != "":
-		return s.kustomization(path)
+		return s.readKustomization(path)
 	case isChart(path):
-		return s.chart(path)
+		return s.readChart(path)
 	}
 	before := len(s.Files) + len(s.Failed)
 	var below []string
-	if err := s.directory(path, &below); err != nil {
+	if err := s.readDirectory(path, &below); err != nil {
 		return err
 	}
-	if err := s.overlays(below); err != nil {
+	if err := s.readOverlays(below); err != nil {
 		return err
 	}
 	if len(s.Files)+len(s.Failed) > before {
 		return nil
 	}
 	text := ""
-	for _, why := range s.order {
-		text += fmt.Sprintf("\n%s: %s", s.passed[why][0], why)
+	for _, why := range s.skipReasons {
+		text += fmt.Sprintf("\n%s: %s", s.skippedByReason[why][0], why)
 	}
 	return fmt.Errorf("%s: %w%s", path, errNoManifest, text)
 }
@@ -263,26 +263,26 @@ func (s *Set) add(name string, data []byte) error {
 	if err := s.budget.Spend(data); err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
-	s.origins[filepath.ToSlash(name)] = resolved(strings.TrimSuffix(name, Rendered))
-	s.used[resolved(name)] = true
+	s.origins[filepath.ToSlash(name)] = realPath(strings.TrimSuffix(name, Rendered))
+	s.used[realPath(name)] = true
 	s.Files = append(s.Files, lang.Manifest{Name: filepath.ToSlash(name), Data: data})
 	return nil
 }
 
-func (s *Set) pass(path, why string) {
-	if s.passed[why] == nil {
-		s.order = append(s.order, why)
+func (s *Set) skip(path, why string) {
+	if s.skippedByReason[why] == nil {
+		s.skipReasons = append(s.skipReasons, why)
 	}
-	s.passed[why] = append(s.passed[why], plain.Line(filepath.ToSlash(path)))
+	s.skippedByReason[why] = append(s.skippedByReason[why], plain.Line(filepath.ToSlash(path)))
 }
 
-// header is how most Kubernetes objects begin a line.
-var header = regexp.MustCompile(`(?m)^apiVersion:`)
+// apiVersionLine is how most Kubernetes objects begin a line.
+var apiVersionLine = regexp.MustCompile(`(?m)^apiVersion:`)
 
 // hasObjects tells manifests from the values of a chart or the settings of a tool. What cannot be read may be one.
 func hasObjects(data []byte) bool {
 	text := reader.Text(data)
-	if header.Match(text) {
+	if apiVersionLine.Match(text) {
 		return true
 	}
 	f := reader.Read(text)
@@ -294,14 +294,14 @@ func hasObjects(data []byte) bool {
 		})
 }
 
-// directory reads the manifests of a directory and of those below it. It leaves kustomizations for later.
-func (s *Set) directory(dir string, kustomized *[]string) error {
+// readDirectory reads the manifests of a directory and of those below it. It leaves kustomizations for later.
+func (s *Set) readDirectory(dir string, kustomized *[]string) error {
 	real, err := filepath.EvalSymlinks(dir)
 	real, _ = filepath.Abs(real)
-	if err != nil || s.seen[real] {
+	if err != nil || s.seenDirs[real] {
 		return err
 	}
-	s.seen[real] = true
+	s.seenDirs[real] = true
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return err
@@ -314,27 +314,27 @@ func (s *Set) directory(dir string, kustomized *[]string) error {
 		case name == ".git":
 			err = nil
 		case err != nil && !isManifestName(name):
-			s.pass(path, "it leads nowhere")
+			s.skip(path, "it leads nowhere")
 			err = nil
 		case err != nil:
 		case strings.HasPrefix(name, ".") || name == "node_modules":
-			s.pass(path, "hidden, or of a tool")
+			s.skip(path, "hidden, or of a tool")
 		case info.IsDir() && kustomizationIn(path) != "":
 			*kustomized = append(*kustomized, path)
 		case info.IsDir() && isLibrary(path):
-			s.pass(path, "a library chart")
+			s.skip(path, "a library chart")
 		case info.IsDir() && isChart(path):
-			if err = s.chart(path); errors.Is(err, errNoHelm) {
-				s.pass(path, "a Helm chart, and helm is not installed: "+s.helmLine(path))
-				s.Unread = append(s.Unread, unread(s.shown(path), path, "helm is not installed"))
+			if err = s.readChart(path); errors.Is(err, errNoHelm) {
+				s.skip(path, "a Helm chart, and helm is not installed: "+s.helmCommandLine(path))
+				s.Unread = append(s.Unread, unreadFinding(s.displayPaths(path), path, "helm is not installed"))
 				err = nil
 			}
 		case info.IsDir():
-			err = s.directory(path, kustomized)
+			err = s.readDirectory(path, kustomized)
 		case !isManifestName(name) || !info.Mode().IsRegular():
-			s.pass(path, "not named *.yaml, *.yml or *.json")
+			s.skip(path, "not named *.yaml, *.yml or *.json")
 		default:
-			err = s.file(path)
+			err = s.readManifestFile(path)
 		}
 		if err != nil {
 			return err
@@ -347,13 +347,13 @@ func isManifestName(name string) bool {
 	return slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(name)))
 }
 
-func (s *Set) file(path string) error {
+func (s *Set) readManifestFile(path string) error {
 	data, err := reader.ReadFile(path)
 	if err != nil {
 		return err
 	}
 	if !hasObjects(data) {
-		s.pass(path, "no Kubernetes object in it")
+		s.skip(path, "no Kubernetes object in it")
 		// The file's size does not count, because it is not kept. But its aliases were expanded to look for objects.
 		if err := s.budget.SpendAliases(data); err != nil {
 			return fmt.Errorf("%s: %w", path, err)

@@ -20,11 +20,11 @@ import (
 	"towtank/scenarios/lang"
 )
 
-var kustomizations = []string{"kustomization.yaml", "kustomization.yml", "Kustomization"}
+var kustomizationNames = []string{"kustomization.yaml", "kustomization.yml", "Kustomization"}
 
 // kustomizationIn returns the file that makes a directory a kustomization, "" if there is none.
 func kustomizationIn(dir string) string {
-	for _, name := range kustomizations {
+	for _, name := range kustomizationNames {
 		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
 			return filepath.Join(dir, name)
 		}
@@ -32,49 +32,49 @@ func kustomizationIn(dir string) string {
 	return ""
 }
 
-// kustomization reads one that the arguments name or contain.
-func (s *Set) kustomization(dir string) error {
-	made, err := s.kustomize(dir, nil)
+// readKustomization reads one that the arguments name or contain.
+func (s *Set) readKustomization(dir string) error {
+	result, err := s.kustomize(dir, nil)
 	if err != nil {
-		if err = fmt.Errorf("%s: %w", dir, err); s.inWorkTree(dir) == "" {
+		if err = fmt.Errorf("%s: %w", dir, err); s.workTreePath(dir) == "" {
 			err = fmt.Errorf("%w\nwhat kubectl makes of it is read, too: kubectl kustomize %s | towtank try -", err,
 				plain.Word(dir))
 		}
-		if err := s.fail(dir, err); err != nil || made == nil || len(made.YAML) == 0 {
+		if err := s.fail(dir, err); err != nil || result == nil || len(result.YAML) == 0 {
 			return err
 		}
-		s.Failed[len(s.Failed)-1].Namespaces = made.namespaces()
+		s.Failed[len(s.Failed)-1].Namespaces = result.namespaces()
 	}
-	s.unlisted(made.Read)
-	return s.add(dir+Rendered, made.YAML)
+	s.recordUnlisted(result.Read)
+	return s.add(dir+Rendered, result.YAML)
 }
 
 // kustomize renders a directory, as kubectl kustomize does after an edit, which may be nil. No resource is fetched, and
 // no plugin runs. If only some entries are missing, it returns the rest together with an error.
-func (s *Set) kustomize(dir string, edit plan.Fields) (*rendered, error) {
-	absolute := resolved(dir) // kustomize treats some relative paths as git URLs
-	made := s.kustomized[absolute]
-	if made == nil || len(edit) > 0 {
+func (s *Set) kustomize(dir string, edit plan.Fields) (*renderResult, error) {
+	absolute := realPath(dir) // kustomize treats some relative paths as git URLs
+	result := s.kustomized[absolute]
+	if result == nil || len(edit) > 0 {
 		var err error
 		for _, name := range append(edit.Texts("components"), ".") {
-			_, tooMany := (&counter{known: map[string]int{}}).of(filepath.Join(dir, name))
+			_, tooMany := (&includeCounter{countByPath: map[string]int{}}).count(filepath.Join(dir, name))
 			err = cmp.Or(err, tooMany)
 		}
 		if err == nil {
-			made, err = s.render(absolute, edit)
+			result, err = s.runRenderer(absolute, edit)
 		}
 		if err != nil {
 			return nil, err
 		}
-		maps.Copy(s.used, made.Read)
+		maps.Copy(s.used, result.Read)
 		if len(edit) == 0 {
-			s.kustomized[absolute] = made
+			s.kustomized[absolute] = result
 		}
 	}
-	if made.Skipped != nil {
-		return made, errors.New(made.describeSkipped())
+	if result.Skipped != nil {
+		return result, errors.New(result.describeSkipped())
 	}
-	return made, nil
+	return result, nil
 }
 
 // includedBy returns the entries of a kustomization that may be other kustomizations.
@@ -97,21 +97,21 @@ const nothingFetched = "nothing is fetched here"
 // remoteName matches the usual URLs. The renderer skips these, and cannot fetch any others.
 var remoteName = regexp.MustCompile(`(?i)^(git::|[a-z][a-z0-9+]*://|[\w.-]+@[\w.-]+[:/]|github\.com[:/])`)
 
-// counter counts the objects and kustomizations that a kustomization includes.
-type counter struct {
-	known  map[string]int // by file or directory
-	budget reader.Budget
+// includeCounter counts the objects and kustomizations that a kustomization includes.
+type includeCounter struct {
+	countByPath map[string]int // by file or directory
+	budget      reader.Budget
 }
 
-// of counts what a path includes, without rendering it. Kustomize reports missing files and cycles.
-func (c *counter) of(path string) (int, error) {
+// count counts what a path includes, without rendering it. Kustomize reports missing files and cycles.
+func (c *includeCounter) count(path string) (int, error) {
 	if real, err := filepath.EvalSymlinks(path); err == nil {
 		path = real
 	}
-	if n, ok := c.known[path]; ok {
+	if n, ok := c.countByPath[path]; ok {
 		return n, nil
 	}
-	c.known[path] = 1
+	c.countByPath[path] = 1
 	file := cmp.Or(kustomizationIn(path), path)
 	if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() {
 		return 1, nil
@@ -124,12 +124,12 @@ func (c *counter) of(path string) (int, error) {
 		return 0, fmt.Errorf("%s: %w", file, err)
 	}
 	if file == path {
-		c.known[path] = max(1, len(reader.Read(data).Objects))
-		return c.known[path], nil
+		c.countByPath[path] = max(1, len(reader.Read(data).Objects))
+		return c.countByPath[path], nil
 	}
 	n := 1
 	for _, name := range includedBy(data) {
-		more, err := c.of(filepath.Join(path, name))
+		more, err := c.count(filepath.Join(path, name))
 		if err != nil {
 			return 0, err
 		}
@@ -139,21 +139,21 @@ func (c *counter) of(path string) (int, error) {
 				name, n, maxIncluded)
 		}
 	}
-	c.known[path] = n
+	c.countByPath[path] = n
 	return n, nil
 }
 
-// unlisted names the manifests that are beside a kustomization, or below it, and that it did not read.
-func (s *Set) unlisted(read map[string]bool) {
+// recordUnlisted names the manifests that are beside a kustomization, or below it, and that it did not read.
+func (s *Set) recordUnlisted(read map[string]bool) {
 	here, _ := os.Getwd()
 	for _, file := range slices.Sorted(maps.Keys(read)) {
-		if !read[file] || !slices.Contains(kustomizations, filepath.Base(file)) {
+		if !read[file] || !slices.Contains(kustomizationNames, filepath.Base(file)) {
 			continue
 		}
 		root := filepath.Dir(file)
 		_ = filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error { // it only looks
 			name, _ := filepath.Rel(here, path)
-			if s.inWorkTree(path) != "" {
+			if s.workTreePath(path) != "" {
 				name = path
 			}
 			switch {
@@ -161,16 +161,16 @@ func (s *Set) unlisted(read map[string]bool) {
 			case e.IsDir() && (strings.HasPrefix(e.Name(), ".") || read[kustomizationIn(path)] || read[path]):
 				return fs.SkipDir
 			case !e.IsDir() && isManifestName(path) && !read[path]:
-				s.pass(cmp.Or(name, path), "its kustomization does not list it")
+				s.skip(cmp.Or(name, path), "its kustomization does not list it")
 			}
 			return nil
 		})
 	}
 }
 
-// overlays renders the kustomizations below a directory, but for those that another one builds on. Several that build
+// readOverlays renders the kustomizations below a directory, but for those that another one builds on. Several that build
 // on the same one are alternatives, of which the user has to name one.
-func (s *Set) overlays(dirs []string) error {
+func (s *Set) readOverlays(dirs []string) error {
 	usedBy := map[string]string{}
 	var tops []string
 	for _, dir := range dirs {
@@ -208,17 +208,17 @@ func (s *Set) overlays(dirs []string) error {
 		switch {
 		case usedBy[dir] != "":
 		case !slices.Contains(tops, dir):
-			s.pass(dir, "a component that no kustomization uses")
+			s.skip(dir, "a component that no kustomization uses")
 		default:
-			if err := s.kustomization(dir); err != nil {
+			if err := s.readKustomization(dir); err != nil {
 				return err
 			}
 		}
 	}
 	// A chart in helmCharts counts only with the values that it gets there.
 	for _, dir := range tops {
-		if made := s.kustomized[resolved(dir)]; made != nil {
-			s.dropCharts(made.Read)
+		if result := s.kustomized[realPath(dir)]; result != nil {
+			s.dropCharts(result.Read)
 		}
 	}
 	return nil
@@ -229,6 +229,6 @@ func (s *Set) dropCharts(paths map[string]bool) {
 	before := len(s.Files) + len(s.Failed)
 	isDropped := func(path string) bool { return paths[path] && isChart(path) }
 	s.Files = slices.DeleteFunc(s.Files, func(m lang.Manifest) bool { return isDropped(s.origins[m.Name]) })
-	s.Failed = slices.DeleteFunc(s.Failed, func(f Failure) bool { return isDropped(resolved(f.Name)) })
+	s.Failed = slices.DeleteFunc(s.Failed, func(f Failure) bool { return isDropped(realPath(f.Name)) })
 	s.Charts = max(0, s.Charts-before+len(s.Files)+len(s.Failed))
 }

@@ -34,7 +34,7 @@ func (s *Set) addValues(r *Release, file string) error {
 	if problems := reader.Read(data).Errors; len(problems) > 0 {
 		return fmt.Errorf("%s:%d: %s", file, problems[0].Line, problems[0].Text)
 	}
-	r.values, s.used[resolved(file)] = append(r.values, data), true
+	r.values, s.used[realPath(file)] = append(r.values, data), true
 	return nil
 }
 
@@ -90,14 +90,14 @@ func (s *Set) helmArguments(chart string, r Release, scratch *os.Root) ([]string
 // For returns the options for another checkout of the input. Each file of values is replaced by the one that has the
 // same place relative to that checkout. The second result has the files that the checkout lacks.
 func (o Options) For(checkout, input string) (_ Options, missing []string) {
-	checkout, input = resolved(checkout), resolved(input)
+	checkout, input = realPath(checkout), realPath(input)
 	o.ValueFiles = slices.Clone(o.ValueFiles)
 	for i, name := range o.ValueFiles {
-		relative, err := filepath.Rel(input, resolved(name))
+		relative, err := filepath.Rel(input, realPath(name))
 		other := filepath.Join(checkout, relative)
 		if _, absent := os.Stat(other); err != nil || absent != nil {
 			missing = append(missing, name)
-		} else if other != resolved(name) {
+		} else if other != realPath(name) {
 			o.ValueFiles[i] = other
 		}
 	}

@@ -23,8 +23,8 @@ var (
 	exactVersion = regexp.MustCompile(`^v?\d+\.\d+\.\d+([-+][\w.+-]+)?$`)
 )
 
-// stored returns where Options.Pull keeps a chart. Two repositories may have different charts of the same name.
-func (c remoteChart) stored() string {
+// cachePath returns where Options.Pull keeps a chart. Two repositories may have different charts of the same name.
+func (c remoteChart) cachePath() string {
 	u, err := url.Parse(c.repository)
 	if err != nil || u.Host == "" || !slices.Contains([]string{"http", "https", "oci"}, u.Scheme) {
 		return ""
@@ -46,36 +46,36 @@ func (s *Set) findChart(c remoteChart, wrappers ...string) (string, error) {
 	dir := s.options.ChartDirectory
 	files := []string{c.name + "-" + c.version + ".tgz", c.name}
 	if exactVersion.MatchString(c.version) || !s.options.Pull { // a range may have a newer chart by now
-		files = slices.Insert(files, 0, c.stored())
+		files = slices.Insert(files, 0, c.cachePath())
 	}
 	for _, file := range files {
 		if dir == "" || !filepath.IsLocal(file) {
 			continue
 		}
-		for _, at := range []string{s.atRevision(filepath.Join(dir, file)), filepath.Join(dir, file)} {
+		for _, at := range []string{s.pathAtRevision(filepath.Join(dir, file)), filepath.Join(dir, file)} {
 			info, err := os.Stat(at)
-			if err == nil && (!info.IsDir() || (isChart(at) && !slices.Contains(wrappers, resolved(at)))) {
-				return resolved(at), nil
+			if err == nil && (!info.IsDir() || (isChart(at) && !slices.Contains(wrappers, realPath(at)))) {
+				return realPath(at), nil
 			}
 		}
 	}
 	switch {
 	case !s.options.Pull:
 		return "", fmt.Errorf("the chart %s is remote; add --pull or --charts", c)
-	case c.stored() == "":
+	case c.cachePath() == "":
 		return "", fmt.Errorf("the input has no http, https or oci URL for the chart %s; name a directory that has "+
 			"it with --charts", c)
 	}
-	to := resolved(filepath.Join(dir, c.stored()))
-	err, tried := s.pulled[to]
+	to := realPath(filepath.Join(dir, c.cachePath()))
+	err, tried := s.pullResults[to]
 	if !tried {
 		if err = pull(c, to); err != nil {
 			err = fmt.Errorf("cannot pull the chart %s: %w", c, err)
 			s.Failed = append(s.Failed, Failure{Name: c.String(), Err: err})
 		}
-		s.pulled[to] = err
+		s.pullResults[to] = err
 	}
-	return resolved(to), err
+	return realPath(to), err
 }
 
 // pull has the user's helm download a chart, with the user's credentials and proxy.
@@ -99,8 +99,8 @@ func pull(c remoteChart, to string) error {
 		args = append(args, "--repo="+c.repository, c.name)
 	}
 	command := exec.Command(helm, args...)
-	if said, err := command.CombinedOutput(); err != nil {
-		return fmt.Errorf("helm pull: %w: %s", err, strings.TrimSpace(string(said)))
+	if output, err := command.CombinedOutput(); err != nil {
+		return fmt.Errorf("helm pull: %w: %s", err, strings.TrimSpace(string(output)))
 	}
 	archives, err := os.ReadDir(scratch)
 	if err != nil || len(archives) != 1 {

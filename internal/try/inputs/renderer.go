@@ -37,8 +37,8 @@ const (
 	maxMemory     = 2 << 30
 )
 
-// rendered is the answer of the renderer.
-type rendered struct {
+// renderResult is the answer of the renderer.
+type renderResult struct {
 	YAML  []byte
 	Read  map[string]bool // the files that were read, by their absolute paths
 	Error string
@@ -51,45 +51,45 @@ type rendered struct {
 	Chart *chartRequest
 }
 
-func (r *rendered) describeSkipped() string {
-	return "it is read without " + someOf(r.Skipped)
+func (r *renderResult) describeSkipped() string {
+	return "it is read without " + summarizeNames(r.Skipped)
 }
 
-// render starts the renderer for an absolute path. edit is merged into the directory's kustomization, and may be nil.
-func (s *Set) render(dir string, edit plan.Fields) (*rendered, error) {
+// runRenderer starts the renderer for an absolute path. edit is merged into the directory's kustomization, and may be nil.
+func (s *Set) runRenderer(dir string, edit plan.Fields) (*renderResult, error) {
 	command, err := rendererCommand()
 	if err != nil {
 		return nil, err
 	}
-	var said bytes.Buffer
+	var stderr bytes.Buffer
 	command.Env = append(command.Env, rendererVariable+"="+dir)
-	command.Stderr = &said
+	command.Stderr = &stderr
 	in, errIn := command.StdinPipe() // it is closed if this process dies
 	out, errOut := command.StdoutPipe()
 	if err := cmp.Or(errIn, errOut, command.Start()); err != nil {
 		return nil, err
 	}
-	r := &rendered{}
+	r := &renderResult{}
 	from := gob.NewDecoder(out)
 	to := gob.NewEncoder(in)
 	text, _ := json.Marshal(edit) // it came from JSON
 	_ = to.Encode(text)           // if the renderer has ended, there is no answer
 	for err = from.Decode(r); err == nil && r.Chart != nil; err = from.Decode(r) {
-		_ = to.Encode(s.answer(r.Chart)) // if the renderer has ended, there is no answer
+		_ = to.Encode(s.handleChartRequest(r.Chart)) // if the renderer has ended, there is no answer
 		r.Chart = nil
 	}
 	if err != nil {
 		_ = in.Close() // ends the renderer
 	}
 	if err := cmp.Or(command.Wait(), err); err != nil {
-		reason, _, _ := strings.Cut(said.String(), "\n\n") // without the stack trace
+		reason, _, _ := strings.Cut(stderr.String(), "\n\n") // without the stack trace
 		return nil, fmt.Errorf("kustomize failed: %w: %s", err, strings.TrimSpace(reason))
 	}
 	if r.Error == "" {
 		return r, nil
 	}
 	if err = errors.New(r.Error); r.Skipped != nil {
-		err = fmt.Errorf("without %s: %w", someOf(r.Skipped), err)
+		err = fmt.Errorf("without %s: %w", summarizeNames(r.Skipped), err)
 	}
 	if r.Mistake || r.Broken {
 		err = brokenError{err}
@@ -99,12 +99,12 @@ func (s *Set) render(dir string, edit plan.Fields) (*rendered, error) {
 
 // renderer is kustomize's file system and HTTP transport.
 type renderer struct {
-	read     map[string]bool
-	budget   reader.Budget // counts a file each time that it is read
-	distinct atomic.Int64  // the size of the files
-	exiting  sync.Mutex    // also guards skipped, broken and parent
-	skipped  []string
-	broken   bool
+	read       map[string]bool
+	budget     reader.Budget // counts a file each time that it is read
+	inputBytes atomic.Int64  // the size of the files
+	mu         sync.Mutex    // also guards skipped, broken and parent
+	skipped    []string
+	broken     bool
 	// inflated has the objects of helmCharts, by the paths of files that exist only here.
 	inflated map[string][]byte
 	// edit is for the kustomization in the directory root.
@@ -140,33 +140,33 @@ func (r *renderer) run(dir string) {
 	if err != nil {
 		// What was skipped may explain any error but a missing file.
 		excused := r.skipped != nil && !errors.Is(err, fs.ErrNotExist)
-		r.exit(rendered{Error: err.Error(), Mistake: isMistake && !excused})
+		r.exit(renderResult{Error: err.Error(), Mistake: isMistake && !excused})
 	}
-	r.exit(rendered{YAML: data, Read: r.read})
+	r.exit(renderResult{YAML: data, Read: r.read})
 }
 
-func (r *renderer) exit(answer rendered) {
-	r.exiting.Lock()
-	answer.Skipped = r.skipped
-	answer.Broken = r.broken
-	_ = r.parent.Encode(answer) // the parent notices a missing answer
+func (r *renderer) exit(result renderResult) {
+	r.mu.Lock()
+	result.Skipped = r.skipped
+	result.Broken = r.broken
+	_ = r.parent.Encode(result) // the parent notices a missing answer
 	os.Exit(0)
 }
 
-func (r *renderer) ask(request *chartRequest) chartReply {
-	r.exiting.Lock()
-	_ = r.parent.Encode(rendered{Chart: request}) // the renderer exits if the parent is gone
-	r.exiting.Unlock()
+func (r *renderer) requestChart(request *chartRequest) chartReply {
+	r.mu.Lock()
+	_ = r.parent.Encode(renderResult{Chart: request}) // the renderer exits if the parent is gone
+	r.mu.Unlock()
 	return <-r.replies
 }
 
-// refuse ends the renderer. If kustomize got the error instead, it would try another way or reword it.
-func (r *renderer) refuse(format string, a ...any) {
-	r.exit(rendered{Error: fmt.Sprintf(format, a...)})
+// abort ends the renderer. If kustomize got the error instead, it would try another way or reword it.
+func (r *renderer) abort(format string, a ...any) {
+	r.exit(renderResult{Error: fmt.Sprintf(format, a...)})
 }
 
 func (r *renderer) RoundTrip(request *http.Request) (*http.Response, error) {
-	r.refuse("it refers to %s, and %s", request.URL.Redacted(), nothingFetched)
+	r.abort("it refers to %s, and %s", request.URL.Redacted(), nothingFetched)
 	return nil, errors.ErrUnsupported
 }
 
@@ -174,19 +174,19 @@ func (r *renderer) RoundTrip(request *http.Request) (*http.Response, error) {
 func (r *renderer) readLimited(path string) ([]byte, error) {
 	data, err := reader.ReadFile(path)
 	if errors.Is(err, reader.ErrTooLarge) {
-		r.refuse("%v", err)
+		r.abort("%v", err)
 	}
 	if err := r.budget.Spend(data); err != nil {
-		r.refuse("%s: %v", path, err)
+		r.abort("%s: %v", path, err)
 	}
 	if err != nil || r.read[path] {
 		return data, err
 	}
 	r.read[path] = true
-	r.distinct.Add(int64(len(data)))
+	r.inputBytes.Add(int64(len(data)))
 	for _, p := range reader.Read(data).Errors {
 		if p.Limit {
-			r.refuse("%s:%d: %s", path, p.Line, p.Text)
+			r.abort("%s:%d: %s", path, p.Line, p.Text)
 		}
 	}
 	return data, nil
@@ -198,8 +198,8 @@ func (r *renderer) watchMemory() {
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	for range time.Tick(10 * time.Millisecond) {
 		metrics.Read(live)
-		if limit := min(baseMemory+memoryPerByte*r.distinct.Load(), maxMemory); live[0].Value.Uint64() > uint64(limit) {
-			r.refuse("rendering needs more than %d MiB of memory, allowed: %d MiB plus %d times the size of the "+
+		if limit := min(baseMemory+memoryPerByte*r.inputBytes.Load(), maxMemory); live[0].Value.Uint64() > uint64(limit) {
+			r.abort("rendering needs more than %d MiB of memory, allowed: %d MiB plus %d times the size of the "+
 				"files, at most %d MiB", limit>>20, baseMemory>>20, memoryPerByte, maxMemory>>20)
 		}
 	}

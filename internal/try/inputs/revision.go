@@ -31,8 +31,8 @@ func AtRevision(revision string, paths []string, o Options) (s *Set, absent []st
 	s = newSet(o)
 	defer s.closeCopies()
 	for _, name := range o.ValueFiles {
-		if err := s.valuesAt(revision, name, paths[0]); err != nil {
-			return nil, nil, s.renamed(err)
+		if err := s.addValuesAtRevision(revision, name, paths[0]); err != nil {
+			return nil, nil, s.displayError(err)
 		}
 	}
 	var copied []string
@@ -42,13 +42,13 @@ func AtRevision(revision string, paths []string, o Options) (s *Set, absent []st
 			return nil, nil, err
 		}
 		before := len(s.Files)
-		switch at, err := c.take(name, inside); {
+		switch at, err := c.copyArgument(name, inside); {
 		case err != nil:
-			return nil, nil, s.renamed(err)
+			return nil, nil, s.displayError(err)
 		case at != "":
 			copied = append(copied, at)
-			if err := s.argument(at, nil); err != nil && !errors.Is(err, errNoManifest) {
-				return nil, nil, s.renamed(err)
+			if err := s.readArgument(at, nil); err != nil && !errors.Is(err, errNoManifest) {
+				return nil, nil, s.displayError(err)
 			}
 		}
 		if len(s.Files) == before {
@@ -56,28 +56,28 @@ func AtRevision(revision string, paths []string, o Options) (s *Set, absent []st
 		}
 	}
 	if err := s.finish(copied); err != nil {
-		return nil, nil, s.renamed(err)
+		return nil, nil, s.displayError(err)
 	}
 	if len(s.Files) == 0 {
 		s.Files = []lang.Manifest{{Name: revision, Data: []byte(emptyCluster)}}
 	}
 	for i := range s.Files {
-		s.Unresolved[s.shown(s.Files[i].Name)] = s.Unresolved[s.Files[i].Name]
-		s.Files[i].Name = s.shown(s.Files[i].Name)
+		s.Unresolved[s.displayPaths(s.Files[i].Name)] = s.Unresolved[s.Files[i].Name]
+		s.Files[i].Name = s.displayPaths(s.Files[i].Name)
 	}
 	return s, absent, nil
 }
 
-// valuesAt reads a file of values at a revision of the repository that has the input. If the file is outside that
+// addValuesAtRevision reads a file of values at a revision of the repository that has the input. If the file is outside that
 // repository, or the revision lacks it, the present one is used.
-func (s *Set) valuesAt(revision, name, input string) error {
+func (s *Set) addValuesAtRevision(revision, name, input string) error {
 	c, _, err := s.copyFor(revision, input)
 	if err != nil {
 		return err
 	}
 	at := ""
-	if inside, ok := within(c.workTree, resolved(name)); ok {
-		if at, err = c.take(name, filepath.ToSlash(inside)); err != nil {
+	if inside, ok := relativeInside(c.workTree, realPath(name)); ok {
+		if at, err = c.copyArgument(name, filepath.ToSlash(inside)); err != nil {
 			return err
 		} else if at == "" {
 			s.NewValues = append(s.NewValues, name)
@@ -86,29 +86,29 @@ func (s *Set) valuesAt(revision, name, input string) error {
 	return s.addValues(&s.options.Release, cmp.Or(at, name))
 }
 
-// resolved returns the absolute path of a file, without links if it exists.
-func resolved(name string) string {
+// realPath returns the absolute path of a file, without links if it exists.
+func realPath(name string) string {
 	name, _ = filepath.Abs(name)
 	real, _ := filepath.EvalSymlinks(name)
 	return cmp.Or(real, name)
 }
 
-// within returns a path relative to a directory, and reports whether it is that directory or below it.
-func within(dir, name string) (string, bool) {
+// relativeInside returns a path relative to a directory, and reports whether it is that directory or below it.
+func relativeInside(dir, name string) (string, bool) {
 	inside, err := filepath.Rel(dir, name)
 	return inside, err == nil && filepath.IsLocal(inside)
 }
 
 // revisionCopy is a directory with some files of a revision.
 type revisionCopy struct {
-	revision string
-	workTree string
-	root     *os.Root
-	entries  []entry
-	blobs    map[string]*blobs // by repository
-	needed   map[string]bool   // paths that need was called with
-	written  map[string]bool   // false if only an empty file stands for the entry
-	size     int
+	revision  string
+	workTree  string
+	root      *os.Root
+	entries   []treeEntry
+	blobs     map[string]*blobReader // by repository
+	requested map[string]bool        // paths that need was called with
+	written   map[string]bool        // false if only an empty file stands for the entry
+	size      int
 }
 
 // copyFor returns the copy for the repository that a path of the work tree is in, and the path within the repository.
@@ -139,20 +139,20 @@ func (s *Set) copyFor(revision, name string) (c *revisionCopy, inside string, er
 		return nil, "", fmt.Errorf("%s: no such file or directory, and no such revision in %s; a shallow clone may "+
 			"need git fetch first", revision, top)
 	}
-	c = &revisionCopy{revision: revision, workTree: top, blobs: map[string]*blobs{}, needed: map[string]bool{},
+	c = &revisionCopy{revision: revision, workTree: top, blobs: map[string]*blobReader{}, requested: map[string]bool{},
 		written: map[string]bool{}}
 	if c.entries, err = listTree(top, commit, ""); err != nil {
 		return nil, "", err
 	}
-	if c.root, err = temporary(); err != nil {
+	if c.root, err = newTempDir(); err != nil {
 		return nil, "", err
 	}
 	s.copies = append(s.copies, c)
 	return c, inside, nil
 }
 
-// temporary creates a directory whose name has no link in it, so that other programs call it by the same name.
-func temporary() (*os.Root, error) {
+// newTempDir creates a directory whose name has no link in it, so that other programs call it by the same name.
+func newTempDir() (*os.Root, error) {
 	dir, err := os.MkdirTemp("", "towtank-")
 	if err == nil {
 		dir, err = filepath.Abs(dir)
@@ -166,7 +166,7 @@ func temporary() (*os.Root, error) {
 	return os.OpenRoot(dir)
 }
 
-func remove(root *os.Root) {
+func removeTempDir(root *os.Root) {
 	_ = root.Close()
 	_ = os.RemoveAll(root.Name()) // the result does not depend on it
 }
@@ -176,12 +176,12 @@ func (s *Set) closeCopies() {
 		for _, b := range c.blobs {
 			b.close()
 		}
-		remove(c.root)
+		removeTempDir(c.root)
 	}
 }
 
-// shown replaces the names of copies in a text by their revisions: origin/main:deploy/web.yaml.
-func (s *Set) shown(text string) string {
+// displayPaths replaces the names of copies in a text by their revisions: origin/main:deploy/web.yaml.
+func (s *Set) displayPaths(text string) string {
 	for _, c := range s.copies {
 		dir := c.root.Name()
 		as := c.revision + ":"
@@ -191,10 +191,10 @@ func (s *Set) shown(text string) string {
 	return text
 }
 
-func (s *Set) renamed(err error) error { return errors.New(s.shown(err.Error())) }
+func (s *Set) displayError(err error) error { return errors.New(s.displayPaths(err.Error())) }
 
-// inWorkTree returns the path in the work tree of a path in a copy, "" if it is in none.
-func (s *Set) inWorkTree(name string) string {
+// workTreePath returns the path in the work tree of a path in a copy, "" if it is in none.
+func (s *Set) workTreePath(name string) string {
 	for _, c := range s.copies {
 		if rest, ok := strings.CutPrefix(name, c.root.Name()); ok {
 			return c.workTree + rest
@@ -203,20 +203,20 @@ func (s *Set) inWorkTree(name string) string {
 	return ""
 }
 
-// atRevision copies a path of the work tree, and returns its path in the copy. That is "" if it is in no copy.
-func (s *Set) atRevision(name string) string {
+// pathAtRevision copies a path of the work tree, and returns its path in the copy. That is "" if it is in no copy.
+func (s *Set) pathAtRevision(name string) string {
 	for _, c := range s.copies {
-		if inside, ok := within(c.workTree, resolved(name)); ok && c.need(filepath.ToSlash(inside)) == nil {
-			return c.at(inside)
+		if inside, ok := relativeInside(c.workTree, realPath(name)); ok && c.ensure(filepath.ToSlash(inside)) == nil {
+			return c.absPath(inside)
 		}
 	}
 	return ""
 }
 
-// take copies what an argument needs, and returns its path in the copy, "" if the revision does not have it. The path
+// copyArgument copies what an argument needs, and returns its path in the copy, "" if the revision does not have it. The path
 // as the user wrote it comes before the one without links, because a link may have had another target at the
 // revision.
-func (c *revisionCopy) take(name, resolved string) (string, error) {
+func (c *revisionCopy) copyArgument(name, resolved string) (string, error) {
 	candidates := []string{resolved}
 	here, _ := os.Getwd()
 	here, _ = filepath.EvalSymlinks(here)
@@ -227,24 +227,24 @@ func (c *revisionCopy) take(name, resolved string) (string, error) {
 		candidates = []string{filepath.ToSlash(written), resolved}
 	}
 	for _, inside := range candidates {
-		if marksDirectory(inside) {
+		if isChartOrKustomizationFile(inside) {
 			inside = path.Dir(inside)
 		}
-		if err := c.need(inside); err != nil {
+		if err := c.ensure(inside); err != nil {
 			return "", err
 		}
-		if _, err := os.Stat(c.at(inside)); err == nil {
-			return c.at(inside), nil
+		if _, err := os.Stat(c.absPath(inside)); err == nil {
+			return c.absPath(inside), nil
 		}
 	}
 	return "", nil
 }
 
-func (c *revisionCopy) at(inside string) string { return filepath.Join(c.root.Name(), inside) }
+func (c *revisionCopy) absPath(inside string) string { return filepath.Join(c.root.Name(), inside) }
 
-// marksDirectory reports whether a file makes its directory a kustomization or a chart.
-func marksDirectory(name string) bool {
-	return path.Base(name) == chartFile || slices.Contains(kustomizations, path.Base(name))
+// isChartOrKustomizationFile reports whether a file makes its directory a kustomization or a chart.
+func isChartOrKustomizationFile(name string) bool {
+	return path.Base(name) == chartFile || slices.Contains(kustomizationNames, path.Base(name))
 }
 
 func isBelow(name, dir string) bool {
@@ -252,16 +252,16 @@ func isBelow(name, dir string) bool {
 	return dir == "." || (ok && (rest == "" || rest[0] == '/'))
 }
 
-// need copies a file or a directory, and everything that its links, kustomizations and charts refer to. Files that no
+// ensure copies a file or a directory, and everything that its links, kustomizations and charts refer to. Files that no
 // one will read are left empty.
-func (c *revisionCopy) need(name string) error { return c.copy(name, false) }
+func (c *revisionCopy) ensure(name string) error { return c.copy(name, false) }
 
 // copy is need; with whole it leaves no file empty.
 func (c *revisionCopy) copy(name string, whole bool) error {
-	if was, done := c.needed[name]; done && (was || !whole) {
+	if was, done := c.requested[name]; done && (was || !whole) {
 		return nil
 	}
-	c.needed[name] = whole
+	c.requested[name] = whole
 	for i := 0; i < len(c.entries); i++ { // submodules add entries
 		e := c.entries[i]
 		inside := isBelow(e.path, name)
@@ -271,14 +271,14 @@ func (c *revisionCopy) copy(name string, whole bool) error {
 		switch {
 		case !inside && !onTheWay, hidden && !whole && !onTheWay:
 		case e.mode == modeSubmodule:
-			err = c.submodule(e)
+			err = c.addSubmodule(e)
 		case e.mode == modeLink && onTheWay:
-			err = c.link(e, strings.TrimPrefix(name, e.path), whole)
+			err = c.copyLink(e, strings.TrimPrefix(name, e.path), whole)
 		case e.mode == modeLink:
-			err = c.link(e, "", whole)
+			err = c.copyLink(e, "", whole)
 		case inside:
-			err = c.file(e, whole || onTheWay || isManifestName(e.path) || mayConfigure(e.path) ||
-				marksDirectory(e.path))
+			err = c.copyFile(e, whole || onTheWay || isManifestName(e.path) || isConfigFile(e.path) ||
+				isChartOrKustomizationFile(e.path))
 		}
 		if err != nil {
 			return err
@@ -287,8 +287,8 @@ func (c *revisionCopy) copy(name string, whole bool) error {
 	return nil
 }
 
-// submodule adds the entries of a submodule. One that is not checked out is empty, as it is in the work tree.
-func (c *revisionCopy) submodule(e entry) error {
+// addSubmodule adds the entries of a submodule. One that is not checked out is empty, as it is in the work tree.
+func (c *revisionCopy) addSubmodule(e treeEntry) error {
 	dir := filepath.Join(c.workTree, e.path)
 	if _, err := os.Stat(filepath.Join(dir, ".git")); err != nil || c.written[e.path] {
 		return nil
@@ -299,8 +299,8 @@ func (c *revisionCopy) submodule(e entry) error {
 	return err
 }
 
-// link copies a symbolic link, and the path rest below its target.
-func (c *revisionCopy) link(e entry, rest string, whole bool) error {
+// copyLink copies a symbolic link, and the path rest below its target.
+func (c *revisionCopy) copyLink(e treeEntry, rest string, whole bool) error {
 	data, err := c.read(e)
 	if err != nil {
 		return err
@@ -318,7 +318,7 @@ func (c *revisionCopy) link(e entry, rest string, whole bool) error {
 	}
 	const longestPath = 4096
 	if len(target+rest) > longestPath {
-		return fmt.Errorf("%s: too many levels of symbolic links", c.at(e.path))
+		return fmt.Errorf("%s: too many levels of symbolic links", c.absPath(e.path))
 	}
 	return c.copy(path.Clean(target+rest), whole || isManifestName(e.path))
 }
@@ -328,12 +328,12 @@ func (c *revisionCopy) resolve(from, reference string) (string, error) {
 	target := path.Join(path.Dir(from), reference)
 	if path.IsAbs(reference) || !filepath.IsLocal(target) {
 		return "", fmt.Errorf("%s refers to %s, which is outside the repository and so has no earlier version",
-			c.at(from), reference)
+			c.absPath(from), reference)
 	}
 	return target, nil
 }
 
-func (c *revisionCopy) file(e entry, withContent bool) error {
+func (c *revisionCopy) copyFile(e treeEntry, withContent bool) error {
 	if was, done := c.written[e.path]; done && (was || !withContent) {
 		return nil
 	}
@@ -347,14 +347,14 @@ func (c *revisionCopy) file(e entry, withContent bool) error {
 	}
 	if isManifestName(e.path) && bytes.HasPrefix(data, []byte("version https://git-lfs.")) {
 		return fmt.Errorf("%s: its content is in Git LFS, which is not read; check out the revision and name its "+
-			"directory", c.at(e.path))
+			"directory", c.absPath(e.path))
 	}
 	err = errors.Join(c.root.MkdirAll(path.Dir(e.path), 0o700), c.root.WriteFile(e.path, data, 0o600))
-	if err != nil || (!marksDirectory(e.path) && path.Base(e.path) != requirementsFile) {
+	if err != nil || (!isChartOrKustomizationFile(e.path) && path.Base(e.path) != requirementsFile) {
 		return err
 	}
 	references := append(includedBy(data), ".")
-	if !slices.Contains(kustomizations, path.Base(e.path)) {
+	if !slices.Contains(kustomizationNames, path.Base(e.path)) {
 		references = []string{"."}
 		for _, d := range dependenciesIn(data) {
 			references = append(references, d.directory())
@@ -372,9 +372,9 @@ func (c *revisionCopy) file(e entry, withContent bool) error {
 	return nil
 }
 
-func (c *revisionCopy) read(e entry) ([]byte, error) {
+func (c *revisionCopy) read(e treeEntry) ([]byte, error) {
 	if c.blobs[e.repository] == nil {
-		b, err := openBlobs(e.repository)
+		b, err := newBlobReader(e.repository)
 		if err != nil {
 			return nil, err
 		}
@@ -386,7 +386,7 @@ func (c *revisionCopy) read(e entry) ([]byte, error) {
 		err = fmt.Errorf("found more than %d MiB of files in the revision, allowed: %[1]d MiB", maxRevisionBytes>>20)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", c.at(e.path), err)
+		return nil, fmt.Errorf("%s: %w", c.absPath(e.path), err)
 	}
 	return data, nil
 }

@@ -25,7 +25,7 @@ func (r *renderer) ReadFile(path string) ([]byte, error) {
 	}
 	data, err := r.readLimited(path)
 	var k plan.Fields
-	if err != nil || !slices.Contains(kustomizations, filepath.Base(path)) || yaml.Unmarshal(data, &k) != nil {
+	if err != nil || !slices.Contains(kustomizationNames, filepath.Base(path)) || yaml.Unmarshal(data, &k) != nil {
 		return data, err
 	}
 	var skipped []string
@@ -33,7 +33,7 @@ func (r *renderer) ReadFile(path string) ([]byte, error) {
 	broken := false
 	isEdited := dir == r.root && len(r.edit) > 0
 	if isEdited {
-		k = edited(k, r.edit)
+		k = applyEdit(k, r.edit)
 	}
 	skip := func(what string, why error) {
 		skipped = append(skipped, fmt.Sprintf("%s (%v)", what, why))
@@ -69,10 +69,10 @@ func (r *renderer) ReadFile(path string) ([]byte, error) {
 			}
 		}
 	}
-	r.exiting.Lock()
+	r.mu.Lock()
 	r.skipped = lists.Union(r.skipped, skipped...)
 	r.broken = r.broken || broken
-	r.exiting.Unlock()
+	r.mu.Unlock()
 	if skipped != nil {
 		k["patches"] = r.targetPatches(dir, k)
 		k["resources"] = append([]any{}, k.List("resources")...) // an empty kustomization is an error
@@ -82,9 +82,9 @@ func (r *renderer) ReadFile(path string) ([]byte, error) {
 	return yaml.Marshal(k)
 }
 
-// edited changes a kustomization as Flux and Argo CD do: they append to its lists, add to its maps, and replace its
+// applyEdit changes a kustomization as Flux and Argo CD do: they append to its lists, add to its maps, and replace its
 // other fields. A later entry of replicas wins.
-func edited(k, edit plan.Fields) plan.Fields {
+func applyEdit(k, edit plan.Fields) plan.Fields {
 	out := plan.Fields{}
 	maps.Copy(out, k)
 	for name, value := range edit {
@@ -137,7 +137,7 @@ func (r *renderer) checkEntry(dir, name string) error {
 
 // namespaces returns those of the rendered objects. The skipped entries are assumed to belong to the same ones. It is
 // nil if a workload or a Service has none, or if there is no object.
-func (r *rendered) namespaces() (out []string) {
+func (r *renderResult) namespaces() (out []string) {
 	for _, o := range objectsIn(r.YAML) {
 		namespace := o.Text("metadata", "namespace")
 		if o.Text("kind") == "Namespace" {
@@ -158,7 +158,7 @@ func removeEntry(o plan.Fields, list, text string) {
 
 func isFileOutside(dir, name string) bool {
 	info, err := os.Stat(filepath.Join(dir, name))
-	_, isInside := within(dir, resolved(filepath.Join(dir, name)))
+	_, isInside := relativeInside(dir, realPath(filepath.Join(dir, name)))
 	return err == nil && !info.IsDir() && !isInside
 }
 

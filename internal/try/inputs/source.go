@@ -39,15 +39,15 @@ type source struct {
 	namespace string
 	// variables is nil if none are substituted.
 	variables *variables
-	// only has the directories that its artifact contains. It is nil if it has the whole repository.
-	only []string
+	// artifactDirs has the directories that its artifact contains. It is nil if it has the whole repository.
+	artifactDirs []string
 	// plugin is the name of a plugin of Argo CD, in whose place kustomize is run.
 	plugin string
 }
 
-// part is a rendered source.
-type part struct {
-	rendered
+// renderedSource is a rendered source.
+type renderedSource struct {
+	renderResult
 	dir        string
 	unresolved bool
 	// undefined are the variables that it uses, and that have no value or a form that is not supported.
@@ -56,8 +56,8 @@ type part struct {
 	files []lang.Manifest
 }
 
-func (f *follower) render(from source) (p *part, err error) {
-	p = &part{dir: from.dir, rendered: rendered{YAML: from.generated, Read: map[string]bool{}}}
+func (f *follower) render(from source) (p *renderedSource, err error) {
+	p = &renderedSource{dir: from.dir, renderResult: renderResult{YAML: from.generated, Read: map[string]bool{}}}
 	switch {
 	case from.release != nil:
 		p.Read[from.dir] = true
@@ -66,12 +66,12 @@ func (f *follower) render(from source) (p *part, err error) {
 	case kustomizationIn(from.dir) != "":
 		err = f.addKustomization(p, from.dir, from.edit)
 	default:
-		err = f.collect(p, from)
+		err = f.addDirectory(p, from)
 		from.overlays = []plan.Fields{from.edit}
 	}
 	for _, overlay := range from.overlays {
 		if err == nil && len(overlay) > 0 {
-			err = f.overlay(p, overlay)
+			err = f.applyOverlay(p, overlay)
 		}
 	}
 	if err != nil {
@@ -79,7 +79,7 @@ func (f *follower) render(from source) (p *part, err error) {
 	}
 	for _, file := range lists.Sorted(p.Read) {
 		has := func(dir string) bool { return isBelow(filepath.ToSlash(file), filepath.ToSlash(dir)) }
-		if inside, ok := within(f.root, file); ok && from.only != nil && !slices.ContainsFunc(from.only, has) {
+		if inside, ok := relativeInside(f.root, file); ok && from.artifactDirs != nil && !slices.ContainsFunc(from.artifactDirs, has) {
 			return nil, brokenError{fmt.Errorf("it needs %s, which its artifact does not have", inside)}
 		}
 	}
@@ -118,23 +118,23 @@ func (f *follower) render(from source) (p *part, err error) {
 }
 
 // addKustomization adds the objects of a kustomization.
-func (f *follower) addKustomization(p *part, dir string, edit plan.Fields) error {
-	inside, _ := within(f.root, dir)
+func (f *follower) addKustomization(p *renderedSource, dir string, edit plan.Fields) error {
+	inside, _ := relativeInside(f.root, dir)
 	for _, name := range edit.Texts("components") {
 		if _, err := f.locate("", filepath.Join(inside, name)); err != nil {
 			return err
 		}
 	}
-	made, err := f.kustomize(dir, edit)
-	if made == nil {
+	result, err := f.kustomize(dir, edit)
+	if result == nil {
 		return err
 	}
-	p.add(made)
+	p.add(result)
 	return nil
 }
 
-// collect adds the objects of a plain directory.
-func (f *follower) collect(p *part, from source) error {
+// addDirectory adds the objects of a plain directory.
+func (f *follower) addDirectory(p *renderedSource, from source) error {
 	return filepath.WalkDir(from.dir, func(path string, e fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -146,11 +146,11 @@ func (f *follower) collect(p *part, from source) error {
 		case e.IsDir() && kustomizationIn(path) != "":
 			return cmp.Or(f.addKustomization(p, path, nil), fs.SkipDir)
 		case !e.IsDir() && from.skips != nil && from.skips(path):
-			p.Read[resolved(path)] = true // it must not count as a stray manifest either
+			p.Read[realPath(path)] = true // it must not count as a stray manifest either
 		case filepath.Ext(path) == ".jsonnet":
 			return fmt.Errorf("%s needs Jsonnet", e.Name())
 		case !e.IsDir() && isManifestName(path):
-			if _, isInside := within(f.root, resolved(path)); !isInside {
+			if _, isInside := relativeInside(f.root, realPath(path)); !isInside {
 				return fmt.Errorf("%s is a link to a file outside the repository", e.Name())
 			}
 			data, err := reader.ReadFile(path)
@@ -159,7 +159,7 @@ func (f *follower) collect(p *part, from source) error {
 			}
 			if err == nil && hasObjects(data) {
 				p.files = append(p.files, lang.Manifest{Name: filepath.ToSlash(f.shortPath(path)), Data: data})
-				p.add(&rendered{YAML: reader.Text(data), Read: map[string]bool{resolved(path): true}})
+				p.add(&renderResult{YAML: reader.Text(data), Read: map[string]bool{realPath(path): true}})
 			}
 			return err
 		}
@@ -167,21 +167,21 @@ func (f *follower) collect(p *part, from source) error {
 	})
 }
 
-func (p *part) add(more *rendered) {
+func (p *renderedSource) add(more *renderResult) {
 	p.YAML = append(append(p.YAML, "\n---\n"...), more.YAML...)
 	p.Skipped = lists.Union(p.Skipped, more.Skipped...)
 	p.Broken = p.Broken || more.Broken
 	maps.Copy(p.Read, more.Read)
 }
 
-// overlay applies a kustomization to a part. Its components are relative to the part's directory.
-func (f *follower) overlay(p *part, k plan.Fields) error {
-	scratch, err := temporary()
+// applyOverlay applies a kustomization to a part. Its components are relative to the part's directory.
+func (f *follower) applyOverlay(p *renderedSource, k plan.Fields) error {
+	scratch, err := newTempDir()
 	if err != nil {
 		return err
 	}
-	defer remove(scratch)
-	inside, _ := within(f.root, p.dir)
+	defer removeTempDir(scratch)
+	inside, _ := relativeInside(f.root, p.dir)
 	components := k.Texts("components")
 	for i, name := range components {
 		path, err := f.locate("", filepath.Join(inside, name))
@@ -193,16 +193,16 @@ func (f *follower) overlay(p *part, k plan.Fields) error {
 	k["components"] = components
 	k["resources"] = []string{"all.yaml"}
 	data, _ := json.Marshal(k) // it came from JSON
-	err = errors.Join(scratch.WriteFile("all.yaml", p.YAML, 0o600), scratch.WriteFile(kustomizations[0], data, 0o600))
+	err = errors.Join(scratch.WriteFile("all.yaml", p.YAML, 0o600), scratch.WriteFile(kustomizationNames[0], data, 0o600))
 	if err != nil {
 		return err
 	}
-	made, err := f.kustomize(scratch.Name(), nil)
-	if made == nil {
+	result, err := f.kustomize(scratch.Name(), nil)
+	if result == nil {
 		return err
 	}
 	p.YAML = nil
-	p.add(made)
+	p.add(result)
 	return nil
 }
 
@@ -229,8 +229,8 @@ func refuseFields(o plan.Fields, paths ...string) error {
 	return nil
 }
 
-// addFile adds the values in a file of a repository.
-func (f *follower) addFile(to *Release, url, name string, isOptional bool) error {
+// addValuesFile adds the values in a file of a repository.
+func (f *follower) addValuesFile(to *Release, url, name string, isOptional bool) error {
 	path, err := f.locate(url, name)
 	if err == nil {
 		return f.addValues(to, path)

@@ -18,17 +18,17 @@ import (
 // A comparison must not be silent about a file that may become manifests, and that was not read. This file finds such
 // files below the arguments, and behind the references that were not followed to the end.
 
-// configuration has the extensions of manifests, of values, and of the languages that generate manifests.
-var configuration = []string{".yaml", ".yml", ".json", ".jsonnet", ".libsonnet", ".cue", ".tpl", ".tmpl", ".gotmpl",
+// configExtensions has the extensions of manifests, of values, and of the languages that generate manifests.
+var configExtensions = []string{".yaml", ".yml", ".json", ".jsonnet", ".libsonnet", ".cue", ".tpl", ".tmpl", ".gotmpl",
 	".j2", ".ytt", ".dhall", ".pkl", ".tf", ".tfvars"}
 
-// ofOtherTools matches the names of files that configure nothing in a cluster.
-var ofOtherTools = regexp.MustCompile(`(?i)^(renovate|package(-lock)?|[jt]sconfig.*|mkdocs|taskfile|.*\.schema|` +
+// otherToolFiles matches the names of files that configure nothing in a cluster.
+var otherToolFiles = regexp.MustCompile(`(?i)^(renovate|package(-lock)?|[jt]sconfig.*|mkdocs|taskfile|.*\.schema|` +
 	`(docker-)?compose|pnpm-lock|artifacthub-.*|ct|cr)\.(json|ya?ml)$`)
 
-func mayConfigure(name string) bool {
-	return slices.Contains(configuration, strings.ToLower(filepath.Ext(name))) &&
-		!ofOtherTools.MatchString(filepath.Base(name))
+func isConfigFile(name string) bool {
+	return slices.Contains(configExtensions, strings.ToLower(filepath.Ext(name))) &&
+		!otherToolFiles.MatchString(filepath.Base(name))
 }
 
 // walkConfiguration calls a function for each directory and each file of configuration at or below a path.
@@ -40,7 +40,7 @@ func walkConfiguration(root string, visit func(path string, isDir bool) error) {
 		case err != nil, isHidden && !e.IsDir():
 		case isHidden:
 			return fs.SkipDir
-		case e.IsDir() || mayConfigure(path):
+		case e.IsDir() || isConfigFile(path):
 			return visit(path, e.IsDir())
 		}
 		return nil
@@ -52,13 +52,13 @@ func (s *Set) findUnchecked(args []string, root string) {
 	var dirs []string
 	for _, arg := range args {
 		if info, err := os.Stat(arg); err == nil && info.IsDir() {
-			dirs = append(dirs, resolved(arg))
-		} else if err == nil && marksDirectory(filepath.ToSlash(arg)) {
-			dirs = append(dirs, filepath.Dir(resolved(arg)))
+			dirs = append(dirs, realPath(arg))
+		} else if err == nil && isChartOrKustomizationFile(filepath.ToSlash(arg)) {
+			dirs = append(dirs, filepath.Dir(realPath(arg)))
 		}
 	}
 	for _, dir := range dirs {
-		walkConfiguration(dir, s.noteIfUnused)
+		walkConfiguration(dir, s.recordIfUnused)
 	}
 	for _, path := range lists.Sorted(s.unreadFiles) {
 		data, err := reader.ReadFile(path)
@@ -68,15 +68,15 @@ func (s *Set) findUnchecked(args []string, root string) {
 		// Two checkouts have a file at the same place below an argument, or else below their roots.
 		key := path
 		for _, dir := range append(dirs, root) {
-			if inside, ok := within(dir, path); ok {
+			if inside, ok := relativeInside(dir, path); ok {
 				key = inside
 				break
 			}
 		}
 		u := plan.Unchecked{Key: "file " + key, Check: finding.InputNotRead, Object: s.unreadFiles[path],
-			File: filepath.ToSlash(s.shown(s.shortPath(path))), Line: 1, Content: string(data) + "\n"}
+			File: filepath.ToSlash(s.displayPaths(s.shortPath(path))), Line: 1, Content: string(data) + "\n"}
 		if err != nil {
-			u.Content = s.shown(err.Error())
+			u.Content = s.displayPaths(err.Error())
 		}
 		u.Why = u.File + " was not read"
 		if u.Object != "" {
@@ -88,30 +88,30 @@ func (s *Set) findUnchecked(args []string, root string) {
 
 // The files and directories of a chart that may have values for other environments, and those that have none.
 var (
-	mayHaveValues = regexp.MustCompile(`values|^(envs?|environments?|overrides|stages|clusters|[^.].*\.ya?ml)$`)
-	ofEveryChart  = regexp.MustCompile(`^(values|Chart|requirements)\.yaml$`)
+	mayHaveValues      = regexp.MustCompile(`values|^(envs?|environments?|overrides|stages|clusters|[^.].*\.ya?ml)$`)
+	standardChartFiles = regexp.MustCompile(`^(values|Chart|requirements)\.yaml$`)
 )
 
-// noteIfUnused notes a file that nothing has read. A rendered chart has used all its files, except for other values.
-func (s *Set) noteIfUnused(path string, isDir bool) error {
+// recordIfUnused notes a file that nothing has read. A rendered chart has used all its files, except for other values.
+func (s *Set) recordIfUnused(path string, isDir bool) error {
 	switch _, known := s.unreadFiles[path]; {
 	case isDir && s.used[path] && isChart(path):
 		entries, _ := os.ReadDir(path) // Helm has read it
 		for _, entry := range entries {
-			if name := entry.Name(); mayHaveValues.MatchString(name) && !ofEveryChart.MatchString(name) &&
+			if name := entry.Name(); mayHaveValues.MatchString(name) && !standardChartFiles.MatchString(name) &&
 				s.options.ValueFiles == nil {
-				walkConfiguration(filepath.Join(path, name), s.noteIfUnused)
+				walkConfiguration(filepath.Join(path, name), s.recordIfUnused)
 			}
 		}
 		return fs.SkipDir
-	case !isDir && !known && !s.used[resolved(path)]:
+	case !isDir && !known && !s.used[realPath(path)]:
 		s.unreadFiles[path] = ""
 	}
 	return nil
 }
 
-// noteFilesOf notes the files of the repository that a reference may use, if it was not read or only in part.
-func (f *follower) noteFilesOf(r reference) {
+// recordUnreadFiles notes the files of the repository that a reference may use, if it was not read or only in part.
+func (f *follower) recordUnreadFiles(r reference) {
 	seen := map[string]bool{f.root: true} // every repository has a root, so that path says nothing
 	var note func(name string)
 	note = func(name string) {
@@ -131,7 +131,7 @@ func (f *follower) noteFilesOf(r reference) {
 				return nil
 			}
 			f.unreadFiles[file] = cmp.Or(f.unreadFiles[file], r.id)
-			if inside, _ := within(f.root, file); marksDirectory(filepath.ToSlash(file)) {
+			if inside, _ := relativeInside(f.root, file); isChartOrKustomizationFile(filepath.ToSlash(file)) {
 				data, _ := reader.ReadFile(file) // findUnchecked keeps the error
 				for _, other := range includedBy(data) {
 					note(filepath.Join(inside, "..", other))

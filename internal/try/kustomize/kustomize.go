@@ -17,11 +17,11 @@ func init() { inputs.Link(library{}) }
 type library struct{}
 
 func (library) Build(dir string, files inputs.Files) (yaml []byte, isMistake bool, err error) {
-	made, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(fileSystem{filesys.MakeFsOnDisk(), files}, dir)
+	resources, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(fileSystem{filesys.MakeFsOnDisk(), files}, dir)
 	if err != nil {
 		return nil, !types.IsErrOnlyBuiltinPluginsAllowed(err), err // plugins are disabled only here
 	}
-	yaml, err = made.AsYaml()
+	yaml, err = resources.AsYaml()
 	return yaml, false, err
 }
 

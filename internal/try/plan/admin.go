@@ -20,18 +20,18 @@ const (
 // run takes up to two of the 63 ranks in agent/internal/rule.
 const maxActionRuns = 31
 
-func (o *object) isAdmin() bool {
+func (o *object) isAdminPolicy() bool {
 	return (o.kind == kindAdmin || o.kind == kindBaseline) && o.group() == policyAPI
 }
 
-// translatable reports whether an object is an AdminNetworkPolicy or its baseline, in the last form of that API. Early
+// isTranslatable reports whether an object is an AdminNetworkPolicy or its baseline, in the last form of that API. Early
 // releases had other peers under the same version, such as sameLabels, which a ClusterNetworkPolicy cannot express.
-func (o *object) translatable() bool {
-	if !o.isAdmin() || o.Text("apiVersion") != policyAPI+"/v1alpha1" {
+func (o *object) isTranslatable() bool {
+	if !o.isAdminPolicy() || o.Text("apiVersion") != policyAPI+"/v1alpha1" {
 		return false
 	}
 	for _, direction := range []string{"ingress", "egress"} {
-		if len(slices.Compact(each(o.Maps("spec", direction), "action"))) > maxActionRuns {
+		if len(slices.Compact(fieldOfEach(o.Maps("spec", direction), "action"))) > maxActionRuns {
 			return false
 		}
 	}
@@ -47,11 +47,11 @@ func (o *object) translatable() bool {
 	return true
 }
 
-// translate keeps an AdminNetworkPolicy or its baseline as a ClusterNetworkPolicy. Rules and peers stay at their
+// translateAdminPolicy keeps an AdminNetworkPolicy or its baseline as a ClusterNetworkPolicy. Rules and peers stay at their
 // indexes, so that a field of the result is also a field of the original. What both APIs have in common is copied
 // unchecked, for the API server to validate.
-func (p *Plan) translate(o *object) {
-	spec := maps.Clone(o.make("spec"))
+func (p *Plan) translateAdminPolicy(o *object) {
+	spec := maps.Clone(o.ensureMap("spec"))
 	if spec["tier"] != nil {
 		p.refuse(o, "spec.tier", "unknown field")
 	}
@@ -70,17 +70,17 @@ func (p *Plan) translate(o *object) {
 			}
 		}
 	}
-	made := &object{from: o.from, kind: string(kube.KindClusterNetworkPolicy), name: o.name, live: o.live}
-	for n := 2; p.named[made.id()] != nil || p.GivenAs[made.id()] != ""; n++ {
+	translated := &object{manifest: o.manifest, kind: string(kube.KindClusterNetworkPolicy), name: o.name, live: o.live}
+	for n := 2; p.byID[translated.id()] != nil || p.GivenAs[translated.id()] != ""; n++ {
 		const room = 240 // a name has at most 253 characters
-		made.name = fmt.Sprint(strings.TrimRight(o.name[:min(len(o.name), room)], "."), "-", n)
+		translated.name = fmt.Sprint(strings.TrimRight(o.name[:min(len(o.name), room)], "."), "-", n)
 	}
-	made.Fields = Fields{
-		"apiVersion": kube.KindClusterNetworkPolicy.APIVersion(), "kind": made.kind, "spec": map[string]any(spec),
+	translated.Fields = Fields{
+		"apiVersion": kube.KindClusterNetworkPolicy.APIVersion(), "kind": translated.kind, "spec": map[string]any(spec),
 		"metadata": map[string]any{"annotations": map[string]any{kube.TranslatedAnnotation: o.kind}},
 	}
-	p.kept = append(p.kept, made)
-	p.GivenAs[made.id()] = o.id()
+	p.kept = append(p.kept, translated)
+	p.GivenAs[translated.id()] = o.id()
 	tier := spec.Text("tier")
 	p.assume("each %s is enforced as a ClusterNetworkPolicy of the %s tier", o.kind, tier)
 }
@@ -106,7 +106,7 @@ func (p *Plan) translateRule(o *object, field string, rule Fields) {
 		}
 		rule["protocols"] = protocols
 	}
-	rule.without("ports")
+	rule.remove("ports")
 }
 
 func (p *Plan) translatePort(o *object, field string, port Fields) map[string]any {

@@ -119,7 +119,7 @@ func (p *Plan) findRoutes() {
 			p.findIngressBackends(o)
 		case o.group() == gatewayAPI && strings.HasSuffix(o.kind, "Route"):
 			route := p.routeOf(o)
-			p.findRouteBackends(o, p.attach(o, &route))
+			p.findRouteBackends(o, p.attachRoute(o, &route))
 			p.Routes[o.id()] = route
 		case o.group() == gatewayAPI:
 			p.Objects[o.id()] = Fields{"spec": o.Fields["spec"]}

@@ -12,9 +12,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// computeForeign translates the policies of Cilium or Calico. It translates none if the input does not show which
+// translateForeignPolicies translates the policies of Cilium or Calico. It translates none if the input does not show which
 // plugin enforces policies, or has admin policies, whose place among the others depends on the plugin's version.
-func (p *Plan) computeForeign() {
+func (p *Plan) translateForeignPolicies() {
 	isCalico := func(o *object) bool { return o.group() == calicoAPI || o.group() == calicoCRDAPI }
 	isAdmin := func(o *object) bool { return o.group() == policyAPI }
 	if p.Foreign == nil || p.RunsTowtank || p.rollout || slices.ContainsFunc(p.all, isAdmin) ||
@@ -24,7 +24,7 @@ func (p *Plan) computeForeign() {
 	hasSets := slices.ContainsFunc(p.all, func(o *object) bool { return strings.HasSuffix(o.kind, "NetworkSet") })
 	for i := range p.Foreign {
 		f := &p.Foreign[i]
-		o := p.sources[f.ID]
+		o := p.customObjects[f.ID]
 		origin := policy.Origin{ID: f.ID, Namespace: o.namespace, UnknownLabels: controllerLabels,
 			HasAPIAddress: len(p.APIServer) > 0, HasNetworkSets: hasSets || o.live}
 		spec, _ := json.Marshal(o.Map("spec")) // it came from JSON
@@ -32,17 +32,17 @@ func (p *Plan) computeForeign() {
 		case o.Map("spec") == nil || o.Fields["specs"] != nil:
 		case o.group() == ciliumAPI:
 			f.Computed = policy.OfCilium(origin, spec)
-		case isCalico(o) && !p.hostEndpoints:
-			if _, ingress, egress := calico(o, false); ingress || egress {
+		case isCalico(o) && !p.hasHostEndpoints:
+			if _, ingress, egress := calicoScope(o, false); ingress || egress {
 				f.Computed = policy.OfCalico(origin, spec, [2]bool{ingress, egress})
 			}
 		}
 		if f.Computed == nil {
 			continue
 		}
-		p.left[o.leftAs()]--
-		if p.left[o.leftAs()] == 0 {
-			delete(p.left, o.leftAs())
+		p.omittedCounts[o.omittedAs()]--
+		if p.omittedCounts[o.omittedAs()] == 0 {
+			delete(p.omittedCounts, o.omittedAs())
 		}
 		p.assume("the policies of %s are enforced with the plugin's default settings; their verdicts are computed, "+
 			"and no packet confirms them", o.group())
@@ -53,14 +53,14 @@ func (p *Plan) computeForeign() {
 // has others in that namespace.
 func (p *Plan) checkNamedServices() {
 	for _, f := range p.Foreign {
-		o := p.sources[f.ID]
+		o := p.customObjects[f.ID]
 		check := func(field, namespace, name string) {
 			namespace = cmp.Or(namespace, o.namespace)
-			isBeside := func(s *object) bool { return s.is(kube.KindService) && s.namespace == namespace }
+			isServiceInNamespace := func(s *object) bool { return s.is(kube.KindService) && s.namespace == namespace }
 			isOfSystem := namespace == "kube-system" || (namespace == "default" && name == "kubernetes")
-			if name != "" && !isOfSystem && p.named["Service "+namespace+"/"+name] == nil &&
-				slices.ContainsFunc(p.kept, isBeside) &&
-				p.creatorOf(kube.KindService, namespace, Fields{"name": name}) == "" {
+			if name != "" && !isOfSystem && p.byID["Service "+namespace+"/"+name] == nil &&
+				slices.ContainsFunc(p.kept, isServiceInNamespace) &&
+				p.possibleCreator(kube.KindService, namespace, Fields{"name": name}) == "" {
 				p.warn(finding.MatchesNothing, o, field, "%s: %s: matches nothing: there is no Service %s/%s", f.ID,
 					field, namespace, name)
 				p.Findings[len(p.Findings)-1].Key = namespace + "/" + name

@@ -34,20 +34,20 @@ func (p *Plan) checkSettings(o *object) {
 	default:
 		p.refuse(o, "data", "%s: %v", settingsFile, err)
 	}
-	p.takeEgressSettings(s, err == nil)
+	p.applyEgressSettings(s, err == nil)
 	if s.Encryption == config.EncryptionPreferred || s.Encryption == config.EncryptionRequired {
 		p.assume("WireGuard carries the tunnels between all nodes: encryption is not simulated")
 	}
 	for _, network := range slices.Concat(s.ServiceCIDRs, s.ClusterCIDRs) {
-		p.familiesOfSettings[policy.Family(network.Addr())] = true
+		p.configuredFamilies[policy.Family(network.Addr())] = true
 	}
 	if len(s.ServiceCIDRs) > 0 && s.ServiceCIDRs[0].Addr().Is6() {
 		p.preferIPv6()
 	}
 }
 
-// takeEgressSettings passes on the settings that decide with which address Pods leave.
-func (p *Plan) takeEgressSettings(s *settings.Settings, valid bool) {
+// applyEgressSettings passes on the settings that decide with which address Pods leave.
+func (p *Plan) applyEgressSettings(s *settings.Settings, valid bool) {
 	p.setOption("strictEgress", fmt.Sprint(s.StrictEgress), "false")
 	p.setOption("failback", fmt.Sprint(s.Failback == nil || *s.Failback), "true")
 	if !valid || !slices.ContainsFunc(p.kept, func(o *object) bool { return o.is(kube.KindEgress) }) {
@@ -70,7 +70,7 @@ func (p *Plan) preferIPv6() {
 	for _, o := range p.kept {
 		if o.is(kube.KindService) && len(o.List("spec", "ipFamilies")) == 0 && len(clusterIPs(o)) == 0 &&
 			o.Text("spec", "type") != string(corev1.ServiceTypeExternalName) {
-			o.make("spec")["ipFamilies"] = []any{string(corev1.IPv6Protocol)}
+			o.ensureMap("spec")["ipFamilies"] = []any{string(corev1.IPv6Protocol)}
 		}
 	}
 }
@@ -126,7 +126,7 @@ func (p *Plan) checkNodes(s *settings.Settings) error {
 			if address.Text("type") != string(corev1.NodeInternalIP) {
 				continue
 			}
-			for _, a := range parse(address.Text("address")) {
+			for _, a := range parseAddrs(address.Text("address")) {
 				if a.Is4() {
 					c.TransportV4 = policy.Host(a)
 				} else {

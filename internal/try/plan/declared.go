@@ -79,7 +79,7 @@ func (p *Plan) Templates(skip map[string]bool) (out []*Workload) {
 			continue
 		}
 		w := *p.Workload(o.id())
-		w.Kind, w.Namespace, w.Name, w.Pod = o.kind, o.namespace, o.name, typed[corev1.Pod](o.template())
+		w.Kind, w.Namespace, w.Name, w.Pod = o.kind, o.namespace, o.name, decodeAs[corev1.Pod](o.template())
 		out = append(out, &w)
 	}
 	return out
@@ -95,7 +95,7 @@ func (p *Plan) labelJobs() {
 		if o.is(kindCronJob) {
 			name += "-30000000" // each Job is named after its minute since 1970
 		}
-		has := o.template().make("metadata", "labels")
+		has := o.template().ensureMap("metadata", "labels")
 		for key, value := range map[string]string{"job-name": name, "controller-uid": o.name} {
 			value = cmp.Or(has.Text(key), value)
 			has[key] = value

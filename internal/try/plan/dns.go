@@ -13,12 +13,12 @@ import (
 // observeDNS notes what the input says about how a Pod or a workload resolves names, or serves them.
 func (p *Plan) observeDNS(o *object, spec Fields) {
 	w := p.workloadOf(o)
-	w.Resolvers, w.OwnResolver = resolvers(spec)
-	w.AsksOverTCP = slices.Contains(each(spec.Maps("dnsConfig", "options"), "name"), "use-vc")
+	w.Resolvers, w.OwnResolver = podResolvers(spec)
+	w.AsksOverTCP = slices.Contains(fieldOfEach(spec.Maps("dnsConfig", "options"), "name"), "use-vc")
 	p.AsksOverTCP = p.AsksOverTCP || w.AsksOverTCP
 	for _, alias := range spec.Maps("hostAliases") {
 		for _, host := range alias.Texts("hostnames") {
-			for _, a := range parse(alias.Text("ip")) {
+			for _, a := range parseAddrs(alias.Text("ip")) {
 				if w.HostAliases == nil {
 					w.HostAliases = map[string][]netip.Addr{}
 				}
@@ -37,11 +37,11 @@ func cacheAddresses(spec Fields) []netip.Addr {
 	for _, c := range spec.Maps("containers") {
 		_, rest, _ := strings.Cut(strings.Join(slices.Concat(c.Texts("command"), c.Texts("args")), " "), "-localip")
 		list, _, _ := strings.Cut(strings.TrimLeft(rest, " ="), " ")
-		if found := parse(strings.Split(list, ",")...); found != nil {
+		if found := parseAddrs(strings.Split(list, ",")...); found != nil {
 			return found
 		}
 	}
-	return parse("169.254.20.10")
+	return parseAddrs("169.254.20.10")
 }
 
 // findServedNames notes the names under which the cluster's Ingresses, routes and load balancers are published.
@@ -50,7 +50,7 @@ func (p *Plan) findServedNames() {
 		var names []string
 		switch {
 		case o.is("Ingress"):
-			names = each(o.Maps("spec", "rules"), "host")
+			names = fieldOfEach(o.Maps("spec", "rules"), "host")
 		case o.group() == gatewayAPI:
 			names = o.Texts("spec", "hostnames")
 		case o.is(kube.KindService) && o.Text("spec", "type") == "LoadBalancer":

@@ -11,11 +11,11 @@ func (p *Plan) assumeNoPolicies() {
 	dumps := map[string]bool{} // the files with Pods of a cluster
 	for _, o := range p.all {
 		if o.live && o.is(kube.KindPod) {
-			dumps[o.from.File] = true
+			dumps[o.manifest.File] = true
 		}
 	}
 	for _, o := range p.all {
-		if o.is(kube.KindNetworkPolicy) && (o.live || dumps[o.from.File]) {
+		if o.is(kube.KindNetworkPolicy) && (o.live || dumps[o.manifest.File]) {
 			return
 		}
 	}

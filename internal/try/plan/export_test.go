@@ -3,4 +3,6 @@ package plan
 import "towtank/scenarios/lang"
 
 // FoldedAlways is Folded for inputs of any size.
-func FoldedAlways(files ...lang.Manifest) (*Plan, error) { return lay(Real{}, 0, false, "", files) }
+func FoldedAlways(files ...lang.Manifest) (*Plan, error) {
+	return buildPlan(Real{}, 0, false, "", files)
+}

@@ -29,7 +29,7 @@ func (p *Plan) observe() {
 	p.RunsTowtank = p.Real.IsSet() || slices.ContainsFunc(p.all, func(o *object) bool {
 		return o.group() == antreaAPI || strings.Contains(o.name, agentName)
 	})
-	p.computeForeign()
+	p.translateForeignPolicies()
 	p.checkNamedServices()
 	bound := p.boundAccounts()
 	for _, o := range p.kept {
@@ -45,7 +45,7 @@ func (p *Plan) observe() {
 		w.Placed = spec.Text("nodeName") != "" || spec.Text("nodeSelector", corev1.LabelHostname) != ""
 		if o.is(kube.KindPod) {
 			w.Addresses = distinctAddresses(append([]string{o.Text("status", "podIP")},
-				each(o.Maps("status", "podIPs"), "ip")...))
+				fieldOfEach(o.Maps("status", "podIPs"), "ip")...))
 		}
 	}
 	p.observeNodes()
@@ -95,17 +95,17 @@ func (p *Plan) observeWorkload(o *object, spec Fields) {
 		}
 	}
 	for _, id := range owners {
-		if owner := cmp.Or(p.named[id], p.sources[id]); owner != nil && w.Selected == nil {
+		if owner := cmp.Or(p.byID[id], p.customObjects[id]); owner != nil && w.Selected == nil {
 			w.Selected = owner.Map("spec", "selector", "matchLabels")
 		}
 	}
 }
 
-// resolvers reports whether a Pod bypasses the cluster's DNS, and returns its name servers unless they are its node's.
-func resolvers(spec Fields) (servers []netip.Addr, own bool) {
+// podResolvers reports whether a Pod bypasses the cluster's DNS, and returns its name servers unless they are its node's.
+func podResolvers(spec Fields) (servers []netip.Addr, own bool) {
 	switch corev1.DNSPolicy(spec.Text("dnsPolicy")) {
 	case corev1.DNSNone:
-		return parse(spec.Texts("dnsConfig", "nameservers")...), true
+		return parseAddrs(spec.Texts("dnsConfig", "nameservers")...), true
 	case corev1.DNSDefault:
 		return nil, true
 	case corev1.DNSClusterFirstWithHostNet:
@@ -116,7 +116,7 @@ func resolvers(spec Fields) (servers []netip.Addr, own bool) {
 
 func distinctAddresses(texts []string) (out []netip.Addr) {
 	const most = 16 // more than any Pod or node has
-	for _, a := range parse(texts...) {
+	for _, a := range parseAddrs(texts...) {
 		if len(out) < most && !slices.Contains(out, a) {
 			out = append(out, a)
 		}
@@ -141,7 +141,7 @@ func (p *Plan) observeNodes() {
 		}
 		for _, pod := range n.pods {
 			addresses = append(addresses, pod.Text("status", "hostIP"))
-			addresses = append(addresses, each(pod.Maps("status", "hostIPs"), "ip")...)
+			addresses = append(addresses, fieldOfEach(pod.Maps("status", "hostIPs"), "ip")...)
 		}
 		if found := distinctAddresses(addresses); found != nil {
 			p.NodeAddresses[n.name] = found
@@ -165,7 +165,7 @@ func (p *Plan) findAPIServer() {
 	add := func(addresses []string, ports []Fields) {
 		for _, port := range ports {
 			if number := port.Number("port"); number >= 1 && number <= 65535 {
-				for _, a := range parse(addresses...) {
+				for _, a := range parseAddrs(addresses...) {
 					p.APIServer = append(p.APIServer, netip.AddrPortFrom(a, uint16(number)))
 				}
 				return // the API server has one port
@@ -179,7 +179,7 @@ func (p *Plan) findAPIServer() {
 			p.APIServerIPs = clusterIPs(o)
 		case o.is(kube.KindEndpoints) && o.name == "kubernetes":
 			for _, subset := range o.Maps("subsets") {
-				add(each(subset.Maps("addresses"), "ip"), subset.Maps("ports"))
+				add(fieldOfEach(subset.Maps("addresses"), "ip"), subset.Maps("ports"))
 			}
 		case o.is(kube.KindEndpointSlice) && o.Text("metadata", "labels", discoveryv1.LabelServiceName) == "kubernetes":
 			var addresses []string
@@ -194,8 +194,8 @@ func (p *Plan) findAPIServer() {
 	p.APIServer, p.APIServerIPs = slices.Compact(p.APIServer), slices.Compact(p.APIServerIPs)
 }
 
-// findCalled notes the Services that an object makes the API server call, and reports whether there are any.
-func (p *Plan) findCalled(o *object) bool {
+// findAPIServerBackends notes the Services that an object makes the API server call, and reports whether there are any.
+func (p *Plan) findAPIServerBackends(o *object) bool {
 	before := len(p.Called)
 	call := func(field string, service Fields) {
 		if service.Text("name") == "" {
@@ -212,19 +212,19 @@ func (p *Plan) findCalled(o *object) bool {
 		var hooks []any
 		for i, hook := range o.Maps("webhooks") {
 			call(fmt.Sprintf("webhooks[%d].clientConfig.service", i), hook.Map("clientConfig", "service"))
-			hook.Map("clientConfig").only("service")
+			hook.Map("clientConfig").keepOnly("service")
 			hooks = append(hooks, map[string]any(hook))
 		}
 		kept = Fields{"webhooks": hooks}
 	case o.is("APIService"):
 		call("spec.service", o.Map("spec", "service"))
-		o.Map("spec").without("caBundle")
+		o.Map("spec").remove("caBundle")
 		kept = Fields{"spec": o.Fields["spec"]}
 	case o.is("CustomResourceDefinition") && o.Text("spec", "conversion", "strategy") == "Webhook":
 		config := o.Map("spec", "conversion", "webhook", "clientConfig")
 		call("spec.conversion.webhook.clientConfig.service", config.Map("service"))
-		config.only("service")
-		o.Map("spec").only("conversion")
+		config.keepOnly("service")
+		o.Map("spec").keepOnly("conversion")
 		kept = Fields{"spec": o.Fields["spec"]}
 	}
 	if len(p.Called) > before {
@@ -233,8 +233,8 @@ func (p *Plan) findCalled(o *object) bool {
 	return len(p.Called) > before
 }
 
-// renderers says, by kind and group, how to get the manifests that an object only refers to.
-var renderers = map[string]string{
+// renderHints says, by kind and group, how to get the manifests that an object only refers to.
+var renderHints = map[string]string{
 	"HelmRelease helm.toolkit.fluxcd.io":        "render its chart with helm template",
 	"HelmChart helm.cattle.io":                  "render its chart with helm template",
 	"Release helm.crossplane.io":                "render its chart with helm template",
@@ -265,24 +265,24 @@ func (p *Plan) Namespaces() []string {
 
 // IsFromCluster reports whether an object of the input was read from a cluster, and not from a manifest.
 func (p *Plan) IsFromCluster(id string) bool {
-	o := cmp.Or(p.named[id], p.sources[id])
+	o := cmp.Or(p.byID[id], p.customObjects[id])
 	return o != nil && o.live
 }
 
 // Untriable returns an error if no Pod and no Service come of the input. The error says what to render.
 func (p *Plan) Untriable() error {
-	if p.pods > 0 || slices.ContainsFunc(p.kept, func(o *object) bool { return o.is(kube.KindService) }) {
+	if p.podCount > 0 || slices.ContainsFunc(p.kept, func(o *object) bool { return o.is(kube.KindService) }) {
 		return nil
 	}
 	counts := map[string]int{}
 	advice := map[string]string{}
 	for _, o := range p.all {
 		counts[o.kind]++
-		if how := renderers[o.kind+" "+o.group()]; how != "" && advice[o.kind] == "" {
+		if how := renderHints[o.kind+" "+o.group()]; how != "" && advice[o.kind] == "" {
 			if failure := p.Real.Referred[o.id()]; failure != nil {
 				how = failure.Error()
 			}
-			advice[o.kind] = plain.Line(fmt.Sprintf("%s:%d: %s: %s", o.from.File, o.from.Line(""), o.id(), how))
+			advice[o.kind] = plain.Line(fmt.Sprintf("%s:%d: %s: %s", o.manifest.File, o.manifest.Line(""), o.id(), how))
 		}
 	}
 	var found, lines []string

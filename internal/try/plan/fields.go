@@ -57,8 +57,8 @@ func (f Fields) Texts(path ...string) (out []string) {
 	return out
 }
 
-// make returns the map at a path, and makes what is missing of it.
-func (f Fields) make(path ...string) Fields {
+// ensureMap returns the map at a path, and makes what is missing of it.
+func (f Fields) ensureMap(path ...string) Fields {
 	for _, name := range path {
 		if f.Map(name) == nil {
 			f[name] = map[string]any{}
@@ -68,13 +68,13 @@ func (f Fields) make(path ...string) Fields {
 	return f
 }
 
-func (f Fields) without(names ...string) {
+func (f Fields) remove(names ...string) {
 	for _, name := range names {
 		delete(f, name)
 	}
 }
 
-func (f Fields) only(names ...string) {
+func (f Fields) keepOnly(names ...string) {
 	for name := range f {
 		if !slices.Contains(names, name) {
 			delete(f, name)

@@ -28,14 +28,14 @@ type generator struct {
 	addresses   []string // of the dumped Pods
 }
 
-func (g *generator) one(of ...string) string { return of[g.IntN(len(of))] }
+func (g *generator) oneOf(of ...string) string { return of[g.IntN(len(of))] }
 
 // rarely returns one of the texts in one of n cases, and else nothing.
 func (g *generator) rarely(n int, of ...string) string {
 	if g.IntN(n) > 0 {
 		return ""
 	}
-	return g.one(of...)
+	return g.oneOf(of...)
 }
 
 func (g *generator) object(apiVersion, kind, format string, a ...any) {
@@ -55,8 +55,8 @@ func (g *generator) node(i int) {
 }
 
 func (g *generator) workload(i int) {
-	labels := fmt.Sprintf("app: a%d, tier: %s", i, g.one("front", "back"))
-	kind := g.one("Deployment", "Deployment", "StatefulSet", "DaemonSet")
+	labels := fmt.Sprintf("app: a%d, tier: %s", i, g.oneOf("front", "back"))
+	kind := g.oneOf("Deployment", "Deployment", "StatefulSet", "DaemonSet")
 	host := ""
 	if g.dumped || kind == "DaemonSet" {
 		host = g.rarely(4, "hostNetwork: true,")
@@ -73,10 +73,10 @@ func (g *generator) workload(i int) {
 		return
 	}
 	apart := fmt.Sprintf("{topologyKey: %s, labelSelector: {matchLabels: {app: a%d}}}",
-		g.one("kubernetes.io/hostname", "topology.kubernetes.io/zone"), i)
+		g.oneOf("kubernetes.io/hostname", "topology.kubernetes.io/zone"), i)
 	spec += g.rarely(4, ", nodeSelector: {disk: ssd}", ", nodeSelector: {topology.kubernetes.io/zone: z1}",
 		", affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: ["+apart+"]}}")
-	replicas := fmt.Sprintf("replicas: %s,", g.one("1", "3", "4", "7"))
+	replicas := fmt.Sprintf("replicas: %s,", g.oneOf("1", "3", "4", "7"))
 	if kind == "DaemonSet" {
 		replicas = ""
 	}
@@ -111,14 +111,14 @@ func (g *generator) pods(app int, kind, labels, spec string, host bool) {
 
 func (g *generator) selector() string {
 	app := fmt.Sprint("app: a", g.IntN(g.apps))
-	return g.one(app, app, "tier: front", "tier: back") + g.rarely(10, ", apps.kubernetes.io/pod-index: '2'")
+	return g.oneOf(app, app, "tier: front", "tier: back") + g.rarely(10, ", apps.kubernetes.io/pod-index: '2'")
 }
 
 func (g *generator) peer() string {
 	if g.nodes == 0 || g.IntN(5) > 0 {
 		return "{podSelector: {matchLabels: {" + g.selector() + "}}}"
 	}
-	return "{ipBlock: {cidr: " + g.one("10.244.0.0/16", "10.244.0.0/16", "10.244.4.0/22", "192.168.0.0/24",
+	return "{ipBlock: {cidr: " + g.oneOf("10.244.0.0/16", "10.244.0.0/16", "10.244.4.0/22", "192.168.0.0/24",
 		"192.168.0.15/32", "0.0.0.0/0, except: [10.244.5.0/28]") + "}}"
 }
 
@@ -136,16 +136,16 @@ func generate(seed uint64) string {
 	for i := range 3 {
 		g.object("v1", "Service", "metadata: {name: s%d}, spec: {%s %s selector: {%s}, "+
 			"ports: [{port: 80, targetPort: web}]}",
-			i, g.one("", "", "", "type: NodePort,", "type: NodePort,", "type: NodePort, externalTrafficPolicy: Local,"),
+			i, g.oneOf("", "", "", "type: NodePort,", "type: NodePort,", "type: NodePort, externalTrafficPolicy: Local,"),
 			g.rarely(10, "internalTrafficPolicy: Local,", "trafficDistribution: PreferClose,"), g.selector())
 		g.object("networking.k8s.io/v1", "NetworkPolicy", "metadata: {name: p%d}, "+
 			"spec: {podSelector: {matchLabels: {%s}}, %s: [%s, %s]}]}",
-			i, g.selector(), g.one("ingress: [{from", "policyTypes: [Egress], egress: [{to"), g.peer(), g.peer())
+			i, g.selector(), g.oneOf("ingress: [{from", "policyTypes: [Egress], egress: [{to"), g.peer(), g.peer())
 	}
 	if g.dumped && g.IntN(3) == 0 {
 		g.object("v1", "Service", "metadata: {name: manual}, spec: {ports: [{port: 80}]}")
 		g.object("v1", "Endpoints", "metadata: {name: manual}, subsets: [{addresses: [{ip: %s}], ports: [{port: 81}]}]",
-			g.one(g.addresses...))
+			g.oneOf(g.addresses...))
 	}
 	if g.nodes > 0 && g.IntN(4) == 0 {
 		g.object("policy.networking.k8s.io/v1beta1", "ClusterNetworkPolicy", "metadata: {name: c}, "+
@@ -155,13 +155,13 @@ func generate(seed uint64) string {
 	return g.String()
 }
 
-// simulated is what came of a plan.
-type simulated struct {
+// simulationResult is what came of a plan.
+type simulationResult struct {
 	verdicts    map[string]facts.Verdict
 	pods, nodes int
 }
 
-func simulate(t *testing.T, p *plan.Plan, err error) simulated {
+func simulate(t *testing.T, p *plan.Plan, err error) simulationResult {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -170,7 +170,7 @@ func simulate(t *testing.T, p *plan.Plan, err error) simulated {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := simulated{map[string]facts.Verdict{}, len(live.World().Kube.List(kube.KindPod)), len(live.World().Nodes())}
+	s := simulationResult{map[string]facts.Verdict{}, len(live.World().Kube.List(kube.KindPod)), len(live.World().Nodes())}
 	table, err := reach.Find(live, reach.Options{Plan: p})
 	if err != nil {
 		t.Fatal(err)

@@ -13,33 +13,33 @@ import (
 
 // The selectors in this file answer "may it match?". A part that is not understood matches everything.
 
-// subject is a Pod as selectors see it.
-type subject struct {
+// selectorSubject is a Pod as selectors see it.
+type selectorSubject struct {
 	namespace                  string
 	namespaceLabels, podLabels map[string]string
 }
 
-type matcher func(subject) bool
+type matcher func(selectorSubject) bool
 
-func anything(subject) bool { return true }
+func matchAll(selectorSubject) bool { return true }
 
 func allOf(list []matcher) matcher {
-	return func(s subject) bool { return !slices.ContainsFunc(list, func(m matcher) bool { return !m(s) }) }
+	return func(s selectorSubject) bool { return !slices.ContainsFunc(list, func(m matcher) bool { return !m(s) }) }
 }
 
 func anyOf(list []matcher) matcher {
-	return func(s subject) bool { return slices.ContainsFunc(list, func(m matcher) bool { return m(s) }) }
+	return func(s selectorSubject) bool { return slices.ContainsFunc(list, func(m matcher) bool { return m(s) }) }
 }
 
-// label reads one label of a subject. A nil label is one whose value is not known here.
-type label func(subject) (value string, has bool)
+// labelReader reads one label of a subject. A nil label is one whose value is not known here.
+type labelReader func(selectorSubject) (value string, has bool)
 
-func podLabel(key string) label {
+func podLabel(key string) labelReader {
 	// Controllers set these. Their values differ in a real cluster, and some plugins hide them from policies.
 	if slices.Contains(controllerLabels, key) {
 		return nil
 	}
-	return func(s subject) (string, bool) {
+	return func(s selectorSubject) (string, bool) {
 		value, has := s.podLabels[key]
 		return value, has
 	}
@@ -55,24 +55,24 @@ var perPodLabels = []string{
 	"statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index", "batch.kubernetes.io/job-completion-index",
 }
 
-func namespaceLabel(key string) label {
+func namespaceLabel(key string) labelReader {
 	if key == "kubernetes.io/metadata.name" {
 		return namespaceName
 	}
-	return func(s subject) (string, bool) {
+	return func(s selectorSubject) (string, bool) {
 		value, has := s.namespaceLabels[key]
 		return value, has
 	}
 }
 
-func namespaceName(s subject) (string, bool) { return s.namespace, true }
+func namespaceName(s selectorSubject) (string, bool) { return s.namespace, true }
 
 // requirement matches like an entry of matchExpressions.
-func requirement(read label, operator string, values []string) matcher {
+func requirement(read labelReader, operator string, values []string) matcher {
 	if read == nil {
-		return anything
+		return matchAll
 	}
-	return func(s subject) bool {
+	return func(s selectorSubject) bool {
 		value, has := read(s)
 		switch operator {
 		case "In":
@@ -89,7 +89,7 @@ func requirement(read label, operator string, values []string) matcher {
 }
 
 // labelSelector matches like a label selector of Kubernetes. A missing one matches everything.
-func labelSelector(selector Fields, find func(key string) label) matcher {
+func labelSelector(selector Fields, find func(key string) labelReader) matcher {
 	var all []matcher
 	for key, value := range selector.Map("matchLabels") {
 		if text, ok := value.(string); ok {
@@ -112,8 +112,8 @@ const (
 	policyAPI    = "policy.networking.k8s.io"
 )
 
-// clusterWide are the policies without a namespace that the simulated API server does not know, by kind and group.
-var clusterWide = []string{
+// clusterScopedPolicies are the policies without a namespace that the simulated API server does not know, by kind and group.
+var clusterScopedPolicies = []string{
 	"CiliumClusterwideNetworkPolicy " + ciliumAPI, "GlobalNetworkPolicy " + calicoAPI,
 	"GlobalNetworkPolicy " + calicoCRDAPI, "ClusterNetworkPolicy " + antreaAPI,
 	kindAdmin + " " + policyAPI, kindBaseline + " " + policyAPI,
@@ -124,8 +124,8 @@ func isStaged(o *object) bool {
 	return strings.HasPrefix(o.kind, "Staged") && (o.group() == calicoAPI || o.group() == calicoCRDAPI)
 }
 
-// findForeign notes an object that is left out, if it is a policy.
-func (p *Plan) findForeign(o *object) {
+// recordForeignPolicy notes an object that is left out, if it is a policy.
+func (p *Plan) recordForeignPolicy(o *object) {
 	if !strings.HasSuffix(o.kind, "NetworkPolicy") || isStaged(o) {
 		return
 	}
@@ -133,16 +133,16 @@ func (p *Plan) findForeign(o *object) {
 	if kube.Kind(o.kind).APIVersion() != "" || p.Objects[f.ID] != nil {
 		f.ID = o.kind + "." + o.group() + " " + o.key() // as kubectl tells such kinds apart
 	}
-	selects := matcher(anything)
+	selects := matcher(matchAll)
 	namespace := o.namespace
 	switch o.kind + " " + o.group() {
 	case "CiliumNetworkPolicy " + ciliumAPI, "CiliumClusterwideNetworkPolicy " + ciliumAPI:
-		selects, f.Ingress, f.Egress = cilium(o)
+		selects, f.Ingress, f.Egress = ciliumScope(o)
 	case "NetworkPolicy " + calicoAPI, "NetworkPolicy " + calicoCRDAPI, "GlobalNetworkPolicy " + calicoAPI,
 		"GlobalNetworkPolicy " + calicoCRDAPI:
-		selects, f.Ingress, f.Egress = calico(o, p.hostEndpoints)
+		selects, f.Ingress, f.Egress = calicoScope(o, p.hasHostEndpoints)
 	case "NetworkPolicy " + antreaAPI, "ClusterNetworkPolicy " + antreaAPI:
-		selects, f.Ingress, f.Egress = antrea(o)
+		selects, f.Ingress, f.Egress = antreaScope(o)
 	default:
 		namespace = "" // its scope is not known
 	}
@@ -150,18 +150,18 @@ func (p *Plan) findForeign(o *object) {
 		f.Ingress, f.Egress = true, true // it has a form that is not understood
 	}
 	f.MaySelect = func(in string, namespaceLabels, podLabels map[string]string) bool {
-		return (namespace == "" || in == namespace) && selects(subject{in, namespaceLabels, podLabels})
+		return (namespace == "" || in == namespace) && selects(selectorSubject{in, namespaceLabels, podLabels})
 	}
 	p.Foreign = append(p.Foreign, f)
-	p.sources[f.ID] = o
+	p.customObjects[f.ID] = o
 	p.Objects[f.ID] = Fields{"spec": o.Fields["spec"]}
 	if specs := o.Fields["specs"]; specs != nil {
 		p.Objects[f.ID]["specs"] = specs
 	}
 }
 
-func cilium(o *object) (selects matcher, ingress, egress bool) {
-	find := func(key string) label {
+func ciliumScope(o *object) (selects matcher, ingress, egress bool) {
+	find := func(key string) labelReader {
 		key = strings.TrimPrefix(strings.TrimPrefix(key, "k8s:"), "any:")
 		if name, ok := strings.CutPrefix(key, "io.cilium.k8s.namespace.labels."); ok {
 			return namespaceLabel(name)
@@ -188,18 +188,18 @@ func cilium(o *object) (selects matcher, ingress, egress bool) {
 		ingress, egress = ingress || has("ingress"), egress || has("egress")
 		if rule["nodeSelector"] != nil {
 			// A node's firewall can drop the packets of any Pod, in either direction.
-			return anything, true, true
+			return matchAll, true, true
 		}
 		selectors = append(selectors, labelSelector(rule.Map("endpointSelector"), find))
 	}
 	return anyOf(selectors), ingress, egress
 }
 
-// calico reads a policy of Calico. hostEndpoints is set if the input puts nodes under Calico's policies.
-func calico(o *object, hostEndpoints bool) (selects matcher, ingress, egress bool) {
+// calicoScope reads a policy of Calico. hostEndpoints is set if the input puts nodes under Calico's policies.
+func calicoScope(o *object, hostEndpoints bool) (selects matcher, ingress, egress bool) {
 	spec := o.Map("spec")
 	if o.namespace == "" && (spec["applyOnForward"] == true || (hostEndpoints && spec.Text("namespaceSelector") == "")) {
-		return anything, true, true
+		return matchAll, true, true
 	}
 	types := spec.Texts("types")
 	ingress, egress = slices.Contains(types, "Ingress"), slices.Contains(types, "Egress")
@@ -209,20 +209,20 @@ func calico(o *object, hostEndpoints bool) (selects matcher, ingress, egress boo
 	}
 	may := policy.CalicoMaySelect(policy.Origin{UnknownLabels: controllerLabels}, spec.Text("selector"),
 		spec.Text("namespaceSelector"))
-	return func(s subject) bool {
+	return func(s selectorSubject) bool {
 		named := labels.Merge(s.namespaceLabels, labels.Set{corev1.LabelMetadataName: s.namespace})
 		return may(&policy.Pod{Namespace: s.namespace, NamespaceLabels: named, Labels: s.podLabels})
 	}, ingress, egress
 }
 
-func antrea(o *object) (selects matcher, ingress, egress bool) {
+func antreaScope(o *object) (selects matcher, ingress, egress bool) {
 	in := o.Maps("spec", "ingress")
 	out := o.Maps("spec", "egress")
 	targets := o.Maps("spec", "appliedTo")
 	for _, rule := range slices.Concat(in, out) {
 		targets = append(targets, rule.Maps("appliedTo")...)
 	}
-	ofNamespace := func(key string) label {
+	ofNamespace := func(key string) labelReader {
 		if key == "antrea.io/metadata.name" {
 			return namespaceName
 		}
@@ -231,7 +231,7 @@ func antrea(o *object) (selects matcher, ingress, egress bool) {
 	var selectors []matcher
 	for _, target := range targets {
 		if target["nodeSelector"] != nil {
-			return anything, true, true // as for Cilium
+			return matchAll, true, true // as for Cilium
 		}
 		// A group, a Service or a ServiceAccount has neither selector, and so matches everything.
 		selectors = append(selectors, allOf([]matcher{
@@ -240,7 +240,7 @@ func antrea(o *object) (selects matcher, ingress, egress bool) {
 		}))
 	}
 	if len(selectors) == 0 {
-		selectors = []matcher{anything}
+		selectors = []matcher{matchAll}
 	}
 	return anyOf(selectors), len(in) > 0, len(out) > 0
 }

@@ -15,8 +15,8 @@ import (
 
 // A route of the Gateway API is served only by the listeners that it names and that accept it.
 
-// attach fills in which listeners serve a route, and returns the host names under which they do.
-func (p *Plan) attach(o *object, r *Route) (hosts []string) {
+// attachRoute fills in which listeners serve a route, and returns the host names under which they do.
+func (p *Plan) attachRoute(o *object, r *Route) (hosts []string) {
 	var refusals []string
 	wanted := o.Texts("spec", "hostnames")
 	if wanted == nil {
@@ -34,7 +34,7 @@ func (p *Plan) attach(o *object, r *Route) (hosts []string) {
 			r.HasAbsentParent, r.Doors, hosts = true, lists.Union(r.Doors, id), lists.Union(hosts, wanted...)
 			continue
 		}
-		p.parents[gateway] = true
+		p.parentGateways[gateway] = true
 		var reasons []string
 		isServed := false
 		for _, listener := range gateway.Maps("spec", "listeners") {
@@ -43,7 +43,7 @@ func (p *Plan) attach(o *object, r *Route) (hosts []string) {
 				continue
 			}
 			common := commonHosts(wanted, cmp.Or(listener.Text("hostname"), AnyHost))
-			why, match := p.admits(gateway, listener, o)
+			why, match := p.listenerAdmits(gateway, listener, o)
 			if match != policy.No && common == nil {
 				why = "is only for the host " + listener.Text("hostname")
 				match = policy.No
@@ -108,10 +108,10 @@ func (p *Plan) lacksGateway(route *object, parent Fields) bool {
 var kindsByProtocol = map[string][]string{"HTTP": {"HTTPRoute", "GRPCRoute"}, "HTTPS": {"HTTPRoute", "GRPCRoute"},
 	"TLS": {"TLSRoute", "TCPRoute"}, "TCP": {"TCPRoute"}, "UDP": {"UDPRoute"}}
 
-// admits says whether the protocol and the allowedRoutes of a listener accept a route, and else why not.
-func (p *Plan) admits(gateway *object, listener Fields, route *object) (why string, _ policy.Match) {
+// listenerAdmits says whether the protocol and the allowedRoutes of a listener accept a route, and else why not.
+func (p *Plan) listenerAdmits(gateway *object, listener Fields, route *object) (why string, _ policy.Match) {
 	allowed := listener.Map("allowedRoutes")
-	for _, kinds := range [][]string{kindsByProtocol[listener.Text("protocol")], each(allowed.Maps("kinds"), "kind")} {
+	for _, kinds := range [][]string{kindsByProtocol[listener.Text("protocol")], fieldOfEach(allowed.Maps("kinds"), "kind")} {
 		if kinds != nil && !slices.Contains(kinds, route.kind) {
 			return "accepts only " + strings.Join(kinds, " and "), policy.No
 		}
@@ -124,13 +124,13 @@ func (p *Plan) admits(gateway *object, listener Fields, route *object) (why stri
 			from), policy.No
 	}
 	selector := allowed.Map("namespaces", "selector")
-	described := p.named["Namespace "+route.namespace]
-	of := subject{namespace: route.namespace}
+	described := p.byID["Namespace "+route.namespace]
+	of := selectorSubject{namespace: route.namespace}
 	isKnown := true
 	if described != nil {
-		of.namespaceLabels = typed[metav1.ObjectMeta](described.Map("metadata")).Labels
+		of.namespaceLabels = decodeAs[metav1.ObjectMeta](described.Map("metadata")).Labels
 	}
-	selects := labelSelector(selector, func(key string) label {
+	selects := labelSelector(selector, func(key string) labelReader {
 		if described == nil && key != corev1.LabelMetadataName {
 			isKnown = false
 			return nil
@@ -149,9 +149,9 @@ func (p *Plan) admits(gateway *object, listener Fields, route *object) (why stri
 // commonHosts returns the hosts that both a route and a listener are for.
 func commonHosts(ofRoute []string, ofListener string) (out []string) {
 	for _, host := range ofRoute {
-		if hasHost(ofListener, host) {
+		if hostMatches(ofListener, host) {
 			out = append(out, host)
-		} else if hasHost(host, ofListener) {
+		} else if hostMatches(host, ofListener) {
 			out = append(out, ofListener)
 		}
 	}

@@ -11,16 +11,16 @@ import (
 	"towtank/sim/kube"
 )
 
-// hosts finds the names of Services in free text.
-type hosts struct {
+// hostFinder finds the names of Services in free text.
+type hostFinder struct {
 	services map[string]*object // by namespace/name
-	ports    map[dial]bool
-	// outside is set if other names with a dot are found too.
-	outside bool
+	ports    map[dialTarget]bool
+	// includeExternal is set if other names with a dot are found too.
+	includeExternal bool
 }
 
-// dial is a Service or another host, and a port of it or 0.
-type dial struct {
+// dialTarget is a Service or another host, and a port of it or 0.
+type dialTarget struct {
 	service *object
 	host    string
 	port    int
@@ -28,26 +28,26 @@ type dial struct {
 	dangling bool
 }
 
-func newHosts(objects []*object) *hosts {
-	h := &hosts{services: map[string]*object{}, ports: map[dial]bool{}}
+func newHostFinder(objects []*object) *hostFinder {
+	h := &hostFinder{services: map[string]*object{}, ports: map[dialTarget]bool{}}
 	for _, o := range objects {
 		if o.is(kube.KindService) {
 			h.services[o.key()] = o
 			for _, port := range o.Maps("spec", "ports") {
-				h.ports[dial{service: o, port: port.Number("port")}] = true
+				h.ports[dialTarget{service: o, port: port.Number("port")}] = true
 			}
 		}
 	}
 	return h
 }
 
-// role is what the name of a setting says about its value.
-type role int
+// settingRole is what the name of a setting says about its value.
+type settingRole int
 
 const (
-	anyValue  role = iota
-	hostValue      // it is a host to dial
-	notDialed      // it may name a host, but not one to dial
+	anyValue  settingRole = iota
+	hostValue             // it is a host to dial
+	notDialed             // it may name a host, but not one to dial
 )
 
 var (
@@ -63,7 +63,7 @@ var (
 	identifierHosts = []string{"www.w3.org", "json-schema.org", "www.apache.org", "schemas.xmlsoap.org", "java.sun.com"}
 )
 
-func roleOf(name string) role {
+func roleOf(name string) settingRole {
 	name = strings.ReplaceAll(strings.ToUpper(name), "-", "_")
 	switch {
 	case slices.ContainsFunc(notDialedWords, func(word string) bool { return strings.Contains(name, word) }):
@@ -75,12 +75,12 @@ func roleOf(name string) role {
 	return anyValue
 }
 
-// ofHost matches a setting such as DB_HOST or --db-host. A plain HOST is usually where the program itself listens.
-var ofHost = regexp.MustCompile(`(?i)^(.*[a-z0-9].*?)(host|hostname|addr|address|server)$`)
+// hostSettingPattern matches a setting such as DB_HOST or --db-host. A plain HOST is usually where the program itself listens.
+var hostSettingPattern = regexp.MustCompile(`(?i)^(.*[a-z0-9].*?)(host|hostname|addr|address|server)$`)
 
 // portSetting returns the name of the setting that has the port for a host, as DB_PORT has for DB_HOST, or "".
 func portSetting(name string) string {
-	m := ofHost.FindStringSubmatch(name)
+	m := hostSettingPattern.FindStringSubmatch(name)
 	switch {
 	case m == nil:
 		return ""
@@ -93,21 +93,21 @@ func portSetting(name string) string {
 }
 
 // withPort adds the port in another setting, if the host has none.
-func (d dial) withPort(text string) dial {
+func (d dialTarget) withPort(text string) dialTarget {
 	if port, err := strconv.ParseUint(strings.TrimSpace(text), 10, 16); err == nil && d.port == 0 {
 		d.port = int(port)
 	}
 	return d
 }
 
-func inName(r rune) bool {
+func isHostnameChar(r rune) bool {
 	return (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || r == '-' || r == '.' || r == '_'
 }
 
 // find returns the Services that a text names, for a Pod in a namespace. The text is the value of a setting of the
 // given name, and may itself have settings, as a file or a command line does.
-func (h *hosts) find(namespace, name, text string) (out []dial) {
-	seen := map[dial]bool{}
+func (h *hostFinder) find(namespace, name, text string) (out []dialTarget) {
+	seen := map[dialTarget]bool{}
 	outer := roleOf(name)
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
@@ -116,10 +116,10 @@ func (h *hosts) find(namespace, name, text string) (out []dial) {
 			continue
 		}
 		setting := outer
-		for word := range strings.FieldsFuncSeq(line, func(r rune) bool { return strings.ContainsRune(wordEnds, r) }) {
+		for word := range strings.FieldsFuncSeq(line, func(r rune) bool { return strings.ContainsRune(wordSeparators, r) }) {
 			// The items of a list share their setting, also if a space follows the comma.
 			for item := range strings.SplitSeq(word, ",") {
-				if d, ok := h.named(namespace, item, setting); ok && !seen[d] {
+				if d, ok := h.parseTarget(namespace, item, setting); ok && !seen[d] {
 					seen[d] = true
 					out = append(out, d)
 				}
@@ -135,14 +135,14 @@ func (h *hosts) find(namespace, name, text string) (out []dial) {
 	return out
 }
 
-// wordEnds separate a host or a URL from what is around it.
-const wordEnds = " \t\r=\"'`;()[]{}<>|&"
+// wordSeparators separate a host or a URL from what is around it.
+const wordSeparators = " \t\r=\"'`;()[]{}<>|&"
 
-// named returns the Service that a word names: HOST, HOST:PORT or a URL, each maybe with a user and a path.
-func (h *hosts) named(namespace, word string, setting role) (dial, bool) {
+// parseTarget returns the Service that a word names: HOST, HOST:PORT or a URL, each maybe with a user and a path.
+func (h *hostFinder) parseTarget(namespace, word string, setting settingRole) (dialTarget, bool) {
 	scheme, rest, isURL := strings.Cut(word, "://")
 	if setting == notDialed || (isURL && (scheme == "file" || scheme == "unix" || scheme == "s3" || scheme == "gs")) {
-		return dial{}, false
+		return dialTarget{}, false
 	}
 	if isURL && scheme == "dns" {
 		word = strings.TrimPrefix(rest, "/") // as gRPC writes it
@@ -164,7 +164,7 @@ func (h *hosts) named(namespace, word string, setting role) (dial, bool) {
 	}
 	// "web:" is a key, and "web:latest" is an image. A port may be a variable, though.
 	malformed := (hasPort && port == 0 && number != unknownValue && !strings.HasPrefix(number, "$")) ||
-		strings.ContainsFunc(host, func(r rune) bool { return !inName(r) })
+		strings.ContainsFunc(host, func(r rune) bool { return !isHostnameChar(r) })
 	svc, qualified := h.resolve(namespace, host)
 	// An @ after a slash is usually part of the path. It ends a password with a slash only if the text before the slash
 	// is no plausible host, or if the URL is that of a database, whose path has no @.
@@ -172,13 +172,13 @@ func (h *hosts) named(namespace, word string, setting role) (dial, bool) {
 	before, _, _ := strings.Cut(rest, "?")
 	at := strings.LastIndexByte(before, '@')
 	if !isPlausible && at >= 0 && strings.Contains(before[:at], "/") && !strings.Contains(scheme, "http") {
-		return h.named(namespace, scheme+"://"+rest[at+1:], setting)
+		return h.parseTarget(namespace, scheme+"://"+rest[at+1:], setting)
 	}
 	if malformed {
-		return dial{}, false
+		return dialTarget{}, false
 	}
 	if svc == nil {
-		d := dial{host: strings.TrimSuffix(strings.ToLower(host), "."), port: int(port)}
+		d := dialTarget{host: strings.TrimSuffix(strings.ToLower(host), "."), port: int(port)}
 		if isURL && !hasPort {
 			d.port = map[string]int{"http": 80, "https": 443}[scheme]
 		}
@@ -189,10 +189,10 @@ func (h *hosts) named(namespace, word string, setting role) (dial, bool) {
 			d.dangling = true
 			return d, isURL || setting == hostValue
 		}
-		return d, h.outside && (isURL || setting == hostValue) && strings.Contains(d.host, ".") &&
+		return d, h.includeExternal && (isURL || setting == hostValue) && strings.Contains(d.host, ".") &&
 			!strings.Contains(d.host, unknownValue) && !slices.Contains(identifierHosts, d.host)
 	}
-	d := dial{service: svc, port: int(port)}
+	d := dialTarget{service: svc, port: int(port)}
 	// "redis:7" is an image, unless the Service has that port.
 	offered := port != 0 && (h.ports[d] || len(svc.List("spec", "ports")) == 0)
 	return d, isURL || qualified || offered || setting == hostValue
@@ -205,7 +205,7 @@ func isDatabase(scheme string) bool {
 }
 
 // resolve looks a host up as the cluster's DNS does. qualified is set if the host is more than a Service's bare name.
-func (h *hosts) resolve(namespace, host string) (svc *object, qualified bool) {
+func (h *hostFinder) resolve(namespace, host string) (svc *object, qualified bool) {
 	if !strings.Contains(host, ".") {
 		return h.services[namespace+"/"+host], false
 	}

@@ -27,10 +27,10 @@ func (m Match) String() string {
 func (m Match) Covers(other Match) bool {
 	hasPath := (m.Type == "" && strings.HasPrefix(other.Path+"/", m.Path+"/")) ||
 		(m.Type == other.Type && m.Path == other.Path)
-	return hasHost(m.Host, other.Host) && hasPath && (m.Conditions == "" || m.Conditions == other.Conditions)
+	return hostMatches(m.Host, other.Host) && hasPath && (m.Conditions == "" || m.Conditions == other.Conditions)
 }
 
-func hasHost(pattern, host string) bool {
+func hostMatches(pattern, host string) bool {
 	return pattern == AnyHost || policy.DomainMatches(pattern, host)
 }
 
@@ -53,7 +53,7 @@ func matchesOf(rule Fields, hosts []string) (out []Match) {
 		for _, fields := range all {
 			m := newMatch(host, fields.Text("path", "value"), fields.Text("path", "type"))
 			rest := maps.Clone(fields)
-			rest.without("path")
+			rest.remove("path")
 			if len(rest) > 0 {
 				// An API server fills in this default.
 				text := strings.ReplaceAll(asJSON(rest), `"type":"Exact",`, "")

@@ -39,7 +39,7 @@ func (m Monitor) looksIn(namespace string) bool {
 func (p *Plan) findMonitors() {
 	for _, o := range slices.Concat(p.ofKind("ServiceMonitor", monitoringAPI), p.ofKind("PodMonitor", monitoringAPI)) {
 		spec := o.Map("spec")
-		selector, err := metav1.LabelSelectorAsSelector(typed[metav1.LabelSelector](spec.Map("selector")))
+		selector, err := metav1.LabelSelectorAsSelector(decodeAs[metav1.LabelSelector](spec.Map("selector")))
 		if err != nil {
 			p.warn(finding.InputNotRead, o, "spec.selector", "%s: spec.selector: %v", o.id(), err)
 			continue
@@ -57,16 +57,16 @@ func (p *Plan) findMonitors() {
 		if slices.Contains(m.Ports, "") {
 			m.Ports = nil
 		}
-		asked := spec.Map("selector", "matchLabels")
+		matchLabels := spec.Map("selector", "matchLabels")
 		// Another namespace counts only if the input has workloads in it.
 		isElsewhere := m.namespaces == nil || slices.ContainsFunc(m.namespaces, func(namespace string) bool {
 			runsThere := func(w *object) bool { return w.namespace == namespace && w.pod() != nil }
 			return (namespace != o.namespace && !slices.ContainsFunc(p.kept, runsThere)) ||
-				p.creatorOf(m.Kind, namespace, asked) != ""
+				p.possibleCreator(m.Kind, namespace, matchLabels) != ""
 		})
-		isIdle := func(w *Workload) bool { return m.Selects(kube.KindPod, w.Namespace, w.Pod.Labels) }
-		m.MayFindMore = isElsewhere || isOfSystem(asked) ||
-			(m.Kind == kube.KindPod && slices.ContainsFunc(p.Templates(nil), isIdle))
+		isSelected := func(w *Workload) bool { return m.Selects(kube.KindPod, w.Namespace, w.Pod.Labels) }
+		m.MayFindMore = isElsewhere || selectsSystemComponent(matchLabels) ||
+			(m.Kind == kube.KindPod && slices.ContainsFunc(p.Templates(nil), isSelected))
 		p.Monitors = append(p.Monitors, m)
 	}
 }

@@ -14,42 +14,42 @@ import (
 // needFinder looks for the names of Services in the configuration of containers. It never reads a Secret.
 type needFinder struct {
 	*Plan
-	hosts *hosts
-	// links has the Services by namespace and by the prefix of the variables that a kubelet sets for them.
-	links map[string]*object
+	hosts *hostFinder
+	// servicesByEnvPrefix has the Services by namespace and by the prefix of the variables that a kubelet sets for them.
+	servicesByEnvPrefix map[string]*object
 	// scanned has the results for ConfigMaps, which many Pods share.
-	scanned map[configPart][]configured
+	scanned map[configPart][]configMapTarget
 
 	// The Pod or workload that is being read, and what it is already known to need.
-	of   *object
-	seen map[dial]bool
+	workload *object
+	seen     map[dialTarget]bool
 }
 
 // configPart is one key of a ConfigMap, read as the variable of the given name; or all keys, if both are empty.
 type configPart struct {
-	configMap *object
-	key, as   string
+	configMap    *object
+	key, envName string
 }
 
-// configured is a Service that a key of a ConfigMap names.
-type configured struct {
-	dial
+// configMapTarget is a Service that a key of a ConfigMap names.
+type configMapTarget struct {
+	dialTarget
 	key string
 }
 
 func (p *Plan) findNeeds() {
-	f := &needFinder{Plan: p, hosts: newHosts(p.kept), links: map[string]*object{}}
-	f.scanned = map[configPart][]configured{}
+	f := &needFinder{Plan: p, hosts: newHostFinder(p.kept), servicesByEnvPrefix: map[string]*object{}}
+	f.scanned = map[configPart][]configMapTarget{}
 	for _, o := range p.kept {
 		if o.is(kube.KindService) {
-			f.links[o.namespace+"/"+strings.ToUpper(strings.ReplaceAll(o.name, "-", "_"))] = o
+			f.servicesByEnvPrefix[o.namespace+"/"+strings.ToUpper(strings.ReplaceAll(o.name, "-", "_"))] = o
 		}
 	}
-	f.hosts.outside = p.HasPolicies() || p.Foreign != nil // nothing else can block a host outside the cluster
+	f.hosts.includeExternal = p.HasPolicies() || p.Foreign != nil // nothing else can block a host outside the cluster
 	for _, o := range p.kept {
 		spec := o.pod().Map("spec")
 		field := "spec"
-		if spec == nil || (len(f.links) == 0 && !f.hosts.outside) {
+		if spec == nil || (len(f.servicesByEnvPrefix) == 0 && !f.hosts.includeExternal) {
 			continue
 		}
 		if !o.is(kube.KindPod) {
@@ -59,46 +59,46 @@ func (p *Plan) findNeeds() {
 		for _, v := range spec.Maps("volumes") {
 			volumes[v.Text("name")] = v
 		}
-		f.of = o
-		f.seen = map[dial]bool{}
+		f.workload = o
+		f.seen = map[dialTarget]bool{}
 		for _, list := range []string{"containers", "initContainers"} {
 			for i, c := range spec.Maps(list) {
 				at := fmt.Sprintf("%s.%s[%d]", field, list, i)
-				f.variables(at, c)
-				f.mounts(at, c, volumes)
+				f.scanContainer(at, c)
+				f.scanMounts(at, c, volumes)
 			}
 		}
 	}
 }
 
-func (f *needFinder) note(d dial, field, source string) {
+func (f *needFinder) record(d dialTarget, field, source string) {
 	if f.seen[d] {
 		return
 	}
 	f.seen[d] = true
 	if d.service == nil {
-		need := Need{Of: f.of.id(), Field: field, Host: d.host, Port: d.port, Source: plain.Line(source)}
-		if f.hosts.outside && strings.Contains(d.host, ".") {
+		need := Need{Of: f.workload.id(), Field: field, Host: d.host, Port: d.port, Source: plain.Line(source)}
+		if f.hosts.includeExternal && strings.Contains(d.host, ".") {
 			f.Hosts = append(f.Hosts, need)
 		}
 		if d.dangling {
-			need.Namespace = f.of.namespace
+			need.Namespace = f.workload.namespace
 			f.Dangling = append(f.Dangling, need)
 		}
 		return
 	}
 	f.Needs = append(f.Needs, Need{
-		Of: f.of.id(), Field: field, Namespace: d.service.namespace, Service: d.service.name, Port: d.port,
+		Of: f.workload.id(), Field: field, Namespace: d.service.namespace, Service: d.service.name, Port: d.port,
 		Source: plain.Line(source),
 	})
 }
 
 func (f *needFinder) configMap(name string) *object {
-	return f.named["ConfigMap "+f.of.namespace+"/"+name]
+	return f.byID["ConfigMap "+f.workload.namespace+"/"+name]
 }
 
-// scan returns what a part of a ConfigMap names.
-func (f *needFinder) scan(part configPart) []configured {
+// scanConfigMap returns what a part of a ConfigMap names.
+func (f *needFinder) scanConfigMap(part configPart) []configMapTarget {
 	found, done := f.scanned[part]
 	if done || part.configMap == nil {
 		return found
@@ -108,15 +108,15 @@ func (f *needFinder) scan(part configPart) []configured {
 	if part.key == "" {
 		keys = slices.Sorted(maps.Keys(data))
 	}
-	seen := map[dial]bool{}
+	seen := map[dialTarget]bool{}
 	for _, key := range keys {
-		for _, d := range f.hosts.find(part.configMap.namespace, cmp.Or(part.as, key), data.Text(key)) {
-			if part.as == "" {
+		for _, d := range f.hosts.find(part.configMap.namespace, cmp.Or(part.envName, key), data.Text(key)) {
+			if part.envName == "" {
 				d = d.withPort(data.Text(portSetting(key)))
 			}
 			if !seen[d] {
 				seen[d] = true
-				found = append(found, configured{d, key})
+				found = append(found, configMapTarget{d, key})
 			}
 		}
 	}
@@ -124,18 +124,18 @@ func (f *needFinder) scan(part configPart) []configured {
 	return found
 }
 
-func (f *needFinder) noteConfigured(c configured, configMap *object, field string) {
-	f.note(c.dial, field, "key "+c.key+" of "+configMap.id())
+func (f *needFinder) recordConfigMapTarget(c configMapTarget, configMap *object, field string) {
+	f.record(c.dialTarget, field, "key "+c.key+" of "+configMap.id())
 }
 
-// variables reads the env, envFrom, command and args of a container.
-func (f *needFinder) variables(field string, container Fields) {
-	env := environment{finder: f, from: container.Maps("envFrom"), values: map[string]string{}}
+// scanContainer reads the env, envFrom, command and args of a container.
+func (f *needFinder) scanContainer(field string, container Fields) {
+	env := environment{finder: f, envFrom: container.Maps("envFrom"), values: map[string]string{}}
 	var later []func() // a port may be set after its host
-	noteVariable := func(d dial, at, name string) {
+	noteVariable := func(d dialTarget, at, name string) {
 		later = append(later, func() {
 			port, _ := env.lookUp(portSetting(name))
-			f.note(d.withPort(port), at, "env "+name)
+			f.record(d.withPort(port), at, "env "+name)
 		})
 	}
 	for i, v := range container.Maps("env") {
@@ -145,16 +145,16 @@ func (f *needFinder) variables(field string, container Fields) {
 		switch configMap := f.configMap(ref.Text("name")); {
 		case configMap != nil && ref.Text("key") != "":
 			env.values[name] = configMap.Text("data", ref.Text("key"))
-			for _, c := range f.scan(configPart{configMap, ref.Text("key"), name}) {
-				noteVariable(c.dial, at, name)
+			for _, c := range f.scanConfigMap(configPart{configMap, ref.Text("key"), name}) {
+				noteVariable(c.dialTarget, at, name)
 			}
 		case v.Text("valueFrom", "fieldRef", "fieldPath") == "metadata.namespace":
-			env.values[name] = f.of.namespace
+			env.values[name] = f.workload.namespace
 		case v["valueFrom"] != nil:
 			env.values[name] = unknownValue
 		default:
 			env.values[name] = env.expand(v.Text("value"))
-			for _, d := range f.hosts.find(f.of.namespace, name, env.values[name]) {
+			for _, d := range f.hosts.find(f.workload.namespace, name, env.values[name]) {
 				noteVariable(d, at, name)
 			}
 		}
@@ -162,21 +162,21 @@ func (f *needFinder) variables(field string, container Fields) {
 	for _, note := range later {
 		note()
 	}
-	for i, from := range env.from {
+	for i, from := range env.envFrom {
 		configMap := f.configMap(from.Text("configMapRef", "name"))
-		for _, c := range f.scan(configPart{configMap: configMap}) {
+		for _, c := range f.scanConfigMap(configPart{configMap: configMap}) {
 			if _, overridden := env.values[from.Text("prefix")+c.key]; !overridden {
-				f.noteConfigured(c, configMap, fmt.Sprintf("%s.envFrom[%d]", field, i))
+				f.recordConfigMapTarget(c, configMap, fmt.Sprintf("%s.envFrom[%d]", field, i))
 			}
 		}
 	}
 	flag := "" // the previous word, if this one may be its value
 	for _, list := range []string{"command", "args"} {
 		for i, word := range container.Texts(list) {
-			for _, d := range f.hosts.find(f.of.namespace, flag, env.expand(word)) {
+			for _, d := range f.hosts.find(f.workload.namespace, flag, env.expand(word)) {
 				name, _, _ := strings.Cut(cmp.Or(flag, word), "=")
 				port := env.expand(valueOfFlag(container.Texts(list), portSetting(name)))
-				f.note(d.withPort(port), fmt.Sprintf("%s.%s[%d]", field, list, i), list)
+				f.record(d.withPort(port), fmt.Sprintf("%s.%s[%d]", field, list, i), list)
 			}
 			flag = ""
 			if strings.HasPrefix(word, "-") && !strings.Contains(word, "=") {
@@ -198,8 +198,8 @@ func valueOfFlag(words []string, flag string) string {
 	return ""
 }
 
-// mounts reads the ConfigMaps that a container mounts.
-func (f *needFinder) mounts(field string, container Fields, volumes map[string]Fields) {
+// scanMounts reads the ConfigMaps that a container mounts.
+func (f *needFinder) scanMounts(field string, container Fields, volumes map[string]Fields) {
 	for i, mount := range container.Maps("volumeMounts") {
 		volume, subPath := volumes[mount.Text("name")], mount.Text("subPath")
 		sources := []Fields{volume.Map("configMap")}
@@ -219,8 +219,8 @@ func (f *needFinder) mounts(field string, container Fields, volumes map[string]F
 				}
 			}
 			for _, key := range keys {
-				for _, c := range f.scan(configPart{configMap: configMap, key: key}) {
-					f.noteConfigured(c, configMap, fmt.Sprintf("%s.volumeMounts[%d]", field, i))
+				for _, c := range f.scanConfigMap(configPart{configMap: configMap, key: key}) {
+					f.recordConfigMapTarget(c, configMap, fmt.Sprintf("%s.volumeMounts[%d]", field, i))
 				}
 			}
 		}
@@ -229,18 +229,18 @@ func (f *needFinder) mounts(field string, container Fields, volumes map[string]F
 
 // environment has the variables of a container, as far as the input shows them.
 type environment struct {
-	finder *needFinder
-	from   []Fields
-	values map[string]string
+	finder  *needFinder
+	envFrom []Fields
+	values  map[string]string
 }
 
 const (
 	// unknownValue stands for a value that is not known. It may be part of a host name, and is in no Service's name.
 	unknownValue = "_"
-	// longestValue limits what replaces a reference, so that references to references cannot multiply the text.
-	longestValue = 256
-	// mostSources limits how many entries of envFrom are searched for a reference.
-	mostSources = 32
+	// maxValueLength limits what replaces a reference, so that references to references cannot multiply the text.
+	maxValueLength = 256
+	// maxEnvFromSources limits how many entries of envFrom are searched for a reference.
+	maxEnvFromSources = 32
 )
 
 // expand replaces the references of the form $(NAME), as a kubelet does.
@@ -253,7 +253,7 @@ func (e environment) expand(text string) string {
 			return b.String() + text
 		}
 		b.WriteString(before)
-		if value, ok := e.lookUp(name); ok && len(value) <= longestValue && !strings.HasSuffix(before, "$") {
+		if value, ok := e.lookUp(name); ok && len(value) <= maxValueLength && !strings.HasSuffix(before, "$") {
 			b.WriteString(value)
 		} else if strings.Contains(name, " ") {
 			b.WriteString(" " + name + " ") // a shell command
@@ -268,7 +268,7 @@ func (e environment) lookUp(name string) (string, bool) {
 	if value, ok := e.values[name]; ok {
 		return value, true
 	}
-	for _, from := range slices.Backward(e.from[max(0, len(e.from)-mostSources):]) {
+	for _, from := range slices.Backward(e.envFrom[max(0, len(e.envFrom)-maxEnvFromSources):]) {
 		key, ok := strings.CutPrefix(name, from.Text("prefix"))
 		if configMap := e.finder.configMap(from.Text("configMapRef", "name")); ok && configMap != nil {
 			if value, ok := configMap.Map("data")[key].(string); ok {
@@ -278,7 +278,7 @@ func (e environment) lookUp(name string) (string, bool) {
 	}
 	linked := func(suffix string) *object {
 		if prefix, ok := strings.CutSuffix(name, suffix); ok {
-			return e.finder.links[e.finder.of.namespace+"/"+prefix]
+			return e.finder.servicesByEnvPrefix[e.finder.workload.namespace+"/"+prefix]
 		}
 		return nil
 	}

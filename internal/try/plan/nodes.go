@@ -23,13 +23,13 @@ type node struct {
 	pods   []*object  // that say that they are on it
 	// addresses and networks are of IPv4 and of IPv6.
 	addresses [2]netip.Addr
-	networks  [2]netip.Prefix
-	// givenNetwork is set if the input has or shows its Pod network.
-	givenNetwork bool
+	podCIDRs  [2]netip.Prefix
+	// hasGivenPodCIDR is set if the input has or shows its Pod network.
+	hasGivenPodCIDR bool
 }
 
-// podsOfNode is how many Pods a kubelet takes unless it is told otherwise.
-const podsOfNode = 110
+// defaultMaxPods is how many Pods a kubelet takes unless it is told otherwise.
+const defaultMaxPods = 110
 
 // findNodes takes the nodes that the manifests have or name. If they have no Node object, nothing says that there are
 // no others: then the cluster gets as many as its workloads need.
@@ -67,7 +67,7 @@ func (p *Plan) findNodes() {
 		}
 	}
 	if !slices.ContainsFunc(p.nodes, func(n *node) bool { return n.object != nil }) {
-		p.makeUpNodes(unplaced, func(name string) *node {
+		p.generateNodes(unplaced, func(name string) *node {
 			for k := len(p.nodes) + 1; name == ""; k++ {
 				if byName[fmt.Sprint("n", k)] == nil {
 					name = fmt.Sprint("n", k)
@@ -76,11 +76,11 @@ func (p *Plan) findNodes() {
 			return add(name)
 		})
 	}
-	switch file := p.all[0].from.File; {
+	switch file := p.all[0].manifest.File; {
 	case len(p.nodes) > MaxNodes:
 		p.errs = append(p.errs, fmt.Errorf("%s: found %d nodes, allowed: %d", file, len(p.nodes), MaxNodes))
 	default:
-		pods := p.pods
+		pods := p.podCount
 		for _, o := range unplaced {
 			if o.is(kube.KindDaemonSet) {
 				pods += len(p.nodes) - 1
@@ -92,31 +92,31 @@ func (p *Plan) findNodes() {
 	}
 }
 
-// makeUpNodes adds nodes for Pods that have none: enough of them, and with the labels that the Pods ask for.
-func (p *Plan) makeUpNodes(unplaced []*object, add func(name string) *node) {
+// generateNodes adds nodes for Pods that have none: enough of them, and with the labels that the Pods ask for.
+func (p *Plan) generateNodes(unplaced []*object, add func(name string) *node) {
 	// need is how many nodes with some labels there have to be.
 	type need struct {
-		labels           labels.Set
-		pods, apart, all int
+		labels                       labels.Set
+		pods, maxSpread, totalSpread int
 	}
 	needs := map[string]*need{"": {}}
 	topology := map[string]bool{}
 	for _, o := range unplaced {
 		spec := o.pod().Map("spec")
-		asked := askedLabels(spec)
-		if needs[asked.String()] == nil {
-			needs[asked.String()] = &need{labels: asked}
+		nodeLabels := requiredNodeLabels(spec)
+		if needs[nodeLabels.String()] == nil {
+			needs[nodeLabels.String()] = &need{labels: nodeLabels}
 		}
-		n := needs[asked.String()]
+		n := needs[nodeLabels.String()]
 		n.pods += o.replicas()
-		far := spec.Maps("affinity", "podAntiAffinity", required)
+		spreadTerms := spec.Maps("affinity", "podAntiAffinity", requiredAffinity)
 		if p.rollout {
-			far = append(far, hardSpread(spec)...)
+			spreadTerms = append(spreadTerms, hardSpreadConstraints(spec)...)
 		}
-		if len(far) > 0 || takesHostPorts(spec) {
-			n.apart, n.all = max(n.apart, o.replicas()), n.all+o.replicas()
+		if len(spreadTerms) > 0 || usesHostPorts(spec) {
+			n.maxSpread, n.totalSpread = max(n.maxSpread, o.replicas()), n.totalSpread+o.replicas()
 		}
-		for _, term := range append(far, spec.Maps("affinity", "podAffinity", required)...) {
+		for _, term := range append(spreadTerms, spec.Maps("affinity", "podAffinity", requiredAffinity)...) {
 			if key := term.Text("topologyKey"); key != corev1.LabelHostname &&
 				len(validation.IsQualifiedName(key)) == 0 {
 				topology[key] = true
@@ -126,43 +126,43 @@ func (p *Plan) makeUpNodes(unplaced []*object, add func(name string) *node) {
 	for _, o := range p.kept {
 		selector := o.Map("spec", "nodeSelector", "matchLabels")
 		if o.is(kube.KindExternalIPPool) && selector[corev1.LabelTopologyZone] != nil {
-			asked := askedLabels(Fields{"nodeSelector": map[string]any(selector)})
-			needs[asked.String()] = cmp.Or(needs[asked.String()], &need{labels: asked, pods: 1})
+			nodeLabels := requiredNodeLabels(Fields{"nodeSelector": map[string]any(selector)})
+			needs[nodeLabels.String()] = cmp.Or(needs[nodeLabels.String()], &need{labels: nodeLabels, pods: 1})
 		}
 	}
 	named := len(p.nodes)
-	for _, asked := range slices.Sorted(maps.Keys(needs)) {
-		n := needs[asked]
+	for _, labelText := range slices.Sorted(maps.Keys(needs)) {
+		n := needs[labelText]
 		// Workloads may keep apart from each other, too; that is made room for in a small cluster.
-		count := min(MaxNodes, max((n.pods+podsOfNode-1)/podsOfNode, n.apart, min(n.all, 10)))
-		if asked == "" && named == 0 {
+		count := min(MaxNodes, max((n.pods+defaultMaxPods-1)/defaultMaxPods, n.maxSpread, min(n.totalSpread, 10)))
+		if labelText == "" && named == 0 {
 			count = max(count, 3)
-		} else if asked == "" {
+		} else if labelText == "" {
 			count -= named
 		}
 		if p.rollout {
-			count = min(MaxNodes, max(count, n.apart+1, 3)) // a surge or an evicted Pod needs somewhere to go
-			if n.apart > 1 {
-				p.assume("the input has no Nodes: the cluster has at least %d, one more than its Pods need", n.apart+1)
+			count = min(MaxNodes, max(count, n.maxSpread+1, 3)) // a surge or an evicted Pod needs somewhere to go
+			if n.maxSpread > 1 {
+				p.assume("the input has no Nodes: the cluster has at least %d, one more than its Pods need", n.maxSpread+1)
 			}
 		}
 		if p.rollout && topology[corev1.LabelTopologyZone] { // and that within its zone
-			count = min(MaxNodes, zones*max(2, (n.apart+zones-1)/zones+1))
+			count = min(MaxNodes, zoneCount*max(2, (n.maxSpread+zoneCount-1)/zoneCount+1))
 		}
 		var names []string
 		for range count {
-			made := add(n.labels[corev1.LabelHostname])
-			maps.Copy(made.labels, n.labels)
-			names = append(names, made.name)
+			generated := add(n.labels[corev1.LabelHostname])
+			maps.Copy(generated.labels, n.labels)
+			names = append(names, generated.name)
 		}
 		names = slices.Compact(names)
-		if asked != "" && len(names) > 0 {
-			p.assume("the input has no Nodes: %s is assumed to have %s", strings.Join(names, ", "), asked)
+		if labelText != "" && len(names) > 0 {
+			p.assume("the input has no Nodes: %s is assumed to have %s", strings.Join(names, ", "), labelText)
 		}
 	}
 	if p.rollout && topology[corev1.LabelTopologyZone] {
 		delete(topology, corev1.LabelTopologyZone)
-		p.putIntoZones()
+		p.assignZones()
 	}
 	for _, key := range slices.Sorted(maps.Keys(topology)) {
 		for _, n := range p.nodes {
@@ -172,72 +172,72 @@ func (p *Plan) makeUpNodes(unplaced []*object, add func(name string) *node) {
 	}
 }
 
-const required = "requiredDuringSchedulingIgnoredDuringExecution"
+const requiredAffinity = "requiredDuringSchedulingIgnoredDuringExecution"
 
-func takesHostPorts(spec Fields) bool {
+func usesHostPorts(spec Fields) bool {
 	return slices.ContainsFunc(spec.Maps("containers"), func(c Fields) bool {
 		return slices.ContainsFunc(c.Maps("ports"),
 			func(p Fields) bool { return p.Number("hostPort") > 0 || spec["hostNetwork"] == true })
 	})
 }
 
-// ofEveryNode are labels that every simulated node has.
-var ofEveryNode = labels.Set{
+// defaultNodeLabels are labels that every simulated node has.
+var defaultNodeLabels = labels.Set{
 	corev1.LabelOSStable: "linux", corev1.LabelArchStable: "amd64",
 	"beta.kubernetes.io/os": "linux", "beta.kubernetes.io/arch": "amd64",
 }
 
-// askedLabels returns labels with which a node fits a Pod, as far as they have a prefix: Kubernetes or a cloud gives
+// requiredNodeLabels returns labels with which a node fits a Pod, as far as they have a prefix: Kubernetes or a cloud gives
 // those, where somebody has to remember the others.
-func askedLabels(spec Fields) labels.Set {
-	ask := func(set labels.Set, key string, values ...string) {
-		if has, ok := ofEveryNode[key]; len(values) > 0 && (!ok || !slices.Contains(values, has)) &&
+func requiredNodeLabels(spec Fields) labels.Set {
+	require := func(set labels.Set, key string, values ...string) {
+		if has, ok := defaultNodeLabels[key]; len(values) > 0 && (!ok || !slices.Contains(values, has)) &&
 			strings.Contains(key, "/") && len(validation.IsQualifiedName(key))+
 			len(validation.IsValidLabelValue(values[0])) == 0 &&
 			(key != corev1.LabelHostname || len(validation.IsDNS1123Subdomain(values[0])) == 0) {
 			set[key] = values[0]
 		}
 	}
-	var asked labels.Set // of the term that asks least
-	for _, term := range spec.Maps("affinity", "nodeAffinity", required, "nodeSelectorTerms") {
+	var required labels.Set // of the term that asks least
+	for _, term := range spec.Maps("affinity", "nodeAffinity", requiredAffinity, "nodeSelectorTerms") {
 		set := labels.Set{}
 		for _, e := range append(term.Maps("matchExpressions"), term.Maps("matchFields")...) {
 			switch key := e.Text("key"); {
 			case e.Text("operator") == "In" && key == "metadata.name":
-				ask(set, corev1.LabelHostname, e.Texts("values")...)
+				require(set, corev1.LabelHostname, e.Texts("values")...)
 			case e.Text("operator") == "In":
-				ask(set, key, e.Texts("values")...)
+				require(set, key, e.Texts("values")...)
 			case e.Text("operator") == "Exists" && key != corev1.LabelHostname:
-				ask(set, key, cmp.Or(ofEveryNode[key], "true"))
+				require(set, key, cmp.Or(defaultNodeLabels[key], "true"))
 			}
 		}
-		if asked == nil || len(set) < len(asked) {
-			asked = set
+		if required == nil || len(set) < len(required) {
+			required = set
 		}
 	}
-	asked = labels.Merge(asked, nil)
+	required = labels.Merge(required, nil)
 	for key := range spec.Map("nodeSelector") {
-		ask(asked, key, spec.Text("nodeSelector", key))
+		require(required, key, spec.Text("nodeSelector", key))
 	}
-	return asked
+	return required
 }
 
-// describe gives a node an object that has its addresses and networks, and of the given one what else counts.
-func (p *Plan) describe(n *node) {
+// writeNodeObject gives a node an object that has its addresses and networks, and of the given one what else counts.
+func (p *Plan) writeNodeObject(n *node) {
 	o := n.object
 	if o == nil {
 		o = &object{kind: string(kube.KindNode), name: n.name, Fields: Fields{"apiVersion": "v1", "kind": "Node"}}
 		p.kept = append(p.kept, o)
-		o.make("metadata")
+		o.ensureMap("metadata")
 		for key, value := range n.labels {
-			o.make("metadata", "labels")[key] = value
+			o.ensureMap("metadata", "labels")[key] = value
 		}
 	}
 	var addresses, networks, conditions []any
 	for family := range n.addresses {
 		if a := n.addresses[family]; a.IsValid() {
 			addresses = append(addresses, map[string]any{"type": "InternalIP", "address": a.String()})
-			networks = append(networks, n.networks[family].String())
+			networks = append(networks, n.podCIDRs[family].String())
 		}
 	}
 	for _, a := range o.Maps("status", "addresses") {
@@ -246,12 +246,12 @@ func (p *Plan) describe(n *node) {
 		}
 	}
 	for _, c := range o.Maps("status", "conditions") {
-		c.only("type", "status")
+		c.keepOnly("type", "status")
 		if c.Text("type") == "Ready" {
 			conditions = append(conditions, map[string]any(c))
 		}
 	}
-	o.make("spec").without("podCIDR", "providerID", "externalID", "configSource")
+	o.ensureMap("spec").remove("podCIDR", "providerID", "externalID", "configSource")
 	o.Map("spec")["podCIDRs"] = networks
 	o.Fields["status"] = map[string]any{"addresses": addresses}
 	if conditions != nil {

@@ -31,13 +31,13 @@ func (p *Plan) NotCheckedSince(earlier *Plan) (out []finding.Finding) {
 		if !slices.ContainsFunc(slices.Concat(was, is), func(u Unchecked) bool { return !u.isRedundant }) {
 			continue
 		}
-		if len(is) == 0 && slices.ContainsFunc(was[0].applies, p.hasUnapplied) {
+		if len(is) == 0 && slices.ContainsFunc(was[0].appliedDirs, p.hasUnapplied) {
 			was = slices.Clone(was)
 			was[0].onlyEdits = false
 			was[0].Why = was[0].Object + " applied manifests that are still in the input"
 		}
 		for i := range max(len(was), len(is)) {
-			if f, differs := notChecked(was[min(i, len(was)):], is[min(i, len(is)):]); differs {
+			if f, differs := compareUnchecked(was[min(i, len(was)):], is[min(i, len(is)):]); differs {
 				out = append(out, f)
 			}
 		}
@@ -49,14 +49,14 @@ func (p *Plan) NotCheckedSince(earlier *Plan) (out []finding.Finding) {
 // in the simulated cluster, although the real one may lose them.
 func (p *Plan) hasUnapplied(dir string) bool {
 	isInside := func(o *object) bool {
-		return strings.Contains("/"+strings.ReplaceAll(filepath.ToSlash(o.from.File), " (", "/")+"/", "/"+dir+"/")
+		return strings.Contains("/"+strings.ReplaceAll(filepath.ToSlash(o.manifest.File), " (", "/")+"/", "/"+dir+"/")
 	}
 	return slices.ContainsFunc(p.all, isInside) &&
-		!slices.ContainsFunc(p.Unchecked, func(u Unchecked) bool { return slices.Contains(u.applies, dir) })
+		!slices.ContainsFunc(p.Unchecked, func(u Unchecked) bool { return slices.Contains(u.appliedDirs, dir) })
 }
 
-// notChecked compares the first parts of two lists, one of which may be empty.
-func notChecked(was, is []Unchecked) (f finding.Finding, differs bool) {
+// compareUnchecked compares the first parts of two lists, one of which may be empty.
+func compareUnchecked(was, is []Unchecked) (f finding.Finding, differs bool) {
 	u := slices.Concat(is, was)[0]
 	how := "is new"
 	f = finding.Finding{Check: u.Check, Object: u.Object, Key: u.Key, File: u.File, Line: u.Line, NotChecked: true}
@@ -141,7 +141,7 @@ func withoutImages(parent string, v any) any {
 			_, isMap := value.(map[string]any)
 			isImage := !isMap && ((imageKey.MatchString(key) && parent != "ref") || imageKey.MatchString(parent))
 			if key == "images" {
-				value = besideImages(value)
+				value = nonImageEntries(value)
 			}
 			if rest := withoutImages(key, value); rest != nil && !isImage && !isParameter {
 				out[key] = rest
@@ -153,14 +153,14 @@ func withoutImages(parent string, v any) any {
 		return out
 	case string:
 		if strings.Contains(v, "\n") {
-			return parsed(v)
+			return normalizeText(v)
 		}
 	}
 	return v
 }
 
-// besideImages returns what a value with the name "images" has besides images. It may be an application of that name.
-func besideImages(v any) any {
+// nonImageEntries returns what a value with the name "images" has besides images. It may be an application of that name.
+func nonImageEntries(v any) any {
 	images, _ := v.(map[string]any)
 	rest := map[string]any{}
 	for name, entry := range images {
@@ -177,8 +177,8 @@ func besideImages(v any) any {
 	return rest
 }
 
-// parsed returns the documents of a file without their images, or else its text without comments.
-func parsed(text string) any {
+// normalizeText returns the documents of a file without their images, or else its text without comments.
+func normalizeText(text string) any {
 	file := reader.Read([]byte(text))
 	var documents []any
 	for _, o := range file.Objects {
@@ -187,7 +187,7 @@ func parsed(text string) any {
 			break
 		}
 		if document["apiVersion"] != nil && document["kind"] == nil { // a Chart.yaml
-			document.without("version")
+			document.remove("version")
 		}
 		documents = append(documents, document)
 	}

@@ -66,42 +66,42 @@ type Plan struct {
 	World
 
 	all    []*object
-	named  map[string]*object
+	byID   map[string]*object
 	byKind map[string][]*object // see ofKind
 	// workloads has each Workload by its ID in the input, and by that in the cluster.
 	workloads map[string]*Workload
-	// sources has the objects that the simulated API server does not know, by the IDs that the Plan uses for them.
-	sources map[string]*object
-	// parents has the Gateways that a route names.
-	parents  map[*object]bool
-	kept     []*object
-	left     map[string]int
-	nodes    []*node
-	options  []lang.Setting
-	outside  lang.External
-	networks []lang.Network
-	// operated are the resources for which operators start Pods, and unread those that only refer to manifests.
-	operated, unread []*object
-	// states are the steps that make Pods as they were: not ready, terminating, not started.
-	states []lang.Step
-	pods   int  // how many there will be, but for those of DaemonSets
-	made   bool // workloads are left out, as their Pods are there
-	errs   []error
+	// customObjects has the objects that the simulated API server does not know, by the IDs that the Plan uses for them.
+	customObjects map[string]*object
+	// parentGateways has the Gateways that a route names.
+	parentGateways map[*object]bool
+	kept           []*object
+	omittedCounts  map[string]int
+	nodes          []*node
+	options        []lang.Setting
+	externalHost   lang.External
+	networks       []lang.Network
+	// operatorResources are the resources for which operators start Pods, and unread those that only refer to manifests.
+	operatorResources, unreadReferences []*object
+	// podStateSteps are the steps that make Pods as they were: not ready, terminating, not started.
+	podStateSteps  []lang.Step
+	podCount       int  // how many there will be, but for those of DaemonSets
+	omitsPodOwners bool // workloads are left out, as their Pods are there
+	errs           []error
 
-	used       spans        // all addresses that something has
-	outsideIPs []netip.Addr // of the host outside, also if the scenario need not name them
+	usedAddresses   addrRanges   // all addresses that something has
+	externalHostIPs []netip.Addr // of the host outside, also if the scenario need not name them
 
-	rollout       bool // see ForRollout
-	folded        bool
-	hostEndpoints bool // the input has a HostEndpoint of Calico
+	rollout          bool // see ForRollout
+	folded           bool
+	hasHostEndpoints bool // the input has a HostEndpoint of Calico
 
-	familiesOfSettings [2]bool // whether the agents' ConfigMap names networks of IPv4 and of IPv6
+	configuredFamilies [2]bool // whether the agents' ConfigMap names networks of IPv4 and of IPv6
 }
 
 // object is an object of the manifests.
 type object struct {
 	Fields
-	from                  *kube.Manifest
+	manifest              *kube.Manifest
 	kind, namespace, name string
 	// live is set if it comes from a cluster, whose API server has accepted it.
 	live bool
@@ -133,23 +133,23 @@ func New(namespace string, files ...lang.Manifest) (*Plan, error) {
 
 // OfReal is New for the objects of a real cluster.
 func OfReal(real Real, namespace string, files ...lang.Manifest) (*Plan, error) {
-	return lay(real, math.MaxInt, false, namespace, files)
+	return buildPlan(real, math.MaxInt, false, namespace, files)
 }
 
 // FoldedOfReal is OfReal for a cluster that only has to give the same verdicts. Of more than 100 Pods it simulates two
 // of each class, on few nodes, except where placement matters. Workload.Folded counts the Pods that are left out.
 func FoldedOfReal(real Real, namespace string, files ...lang.Manifest) (*Plan, error) {
-	return lay(real, few, false, namespace, files)
+	return buildPlan(real, smallInputLimit, false, namespace, files)
 }
 
-// lay plans a cluster, and folds it if it has more Pods than foldAbove.
-func lay(real Real, foldAbove int, rollout bool, namespace string, files []lang.Manifest) (*Plan, error) {
+// buildPlan plans a cluster, and folds it if it has more Pods than foldAbove.
+func buildPlan(real Real, foldAbove int, rollout bool, namespace string, files []lang.Manifest) (*Plan, error) {
 	p := &Plan{
 		rollout: rollout,
 		Real:    real, options: slices.Clone(real.Settings), Ignored: map[string][]string{},
 		Objects: map[string]Fields{}, GivenAs: map[string]string{}, Unknowable: map[string]string{},
-		Routes: map[string]Route{}, workloads: map[string]*Workload{}, parents: map[*object]bool{},
-		named: map[string]*object{}, sources: map[string]*object{}, left: map[string]int{},
+		Routes: map[string]Route{}, workloads: map[string]*Workload{}, parentGateways: map[*object]bool{},
+		byID: map[string]*object{}, customObjects: map[string]*object{}, omittedCounts: map[string]int{},
 		World: World{NodeAddresses: map[string][]netip.Addr{}, ServedNames: map[string]string{}},
 	}
 	for _, text := range real.Doubts {
@@ -159,23 +159,23 @@ func lay(real Real, foldAbove int, rollout bool, namespace string, files []lang.
 	for _, stage := range []func(){
 		func() { p.read(cmp.Or(namespace, "default"), files) },
 		p.assumeNoPolicies,
-		func() { verbatim = p.unchanged(files) },
-		p.keepForRollout,
-		p.borrowTemplates, p.labelJobs, p.wake, p.take, p.listen, p.findNodes, p.observe, p.findUnchecked,
-		p.address, p.clean,
+		func() { verbatim = p.verbatimText(files) },
+		p.filterForRollout,
+		p.resolveWorkloadRefs, p.labelJobs, p.scaleUpFromZero, p.selectObjects, p.declareListeningPorts, p.findNodes, p.observe, p.findUnchecked,
+		p.assignAddresses, p.clean,
 		func() { p.fold(foldAbove) },
-		func() { p.write(files[0].Name, verbatim()) },
+		func() { p.writeScenario(files[0].Name, verbatim()) },
 	} {
 		stage()
 		if len(p.errs) > 0 {
-			return nil, some(p.errs)
+			return nil, joinFirstErrors(p.errs)
 		}
 	}
 	return p, nil
 }
 
-// some joins the first errors, and says how many there are besides.
-func some(errs []error) error {
+// joinFirstErrors joins the first errors, and says how many there are besides.
+func joinFirstErrors(errs []error) error {
 	if more := len(errs) - lang.MaxErrors; more > 0 {
 		errs = append(errs[:lang.MaxErrors:lang.MaxErrors], fmt.Errorf("and %d more", more))
 	}
@@ -198,7 +198,7 @@ func (p *Plan) read(namespace string, files []lang.Manifest) {
 			continue
 		}
 		list, err := kube.ReadManifests(f.Data, f.Name)
-		p.errs = append(p.errs, leaves(err)...)
+		p.errs = append(p.errs, leafErrors(err)...)
 		if err != nil {
 			continue
 		}
@@ -220,12 +220,12 @@ func (p *Plan) read(namespace string, files []lang.Manifest) {
 // labelNamespaces applies Real.NamespaceLabels.
 func (p *Plan) labelNamespaces() {
 	for _, name := range slices.Sorted(maps.Keys(p.Real.NamespaceLabels)) {
-		if p.named["Namespace "+name] == nil {
+		if p.byID["Namespace "+name] == nil {
 			text := asJSON(Fields{"apiVersion": "v1", "kind": "Namespace", "metadata": Fields{"name": name}})
 			list, _ := kube.ReadManifests([]byte(text), "managedNamespaceMetadata") // it is valid JSON
 			p.add(&list[0], "")
 		}
-		has := p.named["Namespace "+name].make("metadata", "labels")
+		has := p.byID["Namespace "+name].ensureMap("metadata", "labels")
 		for key, value := range p.Real.NamespaceLabels[name] {
 			if has[key] == nil {
 				has[key] = value
@@ -235,12 +235,12 @@ func (p *Plan) labelNamespaces() {
 }
 
 func (p *Plan) add(m *kube.Manifest, namespace string) {
-	o := &object{Fields: m.Fields, from: m}
+	o := &object{Fields: m.Fields, manifest: m}
 	meta := o.Map("metadata")
 	o.kind, o.namespace, o.name = o.Text("kind"), meta.Text("namespace"), meta.Text("name")
 	o.live = meta.Text("uid")+meta.Text("resourceVersion")+meta.Text("creationTimestamp") != ""
 	for _, field := range []string{"apiVersion", "kind"} {
-		if problem := wrongType(o, field); problem != "" {
+		if problem := typeFieldProblem(o, field); problem != "" {
 			p.errs = append(p.errs, &kube.InvalidError{File: m.File, Object: o.key(),
 				Problems: []kube.Problem{{Field: field, Text: problem, Line: m.Line(field)}}})
 			return
@@ -250,7 +250,7 @@ func (p *Plan) add(m *kube.Manifest, namespace string) {
 		o.name = fmt.Sprint(prefix, len(p.all))
 	}
 	if kind := kube.Kind(o.kind); (kind.APIVersion() != "" && o.is(kind) && !kind.Namespaced()) ||
-		slices.Contains(clusterWide, o.kind+" "+o.group()) {
+		slices.Contains(clusterScopedPolicies, o.kind+" "+o.group()) {
 		o.namespace = "" // the API server ignores it
 	} else {
 		o.namespace = cmp.Or(o.namespace, namespace)
@@ -258,23 +258,23 @@ func (p *Plan) add(m *kube.Manifest, namespace string) {
 	id := o.id()
 	if !o.is(kube.Kind(o.kind)) {
 		if kube.Kind(o.kind).APIVersion() == "" {
-			p.sources[id] = o
+			p.customObjects[id] = o
 		}
 		id += " " + o.group()
 	}
-	p.hostEndpoints = p.hostEndpoints || (o.kind == "HostEndpoint" && strings.HasSuffix(o.group(), calicoAPI))
-	if before := p.named[id]; before != nil && o.name != "" {
-		p.replaces(o, before)
-		p.hide(before, o)
+	p.hasHostEndpoints = p.hasHostEndpoints || (o.kind == "HostEndpoint" && strings.HasSuffix(o.group(), calicoAPI))
+	if before := p.byID[id]; before != nil && o.name != "" {
+		p.applyOverLive(o, before)
+		p.recordHiddenCopy(before, o)
 		before.Fields = nil
-		if o.is(acting...) || o.template() != nil || o.is("Ingress") ||
-			o.group() == gatewayAPI || o.isAdmin() {
-			p.warn(finding.DuplicateObject, o, "", "%s is in %s:%d, too: the last one counts", o.id(), before.from.File,
-				before.from.Line(""))
+		if o.is(simulatedKinds...) || o.template() != nil || o.is("Ingress") ||
+			o.group() == gatewayAPI || o.isAdminPolicy() {
+			p.warn(finding.DuplicateObject, o, "", "%s is in %s:%d, too: the last one counts", o.id(), before.manifest.File,
+				before.manifest.Line(""))
 		}
 	}
 	p.all = append(p.all, o)
-	p.named[id] = o
+	p.byID[id] = o
 	for _, text := range m.Warnings {
 		p.warn(finding.DuplicateKey, o, "", "%s", text)
 	}
@@ -296,14 +296,14 @@ func (p *Plan) Ignores(id, check string) bool {
 func (p *Plan) warn(check string, o *object, field, format string, a ...any) {
 	f := finding.Finding{Check: check, Field: field, Text: plain.Line(fmt.Sprintf(format, a...))}
 	if o != nil {
-		f.Object, f.File, f.Line = cmp.Or(p.GivenAs[o.id()], o.id()), o.from.File, o.from.Line(field)
+		f.Object, f.File, f.Line = cmp.Or(p.GivenAs[o.id()], o.id()), o.manifest.File, o.manifest.Line(field)
 	}
 	p.Findings = append(p.Findings, f)
 }
 
-// replaces gives a manifest that is applied to a cluster what kubectl apply would leave of the object there. The agents
+// applyOverLive gives a manifest that is applied to a cluster what kubectl apply would leave of the object there. The agents
 // write its flows anew then, whatever they were.
-func (p *Plan) replaces(o, before *object) {
+func (p *Plan) applyOverLive(o, before *object) {
 	if o.live || !before.live {
 		return
 	}
@@ -314,8 +314,8 @@ func (p *Plan) replaces(o, before *object) {
 	}
 }
 
-// wrongType says what is wrong with the apiVersion or the kind of an object, "" if it may be one that somebody defined.
-func wrongType(o *object, field string) string {
+// typeFieldProblem says what is wrong with the apiVersion or the kind of an object, "" if it may be one that somebody defined.
+func typeFieldProblem(o *object, field string) string {
 	switch {
 	case o.Text(field) == "":
 		return "is required"
@@ -346,7 +346,7 @@ func wrongType(o *object, field string) string {
 // IsAPIServer reports whether an address, as a scenario writes it, is that of the API server's Service, which the
 // manifests have and the cluster has not.
 func (p *Plan) IsAPIServer(a lang.Address) bool {
-	o := p.named["Service default/kubernetes"]
+	o := p.byID["Service default/kubernetes"]
 	return o != nil && (a.String() == "svc/default/kubernetes" || slices.Contains(clusterIPs(o), a.IP))
 }
 
@@ -362,19 +362,19 @@ func (p *Plan) Where(id, field string) string {
 // an object that stands for one of the manifests, it returns the place of that one.
 func (p *Plan) Place(id, field string) (file string, line int) {
 	for _, id := range []string{id, p.GivenAs[id]} {
-		if o := cmp.Or(p.named[id], p.sources[id]); o != nil {
-			return o.from.File, o.from.Line(o.original(field))
+		if o := cmp.Or(p.byID[id], p.customObjects[id]); o != nil {
+			return o.manifest.File, o.manifest.Line(o.originalField(field))
 		}
 	}
 	return "", 0
 }
 
-// original returns the field of an object that a field of its stand-in in the cluster comes from.
-func (o *object) original(field string) string {
+// originalField returns the field of an object that a field of its stand-in in the cluster comes from.
+func (o *object) originalField(field string) string {
 	if o.is(kindCronJob) && strings.HasPrefix(field, "spec.template") {
 		return "spec.jobTemplate." + field
 	}
-	if rule, rest, found := strings.Cut(field, ".protocols"); found && o.isAdmin() {
+	if rule, rest, found := strings.Cut(field, ".protocols"); found && o.isAdminPolicy() {
 		index, _, _ := strings.Cut(rest, ".")
 		return rule + ".ports" + index
 	}
@@ -383,8 +383,8 @@ func (o *object) original(field string) string {
 
 // refuse notes what is wrong with a field.
 func (p *Plan) refuse(o *object, field, format string, a ...any) {
-	problem := kube.Problem{Field: field, Text: fmt.Sprintf(format, a...), Line: o.from.Line(field)}
-	p.errs = append(p.errs, &kube.InvalidError{File: o.from.File, Object: o.id(), Problems: []kube.Problem{problem}})
+	problem := kube.Problem{Field: field, Text: fmt.Sprintf(format, a...), Line: o.manifest.Line(field)}
+	p.errs = append(p.errs, &kube.InvalidError{File: o.manifest.File, Object: o.id(), Problems: []kube.Problem{problem}})
 }
 
 func (p *Plan) assume(format string, a ...any) {
@@ -397,17 +397,17 @@ func (p *Plan) assume(format string, a ...any) {
 func (p *Plan) Locate(err error) error {
 	var found []error
 	for _, e := range InvalidObjects(err) {
-		found = append(found, p.located(*e))
+		found = append(found, p.locateError(*e))
 	}
 	if len(found) == 0 {
 		return err
 	}
-	return some(found)
+	return joinFirstErrors(found)
 }
 
 // InvalidObjects returns the mistakes in objects that an error is made of.
 func InvalidObjects(err error) (out []*kube.InvalidError) {
-	for _, leaf := range leaves(err) {
+	for _, leaf := range leafErrors(err) {
 		if e, ok := leaf.(*kube.InvalidError); ok {
 			out = append(out, e)
 		}
@@ -415,38 +415,38 @@ func InvalidObjects(err error) (out []*kube.InvalidError) {
 	return out
 }
 
-// leaves returns the errors that one is made of.
-func leaves(err error) (out []error) {
+// leafErrors returns the errors that one is made of.
+func leafErrors(err error) (out []error) {
 	switch e := err.(type) {
 	case nil:
 		return nil
 	case interface{ Unwrap() error }:
-		return leaves(e.Unwrap())
+		return leafErrors(e.Unwrap())
 	case interface{ Unwrap() []error }:
 		for _, x := range e.Unwrap() {
-			out = append(out, leaves(x)...)
+			out = append(out, leafErrors(x)...)
 		}
 		return out
 	}
 	return []error{err}
 }
 
-func (p *Plan) located(e kube.InvalidError) error {
+func (p *Plan) locateError(e kube.InvalidError) error {
 	id := e.Object
-	if p.named[id] == nil && p.GivenAs[id] == "" {
+	if p.byID[id] == nil && p.GivenAs[id] == "" {
 		id = strings.Replace(id, " ", " default/", 1)
 	}
-	if of := p.GivenAs[id]; of != "" && p.named[id] == nil {
+	if of := p.GivenAs[id]; of != "" && p.byID[id] == nil {
 		id = of
 		e.Object = of
 	}
-	o := p.named[id]
+	o := p.byID[id]
 	if o == nil {
 		i := slices.IndexFunc(p.all, func(o *object) bool {
 			return o.id() == id ||
 				strings.TrimSpace(o.kind) == e.Object ||
 				// The API leaves the kind out if it does not have the object's version.
-				((o.key() == e.Object || o.name == e.Object) && o.is(acting...) &&
+				((o.key() == e.Object || o.name == e.Object) && o.is(simulatedKinds...) &&
 					o.Text("apiVersion") != kube.Kind(o.kind).APIVersion())
 		})
 		if i < 0 {
@@ -454,11 +454,11 @@ func (p *Plan) located(e kube.InvalidError) error {
 		}
 		o = p.all[i]
 	}
-	e.File, e.Problems = o.from.File, slices.Clone(e.Problems[:min(len(e.Problems), lang.MaxErrors)])
+	e.File, e.Problems = o.manifest.File, slices.Clone(e.Problems[:min(len(e.Problems), lang.MaxErrors)])
 	for i := range e.Problems {
 		problem := &e.Problems[i]
-		problem.Field = o.original(problem.Field)
-		problem.Line = o.from.Line(problem.Field)
+		problem.Field = o.originalField(problem.Field)
+		problem.Line = o.manifest.Line(problem.Field)
 	}
 	return &e
 }

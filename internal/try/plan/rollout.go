@@ -16,25 +16,25 @@ import (
 
 // Fields that decide how Pods start and stop. Only a plan for a rollout keeps them.
 var (
-	lifeOfPod       = []string{"terminationGracePeriodSeconds", "topologySpreadConstraints"}
-	lifeOfContainer = []string{"readinessProbe", "livenessProbe", "startupProbe", "lifecycle"}
+	podLifecycleFields       = []string{"terminationGracePeriodSeconds", "topologySpreadConstraints"}
+	containerLifecycleFields = []string{"readinessProbe", "livenessProbe", "startupProbe", "lifecycle"}
 )
 
 // ForRollout is OfReal for a cluster whose workloads are going to be restarted and moved. Their Pods start and stop as
 // the manifests say, and made-up nodes have room for more Pods. Policies, Egresses and Pods that run to completion are
 // left out, and dumped Pods are created anew by their workloads.
 func ForRollout(real Real, namespace string, files ...lang.Manifest) (*Plan, error) {
-	return lay(real, math.MaxInt, true, namespace, files)
+	return buildPlan(real, math.MaxInt, true, namespace, files)
 }
 
-// keepForRollout removes the objects that a plan for a rollout does not have.
-func (p *Plan) keepForRollout() {
+// filterForRollout removes the objects that a plan for a rollout does not have.
+func (p *Plan) filterForRollout() {
 	if !p.rollout {
 		return
 	}
 	for _, o := range p.all {
-		p.scaleDown(o)
-		p.noteLimitsOfRollout(o)
+		p.scaleToMinimum(o)
+		p.recordRolloutAssumptions(o)
 	}
 	p.all = slices.DeleteFunc(p.all, func(o *object) bool {
 		switch {
@@ -42,27 +42,27 @@ func (p *Plan) keepForRollout() {
 			if version := o.Text("apiVersion"); version != "policy/v1" {
 				p.refuse(o, "apiVersion", "found %q, allowed: policy/v1", version)
 			}
-			o.make("metadata")["namespace"] = o.namespace
+			o.ensureMap("metadata")["namespace"] = o.namespace
 			p.Budgets = append(p.Budgets, o.Fields)
 			return true
 		case o.is(kube.KindPod):
 			recreated := slices.ContainsFunc(p.ownersOf(o), func(id string) bool {
-				return p.named[id] != nil && p.named[id].template() != nil
+				return p.byID[id] != nil && p.byID[id].template() != nil
 			})
 			return recreated || o.Text("metadata", "annotations", "helm.sh/hook") != ""
 		}
 		return o.is(kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindEgress, kindJob, kindCronJob) ||
-			o.isAdmin()
+			o.isAdminPolicy()
 	})
 	if len(p.all) == 0 {
 		p.errs = append(p.errs, errors.New("found no workload and no Service, so there is no rollout to try"))
 	}
 }
 
-// scaledBy returns the workload of a HorizontalPodAutoscaler or of KEDA's ScaledObject, or nil, and its minimum.
-func (p *Plan) scaledBy(o *object) (w *object, fewest int) {
+// scaleTarget returns the workload of a HorizontalPodAutoscaler or of KEDA's ScaledObject, or nil, and its minimum.
+func (p *Plan) scaleTarget(o *object) (w *object, fewest int) {
 	target := o.Map("spec", "scaleTargetRef")
-	w = p.named[cmp.Or(target.Text("kind"), "Deployment")+" "+o.namespace+"/"+target.Text("name")]
+	w = p.byID[cmp.Or(target.Text("kind"), "Deployment")+" "+o.namespace+"/"+target.Text("name")]
 	switch {
 	case o.kind == "ScaledObject" && o.group() == "keda.sh":
 		return w, o.Number("spec", "minReplicaCount")
@@ -74,14 +74,14 @@ func (p *Plan) scaledBy(o *object) (w *object, fewest int) {
 	return w, o.Number("spec", "minReplicas")
 }
 
-// wake gives Pods to the workloads that an autoscaler starts from zero. A HorizontalPodAutoscaler does that only if its
+// scaleUpFromZero gives Pods to the workloads that an autoscaler starts from zero. A HorizontalPodAutoscaler does that only if its
 // minimum is 0; otherwise replicas: 0 turns it off.
-func (p *Plan) wake() {
+func (p *Plan) scaleUpFromZero() {
 	for _, o := range p.all {
-		w, fewest := p.scaledBy(o)
+		w, fewest := p.scaleTarget(o)
 		isPaused := o.Text("metadata", "annotations", "autoscaling.keda.sh/paused-replicas") == "0"
 		if w != nil && w.replicas() == 0 && !isPaused && (fewest == 0 || o.kind == "ScaledObject") {
-			w.make("spec")["replicas"] = float64(max(1, fewest))
+			w.ensureMap("spec")["replicas"] = float64(max(1, fewest))
 			p.assume("%s has scaled %s up from 0", o.id(), w.id())
 		}
 	}
@@ -90,14 +90,14 @@ func (p *Plan) wake() {
 // Minimum is the field of an autoscaler that has its fewest replicas.
 type Minimum struct{ Object, Field string }
 
-// scaleDown gives the workload of an autoscaler the fewest replicas with which it serves.
-func (p *Plan) scaleDown(o *object) {
-	w, fewest := p.scaledBy(o)
+// scaleToMinimum gives the workload of an autoscaler the fewest replicas with which it serves.
+func (p *Plan) scaleToMinimum(o *object) {
+	w, fewest := p.scaleTarget(o)
 	if w == nil {
 		return
 	}
 	fewest = max(1, fewest)
-	w.make("spec")["replicas"] = float64(fewest)
+	w.ensureMap("spec")["replicas"] = float64(fewest)
 	p.workloadOf(w).Autoscaler = Minimum{o.id(), "spec.minReplicas"}
 	if o.kind == "ScaledObject" {
 		p.workloadOf(w).Autoscaler = Minimum{o.id(), "spec.minReplicaCount"}
@@ -105,8 +105,8 @@ func (p *Plan) scaleDown(o *object) {
 	p.assume("%s has the fewest replicas that %s allows: %d", w.id(), o.id(), fewest)
 }
 
-// noteLimitsOfRollout notes the fields of a workload that hold up a real rollout, and not a simulated one.
-func (p *Plan) noteLimitsOfRollout(o *object) {
+// recordRolloutAssumptions notes the fields of a workload that hold up a real rollout, and not a simulated one.
+func (p *Plan) recordRolloutAssumptions(o *object) {
 	pod := o.template().Map("spec")
 	if pod == nil {
 		return
@@ -121,14 +121,14 @@ func (p *Plan) noteLimitsOfRollout(o *object) {
 			p.assume("each image has the program that its preStop hook runs, such as sleep")
 		}
 	}
-	if len(pod.List("topologySpreadConstraints")) > len(hardSpread(pod)) {
+	if len(pod.List("topologySpreadConstraints")) > len(hardSpreadConstraints(pod)) {
 		p.assume("topologySpreadConstraints with ScheduleAnyway have no effect")
 	}
 	if len(pod.List("readinessGates")) > 0 {
 		p.assume("the readiness gates of %s open at once", o.id())
 	}
 	for _, volume := range pod.Maps("volumes") {
-		claim := p.named["PersistentVolumeClaim "+o.namespace+"/"+volume.Text("persistentVolumeClaim", "claimName")]
+		claim := p.byID["PersistentVolumeClaim "+o.namespace+"/"+volume.Text("persistentVolumeClaim", "claimName")]
 		if claim == nil {
 			continue
 		}
@@ -139,24 +139,24 @@ func (p *Plan) noteLimitsOfRollout(o *object) {
 	}
 }
 
-// hardSpread returns the topologySpreadConstraints that a scheduler must obey.
-func hardSpread(pod Fields) []Fields {
+// hardSpreadConstraints returns the topologySpreadConstraints that a scheduler must obey.
+func hardSpreadConstraints(pod Fields) []Fields {
 	isSoft := func(c Fields) bool { return c.Text("whenUnsatisfiable") != string(corev1.DoNotSchedule) }
 	return slices.DeleteFunc(pod.Maps("topologySpreadConstraints"), isSoft)
 }
 
-// zones is how many a cloud region usually has.
-const zones = 3
+// zoneCount is how many a cloud region usually has.
+const zoneCount = 3
 
-// putIntoZones gives each made-up node a zone, in turn. It prefers the zones that Pods ask for.
-func (p *Plan) putIntoZones() {
+// assignZones gives each made-up node a zone, in turn. It prefers the zones that Pods ask for.
+func (p *Plan) assignZones() {
 	var names []string
 	for _, n := range p.nodes {
 		if zone := n.labels[corev1.LabelTopologyZone]; zone != "" {
 			names = lists.Union(names, zone)
 		}
 	}
-	for i := 1; len(names) < zones; i++ {
+	for i := 1; len(names) < zoneCount; i++ {
 		names = lists.Union(names, fmt.Sprint("zone-", i))
 	}
 	for i, n := range p.nodes {
@@ -167,19 +167,19 @@ func (p *Plan) putIntoZones() {
 
 // cleanPod removes the fields of a Pod's spec that are not to go into the cluster.
 func (p *Plan) cleanPod(pod Fields, live bool) {
-	keep := func(f Fields, fields, never, ofLive []string) {
+	keep := func(f Fields, lifecycle, removed, keptIfLive []string) {
 		if p.rollout {
-			kept := func(name string) bool { return slices.Contains(fields, name) }
-			never = slices.DeleteFunc(slices.Clone(never), kept)
-			ofLive = slices.Concat(ofLive, fields)
+			kept := func(name string) bool { return slices.Contains(lifecycle, name) }
+			removed = slices.DeleteFunc(slices.Clone(removed), kept)
+			keptIfLive = slices.Concat(keptIfLive, lifecycle)
 		}
-		f.without(never...)
+		f.remove(removed...)
 		if live {
-			f.only(ofLive...)
+			f.keepOnly(keptIfLive...)
 		}
 	}
-	keep(pod, lifeOfPod, noPod, ofPod)
+	keep(pod, podLifecycleFields, removedPodFields, livePodFields)
 	for _, c := range slices.Concat(pod.Maps("containers"), pod.Maps("initContainers")) {
-		keep(c, lifeOfContainer, noContainer, ofContainer)
+		keep(c, containerLifecycleFields, removedContainerFields, liveContainerFields)
 	}
 }

@@ -16,13 +16,13 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// few is up to how many Pods all objects are applied at once. With more, Services come when the Pods run: else every
+// smallInputLimit is up to how many Pods all objects are applied at once. With more, Services come when the Pods run: else every
 // node hears of every Pod that starts.
-const few = 100
+const smallInputLimit = 100
 
-// unchanged returns a function that gives the text of a small file, with its comments, if its objects are by then still
+// verbatimText returns a function that gives the text of a small file, with its comments, if its objects are by then still
 // all there, as they were and in an order that works; else nil.
-func (p *Plan) unchanged(files []lang.Manifest) func() []byte {
+func (p *Plan) verbatimText(files []lang.Manifest) func() []byte {
 	text := func(list []*object) []byte {
 		var all []Fields
 		for _, o := range list {
@@ -31,14 +31,14 @@ func (p *Plan) unchanged(files []lang.Manifest) func() []byte {
 		data, _ := json.Marshal(all) // they came from JSON
 		return data
 	}
-	if len(files) > 1 || len(p.all) > few || len(p.Findings)+len(p.Real.NamespaceLabels) > 0 ||
-		slices.ContainsFunc(p.all, func(o *object) bool { return o.from.InList }) {
+	if len(files) > 1 || len(p.all) > smallInputLimit || len(p.Findings)+len(p.Real.NamespaceLabels) > 0 ||
+		slices.ContainsFunc(p.all, func(o *object) bool { return o.manifest.InList }) {
 		return func() []byte { return nil }
 	}
 	before := text(p.all)
 	return func() []byte {
 		if !bytes.Equal(before, text(p.kept)) || slices.ContainsFunc(p.kept, func(o *object) bool {
-			return o.first() || (o.pod() == nil &&
+			return o.requestsFixedAddress() || (o.pod() == nil &&
 				!o.is(kube.KindService, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy))
 		}) || len(reader.Read(files[0].Data).Objects) != len(p.all) {
 			return nil
@@ -47,15 +47,15 @@ func (p *Plan) unchanged(files []lang.Manifest) func() []byte {
 	}
 }
 
-// first reports whether an object asks for an address or a port that another one could be given by chance.
-func (o *object) first() bool {
+// requestsFixedAddress reports whether an object asks for an address or a port that another one could be given by chance.
+func (o *object) requestsFixedAddress() bool {
 	return len(clusterIPs(o))+len(nodePortsOf(o)) > 0 ||
 		o.Text("metadata", "annotations", kubelet.AddressesAnnotation) != "" ||
 		o.Text("spec", "egressIP")+o.Text("spec", "loadBalancerIP") != "" || len(o.List("spec", "egressIPs")) > 0
 }
 
-// write makes the scenario. Verbatim, if set, is the text of all its objects.
-func (p *Plan) write(name string, verbatim []byte) {
+// writeScenario makes the scenario. Verbatim, if set, is the text of all its objects.
+func (p *Plan) writeScenario(name string, verbatim []byte) {
 	f := &lang.File{Name: name}
 	p.File = f
 	comment := func(text string) {
@@ -80,7 +80,7 @@ func (p *Plan) write(name string, verbatim []byte) {
 		}
 	}
 	comment("Generated from manifests. Every Pod answers on the ports that it declares.")
-	if p.made {
+	if p.omitsPodOwners {
 		comment("The Pods are those of the manifests. Their Deployments and other owners are left out, so " +
 			"deleted Pods are not recreated.")
 	}
@@ -114,18 +114,18 @@ func (p *Plan) write(name string, verbatim []byte) {
 	for _, n := range p.networks {
 		do(n)
 	}
-	do(p.outside)
-	there := map[string]bool{"": true, "default": true, "kube-system": true}
+	do(p.externalHost)
+	namespaceExists := map[string]bool{"": true, "default": true, "kube-system": true}
 	for _, o := range p.kept {
-		if !there[o.namespace] && p.named["Namespace "+o.namespace] == nil &&
+		if !namespaceExists[o.namespace] && p.byID["Namespace "+o.namespace] == nil &&
 			len(validation.IsDNS1123Label(o.namespace)) == 0 {
 			do(lang.Namespace{Name: o.namespace})
 		}
-		there[o.namespace] = true
+		namespaceExists[o.namespace] = true
 	}
 	start("pods", addressed)
 	states := func() {
-		for _, s := range p.states {
+		for _, s := range p.podStateSteps {
 			do(s)
 		}
 	}
@@ -138,7 +138,7 @@ func (p *Plan) write(name string, verbatim []byte) {
 		f.Files[0].Data = verbatim
 	}
 	do(lang.Settle{})
-	if len(workloads) == 0 && len(p.states) > 0 {
+	if len(workloads) == 0 && len(p.podStateSteps) > 0 {
 		states()
 		do(lang.Settle{})
 	}
@@ -152,8 +152,8 @@ func (p *Plan) write(name string, verbatim []byte) {
 func (p *Plan) stages() (nodes, addressed, workloads, rest []*object) {
 	rank := map[*object]int{}
 	for _, o := range p.kept {
-		rank[o] = 2*slices.Index(acting, kube.Kind(o.kind)) + 1
-		if o.first() {
+		rank[o] = 2*slices.Index(simulatedKinds, kube.Kind(o.kind)) + 1
+		if o.requestsFixedAddress() {
 			rank[o]--
 		}
 	}
@@ -163,7 +163,7 @@ func (p *Plan) stages() (nodes, addressed, workloads, rest []*object) {
 		switch {
 		case o.is(kube.KindNode):
 			nodes = append(nodes, o)
-		case o.is(kube.KindNamespace, kube.KindExternalIPPool, kube.KindIPPool), o.is(kube.KindPod) && o.first():
+		case o.is(kube.KindNamespace, kube.KindExternalIPPool, kube.KindIPPool), o.is(kube.KindPod) && o.requestsFixedAddress():
 			addressed = append(addressed, o)
 		case o.pod() != nil:
 			workloads = append(workloads, o)
@@ -171,10 +171,10 @@ func (p *Plan) stages() (nodes, addressed, workloads, rest []*object) {
 			rest = append(rest, o)
 		}
 	}
-	if len(workloads) == 0 || !slices.ContainsFunc(addressed, (*object).first) {
+	if len(workloads) == 0 || !slices.ContainsFunc(addressed, (*object).requestsFixedAddress) {
 		addressed, workloads = nil, append(addressed, workloads...)
 	}
-	if p.pods <= few {
+	if p.podCount <= smallInputLimit {
 		workloads, rest = nil, append(workloads, rest...)
 	}
 	return nodes, addressed, workloads, rest
@@ -204,7 +204,7 @@ func (p *Plan) marshal(list []*object) []byte {
 		data, _ := json.Marshal(o.Fields) // they came from JSON
 		data = append(data, '\n')
 		// YAML is for people, takes ten times as long, and cannot have every character.
-		if len(list) <= 10*few && !p.folded {
+		if len(list) <= 10*smallInputLimit && !p.folded {
 			if text, err := yaml.JSONToYAML(data); err == nil {
 				data = text
 			}

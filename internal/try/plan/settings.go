@@ -26,8 +26,8 @@ type Enforcement struct {
 	State EnforcementState
 	// Reason says why the real agents may deliver connections that the policies deny. It is "" with Real.Enforce.
 	Reason string
-	// byConfigMap is set if they would enforce policies without the ConfigMap of the input.
-	byConfigMap bool
+	// disabledByConfigMap is set if they would enforce policies without the ConfigMap of the input.
+	disabledByConfigMap bool
 }
 
 // EnforcementState is what the simulation does about the enforcement of the real agents.
@@ -45,9 +45,9 @@ const (
 // ConfigMap replaces the settings of a bundle, as it would if it were applied to that cluster.
 func (p *Plan) readSettings() {
 	found := p.findSettings()
-	p.left["ConfigMap"] -= len(found.configMaps) // take has left them out, but they have an effect
-	if p.left["ConfigMap"] == 0 {
-		delete(p.left, "ConfigMap")
+	p.omittedCounts["ConfigMap"] -= len(found.configMaps) // take has left them out, but they have an effect
+	if p.omittedCounts["ConfigMap"] == 0 {
+		delete(p.omittedCounts, "ConfigMap")
 	}
 	for _, o := range found.configMaps {
 		p.checkSettings(o)
@@ -78,7 +78,7 @@ func (p *Plan) readSettings() {
 		}
 		p.warn(check, where, "data", "%s. The results show what enforcing would do", about+fact)
 	default:
-		p.Enforcement = Enforcement{State: NotEnforced, byConfigMap: before == config.PolicyEnforce}
+		p.Enforcement = Enforcement{State: NotEnforced, disabledByConfigMap: before == config.PolicyEnforce}
 		p.warn(finding.NotEnforced, where, "data", "%s. To see what enforcing would do, use towtank try --enforce",
 			about+fact)
 	}
@@ -154,12 +154,12 @@ type settingsSources struct {
 // the usual name counts only if the input does not show what the agents mount. A bundle never shows that.
 func (p *Plan) findSettings() (found settingsSources) {
 	for _, o := range p.kept {
-		names := settingsOf(o)
+		names := mountedSettings(o)
 		isOurs := o.pod().Text("metadata", "labels", "app.kubernetes.io/name") == "towtank"
 		found.bundle = found.bundle || (p.Real.IsSet() && isOurs && isAgent(o) && names == nil)
 		for _, name := range names {
 			id := "ConfigMap " + o.namespace + "/" + name
-			if configMap := p.named[id]; configMap == nil {
+			if configMap := p.byID[id]; configMap == nil {
 				found.missing = append(found.missing, id)
 			} else if !slices.Contains(found.configMaps, configMap) {
 				found.configMaps = append(found.configMaps, configMap)
@@ -173,7 +173,7 @@ func (p *Plan) findSettings() (found settingsSources) {
 		func(o *object) bool { return !o.is("ConfigMap") || o.name != agentName })
 	if len(usual) > 0 && (found.bundle || len(found.configMaps)+len(found.missing) == 0) {
 		found.bundle = false
-		if o := cmp.Or(p.named["ConfigMap kube-system/"+agentName], usual[0]); !slices.Contains(found.configMaps, o) {
+		if o := cmp.Or(p.byID["ConfigMap kube-system/"+agentName], usual[0]); !slices.Contains(found.configMaps, o) {
 			found.configMaps = append(found.configMaps, o)
 		}
 	}
@@ -202,7 +202,7 @@ func isAgent(o *object) bool {
 // NeedsBothModes reports whether the simulated agents ignore policies, and a gate must also test with enforced ones.
 // Only a bundle that shows that no node enforces policies is tested in one mode.
 func (p *Plan) NeedsBothModes() bool {
-	return p.Enforcement.byConfigMap || (p.Enforcement.State == NotEnforced && len(p.Real.Unread) > 0)
+	return p.Enforcement.disabledByConfigMap || (p.Enforcement.State == NotEnforced && len(p.Real.Unread) > 0)
 }
 
 // describeUnread says that the mode of some nodes of a bundle is not known.
@@ -214,8 +214,8 @@ func describeUnread(nodes []string) string {
 	return fmt.Sprintf("the settings of %s were not read, so policies may block nothing there", names)
 }
 
-// settingsOf returns the names of the ConfigMaps with the agents' settings that a Pod or a workload mounts.
-func settingsOf(o *object) (names []string) {
+// mountedSettings returns the names of the ConfigMaps with the agents' settings that a Pod or a workload mounts.
+func mountedSettings(o *object) (names []string) {
 	if !isAgent(o) {
 		return nil
 	}

@@ -14,12 +14,12 @@ import (
 // list that is too long. The search does not understand YAML, and only proposes a list. The usual check then gets the
 // file with empty entries in that list, which costs little, and gives the same error.
 
-// longList is above how many entries package kube refuses a list.
-const longList = 20_000
+// maxListEntries is above how many entries package kube refuses a list.
+const maxListEntries = 20_000
 
 // refuseLongList returns the error of a file that has a list with too many entries, or nil if it finds none.
 func refuseLongList(f lang.Manifest) error {
-	if len(f.Data) < 2*longList {
+	if len(f.Data) < 2*maxListEntries {
 		return nil
 	}
 	text := reader.Text(f.Data)
@@ -53,7 +53,7 @@ func longBlockList(text []byte) (start, end int, entries []byte) {
 				break
 			}
 			open = open[:len(open)-1]
-			if l.count > longList && l.indent > 0 { // not the items of a dump
+			if l.count > maxListEntries && l.indent > 0 { // not the items of a dump
 				empty := strings.Repeat(" ", l.indent) + "- {}\n"
 				return l.start, min(end, len(text)), bytes.Repeat([]byte(empty), l.count)
 			}
@@ -85,7 +85,7 @@ func longFlowList(text []byte) (start, end int, entries []byte) {
 			open = append(open, bracket{at: i})
 		case c == ',':
 			last.commas++
-		case c == ']' && len(open) > 1 && last.commas > longList:
+		case c == ']' && len(open) > 1 && last.commas > maxListEntries:
 			return last.at + 1, i, append(bytes.Repeat([]byte("{},"), last.commas), "{}"...)
 		case (c == ']' || c == '}') && len(open) > 1:
 			open = open[:len(open)-1]

@@ -16,36 +16,36 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// survey finds what tells the Pods and the nodes of a plan apart.
-type survey struct {
+// foldAnalysis finds what tells the Pods and the nodes of a plan apart.
+type foldAnalysis struct {
 	*Plan
 	// obstacle says why nothing can be folded; keepNodes is set if only Pods can.
 	obstacle  string
 	keepNodes bool
-	// perKind is how many nodes of each kind must stay.
-	perKind int
+	// minNodesPerKind is how many nodes of each kind must stay.
+	minNodesPerKind int
 
-	traits    map[*node]*traits
-	kinds     map[string][]*node
-	nodeOf    map[*object]*node // of the dumped Pods, which name their node
-	classes   []*class
-	scheduled []*scheduled
+	traits      map[*node]*nodeTraits
+	nodesByKind map[string][]*node
+	nodeOf      map[*object]*node // of the dumped Pods, which name their node
+	classes     []*podClass
+	scheduled   []*scheduledWorkload
 
-	blocks   *blocks
-	perPod   bool // a selector uses a label that differs between the Pods of a workload
-	labelled map[string][]*object
+	blocks            *ipBlocks
+	selectsSinglePods bool // a selector uses a label that differs between the Pods of a workload
+	byLabel           map[string][]*object
 	// local has the Pods and workloads behind Services that prefer or require endpoints near the client.
 	local map[*object]locality
-	// addressed has the addresses that Services, endpoints and Egresses name.
-	addressed map[netip.Addr]bool
-	// facts has the states and needs of Pods as text, by ID.
-	facts map[string]string
+	// referencedIPs has the addresses that Services, endpoints and Egresses name.
+	referencedIPs map[netip.Addr]bool
+	// podFacts has the states and needs of Pods as text, by ID.
+	podFacts map[string]string
 }
 
-// traits describe a node. Each of the texts includes the one before it.
-type traits struct {
-	// seat is equal for two nodes if a Pod gets the same verdicts on both, and hostSeat if a hostNetwork Pod does.
-	seat, hostSeat string
+// nodeTraits describe a node. Each of the texts includes the one before it.
+type nodeTraits struct {
+	// verdictKey is equal for two nodes if a Pod gets the same verdicts on both, and hostVerdictKey if a hostNetwork Pod does.
+	verdictKey, hostVerdictKey string
 	// kind is equal for two nodes if one can replace the other.
 	kind string
 	// pinned is set if the addresses of its Pods must not change.
@@ -54,30 +54,30 @@ type traits struct {
 	ready  bool
 }
 
-// class is dumped Pods that get the same verdicts, sorted by name.
-type class struct {
+// podClass is dumped Pods that get the same verdicts, sorted by name.
+type podClass struct {
 	pods []*object
-	// bound is set if it matters to other Pods, or to the outside, which nodes have one of them.
-	bound bool
+	// placementMatters is set if it matters to other Pods, or to the outside, which nodes have one of them.
+	placementMatters bool
 }
 
-// scheduled is a workload or a Pod that the simulated cluster places.
-type scheduled struct {
+// scheduledWorkload is a workload or a Pod that the simulated cluster places.
+type scheduledWorkload struct {
 	*object
-	fits []*node
-	kept int // how many replicas stay
+	fits         []*node
+	keptReplicas int // how many replicas stay
 }
 
 type locality struct{ internal, external, hinted bool }
 
-func newSurvey(p *Plan) *survey {
-	s := &survey{
-		Plan: p, perKind: nodesOfKind, traits: map[*node]*traits{}, nodeOf: map[*object]*node{}, blocks: newBlocks(),
-		labelled: map[string][]*object{}, local: map[*object]locality{}, addressed: map[netip.Addr]bool{},
-		facts: map[string]string{},
+func newFoldAnalysis(p *Plan) *foldAnalysis {
+	s := &foldAnalysis{
+		Plan: p, minNodesPerKind: nodesPerKind, traits: map[*node]*nodeTraits{}, nodeOf: map[*object]*node{}, blocks: newIPBlocks(),
+		byLabel: map[string][]*object{}, local: map[*object]locality{}, referencedIPs: map[netip.Addr]bool{},
+		podFacts: map[string]string{},
 	}
 	for _, stage := range []func(){
-		s.index, s.readPolicies, s.readServices, s.findScheduled, s.findSeats, s.findClasses, s.checkScheduled,
+		s.index, s.readPolicies, s.readServices, s.findScheduled, s.computeNodeKeys, s.findClasses, s.checkScheduled,
 	} {
 		stage()
 		if s.obstacle != "" {
@@ -87,7 +87,7 @@ func newSurvey(p *Plan) *survey {
 	return s
 }
 
-func (s *survey) giveUp(o *object, why string) {
+func (s *foldAnalysis) giveUp(o *object, why string) {
 	s.obstacle = cmp.Or(s.obstacle, cmp.Or(s.GivenAs[o.id()], o.id())+" "+why)
 }
 
@@ -96,8 +96,8 @@ func asJSON(parts ...any) string {
 	return string(data)
 }
 
-// typed converts fields to a type of the API. The API server reports later what does not convert.
-func typed[T any](f Fields) *T {
+// decodeAs converts fields to a type of the API. The API server reports later what does not convert.
+func decodeAs[T any](f Fields) *T {
 	out := new(T)
 	data, _ := json.Marshal(f)
 	_ = json.Unmarshal(data, out)
@@ -106,14 +106,14 @@ func typed[T any](f Fields) *T {
 
 func labelKey(namespace, key, value string) string { return namespace + "/" + key + "=" + value }
 
-func (s *survey) index() {
+func (s *foldAnalysis) index() {
 	for _, n := range s.nodes {
-		t := &traits{typed: &corev1.Node{}, ready: true}
+		t := &nodeTraits{typed: &corev1.Node{}, ready: true}
 		if n.object != nil {
-			t.typed = typed[corev1.Node](n.object.Fields)
+			t.typed = decodeAs[corev1.Node](n.object.Fields)
 		}
 		t.typed.Name = n.name
-		usual := labels.Merge(ofEveryNode, labels.Set{corev1.LabelHostname: n.name})
+		usual := labels.Merge(defaultNodeLabels, labels.Set{corev1.LabelHostname: n.name})
 		t.typed.Labels = labels.Merge(labels.Merge(usual, n.labels), t.typed.Labels)
 		for _, c := range t.typed.Status.Conditions {
 			t.ready = c.Status == corev1.ConditionTrue // describe has left only the condition Ready
@@ -127,22 +127,22 @@ func (s *survey) index() {
 		has := o.pod().Map("metadata", "labels")
 		for key := range has {
 			at := labelKey(o.namespace, key, has.Text(key))
-			s.labelled[at] = append(s.labelled[at], o)
+			s.byLabel[at] = append(s.byLabel[at], o)
 		}
 		if o.is(kube.KindIPPool) {
 			s.giveUp(o, "gives Pods their addresses")
 		}
 		s.keepNodes = s.keepNodes || o.is(kube.KindEgress, kube.KindExternalIPPool)
 	}
-	for _, r := range s.otherAddresses() {
-		s.addressed[r.first] = true
+	for _, r := range s.referencedAddresses() {
+		s.referencedIPs[r.first] = true
 	}
-	for _, step := range s.states {
-		ref := podOf(step)
-		s.facts["Pod "+ref.Namespace+"/"+ref.Name] += fmt.Sprintf("%T ", step)
+	for _, step := range s.podStateSteps {
+		ref := podOfStep(step)
+		s.podFacts["Pod "+ref.Namespace+"/"+ref.Name] += fmt.Sprintf("%T ", step)
 	}
 	for _, n := range s.Needs {
-		s.facts[n.Of] += fmt.Sprintln(n.Namespace, n.Service, n.Port)
+		s.podFacts[n.Of] += fmt.Sprintln(n.Namespace, n.Service, n.Port)
 	}
 }
 
@@ -163,7 +163,7 @@ func usesPerPodLabel(part any) bool {
 	return false
 }
 
-func (s *survey) readPolicies() {
+func (s *foldAnalysis) readPolicies() {
 	selectors := map[string]bool{}
 	for _, f := range s.Foreign {
 		for _, p := range f.Computed {
@@ -178,7 +178,7 @@ func (s *survey) readPolicies() {
 		if !o.is(kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy, kube.KindService, kube.KindEgress) {
 			continue
 		}
-		s.perPod = s.perPod || usesPerPodLabel(o.Fields["spec"])
+		s.selectsSinglePods = s.selectsSinglePods || usesPerPodLabel(o.Fields["spec"])
 		for _, rule := range slices.Concat(o.Maps("spec", "ingress"), o.Maps("spec", "egress")) {
 			for _, peer := range slices.Concat(rule.Maps("from"), rule.Maps("to")) {
 				s.blocks.add(peer.Text("ipBlock", "cidr"))
@@ -193,26 +193,26 @@ func (s *survey) readPolicies() {
 	}
 }
 
-func (s *survey) markSelectedNodes(selector Fields, number int) {
+func (s *foldAnalysis) markSelectedNodes(selector Fields, number int) {
 	selects := labelSelector(selector, podLabel)
 	for _, t := range s.traits {
-		if selects(subject{podLabels: t.typed.Labels}) {
-			t.hostSeat += fmt.Sprint(" peer", number)
+		if selects(selectorSubject{podLabels: t.typed.Labels}) {
+			t.hostVerdictKey += fmt.Sprint(" peer", number)
 		}
 	}
 }
 
 // backends returns the Pods and workloads that a Service may select.
-func (s *survey) backends(svc *object) []*object {
+func (s *foldAnalysis) backends(svc *object) []*object {
 	selector := maps.Clone(svc.Map("spec", "selector"))
 	if len(selector) == 0 {
 		return nil
 	}
-	selector.without(perPodLabels...)
-	selector.without("pod-template-hash")
+	selector.remove(perPodLabels...)
+	selector.remove("pod-template-hash")
 	candidates := s.kept
 	for key := range selector {
-		if list := s.labelled[labelKey(svc.namespace, key, selector.Text(key))]; len(list) < len(candidates) {
+		if list := s.byLabel[labelKey(svc.namespace, key, selector.Text(key))]; len(list) < len(candidates) {
 			candidates = list
 		}
 	}
@@ -221,14 +221,14 @@ func (s *survey) backends(svc *object) []*object {
 	})
 }
 
-func (s *survey) zoned() bool {
+func (s *foldAnalysis) hasZones() bool {
 	return slices.ContainsFunc(s.nodes, func(n *node) bool {
 		return s.traits[n].typed.Labels[corev1.LabelTopologyZone] != ""
 	})
 }
 
-func (s *survey) readServices() {
-	zoned := s.zoned()
+func (s *foldAnalysis) readServices() {
+	zoned := s.hasZones()
 	for _, svc := range s.kept {
 		for _, e := range svc.Maps("endpoints") {
 			if e["hints"] != nil {
@@ -241,37 +241,37 @@ func (s *survey) readServices() {
 		distribution := svc.Text("spec", "trafficDistribution")
 		mode := svc.Text("metadata", "annotations", corev1.AnnotationTopologyMode)
 		sameNode := distribution == corev1.ServiceTrafficDistributionPreferSameNode
-		is := locality{
+		wanted := locality{
 			internal: svc.Text("spec", "internalTrafficPolicy") == "Local",
 			external: svc.Text("spec", "externalTrafficPolicy") == "Local",
 			hinted:   sameNode || (zoned && distribution+mode != ""),
 		}
 		switch {
-		case is == locality{}:
+		case wanted == locality{}:
 			continue
-		case len(svc.Map("spec", "selector")) == 0, is.external && s.keepNodes:
+		case len(svc.Map("spec", "selector")) == 0, wanted.external && s.keepNodes:
 			s.giveUp(svc, "depends on the nodes of its endpoints")
 		}
 		replicas := 0
 		for _, o := range s.backends(svc) {
-			was := s.local[o]
-			s.local[o] = locality{was.internal || is.internal, was.external || is.external, was.hinted || is.hinted}
+			previous := s.local[o]
+			s.local[o] = locality{previous.internal || wanted.internal, previous.external || wanted.external, previous.hinted || wanted.hinted}
 			if s.nodeOf[o] != nil || o.is(kube.KindDaemonSet) || o.pod().List("spec", "schedulingGates") != nil {
 				continue
 			}
 			replicas += o.replicas()
-			if is.internal || is.hinted {
+			if wanted.internal || wanted.hinted {
 				s.giveUp(svc, "depends on the nodes of its endpoints")
 			}
 		}
-		s.perKind = max(s.perKind, replicas+1) // if a node has no endpoint, one that stays has none
+		s.minNodesPerKind = max(s.minNodesPerKind, replicas+1) // if a node has no endpoint, one that stays has none
 	}
 }
 
 // findScheduled finds the nodes that each workload can run on, and tells nodes apart by that.
-func (s *survey) findScheduled() {
+func (s *foldAnalysis) findScheduled() {
 	fitting := map[string][]*node{}
-	asked := map[string]int{}
+	replicasByKey := map[string]int{}
 	ports := 0
 	total := 0
 	for _, o := range s.kept {
@@ -280,38 +280,38 @@ func (s *survey) findScheduled() {
 			continue
 		}
 		daemon := o.is(kube.KindDaemonSet)
-		wish := Fields{
+		constraints := Fields{
 			"nodeName": spec["nodeName"], "nodeSelector": spec["nodeSelector"], "tolerations": spec["tolerations"],
 			"affinity": Fields{"nodeAffinity": spec.Map("affinity", "nodeAffinity")},
 		}
-		key := asJSON(daemon, wish)
+		key := asJSON(daemon, constraints)
 		if _, known := fitting[key]; !known {
-			fitting[key] = s.fit(typed[corev1.PodSpec](wish), daemon, len(fitting))
+			fitting[key] = s.fittingNodes(decodeAs[corev1.PodSpec](constraints), daemon, len(fitting))
 		}
-		w := &scheduled{object: o, fits: fitting[key], kept: min(o.replicas(), podsOfClass)}
+		w := &scheduledWorkload{object: o, fits: fitting[key], keptReplicas: min(o.replicas(), podsPerClass)}
 		s.scheduled = append(s.scheduled, w)
-		apart := len(spec.List("affinity", "podAntiAffinity", required)) > 0
-		if apart || takesHostPorts(spec) || s.local[o].external || (s.perPod && o.is(kube.KindStatefulSet)) {
-			w.kept = o.replicas()
+		hasAntiAffinity := len(spec.List("affinity", "podAntiAffinity", requiredAffinity)) > 0
+		if hasAntiAffinity || usesHostPorts(spec) || s.local[o].external || (s.selectsSinglePods && o.is(kube.KindStatefulSet)) {
+			w.keptReplicas = o.replicas()
 		}
-		if apart {
-			s.perKind = max(s.perKind, w.kept)
+		if hasAntiAffinity {
+			s.minNodesPerKind = max(s.minNodesPerKind, w.keptReplicas)
 		}
-		if takesHostPorts(spec) && !daemon {
-			ports += w.kept
+		if usesHostPorts(spec) && !daemon {
+			ports += w.keptReplicas
 		}
-		asked[key] += o.replicas()
+		replicasByKey[key] += o.replicas()
 		total += o.replicas()
 		if o.replicas() > kube.MaxReplicas {
 			s.giveUp(o, "has too many replicas") // the API server says so
 		}
 	}
-	s.perKind = max(s.perKind, ports)
-	s.checkRoom(fitting, asked, total)
+	s.minNodesPerKind = max(s.minNodesPerKind, ports)
+	s.checkPodCapacity(fitting, replicasByKey, total)
 }
 
-// fit returns the nodes that a Pod can run on, and notes the number of its wish in their kinds.
-func (s *survey) fit(spec *corev1.PodSpec, daemon bool, number int) (out []*node) {
+// fittingNodes returns the nodes that a Pod can run on, and notes the number of its wish in their kinds.
+func (s *foldAnalysis) fittingNodes(spec *corev1.PodSpec, daemon bool, number int) (out []*node) {
 	for _, n := range s.nodes {
 		t := s.traits[n]
 		if spec.NodeName == n.name || (spec.NodeName == "" && (daemon || t.ready) && kube.Admits(t.typed, spec, daemon)) {
@@ -322,40 +322,40 @@ func (s *survey) fit(spec *corev1.PodSpec, daemon bool, number int) (out []*node
 	return out
 }
 
-// checkRoom gives up if nodes may run out of Pod addresses, which folding would hide.
-func (s *survey) checkRoom(fitting map[string][]*node, asked map[string]int, total int) {
+// checkPodCapacity gives up if nodes may run out of Pod addresses, which folding would hide.
+func (s *foldAnalysis) checkPodCapacity(fitting map[string][]*node, replicasByKey map[string]int, total int) {
 	room := func(nodes []*node) (free int) {
 		for _, n := range nodes {
-			free += max(0, capacity(n)-len(n.pods))
+			free += max(0, podCapacity(n)-len(n.pods))
 		}
 		return free
 	}
 	open := map[*node]bool{}
 	full := false
 	for key, nodes := range fitting {
-		full = full || (len(nodes) > 0 && asked[key] > room(nodes))
+		full = full || (len(nodes) > 0 && replicasByKey[key] > room(nodes))
 		for _, n := range nodes {
 			open[n] = true
 		}
 	}
 	if full || (len(open) > 0 && total > room(slices.Collect(maps.Keys(open)))) ||
-		slices.ContainsFunc(s.nodes, func(n *node) bool { return len(n.pods) > capacity(n) }) {
+		slices.ContainsFunc(s.nodes, func(n *node) bool { return len(n.pods) > podCapacity(n) }) {
 		s.obstacle = cmp.Or(s.obstacle, "nodes may run out of Pod addresses")
 	}
 }
 
-// findSeats notes at each node what changes the verdicts of the Pods on it.
-func (s *survey) findSeats() {
+// computeNodeKeys notes at each node what changes the verdicts of the Pods on it.
+func (s *foldAnalysis) computeNodeKeys() {
 	near := map[*node][]string{}
 	hinted := false
 	for _, o := range s.kept {
-		if is, n := s.local[o], s.nodeOf[o]; n != nil && (is.internal || is.hinted) {
-			near[n] = append(near[n], s.identity(o))
+		if local, n := s.local[o], s.nodeOf[o]; n != nil && (local.internal || local.hinted) {
+			near[n] = append(near[n], s.podKey(o))
 		}
 		hinted = hinted || s.local[o].hinted
 	}
 	for _, w := range s.scheduled {
-		if is := s.local[w.object]; is.internal || is.hinted {
+		if local := s.local[w.object]; local.internal || local.hinted {
 			for _, n := range w.fits {
 				near[n] = append(near[n], w.id())
 			}
@@ -364,69 +364,69 @@ func (s *survey) findSeats() {
 	for _, n := range s.nodes {
 		t := s.traits[n]
 		slices.Sort(near[n])
-		t.seat = fmt.Sprint(t.ready, t.typed.Labels[corev1.LabelOSStable] == "windows", slices.Compact(near[n]))
+		t.verdictKey = fmt.Sprint(t.ready, t.typed.Labels[corev1.LabelOSStable] == "windows", slices.Compact(near[n]))
 		if hinted {
-			t.seat += " zone " + t.typed.Labels[corev1.LabelTopologyZone]
+			t.verdictKey += " zone " + t.typed.Labels[corev1.LabelTopologyZone]
 		}
-		for _, network := range n.networks {
-			if !network.IsValid() || !n.givenNetwork {
+		for _, network := range n.podCIDRs {
+			if !network.IsValid() || !n.hasGivenPodCIDR {
 				continue
 			}
-			t.seat += " " + s.blocks.of(network.Addr()).String()
-			t.pinned = t.pinned || s.blocks.cut(network)
-			for a := range s.addressed {
+			t.verdictKey += " " + s.blocks.longestMatch(network.Addr()).String()
+			t.pinned = t.pinned || s.blocks.splits(network)
+			for a := range s.referencedIPs {
 				t.pinned = t.pinned || network.Contains(a)
 			}
 		}
 		for _, a := range s.NodeAddresses[n.name] {
-			t.hostSeat += " " + s.blocks.of(a).String()
+			t.hostVerdictKey += " " + s.blocks.longestMatch(a).String()
 			serves := slices.ContainsFunc(s.APIServer, func(at netip.AddrPort) bool { return at.Addr() == a })
-			if serves || s.addressed[a] {
-				t.hostSeat += " " + a.String()
+			if serves || s.referencedIPs[a] {
+				t.hostVerdictKey += " " + a.String()
 			}
 		}
-		t.hostSeat += " " + t.seat
-		t.kind += asJSON(t.hostSeat, t.typed.Spec.Unschedulable, t.typed.Annotations)
+		t.hostVerdictKey += " " + t.verdictKey
+		t.kind += asJSON(t.hostVerdictKey, t.typed.Spec.Unschedulable, t.typed.Annotations)
 		for _, taint := range t.typed.Spec.Taints {
 			t.kind += " " + taint.ToString()
 		}
 	}
 }
 
-// identity is equal for dumped Pods that differ only in their names, nodes and addresses.
-func (s *survey) identity(pod *object) string {
+// podKey is equal for dumped Pods that differ only in their names, nodes and addresses.
+func (s *foldAnalysis) podKey(pod *object) string {
 	id, owner := pod.id(), s.GivenAs[pod.id()]
-	has := maps.Clone(pod.Map("metadata", "labels"))
+	podLabels := maps.Clone(pod.Map("metadata", "labels"))
 	spec := maps.Clone(pod.Map("spec"))
-	if owner != "" && !s.perPod {
-		has.without(perPodLabels...)
+	if owner != "" && !s.selectsSinglePods {
+		podLabels.remove(perPodLabels...)
 	}
 	if owner == "" { // another input may give it other labels, and is compared with this one by its name
 		owner = id
 	}
-	spec.without("nodeName", "hostname", "affinity")
-	notes := maps.Clone(pod.Map("metadata", "annotations"))
-	notes.without(kubelet.AddressesAnnotation)
+	spec.remove("nodeName", "hostname", "affinity")
+	annotations := maps.Clone(pod.Map("metadata", "annotations"))
+	annotations.remove(kubelet.AddressesAnnotation)
 	w := s.Workload(id)
 	var blocks []netip.Prefix
 	for _, a := range w.Addresses {
-		blocks = append(blocks, s.blocks.of(a))
+		blocks = append(blocks, s.blocks.longestMatch(a))
 	}
-	return asJSON(pod.namespace, owner, has, spec, fmt.Sprint(notes), s.facts[id], w.Resolvers, w.OwnResolver, blocks,
+	return asJSON(pod.namespace, owner, podLabels, spec, fmt.Sprint(annotations), s.podFacts[id], w.Resolvers, w.OwnResolver, blocks,
 		w.Undeclared, w.NeverReady)
 }
 
-func (s *survey) findClasses() {
-	byKey := map[string]*class{}
+func (s *foldAnalysis) findClasses() {
+	byKey := map[string]*podClass{}
 	bound := map[*node][]string{}
 	pods := slices.SortedFunc(maps.Keys(s.nodeOf), func(a, b *object) int {
 		return cmp.Or(strings.Compare(a.namespace, b.namespace), strings.Compare(a.name, b.name))
 	})
-	isAddressed := func(a netip.Addr) bool { return s.addressed[a] }
+	isAddressed := func(a netip.Addr) bool { return s.referencedIPs[a] }
 	for _, pod := range pods {
 		n, spec := s.nodeOf[pod], pod.Map("spec")
 		t := s.traits[n]
-		key := s.identity(pod) + t.seat
+		key := s.podKey(pod) + t.verdictKey
 		if s.local[pod].hinted || (spec["hostNetwork"] != true &&
 			slices.ContainsFunc(s.Workload(pod.id()).Addresses, isAddressed)) {
 			key = pod.id()
@@ -434,12 +434,12 @@ func (s *survey) findClasses() {
 		}
 		c := byKey[key]
 		if c == nil {
-			c = &class{bound: spec["hostNetwork"] == true || takesHostPorts(spec) || s.local[pod] != locality{}}
+			c = &podClass{placementMatters: spec["hostNetwork"] == true || usesHostPorts(spec) || s.local[pod] != locality{}}
 			byKey[key] = c
 			s.classes = append(s.classes, c)
 		}
 		c.pods = append(c.pods, pod)
-		if c.bound {
+		if c.placementMatters {
 			bound[n] = append(bound[n], c.pods[0].id())
 		}
 	}
@@ -454,35 +454,35 @@ func (s *survey) findClasses() {
 }
 
 // checkScheduled gives up if the verdicts depend on where the scheduler puts a Pod, or on where other Pods are.
-func (s *survey) checkScheduled() {
+func (s *foldAnalysis) checkScheduled() {
 	if len(s.scheduled) == 0 {
 		return
 	}
 	topology := map[string]bool{}
 	for _, w := range s.scheduled {
 		spec := w.pod().Map("spec")
-		if len(spec.List("affinity", "podAffinity", required)) > 0 {
+		if len(spec.List("affinity", "podAffinity", requiredAffinity)) > 0 {
 			s.giveUp(w.object, "has a required podAffinity")
 		}
-		for _, term := range spec.Maps("affinity", "podAntiAffinity", required) {
+		for _, term := range spec.Maps("affinity", "podAntiAffinity", requiredAffinity) {
 			topology[term.Text("topologyKey")] = true
 		}
-		seat := func(n *node) string {
+		verdictKey := func(n *node) string {
 			if spec["hostNetwork"] == true {
-				return s.traits[n].hostSeat
+				return s.traits[n].hostVerdictKey
 			}
-			return s.traits[n].seat
+			return s.traits[n].verdictKey
 		}
 		if !w.is(kube.KindDaemonSet) && slices.ContainsFunc(w.fits, func(n *node) bool {
-			return seat(n) != seat(w.fits[0]) || s.traits[n].pinned
+			return verdictKey(n) != verdictKey(w.fits[0]) || s.traits[n].pinned
 		}) {
 			s.giveUp(w.object, "can run on nodes that policies or Services treat differently")
 		}
 	}
 	owners := map[string]string{}
 	for _, o := range s.kept {
-		for _, term := range o.pod().Maps("spec", "affinity", "podAntiAffinity", required) {
-			if !s.onlyItself(o, term, owners) {
+		for _, term := range o.pod().Maps("spec", "affinity", "podAntiAffinity", requiredAffinity) {
+			if !s.selectsOnlyOwnWorkload(o, term, owners) {
 				s.giveUp(o, "has a required podAntiAffinity to other workloads")
 			}
 		}
@@ -499,24 +499,24 @@ func (s *survey) checkScheduled() {
 	}
 }
 
-// onlyItself reports whether an affinity term asks for a label that no other workload has. owners has the results by
+// selectsOnlyOwnWorkload reports whether an affinity term asks for a label that no other workload has. owners has the results by
 // label: the one workload that has it, or "several".
-func (s *survey) onlyItself(o *object, term Fields, owners map[string]string) bool {
+func (s *foldAnalysis) selectsOnlyOwnWorkload(o *object, term Fields, owners map[string]string) bool {
 	if term["namespaces"] != nil || term["namespaceSelector"] != nil {
 		return false
 	}
 	ownerOf := func(o *object) string { return cmp.Or(s.GivenAs[o.id()], o.id()) }
-	var asked []string
+	var required []string
 	for key := range term.Map("labelSelector", "matchLabels") {
-		asked = append(asked, labelKey(o.namespace, key, term.Text("labelSelector", "matchLabels", key)))
+		required = append(required, labelKey(o.namespace, key, term.Text("labelSelector", "matchLabels", key)))
 	}
 	for _, e := range term.Maps("labelSelector", "matchExpressions") {
 		if values := e.Texts("values"); e.Text("operator") == "In" && len(values) == 1 {
-			asked = append(asked, labelKey(o.namespace, e.Text("key"), values[0]))
+			required = append(required, labelKey(o.namespace, e.Text("key"), values[0]))
 		}
 	}
-	return slices.ContainsFunc(asked, func(label string) bool {
-		if list := s.labelled[label]; owners[label] == "" && len(list) > 0 {
+	return slices.ContainsFunc(required, func(label string) bool {
+		if list := s.byLabel[label]; owners[label] == "" && len(list) > 0 {
 			owners[label] = ownerOf(list[0])
 			if slices.ContainsFunc(list, func(other *object) bool { return ownerOf(other) != owners[label] }) {
 				owners[label] = "several"

@@ -18,9 +18,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// acting are the kinds that go into the cluster, in the order in which they do. The others are left out: they change
+// simulatedKinds are the kinds that go into the cluster, in the order in which they do. The others are left out: they change
 // nothing here, and some of them, such as Secrets, are nobody's business, for a link carries what is pasted.
-var acting = []kube.Kind{
+var simulatedKinds = []kube.Kind{
 	kube.KindNode, kube.KindNamespace, kube.KindExternalIPPool, kube.KindIPPool, kube.KindPod, kube.KindStatefulSet,
 	kube.KindDaemonSet, kube.KindDeployment, kube.KindReplicaSet, kube.KindService, kube.KindEndpoints,
 	kube.KindEndpointSlice, kube.KindEgress, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy,
@@ -36,22 +36,22 @@ const (
 	stagedPolicy = "staged policy of Calico"
 )
 
-// take decides of each object whether it goes into the cluster.
-func (p *Plan) take() {
+// selectObjects decides of each object whether it goes into the cluster.
+func (p *Plan) selectObjects() {
 	uids := map[string]bool{}
 	running := map[string]bool{}
 	replaced := map[*object]bool{}
 	for _, o := range p.all {
-		if uid := o.Text("metadata", "uid"); uid != "" && (o.is(acting...) || o.template() != nil) {
+		if uid := o.Text("metadata", "uid"); uid != "" && (o.is(simulatedKinds...) || o.template() != nil) {
 			uids[uid] = true
 		}
 		if o.is(kube.KindPod) {
 			for _, owner := range p.ownersOf(o) {
 				// A manifest that is applied to a cluster replaces the Pods that its workload has there.
-				if w := p.named[owner]; w != nil && w.template() != nil && !w.live &&
-					(o.live || w.from.File != o.from.File) {
+				if w := p.byID[owner]; w != nil && w.template() != nil && !w.live &&
+					(o.live || w.manifest.File != o.manifest.File) {
 					replaced[o] = true
-					p.assume("the dumped Pods of %s are replaced by those of %s", owner, w.from.File)
+					p.assume("the dumped Pods of %s are replaced by those of %s", owner, w.manifest.File)
 					continue
 				}
 				running[owner], p.GivenAs[o.id()] = true, owner
@@ -65,27 +65,27 @@ func (p *Plan) take() {
 		switch {
 		case replaced[o]:
 			delete(p.GivenAs, o.id())
-			delete(p.named, o.id())
+			delete(p.byID, o.id())
 		case o.is(kube.KindPod):
-			p.takePod(o)
+			p.keepPod(o)
 		case o.template() != nil && (running[o.id()] || owned):
-			p.made = p.made || running[o.id()]
+			p.omitsPodOwners = p.omitsPodOwners || running[o.id()]
 		case o.template() != nil:
-			p.takeWorkload(o, len(running) > 0)
+			p.keepWorkload(o, len(running) > 0)
 		case o.key() == "default/kubernetes" && o.is(kube.KindService):
-			p.left[apiServer]++
-		case o.is(kube.KindEndpoints, kube.KindEndpointSlice) && p.derived(o):
-		case o.is(acting...):
+			p.omittedCounts[apiServer]++
+		case o.is(kube.KindEndpoints, kube.KindEndpointSlice) && p.isDerived(o):
+		case o.is(simulatedKinds...):
 			p.kept = append(p.kept, o)
-		case o.translatable():
-			p.translate(o)
-		case p.findCalled(o):
+		case o.isTranslatable():
+			p.translateAdminPolicy(o)
+		case p.findAPIServerBackends(o):
 		default:
-			p.leave(o)
+			p.omit(o)
 		}
 	}
 	p.findRoutes()
-	p.findUnknowable()
+	p.findUnknownEndpoints()
 }
 
 // ownersOf returns the workloads that a Pod is of, the nearest first.
@@ -98,7 +98,7 @@ func (p *Plan) ownersOf(pod *object) (out []string) {
 		kind := refs[0].Text("kind")
 		name := refs[0].Text("name")
 		out = append(out, kind+" "+pod.namespace+"/"+name)
-		o = p.named[out[len(out)-1]]
+		o = p.byID[out[len(out)-1]]
 		hash := pod.Text("metadata", "labels", "pod-template-hash")
 		if name, ok := strings.CutSuffix(name, "-"+hash); o == nil && ok && kind == string(kube.KindReplicaSet) {
 			out = append(out, "Deployment "+pod.namespace+"/"+name)
@@ -107,43 +107,43 @@ func (p *Plan) ownersOf(pod *object) (out []string) {
 	return out
 }
 
-// takePod keeps a Pod as it was: on its node, ready or not.
-func (p *Plan) takePod(o *object) {
+// keepPod keeps a Pod as it was: on its node, ready or not.
+func (p *Plan) keepPod(o *object) {
 	ref, phase := lang.PodRef{Namespace: o.namespace, Name: o.name}, o.Text("status", "phase")
 	if phase == string(corev1.PodSucceeded) || phase == string(corev1.PodFailed) {
-		p.left[endedPod]++
+		p.omittedCounts[endedPod]++
 		return
 	}
 	p.kept = append(p.kept, o)
-	p.pods = p.pods + 1
+	p.podCount = p.podCount + 1
 	if len(validation.IsDNS1123Subdomain(o.name))+len(validation.IsDNS1123Label(o.namespace)) > 0 {
 		return // the API says so
 	}
 	switch {
 	case phase == string(corev1.PodPending) && o.Text("spec", "nodeName") == "":
 		// No node took it, and none does here.
-		o.make("spec")["schedulingGates"] = []any{map[string]any{"name": "pending"}}
+		o.ensureMap("spec")["schedulingGates"] = []any{map[string]any{"name": "pending"}}
 	case phase == string(corev1.PodPending):
-		p.states = append(p.states, lang.PodStop{Pod: ref})
+		p.podStateSteps = append(p.podStateSteps, lang.PodStop{Pod: ref})
 	case slices.ContainsFunc(o.Maps("status", "conditions"), func(c Fields) bool {
 		return c.Text("type") == string(corev1.PodReady) && c.Text("status") != string(corev1.ConditionTrue)
 	}):
-		p.states = append(p.states, lang.PodReady{Pod: ref})
+		p.podStateSteps = append(p.podStateSteps, lang.PodReady{Pod: ref})
 	}
 	if o.Text("metadata", "deletionTimestamp") != "" {
-		p.states = append(p.states, lang.PodTerminate{Pod: ref})
+		p.podStateSteps = append(p.podStateSteps, lang.PodTerminate{Pod: ref})
 	}
 }
 
-// derived reports whether the cluster makes endpoints again by itself. Those of a Service without a selector were
+// isDerived reports whether the cluster makes endpoints again by itself. Those of a Service without a selector were
 // written by people or their programs, and nobody does.
-func (p *Plan) derived(o *object) bool {
+func (p *Plan) isDerived(o *object) bool {
 	labels := o.Map("metadata", "labels")
 	service := o.key()
 	if o.is(kube.KindEndpointSlice) {
 		service = o.namespace + "/" + labels.Text(discoveryv1.LabelServiceName)
 	}
-	svc := p.named["Service "+service]
+	svc := p.byID["Service "+service]
 	switch manager := labels.Text(discoveryv1.LabelManagedBy); {
 	case service == "default/kubernetes":
 		return true
@@ -151,39 +151,39 @@ func (p *Plan) derived(o *object) bool {
 		return o.live && (svc == nil || len(svc.Map("spec", "selector")) > 0)
 	case !strings.HasSuffix(manager, "controller.k8s.io"):
 		return false
-	case svc == nil || len(svc.Map("spec", "selector")) > 0 || p.named["Endpoints "+service] != nil:
+	case svc == nil || len(svc.Map("spec", "selector")) > 0 || p.byID["Endpoints "+service] != nil:
 		return true
 	}
-	labels.without(discoveryv1.LabelManagedBy)
+	labels.remove(discoveryv1.LabelManagedBy)
 	return false
 }
 
-// leave leaves an object out.
-func (p *Plan) leave(o *object) {
+// omit leaves an object out.
+func (p *Plan) omit(o *object) {
 	failure, isReferred := p.Real.Referred[o.id()]
 	if isReferred && failure == nil {
 		p.assume("Flux or Argo CD applies this version of the repository to one cluster, whatever revision it names")
 		return
 	}
-	p.left[o.leftAs()]++
-	if renderers[o.kind+" "+o.group()] != "" {
-		p.unread = append(p.unread, o)
+	p.omittedCounts[o.omittedAs()]++
+	if renderHints[o.kind+" "+o.group()] != "" {
+		p.unreadReferences = append(p.unreadReferences, o)
 		p.warn(finding.InputNotRead, o, "", "%s", p.whyUnread(o))
 	}
-	p.findForeign(o)
+	p.recordForeignPolicy(o)
 }
 
 // whyUnread describes an object whose manifests the input lacks.
 func (p *Plan) whyUnread(o *object) string {
-	how := renderers[o.kind+" "+o.group()]
+	how := renderHints[o.kind+" "+o.group()]
 	if failure := p.Real.Referred[o.id()]; failure != nil {
 		how = failure.Error()
 	}
 	return o.id() + " only refers to manifests, which are not tested: " + how
 }
 
-// leftAs names the kind of an object in the list of what is left out.
-func (o *object) leftAs() string {
+// omittedAs names the kind of an object in the list of what is left out.
+func (o *object) omittedAs() string {
 	what := o.kind
 	if o.group() != group(kube.Kind(o.kind).APIVersion()) &&
 		(!strings.HasSuffix(what, "NetworkPolicy") || kube.Kind(what).APIVersion() != "") {
@@ -195,8 +195,8 @@ func (o *object) leftAs() string {
 	return plain.Line(what)
 }
 
-// meaning says what follows from leaving something out.
-func meaning(what string) string {
+// omissionEffect says what follows from leaving something out.
+func omissionEffect(what string) string {
 	switch {
 	case strings.Contains(what+" ", "NetworkPolicy "):
 		return "not enforced here; in your cluster it may block connections"
@@ -214,11 +214,11 @@ func meaning(what string) string {
 	return "unknown here; in your cluster they may change who reaches whom"
 }
 
-// sayLeft says what is left out, in a line for each meaning.
-func (p *Plan) sayLeft() {
+// describeOmitted says what is left out, in a line for each meaning.
+func (p *Plan) describeOmitted() {
 	alike := map[string][]string{}
-	for _, what := range slices.Sorted(maps.Keys(p.left)) {
-		alike[meaning(what)] = append(alike[meaning(what)], fmt.Sprintf("%d %s", p.left[what], what))
+	for _, what := range slices.Sorted(maps.Keys(p.omittedCounts)) {
+		alike[omissionEffect(what)] = append(alike[omissionEffect(what)], fmt.Sprintf("%d %s", p.omittedCounts[what], what))
 	}
 	for _, why := range slices.Sorted(maps.Keys(alike)) {
 		p.Left = append(p.Left, fmt.Sprintf("%s (%s)", strings.Join(alike[why], ", "), why))
@@ -228,16 +228,16 @@ func (p *Plan) sayLeft() {
 // Fields that only a running cluster has, or that no packet notices and that may be secret. In what people wrote, all
 // others stay, so that a misspelt one is found.
 var (
-	noMeta = []string{
+	removedMetaFields = []string{
 		"uid", "resourceVersion", "generation", "creationTimestamp", "managedFields", "ownerReferences", "selfLink",
 		"generateName", "finalizers", "deletionTimestamp", "deletionGracePeriodSeconds", "clusterName",
 	}
-	noPod = []string{
+	removedPodFields = []string{
 		"volumes", "serviceAccount", "serviceAccountName", "imagePullSecrets", "securityContext", "priority",
 		"priorityClassName", "preemptionPolicy", "schedulerName", "terminationGracePeriodSeconds", "enableServiceLinks",
 		"dnsPolicy", "restartPolicy", "ephemeralContainers", "activeDeadlineSeconds",
 	}
-	noContainer = []string{
+	removedContainerFields = []string{
 		"env", "envFrom", "command", "args", "volumeMounts", "volumeDevices", "resources", "livenessProbe",
 		"startupProbe", "readinessProbe", "lifecycle", "securityContext", "terminationMessagePath",
 		"terminationMessagePolicy", "imagePullPolicy",
@@ -246,12 +246,12 @@ var (
 
 // Of what comes from a cluster only these stay: it may be newer than the simulated one, and have more.
 var (
-	ofPod = []string{
+	livePodFields = []string{
 		"containers", "initContainers", "nodeName", "nodeSelector", "affinity", "tolerations", "hostNetwork",
 		"hostname",
 		"subdomain", "schedulingGates",
 	}
-	ofContainer = []string{"name", "image", "ports", "restartPolicy"}
+	liveContainerFields = []string{"name", "image", "ports", "restartPolicy"}
 )
 
 // clean takes from the objects what is not to go into the cluster.
@@ -262,27 +262,27 @@ func (p *Plan) clean() {
 		if meta != nil {
 			meta["name"] = o.name
 			if o.namespace == "" {
-				meta.without("namespace")
+				meta.remove("namespace")
 			} else if o.namespace != "default" {
 				meta["namespace"] = o.namespace
 			}
 		}
 		switch {
 		case o.is(kube.KindService):
-			o.Map("status").only("loadBalancer")
+			o.Map("status").keepOnly("loadBalancer")
 		case o.is(kube.KindNamespace):
-			o.only("apiVersion", "kind", "metadata")
+			o.keepOnly("apiVersion", "kind", "metadata")
 		case !o.is(kube.KindNode):
-			o.without("status")
+			o.remove("status")
 		}
 		if o.live && o.is(kube.KindNetworkPolicy) {
 			maskNetworks(o)
 		}
 		if template := o.template(); template != nil {
 			p.cleanMeta(o, template.Map("metadata"))
-			o.Map("spec").without("volumeClaimTemplates", "paused") // a paused Deployment has its Pods in a cluster
+			o.Map("spec").remove("volumeClaimTemplates", "paused") // a paused Deployment has its Pods in a cluster
 			if !p.rollout {
-				o.Map("spec").without("minReadySeconds")
+				o.Map("spec").remove("minReadySeconds")
 			}
 		}
 		if pod := o.pod().Map("spec"); pod != nil {
@@ -290,7 +290,7 @@ func (p *Plan) clean() {
 		}
 		p.Objects[o.id()] = o.Fields
 	}
-	p.sayLeft()
+	p.describeOmitted()
 }
 
 // maskNetworks clears the host bits in the ipBlocks of a NetworkPolicy. Clusters have such policies from the time when
@@ -315,29 +315,29 @@ func maskNetworks(o *object) {
 	}
 }
 
-const ipPools = "ipam.antrea.io/ippools"
+const ipPoolsAnnotation = "ipam.antrea.io/ippools"
 
 // cleanMeta keeps all labels, and the annotations that something follows from. What has an address from a pool that is
 // not in the input does not ask for one again.
 func (p *Plan) cleanMeta(o *object, meta Fields) {
-	meta.without(noMeta...)
+	meta.remove(removedMetaFields...)
 	annotations := meta.Map("annotations")
 	maps.DeleteFunc(annotations, func(key string, _ any) bool {
 		return !strings.Contains(key, ".antrea.io/") && !strings.HasPrefix(key, "towtank/") &&
 			key != corev1.AnnotationTopologyMode
 	})
 	if len(o.List("status", "loadBalancer", "ingress")) > 0 &&
-		p.named["ExternalIPPool "+annotations.Text(serviceip.PoolAnnotation)] == nil {
-		annotations.without(serviceip.PoolAnnotation)
+		p.byID["ExternalIPPool "+annotations.Text(serviceip.PoolAnnotation)] == nil {
+		annotations.remove(serviceip.PoolAnnotation)
 	}
-	for pool := range strings.SplitSeq(annotations.Text(ipPools), ",") {
+	for pool := range strings.SplitSeq(annotations.Text(ipPoolsAnnotation), ",") {
 		pool = strings.TrimSpace(pool)
-		if o.live && pool != "" && p.named["IPPool "+pool] == nil {
-			annotations.without(ipPools, "ipam.antrea.io/pod-ips")
+		if o.live && pool != "" && p.byID["IPPool "+pool] == nil {
+			annotations.remove(ipPoolsAnnotation, "ipam.antrea.io/pod-ips")
 			p.assume("IPPool %s is not in the input: its Pods have addresses of their nodes' networks", pool)
 		}
 	}
 	if len(annotations) == 0 {
-		meta.without("annotations")
+		meta.remove("annotations")
 	}
 }

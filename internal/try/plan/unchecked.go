@@ -36,9 +36,9 @@ type Unchecked struct {
 	isRedundant bool
 	// onlyEdits is set if the connections show that the object comes or goes.
 	onlyEdits bool
-	// applies has the directories of the repository that a followed reference of Flux or Argo CD applies.
-	applies []string
-	live    bool
+	// appliedDirs has the directories of the repository that a followed reference of Flux or Argo CD applies.
+	appliedDirs []string
+	live        bool
 	// whole is the object itself, if other objects decide which of its fields are unchecked.
 	whole Fields
 }
@@ -63,39 +63,39 @@ var (
 
 // The fields that are unchecked in kinds whose other fields are all evaluated, or have no effect.
 var (
-	uncheckedOfPod     = setOf("dnsPolicy dnsConfig hostAliases hostname subdomain runtimeClassName")
-	uncheckedOfService = setOf("loadBalancerClass appProtocol")
-	// untranslated are the fields of Cilium's and Calico's rules that only make a verdict unknown.
-	untranslated = setOf(`toFQDNs toServices toGroups fromGroups toNodes fromNodes icmps rules authentication
+	uncheckedPodFields     = setOf("dnsPolicy dnsConfig hostAliases hostname subdomain runtimeClassName")
+	uncheckedServiceFields = setOf("loadBalancerClass appProtocol")
+	// untranslatedFields are the fields of Cilium's and Calico's rules that only make a verdict unknown.
+	untranslatedFields = setOf(`toFQDNs toServices toGroups fromGroups toNodes fromNodes icmps rules authentication
 		serverNames listener http icmp notICMP notNets notPorts notProtocol notSelector
 		serviceAccounts services domains`)
 	ruleLists = setOf("ingress egress ingressDeny egressDeny")
 )
 
-// forOperators has what operators, Flux and Argo CD need to know, and no packet notices.
-const forOperators = `spec.resources spec.interval spec.retryInterval spec.timeout spec.install spec.upgrade
+// operatorOnlyFields has what operators, Flux and Argo CD need to know, and no packet notices.
+const operatorOnlyFields = `spec.resources spec.interval spec.retryInterval spec.timeout spec.install spec.upgrade
 	spec.rollback spec.uninstall spec.test spec.maxHistory spec.driftDetection spec.dependsOn spec.wait
 	spec.healthChecks spec.chart.spec.interval spec.syncPolicy.automated spec.syncPolicy.retry spec.info
 	spec.ignoreDifferences spec.revisionHistoryLimit spec.podMetadata.labels.app.kubernetes.io/version`
 
 // The fields that are evaluated, or have no effect, in kinds whose other fields are unchecked.
 var (
-	knownOfWorkload = setOf("spec.template spec.replicas spec.selector spec.workloadRef spec.revisionHistoryLimit")
-	knownOfIngress  = setOf(`spec.defaultBackend.service spec.rules.host spec.rules.http.paths.path
+	knownWorkloadFields = setOf("spec.template spec.replicas spec.selector spec.workloadRef spec.revisionHistoryLimit")
+	knownIngressFields  = setOf(`spec.defaultBackend.service spec.rules.host spec.rules.http.paths.path
 		spec.rules.http.paths.pathType spec.rules.http.paths.backend.service`)
-	knownOfRoute   = setOf("spec.hostnames spec.rules.name spec.rules.matches spec.rules.backendRefs spec.parentRefs")
-	knownOfGateway = setOf(`spec.listeners.name spec.listeners.port spec.listeners.protocol spec.listeners.hostname
+	knownRouteFields   = setOf("spec.hostnames spec.rules.name spec.rules.matches spec.rules.backendRefs spec.parentRefs")
+	knownGatewayFields = setOf(`spec.listeners.name spec.listeners.port spec.listeners.protocol spec.listeners.hostname
 		spec.listeners.allowedRoutes`)
 	// The version of a release chooses a chart. That of an operator's resource only chooses an image.
-	knownOfRelease  = setOf(forOperators)
-	knownOfOther    = setOf(forOperators + " spec.version")
-	knownOfSettings = setOf("defaults networkPolicy resolvers strictEgress failback exceptCIDRs maxEgressIPsPerNode")
+	knownReleaseFields = setOf(operatorOnlyFields)
+	knownOtherFields   = setOf(operatorOnlyFields + " spec.version")
+	knownSettings      = setOf("defaults networkPolicy resolvers strictEgress failback exceptCIDRs maxEgressIPsPerNode")
 )
 
 var (
-	// ofNetwork matches the names of the labels, annotations and ConfigMaps that configure a mesh, a network plugin,
+	// networkConfigName matches the names of the labels, annotations and ConfigMaps that configure a mesh, a network plugin,
 	// DNS or a proxy.
-	ofNetwork = regexp.MustCompile(`istio|linkerd|consul\.|kuma\.io|^kuma-|cilium|calico|\bcni\b|bandwidth|` +
+	networkConfigName = regexp.MustCompile(`istio|linkerd|consul\.|kuma\.io|^kuma-|cilium|calico|\bcni\b|bandwidth|` +
 		`metallb|coredns|kube-dns|node-local-dns|kube-proxy|ingress-nginx|traefik|(tcp|udp)-services`)
 	// inertAnnotation matches the annotations of Services and routes that no proxy or load balancer reads.
 	inertAnnotation = regexp.MustCompile(`^[^/]*$|(helm\.sh|argoproj\.io|fluxcd\.io|checksum|` +
@@ -115,7 +115,7 @@ func (p *Plan) findUnchecked() {
 		if o.group() == gatewayAPI {
 			u.whole = o.Fields
 		}
-		u.File = o.from.File
+		u.File = o.manifest.File
 		u.Content = map[string]any(content)
 		p.Unchecked = append(p.Unchecked, u)
 	}
@@ -125,51 +125,51 @@ func (p *Plan) findUnchecked() {
 // no such fields.
 func (p *Plan) uncheckedFields(o *object, u *Unchecked) Fields {
 	body := maps.Clone(o.Fields)
-	body.without("apiVersion", "kind", "metadata", "status")
+	body.remove("apiVersion", "kind", "metadata", "status")
 	failure, isReferred := p.Real.Referred[o.id()]
 	switch route, isRoute := p.Routes[o.id()]; {
 	case o.live && (o.isPart || o.is(kube.KindPod)):
 		return nil
-	case renderers[o.kind+" "+o.group()] != "" && isReferred && failure == nil:
-		u.onlyEdits, u.applies = true, directoriesOf(o)
-		return p.ofFollowed(o)
-	case renderers[o.kind+" "+o.group()] != "":
+	case renderHints[o.kind+" "+o.group()] != "" && isReferred && failure == nil:
+		u.onlyEdits, u.appliedDirs = true, directoriesOf(o)
+		return p.uncheckedInReference(o)
+	case renderHints[o.kind+" "+o.group()] != "":
 		u.Check, u.Why = finding.InputNotRead, p.whyUnread(o)
-		return p.withSources(o, except(body, knownOfRelease))
+		return p.withSources(o, withoutPaths(body, knownReleaseFields))
 	case o.pod() != nil:
 		u.onlyEdits = true
-		return ofWorkload(o, body)
+		return uncheckedInWorkload(o, body)
 	case o.is(kube.KindService):
 		u.onlyEdits = true
-		return withAnnotations(o, pick(body, uncheckedOfService))
+		return withAnnotations(o, pickNames(body, uncheckedServiceFields))
 	case isRoute && o.is("Ingress"):
 		u.onlyEdits = true
-		return withAnnotations(o, ofIngress(body))
+		return withAnnotations(o, uncheckedInIngress(body))
 	case isRoute:
 		u.onlyEdits = true
-		return withAnnotations(o, ofRoute(body, route))
-	case o.kind == "Gateway" && o.group() == gatewayAPI && p.parents[o]:
+		return withAnnotations(o, uncheckedInRoute(body, route))
+	case o.kind == "Gateway" && o.group() == gatewayAPI && p.parentGateways[o]:
 		u.onlyEdits = true
-		return withAnnotations(o, except(body, knownOfGateway))
+		return withAnnotations(o, withoutPaths(body, knownGatewayFields))
 	case o.is(kube.KindNamespace):
-		return unlessEmpty(ofMetadata(o.Fields))
+		return nilIfEmpty(networkMetadata(o.Fields))
 	case o.is("ConfigMap") && strings.Contains(o.name, agentName):
 		var settings Fields
 		_ = yaml.Unmarshal([]byte(o.Text("data", settingsFile)), &settings) // checkSettings reports the mistake
 		u.onlyEdits = true
-		return except(settings, knownOfSettings)
-	case o.is("ConfigMap") && ofNetwork.MatchString(o.name):
+		return withoutPaths(settings, knownSettings)
+	case o.is("ConfigMap") && networkConfigName.MatchString(o.name):
 		return body
-	case p.isComputed(o):
-		return unlessEmpty(ofComputed(body))
-	case o.isInert(), o.is(acting...), o.translatable():
+	case p.isTranslatedForeign(o):
+		return nilIfEmpty(untranslatedRules(body))
+	case o.isInert(), o.is(simulatedKinds...), o.isTranslatable():
 		return nil
 	}
 	u.Why = o.id() + " is not evaluated, and may affect connections"
-	return withAnnotations(o, except(body, knownOfOther))
+	return withAnnotations(o, withoutPaths(body, knownOtherFields))
 }
 
-func unlessEmpty(f Fields) Fields {
+func nilIfEmpty(f Fields) Fields {
 	if len(f) == 0 {
 		return nil
 	}
@@ -180,22 +180,22 @@ func unlessEmpty(f Fields) Fields {
 func (o *object) isInert() bool {
 	isBuiltIn := o.is(kube.Kind(o.kind)) && kube.Kind(o.kind).APIVersion() != ""
 	return inertGroups[o.group()] || inertKinds[o.kind] || isStaged(o) ||
-		(isBuiltIn && !o.is(acting...) && !o.is("Ingress", "IngressClass", kube.KindServiceCIDR, kube.KindEgressGroup))
+		(isBuiltIn && !o.is(simulatedKinds...) && !o.is("Ingress", "IngressClass", kube.KindServiceCIDR, kube.KindEgressGroup))
 }
 
-func (p *Plan) isComputed(o *object) bool {
+func (p *Plan) isTranslatedForeign(o *object) bool {
 	return strings.HasSuffix(o.kind, "NetworkPolicy") &&
-		slices.ContainsFunc(p.Foreign, func(f Foreign) bool { return f.Computed != nil && p.sources[f.ID] == o })
+		slices.ContainsFunc(p.Foreign, func(f Foreign) bool { return f.Computed != nil && p.customObjects[f.ID] == o })
 }
 
-// ofComputed returns the rules of a policy of Cilium or Calico that are not translated completely. Such a rule is
+// untranslatedRules returns the rules of a policy of Cilium or Calico that are not translated completely. Such a rule is
 // unchecked as a whole. A rule that lets Cilium see all DNS traffic matters only beside rules with domain names.
-func ofComputed(body Fields) Fields {
-	hasNames := len(pick(body, setOf("toFQDNs"))) > 0
+func untranslatedRules(body Fields) Fields {
+	hasNames := len(pickNames(body, setOf("toFQDNs"))) > 0
 	isUntranslated := func(_, name string, v any) (keep, drop bool) {
 		text, isText := v.(string)
 		isSelector := isText && (name == "selector" || name == "namespaceSelector")
-		return untranslated[name] || (isSelector && !policy.IsCalicoSelectorUnderstood(text, name != "selector")),
+		return untranslatedFields[name] || (isSelector && !policy.IsCalicoSelectorUnderstood(text, name != "selector")),
 			name == "rules" && !hasNames && asJSON(v) == `[{"dns":[{"matchPattern":"*"}]}]`
 	}
 	return filter(body, func(path, name string, v any) (keep, drop bool) {
@@ -207,31 +207,31 @@ func ofComputed(body Fields) Fields {
 	})
 }
 
-func ofWorkload(o *object, body Fields) Fields {
-	pod := ofMetadata(o.pod())
+func uncheckedInWorkload(o *object, body Fields) Fields {
+	pod := networkMetadata(o.pod())
 	out := Fields{}
 	spec := maps.Clone(o.pod().Map("spec"))
-	maps.DeleteFunc(spec, func(key string, v any) bool { return !uncheckedOfPod[key] || v == "ClusterFirst" })
+	maps.DeleteFunc(spec, func(key string, v any) bool { return !uncheckedPodFields[key] || v == "ClusterFirst" })
 	pod["spec"] = map[string]any(spec)
 	switch {
 	case o.is(kube.KindPod):
 		return pod
 	case o.is(kube.KindStatefulSet):
-		out.make("spec")["serviceName"] = o.Text("spec", "serviceName")
+		out.ensureMap("spec")["serviceName"] = o.Text("spec", "serviceName")
 	case kube.Kind(o.kind).APIVersion() == "":
-		out = except(body, knownOfWorkload)
+		out = withoutPaths(body, knownWorkloadFields)
 	}
-	out.make("spec")["template"] = map[string]any(pod)
+	out.ensureMap("spec")["template"] = map[string]any(pod)
 	return out
 }
 
-// ofMetadata returns the labels and annotations that configure the network.
-func ofMetadata(o Fields) Fields {
+// networkMetadata returns the labels and annotations that configure the network.
+func networkMetadata(o Fields) Fields {
 	out := Fields{}
 	for _, field := range []string{"labels", "annotations"} {
 		for key, value := range o.Map("metadata", field) {
-			if ofNetwork.MatchString(key) && !strings.HasPrefix(key, "checksum/") {
-				out.make("metadata", field)[key] = value
+			if networkConfigName.MatchString(key) && !strings.HasPrefix(key, "checksum/") {
+				out.ensureMap("metadata", field)[key] = value
 			}
 		}
 	}
@@ -240,65 +240,65 @@ func ofMetadata(o Fields) Fields {
 
 // withAnnotations adds to some fields the annotations of an object that a controller may read.
 func withAnnotations(o *object, fields Fields) Fields {
-	maps.Copy(fields, ofMetadata(o.Fields))
+	maps.Copy(fields, networkMetadata(o.Fields))
 	for key, value := range o.Map("metadata", "annotations") {
 		if !inertAnnotation.MatchString(key) {
-			fields.make("metadata", "annotations")[key] = value
+			fields.ensureMap("metadata", "annotations")[key] = value
 		}
 	}
 	return fields
 }
 
-// ofIngress returns the unchecked fields of an Ingress. They include each rule and path that leads to no Service, because
+// uncheckedInIngress returns the unchecked fields of an Ingress. They include each rule and path that leads to no Service, because
 // it still takes requests.
-func ofIngress(body Fields) Fields {
-	out := except(body, knownOfIngress)
+func uncheckedInIngress(body Fields) Fields {
+	out := withoutPaths(body, knownIngressFields)
 	if backend := body.Map("spec", "defaultBackend"); backend != nil && serviceOfIngress(backend) == nil {
-		out.make("spec")["defaultBackend"] = map[string]any(backend)
+		out.ensureMap("spec")["defaultBackend"] = map[string]any(backend)
 	}
 	for i, rule := range body.Maps("spec", "rules") {
 		paths := rule.Maps("http", "paths")
 		if len(paths) == 0 {
-			out.make("spec")[fmt.Sprintf("rules[%d]", i)] = map[string]any(rule)
+			out.ensureMap("spec")[fmt.Sprintf("rules[%d]", i)] = map[string]any(rule)
 		}
 		for k, path := range paths {
 			if serviceOfIngress(path.Map("backend")) == nil {
-				out.make("spec")[fmt.Sprintf("rules[%d].host", i)] = rule.Text("host")
-				out.make("spec")[fmt.Sprintf("rules[%d].http.paths[%d]", i, k)] = map[string]any(path)
+				out.ensureMap("spec")[fmt.Sprintf("rules[%d].host", i)] = rule.Text("host")
+				out.ensureMap("spec")[fmt.Sprintf("rules[%d].http.paths[%d]", i, k)] = map[string]any(path)
 			}
 		}
 	}
 	return out
 }
 
-// ofRoute returns the unchecked fields of a route of the Gateway API.
-func ofRoute(body Fields, route Route) Fields {
-	out := except(body, knownOfRoute)
+// uncheckedInRoute returns the unchecked fields of a route of the Gateway API.
+func uncheckedInRoute(body Fields, route Route) Fields {
+	out := withoutPaths(body, knownRouteFields)
 	if route.HasAbsentParent {
-		out.make("spec")["parentRefs"] = body.List("spec", "parentRefs")
+		out.ensureMap("spec")["parentRefs"] = body.List("spec", "parentRefs")
 	}
 	for i, rule := range body.Maps("spec", "rules") {
 		// A rule without a backend still takes its requests, and the Gateway answers them with an error.
 		if !slices.ContainsFunc(rule.Maps("backendRefs"),
 			func(ref Fields) bool { return ref["weight"] != float64(0) }) {
-			out.make("spec")[fmt.Sprintf("rules[%d]", i)] = map[string]any(rule)
+			out.ensureMap("spec")[fmt.Sprintf("rules[%d]", i)] = map[string]any(rule)
 		}
 		for k, ref := range rule.Maps("backendRefs") {
 			if at := fmt.Sprintf("rules[%d].backendRefs[%d]", i, k); !isService(ref) || ref["port"] == nil {
-				out.make("spec")[at] = map[string]any(ref)
+				out.ensureMap("spec")[at] = map[string]any(ref)
 			} else if ref["filters"] != nil {
-				out.make("spec")[at+".filters"] = ref["filters"]
+				out.ensureMap("spec")[at+".filters"] = ref["filters"]
 			}
 		}
 	}
 	return out
 }
 
-// ofFollowed returns what decides whether, where and from which revision Flux or Argo CD applies a rendered source.
-func (p *Plan) ofFollowed(o *object) Fields {
+// uncheckedInReference returns what decides whether, where and from which revision Flux or Argo CD applies a rendered source.
+func (p *Plan) uncheckedInReference(o *object) Fields {
 	spec := maps.Clone(o.Map("spec"))
-	spec.without("values", "template") // the Applications of a set are objects of their own
-	out := pick(Fields{"spec": map[string]any(spec)}, setOf("suspend kubeConfig server plugin"))
+	spec.remove("values", "template") // the Applications of a set are objects of their own
+	out := pickNames(Fields{"spec": map[string]any(spec)}, setOf("suspend kubeConfig server plugin"))
 	out["cluster"] = o.Text("spec", "destination", "name")
 	for i, source := range append(o.Maps("spec", "sources"), o.Map("spec", "source")) {
 		if source.Text("chart") == "" && source.Text("targetRevision") != "" {
@@ -344,7 +344,7 @@ func (p *Plan) sourcesOf(o *object) (out []*object) {
 		[]Fields{spec.Map("sourceRef"), spec.Map("chartRef"), spec.Map("chart", "spec", "sourceRef")})
 	for _, ref := range refs {
 		id := ref.Text("kind") + " " + cmp.Or(ref.Text("namespace"), o.namespace) + "/" + ref.Text("name")
-		if source := cmp.Or(p.named[id], p.sources[id]); source != nil {
+		if source := cmp.Or(p.byID[id], p.customObjects[id]); source != nil {
 			out = append(out, source)
 		}
 	}
@@ -356,22 +356,22 @@ func contentOf(o *object) any {
 	if o.kind == "Secret" {
 		return fmt.Sprintf("%x", sha256.Sum256([]byte(asJSON(o.Fields["data"], o.Fields["stringData"]))))
 	}
-	return map[string]any(except(Fields{"spec": o.Fields["spec"], "data": o.Fields["data"]}, knownOfRelease))
+	return map[string]any(withoutPaths(Fields{"spec": o.Fields["spec"], "data": o.Fields["data"]}, knownReleaseFields))
 }
 
-// hide notes that an object replaces another one with the same name.
-func (p *Plan) hide(hidden, by *object) {
+// recordHiddenCopy notes that an object replaces another one with the same name.
+func (p *Plan) recordHiddenCopy(hidden, by *object) {
 	if hidden.live || by.live || (hidden.isInert() && hidden.template() == nil && !hidden.is("ConfigMap")) {
 		return
 	}
 	p.Unchecked = append(p.Unchecked, Unchecked{Key: "copy of " + by.id(), Check: finding.DuplicateObject,
-		Object: by.id(), File: hidden.from.File, Line: hidden.from.Line(""), Content: map[string]any(hidden.Fields),
+		Object: by.id(), File: hidden.manifest.File, Line: hidden.manifest.Line(""), Content: map[string]any(hidden.Fields),
 		Why:         "this copy of " + by.id() + " is hidden by a later one",
 		isRedundant: len(changedFields(hidden.Fields, by.Fields, false)) == 0})
 }
 
-// except returns a copy of some fields without those at some paths, which have no indexes.
-func except(f Fields, paths map[string]bool) Fields {
+// withoutPaths returns a copy of some fields without those at some paths, which have no indexes.
+func withoutPaths(f Fields, paths map[string]bool) Fields {
 	return filter(f, func(path, _ string, v any) (keep, drop bool) {
 		fields, _ := v.(map[string]any)
 		entries, _ := v.([]any)
@@ -379,8 +379,8 @@ func except(f Fields, paths map[string]bool) Fields {
 	})
 }
 
-// pick returns the fields that have some names, at any depth.
-func pick(f Fields, names map[string]bool) Fields {
+// pickNames returns the fields that have some names, at any depth.
+func pickNames(f Fields, names map[string]bool) Fields {
 	return filter(f, func(_, name string, _ any) (keep, drop bool) { return names[name], false })
 }
 

@@ -12,8 +12,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// findUnknowable notes the Services whose endpoints may be missing from the input only.
-func (p *Plan) findUnknowable() {
+// findUnknownEndpoints notes the Services whose endpoints may be missing from the input only.
+func (p *Plan) findUnknownEndpoints() {
 	pods := false
 	endpoints := false
 	for _, o := range p.all {
@@ -21,10 +21,10 @@ func (p *Plan) findUnknowable() {
 		endpoints = endpoints || o.is(kube.KindEndpoints, kube.KindEndpointSlice)
 		if o.template() == nil && kube.Kind(o.kind).APIVersion() == "" &&
 			o.Number("spec", "replicas")+o.Number("spec", "instances") > 0 {
-			p.operated = append(p.operated, o)
+			p.operatorResources = append(p.operatorResources, o)
 		}
 	}
-	p.findOperatedSelectors()
+	p.findOperatorSelectors()
 	for _, o := range p.kept {
 		selector := o.Map("spec", "selector")
 		switch selects := len(selector) > 0; {
@@ -34,15 +34,15 @@ func (p *Plan) findUnknowable() {
 		case selects && o.live && !pods:
 			p.Unknowable[o.key()] = "the dump has no Pods: kubectl get pods, too"
 		case selects && !o.live:
-			if creator := p.creatorOf(kube.KindPod, o.namespace, selector); creator != "" && !p.nearlySelects(o) {
+			if creator := p.possibleCreator(kube.KindPod, o.namespace, selector); creator != "" && !p.nearlySelects(o) {
 				p.Unknowable[o.key()] = "its Pods may be those of " + creator
 			}
 		}
 	}
 }
 
-// findOperatedSelectors notes the selectors of NetworkPolicies that describe the Pods of an operator.
-func (p *Plan) findOperatedSelectors() {
+// findOperatorSelectors notes the selectors of NetworkPolicies that describe the Pods of an operator.
+func (p *Plan) findOperatorSelectors() {
 	p.SelectsOperated = map[string]bool{}
 	for _, o := range p.kept {
 		if !o.is(kube.KindNetworkPolicy) {
@@ -58,7 +58,7 @@ func (p *Plan) findOperatedSelectors() {
 				}
 				return resource.namespace == o.namespace && mentions(selector, resource)
 			}
-			p.SelectsOperated[o.id()+" "+field] = slices.ContainsFunc(p.operated, describes)
+			p.SelectsOperated[o.id()+" "+field] = slices.ContainsFunc(p.operatorResources, describes)
 		}
 		note("spec.podSelector", o.Map("spec", "podSelector", "matchLabels"))
 		for _, names := range [][2]string{{"ingress", "from"}, {"egress", "to"}} {
@@ -74,9 +74,9 @@ func (p *Plan) findOperatedSelectors() {
 	}
 }
 
-// creatorOf names what may create objects with some labels that the input does not show, or returns "".
-func (p *Plan) creatorOf(kind kube.Kind, namespace string, selector Fields) string {
-	for _, o := range p.operated {
+// possibleCreator names what may create objects with some labels that the input does not show, or returns "".
+func (p *Plan) possibleCreator(kind kube.Kind, namespace string, selector Fields) string {
+	for _, o := range p.operatorResources {
 		// The Prometheus operator creates one Service for each of its kinds, with a label such as operated-prometheus.
 		if kind == kube.KindService && o.group() == monitoringAPI &&
 			!strings.Contains(fmt.Sprint(selector), "operate") {
@@ -86,7 +86,7 @@ func (p *Plan) creatorOf(kind kube.Kind, namespace string, selector Fields) stri
 			return o.id() + ", which an operator starts"
 		}
 	}
-	if namespace == "kube-system" && isOfSystem(selector) {
+	if namespace == "kube-system" && selectsSystemComponent(selector) {
 		return "Kubernetes itself"
 	}
 	var values []string
@@ -99,12 +99,12 @@ func (p *Plan) creatorOf(kind kube.Kind, namespace string, selector Fields) stri
 // UnreadIn names a part of the input that was not read, and that may create an object in a namespace, or returns "".
 // The names, if any, are that of the object, or the values of its labels.
 func (p *Plan) UnreadIn(namespace string, names ...string) string {
-	for _, o := range p.unread {
+	for _, o := range p.unreadReferences {
 		target := cmp.Or(o.Text("spec", "targetNamespace"), o.Text("spec", "destination", "namespace"))
 		if o.kind == "HelmRelease" {
 			target = cmp.Or(target, o.namespace)
 		}
-		if (target == "" || target == namespace) && (names == nil || mayName(o, names)) {
+		if (target == "" || target == namespace) && (names == nil || mayGenerateName(o, names)) {
 			return o.id() + ", which was not rendered"
 		}
 	}
@@ -114,9 +114,9 @@ func (p *Plan) UnreadIn(namespace string, names ...string) string {
 	return ""
 }
 
-// mayName reports whether a release may give an object one of some names. Charts build names and labels from their own
+// mayGenerateName reports whether a release may give an object one of some names. Charts build names and labels from their own
 // name, that of the release, and the values, so one word of a name must be among those.
-func mayName(release *object, names []string) bool {
+func mayGenerateName(release *object, names []string) bool {
 	spec := release.Map("spec")
 	chart := cmp.Or(spec.Text("chart", "spec", "chart"), spec.Text("chartRef", "name"), spec.Text("source", "chart"))
 	if chart == "" {
@@ -135,8 +135,8 @@ func mayName(release *object, names []string) bool {
 var systemComponents = []string{"kube-apiserver", "apiserver", "kube-controller-manager", "kube-scheduler", "etcd",
 	"kube-proxy", "kube-dns", "kubelet"}
 
-// isOfSystem reports whether a selector names a component of Kubernetes.
-func isOfSystem(selector Fields) bool {
+// selectsSystemComponent reports whether a selector names a component of Kubernetes.
+func selectsSystemComponent(selector Fields) bool {
 	return slices.Contains(systemComponents, cmp.Or(selector.Text("component"), selector.Text("k8s-app")))
 }
 
@@ -161,14 +161,14 @@ func (p *Plan) nearlySelects(svc *object) bool {
 		if o.template() != nil && o.key() == svc.key() {
 			return true
 		}
-		slips := 0
+		typos := 0
 		labels := o.pod().Map("metadata", "labels")
 		for key := range selector {
 			if labels[key] == nil || o.namespace != svc.namespace {
 				return false
 			}
-			slips += spelling.Distance(selector.Text(key), labels.Text(key))
+			typos += spelling.Distance(selector.Text(key), labels.Text(key))
 		}
-		return slips <= 2
+		return typos <= 2
 	})
 }

@@ -20,11 +20,11 @@ const (
 	kindCronJob kube.Kind = "CronJob"
 )
 
-// native are the workloads that the simulated cluster has controllers for.
-var native = []kube.Kind{kube.KindDeployment, kube.KindReplicaSet, kube.KindStatefulSet, kube.KindDaemonSet}
+// nativeWorkloadKinds are the workloads that the simulated cluster has controllers for.
+var nativeWorkloadKinds = []kube.Kind{kube.KindDeployment, kube.KindReplicaSet, kube.KindStatefulSet, kube.KindDaemonSet}
 
-// scaled are custom resources that are known to keep replicas of a template running.
-var scaled = []string{"Rollout", "DeploymentConfig", "CloneSet"}
+// scalableCustomKinds are custom resources that are known to keep replicas of a template running.
+var scalableCustomKinds = []string{"Rollout", "DeploymentConfig", "CloneSet"}
 
 // spec returns the part of a workload that has its template.
 func (o *object) spec() Fields {
@@ -38,23 +38,23 @@ func (o *object) spec() Fields {
 func (o *object) template() Fields {
 	t := o.spec().Map("template")
 	switch {
-	case o.is(native...) && t == nil:
+	case o.is(nativeWorkloadKinds...) && t == nil:
 		return Fields{} // the API says what is missing
-	case o.is(native...), o.is(kindJob, kindCronJob, "ReplicationController"),
-		(slices.Contains(scaled, o.kind) || o.Number("spec", "replicas") > 0) && len(t.List("spec", "containers")) > 0:
+	case o.is(nativeWorkloadKinds...), o.is(kindJob, kindCronJob, "ReplicationController"),
+		(slices.Contains(scalableCustomKinds, o.kind) || o.Number("spec", "replicas") > 0) && len(t.List("spec", "containers")) > 0:
 		return t
 	}
 	return nil
 }
 
-// borrowTemplates gives each Argo Rollout with a workloadRef the Pod template of the workload that it refers to.
-func (p *Plan) borrowTemplates() {
+// resolveWorkloadRefs gives each Argo Rollout with a workloadRef the Pod template of the workload that it refers to.
+func (p *Plan) resolveWorkloadRefs() {
 	for _, o := range p.all {
 		ref := o.Map("spec", "workloadRef")
 		if o.kind != "Rollout" || ref == nil || o.template() != nil {
 			continue
 		}
-		if from := p.named[ref.Text("kind")+" "+o.namespace+"/"+ref.Text("name")]; from != nil && from.is(native...) {
+		if from := p.byID[ref.Text("kind")+" "+o.namespace+"/"+ref.Text("name")]; from != nil && from.is(nativeWorkloadKinds...) {
 			o.Map("spec")["template"] = runtime.DeepCopyJSON(from.template())
 			from.isPart = true
 		}
@@ -81,29 +81,29 @@ func (o *object) replicas() int {
 	return max(0, o.spec().Number(field))
 }
 
-// takeWorkload has a workload start its Pods. One of a kind that the cluster has no controller for becomes a
+// keepWorkload has a workload start its Pods. One of a kind that the cluster has no controller for becomes a
 // ReplicaSet. dumped is set if the input has the Pods of other workloads.
-func (p *Plan) takeWorkload(o *object, dumped bool) {
+func (p *Plan) keepWorkload(o *object, dumped bool) {
 	if o.is(kindJob, kindCronJob) && (o.Map("spec")["suspend"] == true ||
 		(o.live && (dumped || (o.is(kindJob) && o.Number("status", "active") == 0)))) {
-		p.left[idleJob]++
+		p.omittedCounts[idleJob]++
 		return
 	}
 	given := o.id()
 	w := p.workloadOf(o)
 	if name := o.Text("spec", "serviceName"); o.is(kube.KindStatefulSet) && name != "" && !o.live &&
-		p.named["Service "+o.namespace+"/"+name] == nil {
+		p.byID["Service "+o.namespace+"/"+name] == nil {
 		p.warn(finding.NoGoverningService, o, "spec.serviceName", "%s: spec.serviceName is %q, and the input has no "+
 			"such Service: its Pods have no DNS names", given, name)
 	}
-	if !o.is(native...) {
+	if !o.is(nativeWorkloadKinds...) {
 		template := o.template()
 		replicas := o.replicas()
-		labels := template.make("metadata", "labels")
+		labels := template.ensureMap("metadata", "labels")
 		if len(labels) == 0 {
 			labels["towtank/workload"] = strings.ToLower(o.kind)
 		}
-		o = &object{from: o.from, kind: string(kube.KindReplicaSet), namespace: o.namespace, name: o.name, live: o.live,
+		o = &object{manifest: o.manifest, kind: string(kube.KindReplicaSet), namespace: o.namespace, name: o.name, live: o.live,
 			Fields: Fields{
 				"apiVersion": "apps/v1", "kind": string(kube.KindReplicaSet), "metadata": map[string]any{},
 				"spec": map[string]any{
@@ -120,9 +120,9 @@ func (p *Plan) takeWorkload(o *object, dumped bool) {
 	if o.id() != given {
 		p.GivenAs[o.id()], p.workloads[o.id()] = given, w
 	}
-	p.kept, p.pods = append(p.kept, o), p.pods+o.replicas()
-	if p.pods > MaxPods && len(p.errs) == 0 {
-		p.refuse(o, "spec.replicas", "found %d Pods with these, allowed: %d in all", p.pods, MaxPods)
+	p.kept, p.podCount = append(p.kept, o), p.podCount+o.replicas()
+	if p.podCount > MaxPods && len(p.errs) == 0 {
+		p.refuse(o, "spec.replicas", "found %d Pods with these, allowed: %d in all", p.podCount, MaxPods)
 	}
 }
 
@@ -134,21 +134,21 @@ func (p *Plan) nameTaken(o *object, given string) bool {
 	for _, kind := range []string{"StatefulSet ", "Deployment ", "ReplicaSet "} {
 		if id := kind + o.key(); id == given {
 			break
-		} else if p.named[id] != nil || p.GivenAs[id] != "" {
+		} else if p.byID[id] != nil || p.GivenAs[id] != "" {
 			return true
 		}
 	}
 	for i := range min(o.replicas(), MaxPods) {
-		if p.named[fmt.Sprint("Pod ", o.key(), "-", i)] != nil {
+		if p.byID[fmt.Sprint("Pod ", o.key(), "-", i)] != nil {
 			return true
 		}
 	}
 	return false
 }
 
-// listen declares the ports on which processes listen without saying so, by the rule in sim/kube/listen.go. The fields
+// declareListeningPorts declares the ports on which processes listen without saying so, by the rule in sim/kube/listen.go. The fields
 // that the rule reads do not all go into the cluster.
-func (p *Plan) listen() {
+func (p *Plan) declareListeningPorts() {
 	label := func(o *object, key string, value any) string { return fmt.Sprint(o.namespace, "/", key, "=", value) }
 	services := map[string][]*object{} // by one label of their selectors
 	for _, o := range p.kept {
@@ -167,7 +167,7 @@ func (p *Plan) listen() {
 				containers = append(containers, c)
 			}
 		}
-		spec := forListening(containers)
+		spec := listeningSpec(containers)
 		open := map[kube.PodPort]bool{}
 		for _, declared := range kube.ServedPorts(&corev1.Pod{Spec: *spec}) {
 			declared.Name = ""
@@ -202,7 +202,7 @@ func (p *Plan) listen() {
 				if !selects(svc.Map("spec", "selector"), labels) {
 					continue
 				}
-				for _, at := range kube.TargetPorts(converted[corev1.ServiceSpec](svc.Map("spec"), "ports")) {
+				for _, at := range kube.TargetPorts(convertFields[corev1.ServiceSpec](svc.Map("spec"), "ports")) {
 					if declare(containers[0], at) {
 						p.workloadOf(o).Undeclared = true
 					}
@@ -212,18 +212,18 @@ func (p *Plan) listen() {
 	}
 }
 
-// forListening returns a Pod's spec with what the rule for listening reads of its containers.
-func forListening(containers []Fields) *corev1.PodSpec {
+// listeningSpec returns a Pod's spec with what the rule for listening reads of its containers.
+func listeningSpec(containers []Fields) *corev1.PodSpec {
 	spec := &corev1.PodSpec{}
 	for _, c := range containers {
-		spec.Containers = append(spec.Containers, *converted[corev1.Container](c,
+		spec.Containers = append(spec.Containers, *convertFields[corev1.Container](c,
 			"name", "ports", "command", "args", "env", "readinessProbe", "livenessProbe", "startupProbe"))
 	}
 	return spec
 }
 
-// converted returns some fields as a Go type. It skips a field that is malformed, which the API server reports later.
-func converted[T any](from Fields, names ...string) *T {
+// convertFields returns some fields as a Go type. It skips a field that is malformed, which the API server reports later.
+func convertFields[T any](from Fields, names ...string) *T {
 	out := new(T)
 	fields := map[string]any{}
 	for _, name := range names {

@@ -9,7 +9,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-func planned(t *testing.T, documents ...string) *Plan {
+func mustPlan(t *testing.T, documents ...string) *Plan {
 	t.Helper()
 	p, err := New("", lang.Manifest{Name: "in", Data: []byte(strings.Join(documents, "\n---\n"))})
 	if err != nil {
@@ -33,10 +33,10 @@ func podWith(name, spec, container string) string {
 	return manifest("v1", "Pod", "name: "+name, "spec: {"+spec+" containers: [{name: c, image: x, "+container+"}]}")
 }
 
-func TestWorldHasWhatTheInputSaysOfAddresses(t *testing.T) {
+func TestWorldHasTheAddressesOfTheInput(t *testing.T) {
 	node := manifest("v1", "Node", "name: a",
 		"spec: {podCIDR: 10.1.0.0/24}, status: {addresses: [{type: InternalIP, address: 192.168.0.1}]}")
-	p := planned(t, node,
+	p := mustPlan(t, node,
 		manifest("v1", "Pod", "name: dumped",
 			"spec: {nodeName: a, containers: [{name: c, image: x}]}, status: {podIP: 10.9.0.7}"),
 		podWith("own", "dnsPolicy: None, dnsConfig: {nameservers: [192.0.2.53]},", ""),
@@ -57,13 +57,13 @@ func TestWorldHasWhatTheInputSaysOfAddresses(t *testing.T) {
 	expect(t, "PodNetworks", p.PodNetworks, "[10.1.0.0/24]")
 	expect(t, "APIServer", p.APIServer, "[192.168.0.1:6443 192.168.0.2:6443]")
 	expect(t, "APIServerIPs", p.APIServerIPs, "[10.96.0.1]")
-	if p := planned(t, node, podWith("p", "nodeName: b,", "")); p.PodNetworks != nil {
+	if p := mustPlan(t, node, podWith("p", "nodeName: b,", "")); p.PodNetworks != nil {
 		t.Errorf("found the Pod networks %s, though that of node b is not known", p.PodNetworks)
 	}
 }
 
-func TestCalled(t *testing.T) {
-	p := planned(t,
+func TestAPIServerBackends(t *testing.T) {
+	p := mustPlan(t,
 		manifest("admissionregistration.k8s.io/v1", "MutatingWebhookConfiguration", "name: m", `webhooks: [
   {name: a, clientConfig: {url: "https://example.org"}},
   {name: b, clientConfig: {service: {name: hook, namespace: ops}}}]`),
@@ -119,7 +119,7 @@ func TestForeign(t *testing.T) {
 		{"projectcalico.org/v3 StagedNetworkPolicy", "spec: {}", ""},
 	} {
 		apiVersion, kind, _ := strings.Cut(c.kind, " ")
-		p := planned(t, manifest("networking.k8s.io/v1", "NetworkPolicy", "name: p, namespace: shop", "spec: {}"),
+		p := mustPlan(t, manifest("networking.k8s.io/v1", "NetworkPolicy", "name: p, namespace: shop", "spec: {}"),
 			manifest(apiVersion, kind, "name: p, namespace: shop", c.body))
 		var got []string
 		for _, f := range p.Foreign {
@@ -182,14 +182,14 @@ func TestNeeds(t *testing.T) {
 			"data/db:5432 key b.json of ConfigMap default/files",
 	} {
 		pod := podWith("p", "volumes: [{name: v, configMap: {name: files}}],", container)
-		p := planned(t, append(slices.Clone(around), pod)...)
+		p := mustPlan(t, append(slices.Clone(around), pod)...)
 		var got []string
 		for _, n := range p.Needs {
 			got = append(got, fmt.Sprintf("%s/%s:%d %s", n.Namespace, n.Service, n.Port, n.Source))
 		}
 		expect(t, container, strings.Join(got, ", "), want)
 	}
-	p := planned(t, around[0], manifest("batch/v1", "CronJob", "name: j",
+	p := mustPlan(t, around[0], manifest("batch/v1", "CronJob", "name: j",
 		`spec: {jobTemplate: {spec: {template: {spec: {
   containers: [{name: c, image: x}],
   initContainers: [{name: i, image: x, args: ["web:80"]}]}}}}}`))
@@ -198,7 +198,7 @@ func TestNeeds(t *testing.T) {
 
 func TestAdminPoliciesBecomeClusterPolicies(t *testing.T) {
 	const api = "policy.networking.k8s.io/v1alpha1"
-	p := planned(t,
+	p := mustPlan(t,
 		manifest(api, "AdminNetworkPolicy", "name: default", `spec: {priority: 7, subject: {namespaces: {}},
   ingress: [{action: Allow, from: [{namespaces: {}}],
     ports: [{portNumber: {port: 80}}, {namedPort: a}, {portRange: {protocol: UDP, start: 1, end: 2}}]}]}`),
@@ -218,18 +218,18 @@ func TestAdminPoliciesBecomeClusterPolicies(t *testing.T) {
 		`in:1: BaselineAdminNetworkPolicy default: spec.egress[0].action: found "Pass", allowed: Allow, Deny`)
 }
 
-func TestRolloutBorrowsTheTemplateOfItsDeployment(t *testing.T) {
-	p := planned(t, manifest("argoproj.io/v1alpha1", "Rollout", "name: web",
+func TestRolloutUsesTheTemplateOfItsDeployment(t *testing.T) {
+	p := mustPlan(t, manifest("argoproj.io/v1alpha1", "Rollout", "name: web",
 		"spec: {replicas: 2, workloadRef: {kind: Deployment, name: web}}"),
 		manifest("apps/v1", "Deployment", "name: web",
 			"spec: {replicas: 0, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: x}]}}}"))
 	expect(t, "GivenAs", p.GivenAs, "map[ReplicaSet default/web-rollout:Rollout default/web]")
-	expect(t, "Pods", p.pods, "2")
+	expect(t, "Pods", p.podCount, "2")
 	expect(t, "Untriable", p.Untriable(), "<nil>")
 }
 
-func TestUntriableSaysWhatToRender(t *testing.T) {
-	p := planned(t, manifest("helm.toolkit.fluxcd.io/v2", "HelmRelease", "name: shop", "spec: {}"))
+func TestErrorExplainsWhatToRender(t *testing.T) {
+	p := mustPlan(t, manifest("helm.toolkit.fluxcd.io/v2", "HelmRelease", "name: shop", "spec: {}"))
 	expect(t, "error", p.Untriable(),
 		`in: nothing to try: no Pod and no Service come of the input, which has 1 HelmRelease
 in:1: HelmRelease default/shop: render its chart with helm template
