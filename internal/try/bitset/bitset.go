@@ -1,4 +1,5 @@
-// Package bitset has sets of small numbers, for the Pods and the clients of towtank try.
+// Package bitset implements sets of small non-negative integers. towtank try uses them for the indexes of Pods and
+// clients.
 package bitset
 
 import (
@@ -7,7 +8,8 @@ import (
 	"slices"
 )
 
-// Set is a set of Pods or of clients, by their indexes. Only add changes a set; the other methods return a new one.
+// Set is a set of indexes, stored as a bitmap. The zero value is empty. Only Add modifies a set; the set operations
+// return a new one.
 type Set []uint64
 
 func (s Set) word(i int) uint64 {
@@ -17,8 +19,10 @@ func (s Set) word(i int) uint64 {
 	return 0
 }
 
+// Has reports whether i is in s.
 func (s Set) Has(i int) bool { return s.word(i/64)&(1<<(i%64)) != 0 }
 
+// Add inserts i into s.
 func (s *Set) Add(i int) {
 	if missing := i/64 + 1 - len(*s); missing > 0 {
 		*s = append(*s, make(Set, missing)...)
@@ -26,6 +30,7 @@ func (s *Set) Add(i int) {
 	(*s)[i/64] |= 1 << (i % 64)
 }
 
+// Or returns the union of s and t.
 func (s Set) Or(t Set) Set {
 	out := make(Set, max(len(s), len(t)))
 	for i := range out {
@@ -34,6 +39,7 @@ func (s Set) Or(t Set) Set {
 	return out
 }
 
+// And returns the intersection of s and t.
 func (s Set) And(t Set) Set {
 	out := make(Set, min(len(s), len(t)))
 	for i := range out {
@@ -42,6 +48,7 @@ func (s Set) And(t Set) Set {
 	return out
 }
 
+// Without returns the members of s that are not in t.
 func (s Set) Without(t Set) Set {
 	out := make(Set, len(s))
 	for i := range out {
@@ -60,8 +67,10 @@ func (s Set) Contains(t Set) bool {
 	return true
 }
 
+// Empty reports whether s has no members.
 func (s Set) Empty() bool { return !slices.ContainsFunc(s, func(w uint64) bool { return w != 0 }) }
 
+// Len returns the number of members.
 func (s Set) Len() (n int) {
 	for _, w := range s {
 		n += bits.OnesCount64(w)
@@ -82,7 +91,7 @@ func (s Set) All() iter.Seq[int] {
 	}
 }
 
-// First returns the smallest member, or -1.
+// First returns the smallest member, or -1 if s is empty.
 func (s Set) First() int {
 	for i := range s.All() {
 		return i
@@ -90,12 +99,14 @@ func (s Set) First() int {
 	return -1
 }
 
+// Of returns the set that contains only i.
 func Of(i int) (s Set) {
 	s.Add(i)
 	return s
 }
 
-// Refine splits each class that has members both inside and outside a set.
+// Refine splits each of classes that has members both inside and outside by. The outside part replaces the class in
+// place, and the inside part is appended. It returns the updated slice.
 func Refine(classes []Set, by Set) []Set {
 	for i, class := range classes {
 		var inside, outside uint64

@@ -1,5 +1,5 @@
-// Package finding has the one type in which every stage of towtank try reports a problem. Package checks describes the
-// checks that findings belong to.
+// Package finding defines Finding, the type in which every stage of towtank try reports a problem. Package checks
+// describes the checks that findings belong to.
 package finding
 
 import (
@@ -7,27 +7,27 @@ import (
 	"strings"
 )
 
-// Level says how grave a finding is.
+// Level is the severity of a finding.
 type Level string
 
-// The levels. An error always fails, a warning fails with --strict, and a note never does.
+// The levels. An error always makes the command fail, a warning does so with --strict, and a note never does.
 const (
 	Error   Level = "error"
 	Warning Level = "warning"
 	Note    Level = "note"
 )
 
-// Finding is something that a reviewer should see beside a line of the input.
+// Finding is a problem or a note for the reviewer, usually attached to a line of the input.
 type Finding struct {
-	// Check is the ID of a check, and Level is usually that of the check.
+	// Check is the ID of the check that reports the finding. Level is usually that check's level.
 	Check string `json:"check"`
 	Level Level  `json:"level"`
-	// Object is what to change, as in "Service shop/db", and Others are the objects that suffer from it.
+	// Object is the ID of the object to fix, as in "Service shop/db". Others are the objects that the problem affects.
 	Object string   `json:"object,omitempty"`
 	Field  string   `json:"field,omitempty"`
 	Others []string `json:"others,omitempty"`
 	Text   string   `json:"text"`
-	// File is "" if the input has no line for it.
+	// File is "" if the finding has no position in the input.
 	File string `json:"file,omitempty"`
 	Line int    `json:"line,omitempty"`
 	// Old is set if the earlier version of a comparison has the same finding.
@@ -35,17 +35,19 @@ type Finding struct {
 
 	// NotChecked is set if the finding is about a change that was not evaluated.
 	NotChecked bool `json:"notChecked,omitempty"`
-	// Key tells apart the findings that a check has about the same objects. It must stay the same if lines or rules
-	// move, and if other objects change.
+	// Key distinguishes the findings of one check about the same objects. It must stay the same if lines or rules move,
+	// and if other objects change.
 	Key string `json:"-"`
-	// Wording is set instead of Text if findings that differ only in Others are printed as one.
+	// Wording is set instead of Text if findings that differ only in Others are printed as one. It returns the text for
+	// the combined list of others.
 	Wording func(others string) string `json:"-"`
 }
 
-// ID is the same for a finding in two versions of the input.
+// ID returns a string that identifies the finding across two versions of the input.
 func (f Finding) ID() string { return fmt.Sprintf("%s %q %q %q", f.Check, f.Object, f.Others, f.Key) }
 
-// String returns the place, the text and the check.
+// String formats the finding as "FILE:LINE: TEXT [CHECK]". It omits the position if that is unknown or Text starts with
+// it.
 func (f Finding) String() string {
 	place := ""
 	if f.File != "" && f.Line > 0 && !strings.HasPrefix(f.Text, f.File+":") {
@@ -54,7 +56,7 @@ func (f Finding) String() string {
 	return fmt.Sprintf("%s%s [%s]", place, f.Text, f.Check)
 }
 
-// The IDs of the checks that other packages than checks refer to.
+// The IDs of the checks that are used outside package checks.
 const (
 	ConnectionFails    = "connection-fails"
 	ConnectionLost     = "connection-lost"

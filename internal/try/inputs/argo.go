@@ -36,14 +36,14 @@ func (f *follower) applicationSources(r reference) (out []source, err error) {
 			if from.dir, err = f.locate(s.Text("repoURL"), s.Text("path")); err == nil {
 				s, err = f.applySourceOverrides(s, r.Text("metadata", "name"))
 			}
-		case s.Text("ref") != "": // it has only values
+		case s.Text("ref") != "": // this source only provides values files
 			continue
 		default:
 			err = errors.New("its source has neither a path nor a chart")
 		}
 		from.flat, from.edit = s.Map("directory")["recurse"] != true, overlayOf(s.Map("kustomize"))
 		for _, replicas := range from.edit.Maps("replicas") {
-			if count, err := strconv.Atoi(replicas.Text("count")); err == nil { // Argo CD also takes a text
+			if count, err := strconv.Atoi(replicas.Text("count")); err == nil { // Argo CD also accepts a string
 				replicas["count"] = count
 			}
 		}
@@ -68,7 +68,8 @@ func (f *follower) applicationSources(r reference) (out []source, err error) {
 	return out, nil
 }
 
-// addArgoValues adds the values of one of an Application's sources.
+// addArgoValues adds the Helm values, parameters and flags of s to the release to. s is one of all, the sources of the
+// Application r.
 func (f *follower) addArgoValues(to *Release, r reference, s plan.Fields, all []plan.Fields) error {
 	helm := s.Map("helm")
 	for _, file := range helm.Texts("valueFiles") {
@@ -120,7 +121,8 @@ func (f *follower) addArgoValues(to *Release, r reference, s plan.Fields, all []
 	return nil
 }
 
-// applySourceOverrides returns a source with the overrides that its directory has for all Applications, and for one of them.
+// applySourceOverrides returns the source s patched with the override files in its directory: .argocd-source.yaml, and
+// then .argocd-source-APPLICATION.yaml.
 func (f *follower) applySourceOverrides(s plan.Fields, application string) (plan.Fields, error) {
 	for _, name := range []string{".argocd-source.yaml", ".argocd-source-" + application + ".yaml"} {
 		file, err := f.locate("", filepath.Join(s.Text("path"), name))
@@ -144,7 +146,8 @@ func (f *follower) applySourceOverrides(s plan.Fields, application string) (plan
 	return s, nil
 }
 
-// mergePatch returns an object with a patch of RFC 7386.
+// mergePatch returns a copy of o with patch merged into it recursively, like a JSON merge patch (RFC 7386). A null in
+// patch is stored as nil.
 func mergePatch(o, patch plan.Fields) map[string]any {
 	out := map[string]any{}
 	maps.Copy(out, o)
@@ -157,7 +160,8 @@ func mergePatch(o, patch plan.Fields) map[string]any {
 	return out
 }
 
-// withBuildEnvironment replaces the variables of Argo CD in a text. Both versions get the same made-up commit.
+// withBuildEnvironment expands Argo CD's build environment variables in text, for the Application r and its source s.
+// The commit is a fixed placeholder, so that it is the same in both versions of a comparison.
 func withBuildEnvironment(text string, r reference, s plan.Fields) (_ string, err error) {
 	commit := strings.Repeat("a", 40)
 	known := map[string]string{"NAME": r.Text("metadata", "name"), "PROJECT_NAME": r.Text("spec", "project"),
@@ -184,7 +188,8 @@ var (
 		"Applications with argocd appset generate")
 )
 
-// applicationSetSources returns the Applications of a set as one source.
+// applicationSetSources generates the Applications of the ApplicationSet r, and returns them as one source. It supports
+// only list and git directory generators.
 func (f *follower) applicationSetSources(r reference) ([]source, error) {
 	from := source{namespace: r.namespace}
 	template, _ := json.Marshal(plan.Fields{"apiVersion": r.Text("apiVersion"), "kind": "Application",
@@ -221,7 +226,8 @@ func (f *follower) applicationSetSources(r reference) ([]source, error) {
 	return []source{from}, refuseFields(r.Fields, "spec.templatePatch")
 }
 
-// gitDirectoryParameters returns the parameters of a git generator.
+// gitDirectoryParameters returns the template parameters for each directory that an ApplicationSet's git generator
+// matches.
 func (f *follower) gitDirectoryParameters(generator plan.Fields) (out []plan.Fields, err error) {
 	excluded := map[string]bool{}
 	for _, d := range generator.Maps("directories") {

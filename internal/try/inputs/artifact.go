@@ -14,9 +14,10 @@ import (
 	"towtank/internal/try/plan"
 )
 
-// Flux builds from artifacts, which may have only a part of a repository.
+// Flux builds from artifacts, which may contain only a part of a repository.
 
-// artifactOf returns the ArtifactGenerator of a reference's source, and its entry for that source. Both may be nil.
+// artifactOf returns the ArtifactGenerator that produces the ExternalArtifact in r's sourceRef, and the generator's
+// entry for that artifact. Both are nil if there is no such generator.
 func (f *follower) artifactOf(r reference) (generator, artifact plan.Fields) {
 	ref := r.Map("spec", "sourceRef")
 	for _, id := range lists.Sorted(f.objects) {
@@ -33,11 +34,12 @@ func (f *follower) artifactOf(r reference) (generator, artifact plan.Fields) {
 	return nil, nil
 }
 
-// copyOfDirectory matches the source of a copy that takes a whole directory.
+// copyOfDirectory matches the "from" of a copy step that takes a whole directory, such as @repo/apps/**.
 var copyOfDirectory = regexp.MustCompile(`^@([^/]+)/((?:[^*?[{]+/)?)\*\*$`)
 
-// resolveArtifactPath returns the source and the path that a path of an artifact was copied from, and the directories that the
-// artifact has. All of these must keep their places relative to each other, so that they can be read where they are.
+// resolveArtifactPath maps the path name in a generated artifact back to the repository. It returns the source, the
+// path inside that source, and the directories that the artifact contains. It fails unless the artifact only copies
+// whole directories of one source and keeps their relative positions, so that they can be read in place.
 func (f *follower) resolveArtifactPath(generator, artifact plan.Fields, name string) (
 	ref plan.Fields, inside string, dirs []string, err error,
 ) {
@@ -90,7 +92,8 @@ func (f *follower) sourceIgnore(repository plan.Fields) func(file string) bool {
 	}
 }
 
-// matchesPathOrParent reports whether a pattern of .gitignore matches a path, or one of the directories above it.
+// matchesPathOrParent reports whether a .gitignore pattern matches a path or one of its parent directories. Both
+// arguments are split at slashes.
 func matchesPathOrParent(pattern, names []string) bool {
 	if len(pattern) == 0 || len(names) == 0 {
 		return len(pattern) == 0

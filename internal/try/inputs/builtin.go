@@ -11,18 +11,19 @@ import (
 	"towtank/internal/ground/reader"
 )
 
-// Builtin begins the name of a shipped file or directory: builtin:tour/first.scenario. Alone it stands for all.
+// Builtin is the prefix of files and directories that are embedded in the program, as in builtin:tour/first.scenario.
+// The prefix alone stands for all of them.
 const Builtin = "builtin:"
 
 const builtinRoot = "scenarios/"
 
-// builtinPath returns the path in towtank.Scenarios that a name stands for.
+// builtinPath returns the path of name in towtank.Scenarios, and reports whether name has the prefix Builtin.
 func builtinPath(name string) (at string, ok bool) {
 	rest, ok := strings.CutPrefix(name, Builtin)
 	return path.Clean(builtinRoot + rest), ok
 }
 
-// ReadFile reads a file of the user's or a shipped one.
+// ReadFile reads a file from disk, or an embedded file if name has the prefix Builtin.
 func ReadFile(name string) ([]byte, error) {
 	at, ok := builtinPath(name)
 	if !ok {
@@ -35,7 +36,7 @@ func ReadFile(name string) ([]byte, error) {
 	return data, nil
 }
 
-// BuiltinScenarios returns the names of the shipped scenarios at or below a name.
+// BuiltinScenarios returns the sorted names of the embedded scenarios at or below name. It fails if there are none.
 func BuiltinScenarios(name string) (names []string, err error) {
 	at, _ := builtinPath(name)
 	err = fs.WalkDir(towtank.Scenarios, at, func(file string, _ fs.DirEntry, err error) error {

@@ -30,20 +30,21 @@ const (
 )
 
 const (
-	firstRequestTimeout = 10 * time.Second // for the first request
+	firstRequestTimeout = 10 * time.Second
 	requestTimeout      = time.Minute
 	pageSize            = 500
 )
 
-// resource is something that is listed in a cluster.
+// resource describes an API resource to list in a cluster.
 type resource struct {
 	name string
-	// groups serve the same objects. The first one that the user may list is used.
+	// groups are API groups that serve the same objects. The first one that the user may list is used.
 	groups []string
-	// ifForbidden says what is missing from the result if the user may not list the resource. If it is empty, the result
-	// could be wrong, and there is none.
+	// ifForbidden describes how the result suffers if the user may not list the resource. If it is empty (required),
+	// the result could be wrong, so reading the cluster fails.
 	ifForbidden string
-	// dependsOn is set if the resource matters only if the cluster has objects of one whose name ends like this.
+	// dependsOn, if set, is a suffix of resource names. This resource is listed only if an earlier resource with that
+	// suffix had objects.
 	dependsOn string
 }
 
@@ -54,7 +55,7 @@ func inGroup(group, without string, names ...string) (out []resource) {
 	return out
 }
 
-// onlyWith has some resources read only if the cluster has objects of another one.
+// onlyWith sets dependsOn to other in each resource of list, and returns list.
 func onlyWith(other string, list []resource) []resource {
 	for i := range list {
 		list[i].dependsOn = other
@@ -64,7 +65,8 @@ func onlyWith(other string, list []resource) []resource {
 
 const required = ""
 
-// resources has Pods before their owners, which are kept only if a Pod names them.
+// resources are the resources that FromCluster lists, in order. Pods come before ReplicaSets and Jobs, which are kept
+// only if they own a Pod.
 var resources = slices.Concat(
 	inGroup("", required, "namespaces", "services"),
 	inGroup("networking.k8s.io", required, "networkpolicies"),
@@ -96,7 +98,7 @@ var callerResources = slices.Concat(
 	inGroup("apiregistration.k8s.io", "the API server's calls are not tested", "apiservices"),
 )
 
-// clusterReader is a cluster that is being read.
+// clusterReader lists the objects of a live cluster, and collects them as JSON.
 type clusterReader struct {
 	*remote.Cluster
 	versions map[string][]string             // by group
@@ -105,9 +107,9 @@ type clusterReader struct {
 	objects    []byte // a stream of JSON, one object a line
 	left       []string
 	unread     []finding.Finding
-	owners     map[string]bool // of Pods, by UID
-	configMaps map[string]bool // that Pods refer to, by namespace/name
-	// visit is called with each object that is listed.
+	owners     map[string]bool // the UIDs of the owners of Pods
+	configMaps map[string]bool // the ConfigMaps that Pods refer to, by namespace/name
+	// visit is called with each listed object.
 	visit func(*unstructured.Unstructured) error
 }
 
@@ -126,7 +128,8 @@ func FromCluster(ctx context.Context, c *remote.Cluster) (*Set, error) {
 		AllPolicies: true}, nil
 }
 
-// Callers lists a cluster's routes, webhooks and APIServices. It calls restore with each, which may change the object.
+// Callers lists the cluster's Ingresses, routes, webhook configurations and APIServices, with the related classes,
+// Gateways and ReferenceGrants. It first passes each object to restore, which may modify it.
 func Callers(ctx context.Context, c *remote.Cluster, restore func(*unstructured.Unstructured)) (
 	all []runtime.Object, err error,
 ) {
@@ -193,8 +196,8 @@ func (l *clusterReader) discover(ctx context.Context, timeout time.Duration, pat
 	return json.Unmarshal(data, into)
 }
 
-// version returns a version in which the cluster serves a resource, "" if there is none. A request for the resource
-// itself cannot tell: a user with few rights gets Forbidden, whether it exists or not.
+// version uses discovery to find a version in which group serves the resource name. It returns "" if there is none. A
+// request for the resource itself cannot tell: a user with few rights gets Forbidden, whether it exists or not.
 func (l *clusterReader) version(ctx context.Context, group, name string) (string, error) {
 	if group == "" || group == "networking.k8s.io" { // every cluster has them
 		return "v1", nil
@@ -215,7 +218,8 @@ func (l *clusterReader) version(ctx context.Context, group, name string) (string
 	return "", nil
 }
 
-// read lists a resource, if the cluster has it. With an error it returns the resource's name as RBAC has it.
+// read lists r from the first of its groups that the cluster serves and the user may list. With an error, it returns
+// the resource's name as RBAC spells it.
 func (l *clusterReader) read(ctx context.Context, r resource) (name string, refused error) {
 	for _, group := range r.groups {
 		at := schema.GroupVersionResource{Group: group, Resource: r.name}
@@ -257,7 +261,8 @@ func (l *clusterReader) list(ctx context.Context, at schema.GroupVersionResource
 	}
 }
 
-// add keeps an object, without the large fields that have no effect on the network.
+// add appends o to l.objects, without large fields that do not affect the network. It skips ReplicaSets and Jobs that
+// own no Pod, and APIServices without a Service.
 func (l *clusterReader) add(o *unstructured.Unstructured) error {
 	switch o.GetKind() {
 	case "Pod":
@@ -329,7 +334,7 @@ func (l *clusterReader) recordReferences(o *unstructured.Unstructured) error {
 	return nil
 }
 
-// readConfigMaps gets those that Pods refer to one by one, so that no others are read.
+// readConfigMaps gets the ConfigMaps that Pods refer to. It gets them one by one, so that no other ConfigMaps are read.
 func (l *clusterReader) readConfigMaps(ctx context.Context) error {
 	configMaps := l.Dynamic.Resource(corev1.SchemeGroupVersion.WithResource("configmaps"))
 	var refused []string

@@ -11,7 +11,8 @@ import (
 
 // References may deploy to several clusters, and only one cluster is simulated.
 
-// destination names the cluster of a reference. It is "" for the cluster in which Flux or Argo CD runs.
+// destination returns the name of the cluster to which the Flux or Argo CD object o deploys. It is "" for the cluster
+// in which Flux or Argo CD runs.
 func destination(o plan.Fields) string {
 	to := o.Map("spec", "destination")
 	kubeConfig := o.Map("spec", "kubeConfig")
@@ -23,8 +24,9 @@ func destination(o plan.Fields) string {
 	return name
 }
 
-// keepOneCluster chooses the first cluster that gets a workload or a Service. The references that apply anything but
-// further references to another cluster count as not read. It also notes the labels that Argo CD gives to Namespaces.
+// keepOneCluster keeps only the manifests for one destination cluster: the first that gets a workload or a Service.
+// References that deploy anything but further references to another cluster are marked as not read. It also records the
+// labels that Argo CD adds to Namespaces in the chosen cluster.
 func (f *follower) keepOneCluster() {
 	chosen := ""
 	if slices.ContainsFunc(f.followed, func(r reference) bool { return r.cluster != "" }) {
@@ -66,7 +68,6 @@ func (f *follower) dropOtherClusters() (chosen string) {
 	return chosen
 }
 
-// isWorkloadOrService reports whether an object is a workload or a Service.
 func isWorkloadOrService(o plan.Fields) bool {
 	return slices.Contains([]string{"Deployment", "StatefulSet", "DaemonSet", "Service"}, o.Text("kind"))
 }

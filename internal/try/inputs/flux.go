@@ -16,7 +16,7 @@ import (
 	"towtank/internal/try/plan"
 )
 
-// fluxURL returns the URL of a repository, or "" if the input lacks it.
+// fluxURL returns the URL of the Flux source that ref names, or "" if the input lacks that source.
 func (f *follower) fluxURL(r reference, ref plan.Fields) string {
 	return f.fluxSource(r, ref).Text("spec", "url")
 }
@@ -73,19 +73,20 @@ func (f *follower) fluxKustomizationSources(r reference) ([]source, error) {
 	return []source{from}, cmp.Or(err, refuseFields(spec, "patchesStrategicMerge", "patchesJson6902"))
 }
 
-// variables are those of a Kustomization's postBuild.
+// variables holds the postBuild variables of a Flux Kustomization, and records problems with their substitution.
 type variables struct {
 	values plan.Fields
-	// incomplete is set if there may be more, as in a Secret. unresolved is set once a variable was left as it is.
+	// incomplete is set if more variables may be defined in an object that was not read, such as a Secret. unresolved
+	// is set once a variable was left unsubstituted.
 	incomplete, unresolved bool
-	// undefined is as in part.
+	// undefined lists the variables that were used and have no value, or were used in an unsupported form.
 	undefined []string
 }
 
 // variable matches ${NAME}, ${NAME:=DEFAULT}, other forms such as ${NAME/a/b}, and the escaped $${NAME}.
 var variable = regexp.MustCompile(`\$?\$\{(\w+)(?::?[=-]([^}]*)|([:/#%^,][^}]*))?\}`)
 
-// substitute replaces the variables in the text of an object.
+// substitute replaces the variables in text, which is the YAML of o, unless o disables substitution.
 func (v *variables) substitute(o plan.Fields, text []byte) []byte {
 	const key = "kustomize.toolkit.fluxcd.io/substitute"
 	if cmp.Or(o.Text("metadata", "labels", key), o.Text("metadata", "annotations", key)) == "disabled" {

@@ -23,23 +23,24 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Flux and Argo CD apply the manifests that their objects refer to. The follower renders those that are in the same
-// repository, and puts the result in the place of what the walk through the directories made of the same files.
+// Flux and Argo CD apply the manifests that their objects refer to. The follower renders the manifests that are in the
+// same repository. Its output replaces what the directory walk produced from the same files.
 //
 //	object ─▶ flux.go, argo.go ─▶ []source ─▶ source.go ─▶ manifests, which may have more such objects
 
-// maxReferences limits the objects that are followed, which may generate each other without end.
+// maxReferences limits the number of references that are followed, because they may generate each other without end.
 const maxReferences = 2000
 
-// reference is an object that refers to manifests.
+// reference is a Flux or Argo CD object that refers to manifests, such as a HelmRelease or an Application.
 type reference struct {
 	plan.Fields
 	id, namespace, file string
-	// origin is that of its file, or "" if another reference has led to it.
+	// origin is the entry of Set.origins for the object's file, or "" if another reference produced the object.
 	origin string
-	// path is that of its first source in the repository, or "".
+	// path is the object's spec.path or spec.source.path, or "".
 	path string
-	// cluster is as destination returns it. An object that names none has that of the reference that has applied it.
+	// cluster is the destination cluster; see destination. An object that names none inherits it from the reference
+	// that applied the object.
 	cluster string
 	sources func(*follower, reference) ([]source, error)
 }
@@ -51,30 +52,33 @@ var sourcesByKind = map[string]func(*follower, reference) ([]source, error){
 	"ApplicationSet argoproj.io":                (*follower).applicationSetSources,
 }
 
-// appliedManifest is what a reference has led to.
+// appliedManifest is a manifest that the reference by has produced.
 type appliedManifest struct {
 	lang.Manifest
 	by reference
 }
 
+// follower renders the manifests that Flux and Argo CD objects refer to, and adds them to a Set.
 type follower struct {
 	*Set
-	// root is the directory of the repository, and remotes has its names.
+	// root is the top directory of the repository, and remotes has the repository names from its git remote URLs.
 	root              string
 	remotes           []string
 	pending, followed []reference
 	applied           []appliedManifest
 	objects           map[string]plan.Fields // by ID
-	// covered has the real paths of the files and directories that references have led to.
+	// covered is the set of real paths of the files and directories that references have read.
 	covered map[string]bool
-	// dirs are the directories that references name, and owners has the reference of each workload and Service.
+	// dirs are the directories that references name. owners maps each workload and Service to the ID of the reference
+	// that creates it.
 	dirs   []string
 	owners map[[4]string]string
 }
 
 var mayRefer = regexp.MustCompile(`toolkit\.fluxcd\.io/|argoproj\.io/v`)
 
-// followReferences returns the root of the repository, or "" if the input has no reference.
+// followReferences renders the manifests that Flux and Argo CD objects refer to, and merges them into s.Files. It
+// returns the root of the repository, or "" if the input has no references or no argument is a path.
 func (s *Set) followReferences(args []string) (root string, _ error) {
 	f := &follower{Set: s, objects: map[string]plan.Fields{}, covered: map[string]bool{},
 		owners: map[[4]string]string{}}
@@ -120,7 +124,8 @@ func (s *Set) followReferences(args []string) (root string, _ error) {
 	return f.root, nil
 }
 
-// findRoot finds the git repository of the first argument that is a path. Without one, a directory is its own root.
+// findRoot sets f.root and f.remotes from the git repository of the first argument that is an existing path. Outside a
+// repository, the root is that argument's directory. It returns false if no argument is a path.
 func (f *follower) findRoot(args []string) bool {
 	for _, arg := range args {
 		info, err := os.Stat(arg)
@@ -147,7 +152,8 @@ func (f *follower) findRoot(args []string) bool {
 	return false
 }
 
-// repositoryName returns the last part of a URL, which forks and mirrors share.
+// repositoryName returns the last path element of a git URL, in lower case and without ".git". Forks and mirrors share
+// this name.
 func repositoryName(url string) string {
 	url = strings.TrimSuffix(strings.TrimRight(strings.ToLower(url), "/\n"), ".git")
 	return url[strings.LastIndexAny(url, "/: ")+1:]
@@ -156,13 +162,13 @@ func repositoryName(url string) string {
 func objectsIn(data []byte) (out []plan.Fields) {
 	for _, o := range reader.Read(data).Objects {
 		var fields plan.Fields
-		_ = json.Unmarshal(o.JSON, &fields) // the plan says what is wrong with it
+		_ = json.Unmarshal(o.JSON, &fields) // package plan reports malformed objects
 		out = append(out, fields)
 	}
 	return out
 }
 
-// index notes the objects of a file.
+// index adds the objects in m to f.objects, and queues the references among them in f.pending.
 func (f *follower) index(m lang.Manifest, origin, cluster string) {
 	for _, o := range objectsIn(m.Data) {
 		namespace := cmp.Or(o.Text("metadata", "namespace"), f.options.Release.Namespace, "default")
@@ -177,7 +183,8 @@ func (f *follower) index(m lang.Manifest, origin, cluster string) {
 	}
 }
 
-// next returns a reference that no other one may still change. Releases come last, because any path may patch them.
+// next returns the pending reference to follow next. It prefers one that no other pending reference may still patch.
+// HelmReleases come last, because any path may patch them.
 func (f *follower) next() reference {
 	i := slices.IndexFunc(f.pending, func(r reference) bool {
 		return r.Text("kind") != "HelmRelease" && !slices.ContainsFunc(f.pending, func(other reference) bool {
@@ -188,7 +195,7 @@ func (f *follower) next() reference {
 	return f.pending[max(i, 0)]
 }
 
-// renderReference renders all sources of a reference, or none.
+// renderReference renders all sources of r. If one of them fails, it returns only the error.
 func (f *follower) renderReference(r reference) (parts []*renderedSource, err error) {
 	files := []string{r.file}
 	for _, other := range f.pending {
@@ -213,7 +220,7 @@ func (f *follower) renderReference(r reference) (parts []*renderedSource, err er
 	return parts, nil
 }
 
-// addPart adds a rendered source to the input.
+// addPart adds p, a rendered source of r, to the input, and queues the references in it.
 func (f *follower) addPart(r reference, p *renderedSource) error {
 	name := f.shortPath(cmp.Or(p.dir, r.id))
 	for file := range p.Read {
@@ -223,7 +230,7 @@ func (f *follower) addPart(r reference, p *renderedSource) error {
 		}
 	}
 	isSame := func(failed Failure) bool { return realPath(failed.Name) == p.dir }
-	if p.Skipped == nil { // a chart may have failed without its values
+	if p.Skipped == nil { // the directory walk may have failed on this chart, because it lacked the values
 		f.Failed = slices.DeleteFunc(f.Failed, isSame)
 	} else if !slices.ContainsFunc(f.Failed, isSame) {
 		skipped := fmt.Errorf("%s: %s", name, p.describeSkipped())
@@ -259,8 +266,8 @@ func objectKey(o plan.Fields) [4]string {
 	return [4]string{o.Text("apiVersion"), o.Text("kind"), o.Text("metadata", "namespace"), o.Text("metadata", "name")}
 }
 
-// claimObjects returns an error if another reference creates one of the same workloads or Services. Each would hide the other's
-// changes.
+// claimObjects records r as the creator of the workloads and Services in parts. It fails if another reference creates
+// one of them too, because each would hide the other's changes.
 func (f *follower) claimObjects(r reference, parts []*renderedSource) error {
 	var all []byte
 	for _, p := range parts {
@@ -279,7 +286,8 @@ func (f *follower) claimObjects(r reference, parts []*renderedSource) error {
 	return nil
 }
 
-// isReferred reports whether a file is in a directory that a reference names, and not only in a base of it.
+// isReferred reports whether a reference has read file, and file is inside a directory that a reference names. That
+// excludes the files of bases elsewhere.
 func (f *follower) isReferred(file string) bool {
 	return f.covered[file] && slices.ContainsFunc(f.dirs, func(dir string) bool {
 		_, isInside := relativeInside(dir, file)
@@ -287,7 +295,7 @@ func (f *follower) isReferred(file string) bool {
 	})
 }
 
-// shortPath returns a path of the work tree relative to the working directory.
+// shortPath makes path relative to the working directory. It leaves a path in the copy of a revision unchanged.
 func (s *Set) shortPath(path string) string {
 	if relative, err := filepath.Rel(realPath("."), path); err == nil && s.workTreePath(path) == "" {
 		return relative
@@ -295,8 +303,8 @@ func (s *Set) shortPath(path string) string {
 	return path
 }
 
-// merge puts what references have led to in the place of the same files. It also removes these objects from the
-// kustomizations that include them, such as one that lists all applications.
+// merge replaces the entries of f.Files that references have rendered again with the references' output. It also
+// removes those objects from the kustomizations that include them, such as one that lists all applications.
 func (f *follower) merge(args []string) {
 	applied := map[[4]string]bool{}
 	var manifests []lang.Manifest
@@ -337,7 +345,8 @@ func (f *follower) merge(args []string) {
 	f.Files = slices.Concat(stray, manifests, named)
 }
 
-// locate returns the real path of a file in the repository at a URL, which is "" if it is not known.
+// locate returns the real path of the file name in this repository. url is the repository that a reference names, or ""
+// if that is unknown. It fails if url is another repository, or if the file is missing or outside the root.
 func (f *follower) locate(url, name string) (string, error) {
 	if url != "" && f.remotes != nil && !slices.Contains(f.remotes, repositoryName(url)) {
 		return "", fmt.Errorf("its source is another repository, %s", repositoryName(url))

@@ -17,8 +17,8 @@ import (
 	"towtank/internal/ground/reader"
 )
 
-// git returns a command that reads the repository of a directory, and cannot fetch the missing objects of a partial
-// clone. Only config, rev-parse, ls-tree and cat-file are run, which use no hook, filter or index.
+// git returns a git command that runs in dir and cannot fetch the missing objects of a partial clone. Callers run only
+// config, rev-parse, ls-tree and cat-file, which use no hook, filter or index.
 func git(dir string, args ...string) *exec.Cmd {
 	command := exec.Command("git", append([]string{"-C", dir, "-c", "core.fsmonitor=false"}, args...)...)
 	// Git sets these for its hooks. With them, it would treat dir as the top of the work tree.
@@ -27,7 +27,7 @@ func git(dir string, args ...string) *exec.Cmd {
 		name, _, _ := strings.Cut(setting, "=")
 		return slices.Contains(hookVariables, name)
 	})
-	// Older versions of git know only the second.
+	// Older versions of git know only the second variable.
 	command.Env = append(command.Env, "GIT_NO_LAZY_FETCH=1", "GIT_ALLOW_PROTOCOL=none")
 	return command
 }
@@ -47,7 +47,7 @@ const (
 	modeSubmodule = "160000"
 )
 
-// treeEntry is a file, a link or a submodule of a revision.
+// treeEntry is a file, a symbolic link or a submodule in a git revision.
 type treeEntry struct {
 	path, mode, object string
 	repository         string // the directory of the repository or submodule that has the object
@@ -72,7 +72,7 @@ func listTree(repository, commit, prefix string) ([]treeEntry, error) {
 	return entries, nil
 }
 
-// blobReader reads the contents of files from one repository.
+// blobReader reads file contents from one repository through a running git cat-file --batch.
 type blobReader struct {
 	command *exec.Cmd
 	in      io.WriteCloser
@@ -100,7 +100,7 @@ func (b *blobReader) close() {
 var errNotInClone = errors.New("this clone lacks the file's content, and nothing is fetched; clone without --filter")
 
 func (b *blobReader) read(object string) ([]byte, error) {
-	_, _ = fmt.Fprintln(b.in, object) // if git has ended, there is no answer
+	_, _ = fmt.Fprintln(b.in, object) // if git has exited, the read below fails
 	line, _ := b.out.ReadString('\n')
 	var size int
 	if _, err := fmt.Sscanf(line, object+" blob %d", &size); err != nil {

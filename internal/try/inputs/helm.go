@@ -31,7 +31,7 @@ func isChart(dir string) bool {
 // isLibrary reports whether a chart has only templates for other charts. Helm refuses to render it.
 func isLibrary(dir string) bool {
 	var chart struct{ Type string }
-	data, _ := reader.ReadFile(filepath.Join(dir, chartFile)) // helm says what is wrong with it
+	data, _ := reader.ReadFile(filepath.Join(dir, chartFile)) // helm reports any error
 	for _, o := range reader.Read(data).Objects {
 		_ = yaml.Unmarshal(o.JSON, &chart)
 	}
@@ -44,7 +44,7 @@ func (s *Set) helmCommandLine(path string) string {
 	return "helm template " + plain.Word(path) + " | towtank try -"
 }
 
-// readChart reads a chart that the arguments name or contain.
+// readChart renders the chart at path with Options.Release, and adds the output to s.Files.
 func (s *Set) readChart(path string) error {
 	s.Charts++
 	data, err := s.renderChart(path, s.options.Release)
@@ -56,7 +56,8 @@ func (s *Set) readChart(path string) error {
 	return s.add(path+Rendered, data)
 }
 
-// renderChart has the user's helm render a chart.
+// renderChart runs the user's helm template on the chart at path, and returns the output. It first supplies the missing
+// dependencies that it can find.
 func (s *Set) renderChart(path string, r Release) ([]byte, error) {
 	helm, err := exec.LookPath("helm")
 	if err != nil {
@@ -112,11 +113,12 @@ func runHelm(helm string, args []string) (data []byte, messages string, err erro
 		return nil, "", err
 	}
 	if data, err = reader.All(out); err != nil {
-		_ = command.Process.Kill() // it has said too much
+		_ = command.Process.Kill() // its output is too large or unreadable
 	}
 	err = cmp.Or(err, command.Wait())
 	lines := slices.DeleteFunc(strings.Split(strings.TrimSpace(stderr.String()), "\n"),
-		func(line string) bool { return strings.Contains(line, "found symbolic link in path") }) // assemble made them
+		// assembleChart created the links
+		func(line string) bool { return strings.Contains(line, "found symbolic link in path") })
 	return data, strings.Join(lines, "\n"), err
 }
 
@@ -134,7 +136,7 @@ func (d dependency) directory() string {
 func dependenciesIn(data []byte) []dependency {
 	var chart struct{ Dependencies []dependency }
 	for _, o := range reader.Read(data).Objects {
-		_ = yaml.Unmarshal(o.JSON, &chart) // helm says what is wrong with it
+		_ = yaml.Unmarshal(o.JSON, &chart) // helm reports any error
 	}
 	return chart.Dependencies
 }
@@ -147,9 +149,10 @@ func dependenciesOf(chart string, files ...string) (all []dependency) {
 	return all
 }
 
-// findUnbuiltDependencies finds the dependencies that are missing from a chart's directory charts: local charts, remote ones, and, for
-// a chart of a git revision, archives of the same version in the work tree. It returns their paths by the names that
-// they get in that directory. The error is about those that were not found.
+// findUnbuiltDependencies locates the dependencies that are missing from the chart's charts/ directory. It looks for
+// local charts, remote charts and, for a chart from a git revision, archives of the same version in the work tree.
+// found maps a name in charts/ to the dependency's path. missing is the error for the first dependency that was not
+// found.
 func (s *Set) findUnbuiltDependencies(chart string) (found map[string]string, missing error) {
 	found = map[string]string{}
 	built, _ := os.ReadDir(filepath.Join(chart, "charts")) // it is optional
@@ -191,10 +194,11 @@ func (s *Set) findUnbuiltDependencies(chart string) (found map[string]string, mi
 
 var archiveVersion = regexp.MustCompile(`^v?\d+\.\d.*\.tgz$`)
 
-// maxUnbuilt limits the dependencies that are put together for one chart, which may form a cycle.
+// maxUnbuilt limits the number of dependencies that are assembled for one chart, because they may form a cycle.
 const maxUnbuilt = 200
 
-// assembleChart makes what helm dependency build would make of a chart, as symbolic links in a new directory.
+// assembleChart imitates helm dependency build. It mirrors chart in the new directory to with symbolic links, and adds
+// the missing dependencies recursively. count is the number of charts assembled so far.
 func (s *Set) assembleChart(chart, to string, count *int) error {
 	*count++
 	if *count > maxUnbuilt {
@@ -214,14 +218,14 @@ func (s *Set) assembleChart(chart, to string, count *int) error {
 		return err
 	}
 	for _, dir := range []string{".", "charts"} {
-		entries, _ := os.ReadDir(filepath.Join(chart, dir)) // helm says what is missing
+		entries, _ := os.ReadDir(filepath.Join(chart, dir)) // helm reports what is missing
 		for _, e := range entries {
 			if name := filepath.Join(dir, e.Name()); name != "charts" {
 				err = cmp.Or(err, os.Symlink(filepath.Join(chart, name), filepath.Join(to, name)))
 			}
 		}
 	}
-	unbuilt, _ := s.findUnbuiltDependencies(chart) // helm says what is missing
+	unbuilt, _ := s.findUnbuiltDependencies(chart) // helm reports what is missing
 	for name, from := range unbuilt {
 		if err == nil {
 			err = s.assembleChart(from, filepath.Join(to, "charts", name), count)

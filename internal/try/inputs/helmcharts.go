@@ -13,24 +13,26 @@ import (
 	"towtank/internal/try/plan"
 )
 
-// chartRequest is an entry of a kustomization's helmCharts. The renderer cannot run helm, so it asks its parent.
+// chartRequest asks the parent process to render one entry of a kustomization's helmCharts, because the renderer
+// process cannot run helm.
 type chartRequest struct {
 	// Home is the directory that may have the chart.
 	Home string
-	// Entry is JSON, and Values are the contents of files. Later ones override earlier ones.
+	// Entry is the helmCharts entry as JSON. Values are the contents of values files; later ones override earlier ones.
 	Entry  []byte
 	Values [][]byte
 }
 
-// chartReply has the objects of a chart and its path, or an error.
+// chartReply is the response to a chartRequest: the rendered objects and the chart's path, or an error.
 type chartReply struct {
 	YAML        []byte
 	Path, Error string
-	// Broken is set if the chart was found.
+	// Broken is set if Error is a mistake in the input, rather than a limitation such as an unavailable remote chart.
 	Broken bool
 }
 
-// newChartRequest reads the values of an entry of helmCharts, in the order in which kustomize passes them to helm.
+// newChartRequest builds the request for entry, an element of helmCharts in the kustomization k in dir. It reads the
+// values in the order in which kustomize passes them to helm.
 func (r *renderer) newChartRequest(dir string, k, entry plan.Fields) (*chartRequest, error) {
 	request := &chartRequest{Home: cmp.Or(k.Text("helmGlobals", "chartHome"), "charts")}
 	if !filepath.IsAbs(request.Home) {
@@ -71,7 +73,8 @@ func (r *renderer) newChartRequest(dir string, k, entry plan.Fields) (*chartRequ
 	return request, refuseFields(entry, "nameTemplate")
 }
 
-// inflate returns the objects of an entry of helmCharts.
+// inflate asks the parent process to render entry, an element of helmCharts in the kustomization k, and returns the
+// objects.
 func (r *renderer) inflate(dir string, k, entry plan.Fields) ([]byte, error) {
 	request, err := r.newChartRequest(dir, k, entry)
 	if err != nil {
@@ -88,7 +91,8 @@ func (r *renderer) inflate(dir string, k, entry plan.Fields) ([]byte, error) {
 	return reply.YAML, r.budget.Spend(reply.YAML)
 }
 
-// handleChartRequest renders a chart for the renderer.
+// handleChartRequest runs in the parent process. It finds and renders the chart that the renderer process has
+// requested.
 func (s *Set) handleChartRequest(request *chartRequest) chartReply {
 	var entry plan.Fields
 	_ = json.Unmarshal(request.Entry, &entry) // the renderer has written it

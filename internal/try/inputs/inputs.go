@@ -1,6 +1,8 @@
-// Package inputs finds the manifests that the arguments of a command name: files, all below a directory, what a
-// kustomization or a Helm chart makes, the same at a git revision, and the objects of a cluster. The page does not link
-// it.
+// Package inputs reads the manifests that a command's arguments name. An argument may be a file, a directory, a
+// kustomization or a Helm chart, either in the work tree or at a git revision, or it may be a live cluster. The package
+// can also follow the references of Flux and Argo CD. The web page does not link it.
+//
+// Start with Find in inputs.go. AtRevision and FromCluster are the other main entry points.
 package inputs
 
 import (
@@ -30,10 +32,11 @@ const (
 	StdinName = "stdin"
 )
 
-// Rendered follows the path of a chart or a kustomization in the name of its output.
+// Rendered is the suffix that is added to the path of a chart or a kustomization to name its rendered output.
 const Rendered = " (rendered)"
 
-// RenderedFrom returns the chart or the directory whose output has a name, or "" for a plain file.
+// RenderedFrom returns the path of the chart or directory from which the manifest called name was rendered, or "" for a
+// plain file.
 func RenderedFrom(name string) string {
 	if i := strings.LastIndex(name, strings.TrimSuffix(Rendered, ")")); i > 0 {
 		return name[:i]
@@ -41,69 +44,71 @@ func RenderedFrom(name string) string {
 	return ""
 }
 
-// Set is what was found.
+// Set holds the manifests that were read, and describes the parts of the input that were skipped or failed.
 type Set struct {
 	Files []lang.Manifest
-	// Left names what was passed over, and why.
+	// Left has messages for the user that list the skipped files and resources, with the reasons.
 	Left []string
-	// Unread are the manifests that may matter, and that could not be read.
+	// Unread has findings about manifests that may matter but could not be read.
 	Unread []finding.Finding
 	// Unchecked are the files that may become manifests, and that were not read or only in part.
 	Unchecked []plan.Unchecked
 	// AllPolicies is set if the files have all NetworkPolicies of the cluster that their Pods come from.
 	AllPolicies bool
 
-	// Charts is how many Helm charts were found for Options.Release.
+	// Charts is the number of Helm charts to which Options.Release applies.
 	Charts int
-	// NewValues are the files of values that a revision lacks.
+	// NewValues lists the values files that did not exist at the git revision. Their current content is used instead.
 	NewValues []string
 	// Failed are the parts that were not rendered, or not completely.
 	Failed []Failure
-	// Referred has, by ID, the objects of Flux and Argo CD that refer to manifests: nil if these were read, or else why
-	// they were not.
+	// Referred has the Flux and Argo CD objects that refer to manifests, by ID. The value is nil if the manifests were
+	// read, and otherwise the reason why they were not.
 	Referred map[string]error
 	// broken has the references that Flux or Argo CD could not render either.
 	broken map[string]error
-	// NamespaceLabels are those that Argo CD adds, by namespace.
+	// NamespaceLabels has the labels that Argo CD adds to each namespace.
 	NamespaceLabels map[string]plan.Fields
-	// Unresolved has the names of the Files in which some variables of Flux have no value.
+	// Unresolved is true for the names of the Files that were not fully rendered, because a Flux variable was not
+	// substituted or an Argo CD plugin was not run.
 	Unresolved map[string]bool
 
 	options         Options
 	budget          reader.Budget
-	skippedByReason map[string][]string // by why
+	skippedByReason map[string][]string // the skipped paths
 	skipReasons     []string
-	seenDirs        map[string]bool // directories, which links may lead to again
-	// origins has, by the name of a file, its real path or that of its kustomization or chart. It lacks the files that
-	// references have led to.
+	seenDirs        map[string]bool // real paths, because symbolic links may lead to a directory twice
+	// origins maps the name of a manifest to its real path, or to the real path of its kustomization or chart. It lacks
+	// the manifests that were reached through references.
 	origins    map[string]string
 	kustomized map[string]*renderResult // by directory
-	// used has the real paths of the files and charts that were read. unreadFiles has those of Unchecked, each with
-	// the reference that it belongs to, or "".
+	// used is the set of real paths of the files and charts that were read. unreadFiles maps the path of each file for
+	// Unchecked to the ID of the reference that it belongs to, or to "".
 	used        map[string]bool
 	unreadFiles map[string]string
 	copies      []*revisionCopy
 	pullResults map[string]error // by the path of the archive
 }
 
-// Options say how the input is rendered.
+// Options configures how the input is rendered.
 type Options struct {
-	// Release is for the charts that the arguments name or contain. ValueFiles are read into it.
+	// Release configures the charts that the arguments name or contain. The files in ValueFiles are added to its
+	// values.
 	Release    Release
 	ValueFiles []string
-	// UsualAPIs tells Helm that the cluster has widespread custom resources.
+	// UsualAPIs tells Helm that the cluster serves common APIs, such as ServiceMonitor and HTTPRoute.
 	UsualAPIs bool
-	// Repository follows the references of Flux and Argo CD, and goes on after a part that cannot be rendered. The
-	// caller must then report Set.Failed.
+	// Repository enables following the references of Flux and Argo CD, and continuing after a part that cannot be
+	// rendered. The caller must then report Set.Failed.
 	Repository bool
-	// ChartDirectory has remote charts. With Pull, the user's helm downloads those that it lacks into it.
+	// ChartDirectory is where remote charts are looked up. With Pull, the user's helm downloads missing charts into it.
 	ChartDirectory string
 	Pull           bool
-	// root is the directory in which references are resolved, if git must not decide that.
+	// root, if set, is the directory in which references are resolved, instead of the top of the git work tree.
 	root string
 }
 
-// Find reads what the arguments name.
+// Find reads and renders the manifests that args name. The argument "-" reads from stdin.
 func Find(args []string, stdin io.Reader, o Options) (*Set, error) {
 	s := newSet(o)
 	for _, name := range o.ValueFiles {
@@ -130,13 +135,13 @@ func newSet(o Options) *Set {
 type Failure struct {
 	Name string
 	Err  error
-	// Tolerated is set if only a reference leads to the part, so that the arguments themselves are valid.
+	// Tolerated is set if the part was reached only through a reference, so that the arguments themselves are valid.
 	Tolerated bool
-	// Namespaces are those in which the part may create objects, or nil if that is not known.
+	// Namespaces are the namespaces in which the part may create objects, or nil if they are not known.
 	Namespaces []string
 }
 
-// brokenError is a mistake in the input, as opposed to something that only this program cannot render.
+// brokenError marks a mistake in the input, as opposed to a limitation of this program's rendering.
 type brokenError struct{ error }
 
 func isBroken(err error) bool {
@@ -144,7 +149,8 @@ func isBroken(err error) bool {
 	return is
 }
 
-// BrokenSince returns the mistakes behind the references that are new, or that an earlier version could render.
+// BrokenSince returns an error for each Flux or Argo CD reference that a mistake in the input breaks, if the reference
+// is new or could be rendered in earlier.
 func (s *Set) BrokenSince(earlier *Set) (errs []error) {
 	for _, id := range lists.Sorted(s.broken) {
 		switch err, had := earlier.Referred[id]; {
@@ -157,7 +163,8 @@ func (s *Set) BrokenSince(earlier *Set) (errs []error) {
 	return errs
 }
 
-// fail notes that a part was not rendered. It returns the error if that ends the reading.
+// fail handles a part that could not be rendered. With Options.Repository it records the failure and returns nil;
+// otherwise it returns err.
 func (s *Set) fail(path string, err error) error {
 	if !s.options.Repository {
 		return err
@@ -166,7 +173,8 @@ func (s *Set) fail(path string, err error) error {
 	return nil
 }
 
-// finish follows the references in what the arguments have led to.
+// finish completes s after all arguments were read. With Options.Repository it follows references and finds the
+// unchecked files. It fails if some part failed and no manifest was read.
 func (s *Set) finish(args []string) error {
 	if s.options.Repository {
 		root, err := s.followReferences(args)
@@ -194,13 +202,14 @@ func (s *Set) describeSkippedPaths() {
 	}
 }
 
-// unreadFinding returns the finding about a part of the input. The key is the same in another version of the input.
+// unreadFinding returns a finding that says that what was not read, and why. The base name of key identifies the
+// finding across versions of the input.
 func unreadFinding(what, key, why string) finding.Finding {
 	return finding.Finding{Check: finding.InputNotRead, Key: filepath.Base(key),
 		Text: plain.Line(fmt.Sprintf("%s was not read: %s", filepath.ToSlash(what), why))}
 }
 
-// summarizeNames lists the first names, and says how many more there are.
+// summarizeNames joins the first ten names, and adds the number of the remaining ones.
 func summarizeNames(names []string) string {
 	const shown = 10
 	if len(names) > shown {
@@ -276,10 +285,11 @@ func (s *Set) skip(path, why string) {
 	s.skippedByReason[why] = append(s.skippedByReason[why], plain.Line(filepath.ToSlash(path)))
 }
 
-// apiVersionLine is how most Kubernetes objects begin a line.
+// apiVersionLine matches a line that starts with "apiVersion:", which most manifests have.
 var apiVersionLine = regexp.MustCompile(`(?m)^apiVersion:`)
 
-// hasObjects tells manifests from the values of a chart or the settings of a tool. What cannot be read may be one.
+// hasObjects reports whether data looks like Kubernetes manifests, rather than a chart's values or a tool's settings. A
+// malformed file counts if it mentions apiVersion.
 func hasObjects(data []byte) bool {
 	text := reader.Text(data)
 	if apiVersionLine.Match(text) {
@@ -289,12 +299,13 @@ func hasObjects(data []byte) bool {
 	return (len(f.Errors) > 0 && bytes.Contains(text, []byte("apiVersion"))) ||
 		slices.ContainsFunc(f.Objects, func(o reader.Object) bool {
 			var has struct{ APIVersion, Kind, Metadata any }
-			_ = json.Unmarshal(o.JSON, &has) // what is no map has none of them
+			_ = json.Unmarshal(o.JSON, &has) // a document that is not a map leaves all fields nil
 			return has.APIVersion != nil || (has.Kind != nil && has.Metadata != nil)
 		})
 }
 
-// readDirectory reads the manifests of a directory and of those below it. It leaves kustomizations for later.
+// readDirectory reads the manifests and charts in dir and its subdirectories. It does not render kustomizations, but
+// appends their directories to kustomized.
 func (s *Set) readDirectory(dir string, kustomized *[]string) error {
 	real, err := filepath.EvalSymlinks(dir)
 	real, _ = filepath.Abs(real)

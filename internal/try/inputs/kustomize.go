@@ -22,7 +22,7 @@ import (
 
 var kustomizationNames = []string{"kustomization.yaml", "kustomization.yml", "Kustomization"}
 
-// kustomizationIn returns the file that makes a directory a kustomization, "" if there is none.
+// kustomizationIn returns the path of the kustomization file in dir, or "" if there is none.
 func kustomizationIn(dir string) string {
 	for _, name := range kustomizationNames {
 		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
@@ -32,7 +32,7 @@ func kustomizationIn(dir string) string {
 	return ""
 }
 
-// readKustomization reads one that the arguments name or contain.
+// readKustomization renders the kustomization in dir, and adds the output to s.Files.
 func (s *Set) readKustomization(dir string) error {
 	result, err := s.kustomize(dir, nil)
 	if err != nil {
@@ -49,8 +49,9 @@ func (s *Set) readKustomization(dir string) error {
 	return s.add(dir+Rendered, result.YAML)
 }
 
-// kustomize renders a directory, as kubectl kustomize does after an edit, which may be nil. No resource is fetched, and
-// no plugin runs. If only some entries are missing, it returns the rest together with an error.
+// kustomize renders dir like kubectl kustomize, after merging edit, which may be nil, into its kustomization. It
+// fetches no resource and runs no plugin. If only some entries had to be skipped, it returns the partial result
+// together with an error.
 func (s *Set) kustomize(dir string, edit plan.Fields) (*renderResult, error) {
 	absolute := realPath(dir) // kustomize treats some relative paths as git URLs
 	result := s.kustomized[absolute]
@@ -81,7 +82,7 @@ func (s *Set) kustomize(dir string, edit plan.Fields) (*renderResult, error) {
 func includedBy(kustomization []byte) []string {
 	var k struct{ Resources, Bases, Components, Generators, Transformers, Validators []string }
 	for _, o := range reader.Read(kustomization).Objects {
-		_ = yaml.Unmarshal(o.JSON, &k) // kustomize says what is wrong with it
+		_ = yaml.Unmarshal(o.JSON, &k) // kustomize reports any error
 		break
 	}
 	all := slices.Concat(k.Resources, k.Bases, k.Components, k.Generators, k.Transformers, k.Validators)
@@ -94,7 +95,8 @@ const maxIncluded = 10_000
 
 const nothingFetched = "nothing is fetched here"
 
-// remoteName matches the usual URLs. The renderer skips these, and cannot fetch any others.
+// remoteName matches the common forms of URLs. The renderer skips entries that match, and fails on any other URL,
+// because it cannot fetch.
 var remoteName = regexp.MustCompile(`(?i)^(git::|[a-z][a-z0-9+]*://|[\w.-]+@[\w.-]+[:/]|github\.com[:/])`)
 
 // includeCounter counts the objects and kustomizations that a kustomization includes.
@@ -103,7 +105,8 @@ type includeCounter struct {
 	budget      reader.Budget
 }
 
-// count counts what a path includes, without rendering it. Kustomize reports missing files and cycles.
+// count returns the number of objects and kustomizations that path includes, without rendering it. It fails above
+// maxIncluded. It leaves missing files and cycles for kustomize to report.
 func (c *includeCounter) count(path string) (int, error) {
 	if real, err := filepath.EvalSymlinks(path); err == nil {
 		path = real
@@ -143,7 +146,8 @@ func (c *includeCounter) count(path string) (int, error) {
 	return n, nil
 }
 
-// recordUnlisted names the manifests that are beside a kustomization, or below it, and that it did not read.
+// recordUnlisted records as skipped the manifests that are in or below a kustomization's directory, but are not in
+// read, the set of files that rendering has read.
 func (s *Set) recordUnlisted(read map[string]bool) {
 	here, _ := os.Getwd()
 	for _, file := range slices.Sorted(maps.Keys(read)) {
@@ -151,7 +155,8 @@ func (s *Set) recordUnlisted(read map[string]bool) {
 			continue
 		}
 		root := filepath.Dir(file)
-		_ = filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error { // it only looks
+		// errors are ignored, because the result is only informative
+		_ = filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
 			name, _ := filepath.Rel(here, path)
 			if s.workTreePath(path) != "" {
 				name = path
@@ -168,8 +173,8 @@ func (s *Set) recordUnlisted(read map[string]bool) {
 	}
 }
 
-// readOverlays renders the kustomizations below a directory, but for those that another one builds on. Several that build
-// on the same one are alternatives, of which the user has to name one.
+// readOverlays renders the kustomizations in dirs, except for components and those that another one builds on. It fails
+// if two of them build on the same base, because they are then alternatives and the user must choose one.
 func (s *Set) readOverlays(dirs []string) error {
 	usedBy := map[string]string{}
 	var tops []string
@@ -183,7 +188,7 @@ func (s *Set) readOverlays(dirs []string) error {
 			return err
 		}
 		for _, o := range reader.Read(data).Objects {
-			_ = yaml.Unmarshal(o.JSON, &k) // kustomize says what is wrong with it
+			_ = yaml.Unmarshal(o.JSON, &k) // kustomize reports any error
 		}
 		for _, name := range slices.Concat(k.Resources, k.Bases, k.Components) {
 			path := filepath.Join(dir, name)
@@ -196,7 +201,7 @@ func (s *Set) readOverlays(dirs []string) error {
 			tops = append(tops, dir)
 		}
 	}
-	// What a kustomization names beside itself is a part of it, too.
+	// A plain file that a kustomization lists is part of its output, so do not keep it separately.
 	files := s.Files[:0]
 	for _, f := range s.Files {
 		if usedBy[filepath.FromSlash(f.Name)] == "" {
@@ -224,7 +229,7 @@ func (s *Set) readOverlays(dirs []string) error {
 	return nil
 }
 
-// dropCharts removes what the walk through the directories has made of some charts.
+// dropCharts removes the output and the failures that the directory walk recorded for the charts in paths.
 func (s *Set) dropCharts(paths map[string]bool) {
 	before := len(s.Files) + len(s.Failed)
 	isDropped := func(path string) bool { return paths[path] && isChart(path) }

@@ -19,24 +19,25 @@ import (
 
 // Kustomize is the part of the kustomize library that the renderer uses.
 type Kustomize interface {
-	// Build renders a directory. With an error, isMistake reports whether kubectl kustomize would fail too.
+	// Build renders the kustomization in dir. With an error, isMistake reports whether kubectl kustomize would fail
+	// too.
 	Build(dir string, files Files) (yaml []byte, isMistake bool, err error)
 	// Parses reports whether kustomize can parse the text of a file.
 	Parses(data []byte) bool
 }
 
-// Files are the files as kustomize is to see them.
+// Files provides the file contents that kustomize reads, which may differ from those on disk.
 type Files interface {
 	ReadFile(path string) ([]byte, error)
-	// IsVirtual reports whether ReadFile has a file that is not on the disk.
+	// IsVirtual reports whether path exists only for ReadFile, and not on disk.
 	IsVirtual(path string) bool
 }
 
 // linked is nil unless this program contains kustomize.
 var linked Kustomize
 
-// Link makes this program its own renderer, and must be called from an init function. It does not return in a process
-// that was started as a renderer.
+// Link registers k, so that this program can start itself as the renderer process. It must be called from an init
+// function. In a process that was started as the renderer, it renders and never returns.
 func Link(k Kustomize) {
 	linked = k
 	if dir := os.Getenv(rendererVariable); dir != "" {
@@ -46,10 +47,10 @@ func Link(k Kustomize) {
 	}
 }
 
-// rendererPackage is the program that only renders.
+// rendererPackage is the standalone renderer, for programs that do not link kustomize.
 const rendererPackage = "towtank/internal/try/kustomize/renderer"
 
-// These are taken at the start, because tests change the directory and the environment.
+// These are captured at startup, because tests change the working directory and the environment.
 var (
 	startDir, _ = os.Getwd()
 	startEnv    = os.Environ()
@@ -69,7 +70,8 @@ func rendererCommand() (*exec.Cmd, error) {
 	return goCommand(dir, "run", "-tags", "kustomize_disable_go_plugin_support", rendererPackage), nil
 }
 
-// moduleDir returns a directory in which the go command finds the renderer: that of the test, or else of this file.
+// moduleDir returns a directory from which the go command can find rendererPackage: the initial working directory, or
+// else the directory of this source file.
 var moduleDir = sync.OnceValues(func() (string, error) {
 	dirs := []string{startDir}
 	if _, file, _, _ := runtime.Caller(0); filepath.IsAbs(file) {

@@ -10,9 +10,10 @@ import (
 	"towtank/internal/try/finding"
 )
 
-// Places moves the findings in the output of charts, and those without a place, to files that a reviewer sees. With a
-// revision, that is the first changed line of the template or else of the values, because GitHub shows only the
-// findings on changed lines. Otherwise it is the start of the template.
+// Places returns a copy of findings in which those in a chart's rendered output, and those without a file, point to
+// source files that a reviewer can see. If revision is set, it uses the first line changed since then in the template
+// or else in a values file, because GitHub shows only findings on changed lines. Otherwise a finding in a chart points
+// to the start of its template.
 func (s *Set) Places(findings []finding.Finding, revision string) []finding.Finding {
 	findings = slices.Clone(findings)
 	changed := map[string]int{}
@@ -47,7 +48,7 @@ func (s *Set) Places(findings []finding.Finding, revision string) []finding.Find
 	return findings
 }
 
-// templateAt returns the template of a line of Helm's output, relative to the chart.
+// templateAt returns the template that produced the given line of Helm's output, as a path relative to the chart.
 func templateAt(output []byte, line int) (template string) {
 	for text := range bytes.Lines(output) {
 		line--
@@ -61,7 +62,8 @@ func templateAt(output []byte, line int) (template string) {
 	return template
 }
 
-// firstChange returns the first line of a file that differs from a revision, or 0.
+// firstChange returns the number of the first line in file that differs from revision, or 0 if the file is unchanged or
+// unreadable.
 func firstChange(revision, file string) int {
 	now, err := reader.ReadFile(file)
 	was, _ := git(filepath.Dir(file), "cat-file", "blob", revision+":./"+filepath.Base(file)).Output() // it may be new

@@ -17,7 +17,7 @@ type Release struct {
 	Name, Namespace string
 	// Set has arguments of helm --set, and flags are further options of helm template.
 	Set, flags []string
-	// values are the contents of files. Later ones override earlier ones.
+	// values are the contents of values files. Later ones override earlier ones.
 	values [][]byte
 	// withoutDefaults is set if the values replace the chart's own values.yaml.
 	withoutDefaults bool
@@ -38,7 +38,7 @@ func (s *Set) addValues(r *Release, file string) error {
 	return nil
 }
 
-// usualAPIs are those that charts often test for, before they create a route, a monitor or a budget.
+// usualAPIs are the APIs that charts often check for before they create a route, a monitor or a disruption budget.
 var usualAPIs = []struct{ version, kinds string }{
 	{"monitoring.coreos.com/v1", "ServiceMonitor PodMonitor PrometheusRule"},
 	{"gateway.networking.k8s.io/v1", "Gateway HTTPRoute GRPCRoute"},
@@ -49,8 +49,8 @@ var usualAPIs = []struct{ version, kinds string }{
 	{"discovery.k8s.io/v1", "EndpointSlice"},
 }
 
-// helmArguments render a chart without the Pods that test it. Helm gets copies of the values in a scratch directory,
-// because it would download a file whose name is a URL.
+// helmArguments returns the arguments for helm template that render chart as the release r, without the chart's tests.
+// It writes copies of the values into scratch, because helm would download a file whose name is a URL.
 func (s *Set) helmArguments(chart string, r Release, scratch *os.Root) ([]string, error) {
 	if strings.HasPrefix(chart, "-") {
 		chart = "./" + chart
@@ -87,8 +87,9 @@ func (s *Set) helmArguments(chart string, r Release, scratch *os.Root) ([]string
 	return args, nil
 }
 
-// For returns the options for another checkout of the input. Each file of values is replaced by the one that has the
-// same place relative to that checkout. The second result has the files that the checkout lacks.
+// For adapts o, the options for the path input, to checkout, which is another version of that path. It replaces each
+// values file by the file at the same relative position in checkout. missing lists the values files that checkout
+// lacks; they stay unchanged.
 func (o Options) For(checkout, input string) (_ Options, missing []string) {
 	checkout, input = realPath(checkout), realPath(input)
 	o.ValueFiles = slices.Clone(o.ValueFiles)
@@ -101,7 +102,7 @@ func (o Options) For(checkout, input string) (_ Options, missing []string) {
 			o.ValueFiles[i] = other
 		}
 	}
-	// An export inside the work tree is its own root, or its references would lead to the new files.
+	// A checkout inside the work tree needs its own root, or its references would resolve to the current files.
 	dir := input
 	if info, err := os.Stat(input); err == nil && !info.IsDir() {
 		dir = filepath.Dir(input)

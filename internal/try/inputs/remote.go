@@ -23,7 +23,9 @@ var (
 	exactVersion = regexp.MustCompile(`^v?\d+\.\d+\.\d+([-+][\w.+-]+)?$`)
 )
 
-// cachePath returns where Options.Pull keeps a chart. Two repositories may have different charts of the same name.
+// cachePath returns the path, relative to Options.ChartDirectory, at which a pulled chart is stored. It includes the
+// repository, because two repositories may have different charts of the same name. It is "" if the repository is not an
+// http, https or oci URL.
 func (c remoteChart) cachePath() string {
 	u, err := url.Parse(c.repository)
 	if err != nil || u.Host == "" || !slices.Contains([]string{"http", "https", "oci"}, u.Scheme) {
@@ -33,8 +35,9 @@ func (c remoteChart) cachePath() string {
 	return filepath.Join(repository, c.name+"-"+url.QueryEscape(c.version)+".tgz")
 }
 
-// findChart returns the path of a remote chart. Only Options.Pull lets it download one. wrappers are the paths of the
-// chart that depends on it, which often has the same name.
+// findChart returns the local path of the remote chart c. It looks in Options.ChartDirectory, and downloads the chart
+// only with Options.Pull. It never returns one of wrappers, the paths of the chart that depends on c, which often has
+// the same name.
 func (s *Set) findChart(c remoteChart, wrappers ...string) (string, error) {
 	if dir, name := path.Split(c.name); dir != "" {
 		c.repository = strings.TrimSuffix(c.repository, "/") + "/" + strings.TrimSuffix(dir, "/")
@@ -78,7 +81,7 @@ func (s *Set) findChart(c remoteChart, wrappers ...string) (string, error) {
 	return realPath(to), err
 }
 
-// pull has the user's helm download a chart, with the user's credentials and proxy.
+// pull runs the user's helm, with the user's credentials and proxy, to download c into the file to.
 func pull(c remoteChart, to string) error {
 	helm, err := exec.LookPath("helm")
 	if err != nil {

@@ -27,7 +27,8 @@ import (
 // fields may become a URL through a patch. It reaches the network in two ways: through http.DefaultTransport, and by
 // running git from the PATH. The renderer has neither. It can also be stopped when it needs too much memory.
 
-// rendererVariable names the directory to render.
+// rendererVariable is the environment variable that starts a process as the renderer. Its value is the directory to
+// render.
 const rendererVariable = "TOWTANK_INTERNAL_KUSTOMIZE"
 
 // The renderer may use baseMemory, and memoryPerByte for each byte of its files, up to maxMemory.
@@ -37,17 +38,18 @@ const (
 	maxMemory     = 2 << 30
 )
 
-// renderResult is the answer of the renderer.
+// renderResult is the output of rendering a kustomization, which the renderer process sends to its parent.
 type renderResult struct {
 	YAML  []byte
 	Read  map[string]bool // the files that were read, by their absolute paths
 	Error string
 	// Mistake is set if kustomize itself would fail with that error.
 	Mistake bool
-	// Skipped are the entries that YAML lacks. Broken is set if kustomize itself would fail on one of them.
+	// Skipped describes the kustomization entries that are missing from YAML. Broken is set if kustomize itself would
+	// fail on one of them.
 	Skipped []string
 	Broken  bool
-	// Chart is set if this is no answer yet, but a request that waits for a chartReply.
+	// Chart is set if this message is not the result yet, but a request to which the parent must send a chartReply.
 	Chart *chartRequest
 }
 
@@ -55,7 +57,8 @@ func (r *renderResult) describeSkipped() string {
 	return "it is read without " + summarizeNames(r.Skipped)
 }
 
-// runRenderer starts the renderer for an absolute path. edit is merged into the directory's kustomization, and may be nil.
+// runRenderer renders the kustomization in the absolute path dir in a renderer process, and serves that process's chart
+// requests. edit is merged into the kustomization, and may be nil.
 func (s *Set) runRenderer(dir string, edit plan.Fields) (*renderResult, error) {
 	command, err := rendererCommand()
 	if err != nil {
@@ -73,9 +76,9 @@ func (s *Set) runRenderer(dir string, edit plan.Fields) (*renderResult, error) {
 	from := gob.NewDecoder(out)
 	to := gob.NewEncoder(in)
 	text, _ := json.Marshal(edit) // it came from JSON
-	_ = to.Encode(text)           // if the renderer has ended, there is no answer
+	_ = to.Encode(text)           // if the renderer has exited, Decode fails
 	for err = from.Decode(r); err == nil && r.Chart != nil; err = from.Decode(r) {
-		_ = to.Encode(s.handleChartRequest(r.Chart)) // if the renderer has ended, there is no answer
+		_ = to.Encode(s.handleChartRequest(r.Chart)) // if the renderer has exited, Decode fails
 		r.Chart = nil
 	}
 	if err != nil {
@@ -97,17 +100,17 @@ func (s *Set) runRenderer(dir string, edit plan.Fields) (*renderResult, error) {
 	return nil, err
 }
 
-// renderer is kustomize's file system and HTTP transport.
+// renderer holds the state of the renderer process. It serves as kustomize's file system and HTTP transport.
 type renderer struct {
 	read       map[string]bool
 	budget     reader.Budget // counts a file each time that it is read
-	inputBytes atomic.Int64  // the size of the files
-	mu         sync.Mutex    // also guards skipped, broken and parent
+	inputBytes atomic.Int64  // the total size of the input, with each file counted once
+	mu         sync.Mutex    // guards skipped, broken and parent; exit never unlocks it
 	skipped    []string
 	broken     bool
-	// inflated has the objects of helmCharts, by the paths of files that exist only here.
+	// inflated maps the path of a virtual file to the rendered objects of a helmCharts entry.
 	inflated map[string][]byte
-	// edit is for the kustomization in the directory root.
+	// edit is merged into the kustomization in the directory root.
 	root    string
 	edit    plan.Fields
 	parent  *gob.Encoder
@@ -160,7 +163,8 @@ func (r *renderer) requestChart(request *chartRequest) chartReply {
 	return <-r.replies
 }
 
-// abort ends the renderer. If kustomize got the error instead, it would try another way or reword it.
+// abort sends an error to the parent, and exits the renderer process. If the error were returned to kustomize instead,
+// kustomize would try a fallback or reword it.
 func (r *renderer) abort(format string, a ...any) {
 	r.exit(renderResult{Error: fmt.Sprintf(format, a...)})
 }
@@ -170,7 +174,8 @@ func (r *renderer) RoundTrip(request *http.Request) (*http.Response, error) {
 	return nil, errors.ErrUnsupported
 }
 
-// readLimited applies the reader's limits to every file, because kustomize parses files of any name.
+// readLimited reads path, and aborts the renderer if the file exceeds a limit of package reader. It checks every file,
+// because kustomize parses files of any name.
 func (r *renderer) readLimited(path string) ([]byte, error) {
 	data, err := reader.ReadFile(path)
 	if errors.Is(err, reader.ErrTooLarge) {
@@ -192,8 +197,8 @@ func (r *renderer) readLimited(path string) ([]byte, error) {
 	return data, nil
 }
 
-// watchMemory stops what grows without reading files, such as aliases in an inline patch, or replacements that copy a
-// field into itself.
+// watchMemory aborts the renderer when its heap exceeds the memory limit. That catches growth that reads no files, such
+// as aliases in an inline patch, or replacements that copy a field into itself.
 func (r *renderer) watchMemory() {
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	for range time.Tick(10 * time.Millisecond) {

@@ -14,15 +14,15 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// maxRevisionBytes is how much is copied out of a revision. It is more than the limit of the input, because the copy
-// has all files of a kustomization's or chart's directory, used or not.
+// maxRevisionBytes limits the total size of the files copied out of a revision. It exceeds the limit for the input,
+// because the copy has all files in the directory of a kustomization or chart, whether they are used or not.
 const maxRevisionBytes = 512 << 20
 
-// emptyCluster is the earlier version of paths that did not exist.
+// emptyCluster is the manifest that is used if the paths had no manifests at the revision.
 const emptyCluster = "{apiVersion: v1, kind: Namespace, metadata: {name: default}}\n"
 
-// AtRevision is Find for what the paths were at a git revision. It returns the paths that had no manifest then, too.
-// The files that are needed are copied to a temporary directory; the repository is only read.
+// AtRevision is like Find, but reads paths as they were at a git revision. absent lists the paths that had no manifests
+// then. It copies the files that it needs to a temporary directory, and does not modify the repository.
 func AtRevision(revision string, paths []string, o Options) (s *Set, absent []string, err error) {
 	if strings.HasPrefix(revision, "-") {
 		return nil, nil, fmt.Errorf("found %q, allowed: a file, a directory, or a git revision that does not start "+
@@ -68,8 +68,8 @@ func AtRevision(revision string, paths []string, o Options) (s *Set, absent []st
 	return s, absent, nil
 }
 
-// addValuesAtRevision reads a file of values at a revision of the repository that has the input. If the file is outside that
-// repository, or the revision lacks it, the present one is used.
+// addValuesAtRevision adds the values file name to the release, as it was at revision in the repository that contains
+// input. If the file is outside that repository, or the revision lacks it, the current file is used.
 func (s *Set) addValuesAtRevision(revision, name, input string) error {
 	c, _, err := s.copyFor(revision, input)
 	if err != nil {
@@ -86,32 +86,33 @@ func (s *Set) addValuesAtRevision(revision, name, input string) error {
 	return s.addValues(&s.options.Release, cmp.Or(at, name))
 }
 
-// realPath returns the absolute path of a file, without links if it exists.
+// realPath returns the absolute path of name, with symbolic links resolved if the file exists.
 func realPath(name string) string {
 	name, _ = filepath.Abs(name)
 	real, _ := filepath.EvalSymlinks(name)
 	return cmp.Or(real, name)
 }
 
-// relativeInside returns a path relative to a directory, and reports whether it is that directory or below it.
+// relativeInside returns name relative to dir, and reports whether name is dir or is below it.
 func relativeInside(dir, name string) (string, bool) {
 	inside, err := filepath.Rel(dir, name)
 	return inside, err == nil && filepath.IsLocal(inside)
 }
 
-// revisionCopy is a directory with some files of a revision.
+// revisionCopy is a temporary directory into which the files of a git revision are copied on demand.
 type revisionCopy struct {
 	revision  string
 	workTree  string
 	root      *os.Root
 	entries   []treeEntry
 	blobs     map[string]*blobReader // by repository
-	requested map[string]bool        // paths that need was called with
-	written   map[string]bool        // false if only an empty file stands for the entry
+	requested map[string]bool        // the paths passed to copy, each with its argument whole
+	written   map[string]bool        // false if the entry has only an empty placeholder file
 	size      int
 }
 
-// copyFor returns the copy for the repository that a path of the work tree is in, and the path within the repository.
+// copyFor returns the revisionCopy for the git repository that contains the path name, and creates it on first use. It
+// also returns name relative to that repository.
 func (s *Set) copyFor(revision, name string) (c *revisionCopy, inside string, err error) {
 	dir, err := filepath.Abs(name)
 	if err == nil {
@@ -151,7 +152,7 @@ func (s *Set) copyFor(revision, name string) (c *revisionCopy, inside string, er
 	return c, inside, nil
 }
 
-// newTempDir creates a directory whose name has no link in it, so that other programs call it by the same name.
+// newTempDir creates a temporary directory. Its path has no symbolic links, so other programs report the same path.
 func newTempDir() (*os.Root, error) {
 	dir, err := os.MkdirTemp("", "towtank-")
 	if err == nil {
@@ -180,7 +181,8 @@ func (s *Set) closeCopies() {
 	}
 }
 
-// displayPaths replaces the names of copies in a text by their revisions: origin/main:deploy/web.yaml.
+// displayPaths replaces the temporary directory of each revisionCopy in text by its revision, as in
+// origin/main:deploy/web.yaml.
 func (s *Set) displayPaths(text string) string {
 	for _, c := range s.copies {
 		dir := c.root.Name()
@@ -193,7 +195,7 @@ func (s *Set) displayPaths(text string) string {
 
 func (s *Set) displayError(err error) error { return errors.New(s.displayPaths(err.Error())) }
 
-// workTreePath returns the path in the work tree of a path in a copy, "" if it is in none.
+// workTreePath maps a path in a revisionCopy to the same path in the work tree. It returns "" if name is not in a copy.
 func (s *Set) workTreePath(name string) string {
 	for _, c := range s.copies {
 		if rest, ok := strings.CutPrefix(name, c.root.Name()); ok {
@@ -203,7 +205,8 @@ func (s *Set) workTreePath(name string) string {
 	return ""
 }
 
-// pathAtRevision copies a path of the work tree, and returns its path in the copy. That is "" if it is in no copy.
+// pathAtRevision copies the work tree path name out of the revision, and returns its path in the copy. It returns "" if
+// no copy covers name, or if copying fails.
 func (s *Set) pathAtRevision(name string) string {
 	for _, c := range s.copies {
 		if inside, ok := relativeInside(c.workTree, realPath(name)); ok && c.ensure(filepath.ToSlash(inside)) == nil {
@@ -213,9 +216,9 @@ func (s *Set) pathAtRevision(name string) string {
 	return ""
 }
 
-// copyArgument copies what an argument needs, and returns its path in the copy, "" if the revision does not have it. The path
-// as the user wrote it comes before the one without links, because a link may have had another target at the
-// revision.
+// copyArgument copies the files that the command-line argument name needs. It returns the argument's path in the copy,
+// or "" if the revision lacks it. It tries name as the user wrote it before resolved, the repository path with symbolic
+// links resolved, because a link may have had another target at the revision.
 func (c *revisionCopy) copyArgument(name, resolved string) (string, error) {
 	candidates := []string{resolved}
 	here, _ := os.Getwd()
@@ -242,7 +245,7 @@ func (c *revisionCopy) copyArgument(name, resolved string) (string, error) {
 
 func (c *revisionCopy) absPath(inside string) string { return filepath.Join(c.root.Name(), inside) }
 
-// isChartOrKustomizationFile reports whether a file makes its directory a kustomization or a chart.
+// isChartOrKustomizationFile reports whether name is a Chart.yaml or a kustomization file.
 func isChartOrKustomizationFile(name string) bool {
 	return path.Base(name) == chartFile || slices.Contains(kustomizationNames, path.Base(name))
 }
@@ -252,11 +255,11 @@ func isBelow(name, dir string) bool {
 	return dir == "." || (ok && (rest == "" || rest[0] == '/'))
 }
 
-// ensure copies a file or a directory, and everything that its links, kustomizations and charts refer to. Files that no
-// one will read are left empty.
+// ensure copies the file or directory name out of the revision, with everything that its links, kustomizations and
+// charts refer to. Files that will not be read are created empty.
 func (c *revisionCopy) ensure(name string) error { return c.copy(name, false) }
 
-// copy is need; with whole it leaves no file empty.
+// copy implements ensure. If whole is set, it also copies hidden files, and leaves no file empty.
 func (c *revisionCopy) copy(name string, whole bool) error {
 	if was, done := c.requested[name]; done && (was || !whole) {
 		return nil
@@ -287,7 +290,8 @@ func (c *revisionCopy) copy(name string, whole bool) error {
 	return nil
 }
 
-// addSubmodule adds the entries of a submodule. One that is not checked out is empty, as it is in the work tree.
+// addSubmodule adds the tree entries of the submodule e to c.entries. A submodule that is not checked out stays empty,
+// as it is in the work tree.
 func (c *revisionCopy) addSubmodule(e treeEntry) error {
 	dir := filepath.Join(c.workTree, e.path)
 	if _, err := os.Stat(filepath.Join(dir, ".git")); err != nil || c.written[e.path] {
@@ -299,7 +303,7 @@ func (c *revisionCopy) addSubmodule(e treeEntry) error {
 	return err
 }
 
-// copyLink copies a symbolic link, and the path rest below its target.
+// copyLink recreates the symbolic link e, and copies the path rest below the link's target.
 func (c *revisionCopy) copyLink(e treeEntry, rest string, whole bool) error {
 	data, err := c.read(e)
 	if err != nil {
@@ -323,7 +327,8 @@ func (c *revisionCopy) copyLink(e treeEntry, rest string, whole bool) error {
 	return c.copy(path.Clean(target+rest), whole || isManifestName(e.path))
 }
 
-// resolve returns the path in the repository that a file refers to.
+// resolve returns the repository path of reference, which is relative to the directory of the file from. It fails if
+// the result is outside the repository.
 func (c *revisionCopy) resolve(from, reference string) (string, error) {
 	target := path.Join(path.Dir(from), reference)
 	if path.IsAbs(reference) || !filepath.IsLocal(target) {

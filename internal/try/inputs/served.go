@@ -11,10 +11,10 @@ import (
 	"towtank/internal/ground/reader"
 )
 
-// ServedPath is where towtank serve has the objects of its cluster.
+// ServedPath is the URL path at which towtank serve returns the objects of its cluster.
 const ServedPath = "/manifests.json"
 
-// IsServed reports whether an argument is the address of towtank serve.
+// IsServed reports whether arg is an http:// URL, which is treated as the address of towtank serve.
 func IsServed(arg string) bool { return strings.HasPrefix(arg, "http://") }
 
 func (s *Set) readFromServe(address string) error {

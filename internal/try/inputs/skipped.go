@@ -17,8 +17,9 @@ import (
 	"towtank/internal/try/plan"
 )
 
-// ReadFile changes a kustomization so that the rest of it can be rendered. It replaces helmCharts by their objects, and
-// removes what would have to be downloaded, the files that it may not read, and those that are missing or malformed.
+// ReadFile reads a file for kustomize. It rewrites a kustomization so that as much as possible can be rendered: it
+// applies r.edit, replaces helmCharts by their objects, and removes the entries that are remote, outside the directory,
+// missing or malformed.
 func (r *renderer) ReadFile(path string) ([]byte, error) {
 	if data, ok := r.inflated[path]; ok {
 		return data, nil
@@ -82,8 +83,8 @@ func (r *renderer) ReadFile(path string) ([]byte, error) {
 	return yaml.Marshal(k)
 }
 
-// applyEdit changes a kustomization as Flux and Argo CD do: they append to its lists, add to its maps, and replace its
-// other fields. A later entry of replicas wins.
+// applyEdit returns the kustomization k with edit applied as Flux and Argo CD do it: lists are appended to, maps are
+// merged, and other fields are replaced. A later entry of replicas wins.
 func applyEdit(k, edit plan.Fields) plan.Fields {
 	out := plan.Fields{}
 	maps.Copy(out, k)
@@ -101,7 +102,7 @@ func applyEdit(k, edit plan.Fields) plan.Fields {
 	return out
 }
 
-// IsVirtual reports whether a file has the objects of helmCharts.
+// IsVirtual reports whether path is a virtual file with the rendered objects of a helmCharts entry.
 func (r *renderer) IsVirtual(path string) bool {
 	_, ok := r.inflated[path]
 	return ok
@@ -109,7 +110,7 @@ func (r *renderer) IsVirtual(path string) bool {
 
 var errRemote = errors.New(nothingFetched)
 
-// checkEntry says why a kustomization must do without a file or a directory.
+// checkEntry returns the reason why the entry name of the kustomization in dir must be skipped, or nil if it can stay.
 func (r *renderer) checkEntry(dir, name string) error {
 	path := filepath.Join(dir, name)
 	switch info, err := os.Stat(path); {
@@ -135,8 +136,8 @@ func (r *renderer) checkEntry(dir, name string) error {
 	return brokenError{fmt.Errorf("%s:%d: %s", path, problems[0].Line, problems[0].Text)}
 }
 
-// namespaces returns those of the rendered objects. The skipped entries are assumed to belong to the same ones. It is
-// nil if a workload or a Service has none, or if there is no object.
+// namespaces returns the namespaces of the rendered objects. The skipped entries are assumed to belong to the same
+// ones. It returns nil if a workload or a Service has no namespace, or if no object has one.
 func (r *renderResult) namespaces() (out []string) {
 	for _, o := range objectsIn(r.YAML) {
 		namespace := o.Text("metadata", "namespace")
@@ -162,7 +163,8 @@ func isFileOutside(dir, name string) bool {
 	return err == nil && !info.IsDir() && !isInside
 }
 
-// targetPatches gives each patch an explicit target. Without one, a patch for an object that was skipped is an error.
+// targetPatches returns the patches of the kustomization k, with an explicit target added to those that lack one.
+// Without a target, a patch for a skipped object would be an error.
 func (r *renderer) targetPatches(dir string, k plan.Fields) (out []plan.Fields) {
 	for _, patch := range k.Maps("patches") {
 		text := []byte(patch.Text("patch"))

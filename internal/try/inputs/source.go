@@ -20,14 +20,15 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// source is a directory or a chart, with what Flux or Argo CD does to its objects.
+// source is a directory or a chart that a reference names, together with the changes that Flux or Argo CD makes to its
+// objects.
 type source struct {
 	dir string
-	// generated are its objects if it has no directory.
+	// generated holds the objects of a source without a directory, such as the Applications of an ApplicationSet.
 	generated []byte
 	// release is set for a chart.
 	release *Release
-	// flat is set if the directories below a plain directory do not count.
+	// flat is set if the subdirectories of a plain directory are ignored.
 	flat bool
 	// skips reports whether a file of a plain directory is left out. It may be nil.
 	skips func(path string) bool
@@ -35,24 +36,26 @@ type source struct {
 	edit plan.Fields
 	// overlays are kustomizations without resources, which are applied in turn to a rendered chart.
 	overlays []plan.Fields
-	// namespace is that of the objects that have none.
+	// namespace is the default for objects that have no namespace.
 	namespace string
 	// variables is nil if none are substituted.
 	variables *variables
-	// artifactDirs has the directories that its artifact contains. It is nil if it has the whole repository.
+	// artifactDirs are the directories that the source's Flux artifact contains. It is nil if the artifact is the whole
+	// repository.
 	artifactDirs []string
-	// plugin is the name of a plugin of Argo CD, in whose place kustomize is run.
+	// plugin is the name of an Argo CD plugin that is not run; kustomize is run instead.
 	plugin string
 }
 
-// renderedSource is a rendered source.
+// renderedSource is the result of rendering a source.
 type renderedSource struct {
 	renderResult
 	dir        string
 	unresolved bool
-	// undefined are the variables that it uses, and that have no value or a form that is not supported.
+	// undefined lists the Flux variables that the source uses, and that have no value or an unsupported form.
 	undefined []string
-	// files are set if its objects are exactly those of some plain files. Findings then keep their lines.
+	// files is set if the rendered objects are exactly the objects in these plain files. Findings then keep their
+	// original line numbers.
 	files []lang.Manifest
 }
 
@@ -117,7 +120,7 @@ func (f *follower) render(from source) (p *renderedSource, err error) {
 	return p, nil
 }
 
-// addKustomization adds the objects of a kustomization.
+// addKustomization renders the kustomization in dir with edit merged into it, and adds the objects to p.
 func (f *follower) addKustomization(p *renderedSource, dir string, edit plan.Fields) error {
 	inside, _ := relativeInside(f.root, dir)
 	for _, name := range edit.Texts("components") {
@@ -133,7 +136,7 @@ func (f *follower) addKustomization(p *renderedSource, dir string, edit plan.Fie
 	return nil
 }
 
-// addDirectory adds the objects of a plain directory.
+// addDirectory adds to p the objects in from.dir, which is neither a chart nor a kustomization.
 func (f *follower) addDirectory(p *renderedSource, from source) error {
 	return filepath.WalkDir(from.dir, func(path string, e fs.DirEntry, err error) error {
 		switch {
@@ -174,7 +177,8 @@ func (p *renderedSource) add(more *renderResult) {
 	maps.Copy(p.Read, more.Read)
 }
 
-// applyOverlay applies a kustomization to a part. Its components are relative to the part's directory.
+// applyOverlay replaces the objects of p by the result of applying the kustomization k to them. The components of k are
+// relative to p.dir.
 func (f *follower) applyOverlay(p *renderedSource, k plan.Fields) error {
 	scratch, err := newTempDir()
 	if err != nil {
@@ -206,7 +210,8 @@ func (f *follower) applyOverlay(p *renderedSource, k plan.Fields) error {
 	return nil
 }
 
-// overlayOf returns the fields that mean the same in a kustomization, and that may change a connection.
+// overlayOf returns the fields of a Flux or Argo CD spec that have the same meaning in a kustomization, and that may
+// affect connections.
 func overlayOf(from plan.Fields) plan.Fields {
 	out := plan.Fields{}
 	for _, name := range []string{"namespace", "namePrefix", "nameSuffix", "commonLabels", "commonAnnotations",
@@ -218,7 +223,7 @@ func overlayOf(from plan.Fields) plan.Fields {
 	return out
 }
 
-// refuseFields returns an error if an object has a field whose effect is not imitated.
+// refuseFields returns an error if o has one of the unsupported fields in paths, which are separated by dots.
 func refuseFields(o plan.Fields, paths ...string) error {
 	for _, path := range paths {
 		names := strings.Split(path, ".")
@@ -229,7 +234,8 @@ func refuseFields(o plan.Fields, paths ...string) error {
 	return nil
 }
 
-// addValuesFile adds the values in a file of a repository.
+// addValuesFile adds the values file name in the repository url to the release to. If isOptional is set, a file that
+// cannot be located is no error.
 func (f *follower) addValuesFile(to *Release, url, name string, isOptional bool) error {
 	path, err := f.locate(url, name)
 	if err == nil {

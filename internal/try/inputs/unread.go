@@ -15,10 +15,10 @@ import (
 	"towtank/internal/try/plan"
 )
 
-// A comparison must not be silent about a file that may become manifests, and that was not read. This file finds such
-// files below the arguments, and behind the references that were not followed to the end.
+// A comparison must report changes to files that may become manifests but were not read. This file finds such files
+// below the arguments, and behind the references that were not fully rendered.
 
-// configExtensions has the extensions of manifests, of values, and of the languages that generate manifests.
+// configExtensions are the file extensions of manifests, of values, and of the languages that generate manifests.
 var configExtensions = []string{".yaml", ".yml", ".json", ".jsonnet", ".libsonnet", ".cue", ".tpl", ".tmpl", ".gotmpl",
 	".j2", ".ytt", ".dhall", ".pkl", ".tf", ".tfvars"}
 
@@ -31,7 +31,8 @@ func isConfigFile(name string) bool {
 		!otherToolFiles.MatchString(filepath.Base(name))
 }
 
-// walkConfiguration calls a function for each directory and each file of configuration at or below a path.
+// walkConfiguration calls visit for each directory and each configuration file at or below root. It skips hidden
+// entries and node_modules.
 func walkConfiguration(root string, visit func(path string, isDir bool) error) {
 	_ = filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error { // other stages report errors
 		name := filepath.Base(path)
@@ -47,7 +48,8 @@ func walkConfiguration(root string, visit func(path string, isDir bool) error) {
 	})
 }
 
-// findUnchecked fills in Set.Unchecked. root is that of the repository, or "".
+// findUnchecked fills in s.Unchecked with the configuration files that were not read. root is the root of the
+// repository, or "".
 func (s *Set) findUnchecked(args []string, root string) {
 	var dirs []string
 	for _, arg := range args {
@@ -65,7 +67,7 @@ func (s *Set) findUnchecked(args []string, root string) {
 		if err == nil && len(data) == 0 {
 			continue
 		}
-		// Two checkouts have a file at the same place below an argument, or else below their roots.
+		// The key must be equal in two checkouts, so it is relative to an argument, or else to the root.
 		key := path
 		for _, dir := range append(dirs, root) {
 			if inside, ok := relativeInside(dir, path); ok {
@@ -86,13 +88,15 @@ func (s *Set) findUnchecked(args []string, root string) {
 	}
 }
 
-// The files and directories of a chart that may have values for other environments, and those that have none.
+// mayHaveValues matches the entries of a chart's directory that may hold values for other environments, except for
+// those that standardChartFiles matches.
 var (
 	mayHaveValues      = regexp.MustCompile(`values|^(envs?|environments?|overrides|stages|clusters|[^.].*\.ya?ml)$`)
 	standardChartFiles = regexp.MustCompile(`^(values|Chart|requirements)\.yaml$`)
 )
 
-// recordIfUnused notes a file that nothing has read. A rendered chart has used all its files, except for other values.
+// recordIfUnused is a visitor for walkConfiguration that adds path to s.unreadFiles if nothing has read it. All files
+// of a rendered chart count as read, except for additional values files.
 func (s *Set) recordIfUnused(path string, isDir bool) error {
 	switch _, known := s.unreadFiles[path]; {
 	case isDir && s.used[path] && isChart(path):
@@ -110,7 +114,8 @@ func (s *Set) recordIfUnused(path string, isDir bool) error {
 	return nil
 }
 
-// recordUnreadFiles notes the files of the repository that a reference may use, if it was not read or only in part.
+// recordUnreadFiles adds to f.unreadFiles the repository files that r may use. It is called if r was not rendered, or
+// only in part.
 func (f *follower) recordUnreadFiles(r reference) {
 	seen := map[string]bool{f.root: true} // every repository has a root, so that path says nothing
 	var note func(name string)
@@ -149,7 +154,8 @@ func (f *follower) recordUnreadFiles(r reference) {
 	}
 }
 
-// eachPath calls a function with every text of an object that may be a path, relative to the repository or to a source.
+// eachPath calls note with every string in o that may be a path, both as written and joined to the enclosing source's
+// path, which starts as base.
 func eachPath(o plan.Fields, base string, note func(name string)) {
 	base = cmp.Or(o.Text("path"), base)
 	for _, key := range lists.Sorted(o) {

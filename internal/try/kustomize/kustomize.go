@@ -1,4 +1,5 @@
-// Package kustomize links the kustomize library into a program that imports it, for package inputs.
+// Package kustomize provides the kustomize library to package inputs. A program imports it for its side effect, and can
+// then act as its own renderer process; see inputs.Link.
 package kustomize
 
 import (
@@ -30,7 +31,7 @@ func (library) Parses(data []byte) bool {
 	return err == nil
 }
 
-// fileSystem is the disk, except that files decides what is in a file.
+// fileSystem is the file system on disk, except that file contents and virtual files come from files.
 type fileSystem struct {
 	filesys.FileSystem
 	files inputs.Files

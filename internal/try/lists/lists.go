@@ -1,4 +1,4 @@
-// Package lists has the few functions on slices that all stages of towtank try use.
+// Package lists has small helpers for slices and maps that all stages of towtank try use.
 package lists
 
 import (
@@ -9,6 +9,7 @@ import (
 	"strings"
 )
 
+// Union appends to list the elements of more that it does not contain yet, and returns the result.
 func Union[T comparable](list []T, more ...T) []T {
 	for _, v := range more {
 		if !slices.Contains(list, v) {
@@ -18,11 +19,13 @@ func Union[T comparable](list []T, more ...T) []T {
 	return list
 }
 
+// Sorted returns the keys of m in ascending order.
 func Sorted[K cmp.Ordered, V any](m map[K]V) []K { return slices.Sorted(maps.Keys(m)) }
 
-// Some names the first of a list, and says how many follow.
+// Some joins the first three elements of list with commas, and adds the number of the remaining ones.
 func Some(list []string) string { return First(list, 3) }
 
+// First joins the first n elements of list with commas, and adds the number of the remaining ones.
 func First(list []string, n int) string {
 	if len(list) <= n {
 		return strings.Join(list, ", ")

@@ -18,23 +18,24 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// The families of addresses, as indexes.
+// The IP families, as array indexes.
 const (
 	v4 = iota
 	v6
 )
 
-// Where the simulator's own addresses begin: those of nodes, of hosts outside, and the Pod networks.
+// The simulator's default first addresses for nodes, external hosts and Pod CIDRs, by IP family.
 var (
 	firstNodeIP     = [2]netip.Addr{netip.MustParseAddr("172.18.0.11"), netip.MustParseAddr("fd00:18::11")}
 	firstExternalIP = [2]netip.Addr{netip.MustParseAddr("172.18.0.101"), netip.MustParseAddr("fd00:18::101")}
 	firstPodCIDR    = [2]netip.Prefix{netip.MustParsePrefix("10.10.1.0/24"), netip.MustParsePrefix("fd00:10:1::/64")}
 )
 
-// maxDefaultNodes is how many nodes get the same addresses in a scenario that does not name them.
+// maxDefaultNodes is the number of nodes, by IP family, up to which the simulator's default node addresses equal the
+// consecutive ones that assignAddresses allocates.
 var maxDefaultNodes = [2]int{89, 9}
 
-// addrRange is the addresses from one to another.
+// addrRange is an inclusive range of IP addresses.
 type addrRange struct{ first, last netip.Addr }
 
 func rangeOfPrefix(p netip.Prefix) addrRange {
@@ -46,7 +47,7 @@ func rangeOfPrefix(p netip.Prefix) addrRange {
 	return addrRange{p.Masked().Addr(), last}
 }
 
-// coveringPrefix returns the smallest network that has a span.
+// coveringPrefix returns the smallest prefix that contains the whole range.
 func (s addrRange) coveringPrefix() netip.Prefix {
 	p := netip.PrefixFrom(s.first, s.first.BitLen())
 	for p.Bits() > 0 && !p.Contains(s.last) {
@@ -55,10 +56,10 @@ func (s addrRange) coveringPrefix() netip.Prefix {
 	return p.Masked()
 }
 
-// addrRanges are addresses that are in use.
+// addrRanges is a list of address ranges, usually those that are in use.
 type addrRanges []addrRange
 
-// overlapEnd returns the last address of a span that overlaps a network; invalid if none does.
+// overlapEnd returns the last address of the first range that overlaps p, or an invalid address if no range does.
 func (list addrRanges) overlapEnd(p netip.Prefix) netip.Addr {
 	want := rangeOfPrefix(p)
 	for _, s := range list {
@@ -69,7 +70,8 @@ func (list addrRanges) overlapEnd(p netip.Prefix) netip.Addr {
 	return netip.Addr{}
 }
 
-// allocate returns the first free network of the size of this one, from it on, and uses it.
+// allocate finds the first unused prefix that has the length of p and is not below p. It adds that prefix to the list
+// and returns it.
 func (list *addrRanges) allocate(p netip.Prefix) netip.Prefix {
 	for end := list.overlapEnd(p); end.IsValid(); end = list.overlapEnd(p) {
 		next := rangeOfPrefix(netip.PrefixFrom(end, p.Bits())).last.Next()
@@ -82,7 +84,7 @@ func (list *addrRanges) allocate(p netip.Prefix) netip.Prefix {
 	return p
 }
 
-// parseAddrs returns those of some texts that are addresses.
+// parseAddrs parses texts as IP addresses. It skips invalid, zoned and IPv4-mapped addresses.
 func parseAddrs(texts ...string) (out []netip.Addr) {
 	for _, text := range texts {
 		if a, err := netip.ParseAddr(text); err == nil && a.Zone() == "" && !a.Is4In6() {
@@ -92,7 +94,7 @@ func parseAddrs(texts ...string) (out []netip.Addr) {
 	return out
 }
 
-// fieldOfEach returns a field of each map.
+// fieldOfEach returns the string value of field in each element of list.
 func fieldOfEach(list []Fields, field string) (out []string) {
 	for _, f := range list {
 		out = append(out, f.Text(field))
@@ -100,7 +102,8 @@ func fieldOfEach(list []Fields, field string) (out []string) {
 	return out
 }
 
-// assignAddresses lays out the networks. What the manifests say stays; what they leave open is where it is in no one's way.
+// assignAddresses chooses the addresses of nodes and of the external host, the Pod CIDRs and the Service CIDRs. It
+// keeps the addresses that the input specifies, and allocates the others so that they do not conflict.
 func (p *Plan) assignAddresses() {
 	machines := p.readNodeAddresses()
 	for _, n := range p.nodes {
@@ -164,8 +167,8 @@ func (p *Plan) assignAddresses() {
 	p.widenNodePortRange()
 }
 
-// readNodeAddresses gives nodes the addresses and Pod networks that their objects have or their Pods show, and returns
-// them.
+// readNodeAddresses sets the IPs and Pod CIDRs of nodes from their Node objects, or else infers them from their Pods.
+// It returns the ranges that it assigned.
 func (p *Plan) readNodeAddresses() (used addrRanges) {
 	for _, n := range p.nodes {
 		var texts []string
@@ -216,7 +219,7 @@ func (p *Plan) readNodeAddresses() (used addrRanges) {
 	return used
 }
 
-// podAddresses returns those that a Pod with a network of its own had.
+// podAddresses returns the global unicast IPs in the status of pod, or nil for a hostNetwork Pod.
 func podAddresses(pod *object) []netip.Addr {
 	if pod.Map("spec")["hostNetwork"] == true {
 		return nil
@@ -225,7 +228,8 @@ func podAddresses(pod *object) []netip.Addr {
 	return slices.DeleteFunc(slices.Compact(list), func(a netip.Addr) bool { return !a.IsGlobalUnicast() })
 }
 
-// keepPodAddresses has the Pods of a node ask for the addresses that they had: endpoints may name them.
+// keepPodAddresses annotates the Pods on n so that they get their original IPs again, because endpoints may refer to
+// them. It skips an IP that is a duplicate, is reserved, or is outside the node's Pod CIDR.
 func (p *Plan) keepPodAddresses(n *node) {
 	given := map[netip.Addr]bool{}
 	for _, pod := range n.pods {
@@ -243,8 +247,9 @@ func (p *Plan) keepPodAddresses(n *node) {
 	}
 }
 
-// chooseFamilies returns those of the cluster: IPv6 too if anything has it or asks for it, and alone if the nodes have
-// nothing else.
+// chooseFamilies returns the IP families of the cluster, and sets the scenario's option "ip" to match. The cluster is
+// IPv6-only if the nodes or the agents' settings have IPv6, and no node has IPv4. It is dual-stack if the settings, a
+// Pod CIDR or an object such as a Service uses IPv6. Otherwise it is IPv4-only.
 func (p *Plan) chooseFamilies() []int {
 	has := func(family int) bool {
 		return slices.ContainsFunc(p.nodes,
@@ -268,7 +273,7 @@ func (p *Plan) chooseFamilies() []int {
 	return []int{v4}
 }
 
-// usesIPv6 reports whether a part of an object has an IPv6 address, or asks for one.
+// usesIPv6 reports whether the JSON value part contains an IPv6 address or CIDR, or requests IPv6 or dual-stack.
 func usesIPv6(part any) bool {
 	switch v := part.(type) {
 	case map[string]any:
@@ -303,7 +308,8 @@ func (p *Plan) poolRanges(kind kube.Kind) (out addrRanges) {
 	return out
 }
 
-// referencedAddresses returns what Services, endpoints and Egresses name.
+// referencedAddresses returns the external and load balancer IPs of Services, the Egress IPs, and the endpoint
+// addresses.
 func (p *Plan) referencedAddresses() (out addrRanges) {
 	for _, o := range p.kept {
 		texts := slices.Concat(o.Texts("spec", "externalIPs"), o.Texts("spec", "egressIPs"),
@@ -324,8 +330,9 @@ func (p *Plan) referencedAddresses() (out addrRanges) {
 	return out
 }
 
-// chooseServiceCIDRs finds, for each family, a network around the cluster IPs that Services have, apart from what is used.
-// If there is none, they get others, apart from what else is named, too.
+// chooseServiceCIDRs chooses a Service CIDR for each family, and returns the ranges. It prefers a CIDR that contains
+// all ClusterIPs of the input and does not overlap used. If there is none, it removes the ClusterIPs from the Services.
+// A CIDR that need not contain given ClusterIPs avoids both used and referenced.
 func (p *Plan) chooseServiceCIDRs(families []int, used, referenced addrRanges) (out addrRanges) {
 	var given [2][]netip.Addr
 	for _, o := range p.kept {
@@ -382,8 +389,9 @@ func clusterIPs(o *object) []netip.Addr {
 	return parseAddrs(append(o.Texts("spec", "clusterIPs"), o.Text("spec", "clusterIP"))...)
 }
 
-// addPoolNetworks lets all machines reach the addresses of ExternalIPPools: on the nodes' link, or by way of the pool's
-// gateway, if the simulator can have a router there.
+// addPoolNetworks makes the addresses of ExternalIPPools reachable from all machines. A pool without subnetInfo is put
+// on the nodes' link. A pool with subnetInfo gets a VLAN with a router at its gateway, if the simulator supports that
+// layout.
 func (p *Plan) addPoolNetworks(outside []netip.Addr) {
 	var onLink []string
 	for _, o := range p.kept {
@@ -416,7 +424,7 @@ func (p *Plan) addPoolNetworks(outside []netip.Addr) {
 	}
 }
 
-// widenNodePortRange widens the range of node ports if a Service has one outside the usual range.
+// widenNodePortRange widens the node port range if a Service has a node port outside the default range.
 func (p *Plan) widenNodePortRange() {
 	const usualFirst, usualLast = 30000, 32767
 	first := usualFirst
@@ -424,7 +432,7 @@ func (p *Plan) widenNodePortRange() {
 	for _, o := range p.kept {
 		for _, n := range nodePortsOf(o) {
 			if n < 1 || n > 65535 {
-				continue // the API says so
+				continue // the API server reports it
 			}
 			first = min(first, n)
 			last = max(last, n)

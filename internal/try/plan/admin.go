@@ -16,16 +16,17 @@ const (
 	kindBaseline = "BaselineAdminNetworkPolicy"
 )
 
-// maxActionRuns is how many runs of rules with the same action an agent can keep in order within one priority. Each
-// run takes up to two of the 63 ranks in agent/internal/rule.
+// maxActionRuns is the maximum number of runs of consecutive rules with the same action that an agent can keep in order
+// within one priority. Each run takes up to two of the 63 ranks in agent/internal/rule.
 const maxActionRuns = 31
 
 func (o *object) isAdminPolicy() bool {
 	return (o.kind == kindAdmin || o.kind == kindBaseline) && o.group() == policyAPI
 }
 
-// isTranslatable reports whether an object is an AdminNetworkPolicy or its baseline, in the last form of that API. Early
-// releases had other peers under the same version, such as sameLabels, which a ClusterNetworkPolicy cannot express.
+// isTranslatable reports whether o is an AdminNetworkPolicy or BaselineAdminNetworkPolicy that can be enforced as a
+// ClusterNetworkPolicy. It must not exceed maxActionRuns, or use the peers that early releases of v1alpha1 had, such as
+// sameLabels.
 func (o *object) isTranslatable() bool {
 	if !o.isAdminPolicy() || o.Text("apiVersion") != policyAPI+"/v1alpha1" {
 		return false
@@ -47,9 +48,9 @@ func (o *object) isTranslatable() bool {
 	return true
 }
 
-// translateAdminPolicy keeps an AdminNetworkPolicy or its baseline as a ClusterNetworkPolicy. Rules and peers stay at their
-// indexes, so that a field of the result is also a field of the original. What both APIs have in common is copied
-// unchecked, for the API server to validate.
+// translateAdminPolicy converts an AdminNetworkPolicy or BaselineAdminNetworkPolicy into a ClusterNetworkPolicy, and
+// adds that to p.kept. Rules and peers keep their indexes, so field paths also apply to the original. Fields that both
+// APIs share are copied unchecked, for the API server to validate.
 func (p *Plan) translateAdminPolicy(o *object) {
 	spec := maps.Clone(o.ensureMap("spec"))
 	if spec["tier"] != nil {

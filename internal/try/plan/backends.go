@@ -9,20 +9,20 @@ import (
 
 const gatewayAPI = "gateway.networking.k8s.io"
 
-// Backend is a port of a Service that an Ingress or a route of the Gateway API leads to.
+// Backend is a Service port to which an Ingress, a Gateway API route or the API server sends requests.
 type Backend struct {
-	// Of is the Ingress or route, and Field the place in it.
+	// These are the ID of the object that names the Service, and the path of the field that does.
 	Of, Field          string
 	Namespace, Service string
 	// Port is 0 if the port has a name, or is not given.
 	Port     int
 	PortName string
 	Grant    Grant
-	// Matches are the requests that it gets.
+	// Matches describe the requests that are routed to this backend.
 	Matches []Match
 }
 
-// Grant says whether a route may use a Service.
+// Grant is the result of checking whether a route may use a Service.
 type Grant int
 
 // A route needs a ReferenceGrant for a Service in another namespace.
@@ -32,26 +32,28 @@ const (
 	MayBeGranted // the route is from a dump that has no ReferenceGrant at all
 )
 
-// Route says which controller serves an Ingress or a route.
+// Route describes the controllers, Gateways and listeners that serve an Ingress or a Gateway API route.
 type Route struct {
-	// Gateways are the names of its parents.
+	// Gateways are the names in the route's parentRefs.
 	Gateways []string
-	// Classes are the controllers that its classes name, or else the names of the classes.
+	// Classes has the controller name from each IngressClass or GatewayClass of the route. If the input lacks a class,
+	// the entry is the name of the class instead.
 	Classes []string
-	// HasController is set if the input has each class, and so names the controller.
+	// HasController is set if the input has all of the route's classes, so that Classes holds only controller names.
 	HasController bool
 
-	// Parents are the IDs of all objects that it names as parents. HasAbsentParent is set if one may be elsewhere.
+	// Parents are the IDs of all objects in parentRefs. HasAbsentParent is set if a parent is not in the input but may
+	// exist in the cluster.
 	Parents         []string
 	HasAbsentParent bool
-	// Doors names the Gateways and the listeners that serve it, and Ports are those of these listeners.
+	// Doors describes the Gateways and listeners that serve the route. Ports are the ports of those listeners.
 	Doors []string
 	Ports []uint16
-	// Refusal says why no listener accepts it, and Doubt why one may or may not.
+	// Refusal explains why no listener accepts the route. Doubt explains why it is unknown whether a listener does.
 	Refusal, Doubt string
 }
 
-// ofKind returns the objects of a kind that the simulated API server need not know.
+// ofKind returns the input objects with the given kind and API group. The simulated API server need not know the kind.
 func (p *Plan) ofKind(kind, group string) []*object {
 	if p.byKind == nil {
 		p.byKind = map[string][]*object{}
@@ -87,7 +89,8 @@ func (p *Plan) routeOf(o *object) (r Route) {
 	return r
 }
 
-// grantFor says whether a route may use a Service.
+// grantFor checks whether route may use the Service namespace/service. A Service in another namespace needs a
+// ReferenceGrant.
 func (p *Plan) grantFor(route *object, namespace, service string) Grant {
 	isRoute := func(from Fields) bool {
 		return from.Text("group") == gatewayAPI && from.Text("kind") == route.kind &&
@@ -109,7 +112,8 @@ func (p *Plan) grantFor(route *object, namespace, service string) Grant {
 	return NotGranted
 }
 
-// findRoutes notes where the Ingresses and routes lead. It needs to know all releases that were not read.
+// findRoutes fills in p.Routes and p.Backends from the Ingresses and Gateway API routes. It must run after
+// p.unreadReferences is complete.
 func (p *Plan) findRoutes() {
 	for _, o := range p.all {
 		first := len(p.Backends)
@@ -152,7 +156,8 @@ func (p *Plan) findIngressBackends(o *object) {
 // serviceOfIngress returns the field service of an Ingress' backend, or nil if the backend is no Service.
 func serviceOfIngress(backend Fields) Fields {
 	service := backend.Map("service")
-	if service.Text("port", "name") == "use-annotation" { // the name of an action of Amazon's controller
+	// the Service name is that of an action of Amazon's ingress controller
+	if service.Text("port", "name") == "use-annotation" {
 		return nil
 	}
 	return service
@@ -160,7 +165,7 @@ func serviceOfIngress(backend Fields) Fields {
 
 func (p *Plan) findRouteBackends(o *object, hosts []string) {
 	for i, rule := range o.Maps("spec", "rules") {
-		const most = 64 // the limit of the API for matches, and more than that for hosts
+		const most = 64 // the API's limit for matches; its limit for hosts is lower
 		if n := max(len(o.List("spec", "hostnames")), len(rule.List("matches"))); n > most {
 			p.refuse(o, fmt.Sprintf("spec.rules[%d]", i), "found %d hosts or matches, allowed: at most %d", n, most)
 			return

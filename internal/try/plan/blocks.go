@@ -5,12 +5,12 @@ import (
 	"slices"
 )
 
-// ipBlocks are the networks that policies name. Two prefixes are nested or apart, so the smallest block around an address
-// determines all the others.
+// ipBlocks is the set of CIDRs that policies refer to. Any two CIDRs are either nested or disjoint, so the longest
+// match for an address determines all the blocks that contain it.
 type ipBlocks struct {
 	prefixes map[netip.Prefix]bool
-	lengths  []int // of the named ones, the longest first
-	// enclosing has the prefixes that have a smaller block inside.
+	lengths  []int // the distinct prefix lengths, longest first
+	// enclosing is the set of all prefixes that strictly contain a block.
 	enclosing map[netip.Prefix]bool
 }
 
@@ -39,7 +39,7 @@ func (b *ipBlocks) add(texts ...string) {
 	}
 }
 
-// longestMatch returns the smallest block that has an address, or an invalid prefix.
+// longestMatch returns the smallest block that contains a, or an invalid prefix if there is none.
 func (b *ipBlocks) longestMatch(a netip.Addr) netip.Prefix {
 	for _, bits := range b.lengths {
 		if p, err := a.Prefix(bits); err == nil && b.prefixes[p] {
@@ -49,10 +49,10 @@ func (b *ipBlocks) longestMatch(a netip.Addr) netip.Prefix {
 	return netip.Prefix{}
 }
 
-// splits reports whether a block has some addresses of a network, and not all.
+// splits reports whether some block contains a part of network, but not all of it.
 func (b *ipBlocks) splits(network netip.Prefix) bool { return b.enclosing[network] }
 
-// areEquivalent reports whether each block has all addresses of two networks, or none.
+// areEquivalent reports whether each block contains either all addresses of both x and y, or none of them.
 func (b *ipBlocks) areEquivalent(x, y netip.Prefix) bool {
 	return !b.splits(x) && !b.splits(y) && b.longestMatch(x.Addr()) == b.longestMatch(y.Addr())
 }

@@ -12,8 +12,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// translateForeignPolicies translates the policies of Cilium or Calico. It translates none if the input does not show which
-// plugin enforces policies, or has admin policies, whose place among the others depends on the plugin's version.
+// translateForeignPolicies translates Cilium and Calico policies so that package policy can evaluate them. It
+// translates none for a rollout, or if the input does not show which plugin enforces policies. It also translates none
+// if the input has admin policies, whose precedence depends on the plugin's version.
 func (p *Plan) translateForeignPolicies() {
 	isCalico := func(o *object) bool { return o.group() == calicoAPI || o.group() == calicoCRDAPI }
 	isAdmin := func(o *object) bool { return o.group() == policyAPI }
@@ -49,8 +50,8 @@ func (p *Plan) translateForeignPolicies() {
 	}
 }
 
-// checkNamedServices warns about the rules of Cilium and Calico that name a Service which the input lacks, although it
-// has others in that namespace.
+// checkNamedServices warns about Cilium and Calico rules that name a Service which the input lacks, although the input
+// has other Services in that namespace.
 func (p *Plan) checkNamedServices() {
 	for _, f := range p.Foreign {
 		o := p.customObjects[f.ID]

@@ -19,8 +19,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// checkSettings refuses a ConfigMap with which an agent would not start, and notes what the simulation takes from it
-// whether or not there are policies.
+// checkSettings validates the agents' ConfigMap o, and applies the settings that matter even without policies. Settings
+// with which an agent would not start are an error, or only a warning with Mode.Enforce or Mode.Earlier.
 func (p *Plan) checkSettings(o *object) {
 	s, err := parseSettings(o)
 	if err == nil {
@@ -46,7 +46,8 @@ func (p *Plan) checkSettings(o *object) {
 	}
 }
 
-// applyEgressSettings passes on the settings that decide with which address Pods leave.
+// applyEgressSettings copies the settings that affect the source address of Pods' outgoing traffic into the scenario's
+// options. valid is false if s failed validation.
 func (p *Plan) applyEgressSettings(s *settings.Settings, valid bool) {
 	p.setOption("strictEgress", fmt.Sprint(s.StrictEgress), "false")
 	p.setOption("failback", fmt.Sprint(s.Failback == nil || *s.Failback), "true")
@@ -64,7 +65,7 @@ func (p *Plan) applyEgressSettings(s *settings.Settings, valid bool) {
 	}
 }
 
-// preferIPv6 makes IPv6 the first family of the Services that choose none, as the API server does if its first Service
+// preferIPv6 makes IPv6 the primary family of Services that specify none, as the API server does if its first Service
 // CIDR is an IPv6 network. The simulated API server would choose IPv4.
 func (p *Plan) preferIPv6() {
 	for _, o := range p.kept {
@@ -75,7 +76,8 @@ func (p *Plan) preferIPv6() {
 	}
 }
 
-// parseSettings reads a ConfigMap as an agent reads its file. With an error, it still returns what it can read.
+// parseSettings parses and validates the agents' settings in the ConfigMap o. Even with an error, it returns the
+// settings that it could read.
 func parseSettings(o *object) (*settings.Settings, error) {
 	text, found := o.Map("data")[settingsFile].(string)
 	if !found {
@@ -100,7 +102,8 @@ func parseSettings(o *object) (*settings.Settings, error) {
 	return s, err
 }
 
-// checkNodes compares the settings with the Service CIDRs and with each Node of the input, as that node's agent would.
+// checkNodes validates the settings against the Service CIDRs, and against the addresses and Pod CIDRs of each Node in
+// the input, as that node's agent would.
 func (p *Plan) checkNodes(s *settings.Settings) error {
 	c, err := s.Config()
 	if err != nil {

@@ -8,51 +8,55 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// Workload is what the input says about a Pod, or about the Pods of a workload.
+// Workload holds the facts that the input gives about a Pod, or about the Pods of a workload.
 type Workload struct {
 	// Kind, Namespace and Name are those of the input. The simulated cluster may use another kind and another name.
 	Kind, Namespace, Name string
-	// Pod is its template. Only the results of Plan.Templates have it.
+	// Pod is the workload's Pod template. It is set only in the results of Plan.Templates.
 	Pod *corev1.Pod
 
-	// OwnResolver is set if it does not use the cluster's DNS. Resolvers is empty if it uses the servers of its node.
+	// OwnResolver is set if the Pods bypass the cluster's DNS. Resolvers are then their name servers, or empty if they
+	// use their node's servers.
 	OwnResolver bool
 	Resolvers   []netip.Addr
-	// AsksOverTCP is set if its dnsConfig has the option use-vc.
+	// AsksOverTCP is set if the Pods' dnsConfig has the option use-vc, which sends DNS queries over TCP.
 	AsksOverTCP bool
-	// HostAliases has the names that it resolves without DNS, with their addresses.
+	// HostAliases maps the host names in the Pods' hostAliases to their addresses.
 	HostAliases map[string][]netip.Addr
 
-	// Bound is set if its service account has a RoleBinding or a ClusterRoleBinding.
+	// Bound is set if the Pods' service account has a RoleBinding or ClusterRoleBinding, and the Pod spec does not turn
+	// off automountServiceAccountToken.
 	Bound bool
-	// Placed is set if the input names its node.
+	// Placed is set if the input pins the Pods to a node, with nodeName or a nodeSelector for the hostname.
 	Placed bool
-	// Undeclared is set if it declares no ports, and is assumed to listen on the target ports of its Services.
+	// Undeclared is set if the Pods declare no ports, and are assumed to listen on the target ports of their Services.
 	Undeclared bool
-	// NeverReady says why its readiness probe cannot succeed.
+	// NeverReady explains why the Pods' readiness probe cannot succeed. It is "" if no such problem was found.
 	NeverReady string
 	// Probed has the ports to which the kubelet connects for probes and lifecycle hooks.
 	Probed []int
-	// Selected has the labels in the selector of its controller, which no release can change.
+	// Selected has the matchLabels in the selector of the Pods' controller. The selector is immutable, so an upgrade
+	// cannot change these labels.
 	Selected Fields
 
-	// Started and Addresses are those of a Pod of a real cluster. The simulation may use other addresses.
+	// Started and Addresses are the creation time and the IPs of a Pod from a real cluster. The simulation may use
+	// other addresses.
 	Started   time.Time
 	Addresses []netip.Addr
-	// Folded is how many more Pods it stands for, which are not simulated.
+	// Folded is the number of equivalent Pods that folding omitted, and that this workload or Pod represents.
 	Folded int
 
-	// Autoscaler sets its fewest replicas, and Exclusive is a claim of its Pods that two nodes cannot mount. Only a
-	// plan for a rollout has them.
+	// Autoscaler identifies the field that sets the workload's minimum replicas. Exclusive is the ID of a
+	// PersistentVolumeClaim of its Pods that two nodes cannot mount at once. Only ForRollout sets these two fields.
 	Autoscaler Minimum
 	Exclusive  string
 }
 
-// ID is as in "CronJob shop/backup".
+// ID returns the workload's ID in the input, such as "CronJob shop/backup".
 func (w *Workload) ID() string { return w.Kind + " " + w.Namespace + "/" + w.Name }
 
-// Workload returns the first of some Pods and workloads that the plan has, or else an empty one. An ID is that of the
-// input, or that of the simulated cluster. p may be nil.
+// Workload returns the Workload for the first of ids that the plan knows, or an empty Workload. Each ID may be from the
+// input or from the simulated cluster. p may be nil.
 func (p *Plan) Workload(ids ...string) *Workload {
 	for _, id := range ids {
 		if p != nil && p.workloads[id] != nil {
@@ -62,7 +66,7 @@ func (p *Plan) Workload(ids ...string) *Workload {
 	return &Workload{}
 }
 
-// workloadOf returns the Workload of an object, and creates it if need be.
+// workloadOf returns the Workload for o, and creates it if necessary.
 func (p *Plan) workloadOf(o *object) *Workload {
 	if p.workloads[o.id()] == nil {
 		p.workloads[o.id()] = &Workload{Kind: o.kind, Namespace: o.namespace, Name: o.name}
@@ -93,7 +97,7 @@ func (p *Plan) labelJobs() {
 		}
 		name := o.name
 		if o.is(kindCronJob) {
-			name += "-30000000" // each Job is named after its minute since 1970
+			name += "-30000000" // a CronJob names each Job after its scheduled time, in minutes since 1970
 		}
 		has := o.template().ensureMap("metadata", "labels")
 		for key, value := range map[string]string{"job-name": name, "controller-uid": o.name} {

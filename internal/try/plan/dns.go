@@ -10,7 +10,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// observeDNS notes what the input says about how a Pod or a workload resolves names, or serves them.
+// observeDNS records the DNS configuration in spec, the Pod spec of o. If o is NodeLocal DNSCache, it also records the
+// cache's addresses.
 func (p *Plan) observeDNS(o *object, spec Fields) {
 	w := p.workloadOf(o)
 	w.Resolvers, w.OwnResolver = podResolvers(spec)
@@ -32,7 +33,7 @@ func (p *Plan) observeDNS(o *object, spec Fields) {
 	}
 }
 
-// cacheAddresses returns the addresses in the option -localip of NodeLocal DNSCache, or else the usual one.
+// cacheAddresses returns the addresses in the -localip flag of NodeLocal DNSCache, or the conventional 169.254.20.10.
 func cacheAddresses(spec Fields) []netip.Addr {
 	for _, c := range spec.Maps("containers") {
 		_, rest, _ := strings.Cut(strings.Join(slices.Concat(c.Texts("command"), c.Texts("args")), " "), "-localip")
@@ -44,7 +45,7 @@ func cacheAddresses(spec Fields) []netip.Addr {
 	return parseAddrs("169.254.20.10")
 }
 
-// findServedNames notes the names under which the cluster's Ingresses, routes and load balancers are published.
+// findServedNames records the DNS names under which the cluster's Ingresses, routes and load balancers are published.
 func (p *Plan) findServedNames() {
 	for _, o := range p.all {
 		var names []string

@@ -2,13 +2,14 @@ package plan
 
 import "towtank/sim/kube"
 
-// DumpCommand prints the objects of a cluster that a plan needs. It names only kinds that every cluster has, because
-// kubectl fails on any other.
+// DumpCommand is the kubectl command that prints the cluster objects that a plan needs. It names only kinds that every
+// cluster has, because kubectl fails on an unknown kind.
 const DumpCommand = "kubectl get nodes,ns,pods,svc,endpointslices,ingress,netpol -A -o yaml"
 
-// assumeNoPolicies notes a dump that has Pods and no NetworkPolicy: the user may have forgotten to ask for them.
+// assumeNoPolicies records an assumption if a cluster dump has Pods but no NetworkPolicy, because the user may have
+// forgotten to include policies in the dump.
 func (p *Plan) assumeNoPolicies() {
-	dumps := map[string]bool{} // the files with Pods of a cluster
+	dumps := map[string]bool{} // the files that contain live Pods
 	for _, o := range p.all {
 		if o.live && o.is(kube.KindPod) {
 			dumps[o.manifest.File] = true

@@ -16,7 +16,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// observe fills in the World. It runs before address and clean, which overwrite and remove the fields that it reads.
+// observe fills in p.World and the Workloads. It must run before assignAddresses and clean, which overwrite or remove
+// the fields that it reads.
 func (p *Plan) observe() {
 	p.findAPIServer()
 	p.findNeeds()
@@ -51,7 +52,7 @@ func (p *Plan) observe() {
 	p.observeNodes()
 }
 
-// boundAccounts returns the service accounts that have a role, by namespace and name.
+// boundAccounts returns the set of service accounts that are subjects of RBAC bindings, by namespace/name.
 func (p *Plan) boundAccounts() map[string]bool {
 	out := map[string]bool{}
 	for _, o := range p.all {
@@ -67,7 +68,8 @@ func (p *Plan) boundAccounts() map[string]bool {
 	return out
 }
 
-// observeWorkload notes what try --seen and suggest need to know of a Pod or a workload.
+// observeWorkload records the probed ports, the creation time and the controller's selector of o, whose Pod spec is
+// spec. The commands try --seen and suggest need them.
 func (p *Plan) observeWorkload(o *object, spec Fields) {
 	w := p.workloadOf(o)
 	for _, c := range slices.Concat(spec.Maps("containers"), spec.Maps("initContainers")) {
@@ -101,7 +103,8 @@ func (p *Plan) observeWorkload(o *object, spec Fields) {
 	}
 }
 
-// podResolvers reports whether a Pod bypasses the cluster's DNS, and returns its name servers unless they are its node's.
+// podResolvers reports whether a Pod with this spec bypasses the cluster's DNS. With dnsPolicy None, it also returns
+// the Pod's name servers.
 func podResolvers(spec Fields) (servers []netip.Addr, own bool) {
 	switch corev1.DNSPolicy(spec.Text("dnsPolicy")) {
 	case corev1.DNSNone:
@@ -194,7 +197,8 @@ func (p *Plan) findAPIServer() {
 	p.APIServer, p.APIServerIPs = slices.Compact(p.APIServer), slices.Compact(p.APIServerIPs)
 }
 
-// findAPIServerBackends notes the Services that an object makes the API server call, and reports whether there are any.
+// findAPIServerBackends records the Services that the API server calls because of o, which may be a webhook
+// configuration, an APIService or a CRD with a conversion webhook. It reports whether it found any.
 func (p *Plan) findAPIServerBackends(o *object) bool {
 	before := len(p.Called)
 	call := func(field string, service Fields) {
@@ -233,7 +237,8 @@ func (p *Plan) findAPIServerBackends(o *object) bool {
 	return len(p.Called) > before
 }
 
-// renderHints says, by kind and group, how to get the manifests that an object only refers to.
+// renderHints has, for each kind that only refers to manifests, advice on how to render them. The key is the kind, a
+// space and the API group.
 var renderHints = map[string]string{
 	"HelmRelease helm.toolkit.fluxcd.io":        "render its chart with helm template",
 	"HelmChart helm.cattle.io":                  "render its chart with helm template",
@@ -250,7 +255,8 @@ func (p *Plan) HasPolicies() bool {
 		func(o *object) bool { return o.is(kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy) })
 }
 
-// Namespaces returns those that the input describes, or in which it has workloads or Services.
+// Namespaces returns the sorted names of the namespaces that have a Namespace object, a workload or a Service in the
+// input.
 func (p *Plan) Namespaces() []string {
 	has := map[string]bool{}
 	for _, o := range p.all {
@@ -269,7 +275,8 @@ func (p *Plan) IsFromCluster(id string) bool {
 	return o != nil && o.live
 }
 
-// Untriable returns an error if no Pod and no Service come of the input. The error says what to render.
+// Untriable returns an error if the input yields no Pod and no Service, so that there is nothing to test. The error
+// lists the kinds that were found, and explains what to render first.
 func (p *Plan) Untriable() error {
 	if p.podCount > 0 || slices.ContainsFunc(p.kept, func(o *object) bool { return o.is(kube.KindService) }) {
 		return nil

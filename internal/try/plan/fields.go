@@ -2,7 +2,8 @@ package plan
 
 import "slices"
 
-// Fields is an object, or a map in it, as JSON has it. What is missing or of another type is empty.
+// Fields is a decoded JSON object: a Kubernetes object, or a map inside one. Its accessors return the zero value if a
+// path is missing or has another type.
 type Fields map[string]any
 
 func (f Fields) at(path []string) any {
@@ -26,7 +27,7 @@ func (f Fields) Text(path ...string) string {
 	return s
 }
 
-// Number returns the number at a path.
+// Number returns the number at a path, clamped to the range of an int32.
 func (f Fields) Number(path ...string) int {
 	n, _ := f.at(path).(float64)
 	return int(max(-1<<31, min(n, 1<<31-1)))
@@ -38,7 +39,7 @@ func (f Fields) List(path ...string) []any {
 	return list
 }
 
-// Maps returns the maps of the list at a path, each at its place.
+// Maps returns the elements of the list at a path. An element that is not a map becomes nil, so indexes are preserved.
 func (f Fields) Maps(path ...string) (out []Fields) {
 	for _, v := range f.List(path...) {
 		m, _ := v.(map[string]any)
@@ -57,7 +58,7 @@ func (f Fields) Texts(path ...string) (out []string) {
 	return out
 }
 
-// ensureMap returns the map at a path, and makes what is missing of it.
+// ensureMap returns the map at a path, and creates any maps on that path that are missing.
 func (f Fields) ensureMap(path ...string) Fields {
 	for _, name := range path {
 		if f.Map(name) == nil {

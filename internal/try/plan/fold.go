@@ -16,21 +16,25 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// Folding makes a large cluster small without changing a verdict. Every node hears of every Service and every Pod, so
-// the cost of a simulation is about nodes × Pods.
+// Folding shrinks a large cluster without changing any verdict. Every node watches every Service and every Pod, so the
+// cost of a simulation is about nodes × Pods. The steps are:
 //
-//	survey.go: what tells Pods and nodes apart ─▶ a few nodes of each kind stay ─▶ two Pods of each class stay, and
-//	move to a node of the same kind if theirs is gone ─▶ the nodes that stay get Pod networks that are large enough
+//   - foldanalysis.go groups equivalent Pods into classes, and interchangeable nodes into kinds.
+//   - A few nodes of each kind are kept.
+//   - Two Pods of each class are kept. If a Pod's node was removed, the Pod moves to a node of the same kind.
+//   - The remaining nodes get Pod CIDRs that are large enough.
 //
-// Folding runs last, on copies, so Plan.Objects and the World describe the whole input.
+// Folding runs just before the scenario is written, and changes only copies of objects, so Plan.Objects and the World
+// describe the whole input.
 
 const (
 	// podsPerClass is two because replicas are clients of each other, and may be on different nodes.
 	podsPerClass = 2
-	// nodesPerKind is three, so that a node is left which has neither Pod of a class.
+	// nodesPerKind is three, so that one node remains that has neither Pod of a class.
 	nodesPerKind = 3
 )
 
+// fold removes equivalent Pods and nodes if the cluster has more than maxPods Pods.
 func (p *Plan) fold(maxPods int) {
 	all := p.podCount
 	for _, o := range p.kept {
@@ -71,7 +75,8 @@ func (p *Plan) fold(maxPods int) {
 	}
 }
 
-// mapNodes returns, for each node, the node that takes its Pods: itself if it stays.
+// mapNodes maps each node to the node that takes its Pods after folding. A node that is kept maps to itself, and with
+// keepAll every node is kept. It also sets s.nodesByKind.
 func (s *foldAnalysis) mapNodes(keepAll bool) map[*node]*node {
 	targets := map[*node]*node{}
 	kinds := map[string][]*node{}
@@ -88,7 +93,8 @@ func (s *foldAnalysis) mapNodes(keepAll bool) map[*node]*node {
 	return targets
 }
 
-// chooseAssignedPods returns the Pods with a node that stay, each with its new node, and how many others they stand for.
+// chooseAssignedPods chooses which of the Pods with a nodeName to keep. staying maps each kept Pod to its new node.
+// foldedPods maps the ID of the first kept Pod of a class to the number of omitted Pods.
 func (s *foldAnalysis) chooseAssignedPods(targets map[*node]*node) (staying map[*object]*node, foldedPods map[string]int) {
 	staying = map[*object]*node{}
 	foldedPods = map[string]int{}
@@ -106,7 +112,8 @@ func (s *foldAnalysis) chooseAssignedPods(targets map[*node]*node) (staying map[
 	return staying, foldedPods
 }
 
-// choosePerNode keeps the Pods of a class on every node that stays. Each kind of node has all of them or none.
+// choosePerNode keeps up to podsPerClass Pods of c on each node that is kept, and adds them to staying. Nodes of the
+// same kind have the same number of these Pods.
 func (s *foldAnalysis) choosePerNode(c *podClass, targets map[*node]*node, staying map[*object]*node) (chosen []*object) {
 	count := map[*node]int{}
 	for _, pod := range c.pods {
@@ -119,7 +126,8 @@ func (s *foldAnalysis) choosePerNode(c *podClass, targets map[*node]*node, stayi
 	return chosen
 }
 
-// choosePair keeps the first Pod of a class and one more. They are on different nodes, unless all Pods share one.
+// choosePair keeps the first Pod of c and, if there is one, a second Pod, and adds them to staying. The two are on
+// different nodes, unless all Pods of c share one node.
 func (s *foldAnalysis) choosePair(c *podClass, targets map[*node]*node, staying map[*object]*node) []*object {
 	first := c.pods[0]
 	target := targets[s.nodeOf[first]]
@@ -131,14 +139,14 @@ func (s *foldAnalysis) choosePair(c *podClass, targets map[*node]*node, staying 
 	second := c.pods[max(1, elsewhere)]
 	staying[second] = targets[s.nodeOf[second]]
 	if staying[second] == target && elsewhere > 0 {
-		// Both nodes are of one kind, of which several stay.
+		// Both original nodes are of the same kind, and several nodes of each kind are kept.
 		kind := s.nodesByKind[s.traits[target].kind]
 		staying[second] = kind[(slices.Index(kind, target)+1)%s.minNodesPerKind]
 	}
 	return []*object{first, second}
 }
 
-// podCapacity returns how many Pods a node has IPv4 addresses for.
+// podCapacity returns the number of Pods that fit into the IPv4 Pod CIDR of n, or MaxPods if n has none.
 func podCapacity(n *node) int {
 	if !n.podCIDRs[v4].IsValid() {
 		return MaxPods
@@ -147,8 +155,9 @@ func podCapacity(n *node) int {
 	return 1<<(32-max(n.podCIDRs[v4].Bits(), 8)) - reserved
 }
 
-// widenPodCIDRs returns new IPv4 Pod networks for the nodes that stay and may run out of addresses. Policies cannot tell such a
-// network from the one that it replaces. It reports false if there is no room for them.
+// widenPodCIDRs returns larger IPv4 Pod CIDRs for the kept nodes that may run out of addresses. Policies treat each new
+// CIDR like the one that it replaces. It returns false if it cannot find such a CIDR, or if a node's addresses must not
+// change.
 func (s *foldAnalysis) widenPodCIDRs(targets map[*node]*node, staying map[*object]*node) (map[*node]netip.Prefix, bool) {
 	if !slices.ContainsFunc(s.nodes, func(n *node) bool { return targets[n] != n }) {
 		return nil, true
@@ -198,13 +207,13 @@ func (s *foldAnalysis) widenPodCIDRs(targets map[*node]*node, staying map[*objec
 	return networks, true
 }
 
-// copyFields gives an object fields of its own, so that Plan.Objects keeps the original ones.
+// copyFields replaces o.Fields with a deep copy and returns it, so that edits do not affect Plan.Objects.
 func (o *object) copyFields() Fields {
 	o.Fields = runtime.DeepCopyJSON(o.Fields)
 	return o.Fields
 }
 
-// foldWorkloads lowers the replicas of workloads, and adds to left how many Pods each loses.
+// foldWorkloads lowers the replicas of workloads, and records in foldedPods how many Pods each workload loses.
 func (s *foldAnalysis) foldWorkloads(targets map[*node]*node, foldedPods map[string]int) {
 	for _, w := range s.scheduled {
 		more := w.replicas() - w.keptReplicas
@@ -242,7 +251,7 @@ func (s *foldAnalysis) foldAssignedPods(staying map[*object]*node) {
 	s.podStateSteps = slices.DeleteFunc(s.podStateSteps, func(step lang.Step) bool { return gone[podOfStep(step)] })
 }
 
-// podOfStep returns the Pod of one of Plan.states.
+// podOfStep returns the Pod that a step of Plan.podStateSteps acts on.
 func podOfStep(step lang.Step) lang.PodRef {
 	switch step := step.(type) {
 	case lang.PodStop:
@@ -283,11 +292,12 @@ func (s *foldAnalysis) foldNodes(targets map[*node]*node, networks map[*node]net
 	}
 }
 
-// maxEnforcedPolicies is above how many policies a folded cluster may be built without them.
+// maxEnforcedPolicies is the number of policies above which a folded cluster may be built without enforcing them.
 const maxEnforcedPolicies = 100
 
-// WithoutEnforcement returns the scenario of a large cluster with agents that ignore policies. It returns nil if the
-// cluster is small, its agents ignore them anyway, or only the agents can tell which rules they refuse.
+// WithoutEnforcement returns a variant of the scenario in which the agents ignore policies, which is faster to build.
+// It returns nil if the cluster is not folded, has at most 100 policies, or ignores them anyway. It also returns nil if
+// a namespace clearly exceeds BudgetPeers, because only the agents can determine which rules they reject.
 func (p *Plan) WithoutEnforcement() *lang.File {
 	count := 0
 	for _, o := range p.kept {
@@ -305,11 +315,11 @@ func (p *Plan) WithoutEnforcement() *lang.File {
 	return &f
 }
 
-// BudgetPeers is how many Pods the peer selectors of a namespace may cover, added up over its rules.
+// BudgetPeers is the maximum number of Pods that the peer selectors of one namespace may match, summed over its rules.
 const BudgetPeers = 1_000_000
 
-// isClearlyOverBudget reports whether the peers that select every Pod exceed the budget of a namespace by themselves.
-// The exact count needs a cluster, which would then have to be built a second time.
+// isClearlyOverBudget reports whether a namespace exceeds BudgetPeers just with its peers that select every Pod. An
+// exact count would need a running cluster, which would then have to be built a second time.
 func (p *Plan) isClearlyOverBudget() bool {
 	covered := map[string]int{}
 	for _, o := range p.kept {

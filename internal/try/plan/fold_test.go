@@ -30,7 +30,7 @@ type generator struct {
 
 func (g *generator) oneOf(of ...string) string { return of[g.IntN(len(of))] }
 
-// rarely returns one of the texts in one of n cases, and else nothing.
+// rarely returns one of the texts with probability 1/n, and otherwise "".
 func (g *generator) rarely(n int, of ...string) string {
 	if g.IntN(n) > 0 {
 		return ""
@@ -155,7 +155,7 @@ func generate(seed uint64) string {
 	return g.String()
 }
 
-// simulationResult is what came of a plan.
+// simulationResult holds the verdicts and the size of a simulated cluster.
 type simulationResult struct {
 	verdicts    map[string]facts.Verdict
 	pods, nodes int
@@ -225,8 +225,8 @@ func TestFoldingKeepsVerdicts(t *testing.T) {
 	}
 }
 
-// The Pods that stay are more than the given networks of three nodes have addresses for. The policy's block must still
-// have all of them.
+// The kept Pods do not fit into the original Pod CIDRs of three nodes. The policy's ipBlock must still contain all of
+// them after folding widens the CIDRs.
 func TestFoldedNodesHaveRoomForTheirPods(t *testing.T) {
 	g := &generator{}
 	const nodes, apps = 12, 140

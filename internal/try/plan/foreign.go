@@ -11,9 +11,10 @@ import (
 	"towtank/sim/kube"
 )
 
-// The selectors in this file answer "may it match?". A part that is not understood matches everything.
+// This file determines which Pods the policies of other network plugins may apply to. Its matchers are conservative: a
+// part of a selector that is not understood matches everything.
 
-// selectorSubject is a Pod as selectors see it.
+// selectorSubject holds the attributes of a Pod that selectors can match.
 type selectorSubject struct {
 	namespace                  string
 	namespaceLabels, podLabels map[string]string
@@ -31,7 +32,7 @@ func anyOf(list []matcher) matcher {
 	return func(s selectorSubject) bool { return slices.ContainsFunc(list, func(m matcher) bool { return m(s) }) }
 }
 
-// labelReader reads one label of a subject. A nil label is one whose value is not known here.
+// labelReader reads one label of a Pod or of its namespace. A nil labelReader means that the label's value is unknown.
 type labelReader func(selectorSubject) (value string, has bool)
 
 func podLabel(key string) labelReader {
@@ -50,7 +51,7 @@ var controllerLabels = slices.Concat(perPodLabels, []string{
 	"controller-uid", "batch.kubernetes.io/controller-uid", "job-name", "batch.kubernetes.io/job-name",
 })
 
-// perPodLabels differ between the Pods of one workload.
+// perPodLabels are the label keys whose values differ between the Pods of one workload.
 var perPodLabels = []string{
 	"statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index", "batch.kubernetes.io/job-completion-index",
 }
@@ -67,7 +68,7 @@ func namespaceLabel(key string) labelReader {
 
 func namespaceName(s selectorSubject) (string, bool) { return s.namespace, true }
 
-// requirement matches like an entry of matchExpressions.
+// requirement returns the matcher for one entry of matchExpressions. If read is nil, it matches everything.
 func requirement(read labelReader, operator string, values []string) matcher {
 	if read == nil {
 		return matchAll
@@ -88,7 +89,8 @@ func requirement(read labelReader, operator string, values []string) matcher {
 	}
 }
 
-// labelSelector matches like a label selector of Kubernetes. A missing one matches everything.
+// labelSelector returns the matcher for a Kubernetes label selector. find returns the reader for a label key. A nil
+// selector matches everything.
 func labelSelector(selector Fields, find func(key string) labelReader) matcher {
 	var all []matcher
 	for key, value := range selector.Map("matchLabels") {
@@ -112,26 +114,27 @@ const (
 	policyAPI    = "policy.networking.k8s.io"
 )
 
-// clusterScopedPolicies are the policies without a namespace that the simulated API server does not know, by kind and group.
+// clusterScopedPolicies lists the cluster-scoped policy kinds that the simulated API server does not know. Each entry
+// is the kind, a space and the API group.
 var clusterScopedPolicies = []string{
 	"CiliumClusterwideNetworkPolicy " + ciliumAPI, "GlobalNetworkPolicy " + calicoAPI,
 	"GlobalNetworkPolicy " + calicoCRDAPI, "ClusterNetworkPolicy " + antreaAPI,
 	kindAdmin + " " + policyAPI, kindBaseline + " " + policyAPI,
 }
 
-// isStaged reports whether a kind is one of Calico's previews of a policy, which are never enforced.
+// isStaged reports whether o is one of Calico's staged policies, which are previews and never enforced.
 func isStaged(o *object) bool {
 	return strings.HasPrefix(o.kind, "Staged") && (o.group() == calicoAPI || o.group() == calicoCRDAPI)
 }
 
-// recordForeignPolicy notes an object that is left out, if it is a policy.
+// recordForeignPolicy adds the omitted object o to p.Foreign if it is a network policy and is not staged.
 func (p *Plan) recordForeignPolicy(o *object) {
 	if !strings.HasSuffix(o.kind, "NetworkPolicy") || isStaged(o) {
 		return
 	}
 	f := Foreign{ID: o.id(), Ingress: true, Egress: true}
 	if kube.Kind(o.kind).APIVersion() != "" || p.Objects[f.ID] != nil {
-		f.ID = o.kind + "." + o.group() + " " + o.key() // as kubectl tells such kinds apart
+		f.ID = o.kind + "." + o.group() + " " + o.key() // kubectl also disambiguates kinds as KIND.GROUP
 	}
 	selects := matcher(matchAll)
 	namespace := o.namespace
@@ -147,7 +150,7 @@ func (p *Plan) recordForeignPolicy(o *object) {
 		namespace = "" // its scope is not known
 	}
 	if !f.Ingress && !f.Egress {
-		f.Ingress, f.Egress = true, true // it has a form that is not understood
+		f.Ingress, f.Egress = true, true // the policy has an unknown form, so assume both directions
 	}
 	f.MaySelect = func(in string, namespaceLabels, podLabels map[string]string) bool {
 		return (namespace == "" || in == namespace) && selects(selectorSubject{in, namespaceLabels, podLabels})
@@ -195,7 +198,8 @@ func ciliumScope(o *object) (selects matcher, ingress, egress bool) {
 	return anyOf(selectors), ingress, egress
 }
 
-// calicoScope reads a policy of Calico. hostEndpoints is set if the input puts nodes under Calico's policies.
+// calicoScope returns a matcher for the Pods that the Calico policy o may select, and the directions that it may
+// affect. hostEndpoints is set if the input puts nodes under Calico's policies.
 func calicoScope(o *object, hostEndpoints bool) (selects matcher, ingress, egress bool) {
 	spec := o.Map("spec")
 	if o.namespace == "" && (spec["applyOnForward"] == true || (hostEndpoints && spec.Text("namespaceSelector") == "")) {

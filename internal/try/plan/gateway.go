@@ -13,9 +13,10 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// A route of the Gateway API is served only by the listeners that it names and that accept it.
+// A Gateway API route is served only by the listeners that its parentRefs select and that accept the route.
 
-// attachRoute fills in which listeners serve a route, and returns the host names under which they do.
+// attachRoute records in r which listeners serve the route o, and returns the host names under which they serve it. If
+// no listener does, it returns the route's own host names.
 func (p *Plan) attachRoute(o *object, r *Route) (hosts []string) {
 	var refusals []string
 	wanted := o.Texts("spec", "hostnames")
@@ -95,8 +96,9 @@ func isGateway(parent Fields) bool {
 	return cmp.Or(parent.Text("kind"), "Gateway") == "Gateway" && cmp.Or(parent.Text("group"), gatewayAPI) == gatewayAPI
 }
 
-// lacksGateway reports whether the input should have the Gateway of a parentRef. Many inputs leave their Gateway to
-// another team, so it must have a Gateway in that namespace, or one with that name.
+// lacksGateway reports whether the absence of a parentRef's Gateway from the input is probably a mistake. Many inputs
+// leave their Gateway to another team, so this requires that the input has another Gateway with the same namespace or
+// name, and that no unread part of the input may create the Gateway.
 func (p *Plan) lacksGateway(route *object, parent Fields) bool {
 	namespace := cmp.Or(parent.Text("namespace"), route.namespace)
 	isNear := func(o *object) bool { return o.namespace == namespace || o.name == parent.Text("name") }
@@ -104,11 +106,13 @@ func (p *Plan) lacksGateway(route *object, parent Fields) bool {
 		p.UnreadIn(namespace, parent.Text("name")) == ""
 }
 
-// kindsByProtocol has the routes that a listener accepts if it lists none. Other protocols depend on the controller.
+// kindsByProtocol maps a listener's protocol to the route kinds that it can accept. For other protocols, that depends
+// on the controller.
 var kindsByProtocol = map[string][]string{"HTTP": {"HTTPRoute", "GRPCRoute"}, "HTTPS": {"HTTPRoute", "GRPCRoute"},
 	"TLS": {"TLSRoute", "TCPRoute"}, "TCP": {"TCPRoute"}, "UDP": {"UDPRoute"}}
 
-// listenerAdmits says whether the protocol and the allowedRoutes of a listener accept a route, and else why not.
+// listenerAdmits checks whether the protocol and allowedRoutes of listener accept route. Unless the result is
+// policy.Yes, why gives the reason.
 func (p *Plan) listenerAdmits(gateway *object, listener Fields, route *object) (why string, _ policy.Match) {
 	allowed := listener.Map("allowedRoutes")
 	for _, kinds := range [][]string{kindsByProtocol[listener.Text("protocol")], fieldOfEach(allowed.Maps("kinds"), "kind")} {
@@ -146,7 +150,7 @@ func (p *Plan) listenerAdmits(gateway *object, listener Fields, route *object) (
 	return "", policy.Yes
 }
 
-// commonHosts returns the hosts that both a route and a listener are for.
+// commonHosts returns the intersection of a route's host names with a listener's host name. Both may have wildcards.
 func commonHosts(ofRoute []string, ofListener string) (out []string) {
 	for _, host := range ofRoute {
 		if hostMatches(ofListener, host) {

@@ -11,20 +11,21 @@ import (
 	"towtank/sim/kube"
 )
 
-// hostFinder finds the names of Services in free text.
+// hostFinder finds the names of Services and other hosts in free text, such as environment variables and config files.
 type hostFinder struct {
 	services map[string]*object // by namespace/name
 	ports    map[dialTarget]bool
-	// includeExternal is set if other names with a dot are found too.
+	// includeExternal makes the finder also return host names with a dot that are not Services.
 	includeExternal bool
 }
 
-// dialTarget is a Service or another host, and a port of it or 0.
+// dialTarget is a destination found in a container's configuration: either a Service or another host. port is 0 if no
+// port is named.
 type dialTarget struct {
 	service *object
 	host    string
 	port    int
-	// dangling is set if the host looks like the name of a Service.
+	// dangling is set if host looks like the name of a Service, but the input has no such Service.
 	dangling bool
 }
 
@@ -41,13 +42,14 @@ func newHostFinder(objects []*object) *hostFinder {
 	return h
 }
 
-// settingRole is what the name of a setting says about its value.
+// settingRole classifies a setting, such as an environment variable or a flag, by what its name implies about its
+// value.
 type settingRole int
 
 const (
 	anyValue  settingRole = iota
-	hostValue             // it is a host to dial
-	notDialed             // it may name a host, but not one to dial
+	hostValue             // the value is a host to dial
+	notDialed             // the value may name a host, but the program does not dial it
 )
 
 var (
@@ -68,17 +70,19 @@ func roleOf(name string) settingRole {
 	switch {
 	case slices.ContainsFunc(notDialedWords, func(word string) bool { return strings.Contains(name, word) }):
 		return notDialed
-	case name == "HOSTNAME": // the Pod's own
+	case name == "HOSTNAME": // the Pod's own name
 	case slices.ContainsFunc(hostSuffixes, func(suffix string) bool { return strings.HasSuffix(name, suffix) }):
 		return hostValue
 	}
 	return anyValue
 }
 
-// hostSettingPattern matches a setting such as DB_HOST or --db-host. A plain HOST is usually where the program itself listens.
+// hostSettingPattern matches a setting name such as DB_HOST or --db-host. It does not match a plain HOST, which is
+// usually the address on which the program itself listens.
 var hostSettingPattern = regexp.MustCompile(`(?i)^(.*[a-z0-9].*?)(host|hostname|addr|address|server)$`)
 
-// portSetting returns the name of the setting that has the port for a host, as DB_PORT has for DB_HOST, or "".
+// portSetting returns the name of the port setting that goes with the host setting name, such as DB_PORT for DB_HOST.
+// It returns "" if name is not a host setting.
 func portSetting(name string) string {
 	m := hostSettingPattern.FindStringSubmatch(name)
 	switch {
@@ -92,7 +96,8 @@ func portSetting(name string) string {
 	return m[1] + "Port"
 }
 
-// withPort adds the port in another setting, if the host has none.
+// withPort returns d with the port parsed from text. It returns d unchanged if d has a port or text is not a port
+// number.
 func (d dialTarget) withPort(text string) dialTarget {
 	if port, err := strconv.ParseUint(strings.TrimSpace(text), 10, 16); err == nil && d.port == 0 {
 		d.port = int(port)
@@ -104,8 +109,8 @@ func isHostnameChar(r rune) bool {
 	return (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || r == '-' || r == '.' || r == '_'
 }
 
-// find returns the Services that a text names, for a Pod in a namespace. The text is the value of a setting of the
-// given name, and may itself have settings, as a file or a command line does.
+// find returns the distinct destinations that text names, as resolved for a Pod in namespace. text is the value of the
+// setting name, and may itself contain settings, as a file or a command line does.
 func (h *hostFinder) find(namespace, name, text string) (out []dialTarget) {
 	seen := map[dialTarget]bool{}
 	outer := roleOf(name)
@@ -135,10 +140,11 @@ func (h *hostFinder) find(namespace, name, text string) (out []dialTarget) {
 	return out
 }
 
-// wordSeparators separate a host or a URL from what is around it.
+// wordSeparators are the characters that separate a host or a URL from the surrounding text.
 const wordSeparators = " \t\r=\"'`;()[]{}<>|&"
 
-// parseTarget returns the Service that a word names: HOST, HOST:PORT or a URL, each maybe with a user and a path.
+// parseTarget parses word as HOST, HOST:PORT or a URL, each with an optional user and path, and resolves the host for a
+// Pod in namespace. It reports whether a program is likely to dial the result.
 func (h *hostFinder) parseTarget(namespace, word string, setting settingRole) (dialTarget, bool) {
 	scheme, rest, isURL := strings.Cut(word, "://")
 	if setting == notDialed || (isURL && (scheme == "file" || scheme == "unix" || scheme == "s3" || scheme == "gs")) {
@@ -204,7 +210,8 @@ func isDatabase(scheme string) bool {
 		func(name string) bool { return strings.Contains(scheme, name) })
 }
 
-// resolve looks a host up as the cluster's DNS does. qualified is set if the host is more than a Service's bare name.
+// resolve returns the Service that the cluster's DNS would find for host from a Pod in namespace, or nil. qualified is
+// set if host is more than the Service's bare name.
 func (h *hostFinder) resolve(namespace, host string) (svc *object, qualified bool) {
 	if !strings.Contains(host, ".") {
 		return h.services[namespace+"/"+host], false

@@ -8,14 +8,15 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// AnyHost is the host of a rule that names none.
+// AnyHost is the host of a rule that does not specify one, and so matches every host.
 const AnyHost = "*"
 
-// Match is the requests that a rule of an Ingress or a route takes.
+// Match describes the requests that a rule of an Ingress or a Gateway API route matches.
 type Match struct {
 	// Host may start with a wildcard. Path is a prefix without a final slash, unless Type is set.
 	Host, Path string
-	// Type is Exact or RegularExpression, and Conditions has the other fields, such as headers, as JSON.
+	// Type is "Exact", "RegularExpression", or "" for a prefix. Conditions has the other criteria, such as headers, as
+	// JSON.
 	Type, Conditions string
 }
 
@@ -23,7 +24,7 @@ func (m Match) String() string {
 	return strings.Join(strings.Fields(m.Host+cmp.Or(m.Path, "/")+" "+m.Type+" "+m.Conditions), " ")
 }
 
-// Covers reports whether a match is certain to take all requests of another one.
+// Covers reports whether m is certain to match every request that other matches.
 func (m Match) Covers(other Match) bool {
 	hasPath := (m.Type == "" && strings.HasPrefix(other.Path+"/", m.Path+"/")) ||
 		(m.Type == other.Type && m.Path == other.Path)
@@ -43,7 +44,7 @@ func newMatch(host, path, pathType string) Match {
 	return m
 }
 
-// matchesOf returns those of a rule of the Gateway API.
+// matchesOf returns a Match for each combination of a host in hosts and an entry in the matches of a Gateway API rule.
 func matchesOf(rule Fields, hosts []string) (out []Match) {
 	all := rule.Maps("matches")
 	if all == nil {

@@ -16,14 +16,14 @@ const monitoringAPI = "monitoring.coreos.com"
 // Monitor is a ServiceMonitor or a PodMonitor of the Prometheus operator.
 type Monitor struct {
 	ID, Namespace string
-	// Kind is that of its targets.
+	// Kind is the kind of the monitor's targets: Service or Pod.
 	Kind     kube.Kind
 	Selector labels.Selector
-	// Ports are names. It is nil if an endpoint chooses its port in another way.
+	// Ports are the names of the scraped ports. It is nil if an endpoint chooses its port in another way.
 	Ports []string
-	// MayFindMore is set if its targets may well be missing from the input.
+	// MayFindMore is set if the monitor probably has targets that are not in the input.
 	MayFindMore bool
-	// namespaces is nil for all.
+	// namespaces are the namespaces in which the monitor looks for targets. nil means all.
 	namespaces []string
 }
 

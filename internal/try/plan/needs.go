@@ -15,23 +15,25 @@ import (
 type needFinder struct {
 	*Plan
 	hosts *hostFinder
-	// servicesByEnvPrefix has the Services by namespace and by the prefix of the variables that a kubelet sets for them.
+	// servicesByEnvPrefix indexes Services by namespace/PREFIX, where PREFIX starts the environment variables that the
+	// kubelet sets for the Service, as in PREFIX_SERVICE_HOST.
 	servicesByEnvPrefix map[string]*object
-	// scanned has the results for ConfigMaps, which many Pods share.
+	// scanned caches the results of scanConfigMap, because many Pods share a ConfigMap.
 	scanned map[configPart][]configMapTarget
 
-	// The Pod or workload that is being read, and what it is already known to need.
+	// workload is the Pod or workload that is being scanned, and seen has the destinations already recorded for it.
 	workload *object
 	seen     map[dialTarget]bool
 }
 
-// configPart is one key of a ConfigMap, read as the variable of the given name; or all keys, if both are empty.
+// configPart identifies one key of a ConfigMap, or all keys if key is empty. envName is set if the value is read into
+// an environment variable of that name.
 type configPart struct {
 	configMap    *object
 	key, envName string
 }
 
-// configMapTarget is a Service that a key of a ConfigMap names.
+// configMapTarget is a destination that was found under key in a ConfigMap.
 type configMapTarget struct {
 	dialTarget
 	key string
@@ -97,7 +99,7 @@ func (f *needFinder) configMap(name string) *object {
 	return f.byID["ConfigMap "+f.workload.namespace+"/"+name]
 }
 
-// scanConfigMap returns what a part of a ConfigMap names.
+// scanConfigMap returns the distinct destinations that part names. It caches the result.
 func (f *needFinder) scanConfigMap(part configPart) []configMapTarget {
 	found, done := f.scanned[part]
 	if done || part.configMap == nil {
@@ -128,7 +130,8 @@ func (f *needFinder) recordConfigMapTarget(c configMapTarget, configMap *object,
 	f.record(c.dialTarget, field, "key "+c.key+" of "+configMap.id())
 }
 
-// scanContainer reads the env, envFrom, command and args of a container.
+// scanContainer records the destinations named in the env, envFrom, command and args of container. field is the
+// container's path in the object.
 func (f *needFinder) scanContainer(field string, container Fields) {
 	env := environment{finder: f, envFrom: container.Maps("envFrom"), values: map[string]string{}}
 	var later []func() // a port may be set after its host
@@ -198,7 +201,7 @@ func valueOfFlag(words []string, flag string) string {
 	return ""
 }
 
-// scanMounts reads the ConfigMaps that a container mounts.
+// scanMounts records the destinations named in the ConfigMaps that container mounts.
 func (f *needFinder) scanMounts(field string, container Fields, volumes map[string]Fields) {
 	for i, mount := range container.Maps("volumeMounts") {
 		volume, subPath := volumes[mount.Text("name")], mount.Text("subPath")
@@ -235,11 +238,13 @@ type environment struct {
 }
 
 const (
-	// unknownValue stands for a value that is not known. It may be part of a host name, and is in no Service's name.
+	// unknownValue is the placeholder for a value that is not known. It is accepted in a host name, but cannot occur in
+	// a Service's name.
 	unknownValue = "_"
-	// maxValueLength limits what replaces a reference, so that references to references cannot multiply the text.
+	// maxValueLength limits the text that replaces a $(NAME) reference, so that nested references cannot grow
+	// exponentially.
 	maxValueLength = 256
-	// maxEnvFromSources limits how many entries of envFrom are searched for a reference.
+	// maxEnvFromSources limits how many entries of envFrom are searched for a variable.
 	maxEnvFromSources = 32
 )
 

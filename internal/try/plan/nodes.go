@@ -15,24 +15,25 @@ import (
 	"towtank/sim/kube"
 )
 
-// node is a machine of the cluster.
+// node is a node of the planned cluster.
 type node struct {
 	name   string
-	object *object    // nil if the manifests have none
-	labels labels.Set // that it is assumed to have, without an object
-	pods   []*object  // that say that they are on it
-	// addresses and networks are of IPv4 and of IPv6.
+	object *object    // nil if the input has no Node object for it
+	labels labels.Set // the labels assumed for a node without an object
+	pods   []*object  // the Pods whose nodeName is this node
+	// addresses and podCIDRs are indexed by IP family.
 	addresses [2]netip.Addr
 	podCIDRs  [2]netip.Prefix
-	// hasGivenPodCIDR is set if the input has or shows its Pod network.
+	// hasGivenPodCIDR is set if a Pod CIDR comes from the Node object, or was inferred from the node's Pods.
 	hasGivenPodCIDR bool
 }
 
-// defaultMaxPods is how many Pods a kubelet takes unless it is told otherwise.
+// defaultMaxPods is the kubelet's default limit of Pods per node.
 const defaultMaxPods = 110
 
-// findNodes takes the nodes that the manifests have or name. If they have no Node object, nothing says that there are
-// no others: then the cluster gets as many as its workloads need.
+// findNodes fills in p.nodes from the Node objects and from the nodeNames of Pods and workloads. If the input has no
+// Node object, the list may be incomplete, so it generates as many nodes as the workloads need. It also enforces
+// MaxNodes and MaxPods.
 func (p *Plan) findNodes() {
 	byName := map[string]*node{}
 	add := func(name string) *node {
@@ -92,9 +93,11 @@ func (p *Plan) findNodes() {
 	}
 }
 
-// generateNodes adds nodes for Pods that have none: enough of them, and with the labels that the Pods ask for.
+// generateNodes creates enough nodes for the unplaced Pods and workloads, with the labels that they require. add
+// returns the node with a name, creating it if necessary; it chooses a new name if name is "".
 func (p *Plan) generateNodes(unplaced []*object, add func(name string) *node) {
-	// need is how many nodes with some labels there have to be.
+	// need sums up the Pods that require one set of node labels. maxSpread and totalSpread are the largest and the
+	// total replica count of the workloads whose Pods must be on different nodes.
 	type need struct {
 		labels                       labels.Set
 		pods, maxSpread, totalSpread int
@@ -133,7 +136,7 @@ func (p *Plan) generateNodes(unplaced []*object, add func(name string) *node) {
 	named := len(p.nodes)
 	for _, labelText := range slices.Sorted(maps.Keys(needs)) {
 		n := needs[labelText]
-		// Workloads may keep apart from each other, too; that is made room for in a small cluster.
+		// Different workloads may also have to avoid each other. Allow for that with up to 10 nodes.
 		count := min(MaxNodes, max((n.pods+defaultMaxPods-1)/defaultMaxPods, n.maxSpread, min(n.totalSpread, 10)))
 		if labelText == "" && named == 0 {
 			count = max(count, 3)
@@ -146,7 +149,7 @@ func (p *Plan) generateNodes(unplaced []*object, add func(name string) *node) {
 				p.assume("the input has no Nodes: the cluster has at least %d, one more than its Pods need", n.maxSpread+1)
 			}
 		}
-		if p.rollout && topology[corev1.LabelTopologyZone] { // and that within its zone
+		if p.rollout && topology[corev1.LabelTopologyZone] { // each zone needs a spare node too
 			count = min(MaxNodes, zoneCount*max(2, (n.maxSpread+zoneCount-1)/zoneCount+1))
 		}
 		var names []string
@@ -181,14 +184,15 @@ func usesHostPorts(spec Fields) bool {
 	})
 }
 
-// defaultNodeLabels are labels that every simulated node has.
+// defaultNodeLabels are the labels that every simulated node has.
 var defaultNodeLabels = labels.Set{
 	corev1.LabelOSStable: "linux", corev1.LabelArchStable: "amd64",
 	"beta.kubernetes.io/os": "linux", "beta.kubernetes.io/arch": "amd64",
 }
 
-// requiredNodeLabels returns labels with which a node fits a Pod, as far as they have a prefix: Kubernetes or a cloud gives
-// those, where somebody has to remember the others.
+// requiredNodeLabels returns labels that make a node satisfy the nodeSelector and required node affinity in spec. It
+// returns only labels whose key has a prefix: Kubernetes or the cloud provider sets those, whereas an administrator
+// must remember to set the others.
 func requiredNodeLabels(spec Fields) labels.Set {
 	require := func(set labels.Set, key string, values ...string) {
 		if has, ok := defaultNodeLabels[key]; len(values) > 0 && (!ok || !slices.Contains(values, has)) &&
@@ -198,7 +202,7 @@ func requiredNodeLabels(spec Fields) labels.Set {
 			set[key] = values[0]
 		}
 	}
-	var required labels.Set // of the term that asks least
+	var required labels.Set // from the term that needs the fewest labels
 	for _, term := range spec.Maps("affinity", "nodeAffinity", requiredAffinity, "nodeSelectorTerms") {
 		set := labels.Set{}
 		for _, e := range append(term.Maps("matchExpressions"), term.Maps("matchFields")...) {
@@ -222,7 +226,8 @@ func requiredNodeLabels(spec Fields) labels.Set {
 	return required
 }
 
-// writeNodeObject gives a node an object that has its addresses and networks, and of the given one what else counts.
+// writeNodeObject writes the addresses and Pod CIDRs of n into its Node object, or adds a new Node object to p.kept if
+// n has none. Of an existing status, it keeps only the external IPs and the Ready condition.
 func (p *Plan) writeNodeObject(n *node) {
 	o := n.object
 	if o == nil {

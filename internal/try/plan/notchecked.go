@@ -45,8 +45,8 @@ func (p *Plan) NotCheckedSince(earlier *Plan) (out []finding.Finding) {
 	return out
 }
 
-// hasUnapplied reports whether objects were read from a directory that no reference of Flux or Argo CD names. They are
-// in the simulated cluster, although the real one may lose them.
+// hasUnapplied reports whether the input has objects from dir although no Flux or Argo CD reference applies dir. Such
+// objects are in the simulated cluster, but the real cluster may lose them.
 func (p *Plan) hasUnapplied(dir string) bool {
 	isInside := func(o *object) bool {
 		return strings.Contains("/"+strings.ReplaceAll(filepath.ToSlash(o.manifest.File), " (", "/")+"/", "/"+dir+"/")
@@ -55,7 +55,8 @@ func (p *Plan) hasUnapplied(dir string) bool {
 		!slices.ContainsFunc(p.Unchecked, func(u Unchecked) bool { return slices.Contains(u.appliedDirs, dir) })
 }
 
-// compareUnchecked compares the first parts of two lists, one of which may be empty.
+// compareUnchecked compares the first elements of was and is, the earlier and the current version of an unchecked part.
+// One of the lists may be empty. It returns a finding, and whether there is a difference to report.
 func compareUnchecked(was, is []Unchecked) (f finding.Finding, differs bool) {
 	u := slices.Concat(is, was)[0]
 	how := "is new"
@@ -70,7 +71,7 @@ func compareUnchecked(was, is []Unchecked) (f finding.Finding, differs bool) {
 			how = how + " in " + lists.Some(fields)
 			f.Field = fields[0]
 		}
-		if was[0].Check == finding.InputNotRead && u.onlyEdits { // the earlier version of it was not read
+		if was[0].Check == finding.InputNotRead && u.onlyEdits { // the earlier version was not read
 			f.Check = finding.InputNotRead
 			u.Why = u.Object + " was not read in the earlier version"
 			differs = true
@@ -89,8 +90,8 @@ func compareUnchecked(was, is []Unchecked) (f finding.Finding, differs bool) {
 	return f, differs
 }
 
-// changedFields returns the paths at which two values differ in more than images and comments. With merged, the second
-// value is applied to the first, so a field that it lacks stays.
+// changedFields returns the paths at which a and b differ, ignoring images and comments. If merged is set, b is applied
+// on top of a, so a field that b lacks is unchanged.
 func changedFields(a, b any, merged bool) (out []string) {
 	if reflect.DeepEqual(a, b) {
 		return nil
@@ -119,8 +120,8 @@ var (
 	imageLine = regexp.MustCompile(`(?m)^\s*(#.*|//.*|(- )?(image|tag):.*)?\n`)
 )
 
-// withoutImages returns a copy of a value without the names of images. It parses texts of several lines, and so removes
-// their comments. The result is nil if nothing is left of a map.
+// withoutImages returns a copy of v without the fields that choose container images. parent is the key under which v is
+// stored. Multi-line strings are parsed, which removes their comments. A map that loses all its fields becomes nil.
 func withoutImages(parent string, v any) any {
 	switch v := v.(type) {
 	case Fields:
@@ -136,7 +137,7 @@ func withoutImages(parent string, v any) any {
 		isParameter := imageKey.MatchString(Fields(v).Text("name")) && v["value"] != nil
 		for key, value := range v {
 			if value == nil {
-				value = "null" // it removes a default of a chart
+				value = "null" // an explicit null removes a default value of a chart
 			}
 			_, isMap := value.(map[string]any)
 			isImage := !isMap && ((imageKey.MatchString(key) && parent != "ref") || imageKey.MatchString(parent))
@@ -159,7 +160,8 @@ func withoutImages(parent string, v any) any {
 	return v
 }
 
-// nonImageEntries returns what a value with the name "images" has besides images. It may be an application of that name.
+// nonImageEntries returns the entries of v, the value of a key "images", that do not describe an image, or nil if there
+// are none. Such a key may also configure an application that is called "images".
 func nonImageEntries(v any) any {
 	images, _ := v.(map[string]any)
 	rest := map[string]any{}
@@ -177,7 +179,8 @@ func nonImageEntries(v any) any {
 	return rest
 }
 
-// normalizeText returns the documents of a file without their images, or else its text without comments.
+// normalizeText parses text as YAML, and returns its documents without images. If text does not parse, it returns the
+// text without comment lines and image lines.
 func normalizeText(text string) any {
 	file := reader.Read([]byte(text))
 	var documents []any

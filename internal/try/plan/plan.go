@@ -1,8 +1,11 @@
-// Package plan lays out the cluster that somebody's manifests describe, as a scenario that builds it. The objects are
-// in its files, as data; its commands have nothing of them but names that were checked.
+// Package plan turns a user's manifests into a scenario that builds a simulated cluster with those objects. The objects
+// go into the scenario's data files. The scenario's commands contain no text from the manifests, except for validated
+// names.
 //
-//	manifests ─▶ take.go: which objects count ─▶ workloads.go: what starts Pods, where they listen
-//	          ─▶ nodes.go, addresses.go: the machines and networks around them ─▶ scenario.go
+// Start with buildPlan in plan.go, which lists the stages. The main ones are:
+//
+//	manifests ─▶ take.go: select the objects ─▶ workloads.go: find the workloads and their listening ports
+//	          ─▶ nodes.go, addresses.go: choose nodes and networks ─▶ scenario.go: write the scenario
 package plan
 
 import (
@@ -24,88 +27,96 @@ import (
 	"towtank/sim/kube"
 )
 
-// Limits of a cluster.
+// The maximum size of a planned cluster.
 const (
 	MaxNodes = 1_000
 	MaxPods  = 30_000
 )
 
-// Plan is a cluster made of manifests. Objects are named as in Deployment default/web, or Node n1.
+// Plan describes the simulated cluster for a set of manifests (the input). It identifies an object by an ID such as
+// "Deployment default/web" or "Node n1".
 type Plan struct {
-	// File builds the cluster, and lets it settle.
+	// File is the scenario that builds the cluster and waits for it to settle.
 	File *lang.File
-	// Left says what of the manifests is not in the cluster and what that means, and Assumed what is in it and not in
-	// them.
+	// These messages for the user list the differences between the input and the simulated cluster: first the objects
+	// that were omitted, with the consequences, and then the assumptions that were added.
 	Left, Assumed []string
-	// Findings say what is doubtful in them.
+	// Findings are the warnings about the input.
 	Findings []finding.Finding
 	// Unchecked are the parts of the input that may affect the network, and that are not evaluated.
 	Unchecked []Unchecked
-	// Ignored has the checks that the annotation IgnoreAnnotation of an object turns off.
+	// Ignored maps an object's ID to the checks that its IgnoreAnnotation turns off.
 	Ignored map[string][]string
 
-	// Objects are those that something follows from, as far as it does.
+	// Objects holds the objects that affect the result, by ID. Most fields that have no effect are removed.
 	Objects map[string]Fields
-	// GivenAs has, for an object of the cluster, the object of the manifests that it is there for, if that is another
-	// one.
+	// GivenAs maps the ID of a simulated object to the ID of the input object that it represents, if the two differ.
+	// For example, it maps a ReplicaSet to the Job that it replaces, and a dumped Pod to its top-level owner.
 	GivenAs map[string]string
-	// Unknowable says of a Service why it may have endpoints of which the manifests show none.
+	// Unknowable maps a Service's namespace/name to the reason why it may have endpoints that the input does not show.
 	Unknowable map[string]string
 	// Backends are the Services that Ingresses and routes lead to.
 	Backends []Backend
-	// Routes has the classes of the Ingresses and routes.
+	// Routes describes each Ingress and Gateway API route that has a Service as a backend, by ID.
 	Routes map[string]Route
 	// Budgets are the PodDisruptionBudgets. Only ForRollout keeps them.
 	Budgets []Fields
-	// SetsAlone is set if the cluster enforces its policies, but was built with switches that do not. Agents need a
-	// time for policies that grows with the product of rules and Pods, so a large cluster is built like this.
+	// SetsAlone is set if the cluster enforces policies but was built with switches that ignore them, so that verdicts
+	// come only from evaluating the policies. Large clusters are built this way, because the agents' work grows with
+	// the product of rules and Pods.
 	SetsAlone bool
-	// Real is set of a cluster that a bundle has.
+	// Real holds what is known about the input besides its objects, such as the data of a support bundle.
 	Real        Real
 	Enforcement Enforcement
 	World
 
+	// all holds the objects of the input, in order. byID indexes them; if a kind is not a built-in one, the key is the
+	// ID, a space and the API group.
 	all    []*object
 	byID   map[string]*object
 	byKind map[string][]*object // see ofKind
-	// workloads has each Workload by its ID in the input, and by that in the cluster.
+	// workloads indexes each Workload both by its ID in the input and by its ID in the simulated cluster.
 	workloads map[string]*Workload
-	// customObjects has the objects that the simulated API server does not know, by the IDs that the Plan uses for them.
+	// customObjects holds the objects whose kinds the simulated API server does not know, by their IDs in the Plan.
 	customObjects map[string]*object
-	// parentGateways has the Gateways that a route names.
+	// parentGateways is the set of Gateways that some route names as a parent.
 	parentGateways map[*object]bool
-	kept           []*object
-	omittedCounts  map[string]int
-	nodes          []*node
-	options        []lang.Setting
-	externalHost   lang.External
-	networks       []lang.Network
-	// operatorResources are the resources for which operators start Pods, and unread those that only refer to manifests.
+	// kept holds the objects that go into the simulated cluster.
+	kept []*object
+	// omittedCounts counts the omitted objects, by their kind or another description.
+	omittedCounts map[string]int
+	nodes         []*node
+	options       []lang.Setting
+	externalHost  lang.External
+	networks      []lang.Network
+	// operatorResources are custom resources whose Pods an operator creates. unreadReferences are objects, such as
+	// HelmReleases, that refer to manifests which the input lacks.
 	operatorResources, unreadReferences []*object
-	// podStateSteps are the steps that make Pods as they were: not ready, terminating, not started.
+	// podStateSteps are the scenario steps that restore the state of dumped Pods: not ready, terminating or not
+	// started.
 	podStateSteps  []lang.Step
-	podCount       int  // how many there will be, but for those of DaemonSets
-	omitsPodOwners bool // workloads are left out, as their Pods are there
+	podCount       int  // the number of Pods in the cluster; a DaemonSet counts as one
+	omitsPodOwners bool // some workloads are omitted because the input has their Pods
 	errs           []error
 
-	usedAddresses   addrRanges   // all addresses that something has
-	externalHostIPs []netip.Addr // of the host outside, also if the scenario need not name them
+	usedAddresses   addrRanges   // all addresses that are allocated or referenced
+	externalHostIPs []netip.Addr // set even if the scenario need not list them
 
 	rollout          bool // see ForRollout
 	folded           bool
 	hasHostEndpoints bool // the input has a HostEndpoint of Calico
 
-	configuredFamilies [2]bool // whether the agents' ConfigMap names networks of IPv4 and of IPv6
+	configuredFamilies [2]bool // whether the agents' ConfigMap has IPv4 and IPv6 networks
 }
 
-// object is an object of the manifests.
+// object is one Kubernetes object of the input, or an object that the plan generates.
 type object struct {
 	Fields
 	manifest              *kube.Manifest
 	kind, namespace, name string
-	// live is set if it comes from a cluster, whose API server has accepted it.
+	// live is set if the object was read from a cluster, whose API server has accepted it.
 	live bool
-	// isPart is set if another workload of the input owns it, or uses its Pod template.
+	// isPart is set if another object of the input owns this one, or if a Rollout uses its Pod template.
 	isPart bool
 }
 
@@ -113,36 +124,39 @@ func (o *object) key() string { return strings.TrimPrefix(o.namespace+"/"+o.name
 
 func (o *object) id() string { return o.kind + " " + o.key() }
 
-// is reports whether the object is of one of these kinds, and not of another group's kind of that name.
+// is reports whether o has one of the given kinds. A kind with the same name in another API group does not match.
 func (o *object) is(kinds ...kube.Kind) bool {
 	return slices.Contains(kinds, kube.Kind(o.kind)) && o.group() == group(kube.Kind(o.kind).APIVersion())
 }
 
 func (o *object) group() string { return group(o.Text("apiVersion")) }
 
-// group is the part of an apiVersion before the version, "" for Kubernetes' core.
+// group returns the API group of apiVersion, which is "" for the core group.
 func group(apiVersion string) string { return apiVersion[:max(0, strings.IndexByte(apiVersion, '/'))] }
 
-// Planner plans one input, with more manifests applied after it.
+// Planner plans a fixed input, with the manifests in more applied after it.
 type Planner func(more ...lang.Manifest) (*Plan, error)
 
-// New plans the cluster of some files. Objects that name no namespace are in the one given; "" is default.
+// New plans the cluster that files describe. Objects without a namespace are put into namespace, or into "default" if
+// that is empty.
 func New(namespace string, files ...lang.Manifest) (*Plan, error) {
 	return OfReal(Real{}, namespace, files...)
 }
 
-// OfReal is New for the objects of a real cluster.
+// OfReal is like New, but also takes what is known about a real cluster besides its objects.
 func OfReal(real Real, namespace string, files ...lang.Manifest) (*Plan, error) {
 	return buildPlan(real, math.MaxInt, false, namespace, files)
 }
 
-// FoldedOfReal is OfReal for a cluster that only has to give the same verdicts. Of more than 100 Pods it simulates two
-// of each class, on few nodes, except where placement matters. Workload.Folded counts the Pods that are left out.
+// FoldedOfReal plans a cluster that gives the same verdicts as the full one, but may be smaller. If the input has more
+// than 100 Pods, it keeps two of each class of equivalent Pods, on a few nodes, except where placement matters. Each
+// Workload counts the Pods that were omitted in its favour.
 func FoldedOfReal(real Real, namespace string, files ...lang.Manifest) (*Plan, error) {
 	return buildPlan(real, smallInputLimit, false, namespace, files)
 }
 
-// buildPlan plans a cluster, and folds it if it has more Pods than foldAbove.
+// buildPlan runs the stages of planning in order, and stops after the first stage that records an error. It folds the
+// cluster if that has more than foldAbove Pods.
 func buildPlan(real Real, foldAbove int, rollout bool, namespace string, files []lang.Manifest) (*Plan, error) {
 	p := &Plan{
 		rollout: rollout,
@@ -174,7 +188,7 @@ func buildPlan(real Real, foldAbove int, rollout bool, namespace string, files [
 	return p, nil
 }
 
-// joinFirstErrors joins the first errors, and says how many there are besides.
+// joinFirstErrors joins the first lang.MaxErrors errors, and adds the number of the remaining ones.
 func joinFirstErrors(errs []error) error {
 	if more := len(errs) - lang.MaxErrors; more > 0 {
 		errs = append(errs[:lang.MaxErrors:lang.MaxErrors], fmt.Errorf("and %d more", more))
@@ -182,7 +196,7 @@ func joinFirstErrors(errs []error) error {
 	return errors.Join(errs...)
 }
 
-// read reads all objects. Of two with the same name the last counts, as after kubectl apply.
+// read parses files into p.all. If two objects have the same ID, the last one wins, as with kubectl apply.
 func (p *Plan) read(namespace string, files []lang.Manifest) {
 	size := 0
 	for _, f := range files {
@@ -301,8 +315,9 @@ func (p *Plan) warn(check string, o *object, field, format string, a ...any) {
 	p.Findings = append(p.Findings, f)
 }
 
-// applyOverLive gives a manifest that is applied to a cluster what kubectl apply would leave of the object there. The agents
-// write its flows anew then, whatever they were.
+// applyOverLive imitates kubectl apply when the manifest o replaces the live object before: a Service keeps its
+// ClusterIP. It also drops the differences recorded for the object on real nodes, because the agents would rewrite its
+// flows.
 func (p *Plan) applyOverLive(o, before *object) {
 	if o.live || !before.live {
 		return
@@ -314,13 +329,14 @@ func (p *Plan) applyOverLive(o, before *object) {
 	}
 }
 
-// typeFieldProblem says what is wrong with the apiVersion or the kind of an object, "" if it may be one that somebody defined.
+// typeFieldProblem returns what is wrong with field, which is "apiVersion" or "kind". It returns "" if the value is
+// valid or may belong to a custom resource.
 func typeFieldProblem(o *object, field string) string {
 	switch {
 	case o.Text(field) == "":
 		return "is required"
 	case strings.ContainsFunc(o.Text(field), func(r rune) bool { return r > unicode.MaxASCII }):
-		// It may look like a kind that matters, and would be left out as an unknown one.
+		// The value may look like a known kind, but the object would be omitted as an unknown one.
 		return fmt.Sprintf("found %+q, allowed: ASCII characters", o.Text(field))
 	case field != "kind":
 		return ""
@@ -328,7 +344,7 @@ func typeFieldProblem(o *object, field string) string {
 	if version := kube.Kind(o.kind).APIVersion(); version != "" && o.is(kube.Kind(o.kind)) {
 		return ""
 	} else if version != "" && !strings.Contains(o.group(), ".") {
-		// Groups without a dot are Kubernetes' own: nobody else defined the kind there.
+		// Groups without a dot are reserved for Kubernetes, so this cannot be a custom resource.
 		return fmt.Sprintf("found %s with apiVersion %s, allowed: %s", o.kind, o.Text("apiVersion"), version)
 	}
 	var same []string
@@ -343,14 +359,15 @@ func typeFieldProblem(o *object, field string) string {
 	return ""
 }
 
-// IsAPIServer reports whether an address, as a scenario writes it, is that of the API server's Service, which the
-// manifests have and the cluster has not.
+// IsAPIServer reports whether a is the name or a ClusterIP of the Service default/kubernetes in the input. The
+// simulated cluster omits that Service.
 func (p *Plan) IsAPIServer(a lang.Address) bool {
 	o := p.byID["Service default/kubernetes"]
 	return o != nil && (a.String() == "svc/default/kubernetes" || slices.Contains(clusterIPs(o), a.IP))
 }
 
-// Where returns "FILE:LINE: " of a field of an object, "" if the manifests do not have the object.
+// Where returns the position of field in the object id as the prefix "FILE:LINE: ". It returns "" if the input lacks
+// the object.
 func (p *Plan) Where(id, field string) string {
 	if file, line := p.Place(id, field); file != "" {
 		return fmt.Sprintf("%s:%d: ", file, line)
@@ -358,8 +375,8 @@ func (p *Plan) Where(id, field string) string {
 	return ""
 }
 
-// Place returns the file and the line of a field of an object, "" and 0 if the manifests do not have the object. For
-// an object that stands for one of the manifests, it returns the place of that one.
+// Place returns the file and line of field in the object id, or "" and 0 if the input lacks the object. If the plan
+// generated the object from an input object, Place returns the position in that input object.
 func (p *Plan) Place(id, field string) (file string, line int) {
 	for _, id := range []string{id, p.GivenAs[id]} {
 		if o := cmp.Or(p.byID[id], p.customObjects[id]); o != nil {
@@ -369,7 +386,8 @@ func (p *Plan) Place(id, field string) (file string, line int) {
 	return "", 0
 }
 
-// originalField returns the field of an object that a field of its stand-in in the cluster comes from.
+// originalField translates a field path in the simulated object into the path in o, the input object from which it was
+// generated. The two differ for CronJobs and admin policies.
 func (o *object) originalField(field string) string {
 	if o.is(kindCronJob) && strings.HasPrefix(field, "spec.template") {
 		return "spec.jobTemplate." + field
@@ -381,7 +399,7 @@ func (o *object) originalField(field string) string {
 	return field
 }
 
-// refuse notes what is wrong with a field.
+// refuse records a validation error for a field of o.
 func (p *Plan) refuse(o *object, field, format string, a ...any) {
 	problem := kube.Problem{Field: field, Text: fmt.Sprintf(format, a...), Line: o.manifest.Line(field)}
 	p.errs = append(p.errs, &kube.InvalidError{File: o.manifest.File, Object: o.id(), Problems: []kube.Problem{problem}})
@@ -393,7 +411,8 @@ func (p *Plan) assume(format string, a ...any) {
 	}
 }
 
-// Locate gives mistakes that the API found in the scenario's files their places in the manifests.
+// Locate rewrites the validation errors in err, which refer to the scenario's generated files, so that they refer to
+// the files and lines of the input. It returns err unchanged if there are no validation errors in it.
 func (p *Plan) Locate(err error) error {
 	var found []error
 	for _, e := range InvalidObjects(err) {
@@ -405,7 +424,7 @@ func (p *Plan) Locate(err error) error {
 	return joinFirstErrors(found)
 }
 
-// InvalidObjects returns the mistakes in objects that an error is made of.
+// InvalidObjects returns all kube.InvalidErrors that err wraps or joins.
 func InvalidObjects(err error) (out []*kube.InvalidError) {
 	for _, leaf := range leafErrors(err) {
 		if e, ok := leaf.(*kube.InvalidError); ok {
@@ -415,7 +434,7 @@ func InvalidObjects(err error) (out []*kube.InvalidError) {
 	return out
 }
 
-// leafErrors returns the errors that one is made of.
+// leafErrors unwraps err recursively, and returns the errors that wrap no others.
 func leafErrors(err error) (out []error) {
 	switch e := err.(type) {
 	case nil:
@@ -445,7 +464,7 @@ func (p *Plan) locateError(e kube.InvalidError) error {
 		i := slices.IndexFunc(p.all, func(o *object) bool {
 			return o.id() == id ||
 				strings.TrimSpace(o.kind) == e.Object ||
-				// The API leaves the kind out if it does not have the object's version.
+				// The API server's error omits the kind if the object's apiVersion is not served.
 				((o.key() == e.Object || o.name == e.Object) && o.is(simulatedKinds...) &&
 					o.Text("apiVersion") != kube.Kind(o.kind).APIVersion())
 		})

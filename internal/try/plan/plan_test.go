@@ -60,7 +60,8 @@ settle`
 	}
 }
 
-// Whatever manifests say, their scenario reads back as the commands that were planned: no text becomes one.
+// For any input, the formatted scenario parses back into the planned commands, so no text in a manifest can inject a
+// command.
 func FuzzNew(f *testing.F) {
 	f.Add([]byte(cluster))
 	f.Add([]byte(strings.Replace(cluster, "kind: Node", "kind: Namespace", 1)))

@@ -12,78 +12,83 @@ import (
 	"towtank/sim"
 )
 
-// Real is what is known of a real cluster besides its objects.
+// Real holds what is known about a real cluster or a repository besides its objects.
 type Real struct {
-	// Settings are those of its agents, as options of a scenario; Datapath is lang.Kernel or lang.Userspace.
+	// Settings are the agents' settings, as scenario options. Datapath is lang.Kernel or lang.Userspace.
 	Settings []lang.Setting
 	Datapath string
 	// KubeProxy is set if the agents run without proxyAll, and IPVS if a node has the link of kube-proxy's IPVS mode.
 	// SkipServices is the agents' setting. None of these is in Settings: the simulated agents serve every Service.
 	KubeProxy, IPVS bool
 	SkipServices    []string
-	// Compared are the nodes that were read, and Unread the others.
+	// Compared are the nodes whose state was read and compared, and Unread are the other nodes.
 	Compared, Unread []string
-	// Differences are where nodes are not as their agents should have written them.
+	// Differences are the datapath objects on real nodes that differ from what their agents should have written.
 	Differences []Difference
-	// Answers are those that the nodes have stored for rules with domain names.
+	// Answers are the DNS answers that the nodes have stored for rules with domain names.
 	Answers []Answer
-	// Doubts say what was not read, or not understood.
+	// Doubts are messages about parts of the bundle that were not read or not understood.
 	Doubts []string
 	// AllPolicies is set if the input is known to have all NetworkPolicies of the cluster.
 	AllPolicies bool
-	// Referred has the objects whose references were followed: nil if the input has their manifests, or else why not.
+	// Referred has the Flux and Argo CD objects whose references were followed, by ID. The value is nil if their
+	// manifests are in the input, and otherwise the reason why they are not.
 	Referred map[string]error
 	// Incomplete has the namespaces for which a part of the input could not be rendered. "" stands for all.
 	Incomplete []string
-	// NamespaceLabels has, by namespace, the labels that it gets unless its manifest has others.
+	// NamespaceLabels has extra labels for each namespace. A label with the same key in the Namespace's manifest wins.
 	NamespaceLabels map[string]Fields
-	// NotEnforcing are the nodes whose agents do not enforce policies, if those of other nodes do.
+	// NotEnforcing lists the nodes whose agents do not enforce policies, in a cluster where other agents do.
 	NotEnforcing []string
 	Mode
 }
 
-// Mode says how a command wants the agents' settings to be treated.
+// Mode holds a command's options for how to treat the agents' settings.
 type Mode struct {
-	// Enforce is set if the user wants policies to be judged as if they were enforced, whatever the settings are.
+	// Enforce is set if the user wants policies to be evaluated as if they were enforced, whatever the settings are.
 	Enforce  bool
 	Simulate Simulation
-	// Earlier is set for the earlier version of a comparison. Wrong settings in it must not block their own repair.
+	// Earlier is set for the earlier version in a comparison. Invalid settings are then only a warning, so that they do
+	// not block the change that fixes them.
 	Earlier bool
 }
 
-// Simulation says when simulated agents enforce policies. Plan.Enforcement still says if the real ones do not.
+// Simulation selects when the simulated agents enforce policies. Plan.Enforcement still reports if the real agents do
+// not.
 type Simulation int
 
-// The simulations.
+// The simulated agents enforce policies if any real agent may do so, only if all real agents do, or always.
 const (
 	EnforceIfAnyDoes Simulation = iota
 	EnforceIfAllDo
-	EnforceAlways // a bundle's flows are then written anew
+	EnforceAlways // the flows of a bundle are then recomputed
 )
 
-// Answer says that a Pod has received an address for a domain name.
+// Answer records that the Pod at Client has resolved the domain Name to the address Server.
 type Answer struct {
 	Client, Server netip.Addr
 	Name           string
 }
 
-// IsSet reports whether the cluster is a real one.
+// IsSet reports whether r describes a real cluster, that is, whether it lists any nodes.
 func (r Real) IsSet() bool { return len(r.Compared)+len(r.Unread) > 0 }
 
-// Difference is one object of a real node that is not as it should be.
+// Difference is a datapath object on a real node that is missing, changed or unexpected.
 type Difference struct {
 	Node string
-	// Is is nil if the object is missing, Should if nobody wants it.
+	// These are the actual and the desired object. The first is nil if the object is missing, and the second is nil if
+	// the object should not exist.
 	Is, Should datapath.Object
-	// For is the Kubernetes object that Should is there for, "" if it is the node itself.
+	// For is the ID of the Kubernetes object that needs the desired object, or "" if the node itself needs it.
 	For string
-	// Release is set if the agent is of another release, which may rightly write other objects.
+	// Release is the agent's release if that differs from this program's. Such an agent may correctly write other
+	// objects.
 	Release string
-	// Simulated is set once the scenario makes the same difference in the tank.
+	// Simulated is set once the scenario reproduces the difference in the tank.
 	Simulated bool
 }
 
-// Object returns the one of Is and Should that there is.
+// Object returns the actual object, or the desired one if the actual object is missing.
 func (d *Difference) Object() datapath.Object {
 	if d.Is != nil {
 		return d.Is
@@ -119,7 +124,8 @@ func (d *Difference) String() string {
 	return plain.Line(text)
 }
 
-// Command returns what makes the difference on a node without it, "" if it is not one of flows or groups.
+// Command returns the ovs-ofctl command that reproduces the difference on a correct node. It returns "" if the object
+// is not a flow or a group.
 func (d *Difference) Command() string {
 	verb := ""
 	argument := d.Object().String()

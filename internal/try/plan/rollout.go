@@ -20,14 +20,15 @@ var (
 	containerLifecycleFields = []string{"readinessProbe", "livenessProbe", "startupProbe", "lifecycle"}
 )
 
-// ForRollout is OfReal for a cluster whose workloads are going to be restarted and moved. Their Pods start and stop as
-// the manifests say, and made-up nodes have room for more Pods. Policies, Egresses and Pods that run to completion are
-// left out, and dumped Pods are created anew by their workloads.
+// ForRollout plans a cluster in which to test restarting and moving the workloads. Pods keep the fields that control
+// their start and shutdown, and generated nodes have room for extra Pods. Policies, Egresses and Pods that run to
+// completion are omitted, and dumped Pods are recreated by their workloads.
 func ForRollout(real Real, namespace string, files ...lang.Manifest) (*Plan, error) {
 	return buildPlan(real, math.MaxInt, true, namespace, files)
 }
 
-// filterForRollout removes the objects that a plan for a rollout does not have.
+// filterForRollout prepares the objects if the plan is for a rollout. It scales workloads to their autoscalers'
+// minimum, moves PodDisruptionBudgets to p.Budgets, and removes the objects that ForRollout omits.
 func (p *Plan) filterForRollout() {
 	if !p.rollout {
 		return
@@ -59,7 +60,8 @@ func (p *Plan) filterForRollout() {
 	}
 }
 
-// scaleTarget returns the workload of a HorizontalPodAutoscaler or of KEDA's ScaledObject, or nil, and its minimum.
+// scaleTarget returns the workload that o scales, and the minimum number of replicas, if o is a HorizontalPodAutoscaler
+// or a KEDA ScaledObject. w is nil for other kinds, and if the input lacks the workload.
 func (p *Plan) scaleTarget(o *object) (w *object, fewest int) {
 	target := o.Map("spec", "scaleTargetRef")
 	w = p.byID[cmp.Or(target.Text("kind"), "Deployment")+" "+o.namespace+"/"+target.Text("name")]
@@ -74,8 +76,8 @@ func (p *Plan) scaleTarget(o *object) (w *object, fewest int) {
 	return w, o.Number("spec", "minReplicas")
 }
 
-// scaleUpFromZero gives Pods to the workloads that an autoscaler starts from zero. A HorizontalPodAutoscaler does that only if its
-// minimum is 0; otherwise replicas: 0 turns it off.
+// scaleUpFromZero gives replicas to the workloads that an autoscaler would scale up from zero. A
+// HorizontalPodAutoscaler does that only if its minimum is 0; otherwise replicas: 0 turns it off.
 func (p *Plan) scaleUpFromZero() {
 	for _, o := range p.all {
 		w, fewest := p.scaleTarget(o)
@@ -87,10 +89,11 @@ func (p *Plan) scaleUpFromZero() {
 	}
 }
 
-// Minimum is the field of an autoscaler that has its fewest replicas.
+// Minimum identifies an autoscaler, and its field that sets the minimum number of replicas.
 type Minimum struct{ Object, Field string }
 
-// scaleToMinimum gives the workload of an autoscaler the fewest replicas with which it serves.
+// scaleToMinimum sets the replicas of the workload that the autoscaler o scales to o's minimum, but at least 1. It does
+// nothing if o is not an autoscaler.
 func (p *Plan) scaleToMinimum(o *object) {
 	w, fewest := p.scaleTarget(o)
 	if w == nil {
@@ -105,7 +108,8 @@ func (p *Plan) scaleToMinimum(o *object) {
 	p.assume("%s has the fewest replicas that %s allows: %d", w.id(), o.id(), fewest)
 }
 
-// recordRolloutAssumptions notes the fields of a workload that hold up a real rollout, and not a simulated one.
+// recordRolloutAssumptions records an assumption for each feature of the workload o that affects a real rollout but is
+// not simulated. It also records a volume claim that only one node can mount.
 func (p *Plan) recordRolloutAssumptions(o *object) {
 	pod := o.template().Map("spec")
 	if pod == nil {
@@ -139,16 +143,17 @@ func (p *Plan) recordRolloutAssumptions(o *object) {
 	}
 }
 
-// hardSpreadConstraints returns the topologySpreadConstraints that a scheduler must obey.
+// hardSpreadConstraints returns the topologySpreadConstraints with DoNotSchedule in the Pod spec pod.
 func hardSpreadConstraints(pod Fields) []Fields {
 	isSoft := func(c Fields) bool { return c.Text("whenUnsatisfiable") != string(corev1.DoNotSchedule) }
 	return slices.DeleteFunc(pod.Maps("topologySpreadConstraints"), isSoft)
 }
 
-// zoneCount is how many a cloud region usually has.
+// zoneCount is the usual number of zones in a cloud region.
 const zoneCount = 3
 
-// assignZones gives each made-up node a zone, in turn. It prefers the zones that Pods ask for.
+// assignZones assigns zones round-robin to the nodes that have none. It uses the zones that Pods require, and adds
+// generated names until there are at least zoneCount.
 func (p *Plan) assignZones() {
 	var names []string
 	for _, n := range p.nodes {
@@ -165,7 +170,8 @@ func (p *Plan) assignZones() {
 	p.assume("the input has no Nodes: the cluster has %d zones, each with several nodes", len(names))
 }
 
-// cleanPod removes the fields of a Pod's spec that are not to go into the cluster.
+// cleanPod removes the fields of a Pod spec that should not go into the simulated cluster. If the Pod is from a live
+// cluster, it keeps only a fixed list of fields.
 func (p *Plan) cleanPod(pod Fields, live bool) {
 	keep := func(f Fields, lifecycle, removed, keptIfLive []string) {
 		if p.rollout {

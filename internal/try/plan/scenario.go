@@ -16,12 +16,13 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// smallInputLimit is up to how many Pods all objects are applied at once. With more, Services come when the Pods run: else every
-// node hears of every Pod that starts.
+// smallInputLimit is the number of Pods up to which all objects are applied at once. In a larger cluster, Services are
+// applied after the Pods are running, because otherwise each Pod that starts causes an update on every node.
 const smallInputLimit = 100
 
-// verbatimText returns a function that gives the text of a small file, with its comments, if its objects are by then still
-// all there, as they were and in an order that works; else nil.
+// verbatimText takes a snapshot of the objects, and returns a function to call after planning. That function returns
+// the original text of the input, with its comments, if the input is one small file, planning changed no object, and
+// the objects can be applied in their order. Otherwise it returns nil.
 func (p *Plan) verbatimText(files []lang.Manifest) func() []byte {
 	text := func(list []*object) []byte {
 		var all []Fields
@@ -47,14 +48,16 @@ func (p *Plan) verbatimText(files []lang.Manifest) func() []byte {
 	}
 }
 
-// requestsFixedAddress reports whether an object asks for an address or a port that another one could be given by chance.
+// requestsFixedAddress reports whether o requests a specific IP or node port. Such an object must be applied early, or
+// the value could be allocated to another object.
 func (o *object) requestsFixedAddress() bool {
 	return len(clusterIPs(o))+len(nodePortsOf(o)) > 0 ||
 		o.Text("metadata", "annotations", kubelet.AddressesAnnotation) != "" ||
 		o.Text("spec", "egressIP")+o.Text("spec", "loadBalancerIP") != "" || len(o.List("spec", "egressIPs")) > 0
 }
 
-// writeScenario makes the scenario. Verbatim, if set, is the text of all its objects.
+// writeScenario generates p.File with the given name. If verbatim is not nil and the scenario has only one data file,
+// verbatim becomes the content of that file.
 func (p *Plan) writeScenario(name string, verbatim []byte) {
 	f := &lang.File{Name: name}
 	p.File = f
@@ -68,7 +71,7 @@ func (p *Plan) writeScenario(name string, verbatim []byte) {
 			do(lang.Apply{File: file})
 		}
 	}
-	// start applies Pods and workloads, and lets them come up.
+	// start applies Pods and workloads, and waits for them to come up.
 	start := func(name string, list []*object) {
 		for i, wave := range p.waves(list) {
 			file := name + ".yaml"
@@ -102,7 +105,8 @@ func (p *Plan) writeScenario(name string, verbatim []byte) {
 	if len(p.options) > 0 {
 		do(lang.Option{Settings: p.options})
 	}
-	// The manifests of Towtank have the kernel's datapath. Other backends run the file on their own.
+	// Towtank's manifests use the kernel datapath. The option applies only to the backend sim; other backends use their
+	// own datapath.
 	do(lang.Option{Settings: []lang.Setting{{Key: "datapath", Value: cmp.Or(p.Real.Datapath, lang.Kernel)}}})
 	f.Lines[len(f.Lines)-1].Only = []string{"sim"}
 	apply("nodes.yaml", nodes)
@@ -147,8 +151,9 @@ func (p *Plan) writeScenario(name string, verbatim []byte) {
 	}
 }
 
-// stages sorts the objects into what is applied one after the other. Pods that keep their addresses have them before
-// others get any. What need not wait is in rest.
+// stages splits p.kept into four groups that are applied in order. addressed has the Pods that keep their IPs, so that
+// they get them before other Pods start, along with namespaces and pools. Objects that need no stage of their own go
+// into a later group.
 func (p *Plan) stages() (nodes, addressed, workloads, rest []*object) {
 	rank := map[*object]int{}
 	for _, o := range p.kept {
@@ -180,8 +185,8 @@ func (p *Plan) stages() (nodes, addressed, workloads, rest []*object) {
 	return nodes, addressed, workloads, rest
 }
 
-// waves splits the Pods and workloads of a folded cluster into lists that start one after the other. An agent looks at
-// every Pod that is starting whenever one of them makes progress, and a folded node has hundreds.
+// waves splits list into batches that start one after the other. Only a folded cluster has more than one batch. An
+// agent revisits every starting Pod whenever one of them makes progress, and a folded node has hundreds of Pods.
 func (p *Plan) waves(list []*object) (out [][]*object) {
 	const podsPerNode = 16
 	room := 0
@@ -203,7 +208,7 @@ func (p *Plan) marshal(list []*object) []byte {
 	for i, o := range list {
 		data, _ := json.Marshal(o.Fields) // they came from JSON
 		data = append(data, '\n')
-		// YAML is for people, takes ten times as long, and cannot have every character.
+		// YAML is easier to read than JSON, but takes ten times as long and cannot represent every character.
 		if len(list) <= 10*smallInputLimit && !p.folded {
 			if text, err := yaml.JSONToYAML(data); err == nil {
 				data = text

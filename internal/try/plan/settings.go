@@ -21,22 +21,23 @@ const (
 	resolversOption = "resolvers"
 )
 
-// Enforcement says whether the real agents enforce policies.
+// Enforcement describes whether the real agents enforce policies.
 type Enforcement struct {
 	State EnforcementState
-	// Reason says why the real agents may deliver connections that the policies deny. It is "" with Real.Enforce.
+	// Reason explains why the real agents may deliver connections that the policies deny. It is "" with Mode.Enforce.
 	Reason string
-	// disabledByConfigMap is set if they would enforce policies without the ConfigMap of the input.
+	// disabledByConfigMap is set if only the ConfigMap in the input turns enforcement off.
 	disabledByConfigMap bool
 }
 
-// EnforcementState is what the simulation does about the enforcement of the real agents.
+// EnforcementState tells whether the simulation enforces policies, and whether all real agents are known to do the
+// same.
 type EnforcementState int
 
-// The states.
+// The values of EnforcementState.
 const (
 	Enforced EnforcementState = iota
-	// AssumedEnforced has the simulation enforce policies, although some real agents may not.
+	// AssumedEnforced means that the simulation enforces policies, although some real agents may not.
 	AssumedEnforced
 	NotEnforced
 )
@@ -45,7 +46,8 @@ const (
 // ConfigMap replaces the settings of a bundle, as it would if it were applied to that cluster.
 func (p *Plan) readSettings() {
 	found := p.findSettings()
-	p.omittedCounts["ConfigMap"] -= len(found.configMaps) // take has left them out, but they have an effect
+	// selectObjects counted them as omitted, but they have an effect
+	p.omittedCounts["ConfigMap"] -= len(found.configMaps)
 	if p.omittedCounts["ConfigMap"] == 0 {
 		delete(p.omittedCounts, "ConfigMap")
 	}
@@ -102,13 +104,14 @@ func (p *Plan) readSettings() {
 		e.State = AssumedEnforced
 	}
 	if mode != before {
-		p.Real.Differences = nil // the agents would restart, and write their flows anew
+		p.Real.Differences = nil // the agents would restart and rewrite their flows
 		p.setOption(policyOption, mode, config.PolicyEnforce)
 	}
 }
 
-// chooseMode returns enforce if any agent may enforce policies, and then doubts say why other agents may not. Otherwise
-// it returns the agents' mode, and where is their ConfigMap. ofBundle is the mode of Real.Settings.
+// chooseMode returns the policy mode to simulate. If any agent may enforce policies, the mode is enforce, and doubts
+// explain why other agents may not. Otherwise it is the agents' mode, and where is the ConfigMap that sets it, if any.
+// ofBundle is the mode in Real.Settings.
 func (p *Plan) chooseMode(found settingsSources, ofBundle string) (mode string, where *object, doubts []string) {
 	const notEnforced = "networkPolicy is %s in %s, so policies block nothing on the nodes with that setting"
 	enforces := len(found.missing) > 0
@@ -140,9 +143,11 @@ func (p *Plan) chooseMode(found settingsSources, ofBundle string) (mode string, 
 	return config.PolicyEnforce, nil, doubts
 }
 
-// settingsSources says where the agents of the input get their settings. During a rollout there may be several sources.
+// settingsSources lists where the agents in the input get their settings. During a rollout there may be several
+// sources.
 type settingsSources struct {
-	// configMaps has those that enforce policies last, so that the simulation uses their resolvers.
+	// configMaps are the agents' ConfigMaps. Those that enforce policies come last, so that the simulation uses their
+	// resolvers.
 	configMaps []*object
 	// missing names the ConfigMaps that agents mount and the input lacks.
 	missing []string
@@ -151,7 +156,8 @@ type settingsSources struct {
 }
 
 // findSettings finds the ConfigMaps of Towtank's agents. Kustomize may have added a prefix or a hash to their names, so
-// the usual name counts only if the input does not show what the agents mount. A bundle never shows that.
+// it falls back to the default name only if the input does not show which ConfigMap the agents mount. A bundle never
+// shows that.
 func (p *Plan) findSettings() (found settingsSources) {
 	for _, o := range p.kept {
 		names := mountedSettings(o)
@@ -199,13 +205,13 @@ func isAgent(o *object) bool {
 	return o.pod().Text("metadata", "labels", "app.kubernetes.io/component") == "agent"
 }
 
-// NeedsBothModes reports whether the simulated agents ignore policies, and a gate must also test with enforced ones.
-// Only a bundle that shows that no node enforces policies is tested in one mode.
+// NeedsBothModes reports whether the simulated agents ignore policies and a gate must also test with policies enforced.
+// It is false if a bundle shows that no node enforces policies.
 func (p *Plan) NeedsBothModes() bool {
 	return p.Enforcement.disabledByConfigMap || (p.Enforcement.State == NotEnforced && len(p.Real.Unread) > 0)
 }
 
-// describeUnread says that the mode of some nodes of a bundle is not known.
+// describeUnread returns a message saying that the policy mode of nodes is unknown. nodes must not be empty.
 func describeUnread(nodes []string) string {
 	names := nodes[0]
 	if len(nodes) > 1 {
@@ -214,7 +220,7 @@ func describeUnread(nodes []string) string {
 	return fmt.Sprintf("the settings of %s were not read, so policies may block nothing there", names)
 }
 
-// mountedSettings returns the names of the ConfigMaps with the agents' settings that a Pod or a workload mounts.
+// mountedSettings returns the names of the settings ConfigMaps that o mounts, if o is an agent's Pod or workload.
 func mountedSettings(o *object) (names []string) {
 	if !isAgent(o) {
 		return nil
@@ -227,7 +233,8 @@ func mountedSettings(o *object) (names []string) {
 	return names
 }
 
-// applySettings takes the resolvers from the agents' ConfigMap, and returns its mode of policies.
+// applySettings copies the resolvers from the agents' ConfigMap o into the scenario's options, and returns the
+// ConfigMap's policy mode.
 func (p *Plan) applySettings(o *object) (mode string) {
 	s, _ := parseSettings(o) // checkSettings has reported the error
 	if (&settings.Settings{Resolvers: s.Resolvers}).Validate() == nil {
@@ -239,7 +246,8 @@ func (p *Plan) applySettings(o *object) (mode string) {
 	return config.PolicyOff
 }
 
-// setOption replaces an option of the scenario. It leaves out one that has the simulator's default value.
+// setOption sets the scenario option key to value. It removes the option if value equals usual, the simulator's
+// default.
 func (p *Plan) setOption(key, value, usual string) {
 	p.options = slices.DeleteFunc(p.options, func(s lang.Setting) bool { return s.Key == key })
 	if value != usual {

@@ -10,14 +10,15 @@ import (
 	"towtank/sim/kube"
 )
 
-// Decoding an object takes a hundred times its size in memory. So before a file is decoded, its text is searched for a
-// list that is too long. The search does not understand YAML, and only proposes a list. The usual check then gets the
-// file with empty entries in that list, which costs little, and gives the same error.
+// Decoding an object takes a hundred times its size in memory, so the text of a file is first searched for a list that
+// is too long. The search is a heuristic that does not parse YAML. To confirm a candidate, the normal validation runs
+// on a copy of the file in which the list's entries are empty. That is cheap, and gives the same error.
 
-// maxListEntries is above how many entries package kube refuses a list.
+// maxListEntries is the length above which package kube rejects a list.
 const maxListEntries = 20_000
 
-// refuseLongList returns the error of a file that has a list with too many entries, or nil if it finds none.
+// refuseLongList returns the validation error for a list in f that has too many entries, or nil if it finds no such
+// list.
 func refuseLongList(f lang.Manifest) error {
 	if len(f.Data) < 2*maxListEntries {
 		return nil
@@ -28,7 +29,7 @@ func refuseLongList(f lang.Manifest) error {
 		if entries == nil {
 			continue
 		}
-		line := 1 + bytes.Count(bytes.TrimRight(text[:start], " \n["), []byte("\n")) // that of its key
+		line := 1 + bytes.Count(bytes.TrimRight(text[:start], " \n["), []byte("\n")) // the line of the list's key
 		_, err := kube.ReadManifests(slices.Concat(text[:start], entries, text[end:]), f.Name)
 		for _, invalid := range InvalidObjects(err) {
 			if len(invalid.Problems) == 1 && invalid.Problems[0].Line == line {
@@ -39,7 +40,9 @@ func refuseLongList(f lang.Manifest) error {
 	return nil
 }
 
-// longBlockList returns where the entries of a long list with dashes are, and as many empty ones.
+// longBlockList finds a YAML block list (with dashes) that has more than maxListEntries entries. It returns the byte
+// range of the entries, and a replacement with the same number of empty entries. entries is nil if there is no such
+// list.
 func longBlockList(text []byte) (start, end int, entries []byte) {
 	type list struct{ start, indent, count int }
 	var open []list
@@ -69,7 +72,7 @@ func longBlockList(text []byte) (start, end int, entries []byte) {
 	return 0, 0, nil
 }
 
-// longFlowList is longBlockList for a list in brackets.
+// longFlowList is like longBlockList, but finds a flow list (in brackets).
 func longFlowList(text []byte) (start, end int, entries []byte) {
 	type bracket struct{ at, commas int }
 	open := []bracket{{}}

@@ -16,56 +16,58 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// foldAnalysis finds what tells the Pods and the nodes of a plan apart.
+// foldAnalysis determines which Pods and nodes of a plan are equivalent, so that fold can remove some of them.
 type foldAnalysis struct {
 	*Plan
-	// obstacle says why nothing can be folded; keepNodes is set if only Pods can.
+	// obstacle is the reason why the cluster cannot be folded, or "". keepNodes is set if Pods can be folded, but nodes
+	// cannot.
 	obstacle  string
 	keepNodes bool
-	// minNodesPerKind is how many nodes of each kind must stay.
+	// minNodesPerKind is the number of nodes of each kind that must be kept.
 	minNodesPerKind int
 
 	traits      map[*node]*nodeTraits
 	nodesByKind map[string][]*node
-	nodeOf      map[*object]*node // of the dumped Pods, which name their node
+	nodeOf      map[*object]*node // for the Pods that have a nodeName
 	classes     []*podClass
 	scheduled   []*scheduledWorkload
 
 	blocks            *ipBlocks
-	selectsSinglePods bool // a selector uses a label that differs between the Pods of a workload
+	selectsSinglePods bool // a selector uses one of perPodLabels
 	byLabel           map[string][]*object
 	// local has the Pods and workloads behind Services that prefer or require endpoints near the client.
 	local map[*object]locality
-	// referencedIPs has the addresses that Services, endpoints and Egresses name.
+	// referencedIPs is the set of addresses that Services, endpoints and Egresses refer to.
 	referencedIPs map[netip.Addr]bool
-	// podFacts has the states and needs of Pods as text, by ID.
+	// podFacts has a text for each Pod ID that encodes the Pod's state and the Services that it is configured to dial.
 	podFacts map[string]string
 }
 
-// nodeTraits describe a node. Each of the texts includes the one before it.
+// nodeTraits holds the keys by which nodes are compared. hostVerdictKey includes verdictKey, and kind includes both.
 type nodeTraits struct {
-	// verdictKey is equal for two nodes if a Pod gets the same verdicts on both, and hostVerdictKey if a hostNetwork Pod does.
+	// Two nodes have the same verdictKey if a Pod gets the same verdicts on both. hostVerdictKey is the equivalent for
+	// hostNetwork Pods.
 	verdictKey, hostVerdictKey string
 	// kind is equal for two nodes if one can replace the other.
 	kind string
-	// pinned is set if the addresses of its Pods must not change.
+	// pinned is set if the addresses of the node's Pods must not change.
 	pinned bool
 	typed  *corev1.Node
 	ready  bool
 }
 
-// podClass is dumped Pods that get the same verdicts, sorted by name.
+// podClass is a group of Pods with a nodeName that get the same verdicts. The Pods are sorted by name.
 type podClass struct {
 	pods []*object
-	// placementMatters is set if it matters to other Pods, or to the outside, which nodes have one of them.
+	// placementMatters is set if other Pods or external clients are affected by which nodes run these Pods.
 	placementMatters bool
 }
 
-// scheduledWorkload is a workload or a Pod that the simulated cluster places.
+// scheduledWorkload is a workload or a Pod whose nodes the simulated cluster chooses.
 type scheduledWorkload struct {
 	*object
 	fits         []*node
-	keptReplicas int // how many replicas stay
+	keptReplicas int // the number of replicas after folding
 }
 
 type locality struct{ internal, external, hinted bool }
@@ -96,7 +98,7 @@ func asJSON(parts ...any) string {
 	return string(data)
 }
 
-// decodeAs converts fields to a type of the API. The API server reports later what does not convert.
+// decodeAs converts f to the API type T. It ignores conversion errors, because the API server reports them later.
 func decodeAs[T any](f Fields) *T {
 	out := new(T)
 	data, _ := json.Marshal(f)
@@ -116,7 +118,7 @@ func (s *foldAnalysis) index() {
 		usual := labels.Merge(defaultNodeLabels, labels.Set{corev1.LabelHostname: n.name})
 		t.typed.Labels = labels.Merge(labels.Merge(usual, n.labels), t.typed.Labels)
 		for _, c := range t.typed.Status.Conditions {
-			t.ready = c.Status == corev1.ConditionTrue // describe has left only the condition Ready
+			t.ready = c.Status == corev1.ConditionTrue // writeNodeObject has kept only the Ready condition
 		}
 		s.traits[n] = t
 		for _, pod := range n.pods {
@@ -146,7 +148,7 @@ func (s *foldAnalysis) index() {
 	}
 }
 
-// usesPerPodLabel reports whether a part of an object has the key of such a label anywhere.
+// usesPerPodLabel reports whether one of perPodLabels occurs as a key or a string anywhere in the JSON value part.
 func usesPerPodLabel(part any) bool {
 	switch v := part.(type) {
 	case map[string]any:
@@ -264,11 +266,12 @@ func (s *foldAnalysis) readServices() {
 				s.giveUp(svc, "depends on the nodes of its endpoints")
 			}
 		}
-		s.minNodesPerKind = max(s.minNodesPerKind, replicas+1) // if a node has no endpoint, one that stays has none
+		s.minNodesPerKind = max(s.minNodesPerKind, replicas+1) // if some node has no endpoint, keep one such node
 	}
 }
 
-// findScheduled finds the nodes that each workload can run on, and tells nodes apart by that.
+// findScheduled fills in s.scheduled with the nodes that each workload can run on, and the number of replicas to keep.
+// Nodes that accept different workloads get different kinds.
 func (s *foldAnalysis) findScheduled() {
 	fitting := map[string][]*node{}
 	replicasByKey := map[string]int{}
@@ -303,14 +306,15 @@ func (s *foldAnalysis) findScheduled() {
 		replicasByKey[key] += o.replicas()
 		total += o.replicas()
 		if o.replicas() > kube.MaxReplicas {
-			s.giveUp(o, "has too many replicas") // the API server says so
+			s.giveUp(o, "has too many replicas") // the API server reports it
 		}
 	}
 	s.minNodesPerKind = max(s.minNodesPerKind, ports)
 	s.checkPodCapacity(fitting, replicasByKey, total)
 }
 
-// fittingNodes returns the nodes that a Pod can run on, and notes the number of its wish in their kinds.
+// fittingNodes returns the nodes on which a Pod with spec can run. It appends number, which identifies the scheduling
+// constraints of spec, to the kind of each of those nodes.
 func (s *foldAnalysis) fittingNodes(spec *corev1.PodSpec, daemon bool, number int) (out []*node) {
 	for _, n := range s.nodes {
 		t := s.traits[n]
@@ -322,7 +326,7 @@ func (s *foldAnalysis) fittingNodes(spec *corev1.PodSpec, daemon bool, number in
 	return out
 }
 
-// checkPodCapacity gives up if nodes may run out of Pod addresses, which folding would hide.
+// checkPodCapacity prevents folding if nodes may run out of Pod addresses, because folding would hide that problem.
 func (s *foldAnalysis) checkPodCapacity(fitting map[string][]*node, replicasByKey map[string]int, total int) {
 	room := func(nodes []*node) (free int) {
 		for _, n := range nodes {
@@ -344,7 +348,8 @@ func (s *foldAnalysis) checkPodCapacity(fitting map[string][]*node, replicasByKe
 	}
 }
 
-// computeNodeKeys notes at each node what changes the verdicts of the Pods on it.
+// computeNodeKeys adds to each node's keys the properties that affect the verdicts of its Pods, such as readiness,
+// local endpoints and matching ipBlocks. It pins the nodes whose Pod addresses must not change.
 func (s *foldAnalysis) computeNodeKeys() {
 	near := map[*node][]string{}
 	hinted := false
@@ -393,7 +398,8 @@ func (s *foldAnalysis) computeNodeKeys() {
 	}
 }
 
-// podKey is equal for dumped Pods that differ only in their names, nodes and addresses.
+// podKey returns a key that is equal for Pods of one owner that differ only in their names, their nodes, and addresses
+// that no ipBlock distinguishes. A Pod without an owner has a unique key.
 func (s *foldAnalysis) podKey(pod *object) string {
 	id, owner := pod.id(), s.GivenAs[pod.id()]
 	podLabels := maps.Clone(pod.Map("metadata", "labels"))
@@ -401,7 +407,8 @@ func (s *foldAnalysis) podKey(pod *object) string {
 	if owner != "" && !s.selectsSinglePods {
 		podLabels.remove(perPodLabels...)
 	}
-	if owner == "" { // another input may give it other labels, and is compared with this one by its name
+	// never fold a bare Pod: a comparison matches it by name, and its labels may differ in the other input
+	if owner == "" {
 		owner = id
 	}
 	spec.remove("nodeName", "hostname", "affinity")
@@ -453,7 +460,8 @@ func (s *foldAnalysis) findClasses() {
 	}
 }
 
-// checkScheduled gives up if the verdicts depend on where the scheduler puts a Pod, or on where other Pods are.
+// checkScheduled prevents folding if verdicts depend on where the scheduler puts a Pod, or if its placement depends on
+// other workloads. It also gives different kinds to nodes in different anti-affinity topology domains.
 func (s *foldAnalysis) checkScheduled() {
 	if len(s.scheduled) == 0 {
 		return
@@ -492,15 +500,15 @@ func (s *foldAnalysis) checkScheduled() {
 			t := s.traits[n]
 			value, has := t.typed.Labels[key]
 			if key == corev1.LabelHostname || value == n.name {
-				value = "" // each node has its own
+				value = "" // each node is its own topology domain
 			}
 			t.kind += fmt.Sprint(" ", has, value)
 		}
 	}
 }
 
-// selectsOnlyOwnWorkload reports whether an affinity term asks for a label that no other workload has. owners has the results by
-// label: the one workload that has it, or "several".
+// selectsOnlyOwnWorkload reports whether the affinity term of o requires a label that only o's own workload has. owners
+// is a cache that maps a label to the one workload that has it, or to "several".
 func (s *foldAnalysis) selectsOnlyOwnWorkload(o *object, term Fields, owners map[string]string) bool {
 	if term["namespaces"] != nil || term["namespaceSelector"] != nil {
 		return false

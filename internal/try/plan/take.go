@@ -18,15 +18,16 @@ import (
 	"towtank/sim/kube"
 )
 
-// simulatedKinds are the kinds that go into the cluster, in the order in which they do. The others are left out: they change
-// nothing here, and some of them, such as Secrets, are nobody's business, for a link carries what is pasted.
+// simulatedKinds are the kinds that go into the simulated cluster, in the order in which they are applied. Other kinds
+// are omitted. They have no effect here, and some, such as Secrets, are confidential: a shared link contains the
+// scenario's objects.
 var simulatedKinds = []kube.Kind{
 	kube.KindNode, kube.KindNamespace, kube.KindExternalIPPool, kube.KindIPPool, kube.KindPod, kube.KindStatefulSet,
 	kube.KindDaemonSet, kube.KindDeployment, kube.KindReplicaSet, kube.KindService, kube.KindEndpoints,
 	kube.KindEndpointSlice, kube.KindEgress, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy,
 }
 
-// What is left out, besides whole kinds.
+// The keys of Plan.omittedCounts that are not kinds.
 const (
 	endedPod  = "Pod that has ended"
 	idleJob   = "Job or CronJob that runs no Pod"
@@ -36,7 +37,8 @@ const (
 	stagedPolicy = "staged policy of Calico"
 )
 
-// selectObjects decides of each object whether it goes into the cluster.
+// selectObjects decides for each object of the input whether to keep it for the simulated cluster, translate it, or
+// omit it.
 func (p *Plan) selectObjects() {
 	uids := map[string]bool{}
 	running := map[string]bool{}
@@ -47,7 +49,7 @@ func (p *Plan) selectObjects() {
 		}
 		if o.is(kube.KindPod) {
 			for _, owner := range p.ownersOf(o) {
-				// A manifest that is applied to a cluster replaces the Pods that its workload has there.
+				// Applying a workload's manifest to a cluster replaces the Pods that the workload has there.
 				if w := p.byID[owner]; w != nil && w.template() != nil && !w.live &&
 					(o.live || w.manifest.File != o.manifest.File) {
 					replaced[o] = true
@@ -88,7 +90,8 @@ func (p *Plan) selectObjects() {
 	p.findUnknownEndpoints()
 }
 
-// ownersOf returns the workloads that a Pod is of, the nearest first.
+// ownersOf returns the IDs of pod's chain of owners, starting with the direct owner. If the input lacks a ReplicaSet,
+// it infers the Deployment from the ReplicaSet's name.
 func (p *Plan) ownersOf(pod *object) (out []string) {
 	for o := pod; o != nil && len(out) < 4; {
 		refs := o.Maps("metadata", "ownerReferences")
@@ -107,7 +110,8 @@ func (p *Plan) ownersOf(pod *object) (out []string) {
 	return out
 }
 
-// keepPod keeps a Pod as it was: on its node, ready or not.
+// keepPod adds the Pod o to the cluster, and preserves its state: unscheduled, not started, not ready or terminating.
+// It omits a Pod that has finished.
 func (p *Plan) keepPod(o *object) {
 	ref, phase := lang.PodRef{Namespace: o.namespace, Name: o.name}, o.Text("status", "phase")
 	if phase == string(corev1.PodSucceeded) || phase == string(corev1.PodFailed) {
@@ -117,11 +121,11 @@ func (p *Plan) keepPod(o *object) {
 	p.kept = append(p.kept, o)
 	p.podCount = p.podCount + 1
 	if len(validation.IsDNS1123Subdomain(o.name))+len(validation.IsDNS1123Label(o.namespace)) > 0 {
-		return // the API says so
+		return // the API server reports the invalid name
 	}
 	switch {
 	case phase == string(corev1.PodPending) && o.Text("spec", "nodeName") == "":
-		// No node took it, and none does here.
+		// The Pod was not scheduled in the real cluster, so keep it unscheduled here.
 		o.ensureMap("spec")["schedulingGates"] = []any{map[string]any{"name": "pending"}}
 	case phase == string(corev1.PodPending):
 		p.podStateSteps = append(p.podStateSteps, lang.PodStop{Pod: ref})
@@ -135,8 +139,9 @@ func (p *Plan) keepPod(o *object) {
 	}
 }
 
-// isDerived reports whether the cluster makes endpoints again by itself. Those of a Service without a selector were
-// written by people or their programs, and nobody does.
+// isDerived reports whether the Endpoints or EndpointSlice o can be omitted, because controllers derive it from other
+// objects. Nothing recreates the endpoints of a Service without a selector, so those are needed. If a controller's
+// slice is needed, isDerived removes its managed-by label.
 func (p *Plan) isDerived(o *object) bool {
 	labels := o.Map("metadata", "labels")
 	service := o.key()
@@ -158,7 +163,7 @@ func (p *Plan) isDerived(o *object) bool {
 	return false
 }
 
-// omit leaves an object out.
+// omit records that o does not go into the simulated cluster, and warns if o refers to manifests that were not read.
 func (p *Plan) omit(o *object) {
 	failure, isReferred := p.Real.Referred[o.id()]
 	if isReferred && failure == nil {
@@ -173,7 +178,7 @@ func (p *Plan) omit(o *object) {
 	p.recordForeignPolicy(o)
 }
 
-// whyUnread describes an object whose manifests the input lacks.
+// whyUnread returns a message saying that o refers to manifests that the input lacks, with the reason or with advice.
 func (p *Plan) whyUnread(o *object) string {
 	how := renderHints[o.kind+" "+o.group()]
 	if failure := p.Real.Referred[o.id()]; failure != nil {
@@ -182,7 +187,8 @@ func (p *Plan) whyUnread(o *object) string {
 	return o.id() + " only refers to manifests, which are not tested: " + how
 }
 
-// omittedAs names the kind of an object in the list of what is left out.
+// omittedAs returns the key under which o is counted in Plan.omittedCounts: usually its kind, plus the group of a
+// custom resource.
 func (o *object) omittedAs() string {
 	what := o.kind
 	if o.group() != group(kube.Kind(o.kind).APIVersion()) &&
@@ -195,7 +201,7 @@ func (o *object) omittedAs() string {
 	return plain.Line(what)
 }
 
-// omissionEffect says what follows from leaving something out.
+// omissionEffect returns the consequence of omitting what, which is a key of Plan.omittedCounts.
 func omissionEffect(what string) string {
 	switch {
 	case strings.Contains(what+" ", "NetworkPolicy "):
@@ -214,7 +220,7 @@ func omissionEffect(what string) string {
 	return "unknown here; in your cluster they may change who reaches whom"
 }
 
-// describeOmitted says what is left out, in a line for each meaning.
+// describeOmitted turns p.omittedCounts into messages for the user, one for each distinct consequence.
 func (p *Plan) describeOmitted() {
 	alike := map[string][]string{}
 	for _, what := range slices.Sorted(maps.Keys(p.omittedCounts)) {
@@ -225,8 +231,8 @@ func (p *Plan) describeOmitted() {
 	}
 }
 
-// Fields that only a running cluster has, or that no packet notices and that may be secret. In what people wrote, all
-// others stay, so that a misspelt one is found.
+// The fields that are always removed, because only a running cluster sets them, or because they do not affect packets
+// and may be confidential. A handwritten manifest keeps all other fields, so that validation finds misspelt ones.
 var (
 	removedMetaFields = []string{
 		"uid", "resourceVersion", "generation", "creationTimestamp", "managedFields", "ownerReferences", "selfLink",
@@ -244,7 +250,8 @@ var (
 	}
 )
 
-// Of what comes from a cluster only these stay: it may be newer than the simulated one, and have more.
+// The only fields that are kept in Pods from a live cluster. That cluster may be newer than the simulated one, and have
+// unknown fields.
 var (
 	livePodFields = []string{
 		"containers", "initContainers", "nodeName", "nodeSelector", "affinity", "tolerations", "hostNetwork",
@@ -254,7 +261,8 @@ var (
 	liveContainerFields = []string{"name", "image", "ports", "restartPolicy"}
 )
 
-// clean takes from the objects what is not to go into the cluster.
+// clean removes the fields that should not go into the simulated cluster from the kept objects, and adds the objects to
+// p.Objects.
 func (p *Plan) clean() {
 	for _, o := range p.kept {
 		meta := o.Map("metadata")
@@ -293,8 +301,8 @@ func (p *Plan) clean() {
 	p.describeOmitted()
 }
 
-// maskNetworks clears the host bits in the ipBlocks of a NetworkPolicy. Clusters have such policies from the time when
-// their API servers took them.
+// maskNetworks clears the host bits in the ipBlocks of a NetworkPolicy. Older API servers accepted such CIDRs, so live
+// clusters may still have them.
 func maskNetworks(o *object) {
 	masked := func(v any) any {
 		text, _ := v.(string)
@@ -317,8 +325,8 @@ func maskNetworks(o *object) {
 
 const ipPoolsAnnotation = "ipam.antrea.io/ippools"
 
-// cleanMeta keeps all labels, and the annotations that something follows from. What has an address from a pool that is
-// not in the input does not ask for one again.
+// cleanMeta removes removedMetaFields and irrelevant annotations from meta, and keeps all labels. If o already has an
+// address from a pool that the input lacks, it also removes the annotation that requests an address from that pool.
 func (p *Plan) cleanMeta(o *object, meta Fields) {
 	meta.remove(removedMetaFields...)
 	annotations := meta.Map("annotations")

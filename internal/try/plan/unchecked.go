@@ -17,29 +17,31 @@ import (
 	"towtank/sim/kube"
 )
 
-// Each field of the input is evaluated, or cannot affect the network, or is unchecked. This file says which are
-// unchecked, and notchecked.go compares them between two versions. A kind that is not named here is unchecked as a
-// whole, and so is each field of a custom resource that is not named.
+// Each field of the input is evaluated, or cannot affect the network, or is unchecked. This file determines which
+// fields are unchecked, and notchecked.go compares them between two versions. A kind that is not listed here is
+// unchecked as a whole, and so is each unlisted field of a custom resource.
 
 // Unchecked is a part of the input that may affect the network, and that no stage evaluates.
 type Unchecked struct {
-	// Key is the same in two versions of the input.
+	// Key identifies the part, and is the same in two versions of the input.
 	Key string
-	// Check, Object, File and Line are those of the finding about a change. Why names the part, and gives the reason.
+	// Check, Object, File and Line are copied into the finding if the part changes. Why names the part, and explains
+	// why it is unchecked.
 	Check, Object, File string
 	Line                int
 	Why                 string
-	// Content is a value of JSON. A text in it may be a file.
+	// Content is the decoded JSON value that is compared. A string in it may be the text of a whole file.
 	Content any
 
-	// isRedundant is set for copies of an object that equal the one that is tested.
+	// isRedundant is set for a hidden duplicate of an object that equals the tested copy.
 	isRedundant bool
-	// onlyEdits is set if the connections show that the object comes or goes.
+	// onlyEdits is set if only edits need a finding, because the tested connections already show when the object is
+	// added or removed.
 	onlyEdits bool
-	// appliedDirs has the directories of the repository that a followed reference of Flux or Argo CD applies.
+	// appliedDirs are the repository directories that a followed Flux or Argo CD reference applies.
 	appliedDirs []string
 	live        bool
-	// whole is the object itself, if other objects decide which of its fields are unchecked.
+	// whole is the complete object. It is set if other objects determine which of its fields are unchecked.
 	whole Fields
 }
 
@@ -65,14 +67,15 @@ var (
 var (
 	uncheckedPodFields     = setOf("dnsPolicy dnsConfig hostAliases hostname subdomain runtimeClassName")
 	uncheckedServiceFields = setOf("loadBalancerClass appProtocol")
-	// untranslatedFields are the fields of Cilium's and Calico's rules that only make a verdict unknown.
+	// untranslatedFields are the fields of Cilium and Calico rules that are not translated, and so make a verdict
+	// unknown.
 	untranslatedFields = setOf(`toFQDNs toServices toGroups fromGroups toNodes fromNodes icmps rules authentication
 		serverNames listener http icmp notICMP notNets notPorts notProtocol notSelector
 		serviceAccounts services domains`)
 	ruleLists = setOf("ingress egress ingressDeny egressDeny")
 )
 
-// operatorOnlyFields has what operators, Flux and Argo CD need to know, and no packet notices.
+// operatorOnlyFields lists the fields that only operators, Flux and Argo CD read, and that do not affect packets.
 const operatorOnlyFields = `spec.resources spec.interval spec.retryInterval spec.timeout spec.install spec.upgrade
 	spec.rollback spec.uninstall spec.test spec.maxHistory spec.driftDetection spec.dependsOn spec.wait
 	spec.healthChecks spec.chart.spec.interval spec.syncPolicy.automated spec.syncPolicy.retry spec.info
@@ -86,7 +89,8 @@ var (
 	knownRouteFields   = setOf("spec.hostnames spec.rules.name spec.rules.matches spec.rules.backendRefs spec.parentRefs")
 	knownGatewayFields = setOf(`spec.listeners.name spec.listeners.port spec.listeners.protocol spec.listeners.hostname
 		spec.listeners.allowedRoutes`)
-	// The version of a release chooses a chart. That of an operator's resource only chooses an image.
+	// The version of a release selects a chart, and so is unchecked. The version of an operator's resource only selects
+	// an image.
 	knownReleaseFields = setOf(operatorOnlyFields)
 	knownOtherFields   = setOf(operatorOnlyFields + " spec.version")
 	knownSettings      = setOf("defaults networkPolicy resolvers strictEgress failback exceptCIDRs maxEgressIPsPerNode")
@@ -103,7 +107,8 @@ var (
 		`/(topology-mode|external-ip-pool|description|owner|team|contact|version|commit|revision|change-cause)$`)
 )
 
-// findUnchecked must run before clean, which removes the fields that it reads.
+// findUnchecked adds the unchecked fields of each object to p.Unchecked. It must run before clean, which removes the
+// fields that it reads.
 func (p *Plan) findUnchecked() {
 	for _, o := range p.all {
 		u := Unchecked{Key: o.id() + " " + o.group(), Check: finding.ChangeNotChecked, Object: o.id(), live: o.live,
@@ -176,7 +181,8 @@ func nilIfEmpty(f Fields) Fields {
 	return f
 }
 
-// isInert reports whether no object of this kind is unchecked, although the simulated cluster does not get it.
+// isInert reports whether o has a kind that is not simulated and cannot affect the network, so that changes to it need
+// no finding.
 func (o *object) isInert() bool {
 	isBuiltIn := o.is(kube.Kind(o.kind)) && kube.Kind(o.kind).APIVersion() != ""
 	return inertGroups[o.group()] || inertKinds[o.kind] || isStaged(o) ||
@@ -188,8 +194,9 @@ func (p *Plan) isTranslatedForeign(o *object) bool {
 		slices.ContainsFunc(p.Foreign, func(f Foreign) bool { return f.Computed != nil && p.customObjects[f.ID] == o })
 }
 
-// untranslatedRules returns the rules of a policy of Cilium or Calico that are not translated completely. Such a rule is
-// unchecked as a whole. A rule that lets Cilium see all DNS traffic matters only beside rules with domain names.
+// untranslatedRules returns the parts of a Cilium or Calico policy that are not translated. A rule with any
+// untranslated field is returned whole. A rule that only lets Cilium inspect all DNS traffic counts only if the policy
+// has toFQDNs rules.
 func untranslatedRules(body Fields) Fields {
 	hasNames := len(pickNames(body, setOf("toFQDNs"))) > 0
 	isUntranslated := func(_, name string, v any) (keep, drop bool) {
@@ -225,7 +232,7 @@ func uncheckedInWorkload(o *object, body Fields) Fields {
 	return out
 }
 
-// networkMetadata returns the labels and annotations that configure the network.
+// networkMetadata returns the labels and annotations of o that may configure the network.
 func networkMetadata(o Fields) Fields {
 	out := Fields{}
 	for _, field := range []string{"labels", "annotations"} {
@@ -238,7 +245,8 @@ func networkMetadata(o Fields) Fields {
 	return out
 }
 
-// withAnnotations adds to some fields the annotations of an object that a controller may read.
+// withAnnotations adds to fields the network-related labels of o, and the annotations that a controller may read. It
+// returns fields.
 func withAnnotations(o *object, fields Fields) Fields {
 	maps.Copy(fields, networkMetadata(o.Fields))
 	for key, value := range o.Map("metadata", "annotations") {
@@ -249,8 +257,8 @@ func withAnnotations(o *object, fields Fields) Fields {
 	return fields
 }
 
-// uncheckedInIngress returns the unchecked fields of an Ingress. They include each rule and path that leads to no Service, because
-// it still takes requests.
+// uncheckedInIngress returns the unchecked fields of an Ingress. They include each rule and path without a Service
+// backend, because it still matches requests.
 func uncheckedInIngress(body Fields) Fields {
 	out := withoutPaths(body, knownIngressFields)
 	if backend := body.Map("spec", "defaultBackend"); backend != nil && serviceOfIngress(backend) == nil {
@@ -294,7 +302,8 @@ func uncheckedInRoute(body Fields, route Route) Fields {
 	return out
 }
 
-// uncheckedInReference returns what decides whether, where and from which revision Flux or Argo CD applies a rendered source.
+// uncheckedInReference returns the unchecked fields of a Flux or Argo CD object whose source was rendered. These fields
+// decide whether, where and from which revision the source is applied.
 func (p *Plan) uncheckedInReference(o *object) Fields {
 	spec := maps.Clone(o.Map("spec"))
 	spec.remove("values", "template") // the Applications of a set are objects of their own
@@ -323,7 +332,7 @@ func directoriesOf(o *object) (out []string) {
 	return out
 }
 
-// withSources adds to the fields of a release the repository and the values that it refers to.
+// withSources adds the contents of the repository and values objects that the release o refers to, and returns fields.
 func (p *Plan) withSources(o *object, fields Fields) Fields {
 	for i, source := range p.sourcesOf(o) {
 		fields[fmt.Sprintf("%s[%d]", source.kind, i)] = contentOf(source)
@@ -351,7 +360,8 @@ func (p *Plan) sourcesOf(o *object) (out []*object) {
 	return out
 }
 
-// contentOf returns only a hash for a Secret, so that not even its keys are printed.
+// contentOf returns the spec and data of the source object o for comparison. For a Secret it returns only a hash, so
+// that not even the keys are printed.
 func contentOf(o *object) any {
 	if o.kind == "Secret" {
 		return fmt.Sprintf("%x", sha256.Sum256([]byte(asJSON(o.Fields["data"], o.Fields["stringData"]))))
@@ -359,7 +369,8 @@ func contentOf(o *object) any {
 	return map[string]any(withoutPaths(Fields{"spec": o.Fields["spec"], "data": o.Fields["data"]}, knownReleaseFields))
 }
 
-// recordHiddenCopy notes that an object replaces another one with the same name.
+// recordHiddenCopy records the object hidden as unchecked, because the later object by has the same ID and replaces it.
+// It skips live objects, and kinds that cannot affect the network.
 func (p *Plan) recordHiddenCopy(hidden, by *object) {
 	if hidden.live || by.live || (hidden.isInert() && hidden.template() == nil && !hidden.is("ConfigMap")) {
 		return
@@ -370,7 +381,8 @@ func (p *Plan) recordHiddenCopy(hidden, by *object) {
 		isRedundant: len(changedFields(hidden.Fields, by.Fields, false)) == 0})
 }
 
-// withoutPaths returns a copy of some fields without those at some paths, which have no indexes.
+// withoutPaths returns a copy of f without the fields at paths. A path has dots but no list indexes, as in
+// "spec.rules.host".
 func withoutPaths(f Fields, paths map[string]bool) Fields {
 	return filter(f, func(path, _ string, v any) (keep, drop bool) {
 		fields, _ := v.(map[string]any)
@@ -379,13 +391,13 @@ func withoutPaths(f Fields, paths map[string]bool) Fields {
 	})
 }
 
-// pickNames returns the fields that have some names, at any depth.
+// pickNames returns a copy of f with only the fields, at any depth, whose names are in names.
 func pickNames(f Fields, names map[string]bool) Fields {
 	return filter(f, func(_, name string, _ any) (keep, drop bool) { return names[name], false })
 }
 
-// filter keeps the values that a function chooses, and looks into those that it neither keeps nor drops. A list becomes
-// a map from its indexes, so that the entries that are left keep their names.
+// filter returns a copy of f with the values that choose keeps. It descends into values that choose neither keeps nor
+// drops. A list that it descends into becomes a map keyed by "[index]", so that the remaining entries keep their paths.
 func filter(f Fields, choose func(path, name string, v any) (keep, drop bool)) Fields {
 	var into func(out map[string]any, key, path, name string, v any)
 	into = func(out map[string]any, key, path, name string, v any) {

@@ -12,7 +12,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// findUnknownEndpoints notes the Services whose endpoints may be missing from the input only.
+// findUnknownEndpoints records the Services that may have endpoints in the real cluster which the input does not show.
+// It also finds the custom resources whose Pods an operator creates.
 func (p *Plan) findUnknownEndpoints() {
 	pods := false
 	endpoints := false
@@ -41,7 +42,7 @@ func (p *Plan) findUnknownEndpoints() {
 	}
 }
 
-// findOperatorSelectors notes the selectors of NetworkPolicies that describe the Pods of an operator.
+// findOperatorSelectors records which Pod selectors of NetworkPolicies appear to select Pods that an operator creates.
 func (p *Plan) findOperatorSelectors() {
 	p.SelectsOperated = map[string]bool{}
 	for _, o := range p.kept {
@@ -74,7 +75,8 @@ func (p *Plan) findOperatorSelectors() {
 	}
 }
 
-// possibleCreator names what may create objects with some labels that the input does not show, or returns "".
+// possibleCreator describes something that may create objects of kind in namespace that match selector but are not in
+// the input: an operator, Kubernetes itself, or an unrendered release. It returns "" if there is no candidate.
 func (p *Plan) possibleCreator(kind kube.Kind, namespace string, selector Fields) string {
 	for _, o := range p.operatorResources {
 		// The Prometheus operator creates one Service for each of its kinds, with a label such as operated-prometheus.
@@ -96,8 +98,8 @@ func (p *Plan) possibleCreator(kind kube.Kind, namespace string, selector Fields
 	return p.UnreadIn(namespace, values...)
 }
 
-// UnreadIn names a part of the input that was not read, and that may create an object in a namespace, or returns "".
-// The names, if any, are that of the object, or the values of its labels.
+// UnreadIn describes an unread part of the input that may create an object in namespace, or returns "" if there is
+// none. The optional names are the object's name or label values, and rule out unrelated charts.
 func (p *Plan) UnreadIn(namespace string, names ...string) string {
 	for _, o := range p.unreadReferences {
 		target := cmp.Or(o.Text("spec", "targetNamespace"), o.Text("spec", "destination", "namespace"))
@@ -114,8 +116,9 @@ func (p *Plan) UnreadIn(namespace string, names ...string) string {
 	return ""
 }
 
-// mayGenerateName reports whether a release may give an object one of some names. Charts build names and labels from their own
-// name, that of the release, and the values, so one word of a name must be among those.
+// mayGenerateName reports whether release may use one of names for an object or a label. Charts build names from the
+// chart name, the release name and the values, so some word of a name must occur in those. It returns true if the chart
+// is unknown.
 func mayGenerateName(release *object, names []string) bool {
 	spec := release.Map("spec")
 	chart := cmp.Or(spec.Text("chart", "spec", "chart"), spec.Text("chartRef", "name"), spec.Text("source", "chart"))
@@ -135,12 +138,12 @@ func mayGenerateName(release *object, names []string) bool {
 var systemComponents = []string{"kube-apiserver", "apiserver", "kube-controller-manager", "kube-scheduler", "etcd",
 	"kube-proxy", "kube-dns", "kubelet"}
 
-// selectsSystemComponent reports whether a selector names a component of Kubernetes.
+// selectsSystemComponent reports whether selector names a component of Kubernetes, such as kube-proxy.
 func selectsSystemComponent(selector Fields) bool {
 	return slices.Contains(systemComponents, cmp.Or(selector.Text("component"), selector.Text("k8s-app")))
 }
 
-// mentions reports whether a selector has the name, the kind or the group of a resource in it.
+// mentions reports whether a key or value of selector contains the name, kind or group of resource as a whole word.
 func mentions(selector Fields, resource *object) bool {
 	for key := range selector {
 		for _, word := range []string{resource.name, strings.ToLower(resource.kind), resource.group()} {
@@ -153,8 +156,8 @@ func mentions(selector Fields, resource *object) bool {
 	return false
 }
 
-// nearlySelects reports whether a Service would select Pods of the input but for a slip of the keyboard, or has
-// the name of a workload.
+// nearlySelects reports whether svc seems to be meant for Pods in the input: either a workload has the same name, or
+// the selector matches some Pods except for at most two typos.
 func (p *Plan) nearlySelects(svc *object) bool {
 	selector := svc.Map("spec", "selector")
 	return slices.ContainsFunc(p.kept, func(o *object) bool {

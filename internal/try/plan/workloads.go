@@ -20,13 +20,13 @@ const (
 	kindCronJob kube.Kind = "CronJob"
 )
 
-// nativeWorkloadKinds are the workloads that the simulated cluster has controllers for.
+// nativeWorkloadKinds are the workload kinds for which the simulated cluster has controllers.
 var nativeWorkloadKinds = []kube.Kind{kube.KindDeployment, kube.KindReplicaSet, kube.KindStatefulSet, kube.KindDaemonSet}
 
-// scalableCustomKinds are custom resources that are known to keep replicas of a template running.
+// scalableCustomKinds are custom resources that are known to keep replicas of a Pod template running.
 var scalableCustomKinds = []string{"Rollout", "DeploymentConfig", "CloneSet"}
 
-// spec returns the part of a workload that has its template.
+// spec returns the map that contains the Pod template of o: the Job spec for a CronJob, and otherwise o's own spec.
 func (o *object) spec() Fields {
 	if o.is(kindCronJob) {
 		return o.Map("spec", "jobTemplate", "spec")
@@ -34,12 +34,12 @@ func (o *object) spec() Fields {
 	return o.Map("spec")
 }
 
-// template returns the template of the Pods that an object starts, nil if it starts none.
+// template returns the Pod template of o, or nil if o is not a workload.
 func (o *object) template() Fields {
 	t := o.spec().Map("template")
 	switch {
 	case o.is(nativeWorkloadKinds...) && t == nil:
-		return Fields{} // the API says what is missing
+		return Fields{} // the API server reports the missing template
 	case o.is(nativeWorkloadKinds...), o.is(kindJob, kindCronJob, "ReplicationController"),
 		(slices.Contains(scalableCustomKinds, o.kind) || o.Number("spec", "replicas") > 0) && len(t.List("spec", "containers")) > 0:
 		return t
@@ -61,7 +61,7 @@ func (p *Plan) resolveWorkloadRefs() {
 	}
 }
 
-// pod returns a Pod, or the template of a workload.
+// pod returns the fields of o if it is a Pod, its Pod template if it is a workload, and otherwise nil.
 func (o *object) pod() Fields {
 	if o.is(kube.KindPod) {
 		return o.Fields
@@ -69,7 +69,7 @@ func (o *object) pod() Fields {
 	return o.template()
 }
 
-// replicas returns how many Pods an object is for; of a DaemonSet on each node.
+// replicas returns the number of Pods that o runs. For a DaemonSet it is the number per node.
 func (o *object) replicas() int {
 	field := "replicas"
 	if o.is(kindJob, kindCronJob) {
@@ -81,8 +81,8 @@ func (o *object) replicas() int {
 	return max(0, o.spec().Number(field))
 }
 
-// keepWorkload has a workload start its Pods. One of a kind that the cluster has no controller for becomes a
-// ReplicaSet. dumped is set if the input has the Pods of other workloads.
+// keepWorkload adds the workload o to the cluster, as a ReplicaSet if the simulator has no controller for its kind. It
+// omits Jobs and CronJobs that run no Pod. dumped is set if the input has the Pods of other workloads.
 func (p *Plan) keepWorkload(o *object, dumped bool) {
 	if o.is(kindJob, kindCronJob) && (o.Map("spec")["suspend"] == true ||
 		(o.live && (dumped || (o.is(kindJob) && o.Number("status", "active") == 0)))) {
@@ -112,7 +112,8 @@ func (p *Plan) keepWorkload(o *object, dumped bool) {
 				},
 			}}
 	}
-	// Pods are called NAME-0, NAME-1 here, whatever their workload is. A StatefulSet's are so everywhere.
+	// The simulator names Pods NAME-0, NAME-1 and so on for all these kinds, so rename a workload whose Pods would
+	// collide. A StatefulSet keeps its name, because its real Pods have those names too.
 	for kind, _, _ := strings.Cut(given, " "); o.is(kube.KindDeployment, kube.KindReplicaSet) &&
 		p.nameTaken(o, given); {
 		o.name += "-" + strings.ToLower(kind)
@@ -126,7 +127,8 @@ func (p *Plan) keepWorkload(o *object, dumped bool) {
 	}
 }
 
-// nameTaken reports whether something else would have Pods of the same names as a workload.
+// nameTaken reports whether the Pods of the workload o would have the same names as other Pods. given is o's ID in the
+// input.
 func (p *Plan) nameTaken(o *object, given string) bool {
 	if o.name == "" {
 		return false
@@ -146,8 +148,9 @@ func (p *Plan) nameTaken(o *object, given string) bool {
 	return false
 }
 
-// declareListeningPorts declares the ports on which processes listen without saying so, by the rule in sim/kube/listen.go. The fields
-// that the rule reads do not all go into the cluster.
+// declareListeningPorts adds containerPorts for the ports on which containers listen without declaring them, following
+// the rule in sim/kube/listen.go. The simulated kubelet cannot do this itself, because clean removes fields that the
+// rule reads.
 func (p *Plan) declareListeningPorts() {
 	label := func(o *object, key string, value any) string { return fmt.Sprint(o.namespace, "/", key, "=", value) }
 	services := map[string][]*object{} // by one label of their selectors
@@ -212,7 +215,7 @@ func (p *Plan) declareListeningPorts() {
 	}
 }
 
-// listeningSpec returns a Pod's spec with what the rule for listening reads of its containers.
+// listeningSpec returns a PodSpec with only the fields of containers that determine their listening ports.
 func listeningSpec(containers []Fields) *corev1.PodSpec {
 	spec := &corev1.PodSpec{}
 	for _, c := range containers {
@@ -222,7 +225,8 @@ func listeningSpec(containers []Fields) *corev1.PodSpec {
 	return spec
 }
 
-// convertFields returns some fields as a Go type. It skips a field that is malformed, which the API server reports later.
+// convertFields converts the fields of from that are listed in names to the type T. It skips a malformed field, which
+// the API server reports later.
 func convertFields[T any](from Fields, names ...string) *T {
 	out := new(T)
 	fields := map[string]any{}
@@ -238,7 +242,8 @@ func convertFields[T any](from Fields, names ...string) *T {
 	return out
 }
 
-// checkReadiness notes a probe that keeps a Pod from getting ready. A Pod of a cluster shows itself whether it is.
+// checkReadiness records and reports a probe of c with an unknown port, which keeps the Pod from becoming ready. It
+// skips live Pods, whose status already shows their readiness.
 func (p *Plan) checkReadiness(o *object, c *corev1.Container) {
 	if why := kube.UnknownProbePort(c); why != "" && !(o.live && o.is(kube.KindPod)) {
 		p.workloadOf(o).NeverReady = why
@@ -246,7 +251,8 @@ func (p *Plan) checkReadiness(o *object, c *corev1.Container) {
 	}
 }
 
-// checkProbes notes a probe on a port of which nothing else in a Pod's configuration knows.
+// checkProbes warns about a probe whose port is not declared and does not occur in the container's command, args or
+// env, or in a ConfigMap of the namespace. It skips live objects, and containers that declare no ports.
 func (p *Plan) checkProbes(o *object, containers []Fields, declared map[kube.PodPort]bool) {
 	for _, c := range containers {
 		var ports []int

@@ -6,7 +6,8 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// World is what the manifests say about connections, besides their workloads and the objects that go into the cluster.
+// World holds the facts about connections that the plan extracts from the input, apart from the Workloads and the
+// simulated objects.
 type World struct {
 	// Called are the Services that the API server calls: webhooks, APIServices and conversions of custom resources.
 	Called []Backend
@@ -14,58 +15,65 @@ type World struct {
 	// them.
 	APIServer    []netip.AddrPort
 	APIServerIPs []netip.Addr
-	// Foreign are the policies that only other network plugins enforce.
+	// Foreign lists the policies that only other network plugins enforce.
 	Foreign []Foreign
 	// Needs are the Services that containers are configured to dial.
 	Needs []Need
-	// Hosts are the other names with a dot that they are configured to dial.
+	// Hosts are the other host names with a dot that containers are configured to dial.
 	Hosts []Need
-	// Dangling are the names that look like those of Services, and that no Service of the input has.
+	// Dangling are the dialled names that look like Service names, but match no Service in the input.
 	Dangling []Need
 	Monitors []Monitor
-	// AsksOverTCP is set if any Workload does.
+	// AsksOverTCP is set if any Workload sends its DNS queries over TCP.
 	AsksOverTCP bool
 	// DNSCache is the address of NodeLocal DNSCache, if the input has it.
 	DNSCache netip.Addr
-	// DNSCacheAddresses also has the others on which it listens, such as the ClusterIP of the cluster's DNS.
+	// DNSCacheAddresses are all addresses on which NodeLocal DNSCache listens, which may include the ClusterIP of the
+	// cluster's DNS.
 	DNSCacheAddresses []netip.Addr
-	// SelectsOperated has the selectors that describe the Pods of an operator, by a policy's ID, a space and the field.
+	// SelectsOperated is true for the NetworkPolicy selectors that appear to select an operator's Pods. The key is the
+	// policy's ID, a space and the selector's field path.
 	SelectsOperated map[string]bool
 	// RunsCilium is set if the input has Cilium's agents or one of its resources.
 	RunsCilium bool
-	// RunsTowtank is set if the input has Towtank's settings or one of its resources.
+	// RunsTowtank is set if the input is a bundle, or has Towtank's agents, their settings or one of its custom
+	// resources.
 	RunsTowtank bool
-	// ServedNames has the Ingress, route or Service that is published under a name. A name may have a wildcard.
+	// ServedNames maps a DNS name, which may have a wildcard, to the ID of the Ingress, route or Service that is
+	// published under it.
 	ServedNames map[string]string
 	// NodeAddresses has the addresses that the input gives for a node, by its name. The simulation may use others.
 	NodeAddresses map[string][]netip.Addr
 	// PodNetworks are the Pod CIDRs of all Nodes. It is nil unless the input has them for every node.
 	PodNetworks []netip.Prefix
-	// FoldedClasses is how many Workloads stand for Pods that are not simulated.
+	// FoldedClasses is the number of Workloads that represent Pods which folding omitted.
 	FoldedClasses int
 }
 
-// Foreign is a policy of Cilium, Calico or Antrea. The simulator does not enforce it.
+// Foreign is a policy of another network plugin, such as Cilium, Calico or Antrea. The simulated agents do not enforce
+// it.
 type Foreign struct {
-	// ID names it, as in "CiliumNetworkPolicy shop/db". Plan.Objects has its spec, and Plan.Where its place.
+	// ID identifies the policy, as in "CiliumNetworkPolicy shop/db". It is a key of Plan.Objects, and Plan.Where
+	// accepts it.
 	ID string
-	// Ingress and Egress are set if it may affect that direction.
+	// Ingress and Egress are set if the policy may affect that direction.
 	Ingress, Egress bool
-	// Computed is its translation, or nil if it has none.
+	// Computed is the policy's translation for package policy, or nil if it was not translated.
 	Computed []*policy.Policy
-	// MaySelect reports whether it may apply to a Pod. It is true whenever that cannot be ruled out.
+	// MaySelect reports whether the policy may apply to a Pod. It returns true whenever that cannot be ruled out.
 	MaySelect func(namespace string, namespaceLabels, podLabels map[string]string) bool
 }
 
-// Need is a Service of the input that the env, the args or a ConfigMap of a container names.
+// Need is a Service or host that a container is configured to dial in its env, command, args or ConfigMaps.
 type Need struct {
-	// Of is the Pod or workload, and Field the place in it, for Plan.Where.
+	// These are the ID of the Pod or workload, and the path of the field that names the destination. Plan.Where accepts
+	// them.
 	Of, Field          string
 	Namespace, Service string
-	// Host is set instead of the Service in World.Hosts.
+	// Host is set instead of Service if the destination is not a Service of the input.
 	Host string
 	// Port is 0 if none is named.
 	Port int
-	// Source says where the name stands, as in "env CART_ADDR". It never contains a value.
+	// Source describes where the name was found, as in "env CART_ADDR". It never contains the setting's value.
 	Source string
 }

@@ -1,5 +1,5 @@
-// Command renderer renders a kustomization for a test that does not link kustomize. Package inputs starts it, and all
-// its work happens while it is initialized.
+// Command renderer renders a kustomization for a test that does not link kustomize. Package inputs starts it. All its
+// work happens during package initialization, in inputs.Link.
 package main
 
 import (
