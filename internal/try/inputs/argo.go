@@ -184,8 +184,8 @@ func withBuildEnvironment(text string, r reference, s plan.Fields) (_ string, er
 
 var (
 	placeholder             = regexp.MustCompile(`\{\{\s*\.?(.*?)\s*\}\}`)
-	errUnsupportedGenerator = errors.New("only plain parameters of lists and git directories are supported; render its " +
-		"Applications with argocd appset generate")
+	errUnsupportedGenerator = errors.New("only plain parameters of lists and git directories are supported; " +
+		"render its Applications with argocd appset generate")
 )
 
 // applicationSetSources generates the Applications of the ApplicationSet r, and returns them as one source. It supports

@@ -101,7 +101,8 @@ func (s *Set) followReferences(args []string) (root string, _ error) {
 		if err != nil {
 			parts, err = nil, s.displayError(err)
 		}
-		s.Referred[r.id], f.followed = err, append(f.followed, r)
+		s.Referred[r.id] = err
+		f.followed = append(f.followed, r)
 		if err != nil || slices.ContainsFunc(parts, func(p *renderedSource) bool { return p.Skipped != nil }) {
 			f.recordUnreadFiles(r)
 		}

@@ -198,7 +198,8 @@ func (s *Set) describeSkippedPaths() {
 		if len(s.skippedByReason[why]) == 0 {
 			continue
 		}
-		s.Left = append(s.Left, s.displayPaths(fmt.Sprintf("%s (not read: %s)", summarizeNames(s.skippedByReason[why]), why)))
+		message := fmt.Sprintf("%s (not read: %s)", summarizeNames(s.skippedByReason[why]), why)
+		s.Left = append(s.Left, s.displayPaths(message))
 	}
 }
 

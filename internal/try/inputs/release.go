@@ -34,7 +34,8 @@ func (s *Set) addValues(r *Release, file string) error {
 	if problems := reader.Read(data).Errors; len(problems) > 0 {
 		return fmt.Errorf("%s:%d: %s", file, problems[0].Line, problems[0].Text)
 	}
-	r.values, s.used[realPath(file)] = append(r.values, data), true
+	r.values = append(r.values, data)
+	s.used[realPath(file)] = true
 	return nil
 }
 

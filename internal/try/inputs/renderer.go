@@ -203,7 +203,8 @@ func (r *renderer) watchMemory() {
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	for range time.Tick(10 * time.Millisecond) {
 		metrics.Read(live)
-		if limit := min(baseMemory+memoryPerByte*r.inputBytes.Load(), maxMemory); live[0].Value.Uint64() > uint64(limit) {
+		limit := min(baseMemory+memoryPerByte*r.inputBytes.Load(), maxMemory)
+		if live[0].Value.Uint64() > uint64(limit) {
 			r.abort("rendering needs more than %d MiB of memory, allowed: %d MiB plus %d times the size of the "+
 				"files, at most %d MiB", limit>>20, baseMemory>>20, memoryPerByte, maxMemory>>20)
 		}

@@ -59,7 +59,8 @@ func (r *renderer) ReadFile(path string) ([]byte, error) {
 			continue
 		}
 		name := fmt.Sprintf("helmCharts[%d]", i)
-		r.inflated[filepath.Join(dir, name)], k["resources"] = objects, append(k.List("resources"), name)
+		r.inflated[filepath.Join(dir, name)] = objects
+		k["resources"] = append(k.List("resources"), name)
 	}
 	delete(k, "helmCharts")
 	for _, generator := range k.Maps("configMapGenerator") {

@@ -82,7 +82,8 @@ func (f *follower) render(from source) (p *renderedSource, err error) {
 	}
 	for _, file := range lists.Sorted(p.Read) {
 		has := func(dir string) bool { return isBelow(filepath.ToSlash(file), filepath.ToSlash(dir)) }
-		if inside, ok := relativeInside(f.root, file); ok && from.artifactDirs != nil && !slices.ContainsFunc(from.artifactDirs, has) {
+		inside, ok := relativeInside(f.root, file)
+		if ok && from.artifactDirs != nil && !slices.ContainsFunc(from.artifactDirs, has) {
 			return nil, brokenError{fmt.Errorf("it needs %s, which its artifact does not have", inside)}
 		}
 	}
@@ -197,7 +198,10 @@ func (f *follower) applyOverlay(p *renderedSource, k plan.Fields) error {
 	k["components"] = components
 	k["resources"] = []string{"all.yaml"}
 	data, _ := json.Marshal(k) // it came from JSON
-	err = errors.Join(scratch.WriteFile("all.yaml", p.YAML, 0o600), scratch.WriteFile(kustomizationNames[0], data, 0o600))
+	err = errors.Join(
+		scratch.WriteFile("all.yaml", p.YAML, 0o600),
+		scratch.WriteFile(kustomizationNames[0], data, 0o600),
+	)
 	if err != nil {
 		return err
 	}

@@ -18,7 +18,8 @@ func init() { inputs.Link(library{}) }
 type library struct{}
 
 func (library) Build(dir string, files inputs.Files) (yaml []byte, isMistake bool, err error) {
-	resources, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(fileSystem{filesys.MakeFsOnDisk(), files}, dir)
+	kustomizer := krusty.MakeKustomizer(krusty.MakeDefaultOptions())
+	resources, err := kustomizer.Run(fileSystem{filesys.MakeFsOnDisk(), files}, dir)
 	if err != nil {
 		return nil, !types.IsErrOnlyBuiltinPluginsAllowed(err), err // plugins are disabled only here
 	}

@@ -144,7 +144,8 @@ func (p *Plan) assignAddresses() {
 		for i, n := range p.nodes {
 			if !n.addresses[family].IsValid() {
 				n.addresses[family] = used.allocate(policy.Host(next)).Addr()
-				needsExplicitAddresses = needsExplicitAddresses || n.addresses[family] != next || i >= maxDefaultNodes[family]
+				isDefault := n.addresses[family] == next && i < maxDefaultNodes[family]
+				needsExplicitAddresses = needsExplicitAddresses || !isDefault
 				next = n.addresses[family].Next()
 			}
 			if !n.podCIDRs[family].IsValid() {
@@ -190,7 +191,8 @@ func (p *Plan) readNodeAddresses() (used addrRanges) {
 			}
 		}
 		for _, pod := range n.pods {
-			texts = append(append(texts, pod.Text("status", "hostIP")), fieldOfEach(pod.Maps("status", "hostIPs"), "ip")...)
+			texts = append(texts, pod.Text("status", "hostIP"))
+			texts = append(texts, fieldOfEach(pod.Maps("status", "hostIPs"), "ip")...)
 		}
 		for _, a := range parseAddrs(texts...) {
 			isFree := a.IsGlobalUnicast() && !used.overlapEnd(policy.Host(a)).IsValid()
@@ -224,7 +226,8 @@ func podAddresses(pod *object) []netip.Addr {
 	if pod.Map("spec")["hostNetwork"] == true {
 		return nil
 	}
-	list := parseAddrs(append([]string{pod.Text("status", "podIP")}, fieldOfEach(pod.Maps("status", "podIPs"), "ip")...)...)
+	texts := append([]string{pod.Text("status", "podIP")}, fieldOfEach(pod.Maps("status", "podIPs"), "ip")...)
+	list := parseAddrs(texts...)
 	return slices.DeleteFunc(slices.Compact(list), func(a netip.Addr) bool { return !a.IsGlobalUnicast() })
 }
 
@@ -255,8 +258,9 @@ func (p *Plan) chooseFamilies() []int {
 		return slices.ContainsFunc(p.nodes,
 			func(n *node) bool { return n.addresses[family].IsValid() || n.podCIDRs[family].IsValid() })
 	}
+	onlyV6Configured := p.configuredFamilies[v6] && !p.configuredFamilies[v4]
 	switch {
-	case !has(v4) && (has(v6) || (p.configuredFamilies[v6] && !p.configuredFamilies[v4])):
+	case !has(v4) && (has(v6) || onlyV6Configured):
 		p.options = append(p.options, lang.Setting{Key: "ip", Value: "v6"})
 		return []int{v6}
 	case p.configuredFamilies[v6],
@@ -282,7 +286,8 @@ func usesIPv6(part any) bool {
 		return slices.ContainsFunc(v, usesIPv6)
 	case string:
 		text, _, _ := strings.Cut(v, "/")
-		return (strings.Contains(text, ":") && len(parseAddrs(text)) > 0) || v == string(corev1.IPv6Protocol) ||
+		isAddress := strings.Contains(text, ":") && len(parseAddrs(text)) > 0
+		return isAddress || v == string(corev1.IPv6Protocol) ||
 			v == string(corev1.IPFamilyPolicyRequireDualStack)
 	}
 	return false

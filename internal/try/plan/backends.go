@@ -77,7 +77,8 @@ func (p *Plan) routeOf(o *object) (r Route) {
 		r.Classes = append(r.Classes, name)
 	}
 	if o.is("Ingress") {
-		name := cmp.Or(o.Text("spec", "ingressClassName"), o.Text("metadata", "annotations", "kubernetes.io/ingress.class"))
+		legacyClass := o.Text("metadata", "annotations", "kubernetes.io/ingress.class")
+		name := cmp.Or(o.Text("spec", "ingressClassName"), legacyClass)
 		add(name, p.ofKind("IngressClass", "networking.k8s.io"), "controller")
 	}
 	for _, parent := range o.Maps("spec", "parentRefs") {

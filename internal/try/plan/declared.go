@@ -83,7 +83,10 @@ func (p *Plan) Templates(skip map[string]bool) (out []*Workload) {
 			continue
 		}
 		w := *p.Workload(o.id())
-		w.Kind, w.Namespace, w.Name, w.Pod = o.kind, o.namespace, o.name, decodeAs[corev1.Pod](o.template())
+		w.Kind = o.kind
+		w.Namespace = o.namespace
+		w.Name = o.name
+		w.Pod = decodeAs[corev1.Pod](o.template())
 		out = append(out, &w)
 	}
 	return out

@@ -95,7 +95,9 @@ func (s *foldAnalysis) mapNodes(keepAll bool) map[*node]*node {
 
 // chooseAssignedPods chooses which of the Pods with a nodeName to keep. staying maps each kept Pod to its new node.
 // foldedPods maps the ID of the first kept Pod of a class to the number of omitted Pods.
-func (s *foldAnalysis) chooseAssignedPods(targets map[*node]*node) (staying map[*object]*node, foldedPods map[string]int) {
+func (s *foldAnalysis) chooseAssignedPods(
+	targets map[*node]*node,
+) (staying map[*object]*node, foldedPods map[string]int) {
 	staying = map[*object]*node{}
 	foldedPods = map[string]int{}
 	for _, c := range s.classes {
@@ -114,7 +116,8 @@ func (s *foldAnalysis) chooseAssignedPods(targets map[*node]*node) (staying map[
 
 // choosePerNode keeps up to podsPerClass Pods of c on each node that is kept, and adds them to staying. Nodes of the
 // same kind have the same number of these Pods.
-func (s *foldAnalysis) choosePerNode(c *podClass, targets map[*node]*node, staying map[*object]*node) (chosen []*object) {
+func (s *foldAnalysis) choosePerNode(c *podClass, targets map[*node]*node, staying map[*object]*node) []*object {
+	var chosen []*object
 	count := map[*node]int{}
 	for _, pod := range c.pods {
 		if n := s.nodeOf[pod]; targets[n] == n && count[n] < podsPerClass {
@@ -158,7 +161,9 @@ func podCapacity(n *node) int {
 // widenPodCIDRs returns larger IPv4 Pod CIDRs for the kept nodes that may run out of addresses. Policies treat each new
 // CIDR like the one that it replaces. It returns false if it cannot find such a CIDR, or if a node's addresses must not
 // change.
-func (s *foldAnalysis) widenPodCIDRs(targets map[*node]*node, staying map[*object]*node) (map[*node]netip.Prefix, bool) {
+func (s *foldAnalysis) widenPodCIDRs(
+	targets map[*node]*node, staying map[*object]*node,
+) (map[*node]netip.Prefix, bool) {
 	if !slices.ContainsFunc(s.nodes, func(n *node) bool { return targets[n] != n }) {
 		return nil, true
 	}

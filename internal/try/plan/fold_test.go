@@ -136,7 +136,8 @@ func generate(seed uint64) string {
 	for i := range 3 {
 		g.object("v1", "Service", "metadata: {name: s%d}, spec: {%s %s selector: {%s}, "+
 			"ports: [{port: 80, targetPort: web}]}",
-			i, g.oneOf("", "", "", "type: NodePort,", "type: NodePort,", "type: NodePort, externalTrafficPolicy: Local,"),
+			i,
+			g.oneOf("", "", "", "type: NodePort,", "type: NodePort,", "type: NodePort, externalTrafficPolicy: Local,"),
 			g.rarely(10, "internalTrafficPolicy: Local,", "trafficDistribution: PreferClose,"), g.selector())
 		g.object("networking.k8s.io/v1", "NetworkPolicy", "metadata: {name: p%d}, "+
 			"spec: {podSelector: {matchLabels: {%s}}, %s: [%s, %s]}]}",
@@ -170,7 +171,11 @@ func simulate(t *testing.T, p *plan.Plan, err error) simulationResult {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := simulationResult{map[string]facts.Verdict{}, len(live.World().Kube.List(kube.KindPod)), len(live.World().Nodes())}
+	s := simulationResult{
+		verdicts: map[string]facts.Verdict{},
+		pods:     len(live.World().Kube.List(kube.KindPod)),
+		nodes:    len(live.World().Nodes()),
+	}
 	table, err := reach.Find(live, reach.Options{Plan: p})
 	if err != nil {
 		t.Fatal(err)

@@ -202,7 +202,8 @@ func ciliumScope(o *object) (selects matcher, ingress, egress bool) {
 // affect. hostEndpoints is set if the input puts nodes under Calico's policies.
 func calicoScope(o *object, hostEndpoints bool) (selects matcher, ingress, egress bool) {
 	spec := o.Map("spec")
-	if o.namespace == "" && (spec["applyOnForward"] == true || (hostEndpoints && spec.Text("namespaceSelector") == "")) {
+	maySelectNodes := hostEndpoints && spec.Text("namespaceSelector") == ""
+	if o.namespace == "" && (spec["applyOnForward"] == true || maySelectNodes) {
 		return matchAll, true, true
 	}
 	types := spec.Texts("types")

@@ -32,7 +32,9 @@ func (p *Plan) attachRoute(o *object, r *Route) (hosts []string) {
 			refusals = append(refusals, fmt.Sprintf("%s names %s, which is not in the input", field, id))
 			continue
 		} else if gateway == nil {
-			r.HasAbsentParent, r.Doors, hosts = true, lists.Union(r.Doors, id), lists.Union(hosts, wanted...)
+			r.HasAbsentParent = true
+			r.Doors = lists.Union(r.Doors, id)
+			hosts = lists.Union(hosts, wanted...)
 			continue
 		}
 		p.parentGateways[gateway] = true
@@ -56,7 +58,8 @@ func (p *Plan) attachRoute(o *object, r *Route) (hosts []string) {
 			} else if match == policy.Maybe {
 				r.Doubt = why
 			}
-			isServed, hosts = true, lists.Union(hosts, common...)
+			isServed = true
+			hosts = lists.Union(hosts, common...)
 			r.Ports = lists.Union(r.Ports, uint16(listener.Number("port")))
 			r.Doors = lists.Union(r.Doors, id, fmt.Sprintf("port %d (%s) of %s", listener.Number("port"),
 				listener.Text("protocol"), id))
@@ -115,7 +118,8 @@ var kindsByProtocol = map[string][]string{"HTTP": {"HTTPRoute", "GRPCRoute"}, "H
 // policy.Yes, why gives the reason.
 func (p *Plan) listenerAdmits(gateway *object, listener Fields, route *object) (why string, _ policy.Match) {
 	allowed := listener.Map("allowedRoutes")
-	for _, kinds := range [][]string{kindsByProtocol[listener.Text("protocol")], fieldOfEach(allowed.Maps("kinds"), "kind")} {
+	listedKinds := fieldOfEach(allowed.Maps("kinds"), "kind")
+	for _, kinds := range [][]string{kindsByProtocol[listener.Text("protocol")], listedKinds} {
 		if kinds != nil && !slices.Contains(kinds, route.kind) {
 			return "accepts only " + strings.Join(kinds, " and "), policy.No
 		}

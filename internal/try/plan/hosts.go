@@ -106,8 +106,12 @@ func (d dialTarget) withPort(text string) dialTarget {
 }
 
 func isHostnameChar(r rune) bool {
-	return (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || r == '-' || r == '.' || r == '_'
+	isLetter := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
+	isDigit := r >= '0' && r <= '9'
+	return isLetter || isDigit || r == '-' || r == '.' || r == '_'
 }
+
+func isWordSeparator(r rune) bool { return strings.ContainsRune(wordSeparators, r) }
 
 // find returns the distinct destinations that text names, as resolved for a Pod in namespace. text is the value of the
 // setting name, and may itself contain settings, as a file or a command line does.
@@ -121,7 +125,7 @@ func (h *hostFinder) find(namespace, name, text string) (out []dialTarget) {
 			continue
 		}
 		setting := outer
-		for word := range strings.FieldsFuncSeq(line, func(r rune) bool { return strings.ContainsRune(wordSeparators, r) }) {
+		for word := range strings.FieldsFuncSeq(line, isWordSeparator) {
 			// The items of a list share their setting, also if a space follows the comma.
 			for item := range strings.SplitSeq(word, ",") {
 				if d, ok := h.parseTarget(namespace, item, setting); ok && !seen[d] {
@@ -169,8 +173,9 @@ func (h *hostFinder) parseTarget(namespace, word string, setting settingRole) (d
 		port = 0
 	}
 	// "web:" is a key, and "web:latest" is an image. A port may be a variable, though.
-	malformed := (hasPort && port == 0 && number != unknownValue && !strings.HasPrefix(number, "$")) ||
-		strings.ContainsFunc(host, func(r rune) bool { return !isHostnameChar(r) })
+	isVariablePort := number == unknownValue || strings.HasPrefix(number, "$")
+	hasInvalidPort := hasPort && port == 0 && !isVariablePort
+	malformed := hasInvalidPort || strings.ContainsFunc(host, func(r rune) bool { return !isHostnameChar(r) })
 	svc, qualified := h.resolve(namespace, host)
 	// An @ after a slash is usually part of the path. It ends a password with a slash only if the text before the slash
 	// is no plausible host, or if the URL is that of a database, whose path has no @.

@@ -146,7 +146,8 @@ func (p *Plan) generateNodes(unplaced []*object, add func(name string) *node) {
 		if p.rollout {
 			count = min(MaxNodes, max(count, n.maxSpread+1, 3)) // a surge or an evicted Pod needs somewhere to go
 			if n.maxSpread > 1 {
-				p.assume("the input has no Nodes: the cluster has at least %d, one more than its Pods need", n.maxSpread+1)
+				p.assume("the input has no Nodes: the cluster has at least %d, one more than its Pods need",
+					n.maxSpread+1)
 			}
 		}
 		if p.rollout && topology[corev1.LabelTopologyZone] { // each zone needs a spare node too

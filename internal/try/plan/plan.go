@@ -251,7 +251,9 @@ func (p *Plan) labelNamespaces() {
 func (p *Plan) add(m *kube.Manifest, namespace string) {
 	o := &object{Fields: m.Fields, manifest: m}
 	meta := o.Map("metadata")
-	o.kind, o.namespace, o.name = o.Text("kind"), meta.Text("namespace"), meta.Text("name")
+	o.kind = o.Text("kind")
+	o.namespace = meta.Text("namespace")
+	o.name = meta.Text("name")
 	o.live = meta.Text("uid")+meta.Text("resourceVersion")+meta.Text("creationTimestamp") != ""
 	for _, field := range []string{"apiVersion", "kind"} {
 		if problem := typeFieldProblem(o, field); problem != "" {
@@ -263,8 +265,9 @@ func (p *Plan) add(m *kube.Manifest, namespace string) {
 	if prefix := meta.Text("generateName"); o.name == "" && prefix != "" {
 		o.name = fmt.Sprint(prefix, len(p.all))
 	}
-	if kind := kube.Kind(o.kind); (kind.APIVersion() != "" && o.is(kind) && !kind.Namespaced()) ||
-		slices.Contains(clusterScopedPolicies, o.kind+" "+o.group()) {
+	kind := kube.Kind(o.kind)
+	isBuiltIn := kind.APIVersion() != "" && o.is(kind)
+	if (isBuiltIn && !kind.Namespaced()) || slices.Contains(clusterScopedPolicies, o.kind+" "+o.group()) {
 		o.namespace = "" // the API server ignores it
 	} else {
 		o.namespace = cmp.Or(o.namespace, namespace)
@@ -283,8 +286,8 @@ func (p *Plan) add(m *kube.Manifest, namespace string) {
 		before.Fields = nil
 		if o.is(simulatedKinds...) || o.template() != nil || o.is("Ingress") ||
 			o.group() == gatewayAPI || o.isAdminPolicy() {
-			p.warn(finding.DuplicateObject, o, "", "%s is in %s:%d, too: the last one counts", o.id(), before.manifest.File,
-				before.manifest.Line(""))
+			p.warn(finding.DuplicateObject, o, "", "%s is in %s:%d, too: the last one counts",
+				o.id(), before.manifest.File, before.manifest.Line(""))
 		}
 	}
 	p.all = append(p.all, o)
@@ -310,7 +313,9 @@ func (p *Plan) Ignores(id, check string) bool {
 func (p *Plan) warn(check string, o *object, field, format string, a ...any) {
 	f := finding.Finding{Check: check, Field: field, Text: plain.Line(fmt.Sprintf(format, a...))}
 	if o != nil {
-		f.Object, f.File, f.Line = cmp.Or(p.GivenAs[o.id()], o.id()), o.manifest.File, o.manifest.Line(field)
+		f.Object = cmp.Or(p.GivenAs[o.id()], o.id())
+		f.File = o.manifest.File
+		f.Line = o.manifest.Line(field)
 	}
 	p.Findings = append(p.Findings, f)
 }
@@ -402,7 +407,8 @@ func (o *object) originalField(field string) string {
 // refuse records a validation error for a field of o.
 func (p *Plan) refuse(o *object, field, format string, a ...any) {
 	problem := kube.Problem{Field: field, Text: fmt.Sprintf(format, a...), Line: o.manifest.Line(field)}
-	p.errs = append(p.errs, &kube.InvalidError{File: o.manifest.File, Object: o.id(), Problems: []kube.Problem{problem}})
+	err := &kube.InvalidError{File: o.manifest.File, Object: o.id(), Problems: []kube.Problem{problem}}
+	p.errs = append(p.errs, err)
 }
 
 func (p *Plan) assume(format string, a ...any) {

@@ -168,7 +168,8 @@ func (p *Plan) stages() (nodes, addressed, workloads, rest []*object) {
 		switch {
 		case o.is(kube.KindNode):
 			nodes = append(nodes, o)
-		case o.is(kube.KindNamespace, kube.KindExternalIPPool, kube.KindIPPool), o.is(kube.KindPod) && o.requestsFixedAddress():
+		case o.is(kube.KindNamespace, kube.KindExternalIPPool, kube.KindIPPool),
+			o.is(kube.KindPod) && o.requestsFixedAddress():
 			addressed = append(addressed, o)
 		case o.pod() != nil:
 			workloads = append(workloads, o)

@@ -257,7 +257,11 @@ func (s *foldAnalysis) readServices() {
 		replicas := 0
 		for _, o := range s.backends(svc) {
 			previous := s.local[o]
-			s.local[o] = locality{previous.internal || wanted.internal, previous.external || wanted.external, previous.hinted || wanted.hinted}
+			s.local[o] = locality{
+				internal: previous.internal || wanted.internal,
+				external: previous.external || wanted.external,
+				hinted:   previous.hinted || wanted.hinted,
+			}
 			if s.nodeOf[o] != nil || o.is(kube.KindDaemonSet) || o.pod().List("spec", "schedulingGates") != nil {
 				continue
 			}
@@ -294,7 +298,8 @@ func (s *foldAnalysis) findScheduled() {
 		w := &scheduledWorkload{object: o, fits: fitting[key], keptReplicas: min(o.replicas(), podsPerClass)}
 		s.scheduled = append(s.scheduled, w)
 		hasAntiAffinity := len(spec.List("affinity", "podAntiAffinity", requiredAffinity)) > 0
-		if hasAntiAffinity || usesHostPorts(spec) || s.local[o].external || (s.selectsSinglePods && o.is(kube.KindStatefulSet)) {
+		replicasDiffer := s.selectsSinglePods && o.is(kube.KindStatefulSet)
+		if hasAntiAffinity || usesHostPorts(spec) || s.local[o].external || replicasDiffer {
 			w.keptReplicas = o.replicas()
 		}
 		if hasAntiAffinity {
@@ -318,7 +323,8 @@ func (s *foldAnalysis) findScheduled() {
 func (s *foldAnalysis) fittingNodes(spec *corev1.PodSpec, daemon bool, number int) (out []*node) {
 	for _, n := range s.nodes {
 		t := s.traits[n]
-		if spec.NodeName == n.name || (spec.NodeName == "" && (daemon || t.ready) && kube.Admits(t.typed, spec, daemon)) {
+		isCandidate := spec.NodeName == "" && (daemon || t.ready)
+		if spec.NodeName == n.name || (isCandidate && kube.Admits(t.typed, spec, daemon)) {
 			out = append(out, n)
 			t.kind += fmt.Sprint(" fits", number)
 		}
@@ -419,8 +425,8 @@ func (s *foldAnalysis) podKey(pod *object) string {
 	for _, a := range w.Addresses {
 		blocks = append(blocks, s.blocks.longestMatch(a))
 	}
-	return asJSON(pod.namespace, owner, podLabels, spec, fmt.Sprint(annotations), s.podFacts[id], w.Resolvers, w.OwnResolver, blocks,
-		w.Undeclared, w.NeverReady)
+	return asJSON(pod.namespace, owner, podLabels, spec, fmt.Sprint(annotations), s.podFacts[id],
+		w.Resolvers, w.OwnResolver, blocks, w.Undeclared, w.NeverReady)
 }
 
 func (s *foldAnalysis) findClasses() {
@@ -441,7 +447,8 @@ func (s *foldAnalysis) findClasses() {
 		}
 		c := byKey[key]
 		if c == nil {
-			c = &podClass{placementMatters: spec["hostNetwork"] == true || usesHostPorts(spec) || s.local[pod] != locality{}}
+			usesNodeNetwork := spec["hostNetwork"] == true || usesHostPorts(spec)
+			c = &podClass{placementMatters: usesNodeNetwork || s.local[pod] != locality{}}
 			byKey[key] = c
 			s.classes = append(s.classes, c)
 		}

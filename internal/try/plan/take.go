@@ -56,7 +56,8 @@ func (p *Plan) selectObjects() {
 					p.assume("the dumped Pods of %s are replaced by those of %s", owner, w.manifest.File)
 					continue
 				}
-				running[owner], p.GivenAs[o.id()] = true, owner
+				running[owner] = true
+				p.GivenAs[o.id()] = owner
 			}
 		}
 	}
@@ -119,7 +120,7 @@ func (p *Plan) keepPod(o *object) {
 		return
 	}
 	p.kept = append(p.kept, o)
-	p.podCount = p.podCount + 1
+	p.podCount++
 	if len(validation.IsDNS1123Subdomain(o.name))+len(validation.IsDNS1123Label(o.namespace)) > 0 {
 		return // the API server reports the invalid name
 	}
@@ -224,7 +225,8 @@ func omissionEffect(what string) string {
 func (p *Plan) describeOmitted() {
 	alike := map[string][]string{}
 	for _, what := range slices.Sorted(maps.Keys(p.omittedCounts)) {
-		alike[omissionEffect(what)] = append(alike[omissionEffect(what)], fmt.Sprintf("%d %s", p.omittedCounts[what], what))
+		effect := omissionEffect(what)
+		alike[effect] = append(alike[effect], fmt.Sprintf("%d %s", p.omittedCounts[what], what))
 	}
 	for _, why := range slices.Sorted(maps.Keys(alike)) {
 		p.Left = append(p.Left, fmt.Sprintf("%s (%s)", strings.Join(alike[why], ", "), why))

@@ -86,7 +86,8 @@ var (
 	knownWorkloadFields = setOf("spec.template spec.replicas spec.selector spec.workloadRef spec.revisionHistoryLimit")
 	knownIngressFields  = setOf(`spec.defaultBackend.service spec.rules.host spec.rules.http.paths.path
 		spec.rules.http.paths.pathType spec.rules.http.paths.backend.service`)
-	knownRouteFields   = setOf("spec.hostnames spec.rules.name spec.rules.matches spec.rules.backendRefs spec.parentRefs")
+	knownRouteFields = setOf(
+		"spec.hostnames spec.rules.name spec.rules.matches spec.rules.backendRefs spec.parentRefs")
 	knownGatewayFields = setOf(`spec.listeners.name spec.listeners.port spec.listeners.protocol spec.listeners.hostname
 		spec.listeners.allowedRoutes`)
 	// The version of a release selects a chart, and so is unchecked. The version of an operator's resource only selects
@@ -97,8 +98,8 @@ var (
 )
 
 var (
-	// networkConfigName matches the names of the labels, annotations and ConfigMaps that configure a mesh, a network plugin,
-	// DNS or a proxy.
+	// networkConfigName matches the names of the labels, annotations and ConfigMaps that configure a mesh, a network
+	// plugin, DNS or a proxy.
 	networkConfigName = regexp.MustCompile(`istio|linkerd|consul\.|kuma\.io|^kuma-|cilium|calico|\bcni\b|bandwidth|` +
 		`metallb|coredns|kube-dns|node-local-dns|kube-proxy|ingress-nginx|traefik|(tcp|udp)-services`)
 	// inertAnnotation matches the annotations of Services and routes that no proxy or load balancer reads.

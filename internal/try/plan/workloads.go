@@ -21,7 +21,9 @@ const (
 )
 
 // nativeWorkloadKinds are the workload kinds for which the simulated cluster has controllers.
-var nativeWorkloadKinds = []kube.Kind{kube.KindDeployment, kube.KindReplicaSet, kube.KindStatefulSet, kube.KindDaemonSet}
+var nativeWorkloadKinds = []kube.Kind{
+	kube.KindDeployment, kube.KindReplicaSet, kube.KindStatefulSet, kube.KindDaemonSet,
+}
 
 // scalableCustomKinds are custom resources that are known to keep replicas of a Pod template running.
 var scalableCustomKinds = []string{"Rollout", "DeploymentConfig", "CloneSet"}
@@ -40,8 +42,11 @@ func (o *object) template() Fields {
 	switch {
 	case o.is(nativeWorkloadKinds...) && t == nil:
 		return Fields{} // the API server reports the missing template
-	case o.is(nativeWorkloadKinds...), o.is(kindJob, kindCronJob, "ReplicationController"),
-		(slices.Contains(scalableCustomKinds, o.kind) || o.Number("spec", "replicas") > 0) && len(t.List("spec", "containers")) > 0:
+	case o.is(nativeWorkloadKinds...), o.is(kindJob, kindCronJob, "ReplicationController"):
+		return t
+	case len(t.List("spec", "containers")) == 0:
+		return nil
+	case slices.Contains(scalableCustomKinds, o.kind), o.Number("spec", "replicas") > 0:
 		return t
 	}
 	return nil
@@ -54,7 +59,8 @@ func (p *Plan) resolveWorkloadRefs() {
 		if o.kind != "Rollout" || ref == nil || o.template() != nil {
 			continue
 		}
-		if from := p.byID[ref.Text("kind")+" "+o.namespace+"/"+ref.Text("name")]; from != nil && from.is(nativeWorkloadKinds...) {
+		from := p.byID[ref.Text("kind")+" "+o.namespace+"/"+ref.Text("name")]
+		if from != nil && from.is(nativeWorkloadKinds...) {
 			o.Map("spec")["template"] = runtime.DeepCopyJSON(from.template())
 			from.isPart = true
 		}
@@ -103,7 +109,8 @@ func (p *Plan) keepWorkload(o *object, dumped bool) {
 		if len(labels) == 0 {
 			labels["towtank/workload"] = strings.ToLower(o.kind)
 		}
-		o = &object{manifest: o.manifest, kind: string(kube.KindReplicaSet), namespace: o.namespace, name: o.name, live: o.live,
+		o = &object{manifest: o.manifest, kind: string(kube.KindReplicaSet),
+			namespace: o.namespace, name: o.name, live: o.live,
 			Fields: Fields{
 				"apiVersion": "apps/v1", "kind": string(kube.KindReplicaSet), "metadata": map[string]any{},
 				"spec": map[string]any{
@@ -114,14 +121,15 @@ func (p *Plan) keepWorkload(o *object, dumped bool) {
 	}
 	// The simulator names Pods NAME-0, NAME-1 and so on for all these kinds, so rename a workload whose Pods would
 	// collide. A StatefulSet keeps its name, because its real Pods have those names too.
-	for kind, _, _ := strings.Cut(given, " "); o.is(kube.KindDeployment, kube.KindReplicaSet) &&
-		p.nameTaken(o, given); {
+	kind, _, _ := strings.Cut(given, " ")
+	for o.is(kube.KindDeployment, kube.KindReplicaSet) && p.nameTaken(o, given) {
 		o.name += "-" + strings.ToLower(kind)
 	}
 	if o.id() != given {
 		p.GivenAs[o.id()], p.workloads[o.id()] = given, w
 	}
-	p.kept, p.podCount = append(p.kept, o), p.podCount+o.replicas()
+	p.kept = append(p.kept, o)
+	p.podCount += o.replicas()
 	if p.podCount > MaxPods && len(p.errs) == 0 {
 		p.refuse(o, "spec.replicas", "found %d Pods with these, allowed: %d in all", p.podCount, MaxPods)
 	}
