@@ -4,7 +4,7 @@
 //
 // Start with buildPlan in plan.go, which lists the stages. The main ones are:
 //
-//	manifests ─▶ take.go: select the objects ─▶ workloads.go: find the workloads and their listening ports
+//	manifests ─▶ select.go: select the objects ─▶ workloads.go: find the workloads and their listening ports
 //	          ─▶ nodes.go, addresses.go: choose nodes and networks ─▶ scenario.go: write the scenario
 package plan
 
