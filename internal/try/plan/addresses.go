@@ -251,8 +251,8 @@ func (p *Plan) keepPodAddresses(n *node) {
 }
 
 // chooseFamilies returns the IP families of the cluster, and sets the scenario's option "ip" to match. The cluster is
-// IPv6-only if the nodes or the agents' settings have IPv6, and no node has IPv4. It is dual-stack if the settings, a
-// Pod CIDR or an object such as a Service uses IPv6. Otherwise it is IPv4-only.
+// IPv6-only if no node has IPv4, and either a node has IPv6 or the agents' settings have only IPv6. It is dual-stack if
+// the settings, a Pod CIDR or an object such as a Service uses IPv6. Otherwise it is IPv4-only.
 func (p *Plan) chooseFamilies() []int {
 	has := func(family int) bool {
 		return slices.ContainsFunc(p.nodes,
@@ -407,11 +407,12 @@ func (p *Plan) addPoolNetworks(outside []netip.Addr) {
 		for _, gateway := range parseAddrs(info.Text("gateway")) {
 			n := lang.Network{Name: fmt.Sprint("vlan", info.Number("vlan")), VLAN: info.Number("vlan"),
 				CIDR: netip.PrefixFrom(gateway, info.Number("prefixLength")).Masked()}
-			if n.CIDR.Addr().Next() == gateway && n.VLAN >= 1 && n.VLAN <= 4094 && p.externalHost.IPs == nil &&
+			isSupported := n.CIDR.Addr().Next() == gateway && n.VLAN >= 1 && n.VLAN <= 4094
+			hasSameFamily := func(a netip.Addr) bool { return a.Is6() == gateway.Is6() }
+			conflicts := func(o lang.Network) bool { return o.VLAN == n.VLAN || o.CIDR.Overlaps(n.CIDR) }
+			if isSupported && p.externalHost.IPs == nil &&
 				!n.CIDR.Overlaps(sim.Subnet(firstNodeIP[policy.Family(gateway)])) &&
-				slices.ContainsFunc(outside, func(a netip.Addr) bool { return a.Is6() == gateway.Is6() }) &&
-				!slices.ContainsFunc(p.networks,
-					func(o lang.Network) bool { return o.VLAN == n.VLAN || o.CIDR.Overlaps(n.CIDR) }) {
+				slices.ContainsFunc(outside, hasSameFamily) && !slices.ContainsFunc(p.networks, conflicts) {
 				p.networks = append(p.networks, n)
 			}
 		}

@@ -157,7 +157,7 @@ func (p *Plan) findIngressBackends(o *object) {
 // serviceOfIngress returns the field service of an Ingress' backend, or nil if the backend is no Service.
 func serviceOfIngress(backend Fields) Fields {
 	service := backend.Map("service")
-	// the Service name is that of an action of Amazon's ingress controller
+	// With this port name, Amazon's ingress controller treats the Service name as the name of an action.
 	if service.Text("port", "name") == "use-annotation" {
 		return nil
 	}

@@ -74,9 +74,15 @@ type locality struct{ internal, external, hinted bool }
 
 func newFoldAnalysis(p *Plan) *foldAnalysis {
 	s := &foldAnalysis{
-		Plan: p, minNodesPerKind: nodesPerKind, traits: map[*node]*nodeTraits{}, nodeOf: map[*object]*node{}, blocks: newIPBlocks(),
-		byLabel: map[string][]*object{}, local: map[*object]locality{}, referencedIPs: map[netip.Addr]bool{},
-		podFacts: map[string]string{},
+		Plan:            p,
+		minNodesPerKind: nodesPerKind,
+		traits:          map[*node]*nodeTraits{},
+		nodeOf:          map[*object]*node{},
+		blocks:          newIPBlocks(),
+		byLabel:         map[string][]*object{},
+		local:           map[*object]locality{},
+		referencedIPs:   map[netip.Addr]bool{},
+		podFacts:        map[string]string{},
 	}
 	for _, stage := range []func(){
 		s.index, s.readPolicies, s.readServices, s.findScheduled, s.computeNodeKeys, s.findClasses, s.checkScheduled,
@@ -413,7 +419,7 @@ func (s *foldAnalysis) podKey(pod *object) string {
 	if owner != "" && !s.selectsSinglePods {
 		podLabels.remove(perPodLabels...)
 	}
-	// never fold a bare Pod: a comparison matches it by name, and its labels may differ in the other input
+	// Never fold a bare Pod: a comparison matches it by name, and its labels may differ in the other input.
 	if owner == "" {
 		owner = id
 	}

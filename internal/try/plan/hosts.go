@@ -151,18 +151,10 @@ const wordSeparators = " \t\r=\"'`;()[]{}<>|&"
 // Pod in namespace. It reports whether a program is likely to dial the result.
 func (h *hostFinder) parseTarget(namespace, word string, setting settingRole) (dialTarget, bool) {
 	scheme, rest, isURL := strings.Cut(word, "://")
-	if setting == notDialed || (isURL && (scheme == "file" || scheme == "unix" || scheme == "s3" || scheme == "gs")) {
+	if setting == notDialed || (isURL && slices.Contains(hostlessSchemes, scheme)) {
 		return dialTarget{}, false
 	}
-	if isURL && scheme == "dns" {
-		word = strings.TrimPrefix(rest, "/") // as gRPC writes it
-	} else if isURL {
-		word = rest
-	}
-	if end := strings.IndexAny(word, "/?#"); end >= 0 {
-		word = word[:end]
-	}
-	word = word[strings.LastIndexByte(word, '@')+1:]
+	word = stripURL(word)
 	if lookup, name, ok := strings.Cut(word, "+"); ok && strings.HasPrefix(lookup, "dns") { // as Thanos writes it
 		word = name
 		setting = hostValue
@@ -188,25 +180,50 @@ func (h *hostFinder) parseTarget(namespace, word string, setting settingRole) (d
 	if malformed {
 		return dialTarget{}, false
 	}
+	expectsHost := isURL || setting == hostValue
 	if svc == nil {
 		d := dialTarget{host: strings.TrimSuffix(strings.ToLower(host), "."), port: int(port)}
 		if isURL && !hasPort {
 			d.port = map[string]int{"http": 80, "https": 443}[scheme]
 		}
-		name, domain, _ := strings.Cut(d.host, ".")
-		isLocal := domain == "" || domain == namespace || strings.Contains(domain+".", ".svc.")
-		if isLocal && name != "localhost" && len(validation.IsDNS1035Label(name)) == 0 &&
-			!strings.Contains(domain, unknownValue) {
-			d.dangling = true
-			return d, isURL || setting == hostValue
-		}
-		return d, h.includeExternal && (isURL || setting == hostValue) && strings.Contains(d.host, ".") &&
-			!strings.Contains(d.host, unknownValue) && !slices.Contains(identifierHosts, d.host)
+		d.dangling = looksLikeService(namespace, d.host)
+		return d, expectsHost && (d.dangling || (h.includeExternal && isExternalHost(d.host)))
 	}
 	d := dialTarget{service: svc, port: int(port)}
 	// "redis:7" is an image, unless the Service has that port.
 	offered := port != 0 && (h.ports[d] || len(svc.List("spec", "ports")) == 0)
-	return d, isURL || qualified || offered || setting == hostValue
+	return d, expectsHost || qualified || offered
+}
+
+// hostlessSchemes are the URL schemes that name a file, a socket or a bucket instead of a host.
+var hostlessSchemes = []string{"file", "unix", "s3", "gs"}
+
+// stripURL removes the scheme, user, path, query and fragment from word, which leaves HOST or HOST:PORT.
+func stripURL(word string) string {
+	scheme, rest, isURL := strings.Cut(word, "://")
+	if isURL && scheme == "dns" {
+		word = strings.TrimPrefix(rest, "/") // as gRPC writes it
+	} else if isURL {
+		word = rest
+	}
+	if end := strings.IndexAny(word, "/?#"); end >= 0 {
+		word = word[:end]
+	}
+	return word[strings.LastIndexByte(word, '@')+1:]
+}
+
+// looksLikeService reports whether host has the form of a Service's DNS name, as a Pod in namespace would write it.
+func looksLikeService(namespace, host string) bool {
+	name, domain, _ := strings.Cut(host, ".")
+	isLocal := domain == "" || domain == namespace || strings.Contains(domain+".", ".svc.")
+	return isLocal && name != "localhost" && len(validation.IsDNS1035Label(name)) == 0 &&
+		!strings.Contains(domain, unknownValue)
+}
+
+// isExternalHost reports whether host has a dot, has no unknown part, and is not one of identifierHosts.
+func isExternalHost(host string) bool {
+	return strings.Contains(host, ".") && !strings.Contains(host, unknownValue) &&
+		!slices.Contains(identifierHosts, host)
 }
 
 // isDatabase reports whether the scheme of a URL, such as jdbc:postgresql, is that of a common database or broker.

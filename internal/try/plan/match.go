@@ -26,9 +26,10 @@ func (m Match) String() string {
 
 // Covers reports whether m is certain to match every request that other matches.
 func (m Match) Covers(other Match) bool {
-	hasPath := (m.Type == "" && strings.HasPrefix(other.Path+"/", m.Path+"/")) ||
-		(m.Type == other.Type && m.Path == other.Path)
-	return hostMatches(m.Host, other.Host) && hasPath && (m.Conditions == "" || m.Conditions == other.Conditions)
+	coversPrefix := m.Type == "" && strings.HasPrefix(other.Path+"/", m.Path+"/")
+	hasSamePath := m.Type == other.Type && m.Path == other.Path
+	coversConditions := m.Conditions == "" || m.Conditions == other.Conditions
+	return hostMatches(m.Host, other.Host) && (coversPrefix || hasSamePath) && coversConditions
 }
 
 func hostMatches(pattern, host string) bool {

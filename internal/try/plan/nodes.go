@@ -196,10 +196,14 @@ var defaultNodeLabels = labels.Set{
 // must remember to set the others.
 func requiredNodeLabels(spec Fields) labels.Set {
 	require := func(set labels.Set, key string, values ...string) {
-		if has, ok := defaultNodeLabels[key]; len(values) > 0 && (!ok || !slices.Contains(values, has)) &&
-			strings.Contains(key, "/") && len(validation.IsQualifiedName(key))+
-			len(validation.IsValidLabelValue(values[0])) == 0 &&
-			(key != corev1.LabelHostname || len(validation.IsDNS1123Subdomain(values[0])) == 0) {
+		if len(values) == 0 || !strings.Contains(key, "/") {
+			return
+		}
+		if value, ok := defaultNodeLabels[key]; ok && slices.Contains(values, value) {
+			return
+		}
+		isValid := len(validation.IsQualifiedName(key))+len(validation.IsValidLabelValue(values[0])) == 0
+		if isValid && (key != corev1.LabelHostname || len(validation.IsDNS1123Subdomain(values[0])) == 0) {
 			set[key] = values[0]
 		}
 	}

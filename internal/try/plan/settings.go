@@ -46,7 +46,7 @@ const (
 // ConfigMap replaces the settings of a bundle, as it would if it were applied to that cluster.
 func (p *Plan) readSettings() {
 	found := p.findSettings()
-	// selectObjects counted them as omitted, but they have an effect
+	// selectObjects counted these ConfigMaps as omitted, but they have an effect.
 	p.omittedCounts["ConfigMap"] -= len(found.configMaps)
 	if p.omittedCounts["ConfigMap"] == 0 {
 		delete(p.omittedCounts, "ConfigMap")

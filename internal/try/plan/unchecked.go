@@ -186,8 +186,9 @@ func nilIfEmpty(f Fields) Fields {
 // no finding.
 func (o *object) isInert() bool {
 	isBuiltIn := o.is(kube.Kind(o.kind)) && kube.Kind(o.kind).APIVersion() != ""
-	return inertGroups[o.group()] || inertKinds[o.kind] || isStaged(o) ||
-		(isBuiltIn && !o.is(simulatedKinds...) && !o.is("Ingress", "IngressClass", kube.KindServiceCIDR, kube.KindEgressGroup))
+	affectsNetwork := o.is(simulatedKinds...) ||
+		o.is("Ingress", "IngressClass", kube.KindServiceCIDR, kube.KindEgressGroup)
+	return inertGroups[o.group()] || inertKinds[o.kind] || isStaged(o) || (isBuiltIn && !affectsNetwork)
 }
 
 func (p *Plan) isTranslatedForeign(o *object) bool {
@@ -376,10 +377,16 @@ func (p *Plan) recordHiddenCopy(hidden, by *object) {
 	if hidden.live || by.live || (hidden.isInert() && hidden.template() == nil && !hidden.is("ConfigMap")) {
 		return
 	}
-	p.Unchecked = append(p.Unchecked, Unchecked{Key: "copy of " + by.id(), Check: finding.DuplicateObject,
-		Object: by.id(), File: hidden.manifest.File, Line: hidden.manifest.Line(""), Content: map[string]any(hidden.Fields),
+	p.Unchecked = append(p.Unchecked, Unchecked{
+		Key:         "copy of " + by.id(),
+		Check:       finding.DuplicateObject,
+		Object:      by.id(),
+		File:        hidden.manifest.File,
+		Line:        hidden.manifest.Line(""),
+		Content:     map[string]any(hidden.Fields),
 		Why:         "this copy of " + by.id() + " is hidden by a later one",
-		isRedundant: len(changedFields(hidden.Fields, by.Fields, false)) == 0})
+		isRedundant: len(changedFields(hidden.Fields, by.Fields, false)) == 0,
+	})
 }
 
 // withoutPaths returns a copy of f without the fields at paths. A path has dots but no list indexes, as in

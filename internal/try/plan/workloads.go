@@ -90,8 +90,9 @@ func (o *object) replicas() int {
 // keepWorkload adds the workload o to the cluster, as a ReplicaSet if the simulator has no controller for its kind. It
 // omits Jobs and CronJobs that run no Pod. dumped is set if the input has the Pods of other workloads.
 func (p *Plan) keepWorkload(o *object, dumped bool) {
-	if o.is(kindJob, kindCronJob) && (o.Map("spec")["suspend"] == true ||
-		(o.live && (dumped || (o.is(kindJob) && o.Number("status", "active") == 0)))) {
+	isInactiveJob := o.is(kindJob) && o.Number("status", "active") == 0
+	isIdle := o.Map("spec")["suspend"] == true || (o.live && (dumped || isInactiveJob))
+	if o.is(kindJob, kindCronJob) && isIdle {
 		p.omittedCounts[idleJob]++
 		return
 	}
