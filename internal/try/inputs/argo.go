@@ -18,7 +18,7 @@ import (
 	"towtank/internal/try/plan"
 )
 
-func (f *follower) application(r reference) (out []source, err error) {
+func (f *follower) applicationSources(r reference) (out []source, err error) {
 	all := r.Maps("spec", "sources")
 	if all == nil {
 		all = []plan.Fields{r.Map("spec", "source")}
@@ -34,16 +34,16 @@ func (f *follower) application(r reference) (out []source, err error) {
 			from.dir, err = f.findChart(remoteChart{url, s.Text("chart"), s.Text("targetRevision")})
 		case s.Text("path") != "":
 			if from.dir, err = f.locate(s.Text("repoURL"), s.Text("path")); err == nil {
-				s, err = f.overridden(s, r.Text("metadata", "name"))
+				s, err = f.applySourceOverrides(s, r.Text("metadata", "name"))
 			}
-		case s.Text("ref") != "": // it has only values
+		case s.Text("ref") != "": // this source only provides values files
 			continue
 		default:
 			err = errors.New("its source has neither a path nor a chart")
 		}
 		from.flat, from.edit = s.Map("directory")["recurse"] != true, overlayOf(s.Map("kustomize"))
 		for _, replicas := range from.edit.Maps("replicas") {
-			if count, err := strconv.Atoi(replicas.Text("count")); err == nil { // Argo CD also takes a text
+			if count, err := strconv.Atoi(replicas.Text("count")); err == nil { // Argo CD also accepts a string
 				replicas["count"] = count
 			}
 		}
@@ -58,7 +58,7 @@ func (f *follower) application(r reference) (out []source, err error) {
 		if err == nil && (s.Text("chart") != "" || isChart(from.dir)) {
 			name := cmp.Or(s.Text("helm", "releaseName"), r.Text("metadata", "name"))
 			from.release = &Release{Name: name, Namespace: cmp.Or(s.Text("helm", "namespace"), from.namespace)}
-			err = f.argoValues(from.release, r, s, all)
+			err = f.addArgoValues(from.release, r, s, all)
 		}
 		if err != nil {
 			return nil, err
@@ -68,14 +68,16 @@ func (f *follower) application(r reference) (out []source, err error) {
 	return out, nil
 }
 
-// argoValues adds the values of one of an Application's sources.
-func (f *follower) argoValues(to *Release, r reference, s plan.Fields, all []plan.Fields) error {
+// addArgoValues adds the Helm values, parameters and flags of s to the release to. s is one of all, the sources of the
+// Application r.
+func (f *follower) addArgoValues(to *Release, r reference, s plan.Fields, all []plan.Fields) error {
 	helm := s.Map("helm")
 	for _, file := range helm.Texts("valueFiles") {
 		of := s
 		for _, other := range all {
 			if rest, ok := strings.CutPrefix(file, "$"+other.Text("ref")+"/"); ok {
-				of, file = other, "/"+rest
+				of = other
+				file = "/" + rest
 			}
 		}
 		if of.Text("chart") != "" {
@@ -88,11 +90,12 @@ func (f *follower) argoValues(to *Release, r reference, s plan.Fields, all []pla
 		if !strings.HasPrefix(file, "/") {
 			file = filepath.Join(s.Text("path"), file)
 		}
-		if err := f.addFile(to, of.Text("repoURL"), file, helm["ignoreMissingValueFiles"] == true); err != nil {
+		if err := f.addValuesFile(to, of.Text("repoURL"), file, helm["ignoreMissingValueFiles"] == true); err != nil {
 			return err
 		}
 	}
-	if to.addObject(helm.Map("valuesObject")); helm["valuesObject"] == nil {
+	to.addObject(helm.Map("valuesObject"))
+	if helm["valuesObject"] == nil {
 		to.values = append(to.values, []byte(helm.Text("values")))
 	}
 	for _, p := range helm.Maps("parameters") {
@@ -118,8 +121,9 @@ func (f *follower) argoValues(to *Release, r reference, s plan.Fields, all []pla
 	return nil
 }
 
-// overridden returns a source with the overrides that its directory has for all Applications, and for one of them.
-func (f *follower) overridden(s plan.Fields, application string) (plan.Fields, error) {
+// applySourceOverrides returns the source s patched with the override files in its directory: .argocd-source.yaml, and
+// then .argocd-source-APPLICATION.yaml.
+func (f *follower) applySourceOverrides(s plan.Fields, application string) (plan.Fields, error) {
 	for _, name := range []string{".argocd-source.yaml", ".argocd-source-" + application + ".yaml"} {
 		file, err := f.locate("", filepath.Join(s.Text("path"), name))
 		if err != nil {
@@ -142,19 +146,22 @@ func (f *follower) overridden(s plan.Fields, application string) (plan.Fields, e
 	return s, nil
 }
 
-// mergePatch returns an object with a patch of RFC 7386.
+// mergePatch returns a copy of o with patch merged into it recursively, like a JSON merge patch (RFC 7386). A null in
+// patch is stored as nil.
 func mergePatch(o, patch plan.Fields) map[string]any {
 	out := map[string]any{}
 	maps.Copy(out, o)
 	for name, value := range patch {
-		if out[name] = value; patch.Map(name) != nil {
+		out[name] = value
+		if patch.Map(name) != nil {
 			out[name] = mergePatch(o.Map(name), patch.Map(name))
 		}
 	}
 	return out
 }
 
-// withBuildEnvironment replaces the variables of Argo CD in a text. Both versions get the same made-up commit.
+// withBuildEnvironment expands Argo CD's build environment variables in text, for the Application r and its source s.
+// The commit is a fixed placeholder, so that it is the same in both versions of a comparison.
 func withBuildEnvironment(text string, r reference, s plan.Fields) (_ string, err error) {
 	commit := strings.Repeat("a", 40)
 	known := map[string]string{"NAME": r.Text("metadata", "name"), "PROJECT_NAME": r.Text("spec", "project"),
@@ -176,29 +183,32 @@ func withBuildEnvironment(text string, r reference, s plan.Fields) (_ string, er
 }
 
 var (
-	placeholder  = regexp.MustCompile(`\{\{\s*\.?(.*?)\s*\}\}`)
-	errGenerated = errors.New("only plain parameters of lists and git directories are supported; render its " +
-		"Applications with argocd appset generate")
+	placeholder             = regexp.MustCompile(`\{\{\s*\.?(.*?)\s*\}\}`)
+	errUnsupportedGenerator = errors.New("only plain parameters of lists and git directories are supported; " +
+		"render its Applications with argocd appset generate")
 )
 
-// applicationSet returns the Applications of a set as one source.
-func (f *follower) applicationSet(r reference) ([]source, error) {
+// applicationSetSources generates the Applications of the ApplicationSet r, and returns them as one source. It supports
+// only list and git directory generators.
+func (f *follower) applicationSetSources(r reference) ([]source, error) {
 	from := source{namespace: r.namespace}
 	template, _ := json.Marshal(plan.Fields{"apiVersion": r.Text("apiVersion"), "kind": "Application",
 		"metadata": plan.Fields{"name": r.Text("spec", "template", "metadata", "name")},
 		"spec":     r.Map("spec", "template", "spec")}) // it came from JSON
 	for _, g := range r.Maps("spec", "generators") {
-		elements, err := f.directories(g.Map("git"))
-		if elements = append(elements, g.Maps("list", "elements")...); elements == nil {
-			err = cmp.Or(err, errGenerated)
+		elements, err := f.gitDirectoryParameters(g.Map("git"))
+		elements = append(elements, g.Maps("list", "elements")...)
+		if elements == nil {
+			err = cmp.Or(err, errUnsupportedGenerator)
 		}
 		size := len(from.generated)
 		for _, parameters := range elements {
 			size += len(template)
 			text := placeholder.ReplaceAllFunc(template, func(found []byte) []byte {
 				value, ok := parameters[string(placeholder.FindSubmatch(found)[1])].(string)
-				if size += len(value); !ok || size > reader.MaxAliasBytes {
-					err = errGenerated
+				size += len(value)
+				if !ok || size > reader.MaxAliasBytes {
+					err = errUnsupportedGenerator
 					return nil
 				}
 				quoted, _ := json.Marshal(value)
@@ -216,8 +226,9 @@ func (f *follower) applicationSet(r reference) ([]source, error) {
 	return []source{from}, refuseFields(r.Fields, "spec.templatePatch")
 }
 
-// directories returns the parameters of a git generator.
-func (f *follower) directories(generator plan.Fields) (out []plan.Fields, err error) {
+// gitDirectoryParameters returns the template parameters for each directory that an ApplicationSet's git generator
+// matches.
+func (f *follower) gitDirectoryParameters(generator plan.Fields) (out []plan.Fields, err error) {
 	excluded := map[string]bool{}
 	for _, d := range generator.Maps("directories") {
 		pattern := d.Text("path")

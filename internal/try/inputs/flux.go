@@ -16,7 +16,7 @@ import (
 	"towtank/internal/try/plan"
 )
 
-// fluxURL returns the URL of a repository, or "" if the input lacks it.
+// fluxURL returns the URL of the Flux source that ref names, or "" if the input lacks that source.
 func (f *follower) fluxURL(r reference, ref plan.Fields) string {
 	return f.fluxSource(r, ref).Text("spec", "url")
 }
@@ -25,17 +25,20 @@ func (f *follower) fluxSource(r reference, ref plan.Fields) plan.Fields {
 	return f.objects[ref.Text("kind")+" "+cmp.Or(ref.Text("namespace"), r.namespace)+"/"+ref.Text("name")]
 }
 
-func (f *follower) fluxKustomization(r reference) ([]source, error) {
-	spec, ref := r.Map("spec"), r.Map("spec", "sourceRef")
-	path, only, err := r.path, []string(nil), error(nil)
+func (f *follower) fluxKustomizationSources(r reference) ([]source, error) {
+	spec := r.Map("spec")
+	ref := r.Map("spec", "sourceRef")
+	path := r.path
+	only := []string(nil)
+	err := error(nil)
 	if generator, artifact := f.artifactOf(r); artifact != nil {
-		if ref, path, only, err = f.inRepository(generator, artifact, r.path); err != nil {
+		if ref, path, only, err = f.resolveArtifactPath(generator, artifact, r.path); err != nil {
 			return nil, err
 		}
 	}
 	url := f.fluxURL(r, ref)
 	// Every repository has a root, so that path does not show that the source is this one.
-	if ref.Text("kind") != "GitRepository" || url == "" && filepath.Join(".", path) == "." {
+	if ref.Text("kind") != "GitRepository" || (url == "" && filepath.Join(".", path) == ".") {
 		return nil, errors.New("its source is not known to be this repository; render it with flux build kustomization")
 	}
 	dir, err := f.locate(url, path)
@@ -53,8 +56,8 @@ func (f *follower) fluxKustomization(r reference) ([]source, error) {
 		})
 	}
 	isIgnored := f.sourceIgnore(f.fluxSource(r, ref))
-	from := source{dir: dir, edit: overlay, only: only, skips: func(file string) bool {
-		return filepath.Ext(file) != ".yaml" && filepath.Ext(file) != ".yml" || isIgnored(file)
+	from := source{dir: dir, edit: overlay, artifactDirs: only, skips: func(file string) bool {
+		return (filepath.Ext(file) != ".yaml" && filepath.Ext(file) != ".yml") || isIgnored(file)
 	}}
 	if post := spec.Map("postBuild"); post != nil {
 		from.variables = &variables{values: plan.Fields{}}
@@ -70,19 +73,20 @@ func (f *follower) fluxKustomization(r reference) ([]source, error) {
 	return []source{from}, cmp.Or(err, refuseFields(spec, "patchesStrategicMerge", "patchesJson6902"))
 }
 
-// variables are those of a Kustomization's postBuild.
+// variables holds the postBuild variables of a Flux Kustomization, and records problems with their substitution.
 type variables struct {
 	values plan.Fields
-	// incomplete is set if there may be more, as in a Secret. unresolved is set once a variable was left as it is.
+	// incomplete is set if more variables may be defined in an object that was not read, such as a Secret. unresolved
+	// is set once a variable was left unsubstituted.
 	incomplete, unresolved bool
-	// undefined is as in part.
+	// undefined lists the variables that were used and have no value, or were used in an unsupported form.
 	undefined []string
 }
 
 // variable matches ${NAME}, ${NAME:=DEFAULT}, other forms such as ${NAME/a/b}, and the escaped $${NAME}.
 var variable = regexp.MustCompile(`\$?\$\{(\w+)(?::?[=-]([^}]*)|([:/#%^,][^}]*))?\}`)
 
-// substitute replaces the variables in the text of an object.
+// substitute replaces the variables in text, which is the YAML of o, unless o disables substitution.
 func (v *variables) substitute(o plan.Fields, text []byte) []byte {
 	const key = "kustomize.toolkit.fluxcd.io/substitute"
 	if cmp.Or(o.Text("metadata", "labels", key), o.Text("metadata", "annotations", key)) == "disabled" {
@@ -110,8 +114,9 @@ func (v *variables) substitute(o plan.Fields, text []byte) []byte {
 	})
 }
 
-func (f *follower) helmRelease(r reference) ([]source, error) {
-	spec, chart := r.Map("spec"), r.Map("spec", "chart", "spec")
+func (f *follower) helmReleaseSources(r reference) ([]source, error) {
+	spec := r.Map("spec")
+	chart := r.Map("spec", "chart", "spec")
 	name := strings.TrimPrefix(spec.Text("targetNamespace")+"-"+r.Text("metadata", "name"), "-")
 	from := source{namespace: cmp.Or(spec.Text("targetNamespace"), r.namespace)}
 	from.release = &Release{Name: cmp.Or(spec.Text("releaseName"), name), Namespace: from.namespace}
@@ -121,7 +126,7 @@ func (f *follower) helmRelease(r reference) ([]source, error) {
 		url := f.fluxURL(r, chart.Map("sourceRef"))
 		from.dir, err = f.locate(url, chart.Text("chart"))
 		for _, file := range chart.Texts("valuesFiles") {
-			err = cmp.Or(err, f.addFile(from.release, url, file, chart["ignoreMissingValuesFiles"] == true))
+			err = cmp.Or(err, f.addValuesFile(from.release, url, file, chart["ignoreMissingValuesFiles"] == true))
 		}
 		from.release.withoutDefaults = from.release.values != nil
 	case chart.Text("chart") != "":

@@ -23,59 +23,63 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Flux and Argo CD apply the manifests that their objects refer to. The follower renders those that are in the same
-// repository, and puts the result in the place of what the walk through the directories made of the same files.
+// Flux and Argo CD apply the manifests that their objects refer to. The follower renders the manifests that are in the
+// same repository. Its output replaces what the directory walk produced from the same files.
 //
 //	object ─▶ flux.go, argo.go ─▶ []source ─▶ source.go ─▶ manifests, which may have more such objects
 
-// maxReferences limits the objects that are followed, which may generate each other without end.
+// maxReferences limits the number of references that are followed, because they may generate each other without end.
 const maxReferences = 2000
 
-// reference is an object that refers to manifests.
+// reference is a Flux or Argo CD object that refers to manifests, such as a HelmRelease or an Application.
 type reference struct {
 	plan.Fields
 	id, namespace, file string
-	// origin is that of its file, or "" if another reference has led to it.
+	// origin is the entry of Set.origins for the object's file, or "" if another reference produced the object.
 	origin string
-	// path is that of its first source in the repository, or "".
+	// path is the object's spec.path or spec.source.path, or "".
 	path string
-	// cluster is as destination returns it. An object that names none has that of the reference that has applied it.
+	// cluster is the destination cluster; see destination. An object that names none inherits it from the reference
+	// that applied the object.
 	cluster string
 	sources func(*follower, reference) ([]source, error)
 }
 
-var referring = map[string]func(*follower, reference) ([]source, error){
-	"Kustomization kustomize.toolkit.fluxcd.io": (*follower).fluxKustomization,
-	"HelmRelease helm.toolkit.fluxcd.io":        (*follower).helmRelease,
-	"Application argoproj.io":                   (*follower).application,
-	"ApplicationSet argoproj.io":                (*follower).applicationSet,
+var sourcesByKind = map[string]func(*follower, reference) ([]source, error){
+	"Kustomization kustomize.toolkit.fluxcd.io": (*follower).fluxKustomizationSources,
+	"HelmRelease helm.toolkit.fluxcd.io":        (*follower).helmReleaseSources,
+	"Application argoproj.io":                   (*follower).applicationSources,
+	"ApplicationSet argoproj.io":                (*follower).applicationSetSources,
 }
 
-// appliedManifest is what a reference has led to.
+// appliedManifest is a manifest that the reference by has produced.
 type appliedManifest struct {
 	lang.Manifest
 	by reference
 }
 
+// follower renders the manifests that Flux and Argo CD objects refer to, and adds them to a Set.
 type follower struct {
 	*Set
-	// root is the directory of the repository, and remotes has its names.
+	// root is the top directory of the repository, and remotes has the repository names from its git remote URLs.
 	root              string
 	remotes           []string
 	pending, followed []reference
 	applied           []appliedManifest
 	objects           map[string]plan.Fields // by ID
-	// covered has the real paths of the files and directories that references have led to.
+	// covered is the set of real paths of the files and directories that references have read.
 	covered map[string]bool
-	// dirs are the directories that references name, and owners has the reference of each workload and Service.
+	// dirs are the directories that references name. owners maps each workload and Service to the ID of the reference
+	// that creates it.
 	dirs   []string
 	owners map[[4]string]string
 }
 
 var mayRefer = regexp.MustCompile(`toolkit\.fluxcd\.io/|argoproj\.io/v`)
 
-// follow returns the root of the repository, or "" if the input has no reference.
-func (s *Set) follow(args []string) (root string, _ error) {
+// followReferences renders the manifests that Flux and Argo CD objects refer to, and merges them into s.Files. It
+// returns the root of the repository, or "" if the input has no references or no argument is a path.
+func (s *Set) followReferences(args []string) (root string, _ error) {
 	f := &follower{Set: s, objects: map[string]plan.Fields{}, covered: map[string]bool{},
 		owners: map[[4]string]string{}}
 	refers := func(m lang.Manifest) bool { return mayRefer.Match(m.Data) }
@@ -87,22 +91,23 @@ func (s *Set) follow(args []string) (root string, _ error) {
 	}
 	for len(f.pending) > 0 && len(s.Referred) < maxReferences {
 		r := f.next()
-		parts, err := f.read(r)
+		parts, err := f.renderReference(r)
 		if err == nil {
-			err = f.own(r, parts)
+			err = f.claimObjects(r, parts)
 		}
 		if isBroken(err) {
-			s.broken[r.id] = s.renamed(err)
+			s.broken[r.id] = s.displayError(err)
 		}
 		if err != nil {
-			parts, err = nil, s.renamed(err)
+			parts, err = nil, s.displayError(err)
 		}
-		s.Referred[r.id], f.followed = err, append(f.followed, r)
-		if err != nil || slices.ContainsFunc(parts, func(p *part) bool { return p.Skipped != nil }) {
-			f.noteFilesOf(r)
+		s.Referred[r.id] = err
+		f.followed = append(f.followed, r)
+		if err != nil || slices.ContainsFunc(parts, func(p *renderedSource) bool { return p.Skipped != nil }) {
+			f.recordUnreadFiles(r)
 		}
 		for _, p := range parts {
-			if err := f.take(r, p); err != nil {
+			if err := f.addPart(r, p); err != nil {
 				return "", err
 			}
 		}
@@ -113,21 +118,23 @@ func (s *Set) follow(args []string) (root string, _ error) {
 	}
 	f.keepOneCluster()
 	f.merge(args)
-	for why, names := range s.passed {
-		s.passed[why] = slices.DeleteFunc(names, func(name string) bool { return f.covered[resolved(name)] })
+	for why, names := range s.skippedByReason {
+		s.skippedByReason[why] = slices.DeleteFunc(names, func(name string) bool { return f.covered[realPath(name)] })
 	}
 	maps.Copy(s.used, f.covered)
 	return f.root, nil
 }
 
-// findRoot finds the git repository of the first argument that is a path. Without one, a directory is its own root.
+// findRoot sets f.root and f.remotes from the git repository of the first argument that is an existing path. Outside a
+// repository, the root is that argument's directory. It returns false if no argument is a path.
 func (f *follower) findRoot(args []string) bool {
 	for _, arg := range args {
 		info, err := os.Stat(arg)
 		if err != nil {
 			continue
 		}
-		if f.root = resolved(arg); !info.IsDir() {
+		f.root = realPath(arg)
+		if !info.IsDir() {
 			f.root = filepath.Dir(f.root)
 		}
 		if len(f.copies) > 0 {
@@ -137,7 +144,7 @@ func (f *follower) findRoot(args []string) bool {
 		} else if top, err := gitOutput(f.root, "rev-parse", "--show-toplevel"); err == nil {
 			f.root = filepath.FromSlash(top)
 		}
-		remotes, _ := gitOutput(cmp.Or(f.inWorkTree(f.root), f.root), "config", "--get-regexp", `^remote\..*\.url$`)
+		remotes, _ := gitOutput(cmp.Or(f.workTreePath(f.root), f.root), "config", "--get-regexp", `^remote\..*\.url$`)
 		for line := range strings.Lines(remotes) {
 			f.remotes = append(f.remotes, repositoryName(line))
 		}
@@ -146,7 +153,8 @@ func (f *follower) findRoot(args []string) bool {
 	return false
 }
 
-// repositoryName returns the last part of a URL, which forks and mirrors share.
+// repositoryName returns the last path element of a git URL, in lower case and without ".git". Forks and mirrors share
+// this name.
 func repositoryName(url string) string {
 	url = strings.TrimSuffix(strings.TrimRight(strings.ToLower(url), "/\n"), ".git")
 	return url[strings.LastIndexAny(url, "/: ")+1:]
@@ -155,20 +163,20 @@ func repositoryName(url string) string {
 func objectsIn(data []byte) (out []plan.Fields) {
 	for _, o := range reader.Read(data).Objects {
 		var fields plan.Fields
-		_ = json.Unmarshal(o.JSON, &fields) // the plan says what is wrong with it
+		_ = json.Unmarshal(o.JSON, &fields) // package plan reports malformed objects
 		out = append(out, fields)
 	}
 	return out
 }
 
-// index notes the objects of a file.
+// index adds the objects in m to f.objects, and queues the references among them in f.pending.
 func (f *follower) index(m lang.Manifest, origin, cluster string) {
 	for _, o := range objectsIn(m.Data) {
 		namespace := cmp.Or(o.Text("metadata", "namespace"), f.options.Release.Namespace, "default")
 		id := o.Text("kind") + " " + namespace + "/" + o.Text("metadata", "name")
 		group, _, _ := strings.Cut(o.Text("apiVersion"), "/")
 		f.objects[id] = o
-		if sources := referring[o.Text("kind")+" "+group]; sources != nil {
+		if sources := sourcesByKind[o.Text("kind")+" "+group]; sources != nil {
 			path := cmp.Or(o.Text("spec", "path"), o.Text("spec", "source", "path"))
 			to := cmp.Or(destination(o), cluster)
 			f.pending = append(f.pending, reference{o, id, namespace, m.Name, origin, path, to, sources})
@@ -176,7 +184,8 @@ func (f *follower) index(m lang.Manifest, origin, cluster string) {
 	}
 }
 
-// next returns a reference that no other one may still change. Releases come last, because any path may patch them.
+// next returns the pending reference to follow next. It prefers one that no other pending reference may still patch.
+// HelmReleases come last, because any path may patch them.
 func (f *follower) next() reference {
 	i := slices.IndexFunc(f.pending, func(r reference) bool {
 		return r.Text("kind") != "HelmRelease" && !slices.ContainsFunc(f.pending, func(other reference) bool {
@@ -187,8 +196,8 @@ func (f *follower) next() reference {
 	return f.pending[max(i, 0)]
 }
 
-// read renders all sources of a reference, or none.
-func (f *follower) read(r reference) (parts []*part, err error) {
+// renderReference renders all sources of r. If one of them fails, it returns only the error.
+func (f *follower) renderReference(r reference) (parts []*renderedSource, err error) {
 	files := []string{r.file}
 	for _, other := range f.pending {
 		if other.id == r.id && !reflect.DeepEqual(other.Map("spec"), r.Map("spec")) {
@@ -196,7 +205,7 @@ func (f *follower) read(r reference) (parts []*part, err error) {
 		}
 	}
 	if len(files) > 1 {
-		return nil, fmt.Errorf("the input has several environments; name one of them: %s", someOf(files))
+		return nil, fmt.Errorf("the input has several environments; name one of them: %s", summarizeNames(files))
 	}
 	sources, err := r.sources(f, r)
 	if err != nil {
@@ -212,23 +221,24 @@ func (f *follower) read(r reference) (parts []*part, err error) {
 	return parts, nil
 }
 
-// take adds a rendered source to the input.
-func (f *follower) take(r reference, p *part) error {
+// addPart adds p, a rendered source of r, to the input, and queues the references in it.
+func (f *follower) addPart(r reference, p *renderedSource) error {
 	name := f.shortPath(cmp.Or(p.dir, r.id))
 	for file := range p.Read {
-		if f.covered[file] = true; marksDirectory(filepath.ToSlash(file)) {
+		f.covered[file] = true
+		if isChartOrKustomizationFile(filepath.ToSlash(file)) {
 			f.covered[filepath.Dir(file)] = true
 		}
 	}
-	isSame := func(failed Failure) bool { return resolved(failed.Name) == p.dir }
-	if p.Skipped == nil { // a chart may have failed without its values
+	isSame := func(failed Failure) bool { return realPath(failed.Name) == p.dir }
+	if p.Skipped == nil { // the directory walk may have failed on this chart, because it lacked the values
 		f.Failed = slices.DeleteFunc(f.Failed, isSame)
 	} else if !slices.ContainsFunc(f.Failed, isSame) {
 		skipped := fmt.Errorf("%s: %s", name, p.describeSkipped())
 		f.Failed = append(f.Failed, Failure{name, skipped, true, p.namespaces()})
 	}
 	if p.Broken {
-		f.broken[r.id] = f.renamed(errors.New(p.describeSkipped()))
+		f.broken[r.id] = f.displayError(errors.New(p.describeSkipped()))
 	}
 	for _, name := range p.undefined {
 		f.Unread = append(f.Unread, finding.Finding{Check: finding.InputNotRead, Object: r.id, Key: name,
@@ -246,7 +256,8 @@ func (f *follower) take(r reference, p *part) error {
 		if err := f.budget.Spend(m.Data); err != nil {
 			return fmt.Errorf("%s: %w", m.Name, err)
 		}
-		f.applied, f.Unresolved[m.Name] = append(f.applied, appliedManifest{m, r}), p.unresolved
+		f.applied = append(f.applied, appliedManifest{m, r})
+		f.Unresolved[m.Name] = p.unresolved
 		f.index(m, "", r.cluster)
 	}
 	return nil
@@ -256,14 +267,14 @@ func objectKey(o plan.Fields) [4]string {
 	return [4]string{o.Text("apiVersion"), o.Text("kind"), o.Text("metadata", "namespace"), o.Text("metadata", "name")}
 }
 
-// own returns an error if another reference creates one of the same workloads or Services. Each would hide the other's
-// changes.
-func (f *follower) own(r reference, parts []*part) error {
+// claimObjects records r as the creator of the workloads and Services in parts. It fails if another reference creates
+// one of them too, because each would hide the other's changes.
+func (f *follower) claimObjects(r reference, parts []*renderedSource) error {
 	var all []byte
 	for _, p := range parts {
 		all = append(all, p.YAML...)
 	}
-	objects := slices.DeleteFunc(objectsIn(all), func(o plan.Fields) bool { return !isTarget(o) })
+	objects := slices.DeleteFunc(objectsIn(all), func(o plan.Fields) bool { return !isWorkloadOrService(o) })
 	for _, o := range objects {
 		if other := f.owners[objectKey(o)]; other != "" && other != r.id {
 			return fmt.Errorf("%s and %s both create %s %s; if they are for different clusters, name only one of them",
@@ -276,24 +287,25 @@ func (f *follower) own(r reference, parts []*part) error {
 	return nil
 }
 
-// isReferred reports whether a file is in a directory that a reference names, and not only in a base of it.
+// isReferred reports whether a reference has read file, and file is inside a directory that a reference names. That
+// excludes the files of bases elsewhere.
 func (f *follower) isReferred(file string) bool {
 	return f.covered[file] && slices.ContainsFunc(f.dirs, func(dir string) bool {
-		_, isInside := within(dir, file)
+		_, isInside := relativeInside(dir, file)
 		return isInside
 	})
 }
 
-// shortPath returns a path of the work tree relative to the working directory.
+// shortPath makes path relative to the working directory. It leaves a path in the copy of a revision unchanged.
 func (s *Set) shortPath(path string) string {
-	if relative, err := filepath.Rel(resolved("."), path); err == nil && s.inWorkTree(path) == "" {
+	if relative, err := filepath.Rel(realPath("."), path); err == nil && s.workTreePath(path) == "" {
 		return relative
 	}
 	return path
 }
 
-// merge puts what references have led to in the place of the same files. It also removes these objects from the
-// kustomizations that include them, such as one that lists all applications.
+// merge replaces the entries of f.Files that references have rendered again with the references' output. It also
+// removes those objects from the kustomizations that include them, such as one that lists all applications.
 func (f *follower) merge(args []string) {
 	applied := map[[4]string]bool{}
 	var manifests []lang.Manifest
@@ -311,8 +323,8 @@ func (f *follower) merge(args []string) {
 	}
 	f.Files = slices.DeleteFunc(f.Files, func(m lang.Manifest) bool { return f.covered[f.origins[m.Name]] })
 	for i, m := range f.Files {
-		made := f.kustomized[f.origins[m.Name]]
-		if made == nil || !slices.ContainsFunc(lists.Sorted(made.Read), f.isReferred) {
+		result := f.kustomized[f.origins[m.Name]]
+		if result == nil || !slices.ContainsFunc(lists.Sorted(result.Read), f.isReferred) {
 			continue
 		}
 		f.Files[i].Data = nil
@@ -334,19 +346,20 @@ func (f *follower) merge(args []string) {
 	f.Files = slices.Concat(stray, manifests, named)
 }
 
-// locate returns the real path of a file in the repository at a URL, which is "" if it is not known.
+// locate returns the real path of the file name in this repository. url is the repository that a reference names, or ""
+// if that is unknown. It fails if url is another repository, or if the file is missing or outside the root.
 func (f *follower) locate(url, name string) (string, error) {
 	if url != "" && f.remotes != nil && !slices.Contains(f.remotes, repositoryName(url)) {
 		return "", fmt.Errorf("its source is another repository, %s", repositoryName(url))
 	}
 	name = filepath.Join(".", name)
 	if len(f.copies) > 0 && filepath.IsLocal(name) {
-		if err := f.copies[0].need(filepath.ToSlash(name)); err != nil {
+		if err := f.copies[0].ensure(filepath.ToSlash(name)); err != nil {
 			return "", err
 		}
 	}
 	path, err := filepath.EvalSymlinks(filepath.Join(f.root, name))
-	if _, isInside := within(f.root, path); err != nil || !isInside {
+	if _, isInside := relativeInside(f.root, path); err != nil || !isInside {
 		return "", brokenError{fmt.Errorf("the repository has no %s", name)}
 	}
 	return path, nil

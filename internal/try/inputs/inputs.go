@@ -1,6 +1,8 @@
-// Package inputs finds the manifests that the arguments of a command name: files, all below a directory, what a
-// kustomization or a Helm chart makes, the same at a git revision, and the objects of a cluster. The page does not link
-// it.
+// Package inputs reads the manifests that a command's arguments name. An argument may be a file, a directory, a
+// kustomization or a Helm chart, either in the work tree or at a git revision, or it may be a live cluster. The package
+// can also follow the references of Flux and Argo CD. The web page does not link it.
+//
+// Start with Find in inputs.go. AtRevision and FromCluster are the other main entry points.
 package inputs
 
 import (
@@ -30,10 +32,11 @@ const (
 	StdinName = "stdin"
 )
 
-// Rendered follows the path of a chart or a kustomization in the name of its output.
+// Rendered is the suffix that is added to the path of a chart or a kustomization to name its rendered output.
 const Rendered = " (rendered)"
 
-// RenderedFrom returns the chart or the directory whose output has a name, or "" for a plain file.
+// RenderedFrom returns the path of the chart or directory from which the manifest called name was rendered, or "" for a
+// plain file.
 func RenderedFrom(name string) string {
 	if i := strings.LastIndex(name, strings.TrimSuffix(Rendered, ")")); i > 0 {
 		return name[:i]
@@ -41,69 +44,71 @@ func RenderedFrom(name string) string {
 	return ""
 }
 
-// Set is what was found.
+// Set holds the manifests that were read, and describes the parts of the input that were skipped or failed.
 type Set struct {
 	Files []lang.Manifest
-	// Left names what was passed over, and why.
+	// Left has messages for the user that list the skipped files and resources, with the reasons.
 	Left []string
-	// Unread are the manifests that may matter, and that could not be read.
+	// Unread has findings about manifests that may matter but could not be read.
 	Unread []finding.Finding
 	// Unchecked are the files that may become manifests, and that were not read or only in part.
 	Unchecked []plan.Unchecked
 	// AllPolicies is set if the files have all NetworkPolicies of the cluster that their Pods come from.
 	AllPolicies bool
 
-	// Charts is how many Helm charts were found for Options.Release.
+	// Charts is the number of Helm charts to which Options.Release applies.
 	Charts int
-	// NewValues are the files of values that a revision lacks.
+	// NewValues lists the values files that did not exist at the git revision. Their current content is used instead.
 	NewValues []string
 	// Failed are the parts that were not rendered, or not completely.
 	Failed []Failure
-	// Referred has, by ID, the objects of Flux and Argo CD that refer to manifests: nil if these were read, or else why
-	// they were not.
+	// Referred has the Flux and Argo CD objects that refer to manifests, by ID. The value is nil if the manifests were
+	// read, and otherwise the reason why they were not.
 	Referred map[string]error
 	// broken has the references that Flux or Argo CD could not render either.
 	broken map[string]error
-	// NamespaceLabels are those that Argo CD adds, by namespace.
+	// NamespaceLabels has the labels that Argo CD adds to each namespace.
 	NamespaceLabels map[string]plan.Fields
-	// Unresolved has the names of the Files in which some variables of Flux have no value.
+	// Unresolved is true for the names of the Files that were not fully rendered, because a Flux variable was not
+	// substituted or an Argo CD plugin was not run.
 	Unresolved map[string]bool
 
-	options Options
-	budget  reader.Budget
-	passed  map[string][]string // by why
-	order   []string
-	seen    map[string]bool // directories, which links may lead to again
-	// origins has, by the name of a file, its real path or that of its kustomization or chart. It lacks the files that
-	// references have led to.
+	options         Options
+	budget          reader.Budget
+	skippedByReason map[string][]string // the skipped paths
+	skipReasons     []string
+	seenDirs        map[string]bool // real paths, because symbolic links may lead to a directory twice
+	// origins maps the name of a manifest to its real path, or to the real path of its kustomization or chart. It lacks
+	// the manifests that were reached through references.
 	origins    map[string]string
-	kustomized map[string]*rendered // by directory
-	// used has the real paths of the files and charts that were read. unreadFiles has those of Unchecked, each with
-	// the reference that it belongs to, or "".
+	kustomized map[string]*renderResult // by directory
+	// used is the set of real paths of the files and charts that were read. unreadFiles maps the path of each file for
+	// Unchecked to the ID of the reference that it belongs to, or to "".
 	used        map[string]bool
 	unreadFiles map[string]string
 	copies      []*revisionCopy
-	pulled      map[string]error // by the path of the archive
+	pullResults map[string]error // by the path of the archive
 }
 
-// Options say how the input is rendered.
+// Options configures how the input is rendered.
 type Options struct {
-	// Release is for the charts that the arguments name or contain. ValueFiles are read into it.
+	// Release configures the charts that the arguments name or contain. The files in ValueFiles are added to its
+	// values.
 	Release    Release
 	ValueFiles []string
-	// UsualAPIs tells Helm that the cluster has widespread custom resources.
+	// UsualAPIs tells Helm that the cluster serves common APIs, such as ServiceMonitor and HTTPRoute.
 	UsualAPIs bool
-	// Repository follows the references of Flux and Argo CD, and goes on after a part that cannot be rendered. The
-	// caller must then report Set.Failed.
+	// Repository enables following the references of Flux and Argo CD, and continuing after a part that cannot be
+	// rendered. The caller must then report Set.Failed.
 	Repository bool
-	// ChartDirectory has remote charts. With Pull, the user's helm downloads those that it lacks into it.
+	// ChartDirectory is where remote charts are looked up. With Pull, the user's helm downloads missing charts into it.
 	ChartDirectory string
 	Pull           bool
-	// root is the directory in which references are resolved, if git must not decide that.
+	// root, if set, is the directory in which references are resolved, instead of the top of the git work tree.
 	root string
 }
 
-// Find reads what the arguments name.
+// Find reads and renders the manifests that args name. The argument "-" reads from stdin.
 func Find(args []string, stdin io.Reader, o Options) (*Set, error) {
 	s := newSet(o)
 	for _, name := range o.ValueFiles {
@@ -112,7 +117,7 @@ func Find(args []string, stdin io.Reader, o Options) (*Set, error) {
 		}
 	}
 	for _, path := range args {
-		if err := s.argument(path, stdin); err != nil {
+		if err := s.readArgument(path, stdin); err != nil {
 			return nil, err
 		}
 	}
@@ -120,9 +125,9 @@ func Find(args []string, stdin io.Reader, o Options) (*Set, error) {
 }
 
 func newSet(o Options) *Set {
-	return &Set{options: o, passed: map[string][]string{}, seen: map[string]bool{},
-		origins: map[string]string{}, kustomized: map[string]*rendered{}, Referred: map[string]error{},
-		Unresolved: map[string]bool{}, broken: map[string]error{}, pulled: map[string]error{},
+	return &Set{options: o, skippedByReason: map[string][]string{}, seenDirs: map[string]bool{},
+		origins: map[string]string{}, kustomized: map[string]*renderResult{}, Referred: map[string]error{},
+		Unresolved: map[string]bool{}, broken: map[string]error{}, pullResults: map[string]error{},
 		used: map[string]bool{}, unreadFiles: map[string]string{}, NamespaceLabels: map[string]plan.Fields{}}
 }
 
@@ -130,13 +135,13 @@ func newSet(o Options) *Set {
 type Failure struct {
 	Name string
 	Err  error
-	// Tolerated is set if only a reference leads to the part, so that the arguments themselves are valid.
+	// Tolerated is set if the part was reached only through a reference, so that the arguments themselves are valid.
 	Tolerated bool
-	// Namespaces are those in which the part may create objects, or nil if that is not known.
+	// Namespaces are the namespaces in which the part may create objects, or nil if they are not known.
 	Namespaces []string
 }
 
-// brokenError is a mistake in the input, as opposed to something that only this program cannot render.
+// brokenError marks a mistake in the input, as opposed to a limitation of this program's rendering.
 type brokenError struct{ error }
 
 func isBroken(err error) bool {
@@ -144,7 +149,8 @@ func isBroken(err error) bool {
 	return is
 }
 
-// BrokenSince returns the mistakes behind the references that are new, or that an earlier version could render.
+// BrokenSince returns an error for each Flux or Argo CD reference that a mistake in the input breaks, if the reference
+// is new or could be rendered in earlier.
 func (s *Set) BrokenSince(earlier *Set) (errs []error) {
 	for _, id := range lists.Sorted(s.broken) {
 		switch err, had := earlier.Referred[id]; {
@@ -157,7 +163,8 @@ func (s *Set) BrokenSince(earlier *Set) (errs []error) {
 	return errs
 }
 
-// fail notes that a part was not rendered. It returns the error if that ends the reading.
+// fail handles a part that could not be rendered. With Options.Repository it records the failure and returns nil;
+// otherwise it returns err.
 func (s *Set) fail(path string, err error) error {
 	if !s.options.Repository {
 		return err
@@ -166,10 +173,11 @@ func (s *Set) fail(path string, err error) error {
 	return nil
 }
 
-// finish follows the references in what the arguments have led to.
+// finish completes s after all arguments were read. With Options.Repository it follows references and finds the
+// unchecked files. It fails if some part failed and no manifest was read.
 func (s *Set) finish(args []string) error {
 	if s.options.Repository {
-		root, err := s.follow(args)
+		root, err := s.followReferences(args)
 		if err != nil {
 			return err
 		}
@@ -179,29 +187,31 @@ func (s *Set) finish(args []string) error {
 		return s.Failed[0].Err
 	}
 	for i, f := range s.Failed {
-		s.Failed[i].Name, s.Failed[i].Err = s.shown(f.Name), s.renamed(f.Err)
+		s.Failed[i].Name, s.Failed[i].Err = s.displayPaths(f.Name), s.displayError(f.Err)
 	}
-	s.sayPassed()
+	s.describeSkippedPaths()
 	return nil
 }
 
-func (s *Set) sayPassed() {
-	for _, why := range s.order {
-		if len(s.passed[why]) == 0 {
+func (s *Set) describeSkippedPaths() {
+	for _, why := range s.skipReasons {
+		if len(s.skippedByReason[why]) == 0 {
 			continue
 		}
-		s.Left = append(s.Left, s.shown(fmt.Sprintf("%s (not read: %s)", someOf(s.passed[why]), why)))
+		message := fmt.Sprintf("%s (not read: %s)", summarizeNames(s.skippedByReason[why]), why)
+		s.Left = append(s.Left, s.displayPaths(message))
 	}
 }
 
-// unread returns the finding about a part of the input. The key is the same in another version of the input.
-func unread(what, key, why string) finding.Finding {
+// unreadFinding returns a finding that says that what was not read, and why. The base name of key identifies the
+// finding across versions of the input.
+func unreadFinding(what, key, why string) finding.Finding {
 	return finding.Finding{Check: finding.InputNotRead, Key: filepath.Base(key),
 		Text: plain.Line(fmt.Sprintf("%s was not read: %s", filepath.ToSlash(what), why))}
 }
 
-// someOf lists the first names, and says how many more there are.
-func someOf(names []string) string {
+// summarizeNames joins the first ten names, and adds the number of the remaining ones.
+func summarizeNames(names []string) string {
 	const shown = 10
 	if len(names) > shown {
 		return fmt.Sprintf("%s, and %d more", strings.Join(names[:shown], ", "), len(names)-shown)
@@ -211,7 +221,7 @@ func someOf(names []string) string {
 
 var errNoManifest = errors.New("found no manifest in the directory, allowed: files named *.yaml, *.yml or *.json")
 
-func (s *Set) argument(path string, stdin io.Reader) error {
+func (s *Set) readArgument(path string, stdin io.Reader) error {
 	if path == Stdin {
 		data, err := reader.All(stdin)
 		if err != nil {
@@ -220,14 +230,14 @@ func (s *Set) argument(path string, stdin io.Reader) error {
 		return s.add(StdinName, data)
 	}
 	if IsServed(path) {
-		return s.served(path)
+		return s.readFromServe(path)
 	}
 	info, err := os.Stat(path)
 	switch base := filepath.Base(path); {
-	case err == nil && !info.IsDir() && (base == chartFile || slices.Contains(kustomizations, base)):
+	case err == nil && !info.IsDir() && (base == chartFile || slices.Contains(kustomizationNames, base)):
 		path = filepath.Dir(path)
 	case err == nil && !info.IsDir() && strings.HasSuffix(base, ".tgz"):
-		return s.chart(path)
+		return s.readChart(path)
 	case err != nil || !info.IsDir():
 		data, err := ReadFile(path)
 		if err != nil {
@@ -237,24 +247,24 @@ func (s *Set) argument(path string, stdin io.Reader) error {
 	}
 	switch {
 	case kustomizationIn(path) != "":
-		return s.kustomization(path)
+		return s.readKustomization(path)
 	case isChart(path):
-		return s.chart(path)
+		return s.readChart(path)
 	}
 	before := len(s.Files) + len(s.Failed)
 	var below []string
-	if err := s.directory(path, &below); err != nil {
+	if err := s.readDirectory(path, &below); err != nil {
 		return err
 	}
-	if err := s.overlays(below); err != nil {
+	if err := s.readOverlays(below); err != nil {
 		return err
 	}
 	if len(s.Files)+len(s.Failed) > before {
 		return nil
 	}
 	text := ""
-	for _, why := range s.order {
-		text += fmt.Sprintf("\n%s: %s", s.passed[why][0], why)
+	for _, why := range s.skipReasons {
+		text += fmt.Sprintf("\n%s: %s", s.skippedByReason[why][0], why)
 	}
 	return fmt.Errorf("%s: %w%s", path, errNoManifest, text)
 }
@@ -263,76 +273,80 @@ func (s *Set) add(name string, data []byte) error {
 	if err := s.budget.Spend(data); err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
-	s.origins[filepath.ToSlash(name)] = resolved(strings.TrimSuffix(name, Rendered))
-	s.used[resolved(name)] = true
+	s.origins[filepath.ToSlash(name)] = realPath(strings.TrimSuffix(name, Rendered))
+	s.used[realPath(name)] = true
 	s.Files = append(s.Files, lang.Manifest{Name: filepath.ToSlash(name), Data: data})
 	return nil
 }
 
-func (s *Set) pass(path, why string) {
-	if s.passed[why] == nil {
-		s.order = append(s.order, why)
+func (s *Set) skip(path, why string) {
+	if s.skippedByReason[why] == nil {
+		s.skipReasons = append(s.skipReasons, why)
 	}
-	s.passed[why] = append(s.passed[why], plain.Line(filepath.ToSlash(path)))
+	s.skippedByReason[why] = append(s.skippedByReason[why], plain.Line(filepath.ToSlash(path)))
 }
 
-// header is how most Kubernetes objects begin a line.
-var header = regexp.MustCompile(`(?m)^apiVersion:`)
+// apiVersionLine matches a line that starts with "apiVersion:", which most manifests have.
+var apiVersionLine = regexp.MustCompile(`(?m)^apiVersion:`)
 
-// hasObjects tells manifests from the values of a chart or the settings of a tool. What cannot be read may be one.
+// hasObjects reports whether data looks like Kubernetes manifests, rather than a chart's values or a tool's settings. A
+// malformed file counts if it mentions apiVersion.
 func hasObjects(data []byte) bool {
 	text := reader.Text(data)
-	if header.Match(text) {
+	if apiVersionLine.Match(text) {
 		return true
 	}
 	f := reader.Read(text)
-	return len(f.Errors) > 0 && bytes.Contains(text, []byte("apiVersion")) ||
+	return (len(f.Errors) > 0 && bytes.Contains(text, []byte("apiVersion"))) ||
 		slices.ContainsFunc(f.Objects, func(o reader.Object) bool {
 			var has struct{ APIVersion, Kind, Metadata any }
-			_ = json.Unmarshal(o.JSON, &has) // what is no map has none of them
-			return has.APIVersion != nil || has.Kind != nil && has.Metadata != nil
+			_ = json.Unmarshal(o.JSON, &has) // a document that is not a map leaves all fields nil
+			return has.APIVersion != nil || (has.Kind != nil && has.Metadata != nil)
 		})
 }
 
-// directory reads the manifests of a directory and of those below it. It leaves kustomizations for later.
-func (s *Set) directory(dir string, kustomized *[]string) error {
+// readDirectory reads the manifests and charts in dir and its subdirectories. It does not render kustomizations, but
+// appends their directories to kustomized.
+func (s *Set) readDirectory(dir string, kustomized *[]string) error {
 	real, err := filepath.EvalSymlinks(dir)
-	if real, _ = filepath.Abs(real); err != nil || s.seen[real] {
+	real, _ = filepath.Abs(real)
+	if err != nil || s.seenDirs[real] {
 		return err
 	}
-	s.seen[real] = true
+	s.seenDirs[real] = true
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return err
 	}
 	for _, e := range entries {
-		path, name := filepath.Join(dir, e.Name()), e.Name()
+		path := filepath.Join(dir, e.Name())
+		name := e.Name()
 		var info fs.FileInfo
 		switch info, err = os.Stat(path); {
 		case name == ".git":
 			err = nil
 		case err != nil && !isManifestName(name):
-			s.pass(path, "it leads nowhere")
+			s.skip(path, "it leads nowhere")
 			err = nil
 		case err != nil:
 		case strings.HasPrefix(name, ".") || name == "node_modules":
-			s.pass(path, "hidden, or of a tool")
+			s.skip(path, "hidden, or of a tool")
 		case info.IsDir() && kustomizationIn(path) != "":
 			*kustomized = append(*kustomized, path)
 		case info.IsDir() && isLibrary(path):
-			s.pass(path, "a library chart")
+			s.skip(path, "a library chart")
 		case info.IsDir() && isChart(path):
-			if err = s.chart(path); errors.Is(err, errNoHelm) {
-				s.pass(path, "a Helm chart, and helm is not installed: "+s.helmLine(path))
-				s.Unread = append(s.Unread, unread(s.shown(path), path, "helm is not installed"))
+			if err = s.readChart(path); errors.Is(err, errNoHelm) {
+				s.skip(path, "a Helm chart, and helm is not installed: "+s.helmCommandLine(path))
+				s.Unread = append(s.Unread, unreadFinding(s.displayPaths(path), path, "helm is not installed"))
 				err = nil
 			}
 		case info.IsDir():
-			err = s.directory(path, kustomized)
+			err = s.readDirectory(path, kustomized)
 		case !isManifestName(name) || !info.Mode().IsRegular():
-			s.pass(path, "not named *.yaml, *.yml or *.json")
+			s.skip(path, "not named *.yaml, *.yml or *.json")
 		default:
-			err = s.file(path)
+			err = s.readManifestFile(path)
 		}
 		if err != nil {
 			return err
@@ -345,13 +359,13 @@ func isManifestName(name string) bool {
 	return slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(name)))
 }
 
-func (s *Set) file(path string) error {
+func (s *Set) readManifestFile(path string) error {
 	data, err := reader.ReadFile(path)
 	if err != nil {
 		return err
 	}
 	if !hasObjects(data) {
-		s.pass(path, "no Kubernetes object in it")
+		s.skip(path, "no Kubernetes object in it")
 		// The file's size does not count, because it is not kept. But its aliases were expanded to look for objects.
 		if err := s.budget.SpendAliases(data); err != nil {
 			return fmt.Errorf("%s: %w", path, err)

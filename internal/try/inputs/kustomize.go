@@ -20,11 +20,11 @@ import (
 	"towtank/scenarios/lang"
 )
 
-var kustomizations = []string{"kustomization.yaml", "kustomization.yml", "Kustomization"}
+var kustomizationNames = []string{"kustomization.yaml", "kustomization.yml", "Kustomization"}
 
-// kustomizationIn returns the file that makes a directory a kustomization, "" if there is none.
+// kustomizationIn returns the path of the kustomization file in dir, or "" if there is none.
 func kustomizationIn(dir string) string {
-	for _, name := range kustomizations {
+	for _, name := range kustomizationNames {
 		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
 			return filepath.Join(dir, name)
 		}
@@ -32,55 +32,57 @@ func kustomizationIn(dir string) string {
 	return ""
 }
 
-// kustomization reads one that the arguments name or contain.
-func (s *Set) kustomization(dir string) error {
-	made, err := s.kustomize(dir, nil)
+// readKustomization renders the kustomization in dir, and adds the output to s.Files.
+func (s *Set) readKustomization(dir string) error {
+	result, err := s.kustomize(dir, nil)
 	if err != nil {
-		if err = fmt.Errorf("%s: %w", dir, err); s.inWorkTree(dir) == "" {
+		if err = fmt.Errorf("%s: %w", dir, err); s.workTreePath(dir) == "" {
 			err = fmt.Errorf("%w\nwhat kubectl makes of it is read, too: kubectl kustomize %s | towtank try -", err,
 				plain.Word(dir))
 		}
-		if err := s.fail(dir, err); err != nil || made == nil || len(made.YAML) == 0 {
+		if err := s.fail(dir, err); err != nil || result == nil || len(result.YAML) == 0 {
 			return err
 		}
-		s.Failed[len(s.Failed)-1].Namespaces = made.namespaces()
+		s.Failed[len(s.Failed)-1].Namespaces = result.namespaces()
 	}
-	s.unlisted(made.Read)
-	return s.add(dir+Rendered, made.YAML)
+	s.recordUnlisted(result.Read)
+	return s.add(dir+Rendered, result.YAML)
 }
 
-// kustomize renders a directory, as kubectl kustomize does after an edit, which may be nil. No resource is fetched, and
-// no plugin runs. If only some entries are missing, it returns the rest together with an error.
-func (s *Set) kustomize(dir string, edit plan.Fields) (*rendered, error) {
-	absolute := resolved(dir) // kustomize treats some relative paths as git URLs
-	made := s.kustomized[absolute]
-	if made == nil || len(edit) > 0 {
+// kustomize renders dir like kubectl kustomize, after merging edit, which may be nil, into its kustomization. It
+// fetches no resource and runs no plugin. If only some entries had to be skipped, it returns the partial result
+// together with an error.
+func (s *Set) kustomize(dir string, edit plan.Fields) (*renderResult, error) {
+	absolute := realPath(dir) // kustomize treats some relative paths as git URLs
+	result := s.kustomized[absolute]
+	if result == nil || len(edit) > 0 {
 		var err error
 		for _, name := range append(edit.Texts("components"), ".") {
-			_, tooMany := (&counter{known: map[string]int{}}).of(filepath.Join(dir, name))
+			_, tooMany := (&includeCounter{countByPath: map[string]int{}}).count(filepath.Join(dir, name))
 			err = cmp.Or(err, tooMany)
 		}
 		if err == nil {
-			made, err = s.render(absolute, edit)
+			result, err = s.runRenderer(absolute, edit)
 		}
 		if err != nil {
 			return nil, err
 		}
-		if maps.Copy(s.used, made.Read); len(edit) == 0 {
-			s.kustomized[absolute] = made
+		maps.Copy(s.used, result.Read)
+		if len(edit) == 0 {
+			s.kustomized[absolute] = result
 		}
 	}
-	if made.Skipped != nil {
-		return made, errors.New(made.describeSkipped())
+	if result.Skipped != nil {
+		return result, errors.New(result.describeSkipped())
 	}
-	return made, nil
+	return result, nil
 }
 
 // includedBy returns the entries of a kustomization that may be other kustomizations.
 func includedBy(kustomization []byte) []string {
 	var k struct{ Resources, Bases, Components, Generators, Transformers, Validators []string }
 	for _, o := range reader.Read(kustomization).Objects {
-		_ = yaml.Unmarshal(o.JSON, &k) // kustomize says what is wrong with it
+		_ = yaml.Unmarshal(o.JSON, &k) // kustomize reports any error
 		break
 	}
 	all := slices.Concat(k.Resources, k.Bases, k.Components, k.Generators, k.Transformers, k.Validators)
@@ -93,24 +95,26 @@ const maxIncluded = 10_000
 
 const nothingFetched = "nothing is fetched here"
 
-// remoteName matches the usual URLs. The renderer skips these, and cannot fetch any others.
+// remoteName matches the common forms of URLs. The renderer skips entries that match, and fails on any other URL,
+// because it cannot fetch.
 var remoteName = regexp.MustCompile(`(?i)^(git::|[a-z][a-z0-9+]*://|[\w.-]+@[\w.-]+[:/]|github\.com[:/])`)
 
-// counter counts the objects and kustomizations that a kustomization includes.
-type counter struct {
-	known  map[string]int // by file or directory
-	budget reader.Budget
+// includeCounter counts the objects and kustomizations that a kustomization includes.
+type includeCounter struct {
+	countByPath map[string]int // by file or directory
+	budget      reader.Budget
 }
 
-// of counts what a path includes, without rendering it. Kustomize reports missing files and cycles.
-func (c *counter) of(path string) (int, error) {
+// count returns the number of objects and kustomizations that path includes, without rendering it. It fails above
+// maxIncluded. It leaves missing files and cycles for kustomize to report.
+func (c *includeCounter) count(path string) (int, error) {
 	if real, err := filepath.EvalSymlinks(path); err == nil {
 		path = real
 	}
-	if n, ok := c.known[path]; ok {
+	if n, ok := c.countByPath[path]; ok {
 		return n, nil
 	}
-	c.known[path] = 1
+	c.countByPath[path] = 1
 	file := cmp.Or(kustomizationIn(path), path)
 	if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() {
 		return 1, nil
@@ -123,35 +127,38 @@ func (c *counter) of(path string) (int, error) {
 		return 0, fmt.Errorf("%s: %w", file, err)
 	}
 	if file == path {
-		c.known[path] = max(1, len(reader.Read(data).Objects))
-		return c.known[path], nil
+		c.countByPath[path] = max(1, len(reader.Read(data).Objects))
+		return c.countByPath[path], nil
 	}
 	n := 1
 	for _, name := range includedBy(data) {
-		more, err := c.of(filepath.Join(path, name))
+		more, err := c.count(filepath.Join(path, name))
 		if err != nil {
 			return 0, err
 		}
-		if n += more; n > maxIncluded {
+		n += more
+		if n > maxIncluded {
 			return 0, fmt.Errorf("%s: with %s it includes %d objects and kustomizations, allowed: at most %d", file,
 				name, n, maxIncluded)
 		}
 	}
-	c.known[path] = n
+	c.countByPath[path] = n
 	return n, nil
 }
 
-// unlisted names the manifests that are beside a kustomization, or below it, and that it did not read.
-func (s *Set) unlisted(read map[string]bool) {
+// recordUnlisted records as skipped the manifests that are in or below a kustomization's directory, but are not in
+// read, the set of files that rendering has read.
+func (s *Set) recordUnlisted(read map[string]bool) {
 	here, _ := os.Getwd()
 	for _, file := range slices.Sorted(maps.Keys(read)) {
-		if !read[file] || !slices.Contains(kustomizations, filepath.Base(file)) {
+		if !read[file] || !slices.Contains(kustomizationNames, filepath.Base(file)) {
 			continue
 		}
 		root := filepath.Dir(file)
-		_ = filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error { // it only looks
+		// errors are ignored, because the result is only informative
+		_ = filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
 			name, _ := filepath.Rel(here, path)
-			if s.inWorkTree(path) != "" {
+			if s.workTreePath(path) != "" {
 				name = path
 			}
 			switch {
@@ -159,16 +166,16 @@ func (s *Set) unlisted(read map[string]bool) {
 			case e.IsDir() && (strings.HasPrefix(e.Name(), ".") || read[kustomizationIn(path)] || read[path]):
 				return fs.SkipDir
 			case !e.IsDir() && isManifestName(path) && !read[path]:
-				s.pass(cmp.Or(name, path), "its kustomization does not list it")
+				s.skip(cmp.Or(name, path), "its kustomization does not list it")
 			}
 			return nil
 		})
 	}
 }
 
-// overlays renders the kustomizations below a directory, but for those that another one builds on. Several that build
-// on the same one are alternatives, of which the user has to name one.
-func (s *Set) overlays(dirs []string) error {
+// readOverlays renders the kustomizations in dirs, except for components and those that another one builds on. It fails
+// if two of them build on the same base, because they are then alternatives and the user must choose one.
+func (s *Set) readOverlays(dirs []string) error {
 	usedBy := map[string]string{}
 	var tops []string
 	for _, dir := range dirs {
@@ -181,7 +188,7 @@ func (s *Set) overlays(dirs []string) error {
 			return err
 		}
 		for _, o := range reader.Read(data).Objects {
-			_ = yaml.Unmarshal(o.JSON, &k) // kustomize says what is wrong with it
+			_ = yaml.Unmarshal(o.JSON, &k) // kustomize reports any error
 		}
 		for _, name := range slices.Concat(k.Resources, k.Bases, k.Components) {
 			path := filepath.Join(dir, name)
@@ -194,7 +201,7 @@ func (s *Set) overlays(dirs []string) error {
 			tops = append(tops, dir)
 		}
 	}
-	// What a kustomization names beside itself is a part of it, too.
+	// A plain file that a kustomization lists is part of its output, so do not keep it separately.
 	files := s.Files[:0]
 	for _, f := range s.Files {
 		if usedBy[filepath.FromSlash(f.Name)] == "" {
@@ -206,27 +213,27 @@ func (s *Set) overlays(dirs []string) error {
 		switch {
 		case usedBy[dir] != "":
 		case !slices.Contains(tops, dir):
-			s.pass(dir, "a component that no kustomization uses")
+			s.skip(dir, "a component that no kustomization uses")
 		default:
-			if err := s.kustomization(dir); err != nil {
+			if err := s.readKustomization(dir); err != nil {
 				return err
 			}
 		}
 	}
 	// A chart in helmCharts counts only with the values that it gets there.
 	for _, dir := range tops {
-		if made := s.kustomized[resolved(dir)]; made != nil {
-			s.dropCharts(made.Read)
+		if result := s.kustomized[realPath(dir)]; result != nil {
+			s.dropCharts(result.Read)
 		}
 	}
 	return nil
 }
 
-// dropCharts removes what the walk through the directories has made of some charts.
+// dropCharts removes the output and the failures that the directory walk recorded for the charts in paths.
 func (s *Set) dropCharts(paths map[string]bool) {
 	before := len(s.Files) + len(s.Failed)
 	isDropped := func(path string) bool { return paths[path] && isChart(path) }
 	s.Files = slices.DeleteFunc(s.Files, func(m lang.Manifest) bool { return isDropped(s.origins[m.Name]) })
-	s.Failed = slices.DeleteFunc(s.Failed, func(f Failure) bool { return isDropped(resolved(f.Name)) })
+	s.Failed = slices.DeleteFunc(s.Failed, func(f Failure) bool { return isDropped(realPath(f.Name)) })
 	s.Charts = max(0, s.Charts-before+len(s.Files)+len(s.Failed))
 }

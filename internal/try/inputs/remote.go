@@ -23,8 +23,10 @@ var (
 	exactVersion = regexp.MustCompile(`^v?\d+\.\d+\.\d+([-+][\w.+-]+)?$`)
 )
 
-// stored returns where Options.Pull keeps a chart. Two repositories may have different charts of the same name.
-func (c remoteChart) stored() string {
+// cachePath returns the path, relative to Options.ChartDirectory, at which a pulled chart is stored. It includes the
+// repository, because two repositories may have different charts of the same name. It is "" if the repository is not an
+// http, https or oci URL.
+func (c remoteChart) cachePath() string {
 	u, err := url.Parse(c.repository)
 	if err != nil || u.Host == "" || !slices.Contains([]string{"http", "https", "oci"}, u.Scheme) {
 		return ""
@@ -33,11 +35,13 @@ func (c remoteChart) stored() string {
 	return filepath.Join(repository, c.name+"-"+url.QueryEscape(c.version)+".tgz")
 }
 
-// findChart returns the path of a remote chart. Only Options.Pull lets it download one. wrappers are the paths of the
-// chart that depends on it, which often has the same name.
+// findChart returns the local path of the remote chart c. It looks in Options.ChartDirectory, and downloads the chart
+// only with Options.Pull. It never returns one of wrappers, the paths of the chart that depends on c, which often has
+// the same name.
 func (s *Set) findChart(c remoteChart, wrappers ...string) (string, error) {
 	if dir, name := path.Split(c.name); dir != "" {
-		c.repository, c.name = strings.TrimSuffix(c.repository, "/")+"/"+strings.TrimSuffix(dir, "/"), name
+		c.repository = strings.TrimSuffix(c.repository, "/") + "/" + strings.TrimSuffix(dir, "/")
+		c.name = name
 	}
 	if !chartName.MatchString(c.name) {
 		return "", fmt.Errorf("found the chart name %q, allowed: letters, digits, -, _ and dots", c.name)
@@ -45,39 +49,39 @@ func (s *Set) findChart(c remoteChart, wrappers ...string) (string, error) {
 	dir := s.options.ChartDirectory
 	files := []string{c.name + "-" + c.version + ".tgz", c.name}
 	if exactVersion.MatchString(c.version) || !s.options.Pull { // a range may have a newer chart by now
-		files = slices.Insert(files, 0, c.stored())
+		files = slices.Insert(files, 0, c.cachePath())
 	}
 	for _, file := range files {
 		if dir == "" || !filepath.IsLocal(file) {
 			continue
 		}
-		for _, at := range []string{s.atRevision(filepath.Join(dir, file)), filepath.Join(dir, file)} {
+		for _, at := range []string{s.pathAtRevision(filepath.Join(dir, file)), filepath.Join(dir, file)} {
 			info, err := os.Stat(at)
-			if err == nil && (!info.IsDir() || isChart(at) && !slices.Contains(wrappers, resolved(at))) {
-				return resolved(at), nil
+			if err == nil && (!info.IsDir() || (isChart(at) && !slices.Contains(wrappers, realPath(at)))) {
+				return realPath(at), nil
 			}
 		}
 	}
 	switch {
 	case !s.options.Pull:
 		return "", fmt.Errorf("the chart %s is remote; add --pull or --charts", c)
-	case c.stored() == "":
+	case c.cachePath() == "":
 		return "", fmt.Errorf("the input has no http, https or oci URL for the chart %s; name a directory that has "+
 			"it with --charts", c)
 	}
-	to := resolved(filepath.Join(dir, c.stored()))
-	err, tried := s.pulled[to]
+	to := realPath(filepath.Join(dir, c.cachePath()))
+	err, tried := s.pullResults[to]
 	if !tried {
 		if err = pull(c, to); err != nil {
 			err = fmt.Errorf("cannot pull the chart %s: %w", c, err)
 			s.Failed = append(s.Failed, Failure{Name: c.String(), Err: err})
 		}
-		s.pulled[to] = err
+		s.pullResults[to] = err
 	}
-	return resolved(to), err
+	return realPath(to), err
 }
 
-// pull has the user's helm download a chart, with the user's credentials and proxy.
+// pull runs the user's helm, with the user's credentials and proxy, to download c into the file to.
 func pull(c remoteChart, to string) error {
 	helm, err := exec.LookPath("helm")
 	if err != nil {
@@ -98,8 +102,8 @@ func pull(c remoteChart, to string) error {
 		args = append(args, "--repo="+c.repository, c.name)
 	}
 	command := exec.Command(helm, args...)
-	if said, err := command.CombinedOutput(); err != nil {
-		return fmt.Errorf("helm pull: %w: %s", err, strings.TrimSpace(string(said)))
+	if output, err := command.CombinedOutput(); err != nil {
+		return fmt.Errorf("helm pull: %w: %s", err, strings.TrimSpace(string(output)))
 	}
 	archives, err := os.ReadDir(scratch)
 	if err != nil || len(archives) != 1 {

@@ -27,7 +27,8 @@ import (
 // fields may become a URL through a patch. It reaches the network in two ways: through http.DefaultTransport, and by
 // running git from the PATH. The renderer has neither. It can also be stopped when it needs too much memory.
 
-// rendererVariable names the directory to render.
+// rendererVariable is the environment variable that starts a process as the renderer. Its value is the directory to
+// render.
 const rendererVariable = "TOWTANK_INTERNAL_KUSTOMIZE"
 
 // The renderer may use baseMemory, and memoryPerByte for each byte of its files, up to maxMemory.
@@ -37,56 +38,61 @@ const (
 	maxMemory     = 2 << 30
 )
 
-// rendered is the answer of the renderer.
-type rendered struct {
+// renderResult is the output of rendering a kustomization, which the renderer process sends to its parent.
+type renderResult struct {
 	YAML  []byte
 	Read  map[string]bool // the files that were read, by their absolute paths
 	Error string
 	// Mistake is set if kustomize itself would fail with that error.
 	Mistake bool
-	// Skipped are the entries that YAML lacks. Broken is set if kustomize itself would fail on one of them.
+	// Skipped describes the kustomization entries that are missing from YAML. Broken is set if kustomize itself would
+	// fail on one of them.
 	Skipped []string
 	Broken  bool
-	// Chart is set if this is no answer yet, but a request that waits for a chartReply.
+	// Chart is set if this message is not the result yet, but a request to which the parent must send a chartReply.
 	Chart *chartRequest
 }
 
-func (r *rendered) describeSkipped() string {
-	return "it is read without " + someOf(r.Skipped)
+func (r *renderResult) describeSkipped() string {
+	return "it is read without " + summarizeNames(r.Skipped)
 }
 
-// render starts the renderer for an absolute path. edit is merged into the directory's kustomization, and may be nil.
-func (s *Set) render(dir string, edit plan.Fields) (*rendered, error) {
+// runRenderer renders the kustomization in the absolute path dir in a renderer process, and serves that process's chart
+// requests. edit is merged into the kustomization, and may be nil.
+func (s *Set) runRenderer(dir string, edit plan.Fields) (*renderResult, error) {
 	command, err := rendererCommand()
 	if err != nil {
 		return nil, err
 	}
-	var said bytes.Buffer
-	command.Env, command.Stderr = append(command.Env, rendererVariable+"="+dir), &said
+	var stderr bytes.Buffer
+	command.Env = append(command.Env, rendererVariable+"="+dir)
+	command.Stderr = &stderr
 	in, errIn := command.StdinPipe() // it is closed if this process dies
 	out, errOut := command.StdoutPipe()
 	if err := cmp.Or(errIn, errOut, command.Start()); err != nil {
 		return nil, err
 	}
-	r, from, to := &rendered{}, gob.NewDecoder(out), gob.NewEncoder(in)
+	r := &renderResult{}
+	from := gob.NewDecoder(out)
+	to := gob.NewEncoder(in)
 	text, _ := json.Marshal(edit) // it came from JSON
-	_ = to.Encode(text)           // if the renderer has ended, there is no answer
+	_ = to.Encode(text)           // if the renderer has exited, Decode fails
 	for err = from.Decode(r); err == nil && r.Chart != nil; err = from.Decode(r) {
-		_ = to.Encode(s.answer(r.Chart)) // if the renderer has ended, there is no answer
+		_ = to.Encode(s.handleChartRequest(r.Chart)) // if the renderer has exited, Decode fails
 		r.Chart = nil
 	}
 	if err != nil {
 		_ = in.Close() // ends the renderer
 	}
 	if err := cmp.Or(command.Wait(), err); err != nil {
-		reason, _, _ := strings.Cut(said.String(), "\n\n") // without the stack trace
+		reason, _, _ := strings.Cut(stderr.String(), "\n\n") // without the stack trace
 		return nil, fmt.Errorf("kustomize failed: %w: %s", err, strings.TrimSpace(reason))
 	}
 	if r.Error == "" {
 		return r, nil
 	}
 	if err = errors.New(r.Error); r.Skipped != nil {
-		err = fmt.Errorf("without %s: %w", someOf(r.Skipped), err)
+		err = fmt.Errorf("without %s: %w", summarizeNames(r.Skipped), err)
 	}
 	if r.Mistake || r.Broken {
 		err = brokenError{err}
@@ -94,17 +100,17 @@ func (s *Set) render(dir string, edit plan.Fields) (*rendered, error) {
 	return nil, err
 }
 
-// renderer is kustomize's file system and HTTP transport.
+// renderer holds the state of the renderer process. It serves as kustomize's file system and HTTP transport.
 type renderer struct {
-	read     map[string]bool
-	budget   reader.Budget // counts a file each time that it is read
-	distinct atomic.Int64  // the size of the files
-	exiting  sync.Mutex    // also guards skipped, broken and parent
-	skipped  []string
-	broken   bool
-	// inflated has the objects of helmCharts, by the paths of files that exist only here.
+	read       map[string]bool
+	budget     reader.Budget // counts a file each time that it is read
+	inputBytes atomic.Int64  // the total size of the input, with each file counted once
+	mu         sync.Mutex    // guards skipped, broken and parent; exit never unlocks it
+	skipped    []string
+	broken     bool
+	// inflated maps the path of a virtual file to the rendered objects of a helmCharts entry.
 	inflated map[string][]byte
-	// edit is for the kustomization in the directory root.
+	// edit is merged into the kustomization in the directory root.
 	root    string
 	edit    plan.Fields
 	parent  *gob.Encoder
@@ -118,8 +124,10 @@ func (r *renderer) run(dir string) {
 	jsonpatch.AccumulatedCopySizeLimit = reader.MaxAliasBytes
 	debug.SetMaxStack(baseMemory)
 	go r.watchMemory()
-	from, edit := gob.NewDecoder(os.Stdin), []byte(nil)
-	if r.root = dir; from.Decode(&edit) != nil || json.Unmarshal(edit, &r.edit) != nil {
+	from := gob.NewDecoder(os.Stdin)
+	edit := []byte(nil)
+	r.root = dir
+	if from.Decode(&edit) != nil || json.Unmarshal(edit, &r.edit) != nil {
 		os.Exit(1)
 	}
 	go func() {
@@ -135,65 +143,69 @@ func (r *renderer) run(dir string) {
 	if err != nil {
 		// What was skipped may explain any error but a missing file.
 		excused := r.skipped != nil && !errors.Is(err, fs.ErrNotExist)
-		r.exit(rendered{Error: err.Error(), Mistake: isMistake && !excused})
+		r.exit(renderResult{Error: err.Error(), Mistake: isMistake && !excused})
 	}
-	r.exit(rendered{YAML: data, Read: r.read})
+	r.exit(renderResult{YAML: data, Read: r.read})
 }
 
-func (r *renderer) exit(answer rendered) {
-	r.exiting.Lock()
-	answer.Skipped, answer.Broken = r.skipped, r.broken
-	_ = r.parent.Encode(answer) // the parent notices a missing answer
+func (r *renderer) exit(result renderResult) {
+	r.mu.Lock()
+	result.Skipped = r.skipped
+	result.Broken = r.broken
+	_ = r.parent.Encode(result) // the parent notices a missing answer
 	os.Exit(0)
 }
 
-func (r *renderer) ask(request *chartRequest) chartReply {
-	r.exiting.Lock()
-	_ = r.parent.Encode(rendered{Chart: request}) // the renderer exits if the parent is gone
-	r.exiting.Unlock()
+func (r *renderer) requestChart(request *chartRequest) chartReply {
+	r.mu.Lock()
+	_ = r.parent.Encode(renderResult{Chart: request}) // the renderer exits if the parent is gone
+	r.mu.Unlock()
 	return <-r.replies
 }
 
-// refuse ends the renderer. If kustomize got the error instead, it would try another way or reword it.
-func (r *renderer) refuse(format string, a ...any) {
-	r.exit(rendered{Error: fmt.Sprintf(format, a...)})
+// abort sends an error to the parent, and exits the renderer process. If the error were returned to kustomize instead,
+// kustomize would try a fallback or reword it.
+func (r *renderer) abort(format string, a ...any) {
+	r.exit(renderResult{Error: fmt.Sprintf(format, a...)})
 }
 
 func (r *renderer) RoundTrip(request *http.Request) (*http.Response, error) {
-	r.refuse("it refers to %s, and %s", request.URL.Redacted(), nothingFetched)
+	r.abort("it refers to %s, and %s", request.URL.Redacted(), nothingFetched)
 	return nil, errors.ErrUnsupported
 }
 
-// readLimited applies the reader's limits to every file, because kustomize parses files of any name.
+// readLimited reads path, and aborts the renderer if the file exceeds a limit of package reader. It checks every file,
+// because kustomize parses files of any name.
 func (r *renderer) readLimited(path string) ([]byte, error) {
 	data, err := reader.ReadFile(path)
 	if errors.Is(err, reader.ErrTooLarge) {
-		r.refuse("%v", err)
+		r.abort("%v", err)
 	}
 	if err := r.budget.Spend(data); err != nil {
-		r.refuse("%s: %v", path, err)
+		r.abort("%s: %v", path, err)
 	}
 	if err != nil || r.read[path] {
 		return data, err
 	}
 	r.read[path] = true
-	r.distinct.Add(int64(len(data)))
+	r.inputBytes.Add(int64(len(data)))
 	for _, p := range reader.Read(data).Errors {
 		if p.Limit {
-			r.refuse("%s:%d: %s", path, p.Line, p.Text)
+			r.abort("%s:%d: %s", path, p.Line, p.Text)
 		}
 	}
 	return data, nil
 }
 
-// watchMemory stops what grows without reading files, such as aliases in an inline patch, or replacements that copy a
-// field into itself.
+// watchMemory aborts the renderer when its heap exceeds the memory limit. That catches growth that reads no files, such
+// as aliases in an inline patch, or replacements that copy a field into itself.
 func (r *renderer) watchMemory() {
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	for range time.Tick(10 * time.Millisecond) {
 		metrics.Read(live)
-		if limit := min(baseMemory+memoryPerByte*r.distinct.Load(), maxMemory); live[0].Value.Uint64() > uint64(limit) {
-			r.refuse("rendering needs more than %d MiB of memory, allowed: %d MiB plus %d times the size of the "+
+		limit := min(baseMemory+memoryPerByte*r.inputBytes.Load(), maxMemory)
+		if live[0].Value.Uint64() > uint64(limit) {
+			r.abort("rendering needs more than %d MiB of memory, allowed: %d MiB plus %d times the size of the "+
 				"files, at most %d MiB", limit>>20, baseMemory>>20, memoryPerByte, maxMemory>>20)
 		}
 	}

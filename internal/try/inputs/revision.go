@@ -14,15 +14,15 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// maxRevisionBytes is how much is copied out of a revision. It is more than the limit of the input, because the copy
-// has all files of a kustomization's or chart's directory, used or not.
+// maxRevisionBytes limits the total size of the files copied out of a revision. It exceeds the limit for the input,
+// because the copy has all files in the directory of a kustomization or chart, whether they are used or not.
 const maxRevisionBytes = 512 << 20
 
-// emptyCluster is the earlier version of paths that did not exist.
+// emptyCluster is the manifest that is used if the paths had no manifests at the revision.
 const emptyCluster = "{apiVersion: v1, kind: Namespace, metadata: {name: default}}\n"
 
-// AtRevision is Find for what the paths were at a git revision. It returns the paths that had no manifest then, too.
-// The files that are needed are copied to a temporary directory; the repository is only read.
+// AtRevision is like Find, but reads paths as they were at a git revision. absent lists the paths that had no manifests
+// then. It copies the files that it needs to a temporary directory, and does not modify the repository.
 func AtRevision(revision string, paths []string, o Options) (s *Set, absent []string, err error) {
 	if strings.HasPrefix(revision, "-") {
 		return nil, nil, fmt.Errorf("found %q, allowed: a file, a directory, or a git revision that does not start "+
@@ -31,8 +31,8 @@ func AtRevision(revision string, paths []string, o Options) (s *Set, absent []st
 	s = newSet(o)
 	defer s.closeCopies()
 	for _, name := range o.ValueFiles {
-		if err := s.valuesAt(revision, name, paths[0]); err != nil {
-			return nil, nil, s.renamed(err)
+		if err := s.addValuesAtRevision(revision, name, paths[0]); err != nil {
+			return nil, nil, s.displayError(err)
 		}
 	}
 	var copied []string
@@ -42,13 +42,13 @@ func AtRevision(revision string, paths []string, o Options) (s *Set, absent []st
 			return nil, nil, err
 		}
 		before := len(s.Files)
-		switch at, err := c.take(name, inside); {
+		switch at, err := c.copyArgument(name, inside); {
 		case err != nil:
-			return nil, nil, s.renamed(err)
+			return nil, nil, s.displayError(err)
 		case at != "":
 			copied = append(copied, at)
-			if err := s.argument(at, nil); err != nil && !errors.Is(err, errNoManifest) {
-				return nil, nil, s.renamed(err)
+			if err := s.readArgument(at, nil); err != nil && !errors.Is(err, errNoManifest) {
+				return nil, nil, s.displayError(err)
 			}
 		}
 		if len(s.Files) == before {
@@ -56,28 +56,28 @@ func AtRevision(revision string, paths []string, o Options) (s *Set, absent []st
 		}
 	}
 	if err := s.finish(copied); err != nil {
-		return nil, nil, s.renamed(err)
+		return nil, nil, s.displayError(err)
 	}
 	if len(s.Files) == 0 {
 		s.Files = []lang.Manifest{{Name: revision, Data: []byte(emptyCluster)}}
 	}
 	for i := range s.Files {
-		s.Unresolved[s.shown(s.Files[i].Name)] = s.Unresolved[s.Files[i].Name]
-		s.Files[i].Name = s.shown(s.Files[i].Name)
+		s.Unresolved[s.displayPaths(s.Files[i].Name)] = s.Unresolved[s.Files[i].Name]
+		s.Files[i].Name = s.displayPaths(s.Files[i].Name)
 	}
 	return s, absent, nil
 }
 
-// valuesAt reads a file of values at a revision of the repository that has the input. If the file is outside that
-// repository, or the revision lacks it, the present one is used.
-func (s *Set) valuesAt(revision, name, input string) error {
+// addValuesAtRevision adds the values file name to the release, as it was at revision in the repository that contains
+// input. If the file is outside that repository, or the revision lacks it, the current file is used.
+func (s *Set) addValuesAtRevision(revision, name, input string) error {
 	c, _, err := s.copyFor(revision, input)
 	if err != nil {
 		return err
 	}
 	at := ""
-	if inside, ok := within(c.workTree, resolved(name)); ok {
-		if at, err = c.take(name, filepath.ToSlash(inside)); err != nil {
+	if inside, ok := relativeInside(c.workTree, realPath(name)); ok {
+		if at, err = c.copyArgument(name, filepath.ToSlash(inside)); err != nil {
 			return err
 		} else if at == "" {
 			s.NewValues = append(s.NewValues, name)
@@ -86,32 +86,33 @@ func (s *Set) valuesAt(revision, name, input string) error {
 	return s.addValues(&s.options.Release, cmp.Or(at, name))
 }
 
-// resolved returns the absolute path of a file, without links if it exists.
-func resolved(name string) string {
+// realPath returns the absolute path of name, with symbolic links resolved if the file exists.
+func realPath(name string) string {
 	name, _ = filepath.Abs(name)
 	real, _ := filepath.EvalSymlinks(name)
 	return cmp.Or(real, name)
 }
 
-// within returns a path relative to a directory, and reports whether it is that directory or below it.
-func within(dir, name string) (string, bool) {
+// relativeInside returns name relative to dir, and reports whether name is dir or is below it.
+func relativeInside(dir, name string) (string, bool) {
 	inside, err := filepath.Rel(dir, name)
 	return inside, err == nil && filepath.IsLocal(inside)
 }
 
-// revisionCopy is a directory with some files of a revision.
+// revisionCopy is a temporary directory into which the files of a git revision are copied on demand.
 type revisionCopy struct {
-	revision string
-	workTree string
-	root     *os.Root
-	entries  []entry
-	blobs    map[string]*blobs // by repository
-	needed   map[string]bool   // paths that need was called with
-	written  map[string]bool   // false if only an empty file stands for the entry
-	size     int
+	revision  string
+	workTree  string
+	root      *os.Root
+	entries   []treeEntry
+	blobs     map[string]*blobReader // by repository
+	requested map[string]bool        // the paths passed to copy, each with its argument whole
+	written   map[string]bool        // false if the entry has only an empty placeholder file
+	size      int
 }
 
-// copyFor returns the copy for the repository that a path of the work tree is in, and the path within the repository.
+// copyFor returns the revisionCopy for the git repository that contains the path name, and creates it on first use. It
+// also returns name relative to that repository.
 func (s *Set) copyFor(revision, name string) (c *revisionCopy, inside string, err error) {
 	dir, err := filepath.Abs(name)
 	if err == nil {
@@ -139,20 +140,20 @@ func (s *Set) copyFor(revision, name string) (c *revisionCopy, inside string, er
 		return nil, "", fmt.Errorf("%s: no such file or directory, and no such revision in %s; a shallow clone may "+
 			"need git fetch first", revision, top)
 	}
-	c = &revisionCopy{revision: revision, workTree: top, blobs: map[string]*blobs{}, needed: map[string]bool{},
+	c = &revisionCopy{revision: revision, workTree: top, blobs: map[string]*blobReader{}, requested: map[string]bool{},
 		written: map[string]bool{}}
 	if c.entries, err = listTree(top, commit, ""); err != nil {
 		return nil, "", err
 	}
-	if c.root, err = temporary(); err != nil {
+	if c.root, err = newTempDir(); err != nil {
 		return nil, "", err
 	}
 	s.copies = append(s.copies, c)
 	return c, inside, nil
 }
 
-// temporary creates a directory whose name has no link in it, so that other programs call it by the same name.
-func temporary() (*os.Root, error) {
+// newTempDir creates a temporary directory. Its path has no symbolic links, so other programs report the same path.
+func newTempDir() (*os.Root, error) {
 	dir, err := os.MkdirTemp("", "towtank-")
 	if err == nil {
 		dir, err = filepath.Abs(dir)
@@ -166,7 +167,7 @@ func temporary() (*os.Root, error) {
 	return os.OpenRoot(dir)
 }
 
-func remove(root *os.Root) {
+func removeTempDir(root *os.Root) {
 	_ = root.Close()
 	_ = os.RemoveAll(root.Name()) // the result does not depend on it
 }
@@ -176,24 +177,26 @@ func (s *Set) closeCopies() {
 		for _, b := range c.blobs {
 			b.close()
 		}
-		remove(c.root)
+		removeTempDir(c.root)
 	}
 }
 
-// shown replaces the names of copies in a text by their revisions: origin/main:deploy/web.yaml.
-func (s *Set) shown(text string) string {
+// displayPaths replaces the temporary directory of each revisionCopy in text by its revision, as in
+// origin/main:deploy/web.yaml.
+func (s *Set) displayPaths(text string) string {
 	for _, c := range s.copies {
-		dir, as := c.root.Name(), c.revision+":"
+		dir := c.root.Name()
+		as := c.revision + ":"
 		text = strings.NewReplacer(dir+string(filepath.Separator), as, filepath.ToSlash(dir)+"/", as, dir, as+".").
 			Replace(text)
 	}
 	return text
 }
 
-func (s *Set) renamed(err error) error { return errors.New(s.shown(err.Error())) }
+func (s *Set) displayError(err error) error { return errors.New(s.displayPaths(err.Error())) }
 
-// inWorkTree returns the path in the work tree of a path in a copy, "" if it is in none.
-func (s *Set) inWorkTree(name string) string {
+// workTreePath maps a path in a revisionCopy to the same path in the work tree. It returns "" if name is not in a copy.
+func (s *Set) workTreePath(name string) string {
 	for _, c := range s.copies {
 		if rest, ok := strings.CutPrefix(name, c.root.Name()); ok {
 			return c.workTree + rest
@@ -202,80 +205,83 @@ func (s *Set) inWorkTree(name string) string {
 	return ""
 }
 
-// atRevision copies a path of the work tree, and returns its path in the copy. That is "" if it is in no copy.
-func (s *Set) atRevision(name string) string {
+// pathAtRevision copies the work tree path name out of the revision, and returns its path in the copy. It returns "" if
+// no copy covers name, or if copying fails.
+func (s *Set) pathAtRevision(name string) string {
 	for _, c := range s.copies {
-		if inside, ok := within(c.workTree, resolved(name)); ok && c.need(filepath.ToSlash(inside)) == nil {
-			return c.at(inside)
+		if inside, ok := relativeInside(c.workTree, realPath(name)); ok && c.ensure(filepath.ToSlash(inside)) == nil {
+			return c.absPath(inside)
 		}
 	}
 	return ""
 }
 
-// take copies what an argument needs, and returns its path in the copy, "" if the revision does not have it. The path
-// as the user wrote it comes before the one without links, because a link may have had another target at the
-// revision.
-func (c *revisionCopy) take(name, resolved string) (string, error) {
+// copyArgument copies the files that the command-line argument name needs. It returns the argument's path in the copy,
+// or "" if the revision lacks it. It tries name as the user wrote it before resolved, the repository path with symbolic
+// links resolved, because a link may have had another target at the revision.
+func (c *revisionCopy) copyArgument(name, resolved string) (string, error) {
 	candidates := []string{resolved}
 	here, _ := os.Getwd()
-	if here, _ = filepath.EvalSymlinks(here); !filepath.IsAbs(name) {
+	here, _ = filepath.EvalSymlinks(here)
+	if !filepath.IsAbs(name) {
 		name = filepath.Join(here, name)
 	}
 	if written, err := filepath.Rel(c.workTree, name); err == nil && filepath.IsLocal(written) {
 		candidates = []string{filepath.ToSlash(written), resolved}
 	}
 	for _, inside := range candidates {
-		if marksDirectory(inside) {
+		if isChartOrKustomizationFile(inside) {
 			inside = path.Dir(inside)
 		}
-		if err := c.need(inside); err != nil {
+		if err := c.ensure(inside); err != nil {
 			return "", err
 		}
-		if _, err := os.Stat(c.at(inside)); err == nil {
-			return c.at(inside), nil
+		if _, err := os.Stat(c.absPath(inside)); err == nil {
+			return c.absPath(inside), nil
 		}
 	}
 	return "", nil
 }
 
-func (c *revisionCopy) at(inside string) string { return filepath.Join(c.root.Name(), inside) }
+func (c *revisionCopy) absPath(inside string) string { return filepath.Join(c.root.Name(), inside) }
 
-// marksDirectory reports whether a file makes its directory a kustomization or a chart.
-func marksDirectory(name string) bool {
-	return path.Base(name) == chartFile || slices.Contains(kustomizations, path.Base(name))
+// isChartOrKustomizationFile reports whether name is a Chart.yaml or a kustomization file.
+func isChartOrKustomizationFile(name string) bool {
+	return path.Base(name) == chartFile || slices.Contains(kustomizationNames, path.Base(name))
 }
 
 func isBelow(name, dir string) bool {
 	rest, ok := strings.CutPrefix(name, dir)
-	return dir == "." || ok && (rest == "" || rest[0] == '/')
+	return dir == "." || (ok && (rest == "" || rest[0] == '/'))
 }
 
-// need copies a file or a directory, and everything that its links, kustomizations and charts refer to. Files that no
-// one will read are left empty.
-func (c *revisionCopy) need(name string) error { return c.copy(name, false) }
+// ensure copies the file or directory name out of the revision, with everything that its links, kustomizations and
+// charts refer to. Files that will not be read are created empty.
+func (c *revisionCopy) ensure(name string) error { return c.copy(name, false) }
 
-// copy is need; with whole it leaves no file empty.
+// copy implements ensure. If whole is set, it also copies hidden files, and leaves no file empty.
 func (c *revisionCopy) copy(name string, whole bool) error {
-	if was, done := c.needed[name]; done && (was || !whole) {
+	if was, done := c.requested[name]; done && (was || !whole) {
 		return nil
 	}
-	c.needed[name] = whole
+	c.requested[name] = whole
 	for i := 0; i < len(c.entries); i++ { // submodules add entries
 		e := c.entries[i]
-		inside, onTheWay := isBelow(e.path, name), isBelow(name, e.path)
+		inside := isBelow(e.path, name)
+		onTheWay := isBelow(name, e.path)
 		hidden := inside && strings.Contains("/"+strings.TrimPrefix(e.path, name+"/"), "/.")
 		var err error
 		switch {
 		case !inside && !onTheWay, hidden && !whole && !onTheWay:
 		case e.mode == modeSubmodule:
-			err = c.submodule(e)
+			err = c.addSubmodule(e)
 		case e.mode == modeLink && onTheWay:
-			err = c.link(e, strings.TrimPrefix(name, e.path), whole)
+			err = c.copyLink(e, strings.TrimPrefix(name, e.path), whole)
 		case e.mode == modeLink:
-			err = c.link(e, "", whole)
+			err = c.copyLink(e, "", whole)
 		case inside:
-			err = c.file(e, whole || onTheWay || isManifestName(e.path) || mayConfigure(e.path) ||
-				marksDirectory(e.path))
+			err = c.copyFile(e, whole || onTheWay || isManifestName(e.path) || isConfigFile(e.path) ||
+				isChartOrKustomizationFile(e.path))
 		}
 		if err != nil {
 			return err
@@ -284,8 +290,9 @@ func (c *revisionCopy) copy(name string, whole bool) error {
 	return nil
 }
 
-// submodule adds the entries of a submodule. One that is not checked out is empty, as it is in the work tree.
-func (c *revisionCopy) submodule(e entry) error {
+// addSubmodule adds the tree entries of the submodule e to c.entries. A submodule that is not checked out stays empty,
+// as it is in the work tree.
+func (c *revisionCopy) addSubmodule(e treeEntry) error {
 	dir := filepath.Join(c.workTree, e.path)
 	if _, err := os.Stat(filepath.Join(dir, ".git")); err != nil || c.written[e.path] {
 		return nil
@@ -296,8 +303,8 @@ func (c *revisionCopy) submodule(e entry) error {
 	return err
 }
 
-// link copies a symbolic link, and the path rest below its target.
-func (c *revisionCopy) link(e entry, rest string, whole bool) error {
+// copyLink recreates the symbolic link e, and copies the path rest below the link's target.
+func (c *revisionCopy) copyLink(e treeEntry, rest string, whole bool) error {
 	data, err := c.read(e)
 	if err != nil {
 		return err
@@ -315,22 +322,23 @@ func (c *revisionCopy) link(e entry, rest string, whole bool) error {
 	}
 	const longestPath = 4096
 	if len(target+rest) > longestPath {
-		return fmt.Errorf("%s: too many levels of symbolic links", c.at(e.path))
+		return fmt.Errorf("%s: too many levels of symbolic links", c.absPath(e.path))
 	}
 	return c.copy(path.Clean(target+rest), whole || isManifestName(e.path))
 }
 
-// resolve returns the path in the repository that a file refers to.
+// resolve returns the repository path of reference, which is relative to the directory of the file from. It fails if
+// the result is outside the repository.
 func (c *revisionCopy) resolve(from, reference string) (string, error) {
 	target := path.Join(path.Dir(from), reference)
 	if path.IsAbs(reference) || !filepath.IsLocal(target) {
 		return "", fmt.Errorf("%s refers to %s, which is outside the repository and so has no earlier version",
-			c.at(from), reference)
+			c.absPath(from), reference)
 	}
 	return target, nil
 }
 
-func (c *revisionCopy) file(e entry, withContent bool) error {
+func (c *revisionCopy) copyFile(e treeEntry, withContent bool) error {
 	if was, done := c.written[e.path]; done && (was || !withContent) {
 		return nil
 	}
@@ -344,14 +352,14 @@ func (c *revisionCopy) file(e entry, withContent bool) error {
 	}
 	if isManifestName(e.path) && bytes.HasPrefix(data, []byte("version https://git-lfs.")) {
 		return fmt.Errorf("%s: its content is in Git LFS, which is not read; check out the revision and name its "+
-			"directory", c.at(e.path))
+			"directory", c.absPath(e.path))
 	}
 	err = errors.Join(c.root.MkdirAll(path.Dir(e.path), 0o700), c.root.WriteFile(e.path, data, 0o600))
-	if err != nil || !marksDirectory(e.path) && path.Base(e.path) != requirementsFile {
+	if err != nil || (!isChartOrKustomizationFile(e.path) && path.Base(e.path) != requirementsFile) {
 		return err
 	}
 	references := append(includedBy(data), ".")
-	if !slices.Contains(kustomizations, path.Base(e.path)) {
+	if !slices.Contains(kustomizationNames, path.Base(e.path)) {
 		references = []string{"."}
 		for _, d := range dependenciesIn(data) {
 			references = append(references, d.directory())
@@ -369,20 +377,21 @@ func (c *revisionCopy) file(e entry, withContent bool) error {
 	return nil
 }
 
-func (c *revisionCopy) read(e entry) ([]byte, error) {
+func (c *revisionCopy) read(e treeEntry) ([]byte, error) {
 	if c.blobs[e.repository] == nil {
-		b, err := openBlobs(e.repository)
+		b, err := newBlobReader(e.repository)
 		if err != nil {
 			return nil, err
 		}
 		c.blobs[e.repository] = b
 	}
 	data, err := c.blobs[e.repository].read(e.object)
-	if c.size += len(data); c.size > maxRevisionBytes {
+	c.size += len(data)
+	if c.size > maxRevisionBytes {
 		err = fmt.Errorf("found more than %d MiB of files in the revision, allowed: %[1]d MiB", maxRevisionBytes>>20)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", c.at(e.path), err)
+		return nil, fmt.Errorf("%s: %w", c.absPath(e.path), err)
 	}
 	return data, nil
 }

@@ -20,14 +20,15 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// source is a directory or a chart, with what Flux or Argo CD does to its objects.
+// source is a directory or a chart that a reference names, together with the changes that Flux or Argo CD makes to its
+// objects.
 type source struct {
 	dir string
-	// generated are its objects if it has no directory.
+	// generated holds the objects of a source without a directory, such as the Applications of an ApplicationSet.
 	generated []byte
 	// release is set for a chart.
 	release *Release
-	// flat is set if the directories below a plain directory do not count.
+	// flat is set if the subdirectories of a plain directory are ignored.
 	flat bool
 	// skips reports whether a file of a plain directory is left out. It may be nil.
 	skips func(path string) bool
@@ -35,29 +36,31 @@ type source struct {
 	edit plan.Fields
 	// overlays are kustomizations without resources, which are applied in turn to a rendered chart.
 	overlays []plan.Fields
-	// namespace is that of the objects that have none.
+	// namespace is the default for objects that have no namespace.
 	namespace string
 	// variables is nil if none are substituted.
 	variables *variables
-	// only has the directories that its artifact contains. It is nil if it has the whole repository.
-	only []string
-	// plugin is the name of a plugin of Argo CD, in whose place kustomize is run.
+	// artifactDirs are the directories that the source's Flux artifact contains. It is nil if the artifact is the whole
+	// repository.
+	artifactDirs []string
+	// plugin is the name of an Argo CD plugin that is not run; kustomize is run instead.
 	plugin string
 }
 
-// part is a rendered source.
-type part struct {
-	rendered
+// renderedSource is the result of rendering a source.
+type renderedSource struct {
+	renderResult
 	dir        string
 	unresolved bool
-	// undefined are the variables that it uses, and that have no value or a form that is not supported.
+	// undefined lists the Flux variables that the source uses, and that have no value or an unsupported form.
 	undefined []string
-	// files are set if its objects are exactly those of some plain files. Findings then keep their lines.
+	// files is set if the rendered objects are exactly the objects in these plain files. Findings then keep their
+	// original line numbers.
 	files []lang.Manifest
 }
 
-func (f *follower) render(from source) (p *part, err error) {
-	p = &part{dir: from.dir, rendered: rendered{YAML: from.generated, Read: map[string]bool{}}}
+func (f *follower) render(from source) (p *renderedSource, err error) {
+	p = &renderedSource{dir: from.dir, renderResult: renderResult{YAML: from.generated, Read: map[string]bool{}}}
 	switch {
 	case from.release != nil:
 		p.Read[from.dir] = true
@@ -66,11 +69,12 @@ func (f *follower) render(from source) (p *part, err error) {
 	case kustomizationIn(from.dir) != "":
 		err = f.addKustomization(p, from.dir, from.edit)
 	default:
-		err, from.overlays = f.collect(p, from), []plan.Fields{from.edit}
+		err = f.addDirectory(p, from)
+		from.overlays = []plan.Fields{from.edit}
 	}
 	for _, overlay := range from.overlays {
 		if err == nil && len(overlay) > 0 {
-			err = f.overlay(p, overlay)
+			err = f.applyOverlay(p, overlay)
 		}
 	}
 	if err != nil {
@@ -78,7 +82,8 @@ func (f *follower) render(from source) (p *part, err error) {
 	}
 	for _, file := range lists.Sorted(p.Read) {
 		has := func(dir string) bool { return isBelow(filepath.ToSlash(file), filepath.ToSlash(dir)) }
-		if inside, ok := within(f.root, file); ok && from.only != nil && !slices.ContainsFunc(from.only, has) {
+		inside, ok := relativeInside(f.root, file)
+		if ok && from.artifactDirs != nil && !slices.ContainsFunc(from.artifactDirs, has) {
 			return nil, brokenError{fmt.Errorf("it needs %s, which its artifact does not have", inside)}
 		}
 	}
@@ -86,7 +91,8 @@ func (f *follower) render(from source) (p *part, err error) {
 		return nil, brokenError{errors.New(problems[0].Text)}
 	}
 	if from.plugin != "" {
-		p.Skipped, p.unresolved = append(p.Skipped, "the plugin "+from.plugin+" (kustomize is run instead)"), true
+		p.Skipped = append(p.Skipped, "the plugin "+from.plugin+" (kustomize is run instead)")
+		p.unresolved = true
 	}
 	var out []byte
 	for _, o := range objectsIn(p.YAML) {
@@ -96,9 +102,11 @@ func (f *follower) render(from source) (p *part, err error) {
 		data, _ := yaml.Marshal(o) // it came from JSON
 		if from.variables != nil {
 			data = from.variables.substitute(o, data)
-			p.unresolved, p.undefined = from.variables.unresolved, from.variables.undefined
+			p.unresolved = from.variables.unresolved
+			p.undefined = from.variables.undefined
 		}
-		if out = append(append(out, "---\n"...), data...); len(out) > reader.MaxBytes {
+		out = append(append(out, "---\n"...), data...)
+		if len(out) > reader.MaxBytes {
 			return nil, reader.ErrTooLarge
 		}
 	}
@@ -113,24 +121,24 @@ func (f *follower) render(from source) (p *part, err error) {
 	return p, nil
 }
 
-// addKustomization adds the objects of a kustomization.
-func (f *follower) addKustomization(p *part, dir string, edit plan.Fields) error {
-	inside, _ := within(f.root, dir)
+// addKustomization renders the kustomization in dir with edit merged into it, and adds the objects to p.
+func (f *follower) addKustomization(p *renderedSource, dir string, edit plan.Fields) error {
+	inside, _ := relativeInside(f.root, dir)
 	for _, name := range edit.Texts("components") {
 		if _, err := f.locate("", filepath.Join(inside, name)); err != nil {
 			return err
 		}
 	}
-	made, err := f.kustomize(dir, edit)
-	if made == nil {
+	result, err := f.kustomize(dir, edit)
+	if result == nil {
 		return err
 	}
-	p.add(made)
+	p.add(result)
 	return nil
 }
 
-// collect adds the objects of a plain directory.
-func (f *follower) collect(p *part, from source) error {
+// addDirectory adds to p the objects in from.dir, which is neither a chart nor a kustomization.
+func (f *follower) addDirectory(p *renderedSource, from source) error {
 	return filepath.WalkDir(from.dir, func(path string, e fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -142,11 +150,11 @@ func (f *follower) collect(p *part, from source) error {
 		case e.IsDir() && kustomizationIn(path) != "":
 			return cmp.Or(f.addKustomization(p, path, nil), fs.SkipDir)
 		case !e.IsDir() && from.skips != nil && from.skips(path):
-			p.Read[resolved(path)] = true // it must not count as a stray manifest either
+			p.Read[realPath(path)] = true // it must not count as a stray manifest either
 		case filepath.Ext(path) == ".jsonnet":
 			return fmt.Errorf("%s needs Jsonnet", e.Name())
 		case !e.IsDir() && isManifestName(path):
-			if _, isInside := within(f.root, resolved(path)); !isInside {
+			if _, isInside := relativeInside(f.root, realPath(path)); !isInside {
 				return fmt.Errorf("%s is a link to a file outside the repository", e.Name())
 			}
 			data, err := reader.ReadFile(path)
@@ -155,7 +163,7 @@ func (f *follower) collect(p *part, from source) error {
 			}
 			if err == nil && hasObjects(data) {
 				p.files = append(p.files, lang.Manifest{Name: filepath.ToSlash(f.shortPath(path)), Data: data})
-				p.add(&rendered{YAML: reader.Text(data), Read: map[string]bool{resolved(path): true}})
+				p.add(&renderResult{YAML: reader.Text(data), Read: map[string]bool{realPath(path): true}})
 			}
 			return err
 		}
@@ -163,20 +171,22 @@ func (f *follower) collect(p *part, from source) error {
 	})
 }
 
-func (p *part) add(more *rendered) {
+func (p *renderedSource) add(more *renderResult) {
 	p.YAML = append(append(p.YAML, "\n---\n"...), more.YAML...)
-	p.Skipped, p.Broken = lists.Union(p.Skipped, more.Skipped...), p.Broken || more.Broken
+	p.Skipped = lists.Union(p.Skipped, more.Skipped...)
+	p.Broken = p.Broken || more.Broken
 	maps.Copy(p.Read, more.Read)
 }
 
-// overlay applies a kustomization to a part. Its components are relative to the part's directory.
-func (f *follower) overlay(p *part, k plan.Fields) error {
-	scratch, err := temporary()
+// applyOverlay replaces the objects of p by the result of applying the kustomization k to them. The components of k are
+// relative to p.dir.
+func (f *follower) applyOverlay(p *renderedSource, k plan.Fields) error {
+	scratch, err := newTempDir()
 	if err != nil {
 		return err
 	}
-	defer remove(scratch)
-	inside, _ := within(f.root, p.dir)
+	defer removeTempDir(scratch)
+	inside, _ := relativeInside(f.root, p.dir)
 	components := k.Texts("components")
 	for i, name := range components {
 		path, err := f.locate("", filepath.Join(inside, name))
@@ -185,22 +195,27 @@ func (f *follower) overlay(p *part, k plan.Fields) error {
 		}
 		components[i], _ = filepath.Rel(scratch.Name(), path) // both are absolute
 	}
-	k["components"], k["resources"] = components, []string{"all.yaml"}
+	k["components"] = components
+	k["resources"] = []string{"all.yaml"}
 	data, _ := json.Marshal(k) // it came from JSON
-	err = errors.Join(scratch.WriteFile("all.yaml", p.YAML, 0o600), scratch.WriteFile(kustomizations[0], data, 0o600))
+	err = errors.Join(
+		scratch.WriteFile("all.yaml", p.YAML, 0o600),
+		scratch.WriteFile(kustomizationNames[0], data, 0o600),
+	)
 	if err != nil {
 		return err
 	}
-	made, err := f.kustomize(scratch.Name(), nil)
-	if made == nil {
+	result, err := f.kustomize(scratch.Name(), nil)
+	if result == nil {
 		return err
 	}
 	p.YAML = nil
-	p.add(made)
+	p.add(result)
 	return nil
 }
 
-// overlayOf returns the fields that mean the same in a kustomization, and that may change a connection.
+// overlayOf returns the fields of a Flux or Argo CD spec that have the same meaning in a kustomization, and that may
+// affect connections.
 func overlayOf(from plan.Fields) plan.Fields {
 	out := plan.Fields{}
 	for _, name := range []string{"namespace", "namePrefix", "nameSuffix", "commonLabels", "commonAnnotations",
@@ -212,7 +227,7 @@ func overlayOf(from plan.Fields) plan.Fields {
 	return out
 }
 
-// refuseFields returns an error if an object has a field whose effect is not imitated.
+// refuseFields returns an error if o has one of the unsupported fields in paths, which are separated by dots.
 func refuseFields(o plan.Fields, paths ...string) error {
 	for _, path := range paths {
 		names := strings.Split(path, ".")
@@ -223,8 +238,9 @@ func refuseFields(o plan.Fields, paths ...string) error {
 	return nil
 }
 
-// addFile adds the values in a file of a repository.
-func (f *follower) addFile(to *Release, url, name string, isOptional bool) error {
+// addValuesFile adds the values file name in the repository url to the release to. If isOptional is set, a file that
+// cannot be located is no error.
+func (f *follower) addValuesFile(to *Release, url, name string, isOptional bool) error {
 	path, err := f.locate(url, name)
 	if err == nil {
 		return f.addValues(to, path)

@@ -1,4 +1,5 @@
-// Package kustomize links the kustomize library into a program that imports it, for package inputs.
+// Package kustomize provides the kustomize library to package inputs. A program imports it for its side effect, and can
+// then act as its own renderer process; see inputs.Link.
 package kustomize
 
 import (
@@ -17,11 +18,12 @@ func init() { inputs.Link(library{}) }
 type library struct{}
 
 func (library) Build(dir string, files inputs.Files) (yaml []byte, isMistake bool, err error) {
-	made, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(fileSystem{filesys.MakeFsOnDisk(), files}, dir)
+	kustomizer := krusty.MakeKustomizer(krusty.MakeDefaultOptions())
+	resources, err := kustomizer.Run(fileSystem{filesys.MakeFsOnDisk(), files}, dir)
 	if err != nil {
 		return nil, !types.IsErrOnlyBuiltinPluginsAllowed(err), err // plugins are disabled only here
 	}
-	yaml, err = made.AsYaml()
+	yaml, err = resources.AsYaml()
 	return yaml, false, err
 }
 
@@ -30,7 +32,7 @@ func (library) Parses(data []byte) bool {
 	return err == nil
 }
 
-// fileSystem is the disk, except that files decides what is in a file.
+// fileSystem is the file system on disk, except that file contents and virtual files come from files.
 type fileSystem struct {
 	filesys.FileSystem
 	files inputs.Files

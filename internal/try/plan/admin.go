@@ -16,22 +16,23 @@ const (
 	kindBaseline = "BaselineAdminNetworkPolicy"
 )
 
-// maxActionRuns is how many runs of rules with the same action an agent can keep in order within one priority. Each
-// run takes up to two of the 63 ranks in agent/internal/rule.
+// maxActionRuns is the maximum number of runs of consecutive rules with the same action that an agent can keep in order
+// within one priority. Each run takes up to two of the 63 ranks in agent/internal/rule.
 const maxActionRuns = 31
 
-func (o *object) isAdmin() bool {
+func (o *object) isAdminPolicy() bool {
 	return (o.kind == kindAdmin || o.kind == kindBaseline) && o.group() == policyAPI
 }
 
-// translatable reports whether an object is an AdminNetworkPolicy or its baseline, in the last form of that API. Early
-// releases had other peers under the same version, such as sameLabels, which a ClusterNetworkPolicy cannot express.
-func (o *object) translatable() bool {
-	if !o.isAdmin() || o.Text("apiVersion") != policyAPI+"/v1alpha1" {
+// isTranslatable reports whether o is an AdminNetworkPolicy or BaselineAdminNetworkPolicy that can be enforced as a
+// ClusterNetworkPolicy. It must not exceed maxActionRuns, or use the peers that early releases of v1alpha1 had, such as
+// sameLabels.
+func (o *object) isTranslatable() bool {
+	if !o.isAdminPolicy() || o.Text("apiVersion") != policyAPI+"/v1alpha1" {
 		return false
 	}
 	for _, direction := range []string{"ingress", "egress"} {
-		if len(slices.Compact(each(o.Maps("spec", direction), "action"))) > maxActionRuns {
+		if len(slices.Compact(fieldOfEach(o.Maps("spec", direction), "action"))) > maxActionRuns {
 			return false
 		}
 	}
@@ -47,11 +48,11 @@ func (o *object) translatable() bool {
 	return true
 }
 
-// translate keeps an AdminNetworkPolicy or its baseline as a ClusterNetworkPolicy. Rules and peers stay at their
-// indexes, so that a field of the result is also a field of the original. What both APIs have in common is copied
-// unchecked, for the API server to validate.
-func (p *Plan) translate(o *object) {
-	spec := maps.Clone(o.make("spec"))
+// translateAdminPolicy converts an AdminNetworkPolicy or BaselineAdminNetworkPolicy into a ClusterNetworkPolicy, and
+// adds that to p.kept. Rules and peers keep their indexes, so field paths also apply to the original. Fields that both
+// APIs share are copied unchecked, for the API server to validate.
+func (p *Plan) translateAdminPolicy(o *object) {
+	spec := maps.Clone(o.ensureMap("spec"))
 	if spec["tier"] != nil {
 		p.refuse(o, "spec.tier", "unknown field")
 	}
@@ -60,7 +61,8 @@ func (p *Plan) translate(o *object) {
 		if spec["priority"] != nil {
 			p.refuse(o, "spec.priority", "unknown field")
 		}
-		spec["tier"], spec["priority"] = "Baseline", float64(0)
+		spec["tier"] = "Baseline"
+		spec["priority"] = float64(0)
 	}
 	for _, direction := range []string{"ingress", "egress"} {
 		for i, rule := range spec.Maps(direction) {
@@ -69,17 +71,17 @@ func (p *Plan) translate(o *object) {
 			}
 		}
 	}
-	made := &object{from: o.from, kind: string(kube.KindClusterNetworkPolicy), name: o.name, live: o.live}
-	for n := 2; p.named[made.id()] != nil || p.GivenAs[made.id()] != ""; n++ {
+	translated := &object{manifest: o.manifest, kind: string(kube.KindClusterNetworkPolicy), name: o.name, live: o.live}
+	for n := 2; p.byID[translated.id()] != nil || p.GivenAs[translated.id()] != ""; n++ {
 		const room = 240 // a name has at most 253 characters
-		made.name = fmt.Sprint(strings.TrimRight(o.name[:min(len(o.name), room)], "."), "-", n)
+		translated.name = fmt.Sprint(strings.TrimRight(o.name[:min(len(o.name), room)], "."), "-", n)
 	}
-	made.Fields = Fields{
-		"apiVersion": kube.KindClusterNetworkPolicy.APIVersion(), "kind": made.kind, "spec": map[string]any(spec),
+	translated.Fields = Fields{
+		"apiVersion": kube.KindClusterNetworkPolicy.APIVersion(), "kind": translated.kind, "spec": map[string]any(spec),
 		"metadata": map[string]any{"annotations": map[string]any{kube.TranslatedAnnotation: o.kind}},
 	}
-	p.kept = append(p.kept, made)
-	p.GivenAs[made.id()] = o.id()
+	p.kept = append(p.kept, translated)
+	p.GivenAs[translated.id()] = o.id()
 	tier := spec.Text("tier")
 	p.assume("each %s is enforced as a ClusterNetworkPolicy of the %s tier", o.kind, tier)
 }
@@ -105,20 +107,22 @@ func (p *Plan) translateRule(o *object, field string, rule Fields) {
 		}
 		rule["protocols"] = protocols
 	}
-	rule.without("ports")
+	rule.remove("ports")
 }
 
 func (p *Plan) translatePort(o *object, field string, port Fields) map[string]any {
 	if len(port) == 1 && port.Text("namedPort") != "" {
 		return map[string]any{"destinationNamedPort": port.Text("namedPort")}
 	}
-	given, numbers := port.Map("portNumber"), []string{"port"}
+	given := port.Map("portNumber")
+	numbers := []string{"port"}
 	switch {
 	case len(port) == 1 && given != nil:
 		field += ".portNumber"
 	case len(port) == 1 && port.Map("portRange") != nil:
 		field += ".portRange"
-		given, numbers = port.Map("portRange"), []string{"start", "end"}
+		given = port.Map("portRange")
+		numbers = []string{"start", "end"}
 	default:
 		p.refuse(o, field, "found something else, allowed: exactly one of portNumber, portRange, namedPort")
 		return nil
@@ -140,7 +144,8 @@ func (p *Plan) translatePort(o *object, field string, port Fields) map[string]an
 	if !slices.Contains(protocols, protocol) {
 		p.refuse(o, field+".protocol", "found %q, allowed: %s", protocol, strings.Join(protocols, ", "))
 	}
-	first, last := given.Number(numbers[0]), given.Number(numbers[len(numbers)-1])
+	first := given.Number(numbers[0])
+	last := given.Number(numbers[len(numbers)-1])
 	to := map[string]any{"number": float64(first)}
 	if first > last {
 		p.refuse(o, field, "found start %d and end %d, allowed: start below end", first, last)

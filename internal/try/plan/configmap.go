@@ -19,8 +19,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// checkSettings refuses a ConfigMap with which an agent would not start, and notes what the simulation takes from it
-// whether or not there are policies.
+// checkSettings validates the agents' ConfigMap o, and applies the settings that matter even without policies. Settings
+// with which an agent would not start are an error, or only a warning with Mode.Enforce or Mode.Earlier.
 func (p *Plan) checkSettings(o *object) {
 	s, err := parseSettings(o)
 	if err == nil {
@@ -34,20 +34,21 @@ func (p *Plan) checkSettings(o *object) {
 	default:
 		p.refuse(o, "data", "%s: %v", settingsFile, err)
 	}
-	p.takeEgressSettings(s, err == nil)
+	p.applyEgressSettings(s, err == nil)
 	if s.Encryption == config.EncryptionPreferred || s.Encryption == config.EncryptionRequired {
 		p.assume("WireGuard carries the tunnels between all nodes: encryption is not simulated")
 	}
 	for _, network := range slices.Concat(s.ServiceCIDRs, s.ClusterCIDRs) {
-		p.familiesOfSettings[policy.Family(network.Addr())] = true
+		p.configuredFamilies[policy.Family(network.Addr())] = true
 	}
 	if len(s.ServiceCIDRs) > 0 && s.ServiceCIDRs[0].Addr().Is6() {
 		p.preferIPv6()
 	}
 }
 
-// takeEgressSettings passes on the settings that decide with which address Pods leave.
-func (p *Plan) takeEgressSettings(s *settings.Settings, valid bool) {
+// applyEgressSettings copies the settings that affect the source address of Pods' outgoing traffic into the scenario's
+// options. valid is false if s failed validation.
+func (p *Plan) applyEgressSettings(s *settings.Settings, valid bool) {
 	p.setOption("strictEgress", fmt.Sprint(s.StrictEgress), "false")
 	p.setOption("failback", fmt.Sprint(s.Failback == nil || *s.Failback), "true")
 	if !valid || !slices.ContainsFunc(p.kept, func(o *object) bool { return o.is(kube.KindEgress) }) {
@@ -64,18 +65,19 @@ func (p *Plan) takeEgressSettings(s *settings.Settings, valid bool) {
 	}
 }
 
-// preferIPv6 makes IPv6 the first family of the Services that choose none, as the API server does if its first Service
+// preferIPv6 makes IPv6 the primary family of Services that specify none, as the API server does if its first Service
 // CIDR is an IPv6 network. The simulated API server would choose IPv4.
 func (p *Plan) preferIPv6() {
 	for _, o := range p.kept {
 		if o.is(kube.KindService) && len(o.List("spec", "ipFamilies")) == 0 && len(clusterIPs(o)) == 0 &&
 			o.Text("spec", "type") != string(corev1.ServiceTypeExternalName) {
-			o.make("spec")["ipFamilies"] = []any{string(corev1.IPv6Protocol)}
+			o.ensureMap("spec")["ipFamilies"] = []any{string(corev1.IPv6Protocol)}
 		}
 	}
 }
 
-// parseSettings reads a ConfigMap as an agent reads its file. With an error, it still returns what it can read.
+// parseSettings parses and validates the agents' settings in the ConfigMap o. Even with an error, it returns the
+// settings that it could read.
 func parseSettings(o *object) (*settings.Settings, error) {
 	text, found := o.Map("data")[settingsFile].(string)
 	if !found {
@@ -100,7 +102,8 @@ func parseSettings(o *object) (*settings.Settings, error) {
 	return s, err
 }
 
-// checkNodes compares the settings with the Service CIDRs and with each Node of the input, as that node's agent would.
+// checkNodes validates the settings against the Service CIDRs, and against the addresses and Pod CIDRs of each Node in
+// the input, as that node's agent would.
 func (p *Plan) checkNodes(s *settings.Settings) error {
 	c, err := s.Config()
 	if err != nil {
@@ -113,7 +116,10 @@ func (p *Plan) checkNodes(s *settings.Settings) error {
 		if !o.is(kube.KindNode) || !runsAgent(o) {
 			continue
 		}
-		c.NodeName, c.PodCIDRs, c.TransportV4, c.TransportV6 = o.name, nil, netip.Prefix{}, netip.Prefix{}
+		c.NodeName = o.name
+		c.PodCIDRs = nil
+		c.TransportV4 = netip.Prefix{}
+		c.TransportV6 = netip.Prefix{}
 		for _, text := range append(o.Texts("spec", "podCIDRs"), o.Text("spec", "podCIDR")) {
 			if network, err := netip.ParsePrefix(text); err == nil {
 				c.PodCIDRs = append(c.PodCIDRs, network)
@@ -123,7 +129,7 @@ func (p *Plan) checkNodes(s *settings.Settings) error {
 			if address.Text("type") != string(corev1.NodeInternalIP) {
 				continue
 			}
-			for _, a := range parse(address.Text("address")) {
+			for _, a := range parseAddrs(address.Text("address")) {
 				if a.Is4() {
 					c.TransportV4 = policy.Host(a)
 				} else {

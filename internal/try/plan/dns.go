@@ -10,15 +10,16 @@ import (
 	"towtank/sim/kube"
 )
 
-// observeDNS notes what the input says about how a Pod or a workload resolves names, or serves them.
+// observeDNS records the DNS configuration in spec, the Pod spec of o. If o is NodeLocal DNSCache, it also records the
+// cache's addresses.
 func (p *Plan) observeDNS(o *object, spec Fields) {
 	w := p.workloadOf(o)
-	w.Resolvers, w.OwnResolver = resolvers(spec)
-	w.AsksOverTCP = slices.Contains(each(spec.Maps("dnsConfig", "options"), "name"), "use-vc")
+	w.Resolvers, w.OwnResolver = podResolvers(spec)
+	w.AsksOverTCP = slices.Contains(fieldOfEach(spec.Maps("dnsConfig", "options"), "name"), "use-vc")
 	p.AsksOverTCP = p.AsksOverTCP || w.AsksOverTCP
 	for _, alias := range spec.Maps("hostAliases") {
 		for _, host := range alias.Texts("hostnames") {
-			for _, a := range parse(alias.Text("ip")) {
+			for _, a := range parseAddrs(alias.Text("ip")) {
 				if w.HostAliases == nil {
 					w.HostAliases = map[string][]netip.Addr{}
 				}
@@ -32,32 +33,33 @@ func (p *Plan) observeDNS(o *object, spec Fields) {
 	}
 }
 
-// cacheAddresses returns the addresses in the option -localip of NodeLocal DNSCache, or else the usual one.
+// cacheAddresses returns the addresses in the -localip flag of NodeLocal DNSCache, or the conventional 169.254.20.10.
 func cacheAddresses(spec Fields) []netip.Addr {
 	for _, c := range spec.Maps("containers") {
 		_, rest, _ := strings.Cut(strings.Join(slices.Concat(c.Texts("command"), c.Texts("args")), " "), "-localip")
 		list, _, _ := strings.Cut(strings.TrimLeft(rest, " ="), " ")
-		if found := parse(strings.Split(list, ",")...); found != nil {
+		if found := parseAddrs(strings.Split(list, ",")...); found != nil {
 			return found
 		}
 	}
-	return parse("169.254.20.10")
+	return parseAddrs("169.254.20.10")
 }
 
-// findServedNames notes the names under which the cluster's Ingresses, routes and load balancers are published.
+// findServedNames records the DNS names under which the cluster's Ingresses, routes and load balancers are published.
 func (p *Plan) findServedNames() {
 	for _, o := range p.all {
 		var names []string
 		switch {
 		case o.is("Ingress"):
-			names = each(o.Maps("spec", "rules"), "host")
+			names = fieldOfEach(o.Maps("spec", "rules"), "host")
 		case o.group() == gatewayAPI:
 			names = o.Texts("spec", "hostnames")
 		case o.is(kube.KindService) && o.Text("spec", "type") == "LoadBalancer":
 			names = strings.Split(o.Text("metadata", "annotations", "external-dns.alpha.kubernetes.io/hostname"), ",")
 		}
 		for _, name := range names {
-			if name = dns.Key(strings.TrimSpace(name)); name != "" {
+			name = dns.Key(strings.TrimSpace(name))
+			if name != "" {
 				p.ServedNames[name] = cmp.Or(p.ServedNames[name], o.id())
 			}
 		}

@@ -11,35 +11,36 @@ import (
 	"towtank/sim/kube"
 )
 
-// The selectors in this file answer "may it match?". A part that is not understood matches everything.
+// This file determines which Pods the policies of other network plugins may apply to. Its matchers are conservative: a
+// part of a selector that is not understood matches everything.
 
-// subject is a Pod as selectors see it.
-type subject struct {
+// selectorSubject holds the attributes of a Pod that selectors can match.
+type selectorSubject struct {
 	namespace                  string
 	namespaceLabels, podLabels map[string]string
 }
 
-type matcher func(subject) bool
+type matcher func(selectorSubject) bool
 
-func anything(subject) bool { return true }
+func matchAll(selectorSubject) bool { return true }
 
 func allOf(list []matcher) matcher {
-	return func(s subject) bool { return !slices.ContainsFunc(list, func(m matcher) bool { return !m(s) }) }
+	return func(s selectorSubject) bool { return !slices.ContainsFunc(list, func(m matcher) bool { return !m(s) }) }
 }
 
 func anyOf(list []matcher) matcher {
-	return func(s subject) bool { return slices.ContainsFunc(list, func(m matcher) bool { return m(s) }) }
+	return func(s selectorSubject) bool { return slices.ContainsFunc(list, func(m matcher) bool { return m(s) }) }
 }
 
-// label reads one label of a subject. A nil label is one whose value is not known here.
-type label func(subject) (value string, has bool)
+// labelReader reads one label of a Pod or of its namespace. A nil labelReader means that the label's value is unknown.
+type labelReader func(selectorSubject) (value string, has bool)
 
-func podLabel(key string) label {
+func podLabel(key string) labelReader {
 	// Controllers set these. Their values differ in a real cluster, and some plugins hide them from policies.
 	if slices.Contains(controllerLabels, key) {
 		return nil
 	}
-	return func(s subject) (string, bool) {
+	return func(s selectorSubject) (string, bool) {
 		value, has := s.podLabels[key]
 		return value, has
 	}
@@ -50,29 +51,29 @@ var controllerLabels = slices.Concat(perPodLabels, []string{
 	"controller-uid", "batch.kubernetes.io/controller-uid", "job-name", "batch.kubernetes.io/job-name",
 })
 
-// perPodLabels differ between the Pods of one workload.
+// perPodLabels are the label keys whose values differ between the Pods of one workload.
 var perPodLabels = []string{
 	"statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index", "batch.kubernetes.io/job-completion-index",
 }
 
-func namespaceLabel(key string) label {
+func namespaceLabel(key string) labelReader {
 	if key == "kubernetes.io/metadata.name" {
 		return namespaceName
 	}
-	return func(s subject) (string, bool) {
+	return func(s selectorSubject) (string, bool) {
 		value, has := s.namespaceLabels[key]
 		return value, has
 	}
 }
 
-func namespaceName(s subject) (string, bool) { return s.namespace, true }
+func namespaceName(s selectorSubject) (string, bool) { return s.namespace, true }
 
-// requirement matches like an entry of matchExpressions.
-func requirement(read label, operator string, values []string) matcher {
+// requirement returns the matcher for one entry of matchExpressions. If read is nil, it matches everything.
+func requirement(read labelReader, operator string, values []string) matcher {
 	if read == nil {
-		return anything
+		return matchAll
 	}
-	return func(s subject) bool {
+	return func(s selectorSubject) bool {
 		value, has := read(s)
 		switch operator {
 		case "In":
@@ -88,8 +89,9 @@ func requirement(read label, operator string, values []string) matcher {
 	}
 }
 
-// labelSelector matches like a label selector of Kubernetes. A missing one matches everything.
-func labelSelector(selector Fields, find func(key string) label) matcher {
+// labelSelector returns the matcher for a Kubernetes label selector. find returns the reader for a label key. A nil
+// selector matches everything.
+func labelSelector(selector Fields, find func(key string) labelReader) matcher {
 	var all []matcher
 	for key, value := range selector.Map("matchLabels") {
 		if text, ok := value.(string); ok {
@@ -112,55 +114,57 @@ const (
 	policyAPI    = "policy.networking.k8s.io"
 )
 
-// clusterWide are the policies without a namespace that the simulated API server does not know, by kind and group.
-var clusterWide = []string{
+// clusterScopedPolicies lists the cluster-scoped policy kinds that the simulated API server does not know. Each entry
+// is the kind, a space and the API group.
+var clusterScopedPolicies = []string{
 	"CiliumClusterwideNetworkPolicy " + ciliumAPI, "GlobalNetworkPolicy " + calicoAPI,
 	"GlobalNetworkPolicy " + calicoCRDAPI, "ClusterNetworkPolicy " + antreaAPI,
 	kindAdmin + " " + policyAPI, kindBaseline + " " + policyAPI,
 }
 
-// isStaged reports whether a kind is one of Calico's previews of a policy, which are never enforced.
+// isStaged reports whether o is one of Calico's staged policies, which are previews and never enforced.
 func isStaged(o *object) bool {
 	return strings.HasPrefix(o.kind, "Staged") && (o.group() == calicoAPI || o.group() == calicoCRDAPI)
 }
 
-// findForeign notes an object that is left out, if it is a policy.
-func (p *Plan) findForeign(o *object) {
+// recordForeignPolicy adds the omitted object o to p.Foreign if it is a network policy and is not staged.
+func (p *Plan) recordForeignPolicy(o *object) {
 	if !strings.HasSuffix(o.kind, "NetworkPolicy") || isStaged(o) {
 		return
 	}
 	f := Foreign{ID: o.id(), Ingress: true, Egress: true}
 	if kube.Kind(o.kind).APIVersion() != "" || p.Objects[f.ID] != nil {
-		f.ID = o.kind + "." + o.group() + " " + o.key() // as kubectl tells such kinds apart
+		f.ID = o.kind + "." + o.group() + " " + o.key() // kubectl also disambiguates kinds as KIND.GROUP
 	}
-	selects, namespace := matcher(anything), o.namespace
+	selects := matcher(matchAll)
+	namespace := o.namespace
 	switch o.kind + " " + o.group() {
 	case "CiliumNetworkPolicy " + ciliumAPI, "CiliumClusterwideNetworkPolicy " + ciliumAPI:
-		selects, f.Ingress, f.Egress = cilium(o)
+		selects, f.Ingress, f.Egress = ciliumScope(o)
 	case "NetworkPolicy " + calicoAPI, "NetworkPolicy " + calicoCRDAPI, "GlobalNetworkPolicy " + calicoAPI,
 		"GlobalNetworkPolicy " + calicoCRDAPI:
-		selects, f.Ingress, f.Egress = calico(o, p.hostEndpoints)
+		selects, f.Ingress, f.Egress = calicoScope(o, p.hasHostEndpoints)
 	case "NetworkPolicy " + antreaAPI, "ClusterNetworkPolicy " + antreaAPI:
-		selects, f.Ingress, f.Egress = antrea(o)
+		selects, f.Ingress, f.Egress = antreaScope(o)
 	default:
 		namespace = "" // its scope is not known
 	}
 	if !f.Ingress && !f.Egress {
-		f.Ingress, f.Egress = true, true // it has a form that is not understood
+		f.Ingress, f.Egress = true, true // the policy has an unknown form, so assume both directions
 	}
 	f.MaySelect = func(in string, namespaceLabels, podLabels map[string]string) bool {
-		return (namespace == "" || in == namespace) && selects(subject{in, namespaceLabels, podLabels})
+		return (namespace == "" || in == namespace) && selects(selectorSubject{in, namespaceLabels, podLabels})
 	}
 	p.Foreign = append(p.Foreign, f)
-	p.sources[f.ID] = o
+	p.customObjects[f.ID] = o
 	p.Objects[f.ID] = Fields{"spec": o.Fields["spec"]}
 	if specs := o.Fields["specs"]; specs != nil {
 		p.Objects[f.ID]["specs"] = specs
 	}
 }
 
-func cilium(o *object) (selects matcher, ingress, egress bool) {
-	find := func(key string) label {
+func ciliumScope(o *object) (selects matcher, ingress, egress bool) {
+	find := func(key string) labelReader {
 		key = strings.TrimPrefix(strings.TrimPrefix(key, "k8s:"), "any:")
 		if name, ok := strings.CutPrefix(key, "io.cilium.k8s.namespace.labels."); ok {
 			return namespaceLabel(name)
@@ -187,18 +191,20 @@ func cilium(o *object) (selects matcher, ingress, egress bool) {
 		ingress, egress = ingress || has("ingress"), egress || has("egress")
 		if rule["nodeSelector"] != nil {
 			// A node's firewall can drop the packets of any Pod, in either direction.
-			return anything, true, true
+			return matchAll, true, true
 		}
 		selectors = append(selectors, labelSelector(rule.Map("endpointSelector"), find))
 	}
 	return anyOf(selectors), ingress, egress
 }
 
-// calico reads a policy of Calico. hostEndpoints is set if the input puts nodes under Calico's policies.
-func calico(o *object, hostEndpoints bool) (selects matcher, ingress, egress bool) {
+// calicoScope returns a matcher for the Pods that the Calico policy o may select, and the directions that it may
+// affect. hostEndpoints is set if the input puts nodes under Calico's policies.
+func calicoScope(o *object, hostEndpoints bool) (selects matcher, ingress, egress bool) {
 	spec := o.Map("spec")
-	if o.namespace == "" && (spec["applyOnForward"] == true || hostEndpoints && spec.Text("namespaceSelector") == "") {
-		return anything, true, true
+	maySelectNodes := hostEndpoints && spec.Text("namespaceSelector") == ""
+	if o.namespace == "" && (spec["applyOnForward"] == true || maySelectNodes) {
+		return matchAll, true, true
 	}
 	types := spec.Texts("types")
 	ingress, egress = slices.Contains(types, "Ingress"), slices.Contains(types, "Egress")
@@ -208,19 +214,20 @@ func calico(o *object, hostEndpoints bool) (selects matcher, ingress, egress boo
 	}
 	may := policy.CalicoMaySelect(policy.Origin{UnknownLabels: controllerLabels}, spec.Text("selector"),
 		spec.Text("namespaceSelector"))
-	return func(s subject) bool {
+	return func(s selectorSubject) bool {
 		named := labels.Merge(s.namespaceLabels, labels.Set{corev1.LabelMetadataName: s.namespace})
 		return may(&policy.Pod{Namespace: s.namespace, NamespaceLabels: named, Labels: s.podLabels})
 	}, ingress, egress
 }
 
-func antrea(o *object) (selects matcher, ingress, egress bool) {
-	in, out := o.Maps("spec", "ingress"), o.Maps("spec", "egress")
+func antreaScope(o *object) (selects matcher, ingress, egress bool) {
+	in := o.Maps("spec", "ingress")
+	out := o.Maps("spec", "egress")
 	targets := o.Maps("spec", "appliedTo")
 	for _, rule := range slices.Concat(in, out) {
 		targets = append(targets, rule.Maps("appliedTo")...)
 	}
-	ofNamespace := func(key string) label {
+	ofNamespace := func(key string) labelReader {
 		if key == "antrea.io/metadata.name" {
 			return namespaceName
 		}
@@ -229,7 +236,7 @@ func antrea(o *object) (selects matcher, ingress, egress bool) {
 	var selectors []matcher
 	for _, target := range targets {
 		if target["nodeSelector"] != nil {
-			return anything, true, true // as for Cilium
+			return matchAll, true, true // as for Cilium
 		}
 		// A group, a Service or a ServiceAccount has neither selector, and so matches everything.
 		selectors = append(selectors, allOf([]matcher{
@@ -238,7 +245,7 @@ func antrea(o *object) (selects matcher, ingress, egress bool) {
 		}))
 	}
 	if len(selectors) == 0 {
-		selectors = []matcher{anything}
+		selectors = []matcher{matchAll}
 	}
 	return anyOf(selectors), len(in) > 0, len(out) > 0
 }

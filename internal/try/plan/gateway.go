@@ -13,10 +13,11 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// A route of the Gateway API is served only by the listeners that it names and that accept it.
+// A Gateway API route is served only by the listeners that its parentRefs select and that accept the route.
 
-// attach fills in which listeners serve a route, and returns the host names under which they do.
-func (p *Plan) attach(o *object, r *Route) (hosts []string) {
+// attachRoute records in r which listeners serve the route o, and returns the host names under which they serve it. If
+// no listener does, it returns the route's own host names.
+func (p *Plan) attachRoute(o *object, r *Route) (hosts []string) {
 	var refusals []string
 	wanted := o.Texts("spec", "hostnames")
 	if wanted == nil {
@@ -31,10 +32,12 @@ func (p *Plan) attach(o *object, r *Route) (hosts []string) {
 			refusals = append(refusals, fmt.Sprintf("%s names %s, which is not in the input", field, id))
 			continue
 		} else if gateway == nil {
-			r.HasAbsentParent, r.Doors, hosts = true, lists.Union(r.Doors, id), lists.Union(hosts, wanted...)
+			r.HasAbsentParent = true
+			r.Doors = lists.Union(r.Doors, id)
+			hosts = lists.Union(hosts, wanted...)
 			continue
 		}
-		p.parents[gateway] = true
+		p.parentGateways[gateway] = true
 		var reasons []string
 		isServed := false
 		for _, listener := range gateway.Maps("spec", "listeners") {
@@ -43,17 +46,20 @@ func (p *Plan) attach(o *object, r *Route) (hosts []string) {
 				continue
 			}
 			common := commonHosts(wanted, cmp.Or(listener.Text("hostname"), AnyHost))
-			why, match := p.admits(gateway, listener, o)
+			why, match := p.listenerAdmits(gateway, listener, o)
 			if match != policy.No && common == nil {
-				why, match = "is only for the host "+listener.Text("hostname"), policy.No
+				why = "is only for the host " + listener.Text("hostname")
+				match = policy.No
 			}
-			if why = fmt.Sprintf("listener %s of %s %s", listener.Text("name"), id, why); match == policy.No {
+			why = fmt.Sprintf("listener %s of %s %s", listener.Text("name"), id, why)
+			if match == policy.No {
 				reasons = append(reasons, why)
 				continue
 			} else if match == policy.Maybe {
 				r.Doubt = why
 			}
-			isServed, hosts = true, lists.Union(hosts, common...)
+			isServed = true
+			hosts = lists.Union(hosts, common...)
 			r.Ports = lists.Union(r.Ports, uint16(listener.Number("port")))
 			r.Doors = lists.Union(r.Doors, id, fmt.Sprintf("port %d (%s) of %s", listener.Number("port"),
 				listener.Text("protocol"), id))
@@ -93,8 +99,9 @@ func isGateway(parent Fields) bool {
 	return cmp.Or(parent.Text("kind"), "Gateway") == "Gateway" && cmp.Or(parent.Text("group"), gatewayAPI) == gatewayAPI
 }
 
-// lacksGateway reports whether the input should have the Gateway of a parentRef. Many inputs leave their Gateway to
-// another team, so it must have a Gateway in that namespace, or one with that name.
+// lacksGateway reports whether the absence of a parentRef's Gateway from the input is probably a mistake. Many inputs
+// leave their Gateway to another team, so this requires that the input has another Gateway with the same namespace or
+// name, and that no unread part of the input may create the Gateway.
 func (p *Plan) lacksGateway(route *object, parent Fields) bool {
 	namespace := cmp.Or(parent.Text("namespace"), route.namespace)
 	isNear := func(o *object) bool { return o.namespace == namespace || o.name == parent.Text("name") }
@@ -102,14 +109,17 @@ func (p *Plan) lacksGateway(route *object, parent Fields) bool {
 		p.UnreadIn(namespace, parent.Text("name")) == ""
 }
 
-// kindsByProtocol has the routes that a listener accepts if it lists none. Other protocols depend on the controller.
+// kindsByProtocol maps a listener's protocol to the route kinds that it can accept. For other protocols, that depends
+// on the controller.
 var kindsByProtocol = map[string][]string{"HTTP": {"HTTPRoute", "GRPCRoute"}, "HTTPS": {"HTTPRoute", "GRPCRoute"},
 	"TLS": {"TLSRoute", "TCPRoute"}, "TCP": {"TCPRoute"}, "UDP": {"UDPRoute"}}
 
-// admits says whether the protocol and the allowedRoutes of a listener accept a route, and else why not.
-func (p *Plan) admits(gateway *object, listener Fields, route *object) (why string, _ policy.Match) {
+// listenerAdmits checks whether the protocol and allowedRoutes of listener accept route. Unless the result is
+// policy.Yes, why gives the reason.
+func (p *Plan) listenerAdmits(gateway *object, listener Fields, route *object) (why string, _ policy.Match) {
 	allowed := listener.Map("allowedRoutes")
-	for _, kinds := range [][]string{kindsByProtocol[listener.Text("protocol")], each(allowed.Maps("kinds"), "kind")} {
+	listedKinds := fieldOfEach(allowed.Maps("kinds"), "kind")
+	for _, kinds := range [][]string{kindsByProtocol[listener.Text("protocol")], listedKinds} {
 		if kinds != nil && !slices.Contains(kinds, route.kind) {
 			return "accepts only " + strings.Join(kinds, " and "), policy.No
 		}
@@ -121,12 +131,14 @@ func (p *Plan) admits(gateway *object, listener Fields, route *object) (why stri
 		return fmt.Sprintf("accepts no route of namespace %s (allowedRoutes.namespaces.from is %s)", route.namespace,
 			from), policy.No
 	}
-	selector, described := allowed.Map("namespaces", "selector"), p.named["Namespace "+route.namespace]
-	of, isKnown := subject{namespace: route.namespace}, true
+	selector := allowed.Map("namespaces", "selector")
+	described := p.byID["Namespace "+route.namespace]
+	of := selectorSubject{namespace: route.namespace}
+	isKnown := true
 	if described != nil {
-		of.namespaceLabels = typed[metav1.ObjectMeta](described.Map("metadata")).Labels
+		of.namespaceLabels = decodeAs[metav1.ObjectMeta](described.Map("metadata")).Labels
 	}
-	selects := labelSelector(selector, func(key string) label {
+	selects := labelSelector(selector, func(key string) labelReader {
 		if described == nil && key != corev1.LabelMetadataName {
 			isKnown = false
 			return nil
@@ -142,12 +154,12 @@ func (p *Plan) admits(gateway *object, listener Fields, route *object) (why stri
 	return "", policy.Yes
 }
 
-// commonHosts returns the hosts that both a route and a listener are for.
+// commonHosts returns the intersection of a route's host names with a listener's host name. Both may have wildcards.
 func commonHosts(ofRoute []string, ofListener string) (out []string) {
 	for _, host := range ofRoute {
-		if hasHost(ofListener, host) {
+		if hostMatches(ofListener, host) {
 			out = append(out, host)
-		} else if hasHost(host, ofListener) {
+		} else if hostMatches(host, ofListener) {
 			out = append(out, ofListener)
 		}
 	}

@@ -11,43 +11,45 @@ import (
 	"towtank/sim/kube"
 )
 
-// hosts finds the names of Services in free text.
-type hosts struct {
+// hostFinder finds the names of Services and other hosts in free text, such as environment variables and config files.
+type hostFinder struct {
 	services map[string]*object // by namespace/name
-	ports    map[dial]bool
-	// outside is set if other names with a dot are found too.
-	outside bool
+	ports    map[dialTarget]bool
+	// includeExternal makes the finder also return host names with a dot that are not Services.
+	includeExternal bool
 }
 
-// dial is a Service or another host, and a port of it or 0.
-type dial struct {
+// dialTarget is a destination found in a container's configuration: either a Service or another host. port is 0 if no
+// port is named.
+type dialTarget struct {
 	service *object
 	host    string
 	port    int
-	// dangling is set if the host looks like the name of a Service.
+	// dangling is set if host looks like the name of a Service, but the input has no such Service.
 	dangling bool
 }
 
-func newHosts(objects []*object) *hosts {
-	h := &hosts{services: map[string]*object{}, ports: map[dial]bool{}}
+func newHostFinder(objects []*object) *hostFinder {
+	h := &hostFinder{services: map[string]*object{}, ports: map[dialTarget]bool{}}
 	for _, o := range objects {
 		if o.is(kube.KindService) {
 			h.services[o.key()] = o
 			for _, port := range o.Maps("spec", "ports") {
-				h.ports[dial{service: o, port: port.Number("port")}] = true
+				h.ports[dialTarget{service: o, port: port.Number("port")}] = true
 			}
 		}
 	}
 	return h
 }
 
-// role is what the name of a setting says about its value.
-type role int
+// settingRole classifies a setting, such as an environment variable or a flag, by what its name implies about its
+// value.
+type settingRole int
 
 const (
-	anyValue  role = iota
-	hostValue      // it is a host to dial
-	notDialed      // it may name a host, but not one to dial
+	anyValue  settingRole = iota
+	hostValue             // the value is a host to dial
+	notDialed             // the value may name a host, but the program does not dial it
 )
 
 var (
@@ -63,24 +65,26 @@ var (
 	identifierHosts = []string{"www.w3.org", "json-schema.org", "www.apache.org", "schemas.xmlsoap.org", "java.sun.com"}
 )
 
-func roleOf(name string) role {
+func roleOf(name string) settingRole {
 	name = strings.ReplaceAll(strings.ToUpper(name), "-", "_")
 	switch {
 	case slices.ContainsFunc(notDialedWords, func(word string) bool { return strings.Contains(name, word) }):
 		return notDialed
-	case name == "HOSTNAME": // the Pod's own
+	case name == "HOSTNAME": // the Pod's own name
 	case slices.ContainsFunc(hostSuffixes, func(suffix string) bool { return strings.HasSuffix(name, suffix) }):
 		return hostValue
 	}
 	return anyValue
 }
 
-// ofHost matches a setting such as DB_HOST or --db-host. A plain HOST is usually where the program itself listens.
-var ofHost = regexp.MustCompile(`(?i)^(.*[a-z0-9].*?)(host|hostname|addr|address|server)$`)
+// hostSettingPattern matches a setting name such as DB_HOST or --db-host. It does not match a plain HOST, which is
+// usually the address on which the program itself listens.
+var hostSettingPattern = regexp.MustCompile(`(?i)^(.*[a-z0-9].*?)(host|hostname|addr|address|server)$`)
 
-// portSetting returns the name of the setting that has the port for a host, as DB_PORT has for DB_HOST, or "".
+// portSetting returns the name of the port setting that goes with the host setting name, such as DB_PORT for DB_HOST.
+// It returns "" if name is not a host setting.
 func portSetting(name string) string {
-	m := ofHost.FindStringSubmatch(name)
+	m := hostSettingPattern.FindStringSubmatch(name)
 	switch {
 	case m == nil:
 		return ""
@@ -92,33 +96,39 @@ func portSetting(name string) string {
 	return m[1] + "Port"
 }
 
-// withPort adds the port in another setting, if the host has none.
-func (d dial) withPort(text string) dial {
+// withPort returns d with the port parsed from text. It returns d unchanged if d has a port or text is not a port
+// number.
+func (d dialTarget) withPort(text string) dialTarget {
 	if port, err := strconv.ParseUint(strings.TrimSpace(text), 10, 16); err == nil && d.port == 0 {
 		d.port = int(port)
 	}
 	return d
 }
 
-func inName(r rune) bool {
-	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-' || r == '.' || r == '_'
+func isHostnameChar(r rune) bool {
+	isLetter := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
+	isDigit := r >= '0' && r <= '9'
+	return isLetter || isDigit || r == '-' || r == '.' || r == '_'
 }
 
-// find returns the Services that a text names, for a Pod in a namespace. The text is the value of a setting of the
-// given name, and may itself have settings, as a file or a command line does.
-func (h *hosts) find(namespace, name, text string) (out []dial) {
-	seen := map[dial]bool{}
+func isWordSeparator(r rune) bool { return strings.ContainsRune(wordSeparators, r) }
+
+// find returns the distinct destinations that text names, as resolved for a Pod in namespace. text is the value of the
+// setting name, and may itself contain settings, as a file or a command line does.
+func (h *hostFinder) find(namespace, name, text string) (out []dialTarget) {
+	seen := map[dialTarget]bool{}
 	outer := roleOf(name)
 	for line := range strings.Lines(text) {
-		if line = strings.TrimSpace(line); outer == notDialed || strings.HasPrefix(line, "#") ||
+		line = strings.TrimSpace(line)
+		if outer == notDialed || strings.HasPrefix(line, "#") ||
 			strings.HasPrefix(line, "//") {
 			continue
 		}
 		setting := outer
-		for word := range strings.FieldsFuncSeq(line, func(r rune) bool { return strings.ContainsRune(wordEnds, r) }) {
+		for word := range strings.FieldsFuncSeq(line, isWordSeparator) {
 			// The items of a list share their setting, also if a space follows the comma.
 			for item := range strings.SplitSeq(word, ",") {
-				if d, ok := h.named(namespace, item, setting); ok && !seen[d] {
+				if d, ok := h.parseTarget(namespace, item, setting); ok && !seen[d] {
 					seen[d] = true
 					out = append(out, d)
 				}
@@ -134,15 +144,63 @@ func (h *hosts) find(namespace, name, text string) (out []dial) {
 	return out
 }
 
-// wordEnds separate a host or a URL from what is around it.
-const wordEnds = " \t\r=\"'`;()[]{}<>|&"
+// wordSeparators are the characters that separate a host or a URL from the surrounding text.
+const wordSeparators = " \t\r=\"'`;()[]{}<>|&"
 
-// named returns the Service that a word names: HOST, HOST:PORT or a URL, each maybe with a user and a path.
-func (h *hosts) named(namespace, word string, setting role) (dial, bool) {
+// parseTarget parses word as HOST, HOST:PORT or a URL, each with an optional user and path, and resolves the host for a
+// Pod in namespace. It reports whether a program is likely to dial the result.
+func (h *hostFinder) parseTarget(namespace, word string, setting settingRole) (dialTarget, bool) {
 	scheme, rest, isURL := strings.Cut(word, "://")
-	if setting == notDialed || isURL && (scheme == "file" || scheme == "unix" || scheme == "s3" || scheme == "gs") {
-		return dial{}, false
+	if setting == notDialed || (isURL && slices.Contains(hostlessSchemes, scheme)) {
+		return dialTarget{}, false
 	}
+	word = stripURL(word)
+	if lookup, name, ok := strings.Cut(word, "+"); ok && strings.HasPrefix(lookup, "dns") { // as Thanos writes it
+		word = name
+		setting = hostValue
+	}
+	host, number, hasPort := strings.Cut(word, ":")
+	port, err := strconv.ParseUint(number, 10, 16)
+	if err != nil {
+		port = 0
+	}
+	// "web:" is a key, and "web:latest" is an image. A port may be a variable, though.
+	isVariablePort := number == unknownValue || strings.HasPrefix(number, "$")
+	hasInvalidPort := hasPort && port == 0 && !isVariablePort
+	malformed := hasInvalidPort || strings.ContainsFunc(host, func(r rune) bool { return !isHostnameChar(r) })
+	svc, qualified := h.resolve(namespace, host)
+	// An @ after a slash is usually part of the path. It ends a password with a slash only if the text before the slash
+	// is no plausible host, or if the URL is that of a database, whose path has no @.
+	isPlausible := !malformed && (svc != nil || (strings.Contains(host, ".") && !isDatabase(scheme)))
+	before, _, _ := strings.Cut(rest, "?")
+	at := strings.LastIndexByte(before, '@')
+	if !isPlausible && at >= 0 && strings.Contains(before[:at], "/") && !strings.Contains(scheme, "http") {
+		return h.parseTarget(namespace, scheme+"://"+rest[at+1:], setting)
+	}
+	if malformed {
+		return dialTarget{}, false
+	}
+	expectsHost := isURL || setting == hostValue
+	if svc == nil {
+		d := dialTarget{host: strings.TrimSuffix(strings.ToLower(host), "."), port: int(port)}
+		if isURL && !hasPort {
+			d.port = map[string]int{"http": 80, "https": 443}[scheme]
+		}
+		d.dangling = looksLikeService(namespace, d.host)
+		return d, expectsHost && (d.dangling || (h.includeExternal && isExternalHost(d.host)))
+	}
+	d := dialTarget{service: svc, port: int(port)}
+	// "redis:7" is an image, unless the Service has that port.
+	offered := port != 0 && (h.ports[d] || len(svc.List("spec", "ports")) == 0)
+	return d, expectsHost || qualified || offered
+}
+
+// hostlessSchemes are the URL schemes that name a file, a socket or a bucket instead of a host.
+var hostlessSchemes = []string{"file", "unix", "s3", "gs"}
+
+// stripURL removes the scheme, user, path, query and fragment from word, which leaves HOST or HOST:PORT.
+func stripURL(word string) string {
+	scheme, rest, isURL := strings.Cut(word, "://")
 	if isURL && scheme == "dns" {
 		word = strings.TrimPrefix(rest, "/") // as gRPC writes it
 	} else if isURL {
@@ -151,49 +209,21 @@ func (h *hosts) named(namespace, word string, setting role) (dial, bool) {
 	if end := strings.IndexAny(word, "/?#"); end >= 0 {
 		word = word[:end]
 	}
-	word = word[strings.LastIndexByte(word, '@')+1:]
-	if lookup, name, ok := strings.Cut(word, "+"); ok && strings.HasPrefix(lookup, "dns") { // as Thanos writes it
-		word, setting = name, hostValue
-	}
-	host, number, hasPort := strings.Cut(word, ":")
-	port, err := strconv.ParseUint(number, 10, 16)
-	if err != nil {
-		port = 0
-	}
-	// "web:" is a key, and "web:latest" is an image. A port may be a variable, though.
-	malformed := hasPort && port == 0 && number != unknownValue && !strings.HasPrefix(number, "$") ||
-		strings.ContainsFunc(host, func(r rune) bool { return !inName(r) })
-	svc, qualified := h.resolve(namespace, host)
-	// An @ after a slash is usually part of the path. It ends a password with a slash only if the text before the slash
-	// is no plausible host, or if the URL is that of a database, whose path has no @.
-	isPlausible := !malformed && (svc != nil || strings.Contains(host, ".") && !isDatabase(scheme))
-	before, _, _ := strings.Cut(rest, "?")
-	at := strings.LastIndexByte(before, '@')
-	if !isPlausible && at >= 0 && strings.Contains(before[:at], "/") && !strings.Contains(scheme, "http") {
-		return h.named(namespace, scheme+"://"+rest[at+1:], setting)
-	}
-	if malformed {
-		return dial{}, false
-	}
-	if svc == nil {
-		d := dial{host: strings.TrimSuffix(strings.ToLower(host), "."), port: int(port)}
-		if isURL && !hasPort {
-			d.port = map[string]int{"http": 80, "https": 443}[scheme]
-		}
-		name, domain, _ := strings.Cut(d.host, ".")
-		isLocal := domain == "" || domain == namespace || strings.Contains(domain+".", ".svc.")
-		if isLocal && name != "localhost" && len(validation.IsDNS1035Label(name)) == 0 &&
-			!strings.Contains(domain, unknownValue) {
-			d.dangling = true
-			return d, isURL || setting == hostValue
-		}
-		return d, h.outside && (isURL || setting == hostValue) && strings.Contains(d.host, ".") &&
-			!strings.Contains(d.host, unknownValue) && !slices.Contains(identifierHosts, d.host)
-	}
-	d := dial{service: svc, port: int(port)}
-	// "redis:7" is an image, unless the Service has that port.
-	offered := port != 0 && (h.ports[d] || len(svc.List("spec", "ports")) == 0)
-	return d, isURL || qualified || offered || setting == hostValue
+	return word[strings.LastIndexByte(word, '@')+1:]
+}
+
+// looksLikeService reports whether host has the form of a Service's DNS name, as a Pod in namespace would write it.
+func looksLikeService(namespace, host string) bool {
+	name, domain, _ := strings.Cut(host, ".")
+	isLocal := domain == "" || domain == namespace || strings.Contains(domain+".", ".svc.")
+	return isLocal && name != "localhost" && len(validation.IsDNS1035Label(name)) == 0 &&
+		!strings.Contains(domain, unknownValue)
+}
+
+// isExternalHost reports whether host has a dot, has no unknown part, and is not one of identifierHosts.
+func isExternalHost(host string) bool {
+	return strings.Contains(host, ".") && !strings.Contains(host, unknownValue) &&
+		!slices.Contains(identifierHosts, host)
 }
 
 // isDatabase reports whether the scheme of a URL, such as jdbc:postgresql, is that of a common database or broker.
@@ -202,8 +232,9 @@ func isDatabase(scheme string) bool {
 		func(name string) bool { return strings.Contains(scheme, name) })
 }
 
-// resolve looks a host up as the cluster's DNS does. qualified is set if the host is more than a Service's bare name.
-func (h *hosts) resolve(namespace, host string) (svc *object, qualified bool) {
+// resolve returns the Service that the cluster's DNS would find for host from a Pod in namespace, or nil. qualified is
+// set if host is more than the Service's bare name.
+func (h *hostFinder) resolve(namespace, host string) (svc *object, qualified bool) {
 	if !strings.Contains(host, ".") {
 		return h.services[namespace+"/"+host], false
 	}

@@ -26,16 +26,18 @@ func (p *Plan) NotCheckedSince(earlier *Plan) (out []finding.Finding) {
 		}
 	}
 	for _, key := range lists.Sorted(parts) {
-		was, is := parts[key][0], parts[key][1]
+		was := parts[key][0]
+		is := parts[key][1]
 		if !slices.ContainsFunc(slices.Concat(was, is), func(u Unchecked) bool { return !u.isRedundant }) {
 			continue
 		}
-		if len(is) == 0 && slices.ContainsFunc(was[0].applies, p.hasUnapplied) {
+		if len(is) == 0 && slices.ContainsFunc(was[0].appliedDirs, p.hasUnapplied) {
 			was = slices.Clone(was)
-			was[0].onlyEdits, was[0].Why = false, was[0].Object+" applied manifests that are still in the input"
+			was[0].onlyEdits = false
+			was[0].Why = was[0].Object + " applied manifests that are still in the input"
 		}
 		for i := range max(len(was), len(is)) {
-			if f, differs := notChecked(was[min(i, len(was)):], is[min(i, len(is)):]); differs {
+			if f, differs := compareUnchecked(was[min(i, len(was)):], is[min(i, len(is)):]); differs {
 				out = append(out, f)
 			}
 		}
@@ -43,35 +45,44 @@ func (p *Plan) NotCheckedSince(earlier *Plan) (out []finding.Finding) {
 	return out
 }
 
-// hasUnapplied reports whether objects were read from a directory that no reference of Flux or Argo CD names. They are
-// in the simulated cluster, although the real one may lose them.
+// hasUnapplied reports whether the input has objects from dir although no Flux or Argo CD reference applies dir. Such
+// objects are in the simulated cluster, but the real cluster may lose them.
 func (p *Plan) hasUnapplied(dir string) bool {
 	isInside := func(o *object) bool {
-		return strings.Contains("/"+strings.ReplaceAll(filepath.ToSlash(o.from.File), " (", "/")+"/", "/"+dir+"/")
+		return strings.Contains("/"+strings.ReplaceAll(filepath.ToSlash(o.manifest.File), " (", "/")+"/", "/"+dir+"/")
 	}
 	return slices.ContainsFunc(p.all, isInside) &&
-		!slices.ContainsFunc(p.Unchecked, func(u Unchecked) bool { return slices.Contains(u.applies, dir) })
+		!slices.ContainsFunc(p.Unchecked, func(u Unchecked) bool { return slices.Contains(u.appliedDirs, dir) })
 }
 
-// notChecked compares the first parts of two lists, one of which may be empty.
-func notChecked(was, is []Unchecked) (f finding.Finding, differs bool) {
-	u, how := slices.Concat(is, was)[0], "is new"
+// compareUnchecked compares the first elements of was and is, the earlier and the current version of an unchecked part.
+// One of the lists may be empty. It returns a finding, and whether there is a difference to report.
+func compareUnchecked(was, is []Unchecked) (f finding.Finding, differs bool) {
+	u := slices.Concat(is, was)[0]
+	how := "is new"
 	f = finding.Finding{Check: u.Check, Object: u.Object, Key: u.Key, File: u.File, Line: u.Line, NotChecked: true}
 	switch {
 	case len(was) > 0 && len(is) > 0 && u.whole != nil && reflect.DeepEqual(u.whole, was[0].whole):
 	case len(was) > 0 && len(is) > 0:
 		fields := changedFields(was[0].Content, u.Content, was[0].live && !u.live)
-		how, differs = "has changed", len(fields) > 0
+		how = "has changed"
+		differs = len(fields) > 0
 		if differs && fields[0] != "" {
-			how, f.Field = how+" in "+lists.Some(fields), fields[0]
+			how = how + " in " + lists.Some(fields)
+			f.Field = fields[0]
 		}
-		if was[0].Check == finding.InputNotRead && u.onlyEdits { // the earlier version of it was not read
-			f.Check, u.Why, differs = finding.InputNotRead, u.Object+" was not read in the earlier version", true
+		if was[0].Check == finding.InputNotRead && u.onlyEdits { // the earlier version was not read
+			f.Check = finding.InputNotRead
+			u.Why = u.Object + " was not read in the earlier version"
+			differs = true
 			how = "is read now"
 		}
 	case u.onlyEdits:
 	case len(is) == 0:
-		how, differs, f.File, f.Line = "is gone", true, "", 0
+		how = "is gone"
+		differs = true
+		f.File = ""
+		f.Line = 0
 	default:
 		differs = true
 	}
@@ -79,8 +90,8 @@ func notChecked(was, is []Unchecked) (f finding.Finding, differs bool) {
 	return f, differs
 }
 
-// changedFields returns the paths at which two values differ in more than images and comments. With merged, the second
-// value is applied to the first, so a field that it lacks stays.
+// changedFields returns the paths at which a and b differ, ignoring images and comments. If merged is set, b is applied
+// on top of a, so a field that b lacks is unchanged.
 func changedFields(a, b any, merged bool) (out []string) {
 	if reflect.DeepEqual(a, b) {
 		return nil
@@ -109,8 +120,8 @@ var (
 	imageLine = regexp.MustCompile(`(?m)^\s*(#.*|//.*|(- )?(image|tag):.*)?\n`)
 )
 
-// withoutImages returns a copy of a value without the names of images. It parses texts of several lines, and so removes
-// their comments. The result is nil if nothing is left of a map.
+// withoutImages returns a copy of v without the fields that choose container images. parent is the key under which v is
+// stored. Multi-line strings are parsed, which removes their comments. A map that loses all its fields becomes nil.
 func withoutImages(parent string, v any) any {
 	switch v := v.(type) {
 	case Fields:
@@ -126,12 +137,12 @@ func withoutImages(parent string, v any) any {
 		isParameter := imageKey.MatchString(Fields(v).Text("name")) && v["value"] != nil
 		for key, value := range v {
 			if value == nil {
-				value = "null" // it removes a default of a chart
+				value = "null" // an explicit null removes a default value of a chart
 			}
 			_, isMap := value.(map[string]any)
-			isImage := !isMap && (imageKey.MatchString(key) && parent != "ref" || imageKey.MatchString(parent))
+			isImage := !isMap && ((imageKey.MatchString(key) && parent != "ref") || imageKey.MatchString(parent))
 			if key == "images" {
-				value = besideImages(value)
+				value = nonImageEntries(value)
 			}
 			if rest := withoutImages(key, value); rest != nil && !isImage && !isParameter {
 				out[key] = rest
@@ -143,14 +154,15 @@ func withoutImages(parent string, v any) any {
 		return out
 	case string:
 		if strings.Contains(v, "\n") {
-			return parsed(v)
+			return normalizeText(v)
 		}
 	}
 	return v
 }
 
-// besideImages returns what a value with the name "images" has besides images. It may be an application of that name.
-func besideImages(v any) any {
+// nonImageEntries returns the entries of v, the value of a key "images", that do not describe an image, or nil if there
+// are none. Such a key may also configure an application that is called "images".
+func nonImageEntries(v any) any {
 	images, _ := v.(map[string]any)
 	rest := map[string]any{}
 	for name, entry := range images {
@@ -167,8 +179,9 @@ func besideImages(v any) any {
 	return rest
 }
 
-// parsed returns the documents of a file without their images, or else its text without comments.
-func parsed(text string) any {
+// normalizeText parses text as YAML, and returns its documents without images. If text does not parse, it returns the
+// text without comment lines and image lines.
+func normalizeText(text string) any {
 	file := reader.Read([]byte(text))
 	var documents []any
 	for _, o := range file.Objects {
@@ -177,7 +190,7 @@ func parsed(text string) any {
 			break
 		}
 		if document["apiVersion"] != nil && document["kind"] == nil { // a Chart.yaml
-			document.without("version")
+			document.remove("version")
 		}
 		documents = append(documents, document)
 	}

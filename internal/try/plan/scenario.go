@@ -16,13 +16,14 @@ import (
 	"towtank/sim/kubelet"
 )
 
-// few is up to how many Pods all objects are applied at once. With more, Services come when the Pods run: else every
-// node hears of every Pod that starts.
-const few = 100
+// smallInputLimit is the number of Pods up to which all objects are applied at once. In a larger cluster, Services are
+// applied after the Pods are running, because otherwise each Pod that starts causes an update on every node.
+const smallInputLimit = 100
 
-// unchanged returns a function that gives the text of a small file, with its comments, if its objects are by then still
-// all there, as they were and in an order that works; else nil.
-func (p *Plan) unchanged(files []lang.Manifest) func() []byte {
+// verbatimText takes a snapshot of the objects, and returns a function to call after planning. That function returns
+// the original text of the input, with its comments, if the input is one small file, planning changed no object, and
+// the objects can be applied in their order. Otherwise it returns nil.
+func (p *Plan) verbatimText(files []lang.Manifest) func() []byte {
 	text := func(list []*object) []byte {
 		var all []Fields
 		for _, o := range list {
@@ -31,15 +32,15 @@ func (p *Plan) unchanged(files []lang.Manifest) func() []byte {
 		data, _ := json.Marshal(all) // they came from JSON
 		return data
 	}
-	if len(files) > 1 || len(p.all) > few || len(p.Findings)+len(p.Real.NamespaceLabels) > 0 ||
-		slices.ContainsFunc(p.all, func(o *object) bool { return o.from.InList }) {
+	if len(files) > 1 || len(p.all) > smallInputLimit || len(p.Findings)+len(p.Real.NamespaceLabels) > 0 ||
+		slices.ContainsFunc(p.all, func(o *object) bool { return o.manifest.InList }) {
 		return func() []byte { return nil }
 	}
 	before := text(p.all)
 	return func() []byte {
 		if !bytes.Equal(before, text(p.kept)) || slices.ContainsFunc(p.kept, func(o *object) bool {
-			return o.first() || o.pod() == nil &&
-				!o.is(kube.KindService, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy)
+			return o.requestsFixedAddress() || (o.pod() == nil &&
+				!o.is(kube.KindService, kube.KindNetworkPolicy, kube.KindClusterNetworkPolicy))
 		}) || len(reader.Read(files[0].Data).Objects) != len(p.all) {
 			return nil
 		}
@@ -47,15 +48,17 @@ func (p *Plan) unchanged(files []lang.Manifest) func() []byte {
 	}
 }
 
-// first reports whether an object asks for an address or a port that another one could be given by chance.
-func (o *object) first() bool {
+// requestsFixedAddress reports whether o requests a specific IP or node port. Such an object must be applied early, or
+// the value could be allocated to another object.
+func (o *object) requestsFixedAddress() bool {
 	return len(clusterIPs(o))+len(nodePortsOf(o)) > 0 ||
 		o.Text("metadata", "annotations", kubelet.AddressesAnnotation) != "" ||
 		o.Text("spec", "egressIP")+o.Text("spec", "loadBalancerIP") != "" || len(o.List("spec", "egressIPs")) > 0
 }
 
-// write makes the scenario. Verbatim, if set, is the text of all its objects.
-func (p *Plan) write(name string, verbatim []byte) {
+// writeScenario generates p.File with the given name. If verbatim is not nil and the scenario has only one data file,
+// verbatim becomes the content of that file.
+func (p *Plan) writeScenario(name string, verbatim []byte) {
 	f := &lang.File{Name: name}
 	p.File = f
 	comment := func(text string) {
@@ -68,7 +71,7 @@ func (p *Plan) write(name string, verbatim []byte) {
 			do(lang.Apply{File: file})
 		}
 	}
-	// start applies Pods and workloads, and lets them come up.
+	// start applies Pods and workloads, and waits for them to come up.
 	start := func(name string, list []*object) {
 		for i, wave := range p.waves(list) {
 			file := name + ".yaml"
@@ -80,7 +83,7 @@ func (p *Plan) write(name string, verbatim []byte) {
 		}
 	}
 	comment("Generated from manifests. Every Pod answers on the ports that it declares.")
-	if p.made {
+	if p.omitsPodOwners {
 		comment("The Pods are those of the manifests. Their Deployments and other owners are left out, so " +
 			"deleted Pods are not recreated.")
 	}
@@ -102,7 +105,8 @@ func (p *Plan) write(name string, verbatim []byte) {
 	if len(p.options) > 0 {
 		do(lang.Option{Settings: p.options})
 	}
-	// The manifests of Towtank have the kernel's datapath. Other backends run the file on their own.
+	// Towtank's manifests use the kernel datapath. The option applies only to the backend sim; other backends use their
+	// own datapath.
 	do(lang.Option{Settings: []lang.Setting{{Key: "datapath", Value: cmp.Or(p.Real.Datapath, lang.Kernel)}}})
 	f.Lines[len(f.Lines)-1].Only = []string{"sim"}
 	apply("nodes.yaml", nodes)
@@ -114,29 +118,31 @@ func (p *Plan) write(name string, verbatim []byte) {
 	for _, n := range p.networks {
 		do(n)
 	}
-	do(p.outside)
-	there := map[string]bool{"": true, "default": true, "kube-system": true}
+	do(p.externalHost)
+	namespaceExists := map[string]bool{"": true, "default": true, "kube-system": true}
 	for _, o := range p.kept {
-		if !there[o.namespace] && p.named["Namespace "+o.namespace] == nil &&
+		if !namespaceExists[o.namespace] && p.byID["Namespace "+o.namespace] == nil &&
 			len(validation.IsDNS1123Label(o.namespace)) == 0 {
 			do(lang.Namespace{Name: o.namespace})
 		}
-		there[o.namespace] = true
+		namespaceExists[o.namespace] = true
 	}
 	start("pods", addressed)
 	states := func() {
-		for _, s := range p.states {
+		for _, s := range p.podStateSteps {
 			do(s)
 		}
 	}
-	if start("workloads", workloads); len(workloads) > 0 {
+	start("workloads", workloads)
+	if len(workloads) > 0 {
 		states()
 	}
-	if apply("pasted.yaml", rest); verbatim != nil && len(f.Files) == 1 {
+	apply("pasted.yaml", rest)
+	if verbatim != nil && len(f.Files) == 1 {
 		f.Files[0].Data = verbatim
 	}
 	do(lang.Settle{})
-	if len(workloads) == 0 && len(p.states) > 0 {
+	if len(workloads) == 0 && len(p.podStateSteps) > 0 {
 		states()
 		do(lang.Settle{})
 	}
@@ -145,12 +151,14 @@ func (p *Plan) write(name string, verbatim []byte) {
 	}
 }
 
-// stages sorts the objects into what is applied one after the other. Pods that keep their addresses have them before
-// others get any. What need not wait is in rest.
+// stages splits p.kept into four groups that are applied in order. addressed has the Pods that keep their IPs, so that
+// they get them before other Pods start, along with namespaces and pools. Objects that need no stage of their own go
+// into a later group.
 func (p *Plan) stages() (nodes, addressed, workloads, rest []*object) {
 	rank := map[*object]int{}
 	for _, o := range p.kept {
-		if rank[o] = 2*slices.Index(acting, kube.Kind(o.kind)) + 1; o.first() {
+		rank[o] = 2*slices.Index(simulatedKinds, kube.Kind(o.kind)) + 1
+		if o.requestsFixedAddress() {
 			rank[o]--
 		}
 	}
@@ -160,7 +168,8 @@ func (p *Plan) stages() (nodes, addressed, workloads, rest []*object) {
 		switch {
 		case o.is(kube.KindNode):
 			nodes = append(nodes, o)
-		case o.is(kube.KindNamespace, kube.KindExternalIPPool, kube.KindIPPool), o.is(kube.KindPod) && o.first():
+		case o.is(kube.KindNamespace, kube.KindExternalIPPool, kube.KindIPPool),
+			o.is(kube.KindPod) && o.requestsFixedAddress():
 			addressed = append(addressed, o)
 		case o.pod() != nil:
 			workloads = append(workloads, o)
@@ -168,23 +177,24 @@ func (p *Plan) stages() (nodes, addressed, workloads, rest []*object) {
 			rest = append(rest, o)
 		}
 	}
-	if len(workloads) == 0 || !slices.ContainsFunc(addressed, (*object).first) {
+	if len(workloads) == 0 || !slices.ContainsFunc(addressed, (*object).requestsFixedAddress) {
 		addressed, workloads = nil, append(addressed, workloads...)
 	}
-	if p.pods <= few {
+	if p.podCount <= smallInputLimit {
 		workloads, rest = nil, append(workloads, rest...)
 	}
 	return nodes, addressed, workloads, rest
 }
 
-// waves splits the Pods and workloads of a folded cluster into lists that start one after the other. An agent looks at
-// every Pod that is starting whenever one of them makes progress, and a folded node has hundreds.
+// waves splits list into batches that start one after the other. Only a folded cluster has more than one batch. An
+// agent revisits every starting Pod whenever one of them makes progress, and a folded node has hundreds of Pods.
 func (p *Plan) waves(list []*object) (out [][]*object) {
 	const podsPerNode = 16
 	room := 0
 	for _, o := range list {
-		if len(out) == 0 || room <= 0 && p.folded {
-			out, room = append(out, nil), podsPerNode*len(p.nodes)
+		if len(out) == 0 || (room <= 0 && p.folded) {
+			out = append(out, nil)
+			room = podsPerNode * len(p.nodes)
 		}
 		out[len(out)-1] = append(out[len(out)-1], o)
 		if o.pod() != nil {
@@ -199,8 +209,8 @@ func (p *Plan) marshal(list []*object) []byte {
 	for i, o := range list {
 		data, _ := json.Marshal(o.Fields) // they came from JSON
 		data = append(data, '\n')
-		// YAML is for people, takes ten times as long, and cannot have every character.
-		if len(list) <= 10*few && !p.folded {
+		// YAML is easier to read than JSON, but takes ten times as long and cannot represent every character.
+		if len(list) <= 10*smallInputLimit && !p.folded {
 			if text, err := yaml.JSONToYAML(data); err == nil {
 				data = text
 			}

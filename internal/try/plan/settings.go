@@ -21,22 +21,23 @@ const (
 	resolversOption = "resolvers"
 )
 
-// Enforcement says whether the real agents enforce policies.
+// Enforcement describes whether the real agents enforce policies.
 type Enforcement struct {
 	State EnforcementState
-	// Reason says why the real agents may deliver connections that the policies deny. It is "" with Real.Enforce.
+	// Reason explains why the real agents may deliver connections that the policies deny. It is "" with Mode.Enforce.
 	Reason string
-	// byConfigMap is set if they would enforce policies without the ConfigMap of the input.
-	byConfigMap bool
+	// disabledByConfigMap is set if only the ConfigMap in the input turns enforcement off.
+	disabledByConfigMap bool
 }
 
-// EnforcementState is what the simulation does about the enforcement of the real agents.
+// EnforcementState tells whether the simulation enforces policies, and whether all real agents are known to do the
+// same.
 type EnforcementState int
 
-// The states.
+// The values of EnforcementState.
 const (
 	Enforced EnforcementState = iota
-	// AssumedEnforced has the simulation enforce policies, although some real agents may not.
+	// AssumedEnforced means that the simulation enforces policies, although some real agents may not.
 	AssumedEnforced
 	NotEnforced
 )
@@ -45,9 +46,10 @@ const (
 // ConfigMap replaces the settings of a bundle, as it would if it were applied to that cluster.
 func (p *Plan) readSettings() {
 	found := p.findSettings()
-	p.left["ConfigMap"] -= len(found.configMaps) // take has left them out, but they have an effect
-	if p.left["ConfigMap"] == 0 {
-		delete(p.left, "ConfigMap")
+	// selectObjects counted these ConfigMaps as omitted, but they have an effect.
+	p.omittedCounts["ConfigMap"] -= len(found.configMaps)
+	if p.omittedCounts["ConfigMap"] == 0 {
+		delete(p.omittedCounts, "ConfigMap")
 	}
 	for _, o := range found.configMaps {
 		p.checkSettings(o)
@@ -60,7 +62,8 @@ func (p *Plan) readSettings() {
 		before = p.options[i].Value
 	}
 	mode, where, doubts := p.chooseMode(found, before)
-	fact, about := strings.Join(doubts, "; "), ""
+	fact := strings.Join(doubts, "; ")
+	about := ""
 	if where != nil {
 		about = where.id() + ": "
 	}
@@ -77,7 +80,7 @@ func (p *Plan) readSettings() {
 		}
 		p.warn(check, where, "data", "%s. The results show what enforcing would do", about+fact)
 	default:
-		p.Enforcement = Enforcement{State: NotEnforced, byConfigMap: before == config.PolicyEnforce}
+		p.Enforcement = Enforcement{State: NotEnforced, disabledByConfigMap: before == config.PolicyEnforce}
 		p.warn(finding.NotEnforced, where, "data", "%s. To see what enforcing would do, use towtank try --enforce",
 			about+fact)
 	}
@@ -95,18 +98,20 @@ func (p *Plan) readSettings() {
 	switch {
 	case e.Reason == "" || e.State == NotEnforced:
 	case p.Real.Simulate == EnforceIfAllDo:
-		mode, e.State = config.PolicyAudit, NotEnforced
+		mode = config.PolicyAudit
+		e.State = NotEnforced
 	default:
 		e.State = AssumedEnforced
 	}
 	if mode != before {
-		p.Real.Differences = nil // the agents would restart, and write their flows anew
+		p.Real.Differences = nil // the agents would restart and rewrite their flows
 		p.setOption(policyOption, mode, config.PolicyEnforce)
 	}
 }
 
-// chooseMode returns enforce if any agent may enforce policies, and then doubts say why other agents may not. Otherwise
-// it returns the agents' mode, and where is their ConfigMap. ofBundle is the mode of Real.Settings.
+// chooseMode returns the policy mode to simulate. If any agent may enforce policies, the mode is enforce, and doubts
+// explain why other agents may not. Otherwise it is the agents' mode, and where is the ConfigMap that sets it, if any.
+// ofBundle is the mode in Real.Settings.
 func (p *Plan) chooseMode(found settingsSources, ofBundle string) (mode string, where *object, doubts []string) {
 	const notEnforced = "networkPolicy is %s in %s, so policies block nothing on the nodes with that setting"
 	enforces := len(found.missing) > 0
@@ -138,9 +143,11 @@ func (p *Plan) chooseMode(found settingsSources, ofBundle string) (mode string, 
 	return config.PolicyEnforce, nil, doubts
 }
 
-// settingsSources says where the agents of the input get their settings. During a rollout there may be several sources.
+// settingsSources lists where the agents in the input get their settings. During a rollout there may be several
+// sources.
 type settingsSources struct {
-	// configMaps has those that enforce policies last, so that the simulation uses their resolvers.
+	// configMaps are the agents' ConfigMaps. Those that enforce policies come last, so that the simulation uses their
+	// resolvers.
 	configMaps []*object
 	// missing names the ConfigMaps that agents mount and the input lacks.
 	missing []string
@@ -149,15 +156,16 @@ type settingsSources struct {
 }
 
 // findSettings finds the ConfigMaps of Towtank's agents. Kustomize may have added a prefix or a hash to their names, so
-// the usual name counts only if the input does not show what the agents mount. A bundle never shows that.
+// it falls back to the default name only if the input does not show which ConfigMap the agents mount. A bundle never
+// shows that.
 func (p *Plan) findSettings() (found settingsSources) {
 	for _, o := range p.kept {
-		names := settingsOf(o)
+		names := mountedSettings(o)
 		isOurs := o.pod().Text("metadata", "labels", "app.kubernetes.io/name") == "towtank"
-		found.bundle = found.bundle || p.Real.IsSet() && isOurs && isAgent(o) && names == nil
+		found.bundle = found.bundle || (p.Real.IsSet() && isOurs && isAgent(o) && names == nil)
 		for _, name := range names {
 			id := "ConfigMap " + o.namespace + "/" + name
-			if configMap := p.named[id]; configMap == nil {
+			if configMap := p.byID[id]; configMap == nil {
 				found.missing = append(found.missing, id)
 			} else if !slices.Contains(found.configMaps, configMap) {
 				found.configMaps = append(found.configMaps, configMap)
@@ -171,7 +179,7 @@ func (p *Plan) findSettings() (found settingsSources) {
 		func(o *object) bool { return !o.is("ConfigMap") || o.name != agentName })
 	if len(usual) > 0 && (found.bundle || len(found.configMaps)+len(found.missing) == 0) {
 		found.bundle = false
-		if o := cmp.Or(p.named["ConfigMap kube-system/"+agentName], usual[0]); !slices.Contains(found.configMaps, o) {
+		if o := cmp.Or(p.byID["ConfigMap kube-system/"+agentName], usual[0]); !slices.Contains(found.configMaps, o) {
 			found.configMaps = append(found.configMaps, o)
 		}
 	}
@@ -197,13 +205,13 @@ func isAgent(o *object) bool {
 	return o.pod().Text("metadata", "labels", "app.kubernetes.io/component") == "agent"
 }
 
-// NeedsBothModes reports whether the simulated agents ignore policies, and a gate must also test with enforced ones.
-// Only a bundle that shows that no node enforces policies is tested in one mode.
+// NeedsBothModes reports whether the simulated agents ignore policies and a gate must also test with policies enforced.
+// It is false if a bundle shows that no node enforces policies.
 func (p *Plan) NeedsBothModes() bool {
-	return p.Enforcement.byConfigMap || p.Enforcement.State == NotEnforced && len(p.Real.Unread) > 0
+	return p.Enforcement.disabledByConfigMap || (p.Enforcement.State == NotEnforced && len(p.Real.Unread) > 0)
 }
 
-// describeUnread says that the mode of some nodes of a bundle is not known.
+// describeUnread returns a message saying that the policy mode of nodes is unknown. nodes must not be empty.
 func describeUnread(nodes []string) string {
 	names := nodes[0]
 	if len(nodes) > 1 {
@@ -212,8 +220,8 @@ func describeUnread(nodes []string) string {
 	return fmt.Sprintf("the settings of %s were not read, so policies may block nothing there", names)
 }
 
-// settingsOf returns the names of the ConfigMaps with the agents' settings that a Pod or a workload mounts.
-func settingsOf(o *object) (names []string) {
+// mountedSettings returns the names of the settings ConfigMaps that o mounts, if o is an agent's Pod or workload.
+func mountedSettings(o *object) (names []string) {
 	if !isAgent(o) {
 		return nil
 	}
@@ -225,7 +233,8 @@ func settingsOf(o *object) (names []string) {
 	return names
 }
 
-// applySettings takes the resolvers from the agents' ConfigMap, and returns its mode of policies.
+// applySettings copies the resolvers from the agents' ConfigMap o into the scenario's options, and returns the
+// ConfigMap's policy mode.
 func (p *Plan) applySettings(o *object) (mode string) {
 	s, _ := parseSettings(o) // checkSettings has reported the error
 	if (&settings.Settings{Resolvers: s.Resolvers}).Validate() == nil {
@@ -237,7 +246,8 @@ func (p *Plan) applySettings(o *object) (mode string) {
 	return config.PolicyOff
 }
 
-// setOption replaces an option of the scenario. It leaves out one that has the simulator's default value.
+// setOption sets the scenario option key to value. It removes the option if value equals usual, the simulator's
+// default.
 func (p *Plan) setOption(key, value, usual string) {
 	p.options = slices.DeleteFunc(p.options, func(s lang.Setting) bool { return s.Key == key })
 	if value != usual {

@@ -10,16 +10,17 @@ import (
 	"towtank/sim/kube"
 )
 
-// Decoding an object takes a hundred times its size in memory. So before a file is decoded, its text is searched for a
-// list that is too long. The search does not understand YAML, and only proposes a list. The usual check then gets the
-// file with empty entries in that list, which costs little, and gives the same error.
+// Decoding an object takes a hundred times its size in memory, so the text of a file is first searched for a list that
+// is too long. The search is a heuristic that does not parse YAML. To confirm a candidate, the normal validation runs
+// on a copy of the file in which the list's entries are empty. That is cheap, and gives the same error.
 
-// longList is above how many entries package kube refuses a list.
-const longList = 20_000
+// maxListEntries is the length above which package kube rejects a list.
+const maxListEntries = 20_000
 
-// refuseLongList returns the error of a file that has a list with too many entries, or nil if it finds none.
+// refuseLongList returns the validation error for a list in f that has too many entries, or nil if it finds no such
+// list.
 func refuseLongList(f lang.Manifest) error {
-	if len(f.Data) < 2*longList {
+	if len(f.Data) < 2*maxListEntries {
 		return nil
 	}
 	text := reader.Text(f.Data)
@@ -28,7 +29,7 @@ func refuseLongList(f lang.Manifest) error {
 		if entries == nil {
 			continue
 		}
-		line := 1 + bytes.Count(bytes.TrimRight(text[:start], " \n["), []byte("\n")) // that of its key
+		line := 1 + bytes.Count(bytes.TrimRight(text[:start], " \n["), []byte("\n")) // the line of the list's key
 		_, err := kube.ReadManifests(slices.Concat(text[:start], entries, text[end:]), f.Name)
 		for _, invalid := range InvalidObjects(err) {
 			if len(invalid.Problems) == 1 && invalid.Problems[0].Line == line {
@@ -39,7 +40,9 @@ func refuseLongList(f lang.Manifest) error {
 	return nil
 }
 
-// longBlockList returns where the entries of a long list with dashes are, and as many empty ones.
+// longBlockList finds a YAML block list (with dashes) that has more than maxListEntries entries. It returns the byte
+// range of the entries, and a replacement with the same number of empty entries. entries is nil if there is no such
+// list.
 func longBlockList(text []byte) (start, end int, entries []byte) {
 	type list struct{ start, indent, count int }
 	var open []list
@@ -49,10 +52,11 @@ func longBlockList(text []byte) (start, end int, entries []byte) {
 		isEntry := bytes.HasPrefix(content, []byte("- ")) || bytes.HasPrefix(content, []byte("-\n"))
 		for len(open) > 0 && !isBlank {
 			l := open[len(open)-1]
-			if indent > l.indent || indent == l.indent && isEntry {
+			if indent > l.indent || (indent == l.indent && isEntry) {
 				break
 			}
-			if open = open[:len(open)-1]; l.count > longList && l.indent > 0 { // not the items of a dump
+			open = open[:len(open)-1]
+			if l.count > maxListEntries && l.indent > 0 { // not the items of a dump
 				empty := strings.Repeat(" ", l.indent) + "- {}\n"
 				return l.start, min(end, len(text)), bytes.Repeat([]byte(empty), l.count)
 			}
@@ -60,17 +64,19 @@ func longBlockList(text []byte) (start, end int, entries []byte) {
 		if isEntry && (len(open) == 0 || open[len(open)-1].indent < indent) {
 			open = append(open, list{start: end, indent: indent})
 		}
-		if end += len(line); isEntry {
+		end += len(line)
+		if isEntry {
 			open[len(open)-1].count++
 		}
 	}
 	return 0, 0, nil
 }
 
-// longFlowList is longBlockList for a list in brackets.
+// longFlowList is like longBlockList, but finds a flow list (in brackets).
 func longFlowList(text []byte) (start, end int, entries []byte) {
 	type bracket struct{ at, commas int }
-	open, quoted := []bracket{{}}, false
+	open := []bracket{{}}
+	quoted := false
 	for i := 0; i < len(text) && len(open) <= reader.MaxDepth; i++ {
 		switch c, last := text[i], &open[len(open)-1]; {
 		case c == '"':
@@ -82,7 +88,7 @@ func longFlowList(text []byte) (start, end int, entries []byte) {
 			open = append(open, bracket{at: i})
 		case c == ',':
 			last.commas++
-		case c == ']' && len(open) > 1 && last.commas > longList:
+		case c == ']' && len(open) > 1 && last.commas > maxListEntries:
 			return last.at + 1, i, append(bytes.Repeat([]byte("{},"), last.commas), "{}"...)
 		case (c == ']' || c == '}') && len(open) > 1:
 			open = open[:len(open)-1]

@@ -17,29 +17,31 @@ import (
 	"towtank/sim/kube"
 )
 
-// Each field of the input is evaluated, or cannot affect the network, or is unchecked. This file says which are
-// unchecked, and notchecked.go compares them between two versions. A kind that is not named here is unchecked as a
-// whole, and so is each field of a custom resource that is not named.
+// Each field of the input is evaluated, or cannot affect the network, or is unchecked. This file determines which
+// fields are unchecked, and notchecked.go compares them between two versions. A kind that is not listed here is
+// unchecked as a whole, and so is each unlisted field of a custom resource.
 
 // Unchecked is a part of the input that may affect the network, and that no stage evaluates.
 type Unchecked struct {
-	// Key is the same in two versions of the input.
+	// Key identifies the part, and is the same in two versions of the input.
 	Key string
-	// Check, Object, File and Line are those of the finding about a change. Why names the part, and gives the reason.
+	// Check, Object, File and Line are copied into the finding if the part changes. Why names the part, and explains
+	// why it is unchecked.
 	Check, Object, File string
 	Line                int
 	Why                 string
-	// Content is a value of JSON. A text in it may be a file.
+	// Content is the decoded JSON value that is compared. A string in it may be the text of a whole file.
 	Content any
 
-	// isRedundant is set for copies of an object that equal the one that is tested.
+	// isRedundant is set for a hidden duplicate of an object that equals the tested copy.
 	isRedundant bool
-	// onlyEdits is set if the connections show that the object comes or goes.
+	// onlyEdits is set if only edits need a finding, because the tested connections already show when the object is
+	// added or removed.
 	onlyEdits bool
-	// applies has the directories of the repository that a followed reference of Flux or Argo CD applies.
-	applies []string
-	live    bool
-	// whole is the object itself, if other objects decide which of its fields are unchecked.
+	// appliedDirs are the repository directories that a followed Flux or Argo CD reference applies.
+	appliedDirs []string
+	live        bool
+	// whole is the complete object. It is set if other objects determine which of its fields are unchecked.
 	whole Fields
 }
 
@@ -63,39 +65,42 @@ var (
 
 // The fields that are unchecked in kinds whose other fields are all evaluated, or have no effect.
 var (
-	uncheckedOfPod     = setOf("dnsPolicy dnsConfig hostAliases hostname subdomain runtimeClassName")
-	uncheckedOfService = setOf("loadBalancerClass appProtocol")
-	// untranslated are the fields of Cilium's and Calico's rules that only make a verdict unknown.
-	untranslated = setOf(`toFQDNs toServices toGroups fromGroups toNodes fromNodes icmps rules authentication
+	uncheckedPodFields     = setOf("dnsPolicy dnsConfig hostAliases hostname subdomain runtimeClassName")
+	uncheckedServiceFields = setOf("loadBalancerClass appProtocol")
+	// untranslatedFields are the fields of Cilium and Calico rules that are not translated, and so make a verdict
+	// unknown.
+	untranslatedFields = setOf(`toFQDNs toServices toGroups fromGroups toNodes fromNodes icmps rules authentication
 		serverNames listener http icmp notICMP notNets notPorts notProtocol notSelector
 		serviceAccounts services domains`)
 	ruleLists = setOf("ingress egress ingressDeny egressDeny")
 )
 
-// forOperators has what operators, Flux and Argo CD need to know, and no packet notices.
-const forOperators = `spec.resources spec.interval spec.retryInterval spec.timeout spec.install spec.upgrade
+// operatorOnlyFields lists the fields that only operators, Flux and Argo CD read, and that do not affect packets.
+const operatorOnlyFields = `spec.resources spec.interval spec.retryInterval spec.timeout spec.install spec.upgrade
 	spec.rollback spec.uninstall spec.test spec.maxHistory spec.driftDetection spec.dependsOn spec.wait
 	spec.healthChecks spec.chart.spec.interval spec.syncPolicy.automated spec.syncPolicy.retry spec.info
 	spec.ignoreDifferences spec.revisionHistoryLimit spec.podMetadata.labels.app.kubernetes.io/version`
 
 // The fields that are evaluated, or have no effect, in kinds whose other fields are unchecked.
 var (
-	knownOfWorkload = setOf("spec.template spec.replicas spec.selector spec.workloadRef spec.revisionHistoryLimit")
-	knownOfIngress  = setOf(`spec.defaultBackend.service spec.rules.host spec.rules.http.paths.path
+	knownWorkloadFields = setOf("spec.template spec.replicas spec.selector spec.workloadRef spec.revisionHistoryLimit")
+	knownIngressFields  = setOf(`spec.defaultBackend.service spec.rules.host spec.rules.http.paths.path
 		spec.rules.http.paths.pathType spec.rules.http.paths.backend.service`)
-	knownOfRoute   = setOf("spec.hostnames spec.rules.name spec.rules.matches spec.rules.backendRefs spec.parentRefs")
-	knownOfGateway = setOf(`spec.listeners.name spec.listeners.port spec.listeners.protocol spec.listeners.hostname
+	knownRouteFields = setOf(
+		"spec.hostnames spec.rules.name spec.rules.matches spec.rules.backendRefs spec.parentRefs")
+	knownGatewayFields = setOf(`spec.listeners.name spec.listeners.port spec.listeners.protocol spec.listeners.hostname
 		spec.listeners.allowedRoutes`)
-	// The version of a release chooses a chart. That of an operator's resource only chooses an image.
-	knownOfRelease  = setOf(forOperators)
-	knownOfOther    = setOf(forOperators + " spec.version")
-	knownOfSettings = setOf("defaults networkPolicy resolvers strictEgress failback exceptCIDRs maxEgressIPsPerNode")
+	// The version of a release selects a chart, and so is unchecked. The version of an operator's resource only selects
+	// an image.
+	knownReleaseFields = setOf(operatorOnlyFields)
+	knownOtherFields   = setOf(operatorOnlyFields + " spec.version")
+	knownSettings      = setOf("defaults networkPolicy resolvers strictEgress failback exceptCIDRs maxEgressIPsPerNode")
 )
 
 var (
-	// ofNetwork matches the names of the labels, annotations and ConfigMaps that configure a mesh, a network plugin,
-	// DNS or a proxy.
-	ofNetwork = regexp.MustCompile(`istio|linkerd|consul\.|kuma\.io|^kuma-|cilium|calico|\bcni\b|bandwidth|` +
+	// networkConfigName matches the names of the labels, annotations and ConfigMaps that configure a mesh, a network
+	// plugin, DNS or a proxy.
+	networkConfigName = regexp.MustCompile(`istio|linkerd|consul\.|kuma\.io|^kuma-|cilium|calico|\bcni\b|bandwidth|` +
 		`metallb|coredns|kube-dns|node-local-dns|kube-proxy|ingress-nginx|traefik|(tcp|udp)-services`)
 	// inertAnnotation matches the annotations of Services and routes that no proxy or load balancer reads.
 	inertAnnotation = regexp.MustCompile(`^[^/]*$|(helm\.sh|argoproj\.io|fluxcd\.io|checksum|` +
@@ -103,7 +108,8 @@ var (
 		`/(topology-mode|external-ip-pool|description|owner|team|contact|version|commit|revision|change-cause)$`)
 )
 
-// findUnchecked must run before clean, which removes the fields that it reads.
+// findUnchecked adds the unchecked fields of each object to p.Unchecked. It must run before clean, which removes the
+// fields that it reads.
 func (p *Plan) findUnchecked() {
 	for _, o := range p.all {
 		u := Unchecked{Key: o.id() + " " + o.group(), Check: finding.ChangeNotChecked, Object: o.id(), live: o.live,
@@ -115,7 +121,8 @@ func (p *Plan) findUnchecked() {
 		if o.group() == gatewayAPI {
 			u.whole = o.Fields
 		}
-		u.File, u.Content = o.from.File, map[string]any(content)
+		u.File = o.manifest.File
+		u.Content = map[string]any(content)
 		p.Unchecked = append(p.Unchecked, u)
 	}
 }
@@ -124,77 +131,80 @@ func (p *Plan) findUnchecked() {
 // no such fields.
 func (p *Plan) uncheckedFields(o *object, u *Unchecked) Fields {
 	body := maps.Clone(o.Fields)
-	body.without("apiVersion", "kind", "metadata", "status")
+	body.remove("apiVersion", "kind", "metadata", "status")
 	failure, isReferred := p.Real.Referred[o.id()]
 	switch route, isRoute := p.Routes[o.id()]; {
 	case o.live && (o.isPart || o.is(kube.KindPod)):
 		return nil
-	case renderers[o.kind+" "+o.group()] != "" && isReferred && failure == nil:
-		u.onlyEdits, u.applies = true, directoriesOf(o)
-		return p.ofFollowed(o)
-	case renderers[o.kind+" "+o.group()] != "":
+	case renderHints[o.kind+" "+o.group()] != "" && isReferred && failure == nil:
+		u.onlyEdits, u.appliedDirs = true, directoriesOf(o)
+		return p.uncheckedInReference(o)
+	case renderHints[o.kind+" "+o.group()] != "":
 		u.Check, u.Why = finding.InputNotRead, p.whyUnread(o)
-		return p.withSources(o, except(body, knownOfRelease))
+		return p.withSources(o, withoutPaths(body, knownReleaseFields))
 	case o.pod() != nil:
 		u.onlyEdits = true
-		return ofWorkload(o, body)
+		return uncheckedInWorkload(o, body)
 	case o.is(kube.KindService):
 		u.onlyEdits = true
-		return withAnnotations(o, pick(body, uncheckedOfService))
+		return withAnnotations(o, pickNames(body, uncheckedServiceFields))
 	case isRoute && o.is("Ingress"):
 		u.onlyEdits = true
-		return withAnnotations(o, ofIngress(body))
+		return withAnnotations(o, uncheckedInIngress(body))
 	case isRoute:
 		u.onlyEdits = true
-		return withAnnotations(o, ofRoute(body, route))
-	case o.kind == "Gateway" && o.group() == gatewayAPI && p.parents[o]:
+		return withAnnotations(o, uncheckedInRoute(body, route))
+	case o.kind == "Gateway" && o.group() == gatewayAPI && p.parentGateways[o]:
 		u.onlyEdits = true
-		return withAnnotations(o, except(body, knownOfGateway))
+		return withAnnotations(o, withoutPaths(body, knownGatewayFields))
 	case o.is(kube.KindNamespace):
-		return unlessEmpty(ofMetadata(o.Fields))
+		return nilIfEmpty(networkMetadata(o.Fields))
 	case o.is("ConfigMap") && strings.Contains(o.name, agentName):
 		var settings Fields
 		_ = yaml.Unmarshal([]byte(o.Text("data", settingsFile)), &settings) // checkSettings reports the mistake
 		u.onlyEdits = true
-		return except(settings, knownOfSettings)
-	case o.is("ConfigMap") && ofNetwork.MatchString(o.name):
+		return withoutPaths(settings, knownSettings)
+	case o.is("ConfigMap") && networkConfigName.MatchString(o.name):
 		return body
-	case p.isComputed(o):
-		return unlessEmpty(ofComputed(body))
-	case o.isInert(), o.is(acting...), o.translatable():
+	case p.isTranslatedForeign(o):
+		return nilIfEmpty(untranslatedRules(body))
+	case o.isInert(), o.is(simulatedKinds...), o.isTranslatable():
 		return nil
 	}
 	u.Why = o.id() + " is not evaluated, and may affect connections"
-	return withAnnotations(o, except(body, knownOfOther))
+	return withAnnotations(o, withoutPaths(body, knownOtherFields))
 }
 
-func unlessEmpty(f Fields) Fields {
+func nilIfEmpty(f Fields) Fields {
 	if len(f) == 0 {
 		return nil
 	}
 	return f
 }
 
-// isInert reports whether no object of this kind is unchecked, although the simulated cluster does not get it.
+// isInert reports whether o has a kind that is not simulated and cannot affect the network, so that changes to it need
+// no finding.
 func (o *object) isInert() bool {
 	isBuiltIn := o.is(kube.Kind(o.kind)) && kube.Kind(o.kind).APIVersion() != ""
-	return inertGroups[o.group()] || inertKinds[o.kind] || isStaged(o) ||
-		isBuiltIn && !o.is(acting...) && !o.is("Ingress", "IngressClass", kube.KindServiceCIDR, kube.KindEgressGroup)
+	affectsNetwork := o.is(simulatedKinds...) ||
+		o.is("Ingress", "IngressClass", kube.KindServiceCIDR, kube.KindEgressGroup)
+	return inertGroups[o.group()] || inertKinds[o.kind] || isStaged(o) || (isBuiltIn && !affectsNetwork)
 }
 
-func (p *Plan) isComputed(o *object) bool {
+func (p *Plan) isTranslatedForeign(o *object) bool {
 	return strings.HasSuffix(o.kind, "NetworkPolicy") &&
-		slices.ContainsFunc(p.Foreign, func(f Foreign) bool { return f.Computed != nil && p.sources[f.ID] == o })
+		slices.ContainsFunc(p.Foreign, func(f Foreign) bool { return f.Computed != nil && p.customObjects[f.ID] == o })
 }
 
-// ofComputed returns the rules of a policy of Cilium or Calico that are not translated completely. Such a rule is
-// unchecked as a whole. A rule that lets Cilium see all DNS traffic matters only beside rules with domain names.
-func ofComputed(body Fields) Fields {
-	hasNames := len(pick(body, setOf("toFQDNs"))) > 0
+// untranslatedRules returns the parts of a Cilium or Calico policy that are not translated. A rule with any
+// untranslated field is returned whole. A rule that only lets Cilium inspect all DNS traffic counts only if the policy
+// has toFQDNs rules.
+func untranslatedRules(body Fields) Fields {
+	hasNames := len(pickNames(body, setOf("toFQDNs"))) > 0
 	isUntranslated := func(_, name string, v any) (keep, drop bool) {
 		text, isText := v.(string)
 		isSelector := isText && (name == "selector" || name == "namespaceSelector")
-		return untranslated[name] || isSelector && !policy.IsCalicoSelectorUnderstood(text, name != "selector"),
+		return untranslatedFields[name] || (isSelector && !policy.IsCalicoSelectorUnderstood(text, name != "selector")),
 			name == "rules" && !hasNames && asJSON(v) == `[{"dns":[{"matchPattern":"*"}]}]`
 	}
 	return filter(body, func(path, name string, v any) (keep, drop bool) {
@@ -206,97 +216,100 @@ func ofComputed(body Fields) Fields {
 	})
 }
 
-func ofWorkload(o *object, body Fields) Fields {
-	pod, out := ofMetadata(o.pod()), Fields{}
+func uncheckedInWorkload(o *object, body Fields) Fields {
+	pod := networkMetadata(o.pod())
+	out := Fields{}
 	spec := maps.Clone(o.pod().Map("spec"))
-	maps.DeleteFunc(spec, func(key string, v any) bool { return !uncheckedOfPod[key] || v == "ClusterFirst" })
+	maps.DeleteFunc(spec, func(key string, v any) bool { return !uncheckedPodFields[key] || v == "ClusterFirst" })
 	pod["spec"] = map[string]any(spec)
 	switch {
 	case o.is(kube.KindPod):
 		return pod
 	case o.is(kube.KindStatefulSet):
-		out.make("spec")["serviceName"] = o.Text("spec", "serviceName")
+		out.ensureMap("spec")["serviceName"] = o.Text("spec", "serviceName")
 	case kube.Kind(o.kind).APIVersion() == "":
-		out = except(body, knownOfWorkload)
+		out = withoutPaths(body, knownWorkloadFields)
 	}
-	out.make("spec")["template"] = map[string]any(pod)
+	out.ensureMap("spec")["template"] = map[string]any(pod)
 	return out
 }
 
-// ofMetadata returns the labels and annotations that configure the network.
-func ofMetadata(o Fields) Fields {
+// networkMetadata returns the labels and annotations of o that may configure the network.
+func networkMetadata(o Fields) Fields {
 	out := Fields{}
 	for _, field := range []string{"labels", "annotations"} {
 		for key, value := range o.Map("metadata", field) {
-			if ofNetwork.MatchString(key) && !strings.HasPrefix(key, "checksum/") {
-				out.make("metadata", field)[key] = value
+			if networkConfigName.MatchString(key) && !strings.HasPrefix(key, "checksum/") {
+				out.ensureMap("metadata", field)[key] = value
 			}
 		}
 	}
 	return out
 }
 
-// withAnnotations adds to some fields the annotations of an object that a controller may read.
+// withAnnotations adds to fields the network-related labels of o, and the annotations that a controller may read. It
+// returns fields.
 func withAnnotations(o *object, fields Fields) Fields {
-	maps.Copy(fields, ofMetadata(o.Fields))
+	maps.Copy(fields, networkMetadata(o.Fields))
 	for key, value := range o.Map("metadata", "annotations") {
 		if !inertAnnotation.MatchString(key) {
-			fields.make("metadata", "annotations")[key] = value
+			fields.ensureMap("metadata", "annotations")[key] = value
 		}
 	}
 	return fields
 }
 
-// ofIngress returns the unchecked fields of an Ingress. They include each rule and path that leads to no Service, because
-// it still takes requests.
-func ofIngress(body Fields) Fields {
-	out := except(body, knownOfIngress)
+// uncheckedInIngress returns the unchecked fields of an Ingress. They include each rule and path without a Service
+// backend, because it still matches requests.
+func uncheckedInIngress(body Fields) Fields {
+	out := withoutPaths(body, knownIngressFields)
 	if backend := body.Map("spec", "defaultBackend"); backend != nil && serviceOfIngress(backend) == nil {
-		out.make("spec")["defaultBackend"] = map[string]any(backend)
+		out.ensureMap("spec")["defaultBackend"] = map[string]any(backend)
 	}
 	for i, rule := range body.Maps("spec", "rules") {
 		paths := rule.Maps("http", "paths")
 		if len(paths) == 0 {
-			out.make("spec")[fmt.Sprintf("rules[%d]", i)] = map[string]any(rule)
+			out.ensureMap("spec")[fmt.Sprintf("rules[%d]", i)] = map[string]any(rule)
 		}
 		for k, path := range paths {
 			if serviceOfIngress(path.Map("backend")) == nil {
-				out.make("spec")[fmt.Sprintf("rules[%d].host", i)] = rule.Text("host")
-				out.make("spec")[fmt.Sprintf("rules[%d].http.paths[%d]", i, k)] = map[string]any(path)
+				out.ensureMap("spec")[fmt.Sprintf("rules[%d].host", i)] = rule.Text("host")
+				out.ensureMap("spec")[fmt.Sprintf("rules[%d].http.paths[%d]", i, k)] = map[string]any(path)
 			}
 		}
 	}
 	return out
 }
 
-// ofRoute returns the unchecked fields of a route of the Gateway API.
-func ofRoute(body Fields, route Route) Fields {
-	out := except(body, knownOfRoute)
+// uncheckedInRoute returns the unchecked fields of a route of the Gateway API.
+func uncheckedInRoute(body Fields, route Route) Fields {
+	out := withoutPaths(body, knownRouteFields)
 	if route.HasAbsentParent {
-		out.make("spec")["parentRefs"] = body.List("spec", "parentRefs")
+		out.ensureMap("spec")["parentRefs"] = body.List("spec", "parentRefs")
 	}
 	for i, rule := range body.Maps("spec", "rules") {
 		// A rule without a backend still takes its requests, and the Gateway answers them with an error.
 		if !slices.ContainsFunc(rule.Maps("backendRefs"),
 			func(ref Fields) bool { return ref["weight"] != float64(0) }) {
-			out.make("spec")[fmt.Sprintf("rules[%d]", i)] = map[string]any(rule)
+			out.ensureMap("spec")[fmt.Sprintf("rules[%d]", i)] = map[string]any(rule)
 		}
 		for k, ref := range rule.Maps("backendRefs") {
 			if at := fmt.Sprintf("rules[%d].backendRefs[%d]", i, k); !isService(ref) || ref["port"] == nil {
-				out.make("spec")[at] = map[string]any(ref)
+				out.ensureMap("spec")[at] = map[string]any(ref)
 			} else if ref["filters"] != nil {
-				out.make("spec")[at+".filters"] = ref["filters"]
+				out.ensureMap("spec")[at+".filters"] = ref["filters"]
 			}
 		}
 	}
 	return out
 }
 
-// ofFollowed returns what decides whether, where and from which revision Flux or Argo CD applies a rendered source.
-func (p *Plan) ofFollowed(o *object) Fields {
+// uncheckedInReference returns the unchecked fields of a Flux or Argo CD object whose source was rendered. These fields
+// decide whether, where and from which revision the source is applied.
+func (p *Plan) uncheckedInReference(o *object) Fields {
 	spec := maps.Clone(o.Map("spec"))
-	spec.without("values", "template") // the Applications of a set are objects of their own
-	out := pick(Fields{"spec": map[string]any(spec)}, setOf("suspend kubeConfig server plugin"))
+	spec.remove("values", "template") // the Applications of a set are objects of their own
+	out := pickNames(Fields{"spec": map[string]any(spec)}, setOf("suspend kubeConfig server plugin"))
 	out["cluster"] = o.Text("spec", "destination", "name")
 	for i, source := range append(o.Maps("spec", "sources"), o.Map("spec", "source")) {
 		if source.Text("chart") == "" && source.Text("targetRevision") != "" {
@@ -321,7 +334,7 @@ func directoriesOf(o *object) (out []string) {
 	return out
 }
 
-// withSources adds to the fields of a release the repository and the values that it refers to.
+// withSources adds the contents of the repository and values objects that the release o refers to, and returns fields.
 func (p *Plan) withSources(o *object, fields Fields) Fields {
 	for i, source := range p.sourcesOf(o) {
 		fields[fmt.Sprintf("%s[%d]", source.kind, i)] = contentOf(source)
@@ -342,34 +355,43 @@ func (p *Plan) sourcesOf(o *object) (out []*object) {
 		[]Fields{spec.Map("sourceRef"), spec.Map("chartRef"), spec.Map("chart", "spec", "sourceRef")})
 	for _, ref := range refs {
 		id := ref.Text("kind") + " " + cmp.Or(ref.Text("namespace"), o.namespace) + "/" + ref.Text("name")
-		if source := cmp.Or(p.named[id], p.sources[id]); source != nil {
+		if source := cmp.Or(p.byID[id], p.customObjects[id]); source != nil {
 			out = append(out, source)
 		}
 	}
 	return out
 }
 
-// contentOf returns only a hash for a Secret, so that not even its keys are printed.
+// contentOf returns the spec and data of the source object o for comparison. For a Secret it returns only a hash, so
+// that not even the keys are printed.
 func contentOf(o *object) any {
 	if o.kind == "Secret" {
 		return fmt.Sprintf("%x", sha256.Sum256([]byte(asJSON(o.Fields["data"], o.Fields["stringData"]))))
 	}
-	return map[string]any(except(Fields{"spec": o.Fields["spec"], "data": o.Fields["data"]}, knownOfRelease))
+	return map[string]any(withoutPaths(Fields{"spec": o.Fields["spec"], "data": o.Fields["data"]}, knownReleaseFields))
 }
 
-// hide notes that an object replaces another one with the same name.
-func (p *Plan) hide(hidden, by *object) {
-	if hidden.live || by.live || hidden.isInert() && hidden.template() == nil && !hidden.is("ConfigMap") {
+// recordHiddenCopy records the object hidden as unchecked, because the later object by has the same ID and replaces it.
+// It skips live objects, and kinds that cannot affect the network.
+func (p *Plan) recordHiddenCopy(hidden, by *object) {
+	if hidden.live || by.live || (hidden.isInert() && hidden.template() == nil && !hidden.is("ConfigMap")) {
 		return
 	}
-	p.Unchecked = append(p.Unchecked, Unchecked{Key: "copy of " + by.id(), Check: finding.DuplicateObject,
-		Object: by.id(), File: hidden.from.File, Line: hidden.from.Line(""), Content: map[string]any(hidden.Fields),
+	p.Unchecked = append(p.Unchecked, Unchecked{
+		Key:         "copy of " + by.id(),
+		Check:       finding.DuplicateObject,
+		Object:      by.id(),
+		File:        hidden.manifest.File,
+		Line:        hidden.manifest.Line(""),
+		Content:     map[string]any(hidden.Fields),
 		Why:         "this copy of " + by.id() + " is hidden by a later one",
-		isRedundant: len(changedFields(hidden.Fields, by.Fields, false)) == 0})
+		isRedundant: len(changedFields(hidden.Fields, by.Fields, false)) == 0,
+	})
 }
 
-// except returns a copy of some fields without those at some paths, which have no indexes.
-func except(f Fields, paths map[string]bool) Fields {
+// withoutPaths returns a copy of f without the fields at paths. A path has dots but no list indexes, as in
+// "spec.rules.host".
+func withoutPaths(f Fields, paths map[string]bool) Fields {
 	return filter(f, func(path, _ string, v any) (keep, drop bool) {
 		fields, _ := v.(map[string]any)
 		entries, _ := v.([]any)
@@ -377,13 +399,13 @@ func except(f Fields, paths map[string]bool) Fields {
 	})
 }
 
-// pick returns the fields that have some names, at any depth.
-func pick(f Fields, names map[string]bool) Fields {
+// pickNames returns a copy of f with only the fields, at any depth, whose names are in names.
+func pickNames(f Fields, names map[string]bool) Fields {
 	return filter(f, func(_, name string, _ any) (keep, drop bool) { return names[name], false })
 }
 
-// filter keeps the values that a function chooses, and looks into those that it neither keeps nor drops. A list becomes
-// a map from its indexes, so that the entries that are left keep their names.
+// filter returns a copy of f with the values that choose keeps. It descends into values that choose neither keeps nor
+// drops. A list that it descends into becomes a map keyed by "[index]", so that the remaining entries keep their paths.
 func filter(f Fields, choose func(path, name string, v any) (keep, drop bool)) Fields {
 	var into func(out map[string]any, key, path, name string, v any)
 	into = func(out map[string]any, key, path, name string, v any) {

@@ -20,13 +20,15 @@ const (
 	kindCronJob kube.Kind = "CronJob"
 )
 
-// native are the workloads that the simulated cluster has controllers for.
-var native = []kube.Kind{kube.KindDeployment, kube.KindReplicaSet, kube.KindStatefulSet, kube.KindDaemonSet}
+// nativeWorkloadKinds are the workload kinds for which the simulated cluster has controllers.
+var nativeWorkloadKinds = []kube.Kind{
+	kube.KindDeployment, kube.KindReplicaSet, kube.KindStatefulSet, kube.KindDaemonSet,
+}
 
-// scaled are custom resources that are known to keep replicas of a template running.
-var scaled = []string{"Rollout", "DeploymentConfig", "CloneSet"}
+// scalableCustomKinds are custom resources that are known to keep replicas of a Pod template running.
+var scalableCustomKinds = []string{"Rollout", "DeploymentConfig", "CloneSet"}
 
-// spec returns the part of a workload that has its template.
+// spec returns the map that contains the Pod template of o: the Job spec for a CronJob, and otherwise o's own spec.
 func (o *object) spec() Fields {
 	if o.is(kindCronJob) {
 		return o.Map("spec", "jobTemplate", "spec")
@@ -34,34 +36,38 @@ func (o *object) spec() Fields {
 	return o.Map("spec")
 }
 
-// template returns the template of the Pods that an object starts, nil if it starts none.
+// template returns the Pod template of o, or nil if o is not a workload.
 func (o *object) template() Fields {
 	t := o.spec().Map("template")
 	switch {
-	case o.is(native...) && t == nil:
-		return Fields{} // the API says what is missing
-	case o.is(native...), o.is(kindJob, kindCronJob, "ReplicationController"),
-		(slices.Contains(scaled, o.kind) || o.Number("spec", "replicas") > 0) && len(t.List("spec", "containers")) > 0:
+	case o.is(nativeWorkloadKinds...) && t == nil:
+		return Fields{} // the API server reports the missing template
+	case o.is(nativeWorkloadKinds...), o.is(kindJob, kindCronJob, "ReplicationController"):
+		return t
+	case len(t.List("spec", "containers")) == 0:
+		return nil
+	case slices.Contains(scalableCustomKinds, o.kind), o.Number("spec", "replicas") > 0:
 		return t
 	}
 	return nil
 }
 
-// borrowTemplates gives each Argo Rollout with a workloadRef the Pod template of the workload that it refers to.
-func (p *Plan) borrowTemplates() {
+// resolveWorkloadRefs gives each Argo Rollout with a workloadRef the Pod template of the workload that it refers to.
+func (p *Plan) resolveWorkloadRefs() {
 	for _, o := range p.all {
 		ref := o.Map("spec", "workloadRef")
 		if o.kind != "Rollout" || ref == nil || o.template() != nil {
 			continue
 		}
-		if from := p.named[ref.Text("kind")+" "+o.namespace+"/"+ref.Text("name")]; from != nil && from.is(native...) {
+		from := p.byID[ref.Text("kind")+" "+o.namespace+"/"+ref.Text("name")]
+		if from != nil && from.is(nativeWorkloadKinds...) {
 			o.Map("spec")["template"] = runtime.DeepCopyJSON(from.template())
 			from.isPart = true
 		}
 	}
 }
 
-// pod returns a Pod, or the template of a workload.
+// pod returns the fields of o if it is a Pod, its Pod template if it is a workload, and otherwise nil.
 func (o *object) pod() Fields {
 	if o.is(kube.KindPod) {
 		return o.Fields
@@ -69,7 +75,7 @@ func (o *object) pod() Fields {
 	return o.template()
 }
 
-// replicas returns how many Pods an object is for; of a DaemonSet on each node.
+// replicas returns the number of Pods that o runs. For a DaemonSet it is the number per node.
 func (o *object) replicas() int {
 	field := "replicas"
 	if o.is(kindJob, kindCronJob) {
@@ -81,27 +87,31 @@ func (o *object) replicas() int {
 	return max(0, o.spec().Number(field))
 }
 
-// takeWorkload has a workload start its Pods. One of a kind that the cluster has no controller for becomes a
-// ReplicaSet. dumped is set if the input has the Pods of other workloads.
-func (p *Plan) takeWorkload(o *object, dumped bool) {
-	if o.is(kindJob, kindCronJob) && (o.Map("spec")["suspend"] == true ||
-		o.live && (dumped || o.is(kindJob) && o.Number("status", "active") == 0)) {
-		p.left[idleJob]++
+// keepWorkload adds the workload o to the cluster, as a ReplicaSet if the simulator has no controller for its kind. It
+// omits Jobs and CronJobs that run no Pod. dumped is set if the input has the Pods of other workloads.
+func (p *Plan) keepWorkload(o *object, dumped bool) {
+	isInactiveJob := o.is(kindJob) && o.Number("status", "active") == 0
+	isIdle := o.Map("spec")["suspend"] == true || (o.live && (dumped || isInactiveJob))
+	if o.is(kindJob, kindCronJob) && isIdle {
+		p.omittedCounts[idleJob]++
 		return
 	}
-	given, w := o.id(), p.workloadOf(o)
+	given := o.id()
+	w := p.workloadOf(o)
 	if name := o.Text("spec", "serviceName"); o.is(kube.KindStatefulSet) && name != "" && !o.live &&
-		p.named["Service "+o.namespace+"/"+name] == nil {
+		p.byID["Service "+o.namespace+"/"+name] == nil {
 		p.warn(finding.NoGoverningService, o, "spec.serviceName", "%s: spec.serviceName is %q, and the input has no "+
 			"such Service: its Pods have no DNS names", given, name)
 	}
-	if !o.is(native...) {
-		template, replicas := o.template(), o.replicas()
-		labels := template.make("metadata", "labels")
+	if !o.is(nativeWorkloadKinds...) {
+		template := o.template()
+		replicas := o.replicas()
+		labels := template.ensureMap("metadata", "labels")
 		if len(labels) == 0 {
 			labels["towtank/workload"] = strings.ToLower(o.kind)
 		}
-		o = &object{from: o.from, kind: string(kube.KindReplicaSet), namespace: o.namespace, name: o.name, live: o.live,
+		o = &object{manifest: o.manifest, kind: string(kube.KindReplicaSet),
+			namespace: o.namespace, name: o.name, live: o.live,
 			Fields: Fields{
 				"apiVersion": "apps/v1", "kind": string(kube.KindReplicaSet), "metadata": map[string]any{},
 				"spec": map[string]any{
@@ -110,21 +120,24 @@ func (p *Plan) takeWorkload(o *object, dumped bool) {
 				},
 			}}
 	}
-	// Pods are called NAME-0, NAME-1 here, whatever their workload is. A StatefulSet's are so everywhere.
-	for kind, _, _ := strings.Cut(given, " "); o.is(kube.KindDeployment, kube.KindReplicaSet) &&
-		p.nameTaken(o, given); {
+	// The simulator names Pods NAME-0, NAME-1 and so on for all these kinds, so rename a workload whose Pods would
+	// collide. A StatefulSet keeps its name, because its real Pods have those names too.
+	kind, _, _ := strings.Cut(given, " ")
+	for o.is(kube.KindDeployment, kube.KindReplicaSet) && p.nameTaken(o, given) {
 		o.name += "-" + strings.ToLower(kind)
 	}
 	if o.id() != given {
 		p.GivenAs[o.id()], p.workloads[o.id()] = given, w
 	}
-	p.kept, p.pods = append(p.kept, o), p.pods+o.replicas()
-	if p.pods > MaxPods && len(p.errs) == 0 {
-		p.refuse(o, "spec.replicas", "found %d Pods with these, allowed: %d in all", p.pods, MaxPods)
+	p.kept = append(p.kept, o)
+	p.podCount += o.replicas()
+	if p.podCount > MaxPods && len(p.errs) == 0 {
+		p.refuse(o, "spec.replicas", "found %d Pods with these, allowed: %d in all", p.podCount, MaxPods)
 	}
 }
 
-// nameTaken reports whether something else would have Pods of the same names as a workload.
+// nameTaken reports whether the Pods of the workload o would have the same names as other Pods. given is o's ID in the
+// input.
 func (p *Plan) nameTaken(o *object, given string) bool {
 	if o.name == "" {
 		return false
@@ -132,21 +145,22 @@ func (p *Plan) nameTaken(o *object, given string) bool {
 	for _, kind := range []string{"StatefulSet ", "Deployment ", "ReplicaSet "} {
 		if id := kind + o.key(); id == given {
 			break
-		} else if p.named[id] != nil || p.GivenAs[id] != "" {
+		} else if p.byID[id] != nil || p.GivenAs[id] != "" {
 			return true
 		}
 	}
 	for i := range min(o.replicas(), MaxPods) {
-		if p.named[fmt.Sprint("Pod ", o.key(), "-", i)] != nil {
+		if p.byID[fmt.Sprint("Pod ", o.key(), "-", i)] != nil {
 			return true
 		}
 	}
 	return false
 }
 
-// listen declares the ports on which processes listen without saying so, by the rule in sim/kube/listen.go. The fields
-// that the rule reads do not all go into the cluster.
-func (p *Plan) listen() {
+// declareListeningPorts adds containerPorts for the ports on which containers listen without declaring them, following
+// the rule in sim/kube/listen.go. The simulated kubelet cannot do this itself, because clean removes fields that the
+// rule reads.
+func (p *Plan) declareListeningPorts() {
 	label := func(o *object, key string, value any) string { return fmt.Sprint(o.namespace, "/", key, "=", value) }
 	services := map[string][]*object{} // by one label of their selectors
 	for _, o := range p.kept {
@@ -165,7 +179,8 @@ func (p *Plan) listen() {
 				containers = append(containers, c)
 			}
 		}
-		spec, open := forListening(containers), map[kube.PodPort]bool{}
+		spec := listeningSpec(containers)
+		open := map[kube.PodPort]bool{}
 		for _, declared := range kube.ServedPorts(&corev1.Pod{Spec: *spec}) {
 			declared.Name = ""
 			open[declared] = true
@@ -199,7 +214,7 @@ func (p *Plan) listen() {
 				if !selects(svc.Map("spec", "selector"), labels) {
 					continue
 				}
-				for _, at := range kube.TargetPorts(converted[corev1.ServiceSpec](svc.Map("spec"), "ports")) {
+				for _, at := range kube.TargetPorts(convertFields[corev1.ServiceSpec](svc.Map("spec"), "ports")) {
 					if declare(containers[0], at) {
 						p.workloadOf(o).Undeclared = true
 					}
@@ -209,19 +224,21 @@ func (p *Plan) listen() {
 	}
 }
 
-// forListening returns a Pod's spec with what the rule for listening reads of its containers.
-func forListening(containers []Fields) *corev1.PodSpec {
+// listeningSpec returns a PodSpec with only the fields of containers that determine their listening ports.
+func listeningSpec(containers []Fields) *corev1.PodSpec {
 	spec := &corev1.PodSpec{}
 	for _, c := range containers {
-		spec.Containers = append(spec.Containers, *converted[corev1.Container](c,
+		spec.Containers = append(spec.Containers, *convertFields[corev1.Container](c,
 			"name", "ports", "command", "args", "env", "readinessProbe", "livenessProbe", "startupProbe"))
 	}
 	return spec
 }
 
-// converted returns some fields as a Go type. It skips a field that is malformed, which the API server reports later.
-func converted[T any](from Fields, names ...string) *T {
-	out, fields := new(T), map[string]any{}
+// convertFields converts the fields of from that are listed in names to the type T. It skips a malformed field, which
+// the API server reports later.
+func convertFields[T any](from Fields, names ...string) *T {
+	out := new(T)
+	fields := map[string]any{}
 	for _, name := range names {
 		if from[name] == nil {
 			continue
@@ -234,7 +251,8 @@ func converted[T any](from Fields, names ...string) *T {
 	return out
 }
 
-// checkReadiness notes a probe that keeps a Pod from getting ready. A Pod of a cluster shows itself whether it is.
+// checkReadiness records and reports a probe of c with an unknown port, which keeps the Pod from becoming ready. It
+// skips live Pods, whose status already shows their readiness.
 func (p *Plan) checkReadiness(o *object, c *corev1.Container) {
 	if why := kube.UnknownProbePort(c); why != "" && !(o.live && o.is(kube.KindPod)) {
 		p.workloadOf(o).NeverReady = why
@@ -242,7 +260,8 @@ func (p *Plan) checkReadiness(o *object, c *corev1.Container) {
 	}
 }
 
-// checkProbes notes a probe on a port of which nothing else in a Pod's configuration knows.
+// checkProbes warns about a probe whose port is not declared and does not occur in the container's command, args or
+// env, or in a ConfigMap of the namespace. It skips live objects, and containers that declare no ports.
 func (p *Plan) checkProbes(o *object, containers []Fields, declared map[kube.PodPort]bool) {
 	for _, c := range containers {
 		var ports []int

@@ -17,22 +17,24 @@ import (
 	"towtank/internal/try/plan"
 )
 
-// ReadFile changes a kustomization so that the rest of it can be rendered. It replaces helmCharts by their objects, and
-// removes what would have to be downloaded, the files that it may not read, and those that are missing or malformed.
+// ReadFile reads a file for kustomize. It rewrites a kustomization so that as much as possible can be rendered: it
+// applies r.edit, replaces helmCharts by their objects, and removes the entries that are remote, outside the directory,
+// missing or malformed.
 func (r *renderer) ReadFile(path string) ([]byte, error) {
 	if data, ok := r.inflated[path]; ok {
 		return data, nil
 	}
 	data, err := r.readLimited(path)
 	var k plan.Fields
-	if err != nil || !slices.Contains(kustomizations, filepath.Base(path)) || yaml.Unmarshal(data, &k) != nil {
+	if err != nil || !slices.Contains(kustomizationNames, filepath.Base(path)) || yaml.Unmarshal(data, &k) != nil {
 		return data, err
 	}
 	var skipped []string
-	dir, broken := filepath.Dir(path), false
+	dir := filepath.Dir(path)
+	broken := false
 	isEdited := dir == r.root && len(r.edit) > 0
 	if isEdited {
-		k = edited(k, r.edit)
+		k = applyEdit(k, r.edit)
 	}
 	skip := func(what string, why error) {
 		skipped = append(skipped, fmt.Sprintf("%s (%v)", what, why))
@@ -57,7 +59,8 @@ func (r *renderer) ReadFile(path string) ([]byte, error) {
 			continue
 		}
 		name := fmt.Sprintf("helmCharts[%d]", i)
-		r.inflated[filepath.Join(dir, name)], k["resources"] = objects, append(k.List("resources"), name)
+		r.inflated[filepath.Join(dir, name)] = objects
+		k["resources"] = append(k.List("resources"), name)
 	}
 	delete(k, "helmCharts")
 	for _, generator := range k.Maps("configMapGenerator") {
@@ -68,9 +71,10 @@ func (r *renderer) ReadFile(path string) ([]byte, error) {
 			}
 		}
 	}
-	r.exiting.Lock()
-	r.skipped, r.broken = lists.Union(r.skipped, skipped...), r.broken || broken
-	r.exiting.Unlock()
+	r.mu.Lock()
+	r.skipped = lists.Union(r.skipped, skipped...)
+	r.broken = r.broken || broken
+	r.mu.Unlock()
 	if skipped != nil {
 		k["patches"] = r.targetPatches(dir, k)
 		k["resources"] = append([]any{}, k.List("resources")...) // an empty kustomization is an error
@@ -80,9 +84,9 @@ func (r *renderer) ReadFile(path string) ([]byte, error) {
 	return yaml.Marshal(k)
 }
 
-// edited changes a kustomization as Flux and Argo CD do: they append to its lists, add to its maps, and replace its
-// other fields. A later entry of replicas wins.
-func edited(k, edit plan.Fields) plan.Fields {
+// applyEdit returns the kustomization k with edit applied as Flux and Argo CD do it: lists are appended to, maps are
+// merged, and other fields are replaced. A later entry of replicas wins.
+func applyEdit(k, edit plan.Fields) plan.Fields {
 	out := plan.Fields{}
 	maps.Copy(out, k)
 	for name, value := range edit {
@@ -99,7 +103,7 @@ func edited(k, edit plan.Fields) plan.Fields {
 	return out
 }
 
-// IsVirtual reports whether a file has the objects of helmCharts.
+// IsVirtual reports whether path is a virtual file with the rendered objects of a helmCharts entry.
 func (r *renderer) IsVirtual(path string) bool {
 	_, ok := r.inflated[path]
 	return ok
@@ -107,7 +111,7 @@ func (r *renderer) IsVirtual(path string) bool {
 
 var errRemote = errors.New(nothingFetched)
 
-// checkEntry says why a kustomization must do without a file or a directory.
+// checkEntry returns the reason why the entry name of the kustomization in dir must be skipped, or nil if it can stay.
 func (r *renderer) checkEntry(dir, name string) error {
 	path := filepath.Join(dir, name)
 	switch info, err := os.Stat(path); {
@@ -133,9 +137,9 @@ func (r *renderer) checkEntry(dir, name string) error {
 	return brokenError{fmt.Errorf("%s:%d: %s", path, problems[0].Line, problems[0].Text)}
 }
 
-// namespaces returns those of the rendered objects. The skipped entries are assumed to belong to the same ones. It is
-// nil if a workload or a Service has none, or if there is no object.
-func (r *rendered) namespaces() (out []string) {
+// namespaces returns the namespaces of the rendered objects. The skipped entries are assumed to belong to the same
+// ones. It returns nil if a workload or a Service has no namespace, or if no object has one.
+func (r *renderResult) namespaces() (out []string) {
 	for _, o := range objectsIn(r.YAML) {
 		namespace := o.Text("metadata", "namespace")
 		if o.Text("kind") == "Namespace" {
@@ -156,11 +160,12 @@ func removeEntry(o plan.Fields, list, text string) {
 
 func isFileOutside(dir, name string) bool {
 	info, err := os.Stat(filepath.Join(dir, name))
-	_, isInside := within(dir, resolved(filepath.Join(dir, name)))
+	_, isInside := relativeInside(dir, realPath(filepath.Join(dir, name)))
 	return err == nil && !info.IsDir() && !isInside
 }
 
-// targetPatches gives each patch an explicit target. Without one, a patch for an object that was skipped is an error.
+// targetPatches returns the patches of the kustomization k, with an explicit target added to those that lack one.
+// Without a target, a patch for a skipped object would be an error.
 func (r *renderer) targetPatches(dir string, k plan.Fields) (out []plan.Fields) {
 	for _, patch := range k.Maps("patches") {
 		text := []byte(patch.Text("patch"))

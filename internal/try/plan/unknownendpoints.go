@@ -12,18 +12,20 @@ import (
 	"towtank/sim/kube"
 )
 
-// findUnknowable notes the Services whose endpoints may be missing from the input only.
-func (p *Plan) findUnknowable() {
-	pods, endpoints := false, false
+// findUnknownEndpoints records the Services that may have endpoints in the real cluster which the input does not show.
+// It also finds the custom resources whose Pods an operator creates.
+func (p *Plan) findUnknownEndpoints() {
+	pods := false
+	endpoints := false
 	for _, o := range p.all {
 		pods = pods || o.is(kube.KindPod) || o.template() != nil
 		endpoints = endpoints || o.is(kube.KindEndpoints, kube.KindEndpointSlice)
 		if o.template() == nil && kube.Kind(o.kind).APIVersion() == "" &&
 			o.Number("spec", "replicas")+o.Number("spec", "instances") > 0 {
-			p.operated = append(p.operated, o)
+			p.operatorResources = append(p.operatorResources, o)
 		}
 	}
-	p.findOperatedSelectors()
+	p.findOperatorSelectors()
 	for _, o := range p.kept {
 		selector := o.Map("spec", "selector")
 		switch selects := len(selector) > 0; {
@@ -33,15 +35,15 @@ func (p *Plan) findUnknowable() {
 		case selects && o.live && !pods:
 			p.Unknowable[o.key()] = "the dump has no Pods: kubectl get pods, too"
 		case selects && !o.live:
-			if creator := p.creatorOf(kube.KindPod, o.namespace, selector); creator != "" && !p.nearlySelects(o) {
+			if creator := p.possibleCreator(kube.KindPod, o.namespace, selector); creator != "" && !p.nearlySelects(o) {
 				p.Unknowable[o.key()] = "its Pods may be those of " + creator
 			}
 		}
 	}
 }
 
-// findOperatedSelectors notes the selectors of NetworkPolicies that describe the Pods of an operator.
-func (p *Plan) findOperatedSelectors() {
+// findOperatorSelectors records which Pod selectors of NetworkPolicies appear to select Pods that an operator creates.
+func (p *Plan) findOperatorSelectors() {
 	p.SelectsOperated = map[string]bool{}
 	for _, o := range p.kept {
 		if !o.is(kube.KindNetworkPolicy) {
@@ -57,7 +59,7 @@ func (p *Plan) findOperatedSelectors() {
 				}
 				return resource.namespace == o.namespace && mentions(selector, resource)
 			}
-			p.SelectsOperated[o.id()+" "+field] = slices.ContainsFunc(p.operated, describes)
+			p.SelectsOperated[o.id()+" "+field] = slices.ContainsFunc(p.operatorResources, describes)
 		}
 		note("spec.podSelector", o.Map("spec", "podSelector", "matchLabels"))
 		for _, names := range [][2]string{{"ingress", "from"}, {"egress", "to"}} {
@@ -73,9 +75,10 @@ func (p *Plan) findOperatedSelectors() {
 	}
 }
 
-// creatorOf names what may create objects with some labels that the input does not show, or returns "".
-func (p *Plan) creatorOf(kind kube.Kind, namespace string, selector Fields) string {
-	for _, o := range p.operated {
+// possibleCreator describes something that may create objects of kind in namespace that match selector but are not in
+// the input: an operator, Kubernetes itself, or an unrendered release. It returns "" if there is no candidate.
+func (p *Plan) possibleCreator(kind kube.Kind, namespace string, selector Fields) string {
+	for _, o := range p.operatorResources {
 		// The Prometheus operator creates one Service for each of its kinds, with a label such as operated-prometheus.
 		if kind == kube.KindService && o.group() == monitoringAPI &&
 			!strings.Contains(fmt.Sprint(selector), "operate") {
@@ -85,7 +88,7 @@ func (p *Plan) creatorOf(kind kube.Kind, namespace string, selector Fields) stri
 			return o.id() + ", which an operator starts"
 		}
 	}
-	if namespace == "kube-system" && isOfSystem(selector) {
+	if namespace == "kube-system" && selectsSystemComponent(selector) {
 		return "Kubernetes itself"
 	}
 	var values []string
@@ -95,15 +98,15 @@ func (p *Plan) creatorOf(kind kube.Kind, namespace string, selector Fields) stri
 	return p.UnreadIn(namespace, values...)
 }
 
-// UnreadIn names a part of the input that was not read, and that may create an object in a namespace, or returns "".
-// The names, if any, are that of the object, or the values of its labels.
+// UnreadIn describes an unread part of the input that may create an object in namespace, or returns "" if there is
+// none. The optional names are the object's name or label values, and rule out unrelated charts.
 func (p *Plan) UnreadIn(namespace string, names ...string) string {
-	for _, o := range p.unread {
+	for _, o := range p.unreadReferences {
 		target := cmp.Or(o.Text("spec", "targetNamespace"), o.Text("spec", "destination", "namespace"))
 		if o.kind == "HelmRelease" {
 			target = cmp.Or(target, o.namespace)
 		}
-		if (target == "" || target == namespace) && (names == nil || mayName(o, names)) {
+		if (target == "" || target == namespace) && (names == nil || mayGenerateName(o, names)) {
 			return o.id() + ", which was not rendered"
 		}
 	}
@@ -113,9 +116,10 @@ func (p *Plan) UnreadIn(namespace string, names ...string) string {
 	return ""
 }
 
-// mayName reports whether a release may give an object one of some names. Charts build names and labels from their own
-// name, that of the release, and the values, so one word of a name must be among those.
-func mayName(release *object, names []string) bool {
+// mayGenerateName reports whether release may use one of names for an object or a label. Charts build names from the
+// chart name, the release name and the values, so some word of a name must occur in those. It returns true if the chart
+// is unknown.
+func mayGenerateName(release *object, names []string) bool {
 	spec := release.Map("spec")
 	chart := cmp.Or(spec.Text("chart", "spec", "chart"), spec.Text("chartRef", "name"), spec.Text("source", "chart"))
 	if chart == "" {
@@ -134,12 +138,12 @@ func mayName(release *object, names []string) bool {
 var systemComponents = []string{"kube-apiserver", "apiserver", "kube-controller-manager", "kube-scheduler", "etcd",
 	"kube-proxy", "kube-dns", "kubelet"}
 
-// isOfSystem reports whether a selector names a component of Kubernetes.
-func isOfSystem(selector Fields) bool {
+// selectsSystemComponent reports whether selector names a component of Kubernetes, such as kube-proxy.
+func selectsSystemComponent(selector Fields) bool {
 	return slices.Contains(systemComponents, cmp.Or(selector.Text("component"), selector.Text("k8s-app")))
 }
 
-// mentions reports whether a selector has the name, the kind or the group of a resource in it.
+// mentions reports whether a key or value of selector contains the name, kind or group of resource as a whole word.
 func mentions(selector Fields, resource *object) bool {
 	for key := range selector {
 		for _, word := range []string{resource.name, strings.ToLower(resource.kind), resource.group()} {
@@ -152,21 +156,22 @@ func mentions(selector Fields, resource *object) bool {
 	return false
 }
 
-// nearlySelects reports whether a Service would select Pods of the input but for a slip of the keyboard, or has
-// the name of a workload.
+// nearlySelects reports whether svc seems to be meant for Pods in the input: either a workload has the same name, or
+// the selector matches some Pods except for at most two typos.
 func (p *Plan) nearlySelects(svc *object) bool {
 	selector := svc.Map("spec", "selector")
 	return slices.ContainsFunc(p.kept, func(o *object) bool {
 		if o.template() != nil && o.key() == svc.key() {
 			return true
 		}
-		slips, labels := 0, o.pod().Map("metadata", "labels")
+		typos := 0
+		labels := o.pod().Map("metadata", "labels")
 		for key := range selector {
 			if labels[key] == nil || o.namespace != svc.namespace {
 				return false
 			}
-			slips += spelling.Distance(selector.Text(key), labels.Text(key))
+			typos += spelling.Distance(selector.Text(key), labels.Text(key))
 		}
-		return slips <= 2
+		return typos <= 2
 	})
 }

@@ -11,9 +11,11 @@ import (
 
 // References may deploy to several clusters, and only one cluster is simulated.
 
-// destination names the cluster of a reference. It is "" for the cluster in which Flux or Argo CD runs.
+// destination returns the name of the cluster to which the Flux or Argo CD object o deploys. It is "" for the cluster
+// in which Flux or Argo CD runs.
 func destination(o plan.Fields) string {
-	to, kubeConfig := o.Map("spec", "destination"), o.Map("spec", "kubeConfig")
+	to := o.Map("spec", "destination")
+	kubeConfig := o.Map("spec", "kubeConfig")
 	name := cmp.Or(to.Text("name"), strings.TrimSuffix(to.Text("server"), "/"),
 		kubeConfig.Text("secretRef", "name"), kubeConfig.Text("configMapRef", "name"))
 	if name == "in-cluster" || strings.HasPrefix(name, "https://kubernetes.default.svc") {
@@ -22,15 +24,17 @@ func destination(o plan.Fields) string {
 	return name
 }
 
-// keepOneCluster chooses the first cluster that gets a workload or a Service. The references that apply anything but
-// further references to another cluster count as not read. It also notes the labels that Argo CD gives to Namespaces.
+// keepOneCluster keeps only the manifests for one destination cluster: the first that gets a workload or a Service.
+// References that deploy anything but further references to another cluster are marked as not read. It also records the
+// labels that Argo CD adds to Namespaces in the chosen cluster.
 func (f *follower) keepOneCluster() {
 	chosen := ""
 	if slices.ContainsFunc(f.followed, func(r reference) bool { return r.cluster != "" }) {
 		chosen = f.dropOtherClusters()
 	}
 	for _, r := range f.followed {
-		syncPolicy, namespace := r.Map("spec", "syncPolicy"), r.Text("spec", "destination", "namespace")
+		syncPolicy := r.Map("spec", "syncPolicy")
+		namespace := r.Text("spec", "destination", "namespace")
 		has := syncPolicy.Map("managedNamespaceMetadata", "labels")
 		if r.cluster == chosen && has != nil && slices.Contains(syncPolicy.Texts("syncOptions"),
 			"CreateNamespace=true") {
@@ -45,9 +49,9 @@ func (f *follower) dropOtherClusters() (chosen string) {
 	}
 	isOther := func(o plan.Fields) bool {
 		group, _, _ := strings.Cut(o.Text("apiVersion"), "/")
-		return referring[o.Text("kind")+" "+group] == nil
+		return sourcesByKind[o.Text("kind")+" "+group] == nil
 	}
-	for _, is := range []func(plan.Fields) bool{isOther, isTarget} {
+	for _, is := range []func(plan.Fields) bool{isOther, isWorkloadOrService} {
 		if i := slices.IndexFunc(f.applied, func(m appliedManifest) bool { return has(m, is) }); i >= 0 {
 			chosen = f.applied[i].by.cluster
 		}
@@ -58,13 +62,12 @@ func (f *follower) dropOtherClusters() (chosen string) {
 		}
 		f.Referred[m.by.id] = fmt.Errorf("it deploys to the cluster %s, and only %s is tested; name only one of them",
 			cmp.Or(m.by.cluster, "in-cluster"), cmp.Or(chosen, "in-cluster"))
-		f.noteFilesOf(m.by)
+		f.recordUnreadFiles(m.by)
 		return true
 	})
 	return chosen
 }
 
-// isTarget reports whether an object is a workload or a Service.
-func isTarget(o plan.Fields) bool {
+func isWorkloadOrService(o plan.Fields) bool {
 	return slices.Contains([]string{"Deployment", "StatefulSet", "DaemonSet", "Service"}, o.Text("kind"))
 }
