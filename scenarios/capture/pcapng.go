@@ -116,7 +116,10 @@ func (c *Writer) Frame(f sim.Frame) {
 		c.block(interfaceBlock, options(head, option{optionName, []byte(name)}, option{optionResolution, []byte{9}}))
 	}
 	c.last = max(c.last+between, f.At)
-	c.held, c.on, c.in, c.notes = data, on, f.In, f.Notes
+	c.held = data
+	c.on = on
+	c.in = f.In
+	c.notes = f.Notes
 }
 
 // flush writes the frame that was held back.
@@ -175,7 +178,8 @@ func bytesOf(p *packet.Packet) ([]byte, error) {
 		return packet.Marshal(p)
 	}
 	outer := *p
-	outer.Inner, outer.Size = nil, 0
+	outer.Inner = nil
+	outer.Size = 0
 	frame, err := packet.Marshal(&outer)
 	if err != nil {
 		return nil, err
@@ -209,7 +213,8 @@ func extend(frame []byte, p *packet.Packet, payload []byte) []byte {
 	} else {
 		head := frame[ip : ip+ip4Header]
 		be.PutUint16(head[2:], uint16(len(head)+len(l4)))
-		head[10], head[11] = 0, 0
+		head[10] = 0
+		head[11] = 0
 		be.PutUint16(head[10:], checksum.Sum(0).Add(head).Fold())
 	}
 	at := 16
@@ -217,7 +222,8 @@ func extend(frame []byte, p *packet.Packet, payload []byte) []byte {
 		at = 6
 		be.PutUint16(l4[4:], uint16(len(l4)))
 	}
-	l4[at], l4[at+1] = 0, 0
+	l4[at] = 0
+	l4[at+1] = 0
 	sum := checksum.Pseudo(p.Src, p.Dst, p.Proto, len(l4)).Add(l4).Fold()
 	if sum == 0 && p.Proto == packet.ProtoUDP {
 		sum = 0xffff

@@ -13,7 +13,8 @@ import (
 func TestIPv6AddressesFollowThePlan(t *testing.T) {
 	slow.Test(t)
 	address := regexp.MustCompile(`172\.18\.0\.(\d+)|fd00:18::([0-9a-f]{1,2})[^0-9a-f:]`)
-	v4, v6 := map[string]bool{}, map[string]uint64{}
+	v4 := map[string]bool{}
+	v6 := map[string]uint64{}
 	for seed := uint64(1); seed <= 300; seed++ {
 		f, err := fuzz.Generate(seed, fuzz.DefaultConfig())
 		if err != nil {

@@ -76,10 +76,14 @@ func try(seed uint64, cfg Config, o RunOptions) (*Seed, []string) {
 		out.Wrong = err.Error()
 		return out, nil
 	}
-	o.Seed, o.Without = seed, cfg.Without
+	o.Seed = seed
+	o.Without = cfg.Without
 	run := Do(f, o)
 	out.Tally = run.Tally
-	out.Steps, out.Virtual, out.Hash, out.Findings = run.Steps, int64(run.Virtual), run.Hash, run.Findings
+	out.Steps = run.Steps
+	out.Virtual = int64(run.Virtual)
+	out.Hash = run.Hash
+	out.Findings = run.Findings
 	if run.Wrong != nil {
 		out.Wrong = run.Wrong.Error()
 	}
@@ -172,7 +176,7 @@ func (s *source) take() (uint64, bool) {
 		s.waiting = s.waiting[:n-1]
 		return seed, true
 	}
-	if s.ended || s.to != 0 && s.seed > s.to {
+	if s.ended || (s.to != 0 && s.seed > s.to) {
 		return 0, false
 	}
 	seed := s.seed

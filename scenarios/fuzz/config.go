@@ -64,7 +64,8 @@ func (c Config) check() error {
 
 // Args returns the configuration as options of the command line, "" for the default one.
 func (c Config) Args() string {
-	d, out := DefaultConfig(), ""
+	d := DefaultConfig()
+	out := ""
 	if c.Steps != d.Steps {
 		out += fmt.Sprintf(" --steps %d", c.Steps)
 	}

@@ -21,7 +21,8 @@ func TestCorpus(t *testing.T) {
 	reached := map[string]bool{}
 	for line := range strings.Lines(string(data)) {
 		text, _, _ := strings.Cut(line, "#")
-		if text = strings.TrimSpace(text); text == "" {
+		text = strings.TrimSpace(text)
+		if text == "" {
 			continue
 		}
 		seed, err := strconv.ParseUint(text, 10, 64)

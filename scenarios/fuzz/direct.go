@@ -11,12 +11,13 @@ func (g *generator) directConnections() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(directStream)<<32))
 	possible := g.lost == "" && g.cfg.Profile != realProfile && g.cfg.Profile != SweepProfile && g.opts.ProxyAll &&
 		g.opts.ProxyLoadBalancerIPs && g.opts.Traffic == "encap" && len(g.nodes) > 1 && !g.clusterPolicies
-	if !possible || g.opts.LoadBalancerMode != "dsr" && !g.chance(20) {
+	if !possible || (g.opts.LoadBalancerMode != "dsr" && !g.chance(20)) {
 		return
 	}
 	g.useNamespace(stage)
 	order := g.rng.Perm(len(g.nodes))
-	entry, home := g.nodes[order[0]], g.nodes[order[1]]
+	entry := g.nodes[order[0]]
+	home := g.nodes[order[1]]
 	server := g.stagePod(stage, home, "app=direct")
 	g.stageObject("Service", stage+"/direct", "annotations: {service.antrea.io/load-balancer-mode: dsr}",
 		fmt.Sprintf("spec: {type: LoadBalancer, selector: {app: direct}, ports: [{port: 80, targetPort: 8080}]}\n"+

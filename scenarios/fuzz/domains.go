@@ -41,7 +41,8 @@ func (g *generator) domains() {
 		return
 	}
 	others := g.lines
-	g.lines, g.hasDomains = nil, true
+	g.lines = nil
+	g.hasDomains = true
 	g.domainOptions(others)
 	started := false
 	var settle lang.Line // the last one
@@ -82,7 +83,7 @@ func (g *generator) domainLifetime(settle lang.Line) {
 	}
 	for i, wait := range []string{"70s", "70s", "4m"} {
 		g.lines = append(g.lines, settle)
-		if i == 0 || i == 1 && g.chance(50) {
+		if i == 0 || (i == 1 && g.chance(50)) {
 			g.add("lookup %s %s %s %s", client, name, pick(g, "", "server=resolver"), pick(g, "", "buffer=4096"))
 		} else if i == 1 {
 			g.add("agent %s restart", node)
@@ -173,7 +174,8 @@ func (g *generator) domainClient(client string) {
 		return
 	}
 	// These addresses are above the range of the network "chain", whose plugin puts its gateway on the node.
-	subnet, host := 1+slices.Index(g.nodes, node), 250+slices.Index(domainClients, client)
+	subnet := 1 + slices.Index(g.nodes, node)
+	host := 250 + slices.Index(domainClients, client)
 	g.add("pod %s node=%s asks=yes ip=%s", client, node,
 		g.inFamilies(fmt.Sprintf("10.10.%d.%d", subnet, host), fmt.Sprintf("fd00:10:%d::%d", subnet, host)))
 }
@@ -234,7 +236,8 @@ spec:
 }
 
 func (g *generator) domainTraffic() {
-	client, name := pick(g, domainClients...), pick(g, domainNames...)
+	client := pick(g, domainClients...)
+	name := pick(g, domainNames...)
 	port := pick(g, "", "", ":8080/udp", "/icmp")
 	if g.chance(40) {
 		g.add("probe %s -> %s%s%s", client, name, port, g.family())

@@ -32,11 +32,14 @@ func (g *generator) encrypt() {
 		g.keepsAntrea || !g.chance(40) {
 		return
 	}
-	mode, rolls, changed := pick(g, "required", "required", "required", "preferred"), g.chance(50), false
+	mode := pick(g, "required", "required", "required", "preferred")
+	rolls := g.chance(50)
+	changed := false
 	if rolls {
 		mode = pick(g, "off", "off", "preferred", "required")
 	}
-	others, hasExt := g.lines, false
+	others := g.lines
+	hasExt := false
 	g.lines = nil
 	g.insert("option encryption=%s clusterCIDRs=%s,%s", mode, clusterCIDRs, clusterCIDRs6)
 	for _, line := range others {
@@ -58,7 +61,8 @@ func (g *generator) encrypt() {
 			if mode != "off" && g.weights[topicHands] > 0 && g.chance(50) {
 				g.insert("host %s : ip link del towtank-wg", pick(g, g.nodes...)) // the node gets a new key
 			}
-			if changed = rolls; changed {
+			changed = rolls
+			if changed {
 				mode = pick(g, neighbours[mode]...)
 				g.insert("encryption * %s", mode)
 			}
@@ -110,7 +114,8 @@ func (g *generator) routeToExt(node any) {
 // node may have lost its agent and one of its guards.
 func (g *generator) unknownPod() {
 	order := g.rng.Perm(len(g.nodes))
-	near, far := g.nodes[order[0]], g.nodes[order[1]]
+	near := g.nodes[order[0]]
+	far := g.nodes[order[1]]
 	apply := func(name, yaml string) {
 		g.apply(name, yaml)
 		g.lines[len(g.lines)-1].Only = []string{"sim"}
@@ -150,7 +155,8 @@ spec: {nodeName: %s, containers: [{name: c, image: c}]}
 // damageEncryption makes one change by hand to what keeps a node's packets encrypted. No single change may let a packet
 // in or out unencrypted.
 func (g *generator) damageEncryption(node string) {
-	ip, iptables := g.inFamily("ip", "ip -6"), g.inFamily("iptables", "ip6tables")
+	ip := g.inFamily("ip", "ip -6")
+	iptables := g.inFamily("iptables", "ip6tables")
 	flush := []string{iptables + " -t mangle -F"}
 	if !g.dirty { // such a node drops everything without its own rules
 		flush = append(flush, iptables+" -t filter -F")

@@ -122,7 +122,8 @@ func (g *generator) inFamily(v4, v6 string) string {
 // endpointsComeAndGo has clients keep their UDP exchanges, or come back under session affinity, while endpoints leave
 // one node and appear on another. Some exchanges have a fragmented datagram in between.
 func (g *generator) endpointsComeAndGo() {
-	home, entry := g.node(), g.node()
+	home := g.node()
+	entry := g.node()
 	var first []string
 	for range g.between(3, 5) {
 		first = append(first, g.stagePod(stage, home, "app=calls"))
@@ -163,7 +164,8 @@ status: {loadBalancer: {ingress: [{ip: %q}]}}`, pick(g, "None", "ClientIP"), g.i
 
 // hostPort has clients on the same node and elsewhere dial a Pod's host port.
 func (g *generator) hostPort() {
-	n, key := g.node(), g.podKey(stage)
+	n := g.node()
+	key := g.podKey(stage)
 	g.stageObject("Pod", key, "labels: {app: agent}", "spec: {nodeName: "+n+", containers: "+hostPorts(4318)+"}")
 	clients := []string{g.stagePod(stage, n, "app=web"), g.stagePod(stage, g.node(), ""), key, "ext", "node/" + n}
 	if g.policed() {

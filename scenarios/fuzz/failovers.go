@@ -86,7 +86,9 @@ func (f failover) holderIsCutOff() {
 
 // nodeMissesMove has a node send to the former holder for a while, which relays its packets.
 func (f failover) nodeMissesMove() {
-	former, holder, client := f.order[0], f.order[1], f.order[2]
+	former := f.order[0]
+	holder := f.order[1]
+	client := f.order[2]
 	f.moveTo(holder)
 	f.add("stream relayed %s -> ext every=1s", f.pods[client])
 	f.moveTo(former)

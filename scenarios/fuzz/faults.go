@@ -126,7 +126,7 @@ func (g *generator) newAddress(n string) string {
 		ip := fmt.Sprintf("172.18.0.%d", g.between(30, 49))
 		taken := false
 		for _, other := range g.nodes {
-			taken = taken || other != n && g.moved[other] == ip
+			taken = taken || (other != n && g.moved[other] == ip)
 		}
 		if !taken {
 			if g.moved == nil {

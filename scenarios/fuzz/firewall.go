@@ -15,7 +15,8 @@ func (g *generator) hostFirewall() {
 		return
 	}
 	g.useNamespace(stage)
-	n, iptables := g.node(), g.inFamily("iptables", "ip6tables")
+	n := g.node()
+	iptables := g.inFamily("iptables", "ip6tables")
 	pod := g.stagePod(stage, n, "app=walled")
 	g.add("settle")
 	blocked := "FORWARD -d " + g.inFamily("172.18.0.101", "fd00:18::101") + " -j DROP"

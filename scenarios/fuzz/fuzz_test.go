@@ -177,7 +177,8 @@ func TestKill(t *testing.T) {
 	}
 	var world *sim.World
 	run := fuzz.Do(f, fuzz.RunOptions{Seed: 1, Stop: len(f.Lines), Hook: func(w *sim.World) { world = w }})
-	killed, other := world.Node("n2"), world.Node("n1")
+	killed := world.Node("n2")
+	other := world.Node("n1")
 	if len(run.Findings) > 0 || !killed.AgentRuns() || killed.Life() <= other.Life() {
 		t.Errorf("n2 is in life %d and n1 in life %d; found %v", killed.Life(), other.Life(), run.Findings)
 	}
@@ -312,8 +313,8 @@ func TestShrinkNothing(t *testing.T) {
 func TestConfigMistakes(t *testing.T) {
 	for _, c := range []fuzz.Config{{Steps: 1, Nodes: 3, Profile: "all"}, {Steps: 300, Nodes: 0, Profile: "all"},
 		{Steps: 300, Nodes: 3, Profile: "al"}} {
-		if err := c.Check(); err == nil || !strings.Contains(err.Error(), "allowed") &&
-			!strings.Contains(err.Error(), "known") {
+		if err := c.Check(); err == nil || (!strings.Contains(err.Error(), "allowed") &&
+			!strings.Contains(err.Error(), "known")) {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}

@@ -94,7 +94,7 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	g.moves()
 	g.placementOptions()
 	// This is late: the number of lines goes into every draw, and a seed has the same steps on both datapaths.
-	if cfg.Datapath == lang.Kernel || cfg.Datapath == "" && seed%2 == 0 {
+	if cfg.Datapath == lang.Kernel || (cfg.Datapath == "" && seed%2 == 0) {
 		option := lang.Option{Settings: []lang.Setting{{Key: "datapath", Value: lang.Kernel}}}
 		g.encrypt()
 		g.lines = slices.Insert(g.lines, 0, lang.Line{Only: []string{"sim"}, Step: option})
@@ -199,9 +199,11 @@ func (g *generator) safetyPhase() {
 	g.cniGC()
 	for end := len(g.lines) + n; len(g.lines) < end; {
 		g.begin(planStream)
-		a, before := g.choose(), len(g.lines)
+		a := g.choose()
+		before := len(g.lines)
 		g.begin(a.from)
-		if a.do(g); len(g.lines) == before {
+		a.do(g)
+		if len(g.lines) == before {
 			g.add("step 1") // the action has found nothing to do
 		}
 	}
@@ -222,7 +224,8 @@ func (g *generator) choose() *action {
 	x := g.rng.Float64() * total
 	for i := range actions {
 		if w := weight(&actions[i]); w > 0 {
-			if x -= w; x < 0 {
+			x -= w
+			if x < 0 {
 				return &actions[i]
 			}
 		}
@@ -321,7 +324,8 @@ func (g *generator) shop() {
 	was := g.rng
 	defer func() { g.rng = was }()
 	g.begin(poolStream)
-	if g.pooled = g.chance(12) && !g.antrea; !g.pooled {
+	g.pooled = g.chance(12) && !g.antrea
+	if !g.pooled {
 		g.add("namespace shop team=x")
 		return
 	}

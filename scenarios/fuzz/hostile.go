@@ -100,7 +100,8 @@ func (g *generator) hostilePolicies() {
 	n := g.node()
 	g.useNamespace(intruder)
 	listener := g.stagePod(intruder, n, "app=listener")
-	server, client := g.stagePod(stage, n, "app=vault"), g.stagePod(stage, g.node(), "app=web")
+	server := g.stagePod(stage, n, "app=vault")
+	client := g.stagePod(stage, g.node(), "app=web")
 	g.stageObject("NetworkPolicy", stage+"/vault", "", "spec: {podSelector: {matchLabels: {app: vault}}, "+
 		"ingress: [{from: [{podSelector: {matchLabels: {app: web}}}]}]}")
 	var rules []string

@@ -19,7 +19,7 @@ const lifecycleProfile = "lifecycle"
 func (g *generator) lifecycle() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(lifecycleStream)<<32))
 	always := g.cfg.Profile == lifecycleProfile
-	if g.lost != "" || len(g.nodes) < 2 || !g.mayUse(topicPower) || !g.mayUse(topicAgents) || !always && g.chance(55) {
+	if g.lost != "" || len(g.nodes) < 2 || !g.mayUse(topicPower) || !g.mayUse(topicAgents) || (!always && g.chance(55)) {
 		return
 	}
 	for _, key := range []string{"leaveOnStop", "tuneConntrack"} {
@@ -138,7 +138,8 @@ func (l *life) boot(name string, m machine) {
 	if l.mtu != 0 {
 		l.add("node-change %s mtu=%d", name, l.mtu)
 	}
-	l.nodes, l.machines[name] = append(l.nodes, name), m
+	l.nodes = append(l.nodes, name)
+	l.machines[name] = m
 	l.moment()
 	l.populate(name)
 }
@@ -193,7 +194,8 @@ func (l *life) changeMTU() {
 // restore changes Pods, the Egress and the Service after a backup, restores it, and may make the same changes again.
 func (l *life) restore() {
 	l.add("api-backup")
-	n, residents := l.node(), maps.Clone(l.residents)
+	n := l.node()
+	residents := maps.Clone(l.residents)
 	changes := []func(){
 		func() { l.add(`patch node %s {"spec":{"unschedulable":true}}`, n) },
 		func() { l.add(`patch service %s/life {"spec":{"externalTrafficPolicy":"Local"}}`, stage) },

@@ -77,7 +77,8 @@ func (g *generator) moves() {
 // takeAway keeps a node from holding addresses for a while.
 func (g *generator) takeAway(n string) {
 	cordon := [2]string{`patch node %s {"spec":{"unschedulable":true}}`, `patch node %s {"spec":{"unschedulable":null}}`}
-	steps, victim := cordon, ""
+	steps := cordon
+	victim := ""
 	if !g.gentle && !g.canary && g.weights[topicAgents] > 0 {
 		steps = pick(g, cordon, cordon, cordon, [2]string{"node-down %s", "node-up %s"},
 			[2]string{"ovs %s kill", "ovs %s start"})

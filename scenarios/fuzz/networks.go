@@ -47,7 +47,7 @@ func (g *generator) network(node, ifname string) string {
 		return ""
 	}
 	n := pick(g, networks...)
-	if n.ifname != ifname || n.name == "chain" && g.opts.PodCIDRSize > 24 { // it has no room for both
+	if n.ifname != ifname || (n.name == "chain" && g.opts.PodCIDRSize > 24) { // it has no room for both
 		return ""
 	}
 	file := n.name + "-" + node + ".json"

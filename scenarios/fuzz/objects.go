@@ -69,7 +69,8 @@ func (g *generator) serviceWrite(s *service) {
 	line := func(format string, args ...any) { fmt.Fprintf(&b, "  "+format+"\n", args...) }
 	s.kind = pick(g, "ClusterIP", "ClusterIP", "NodePort", "LoadBalancer", "LoadBalancer")
 	line("type: %s", s.kind)
-	if s.selector = g.chance(85); s.selector {
+	s.selector = g.chance(85)
+	if s.selector {
 		line("selector: {app: %s}", pick(g, apps...))
 	}
 	if g.opts.IP == "dual" {
@@ -107,7 +108,8 @@ func (g *generator) serviceWrite(s *service) {
 		if g.chance(60) {
 			annotations += `, service.antrea.io/allow-shared-load-balancer-ip: "true"`
 		}
-		if annotations += "}"; g.chance(50) {
+		annotations += "}"
+		if g.chance(50) {
 			line("loadBalancerIP: %s", g.address("172.18.0.5%d", "fd00:18::5%d", 1))
 		}
 	} else if s.kind == "LoadBalancer" && !s.given && g.chance(85) {
@@ -123,7 +125,7 @@ func (g *generator) serviceWrite(s *service) {
 // number.
 func (g *generator) address(v4, v6 string, n int) string {
 	i := g.rng.IntN(n)
-	if g.opts.IP == "v6" || g.opts.IP == "dual" && g.chance(30) {
+	if g.opts.IP == "v6" || (g.opts.IP == "dual" && g.chance(30)) {
 		return `"` + fmt.Sprintf(v6, i) + `"`
 	}
 	return fmt.Sprintf(v4, i)
@@ -173,7 +175,8 @@ func (g *generator) servicePatch() {
 			`{"spec":{"externalTrafficPolicy":"Cluster"}}`)
 	}
 	if s.kind == "LoadBalancer" && !s.given {
-		if s.balancer = g.balancerAddress(); g.chance(30) {
+		s.balancer = g.balancerAddress()
+		if g.chance(30) {
 			s.balancer = ""
 			patches = append(patches, `{"status":{"loadBalancer":{"ingress":[]}}}`)
 		} else {
@@ -308,7 +311,8 @@ func (g *generator) egressWrite(e *egress) {
 		if g.chance(50) {
 			where = fmt.Sprintf("externalIPPools: [%s, %s]", g.somePool(), g.somePool())
 		} else {
-			a, b := g.address("172.18.0.6%d", "fd00:18::6%d", 3), g.address("172.18.0.6%d", "fd00:18::6%d", 3)
+			a := g.address("172.18.0.6%d", "fd00:18::6%d", 3)
+			b := g.address("172.18.0.6%d", "fd00:18::6%d", 3)
 			where = "egressIPs: [" + a + ", " + b + "]"
 			if a == b {
 				where = "egressIPs: [" + a + "]"
@@ -373,12 +377,13 @@ func (g *generator) somePool() string {
 }
 
 func (g *generator) poolWrite(name string) {
-	ranges, subnet := "", ""
+	ranges := ""
+	subnet := ""
 	switch {
 	case name == "pool-dmz":
 		ranges = "{start: 172.20.0.50, end: 172.20.0.59}"
 		subnet = "  subnetInfo: {gateway: 172.20.0.1, prefixLength: 16, vlan: 20}\n"
-	case g.opts.IP == "v6" || g.opts.IP == "dual" && g.chance(30):
+	case g.opts.IP == "v6" || (g.opts.IP == "dual" && g.chance(30)):
 		ranges = pick(g, `{start: "fd00:18::5N0", end: "fd00:18::5N3"}`, `{start: "fd00:18::5N4", end: "fd00:18::5N4"}`)
 	default:
 		ranges = pick(g, "{start: 172.18.0.5N, end: 172.18.0.5M}", "{start: 172.18.0.5M, end: 172.18.0.5M}",

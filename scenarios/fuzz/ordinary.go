@@ -28,9 +28,11 @@ func (g *generator) ordinaryNodes() {
 // pool may be in a VLAN, and the nodes may have a strict firewall, a strict reverse path filter, or the device of IPVS.
 func (g *generator) balancerOnOrdinaryNodes() {
 	address, _ := g.stageAddresses()
-	client, subnet := "ext", ""
+	client := "ext"
+	subnet := ""
 	if g.dmz && g.chance(60) {
-		address, client = "172.20.0.80", "vext"
+		address = "172.20.0.80"
+		client = "vext"
 		subnet = "subnetInfo: {gateway: 172.20.0.1, prefixLength: 16, vlan: 20}"
 	}
 	g.stageObject("ExternalIPPool", "front", "", "spec: {"+

@@ -46,7 +46,8 @@ func (g *generator) drawPolicies() {
 	g.begin(policyStream)
 	always := g.cfg.Profile == policyProfile || g.cfg.Profile == SweepProfile
 	if !always && !g.chance(policyShare) {
-		if g.keepsAntrea = g.antrea && g.chance(60); g.keepsAntrea {
+		g.keepsAntrea = g.antrea && g.chance(60)
+		if g.keepsAntrea {
 			g.add("option networkPolicy=%s", pick(g, "audit", "off"))
 		}
 		return
@@ -67,7 +68,8 @@ func (g *generator) firstPolicies() {
 	if !g.policed() {
 		return
 	}
-	if g.begin(policyStream); g.canary && g.chance(70) {
+	g.begin(policyStream)
+	if g.canary && g.chance(70) {
 		g.apply("canary-policy", `apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {name: canary, namespace: canary}
@@ -194,7 +196,7 @@ func (g *generator) block() (network string, inside []string) {
 		{"10.10.1.2/32"}, {"10.10.2.1/32"}, {"10.10.0.0/26", "10.10.0.16/28"}, {"10.50.0.0/24", "10.50.0.2/32"},
 		{"172.18.0.0/16", "172.18.0.12/32", "172.18.0.96/27"}, {"172.18.0.101/32"}, {"10.96.0.0/16"},
 	}
-	if g.opts.IP == "v6" && g.chance(90) || g.opts.IP != "v6" && g.chance(pick(g, 5, 40)) {
+	if (g.opts.IP == "v6" && g.chance(90)) || (g.opts.IP != "v6" && g.chance(pick(g, 5, 40))) {
 		blocks = [][]string{
 			{"::/0", "fd00:10::/32", "fd00:18::/64"}, {"fd00:10::/32", "fd00:10:1::/64", "fd00:10:2::2/127"},
 			{"fd00:10:1::2/128"}, {"fd00:50::/64", "fd00:50::2/128"}, {"fd00:18::/64", "fd00:18::12/128"},
@@ -248,7 +250,8 @@ func (g *generator) clusterPolicyWrite(name string) {
 		return fmt.Sprintf("pods: {namespaceSelector: %s, podSelector: %s}", g.namespaceSelector(all), g.podSelector())
 	}
 	rule := func(egress bool) string {
-		field, named := "from", true
+		field := "from"
+		named := true
 		if egress {
 			field = "to"
 		}

@@ -17,7 +17,8 @@ func (g *generator) startAheadOfWatch() {
 		return
 	}
 	g.counter++
-	key, app := fmt.Sprintf("default/ahead%d", g.counter), pick(g, apps...)
+	key := fmt.Sprintf("default/ahead%d", g.counter)
+	app := pick(g, apps...)
 	g.pods[key], g.podOrder, g.watches[n] = &pod{node: n, app: app}, append(g.podOrder, key), true
 	g.add("watch %s %s pod", n, pick(g, "hold", "hold", "close"))
 	g.add("pod %s node=%s add=no", key, n)

@@ -74,7 +74,8 @@ func (g *generator) troubledLookups(client, node, endpoint, spare string) (names
 	if !g.mayHave(topicAgents) || !g.mayHave(topicWatches) {
 		hindrance = ""
 	}
-	overTCP, leaves := g.chance(50), pick(g, "never", "never", "before", "after")
+	overTCP := g.chance(50)
+	leaves := pick(g, "never", "never", "before", "after")
 	if overTCP && g.chance(40) {
 		leaves = "last" // while the agent confirms the answers
 	}
@@ -100,7 +101,7 @@ func (g *generator) troubledLookups(client, node, endpoint, spare string) (names
 	withdrawIf("before")
 	names = g.lookups(client, overTCP, hindrance == "restart")
 	var endLoss []string
-	if g.chance(20) || overTCP && g.chance(60) {
+	if g.chance(20) || (overTCP && g.chance(60)) {
 		endLoss = g.isolate(node)
 	}
 	withdrawIf("after")
@@ -179,7 +180,9 @@ func (g *generator) isolate(node string) (end []string) {
 // lookups has a client look up the names of the first hosts, and returns how many. Before the agent has synced, the
 // client may repeat the last lookup until the agent has no room for more answers.
 func (g *generator) lookups(client string, overTCP, early bool) int {
-	transport, names, repeats := "", g.between(2, 3), 0
+	transport := ""
+	names := g.between(2, 3)
+	repeats := 0
 	switch {
 	case overTCP:
 		transport, names = "tcp", pick(g, 1, 2, farHosts, farHosts)

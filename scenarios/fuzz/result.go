@@ -77,7 +77,9 @@ func (s *Summary) add(r *Seed, reached []string) {
 		f := s.Findings[k]
 		f.Seeds++
 		if r.Seed < f.Seed {
-			f.Example, f.Seed, f.Args = all[i], r.Seed, r.Args
+			f.Example = all[i]
+			f.Seed = r.Seed
+			f.Args = r.Args
 		}
 	}
 }

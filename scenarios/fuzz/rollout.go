@@ -18,7 +18,8 @@ func (g *generator) slowRollout(mode string) {
 	late := g.nodes[order[0]]
 	g.useNamespace(stage)
 	named := len(g.lines) // later steps use the namespace on every backend
-	from, to := g.stagePod(stage, late, ""), g.stagePod(stage, g.nodes[order[1]], "")
+	from := g.stagePod(stage, late, "")
+	to := g.stagePod(stage, g.nodes[order[1]], "")
 	g.restartAgents(g.nodes)
 	g.add("stream rollout %s -> %s every=2s flow=one", from, to)
 	g.atEnd("stream-stop rollout expect lost<=0")

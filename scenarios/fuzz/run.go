@@ -90,7 +90,9 @@ func Do(f *lang.File, o RunOptions) (run *Run) {
 		on = scenarios.Run
 	}
 	end, err := on(f, opts, w)
-	run.Hash, run.Steps, run.Virtual = end.LogHash, end.Steps, end.Time
+	run.Hash = end.LogHash
+	run.Steps = end.Steps
+	run.Virtual = end.Time
 	switch {
 	case end.Outcome == scenarios.Skip:
 		run.Wrong = fmt.Errorf("it cannot run there: %s", end.Why)
@@ -137,7 +139,8 @@ type watcher struct {
 }
 
 func (w *watcher) Step(s scenarios.Step) {
-	w.line, w.step = s.Line, s.Text
+	w.line = s.Line
+	w.step = s.Text
 	w.run.Steps++
 	if w.next != nil {
 		w.next.Step(s)
@@ -188,7 +191,8 @@ func panicked(r any, stack []byte, w *watcher) Finding {
 func origin(stack []byte) string {
 	below := false
 	for line := range strings.Lines(string(stack)) {
-		switch line = strings.TrimSpace(line); {
+		line = strings.TrimSpace(line)
+		switch {
 		case strings.HasPrefix(line, "panic("):
 			below = true
 		case below && strings.HasPrefix(line, "towtank/") && !strings.Contains(line, ".go:"):

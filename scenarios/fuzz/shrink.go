@@ -70,7 +70,11 @@ func Shrink(f *lang.File, o ShrinkOptions) (*Shrunk, error) {
 	s.dropSteps()
 	s.expectation()
 	s.commonSeed()
-	out.File, out.Finding, out.Steps, out.Runs, out.Seed = s.best, s.finding, len(s.best.Lines), s.runs, s.opts.Seed
+	out.File = s.best
+	out.Finding = s.finding
+	out.Steps = len(s.best.Lines)
+	out.Runs = s.runs
+	out.Seed = s.opts.Seed
 	out.Complete = !s.late()
 	out.File.Name = f.Name
 	return out, nil
@@ -206,7 +210,8 @@ func (s *shrinker) accept(f *lang.File, run *Run) bool {
 	if !last.Same(&s.finding) {
 		return false
 	}
-	s.best, s.finding = f, last
+	s.best = f
+	s.finding = last
 	s.truncate()
 	return true
 }
@@ -269,7 +274,8 @@ func (s *shrinker) expectation() {
 	run := s.do(f, s.opts.Seed, nil)
 	for _, x := range run.Findings {
 		if x.Line == last+1 && x.What == "expectation of probe" {
-			s.best, s.finding = f, x
+			s.best = f
+			s.finding = x
 			return
 		}
 	}

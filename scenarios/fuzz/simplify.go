@@ -118,7 +118,8 @@ func (s *shrinker) simplifyManifest(i int) {
 				continue
 			}
 			if s.tryManifest(name, list) {
-				docs, again = list, true
+				docs = list
+				again = true
 				break
 			}
 		}

@@ -112,7 +112,8 @@ func (g *generator) streamStop() {
 // canaries makes Pods and a Service that no other step touches. Their traffic must not suffer from anything that
 // happens to others.
 func (g *generator) canaries() {
-	if g.canary = g.gentle && g.chance(70); !g.canary {
+	g.canary = g.gentle && g.chance(70)
+	if !g.canary {
 		return
 	}
 	g.add("namespace canary")

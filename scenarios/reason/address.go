@@ -12,7 +12,8 @@ import (
 // NoAddress says why a Service of type LoadBalancer does not have the address that it asks for. It is "" if the Service
 // has one, or names neither a pool nor an address.
 func (c *Cluster) NoAddress(svc *corev1.Service) string {
-	pool, ip := svc.Annotations[serviceip.PoolAnnotation], svc.Spec.LoadBalancerIP
+	pool := svc.Annotations[serviceip.PoolAnnotation]
+	ip := svc.Spec.LoadBalancerIP
 	switch {
 	case svc.Spec.Type != corev1.ServiceTypeLoadBalancer || len(svc.Status.LoadBalancer.Ingress) > 0:
 		return ""

@@ -42,7 +42,8 @@ func covers(eg *v1beta1.Egress, to netip.Addr) bool {
 
 // withoutNode says why no node has the address of an Egress that applies to a Pod, and what that means for the Pod.
 func (c *Cluster) withoutNode(eg *v1beta1.Egress, pod *corev1.Pod) string {
-	ips, why := eg.IPs(), ""
+	ips := eg.IPs()
+	why := ""
 	for _, cond := range eg.Status.Conditions {
 		if (cond.Type == v1beta1.IPAssigned || cond.Type == v1beta1.IPAllocated) &&
 			cond.Status == corev1.ConditionFalse && !strings.HasPrefix(cond.Message, "no Node has") {
@@ -82,7 +83,8 @@ func (c *Cluster) unmatched(eg *v1beta1.Egress) string {
 	if to.PodSelector == nil && to.NamespaceSelector == nil {
 		return ": its appliedTo has no selector"
 	}
-	namespaces, of := list[corev1.Namespace](c.Objects, kube.KindNamespace), ""
+	namespaces := list[corev1.Namespace](c.Objects, kube.KindNamespace)
+	of := ""
 	if s := to.NamespaceSelector; s != nil {
 		if !slices.ContainsFunc(namespaces, func(ns *corev1.Namespace) bool { return matches(s, ns.Labels) }) {
 			return fmt.Sprintf(": namespaceSelector %s matches no Namespace%s", metav1.FormatLabelSelector(s),

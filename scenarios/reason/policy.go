@@ -33,7 +33,8 @@ func (c *Cluster) denied(x Connection, d netpol.Drop) string {
 	if d.Direction == netpol.Ingress && d.From != x.Addr && x.Addr.IsValid() {
 		why += fmt.Sprintf(". On its way to %s the source %s became %s", d.Node, x.Addr, d.From)
 	}
-	if seen.Port = x.To.Port(); seen.Port != d.To.Port() && !s.Judge(d.Direction, seen).Deny {
+	seen.Port = x.To.Port()
+	if seen.Port != d.To.Port() && !s.Judge(d.Direction, seen).Deny {
 		why += fmt.Sprintf(". Policies see the Pod's port %d, not the Service's %d", d.To.Port(), x.To.Port())
 	}
 	return why
@@ -43,7 +44,8 @@ func (c *Cluster) denied(x Connection, d netpol.Drop) string {
 func (c *Cluster) wayOf(s *netpol.State, x Connection) netpol.Way {
 	w := netpol.Way{Client: netpol.End{Addr: x.Addr}, Dialled: x.To, Proto: x.Proto, Entry: x.Node}
 	if pod := s.Pods[x.From]; pod != nil {
-		if w.ClientNode = pod.Spec.NodeName; !pod.Spec.HostNetwork {
+		w.ClientNode = pod.Spec.NodeName
+		if !pod.Spec.HostNetwork {
 			w.Client.Pod = x.From
 		}
 	}
@@ -97,10 +99,12 @@ func (c Cluster) Denial(x Connection, names func(client, server netip.Addr) netp
 
 // ways returns the policies, and the way to each endpoint of a connection. There are none if no policy is enforced.
 func (c *Cluster) ways(x Connection) (s *netpol.State, ways []netpol.Way) {
-	if s = netpol.Read(c.Objects).WithNames(c.names); s == nil || !c.enforces() {
+	s = netpol.Read(c.Objects).WithNames(c.names)
+	if s == nil || !c.enforces() {
 		return nil, nil
 	}
-	w, endpoints := c.wayOf(s, x), []netip.AddrPort{x.To}
+	w := c.wayOf(s, x)
+	endpoints := []netip.AddrPort{x.To}
 	if svc, port := c.serviceAt(x); port != nil {
 		endpoints = c.endpoints(svc, port, x.To.Addr().Is6())
 		w.Kept = svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal

@@ -111,7 +111,8 @@ func (c *Cluster) service(svc *corev1.Service, port *corev1.ServicePort, x Conne
 	}
 	if policy != "" && x.Node != "" && !slices.Contains(ready, x.Node) {
 		slices.Sort(ready)
-		if ready = slices.Compact(ready); len(ready) > 5 {
+		ready = slices.Compact(ready)
+		if len(ready) > 5 {
 			ready = append(ready[:4], fmt.Sprintf("and %d more", len(ready)-4))
 		}
 		return fmt.Sprintf("%s has %s: Local, and %s has no endpoint of its own; the endpoints are on %s",
@@ -170,7 +171,7 @@ func (c *Cluster) ready(svc *corev1.Service, port *corev1.ServicePort, v6 bool) 
 		}
 		for _, e := range s.Endpoints {
 			if e.Conditions.Ready == nil || *e.Conditions.Ready || deref(e.Conditions.Serving) ||
-				e.Conditions.Serving == nil && deref(e.Conditions.Terminating) {
+				(e.Conditions.Serving == nil && deref(e.Conditions.Terminating)) {
 				out = append(out, deref(e.NodeName))
 			}
 		}
@@ -236,7 +237,8 @@ func (c *Cluster) WithoutEndpoint(svc *corev1.Service, port *corev1.ServicePort)
 // closest names the object whose labels come closest to a selector: a key of it with another value, or a key spelt
 // otherwise.
 func closest[T metav1.Object](selector map[string]string, objects []T) string {
-	best, text := 1<<10, ""
+	best := 1 << 10
+	text := ""
 	seen := map[[2]string]bool{} // of objects with the same label the first is named
 	missed := func(o T) (n int) {
 		for key, want := range selector { //determinism:ignore it counts
@@ -262,11 +264,12 @@ func closest[T metav1.Object](selector map[string]string, objects []T) string {
 			seen[[2]string{k, v}] = true
 			for key, want := range selector { //determinism:ignore the same
 				d := spelling.Distance(key+"="+want, k+"="+v)
-				if k != key && d > 3 || d > best || d == 0 && fewest > 0 {
+				if (k != key && d > 3) || d > best || (d == 0 && fewest > 0) {
 					continue
 				}
-				if t := fmt.Sprintf("; %s has %s=%s", name(o), k, v); d < best || d == best && t < text {
-					best, text = d, t
+				if t := fmt.Sprintf("; %s has %s=%s", name(o), k, v); d < best || (d == best && t < text) {
+					best = d
+					text = t
 				}
 			}
 		}
@@ -332,10 +335,12 @@ func obstacles(pod *corev1.Pod) string {
 
 // lastWarning returns what was last reported about an object, as the end of a sentence.
 func (c *Cluster) lastWarning(kind kube.Kind, o metav1.Object) string {
-	why, last := "", time.Time{}
+	why := ""
+	last := time.Time{}
 	for _, e := range c.Objects.Events(kind, o.GetNamespace(), o.GetName()) {
 		if e.Type == corev1.EventTypeWarning && !e.Last.Before(last) {
-			why, last = ": "+e.Message, e.Last
+			why = ": " + e.Message
+			last = e.Last
 		}
 	}
 	return why

@@ -49,7 +49,8 @@ func (b *board) heard(e kube.Event) {
 		if b.slices[id] == nil {
 			b.slices[id] = map[string]*discoveryv1.EndpointSlice{}
 		}
-		if b.slices[id][slice.Name] = slice; e.Type == kube.Deleted {
+		b.slices[id][slice.Name] = slice
+		if e.Type == kube.Deleted {
 			delete(b.slices[id], slice.Name)
 		}
 		b.dirty[id] = true
@@ -61,7 +62,8 @@ func (b *board) heard(e kube.Event) {
 	}
 	id := kind + "/" + e.Key
 	delete(b.text, id)
-	if b.objects[id] = e.Object; e.Type == kube.Deleted {
+	b.objects[id] = e.Object
+	if e.Type == kube.Deleted {
 		delete(b.objects, id)
 	}
 	b.dirty[id] = true
@@ -162,14 +164,17 @@ func (b *board) node(n *sim.Node) Thing {
 		if b.text[t.ID] == nil {
 			b.text[t.ID] = objectOf(kube.KindNode, o)
 		}
-		t.Labels, t.Object = labels(o.Labels), b.text[t.ID]
+		t.Labels = labels(o.Labels)
+		t.Object = b.text[t.ID]
 		for _, c := range o.Status.Conditions {
 			ready = ready && (c.Type != corev1.NodeReady || c.Status == corev1.ConditionTrue)
 		}
 	}
 	switch {
 	case !n.Up():
-		t.Wrong, t.Agent, t.Switch = "off", sim.AgentGone, sim.AgentGone
+		t.Wrong = "off"
+		t.Agent = sim.AgentGone
+		t.Switch = sim.AgentGone
 	case t.Switch != sim.AgentRuns:
 		t.Wrong = "Open vSwitch is down"
 	case t.Agent != sim.AgentRuns:

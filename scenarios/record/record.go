@@ -42,7 +42,9 @@ type Run struct {
 
 // Brief removes all but the results, for a run that nobody needs to look into.
 func (r *Run) Brief() {
-	r.Moments, r.Events, r.Packets = []Moment{}, []Event{}, []Packet{}
+	r.Moments = []Moment{}
+	r.Events = []Event{}
+	r.Packets = []Packet{}
 }
 
 // Step is the result of one line of the scenario. Its keys are those of `towtank run --json`.

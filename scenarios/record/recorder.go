@@ -61,7 +61,8 @@ func New(f *lang.File, source string) *Recorder {
 // Watch returns options for the run with which the recorder also gets what happens in it. Without them it only has the
 // results of the steps.
 func (r *Recorder) Watch(o scenarios.Options) scenarios.Options {
-	hook, log := o.Hook, o.LogTo
+	hook := o.Hook
+	log := o.LogTo
 	o.Hook = func(w *sim.World) {
 		r.world = w
 		w.Kube.AddObserver(r.board.heard)
@@ -107,7 +108,8 @@ func (r *Recorder) logged(line []byte) {
 	case "step", "packet", "invariant":
 		return
 	}
-	r.changed, r.at = true, now
+	r.changed = true
+	r.at = now
 	if len(r.Run.Events) >= MaxEvents {
 		r.Run.EventsLeftOut++
 		return
@@ -135,8 +137,10 @@ func (r *Recorder) moment(at time.Duration) {
 		return
 	}
 	r.last = at
-	if r.moments++; r.moments > maxMoments {
-		r.apart, r.moments = 4*r.apart, 0
+	r.moments++
+	if r.moments > maxMoments {
+		r.apart = 4 * r.apart
+		r.moments = 0
 	}
 	r.Run.Moments = append(r.Run.Moments, Moment{Step: r.step, Time: int64(at), Set: set, Gone: gone})
 }
@@ -158,7 +162,8 @@ func (r *Recorder) Step(s scenarios.Step) {
 	}
 	r.moment(s.Time)
 	r.step++
-	r.apart, r.moments = firstApart, 0
+	r.apart = firstApart
+	r.moments = 0
 	clear(r.packets)
 }
 
@@ -173,9 +178,15 @@ func (r *Recorder) Invariant(i scenarios.Invariant) {
 
 func (r *Recorder) End(e scenarios.End) {
 	run := r.Run
-	run.Backend, run.Seed, run.Ended, run.Result, run.LogHash, run.Time = e.Backend, e.Seed, e.Ended, e.Outcome,
-		e.LogHash, int64(e.Time)
-	run.Replay, run.Why, run.FaultsUnused = e.Replay, e.Why, e.FaultsUnused
+	run.Backend = e.Backend
+	run.Seed = e.Seed
+	run.Ended = e.Ended
+	run.Result = e.Outcome
+	run.LogHash = e.LogHash
+	run.Time = int64(e.Time)
+	run.Replay = e.Replay
+	run.Why = e.Why
+	run.FaultsUnused = e.FaultsUnused
 	// Leave out the end of the file, after the last step, where everything is deleted.
 	run.Moments = slices.DeleteFunc(run.Moments, func(m Moment) bool { return m.Step >= len(run.Steps) })
 	run.Events = slices.DeleteFunc(run.Events, func(v Event) bool { return v.Step >= len(run.Steps) })

@@ -68,7 +68,8 @@ func (p Path) Write(w io.Writer, lines []scenarios.TraceLine) {
 				node = l.Node
 				fmt.Fprintf(w, "    %s\n", node)
 			}
-			begin, text := "     ", short(l)
+			begin := "     "
+			text := short(l)
 			if p.Stages && !l.Drop {
 				text = actions.ReplaceAllString(text, "")
 			} else if j+1 < len(leg) && survives(l, leg[j+1]) {
@@ -113,7 +114,8 @@ func Legs(lines []scenarios.TraceLine) [][]scenarios.TraceLine {
 	for _, l := range lines {
 		leg = append(leg, l)
 		if arrives(l) && len(out) < len(legNames)-1 {
-			out, leg = append(out, leg), nil
+			out = append(out, leg)
+			leg = nil
 		}
 	}
 	if len(leg) > 0 {
@@ -171,7 +173,7 @@ func stages(lines []scenarios.TraceLine) []scenarios.TraceLine {
 		same := i+1 < end && lines[i+1].Where == l.Where && lines[i+1].Node == l.Node
 		drops := same && lines[i+1].Drop
 		byFlow := drops && lines[i+1].Event == packet.FlowDropped{}
-		if byFlow || decides(l) && (drops || !same || !decides(lines[i+1])) {
+		if byFlow || (decides(l) && (drops || !same || !decides(lines[i+1]))) {
 			out = append(out, l)
 		}
 	}
@@ -184,7 +186,7 @@ func decides(l scenarios.TraceLine) bool {
 	case packet.Tunnelled, packet.Translated:
 		return true
 	}
-	return l.Drop || l.Owner != "" && l.Owner != "host" || arrives(l) || l.Where == "agent"
+	return l.Drop || (l.Owner != "" && l.Owner != "host") || arrives(l) || l.Where == "agent"
 }
 
 var actions = regexp.MustCompile(` actions=\S+`)

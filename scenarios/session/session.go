@@ -132,7 +132,10 @@ func (s *Session) run(q Request, end bool) (*record.Run, error) {
 	}
 	o := scenarios.Options{Seed: q.Seed, NoEnd: !end, NoInvariants: !end, LogTo: &s.leaving}
 	if !end {
-		o.Live = func(l *scenarios.Live) { s.live, s.of = l, key{q.Source, q.Seed, 0} }
+		o.Live = func(l *scenarios.Live) {
+			s.live = l
+			s.of = key{q.Source, q.Seed, 0}
+		}
 	}
 	rec := record.New(f, q.Source)
 	if !end {
@@ -163,7 +166,10 @@ func (s *Session) at(q Request) error {
 	s.live = nil
 	_, err = scenarios.Run(f, scenarios.Options{
 		Seed: q.Seed, NoEnd: true, NoInvariants: true, StopAfter: q.Step, LogTo: &s.leaving,
-		Live: func(l *scenarios.Live) { s.live, s.of = l, of },
+		Live: func(l *scenarios.Live) {
+			s.live = l
+			s.of = of
+		},
 	}, quiet{})
 	if s.live == nil {
 		return cmp.Or(err, errNoCluster)

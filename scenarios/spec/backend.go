@@ -16,7 +16,10 @@ var simulated bool
 
 // On has the scenarios of this process run on a backend, once each: where it is real, no two runs are the same.
 // inside says whether its nodes are those of a simulated world, which a test may inspect.
-func On(r Runner, inside bool) { backend.Run, simulated = r, inside }
+func On(r Runner, inside bool) {
+	backend.Run = r
+	simulated = inside
+}
 
 // Elsewhere reports whether scenarios run on another backend than the simulator, where each takes its time.
 func Elsewhere() bool { return backend.Run != nil }

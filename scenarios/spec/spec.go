@@ -80,7 +80,8 @@ func (s *Scenario) Seeds(seeds ...uint64) *Scenario {
 func (s *Scenario) Do(lines ...string) *Scenario {
 	for _, text := range lines {
 		for line := range strings.SplitSeq(text, "\n") {
-			if line = strings.TrimSpace(line); line != "" {
+			line = strings.TrimSpace(line)
+			if line != "" {
 				s.line(line)
 			}
 		}
