@@ -11,8 +11,8 @@ import (
 	"towtank/scenarios/fuzz"
 )
 
-// cpu is the processor time of the process so far.
-func cpu(tb testing.TB) time.Duration {
+// cpuTime is the processor time of the process so far.
+func cpuTime(tb testing.TB) time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
 		tb.Fatal(err)
@@ -27,14 +27,14 @@ func BenchmarkSeed(b *testing.B) {
 			defer debug.SetGCPercent(debug.SetGCPercent(400)) // as towtank does
 			var costs []time.Duration
 			var virtual int64
-			began := cpu(b)
+			began := cpuTime(b)
 			for seed := uint64(1); b.Loop(); seed++ {
-				before := cpu(b)
+				before := cpuTime(b)
 				r, _ := fuzz.Try(seed, fuzz.DefaultConfig(), coverage, nil)
-				costs = append(costs, cpu(b)-before)
+				costs = append(costs, cpuTime(b)-before)
 				virtual += r.Virtual
 			}
-			all := cpu(b) - began
+			all := cpuTime(b) - began
 			slices.Sort(costs)
 			b.ReportMetric(float64(costs[len(costs)/2].Milliseconds()), "median-cpu-ms")
 			b.ReportMetric(float64(costs[len(costs)*9/10].Milliseconds()), "p90-cpu-ms")

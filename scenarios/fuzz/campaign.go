@@ -61,14 +61,14 @@ const resultVersion = 1
 // Try runs one seed on a backend, nil for the simulator.
 func Try(seed uint64, cfg Config, coverage bool, on Backend) (*Seed, []string) {
 	var world *sim.World
-	out, reached := try(seed, cfg, RunOptions{Coverage: coverage, On: on, Hook: func(w *sim.World) { world = w }})
-	if cfg.Kill != "" && world != nil && !out.Failed() && !killed(world) {
+	out, reached := runSeed(seed, cfg, RunOptions{Coverage: coverage, On: on, Hook: func(w *sim.World) { world = w }})
+	if cfg.Kill != "" && world != nil && !out.Failed() && !faultWasInjected(world) {
 		out.Wrong = fmt.Sprintf("kill %s: the agent makes fewer writes, so it was never killed", cfg.Kill)
 	}
 	return out, reached
 }
 
-func try(seed uint64, cfg Config, o RunOptions) (*Seed, []string) {
+func runSeed(seed uint64, cfg Config, o RunOptions) (*Seed, []string) {
 	began := time.Now()
 	out := &Seed{Version: resultVersion, Kind: "seed", Seed: seed, Args: cfg.Args(), Kill: cfg.Kill}
 	f, err := Generate(seed, cfg)
@@ -107,9 +107,9 @@ func (c *Campaign) Run(ctx context.Context) (*Summary, error) {
 		ctx, cancel = context.WithTimeout(ctx, c.For)
 		defer cancel()
 	}
-	next := &source{seed: c.From, to: c.To}
+	next := &seedQueue{next: c.From, last: c.To}
 	seeds := make(chan uint64)
-	results := make(chan tried)
+	results := make(chan seedResult)
 	go func() {
 		defer close(seeds)
 		for {
@@ -130,11 +130,11 @@ func (c *Campaign) Run(ctx context.Context) (*Summary, error) {
 			for s := range seeds {
 				if c.Sweep > 0 {
 					seed, _ := Sweep(s, c.Config, c.Sweep)
-					results <- tried{seed: seed}
+					results <- seedResult{seed: seed}
 					continue
 				}
 				seed, reached := Try(s, c.Config, c.Coverage, c.On)
-				results <- tried{seed, reached}
+				results <- seedResult{seed, reached}
 			}
 		})
 	}
@@ -143,7 +143,7 @@ func (c *Campaign) Run(ctx context.Context) (*Summary, error) {
 	for r := range results {
 		sum.add(r.seed, r.reached)
 		if c.Steer && len(r.seed.Reached) > 0 {
-			next.vary(r.seed.Seed)
+			next.addVariations(r.seed.Seed)
 		}
 		if c.Each != nil {
 			c.Each(r.seed)
@@ -152,45 +152,45 @@ func (c *Campaign) Run(ctx context.Context) (*Summary, error) {
 	return sum, nil
 }
 
-type tried struct {
+type seedResult struct {
 	seed    *Seed
 	reached []string
 }
 
-// variationsPer is how many variations are tried of a seed that has reached something new.
-const variationsPer = 3
+// variationsPerSeed is how many variations are tried of a seed that has reached something new.
+const variationsPerSeed = 3
 
-// source hands out the seeds of a campaign: first the variations that wait, then one seed after the other.
-type source struct {
-	mu       sync.Mutex
-	seed, to uint64
-	ended    bool
-	waiting  []uint64
+// seedQueue hands out the seeds of a campaign: first the variations that wait, then one seed after the other.
+type seedQueue struct {
+	mu         sync.Mutex
+	next, last uint64
+	overflowed bool
+	variations []uint64
 }
 
-func (s *source) take() (uint64, bool) {
+func (s *seedQueue) take() (uint64, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if n := len(s.waiting); n > 0 {
-		seed := s.waiting[n-1]
-		s.waiting = s.waiting[:n-1]
+	if n := len(s.variations); n > 0 {
+		seed := s.variations[n-1]
+		s.variations = s.variations[:n-1]
 		return seed, true
 	}
-	if s.ended || (s.to != 0 && s.seed > s.to) {
+	if s.overflowed || (s.last != 0 && s.next > s.last) {
 		return 0, false
 	}
-	seed := s.seed
-	s.seed++
-	s.ended = s.seed == 0 // that was the largest number
+	seed := s.next
+	s.next++
+	s.overflowed = s.next == 0 // that was the largest number
 	return seed, true
 }
 
-// vary puts the next variations of a seed before all other seeds.
-func (s *source) vary(seed uint64) {
+// addVariations puts the next variations of a seed before all other seeds.
+func (s *seedQueue) addVariations(seed uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	first := uint32(seed >> variationShift)
-	for i := range uint32(variationsPer) {
-		s.waiting = append(s.waiting, Variation(seed, first*variationsPer+i+1))
+	for i := range uint32(variationsPerSeed) {
+		s.variations = append(s.variations, Variation(seed, first*variationsPerSeed+i+1))
 	}
 }

@@ -6,15 +6,15 @@ import (
 	"strings"
 )
 
-// chains ends some scenarios with Services that lead to the outside, and to other Services.
-func (g *generator) chains() {
+// addServiceChains ends some scenarios with Services that lead to the outside, and to other Services.
+func (g *generator) addServiceChains() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(chainStream)<<32))
-	if g.lost != "" || g.cfg.Profile == realProfile || g.cfg.Profile == SweepProfile || g.fewClusterIPs ||
+	if g.brokenNode != "" || g.cfg.Profile == realProfile || g.cfg.Profile == SweepProfile || g.fewClusterIPs ||
 		!g.chance(40) {
 		return
 	}
-	g.useNamespace(stage)
-	if g.mayUse(topicEgress) && g.chance(50) {
+	g.useNamespace(episodeNamespace)
+	if g.profileAllows(topicEgress) && g.chance(50) {
 		g.egressThroughServices()
 	} else {
 		g.policyBehindServices()
@@ -22,10 +22,10 @@ func (g *generator) chains() {
 	g.endEpisode()
 }
 
-// stageChain creates a Service whose only endpoint is an address and port.
-func (g *generator) stageChain(name, spec, endpoint string, port int) {
-	g.stageObject("Service", stage+"/"+name, "", "spec: {"+fields(", ", "ports: [{port: 80}]", spec)+"}")
-	g.stageObject("EndpointSlice", stage+"/"+name, "labels: {kubernetes.io/service-name: "+name+"}",
+// tempChainedService creates a Service whose only endpoint is an address and port.
+func (g *generator) tempChainedService(name, spec, endpoint string, port int) {
+	g.tempObject("Service", episodeNamespace+"/"+name, "", "spec: {"+joinNonEmpty(", ", "ports: [{port: 80}]", spec)+"}")
+	g.tempObject("EndpointSlice", episodeNamespace+"/"+name, "labels: {kubernetes.io/service-name: "+name+"}",
 		strings.Join([]string{"addressType: " + g.inFamily("IPv4", "IPv6"),
 			fmt.Sprintf(`ports: [{name: "", port: %d}]`, port),
 			fmt.Sprintf("endpoints: [{addresses: [%q]}]", endpoint)}, "\n"))
@@ -45,15 +45,15 @@ func (g *generator) innerAffinity() string {
 
 // egressThroughServices has a Pod with an Egress reach the external host by every way, and exceed its bandwidth.
 func (g *generator) egressThroughServices() {
-	g.stagePool()
-	g.stageEgress(pick(g, "", "bandwidth: {rate: 20k, burst: 20k}"))
-	pod := g.stagePod(stage, g.node(), "app=victim")
-	g.stageChain("outside", fmt.Sprintf("type: NodePort, clusterIP: %q", g.innerAddress())+g.innerAffinity(),
+	g.tempPool()
+	g.tempEgress(pick(g, "", "bandwidth: {rate: 20k, burst: 20k}"))
+	pod := g.tempPod(episodeNamespace, g.anyNode(), "app=victim")
+	g.tempChainedService("outside", fmt.Sprintf("type: NodePort, clusterIP: %q", g.innerAddress())+g.innerAffinity(),
 		g.inFamily("172.18.0.101", "fd00:18::101"), 8080)
-	g.stageChain("detour", "", g.innerAddress(), 80)
+	g.tempChainedService("detour", "", g.innerAddress(), 80)
 	g.add("settle")
 	for _, to := range []string{"ext", "svc/stage/outside", "svc/stage/detour",
-		"nodeport/" + g.node() + "/stage/outside"} {
+		"nodeport/" + g.anyNode() + "/stage/outside"} {
 		g.add("probe %s -> %s", pod, to)
 	}
 	g.add("probe %s -> ext:8080/udp size=1200 count=4", pod)
@@ -61,17 +61,17 @@ func (g *generator) egressThroughServices() {
 
 // policyBehindServices has allowed and denied clients reach an isolated Pod through two Services.
 func (g *generator) policyBehindServices() {
-	home := g.node()
-	g.stagePod(stage, home, "app=store")
-	g.stageObject("Service", stage+"/store", "", fmt.Sprintf(
+	home := g.anyNode()
+	g.tempPod(episodeNamespace, home, "app=store")
+	g.tempObject("Service", episodeNamespace+"/store", "", fmt.Sprintf(
 		"spec: {clusterIP: %q, selector: {app: store}, ports: [{port: 80, targetPort: 8080}]%s}", g.innerAddress(),
 		g.innerAffinity()))
-	g.stageChain("detour", "type: NodePort", g.innerAddress(), 80)
-	if g.policed() {
-		g.stageObject("NetworkPolicy", stage+"/store", "", "spec: {podSelector: {matchLabels: {app: store}}, "+
+	g.tempChainedService("detour", "type: NodePort", g.innerAddress(), 80)
+	if g.usesPolicies() {
+		g.tempObject("NetworkPolicy", episodeNamespace+"/store", "", "spec: {podSelector: {matchLabels: {app: store}}, "+
 			"ingress: [{from: [{podSelector: {matchLabels: {app: buyer}}}]}]}")
 	}
-	clients := []string{g.stagePod(stage, home, ""), g.stagePod(stage, g.node(), "app=buyer")}
+	clients := []string{g.tempPod(episodeNamespace, home, ""), g.tempPod(episodeNamespace, g.anyNode(), "app=buyer")}
 	g.add("settle")
 	for _, from := range clients {
 		g.add("probe %s -> svc/stage/detour", from)

@@ -2,40 +2,40 @@ package fuzz
 
 import "fmt"
 
-// stageAddresses returns the two addresses of stagePool.
-func (g *generator) stageAddresses() (first, second string) {
+// poolAddresses returns the two addresses of stagePool.
+func (g *generator) poolAddresses() (first, second string) {
 	return g.inFamily("172.18.0.80", "fd00:18::80"), g.inFamily("172.18.0.81", "fd00:18::81")
 }
 
-// stagePool creates an ExternalIPPool for all nodes. Its first range is in a Pod network, and must be skipped.
-func (g *generator) stagePool() {
-	first, second := g.stageAddresses()
-	g.stageObject("ExternalIPPool", "stage", "", fmt.Sprintf(
+// tempPool creates an ExternalIPPool for all nodes. Its first range is in a Pod network, and must be skipped.
+func (g *generator) tempPool() {
+	first, second := g.poolAddresses()
+	g.tempObject("ExternalIPPool", "stage", "", fmt.Sprintf(
 		"spec: {ipRanges: [{cidr: %q}, {start: %q, end: %q}], nodeSelector: {}}",
 		g.inFamily("10.10.1.8/30", "fd00:10:1::8/126"), first, second))
 }
 
-// stageEgress creates an Egress from stagePool for the Pods with the label app=victim.
-func (g *generator) stageEgress(more string) {
-	g.stageObject("Egress", "stage", "",
-		"spec: {appliedTo: {podSelector: {matchLabels: {app: victim}}}, "+fields(", ", "externalIPPool: stage", more)+
+// tempEgress creates an Egress from stagePool for the Pods with the label app=victim.
+func (g *generator) tempEgress(more string) {
+	g.tempObject("Egress", "stage", "",
+		"spec: {appliedTo: {podSelector: {matchLabels: {app: victim}}}, "+joinNonEmpty(", ", "externalIPPool: stage", more)+
 			"}")
 }
 
 // shareAddress has two Services and an Egress ask a pool for one address. The Services may agree to share it.
 func (g *generator) shareAddress() {
-	g.stagePool()
-	address, _ := g.stageAddresses()
-	pod := g.stagePod(stage, g.node(), "app=victim")
+	g.tempPool()
+	address, _ := g.poolAddresses()
+	pod := g.tempPod(episodeNamespace, g.anyNode(), "app=victim")
 	for port := 80; port <= 81; port++ {
 		annotations := fmt.Sprintf(`annotations: {service.antrea.io/external-ip-pool: stage, `+
 			`service.antrea.io/allow-shared-load-balancer-ip: "%t"}`, g.chance(75))
-		g.stageObject("Service", fmt.Sprintf("%s/shared%d", stage, port), annotations, fmt.Sprintf(
+		g.tempObject("Service", fmt.Sprintf("%s/shared%d", episodeNamespace, port), annotations, fmt.Sprintf(
 			"spec: {type: LoadBalancer, loadBalancerIP: %q, selector: {app: victim}, ports: [{port: %d, targetPort: "+
 				"8080}]}",
 			address, port))
 	}
-	g.stageEgress(pick(g, "", fmt.Sprintf("egressIP: %q", address)))
+	g.tempEgress(pick(g, "", fmt.Sprintf("egressIP: %q", address)))
 	g.add("settle")
 	g.add("probe %s -> ext", pod)
 	g.add("probe %s -> %s:81", pod, g.inFamily(address, "["+address+"]"))
@@ -43,11 +43,11 @@ func (g *generator) shareAddress() {
 
 // allNodesRefuse has the kernel of every node refuse an Egress IP for a while. Afterwards one node must hold it.
 func (g *generator) allNodesRefuse() {
-	g.stagePool()
-	pod := g.stagePod(stage, g.node(), "app=victim")
+	g.tempPool()
+	pod := g.tempPod(episodeNamespace, g.anyNode(), "app=victim")
 	g.add("settle")
 	g.add("fail * address count=%d", maxFailures)
-	g.stageEgress("")
+	g.tempEgress("")
 	g.add("advance %s", pick(g, "30s", "3m", "6m"))
 	g.add("fail * clear")
 	g.add("advance 5m") // the longest back-off
@@ -55,13 +55,13 @@ func (g *generator) allNodesRefuse() {
 	g.add("probe %s -> ext", pod)
 }
 
-// deleteBehindAgent deletes objects while an agent is stopped. The next agent finds what they have left, and its first
+// deleteWhileAgentDown deletes objects while an agent is stopped. The next agent finds what they have left, and its first
 // attempts to remove that fail.
-func (g *generator) deleteBehindAgent() {
-	n := g.node()
-	g.stagePool()
-	g.stageEgress("bandwidth: {rate: 10M, burst: 20M}")
-	g.stageObject("Service", stage+"/gone", "", fmt.Sprintf("spec: {externalIPs: [%q], ports: [{port: 80}]}",
+func (g *generator) deleteWhileAgentDown() {
+	n := g.anyNode()
+	g.tempPool()
+	g.tempEgress("bandwidth: {rate: 10M, burst: 20M}")
+	g.tempObject("Service", episodeNamespace+"/gone", "", fmt.Sprintf("spec: {externalIPs: [%q], ports: [{port: 80}]}",
 		g.inFamily("192.0.2.42", "2001:db8::42")))
 	g.add("settle")
 	g.add("agent %s kill", n)

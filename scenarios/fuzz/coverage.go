@@ -13,19 +13,19 @@ import (
 
 // coverage collects what a run reaches: decisions of agents, shapes of objects, and effects that faults hit.
 type coverage struct {
-	seen   map[string]bool
-	told   map[string]int  // by node: how many effects in its journal were looked at
-	shaped map[string]int  // by node: how many effects it had when its objects were looked at
-	memo   map[string]bool // texts of objects whose shape was computed
+	reached           map[string]bool
+	journalReadByNode map[string]int  // by node: how many effects in its journal were looked at
+	effectsAtLastScan map[string]int  // by node: how many effects it had when its objects were looked at
+	scannedTexts      map[string]bool // texts of objects whose shape was computed
 }
 
 func newCoverage() *coverage {
-	return &coverage{seen: map[string]bool{}, told: map[string]int{}, shaped: map[string]int{},
-		memo: map[string]bool{}}
+	return &coverage{reached: map[string]bool{}, journalReadByNode: map[string]int{}, effectsAtLastScan: map[string]int{},
+		scannedTexts: map[string]bool{}}
 }
 
 func (c *coverage) hook(w *sim.World) {
-	w.OnDecision = func(name string) { c.seen["decision "+name] = true }
+	w.OnDecision = func(name string) { c.reached["decision "+name] = true }
 }
 
 // step looks at what the agents have done since the last step: the effects that faults have hit, and after a settle the
@@ -35,30 +35,30 @@ func (c *coverage) step(w *sim.World, s scenarios.Step) {
 		return
 	}
 	for _, n := range w.Nodes() {
-		for _, e := range n.JournalSince(c.told[n.Name()]) {
-			c.told[n.Name()]++
+		for _, e := range n.JournalSince(c.journalReadByNode[n.Name()]) {
+			c.journalReadByNode[n.Name()]++
 			if e.Fault != "" {
-				c.seen[fmt.Sprintf("fault %s %s %s", e.Class, e.Fault, unitKinds(e.Units))] = true
+				c.reached[fmt.Sprintf("fault %s %s %s", e.Class, e.Fault, unitKinds(e.Units))] = true
 			}
 		}
-		if strings.HasPrefix(s.Text, "settle") && n.Store() != nil && c.shaped[n.Name()] != n.Effects() {
-			c.shaped[n.Name()] = n.Effects()
-			c.shapes(n.Store())
+		if strings.HasPrefix(s.Text, "settle") && n.Store() != nil && c.effectsAtLastScan[n.Name()] != n.Effects() {
+			c.effectsAtLastScan[n.Name()] = n.Effects()
+			c.recordShapes(n.Store())
 		}
 	}
 }
 
-// shapes notes the shapes of the wanted objects. It takes none of them from the Store, which would sort them.
-func (c *coverage) shapes(s *datapath.Store) {
+// recordShapes notes the shapes of the wanted objects. It takes none of them from the Store, which would sort them.
+func (c *coverage) recordShapes(s *datapath.Store) {
 	s.DesiredWhere(func(k datapath.Key) bool {
 		o := s.Wanted(k)
 		text := k.Name // it has the whole text of a rule, which takes long to print
 		if k.Kind != datapath.KindIPTables {
 			text = o.String()
 		}
-		if !c.memo[text] {
-			c.memo[text] = true
-			c.seen["shape "+shape(o)] = true
+		if !c.scannedTexts[text] {
+			c.scannedTexts[text] = true
+			c.reached["shape "+shape(o)] = true
 		}
 		return false
 	})
@@ -113,4 +113,4 @@ func withoutNumbers(text string) string {
 	return b.String()
 }
 
-func (c *coverage) list() []string { return slices.Sorted(maps.Keys(c.seen)) }
+func (c *coverage) list() []string { return slices.Sorted(maps.Keys(c.reached)) }

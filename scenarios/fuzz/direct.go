@@ -5,30 +5,30 @@ import (
 	"math/rand/v2"
 )
 
-// directConnections ends some scenarios with TCP connections by direct server return. Their Service gets endpoints on
+// addDSRConnections ends some scenarios with TCP connections by direct server return. Their Service gets endpoints on
 // other nodes, and then the node at which they enter forgets them.
-func (g *generator) directConnections() {
-	g.rng = rand.New(rand.NewPCG(g.seed, uint64(directStream)<<32))
-	possible := g.lost == "" && g.cfg.Profile != realProfile && g.cfg.Profile != SweepProfile && g.opts.ProxyAll &&
-		g.opts.ProxyLoadBalancerIPs && g.opts.Traffic == "encap" && len(g.nodes) > 1 && !g.clusterPolicies
+func (g *generator) addDSRConnections() {
+	g.rng = rand.New(rand.NewPCG(g.seed, uint64(dsrStream)<<32))
+	possible := g.brokenNode == "" && g.cfg.Profile != realProfile && g.cfg.Profile != SweepProfile && g.opts.ProxyAll &&
+		g.opts.ProxyLoadBalancerIPs && g.opts.Traffic == "encap" && len(g.nodes) > 1 && !g.usesClusterPolicies
 	if !possible || (g.opts.LoadBalancerMode != "dsr" && !g.chance(20)) {
 		return
 	}
-	g.useNamespace(stage)
+	g.useNamespace(episodeNamespace)
 	order := g.rng.Perm(len(g.nodes))
 	entry := g.nodes[order[0]]
 	home := g.nodes[order[1]]
-	server := g.stagePod(stage, home, "app=direct")
-	g.stageObject("Service", stage+"/direct", "annotations: {service.antrea.io/load-balancer-mode: dsr}",
+	server := g.tempPod(episodeNamespace, home, "app=direct")
+	g.tempObject("Service", episodeNamespace+"/direct", "annotations: {service.antrea.io/load-balancer-mode: dsr}",
 		fmt.Sprintf("spec: {type: LoadBalancer, selector: {app: direct}, ports: [{port: 80, targetPort: 8080}]}\n"+
 			"status: {loadBalancer: {ingress: [{ip: %q}]}}", g.inFamily("192.0.2.41", "2001:db8::41")))
 	g.add("settle")
 	const connections = 4
 	for i := range connections {
-		g.add("open direct%d ext -> lb/%s/direct next=%s sport=%d", i, stage, entry, 21000+2*g.rng.IntN(50)+100*i)
+		g.add("open direct%d ext -> lb/%s/direct next=%s sport=%d", i, episodeNamespace, entry, 21000+2*g.rng.IntN(50)+100*i)
 	}
 	for range g.between(1, 3) {
-		g.stagePod(stage, g.node(), "app=direct")
+		g.tempPod(episodeNamespace, g.anyNode(), "app=direct")
 	}
 	if g.seed%2 == 0 {
 		g.add("pod-ready %s false", server)

@@ -8,8 +8,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// domainShare in 100 of the scenarios with ClusterNetworkPolicies have rules with domain names.
-const domainShare = 75
+// domainPercent in 100 of the scenarios with ClusterNetworkPolicies have rules with domain names.
+const domainPercent = 75
 
 var (
 	domainNames = []string{"example.com", "api.example.com", "a.b.example.com", "notexample.com",
@@ -21,45 +21,45 @@ var (
 
 // These rules allow names, and deny the hosts that no name has allowed.
 const (
-	allowExample = `{action: Accept, to: [{domainNames: ["*.example.com"]}]}`
-	denyHosts    = `{action: Deny, to: [{networks: [172.18.0.0/16, "fd00:18::/64"]}]}`
+	allowExampleRule = `{action: Accept, to: [{domainNames: ["*.example.com"]}]}`
+	denyHostsRule    = `{action: Deny, to: [{networks: [172.18.0.0/16, "fd00:18::/64"]}]}`
 )
 
-// allowPort returns a rule that allows a port of UDP and TCP everywhere.
-func allowPort(port int) string {
+// allowPortRule returns a rule that allows a port of UDP and TCP everywhere.
+func allowPortRule(port int) string {
 	return fmt.Sprintf(`{action: Accept, to: [{networks: [0.0.0.0/0, "::/0"]}], protocols: [`+
 		"{udp: {destinationPort: {number: %d}}}, {tcp: {destinationPort: {number: %[1]d}}}]}", port)
 }
 
-// domains weaves lookups and probes by name into the other steps and their faults. Like observe, it is called when
+// addDomainSteps weaves lookups and probes by name into the other steps and their faults. Like observe, it is called when
 // those are all there.
-func (g *generator) domains() {
-	g.begin(domainStream)
+func (g *generator) addDomainSteps() {
+	g.reseed(domainStream)
 	// A small Pod CIDR has no room for more Pods.
-	if !g.clusterPolicies || g.cfg.Profile == SweepProfile || g.cfg.Profile == realProfile ||
-		g.opts.PodCIDRSize != lang.DefaultOptions().PodCIDRSize || !g.chance(domainShare) {
+	if !g.usesClusterPolicies || g.cfg.Profile == SweepProfile || g.cfg.Profile == realProfile ||
+		g.opts.PodCIDRSize != lang.DefaultOptions().PodCIDRSize || !g.chance(domainPercent) {
 		return
 	}
-	others := g.lines
+	original := g.lines
 	g.lines = nil
 	g.hasDomains = true
-	g.domainOptions(others)
+	g.domainOptions(original)
 	started := false
 	var settle lang.Line // the last one
-	for _, line := range others {
-		_, settles := line.Step.(lang.Settle)
+	for _, line := range original {
+		_, isSettle := line.Step.(lang.Settle)
 		switch {
-		case settles && !started:
+		case isSettle && !started:
 			g.domainSetup()
 			started = true
-		case settles && g.chance(50): // here the agent has no excuse to lose an answer or a first packet
+		case isSettle && g.chance(50): // here the agent has no excuse to lose an answer or a first packet
 			g.lines = append(g.lines, line)
 			g.domainTraffic()
 		case started && g.chance(12) && !followsSettle(g.lines):
 			pick(g, g.domainTraffic, g.domainTraffic, g.domainTraffic, g.domainChange)()
 		}
 		g.lines = append(g.lines, line)
-		if settles {
+		if isSettle {
 			settle = line
 		}
 	}
@@ -73,10 +73,10 @@ func (g *generator) domains() {
 // TTL nearly always hides what becomes of a single answer. It comes last, because it lets minutes pass.
 func (g *generator) domainLifetime(settle lang.Line) {
 	const client, name = "names/last", "last.example.com"
-	node := g.node()
+	node := g.anyNode()
 	g.add("external last ip=%s", g.inFamilies("172.18.0.192", "fd00:18::192"))
 	g.add("pod %s node=%s asks=yes", client, node)
-	g.applyDomainRules("Admin", 0, allowPort(53), allowExample, denyHosts)
+	g.applyDomainRules("Admin", 0, allowPortRule(53), allowExampleRule, denyHostsRule)
 	g.add("dns %s last ttl=100s %s", name, pick(g, "", "cname=edge.example.net", "pad=110", "pad=110"))
 	if g.chance(50) {
 		g.add("dns %s %s ttl=0s add", name, g.inFamilies("203.0.113.250", "2001:db8:113::250"))
@@ -89,9 +89,9 @@ func (g *generator) domainLifetime(settle lang.Line) {
 			g.add("agent %s restart", node)
 			g.lines = append(g.lines, settle)
 		}
-		g.add("probe %s -> last%s", client, g.family())
+		g.add("probe %s -> last%s", client, g.familyOption())
 		g.add("advance %s", wait)
-		g.add("probe %s -> last%s", client, g.family())
+		g.add("probe %s -> last%s", client, g.familyOption())
 	}
 	g.lines = append(g.lines, settle)
 }
@@ -102,18 +102,18 @@ func (g *generator) domainsOverTCP(settle lang.Line) {
 	if !g.chance(50) {
 		return
 	}
-	g.add("pod kube-system/dns2 node=%s k8s-app=kube-dns serve=53/udp,53/tcp", g.node())
+	g.add("pod kube-system/dns2 node=%s k8s-app=kube-dns serve=53/udp,53/tcp", g.anyNode())
 	g.add("dns %s %s ttl=5s", name, pick(g, "site", "last"))
 	g.lines = append(g.lines, settle)
 	g.add("lookup %s %s forge=last %s", client, name, pick(g, "", "", "server=resolver"))
-	g.add("probe %s -> last%s", client, g.family())
+	g.add("probe %s -> last%s", client, g.familyOption())
 	g.lines = append(g.lines, settle)
 	g.add("advance 2m")
-	g.add("probe %s -> last%s", client, g.family())
+	g.add("probe %s -> last%s", client, g.familyOption())
 	g.add("dns %s last", name)
 	g.lines = append(g.lines, settle)
 	g.add("lookup %s %s tcp", client, name)
-	g.add("probe %s -> last%s", client, g.family())
+	g.add("probe %s -> last%s", client, g.familyOption())
 	g.lines = append(g.lines, settle)
 }
 
@@ -149,7 +149,7 @@ func (g *generator) domainSetup() {
 	host("resolver", 190, "serve=53/udp,53/tcp")
 	host("site", 191, "serve=8080/tcp,8080/udp,53/udp,53/tcp") // its answers are not trusted
 	g.add("namespace names")
-	g.add("pod kube-system/dns node=%s k8s-app=kube-dns serve=53/udp,53/tcp", g.node())
+	g.add("pod kube-system/dns node=%s k8s-app=kube-dns serve=53/udp,53/tcp", g.anyNode())
 	g.apply("kube-dns", `apiVersion: v1
 kind: Service
 metadata: {name: kube-dns, namespace: kube-system}
@@ -168,7 +168,7 @@ spec:
 
 // domainClient creates a Pod that asks. Some have fixed addresses, which their later sandboxes get again.
 func (g *generator) domainClient(client string) {
-	node := g.node()
+	node := g.anyNode()
 	if g.chance(50) {
 		g.add("pod %s node=%s asks=yes", client, node)
 		return
@@ -198,8 +198,8 @@ func (g *generator) domainRecord(name string) {
 	}
 }
 
-// takeResolver has a Service take the address of the trusted external resolver, or give it back.
-func (g *generator) takeResolver() {
+// claimResolverAddress has a Service take the address of the trusted external resolver, or give it back.
+func (g *generator) claimResolverAddress() {
 	addresses := pick(g, `172.18.0.190, "fd00:18::190"`, `172.18.0.190, "fd00:18::190"`, "")
 	g.apply("taken", fmt.Sprintf(`apiVersion: v1
 kind: Service
@@ -213,13 +213,13 @@ spec:
 
 // domainPolicy allows DNS and some names, and denies the rest of the nodes' network.
 func (g *generator) domainPolicy() {
-	rules := []string{allowPort(53)}
+	rules := []string{allowPortRule(53)}
 	for range g.between(1, 3) {
-		rules = append(rules, "{"+fields(", ", "action: Accept",
-			g.list("to", 1, 2, func() string { return "domainNames: [" + pick(g, domainPatterns...) + "]" }),
-			g.list("protocols", 0, pick(g, 0, 0, 2), func() string { return g.protocol(false) }))+"}")
+		rules = append(rules, "{"+joinNonEmpty(", ", "action: Accept",
+			g.yamlList("to", 1, 2, func() string { return "domainNames: [" + pick(g, domainPatterns...) + "]" }),
+			g.yamlList("protocols", 0, pick(g, 0, 0, 2), func() string { return g.protocol(false) }))+"}")
 	}
-	rules = slices.Insert(rules, pick(g, len(rules), len(rules), len(rules)-1), denyHosts)
+	rules = slices.Insert(rules, pick(g, len(rules), len(rules), len(rules)-1), denyHostsRule)
 	g.applyDomainRules(pick(g, "Admin", "Admin", "Baseline"), pick(g, 0, 1, 256), rules...)
 }
 
@@ -240,7 +240,7 @@ func (g *generator) domainTraffic() {
 	name := pick(g, domainNames...)
 	port := pick(g, "", "", ":8080/udp", "/icmp")
 	if g.chance(40) {
-		g.add("probe %s -> %s%s%s", client, name, port, g.family())
+		g.add("probe %s -> %s%s%s", client, name, port, g.familyOption())
 		return
 	}
 	if g.chance(70) {
@@ -249,7 +249,7 @@ func (g *generator) domainTraffic() {
 			pick(g, "", "", "tcp", "buffer=512", "buffer=4096"))
 	}
 	for _, to := range []string{"ext", "site"} {
-		g.add("probe %s -> %s%s%s", client, to, port, g.family())
+		g.add("probe %s -> %s%s%s", client, to, port, g.familyOption())
 	}
 }
 
@@ -265,7 +265,7 @@ func (g *generator) domainChange() {
 		g.add("pod-start %s", client)
 	case 3:
 		if g.opts.ProxyAll { // otherwise kube-proxy would serve the address, which the agent cannot notice
-			g.takeResolver()
+			g.claimResolverAddress()
 		}
 	default:
 		g.domainRecord(pick(g, domainNames...))

@@ -5,29 +5,29 @@ import (
 	"slices"
 )
 
-// mayUse reports whether the profile allows a topic at all.
-func (g *generator) mayUse(t topic) bool {
+// profileAllows reports whether the profile allows a topic at all.
+func (g *generator) profileAllows(t topic) bool {
 	weight, limited := profiles[g.cfg.Profile][t]
 	return !limited || weight > 0
 }
 
-// failovers ends some scenarios with an Egress IP whose holder fails while every node has a Pod that uses it. The
+// addFailovers ends some scenarios with an Egress IP whose holder fails while every node has a Pod that uses it. The
 // faults aim at what the other nodes remember: the holder's MAC address, and its membership.
-func (g *generator) failovers() {
+func (g *generator) addFailovers() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(failoverStream)<<32))
 	faults := []topic{topicEgress, topicOVS, topicPower, topicNetwork, topicWatches}
-	if g.lost != "" || len(g.nodes) < 3 || slices.ContainsFunc(faults, func(t topic) bool { return !g.mayUse(t) }) ||
+	if g.brokenNode != "" || len(g.nodes) < 3 || slices.ContainsFunc(faults, func(t topic) bool { return !g.profileAllows(t) }) ||
 		!g.chance(40) {
 		return
 	}
-	g.useNamespace(stage)
-	g.stagePool()
-	g.stageEgress("")
-	f := failover{generator: g, order: slices.Clone(g.nodes), pods: map[string]string{}}
+	g.useNamespace(episodeNamespace)
+	g.tempPool()
+	g.tempEgress("")
+	f := failoverEpisode{generator: g, order: slices.Clone(g.nodes), podByNode: map[string]string{}}
 	g.rng.Shuffle(len(f.order), func(i, j int) { f.order[i], f.order[j] = f.order[j], f.order[i] })
 	for _, n := range g.nodes {
-		f.pods[n] = g.stagePod(stage, n, "app=victim")
-		g.atEnd(`patch node %s {"spec":{"unschedulable":null}}`, n)
+		f.podByNode[n] = g.tempPod(episodeNamespace, n, "app=victim")
+		g.addCleanup(`patch node %s {"spec":{"unschedulable":null}}`, n)
 	}
 	incidents := []func(){f.agentDies, f.holderIsCutOff, f.nodeMissesMove, f.switchReturns}
 	for _, i := range g.rng.Perm(len(incidents))[:2] {
@@ -36,15 +36,15 @@ func (g *generator) failovers() {
 	g.endEpisode()
 }
 
-// failover is such an episode. The first node of order is the one that fails.
-type failover struct {
+// failoverEpisode is such an episode. The first node of order is the one that fails.
+type failoverEpisode struct {
 	*generator
-	order []string
-	pods  map[string]string // by node
+	order     []string
+	podByNode map[string]string // by node
 }
 
 // moveTo cordons all nodes but one, which then gets the address.
-func (f failover) moveTo(holder string) {
+func (f failoverEpisode) moveTo(holder string) {
 	f.add(`patch node %s {"spec":{"unschedulable":null}}`, holder)
 	for _, n := range f.nodes {
 		if n != holder {
@@ -54,15 +54,15 @@ func (f failover) moveTo(holder string) {
 	f.add("settle")
 }
 
-func (f failover) probeAll() {
+func (f failoverEpisode) probeAll() {
 	f.add("settle")
 	for _, n := range f.nodes {
-		f.add("probe %s -> ext", f.pods[n])
+		f.add("probe %s -> ext", f.podByNode[n])
 	}
 }
 
 // agentDies leaves the address on the holder's kernel, after the other kernels have forgotten its MAC address.
-func (f failover) agentDies() {
+func (f failoverEpisode) agentDies() {
 	f.moveTo(f.order[0])
 	f.add("advance %s", gossipTime)
 	f.add("node-down %s silent", f.order[0])
@@ -73,7 +73,7 @@ func (f failover) agentDies() {
 }
 
 // holderIsCutOff has the next holder repeat a recent announcement, while the status names the former holder.
-func (f failover) holderIsCutOff() {
+func (f failoverEpisode) holderIsCutOff() {
 	for _, n := range slices.Backward(f.order) {
 		f.moveTo(n)
 	}
@@ -85,12 +85,12 @@ func (f failover) holderIsCutOff() {
 }
 
 // nodeMissesMove has a node send to the former holder for a while, which relays its packets.
-func (f failover) nodeMissesMove() {
+func (f failoverEpisode) nodeMissesMove() {
 	former := f.order[0]
 	holder := f.order[1]
 	client := f.order[2]
 	f.moveTo(holder)
-	f.add("stream relayed %s -> ext every=1s", f.pods[client])
+	f.add("stream relayed %s -> ext every=1s", f.podByNode[client])
 	f.moveTo(former)
 	f.add("agent %s pause", client)
 	f.moveTo(holder)
@@ -101,7 +101,7 @@ func (f failover) nodeMissesMove() {
 }
 
 // switchReturns has the holder's switch stay down until the other nodes have given the node up.
-func (f failover) switchReturns() {
+func (f failoverEpisode) switchReturns() {
 	f.moveTo(f.order[0])
 	f.add("ovs %s kill", f.order[0])
 	f.add("advance 25s")

@@ -42,7 +42,7 @@ func (f *Finding) String() string {
 // stepFinding makes a finding of a step that has failed.
 func stepFinding(s scenarios.Step) Finding {
 	word, _, _ := strings.Cut(s.Text, " ")
-	f := Finding{What: "expectation of " + word, About: class(s.Detail), Line: s.Line,
+	f := Finding{What: "expectation of " + word, About: normalizeDetail(s.Detail), Line: s.Line,
 		Detail: strings.TrimSpace(s.Detail)}
 	switch {
 	case s.ModelFailed:
@@ -55,33 +55,33 @@ func stepFinding(s scenarios.Step) Finding {
 	return f
 }
 
-// maxClass is the most bytes that Finding.About has.
-const maxClass = 160
+// maxAboutBytes is the most bytes that Finding.About has.
+const maxAboutBytes = 160
 
 var (
-	quoted  = regexp.MustCompile(`"[^"]*"`)
-	hex     = regexp.MustCompile(`\b0x[0-9a-f]+(/0x[0-9a-f]+)?\b`)
-	macs    = regexp.MustCompile(`\b[0-9a-f]{2}(:[0-9a-f]{2}){5}\b`)
-	v6      = regexp.MustCompile(`\[?\b[0-9a-f]{1,4}:[0-9a-f:]*:[0-9a-f]*\b\]?(/\d+)?(:\d+)?|::\b`)
-	v4      = regexp.MustCompile(`\b\d+\.\d+\.\d+\.\d+(/\d+)?(:\d+)?\b`)
-	keys    = regexp.MustCompile(`\b(default|shop|canary)/[a-z0-9-]+`)
-	names   = regexp.MustCompile(`\b(n|e|s|p|c|cni|cnp|pool-|kubelet-|vext|ext|node/n)[a-z]?\d*\b`)
-	objects = regexp.MustCompile(
+	quotedPattern     = regexp.MustCompile(`"[^"]*"`)
+	hexPattern        = regexp.MustCompile(`\b0x[0-9a-f]+(/0x[0-9a-f]+)?\b`)
+	macPattern        = regexp.MustCompile(`\b[0-9a-f]{2}(:[0-9a-f]{2}){5}\b`)
+	ipv6Pattern       = regexp.MustCompile(`\[?\b[0-9a-f]{1,4}:[0-9a-f:]*:[0-9a-f]*\b\]?(/\d+)?(:\d+)?|::\b`)
+	ipv4Pattern       = regexp.MustCompile(`\b\d+\.\d+\.\d+\.\d+(/\d+)?(:\d+)?\b`)
+	objectKeyPattern  = regexp.MustCompile(`\b(default|shop|canary)/[a-z0-9-]+`)
+	namePattern       = regexp.MustCompile(`\b(n|e|s|p|c|cni|cnp|pool-|kubelet-|vext|ext|node/n)[a-z]?\d*\b`)
+	objectKindPattern = regexp.MustCompile(
 		`\b(flow|group|meter|port|link|address|route|rule|neighbour|iptables|ipset|ipset-entry|sysctl|health) `)
-	numbers = regexp.MustCompile(`\d+`)
+	numberPattern = regexp.MustCompile(`\d+`)
 )
 
-// class returns the first line of a text with placeholders for names, addresses and numbers, and, if a list of objects
+// normalizeDetail returns the first line of a text with placeholders for names, addresses and numbers, and, if a list of objects
 // follows, the kind of the first one. Findings of one sort have the same class.
-func class(detail string) string {
+func normalizeDetail(detail string) string {
 	lines := strings.Split(strings.TrimSpace(detail), "\n")
 	text := lines[0]
 	// Which connection and rule it is changes with every step that is left out.
-	if _, sort, ok := strings.Cut(text, ", though "); ok {
-		text, _, _ = strings.Cut(sort, ":")
+	if _, reason, ok := strings.Cut(text, ", though "); ok {
+		text, _, _ = strings.Cut(reason, ":")
 	}
 	for _, l := range lines[1:] {
-		if m := objects.FindString(l); m != "" {
+		if m := objectKindPattern.FindString(l); m != "" {
 			text += " [" + strings.TrimSpace(m) + "]"
 			break
 		}
@@ -89,11 +89,11 @@ func class(detail string) string {
 	for _, c := range []struct {
 		re *regexp.Regexp
 		by string
-	}{{quoted, "Q"}, {macs, "M"}, {v6, "A"}, {v4, "A"}, {hex, "X"}, {keys, "K"}, {names, "N"}, {numbers, "#"}} {
+	}{{quotedPattern, "Q"}, {macPattern, "M"}, {ipv6Pattern, "A"}, {ipv4Pattern, "A"}, {hexPattern, "X"}, {objectKeyPattern, "K"}, {namePattern, "N"}, {numberPattern, "#"}} {
 		text = c.re.ReplaceAllString(text, c.by)
 	}
-	if len(text) > maxClass {
-		text = text[:maxClass]
+	if len(text) > maxAboutBytes {
+		text = text[:maxAboutBytes]
 	}
 	return strings.TrimSpace(text)
 }

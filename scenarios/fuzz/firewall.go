@@ -6,23 +6,23 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// hostFirewall ends some scenarios that have hostRulesFirst with a node whose owner blocks the external host, before a
+// addHostFirewall ends some scenarios that have hostRulesFirst with a node whose owner blocks the external host, before a
 // final rule that rejects everything else.
-func (g *generator) hostFirewall() {
+func (g *generator) addHostFirewall() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(firewallStream)<<32))
 	file := lang.File{Lines: g.lines}
-	if g.lost != "" || !g.mayUse(topicAgents) || !file.Options("sim").HostRulesFirst || !g.chance(50) {
+	if g.brokenNode != "" || !g.profileAllows(topicAgents) || !file.Options("sim").HostRulesFirst || !g.chance(50) {
 		return
 	}
-	g.useNamespace(stage)
-	n := g.node()
+	g.useNamespace(episodeNamespace)
+	n := g.anyNode()
 	iptables := g.inFamily("iptables", "ip6tables")
-	pod := g.stagePod(stage, n, "app=walled")
+	pod := g.tempPod(episodeNamespace, n, "app=walled")
 	g.add("settle")
 	blocked := "FORWARD -d " + g.inFamily("172.18.0.101", "fd00:18::101") + " -j DROP"
 	g.add("host %s : %s %s %s", n, iptables, pick(g, "-I", "-A"), blocked)
 	g.add("host %s : %s -A FORWARD -j REJECT", n, iptables)
-	g.atEnd("host %s : %s -D FORWARD -j REJECT", n, iptables)
+	g.addCleanup("host %s : %s -D FORWARD -j REJECT", n, iptables)
 	g.add("agent %s restart", n)
 	g.add("settle")
 	g.add("probe %s -> ext", pod)

@@ -14,14 +14,16 @@ import (
 	"towtank/sim"
 )
 
-// small is a configuration whose seeds take little time.
-func small(profile string) fuzz.Config { return fuzz.Config{Steps: 60, Nodes: 3, Profile: profile} }
+// smallConfig is a configuration whose seeds take little time.
+func smallConfig(profile string) fuzz.Config {
+	return fuzz.Config{Steps: 60, Nodes: 3, Profile: profile}
+}
 
 // A generated scenario is valid, and its text parses to the same scenario.
 func TestGeneratedFilesReadBack(t *testing.T) {
 	for _, profile := range fuzz.Profiles() {
 		for seed := uint64(1); seed <= 5; seed++ {
-			f, err := fuzz.Generate(seed, small(profile))
+			f, err := fuzz.Generate(seed, smallConfig(profile))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -45,7 +47,7 @@ func TestSeeds(t *testing.T) {
 	}
 	for _, profile := range fuzz.Profiles() {
 		for seed := uint64(1); seed <= seeds; seed++ {
-			r, _ := fuzz.Try(seed, small(profile), false, nil)
+			r, _ := fuzz.Try(seed, smallConfig(profile), false, nil)
 			if r.Failed() {
 				t.Errorf("%s: %s\n%v\nreplay: towtank replay --seed %d%s", profile, r.Wrong, r.Findings, seed, r.Args)
 			}
@@ -66,7 +68,7 @@ func TestRareCombinations(t *testing.T) {
 }
 
 // A probe right after the deletion of a Pod does not expect the node to know of it yet.
-func TestProbeBeforeTheNodeHearsOfADeletion(t *testing.T) {
+func TestProbeBeforeTheNodeSeesADeletion(t *testing.T) {
 	f, err := lang.Parse("test", []byte(`nodes n1
 pod default/a node=n1
 pod default/b node=n1
@@ -147,7 +149,7 @@ func TestSweep(t *testing.T) {
 	slow.Test(t)
 	const seeds, every = 3, 7
 	for seed := uint64(1); seed <= seeds; seed++ {
-		r, runs := fuzz.Sweep(seed, small(fuzz.SweepProfile), every)
+		r, runs := fuzz.Sweep(seed, smallConfig(fuzz.SweepProfile), every)
 		if r.Failed() {
 			t.Errorf("%s\n%v\nreplay: towtank replay --seed %d%s", r.Wrong, r.Findings, seed, r.Args)
 		} else if runs < 6 {
@@ -169,7 +171,7 @@ func TestKillThatNeverHappens(t *testing.T) {
 
 // The death that Config.Kill asks for happens, and the agent comes back.
 func TestKill(t *testing.T) {
-	cfg := small(fuzz.SweepProfile)
+	cfg := smallConfig(fuzz.SweepProfile)
 	cfg.Kill = "n2:20:die-after"
 	f, err := fuzz.Generate(1, cfg)
 	if err != nil {
@@ -184,8 +186,8 @@ func TestKill(t *testing.T) {
 	}
 }
 
-// hashes are those of a few seeds.
-func hashes(t *testing.T) []string {
+// sampleHashes are those of a few seeds.
+func sampleHashes(t *testing.T) []string {
 	t.Helper()
 	var out []string
 	for seed := uint64(1); seed <= 2; seed++ {
@@ -195,14 +197,14 @@ func hashes(t *testing.T) []string {
 	return out
 }
 
-const childVar = "TOWTANK_FUZZ_CHILD"
+const childEnvVar = "TOWTANK_FUZZ_CHILD"
 
 // The same seed gives the same hash in 20 runs, whatever GOMAXPROCS is, in other processes, and under the race detector
 // if the test runs under it.
 func TestSameHash(t *testing.T) {
 	slow.Test(t)
-	want := hashes(t)
-	if os.Getenv(childVar) != "" {
+	want := sampleHashes(t)
+	if os.Getenv(childEnvVar) != "" {
 		for _, h := range want {
 			os.Stdout.WriteString("hash=" + h + "\n")
 		}
@@ -213,13 +215,13 @@ func TestSameHash(t *testing.T) {
 	const runs = 20
 	for i := range runs {
 		runtime.GOMAXPROCS(1 + i%2)
-		if got := hashes(t); !slices.Equal(got, want) {
+		if got := sampleHashes(t); !slices.Equal(got, want) {
 			t.Fatalf("run %d: got %v, want %v", i+1, got, want)
 		}
 	}
 	for _, procs := range []string{"1", "2"} {
 		c := exec.Command(os.Args[0], "-test.run", "^TestSameHash$", "-test.v")
-		c.Env = append(os.Environ(), childVar+"=1", "GOMAXPROCS="+procs)
+		c.Env = append(os.Environ(), childEnvVar+"=1", "GOMAXPROCS="+procs)
 		data, err := c.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%v\n%s", err, data)
@@ -240,8 +242,8 @@ func hashLines(text string) []string {
 	return out
 }
 
-// failing is a scenario with a wrong expectation, among many steps that do not matter.
-const failing = `option tunnel=vxlan
+// failingScenario is a scenario with a wrong expectation, among many steps that do not matter.
+const failingScenario = `option tunnel=vxlan
 nodes n1 n2 n3
 external ext
 label node/n2 zone=a
@@ -267,7 +269,7 @@ spec: {selector: {app: x}, ports: [{port: 80, targetPort: 8080}]}
 
 // Shrink leaves out everything that does not matter: loops, options, nodes, objects, and words of steps.
 func TestShrink(t *testing.T) {
-	f, err := lang.Parse("failing.scenario", []byte(failing))
+	f, err := lang.Parse("failing.scenario", []byte(failingScenario))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -310,7 +312,7 @@ func TestShrinkNothing(t *testing.T) {
 }
 
 // Mistakes in a configuration are told with what is allowed.
-func TestConfigMistakes(t *testing.T) {
+func TestInvalidConfig(t *testing.T) {
 	for _, c := range []fuzz.Config{{Steps: 1, Nodes: 3, Profile: "all"}, {Steps: 300, Nodes: 0, Profile: "all"},
 		{Steps: 300, Nodes: 3, Profile: "al"}} {
 		if err := c.Check(); err == nil || (!strings.Contains(err.Error(), "allowed") &&

@@ -26,34 +26,34 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// stream is a source of random numbers. Each is independent: if a change makes one of them yield more numbers, the
+// randomStream is a source of random numbers. Each is independent: if a change makes one of them yield more numbers, the
 // others stay as they are.
-type stream uint64
+type randomStream uint64
 
 const (
-	setupStream stream = iota + 1
-	planStream         // which step comes next, and the schedule
-	workStream         // objects and Pods
+	setupStream  randomStream = iota + 1
+	planStream                // which step comes next, and the schedule
+	objectStream              // objects and Pods
 	faultStream
 	trafficStream
-	poolStream    // addresses of Pods from an IPPool
-	networkStream // network configurations
-	antreaStream  // nodes that Antrea's agent has left
-	crowdStream   // hundreds of Egress IPs
-	policyStream  // whether there are policies, and the first ones
+	poolStream          // addresses of Pods from an IPPool
+	networkStream       // network configurations
+	antreaStream        // nodes that Antrea's agent has left
+	manyEgressIPsStream // hundreds of Egress IPs
+	policyStream        // whether there are policies, and the first ones
 	thresholdStream
 	episodeStream
-	lastingStream // a fault that never ends
-	observeStream // whether the nodes record allowed connections
+	permanentFaultStream // a fault that never ends
+	observeStream        // whether the nodes record allowed connections
 	domainStream
 	moveStream // where Egress IPs go, and for which destinations
-	ordinaryStream
+	hostSetupStream
 	failoverStream
 	chainStream
-	ownerStream
+	ownershipStream
 	lifecycleStream
 	firewallStream
-	directStream
+	dsrStream
 )
 
 // generator makes one scenario.
@@ -67,8 +67,8 @@ type generator struct {
 	rng     *rand.Rand // for the present step, see begin
 	// fewClusterIPs is set if the Service CIDRs are so small that every address may be taken.
 	fewClusterIPs bool
-	cluster
-	broken
+	clusterState
+	faultState
 	err error
 }
 
@@ -79,34 +79,34 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	}
 	g := &generator{cfg: cfg, seed: seed, weights: map[topic]float64{}}
 	g.reset()
-	g.begin(setupStream)
-	g.swarm()
+	g.reseed(setupStream)
+	g.chooseTopicWeights()
 	g.setup()
 	for len(g.lines) < cfg.Steps {
 		g.safetyPhase()
 		g.heal()
-		g.lastingFault()
+		g.addPermanentFault()
 		g.livenessPhase()
-		g.episode()
+		g.addEpisode()
 	}
-	g.domains()
-	g.observe()
-	g.moves()
-	g.placementOptions()
+	g.addDomainSteps()
+	g.addObservation()
+	g.addEgressMoves()
+	g.addPlacementOptions()
 	// This is late: the number of lines goes into every draw, and a seed has the same steps on both datapaths.
 	if cfg.Datapath == lang.Kernel || (cfg.Datapath == "" && seed%2 == 0) {
 		option := lang.Option{Settings: []lang.Setting{{Key: "datapath", Value: lang.Kernel}}}
-		g.encrypt()
+		g.addEncryption()
 		g.lines = slices.Insert(g.lines, 0, lang.Line{Only: []string{"sim"}, Step: option})
 	}
-	g.ordinaryNodes()
-	g.resolverIncidents()
-	g.chains()
-	g.failovers()
-	g.ownership()
-	g.directConnections()
-	g.hostFirewall()
-	g.lifecycle()
+	g.addCommonHostSetups()
+	g.addResolverIncidents()
+	g.addServiceChains()
+	g.addFailovers()
+	g.addOwnershipIncidents()
+	g.addDSRConnections()
+	g.addHostFirewall()
+	g.addLifecycleEvents()
 	if g.err != nil {
 		return nil, fmt.Errorf("seed %d: %w", seed, g.err)
 	}
@@ -123,9 +123,9 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	return f, nil
 }
 
-// begin starts a stream of random numbers anew, from the seed and the number of the step. So a change to how one step
+// reseed starts a stream of random numbers anew, from the seed and the number of the step. So a change to how one step
 // is generated does not change the steps after it.
-func (g *generator) begin(s stream) {
+func (g *generator) reseed(s randomStream) {
 	seed := g.seed
 	if s == setupStream {
 		seed %= 1 << variationShift
@@ -185,35 +185,35 @@ func pick[T any](g *generator, list ...T) T { return list[g.rng.IntN(len(list))]
 
 // How many steps a safety phase has.
 const (
-	minPhase = 15
-	maxPhase = 60
+	minPhaseSteps = 15
+	maxPhaseSteps = 60
 )
 
 // safetyPhase adds steps of all topics, with faults among them. Meanwhile invariants are checked that hold at every
 // moment.
 func (g *generator) safetyPhase() {
-	g.begin(planStream)
-	n := min(g.between(minPhase, maxPhase), max(g.cfg.Steps-len(g.lines), 1))
+	g.reseed(planStream)
+	n := min(g.between(minPhaseSteps, maxPhaseSteps), max(g.cfg.Steps-len(g.lines), 1))
 	g.startCanaries()
-	g.afterAntrea()
+	g.addAntreaTakeover()
 	g.cniGC()
 	for end := len(g.lines) + n; len(g.lines) < end; {
-		g.begin(planStream)
-		a := g.choose()
+		g.reseed(planStream)
+		a := g.chooseAction()
 		before := len(g.lines)
-		g.begin(a.from)
-		a.do(g)
+		g.reseed(a.stream)
+		a.run(g)
 		if len(g.lines) == before {
 			g.add("step 1") // the action has found nothing to do
 		}
 	}
 }
 
-// choose picks an action among those that are possible now, by their weights.
-func (g *generator) choose() *action {
+// chooseAction picks an action among those that are possible now, by their weights.
+func (g *generator) chooseAction() *action {
 	var total float64
 	weight := func(a *action) float64 {
-		if a.can != nil && !a.can(g) {
+		if a.possible != nil && !a.possible(g) {
 			return 0
 		}
 		return a.weight * g.weights[a.topic]
@@ -238,26 +238,26 @@ const gossipTime = "90s"
 
 // livenessPhase lets the cluster settle, after all faults have ended, and then probes it: now everything must work.
 func (g *generator) livenessPhase() {
-	g.canariesReady(true)
+	g.setCanariesReady(true)
 	g.add("advance %s", gossipTime)
-	if g.lost == "" {
-		g.lines[len(g.lines)-1].Number = healed
+	if g.brokenNode == "" {
+		g.lines[len(g.lines)-1].Number = healedMarker
 	}
 	g.settle()
 	g.stopCanaries()
 	for range 4 {
-		g.begin(trafficStream)
+		g.reseed(trafficStream)
 		g.probe()
 	}
 	g.secondaryProbes()
-	g.newPodStarts()
+	g.checkNewPodStarts()
 }
 
 // settle adds a settle that is long enough for objects that were refused several times to be tried again.
 func (g *generator) settle() {
 	if g.weights[topicEffects] > 0 {
 		g.add("settle within=15m") // see maxFailures
-		clear(g.failures)
+		clear(g.failuresByNode)
 		return
 	}
 	g.add("settle")
@@ -265,18 +265,18 @@ func (g *generator) settle() {
 
 // setup adds the cluster and its first objects.
 func (g *generator) setup() {
-	g.drawOptions()
-	g.drawNetworks()
-	g.drawAntrea()
-	g.drawPolicies()
-	g.drawThresholds()
+	g.chooseOptions()
+	g.chooseNetworks()
+	g.chooseAntrea()
+	g.choosePolicies()
+	g.chooseThresholds()
 	for i := range g.cfg.Nodes {
 		g.nodes = append(g.nodes, fmt.Sprintf("n%d", i+1))
 	}
 	g.add("nodes %s", strings.Join(g.nodes, " "))
 	g.externals = []string{"ext"}
 	g.add("external ext")
-	if g.chance(20) && g.opts.IPv4() && g.cfg.Profile != realProfile && !g.antrea {
+	if g.chance(20) && g.opts.IPv4() && g.cfg.Profile != realProfile && !g.usesAntrea {
 		g.dmz = true
 		g.add("network dmz cidr=172.20.0.0/16 vlan=20")
 		g.add("external vext net=dmz")
@@ -289,29 +289,29 @@ func (g *generator) setup() {
 			g.add("label node/%s topology.kubernetes.io/zone=%s", n, pick(g, "a", "b"))
 		}
 	}
-	g.crowd()
-	g.shop()
+	g.addManyEgressIPs()
+	g.addShopNamespace()
 	g.namespaces = []string{"default", "shop"}
-	g.opening()
-	g.canaries()
+	g.addOpeningSequence()
+	g.addCanaries()
 	for range g.between(2, 4) {
-		g.begin(workStream)
+		g.reseed(objectStream)
 		g.podCreate()
 	}
 	for range 4 {
-		if g.networks {
-			g.begin(workStream)
+		if g.usesNetworks {
+			g.reseed(objectStream)
 			g.cniCall()
 			g.secondaryAdd()
 		}
 	}
 	for range g.between(1, 3) {
-		g.begin(workStream)
+		g.reseed(objectStream)
 		g.serviceApply()
 	}
 	if g.weights[topicEgress] > 0 {
 		for range g.between(1, 2) {
-			g.begin(workStream)
+			g.reseed(objectStream)
 			g.egressApply()
 		}
 	}
@@ -319,13 +319,13 @@ func (g *generator) setup() {
 	g.add("settle")
 }
 
-// shop adds the namespace shop, whose Pods may get their addresses from an IPPool: sometimes fewer than there are Pods.
-func (g *generator) shop() {
-	was := g.rng
-	defer func() { g.rng = was }()
-	g.begin(poolStream)
-	g.pooled = g.chance(12) && !g.antrea
-	if !g.pooled {
+// addShopNamespace adds the namespace shop, whose Pods may get their addresses from an IPPool: sometimes fewer than there are Pods.
+func (g *generator) addShopNamespace() {
+	saved := g.rng
+	defer func() { g.rng = saved }()
+	g.reseed(poolStream)
+	g.usesIPPool = g.chance(12) && !g.usesAntrea
+	if !g.usesIPPool {
 		g.add("namespace shop team=x")
 		return
 	}
@@ -351,8 +351,8 @@ func (g *generator) shop() {
 		"metadata: {name: shop, labels: {team: x}, annotations: {ipam.antrea.io/ippools: \""+pools+"\"}}\n")
 }
 
-// drawOptions picks the options of the cluster. Most stay at their defaults.
-func (g *generator) drawOptions() {
+// chooseOptions picks the options of the cluster. Most stay at their defaults.
+func (g *generator) chooseOptions() {
 	g.opts = lang.DefaultOptions()
 	set := func(key, value string) { g.add("option %s=%s", key, value) }
 	switch g.rng.IntN(10) {

@@ -5,17 +5,17 @@ import (
 	"strings"
 )
 
-// intruder is the namespace of a tenant who means harm, and may only create objects there.
-const intruder = "intruder"
+// intruderNamespace is the namespace of a tenant who means harm, and may only create objects there.
+const intruderNamespace = "intruder"
 
-var hostileActions = []action{{topicServices, 0.7, workStream, nil, (*generator).claimAddresses}}
+var hostileActions = []action{{topicServices, 0.7, objectStream, nil, (*generator).claimAddresses}}
 
 // claimAddresses gives a Service of the intruder some addresses and ports that others may own.
 func (g *generator) claimAddresses() {
-	if !g.intruding {
-		g.intruding = true
-		g.useNamespace(intruder)
-		g.add("pod %s/listener node=%s app=listener", intruder, g.node())
+	if !g.intruderHasPod {
+		g.intruderHasPod = true
+		g.useNamespace(intruderNamespace)
+		g.add("pod %s/listener node=%s app=listener", intruderNamespace, g.anyNode())
 	}
 	var addresses []string
 	for range g.between(1, 3) {
@@ -25,7 +25,7 @@ func (g *generator) claimAddresses() {
 		addresses = append(remove(addresses, a), a)
 	}
 	g.apply("claim", fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: claim, namespace: %s}\n%s\n",
-		intruder,
+		intruderNamespace,
 		listenerSpec(addresses, pick(g, 80, 81, 4317, 10250, 10256, 30000), pick(g, 53, 80, 4317, g.tunnelPort()))))
 }
 
@@ -46,25 +46,25 @@ func (g *generator) tunnelPort() int {
 // stealAddresses has an older Service of the intruder name the addresses that a pool then gives to a Service and an
 // Egress of others, with the Service's port and the port of the tunnels.
 func (g *generator) stealAddresses() {
-	first, second := g.stageAddresses()
-	g.useNamespace(intruder)
-	g.stagePod(intruder, g.node(), "app=listener")
-	g.stageObject("Service", intruder+"/thief", "",
+	first, second := g.poolAddresses()
+	g.useNamespace(intruderNamespace)
+	g.tempPod(intruderNamespace, g.anyNode(), "app=listener")
+	g.tempObject("Service", intruderNamespace+"/thief", "",
 		listenerSpec([]string{`"` + first + `"`, `"` + second + `"`}, pick(g, 80, 80, 81), g.tunnelPort()))
 	g.add("advance 2s")
 	var pods []string
 	for range 2 {
-		pods = append(pods, g.stagePod(stage, g.node(), "app=victim"))
+		pods = append(pods, g.tempPod(episodeNamespace, g.anyNode(), "app=victim"))
 	}
-	g.stagePool()
-	g.stageObject("Service", stage+"/victim", "annotations: {service.antrea.io/external-ip-pool: stage}", fmt.Sprintf(
+	g.tempPool()
+	g.tempObject("Service", episodeNamespace+"/victim", "annotations: {service.antrea.io/external-ip-pool: stage}", fmt.Sprintf(
 		"spec: {type: LoadBalancer, loadBalancerIP: %q, selector: {app: victim}, ports: [{port: 80, targetPort: "+
 			"8080}]}",
 		first))
 	// Without a namespace selector the Egress applies to the intruder too, who may then use its address.
 	to := pick(g, "{podSelector: {matchLabels: {app: victim}}}",
-		"{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: "+stage+"}}}")
-	g.stageObject("Egress", "victim", "",
+		"{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: "+episodeNamespace+"}}}")
+	g.tempObject("Egress", "victim", "",
 		fmt.Sprintf("spec: {appliedTo: %s, externalIPPool: stage, egressIP: %q}", to, second))
 	g.add("settle")
 	for i, pod := range pods {
@@ -76,19 +76,19 @@ func (g *generator) stealAddresses() {
 
 // floodAddresses has the intruder name more external IPs than nodes serve, before a Service of others gets one.
 func (g *generator) floodAddresses() {
-	g.useNamespace(intruder)
+	g.useNamespace(intruderNamespace)
 	var addresses []string
-	for i := range standIns + 2 {
+	for i := range loweredStandIns + 2 {
 		addresses = append(addresses, fmt.Sprintf("198.51.100.%d", i+1))
 	}
-	g.stageObject("Service", intruder+"/flood", "",
+	g.tempObject("Service", intruderNamespace+"/flood", "",
 		fmt.Sprintf("spec: {externalIPs: [%s], ports: [{port: 80}]}", strings.Join(addresses, ", ")))
 	g.add("advance 2s")
-	n := g.node()
-	pod := g.stagePod(stage, n, "app=victim")
+	n := g.anyNode()
+	pod := g.tempPod(episodeNamespace, n, "app=victim")
 	g.add("address %s add 192.0.2.41/32", n) // the Service needs a stand-in on a node that has the address
-	g.atEnd("address %s del 192.0.2.41/32", n)
-	g.stageObject("Service", stage+"/victim", "",
+	g.addCleanup("address %s del 192.0.2.41/32", n)
+	g.tempObject("Service", episodeNamespace+"/victim", "",
 		"spec: {externalIPs: [192.0.2.41], selector: {app: victim}, ports: [{port: 80, targetPort: 8080}]}")
 	g.add("settle")
 	g.add("probe %s -> 192.0.2.41:80", pod)
@@ -97,12 +97,12 @@ func (g *generator) floodAddresses() {
 // hostilePolicies gives the intruder policies whose rules get the same hash as another namespace's, if the seed has
 // shortened the hash, or that exceed the budget of a namespace.
 func (g *generator) hostilePolicies() {
-	n := g.node()
-	g.useNamespace(intruder)
-	listener := g.stagePod(intruder, n, "app=listener")
-	server := g.stagePod(stage, n, "app=vault")
-	client := g.stagePod(stage, g.node(), "app=web")
-	g.stageObject("NetworkPolicy", stage+"/vault", "", "spec: {podSelector: {matchLabels: {app: vault}}, "+
+	n := g.anyNode()
+	g.useNamespace(intruderNamespace)
+	listener := g.tempPod(intruderNamespace, n, "app=listener")
+	server := g.tempPod(episodeNamespace, n, "app=vault")
+	client := g.tempPod(episodeNamespace, g.anyNode(), "app=web")
+	g.tempObject("NetworkPolicy", episodeNamespace+"/vault", "", "spec: {podSelector: {matchLabels: {app: vault}}, "+
 		"ingress: [{from: [{podSelector: {matchLabels: {app: web}}}]}]}")
 	var rules []string
 	for port := range 8 {
@@ -116,7 +116,7 @@ func (g *generator) hostilePolicies() {
 		}
 		rules = append(rules, `{from: [{ipBlock: {cidr: "::/0", except: [`+strings.Join(except, ", ")+"]}}]}")
 	}
-	g.stageObject("NetworkPolicy", intruder+"/many", "",
+	g.tempObject("NetworkPolicy", intruderNamespace+"/many", "",
 		"spec: {podSelector: {}, ingress: ["+strings.Join(rules, ", ")+"]}")
 	g.add("settle")
 	g.add("probe %s -> %s", client, server)

@@ -2,39 +2,39 @@ package fuzz
 
 import "fmt"
 
-// lastingFault breaks a node for the rest of the scenario, in some seeds. Later steps leave that node alone, apart from
+// addPermanentFault breaks a node for the rest of the scenario, in some seeds. Later steps leave that node alone, apart from
 // the objects that are on it already. The invariants hold on the other nodes, and newPodStarts checks their progress.
-func (g *generator) lastingFault() {
-	g.begin(lastingStream)
-	if g.lost != "" || g.canary || g.gentle || len(g.nodes) < 3 || !g.chance(8) {
+func (g *generator) addPermanentFault() {
+	g.reseed(permanentFaultStream)
+	if g.brokenNode != "" || g.hasCanaries || g.harmlessFaultsOnly || len(g.nodes) < 3 || !g.chance(8) {
 		return
 	}
-	g.lost = pick(g, g.nodes[1:]...)
+	g.brokenNode = pick(g, g.nodes[1:]...)
 	g.add(pick(g, "node-down %s", "node-down %s", "node-down %s silent", "agent %s kill", "agent %s pause",
-		"ovs %s kill", "watch %s hold", "watch %s close endpointslice pod"), g.lost)
+		"ovs %s kill", "watch %s hold", "watch %s close endpointslice pod"), g.brokenNode)
 }
 
-// newPodStarts checks that a healthy node can start a Pod. A small Pod CIDR may be used up.
-func (g *generator) newPodStarts() {
-	if g.lost == "" || g.opts.PodCIDRSize > 24 {
+// checkNewPodStarts checks that a healthy node can start a Pod. A small Pod CIDR may be used up.
+func (g *generator) checkNewPodStarts() {
+	if g.brokenNode == "" || g.opts.PodCIDRSize > 24 {
 		return
 	}
-	key := g.podKey("default")
-	container := fmt.Sprintf("c%d %s node=%s", g.counter, key, g.node())
+	key := g.newPodKey("default")
+	container := fmt.Sprintf("c%d %s node=%s", g.counter, key, g.anyNode())
 	g.add("cni add %s expect ok", container)
 	g.add("cni del %s expect ok", container)
 	g.add("delete pod %s", key)
 }
 
-// opening adds a sequence whose result is known only while the cluster has nothing else, in some seeds.
-func (g *generator) opening() {
-	was := g.rng
-	defer func() { g.rng = was }()
-	g.begin(episodeStream)
+// addOpeningSequence adds a sequence whose result is known only while the cluster has nothing else, in some seeds.
+func (g *generator) addOpeningSequence() {
+	saved := g.rng
+	defer func() { g.rng = saved }()
+	g.reseed(episodeStream)
 	switch {
 	case g.keepsAntrea:
 		g.antreaKeepsProtection()
-	case g.policed() && g.weights[topicWatches] > 0 && g.chance(40):
+	case g.usesPolicies() && g.weights[topicWatches] > 0 && g.chance(40):
 		g.startBesideAnotherPolicy()
 	}
 	g.endEpisode()
@@ -43,10 +43,10 @@ func (g *generator) opening() {
 // antreaKeepsProtection has an agent that enforces no policies find Antrea's flows and a NetworkPolicy. A flow with
 // Antrea's cookie stands for the policy, and must stay until the policy is deleted.
 func (g *generator) antreaKeepsProtection() {
-	n := g.node()
+	n := g.anyNode()
 	const flow = "priority=999,udp,tp_dst=999"
-	g.atEnd("advance 20s") // the agent looks again every 15 s
-	g.stageObject("NetworkPolicy", "default/of-antrea", "", "spec: {podSelector: {}}")
+	g.addCleanup("advance 20s") // the agent looks again every 15 s
+	g.tempObject("NetworkPolicy", "default/of-antrea", "", "spec: {podSelector: {}}")
 	g.add("settle")
 	g.add("agent %s antrea", n)
 	g.add("host %s : ovs-ofctl add-flow br-int cookie=0x5020000000000,%s,actions=drop", n, flow)

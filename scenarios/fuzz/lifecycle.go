@@ -13,13 +13,13 @@ import (
 // lifecycleProfile ends every scenario with more of the events of lifecycle.
 const lifecycleProfile = "lifecycle"
 
-// lifecycle ends some scenarios with events in the life of a cluster: nodes come, go and change, the API server is
+// addLifecycleEvents ends some scenarios with events in the life of a cluster: nodes come, go and change, the API server is
 // restored, a Namespace is deleted, or conntrack is full. They happen beside all objects that the rounds have left. No
 // steps follow, so the generator need not know which of those objects survive.
-func (g *generator) lifecycle() {
+func (g *generator) addLifecycleEvents() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(lifecycleStream)<<32))
 	always := g.cfg.Profile == lifecycleProfile
-	if g.lost != "" || len(g.nodes) < 2 || !g.mayUse(topicPower) || !g.mayUse(topicAgents) || (!always && g.chance(55)) {
+	if g.brokenNode != "" || len(g.nodes) < 2 || !g.profileAllows(topicPower) || !g.profileAllows(topicAgents) || (!always && g.chance(55)) {
 		return
 	}
 	for _, key := range []string{"leaveOnStop", "tuneConntrack"} {
@@ -28,8 +28,8 @@ func (g *generator) lifecycle() {
 			g.lines = slices.Insert(g.lines, 0, lang.Line{Step: option})
 		}
 	}
-	l := &life{generator: g, machines: map[string]machine{}, residents: map[string]string{}, joined: len(g.nodes)}
-	l.begin()
+	l := &lifecycleEpisode{generator: g, machines: map[string]machine{}, podByNode: map[string]string{}, machineCount: len(g.nodes)}
+	l.setUp()
 	events := []func(){
 		l.join, l.replace, l.replace, l.readdress, l.changeMTU, l.restore, l.restore, l.terminateNamespace, l.shutDown,
 		l.fillConntrack,
@@ -44,74 +44,74 @@ func (g *generator) lifecycle() {
 	}
 }
 
-// life is that episode. Each node has a resident Pod, which is an endpoint of one Service and has one Egress.
-type life struct {
+// lifecycleEpisode is that episode. Each node has a resident Pod, which is an endpoint of one Service and has one Egress.
+type lifecycleEpisode struct {
 	*generator
-	machines  map[string]machine
-	residents map[string]string // by node
-	joined    int               // how many machines there have been
-	given     int               // how many addresses outside the address plan were given out
-	mtu       int               // of all uplinks; 0 for the default
+	machines       map[string]machine
+	podByNode      map[string]string // by node
+	machineCount   int               // how many machines there have been
+	readdressCount int               // how many addresses outside the address plan were given out
+	mtu            int               // of all uplinks; 0 for the default
 }
 
 // machine has the values of a node's options ip and podCIDR.
 type machine struct{ ip, podCIDR string }
 
-func (l *life) begin() {
-	l.useNamespace(stage)
-	l.stagePool()
-	l.stageEgress("")
-	l.stageObject("Service", stage+"/life", "", "spec: {type: NodePort, selector: {app: victim}, ports: ["+
+func (l *lifecycleEpisode) setUp() {
+	l.useNamespace(episodeNamespace)
+	l.tempPool()
+	l.tempEgress("")
+	l.tempObject("Service", episodeNamespace+"/life", "", "spec: {type: NodePort, selector: {app: victim}, ports: ["+
 		"{name: tcp, port: 80, targetPort: 8080}, {name: udp, port: 53, protocol: UDP, targetPort: 8080}]}")
 	for i, n := range l.nodes {
-		m := l.planned(i + 1)
-		if ip := l.moved[n]; ip != "" {
+		m := l.plannedMachine(i + 1)
+		if ip := l.newIPByNode[n]; ip != "" {
 			m.ip = ip
 		}
 		l.machines[n] = m
-		l.populate(n)
+		l.addResident(n)
 	}
 	l.probeAll()
 }
 
 // inFamilies joins the values for the cluster's families.
-func (l *life) inFamilies(v4, v6 string) string {
+func (l *lifecycleEpisode) inFamilies(v4, v6 string) string {
 	return map[string]string{"v4": v4, "v6": v6, "dual": v4 + "," + v6}[l.opts.IP]
 }
 
-// planned returns what the address plan gives the k-th machine.
-func (l *life) planned(k int) machine {
+// plannedMachine returns what the address plan gives the k-th machine.
+func (l *lifecycleEpisode) plannedMachine(k int) machine {
 	return machine{
 		ip:      l.inFamilies(fmt.Sprint("172.18.0.", 10+k), fmt.Sprint("fd00:18::", 10+k)),
 		podCIDR: l.inFamilies(fmt.Sprintf("10.10.%d.0/%d", k, l.opts.PodCIDRSize), fmt.Sprintf("fd00:10:%d::/64", k)),
 	}
 }
 
-func (l *life) populate(n string) {
-	l.residents[n] = l.podKey(stage)
-	l.add("pod %s node=%s app=victim", l.residents[n], n)
+func (l *lifecycleEpisode) addResident(n string) {
+	l.podByNode[n] = l.newPodKey(episodeNamespace)
+	l.add("pod %s node=%s app=victim", l.podByNode[n], n)
 }
 
 // probeAll lets the membership settle, and then has every node's resident connect.
-func (l *life) probeAll() {
+func (l *lifecycleEpisode) probeAll() {
 	l.add("advance %s", gossipTime)
 	l.settle()
 	for _, n := range l.nodes {
-		l.add("probe %s -> %s%s", l.residents[n], l.residents[l.node()], l.family())
-		l.add("probe %s -> %s", l.residents[n], pick(l.generator, "ext", "svc/stage/life:tcp", "svc/stage/life:udp"))
+		l.add("probe %s -> %s%s", l.podByNode[n], l.podByNode[l.anyNode()], l.familyOption())
+		l.add("probe %s -> %s", l.podByNode[n], pick(l.generator, "ext", "svc/stage/life:tcp", "svc/stage/life:udp"))
 	}
-	l.add("probe ext -> nodeport/%s/%s/life:tcp", l.node(), stage)
+	l.add("probe ext -> nodeport/%s/%s/life:tcp", l.anyNode(), episodeNamespace)
 }
 
-// moment lets nothing, a few events or a few seconds pass, so that the next step meets unfinished work.
-func (l *life) moment() {
+// advanceBriefly lets nothing, a few events or a few seconds pass, so that the next step meets unfinished work.
+func (l *lifecycleEpisode) advanceBriefly() {
 	if step := pick(l.generator, "", "step 3", "step 30", "advance 20ms", "advance 3s"); step != "" {
 		l.add("%s", step)
 	}
 }
 
-// unheard runs an event, which one of the other nodes may hear of only afterwards.
-func (l *life) unheard(subject string, event func()) {
+// withLaggingNode runs an event, which one of the other nodes may hear of only afterwards.
+func (l *lifecycleEpisode) withLaggingNode(subject string, event func()) {
 	other := pick(l.generator, remove(slices.Clone(l.nodes), subject)...)
 	steps := pick(l.generator, [2]string{}, [2]string{}, [2]string{"agent %s stop", "agent %s start"},
 		[2]string{"watch %s hold node", "watch %s release"}, [2]string{"watch %s close", "watch %s release"})
@@ -121,18 +121,18 @@ func (l *life) unheard(subject string, event func()) {
 	}
 	l.add(steps[0], other)
 	event()
-	l.moment()
+	l.advanceBriefly()
 	l.add(steps[1], other)
 }
 
-func (l *life) join() {
-	l.unheard("", func() { l.boot(fmt.Sprint("n", l.joined+1), machine{}) })
+func (l *lifecycleEpisode) join() {
+	l.withLaggingNode("", func() { l.boot(fmt.Sprint("n", l.machineCount+1), machine{}) })
 }
 
 // boot adds a node. What m leaves empty comes from the address plan.
-func (l *life) boot(name string, m machine) {
-	l.joined++
-	plan := l.planned(l.joined)
+func (l *lifecycleEpisode) boot(name string, m machine) {
+	l.machineCount++
+	plan := l.plannedMachine(l.machineCount)
 	m = machine{cmp.Or(m.ip, plan.ip), cmp.Or(m.podCIDR, plan.podCIDR)}
 	l.add("node-join %s ip=%s podCIDR=%s%s", name, m.ip, m.podCIDR, pick(l.generator, "", " egress=yes"))
 	if l.mtu != 0 {
@@ -140,115 +140,115 @@ func (l *life) boot(name string, m machine) {
 	}
 	l.nodes = append(l.nodes, name)
 	l.machines[name] = m
-	l.moment()
-	l.populate(name)
+	l.advanceBriefly()
+	l.addResident(name)
 }
 
 // replace removes a node, after a drain or without warning. Its replacement inherits any of its name, address and Pod
 // CIDR, and may arrive while the old Node still exists.
-func (l *life) replace() {
-	old := l.node()
-	l.unheard(old, func() {
+func (l *lifecycleEpisode) replace() {
+	old := l.anyNode()
+	l.withLaggingNode(old, func() {
 		if l.chance(50) {
 			l.add("node-drain %s", old)
-			l.moment()
+			l.advanceBriefly()
 		}
-		name := pick(l.generator, old, fmt.Sprint("n", l.joined+1))
-		heir := machine{pick(l.generator, "", l.machines[old].ip), pick(l.generator, "", l.machines[old].podCIDR)}
-		if l.chance(40) && (name == old) == (heir.podCIDR != "") { // a Node that exists keeps its Pod CIDR
+		name := pick(l.generator, old, fmt.Sprint("n", l.machineCount+1))
+		replacement := machine{pick(l.generator, "", l.machines[old].ip), pick(l.generator, "", l.machines[old].podCIDR)}
+		if l.chance(40) && (name == old) == (replacement.podCIDR != "") { // a Node that exists keeps its Pod CIDR
 			l.add("node-remove %s delete-after=%s", old, pick(l.generator, "5s", "60s"))
 		} else {
 			l.add("node-remove %s", old)
 		}
 		l.nodes = remove(l.nodes, old)
-		l.moment()
-		l.boot(name, heir)
+		l.advanceBriefly()
+		l.boot(name, replacement)
 	})
 }
 
-func (l *life) readdress() {
-	n := l.node()
-	l.given++
+func (l *lifecycleEpisode) readdress() {
+	n := l.anyNode()
+	l.readdressCount++
 	l.machines[n] = machine{
-		ip:      l.inFamilies(fmt.Sprint("172.18.7.", l.given), fmt.Sprint("fd00:18::7:", l.given)),
+		ip:      l.inFamilies(fmt.Sprint("172.18.7.", l.readdressCount), fmt.Sprint("fd00:18::7:", l.readdressCount)),
 		podCIDR: l.machines[n].podCIDR,
 	}
-	l.unheard("", func() { l.add("node-change %s ip=%s", n, l.machines[n].ip) })
+	l.withLaggingNode("", func() { l.add("node-change %s ip=%s", n, l.machines[n].ip) })
 }
 
 // changeMTU changes all uplinks, one after the other, and then sends packets that only just fit.
-func (l *life) changeMTU() {
+func (l *lifecycleEpisode) changeMTU() {
 	const overhead = 200 // more than any tunnel with encryption needs
 	l.mtu = pick(l.generator, 1450, 2000, 9000)
 	for _, n := range l.nodes {
 		l.add("node-change %s mtu=%d", n, l.mtu)
-		l.moment()
+		l.advanceBriefly()
 	}
 	l.add("advance %s", gossipTime)
 	l.settle()
 	for _, n := range l.nodes {
-		l.add("probe %s -> %s:8080/udp size=%d df", l.residents[n], l.residents[l.node()], l.mtu-overhead)
+		l.add("probe %s -> %s:8080/udp size=%d df", l.podByNode[n], l.podByNode[l.anyNode()], l.mtu-overhead)
 	}
 }
 
 // restore changes Pods, the Egress and the Service after a backup, restores it, and may make the same changes again.
-func (l *life) restore() {
+func (l *lifecycleEpisode) restore() {
 	l.add("api-backup")
-	n := l.node()
-	residents := maps.Clone(l.residents)
+	n := l.anyNode()
+	residents := maps.Clone(l.podByNode)
 	changes := []func(){
 		func() { l.add(`patch node %s {"spec":{"unschedulable":true}}`, n) },
-		func() { l.add(`patch service %s/life {"spec":{"externalTrafficPolicy":"Local"}}`, stage) },
+		func() { l.add(`patch service %s/life {"spec":{"externalTrafficPolicy":"Local"}}`, episodeNamespace) },
 		func() { l.add("delete egress stage") },
-		func() { l.add(`patch namespace %s {"metadata":{"labels":{"team":"x"}}}`, stage) },
-		func() { l.populate(n) },
+		func() { l.add(`patch namespace %s {"metadata":{"labels":{"team":"x"}}}`, episodeNamespace) },
+		func() { l.addResident(n) },
 		func() { l.add("pod-delete %s", residents[n]) },
 	}
 	l.rng.Shuffle(len(changes), func(i, j int) { changes[i], changes[j] = changes[j], changes[i] })
 	for _, change := range changes[:l.between(1, 4)] {
 		change()
-		l.moment()
+		l.advanceBriefly()
 	}
-	l.unheard("", func() { l.add("api-restore") })
-	l.residents = residents
-	l.moment()
+	l.withLaggingNode("", func() { l.add("api-restore") })
+	l.podByNode = residents
+	l.advanceBriefly()
 	if l.chance(50) {
 		l.add(`patch node %s {"spec":{"unschedulable":true}}`, n)
-		l.populate(n)
+		l.addResident(n)
 	}
 }
 
 // terminateNamespace deletes a Namespace whose Pods stop slowly.
-func (l *life) terminateNamespace() {
+func (l *lifecycleEpisode) terminateNamespace() {
 	const name = "closing"
 	l.add("namespace %s team=x", name)
-	l.stageObject("Service", name+"/slow", "", "spec: {selector: {app: victim}, ports: [{port: 80, targetPort: 8080}]}")
-	l.stageObject("Deployment", name+"/slow", "", fmt.Sprintf(`spec:
+	l.tempObject("Service", name+"/slow", "", "spec: {selector: {app: victim}, ports: [{port: 80, targetPort: 8080}]}")
+	l.tempObject("Deployment", name+"/slow", "", fmt.Sprintf(`spec:
   replicas: 2
   selector: {matchLabels: {app: victim}}
   template:
     metadata: {labels: {app: victim}, annotations: {towtank/stop-after: %s}}
     spec: {containers: [{name: main, image: main, ports: [{containerPort: 8080}]}]}`, pick(l.generator, "5s", "20s")))
 	l.settle()
-	l.unheard("", func() { l.add("namespace-terminate %s", name) })
+	l.withLaggingNode("", func() { l.add("namespace-terminate %s", name) })
 }
 
-func (l *life) shutDown() {
-	n := l.node()
+func (l *lifecycleEpisode) shutDown() {
+	n := l.anyNode()
 	l.add("node-shutdown %s", n)
 	l.add("advance %s", pick(l.generator, "1s", "20s", gossipTime))
 	l.add("node-up %s", n)
-	l.populate(n)
+	l.addResident(n)
 }
 
 // fillConntrack has a node start a Pod, and perhaps its agent, while its table may be full.
-func (l *life) fillConntrack() {
-	n := l.node()
+func (l *lifecycleEpisode) fillConntrack() {
+	n := l.anyNode()
 	l.add("conntrack-fill %s %d", n, pick(l.generator, 300_000, 600_000))
 	if l.chance(50) {
 		l.add("agent %s restart", n)
 	}
-	l.populate(n)
+	l.addResident(n)
 	l.probeAll()
 	l.add("conntrack-fill %s 0", n)
 }

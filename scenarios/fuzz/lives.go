@@ -2,15 +2,15 @@ package fuzz
 
 import "fmt"
 
-// podsLive restarts a Deployment whose Pods start and stop slowly, beside a Job that succeeds or fails. Clients
+// restartSlowDeployment restarts a Deployment whose Pods start and stop slowly, beside a Job that succeeds or fails. Clients
 // connect at several moments in between.
-func (g *generator) podsLive() {
-	client := g.stagePod(stage, g.node(), "")
-	g.stageObject("Service", stage+"/lives", "", "spec: {selector: {app: lives}, ports: [{port: 80}]}")
-	container := fields(", ", "name: main, image: main",
+func (g *generator) restartSlowDeployment() {
+	client := g.tempPod(episodeNamespace, g.anyNode(), "")
+	g.tempObject("Service", episodeNamespace+"/lives", "", "spec: {selector: {app: lives}, ports: [{port: 80}]}")
+	container := joinNonEmpty(", ", "name: main, image: main",
 		pick(g, "", "readinessProbe: {tcpSocket: {port: 80}, initialDelaySeconds: 1, periodSeconds: 1}"),
 		pick(g, "", "lifecycle: {preStop: {sleep: {seconds: 3}}}"))
-	g.stageObject("Deployment", stage+"/lives", "", fmt.Sprintf(`spec:
+	g.tempObject("Deployment", episodeNamespace+"/lives", "", fmt.Sprintf(`spec:
   replicas: 2
   minReadySeconds: %d
   selector: {matchLabels: {app: lives}}
@@ -18,17 +18,17 @@ func (g *generator) podsLive() {
     metadata: {labels: {app: lives}, annotations: {towtank/start-after: %s}}
     spec: {terminationGracePeriodSeconds: %d, containers: [{%s}]}`,
 		pick(g, 0, 2), pick(g, "0s", "2s"), pick(g, 0, 2, 30), container))
-	g.stageObject("Job", stage+"/once", "", fmt.Sprintf(`spec:
+	g.tempObject("Job", episodeNamespace+"/once", "", fmt.Sprintf(`spec:
   backoffLimit: 1
   template:
     metadata: {labels: {app: lives}, annotations: {towtank/exit-code: "%d"}}
     spec: {restartPolicy: %s, containers: [{name: main, image: main}]}`, pick(g, 0, 1), pick(g, "Never", "OnFailure")))
 	g.add("settle")
-	g.add(`patch deployment %s/lives {"spec":{"template":{"metadata":{"labels":{"v":"2"}}}}}`, stage)
+	g.add(`patch deployment %s/lives {"spec":{"template":{"metadata":{"labels":{"v":"2"}}}}}`, episodeNamespace)
 	for range g.between(2, 4) {
 		g.add("advance %ds", g.between(1, 4))
-		g.add("probe %s -> svc/%s/lives", client, stage)
+		g.add("probe %s -> svc/%s/lives", client, episodeNamespace)
 	}
 	g.add("settle")
-	g.add("probe %s -> svc/%s/lives", client, stage)
+	g.add("probe %s -> svc/%s/lives", client, episodeNamespace)
 }

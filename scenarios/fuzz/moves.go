@@ -8,17 +8,17 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// aside draws from moveStream, and leaves the current stream as it is.
-func (g *generator) aside(draw func()) {
-	was := g.rng
-	g.begin(moveStream)
+// withMoveStream draws from moveStream, and leaves the current stream as it is.
+func (g *generator) withMoveStream(draw func()) {
+	saved := g.rng
+	g.reseed(moveStream)
 	draw()
-	g.rng = was
+	g.rng = saved
 }
 
 // destinations returns spec.to for some Egresses. The networks nest, and some contain the external hosts.
 func (g *generator) destinations() (field string) {
-	g.aside(func() {
+	g.withMoveStream(func() {
 		one := func() string {
 			return pick(g, "{cidr: 172.18.0.0/16}", "{cidr: 172.18.0.101/32}", "{cidr: 172.20.0.0/16}",
 				"{cidr: 0.0.0.0/0, except: [172.18.0.96/28]}", "{cidr: 172.16.0.0/12, except: [172.20.0.0/16]}",
@@ -31,9 +31,9 @@ func (g *generator) destinations() (field string) {
 	return field
 }
 
-// placementOptions sets failback, strictEgress or all recommended defaults in some seeds.
-func (g *generator) placementOptions() {
-	g.begin(moveStream)
+// addPlacementOptions sets failback, strictEgress or all recommended defaults in some seeds.
+func (g *generator) addPlacementOptions() {
+	g.reseed(moveStream)
 	for _, s := range []lang.Setting{{Key: "failback", Value: "false"}, {Key: "strictEgress", Value: "true"}} {
 		if g.chance(40) {
 			g.lines = slices.Insert(g.lines, 0, lang.Line{Step: lang.Option{Settings: []lang.Setting{s}}})
@@ -45,45 +45,45 @@ func (g *generator) placementOptions() {
 	}
 }
 
-// moves ends some scenarios with an Egress IP that moves while Pods have connections, two of them from the same port.
+// addEgressMoves ends some scenarios with an Egress IP that moves while Pods have connections, two of them from the same port.
 // In some moves an agent dies at one of its writes.
-func (g *generator) moves() {
-	g.begin(moveStream)
-	if g.cfg.Profile == realProfile || g.weights[topicEgress] == 0 || g.lost != "" || !g.chance(40) {
+func (g *generator) addEgressMoves() {
+	g.reseed(moveStream)
+	if g.cfg.Profile == realProfile || g.weights[topicEgress] == 0 || g.brokenNode != "" || !g.chance(40) {
 		return
 	}
-	g.useNamespace(stage)
+	g.useNamespace(episodeNamespace)
 	if g.chance(25) {
-		g.stageZones()
+		g.tempZonedEgress()
 	} else {
-		g.stagePool()
-		g.stageEgress(`to: [{cidr: 172.18.0.0/24}, {cidr: "fd00:18::/96"}]`)
+		g.tempPool()
+		g.tempEgress(`to: [{cidr: 172.18.0.0/24}, {cidr: "fd00:18::/96"}]`)
 	}
-	pods := []string{g.stagePod(stage, g.node(), "app=victim"), g.stagePod(stage, g.node(), "app=victim")}
+	pods := []string{g.tempPod(episodeNamespace, g.anyNode(), "app=victim"), g.tempPod(episodeNamespace, g.anyNode(), "app=victim")}
 	g.add("settle")
 	for i, pod := range pods {
 		g.add("stream moved%d %s -> ext every=1m flow=one sport=3100", i, pod)
-		g.atEnd("stream-stop moved%d", i)
+		g.addCleanup("stream-stop moved%d", i)
 	}
 	for _, n := range g.nodes {
 		g.add("settle")
-		g.takeAway(n)
+		g.evictAddresses(n)
 		g.add("advance %s", gossipTime)
 	}
 	g.add("settle")
 	g.endEpisode()
 }
 
-// takeAway keeps a node from holding addresses for a while.
-func (g *generator) takeAway(n string) {
+// evictAddresses keeps a node from holding addresses for a while.
+func (g *generator) evictAddresses(n string) {
 	cordon := [2]string{`patch node %s {"spec":{"unschedulable":true}}`, `patch node %s {"spec":{"unschedulable":null}}`}
 	steps := cordon
 	victim := ""
-	if !g.gentle && !g.canary && g.weights[topicAgents] > 0 {
+	if !g.harmlessFaultsOnly && !g.hasCanaries && g.weights[topicAgents] > 0 {
 		steps = pick(g, cordon, cordon, cordon, [2]string{"node-down %s", "node-up %s"},
 			[2]string{"ovs %s kill", "ovs %s start"})
 		if steps == cordon && g.chance(50) {
-			victim = g.node()
+			victim = g.anyNode()
 			g.add("fail %s any skip=%d mode=%s", victim, g.rng.IntN(10), pick(g, "die", "die-after"))
 		}
 	}
@@ -97,15 +97,15 @@ func (g *generator) takeAway(n string) {
 	g.add(steps[1], n)
 }
 
-// stageZones creates an Egress for the Pods with the label app=victim, with two pools that share no node.
-func (g *generator) stageZones() {
-	first, second := g.stageAddresses()
+// tempZonedEgress creates an Egress for the Pods with the label app=victim, with two pools that share no node.
+func (g *generator) tempZonedEgress() {
+	first, second := g.poolAddresses()
 	for i, operator := range []string{"In", "NotIn"} {
-		g.stageObject("ExternalIPPool", fmt.Sprint("zone", i), "", fmt.Sprintf(
+		g.tempObject("ExternalIPPool", fmt.Sprint("zone", i), "", fmt.Sprintf(
 			"spec: {ipRanges: [{start: %q, end: %[1]q}],"+
 				" nodeSelector: {matchExpressions: [{key: kubernetes.io/hostname, operator: %s, values: [n1]}]}}",
 			[]string{first, second}[i], operator))
 	}
-	g.stageObject("Egress", "stage", "",
+	g.tempObject("Egress", "stage", "",
 		"spec: {appliedTo: {podSelector: {matchLabels: {app: victim}}}, externalIPPools: [zone0, zone1]}")
 }

@@ -9,17 +9,17 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// network is a configuration that CNI calls ask for.
-type network struct {
+// cniNetwork is a configuration that CNI calls ask for.
+type cniNetwork struct {
 	name   string
 	ifname string // of the interface that it is for
 	conf   string // RANGES stands for v4 and v6, as far as the cluster has the families
 	v4, v6 string // with K for the number of the node
 }
 
-// networks are all of them. Pods get addresses of their node's Pod network also from other plugins than the agent:
+// cniNetworks are all of them. Pods get addresses of their node's Pod network also from other plugins than the agent:
 // others are for the node only.
-var networks = []network{
+var cniNetworks = []cniNetwork{
 	{"vlan", "net1", `{"name": "vlan", "vlan": 7, "mtu": 1400}`, "", ""},
 	{"uplink", "net1", `{"name": "uplink", "vlan": 8, "uplink": "eth1",
   "ipam": {"type": "host-local", "ranges": [RANGES]}}`, "10.60.K.0/29", "fd00:60:K::/125"},
@@ -30,23 +30,23 @@ var networks = []network{
   "routes": [{"dst": "0.0.0.0/0"}, {"dst": "::/0"}]}}, {"type": "towtank-cni"}]}`, "10.10.K.240/29", "fd00:10:K::f0/125"},
 }
 
-// drawNetworks decides whether CNI calls ask for other networks than the node's own.
-func (g *generator) drawNetworks() {
-	was := g.rng
-	defer func() { g.rng = was }()
-	g.begin(networkStream)
+// chooseNetworks decides whether CNI calls ask for other networks than the node's own.
+func (g *generator) chooseNetworks() {
+	saved := g.rng
+	defer func() { g.rng = saved }()
+	g.reseed(networkStream)
 	if g.chance(15) && g.cfg.Profile != realProfile {
-		g.networks = true
+		g.usesNetworks = true
 		g.add("option nics=2 functions=2")
 	}
 }
 
-// network returns the option of a CNI call that asks a node for a network for an interface; "" for the node's own.
-func (g *generator) network(node, ifname string) string {
-	if !g.networks || !g.chance(70) {
+// networkOption returns the option of a CNI call that asks a node for a network for an interface; "" for the node's own.
+func (g *generator) networkOption(node, ifname string) string {
+	if !g.usesNetworks || !g.chance(70) {
 		return ""
 	}
-	n := pick(g, networks...)
+	n := pick(g, cniNetworks...)
 	if n.ifname != ifname || (n.name == "chain" && g.opts.PodCIDRSize > 24) { // it has no room for both
 		return ""
 	}
@@ -55,10 +55,10 @@ func (g *generator) network(node, ifname string) string {
 		k := slices.Index(g.nodes, node) + 1
 		var ranges []string
 		if g.opts.IPv4() {
-			ranges = append(ranges, rangeOf(n.v4, k))
+			ranges = append(ranges, hostLocalRange(n.v4, k))
 		}
 		if g.opts.IPv6() {
-			ranges = append(ranges, rangeOf(n.v6, k))
+			ranges = append(ranges, hostLocalRange(n.v6, k))
 		}
 		g.files = append(g.files, lang.Manifest{Name: file,
 			Data: []byte(strings.ReplaceAll(n.conf, "RANGES", strings.Join(ranges, ", ")) + "\n")})
@@ -66,19 +66,19 @@ func (g *generator) network(node, ifname string) string {
 	return " conf=" + file
 }
 
-// rangeOf returns a network of the k-th node, as host-local reads it.
-func rangeOf(subnet string, k int) string {
+// hostLocalRange returns a network of the k-th node, as host-local reads it.
+func hostLocalRange(subnet string, k int) string {
 	return `[{"subnet": "` + strings.ReplaceAll(subnet, "K", strconv.Itoa(k)) + `"}]`
 }
 
-// secondary is a secondary interface with a known address.
-type secondary struct{ pod, address string }
+// secondaryInterface is a secondary interface with a known address.
+type secondaryInterface struct{ pod, address string }
 
 // secondaryAdd makes a container with a secondary interface. All of these have addresses of one subnet, so only their
 // VLANs and uplinks decide who reaches whom.
 func (g *generator) secondaryAdd() {
 	g.counter++
-	s := secondary{fmt.Sprintf("default/cni%d", g.counter), fmt.Sprintf("10.61.%d.%d", g.counter>>8, g.counter&0xff)}
+	s := secondaryInterface{fmt.Sprintf("default/cni%d", g.counter), fmt.Sprintf("10.61.%d.%d", g.counter>>8, g.counter&0xff)}
 	prefix := s.address + "/16"
 	if !g.opts.IPv4() {
 		s.address = fmt.Sprintf("fd00:61::%x", g.counter)
@@ -88,7 +88,7 @@ func (g *generator) secondaryAdd() {
 	g.files = append(g.files, lang.Manifest{Name: file, Data: fmt.Appendf(nil,
 		`{"name": "static", "vlan": %d, "uplink": %q, "ipam": {"type": "static", "addresses": [{"address": %q}]}}`+"\n",
 		pick(g, 7, 8, 8, 8), pick(g, "", "eth1", "eth1"), prefix)})
-	first := fmt.Sprintf("c%d %s node=%s", g.counter, s.pod, g.node())
+	first := fmt.Sprintf("c%d %s node=%s", g.counter, s.pod, g.anyNode())
 	for _, c := range []string{first, first + " ifname=net1 conf=" + file} {
 		g.containers = append(g.containers, c)
 		g.add("cni add %s", c)
@@ -107,12 +107,12 @@ func (g *generator) secondaryProbes() {
 // cniGC may have the runtime lose a container, and ask for the garbage collection of its network. CNI allows no other
 // call at the same time, so this is the first step of a phase.
 func (g *generator) cniGC() {
-	g.begin(networkStream)
-	if len(g.containers) == 0 || len(g.agents) > 0 || g.lost != "" || g.cfg.Profile == SweepProfile || !g.chance(30) {
+	g.reseed(networkStream)
+	if len(g.containers) == 0 || len(g.agentFaults) > 0 || g.brokenNode != "" || g.cfg.Profile == SweepProfile || !g.chance(30) {
 		return
 	}
-	lost := pick(g, g.containers...)
-	w := strings.Fields(lost)
+	lostContainer := pick(g, g.containers...)
+	w := strings.Fields(lostContainer)
 	valid := []string{"-"}
 	for _, c := range g.containers {
 		if id := strings.Fields(c)[0]; id != w[0] && !slices.Contains(valid, id) {
@@ -120,13 +120,13 @@ func (g *generator) cniGC() {
 		}
 	}
 	conf := ""
-	if i := strings.Index(lost, " conf="); i >= 0 {
-		conf = lost[i:]
+	if i := strings.Index(lostContainer, " conf="); i >= 0 {
+		conf = lostContainer[i:]
 	}
 	g.add("cni gc %s %s%s expect ok", strings.Join(valid, ","), w[2], conf)
 	if g.weights[topicAgents] > 0 && g.chance(50) { // what was answered holds for the next agent, too
 		g.add("agent %s restart", strings.TrimPrefix(w[2], "node="))
 	}
-	g.add("cni check %s expect error", lost)
-	g.containers = remove(g.containers, lost)
+	g.add("cni check %s expect error", lostContainer)
+	g.containers = remove(g.containers, lostContainer)
 }

@@ -7,13 +7,13 @@ import (
 )
 
 type service struct {
-	name     string // NS/NAME
-	kind     string
-	ports    []port
-	balancer string // its address, "" if it has none
-	pooled   bool   // its address is from an ExternalIPPool
-	given    bool   // a pool gave it one before: the controller may take away what somebody else writes there
-	selector bool
+	name        string // NS/NAME
+	kind        string
+	ports       []port
+	balancerIP  string // its address, "" if it has none
+	pooled      bool   // its address is from an ExternalIPPool
+	everPooled  bool   // a pool gave it one before: the controller may take away what somebody else writes there
+	hasSelector bool
 }
 
 type port struct {
@@ -30,13 +30,13 @@ const (
 )
 
 var serviceActions = []action{
-	{topicServices, 3, workStream, func(g *generator) bool { return len(g.services) < maxServices },
+	{topicServices, 3, objectStream, func(g *generator) bool { return len(g.services) < maxServices },
 		(*generator).serviceApply},
-	{topicServices, 2, workStream, (*generator).hasService, (*generator).serviceReplace},
-	{topicServices, 3, workStream, (*generator).hasService, (*generator).servicePatch},
-	{topicServices, 1.5, workStream, (*generator).hasService, (*generator).serviceDelete},
-	{topicServices, 1, workStream, (*generator).hasService, (*generator).serviceEndpoints},
-	{topicServices, 1, workStream, nil, (*generator).slices},
+	{topicServices, 2, objectStream, (*generator).hasService, (*generator).serviceReplace},
+	{topicServices, 3, objectStream, (*generator).hasService, (*generator).servicePatch},
+	{topicServices, 1.5, objectStream, (*generator).hasService, (*generator).serviceDelete},
+	{topicServices, 1, objectStream, (*generator).hasService, (*generator).serviceEndpoints},
+	{topicServices, 1, objectStream, nil, (*generator).applyManualSlices},
 }
 
 func (g *generator) hasService() bool { return len(g.services) > 0 }
@@ -69,14 +69,14 @@ func (g *generator) serviceWrite(s *service) {
 	line := func(format string, args ...any) { fmt.Fprintf(&b, "  "+format+"\n", args...) }
 	s.kind = pick(g, "ClusterIP", "ClusterIP", "NodePort", "LoadBalancer", "LoadBalancer")
 	line("type: %s", s.kind)
-	s.selector = g.chance(85)
-	if s.selector {
+	s.hasSelector = g.chance(85)
+	if s.hasSelector {
 		line("selector: {app: %s}", pick(g, apps...))
 	}
 	if g.opts.IP == "dual" {
 		line("ipFamilyPolicy: %s", pick(g, "SingleStack", "PreferDualStack", "RequireDualStack"))
 	}
-	g.ports(s)
+	g.choosePorts(s)
 	var ports []string
 	for _, p := range s.ports {
 		ports = append(ports, fmt.Sprintf("{name: %s, port: %d, targetPort: 8080, protocol: %s}", p.name, p.number,
@@ -100,10 +100,10 @@ func (g *generator) serviceWrite(s *service) {
 		line("loadBalancerSourceRanges: [%s]", pick(g, `172.18.0.0/16, "fd00:18::/64"`, "172.18.0.101/32",
 			"203.0.113.0/24"))
 	}
-	s.balancer, s.pooled = "", s.kind == "LoadBalancer" && g.chance(20)
+	s.balancerIP, s.pooled = "", s.kind == "LoadBalancer" && g.chance(20)
 	annotations := ""
 	if s.pooled {
-		s.given = true
+		s.everPooled = true
 		annotations = ", annotations: {service.antrea.io/external-ip-pool: " + g.somePool()
 		if g.chance(60) {
 			annotations += `, service.antrea.io/allow-shared-load-balancer-ip: "true"`
@@ -112,9 +112,9 @@ func (g *generator) serviceWrite(s *service) {
 		if g.chance(50) {
 			line("loadBalancerIP: %s", g.address("172.18.0.5%d", "fd00:18::5%d", 1))
 		}
-	} else if s.kind == "LoadBalancer" && !s.given && g.chance(85) {
-		s.balancer = g.balancerAddress()
-		fmt.Fprintf(&b, "status: {loadBalancer: {ingress: [{ip: %s}]}}\n", s.balancer)
+	} else if s.kind == "LoadBalancer" && !s.everPooled && g.chance(85) {
+		s.balancerIP = g.balancerAddress()
+		fmt.Fprintf(&b, "status: {loadBalancer: {ingress: [{ip: %s}]}}\n", s.balancerIP)
 	}
 	head := fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: %s, namespace: %s%s}\nspec:\n",
 		name, namespace, annotations)
@@ -147,7 +147,7 @@ func (g *generator) balancerAddress() string {
 	).Replace(g.address("192.0.2.1%d", "2001:db8::1%d", 6))
 }
 
-func (g *generator) ports(s *service) {
+func (g *generator) choosePorts(s *service) {
 	all := []port{{"http", 80, "tcp"}, {"alt", 81, "tcp"}, {"dns", 80, "udp"}, {"sig", 80, "sctp"}, {"udp", 53, "udp"}}
 	s.ports = nil
 	for range pick(g, 1, 1, 2, 3) {
@@ -166,7 +166,7 @@ func (g *generator) servicePatch() {
 		`{"spec":{"externalIPs":[]}}`, `{"metadata":{"labels":{"service.kubernetes.io/service-proxy-name":"other"}}}`,
 		`{"metadata":{"labels":{"service.kubernetes.io/service-proxy-name":null}}}`,
 	}
-	if s.selector {
+	if s.hasSelector {
 		patches = append(patches,
 			fmt.Sprintf(`{"spec":{"selector":{"app":"%s"}}}`, pick(g, "web", "api", "db", "none")))
 	}
@@ -174,14 +174,14 @@ func (g *generator) servicePatch() {
 		patches = append(patches, `{"spec":{"externalTrafficPolicy":"Local"}}`,
 			`{"spec":{"externalTrafficPolicy":"Cluster"}}`)
 	}
-	if s.kind == "LoadBalancer" && !s.given {
-		s.balancer = g.balancerAddress()
+	if s.kind == "LoadBalancer" && !s.everPooled {
+		s.balancerIP = g.balancerAddress()
 		if g.chance(30) {
-			s.balancer = ""
+			s.balancerIP = ""
 			patches = append(patches, `{"status":{"loadBalancer":{"ingress":[]}}}`)
 		} else {
 			patches = append(patches, fmt.Sprintf(`{"status":{"loadBalancer":{"ingress":[{"ip":"%s"}]}}}`,
-				strings.Trim(s.balancer, `"`)))
+				strings.Trim(s.balancerIP, `"`)))
 		}
 		g.add("patch service %s %s", s.name, patches[len(patches)-1])
 		return
@@ -192,7 +192,7 @@ func (g *generator) servicePatch() {
 // serviceEndpoints gives endpoints to a Service without a selector; without such a Service it patches one.
 func (g *generator) serviceEndpoints() {
 	for _, s := range g.services {
-		if !s.selector {
+		if !s.hasSelector {
 			g.add("endpoints %s %d", s.name, g.between(0, 3))
 			return
 		}
@@ -200,25 +200,25 @@ func (g *generator) serviceEndpoints() {
 	g.servicePatch()
 }
 
-// slicesService is a Service whose EndpointSlices are written by the scenario.
-const slicesService = `apiVersion: v1
+// manualSlicesService is a Service whose EndpointSlices are written by the scenario.
+const manualSlicesService = `apiVersion: v1
 kind: Service
 metadata: {name: hand, namespace: default}
 spec: {externalIPs: [192.0.2.30], internalTrafficPolicy: %s, ports: [{port: 80, targetPort: 8080}]}
 ---
 `
 
-// slices writes the EndpointSlices of a Service by hand: with all kinds of conditions, hints, and the same address
+// applyManualSlices writes the EndpointSlices of a Service by hand: with all kinds of conditions, hints, and the same address
 // twice.
-func (g *generator) slices() {
+func (g *generator) applyManualSlices() {
 	if g.opts.IP == "v6" {
-		g.serviceApplyOr()
+		g.serviceApplyOrPatch()
 		return
 	}
 	n := g.between(1, 2)
-	text := fmt.Sprintf(slicesService, pick(g, "Cluster", "Cluster", "Local"))
+	text := fmt.Sprintf(manualSlicesService, pick(g, "Cluster", "Cluster", "Local"))
 	if g.chance(25) {
-		text += g.nested()
+		text += g.nestedSlice()
 	}
 	for i := range n {
 		text += fmt.Sprintf(
@@ -235,8 +235,8 @@ func (g *generator) slices() {
 	g.apply("hand", text)
 }
 
-// nested returns an EndpointSlice whose endpoints are addresses of other Services.
-func (g *generator) nested() string {
+// nestedSlice returns an EndpointSlice whose endpoints are addresses of other Services.
+func (g *generator) nestedSlice() string {
 	text := "apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\nmetadata: {name: hand-nested, namespace: default, " +
 		"labels: {kubernetes.io/service-name: hand}}\naddressType: IPv4\nports: [{name: \"\", port: 80}]\nendpoints:\n"
 	for range g.between(1, 2) {
@@ -246,8 +246,8 @@ func (g *generator) nested() string {
 	return text + "---\n"
 }
 
-// serviceApplyOr makes a Service, or patches one if there are enough.
-func (g *generator) serviceApplyOr() {
+// serviceApplyOrPatch makes a Service, or patches one if there are enough.
+func (g *generator) serviceApplyOrPatch() {
 	if len(g.services) < maxServices {
 		g.serviceApply()
 		return
@@ -269,27 +269,27 @@ func (g *generator) endpoint(hints bool) string {
 }
 
 var egressActions = []action{
-	{topicEgress, 3, workStream, func(g *generator) bool { return len(g.egresses) < maxEgresses },
+	{topicEgress, 3, objectStream, func(g *generator) bool { return len(g.egresses) < maxEgresses },
 		(*generator).egressApply},
-	{topicEgress, 3, workStream, (*generator).hasEgress, func(g *generator) { g.egressWrite(pick(g, g.egresses...)) }},
-	{topicEgress, 2, workStream, (*generator).hasEgress, (*generator).egressDelete},
-	{topicEgress, 2, workStream, nil, (*generator).static},
-	{topicEgress, 1, workStream, func(g *generator) bool { return len(g.pools) > 0 }, (*generator).poolChange},
-	{topicEgress, 1, workStream, nil, func(g *generator) { g.add("namespace shop team=%s", pick(g, "x", "y")) }},
-	{topicNodes, 2, workStream, nil,
-		func(g *generator) { g.add("label node/%s egress=%s", g.node(), pick(g, "yes", "no")) }},
-	{topicNodes, 1, workStream, nil, func(g *generator) {
-		g.add("label node/%s topology.kubernetes.io/zone=%s", g.node(), pick(g, "a", "b"))
+	{topicEgress, 3, objectStream, (*generator).hasEgress, func(g *generator) { g.egressWrite(pick(g, g.egresses...)) }},
+	{topicEgress, 2, objectStream, (*generator).hasEgress, (*generator).egressDelete},
+	{topicEgress, 2, objectStream, nil, (*generator).toggleStaticIP},
+	{topicEgress, 1, objectStream, func(g *generator) bool { return len(g.pools) > 0 }, (*generator).poolChange},
+	{topicEgress, 1, objectStream, nil, func(g *generator) { g.add("namespace shop team=%s", pick(g, "x", "y")) }},
+	{topicNodes, 2, objectStream, nil,
+		func(g *generator) { g.add("label node/%s egress=%s", g.anyNode(), pick(g, "yes", "no")) }},
+	{topicNodes, 1, objectStream, nil, func(g *generator) {
+		g.add("label node/%s topology.kubernetes.io/zone=%s", g.anyNode(), pick(g, "a", "b"))
 	}},
-	{topicNodes, 1, workStream, nil, func(g *generator) {
-		g.add(`patch node %s {"spec":{"unschedulable":%s}}`, g.node(), pick(g, "true", "null"))
+	{topicNodes, 1, objectStream, nil, func(g *generator) {
+		g.add(`patch node %s {"spec":{"unschedulable":%s}}`, g.anyNode(), pick(g, "true", "null"))
 	}},
-	{topicNodes, 1, workStream, nil, func(g *generator) {
+	{topicNodes, 1, objectStream, nil, func(g *generator) {
 		if g.chance(50) {
-			g.add("annotate node/%s node.antrea.io/max-egress-ips-", g.node())
+			g.add("annotate node/%s node.antrea.io/max-egress-ips-", g.anyNode())
 			return
 		}
-		g.add("annotate node/%s node.antrea.io/max-egress-ips=%s", g.node(), pick(g, "0", "1", "2", "many"))
+		g.add("annotate node/%s node.antrea.io/max-egress-ips=%s", g.anyNode(), pick(g, "0", "1", "2", "many"))
 	}},
 }
 
@@ -338,12 +338,12 @@ func (g *generator) egressWrite(e *egress) {
 			pick(g, "v1beta1", "v1beta1", "v1beta1", "v1alpha2"), e.name, to, where, band+g.destinations()))
 }
 
-// crowd may give the first node about 255 Egress IPs, so that marks of later ones need more than eight bits.
-func (g *generator) crowd() {
-	was := g.rng
-	defer func() { g.rng = was }()
-	g.begin(crowdStream)
-	if !g.chance(1) || g.weights[topicEgress] == 0 || g.antrea || g.cfg.Profile == realProfile {
+// addManyEgressIPs may give the first node about 255 Egress IPs, so that marks of later ones need more than eight bits.
+func (g *generator) addManyEgressIPs() {
+	saved := g.rng
+	defer func() { g.rng = saved }()
+	g.reseed(manyEgressIPsStream)
+	if !g.chance(1) || g.weights[topicEgress] == 0 || g.usesAntrea || g.cfg.Profile == realProfile {
 		return
 	}
 	cidr := "172.18.2.0/23"
@@ -352,11 +352,11 @@ func (g *generator) crowd() {
 	}
 	text := fmt.Sprintf("apiVersion: crd.antrea.io/v1beta1\nkind: ExternalIPPool\nmetadata: {name: crowd}\n"+
 		"spec: {ipRanges: [{cidr: %q}], nodeSelector: {matchLabels: {kubernetes.io/hostname: n1}}}\n", cidr)
-	const each = 16 // the most that an Egress may have
-	for left := g.between(254, 260); left > 0; left -= each {
+	const ipsPerEgress = 16 // the most that an Egress may have
+	for left := g.between(254, 260); left > 0; left -= ipsPerEgress {
 		text += fmt.Sprintf("---\napiVersion: crd.antrea.io/v1beta1\nkind: Egress\nmetadata: {name: crowd%d}\n"+
 			"spec: {appliedTo: {podSelector: {matchLabels: {app: none}}}, externalIPPools: [crowd%s]}\n",
-			left, strings.Repeat(", crowd", min(left, each)-1))
+			left, strings.Repeat(", crowd", min(left, ipsPerEgress)-1))
 	}
 	g.add("annotate node/n1 node.antrea.io/max-egress-ips=1000")
 	g.apply("crowd", text)
@@ -432,34 +432,34 @@ func (g *generator) egressDelete() {
 	g.egresses = slices.DeleteFunc(g.egresses, func(o *egress) bool { return o == e })
 }
 
-// static puts the address of an Egress without a pool on a node, or takes it away, as an operator does.
-func (g *generator) static() {
-	if g.statics == nil {
-		g.statics = map[string]string{}
+// toggleStaticIP puts the address of an Egress without a pool on a node, or takes it away, as an operator does.
+func (g *generator) toggleStaticIP() {
+	if g.nodeByStaticIP == nil {
+		g.nodeByStaticIP = map[string]string{}
 	}
 	ip := strings.Trim(g.address("172.18.0.6%d", "fd00:18::6%d", 4), `"`)
-	if n := g.statics[ip]; n != "" {
-		if g.off[n] || n == g.lost {
+	if n := g.nodeByStaticIP[ip]; n != "" {
+		if g.poweredOff[n] || n == g.brokenNode {
 			return
 		}
-		g.add("host %s : ip addr del %s dev eth0", n, single(ip))
-		delete(g.statics, ip)
+		g.add("host %s : ip addr del %s dev eth0", n, hostPrefix(ip))
+		delete(g.nodeByStaticIP, ip)
 		return
 	}
-	n := g.node()
-	if g.off[n] {
+	n := g.anyNode()
+	if g.poweredOff[n] {
 		return
 	}
-	g.statics[ip] = n
+	g.nodeByStaticIP[ip] = n
 	// As a deprecated address it is not used for the node's own packets.
 	lifetime := ""
 	if strings.Contains(ip, ":") {
 		lifetime = " preferred_lft 0"
 	}
-	g.add("host %s : ip addr add %s dev eth0%s", n, single(ip), lifetime)
+	g.add("host %s : ip addr add %s dev eth0%s", n, hostPrefix(ip), lifetime)
 }
 
-func single(ip string) string {
+func hostPrefix(ip string) string {
 	if strings.Contains(ip, ":") {
 		return ip + "/128"
 	}

@@ -6,10 +6,10 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// observe has the nodes of some scenarios record allowed connections: always, or for a minute from a few steps on. It
+// addObservation has the nodes of some scenarios record allowed connections: always, or for a minute from a few steps on. It
 // is called when all other steps are there, so a seed has the same steps with it as without it.
-func (g *generator) observe() {
-	g.begin(observeStream)
+func (g *generator) addObservation() {
+	g.reseed(observeStream)
 	switch {
 	case g.cfg.Profile == SweepProfile: // it counts the agents' writes
 	case g.chance(25):

@@ -8,26 +8,26 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// ordinaryNodes combines features with what is common on nodes. Its draws do not depend on the number of lines, so a
+// addCommonHostSetups combines features with what is common on nodes. Its draws do not depend on the number of lines, so a
 // seed has the same ones on both datapaths.
-func (g *generator) ordinaryNodes() {
-	g.rng = rand.New(rand.NewPCG(g.seed, uint64(ordinaryStream)<<32))
+func (g *generator) addCommonHostSetups() {
+	g.rng = rand.New(rand.NewPCG(g.seed, uint64(hostSetupStream)<<32))
 	if g.chance(50) && g.hasDomains {
 		option := lang.Option{Settings: []lang.Setting{{Key: "resolveNames", Value: "true"}}}
 		g.lines = slices.Insert(g.lines, 0, lang.Line{Step: option})
 	}
-	possible := g.cfg.Profile != realProfile && g.cfg.Profile != SweepProfile && g.opts.ProxyAll && g.lost == ""
+	possible := g.cfg.Profile != realProfile && g.cfg.Profile != SweepProfile && g.opts.ProxyAll && g.brokenNode == ""
 	if g.chance(40) && possible {
-		g.useNamespace(stage)
-		g.balancerOnOrdinaryNodes()
+		g.useNamespace(episodeNamespace)
+		g.balancerWithHostSetup()
 		g.endEpisode()
 	}
 }
 
-// balancerOnOrdinaryNodes has a client use a load-balancer IP from a pool, with or without direct server return. The
+// balancerWithHostSetup has a client use a load-balancer IP from a pool, with or without direct server return. The
 // pool may be in a VLAN, and the nodes may have a strict firewall, a strict reverse path filter, or the device of IPVS.
-func (g *generator) balancerOnOrdinaryNodes() {
-	address, _ := g.stageAddresses()
+func (g *generator) balancerWithHostSetup() {
+	address, _ := g.poolAddresses()
 	client := "ext"
 	subnet := ""
 	if g.dmz && g.chance(60) {
@@ -35,13 +35,13 @@ func (g *generator) balancerOnOrdinaryNodes() {
 		client = "vext"
 		subnet = "subnetInfo: {gateway: 172.20.0.1, prefixLength: 16, vlan: 20}"
 	}
-	g.stageObject("ExternalIPPool", "front", "", "spec: {"+
-		fields(", ", fmt.Sprintf("ipRanges: [{start: %[1]q, end: %[1]q}], nodeSelector: {}", address), subnet)+"}")
-	g.stagePod(stage, g.node(), "app=front")
+	g.tempObject("ExternalIPPool", "front", "", "spec: {"+
+		joinNonEmpty(", ", fmt.Sprintf("ipRanges: [{start: %[1]q, end: %[1]q}], nodeSelector: {}", address), subnet)+"}")
+	g.tempPod(episodeNamespace, g.anyNode(), "app=front")
 	mode := pick(g, "", "service.antrea.io/load-balancer-mode: nat", "service.antrea.io/load-balancer-mode: dsr",
 		"service.antrea.io/load-balancer-mode: DSR")
-	g.stageObject("Service", stage+"/front",
-		"annotations: {"+fields(", ", "service.antrea.io/external-ip-pool: front", mode)+"}",
+	g.tempObject("Service", episodeNamespace+"/front",
+		"annotations: {"+joinNonEmpty(", ", "service.antrea.io/external-ip-pool: front", mode)+"}",
 		"spec: {type: LoadBalancer, selector: {app: front}, ports: [{port: 80, targetPort: 8080}]}")
 	g.settle()
 	if g.chance(50) {
@@ -62,7 +62,7 @@ func (g *generator) balancerOnOrdinaryNodes() {
 	}
 	for range 2 {
 		g.settle()
-		g.add("probe %s -> lb/%s/front", client, stage)
+		g.add("probe %s -> lb/%s/front", client, episodeNamespace)
 		g.add("advance %s", gossipTime) // an audit passes
 	}
 }
@@ -71,6 +71,6 @@ func (g *generator) balancerOnOrdinaryNodes() {
 func (g *generator) onAllNodes(command, undo string) {
 	for _, n := range g.nodes {
 		g.add("host %s : %s", n, command)
-		g.atEnd("host %s : %s", n, undo)
+		g.addCleanup("host %s : %s", n, undo)
 	}
 }

@@ -9,25 +9,25 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// ownership ends some scenarios with incidents that must not take an address from its holder or from its tenant.
-func (g *generator) ownership() {
-	g.rng = rand.New(rand.NewPCG(g.seed, uint64(ownerStream)<<32))
+// addOwnershipIncidents ends some scenarios with incidents that must not take an address from its holder or from its tenant.
+func (g *generator) addOwnershipIncidents() {
+	g.rng = rand.New(rand.NewPCG(g.seed, uint64(ownershipStream)<<32))
 	faults := []topic{topicEgress, topicAgents, topicPower, topicNetwork}
-	if g.lost != "" || len(g.nodes) < 2 || slices.ContainsFunc(faults, func(t topic) bool { return !g.mayUse(t) }) ||
+	if g.brokenNode != "" || len(g.nodes) < 2 || slices.ContainsFunc(faults, func(t topic) bool { return !g.profileAllows(t) }) ||
 		!g.chance(g.ownershipChance()) {
 		return
 	}
-	g.useNamespace(stage)
-	o := ownership{failover: failover{generator: g, order: slices.Clone(g.nodes)}}
+	g.useNamespace(episodeNamespace)
+	o := ownershipEpisode{failoverEpisode: failoverEpisode{generator: g, order: slices.Clone(g.nodes)}}
 	g.rng.Shuffle(len(o.order), func(i, j int) { o.order[i], o.order[j] = o.order[j], o.order[i] })
 	if g.chance(25) {
 		o.zoneGatewayIsSlow()
 		g.endEpisode()
 		return
 	}
-	g.stagePool()
-	g.stageEgress("")
-	o.pod = g.stagePod(stage, o.order[len(o.order)-1], "app=victim")
+	g.tempPool()
+	g.tempEgress("")
+	o.pod = g.tempPod(episodeNamespace, o.order[len(o.order)-1], "app=victim")
 	incidents := []func(){o.standbyIsCutOff, o.allAgentsRestart, o.cableIsPulled, o.holderBootsWithoutAPI,
 		o.autoscalerRemovesHolder, o.poolIsReplaced, o.nextPodHasAnotherEgress}
 	for _, i := range g.rng.Perm(len(incidents))[:3] {
@@ -45,39 +45,39 @@ func (g *generator) ownershipChance() int {
 	return 15
 }
 
-// ownership is such an episode. The first node of order is the holder, and the last one has the Pod.
-type ownership struct {
-	failover
+// ownershipEpisode is such an episode. The first node of order is the holder, and the last one has the Pod.
+type ownershipEpisode struct {
+	failoverEpisode
 	pod string
 }
 
 // placeOn moves the address to a node, and lets all nodes take it again.
-func (o ownership) placeOn(holder string) {
+func (o ownershipEpisode) placeOn(holder string) {
 	o.moveTo(holder)
 	for _, n := range o.nodes {
 		o.add(`patch node %s {"spec":{"unschedulable":null}}`, n)
 	}
-	o.calmDown()
+	o.converge()
 }
 
-func (o ownership) calmDown() {
+func (o ownershipEpisode) converge() {
 	o.add("advance %s", gossipTime)
 	o.add("settle")
 }
 
 // withConnection keeps a connection of the Pod open during an incident.
-func (o ownership) withConnection(incident func()) {
+func (o ownershipEpisode) withConnection(incident func()) {
 	o.counter++
 	name := fmt.Sprint("owned", o.counter)
 	o.add("stream %s %s -> ext every=5s flow=one", name, o.pod)
 	o.add("advance 6s")
 	o.add("settle")
 	incident()
-	o.calmDown()
+	o.converge()
 	o.add("stream-stop %s", name)
 }
 
-func (o ownership) standbyIsCutOff() {
+func (o ownershipEpisode) standbyIsCutOff() {
 	o.withConnection(func() {
 		o.add("partition %s | *", o.order[1])
 		o.add("advance %s", pick(o.generator, "3s", "35s"))
@@ -85,7 +85,7 @@ func (o ownership) standbyIsCutOff() {
 	})
 }
 
-func (o ownership) allAgentsRestart() {
+func (o ownershipEpisode) allAgentsRestart() {
 	o.withConnection(func() {
 		for _, n := range o.nodes {
 			o.add("agent %s kill", n)
@@ -99,23 +99,23 @@ func (o ownership) allAgentsRestart() {
 }
 
 // cableIsPulled moves the address, which must then stay where it is.
-func (o ownership) cableIsPulled() {
+func (o ownershipEpisode) cableIsPulled() {
 	o.add("partition %s | *", o.order[0])
-	o.calmDown()
+	o.converge()
 	o.withConnection(func() { o.add("heal") })
 }
 
 // holderBootsWithoutAPI moves the address while no status can say so.
-func (o ownership) holderBootsWithoutAPI() {
+func (o ownershipEpisode) holderBootsWithoutAPI() {
 	o.add("partition api | %s", strings.Join(o.nodes, ","))
 	o.add("node-down %s", o.order[0])
-	o.calmDown()
+	o.converge()
 	o.add("node-up %s", o.order[0])
 	o.add("heal")
-	o.calmDown()
+	o.converge()
 }
 
-func (o ownership) autoscalerRemovesHolder() {
+func (o ownershipEpisode) autoscalerRemovesHolder() {
 	key := pick(o.generator, "ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted")
 	o.withConnection(func() {
 		o.add(`patch node %s {"spec":{"taints":[{"key":%q,"effect":"NoSchedule"}]}}`, o.order[0], key)
@@ -124,9 +124,9 @@ func (o ownership) autoscalerRemovesHolder() {
 }
 
 // poolIsReplaced has an older Egress without an address wait for the pool.
-func (o ownership) poolIsReplaced() {
-	outer := o.undo
-	o.undo = nil
+func (o ownershipEpisode) poolIsReplaced() {
+	outer := o.cleanupSteps
+	o.cleanupSteps = nil
 	o.secondEgress()
 	o.add("settle")
 	o.add("delete egress stage")
@@ -136,24 +136,24 @@ func (o ownership) poolIsReplaced() {
 	if o.chance(50) {
 		o.add("agent controller restart")
 	}
-	inner := o.undo
-	o.stagePool()
+	inner := o.cleanupSteps
+	o.tempPool()
 	o.add("settle")
-	o.stageEgress("")
-	o.undo = inner
+	o.tempEgress("")
+	o.cleanupSteps = inner
 	o.endEpisode()
-	o.undo = outer
+	o.cleanupSteps = outer
 }
 
-func (o ownership) secondEgress() {
-	o.stageObject("Egress", "second", "",
+func (o ownershipEpisode) secondEgress() {
+	o.tempObject("Egress", "second", "",
 		"spec: {appliedTo: {podSelector: {matchLabels: {app: second}}}, externalIPPool: stage}")
 }
 
 // nextPodHasAnotherEgress keeps a UDP flow while its Pod changes between two Egresses that have the same holder.
-func (o ownership) nextPodHasAnotherEgress() {
-	outer := o.undo
-	o.undo = nil
+func (o ownershipEpisode) nextPodHasAnotherEgress() {
+	outer := o.cleanupSteps
+	o.cleanupSteps = nil
 	o.secondEgress()
 	o.placeOn(o.order[0])
 	for _, app := range []string{"second", "victim"} {
@@ -162,12 +162,12 @@ func (o ownership) nextPodHasAnotherEgress() {
 		o.add("settle")
 	}
 	o.endEpisode()
-	o.undo = outer
+	o.cleanupSteps = outer
 }
 
 // zoneGatewayIsSlow has the agent of the only node of a pool stay away for longer than the timeout.
-func (o ownership) zoneGatewayIsSlow() {
-	o.stageZones()
+func (o ownershipEpisode) zoneGatewayIsSlow() {
+	o.tempZonedEgress()
 	const zone = "topology.kubernetes.io/zone"
 	client := o.nodes[len(o.nodes)-1]
 	for _, n := range []string{"n1", client} {
@@ -175,10 +175,10 @@ func (o ownership) zoneGatewayIsSlow() {
 	}
 	if len(o.nodes) > 2 {
 		o.add(`patch node %s {"spec":{"unschedulable":true}}`, client)
-		o.atEnd(`patch node %s {"spec":{"unschedulable":null}}`, client)
+		o.addCleanup(`patch node %s {"spec":{"unschedulable":null}}`, client)
 	}
-	o.pod = o.stagePod(stage, client, "app=victim")
-	o.calmDown()
+	o.pod = o.tempPod(episodeNamespace, client, "app=victim")
+	o.converge()
 	o.withConnection(func() {
 		o.add("agent n1 kill")
 		o.add("advance 25s")

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// cluster records what the scenario has made so far, so that later steps can refer to it.
-type cluster struct {
+// clusterState records what the scenario has made so far, so that later steps can refer to it.
+type clusterState struct {
 	nodes, externals, namespaces []string
 	dmz                          bool
 	pods                         map[string]*pod // by NS/NAME
@@ -16,36 +16,36 @@ type cluster struct {
 	egresses                     []*egress
 	pools                        []string
 	policies                     []string          // KIND NS/NAME, or KIND NAME
-	clusterPolicies              bool              // some of them may be ClusterNetworkPolicies
-	pooled                       bool              // Pods of shop have addresses of an IPPool
-	networks                     bool              // CNI calls ask for other networks than the node's own
-	antrea                       bool              // Antrea's agent has left nodes
+	usesClusterPolicies          bool              // some of them may be ClusterNetworkPolicies
+	usesIPPool                   bool              // Pods of shop have addresses of an IPPool
+	usesNetworks                 bool              // CNI calls ask for other networks than the node's own
+	usesAntrea                   bool              // Antrea's agent has left nodes
 	hasDomains                   bool              // some rules have domain names
 	domainAddresses              int               // the lowered threshold of that name, or 0
 	dirty                        bool              // nodes have what other software has left
-	statics                      map[string]string // addresses that an operator has put on a node, with the node
-	moved                        map[string]string // nodes that booted with another address, with the address
-	lost                         string            // a node whose fault never ends
-	undo                         []string          // the steps that end the present episode, the first one last
+	nodeByStaticIP               map[string]string // addresses that an operator has put on a node, with the node
+	newIPByNode                  map[string]string // nodes that booted with another address, with the address
+	brokenNode                   string            // a node whose fault never ends
+	cleanupSteps                 []string          // the steps that end the present episode, the first one last
 	fewStandIns                  bool              // see drawThresholds
-	intruding                    bool              // the intruder has a Pod
+	intruderHasPod               bool              // the intruder has a Pod
 	keepsAntrea                  bool              // see antreaKeepsProtection
 	conns, streams               []string
 	counter                      int
 	workloads                    []string // KIND NS/NAME of Deployments and StatefulSets
 	containers                   []string // containers made by cni steps: ID NS/NAME node
-	hostPorts                    []string // nodes that have had a Pod with a host port
-	secondaries                  []secondary
-	canary, canariesUnready      bool
+	hostPortNodes                []string // nodes that have had a Pod with a host port
+	secondaries                  []secondaryInterface
+	hasCanaries, canariesUnready bool
 	canaryStreams                []string
-	gentle                       bool // no fault of this scenario may cost Pods that no step touches a packet
+	harmlessFaultsOnly           bool // no fault of this scenario may cost Pods that no step touches a packet
 }
 
 type pod struct {
 	node, app   string
 	stopped     bool
 	terminating bool
-	host        bool
+	hostNetwork bool
 }
 
 var apps = []string{"web", "api", "db"}
@@ -54,29 +54,29 @@ var apps = []string{"web", "api", "db"}
 const maxPods = 9
 
 var podActions = []action{
-	{topicPods, 4, workStream, func(g *generator) bool { return len(g.podOrder) < maxPods }, (*generator).podCreate},
-	{topicPods, 3, workStream, (*generator).hasPod, (*generator).podDelete},
-	{topicPods, 2, workStream, (*generator).hasPod, (*generator).podReplace},
-	{topicPods, 1.5, workStream, (*generator).hasPod, (*generator).podStopStart},
-	{topicPods, 2, workStream, (*generator).hasPod,
+	{topicPods, 4, objectStream, func(g *generator) bool { return len(g.podOrder) < maxPods }, (*generator).podCreate},
+	{topicPods, 3, objectStream, (*generator).hasPod, (*generator).podDelete},
+	{topicPods, 2, objectStream, (*generator).hasPod, (*generator).podReplace},
+	{topicPods, 1.5, objectStream, (*generator).hasPod, (*generator).podStopStart},
+	{topicPods, 2, objectStream, (*generator).hasPod,
 		func(g *generator) { g.add("pod-ready %s %t", g.anyPod(), g.chance(60)) }},
-	{topicPods, 1, workStream, (*generator).hasPod, (*generator).podTerminate},
-	{topicPods, 2, workStream, (*generator).hasPod, func(g *generator) {
+	{topicPods, 1, objectStream, (*generator).hasPod, (*generator).podTerminate},
+	{topicPods, 2, objectStream, (*generator).hasPod, func(g *generator) {
 		g.add(`patch pod %s {"metadata":{"labels":{"app":"%s"}}}`, g.anyPod(), pick(g, apps...))
 	}},
-	{topicPods, 0.7, workStream, (*generator).hasPod, func(g *generator) {
+	{topicPods, 0.7, objectStream, (*generator).hasPod, func(g *generator) {
 		g.add(`patch pod %s {"status":{"phase":"%s"}}`, g.anyPod(), pick(g, "Succeeded", "Failed", "Running"))
 	}},
-	{topicPods, 1, workStream, nil, (*generator).workload},
-	{topicCNI, 0.7, workStream, nil, (*generator).cniCall},
-	{topicCNI, 0.3, workStream, nil, func(g *generator) { g.add("cni status node=%s", g.node()) }},
-	{topicCNI, 0.7, workStream, func(g *generator) bool { return g.networks }, (*generator).secondaryAdd},
+	{topicPods, 1, objectStream, nil, (*generator).workload},
+	{topicCNI, 0.7, objectStream, nil, (*generator).cniCall},
+	{topicCNI, 0.3, objectStream, nil, func(g *generator) { g.add("cni status node=%s", g.anyNode()) }},
+	{topicCNI, 0.7, objectStream, func(g *generator) bool { return g.usesNetworks }, (*generator).secondaryAdd},
 }
 
 func (g *generator) hasPod() bool { return len(g.podOrder) > 0 }
 
-// node picks a node, but not the one whose fault never ends.
-func (g *generator) node() string { return pick(g, remove(slices.Clone(g.nodes), g.lost)...) }
+// anyNode picks a node, but not the one whose fault never ends.
+func (g *generator) anyNode() string { return pick(g, remove(slices.Clone(g.nodes), g.brokenNode)...) }
 
 func (g *generator) anyPod() string { return pick(g, g.podOrder...) }
 
@@ -90,7 +90,7 @@ func (g *generator) podCreate() {
 }
 
 func (g *generator) podNew(key string) {
-	p := &pod{node: g.node(), app: pick(g, apps...), host: g.chance(6)}
+	p := &pod{node: g.anyNode(), app: pick(g, apps...), hostNetwork: g.chance(6)}
 	text := fmt.Sprintf("pod %s node=%s", key, p.node)
 	if g.chance(85) {
 		text += " app=" + p.app
@@ -99,7 +99,7 @@ func (g *generator) podNew(key string) {
 		text += " serve=8080/tcp,8080/udp,8080/sctp"
 	}
 	switch {
-	case p.host:
+	case p.hostNetwork:
 		text += " hostNetwork=true"
 	case g.chance(8):
 		text += " ready=false"
@@ -111,16 +111,16 @@ func (g *generator) podNew(key string) {
 	if !slices.Contains(g.podOrder, key) {
 		g.podOrder = append(g.podOrder, key)
 	}
-	if !p.host && g.cfg.Profile != realProfile && g.chance(10) {
+	if !p.hostNetwork && g.cfg.Profile != realProfile && g.chance(10) {
 		namespace, name, _ := strings.Cut(key, "/")
 		g.apply("pod", fmt.Sprintf("apiVersion: v1\nkind: Pod\nmetadata: {name: %s, namespace: %s, labels: {app: "+
 			"%s}}\n"+
-			"spec: {nodeName: %s, containers: %s}\n", name, namespace, p.app, p.node, hostPorts(4317)))
+			"spec: {nodeName: %s, containers: %s}\n", name, namespace, p.app, p.node, hostPortContainers(4317)))
 		g.add("advance 1ms") // steps can name it once its kubelet knows it
-		g.hostPorts = append(remove(g.hostPorts, p.node), p.node)
+		g.hostPortNodes = append(remove(g.hostPortNodes, p.node), p.node)
 		return
 	}
-	if g.policed() && !p.host && g.chance(50) {
+	if g.usesPolicies() && !p.hostNetwork && g.chance(50) {
 		g.namedPod(key, p)
 		return
 	}
@@ -130,10 +130,10 @@ func (g *generator) podNew(key string) {
 func (g *generator) podDelete() {
 	key := g.anyPod()
 	g.add("pod-delete %s", key)
-	g.forget(key)
+	g.forgetPod(key)
 }
 
-func (g *generator) forget(key string) {
+func (g *generator) forgetPod(key string) {
 	delete(g.pods, key)
 	g.podOrder = remove(g.podOrder, key)
 }
@@ -142,7 +142,7 @@ func (g *generator) forget(key string) {
 func (g *generator) podReplace() {
 	key := g.anyPod()
 	g.add("pod-delete %s", key)
-	g.forget(key)
+	g.forgetPod(key)
 	if g.chance(50) {
 		g.add("step %d", g.between(1, 20))
 	}
@@ -165,7 +165,7 @@ func (g *generator) podTerminate() {
 	key := g.anyPod()
 	if g.pods[key].terminating {
 		g.add("pod-delete %s", key)
-		g.forget(key)
+		g.forgetPod(key)
 		return
 	}
 	g.pods[key].terminating = true
@@ -184,32 +184,32 @@ func (g *generator) cniCall() {
 		g.containers = remove(g.containers, c)
 		return
 	}
-	share := 20
-	if g.networks {
-		share = 50
+	secondaryPercent := 20
+	if g.usesNetworks {
+		secondaryPercent = 50
 	}
-	if len(g.containers) > 0 && g.chance(share) && !g.antrea {
+	if len(g.containers) > 0 && g.chance(secondaryPercent) && !g.usesAntrea {
 		w := strings.Fields(pick(g, g.containers...))
-		further := strings.Join(w[:3], " ") + " ifname=net1"
-		if !slices.ContainsFunc(g.containers, func(c string) bool { return strings.HasPrefix(c, further) }) {
-			further += g.network(strings.TrimPrefix(w[2], "node="), "net1")
-			g.containers = append(g.containers, further)
-			g.add("cni add %s", further)
+		secondary := strings.Join(w[:3], " ") + " ifname=net1"
+		if !slices.ContainsFunc(g.containers, func(c string) bool { return strings.HasPrefix(c, secondary) }) {
+			secondary += g.networkOption(strings.TrimPrefix(w[2], "node="), "net1")
+			g.containers = append(g.containers, secondary)
+			g.add("cni add %s", secondary)
 			return
 		}
 	}
 	g.counter++
-	c := fmt.Sprintf("c%d default/cni%d node=%s", g.counter, g.counter, g.node())
-	if len(g.containers) > 0 && g.chance(30) && !g.antrea {
+	c := fmt.Sprintf("c%d default/cni%d node=%s", g.counter, g.counter, g.anyNode())
+	if len(g.containers) > 0 && g.chance(30) && !g.usesAntrea {
 		// A second sandbox of a Pod that has one.
 		w := strings.Fields(pick(g, g.containers...))
 		c = fmt.Sprintf("c%d %s %s", g.counter, w[1], w[2])
 	}
 	_, node, _ := strings.Cut(c, " node=")
-	c += g.network(node, "eth0")
+	c += g.networkOption(node, "eth0")
 	g.containers = append(g.containers, c)
 	g.add("cni add %s", c)
-	if g.networks {
+	if g.usesNetworks {
 		g.add(`patch pod %s {"metadata":{"labels":{"app":"%s"}}}`, strings.Fields(c)[1], pick(g, apps...))
 	}
 }
@@ -232,7 +232,7 @@ func (g *generator) workload() {
 	name := fmt.Sprintf("w%d", g.counter)
 	app := pick(g, apps...)
 	namespace := "default"
-	if g.pooled && g.chance(60) {
+	if g.usesIPPool && g.chance(60) {
 		namespace = "shop"
 	}
 	g.workloads = append(g.workloads, kind+" "+namespace+"/"+name)

@@ -6,70 +6,70 @@ import (
 	"strings"
 )
 
-// policyProfile has policies in every seed. Of the other profiles' seeds, policyShare in 100 have them.
+// policyProfile has policies in every seed. Of the other profiles' seeds, policyPercent in 100 have them.
 const (
 	policyProfile = "policies"
-	policyShare   = 40
+	policyPercent = 40
 )
 
 // maxPolicies is how many policies there are at once, of both kinds.
 const maxPolicies = 6
 
 var policyActions = []action{
-	{topicPolicies, 4, workStream, func(g *generator) bool { return len(g.policies) < maxPolicies },
+	{topicPolicies, 4, objectStream, func(g *generator) bool { return len(g.policies) < maxPolicies },
 		(*generator).policyApply},
-	{topicPolicies, 4, workStream, (*generator).hasPolicy,
+	{topicPolicies, 4, objectStream, (*generator).hasPolicy,
 		func(g *generator) { g.policyWrite(pick(g, g.policies...)) }},
-	{topicPolicies, 3, workStream, (*generator).hasPolicy, (*generator).policyDelete},
-	{topicPolicies, 3, workStream, (*generator).hasPod, func(g *generator) {
+	{topicPolicies, 3, objectStream, (*generator).hasPolicy, (*generator).policyDelete},
+	{topicPolicies, 3, objectStream, (*generator).hasPod, func(g *generator) {
 		g.add(`patch pod %s {"metadata":{"labels":{"%s":%s}}}`, g.anyPod(), pick(g, "app", "tier"),
 			pick(g, `"web"`, `"db"`, "null"))
 	}},
-	{topicPolicies, 1.5, workStream, nil, func(g *generator) {
+	{topicPolicies, 1.5, objectStream, nil, func(g *generator) {
 		g.add("namespace %s team=%s", pick(g, "default", "shop"), pick(g, "x", "y"))
 	}},
 	{topicPolicies, 1, faultStream, func(g *generator) bool { return g.weights[topicWatches] > 0 }, func(g *generator) {
-		if n := g.node(); !g.watches[n] {
+		if n := g.anyNode(); !g.watchFaults[n] {
 			g.add("watch %s %s %s", n, pick(g, "hold", "close", "lag"),
 				pick(g, "networkpolicy", "clusternetworkpolicy"))
-			g.watches[n] = true
+			g.watchFaults[n] = true
 		}
 	}},
 }
 
 func (g *generator) hasPolicy() bool { return len(g.policies) > 0 }
 
-// drawPolicies decides whether a scenario has policies, and what agents do with them.
-func (g *generator) drawPolicies() {
-	was := g.rng
-	defer func() { g.rng = was }()
-	g.begin(policyStream)
+// choosePolicies decides whether a scenario has policies, and what agents do with them.
+func (g *generator) choosePolicies() {
+	saved := g.rng
+	defer func() { g.rng = saved }()
+	g.reseed(policyStream)
 	always := g.cfg.Profile == policyProfile || g.cfg.Profile == SweepProfile
-	if !always && !g.chance(policyShare) {
-		g.keepsAntrea = g.antrea && g.chance(60)
+	if !always && !g.chance(policyPercent) {
+		g.keepsAntrea = g.usesAntrea && g.chance(60)
 		if g.keepsAntrea {
 			g.add("option networkPolicy=%s", pick(g, "audit", "off"))
 		}
 		return
 	}
 	g.weights[topicPolicies] = pick(g, 0.5, 1, 2)
-	g.clusterPolicies = g.chance(65)
+	g.usesClusterPolicies = g.chance(65)
 	// An agent that does not enforce policies refuses to take a node over from Antrea.
-	if !always && g.chance(10) && !g.antrea {
+	if !always && g.chance(10) && !g.usesAntrea {
 		g.add("option networkPolicy=%s", pick(g, "audit", "off"))
 	}
 }
 
-func (g *generator) policed() bool { return g.weights[topicPolicies] > 0 }
+func (g *generator) usesPolicies() bool { return g.weights[topicPolicies] > 0 }
 
 // firstPolicies adds those of the setup. That of the canaries allows all that they send, by peers that come and go with
 // an agent's watches.
 func (g *generator) firstPolicies() {
-	if !g.policed() {
+	if !g.usesPolicies() {
 		return
 	}
-	g.begin(policyStream)
-	if g.canary && g.chance(70) {
+	g.reseed(policyStream)
+	if g.hasCanaries && g.chance(70) {
 		g.apply("canary-policy", `apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {name: canary, namespace: canary}
@@ -80,7 +80,7 @@ spec:
 `)
 	}
 	for range g.between(0, 3) {
-		g.begin(policyStream)
+		g.reseed(policyStream)
 		g.policyApply()
 	}
 }
@@ -119,7 +119,7 @@ func (g *generator) policyApply() {
 	var policy string
 	for policy == "" || slices.Contains(g.policies, policy) {
 		policy = fmt.Sprintf("networkpolicy %s/np%d", pick(g, "default", "default", "shop"), g.rng.IntN(maxPolicies))
-		if g.clusterPolicies && g.chance(45) {
+		if g.usesClusterPolicies && g.chance(45) {
 			policy = fmt.Sprintf("clusternetworkpolicy cnp%d", g.rng.IntN(maxPolicies))
 		}
 	}
@@ -133,10 +133,10 @@ func (g *generator) policyDelete() {
 	g.policies = remove(g.policies, policy)
 }
 
-// list returns a field with between least and most items, "" if there is none.
-func (g *generator) list(field string, least, most int, item func() string) string {
+// yamlList returns a field with between least and most items, "" if there is none.
+func (g *generator) yamlList(field string, minItems, maxItems int, item func() string) string {
 	var items []string
-	for range g.between(least, most) {
+	for range g.between(minItems, maxItems) {
 		items = append(items, "{"+item()+"}")
 	}
 	if len(items) == 0 {
@@ -145,8 +145,8 @@ func (g *generator) list(field string, least, most int, item func() string) stri
 	return field + ": [" + strings.Join(items, ", ") + "]"
 }
 
-// fields joins those that there are.
-func fields(separator string, all ...string) string {
+// joinNonEmpty joins those that there are.
+func joinNonEmpty(separator string, all ...string) string {
 	return strings.Join(remove(all, ""), separator)
 }
 
@@ -159,15 +159,15 @@ func (g *generator) policyWrite(policy string) {
 		return
 	}
 	rules := func(direction, peers string) string {
-		return g.list(direction, 0, 2, func() string {
-			return fields(", ", g.list(peers, pick(g, 0, 1, 1), 2, g.peer),
-				g.list("ports", 0, pick(g, 0, 2), g.policyPort))
+		return g.yamlList(direction, 0, 2, func() string {
+			return joinNonEmpty(", ", g.yamlList(peers, pick(g, 0, 1, 1), 2, g.peer),
+				g.yamlList("ports", 0, pick(g, 0, 2), g.policyPort))
 		})
 	}
 	types := pick(g, "", "policyTypes: [Ingress]", "policyTypes: [Egress]", "policyTypes: [Ingress, Egress]")
 	g.apply(name, fmt.Sprintf("apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\n"+
 		"metadata: {name: %s, namespace: %s}\nspec:\n  %s\n", name, namespace,
-		fields("\n  ", "podSelector: "+g.podSelector(), types, rules("ingress", "from"), rules("egress", "to"))))
+		joinNonEmpty("\n  ", "podSelector: "+g.podSelector(), types, rules("ingress", "from"), rules("egress", "to"))))
 }
 
 func (g *generator) podSelector() string {
@@ -188,8 +188,8 @@ func (g *generator) namespaceSelector(all bool) string {
 		"{matchExpressions: [{key: kubernetes.io/metadata.name, operator: NotIn, values: [canary]}]}")
 }
 
-// block returns a network, and smaller ones in it: of Pods, of an IPPool, of nodes and hosts, or everything.
-func (g *generator) block() (network string, inside []string) {
+// ipBlock returns a network, and smaller ones in it: of Pods, of an IPPool, of nodes and hosts, or everything.
+func (g *generator) ipBlock() (network string, inside []string) {
 	blocks := [][]string{
 		{"0.0.0.0/0", "10.10.0.0/16", "172.18.0.101/32", "10.10.2.0/24"},
 		{"10.10.0.0/16", "10.10.1.0/24", "10.10.2.2/31"},
@@ -214,7 +214,7 @@ func (g *generator) block() (network string, inside []string) {
 func (g *generator) peer() string {
 	switch g.rng.IntN(7) {
 	case 0, 1:
-		network, except := g.block()
+		network, except := g.ipBlock()
 		return fmt.Sprintf("ipBlock: {cidr: %s, except: [%s]}", network, strings.Join(except, ", "))
 	case 2:
 		return "namespaceSelector: " + g.namespaceSelector(true)
@@ -235,11 +235,11 @@ func (g *generator) policyPort() string {
 	case 0:
 		return protocol
 	case 1, 2:
-		return fields(", ", protocol, "port: "+pick(g, portNames...))
+		return joinNonEmpty(", ", protocol, "port: "+pick(g, portNames...))
 	case 3:
-		return fields(", ", protocol, fmt.Sprintf("port: %d, endPort: %d", r[0], r[1]))
+		return joinNonEmpty(", ", protocol, fmt.Sprintf("port: %d, endPort: %d", r[0], r[1]))
 	}
-	return fields(", ", protocol, fmt.Sprint("port: ", pick(g, 8080, 8080, 8080, 80, 9090)))
+	return joinNonEmpty(", ", protocol, fmt.Sprint("port: ", pick(g, 8080, 8080, 8080, 80, 9090)))
 }
 
 func (g *generator) clusterPolicyWrite(name string) {
@@ -255,27 +255,27 @@ func (g *generator) clusterPolicyWrite(name string) {
 		if egress {
 			field = "to"
 		}
-		peers := g.list(field, 1, 2, func() string {
+		peers := g.yamlList(field, 1, 2, func() string {
 			if !egress || g.chance(55) {
 				return pods(true)
 			}
 			named = false
-			network, _ := g.block()
+			network, _ := g.ipBlock()
 			if g.chance(4) {
 				return "domainNames: [example.com]"
 			}
 			return pick(g, "networks: ["+network+"]", "networks: ["+network+"]", "networks: ["+network+"]", "nodes: {}",
 				`nodes: {matchLabels: {egress: "yes"}}`)
 		})
-		return fields(", ", "action: "+pick(g, "Accept", "Deny", "Deny", "Pass"), peers,
-			g.list("protocols", 0, pick(g, 0, 2), func() string { return g.protocol(named) }))
+		return joinNonEmpty(", ", "action: "+pick(g, "Accept", "Deny", "Deny", "Pass"), peers,
+			g.yamlList("protocols", 0, pick(g, 0, 2), func() string { return g.protocol(named) }))
 	}
 	g.apply(name, fmt.Sprintf("apiVersion: policy.networking.k8s.io/%s\nkind: ClusterNetworkPolicy\n"+
 		"metadata: {name: %s}\nspec:\n  tier: %s\n  priority: %d\n  %s\n",
 		pick(g, "v1beta1", "v1alpha2"), name, pick(g, "Admin", "Baseline"),
-		pick(g, 0, 1, 1, 255, 256, 1000), fields("\n  ", "subject: {"+pods(!g.canary)+"}",
-			g.list("ingress", 0, 3, func() string { return rule(false) }),
-			g.list("egress", 0, 3, func() string { return rule(true) }))))
+		pick(g, 0, 1, 1, 255, 256, 1000), joinNonEmpty("\n  ", "subject: {"+pods(!g.hasCanaries)+"}",
+			g.yamlList("ingress", 0, 3, func() string { return rule(false) }),
+			g.yamlList("egress", 0, 3, func() string { return rule(true) }))))
 }
 
 func (g *generator) protocol(named bool) string {

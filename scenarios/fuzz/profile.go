@@ -9,93 +9,93 @@ import (
 type topic string
 
 const (
-	topicPods       topic = "pods"
-	topicServices   topic = "services"
-	topicEgress     topic = "egress"
-	topicNodes      topic = "nodes" // labels and annotations
-	topicTraffic    topic = "traffic"
-	topicTime       topic = "time"
-	topicAgents     topic = "agents"
-	topicOVS        topic = "ovs"
-	topicPower      topic = "power"
-	topicNetwork    topic = "network"
-	topicWatches    topic = "watches"
-	topicEffects    topic = "effects"
-	topicClocks     topic = "clocks"
-	topicHands      topic = "hands" // commands that somebody types on a node
-	topicController topic = "controller"
-	topicCNI        topic = "cni"
-	topicPolicies   topic = "policies" // see drawPolicies
+	topicPods          topic = "pods"
+	topicServices      topic = "services"
+	topicEgress        topic = "egress"
+	topicNodes         topic = "nodes" // labels and annotations
+	topicTraffic       topic = "traffic"
+	topicTime          topic = "time"
+	topicAgents        topic = "agents"
+	topicOVS           topic = "ovs"
+	topicPower         topic = "power"
+	topicNetwork       topic = "network"
+	topicWatches       topic = "watches"
+	topicEffects       topic = "effects"
+	topicClocks        topic = "clocks"
+	topicManualChanges topic = "hands" // commands that somebody types on a node
+	topicController    topic = "controller"
+	topicCNI           topic = "cni"
+	topicPolicies      topic = "policies" // see drawPolicies
 )
 
-// faulty are the topics whose actions are faults. Each seed leaves out some of them.
-var faulty = []topic{
-	topicAgents, topicOVS, topicPower, topicNetwork, topicWatches, topicEffects, topicClocks, topicHands,
+// faultTopics are the topics whose actions are faults. Each seed leaves out some of them.
+var faultTopics = []topic{
+	topicAgents, topicOVS, topicPower, topicNetwork, topicWatches, topicEffects, topicClocks, topicManualChanges,
 	topicController,
 }
 
-// withoutFaults are all other topics.
-var withoutFaults = []topic{topicPods, topicServices, topicEgress, topicNodes, topicTraffic, topicTime, topicCNI}
+// nonFaultTopics are all other topics.
+var nonFaultTopics = []topic{topicPods, topicServices, topicEgress, topicNodes, topicTraffic, topicTime, topicCNI}
 
 // profiles say how often topics come, relative to the profile "all"; 0 for never.
 var profiles = map[string]map[topic]float64{
 	"all": {},
-	"churn": {topicPods: 3, topicCNI: 3, topicOVS: 0, topicPower: 0, topicNetwork: 0, topicHands: 0,
+	"churn": {topicPods: 3, topicCNI: 3, topicOVS: 0, topicPower: 0, topicNetwork: 0, topicManualChanges: 0,
 		topicEgress: 0.5},
 	"egress": {topicEgress: 4, topicNodes: 3, topicServices: 0.3, topicNetwork: 2, topicPower: 2,
 		topicController: 2},
 	"services": {topicServices: 4, topicPods: 2, topicEgress: 0},
 	"faults": {topicAgents: 3, topicOVS: 3, topicPower: 3, topicNetwork: 3, topicWatches: 3, topicEffects: 3,
-		topicHands: 3, topicController: 3},
+		topicManualChanges: 3, topicController: 3},
 	policyProfile:    {topicPods: 1.5},
 	lifecycleProfile: {topicEgress: 2},
-	"calm":           calm,
-	realProfile:      calm,
-	SweepProfile:     calm,
+	"calm":           calmWeights,
+	realProfile:      calmWeights,
+	SweepProfile:     calmWeights,
 }
 
 // realProfile has only steps that real nodes can do, and that take them little time.
 const realProfile = "real"
 
-// calm has no faults.
-var calm = map[topic]float64{
+// calmWeights has no faults.
+var calmWeights = map[topic]float64{
 	topicAgents: 0, topicOVS: 0, topicPower: 0, topicNetwork: 0, topicWatches: 0, topicEffects: 0, topicClocks: 0,
-	topicHands:      0,
-	topicController: 0,
+	topicManualChanges: 0,
+	topicController:    0,
 }
 
 // Profiles returns the names of the profiles, sorted.
 func Profiles() []string { return slices.Sorted(maps.Keys(profiles)) }
 
-// swarm decides how often each topic comes in this scenario, and leaves some out. A scenario with fewer kinds of steps
+// chooseTopicWeights decides how often each topic comes in this scenario, and leaves some out. A scenario with fewer kinds of steps
 // finds faults that one with everything hides.
-func (g *generator) swarm() {
-	of := func(t topic) float64 {
+func (g *generator) chooseTopicWeights() {
+	profileWeight := func(t topic) float64 {
 		if w, ok := profiles[g.cfg.Profile][t]; ok {
 			return w
 		}
 		return 1
 	}
-	for _, t := range withoutFaults {
-		g.weights[t] = of(t) * pick(g, 0.3, 1, 1, 3)
+	for _, t := range nonFaultTopics {
+		g.weights[t] = profileWeight(t) * pick(g, 0.3, 1, 1, 3)
 	}
 	g.weights[topicEgress] *= pick(g, 0.0, 1, 1, 1)
-	for _, t := range faulty {
-		g.weights[t] = of(t) * pick(g, 0, 0, 0.3, 1, 3)
+	for _, t := range faultTopics {
+		g.weights[t] = profileWeight(t) * pick(g, 0, 0, 0.3, 1, 3)
 	}
-	g.gentle = true
-	for _, t := range []topic{topicOVS, topicPower, topicNetwork, topicHands} {
-		g.gentle = g.gentle && g.weights[t] == 0
+	g.harmlessFaultsOnly = true
+	for _, t := range []topic{topicOVS, topicPower, topicNetwork, topicManualChanges} {
+		g.harmlessFaultsOnly = g.harmlessFaultsOnly && g.weights[t] == 0
 	}
 }
 
 // action adds one or a few steps to a scenario.
 type action struct {
-	topic  topic
-	weight float64
-	from   stream                // of its random numbers
-	can    func(*generator) bool // whether it is possible now; nil: always
-	do     func(*generator)
+	topic    topic
+	weight   float64
+	stream   randomStream          // of its random numbers
+	possible func(*generator) bool // whether it is possible now; nil: always
+	run      func(*generator)
 }
 
 // actions are all actions. init sets it, as actions refer to functions that use it.
@@ -114,10 +114,10 @@ var timeActions = []action{
 	}},
 	{topicTime, 1, planStream, nil, func(g *generator) { g.add("advance %s", pick(g, "30s", "45s", "70s")) }},
 	// Not after somebody has typed something on a node: the next audit repairs that, and a settle does not wait for it.
-	{topicTime, 4, planStream, func(g *generator) bool { return !g.hands }, func(g *generator) {
+	{topicTime, 4, planStream, func(g *generator) bool { return !g.changedManually }, func(g *generator) {
 		g.settle()
 		for range g.between(0, 2) {
-			g.begin(trafficStream)
+			g.reseed(trafficStream)
 			g.probe()
 		}
 	}},

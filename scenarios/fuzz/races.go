@@ -5,21 +5,21 @@ import "fmt"
 // raceActions have a node learn of Pods out of order, while other faults go on. The episodes in this file do the same
 // with a policy that shows the difference.
 var raceActions = []action{
-	{topicPolicies, 1, workStream, func(g *generator) bool { return g.weights[topicWatches] > 0 },
+	{topicPolicies, 1, objectStream, func(g *generator) bool { return g.weights[topicWatches] > 0 },
 		(*generator).startAheadOfWatch},
-	{topicPods, 0.7, workStream, (*generator).hasPod, (*generator).replaceByForce},
+	{topicPods, 0.7, objectStream, (*generator).hasPod, (*generator).replaceByForce},
 }
 
 // startAheadOfWatch starts a Pod that its node has to read live, and then lets the watch deliver older versions.
 func (g *generator) startAheadOfWatch() {
-	n := g.node()
-	if g.watches[n] || g.off[n] || len(g.podOrder) >= maxPods {
+	n := g.anyNode()
+	if g.watchFaults[n] || g.poweredOff[n] || len(g.podOrder) >= maxPods {
 		return
 	}
 	g.counter++
 	key := fmt.Sprintf("default/ahead%d", g.counter)
 	app := pick(g, apps...)
-	g.pods[key], g.podOrder, g.watches[n] = &pod{node: n, app: app}, append(g.podOrder, key), true
+	g.pods[key], g.podOrder, g.watchFaults[n] = &pod{node: n, app: app}, append(g.podOrder, key), true
 	g.add("watch %s %s pod", n, pick(g, "hold", "hold", "close"))
 	g.add("pod %s node=%s add=no", key, n)
 	g.add(`patch pod %s {"metadata":{"labels":{"app":"%s"}}}`, key, app)
@@ -34,14 +34,14 @@ func (g *generator) startAheadOfWatch() {
 func (g *generator) replaceByForce() {
 	key := g.anyPod()
 	g.add("delete pod %s", key)
-	g.forget(key)
+	g.forgetPod(key)
 	g.podNew(key)
 }
 
 // isolateVault creates a client on a node, and a policy that isolates the Pods with the label app=vault.
 func (g *generator) isolateVault(node string) (client string) {
-	client = g.stagePod(stage, node, "")
-	g.stageObject("NetworkPolicy", stage+"/vault", "",
+	client = g.tempPod(episodeNamespace, node, "")
+	g.tempObject("NetworkPolicy", episodeNamespace+"/vault", "",
 		"spec: {podSelector: {matchLabels: {app: vault}}, policyTypes: [Ingress]}")
 	g.add("settle")
 	return client
@@ -57,22 +57,22 @@ func (g *generator) releaseSlowly(node, kind, from, to string) {
 	}
 }
 
-// podGoesBack has a CNI ADD read a Pod with its label, before the watch delivers the Pod without it.
-func (g *generator) podGoesBack() {
-	n := g.node()
+// stalePodEvent has a CNI ADD read a Pod with its label, before the watch delivers the Pod without it.
+func (g *generator) stalePodEvent() {
+	n := g.anyNode()
 	client := g.isolateVault(n)
 	g.add("watch %s hold pod", n)
-	key := g.stagePod(stage, n, "add=no")
+	key := g.tempPod(episodeNamespace, n, "add=no")
 	g.add(`patch pod %s {"metadata":{"labels":{"app":"vault"}}}`, key)
 	g.add("pod-start %s", key)
 	g.releaseSlowly(n, "pod", client, key)
 }
 
-// namespaceGoesBack is podGoesBack for the label of a Namespace.
-func (g *generator) namespaceGoesBack() {
-	n := g.node()
-	client := g.stagePod(stage, n, "")
-	g.stageObject("ClusterNetworkPolicy", "vaults", "", `spec:
+// staleNamespaceEvent is podGoesBack for the label of a Namespace.
+func (g *generator) staleNamespaceEvent() {
+	n := g.anyNode()
+	client := g.tempPod(episodeNamespace, n, "")
+	g.tempObject("ClusterNetworkPolicy", "vaults", "", `spec:
   tier: Admin
   priority: 0
   subject: {namespaces: {matchLabels: {app: vault}}}
@@ -82,25 +82,25 @@ func (g *generator) namespaceGoesBack() {
 	g.counter++
 	namespace := fmt.Sprintf("vault%d", g.counter)
 	g.add("namespace %s", namespace)
-	g.atEnd("delete namespace %s", namespace)
+	g.addCleanup("delete namespace %s", namespace)
 	g.add("namespace %s app=vault", namespace)
-	g.releaseSlowly(n, "namespace", client, g.stagePod(namespace, n, ""))
+	g.releaseSlowly(n, "namespace", client, g.tempPod(namespace, n, ""))
 }
 
 // containerOutlivesPod deletes a Pod by force while its container runs on. The node's watch may never see the Pod, and
 // another Pod may take the name.
 func (g *generator) containerOutlivesPod() {
-	n := g.node()
+	n := g.anyNode()
 	client := g.isolateVault(n)
 	unseen := g.chance(50)
 	if unseen {
 		g.add("watch %s close pod", n)
 	}
-	key := g.podKey(stage)
+	key := g.newPodKey(episodeNamespace)
 	container := fmt.Sprintf("c%d %s node=%s", g.counter, key, n)
 	g.add("pod %s node=%s app=%s add=no", key, n, pick(g, "vault", "web", "web"))
 	g.add("cni add %s", container)
-	g.atEnd("cni del %s", container)
+	g.addCleanup("cni del %s", container)
 	g.add("settle")
 	g.add("delete pod %s", key)
 	if unseen {
@@ -109,7 +109,7 @@ func (g *generator) containerOutlivesPod() {
 	if !unseen || g.chance(25) {
 		g.add("step %d", pick(g, 1, 30))
 		g.add("pod %s node=%s app=web", key, n)
-		g.atEnd("pod-delete %s", key)
+		g.addCleanup("pod-delete %s", key)
 	}
 	if g.weights[topicAgents] > 0 && g.chance(30) {
 		g.add("agent %s restart", n)
@@ -121,16 +121,16 @@ func (g *generator) containerOutlivesPod() {
 // startBesideAnotherPolicy starts a Pod that no policy selects while its node waits for the list of all Pods, which a
 // policy of another namespace needs. It comes before all other policies, so that the node has no such list yet.
 func (g *generator) startBesideAnotherPolicy() {
-	n := g.node()
-	g.useNamespace(stage)
-	g.stagePod(stage, n, "")
-	key := g.stagePod("default", n, "add=no")
+	n := g.anyNode()
+	g.useNamespace(episodeNamespace)
+	g.tempPod(episodeNamespace, n, "")
+	key := g.tempPod("default", n, "add=no")
 	container := fmt.Sprintf("c%d %s node=%s", g.counter, key, n)
 	g.add("settle")
 	g.add("watch %s hold pod", n)
-	g.stageObject("NetworkPolicy", stage+"/own", "", "spec: {podSelector: {}, ingress: [{from: [{podSelector: {}}]}]}")
+	g.tempObject("NetworkPolicy", episodeNamespace+"/own", "", "spec: {podSelector: {}, ingress: [{from: [{podSelector: {}}]}]}")
 	g.add("advance 1s")
 	g.add("cni add %s expect ok", container)
 	g.add("watch %s release pod", n)
-	g.atEnd("cni del %s", container)
+	g.addCleanup("cni del %s", container)
 }

@@ -8,19 +8,19 @@ import (
 )
 
 // resolverStream decides what happens around the lookups at the end of a seed.
-const resolverStream stream = 101
+const resolverStream randomStream = 101
 
-// farHosts is how many hosts have a name of their own. That is more than an agent confirms at a time.
-const farHosts = 12
+// namedHostCount is how many hosts have a name of their own. That is more than an agent confirms at a time.
+const namedHostCount = 12
 
-// resolverIncidents ends the seeds that have rules with domain names. In each incident, a new Pod looks up names while
+// addResolverIncidents ends the seeds that have rules with domain names. In each incident, a new Pod looks up names while
 // its agent is held up, packets are lost, or an endpoint of the resolver leaves. These combine at random.
-func (g *generator) resolverIncidents() {
+func (g *generator) addResolverIncidents() {
 	if !g.hasDomains {
 		return
 	}
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(resolverStream)<<32))
-	for i := range farHosts {
+	for i := range namedHostCount {
 		g.add("external far%d ip=%s", i, g.inFamilies(fmt.Sprint("172.18.0.", 200+i), fmt.Sprint("fd00:18::", 200+i)))
 		g.add("dns far%d.example.com far%[1]d ttl=100s", i)
 	}
@@ -32,7 +32,7 @@ spec:
   selector: {app: resolver}
   ports: [{name: dns, port: 53, targetPort: %d, protocol: UDP}, {name: dns-tcp, port: 53, targetPort: %[1]d}]
 `, port))
-	g.applyDomainRules("Admin", 0, allowPort(port), allowExample, denyHosts)
+	g.applyDomainRules("Admin", 0, allowPortRule(port), allowExampleRule, denyHostsRule)
 	for range g.between(3, 5) {
 		g.resolverIncident(port)
 		g.endEpisode()
@@ -40,51 +40,51 @@ spec:
 }
 
 func (g *generator) resolverIncident(port int) {
-	node := g.node()
-	client := g.podKey("names")
+	node := g.anyNode()
+	client := g.newPodKey("names")
 	// A successor may get the same addresses. They are next to those of domainClient.
 	subnet := 1 + slices.Index(g.nodes, node)
 	clientOptions := fmt.Sprintf("node=%s asks=yes ip=%s", node,
 		g.inFamilies(fmt.Sprintf("10.10.%d.252", subnet), fmt.Sprintf("fd00:10:%d::252", subnet)))
 	g.add("pod %s %s", client, clientOptions)
 	options := fmt.Sprintf("app=resolver serve=%d/udp,%[1]d/tcp", port)
-	spare := g.stagePod("kube-system", g.node(), options+" ready=false")
-	endpoint := g.stagePod("kube-system", g.node(), options)
+	spare := g.tempPod("kube-system", g.anyNode(), options+" ready=false")
+	endpoint := g.tempPod("kube-system", g.anyNode(), options)
 	if g.chance(20) {
-		g.stagePod("kube-system", g.node(), options)
+		g.tempPod("kube-system", g.anyNode(), options)
 	}
 	g.settle()
 
-	names := g.troubledLookups(client, node, endpoint, spare)
-	g.probeFarHosts(client, names+1)
+	names := g.lookupsWithFaults(client, node, endpoint, spare)
+	g.probeNamedHosts(client, names+1)
 	// The agent's own connections to resolvers use the ports 224 to 239.
 	g.settle()
 	g.add("probe %s -> %s:%d %s%s", client, spare, port,
-		pick(g, fmt.Sprint("sport=", g.between(223, 240)), "size=3000"), g.family())
+		pick(g, fmt.Sprint("sport=", g.between(223, 240)), "size=3000"), g.familyOption())
 	if g.chance(15) && g.mayHave(topicAgents) && g.mayHave(topicWatches) {
-		g.probeFarHosts(g.successor(client, node, clientOptions), names)
+		g.probeNamedHosts(g.replacePodWhileAgentDown(client, node, clientOptions), names)
 		return
 	}
 	g.add("pod-delete %s", client)
 }
 
-// troubledLookups surrounds some lookups with faults, and returns how many names were looked up.
-func (g *generator) troubledLookups(client, node, endpoint, spare string) (names int) {
-	hindrance := pick(g, "", "pause", "restart", "restart")
+// lookupsWithFaults surrounds some lookups with faults, and returns how many names were looked up.
+func (g *generator) lookupsWithFaults(client, node, endpoint, spare string) (names int) {
+	agentFault := pick(g, "", "pause", "restart", "restart")
 	if !g.mayHave(topicAgents) || !g.mayHave(topicWatches) {
-		hindrance = ""
+		agentFault = ""
 	}
 	overTCP := g.chance(50)
 	leaves := pick(g, "never", "never", "before", "after")
 	if overTCP && g.chance(40) {
 		leaves = "last" // while the agent confirms the answers
 	}
-	switch hindrance {
+	switch agentFault {
 	case "pause":
 		g.add("agent %s pause", node)
 	case "restart":
 		g.add("agent %s %s", node, pick(g, "kill", "stop"))
-		g.startBehindWatch(node)
+		g.startWithHeldWatch(node)
 	default:
 		leaves = pick(g, "before", "before", "after")
 		for i := range pick(g, 0, 2, 2) { // after two updates of Services, the agent paces the next one
@@ -99,13 +99,13 @@ func (g *generator) troubledLookups(client, node, endpoint, spare string) (names
 		}
 	}
 	withdrawIf("before")
-	names = g.lookups(client, overTCP, hindrance == "restart")
+	names = g.lookups(client, overTCP, agentFault == "restart")
 	var endLoss []string
 	if g.chance(20) || (overTCP && g.chance(60)) {
 		endLoss = g.isolate(node)
 	}
 	withdrawIf("after")
-	switch hindrance {
+	switch agentFault {
 	case "pause":
 		g.add("agent %s resume", node)
 	case "restart":
@@ -120,25 +120,25 @@ func (g *generator) troubledLookups(client, node, endpoint, spare string) (names
 	return names
 }
 
-func (g *generator) probeFarHosts(client string, hosts int) {
+func (g *generator) probeNamedHosts(client string, hosts int) {
 	g.settle()
-	for i := range min(hosts, farHosts) {
-		g.add("probe %s -> far%d%s", client, i, g.family())
+	for i := range min(hosts, namedHostCount) {
+		g.add("probe %s -> far%d%s", client, i, g.familyOption())
 	}
 }
 
-// successor replaces a Pod while its agent is down, and returns the new Pod. The agent may restart once more during the
+// replacePodWhileAgentDown replaces a Pod while its agent is down, and returns the new Pod. The agent may restart once more during the
 // CNI ADD, which the runtime then repeats for the same container.
-func (g *generator) successor(pod, node, options string) string {
-	next := g.podKey("names")
+func (g *generator) replacePodWhileAgentDown(pod, node, options string) string {
+	next := g.newPodKey("names")
 	container := fmt.Sprintf("c%d %s node=%s", g.counter, next, node)
 	g.add("agent %s stop", node)
 	g.add("pod-delete %s", pod)
 	g.add("pod %s %s add=no", next, options)
-	g.atEnd("delete pod %s", next)
-	g.startBehindWatch(node)
+	g.addCleanup("delete pod %s", next)
+	g.startWithHeldWatch(node)
 	g.add("cni add %s", container)
-	g.atEnd("cni del %s", container)
+	g.addCleanup("cni del %s", container)
 	if g.chance(70) {
 		g.add("advance %s", pick(g, "10ms", "1s", "5s"))
 		g.add("agent %s restart", node)
@@ -154,8 +154,8 @@ func (g *generator) mayHave(t topic) bool {
 	return !listed || weight > 0
 }
 
-// startBehindWatch starts an agent that has to wait for one kind of object.
-func (g *generator) startBehindWatch(node string) {
+// startWithHeldWatch starts an agent that has to wait for one kind of object.
+func (g *generator) startWithHeldWatch(node string) {
 	kind := "clusternetworkpolicy"
 	if g.chance(30) {
 		kind = pick(g, "endpointslice", "pod", "namespace")
@@ -185,7 +185,7 @@ func (g *generator) lookups(client string, overTCP, early bool) int {
 	repeats := 0
 	switch {
 	case overTCP:
-		transport, names = "tcp", pick(g, 1, 2, farHosts, farHosts)
+		transport, names = "tcp", pick(g, 1, 2, namedHostCount, namedHostCount)
 	case early && g.chance(50):
 		repeats = cmp.Or(g.domainAddresses, 1024) / 4
 	}

@@ -21,7 +21,7 @@ type Summary struct {
 	Findings      map[string]*Sort  // by Finding.Key
 	Reached       map[string]uint64 // what was reached, with the seed that reached it first
 	Tally         invariant.Tally   // of all seeds
-	done          map[string]bool   // seeds with their options, so that none counts twice
+	counted       map[string]bool   // seeds with their options, so that none counts twice
 }
 
 // Sort is a sort of findings, with an example: that of the lowest seed.
@@ -34,17 +34,17 @@ type Sort struct {
 
 // NewSummary returns a summary of no seeds.
 func NewSummary() *Summary {
-	return &Summary{Findings: map[string]*Sort{}, Reached: map[string]uint64{}, done: map[string]bool{},
+	return &Summary{Findings: map[string]*Sort{}, Reached: map[string]uint64{}, counted: map[string]bool{},
 		Tally: invariant.Tally{}}
 }
 
 // add counts a seed. What it is the first to reach is added to r.Reached.
 func (s *Summary) add(r *Seed, reached []string) {
 	key := fmt.Sprint(r.Seed, r.Args)
-	if s.done[key] {
+	if s.counted[key] {
 		return
 	}
-	s.done[key] = true
+	s.counted[key] = true
 	s.Seeds++
 	s.Tally.Add(r.Tally)
 	s.Steps += r.Steps
@@ -62,7 +62,7 @@ func (s *Summary) add(r *Seed, reached []string) {
 	s.Failed++
 	all := r.Findings
 	if r.Wrong != "" {
-		all = append(slices.Clone(all), Finding{What: "wrong scenario", About: class(r.Wrong), Detail: r.Wrong})
+		all = append(slices.Clone(all), Finding{What: "wrong scenario", About: normalizeDetail(r.Wrong), Detail: r.Wrong})
 	}
 	counted := map[string]bool{}
 	for i := range all {
@@ -87,7 +87,7 @@ func (s *Summary) add(r *Seed, reached []string) {
 // Merge adds the seeds of a file that `towtank fuzz --json` has written. A seed that was counted before is left out.
 func (s *Summary) Merge(name string, r io.Reader) error {
 	in := bufio.NewScanner(r)
-	in.Buffer(nil, maxLine)
+	in.Buffer(nil, maxLineBytes)
 	for n := 1; in.Scan(); n++ {
 		var seed Seed
 		if err := json.Unmarshal(in.Bytes(), &seed); err != nil {
@@ -112,8 +112,8 @@ func (s *Summary) Merge(name string, r io.Reader) error {
 	return nil
 }
 
-// maxLine is the most bytes that a line of results may have.
-const maxLine = 64 << 20
+// maxLineBytes is the most bytes that a line of results may have.
+const maxLineBytes = 64 << 20
 
 // Sorts returns the sorts of findings, the most frequent first.
 func (s *Summary) Sorts() []*Sort {

@@ -10,21 +10,21 @@ import (
 // slowRollout changes the setting encryption a few times, while one node hears late of the others' keys. A connection
 // between two nodes must not lose a packet. Policies could deny it, so they rule this out.
 func (g *generator) slowRollout(mode string) {
-	if g.policed() || g.lost != "" || len(g.nodes) < 2 || g.opts.PodCIDRSize != lang.DefaultOptions().PodCIDRSize ||
+	if g.usesPolicies() || g.brokenNode != "" || len(g.nodes) < 2 || g.opts.PodCIDRSize != lang.DefaultOptions().PodCIDRSize ||
 		!g.mayHave(topicAgents) || !g.mayHave(topicWatches) {
 		return
 	}
 	order := g.rng.Perm(len(g.nodes))
 	late := g.nodes[order[0]]
-	g.useNamespace(stage)
-	named := len(g.lines) // later steps use the namespace on every backend
-	from := g.stagePod(stage, late, "")
-	to := g.stagePod(stage, g.nodes[order[1]], "")
+	g.useNamespace(episodeNamespace)
+	firstSimOnly := len(g.lines) // later steps use the namespace on every backend
+	from := g.tempPod(episodeNamespace, late, "")
+	to := g.tempPod(episodeNamespace, g.nodes[order[1]], "")
 	g.restartAgents(g.nodes)
 	g.add("stream rollout %s -> %s every=2s flow=one", from, to)
-	g.atEnd("stream-stop rollout expect lost<=0")
+	g.addCleanup("stream-stop rollout expect lost<=0")
 	for range g.between(2, 3) {
-		mode = pick(g, neighbours[mode]...)
+		mode = pick(g, nextEncryptionModes[mode]...)
 		g.add("encryption * %s", mode)
 		others := remove(slices.Clone(g.nodes), late)
 		if g.chance(50) {
@@ -39,7 +39,7 @@ func (g *generator) slowRollout(mode string) {
 		g.restartAgents([]string{late})
 	}
 	g.endEpisode()
-	for i := named; i < len(g.lines); i++ {
+	for i := firstSimOnly; i < len(g.lines); i++ {
 		g.lines[i].Only = []string{"sim"}
 	}
 }
@@ -54,8 +54,8 @@ func (g *generator) restartAgents(nodes []string) {
 
 // staleNode adds the Node of a machine that was replaced, and whose address a running node has.
 func (g *generator) staleNode() {
-	heir := g.rng.IntN(len(g.nodes))
-	address := g.inFamily(fmt.Sprint("172.18.0.", 11+heir), fmt.Sprint("fd00:18::", 11+heir))
+	owner := g.rng.IntN(len(g.nodes))
+	address := g.inFamily(fmt.Sprint("172.18.0.", 11+owner), fmt.Sprint("fd00:18::", 11+owner))
 	g.apply("stale", fmt.Sprintf(`apiVersion: v1
 kind: Node
 metadata:
@@ -64,7 +64,7 @@ metadata:
 status: {addresses: [{type: InternalIP, address: %q}]}
 `, address))
 	g.lines[len(g.lines)-1].Only = []string{"sim"}
-	g.insert("settle within=15m")
-	g.insert("delete node stale")
-	g.insert("settle within=15m")
+	g.addSimOnly("settle within=15m")
+	g.addSimOnly("delete node stale")
+	g.addSimOnly("settle within=15m")
 }

@@ -54,7 +54,7 @@ type Backend func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.
 // Do runs a scenario and returns what it has found. A panic is a finding, too.
 func Do(f *lang.File, o RunOptions) (run *Run) {
 	run = &Run{Seed: o.Seed}
-	w := &watcher{run: run, next: o.Observer, until: o.Until}
+	w := &findingCollector{run: run, next: o.Observer, until: o.Until}
 	if o.Coverage {
 		w.cover = newCoverage()
 	}
@@ -62,8 +62,8 @@ func Do(f *lang.File, o RunOptions) (run *Run) {
 	defer func() {
 		run.Tally = judge.Tally()
 		if r := recover(); r != nil {
-			if r != errEnough {
-				run.Findings = append(run.Findings, panicked(r, debug.Stack(), w))
+			if r != errStopRun {
+				run.Findings = append(run.Findings, panicFinding(r, debug.Stack(), w))
 			}
 		}
 		if w.cover != nil {
@@ -97,38 +97,38 @@ func Do(f *lang.File, o RunOptions) (run *Run) {
 	case end.Outcome == scenarios.Skip:
 		run.Wrong = fmt.Errorf("it cannot run there: %s", end.Why)
 	case errors.Is(err, scenarios.ErrCall):
-		run.Wrong, run.WrongLines = err, linesOf(err)
+		run.Wrong, run.WrongLines = err, errorLines(err)
 	case err != nil:
-		run.Findings = append(run.Findings, Finding{What: "tank", About: class(err.Error()), Line: w.line,
+		run.Findings = append(run.Findings, Finding{What: "tank", About: normalizeDetail(err.Error()), Line: w.line,
 			Detail: err.Error()})
 	}
 	return run
 }
 
-// linesOf returns the lines that an error names.
-func linesOf(err error) []int {
+// errorLines returns the lines that an error names.
+func errorLines(err error) []int {
 	var out []int
 	if at, ok := err.(*scenarios.LineError); ok {
 		return append(out, at.Line)
 	}
 	switch e := err.(type) {
 	case interface{ Unwrap() error }:
-		return linesOf(e.Unwrap())
+		return errorLines(e.Unwrap())
 	case interface{ Unwrap() []error }:
 		for _, x := range e.Unwrap() {
 			if x != nil {
-				out = append(out, linesOf(x)...)
+				out = append(out, errorLines(x)...)
 			}
 		}
 	}
 	return out
 }
 
-// errEnough is the panic that ends a run early, when RunOptions.Until has its finding.
-var errEnough = errors.New("enough")
+// errStopRun is the panic that ends a run early, when RunOptions.Until has its finding.
+var errStopRun = errors.New("enough")
 
-// watcher is the observer that collects findings.
-type watcher struct {
+// findingCollector is the observer that collects findings.
+type findingCollector struct {
 	run   *Run
 	next  scenarios.Observer
 	world *sim.World
@@ -138,7 +138,7 @@ type watcher struct {
 	step  string // its text
 }
 
-func (w *watcher) Step(s scenarios.Step) {
+func (w *findingCollector) Step(s scenarios.Step) {
 	w.line = s.Line
 	w.step = s.Text
 	w.run.Steps++
@@ -149,53 +149,53 @@ func (w *watcher) Step(s scenarios.Step) {
 		w.cover.step(w.world, s)
 	}
 	if s.Outcome == scenarios.Fail {
-		w.found(stepFinding(s))
+		w.record(stepFinding(s))
 	}
 }
 
-func (w *watcher) Invariant(i scenarios.Invariant) {
+func (w *findingCollector) Invariant(i scenarios.Invariant) {
 	if w.next != nil {
 		w.next.Invariant(i)
 	}
 	if !i.OK {
-		w.found(Finding{
-			What: fmt.Sprintf("invariant %d", i.ID), About: class(i.Detail), Node: i.Node, Line: i.After,
+		w.record(Finding{
+			What: fmt.Sprintf("invariant %d", i.ID), About: normalizeDetail(i.Detail), Node: i.Node, Line: i.After,
 			Detail: i.Detail, Want: i.Want,
 		})
 	}
 }
 
-func (w *watcher) End(e scenarios.End) {
+func (w *findingCollector) End(e scenarios.End) {
 	if w.next != nil {
 		w.next.End(e)
 	}
 }
 
-func (w *watcher) found(f Finding) {
+func (w *findingCollector) record(f Finding) {
 	w.run.Findings = append(w.run.Findings, f)
 	if w.until != nil && w.until(&f) {
 		if w.world != nil {
 			w.run.Hash, w.run.Virtual = w.world.LogHash(), w.world.Now()
 		}
-		panic(errEnough)
+		panic(errStopRun)
 	}
 }
 
-// panicked makes a finding of a panic. Panics with the same text from different functions are of different sorts.
-func panicked(r any, stack []byte, w *watcher) Finding {
-	return Finding{What: "panic", About: class(fmt.Sprint(r)) + " in " + origin(stack), Line: w.line + 1,
+// panicFinding makes a finding of a panic. Panics with the same text from different functions are of different sorts.
+func panicFinding(r any, stack []byte, w *findingCollector) Finding {
+	return Finding{What: "panic", About: normalizeDetail(fmt.Sprint(r)) + " in " + panicOrigin(stack), Line: w.line + 1,
 		Detail: fmt.Sprintf("%v\n%s", r, stack)}
 }
 
-// origin returns the innermost function of Towtank in the stack of a panic.
-func origin(stack []byte) string {
-	below := false
+// panicOrigin returns the innermost function of Towtank in the stack of a panic.
+func panicOrigin(stack []byte) string {
+	belowPanic := false
 	for line := range strings.Lines(string(stack)) {
 		line = strings.TrimSpace(line)
 		switch {
 		case strings.HasPrefix(line, "panic("):
-			below = true
-		case below && strings.HasPrefix(line, "towtank/") && !strings.Contains(line, ".go:"):
+			belowPanic = true
+		case belowPanic && strings.HasPrefix(line, "towtank/") && !strings.Contains(line, ".go:"):
 			name, _, _ := strings.Cut(line, "(0x")
 			return strings.TrimSuffix(name, "(...)")
 		}

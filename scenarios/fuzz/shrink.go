@@ -50,7 +50,7 @@ func Shrink(f *lang.File, o ShrinkOptions) (*Shrunk, error) {
 		return nil, err
 	}
 	s.best = flat
-	run := s.do(flat, o.Seed, func(x *Finding) bool { return o.Target == nil || x.Same(o.Target) })
+	run := s.run(flat, o.Seed, func(x *Finding) bool { return o.Target == nil || x.Same(o.Target) })
 	if len(run.Findings) == 0 {
 		if run.Wrong != nil {
 			return nil, run.Wrong
@@ -64,18 +64,18 @@ func Shrink(f *lang.File, o ShrinkOptions) (*Shrunk, error) {
 	out := &Shrunk{Seed: o.Seed}
 	s.truncate()
 	out.From = len(s.best.Lines)
-	s.tail()
+	s.tryTail()
 	s.dropSteps()
 	s.simplify()
 	s.dropSteps()
-	s.expectation()
-	s.commonSeed()
+	s.addExpectation()
+	s.tryLowSeeds()
 	out.File = s.best
 	out.Finding = s.finding
 	out.Steps = len(s.best.Lines)
 	out.Runs = s.runs
 	out.Seed = s.opts.Seed
-	out.Complete = !s.late()
+	out.Complete = !s.timedOut()
 	out.File.Name = f.Name
 	return out, nil
 }
@@ -89,7 +89,7 @@ type shrinker struct {
 	runs     int
 }
 
-func (s *shrinker) late() bool { return time.Now().After(s.deadline) }
+func (s *shrinker) timedOut() bool { return time.Now().After(s.deadline) }
 
 // flatten unrolls the loops of a scenario, so that every line has one step, and can be left out by itself.
 func flatten(f *lang.File) (*lang.File, error) {
@@ -106,20 +106,20 @@ func flatten(f *lang.File) (*lang.File, error) {
 		if _, ok := in.Step.(lang.BackendList); ok {
 			continue
 		}
-		out.Lines = append(out.Lines, lang.Line{Step: unrolled(out, in, i)})
+		out.Lines = append(out.Lines, lang.Line{Step: unrollStep(out, in, i)})
 	}
 	if len(out.Files) == 0 {
 		out.Files = slices.Clone(f.Files)
 	} else {
 		out.Files = append(out.Files, f.Files...)
 	}
-	return numbered(out), nil
+	return renumberAndPrune(out), nil
 }
 
-// unrolled returns the i-th step. If it comes from a loop and uses a manifest, it gets a copy of its own, with the
+// unrollStep returns the i-th step. If it comes from a loop and uses a manifest, it gets a copy of its own, with the
 // variables of the loop filled in.
-func unrolled(out *lang.File, in *lang.Instance, i int) lang.Step {
-	own := func(name string) string {
+func unrollStep(out *lang.File, in *lang.Instance, i int) lang.Step {
+	copyManifest := func(name string) string {
 		data, ok := in.Data(name)
 		if !ok || len(in.Iter) == 0 {
 			return name
@@ -130,24 +130,24 @@ func unrolled(out *lang.File, in *lang.Instance, i int) lang.Step {
 	}
 	switch st := in.Step.(type) {
 	case lang.Apply:
-		st.File = own(st.File)
+		st.File = copyManifest(st.File)
 		return st
 	case lang.Delete:
 		if st.File != "" {
-			st.File = own(st.File)
+			st.File = copyManifest(st.File)
 		}
 		return st
 	case lang.CNI:
 		if st.Conf != "" {
-			st.Conf = own(st.Conf)
+			st.Conf = copyManifest(st.Conf)
 		}
 		return st
 	}
 	return in.Step
 }
 
-// numbered numbers the lines, and removes manifests that no step uses.
-func numbered(f *lang.File) *lang.File {
+// renumberAndPrune numbers the lines, and removes manifests that no step uses.
+func renumberAndPrune(f *lang.File) *lang.File {
 	used := map[string]bool{}
 	for i := range f.Lines {
 		f.Lines[i].Number = i + 1
@@ -164,9 +164,9 @@ func numbered(f *lang.File) *lang.File {
 	return f
 }
 
-// with returns a copy of the best scenario with other lines.
-func (s *shrinker) with(lines []lang.Line) *lang.File {
-	return numbered(&lang.File{Name: s.best.Name, Lines: slices.Clone(lines), Files: s.best.Files})
+// withLines returns a copy of the best scenario with other lines.
+func (s *shrinker) withLines(lines []lang.Line) *lang.File {
+	return renumberAndPrune(&lang.File{Name: s.best.Name, Lines: slices.Clone(lines), Files: s.best.Files})
 }
 
 // maxRepairs is how often steps that have become wrong are removed from one candidate, see try.
@@ -176,11 +176,11 @@ const maxRepairs = 30
 // left out, such as deleting a Pod that was never made, are removed as well.
 func (s *shrinker) try(f *lang.File) bool {
 	for range maxRepairs {
-		if s.late() {
+		if s.timedOut() {
 			return false
 		}
 		s.runs++
-		run := s.do(f, s.opts.Seed, func(x *Finding) bool { return x.Same(&s.finding) })
+		run := s.run(f, s.opts.Seed, func(x *Finding) bool { return x.Same(&s.finding) })
 		if s.opts.Progress != nil {
 			s.opts.Progress(s.runs, len(s.best.Lines))
 		}
@@ -197,7 +197,7 @@ func (s *shrinker) try(f *lang.File) bool {
 		if len(lines) == len(f.Lines) || len(lines) == 0 {
 			return false
 		}
-		f = numbered(&lang.File{Name: f.Name, Lines: lines, Files: f.Files})
+		f = renumberAndPrune(&lang.File{Name: f.Name, Lines: lines, Files: f.Files})
 	}
 	return false
 }
@@ -219,17 +219,17 @@ func (s *shrinker) accept(f *lang.File, run *Run) bool {
 // truncate removes everything after the failing step.
 func (s *shrinker) truncate() {
 	if n := s.finding.Line; n > 0 && n < len(s.best.Lines) {
-		s.best = s.with(s.best.Lines[:n])
+		s.best = s.withLines(s.best.Lines[:n])
 	}
 }
 
-// tail tries the setup, up to the first settle, with only the last few steps. That is often enough, and short
+// tryTail tries the setup, up to the first settle, with only the last few steps. That is often enough, and short
 // candidates run fast.
-func (s *shrinker) tail() {
+func (s *shrinker) tryTail() {
 	lines := s.best.Lines
 	setup := slices.IndexFunc(lines, func(l lang.Line) bool { _, ok := l.Step.(lang.Settle); return ok }) + 1
-	for k := 4; setup+k < len(lines) && !s.late(); k *= 2 {
-		if s.try(s.with(slices.Concat(lines[:setup], lines[len(lines)-k:]))) {
+	for k := 4; setup+k < len(lines) && !s.timedOut(); k *= 2 {
+		if s.try(s.withLines(slices.Concat(lines[:setup], lines[len(lines)-k:]))) {
 			return
 		}
 	}
@@ -239,10 +239,10 @@ func (s *shrinker) tail() {
 func (s *shrinker) dropSteps() {
 	for size := max(len(s.best.Lines)/2, 1); ; {
 		changed := false
-		for end := len(s.best.Lines); end > 0 && !s.late(); {
+		for end := len(s.best.Lines); end > 0 && !s.timedOut(); {
 			begin := max(end-size, 0)
 			lines := slices.Concat(s.best.Lines[:begin], s.best.Lines[end:])
-			if len(lines) > 0 && s.try(s.with(lines)) {
+			if len(lines) > 0 && s.try(s.withLines(lines)) {
 				changed = true
 				end = min(begin, len(s.best.Lines))
 				continue
@@ -250,7 +250,7 @@ func (s *shrinker) dropSteps() {
 			end = begin
 		}
 		switch {
-		case s.late(), size == 1 && !changed:
+		case s.timedOut(), size == 1 && !changed:
 			return
 		case size > 1:
 			size = max(min(size, len(s.best.Lines))/2, 1)
@@ -258,9 +258,9 @@ func (s *shrinker) dropSteps() {
 	}
 }
 
-// expectation writes what the reference model expects into the probe that has failed, so that the scenario also fails
+// addExpectation writes what the reference model expects into the probe that has failed, so that the scenario also fails
 // where no model checks it.
-func (s *shrinker) expectation() {
+func (s *shrinker) addExpectation() {
 	last := len(s.best.Lines) - 1
 	if s.finding.Want == "" || last < 0 {
 		return
@@ -269,9 +269,9 @@ func (s *shrinker) expectation() {
 	if err != nil {
 		return
 	}
-	f := s.with(s.best.Lines)
+	f := s.withLines(s.best.Lines)
 	f.Lines[last].Step = step
-	run := s.do(f, s.opts.Seed, nil)
+	run := s.run(f, s.opts.Seed, nil)
 	for _, x := range run.Findings {
 		if x.Line == last+1 && x.What == "expectation of probe" {
 			s.best = f
@@ -281,14 +281,14 @@ func (s *shrinker) expectation() {
 	}
 }
 
-// commonSeeds is the highest seed that commonSeed tries.
-const commonSeeds = 8
+// maxLowSeed is the highest seed that commonSeed tries.
+const maxLowSeed = 8
 
-// commonSeed looks for a low seed with which the scenario fails as well: those are the ones that people and tests run
+// tryLowSeeds looks for a low seed with which the scenario fails as well: those are the ones that people and tests run
 // with.
-func (s *shrinker) commonSeed() {
-	for seed := uint64(1); seed <= commonSeeds && seed < s.opts.Seed; seed++ {
-		run := s.do(s.best, seed, func(x *Finding) bool { return x.Same(&s.finding) })
+func (s *shrinker) tryLowSeeds() {
+	for seed := uint64(1); seed <= maxLowSeed && seed < s.opts.Seed; seed++ {
+		run := s.run(s.best, seed, func(x *Finding) bool { return x.Same(&s.finding) })
 		if n := len(run.Findings); n > 0 && run.Findings[n-1].Same(&s.finding) {
 			s.opts.Seed = seed
 			return
@@ -296,6 +296,6 @@ func (s *shrinker) commonSeed() {
 	}
 }
 
-func (s *shrinker) do(f *lang.File, seed uint64, until func(*Finding) bool) *Run {
+func (s *shrinker) run(f *lang.File, seed uint64, until func(*Finding) bool) *Run {
 	return Do(f, RunOptions{On: s.opts.On, Without: s.opts.Without, Seed: seed, Until: until})
 }

@@ -14,10 +14,10 @@ import (
 // simplify makes single steps and manifests smaller.
 func (s *shrinker) simplify() {
 	s.fewerNodes()
-	for i := 0; i < len(s.best.Lines) && !s.late(); i++ {
+	for i := 0; i < len(s.best.Lines) && !s.timedOut(); i++ {
 		s.simplifyStep(i)
 	}
-	for i := 0; i < len(s.best.Files) && !s.late(); i++ {
+	for i := 0; i < len(s.best.Files) && !s.timedOut(); i++ {
 		s.simplifyManifest(i)
 	}
 }
@@ -27,10 +27,10 @@ func (s *shrinker) fewerNodes() {
 	for i := range s.best.Lines {
 		for {
 			st, ok := s.best.Lines[i].Step.(lang.Nodes)
-			if !ok || len(st.Names) < 2 || s.late() {
+			if !ok || len(st.Names) < 2 || s.timedOut() {
 				break
 			}
-			f := s.with(s.best.Lines)
+			f := s.withLines(s.best.Lines)
 			f.Lines[i].Step = lang.Nodes{Names: st.Names[:len(st.Names)-1]}
 			if !s.try(f) || i >= len(s.best.Lines) {
 				break
@@ -41,14 +41,14 @@ func (s *shrinker) fewerNodes() {
 
 // simplifyStep tries simpler forms of one step.
 func (s *shrinker) simplifyStep(i int) {
-	for again := true; again && i < len(s.best.Lines) && !s.late(); {
+	for again := true; again && i < len(s.best.Lines) && !s.timedOut(); {
 		again = false
-		for _, text := range simpler(s.best.Lines[i].Step) {
+		for _, text := range simplerSteps(s.best.Lines[i].Step) {
 			step, err := lang.ParseStep(text)
 			if err != nil {
 				continue
 			}
-			f := s.with(s.best.Lines)
+			f := s.withLines(s.best.Lines)
 			f.Lines[i].Step = step
 			if s.try(f) {
 				again = true
@@ -58,8 +58,8 @@ func (s *shrinker) simplifyStep(i int) {
 	}
 }
 
-// simpler returns simpler forms of a step, as text.
-func simpler(st lang.Step) []string {
+// simplerSteps returns simpler forms of a step, as text.
+func simplerSteps(st lang.Step) []string {
 	switch t := st.(type) {
 	case lang.Patch:
 		var out []string
@@ -67,7 +67,7 @@ func simpler(st lang.Step) []string {
 		if json.Unmarshal([]byte(t.JSON), &tree) != nil {
 			return nil
 		}
-		for _, smaller := range without(tree) {
+		for _, smaller := range smallerTrees(tree) {
 			if data, err := json.Marshal(smaller); err == nil {
 				out = append(out, fmt.Sprintf("patch %s %s %s", t.Object.Kind, t.Object, data))
 			}
@@ -106,13 +106,13 @@ func simpler(st lang.Step) []string {
 // simplifyManifest leaves out documents, fields and items of a manifest.
 func (s *shrinker) simplifyManifest(i int) {
 	name := s.best.Files[i].Name
-	docs := documents(s.best.Files[i].Data)
+	docs := parseDocuments(s.best.Files[i].Data)
 	if docs == nil {
 		return
 	}
-	for again := true; again && !s.late(); {
+	for again := true; again && !s.timedOut(); {
 		again = false
-		for _, smaller := range without(docs) {
+		for _, smaller := range smallerTrees(docs) {
 			list, ok := smaller.([]any)
 			if !ok || len(list) == 0 {
 				continue
@@ -127,11 +127,11 @@ func (s *shrinker) simplifyManifest(i int) {
 }
 
 func (s *shrinker) tryManifest(name string, docs []any) bool {
-	data := text(docs)
+	data := formatDocuments(docs)
 	if data == nil {
 		return false
 	}
-	f := s.with(s.best.Lines)
+	f := s.withLines(s.best.Lines)
 	for i := range f.Files {
 		if f.Files[i].Name == name {
 			f.Files[i].Data = data
@@ -140,8 +140,8 @@ func (s *shrinker) tryManifest(name string, docs []any) bool {
 	return s.try(f)
 }
 
-// documents parses the documents of a manifest, nil if one of them is not valid.
-func documents(data []byte) []any {
+// parseDocuments parses the documents of a manifest, nil if one of them is not valid.
+func parseDocuments(data []byte) []any {
 	var out []any
 	for _, doc := range strings.Split(string(data), "\n---\n") {
 		var tree any
@@ -153,7 +153,7 @@ func documents(data []byte) []any {
 	return out
 }
 
-func text(docs []any) []byte {
+func formatDocuments(docs []any) []byte {
 	var parts []string
 	for _, d := range docs {
 		data, err := yaml.Marshal(d)
@@ -165,12 +165,12 @@ func text(docs []any) []byte {
 	return []byte(strings.Join(parts, "---\n"))
 }
 
-// needed are the fields that every object must have.
-var needed = []string{"apiVersion", "kind", "metadata", "name"}
+// requiredFields are the fields that every object must have.
+var requiredFields = []string{"apiVersion", "kind", "metadata", "name"}
 
-// without returns all trees that are like this one without a single field or item. Those without the largest parts come
+// smallerTrees returns all trees that are like this one without a single field or item. Those without the largest parts come
 // first.
-func without(tree any) []any {
+func smallerTrees(tree any) []any {
 	var out []any
 	switch t := tree.(type) {
 	case []any:
@@ -178,29 +178,29 @@ func without(tree any) []any {
 			out = append(out, slices.Delete(slices.Clone(t), i, i+1))
 		}
 		for i := range t {
-			for _, smaller := range without(t[i]) {
+			for _, smaller := range smallerTrees(t[i]) {
 				c := slices.Clone(t)
 				c[i] = smaller
 				out = append(out, c)
 			}
 		}
 	case map[string]any:
-		keys := sorted(t)
+		keys := sortedKeys(t)
 		for _, k := range keys {
-			if !slices.Contains(needed, k) {
-				out = append(out, replaced(t, k, nil, true))
+			if !slices.Contains(requiredFields, k) {
+				out = append(out, copyWithKey(t, k, nil, true))
 			}
 		}
 		for _, k := range keys {
-			for _, smaller := range without(t[k]) {
-				out = append(out, replaced(t, k, smaller, false))
+			for _, smaller := range smallerTrees(t[k]) {
+				out = append(out, copyWithKey(t, k, smaller, false))
 			}
 		}
 	}
 	return out
 }
 
-func sorted(m map[string]any) []string {
+func sortedKeys(m map[string]any) []string {
 	var keys []string
 	for k := range m {
 		keys = append(keys, k)
@@ -209,13 +209,13 @@ func sorted(m map[string]any) []string {
 	return keys
 }
 
-// replaced returns a copy of a map with another value for a key, or without it.
-func replaced(m map[string]any, key string, value any, gone bool) map[string]any {
+// copyWithKey returns a copy of a map with another value for a key, or without it.
+func copyWithKey(m map[string]any, key string, value any, omit bool) map[string]any {
 	c := map[string]any{}
 	for k, v := range m {
 		c[k] = v
 	}
-	if gone {
+	if omit {
 		delete(c, key)
 	} else {
 		c[key] = value

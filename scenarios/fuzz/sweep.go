@@ -51,8 +51,8 @@ func withKill(lines []lang.Line, kill string) ([]lang.Line, error) {
 	return out, nil
 }
 
-// killed reports whether a fault has hit a write. In SweepProfile, only Config.Kill does that.
-func killed(w *sim.World) bool {
+// faultWasInjected reports whether a fault has hit a write. In SweepProfile, only Config.Kill does that.
+func faultWasInjected(w *sim.World) bool {
 	return slices.ContainsFunc(w.Nodes(), func(n *sim.Node) bool {
 		return slices.ContainsFunc(n.JournalSince(0), func(e effects.Entry) bool { return e.Fault != "" })
 	})
@@ -72,7 +72,7 @@ func Sweep(seed uint64, cfg Config, n int) (result *Seed, runs int) {
 			writes[node.Name()] = node.Effects()
 		}
 	})
-	result, _ = try(seed, cfg, RunOptions{Hook: func(w *sim.World) { world = w }, Observer: count})
+	result, _ = runSeed(seed, cfg, RunOptions{Hook: func(w *sim.World) { world = w }, Observer: count})
 	if result.Failed() {
 		return result, 0
 	}
@@ -81,7 +81,7 @@ func Sweep(seed uint64, cfg Config, n int) (result *Seed, runs int) {
 			for _, mode := range []string{"die", "die-after"} {
 				cfg.Kill = node + ":" + strconv.Itoa(at) + ":" + mode
 				runs++
-				if r, _ := try(seed, cfg, RunOptions{}); r.Failed() {
+				if r, _ := runSeed(seed, cfg, RunOptions{}); r.Failed() {
 					return r, runs
 				}
 			}

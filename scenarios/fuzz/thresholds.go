@@ -5,16 +5,16 @@ import (
 	"strings"
 )
 
-// standIns is how many external addresses the agents serve if that threshold is lowered. Only floodAddresses exceeds
+// loweredStandIns is how many external addresses the agents serve if that threshold is lowered. Only floodAddresses exceeds
 // the share of a namespace.
-const standIns = 48
+const loweredStandIns = 48
 
-// drawThresholds lowers some of the agent's thresholds in half of the seeds, so that a few nodes and Pods reach the
+// chooseThresholds lowers some of the agent's thresholds in half of the seeds, so that a few nodes and Pods reach the
 // code for large clusters.
-func (g *generator) drawThresholds() {
-	was := g.rng
-	defer func() { g.rng = was }()
-	g.begin(thresholdStream)
+func (g *generator) chooseThresholds() {
+	saved := g.rng
+	defer func() { g.rng = saved }()
+	g.reseed(thresholdStream)
 	if g.cfg.Profile == realProfile || g.chance(50) {
 		return
 	}
@@ -26,7 +26,7 @@ func (g *generator) drawThresholds() {
 		set = append(set, fmt.Sprintf("%s:%d", name, pick(g, values...)))
 		return true
 	}
-	if !g.antrea { // the model of Antrea is made from our flows, and has no split groups
+	if !g.usesAntrea { // the model of Antrea is made from our flows, and has no split groups
 		lower("groupBits", 4, 5)
 	}
 	lower("buckets", 2)
@@ -38,7 +38,7 @@ func (g *generator) drawThresholds() {
 	if lower("ruleHashBits", 1, 2) {
 		set = append(set, "rulesPerHash:1")
 	}
-	g.fewStandIns = lower("standIns", standIns)
+	g.fewStandIns = lower("standIns", loweredStandIns)
 	if len(set) > 0 {
 		g.add("option thresholds=%s", strings.Join(set, ","))
 	}

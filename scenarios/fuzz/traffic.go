@@ -8,7 +8,7 @@ import (
 
 var trafficActions = []action{
 	{topicTraffic, 3, trafficStream, nil, (*generator).probe},
-	{topicTraffic, 1, trafficStream, func(g *generator) bool { return len(g.conns) < 4 }, (*generator).stream},
+	{topicTraffic, 1, trafficStream, func(g *generator) bool { return len(g.conns) < 4 }, (*generator).streamStart},
 	{topicTraffic, 1, trafficStream, func(g *generator) bool { return len(g.streams) > 0 }, (*generator).streamStop},
 }
 
@@ -20,7 +20,7 @@ func (g *generator) client() string {
 	if g.chance(40) {
 		return "ext"
 	}
-	return "node/" + g.node()
+	return "node/" + g.anyNode()
 }
 
 // probe adds a probe without an expectation: the reference model knows what must come of it.
@@ -37,15 +37,15 @@ func (g *generator) probe() {
 		text += fmt.Sprintf(" sport=%d", g.between(3001, 3003))
 	}
 	if from == "ext" {
-		text += " next=" + g.node()
+		text += " next=" + g.anyNode()
 	}
 	g.add("%s", text)
 }
 
 // destination picks where traffic goes: to a Service by any of its addresses, a Pod, a node or an external host.
 func (g *generator) destination(from string) string {
-	if len(g.hostPorts) > 0 && g.chance(15) {
-		return "node/" + pick(g, g.hostPorts...) + pick(g, ":4317", ":4317/udp")
+	if len(g.hostPortNodes) > 0 && g.chance(15) {
+		return "node/" + pick(g, g.hostPortNodes...) + pick(g, ":4317", ":4317/udp")
 	}
 	for range 4 {
 		switch g.rng.IntN(8) {
@@ -58,12 +58,12 @@ func (g *generator) destination(from string) string {
 			at := fmt.Sprintf(":%d/%s", p.number, p.proto)
 			switch {
 			case s.kind != "ClusterIP" && g.chance(40):
-				return fmt.Sprintf("nodeport/%s/%s:%s", g.node(), s.name, p.name)
-			case s.balancer != "" && g.chance(50):
+				return fmt.Sprintf("nodeport/%s/%s:%s", g.anyNode(), s.name, p.name)
+			case s.balancerIP != "" && g.chance(50):
 				return fmt.Sprintf("lb/%s%s", s.name, at)
 			case s.pooled && g.chance(50): // whichever it has, or another one has
 				return g.poolAddress() + at
-			case from == "ext" && s.balancer == "":
+			case from == "ext" && s.balancerIP == "":
 				continue
 			}
 			return fmt.Sprintf("svc/%s%s", s.name, at)
@@ -77,11 +77,11 @@ func (g *generator) destination(from string) string {
 			}
 		}
 	}
-	return "node/" + g.node()
+	return "node/" + g.anyNode()
 }
 
-// stream begins a stream without an expectation: only the invariants must hold for its packets.
-func (g *generator) stream() {
+// streamStart begins a stream without an expectation: only the invariants must hold for its packets.
+func (g *generator) streamStart() {
 	if len(g.podOrder) == 0 || len(g.streams) >= 2 {
 		g.probe()
 		return
@@ -109,11 +109,11 @@ func (g *generator) streamStop() {
 	g.streams = remove(g.streams, s)
 }
 
-// canaries makes Pods and a Service that no other step touches. Their traffic must not suffer from anything that
+// addCanaries makes Pods and a Service that no other step touches. Their traffic must not suffer from anything that
 // happens to others.
-func (g *generator) canaries() {
-	g.canary = g.gentle && g.chance(70)
-	if !g.canary {
+func (g *generator) addCanaries() {
+	g.hasCanaries = g.harmlessFaultsOnly && g.chance(70)
+	if !g.hasCanaries {
 		return
 	}
 	g.add("namespace canary")
@@ -132,16 +132,16 @@ func (g *generator) canaries() {
 
 // startCanaries begins a stream between canaries. It must not lose a packet until stopCanaries.
 func (g *generator) startCanaries() {
-	if !g.canary || g.chance(40) {
+	if !g.hasCanaries || g.chance(40) {
 		return
 	}
 	g.counter++
 	name := fmt.Sprintf("canary%d", g.counter)
 	if g.opts.ProxyAll && g.opts.ProxyLoadBalancerIPs && g.chance(25) {
 		// An open connection lives on while its endpoint is not ready.
-		g.add("stream %s ext -> lb/canary/canary:80 every=10s flow=one next=%s", name, g.node())
+		g.add("stream %s ext -> lb/canary/canary:80 every=10s flow=one next=%s", name, g.anyNode())
 		g.add("advance 1s")
-		g.canariesReady(false)
+		g.setCanariesReady(false)
 		g.canaryStreams = append(g.canaryStreams, name)
 		return
 	}
@@ -151,7 +151,7 @@ func (g *generator) startCanaries() {
 	g.canaryStreams = append(g.canaryStreams, name)
 }
 
-func (g *generator) canariesReady(ready bool) {
+func (g *generator) setCanariesReady(ready bool) {
 	if g.canariesUnready != ready {
 		return
 	}
