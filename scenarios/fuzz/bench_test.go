@@ -11,7 +11,7 @@ import (
 	"towtank/scenarios/fuzz"
 )
 
-// cpuTime is the processor time of the process so far.
+// cpuTime returns the CPU time that the process has used so far.
 func cpuTime(tb testing.TB) time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
@@ -20,7 +20,7 @@ func cpuTime(tb testing.TB) time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// BenchmarkSeed runs seeds of 300 steps on 3 nodes and gives the median of what one costs.
+// BenchmarkSeed runs seeds of 300 steps on 3 nodes, and reports the median CPU time per seed.
 func BenchmarkSeed(b *testing.B) {
 	for _, coverage := range []bool{false, true} {
 		b.Run(fmt.Sprintf("coverage=%t", coverage), func(b *testing.B) {

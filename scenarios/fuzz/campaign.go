@@ -13,31 +13,32 @@ import (
 // Campaign is a run of many seeds.
 type Campaign struct {
 	Config
-	// From and To are the first and the last seed; To 0 stands for no end.
+	// From and To are the first and the last seed. If To is 0, there is no last seed.
 	From, To uint64
-	// For is how long the campaign may take; 0 for any time.
+	// For limits how long new seeds are started; 0 means no limit.
 	For time.Duration
 	// Jobs is how many seeds run at once.
 	Jobs int
-	// Coverage records what the seeds reach: decisions of agents, sorts of objects, and faults that hit.
+	// Coverage records what the seeds cover: decisions of agents, shapes of objects, and the writes that faults hit.
 	Coverage bool
-	// Steer runs variations of a seed that has reached something new before further seeds: a scenario that leads to one
-	// rare case often leads to others.
+	// Steer runs variations of each seed that added coverage before it continues with the next seeds. A scenario that
+	// leads to one rare case often leads to others.
 	Steer bool
-	// Sweep, if positive, runs each seed with the function Sweep, for every so many writes. It needs SweepProfile.
+	// Sweep, if positive, runs each seed through the function Sweep, which kills agents at every Sweep-th write. It
+	// requires SweepProfile.
 	Sweep int
-	// On runs the scenarios; nil: the simulator.
+	// On is the backend that runs the scenarios; nil means the simulator.
 	On Backend
-	// Each is called with the result of every seed when it has ended, never with two at once.
+	// Each, if set, is called with the result of every finished seed. Calls are never concurrent.
 	Each func(*Seed)
 }
 
 // Seed is the result of one seed.
 type Seed struct {
 	Version  int       `json:"v"`
-	Kind     string    `json:"kind"` // seed
+	Kind     string    `json:"kind"` // always "seed"
 	Seed     uint64    `json:"seed"`
-	Args     string    `json:"args"` // options of the command line that lead to the same scenario
+	Args     string    `json:"args"` // the command-line flags that generate the same scenario
 	Steps    int       `json:"steps"`
 	Virtual  int64     `json:"virtual_ns"`
 	Wall     int64     `json:"wall_ns"`
@@ -46,19 +47,20 @@ type Seed struct {
 	Wrong    string    `json:"wrong,omitempty"` // why the scenario could not be run as it is written
 	// Kill is the Config.Kill of the run, which a sweep chooses.
 	Kill string `json:"kill,omitempty"`
-	// Reached is what no earlier seed of the campaign has reached.
+	// Reached lists the coverage that this seed was the first in the campaign to reach.
 	Reached []string `json:"reached,omitempty"`
-	// Tally says for each rule of the invariants what became of its observations.
+	// Tally counts, for each invariant rule, how its observations were judged.
 	Tally invariant.Tally `json:"tally,omitempty"`
 }
 
-// Failed reports whether something does not hold.
+// Failed reports whether the seed has a finding or could not be run.
 func (s *Seed) Failed() bool { return len(s.Findings) > 0 || s.Wrong != "" }
 
-// resultVersion is the version of the format of Seed as JSON.
+// resultVersion is the version of Seed's JSON format.
 const resultVersion = 1
 
-// Try runs one seed on a backend, nil for the simulator.
+// Try generates the scenario of seed and runs it on the backend on, or in the simulator if on is nil. It returns the
+// result and, if coverage is set, the coverage that the run reached.
 func Try(seed uint64, cfg Config, coverage bool, on Backend) (*Seed, []string) {
 	var world *sim.World
 	out, reached := runSeed(seed, cfg, RunOptions{Coverage: coverage, On: on, Hook: func(w *sim.World) { world = w }})
@@ -68,6 +70,7 @@ func Try(seed uint64, cfg Config, coverage bool, on Backend) (*Seed, []string) {
 	return out, reached
 }
 
+// runSeed generates the scenario of seed, runs it with the options o, and returns the result and the coverage.
 func runSeed(seed uint64, cfg Config, o RunOptions) (*Seed, []string) {
 	began := time.Now()
 	out := &Seed{Version: resultVersion, Kind: "seed", Seed: seed, Args: cfg.Args(), Kill: cfg.Kill}
@@ -152,15 +155,17 @@ func (c *Campaign) Run(ctx context.Context) (*Summary, error) {
 	return sum, nil
 }
 
+// seedResult is the result of a seed together with all the coverage that it reached.
 type seedResult struct {
 	seed    *Seed
 	reached []string
 }
 
-// variationsPerSeed is how many variations are tried of a seed that has reached something new.
+// variationsPerSeed is how many variations of a seed are queued when the seed adds coverage.
 const variationsPerSeed = 3
 
-// seedQueue hands out the seeds of a campaign: first the variations that wait, then one seed after the other.
+// seedQueue hands out the seeds of a campaign: queued variations first, and then consecutive seeds. It is safe for
+// concurrent use.
 type seedQueue struct {
 	mu         sync.Mutex
 	next, last uint64
@@ -168,6 +173,7 @@ type seedQueue struct {
 	variations []uint64
 }
 
+// take returns the next seed to run, or false if none is left.
 func (s *seedQueue) take() (uint64, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -181,11 +187,11 @@ func (s *seedQueue) take() (uint64, bool) {
 	}
 	seed := s.next
 	s.next++
-	s.overflowed = s.next == 0 // that was the largest number
+	s.overflowed = s.next == 0 // the counter has wrapped around
 	return seed, true
 }
 
-// addVariations puts the next variations of a seed before all other seeds.
+// addVariations queues variationsPerSeed new variations of seed, ahead of all other seeds.
 func (s *seedQueue) addVariations(seed uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

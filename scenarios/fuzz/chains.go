@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// addServiceChains ends some scenarios with Services that lead to the outside, and to other Services.
+// addServiceChains appends to some scenarios an episode with Services whose endpoint is an external host or another
+// Service.
 func (g *generator) addServiceChains() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(chainStream)<<32))
 	if g.brokenNode != "" || g.cfg.Profile == realProfile || g.cfg.Profile == SweepProfile || g.fewClusterIPs ||
@@ -22,7 +23,8 @@ func (g *generator) addServiceChains() {
 	g.endEpisode()
 }
 
-// tempChainedService creates a Service whose only endpoint is an address and port.
+// tempChainedService creates a Service on port 80 whose only endpoint is endpoint:port, until the end of the episode.
+// spec holds additional fields of the Service's spec.
 func (g *generator) tempChainedService(name, spec, endpoint string, port int) {
 	g.tempObject("Service", episodeNamespace+"/"+name, "", "spec: {"+joinNonEmpty(", ", "ports: [{port: 80}]", spec)+"}")
 	g.tempObject("EndpointSlice", episodeNamespace+"/"+name, "labels: {kubernetes.io/service-name: "+name+"}",
@@ -31,11 +33,11 @@ func (g *generator) tempChainedService(name, spec, endpoint string, port int) {
 			fmt.Sprintf("endpoints: [{addresses: [%q]}]", endpoint)}, "\n"))
 }
 
-// innerAddress returns a ClusterIP that no other Service gets.
+// innerAddress returns the fixed ClusterIP of the second Service in a chain. No other Service gets this address.
 func (g *generator) innerAddress() string { return g.inFamily("10.96.200.1", "fd00:96::c801") }
 
-// innerAffinity returns a further field for the second Service of a chain. With affinity, a Pod's switch cannot skip
-// that Service.
+// innerAffinity returns, for every third seed, a sessionAffinity field for the second Service in a chain. With
+// affinity, the switch on the client's node cannot skip that Service.
 func (g *generator) innerAffinity() string {
 	if g.seed%3 == 0 {
 		return ", sessionAffinity: ClientIP"
@@ -43,7 +45,9 @@ func (g *generator) innerAffinity() string {
 	return ""
 }
 
-// egressThroughServices has a Pod with an Egress reach the external host by every way, and exceed its bandwidth.
+// egressThroughServices probes the external host from a Pod with an Egress: directly, through a ClusterIP, through a
+// chain of two Services and through a NodePort. It then sends a UDP burst that exceeds the bandwidth limit, if the
+// Egress has one.
 func (g *generator) egressThroughServices() {
 	g.tempPool()
 	g.tempEgress(pick(g, "", "bandwidth: {rate: 20k, burst: 20k}"))
@@ -59,7 +63,8 @@ func (g *generator) egressThroughServices() {
 	g.add("probe %s -> ext:8080/udp size=1200 count=4", pod)
 }
 
-// policyBehindServices has allowed and denied clients reach an isolated Pod through two Services.
+// policyBehindServices probes a Pod through a chain of two Services. If the scenario uses policies, a NetworkPolicy
+// allows only one of the clients.
 func (g *generator) policyBehindServices() {
 	home := g.anyNode()
 	g.tempPod(episodeNamespace, home, "app=store")

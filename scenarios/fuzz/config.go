@@ -9,16 +9,19 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Config says what kind of scenarios are generated.
+// Config determines what kind of scenarios are generated.
 type Config struct {
 	Steps   int    // about how many steps a scenario has, from MinSteps to MaxSteps
 	Nodes   int    // from 1 to MaxNodes
 	Profile string // one of Profiles
-	// Datapath is what the simulator models: lang.Kernel or lang.Userspace. "": the kernel's for even seeds.
+	// Datapath is the datapath that the simulator models: lang.Kernel or lang.Userspace. If it is empty, even seeds use
+	// the kernel datapath and odd seeds the userspace datapath.
 	Datapath string
-	// Kill, as NODE:WRITES:die or NODE:WRITES:die-after, kills an agent after so many writes. It needs SweepProfile.
+	// Kill, written as NODE:WRITES:die or NODE:WRITES:die-after, kills the agent of NODE at the write that follows its
+	// first WRITES writes. It requires SweepProfile.
 	Kill string
-	// Without names exemptions of the invariants that are switched off, with commas. It does not change the scenarios.
+	// Without is a comma-separated list of invariant exemptions to turn off. It does not change the generated
+	// scenarios.
 	Without string
 }
 
@@ -29,10 +32,10 @@ const (
 	MaxNodes = 9
 )
 
-// DefaultConfig returns the configuration that is used if nothing else is asked for.
+// DefaultConfig returns the default configuration: 300 steps, three nodes and the profile "all".
 func DefaultConfig() Config { return Config{Steps: 300, Nodes: 3, Profile: "all"} }
 
-// Check returns an error that says what is wrong with a configuration, and what is allowed.
+// Check validates the configuration. The error names the invalid field and its allowed values.
 func (c Config) Check() error { return c.check() }
 
 func (c Config) check() error {
@@ -62,7 +65,7 @@ func (c Config) check() error {
 	return err
 }
 
-// Args returns the configuration as options of the command line, "" for the default one.
+// Args returns the command-line flags for the fields that differ from DefaultConfig, each with a leading space.
 func (c Config) Args() string {
 	d := DefaultConfig()
 	out := ""

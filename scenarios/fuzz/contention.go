@@ -2,12 +2,13 @@ package fuzz
 
 import "fmt"
 
-// poolAddresses returns the two addresses of stagePool.
+// poolAddresses returns the two usable addresses of the pool that tempPool creates.
 func (g *generator) poolAddresses() (first, second string) {
 	return g.inFamily("172.18.0.80", "fd00:18::80"), g.inFamily("172.18.0.81", "fd00:18::81")
 }
 
-// tempPool creates an ExternalIPPool for all nodes. Its first range is in a Pod network, and must be skipped.
+// tempPool creates an ExternalIPPool for all nodes, until the end of the episode. Its first range is inside a Pod CIDR,
+// so the controller must skip it.
 func (g *generator) tempPool() {
 	first, second := g.poolAddresses()
 	g.tempObject("ExternalIPPool", "stage", "", fmt.Sprintf(
@@ -15,14 +16,16 @@ func (g *generator) tempPool() {
 		g.inFamily("10.10.1.8/30", "fd00:10:1::8/126"), first, second))
 }
 
-// tempEgress creates an Egress from stagePool for the Pods with the label app=victim.
+// tempEgress creates an Egress for the Pods with the label app=victim, until the end of the episode. It uses the pool
+// of tempPool. more holds additional fields of the spec.
 func (g *generator) tempEgress(more string) {
 	g.tempObject("Egress", "stage", "",
 		"spec: {appliedTo: {podSelector: {matchLabels: {app: victim}}}, "+joinNonEmpty(", ", "externalIPPool: stage", more)+
 			"}")
 }
 
-// shareAddress has two Services and an Egress ask a pool for one address. The Services may agree to share it.
+// shareAddress makes two Services, and sometimes an Egress, request the same address from a pool. Each Service may
+// allow sharing it.
 func (g *generator) shareAddress() {
 	g.tempPool()
 	address, _ := g.poolAddresses()
@@ -41,7 +44,8 @@ func (g *generator) shareAddress() {
 	g.add("probe %s -> %s:81", pod, g.inFamily(address, "["+address+"]"))
 }
 
-// allNodesRefuse has the kernel of every node refuse an Egress IP for a while. Afterwards one node must hold it.
+// allNodesRefuse makes the kernel of every node reject an Egress IP for a while. Afterwards one node must hold the
+// address.
 func (g *generator) allNodesRefuse() {
 	g.tempPool()
 	pod := g.tempPod(episodeNamespace, g.anyNode(), "app=victim")
@@ -55,8 +59,8 @@ func (g *generator) allNodesRefuse() {
 	g.add("probe %s -> ext", pod)
 }
 
-// deleteWhileAgentDown deletes objects while an agent is stopped. The next agent finds what they have left, and its first
-// attempts to remove that fail.
+// deleteWhileAgentDown deletes an Egress, its pool and a Service while one agent is down. The restarted agent finds the
+// orphans on its node, and its first writes of one kind fail.
 func (g *generator) deleteWhileAgentDown() {
 	n := g.anyNode()
 	g.tempPool()

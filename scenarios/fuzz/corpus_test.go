@@ -10,8 +10,8 @@ import (
 	"towtank/scenarios/fuzz"
 )
 
-// The seeds of the corpus find no failure, and together they reach much. A change to the generator can turn a seed into
-// another scenario: if the seeds then reach too little, choose new ones.
+// The seeds of the corpus find no failure, and together they reach high coverage. A change to the generator can turn a
+// seed into another scenario. If the coverage then drops too low, choose new seeds.
 func TestCorpus(t *testing.T) {
 	slow.Test(t)
 	data, err := os.ReadFile("testdata/corpus.txt")

@@ -11,12 +11,12 @@ import (
 	"towtank/sim"
 )
 
-// coverage collects what a run reaches: decisions of agents, shapes of objects, and effects that faults hit.
+// coverage collects what a run exercises: decisions of agents, shapes of objects, and the writes that faults hit.
 type coverage struct {
 	reached           map[string]bool
-	journalReadByNode map[string]int  // by node: how many effects in its journal were looked at
-	effectsAtLastScan map[string]int  // by node: how many effects it had when its objects were looked at
-	scannedTexts      map[string]bool // texts of objects whose shape was computed
+	journalReadByNode map[string]int  // how many entries of each node's journal were read
+	effectsAtLastScan map[string]int  // by node: its number of writes when its objects were last scanned
+	scannedTexts      map[string]bool // texts of objects whose shape is already recorded
 }
 
 func newCoverage() *coverage {
@@ -28,8 +28,8 @@ func (c *coverage) hook(w *sim.World) {
 	w.OnDecision = func(name string) { c.reached["decision "+name] = true }
 }
 
-// step looks at what the agents have done since the last step: the effects that faults have hit, and after a settle the
-// objects that are wanted.
+// step updates the coverage after the step s. It records the writes that faults have hit since the last step and, after
+// a settle, the shapes of the desired objects.
 func (c *coverage) step(w *sim.World, s scenarios.Step) {
 	if w == nil {
 		return
@@ -48,11 +48,12 @@ func (c *coverage) step(w *sim.World, s scenarios.Step) {
 	}
 }
 
-// recordShapes notes the shapes of the wanted objects. It takes none of them from the Store, which would sort them.
+// recordShapes records the shape of each desired object in s. The filter always returns false, so that the Store does
+// not spend time on sorting the objects.
 func (c *coverage) recordShapes(s *datapath.Store) {
 	s.DesiredWhere(func(k datapath.Key) bool {
 		o := s.Wanted(k)
-		text := k.Name // it has the whole text of a rule, which takes long to print
+		text := k.Name // the key of an iptables rule already holds its whole text, which is slow to print
 		if k.Kind != datapath.KindIPTables {
 			text = o.String()
 		}
@@ -64,6 +65,7 @@ func (c *coverage) recordShapes(s *datapath.Store) {
 	})
 }
 
+// unitKinds returns the distinct kinds of the named units, sorted and joined with "+".
 func unitKinds(units []string) string {
 	var out []string
 	for _, u := range units {
@@ -76,14 +78,14 @@ func unitKinds(units []string) string {
 	return strings.Join(out, "+")
 }
 
-// shape returns the text of an object without names, numbers and addresses: objects that differ only in those have the
-// same shape. Ports and links are all of one shape each, as their texts are full of names.
+// shape returns the kind and text of o without device names, numbers and addresses, so that similar objects have the
+// same shape. For ports and links it returns only the kind, because their texts are full of names.
 func shape(o datapath.Object) string {
 	k := o.Kind()
 	if k == datapath.KindPort || k == datapath.KindLink {
 		return string(k)
 	}
-	text, _, _ := strings.Cut(o.String(), ",bucket=") // groups differ in how many they have
+	text, _, _ := strings.Cut(o.String(), ",bucket=") // groups differ in their number of buckets
 	if before, link, ok := strings.Cut(text, "dev "); ok {
 		_, after, _ := strings.Cut(link, " ")
 		text = before + "dev " + after
@@ -91,7 +93,7 @@ func shape(o datapath.Object) string {
 	return string(k) + " " + withoutNumbers(text)
 }
 
-// withoutNumbers puts N for every number and address of a text.
+// withoutNumbers replaces every number and address in text with "N".
 func withoutNumbers(text string) string {
 	const hex, letters = "0123456789abcdef", "ghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 	var b strings.Builder

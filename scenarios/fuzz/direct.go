@@ -5,8 +5,8 @@ import (
 	"math/rand/v2"
 )
 
-// addDSRConnections ends some scenarios with TCP connections by direct server return. Their Service gets endpoints on
-// other nodes, and then the node at which they enter forgets them.
+// addDSRConnections appends to some scenarios an episode with TCP connections that use direct server return (DSR). The
+// Service gains endpoints, and the entry node then loses its connection state. The connections must keep their backend.
 func (g *generator) addDSRConnections() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(dsrStream)<<32))
 	possible := g.brokenNode == "" && g.cfg.Profile != realProfile && g.cfg.Profile != SweepProfile && g.opts.ProxyAll &&
@@ -35,9 +35,9 @@ func (g *generator) addDSRConnections() {
 	}
 	g.add("settle")
 	if g.chance(50) {
-		g.add("ovs %s restart", entry) // the userspace datapath forgets
+		g.add("ovs %s restart", entry) // the userspace datapath loses its connection state
 	} else {
-		g.add("advance 6m") // both do
+		g.add("advance 6m") // the state expires on both datapaths
 	}
 	g.add("settle")
 	for i := range connections {

@@ -8,7 +8,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// domainPercent in 100 of the scenarios with ClusterNetworkPolicies have rules with domain names.
+// domainPercent is the percentage of scenarios with ClusterNetworkPolicies that get rules with domain names.
 const domainPercent = 75
 
 var (
@@ -19,20 +19,20 @@ var (
 	domainClients = []string{"names/a", "names/b"}
 )
 
-// These rules allow names, and deny the hosts that no name has allowed.
+// These policy rules allow *.example.com, and deny all other hosts on the nodes' network.
 const (
 	allowExampleRule = `{action: Accept, to: [{domainNames: ["*.example.com"]}]}`
 	denyHostsRule    = `{action: Deny, to: [{networks: [172.18.0.0/16, "fd00:18::/64"]}]}`
 )
 
-// allowPortRule returns a rule that allows a port of UDP and TCP everywhere.
+// allowPortRule returns a policy rule that allows UDP and TCP traffic to port at any address.
 func allowPortRule(port int) string {
 	return fmt.Sprintf(`{action: Accept, to: [{networks: [0.0.0.0/0, "::/0"]}], protocols: [`+
 		"{udp: {destinationPort: {number: %d}}}, {tcp: {destinationPort: {number: %[1]d}}}]}", port)
 }
 
-// addDomainSteps weaves lookups and probes by name into the other steps and their faults. Like observe, it is called when
-// those are all there.
+// addDomainSteps inserts policy rules with domain names, DNS lookups and probes by name between the existing steps and
+// faults of some scenarios. Like addObservation, it runs after all rounds have been generated.
 func (g *generator) addDomainSteps() {
 	g.reseed(domainStream)
 	// A small Pod CIDR has no room for more Pods.
@@ -52,7 +52,7 @@ func (g *generator) addDomainSteps() {
 		case isSettle && !started:
 			g.domainSetup()
 			started = true
-		case isSettle && g.chance(50): // here the agent has no excuse to lose an answer or a first packet
+		case isSettle && g.chance(50): // after a settle, the agent must not lose a DNS answer or a first packet
 			g.lines = append(g.lines, line)
 			g.domainTraffic()
 		case started && g.chance(12) && !followsSettle(g.lines):
@@ -69,8 +69,9 @@ func (g *generator) addDomainSteps() {
 	}
 }
 
-// domainLifetime follows one address from its first answer to its end. Among the other steps, a second name or a long
-// TTL nearly always hides what becomes of a single answer. It comes last, because it lets minutes pass.
+// domainLifetime probes one address from the first DNS answer until that answer has expired. Among the other steps, a
+// second name or a long TTL nearly always hides the expiry of a single answer. These steps come at the end because they
+// let minutes pass.
 func (g *generator) domainLifetime(settle lang.Line) {
 	const client, name = "names/last", "last.example.com"
 	node := g.anyNode()
@@ -96,7 +97,8 @@ func (g *generator) domainLifetime(settle lang.Line) {
 	g.lines = append(g.lines, settle)
 }
 
-// domainsOverTCP has the last client forge an answer, and then ask a resolver with two endpoints.
+// domainsOverTCP continues domainLifetime in half of the scenarios. The client forges a DNS answer, and then queries a
+// resolver with two endpoints over TCP.
 func (g *generator) domainsOverTCP(settle lang.Line) {
 	const client, name = "names/last", "tcp.example.com"
 	if !g.chance(50) {
@@ -117,7 +119,8 @@ func (g *generator) domainsOverTCP(settle lang.Line) {
 	g.lines = append(g.lines, settle)
 }
 
-// followsSettle reports whether only probes have come since a settle. The next probe is judged only if that stays so.
+// followsSettle reports whether lines end with a settle, followed only by probes. A probe is checked against the
+// reference model only in that position, so no other step should be inserted there.
 func followsSettle(lines []lang.Line) bool {
 	for _, line := range slices.Backward(lines) {
 		if _, probes := line.Step.(lang.Probe); !probes {
@@ -128,6 +131,8 @@ func followsSettle(lines []lang.Line) bool {
 	return false
 }
 
+// domainOptions adds the options for rules with domain names. It may lower the threshold domainAddresses, unless the
+// lines in others already set thresholds.
 func (g *generator) domainOptions(others []lang.Line) {
 	const resolvers = "kube-system/kube-dns,172.18.0.190,fd00:18::190"
 	g.add("option resolvers=%s minDomainTTL=%s", resolvers, pick(g, "1s", "20s", "60s"))
@@ -141,6 +146,7 @@ func (g *generator) domainOptions(others []lang.Line) {
 	}
 }
 
+// domainSetup adds the resolvers, the client Pods, the DNS records and the first policy with domain names.
 func (g *generator) domainSetup() {
 	host := func(name string, number int, more string) {
 		ips := g.inFamilies(fmt.Sprint("172.18.0.", number), fmt.Sprint("fd00:18::", number))
@@ -166,7 +172,8 @@ spec:
 	g.domainPolicy()
 }
 
-// domainClient creates a Pod that asks. Some have fixed addresses, which their later sandboxes get again.
+// domainClient creates a Pod that the policy with domain names selects. Half of these Pods have fixed addresses, which
+// their later sandboxes reuse.
 func (g *generator) domainClient(client string) {
 	node := g.anyNode()
 	if g.chance(50) {
@@ -180,7 +187,7 @@ func (g *generator) domainClient(client string) {
 		g.inFamilies(fmt.Sprintf("10.10.%d.%d", subnet, host), fmt.Sprintf("fd00:10:%d::%d", subnet, host)))
 }
 
-// inFamilies returns those of two addresses whose families the cluster has, with a comma between them.
+// inFamilies returns v4, v6, or both joined by a comma, depending on the cluster's IP families.
 func (g *generator) inFamilies(v4, v6 string) string {
 	if g.opts.IPv4() && g.opts.IPv6() {
 		return v4 + "," + v6
@@ -198,7 +205,8 @@ func (g *generator) domainRecord(name string) {
 	}
 }
 
-// claimResolverAddress has a Service take the address of the trusted external resolver, or give it back.
+// claimResolverAddress applies a Service whose externalIPs either claim the address of the trusted external resolver,
+// or are empty and so release it.
 func (g *generator) claimResolverAddress() {
 	addresses := pick(g, `172.18.0.190, "fd00:18::190"`, `172.18.0.190, "fd00:18::190"`, "")
 	g.apply("taken", fmt.Sprintf(`apiVersion: v1
@@ -211,7 +219,8 @@ spec:
 `, addresses))
 }
 
-// domainPolicy allows DNS and some names, and denies the rest of the nodes' network.
+// domainPolicy applies a policy that allows DNS and some random domain names, and denies the rest of the nodes'
+// network.
 func (g *generator) domainPolicy() {
 	rules := []string{allowPortRule(53)}
 	for range g.between(1, 3) {
@@ -235,6 +244,7 @@ spec:
 `, tier, priority, strings.Join(rules, ", ")))
 }
 
+// domainTraffic adds either a probe by domain name, or an optional lookup followed by probes of both external hosts.
 func (g *generator) domainTraffic() {
 	client := pick(g, domainClients...)
 	name := pick(g, domainNames...)
@@ -253,6 +263,7 @@ func (g *generator) domainTraffic() {
 	}
 }
 
+// domainChange makes one random change to the policy, a client Pod, the resolver's address or a DNS record.
 func (g *generator) domainChange() {
 	client := pick(g, domainClients...)
 	switch g.rng.IntN(6) {

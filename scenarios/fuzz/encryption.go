@@ -10,22 +10,24 @@ import (
 // encryptionStream decides whether tunnels are encrypted, and how that setting changes.
 const encryptionStream randomStream = 100
 
-// healedMarker stands in for the number of a line before which all faults have ended, until the lines are numbered.
+// healedMarker is a temporary Line.Number. It marks the point in each round at which all faults have ended, until
+// Generate numbers the lines.
 const healedMarker = -1
 
-// The networks of all Pods, with those from IPPools.
+// The CIDRs that cover all Pod addresses, including those from IPPools.
 const clusterCIDRs, clusterCIDRs6 = "10.10.0.0/16,10.50.0.0/16", "fd00:10::/32,fd00:50::/31"
 
-// nextEncryptionModes are the settings to which a running cluster may go from each one.
+// nextEncryptionModes maps each encryption mode to the modes that a running cluster may change to. A repeated mode is
+// picked more often.
 var nextEncryptionModes = map[string][]string{
 	"off": {"preferred"}, "preferred": {"required", "required", "off"}, "required": {"preferred"},
 }
 
-// addEncryption turns encryption on in some scenarios for the kernel's datapath. It only inserts steps, so a seed keeps all
-// the others.
+// addEncryption enables encryption in some scenarios that use the kernel datapath. It only inserts steps, so the seed's
+// other steps stay the same.
 //
-// Half of these scenarios also change the setting after each round. The next round's restarts and reboots then apply it
-// node by node, amid all faults, and the remaining agents restart when that round has healed.
+// Half of these scenarios also change the mode after each round. The next round's restarts and reboots then apply it
+// node by node, amid all faults, and the remaining agents restart when that round's faults have ended.
 func (g *generator) addEncryption() {
 	g.reseed(encryptionStream)
 	if g.cfg.Profile == SweepProfile || g.cfg.Profile == realProfile || g.opts.Traffic != "encap" || g.usesAntrea ||
@@ -51,7 +53,7 @@ func (g *generator) addEncryption() {
 				}
 			}
 			g.addSimOnly("settle within=15m")
-			if mode == "required" && hasExt { // in the name of a Pod of the second node, to a Pod of the first
+			if mode == "required" && hasExt { // spoof a packet from a Pod on the second node to a Pod on the first
 				g.addSimOnly("inject ext %s nw_proto=17", g.inFamily("nw_src=10.10.2.2 nw_dst=10.10.1.2",
 					"ipv6_src=fd00:10:2::2 ipv6_dst=fd00:10:1::2"))
 			}
@@ -96,13 +98,14 @@ func (g *generator) addEncryption() {
 	}
 }
 
-// addSimOnly adds a step that runs only in the simulator, as the option datapath does.
+// addSimOnly is like add, but the step runs only in the simulator, like the datapath option.
 func (g *generator) addSimOnly(format string, args ...any) {
 	g.add(format, args...)
 	g.lines[len(g.lines)-1].Only = []string{"sim"}
 }
 
-// routeToExt stands in for the default route that a simulated node lacks, and by which a packet for a Pod could leak.
+// routeToExt routes the Pod CIDRs on node to the external host. This replaces the default route that simulated nodes
+// lack, through which a packet for a Pod could leak.
 func (g *generator) routeToExt(node any) {
 	for cidr := range strings.SplitSeq(g.inFamily(clusterCIDRs, clusterCIDRs6), ",") {
 		g.addSimOnly("host %s : %s route replace %s via %s dev eth0 onlink", node, g.inFamily("ip", "ip -6"), cidr,
@@ -110,8 +113,8 @@ func (g *generator) routeToExt(node any) {
 	}
 }
 
-// unknownPod sends packets between a node and a Pod of another node, whose address it has not heard of. The
-// node may have lost its agent and one of its guards.
+// unknownPod sends packets between one node and a remote Pod whose address that node does not know yet, because its
+// IPPool watch is held. Sometimes the node's agent is also killed, and damageEncryption is applied.
 func (g *generator) unknownPod() {
 	order := g.rng.Perm(len(g.nodes))
 	near := g.nodes[order[0]]
@@ -152,13 +155,13 @@ spec: {nodeName: %s, containers: [{name: c, image: c}]}
 	g.addSimOnly("pod-delete default/far")
 }
 
-// damageEncryption makes one change by hand to what keeps a node's packets encrypted. No single change may let a packet
-// in or out unencrypted.
+// damageEncryption manually removes one of the safeguards that keep a node's traffic encrypted: a routing rule, the
+// iptables rules or the tunnel port. No single removal may let a packet in or out unencrypted.
 func (g *generator) damageEncryption(node string) {
 	ip := g.inFamily("ip", "ip -6")
 	iptables := g.inFamily("iptables", "ip6tables")
 	flush := []string{iptables + " -t mangle -F"}
-	if !g.dirty { // such a node drops everything without its own rules
+	if !g.dirty { // a dirty node drops everything without its filter rules
 		flush = append(flush, iptables+" -t filter -F")
 	}
 	for _, command := range pick(g,

@@ -7,11 +7,11 @@ import (
 )
 
 // An episode is a sequence of steps that single random steps would hardly ever form. It runs after the faults of a
-// round have ended, beside whatever objects the round has left, and deletes what it has created. Its probes have no
-// expectations, because those objects may change the result: scenarios/check judges them.
+// round have ended, alongside the objects that the round has left, and deletes the objects that it creates. Its probes
+// have no expectations, because the round's objects may change the result; the reference model checks them instead.
 type episode struct {
 	weight   int
-	possible func(*generator) bool // nil: always
+	possible func(*generator) bool // reports whether the episode can run; nil means always
 	run      func(*generator)
 }
 
@@ -34,12 +34,13 @@ var episodes = []episode{
 		(*generator).deleteWhileAgentDown},
 }
 
+// mayFailWrites reports whether the scenario injects write faults and has no permanently broken node.
 func (g *generator) mayFailWrites() bool { return g.weights[topicEffects] > 0 && g.brokenNode == "" }
 
-// episodeNamespace is the namespace of an episode's ordinary objects. No other step touches it.
+// episodeNamespace is the namespace for the objects of episodes. The random actions never touch it.
 const episodeNamespace = "stage"
 
-// addEpisode adds one after most rounds.
+// addEpisode adds a randomly chosen episode after 70% of the rounds.
 func (g *generator) addEpisode() {
 	g.reseed(episodeStream)
 	if g.cfg.Profile == realProfile || g.chance(30) {
@@ -56,13 +57,13 @@ func (g *generator) addEpisode() {
 	g.endEpisode()
 }
 
-// endEpisode deletes what an episode has created.
+// endEpisode adds the cleanup steps of the current episode in reverse order, followed by a settle if there were any.
 func (g *generator) endEpisode() {
 	for _, step := range slices.Backward(g.cleanupSteps) {
 		g.add("%s", step)
 	}
 	if len(g.cleanupSteps) > 0 {
-		g.add("settle") // a CNI DEL of the scenario is not retried if a fault hits it
+		g.add("settle") // let the cleanup finish, because a "cni del" step is not retried if a later fault hits it
 	}
 	g.cleanupSteps = nil
 }
@@ -75,18 +76,18 @@ func (g *generator) useNamespace(name string) {
 	}
 }
 
-// addCleanup has a step added at the end of the episode.
+// addCleanup registers a step for endEpisode to add.
 func (g *generator) addCleanup(format string, args ...any) {
 	g.cleanupSteps = append(g.cleanupSteps, fmt.Sprintf(format, args...))
 }
 
-// newPodKey returns a name that no Pod has had.
+// newPodKey returns a NAMESPACE/NAME that no Pod has had. It increments g.counter.
 func (g *generator) newPodKey(namespace string) string {
 	g.counter++
 	return fmt.Sprintf("%s/x%d", namespace, g.counter)
 }
 
-// tempPod creates a Pod until the end of the episode, and returns its name.
+// tempPod creates a Pod that is deleted at the end of the episode, and returns its NAMESPACE/NAME.
 func (g *generator) tempPod(namespace, node, options string) string {
 	key := g.newPodKey(namespace)
 	g.add("pod %s node=%s %s", key, node, options)
@@ -94,8 +95,8 @@ func (g *generator) tempPod(namespace, node, options string) string {
 	return key
 }
 
-// tempObject creates an object until the end of the episode. The key is NS/NAME or NAME, metadata are further fields
-// of the metadata, and rest is what follows them.
+// tempObject creates an object that is deleted at the end of the episode. key is NAMESPACE/NAME or NAME, metadata holds
+// additional metadata fields, and rest is the YAML that follows the metadata.
 func (g *generator) tempObject(kind, key, metadata, rest string) {
 	versions := map[string]string{
 		"Service": "v1", "Pod": "v1", "NetworkPolicy": "networking.k8s.io/v1", "Egress": "crd.antrea.io/v1beta1",
@@ -111,7 +112,7 @@ func (g *generator) tempObject(kind, key, metadata, rest string) {
 	g.addCleanup("delete %s %s", strings.ToLower(kind), key)
 }
 
-// inFamily returns the address of the cluster's first family.
+// inFamily returns v4 if the cluster has IPv4, and otherwise v6.
 func (g *generator) inFamily(v4, v6 string) string {
 	if g.opts.IPv4() {
 		return v4
@@ -119,8 +120,9 @@ func (g *generator) inFamily(v4, v6 string) string {
 	return v6
 }
 
-// endpointsComeAndGo has clients keep their UDP exchanges, or come back under session affinity, while endpoints leave
-// one node and appear on another. Some exchanges have a fragmented datagram in between.
+// endpointsComeAndGo probes a Service before and after new endpoints appear and some old ones become unready. The
+// clients reuse their UDP source ports, and the Service may have session affinity. Sometimes fragmented datagrams are
+// sent in between.
 func (g *generator) endpointsComeAndGo() {
 	home := g.anyNode()
 	entry := g.anyNode()
@@ -162,7 +164,8 @@ status: {loadBalancer: {ingress: [{ip: %q}]}}`, pick(g, "None", "ClientIP"), g.i
 	probeAll()
 }
 
-// hostPort has clients on the same node and elsewhere dial a Pod's host port.
+// hostPort probes a Pod's host port from clients on the same node and elsewhere, behind a NetworkPolicy if the scenario
+// uses policies.
 func (g *generator) hostPort() {
 	n := g.anyNode()
 	key := g.newPodKey(episodeNamespace)
@@ -175,18 +178,20 @@ func (g *generator) hostPort() {
 	}
 	g.add("settle")
 	for _, from := range clients {
-		// All clients begin with the same port, and conntrack may still lead that to an earlier Pod with the host port.
+		// Set the source port explicitly. By default all clients start with the same port, which an old conntrack entry
+		// may still map to an earlier Pod with this host port.
 		g.add("probe %s -> node/%s:4318/%s sport=%d%s", from, n, pick(g, "tcp", "udp"), 20000+len(g.lines), g.familyOption())
 	}
 }
 
-// hostPortContainers returns the containers of a Pod that has a host port for TCP and UDP.
+// hostPortContainers returns the YAML list of containers for a Pod that exposes the given host port for TCP and UDP.
 func hostPortContainers(port int) string {
 	return fmt.Sprintf("[{name: c, image: c, ports: [{containerPort: 8080, hostPort: %d}, "+
 		"{containerPort: 8080, hostPort: %[1]d, protocol: UDP}]}]", port)
 }
 
-// familyOption returns the option of a probe that picks one of the cluster's families.
+// familyOption returns a probe option that selects a random IP family in a dual-stack cluster, and "" in other
+// clusters.
 func (g *generator) familyOption() string {
 	if g.opts.IP == "dual" {
 		return pick(g, " family=v4", " family=v6")
@@ -194,7 +199,8 @@ func (g *generator) familyOption() string {
 	return ""
 }
 
-// denyNodes has a Pod dial nodes at all their addresses while a ClusterNetworkPolicy denies some of them.
+// denyNodes probes the gateway address or the node address of every node from a Pod, while a ClusterNetworkPolicy
+// denies traffic to some or all nodes.
 func (g *generator) denyNodes() {
 	client := g.tempPod(episodeNamespace, g.anyNode(), "")
 	g.tempObject("ClusterNetworkPolicy", "no-nodes", "", fmt.Sprintf(`spec:

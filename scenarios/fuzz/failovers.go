@@ -5,14 +5,16 @@ import (
 	"slices"
 )
 
-// profileAllows reports whether the profile allows a topic at all.
+// profileAllows reports whether the profile enables topic t, whatever weight this seed gives it. Rare episodes use this
+// instead of the seed's weights, which would make them rarer still.
 func (g *generator) profileAllows(t topic) bool {
 	weight, limited := profiles[g.cfg.Profile][t]
 	return !limited || weight > 0
 }
 
-// addFailovers ends some scenarios with an Egress IP whose holder fails while every node has a Pod that uses it. The
-// faults aim at what the other nodes remember: the holder's MAC address, and its membership.
+// addFailovers appends to some scenarios two failures of the node that holds an Egress IP, while every node has a Pod
+// that uses the Egress. The failures target the state that other nodes cache: the holder's MAC address and its
+// membership.
 func (g *generator) addFailovers() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(failoverStream)<<32))
 	faults := []topic{topicEgress, topicOVS, topicPower, topicNetwork, topicWatches}
@@ -36,14 +38,15 @@ func (g *generator) addFailovers() {
 	g.endEpisode()
 }
 
-// failoverEpisode is such an episode. The first node of order is the one that fails.
+// failoverEpisode generates the failures for addFailovers. order lists the nodes in random order, and the first one
+// fails.
 type failoverEpisode struct {
 	*generator
 	order     []string
-	podByNode map[string]string // by node
+	podByNode map[string]string // the client Pod of each node
 }
 
-// moveTo cordons all nodes but one, which then gets the address.
+// moveTo moves the Egress IP to holder by cordoning all other nodes.
 func (f failoverEpisode) moveTo(holder string) {
 	f.add(`patch node %s {"spec":{"unschedulable":null}}`, holder)
 	for _, n := range f.nodes {
@@ -61,7 +64,8 @@ func (f failoverEpisode) probeAll() {
 	}
 }
 
-// agentDies leaves the address on the holder's kernel, after the other kernels have forgotten its MAC address.
+// agentDies makes the holder fail silently, so that the Egress IP stays configured in its kernel. It first waits until
+// the other nodes' neighbour entries for the address have expired.
 func (f failoverEpisode) agentDies() {
 	f.moveTo(f.order[0])
 	f.add("advance %s", gossipTime)
@@ -72,7 +76,9 @@ func (f failoverEpisode) agentDies() {
 	f.add("advance %s", gossipTime)
 }
 
-// holderIsCutOff has the next holder repeat a recent announcement, while the status names the former holder.
+// holderIsCutOff moves the Egress IP across all nodes, and then partitions the last holder and the API server from the
+// rest. The next holder must announce an address that it announced recently, while the status still names the former
+// holder.
 func (f failoverEpisode) holderIsCutOff() {
 	for _, n := range slices.Backward(f.order) {
 		f.moveTo(n)
@@ -84,7 +90,8 @@ func (f failoverEpisode) holderIsCutOff() {
 	f.add("advance %s", gossipTime)
 }
 
-// nodeMissesMove has a node send to the former holder for a while, which relays its packets.
+// nodeMissesMove pauses the agent of a client's node while the Egress IP moves. That node keeps sending to the former
+// holder, which relays the packets.
 func (f failoverEpisode) nodeMissesMove() {
 	former := f.order[0]
 	holder := f.order[1]
@@ -100,7 +107,7 @@ func (f failoverEpisode) nodeMissesMove() {
 	f.add("stream-stop relayed")
 }
 
-// switchReturns has the holder's switch stay down until the other nodes have given the node up.
+// switchReturns stops OVS on the holder until the other nodes consider the holder dead, and then starts OVS again.
 func (f failoverEpisode) switchReturns() {
 	f.moveTo(f.order[0])
 	f.add("ovs %s kill", f.order[0])

@@ -6,21 +6,22 @@ import (
 	"slices"
 )
 
-// faultState records the faults that the scenario has caused so far, so that heal can end them.
+// faultState records the faults that the scenario has injected so far, so that heal can end them.
 type faultState struct {
 	poweredOff, ovsDown, silentlyDown map[string]bool
-	agentFaults                       map[string]string // by node, or "controller": stop, kill or pause
+	agentFaults                       map[string]string // by node, or "controller": the operation stop, kill or pause
 	watchFaults, writeFaults          map[string]bool
-	agentMayDie                       map[string]bool // nodes on which effects that are still to come end the agent
+	agentMayDie                       map[string]bool // nodes with a pending write fault that kills the agent
 	clockSkewed                       map[string]bool
 	partitioned                       bool
-	lossyLinks                        map[string]bool // "A B"
-	changedManually                   bool            // somebody has typed something on a node
-	failuresByNode                    map[string]int  // by node: how many effects fail before the next settle
+	lossyLinks                        map[string]bool // keys are "A B", the two ends of a link
+	changedManually                   bool            // a command was run by hand on some node
+	failuresByNode                    map[string]int  // how many writes are set to fail before the next settle
 }
 
-// maxFailures is how many effects of one node may fail between two settles. They may all hit one object, whose back-off
-// doubles from 5 s to 300 s: after seven failures it is tried again within 10 min 15 s, before the settle gives up.
+// maxFailures is how many writes of one node may fail between two settles. They may all hit one object, whose backoff
+// doubles from 5 s to 300 s. After seven failures, the object is retried within 10 min 15 s, before the settle times
+// out.
 const maxFailures = 7
 
 func (b *faultState) reset() {
@@ -45,7 +46,8 @@ var faultActions = []action{
 	{topicManualChanges, 0.5, faultStream, nil, (*generator).manualChange},
 }
 
-// agentFault stops, kills, pauses or starts an agent, as its state allows.
+// agentFault stops, kills, pauses, resumes, starts or restarts the agent of node n, depending on its current state. n
+// may also be "controller".
 func (g *generator) agentFault(n string) {
 	op := ""
 	switch g.agentFaults[n] {
@@ -66,8 +68,10 @@ func (g *generator) agentFault(n string) {
 	}
 }
 
-// chooseAntrea decides whether nodes are taken over from Antrea's agent. That loses up to a second of traffic. Antrea
-// does not work on dirty nodes, its routes to other nodes stay, and its own interfaces and pools are not taken over.
+// chooseAntrea decides whether the scenario takes nodes over from Antrea's agent. A takeover loses up to a second of
+// traffic, so it needs a scenario with disruptive faults. It also needs clean nodes, encap mode and no custom CNI
+// networks: Antrea does not work on dirty nodes, its routes to other nodes stay, and its own interfaces and pools are
+// not taken over.
 func (g *generator) chooseAntrea() {
 	saved := g.rng
 	defer func() { g.rng = saved }()
@@ -76,7 +80,8 @@ func (g *generator) chooseAntrea() {
 		g.chance(25)
 }
 
-// addAntreaTakeover has Antrea's agent have run on a node until now. Ours starts as one that was stopped.
+// addAntreaTakeover may give a random node the state that Antrea's agent would have left, if the scenario uses Antrea.
+// Towtank's agent on that node then counts as killed, so a later step starts it.
 func (g *generator) addAntreaTakeover() {
 	if !g.usesAntrea {
 		return
@@ -99,7 +104,8 @@ func (g *generator) ovsFault() {
 	g.add("ovs %s %s", n, op)
 }
 
-// powerFault turns a node off or on, or makes it die silently.
+// powerFault boots a random node if it is down, sometimes with a new address. Otherwise it powers the node off or makes
+// it fail silently.
 func (g *generator) powerFault() {
 	n := g.anyNode()
 	switch {
@@ -120,7 +126,8 @@ func (g *generator) powerFault() {
 	}
 }
 
-// newAddress returns another address for a node that boots: one that no node has, nor had at the start.
+// newAddress picks and records a new IPv4 address for the booting node n. No other node has this address, and no node
+// had it at the start.
 func (g *generator) newAddress(n string) string {
 	for {
 		ip := fmt.Sprintf("172.18.0.%d", g.between(30, 49))
@@ -138,19 +145,21 @@ func (g *generator) newAddress(n string) string {
 	}
 }
 
+// recordNodeUp updates the fault state after a node-up step for node n.
 func (g *generator) recordNodeUp(n string) {
-	// After a silent death, an agent may have been started and paused. Only a boot replaces it.
+	// After a silent failure, an agent may have been started and paused. Only a boot replaces that agent.
 	paused := !g.poweredOff[n] && g.agentFaults[n] == "pause"
 	if g.poweredOff[n] {
-		delete(g.ovsDown, n) // a boot starts Open vSwitch, too; after a silent death only the agent is started
+		delete(g.ovsDown, n) // a boot also starts OVS; after a silent failure only the agent is started
 	}
 	delete(g.poweredOff, n)
 	delete(g.silentlyDown, n)
-	if !g.agentMayDie[n] && !paused { // else the new agent may be killed, too, and heal has to start it
+	if !g.agentMayDie[n] && !paused { // otherwise heal must still start or resume the agent
 		delete(g.agentFaults, n)
 	}
 }
 
+// partitionFault heals the current partition, or partitions a random node if there is none.
 func (g *generator) partitionFault() {
 	if g.partitioned {
 		g.add("heal")
@@ -158,7 +167,8 @@ func (g *generator) partitionFault() {
 		return
 	}
 	n := g.anyNode()
-	// Alone, or together with the API or the host outside.
+	// Cut the node off from everything, from the API server or from the external host. The API server or the external
+	// host may also stay on the node's side.
 	g.add("partition %s%s", n, pick(g, " | *", " | *", " | *", " | api", " | ext", ",api | *", ",ext | *"))
 	g.partitioned = true
 }
@@ -176,9 +186,11 @@ func (g *generator) lossFault() {
 	g.lossyLinks[a+" "+b] = true
 }
 
-// watchedKinds are the kinds that agents and the controller watch, as the language names them.
+// watchedKinds are the kinds that agents and the controller watch, as the scenario language spells them.
 var watchedKinds = []string{"service", "endpointslice", "pod", "node", "namespace", "egress", "externalippool", "ippool"}
 
+// watchFault holds, closes or delays watches of a random node. If that node already has a watch fault, it releases some
+// or all of the events instead.
 func (g *generator) watchFault() {
 	n := g.anyNode()
 	if g.watchFaults[n] {
@@ -202,7 +214,7 @@ func (g *generator) watchFault() {
 var effectNames = []string{"switch", "switch", "switch", "ports", "meters", "flush", "iptables", "ipset", "route",
 	"address", "link", "ipam", "api-status", "api-get", "announce", "any"}
 
-// writeFault makes effects of a node fail that are still to come.
+// writeFault makes upcoming writes of a random agent, or of the controller, fail in a random way.
 func (g *generator) writeFault() {
 	n := g.anyNode()
 	if g.chance(8) {
@@ -234,7 +246,8 @@ func (g *generator) writeFault() {
 		if g.agentFaults[n] == "pause" {
 			g.add("agent %s resume", n)
 		}
-		g.agentMayDie[n], g.agentFaults[n] = true, "kill" // the fault may never hit, but to start an agent that runs does no harm
+		// the fault may never hit, but starting a running agent does no harm
+		g.agentMayDie[n], g.agentFaults[n] = true, "kill"
 	}
 }
 
@@ -244,7 +257,7 @@ func (g *generator) clockFault() {
 	g.clockSkewed[n] = true
 }
 
-// manualChange has somebody type a harmful command on a node.
+// manualChange runs a harmful OVS or iptables command on a random node, as an administrator might.
 func (g *generator) manualChange() {
 	n := g.anyNode()
 	if g.poweredOff[n] || g.ovsDown[n] {
@@ -258,7 +271,7 @@ func (g *generator) manualChange() {
 	g.changedManually = true
 }
 
-// heal ends all faults.
+// heal adds the steps that end all faults in faultState, and resets that state.
 func (g *generator) heal() {
 	if g.partitioned {
 		g.add("heal")

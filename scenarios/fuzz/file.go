@@ -7,8 +7,9 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Text returns a failing scenario as a file. Comments above its steps say what fails, at which step, and with which
-// seed. If the scenario was generated, origin is the seed that it came from and args are the options; else origin is 0.
+// Text formats the failing scenario f as a file. Header comments record the finding, the step that failed and the seed
+// to run with. For a generated scenario, origin and args are the seed and flags that generated it; otherwise origin is
+// 0.
 func Text(f *lang.File, seed uint64, found *Finding, origin uint64, args string) []byte {
 	c := *f
 	comment := func(format string, a ...any) lang.Line {
@@ -27,6 +28,7 @@ func Text(f *lang.File, seed uint64, found *Finding, origin uint64, args string)
 	return c.Format()
 }
 
+// stepAt describes the step at the given line number of f. Failures after the last step belong to the end of the file.
 func stepAt(f *lang.File, line int) string {
 	for i := range f.Lines {
 		if f.Lines[i].Number == line && f.Lines[i].Step != nil {
@@ -39,5 +41,5 @@ func stepAt(f *lang.File, line int) string {
 	return "the end of the file"
 }
 
-// SeedOf returns the seed that a comment in a file names, see Text; false if there is no such comment.
+// SeedOf returns the seed from the "# seed=N" comment that Text writes. ok is false if f has no such comment.
 func SeedOf(f *lang.File) (seed uint64, ok bool, err error) { return f.Seed() }

@@ -10,24 +10,26 @@ import (
 
 // Finding is a failure that a run has found.
 type Finding struct {
-	// What has failed: an invariant, an expectation, a settle, a panic, or the model itself.
+	// What names the check that failed: an invariant, an expectation, a settle, a panic, or the model itself.
 	What string `json:"what"`
-	// About is the text of the failure without names and numbers: different failures of the same What differ in it.
+	// About is the failure text with placeholders for names and numbers. It distinguishes failures that have the same
+	// What.
 	About  string `json:"about"`
 	Node   string `json:"node,omitempty"`
 	Line   int    `json:"line"`
 	Detail string `json:"detail"`
-	// Want is, for a probe, what the reference model expects of it, as a scenario writes it.
+	// Want is, for a probe, the reference model's expectation in the syntax of scenarios.
 	Want string `json:"want,omitempty"`
 }
 
-// Same reports whether two findings are of one sort: apart from names and numbers, the same fails.
+// Same reports whether f and o are the same failure apart from names and numbers, that is, whether their keys are
+// equal.
 func (f *Finding) Same(o *Finding) bool { return f.Key() == o.Key() }
 
-// Key returns the sort of a finding.
+// Key returns the string by which findings are grouped. It consists of What and About.
 func (f *Finding) Key() string { return f.What + ": " + f.About }
 
-// String is the finding in one line.
+// String returns a one-line summary of the finding.
 func (f *Finding) String() string {
 	first, _, more := strings.Cut(f.Detail, "\n")
 	if more {
@@ -39,7 +41,7 @@ func (f *Finding) String() string {
 	return f.What + ": " + first
 }
 
-// stepFinding makes a finding of a step that has failed.
+// stepFinding converts a failed step to a Finding.
 func stepFinding(s scenarios.Step) Finding {
 	word, _, _ := strings.Cut(s.Text, " ")
 	f := Finding{What: "expectation of " + word, About: normalizeDetail(s.Detail), Line: s.Line,
@@ -55,7 +57,7 @@ func stepFinding(s scenarios.Step) Finding {
 	return f
 }
 
-// maxAboutBytes is the most bytes that Finding.About has.
+// maxAboutBytes is the length at which normalizeDetail truncates its result.
 const maxAboutBytes = 160
 
 var (
@@ -71,12 +73,13 @@ var (
 	numberPattern = regexp.MustCompile(`\d+`)
 )
 
-// normalizeDetail returns the first line of a text with placeholders for names, addresses and numbers, and, if a list of objects
-// follows, the kind of the first one. Findings of one sort have the same class.
+// normalizeDetail reduces a failure text to a form that is equal for failures of the same kind. It keeps the first line
+// and replaces names, addresses and numbers with placeholders. If later lines list objects, it appends the kind of the
+// first object.
 func normalizeDetail(detail string) string {
 	lines := strings.Split(strings.TrimSpace(detail), "\n")
 	text := lines[0]
-	// Which connection and rule it is changes with every step that is left out.
+	// Keep only the reason. The connection and the rule in the text change whenever shrinking removes a step.
 	if _, reason, ok := strings.Cut(text, ", though "); ok {
 		text, _, _ = strings.Cut(reason, ":")
 	}

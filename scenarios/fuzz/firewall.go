@@ -6,8 +6,9 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// addHostFirewall ends some scenarios that have hostRulesFirst with a node whose owner blocks the external host, before a
-// final rule that rejects everything else.
+// addHostFirewall appends an episode to some scenarios that set hostRulesFirst. An administrator adds iptables rules
+// that block the external host and then reject all other forwarded traffic. The agent restarts, and a Pod probes that
+// host.
 func (g *generator) addHostFirewall() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(firewallStream)<<32))
 	file := lang.File{Lines: g.lines}

@@ -14,7 +14,7 @@ import (
 	"towtank/sim"
 )
 
-// smallConfig is a configuration whose seeds take little time.
+// smallConfig returns a configuration whose seeds run quickly.
 func smallConfig(profile string) fuzz.Config {
 	return fuzz.Config{Steps: 60, Nodes: 3, Profile: profile}
 }

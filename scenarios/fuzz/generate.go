@@ -1,19 +1,24 @@
-// Package fuzz generates random scenarios from seeds, runs them, and shrinks those that fail to a few lines.
+// Package fuzz generates random scenarios from seeds, runs them, and shrinks those that fail to a few lines. Start
+// reading at Generate, Do and Shrink.
 //
-//	config.go, profile.go   which steps are generated, and how often
-//	generate.go             seed → scenario: phases, steps
-//	objects.go, pods.go, policies.go, faults.go, traffic.go   the steps of one topic each
-//	episodes.go, races.go, hostile.go, contention.go, lasting.go   sequences of steps that aim at one kind of bug
-//	encryption.go, rollout.go   WireGuard between the nodes, and its rollout
-//	domains.go, resolvers.go   rules with domain names, and incidents around their lookups
-//	ordinary.go             firewalls, filters and devices that are common on nodes
-//	failovers.go, chains.go   holders that fail, and Services that lead to the outside or to each other
-//	lifecycle.go            nodes that come, go and change, and a restore of the API server
-//	thresholds.go, sweep.go  lower thresholds for the agent, and its death at each write
-//	run.go, finding.go      a run, and what it has found
-//	shrink.go, simplify.go  the smallest scenario that fails in the same way
-//	campaign.go, result.go  many seeds, and their summary
-//	coverage.go             what runs have reached
+//	config.go, profile.go      which steps are generated, and how often
+//	generate.go                from a seed to a scenario: setup and rounds
+//	objects.go, pods.go, policies.go, networks.go, faults.go, traffic.go
+//	                           the steps of one topic each
+//	episodes.go, races.go, hostile.go, contention.go, deployment.go, permanentfault.go
+//	                           sequences of steps that target one kind of bug
+//	encryption.go, rollout.go  WireGuard between the nodes, and its rollout
+//	domains.go, resolvers.go   policy rules with domain names, and faults during DNS lookups
+//	hostsetup.go, firewall.go  firewalls, sysctls and devices that are common on nodes
+//	moves.go, failovers.go, ownership.go
+//	                           Egress IPs that move between nodes, or must not move
+//	chains.go, dsr.go          Services whose endpoint is external or another Service; direct server return
+//	lifecycle.go               nodes that join, leave and change, and a restore of the API server
+//	thresholds.go, sweep.go    lowering the agent's thresholds, and killing the agent at each write
+//	run.go, finding.go         running a scenario, and the failures that a run finds
+//	shrink.go, simplify.go     finding the smallest scenario that fails in the same way
+//	campaign.go, result.go     running many seeds, and summarizing the results
+//	coverage.go                the decisions, object shapes and faults that runs have covered
 package fuzz
 
 import (
@@ -26,8 +31,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// randomStream is a source of random numbers. Each is independent: if a change makes one of them yield more numbers, the
-// others stay as they are.
+// randomStream identifies an independent sequence of random numbers. If a change to the generator consumes more numbers
+// from one stream, the other streams are not affected.
 type randomStream uint64
 
 const (
@@ -38,7 +43,7 @@ const (
 	trafficStream
 	poolStream          // addresses of Pods from an IPPool
 	networkStream       // network configurations
-	antreaStream        // nodes that Antrea's agent has left
+	antreaStream        // takeovers of nodes from Antrea's agent
 	manyEgressIPsStream // hundreds of Egress IPs
 	policyStream        // whether there are policies, and the first ones
 	thresholdStream
@@ -46,7 +51,7 @@ const (
 	permanentFaultStream // a fault that never ends
 	observeStream        // whether the nodes record allowed connections
 	domainStream
-	moveStream // where Egress IPs go, and for which destinations
+	moveStream // where Egress IPs move, and which destinations an Egress has
 	hostSetupStream
 	failoverStream
 	chainStream
@@ -56,7 +61,7 @@ const (
 	dsrStream
 )
 
-// generator makes one scenario.
+// generator builds one scenario.
 type generator struct {
 	cfg     Config
 	seed    uint64
@@ -64,7 +69,7 @@ type generator struct {
 	lines   []lang.Line
 	files   []lang.Manifest
 	weights map[topic]float64
-	rng     *rand.Rand // for the present step, see begin
+	rng     *rand.Rand // the random source of the current step; see reseed
 	// fewClusterIPs is set if the Service CIDRs are so small that every address may be taken.
 	fewClusterIPs bool
 	clusterState
@@ -93,7 +98,8 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	g.addObservation()
 	g.addEgressMoves()
 	g.addPlacementOptions()
-	// This is late: the number of lines goes into every draw, and a seed has the same steps on both datapaths.
+	// The datapath option is inserted this late because reseed depends on the number of lines, and a seed must have the
+	// same steps on both datapaths.
 	if cfg.Datapath == lang.Kernel || (cfg.Datapath == "" && seed%2 == 0) {
 		option := lang.Option{Settings: []lang.Setting{{Key: "datapath", Value: lang.Kernel}}}
 		g.addEncryption()
@@ -123,8 +129,9 @@ func Generate(seed uint64, cfg Config) (*lang.File, error) {
 	return f, nil
 }
 
-// reseed starts a stream of random numbers anew, from the seed and the number of the step. So a change to how one step
-// is generated does not change the steps after it.
+// reseed replaces g.rng with a source derived from the seed, the stream s and the current number of lines. A step that
+// consumes more or fewer random numbers therefore does not change later steps. setupStream ignores the variation bits
+// of the seed.
 func (g *generator) reseed(s randomStream) {
 	seed := g.seed
 	if s == setupStream {
@@ -133,8 +140,8 @@ func (g *generator) reseed(s randomStream) {
 	g.rng = rand.New(rand.NewPCG(seed, uint64(s)<<32+uint64(len(g.lines))))
 }
 
-// variationShift is the bit of a seed at which the number of its variation begins. All variations of a seed have the
-// same cluster and the same weights of topics, and differ in the steps that follow.
+// variationShift is the position of the variation number in a seed: the upper 32 bits. All variations of a seed have
+// the same cluster and the same topic weights, and differ in the steps that follow.
 const variationShift = 32
 
 // Variation returns the n-th variation of a seed; 0 is the seed itself.
@@ -142,7 +149,7 @@ func Variation(seed uint64, n uint32) uint64 {
 	return seed%(1<<variationShift) | uint64(n)<<variationShift
 }
 
-// add appends a step, given as text.
+// add formats a step, parses it and appends it to the scenario. The first parse error is kept in g.err.
 func (g *generator) add(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	step, err := lang.ParseStep(text)
@@ -155,8 +162,8 @@ func (g *generator) add(format string, args ...any) {
 	g.lines = append(g.lines, lang.Line{Step: step})
 }
 
-// forRealNodes returns a step in a form that real nodes can do: they cannot run single events, and real time has to
-// pass.
+// forRealNodes adapts a step for real nodes, which cannot run single events and wait in real time. A "step" becomes an
+// "advance" of 200 ms, and an "advance" is limited to 200 ms.
 func forRealNodes(s lang.Step) lang.Step {
 	const moment = 200 * time.Millisecond
 	switch s := s.(type) {
@@ -168,29 +175,31 @@ func forRealNodes(s lang.Step) lang.Step {
 	return s
 }
 
-// apply appends a step that applies a manifest, under a name that no other manifest has.
+// apply adds yaml to the scenario as a manifest file, and appends a step that applies it. The file name is name plus a
+// unique number.
 func (g *generator) apply(name, yaml string) {
 	file := fmt.Sprintf("%s-%d.yaml", name, len(g.files)+1)
 	g.files = append(g.files, lang.Manifest{Name: file, Data: []byte(yaml)})
 	g.add("apply %s", file)
 }
 
-// chance returns true in p of 100 cases.
+// chance returns true with a probability of p percent.
 func (g *generator) chance(p int) bool { return g.rng.IntN(100) < p }
 
-// between returns a number from a to b.
+// between returns a random number from a to b, inclusive.
 func (g *generator) between(a, b int) int { return a + g.rng.IntN(b-a+1) }
 
+// pick returns a random element of list. Repeat an element to make it more likely.
 func pick[T any](g *generator, list ...T) T { return list[g.rng.IntN(len(list))] }
 
-// How many steps a safety phase has.
+// The bounds of the number of steps in a safety phase.
 const (
 	minPhaseSteps = 15
 	maxPhaseSteps = 60
 )
 
-// safetyPhase adds steps of all topics, with faults among them. Meanwhile invariants are checked that hold at every
-// moment.
+// safetyPhase adds the first half of a round: random steps of all topics, mixed with faults. During this phase, only
+// the invariants that must hold at every moment are checked.
 func (g *generator) safetyPhase() {
 	g.reseed(planStream)
 	n := min(g.between(minPhaseSteps, maxPhaseSteps), max(g.cfg.Steps-len(g.lines), 1))
@@ -204,12 +213,13 @@ func (g *generator) safetyPhase() {
 		g.reseed(a.stream)
 		a.run(g)
 		if len(g.lines) == before {
-			g.add("step 1") // the action has found nothing to do
+			g.add("step 1") // the action added no step
 		}
 	}
 }
 
-// chooseAction picks an action among those that are possible now, by their weights.
+// chooseAction picks one of the currently possible actions at random, weighted by the action's weight times the weight
+// of its topic.
 func (g *generator) chooseAction() *action {
 	var total float64
 	weight := func(a *action) float64 {
@@ -233,10 +243,11 @@ func (g *generator) chooseAction() *action {
 	return &actions[0]
 }
 
-// gossipTime is how long the membership takes at most to notice everything, with the default options.
+// gossipTime is the longest that gossip takes to detect any membership change, with the default options.
 const gossipTime = "90s"
 
-// livenessPhase lets the cluster settle, after all faults have ended, and then probes it: now everything must work.
+// livenessPhase adds the second half of a round, after the faults have ended. It lets the cluster settle and then sends
+// probes, which must now all behave correctly.
 func (g *generator) livenessPhase() {
 	g.setCanariesReady(true)
 	g.add("advance %s", gossipTime)
@@ -253,7 +264,8 @@ func (g *generator) livenessPhase() {
 	g.checkNewPodStarts()
 }
 
-// settle adds a settle that is long enough for objects that were refused several times to be tried again.
+// settle adds a settle step. If the scenario injects write faults, the step gets a timeout that covers the backoff of
+// objects that failed several times.
 func (g *generator) settle() {
 	if g.weights[topicEffects] > 0 {
 		g.add("settle within=15m") // see maxFailures
@@ -319,7 +331,8 @@ func (g *generator) setup() {
 	g.add("settle")
 }
 
-// addShopNamespace adds the namespace shop, whose Pods may get their addresses from an IPPool: sometimes fewer than there are Pods.
+// addShopNamespace adds the namespace "shop". In some scenarios its Pods get their addresses from IPPools, which may
+// have fewer addresses than there are Pods.
 func (g *generator) addShopNamespace() {
 	saved := g.rng
 	defer func() { g.rng = saved }()
@@ -351,7 +364,7 @@ func (g *generator) addShopNamespace() {
 		"metadata: {name: shop, labels: {team: x}, annotations: {ipam.antrea.io/ippools: \""+pools+"\"}}\n")
 }
 
-// chooseOptions picks the options of the cluster. Most stay at their defaults.
+// chooseOptions picks the options of the cluster and adds a step for each. Most stay at their defaults.
 func (g *generator) chooseOptions() {
 	g.opts = lang.DefaultOptions()
 	set := func(key, value string) { g.add("option %s=%s", key, value) }
@@ -391,11 +404,11 @@ func (g *generator) chooseOptions() {
 		g.opts.LoadBalancerMode = "dsr"
 	}
 	if g.chance(20) && g.opts.IPv4() {
-		set("podCIDRSize", "28") // few addresses, so that they are soon used again
+		set("podCIDRSize", "28") // few addresses, so that they are soon reused
 		g.opts.PodCIDRSize = 28
 	}
 	if g.chance(30) {
-		set("serviceCIDR", "10.96.0.0/28,fd00:96::/124") // the same with cluster IPs
+		set("serviceCIDR", "10.96.0.0/28,fd00:96::/124") // few ClusterIPs, so that they are soon reused
 		g.fewClusterIPs = true
 	}
 	if g.chance(10) {
@@ -408,14 +421,15 @@ func (g *generator) chooseOptions() {
 		set("nodePortAddresses", pick(g, "172.18.0.0/16", "172.18.0.11/32,fd00:18::11/128", "203.0.113.0/24"))
 		return
 	}
-	// Only if the agent serves everything that kube-proxy did: else the rules that kube-proxy has left still matter.
+	// Dirty nodes require that the agent serves everything that kube-proxy did. Otherwise kube-proxy's leftover rules
+	// would still affect traffic.
 	if g.chance(20) && g.opts.ProxyAll {
 		set("dirty", "true")
 		g.dirty = true
 	}
 }
 
-// remove takes a value out of a list.
+// remove deletes every occurrence of v from list, in place, and returns the shortened slice.
 func remove[T comparable](list []T, v T) []T {
 	return slices.DeleteFunc(list, func(x T) bool { return x == v })
 }

@@ -5,12 +5,13 @@ import (
 	"strings"
 )
 
-// intruderNamespace is the namespace of a tenant who means harm, and may only create objects there.
+// intruderNamespace is the namespace of a malicious tenant, who can create objects only there.
 const intruderNamespace = "intruder"
 
 var hostileActions = []action{{topicServices, 0.7, objectStream, nil, (*generator).claimAddresses}}
 
-// claimAddresses gives a Service of the intruder some addresses and ports that others may own.
+// claimAddresses applies a Service in intruderNamespace whose externalIPs and ports may belong to other Services,
+// Egresses, nodes or Pods.
 func (g *generator) claimAddresses() {
 	if !g.intruderHasPod {
 		g.intruderHasPod = true
@@ -29,7 +30,8 @@ func (g *generator) claimAddresses() {
 		listenerSpec(addresses, pick(g, 80, 81, 4317, 10250, 10256, 30000), pick(g, 53, 80, 4317, g.tunnelPort()))))
 }
 
-// listenerSpec returns the spec of a Service of the intruder.
+// listenerSpec returns the YAML spec of a Service that forwards one TCP port and one UDP port of the given external IPs
+// to the intruder's Pod.
 func listenerSpec(addresses []string, tcp, udp int) string {
 	return fmt.Sprintf("spec: {selector: {app: listener}, externalIPs: [%s], ports: ["+
 		"{name: tcp, port: %d, targetPort: 8080}, {name: udp, port: %d, protocol: UDP, targetPort: 8080}]}",
@@ -43,8 +45,8 @@ func (g *generator) tunnelPort() int {
 	return 6081
 }
 
-// stealAddresses has an older Service of the intruder name the addresses that a pool then gives to a Service and an
-// Egress of others, with the Service's port and the port of the tunnels.
+// stealAddresses creates an intruder Service whose externalIPs a pool later assigns to another tenant's Service and
+// Egress. The intruder's Service is older. It claims the tunnel port, and usually the victim Service's port.
 func (g *generator) stealAddresses() {
 	first, second := g.poolAddresses()
 	g.useNamespace(intruderNamespace)
@@ -61,7 +63,8 @@ func (g *generator) stealAddresses() {
 		"spec: {type: LoadBalancer, loadBalancerIP: %q, selector: {app: victim}, ports: [{port: 80, targetPort: "+
 			"8080}]}",
 		first))
-	// Without a namespace selector the Egress applies to the intruder too, who may then use its address.
+	// Without a namespace selector, the Egress is not limited to the victim's namespace, so the intruder may use its
+	// address.
 	to := pick(g, "{podSelector: {matchLabels: {app: victim}}}",
 		"{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: "+episodeNamespace+"}}}")
 	g.tempObject("Egress", "victim", "",
@@ -74,7 +77,8 @@ func (g *generator) stealAddresses() {
 	g.add("probe %s -> %s:%d/udp", pods[0], g.inFamily(second, "["+second+"]"), g.tunnelPort())
 }
 
-// floodAddresses has the intruder name more external IPs than nodes serve, before a Service of others gets one.
+// floodAddresses creates an intruder Service with more external IPs than the nodes can serve. It then probes the
+// external IP of a newer Service in another namespace.
 func (g *generator) floodAddresses() {
 	g.useNamespace(intruderNamespace)
 	var addresses []string
@@ -86,7 +90,8 @@ func (g *generator) floodAddresses() {
 	g.add("advance 2s")
 	n := g.anyNode()
 	pod := g.tempPod(episodeNamespace, n, "app=victim")
-	g.add("address %s add 192.0.2.41/32", n) // the Service needs a stand-in on a node that has the address
+	// on a node that has the address itself, the Service needs a stand-in (virtual) address
+	g.add("address %s add 192.0.2.41/32", n)
 	g.addCleanup("address %s del 192.0.2.41/32", n)
 	g.tempObject("Service", episodeNamespace+"/victim", "",
 		"spec: {externalIPs: [192.0.2.41], selector: {app: victim}, ports: [{port: 80, targetPort: 8080}]}")
@@ -94,8 +99,9 @@ func (g *generator) floodAddresses() {
 	g.add("probe %s -> 192.0.2.41:80", pod)
 }
 
-// hostilePolicies gives the intruder policies whose rules get the same hash as another namespace's, if the seed has
-// shortened the hash, or that exceed the budget of a namespace.
+// hostilePolicies creates a NetworkPolicy with many rules in intruderNamespace, and probes a Pod in another namespace.
+// If the seed lowered ruleHashBits, the rules' hashes collide with those of the other namespace. Sometimes the policy
+// also exceeds its namespace's budget.
 func (g *generator) hostilePolicies() {
 	n := g.anyNode()
 	g.useNamespace(intruderNamespace)

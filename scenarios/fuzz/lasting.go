@@ -2,8 +2,9 @@ package fuzz
 
 import "fmt"
 
-// addPermanentFault breaks a node for the rest of the scenario, in some seeds. Later steps leave that node alone, apart from
-// the objects that are on it already. The invariants hold on the other nodes, and newPodStarts checks their progress.
+// addPermanentFault breaks one node for the rest of the scenario, in some seeds. Later steps avoid that node, apart
+// from the objects that are already on it. The invariants must still hold on the other nodes, and checkNewPodStarts
+// checks that they make progress.
 func (g *generator) addPermanentFault() {
 	g.reseed(permanentFaultStream)
 	if g.brokenNode != "" || g.hasCanaries || g.harmlessFaultsOnly || len(g.nodes) < 3 || !g.chance(8) {
@@ -14,7 +15,8 @@ func (g *generator) addPermanentFault() {
 		"ovs %s kill", "watch %s hold", "watch %s close endpointslice pod"), g.brokenNode)
 }
 
-// checkNewPodStarts checks that a healthy node can start a Pod. A small Pod CIDR may be used up.
+// checkNewPodStarts adds a CNI ADD and DEL that must succeed on a healthy node, if another node is permanently broken.
+// It skips clusters with small Pod CIDRs, which may have no free address.
 func (g *generator) checkNewPodStarts() {
 	if g.brokenNode == "" || g.opts.PodCIDRSize > 24 {
 		return
@@ -26,7 +28,8 @@ func (g *generator) checkNewPodStarts() {
 	g.add("delete pod %s", key)
 }
 
-// addOpeningSequence adds a sequence whose result is known only while the cluster has nothing else, in some seeds.
+// addOpeningSequence adds, in some seeds, a fixed sequence with explicit expectations. It runs during setup, because
+// the expected result is known only while the cluster has no other workloads or policies.
 func (g *generator) addOpeningSequence() {
 	saved := g.rng
 	defer func() { g.rng = saved }()
@@ -40,12 +43,12 @@ func (g *generator) addOpeningSequence() {
 	g.endEpisode()
 }
 
-// antreaKeepsProtection has an agent that enforces no policies find Antrea's flows and a NetworkPolicy. A flow with
-// Antrea's cookie stands for the policy, and must stay until the policy is deleted.
+// antreaKeepsProtection starts an agent that does not enforce policies on a node with Antrea's flows, while a
+// NetworkPolicy exists. A flow with Antrea's cookie represents the policy, and must stay until the policy is deleted.
 func (g *generator) antreaKeepsProtection() {
 	n := g.anyNode()
 	const flow = "priority=999,udp,tp_dst=999"
-	g.addCleanup("advance 20s") // the agent looks again every 15 s
+	g.addCleanup("advance 20s") // the agent checks again every 15 s
 	g.tempObject("NetworkPolicy", "default/of-antrea", "", "spec: {podSelector: {}}")
 	g.add("settle")
 	g.add("agent %s antrea", n)

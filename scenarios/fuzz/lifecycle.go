@@ -10,12 +10,12 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// lifecycleProfile ends every scenario with more of the events of lifecycle.
+// lifecycleProfile is the profile that always runs addLifecycleEvents, with five events instead of two.
 const lifecycleProfile = "lifecycle"
 
-// addLifecycleEvents ends some scenarios with events in the life of a cluster: nodes come, go and change, the API server is
-// restored, a Namespace is deleted, or conntrack is full. They happen beside all objects that the rounds have left. No
-// steps follow, so the generator need not know which of those objects survive.
+// addLifecycleEvents ends some scenarios with cluster lifecycle events: nodes join, leave and change, the API server is
+// restored, a Namespace is deleted, or conntrack fills up. The objects of earlier rounds still exist. No steps follow,
+// so the generator does not track which of those objects survive.
 func (g *generator) addLifecycleEvents() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(lifecycleStream)<<32))
 	always := g.cfg.Profile == lifecycleProfile
@@ -44,17 +44,18 @@ func (g *generator) addLifecycleEvents() {
 	}
 }
 
-// lifecycleEpisode is that episode. Each node has a resident Pod, which is an endpoint of one Service and has one Egress.
+// lifecycleEpisode generates the events for addLifecycleEvents. Each node has a resident Pod, which is an endpoint of
+// one Service and is selected by one Egress.
 type lifecycleEpisode struct {
 	*generator
 	machines       map[string]machine
-	podByNode      map[string]string // by node
-	machineCount   int               // how many machines there have been
-	readdressCount int               // how many addresses outside the address plan were given out
+	podByNode      map[string]string // the resident Pod of each node
+	machineCount   int               // how many machines have ever joined
+	readdressCount int               // how many addresses outside the address plan were assigned
 	mtu            int               // of all uplinks; 0 for the default
 }
 
-// machine has the values of a node's options ip and podCIDR.
+// machine holds the values of a node's options ip and podCIDR.
 type machine struct{ ip, podCIDR string }
 
 func (l *lifecycleEpisode) setUp() {
@@ -74,12 +75,12 @@ func (l *lifecycleEpisode) setUp() {
 	l.probeAll()
 }
 
-// inFamilies joins the values for the cluster's families.
+// inFamilies returns v4, v6, or both joined by a comma, depending on the cluster's IP families.
 func (l *lifecycleEpisode) inFamilies(v4, v6 string) string {
 	return map[string]string{"v4": v4, "v6": v6, "dual": v4 + "," + v6}[l.opts.IP]
 }
 
-// plannedMachine returns what the address plan gives the k-th machine.
+// plannedMachine returns the default address and Pod CIDR of the k-th machine, counting from 1.
 func (l *lifecycleEpisode) plannedMachine(k int) machine {
 	return machine{
 		ip:      l.inFamilies(fmt.Sprint("172.18.0.", 10+k), fmt.Sprint("fd00:18::", 10+k)),
@@ -92,7 +93,8 @@ func (l *lifecycleEpisode) addResident(n string) {
 	l.add("pod %s node=%s app=victim", l.podByNode[n], n)
 }
 
-// probeAll lets the membership settle, and then has every node's resident connect.
+// probeAll waits for gossip to converge. It then sends probes from every node's resident Pod, and one from the external
+// host to a NodePort.
 func (l *lifecycleEpisode) probeAll() {
 	l.add("advance %s", gossipTime)
 	l.settle()
@@ -103,14 +105,16 @@ func (l *lifecycleEpisode) probeAll() {
 	l.add("probe ext -> nodeport/%s/%s/life:tcp", l.anyNode(), episodeNamespace)
 }
 
-// advanceBriefly lets nothing, a few events or a few seconds pass, so that the next step meets unfinished work.
+// advanceBriefly runs nothing, a few events or up to three seconds, so that the next step may interrupt unfinished
+// work.
 func (l *lifecycleEpisode) advanceBriefly() {
 	if step := pick(l.generator, "", "step 3", "step 30", "advance 20ms", "advance 3s"); step != "" {
 		l.add("%s", step)
 	}
 }
 
-// withLaggingNode runs an event, which one of the other nodes may hear of only afterwards.
+// withLaggingNode calls event. Sometimes it stops the agent or the watches of a node other than subject during the
+// event, so that this node learns of the event only afterwards.
 func (l *lifecycleEpisode) withLaggingNode(subject string, event func()) {
 	other := pick(l.generator, remove(slices.Clone(l.nodes), subject)...)
 	steps := pick(l.generator, [2]string{}, [2]string{}, [2]string{"agent %s stop", "agent %s start"},
@@ -129,7 +133,7 @@ func (l *lifecycleEpisode) join() {
 	l.withLaggingNode("", func() { l.boot(fmt.Sprint("n", l.machineCount+1), machine{}) })
 }
 
-// boot adds a node. What m leaves empty comes from the address plan.
+// boot adds a node with a resident Pod. Empty fields of m are filled from plannedMachine.
 func (l *lifecycleEpisode) boot(name string, m machine) {
 	l.machineCount++
 	plan := l.plannedMachine(l.machineCount)
@@ -144,8 +148,8 @@ func (l *lifecycleEpisode) boot(name string, m machine) {
 	l.addResident(name)
 }
 
-// replace removes a node, after a drain or without warning. Its replacement inherits any of its name, address and Pod
-// CIDR, and may arrive while the old Node still exists.
+// replace removes a node, with or without a drain, and boots a replacement. The replacement may reuse the old name,
+// address or Pod CIDR, and may join while the old Node object still exists.
 func (l *lifecycleEpisode) replace() {
 	old := l.anyNode()
 	l.withLaggingNode(old, func() {
@@ -176,7 +180,8 @@ func (l *lifecycleEpisode) readdress() {
 	l.withLaggingNode("", func() { l.add("node-change %s ip=%s", n, l.machines[n].ip) })
 }
 
-// changeMTU changes all uplinks, one after the other, and then sends packets that only just fit.
+// changeMTU changes the MTU of all uplinks, one after the other. It then sends packets of nearly that size, which must
+// not be fragmented.
 func (l *lifecycleEpisode) changeMTU() {
 	const overhead = 200 // more than any tunnel with encryption needs
 	l.mtu = pick(l.generator, 1450, 2000, 9000)
@@ -191,7 +196,8 @@ func (l *lifecycleEpisode) changeMTU() {
 	}
 }
 
-// restore changes Pods, the Egress and the Service after a backup, restores it, and may make the same changes again.
+// restore backs up the API server, changes a few objects, and restores the backup. Afterwards it may cordon a node and
+// create a Pod, which can repeat the lost changes.
 func (l *lifecycleEpisode) restore() {
 	l.add("api-backup")
 	n := l.anyNode()
@@ -241,7 +247,8 @@ func (l *lifecycleEpisode) shutDown() {
 	l.addResident(n)
 }
 
-// fillConntrack has a node start a Pod, and perhaps its agent, while its table may be full.
+// fillConntrack adds many conntrack entries on a node, which may fill its table. It then starts a Pod there, sometimes
+// after restarting the agent.
 func (l *lifecycleEpisode) fillConntrack() {
 	n := l.anyNode()
 	l.add("conntrack-fill %s %d", n, pick(l.generator, 300_000, 600_000))

@@ -2,8 +2,8 @@ package fuzz
 
 import "fmt"
 
-// restartSlowDeployment restarts a Deployment whose Pods start and stop slowly, beside a Job that succeeds or fails. Clients
-// connect at several moments in between.
+// restartSlowDeployment rolls a Deployment whose Pods may start and stop slowly, alongside a Job with the same label
+// that succeeds or fails. A client probes their Service several times during the rollout.
 func (g *generator) restartSlowDeployment() {
 	client := g.tempPod(episodeNamespace, g.anyNode(), "")
 	g.tempObject("Service", episodeNamespace+"/lives", "", "spec: {selector: {app: lives}, ports: [{port: 80}]}")

@@ -8,7 +8,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// withMoveStream draws from moveStream, and leaves the current stream as it is.
+// withMoveStream calls draw with g.rng seeded from moveStream, and then restores g.rng.
 func (g *generator) withMoveStream(draw func()) {
 	saved := g.rng
 	g.reseed(moveStream)
@@ -16,7 +16,8 @@ func (g *generator) withMoveStream(draw func()) {
 	g.rng = saved
 }
 
-// destinations returns spec.to for some Egresses. The networks nest, and some contain the external hosts.
+// destinations returns a random spec.to line for a quarter of the Egresses, and "" for the rest. The CIDRs overlap, and
+// some contain the external hosts.
 func (g *generator) destinations() (field string) {
 	g.withMoveStream(func() {
 		one := func() string {
@@ -31,7 +32,8 @@ func (g *generator) destinations() (field string) {
 	return field
 }
 
-// addPlacementOptions sets failback, strictEgress or all recommended defaults in some seeds.
+// addPlacementOptions sets the options failback=false, strictEgress=true and the latest recommended defaults, each in
+// some seeds.
 func (g *generator) addPlacementOptions() {
 	g.reseed(moveStream)
 	for _, s := range []lang.Setting{{Key: "failback", Value: "false"}, {Key: "strictEgress", Value: "true"}} {
@@ -45,8 +47,8 @@ func (g *generator) addPlacementOptions() {
 	}
 }
 
-// addEgressMoves ends some scenarios with an Egress IP that moves while Pods have connections, two of them from the same port.
-// In some moves an agent dies at one of its writes.
+// addEgressMoves appends to some scenarios an episode that moves an Egress IP off each node in turn, while two Pods
+// keep connections open from the same source port. During some moves, an agent dies at one of its writes.
 func (g *generator) addEgressMoves() {
 	g.reseed(moveStream)
 	if g.cfg.Profile == realProfile || g.weights[topicEgress] == 0 || g.brokenNode != "" || !g.chance(40) {
@@ -74,7 +76,8 @@ func (g *generator) addEgressMoves() {
 	g.endEpisode()
 }
 
-// evictAddresses keeps a node from holding addresses for a while.
+// evictAddresses temporarily makes node n unable to hold Egress IPs, by cordoning it, powering it off or killing its
+// OVS.
 func (g *generator) evictAddresses(n string) {
 	cordon := [2]string{`patch node %s {"spec":{"unschedulable":true}}`, `patch node %s {"spec":{"unschedulable":null}}`}
 	steps := cordon
@@ -97,7 +100,8 @@ func (g *generator) evictAddresses(n string) {
 	g.add(steps[1], n)
 }
 
-// tempZonedEgress creates an Egress for the Pods with the label app=victim, with two pools that share no node.
+// tempZonedEgress creates an Egress for the Pods with the label app=victim, until the end of the episode. It uses two
+// pools: one for node n1, and one for all other nodes.
 func (g *generator) tempZonedEgress() {
 	first, second := g.poolAddresses()
 	for i, operator := range []string{"In", "NotIn"} {

@@ -9,16 +9,16 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// cniNetwork is a configuration that CNI calls ask for.
+// cniNetwork is a custom CNI network configuration that generated CNI calls can use.
 type cniNetwork struct {
 	name   string
-	ifname string // of the interface that it is for
-	conf   string // RANGES stands for v4 and v6, as far as the cluster has the families
-	v4, v6 string // with K for the number of the node
+	ifname string // the Pod interface that the network is for
+	conf   string // JSON, in which RANGES is replaced by the subnets of the cluster's families
+	v4, v6 string // subnets, in which K is replaced by the node's number
 }
 
-// cniNetworks are all of them. Pods get addresses of their node's Pod network also from other plugins than the agent:
-// others are for the node only.
+// cniNetworks lists the custom networks. Even if another IPAM plugin assigns a Pod's primary address, that address is
+// inside the node's Pod CIDR, because other addresses are reachable only on that node.
 var cniNetworks = []cniNetwork{
 	{"vlan", "net1", `{"name": "vlan", "vlan": 7, "mtu": 1400}`, "", ""},
 	{"uplink", "net1", `{"name": "uplink", "vlan": 8, "uplink": "eth1",
@@ -30,7 +30,7 @@ var cniNetworks = []cniNetwork{
   "routes": [{"dst": "0.0.0.0/0"}, {"dst": "::/0"}]}}, {"type": "towtank-cni"}]}`, "10.10.K.240/29", "fd00:10:K::f0/125"},
 }
 
-// chooseNetworks decides whether CNI calls ask for other networks than the node's own.
+// chooseNetworks decides whether the scenario's CNI calls may use custom networks in addition to the default one.
 func (g *generator) chooseNetworks() {
 	saved := g.rng
 	defer func() { g.rng = saved }()
@@ -41,13 +41,15 @@ func (g *generator) chooseNetworks() {
 	}
 }
 
-// networkOption returns the option of a CNI call that asks a node for a network for an interface; "" for the node's own.
+// networkOption returns a "conf=" option that selects a random custom network for a CNI call on node and ifname, and
+// adds the configuration file if necessary. It returns "" to select the default network.
 func (g *generator) networkOption(node, ifname string) string {
 	if !g.usesNetworks || !g.chance(70) {
 		return ""
 	}
 	n := pick(g, cniNetworks...)
-	if n.ifname != ifname || (n.name == "chain" && g.opts.PodCIDRSize > 24) { // it has no room for both
+	// a small Pod CIDR does not contain the range of "chain"
+	if n.ifname != ifname || (n.name == "chain" && g.opts.PodCIDRSize > 24) {
 		return ""
 	}
 	file := n.name + "-" + node + ".json"
@@ -66,16 +68,16 @@ func (g *generator) networkOption(node, ifname string) string {
 	return " conf=" + file
 }
 
-// hostLocalRange returns a network of the k-th node, as host-local reads it.
+// hostLocalRange returns subnet for the k-th node, in the JSON syntax of the host-local IPAM plugin.
 func hostLocalRange(subnet string, k int) string {
 	return `[{"subnet": "` + strings.ReplaceAll(subnet, "K", strconv.Itoa(k)) + `"}]`
 }
 
-// secondaryInterface is a secondary interface with a known address.
+// secondaryInterface is a secondary interface of a Pod, with a known address.
 type secondaryInterface struct{ pod, address string }
 
-// secondaryAdd makes a container with a secondary interface. All of these have addresses of one subnet, so only their
-// VLANs and uplinks decide who reaches whom.
+// secondaryAdd creates a container with a secondary interface. All such interfaces are in one subnet, so only their
+// VLANs and uplinks determine which can reach each other.
 func (g *generator) secondaryAdd() {
 	g.counter++
 	s := secondaryInterface{fmt.Sprintf("default/cni%d", g.counter), fmt.Sprintf("10.61.%d.%d", g.counter>>8, g.counter&0xff)}
@@ -96,7 +98,8 @@ func (g *generator) secondaryAdd() {
 	g.secondaries = append(g.secondaries, s)
 }
 
-// secondaryProbes adds probes between the newest secondary interfaces: older ones are likely to be gone.
+// secondaryProbes adds probes between the four newest secondary interfaces. Older ones are likely to be deleted
+// already.
 func (g *generator) secondaryProbes() {
 	newest := g.secondaries[max(0, len(g.secondaries)-4):]
 	for i, s := range newest {
@@ -104,8 +107,8 @@ func (g *generator) secondaryProbes() {
 	}
 }
 
-// cniGC may have the runtime lose a container, and ask for the garbage collection of its network. CNI allows no other
-// call at the same time, so this is the first step of a phase.
+// cniGC sometimes adds a CNI GC call that omits one container, as if the runtime had lost it, and checks that the
+// container is gone. CNI allows no concurrent calls, so this happens at the start of a phase.
 func (g *generator) cniGC() {
 	g.reseed(networkStream)
 	if len(g.containers) == 0 || len(g.agentFaults) > 0 || g.brokenNode != "" || g.cfg.Profile == SweepProfile || !g.chance(30) {
@@ -124,7 +127,7 @@ func (g *generator) cniGC() {
 		conf = lostContainer[i:]
 	}
 	g.add("cni gc %s %s%s expect ok", strings.Join(valid, ","), w[2], conf)
-	if g.weights[topicAgents] > 0 && g.chance(50) { // what was answered holds for the next agent, too
+	if g.weights[topicAgents] > 0 && g.chance(50) { // the result of the GC must survive a restart
 		g.add("agent %s restart", strings.TrimPrefix(w[2], "node="))
 	}
 	g.add("cni check %s expect error", lostContainer)

@@ -6,13 +6,14 @@ import (
 	"strings"
 )
 
+// service is what the generator remembers about a Service that it created.
 type service struct {
 	name        string // NS/NAME
 	kind        string
 	ports       []port
-	balancerIP  string // its address, "" if it has none
-	pooled      bool   // its address is from an ExternalIPPool
-	everPooled  bool   // a pool gave it one before: the controller may take away what somebody else writes there
+	balancerIP  string // the load-balancer IP, or "" if there is none
+	pooled      bool   // the load-balancer IP comes from an ExternalIPPool
+	everPooled  bool   // it has used a pool, so the controller may remove a load-balancer IP that a step writes
 	hasSelector bool
 }
 
@@ -43,7 +44,7 @@ func (g *generator) hasService() bool { return len(g.services) > 0 }
 
 func (g *generator) anyService() *service { return pick(g, g.services...) }
 
-// serviceApply makes a Service. There are few names, so that names are used again, and by both Namespaces.
+// serviceApply creates a Service. It picks from few names, so that names are reused, also across Namespaces.
 func (g *generator) serviceApply() {
 	s := &service{}
 	for s.name == "" || slices.ContainsFunc(g.services, func(o *service) bool { return o.name == s.name }) {
@@ -121,8 +122,8 @@ func (g *generator) serviceWrite(s *service) {
 	g.apply(namespace+"-"+name, head+b.String())
 }
 
-// address returns one of n addresses, of a family that the cluster has. v4 and v6 are their texts, with %d for the
-// number.
+// address returns one of n addresses at random, in a family that the cluster has. v4 and v6 are format strings with %d
+// for a number below n. An IPv6 address is quoted for YAML.
 func (g *generator) address(v4, v6 string, n int) string {
 	i := g.rng.IntN(n)
 	if g.opts.IP == "v6" || (g.opts.IP == "dual" && g.chance(30)) {
@@ -131,7 +132,8 @@ func (g *generator) address(v4, v6 string, n int) string {
 	return fmt.Sprintf(v4, i)
 }
 
-// externalIP returns an address for externalIPs. Some have an owner: a load balancer, a pool or an Egress.
+// externalIP returns a random address for externalIPs. Some of the addresses may also belong to a load balancer, a pool
+// or an Egress.
 func (g *generator) externalIP() string {
 	return strings.NewReplacer(
 		"192.0.2.23", "192.0.2.10", "192.0.2.24", "172.18.0.50", "192.0.2.25", "172.18.0.63",
@@ -139,8 +141,8 @@ func (g *generator) externalIP() string {
 	).Replace(g.address("192.0.2.2%d", "2001:db8::2%d", 6))
 }
 
-// balancerAddress returns the address of a load balancer. Egresses may have some of them, too, but not beside another
-// static address (docs/reference/services.md).
+// balancerAddress returns a random load-balancer IP. An Egress may have the same address, but never as one of several
+// static addresses (see docs/reference/services.md).
 func (g *generator) balancerAddress() string {
 	return strings.NewReplacer("192.0.2.14", "172.18.0.50", "192.0.2.15", "172.18.0.63",
 		"2001:db8::14", "fd00:18::50", "2001:db8::15", "fd00:18::63",
@@ -189,7 +191,8 @@ func (g *generator) servicePatch() {
 	g.add("patch service %s %s", s.name, pick(g, patches...))
 }
 
-// serviceEndpoints gives endpoints to a Service without a selector; without such a Service it patches one.
+// serviceEndpoints sets the endpoints of the first Service that has no selector. If there is none, it calls
+// servicePatch.
 func (g *generator) serviceEndpoints() {
 	for _, s := range g.services {
 		if !s.hasSelector {
@@ -200,7 +203,7 @@ func (g *generator) serviceEndpoints() {
 	g.servicePatch()
 }
 
-// manualSlicesService is a Service whose EndpointSlices are written by the scenario.
+// manualSlicesService is the manifest of a Service whose EndpointSlices the scenario writes itself.
 const manualSlicesService = `apiVersion: v1
 kind: Service
 metadata: {name: hand, namespace: default}
@@ -208,8 +211,8 @@ spec: {externalIPs: [192.0.2.30], internalTrafficPolicy: %s, ports: [{port: 80, 
 ---
 `
 
-// applyManualSlices writes the EndpointSlices of a Service by hand: with all kinds of conditions, hints, and the same address
-// twice.
+// applyManualSlices applies a Service with handwritten IPv4 EndpointSlices, which have random conditions, zone hints
+// and duplicate addresses. In an IPv6-only cluster it calls serviceApplyOrPatch instead.
 func (g *generator) applyManualSlices() {
 	if g.opts.IP == "v6" {
 		g.serviceApplyOrPatch()
@@ -235,7 +238,7 @@ func (g *generator) applyManualSlices() {
 	g.apply("hand", text)
 }
 
-// nestedSlice returns an EndpointSlice whose endpoints are addresses of other Services.
+// nestedSlice returns the manifest of an EndpointSlice whose endpoints may be addresses of other Services.
 func (g *generator) nestedSlice() string {
 	text := "apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\nmetadata: {name: hand-nested, namespace: default, " +
 		"labels: {kubernetes.io/service-name: hand}}\naddressType: IPv4\nports: [{name: \"\", port: 80}]\nendpoints:\n"
@@ -246,7 +249,7 @@ func (g *generator) nestedSlice() string {
 	return text + "---\n"
 }
 
-// serviceApplyOrPatch makes a Service, or patches one if there are enough.
+// serviceApplyOrPatch creates a Service, or patches one if maxServices already exist.
 func (g *generator) serviceApplyOrPatch() {
 	if len(g.services) < maxServices {
 		g.serviceApply()
@@ -295,7 +298,7 @@ var egressActions = []action{
 
 func (g *generator) hasEgress() bool { return len(g.egresses) > 0 }
 
-// egressApply makes an Egress, and its pool if that does not exist yet.
+// egressApply creates an Egress, and its pools if they do not exist yet.
 func (g *generator) egressApply() {
 	e := &egress{}
 	for e.name == "" || slices.ContainsFunc(g.egresses, func(o *egress) bool { return o.name == e.name }) {
@@ -338,7 +341,8 @@ func (g *generator) egressWrite(e *egress) {
 			pick(g, "v1beta1", "v1beta1", "v1beta1", "v1alpha2"), e.name, to, where, band+g.destinations()))
 }
 
-// addManyEgressIPs may give the first node about 255 Egress IPs, so that marks of later ones need more than eight bits.
+// addManyEgressIPs gives node n1 about 255 Egress IPs in 1% of the scenarios, so that later Egress IPs need marks of
+// more than eight bits.
 func (g *generator) addManyEgressIPs() {
 	saved := g.rng
 	defer func() { g.rng = saved }()
@@ -352,7 +356,7 @@ func (g *generator) addManyEgressIPs() {
 	}
 	text := fmt.Sprintf("apiVersion: crd.antrea.io/v1beta1\nkind: ExternalIPPool\nmetadata: {name: crowd}\n"+
 		"spec: {ipRanges: [{cidr: %q}], nodeSelector: {matchLabels: {kubernetes.io/hostname: n1}}}\n", cidr)
-	const ipsPerEgress = 16 // the most that an Egress may have
+	const ipsPerEgress = 16 // the maximum that an Egress may have
 	for left := g.between(254, 260); left > 0; left -= ipsPerEgress {
 		text += fmt.Sprintf("---\napiVersion: crd.antrea.io/v1beta1\nkind: Egress\nmetadata: {name: crowd%d}\n"+
 			"spec: {appliedTo: {podSelector: {matchLabels: {app: none}}}, externalIPPools: [crowd%s]}\n",
@@ -363,7 +367,7 @@ func (g *generator) addManyEgressIPs() {
 	g.add("settle")
 }
 
-// somePool returns the name of a pool. If the pool does not exist, it is made first.
+// somePool returns the name of a random ExternalIPPool, and creates the pool if it does not exist.
 func (g *generator) somePool() string {
 	name := pick(g, "pool-a", "pool-b")
 	if g.dmz && g.chance(30) {
@@ -402,7 +406,7 @@ func (g *generator) poolWrite(name string) {
 			name, ranges, subnet, nodes))
 }
 
-// poolAddress returns an address that a pool may have, as a destination.
+// poolAddress returns a random address that a pool may contain, formatted as the destination of a probe.
 func (g *generator) poolAddress() string {
 	ip := strings.Trim(g.address("172.18.0.5%d", "fd00:18::5%d", 7), `"`)
 	if strings.Contains(ip, ":") {
@@ -432,7 +436,8 @@ func (g *generator) egressDelete() {
 	g.egresses = slices.DeleteFunc(g.egresses, func(o *egress) bool { return o == e })
 }
 
-// toggleStaticIP puts the address of an Egress without a pool on a node, or takes it away, as an operator does.
+// toggleStaticIP picks an address that Egresses without a pool use. It adds the address to a node, as an operator
+// would, or removes it if a node already has it.
 func (g *generator) toggleStaticIP() {
 	if g.nodeByStaticIP == nil {
 		g.nodeByStaticIP = map[string]string{}
@@ -451,7 +456,7 @@ func (g *generator) toggleStaticIP() {
 		return
 	}
 	g.nodeByStaticIP[ip] = n
-	// As a deprecated address it is not used for the node's own packets.
+	// Mark an IPv6 address as deprecated, so that the node does not use it as a source address.
 	lifetime := ""
 	if strings.Contains(ip, ":") {
 		lifetime = " preferred_lft 0"
@@ -459,6 +464,7 @@ func (g *generator) toggleStaticIP() {
 	g.add("host %s : ip addr add %s dev eth0%s", n, hostPrefix(ip), lifetime)
 }
 
+// hostPrefix returns ip with the prefix length /32 or /128.
 func hostPrefix(ip string) string {
 	if strings.Contains(ip, ":") {
 		return ip + "/128"

@@ -6,12 +6,12 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// addObservation has the nodes of some scenarios record allowed connections: always, or for a minute from a few steps on. It
-// is called when all other steps are there, so a seed has the same steps with it as without it.
+// addObservation makes the nodes of some scenarios record allowed connections: either always, or for a minute before
+// some settles. It runs after the rounds have been generated, so it does not change their steps.
 func (g *generator) addObservation() {
 	g.reseed(observeStream)
 	switch {
-	case g.cfg.Profile == SweepProfile: // it counts the agents' writes
+	case g.cfg.Profile == SweepProfile: // a sweep counts the agents' writes
 	case g.chance(25):
 		option := lang.Option{Settings: []lang.Setting{{Key: "flowLog", Value: "all"}}}
 		g.lines = slices.Insert(g.lines, 0, lang.Line{Step: option})

@@ -8,8 +8,9 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// addCommonHostSetups combines features with what is common on nodes. Its draws do not depend on the number of lines, so a
-// seed has the same ones on both datapaths.
+// addCommonHostSetups may enable resolveNames in scenarios with domain names, and may append the episode
+// balancerWithHostSetup. Its random numbers do not depend on the number of lines, so a seed makes the same choices on
+// both datapaths.
 func (g *generator) addCommonHostSetups() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(hostSetupStream)<<32))
 	if g.chance(50) && g.hasDomains {
@@ -24,8 +25,9 @@ func (g *generator) addCommonHostSetups() {
 	}
 }
 
-// balancerWithHostSetup has a client use a load-balancer IP from a pool, with or without direct server return. The
-// pool may be in a VLAN, and the nodes may have a strict firewall, a strict reverse path filter, or the device of IPVS.
+// balancerWithHostSetup probes a load-balancer IP from a pool, with or without direct server return. The pool may be in
+// a VLAN, and the nodes may have a firewall that drops invalid packets, strict reverse path filtering, or the
+// kube-ipvs0 device of kube-proxy.
 func (g *generator) balancerWithHostSetup() {
 	address, _ := g.poolAddresses()
 	client := "ext"
@@ -46,7 +48,7 @@ func (g *generator) balancerWithHostSetup() {
 	g.settle()
 	if g.chance(50) {
 		// In the filter table, the agent moves its own rules ahead of this one, and they accept the packets. The mangle
-		// table stands for a firewall with its own table of nftables, which sees them anyway.
+		// table models a firewall with its own nftables table, which sees the packets regardless.
 		rule := g.inFamily("iptables", "ip6tables") + " -t " + pick(g, "filter", "mangle", "mangle") +
 			" %s FORWARD -m conntrack --ctstate INVALID -j DROP"
 		g.onAllNodes(fmt.Sprintf(rule, "-I"), fmt.Sprintf(rule, "-D"))
@@ -67,7 +69,7 @@ func (g *generator) balancerWithHostSetup() {
 	}
 }
 
-// onAllNodes runs a command on each node, and another one at the end of the episode.
+// onAllNodes runs command on each node now, and undo on each node at the end of the episode.
 func (g *generator) onAllNodes(command, undo string) {
 	for _, n := range g.nodes {
 		g.add("host %s : %s", n, command)

@@ -9,7 +9,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// addOwnershipIncidents ends some scenarios with incidents that must not take an address from its holder or from its tenant.
+// addOwnershipIncidents appends to some scenarios an episode with incidents that must not wrongly take an Egress IP
+// from the node that holds it, or from the Egress that owns it.
 func (g *generator) addOwnershipIncidents() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(ownershipStream)<<32))
 	faults := []topic{topicEgress, topicAgents, topicPower, topicNetwork}
@@ -37,7 +38,8 @@ func (g *generator) addOwnershipIncidents() {
 	g.endEpisode()
 }
 
-// ownershipChance is higher if addresses stay with their holders, because most of these rules apply only then.
+// ownershipChance returns the probability, in percent, that a scenario gets ownership incidents. It is higher if
+// failback is off, because most ownership rules apply only then.
 func (g *generator) ownershipChance() int {
 	if file := (lang.File{Lines: g.lines}); file.Options("sim").NoFailback {
 		return 60
@@ -45,13 +47,14 @@ func (g *generator) ownershipChance() int {
 	return 15
 }
 
-// ownershipEpisode is such an episode. The first node of order is the holder, and the last one has the Pod.
+// ownershipEpisode generates the incidents for addOwnershipIncidents. The first node in order holds the Egress IP, and
+// the last one runs the client Pod.
 type ownershipEpisode struct {
 	failoverEpisode
 	pod string
 }
 
-// placeOn moves the address to a node, and lets all nodes take it again.
+// placeOn moves the Egress IP to holder, and then uncordons all nodes.
 func (o ownershipEpisode) placeOn(holder string) {
 	o.moveTo(holder)
 	for _, n := range o.nodes {
@@ -65,7 +68,7 @@ func (o ownershipEpisode) converge() {
 	o.add("settle")
 }
 
-// withConnection keeps a connection of the Pod open during an incident.
+// withConnection calls incident while the client Pod keeps a connection to the external host open.
 func (o ownershipEpisode) withConnection(incident func()) {
 	o.counter++
 	name := fmt.Sprint("owned", o.counter)
@@ -98,14 +101,16 @@ func (o ownershipEpisode) allAgentsRestart() {
 	})
 }
 
-// cableIsPulled moves the address, which must then stay where it is.
+// cableIsPulled partitions the holder until the Egress IP has moved. When the partition heals, the address must stay
+// where it is.
 func (o ownershipEpisode) cableIsPulled() {
 	o.add("partition %s | *", o.order[0])
 	o.converge()
 	o.withConnection(func() { o.add("heal") })
 }
 
-// holderBootsWithoutAPI moves the address while no status can say so.
+// holderBootsWithoutAPI reboots the holder while no node can reach the API server, so the Egress IP moves without a
+// status update.
 func (o ownershipEpisode) holderBootsWithoutAPI() {
 	o.add("partition api | %s", strings.Join(o.nodes, ","))
 	o.add("node-down %s", o.order[0])
@@ -123,7 +128,8 @@ func (o ownershipEpisode) autoscalerRemovesHolder() {
 	o.add(`patch node %s {"spec":{"taints":null}}`, o.order[0])
 }
 
-// poolIsReplaced has an older Egress without an address wait for the pool.
+// poolIsReplaced deletes and reapplies the pool, or clears the address of a second Egress. The first Egress is deleted
+// and recreated meanwhile, so the second one is the older when both need addresses.
 func (o ownershipEpisode) poolIsReplaced() {
 	outer := o.cleanupSteps
 	o.cleanupSteps = nil
@@ -150,7 +156,8 @@ func (o ownershipEpisode) secondEgress() {
 		"spec: {appliedTo: {podSelector: {matchLabels: {app: second}}}, externalIPPool: stage}")
 }
 
-// nextPodHasAnotherEgress keeps a UDP flow while its Pod changes between two Egresses that have the same holder.
+// nextPodHasAnotherEgress relabels the client Pod back and forth between two Egresses on the same holder, and sends UDP
+// from the same source port before each change.
 func (o ownershipEpisode) nextPodHasAnotherEgress() {
 	outer := o.cleanupSteps
 	o.cleanupSteps = nil
@@ -165,7 +172,8 @@ func (o ownershipEpisode) nextPodHasAnotherEgress() {
 	o.cleanupSteps = outer
 }
 
-// zoneGatewayIsSlow has the agent of the only node of a pool stay away for longer than the timeout.
+// zoneGatewayIsSlow kills the agent of n1, the only node of one pool, and keeps it down for longer than the failure
+// timeout.
 func (o ownershipEpisode) zoneGatewayIsSlow() {
 	o.tempZonedEgress()
 	const zone = "topology.kubernetes.io/zone"

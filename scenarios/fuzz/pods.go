@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// clusterState records what the scenario has made so far, so that later steps can refer to it.
+// clusterState records what the scenario has created so far, so that later steps can refer to it.
 type clusterState struct {
 	nodes, externals, namespaces []string
 	dmz                          bool
@@ -16,29 +16,30 @@ type clusterState struct {
 	egresses                     []*egress
 	pools                        []string
 	policies                     []string          // KIND NS/NAME, or KIND NAME
-	usesClusterPolicies          bool              // some of them may be ClusterNetworkPolicies
-	usesIPPool                   bool              // Pods of shop have addresses of an IPPool
-	usesNetworks                 bool              // CNI calls ask for other networks than the node's own
-	usesAntrea                   bool              // Antrea's agent has left nodes
+	usesClusterPolicies          bool              // policies may include ClusterNetworkPolicies
+	usesIPPool                   bool              // Pods in the namespace shop get addresses from an IPPool
+	usesNetworks                 bool              // CNI calls may use custom networks
+	usesAntrea                   bool              // nodes may be taken over from Antrea's agent
 	hasDomains                   bool              // some rules have domain names
-	domainAddresses              int               // the lowered threshold of that name, or 0
-	dirty                        bool              // nodes have what other software has left
-	nodeByStaticIP               map[string]string // addresses that an operator has put on a node, with the node
-	newIPByNode                  map[string]string // nodes that booted with another address, with the address
+	domainAddresses              int               // the lowered value of the threshold domainAddresses, or 0
+	dirty                        bool              // nodes have state that other software left behind
+	nodeByStaticIP               map[string]string // the node to which an operator added each address
+	newIPByNode                  map[string]string // the address of each node that booted with a new one
 	brokenNode                   string            // a node whose fault never ends
-	cleanupSteps                 []string          // the steps that end the present episode, the first one last
+	cleanupSteps                 []string          // the steps that endEpisode adds, in reverse order
 	fewStandIns                  bool              // see drawThresholds
-	intruderHasPod               bool              // the intruder has a Pod
-	keepsAntrea                  bool              // see antreaKeepsProtection
+	intruderHasPod               bool
+	keepsAntrea                  bool // see antreaKeepsProtection
 	conns, streams               []string
 	counter                      int
 	workloads                    []string // KIND NS/NAME of Deployments and StatefulSets
-	containers                   []string // containers made by cni steps: ID NS/NAME node
+	// containers from cni steps: "ID NS/NAME node=NODE", and any further options
+	containers                   []string
 	hostPortNodes                []string // nodes that have had a Pod with a host port
 	secondaries                  []secondaryInterface
 	hasCanaries, canariesUnready bool
 	canaryStreams                []string
-	harmlessFaultsOnly           bool // no fault of this scenario may cost Pods that no step touches a packet
+	harmlessFaultsOnly           bool // no fault in this scenario may cause packet loss for untouched Pods
 }
 
 type pod struct {
@@ -50,7 +51,7 @@ type pod struct {
 
 var apps = []string{"web", "api", "db"}
 
-// maxPods is how many Pods there are at once. There are few objects, so that steps often concern the same ones.
+// maxPods limits how many Pods the random actions keep at once. It is small, so that steps often affect the same Pods.
 const maxPods = 9
 
 var podActions = []action{
@@ -75,12 +76,12 @@ var podActions = []action{
 
 func (g *generator) hasPod() bool { return len(g.podOrder) > 0 }
 
-// anyNode picks a node, but not the one whose fault never ends.
+// anyNode returns a random node other than the permanently broken one.
 func (g *generator) anyNode() string { return pick(g, remove(slices.Clone(g.nodes), g.brokenNode)...) }
 
 func (g *generator) anyPod() string { return pick(g, g.podOrder...) }
 
-// podCreate makes a Pod. There are few names, so that names of deleted Pods are used again.
+// podCreate creates a Pod. It picks from few names, so that the names of deleted Pods are reused.
 func (g *generator) podCreate() {
 	var key string
 	for key == "" || g.pods[key] != nil {
@@ -89,6 +90,7 @@ func (g *generator) podCreate() {
 	g.podNew(key)
 }
 
+// podNew creates a Pod with the given NAMESPACE/NAME and random properties.
 func (g *generator) podNew(key string) {
 	p := &pod{node: g.anyNode(), app: pick(g, apps...), hostNetwork: g.chance(6)}
 	text := fmt.Sprintf("pod %s node=%s", key, p.node)
@@ -116,7 +118,7 @@ func (g *generator) podNew(key string) {
 		g.apply("pod", fmt.Sprintf("apiVersion: v1\nkind: Pod\nmetadata: {name: %s, namespace: %s, labels: {app: "+
 			"%s}}\n"+
 			"spec: {nodeName: %s, containers: %s}\n", name, namespace, p.app, p.node, hostPortContainers(4317)))
-		g.add("advance 1ms") // steps can name it once its kubelet knows it
+		g.add("advance 1ms") // later steps can refer to the Pod only after its kubelet has seen it
 		g.hostPortNodes = append(remove(g.hostPortNodes, p.node), p.node)
 		return
 	}
@@ -138,7 +140,7 @@ func (g *generator) forgetPod(key string) {
 	g.podOrder = remove(g.podOrder, key)
 }
 
-// podReplace deletes a Pod and makes another one with its name, at once or a little later.
+// podReplace deletes a Pod and creates another with the same name, at once or a few events later.
 func (g *generator) podReplace() {
 	key := g.anyPod()
 	g.add("pod-delete %s", key)
@@ -160,7 +162,7 @@ func (g *generator) podStopStart() {
 	p.stopped = !p.stopped
 }
 
-// podTerminate makes a Pod terminate, or deletes it if it does already.
+// podTerminate marks a random Pod as terminating, or deletes it if it is already terminating.
 func (g *generator) podTerminate() {
 	key := g.anyPod()
 	if g.pods[key].terminating {
@@ -172,7 +174,7 @@ func (g *generator) podTerminate() {
 	g.add("pod-terminate %s serving=%t", key, g.chance(60))
 }
 
-// cniCall makes a CNI call as a container runtime does, without a Pod in the API.
+// cniCall adds a direct CNI ADD, CHECK or DEL, as a container runtime would call it, without a kubelet.
 func (g *generator) cniCall() {
 	if len(g.containers) > 0 && g.chance(60) {
 		c := pick(g, g.containers...)
@@ -201,7 +203,7 @@ func (g *generator) cniCall() {
 	g.counter++
 	c := fmt.Sprintf("c%d default/cni%d node=%s", g.counter, g.counter, g.anyNode())
 	if len(g.containers) > 0 && g.chance(30) && !g.usesAntrea {
-		// A second sandbox of a Pod that has one.
+		// Add a second sandbox to a Pod that already has one.
 		w := strings.Fields(pick(g, g.containers...))
 		c = fmt.Sprintf("c%d %s %s", g.counter, w[1], w[2])
 	}
@@ -214,7 +216,7 @@ func (g *generator) cniCall() {
 	}
 }
 
-// workload makes, scales or deletes a Deployment or StatefulSet.
+// workload creates, scales or deletes a Deployment or StatefulSet.
 func (g *generator) workload() {
 	if len(g.workloads) > 0 && g.chance(70) {
 		w := pick(g, g.workloads...)

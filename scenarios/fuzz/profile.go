@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// topic is what an action is about. Each seed decides how often actions of a topic come.
+// topic is a category of actions. Each seed gives every topic a weight, which determines how often its actions are
+// chosen.
 type topic string
 
 const (
@@ -22,22 +23,23 @@ const (
 	topicWatches       topic = "watches"
 	topicEffects       topic = "effects"
 	topicClocks        topic = "clocks"
-	topicManualChanges topic = "hands" // commands that somebody types on a node
+	topicManualChanges topic = "hands" // commands that an administrator runs on a node
 	topicController    topic = "controller"
 	topicCNI           topic = "cni"
 	topicPolicies      topic = "policies" // see drawPolicies
 )
 
-// faultTopics are the topics whose actions are faults. Each seed leaves out some of them.
+// faultTopics are the topics whose actions inject faults. Each seed leaves out some of them.
 var faultTopics = []topic{
 	topicAgents, topicOVS, topicPower, topicNetwork, topicWatches, topicEffects, topicClocks, topicManualChanges,
 	topicController,
 }
 
-// nonFaultTopics are all other topics.
+// nonFaultTopics are the remaining topics, except topicPolicies, which choosePolicies handles.
 var nonFaultTopics = []topic{topicPods, topicServices, topicEgress, topicNodes, topicTraffic, topicTime, topicCNI}
 
-// profiles say how often topics come, relative to the profile "all"; 0 for never.
+// profiles maps a profile's name to the factors that it applies to topic weights. A topic that is not listed has the
+// factor 1, and the factor 0 disables a topic.
 var profiles = map[string]map[topic]float64{
 	"all": {},
 	"churn": {topicPods: 3, topicCNI: 3, topicOVS: 0, topicPower: 0, topicNetwork: 0, topicManualChanges: 0,
@@ -54,10 +56,10 @@ var profiles = map[string]map[topic]float64{
 	SweepProfile:     calmWeights,
 }
 
-// realProfile has only steps that real nodes can do, and that take them little time.
+// realProfile is the profile for real nodes. It has only steps that they support and that finish quickly.
 const realProfile = "real"
 
-// calmWeights has no faults.
+// calmWeights disables all fault topics.
 var calmWeights = map[topic]float64{
 	topicAgents: 0, topicOVS: 0, topicPower: 0, topicNetwork: 0, topicWatches: 0, topicEffects: 0, topicClocks: 0,
 	topicManualChanges: 0,
@@ -67,8 +69,8 @@ var calmWeights = map[topic]float64{
 // Profiles returns the names of the profiles, sorted.
 func Profiles() []string { return slices.Sorted(maps.Keys(profiles)) }
 
-// chooseTopicWeights decides how often each topic comes in this scenario, and leaves some out. A scenario with fewer kinds of steps
-// finds faults that one with everything hides.
+// chooseTopicWeights picks a random weight for each topic, and disables some topics. This is swarm testing: a scenario
+// with fewer kinds of steps finds bugs that stay hidden when everything happens at once.
 func (g *generator) chooseTopicWeights() {
 	profileWeight := func(t topic) float64 {
 		if w, ok := profiles[g.cfg.Profile][t]; ok {
@@ -93,12 +95,12 @@ func (g *generator) chooseTopicWeights() {
 type action struct {
 	topic    topic
 	weight   float64
-	stream   randomStream          // of its random numbers
-	possible func(*generator) bool // whether it is possible now; nil: always
+	stream   randomStream          // the source of the action's random numbers
+	possible func(*generator) bool // reports whether the action can run now; nil means always
 	run      func(*generator)
 }
 
-// actions are all actions. init sets it, as actions refer to functions that use it.
+// actions lists the actions of all topics. It is set in init to avoid an initialization cycle.
 var actions []action
 
 func init() {
@@ -113,7 +115,8 @@ var timeActions = []action{
 		g.add("advance %s", pick(g, "1ms", "10ms", "50ms", "200ms", "1s", "1s", "3s", "7s", "20s"))
 	}},
 	{topicTime, 1, planStream, nil, func(g *generator) { g.add("advance %s", pick(g, "30s", "45s", "70s")) }},
-	// Not after somebody has typed something on a node: the next audit repairs that, and a settle does not wait for it.
+	// Settle and probe, but not after a manual change on a node: only the next audit repairs that, and settle does not
+	// wait for audits.
 	{topicTime, 4, planStream, func(g *generator) bool { return !g.changedManually }, func(g *generator) {
 		g.settle()
 		for range g.between(0, 2) {

@@ -2,15 +2,16 @@ package fuzz
 
 import "fmt"
 
-// raceActions have a node learn of Pods out of order, while other faults go on. The episodes in this file do the same
-// with a policy that shows the difference.
+// raceActions make a node learn about Pods out of order, while other faults are active. The episodes in this file cause
+// the same races, and add a policy that makes a wrong result visible.
 var raceActions = []action{
 	{topicPolicies, 1, objectStream, func(g *generator) bool { return g.weights[topicWatches] > 0 },
 		(*generator).startAheadOfWatch},
 	{topicPods, 0.7, objectStream, (*generator).hasPod, (*generator).replaceByForce},
 }
 
-// startAheadOfWatch starts a Pod that its node has to read live, and then lets the watch deliver older versions.
+// startAheadOfWatch starts a Pod while its node's Pod watch is held or closed, so that the agent must read the Pod from
+// the API server. The watch then delivers an older version.
 func (g *generator) startAheadOfWatch() {
 	n := g.anyNode()
 	if g.watchFaults[n] || g.poweredOff[n] || len(g.podOrder) >= maxPods {
@@ -47,7 +48,8 @@ func (g *generator) isolateVault(node string) (client string) {
 	return client
 }
 
-// releaseSlowly delivers the first event of a held watch, and then the others, with a probe after each.
+// releaseSlowly releases the first event of node's held watch on kind, and then all remaining events. After each
+// release, it probes the target to from the client from.
 func (g *generator) releaseSlowly(node, kind, from, to string) {
 	for _, count := range []string{" count=1", ""} {
 		g.add("settle")
@@ -57,7 +59,8 @@ func (g *generator) releaseSlowly(node, kind, from, to string) {
 	}
 }
 
-// stalePodEvent has a CNI ADD read a Pod with its label, before the watch delivers the Pod without it.
+// stalePodEvent makes a CNI ADD read a Pod whose label isolates it. The watch then delivers an older version of the
+// Pod, without the label.
 func (g *generator) stalePodEvent() {
 	n := g.anyNode()
 	client := g.isolateVault(n)
@@ -68,7 +71,7 @@ func (g *generator) stalePodEvent() {
 	g.releaseSlowly(n, "pod", client, key)
 }
 
-// staleNamespaceEvent is podGoesBack for the label of a Namespace.
+// staleNamespaceEvent is like stalePodEvent, but the label that isolates the Pod is on its Namespace.
 func (g *generator) staleNamespaceEvent() {
 	n := g.anyNode()
 	client := g.tempPod(episodeNamespace, n, "")
@@ -87,8 +90,8 @@ func (g *generator) staleNamespaceEvent() {
 	g.releaseSlowly(n, "namespace", client, g.tempPod(namespace, n, ""))
 }
 
-// containerOutlivesPod deletes a Pod by force while its container runs on. The node's watch may never see the Pod, and
-// another Pod may take the name.
+// containerOutlivesPod force-deletes a Pod while its container keeps running. The node's watch may never see the Pod,
+// and another Pod may reuse the name.
 func (g *generator) containerOutlivesPod() {
 	n := g.anyNode()
 	client := g.isolateVault(n)
@@ -118,8 +121,9 @@ func (g *generator) containerOutlivesPod() {
 	g.add("probe %s -> ext", client)
 }
 
-// startBesideAnotherPolicy starts a Pod that no policy selects while its node waits for the list of all Pods, which a
-// policy of another namespace needs. It comes before all other policies, so that the node has no such list yet.
+// startBesideAnotherPolicy checks that a Pod that no policy selects can start while its node waits for the list of all
+// Pods, which a policy in another namespace needs. It must run before any other policy exists, so that the node does
+// not have that list yet.
 func (g *generator) startBesideAnotherPolicy() {
 	n := g.anyNode()
 	g.useNamespace(episodeNamespace)

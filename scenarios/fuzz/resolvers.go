@@ -7,14 +7,16 @@ import (
 	"slices"
 )
 
-// resolverStream decides what happens around the lookups at the end of a seed.
+// resolverStream is the random stream of addResolverIncidents.
 const resolverStream randomStream = 101
 
-// namedHostCount is how many hosts have a name of their own. That is more than an agent confirms at a time.
+// namedHostCount is how many external hosts get their own domain name. It exceeds the number of DNS answers that an
+// agent confirms at a time.
 const namedHostCount = 12
 
-// addResolverIncidents ends the seeds that have rules with domain names. In each incident, a new Pod looks up names while
-// its agent is held up, packets are lost, or an endpoint of the resolver leaves. These combine at random.
+// addResolverIncidents appends three to five incidents to scenarios that have rules with domain names. In each
+// incident, a new Pod looks up names while a random combination of faults occurs: its agent is delayed, packets are
+// lost, or an endpoint of the resolver is removed.
 func (g *generator) addResolverIncidents() {
 	if !g.hasDomains {
 		return
@@ -42,7 +44,8 @@ spec:
 func (g *generator) resolverIncident(port int) {
 	node := g.anyNode()
 	client := g.newPodKey("names")
-	// A successor may get the same addresses. They are next to those of domainClient.
+	// Fix the Pod's addresses, so that a replacement Pod can reuse them. They are next to the addresses that
+	// domainClient uses.
 	subnet := 1 + slices.Index(g.nodes, node)
 	clientOptions := fmt.Sprintf("node=%s asks=yes ip=%s", node,
 		g.inFamilies(fmt.Sprintf("10.10.%d.252", subnet), fmt.Sprintf("fd00:10:%d::252", subnet)))
@@ -68,7 +71,8 @@ func (g *generator) resolverIncident(port int) {
 	g.add("pod-delete %s", client)
 }
 
-// lookupsWithFaults surrounds some lookups with faults, and returns how many names were looked up.
+// lookupsWithFaults adds DNS lookups by client, with random faults before and after them, and returns how many names
+// were looked up. endpoint and spare are the ready and the unready Pod of the resolver.
 func (g *generator) lookupsWithFaults(client, node, endpoint, spare string) (names int) {
 	agentFault := pick(g, "", "pause", "restart", "restart")
 	if !g.mayHave(topicAgents) || !g.mayHave(topicWatches) {
@@ -87,7 +91,7 @@ func (g *generator) lookupsWithFaults(client, node, endpoint, spare string) (nam
 		g.startWithHeldWatch(node)
 	default:
 		leaves = pick(g, "before", "before", "after")
-		for i := range pick(g, 0, 2, 2) { // after two updates of Services, the agent paces the next one
+		for i := range pick(g, 0, 2, 2) { // after two Service updates, the agent rate-limits the next one
 			g.add("pod-ready %s %t", spare, i == 0)
 			g.add("advance 100ms")
 		}
@@ -127,8 +131,8 @@ func (g *generator) probeNamedHosts(client string, hosts int) {
 	}
 }
 
-// replacePodWhileAgentDown replaces a Pod while its agent is down, and returns the new Pod. The agent may restart once more during the
-// CNI ADD, which the runtime then repeats for the same container.
+// replacePodWhileAgentDown replaces pod while the agent of node is down, and returns the new Pod's name. The agent may
+// restart again during the CNI ADD, which the runtime then repeats for the same container.
 func (g *generator) replacePodWhileAgentDown(pod, node, options string) string {
 	next := g.newPodKey("names")
 	container := fmt.Sprintf("c%d %s node=%s", g.counter, next, node)
@@ -154,7 +158,7 @@ func (g *generator) mayHave(t topic) bool {
 	return !listed || weight > 0
 }
 
-// startWithHeldWatch starts an agent that has to wait for one kind of object.
+// startWithHeldWatch starts the agent of node with its watch on one kind held, so that the agent cannot sync.
 func (g *generator) startWithHeldWatch(node string) {
 	kind := "clusternetworkpolicy"
 	if g.chance(30) {
@@ -165,7 +169,8 @@ func (g *generator) startWithHeldWatch(node string) {
 	g.add("advance 2s")
 }
 
-// isolate has a node lose packets to and from the other nodes. It returns the steps that end this.
+// isolate adds packet loss between node and all other nodes, if the profile allows network faults. It returns the steps
+// that end the loss.
 func (g *generator) isolate(node string) (end []string) {
 	percent := pick(g, 100, 100, 100, 50)
 	for _, other := range g.nodes {
@@ -177,8 +182,9 @@ func (g *generator) isolate(node string) (end []string) {
 	return end
 }
 
-// lookups has a client look up the names of the first hosts, and returns how many. Before the agent has synced, the
-// client may repeat the last lookup until the agent has no room for more answers.
+// lookups makes client look up the names of the first few named hosts, and returns the number of names. early means
+// that the agent has not synced yet. The client may then repeat the last lookup until the agent has no room for more
+// answers.
 func (g *generator) lookups(client string, overTCP, early bool) int {
 	transport := ""
 	names := g.between(2, 3)

@@ -13,18 +13,18 @@ import (
 	"towtank/internal/invariant"
 )
 
-// Summary sums up the results of many seeds.
+// Summary aggregates the results of many seeds.
 type Summary struct {
 	Seeds, Failed int
 	Steps         int
-	Virtual, Wall time.Duration     // sums
+	Virtual, Wall time.Duration     // totals over all seeds
 	Findings      map[string]*Sort  // by Finding.Key
-	Reached       map[string]uint64 // what was reached, with the seed that reached it first
+	Reached       map[string]uint64 // each coverage item, with the first seed that reached it
 	Tally         invariant.Tally   // of all seeds
-	counted       map[string]bool   // seeds with their options, so that none counts twice
+	counted       map[string]bool   // keyed by seed and flags, so that no seed counts twice
 }
 
-// Sort is a sort of findings, with an example: that of the lowest seed.
+// Sort is a group of findings with the same Finding.Key. Example, Seed and Args come from the lowest seed in the group.
 type Sort struct {
 	Example Finding
 	Seed    uint64
@@ -32,13 +32,14 @@ type Sort struct {
 	Seeds   int // how many seeds have such a finding
 }
 
-// NewSummary returns a summary of no seeds.
+// NewSummary returns an empty Summary.
 func NewSummary() *Summary {
 	return &Summary{Findings: map[string]*Sort{}, Reached: map[string]uint64{}, counted: map[string]bool{},
 		Tally: invariant.Tally{}}
 }
 
-// add counts a seed. What it is the first to reach is added to r.Reached.
+// add adds the result r to the summary, unless the same seed and flags were already counted. It appends the items of
+// reached that are new to the summary to r.Reached.
 func (s *Summary) add(r *Seed, reached []string) {
 	key := fmt.Sprint(r.Seed, r.Args)
 	if s.counted[key] {
@@ -84,7 +85,8 @@ func (s *Summary) add(r *Seed, reached []string) {
 	}
 }
 
-// Merge adds the seeds of a file that `towtank fuzz --json` has written. A seed that was counted before is left out.
+// Merge adds the results that `towtank fuzz --json` wrote, read from r. It skips seeds that were already counted. name
+// is the file name for error messages.
 func (s *Summary) Merge(name string, r io.Reader) error {
 	in := bufio.NewScanner(r)
 	in.Buffer(nil, maxLineBytes)
@@ -112,10 +114,10 @@ func (s *Summary) Merge(name string, r io.Reader) error {
 	return nil
 }
 
-// maxLineBytes is the most bytes that a line of results may have.
+// maxLineBytes is the maximum length of a line that Merge reads.
 const maxLineBytes = 64 << 20
 
-// Sorts returns the sorts of findings, the most frequent first.
+// Sorts returns the groups of findings, the most frequent first.
 func (s *Summary) Sorts() []*Sort {
 	out := slices.Collect(maps.Values(s.Findings))
 	slices.SortFunc(out, func(a, b *Sort) int {
@@ -125,7 +127,7 @@ func (s *Summary) Sorts() []*Sort {
 	return out
 }
 
-// Write prints the summary for people. wall is how long the campaign took, 0 if that is not known.
+// Write prints the summary in human-readable form. wall is how long the campaign took, or 0 if that is unknown.
 func (s *Summary) Write(w io.Writer, wall time.Duration) {
 	if len(s.Tally) > 0 {
 		s.Tally.Write(w)

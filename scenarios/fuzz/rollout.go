@@ -7,8 +7,9 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// slowRollout changes the setting encryption a few times, while one node hears late of the others' keys. A connection
-// between two nodes must not lose a packet. Policies could deny it, so they rule this out.
+// slowRollout changes the encryption mode a few times, starting from mode, while one node learns the other nodes' keys
+// late. A connection between two nodes must not lose a packet. Scenarios with policies are skipped, because a policy
+// could deny that connection.
 func (g *generator) slowRollout(mode string) {
 	if g.usesPolicies() || g.brokenNode != "" || len(g.nodes) < 2 || g.opts.PodCIDRSize != lang.DefaultOptions().PodCIDRSize ||
 		!g.mayHave(topicAgents) || !g.mayHave(topicWatches) {
@@ -17,7 +18,7 @@ func (g *generator) slowRollout(mode string) {
 	order := g.rng.Perm(len(g.nodes))
 	late := g.nodes[order[0]]
 	g.useNamespace(episodeNamespace)
-	firstSimOnly := len(g.lines) // later steps use the namespace on every backend
+	firstSimOnly := len(g.lines) // the step that creates the namespace must run on every backend
 	from := g.tempPod(episodeNamespace, late, "")
 	to := g.tempPod(episodeNamespace, g.nodes[order[1]], "")
 	g.restartAgents(g.nodes)
@@ -52,7 +53,7 @@ func (g *generator) restartAgents(nodes []string) {
 	g.add("settle within=15m")
 }
 
-// staleNode adds the Node of a machine that was replaced, and whose address a running node has.
+// staleNode temporarily adds the Node object of a replaced machine, with the same address as a running node.
 func (g *generator) staleNode() {
 	owner := g.rng.IntN(len(g.nodes))
 	address := g.inFamily(fmt.Sprint("172.18.0.", 11+owner), fmt.Sprint("fd00:18::", 11+owner))

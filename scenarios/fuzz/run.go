@@ -20,38 +20,38 @@ type Run struct {
 	Steps    int
 	Virtual  time.Duration
 	Findings []Finding // in the order in which they were found
-	Reached  []string  // what the run has reached, sorted; only with RunOptions.Coverage
-	// Wrong is set if the scenario cannot be run as it is written. WrongLines are the lines that are wrong.
+	Reached  []string  // the run's coverage, sorted; set only with RunOptions.Coverage
+	// Wrong is set if the scenario cannot be run as it is written. WrongLines are the numbers of the invalid lines.
 	Wrong      error
 	WrongLines []int
-	// Tally says for each rule of the invariants what became of its observations.
+	// Tally counts, for each invariant rule, how its observations were judged.
 	Tally invariant.Tally
 }
 
-// RunOptions says how a scenario is run.
+// RunOptions configures Do.
 type RunOptions struct {
 	Seed uint64
-	// Until, if set, ends the run at the first finding for which it is true.
+	// Until, if set, ends the run at the first finding for which it returns true.
 	Until func(*Finding) bool
 	// Stop, if positive, ends the run after that many steps.
 	Stop int
-	// Coverage records what the run reaches.
+	// Coverage enables recording the run's coverage in Run.Reached.
 	Coverage bool
-	// Observer, if set, gets all results as well; Hook, if set, gets the world.
+	// Observer, if set, also receives all results. Hook, if set, is called with the simulated world when it is created.
 	Observer scenarios.Observer
 	Hook     func(*sim.World)
-	// With, if set, can change the options of the run: a recorder needs that.
+	// With, if set, can modify the runner's options, for example to attach a recorder.
 	With func(scenarios.Options) scenarios.Options
-	// On runs the scenario; nil: the simulator.
+	// On is the backend that runs the scenario; nil means the simulator.
 	On Backend
-	// Without is as in Config.
+	// Without lists the invariant exemptions to turn off; see Config.Without.
 	Without string
 }
 
-// Backend runs a scenario.
+// Backend is a function that runs a scenario, with the signature of scenarios.Run.
 type Backend func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.End, error)
 
-// Do runs a scenario and returns what it has found. A panic is a finding, too.
+// Do runs the scenario f and returns its findings. It recovers from a panic, and reports the panic as a finding.
 func Do(f *lang.File, o RunOptions) (run *Run) {
 	run = &Run{Seed: o.Seed}
 	w := &findingCollector{run: run, next: o.Observer, until: o.Until}
@@ -105,7 +105,7 @@ func Do(f *lang.File, o RunOptions) (run *Run) {
 	return run
 }
 
-// errorLines returns the lines that an error names.
+// errorLines returns the line numbers of the scenarios.LineError values that err wraps.
 func errorLines(err error) []int {
 	var out []int
 	if at, ok := err.(*scenarios.LineError); ok {
@@ -124,10 +124,11 @@ func errorLines(err error) []int {
 	return out
 }
 
-// errStopRun is the panic that ends a run early, when RunOptions.Until has its finding.
+// errStopRun is the panic value that ends a run early, when RunOptions.Until returns true.
 var errStopRun = errors.New("enough")
 
-// findingCollector is the observer that collects findings.
+// findingCollector is a scenarios.Observer that records failed steps and invariants as findings, and forwards all
+// results to next.
 type findingCollector struct {
 	run   *Run
 	next  scenarios.Observer
@@ -135,7 +136,7 @@ type findingCollector struct {
 	cover *coverage
 	until func(*Finding) bool
 	line  int    // the line of the last step
-	step  string // its text
+	step  string // the text of the last step
 }
 
 func (w *findingCollector) Step(s scenarios.Step) {
@@ -171,6 +172,7 @@ func (w *findingCollector) End(e scenarios.End) {
 	}
 }
 
+// record appends f to the run's findings. It panics with errStopRun if the run should end at f.
 func (w *findingCollector) record(f Finding) {
 	w.run.Findings = append(w.run.Findings, f)
 	if w.until != nil && w.until(&f) {
@@ -181,13 +183,14 @@ func (w *findingCollector) record(f Finding) {
 	}
 }
 
-// panicFinding makes a finding of a panic. Panics with the same text from different functions are of different sorts.
+// panicFinding converts the recovered value r to a Finding. The finding's key includes the panicking function, so equal
+// messages from different functions are not grouped together.
 func panicFinding(r any, stack []byte, w *findingCollector) Finding {
 	return Finding{What: "panic", About: normalizeDetail(fmt.Sprint(r)) + " in " + panicOrigin(stack), Line: w.line + 1,
 		Detail: fmt.Sprintf("%v\n%s", r, stack)}
 }
 
-// panicOrigin returns the innermost function of Towtank in the stack of a panic.
+// panicOrigin returns the innermost Towtank function below the panic in stack, or "?" if there is none.
 func panicOrigin(stack []byte) string {
 	belowPanic := false
 	for line := range strings.Lines(string(stack)) {

@@ -8,19 +8,20 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// ShrinkOptions says what Shrink has to keep, and how long it may take.
+// ShrinkOptions configures which failure Shrink preserves, and how long it may take.
 type ShrinkOptions struct {
 	Seed uint64
-	// On runs the candidates; nil: the simulator.
+	// On is the backend that runs the candidates; nil means the simulator.
 	On Backend
-	// Target is a finding of the sort to keep; nil stands for the first one of the scenario.
+	// Target is the failure to preserve, compared by Finding.Same. If it is nil, the scenario's first finding is
+	// preserved.
 	Target *Finding
-	// Within is how long it may take; 0 stands for DefaultShrink.
+	// Within is the time limit; 0 means DefaultShrink.
 	Within time.Duration
-	// Progress, if set, is called after each candidate, with the number of runs so far and the steps of the smallest
-	// scenario.
+	// Progress, if set, is called after each candidate, with the number of runs so far and the number of steps in the
+	// smallest failing scenario.
 	Progress func(runs, steps int)
-	// Without is as in Config.
+	// Without lists the invariant exemptions to turn off; see Config.Without.
 	Without string
 }
 
@@ -30,16 +31,17 @@ const DefaultShrink = 60 * time.Second
 // Shrunk is the smallest scenario that was found to fail in the same way.
 type Shrunk struct {
 	File     *lang.File
-	Seed     uint64 // with which it fails
+	Seed     uint64 // a seed with which File fails
 	Finding  Finding
-	Steps    int  // how many steps it has
+	Steps    int  // the number of steps in File
 	From     int  // how many steps the original has up to the failure
 	Runs     int  // how many candidates were run
-	Complete bool // no single step or word can be left out any more; false if the time was up
+	Complete bool // true if shrinking finished before the time limit
 }
 
-// Shrink makes a failing scenario smaller: it leaves out steps, then words of steps and parts of manifests, as long as
-// a finding of the same sort remains. It is an error if nothing fails to begin with.
+// Shrink makes a failing scenario smaller. It removes steps, and then options of steps and parts of manifests, as long
+// as the same failure remains (see Finding.Same). It returns an error if f does not fail, or does not have the failure
+// o.Target.
 func Shrink(f *lang.File, o ShrinkOptions) (*Shrunk, error) {
 	if o.Within <= 0 {
 		o.Within = DefaultShrink
@@ -80,18 +82,19 @@ func Shrink(f *lang.File, o ShrinkOptions) (*Shrunk, error) {
 	return out, nil
 }
 
-// shrinker is a search for a smaller scenario.
+// shrinker holds the state of a search for a smaller failing scenario.
 type shrinker struct {
 	opts     ShrinkOptions
 	deadline time.Time
 	best     *lang.File
-	finding  Finding // of best
+	finding  Finding // the failure of best
 	runs     int
 }
 
 func (s *shrinker) timedOut() bool { return time.Now().After(s.deadline) }
 
-// flatten unrolls the loops of a scenario, so that every line has one step, and can be left out by itself.
+// flatten unrolls the loops of f, so that every line has one step and can be removed individually. It drops backend
+// lists and the steps that do not run in the simulator.
 func flatten(f *lang.File) (*lang.File, error) {
 	list, err := f.Expand()
 	if err != nil {
@@ -116,8 +119,8 @@ func flatten(f *lang.File) (*lang.File, error) {
 	return renumberAndPrune(out), nil
 }
 
-// unrollStep returns the i-th step. If it comes from a loop and uses a manifest, it gets a copy of its own, with the
-// variables of the loop filled in.
+// unrollStep returns the step of in, the i-th expanded line. If the step is inside a loop and uses a manifest, it adds
+// a copy of that manifest to out, with the loop variables substituted, and makes the step refer to the copy.
 func unrollStep(out *lang.File, in *lang.Instance, i int) lang.Step {
 	copyManifest := func(name string) string {
 		data, ok := in.Data(name)
@@ -146,7 +149,7 @@ func unrollStep(out *lang.File, in *lang.Instance, i int) lang.Step {
 	return in.Step
 }
 
-// renumberAndPrune numbers the lines, and removes manifests that no step uses.
+// renumberAndPrune numbers the lines of f from 1, removes the manifests that no step uses, and returns f.
 func renumberAndPrune(f *lang.File) *lang.File {
 	used := map[string]bool{}
 	for i := range f.Lines {
@@ -164,16 +167,16 @@ func renumberAndPrune(f *lang.File) *lang.File {
 	return f
 }
 
-// withLines returns a copy of the best scenario with other lines.
+// withLines returns a copy of the best scenario in which lines replace the steps.
 func (s *shrinker) withLines(lines []lang.Line) *lang.File {
 	return renumberAndPrune(&lang.File{Name: s.best.Name, Lines: slices.Clone(lines), Files: s.best.Files})
 }
 
-// maxRepairs is how often steps that have become wrong are removed from one candidate, see try.
+// maxRepairs limits how many times try removes invalid steps from one candidate and runs it again.
 const maxRepairs = 30
 
-// try runs a candidate. If it fails in the same way, it is the best one from now on. Steps that are wrong without those
-// left out, such as deleting a Pod that was never made, are removed as well.
+// try runs the candidate f. If f fails in the same way, try makes it the best scenario and returns true. It first
+// removes steps that have become invalid, such as the deletion of a Pod that is no longer created.
 func (s *shrinker) try(f *lang.File) bool {
 	for range maxRepairs {
 		if s.timedOut() {
@@ -202,6 +205,7 @@ func (s *shrinker) try(f *lang.File) bool {
 	return false
 }
 
+// accept makes f the best scenario if the last finding of run is the failure to preserve, and reports whether it did.
 func (s *shrinker) accept(f *lang.File, run *Run) bool {
 	if len(run.Findings) == 0 {
 		return false
@@ -223,8 +227,8 @@ func (s *shrinker) truncate() {
 	}
 }
 
-// tryTail tries the setup, up to the first settle, with only the last few steps. That is often enough, and short
-// candidates run fast.
+// tryTail tries candidates that consist of the setup, up to the first settle, and the last 4, 8, 16, … steps. That is
+// often enough, and short candidates run fast.
 func (s *shrinker) tryTail() {
 	lines := s.best.Lines
 	setup := slices.IndexFunc(lines, func(l lang.Line) bool { _, ok := l.Step.(lang.Settle); return ok }) + 1
@@ -235,7 +239,7 @@ func (s *shrinker) tryTail() {
 	}
 }
 
-// dropSteps leaves out steps, first many at once, until no single one can be left out.
+// dropSteps removes ever smaller ranges of steps, until no single step can be removed or the time is up.
 func (s *shrinker) dropSteps() {
 	for size := max(len(s.best.Lines)/2, 1); ; {
 		changed := false
@@ -258,8 +262,8 @@ func (s *shrinker) dropSteps() {
 	}
 }
 
-// addExpectation writes what the reference model expects into the probe that has failed, so that the scenario also fails
-// where no model checks it.
+// addExpectation appends the reference model's expectation to the failing probe, so that the scenario also fails when
+// it runs without the model. It keeps the change only if that expectation then fails.
 func (s *shrinker) addExpectation() {
 	last := len(s.best.Lines) - 1
 	if s.finding.Want == "" || last < 0 {
@@ -281,11 +285,11 @@ func (s *shrinker) addExpectation() {
 	}
 }
 
-// maxLowSeed is the highest seed that commonSeed tries.
+// maxLowSeed is the highest seed that tryLowSeeds tries.
 const maxLowSeed = 8
 
-// tryLowSeeds looks for a low seed with which the scenario fails as well: those are the ones that people and tests run
-// with.
+// tryLowSeeds switches to the lowest seed, up to maxLowSeed, with which the best scenario fails in the same way. People
+// and tests usually run with low seeds.
 func (s *shrinker) tryLowSeeds() {
 	for seed := uint64(1); seed <= maxLowSeed && seed < s.opts.Seed; seed++ {
 		run := s.run(s.best, seed, func(x *Finding) bool { return x.Same(&s.finding) })

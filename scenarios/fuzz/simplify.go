@@ -11,7 +11,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// simplify makes single steps and manifests smaller.
+// simplify tries to remove nodes, and to make individual steps and manifests smaller.
 func (s *shrinker) simplify() {
 	s.fewerNodes()
 	for i := 0; i < len(s.best.Lines) && !s.timedOut(); i++ {
@@ -22,7 +22,7 @@ func (s *shrinker) simplify() {
 	}
 }
 
-// fewerNodes leaves out nodes, the last one first.
+// fewerNodes removes nodes from the end of the nodes step, as long as the failure remains.
 func (s *shrinker) fewerNodes() {
 	for i := range s.best.Lines {
 		for {
@@ -39,7 +39,7 @@ func (s *shrinker) fewerNodes() {
 	}
 }
 
-// simplifyStep tries simpler forms of one step.
+// simplifyStep replaces the i-th step with simpler forms, as long as the failure remains.
 func (s *shrinker) simplifyStep(i int) {
 	for again := true; again && i < len(s.best.Lines) && !s.timedOut(); {
 		again = false
@@ -58,7 +58,8 @@ func (s *shrinker) simplifyStep(i int) {
 	}
 }
 
-// simplerSteps returns simpler forms of a step, as text.
+// simplerSteps returns the texts of simpler variants of st: with a smaller patch, fewer events, a shorter duration or
+// one option fewer.
 func simplerSteps(st lang.Step) []string {
 	switch t := st.(type) {
 	case lang.Patch:
@@ -89,7 +90,7 @@ func simplerSteps(st lang.Step) []string {
 	case lang.Host, lang.Apply, lang.Nodes:
 		return nil
 	}
-	// Leave out one option at a time. What is expected stays.
+	// Remove one option at a time, but keep the expectations.
 	words := strings.Fields(st.String())
 	var out []string
 	for i, w := range words {
@@ -103,7 +104,7 @@ func simplerSteps(st lang.Step) []string {
 	return out
 }
 
-// simplifyManifest leaves out documents, fields and items of a manifest.
+// simplifyManifest removes documents, fields and list items from the i-th manifest, as long as the failure remains.
 func (s *shrinker) simplifyManifest(i int) {
 	name := s.best.Files[i].Name
 	docs := parseDocuments(s.best.Files[i].Data)
@@ -140,7 +141,7 @@ func (s *shrinker) tryManifest(name string, docs []any) bool {
 	return s.try(f)
 }
 
-// parseDocuments parses the documents of a manifest, nil if one of them is not valid.
+// parseDocuments parses the YAML documents of a manifest. It returns nil if any document is invalid or empty.
 func parseDocuments(data []byte) []any {
 	var out []any
 	for _, doc := range strings.Split(string(data), "\n---\n") {
@@ -165,11 +166,11 @@ func formatDocuments(docs []any) []byte {
 	return []byte(strings.Join(parts, "---\n"))
 }
 
-// requiredFields are the fields that every object must have.
+// requiredFields are the fields that smallerTrees never removes, because every object needs them.
 var requiredFields = []string{"apiVersion", "kind", "metadata", "name"}
 
-// smallerTrees returns all trees that are like this one without a single field or item. Those without the largest parts come
-// first.
+// smallerTrees returns every copy of a decoded JSON or YAML tree that lacks exactly one field or list item. At each
+// level, copies that lack a whole child come before copies that lack only a part of a child.
 func smallerTrees(tree any) []any {
 	var out []any
 	switch t := tree.(type) {
@@ -209,7 +210,7 @@ func sortedKeys(m map[string]any) []string {
 	return keys
 }
 
-// copyWithKey returns a copy of a map with another value for a key, or without it.
+// copyWithKey returns a shallow copy of m in which key is set to value, or is deleted if omit is true.
 func copyWithKey(m map[string]any, key string, value any, omit bool) map[string]any {
 	c := map[string]any{}
 	for k, v := range m {

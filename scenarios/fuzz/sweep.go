@@ -13,10 +13,11 @@ import (
 	"towtank/sim/effects"
 )
 
-// SweepProfile has policies and no faults, so that the death of an agent is the only fault of a run.
+// SweepProfile is the profile with policies and no faults, so that killing an agent is the only fault of a run.
 const SweepProfile = "sweep"
 
-// killSteps returns the step that kills an agent where Config.Kill says, and the step that starts the agent again.
+// killSteps parses kill, a value of Config.Kill. It returns the step that sets up the fatal write fault, and the step
+// that starts the agent again.
 func killSteps(kill string) (fail, start lang.Step, err error) {
 	parts := strings.Split(kill, ":")
 	if len(parts) == 3 && (parts[2] == "die" || parts[2] == "die-after") {
@@ -31,8 +32,8 @@ func killSteps(kill string) (fail, start lang.Step, err error) {
 	return fail, start, nil
 }
 
-// withKill returns the steps with the death of an agent. The agent is started again at the next settle, which then
-// runs twice; starting an agent that runs does nothing.
+// withKill returns lines with the fault from kill inserted after the nodes step. Every settle is followed by a start of
+// the agent and a second settle. Starting a running agent does nothing.
 func withKill(lines []lang.Line, kill string) ([]lang.Line, error) {
 	fail, start, err := killSteps(kill)
 	if err != nil {
@@ -51,21 +52,22 @@ func withKill(lines []lang.Line, kill string) ([]lang.Line, error) {
 	return out, nil
 }
 
-// faultWasInjected reports whether a fault has hit a write. In SweepProfile, only Config.Kill does that.
+// faultWasInjected reports whether a fault has hit a write on any node. In SweepProfile, only Config.Kill causes such a
+// fault.
 func faultWasInjected(w *sim.World) bool {
 	return slices.ContainsFunc(w.Nodes(), func(n *sim.Node) bool {
 		return slices.ContainsFunc(n.JournalSince(0), func(e effects.Entry) bool { return e.Fault != "" })
 	})
 }
 
-// Sweep runs a seed of SweepProfile, and then runs it again for every n-th write of every agent, with that agent killed
-// before or after the write. The seed decides which write is the first. It returns the first run that fails, or else
-// the run without a death, and how many runs had one.
+// Sweep runs a seed of SweepProfile once without faults. For every n-th write of every agent, it then runs the seed
+// twice more, and kills that agent before and after the write. The first such write is number seed%n. Sweep returns the
+// first result that fails, or else the fault-free result, and the number of runs with a kill.
 func Sweep(seed uint64, cfg Config, n int) (result *Seed, runs int) {
 	var world *sim.World
 	writes := map[string]int{}
 	count := stepFunc(func() {
-		if world == nil { // options come before it
+		if world == nil { // option steps run before the world exists
 			return
 		}
 		for _, node := range world.Nodes() {

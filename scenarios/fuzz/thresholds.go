@@ -5,12 +5,12 @@ import (
 	"strings"
 )
 
-// loweredStandIns is how many external addresses the agents serve if that threshold is lowered. Only floodAddresses exceeds
-// the share of a namespace.
+// loweredStandIns is the lowered value of the threshold standIns, which limits how many external IPs the agents serve.
+// Only floodAddresses exceeds a namespace's share of it.
 const loweredStandIns = 48
 
-// chooseThresholds lowers some of the agent's thresholds in half of the seeds, so that a few nodes and Pods reach the
-// code for large clusters.
+// chooseThresholds lowers some of the agent's thresholds in half of the seeds, so that a few nodes and Pods exercise
+// the code for large clusters.
 func (g *generator) chooseThresholds() {
 	saved := g.rng
 	defer func() { g.rng = saved }()
@@ -26,7 +26,7 @@ func (g *generator) chooseThresholds() {
 		set = append(set, fmt.Sprintf("%s:%d", name, pick(g, values...)))
 		return true
 	}
-	if !g.usesAntrea { // the model of Antrea is made from our flows, and has no split groups
+	if !g.usesAntrea { // the model of Antrea is derived from Towtank's flows, and has no split groups
 		lower("groupBits", 4, 5)
 	}
 	lower("buckets", 2)

@@ -12,7 +12,7 @@ var trafficActions = []action{
 	{topicTraffic, 1, trafficStream, func(g *generator) bool { return len(g.streams) > 0 }, (*generator).streamStop},
 }
 
-// client picks where traffic comes from.
+// client returns a random source of traffic: a Pod, the external host or a node.
 func (g *generator) client() string {
 	if len(g.podOrder) > 0 && g.chance(60) {
 		return g.anyPod()
@@ -23,7 +23,7 @@ func (g *generator) client() string {
 	return "node/" + g.anyNode()
 }
 
-// probe adds a probe without an expectation: the reference model knows what must come of it.
+// probe adds a random probe. It has no expectation, because the reference model checks the result.
 func (g *generator) probe() {
 	from := g.client()
 	to := g.destination(from)
@@ -42,7 +42,8 @@ func (g *generator) probe() {
 	g.add("%s", text)
 }
 
-// destination picks where traffic goes: to a Service by any of its addresses, a Pod, a node or an external host.
+// destination returns a random target for traffic from the client from: an address of a Service, a Pod, a host port, a
+// node or the external host.
 func (g *generator) destination(from string) string {
 	if len(g.hostPortNodes) > 0 && g.chance(15) {
 		return "node/" + pick(g, g.hostPortNodes...) + pick(g, ":4317", ":4317/udp")
@@ -61,7 +62,7 @@ func (g *generator) destination(from string) string {
 				return fmt.Sprintf("nodeport/%s/%s:%s", g.anyNode(), s.name, p.name)
 			case s.balancerIP != "" && g.chance(50):
 				return fmt.Sprintf("lb/%s%s", s.name, at)
-			case s.pooled && g.chance(50): // whichever it has, or another one has
+			case s.pooled && g.chance(50): // the address may belong to this Service or to another
 				return g.poolAddress() + at
 			case from == "ext" && s.balancerIP == "":
 				continue
@@ -80,7 +81,8 @@ func (g *generator) destination(from string) string {
 	return "node/" + g.anyNode()
 }
 
-// streamStart begins a stream without an expectation: only the invariants must hold for its packets.
+// streamStart starts a stream without an expectation, so only the invariants check its packets. If there is no Pod, or
+// two streams already run, it adds a probe instead.
 func (g *generator) streamStart() {
 	if len(g.podOrder) == 0 || len(g.streams) >= 2 {
 		g.probe()
@@ -109,8 +111,8 @@ func (g *generator) streamStop() {
 	g.streams = remove(g.streams, s)
 }
 
-// addCanaries makes Pods and a Service that no other step touches. Their traffic must not suffer from anything that
-// happens to others.
+// addCanaries creates, in some scenarios with only harmless faults, two Pods and a Service that the random actions
+// never touch. Changes to other objects must not disturb their traffic.
 func (g *generator) addCanaries() {
 	g.hasCanaries = g.harmlessFaultsOnly && g.chance(70)
 	if !g.hasCanaries {
@@ -130,7 +132,7 @@ func (g *generator) addCanaries() {
 		"status: {loadBalancer: {ingress: [{ip: "+balancer+"}]}}\n")
 }
 
-// startCanaries begins a stream between canaries. It must not lose a packet until stopCanaries.
+// startCanaries may start a stream to or from the canaries. The stream must not lose a packet until stopCanaries.
 func (g *generator) startCanaries() {
 	if !g.hasCanaries || g.chance(40) {
 		return
@@ -138,7 +140,7 @@ func (g *generator) startCanaries() {
 	g.counter++
 	name := fmt.Sprintf("canary%d", g.counter)
 	if g.opts.ProxyAll && g.opts.ProxyLoadBalancerIPs && g.chance(25) {
-		// An open connection lives on while its endpoint is not ready.
+		// An open connection must keep working while its endpoint is not ready.
 		g.add("stream %s ext -> lb/canary/canary:80 every=10s flow=one next=%s", name, g.anyNode())
 		g.add("advance 1s")
 		g.setCanariesReady(false)
