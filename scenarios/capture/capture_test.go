@@ -13,11 +13,11 @@ import (
 	"towtank/sim"
 )
 
-type quiet struct{}
+type nopObserver struct{}
 
-func (quiet) Step(scenarios.Step)           {}
-func (quiet) Invariant(scenarios.Invariant) {}
-func (quiet) End(scenarios.End)             {}
+func (nopObserver) Step(scenarios.Step)           {}
+func (nopObserver) Invariant(scenarios.Invariant) {}
+func (nopObserver) End(scenarios.End)             {}
 
 // tshark reads what was on the links in the order in which it was there, with the names of nodes and Pods, and says for
 // which objects switches did what they did. The run is the one that nobody watches.
@@ -47,7 +47,7 @@ func TestTsharkReadsACapture(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		plain, err := scenarios.Run(f, scenarios.Options{Seed: 1}, quiet{})
+		plain, err := scenarios.Run(f, scenarios.Options{Seed: 1}, nopObserver{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -58,7 +58,7 @@ func TestTsharkReadsACapture(t *testing.T) {
 		}
 		c := capture.New(file)
 		end, err := scenarios.Run(f, scenarios.Options{Seed: 1, Hook: func(w *sim.World) { w.Capture(c.Frame) }},
-			quiet{})
+			nopObserver{})
 		if err != nil || end.LogHash != plain.LogHash {
 			t.Errorf("%q: with a capture the run has hash %s, else %s (%v)", options, end.LogHash, plain.LogHash, err)
 		}

@@ -33,21 +33,21 @@ const (
 // The clock of a capture begins where that of the tank does.
 var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// between is how far apart two frames are that the tank has at one moment: packets take no time there, and who reads a
+// minFrameGap is how far apart two frames are that the tank has at one moment: packets take no time there, and who reads a
 // capture wants to see which was first.
-const between = time.Microsecond
+const minFrameGap = time.Microsecond
 
 // Writer writes a capture. Its methods remember the first error, which Close returns.
 type Writer struct {
-	w          *bufio.Writer
-	interfaces map[string]uint32
-	last       time.Duration
-	// held is the last frame: what a switch did with it is known when the next one comes.
-	held  []byte
-	on    uint32
-	in    bool
-	notes []string
-	err   error
+	w             *bufio.Writer
+	interfaces    map[string]uint32
+	lastTimestamp time.Duration
+	// pending is the last frame: what a switch did with it is known when the next one comes.
+	pending          []byte
+	pendingInterface uint32
+	pendingInbound   bool
+	pendingNotes     []string
+	err              error
 }
 
 var le = binary.LittleEndian
@@ -58,7 +58,7 @@ func New(w io.Writer) *Writer {
 	head := le.AppendUint32(nil, byteOrder)
 	head = le.AppendUint16(le.AppendUint16(head, 1), 0)
 	head = le.AppendUint64(head, ^uint64(0)) // the length of the section is not said
-	c.block(sectionBlock, options(head, option{optionApplication, []byte("towtank")}))
+	c.writeBlock(sectionBlock, appendOptions(head, option{optionApplication, []byte("towtank")}))
 	return c
 }
 
@@ -67,7 +67,7 @@ type option struct {
 	value []byte
 }
 
-func options(b []byte, list ...option) []byte {
+func appendOptions(b []byte, list ...option) []byte {
 	for _, o := range list {
 		b = le.AppendUint16(le.AppendUint16(b, o.code), uint16(len(o.value)))
 		b = pad(append(b, o.value...))
@@ -82,7 +82,7 @@ func pad(b []byte) []byte {
 	return b
 }
 
-func (c *Writer) block(kind uint32, body []byte) {
+func (c *Writer) writeBlock(kind uint32, body []byte) {
 	length := uint32(len(body) + 12)
 	b := le.AppendUint32(le.AppendUint32(nil, kind), length)
 	if _, err := c.w.Write(le.AppendUint32(append(b, body...), length)); c.err == nil {
@@ -93,11 +93,11 @@ func (c *Writer) block(kind uint32, body []byte) {
 // Frame adds a frame, or what became of the one before.
 func (c *Writer) Frame(f sim.Frame) {
 	if f.Packet == nil {
-		c.notes = append(c.notes, f.Notes...)
+		c.pendingNotes = append(c.pendingNotes, f.Notes...)
 		return
 	}
 	c.flush()
-	data, err := bytesOf(f.Packet)
+	data, err := marshalFrame(f.Packet)
 	if err != nil {
 		if c.err == nil {
 			c.err = fmt.Errorf("%s %s: %w", f.On, f.Link, err)
@@ -108,40 +108,40 @@ func (c *Writer) Frame(f sim.Frame) {
 	if f.Link != sim.Uplink {
 		name += " " + f.Link
 	}
-	on, known := c.interfaces[name]
+	id, known := c.interfaces[name]
 	if !known {
-		on = uint32(len(c.interfaces))
-		c.interfaces[name] = on
+		id = uint32(len(c.interfaces))
+		c.interfaces[name] = id
 		head := le.AppendUint32(le.AppendUint16(le.AppendUint16(nil, ethernet), 0), 0)
-		c.block(interfaceBlock, options(head, option{optionName, []byte(name)}, option{optionResolution, []byte{9}}))
+		c.writeBlock(interfaceBlock, appendOptions(head, option{optionName, []byte(name)}, option{optionResolution, []byte{9}}))
 	}
-	c.last = max(c.last+between, f.At)
-	c.held = data
-	c.on = on
-	c.in = f.In
-	c.notes = f.Notes
+	c.lastTimestamp = max(c.lastTimestamp+minFrameGap, f.At)
+	c.pending = data
+	c.pendingInterface = id
+	c.pendingInbound = f.In
+	c.pendingNotes = f.Notes
 }
 
 // flush writes the frame that was held back.
 func (c *Writer) flush() {
-	if c.held == nil {
+	if c.pending == nil {
 		return
 	}
-	at := uint64(epoch.Add(c.last).UnixNano())
-	b := le.AppendUint32(nil, c.on)
+	at := uint64(epoch.Add(c.lastTimestamp).UnixNano())
+	b := le.AppendUint32(nil, c.pendingInterface)
 	b = le.AppendUint32(le.AppendUint32(b, uint32(at>>32)), uint32(at))
-	b = le.AppendUint32(le.AppendUint32(b, uint32(len(c.held))), uint32(len(c.held)))
-	b = pad(append(b, c.held...))
+	b = le.AppendUint32(le.AppendUint32(b, uint32(len(c.pending))), uint32(len(c.pending)))
+	b = pad(append(b, c.pending...))
 	direction := uint32(2)
-	if c.in {
+	if c.pendingInbound {
 		direction = 1
 	}
 	list := []option{{optionFlags, le.AppendUint32(nil, direction)}}
-	if len(c.notes) > 0 {
-		list = append(list, option{optionComment, []byte(strings.Join(c.notes, "\n"))})
+	if len(c.pendingNotes) > 0 {
+		list = append(list, option{optionComment, []byte(strings.Join(c.pendingNotes, "\n"))})
 	}
-	c.block(packetBlock, options(b, list...))
-	c.held = nil
+	c.writeBlock(packetBlock, appendOptions(b, list...))
+	c.pending = nil
 }
 
 // Close ends the capture.
@@ -161,12 +161,12 @@ const (
 	ip6Header      = 40
 )
 
-// bytesOf returns a frame with what it carries: the data of a connection, or the frame in a tunnel.
-func bytesOf(p *packet.Packet) ([]byte, error) {
+// marshalFrame returns a frame with what it carries: the data of a connection, or the frame in a tunnel.
+func marshalFrame(p *packet.Packet) ([]byte, error) {
 	var payload []byte
 	switch {
 	case p.Proto == packet.ProtoUDP && p.Inner != nil:
-		inner, err := bytesOf(p.Inner)
+		inner, err := marshalFrame(p.Inner)
 		if err != nil {
 			return nil, err
 		}
@@ -184,7 +184,7 @@ func bytesOf(p *packet.Packet) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return extend(frame, p, payload), nil
+	return appendPayload(frame, p, payload), nil
 }
 
 // genevePort is that of Geneve; other tunnels here are VXLAN.
@@ -198,8 +198,8 @@ func tunnelHeader(p *packet.Packet) []byte {
 	return binary.BigEndian.AppendUint32([]byte{8, 0, 0, 0}, vni)
 }
 
-// extend adds what a TCP or UDP packet carries, and sets lengths and checksums anew.
-func extend(frame []byte, p *packet.Packet, payload []byte) []byte {
+// appendPayload adds what a TCP or UDP packet carries, and sets lengths and checksums anew.
+func appendPayload(frame []byte, p *packet.Packet, payload []byte) []byte {
 	be := binary.BigEndian
 	frame = append(frame, payload...)
 	ip := ethernetHeader
@@ -217,17 +217,17 @@ func extend(frame []byte, p *packet.Packet, payload []byte) []byte {
 		head[11] = 0
 		be.PutUint16(head[10:], checksum.Sum(0).Add(head).Fold())
 	}
-	at := 16
+	checksumOffset := 16
 	if p.Proto == packet.ProtoUDP {
-		at = 6
+		checksumOffset = 6
 		be.PutUint16(l4[4:], uint16(len(l4)))
 	}
-	l4[at] = 0
-	l4[at+1] = 0
+	l4[checksumOffset] = 0
+	l4[checksumOffset+1] = 0
 	sum := checksum.Pseudo(p.Src, p.Dst, p.Proto, len(l4)).Add(l4).Fold()
 	if sum == 0 && p.Proto == packet.ProtoUDP {
 		sum = 0xffff
 	}
-	be.PutUint16(l4[at:], sum)
+	be.PutUint16(l4[checksumOffset:], sum)
 	return frame
 }

@@ -28,12 +28,12 @@ type Example struct {
 }
 
 // Examples returns them in the order in which they are shown.
-func Examples() ([]Example, error) { return read(".") }
+func Examples() ([]Example, error) { return readExamples(".") }
 
 // Bugs returns scenarios that a bug breaks which others had; they hold with our agent.
-func Bugs() ([]Example, error) { return read("bugs") }
+func Bugs() ([]Example, error) { return readExamples("bugs") }
 
-func read(dir string) ([]Example, error) {
+func readExamples(dir string) ([]Example, error) {
 	list, err := files.ReadDir(dir)
 	if err != nil {
 		return nil, err

@@ -18,17 +18,17 @@ func (c *Cluster) NoAddress(svc *corev1.Service) string {
 	case svc.Spec.Type != corev1.ServiceTypeLoadBalancer || len(svc.Status.LoadBalancer.Ingress) > 0:
 		return ""
 	case pool != "":
-		return fmt.Sprintf("Service %s has no address from pool %s%s", name(svc), pool, c.addressWarning(svc))
+		return fmt.Sprintf("Service %s has no address from pool %s%s", objectKey(svc), pool, c.addressWarning(svc))
 	case ip != "":
 		return fmt.Sprintf("Service %s asks for the address %s, and nothing gives it one: it names no ExternalIPPool "+
-			"(annotation %s)", name(svc), ip, serviceip.PoolAnnotation)
+			"(annotation %s)", objectKey(svc), ip, serviceip.PoolAnnotation)
 	}
 	return ""
 }
 
 // NotHeld says why no node holds the address that a Service has from a pool.
 func (c *Cluster) NotHeld(svc *corev1.Service, ip string) string {
-	return fmt.Sprintf("no node holds %s, the address of Service %s%s", ip, name(svc), c.addressWarning(svc))
+	return fmt.Sprintf("no node holds %s, the address of Service %s%s", ip, objectKey(svc), c.addressWarning(svc))
 }
 
 // addressWarning is what the last Warning Event of a Service says, or else the condition that does not hold, as the end

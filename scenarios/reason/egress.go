@@ -14,24 +14,24 @@ import (
 	"towtank/sim/kube"
 )
 
-// egress explains a Pod that cannot leave the cluster because no node has the address of its Egress.
-func (c *Cluster) egress(x Connection) string {
+// explainEgress explains a Pod that cannot leave the cluster because no node has the address of its Egress.
+func (c *Cluster) explainEgress(x Connection) string {
 	pods := list[corev1.Pod](c.Objects, kube.KindPod)
-	i := slices.IndexFunc(pods, func(p *corev1.Pod) bool { return name(p) == x.From })
-	if i < 0 || c.isNode(x.To.Addr()) {
+	i := slices.IndexFunc(pods, func(p *corev1.Pod) bool { return objectKey(p) == x.From })
+	if i < 0 || c.isNodeIP(x.To.Addr()) {
 		return ""
 	}
 	for _, eg := range list[v1beta1.Egress](c.Objects, kube.KindEgress) {
-		if len(eg.Status.Holders()) > 0 || !covers(eg, x.To.Addr()) || !c.selects(eg, pods[i]) {
+		if len(eg.Status.Holders()) > 0 || !coversDestination(eg, x.To.Addr()) || !c.selects(eg, pods[i]) {
 			continue
 		}
-		return c.withoutNode(eg, pods[i])
+		return c.explainUnassignedEgress(eg, pods[i])
 	}
 	return ""
 }
 
-// covers reports whether a destination is among those of an Egress.
-func covers(eg *v1beta1.Egress, to netip.Addr) bool {
+// coversDestination reports whether a destination is among those of an Egress.
+func coversDestination(eg *v1beta1.Egress, to netip.Addr) bool {
 	has := func(cidr string) bool {
 		network, err := netip.ParsePrefix(cidr)
 		return err == nil && network.Contains(to)
@@ -40,8 +40,8 @@ func covers(eg *v1beta1.Egress, to netip.Addr) bool {
 		func(d v1beta1.EgressDestination) bool { return has(d.CIDR) && !slices.ContainsFunc(d.Except, has) })
 }
 
-// withoutNode says why no node has the address of an Egress that applies to a Pod, and what that means for the Pod.
-func (c *Cluster) withoutNode(eg *v1beta1.Egress, pod *corev1.Pod) string {
+// explainUnassignedEgress says why no node has the address of an Egress that applies to a Pod, and what that means for the Pod.
+func (c *Cluster) explainUnassignedEgress(eg *v1beta1.Egress, pod *corev1.Pod) string {
 	ips := eg.IPs()
 	why := ""
 	for _, cond := range eg.Status.Conditions {
@@ -55,10 +55,10 @@ func (c *Cluster) withoutNode(eg *v1beta1.Egress, pod *corev1.Pod) string {
 		missing = "that has no address"
 	}
 	if !c.StrictEgress && (len(ips) == 0 || eg.Spec.FromPool(ips[0])) {
-		return fmt.Sprintf("%s leaves the cluster with the address of its node, not by Egress %s: %s%s", name(pod),
+		return fmt.Sprintf("%s leaves the cluster with the address of its node, not by Egress %s: %s%s", objectKey(pod),
 			eg.Name, missing, why)
 	}
-	return fmt.Sprintf("%s leaves the cluster by Egress %s, and %s%s", name(pod), eg.Name, missing, why)
+	return fmt.Sprintf("%s leaves the cluster by Egress %s, and %s%s", objectKey(pod), eg.Name, missing, why)
 }
 
 // Egresses says what is wrong with Egresses: of those without a node why Pods cannot leave by them, and of those that
@@ -69,34 +69,34 @@ func (c *Cluster) Egresses() (withoutANode, withoutAPod []string) {
 		i := slices.IndexFunc(pods, func(p *corev1.Pod) bool { return !p.Spec.HostNetwork && c.selects(eg, p) })
 		switch {
 		case i < 0:
-			withoutAPod = append(withoutAPod, fmt.Sprintf("Egress %s applies to no Pod%s", eg.Name, c.unmatched(eg)))
+			withoutAPod = append(withoutAPod, fmt.Sprintf("Egress %s applies to no Pod%s", eg.Name, c.explainUnmatchedSelector(eg)))
 		case len(eg.Status.Holders()) == 0:
-			withoutANode = append(withoutANode, c.withoutNode(eg, pods[i]))
+			withoutANode = append(withoutANode, c.explainUnassignedEgress(eg, pods[i]))
 		}
 	}
 	return withoutANode, withoutAPod
 }
 
-// unmatched names the selector of an Egress that matches nothing, as the end of a sentence.
-func (c *Cluster) unmatched(eg *v1beta1.Egress) string {
+// explainUnmatchedSelector names the selector of an Egress that matches nothing, as the end of a sentence.
+func (c *Cluster) explainUnmatchedSelector(eg *v1beta1.Egress) string {
 	to := eg.Spec.AppliedTo
 	if to.PodSelector == nil && to.NamespaceSelector == nil {
 		return ": its appliedTo has no selector"
 	}
 	namespaces := list[corev1.Namespace](c.Objects, kube.KindNamespace)
-	of := ""
+	scope := ""
 	if s := to.NamespaceSelector; s != nil {
 		if !slices.ContainsFunc(namespaces, func(ns *corev1.Namespace) bool { return matches(s, ns.Labels) }) {
 			return fmt.Sprintf(": namespaceSelector %s matches no Namespace%s", metav1.FormatLabelSelector(s),
-				closest(s.MatchLabels, namespaces))
+				closestLabelHint(s.MatchLabels, namespaces))
 		}
 		if to.PodSelector == nil {
 			return fmt.Sprintf(": the Namespaces with %s have none", metav1.FormatLabelSelector(s))
 		}
-		of = " in the Namespaces with " + metav1.FormatLabelSelector(s)
+		scope = " in the Namespaces with " + metav1.FormatLabelSelector(s)
 	}
-	return fmt.Sprintf(": podSelector %s matches none%s%s", metav1.FormatLabelSelector(to.PodSelector), of,
-		closest(to.PodSelector.MatchLabels, list[corev1.Pod](c.Objects, kube.KindPod)))
+	return fmt.Sprintf(": podSelector %s matches none%s%s", metav1.FormatLabelSelector(to.PodSelector), scope,
+		closestLabelHint(to.PodSelector.MatchLabels, list[corev1.Pod](c.Objects, kube.KindPod)))
 }
 
 func (c *Cluster) selects(eg *v1beta1.Egress, pod *corev1.Pod) bool {

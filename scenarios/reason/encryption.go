@@ -11,8 +11,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// unencrypted explains a packet that the host of a node with required encryption has dropped.
-func (c *Cluster) unencrypted(x Connection) string {
+// explainEncryptionDrop explains a packet that the host of a node with required encryption has dropped.
+func (c *Cluster) explainEncryptionDrop(x Connection) string {
 	if len(x.ClusterCIDRs) == 0 || x.End.Event != nil {
 		return ""
 	}

@@ -31,29 +31,29 @@ type Held struct {
 // WhyHeld says in some sentences, without the last full stop, why these nodes have an address and others do not.
 func (c *Cluster) WhyHeld(h Held) string {
 	ip := h.IP.String()
-	var says []string
+	var sentences []string
 	for _, eg := range list[v1beta1.Egress](c.Objects, kube.KindEgress) {
 		for _, a := range eg.Spec.Addresses() {
 			if a.IP == ip {
-				says = append(says, c.whyHeldFor(h, kube.KindEgress, eg, a.Pool)...)
+				sentences = append(sentences, c.whyHeldFor(h, kube.KindEgress, eg, a.Pool)...)
 			}
 		}
 	}
 	isIP := func(in corev1.LoadBalancerIngress) bool { return in.IP == ip }
 	for _, svc := range list[corev1.Service](c.Objects, kube.KindService) {
 		if slices.ContainsFunc(svc.Status.LoadBalancer.Ingress, isIP) {
-			says = append(says, c.whyHeldFor(h, kube.KindService, svc, svc.Annotations[serviceip.PoolAnnotation])...)
+			sentences = append(sentences, c.whyHeldFor(h, kube.KindService, svc, svc.Annotations[serviceip.PoolAnnotation])...)
 		}
 	}
-	if says == nil {
-		says = []string{"No Egress or Service has the address " + ip}
+	if sentences == nil {
+		sentences = []string{"No Egress or Service has the address " + ip}
 	}
 	for _, node := range h.By {
 		if slices.Contains(h.WithoutAgent, node) {
-			says = append(says, "The agent of "+node+" does not run, so nothing removes the address there")
+			sentences = append(sentences, "The agent of "+node+" does not run, so nothing removes the address there")
 		}
 	}
-	return strings.Join(says, ". ")
+	return strings.Join(sentences, ". ")
 }
 
 // whyHeldFor explains the address of one Egress or Service. The pool's name is empty for a static address.
@@ -67,7 +67,7 @@ func (c *Cluster) whyHeldFor(h Held, kind kube.Kind, owner metav1.Object, poolNa
 	if i < 0 {
 		return []string{has + " from pool " + poolName + ", which does not exist"}
 	}
-	says := slices.Concat([]string{has + " from pool " + poolName}, c.candidates(h, pools[i]))
+	sentences := slices.Concat([]string{has + " from pool " + poolName}, c.describeCandidates(h, pools[i]))
 	var last kube.RecordedEvent
 	for _, e := range c.Objects.Events(kind, owner.GetNamespace(), owner.GetName()) {
 		if !e.Last.Before(last.Last) {
@@ -75,39 +75,39 @@ func (c *Cluster) whyHeldFor(h Held, kind kube.Kind, owner metav1.Object, poolNa
 		}
 	}
 	if last.Reason != "" {
-		says = append(says, fmt.Sprintf("Its last Event is %s: %s", last.Reason, strings.TrimSuffix(last.Message, ".")))
+		sentences = append(sentences, fmt.Sprintf("Its last Event is %s: %s", last.Reason, strings.TrimSuffix(last.Message, ".")))
 	}
-	return says
+	return sentences
 }
 
-// candidates says which nodes of a pool can hold an address, and what is in the way of the others.
-func (c *Cluster) candidates(h Held, pool *v1beta1.ExternalIPPool) (says []string) {
-	var able []string
+// describeCandidates says which nodes of a pool can hold an address, and what is in the way of the others.
+func (c *Cluster) describeCandidates(h Held, pool *v1beta1.ExternalIPPool) (sentences []string) {
+	var healthy []string
 	for _, n := range list[corev1.Node](c.Objects, kube.KindNode) {
 		switch {
 		case !matches(&pool.Spec.NodeSelector, n.Labels):
 			if slices.Contains(h.By, n.Name) {
-				says = append(says, "The pool does not select "+n.Name)
+				sentences = append(sentences, "The pool does not select "+n.Name)
 			}
 		case slices.Contains(h.WithoutAgent, n.Name):
-			says = append(says, "Node "+n.Name+" has no running agent")
+			sentences = append(sentences, "Node "+n.Name+" has no running agent")
 		case n.Annotations[drainAnnotation] == "0":
-			says = append(says, "Node "+n.Name+" has the annotation "+drainAnnotation+"=0")
+			sentences = append(sentences, "Node "+n.Name+" has the annotation "+drainAnnotation+"=0")
 		case n.Spec.Unschedulable:
-			says = append(says, "Node "+n.Name+" is cordoned, so it holds the address only if no other node can")
+			sentences = append(sentences, "Node "+n.Name+" is cordoned, so it holds the address only if no other node can")
 		default:
-			able = append(able, n.Name)
+			healthy = append(healthy, n.Name)
 		}
 	}
 	switch {
-	case len(able) == 0:
-		return append(says, "The pool selects no healthy node")
-	case len(able) == 1:
-		return append(says, "The only healthy node of the pool is "+able[0])
+	case len(healthy) == 0:
+		return append(sentences, "The pool selects no healthy node")
+	case len(healthy) == 1:
+		return append(sentences, "The only healthy node of the pool is "+healthy[0])
 	}
 	rule := "the present holder keeps the address (failback=false), and otherwise a hash decides"
 	if h.Failback {
 		rule = "a hash decides"
 	}
-	return append(says, "The healthy nodes of the pool are "+strings.Join(able, ", ")+"; among them "+rule)
+	return append(sentences, "The healthy nodes of the pool are "+strings.Join(healthy, ", ")+"; among them "+rule)
 }

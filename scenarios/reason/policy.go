@@ -17,8 +17,8 @@ func (c *Cluster) enforces() bool {
 	return c.NetworkPolicy == "" || c.NetworkPolicy == config.PolicyEnforce
 }
 
-// denied explains what the policies of a node have dropped.
-func (c *Cluster) denied(x Connection, d netpol.Drop) string {
+// explainPolicyDrop explains what the policies of a node have dropped.
+func (c *Cluster) explainPolicyDrop(x Connection, d netpol.Drop) string {
 	s := netpol.Read(c.Objects).WithNames(c.names)
 	seen := s.Connection(d)
 	r := s.Denial(d.Direction, seen)
@@ -40,8 +40,8 @@ func (c *Cluster) denied(x Connection, d netpol.Drop) string {
 	return why
 }
 
-// wayOf returns the way of a connection, without its endpoint.
-func (c *Cluster) wayOf(s *netpol.State, x Connection) netpol.Way {
+// clientPath returns the way of a connection, without its endpoint.
+func (c *Cluster) clientPath(s *netpol.State, x Connection) netpol.Way {
 	w := netpol.Way{Client: netpol.End{Addr: x.Addr}, Dialled: x.To, Proto: x.Proto, Entry: x.Node}
 	if pod := s.Pods[x.From]; pod != nil {
 		w.ClientNode = pod.Spec.NodeName
@@ -51,10 +51,10 @@ func (c *Cluster) wayOf(s *netpol.State, x Connection) netpol.Way {
 	}
 	for _, n := range list[corev1.Node](c.Objects, kube.KindNode) {
 		for _, a := range n.Status.Addresses {
-			if same(a.Address, x.Addr) {
+			if equalsIP(a.Address, x.Addr) {
 				w.ClientNode = n.Name
 			}
-			if same(a.Address, x.To.Addr()) {
+			if equalsIP(a.Address, x.To.Addr()) {
 				w.Entry = n.Name
 			}
 		}
@@ -62,10 +62,10 @@ func (c *Cluster) wayOf(s *netpol.State, x Connection) netpol.Way {
 	return w
 }
 
-// mayBeDenied explains silence where no trace says which node has dropped what: by the first endpoint that is denied.
-func (c *Cluster) mayBeDenied(x Connection) string {
-	s, ways := c.ways(x)
-	for _, w := range ways {
+// explainPossibleDenial explains silence where no trace says which node has dropped what: by the first endpoint that is denied.
+func (c *Cluster) explainPossibleDenial(x Connection) string {
+	s, paths := c.endpointPaths(x)
+	for _, w := range paths {
 		if r := s.Denials(w); r != nil {
 			return r.Text
 		}
@@ -84,9 +84,9 @@ type Denial struct {
 // Denial judges a connection by the reference model, for clients that may have received these names from DNS.
 func (c Cluster) Denial(x Connection, names func(client, server netip.Addr) netpol.Names) Denial {
 	c.names = names
-	s, ways := c.ways(x)
-	d := Denial{Endpoints: len(ways)}
-	for _, w := range ways {
+	s, paths := c.endpointPaths(x)
+	d := Denial{Endpoints: len(paths)}
+	for _, w := range paths {
 		if s.Forbids(w) != nil {
 			d.Sure++
 		}
@@ -97,13 +97,13 @@ func (c Cluster) Denial(x Connection, names func(client, server netip.Addr) netp
 	return d
 }
 
-// ways returns the policies, and the way to each endpoint of a connection. There are none if no policy is enforced.
-func (c *Cluster) ways(x Connection) (s *netpol.State, ways []netpol.Way) {
+// endpointPaths returns the policies, and the way to each endpoint of a connection. There are none if no policy is enforced.
+func (c *Cluster) endpointPaths(x Connection) (s *netpol.State, ways []netpol.Way) {
 	s = netpol.Read(c.Objects).WithNames(c.names)
 	if s == nil || !c.enforces() {
 		return nil, nil
 	}
-	w := c.wayOf(s, x)
+	w := c.clientPath(s, x)
 	endpoints := []netip.AddrPort{x.To}
 	if svc, port := c.serviceAt(x); port != nil {
 		endpoints = c.endpoints(svc, port, x.To.Addr().Is6())
@@ -134,13 +134,13 @@ func (c *Cluster) endpoints(svc *corev1.Service, port *corev1.ServicePort, v6 bo
 	return out
 }
 
-// permitted explains a connection that was answered though it should have been dropped: which rule has let it through.
-func (c *Cluster) permitted(x Connection) string {
+// explainPermitted explains a connection that was answered though it should have been dropped: which rule has let it through.
+func (c *Cluster) explainPermitted(x Connection) string {
 	s := netpol.Read(c.Objects).WithNames(c.names)
 	if s == nil || !x.At.IsValid() {
 		return ""
 	}
-	w := s.To(c.wayOf(s, x), x.At)
+	w := s.To(c.clientPath(s, x), x.At)
 	w.Kept = x.Seen == x.Addr
 	if r := s.Forbids(w); r != nil && !c.enforces() {
 		return fmt.Sprintf("networkPolicy is %s, or else: %s", c.NetworkPolicy, r.Text)

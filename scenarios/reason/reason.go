@@ -78,13 +78,13 @@ func (c Cluster) WhyWithNames(x Connection, names func(client, server netip.Addr
 // Why returns a sentence without its full stop, or "" if nothing explains what happened.
 func (c *Cluster) Why(x Connection) string {
 	if x.Backend != "" {
-		return c.permitted(x)
+		return c.explainPermitted(x)
 	}
 	if d, ok := x.End.Event.(netpol.Drop); ok && !x.Answered {
-		return c.denied(x, d)
+		return c.explainPolicyDrop(x, d)
 	}
 	if svc, port := c.serviceAt(x); svc != nil {
-		if why := c.service(svc, port, x); why != "" {
+		if why := c.explainService(svc, port, x); why != "" {
 			return why
 		}
 	} else if slices.ContainsFunc(c.ServiceCIDRs, func(p netip.Prefix) bool { return p.Contains(x.To.Addr()) }) {
@@ -93,24 +93,24 @@ func (c *Cluster) Why(x Connection) string {
 	if x.Answered {
 		return ""
 	}
-	if why := c.whereItEnded(x); why != "" {
+	if why := c.explainLastStep(x); why != "" {
 		return why
 	}
 	if mayHideDenial(x.End) {
-		if why := c.mayBeDenied(x); why != "" {
+		if why := c.explainPossibleDenial(x); why != "" {
 			return why
 		}
 	}
-	if why := c.missingPod(x.To.Addr()); why != "" {
+	if why := c.explainMissingPod(x.To.Addr()); why != "" {
 		return why
 	}
-	if why := c.egress(x); why != "" {
+	if why := c.explainEgress(x); why != "" {
 		return why
 	}
-	if why := c.unencrypted(x); why != "" {
+	if why := c.explainEncryptionDrop(x); why != "" {
 		return why
 	}
-	return inSwitch(x.End)
+	return explainSwitchDrop(x.End)
 }
 
 // mayHideDenial reports whether policies may have dropped a packet although its trace does not say so. A trace of real
@@ -127,8 +127,8 @@ func mayHideDenial(end End) bool {
 	return end.Where == ""
 }
 
-// inSwitch says why the switch of a node dropped a packet.
-func inSwitch(end End) string {
+// explainSwitchDrop says why the switch of a node dropped a packet.
+func explainSwitchDrop(end End) string {
 	if end.Text == "" {
 		return ""
 	}
@@ -136,15 +136,15 @@ func inSwitch(end End) string {
 	case packet.SwitchDown, packet.NoOutput:
 		return fmt.Sprintf("Open vSwitch on %s is down, or has lost its flows", end.Node)
 	case packet.Matched:
-		if why := purposeOf(e.Flow); why != "" {
+		if why := dropFlowPurpose(e.Flow); why != "" {
 			return fmt.Sprintf("%s drops the packet: %s", end.Node, why)
 		}
 	}
 	return fmt.Sprintf("%s drops the packet (%s: %s)", end.Node, end.Where, end.Text)
 }
 
-// purposeOf says why the pipeline has a flow that drops packets, or "" if it is none of the usual ones.
-func purposeOf(f *openflow.Flow) string {
+// dropFlowPurpose says why the pipeline has a flow that drops packets, or "" if it is none of the usual ones.
+func dropFlowPurpose(f *openflow.Flow) string {
 	switch m := f.Match(); {
 	case len(f.Actions()) > 0:
 		return ""
@@ -164,12 +164,12 @@ func isDstPort(m openflow.FieldMatch) bool {
 	return m.Field == openflow.DstPortField(packet.ProtoTCP) || m.Field == openflow.DstPortField(packet.ProtoUDP)
 }
 
-// whereItEnded explains a packet that a process or the network ended.
-func (c *Cluster) whereItEnded(x Connection) string {
+// explainLastStep explains a packet that a process or the network ended.
+func (c *Cluster) explainLastStep(x Connection) string {
 	switch e := x.End.Event.(type) {
 	case packet.NoListener:
 		return fmt.Sprintf("%s was reached, and no process listens on port %d there%s", x.End.Node, e.Port,
-			c.declared(x.End.Node, e.Port))
+			c.declaredPortsHint(x.End.Node, e.Port))
 	case packet.OverMTU:
 		return fmt.Sprintf("a packet of %d bytes does not fit: %s of %s takes %d", e.Bytes, e.Link, x.End.Node, e.MTU)
 	case packet.Partitioned:
@@ -180,10 +180,10 @@ func (c *Cluster) whereItEnded(x Connection) string {
 	return ""
 }
 
-// declared names the ports that a Pod declares: they tell a wrong targetPort from a port that is open and not declared.
-func (c *Cluster) declared(key string, dialled uint16) string {
+// declaredPortsHint names the ports that a Pod declares: they tell a wrong targetPort from a port that is open and not declared.
+func (c *Cluster) declaredPortsHint(key string, dialled uint16) string {
 	for _, pod := range list[corev1.Pod](c.Objects, kube.KindPod) {
-		if name(pod) != key {
+		if objectKey(pod) != key {
 			continue
 		}
 		var out []string
@@ -199,14 +199,14 @@ func (c *Cluster) declared(key string, dialled uint16) string {
 	return ""
 }
 
-// missingPod explains an address in a Pod network that no running Pod has.
-func (c *Cluster) missingPod(ip netip.Addr) string {
+// explainMissingPod explains an address in a Pod network that no running Pod has.
+func (c *Cluster) explainMissingPod(ip netip.Addr) string {
 	for _, pod := range list[corev1.Pod](c.Objects, kube.KindPod) {
-		if !slices.ContainsFunc(pod.Status.PodIPs, func(p corev1.PodIP) bool { return same(p.IP, ip) }) {
+		if !slices.ContainsFunc(pod.Status.PodIPs, func(p corev1.PodIP) bool { return equalsIP(p.IP, ip) }) {
 			continue
 		}
 		if why := c.Unready(pod); why != "" && pod.Status.Phase != corev1.PodRunning {
-			return fmt.Sprintf("Pod %s %s", name(pod), why)
+			return fmt.Sprintf("Pod %s %s", objectKey(pod), why)
 		}
 		return ""
 	}
@@ -234,12 +234,12 @@ func list[T any, P interface {
 	return out
 }
 
-func same(text string, ip netip.Addr) bool {
+func equalsIP(text string, ip netip.Addr) bool {
 	a, err := netip.ParseAddr(text)
 	return err == nil && a == ip
 }
 
-func name(o interface {
+func objectKey(o interface {
 	GetNamespace() string
 	GetName() string
 }) string {

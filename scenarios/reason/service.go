@@ -21,15 +21,15 @@ func (c *Cluster) serviceAt(x Connection) (*corev1.Service, *corev1.ServicePort)
 	for _, svc := range list[corev1.Service](c.Objects, kube.KindService) {
 		for i := range svc.Spec.Ports {
 			if p := &svc.Spec.Ports[i]; p.NodePort != 0 && uint16(p.NodePort) == x.To.Port() &&
-				protocol(p.Protocol) == x.Proto && c.isNode(x.To.Addr()) {
+				protocolOrTCP(p.Protocol) == x.Proto && c.isNodeIP(x.To.Addr()) {
 				return svc, p
 			}
 		}
-		if !slices.ContainsFunc(addresses(svc), func(ip string) bool { return same(ip, x.To.Addr()) }) {
+		if !slices.ContainsFunc(serviceIPs(svc), func(ip string) bool { return equalsIP(ip, x.To.Addr()) }) {
 			continue
 		}
 		for i := range svc.Spec.Ports {
-			if p := &svc.Spec.Ports[i]; uint16(p.Port) == x.To.Port() && protocol(p.Protocol) == x.Proto {
+			if p := &svc.Spec.Ports[i]; uint16(p.Port) == x.To.Port() && protocolOrTCP(p.Protocol) == x.Proto {
 				return svc, p
 			}
 		}
@@ -38,8 +38,8 @@ func (c *Cluster) serviceAt(x Connection) (*corev1.Service, *corev1.ServicePort)
 	return nil, nil
 }
 
-// addresses are those that a Service is dialled at, on every node alike.
-func addresses(svc *corev1.Service) []string {
+// serviceIPs are those that a Service is dialled at, on every node alike.
+func serviceIPs(svc *corev1.Service) []string {
 	out := slices.Concat(svc.Spec.ClusterIPs, svc.Spec.ExternalIPs)
 	for _, in := range svc.Status.LoadBalancer.Ingress {
 		out = append(out, in.IP)
@@ -47,14 +47,14 @@ func addresses(svc *corev1.Service) []string {
 	return out
 }
 
-func (c *Cluster) isNode(ip netip.Addr) bool {
+func (c *Cluster) isNodeIP(ip netip.Addr) bool {
 	return slices.ContainsFunc(list[corev1.Node](c.Objects, kube.KindNode), func(n *corev1.Node) bool {
-		return slices.ContainsFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool { return same(a.Address, ip) })
+		return slices.ContainsFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool { return equalsIP(a.Address, ip) })
 	})
 }
 
-// reports reports whether the kubelet of a node says that the node is ready.
-func (c *Cluster) reports(node string) bool {
+// isNodeReady reports whether the kubelet of a node says that the node is ready.
+func (c *Cluster) isNodeReady(node string) bool {
 	return slices.ContainsFunc(list[corev1.Node](c.Objects, kube.KindNode), func(n *corev1.Node) bool {
 		return n.Name == node && slices.ContainsFunc(n.Status.Conditions, func(k corev1.NodeCondition) bool {
 			return k.Type == corev1.NodeReady && k.Status == corev1.ConditionTrue
@@ -69,31 +69,31 @@ func family(ip netip.Addr) corev1.IPFamily {
 	return corev1.IPv4Protocol
 }
 
-func protocol(p corev1.Protocol) corev1.Protocol {
+func protocolOrTCP(p corev1.Protocol) corev1.Protocol {
 	if p == "" {
 		return corev1.ProtocolTCP
 	}
 	return p
 }
 
-// service explains what a Service does with a connection; "" if it leads to an endpoint as one would think.
-func (c *Cluster) service(svc *corev1.Service, port *corev1.ServicePort, x Connection) string {
-	what := "Service " + name(svc)
+// explainService explains what a Service does with a connection; "" if it leads to an endpoint as one would think.
+func (c *Cluster) explainService(svc *corev1.Service, port *corev1.ServicePort, x Connection) string {
+	what := "Service " + objectKey(svc)
 	if x.Proto == "" {
 		return ""
 	}
 	if port == nil {
-		return fmt.Sprintf("%s has no port %d/%s; it has %s", what, x.To.Port(), x.Proto, ports(svc))
+		return fmt.Sprintf("%s has no port %d/%s; it has %s", what, x.To.Port(), x.Proto, formatPorts(svc))
 	}
 	if f := svc.Spec.IPFamilies; len(f) > 0 && !slices.Contains(f, family(x.To.Addr())) {
 		return fmt.Sprintf("%s has no %s: its ipFamilies are %v", what, family(x.To.Addr()), f)
 	}
 	if r := svc.Spec.LoadBalancerSourceRanges; len(r) > 0 && !x.Answered &&
 		slices.ContainsFunc(svc.Status.LoadBalancer.Ingress,
-			func(in corev1.LoadBalancerIngress) bool { return same(in.IP, x.To.Addr()) }) && !within(r, x.Addr) {
+			func(in corev1.LoadBalancerIngress) bool { return equalsIP(in.IP, x.To.Addr()) }) && !inAnyCIDR(r, x.Addr) {
 		return fmt.Sprintf("%s is not in loadBalancerSourceRanges of %s: %s", x.Addr, what, strings.Join(r, ", "))
 	}
-	ready := c.ready(svc, port, x.To.Addr().Is6())
+	ready := c.usableEndpointNodes(svc, port, x.To.Addr().Is6())
 	if len(ready) == 0 {
 		return fmt.Sprintf("%s has no ready endpoint: %s", what, c.WithoutEndpoint(svc, port))
 	}
@@ -102,7 +102,7 @@ func (c *Cluster) service(svc *corev1.Service, port *corev1.ServicePort, x Conne
 	}
 	policy := ""
 	switch {
-	case slices.ContainsFunc(svc.Spec.ClusterIPs, func(ip string) bool { return same(ip, x.To.Addr()) }):
+	case slices.ContainsFunc(svc.Spec.ClusterIPs, func(ip string) bool { return equalsIP(ip, x.To.Addr()) }):
 		if p := svc.Spec.InternalTrafficPolicy; p != nil && *p == corev1.ServiceInternalTrafficPolicyLocal {
 			policy = "internalTrafficPolicy"
 		}
@@ -124,24 +124,24 @@ func (c *Cluster) service(svc *corev1.Service, port *corev1.ServicePort, x Conne
 // whyNotBackend says why a Pod that should answer for a Service does not.
 func (c *Cluster) whyNotBackend(svc *corev1.Service, wanted []string) string {
 	for _, pod := range list[corev1.Pod](c.Objects, kube.KindPod) {
-		if !slices.Contains(wanted, name(pod)) {
+		if !slices.Contains(wanted, objectKey(pod)) {
 			continue
 		}
 		if !labels.SelectorFromSet(svc.Spec.Selector).Matches(labels.Set(pod.Labels)) ||
 			pod.Namespace != svc.Namespace {
-			return fmt.Sprintf("Service %s does not select Pod %s", name(svc), name(pod))
+			return fmt.Sprintf("Service %s does not select Pod %s", objectKey(svc), objectKey(pod))
 		}
 		if why := c.Unready(pod); why != "" {
-			return fmt.Sprintf("Pod %s %s", name(pod), why)
+			return fmt.Sprintf("Pod %s %s", objectKey(pod), why)
 		}
 	}
 	return ""
 }
 
-func ports(svc *corev1.Service) string {
+func formatPorts(svc *corev1.Service) string {
 	var out []string
 	for _, p := range svc.Spec.Ports {
-		text := fmt.Sprintf("%d/%s", p.Port, protocol(p.Protocol))
+		text := fmt.Sprintf("%d/%s", p.Port, protocolOrTCP(p.Protocol))
 		if p.Name != "" {
 			text += " (" + p.Name + ")"
 		}
@@ -150,22 +150,22 @@ func ports(svc *corev1.Service) string {
 	return strings.Join(out, ", ")
 }
 
-func within(ranges []string, ip netip.Addr) bool {
+func inAnyCIDR(ranges []string, ip netip.Addr) bool {
 	return slices.ContainsFunc(ranges, func(t string) bool {
 		p, err := netip.ParsePrefix(strings.TrimSpace(t))
 		return err == nil && p.Contains(ip)
 	})
 }
 
-// ready returns the nodes of the endpoints that a Service port may lead to, one entry for each endpoint.
-func (c *Cluster) ready(svc *corev1.Service, port *corev1.ServicePort, v6 bool) []string {
+// usableEndpointNodes returns the nodes of the endpoints that a Service port may lead to, one entry for each endpoint.
+func (c *Cluster) usableEndpointNodes(svc *corev1.Service, port *corev1.ServicePort, v6 bool) []string {
 	var out []string
 	for _, s := range list[discoveryv1.EndpointSlice](c.Objects, kube.KindEndpointSlice) {
 		if s.Namespace != svc.Namespace || s.Labels[discoveryv1.LabelServiceName] != svc.Name ||
 			(s.AddressType == discoveryv1.AddressTypeIPv6) != v6 ||
 			!slices.ContainsFunc(s.Ports, func(p discoveryv1.EndpointPort) bool {
 				return p.Port != nil && deref(p.Name) == port.Name &&
-					protocol(deref(p.Protocol)) == protocol(port.Protocol)
+					protocolOrTCP(deref(p.Protocol)) == protocolOrTCP(port.Protocol)
 			}) {
 			continue
 		}
@@ -199,7 +199,7 @@ func (c *Cluster) WithoutEndpoint(svc *corev1.Service, port *corev1.ServicePort)
 		case pod.Namespace != svc.Namespace && elsewhere == "" && selector.Matches(labels.Set(pod.Labels)):
 			elsewhere = fmt.Sprintf(
 				" of Namespace %s; it would match %s, and a Service leads to Pods of its own Namespace only",
-				svc.Namespace, name(pod))
+				svc.Namespace, objectKey(pod))
 		case pod.Namespace != svc.Namespace:
 		case selector.Matches(labels.Set(pod.Labels)):
 			selected = append(selected, pod)
@@ -211,18 +211,18 @@ func (c *Cluster) WithoutEndpoint(svc *corev1.Service, port *corev1.ServicePort)
 		return fmt.Sprintf("selector %s matches no Pod%s", selector, elsewhere)
 	}
 	if len(selected) == 0 {
-		return fmt.Sprintf("selector %s matches no Pod%s", selector, closest(svc.Spec.Selector, others))
+		return fmt.Sprintf("selector %s matches no Pod%s", selector, closestLabelHint(svc.Spec.Selector, others))
 	}
 	for _, pod := range selected {
 		if c.Unready(pod) == "" && port.TargetPort.StrVal != "" {
 			return fmt.Sprintf("targetPort is %q, and %s has no container port of that name%s", port.TargetPort.StrVal,
-				name(pod), containerPorts(pod))
+				objectKey(pod), portNamesHint(pod))
 		}
 	}
 	var why []string
 	for _, pod := range selected[:min(len(selected), 3)] {
 		if u := c.Unready(pod); u != "" {
-			why = append(why, name(pod)+" "+u)
+			why = append(why, objectKey(pod)+" "+u)
 		}
 	}
 	if more := len(selected) - 3; more > 0 && len(why) > 0 {
@@ -234,9 +234,9 @@ func (c *Cluster) WithoutEndpoint(svc *corev1.Service, port *corev1.ServicePort)
 	return strings.Join(why, ", ")
 }
 
-// closest names the object whose labels come closest to a selector: a key of it with another value, or a key spelt
+// closestLabelHint names the object whose labels come closest to a selector: a key of it with another value, or a key spelt
 // otherwise.
-func closest[T metav1.Object](selector map[string]string, objects []T) string {
+func closestLabelHint[T metav1.Object](selector map[string]string, objects []T) string {
 	best := 1 << 10
 	text := ""
 	seen := map[[2]string]bool{} // of objects with the same label the first is named
@@ -267,7 +267,7 @@ func closest[T metav1.Object](selector map[string]string, objects []T) string {
 				if (k != key && d > 3) || d > best || (d == 0 && fewest > 0) {
 					continue
 				}
-				if t := fmt.Sprintf("; %s has %s=%s", name(o), k, v); d < best || (d == best && t < text) {
+				if t := fmt.Sprintf("; %s has %s=%s", objectKey(o), k, v); d < best || (d == best && t < text) {
 					best = d
 					text = t
 				}
@@ -277,7 +277,7 @@ func closest[T metav1.Object](selector map[string]string, objects []T) string {
 	return text
 }
 
-func containerPorts(pod *corev1.Pod) string {
+func portNamesHint(pod *corev1.Pod) string {
 	var out []string
 	for _, p := range kube.ServedPorts(pod) {
 		if p.Name != "" {
@@ -299,8 +299,8 @@ func (c *Cluster) Unready(pod *corev1.Pod) string {
 		return "has ended"
 	case pod.Spec.NodeName == "" && len(pod.Spec.SchedulingGates) > 0:
 		return "waits for a node"
-	case pod.Spec.NodeName == "" && obstacles(pod) != "":
-		return "is on no node: " + obstacles(pod)
+	case pod.Spec.NodeName == "" && schedulerMessage(pod) != "":
+		return "is on no node: " + schedulerMessage(pod)
 	case pod.Spec.NodeName == "" && len(pod.Spec.NodeSelector) > 0:
 		return fmt.Sprintf("is on no node: none that is ready has the label %s of its nodeSelector",
 			labels.FormatLabels(pod.Spec.NodeSelector))
@@ -310,7 +310,7 @@ func (c *Cluster) Unready(pod *corev1.Pod) string {
 		return "is on no node"
 	case pod.Status.PodIP == "":
 		why := c.lastWarning(kube.KindPod, pod)
-		if why == "" && !c.reports(pod.Spec.NodeName) {
+		if why == "" && !c.isNodeReady(pod.Spec.NodeName) {
 			why = ": node " + pod.Spec.NodeName + " is not ready"
 		}
 		return "has no address yet" + why
@@ -323,8 +323,8 @@ func (c *Cluster) Unready(pod *corev1.Pod) string {
 	return "is not ready"
 }
 
-// obstacles returns what the scheduler found on the nodes that a Pod selects, "" if it selects none.
-func obstacles(pod *corev1.Pod) string {
+// schedulerMessage returns what the scheduler found on the nodes that a Pod selects, "" if it selects none.
+func schedulerMessage(pod *corev1.Pod) string {
 	for _, c := range pod.Status.Conditions {
 		if c.Type == corev1.PodScheduled {
 			return c.Message
@@ -357,7 +357,7 @@ func (c *Cluster) NotStarted() []string {
 		}
 		why := c.Unready(pod)
 		if first[why] == "" {
-			first[why] = name(pod)
+			first[why] = objectKey(pod)
 			out = append(out, why)
 		} else {
 			more[why]++

@@ -19,49 +19,49 @@ import (
 	"towtank/sim/kube"
 )
 
-// board knows how the cluster looked at the last moment of the record, to find what has changed since. Only objects
+// changeTracker knows how the cluster looked at the last moment of the record, to find what has changed since. Only objects
 // that were written since then are compared.
-type board struct {
-	objects map[string]runtime.Object  // the newest versions, by id
-	dirty   map[string]bool            // ids of the objects that were written since the last moment
-	shown   map[string]Thing           // things as the record has them, by id
-	text    map[string]json.RawMessage // Nodes as JSON, by id: they are needed each time, and costly to make
-	// slices are the EndpointSlices of each Service, by its id.
-	slices map[string]map[string]*discoveryv1.EndpointSlice
+type changeTracker struct {
+	objects  map[string]runtime.Object  // the newest versions, by id
+	dirty    map[string]bool            // ids of the objects that were written since the last moment
+	recorded map[string]Thing           // things as the record has them, by id
+	nodeJSON map[string]json.RawMessage // Nodes as JSON, by id: they are needed each time, and costly to make
+	// slicesByService are the EndpointSlices of each Service, by its id.
+	slicesByService map[string]map[string]*discoveryv1.EndpointSlice
 }
 
-func newBoard() *board {
-	return &board{
-		objects: map[string]runtime.Object{}, dirty: map[string]bool{}, shown: map[string]Thing{},
-		text:   map[string]json.RawMessage{},
-		slices: map[string]map[string]*discoveryv1.EndpointSlice{},
+func newChangeTracker() *changeTracker {
+	return &changeTracker{
+		objects: map[string]runtime.Object{}, dirty: map[string]bool{}, recorded: map[string]Thing{},
+		nodeJSON:        map[string]json.RawMessage{},
+		slicesByService: map[string]map[string]*discoveryv1.EndpointSlice{},
 	}
 }
 
-var thingOf = map[kube.Kind]string{
+var thingKinds = map[kube.Kind]string{
 	kube.KindNode: KindNode, kube.KindPod: KindPod, kube.KindService: KindService, kube.KindEgress: KindEgress,
 }
 
-// heard is called for each write to the API.
-func (b *board) heard(e kube.Event) {
+// onAPIWrite is called for each write to the API.
+func (b *changeTracker) onAPIWrite(e kube.Event) {
 	if slice, ok := e.Object.(*discoveryv1.EndpointSlice); ok {
 		id := KindService + "/" + slice.Namespace + "/" + slice.Labels[discoveryv1.LabelServiceName]
-		if b.slices[id] == nil {
-			b.slices[id] = map[string]*discoveryv1.EndpointSlice{}
+		if b.slicesByService[id] == nil {
+			b.slicesByService[id] = map[string]*discoveryv1.EndpointSlice{}
 		}
-		b.slices[id][slice.Name] = slice
+		b.slicesByService[id][slice.Name] = slice
 		if e.Type == kube.Deleted {
-			delete(b.slices[id], slice.Name)
+			delete(b.slicesByService[id], slice.Name)
 		}
 		b.dirty[id] = true
 		return
 	}
-	kind, ok := thingOf[e.Kind]
+	kind, ok := thingKinds[e.Kind]
 	if !ok {
 		return
 	}
 	id := kind + "/" + e.Key
-	delete(b.text, id)
+	delete(b.nodeJSON, id)
 	b.objects[id] = e.Object
 	if e.Type == kube.Deleted {
 		delete(b.objects, id)
@@ -70,14 +70,14 @@ func (b *board) heard(e kube.Event) {
 }
 
 // changes returns the things that are new or have changed since the last call, and the ids of those that are gone.
-func (b *board) changes(w *sim.World) (set []Thing, gone []string) {
+func (b *changeTracker) changes(w *sim.World) (set []Thing, gone []string) {
 	show := func(t Thing) {
-		if old, ok := b.shown[t.ID]; !ok || !reflect.DeepEqual(old, t) {
-			b.shown[t.ID] = t
+		if old, ok := b.recorded[t.ID]; !ok || !reflect.DeepEqual(old, t) {
+			b.recorded[t.ID] = t
 			set = append(set, t)
 		}
 	}
-	cut := cutOff(w.Partition())
+	cut := outsideLargestGroup(w.Partition())
 	for _, n := range w.Nodes() {
 		t := b.node(n)
 		if t.Wrong == "" && slices.Contains(cut, n.Name()) {
@@ -87,7 +87,7 @@ func (b *board) changes(w *sim.World) (set []Thing, gone []string) {
 	}
 	for _, x := range w.Externals() {
 		id := KindHost + "/" + x.Name()
-		if _, ok := b.shown[id]; ok {
+		if _, ok := b.recorded[id]; ok {
 			continue // it never changes
 		}
 		t := Thing{ID: id, Kind: KindHost, Name: x.Name()}
@@ -98,33 +98,33 @@ func (b *board) changes(w *sim.World) (set []Thing, gone []string) {
 		}
 		show(t)
 	}
-	if net := network(w); net.Cut != nil || net.Losses != nil || b.shown[net.ID].ID != "" {
+	if net := networkThing(w); net.Cut != nil || net.Losses != nil || b.recorded[net.ID].ID != "" {
 		show(net)
 	}
 	for _, id := range slices.Sorted(maps.Keys(b.dirty)) {
 		o := b.objects[id]
 		if o == nil {
-			if _, ok := b.shown[id]; ok {
-				delete(b.shown, id)
+			if _, ok := b.recorded[id]; ok {
+				delete(b.recorded, id)
 				gone = append(gone, id)
 			}
 			continue
 		}
 		switch o := o.(type) {
 		case *corev1.Pod:
-			show(pod(id, o))
+			show(podThing(id, o))
 		case *corev1.Service:
 			show(b.service(id, o))
 		case *v1beta1.Egress:
-			show(egress(id, o))
+			show(egressThing(id, o))
 		}
 	}
 	clear(b.dirty)
 	return set, gone
 }
 
-// cutOff returns everybody who is not in the largest group of a partition.
-func cutOff(groups [][]string) []string {
+// outsideLargestGroup returns everybody who is not in the largest group of a partition.
+func outsideLargestGroup(groups [][]string) []string {
 	largest := 0
 	for i, g := range groups {
 		if len(g) > len(groups[largest]) {
@@ -140,7 +140,7 @@ func cutOff(groups [][]string) []string {
 	return out
 }
 
-func network(w *sim.World) Thing {
+func networkThing(w *sim.World) Thing {
 	t := Thing{ID: KindNetwork, Kind: KindNetwork, Name: "the network", Cut: w.Partition()}
 	for _, l := range w.Losses() {
 		t.Losses = append(t.Losses, Loss{l.A, l.B, l.Percent})
@@ -153,7 +153,7 @@ func network(w *sim.World) Thing {
 	return t
 }
 
-func (b *board) node(n *sim.Node) Thing {
+func (b *changeTracker) node(n *sim.Node) Thing {
 	t := Thing{ID: KindNode + "/" + n.Name(), Kind: KindNode, Name: n.Name(), IPs: n.Addresses(), Agent: n.AgentState(),
 		Switch: sim.AgentRuns}
 	if !n.SwitchUp() {
@@ -161,11 +161,11 @@ func (b *board) node(n *sim.Node) Thing {
 	}
 	ready := true
 	if o, ok := b.objects[t.ID].(*corev1.Node); ok {
-		if b.text[t.ID] == nil {
-			b.text[t.ID] = objectOf(kube.KindNode, o)
+		if b.nodeJSON[t.ID] == nil {
+			b.nodeJSON[t.ID] = objectJSON(kube.KindNode, o)
 		}
-		t.Labels = labels(o.Labels)
-		t.Object = b.text[t.ID]
+		t.Labels = customLabels(o.Labels)
+		t.Object = b.nodeJSON[t.ID]
 		for _, c := range o.Status.Conditions {
 			ready = ready && (c.Type != corev1.NodeReady || c.Status == corev1.ConditionTrue)
 		}
@@ -187,8 +187,8 @@ func (b *board) node(n *sim.Node) Thing {
 	return t
 }
 
-// labels returns the labels without those that every node has.
-func labels(all map[string]string) map[string]string {
+// customLabels returns the labels without those that every node has.
+func customLabels(all map[string]string) map[string]string {
 	out := map[string]string{}
 	for k, v := range all {
 		if !strings.HasPrefix(k, "kubernetes.io/") && !strings.HasPrefix(k, "beta.kubernetes.io/") {
@@ -201,9 +201,9 @@ func labels(all map[string]string) map[string]string {
 	return out
 }
 
-func pod(id string, p *corev1.Pod) Thing {
-	t := Thing{ID: id, Kind: KindPod, Name: p.Namespace + "/" + p.Name, Node: p.Spec.NodeName, Labels: labels(p.Labels),
-		Object: objectOf(kube.KindPod, p)}
+func podThing(id string, p *corev1.Pod) Thing {
+	t := Thing{ID: id, Kind: KindPod, Name: p.Namespace + "/" + p.Name, Node: p.Spec.NodeName, Labels: customLabels(p.Labels),
+		Object: objectJSON(kube.KindPod, p)}
 	for _, ip := range p.Status.PodIPs {
 		t.IPs = append(t.IPs, ip.IP)
 	}
@@ -225,8 +225,8 @@ func pod(id string, p *corev1.Pod) Thing {
 	return t
 }
 
-func (b *board) service(id string, s *corev1.Service) Thing {
-	t := Thing{ID: id, Kind: KindService, Name: s.Namespace + "/" + s.Name, Object: objectOf(kube.KindService, s)}
+func (b *changeTracker) service(id string, s *corev1.Service) Thing {
+	t := Thing{ID: id, Kind: KindService, Name: s.Namespace + "/" + s.Name, Object: objectJSON(kube.KindService, s)}
 	for _, ip := range s.Spec.ClusterIPs {
 		if ip != corev1.ClusterIPNone {
 			t.IPs = append(t.IPs, ip)
@@ -247,8 +247,8 @@ func (b *board) service(id string, s *corev1.Service) Thing {
 	}
 	ready := false
 	seen := map[string]bool{}
-	for _, name := range slices.Sorted(maps.Keys(b.slices[id])) {
-		for _, e := range b.slices[id][name].Endpoints {
+	for _, name := range slices.Sorted(maps.Keys(b.slicesByService[id])) {
+		for _, e := range b.slicesByService[id][name].Endpoints {
 			out := Endpoint{Ready: e.Conditions.Ready == nil || *e.Conditions.Ready}
 			if e.TargetRef != nil && e.TargetRef.Kind == "Pod" {
 				out.Pod = e.TargetRef.Namespace + "/" + e.TargetRef.Name
@@ -275,8 +275,8 @@ func (b *board) service(id string, s *corev1.Service) Thing {
 	return t
 }
 
-func egress(id string, e *v1beta1.Egress) Thing {
-	t := Thing{ID: id, Kind: KindEgress, Name: e.Name, Node: e.Status.EgressNode, Object: objectOf(kube.KindEgress, e)}
+func egressThing(id string, e *v1beta1.Egress) Thing {
+	t := Thing{ID: id, Kind: KindEgress, Name: e.Name, Node: e.Status.EgressNode, Object: objectJSON(kube.KindEgress, e)}
 	t.IPs = e.IPs()
 	switch {
 	case len(t.IPs) == 0:
@@ -287,8 +287,8 @@ func egress(id string, e *v1beta1.Egress) Thing {
 	return t
 }
 
-// objectOf returns an object as JSON, without the fields that the API server fills in for itself.
-func objectOf(kind kube.Kind, o runtime.Object) json.RawMessage {
+// objectJSON returns an object as JSON, without the fields that the API server fills in for itself.
+func objectJSON(kind kube.Kind, o runtime.Object) json.RawMessage {
 	o = o.DeepCopyObject()
 	o.GetObjectKind().SetGroupVersionKind(schema.FromAPIVersionAndKind(kind.APIVersion(), string(kind)))
 	if m, ok := o.(metav1.Object); ok {

@@ -22,28 +22,28 @@ import (
 const (
 	MaxEvents = 20_000
 	// maxMoments is how many moments a step may have before the following ones have to be further apart.
-	maxMoments = 24
-	maxText    = 400 // bytes of the text of an event
+	maxMoments        = 24
+	maxEventTextBytes = 400 // bytes of the text of an event
 )
 
 // Recorder makes the record of a run. It reads the event log and sees the writes to the API, and changes nothing: the
 // run is the same without it.
 type Recorder struct {
-	Run   *Run
-	world *sim.World
-	board *board
+	Run     *Run
+	world   *sim.World
+	tracker *changeTracker
 
-	step    int
-	changed bool           // something has happened since the last moment
-	at      time.Duration  // when it happened
-	last    time.Duration  // when the last moment was
-	apart   time.Duration  // the least time between two moments of this step
-	moments int            // how many moments this step has had since apart was set
-	packets map[string]int // by what they have in common: the index of a Packet of this step in Run.Packets
+	step             int
+	changed          bool           // something has happened since the last moment
+	changedAt        time.Duration  // when it happened
+	lastMomentAt     time.Duration  // when the last moment was
+	minInterval      time.Duration  // the least time between two moments of this step
+	moments          int            // how many moments this step has had since apart was set
+	packetIndexByKey map[string]int // by what they have in common: the index of a Packet of this step in Run.Packets
 }
 
-// firstApart is the least time between two moments at the beginning of a step.
-const firstApart = time.Millisecond
+// initialInterval is the least time between two moments at the beginning of a step.
+const initialInterval = time.Millisecond
 
 // New returns a recorder for a run of a file, to be used as its observer. source is the text of the file; "" stands for
 // its formatted text.
@@ -54,7 +54,7 @@ func New(f *lang.File, source string) *Recorder {
 			Moments: []Moment{}, Events: []Event{},
 			Packets: []Packet{}, Invariants: []Invariant{}, Errors: []Error{},
 		},
-		board: newBoard(), packets: map[string]int{}, apart: firstApart,
+		tracker: newChangeTracker(), packetIndexByKey: map[string]int{}, minInterval: initialInterval,
 	}
 }
 
@@ -65,13 +65,13 @@ func (r *Recorder) Watch(o scenarios.Options) scenarios.Options {
 	log := o.LogTo
 	o.Hook = func(w *sim.World) {
 		r.world = w
-		w.Kube.AddObserver(r.board.heard)
+		w.Kube.AddObserver(r.tracker.onAPIWrite)
 		if hook != nil {
 			hook(w)
 		}
 	}
 	o.LogTo = logWriter{r, log}
-	o.Sent = r.sent
+	o.Sent = r.recordConnection
 	return o
 }
 
@@ -82,15 +82,15 @@ type logWriter struct {
 }
 
 func (l logWriter) Write(line []byte) (int, error) {
-	l.r.logged(line)
+	l.r.handleLogLine(line)
 	if l.next != nil {
 		return l.next.Write(line)
 	}
 	return len(line), nil
 }
 
-// logged reads a line of the event log: NANOSECONDS KIND WHO WHAT.
-func (r *Recorder) logged(line []byte) {
+// handleLogLine reads a line of the event log: NANOSECONDS KIND WHO WHAT.
+func (r *Recorder) handleLogLine(line []byte) {
 	stamp, rest, _ := bytes.Cut(line, []byte(" "))
 	kind, rest, _ := bytes.Cut(rest, []byte(" "))
 	ns, err := strconv.ParseInt(string(stamp), 10, 64)
@@ -101,15 +101,15 @@ func (r *Recorder) logged(line []byte) {
 	switch string(kind) {
 	case "event":
 		// The event before has ended, and the next one has not begun: a good time to look.
-		if r.changed && now > r.at && r.at-r.last >= r.apart {
-			r.moment(r.at)
+		if r.changed && now > r.changedAt && r.changedAt-r.lastMomentAt >= r.minInterval {
+			r.recordMoment(r.changedAt)
 		}
 		return
 	case "step", "packet", "invariant":
 		return
 	}
 	r.changed = true
-	r.at = now
+	r.changedAt = now
 	if len(r.Run.Events) >= MaxEvents {
 		r.Run.EventsLeftOut++
 		return
@@ -120,26 +120,26 @@ func (r *Recorder) logged(line []byte) {
 }
 
 func shorten(s string) string {
-	if len(s) <= maxText {
+	if len(s) <= maxEventTextBytes {
 		return s
 	}
-	return strings.ToValidUTF8(s[:maxText], "") + "…"
+	return strings.ToValidUTF8(s[:maxEventTextBytes], "") + "…"
 }
 
-// moment records what has changed since the last moment.
-func (r *Recorder) moment(at time.Duration) {
+// recordMoment records what has changed since the last moment.
+func (r *Recorder) recordMoment(at time.Duration) {
 	r.changed = false
 	if r.world == nil {
 		return
 	}
-	set, gone := r.board.changes(r.world)
+	set, gone := r.tracker.changes(r.world)
 	if len(set)+len(gone) == 0 {
 		return
 	}
-	r.last = at
+	r.lastMomentAt = at
 	r.moments++
 	if r.moments > maxMoments {
-		r.apart = 4 * r.apart
+		r.minInterval = 4 * r.minInterval
 		r.moments = 0
 	}
 	r.Run.Moments = append(r.Run.Moments, Moment{Step: r.step, Time: int64(at), Set: set, Gone: gone})
@@ -154,17 +154,17 @@ func (r *Recorder) Step(s scenarios.Step) {
 		from, to, _ := strings.Cut(strings.TrimPrefix(s.Text, "trace "), " -> ")
 		to, _, _ = strings.Cut(to, " ")
 		r.Run.Packets = append(r.Run.Packets, Packet{
-			Step: r.step, From: from, To: to, Count: 1, Verdict: drawn(s.Got.Verdict), Source: s.Got.Source,
+			Step: r.step, From: from, To: to, Count: 1, Verdict: displayVerdict(s.Got.Verdict), Source: s.Got.Source,
 			Via:      s.Got.Via,
 			ReplyVia: s.Got.ReplyVia,
-			Way:      hops(s.Trace), Reason: reason(s.Got.Verdict, first(s.Got.Backends), s.Why),
+			Way:      hops(s.Trace), Reason: describeOutcome(s.Got.Verdict, firstBackend(s.Got.Backends), s.Why),
 		})
 	}
-	r.moment(s.Time)
+	r.recordMoment(s.Time)
 	r.step++
-	r.apart = firstApart
+	r.minInterval = initialInterval
 	r.moments = 0
-	clear(r.packets)
+	clear(r.packetIndexByKey)
 }
 
 func (r *Recorder) Stopped(s scenarios.Step) { r.Step(s) }
@@ -193,26 +193,26 @@ func (r *Recorder) End(e scenarios.End) {
 	run.Errors = append(run.Errors, Errors(run.File, e.Err)...)
 }
 
-// sent records a connection.
-func (r *Recorder) sent(s scenarios.Sent) {
+// recordConnection records a connection.
+func (r *Recorder) recordConnection(s scenarios.Sent) {
 	p := Try(s)
 	p.Step = r.step
 	key := fmt.Sprint(p.From, " ", p.To, " ", p.Verdict, " ", p.Backend, " ", p.Source, " ", p.Via, " ", p.Reason)
-	if i, ok := r.packets[key]; ok {
+	if i, ok := r.packetIndexByKey[key]; ok {
 		r.Run.Packets[i].Count++
 		return
 	}
-	r.packets[key] = len(r.Run.Packets)
+	r.packetIndexByKey[key] = len(r.Run.Packets)
 	r.Run.Packets = append(r.Run.Packets, p)
 }
 
 // Try returns a connection as a Packet of the record.
 func Try(s scenarios.Sent) Packet {
 	p := Packet{
-		Step: -1, From: s.From, To: s.To, Count: 1, Verdict: drawn(string(s.Result.Verdict)),
+		Step: -1, From: s.From, To: s.To, Count: 1, Verdict: displayVerdict(string(s.Result.Verdict)),
 		Backend: s.Result.Backend,
 		Via:     s.Result.Via, ReplyVia: s.Result.ReplyVia,
-		Way: hops(s.Way), Reason: reason(string(s.Result.Verdict), s.Result.Backend, s.Why),
+		Way: hops(s.Way), Reason: describeOutcome(string(s.Result.Verdict), s.Result.Backend, s.Why),
 	}
 	if s.Result.Source.IsValid() {
 		p.Source = s.Result.Source.String()
@@ -220,16 +220,16 @@ func Try(s scenarios.Sent) Packet {
 	return p
 }
 
-// drawn returns the verdict of a packet on the page. The way of an unclosed connection is that of its lost FIN.
-func drawn(verdict string) string {
+// displayVerdict returns the verdict of a packet on the page. The way of an unclosed connection is that of its lost FIN.
+func displayVerdict(verdict string) string {
 	if verdict == "unclosed" {
 		return "drop"
 	}
 	return verdict
 }
 
-// reason says in one sentence how a connection ended.
-func reason(verdict, backend, why string) string {
+// describeOutcome says in one sentence how a connection ended.
+func describeOutcome(verdict, backend, why string) string {
 	switch {
 	case why != "":
 		return report.Sentence(why)
@@ -243,7 +243,7 @@ func reason(verdict, backend, why string) string {
 	return "No answer came."
 }
 
-func first(backends map[string]int) string {
+func firstBackend(backends map[string]int) string {
 	for _, b := range slices.Sorted(maps.Keys(backends)) {
 		return b[:strings.LastIndexByte(b, ':')]
 	}

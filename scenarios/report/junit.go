@@ -36,16 +36,16 @@ type junitText struct {
 
 // Add adds the result of a file. err is set if it could not be run as it is written; told is what people read of what
 // failed.
-func (j *JUnit) Add(file string, e scenarios.End, err error, told string) {
+func (j *JUnit) Add(file string, e scenarios.End, err error, output string) {
 	c := junitCase{Name: file, Class: e.Backend, Seconds: e.Wall.Seconds()}
-	first, _, _ := strings.Cut(told, "\n")
+	first, _, _ := strings.Cut(output, "\n")
 	switch {
 	case err != nil:
 		first, _, _ = strings.Cut(err.Error(), "\n")
-		c.Error = &junitText{first, told + err.Error()}
+		c.Error = &junitText{first, output + err.Error()}
 		j.Errors++
 	case e.Outcome == scenarios.Fail:
-		c.Failure = &junitText{first, told}
+		c.Failure = &junitText{first, output}
 		j.Failures++
 	case e.Outcome == scenarios.Skip:
 		c.Skipped = &junitText{Message: e.Why}

@@ -45,23 +45,23 @@ func (p Path) Write(w io.Writer, lines []scenarios.TraceLine) {
 		mark = func(s string) string { return s }
 	}
 	lines = p.unmarkBystanders(lines)
-	wide := 0
+	width := 0
 	for _, l := range lines {
-		wide = max(wide, utf8.RuneCountInString(l.Where))
+		width = max(width, utf8.RuneCountInString(l.Where))
 	}
-	wide = min(wide, 28)
+	width = min(width, 28)
 	if p.Stages {
-		lines = stages(lines)
+		lines = decisiveLines(lines)
 	}
 	for i, leg := range Legs(lines) {
-		if i >= len(legNames)-1 && !p.All && !(p.Drop && drops(leg)) {
+		if i >= len(legNames)-1 && !p.All && !(p.Drop && hasDrop(leg)) {
 			fmt.Fprintf(w, "  %s: %d lines\n", legNames[len(legNames)-1], len(leg))
 			return
 		}
 		fmt.Fprintf(w, "  %s\n", legNames[min(i, len(legNames)-1)])
 		node := ""
 		for j, l := range leg {
-			if p.Brief && !l.Drop && passes(l) {
+			if p.Brief && !l.Drop && onlyPassesThrough(l) {
 				continue
 			}
 			if l.Node != node {
@@ -69,17 +69,17 @@ func (p Path) Write(w io.Writer, lines []scenarios.TraceLine) {
 				fmt.Fprintf(w, "    %s\n", node)
 			}
 			begin := "     "
-			text := short(l)
+			text := lineText(l)
 			if p.Stages && !l.Drop {
-				text = actions.ReplaceAllString(text, "")
-			} else if j+1 < len(leg) && survives(l, leg[j+1]) {
-				text = actions.ReplaceAllString(text, " (no actions; the packet continues)")
+				text = actionsPattern.ReplaceAllString(text, "")
+			} else if j+1 < len(leg) && continuesAfterFlow(l, leg[j+1]) {
+				text = actionsPattern.ReplaceAllString(text, " (no actions; the packet continues)")
 			}
 			if l.Drop {
 				begin, text = mark("    ✗"), mark(text)
 			}
 			fmt.Fprintf(w, "%s %s%s  %s\n", begin, l.Where,
-				strings.Repeat(" ", max(0, wide-utf8.RuneCountInString(l.Where))), text)
+				strings.Repeat(" ", max(0, width-utf8.RuneCountInString(l.Where))), text)
 		}
 	}
 }
@@ -101,8 +101,8 @@ func (p Path) unmarkBystanders(lines []scenarios.TraceLine) []scenarios.TraceLin
 
 var legNames = []string{"request", "reply", "the rest of the exchange"}
 
-// arrives reports whether a line ends the way of a packet: a host took it in. Tunnel packets are taken in and go on.
-func arrives(l scenarios.TraceLine) bool {
+// isDelivery reports whether a line ends the way of a packet: a host took it in. Tunnel packets are taken in and go on.
+func isDelivery(l scenarios.TraceLine) bool {
 	e, ok := l.Event.(packet.Delivered)
 	return ok && !e.Outer
 }
@@ -113,7 +113,7 @@ func Legs(lines []scenarios.TraceLine) [][]scenarios.TraceLine {
 	var leg []scenarios.TraceLine
 	for _, l := range lines {
 		leg = append(leg, l)
-		if arrives(l) && len(out) < len(legNames)-1 {
+		if isDelivery(l) && len(out) < len(legNames)-1 {
 			out = append(out, leg)
 			leg = nil
 		}
@@ -124,9 +124,9 @@ func Legs(lines []scenarios.TraceLine) [][]scenarios.TraceLine {
 	return out
 }
 
-// survives reports whether a line is a flow without actions after which the switch goes on with the packet, because the
+// continuesAfterFlow reports whether a line is a flow without actions after which the switch goes on with the packet, because the
 // table was only consulted (resubmit). Open vSwitch prints such a flow with "actions=drop".
-func survives(l, next scenarios.TraceLine) bool {
+func continuesAfterFlow(l, next scenarios.TraceLine) bool {
 	m, ok := l.Event.(packet.Matched)
 	if !ok || len(m.Flow.Actions()) > 0 || next.Node != l.Node {
 		return false
@@ -135,7 +135,7 @@ func survives(l, next scenarios.TraceLine) bool {
 	return matched || next.Event == packet.Missed{}
 }
 
-func drops(lines []scenarios.TraceLine) bool {
+func hasDrop(lines []scenarios.TraceLine) bool {
 	for _, l := range lines {
 		if l.Drop {
 			return true
@@ -146,20 +146,20 @@ func drops(lines []scenarios.TraceLine) bool {
 
 var cookieAndTable = regexp.MustCompile(`^cookie=0x[0-9a-f]+, table=\d+, `)
 
-// onward is the flow, in the syntax of ovs-ofctl, with which a table leads to the next one.
-var onward = regexp.MustCompile(`^priority=0 actions=goto_table:\d+$`)
+// defaultGotoFlow is the flow, in the syntax of ovs-ofctl, with which a table leads to the next one.
+var defaultGotoFlow = regexp.MustCompile(`^priority=0 actions=goto_table:\d+$`)
 
-// passes reports whether a packet only passes through the table of a line.
-func passes(l scenarios.TraceLine) bool {
-	return l.Event == packet.Missed{} || onward.MatchString(short(l))
+// onlyPassesThrough reports whether a packet only passes through the table of a line.
+func onlyPassesThrough(l scenarios.TraceLine) bool {
+	return l.Event == packet.Missed{} || defaultGotoFlow.MatchString(lineText(l))
 }
 
-// stages keeps the lines of a way at which something was decided, up to where the packet ended; the answer only if that
+// decisiveLines keeps the lines of a way at which something was decided, up to where the packet ended; the answer only if that
 // is where it ended.
-func stages(lines []scenarios.TraceLine) []scenarios.TraceLine {
+func decisiveLines(lines []scenarios.TraceLine) []scenarios.TraceLine {
 	end := 0
-	if ways := Legs(lines); len(ways) > 0 {
-		end = len(ways[0])
+	if legs := Legs(lines); len(legs) > 0 {
+		end = len(legs[0])
 	}
 	for i, l := range slices.Backward(lines) {
 		if l.Drop {
@@ -170,30 +170,30 @@ func stages(lines []scenarios.TraceLine) []scenarios.TraceLine {
 	var out []scenarios.TraceLine
 	for i, l := range lines[:end] {
 		// Of several lines of one table the last one says what came of it. Before a drop stands the flow that did it.
-		same := i+1 < end && lines[i+1].Where == l.Where && lines[i+1].Node == l.Node
-		drops := same && lines[i+1].Drop
-		byFlow := drops && lines[i+1].Event == packet.FlowDropped{}
-		if byFlow || (decides(l) && (drops || !same || !decides(lines[i+1]))) {
+		sameStage := i+1 < end && lines[i+1].Where == l.Where && lines[i+1].Node == l.Node
+		nextDrops := sameStage && lines[i+1].Drop
+		byFlow := nextDrops && lines[i+1].Event == packet.FlowDropped{}
+		if byFlow || (isDecision(l) && (nextDrops || !sameStage || !isDecision(lines[i+1]))) {
 			out = append(out, l)
 		}
 	}
 	return out
 }
 
-// decides reports whether a line says where a packet goes, or what it is from here on.
-func decides(l scenarios.TraceLine) bool {
+// isDecision reports whether a line says where a packet goes, or what it is from here on.
+func isDecision(l scenarios.TraceLine) bool {
 	switch l.Event.(type) {
 	case packet.Tunnelled, packet.Translated:
 		return true
 	}
-	return l.Drop || (l.Owner != "" && l.Owner != "host") || arrives(l) || l.Where == "agent"
+	return l.Drop || (l.Owner != "" && l.Owner != "host") || isDelivery(l) || l.Where == "agent"
 }
 
-var actions = regexp.MustCompile(` actions=\S+`)
+var actionsPattern = regexp.MustCompile(` actions=\S+`)
 
-// short is the text of a line without what other columns say, with the owner unless that is the node
+// lineText is the text of a line without what other columns say, with the owner unless that is the node
 // itself.
-func short(l scenarios.TraceLine) string {
+func lineText(l scenarios.TraceLine) string {
 	text := cookieAndTable.ReplaceAllString(l.Text, "")
 	if l.Owner != "" && l.Owner != "host" {
 		text += "  ← " + l.Owner
@@ -208,8 +208,8 @@ func Verdict(s scenarios.Step) string {
 	}
 	text := "verdict: " + s.Got.String()
 	if l := scenarios.LastDrop(s.Trace); isLost(s.Got.Verdict) && l.Text != "" && l.Text != s.Got.Note &&
-		short(l) != s.Got.Note {
-		return fmt.Sprintf("%s, on %s, %s: %s", text, l.Node, l.Where, short(l))
+		lineText(l) != s.Got.Note {
+		return fmt.Sprintf("%s, on %s, %s: %s", text, l.Node, l.Where, lineText(l))
 	}
 	return text
 }

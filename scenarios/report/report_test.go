@@ -40,7 +40,7 @@ var (
 	}
 )
 
-func tell(o scenarios.Observer) {
+func feedResults(o scenarios.Observer) {
 	o.Step(scenarios.Step{File: "x.scenario", Line: 1, Text: "nodes n1", Outcome: scenarios.Pass})
 	o.Step(failed)
 	o.Invariant(broken)
@@ -85,14 +85,14 @@ replay: towtank run --seed 9 x.scenario
 ` + tail},
 	} {
 		var b strings.Builder
-		tell(&report.Text{W: &b, Verbose: c.verbose})
+		feedResults(&report.Text{W: &b, Verbose: c.verbose})
 		if b.String() != c.want {
 			t.Errorf("verbose=%t: found:\n%s\nwant:\n%s", c.verbose, b.String(), c.want)
 		}
 	}
 }
 
-func TestTextShowsNoMoreThanAsked(t *testing.T) {
+func TestTextLimitsFailures(t *testing.T) {
 	var b strings.Builder
 	o := &report.Text{W: &b, Max: 1}
 	o.Step(failed)
@@ -132,7 +132,7 @@ func TestColours(t *testing.T) {
 func TestJSON(t *testing.T) {
 	var b strings.Builder
 	o := &report.JSON{W: &b}
-	tell(o)
+	feedResults(o)
 	if o.Err != nil {
 		t.Fatal(o.Err)
 	}

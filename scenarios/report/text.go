@@ -45,43 +45,43 @@ func (t *Text) paint(code, s string) string {
 	return "\x1b[" + code + "m" + s + "\x1b[0m"
 }
 
-// words are the results as they stand in a line.
-var words = map[scenarios.Outcome]struct{ text, color string }{
+// outcomeStyles are the results as they stand in a line.
+var outcomeStyles = map[scenarios.Outcome]struct{ text, color string }{
 	scenarios.Pass: {"ok", green}, scenarios.Fail: {"FAIL", red}, scenarios.Info: {"info", cyan},
 	scenarios.Skip: {"skip", yellow},
 }
 
 func (t *Text) Step(s scenarios.Step) {
 	t.file = s.File
-	asked := !unasked(s)
-	if !asked {
+	hasExpectation := !lacksExpectation(s)
+	if !hasExpectation {
 		// What became of a packet of which nothing was expected is what people want to read.
 		s.Outcome = scenarios.Info
 	}
-	tells := s.Outcome == scenarios.Info || s.Why != ""
-	if s.Outcome != scenarios.Fail && !t.Verbose && (!tells || t.OneOfMany) {
+	informative := s.Outcome == scenarios.Info || s.Why != ""
+	if s.Outcome != scenarios.Fail && !t.Verbose && (!informative || t.OneOfMany) {
 		return
 	}
-	if s.Outcome == scenarios.Fail && t.tooMany() {
+	if s.Outcome == scenarios.Fail && t.countFailure() {
 		return
 	}
-	word := words[s.Outcome]
+	word := outcomeStyles[s.Outcome]
 	fmt.Fprintf(t.W, "%s:%d %s %s%s\n", s.File, s.Line, t.paint(word.color, word.text), s.Text,
-		t.paint(faint, loop(s.Iter)))
+		t.paint(faint, loopComment(s.Iter)))
 	if s.Why != "" {
 		fmt.Fprintf(t.W, "  %s\n", Sentence(s.Why))
 	}
-	if s.Outcome == scenarios.Fail || !asked {
-		t.difference(s)
+	if s.Outcome == scenarios.Fail || !hasExpectation {
+		t.printWantAndGot(s)
 	}
-	if detail := unsaid(s); detail != "" {
-		t.indented(detail)
+	if detail := remainingDetail(s); detail != "" {
+		t.printIndented(detail)
 	}
-	t.trace(s)
+	t.printTrace(s)
 }
 
-// unsaid returns the detail of a step without what the lines want and got have said.
-func unsaid(s scenarios.Step) string {
+// remainingDetail returns the detail of a step without what the lines want and got have said.
+func remainingDetail(s scenarios.Step) string {
 	first, rest, _ := strings.Cut(s.Detail, "\n")
 	want, _, _ := strings.Cut(s.Want["expect"], " ")
 	if s.Outcome == scenarios.Fail && first == fmt.Sprintf("want %s, got %s", want, s.Got.Verdict) {
@@ -90,8 +90,8 @@ func unsaid(s scenarios.Step) string {
 	return s.Detail
 }
 
-// loop says the values of the loop variables, as a comment behind the step.
-func loop(iter map[string]string) string {
+// loopComment says the values of the loop variables, as a comment behind the step.
+func loopComment(iter map[string]string) string {
 	if len(iter) == 0 {
 		return ""
 	}
@@ -102,7 +102,7 @@ func loop(iter map[string]string) string {
 	return "  # " + strings.Join(p, " ")
 }
 
-func (t *Text) difference(s scenarios.Step) {
+func (t *Text) printWantAndGot(s scenarios.Step) {
 	for _, k := range slices.Sorted(maps.Keys(s.Want)) {
 		fmt.Fprintf(t.W, "  want  %s\n", s.Want[k])
 	}
@@ -111,7 +111,7 @@ func (t *Text) difference(s scenarios.Step) {
 	}
 }
 
-func (t *Text) indented(text string) {
+func (t *Text) printIndented(text string) {
 	for line := range strings.SplitSeq(strings.TrimRight(text, "\n"), "\n") {
 		fmt.Fprintf(t.W, "  %s\n", line)
 	}
@@ -126,15 +126,15 @@ func Sentence(why string) string {
 	return why + "."
 }
 
-// unasked reports whether a step sent packets of which nothing was expected.
-func unasked(s scenarios.Step) bool {
+// lacksExpectation reports whether a step sent packets of which nothing was expected.
+func lacksExpectation(s scenarios.Step) bool {
 	return s.Outcome != scenarios.Fail && s.Outcome != scenarios.Skip && len(s.Want) == 0 && s.Got.Verdict != "" &&
 		!isTrace(s)
 }
 
 func isTrace(s scenarios.Step) bool { return strings.HasPrefix(s.Text, "trace ") }
 
-func (t *Text) trace(s scenarios.Step) {
+func (t *Text) printTrace(s scenarios.Step) {
 	Path{Brief: true, Stages: !t.Verbose && !isTrace(s), Drop: isLost(s.Got.Verdict), Mark: t.mark}.Write(t.W,
 		s.Trace)
 	if isTrace(s) && len(s.Trace) > 0 {
@@ -142,8 +142,8 @@ func (t *Text) trace(s scenarios.Step) {
 	}
 }
 
-// tooMany counts a failure and reports whether it is beyond Max.
-func (t *Text) tooMany() bool {
+// countFailure counts a failure and reports whether it is beyond Max.
+func (t *Text) countFailure() bool {
 	t.failed++
 	if t.Max > 0 && t.failed == t.Max+1 {
 		fmt.Fprintln(t.W, "further failures are not shown")
@@ -152,7 +152,7 @@ func (t *Text) tooMany() bool {
 }
 
 func (t *Text) Invariant(i scenarios.Invariant) {
-	if i.OK || t.tooMany() {
+	if i.OK || t.countFailure() {
 		return
 	}
 	fmt.Fprintf(t.W, "%s:%d %s invariant %d", t.file, i.After, t.paint(red, "FAIL"), i.ID)
@@ -163,7 +163,7 @@ func (t *Text) Invariant(i scenarios.Invariant) {
 		fmt.Fprintf(t.W, ": %s", title)
 	}
 	fmt.Fprintln(t.W)
-	t.indented(i.Detail)
+	t.printIndented(i.Detail)
 	Path{Brief: true, Stages: !t.Verbose, Drop: true, Mark: t.mark}.Write(t.W, i.Trace)
 }
 
@@ -194,8 +194,8 @@ func (t *Text) End(e scenarios.End) {
 	}
 	fmt.Fprintf(t.W, "%s %s seed=%d steps=%d virtual=%s wall=%s", t.result(e.Outcome), e.Backend, e.Seed, e.Steps,
 		Short(e.Time), Short(e.Wall))
-	if len(e.LogHash) > hashShown {
-		fmt.Fprintf(t.W, " hash=%s", e.LogHash[:hashShown])
+	if len(e.LogHash) > hashPrefixLen {
+		fmt.Fprintf(t.W, " hash=%s", e.LogHash[:hashPrefixLen])
 	}
 	fmt.Fprintf(t.W, "  %s\n", e.File)
 	if e.Why != "" {
@@ -206,12 +206,12 @@ func (t *Text) End(e scenarios.End) {
 	}
 }
 
-// hashShown is how much of the hash of the event log people see.
-const hashShown = 12
+// hashPrefixLen is how much of the hash of the event log people see.
+const hashPrefixLen = 12
 
 func (t *Text) result(o scenarios.Outcome) string {
 	s := strings.ToUpper(string(o))
-	return t.paint(words[o].color, s)
+	return t.paint(outcomeStyles[o].color, s)
 }
 
 // Short prints a duration with three significant digits at most.

@@ -45,23 +45,23 @@ type Response struct {
 // Session is for one page, and one goroutine.
 type Session struct {
 	live *scenarios.Live
-	// of is what live is.
-	of key
-	// leaving ends the run under way when nobody waits for it.
-	leaving leaving
+	// liveKey is what live is.
+	liveKey runKey
+	// canceler ends the run under way when nobody waits for it.
+	canceler cancelWriter
 }
 
-// leaving takes the event log of a run, and panics once its context is done: a tank has no other way out.
-type leaving struct{ ctx context.Context }
+// cancelWriter takes the event log of a run, and panics once its context is done: a tank has no other way out.
+type cancelWriter struct{ ctx context.Context }
 
-func (l *leaving) Write(line []byte) (int, error) {
+func (l *cancelWriter) Write(line []byte) (int, error) {
 	if l.ctx != nil && l.ctx.Err() != nil {
 		panic(l.ctx.Err())
 	}
 	return len(line), nil
 }
 
-type key struct {
+type runKey struct {
 	source string
 	seed   uint64
 	step   int
@@ -75,9 +75,9 @@ func (s *Session) JSON(request []byte) (response []byte) {
 // JSONContext is JSON, but a run ends with an error at its next event once the context is done.
 func (s *Session) JSONContext(ctx context.Context, request []byte) (response []byte) {
 	var r Response
-	s.leaving.ctx = ctx
+	s.canceler.ctx = ctx
 	defer func() {
-		s.leaving.ctx = nil
+		s.canceler.ctx = nil
 		if p := recover(); p != nil {
 			s.live = nil
 			r = Response{Errors: []record.Error{{Text: fmt.Sprint("the tank failed: ", p)}}}
@@ -130,11 +130,11 @@ func (s *Session) run(q Request, end bool) (*record.Run, error) {
 	if err != nil {
 		return nil, err
 	}
-	o := scenarios.Options{Seed: q.Seed, NoEnd: !end, NoInvariants: !end, LogTo: &s.leaving}
+	o := scenarios.Options{Seed: q.Seed, NoEnd: !end, NoInvariants: !end, LogTo: &s.canceler}
 	if !end {
 		o.Live = func(l *scenarios.Live) {
 			s.live = l
-			s.of = key{q.Source, q.Seed, 0}
+			s.liveKey = runKey{q.Source, q.Seed, 0}
 		}
 	}
 	rec := record.New(f, q.Source)
@@ -142,21 +142,21 @@ func (s *Session) run(q Request, end bool) (*record.Run, error) {
 		o = rec.Watch(o)
 	}
 	_, err = scenarios.Run(f, o, rec)
-	return rec.Run, fault(err)
+	return rec.Run, ignoreScenarioError(err)
 }
 
-// fault leaves out what the record says itself.
-func fault(err error) error {
+// ignoreScenarioError leaves out what the record says itself.
+func ignoreScenarioError(err error) error {
 	if errors.Is(err, scenarios.ErrCall) {
 		return nil
 	}
 	return err
 }
 
-// at brings the tank to where it was after a step.
-func (s *Session) at(q Request) error {
-	of := key{q.Source, q.Seed, q.Step}
-	if s.live != nil && s.of == of {
+// runUntilStep brings the tank to where it was after a step.
+func (s *Session) runUntilStep(q Request) error {
+	key := runKey{q.Source, q.Seed, q.Step}
+	if s.live != nil && s.liveKey == key {
 		return nil
 	}
 	f, err := lang.Parse(q.File, []byte(q.Source))
@@ -165,12 +165,12 @@ func (s *Session) at(q Request) error {
 	}
 	s.live = nil
 	_, err = scenarios.Run(f, scenarios.Options{
-		Seed: q.Seed, NoEnd: true, NoInvariants: true, StopAfter: q.Step, LogTo: &s.leaving,
+		Seed: q.Seed, NoEnd: true, NoInvariants: true, StopAfter: q.Step, LogTo: &s.canceler,
 		Live: func(l *scenarios.Live) {
 			s.live = l
-			s.of = of
+			s.liveKey = key
 		},
-	}, quiet{})
+	}, nopObserver{})
 	if s.live == nil {
 		return cmp.Or(err, errNoCluster)
 	}
@@ -179,18 +179,18 @@ func (s *Session) at(q Request) error {
 
 var errNoCluster = errors.New("there is no cluster yet: the scenario needs a line such as nodes n1 n2")
 
-type quiet struct{}
+type nopObserver struct{}
 
-func (quiet) Step(scenarios.Step)           {}
-func (quiet) Invariant(scenarios.Invariant) {}
-func (quiet) End(scenarios.End)             {}
+func (nopObserver) Step(scenarios.Step)           {}
+func (nopObserver) Invariant(scenarios.Invariant) {}
+func (nopObserver) End(scenarios.End)             {}
 
 func (s *Session) try(q Request) (*record.Packet, error) {
 	step, err := lang.ParseStep("probe " + q.From + " -> " + q.To)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.at(q); err != nil {
+	if err := s.runUntilStep(q); err != nil {
 		return nil, err
 	}
 	sent, err := s.live.Try(step.(lang.Probe))
@@ -202,7 +202,7 @@ func (s *Session) try(q Request) (*record.Packet, error) {
 }
 
 func (s *Session) dump(q Request) (string, error) {
-	if err := s.at(q); err != nil {
+	if err := s.runUntilStep(q); err != nil {
 		return "", err
 	}
 	return s.live.Dump(q.Node)

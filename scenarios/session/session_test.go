@@ -24,11 +24,11 @@ func read(t testing.TB, path string) string {
 	return string(data)
 }
 
-type quiet struct{}
+type nopObserver struct{}
 
-func (quiet) Step(scenarios.Step)           {}
-func (quiet) Invariant(scenarios.Invariant) {}
-func (quiet) End(scenarios.End)             {}
+func (nopObserver) Step(scenarios.Step)           {}
+func (nopObserver) Invariant(scenarios.Invariant) {}
+func (nopObserver) End(scenarios.End)             {}
 
 // Recording changes nothing in a run: its event log has the same hash.
 func TestRecordedRunIsTheSame(t *testing.T) {
@@ -38,7 +38,7 @@ func TestRecordedRunIsTheSame(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		plain, err := scenarios.Run(f, scenarios.Options{Seed: 3}, quiet{})
+		plain, err := scenarios.Run(f, scenarios.Options{Seed: 3}, nopObserver{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -57,7 +57,7 @@ func TestRecordedRunIsTheSame(t *testing.T) {
 // What the page asks in turn: run, try a packet now and as things were earlier, look at a node.
 func TestSession(t *testing.T) {
 	var s session.Session
-	ask := func(q session.Request) session.Response {
+	request := func(q session.Request) session.Response {
 		t.Helper()
 		q.File, q.Source, q.Seed = "first.scenario", read(t, first), 1
 		r := s.Do(q)
@@ -66,7 +66,7 @@ func TestSession(t *testing.T) {
 		}
 		return r
 	}
-	run := ask(session.Request{Do: "run"}).Run
+	run := request(session.Request{Do: "run"}).Run
 	if run.Result != scenarios.Pass || len(run.Steps) != 22 || len(run.Packets) != 8 {
 		t.Errorf("found %s, %d steps, %d packets", run.Result, len(run.Steps), len(run.Packets))
 	}
@@ -82,7 +82,7 @@ func TestSession(t *testing.T) {
 	if x := things["pod/default/web-2"]; x.Wrong != "not ready" || x.Node != "n2" {
 		t.Errorf("the Pod that is not ready: found %+v", x)
 	}
-	if p := ask(session.Request{Do: "try", From: "default/client",
+	if p := request(session.Request{Do: "try", From: "default/client",
 		To: "svc/default/web"}).Packet; p.Backend != "default/web-1" || p.Verdict != "ok" || len(p.Way) == 0 {
 		t.Errorf("found %+v", p)
 	}
@@ -92,17 +92,17 @@ func TestSession(t *testing.T) {
 	if r := s.Do(q); len(r.Errors) == 0 {
 		t.Errorf("a Pod that is not there sent a packet: %+v", r.Packet)
 	}
-	if p := ask(session.Request{Do: "try", From: "default/web-2", To: "svc/default/web",
+	if p := request(session.Request{Do: "try", From: "default/web-2", To: "svc/default/web",
 		Step: 9}).Packet; p.Verdict != "ok" {
 		t.Errorf("found %+v", p)
 	}
-	if text := ask(session.Request{Do: "dump", Node: "n1"}).Text; !strings.Contains(text, "table=33") {
+	if text := request(session.Request{Do: "dump", Node: "n1"}).Text; !strings.Contains(text, "table=33") {
 		t.Errorf("found a dump without flows:\n%.300s", text)
 	}
 }
 
 // An error names the file and the line, to be shown there.
-func TestErrorsHaveTheirPlace(t *testing.T) {
+func TestErrorsNameFileAndLine(t *testing.T) {
 	for source, want := range map[string]record.Error{
 		"nodes n1\nprobee a -> b\n": {Line: 2},
 		"nodes n1\napply a.yaml\n-- a.yaml --\napiVersion: v1\nkind: Service\nmetadata: {name: a}\nspec: {ports: [{port: 80, targetPort: 70000}]}\n": {File: "a.yaml", Line: 4},
@@ -178,7 +178,7 @@ func BenchmarkPlain(b *testing.B) {
 	source := read(b, first)
 	for b.Loop() {
 		f, _ := lang.Parse("", []byte(source))
-		scenarios.Run(f, scenarios.Options{Seed: 1, NoEnd: true}, quiet{})
+		scenarios.Run(f, scenarios.Options{Seed: 1, NoEnd: true}, nopObserver{})
 	}
 }
 
@@ -217,7 +217,7 @@ items:
 	}
 	var live *scenarios.Live
 	if _, err := scenarios.Run(f, scenarios.Options{Seed: 1, NoEnd: true, Live: func(l *scenarios.Live) { live = l }},
-		quiet{}); err != nil {
+		nopObserver{}); err != nil {
 		t.Fatal(err)
 	}
 	if got := table.Objects(kube.KindPod, live.World().Kube.List(kube.KindPod)); strings.Count(got, "\n") != 2 ||

@@ -28,7 +28,7 @@ func mustPass(t testing.TB, text string, o scenarios.Options) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if end, err := scenarios.Run(f, o, quiet{}); err != nil || end.Outcome != scenarios.Pass {
+	if end, err := scenarios.Run(f, o, nopObserver{}); err != nil || end.Outcome != scenarios.Pass {
 		t.Fatalf("%d steps failed: %v", end.Failed, err)
 	}
 }

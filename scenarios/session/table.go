@@ -15,7 +15,7 @@ func (s *Session) table(q Request) (scenario string, data json.RawMessage, err e
 	if err != nil {
 		return "", nil, err
 	}
-	t, err := s.find(p, q)
+	t, err := s.buildTable(p, q)
 	if err != nil {
 		return "", nil, err
 	}
@@ -23,10 +23,10 @@ func (s *Session) table(q Request) (scenario string, data json.RawMessage, err e
 	return t.Scenario(p.File), data, err
 }
 
-// find tests the connections of a plan, and compares them with those of the request's earlier manifests, if any.
-func (s *Session) find(p *plan.Plan, q Request) (*format.Table, error) {
+// buildTable tests the connections of a plan, and compares them with those of the request's earlier manifests, if any.
+func (s *Session) buildTable(p *plan.Plan, q Request) (*format.Table, error) {
 	if q.Against == "" {
-		live, err := reach.BuildLogged(p, q.Seed, &s.leaving)
+		live, err := reach.BuildLogged(p, q.Seed, &s.canceler)
 		if err != nil {
 			return nil, err
 		}
@@ -46,7 +46,7 @@ func (s *Session) find(p *plan.Plan, q Request) (*format.Table, error) {
 // reach says who reaches whom after the last step of a scenario.
 func (s *Session) reach(q Request) (json.RawMessage, error) {
 	q.Step = 0
-	if err := s.at(q); err != nil {
+	if err := s.runUntilStep(q); err != nil {
 		return nil, err
 	}
 	live := s.live

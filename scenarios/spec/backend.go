@@ -12,13 +12,13 @@ import (
 // Runner runs a file somewhere else than in the simulator.
 type Runner func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.End, error)
 
-var simulated bool
+var backendIsSimulated bool
 
 // On has the scenarios of this process run on a backend, once each: where it is real, no two runs are the same.
 // inside says whether its nodes are those of a simulated world, which a test may inspect.
-func On(r Runner, inside bool) {
+func On(r Runner, simulated bool) {
 	backend.Run = r
-	simulated = inside
+	backendIsSimulated = simulated
 }
 
 // Elsewhere reports whether scenarios run on another backend than the simulator, where each takes its time.
@@ -43,7 +43,7 @@ func (s *Scenario) runElsewhere(f *lang.File, text []byte) {
 	end, err := backend.Run(f, scenarios.Options{Seed: s.seeds[0]}, &report.Text{W: &b, Max: maxReported})
 	switch {
 	case err != nil:
-		s.t.Fatalf("%s%v\n%s", b.String(), err, numbered(text))
+		s.t.Fatalf("%s%v\n%s", b.String(), err, withLineNumbers(text))
 	case end.Outcome == scenarios.Skip:
 		s.skip(end.Why)
 	case end.Outcome == scenarios.Fail:

@@ -25,14 +25,14 @@ func (s *Scenario) Text() []byte { return s.file.Format() }
 func (s *Scenario) Run() {
 	s.t.Helper()
 	s.ran = true
-	if len(s.bad) > 0 {
-		s.t.Fatalf("the scenario is not right:\n%s", strings.Join(s.bad, "\n"))
+	if len(s.buildErrors) > 0 {
+		s.t.Fatalf("the scenario is not right:\n%s", strings.Join(s.buildErrors, "\n"))
 		return
 	}
 	text := s.Text()
 	f, err := lang.Parse(s.file.Name, text)
 	if err != nil {
-		s.t.Fatalf("the scenario is not right:\n%v\n%s", err, numbered(text))
+		s.t.Fatalf("the scenario is not right:\n%v\n%s", err, withLineNumbers(text))
 		return
 	}
 	s.run(f, text)
@@ -81,7 +81,7 @@ func Check(f *lang.File, opts scenarios.Options, times int) string {
 	}
 	var first scenarios.End
 	for i := range times {
-		end, failed := once(f, opts)
+		end, failed := runOnce(f, opts)
 		switch {
 		case failed != "" && i > 0:
 			return fmt.Sprintf("run %d with the same seed:\n%s", i+1, failed)
@@ -97,7 +97,7 @@ func Check(f *lang.File, opts scenarios.Options, times int) string {
 	return ""
 }
 
-func once(f *lang.File, opts scenarios.Options) (scenarios.End, string) {
+func runOnce(f *lang.File, opts scenarios.Options) (scenarios.End, string) {
 	var b bytes.Buffer
 	end, err := scenarios.Run(f, opts, &report.Text{W: &b, Max: maxReported})
 	switch {
@@ -109,8 +109,8 @@ func once(f *lang.File, opts scenarios.Options) (scenarios.End, string) {
 	return end, ""
 }
 
-// numbered returns a text with line numbers.
-func numbered(text []byte) string {
+// withLineNumbers returns a text with line numbers.
+func withLineNumbers(text []byte) string {
 	var b strings.Builder
 	n := 0
 	for line := range strings.SplitSeq(strings.TrimSuffix(string(text), "\n"), "\n") {
@@ -122,7 +122,7 @@ func numbered(text []byte) string {
 
 // Inspect runs the scenario once, without the checks at the end of a file, and hands over the world that it leaves. On
 // real nodes there is none, and the test is skipped.
-func (s *Scenario) Inspect(seed uint64, look func(w *sim.World)) {
+func (s *Scenario) Inspect(seed uint64, inspect func(w *sim.World)) {
 	s.t.Helper()
 	s.ran = true
 	if err := backend.Check(); err != nil {
@@ -132,22 +132,22 @@ func (s *Scenario) Inspect(seed uint64, look func(w *sim.World)) {
 	var run Runner = scenarios.Run
 	if Elsewhere() {
 		run = backend.Run
-		if !simulated {
+		if !backendIsSimulated {
 			s.skip("it looks into a simulated world")
 			return
 		}
 	}
-	if len(s.bad) > 0 {
-		s.t.Fatalf("the scenario is not right:\n%s", strings.Join(s.bad, "\n"))
+	if len(s.buildErrors) > 0 {
+		s.t.Fatalf("the scenario is not right:\n%s", strings.Join(s.buildErrors, "\n"))
 		return
 	}
 	f, err := lang.Parse(s.file.Name, s.Text())
 	if err != nil {
-		s.t.Fatalf("the scenario is not right:\n%v\n%s", err, numbered(s.Text()))
+		s.t.Fatalf("the scenario is not right:\n%v\n%s", err, withLineNumbers(s.Text()))
 		return
 	}
 	var b bytes.Buffer
-	opts := scenarios.Options{Seed: seed, NoEnd: true, Live: func(l *scenarios.Live) { look(l.World()) }}
+	opts := scenarios.Options{Seed: seed, NoEnd: true, Live: func(l *scenarios.Live) { inspect(l.World()) }}
 	end, err := run(f, opts, &report.Text{W: &b, Max: maxReported})
 	if err != nil || end.Outcome == scenarios.Fail {
 		s.t.Fatalf("%s%v\nThe scenario:\n\n%s", b.String(), err, s.Text())

@@ -30,13 +30,13 @@ type T interface {
 //
 // Deprecated: Use package [towtank/tank].
 type Scenario struct {
-	t     T
-	file  lang.File
-	lines *[]lang.Line // where steps go: the file's, or those of the innermost loop
-	only  []string
-	seeds []uint64
-	bad   []string
-	ran   bool
+	t           T
+	file        lang.File
+	lines       *[]lang.Line // where steps go: the file's, or those of the innermost loop
+	only        []string
+	seeds       []uint64
+	buildErrors []string
+	ran         bool
 }
 
 // DefaultSeeds are the seeds that Run uses unless Seeds says otherwise.
@@ -101,14 +101,14 @@ func (s *Scenario) line(text string) {
 	}
 	st, err := parse(text)
 	if err != nil {
-		s.badf("%v", err)
+		s.buildErrorf("%v", err)
 		return
 	}
 	*s.lines = append(*s.lines, lang.Line{Only: s.only, Step: st})
 }
 
-// badf notes a mistake with the place in the test that made it.
-func (s *Scenario) badf(format string, args ...any) {
+// buildErrorf notes a mistake with the place in the test that made it.
+func (s *Scenario) buildErrorf(format string, args ...any) {
 	where := "?"
 	for depth := 1; ; depth++ {
 		_, file, line, ok := runtime.Caller(depth)
@@ -120,7 +120,7 @@ func (s *Scenario) badf(format string, args ...any) {
 			break
 		}
 	}
-	s.bad = append(s.bad, where+": "+fmt.Sprintf(format, args...))
+	s.buildErrors = append(s.buildErrors, where+": "+fmt.Sprintf(format, args...))
 }
 
 func (s *Scenario) inLoop() bool { return s.lines != &s.file.Lines }

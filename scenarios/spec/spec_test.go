@@ -18,18 +18,18 @@ const web = `
 		ports: [{port: 80, targetPort: 8080}]
 `
 
-// fake is a test that remembers how it failed.
-type fake struct {
+// fakeT is a test that remembers how it failed.
+type fakeT struct {
 	failed  string
 	cleanup []func()
 }
 
-func (f *fake) Helper()                   {}
-func (f *fake) Name() string              { return "TestOf/something odd" }
-func (f *fake) Fatalf(s string, a ...any) { f.failed += fmt.Sprintf(s, a...) }
-func (f *fake) Errorf(s string, a ...any) { f.failed += fmt.Sprintf(s, a...) }
-func (f *fake) Cleanup(do func())         { f.cleanup = append(f.cleanup, do) }
-func (f *fake) end() string {
+func (f *fakeT) Helper()                   {}
+func (f *fakeT) Name() string              { return "TestOf/something odd" }
+func (f *fakeT) Fatalf(s string, a ...any) { f.failed += fmt.Sprintf(s, a...) }
+func (f *fakeT) Errorf(s string, a ...any) { f.failed += fmt.Sprintf(s, a...) }
+func (f *fakeT) Cleanup(do func())         { f.cleanup = append(f.cleanup, do) }
+func (f *fakeT) end() string {
 	for _, do := range f.cleanup {
 		do()
 	}
@@ -68,7 +68,7 @@ func TestRefusedManifest(t *testing.T) {
 }
 
 func TestFailureIsReported(t *testing.T) {
-	f := &fake{}
+	f := &fakeT{}
 	build(f).Probe("default/c", "svc/default/web", spec.Drop).Run()
 	report := f.end()
 	for _, want := range []string{
@@ -82,8 +82,8 @@ func TestFailureIsReported(t *testing.T) {
 	}
 }
 
-func TestMistakesNameTheirPlace(t *testing.T) {
-	f := &fake{}
+func TestBuildErrorsNameTheCaller(t *testing.T) {
+	f := &fakeT{}
 	build(f).Probe("default/c", "svc/default/web", spec.Backend("default/a"), spec.Reject).Run()
 	if report := f.end(); !strings.Contains(report, "spec_test.go:") || !strings.Contains(report, "cannot both hold") {
 		t.Errorf("the report is %q", report)
@@ -91,7 +91,7 @@ func TestMistakesNameTheirPlace(t *testing.T) {
 }
 
 func TestNotRun(t *testing.T) {
-	f := &fake{}
+	f := &fakeT{}
 	build(f)
 	if report := f.end(); !strings.Contains(report, "call Run") {
 		t.Errorf("the report is %q", report)

@@ -87,8 +87,8 @@ func Every(d time.Duration) Option { return Option{text: "every=" + d.String()} 
 // OneFlow makes a stream send on one connection.
 var OneFlow = Option{text: "flow=one"}
 
-// words puts options first, then expectations.
-func words(head []string, options []Option) []string {
+// appendOptions puts options first, then expectations.
+func appendOptions(head []string, options []Option) []string {
 	for _, o := range options {
 		if !o.expect {
 			head = append(head, o.text)
@@ -109,17 +109,17 @@ func words(head []string, options []Option) []string {
 // a port, as "svc/default/web:80", "nodeport/n1/default/web", "lb/default/web:dns". Without an expectation among
 // the options it asserts nothing.
 func (s *Scenario) Probe(from, to string, options ...Option) *Scenario {
-	return s.step(words([]string{"probe", from, "->", to}, options)...)
+	return s.step(appendOptions([]string{"probe", from, "->", to}, options)...)
 }
 
 // Open makes a connection that keeps its addresses and ports.
 func (s *Scenario) Open(name, from, to string, options ...Option) *Scenario {
-	return s.step(words([]string{"open", name, from, "->", to}, options)...)
+	return s.step(appendOptions([]string{"open", name, from, "->", to}, options)...)
 }
 
 // Send uses an open connection.
 func (s *Scenario) Send(name string, options ...Option) *Scenario {
-	return s.step(words([]string{"send", name}, options)...)
+	return s.step(appendOptions([]string{"send", name}, options)...)
 }
 
 // Close ends an open connection.
@@ -127,10 +127,10 @@ func (s *Scenario) Close(name string) *Scenario { return s.step("close", name) }
 
 // Stream makes a connection every while, in the simulator also after every effect of any agent.
 func (s *Scenario) Stream(name, from, to string, options ...Option) *Scenario {
-	return s.step(words([]string{"stream", name, from, "->", to}, options)...)
+	return s.step(appendOptions([]string{"stream", name, from, "->", to}, options)...)
 }
 
 // StreamStop ends a stream; the expectations hold for every packet of it.
 func (s *Scenario) StreamStop(name string, options ...Option) *Scenario {
-	return s.step(words([]string{"stream-stop", name}, options)...)
+	return s.step(appendOptions([]string{"stream-stop", name}, options)...)
 }

@@ -26,30 +26,30 @@ type columns struct {
 	row     func(runtime.Object) []any
 }
 
-// of builds the columns of one type. Objects of another type do not come: the API returns one kind.
-func of[T runtime.Object](heading string, row func(T) []any) columns {
+// columnsFor builds the columns of one type. Objects of another type do not come: the API returns one kind.
+func columnsFor[T runtime.Object](heading string, row func(T) []any) columns {
 	return columns{heading, func(o runtime.Object) []any { return row(o.(T)) }}
 }
 
-var kinds = map[kube.Kind]columns{
-	kube.KindPod:           of("READY\tSTATUS\tIP\tNODE\tLABELS", pod),
-	kube.KindService:       of("TYPE\tCLUSTER-IP\tEXTERNAL-IP\tPORT(S)\tSELECTOR", service),
-	kube.KindEndpointSlice: of("ADDRESSTYPE\tPORTS\tENDPOINTS", endpointSlice),
-	kube.KindNode:          of("STATUS\tINTERNAL-IP\tPOD-CIDR\tLABELS", node),
-	kube.KindEgress:        of("EGRESSIP\tNODE\tMESSAGE", egress),
-	kube.KindExternalIPPool: of("TOTAL\tUSED", func(p *v1beta1.ExternalIPPool) []any {
+var columnsByKind = map[kube.Kind]columns{
+	kube.KindPod:           columnsFor("READY\tSTATUS\tIP\tNODE\tLABELS", podRow),
+	kube.KindService:       columnsFor("TYPE\tCLUSTER-IP\tEXTERNAL-IP\tPORT(S)\tSELECTOR", serviceRow),
+	kube.KindEndpointSlice: columnsFor("ADDRESSTYPE\tPORTS\tENDPOINTS", endpointSliceRow),
+	kube.KindNode:          columnsFor("STATUS\tINTERNAL-IP\tPOD-CIDR\tLABELS", nodeRow),
+	kube.KindEgress:        columnsFor("EGRESSIP\tNODE\tMESSAGE", egressRow),
+	kube.KindExternalIPPool: columnsFor("TOTAL\tUSED", func(p *v1beta1.ExternalIPPool) []any {
 		return []any{p.Status.Usage.Total, p.Status.Usage.Used}
 	}),
-	kube.KindIPPool: of("TOTAL\tUSED", func(p *v1beta1.IPPool) []any {
+	kube.KindIPPool: columnsFor("TOTAL\tUSED", func(p *v1beta1.IPPool) []any {
 		return []any{p.Status.Usage.Total, p.Status.Usage.Used}
 	}),
-	kube.KindDeployment: of("READY",
+	kube.KindDeployment: columnsFor("READY",
 		func(d *appsv1.Deployment) []any { return []any{ratio(d.Status.ReadyReplicas, d.Status.Replicas)} }),
-	kube.KindReplicaSet: of("READY",
+	kube.KindReplicaSet: columnsFor("READY",
 		func(r *appsv1.ReplicaSet) []any { return []any{ratio(r.Status.ReadyReplicas, r.Status.Replicas)} }),
-	kube.KindStatefulSet: of("READY",
+	kube.KindStatefulSet: columnsFor("READY",
 		func(s *appsv1.StatefulSet) []any { return []any{ratio(s.Status.ReadyReplicas, s.Status.Replicas)} }),
-	kube.KindDaemonSet: of("READY", func(d *appsv1.DaemonSet) []any {
+	kube.KindDaemonSet: columnsFor("READY", func(d *appsv1.DaemonSet) []any {
 		return []any{ratio(d.Status.NumberReady, d.Status.DesiredNumberScheduled)}
 	}),
 }
@@ -59,7 +59,7 @@ func Objects(kind kube.Kind, list []runtime.Object) string {
 	if len(list) == 0 {
 		return Empty
 	}
-	c, known := kinds[kind]
+	c, known := columnsByKind[kind]
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 3, ' ', 0)
 	if kind.Namespaced() {
@@ -110,25 +110,25 @@ func Events(list []kube.RecordedEvent) string {
 
 func ratio(ready, all int32) string { return fmt.Sprintf("%d/%d", ready, all) }
 
-func pod(p *corev1.Pod) []any {
+func podRow(p *corev1.Pod) []any {
 	ready := int32(0)
-	if isTrue(p.Status.Conditions, corev1.PodReady) {
+	if hasTrueCondition(p.Status.Conditions, corev1.PodReady) {
 		ready = int32(len(p.Spec.Containers))
 	}
 	status := string(p.Status.Phase)
 	if p.DeletionTimestamp != nil {
 		status = "Terminating"
 	}
-	return []any{ratio(ready, int32(len(p.Spec.Containers))), status, p.Status.PodIP, p.Spec.NodeName, pairs(p.Labels)}
+	return []any{ratio(ready, int32(len(p.Spec.Containers))), status, p.Status.PodIP, p.Spec.NodeName, formatLabels(p.Labels)}
 }
 
-func isTrue(list []corev1.PodCondition, t corev1.PodConditionType) bool {
+func hasTrueCondition(list []corev1.PodCondition, t corev1.PodConditionType) bool {
 	return slices.ContainsFunc(list, func(c corev1.PodCondition) bool {
 		return c.Type == t && c.Status == corev1.ConditionTrue
 	})
 }
 
-func pairs(m map[string]string) string {
+func formatLabels(m map[string]string) string {
 	var out []string
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		out = append(out, k+"="+m[k])
@@ -136,7 +136,7 @@ func pairs(m map[string]string) string {
 	return strings.Join(out, ",")
 }
 
-func service(s *corev1.Service) []any {
+func serviceRow(s *corev1.Service) []any {
 	external := slices.Clone(s.Spec.ExternalIPs)
 	for _, in := range s.Status.LoadBalancer.Ingress {
 		external = append(external, in.IP)
@@ -150,11 +150,11 @@ func service(s *corev1.Service) []any {
 		ports = append(ports, text+"/"+string(p.Protocol))
 	}
 	return []any{s.Spec.Type, strings.Join(s.Spec.ClusterIPs, ","), strings.Join(external, ","),
-		strings.Join(ports, ","), pairs(s.Spec.Selector)}
+		strings.Join(ports, ","), formatLabels(s.Spec.Selector)}
 }
 
-func endpointSlice(s *discoveryv1.EndpointSlice) []any {
-	var ports, ends []string
+func endpointSliceRow(s *discoveryv1.EndpointSlice) []any {
+	var ports, endpoints []string
 	for _, p := range s.Ports {
 		if p.Port != nil {
 			ports = append(ports, fmt.Sprint(*p.Port))
@@ -165,21 +165,21 @@ func endpointSlice(s *discoveryv1.EndpointSlice) []any {
 		if e.Conditions.Ready != nil && !*e.Conditions.Ready {
 			text += " (not ready)"
 		}
-		ends = append(ends, text)
+		endpoints = append(endpoints, text)
 	}
-	return []any{s.AddressType, strings.Join(ports, ","), few(ends)}
+	return []any{s.AddressType, strings.Join(ports, ","), abbreviate(endpoints)}
 }
 
-// few shows the first of a list, as kubectl does.
-func few(list []string) string {
-	const most = 3
-	if len(list) <= most {
+// abbreviate shows the first of a list, as kubectl does.
+func abbreviate(list []string) string {
+	const maxShown = 3
+	if len(list) <= maxShown {
 		return strings.Join(list, ",")
 	}
-	return fmt.Sprintf("%s + %d more...", strings.Join(list[:most], ","), len(list)-most)
+	return fmt.Sprintf("%s + %d more...", strings.Join(list[:maxShown], ","), len(list)-maxShown)
 }
 
-func node(n *corev1.Node) []any {
+func nodeRow(n *corev1.Node) []any {
 	status := "NotReady"
 	for _, c := range n.Status.Conditions {
 		if c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue {
@@ -195,10 +195,10 @@ func node(n *corev1.Node) []any {
 			ips = append(ips, a.Address)
 		}
 	}
-	return []any{status, strings.Join(ips, ","), strings.Join(n.Spec.PodCIDRs, ","), pairs(n.Labels)}
+	return []any{status, strings.Join(ips, ","), strings.Join(n.Spec.PodCIDRs, ","), formatLabels(n.Labels)}
 }
 
-func egress(e *v1beta1.Egress) []any {
+func egressRow(e *v1beta1.Egress) []any {
 	message := ""
 	for _, c := range e.Status.Conditions {
 		if c.Status != corev1.ConditionTrue {
