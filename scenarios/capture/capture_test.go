@@ -19,8 +19,8 @@ func (nopObserver) Step(scenarios.Step)           {}
 func (nopObserver) Invariant(scenarios.Invariant) {}
 func (nopObserver) End(scenarios.End)             {}
 
-// tshark reads what was on the links in the order in which it was there, with the names of nodes and Pods, and says for
-// which objects switches did what they did. The run is the one that nobody watches.
+// tshark reads a capture without errors. The frames are in order, and carry the names of nodes and Pods and of the
+// objects whose flows matched. Capturing does not change the run's log hash.
 func TestTsharkReadsACapture(t *testing.T) {
 	if testing.Short() {
 		t.Skip("part of make test-nodes")
@@ -82,7 +82,7 @@ func TestTsharkReadsACapture(t *testing.T) {
 			}
 			return string(out)
 		}
-		// A connection that is refused is one that is reset: that is no fault of the capture.
+		// A refused connection is reset, so a warning about a reset is not an error in the capture.
 		if bad := tshark("-Y",
 			"_ws.malformed || (_ws.expert.severity >= 0x600000 && !tcp.flags.reset == 1) || ip.checksum.status == 0 || tcp.checksum.status == 0 || udp.checksum.status == 0"); bad != "" {
 			t.Errorf("%q: tshark finds fault with\n%.2000s", options, bad)

@@ -1,4 +1,5 @@
-// Package capture writes what is on the links of the tank as pcapng, for Wireshark and tshark.
+// Package capture writes the frames on the simulator's links to a pcapng file, for Wireshark and tshark. Create a
+// Writer with New, and pass its Frame method to sim.World.Capture.
 package capture
 
 import (
@@ -27,22 +28,23 @@ const (
 	optionName        = 2 // of an interface
 	optionResolution  = 9 // of an interface: 9 is nanoseconds
 	optionApplication = 4 // of a section
-	optionFlags       = 2 // of a packet: 1 came in, 2 went out
+	optionFlags       = 2 // of a packet: 1 is inbound, 2 is outbound
 )
 
-// The clock of a capture begins where that of the tank does.
+// epoch is the wall-clock time at which the simulator's clock starts.
 var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// minFrameGap is how far apart two frames are that the tank has at one moment: packets take no time there, and who reads a
-// capture wants to see which was first.
+// minFrameGap is the minimum time between two frames in a capture. Packets take no virtual time in the simulator, so
+// without a gap the timestamps would not show their order.
 const minFrameGap = time.Microsecond
 
-// Writer writes a capture. Its methods remember the first error, which Close returns.
+// Writer writes a pcapng capture. It keeps the first error that occurs, and Close returns that error.
 type Writer struct {
 	w             *bufio.Writer
 	interfaces    map[string]uint32
 	lastTimestamp time.Duration
-	// pending is the last frame: what a switch did with it is known when the next one comes.
+	// pending is the latest frame. It is not written until the next frame arrives, because notes on how a switch
+	// handled it may still follow.
 	pending          []byte
 	pendingInterface uint32
 	pendingInbound   bool
@@ -52,12 +54,12 @@ type Writer struct {
 
 var le = binary.LittleEndian
 
-// New begins a capture.
+// New returns a Writer that writes a capture to w. The caller must call Close.
 func New(w io.Writer) *Writer {
 	c := &Writer{w: bufio.NewWriter(w), interfaces: map[string]uint32{}}
 	head := le.AppendUint32(nil, byteOrder)
 	head = le.AppendUint16(le.AppendUint16(head, 1), 0)
-	head = le.AppendUint64(head, ^uint64(0)) // the length of the section is not said
+	head = le.AppendUint64(head, ^uint64(0)) // the section length is unspecified
 	c.writeBlock(sectionBlock, appendOptions(head, option{optionApplication, []byte("towtank")}))
 	return c
 }
@@ -90,7 +92,7 @@ func (c *Writer) writeBlock(kind uint32, body []byte) {
 	}
 }
 
-// Frame adds a frame, or what became of the one before.
+// Frame adds f to the capture. If f has no packet, Frame instead adds its notes to the comment of the previous frame.
 func (c *Writer) Frame(f sim.Frame) {
 	if f.Packet == nil {
 		c.pendingNotes = append(c.pendingNotes, f.Notes...)
@@ -122,7 +124,7 @@ func (c *Writer) Frame(f sim.Frame) {
 	c.pendingNotes = f.Notes
 }
 
-// flush writes the frame that was held back.
+// flush writes the pending frame, if there is one.
 func (c *Writer) flush() {
 	if c.pending == nil {
 		return
@@ -144,7 +146,7 @@ func (c *Writer) flush() {
 	c.pending = nil
 }
 
-// Close ends the capture.
+// Close writes all buffered data and returns the first error that occurred. It does not close the underlying writer.
 func (c *Writer) Close() error {
 	c.flush()
 	if err := c.w.Flush(); c.err == nil {
@@ -161,7 +163,8 @@ const (
 	ip6Header      = 40
 )
 
-// marshalFrame returns a frame with what it carries: the data of a connection, or the frame in a tunnel.
+// marshalFrame returns the wire format of p including its payload: TCP or UDP data, or the inner frame of a tunnel
+// packet.
 func marshalFrame(p *packet.Packet) ([]byte, error) {
 	var payload []byte
 	switch {
@@ -187,7 +190,7 @@ func marshalFrame(p *packet.Packet) ([]byte, error) {
 	return appendPayload(frame, p, payload), nil
 }
 
-// genevePort is that of Geneve; other tunnels here are VXLAN.
+// genevePort is the UDP port of Geneve. Tunnels on any other port are written as VXLAN.
 const genevePort = 6081
 
 func tunnelHeader(p *packet.Packet) []byte {
@@ -198,7 +201,7 @@ func tunnelHeader(p *packet.Packet) []byte {
 	return binary.BigEndian.AppendUint32([]byte{8, 0, 0, 0}, vni)
 }
 
-// appendPayload adds what a TCP or UDP packet carries, and sets lengths and checksums anew.
+// appendPayload appends payload to frame, the marshalled TCP or UDP packet p, and recomputes the lengths and checksums.
 func appendPayload(frame []byte, p *packet.Packet, payload []byte) []byte {
 	be := binary.BigEndian
 	frame = append(frame, payload...)

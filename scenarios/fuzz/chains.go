@@ -14,7 +14,7 @@ func (g *generator) addServiceChains() {
 		!g.chance(40) {
 		return
 	}
-	g.useNamespace(episodeNamespace)
+	g.useNamespace(episodeNS)
 	if g.profileAllows(topicEgress) && g.chance(50) {
 		g.egressThroughServices()
 	} else {
@@ -26,8 +26,8 @@ func (g *generator) addServiceChains() {
 // tempChainedService creates a Service on port 80 whose only endpoint is endpoint:port, until the end of the episode.
 // spec holds additional fields of the Service's spec.
 func (g *generator) tempChainedService(name, spec, endpoint string, port int) {
-	g.tempObject("Service", episodeNamespace+"/"+name, "", "spec: {"+joinNonEmpty(", ", "ports: [{port: 80}]", spec)+"}")
-	g.tempObject("EndpointSlice", episodeNamespace+"/"+name, "labels: {kubernetes.io/service-name: "+name+"}",
+	g.tempObject("Service", episodeNS+"/"+name, "", "spec: {"+joinNonEmpty(", ", "ports: [{port: 80}]", spec)+"}")
+	g.tempObject("EndpointSlice", episodeNS+"/"+name, "labels: {kubernetes.io/service-name: "+name+"}",
 		strings.Join([]string{"addressType: " + g.inFamily("IPv4", "IPv6"),
 			fmt.Sprintf(`ports: [{name: "", port: %d}]`, port),
 			fmt.Sprintf("endpoints: [{addresses: [%q]}]", endpoint)}, "\n"))
@@ -51,7 +51,7 @@ func (g *generator) innerAffinity() string {
 func (g *generator) egressThroughServices() {
 	g.tempPool()
 	g.tempEgress(pick(g, "", "bandwidth: {rate: 20k, burst: 20k}"))
-	pod := g.tempPod(episodeNamespace, g.anyNode(), "app=victim")
+	pod := g.tempPod(episodeNS, g.anyNode(), "app=victim")
 	g.tempChainedService("outside", fmt.Sprintf("type: NodePort, clusterIP: %q", g.innerAddress())+g.innerAffinity(),
 		g.inFamily("172.18.0.101", "fd00:18::101"), 8080)
 	g.tempChainedService("detour", "", g.innerAddress(), 80)
@@ -67,16 +67,16 @@ func (g *generator) egressThroughServices() {
 // allows only one of the clients.
 func (g *generator) policyBehindServices() {
 	home := g.anyNode()
-	g.tempPod(episodeNamespace, home, "app=store")
-	g.tempObject("Service", episodeNamespace+"/store", "", fmt.Sprintf(
+	g.tempPod(episodeNS, home, "app=store")
+	g.tempObject("Service", episodeNS+"/store", "", fmt.Sprintf(
 		"spec: {clusterIP: %q, selector: {app: store}, ports: [{port: 80, targetPort: 8080}]%s}", g.innerAddress(),
 		g.innerAffinity()))
 	g.tempChainedService("detour", "type: NodePort", g.innerAddress(), 80)
 	if g.usesPolicies() {
-		g.tempObject("NetworkPolicy", episodeNamespace+"/store", "", "spec: {podSelector: {matchLabels: {app: store}}, "+
+		g.tempObject("NetworkPolicy", episodeNS+"/store", "", "spec: {podSelector: {matchLabels: {app: store}}, "+
 			"ingress: [{from: [{podSelector: {matchLabels: {app: buyer}}}]}]}")
 	}
-	clients := []string{g.tempPod(episodeNamespace, home, ""), g.tempPod(episodeNamespace, g.anyNode(), "app=buyer")}
+	clients := []string{g.tempPod(episodeNS, home, ""), g.tempPod(episodeNS, g.anyNode(), "app=buyer")}
 	g.add("settle")
 	for _, from := range clients {
 		g.add("probe %s -> svc/stage/detour", from)

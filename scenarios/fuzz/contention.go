@@ -29,11 +29,11 @@ func (g *generator) tempEgress(more string) {
 func (g *generator) shareAddress() {
 	g.tempPool()
 	address, _ := g.poolAddresses()
-	pod := g.tempPod(episodeNamespace, g.anyNode(), "app=victim")
+	pod := g.tempPod(episodeNS, g.anyNode(), "app=victim")
 	for port := 80; port <= 81; port++ {
 		annotations := fmt.Sprintf(`annotations: {service.antrea.io/external-ip-pool: stage, `+
 			`service.antrea.io/allow-shared-load-balancer-ip: "%t"}`, g.chance(75))
-		g.tempObject("Service", fmt.Sprintf("%s/shared%d", episodeNamespace, port), annotations, fmt.Sprintf(
+		g.tempObject("Service", fmt.Sprintf("%s/shared%d", episodeNS, port), annotations, fmt.Sprintf(
 			"spec: {type: LoadBalancer, loadBalancerIP: %q, selector: {app: victim}, ports: [{port: %d, targetPort: "+
 				"8080}]}",
 			address, port))
@@ -48,7 +48,7 @@ func (g *generator) shareAddress() {
 // address.
 func (g *generator) allNodesRefuse() {
 	g.tempPool()
-	pod := g.tempPod(episodeNamespace, g.anyNode(), "app=victim")
+	pod := g.tempPod(episodeNS, g.anyNode(), "app=victim")
 	g.add("settle")
 	g.add("fail * address count=%d", maxFailures)
 	g.tempEgress("")
@@ -65,7 +65,7 @@ func (g *generator) deleteWhileAgentDown() {
 	n := g.anyNode()
 	g.tempPool()
 	g.tempEgress("bandwidth: {rate: 10M, burst: 20M}")
-	g.tempObject("Service", episodeNamespace+"/gone", "", fmt.Sprintf("spec: {externalIPs: [%q], ports: [{port: 80}]}",
+	g.tempObject("Service", episodeNS+"/gone", "", fmt.Sprintf("spec: {externalIPs: [%q], ports: [{port: 80}]}",
 		g.inFamily("192.0.2.42", "2001:db8::42")))
 	g.add("settle")
 	g.add("agent %s kill", n)

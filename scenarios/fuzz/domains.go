@@ -45,7 +45,7 @@ func (g *generator) addDomainSteps() {
 	g.hasDomains = true
 	g.domainOptions(original)
 	started := false
-	var settle lang.Line // the last one
+	var settle lang.Line // the most recent settle step
 	for _, line := range original {
 		_, isSettle := line.Step.(lang.Settle)
 		switch {

@@ -14,21 +14,21 @@ func (g *generator) addDSRConnections() {
 	if !possible || (g.opts.LoadBalancerMode != "dsr" && !g.chance(20)) {
 		return
 	}
-	g.useNamespace(episodeNamespace)
+	g.useNamespace(episodeNS)
 	order := g.rng.Perm(len(g.nodes))
 	entry := g.nodes[order[0]]
 	home := g.nodes[order[1]]
-	server := g.tempPod(episodeNamespace, home, "app=direct")
-	g.tempObject("Service", episodeNamespace+"/direct", "annotations: {service.antrea.io/load-balancer-mode: dsr}",
+	server := g.tempPod(episodeNS, home, "app=direct")
+	g.tempObject("Service", episodeNS+"/direct", "annotations: {service.antrea.io/load-balancer-mode: dsr}",
 		fmt.Sprintf("spec: {type: LoadBalancer, selector: {app: direct}, ports: [{port: 80, targetPort: 8080}]}\n"+
 			"status: {loadBalancer: {ingress: [{ip: %q}]}}", g.inFamily("192.0.2.41", "2001:db8::41")))
 	g.add("settle")
 	const connections = 4
 	for i := range connections {
-		g.add("open direct%d ext -> lb/%s/direct next=%s sport=%d", i, episodeNamespace, entry, 21000+2*g.rng.IntN(50)+100*i)
+		g.add("open direct%d ext -> lb/%s/direct next=%s sport=%d", i, episodeNS, entry, 21000+2*g.rng.IntN(50)+100*i)
 	}
 	for range g.between(1, 3) {
-		g.tempPod(episodeNamespace, g.anyNode(), "app=direct")
+		g.tempPod(episodeNS, g.anyNode(), "app=direct")
 	}
 	if g.seed%2 == 0 {
 		g.add("pod-ready %s false", server)

@@ -37,8 +37,8 @@ var episodes = []episode{
 // mayFailWrites reports whether the scenario injects write faults and has no permanently broken node.
 func (g *generator) mayFailWrites() bool { return g.weights[topicEffects] > 0 && g.brokenNode == "" }
 
-// episodeNamespace is the namespace for the objects of episodes. The random actions never touch it.
-const episodeNamespace = "stage"
+// episodeNS is the namespace for the objects of episodes. The random actions never touch it.
+const episodeNS = "stage"
 
 // addEpisode adds a randomly chosen episode after 70% of the rounds.
 func (g *generator) addEpisode() {
@@ -52,7 +52,7 @@ func (g *generator) addEpisode() {
 			possible = append(possible, slices.Repeat([]episode{e}, e.weight)...)
 		}
 	}
-	g.useNamespace(episodeNamespace)
+	g.useNamespace(episodeNS)
 	pick(g, possible...).run(g)
 	g.endEpisode()
 }
@@ -128,19 +128,19 @@ func (g *generator) endpointsComeAndGo() {
 	entry := g.anyNode()
 	var first []string
 	for range g.between(3, 5) {
-		first = append(first, g.tempPod(episodeNamespace, home, "app=calls"))
+		first = append(first, g.tempPod(episodeNS, home, "app=calls"))
 	}
-	client := g.tempPod(episodeNamespace, entry, "")
-	g.tempObject("Service", episodeNamespace+"/calls", "", fmt.Sprintf(`spec:
+	client := g.tempPod(episodeNS, entry, "")
+	g.tempObject("Service", episodeNS+"/calls", "", fmt.Sprintf(`spec:
   type: LoadBalancer
   sessionAffinity: %s
   selector: {app: calls}
   ports: [{name: udp, port: 5060, protocol: UDP, targetPort: 8080}, {name: tcp, port: 80, targetPort: 8080}]
 status: {loadBalancer: {ingress: [{ip: %q}]}}`, pick(g, "None", "ClientIP"), g.inFamily("192.0.2.40", "2001:db8::40")))
-	const balancer = "probe ext -> lb/" + episodeNamespace + "/calls:"
+	const balancer = "probe ext -> lb/" + episodeNS + "/calls:"
 	probes := []string{
 		balancer + "udp sport=3005 next=" + entry, balancer + "udp sport=3006 next=" + entry,
-		balancer + "tcp next=" + entry, fmt.Sprintf("probe %s -> svc/%s/calls:udp sport=3005", client, episodeNamespace),
+		balancer + "tcp next=" + entry, fmt.Sprintf("probe %s -> svc/%s/calls:udp sport=3005", client, episodeNS),
 	}
 	probeAll := func() {
 		g.add("settle")
@@ -154,7 +154,7 @@ status: {loadBalancer: {ingress: [{ip: %q}]}}`, pick(g, "None", "ClientIP"), g.i
 		g.add("%sudp sport=3007 size=2500 next=%s", balancer, entry) // this exchange begins with fragments
 	}
 	for range g.between(2, 4) {
-		g.tempPod(episodeNamespace, g.anyNode(), "app=calls")
+		g.tempPod(episodeNS, g.anyNode(), "app=calls")
 	}
 	for _, key := range first {
 		if g.chance(50) {
@@ -168,11 +168,11 @@ status: {loadBalancer: {ingress: [{ip: %q}]}}`, pick(g, "None", "ClientIP"), g.i
 // uses policies.
 func (g *generator) hostPort() {
 	n := g.anyNode()
-	key := g.newPodKey(episodeNamespace)
+	key := g.newPodKey(episodeNS)
 	g.tempObject("Pod", key, "labels: {app: agent}", "spec: {nodeName: "+n+", containers: "+hostPortContainers(4318)+"}")
-	clients := []string{g.tempPod(episodeNamespace, n, "app=web"), g.tempPod(episodeNamespace, g.anyNode(), ""), key, "ext", "node/" + n}
+	clients := []string{g.tempPod(episodeNS, n, "app=web"), g.tempPod(episodeNS, g.anyNode(), ""), key, "ext", "node/" + n}
 	if g.usesPolicies() {
-		g.tempObject("NetworkPolicy", episodeNamespace+"/agent", "", "spec: {podSelector: {matchLabels: {app: agent}}, ingress: "+
+		g.tempObject("NetworkPolicy", episodeNS+"/agent", "", "spec: {podSelector: {matchLabels: {app: agent}}, ingress: "+
 			pick(g, "[]", "[{from: [{namespaceSelector: {}}]}]",
 				"[{from: [{podSelector: {matchLabels: {app: web}}}]}]")+"}")
 	}
@@ -202,12 +202,12 @@ func (g *generator) familyOption() string {
 // denyNodes probes the gateway address or the node address of every node from a Pod, while a ClusterNetworkPolicy
 // denies traffic to some or all nodes.
 func (g *generator) denyNodes() {
-	client := g.tempPod(episodeNamespace, g.anyNode(), "")
+	client := g.tempPod(episodeNS, g.anyNode(), "")
 	g.tempObject("ClusterNetworkPolicy", "no-nodes", "", fmt.Sprintf(`spec:
   tier: Admin
   priority: 0
   subject: {namespaces: {matchLabels: {kubernetes.io/metadata.name: %s}}}
-  egress: [{action: Deny, to: [{nodes: %s}]}]`, episodeNamespace, pick(g, "{}", `{matchLabels: {egress: "yes"}}`)))
+  egress: [{action: Deny, to: [{nodes: %s}]}]`, episodeNS, pick(g, "{}", `{matchLabels: {egress: "yes"}}`)))
 	g.add("settle")
 	for _, n := range g.nodes {
 		g.add("probe %s -> %s/%s%s", client, pick(g, "gateway", "gateway", "node"), n, g.familyOption())

@@ -22,13 +22,13 @@ func (g *generator) addFailovers() {
 		!g.chance(40) {
 		return
 	}
-	g.useNamespace(episodeNamespace)
+	g.useNamespace(episodeNS)
 	g.tempPool()
 	g.tempEgress("")
 	f := failoverEpisode{generator: g, order: slices.Clone(g.nodes), podByNode: map[string]string{}}
 	g.rng.Shuffle(len(f.order), func(i, j int) { f.order[i], f.order[j] = f.order[j], f.order[i] })
 	for _, n := range g.nodes {
-		f.podByNode[n] = g.tempPod(episodeNamespace, n, "app=victim")
+		f.podByNode[n] = g.tempPod(episodeNS, n, "app=victim")
 		g.addCleanup(`patch node %s {"spec":{"unschedulable":null}}`, n)
 	}
 	incidents := []func(){f.agentDies, f.holderIsCutOff, f.nodeMissesMove, f.switchReturns}

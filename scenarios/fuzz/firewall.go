@@ -15,10 +15,10 @@ func (g *generator) addHostFirewall() {
 	if g.brokenNode != "" || !g.profileAllows(topicAgents) || !file.Options("sim").HostRulesFirst || !g.chance(50) {
 		return
 	}
-	g.useNamespace(episodeNamespace)
+	g.useNamespace(episodeNS)
 	n := g.anyNode()
 	iptables := g.inFamily("iptables", "ip6tables")
-	pod := g.tempPod(episodeNamespace, n, "app=walled")
+	pod := g.tempPod(episodeNS, n, "app=walled")
 	g.add("settle")
 	blocked := "FORWARD -d " + g.inFamily("172.18.0.101", "fd00:18::101") + " -j DROP"
 	g.add("host %s : %s %s %s", n, iptables, pick(g, "-I", "-A"), blocked)

@@ -90,7 +90,7 @@ spec: {podSelector: {matchLabels: {app: other}}}
 	}
 }
 
-// A node whose watches are held cannot know that an address of an IPPool has moved. It is ready all the same.
+// A node whose watches are held cannot know that an address of an IPPool has moved. It is still ready.
 func TestPooledAddressMovesBehindAHeldWatch(t *testing.T) {
 	f, err := lang.Parse("test", []byte(`nodes n1 n2 n3
 apply pool.yaml
@@ -123,7 +123,7 @@ settle
 	}
 }
 
-// The generator may leave an observed node to Antrea, which has no flows for observing.
+// The generator may hand an observed node to Antrea, which has no flows for observing.
 func TestAntreaOnAnObservedNode(t *testing.T) {
 	f, err := lang.Parse("test", []byte(`option networkPolicy=audit
 nodes n1
@@ -158,7 +158,7 @@ func TestSweep(t *testing.T) {
 	}
 }
 
-// A seed does not pass if the write at which its agent was to die never comes.
+// A seed fails if its agent never makes the write at which it should be killed.
 func TestKillThatNeverHappens(t *testing.T) {
 	cfg := fuzz.Config{Steps: 30, Nodes: 2, Profile: fuzz.SweepProfile}
 	for kill, want := range map[string]bool{"n1:5:die": false, "n1:99999:die": true} {
@@ -169,7 +169,7 @@ func TestKillThatNeverHappens(t *testing.T) {
 	}
 }
 
-// The death that Config.Kill asks for happens, and the agent comes back.
+// Config.Kill kills the agent, and the agent is started again.
 func TestKill(t *testing.T) {
 	cfg := smallConfig(fuzz.SweepProfile)
 	cfg.Kill = "n2:20:die-after"
@@ -186,7 +186,7 @@ func TestKill(t *testing.T) {
 	}
 }
 
-// sampleHashes are those of a few seeds.
+// sampleHashes returns the log hashes of two seeds.
 func sampleHashes(t *testing.T) []string {
 	t.Helper()
 	var out []string
@@ -242,7 +242,7 @@ func hashLines(text string) []string {
 	return out
 }
 
-// failingScenario is a scenario with a wrong expectation, among many steps that do not matter.
+// failingScenario has a wrong expectation, among many irrelevant steps.
 const failingScenario = `option tunnel=vxlan
 nodes n1 n2 n3
 external ext
@@ -267,7 +267,7 @@ metadata: {name: web, namespace: default}
 spec: {selector: {app: x}, ports: [{port: 80, targetPort: 8080}]}
 `
 
-// Shrink leaves out everything that does not matter: loops, options, nodes, objects, and words of steps.
+// Shrink removes everything that is irrelevant to the failure: loops, options, nodes, objects, and options of steps.
 func TestShrink(t *testing.T) {
 	f, err := lang.Parse("failing.scenario", []byte(failingScenario))
 	if err != nil {
@@ -300,7 +300,7 @@ probe default/a -> default/b expect reject
 	}
 }
 
-// To shrink a scenario that does not fail is an error.
+// Shrinking a scenario that does not fail is an error.
 func TestShrinkNothing(t *testing.T) {
 	f, err := lang.Parse("passing.scenario", []byte("nodes n1\nsettle\n"))
 	if err != nil {
@@ -311,7 +311,7 @@ func TestShrinkNothing(t *testing.T) {
 	}
 }
 
-// Mistakes in a configuration are told with what is allowed.
+// The error for an invalid configuration lists the allowed values.
 func TestInvalidConfig(t *testing.T) {
 	for _, c := range []fuzz.Config{{Steps: 1, Nodes: 3, Profile: "all"}, {Steps: 300, Nodes: 0, Profile: "all"},
 		{Steps: 300, Nodes: 3, Profile: "al"}} {
@@ -322,7 +322,7 @@ func TestInvalidConfig(t *testing.T) {
 	}
 }
 
-// Results of several campaigns can be merged. Each seed counts once, and each sort of findings is listed once.
+// Results of several campaigns can be merged. Each seed counts once, and each group of findings is listed once.
 func TestMerge(t *testing.T) {
 	const lines = `{"v":1,"kind":"seed","seed":1,"steps":10,"virtual_ns":1000000000,"reached":["a"]}
 {"v":1,"kind":"seed","seed":2,"steps":10,"findings":[{"what":"invariant 5","about":"x","line":3,"detail":"d"}],"reached":["b"]}

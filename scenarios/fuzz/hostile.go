@@ -56,17 +56,17 @@ func (g *generator) stealAddresses() {
 	g.add("advance 2s")
 	var pods []string
 	for range 2 {
-		pods = append(pods, g.tempPod(episodeNamespace, g.anyNode(), "app=victim"))
+		pods = append(pods, g.tempPod(episodeNS, g.anyNode(), "app=victim"))
 	}
 	g.tempPool()
-	g.tempObject("Service", episodeNamespace+"/victim", "annotations: {service.antrea.io/external-ip-pool: stage}", fmt.Sprintf(
+	g.tempObject("Service", episodeNS+"/victim", "annotations: {service.antrea.io/external-ip-pool: stage}", fmt.Sprintf(
 		"spec: {type: LoadBalancer, loadBalancerIP: %q, selector: {app: victim}, ports: [{port: 80, targetPort: "+
 			"8080}]}",
 		first))
 	// Without a namespace selector, the Egress is not limited to the victim's namespace, so the intruder may use its
 	// address.
 	to := pick(g, "{podSelector: {matchLabels: {app: victim}}}",
-		"{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: "+episodeNamespace+"}}}")
+		"{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: "+episodeNS+"}}}")
 	g.tempObject("Egress", "victim", "",
 		fmt.Sprintf("spec: {appliedTo: %s, externalIPPool: stage, egressIP: %q}", to, second))
 	g.add("settle")
@@ -89,11 +89,11 @@ func (g *generator) floodAddresses() {
 		fmt.Sprintf("spec: {externalIPs: [%s], ports: [{port: 80}]}", strings.Join(addresses, ", ")))
 	g.add("advance 2s")
 	n := g.anyNode()
-	pod := g.tempPod(episodeNamespace, n, "app=victim")
+	pod := g.tempPod(episodeNS, n, "app=victim")
 	// on a node that has the address itself, the Service needs a stand-in (virtual) address
 	g.add("address %s add 192.0.2.41/32", n)
 	g.addCleanup("address %s del 192.0.2.41/32", n)
-	g.tempObject("Service", episodeNamespace+"/victim", "",
+	g.tempObject("Service", episodeNS+"/victim", "",
 		"spec: {externalIPs: [192.0.2.41], selector: {app: victim}, ports: [{port: 80, targetPort: 8080}]}")
 	g.add("settle")
 	g.add("probe %s -> 192.0.2.41:80", pod)
@@ -106,9 +106,9 @@ func (g *generator) hostilePolicies() {
 	n := g.anyNode()
 	g.useNamespace(intruderNamespace)
 	listener := g.tempPod(intruderNamespace, n, "app=listener")
-	server := g.tempPod(episodeNamespace, n, "app=vault")
-	client := g.tempPod(episodeNamespace, g.anyNode(), "app=web")
-	g.tempObject("NetworkPolicy", episodeNamespace+"/vault", "", "spec: {podSelector: {matchLabels: {app: vault}}, "+
+	server := g.tempPod(episodeNS, n, "app=vault")
+	client := g.tempPod(episodeNS, g.anyNode(), "app=web")
+	g.tempObject("NetworkPolicy", episodeNS+"/vault", "", "spec: {podSelector: {matchLabels: {app: vault}}, "+
 		"ingress: [{from: [{podSelector: {matchLabels: {app: web}}}]}]}")
 	var rules []string
 	for port := range 8 {

@@ -19,7 +19,7 @@ func (g *generator) addCommonHostSetups() {
 	}
 	possible := g.cfg.Profile != realProfile && g.cfg.Profile != SweepProfile && g.opts.ProxyAll && g.brokenNode == ""
 	if g.chance(40) && possible {
-		g.useNamespace(episodeNamespace)
+		g.useNamespace(episodeNS)
 		g.balancerWithHostSetup()
 		g.endEpisode()
 	}
@@ -39,10 +39,10 @@ func (g *generator) balancerWithHostSetup() {
 	}
 	g.tempObject("ExternalIPPool", "front", "", "spec: {"+
 		joinNonEmpty(", ", fmt.Sprintf("ipRanges: [{start: %[1]q, end: %[1]q}], nodeSelector: {}", address), subnet)+"}")
-	g.tempPod(episodeNamespace, g.anyNode(), "app=front")
+	g.tempPod(episodeNS, g.anyNode(), "app=front")
 	mode := pick(g, "", "service.antrea.io/load-balancer-mode: nat", "service.antrea.io/load-balancer-mode: dsr",
 		"service.antrea.io/load-balancer-mode: DSR")
-	g.tempObject("Service", episodeNamespace+"/front",
+	g.tempObject("Service", episodeNS+"/front",
 		"annotations: {"+joinNonEmpty(", ", "service.antrea.io/external-ip-pool: front", mode)+"}",
 		"spec: {type: LoadBalancer, selector: {app: front}, ports: [{port: 80, targetPort: 8080}]}")
 	g.settle()
@@ -64,7 +64,7 @@ func (g *generator) balancerWithHostSetup() {
 	}
 	for range 2 {
 		g.settle()
-		g.add("probe %s -> lb/%s/front", client, episodeNamespace)
+		g.add("probe %s -> lb/%s/front", client, episodeNS)
 		g.add("advance %s", gossipTime) // an audit passes
 	}
 }

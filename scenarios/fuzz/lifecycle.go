@@ -59,10 +59,10 @@ type lifecycleEpisode struct {
 type machine struct{ ip, podCIDR string }
 
 func (l *lifecycleEpisode) setUp() {
-	l.useNamespace(episodeNamespace)
+	l.useNamespace(episodeNS)
 	l.tempPool()
 	l.tempEgress("")
-	l.tempObject("Service", episodeNamespace+"/life", "", "spec: {type: NodePort, selector: {app: victim}, ports: ["+
+	l.tempObject("Service", episodeNS+"/life", "", "spec: {type: NodePort, selector: {app: victim}, ports: ["+
 		"{name: tcp, port: 80, targetPort: 8080}, {name: udp, port: 53, protocol: UDP, targetPort: 8080}]}")
 	for i, n := range l.nodes {
 		m := l.plannedMachine(i + 1)
@@ -89,7 +89,7 @@ func (l *lifecycleEpisode) plannedMachine(k int) machine {
 }
 
 func (l *lifecycleEpisode) addResident(n string) {
-	l.podByNode[n] = l.newPodKey(episodeNamespace)
+	l.podByNode[n] = l.newPodKey(episodeNS)
 	l.add("pod %s node=%s app=victim", l.podByNode[n], n)
 }
 
@@ -102,7 +102,7 @@ func (l *lifecycleEpisode) probeAll() {
 		l.add("probe %s -> %s%s", l.podByNode[n], l.podByNode[l.anyNode()], l.familyOption())
 		l.add("probe %s -> %s", l.podByNode[n], pick(l.generator, "ext", "svc/stage/life:tcp", "svc/stage/life:udp"))
 	}
-	l.add("probe ext -> nodeport/%s/%s/life:tcp", l.anyNode(), episodeNamespace)
+	l.add("probe ext -> nodeport/%s/%s/life:tcp", l.anyNode(), episodeNS)
 }
 
 // advanceBriefly runs nothing, a few events or up to three seconds, so that the next step may interrupt unfinished
@@ -204,9 +204,9 @@ func (l *lifecycleEpisode) restore() {
 	residents := maps.Clone(l.podByNode)
 	changes := []func(){
 		func() { l.add(`patch node %s {"spec":{"unschedulable":true}}`, n) },
-		func() { l.add(`patch service %s/life {"spec":{"externalTrafficPolicy":"Local"}}`, episodeNamespace) },
+		func() { l.add(`patch service %s/life {"spec":{"externalTrafficPolicy":"Local"}}`, episodeNS) },
 		func() { l.add("delete egress stage") },
-		func() { l.add(`patch namespace %s {"metadata":{"labels":{"team":"x"}}}`, episodeNamespace) },
+		func() { l.add(`patch namespace %s {"metadata":{"labels":{"team":"x"}}}`, episodeNS) },
 		func() { l.addResident(n) },
 		func() { l.add("pod-delete %s", residents[n]) },
 	}

@@ -54,14 +54,14 @@ func (g *generator) addEgressMoves() {
 	if g.cfg.Profile == realProfile || g.weights[topicEgress] == 0 || g.brokenNode != "" || !g.chance(40) {
 		return
 	}
-	g.useNamespace(episodeNamespace)
+	g.useNamespace(episodeNS)
 	if g.chance(25) {
 		g.tempZonedEgress()
 	} else {
 		g.tempPool()
 		g.tempEgress(`to: [{cidr: 172.18.0.0/24}, {cidr: "fd00:18::/96"}]`)
 	}
-	pods := []string{g.tempPod(episodeNamespace, g.anyNode(), "app=victim"), g.tempPod(episodeNamespace, g.anyNode(), "app=victim")}
+	pods := []string{g.tempPod(episodeNS, g.anyNode(), "app=victim"), g.tempPod(episodeNS, g.anyNode(), "app=victim")}
 	g.add("settle")
 	for i, pod := range pods {
 		g.add("stream moved%d %s -> ext every=1m flow=one sport=3100", i, pod)

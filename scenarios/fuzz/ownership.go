@@ -18,7 +18,7 @@ func (g *generator) addOwnershipIncidents() {
 		!g.chance(g.ownershipChance()) {
 		return
 	}
-	g.useNamespace(episodeNamespace)
+	g.useNamespace(episodeNS)
 	o := ownershipEpisode{failoverEpisode: failoverEpisode{generator: g, order: slices.Clone(g.nodes)}}
 	g.rng.Shuffle(len(o.order), func(i, j int) { o.order[i], o.order[j] = o.order[j], o.order[i] })
 	if g.chance(25) {
@@ -28,7 +28,7 @@ func (g *generator) addOwnershipIncidents() {
 	}
 	g.tempPool()
 	g.tempEgress("")
-	o.pod = g.tempPod(episodeNamespace, o.order[len(o.order)-1], "app=victim")
+	o.pod = g.tempPod(episodeNS, o.order[len(o.order)-1], "app=victim")
 	incidents := []func(){o.standbyIsCutOff, o.allAgentsRestart, o.cableIsPulled, o.holderBootsWithoutAPI,
 		o.autoscalerRemovesHolder, o.poolIsReplaced, o.nextPodHasAnotherEgress}
 	for _, i := range g.rng.Perm(len(incidents))[:3] {
@@ -185,7 +185,7 @@ func (o ownershipEpisode) zoneGatewayIsSlow() {
 		o.add(`patch node %s {"spec":{"unschedulable":true}}`, client)
 		o.addCleanup(`patch node %s {"spec":{"unschedulable":null}}`, client)
 	}
-	o.pod = o.tempPod(episodeNamespace, client, "app=victim")
+	o.pod = o.tempPod(episodeNS, client, "app=victim")
 	o.converge()
 	o.withConnection(func() {
 		o.add("agent n1 kill")

@@ -41,8 +41,8 @@ func (g *generator) replaceByForce() {
 
 // isolateVault creates a client on a node, and a policy that isolates the Pods with the label app=vault.
 func (g *generator) isolateVault(node string) (client string) {
-	client = g.tempPod(episodeNamespace, node, "")
-	g.tempObject("NetworkPolicy", episodeNamespace+"/vault", "",
+	client = g.tempPod(episodeNS, node, "")
+	g.tempObject("NetworkPolicy", episodeNS+"/vault", "",
 		"spec: {podSelector: {matchLabels: {app: vault}}, policyTypes: [Ingress]}")
 	g.add("settle")
 	return client
@@ -65,7 +65,7 @@ func (g *generator) stalePodEvent() {
 	n := g.anyNode()
 	client := g.isolateVault(n)
 	g.add("watch %s hold pod", n)
-	key := g.tempPod(episodeNamespace, n, "add=no")
+	key := g.tempPod(episodeNS, n, "add=no")
 	g.add(`patch pod %s {"metadata":{"labels":{"app":"vault"}}}`, key)
 	g.add("pod-start %s", key)
 	g.releaseSlowly(n, "pod", client, key)
@@ -74,7 +74,7 @@ func (g *generator) stalePodEvent() {
 // staleNamespaceEvent is like stalePodEvent, but the label that isolates the Pod is on its Namespace.
 func (g *generator) staleNamespaceEvent() {
 	n := g.anyNode()
-	client := g.tempPod(episodeNamespace, n, "")
+	client := g.tempPod(episodeNS, n, "")
 	g.tempObject("ClusterNetworkPolicy", "vaults", "", `spec:
   tier: Admin
   priority: 0
@@ -99,7 +99,7 @@ func (g *generator) containerOutlivesPod() {
 	if unseen {
 		g.add("watch %s close pod", n)
 	}
-	key := g.newPodKey(episodeNamespace)
+	key := g.newPodKey(episodeNS)
 	container := fmt.Sprintf("c%d %s node=%s", g.counter, key, n)
 	g.add("pod %s node=%s app=%s add=no", key, n, pick(g, "vault", "web", "web"))
 	g.add("cni add %s", container)
@@ -126,13 +126,13 @@ func (g *generator) containerOutlivesPod() {
 // not have that list yet.
 func (g *generator) startBesideAnotherPolicy() {
 	n := g.anyNode()
-	g.useNamespace(episodeNamespace)
-	g.tempPod(episodeNamespace, n, "")
+	g.useNamespace(episodeNS)
+	g.tempPod(episodeNS, n, "")
 	key := g.tempPod("default", n, "add=no")
 	container := fmt.Sprintf("c%d %s node=%s", g.counter, key, n)
 	g.add("settle")
 	g.add("watch %s hold pod", n)
-	g.tempObject("NetworkPolicy", episodeNamespace+"/own", "", "spec: {podSelector: {}, ingress: [{from: [{podSelector: {}}]}]}")
+	g.tempObject("NetworkPolicy", episodeNS+"/own", "", "spec: {podSelector: {}, ingress: [{from: [{podSelector: {}}]}]}")
 	g.add("advance 1s")
 	g.add("cni add %s expect ok", container)
 	g.add("watch %s release pod", n)

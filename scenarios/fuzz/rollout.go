@@ -17,10 +17,10 @@ func (g *generator) slowRollout(mode string) {
 	}
 	order := g.rng.Perm(len(g.nodes))
 	late := g.nodes[order[0]]
-	g.useNamespace(episodeNamespace)
+	g.useNamespace(episodeNS)
 	firstSimOnly := len(g.lines) // the step that creates the namespace must run on every backend
-	from := g.tempPod(episodeNamespace, late, "")
-	to := g.tempPod(episodeNamespace, g.nodes[order[1]], "")
+	from := g.tempPod(episodeNS, late, "")
+	to := g.tempPod(episodeNS, g.nodes[order[1]], "")
 	g.restartAgents(g.nodes)
 	g.add("stream rollout %s -> %s every=2s flow=one", from, to)
 	g.addCleanup("stream-stop rollout expect lost<=0")

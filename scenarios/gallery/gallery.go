@@ -1,5 +1,6 @@
-// Package gallery has the scenarios with which the page begins. The first line of each is its title, the comment below
-// it says in two sentences what one sees. They run with all others, too.
+// Package gallery embeds the example scenarios that the web page offers; see Examples and Bugs. The first comment line
+// of each file is its title, and the following lines describe what it shows. The tests run these scenarios like all
+// others.
 package gallery
 
 import (
@@ -13,24 +14,25 @@ import (
 //go:embed *.scenario bugs/*.scenario
 var files embed.FS
 
-// Example is a scenario for somebody who sees Towtank for the first time.
+// Example is a scenario for new users, with its title and description.
 type Example struct {
 	Name   string `json:"name"`
 	Title  string `json:"title"`
 	Text   string `json:"text"`
 	Source string `json:"source"`
-	// Bug is the number that a bug has in the museum, for a scenario that it breaks.
+	// Bug is set for the results of Bugs. It is the number, in the museum of planted bugs, of the bug that makes this
+	// scenario fail.
 	Bug int `json:"bug,omitempty"`
-	// Record is the file with a recorded run, of a bug with it.
+	// Record is the name of a file with a recorded run. If Bug is set, the run was recorded with that bug planted.
 	Record string `json:"record,omitempty"`
-	// Table is what towtank try --json prints of the manifests that Source is made of, if it is.
+	// Table is the output of towtank try --json, if Source was generated from manifests.
 	Table string `json:"table,omitempty"`
 }
 
-// Examples returns them in the order in which they are shown.
+// Examples returns the introductory scenarios in display order.
 func Examples() ([]Example, error) { return readExamples(".") }
 
-// Bugs returns scenarios that a bug breaks which others had; they hold with our agent.
+// Bugs returns scenarios that each reproduce a bug that another network plugin had. They pass with Towtank's agent.
 func Bugs() ([]Example, error) { return readExamples("bugs") }
 
 func readExamples(dir string) ([]Example, error) {

@@ -9,8 +9,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// NoAddress says why a Service of type LoadBalancer does not have the address that it asks for. It is "" if the Service
-// has one, or names neither a pool nor an address.
+// NoAddress explains why a Service of type LoadBalancer has no load-balancer IP. It returns "" if the Service has such
+// an IP, is of another type, or names neither a pool nor an address.
 func (c *Cluster) NoAddress(svc *corev1.Service) string {
 	pool := svc.Annotations[serviceip.PoolAnnotation]
 	ip := svc.Spec.LoadBalancerIP
@@ -26,13 +26,13 @@ func (c *Cluster) NoAddress(svc *corev1.Service) string {
 	return ""
 }
 
-// NotHeld says why no node holds the address that a Service has from a pool.
+// NotHeld explains why no node holds ip, the address that svc got from a pool.
 func (c *Cluster) NotHeld(svc *corev1.Service, ip string) string {
 	return fmt.Sprintf("no node holds %s, the address of Service %s%s", ip, objectKey(svc), c.addressWarning(svc))
 }
 
-// addressWarning is what the last Warning Event of a Service says, or else the condition that does not hold, as the end
-// of a sentence.
+// addressWarning returns ": " and the message of the Service's last Warning Event or, without such an Event, of its
+// first False condition. It returns "" if there is neither.
 func (c *Cluster) addressWarning(svc *corev1.Service) string {
 	if why := c.lastWarning(kube.KindService, svc); why != "" {
 		return why

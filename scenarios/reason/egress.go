@@ -14,7 +14,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// explainEgress explains a Pod that cannot leave the cluster because no node has the address of its Egress.
+// explainEgress explains a failed connection from a Pod whose Egress is not assigned to any node. It returns "" if no
+// such Egress applies to x.
 func (c *Cluster) explainEgress(x Connection) string {
 	pods := list[corev1.Pod](c.Objects, kube.KindPod)
 	i := slices.IndexFunc(pods, func(p *corev1.Pod) bool { return objectKey(p) == x.From })
@@ -30,7 +31,7 @@ func (c *Cluster) explainEgress(x Connection) string {
 	return ""
 }
 
-// coversDestination reports whether a destination is among those of an Egress.
+// coversDestination reports whether the spec.to of eg includes the address to. An empty spec.to includes all addresses.
 func coversDestination(eg *v1beta1.Egress, to netip.Addr) bool {
 	has := func(cidr string) bool {
 		network, err := netip.ParsePrefix(cidr)
@@ -40,7 +41,7 @@ func coversDestination(eg *v1beta1.Egress, to netip.Addr) bool {
 		func(d v1beta1.EgressDestination) bool { return has(d.CIDR) && !slices.ContainsFunc(d.Except, has) })
 }
 
-// explainUnassignedEgress says why no node has the address of an Egress that applies to a Pod, and what that means for the Pod.
+// explainUnassignedEgress explains why no node holds the address of eg, and how that affects pod, which eg selects.
 func (c *Cluster) explainUnassignedEgress(eg *v1beta1.Egress, pod *corev1.Pod) string {
 	ips := eg.IPs()
 	why := ""
@@ -61,8 +62,9 @@ func (c *Cluster) explainUnassignedEgress(eg *v1beta1.Egress, pod *corev1.Pod) s
 	return fmt.Sprintf("%s leaves the cluster by Egress %s, and %s%s", objectKey(pod), eg.Name, missing, why)
 }
 
-// Egresses says what is wrong with Egresses: of those without a node why Pods cannot leave by them, and of those that
-// apply to no Pod which of their labels match nothing.
+// Egresses returns a sentence for each misconfigured Egress. withoutANode explains the Egresses that select a Pod but
+// are not assigned to a node. withoutAPod explains the Egresses that select no Pod, and names the selector that matches
+// nothing.
 func (c *Cluster) Egresses() (withoutANode, withoutAPod []string) {
 	pods := list[corev1.Pod](c.Objects, kube.KindPod)
 	for _, eg := range list[v1beta1.Egress](c.Objects, kube.KindEgress) {
@@ -77,7 +79,8 @@ func (c *Cluster) Egresses() (withoutANode, withoutAPod []string) {
 	return withoutANode, withoutAPod
 }
 
-// explainUnmatchedSelector names the selector of an Egress that matches nothing, as the end of a sentence.
+// explainUnmatchedSelector returns a sentence suffix that names the selector of eg that matches nothing, and the
+// closest existing label.
 func (c *Cluster) explainUnmatchedSelector(eg *v1beta1.Egress) string {
 	to := eg.Spec.AppliedTo
 	if to.PodSelector == nil && to.NamespaceSelector == nil {
@@ -115,7 +118,7 @@ func (c *Cluster) selects(eg *v1beta1.Egress, pod *corev1.Pod) bool {
 	})
 }
 
-// matches reports whether a selector selects labels; one that is not given selects all.
+// matches reports whether the selector s matches the labels l. A nil selector matches everything.
 func matches(s *metav1.LabelSelector, l map[string]string) bool {
 	if s == nil {
 		return true

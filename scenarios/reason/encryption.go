@@ -11,7 +11,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// explainEncryptionDrop explains a packet that the host of a node with required encryption has dropped.
+// explainEncryptionDrop explains a packet that was dropped outside the switch on a node that requires encryption: the
+// peer node has no WireGuard key, or no known Pod has the address. Otherwise it returns "".
 func (c *Cluster) explainEncryptionDrop(x Connection) string {
 	if len(x.ClusterCIDRs) == 0 || x.End.Event != nil {
 		return ""

@@ -14,21 +14,22 @@ import (
 	"towtank/sim/kube"
 )
 
-// drainAnnotation takes a node out of all pools if its value is 0.
+// drainAnnotation is the Node annotation that excludes a node from all pools if its value is 0.
 const drainAnnotation = "node.antrea.io/max-egress-ips"
 
-// Held says which nodes have an address.
+// Held describes which nodes currently hold an Egress IP or a load-balancer IP. It is the input of WhyHeld.
 type Held struct {
 	IP netip.Addr
-	// By are the nodes that have it on an interface.
+	// By lists the nodes that have IP on an interface.
 	By []string
-	// WithoutAgent are the nodes whose agent is known not to run.
+	// WithoutAgent lists the nodes whose agent is known to be down.
 	WithoutAgent []string
-	// Failback is that setting.
+	// Failback is the agents' failback setting.
 	Failback bool
 }
 
-// WhyHeld says in some sentences, without the last full stop, why these nodes have an address and others do not.
+// WhyHeld explains why the nodes in h.By hold h.IP and other nodes do not. It returns one or more sentences, without
+// the final full stop.
 func (c *Cluster) WhyHeld(h Held) string {
 	ip := h.IP.String()
 	var sentences []string
@@ -56,7 +57,8 @@ func (c *Cluster) WhyHeld(h Held) string {
 	return strings.Join(sentences, ". ")
 }
 
-// whyHeldFor explains the address of one Egress or Service. The pool's name is empty for a static address.
+// whyHeldFor returns the sentences of WhyHeld for owner, one Egress or Service that has h.IP. poolName is empty for a
+// static address.
 func (c *Cluster) whyHeldFor(h Held, kind kube.Kind, owner metav1.Object, poolName string) []string {
 	has := fmt.Sprintf("%s %s has %s", kind, kube.Key(kind, owner.GetNamespace(), owner.GetName()), h.IP)
 	if poolName == "" {
@@ -80,7 +82,8 @@ func (c *Cluster) whyHeldFor(h Held, kind kube.Kind, owner metav1.Object, poolNa
 	return sentences
 }
 
-// describeCandidates says which nodes of a pool can hold an address, and what is in the way of the others.
+// describeCandidates returns sentences that list the healthy nodes of pool, and explain what keeps its other nodes from
+// holding an address.
 func (c *Cluster) describeCandidates(h Held, pool *v1beta1.ExternalIPPool) (sentences []string) {
 	var healthy []string
 	for _, n := range list[corev1.Node](c.Objects, kube.KindNode) {

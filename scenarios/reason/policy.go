@@ -17,7 +17,8 @@ func (c *Cluster) enforces() bool {
 	return c.NetworkPolicy == "" || c.NetworkPolicy == config.PolicyEnforce
 }
 
-// explainPolicyDrop explains what the policies of a node have dropped.
+// explainPolicyDrop explains the drop d by the policy that denies the connection. If the policies in the API allow the
+// connection, it blames the namespace's policy budget or a lagging node.
 func (c *Cluster) explainPolicyDrop(x Connection, d netpol.Drop) string {
 	s := netpol.Read(c.Objects).WithNames(c.names)
 	seen := s.Connection(d)
@@ -40,7 +41,8 @@ func (c *Cluster) explainPolicyDrop(x Connection, d netpol.Drop) string {
 	return why
 }
 
-// clientPath returns the way of a connection, without its endpoint.
+// clientPath returns the path of x for the reference model, with the client and the entry node filled in but without an
+// endpoint.
 func (c *Cluster) clientPath(s *netpol.State, x Connection) netpol.Way {
 	w := netpol.Way{Client: netpol.End{Addr: x.Addr}, Dialled: x.To, Proto: x.Proto, Entry: x.Node}
 	if pod := s.Pods[x.From]; pod != nil {
@@ -62,7 +64,8 @@ func (c *Cluster) clientPath(s *netpol.State, x Connection) netpol.Way {
 	return w
 }
 
-// explainPossibleDenial explains silence where no trace says which node has dropped what: by the first endpoint that is denied.
+// explainPossibleDenial explains a drop whose trace names no policy. It returns the reason for the first endpoint that
+// policies may deny, or "" if there is none.
 func (c *Cluster) explainPossibleDenial(x Connection) string {
 	s, paths := c.endpointPaths(x)
 	for _, w := range paths {
@@ -73,15 +76,17 @@ func (c *Cluster) explainPossibleDenial(x Connection) string {
 	return ""
 }
 
-// Denial counts the endpoints that a connection can be sent to, by what the policies in the API say about them.
+// Denial counts how many of a connection's possible endpoints the policies in the API deny.
 type Denial struct {
-	// Endpoints is 0 if no policy is enforced.
+	// Endpoints is the number of possible endpoints, or 0 if no policy is enforced.
 	Endpoints int
-	// Sure counts the endpoints that policies deny. Maybe also counts those where that depends on the path.
+	// Sure counts the endpoints that policies always deny. Maybe also includes the endpoints whose denial depends on
+	// the packet's path.
 	Sure, Maybe int
 }
 
-// Denial judges a connection by the reference model, for clients that may have received these names from DNS.
+// Denial evaluates the policies for every possible endpoint of x, using the reference model. names is as for
+// WhyWithNames.
 func (c Cluster) Denial(x Connection, names func(client, server netip.Addr) netpol.Names) Denial {
 	c.names = names
 	s, paths := c.endpointPaths(x)
@@ -97,7 +102,8 @@ func (c Cluster) Denial(x Connection, names func(client, server netip.Addr) netp
 	return d
 }
 
-// endpointPaths returns the policies, and the way to each endpoint of a connection. There are none if no policy is enforced.
+// endpointPaths returns the policy state and the path to each possible endpoint of x. Both are nil if no policy is
+// enforced.
 func (c *Cluster) endpointPaths(x Connection) (s *netpol.State, ways []netpol.Way) {
 	s = netpol.Read(c.Objects).WithNames(c.names)
 	if s == nil || !c.enforces() {
@@ -134,7 +140,8 @@ func (c *Cluster) endpoints(svc *corev1.Service, port *corev1.ServicePort, v6 bo
 	return out
 }
 
-// explainPermitted explains a connection that was answered though it should have been dropped: which rule has let it through.
+// explainPermitted explains a connection that was answered although it was expected to be dropped. It names the rules
+// that allow the connection, or the rule that should have denied it.
 func (c *Cluster) explainPermitted(x Connection) string {
 	s := netpol.Read(c.Objects).WithNames(c.names)
 	if s == nil || !x.At.IsValid() {

@@ -1,5 +1,6 @@
-// Package reason says in one sentence why a connection was not answered, or not by whom one would think. It reads the
-// Kubernetes objects, as a person with kubectl would, and the step at which the packet ended.
+// Package reason explains in one sentence why a connection got no answer, was answered by an unexpected Pod, or was
+// answered although it should have been dropped. It uses the Kubernetes objects, as a person with kubectl would, and
+// the last step of the packet's trace. Start reading at Cluster.Why.
 package reason
 
 import (
@@ -19,34 +20,35 @@ import (
 	"towtank/sim/packet"
 )
 
-// Objects is the Kubernetes API, as far as it is read.
+// Objects is the read-only part of the Kubernetes API that this package needs.
 type Objects interface {
 	List(kind kube.Kind) []runtime.Object
 	Events(kind kube.Kind, namespace, name string) []kube.RecordedEvent
 }
 
-// Connection is a connection that did not fare as somebody wished.
+// Connection describes a connection whose outcome was not the expected one.
 type Connection struct {
-	// From is the Pod (namespace/name), node or host that dials; Addr is its address.
+	// From is the client: a Pod (namespace/name), a node or an external host. Addr is the client's address.
 	From string
 	Addr netip.Addr
-	// To is what it dialled. The port of an ICMP echo is 0.
+	// To is the address and port that the client dialled. The port is 0 for an ICMP echo.
 	To    netip.AddrPort
 	Proto corev1.Protocol
-	// Node is the node that decides where the connection goes: the client's own, or the one that it dialled.
+	// Node is the node that decides where the connection goes: the client's node, or the node that the client dialled.
 	Node string
-	// Answered is set if somebody answered, and not who should have.
+	// Answered is set if the connection was answered, but by the wrong backend.
 	Answered bool
-	// Backend is the Pod that answered although nobody should have; else "".
+	// Backend is the Pod that answered a connection that should have failed, and otherwise "".
 	Backend string
-	// At is where it was answered then, and Seen the source that it had there.
+	// If Backend is set, At is the address and port on which it answered, and Seen is the source address that it saw.
 	At   netip.AddrPort
 	Seen netip.Addr
-	// Wanted are the Pods of which one should have answered.
+	// Wanted lists the Pods that were acceptable as the backend.
 	Wanted []string
-	// End is where the packet ended; zero if it is not known.
+	// End is where the packet ended, or the zero value if that is unknown.
 	End End
-	// ClusterCIDRs is that setting of the node where the packet ended, if the node requires encryption.
+	// ClusterCIDRs is the clusterCIDRs setting of the node where the packet ended. It is set only if that node requires
+	// encryption.
 	ClusterCIDRs []netip.Prefix
 }
 
@@ -57,25 +59,27 @@ type End struct {
 	Event packet.Event
 }
 
-// Cluster is what a reason is looked for in.
+// Cluster holds the API objects and the agent settings from which explanations are derived.
 type Cluster struct {
 	Objects      Objects
 	ServiceCIDRs []netip.Prefix
-	// NetworkPolicy is the agents' setting; "" is enforce.
+	// NetworkPolicy is the agents' networkPolicy setting; "" means enforce.
 	NetworkPolicy string
-	// StrictEgress is that setting.
+	// StrictEgress is the agents' strictEgress setting.
 	StrictEgress bool
 
 	names func(client, server netip.Addr) netpol.Names
 }
 
-// WhyWithNames is Why for clients that have received addresses from DNS.
+// WhyWithNames is like Why, but also evaluates policy rules with domain names. names returns the domain names for which
+// a client has received a server's address from DNS.
 func (c Cluster) WhyWithNames(x Connection, names func(client, server netip.Addr) netpol.Names) string {
 	c.names = names
 	return c.Why(x)
 }
 
-// Why returns a sentence without its full stop, or "" if nothing explains what happened.
+// Why explains the outcome of the connection x in a sentence without a final full stop. It returns "" if it finds no
+// explanation.
 func (c *Cluster) Why(x Connection) string {
 	if x.Backend != "" {
 		return c.explainPermitted(x)
@@ -113,8 +117,8 @@ func (c *Cluster) Why(x Connection) string {
 	return explainSwitchDrop(x.End)
 }
 
-// mayHideDenial reports whether policies may have dropped a packet although its trace does not say so. A trace of real
-// nodes names no policy, and a switch does not report more denials than its meter lets pass.
+// mayHideDenial reports whether policies may have dropped a packet although its trace does not show a denial. Traces
+// from real nodes name no policy, and a meter limits how many denials a switch reports.
 func mayHideDenial(end End) bool {
 	switch e := end.Event.(type) {
 	case packet.Observed:
@@ -127,7 +131,8 @@ func mayHideDenial(end End) bool {
 	return end.Where == ""
 }
 
-// explainSwitchDrop says why the switch of a node dropped a packet.
+// explainSwitchDrop explains a drop from the last step of the trace alone. It recognizes a switch that is down and the
+// common drop flows, and otherwise quotes the step. It returns "" if the step is unknown.
 func explainSwitchDrop(end End) string {
 	if end.Text == "" {
 		return ""
@@ -143,7 +148,8 @@ func explainSwitchDrop(end End) string {
 	return fmt.Sprintf("%s drops the packet (%s: %s)", end.Node, end.Where, end.Text)
 }
 
-// dropFlowPurpose says why the pipeline has a flow that drops packets, or "" if it is none of the usual ones.
+// dropFlowPurpose explains why the pipeline has the drop flow f. It returns "" if f is not one of the common drop
+// flows.
 func dropFlowPurpose(f *openflow.Flow) string {
 	switch m := f.Match(); {
 	case len(f.Actions()) > 0:
@@ -164,7 +170,8 @@ func isDstPort(m openflow.FieldMatch) bool {
 	return m.Field == openflow.DstPortField(packet.ProtoTCP) || m.Field == openflow.DstPortField(packet.ProtoUDP)
 }
 
-// explainLastStep explains a packet that a process or the network ended.
+// explainLastStep explains a packet that found no listener, exceeded an MTU, or hit a partition or a powered-off
+// machine. It returns "" in all other cases.
 func (c *Cluster) explainLastStep(x Connection) string {
 	switch e := x.End.Event.(type) {
 	case packet.NoListener:
@@ -180,7 +187,8 @@ func (c *Cluster) explainLastStep(x Connection) string {
 	return ""
 }
 
-// declaredPortsHint names the ports that a Pod declares: they tell a wrong targetPort from a port that is open and not declared.
+// declaredPortsHint returns a sentence suffix that lists the ports that the Pod key declares, or "" if it declares none
+// or only the defaults. The list helps to distinguish a wrong targetPort from a port that is open but not declared.
 func (c *Cluster) declaredPortsHint(key string, dialled uint16) string {
 	for _, pod := range list[corev1.Pod](c.Objects, kube.KindPod) {
 		if objectKey(pod) != key {
@@ -190,7 +198,7 @@ func (c *Cluster) declaredPortsHint(key string, dialled uint16) string {
 		for _, p := range kube.ServedPorts(pod) {
 			out = append(out, fmt.Sprintf("%d/%s", p.Port, p.Protocol))
 		}
-		// The command pod declares the default ports by itself.
+		// The scenario command "pod" declares the default ports implicitly.
 		if len(out) > 0 && !slices.Equal(kube.ServedPorts(pod), kube.DefaultPorts()) {
 			return fmt.Sprintf("; it declares %s (if a process does listen on %d, declare that, too)",
 				strings.Join(out, ", "), dialled)
@@ -199,7 +207,8 @@ func (c *Cluster) declaredPortsHint(key string, dialled uint16) string {
 	return ""
 }
 
-// explainMissingPod explains an address in a Pod network that no running Pod has.
+// explainMissingPod explains a drop if ip belongs to a Pod that is not running, or is an unused address in a node's Pod
+// CIDR. Otherwise it returns "".
 func (c *Cluster) explainMissingPod(ip netip.Addr) string {
 	for _, pod := range list[corev1.Pod](c.Objects, kube.KindPod) {
 		if !slices.ContainsFunc(pod.Status.PodIPs, func(p corev1.PodIP) bool { return equalsIP(p.IP, ip) }) {
@@ -220,7 +229,7 @@ func (c *Cluster) explainMissingPod(ip netip.Addr) string {
 	return ""
 }
 
-// list returns the objects of a kind.
+// list returns all objects of a kind, typed as *T.
 func list[T any, P interface {
 	*T
 	runtime.Object
@@ -239,6 +248,7 @@ func equalsIP(text string, ip netip.Addr) bool {
 	return err == nil && a == ip
 }
 
+// objectKey returns NAMESPACE/NAME, or NAME for a cluster-scoped object.
 func objectKey(o interface {
 	GetNamespace() string
 	GetName() string
@@ -246,7 +256,8 @@ func objectKey(o interface {
 	return strings.TrimPrefix(o.GetNamespace()+"/"+o.GetName(), "/")
 }
 
-// Protocol returns the protocol as Kubernetes writes it, "" for ICMP.
+// Protocol converts a protocol of the scenario language to its Kubernetes name. It treats "" and HTTP as TCP, and
+// returns "" for ICMP.
 func Protocol(p string) corev1.Protocol {
 	switch p {
 	case "", lang.ProtoTCP, lang.ProtoHTTP:

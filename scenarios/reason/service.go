@@ -16,7 +16,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// serviceAt returns the Service that has the address, and its port that was dialled, nil if it has no such port.
+// serviceAt returns the Service and the Service port that x dialled, by NodePort or by one of the Service's IPs. The
+// port is nil if the Service has the IP but no such port. Both are nil if no Service matches.
 func (c *Cluster) serviceAt(x Connection) (*corev1.Service, *corev1.ServicePort) {
 	for _, svc := range list[corev1.Service](c.Objects, kube.KindService) {
 		for i := range svc.Spec.Ports {
@@ -38,7 +39,7 @@ func (c *Cluster) serviceAt(x Connection) (*corev1.Service, *corev1.ServicePort)
 	return nil, nil
 }
 
-// serviceIPs are those that a Service is dialled at, on every node alike.
+// serviceIPs returns the ClusterIPs, external IPs and load-balancer IPs of svc.
 func serviceIPs(svc *corev1.Service) []string {
 	out := slices.Concat(svc.Spec.ClusterIPs, svc.Spec.ExternalIPs)
 	for _, in := range svc.Status.LoadBalancer.Ingress {
@@ -53,7 +54,7 @@ func (c *Cluster) isNodeIP(ip netip.Addr) bool {
 	})
 }
 
-// isNodeReady reports whether the kubelet of a node says that the node is ready.
+// isNodeReady reports whether the Ready condition of the named Node is True.
 func (c *Cluster) isNodeReady(node string) bool {
 	return slices.ContainsFunc(list[corev1.Node](c.Objects, kube.KindNode), func(n *corev1.Node) bool {
 		return n.Name == node && slices.ContainsFunc(n.Status.Conditions, func(k corev1.NodeCondition) bool {
@@ -76,7 +77,8 @@ func protocolOrTCP(p corev1.Protocol) corev1.Protocol {
 	return p
 }
 
-// explainService explains what a Service does with a connection; "" if it leads to an endpoint as one would think.
+// explainService explains x from the configuration and endpoints of svc. port is the dialled port, or nil if svc has no
+// such port. It returns "" if it finds no problem with the Service.
 func (c *Cluster) explainService(svc *corev1.Service, port *corev1.ServicePort, x Connection) string {
 	what := "Service " + objectKey(svc)
 	if x.Proto == "" {
@@ -121,7 +123,8 @@ func (c *Cluster) explainService(svc *corev1.Service, port *corev1.ServicePort, 
 	return ""
 }
 
-// whyNotBackend says why a Pod that should answer for a Service does not.
+// whyNotBackend explains why one of the wanted Pods is not an endpoint of svc: it is not selected, or not ready. It
+// returns "" if all are endpoints.
 func (c *Cluster) whyNotBackend(svc *corev1.Service, wanted []string) string {
 	for _, pod := range list[corev1.Pod](c.Objects, kube.KindPod) {
 		if !slices.Contains(wanted, objectKey(pod)) {
@@ -157,7 +160,8 @@ func inAnyCIDR(ranges []string, ip netip.Addr) bool {
 	})
 }
 
-// usableEndpointNodes returns the nodes of the endpoints that a Service port may lead to, one entry for each endpoint.
+// usableEndpointNodes returns the node name of every ready or serving endpoint of a Service port in one IP family. A
+// node appears once for each of its endpoints.
 func (c *Cluster) usableEndpointNodes(svc *corev1.Service, port *corev1.ServicePort, v6 bool) []string {
 	var out []string
 	for _, s := range list[discoveryv1.EndpointSlice](c.Objects, kube.KindEndpointSlice) {
@@ -186,7 +190,7 @@ func deref[T any](p *T) (v T) {
 	return v
 }
 
-// WithoutEndpoint says why a Service port has no endpoint that is ready.
+// WithoutEndpoint explains why the given port of svc has no ready endpoint.
 func (c *Cluster) WithoutEndpoint(svc *corev1.Service, port *corev1.ServicePort) string {
 	if len(svc.Spec.Selector) == 0 {
 		return "it has no selector, and no EndpointSlice has a ready endpoint for this port"
@@ -234,12 +238,13 @@ func (c *Cluster) WithoutEndpoint(svc *corev1.Service, port *corev1.ServicePort)
 	return strings.Join(why, ", ")
 }
 
-// closestLabelHint names the object whose labels come closest to a selector: a key of it with another value, or a key spelt
-// otherwise.
+// closestLabelHint returns a sentence suffix such as "; default/a has app=wbe", which names the label of objects that
+// is closest to selector: the same key with another value, or a similarly spelled key. It returns "" if no label is
+// close.
 func closestLabelHint[T metav1.Object](selector map[string]string, objects []T) string {
 	best := 1 << 10
 	text := ""
-	seen := map[[2]string]bool{} // of objects with the same label the first is named
+	seen := map[[2]string]bool{} // if several objects have a label, name only the first
 	missed := func(o T) (n int) {
 		for key, want := range selector { //determinism:ignore it counts
 			if v, ok := o.GetLabels()[key]; !ok || v != want {
@@ -290,7 +295,8 @@ func portNamesHint(pod *corev1.Pod) string {
 	return "; it has " + strings.Join(out, ", ")
 }
 
-// Unready says why a Pod is no endpoint, "" if it may be one.
+// Unready explains why pod cannot be a ready endpoint, in a phrase that follows the Pod's name, such as "is being
+// deleted". It returns "" if the Pod is ready.
 func (c *Cluster) Unready(pod *corev1.Pod) string {
 	switch {
 	case pod.DeletionTimestamp != nil:
@@ -323,7 +329,8 @@ func (c *Cluster) Unready(pod *corev1.Pod) string {
 	return "is not ready"
 }
 
-// schedulerMessage returns what the scheduler found on the nodes that a Pod selects, "" if it selects none.
+// schedulerMessage returns the message of the Pod's PodScheduled condition, which lists why the nodes that the Pod
+// selects do not fit. It is "" if the Pod selects no node.
 func schedulerMessage(pod *corev1.Pod) string {
 	for _, c := range pod.Status.Conditions {
 		if c.Type == corev1.PodScheduled {
@@ -333,7 +340,7 @@ func schedulerMessage(pod *corev1.Pod) string {
 	return ""
 }
 
-// lastWarning returns what was last reported about an object, as the end of a sentence.
+// lastWarning returns ": " and the message of the latest Warning Event about o, or "" if there is none.
 func (c *Cluster) lastWarning(kind kube.Kind, o metav1.Object) string {
 	why := ""
 	last := time.Time{}
@@ -346,7 +353,8 @@ func (c *Cluster) lastWarning(kind kube.Kind, o metav1.Object) string {
 	return why
 }
 
-// NotStarted says why Pods have no address: a text for each reason, which names the first Pod that has it.
+// NotStarted explains why pending Pods have no address. It returns one text for each distinct reason, which names the
+// first affected Pod and counts the others.
 func (c *Cluster) NotStarted() []string {
 	var out []string
 	first := map[string]string{}

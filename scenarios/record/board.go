@@ -19,14 +19,15 @@ import (
 	"towtank/sim/kube"
 )
 
-// changeTracker knows how the cluster looked at the last moment of the record, to find what has changed since. Only objects
-// that were written since then are compared.
+// changeTracker remembers the state of the cluster at the last recorded Moment, to find what has changed since. It
+// compares only the Pods, Services and Egresses that were written since then.
 type changeTracker struct {
-	objects  map[string]runtime.Object  // the newest versions, by id
-	dirty    map[string]bool            // ids of the objects that were written since the last moment
-	recorded map[string]Thing           // things as the record has them, by id
-	nodeJSON map[string]json.RawMessage // Nodes as JSON, by id: they are needed each time, and costly to make
-	// slicesByService are the EndpointSlices of each Service, by its id.
+	objects  map[string]runtime.Object // the newest versions, by id
+	dirty    map[string]bool           // ids of the objects that were written since the last moment
+	recorded map[string]Thing          // the last recorded version of each Thing, by id
+	// cached JSON of Nodes, by id; every Moment needs it, and it is slow to encode
+	nodeJSON map[string]json.RawMessage
+	// slicesByService holds EndpointSlices by Service id, and then by slice name.
 	slicesByService map[string]map[string]*discoveryv1.EndpointSlice
 }
 
@@ -42,7 +43,7 @@ var thingKinds = map[kube.Kind]string{
 	kube.KindNode: KindNode, kube.KindPod: KindPod, kube.KindService: KindService, kube.KindEgress: KindEgress,
 }
 
-// onAPIWrite is called for each write to the API.
+// onAPIWrite stores the object from an API write, and marks its Thing as dirty. An EndpointSlice marks its Service.
 func (b *changeTracker) onAPIWrite(e kube.Event) {
 	if slice, ok := e.Object.(*discoveryv1.EndpointSlice); ok {
 		id := KindService + "/" + slice.Namespace + "/" + slice.Labels[discoveryv1.LabelServiceName]
@@ -69,7 +70,7 @@ func (b *changeTracker) onAPIWrite(e kube.Event) {
 	b.dirty[id] = true
 }
 
-// changes returns the things that are new or have changed since the last call, and the ids of those that are gone.
+// changes returns the Things that are new or have changed since the last call, and the ids of deleted Things.
 func (b *changeTracker) changes(w *sim.World) (set []Thing, gone []string) {
 	show := func(t Thing) {
 		if old, ok := b.recorded[t.ID]; !ok || !reflect.DeepEqual(old, t) {
@@ -123,7 +124,7 @@ func (b *changeTracker) changes(w *sim.World) (set []Thing, gone []string) {
 	return set, gone
 }
 
-// outsideLargestGroup returns everybody who is not in the largest group of a partition.
+// outsideLargestGroup returns the members of all groups of a partition except the largest group.
 func outsideLargestGroup(groups [][]string) []string {
 	largest := 0
 	for i, g := range groups {
@@ -187,7 +188,8 @@ func (b *changeTracker) node(n *sim.Node) Thing {
 	return t
 }
 
-// customLabels returns the labels without those that every node has.
+// customLabels returns all without the standard kubernetes.io/ and beta.kubernetes.io/ labels, which every node has. It
+// returns nil if no label remains.
 func customLabels(all map[string]string) map[string]string {
 	out := map[string]string{}
 	for k, v := range all {
@@ -287,7 +289,7 @@ func egressThing(id string, e *v1beta1.Egress) Thing {
 	return t
 }
 
-// objectJSON returns an object as JSON, without the fields that the API server fills in for itself.
+// objectJSON returns o as JSON, without the metadata that the API server generates.
 func objectJSON(kind kube.Kind, o runtime.Object) json.RawMessage {
 	o = o.DeepCopyObject()
 	o.GetObjectKind().SetGroupVersionKind(schema.FromAPIVersionAndKind(kind.APIVersion(), string(kind)))

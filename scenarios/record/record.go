@@ -1,5 +1,6 @@
-// Package record has a run of a scenario as data: what was in the cluster, what happened, and what became of each
-// packet, and why. The web page and the HTML report show it. docs/reference/run.md describes each field.
+// Package record captures a run of a scenario as JSON data: the state of the cluster over time, the events, and the
+// path and outcome of each packet. The web page and the HTML report display this data. Start reading at Run and
+// Recorder; docs/reference/run.md describes each field.
 package record
 
 import (
@@ -11,7 +12,7 @@ import (
 // Version is the version of the format. Within a version, fields may only be added.
 const Version = 1
 
-// Run is one run of a scenario.
+// Run is the record of one run of a scenario.
 type Run struct {
 	Version int    `json:"v"`
 	File    string `json:"file"`
@@ -20,8 +21,8 @@ type Run struct {
 	Backend string            `json:"backend"`
 	Seed    uint64            `json:"seed"`
 	Result  scenarios.Outcome `json:"result"`
-	// Ended is set if the run went on to the end of the file, where all faults end and everything is deleted. Only then
-	// is LogHash the same as that of `towtank run`.
+	// Ended is set if the run included the end of the file, where all faults end and everything is deleted. Only then
+	// does LogHash equal the hash that `towtank run` prints.
 	Ended        bool        `json:"ended"`
 	LogHash      string      `json:"logHash"`
 	Time         int64       `json:"t_ns"`
@@ -34,20 +35,20 @@ type Run struct {
 	Invariants   []Invariant `json:"invariants"`
 	Errors       []Error     `json:"errors"`
 	FaultsUnused []string    `json:"faultsUnused,omitempty"`
-	// EventsLeftOut is how many events there were beyond MaxEvents.
+	// EventsLeftOut counts the events that were dropped because Events had reached MaxEvents.
 	EventsLeftOut int `json:"eventsLeftOut,omitempty"`
-	// Table is what towtank try --json prints, in the report of that command.
+	// Table is the output of towtank try --json. It is set only in the report of that command.
 	Table json.RawMessage `json:"table,omitempty"`
 }
 
-// Brief removes all but the results, for a run that nobody needs to look into.
+// Brief removes the moments, events and packets from r, and keeps the results. Use it for runs that need no inspection.
 func (r *Run) Brief() {
 	r.Moments = []Moment{}
 	r.Events = []Event{}
 	r.Packets = []Packet{}
 }
 
-// Step is the result of one line of the scenario. Its keys are those of `towtank run --json`.
+// Step is the result of one step of the scenario. Its JSON keys are the same as in `towtank run --json`.
 type Step struct {
 	Line   int               `json:"line"`
 	Index  int               `json:"index"`
@@ -61,17 +62,17 @@ type Step struct {
 	Why    string            `json:"why,omitempty"`
 }
 
-// Moment is a point in virtual time at which something in the cluster had changed.
+// Moment lists the changes to the cluster's state up to one point in virtual time, relative to the previous Moment.
 type Moment struct {
 	// Step is the index of the step that was running, or had just ended.
 	Step int   `json:"step"`
 	Time int64 `json:"t_ns"`
-	// Set are the things that are new or have changed, Gone the ids of those that are gone.
+	// Set lists the Things that are new or have changed. Gone lists the ids of deleted Things.
 	Set  []Thing  `json:"set,omitempty"`
 	Gone []string `json:"gone,omitempty"`
 }
 
-// The kinds of things.
+// The values of Thing.Kind.
 const (
 	KindNode    = "node"
 	KindPod     = "pod"
@@ -81,30 +82,30 @@ const (
 	KindNetwork = "network"
 )
 
-// Thing is what the page draws: a node, a Pod, a Service, an Egress, a host outside the cluster, or the network between
-// them.
+// Thing is one item in the web page's diagram: a node, a Pod, a Service, an Egress, an external host, or the network
+// between them.
 type Thing struct {
 	ID   string `json:"id"` // KIND/NAME or KIND/NAMESPACE/NAME
 	Kind string `json:"kind"`
-	Name string `json:"name"` // as scenarios name it: NAMESPACE/NAME of Pods and Services
-	// Node is the node that a Pod runs on, or that has the address of an Egress.
+	Name string `json:"name"` // as in scenarios: NAMESPACE/NAME for Pods and Services
+	// Node is the node that a Pod runs on, or that holds the address of an Egress.
 	Node string `json:"node,omitempty"`
-	// IPs are its addresses; for a Service all that it can be reached at.
+	// IPs lists the Thing's addresses. For a Service, these are its ClusterIPs, external IPs and load-balancer IPs.
 	IPs    []string          `json:"ips,omitempty"`
 	Labels map[string]string `json:"labels,omitempty"`
-	// Wrong says in a few words what is not as it should be; "" if nothing is.
+	// Wrong briefly describes a problem, such as "not ready". It is "" if the Thing is healthy.
 	Wrong string `json:"wrong,omitempty"`
-	// Agent and Switch say, for a node, whether its agent and Open vSwitch run: sim.AgentRuns or another state of
-	// AgentState.
+	// Agent and Switch are the states of a node's agent and of its Open vSwitch: sim.AgentRuns, or another value that
+	// sim.Node.AgentState returns.
 	Agent  string `json:"agent,omitempty"`
 	Switch string `json:"switch,omitempty"`
-	// Ports are those of a Service, as in 80/TCP. Endpoints are its endpoints, ready or not.
+	// Ports lists a Service's ports, such as 80/TCP. Endpoints lists its endpoints, ready or not.
 	Ports     []string   `json:"ports,omitempty"`
 	Endpoints []Endpoint `json:"endpoints,omitempty"`
 	// Cut and Losses describe the network: groups that cannot reach each other, and links that lose frames.
 	Cut    [][]string `json:"cut,omitempty"`
 	Losses []Loss     `json:"losses,omitempty"`
-	// Object is the Kubernetes object, without the fields that the API server fills in for itself.
+	// Object is the Kubernetes object, without the metadata that the API server generates.
 	Object json.RawMessage `json:"object,omitempty"`
 }
 
@@ -115,7 +116,7 @@ type Endpoint struct {
 	Ready bool   `json:"ready"`
 }
 
-// Loss is a link that loses a share of the frames.
+// Loss describes a link between A and B that drops a percentage of its frames.
 type Loss struct {
 	A       string `json:"a"`
 	B       string `json:"b"`
@@ -132,7 +133,8 @@ type Event struct {
 	Text string `json:"text"`
 }
 
-// Packet is what became of a connection. Connections of one step that ended in the same way are one Packet: the first.
+// Packet is the path and outcome of a connection. Connections of one step that have the same outcome share one Packet,
+// which holds the path of the first.
 type Packet struct {
 	Step int `json:"step"`
 	// From and To are written as in a scenario.
@@ -145,19 +147,19 @@ type Packet struct {
 	Source   string `json:"source,omitempty"`
 	Via      string `json:"via,omitempty"`
 	ReplyVia string `json:"replyVia,omitempty"`
-	// Reason says in one sentence how it ended, and why.
+	// Reason explains the outcome in one sentence.
 	Reason string `json:"reason"`
 	Way    []Hop  `json:"way"`
 }
 
-// Hop is one thing that happened to a packet on its way: a table, a group, a rule, a route, a link.
+// Hop is one step on a packet's path: a table, a group, a rule, a route or a link.
 type Hop struct {
-	// Leg is 0 for the first packet, 1 for its answer, 2 for the rest of the exchange.
+	// Leg is 0 for the first packet, 1 for its reply, and 2 for the rest of the exchange.
 	Leg int `json:"leg"`
 	scenarios.TraceLine
 }
 
-// Invariant is an invariant that was broken.
+// Invariant describes a violation of an invariant.
 type Invariant struct {
 	ID     int    `json:"id"`
 	Title  string `json:"title"`
@@ -166,7 +168,7 @@ type Invariant struct {
 	Detail string `json:"detail"`
 }
 
-// Error is an error in a line of a file: of the scenario if File is "", else of the manifest with that name.
+// Error is an error at one line of a file. The file is the manifest named File, or the scenario if File is "".
 type Error struct {
 	File string `json:"file,omitempty"`
 	Line int    `json:"line"`

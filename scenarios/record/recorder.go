@@ -18,35 +18,35 @@ import (
 	"towtank/sim/kube"
 )
 
-// Bounds of a record.
+// Limits on the size of a record.
 const (
 	MaxEvents = 20_000
-	// maxMoments is how many moments a step may have before the following ones have to be further apart.
+	// maxMoments is how many Moments a step may record before the minimum interval between them is quadrupled.
 	maxMoments        = 24
-	maxEventTextBytes = 400 // bytes of the text of an event
+	maxEventTextBytes = 400 // longer event texts are truncated
 )
 
-// Recorder makes the record of a run. It reads the event log and sees the writes to the API, and changes nothing: the
-// run is the same without it.
+// Recorder is a scenarios.Observer that builds the record of a run in its field Run. With Watch, it also reads the
+// event log and observes the writes to the API. Recording does not affect the run.
 type Recorder struct {
 	Run     *Run
 	world   *sim.World
 	tracker *changeTracker
 
 	step             int
-	changed          bool           // something has happened since the last moment
-	changedAt        time.Duration  // when it happened
-	lastMomentAt     time.Duration  // when the last moment was
-	minInterval      time.Duration  // the least time between two moments of this step
-	moments          int            // how many moments this step has had since apart was set
-	packetIndexByKey map[string]int // by what they have in common: the index of a Packet of this step in Run.Packets
+	changed          bool           // an event was logged since the last Moment
+	changedAt        time.Duration  // the time of the latest such event
+	lastMomentAt     time.Duration  // the time of the last Moment
+	minInterval      time.Duration  // the minimum time between two Moments of this step
+	moments          int            // Moments recorded in this step since minInterval was set
+	packetIndexByKey map[string]int // this step's indexes into Run.Packets, by endpoints and outcome
 }
 
-// initialInterval is the least time between two moments at the beginning of a step.
+// initialInterval is the minimum time between two Moments at the start of a step.
 const initialInterval = time.Millisecond
 
-// New returns a recorder for a run of a file, to be used as its observer. source is the text of the file; "" stands for
-// its formatted text.
+// New returns a Recorder for a run of f. Pass it to the run as the observer. source is the text of f; if it is empty,
+// the formatted file is used.
 func New(f *lang.File, source string) *Recorder {
 	return &Recorder{
 		Run: &Run{
@@ -58,8 +58,8 @@ func New(f *lang.File, source string) *Recorder {
 	}
 }
 
-// Watch returns options for the run with which the recorder also gets what happens in it. Without them it only has the
-// results of the steps.
+// Watch returns o with hooks that let the Recorder see API writes, the event log and connections. Without these hooks,
+// it records only the results that an observer receives.
 func (r *Recorder) Watch(o scenarios.Options) scenarios.Options {
 	hook := o.Hook
 	log := o.LogTo
@@ -75,7 +75,8 @@ func (r *Recorder) Watch(o scenarios.Options) scenarios.Options {
 	return o
 }
 
-// logWriter gets the event log, a line with each Write, and passes it on.
+// logWriter passes each line of the event log to the Recorder, and then to next if that is set. Each Write must be one
+// line.
 type logWriter struct {
 	r    *Recorder
 	next interface{ Write([]byte) (int, error) }
@@ -89,7 +90,7 @@ func (l logWriter) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// handleLogLine reads a line of the event log: NANOSECONDS KIND WHO WHAT.
+// handleLogLine records one line of the event log, which has the form NANOSECONDS KIND WHO WHAT.
 func (r *Recorder) handleLogLine(line []byte) {
 	stamp, rest, _ := bytes.Cut(line, []byte(" "))
 	kind, rest, _ := bytes.Cut(rest, []byte(" "))
@@ -100,7 +101,7 @@ func (r *Recorder) handleLogLine(line []byte) {
 	now := time.Duration(ns)
 	switch string(kind) {
 	case "event":
-		// The event before has ended, and the next one has not begun: a good time to look.
+		// The simulator is between two events, so the state is consistent and can be recorded.
 		if r.changed && now > r.changedAt && r.changedAt-r.lastMomentAt >= r.minInterval {
 			r.recordMoment(r.changedAt)
 		}
@@ -126,7 +127,7 @@ func shorten(s string) string {
 	return strings.ToValidUTF8(s[:maxEventTextBytes], "") + "…"
 }
 
-// recordMoment records what has changed since the last moment.
+// recordMoment appends a Moment with the changes since the previous Moment, if there are any.
 func (r *Recorder) recordMoment(at time.Duration) {
 	r.changed = false
 	if r.world == nil {
@@ -145,6 +146,7 @@ func (r *Recorder) recordMoment(at time.Duration) {
 	r.Run.Moments = append(r.Run.Moments, Moment{Step: r.step, Time: int64(at), Set: set, Gone: gone})
 }
 
+// Step implements scenarios.Observer. It records the step's result, and the state of the cluster after the step.
 func (r *Recorder) Step(s scenarios.Step) {
 	r.Run.Steps = append(r.Run.Steps, Step{
 		Line: s.Line, Index: s.Index, Iter: s.Iter, Text: s.Text, Time: int64(s.Time), Result: s.Outcome, Want: s.Want,
@@ -167,8 +169,10 @@ func (r *Recorder) Step(s scenarios.Step) {
 	clear(r.packetIndexByKey)
 }
 
+// Stopped implements scenarios.Stopped. It records the step that could not be run like any other step.
 func (r *Recorder) Stopped(s scenarios.Step) { r.Step(s) }
 
+// Invariant implements scenarios.Observer. It records only violations.
 func (r *Recorder) Invariant(i scenarios.Invariant) {
 	if !i.OK {
 		r.Run.Invariants = append(r.Run.Invariants, Invariant{ID: i.ID, Title: report.InvariantTitles[i.ID],
@@ -176,6 +180,7 @@ func (r *Recorder) Invariant(i scenarios.Invariant) {
 	}
 }
 
+// End implements scenarios.Observer. It completes Run with the overall result.
 func (r *Recorder) End(e scenarios.End) {
 	run := r.Run
 	run.Backend = e.Backend
@@ -193,7 +198,7 @@ func (r *Recorder) End(e scenarios.End) {
 	run.Errors = append(run.Errors, Errors(run.File, e.Err)...)
 }
 
-// recordConnection records a connection.
+// recordConnection adds s to Run.Packets, or counts it in an existing Packet of this step that has the same outcome.
 func (r *Recorder) recordConnection(s scenarios.Sent) {
 	p := Try(s)
 	p.Step = r.step
@@ -206,7 +211,7 @@ func (r *Recorder) recordConnection(s scenarios.Sent) {
 	r.Run.Packets = append(r.Run.Packets, p)
 }
 
-// Try returns a connection as a Packet of the record.
+// Try converts the connection s to a Packet that belongs to no step: its Step is -1.
 func Try(s scenarios.Sent) Packet {
 	p := Packet{
 		Step: -1, From: s.From, To: s.To, Count: 1, Verdict: displayVerdict(string(s.Result.Verdict)),
@@ -220,7 +225,8 @@ func Try(s scenarios.Sent) Packet {
 	return p
 }
 
-// displayVerdict returns the verdict of a packet on the page. The way of an unclosed connection is that of its lost FIN.
+// displayVerdict returns the verdict that the web page shows. It maps "unclosed" to "drop", because the path of an
+// unclosed connection is the path of its lost FIN.
 func displayVerdict(verdict string) string {
 	if verdict == "unclosed" {
 		return "drop"
@@ -228,7 +234,7 @@ func displayVerdict(verdict string) string {
 	return verdict
 }
 
-// describeOutcome says in one sentence how a connection ended.
+// describeOutcome returns why as a sentence or, if why is empty, a generic sentence for the verdict.
 func describeOutcome(verdict, backend, why string) string {
 	switch {
 	case why != "":
@@ -243,6 +249,7 @@ func describeOutcome(verdict, backend, why string) string {
 	return "No answer came."
 }
 
+// firstBackend returns the alphabetically first key of backends without its port, or "" if there is none.
 func firstBackend(backends map[string]int) string {
 	for _, b := range slices.Sorted(maps.Keys(backends)) {
 		return b[:strings.LastIndexByte(b, ':')]
@@ -260,7 +267,8 @@ func hops(lines []scenarios.TraceLine) []Hop {
 	return out
 }
 
-// Errors splits the error of a run, or of reading a file, into one Error for each line that is wrong.
+// Errors splits err, from parsing or running the scenario file, into one Error for each invalid line. If err names no
+// line, the result is a single Error without a line.
 func Errors(file string, err error) []Error {
 	if err == nil {
 		return nil

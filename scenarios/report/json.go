@@ -13,13 +13,14 @@ import (
 // ignores unknown keys could be misled.
 const JSONVersion = 1
 
-// JSON writes results as objects, one a line: kind step, invariant and end; instead of an end, broken.
+// JSON is a scenarios.Observer that writes one JSON object per line to W. The objects have the kinds "step",
+// "invariant" and "end". A file that cannot be run gets an object of kind "broken" instead of "end".
 type JSON struct {
 	W io.Writer
-	// Err is the first error of writing.
+	// Err is the first error from writing to W.
 	Err error
 
-	file string // of the last step
+	file string // the file of the last step
 }
 
 type jsonStep struct {
@@ -35,7 +36,7 @@ type jsonStep struct {
 	Want   map[string]string     `json:"want"`
 	Got    scenarios.Got         `json:"got"`
 	Detail string                `json:"detail,omitempty"` // why it failed, or what an info step shows
-	Why    string                `json:"why,omitempty"`    // why a packet did not fare as one would think
+	Why    string                `json:"why,omitempty"`    // why a packet had an unexpected outcome
 	Trace  []scenarios.TraceLine `json:"trace"`
 }
 
@@ -48,7 +49,7 @@ type jsonInvariant struct {
 	After  int               `json:"after"` // line of the step before
 	Result scenarios.Outcome `json:"result"`
 	Detail string            `json:"detail"`
-	// Trace is the way of the packet that did not fare as it should.
+	// Trace is the path of the packet that violated the invariant.
 	Trace []scenarios.TraceLine `json:"trace,omitempty"`
 }
 
@@ -66,11 +67,11 @@ type jsonEnd struct {
 	LogHash      string            `json:"logHash"`
 	FaultsUnused []string          `json:"faultsUnused"`
 	Replay       string            `json:"replay"`
-	Why          string            `json:"why,omitempty"`    // a file was skipped
-	Errors       []jsonError       `json:"errors,omitempty"` // why the file did not run as it is written, or to its end
+	Why          string            `json:"why,omitempty"`    // why the file was skipped
+	Errors       []jsonError       `json:"errors,omitempty"` // why the file could not be run to its end
 }
 
-// jsonBroken stands for the end of a file that has none, as it cannot be read, or the tank failed.
+// jsonBroken replaces jsonEnd if the file could not be read, or the simulator failed.
 type jsonBroken struct {
 	V      int         `json:"v"`
 	Kind   string      `json:"kind"`
@@ -80,11 +81,12 @@ type jsonBroken struct {
 }
 
 type jsonError struct {
-	Line int    `json:"line,omitempty"` // if one is to blame
+	Line int    `json:"line,omitempty"` // 0 if the error belongs to no line
 	Text string `json:"text"`
 }
 
-// errorsOf takes an error apart into those of single lines, if it has such.
+// errorsOf splits err into one jsonError for each line that it names. If it names no line, the result is a single
+// jsonError.
 func errorsOf(err error) []jsonError {
 	if err == nil {
 		return nil
@@ -119,6 +121,7 @@ func (j *JSON) write(v any) {
 	}
 }
 
+// Step implements scenarios.Observer. It writes an object of kind "step".
 func (j *JSON) Step(s scenarios.Step) {
 	j.file = s.File
 	v := jsonStep{
@@ -138,14 +141,16 @@ func (j *JSON) Step(s scenarios.Step) {
 	j.write(v)
 }
 
-// Stopped implements scenarios.Stopped: the reason stands where that of a step that failed does.
+// Stopped implements scenarios.Stopped. It writes the step that could not be run like any other step, with the reason
+// in "detail".
 func (j *JSON) Stopped(s scenarios.Step) { j.Step(s) }
 
-// Broken writes that a file has no end, and why.
+// Broken writes an object of kind "broken", which reports that file has no result because of err.
 func (j *JSON) Broken(file string, err error) {
 	j.write(jsonBroken{V: JSONVersion, Kind: "broken", File: file, Result: "broken", Errors: errorsOf(err)})
 }
 
+// Invariant implements scenarios.Observer. It writes an object of kind "invariant", whether the check passed or failed.
 func (j *JSON) Invariant(i scenarios.Invariant) {
 	v := jsonInvariant{V: JSONVersion, Kind: "invariant", File: j.file, ID: i.ID, Node: i.Node, After: i.After,
 		Result: scenarios.Pass, Detail: i.Detail, Trace: i.Trace}
@@ -155,6 +160,7 @@ func (j *JSON) Invariant(i scenarios.Invariant) {
 	j.write(v)
 }
 
+// End implements scenarios.Observer. It writes an object of kind "end".
 func (j *JSON) End(e scenarios.End) {
 	v := jsonEnd{
 		V: JSONVersion, Kind: "end", File: e.File, Backend: e.Backend, Seed: e.Seed, Result: e.Outcome, Steps: e.Steps,

@@ -8,7 +8,7 @@ import (
 	"towtank/scenarios"
 )
 
-// JUnit collects results as CI servers read them: one test case for each scenario file.
+// JUnit collects results as a JUnit XML test suite for CI servers, with one test case for each scenario file.
 type JUnit struct {
 	XMLName  xml.Name    `xml:"testsuite"`
 	Name     string      `xml:"name,attr"`
@@ -34,8 +34,8 @@ type junitText struct {
 	Text    string `xml:",chardata"`
 }
 
-// Add adds the result of a file. err is set if it could not be run as it is written; told is what people read of what
-// failed.
+// Add adds a test case for file, with the result e. err is set if the file could not be run as it is written. output is
+// the human-readable report of its failures.
 func (j *JUnit) Add(file string, e scenarios.End, err error, output string) {
 	c := junitCase{Name: file, Class: e.Backend, Seconds: e.Wall.Seconds()}
 	first, _, _ := strings.Cut(output, "\n")
@@ -56,7 +56,7 @@ func (j *JUnit) Add(file string, e scenarios.End, err error, output string) {
 	j.Cases = append(j.Cases, c)
 }
 
-// Write writes the test suite.
+// Write writes the test suite to w as XML.
 func (j *JUnit) Write(w io.Writer) error {
 	if _, err := io.WriteString(w, xml.Header); err != nil {
 		return err

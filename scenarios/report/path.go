@@ -12,7 +12,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// Path is how the way of a packet is written:
+// Path holds the options for printing a packet's trace, which looks like this:
 //
 //	request
 //	  n1
@@ -22,23 +22,23 @@ import (
 //	reply
 //	  …
 //
-// One heading for each device, one line for each table, rule or hop.
+// Each device gets a heading, and each table, rule or hop gets a line.
 type Path struct {
-	// Brief leaves out the tables that only lead to the next one.
+	// Brief omits the tables that only pass the packet on to the next table.
 	Brief bool
-	// Stages shows only where something was decided: what belongs to a Kubernetes object, translations, tunnels, and
-	// where the packet ended; without the actions of flows.
+	// Stages shows only the lines at which something was decided: flows and rules of a Kubernetes object, NAT, tunnels,
+	// and where the packet ended. It omits the actions of flows.
 	Stages bool
-	// All shows what comes after the reply (the rest of a handshake), too.
+	// All also shows the packets after the reply, such as the rest of a handshake.
 	All bool
-	// Drop says that the exchange failed by silence: what comes after the reply is shown if something
-	// is dropped there.
+	// Drop indicates that the exchange failed because a packet was lost. The packets after the reply are then shown if
+	// one of them was dropped.
 	Drop bool
-	// Mark makes a drop stand out; it may be nil.
+	// Mark, if set, highlights the text of a drop.
 	Mark func(string) string
 }
 
-// Write writes the lines of a trace.
+// Write prints the trace in lines to w.
 func (p Path) Write(w io.Writer, lines []scenarios.TraceLine) {
 	mark := p.Mark
 	if mark == nil {
@@ -84,8 +84,8 @@ func (p Path) Write(w io.Writer, lines []scenarios.TraceLine) {
 	}
 }
 
-// unmarkBystanders returns lines in which a machine that ignores a flooded frame does not count as a drop. If nothing
-// else explains a lost packet, those machines stay marked, because the frame had a MAC address that none of them has.
+// unmarkBystanders returns a copy of lines in which a machine that ignores a flooded frame does not count as a drop. If
+// nothing else explains a lost packet, those lines stay marked, because no machine has the frame's MAC address.
 func (p Path) unmarkBystanders(lines []scenarios.TraceLine) []scenarios.TraceLine {
 	if p.Drop && scenarios.LastDrop(lines).Text == "" {
 		return lines
@@ -101,13 +101,15 @@ func (p Path) unmarkBystanders(lines []scenarios.TraceLine) []scenarios.TraceLin
 
 var legNames = []string{"request", "reply", "the rest of the exchange"}
 
-// isDelivery reports whether a line ends the way of a packet: a host took it in. Tunnel packets are taken in and go on.
+// isDelivery reports whether l delivers the packet to its final receiver. The delivery of a tunnel's outer packet does
+// not count, because the inner packet continues.
 func isDelivery(l scenarios.TraceLine) bool {
 	e, ok := l.Event.(packet.Delivered)
 	return ok && !e.Outer
 }
 
-// Legs divides a trace where a packet reached a host: request, reply, and what follows.
+// Legs splits a trace after each of its first two deliveries, into at most three parts: the request, the reply and the
+// rest of the exchange.
 func Legs(lines []scenarios.TraceLine) [][]scenarios.TraceLine {
 	var out [][]scenarios.TraceLine
 	var leg []scenarios.TraceLine
@@ -124,8 +126,8 @@ func Legs(lines []scenarios.TraceLine) [][]scenarios.TraceLine {
 	return out
 }
 
-// continuesAfterFlow reports whether a line is a flow without actions after which the switch goes on with the packet, because the
-// table was only consulted (resubmit). Open vSwitch prints such a flow with "actions=drop".
+// continuesAfterFlow reports whether l is a flow without actions after which the switch still processes the packet,
+// because the table was only consulted by a resubmit. Open vSwitch prints such a flow with "actions=drop".
 func continuesAfterFlow(l, next scenarios.TraceLine) bool {
 	m, ok := l.Event.(packet.Matched)
 	if !ok || len(m.Flow.Actions()) > 0 || next.Node != l.Node {
@@ -146,16 +148,16 @@ func hasDrop(lines []scenarios.TraceLine) bool {
 
 var cookieAndTable = regexp.MustCompile(`^cookie=0x[0-9a-f]+, table=\d+, `)
 
-// defaultGotoFlow is the flow, in the syntax of ovs-ofctl, with which a table leads to the next one.
+// defaultGotoFlow matches, in the syntax of ovs-ofctl, a table's default flow that passes packets on to another table.
 var defaultGotoFlow = regexp.MustCompile(`^priority=0 actions=goto_table:\d+$`)
 
-// onlyPassesThrough reports whether a packet only passes through the table of a line.
+// onlyPassesThrough reports whether l is a table miss or a default flow that passes the packet on to another table.
 func onlyPassesThrough(l scenarios.TraceLine) bool {
 	return l.Event == packet.Missed{} || defaultGotoFlow.MatchString(lineText(l))
 }
 
-// decisiveLines keeps the lines of a way at which something was decided, up to where the packet ended; the answer only if that
-// is where it ended.
+// decisiveLines returns the lines of a trace at which something was decided (see isDecision). It stops at the last drop
+// or, if nothing was dropped, at the end of the request.
 func decisiveLines(lines []scenarios.TraceLine) []scenarios.TraceLine {
 	end := 0
 	if legs := Legs(lines); len(legs) > 0 {
@@ -169,7 +171,8 @@ func decisiveLines(lines []scenarios.TraceLine) []scenarios.TraceLine {
 	}
 	var out []scenarios.TraceLine
 	for i, l := range lines[:end] {
-		// Of several lines of one table the last one says what came of it. Before a drop stands the flow that did it.
+		// Of consecutive decisions in one table, keep the last, which shows the outcome. Also keep the flow that caused
+		// a drop.
 		sameStage := i+1 < end && lines[i+1].Where == l.Where && lines[i+1].Node == l.Node
 		nextDrops := sameStage && lines[i+1].Drop
 		byFlow := nextDrops && lines[i+1].Event == packet.FlowDropped{}
@@ -180,7 +183,8 @@ func decisiveLines(lines []scenarios.TraceLine) []scenarios.TraceLine {
 	return out
 }
 
-// isDecision reports whether a line says where a packet goes, or what it is from here on.
+// isDecision reports whether l determines where the packet goes or rewrites it: a tunnel, NAT, a drop, a delivery, an
+// action of the agent, or a flow or rule of a Kubernetes object.
 func isDecision(l scenarios.TraceLine) bool {
 	switch l.Event.(type) {
 	case packet.Tunnelled, packet.Translated:
@@ -191,7 +195,7 @@ func isDecision(l scenarios.TraceLine) bool {
 
 var actionsPattern = regexp.MustCompile(` actions=\S+`)
 
-// lineText is the text of a line without what other columns say, with the owner unless that is the node
+// lineText returns the text of l without the cookie and table number. It appends the owner, unless that is the node
 // itself.
 func lineText(l scenarios.TraceLine) string {
 	text := cookieAndTable.ReplaceAllString(l.Text, "")
@@ -201,7 +205,8 @@ func lineText(l scenarios.TraceLine) string {
 	return text
 }
 
-// Verdict says in one line what became of a traced packet.
+// Verdict returns a one-line summary of the outcome of the traced packet in s. For a lost packet, it includes where the
+// packet was dropped.
 func Verdict(s scenarios.Step) string {
 	if s.Got.Verdict == "" {
 		return "verdict: unknown"
@@ -214,5 +219,5 @@ func Verdict(s scenarios.Step) string {
 	return text
 }
 
-// isLost reports whether a verdict says that a packet went nowhere.
+// isLost reports whether verdict means that a packet was silently dropped.
 func isLost(verdict string) bool { return verdict == "drop" || verdict == "unclosed" }

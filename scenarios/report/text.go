@@ -1,4 +1,5 @@
-// Package report writes the results of scenarios: as text for people, and as JSON for programs.
+// Package report writes the results of scenarios: Text for people, JSON for programs, and JUnit for CI servers. Path
+// prints packet traces.
 package report
 
 import (
@@ -12,17 +13,18 @@ import (
 	"towtank/scenarios"
 )
 
-// Text writes results as people read them: FILE:LINE, ok, FAIL, info or skip, and the step; under a
-// failure what was wanted, what was seen, and where the packet went.
+// Text is a scenarios.Observer that writes human-readable results to W. A step's line has FILE:LINE, the outcome (ok,
+// FAIL, info or skip) and the step. A failure is followed by the expected result, the actual result and the packet's
+// trace.
 type Text struct {
 	W io.Writer
-	// Verbose shows the steps that held, too.
+	// Verbose also shows the steps that passed.
 	Verbose bool
 	// Color marks results with ANSI colours.
 	Color bool
-	// OneOfMany is set if several files run: only what fails is told.
+	// OneOfMany is set if several files run. Unless Verbose is set, only failures and unused faults are then printed.
 	OneOfMany bool
-	// Max is how many failures are shown in full; 0: all.
+	// Max is how many failures are printed; 0 means all.
 	Max int
 
 	file   string
@@ -45,17 +47,18 @@ func (t *Text) paint(code, s string) string {
 	return "\x1b[" + code + "m" + s + "\x1b[0m"
 }
 
-// outcomeStyles are the results as they stand in a line.
+// outcomeStyles holds the label and the colour of each outcome.
 var outcomeStyles = map[scenarios.Outcome]struct{ text, color string }{
 	scenarios.Pass: {"ok", green}, scenarios.Fail: {"FAIL", red}, scenarios.Info: {"info", cyan},
 	scenarios.Skip: {"skip", yellow},
 }
 
+// Step implements scenarios.Observer. Unless Verbose is set, it prints only failures and informational steps.
 func (t *Text) Step(s scenarios.Step) {
 	t.file = s.File
 	hasExpectation := !lacksExpectation(s)
 	if !hasExpectation {
-		// What became of a packet of which nothing was expected is what people want to read.
+		// A probe without an expectation is there to show its outcome, so print it as information.
 		s.Outcome = scenarios.Info
 	}
 	informative := s.Outcome == scenarios.Info || s.Why != ""
@@ -80,7 +83,7 @@ func (t *Text) Step(s scenarios.Step) {
 	t.printTrace(s)
 }
 
-// remainingDetail returns the detail of a step without what the lines want and got have said.
+// remainingDetail returns s.Detail without its first line if that line only repeats the "want" and "got" lines.
 func remainingDetail(s scenarios.Step) string {
 	first, rest, _ := strings.Cut(s.Detail, "\n")
 	want, _, _ := strings.Cut(s.Want["expect"], " ")
@@ -90,7 +93,7 @@ func remainingDetail(s scenarios.Step) string {
 	return s.Detail
 }
 
-// loopComment says the values of the loop variables, as a comment behind the step.
+// loopComment formats the values of the loop variables as a comment to print after the step.
 func loopComment(iter map[string]string) string {
 	if len(iter) == 0 {
 		return ""
@@ -117,7 +120,8 @@ func (t *Text) printIndented(text string) {
 	}
 }
 
-// Sentence returns a reason as a sentence. One that begins with the name of a Pod, a node or a host keeps it.
+// Sentence returns why with a full stop. It capitalizes only a leading "no", "nothing", "the" or "a", so that the name
+// of a Pod, node or host keeps its spelling.
 func Sentence(why string) string {
 	first, _, _ := strings.Cut(why, " ")
 	if first == "no" || first == "nothing" || first == "the" || first == "a" {
@@ -126,7 +130,8 @@ func Sentence(why string) string {
 	return why + "."
 }
 
-// lacksExpectation reports whether a step sent packets of which nothing was expected.
+// lacksExpectation reports whether s sent packets without any expectation. It is false for trace steps, and for failed
+// or skipped steps.
 func lacksExpectation(s scenarios.Step) bool {
 	return s.Outcome != scenarios.Fail && s.Outcome != scenarios.Skip && len(s.Want) == 0 && s.Got.Verdict != "" &&
 		!isTrace(s)
@@ -142,7 +147,8 @@ func (t *Text) printTrace(s scenarios.Step) {
 	}
 }
 
-// countFailure counts a failure and reports whether it is beyond Max.
+// countFailure counts one failure, and reports whether it exceeds Max and should be suppressed. It prints a notice for
+// the first suppressed failure.
 func (t *Text) countFailure() bool {
 	t.failed++
 	if t.Max > 0 && t.failed == t.Max+1 {
@@ -151,6 +157,7 @@ func (t *Text) countFailure() bool {
 	return t.Max > 0 && t.failed > t.Max
 }
 
+// Invariant implements scenarios.Observer. It prints only violations.
 func (t *Text) Invariant(i scenarios.Invariant) {
 	if i.OK || t.countFailure() {
 		return
@@ -167,7 +174,7 @@ func (t *Text) Invariant(i scenarios.Invariant) {
 	Path{Brief: true, Stages: !t.Verbose, Drop: true, Mark: t.mark}.Write(t.W, i.Trace)
 }
 
-// InvariantTitles say in a few words what each invariant demands.
+// InvariantTitles maps the number of each invariant to a short statement of what it requires.
 var InvariantTitles = map[int]string{
 	1:  "what the agent wants is what the node has",
 	2:  "nothing of ours dangles or is without an owner, nothing of others is changed",
@@ -184,6 +191,8 @@ var InvariantTitles = map[int]string{
 	13: "the records of a connection say what it experienced",
 }
 
+// End implements scenarios.Observer. It prints unused faults, a summary line and, after a failure, the command that
+// replays the run.
 func (t *Text) End(e scenarios.End) {
 	if t.OneOfMany && !t.Verbose && e.Outcome != scenarios.Fail && len(e.FaultsUnused) == 0 {
 		return
@@ -206,7 +215,7 @@ func (t *Text) End(e scenarios.End) {
 	}
 }
 
-// hashPrefixLen is how much of the hash of the event log people see.
+// hashPrefixLen is how many characters of the event log's hash are printed.
 const hashPrefixLen = 12
 
 func (t *Text) result(o scenarios.Outcome) string {
@@ -214,7 +223,8 @@ func (t *Text) result(o scenarios.Outcome) string {
 	return t.paint(outcomeStyles[o].color, s)
 }
 
-// Short prints a duration with three significant digits at most.
+// Short formats d rounded for display: to 100 ms from one second up, to 1 ms from one millisecond up, and otherwise to
+// 1 µs.
 func Short(d time.Duration) string {
 	switch {
 	case d >= time.Second:
@@ -227,5 +237,6 @@ func Short(d time.Duration) string {
 
 func (t *Text) mark(s string) string { return t.paint(red, s) }
 
-// Mark returns a function that paints what should stand out.
+// Mark returns a function for Path.Mark. The function colours its argument red if color is set, and otherwise returns
+// it unchanged.
 func Mark(color bool) func(string) string { return (&Text{Color: color}).mark }

@@ -5,18 +5,18 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Pasted is a scenario made of manifests.
+// Pasted is a scenario that FromManifests generated from Kubernetes manifests.
 type Pasted struct {
 	Text string
-	// Left says what of the manifests is not in it, and what that means.
+	// Left describes the parts of the manifests that the scenario omits, and the consequences.
 	Left []string
 
 	plan *plan.Plan
 }
 
-// FromManifests makes a scenario of manifests, also of all that `kubectl get -o yaml` prints. Nodes and Pods that are
-// in them stay as they are: with their addresses, ready or not. What follows from the objects (Pods of a Deployment that
-// come without them, EndpointSlices) is left to the simulated cluster.
+// FromManifests generates a scenario from manifests, which may be the output of `kubectl get -o yaml`. Nodes and Pods
+// in the manifests keep their addresses and readiness. The simulated cluster creates the derived objects:
+// EndpointSlices, and the Pods of a Deployment whose Pods are not included.
 func FromManifests(files ...lang.Manifest) (*Pasted, error) {
 	p, err := plan.New("", files...)
 	if err != nil {
@@ -25,7 +25,8 @@ func FromManifests(files ...lang.Manifest) (*Pasted, error) {
 	return &Pasted{Text: string(p.File.Format()), Left: p.Left, plan: p}, nil
 }
 
-// Locate gives mistakes that the API found in the scenario's manifests their places in the files that these came from.
+// Locate rewrites the API validation errors in err, so that they refer to positions in the original manifest files
+// instead of the generated scenario.
 func (p *Pasted) Locate(err error) error {
 	if p.plan == nil {
 		return err

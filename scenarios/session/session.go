@@ -1,5 +1,6 @@
-// Package session is the tank behind the page: it runs a scenario, keeps it as it was after a step, and tries packets
-// in it. A browser has it as WebAssembly in a worker, `towtank view` behind HTTP. Both speak Request and Response.
+// Package session is the backend of the web page. It runs a scenario in the simulator, keeps the state after a chosen
+// step, and sends test packets in that state. It runs as WebAssembly in a browser's worker, or behind HTTP in `towtank
+// view`. Both exchange Request and Response as JSON. Start reading at Session.Do.
 package session
 
 import (
@@ -14,44 +15,49 @@ import (
 	"towtank/scenarios/record"
 )
 
-// Request is what the page asks for.
+// Request is a request from the web page.
 type Request struct {
-	// Do is run, end, try, dump, paste, table or reach.
+	// Do is the operation: run, end, try, dump, paste, table or reach.
 	Do string `json:"do"`
-	// File is the name of the scenario, and Source its text; for paste and table that of the manifests.
+	// File is the name of the scenario, and Source is its text. For paste and table, Source holds manifests instead.
 	File   string `json:"file"`
 	Source string `json:"source"`
 	Seed   uint64 `json:"seed"`
-	// Against is the text of earlier manifests, for table. The table's map then also has what is lost and gained.
+	// Against holds earlier manifests to compare with, for table. The table's map then also shows lost and gained
+	// connections.
 	Against string `json:"against,omitempty"`
-	// Step says after how many steps to look: try and dump. 0 is after all of them.
+	// Step is the number of steps to run before a try or a dump; 0 means all steps.
 	Step int `json:"step"`
-	// From and To are the ends of a packet, as a probe has them; Node is whose state to dump.
+	// From and To are the client and the target for try, written as in a probe step. Node is the node to dump.
 	From string `json:"from"`
 	To   string `json:"to"`
 	Node string `json:"node"`
 }
 
-// Response is the answer. One of the fields is set; for table also Text, the scenario that its probes are for.
+// Response is the result of a Request. Usually one field is set. For table, Text is also set, to the scenario in which
+// the table's probes can be run.
 type Response struct {
 	Run    *record.Run    `json:"run,omitempty"`
 	Packet *record.Packet `json:"packet,omitempty"`
 	Text   string         `json:"text,omitempty"`
 	Errors []record.Error `json:"errors,omitempty"`
-	// Table says who reaches whom, as towtank try --json does: of manifests for table, of a scenario for reach.
+	// Table shows which clients reach which targets, in the format of towtank try --json. It describes manifests for
+	// the operation table, and a scenario for reach.
 	Table json.RawMessage `json:"table,omitempty"`
 }
 
-// Session is for one page, and one goroutine.
+// Session serves the requests of one web page, and caches the latest simulated cluster between them. The zero value is
+// ready to use. It is not safe for concurrent use.
 type Session struct {
 	live *scenarios.Live
-	// liveKey is what live is.
+	// liveKey identifies the run that live came from.
 	liveKey runKey
-	// canceler ends the run under way when nobody waits for it.
+	// canceler aborts the current run when its request is cancelled.
 	canceler cancelWriter
 }
 
-// cancelWriter takes the event log of a run, and panics once its context is done: a tank has no other way out.
+// cancelWriter discards the event log of a run, and panics once its context is done. A panic is the only way to abort a
+// simulation.
 type cancelWriter struct{ ctx context.Context }
 
 func (l *cancelWriter) Write(line []byte) (int, error) {
@@ -61,18 +67,20 @@ func (l *cancelWriter) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
+// runKey identifies the state of a scenario after a number of steps; step 0 means after all steps.
 type runKey struct {
 	source string
 	seed   uint64
 	step   int
 }
 
-// JSON answers a request in JSON. A panic of the tank is an error with its text.
+// JSON handles a JSON-encoded Request and returns the JSON-encoded Response. If the simulator panics, the Response has
+// the panic's text as an error.
 func (s *Session) JSON(request []byte) (response []byte) {
 	return s.JSONContext(context.Background(), request)
 }
 
-// JSONContext is JSON, but a run ends with an error at its next event once the context is done.
+// JSONContext is like JSON, but once ctx is done, the run stops at its next event and the Response has an error.
 func (s *Session) JSONContext(ctx context.Context, request []byte) (response []byte) {
 	var r Response
 	s.canceler.ctx = ctx
@@ -82,7 +90,7 @@ func (s *Session) JSONContext(ctx context.Context, request []byte) (response []b
 			s.live = nil
 			r = Response{Errors: []record.Error{{Text: fmt.Sprint("the tank failed: ", p)}}}
 		}
-		response, _ = json.Marshal(r) // it is made of plain data
+		response, _ = json.Marshal(r) // a Response is plain data, so this cannot fail
 	}()
 	var q Request
 	if err := json.Unmarshal(request, &q); err != nil {
@@ -93,7 +101,7 @@ func (s *Session) JSONContext(ctx context.Context, request []byte) (response []b
 	return nil
 }
 
-// Do answers a request.
+// Do performs the operation q.Do. It returns any errors in Response.Errors.
 func (s *Session) Do(q Request) Response {
 	var r Response
 	var err error
@@ -124,7 +132,9 @@ func (s *Session) Do(q Request) Response {
 	return r
 }
 
-// run runs a scenario. Without end the tank stays as it is after the last step; with it the record has results only.
+// run runs the scenario in q and returns its record. If end is false, it records all details and keeps the cluster
+// after the last step. If end is true, it also checks the invariants and runs the end of the file, but records only the
+// results.
 func (s *Session) run(q Request, end bool) (*record.Run, error) {
 	f, err := lang.Parse(q.File, []byte(q.Source))
 	if err != nil {
@@ -145,7 +155,8 @@ func (s *Session) run(q Request, end bool) (*record.Run, error) {
 	return rec.Run, ignoreScenarioError(err)
 }
 
-// ignoreScenarioError leaves out what the record says itself.
+// ignoreScenarioError returns nil if err is a mistake in the scenario, which the record already contains, and otherwise
+// err.
 func ignoreScenarioError(err error) error {
 	if errors.Is(err, scenarios.ErrCall) {
 		return nil
@@ -153,7 +164,8 @@ func ignoreScenarioError(err error) error {
 	return err
 }
 
-// runUntilStep brings the tank to where it was after a step.
+// runUntilStep sets s.live to the cluster after q.Step steps of the scenario. It reruns the scenario unless that state
+// is cached.
 func (s *Session) runUntilStep(q Request) error {
 	key := runKey{q.Source, q.Seed, q.Step}
 	if s.live != nil && s.liveKey == key {

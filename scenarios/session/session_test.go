@@ -54,7 +54,7 @@ func TestRecordedRunIsTheSame(t *testing.T) {
 	}
 }
 
-// What the page asks in turn: run, try a packet now and as things were earlier, look at a node.
+// A session handles the page's typical requests: run, try a packet in the final and in an earlier state, dump a node.
 func TestSession(t *testing.T) {
 	var s session.Session
 	request := func(q session.Request) session.Response {
@@ -86,7 +86,7 @@ func TestSession(t *testing.T) {
 		To: "svc/default/web"}).Packet; p.Backend != "default/web-1" || p.Verdict != "ok" || len(p.Way) == 0 {
 		t.Errorf("found %+v", p)
 	}
-	// After nodes, label, external there is no Pod yet; after the first settle both answer.
+	// After the first three steps there is no Pod yet. After the first settle, both Pods answer.
 	q := session.Request{Do: "try", File: "f", Source: read(t, first), Seed: 1, From: "default/client", To: "ext",
 		Step: 3}
 	if r := s.Do(q); len(r.Errors) == 0 {
@@ -101,7 +101,7 @@ func TestSession(t *testing.T) {
 	}
 }
 
-// An error names the file and the line, to be shown there.
+// An error names the file and the line, so that the page can show it there.
 func TestErrorsNameFileAndLine(t *testing.T) {
 	for source, want := range map[string]record.Error{
 		"nodes n1\nprobee a -> b\n": {Line: 2},
@@ -120,7 +120,7 @@ func TestErrorsNameFileAndLine(t *testing.T) {
 	}
 }
 
-// What kubectl get -o yaml prints runs, without what a cluster makes by itself and without secrets.
+// The output of kubectl get -o yaml becomes a scenario that runs, without derived objects and without secrets.
 func TestPaste(t *testing.T) {
 	var s session.Session
 	made := s.Do(session.Request{Do: "paste", Source: read(t, "testdata/kubectl-get.yaml")})
@@ -182,7 +182,7 @@ func BenchmarkPlain(b *testing.B) {
 	}
 }
 
-// Pods that ran stay as they were, also those whose ReplicaSet is not in the input: they are not made again.
+// Pods in the input keep their state and are not recreated, even if their ReplicaSet is not in the input.
 func TestPodsThatRanStayAsTheyWere(t *testing.T) {
 	made, err := session.FromManifests(lang.Manifest{Name: "get.yaml", Data: []byte(`apiVersion: v1
 kind: List
@@ -226,7 +226,7 @@ items:
 	}
 }
 
-// The page gets the table of towtank try, and a scenario in which the packet of a cell fares as the cell says.
+// The page gets the table of towtank try, and a scenario in which a cell's probe has the result that the cell shows.
 func TestTable(t *testing.T) {
 	var s session.Session
 	r := s.Do(session.Request{Do: "table", Seed: 1, Source: `{apiVersion: v1, kind: Pod, metadata: {name: p},

@@ -33,7 +33,7 @@ func mustPass(t testing.TB, text string, o scenarios.Options) {
 	}
 }
 
-// The 91st node does not get the address of the first host outside, and the 89th keeps its own.
+// The 91st node does not get the address of the first external host, and the 89th node keeps its usual address.
 func TestNodesBeyondTheLowAddresses(t *testing.T) {
 	mustPass(t, nodesLine(91)+`external ext
 pod default/a node=n89
@@ -55,7 +55,7 @@ probe default/b -> ext expect ok source=172.18.96.91
 	}
 }
 
-// A large cluster writes what kubelets report in batches, but a step sees the effect of its own write at once.
+// A large cluster batches the updates that kubelets cause, but a step sees the effect of its own write at once.
 func TestLargeClusterBatchesEndpointSlices(t *testing.T) {
 	const text = `apply web.yaml
 settle
@@ -85,7 +85,8 @@ spec:
 	}
 }
 
-// In a large cluster, agents hear late that a node has joined or is ready. They still agree on who holds an Egress IP.
+// In a large cluster, agents learn late that a node has joined or is ready. They still agree on the holder of an Egress
+// IP.
 func TestEgressInLargeCluster(t *testing.T) {
 	mustPass(t, nodesLine(33)+`label node/n2 egress=yes
 label node/n33 egress=yes

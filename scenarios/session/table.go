@@ -9,7 +9,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// table says who reaches whom in the cluster of some manifests, and returns that cluster as a scenario.
+// table computes which clients reach which targets in the cluster that the manifests in q describe. It returns that
+// cluster as a scenario, and the table as JSON.
 func (s *Session) table(q Request) (scenario string, data json.RawMessage, err error) {
 	p, err := plan.New("", lang.Manifest{Name: "manifests", Data: []byte(q.Source)})
 	if err != nil {
@@ -23,7 +24,8 @@ func (s *Session) table(q Request) (scenario string, data json.RawMessage, err e
 	return t.Scenario(p.File), data, err
 }
 
-// buildTable tests the connections of a plan, and compares them with those of the request's earlier manifests, if any.
+// buildTable tests the connections of the plan p. If q.Against is set, it compares them with the connections of those
+// earlier manifests.
 func (s *Session) buildTable(p *plan.Plan, q Request) (*format.Table, error) {
 	if q.Against == "" {
 		live, err := reach.BuildLogged(p, q.Seed, &s.canceler)
@@ -43,14 +45,14 @@ func (s *Session) buildTable(p *plan.Plan, q Request) (*format.Table, error) {
 	return t, err
 }
 
-// reach says who reaches whom after the last step of a scenario.
+// reach returns, as JSON, which clients reach which targets after the last step of the scenario in q.
 func (s *Session) reach(q Request) (json.RawMessage, error) {
 	q.Step = 0
 	if err := s.runUntilStep(q); err != nil {
 		return nil, err
 	}
 	live := s.live
-	s.live = nil // it is not the scenario's any more: Show adds to it
+	s.live = nil // Show modifies the cluster, so it cannot stay cached
 	t, err := reach.Show(live, nil)
 	if err != nil {
 		return nil, err

@@ -9,34 +9,35 @@ import (
 	"towtank/scenarios/report"
 )
 
-// Runner runs a file somewhere else than in the simulator.
+// Runner runs a scenario file on a backend. It has the signature of scenarios.Run.
 type Runner func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.End, error)
 
 var backendIsSimulated bool
 
-// On has the scenarios of this process run on a backend, once each: where it is real, no two runs are the same.
-// inside says whether its nodes are those of a simulated world, which a test may inspect.
+// On makes this process run its scenarios with r instead of the simulator. Each scenario then runs only once, because
+// runs on real nodes are not repeatable. simulated tells whether r's nodes belong to a simulated world, which
+// Scenario.Inspect needs.
 func On(r Runner, simulated bool) {
 	backend.Run = r
 	backendIsSimulated = simulated
 }
 
-// Elsewhere reports whether scenarios run on another backend than the simulator, where each takes its time.
+// Elsewhere reports whether scenarios run on a backend other than the simulator, where they take real time.
 func Elsewhere() bool { return backend.Run != nil }
 
-// skipper is a T that can say that a test did not run.
+// skipper is a T that can skip a test.
 type skipper interface {
 	Skipf(format string, args ...any)
 }
 
-// skip says that a scenario does not run on the backend.
+// skip skips the test with the reason why, if its T supports skipping.
 func (s *Scenario) skip(why string) {
 	if t, ok := s.t.(skipper); ok {
 		t.Skipf("%s", why)
 	}
 }
 
-// runElsewhere runs a file on the backend once.
+// runElsewhere runs f once, with the first seed, on the backend that On has set.
 func (s *Scenario) runElsewhere(f *lang.File, text []byte) {
 	s.t.Helper()
 	var b bytes.Buffer

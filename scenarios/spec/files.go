@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// RunFile runs each scenario file that a pattern of filepath.Glob matches, as a subtest and as Scenario.Run would. The
-// test fails if there is none.
+// RunFile runs each scenario file that matches the filepath.Glob pattern as a subtest, in the same way as Scenario.Run.
+// The test fails if no file matches.
 func RunFile(t *testing.T, pattern string) {
 	t.Helper()
 	names, err := filepath.Glob(pattern)

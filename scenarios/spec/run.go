@@ -17,11 +17,11 @@ import (
 // maxReported is how many failures of a run are shown in full.
 const maxReported = 5
 
-// Text returns the scenario as a file.
+// Text returns the scenario in the syntax of a scenario file.
 func (s *Scenario) Text() []byte { return s.file.Format() }
 
-// Run runs the scenario with every seed, each twice: the second run must do the same. The test fails
-// with a report if an expectation or an invariant does not hold.
+// Run runs the scenario twice with every seed, and requires both runs to have the same event log. The test fails with a
+// report if an expectation or an invariant fails. On a backend set with On, the scenario runs only once.
 func (s *Scenario) Run() {
 	s.t.Helper()
 	s.ran = true
@@ -56,7 +56,8 @@ func (s *Scenario) run(f *lang.File, text []byte) {
 	}
 }
 
-// File reads a scenario file; the test ends if it is not right. It runs nothing: see RunFile.
+// File reads and parses the scenario file name, and fails the test if that is not possible. To also run the file, use
+// RunFile.
 func File(t T, name string) *lang.File {
 	t.Helper()
 	data, err := os.ReadFile(name)
@@ -72,9 +73,9 @@ func File(t T, name string) *lang.File {
 	return f
 }
 
-// Check runs a file several times with the same options. It returns a report of what failed, "" if all held and all
-// runs logged the same events. It always uses the simulator, and says so on standard error if TOWTANK_BACKEND names
-// another backend.
+// Check runs f the given number of times with the same options. It returns "" if all runs pass and log the same events,
+// and otherwise a report of the failure. It always uses the simulator, and prints a note on standard error if
+// TOWTANK_BACKEND names another backend.
 func Check(f *lang.File, opts scenarios.Options, times int) string {
 	if name := backend.Requested(); name != "" {
 		fmt.Fprintf(os.Stderr, "%s is %q, but spec.Check runs %s in the simulator\n", backend.Variable, name, f.Name)
@@ -109,7 +110,7 @@ func runOnce(f *lang.File, opts scenarios.Options) (scenarios.End, string) {
 	return end, ""
 }
 
-// withLineNumbers returns a text with line numbers.
+// withLineNumbers prefixes each line of text with its number.
 func withLineNumbers(text []byte) string {
 	var b strings.Builder
 	n := 0
@@ -120,8 +121,8 @@ func withLineNumbers(text []byte) string {
 	return b.String()
 }
 
-// Inspect runs the scenario once, without the checks at the end of a file, and hands over the world that it leaves. On
-// real nodes there is none, and the test is skipped.
+// Inspect runs the scenario once, without the checks at the end of a file, and calls inspect with the resulting
+// simulated world. On real nodes there is no such world, and the test is skipped.
 func (s *Scenario) Inspect(seed uint64, inspect func(w *sim.World)) {
 	s.t.Helper()
 	s.ran = true

@@ -1,8 +1,8 @@
 // Package spec runs scenario files in Go tests, see [RunFile], and selects their backend, see [On].
 //
-// Its builder of scenarios, [New], is deprecated in favour of package [towtank/tank], which runs each step at once and
-// has Gomega matchers. The builder does nothing before Run, which prints the scenario, reads it back, and runs it once
-// for every seed. A Probe without a verdict such as [OK] asserts nothing.
+// Its scenario builder, [New], is deprecated in favour of package [towtank/tank], which runs each step at once and has
+// Gomega matchers. The builder does nothing before Run, which prints the scenario, parses it back, and runs it with
+// every seed. A Probe without a verdict such as [OK] asserts nothing.
 package spec
 
 import (
@@ -17,7 +17,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// T is what a test needs to be: *testing.T, testing.TB, or GinkgoT().
+// T is the part of testing.TB that this package uses. *testing.T and GinkgoT() implement it.
 type T interface {
 	Helper()
 	Name() string
@@ -26,20 +26,21 @@ type T interface {
 	Cleanup(func())
 }
 
-// Scenario collects steps. Its methods add one each and return it.
+// Scenario builds a scenario step by step. Most methods append one step and return the Scenario, so that calls can be
+// chained.
 //
 // Deprecated: Use package [towtank/tank].
 type Scenario struct {
 	t           T
 	file        lang.File
-	lines       *[]lang.Line // where steps go: the file's, or those of the innermost loop
+	lines       *[]lang.Line // where new steps are appended: the file, or the innermost loop
 	only        []string
 	seeds       []uint64
 	buildErrors []string
 	ran         bool
 }
 
-// DefaultSeeds are the seeds that Run uses unless Seeds says otherwise.
+// DefaultSeeds are the seeds that Run uses unless Seeds is called.
 var DefaultSeeds = []uint64{1, 2, 3}
 
 // New starts a scenario. A scenario that is never run fails its test.
@@ -58,7 +59,7 @@ func New(t T) *Scenario {
 	return s
 }
 
-// fileName makes a name for the scenario out of the test's.
+// fileName derives the scenario's file name from the name of the test.
 func fileName(test string) string {
 	name := strings.Map(func(r rune) rune {
 		switch {
@@ -76,7 +77,7 @@ func (s *Scenario) Seeds(seeds ...uint64) *Scenario {
 	return s
 }
 
-// Do adds steps as they are written in a file, one a line.
+// Do adds steps written in the syntax of scenario files, one per line.
 func (s *Scenario) Do(lines ...string) *Scenario {
 	for _, text := range lines {
 		for line := range strings.SplitSeq(text, "\n") {
@@ -107,7 +108,7 @@ func (s *Scenario) line(text string) {
 	*s.lines = append(*s.lines, lang.Line{Only: s.only, Step: st})
 }
 
-// buildErrorf notes a mistake with the place in the test that made it.
+// buildErrorf records an error for Run to report, prefixed with the file and line of the calling test code.
 func (s *Scenario) buildErrorf(format string, args ...any) {
 	where := "?"
 	for depth := 1; ; depth++ {
@@ -125,13 +126,13 @@ func (s *Scenario) buildErrorf(format string, args ...any) {
 
 func (s *Scenario) inLoop() bool { return s.lines != &s.file.Lines }
 
-// step adds a step made of words; each is quoted if it needs it.
+// step joins words with spaces, and adds the result as a step.
 func (s *Scenario) step(words ...string) *Scenario {
 	s.line(strings.Join(words, " "))
 	return s
 }
 
-// Comment adds a line that says why.
+// Comment adds text to the scenario as comment lines.
 func (s *Scenario) Comment(text string) *Scenario {
 	for line := range strings.SplitSeq(text, "\n") {
 		*s.lines = append(*s.lines, lang.Line{Comment: strings.TrimSpace("# " + line)})
@@ -139,7 +140,7 @@ func (s *Scenario) Comment(text string) *Scenario {
 	return s
 }
 
-// On limits the steps that body adds to some backends.
+// On calls body, and restricts the steps that it adds to the named backend.
 func (s *Scenario) On(backend string, body func()) *Scenario {
 	old := s.only
 	s.only = []string{backend}
@@ -148,7 +149,7 @@ func (s *Scenario) On(backend string, body func()) *Scenario {
 	return s
 }
 
-// For repeats what body adds for every value; $name stands for it.
+// For adds a loop over values, with the steps that body adds. In those steps, $name is replaced by the current value.
 func (s *Scenario) For(name string, values []string, body func()) *Scenario {
 	loop := &lang.Loop{Var: name, Values: values}
 	old := s.lines
@@ -159,7 +160,7 @@ func (s *Scenario) For(name string, values []string, body func()) *Scenario {
 	return s
 }
 
-// Options sets options: "ip=dual", "traffic=noEncap".
+// Options sets cluster options, such as "ip=dual" or "traffic=noEncap".
 func (s *Scenario) Options(settings ...string) *Scenario {
 	return s.step(append([]string{"option"}, settings...)...)
 }
@@ -169,17 +170,18 @@ func (s *Scenario) Nodes(names ...string) *Scenario {
 	return s.step(append([]string{"nodes"}, names...)...)
 }
 
-// External adds a host outside the cluster; options as "serve=80/tcp", "next=n2".
+// External adds a host outside the cluster, with options such as "serve=80/tcp" or "next=n2".
 func (s *Scenario) External(name string, options ...string) *Scenario {
 	return s.step(append([]string{"external", name}, options...)...)
 }
 
-// Label changes labels of a node: "KEY=VALUE", "KEY-".
+// Label sets ("KEY=VALUE") or removes ("KEY-") labels of a node.
 func (s *Scenario) Label(node string, changes ...string) *Scenario {
 	return s.step(append([]string{"label", "node/" + node}, changes...)...)
 }
 
-// Pod makes a Pod on a node and starts it; labels and options as "app=web", "serve=53/udp", "ready=false".
+// Pod creates a Pod on a node and starts it, with labels and options such as "app=web", "serve=53/udp" or
+// "ready=false".
 func (s *Scenario) Pod(pod, node string, options ...string) *Scenario {
 	return s.step(append([]string{"pod", pod, "node=" + node}, options...)...)
 }
@@ -192,7 +194,7 @@ func (s *Scenario) PodReady(pod string, ready bool) *Scenario {
 	return s.step("pod-ready", pod, fmt.Sprint(ready))
 }
 
-// PodTerminate sets a Pod's deletion time; it still serves or not.
+// PodTerminate sets a Pod's deletion timestamp. serving determines whether the Pod keeps serving while it terminates.
 func (s *Scenario) PodTerminate(pod string, serving bool) *Scenario {
 	if serving {
 		return s.step("pod-terminate", pod)
@@ -200,7 +202,7 @@ func (s *Scenario) PodTerminate(pod string, serving bool) *Scenario {
 	return s.step("pod-terminate", pod, "serving=false")
 }
 
-// Namespace makes a Namespace with labels.
+// Namespace creates a Namespace with the given labels.
 func (s *Scenario) Namespace(name string, labels ...string) *Scenario {
 	return s.step(append([]string{"namespace", name}, labels...)...)
 }
@@ -210,7 +212,8 @@ func (s *Scenario) Apply(yaml string) *Scenario {
 	return s.step("apply", s.manifest([]byte(yaml)))
 }
 
-// ApplyRefused applies a manifest of which the API refuses at least one object, with an error that has the text.
+// ApplyRefused applies a manifest, and expects the API to reject at least one of its objects with an error that
+// contains text.
 func (s *Scenario) ApplyRefused(yaml, text string) *Scenario {
 	return s.step("apply", s.manifest([]byte(yaml)), "expect", "error="+text)
 }
@@ -220,7 +223,7 @@ func (s *Scenario) DeleteManifest(yaml string) *Scenario {
 	return s.step("delete", s.manifest([]byte(yaml)))
 }
 
-// manifest keeps a manifest in the archive, each text once, and returns its name.
+// manifest adds data to the scenario's files, unless an identical manifest is already there, and returns the file name.
 func (s *Scenario) manifest(data []byte) string {
 	data = append(bytes.TrimSpace(dedent.Tabs(data)), '\n')
 	for _, m := range s.file.Files {
@@ -233,15 +236,16 @@ func (s *Scenario) manifest(data []byte) string {
 	return name
 }
 
-// Delete deletes an object: kind and NS/NAME or NAME.
+// Delete deletes the object of the given kind. name is NAMESPACE/NAME or NAME.
 func (s *Scenario) Delete(kind, name string) *Scenario { return s.step("delete", kind, name) }
 
-// Patch changes an object by a JSON merge patch; a status goes to the subresource.
+// Patch applies a JSON merge patch to an object. Changes to the status go to the status subresource.
 func (s *Scenario) Patch(kind, name, json string) *Scenario {
 	return s.step("patch", kind, name, json)
 }
 
-// Endpoints puts answering endpoints behind a Service without selector, on all nodes in turn.
+// Endpoints gives a Service without a selector count endpoints that answer connections. They are spread round-robin
+// over nodes, or over all nodes if none is given.
 func (s *Scenario) Endpoints(service string, count int, nodes ...string) *Scenario {
 	words := []string{"endpoints", service, fmt.Sprint(count)}
 	if len(nodes) > 0 {
@@ -250,39 +254,42 @@ func (s *Scenario) Endpoints(service string, count int, nodes ...string) *Scenar
 	return s.step(words...)
 }
 
-// Settle runs what is due, and checks the invariants.
+// Settle runs the cluster until no work is pending, and then checks the invariants.
 func (s *Scenario) Settle() *Scenario { return s.step("settle") }
 
 // Advance lets virtual time pass.
 func (s *Scenario) Advance(d time.Duration) *Scenario { return s.step("advance", d.String()) }
 
-// Mark is where ExpectWrites counts from.
+// Mark sets the point from which ExpectWrites counts writes.
 func (s *Scenario) Mark() *Scenario { return s.step("mark") }
 
-// ExpectWrites bounds what was written since Mark: "switch=0", "host<=2", "unit=service/default/web".
+// ExpectWrites checks the writes of a node's agent since Mark against bounds such as "switch=0" or "host<=2".
+// "unit=service/default/web" is also accepted.
 func (s *Scenario) ExpectWrites(node string, bounds ...string) *Scenario {
 	return s.step(append([]string{"expect-writes", node}, bounds...)...)
 }
 
-// ExpectStatus compares fields of an object: "egressNode=n1", "condition.Ready=True".
+// ExpectStatus expects status fields of an object to have the given values, such as "egressNode=n1" or
+// "condition.Ready=True".
 func (s *Scenario) ExpectStatus(kind, name string, fields ...string) *Scenario {
 	return s.step(append([]string{"expect-status", kind, name}, fields...)...)
 }
 
-// ExpectEvent wants an Event about an object.
+// ExpectEvent expects an Event with the given reason about an object.
 func (s *Scenario) ExpectEvent(kind, name, reason string, options ...string) *Scenario {
 	return s.step(append([]string{"expect-event", kind, name, "reason=" + reason}, options...)...)
 }
 
-// ExpectOwner wants exactly that node (or none, or any one) to hold an address.
+// ExpectOwner expects node, and no other node, to hold the address ip. node may also be "none", or "any" for exactly
+// one node.
 func (s *Scenario) ExpectOwner(ip, node string) *Scenario {
 	return s.step("expect-owner", ip, "node="+node)
 }
 
-// Agent does something to an agent: stop, kill, start, restart, pause, resume.
+// Agent applies op to the agent of a node: stop, kill, start, restart, pause or resume.
 func (s *Scenario) Agent(node, op string) *Scenario { return s.step("agent", node, op) }
 
-// OVS does something to a node's switch: restart, kill, start.
+// OVS applies op to the Open vSwitch of a node: restart, kill or start.
 func (s *Scenario) OVS(node, op string) *Scenario { return s.step("ovs", node, op) }
 
 // Watch holds, closes or releases the watches of an agent.
@@ -290,7 +297,8 @@ func (s *Scenario) Watch(node, op string, kinds ...string) *Scenario {
 	return s.step(append([]string{"watch", node, op}, kinds...)...)
 }
 
-// Fail makes effects of a node's agent fail: "mode=refuse", "count=1", "skip=2".
+// Fail makes upcoming writes of the kind effect fail for a node's agent, with options such as "mode=refuse", "count=1"
+// or "skip=2".
 func (s *Scenario) Fail(node, effect string, options ...string) *Scenario {
 	return s.step(append([]string{"fail", node, effect}, options...)...)
 }

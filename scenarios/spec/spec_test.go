@@ -18,7 +18,7 @@ const web = `
 		ports: [{port: 80, targetPort: 8080}]
 `
 
-// fakeT is a test that remembers how it failed.
+// fakeT is a spec.T that records its failure messages.
 type fakeT struct {
 	failed  string
 	cleanup []func()
@@ -60,7 +60,7 @@ func TestScenario(t *testing.T) {
 	}
 }
 
-// A refused object is an expectation like any other: met, the scenario goes on.
+// An expected rejection of an object is an ordinary expectation: if it is met, the scenario continues.
 func TestRefusedManifest(t *testing.T) {
 	s := build(t)
 	s.ApplyRefused(strings.Replace(web, "port: 80,", "port: 99999,", 1), "spec.ports[0].port")

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// Option is a word of a traffic step: how packets are made, or what they must experience.
+// Option is an argument of a traffic step such as Probe. It either controls how packets are sent, or adds an
+// expectation.
 type Option struct {
 	text   string
 	expect bool
@@ -15,64 +16,64 @@ type Option struct {
 
 func expects(format string, args ...any) Option { return Option{fmt.Sprintf(format, args...), true} }
 
-// The verdicts.
+// The verdicts that a traffic step can expect.
 var (
 	OK     = expects("ok")     // answered end to end
-	Drop   = expects("drop")   // silence
-	Reject = expects("reject") // refused in the name of the address dialled
-	Reset  = expects("reset")  // of Send: the connection was reset
-	Sticky = expects("sticky") // one backend for all
+	Drop   = expects("drop")   // no answer
+	Reject = expects("reject") // refused, with the dialled address as the sender
+	Reset  = expects("reset")  // for Send: the connection was reset
+	Sticky = expects("sticky") // the same backend answers all connections
 )
 
-// Backend is who must answer: one of these.
+// Backend expects one of the given backends to answer.
 func Backend(who ...string) Option { return expects("backend=%s", strings.Join(who, "|")) }
 
-// Backends is the exact set of all who must answer a probe with Count.
+// Backends expects exactly the given set of backends to answer the connections of a probe with Count.
 func Backends(who ...string) Option { return expects("backends=%s", strings.Join(who, ",")) }
 
-// Source is the source address that the receiver must see: one of these.
+// Source expects the receiver to see one of the given source addresses.
 func Source(a ...string) Option { return expects("source=%s", strings.Join(a, "|")) }
 
-// NotSource is the source address that the receiver must not see.
+// NotSource expects the receiver to see none of the given source addresses.
 func NotSource(a ...string) Option { return expects("source!=%s", strings.Join(a, "|")) }
 
-// To is the destination address that the receiver must see: one of these.
+// To expects the receiver to see one of the given destination addresses.
 func To(a ...string) Option { return expects("to=%s", strings.Join(a, "|")) }
 
-// Via is the node whose network the packet must leave.
+// Via expects the packet to leave the cluster through node.
 func Via(node string) Option { return expects("via=%s", node) }
 
-// ReplyVia is the node whose network the reply must leave.
+// ReplyVia expects the reply to leave the cluster through node.
 func ReplyVia(node string) Option { return expects("reply-via=%s", node) }
 
-// Tunnel is how the packets must cross between nodes: encrypted or clear.
+// Tunnel expects packets to travel between nodes in the given way: "encrypted" or "clear".
 func Tunnel(how string) Option { return expects("tunnel=%s", how) }
 
-// SameAs wants the backend that answered the probe or connection of that name.
+// SameAs expects the same backend that answered the probe or connection with the given name.
 func SameAs(name string) Option { return expects("same-as=%s", name) }
 
-// NotSameAs wants another backend than answered the probe or connection of that name.
+// NotSameAs expects a different backend from the one that answered the probe or connection with the given name.
 func NotSameAs(name string) Option { return expects("same-as!=%s", name) }
 
-// HTTP is the status of a health port.
+// HTTP expects a health check port to respond with the given status code.
 func HTTP(code int) Option { return expects("http=%d", code) }
 
-// Lost bounds how many packets a stream may have lost.
+// Lost expects a stream to have lost no more than atMost packets.
 func Lost(atMost int) Option { return expects("lost<=%d", atMost) }
 
-// Count is how many connections are made, or packets sent.
+// Count sets how many connections are opened, or how many packets are sent.
 func Count(n int) Option { return Option{text: fmt.Sprintf("count=%d", n)} }
 
-// SPort is the source port.
+// SPort sets the source port.
 func SPort(n uint16) Option { return Option{text: fmt.Sprintf("sport=%d", n)} }
 
-// Size is the length of each IP packet in bytes.
+// Size sets the length of each IP packet in bytes.
 func Size(n int) Option { return Option{text: fmt.Sprintf("size=%d", n)} }
 
-// Next is the node that an external host sends to.
+// Next sets the node that an external host uses as its next hop.
 func Next(node string) Option { return Option{text: "next=" + node} }
 
-// V4 and V6 are the family of a target that has both.
+// V4 and V6 select the IP family if the target has both.
 var (
 	V4 = Option{text: "family=v4"}
 	V6 = Option{text: "family=v6"}
@@ -81,13 +82,13 @@ var (
 // As names a probe for SameAs.
 func As(name string) Option { return Option{text: "as=" + name} }
 
-// Every is how often a stream sends; OneFlow makes it send on one connection.
+// Every sets the interval at which a stream sends.
 func Every(d time.Duration) Option { return Option{text: "every=" + d.String()} }
 
 // OneFlow makes a stream send on one connection.
 var OneFlow = Option{text: "flow=one"}
 
-// appendOptions puts options first, then expectations.
+// appendOptions appends the texts of options to head: first the plain options, and then "expect" and the expectations.
 func appendOptions(head []string, options []Option) []string {
 	for _, o := range options {
 		if !o.expect {
@@ -105,32 +106,33 @@ func appendOptions(head []string, options []Option) []string {
 	return head
 }
 
-// Probe makes new connections: from NS/POD, node/N or an external host, to an address expression with
-// a port, as "svc/default/web:80", "nodeport/n1/default/web", "lb/default/web:dns". Without an expectation among
-// the options it asserts nothing.
+// Probe opens new connections. from is NAMESPACE/POD, node/NAME or an external host. to is an address expression with a
+// port, such as "svc/default/web:80", "nodeport/n1/default/web" or "lb/default/web:dns". Unless options include an
+// expectation, Probe asserts nothing.
 func (s *Scenario) Probe(from, to string, options ...Option) *Scenario {
 	return s.step(appendOptions([]string{"probe", from, "->", to}, options)...)
 }
 
-// Open makes a connection that keeps its addresses and ports.
+// Open opens a named connection that stays open for Send and Close.
 func (s *Scenario) Open(name, from, to string, options ...Option) *Scenario {
 	return s.step(appendOptions([]string{"open", name, from, "->", to}, options)...)
 }
 
-// Send uses an open connection.
+// Send sends data on a connection from Open.
 func (s *Scenario) Send(name string, options ...Option) *Scenario {
 	return s.step(appendOptions([]string{"send", name}, options)...)
 }
 
-// Close ends an open connection.
+// Close closes a connection from Open.
 func (s *Scenario) Close(name string) *Scenario { return s.step("close", name) }
 
-// Stream makes a connection every while, in the simulator also after every effect of any agent.
+// Stream starts a named stream, which opens a connection at regular intervals. In the simulator, it also does so after
+// every write of any agent.
 func (s *Scenario) Stream(name, from, to string, options ...Option) *Scenario {
 	return s.step(appendOptions([]string{"stream", name, from, "->", to}, options)...)
 }
 
-// StreamStop ends a stream; the expectations hold for every packet of it.
+// StreamStop ends a stream. The expectations in options apply to every packet of the stream.
 func (s *Scenario) StreamStop(name string, options ...Option) *Scenario {
 	return s.step(appendOptions([]string{"stream-stop", name}, options)...)
 }

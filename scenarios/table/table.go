@@ -1,4 +1,4 @@
-// Package table prints Kubernetes objects in the columns of kubectl get -o wide.
+// Package table formats Kubernetes objects and Events as tables, like kubectl get -o wide. Start reading at Objects.
 package table
 
 import (
@@ -20,13 +20,15 @@ import (
 	"towtank/sim/kube"
 )
 
-// columns are the heading of a kind, after NAMESPACE and NAME, and what stands there for an object.
+// columns defines the columns of one kind that follow NAMESPACE and NAME: their tab-separated headings, and a function
+// that returns an object's cells.
 type columns struct {
 	heading string
 	row     func(runtime.Object) []any
 }
 
-// columnsFor builds the columns of one type. Objects of another type do not come: the API returns one kind.
+// columnsFor returns the columns for objects of type T. The row function panics for other types, which cannot occur
+// because a list from the API has one kind.
 func columnsFor[T runtime.Object](heading string, row func(T) []any) columns {
 	return columns{heading, func(o runtime.Object) []any { return row(o.(T)) }}
 }
@@ -54,7 +56,8 @@ var columnsByKind = map[kube.Kind]columns{
 	}),
 }
 
-// Objects prints objects of one kind, a line each.
+// Objects returns a table with one row for each object in list, which must all be of the given kind. It returns Empty
+// for an empty list.
 func Objects(kind kube.Kind, list []runtime.Object) string {
 	if len(list) == 0 {
 		return Empty
@@ -90,7 +93,7 @@ func Objects(kind kube.Kind, list []runtime.Object) string {
 	return b.String()
 }
 
-// Events prints what components have reported, a line each.
+// Events returns a table with one row for each Event in list, or Empty for an empty list.
 func Events(list []kube.RecordedEvent) string {
 	if len(list) == 0 {
 		return Empty
@@ -170,7 +173,7 @@ func endpointSliceRow(s *discoveryv1.EndpointSlice) []any {
 	return []any{s.AddressType, strings.Join(ports, ","), abbreviate(endpoints)}
 }
 
-// abbreviate shows the first of a list, as kubectl does.
+// abbreviate joins the first three items of list and counts the rest, as kubectl does.
 func abbreviate(list []string) string {
 	const maxShown = 3
 	if len(list) <= maxShown {
@@ -208,5 +211,5 @@ func egressRow(e *v1beta1.Egress) []any {
 	return []any{strings.Join(e.IPs(), ","), strings.Join(e.Status.Holders(), ","), message}
 }
 
-// Empty is the table of no objects.
+// Empty is the text that Objects and Events return for an empty list.
 const Empty = "No resources found\n"
