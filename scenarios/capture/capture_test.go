@@ -83,8 +83,9 @@ func TestTsharkReadsACapture(t *testing.T) {
 			return string(out)
 		}
 		// A refused connection is reset, so a warning about a reset is not an error in the capture.
-		if bad := tshark("-Y",
-			"_ws.malformed || (_ws.expert.severity >= 0x600000 && !tcp.flags.reset == 1) || ip.checksum.status == 0 || tcp.checksum.status == 0 || udp.checksum.status == 0"); bad != "" {
+		const invalidFrames = "_ws.malformed || (_ws.expert.severity >= 0x600000 && !tcp.flags.reset == 1) || " +
+			"ip.checksum.status == 0 || tcp.checksum.status == 0 || udp.checksum.status == 0"
+		if bad := tshark("-Y", invalidFrames); bad != "" {
 			t.Errorf("%q: tshark finds fault with\n%.2000s", options, bad)
 		}
 		lines := tshark("-T", "fields", "-e", "frame.time_delta", "-e", "frame.interface_name", "-e", "frame.comment")

@@ -115,7 +115,8 @@ func (c *Writer) Frame(f sim.Frame) {
 		id = uint32(len(c.interfaces))
 		c.interfaces[name] = id
 		head := le.AppendUint32(le.AppendUint16(le.AppendUint16(nil, ethernet), 0), 0)
-		c.writeBlock(interfaceBlock, appendOptions(head, option{optionName, []byte(name)}, option{optionResolution, []byte{9}}))
+		body := appendOptions(head, option{optionName, []byte(name)}, option{optionResolution, []byte{9}})
+		c.writeBlock(interfaceBlock, body)
 	}
 	c.lastTimestamp = max(c.lastTimestamp+minFrameGap, f.At)
 	c.pending = data

@@ -19,9 +19,8 @@ func (g *generator) tempPool() {
 // tempEgress creates an Egress for the Pods with the label app=victim, until the end of the episode. It uses the pool
 // of tempPool. more holds additional fields of the spec.
 func (g *generator) tempEgress(more string) {
-	g.tempObject("Egress", "stage", "",
-		"spec: {appliedTo: {podSelector: {matchLabels: {app: victim}}}, "+joinNonEmpty(", ", "externalIPPool: stage", more)+
-			"}")
+	fields := joinNonEmpty(", ", "externalIPPool: stage", more)
+	g.tempObject("Egress", "stage", "", "spec: {appliedTo: {podSelector: {matchLabels: {app: victim}}}, "+fields+"}")
 }
 
 // shareAddress makes two Services, and sometimes an Egress, request the same address from a pool. Each Service may

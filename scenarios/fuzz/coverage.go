@@ -20,8 +20,12 @@ type coverage struct {
 }
 
 func newCoverage() *coverage {
-	return &coverage{reached: map[string]bool{}, journalReadByNode: map[string]int{}, effectsAtLastScan: map[string]int{},
-		scannedTexts: map[string]bool{}}
+	return &coverage{
+		reached:           map[string]bool{},
+		journalReadByNode: map[string]int{},
+		effectsAtLastScan: map[string]int{},
+		scannedTexts:      map[string]bool{},
+	}
 }
 
 func (c *coverage) hook(w *sim.World) {

@@ -9,8 +9,9 @@ import (
 // Service gains endpoints, and the entry node then loses its connection state. The connections must keep their backend.
 func (g *generator) addDSRConnections() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(dsrStream)<<32))
-	possible := g.brokenNode == "" && g.cfg.Profile != realProfile && g.cfg.Profile != SweepProfile && g.opts.ProxyAll &&
-		g.opts.ProxyLoadBalancerIPs && g.opts.Traffic == "encap" && len(g.nodes) > 1 && !g.usesClusterPolicies
+	supportsDSR := g.opts.ProxyAll && g.opts.ProxyLoadBalancerIPs && g.opts.Traffic == "encap" && len(g.nodes) > 1
+	excludedProfile := g.cfg.Profile == realProfile || g.cfg.Profile == SweepProfile
+	possible := supportsDSR && !excludedProfile && g.brokenNode == "" && !g.usesClusterPolicies
 	if !possible || (g.opts.LoadBalancerMode != "dsr" && !g.chance(20)) {
 		return
 	}

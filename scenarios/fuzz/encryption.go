@@ -30,8 +30,9 @@ var nextEncryptionModes = map[string][]string{
 // node by node, amid all faults, and the remaining agents restart when that round's faults have ended.
 func (g *generator) addEncryption() {
 	g.reseed(encryptionStream)
-	if g.cfg.Profile == SweepProfile || g.cfg.Profile == realProfile || g.opts.Traffic != "encap" || g.usesAntrea ||
-		g.keepsAntrea || !g.chance(40) {
+	excludedProfile := g.cfg.Profile == SweepProfile || g.cfg.Profile == realProfile
+	supported := g.opts.Traffic == "encap" && !g.usesAntrea && !g.keepsAntrea
+	if excludedProfile || !supported || !g.chance(40) {
 		return
 	}
 	mode := pick(g, "required", "required", "required", "preferred")
@@ -46,23 +47,14 @@ func (g *generator) addEncryption() {
 	g.addSimOnly("option encryption=%s clusterCIDRs=%s,%s", mode, clusterCIDRs, clusterCIDRs6)
 	for _, line := range original {
 		if line.Number == healedMarker {
-			for _, n := range g.nodes {
-				if changed {
+			if changed {
+				for _, n := range g.nodes {
 					g.addSimOnly("agent %s restart", n)
 					g.addSimOnly("step %d", pick(g, 1, 10, 100, 1000))
 				}
 			}
 			g.addSimOnly("settle within=15m")
-			if mode == "required" && hasExt { // spoof a packet from a Pod on the second node to a Pod on the first
-				g.addSimOnly("inject ext %s nw_proto=17", g.inFamily("nw_src=10.10.2.2 nw_dst=10.10.1.2",
-					"ipv6_src=fd00:10:2::2 ipv6_dst=fd00:10:1::2"))
-			}
-			if mode == "required" && len(g.nodes) > 1 && g.chance(50) {
-				g.unknownPod()
-			}
-			if mode != "off" && g.weights[topicManualChanges] > 0 && g.chance(50) {
-				g.addSimOnly("host %s : ip link del towtank-wg", pick(g, g.nodes...)) // the node gets a new key
-			}
+			g.addEncryptionChecks(mode, hasExt)
 			changed = rolls
 			if changed {
 				mode = pick(g, nextEncryptionModes[mode]...)
@@ -95,6 +87,21 @@ func (g *generator) addEncryption() {
 	}
 	if g.chance(60) {
 		g.slowRollout(mode)
+	}
+}
+
+// addEncryptionChecks adds the steps that test encryption in the given mode after a round's faults have ended. hasExt
+// tells whether the external host exists yet.
+func (g *generator) addEncryptionChecks(mode string, hasExt bool) {
+	if mode == "required" && hasExt { // spoof a packet from a Pod on the second node to a Pod on the first
+		g.addSimOnly("inject ext %s nw_proto=17", g.inFamily("nw_src=10.10.2.2 nw_dst=10.10.1.2",
+			"ipv6_src=fd00:10:2::2 ipv6_dst=fd00:10:1::2"))
+	}
+	if mode == "required" && len(g.nodes) > 1 && g.chance(50) {
+		g.unknownPod()
+	}
+	if mode != "off" && g.weights[topicManualChanges] > 0 && g.chance(50) {
+		g.addSimOnly("host %s : ip link del towtank-wg", pick(g, g.nodes...)) // the node gets a new key
 	}
 }
 
@@ -138,7 +145,7 @@ spec: {nodeName: %s, containers: [{name: c, image: c}]}
 	g.addSimOnly("watch %s hold ippool", near)
 	start("far", far)
 	g.addSimOnly("advance 2s")
-	damaged := !g.hasCanaries && g.mayHave(topicAgents) && g.mayHave(topicManualChanges) && g.chance(70)
+	damaged := !g.hasCanaries && g.profileAllows(topicAgents, topicManualChanges) && g.chance(70)
 	if damaged {
 		g.addSimOnly("agent %s kill", near)
 		g.damageEncryption(near)

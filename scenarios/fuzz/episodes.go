@@ -169,18 +169,23 @@ status: {loadBalancer: {ingress: [{ip: %q}]}}`, pick(g, "None", "ClientIP"), g.i
 func (g *generator) hostPort() {
 	n := g.anyNode()
 	key := g.newPodKey(episodeNS)
-	g.tempObject("Pod", key, "labels: {app: agent}", "spec: {nodeName: "+n+", containers: "+hostPortContainers(4318)+"}")
-	clients := []string{g.tempPod(episodeNS, n, "app=web"), g.tempPod(episodeNS, g.anyNode(), ""), key, "ext", "node/" + n}
+	spec := "spec: {nodeName: " + n + ", containers: " + hostPortContainers(4318) + "}"
+	g.tempObject("Pod", key, "labels: {app: agent}", spec)
+	localClient := g.tempPod(episodeNS, n, "app=web")
+	otherClient := g.tempPod(episodeNS, g.anyNode(), "")
+	clients := []string{localClient, otherClient, key, "ext", "node/" + n}
 	if g.usesPolicies() {
-		g.tempObject("NetworkPolicy", episodeNS+"/agent", "", "spec: {podSelector: {matchLabels: {app: agent}}, ingress: "+
-			pick(g, "[]", "[{from: [{namespaceSelector: {}}]}]",
-				"[{from: [{podSelector: {matchLabels: {app: web}}}]}]")+"}")
+		ingress := pick(g, "[]", "[{from: [{namespaceSelector: {}}]}]",
+			"[{from: [{podSelector: {matchLabels: {app: web}}}]}]")
+		g.tempObject("NetworkPolicy", episodeNS+"/agent", "",
+			"spec: {podSelector: {matchLabels: {app: agent}}, ingress: "+ingress+"}")
 	}
 	g.add("settle")
 	for _, from := range clients {
 		// Set the source port explicitly. By default all clients start with the same port, which an old conntrack entry
 		// may still map to an earlier Pod with this host port.
-		g.add("probe %s -> node/%s:4318/%s sport=%d%s", from, n, pick(g, "tcp", "udp"), 20000+len(g.lines), g.familyOption())
+		sourcePort := 20000 + len(g.lines)
+		g.add("probe %s -> node/%s:4318/%s sport=%d%s", from, n, pick(g, "tcp", "udp"), sourcePort, g.familyOption())
 	}
 }
 

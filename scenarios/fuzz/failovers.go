@@ -5,21 +5,13 @@ import (
 	"slices"
 )
 
-// profileAllows reports whether the profile enables topic t, whatever weight this seed gives it. Rare episodes use this
-// instead of the seed's weights, which would make them rarer still.
-func (g *generator) profileAllows(t topic) bool {
-	weight, limited := profiles[g.cfg.Profile][t]
-	return !limited || weight > 0
-}
-
 // addFailovers appends to some scenarios two failures of the node that holds an Egress IP, while every node has a Pod
 // that uses the Egress. The failures target the state that other nodes cache: the holder's MAC address and its
 // membership.
 func (g *generator) addFailovers() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(failoverStream)<<32))
-	faults := []topic{topicEgress, topicOVS, topicPower, topicNetwork, topicWatches}
-	if g.brokenNode != "" || len(g.nodes) < 3 || slices.ContainsFunc(faults, func(t topic) bool { return !g.profileAllows(t) }) ||
-		!g.chance(40) {
+	allowed := g.profileAllows(topicEgress, topicOVS, topicPower, topicNetwork, topicWatches)
+	if g.brokenNode != "" || len(g.nodes) < 3 || !allowed || !g.chance(40) {
 		return
 	}
 	g.useNamespace(episodeNS)

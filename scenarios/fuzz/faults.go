@@ -26,10 +26,16 @@ const maxFailures = 7
 
 func (b *faultState) reset() {
 	*b = faultState{
-		poweredOff: map[string]bool{}, ovsDown: map[string]bool{}, silentlyDown: map[string]bool{}, agentFaults: map[string]string{},
-		watchFaults: map[string]bool{},
-		writeFaults: map[string]bool{}, agentMayDie: map[string]bool{}, clockSkewed: map[string]bool{},
-		lossyLinks: map[string]bool{}, failuresByNode: map[string]int{},
+		poweredOff:     map[string]bool{},
+		ovsDown:        map[string]bool{},
+		silentlyDown:   map[string]bool{},
+		agentFaults:    map[string]string{},
+		watchFaults:    map[string]bool{},
+		writeFaults:    map[string]bool{},
+		agentMayDie:    map[string]bool{},
+		clockSkewed:    map[string]bool{},
+		lossyLinks:     map[string]bool{},
+		failuresByNode: map[string]int{},
 	}
 }
 
@@ -76,8 +82,9 @@ func (g *generator) chooseAntrea() {
 	saved := g.rng
 	defer func() { g.rng = saved }()
 	g.reseed(antreaStream)
-	g.usesAntrea = g.weights[topicAgents] > 0 && !g.harmlessFaultsOnly && !g.dirty && g.opts.Traffic == "encap" && !g.usesNetworks &&
-		g.chance(25)
+	faultsAllowed := g.weights[topicAgents] > 0 && !g.harmlessFaultsOnly
+	supported := !g.dirty && g.opts.Traffic == "encap" && !g.usesNetworks
+	g.usesAntrea = faultsAllowed && supported && g.chance(25)
 }
 
 // addAntreaTakeover may give a random node the state that Antrea's agent would have left, if the scenario uses Antrea.
@@ -187,7 +194,9 @@ func (g *generator) lossFault() {
 }
 
 // watchedKinds are the kinds that agents and the controller watch, as the scenario language spells them.
-var watchedKinds = []string{"service", "endpointslice", "pod", "node", "namespace", "egress", "externalippool", "ippool"}
+var watchedKinds = []string{
+	"service", "endpointslice", "pod", "node", "namespace", "egress", "externalippool", "ippool",
+}
 
 // watchFault holds, closes or delays watches of a random node. If that node already has a watch fault, it releases some
 // or all of the events instead.

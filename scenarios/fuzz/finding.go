@@ -92,7 +92,10 @@ func normalizeDetail(detail string) string {
 	for _, c := range []struct {
 		re *regexp.Regexp
 		by string
-	}{{quotedPattern, "Q"}, {macPattern, "M"}, {ipv6Pattern, "A"}, {ipv4Pattern, "A"}, {hexPattern, "X"}, {objectKeyPattern, "K"}, {namePattern, "N"}, {numberPattern, "#"}} {
+	}{
+		{quotedPattern, "Q"}, {macPattern, "M"}, {ipv6Pattern, "A"}, {ipv4Pattern, "A"},
+		{hexPattern, "X"}, {objectKeyPattern, "K"}, {namePattern, "N"}, {numberPattern, "#"},
+	} {
 		text = c.re.ReplaceAllString(text, c.by)
 	}
 	if len(text) > maxAboutBytes {

@@ -327,7 +327,8 @@ func TestMerge(t *testing.T) {
 	const lines = `{"v":1,"kind":"seed","seed":1,"steps":10,"virtual_ns":1000000000,"reached":["a"]}
 {"v":1,"kind":"seed","seed":2,"steps":10,"findings":[{"what":"invariant 5","about":"x","line":3,"detail":"d"}],"reached":["b"]}
 `
-	const more = `{"v":1,"kind":"seed","seed":2,"steps":10,"findings":[{"what":"invariant 5","about":"x","line":3,"detail":"d"}]}
+	const more = `{"v":1,"kind":"seed","seed":2,"steps":10,` +
+		`"findings":[{"what":"invariant 5","about":"x","line":3,"detail":"d"}]}
 {"v":1,"kind":"seed","seed":3,"steps":10,"findings":[{"what":"invariant 5","about":"x","line":4,"detail":"e"}],"reached":["a","c"]}
 {"v":1,"kind":"later"}
 `

@@ -59,10 +59,9 @@ func (g *generator) stealAddresses() {
 		pods = append(pods, g.tempPod(episodeNS, g.anyNode(), "app=victim"))
 	}
 	g.tempPool()
-	g.tempObject("Service", episodeNS+"/victim", "annotations: {service.antrea.io/external-ip-pool: stage}", fmt.Sprintf(
-		"spec: {type: LoadBalancer, loadBalancerIP: %q, selector: {app: victim}, ports: [{port: 80, targetPort: "+
-			"8080}]}",
-		first))
+	spec := fmt.Sprintf("spec: {type: LoadBalancer, loadBalancerIP: %q, selector: {app: victim}, "+
+		"ports: [{port: 80, targetPort: 8080}]}", first)
+	g.tempObject("Service", episodeNS+"/victim", "annotations: {service.antrea.io/external-ip-pool: stage}", spec)
 	// Without a namespace selector, the Egress is not limited to the victim's namespace, so the intruder may use its
 	// address.
 	to := pick(g, "{podSelector: {matchLabels: {app: victim}}}",

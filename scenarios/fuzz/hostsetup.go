@@ -37,8 +37,8 @@ func (g *generator) balancerWithHostSetup() {
 		client = "vext"
 		subnet = "subnetInfo: {gateway: 172.20.0.1, prefixLength: 16, vlan: 20}"
 	}
-	g.tempObject("ExternalIPPool", "front", "", "spec: {"+
-		joinNonEmpty(", ", fmt.Sprintf("ipRanges: [{start: %[1]q, end: %[1]q}], nodeSelector: {}", address), subnet)+"}")
+	poolFields := fmt.Sprintf("ipRanges: [{start: %[1]q, end: %[1]q}], nodeSelector: {}", address)
+	g.tempObject("ExternalIPPool", "front", "", "spec: {"+joinNonEmpty(", ", poolFields, subnet)+"}")
 	g.tempPod(episodeNS, g.anyNode(), "app=front")
 	mode := pick(g, "", "service.antrea.io/load-balancer-mode: nat", "service.antrea.io/load-balancer-mode: dsr",
 		"service.antrea.io/load-balancer-mode: DSR")

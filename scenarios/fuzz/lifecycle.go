@@ -19,7 +19,8 @@ const lifecycleProfile = "lifecycle"
 func (g *generator) addLifecycleEvents() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(lifecycleStream)<<32))
 	always := g.cfg.Profile == lifecycleProfile
-	if g.brokenNode != "" || len(g.nodes) < 2 || !g.profileAllows(topicPower) || !g.profileAllows(topicAgents) || (!always && g.chance(55)) {
+	possible := g.brokenNode == "" && len(g.nodes) >= 2 && g.profileAllows(topicPower, topicAgents)
+	if !possible || (!always && g.chance(55)) {
 		return
 	}
 	for _, key := range []string{"leaveOnStop", "tuneConntrack"} {
@@ -28,7 +29,12 @@ func (g *generator) addLifecycleEvents() {
 			g.lines = slices.Insert(g.lines, 0, lang.Line{Step: option})
 		}
 	}
-	l := &lifecycleEpisode{generator: g, machines: map[string]machine{}, podByNode: map[string]string{}, machineCount: len(g.nodes)}
+	l := &lifecycleEpisode{
+		generator:    g,
+		machines:     map[string]machine{},
+		podByNode:    map[string]string{},
+		machineCount: len(g.nodes),
+	}
 	l.setUp()
 	events := []func(){
 		l.join, l.replace, l.replace, l.readdress, l.changeMTU, l.restore, l.restore, l.terminateNamespace, l.shutDown,
@@ -158,7 +164,10 @@ func (l *lifecycleEpisode) replace() {
 			l.advanceBriefly()
 		}
 		name := pick(l.generator, old, fmt.Sprint("n", l.machineCount+1))
-		replacement := machine{pick(l.generator, "", l.machines[old].ip), pick(l.generator, "", l.machines[old].podCIDR)}
+		replacement := machine{
+			ip:      pick(l.generator, "", l.machines[old].ip),
+			podCIDR: pick(l.generator, "", l.machines[old].podCIDR),
+		}
 		if l.chance(40) && (name == old) == (replacement.podCIDR != "") { // a Node that exists keeps its Pod CIDR
 			l.add("node-remove %s delete-after=%s", old, pick(l.generator, "5s", "60s"))
 		} else {

@@ -79,7 +79,10 @@ func (g *generator) addEgressMoves() {
 // evictAddresses temporarily makes node n unable to hold Egress IPs, by cordoning it, powering it off or killing its
 // OVS.
 func (g *generator) evictAddresses(n string) {
-	cordon := [2]string{`patch node %s {"spec":{"unschedulable":true}}`, `patch node %s {"spec":{"unschedulable":null}}`}
+	cordon := [2]string{
+		`patch node %s {"spec":{"unschedulable":true}}`,
+		`patch node %s {"spec":{"unschedulable":null}}`,
+	}
 	steps := cordon
 	victim := ""
 	if !g.harmlessFaultsOnly && !g.hasCanaries && g.weights[topicAgents] > 0 {

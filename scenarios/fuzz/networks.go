@@ -80,7 +80,10 @@ type secondaryInterface struct{ pod, address string }
 // VLANs and uplinks determine which can reach each other.
 func (g *generator) secondaryAdd() {
 	g.counter++
-	s := secondaryInterface{fmt.Sprintf("default/cni%d", g.counter), fmt.Sprintf("10.61.%d.%d", g.counter>>8, g.counter&0xff)}
+	s := secondaryInterface{
+		pod:     fmt.Sprintf("default/cni%d", g.counter),
+		address: fmt.Sprintf("10.61.%d.%d", g.counter>>8, g.counter&0xff),
+	}
 	prefix := s.address + "/16"
 	if !g.opts.IPv4() {
 		s.address = fmt.Sprintf("fd00:61::%x", g.counter)
@@ -111,7 +114,8 @@ func (g *generator) secondaryProbes() {
 // container is gone. CNI allows no concurrent calls, so this happens at the start of a phase.
 func (g *generator) cniGC() {
 	g.reseed(networkStream)
-	if len(g.containers) == 0 || len(g.agentFaults) > 0 || g.brokenNode != "" || g.cfg.Profile == SweepProfile || !g.chance(30) {
+	hasFaults := len(g.agentFaults) > 0 || g.brokenNode != "" || g.cfg.Profile == SweepProfile
+	if len(g.containers) == 0 || hasFaults || !g.chance(30) {
 		return
 	}
 	lostContainer := pick(g, g.containers...)

@@ -226,7 +226,8 @@ func (g *generator) applyManualSlices() {
 	for i := range n {
 		text += fmt.Sprintf(
 			"apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\nmetadata: {name: hand-%d, namespace: default, "+
-				"labels: {kubernetes.io/service-name: hand}}\naddressType: IPv4\nports: [{name: \"\", port: 8080}]\nendpoints:\n", i+1)
+				"labels: {kubernetes.io/service-name: hand}}\naddressType: IPv4\n"+
+				"ports: [{name: \"\", port: 8080}]\nendpoints:\n", i+1)
 		hints := g.chance(40)
 		for range g.between(1, 3) {
 			text += g.endpoint(hints)
@@ -274,7 +275,8 @@ func (g *generator) endpoint(hints bool) string {
 var egressActions = []action{
 	{topicEgress, 3, objectStream, func(g *generator) bool { return len(g.egresses) < maxEgresses },
 		(*generator).egressApply},
-	{topicEgress, 3, objectStream, (*generator).hasEgress, func(g *generator) { g.egressWrite(pick(g, g.egresses...)) }},
+	{topicEgress, 3, objectStream, (*generator).hasEgress,
+		func(g *generator) { g.egressWrite(pick(g, g.egresses...)) }},
 	{topicEgress, 2, objectStream, (*generator).hasEgress, (*generator).egressDelete},
 	{topicEgress, 2, objectStream, nil, (*generator).toggleStaticIP},
 	{topicEgress, 1, objectStream, func(g *generator) bool { return len(g.pools) > 0 }, (*generator).poolChange},
@@ -328,7 +330,8 @@ func (g *generator) egressWrite(e *egress) {
 	}
 	to := pick(g, "{podSelector: {matchLabels: {app: web}}}", "{podSelector: {matchLabels: {app: api}}}",
 		"{podSelector: {matchExpressions: [{key: app, operator: In, values: [web, db]}]}}",
-		"{podSelector: {matchExpressions: [{key: app, operator: DoesNotExist}, {key: canary, operator: DoesNotExist}]}}",
+		"{podSelector: {matchExpressions: [{key: app, operator: DoesNotExist}, "+
+			"{key: canary, operator: DoesNotExist}]}}",
 		"{namespaceSelector: {matchLabels: {team: x}}}",
 		"{namespaceSelector: {matchLabels: {team: x}}, podSelector: {matchLabels: {app: web}}}")
 	band := ""
@@ -400,10 +403,9 @@ func (g *generator) poolWrite(name string) {
 	}
 	ranges = numbers.Replace(ranges)
 	nodes := pick(g, `{matchLabels: {egress: "yes"}}`, `{matchLabels: {egress: "yes"}}`, "{}")
-	g.apply(name,
-		fmt.Sprintf(
-			"apiVersion: crd.antrea.io/v1beta1\nkind: ExternalIPPool\nmetadata: {name: %s}\nspec:\n  ipRanges: [%s]\n%s  nodeSelector: %s\n",
-			name, ranges, subnet, nodes))
+	const manifest = "apiVersion: crd.antrea.io/v1beta1\nkind: ExternalIPPool\nmetadata: {name: %s}\n" +
+		"spec:\n  ipRanges: [%s]\n%s  nodeSelector: %s\n"
+	g.apply(name, fmt.Sprintf(manifest, name, ranges, subnet, nodes))
 }
 
 // poolAddress returns a random address that a pool may contain, formatted as the destination of a probe.

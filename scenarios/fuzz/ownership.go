@@ -13,9 +13,8 @@ import (
 // from the node that holds it, or from the Egress that owns it.
 func (g *generator) addOwnershipIncidents() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(ownershipStream)<<32))
-	faults := []topic{topicEgress, topicAgents, topicPower, topicNetwork}
-	if g.brokenNode != "" || len(g.nodes) < 2 || slices.ContainsFunc(faults, func(t topic) bool { return !g.profileAllows(t) }) ||
-		!g.chance(g.ownershipChance()) {
+	allowed := g.profileAllows(topicEgress, topicAgents, topicPower, topicNetwork)
+	if g.brokenNode != "" || len(g.nodes) < 2 || !allowed || !g.chance(g.ownershipChance()) {
 		return
 	}
 	g.useNamespace(episodeNS)

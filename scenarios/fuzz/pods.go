@@ -240,6 +240,8 @@ func (g *generator) workload() {
 	g.workloads = append(g.workloads, kind+" "+namespace+"/"+name)
 	g.apply(name,
 		fmt.Sprintf("apiVersion: apps/v1\nkind: %s\nmetadata: {name: %s, namespace: %s}\nspec:\n  replicas: %d\n"+
-			"  selector: {matchLabels: {app: %s, of: %s}}\n  template:\n    metadata: {labels: {app: %s, of: %s}}\n    spec: {containers: [{name: c, image: c}]}\n",
+			"  selector: {matchLabels: {app: %s, of: %s}}\n"+
+			"  template:\n    metadata: {labels: {app: %s, of: %s}}\n"+
+			"    spec: {containers: [{name: c, image: c}]}\n",
 			kind, name, namespace, g.between(1, 2), app, name, app, name))
 }

@@ -69,6 +69,17 @@ var calmWeights = map[topic]float64{
 // Profiles returns the names of the profiles, sorted.
 func Profiles() []string { return slices.Sorted(maps.Keys(profiles)) }
 
+// profileAllows reports whether the profile enables all of topics, whatever weights this seed gives them. Rare episodes
+// use this instead of the seed's weights, which would make them rarer still.
+func (g *generator) profileAllows(topics ...topic) bool {
+	for _, t := range topics {
+		if weight, listed := profiles[g.cfg.Profile][t]; listed && weight <= 0 {
+			return false
+		}
+	}
+	return true
+}
+
 // chooseTopicWeights picks a random weight for each topic, and disables some topics. This is swarm testing: a scenario
 // with fewer kinds of steps finds bugs that stay hidden when everything happens at once.
 func (g *generator) chooseTopicWeights() {

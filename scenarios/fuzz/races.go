@@ -20,7 +20,9 @@ func (g *generator) startAheadOfWatch() {
 	g.counter++
 	key := fmt.Sprintf("default/ahead%d", g.counter)
 	app := pick(g, apps...)
-	g.pods[key], g.podOrder, g.watchFaults[n] = &pod{node: n, app: app}, append(g.podOrder, key), true
+	g.pods[key] = &pod{node: n, app: app}
+	g.podOrder = append(g.podOrder, key)
+	g.watchFaults[n] = true
 	g.add("watch %s %s pod", n, pick(g, "hold", "hold", "close"))
 	g.add("pod %s node=%s add=no", key, n)
 	g.add(`patch pod %s {"metadata":{"labels":{"app":"%s"}}}`, key, app)
@@ -132,7 +134,8 @@ func (g *generator) startBesideAnotherPolicy() {
 	container := fmt.Sprintf("c%d %s node=%s", g.counter, key, n)
 	g.add("settle")
 	g.add("watch %s hold pod", n)
-	g.tempObject("NetworkPolicy", episodeNS+"/own", "", "spec: {podSelector: {}, ingress: [{from: [{podSelector: {}}]}]}")
+	g.tempObject("NetworkPolicy", episodeNS+"/own", "",
+		"spec: {podSelector: {}, ingress: [{from: [{podSelector: {}}]}]}")
 	g.add("advance 1s")
 	g.add("cni add %s expect ok", container)
 	g.add("watch %s release pod", n)

@@ -64,7 +64,7 @@ func (g *generator) resolverIncident(port int) {
 	g.settle()
 	g.add("probe %s -> %s:%d %s%s", client, spare, port,
 		pick(g, fmt.Sprint("sport=", g.between(223, 240)), "size=3000"), g.familyOption())
-	if g.chance(15) && g.mayHave(topicAgents) && g.mayHave(topicWatches) {
+	if g.chance(15) && g.profileAllows(topicAgents, topicWatches) {
 		g.probeNamedHosts(g.replacePodWhileAgentDown(client, node, clientOptions), names)
 		return
 	}
@@ -75,7 +75,7 @@ func (g *generator) resolverIncident(port int) {
 // were looked up. endpoint and spare are the ready and the unready Pod of the resolver.
 func (g *generator) lookupsWithFaults(client, node, endpoint, spare string) (names int) {
 	agentFault := pick(g, "", "pause", "restart", "restart")
-	if !g.mayHave(topicAgents) || !g.mayHave(topicWatches) {
+	if !g.profileAllows(topicAgents, topicWatches) {
 		agentFault = ""
 	}
 	overTCP := g.chance(50)
@@ -152,12 +152,6 @@ func (g *generator) replacePodWhileAgentDown(pod, node, options string) string {
 	return next
 }
 
-// mayHave reports whether the profile has a topic at all. Incidents are too rare to follow the weights of a seed.
-func (g *generator) mayHave(t topic) bool {
-	weight, listed := profiles[g.cfg.Profile][t]
-	return !listed || weight > 0
-}
-
 // startWithHeldWatch starts the agent of node with its watch on one kind held, so that the agent cannot sync.
 func (g *generator) startWithHeldWatch(node string) {
 	kind := "clusternetworkpolicy"
@@ -174,7 +168,7 @@ func (g *generator) startWithHeldWatch(node string) {
 func (g *generator) isolate(node string) (end []string) {
 	percent := pick(g, 100, 100, 100, 50)
 	for _, other := range g.nodes {
-		if other != node && g.mayHave(topicNetwork) {
+		if other != node && g.profileAllows(topicNetwork) {
 			g.add("loss %s %s %d", node, other, percent)
 			end = append(end, fmt.Sprintf("loss %s %s 0", node, other))
 		}

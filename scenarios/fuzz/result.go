@@ -63,7 +63,8 @@ func (s *Summary) add(r *Seed, reached []string) {
 	s.Failed++
 	all := r.Findings
 	if r.Wrong != "" {
-		all = append(slices.Clone(all), Finding{What: "wrong scenario", About: normalizeDetail(r.Wrong), Detail: r.Wrong})
+		invalid := Finding{What: "wrong scenario", About: normalizeDetail(r.Wrong), Detail: r.Wrong}
+		all = append(slices.Clone(all), invalid)
 	}
 	counted := map[string]bool{}
 	for i := range all {

@@ -11,8 +11,9 @@ import (
 // late. A connection between two nodes must not lose a packet. Scenarios with policies are skipped, because a policy
 // could deny that connection.
 func (g *generator) slowRollout(mode string) {
-	if g.usesPolicies() || g.brokenNode != "" || len(g.nodes) < 2 || g.opts.PodCIDRSize != lang.DefaultOptions().PodCIDRSize ||
-		!g.mayHave(topicAgents) || !g.mayHave(topicWatches) {
+	smallPodCIDR := g.opts.PodCIDRSize != lang.DefaultOptions().PodCIDRSize
+	allowed := g.profileAllows(topicAgents, topicWatches)
+	if g.usesPolicies() || g.brokenNode != "" || len(g.nodes) < 2 || smallPodCIDR || !allowed {
 		return
 	}
 	order := g.rng.Perm(len(g.nodes))

@@ -46,8 +46,8 @@ func (c *Cluster) explainUnassignedEgress(eg *v1beta1.Egress, pod *corev1.Pod) s
 	ips := eg.IPs()
 	why := ""
 	for _, cond := range eg.Status.Conditions {
-		if (cond.Type == v1beta1.IPAssigned || cond.Type == v1beta1.IPAllocated) &&
-			cond.Status == corev1.ConditionFalse && !strings.HasPrefix(cond.Message, "no Node has") {
+		aboutAddress := cond.Type == v1beta1.IPAssigned || cond.Type == v1beta1.IPAllocated
+		if aboutAddress && cond.Status == corev1.ConditionFalse && !strings.HasPrefix(cond.Message, "no Node has") {
 			why += ": " + cond.Message
 		}
 	}
@@ -71,7 +71,8 @@ func (c *Cluster) Egresses() (withoutANode, withoutAPod []string) {
 		i := slices.IndexFunc(pods, func(p *corev1.Pod) bool { return !p.Spec.HostNetwork && c.selects(eg, p) })
 		switch {
 		case i < 0:
-			withoutAPod = append(withoutAPod, fmt.Sprintf("Egress %s applies to no Pod%s", eg.Name, c.explainUnmatchedSelector(eg)))
+			why := c.explainUnmatchedSelector(eg)
+			withoutAPod = append(withoutAPod, fmt.Sprintf("Egress %s applies to no Pod%s", eg.Name, why))
 		case len(eg.Status.Holders()) == 0:
 			withoutANode = append(withoutANode, c.explainUnassignedEgress(eg, pods[i]))
 		}

@@ -43,7 +43,8 @@ func (c *Cluster) WhyHeld(h Held) string {
 	isIP := func(in corev1.LoadBalancerIngress) bool { return in.IP == ip }
 	for _, svc := range list[corev1.Service](c.Objects, kube.KindService) {
 		if slices.ContainsFunc(svc.Status.LoadBalancer.Ingress, isIP) {
-			sentences = append(sentences, c.whyHeldFor(h, kube.KindService, svc, svc.Annotations[serviceip.PoolAnnotation])...)
+			pool := svc.Annotations[serviceip.PoolAnnotation]
+			sentences = append(sentences, c.whyHeldFor(h, kube.KindService, svc, pool)...)
 		}
 	}
 	if sentences == nil {
@@ -77,7 +78,8 @@ func (c *Cluster) whyHeldFor(h Held, kind kube.Kind, owner metav1.Object, poolNa
 		}
 	}
 	if last.Reason != "" {
-		sentences = append(sentences, fmt.Sprintf("Its last Event is %s: %s", last.Reason, strings.TrimSuffix(last.Message, ".")))
+		message := strings.TrimSuffix(last.Message, ".")
+		sentences = append(sentences, fmt.Sprintf("Its last Event is %s: %s", last.Reason, message))
 	}
 	return sentences
 }
@@ -97,7 +99,8 @@ func (c *Cluster) describeCandidates(h Held, pool *v1beta1.ExternalIPPool) (sent
 		case n.Annotations[drainAnnotation] == "0":
 			sentences = append(sentences, "Node "+n.Name+" has the annotation "+drainAnnotation+"=0")
 		case n.Spec.Unschedulable:
-			sentences = append(sentences, "Node "+n.Name+" is cordoned, so it holds the address only if no other node can")
+			sentences = append(sentences,
+				"Node "+n.Name+" is cordoned, so it holds the address only if no other node can")
 		default:
 			healthy = append(healthy, n.Name)
 		}

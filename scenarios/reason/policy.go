@@ -130,8 +130,8 @@ func (c *Cluster) endpoints(svc *corev1.Service, port *corev1.ServicePort, v6 bo
 				continue
 			}
 			for _, e := range s.Endpoints {
-				if ip, err := netip.ParseAddr(e.Addresses[0]); err == nil && ip.Is6() == v6 &&
-					(e.Conditions.Ready == nil || *e.Conditions.Ready) {
+				ready := e.Conditions.Ready == nil || *e.Conditions.Ready
+				if ip, err := netip.ParseAddr(e.Addresses[0]); err == nil && ip.Is6() == v6 && ready {
 					out = append(out, netip.AddrPortFrom(ip, uint16(deref(p.Port))))
 				}
 			}

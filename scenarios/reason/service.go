@@ -50,7 +50,9 @@ func serviceIPs(svc *corev1.Service) []string {
 
 func (c *Cluster) isNodeIP(ip netip.Addr) bool {
 	return slices.ContainsFunc(list[corev1.Node](c.Objects, kube.KindNode), func(n *corev1.Node) bool {
-		return slices.ContainsFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool { return equalsIP(a.Address, ip) })
+		return slices.ContainsFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool {
+			return equalsIP(a.Address, ip)
+		})
 	})
 }
 
@@ -174,8 +176,9 @@ func (c *Cluster) usableEndpointNodes(svc *corev1.Service, port *corev1.ServiceP
 			continue
 		}
 		for _, e := range s.Endpoints {
-			if e.Conditions.Ready == nil || *e.Conditions.Ready || deref(e.Conditions.Serving) ||
-				(e.Conditions.Serving == nil && deref(e.Conditions.Terminating)) {
+			ready := e.Conditions.Ready == nil || *e.Conditions.Ready
+			serving := deref(e.Conditions.Serving) || (e.Conditions.Serving == nil && deref(e.Conditions.Terminating))
+			if ready || serving {
 				out = append(out, deref(e.NodeName))
 			}
 		}
@@ -269,7 +272,9 @@ func closestLabelHint[T metav1.Object](selector map[string]string, objects []T) 
 			seen[[2]string{k, v}] = true
 			for key, want := range selector { //determinism:ignore the same
 				d := spelling.Distance(key+"="+want, k+"="+v)
-				if (k != key && d > 3) || d > best || (d == 0 && fewest > 0) {
+				unrelated := k != key && d > 3
+				alreadyMatches := d == 0 && fewest > 0
+				if unrelated || alreadyMatches || d > best {
 					continue
 				}
 				if t := fmt.Sprintf("; %s has %s=%s", objectKey(o), k, v); d < best || (d == best && t < text) {

@@ -204,8 +204,8 @@ func customLabels(all map[string]string) map[string]string {
 }
 
 func podThing(id string, p *corev1.Pod) Thing {
-	t := Thing{ID: id, Kind: KindPod, Name: p.Namespace + "/" + p.Name, Node: p.Spec.NodeName, Labels: customLabels(p.Labels),
-		Object: objectJSON(kube.KindPod, p)}
+	t := Thing{ID: id, Kind: KindPod, Name: p.Namespace + "/" + p.Name, Node: p.Spec.NodeName,
+		Labels: customLabels(p.Labels), Object: objectJSON(kube.KindPod, p)}
 	for _, ip := range p.Status.PodIPs {
 		t.IPs = append(t.IPs, ip.IP)
 	}
@@ -278,7 +278,8 @@ func (b *changeTracker) service(id string, s *corev1.Service) Thing {
 }
 
 func egressThing(id string, e *v1beta1.Egress) Thing {
-	t := Thing{ID: id, Kind: KindEgress, Name: e.Name, Node: e.Status.EgressNode, Object: objectJSON(kube.KindEgress, e)}
+	t := Thing{ID: id, Kind: KindEgress, Name: e.Name, Node: e.Status.EgressNode}
+	t.Object = objectJSON(kube.KindEgress, e)
 	t.IPs = e.IPs()
 	switch {
 	case len(t.IPs) == 0:

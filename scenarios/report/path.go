@@ -176,7 +176,8 @@ func decisiveLines(lines []scenarios.TraceLine) []scenarios.TraceLine {
 		sameStage := i+1 < end && lines[i+1].Where == l.Where && lines[i+1].Node == l.Node
 		nextDrops := sameStage && lines[i+1].Drop
 		byFlow := nextDrops && lines[i+1].Event == packet.FlowDropped{}
-		if byFlow || (isDecision(l) && (nextDrops || !sameStage || !isDecision(lines[i+1]))) {
+		superseded := sameStage && !nextDrops && isDecision(lines[i+1])
+		if byFlow || (isDecision(l) && !superseded) {
 			out = append(out, l)
 		}
 	}
@@ -190,7 +191,8 @@ func isDecision(l scenarios.TraceLine) bool {
 	case packet.Tunnelled, packet.Translated:
 		return true
 	}
-	return l.Drop || (l.Owner != "" && l.Owner != "host") || isDelivery(l) || l.Where == "agent"
+	ownedByObject := l.Owner != "" && l.Owner != "host"
+	return l.Drop || ownedByObject || isDelivery(l) || l.Where == "agent"
 }
 
 var actionsPattern = regexp.MustCompile(` actions=\S+`)

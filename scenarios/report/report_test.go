@@ -138,12 +138,17 @@ func TestJSON(t *testing.T) {
 	}
 	lines := strings.Split(strings.TrimSpace(b.String()), "\n")
 	want := []string{
-		`{"v":1,"kind":"step","file":"x.scenario","line":1,"index":0,"iter":{},"text":"nodes n1","t_ns":0,"result":"pass","want":{},"got":{},"trace":[]}`,
-		`{"v":1,"kind":"step","file":"x.scenario","line":4,"index":3,"iter":{"A":"x","N":"n1"},"text":"probe a -> b","t_ns":1000000000,"result":"fail",` +
-			`"want":{"expect":"ok source=10.0.0.1"},"got":{"verdict":"drop","backends":{"default/a:80":2}},"detail":"want ok, got drop","why":"no Pod has the address 1.2.3.4","trace":[{"node":"n1"`,
-		`{"v":1,"kind":"invariant","file":"x.scenario","id":3,"node":"n1","after":4,"result":"fail","detail":"172.18.0.50 is on n1 and n2","trace":[{"node":"b"`,
+		`{"v":1,"kind":"step","file":"x.scenario","line":1,"index":0,"iter":{},"text":"nodes n1",` +
+			`"t_ns":0,"result":"pass","want":{},"got":{},"trace":[]}`,
+		`{"v":1,"kind":"step","file":"x.scenario","line":4,"index":3,"iter":{"A":"x","N":"n1"},` +
+			`"text":"probe a -> b","t_ns":1000000000,"result":"fail",` +
+			`"want":{"expect":"ok source=10.0.0.1"},"got":{"verdict":"drop","backends":{"default/a:80":2}},` +
+			`"detail":"want ok, got drop","why":"no Pod has the address 1.2.3.4","trace":[{"node":"n1"`,
+		`{"v":1,"kind":"invariant","file":"x.scenario","id":3,"node":"n1","after":4,"result":"fail",` +
+			`"detail":"172.18.0.50 is on n1 and n2","trace":[{"node":"b"`,
 		`{"v":1,"kind":"invariant","file":"x.scenario","id":1,"node":"n1","after":4,"result":"pass","detail":""}`,
-		`{"v":1,"kind":"end","file":"x.scenario","backend":"sim","seed":9,"result":"fail","steps":4,"failed":2,"t_ns":61123000000,"wall_ms":4,` +
+		`{"v":1,"kind":"end","file":"x.scenario","backend":"sim","seed":9,"result":"fail","steps":4,"failed":2,` +
+			`"t_ns":61123000000,"wall_ms":4,` +
 			`"logHash":"0123456789abcdef","faultsUnused":["n1 switch"],"replay":"towtank run --seed 9 x.scenario"}`,
 	}
 	if len(lines) != len(want) {

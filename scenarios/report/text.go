@@ -62,7 +62,8 @@ func (t *Text) Step(s scenarios.Step) {
 		s.Outcome = scenarios.Info
 	}
 	informative := s.Outcome == scenarios.Info || s.Why != ""
-	if s.Outcome != scenarios.Fail && !t.Verbose && (!informative || t.OneOfMany) {
+	show := s.Outcome == scenarios.Fail || t.Verbose || (informative && !t.OneOfMany)
+	if !show {
 		return
 	}
 	if s.Outcome == scenarios.Fail && t.countFailure() {

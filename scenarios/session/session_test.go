@@ -59,7 +59,9 @@ func TestSession(t *testing.T) {
 	var s session.Session
 	request := func(q session.Request) session.Response {
 		t.Helper()
-		q.File, q.Source, q.Seed = "first.scenario", read(t, first), 1
+		q.File = "first.scenario"
+		q.Source = read(t, first)
+		q.Seed = 1
 		r := s.Do(q)
 		if len(r.Errors) > 0 {
 			t.Fatalf("%+v: %+v", q.Do, r.Errors)
@@ -103,9 +105,11 @@ func TestSession(t *testing.T) {
 
 // An error names the file and the line, so that the page can show it there.
 func TestErrorsNameFileAndLine(t *testing.T) {
+	const invalidManifest = "nodes n1\napply a.yaml\n-- a.yaml --\n" +
+		"apiVersion: v1\nkind: Service\nmetadata: {name: a}\nspec: {ports: [{port: 80, targetPort: 70000}]}\n"
 	for source, want := range map[string]record.Error{
-		"nodes n1\nprobee a -> b\n": {Line: 2},
-		"nodes n1\napply a.yaml\n-- a.yaml --\napiVersion: v1\nkind: Service\nmetadata: {name: a}\nspec: {ports: [{port: 80, targetPort: 70000}]}\n": {File: "a.yaml", Line: 4},
+		"nodes n1\nprobee a -> b\n":                {Line: 2},
+		invalidManifest:                            {File: "a.yaml", Line: 4},
 		"nodes n1\nprobe default/a -> default/b\n": {Line: 2},
 	} {
 		var s session.Session

@@ -263,8 +263,8 @@ func (s *Scenario) Advance(d time.Duration) *Scenario { return s.step("advance",
 // Mark sets the point from which ExpectWrites counts writes.
 func (s *Scenario) Mark() *Scenario { return s.step("mark") }
 
-// ExpectWrites checks the writes of a node's agent since Mark against bounds such as "switch=0" or "host<=2".
-// "unit=service/default/web" is also accepted.
+// ExpectWrites checks the number of writes by a node's agent since Mark against bounds such as "switch=0" or "host<=2".
+// With "unit=service/default/web", only the writes for that object count.
 func (s *Scenario) ExpectWrites(node string, bounds ...string) *Scenario {
 	return s.step(append([]string{"expect-writes", node}, bounds...)...)
 }

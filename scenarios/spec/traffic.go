@@ -40,10 +40,10 @@ func NotSource(a ...string) Option { return expects("source!=%s", strings.Join(a
 // To expects the receiver to see one of the given destination addresses.
 func To(a ...string) Option { return expects("to=%s", strings.Join(a, "|")) }
 
-// Via expects the packet to leave the cluster through node.
+// Via expects node to be the last node or external host that the request left before it arrived.
 func Via(node string) Option { return expects("via=%s", node) }
 
-// ReplyVia expects the reply to leave the cluster through node.
+// ReplyVia expects node to be the last node or external host that the reply left before it arrived.
 func ReplyVia(node string) Option { return expects("reply-via=%s", node) }
 
 // Tunnel expects packets to travel between nodes in the given way: "encrypted" or "clear".

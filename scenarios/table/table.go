@@ -122,7 +122,8 @@ func podRow(p *corev1.Pod) []any {
 	if p.DeletionTimestamp != nil {
 		status = "Terminating"
 	}
-	return []any{ratio(ready, int32(len(p.Spec.Containers))), status, p.Status.PodIP, p.Spec.NodeName, formatLabels(p.Labels)}
+	readyColumn := ratio(ready, int32(len(p.Spec.Containers)))
+	return []any{readyColumn, status, p.Status.PodIP, p.Spec.NodeName, formatLabels(p.Labels)}
 }
 
 func hasTrueCondition(list []corev1.PodCondition, t corev1.PodConditionType) bool {
