@@ -27,7 +27,7 @@ type clusterState struct {
 	newIPByNode                  map[string]string // the address of each node that booted with a new one
 	brokenNode                   string            // a node whose fault never ends
 	cleanupSteps                 []string          // the steps that endEpisode adds, in reverse order
-	fewStandIns                  bool              // see drawThresholds
+	fewStandIns                  bool              // the threshold standIns is lowered
 	intruderHasPod               bool
 	keepsAntrea                  bool // see antreaKeepsProtection
 	conns, streams               []string

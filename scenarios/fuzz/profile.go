@@ -26,7 +26,7 @@ const (
 	topicManualChanges topic = "hands" // commands that an administrator runs on a node
 	topicController    topic = "controller"
 	topicCNI           topic = "cni"
-	topicPolicies      topic = "policies" // see drawPolicies
+	topicPolicies      topic = "policies" // see choosePolicies
 )
 
 // faultTopics are the topics whose actions inject faults. Each seed leaves out some of them.
