@@ -13,14 +13,14 @@ import (
 	"towtank/sim"
 )
 
-type quiet struct{}
+type nopObserver struct{}
 
-func (quiet) Step(scenarios.Step)           {}
-func (quiet) Invariant(scenarios.Invariant) {}
-func (quiet) End(scenarios.End)             {}
+func (nopObserver) Step(scenarios.Step)           {}
+func (nopObserver) Invariant(scenarios.Invariant) {}
+func (nopObserver) End(scenarios.End)             {}
 
-// tshark reads what was on the links in the order in which it was there, with the names of nodes and Pods, and says for
-// which objects switches did what they did. The run is the one that nobody watches.
+// tshark reads a capture without errors. The frames are in order, and carry the names of nodes and Pods and of the
+// objects whose flows matched. Capturing does not change the run's log hash.
 func TestTsharkReadsACapture(t *testing.T) {
 	if testing.Short() {
 		t.Skip("part of make test-nodes")
@@ -47,7 +47,7 @@ func TestTsharkReadsACapture(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		plain, err := scenarios.Run(f, scenarios.Options{Seed: 1}, quiet{})
+		plain, err := scenarios.Run(f, scenarios.Options{Seed: 1}, nopObserver{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -58,7 +58,7 @@ func TestTsharkReadsACapture(t *testing.T) {
 		}
 		c := capture.New(file)
 		end, err := scenarios.Run(f, scenarios.Options{Seed: 1, Hook: func(w *sim.World) { w.Capture(c.Frame) }},
-			quiet{})
+			nopObserver{})
 		if err != nil || end.LogHash != plain.LogHash {
 			t.Errorf("%q: with a capture the run has hash %s, else %s (%v)", options, end.LogHash, plain.LogHash, err)
 		}
@@ -82,9 +82,10 @@ func TestTsharkReadsACapture(t *testing.T) {
 			}
 			return string(out)
 		}
-		// A connection that is refused is one that is reset: that is no fault of the capture.
-		if bad := tshark("-Y",
-			"_ws.malformed || (_ws.expert.severity >= 0x600000 && !tcp.flags.reset == 1) || ip.checksum.status == 0 || tcp.checksum.status == 0 || udp.checksum.status == 0"); bad != "" {
+		// A refused connection is reset, so a warning about a reset is not an error in the capture.
+		const invalidFrames = "_ws.malformed || (_ws.expert.severity >= 0x600000 && !tcp.flags.reset == 1) || " +
+			"ip.checksum.status == 0 || tcp.checksum.status == 0 || udp.checksum.status == 0"
+		if bad := tshark("-Y", invalidFrames); bad != "" {
 			t.Errorf("%q: tshark finds fault with\n%.2000s", options, bad)
 		}
 		lines := tshark("-T", "fields", "-e", "frame.time_delta", "-e", "frame.interface_name", "-e", "frame.comment")

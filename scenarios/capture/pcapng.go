@@ -1,4 +1,5 @@
-// Package capture writes what is on the links of the tank as pcapng, for Wireshark and tshark.
+// Package capture writes the frames on the simulator's links to a pcapng file, for Wireshark and tshark. Create a
+// Writer with New, and pass its Frame method to sim.World.Capture.
 package capture
 
 import (
@@ -27,38 +28,39 @@ const (
 	optionName        = 2 // of an interface
 	optionResolution  = 9 // of an interface: 9 is nanoseconds
 	optionApplication = 4 // of a section
-	optionFlags       = 2 // of a packet: 1 came in, 2 went out
+	optionFlags       = 2 // of a packet: 1 is inbound, 2 is outbound
 )
 
-// The clock of a capture begins where that of the tank does.
+// epoch is the wall-clock time at which the simulator's clock starts.
 var epoch = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// between is how far apart two frames are that the tank has at one moment: packets take no time there, and who reads a
-// capture wants to see which was first.
-const between = time.Microsecond
+// minFrameGap is the minimum time between two frames in a capture. Packets take no virtual time in the simulator, so
+// without a gap the timestamps would not show their order.
+const minFrameGap = time.Microsecond
 
-// Writer writes a capture. Its methods remember the first error, which Close returns.
+// Writer writes a pcapng capture. It keeps the first error that occurs, and Close returns that error.
 type Writer struct {
-	w          *bufio.Writer
-	interfaces map[string]uint32
-	last       time.Duration
-	// held is the last frame: what a switch did with it is known when the next one comes.
-	held  []byte
-	on    uint32
-	in    bool
-	notes []string
-	err   error
+	w             *bufio.Writer
+	interfaces    map[string]uint32
+	lastTimestamp time.Duration
+	// pending is the latest frame. It is not written until the next frame arrives, because notes on how a switch
+	// handled it may still follow.
+	pending          []byte
+	pendingInterface uint32
+	pendingInbound   bool
+	pendingNotes     []string
+	err              error
 }
 
 var le = binary.LittleEndian
 
-// New begins a capture.
+// New returns a Writer that writes a capture to w. The caller must call Close.
 func New(w io.Writer) *Writer {
 	c := &Writer{w: bufio.NewWriter(w), interfaces: map[string]uint32{}}
 	head := le.AppendUint32(nil, byteOrder)
 	head = le.AppendUint16(le.AppendUint16(head, 1), 0)
-	head = le.AppendUint64(head, ^uint64(0)) // the length of the section is not said
-	c.block(sectionBlock, options(head, option{optionApplication, []byte("towtank")}))
+	head = le.AppendUint64(head, ^uint64(0)) // the section length is unspecified
+	c.writeBlock(sectionBlock, appendOptions(head, option{optionApplication, []byte("towtank")}))
 	return c
 }
 
@@ -67,7 +69,7 @@ type option struct {
 	value []byte
 }
 
-func options(b []byte, list ...option) []byte {
+func appendOptions(b []byte, list ...option) []byte {
 	for _, o := range list {
 		b = le.AppendUint16(le.AppendUint16(b, o.code), uint16(len(o.value)))
 		b = pad(append(b, o.value...))
@@ -82,7 +84,7 @@ func pad(b []byte) []byte {
 	return b
 }
 
-func (c *Writer) block(kind uint32, body []byte) {
+func (c *Writer) writeBlock(kind uint32, body []byte) {
 	length := uint32(len(body) + 12)
 	b := le.AppendUint32(le.AppendUint32(nil, kind), length)
 	if _, err := c.w.Write(le.AppendUint32(append(b, body...), length)); c.err == nil {
@@ -90,14 +92,14 @@ func (c *Writer) block(kind uint32, body []byte) {
 	}
 }
 
-// Frame adds a frame, or what became of the one before.
+// Frame adds f to the capture. If f has no packet, Frame instead adds its notes to the comment of the previous frame.
 func (c *Writer) Frame(f sim.Frame) {
 	if f.Packet == nil {
-		c.notes = append(c.notes, f.Notes...)
+		c.pendingNotes = append(c.pendingNotes, f.Notes...)
 		return
 	}
 	c.flush()
-	data, err := bytesOf(f.Packet)
+	data, err := marshalFrame(f.Packet)
 	if err != nil {
 		if c.err == nil {
 			c.err = fmt.Errorf("%s %s: %w", f.On, f.Link, err)
@@ -108,40 +110,44 @@ func (c *Writer) Frame(f sim.Frame) {
 	if f.Link != sim.Uplink {
 		name += " " + f.Link
 	}
-	on, known := c.interfaces[name]
+	id, known := c.interfaces[name]
 	if !known {
-		on = uint32(len(c.interfaces))
-		c.interfaces[name] = on
+		id = uint32(len(c.interfaces))
+		c.interfaces[name] = id
 		head := le.AppendUint32(le.AppendUint16(le.AppendUint16(nil, ethernet), 0), 0)
-		c.block(interfaceBlock, options(head, option{optionName, []byte(name)}, option{optionResolution, []byte{9}}))
+		body := appendOptions(head, option{optionName, []byte(name)}, option{optionResolution, []byte{9}})
+		c.writeBlock(interfaceBlock, body)
 	}
-	c.last = max(c.last+between, f.At)
-	c.held, c.on, c.in, c.notes = data, on, f.In, f.Notes
+	c.lastTimestamp = max(c.lastTimestamp+minFrameGap, f.At)
+	c.pending = data
+	c.pendingInterface = id
+	c.pendingInbound = f.In
+	c.pendingNotes = f.Notes
 }
 
-// flush writes the frame that was held back.
+// flush writes the pending frame, if there is one.
 func (c *Writer) flush() {
-	if c.held == nil {
+	if c.pending == nil {
 		return
 	}
-	at := uint64(epoch.Add(c.last).UnixNano())
-	b := le.AppendUint32(nil, c.on)
+	at := uint64(epoch.Add(c.lastTimestamp).UnixNano())
+	b := le.AppendUint32(nil, c.pendingInterface)
 	b = le.AppendUint32(le.AppendUint32(b, uint32(at>>32)), uint32(at))
-	b = le.AppendUint32(le.AppendUint32(b, uint32(len(c.held))), uint32(len(c.held)))
-	b = pad(append(b, c.held...))
+	b = le.AppendUint32(le.AppendUint32(b, uint32(len(c.pending))), uint32(len(c.pending)))
+	b = pad(append(b, c.pending...))
 	direction := uint32(2)
-	if c.in {
+	if c.pendingInbound {
 		direction = 1
 	}
 	list := []option{{optionFlags, le.AppendUint32(nil, direction)}}
-	if len(c.notes) > 0 {
-		list = append(list, option{optionComment, []byte(strings.Join(c.notes, "\n"))})
+	if len(c.pendingNotes) > 0 {
+		list = append(list, option{optionComment, []byte(strings.Join(c.pendingNotes, "\n"))})
 	}
-	c.block(packetBlock, options(b, list...))
-	c.held = nil
+	c.writeBlock(packetBlock, appendOptions(b, list...))
+	c.pending = nil
 }
 
-// Close ends the capture.
+// Close writes all buffered data and returns the first error that occurred. It does not close the underlying writer.
 func (c *Writer) Close() error {
 	c.flush()
 	if err := c.w.Flush(); c.err == nil {
@@ -158,12 +164,13 @@ const (
 	ip6Header      = 40
 )
 
-// bytesOf returns a frame with what it carries: the data of a connection, or the frame in a tunnel.
-func bytesOf(p *packet.Packet) ([]byte, error) {
+// marshalFrame returns the wire format of p including its payload: TCP or UDP data, or the inner frame of a tunnel
+// packet.
+func marshalFrame(p *packet.Packet) ([]byte, error) {
 	var payload []byte
 	switch {
 	case p.Proto == packet.ProtoUDP && p.Inner != nil:
-		inner, err := bytesOf(p.Inner)
+		inner, err := marshalFrame(p.Inner)
 		if err != nil {
 			return nil, err
 		}
@@ -175,15 +182,16 @@ func bytesOf(p *packet.Packet) ([]byte, error) {
 		return packet.Marshal(p)
 	}
 	outer := *p
-	outer.Inner, outer.Size = nil, 0
+	outer.Inner = nil
+	outer.Size = 0
 	frame, err := packet.Marshal(&outer)
 	if err != nil {
 		return nil, err
 	}
-	return extend(frame, p, payload), nil
+	return appendPayload(frame, p, payload), nil
 }
 
-// genevePort is that of Geneve; other tunnels here are VXLAN.
+// genevePort is the UDP port of Geneve. Tunnels on any other port are written as VXLAN.
 const genevePort = 6081
 
 func tunnelHeader(p *packet.Packet) []byte {
@@ -194,8 +202,8 @@ func tunnelHeader(p *packet.Packet) []byte {
 	return binary.BigEndian.AppendUint32([]byte{8, 0, 0, 0}, vni)
 }
 
-// extend adds what a TCP or UDP packet carries, and sets lengths and checksums anew.
-func extend(frame []byte, p *packet.Packet, payload []byte) []byte {
+// appendPayload appends payload to frame, the marshalled TCP or UDP packet p, and recomputes the lengths and checksums.
+func appendPayload(frame []byte, p *packet.Packet, payload []byte) []byte {
 	be := binary.BigEndian
 	frame = append(frame, payload...)
 	ip := ethernetHeader
@@ -209,19 +217,21 @@ func extend(frame []byte, p *packet.Packet, payload []byte) []byte {
 	} else {
 		head := frame[ip : ip+ip4Header]
 		be.PutUint16(head[2:], uint16(len(head)+len(l4)))
-		head[10], head[11] = 0, 0
+		head[10] = 0
+		head[11] = 0
 		be.PutUint16(head[10:], checksum.Sum(0).Add(head).Fold())
 	}
-	at := 16
+	checksumOffset := 16
 	if p.Proto == packet.ProtoUDP {
-		at = 6
+		checksumOffset = 6
 		be.PutUint16(l4[4:], uint16(len(l4)))
 	}
-	l4[at], l4[at+1] = 0, 0
+	l4[checksumOffset] = 0
+	l4[checksumOffset+1] = 0
 	sum := checksum.Pseudo(p.Src, p.Dst, p.Proto, len(l4)).Add(l4).Fold()
 	if sum == 0 && p.Proto == packet.ProtoUDP {
 		sum = 0xffff
 	}
-	be.PutUint16(l4[at:], sum)
+	be.PutUint16(l4[checksumOffset:], sum)
 	return frame
 }

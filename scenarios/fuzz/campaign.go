@@ -13,31 +13,32 @@ import (
 // Campaign is a run of many seeds.
 type Campaign struct {
 	Config
-	// From and To are the first and the last seed; To 0 stands for no end.
+	// From and To are the first and the last seed. If To is 0, there is no last seed.
 	From, To uint64
-	// For is how long the campaign may take; 0 for any time.
+	// For limits how long new seeds are started; 0 means no limit.
 	For time.Duration
 	// Jobs is how many seeds run at once.
 	Jobs int
-	// Coverage records what the seeds reach: decisions of agents, sorts of objects, and faults that hit.
+	// Coverage records what the seeds cover: decisions of agents, shapes of objects, and the writes that faults hit.
 	Coverage bool
-	// Steer runs variations of a seed that has reached something new before further seeds: a scenario that leads to one
-	// rare case often leads to others.
+	// Steer runs variations of each seed that added coverage before it continues with the next seeds. A scenario that
+	// leads to one rare case often leads to others.
 	Steer bool
-	// Sweep, if positive, runs each seed with the function Sweep, for every so many writes. It needs SweepProfile.
+	// Sweep, if positive, runs each seed through the function Sweep, which kills agents at every Sweep-th write. It
+	// requires SweepProfile.
 	Sweep int
-	// On runs the scenarios; nil: the simulator.
+	// On is the backend that runs the scenarios; nil means the simulator.
 	On Backend
-	// Each is called with the result of every seed when it has ended, never with two at once.
+	// Each, if set, is called with the result of every finished seed. Calls are never concurrent.
 	Each func(*Seed)
 }
 
 // Seed is the result of one seed.
 type Seed struct {
 	Version  int       `json:"v"`
-	Kind     string    `json:"kind"` // seed
+	Kind     string    `json:"kind"` // always "seed"
 	Seed     uint64    `json:"seed"`
-	Args     string    `json:"args"` // options of the command line that lead to the same scenario
+	Args     string    `json:"args"` // the command-line flags that generate the same scenario
 	Steps    int       `json:"steps"`
 	Virtual  int64     `json:"virtual_ns"`
 	Wall     int64     `json:"wall_ns"`
@@ -46,29 +47,31 @@ type Seed struct {
 	Wrong    string    `json:"wrong,omitempty"` // why the scenario could not be run as it is written
 	// Kill is the Config.Kill of the run, which a sweep chooses.
 	Kill string `json:"kill,omitempty"`
-	// Reached is what no earlier seed of the campaign has reached.
+	// Reached lists the coverage that this seed was the first in the campaign to reach.
 	Reached []string `json:"reached,omitempty"`
-	// Tally says for each rule of the invariants what became of its observations.
+	// Tally counts, for each invariant rule, how its observations were judged.
 	Tally invariant.Tally `json:"tally,omitempty"`
 }
 
-// Failed reports whether something does not hold.
+// Failed reports whether the seed has a finding or could not be run.
 func (s *Seed) Failed() bool { return len(s.Findings) > 0 || s.Wrong != "" }
 
-// resultVersion is the version of the format of Seed as JSON.
+// resultVersion is the version of Seed's JSON format.
 const resultVersion = 1
 
-// Try runs one seed on a backend, nil for the simulator.
+// Try generates the scenario of seed and runs it on the backend on, or in the simulator if on is nil. It returns the
+// result and, if coverage is set, the coverage that the run reached.
 func Try(seed uint64, cfg Config, coverage bool, on Backend) (*Seed, []string) {
 	var world *sim.World
-	out, reached := try(seed, cfg, RunOptions{Coverage: coverage, On: on, Hook: func(w *sim.World) { world = w }})
-	if cfg.Kill != "" && world != nil && !out.Failed() && !killed(world) {
+	out, reached := runSeed(seed, cfg, RunOptions{Coverage: coverage, On: on, Hook: func(w *sim.World) { world = w }})
+	if cfg.Kill != "" && world != nil && !out.Failed() && !faultWasInjected(world) {
 		out.Wrong = fmt.Sprintf("kill %s: the agent makes fewer writes, so it was never killed", cfg.Kill)
 	}
 	return out, reached
 }
 
-func try(seed uint64, cfg Config, o RunOptions) (*Seed, []string) {
+// runSeed generates the scenario of seed, runs it with the options o, and returns the result and the coverage.
+func runSeed(seed uint64, cfg Config, o RunOptions) (*Seed, []string) {
 	began := time.Now()
 	out := &Seed{Version: resultVersion, Kind: "seed", Seed: seed, Args: cfg.Args(), Kill: cfg.Kill}
 	f, err := Generate(seed, cfg)
@@ -76,10 +79,14 @@ func try(seed uint64, cfg Config, o RunOptions) (*Seed, []string) {
 		out.Wrong = err.Error()
 		return out, nil
 	}
-	o.Seed, o.Without = seed, cfg.Without
+	o.Seed = seed
+	o.Without = cfg.Without
 	run := Do(f, o)
 	out.Tally = run.Tally
-	out.Steps, out.Virtual, out.Hash, out.Findings = run.Steps, int64(run.Virtual), run.Hash, run.Findings
+	out.Steps = run.Steps
+	out.Virtual = int64(run.Virtual)
+	out.Hash = run.Hash
+	out.Findings = run.Findings
 	if run.Wrong != nil {
 		out.Wrong = run.Wrong.Error()
 	}
@@ -103,9 +110,9 @@ func (c *Campaign) Run(ctx context.Context) (*Summary, error) {
 		ctx, cancel = context.WithTimeout(ctx, c.For)
 		defer cancel()
 	}
-	next := &source{seed: c.From, to: c.To}
+	next := &seedQueue{next: c.From, last: c.To}
 	seeds := make(chan uint64)
-	results := make(chan tried)
+	results := make(chan seedResult)
 	go func() {
 		defer close(seeds)
 		for {
@@ -126,11 +133,11 @@ func (c *Campaign) Run(ctx context.Context) (*Summary, error) {
 			for s := range seeds {
 				if c.Sweep > 0 {
 					seed, _ := Sweep(s, c.Config, c.Sweep)
-					results <- tried{seed: seed}
+					results <- seedResult{seed: seed}
 					continue
 				}
 				seed, reached := Try(s, c.Config, c.Coverage, c.On)
-				results <- tried{seed, reached}
+				results <- seedResult{seed, reached}
 			}
 		})
 	}
@@ -139,7 +146,7 @@ func (c *Campaign) Run(ctx context.Context) (*Summary, error) {
 	for r := range results {
 		sum.add(r.seed, r.reached)
 		if c.Steer && len(r.seed.Reached) > 0 {
-			next.vary(r.seed.Seed)
+			next.addVariations(r.seed.Seed)
 		}
 		if c.Each != nil {
 			c.Each(r.seed)
@@ -148,45 +155,48 @@ func (c *Campaign) Run(ctx context.Context) (*Summary, error) {
 	return sum, nil
 }
 
-type tried struct {
+// seedResult is the result of a seed together with all the coverage that it reached.
+type seedResult struct {
 	seed    *Seed
 	reached []string
 }
 
-// variationsPer is how many variations are tried of a seed that has reached something new.
-const variationsPer = 3
+// variationsPerSeed is how many variations of a seed are queued when the seed adds coverage.
+const variationsPerSeed = 3
 
-// source hands out the seeds of a campaign: first the variations that wait, then one seed after the other.
-type source struct {
-	mu       sync.Mutex
-	seed, to uint64
-	ended    bool
-	waiting  []uint64
+// seedQueue hands out the seeds of a campaign: queued variations first, and then consecutive seeds. It is safe for
+// concurrent use.
+type seedQueue struct {
+	mu         sync.Mutex
+	next, last uint64
+	overflowed bool
+	variations []uint64
 }
 
-func (s *source) take() (uint64, bool) {
+// take returns the next seed to run, or false if none is left.
+func (s *seedQueue) take() (uint64, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if n := len(s.waiting); n > 0 {
-		seed := s.waiting[n-1]
-		s.waiting = s.waiting[:n-1]
+	if n := len(s.variations); n > 0 {
+		seed := s.variations[n-1]
+		s.variations = s.variations[:n-1]
 		return seed, true
 	}
-	if s.ended || s.to != 0 && s.seed > s.to {
+	if s.overflowed || (s.last != 0 && s.next > s.last) {
 		return 0, false
 	}
-	seed := s.seed
-	s.seed++
-	s.ended = s.seed == 0 // that was the largest number
+	seed := s.next
+	s.next++
+	s.overflowed = s.next == 0 // the counter has wrapped around
 	return seed, true
 }
 
-// vary puts the next variations of a seed before all other seeds.
-func (s *source) vary(seed uint64) {
+// addVariations queues variationsPerSeed new variations of seed, ahead of all other seeds.
+func (s *seedQueue) addVariations(seed uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	first := uint32(seed >> variationShift)
-	for i := range uint32(variationsPer) {
-		s.waiting = append(s.waiting, Variation(seed, first*variationsPer+i+1))
+	for i := range uint32(variationsPerSeed) {
+		s.variations = append(s.variations, Variation(seed, first*variationsPerSeed+i+1))
 	}
 }

@@ -11,59 +11,65 @@ import (
 	"towtank/sim"
 )
 
-// coverage collects what a run reaches: decisions of agents, shapes of objects, and effects that faults hit.
+// coverage collects what a run exercises: decisions of agents, shapes of objects, and the writes that faults hit.
 type coverage struct {
-	seen   map[string]bool
-	told   map[string]int  // by node: how many effects in its journal were looked at
-	shaped map[string]int  // by node: how many effects it had when its objects were looked at
-	memo   map[string]bool // texts of objects whose shape was computed
+	reached           map[string]bool
+	journalReadByNode map[string]int  // how many entries of each node's journal were read
+	effectsAtLastScan map[string]int  // by node: its number of writes when its objects were last scanned
+	scannedTexts      map[string]bool // texts of objects whose shape is already recorded
 }
 
 func newCoverage() *coverage {
-	return &coverage{seen: map[string]bool{}, told: map[string]int{}, shaped: map[string]int{},
-		memo: map[string]bool{}}
+	return &coverage{
+		reached:           map[string]bool{},
+		journalReadByNode: map[string]int{},
+		effectsAtLastScan: map[string]int{},
+		scannedTexts:      map[string]bool{},
+	}
 }
 
 func (c *coverage) hook(w *sim.World) {
-	w.OnDecision = func(name string) { c.seen["decision "+name] = true }
+	w.OnDecision = func(name string) { c.reached["decision "+name] = true }
 }
 
-// step looks at what the agents have done since the last step: the effects that faults have hit, and after a settle the
-// objects that are wanted.
+// step updates the coverage after the step s. It records the writes that faults have hit since the last step and, after
+// a settle, the shapes of the desired objects.
 func (c *coverage) step(w *sim.World, s scenarios.Step) {
 	if w == nil {
 		return
 	}
 	for _, n := range w.Nodes() {
-		for _, e := range n.JournalSince(c.told[n.Name()]) {
-			c.told[n.Name()]++
+		for _, e := range n.JournalSince(c.journalReadByNode[n.Name()]) {
+			c.journalReadByNode[n.Name()]++
 			if e.Fault != "" {
-				c.seen[fmt.Sprintf("fault %s %s %s", e.Class, e.Fault, unitKinds(e.Units))] = true
+				c.reached[fmt.Sprintf("fault %s %s %s", e.Class, e.Fault, unitKinds(e.Units))] = true
 			}
 		}
-		if strings.HasPrefix(s.Text, "settle") && n.Store() != nil && c.shaped[n.Name()] != n.Effects() {
-			c.shaped[n.Name()] = n.Effects()
-			c.shapes(n.Store())
+		if strings.HasPrefix(s.Text, "settle") && n.Store() != nil && c.effectsAtLastScan[n.Name()] != n.Effects() {
+			c.effectsAtLastScan[n.Name()] = n.Effects()
+			c.recordShapes(n.Store())
 		}
 	}
 }
 
-// shapes notes the shapes of the wanted objects. It takes none of them from the Store, which would sort them.
-func (c *coverage) shapes(s *datapath.Store) {
+// recordShapes records the shape of each desired object in s. The filter always returns false, so that the Store does
+// not spend time on sorting the objects.
+func (c *coverage) recordShapes(s *datapath.Store) {
 	s.DesiredWhere(func(k datapath.Key) bool {
 		o := s.Wanted(k)
-		text := k.Name // it has the whole text of a rule, which takes long to print
+		text := k.Name // the key of an iptables rule already holds its whole text, which is slow to print
 		if k.Kind != datapath.KindIPTables {
 			text = o.String()
 		}
-		if !c.memo[text] {
-			c.memo[text] = true
-			c.seen["shape "+shape(o)] = true
+		if !c.scannedTexts[text] {
+			c.scannedTexts[text] = true
+			c.reached["shape "+shape(o)] = true
 		}
 		return false
 	})
 }
 
+// unitKinds returns the distinct kinds of the named units, sorted and joined with "+".
 func unitKinds(units []string) string {
 	var out []string
 	for _, u := range units {
@@ -76,14 +82,14 @@ func unitKinds(units []string) string {
 	return strings.Join(out, "+")
 }
 
-// shape returns the text of an object without names, numbers and addresses: objects that differ only in those have the
-// same shape. Ports and links are all of one shape each, as their texts are full of names.
+// shape returns the kind and text of o without device names, numbers and addresses, so that similar objects have the
+// same shape. For ports and links it returns only the kind, because their texts are full of names.
 func shape(o datapath.Object) string {
 	k := o.Kind()
 	if k == datapath.KindPort || k == datapath.KindLink {
 		return string(k)
 	}
-	text, _, _ := strings.Cut(o.String(), ",bucket=") // groups differ in how many they have
+	text, _, _ := strings.Cut(o.String(), ",bucket=") // groups differ in their number of buckets
 	if before, link, ok := strings.Cut(text, "dev "); ok {
 		_, after, _ := strings.Cut(link, " ")
 		text = before + "dev " + after
@@ -91,7 +97,7 @@ func shape(o datapath.Object) string {
 	return string(k) + " " + withoutNumbers(text)
 }
 
-// withoutNumbers puts N for every number and address of a text.
+// withoutNumbers replaces every number and address in text with "N".
 func withoutNumbers(text string) string {
 	const hex, letters = "0123456789abcdef", "ghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 	var b strings.Builder
@@ -113,4 +119,4 @@ func withoutNumbers(text string) string {
 	return b.String()
 }
 
-func (c *coverage) list() []string { return slices.Sorted(maps.Keys(c.seen)) }
+func (c *coverage) list() []string { return slices.Sorted(maps.Keys(c.reached)) }

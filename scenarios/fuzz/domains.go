@@ -8,8 +8,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// domainShare in 100 of the scenarios with ClusterNetworkPolicies have rules with domain names.
-const domainShare = 75
+// domainPercent is the percentage of scenarios with ClusterNetworkPolicies that get rules with domain names.
+const domainPercent = 75
 
 var (
 	domainNames = []string{"example.com", "api.example.com", "a.b.example.com", "notexample.com",
@@ -19,46 +19,47 @@ var (
 	domainClients = []string{"names/a", "names/b"}
 )
 
-// These rules allow names, and deny the hosts that no name has allowed.
+// These policy rules allow *.example.com, and deny all other hosts on the nodes' network.
 const (
-	allowExample = `{action: Accept, to: [{domainNames: ["*.example.com"]}]}`
-	denyHosts    = `{action: Deny, to: [{networks: [172.18.0.0/16, "fd00:18::/64"]}]}`
+	allowExampleRule = `{action: Accept, to: [{domainNames: ["*.example.com"]}]}`
+	denyHostsRule    = `{action: Deny, to: [{networks: [172.18.0.0/16, "fd00:18::/64"]}]}`
 )
 
-// allowPort returns a rule that allows a port of UDP and TCP everywhere.
-func allowPort(port int) string {
+// allowPortRule returns a policy rule that allows UDP and TCP traffic to port at any address.
+func allowPortRule(port int) string {
 	return fmt.Sprintf(`{action: Accept, to: [{networks: [0.0.0.0/0, "::/0"]}], protocols: [`+
 		"{udp: {destinationPort: {number: %d}}}, {tcp: {destinationPort: {number: %[1]d}}}]}", port)
 }
 
-// domains weaves lookups and probes by name into the other steps and their faults. Like observe, it is called when
-// those are all there.
-func (g *generator) domains() {
-	g.begin(domainStream)
+// addDomainSteps inserts policy rules with domain names, DNS lookups and probes by name between the existing steps and
+// faults of some scenarios. Like addObservation, it runs after all rounds have been generated.
+func (g *generator) addDomainSteps() {
+	g.reseed(domainStream)
 	// A small Pod CIDR has no room for more Pods.
-	if !g.clusterPolicies || g.cfg.Profile == SweepProfile || g.cfg.Profile == realProfile ||
-		g.opts.PodCIDRSize != lang.DefaultOptions().PodCIDRSize || !g.chance(domainShare) {
+	if !g.usesClusterPolicies || g.cfg.Profile == SweepProfile || g.cfg.Profile == realProfile ||
+		g.opts.PodCIDRSize != lang.DefaultOptions().PodCIDRSize || !g.chance(domainPercent) {
 		return
 	}
-	others := g.lines
-	g.lines, g.hasDomains = nil, true
-	g.domainOptions(others)
+	original := g.lines
+	g.lines = nil
+	g.hasDomains = true
+	g.domainOptions(original)
 	started := false
-	var settle lang.Line // the last one
-	for _, line := range others {
-		_, settles := line.Step.(lang.Settle)
+	var settle lang.Line // the most recent settle step
+	for _, line := range original {
+		_, isSettle := line.Step.(lang.Settle)
 		switch {
-		case settles && !started:
+		case isSettle && !started:
 			g.domainSetup()
 			started = true
-		case settles && g.chance(50): // here the agent has no excuse to lose an answer or a first packet
+		case isSettle && g.chance(50): // after a settle, the agent must not lose a DNS answer or a first packet
 			g.lines = append(g.lines, line)
 			g.domainTraffic()
 		case started && g.chance(12) && !followsSettle(g.lines):
 			pick(g, g.domainTraffic, g.domainTraffic, g.domainTraffic, g.domainChange)()
 		}
 		g.lines = append(g.lines, line)
-		if settles {
+		if isSettle {
 			settle = line
 		}
 	}
@@ -68,55 +69,58 @@ func (g *generator) domains() {
 	}
 }
 
-// domainLifetime follows one address from its first answer to its end. Among the other steps, a second name or a long
-// TTL nearly always hides what becomes of a single answer. It comes last, because it lets minutes pass.
+// domainLifetime probes one address from the first DNS answer until that answer has expired. Among the other steps, a
+// second name or a long TTL nearly always hides the expiry of a single answer. These steps come at the end because they
+// let minutes pass.
 func (g *generator) domainLifetime(settle lang.Line) {
 	const client, name = "names/last", "last.example.com"
-	node := g.node()
+	node := g.anyNode()
 	g.add("external last ip=%s", g.inFamilies("172.18.0.192", "fd00:18::192"))
 	g.add("pod %s node=%s asks=yes", client, node)
-	g.applyDomainRules("Admin", 0, allowPort(53), allowExample, denyHosts)
+	g.applyDomainRules("Admin", 0, allowPortRule(53), allowExampleRule, denyHostsRule)
 	g.add("dns %s last ttl=100s %s", name, pick(g, "", "cname=edge.example.net", "pad=110", "pad=110"))
 	if g.chance(50) {
 		g.add("dns %s %s ttl=0s add", name, g.inFamilies("203.0.113.250", "2001:db8:113::250"))
 	}
 	for i, wait := range []string{"70s", "70s", "4m"} {
 		g.lines = append(g.lines, settle)
-		if i == 0 || i == 1 && g.chance(50) {
+		if i == 0 || (i == 1 && g.chance(50)) {
 			g.add("lookup %s %s %s %s", client, name, pick(g, "", "server=resolver"), pick(g, "", "buffer=4096"))
 		} else if i == 1 {
 			g.add("agent %s restart", node)
 			g.lines = append(g.lines, settle)
 		}
-		g.add("probe %s -> last%s", client, g.family())
+		g.add("probe %s -> last%s", client, g.familyOption())
 		g.add("advance %s", wait)
-		g.add("probe %s -> last%s", client, g.family())
+		g.add("probe %s -> last%s", client, g.familyOption())
 	}
 	g.lines = append(g.lines, settle)
 }
 
-// domainsOverTCP has the last client forge an answer, and then ask a resolver with two endpoints.
+// domainsOverTCP continues domainLifetime in half of the scenarios. The client forges a DNS answer, and then queries a
+// resolver with two endpoints over TCP.
 func (g *generator) domainsOverTCP(settle lang.Line) {
 	const client, name = "names/last", "tcp.example.com"
 	if !g.chance(50) {
 		return
 	}
-	g.add("pod kube-system/dns2 node=%s k8s-app=kube-dns serve=53/udp,53/tcp", g.node())
+	g.add("pod kube-system/dns2 node=%s k8s-app=kube-dns serve=53/udp,53/tcp", g.anyNode())
 	g.add("dns %s %s ttl=5s", name, pick(g, "site", "last"))
 	g.lines = append(g.lines, settle)
 	g.add("lookup %s %s forge=last %s", client, name, pick(g, "", "", "server=resolver"))
-	g.add("probe %s -> last%s", client, g.family())
+	g.add("probe %s -> last%s", client, g.familyOption())
 	g.lines = append(g.lines, settle)
 	g.add("advance 2m")
-	g.add("probe %s -> last%s", client, g.family())
+	g.add("probe %s -> last%s", client, g.familyOption())
 	g.add("dns %s last", name)
 	g.lines = append(g.lines, settle)
 	g.add("lookup %s %s tcp", client, name)
-	g.add("probe %s -> last%s", client, g.family())
+	g.add("probe %s -> last%s", client, g.familyOption())
 	g.lines = append(g.lines, settle)
 }
 
-// followsSettle reports whether only probes have come since a settle. The next probe is judged only if that stays so.
+// followsSettle reports whether lines end with a settle, followed only by probes. A probe is checked against the
+// reference model only in that position, so no other step should be inserted there.
 func followsSettle(lines []lang.Line) bool {
 	for _, line := range slices.Backward(lines) {
 		if _, probes := line.Step.(lang.Probe); !probes {
@@ -127,6 +131,8 @@ func followsSettle(lines []lang.Line) bool {
 	return false
 }
 
+// domainOptions adds the options for rules with domain names. It may lower the threshold domainAddresses, unless the
+// lines in others already set thresholds.
 func (g *generator) domainOptions(others []lang.Line) {
 	const resolvers = "kube-system/kube-dns,172.18.0.190,fd00:18::190"
 	g.add("option resolvers=%s minDomainTTL=%s", resolvers, pick(g, "1s", "20s", "60s"))
@@ -140,6 +146,7 @@ func (g *generator) domainOptions(others []lang.Line) {
 	}
 }
 
+// domainSetup adds the resolvers, the client Pods, the DNS records and the first policy with domain names.
 func (g *generator) domainSetup() {
 	host := func(name string, number int, more string) {
 		ips := g.inFamilies(fmt.Sprint("172.18.0.", number), fmt.Sprint("fd00:18::", number))
@@ -148,7 +155,7 @@ func (g *generator) domainSetup() {
 	host("resolver", 190, "serve=53/udp,53/tcp")
 	host("site", 191, "serve=8080/tcp,8080/udp,53/udp,53/tcp") // its answers are not trusted
 	g.add("namespace names")
-	g.add("pod kube-system/dns node=%s k8s-app=kube-dns serve=53/udp,53/tcp", g.node())
+	g.add("pod kube-system/dns node=%s k8s-app=kube-dns serve=53/udp,53/tcp", g.anyNode())
 	g.apply("kube-dns", `apiVersion: v1
 kind: Service
 metadata: {name: kube-dns, namespace: kube-system}
@@ -165,20 +172,22 @@ spec:
 	g.domainPolicy()
 }
 
-// domainClient creates a Pod that asks. Some have fixed addresses, which their later sandboxes get again.
+// domainClient creates a Pod that the policy with domain names selects. Half of these Pods have fixed addresses, which
+// their later sandboxes reuse.
 func (g *generator) domainClient(client string) {
-	node := g.node()
+	node := g.anyNode()
 	if g.chance(50) {
 		g.add("pod %s node=%s asks=yes", client, node)
 		return
 	}
 	// These addresses are above the range of the network "chain", whose plugin puts its gateway on the node.
-	subnet, host := 1+slices.Index(g.nodes, node), 250+slices.Index(domainClients, client)
+	subnet := 1 + slices.Index(g.nodes, node)
+	host := 250 + slices.Index(domainClients, client)
 	g.add("pod %s node=%s asks=yes ip=%s", client, node,
 		g.inFamilies(fmt.Sprintf("10.10.%d.%d", subnet, host), fmt.Sprintf("fd00:10:%d::%d", subnet, host)))
 }
 
-// inFamilies returns those of two addresses whose families the cluster has, with a comma between them.
+// inFamilies returns v4, v6, or both joined by a comma, depending on the cluster's IP families.
 func (g *generator) inFamilies(v4, v6 string) string {
 	if g.opts.IPv4() && g.opts.IPv6() {
 		return v4 + "," + v6
@@ -196,8 +205,9 @@ func (g *generator) domainRecord(name string) {
 	}
 }
 
-// takeResolver has a Service take the address of the trusted external resolver, or give it back.
-func (g *generator) takeResolver() {
+// claimResolverAddress applies a Service whose externalIPs either claim the address of the trusted external resolver,
+// or are empty and so release it.
+func (g *generator) claimResolverAddress() {
 	addresses := pick(g, `172.18.0.190, "fd00:18::190"`, `172.18.0.190, "fd00:18::190"`, "")
 	g.apply("taken", fmt.Sprintf(`apiVersion: v1
 kind: Service
@@ -209,15 +219,16 @@ spec:
 `, addresses))
 }
 
-// domainPolicy allows DNS and some names, and denies the rest of the nodes' network.
+// domainPolicy applies a policy that allows DNS and some random domain names, and denies the rest of the nodes'
+// network.
 func (g *generator) domainPolicy() {
-	rules := []string{allowPort(53)}
+	rules := []string{allowPortRule(53)}
 	for range g.between(1, 3) {
-		rules = append(rules, "{"+fields(", ", "action: Accept",
-			g.list("to", 1, 2, func() string { return "domainNames: [" + pick(g, domainPatterns...) + "]" }),
-			g.list("protocols", 0, pick(g, 0, 0, 2), func() string { return g.protocol(false) }))+"}")
+		rules = append(rules, "{"+joinNonEmpty(", ", "action: Accept",
+			g.yamlList("to", 1, 2, func() string { return "domainNames: [" + pick(g, domainPatterns...) + "]" }),
+			g.yamlList("protocols", 0, pick(g, 0, 0, 2), func() string { return g.protocol(false) }))+"}")
 	}
-	rules = slices.Insert(rules, pick(g, len(rules), len(rules), len(rules)-1), denyHosts)
+	rules = slices.Insert(rules, pick(g, len(rules), len(rules), len(rules)-1), denyHostsRule)
 	g.applyDomainRules(pick(g, "Admin", "Admin", "Baseline"), pick(g, 0, 1, 256), rules...)
 }
 
@@ -233,11 +244,13 @@ spec:
 `, tier, priority, strings.Join(rules, ", ")))
 }
 
+// domainTraffic adds either a probe by domain name, or an optional lookup followed by probes of both external hosts.
 func (g *generator) domainTraffic() {
-	client, name := pick(g, domainClients...), pick(g, domainNames...)
+	client := pick(g, domainClients...)
+	name := pick(g, domainNames...)
 	port := pick(g, "", "", ":8080/udp", "/icmp")
 	if g.chance(40) {
-		g.add("probe %s -> %s%s%s", client, name, port, g.family())
+		g.add("probe %s -> %s%s%s", client, name, port, g.familyOption())
 		return
 	}
 	if g.chance(70) {
@@ -246,10 +259,11 @@ func (g *generator) domainTraffic() {
 			pick(g, "", "", "tcp", "buffer=512", "buffer=4096"))
 	}
 	for _, to := range []string{"ext", "site"} {
-		g.add("probe %s -> %s%s%s", client, to, port, g.family())
+		g.add("probe %s -> %s%s%s", client, to, port, g.familyOption())
 	}
 }
 
+// domainChange makes one random change to the policy, a client Pod, the resolver's address or a DNS record.
 func (g *generator) domainChange() {
 	client := pick(g, domainClients...)
 	switch g.rng.IntN(6) {
@@ -262,7 +276,7 @@ func (g *generator) domainChange() {
 		g.add("pod-start %s", client)
 	case 3:
 		if g.opts.ProxyAll { // otherwise kube-proxy would serve the address, which the agent cannot notice
-			g.takeResolver()
+			g.claimResolverAddress()
 		}
 	default:
 		g.domainRecord(pick(g, domainNames...))

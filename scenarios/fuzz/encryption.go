@@ -8,59 +8,57 @@ import (
 )
 
 // encryptionStream decides whether tunnels are encrypted, and how that setting changes.
-const encryptionStream stream = 100
+const encryptionStream randomStream = 100
 
-// healed stands in for the number of a line before which all faults have ended, until the lines are numbered.
-const healed = -1
+// healedMarker is a temporary Line.Number. It marks the point in each round at which all faults have ended, until
+// Generate numbers the lines.
+const healedMarker = -1
 
-// The networks of all Pods, with those from IPPools.
+// The CIDRs that cover all Pod addresses, including those from IPPools.
 const clusterCIDRs, clusterCIDRs6 = "10.10.0.0/16,10.50.0.0/16", "fd00:10::/32,fd00:50::/31"
 
-// neighbours are the settings to which a running cluster may go from each one.
-var neighbours = map[string][]string{
+// nextEncryptionModes maps each encryption mode to the modes that a running cluster may change to. A repeated mode is
+// picked more often.
+var nextEncryptionModes = map[string][]string{
 	"off": {"preferred"}, "preferred": {"required", "required", "off"}, "required": {"preferred"},
 }
 
-// encrypt turns encryption on in some scenarios for the kernel's datapath. It only inserts steps, so a seed keeps all
-// the others.
+// addEncryption enables encryption in some scenarios that use the kernel datapath. It only inserts steps, so the seed's
+// other steps stay the same.
 //
-// Half of these scenarios also change the setting after each round. The next round's restarts and reboots then apply it
-// node by node, amid all faults, and the remaining agents restart when that round has healed.
-func (g *generator) encrypt() {
-	g.begin(encryptionStream)
-	if g.cfg.Profile == SweepProfile || g.cfg.Profile == realProfile || g.opts.Traffic != "encap" || g.antrea ||
-		g.keepsAntrea || !g.chance(40) {
+// Half of these scenarios also change the mode after each round. The next round's restarts and reboots then apply it
+// node by node, amid all faults, and the remaining agents restart when that round's faults have ended.
+func (g *generator) addEncryption() {
+	g.reseed(encryptionStream)
+	excludedProfile := g.cfg.Profile == SweepProfile || g.cfg.Profile == realProfile
+	supported := g.opts.Traffic == "encap" && !g.usesAntrea && !g.keepsAntrea
+	if excludedProfile || !supported || !g.chance(40) {
 		return
 	}
-	mode, rolls, changed := pick(g, "required", "required", "required", "preferred"), g.chance(50), false
+	mode := pick(g, "required", "required", "required", "preferred")
+	rolls := g.chance(50)
+	changed := false
 	if rolls {
 		mode = pick(g, "off", "off", "preferred", "required")
 	}
-	others, hasExt := g.lines, false
+	original := g.lines
+	hasExt := false
 	g.lines = nil
-	g.insert("option encryption=%s clusterCIDRs=%s,%s", mode, clusterCIDRs, clusterCIDRs6)
-	for _, line := range others {
-		if line.Number == healed {
-			for _, n := range g.nodes {
-				if changed {
-					g.insert("agent %s restart", n)
-					g.insert("step %d", pick(g, 1, 10, 100, 1000))
+	g.addSimOnly("option encryption=%s clusterCIDRs=%s,%s", mode, clusterCIDRs, clusterCIDRs6)
+	for _, line := range original {
+		if line.Number == healedMarker {
+			if changed {
+				for _, n := range g.nodes {
+					g.addSimOnly("agent %s restart", n)
+					g.addSimOnly("step %d", pick(g, 1, 10, 100, 1000))
 				}
 			}
-			g.insert("settle within=15m")
-			if mode == "required" && hasExt { // in the name of a Pod of the second node, to a Pod of the first
-				g.insert("inject ext %s nw_proto=17", g.inFamily("nw_src=10.10.2.2 nw_dst=10.10.1.2",
-					"ipv6_src=fd00:10:2::2 ipv6_dst=fd00:10:1::2"))
-			}
-			if mode == "required" && len(g.nodes) > 1 && g.chance(50) {
-				g.unknownPod()
-			}
-			if mode != "off" && g.weights[topicHands] > 0 && g.chance(50) {
-				g.insert("host %s : ip link del towtank-wg", pick(g, g.nodes...)) // the node gets a new key
-			}
-			if changed = rolls; changed {
-				mode = pick(g, neighbours[mode]...)
-				g.insert("encryption * %s", mode)
+			g.addSimOnly("settle within=15m")
+			g.addEncryptionChecks(mode, hasExt)
+			changed = rolls
+			if changed {
+				mode = pick(g, nextEncryptionModes[mode]...)
+				g.addSimOnly("encryption * %s", mode)
 			}
 		}
 		g.lines = append(g.lines, line)
@@ -76,15 +74,15 @@ func (g *generator) encrypt() {
 			g.routeToExt(s.Node)
 		case lang.Probe:
 			if s.From.Kind == lang.AddrPod && g.chance(20) {
-				g.insert("forge ext -> %s", s.From)
+				g.addSimOnly("forge ext -> %s", s.From)
 			}
 		case lang.Host: // the node is up, and an audit follows
-			if s.Pod.IsZero() && g.weights[topicHands] > 0 && g.chance(50) {
-				g.insert("host %s : ip %sroute flush table %d", s.Node, pick(g, "", "-6 "), pick(g, 11857, 11858))
+			if s.Pod.IsZero() && g.weights[topicManualChanges] > 0 && g.chance(50) {
+				g.addSimOnly("host %s : ip %sroute flush table %d", s.Node, pick(g, "", "-6 "), pick(g, 11857, 11858))
 			}
 		}
 	}
-	if mode != "off" && g.lost == "" && g.chance(40) {
+	if mode != "off" && g.brokenNode == "" && g.chance(40) {
 		g.staleNode()
 	}
 	if g.chance(60) {
@@ -92,25 +90,42 @@ func (g *generator) encrypt() {
 	}
 }
 
-// insert adds a step that runs only in the simulator, as the option datapath does.
-func (g *generator) insert(format string, args ...any) {
+// addEncryptionChecks adds the steps that test encryption in the given mode after a round's faults have ended. hasExt
+// tells whether the external host exists yet.
+func (g *generator) addEncryptionChecks(mode string, hasExt bool) {
+	if mode == "required" && hasExt { // spoof a packet from a Pod on the second node to a Pod on the first
+		g.addSimOnly("inject ext %s nw_proto=17", g.inFamily("nw_src=10.10.2.2 nw_dst=10.10.1.2",
+			"ipv6_src=fd00:10:2::2 ipv6_dst=fd00:10:1::2"))
+	}
+	if mode == "required" && len(g.nodes) > 1 && g.chance(50) {
+		g.unknownPod()
+	}
+	if mode != "off" && g.weights[topicManualChanges] > 0 && g.chance(50) {
+		g.addSimOnly("host %s : ip link del towtank-wg", pick(g, g.nodes...)) // the node gets a new key
+	}
+}
+
+// addSimOnly is like add, but the step runs only in the simulator, like the datapath option.
+func (g *generator) addSimOnly(format string, args ...any) {
 	g.add(format, args...)
 	g.lines[len(g.lines)-1].Only = []string{"sim"}
 }
 
-// routeToExt stands in for the default route that a simulated node lacks, and by which a packet for a Pod could leak.
+// routeToExt routes the Pod CIDRs on node to the external host. This replaces the default route that simulated nodes
+// lack, through which a packet for a Pod could leak.
 func (g *generator) routeToExt(node any) {
 	for cidr := range strings.SplitSeq(g.inFamily(clusterCIDRs, clusterCIDRs6), ",") {
-		g.insert("host %s : %s route replace %s via %s dev eth0 onlink", node, g.inFamily("ip", "ip -6"), cidr,
+		g.addSimOnly("host %s : %s route replace %s via %s dev eth0 onlink", node, g.inFamily("ip", "ip -6"), cidr,
 			g.inFamily("172.18.0.101", "fd00:18::101"))
 	}
 }
 
-// unknownPod sends packets between a node and a Pod of another node, whose address it has not heard of. The
-// node may have lost its agent and one of its guards.
+// unknownPod sends packets between one node and a remote Pod whose address that node does not know yet, because its
+// IPPool watch is held. Sometimes the node's agent is also killed, and damageEncryption is applied.
 func (g *generator) unknownPod() {
 	order := g.rng.Perm(len(g.nodes))
-	near, far := g.nodes[order[0]], g.nodes[order[1]]
+	near := g.nodes[order[0]]
+	far := g.nodes[order[1]]
 	apply := func(name, yaml string) {
 		g.apply(name, yaml)
 		g.lines[len(g.lines)-1].Only = []string{"sim"}
@@ -126,33 +141,34 @@ spec: {nodeName: %s, containers: [{name: c, image: c}]}
 		"apiVersion: crd.antrea.io/v1beta1\nkind: IPPool\nmetadata: {name: unheard}\nspec: {ipRanges: [{cidr: %q}]}\n",
 		g.inFamily("10.50.9.0/24", "fd00:50:9::/120")))
 	start("near", near)
-	g.insert("settle")
-	g.insert("watch %s hold ippool", near)
+	g.addSimOnly("settle")
+	g.addSimOnly("watch %s hold ippool", near)
 	start("far", far)
-	g.insert("advance 2s")
-	damaged := !g.canary && g.mayHave(topicAgents) && g.mayHave(topicHands) && g.chance(70)
+	g.addSimOnly("advance 2s")
+	damaged := !g.hasCanaries && g.profileAllows(topicAgents, topicManualChanges) && g.chance(70)
 	if damaged {
-		g.insert("agent %s kill", near)
+		g.addSimOnly("agent %s kill", near)
 		g.damageEncryption(near)
-		g.insert("forge ext -> default/near")
+		g.addSimOnly("forge ext -> default/near")
 	}
-	g.insert("probe %s -> default/far:8080/%s", pick(g, "default/near", "node/"+near), pick(g, "tcp", "udp"))
-	g.insert("probe default/far -> default/near:8080/udp")
-	g.insert("watch %s release ippool", near)
+	g.addSimOnly("probe %s -> default/far:8080/%s", pick(g, "default/near", "node/"+near), pick(g, "tcp", "udp"))
+	g.addSimOnly("probe default/far -> default/near:8080/udp")
+	g.addSimOnly("watch %s release ippool", near)
 	if damaged {
-		g.insert("agent %s start", near)
-		g.insert("settle within=15m")
+		g.addSimOnly("agent %s start", near)
+		g.addSimOnly("settle within=15m")
 	}
-	g.insert("pod-delete default/near")
-	g.insert("pod-delete default/far")
+	g.addSimOnly("pod-delete default/near")
+	g.addSimOnly("pod-delete default/far")
 }
 
-// damageEncryption makes one change by hand to what keeps a node's packets encrypted. No single change may let a packet
-// in or out unencrypted.
+// damageEncryption manually removes one of the safeguards that keep a node's traffic encrypted: a routing rule, the
+// iptables rules or the tunnel port. No single removal may let a packet in or out unencrypted.
 func (g *generator) damageEncryption(node string) {
-	ip, iptables := g.inFamily("ip", "ip -6"), g.inFamily("iptables", "ip6tables")
+	ip := g.inFamily("ip", "ip -6")
+	iptables := g.inFamily("iptables", "ip6tables")
 	flush := []string{iptables + " -t mangle -F"}
-	if !g.dirty { // such a node drops everything without its own rules
+	if !g.dirty { // a dirty node drops everything without its filter rules
 		flush = append(flush, iptables+" -t filter -F")
 	}
 	for _, command := range pick(g,
@@ -160,6 +176,6 @@ func (g *generator) damageEncryption(node string) {
 		flush,
 		[]string{"ovs-vsctl del-port br-int tun0"},
 	) {
-		g.insert("host %s : %s", node, command)
+		g.addSimOnly("host %s : %s", node, command)
 	}
 }

@@ -5,29 +5,23 @@ import (
 	"slices"
 )
 
-// mayUse reports whether the profile allows a topic at all.
-func (g *generator) mayUse(t topic) bool {
-	weight, limited := profiles[g.cfg.Profile][t]
-	return !limited || weight > 0
-}
-
-// failovers ends some scenarios with an Egress IP whose holder fails while every node has a Pod that uses it. The
-// faults aim at what the other nodes remember: the holder's MAC address, and its membership.
-func (g *generator) failovers() {
+// addFailovers appends to some scenarios two failures of the node that holds an Egress IP, while every node has a Pod
+// that uses the Egress. The failures target the state that other nodes cache: the holder's MAC address and its
+// membership.
+func (g *generator) addFailovers() {
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(failoverStream)<<32))
-	faults := []topic{topicEgress, topicOVS, topicPower, topicNetwork, topicWatches}
-	if g.lost != "" || len(g.nodes) < 3 || slices.ContainsFunc(faults, func(t topic) bool { return !g.mayUse(t) }) ||
-		!g.chance(40) {
+	allowed := g.profileAllows(topicEgress, topicOVS, topicPower, topicNetwork, topicWatches)
+	if g.brokenNode != "" || len(g.nodes) < 3 || !allowed || !g.chance(40) {
 		return
 	}
-	g.useNamespace(stage)
-	g.stagePool()
-	g.stageEgress("")
-	f := failover{generator: g, order: slices.Clone(g.nodes), pods: map[string]string{}}
+	g.useNamespace(episodeNS)
+	g.tempPool()
+	g.tempEgress("")
+	f := failoverEpisode{generator: g, order: slices.Clone(g.nodes), podByNode: map[string]string{}}
 	g.rng.Shuffle(len(f.order), func(i, j int) { f.order[i], f.order[j] = f.order[j], f.order[i] })
 	for _, n := range g.nodes {
-		f.pods[n] = g.stagePod(stage, n, "app=victim")
-		g.atEnd(`patch node %s {"spec":{"unschedulable":null}}`, n)
+		f.podByNode[n] = g.tempPod(episodeNS, n, "app=victim")
+		g.addCleanup(`patch node %s {"spec":{"unschedulable":null}}`, n)
 	}
 	incidents := []func(){f.agentDies, f.holderIsCutOff, f.nodeMissesMove, f.switchReturns}
 	for _, i := range g.rng.Perm(len(incidents))[:2] {
@@ -36,15 +30,16 @@ func (g *generator) failovers() {
 	g.endEpisode()
 }
 
-// failover is such an episode. The first node of order is the one that fails.
-type failover struct {
+// failoverEpisode generates the failures for addFailovers. order lists the nodes in random order, and the first one
+// fails.
+type failoverEpisode struct {
 	*generator
-	order []string
-	pods  map[string]string // by node
+	order     []string
+	podByNode map[string]string // the client Pod of each node
 }
 
-// moveTo cordons all nodes but one, which then gets the address.
-func (f failover) moveTo(holder string) {
+// moveTo moves the Egress IP to holder by cordoning all other nodes.
+func (f failoverEpisode) moveTo(holder string) {
 	f.add(`patch node %s {"spec":{"unschedulable":null}}`, holder)
 	for _, n := range f.nodes {
 		if n != holder {
@@ -54,15 +49,16 @@ func (f failover) moveTo(holder string) {
 	f.add("settle")
 }
 
-func (f failover) probeAll() {
+func (f failoverEpisode) probeAll() {
 	f.add("settle")
 	for _, n := range f.nodes {
-		f.add("probe %s -> ext", f.pods[n])
+		f.add("probe %s -> ext", f.podByNode[n])
 	}
 }
 
-// agentDies leaves the address on the holder's kernel, after the other kernels have forgotten its MAC address.
-func (f failover) agentDies() {
+// agentDies makes the holder fail silently, so that the Egress IP stays configured in its kernel. It first waits until
+// the other nodes' neighbour entries for the address have expired.
+func (f failoverEpisode) agentDies() {
 	f.moveTo(f.order[0])
 	f.add("advance %s", gossipTime)
 	f.add("node-down %s silent", f.order[0])
@@ -72,8 +68,10 @@ func (f failover) agentDies() {
 	f.add("advance %s", gossipTime)
 }
 
-// holderIsCutOff has the next holder repeat a recent announcement, while the status names the former holder.
-func (f failover) holderIsCutOff() {
+// holderIsCutOff moves the Egress IP across all nodes, and then partitions the last holder and the API server from the
+// rest. The next holder must announce an address that it announced recently, while the status still names the former
+// holder.
+func (f failoverEpisode) holderIsCutOff() {
 	for _, n := range slices.Backward(f.order) {
 		f.moveTo(n)
 	}
@@ -84,11 +82,14 @@ func (f failover) holderIsCutOff() {
 	f.add("advance %s", gossipTime)
 }
 
-// nodeMissesMove has a node send to the former holder for a while, which relays its packets.
-func (f failover) nodeMissesMove() {
-	former, holder, client := f.order[0], f.order[1], f.order[2]
+// nodeMissesMove pauses the agent of a client's node while the Egress IP moves. That node keeps sending to the former
+// holder, which relays the packets.
+func (f failoverEpisode) nodeMissesMove() {
+	former := f.order[0]
+	holder := f.order[1]
+	client := f.order[2]
 	f.moveTo(holder)
-	f.add("stream relayed %s -> ext every=1s", f.pods[client])
+	f.add("stream relayed %s -> ext every=1s", f.podByNode[client])
 	f.moveTo(former)
 	f.add("agent %s pause", client)
 	f.moveTo(holder)
@@ -98,8 +99,8 @@ func (f failover) nodeMissesMove() {
 	f.add("stream-stop relayed")
 }
 
-// switchReturns has the holder's switch stay down until the other nodes have given the node up.
-func (f failover) switchReturns() {
+// switchReturns stops OVS on the holder until the other nodes consider the holder dead, and then starts OVS again.
+func (f failoverEpisode) switchReturns() {
 	f.moveTo(f.order[0])
 	f.add("ovs %s kill", f.order[0])
 	f.add("advance 25s")

@@ -14,14 +14,16 @@ import (
 	"towtank/sim"
 )
 
-// small is a configuration whose seeds take little time.
-func small(profile string) fuzz.Config { return fuzz.Config{Steps: 60, Nodes: 3, Profile: profile} }
+// smallConfig returns a configuration whose seeds run quickly.
+func smallConfig(profile string) fuzz.Config {
+	return fuzz.Config{Steps: 60, Nodes: 3, Profile: profile}
+}
 
 // A generated scenario is valid, and its text parses to the same scenario.
 func TestGeneratedFilesReadBack(t *testing.T) {
 	for _, profile := range fuzz.Profiles() {
 		for seed := uint64(1); seed <= 5; seed++ {
-			f, err := fuzz.Generate(seed, small(profile))
+			f, err := fuzz.Generate(seed, smallConfig(profile))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -45,7 +47,7 @@ func TestSeeds(t *testing.T) {
 	}
 	for _, profile := range fuzz.Profiles() {
 		for seed := uint64(1); seed <= seeds; seed++ {
-			r, _ := fuzz.Try(seed, small(profile), false, nil)
+			r, _ := fuzz.Try(seed, smallConfig(profile), false, nil)
 			if r.Failed() {
 				t.Errorf("%s: %s\n%v\nreplay: towtank replay --seed %d%s", profile, r.Wrong, r.Findings, seed, r.Args)
 			}
@@ -66,7 +68,7 @@ func TestRareCombinations(t *testing.T) {
 }
 
 // A probe right after the deletion of a Pod does not expect the node to know of it yet.
-func TestProbeBeforeTheNodeHearsOfADeletion(t *testing.T) {
+func TestProbeBeforeTheNodeSeesADeletion(t *testing.T) {
 	f, err := lang.Parse("test", []byte(`nodes n1
 pod default/a node=n1
 pod default/b node=n1
@@ -88,7 +90,7 @@ spec: {podSelector: {matchLabels: {app: other}}}
 	}
 }
 
-// A node whose watches are held cannot know that an address of an IPPool has moved. It is ready all the same.
+// A node whose watches are held cannot know that an address of an IPPool has moved. It is still ready.
 func TestPooledAddressMovesBehindAHeldWatch(t *testing.T) {
 	f, err := lang.Parse("test", []byte(`nodes n1 n2 n3
 apply pool.yaml
@@ -121,7 +123,7 @@ settle
 	}
 }
 
-// The generator may leave an observed node to Antrea, which has no flows for observing.
+// The generator may hand an observed node to Antrea, which has no flows for observing.
 func TestAntreaOnAnObservedNode(t *testing.T) {
 	f, err := lang.Parse("test", []byte(`option networkPolicy=audit
 nodes n1
@@ -147,7 +149,7 @@ func TestSweep(t *testing.T) {
 	slow.Test(t)
 	const seeds, every = 3, 7
 	for seed := uint64(1); seed <= seeds; seed++ {
-		r, runs := fuzz.Sweep(seed, small(fuzz.SweepProfile), every)
+		r, runs := fuzz.Sweep(seed, smallConfig(fuzz.SweepProfile), every)
 		if r.Failed() {
 			t.Errorf("%s\n%v\nreplay: towtank replay --seed %d%s", r.Wrong, r.Findings, seed, r.Args)
 		} else if runs < 6 {
@@ -156,7 +158,7 @@ func TestSweep(t *testing.T) {
 	}
 }
 
-// A seed does not pass if the write at which its agent was to die never comes.
+// A seed fails if its agent never makes the write at which it should be killed.
 func TestKillThatNeverHappens(t *testing.T) {
 	cfg := fuzz.Config{Steps: 30, Nodes: 2, Profile: fuzz.SweepProfile}
 	for kill, want := range map[string]bool{"n1:5:die": false, "n1:99999:die": true} {
@@ -167,9 +169,9 @@ func TestKillThatNeverHappens(t *testing.T) {
 	}
 }
 
-// The death that Config.Kill asks for happens, and the agent comes back.
+// Config.Kill kills the agent, and the agent is started again.
 func TestKill(t *testing.T) {
-	cfg := small(fuzz.SweepProfile)
+	cfg := smallConfig(fuzz.SweepProfile)
 	cfg.Kill = "n2:20:die-after"
 	f, err := fuzz.Generate(1, cfg)
 	if err != nil {
@@ -177,14 +179,15 @@ func TestKill(t *testing.T) {
 	}
 	var world *sim.World
 	run := fuzz.Do(f, fuzz.RunOptions{Seed: 1, Stop: len(f.Lines), Hook: func(w *sim.World) { world = w }})
-	killed, other := world.Node("n2"), world.Node("n1")
+	killed := world.Node("n2")
+	other := world.Node("n1")
 	if len(run.Findings) > 0 || !killed.AgentRuns() || killed.Life() <= other.Life() {
 		t.Errorf("n2 is in life %d and n1 in life %d; found %v", killed.Life(), other.Life(), run.Findings)
 	}
 }
 
-// hashes are those of a few seeds.
-func hashes(t *testing.T) []string {
+// sampleHashes returns the log hashes of two seeds.
+func sampleHashes(t *testing.T) []string {
 	t.Helper()
 	var out []string
 	for seed := uint64(1); seed <= 2; seed++ {
@@ -194,14 +197,14 @@ func hashes(t *testing.T) []string {
 	return out
 }
 
-const childVar = "TOWTANK_FUZZ_CHILD"
+const childEnvVar = "TOWTANK_FUZZ_CHILD"
 
 // The same seed gives the same hash in 20 runs, whatever GOMAXPROCS is, in other processes, and under the race detector
 // if the test runs under it.
 func TestSameHash(t *testing.T) {
 	slow.Test(t)
-	want := hashes(t)
-	if os.Getenv(childVar) != "" {
+	want := sampleHashes(t)
+	if os.Getenv(childEnvVar) != "" {
 		for _, h := range want {
 			os.Stdout.WriteString("hash=" + h + "\n")
 		}
@@ -212,13 +215,13 @@ func TestSameHash(t *testing.T) {
 	const runs = 20
 	for i := range runs {
 		runtime.GOMAXPROCS(1 + i%2)
-		if got := hashes(t); !slices.Equal(got, want) {
+		if got := sampleHashes(t); !slices.Equal(got, want) {
 			t.Fatalf("run %d: got %v, want %v", i+1, got, want)
 		}
 	}
 	for _, procs := range []string{"1", "2"} {
 		c := exec.Command(os.Args[0], "-test.run", "^TestSameHash$", "-test.v")
-		c.Env = append(os.Environ(), childVar+"=1", "GOMAXPROCS="+procs)
+		c.Env = append(os.Environ(), childEnvVar+"=1", "GOMAXPROCS="+procs)
 		data, err := c.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%v\n%s", err, data)
@@ -239,8 +242,8 @@ func hashLines(text string) []string {
 	return out
 }
 
-// failing is a scenario with a wrong expectation, among many steps that do not matter.
-const failing = `option tunnel=vxlan
+// failingScenario has a wrong expectation, among many irrelevant steps.
+const failingScenario = `option tunnel=vxlan
 nodes n1 n2 n3
 external ext
 label node/n2 zone=a
@@ -264,9 +267,9 @@ metadata: {name: web, namespace: default}
 spec: {selector: {app: x}, ports: [{port: 80, targetPort: 8080}]}
 `
 
-// Shrink leaves out everything that does not matter: loops, options, nodes, objects, and words of steps.
+// Shrink removes everything that is irrelevant to the failure: loops, options, nodes, objects, and options of steps.
 func TestShrink(t *testing.T) {
-	f, err := lang.Parse("failing.scenario", []byte(failing))
+	f, err := lang.Parse("failing.scenario", []byte(failingScenario))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -297,7 +300,7 @@ probe default/a -> default/b expect reject
 	}
 }
 
-// To shrink a scenario that does not fail is an error.
+// Shrinking a scenario that does not fail is an error.
 func TestShrinkNothing(t *testing.T) {
 	f, err := lang.Parse("passing.scenario", []byte("nodes n1\nsettle\n"))
 	if err != nil {
@@ -308,23 +311,24 @@ func TestShrinkNothing(t *testing.T) {
 	}
 }
 
-// Mistakes in a configuration are told with what is allowed.
-func TestConfigMistakes(t *testing.T) {
+// The error for an invalid configuration lists the allowed values.
+func TestInvalidConfig(t *testing.T) {
 	for _, c := range []fuzz.Config{{Steps: 1, Nodes: 3, Profile: "all"}, {Steps: 300, Nodes: 0, Profile: "all"},
 		{Steps: 300, Nodes: 3, Profile: "al"}} {
-		if err := c.Check(); err == nil || !strings.Contains(err.Error(), "allowed") &&
-			!strings.Contains(err.Error(), "known") {
+		if err := c.Check(); err == nil || (!strings.Contains(err.Error(), "allowed") &&
+			!strings.Contains(err.Error(), "known")) {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}
 }
 
-// Results of several campaigns can be merged. Each seed counts once, and each sort of findings is listed once.
+// Results of several campaigns can be merged. Each seed counts once, and each group of findings is listed once.
 func TestMerge(t *testing.T) {
 	const lines = `{"v":1,"kind":"seed","seed":1,"steps":10,"virtual_ns":1000000000,"reached":["a"]}
 {"v":1,"kind":"seed","seed":2,"steps":10,"findings":[{"what":"invariant 5","about":"x","line":3,"detail":"d"}],"reached":["b"]}
 `
-	const more = `{"v":1,"kind":"seed","seed":2,"steps":10,"findings":[{"what":"invariant 5","about":"x","line":3,"detail":"d"}]}
+	const more = `{"v":1,"kind":"seed","seed":2,"steps":10,` +
+		`"findings":[{"what":"invariant 5","about":"x","line":3,"detail":"d"}]}
 {"v":1,"kind":"seed","seed":3,"steps":10,"findings":[{"what":"invariant 5","about":"x","line":4,"detail":"e"}],"reached":["a","c"]}
 {"v":1,"kind":"later"}
 `

@@ -6,14 +6,15 @@ import (
 	"strings"
 )
 
+// service is what the generator remembers about a Service that it created.
 type service struct {
-	name     string // NS/NAME
-	kind     string
-	ports    []port
-	balancer string // its address, "" if it has none
-	pooled   bool   // its address is from an ExternalIPPool
-	given    bool   // a pool gave it one before: the controller may take away what somebody else writes there
-	selector bool
+	name        string // NS/NAME
+	kind        string
+	ports       []port
+	balancerIP  string // the load-balancer IP, or "" if there is none
+	pooled      bool   // the load-balancer IP comes from an ExternalIPPool
+	everPooled  bool   // it has used a pool, so the controller may remove a load-balancer IP that a step writes
+	hasSelector bool
 }
 
 type port struct {
@@ -30,20 +31,20 @@ const (
 )
 
 var serviceActions = []action{
-	{topicServices, 3, workStream, func(g *generator) bool { return len(g.services) < maxServices },
+	{topicServices, 3, objectStream, func(g *generator) bool { return len(g.services) < maxServices },
 		(*generator).serviceApply},
-	{topicServices, 2, workStream, (*generator).hasService, (*generator).serviceReplace},
-	{topicServices, 3, workStream, (*generator).hasService, (*generator).servicePatch},
-	{topicServices, 1.5, workStream, (*generator).hasService, (*generator).serviceDelete},
-	{topicServices, 1, workStream, (*generator).hasService, (*generator).serviceEndpoints},
-	{topicServices, 1, workStream, nil, (*generator).slices},
+	{topicServices, 2, objectStream, (*generator).hasService, (*generator).serviceReplace},
+	{topicServices, 3, objectStream, (*generator).hasService, (*generator).servicePatch},
+	{topicServices, 1.5, objectStream, (*generator).hasService, (*generator).serviceDelete},
+	{topicServices, 1, objectStream, (*generator).hasService, (*generator).serviceEndpoints},
+	{topicServices, 1, objectStream, nil, (*generator).applyManualSlices},
 }
 
 func (g *generator) hasService() bool { return len(g.services) > 0 }
 
 func (g *generator) anyService() *service { return pick(g, g.services...) }
 
-// serviceApply makes a Service. There are few names, so that names are used again, and by both Namespaces.
+// serviceApply creates a Service. It picks from few names, so that names are reused, also across Namespaces.
 func (g *generator) serviceApply() {
 	s := &service{}
 	for s.name == "" || slices.ContainsFunc(g.services, func(o *service) bool { return o.name == s.name }) {
@@ -69,13 +70,14 @@ func (g *generator) serviceWrite(s *service) {
 	line := func(format string, args ...any) { fmt.Fprintf(&b, "  "+format+"\n", args...) }
 	s.kind = pick(g, "ClusterIP", "ClusterIP", "NodePort", "LoadBalancer", "LoadBalancer")
 	line("type: %s", s.kind)
-	if s.selector = g.chance(85); s.selector {
+	s.hasSelector = g.chance(85)
+	if s.hasSelector {
 		line("selector: {app: %s}", pick(g, apps...))
 	}
 	if g.opts.IP == "dual" {
 		line("ipFamilyPolicy: %s", pick(g, "SingleStack", "PreferDualStack", "RequireDualStack"))
 	}
-	g.ports(s)
+	g.choosePorts(s)
 	var ports []string
 	for _, p := range s.ports {
 		ports = append(ports, fmt.Sprintf("{name: %s, port: %d, targetPort: 8080, protocol: %s}", p.name, p.number,
@@ -99,37 +101,39 @@ func (g *generator) serviceWrite(s *service) {
 		line("loadBalancerSourceRanges: [%s]", pick(g, `172.18.0.0/16, "fd00:18::/64"`, "172.18.0.101/32",
 			"203.0.113.0/24"))
 	}
-	s.balancer, s.pooled = "", s.kind == "LoadBalancer" && g.chance(20)
+	s.balancerIP, s.pooled = "", s.kind == "LoadBalancer" && g.chance(20)
 	annotations := ""
 	if s.pooled {
-		s.given = true
+		s.everPooled = true
 		annotations = ", annotations: {service.antrea.io/external-ip-pool: " + g.somePool()
 		if g.chance(60) {
 			annotations += `, service.antrea.io/allow-shared-load-balancer-ip: "true"`
 		}
-		if annotations += "}"; g.chance(50) {
+		annotations += "}"
+		if g.chance(50) {
 			line("loadBalancerIP: %s", g.address("172.18.0.5%d", "fd00:18::5%d", 1))
 		}
-	} else if s.kind == "LoadBalancer" && !s.given && g.chance(85) {
-		s.balancer = g.balancerAddress()
-		fmt.Fprintf(&b, "status: {loadBalancer: {ingress: [{ip: %s}]}}\n", s.balancer)
+	} else if s.kind == "LoadBalancer" && !s.everPooled && g.chance(85) {
+		s.balancerIP = g.balancerAddress()
+		fmt.Fprintf(&b, "status: {loadBalancer: {ingress: [{ip: %s}]}}\n", s.balancerIP)
 	}
 	head := fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: %s, namespace: %s%s}\nspec:\n",
 		name, namespace, annotations)
 	g.apply(namespace+"-"+name, head+b.String())
 }
 
-// address returns one of n addresses, of a family that the cluster has. v4 and v6 are their texts, with %d for the
-// number.
+// address returns one of n addresses at random, in a family that the cluster has. v4 and v6 are format strings with %d
+// for a number below n. An IPv6 address is quoted for YAML.
 func (g *generator) address(v4, v6 string, n int) string {
 	i := g.rng.IntN(n)
-	if g.opts.IP == "v6" || g.opts.IP == "dual" && g.chance(30) {
+	if g.opts.IP == "v6" || (g.opts.IP == "dual" && g.chance(30)) {
 		return `"` + fmt.Sprintf(v6, i) + `"`
 	}
 	return fmt.Sprintf(v4, i)
 }
 
-// externalIP returns an address for externalIPs. Some have an owner: a load balancer, a pool or an Egress.
+// externalIP returns a random address for externalIPs. Some of the addresses may also belong to a load balancer, a pool
+// or an Egress.
 func (g *generator) externalIP() string {
 	return strings.NewReplacer(
 		"192.0.2.23", "192.0.2.10", "192.0.2.24", "172.18.0.50", "192.0.2.25", "172.18.0.63",
@@ -137,15 +141,15 @@ func (g *generator) externalIP() string {
 	).Replace(g.address("192.0.2.2%d", "2001:db8::2%d", 6))
 }
 
-// balancerAddress returns the address of a load balancer. Egresses may have some of them, too, but not beside another
-// static address (docs/reference/services.md).
+// balancerAddress returns a random load-balancer IP. An Egress may have the same address, but never as one of several
+// static addresses (see docs/reference/services.md).
 func (g *generator) balancerAddress() string {
 	return strings.NewReplacer("192.0.2.14", "172.18.0.50", "192.0.2.15", "172.18.0.63",
 		"2001:db8::14", "fd00:18::50", "2001:db8::15", "fd00:18::63",
 	).Replace(g.address("192.0.2.1%d", "2001:db8::1%d", 6))
 }
 
-func (g *generator) ports(s *service) {
+func (g *generator) choosePorts(s *service) {
 	all := []port{{"http", 80, "tcp"}, {"alt", 81, "tcp"}, {"dns", 80, "udp"}, {"sig", 80, "sctp"}, {"udp", 53, "udp"}}
 	s.ports = nil
 	for range pick(g, 1, 1, 2, 3) {
@@ -164,7 +168,7 @@ func (g *generator) servicePatch() {
 		`{"spec":{"externalIPs":[]}}`, `{"metadata":{"labels":{"service.kubernetes.io/service-proxy-name":"other"}}}`,
 		`{"metadata":{"labels":{"service.kubernetes.io/service-proxy-name":null}}}`,
 	}
-	if s.selector {
+	if s.hasSelector {
 		patches = append(patches,
 			fmt.Sprintf(`{"spec":{"selector":{"app":"%s"}}}`, pick(g, "web", "api", "db", "none")))
 	}
@@ -172,13 +176,14 @@ func (g *generator) servicePatch() {
 		patches = append(patches, `{"spec":{"externalTrafficPolicy":"Local"}}`,
 			`{"spec":{"externalTrafficPolicy":"Cluster"}}`)
 	}
-	if s.kind == "LoadBalancer" && !s.given {
-		if s.balancer = g.balancerAddress(); g.chance(30) {
-			s.balancer = ""
+	if s.kind == "LoadBalancer" && !s.everPooled {
+		s.balancerIP = g.balancerAddress()
+		if g.chance(30) {
+			s.balancerIP = ""
 			patches = append(patches, `{"status":{"loadBalancer":{"ingress":[]}}}`)
 		} else {
 			patches = append(patches, fmt.Sprintf(`{"status":{"loadBalancer":{"ingress":[{"ip":"%s"}]}}}`,
-				strings.Trim(s.balancer, `"`)))
+				strings.Trim(s.balancerIP, `"`)))
 		}
 		g.add("patch service %s %s", s.name, patches[len(patches)-1])
 		return
@@ -186,10 +191,11 @@ func (g *generator) servicePatch() {
 	g.add("patch service %s %s", s.name, pick(g, patches...))
 }
 
-// serviceEndpoints gives endpoints to a Service without a selector; without such a Service it patches one.
+// serviceEndpoints sets the endpoints of the first Service that has no selector. If there is none, it calls
+// servicePatch.
 func (g *generator) serviceEndpoints() {
 	for _, s := range g.services {
-		if !s.selector {
+		if !s.hasSelector {
 			g.add("endpoints %s %d", s.name, g.between(0, 3))
 			return
 		}
@@ -197,30 +203,31 @@ func (g *generator) serviceEndpoints() {
 	g.servicePatch()
 }
 
-// slicesService is a Service whose EndpointSlices are written by the scenario.
-const slicesService = `apiVersion: v1
+// manualSlicesService is the manifest of a Service whose EndpointSlices the scenario writes itself.
+const manualSlicesService = `apiVersion: v1
 kind: Service
 metadata: {name: hand, namespace: default}
 spec: {externalIPs: [192.0.2.30], internalTrafficPolicy: %s, ports: [{port: 80, targetPort: 8080}]}
 ---
 `
 
-// slices writes the EndpointSlices of a Service by hand: with all kinds of conditions, hints, and the same address
-// twice.
-func (g *generator) slices() {
+// applyManualSlices applies a Service with handwritten IPv4 EndpointSlices, which have random conditions, zone hints
+// and duplicate addresses. In an IPv6-only cluster it calls serviceApplyOrPatch instead.
+func (g *generator) applyManualSlices() {
 	if g.opts.IP == "v6" {
-		g.serviceApplyOr()
+		g.serviceApplyOrPatch()
 		return
 	}
 	n := g.between(1, 2)
-	text := fmt.Sprintf(slicesService, pick(g, "Cluster", "Cluster", "Local"))
+	text := fmt.Sprintf(manualSlicesService, pick(g, "Cluster", "Cluster", "Local"))
 	if g.chance(25) {
-		text += g.nested()
+		text += g.nestedSlice()
 	}
 	for i := range n {
 		text += fmt.Sprintf(
 			"apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\nmetadata: {name: hand-%d, namespace: default, "+
-				"labels: {kubernetes.io/service-name: hand}}\naddressType: IPv4\nports: [{name: \"\", port: 8080}]\nendpoints:\n", i+1)
+				"labels: {kubernetes.io/service-name: hand}}\naddressType: IPv4\n"+
+				"ports: [{name: \"\", port: 8080}]\nendpoints:\n", i+1)
 		hints := g.chance(40)
 		for range g.between(1, 3) {
 			text += g.endpoint(hints)
@@ -232,8 +239,8 @@ func (g *generator) slices() {
 	g.apply("hand", text)
 }
 
-// nested returns an EndpointSlice whose endpoints are addresses of other Services.
-func (g *generator) nested() string {
+// nestedSlice returns the manifest of an EndpointSlice whose endpoints may be addresses of other Services.
+func (g *generator) nestedSlice() string {
 	text := "apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\nmetadata: {name: hand-nested, namespace: default, " +
 		"labels: {kubernetes.io/service-name: hand}}\naddressType: IPv4\nports: [{name: \"\", port: 80}]\nendpoints:\n"
 	for range g.between(1, 2) {
@@ -243,8 +250,8 @@ func (g *generator) nested() string {
 	return text + "---\n"
 }
 
-// serviceApplyOr makes a Service, or patches one if there are enough.
-func (g *generator) serviceApplyOr() {
+// serviceApplyOrPatch creates a Service, or patches one if maxServices already exist.
+func (g *generator) serviceApplyOrPatch() {
 	if len(g.services) < maxServices {
 		g.serviceApply()
 		return
@@ -266,33 +273,34 @@ func (g *generator) endpoint(hints bool) string {
 }
 
 var egressActions = []action{
-	{topicEgress, 3, workStream, func(g *generator) bool { return len(g.egresses) < maxEgresses },
+	{topicEgress, 3, objectStream, func(g *generator) bool { return len(g.egresses) < maxEgresses },
 		(*generator).egressApply},
-	{topicEgress, 3, workStream, (*generator).hasEgress, func(g *generator) { g.egressWrite(pick(g, g.egresses...)) }},
-	{topicEgress, 2, workStream, (*generator).hasEgress, (*generator).egressDelete},
-	{topicEgress, 2, workStream, nil, (*generator).static},
-	{topicEgress, 1, workStream, func(g *generator) bool { return len(g.pools) > 0 }, (*generator).poolChange},
-	{topicEgress, 1, workStream, nil, func(g *generator) { g.add("namespace shop team=%s", pick(g, "x", "y")) }},
-	{topicNodes, 2, workStream, nil,
-		func(g *generator) { g.add("label node/%s egress=%s", g.node(), pick(g, "yes", "no")) }},
-	{topicNodes, 1, workStream, nil, func(g *generator) {
-		g.add("label node/%s topology.kubernetes.io/zone=%s", g.node(), pick(g, "a", "b"))
+	{topicEgress, 3, objectStream, (*generator).hasEgress,
+		func(g *generator) { g.egressWrite(pick(g, g.egresses...)) }},
+	{topicEgress, 2, objectStream, (*generator).hasEgress, (*generator).egressDelete},
+	{topicEgress, 2, objectStream, nil, (*generator).toggleStaticIP},
+	{topicEgress, 1, objectStream, func(g *generator) bool { return len(g.pools) > 0 }, (*generator).poolChange},
+	{topicEgress, 1, objectStream, nil, func(g *generator) { g.add("namespace shop team=%s", pick(g, "x", "y")) }},
+	{topicNodes, 2, objectStream, nil,
+		func(g *generator) { g.add("label node/%s egress=%s", g.anyNode(), pick(g, "yes", "no")) }},
+	{topicNodes, 1, objectStream, nil, func(g *generator) {
+		g.add("label node/%s topology.kubernetes.io/zone=%s", g.anyNode(), pick(g, "a", "b"))
 	}},
-	{topicNodes, 1, workStream, nil, func(g *generator) {
-		g.add(`patch node %s {"spec":{"unschedulable":%s}}`, g.node(), pick(g, "true", "null"))
+	{topicNodes, 1, objectStream, nil, func(g *generator) {
+		g.add(`patch node %s {"spec":{"unschedulable":%s}}`, g.anyNode(), pick(g, "true", "null"))
 	}},
-	{topicNodes, 1, workStream, nil, func(g *generator) {
+	{topicNodes, 1, objectStream, nil, func(g *generator) {
 		if g.chance(50) {
-			g.add("annotate node/%s node.antrea.io/max-egress-ips-", g.node())
+			g.add("annotate node/%s node.antrea.io/max-egress-ips-", g.anyNode())
 			return
 		}
-		g.add("annotate node/%s node.antrea.io/max-egress-ips=%s", g.node(), pick(g, "0", "1", "2", "many"))
+		g.add("annotate node/%s node.antrea.io/max-egress-ips=%s", g.anyNode(), pick(g, "0", "1", "2", "many"))
 	}},
 }
 
 func (g *generator) hasEgress() bool { return len(g.egresses) > 0 }
 
-// egressApply makes an Egress, and its pool if that does not exist yet.
+// egressApply creates an Egress, and its pools if they do not exist yet.
 func (g *generator) egressApply() {
 	e := &egress{}
 	for e.name == "" || slices.ContainsFunc(g.egresses, func(o *egress) bool { return o.name == e.name }) {
@@ -308,7 +316,8 @@ func (g *generator) egressWrite(e *egress) {
 		if g.chance(50) {
 			where = fmt.Sprintf("externalIPPools: [%s, %s]", g.somePool(), g.somePool())
 		} else {
-			a, b := g.address("172.18.0.6%d", "fd00:18::6%d", 3), g.address("172.18.0.6%d", "fd00:18::6%d", 3)
+			a := g.address("172.18.0.6%d", "fd00:18::6%d", 3)
+			b := g.address("172.18.0.6%d", "fd00:18::6%d", 3)
 			where = "egressIPs: [" + a + ", " + b + "]"
 			if a == b {
 				where = "egressIPs: [" + a + "]"
@@ -321,7 +330,8 @@ func (g *generator) egressWrite(e *egress) {
 	}
 	to := pick(g, "{podSelector: {matchLabels: {app: web}}}", "{podSelector: {matchLabels: {app: api}}}",
 		"{podSelector: {matchExpressions: [{key: app, operator: In, values: [web, db]}]}}",
-		"{podSelector: {matchExpressions: [{key: app, operator: DoesNotExist}, {key: canary, operator: DoesNotExist}]}}",
+		"{podSelector: {matchExpressions: [{key: app, operator: DoesNotExist}, "+
+			"{key: canary, operator: DoesNotExist}]}}",
 		"{namespaceSelector: {matchLabels: {team: x}}}",
 		"{namespaceSelector: {matchLabels: {team: x}}, podSelector: {matchLabels: {app: web}}}")
 	band := ""
@@ -334,12 +344,13 @@ func (g *generator) egressWrite(e *egress) {
 			pick(g, "v1beta1", "v1beta1", "v1beta1", "v1alpha2"), e.name, to, where, band+g.destinations()))
 }
 
-// crowd may give the first node about 255 Egress IPs, so that marks of later ones need more than eight bits.
-func (g *generator) crowd() {
-	was := g.rng
-	defer func() { g.rng = was }()
-	g.begin(crowdStream)
-	if !g.chance(1) || g.weights[topicEgress] == 0 || g.antrea || g.cfg.Profile == realProfile {
+// addManyEgressIPs gives node n1 about 255 Egress IPs in 1% of the scenarios, so that later Egress IPs need marks of
+// more than eight bits.
+func (g *generator) addManyEgressIPs() {
+	saved := g.rng
+	defer func() { g.rng = saved }()
+	g.reseed(manyEgressIPsStream)
+	if !g.chance(1) || g.weights[topicEgress] == 0 || g.usesAntrea || g.cfg.Profile == realProfile {
 		return
 	}
 	cidr := "172.18.2.0/23"
@@ -348,18 +359,18 @@ func (g *generator) crowd() {
 	}
 	text := fmt.Sprintf("apiVersion: crd.antrea.io/v1beta1\nkind: ExternalIPPool\nmetadata: {name: crowd}\n"+
 		"spec: {ipRanges: [{cidr: %q}], nodeSelector: {matchLabels: {kubernetes.io/hostname: n1}}}\n", cidr)
-	const each = 16 // the most that an Egress may have
-	for left := g.between(254, 260); left > 0; left -= each {
+	const ipsPerEgress = 16 // the maximum that an Egress may have
+	for left := g.between(254, 260); left > 0; left -= ipsPerEgress {
 		text += fmt.Sprintf("---\napiVersion: crd.antrea.io/v1beta1\nkind: Egress\nmetadata: {name: crowd%d}\n"+
 			"spec: {appliedTo: {podSelector: {matchLabels: {app: none}}}, externalIPPools: [crowd%s]}\n",
-			left, strings.Repeat(", crowd", min(left, each)-1))
+			left, strings.Repeat(", crowd", min(left, ipsPerEgress)-1))
 	}
 	g.add("annotate node/n1 node.antrea.io/max-egress-ips=1000")
 	g.apply("crowd", text)
 	g.add("settle")
 }
 
-// somePool returns the name of a pool. If the pool does not exist, it is made first.
+// somePool returns the name of a random ExternalIPPool, and creates the pool if it does not exist.
 func (g *generator) somePool() string {
 	name := pick(g, "pool-a", "pool-b")
 	if g.dmz && g.chance(30) {
@@ -373,12 +384,13 @@ func (g *generator) somePool() string {
 }
 
 func (g *generator) poolWrite(name string) {
-	ranges, subnet := "", ""
+	ranges := ""
+	subnet := ""
 	switch {
 	case name == "pool-dmz":
 		ranges = "{start: 172.20.0.50, end: 172.20.0.59}"
 		subnet = "  subnetInfo: {gateway: 172.20.0.1, prefixLength: 16, vlan: 20}\n"
-	case g.opts.IP == "v6" || g.opts.IP == "dual" && g.chance(30):
+	case g.opts.IP == "v6" || (g.opts.IP == "dual" && g.chance(30)):
 		ranges = pick(g, `{start: "fd00:18::5N0", end: "fd00:18::5N3"}`, `{start: "fd00:18::5N4", end: "fd00:18::5N4"}`)
 	default:
 		ranges = pick(g, "{start: 172.18.0.5N, end: 172.18.0.5M}", "{start: 172.18.0.5M, end: 172.18.0.5M}",
@@ -391,13 +403,12 @@ func (g *generator) poolWrite(name string) {
 	}
 	ranges = numbers.Replace(ranges)
 	nodes := pick(g, `{matchLabels: {egress: "yes"}}`, `{matchLabels: {egress: "yes"}}`, "{}")
-	g.apply(name,
-		fmt.Sprintf(
-			"apiVersion: crd.antrea.io/v1beta1\nkind: ExternalIPPool\nmetadata: {name: %s}\nspec:\n  ipRanges: [%s]\n%s  nodeSelector: %s\n",
-			name, ranges, subnet, nodes))
+	const manifest = "apiVersion: crd.antrea.io/v1beta1\nkind: ExternalIPPool\nmetadata: {name: %s}\n" +
+		"spec:\n  ipRanges: [%s]\n%s  nodeSelector: %s\n"
+	g.apply(name, fmt.Sprintf(manifest, name, ranges, subnet, nodes))
 }
 
-// poolAddress returns an address that a pool may have, as a destination.
+// poolAddress returns a random address that a pool may contain, formatted as the destination of a probe.
 func (g *generator) poolAddress() string {
 	ip := strings.Trim(g.address("172.18.0.5%d", "fd00:18::5%d", 7), `"`)
 	if strings.Contains(ip, ":") {
@@ -427,34 +438,36 @@ func (g *generator) egressDelete() {
 	g.egresses = slices.DeleteFunc(g.egresses, func(o *egress) bool { return o == e })
 }
 
-// static puts the address of an Egress without a pool on a node, or takes it away, as an operator does.
-func (g *generator) static() {
-	if g.statics == nil {
-		g.statics = map[string]string{}
+// toggleStaticIP picks an address that Egresses without a pool use. It adds the address to a node, as an operator
+// would, or removes it if a node already has it.
+func (g *generator) toggleStaticIP() {
+	if g.nodeByStaticIP == nil {
+		g.nodeByStaticIP = map[string]string{}
 	}
 	ip := strings.Trim(g.address("172.18.0.6%d", "fd00:18::6%d", 4), `"`)
-	if n := g.statics[ip]; n != "" {
-		if g.off[n] || n == g.lost {
+	if n := g.nodeByStaticIP[ip]; n != "" {
+		if g.poweredOff[n] || n == g.brokenNode {
 			return
 		}
-		g.add("host %s : ip addr del %s dev eth0", n, single(ip))
-		delete(g.statics, ip)
+		g.add("host %s : ip addr del %s dev eth0", n, hostPrefix(ip))
+		delete(g.nodeByStaticIP, ip)
 		return
 	}
-	n := g.node()
-	if g.off[n] {
+	n := g.anyNode()
+	if g.poweredOff[n] {
 		return
 	}
-	g.statics[ip] = n
-	// As a deprecated address it is not used for the node's own packets.
+	g.nodeByStaticIP[ip] = n
+	// Mark an IPv6 address as deprecated, so that the node does not use it as a source address.
 	lifetime := ""
 	if strings.Contains(ip, ":") {
 		lifetime = " preferred_lft 0"
 	}
-	g.add("host %s : ip addr add %s dev eth0%s", n, single(ip), lifetime)
+	g.add("host %s : ip addr add %s dev eth0%s", n, hostPrefix(ip), lifetime)
 }
 
-func single(ip string) string {
+// hostPrefix returns ip with the prefix length /32 or /128.
+func hostPrefix(ip string) string {
 	if strings.Contains(ip, ":") {
 		return ip + "/128"
 	}

@@ -9,25 +9,25 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// ownership ends some scenarios with incidents that must not take an address from its holder or from its tenant.
-func (g *generator) ownership() {
-	g.rng = rand.New(rand.NewPCG(g.seed, uint64(ownerStream)<<32))
-	faults := []topic{topicEgress, topicAgents, topicPower, topicNetwork}
-	if g.lost != "" || len(g.nodes) < 2 || slices.ContainsFunc(faults, func(t topic) bool { return !g.mayUse(t) }) ||
-		!g.chance(g.ownershipChance()) {
+// addOwnershipIncidents appends to some scenarios an episode with incidents that must not wrongly take an Egress IP
+// from the node that holds it, or from the Egress that owns it.
+func (g *generator) addOwnershipIncidents() {
+	g.rng = rand.New(rand.NewPCG(g.seed, uint64(ownershipStream)<<32))
+	allowed := g.profileAllows(topicEgress, topicAgents, topicPower, topicNetwork)
+	if g.brokenNode != "" || len(g.nodes) < 2 || !allowed || !g.chance(g.ownershipChance()) {
 		return
 	}
-	g.useNamespace(stage)
-	o := ownership{failover: failover{generator: g, order: slices.Clone(g.nodes)}}
+	g.useNamespace(episodeNS)
+	o := ownershipEpisode{failoverEpisode: failoverEpisode{generator: g, order: slices.Clone(g.nodes)}}
 	g.rng.Shuffle(len(o.order), func(i, j int) { o.order[i], o.order[j] = o.order[j], o.order[i] })
 	if g.chance(25) {
 		o.zoneGatewayIsSlow()
 		g.endEpisode()
 		return
 	}
-	g.stagePool()
-	g.stageEgress("")
-	o.pod = g.stagePod(stage, o.order[len(o.order)-1], "app=victim")
+	g.tempPool()
+	g.tempEgress("")
+	o.pod = g.tempPod(episodeNS, o.order[len(o.order)-1], "app=victim")
 	incidents := []func(){o.standbyIsCutOff, o.allAgentsRestart, o.cableIsPulled, o.holderBootsWithoutAPI,
 		o.autoscalerRemovesHolder, o.poolIsReplaced, o.nextPodHasAnotherEgress}
 	for _, i := range g.rng.Perm(len(incidents))[:3] {
@@ -37,7 +37,8 @@ func (g *generator) ownership() {
 	g.endEpisode()
 }
 
-// ownershipChance is higher if addresses stay with their holders, because most of these rules apply only then.
+// ownershipChance returns the probability, in percent, that a scenario gets ownership incidents. It is higher if
+// failback is off, because most ownership rules apply only then.
 func (g *generator) ownershipChance() int {
 	if file := (lang.File{Lines: g.lines}); file.Options("sim").NoFailback {
 		return 60
@@ -45,39 +46,40 @@ func (g *generator) ownershipChance() int {
 	return 15
 }
 
-// ownership is such an episode. The first node of order is the holder, and the last one has the Pod.
-type ownership struct {
-	failover
+// ownershipEpisode generates the incidents for addOwnershipIncidents. The first node in order holds the Egress IP, and
+// the last one runs the client Pod.
+type ownershipEpisode struct {
+	failoverEpisode
 	pod string
 }
 
-// placeOn moves the address to a node, and lets all nodes take it again.
-func (o ownership) placeOn(holder string) {
+// placeOn moves the Egress IP to holder, and then uncordons all nodes.
+func (o ownershipEpisode) placeOn(holder string) {
 	o.moveTo(holder)
 	for _, n := range o.nodes {
 		o.add(`patch node %s {"spec":{"unschedulable":null}}`, n)
 	}
-	o.calmDown()
+	o.converge()
 }
 
-func (o ownership) calmDown() {
+func (o ownershipEpisode) converge() {
 	o.add("advance %s", gossipTime)
 	o.add("settle")
 }
 
-// withConnection keeps a connection of the Pod open during an incident.
-func (o ownership) withConnection(incident func()) {
+// withConnection calls incident while the client Pod keeps a connection to the external host open.
+func (o ownershipEpisode) withConnection(incident func()) {
 	o.counter++
 	name := fmt.Sprint("owned", o.counter)
 	o.add("stream %s %s -> ext every=5s flow=one", name, o.pod)
 	o.add("advance 6s")
 	o.add("settle")
 	incident()
-	o.calmDown()
+	o.converge()
 	o.add("stream-stop %s", name)
 }
 
-func (o ownership) standbyIsCutOff() {
+func (o ownershipEpisode) standbyIsCutOff() {
 	o.withConnection(func() {
 		o.add("partition %s | *", o.order[1])
 		o.add("advance %s", pick(o.generator, "3s", "35s"))
@@ -85,7 +87,7 @@ func (o ownership) standbyIsCutOff() {
 	})
 }
 
-func (o ownership) allAgentsRestart() {
+func (o ownershipEpisode) allAgentsRestart() {
 	o.withConnection(func() {
 		for _, n := range o.nodes {
 			o.add("agent %s kill", n)
@@ -98,24 +100,26 @@ func (o ownership) allAgentsRestart() {
 	})
 }
 
-// cableIsPulled moves the address, which must then stay where it is.
-func (o ownership) cableIsPulled() {
+// cableIsPulled partitions the holder until the Egress IP has moved. When the partition heals, the address must stay
+// where it is.
+func (o ownershipEpisode) cableIsPulled() {
 	o.add("partition %s | *", o.order[0])
-	o.calmDown()
+	o.converge()
 	o.withConnection(func() { o.add("heal") })
 }
 
-// holderBootsWithoutAPI moves the address while no status can say so.
-func (o ownership) holderBootsWithoutAPI() {
+// holderBootsWithoutAPI reboots the holder while no node can reach the API server, so the Egress IP moves without a
+// status update.
+func (o ownershipEpisode) holderBootsWithoutAPI() {
 	o.add("partition api | %s", strings.Join(o.nodes, ","))
 	o.add("node-down %s", o.order[0])
-	o.calmDown()
+	o.converge()
 	o.add("node-up %s", o.order[0])
 	o.add("heal")
-	o.calmDown()
+	o.converge()
 }
 
-func (o ownership) autoscalerRemovesHolder() {
+func (o ownershipEpisode) autoscalerRemovesHolder() {
 	key := pick(o.generator, "ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted")
 	o.withConnection(func() {
 		o.add(`patch node %s {"spec":{"taints":[{"key":%q,"effect":"NoSchedule"}]}}`, o.order[0], key)
@@ -123,10 +127,11 @@ func (o ownership) autoscalerRemovesHolder() {
 	o.add(`patch node %s {"spec":{"taints":null}}`, o.order[0])
 }
 
-// poolIsReplaced has an older Egress without an address wait for the pool.
-func (o ownership) poolIsReplaced() {
-	outer := o.undo
-	o.undo = nil
+// poolIsReplaced deletes and reapplies the pool, or clears the address of a second Egress. The first Egress is deleted
+// and recreated meanwhile, so the second one is the older when both need addresses.
+func (o ownershipEpisode) poolIsReplaced() {
+	outer := o.cleanupSteps
+	o.cleanupSteps = nil
 	o.secondEgress()
 	o.add("settle")
 	o.add("delete egress stage")
@@ -136,24 +141,25 @@ func (o ownership) poolIsReplaced() {
 	if o.chance(50) {
 		o.add("agent controller restart")
 	}
-	inner := o.undo
-	o.stagePool()
+	inner := o.cleanupSteps
+	o.tempPool()
 	o.add("settle")
-	o.stageEgress("")
-	o.undo = inner
+	o.tempEgress("")
+	o.cleanupSteps = inner
 	o.endEpisode()
-	o.undo = outer
+	o.cleanupSteps = outer
 }
 
-func (o ownership) secondEgress() {
-	o.stageObject("Egress", "second", "",
+func (o ownershipEpisode) secondEgress() {
+	o.tempObject("Egress", "second", "",
 		"spec: {appliedTo: {podSelector: {matchLabels: {app: second}}}, externalIPPool: stage}")
 }
 
-// nextPodHasAnotherEgress keeps a UDP flow while its Pod changes between two Egresses that have the same holder.
-func (o ownership) nextPodHasAnotherEgress() {
-	outer := o.undo
-	o.undo = nil
+// nextPodHasAnotherEgress relabels the client Pod back and forth between two Egresses on the same holder, and sends UDP
+// from the same source port before each change.
+func (o ownershipEpisode) nextPodHasAnotherEgress() {
+	outer := o.cleanupSteps
+	o.cleanupSteps = nil
 	o.secondEgress()
 	o.placeOn(o.order[0])
 	for _, app := range []string{"second", "victim"} {
@@ -162,12 +168,13 @@ func (o ownership) nextPodHasAnotherEgress() {
 		o.add("settle")
 	}
 	o.endEpisode()
-	o.undo = outer
+	o.cleanupSteps = outer
 }
 
-// zoneGatewayIsSlow has the agent of the only node of a pool stay away for longer than the timeout.
-func (o ownership) zoneGatewayIsSlow() {
-	o.stageZones()
+// zoneGatewayIsSlow kills the agent of n1, the only node of one pool, and keeps it down for longer than the failure
+// timeout.
+func (o ownershipEpisode) zoneGatewayIsSlow() {
+	o.tempZonedEgress()
 	const zone = "topology.kubernetes.io/zone"
 	client := o.nodes[len(o.nodes)-1]
 	for _, n := range []string{"n1", client} {
@@ -175,10 +182,10 @@ func (o ownership) zoneGatewayIsSlow() {
 	}
 	if len(o.nodes) > 2 {
 		o.add(`patch node %s {"spec":{"unschedulable":true}}`, client)
-		o.atEnd(`patch node %s {"spec":{"unschedulable":null}}`, client)
+		o.addCleanup(`patch node %s {"spec":{"unschedulable":null}}`, client)
 	}
-	o.pod = o.stagePod(stage, client, "app=victim")
-	o.calmDown()
+	o.pod = o.tempPod(episodeNS, client, "app=victim")
+	o.converge()
 	o.withConnection(func() {
 		o.add("agent n1 kill")
 		o.add("advance 25s")

@@ -6,68 +6,73 @@ import (
 	"strings"
 )
 
-// policyProfile has policies in every seed. Of the other profiles' seeds, policyShare in 100 have them.
+// Every seed of policyProfile has network policies. In most other profiles, policyPercent percent of the seeds have
+// them.
 const (
 	policyProfile = "policies"
-	policyShare   = 40
+	policyPercent = 40
 )
 
-// maxPolicies is how many policies there are at once, of both kinds.
+// maxPolicies limits the combined number of NetworkPolicies and ClusterNetworkPolicies that the random actions keep at
+// once.
 const maxPolicies = 6
 
 var policyActions = []action{
-	{topicPolicies, 4, workStream, func(g *generator) bool { return len(g.policies) < maxPolicies },
+	{topicPolicies, 4, objectStream, func(g *generator) bool { return len(g.policies) < maxPolicies },
 		(*generator).policyApply},
-	{topicPolicies, 4, workStream, (*generator).hasPolicy,
+	{topicPolicies, 4, objectStream, (*generator).hasPolicy,
 		func(g *generator) { g.policyWrite(pick(g, g.policies...)) }},
-	{topicPolicies, 3, workStream, (*generator).hasPolicy, (*generator).policyDelete},
-	{topicPolicies, 3, workStream, (*generator).hasPod, func(g *generator) {
+	{topicPolicies, 3, objectStream, (*generator).hasPolicy, (*generator).policyDelete},
+	{topicPolicies, 3, objectStream, (*generator).hasPod, func(g *generator) {
 		g.add(`patch pod %s {"metadata":{"labels":{"%s":%s}}}`, g.anyPod(), pick(g, "app", "tier"),
 			pick(g, `"web"`, `"db"`, "null"))
 	}},
-	{topicPolicies, 1.5, workStream, nil, func(g *generator) {
+	{topicPolicies, 1.5, objectStream, nil, func(g *generator) {
 		g.add("namespace %s team=%s", pick(g, "default", "shop"), pick(g, "x", "y"))
 	}},
 	{topicPolicies, 1, faultStream, func(g *generator) bool { return g.weights[topicWatches] > 0 }, func(g *generator) {
-		if n := g.node(); !g.watches[n] {
+		if n := g.anyNode(); !g.watchFaults[n] {
 			g.add("watch %s %s %s", n, pick(g, "hold", "close", "lag"),
 				pick(g, "networkpolicy", "clusternetworkpolicy"))
-			g.watches[n] = true
+			g.watchFaults[n] = true
 		}
 	}},
 }
 
 func (g *generator) hasPolicy() bool { return len(g.policies) > 0 }
 
-// drawPolicies decides whether a scenario has policies, and what agents do with them.
-func (g *generator) drawPolicies() {
-	was := g.rng
-	defer func() { g.rng = was }()
-	g.begin(policyStream)
+// choosePolicies decides whether the scenario has network policies, and whether the agents enforce, audit or ignore
+// them.
+func (g *generator) choosePolicies() {
+	saved := g.rng
+	defer func() { g.rng = saved }()
+	g.reseed(policyStream)
 	always := g.cfg.Profile == policyProfile || g.cfg.Profile == SweepProfile
-	if !always && !g.chance(policyShare) {
-		if g.keepsAntrea = g.antrea && g.chance(60); g.keepsAntrea {
+	if !always && !g.chance(policyPercent) {
+		g.keepsAntrea = g.usesAntrea && g.chance(60)
+		if g.keepsAntrea {
 			g.add("option networkPolicy=%s", pick(g, "audit", "off"))
 		}
 		return
 	}
 	g.weights[topicPolicies] = pick(g, 0.5, 1, 2)
-	g.clusterPolicies = g.chance(65)
+	g.usesClusterPolicies = g.chance(65)
 	// An agent that does not enforce policies refuses to take a node over from Antrea.
-	if !always && g.chance(10) && !g.antrea {
+	if !always && g.chance(10) && !g.usesAntrea {
 		g.add("option networkPolicy=%s", pick(g, "audit", "off"))
 	}
 }
 
-func (g *generator) policed() bool { return g.weights[topicPolicies] > 0 }
+func (g *generator) usesPolicies() bool { return g.weights[topicPolicies] > 0 }
 
-// firstPolicies adds those of the setup. That of the canaries allows all that they send, by peers that come and go with
-// an agent's watches.
+// firstPolicies adds the initial policies during setup. The canaries may get a policy that allows all their traffic. It
+// selects peers by label, so it depends on the agents' watches.
 func (g *generator) firstPolicies() {
-	if !g.policed() {
+	if !g.usesPolicies() {
 		return
 	}
-	if g.begin(policyStream); g.canary && g.chance(70) {
+	g.reseed(policyStream)
+	if g.hasCanaries && g.chance(70) {
 		g.apply("canary-policy", `apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {name: canary, namespace: canary}
@@ -78,12 +83,12 @@ spec:
 `)
 	}
 	for range g.between(0, 3) {
-		g.begin(policyStream)
+		g.reseed(policyStream)
 		g.policyApply()
 	}
 }
 
-// namedPod makes a Pod whose ports have names. One name has other numbers and protocols in other Pods.
+// namedPod creates a Pod with named ports. The same name may have different numbers and protocols in different Pods.
 func (g *generator) namedPod(key string, p *pod) {
 	namespace, name, _ := strings.Cut(key, "/")
 	names := []string{"http", "dns", "alt"}
@@ -109,15 +114,15 @@ spec:
     - {name: %s, containerPort: %d, protocol: %s}
 `, name, namespace, p.app, p.node, sidecar, names[0], names[1], names[2], pick(g, 8081, 9090),
 		pick(g, "TCP", "TCP", "SCTP")))
-	g.add("advance 1ms") // steps can name it once its kubelet knows it
+	g.add("advance 1ms") // later steps can refer to the Pod only after its kubelet has seen it
 }
 
-// policyApply makes a policy. There are few names, so that they are used again.
+// policyApply creates a policy. It picks from few names, so that names are reused.
 func (g *generator) policyApply() {
 	var policy string
 	for policy == "" || slices.Contains(g.policies, policy) {
 		policy = fmt.Sprintf("networkpolicy %s/np%d", pick(g, "default", "default", "shop"), g.rng.IntN(maxPolicies))
-		if g.clusterPolicies && g.chance(45) {
+		if g.usesClusterPolicies && g.chance(45) {
 			policy = fmt.Sprintf("clusternetworkpolicy cnp%d", g.rng.IntN(maxPolicies))
 		}
 	}
@@ -131,10 +136,11 @@ func (g *generator) policyDelete() {
 	g.policies = remove(g.policies, policy)
 }
 
-// list returns a field with between least and most items, "" if there is none.
-func (g *generator) list(field string, least, most int, item func() string) string {
+// yamlList returns the YAML "field: [{…}, …]" with minItems to maxItems elements, each generated by item. It returns ""
+// for zero elements.
+func (g *generator) yamlList(field string, minItems, maxItems int, item func() string) string {
 	var items []string
-	for range g.between(least, most) {
+	for range g.between(minItems, maxItems) {
 		items = append(items, "{"+item()+"}")
 	}
 	if len(items) == 0 {
@@ -143,8 +149,8 @@ func (g *generator) list(field string, least, most int, item func() string) stri
 	return field + ": [" + strings.Join(items, ", ") + "]"
 }
 
-// fields joins those that there are.
-func fields(separator string, all ...string) string {
+// joinNonEmpty joins the non-empty strings in all with separator.
+func joinNonEmpty(separator string, all ...string) string {
 	return strings.Join(remove(all, ""), separator)
 }
 
@@ -157,15 +163,15 @@ func (g *generator) policyWrite(policy string) {
 		return
 	}
 	rules := func(direction, peers string) string {
-		return g.list(direction, 0, 2, func() string {
-			return fields(", ", g.list(peers, pick(g, 0, 1, 1), 2, g.peer),
-				g.list("ports", 0, pick(g, 0, 2), g.policyPort))
+		return g.yamlList(direction, 0, 2, func() string {
+			return joinNonEmpty(", ", g.yamlList(peers, pick(g, 0, 1, 1), 2, g.peer),
+				g.yamlList("ports", 0, pick(g, 0, 2), g.policyPort))
 		})
 	}
 	types := pick(g, "", "policyTypes: [Ingress]", "policyTypes: [Egress]", "policyTypes: [Ingress, Egress]")
 	g.apply(name, fmt.Sprintf("apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\n"+
 		"metadata: {name: %s, namespace: %s}\nspec:\n  %s\n", name, namespace,
-		fields("\n  ", "podSelector: "+g.podSelector(), types, rules("ingress", "from"), rules("egress", "to"))))
+		joinNonEmpty("\n  ", "podSelector: "+g.podSelector(), types, rules("ingress", "from"), rules("egress", "to"))))
 }
 
 func (g *generator) podSelector() string {
@@ -176,7 +182,8 @@ func (g *generator) podSelector() string {
 		"{matchExpressions: [{key: tier, operator: DoesNotExist}]}")
 }
 
-// namespaceSelector returns one that may take all namespaces, or one that never takes that of the canaries.
+// namespaceSelector returns a random namespace selector. Unless all is set, the selector never matches the canaries'
+// namespace.
 func (g *generator) namespaceSelector(all bool) string {
 	if all && g.chance(35) {
 		return pick(g, "{}", "{}", "{matchExpressions: [{key: team, operator: NotIn, values: [x]}]}")
@@ -186,15 +193,20 @@ func (g *generator) namespaceSelector(all bool) string {
 		"{matchExpressions: [{key: kubernetes.io/metadata.name, operator: NotIn, values: [canary]}]}")
 }
 
-// block returns a network, and smaller ones in it: of Pods, of an IPPool, of nodes and hosts, or everything.
-func (g *generator) block() (network string, inside []string) {
+// ipBlock returns a random CIDR and some smaller CIDRs inside it, all quoted for YAML. The CIDR covers Pods, an IPPool,
+// Services, nodes and external hosts, or all addresses.
+func (g *generator) ipBlock() (network string, inside []string) {
 	blocks := [][]string{
 		{"0.0.0.0/0", "10.10.0.0/16", "172.18.0.101/32", "10.10.2.0/24"},
 		{"10.10.0.0/16", "10.10.1.0/24", "10.10.2.2/31"},
 		{"10.10.1.2/32"}, {"10.10.2.1/32"}, {"10.10.0.0/26", "10.10.0.16/28"}, {"10.50.0.0/24", "10.50.0.2/32"},
 		{"172.18.0.0/16", "172.18.0.12/32", "172.18.0.96/27"}, {"172.18.0.101/32"}, {"10.96.0.0/16"},
 	}
-	if g.opts.IP == "v6" && g.chance(90) || g.opts.IP != "v6" && g.chance(pick(g, 5, 40)) {
+	ipv6Percent := 90
+	if g.opts.IP != "v6" {
+		ipv6Percent = pick(g, 5, 40)
+	}
+	if g.chance(ipv6Percent) {
 		blocks = [][]string{
 			{"::/0", "fd00:10::/32", "fd00:18::/64"}, {"fd00:10::/32", "fd00:10:1::/64", "fd00:10:2::2/127"},
 			{"fd00:10:1::2/128"}, {"fd00:50::/64", "fd00:50::2/128"}, {"fd00:18::/64", "fd00:18::12/128"},
@@ -212,7 +224,7 @@ func (g *generator) block() (network string, inside []string) {
 func (g *generator) peer() string {
 	switch g.rng.IntN(7) {
 	case 0, 1:
-		network, except := g.block()
+		network, except := g.ipBlock()
 		return fmt.Sprintf("ipBlock: {cidr: %s, except: [%s]}", network, strings.Join(except, ", "))
 	case 2:
 		return "namespaceSelector: " + g.namespaceSelector(true)
@@ -233,11 +245,11 @@ func (g *generator) policyPort() string {
 	case 0:
 		return protocol
 	case 1, 2:
-		return fields(", ", protocol, "port: "+pick(g, portNames...))
+		return joinNonEmpty(", ", protocol, "port: "+pick(g, portNames...))
 	case 3:
-		return fields(", ", protocol, fmt.Sprintf("port: %d, endPort: %d", r[0], r[1]))
+		return joinNonEmpty(", ", protocol, fmt.Sprintf("port: %d, endPort: %d", r[0], r[1]))
 	}
-	return fields(", ", protocol, fmt.Sprint("port: ", pick(g, 8080, 8080, 8080, 80, 9090)))
+	return joinNonEmpty(", ", protocol, fmt.Sprint("port: ", pick(g, 8080, 8080, 8080, 80, 9090)))
 }
 
 func (g *generator) clusterPolicyWrite(name string) {
@@ -248,33 +260,36 @@ func (g *generator) clusterPolicyWrite(name string) {
 		return fmt.Sprintf("pods: {namespaceSelector: %s, podSelector: %s}", g.namespaceSelector(all), g.podSelector())
 	}
 	rule := func(egress bool) string {
-		field, named := "from", true
+		field := "from"
+		named := true
 		if egress {
 			field = "to"
 		}
-		peers := g.list(field, 1, 2, func() string {
+		peers := g.yamlList(field, 1, 2, func() string {
 			if !egress || g.chance(55) {
 				return pods(true)
 			}
 			named = false
-			network, _ := g.block()
+			network, _ := g.ipBlock()
 			if g.chance(4) {
 				return "domainNames: [example.com]"
 			}
 			return pick(g, "networks: ["+network+"]", "networks: ["+network+"]", "networks: ["+network+"]", "nodes: {}",
 				`nodes: {matchLabels: {egress: "yes"}}`)
 		})
-		return fields(", ", "action: "+pick(g, "Accept", "Deny", "Deny", "Pass"), peers,
-			g.list("protocols", 0, pick(g, 0, 2), func() string { return g.protocol(named) }))
+		return joinNonEmpty(", ", "action: "+pick(g, "Accept", "Deny", "Deny", "Pass"), peers,
+			g.yamlList("protocols", 0, pick(g, 0, 2), func() string { return g.protocol(named) }))
 	}
 	g.apply(name, fmt.Sprintf("apiVersion: policy.networking.k8s.io/%s\nkind: ClusterNetworkPolicy\n"+
 		"metadata: {name: %s}\nspec:\n  tier: %s\n  priority: %d\n  %s\n",
 		pick(g, "v1beta1", "v1alpha2"), name, pick(g, "Admin", "Baseline"),
-		pick(g, 0, 1, 1, 255, 256, 1000), fields("\n  ", "subject: {"+pods(!g.canary)+"}",
-			g.list("ingress", 0, 3, func() string { return rule(false) }),
-			g.list("egress", 0, 3, func() string { return rule(true) }))))
+		pick(g, 0, 1, 1, 255, 256, 1000), joinNonEmpty("\n  ", "subject: {"+pods(!g.hasCanaries)+"}",
+			g.yamlList("ingress", 0, 3, func() string { return rule(false) }),
+			g.yamlList("egress", 0, 3, func() string { return rule(true) }))))
 }
 
+// protocol returns a random entry for the protocols of a ClusterNetworkPolicy rule. It may be a named port only if
+// named is set.
 func (g *generator) protocol(named bool) string {
 	if named && g.chance(30) {
 		return "destinationNamedPort: " + pick(g, portNames...)

@@ -7,20 +7,22 @@ import (
 	"slices"
 )
 
-// resolverStream decides what happens around the lookups at the end of a seed.
-const resolverStream stream = 101
+// resolverStream is the random stream of addResolverIncidents.
+const resolverStream randomStream = 101
 
-// farHosts is how many hosts have a name of their own. That is more than an agent confirms at a time.
-const farHosts = 12
+// namedHostCount is how many external hosts get their own domain name. It exceeds the number of DNS answers that an
+// agent confirms at a time.
+const namedHostCount = 12
 
-// resolverIncidents ends the seeds that have rules with domain names. In each incident, a new Pod looks up names while
-// its agent is held up, packets are lost, or an endpoint of the resolver leaves. These combine at random.
-func (g *generator) resolverIncidents() {
+// addResolverIncidents appends three to five incidents to scenarios that have rules with domain names. In each
+// incident, a new Pod looks up names while a random combination of faults occurs: its agent is delayed, packets are
+// lost, or an endpoint of the resolver is removed.
+func (g *generator) addResolverIncidents() {
 	if !g.hasDomains {
 		return
 	}
 	g.rng = rand.New(rand.NewPCG(g.seed, uint64(resolverStream)<<32))
-	for i := range farHosts {
+	for i := range namedHostCount {
 		g.add("external far%d ip=%s", i, g.inFamilies(fmt.Sprint("172.18.0.", 200+i), fmt.Sprint("fd00:18::", 200+i)))
 		g.add("dns far%d.example.com far%[1]d ttl=100s", i)
 	}
@@ -32,7 +34,7 @@ spec:
   selector: {app: resolver}
   ports: [{name: dns, port: 53, targetPort: %d, protocol: UDP}, {name: dns-tcp, port: 53, targetPort: %[1]d}]
 `, port))
-	g.applyDomainRules("Admin", 0, allowPort(port), allowExample, denyHosts)
+	g.applyDomainRules("Admin", 0, allowPortRule(port), allowExampleRule, denyHostsRule)
 	for range g.between(3, 5) {
 		g.resolverIncident(port)
 		g.endEpisode()
@@ -40,53 +42,56 @@ spec:
 }
 
 func (g *generator) resolverIncident(port int) {
-	node := g.node()
-	client := g.podKey("names")
-	// A successor may get the same addresses. They are next to those of domainClient.
+	node := g.anyNode()
+	client := g.newPodKey("names")
+	// Fix the Pod's addresses, so that a replacement Pod can reuse them. They are next to the addresses that
+	// domainClient uses.
 	subnet := 1 + slices.Index(g.nodes, node)
 	clientOptions := fmt.Sprintf("node=%s asks=yes ip=%s", node,
 		g.inFamilies(fmt.Sprintf("10.10.%d.252", subnet), fmt.Sprintf("fd00:10:%d::252", subnet)))
 	g.add("pod %s %s", client, clientOptions)
 	options := fmt.Sprintf("app=resolver serve=%d/udp,%[1]d/tcp", port)
-	spare := g.stagePod("kube-system", g.node(), options+" ready=false")
-	endpoint := g.stagePod("kube-system", g.node(), options)
+	spare := g.tempPod("kube-system", g.anyNode(), options+" ready=false")
+	endpoint := g.tempPod("kube-system", g.anyNode(), options)
 	if g.chance(20) {
-		g.stagePod("kube-system", g.node(), options)
+		g.tempPod("kube-system", g.anyNode(), options)
 	}
 	g.settle()
 
-	names := g.troubledLookups(client, node, endpoint, spare)
-	g.probeFarHosts(client, names+1)
+	names := g.lookupsWithFaults(client, node, endpoint, spare)
+	g.probeNamedHosts(client, names+1)
 	// The agent's own connections to resolvers use the ports 224 to 239.
 	g.settle()
 	g.add("probe %s -> %s:%d %s%s", client, spare, port,
-		pick(g, fmt.Sprint("sport=", g.between(223, 240)), "size=3000"), g.family())
-	if g.chance(15) && g.mayHave(topicAgents) && g.mayHave(topicWatches) {
-		g.probeFarHosts(g.successor(client, node, clientOptions), names)
+		pick(g, fmt.Sprint("sport=", g.between(223, 240)), "size=3000"), g.familyOption())
+	if g.chance(15) && g.profileAllows(topicAgents, topicWatches) {
+		g.probeNamedHosts(g.replacePodWhileAgentDown(client, node, clientOptions), names)
 		return
 	}
 	g.add("pod-delete %s", client)
 }
 
-// troubledLookups surrounds some lookups with faults, and returns how many names were looked up.
-func (g *generator) troubledLookups(client, node, endpoint, spare string) (names int) {
-	hindrance := pick(g, "", "pause", "restart", "restart")
-	if !g.mayHave(topicAgents) || !g.mayHave(topicWatches) {
-		hindrance = ""
+// lookupsWithFaults adds DNS lookups by client, with random faults before and after them, and returns how many names
+// were looked up. endpoint and spare are the ready and the unready Pod of the resolver.
+func (g *generator) lookupsWithFaults(client, node, endpoint, spare string) (names int) {
+	agentFault := pick(g, "", "pause", "restart", "restart")
+	if !g.profileAllows(topicAgents, topicWatches) {
+		agentFault = ""
 	}
-	overTCP, leaves := g.chance(50), pick(g, "never", "never", "before", "after")
+	overTCP := g.chance(50)
+	leaves := pick(g, "never", "never", "before", "after")
 	if overTCP && g.chance(40) {
 		leaves = "last" // while the agent confirms the answers
 	}
-	switch hindrance {
+	switch agentFault {
 	case "pause":
 		g.add("agent %s pause", node)
 	case "restart":
 		g.add("agent %s %s", node, pick(g, "kill", "stop"))
-		g.startBehindWatch(node)
+		g.startWithHeldWatch(node)
 	default:
 		leaves = pick(g, "before", "before", "after")
-		for i := range pick(g, 0, 2, 2) { // after two updates of Services, the agent paces the next one
+		for i := range pick(g, 0, 2, 2) { // after two Service updates, the agent rate-limits the next one
 			g.add("pod-ready %s %t", spare, i == 0)
 			g.add("advance 100ms")
 		}
@@ -98,13 +103,13 @@ func (g *generator) troubledLookups(client, node, endpoint, spare string) (names
 		}
 	}
 	withdrawIf("before")
-	names = g.lookups(client, overTCP, hindrance == "restart")
+	names = g.lookups(client, overTCP, agentFault == "restart")
 	var endLoss []string
-	if g.chance(20) || overTCP && g.chance(60) {
+	if g.chance(20) || (overTCP && g.chance(60)) {
 		endLoss = g.isolate(node)
 	}
 	withdrawIf("after")
-	switch hindrance {
+	switch agentFault {
 	case "pause":
 		g.add("agent %s resume", node)
 	case "restart":
@@ -119,25 +124,25 @@ func (g *generator) troubledLookups(client, node, endpoint, spare string) (names
 	return names
 }
 
-func (g *generator) probeFarHosts(client string, hosts int) {
+func (g *generator) probeNamedHosts(client string, hosts int) {
 	g.settle()
-	for i := range min(hosts, farHosts) {
-		g.add("probe %s -> far%d%s", client, i, g.family())
+	for i := range min(hosts, namedHostCount) {
+		g.add("probe %s -> far%d%s", client, i, g.familyOption())
 	}
 }
 
-// successor replaces a Pod while its agent is down, and returns the new Pod. The agent may restart once more during the
-// CNI ADD, which the runtime then repeats for the same container.
-func (g *generator) successor(pod, node, options string) string {
-	next := g.podKey("names")
+// replacePodWhileAgentDown replaces pod while the agent of node is down, and returns the new Pod's name. The agent may
+// restart again during the CNI ADD, which the runtime then repeats for the same container.
+func (g *generator) replacePodWhileAgentDown(pod, node, options string) string {
+	next := g.newPodKey("names")
 	container := fmt.Sprintf("c%d %s node=%s", g.counter, next, node)
 	g.add("agent %s stop", node)
 	g.add("pod-delete %s", pod)
 	g.add("pod %s %s add=no", next, options)
-	g.atEnd("delete pod %s", next)
-	g.startBehindWatch(node)
+	g.addCleanup("delete pod %s", next)
+	g.startWithHeldWatch(node)
 	g.add("cni add %s", container)
-	g.atEnd("cni del %s", container)
+	g.addCleanup("cni del %s", container)
 	if g.chance(70) {
 		g.add("advance %s", pick(g, "10ms", "1s", "5s"))
 		g.add("agent %s restart", node)
@@ -147,14 +152,8 @@ func (g *generator) successor(pod, node, options string) string {
 	return next
 }
 
-// mayHave reports whether the profile has a topic at all. Incidents are too rare to follow the weights of a seed.
-func (g *generator) mayHave(t topic) bool {
-	weight, listed := profiles[g.cfg.Profile][t]
-	return !listed || weight > 0
-}
-
-// startBehindWatch starts an agent that has to wait for one kind of object.
-func (g *generator) startBehindWatch(node string) {
+// startWithHeldWatch starts the agent of node with its watch on one kind held, so that the agent cannot sync.
+func (g *generator) startWithHeldWatch(node string) {
 	kind := "clusternetworkpolicy"
 	if g.chance(30) {
 		kind = pick(g, "endpointslice", "pod", "namespace")
@@ -164,11 +163,12 @@ func (g *generator) startBehindWatch(node string) {
 	g.add("advance 2s")
 }
 
-// isolate has a node lose packets to and from the other nodes. It returns the steps that end this.
+// isolate adds packet loss between node and all other nodes, if the profile allows network faults. It returns the steps
+// that end the loss.
 func (g *generator) isolate(node string) (end []string) {
 	percent := pick(g, 100, 100, 100, 50)
 	for _, other := range g.nodes {
-		if other != node && g.mayHave(topicNetwork) {
+		if other != node && g.profileAllows(topicNetwork) {
 			g.add("loss %s %s %d", node, other, percent)
 			end = append(end, fmt.Sprintf("loss %s %s 0", node, other))
 		}
@@ -176,13 +176,16 @@ func (g *generator) isolate(node string) (end []string) {
 	return end
 }
 
-// lookups has a client look up the names of the first hosts, and returns how many. Before the agent has synced, the
-// client may repeat the last lookup until the agent has no room for more answers.
+// lookups makes client look up the names of the first few named hosts, and returns the number of names. early means
+// that the agent has not synced yet. The client may then repeat the last lookup until the agent has no room for more
+// answers.
 func (g *generator) lookups(client string, overTCP, early bool) int {
-	transport, names, repeats := "", g.between(2, 3), 0
+	transport := ""
+	names := g.between(2, 3)
+	repeats := 0
 	switch {
 	case overTCP:
-		transport, names = "tcp", pick(g, 1, 2, farHosts, farHosts)
+		transport, names = "tcp", pick(g, 1, 2, namedHostCount, namedHostCount)
 	case early && g.chance(50):
 		repeats = cmp.Or(g.domainAddresses, 1024) / 4
 	}

@@ -7,23 +7,26 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// slowRollout changes the setting encryption a few times, while one node hears late of the others' keys. A connection
-// between two nodes must not lose a packet. Policies could deny it, so they rule this out.
+// slowRollout changes the encryption mode a few times, starting from mode, while one node learns the other nodes' keys
+// late. A connection between two nodes must not lose a packet. Scenarios with policies are skipped, because a policy
+// could deny that connection.
 func (g *generator) slowRollout(mode string) {
-	if g.policed() || g.lost != "" || len(g.nodes) < 2 || g.opts.PodCIDRSize != lang.DefaultOptions().PodCIDRSize ||
-		!g.mayHave(topicAgents) || !g.mayHave(topicWatches) {
+	smallPodCIDR := g.opts.PodCIDRSize != lang.DefaultOptions().PodCIDRSize
+	allowed := g.profileAllows(topicAgents, topicWatches)
+	if g.usesPolicies() || g.brokenNode != "" || len(g.nodes) < 2 || smallPodCIDR || !allowed {
 		return
 	}
 	order := g.rng.Perm(len(g.nodes))
 	late := g.nodes[order[0]]
-	g.useNamespace(stage)
-	named := len(g.lines) // later steps use the namespace on every backend
-	from, to := g.stagePod(stage, late, ""), g.stagePod(stage, g.nodes[order[1]], "")
+	g.useNamespace(episodeNS)
+	firstSimOnly := len(g.lines) // the step that creates the namespace must run on every backend
+	from := g.tempPod(episodeNS, late, "")
+	to := g.tempPod(episodeNS, g.nodes[order[1]], "")
 	g.restartAgents(g.nodes)
 	g.add("stream rollout %s -> %s every=2s flow=one", from, to)
-	g.atEnd("stream-stop rollout expect lost<=0")
+	g.addCleanup("stream-stop rollout expect lost<=0")
 	for range g.between(2, 3) {
-		mode = pick(g, neighbours[mode]...)
+		mode = pick(g, nextEncryptionModes[mode]...)
 		g.add("encryption * %s", mode)
 		others := remove(slices.Clone(g.nodes), late)
 		if g.chance(50) {
@@ -38,7 +41,7 @@ func (g *generator) slowRollout(mode string) {
 		g.restartAgents([]string{late})
 	}
 	g.endEpisode()
-	for i := named; i < len(g.lines); i++ {
+	for i := firstSimOnly; i < len(g.lines); i++ {
 		g.lines[i].Only = []string{"sim"}
 	}
 }
@@ -51,10 +54,10 @@ func (g *generator) restartAgents(nodes []string) {
 	g.add("settle within=15m")
 }
 
-// staleNode adds the Node of a machine that was replaced, and whose address a running node has.
+// staleNode temporarily adds the Node object of a replaced machine, with the same address as a running node.
 func (g *generator) staleNode() {
-	heir := g.rng.IntN(len(g.nodes))
-	address := g.inFamily(fmt.Sprint("172.18.0.", 11+heir), fmt.Sprint("fd00:18::", 11+heir))
+	owner := g.rng.IntN(len(g.nodes))
+	address := g.inFamily(fmt.Sprint("172.18.0.", 11+owner), fmt.Sprint("fd00:18::", 11+owner))
 	g.apply("stale", fmt.Sprintf(`apiVersion: v1
 kind: Node
 metadata:
@@ -63,7 +66,7 @@ metadata:
 status: {addresses: [{type: InternalIP, address: %q}]}
 `, address))
 	g.lines[len(g.lines)-1].Only = []string{"sim"}
-	g.insert("settle within=15m")
-	g.insert("delete node stale")
-	g.insert("settle within=15m")
+	g.addSimOnly("settle within=15m")
+	g.addSimOnly("delete node stale")
+	g.addSimOnly("settle within=15m")
 }

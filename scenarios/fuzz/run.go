@@ -20,41 +20,41 @@ type Run struct {
 	Steps    int
 	Virtual  time.Duration
 	Findings []Finding // in the order in which they were found
-	Reached  []string  // what the run has reached, sorted; only with RunOptions.Coverage
-	// Wrong is set if the scenario cannot be run as it is written. WrongLines are the lines that are wrong.
+	Reached  []string  // the run's coverage, sorted; set only with RunOptions.Coverage
+	// Wrong is set if the scenario cannot be run as it is written. WrongLines are the numbers of the invalid lines.
 	Wrong      error
 	WrongLines []int
-	// Tally says for each rule of the invariants what became of its observations.
+	// Tally counts, for each invariant rule, how its observations were judged.
 	Tally invariant.Tally
 }
 
-// RunOptions says how a scenario is run.
+// RunOptions configures Do.
 type RunOptions struct {
 	Seed uint64
-	// Until, if set, ends the run at the first finding for which it is true.
+	// Until, if set, ends the run at the first finding for which it returns true.
 	Until func(*Finding) bool
 	// Stop, if positive, ends the run after that many steps.
 	Stop int
-	// Coverage records what the run reaches.
+	// Coverage enables recording the run's coverage in Run.Reached.
 	Coverage bool
-	// Observer, if set, gets all results as well; Hook, if set, gets the world.
+	// Observer, if set, also receives all results. Hook, if set, is called with the simulated world when it is created.
 	Observer scenarios.Observer
 	Hook     func(*sim.World)
-	// With, if set, can change the options of the run: a recorder needs that.
+	// With, if set, can modify the runner's options, for example to attach a recorder.
 	With func(scenarios.Options) scenarios.Options
-	// On runs the scenario; nil: the simulator.
+	// On is the backend that runs the scenario; nil means the simulator.
 	On Backend
-	// Without is as in Config.
+	// Without lists the invariant exemptions to turn off; see Config.Without.
 	Without string
 }
 
-// Backend runs a scenario.
+// Backend is a function that runs a scenario, with the signature of scenarios.Run.
 type Backend func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.End, error)
 
-// Do runs a scenario and returns what it has found. A panic is a finding, too.
+// Do runs the scenario f and returns its findings. It recovers from a panic, and reports the panic as a finding.
 func Do(f *lang.File, o RunOptions) (run *Run) {
 	run = &Run{Seed: o.Seed}
-	w := &watcher{run: run, next: o.Observer, until: o.Until}
+	w := &findingCollector{run: run, next: o.Observer, until: o.Until}
 	if o.Coverage {
 		w.cover = newCoverage()
 	}
@@ -62,8 +62,8 @@ func Do(f *lang.File, o RunOptions) (run *Run) {
 	defer func() {
 		run.Tally = judge.Tally()
 		if r := recover(); r != nil {
-			if r != errEnough {
-				run.Findings = append(run.Findings, panicked(r, debug.Stack(), w))
+			if r != errStopRun {
+				run.Findings = append(run.Findings, panicFinding(r, debug.Stack(), w))
 			}
 		}
 		if w.cover != nil {
@@ -90,54 +90,58 @@ func Do(f *lang.File, o RunOptions) (run *Run) {
 		on = scenarios.Run
 	}
 	end, err := on(f, opts, w)
-	run.Hash, run.Steps, run.Virtual = end.LogHash, end.Steps, end.Time
+	run.Hash = end.LogHash
+	run.Steps = end.Steps
+	run.Virtual = end.Time
 	switch {
 	case end.Outcome == scenarios.Skip:
 		run.Wrong = fmt.Errorf("it cannot run there: %s", end.Why)
 	case errors.Is(err, scenarios.ErrCall):
-		run.Wrong, run.WrongLines = err, linesOf(err)
+		run.Wrong, run.WrongLines = err, errorLines(err)
 	case err != nil:
-		run.Findings = append(run.Findings, Finding{What: "tank", About: class(err.Error()), Line: w.line,
+		run.Findings = append(run.Findings, Finding{What: "tank", About: normalizeDetail(err.Error()), Line: w.line,
 			Detail: err.Error()})
 	}
 	return run
 }
 
-// linesOf returns the lines that an error names.
-func linesOf(err error) []int {
+// errorLines returns the line numbers of the scenarios.LineError values that err wraps.
+func errorLines(err error) []int {
 	var out []int
 	if at, ok := err.(*scenarios.LineError); ok {
 		return append(out, at.Line)
 	}
 	switch e := err.(type) {
 	case interface{ Unwrap() error }:
-		return linesOf(e.Unwrap())
+		return errorLines(e.Unwrap())
 	case interface{ Unwrap() []error }:
 		for _, x := range e.Unwrap() {
 			if x != nil {
-				out = append(out, linesOf(x)...)
+				out = append(out, errorLines(x)...)
 			}
 		}
 	}
 	return out
 }
 
-// errEnough is the panic that ends a run early, when RunOptions.Until has its finding.
-var errEnough = errors.New("enough")
+// errStopRun is the panic value that ends a run early, when RunOptions.Until returns true.
+var errStopRun = errors.New("enough")
 
-// watcher is the observer that collects findings.
-type watcher struct {
+// findingCollector is a scenarios.Observer that records failed steps and invariants as findings, and forwards all
+// results to next.
+type findingCollector struct {
 	run   *Run
 	next  scenarios.Observer
 	world *sim.World
 	cover *coverage
 	until func(*Finding) bool
 	line  int    // the line of the last step
-	step  string // its text
+	step  string // the text of the last step
 }
 
-func (w *watcher) Step(s scenarios.Step) {
-	w.line, w.step = s.Line, s.Text
+func (w *findingCollector) Step(s scenarios.Step) {
+	w.line = s.Line
+	w.step = s.Text
 	w.run.Steps++
 	if w.next != nil {
 		w.next.Step(s)
@@ -146,52 +150,55 @@ func (w *watcher) Step(s scenarios.Step) {
 		w.cover.step(w.world, s)
 	}
 	if s.Outcome == scenarios.Fail {
-		w.found(stepFinding(s))
+		w.record(stepFinding(s))
 	}
 }
 
-func (w *watcher) Invariant(i scenarios.Invariant) {
+func (w *findingCollector) Invariant(i scenarios.Invariant) {
 	if w.next != nil {
 		w.next.Invariant(i)
 	}
 	if !i.OK {
-		w.found(Finding{
-			What: fmt.Sprintf("invariant %d", i.ID), About: class(i.Detail), Node: i.Node, Line: i.After,
+		w.record(Finding{
+			What: fmt.Sprintf("invariant %d", i.ID), About: normalizeDetail(i.Detail), Node: i.Node, Line: i.After,
 			Detail: i.Detail, Want: i.Want,
 		})
 	}
 }
 
-func (w *watcher) End(e scenarios.End) {
+func (w *findingCollector) End(e scenarios.End) {
 	if w.next != nil {
 		w.next.End(e)
 	}
 }
 
-func (w *watcher) found(f Finding) {
+// record appends f to the run's findings. It panics with errStopRun if the run should end at f.
+func (w *findingCollector) record(f Finding) {
 	w.run.Findings = append(w.run.Findings, f)
 	if w.until != nil && w.until(&f) {
 		if w.world != nil {
 			w.run.Hash, w.run.Virtual = w.world.LogHash(), w.world.Now()
 		}
-		panic(errEnough)
+		panic(errStopRun)
 	}
 }
 
-// panicked makes a finding of a panic. Panics with the same text from different functions are of different sorts.
-func panicked(r any, stack []byte, w *watcher) Finding {
-	return Finding{What: "panic", About: class(fmt.Sprint(r)) + " in " + origin(stack), Line: w.line + 1,
+// panicFinding converts the recovered value r to a Finding. The finding's key includes the panicking function, so equal
+// messages from different functions are not grouped together.
+func panicFinding(r any, stack []byte, w *findingCollector) Finding {
+	return Finding{What: "panic", About: normalizeDetail(fmt.Sprint(r)) + " in " + panicOrigin(stack), Line: w.line + 1,
 		Detail: fmt.Sprintf("%v\n%s", r, stack)}
 }
 
-// origin returns the innermost function of Towtank in the stack of a panic.
-func origin(stack []byte) string {
-	below := false
+// panicOrigin returns the innermost Towtank function below the panic in stack, or "?" if there is none.
+func panicOrigin(stack []byte) string {
+	belowPanic := false
 	for line := range strings.Lines(string(stack)) {
-		switch line = strings.TrimSpace(line); {
+		line = strings.TrimSpace(line)
+		switch {
 		case strings.HasPrefix(line, "panic("):
-			below = true
-		case below && strings.HasPrefix(line, "towtank/") && !strings.Contains(line, ".go:"):
+			belowPanic = true
+		case belowPanic && strings.HasPrefix(line, "towtank/") && !strings.Contains(line, ".go:"):
 			name, _, _ := strings.Cut(line, "(0x")
 			return strings.TrimSuffix(name, "(...)")
 		}

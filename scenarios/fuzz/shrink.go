@@ -8,19 +8,20 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// ShrinkOptions says what Shrink has to keep, and how long it may take.
+// ShrinkOptions configures which failure Shrink preserves, and how long it may take.
 type ShrinkOptions struct {
 	Seed uint64
-	// On runs the candidates; nil: the simulator.
+	// On is the backend that runs the candidates; nil means the simulator.
 	On Backend
-	// Target is a finding of the sort to keep; nil stands for the first one of the scenario.
+	// Target is the failure to preserve, compared by Finding.Same. If it is nil, the scenario's first finding is
+	// preserved.
 	Target *Finding
-	// Within is how long it may take; 0 stands for DefaultShrink.
+	// Within is the time limit; 0 means DefaultShrink.
 	Within time.Duration
-	// Progress, if set, is called after each candidate, with the number of runs so far and the steps of the smallest
-	// scenario.
+	// Progress, if set, is called after each candidate, with the number of runs so far and the number of steps in the
+	// smallest failing scenario.
 	Progress func(runs, steps int)
-	// Without is as in Config.
+	// Without lists the invariant exemptions to turn off; see Config.Without.
 	Without string
 }
 
@@ -30,16 +31,17 @@ const DefaultShrink = 60 * time.Second
 // Shrunk is the smallest scenario that was found to fail in the same way.
 type Shrunk struct {
 	File     *lang.File
-	Seed     uint64 // with which it fails
+	Seed     uint64 // a seed with which File fails
 	Finding  Finding
-	Steps    int  // how many steps it has
+	Steps    int  // the number of steps in File
 	From     int  // how many steps the original has up to the failure
 	Runs     int  // how many candidates were run
-	Complete bool // no single step or word can be left out any more; false if the time was up
+	Complete bool // true if shrinking finished before the time limit
 }
 
-// Shrink makes a failing scenario smaller: it leaves out steps, then words of steps and parts of manifests, as long as
-// a finding of the same sort remains. It is an error if nothing fails to begin with.
+// Shrink makes a failing scenario smaller. It removes steps, and then options of steps and parts of manifests, as long
+// as the same failure remains (see Finding.Same). It returns an error if f does not fail, or does not have the failure
+// o.Target.
 func Shrink(f *lang.File, o ShrinkOptions) (*Shrunk, error) {
 	if o.Within <= 0 {
 		o.Within = DefaultShrink
@@ -50,7 +52,7 @@ func Shrink(f *lang.File, o ShrinkOptions) (*Shrunk, error) {
 		return nil, err
 	}
 	s.best = flat
-	run := s.do(flat, o.Seed, func(x *Finding) bool { return o.Target == nil || x.Same(o.Target) })
+	run := s.run(flat, o.Seed, func(x *Finding) bool { return o.Target == nil || x.Same(o.Target) })
 	if len(run.Findings) == 0 {
 		if run.Wrong != nil {
 			return nil, run.Wrong
@@ -64,30 +66,35 @@ func Shrink(f *lang.File, o ShrinkOptions) (*Shrunk, error) {
 	out := &Shrunk{Seed: o.Seed}
 	s.truncate()
 	out.From = len(s.best.Lines)
-	s.tail()
+	s.tryTail()
 	s.dropSteps()
 	s.simplify()
 	s.dropSteps()
-	s.expectation()
-	s.commonSeed()
-	out.File, out.Finding, out.Steps, out.Runs, out.Seed = s.best, s.finding, len(s.best.Lines), s.runs, s.opts.Seed
-	out.Complete = !s.late()
+	s.addExpectation()
+	s.tryLowSeeds()
+	out.File = s.best
+	out.Finding = s.finding
+	out.Steps = len(s.best.Lines)
+	out.Runs = s.runs
+	out.Seed = s.opts.Seed
+	out.Complete = !s.timedOut()
 	out.File.Name = f.Name
 	return out, nil
 }
 
-// shrinker is a search for a smaller scenario.
+// shrinker holds the state of a search for a smaller failing scenario.
 type shrinker struct {
 	opts     ShrinkOptions
 	deadline time.Time
 	best     *lang.File
-	finding  Finding // of best
+	finding  Finding // the failure of best
 	runs     int
 }
 
-func (s *shrinker) late() bool { return time.Now().After(s.deadline) }
+func (s *shrinker) timedOut() bool { return time.Now().After(s.deadline) }
 
-// flatten unrolls the loops of a scenario, so that every line has one step, and can be left out by itself.
+// flatten unrolls the loops of f, so that every line has one step and can be removed individually. It drops backend
+// lists and the steps that do not run in the simulator.
 func flatten(f *lang.File) (*lang.File, error) {
 	list, err := f.Expand()
 	if err != nil {
@@ -102,20 +109,20 @@ func flatten(f *lang.File) (*lang.File, error) {
 		if _, ok := in.Step.(lang.BackendList); ok {
 			continue
 		}
-		out.Lines = append(out.Lines, lang.Line{Step: unrolled(out, in, i)})
+		out.Lines = append(out.Lines, lang.Line{Step: unrollStep(out, in, i)})
 	}
 	if len(out.Files) == 0 {
 		out.Files = slices.Clone(f.Files)
 	} else {
 		out.Files = append(out.Files, f.Files...)
 	}
-	return numbered(out), nil
+	return renumberAndPrune(out), nil
 }
 
-// unrolled returns the i-th step. If it comes from a loop and uses a manifest, it gets a copy of its own, with the
-// variables of the loop filled in.
-func unrolled(out *lang.File, in *lang.Instance, i int) lang.Step {
-	own := func(name string) string {
+// unrollStep returns the step of in, the i-th expanded line. If the step is inside a loop and uses a manifest, it adds
+// a copy of that manifest to out, with the loop variables substituted, and makes the step refer to the copy.
+func unrollStep(out *lang.File, in *lang.Instance, i int) lang.Step {
+	copyManifest := func(name string) string {
 		data, ok := in.Data(name)
 		if !ok || len(in.Iter) == 0 {
 			return name
@@ -126,24 +133,24 @@ func unrolled(out *lang.File, in *lang.Instance, i int) lang.Step {
 	}
 	switch st := in.Step.(type) {
 	case lang.Apply:
-		st.File = own(st.File)
+		st.File = copyManifest(st.File)
 		return st
 	case lang.Delete:
 		if st.File != "" {
-			st.File = own(st.File)
+			st.File = copyManifest(st.File)
 		}
 		return st
 	case lang.CNI:
 		if st.Conf != "" {
-			st.Conf = own(st.Conf)
+			st.Conf = copyManifest(st.Conf)
 		}
 		return st
 	}
 	return in.Step
 }
 
-// numbered numbers the lines, and removes manifests that no step uses.
-func numbered(f *lang.File) *lang.File {
+// renumberAndPrune numbers the lines of f from 1, removes the manifests that no step uses, and returns f.
+func renumberAndPrune(f *lang.File) *lang.File {
 	used := map[string]bool{}
 	for i := range f.Lines {
 		f.Lines[i].Number = i + 1
@@ -160,23 +167,23 @@ func numbered(f *lang.File) *lang.File {
 	return f
 }
 
-// with returns a copy of the best scenario with other lines.
-func (s *shrinker) with(lines []lang.Line) *lang.File {
-	return numbered(&lang.File{Name: s.best.Name, Lines: slices.Clone(lines), Files: s.best.Files})
+// withLines returns a copy of the best scenario in which lines replace the steps.
+func (s *shrinker) withLines(lines []lang.Line) *lang.File {
+	return renumberAndPrune(&lang.File{Name: s.best.Name, Lines: slices.Clone(lines), Files: s.best.Files})
 }
 
-// maxRepairs is how often steps that have become wrong are removed from one candidate, see try.
+// maxRepairs limits how many times try removes invalid steps from one candidate and runs it again.
 const maxRepairs = 30
 
-// try runs a candidate. If it fails in the same way, it is the best one from now on. Steps that are wrong without those
-// left out, such as deleting a Pod that was never made, are removed as well.
+// try runs the candidate f. If f fails in the same way, try makes it the best scenario and returns true. It first
+// removes steps that have become invalid, such as the deletion of a Pod that is no longer created.
 func (s *shrinker) try(f *lang.File) bool {
 	for range maxRepairs {
-		if s.late() {
+		if s.timedOut() {
 			return false
 		}
 		s.runs++
-		run := s.do(f, s.opts.Seed, func(x *Finding) bool { return x.Same(&s.finding) })
+		run := s.run(f, s.opts.Seed, func(x *Finding) bool { return x.Same(&s.finding) })
 		if s.opts.Progress != nil {
 			s.opts.Progress(s.runs, len(s.best.Lines))
 		}
@@ -193,11 +200,12 @@ func (s *shrinker) try(f *lang.File) bool {
 		if len(lines) == len(f.Lines) || len(lines) == 0 {
 			return false
 		}
-		f = numbered(&lang.File{Name: f.Name, Lines: lines, Files: f.Files})
+		f = renumberAndPrune(&lang.File{Name: f.Name, Lines: lines, Files: f.Files})
 	}
 	return false
 }
 
+// accept makes f the best scenario if the last finding of run is the failure to preserve, and reports whether it did.
 func (s *shrinker) accept(f *lang.File, run *Run) bool {
 	if len(run.Findings) == 0 {
 		return false
@@ -206,7 +214,8 @@ func (s *shrinker) accept(f *lang.File, run *Run) bool {
 	if !last.Same(&s.finding) {
 		return false
 	}
-	s.best, s.finding = f, last
+	s.best = f
+	s.finding = last
 	s.truncate()
 	return true
 }
@@ -214,30 +223,30 @@ func (s *shrinker) accept(f *lang.File, run *Run) bool {
 // truncate removes everything after the failing step.
 func (s *shrinker) truncate() {
 	if n := s.finding.Line; n > 0 && n < len(s.best.Lines) {
-		s.best = s.with(s.best.Lines[:n])
+		s.best = s.withLines(s.best.Lines[:n])
 	}
 }
 
-// tail tries the setup, up to the first settle, with only the last few steps. That is often enough, and short
-// candidates run fast.
-func (s *shrinker) tail() {
+// tryTail tries candidates that consist of the setup, up to the first settle, and the last 4, 8, 16, … steps. That is
+// often enough, and short candidates run fast.
+func (s *shrinker) tryTail() {
 	lines := s.best.Lines
 	setup := slices.IndexFunc(lines, func(l lang.Line) bool { _, ok := l.Step.(lang.Settle); return ok }) + 1
-	for k := 4; setup+k < len(lines) && !s.late(); k *= 2 {
-		if s.try(s.with(slices.Concat(lines[:setup], lines[len(lines)-k:]))) {
+	for k := 4; setup+k < len(lines) && !s.timedOut(); k *= 2 {
+		if s.try(s.withLines(slices.Concat(lines[:setup], lines[len(lines)-k:]))) {
 			return
 		}
 	}
 }
 
-// dropSteps leaves out steps, first many at once, until no single one can be left out.
+// dropSteps removes ever smaller ranges of steps, until no single step can be removed or the time is up.
 func (s *shrinker) dropSteps() {
 	for size := max(len(s.best.Lines)/2, 1); ; {
 		changed := false
-		for end := len(s.best.Lines); end > 0 && !s.late(); {
+		for end := len(s.best.Lines); end > 0 && !s.timedOut(); {
 			begin := max(end-size, 0)
 			lines := slices.Concat(s.best.Lines[:begin], s.best.Lines[end:])
-			if len(lines) > 0 && s.try(s.with(lines)) {
+			if len(lines) > 0 && s.try(s.withLines(lines)) {
 				changed = true
 				end = min(begin, len(s.best.Lines))
 				continue
@@ -245,7 +254,7 @@ func (s *shrinker) dropSteps() {
 			end = begin
 		}
 		switch {
-		case s.late(), size == 1 && !changed:
+		case s.timedOut(), size == 1 && !changed:
 			return
 		case size > 1:
 			size = max(min(size, len(s.best.Lines))/2, 1)
@@ -253,9 +262,9 @@ func (s *shrinker) dropSteps() {
 	}
 }
 
-// expectation writes what the reference model expects into the probe that has failed, so that the scenario also fails
-// where no model checks it.
-func (s *shrinker) expectation() {
+// addExpectation appends the reference model's expectation to the failing probe, so that the scenario also fails when
+// it runs without the model. It keeps the change only if that expectation then fails.
+func (s *shrinker) addExpectation() {
 	last := len(s.best.Lines) - 1
 	if s.finding.Want == "" || last < 0 {
 		return
@@ -264,25 +273,26 @@ func (s *shrinker) expectation() {
 	if err != nil {
 		return
 	}
-	f := s.with(s.best.Lines)
+	f := s.withLines(s.best.Lines)
 	f.Lines[last].Step = step
-	run := s.do(f, s.opts.Seed, nil)
+	run := s.run(f, s.opts.Seed, nil)
 	for _, x := range run.Findings {
 		if x.Line == last+1 && x.What == "expectation of probe" {
-			s.best, s.finding = f, x
+			s.best = f
+			s.finding = x
 			return
 		}
 	}
 }
 
-// commonSeeds is the highest seed that commonSeed tries.
-const commonSeeds = 8
+// maxLowSeed is the highest seed that tryLowSeeds tries.
+const maxLowSeed = 8
 
-// commonSeed looks for a low seed with which the scenario fails as well: those are the ones that people and tests run
-// with.
-func (s *shrinker) commonSeed() {
-	for seed := uint64(1); seed <= commonSeeds && seed < s.opts.Seed; seed++ {
-		run := s.do(s.best, seed, func(x *Finding) bool { return x.Same(&s.finding) })
+// tryLowSeeds switches to the lowest seed, up to maxLowSeed, with which the best scenario fails in the same way. People
+// and tests usually run with low seeds.
+func (s *shrinker) tryLowSeeds() {
+	for seed := uint64(1); seed <= maxLowSeed && seed < s.opts.Seed; seed++ {
+		run := s.run(s.best, seed, func(x *Finding) bool { return x.Same(&s.finding) })
 		if n := len(run.Findings); n > 0 && run.Findings[n-1].Same(&s.finding) {
 			s.opts.Seed = seed
 			return
@@ -290,6 +300,6 @@ func (s *shrinker) commonSeed() {
 	}
 }
 
-func (s *shrinker) do(f *lang.File, seed uint64, until func(*Finding) bool) *Run {
+func (s *shrinker) run(f *lang.File, seed uint64, until func(*Finding) bool) *Run {
 	return Do(f, RunOptions{On: s.opts.On, Without: s.opts.Without, Seed: seed, Until: until})
 }

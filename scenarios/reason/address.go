@@ -9,29 +9,30 @@ import (
 	"towtank/sim/kube"
 )
 
-// NoAddress says why a Service of type LoadBalancer does not have the address that it asks for. It is "" if the Service
-// has one, or names neither a pool nor an address.
+// NoAddress explains why a Service of type LoadBalancer has no load-balancer IP. It returns "" if the Service has such
+// an IP, is of another type, or names neither a pool nor an address.
 func (c *Cluster) NoAddress(svc *corev1.Service) string {
-	pool, ip := svc.Annotations[serviceip.PoolAnnotation], svc.Spec.LoadBalancerIP
+	pool := svc.Annotations[serviceip.PoolAnnotation]
+	ip := svc.Spec.LoadBalancerIP
 	switch {
 	case svc.Spec.Type != corev1.ServiceTypeLoadBalancer || len(svc.Status.LoadBalancer.Ingress) > 0:
 		return ""
 	case pool != "":
-		return fmt.Sprintf("Service %s has no address from pool %s%s", name(svc), pool, c.addressWarning(svc))
+		return fmt.Sprintf("Service %s has no address from pool %s%s", objectKey(svc), pool, c.addressWarning(svc))
 	case ip != "":
 		return fmt.Sprintf("Service %s asks for the address %s, and nothing gives it one: it names no ExternalIPPool "+
-			"(annotation %s)", name(svc), ip, serviceip.PoolAnnotation)
+			"(annotation %s)", objectKey(svc), ip, serviceip.PoolAnnotation)
 	}
 	return ""
 }
 
-// NotHeld says why no node holds the address that a Service has from a pool.
+// NotHeld explains why no node holds ip, the address that svc got from a pool.
 func (c *Cluster) NotHeld(svc *corev1.Service, ip string) string {
-	return fmt.Sprintf("no node holds %s, the address of Service %s%s", ip, name(svc), c.addressWarning(svc))
+	return fmt.Sprintf("no node holds %s, the address of Service %s%s", ip, objectKey(svc), c.addressWarning(svc))
 }
 
-// addressWarning is what the last Warning Event of a Service says, or else the condition that does not hold, as the end
-// of a sentence.
+// addressWarning returns ": " and the message of the Service's last Warning Event or, without such an Event, of its
+// first False condition. It returns "" if there is neither.
 func (c *Cluster) addressWarning(svc *corev1.Service) string {
 	if why := c.lastWarning(kube.KindService, svc); why != "" {
 		return why

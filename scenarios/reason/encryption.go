@@ -11,8 +11,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// unencrypted explains a packet that the host of a node with required encryption has dropped.
-func (c *Cluster) unencrypted(x Connection) string {
+// explainEncryptionDrop explains a packet that was dropped outside the switch on a node that requires encryption: the
+// peer node has no WireGuard key, or no known Pod has the address. Otherwise it returns "".
+func (c *Cluster) explainEncryptionDrop(x Connection) string {
 	if len(x.ClusterCIDRs) == 0 || x.End.Event != nil {
 		return ""
 	}

@@ -17,8 +17,9 @@ func (c *Cluster) enforces() bool {
 	return c.NetworkPolicy == "" || c.NetworkPolicy == config.PolicyEnforce
 }
 
-// denied explains what the policies of a node have dropped.
-func (c *Cluster) denied(x Connection, d netpol.Drop) string {
+// explainPolicyDrop explains the drop d by the policy that denies the connection. If the policies in the API allow the
+// connection, it blames the namespace's policy budget or a lagging node.
+func (c *Cluster) explainPolicyDrop(x Connection, d netpol.Drop) string {
 	s := netpol.Read(c.Objects).WithNames(c.names)
 	seen := s.Connection(d)
 	r := s.Denial(d.Direction, seen)
@@ -33,26 +34,29 @@ func (c *Cluster) denied(x Connection, d netpol.Drop) string {
 	if d.Direction == netpol.Ingress && d.From != x.Addr && x.Addr.IsValid() {
 		why += fmt.Sprintf(". On its way to %s the source %s became %s", d.Node, x.Addr, d.From)
 	}
-	if seen.Port = x.To.Port(); seen.Port != d.To.Port() && !s.Judge(d.Direction, seen).Deny {
+	seen.Port = x.To.Port()
+	if seen.Port != d.To.Port() && !s.Judge(d.Direction, seen).Deny {
 		why += fmt.Sprintf(". Policies see the Pod's port %d, not the Service's %d", d.To.Port(), x.To.Port())
 	}
 	return why
 }
 
-// wayOf returns the way of a connection, without its endpoint.
-func (c *Cluster) wayOf(s *netpol.State, x Connection) netpol.Way {
+// clientPath returns the path of x for the reference model, with the client and the entry node filled in but without an
+// endpoint.
+func (c *Cluster) clientPath(s *netpol.State, x Connection) netpol.Way {
 	w := netpol.Way{Client: netpol.End{Addr: x.Addr}, Dialled: x.To, Proto: x.Proto, Entry: x.Node}
 	if pod := s.Pods[x.From]; pod != nil {
-		if w.ClientNode = pod.Spec.NodeName; !pod.Spec.HostNetwork {
+		w.ClientNode = pod.Spec.NodeName
+		if !pod.Spec.HostNetwork {
 			w.Client.Pod = x.From
 		}
 	}
 	for _, n := range list[corev1.Node](c.Objects, kube.KindNode) {
 		for _, a := range n.Status.Addresses {
-			if same(a.Address, x.Addr) {
+			if equalsIP(a.Address, x.Addr) {
 				w.ClientNode = n.Name
 			}
-			if same(a.Address, x.To.Addr()) {
+			if equalsIP(a.Address, x.To.Addr()) {
 				w.Entry = n.Name
 			}
 		}
@@ -60,10 +64,11 @@ func (c *Cluster) wayOf(s *netpol.State, x Connection) netpol.Way {
 	return w
 }
 
-// mayBeDenied explains silence where no trace says which node has dropped what: by the first endpoint that is denied.
-func (c *Cluster) mayBeDenied(x Connection) string {
-	s, ways := c.ways(x)
-	for _, w := range ways {
+// explainPossibleDenial explains a drop whose trace names no policy. It returns the reason for the first endpoint that
+// policies may deny, or "" if there is none.
+func (c *Cluster) explainPossibleDenial(x Connection) string {
+	s, paths := c.endpointPaths(x)
+	for _, w := range paths {
 		if r := s.Denials(w); r != nil {
 			return r.Text
 		}
@@ -71,20 +76,22 @@ func (c *Cluster) mayBeDenied(x Connection) string {
 	return ""
 }
 
-// Denial counts the endpoints that a connection can be sent to, by what the policies in the API say about them.
+// Denial counts how many of a connection's possible endpoints the policies in the API deny.
 type Denial struct {
-	// Endpoints is 0 if no policy is enforced.
+	// Endpoints is the number of possible endpoints, or 0 if no policy is enforced.
 	Endpoints int
-	// Sure counts the endpoints that policies deny. Maybe also counts those where that depends on the path.
+	// Sure counts the endpoints that policies always deny. Maybe also includes the endpoints whose denial depends on
+	// the packet's path.
 	Sure, Maybe int
 }
 
-// Denial judges a connection by the reference model, for clients that may have received these names from DNS.
+// Denial evaluates the policies for every possible endpoint of x, using the reference model. names is as for
+// WhyWithNames.
 func (c Cluster) Denial(x Connection, names func(client, server netip.Addr) netpol.Names) Denial {
 	c.names = names
-	s, ways := c.ways(x)
-	d := Denial{Endpoints: len(ways)}
-	for _, w := range ways {
+	s, paths := c.endpointPaths(x)
+	d := Denial{Endpoints: len(paths)}
+	for _, w := range paths {
 		if s.Forbids(w) != nil {
 			d.Sure++
 		}
@@ -95,12 +102,15 @@ func (c Cluster) Denial(x Connection, names func(client, server netip.Addr) netp
 	return d
 }
 
-// ways returns the policies, and the way to each endpoint of a connection. There are none if no policy is enforced.
-func (c *Cluster) ways(x Connection) (s *netpol.State, ways []netpol.Way) {
-	if s = netpol.Read(c.Objects).WithNames(c.names); s == nil || !c.enforces() {
+// endpointPaths returns the policy state and the path to each possible endpoint of x. Both are nil if no policy is
+// enforced.
+func (c *Cluster) endpointPaths(x Connection) (s *netpol.State, ways []netpol.Way) {
+	s = netpol.Read(c.Objects).WithNames(c.names)
+	if s == nil || !c.enforces() {
 		return nil, nil
 	}
-	w, endpoints := c.wayOf(s, x), []netip.AddrPort{x.To}
+	w := c.clientPath(s, x)
+	endpoints := []netip.AddrPort{x.To}
 	if svc, port := c.serviceAt(x); port != nil {
 		endpoints = c.endpoints(svc, port, x.To.Addr().Is6())
 		w.Kept = svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
@@ -120,8 +130,8 @@ func (c *Cluster) endpoints(svc *corev1.Service, port *corev1.ServicePort, v6 bo
 				continue
 			}
 			for _, e := range s.Endpoints {
-				if ip, err := netip.ParseAddr(e.Addresses[0]); err == nil && ip.Is6() == v6 &&
-					(e.Conditions.Ready == nil || *e.Conditions.Ready) {
+				ready := e.Conditions.Ready == nil || *e.Conditions.Ready
+				if ip, err := netip.ParseAddr(e.Addresses[0]); err == nil && ip.Is6() == v6 && ready {
 					out = append(out, netip.AddrPortFrom(ip, uint16(deref(p.Port))))
 				}
 			}
@@ -130,13 +140,14 @@ func (c *Cluster) endpoints(svc *corev1.Service, port *corev1.ServicePort, v6 bo
 	return out
 }
 
-// permitted explains a connection that was answered though it should have been dropped: which rule has let it through.
-func (c *Cluster) permitted(x Connection) string {
+// explainPermitted explains a connection that was answered although it was expected to be dropped. It names the rules
+// that allow the connection, or the rule that should have denied it.
+func (c *Cluster) explainPermitted(x Connection) string {
 	s := netpol.Read(c.Objects).WithNames(c.names)
 	if s == nil || !x.At.IsValid() {
 		return ""
 	}
-	w := s.To(c.wayOf(s, x), x.At)
+	w := s.To(c.clientPath(s, x), x.At)
 	w.Kept = x.Seen == x.Addr
 	if r := s.Forbids(w); r != nil && !c.enforces() {
 		return fmt.Sprintf("networkPolicy is %s, or else: %s", c.NetworkPolicy, r.Text)

@@ -1,5 +1,6 @@
-// Package reason says in one sentence why a connection was not answered, or not by whom one would think. It reads the
-// Kubernetes objects, as a person with kubectl would, and the step at which the packet ended.
+// Package reason explains in one sentence why a connection got no answer, was answered by an unexpected Pod, or was
+// answered although it should have been dropped. It uses the Kubernetes objects, as a person with kubectl would, and
+// the last step of the packet's trace. Start reading at Cluster.Why.
 package reason
 
 import (
@@ -19,34 +20,35 @@ import (
 	"towtank/sim/packet"
 )
 
-// Objects is the Kubernetes API, as far as it is read.
+// Objects is the read-only part of the Kubernetes API that this package needs.
 type Objects interface {
 	List(kind kube.Kind) []runtime.Object
 	Events(kind kube.Kind, namespace, name string) []kube.RecordedEvent
 }
 
-// Connection is a connection that did not fare as somebody wished.
+// Connection describes a connection whose outcome was not the expected one.
 type Connection struct {
-	// From is the Pod (namespace/name), node or host that dials; Addr is its address.
+	// From is the client: a Pod (namespace/name), a node or an external host. Addr is the client's address.
 	From string
 	Addr netip.Addr
-	// To is what it dialled. The port of an ICMP echo is 0.
+	// To is the address and port that the client dialled. The port is 0 for an ICMP echo.
 	To    netip.AddrPort
 	Proto corev1.Protocol
-	// Node is the node that decides where the connection goes: the client's own, or the one that it dialled.
+	// Node is the node that decides where the connection goes: the client's node, or the node that the client dialled.
 	Node string
-	// Answered is set if somebody answered, and not who should have.
+	// Answered is set if the connection was answered, but by the wrong backend.
 	Answered bool
-	// Backend is the Pod that answered although nobody should have; else "".
+	// Backend is the Pod that answered a connection that should have failed, and otherwise "".
 	Backend string
-	// At is where it was answered then, and Seen the source that it had there.
+	// If Backend is set, At is the address and port on which it answered, and Seen is the source address that it saw.
 	At   netip.AddrPort
 	Seen netip.Addr
-	// Wanted are the Pods of which one should have answered.
+	// Wanted lists the Pods that were acceptable as the backend.
 	Wanted []string
-	// End is where the packet ended; zero if it is not known.
+	// End is where the packet ended, or the zero value if that is unknown.
 	End End
-	// ClusterCIDRs is that setting of the node where the packet ended, if the node requires encryption.
+	// ClusterCIDRs is the clusterCIDRs setting of the node where the packet ended. It is set only if that node requires
+	// encryption.
 	ClusterCIDRs []netip.Prefix
 }
 
@@ -57,34 +59,36 @@ type End struct {
 	Event packet.Event
 }
 
-// Cluster is what a reason is looked for in.
+// Cluster holds the API objects and the agent settings from which explanations are derived.
 type Cluster struct {
 	Objects      Objects
 	ServiceCIDRs []netip.Prefix
-	// NetworkPolicy is the agents' setting; "" is enforce.
+	// NetworkPolicy is the agents' networkPolicy setting; "" means enforce.
 	NetworkPolicy string
-	// StrictEgress is that setting.
+	// StrictEgress is the agents' strictEgress setting.
 	StrictEgress bool
 
 	names func(client, server netip.Addr) netpol.Names
 }
 
-// WhyWithNames is Why for clients that have received addresses from DNS.
+// WhyWithNames is like Why, but also evaluates policy rules with domain names. names returns the domain names for which
+// a client has received a server's address from DNS.
 func (c Cluster) WhyWithNames(x Connection, names func(client, server netip.Addr) netpol.Names) string {
 	c.names = names
 	return c.Why(x)
 }
 
-// Why returns a sentence without its full stop, or "" if nothing explains what happened.
+// Why explains the outcome of the connection x in a sentence without a final full stop. It returns "" if it finds no
+// explanation.
 func (c *Cluster) Why(x Connection) string {
 	if x.Backend != "" {
-		return c.permitted(x)
+		return c.explainPermitted(x)
 	}
 	if d, ok := x.End.Event.(netpol.Drop); ok && !x.Answered {
-		return c.denied(x, d)
+		return c.explainPolicyDrop(x, d)
 	}
 	if svc, port := c.serviceAt(x); svc != nil {
-		if why := c.service(svc, port, x); why != "" {
+		if why := c.explainService(svc, port, x); why != "" {
 			return why
 		}
 	} else if slices.ContainsFunc(c.ServiceCIDRs, func(p netip.Prefix) bool { return p.Contains(x.To.Addr()) }) {
@@ -93,28 +97,28 @@ func (c *Cluster) Why(x Connection) string {
 	if x.Answered {
 		return ""
 	}
-	if why := c.whereItEnded(x); why != "" {
+	if why := c.explainLastStep(x); why != "" {
 		return why
 	}
 	if mayHideDenial(x.End) {
-		if why := c.mayBeDenied(x); why != "" {
+		if why := c.explainPossibleDenial(x); why != "" {
 			return why
 		}
 	}
-	if why := c.missingPod(x.To.Addr()); why != "" {
+	if why := c.explainMissingPod(x.To.Addr()); why != "" {
 		return why
 	}
-	if why := c.egress(x); why != "" {
+	if why := c.explainEgress(x); why != "" {
 		return why
 	}
-	if why := c.unencrypted(x); why != "" {
+	if why := c.explainEncryptionDrop(x); why != "" {
 		return why
 	}
-	return inSwitch(x.End)
+	return explainSwitchDrop(x.End)
 }
 
-// mayHideDenial reports whether policies may have dropped a packet although its trace does not say so. A trace of real
-// nodes names no policy, and a switch does not report more denials than its meter lets pass.
+// mayHideDenial reports whether policies may have dropped a packet although its trace does not show a denial. Traces
+// from real nodes name no policy, and a meter limits how many denials a switch reports.
 func mayHideDenial(end End) bool {
 	switch e := end.Event.(type) {
 	case packet.Observed:
@@ -127,8 +131,9 @@ func mayHideDenial(end End) bool {
 	return end.Where == ""
 }
 
-// inSwitch says why the switch of a node dropped a packet.
-func inSwitch(end End) string {
+// explainSwitchDrop explains a drop from the last step of the trace alone. It recognizes a switch that is down and the
+// common drop flows, and otherwise quotes the step. It returns "" if the step is unknown.
+func explainSwitchDrop(end End) string {
 	if end.Text == "" {
 		return ""
 	}
@@ -136,15 +141,16 @@ func inSwitch(end End) string {
 	case packet.SwitchDown, packet.NoOutput:
 		return fmt.Sprintf("Open vSwitch on %s is down, or has lost its flows", end.Node)
 	case packet.Matched:
-		if why := purposeOf(e.Flow); why != "" {
+		if why := dropFlowPurpose(e.Flow); why != "" {
 			return fmt.Sprintf("%s drops the packet: %s", end.Node, why)
 		}
 	}
 	return fmt.Sprintf("%s drops the packet (%s: %s)", end.Node, end.Where, end.Text)
 }
 
-// purposeOf says why the pipeline has a flow that drops packets, or "" if it is none of the usual ones.
-func purposeOf(f *openflow.Flow) string {
+// dropFlowPurpose explains why the pipeline has the drop flow f. It returns "" if f is not one of the common drop
+// flows.
+func dropFlowPurpose(f *openflow.Flow) string {
 	switch m := f.Match(); {
 	case len(f.Actions()) > 0:
 		return ""
@@ -164,12 +170,13 @@ func isDstPort(m openflow.FieldMatch) bool {
 	return m.Field == openflow.DstPortField(packet.ProtoTCP) || m.Field == openflow.DstPortField(packet.ProtoUDP)
 }
 
-// whereItEnded explains a packet that a process or the network ended.
-func (c *Cluster) whereItEnded(x Connection) string {
+// explainLastStep explains a packet that found no listener, exceeded an MTU, or hit a partition or a powered-off
+// machine. It returns "" in all other cases.
+func (c *Cluster) explainLastStep(x Connection) string {
 	switch e := x.End.Event.(type) {
 	case packet.NoListener:
 		return fmt.Sprintf("%s was reached, and no process listens on port %d there%s", x.End.Node, e.Port,
-			c.declared(x.End.Node, e.Port))
+			c.declaredPortsHint(x.End.Node, e.Port))
 	case packet.OverMTU:
 		return fmt.Sprintf("a packet of %d bytes does not fit: %s of %s takes %d", e.Bytes, e.Link, x.End.Node, e.MTU)
 	case packet.Partitioned:
@@ -180,17 +187,18 @@ func (c *Cluster) whereItEnded(x Connection) string {
 	return ""
 }
 
-// declared names the ports that a Pod declares: they tell a wrong targetPort from a port that is open and not declared.
-func (c *Cluster) declared(key string, dialled uint16) string {
+// declaredPortsHint returns a sentence suffix that lists the ports that the Pod key declares, or "" if it declares none
+// or only the defaults. The list helps to distinguish a wrong targetPort from a port that is open but not declared.
+func (c *Cluster) declaredPortsHint(key string, dialled uint16) string {
 	for _, pod := range list[corev1.Pod](c.Objects, kube.KindPod) {
-		if name(pod) != key {
+		if objectKey(pod) != key {
 			continue
 		}
 		var out []string
 		for _, p := range kube.ServedPorts(pod) {
 			out = append(out, fmt.Sprintf("%d/%s", p.Port, p.Protocol))
 		}
-		// The command pod declares the default ports by itself.
+		// The scenario command "pod" declares the default ports implicitly.
 		if len(out) > 0 && !slices.Equal(kube.ServedPorts(pod), kube.DefaultPorts()) {
 			return fmt.Sprintf("; it declares %s (if a process does listen on %d, declare that, too)",
 				strings.Join(out, ", "), dialled)
@@ -199,14 +207,15 @@ func (c *Cluster) declared(key string, dialled uint16) string {
 	return ""
 }
 
-// missingPod explains an address in a Pod network that no running Pod has.
-func (c *Cluster) missingPod(ip netip.Addr) string {
+// explainMissingPod explains a drop if ip belongs to a Pod that is not running, or is an unused address in a node's Pod
+// CIDR. Otherwise it returns "".
+func (c *Cluster) explainMissingPod(ip netip.Addr) string {
 	for _, pod := range list[corev1.Pod](c.Objects, kube.KindPod) {
-		if !slices.ContainsFunc(pod.Status.PodIPs, func(p corev1.PodIP) bool { return same(p.IP, ip) }) {
+		if !slices.ContainsFunc(pod.Status.PodIPs, func(p corev1.PodIP) bool { return equalsIP(p.IP, ip) }) {
 			continue
 		}
 		if why := c.Unready(pod); why != "" && pod.Status.Phase != corev1.PodRunning {
-			return fmt.Sprintf("Pod %s %s", name(pod), why)
+			return fmt.Sprintf("Pod %s %s", objectKey(pod), why)
 		}
 		return ""
 	}
@@ -220,7 +229,7 @@ func (c *Cluster) missingPod(ip netip.Addr) string {
 	return ""
 }
 
-// list returns the objects of a kind.
+// list returns all objects of a kind, typed as *T.
 func list[T any, P interface {
 	*T
 	runtime.Object
@@ -234,19 +243,21 @@ func list[T any, P interface {
 	return out
 }
 
-func same(text string, ip netip.Addr) bool {
+func equalsIP(text string, ip netip.Addr) bool {
 	a, err := netip.ParseAddr(text)
 	return err == nil && a == ip
 }
 
-func name(o interface {
+// objectKey returns NAMESPACE/NAME, or NAME for a cluster-scoped object.
+func objectKey(o interface {
 	GetNamespace() string
 	GetName() string
 }) string {
 	return strings.TrimPrefix(o.GetNamespace()+"/"+o.GetName(), "/")
 }
 
-// Protocol returns the protocol as Kubernetes writes it, "" for ICMP.
+// Protocol converts a protocol of the scenario language to its Kubernetes name. It treats "" and HTTP as TCP, and
+// returns "" for ICMP.
 func Protocol(p string) corev1.Protocol {
 	switch p {
 	case "", lang.ProtoTCP, lang.ProtoHTTP:

@@ -18,35 +18,35 @@ import (
 	"towtank/sim/kube"
 )
 
-// Bounds of a record.
+// Limits on the size of a record.
 const (
 	MaxEvents = 20_000
-	// maxMoments is how many moments a step may have before the following ones have to be further apart.
-	maxMoments = 24
-	maxText    = 400 // bytes of the text of an event
+	// maxMoments is how many Moments a step may record before the minimum interval between them is quadrupled.
+	maxMoments        = 24
+	maxEventTextBytes = 400 // longer event texts are truncated
 )
 
-// Recorder makes the record of a run. It reads the event log and sees the writes to the API, and changes nothing: the
-// run is the same without it.
+// Recorder is a scenarios.Observer that builds the record of a run in its field Run. With Watch, it also reads the
+// event log and observes the writes to the API. Recording does not affect the run.
 type Recorder struct {
-	Run   *Run
-	world *sim.World
-	board *board
+	Run     *Run
+	world   *sim.World
+	tracker *changeTracker
 
-	step    int
-	changed bool           // something has happened since the last moment
-	at      time.Duration  // when it happened
-	last    time.Duration  // when the last moment was
-	apart   time.Duration  // the least time between two moments of this step
-	moments int            // how many moments this step has had since apart was set
-	packets map[string]int // by what they have in common: the index of a Packet of this step in Run.Packets
+	step             int
+	changed          bool           // an event was logged since the last Moment
+	changedAt        time.Duration  // the time of the latest such event
+	lastMomentAt     time.Duration  // the time of the last Moment
+	minInterval      time.Duration  // the minimum time between two Moments of this step
+	moments          int            // Moments recorded in this step since minInterval was set
+	packetIndexByKey map[string]int // this step's indexes into Run.Packets, by endpoints and outcome
 }
 
-// firstApart is the least time between two moments at the beginning of a step.
-const firstApart = time.Millisecond
+// initialInterval is the minimum time between two Moments at the start of a step.
+const initialInterval = time.Millisecond
 
-// New returns a recorder for a run of a file, to be used as its observer. source is the text of the file; "" stands for
-// its formatted text.
+// New returns a Recorder for a run of f. Pass it to the run as the observer. source is the text of f; if it is empty,
+// the formatted file is used.
 func New(f *lang.File, source string) *Recorder {
 	return &Recorder{
 		Run: &Run{
@@ -54,42 +54,44 @@ func New(f *lang.File, source string) *Recorder {
 			Moments: []Moment{}, Events: []Event{},
 			Packets: []Packet{}, Invariants: []Invariant{}, Errors: []Error{},
 		},
-		board: newBoard(), packets: map[string]int{}, apart: firstApart,
+		tracker: newChangeTracker(), packetIndexByKey: map[string]int{}, minInterval: initialInterval,
 	}
 }
 
-// Watch returns options for the run with which the recorder also gets what happens in it. Without them it only has the
-// results of the steps.
+// Watch returns o with hooks that let the Recorder see API writes, the event log and connections. Without these hooks,
+// it records only the results that an observer receives.
 func (r *Recorder) Watch(o scenarios.Options) scenarios.Options {
-	hook, log := o.Hook, o.LogTo
+	hook := o.Hook
+	log := o.LogTo
 	o.Hook = func(w *sim.World) {
 		r.world = w
-		w.Kube.AddObserver(r.board.heard)
+		w.Kube.AddObserver(r.tracker.onAPIWrite)
 		if hook != nil {
 			hook(w)
 		}
 	}
 	o.LogTo = logWriter{r, log}
-	o.Sent = r.sent
+	o.Sent = r.recordConnection
 	return o
 }
 
-// logWriter gets the event log, a line with each Write, and passes it on.
+// logWriter passes each line of the event log to the Recorder, and then to next if that is set. Each Write must be one
+// line.
 type logWriter struct {
 	r    *Recorder
 	next interface{ Write([]byte) (int, error) }
 }
 
 func (l logWriter) Write(line []byte) (int, error) {
-	l.r.logged(line)
+	l.r.handleLogLine(line)
 	if l.next != nil {
 		return l.next.Write(line)
 	}
 	return len(line), nil
 }
 
-// logged reads a line of the event log: NANOSECONDS KIND WHO WHAT.
-func (r *Recorder) logged(line []byte) {
+// handleLogLine records one line of the event log, which has the form NANOSECONDS KIND WHO WHAT.
+func (r *Recorder) handleLogLine(line []byte) {
 	stamp, rest, _ := bytes.Cut(line, []byte(" "))
 	kind, rest, _ := bytes.Cut(rest, []byte(" "))
 	ns, err := strconv.ParseInt(string(stamp), 10, 64)
@@ -99,15 +101,16 @@ func (r *Recorder) logged(line []byte) {
 	now := time.Duration(ns)
 	switch string(kind) {
 	case "event":
-		// The event before has ended, and the next one has not begun: a good time to look.
-		if r.changed && now > r.at && r.at-r.last >= r.apart {
-			r.moment(r.at)
+		// The simulator is between two events, so the state is consistent and can be recorded.
+		if r.changed && now > r.changedAt && r.changedAt-r.lastMomentAt >= r.minInterval {
+			r.recordMoment(r.changedAt)
 		}
 		return
 	case "step", "packet", "invariant":
 		return
 	}
-	r.changed, r.at = true, now
+	r.changed = true
+	r.changedAt = now
 	if len(r.Run.Events) >= MaxEvents {
 		r.Run.EventsLeftOut++
 		return
@@ -118,29 +121,32 @@ func (r *Recorder) logged(line []byte) {
 }
 
 func shorten(s string) string {
-	if len(s) <= maxText {
+	if len(s) <= maxEventTextBytes {
 		return s
 	}
-	return strings.ToValidUTF8(s[:maxText], "") + "…"
+	return strings.ToValidUTF8(s[:maxEventTextBytes], "") + "…"
 }
 
-// moment records what has changed since the last moment.
-func (r *Recorder) moment(at time.Duration) {
+// recordMoment appends a Moment with the changes since the previous Moment, if there are any.
+func (r *Recorder) recordMoment(at time.Duration) {
 	r.changed = false
 	if r.world == nil {
 		return
 	}
-	set, gone := r.board.changes(r.world)
+	set, gone := r.tracker.changes(r.world)
 	if len(set)+len(gone) == 0 {
 		return
 	}
-	r.last = at
-	if r.moments++; r.moments > maxMoments {
-		r.apart, r.moments = 4*r.apart, 0
+	r.lastMomentAt = at
+	r.moments++
+	if r.moments > maxMoments {
+		r.minInterval = 4 * r.minInterval
+		r.moments = 0
 	}
 	r.Run.Moments = append(r.Run.Moments, Moment{Step: r.step, Time: int64(at), Set: set, Gone: gone})
 }
 
+// Step implements scenarios.Observer. It records the step's result, and the state of the cluster after the step.
 func (r *Recorder) Step(s scenarios.Step) {
 	r.Run.Steps = append(r.Run.Steps, Step{
 		Line: s.Line, Index: s.Index, Iter: s.Iter, Text: s.Text, Time: int64(s.Time), Result: s.Outcome, Want: s.Want,
@@ -150,20 +156,23 @@ func (r *Recorder) Step(s scenarios.Step) {
 		from, to, _ := strings.Cut(strings.TrimPrefix(s.Text, "trace "), " -> ")
 		to, _, _ = strings.Cut(to, " ")
 		r.Run.Packets = append(r.Run.Packets, Packet{
-			Step: r.step, From: from, To: to, Count: 1, Verdict: drawn(s.Got.Verdict), Source: s.Got.Source,
+			Step: r.step, From: from, To: to, Count: 1, Verdict: displayVerdict(s.Got.Verdict), Source: s.Got.Source,
 			Via:      s.Got.Via,
 			ReplyVia: s.Got.ReplyVia,
-			Way:      hops(s.Trace), Reason: reason(s.Got.Verdict, first(s.Got.Backends), s.Why),
+			Way:      hops(s.Trace), Reason: describeOutcome(s.Got.Verdict, firstBackend(s.Got.Backends), s.Why),
 		})
 	}
-	r.moment(s.Time)
+	r.recordMoment(s.Time)
 	r.step++
-	r.apart, r.moments = firstApart, 0
-	clear(r.packets)
+	r.minInterval = initialInterval
+	r.moments = 0
+	clear(r.packetIndexByKey)
 }
 
+// Stopped implements scenarios.Stopped. It records the step that could not be run like any other step.
 func (r *Recorder) Stopped(s scenarios.Step) { r.Step(s) }
 
+// Invariant implements scenarios.Observer. It records only violations.
 func (r *Recorder) Invariant(i scenarios.Invariant) {
 	if !i.OK {
 		r.Run.Invariants = append(r.Run.Invariants, Invariant{ID: i.ID, Title: report.InvariantTitles[i.ID],
@@ -171,37 +180,44 @@ func (r *Recorder) Invariant(i scenarios.Invariant) {
 	}
 }
 
+// End implements scenarios.Observer. It completes Run with the overall result.
 func (r *Recorder) End(e scenarios.End) {
 	run := r.Run
-	run.Backend, run.Seed, run.Ended, run.Result, run.LogHash, run.Time = e.Backend, e.Seed, e.Ended, e.Outcome,
-		e.LogHash, int64(e.Time)
-	run.Replay, run.Why, run.FaultsUnused = e.Replay, e.Why, e.FaultsUnused
+	run.Backend = e.Backend
+	run.Seed = e.Seed
+	run.Ended = e.Ended
+	run.Result = e.Outcome
+	run.LogHash = e.LogHash
+	run.Time = int64(e.Time)
+	run.Replay = e.Replay
+	run.Why = e.Why
+	run.FaultsUnused = e.FaultsUnused
 	// Leave out the end of the file, after the last step, where everything is deleted.
 	run.Moments = slices.DeleteFunc(run.Moments, func(m Moment) bool { return m.Step >= len(run.Steps) })
 	run.Events = slices.DeleteFunc(run.Events, func(v Event) bool { return v.Step >= len(run.Steps) })
 	run.Errors = append(run.Errors, Errors(run.File, e.Err)...)
 }
 
-// sent records a connection.
-func (r *Recorder) sent(s scenarios.Sent) {
+// recordConnection adds s to Run.Packets, or counts it in an existing Packet of this step that has the same outcome.
+func (r *Recorder) recordConnection(s scenarios.Sent) {
 	p := Try(s)
 	p.Step = r.step
 	key := fmt.Sprint(p.From, " ", p.To, " ", p.Verdict, " ", p.Backend, " ", p.Source, " ", p.Via, " ", p.Reason)
-	if i, ok := r.packets[key]; ok {
+	if i, ok := r.packetIndexByKey[key]; ok {
 		r.Run.Packets[i].Count++
 		return
 	}
-	r.packets[key] = len(r.Run.Packets)
+	r.packetIndexByKey[key] = len(r.Run.Packets)
 	r.Run.Packets = append(r.Run.Packets, p)
 }
 
-// Try returns a connection as a Packet of the record.
+// Try converts the connection s to a Packet that belongs to no step: its Step is -1.
 func Try(s scenarios.Sent) Packet {
 	p := Packet{
-		Step: -1, From: s.From, To: s.To, Count: 1, Verdict: drawn(string(s.Result.Verdict)),
+		Step: -1, From: s.From, To: s.To, Count: 1, Verdict: displayVerdict(string(s.Result.Verdict)),
 		Backend: s.Result.Backend,
 		Via:     s.Result.Via, ReplyVia: s.Result.ReplyVia,
-		Way: hops(s.Way), Reason: reason(string(s.Result.Verdict), s.Result.Backend, s.Why),
+		Way: hops(s.Way), Reason: describeOutcome(string(s.Result.Verdict), s.Result.Backend, s.Why),
 	}
 	if s.Result.Source.IsValid() {
 		p.Source = s.Result.Source.String()
@@ -209,16 +225,17 @@ func Try(s scenarios.Sent) Packet {
 	return p
 }
 
-// drawn returns the verdict of a packet on the page. The way of an unclosed connection is that of its lost FIN.
-func drawn(verdict string) string {
+// displayVerdict returns the verdict that the web page shows. It maps "unclosed" to "drop", because the path of an
+// unclosed connection is the path of its lost FIN.
+func displayVerdict(verdict string) string {
 	if verdict == "unclosed" {
 		return "drop"
 	}
 	return verdict
 }
 
-// reason says in one sentence how a connection ended.
-func reason(verdict, backend, why string) string {
+// describeOutcome returns why as a sentence or, if why is empty, a generic sentence for the verdict.
+func describeOutcome(verdict, backend, why string) string {
 	switch {
 	case why != "":
 		return report.Sentence(why)
@@ -232,7 +249,8 @@ func reason(verdict, backend, why string) string {
 	return "No answer came."
 }
 
-func first(backends map[string]int) string {
+// firstBackend returns the alphabetically first key of backends without its port, or "" if there is none.
+func firstBackend(backends map[string]int) string {
 	for _, b := range slices.Sorted(maps.Keys(backends)) {
 		return b[:strings.LastIndexByte(b, ':')]
 	}
@@ -249,7 +267,8 @@ func hops(lines []scenarios.TraceLine) []Hop {
 	return out
 }
 
-// Errors splits the error of a run, or of reading a file, into one Error for each line that is wrong.
+// Errors splits err, from parsing or running the scenario file, into one Error for each invalid line. If err names no
+// line, the result is a single Error without a line.
 func Errors(file string, err error) []Error {
 	if err == nil {
 		return nil

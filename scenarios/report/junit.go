@@ -8,7 +8,7 @@ import (
 	"towtank/scenarios"
 )
 
-// JUnit collects results as CI servers read them: one test case for each scenario file.
+// JUnit collects results as a JUnit XML test suite for CI servers, with one test case for each scenario file.
 type JUnit struct {
 	XMLName  xml.Name    `xml:"testsuite"`
 	Name     string      `xml:"name,attr"`
@@ -34,18 +34,18 @@ type junitText struct {
 	Text    string `xml:",chardata"`
 }
 
-// Add adds the result of a file. err is set if it could not be run as it is written; told is what people read of what
-// failed.
-func (j *JUnit) Add(file string, e scenarios.End, err error, told string) {
+// Add adds a test case for file, with the result e. err is set if the file could not be run as it is written. output is
+// the human-readable report of its failures.
+func (j *JUnit) Add(file string, e scenarios.End, err error, output string) {
 	c := junitCase{Name: file, Class: e.Backend, Seconds: e.Wall.Seconds()}
-	first, _, _ := strings.Cut(told, "\n")
+	first, _, _ := strings.Cut(output, "\n")
 	switch {
 	case err != nil:
 		first, _, _ = strings.Cut(err.Error(), "\n")
-		c.Error = &junitText{first, told + err.Error()}
+		c.Error = &junitText{first, output + err.Error()}
 		j.Errors++
 	case e.Outcome == scenarios.Fail:
-		c.Failure = &junitText{first, told}
+		c.Failure = &junitText{first, output}
 		j.Failures++
 	case e.Outcome == scenarios.Skip:
 		c.Skipped = &junitText{Message: e.Why}
@@ -56,7 +56,7 @@ func (j *JUnit) Add(file string, e scenarios.End, err error, told string) {
 	j.Cases = append(j.Cases, c)
 }
 
-// Write writes the test suite.
+// Write writes the test suite to w as XML.
 func (j *JUnit) Write(w io.Writer) error {
 	if _, err := io.WriteString(w, xml.Header); err != nil {
 		return err

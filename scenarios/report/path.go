@@ -12,7 +12,7 @@ import (
 	"towtank/sim/packet"
 )
 
-// Path is how the way of a packet is written:
+// Path holds the options for printing a packet's trace, which looks like this:
 //
 //	request
 //	  n1
@@ -22,69 +22,70 @@ import (
 //	reply
 //	  …
 //
-// One heading for each device, one line for each table, rule or hop.
+// Each device gets a heading, and each table, rule or hop gets a line.
 type Path struct {
-	// Brief leaves out the tables that only lead to the next one.
+	// Brief omits the tables that only pass the packet on to the next table.
 	Brief bool
-	// Stages shows only where something was decided: what belongs to a Kubernetes object, translations, tunnels, and
-	// where the packet ended; without the actions of flows.
+	// Stages shows only the lines at which something was decided: flows and rules of a Kubernetes object, NAT, tunnels,
+	// and where the packet ended. It omits the actions of flows.
 	Stages bool
-	// All shows what comes after the reply (the rest of a handshake), too.
+	// All also shows the packets after the reply, such as the rest of a handshake.
 	All bool
-	// Drop says that the exchange failed by silence: what comes after the reply is shown if something
-	// is dropped there.
+	// Drop indicates that the exchange failed because a packet was lost. The packets after the reply are then shown if
+	// one of them was dropped.
 	Drop bool
-	// Mark makes a drop stand out; it may be nil.
+	// Mark, if set, highlights the text of a drop.
 	Mark func(string) string
 }
 
-// Write writes the lines of a trace.
+// Write prints the trace in lines to w.
 func (p Path) Write(w io.Writer, lines []scenarios.TraceLine) {
 	mark := p.Mark
 	if mark == nil {
 		mark = func(s string) string { return s }
 	}
 	lines = p.unmarkBystanders(lines)
-	wide := 0
+	width := 0
 	for _, l := range lines {
-		wide = max(wide, utf8.RuneCountInString(l.Where))
+		width = max(width, utf8.RuneCountInString(l.Where))
 	}
-	wide = min(wide, 28)
+	width = min(width, 28)
 	if p.Stages {
-		lines = stages(lines)
+		lines = decisiveLines(lines)
 	}
 	for i, leg := range Legs(lines) {
-		if i >= len(legNames)-1 && !p.All && !(p.Drop && drops(leg)) {
+		if i >= len(legNames)-1 && !p.All && !(p.Drop && hasDrop(leg)) {
 			fmt.Fprintf(w, "  %s: %d lines\n", legNames[len(legNames)-1], len(leg))
 			return
 		}
 		fmt.Fprintf(w, "  %s\n", legNames[min(i, len(legNames)-1)])
 		node := ""
 		for j, l := range leg {
-			if p.Brief && !l.Drop && passes(l) {
+			if p.Brief && !l.Drop && onlyPassesThrough(l) {
 				continue
 			}
 			if l.Node != node {
 				node = l.Node
 				fmt.Fprintf(w, "    %s\n", node)
 			}
-			begin, text := "     ", short(l)
+			begin := "     "
+			text := lineText(l)
 			if p.Stages && !l.Drop {
-				text = actions.ReplaceAllString(text, "")
-			} else if j+1 < len(leg) && survives(l, leg[j+1]) {
-				text = actions.ReplaceAllString(text, " (no actions; the packet continues)")
+				text = actionsPattern.ReplaceAllString(text, "")
+			} else if j+1 < len(leg) && continuesAfterFlow(l, leg[j+1]) {
+				text = actionsPattern.ReplaceAllString(text, " (no actions; the packet continues)")
 			}
 			if l.Drop {
 				begin, text = mark("    ✗"), mark(text)
 			}
 			fmt.Fprintf(w, "%s %s%s  %s\n", begin, l.Where,
-				strings.Repeat(" ", max(0, wide-utf8.RuneCountInString(l.Where))), text)
+				strings.Repeat(" ", max(0, width-utf8.RuneCountInString(l.Where))), text)
 		}
 	}
 }
 
-// unmarkBystanders returns lines in which a machine that ignores a flooded frame does not count as a drop. If nothing
-// else explains a lost packet, those machines stay marked, because the frame had a MAC address that none of them has.
+// unmarkBystanders returns a copy of lines in which a machine that ignores a flooded frame does not count as a drop. If
+// nothing else explains a lost packet, those lines stay marked, because no machine has the frame's MAC address.
 func (p Path) unmarkBystanders(lines []scenarios.TraceLine) []scenarios.TraceLine {
 	if p.Drop && scenarios.LastDrop(lines).Text == "" {
 		return lines
@@ -100,20 +101,23 @@ func (p Path) unmarkBystanders(lines []scenarios.TraceLine) []scenarios.TraceLin
 
 var legNames = []string{"request", "reply", "the rest of the exchange"}
 
-// arrives reports whether a line ends the way of a packet: a host took it in. Tunnel packets are taken in and go on.
-func arrives(l scenarios.TraceLine) bool {
+// isDelivery reports whether l delivers the packet to its final receiver. The delivery of a tunnel's outer packet does
+// not count, because the inner packet continues.
+func isDelivery(l scenarios.TraceLine) bool {
 	e, ok := l.Event.(packet.Delivered)
 	return ok && !e.Outer
 }
 
-// Legs divides a trace where a packet reached a host: request, reply, and what follows.
+// Legs splits a trace after each of its first two deliveries, into at most three parts: the request, the reply and the
+// rest of the exchange.
 func Legs(lines []scenarios.TraceLine) [][]scenarios.TraceLine {
 	var out [][]scenarios.TraceLine
 	var leg []scenarios.TraceLine
 	for _, l := range lines {
 		leg = append(leg, l)
-		if arrives(l) && len(out) < len(legNames)-1 {
-			out, leg = append(out, leg), nil
+		if isDelivery(l) && len(out) < len(legNames)-1 {
+			out = append(out, leg)
+			leg = nil
 		}
 	}
 	if len(leg) > 0 {
@@ -122,9 +126,9 @@ func Legs(lines []scenarios.TraceLine) [][]scenarios.TraceLine {
 	return out
 }
 
-// survives reports whether a line is a flow without actions after which the switch goes on with the packet, because the
-// table was only consulted (resubmit). Open vSwitch prints such a flow with "actions=drop".
-func survives(l, next scenarios.TraceLine) bool {
+// continuesAfterFlow reports whether l is a flow without actions after which the switch still processes the packet,
+// because the table was only consulted by a resubmit. Open vSwitch prints such a flow with "actions=drop".
+func continuesAfterFlow(l, next scenarios.TraceLine) bool {
 	m, ok := l.Event.(packet.Matched)
 	if !ok || len(m.Flow.Actions()) > 0 || next.Node != l.Node {
 		return false
@@ -133,7 +137,7 @@ func survives(l, next scenarios.TraceLine) bool {
 	return matched || next.Event == packet.Missed{}
 }
 
-func drops(lines []scenarios.TraceLine) bool {
+func hasDrop(lines []scenarios.TraceLine) bool {
 	for _, l := range lines {
 		if l.Drop {
 			return true
@@ -144,20 +148,20 @@ func drops(lines []scenarios.TraceLine) bool {
 
 var cookieAndTable = regexp.MustCompile(`^cookie=0x[0-9a-f]+, table=\d+, `)
 
-// onward is the flow, in the syntax of ovs-ofctl, with which a table leads to the next one.
-var onward = regexp.MustCompile(`^priority=0 actions=goto_table:\d+$`)
+// defaultGotoFlow matches, in the syntax of ovs-ofctl, a table's default flow that passes packets on to another table.
+var defaultGotoFlow = regexp.MustCompile(`^priority=0 actions=goto_table:\d+$`)
 
-// passes reports whether a packet only passes through the table of a line.
-func passes(l scenarios.TraceLine) bool {
-	return l.Event == packet.Missed{} || onward.MatchString(short(l))
+// onlyPassesThrough reports whether l is a table miss or a default flow that passes the packet on to another table.
+func onlyPassesThrough(l scenarios.TraceLine) bool {
+	return l.Event == packet.Missed{} || defaultGotoFlow.MatchString(lineText(l))
 }
 
-// stages keeps the lines of a way at which something was decided, up to where the packet ended; the answer only if that
-// is where it ended.
-func stages(lines []scenarios.TraceLine) []scenarios.TraceLine {
+// decisiveLines returns the lines of a trace at which something was decided (see isDecision). It stops at the last drop
+// or, if nothing was dropped, at the end of the request.
+func decisiveLines(lines []scenarios.TraceLine) []scenarios.TraceLine {
 	end := 0
-	if ways := Legs(lines); len(ways) > 0 {
-		end = len(ways[0])
+	if legs := Legs(lines); len(legs) > 0 {
+		end = len(legs[0])
 	}
 	for i, l := range slices.Backward(lines) {
 		if l.Drop {
@@ -167,31 +171,35 @@ func stages(lines []scenarios.TraceLine) []scenarios.TraceLine {
 	}
 	var out []scenarios.TraceLine
 	for i, l := range lines[:end] {
-		// Of several lines of one table the last one says what came of it. Before a drop stands the flow that did it.
-		same := i+1 < end && lines[i+1].Where == l.Where && lines[i+1].Node == l.Node
-		drops := same && lines[i+1].Drop
-		byFlow := drops && lines[i+1].Event == packet.FlowDropped{}
-		if byFlow || decides(l) && (drops || !same || !decides(lines[i+1])) {
+		// Of consecutive decisions in one table, keep the last, which shows the outcome. Also keep the flow that caused
+		// a drop.
+		sameStage := i+1 < end && lines[i+1].Where == l.Where && lines[i+1].Node == l.Node
+		nextDrops := sameStage && lines[i+1].Drop
+		byFlow := nextDrops && lines[i+1].Event == packet.FlowDropped{}
+		superseded := sameStage && !nextDrops && isDecision(lines[i+1])
+		if byFlow || (isDecision(l) && !superseded) {
 			out = append(out, l)
 		}
 	}
 	return out
 }
 
-// decides reports whether a line says where a packet goes, or what it is from here on.
-func decides(l scenarios.TraceLine) bool {
+// isDecision reports whether l determines where the packet goes or rewrites it: a tunnel, NAT, a drop, a delivery, an
+// action of the agent, or a flow or rule of a Kubernetes object.
+func isDecision(l scenarios.TraceLine) bool {
 	switch l.Event.(type) {
 	case packet.Tunnelled, packet.Translated:
 		return true
 	}
-	return l.Drop || l.Owner != "" && l.Owner != "host" || arrives(l) || l.Where == "agent"
+	ownedByObject := l.Owner != "" && l.Owner != "host"
+	return l.Drop || ownedByObject || isDelivery(l) || l.Where == "agent"
 }
 
-var actions = regexp.MustCompile(` actions=\S+`)
+var actionsPattern = regexp.MustCompile(` actions=\S+`)
 
-// short is the text of a line without what other columns say, with the owner unless that is the node
+// lineText returns the text of l without the cookie and table number. It appends the owner, unless that is the node
 // itself.
-func short(l scenarios.TraceLine) string {
+func lineText(l scenarios.TraceLine) string {
 	text := cookieAndTable.ReplaceAllString(l.Text, "")
 	if l.Owner != "" && l.Owner != "host" {
 		text += "  ← " + l.Owner
@@ -199,18 +207,19 @@ func short(l scenarios.TraceLine) string {
 	return text
 }
 
-// Verdict says in one line what became of a traced packet.
+// Verdict returns a one-line summary of the outcome of the traced packet in s. For a lost packet, it includes where the
+// packet was dropped.
 func Verdict(s scenarios.Step) string {
 	if s.Got.Verdict == "" {
 		return "verdict: unknown"
 	}
 	text := "verdict: " + s.Got.String()
 	if l := scenarios.LastDrop(s.Trace); isLost(s.Got.Verdict) && l.Text != "" && l.Text != s.Got.Note &&
-		short(l) != s.Got.Note {
-		return fmt.Sprintf("%s, on %s, %s: %s", text, l.Node, l.Where, short(l))
+		lineText(l) != s.Got.Note {
+		return fmt.Sprintf("%s, on %s, %s: %s", text, l.Node, l.Where, lineText(l))
 	}
 	return text
 }
 
-// isLost reports whether a verdict says that a packet went nowhere.
+// isLost reports whether verdict means that a packet was silently dropped.
 func isLost(verdict string) bool { return verdict == "drop" || verdict == "unclosed" }

@@ -1,4 +1,5 @@
-// Package report writes the results of scenarios: as text for people, and as JSON for programs.
+// Package report writes the results of scenarios: Text for people, JSON for programs, and JUnit for CI servers. Path
+// prints packet traces.
 package report
 
 import (
@@ -12,17 +13,18 @@ import (
 	"towtank/scenarios"
 )
 
-// Text writes results as people read them: FILE:LINE, ok, FAIL, info or skip, and the step; under a
-// failure what was wanted, what was seen, and where the packet went.
+// Text is a scenarios.Observer that writes human-readable results to W. A step's line has FILE:LINE, the outcome (ok,
+// FAIL, info or skip) and the step. A failure is followed by the expected result, the actual result and the packet's
+// trace.
 type Text struct {
 	W io.Writer
-	// Verbose shows the steps that held, too.
+	// Verbose also shows the steps that passed.
 	Verbose bool
 	// Color marks results with ANSI colours.
 	Color bool
-	// OneOfMany is set if several files run: only what fails is told.
+	// OneOfMany is set if several files run. Unless Verbose is set, only failures and unused faults are then printed.
 	OneOfMany bool
-	// Max is how many failures are shown in full; 0: all.
+	// Max is how many failures are printed; 0 means all.
 	Max int
 
 	file   string
@@ -45,43 +47,45 @@ func (t *Text) paint(code, s string) string {
 	return "\x1b[" + code + "m" + s + "\x1b[0m"
 }
 
-// words are the results as they stand in a line.
-var words = map[scenarios.Outcome]struct{ text, color string }{
+// outcomeStyles holds the label and the colour of each outcome.
+var outcomeStyles = map[scenarios.Outcome]struct{ text, color string }{
 	scenarios.Pass: {"ok", green}, scenarios.Fail: {"FAIL", red}, scenarios.Info: {"info", cyan},
 	scenarios.Skip: {"skip", yellow},
 }
 
+// Step implements scenarios.Observer. Unless Verbose is set, it prints only failures and informational steps.
 func (t *Text) Step(s scenarios.Step) {
 	t.file = s.File
-	asked := !unasked(s)
-	if !asked {
-		// What became of a packet of which nothing was expected is what people want to read.
+	hasExpectation := !lacksExpectation(s)
+	if !hasExpectation {
+		// A probe without an expectation is there to show its outcome, so print it as information.
 		s.Outcome = scenarios.Info
 	}
-	tells := s.Outcome == scenarios.Info || s.Why != ""
-	if s.Outcome != scenarios.Fail && !t.Verbose && (!tells || t.OneOfMany) {
+	informative := s.Outcome == scenarios.Info || s.Why != ""
+	show := s.Outcome == scenarios.Fail || t.Verbose || (informative && !t.OneOfMany)
+	if !show {
 		return
 	}
-	if s.Outcome == scenarios.Fail && t.tooMany() {
+	if s.Outcome == scenarios.Fail && t.countFailure() {
 		return
 	}
-	word := words[s.Outcome]
+	word := outcomeStyles[s.Outcome]
 	fmt.Fprintf(t.W, "%s:%d %s %s%s\n", s.File, s.Line, t.paint(word.color, word.text), s.Text,
-		t.paint(faint, loop(s.Iter)))
+		t.paint(faint, loopComment(s.Iter)))
 	if s.Why != "" {
 		fmt.Fprintf(t.W, "  %s\n", Sentence(s.Why))
 	}
-	if s.Outcome == scenarios.Fail || !asked {
-		t.difference(s)
+	if s.Outcome == scenarios.Fail || !hasExpectation {
+		t.printWantAndGot(s)
 	}
-	if detail := unsaid(s); detail != "" {
-		t.indented(detail)
+	if detail := remainingDetail(s); detail != "" {
+		t.printIndented(detail)
 	}
-	t.trace(s)
+	t.printTrace(s)
 }
 
-// unsaid returns the detail of a step without what the lines want and got have said.
-func unsaid(s scenarios.Step) string {
+// remainingDetail returns s.Detail without its first line if that line only repeats the "want" and "got" lines.
+func remainingDetail(s scenarios.Step) string {
 	first, rest, _ := strings.Cut(s.Detail, "\n")
 	want, _, _ := strings.Cut(s.Want["expect"], " ")
 	if s.Outcome == scenarios.Fail && first == fmt.Sprintf("want %s, got %s", want, s.Got.Verdict) {
@@ -90,8 +94,8 @@ func unsaid(s scenarios.Step) string {
 	return s.Detail
 }
 
-// loop says the values of the loop variables, as a comment behind the step.
-func loop(iter map[string]string) string {
+// loopComment formats the values of the loop variables as a comment to print after the step.
+func loopComment(iter map[string]string) string {
 	if len(iter) == 0 {
 		return ""
 	}
@@ -102,7 +106,7 @@ func loop(iter map[string]string) string {
 	return "  # " + strings.Join(p, " ")
 }
 
-func (t *Text) difference(s scenarios.Step) {
+func (t *Text) printWantAndGot(s scenarios.Step) {
 	for _, k := range slices.Sorted(maps.Keys(s.Want)) {
 		fmt.Fprintf(t.W, "  want  %s\n", s.Want[k])
 	}
@@ -111,13 +115,14 @@ func (t *Text) difference(s scenarios.Step) {
 	}
 }
 
-func (t *Text) indented(text string) {
+func (t *Text) printIndented(text string) {
 	for line := range strings.SplitSeq(strings.TrimRight(text, "\n"), "\n") {
 		fmt.Fprintf(t.W, "  %s\n", line)
 	}
 }
 
-// Sentence returns a reason as a sentence. One that begins with the name of a Pod, a node or a host keeps it.
+// Sentence returns why with a full stop. It capitalizes only a leading "no", "nothing", "the" or "a", so that the name
+// of a Pod, node or host keeps its spelling.
 func Sentence(why string) string {
 	first, _, _ := strings.Cut(why, " ")
 	if first == "no" || first == "nothing" || first == "the" || first == "a" {
@@ -126,15 +131,16 @@ func Sentence(why string) string {
 	return why + "."
 }
 
-// unasked reports whether a step sent packets of which nothing was expected.
-func unasked(s scenarios.Step) bool {
+// lacksExpectation reports whether s sent packets without any expectation. It is false for trace steps, and for failed
+// or skipped steps.
+func lacksExpectation(s scenarios.Step) bool {
 	return s.Outcome != scenarios.Fail && s.Outcome != scenarios.Skip && len(s.Want) == 0 && s.Got.Verdict != "" &&
 		!isTrace(s)
 }
 
 func isTrace(s scenarios.Step) bool { return strings.HasPrefix(s.Text, "trace ") }
 
-func (t *Text) trace(s scenarios.Step) {
+func (t *Text) printTrace(s scenarios.Step) {
 	Path{Brief: true, Stages: !t.Verbose && !isTrace(s), Drop: isLost(s.Got.Verdict), Mark: t.mark}.Write(t.W,
 		s.Trace)
 	if isTrace(s) && len(s.Trace) > 0 {
@@ -142,8 +148,9 @@ func (t *Text) trace(s scenarios.Step) {
 	}
 }
 
-// tooMany counts a failure and reports whether it is beyond Max.
-func (t *Text) tooMany() bool {
+// countFailure counts one failure, and reports whether it exceeds Max and should be suppressed. It prints a notice for
+// the first suppressed failure.
+func (t *Text) countFailure() bool {
 	t.failed++
 	if t.Max > 0 && t.failed == t.Max+1 {
 		fmt.Fprintln(t.W, "further failures are not shown")
@@ -151,8 +158,9 @@ func (t *Text) tooMany() bool {
 	return t.Max > 0 && t.failed > t.Max
 }
 
+// Invariant implements scenarios.Observer. It prints only violations.
 func (t *Text) Invariant(i scenarios.Invariant) {
-	if i.OK || t.tooMany() {
+	if i.OK || t.countFailure() {
 		return
 	}
 	fmt.Fprintf(t.W, "%s:%d %s invariant %d", t.file, i.After, t.paint(red, "FAIL"), i.ID)
@@ -163,11 +171,11 @@ func (t *Text) Invariant(i scenarios.Invariant) {
 		fmt.Fprintf(t.W, ": %s", title)
 	}
 	fmt.Fprintln(t.W)
-	t.indented(i.Detail)
+	t.printIndented(i.Detail)
 	Path{Brief: true, Stages: !t.Verbose, Drop: true, Mark: t.mark}.Write(t.W, i.Trace)
 }
 
-// InvariantTitles say in a few words what each invariant demands.
+// InvariantTitles maps the number of each invariant to a short statement of what it requires.
 var InvariantTitles = map[int]string{
 	1:  "what the agent wants is what the node has",
 	2:  "nothing of ours dangles or is without an owner, nothing of others is changed",
@@ -184,6 +192,8 @@ var InvariantTitles = map[int]string{
 	13: "the records of a connection say what it experienced",
 }
 
+// End implements scenarios.Observer. It prints unused faults, a summary line and, after a failure, the command that
+// replays the run.
 func (t *Text) End(e scenarios.End) {
 	if t.OneOfMany && !t.Verbose && e.Outcome != scenarios.Fail && len(e.FaultsUnused) == 0 {
 		return
@@ -194,8 +204,8 @@ func (t *Text) End(e scenarios.End) {
 	}
 	fmt.Fprintf(t.W, "%s %s seed=%d steps=%d virtual=%s wall=%s", t.result(e.Outcome), e.Backend, e.Seed, e.Steps,
 		Short(e.Time), Short(e.Wall))
-	if len(e.LogHash) > hashShown {
-		fmt.Fprintf(t.W, " hash=%s", e.LogHash[:hashShown])
+	if len(e.LogHash) > hashPrefixLen {
+		fmt.Fprintf(t.W, " hash=%s", e.LogHash[:hashPrefixLen])
 	}
 	fmt.Fprintf(t.W, "  %s\n", e.File)
 	if e.Why != "" {
@@ -206,15 +216,16 @@ func (t *Text) End(e scenarios.End) {
 	}
 }
 
-// hashShown is how much of the hash of the event log people see.
-const hashShown = 12
+// hashPrefixLen is how many characters of the event log's hash are printed.
+const hashPrefixLen = 12
 
 func (t *Text) result(o scenarios.Outcome) string {
 	s := strings.ToUpper(string(o))
-	return t.paint(words[o].color, s)
+	return t.paint(outcomeStyles[o].color, s)
 }
 
-// Short prints a duration with three significant digits at most.
+// Short formats d rounded for display: to 100 ms from one second up, to 1 ms from one millisecond up, and otherwise to
+// 1 µs.
 func Short(d time.Duration) string {
 	switch {
 	case d >= time.Second:
@@ -227,5 +238,6 @@ func Short(d time.Duration) string {
 
 func (t *Text) mark(s string) string { return t.paint(red, s) }
 
-// Mark returns a function that paints what should stand out.
+// Mark returns a function for Path.Mark. The function colours its argument red if color is set, and otherwise returns
+// it unchanged.
 func Mark(color bool) func(string) string { return (&Text{Color: color}).mark }

@@ -1,5 +1,6 @@
-// Package session is the tank behind the page: it runs a scenario, keeps it as it was after a step, and tries packets
-// in it. A browser has it as WebAssembly in a worker, `towtank view` behind HTTP. Both speak Request and Response.
+// Package session is the backend of the web page. It runs a scenario in the simulator, keeps the state after a chosen
+// step, and sends test packets in that state. It runs as WebAssembly in a browser's worker, or behind HTTP in `towtank
+// view`. Both exchange Request and Response as JSON. Start reading at Session.Do.
 package session
 
 import (
@@ -14,75 +15,82 @@ import (
 	"towtank/scenarios/record"
 )
 
-// Request is what the page asks for.
+// Request is a request from the web page.
 type Request struct {
-	// Do is run, end, try, dump, paste, table or reach.
+	// Do is the operation: run, end, try, dump, paste, table or reach.
 	Do string `json:"do"`
-	// File is the name of the scenario, and Source its text; for paste and table that of the manifests.
+	// File is the name of the scenario, and Source is its text. For paste and table, Source holds manifests instead.
 	File   string `json:"file"`
 	Source string `json:"source"`
 	Seed   uint64 `json:"seed"`
-	// Against is the text of earlier manifests, for table. The table's map then also has what is lost and gained.
+	// Against holds earlier manifests to compare with, for table. The table's map then also shows lost and gained
+	// connections.
 	Against string `json:"against,omitempty"`
-	// Step says after how many steps to look: try and dump. 0 is after all of them.
+	// Step is the number of steps to run before a try or a dump; 0 means all steps.
 	Step int `json:"step"`
-	// From and To are the ends of a packet, as a probe has them; Node is whose state to dump.
+	// From and To are the client and the target for try, written as in a probe step. Node is the node to dump.
 	From string `json:"from"`
 	To   string `json:"to"`
 	Node string `json:"node"`
 }
 
-// Response is the answer. One of the fields is set; for table also Text, the scenario that its probes are for.
+// Response is the result of a Request. Usually one field is set. For table, Text is also set, to the scenario in which
+// the table's probes can be run.
 type Response struct {
 	Run    *record.Run    `json:"run,omitempty"`
 	Packet *record.Packet `json:"packet,omitempty"`
 	Text   string         `json:"text,omitempty"`
 	Errors []record.Error `json:"errors,omitempty"`
-	// Table says who reaches whom, as towtank try --json does: of manifests for table, of a scenario for reach.
+	// Table shows which clients reach which targets, in the format of towtank try --json. It describes manifests for
+	// the operation table, and a scenario for reach.
 	Table json.RawMessage `json:"table,omitempty"`
 }
 
-// Session is for one page, and one goroutine.
+// Session serves the requests of one web page, and caches the latest simulated cluster between them. The zero value is
+// ready to use. It is not safe for concurrent use.
 type Session struct {
 	live *scenarios.Live
-	// of is what live is.
-	of key
-	// leaving ends the run under way when nobody waits for it.
-	leaving leaving
+	// liveKey identifies the run that live came from.
+	liveKey runKey
+	// canceler aborts the current run when its request is cancelled.
+	canceler cancelWriter
 }
 
-// leaving takes the event log of a run, and panics once its context is done: a tank has no other way out.
-type leaving struct{ ctx context.Context }
+// cancelWriter discards the event log of a run, and panics once its context is done. A panic is the only way to abort a
+// simulation.
+type cancelWriter struct{ ctx context.Context }
 
-func (l *leaving) Write(line []byte) (int, error) {
+func (l *cancelWriter) Write(line []byte) (int, error) {
 	if l.ctx != nil && l.ctx.Err() != nil {
 		panic(l.ctx.Err())
 	}
 	return len(line), nil
 }
 
-type key struct {
+// runKey identifies the state of a scenario after a number of steps; step 0 means after all steps.
+type runKey struct {
 	source string
 	seed   uint64
 	step   int
 }
 
-// JSON answers a request in JSON. A panic of the tank is an error with its text.
+// JSON handles a JSON-encoded Request and returns the JSON-encoded Response. If the simulator panics, the Response has
+// the panic's text as an error.
 func (s *Session) JSON(request []byte) (response []byte) {
 	return s.JSONContext(context.Background(), request)
 }
 
-// JSONContext is JSON, but a run ends with an error at its next event once the context is done.
+// JSONContext is like JSON, but once ctx is done, the run stops at its next event and the Response has an error.
 func (s *Session) JSONContext(ctx context.Context, request []byte) (response []byte) {
 	var r Response
-	s.leaving.ctx = ctx
+	s.canceler.ctx = ctx
 	defer func() {
-		s.leaving.ctx = nil
+		s.canceler.ctx = nil
 		if p := recover(); p != nil {
 			s.live = nil
 			r = Response{Errors: []record.Error{{Text: fmt.Sprint("the tank failed: ", p)}}}
 		}
-		response, _ = json.Marshal(r) // it is made of plain data
+		response, _ = json.Marshal(r) // a Response is plain data, so this cannot fail
 	}()
 	var q Request
 	if err := json.Unmarshal(request, &q); err != nil {
@@ -93,7 +101,7 @@ func (s *Session) JSONContext(ctx context.Context, request []byte) (response []b
 	return nil
 }
 
-// Do answers a request.
+// Do performs the operation q.Do. It returns any errors in Response.Errors.
 func (s *Session) Do(q Request) Response {
 	var r Response
 	var err error
@@ -124,36 +132,43 @@ func (s *Session) Do(q Request) Response {
 	return r
 }
 
-// run runs a scenario. Without end the tank stays as it is after the last step; with it the record has results only.
+// run runs the scenario in q and returns its record. If end is false, it records all details and keeps the cluster
+// after the last step. If end is true, it also checks the invariants and runs the end of the file, but records only the
+// results.
 func (s *Session) run(q Request, end bool) (*record.Run, error) {
 	f, err := lang.Parse(q.File, []byte(q.Source))
 	if err != nil {
 		return nil, err
 	}
-	o := scenarios.Options{Seed: q.Seed, NoEnd: !end, NoInvariants: !end, LogTo: &s.leaving}
+	o := scenarios.Options{Seed: q.Seed, NoEnd: !end, NoInvariants: !end, LogTo: &s.canceler}
 	if !end {
-		o.Live = func(l *scenarios.Live) { s.live, s.of = l, key{q.Source, q.Seed, 0} }
+		o.Live = func(l *scenarios.Live) {
+			s.live = l
+			s.liveKey = runKey{q.Source, q.Seed, 0}
+		}
 	}
 	rec := record.New(f, q.Source)
 	if !end {
 		o = rec.Watch(o)
 	}
 	_, err = scenarios.Run(f, o, rec)
-	return rec.Run, fault(err)
+	return rec.Run, ignoreScenarioError(err)
 }
 
-// fault leaves out what the record says itself.
-func fault(err error) error {
+// ignoreScenarioError returns nil if err is a mistake in the scenario, which the record already contains, and otherwise
+// err.
+func ignoreScenarioError(err error) error {
 	if errors.Is(err, scenarios.ErrCall) {
 		return nil
 	}
 	return err
 }
 
-// at brings the tank to where it was after a step.
-func (s *Session) at(q Request) error {
-	of := key{q.Source, q.Seed, q.Step}
-	if s.live != nil && s.of == of {
+// runUntilStep sets s.live to the cluster after q.Step steps of the scenario. It reruns the scenario unless that state
+// is cached.
+func (s *Session) runUntilStep(q Request) error {
+	key := runKey{q.Source, q.Seed, q.Step}
+	if s.live != nil && s.liveKey == key {
 		return nil
 	}
 	f, err := lang.Parse(q.File, []byte(q.Source))
@@ -162,9 +177,12 @@ func (s *Session) at(q Request) error {
 	}
 	s.live = nil
 	_, err = scenarios.Run(f, scenarios.Options{
-		Seed: q.Seed, NoEnd: true, NoInvariants: true, StopAfter: q.Step, LogTo: &s.leaving,
-		Live: func(l *scenarios.Live) { s.live, s.of = l, of },
-	}, quiet{})
+		Seed: q.Seed, NoEnd: true, NoInvariants: true, StopAfter: q.Step, LogTo: &s.canceler,
+		Live: func(l *scenarios.Live) {
+			s.live = l
+			s.liveKey = key
+		},
+	}, nopObserver{})
 	if s.live == nil {
 		return cmp.Or(err, errNoCluster)
 	}
@@ -173,18 +191,18 @@ func (s *Session) at(q Request) error {
 
 var errNoCluster = errors.New("there is no cluster yet: the scenario needs a line such as nodes n1 n2")
 
-type quiet struct{}
+type nopObserver struct{}
 
-func (quiet) Step(scenarios.Step)           {}
-func (quiet) Invariant(scenarios.Invariant) {}
-func (quiet) End(scenarios.End)             {}
+func (nopObserver) Step(scenarios.Step)           {}
+func (nopObserver) Invariant(scenarios.Invariant) {}
+func (nopObserver) End(scenarios.End)             {}
 
 func (s *Session) try(q Request) (*record.Packet, error) {
 	step, err := lang.ParseStep("probe " + q.From + " -> " + q.To)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.at(q); err != nil {
+	if err := s.runUntilStep(q); err != nil {
 		return nil, err
 	}
 	sent, err := s.live.Try(step.(lang.Probe))
@@ -196,7 +214,7 @@ func (s *Session) try(q Request) (*record.Packet, error) {
 }
 
 func (s *Session) dump(q Request) (string, error) {
-	if err := s.at(q); err != nil {
+	if err := s.runUntilStep(q); err != nil {
 		return "", err
 	}
 	return s.live.Dump(q.Node)

@@ -24,11 +24,11 @@ func read(t testing.TB, path string) string {
 	return string(data)
 }
 
-type quiet struct{}
+type nopObserver struct{}
 
-func (quiet) Step(scenarios.Step)           {}
-func (quiet) Invariant(scenarios.Invariant) {}
-func (quiet) End(scenarios.End)             {}
+func (nopObserver) Step(scenarios.Step)           {}
+func (nopObserver) Invariant(scenarios.Invariant) {}
+func (nopObserver) End(scenarios.End)             {}
 
 // Recording changes nothing in a run: its event log has the same hash.
 func TestRecordedRunIsTheSame(t *testing.T) {
@@ -38,7 +38,7 @@ func TestRecordedRunIsTheSame(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		plain, err := scenarios.Run(f, scenarios.Options{Seed: 3}, quiet{})
+		plain, err := scenarios.Run(f, scenarios.Options{Seed: 3}, nopObserver{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -54,19 +54,21 @@ func TestRecordedRunIsTheSame(t *testing.T) {
 	}
 }
 
-// What the page asks in turn: run, try a packet now and as things were earlier, look at a node.
+// A session handles the page's typical requests: run, try a packet in the final and in an earlier state, dump a node.
 func TestSession(t *testing.T) {
 	var s session.Session
-	ask := func(q session.Request) session.Response {
+	request := func(q session.Request) session.Response {
 		t.Helper()
-		q.File, q.Source, q.Seed = "first.scenario", read(t, first), 1
+		q.File = "first.scenario"
+		q.Source = read(t, first)
+		q.Seed = 1
 		r := s.Do(q)
 		if len(r.Errors) > 0 {
 			t.Fatalf("%+v: %+v", q.Do, r.Errors)
 		}
 		return r
 	}
-	run := ask(session.Request{Do: "run"}).Run
+	run := request(session.Request{Do: "run"}).Run
 	if run.Result != scenarios.Pass || len(run.Steps) != 22 || len(run.Packets) != 8 {
 		t.Errorf("found %s, %d steps, %d packets", run.Result, len(run.Steps), len(run.Packets))
 	}
@@ -82,30 +84,32 @@ func TestSession(t *testing.T) {
 	if x := things["pod/default/web-2"]; x.Wrong != "not ready" || x.Node != "n2" {
 		t.Errorf("the Pod that is not ready: found %+v", x)
 	}
-	if p := ask(session.Request{Do: "try", From: "default/client",
+	if p := request(session.Request{Do: "try", From: "default/client",
 		To: "svc/default/web"}).Packet; p.Backend != "default/web-1" || p.Verdict != "ok" || len(p.Way) == 0 {
 		t.Errorf("found %+v", p)
 	}
-	// After nodes, label, external there is no Pod yet; after the first settle both answer.
+	// After the first three steps there is no Pod yet. After the first settle, both Pods answer.
 	q := session.Request{Do: "try", File: "f", Source: read(t, first), Seed: 1, From: "default/client", To: "ext",
 		Step: 3}
 	if r := s.Do(q); len(r.Errors) == 0 {
 		t.Errorf("a Pod that is not there sent a packet: %+v", r.Packet)
 	}
-	if p := ask(session.Request{Do: "try", From: "default/web-2", To: "svc/default/web",
+	if p := request(session.Request{Do: "try", From: "default/web-2", To: "svc/default/web",
 		Step: 9}).Packet; p.Verdict != "ok" {
 		t.Errorf("found %+v", p)
 	}
-	if text := ask(session.Request{Do: "dump", Node: "n1"}).Text; !strings.Contains(text, "table=33") {
+	if text := request(session.Request{Do: "dump", Node: "n1"}).Text; !strings.Contains(text, "table=33") {
 		t.Errorf("found a dump without flows:\n%.300s", text)
 	}
 }
 
-// An error names the file and the line, to be shown there.
-func TestErrorsHaveTheirPlace(t *testing.T) {
+// An error names the file and the line, so that the page can show it there.
+func TestErrorsNameFileAndLine(t *testing.T) {
+	const invalidManifest = "nodes n1\napply a.yaml\n-- a.yaml --\n" +
+		"apiVersion: v1\nkind: Service\nmetadata: {name: a}\nspec: {ports: [{port: 80, targetPort: 70000}]}\n"
 	for source, want := range map[string]record.Error{
-		"nodes n1\nprobee a -> b\n": {Line: 2},
-		"nodes n1\napply a.yaml\n-- a.yaml --\napiVersion: v1\nkind: Service\nmetadata: {name: a}\nspec: {ports: [{port: 80, targetPort: 70000}]}\n": {File: "a.yaml", Line: 4},
+		"nodes n1\nprobee a -> b\n":                {Line: 2},
+		invalidManifest:                            {File: "a.yaml", Line: 4},
 		"nodes n1\nprobe default/a -> default/b\n": {Line: 2},
 	} {
 		var s session.Session
@@ -120,7 +124,7 @@ func TestErrorsHaveTheirPlace(t *testing.T) {
 	}
 }
 
-// What kubectl get -o yaml prints runs, without what a cluster makes by itself and without secrets.
+// The output of kubectl get -o yaml becomes a scenario that runs, without derived objects and without secrets.
 func TestPaste(t *testing.T) {
 	var s session.Session
 	made := s.Do(session.Request{Do: "paste", Source: read(t, "testdata/kubectl-get.yaml")})
@@ -178,11 +182,11 @@ func BenchmarkPlain(b *testing.B) {
 	source := read(b, first)
 	for b.Loop() {
 		f, _ := lang.Parse("", []byte(source))
-		scenarios.Run(f, scenarios.Options{Seed: 1, NoEnd: true}, quiet{})
+		scenarios.Run(f, scenarios.Options{Seed: 1, NoEnd: true}, nopObserver{})
 	}
 }
 
-// Pods that ran stay as they were, also those whose ReplicaSet is not in the input: they are not made again.
+// Pods in the input keep their state and are not recreated, even if their ReplicaSet is not in the input.
 func TestPodsThatRanStayAsTheyWere(t *testing.T) {
 	made, err := session.FromManifests(lang.Manifest{Name: "get.yaml", Data: []byte(`apiVersion: v1
 kind: List
@@ -217,7 +221,7 @@ items:
 	}
 	var live *scenarios.Live
 	if _, err := scenarios.Run(f, scenarios.Options{Seed: 1, NoEnd: true, Live: func(l *scenarios.Live) { live = l }},
-		quiet{}); err != nil {
+		nopObserver{}); err != nil {
 		t.Fatal(err)
 	}
 	if got := table.Objects(kube.KindPod, live.World().Kube.List(kube.KindPod)); strings.Count(got, "\n") != 2 ||
@@ -226,7 +230,7 @@ items:
 	}
 }
 
-// The page gets the table of towtank try, and a scenario in which the packet of a cell fares as the cell says.
+// The page gets the table of towtank try, and a scenario in which a cell's probe has the result that the cell shows.
 func TestTable(t *testing.T) {
 	var s session.Session
 	r := s.Do(session.Request{Do: "table", Seed: 1, Source: `{apiVersion: v1, kind: Pod, metadata: {name: p},

@@ -17,22 +17,22 @@ import (
 // maxReported is how many failures of a run are shown in full.
 const maxReported = 5
 
-// Text returns the scenario as a file.
+// Text returns the scenario in the syntax of a scenario file.
 func (s *Scenario) Text() []byte { return s.file.Format() }
 
-// Run runs the scenario with every seed, each twice: the second run must do the same. The test fails
-// with a report if an expectation or an invariant does not hold.
+// Run runs the scenario twice with every seed, and requires both runs to have the same event log. The test fails with a
+// report if an expectation or an invariant fails. On a backend set with On, the scenario runs only once.
 func (s *Scenario) Run() {
 	s.t.Helper()
 	s.ran = true
-	if len(s.bad) > 0 {
-		s.t.Fatalf("the scenario is not right:\n%s", strings.Join(s.bad, "\n"))
+	if len(s.buildErrors) > 0 {
+		s.t.Fatalf("the scenario is not right:\n%s", strings.Join(s.buildErrors, "\n"))
 		return
 	}
 	text := s.Text()
 	f, err := lang.Parse(s.file.Name, text)
 	if err != nil {
-		s.t.Fatalf("the scenario is not right:\n%v\n%s", err, numbered(text))
+		s.t.Fatalf("the scenario is not right:\n%v\n%s", err, withLineNumbers(text))
 		return
 	}
 	s.run(f, text)
@@ -56,7 +56,8 @@ func (s *Scenario) run(f *lang.File, text []byte) {
 	}
 }
 
-// File reads a scenario file; the test ends if it is not right. It runs nothing: see RunFile.
+// File reads and parses the scenario file name, and fails the test if that is not possible. To also run the file, use
+// RunFile.
 func File(t T, name string) *lang.File {
 	t.Helper()
 	data, err := os.ReadFile(name)
@@ -72,16 +73,16 @@ func File(t T, name string) *lang.File {
 	return f
 }
 
-// Check runs a file several times with the same options. It returns a report of what failed, "" if all held and all
-// runs logged the same events. It always uses the simulator, and says so on standard error if TOWTANK_BACKEND names
-// another backend.
+// Check runs f the given number of times with the same options. It returns "" if all runs pass and log the same events,
+// and otherwise a report of the failure. It always uses the simulator, and prints a note on standard error if
+// TOWTANK_BACKEND names another backend.
 func Check(f *lang.File, opts scenarios.Options, times int) string {
 	if name := backend.Requested(); name != "" {
 		fmt.Fprintf(os.Stderr, "%s is %q, but spec.Check runs %s in the simulator\n", backend.Variable, name, f.Name)
 	}
 	var first scenarios.End
 	for i := range times {
-		end, failed := once(f, opts)
+		end, failed := runOnce(f, opts)
 		switch {
 		case failed != "" && i > 0:
 			return fmt.Sprintf("run %d with the same seed:\n%s", i+1, failed)
@@ -97,7 +98,7 @@ func Check(f *lang.File, opts scenarios.Options, times int) string {
 	return ""
 }
 
-func once(f *lang.File, opts scenarios.Options) (scenarios.End, string) {
+func runOnce(f *lang.File, opts scenarios.Options) (scenarios.End, string) {
 	var b bytes.Buffer
 	end, err := scenarios.Run(f, opts, &report.Text{W: &b, Max: maxReported})
 	switch {
@@ -109,8 +110,8 @@ func once(f *lang.File, opts scenarios.Options) (scenarios.End, string) {
 	return end, ""
 }
 
-// numbered returns a text with line numbers.
-func numbered(text []byte) string {
+// withLineNumbers prefixes each line of text with its number.
+func withLineNumbers(text []byte) string {
 	var b strings.Builder
 	n := 0
 	for line := range strings.SplitSeq(strings.TrimSuffix(string(text), "\n"), "\n") {
@@ -120,9 +121,9 @@ func numbered(text []byte) string {
 	return b.String()
 }
 
-// Inspect runs the scenario once, without the checks at the end of a file, and hands over the world that it leaves. On
-// real nodes there is none, and the test is skipped.
-func (s *Scenario) Inspect(seed uint64, look func(w *sim.World)) {
+// Inspect runs the scenario once, without the checks at the end of a file, and calls inspect with the resulting
+// simulated world. On real nodes there is no such world, and the test is skipped.
+func (s *Scenario) Inspect(seed uint64, inspect func(w *sim.World)) {
 	s.t.Helper()
 	s.ran = true
 	if err := backend.Check(); err != nil {
@@ -132,22 +133,22 @@ func (s *Scenario) Inspect(seed uint64, look func(w *sim.World)) {
 	var run Runner = scenarios.Run
 	if Elsewhere() {
 		run = backend.Run
-		if !simulated {
+		if !backendIsSimulated {
 			s.skip("it looks into a simulated world")
 			return
 		}
 	}
-	if len(s.bad) > 0 {
-		s.t.Fatalf("the scenario is not right:\n%s", strings.Join(s.bad, "\n"))
+	if len(s.buildErrors) > 0 {
+		s.t.Fatalf("the scenario is not right:\n%s", strings.Join(s.buildErrors, "\n"))
 		return
 	}
 	f, err := lang.Parse(s.file.Name, s.Text())
 	if err != nil {
-		s.t.Fatalf("the scenario is not right:\n%v\n%s", err, numbered(s.Text()))
+		s.t.Fatalf("the scenario is not right:\n%v\n%s", err, withLineNumbers(s.Text()))
 		return
 	}
 	var b bytes.Buffer
-	opts := scenarios.Options{Seed: seed, NoEnd: true, Live: func(l *scenarios.Live) { look(l.World()) }}
+	opts := scenarios.Options{Seed: seed, NoEnd: true, Live: func(l *scenarios.Live) { inspect(l.World()) }}
 	end, err := run(f, opts, &report.Text{W: &b, Max: maxReported})
 	if err != nil || end.Outcome == scenarios.Fail {
 		s.t.Fatalf("%s%v\nThe scenario:\n\n%s", b.String(), err, s.Text())

@@ -18,18 +18,18 @@ const web = `
 		ports: [{port: 80, targetPort: 8080}]
 `
 
-// fake is a test that remembers how it failed.
-type fake struct {
+// fakeT is a spec.T that records its failure messages.
+type fakeT struct {
 	failed  string
 	cleanup []func()
 }
 
-func (f *fake) Helper()                   {}
-func (f *fake) Name() string              { return "TestOf/something odd" }
-func (f *fake) Fatalf(s string, a ...any) { f.failed += fmt.Sprintf(s, a...) }
-func (f *fake) Errorf(s string, a ...any) { f.failed += fmt.Sprintf(s, a...) }
-func (f *fake) Cleanup(do func())         { f.cleanup = append(f.cleanup, do) }
-func (f *fake) end() string {
+func (f *fakeT) Helper()                   {}
+func (f *fakeT) Name() string              { return "TestOf/something odd" }
+func (f *fakeT) Fatalf(s string, a ...any) { f.failed += fmt.Sprintf(s, a...) }
+func (f *fakeT) Errorf(s string, a ...any) { f.failed += fmt.Sprintf(s, a...) }
+func (f *fakeT) Cleanup(do func())         { f.cleanup = append(f.cleanup, do) }
+func (f *fakeT) end() string {
 	for _, do := range f.cleanup {
 		do()
 	}
@@ -60,7 +60,7 @@ func TestScenario(t *testing.T) {
 	}
 }
 
-// A refused object is an expectation like any other: met, the scenario goes on.
+// An expected rejection of an object is an ordinary expectation: if it is met, the scenario continues.
 func TestRefusedManifest(t *testing.T) {
 	s := build(t)
 	s.ApplyRefused(strings.Replace(web, "port: 80,", "port: 99999,", 1), "spec.ports[0].port")
@@ -68,7 +68,7 @@ func TestRefusedManifest(t *testing.T) {
 }
 
 func TestFailureIsReported(t *testing.T) {
-	f := &fake{}
+	f := &fakeT{}
 	build(f).Probe("default/c", "svc/default/web", spec.Drop).Run()
 	report := f.end()
 	for _, want := range []string{
@@ -82,8 +82,8 @@ func TestFailureIsReported(t *testing.T) {
 	}
 }
 
-func TestMistakesNameTheirPlace(t *testing.T) {
-	f := &fake{}
+func TestBuildErrorsNameTheCaller(t *testing.T) {
+	f := &fakeT{}
 	build(f).Probe("default/c", "svc/default/web", spec.Backend("default/a"), spec.Reject).Run()
 	if report := f.end(); !strings.Contains(report, "spec_test.go:") || !strings.Contains(report, "cannot both hold") {
 		t.Errorf("the report is %q", report)
@@ -91,7 +91,7 @@ func TestMistakesNameTheirPlace(t *testing.T) {
 }
 
 func TestNotRun(t *testing.T) {
-	f := &fake{}
+	f := &fakeT{}
 	build(f)
 	if report := f.end(); !strings.Contains(report, "call Run") {
 		t.Errorf("the report is %q", report)

@@ -1,0 +1,48 @@
+package fuzz
+
+import (
+	"fmt"
+	"math/rand/v2"
+)
+
+// addDSRConnections appends to some scenarios an episode with TCP connections that use direct server return (DSR). The
+// Service gains endpoints, and the entry node then loses its connection state. The connections must keep their backend.
+func (g *generator) addDSRConnections() {
+	g.rng = rand.New(rand.NewPCG(g.seed, uint64(dsrStream)<<32))
+	supportsDSR := g.opts.ProxyAll && g.opts.ProxyLoadBalancerIPs && g.opts.Traffic == "encap" && len(g.nodes) > 1
+	excludedProfile := g.cfg.Profile == realProfile || g.cfg.Profile == SweepProfile
+	possible := supportsDSR && !excludedProfile && g.brokenNode == "" && !g.usesClusterPolicies
+	if !possible || (g.opts.LoadBalancerMode != "dsr" && !g.chance(20)) {
+		return
+	}
+	g.useNamespace(episodeNS)
+	order := g.rng.Perm(len(g.nodes))
+	entry := g.nodes[order[0]]
+	home := g.nodes[order[1]]
+	server := g.tempPod(episodeNS, home, "app=direct")
+	g.tempObject("Service", episodeNS+"/direct", "annotations: {service.antrea.io/load-balancer-mode: dsr}",
+		fmt.Sprintf("spec: {type: LoadBalancer, selector: {app: direct}, ports: [{port: 80, targetPort: 8080}]}\n"+
+			"status: {loadBalancer: {ingress: [{ip: %q}]}}", g.inFamily("192.0.2.41", "2001:db8::41")))
+	g.add("settle")
+	const connections = 4
+	for i := range connections {
+		g.add("open direct%d ext -> lb/%s/direct next=%s sport=%d", i, episodeNS, entry, 21000+2*g.rng.IntN(50)+100*i)
+	}
+	for range g.between(1, 3) {
+		g.tempPod(episodeNS, g.anyNode(), "app=direct")
+	}
+	if g.seed%2 == 0 {
+		g.add("pod-ready %s false", server)
+	}
+	g.add("settle")
+	if g.chance(50) {
+		g.add("ovs %s restart", entry) // the userspace datapath loses its connection state
+	} else {
+		g.add("advance 6m") // the state expires on both datapaths
+	}
+	g.add("settle")
+	for i := range connections {
+		g.add("send direct%d expect ok backend=%s", i, server)
+	}
+	g.endEpisode()
+}
