@@ -30,7 +30,8 @@ func TestResultThatSaysLittle(t *testing.T) {
 		}
 		t.Skip("needs root") // a developer's machine; CI fails above
 	}
-	node, pod := fmt.Sprintf("towtank-cni-%d-node", os.Getpid()), fmt.Sprintf("towtank-cni-%d-pod", os.Getpid())
+	node := fmt.Sprintf("towtank-cni-%d-node", os.Getpid())
+	pod := fmt.Sprintf("towtank-cni-%d-pod", os.Getpid())
 	run := func(args ...string) {
 		t.Helper()
 		if out, err := exec.Command(args[0], args[1:]...).CombinedOutput(); err != nil {

@@ -101,7 +101,8 @@ func send(c *netconf.Config, call *cnicall.Request, conf []byte) (made *boundary
 	err error) {
 	agent := func(verb boundary.CNIVerb, g *boundary.Given, done func(boundary.CNIReply)) {
 		one := *call
-		one.Command, one.Given = string(verb), g
+		one.Command = string(verb)
+		one.Given = g
 		done(patiently(verb, func() *cnicall.Answer {
 			a := ask(c.Socket, one)
 			if verb == boundary.CNIStatus && notThere(a) && hasPods() {
@@ -134,8 +135,8 @@ func send(c *netconf.Config, call *cnicall.Request, conf []byte) (made *boundary
 func patiently(verb boundary.CNIVerb, ask func() *cnicall.Answer) *cnicall.Answer {
 	began := time.Now()
 	a := ask()
-	for a.Unheard && verb == boundary.CNIAdd && time.Since(began) < addPatience ||
-		notThere(a) && !a.Unheard && verb == boundary.CNIStatus && time.Since(began) < statusPatience {
+	for (a.Unheard && verb == boundary.CNIAdd && time.Since(began) < addPatience) ||
+		(notThere(a) && !a.Unheard && verb == boundary.CNIStatus && time.Since(began) < statusPatience) {
 		time.Sleep(retryAfter)
 		a = ask()
 	}
@@ -374,7 +375,8 @@ func pair(args *skel.CmdArgs) (inside, end *netlink.LinkAttrs, hops []netip.Addr
 	if err != nil {
 		return nil, nil, nil, fmt.Errorf("the host's end of %s: %w", args.IfName, err)
 	}
-	if end = other.Attrs(); other.Type() != "veth" || end.ParentIndex != inside.Index {
+	end = other.Attrs()
+	if other.Type() != "veth" || end.ParentIndex != inside.Index {
 		return nil, nil, nil, fmt.Errorf("the other end of %s is not on the node", args.IfName)
 	}
 	if end.MasterIndex != 0 {
@@ -393,7 +395,10 @@ func answerOf(r *current.Result, ifname string) (*cnicall.Answer, error) {
 	for i, x := range r.Interfaces {
 		switch {
 		case x.Sandbox != "" && x.Name == ifname:
-			a.Ifname, a.MAC, a.Netns, at = x.Name, x.Mac, x.Sandbox, i
+			a.Ifname = x.Name
+			a.MAC = x.Mac
+			a.Netns = x.Sandbox
+			at = i
 		case x.Sandbox == "" && a.HostInterface == "":
 			a.HostInterface = x.Name
 		}

@@ -178,7 +178,8 @@ func TestCallsWaitForAgent(t *testing.T) {
 		{boundary.CNIStatus, []cnicall.Answer{starting}, time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			began, asked := time.Now(), 0
+			began := time.Now()
+			asked := 0
 			got := patiently(c.verb, func() *cnicall.Answer {
 				asked++
 				return &c.answers[min(asked, len(c.answers))-1]

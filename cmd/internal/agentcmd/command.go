@@ -214,10 +214,19 @@ func run(ctx context.Context, f flags, inject Injector) error {
 			return err
 		}
 	}
-	o.Node, o.Settings, o.Socket, o.StatusSocket, o.MetricsAddress = f.node, settings, f.socket, f.statusSocket,
-		f.metrics
-	o.GossipPort, o.GossipKeys, o.CNIConfDir = f.gossipPort, f.keys, f.cniConfDir
-	o.GossipKey, o.Kube, o.CRD, o.Dynamic, o.Recorder = key, api.Kube, api.CRD, api.Dynamic, api.Recorder
+	o.Node = f.node
+	o.Settings = settings
+	o.Socket = f.socket
+	o.StatusSocket = f.statusSocket
+	o.MetricsAddress = f.metrics
+	o.GossipPort = f.gossipPort
+	o.GossipKeys = f.keys
+	o.CNIConfDir = f.cniConfDir
+	o.GossipKey = key
+	o.Kube = api.Kube
+	o.CRD = api.CRD
+	o.Dynamic = api.Dynamic
+	o.Recorder = api.Recorder
 	o.Ready = func() { log.Info("Ready for calls", "node", f.node, "socket", f.socket) }
 	return daemon.Run(ctx, o)
 }

@@ -44,7 +44,8 @@ func observe(socket *string, asJSON *bool) *cobra.Command {
 				if err != nil || !time.Now().Before(end) {
 					return err
 				}
-				q, last = q.Following(&p), p
+				q = q.Following(&p)
+				last = p
 			}
 		},
 	}

@@ -13,6 +13,7 @@ func Add(to *pflag.FlagSet) {
 	var all flag.FlagSet
 	klog.InitFlags(&all)
 	f := pflag.PFlagFromGoFlag(all.Lookup("v"))
-	f.Name, f.Usage = "log-level", "how much is logged: 2 adds denied connections and retries, 6 each request to the API"
+	f.Name = "log-level"
+	f.Usage = "how much is logged: 2 adds denied connections and retries, 6 each request to the API"
 	to.AddFlag(f)
 }

@@ -42,7 +42,9 @@ func (o *clusterOptions) open(ctx context.Context) (*bundle.Source, error) {
 
 // towtank bundle -o report.tar.gz
 func newBundle(t *terminal) *cobra.Command {
-	o, file, nodes := clusterOptions{}, "", []string(nil)
+	o := clusterOptions{}
+	file := ""
+	nodes := []string(nil)
 	c := &cobra.Command{
 		Use:   "bundle",
 		Short: "Collect a real cluster's network state for a bug report",
@@ -87,12 +89,13 @@ func (t *terminal) bundle(ctx context.Context, o *clusterOptions, file string, n
 			return wrongf("--nodes: found %q, allowed: a node with an agent%s", name, spelling.Hint(name, all))
 		}
 	}
-	if nodes = slices.Compact(slices.Sorted(slices.Values(nodes))); nodes == nil {
+	nodes = slices.Compact(slices.Sorted(slices.Values(nodes)))
+	if nodes == nil {
 		nodes = all
 	}
 	now := time.Now()
 	file = cmp.Or(file, now.UTC().Format("towtank-bundle-20060102-150405.tar.gz"))
-	if info, err := os.Lstat(file); file == stdin || err == nil && (!info.Mode().IsRegular() || !isBundle(file)) {
+	if info, err := os.Lstat(file); file == stdin || (err == nil && (!info.Mode().IsRegular() || !isBundle(file))) {
 		return wrongf("--output: found %s, allowed: a new file, or a bundle to replace", plain.Word(file))
 	}
 	// Half a bundle never has the name of one.

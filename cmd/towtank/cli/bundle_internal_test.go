@@ -144,7 +144,8 @@ func realCluster(t *testing.T, scenario string) (*bundle.Source, *[]string) {
 		if command[1] != "node" {
 			return []byte("for people\n"), nil
 		}
-		if read = append(read, agent.Spec.NodeName); agent.Spec.NodeName == "n3" {
+		read = append(read, agent.Spec.NodeName)
+		if agent.Spec.NodeName == "n3" {
 			return nil, errors.New("towtank-agent: unknown flag: --json")
 		}
 		return json.Marshal(snapshotOf(w, agent.Spec.NodeName))
@@ -247,7 +248,8 @@ func TestBundleNamesAFlowForOneSourcePort(t *testing.T) {
 
 // edited returns an unpacked bundle in whose files a text is replaced.
 func edited(t *testing.T, file string, edits map[string][2]string) string {
-	g, dir := NewWithT(t), t.TempDir()
+	g := NewWithT(t)
+	dir := t.TempDir()
 	g.Expect(exec.Command("tar", "-xzf", file, "-C", dir, "--strip-components=1").Run()).To(Succeed())
 	for name, e := range edits {
 		text, _ := os.ReadFile(filepath.Join(dir, name))
@@ -371,7 +373,8 @@ func TestClustersThatCannotBeRead(t *testing.T) {
 			"message": "User \"guest\" cannot list"}`)
 	})
 	for _, command := range [][]string{{"bundle"}, {"trace", "default/a", "ext"}, {"check"}} {
-		g, withoutAgent := NewWithT(t), exitCannot
+		g := NewWithT(t)
+		withoutAgent := exitCannot
 		if command[0] == "check" {
 			withoutAgent = exitFailed
 		}

@@ -17,7 +17,10 @@ import (
 
 // towtank check --outside 192.0.2.10:80
 func newCheck(t *terminal) *cobra.Command {
-	o, cluster, outside, asJSON := check.Options{}, clusterOptions{}, "", false
+	o := check.Options{}
+	cluster := clusterOptions{}
+	outside := ""
+	asJSON := false
 	c := &cobra.Command{
 		Use:   "check",
 		Short: "Test the network of a real cluster",
@@ -48,7 +51,8 @@ Exit status: 0 all connections work; 1 one failed; 2 invalid arguments; 3 no clu
 			if o.Nodes < 2 {
 				return wrongf("--nodes: found %d, allowed: 2 or more", o.Nodes)
 			}
-			o.Kubeconfig, o.Context = cluster.kubeconfig, cluster.context
+			o.Kubeconfig = cluster.kubeconfig
+			o.Context = cluster.context
 			return t.check(cmd.Context(), o, asJSON)
 		},
 	}

@@ -148,8 +148,9 @@ func TestDirectories(t *testing.T) {
 		if code != 1 || errs != "" {
 			t.Errorf("status %d, stderr %q", code, errs)
 		}
-		one, two, three := strings.Index(out, "PASS sim"), strings.Index(out, "FAIL sim"),
-			strings.Index(out, "SKIP sim")
+		one := strings.Index(out, "PASS sim")
+		two := strings.Index(out, "FAIL sim")
+		three := strings.Index(out, "SKIP sim")
 		if one < 0 || two < one || three < two {
 			t.Errorf("results are not in the order of the files:\n%s", out)
 		}

@@ -19,7 +19,8 @@ import (
 
 // towtank diff --backend ovsdummy scenarios/tour/first.scenario
 func newCompare(t *terminal) *cobra.Command {
-	backend, seed := "ovsdummy", uint64(1)
+	backend := "ovsdummy"
+	seed := uint64(1)
 	c := &cobra.Command{
 		Use:   "diff FILE",
 		Short: "Compare a scenario in the simulator with a real backend",
@@ -84,14 +85,16 @@ func (t *terminal) compare(path, name string, seed uint64) error {
 	if simulated {
 		watched.Lines = (&dumper{}).lines(f.Lines)
 	}
-	model, real := &side{name: "sim"}, &side{name: name}
+	model := &side{name: "sim"}
+	real := &side{name: name}
 	if name == "kernel" {
 		model.datapath = lang.Kernel
 	}
 	// A run that could not end is compared as far as it came: why it could not may be the difference.
 	stopped := cmp.Or(model.run(backends["sim"], &watched, seed, false), real.run(other, &watched, seed, false))
 	for i := range min(len(model.steps), len(real.steps)) {
-		a, b := &model.steps[i], &real.steps[i]
+		a := &model.steps[i]
+		b := &real.steps[i]
 		if a.Outcome == scenarios.Skip || b.Outcome == scenarios.Skip {
 			continue
 		}
@@ -184,7 +187,8 @@ func difference(a, b *scenarios.Step, addresses bool) (out []differing) {
 		}
 	}
 	if strings.HasPrefix(a.Text, "dump ") {
-		x, y := onlyIn(a.Detail, b.Detail), onlyIn(b.Detail, a.Detail)
+		x := onlyIn(a.Detail, b.Detail)
+		y := onlyIn(b.Detail, a.Detail)
 		add("lines", strings.Join(x, "\n"), strings.Join(y, "\n"))
 		return out
 	}
@@ -216,7 +220,8 @@ func onlyIn(a, b string) (out []string) {
 		has[strings.TrimSpace(l)] = true
 	}
 	for l := range strings.Lines(a) {
-		if l = strings.TrimSpace(l); !has[l] && !learned.MatchString(l) {
+		l = strings.TrimSpace(l)
+		if !has[l] && !learned.MatchString(l) {
 			out = append(out, l)
 		}
 	}

@@ -50,12 +50,14 @@ func middle(a, b []string) (out []string) {
 			}
 		}
 	}
-	i, j := 0, 0
+	i := 0
+	j := 0
 	for i < len(a) || j < len(b) {
 		switch {
 		case i < len(a) && j < len(b) && a[i] == b[j]:
 			out = append(out, " "+a[i])
-			i, j = i+1, j+1
+			i = i + 1
+			j = j + 1
 		case i < len(a) && (j == len(b) || common[i+1][j] >= common[i][j+1]):
 			out = append(out, "-"+a[i])
 			i++

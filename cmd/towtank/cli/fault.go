@@ -46,7 +46,7 @@ Exit status: 0 done; 2 invalid command; 3 towtank serve does not answer.`,
 
 func (t *terminal) fault(address, step string) error {
 	u, err := url.Parse(address)
-	if err != nil || u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback() {
+	if err != nil || (u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback()) {
 		return wrongf("--url or TOWTANK_URL: found %q, allowed: the URL that towtank serve printed", address)
 	}
 	client := &http.Client{Timeout: time.Minute,

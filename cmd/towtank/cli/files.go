@@ -164,7 +164,8 @@ func (t *terminal) manifestsIn(path, namespace string) (*plan.Plan, error) {
 			return nil, nil
 		}
 		if info == nil || !info.Mode().IsRegular() {
-			t.in, path = bytes.NewReader(data), stdin
+			t.in = bytes.NewReader(data)
+			path = stdin
 		}
 	}
 	return t.plan([]string{path}, namespace, plan.OfReal)

@@ -45,7 +45,8 @@ func (t *terminal) format(o *fmtOptions, args []string) error {
 	if err != nil {
 		return err
 	}
-	wrong, differ := false, false
+	wrong := false
+	differ := false
 	for _, path := range paths {
 		differs, err := t.formatFile(o, path)
 		if err != nil {

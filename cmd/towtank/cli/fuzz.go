@@ -137,7 +137,7 @@ func (o *fuzzOptions) campaign() (*fuzz.Campaign, error) {
 	}
 	c := &fuzz.Campaign{Config: o.cfg, From: 1, For: o.period, Jobs: o.jobs, Steer: o.steer, On: b.run}
 	c.Sweep = o.sweep
-	if o.sweep < 0 || o.sweep > 0 && o.on != "sim" {
+	if o.sweep < 0 || (o.sweep > 0 && o.on != "sim") {
 		return nil, wrongf("--sweep: allowed: 1 and more, with --backend sim only")
 	}
 	c.Coverage = o.on == "sim" // it is read from the simulator
@@ -335,9 +335,11 @@ func (p *fuzzProgress) seed(s *fuzz.Seed) {
 	if s.Failed() {
 		p.failed++
 	}
-	every, end := plainEvery, "\n"
+	every := plainEvery
+	end := "\n"
 	if p.t.live {
-		every, end = progressEvery, ""
+		every = progressEvery
+		end = ""
 	}
 	now := time.Now()
 	if now.Sub(p.began) < progressAfter || now.Sub(p.painted) < every {

@@ -14,7 +14,9 @@ import (
 // towtank get scenarios/tour/first.scenario pods
 func newGet(t *terminal) *cobra.Command {
 	o := lookOptions{}
-	format, on, from := "", "", ""
+	format := ""
+	on := ""
+	from := ""
 	c := &cobra.Command{
 		Use:   "get FILE KIND [NAMESPACE/NAME]",
 		Short: "Show the Kubernetes objects of a simulated cluster",

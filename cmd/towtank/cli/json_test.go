@@ -38,7 +38,8 @@ func TestJSONOfABrokenFile(t *testing.T) {
 		t.Errorf("status %d, stderr %q", code, errs)
 	}
 	list := records(t, out)
-	first, last := list[0], list[len(list)-1]
+	first := list[0]
+	last := list[len(list)-1]
 	if first.Kind != "broken" || first.Result != "broken" || !strings.HasSuffix(first.File, "a.scenario") ||
 		len(first.Errors) != 2 ||
 		first.Errors[0].Line != 2 || !strings.Contains(first.Errors[0].Text, `"podd"`) || first.Errors[1].Line != 3 {
@@ -52,7 +53,8 @@ func TestJSONOfABrokenFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, out, _ = call(t, "", "run", "--json", d)
-	if list = records(t, out); list[len(list)-1].Kind != "broken" || list[len(list)-1].Errors[0].Line != 0 {
+	list = records(t, out)
+	if list[len(list)-1].Kind != "broken" || list[len(list)-1].Errors[0].Line != 0 {
 		t.Errorf("of a link to nowhere: %+v", list[len(list)-1])
 	}
 }
@@ -67,7 +69,8 @@ func TestJSONOfAStepThatCannotBeDone(t *testing.T) {
 		t.Errorf("status %d, stderr %q", code, errs)
 	}
 	list := records(t, out)
-	end, step := list[len(list)-1], list[len(list)-2]
+	end := list[len(list)-1]
+	step := list[len(list)-2]
 	if step.Kind != "step" || step.Line != 5 || step.Result != "fail" ||
 		!strings.Contains(step.Detail, `"x" not found`) {
 		t.Errorf("the step is %+v", step)
@@ -76,7 +79,8 @@ func TestJSONOfAStepThatCannotBeDone(t *testing.T) {
 		end.Errors[0].Line != 3 || end.Errors[1].Line != 5 || !strings.Contains(end.Errors[1].Text, `"x" not found`) {
 		t.Errorf("the end is %+v", end)
 	}
-	if _, out, _ = call(t, "", "run", path); strings.Contains(out, ":5 ") {
+	_, out, _ = call(t, "", "run", path)
+	if strings.Contains(out, ":5 ") {
 		t.Errorf("as text:\n%s", out)
 	}
 }

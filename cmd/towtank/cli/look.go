@@ -134,7 +134,8 @@ func beforeThat(said, err error, f *lang.File) error {
 // the last line: that stands on the command line, and nowhere in the file.
 func notOfTheFile(err error, f *lang.File) error {
 	last := f.Lines[len(f.Lines)-1]
-	place, command := fmt.Sprintf("%s:%d: ", f.Name, last.Number), last.Step.String()
+	place := fmt.Sprintf("%s:%d: ", f.Name, last.Number)
+	command := last.Step.String()
 	var out []string
 	for line := range strings.SplitSeq(wrongCall(err).Error(), "\n") {
 		text, ours := strings.CutPrefix(line, place)
@@ -157,7 +158,8 @@ func (l *lastStep) Step(s scenarios.Step) {
 	if l.index >= 0 && l.step.Outcome == scenarios.Fail {
 		l.fail(fmt.Sprintf("%s:%d FAIL %s", l.step.File, l.step.Line, l.step.Text))
 	}
-	l.index, l.step = s.Index, s
+	l.index = s.Index
+	l.step = s
 }
 
 func (l *lastStep) Invariant(i scenarios.Invariant) {

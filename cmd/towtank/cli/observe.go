@@ -111,9 +111,11 @@ func (o *observeOptions) check(args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
-	parts, name := strings.Split(args[0], "/"), &o.filter.Pod
+	parts := strings.Split(args[0], "/")
+	name := &o.filter.Pod
 	if len(parts) > 1 && (parts[0] == "svc" || parts[0] == "service") {
-		parts, name = parts[1:], &o.filter.Service
+		parts = parts[1:]
+		name = &o.filter.Service
 	} else if len(parts) > 1 && parts[0] == "pod" {
 		parts = parts[1:]
 	}
@@ -138,7 +140,8 @@ func (o *observeOptions) cluster(ctx context.Context) (observe.Cluster, error) {
 		if err == nil {
 			return s.Observed(), nil
 		}
-		if address = os.Getenv("TOWTANK_URL"); address == "" || !errors.Is(err, remote.ErrNoAgent) ||
+		address = os.Getenv("TOWTANK_URL")
+		if address == "" || !errors.Is(err, remote.ErrNoAgent) ||
 			o.clusterOptions != (clusterOptions{}) {
 			return nil, err
 		}

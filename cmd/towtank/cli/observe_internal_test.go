@@ -55,7 +55,8 @@ func (w *observedWorld) Pages(ctx context.Context, node string, q seen.Query, le
 	w.Lock()
 	p, err := w.Node(node).Connections(q)
 	w.Unlock()
-	if each(&p); length > 0 {
+	each(&p)
+	if length > 0 {
 		<-ctx.Done()
 	}
 	return err

@@ -90,12 +90,13 @@ func (x *observation) readObjects(ctx context.Context) error {
 }
 
 // prints reports whether the connections are printed. With a file or a map they are only if that is asked for.
-func (x *observation) prints() bool { return x.o.follow || x.o.json || x.o.save == "" && !x.o.view }
+func (x *observation) prints() bool { return x.o.follow || x.o.json || (x.o.save == "" && !x.o.view) }
 
 // begin asks all nodes for what they have, and prints the last connections.
 func (x *observation) begin(ctx context.Context) ([]observe.Answer, error) {
 	o := x.o
-	nodes, filter := x.reader.Nodes(), o.filter.String()
+	nodes := x.reader.Nodes()
+	filter := o.filter.String()
 	q := seen.Query{Watch: o.watches(), Counts: o.view || o.save != "", Last: max(o.last, 0)}
 	if o.last == 0 || !x.prints() {
 		q.Last = -1
@@ -120,7 +121,8 @@ func (x *observation) begin(ctx context.Context) ([]observe.Answer, error) {
 			x.partial(node, "it has no agent")
 		}
 	}
-	now, idle := time.Now(), 0
+	now := time.Now()
+	idle := 0
 	for _, a := range answers {
 		if o.watches() && o.last >= 0 {
 			a.Lost = 0 // these losses are older than the watch
@@ -285,7 +287,8 @@ func (x *observation) write(answers []observe.Answer) error {
 	for _, c := range file.Connections {
 		connections += c.Count
 	}
-	shortest, read := time.Duration(0), 0
+	shortest := time.Duration(0)
+	read := 0
 	for _, n := range file.Nodes {
 		if n.Unread != "" {
 			continue
@@ -296,7 +299,8 @@ func (x *observation) write(answers []observe.Answer) error {
 		if d := n.Paused(); d > 0 {
 			fmt.Fprintf(x.err, "node %s has paused its recording for %s\n", n.Name, d.Truncate(time.Second))
 		}
-		read, lost = read+1, lost+n.Lost
+		read = read + 1
+		lost = lost + n.Lost
 	}
 	fmt.Fprintf(x.err, "wrote %s: %d connections of %d kinds, %d lost; %d of %d nodes recorded for at least %s\n",
 		plain.Word(x.o.save), connections, len(file.Connections), lost, read, len(file.Nodes),

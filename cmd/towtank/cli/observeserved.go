@@ -46,7 +46,7 @@ type servedCluster struct {
 
 func openServed(ctx context.Context, address string) (*servedCluster, error) {
 	u, err := url.Parse(address)
-	if err != nil || u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback() {
+	if err != nil || (u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback()) {
 		return nil, wrongf("--url or TOWTANK_URL: found %q, allowed: the URL that towtank serve printed", address)
 	}
 	s := &servedCluster{url: u}
@@ -109,7 +109,8 @@ func (s *servedCluster) Pages(ctx context.Context, node string, q seen.Query, le
 			return err
 		}
 		each(p)
-		if q = q.Following(p); !time.Now().Before(end) {
+		q = q.Following(p)
+		if !time.Now().Before(end) {
 			return nil
 		}
 	}

@@ -43,7 +43,8 @@ var rank = map[scenarios.Outcome]int{scenarios.Fail: 0, scenarios.Pass: 1, scena
 func (o *runOptions) writeReport(paths []string, outcomes []*outcome) error {
 	runs := make([]*record.Run, len(outcomes))
 	for i, x := range outcomes {
-		if runs[i] = x.run; x.run == nil {
+		runs[i] = x.run
+		if x.run == nil {
 			runs[i] = &record.Run{Version: record.Version, File: nameOf(paths[i]), Source: sourceOf(paths[i]),
 				Seed: o.seed}
 		}

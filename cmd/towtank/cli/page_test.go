@@ -77,7 +77,8 @@ func TestPageOfAFinding(t *testing.T) {
 	if code := Main([]string{"replay", "--seed", "7", "--report", other, file}, nil, &out, &errs); code != exitFailed {
 		t.Errorf("exit status %d, want %d\n%s%s", code, exitFailed, &out, &errs)
 	}
-	a, b := runsOf(t, strings.TrimSuffix(file, ".scenario")+".html"), runsOf(t, other)
+	a := runsOf(t, strings.TrimSuffix(file, ".scenario")+".html")
+	b := runsOf(t, other)
 	if len(a) != 1 || a[0].Result != scenarios.Fail || a[0].LogHash != b[0].LogHash || a[0].Seed != 7 {
 		t.Errorf("found %s with hash %s, replay has %s", a[0].Result, a[0].LogHash, b[0].LogHash)
 	}

@@ -47,7 +47,8 @@ func (p *progress) step(s scenarios.Step) {
 	if now.Sub(p.began) < progressAfter || now.Sub(p.painted) < progressEvery {
 		return
 	}
-	p.painted, p.shown = now, true
+	p.painted = now
+	p.shown = true
 	// The line has no file name, because a line that wraps cannot be overwritten.
 	if p.files > 1 {
 		fmt.Fprintf(p.w, "\r\x1b[K%d of %d files done (%s)", p.done, p.files, now.Sub(p.began).Round(time.Second))

@@ -11,8 +11,12 @@ import (
 
 // Files that pass print nothing, so the progress line must stay on the screen until the summary replaces it.
 func TestProgressStaysWhileFilesPass(t *testing.T) {
-	defer func(after, every time.Duration) { progressAfter, progressEvery = after, every }(progressAfter, progressEvery)
-	progressAfter, progressEvery = 0, 0
+	defer func(after, every time.Duration) {
+		progressAfter = after
+		progressEvery = every
+	}(progressAfter, progressEvery)
+	progressAfter = 0
+	progressEvery = 0
 	var screen bytes.Buffer
 	term := &terminal{out: &screen, err: &screen, live: true}
 	g := NewWithT(t)

@@ -222,7 +222,8 @@ func upTo(lines []lang.Line, n int) ([]lang.Line, error) {
 			return nil, wrongf("--step: line %d is a loop; towtank shrink -o unrolls it", lines[i].Number)
 		}
 		if lines[i].Step != nil {
-			if n--; n == 0 {
+			n--
+			if n == 0 {
 				return lines[:i+1], nil
 			}
 		}
@@ -253,7 +254,9 @@ func (withoutEnd) End(scenarios.End) {}
 
 // newShrink: towtank shrink --seed 4711 -o small.scenario
 func newShrink(t *terminal) *cobra.Command {
-	o, out, within := replayOptions{cfg: fuzz.DefaultConfig()}, "", fuzz.DefaultShrink
+	o := replayOptions{cfg: fuzz.DefaultConfig()}
+	out := ""
+	within := fuzz.DefaultShrink
 	c := &cobra.Command{
 		Use:   "shrink FILE|--seed N",
 		Short: "Reduce a failing scenario to a minimal one",

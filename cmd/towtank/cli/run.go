@@ -179,7 +179,7 @@ func (t *terminal) run(o *runOptions, args []string) error {
 	}
 	started := time.Now()
 	p := newProgress(t, len(paths))
-	if len(paths) > 1 && (o.backend == "kernel" || inRealTime(o.backend) && !t.live) {
+	if len(paths) > 1 && (o.backend == "kernel" || (inRealTime(o.backend) && !t.live)) {
 		p.ends = t.err
 	}
 	work := make(chan int)

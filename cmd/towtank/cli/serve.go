@@ -110,7 +110,7 @@ func serviceCIDRs(settings []string) (string, error) {
 	var networks []string
 	o := f.Options("sim")
 	for _, p := range o.ServiceCIDRs {
-		if p.Addr().Is4() && o.IPv4() || p.Addr().Is6() && o.IPv6() {
+		if (p.Addr().Is4() && o.IPv4()) || (p.Addr().Is6() && o.IPv6()) {
 			networks = append(networks, p.String())
 		}
 	}
@@ -138,7 +138,8 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 			return cannot(ctx, failed)
 		}
 		defer func() { err = errors.Join(err, plane.Stop()) }()
-		config, o.kubeconfig = plane.Config, plane.Kubeconfig
+		config = plane.Config
+		o.kubeconfig = plane.Kubeconfig
 	} else {
 		dir, failed := os.MkdirTemp("", "towtank-serve-")
 		if failed != nil {
@@ -232,7 +233,10 @@ func standsIn(nodes *join.Nodes) string {
 func (t *terminal) runWith(ctx context.Context, command []string, variables ...string) error {
 	c := exec.CommandContext(ctx, command[0], command[1:]...)
 	c.Cancel = func() error { return c.Process.Signal(syscall.SIGTERM) }
-	c.Env, c.Stdin, c.Stdout, c.Stderr = append(os.Environ(), variables...), t.in, t.out, t.err
+	c.Env = append(os.Environ(), variables...)
+	c.Stdin = t.in
+	c.Stdout = t.out
+	c.Stderr = t.err
 	if o, is := t.out.(*output); is {
 		c.Stdout = o.w // a terminal stays one
 	}

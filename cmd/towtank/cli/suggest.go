@@ -83,8 +83,9 @@ func (t *terminal) suggest(args []string, o *tryOptions, sources replay.Sources)
 	if err != nil {
 		return err
 	}
-	sources.Seen, sources.Expect = rec, expect
-	sources.Manifests = sources.Manifests || rec == nil && expect == nil
+	sources.Seen = rec
+	sources.Expect = expect
+	sources.Manifests = sources.Manifests || (rec == nil && expect == nil)
 	s, err := suggest.Policies(input, suggest.Options{Sources: sources, Namespace: o.namespace, AllowGaps: o.allowGaps})
 	if _, hasStatus := errors.AsType[*status](err); hasStatus {
 		return err

@@ -19,9 +19,11 @@ import (
 
 // towtank trace scenarios/tour/first.scenario default/client svc/default/web:80
 func newTrace(t *terminal) *cobra.Command {
-	o, cluster, detail := lookOptions{}, clusterOptions{}, traceDetail{}
+	o := lookOptions{}
+	cluster := clusterOptions{}
+	detail := traceDetail{}
 	// real reports whether a real cluster stands in place of the file.
-	real := func(args []string) bool { return cluster != clusterOptions{} || asPlugin() && !beginsWithFile(args) }
+	real := func(args []string) bool { return cluster != clusterOptions{} || (asPlugin() && !beginsWithFile(args)) }
 	words := func(args []string) []string {
 		if real(args) {
 			args = append([]string{"the cluster"}, args...)
@@ -159,7 +161,8 @@ func (t *terminal) trace(ctx context.Context, o *lookOptions, cluster *bundle.So
 		s.Detail = strings.TrimSpace(strings.Join(x.Notes, "\n") + "\n" + s.Detail)
 		path := report.Path{All: detail.all, Drop: s.Got.Verdict == "drop", Mark: report.Mark(t.color)}
 		if x.Unknown != "" {
-			s.Got, s.Why = scenarios.Got{Verdict: verdictUnknown}, x.Unknown
+			s.Got = scenarios.Got{Verdict: verdictUnknown}
+			s.Why = x.Unknown
 			s.Detail = strings.TrimSpace("A real packet may not take the path above.\n" + s.Detail)
 		}
 		if o.json {
@@ -226,19 +229,22 @@ func prepare(o *lookOptions, made *plan.Plan, f *lang.File, r tracing.Request) (
 	var live *scenarios.Live
 	_, err = scenarios.Run(before, scenarios.Options{Seed: o.seed, NoEnd: true, NoInvariants: true,
 		Live: func(l *scenarios.Live) { live = l }}, &lastStep{})
-	if live == nil || err != nil && made != nil {
+	if live == nil || (err != nil && made != nil) {
 		return x, nil
 	}
 	if x.Prepared, err = tracing.Prepare(live, made, r); err != nil {
 		return nil, &status{exitWrong, err}
 	}
 	if len(x.Setup) > 0 {
-		p, file := *made, *f
+		p := *made
+		file := *f
 		file.Lines, file.Files = slices.Clone(f.Lines), slices.Concat(f.Files, x.Files)
 		for _, step := range x.Setup {
 			file.Lines = append(file.Lines, lang.Line{Number: lastNumber(file.Lines) + 1, Step: step})
 		}
-		p.File, x.plan, x.file = &file, &p, &file
+		p.File = &file
+		x.plan = &p
+		x.file = &file
 	}
 	return x, nil
 }

@@ -342,7 +342,8 @@ func TestTryOfDirectories(t *testing.T) {
 		{"remote", 2, []string{"nothing is fetched here", "kubectl kustomize remote | towtank try -"}},
 	} {
 		code, out, errs := call(t, "", "try", c.path)
-		if contains(t, c.path, unwrapped(out)+errs, c.want...); code != c.code {
+		contains(t, c.path, unwrapped(out)+errs, c.want...)
+		if code != c.code {
 			t.Errorf("%s: status %d, %s", c.path, code, errs)
 		}
 	}
@@ -439,7 +440,8 @@ func TestTryOptions(t *testing.T) {
 		t.Errorf("status %d, %v: %s%s", code, err, out, errs)
 	}
 	html, err := os.ReadFile(page)
-	if contains(t, "the page", string(html), "svc/data/db:80/tcp", "matches no Pod"); err != nil {
+	contains(t, "the page", string(html), "svc/data/db:80/tcp", "matches no Pod")
+	if err != nil {
 		t.Error(err)
 	}
 	code, out, errs = call(t, broken, "try", "-n", "shop", "-")
@@ -452,7 +454,8 @@ func TestTryOptions(t *testing.T) {
 			"table=33"},
 	} {
 		code, out, errs := call(t, api, strings.Fields(c.args)...)
-		if contains(t, c.args, out, c.want); code != 0 {
+		contains(t, c.args, out, c.want)
+		if code != 0 {
 			t.Errorf("%s: status %d, %s", c.args, code, errs)
 		}
 	}

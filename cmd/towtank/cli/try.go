@@ -34,7 +34,8 @@ type tryOptions struct {
 
 // towtank try web.yaml
 func newTry(t *terminal) *cobra.Command {
-	o, files := tryOptions{}, []string(nil)
+	o := tryOptions{}
+	files := []string(nil)
 	c := &cobra.Command{
 		Use:   "try MANIFEST|DIRECTORY|BUNDLE|SCENARIO|-...",
 		Short: "Show who can reach whom in your manifests, and why not",
@@ -108,7 +109,7 @@ func (o *tryOptions) check(args []string) error {
 		return wrongf("--scenario: found it beside --json, --against or --expect, allowed: one of them")
 	case o.format != "" && !slices.Contains(tryFormats, o.format):
 		return wrongf("--format: found %q, allowed: %s", o.format, strings.Join(tryFormats, ", "))
-	case o.format != "" && (o.scenario || o.json && o.format != "json"):
+	case o.format != "" && (o.scenario || (o.json && o.format != "json")):
 		return wrongf("--format: found it beside --json or --scenario, allowed: one of them")
 	case o.format == "expect" && (len(o.against) > 0 || o.expect != ""):
 		return wrongf("--format expect: found it beside --against or --expect, allowed: one of them")
@@ -163,7 +164,7 @@ func (t *terminal) try(args []string, o *tryOptions) error {
 	// A file that is written from a part of the input would be wrong.
 	t.input.partial = !o.scenario && o.format != "expect"
 	err := t.tryConnections(args, o)
-	if s, ok := errors.AsType[*status](err); len(t.input.failures) == 0 || ok && s.code == exitCannot {
+	if s, ok := errors.AsType[*status](err); len(t.input.failures) == 0 || (ok && s.code == exitCannot) {
 		return err
 	} else if ok {
 		err = s.err
@@ -226,7 +227,8 @@ func (t *terminal) tryConnections(args []string, o *tryOptions) error {
 		_, err := t.out.Write(r.table.WithProbes(r.file, false).Format())
 		return err
 	}
-	if r.print(t.out, o); failed == nil && !r.ok() {
+	r.print(t.out, o)
+	if failed == nil && !r.ok() {
 		return &status{code: exitFailed}
 	}
 	return failed
@@ -289,7 +291,8 @@ func (t *terminal) build(args []string, o *tryOptions) (built, error) {
 	if err != nil {
 		return built{}, err
 	}
-	b, last := built{file: f}, &lastStep{}
+	b := built{file: f}
+	last := &lastStep{}
 	run := scenarios.Options{Seed: o.seed, NoEnd: true, Live: func(l *scenarios.Live) { b.live = l }}
 	_, err = scenarios.Run(f, run, last)
 	last.tell(t.err, f.Name, o.seed)

@@ -162,7 +162,8 @@ func TestTraceDoubtsWhatTryDoubts(t *testing.T) {
 		policyOf("db", "ingress: [{from: [{ipBlock: {cidr: 10.0.0.0/8}}]}]"):                "made up the addresses",
 	} {
 		code, out, errs := call(t, twoTiers+policy, "trace", "-", "default/web-0", "svc/default/db")
-		if contains(t, "stdout", strings.Join(strings.Fields(out), " "), "verdict: unknown", why); code != 1 {
+		contains(t, "stdout", strings.Join(strings.Fields(out), " "), "verdict: unknown", why)
+		if code != 1 {
 			t.Errorf("status %d: %s%s", code, out, errs)
 		}
 	}
@@ -180,7 +181,8 @@ func TestTryRefusesWhatHasNothingToTry(t *testing.T) {
 func TestTryWritesAndChecksExpectations(t *testing.T) {
 	code, text, errs := call(t, twoTiers+fromWeb(8080), "try", "-", "--format", "expect")
 	contains(t, "the file", text+errs, "\nallow  default/web -> default/db:8080\n", "\ndeny   * -> *\n")
-	file, open := write(t, "needs.txt", text), write(t, "open.yaml", twoTiers)
+	file := write(t, "needs.txt", text)
+	open := write(t, "open.yaml", twoTiers)
 	for _, c := range []struct {
 		input string
 		args  []string

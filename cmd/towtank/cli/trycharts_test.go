@@ -15,7 +15,8 @@ func TestTryRendersHelmChartsOfAKustomization(t *testing.T) {
 		return "namespace: shop\nnamePrefix: p-\nhelmGlobals: {chartHome: ..}\n" +
 			"helmCharts: [{name: chart, releaseName: blue, valuesFile: values.yaml, " + values + "}]"
 	}
-	files["app/kustomization.yaml"], files["app/values.yaml"] = overlay(""), "served: true\n"
+	files["app/kustomization.yaml"] = overlay("")
+	files["app/values.yaml"] = "served: true\n"
 	repository(t, files)
 	expectTry(t, "app --strict", 0, "Service shop/p-api:80", "shop/p-c-blue-c")
 	if _, out, _ := call(t, "", "try", ".", "--json"); strings.Contains(out, "release-name") {
@@ -34,7 +35,8 @@ func TestTryRendersHelmChartsOfAKustomization(t *testing.T) {
 
 // Each way of naming a remote chart gets it from a repository on loopback, but only with --pull.
 func TestTryPullsHelmChartsOnlyIfAsked(t *testing.T) {
-	files, served := shopChart(t), t.TempDir()
+	files := shopChart(t)
+	served := t.TempDir()
 	for _, name := range []string{"HELM_CACHE_HOME", "HELM_CONFIG_HOME", "XDG_CACHE_HOME"} {
 		t.Setenv(name, t.TempDir())
 	}

@@ -116,7 +116,8 @@ func (c *fakeCluster) try(t *testing.T, args ...string) (code int, said string) 
 }
 
 func TestTryReadsACluster(t *testing.T) {
-	g, c := NewWithT(t), newFakeCluster()
+	g := NewWithT(t)
+	c := newFakeCluster()
 	code, said := c.try(t)
 	g.Expect(code).To(Equal(0), said)
 	g.Expect(said).To(And(ContainSubstring("default/api:80"), ContainSubstring("default/client")))
@@ -157,8 +158,10 @@ func TestTryWithFewRights(t *testing.T) {
 		"/api/v1/nodes": 0, "/apis/apps/v1/replicasets": 0, "/apis/gateway.networking.k8s.io/v1/httproutes": 0,
 		"/apis/crd.antrea.io/v1beta1/egresses": 0, "/api/v1/namespaces/default/configmaps/settings": 0,
 	} {
-		g, c := NewWithT(t), newFakeCluster()
-		c.lists[at], c.status[at] = "", http.StatusForbidden
+		g := NewWithT(t)
+		c := newFakeCluster()
+		c.lists[at] = ""
+		c.status[at] = http.StatusForbidden
 		code, said := c.try(t)
 		g.Expect(code).To(Equal(want), "%s: %s", at, said)
 		pattern := map[int]string{0: `Left out(?s:.*)%s\S* \(you may not`,
@@ -167,8 +170,10 @@ func TestTryWithFewRights(t *testing.T) {
 	}
 
 	// Calico has two APIs for the same policies, and one is enough.
-	g, c := NewWithT(t), newFakeCluster()
-	c.lists[calico], c.status[calico] = "", http.StatusForbidden
+	g := NewWithT(t)
+	c := newFakeCluster()
+	c.lists[calico] = ""
+	c.status[calico] = http.StatusForbidden
 	c.lists["/apis/projectcalico.org/v3/globalnetworkpolicies"] = "{apiVersion: projectcalico.org/v3, " +
 		"kind: GlobalNetworkPolicy, metadata: {name: all}, spec: {selector: all()}}"
 	code, said := c.try(t)
@@ -199,7 +204,8 @@ func TestEveryDumpCommandIsComplete(t *testing.T) {
 	g.Expect(strings.Split(strings.Fields(plan.DumpCommand)[2], ",")).To(
 		ContainElements("ns", "pods", "svc", "endpointslices", "netpol"))
 	dump := regexp.MustCompile(`kubectl get [a-z][\w,.]*( +(-A|--all-namespaces|-n \S+))? +-o ?(yaml|json)\b`)
-	root, found := os.DirFS("../../.."), 0
+	root := os.DirFS("../../..")
+	found := 0
 	for _, top := range []string{"README.md", "docs", "cmd", "internal", "scenarios", "web/page"} {
 		g.Expect(fs.WalkDir(root, top, func(name string, e fs.DirEntry, err error) error {
 			if err != nil || e.IsDir() || strings.HasSuffix(name, "_test.go") || strings.Contains(name, "testdata") {

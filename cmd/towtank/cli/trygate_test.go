@@ -28,7 +28,7 @@ func expectEdits(t *testing.T, edits []edit) {
 				old)
 			text := strings.Join(strings.Fields(out+errs), " ")
 			if code != e.code || !regexp.MustCompile(e.want).MatchString(text) ||
-				!strings.Contains(e.want, "Nobody") && strings.Contains(text, "Nobody loses") {
+				(!strings.Contains(e.want, "Nobody") && strings.Contains(text, "Nobody loses")) {
 				t.Errorf("status %d, want %d and %s:\n%s%s", code, e.code, e.want, out, errs)
 			}
 		})
@@ -340,9 +340,11 @@ func TestTryWritesAFileThatWeakensNothing(t *testing.T) {
 		{"an Egress", pool + "___", egress(""), "", 1, "outside as egress/e"},
 	} {
 		t.Run(e.name, func(t *testing.T) {
-			before, after := strings.ReplaceAll(e.input, "___", e.before), strings.ReplaceAll(e.input, "___", e.after)
+			before := strings.ReplaceAll(e.input, "___", e.before)
+			after := strings.ReplaceAll(e.input, "___", e.after)
 			_, text, errs := call(t, before, "try", "-", "--format=expect")
-			if contains(t, "the file", text+errs, e.want); strings.Contains(text, "\nignore") {
+			contains(t, "the file", text+errs, e.want)
+			if strings.Contains(text, "\nignore") {
 				t.Errorf("the file accepts losses:\n%s", text)
 			}
 			file := "--expect " + write(t, "e.txt", text)

@@ -66,7 +66,7 @@ func (in *tryInput) sides(cmd *cobra.Command, args, against []string) (now, earl
 		// An unset variable in a script must not select the current cluster, or skip the comparison or the
 		// expectations.
 		f := cmd.Flag(flag) // towtank view has only --against
-		if f != nil && f.Changed && (f.Value.String() == "" || flag == "against" && slices.Contains(against, "")) {
+		if f != nil && f.Changed && (f.Value.String() == "" || (flag == "against" && slices.Contains(against, ""))) {
 			return nil, nil, wrongf("--%s: found an empty value", flag)
 		}
 	}
@@ -74,7 +74,7 @@ func (in *tryInput) sides(cmd *cobra.Command, args, against []string) (now, earl
 	hasCluster := in.kubeconfig+in.context != "" || slices.ContainsFunc(slices.Concat(args, against), isCluster)
 	now = slices.DeleteFunc(slices.Clone(args), isCluster)
 	earlier = slices.DeleteFunc(slices.Clone(against), isCluster)
-	if !hasCluster || len(now) == 0 && len(against) > len(earlier) {
+	if !hasCluster || (len(now) == 0 && len(against) > len(earlier)) {
 		if err := someFiles(cmd, now); err != nil {
 			return nil, nil, err
 		}
@@ -171,7 +171,8 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 			return nil, &status{exitCannot, err}
 		}
 		found.Files, found.Left = slices.Concat(cluster.Files, found.Files), slices.Concat(cluster.Left, found.Left)
-		found.Unread, found.AllPolicies = slices.Concat(cluster.Unread, found.Unread), true
+		found.Unread = slices.Concat(cluster.Unread, found.Unread)
+		found.AllPolicies = true
 	}
 	mode := t.input.mode
 	build := func(files ...lang.Manifest) (*plan.Plan, error) {
@@ -195,8 +196,10 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 		if err != nil {
 			return nil, &status{exitWrong, err}
 		}
-		p.Left, p.Findings = append(p.Left, found.Left...), append(p.Findings, found.Unread...)
-		p.Left, p.Unchecked = append(p.Left, coverage(found)...), append(p.Unchecked, found.Unchecked...)
+		p.Left = append(p.Left, found.Left...)
+		p.Findings = append(p.Findings, found.Unread...)
+		p.Left = append(p.Left, coverage(found)...)
+		p.Unchecked = append(p.Unchecked, found.Unchecked...)
 		return p, nil
 	}, nil
 }
@@ -205,7 +208,9 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 func (t *terminal) find(args []string, namespace string) (*inputs.Set, error) {
 	in := &t.input
 	o := in.render
-	o.Release.Namespace, o.UsualAPIs, o.Repository = namespace, true, true
+	o.Release.Namespace = namespace
+	o.UsualAPIs = true
+	o.Repository = true
 	if o.Pull && o.ChartDirectory == "" {
 		cache, err := os.UserCacheDir()
 		if err != nil {

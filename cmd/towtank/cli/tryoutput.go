@@ -42,7 +42,8 @@ func (r findings) print(out io.Writer, o *tryOptions) {
 	var result interface{ String() string } = r.table
 	placed := r.table.Findings
 	if r.changes != nil {
-		result, placed = r.changes, r.changes.Findings
+		result = r.changes
+		placed = r.changes.Findings
 	}
 	text := ""
 	switch {
@@ -140,7 +141,8 @@ func writeTried(o *tryOptions, found findings) error {
 	r := record.New(written, string(text))
 	run := r.Watch(scenarios.Options{Seed: o.seed, NoEnd: true, NoInvariants: true})
 	_, _ = scenarios.Run(written, run, r) // the record has the error
-	if r.Run.Replay = ""; !found.ok() {
+	r.Run.Replay = ""
+	if !found.ok() {
 		r.Run.Result = scenarios.Fail
 	}
 	r.Run.Table, _ = json.Marshal(found.table) // it is made of plain data

@@ -27,7 +27,8 @@ func (in *tryInput) refuse(err error) error {
 // incomplete returns the namespaces in which the parts that failed may create objects. "" stands for all.
 func incomplete(found *inputs.Set) (namespaces []string) {
 	for _, f := range found.Failed {
-		if namespaces = append(namespaces, f.Namespaces...); f.Namespaces == nil {
+		namespaces = append(namespaces, f.Namespaces...)
+		if f.Namespaces == nil {
 			return []string{""}
 		}
 	}
@@ -50,7 +51,8 @@ func (in *tryInput) without(found *inputs.Set, f inputs.Failure) error {
 // dropInvalid removes the rendered parts in which an error has found invalid objects, and reports whether it is worth
 // building the rest. A mistake in a plain file stays an error.
 func (in *tryInput) dropInvalid(err error) bool {
-	found, before := in.last, len(in.last.Files)
+	found := in.last
+	before := len(in.last.Files)
 	for _, invalid := range plan.InvalidObjects(err) {
 		i := slices.IndexFunc(found.Files, func(m lang.Manifest) bool { return m.Name == invalid.File })
 		if i < 0 || !in.partial || len(found.Files) == 1 || inputs.RenderedFrom(invalid.File) == "" {
@@ -60,7 +62,8 @@ func (in *tryInput) dropInvalid(err error) bool {
 		found.Unchecked = append(found.Unchecked, plan.Unchecked{Key: filepath.Base(f.Name),
 			Check: finding.InputNotRead, Why: f.Name + " was not read completely",
 			Content: string(found.Files[i].Data)})
-		found.Files, found.Failed = slices.Delete(found.Files, i, i+1), append(found.Failed, f)
+		found.Files = slices.Delete(found.Files, i, i+1)
+		found.Failed = append(found.Failed, f)
 		_ = in.without(found, f) // the command is partial
 	}
 	return len(found.Files) < before

@@ -16,7 +16,8 @@ func TestTryOfPastedText(t *testing.T) {
 		api + strings.Replace(denyAPI, "networking", "\u200bnetworking", 1): `apiVersion: found "\u200b`,
 	} {
 		code, _, errs := call(t, input, "try", "-")
-		if contains(t, input, errs, want); code != 2 {
+		contains(t, input, errs, want)
+		if code != 2 {
 			t.Errorf("status %d for\n%s", code, input)
 		}
 	}

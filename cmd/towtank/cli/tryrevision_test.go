@@ -69,7 +69,8 @@ func watchedServer(t *testing.T) string {
 
 func TestTryAgainstARevision(t *testing.T) {
 	slow.Test(t)
-	g, open := NewWithT(t), deployment("client")+api
+	g := NewWithT(t)
+	open := deployment("client") + api
 	root := repository(t, map[string]string{
 		"deploy/web.yaml": open, "deploy/notes.txt": "", "wrong/web.yaml": open + "---\na: [\n",
 		"base/web.conf": open, "base/kustomization.yaml": "resources: [web.conf]\n",

@@ -15,7 +15,8 @@ import (
 
 // The bundle is of a cluster that only audits policies. They must be tested all the same, or every change would pass.
 func TestSuggestAndTrySeenOnABundle(t *testing.T) {
-	g, dir := NewWithT(t), t.TempDir()
+	g := NewWithT(t)
+	dir := t.TempDir()
 	s, _ := realCluster(t, readableShop(""))
 	g.Expect(exec.Command("tar", "-xzf", bundleOf(t, s), "-C", dir).Run()).To(Succeed())
 	unpacked := filepath.Join(dir, "towtank-bundle")

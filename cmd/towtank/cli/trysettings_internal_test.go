@@ -21,7 +21,8 @@ func readableShop(commands string) string {
 
 // unpackBundle makes a new current directory with the bundle of a cluster, a policy, expectations and ConfigMaps.
 func unpackBundle(t *testing.T, s *bundle.Source) (unpacked string) {
-	g, dir := NewWithT(t), t.TempDir()
+	g := NewWithT(t)
+	dir := t.TempDir()
 	g.Expect(exec.Command("tar", "-xzf", bundleOf(t, s), "-C", dir).Run()).To(Succeed())
 	t.Chdir(dir)
 	files := map[string]string{
@@ -40,7 +41,8 @@ func unpackBundle(t *testing.T, s *bundle.Source) (unpacked string) {
 }
 
 func setMode(t *testing.T, unpacked, node, from, to string) {
-	g, name := NewWithT(t), filepath.Join(unpacked, "nodes", node, "node.json")
+	g := NewWithT(t)
+	name := filepath.Join(unpacked, "nodes", node, "node.json")
 	data, err := os.ReadFile(name)
 	old := fmt.Appendf(nil, "%q", from)
 	g.Expect(string(data), err).To(ContainSubstring(string(old)))

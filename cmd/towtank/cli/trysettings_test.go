@@ -20,7 +20,8 @@ func TestTryFollowsTheModeOfPolicies(t *testing.T) {
 		"{app.kubernetes.io/component: agent}}, spec: {hostNetwork: true, containers: [{name: c, image: c}], " +
 		"volumes: [{name: v, configMap: {name: towtank-agent-5f7}}]}}\n"
 	usual := func(text string) string { return agentSettings("towtank-agent", "kube-system", text) }
-	audit, enforce := usual("networkPolicy: audit"), usual("networkPolicy: enforce")
+	audit := usual("networkPolicy: audit")
+	enforce := usual("networkPolicy: enforce")
 	with := func(text string) string { return usual("{networkPolicy: enforce, " + text + "}") }
 	const encrypted = "encryption: required, clusterCIDRs: "
 	const node = "---\n{apiVersion: v1, kind: Node, metadata: {name: n1}, spec: {podCIDR: 10.8.1.0/24}, " +
@@ -231,7 +232,7 @@ func checkGates(t *testing.T, cases ...gateCase) {
 		t.Run(c.name, func(t *testing.T) {
 			code, out, errs := call(t, c.input, append([]string{"try", "-"}, strings.Fields(c.flags)...)...)
 			text := strings.Join(strings.Fields(out+errs), " ")
-			if code != c.code || !strings.Contains(text, c.want) || c.not != "" && strings.Contains(text, c.not) {
+			if code != c.code || !strings.Contains(text, c.want) || (c.not != "" && strings.Contains(text, c.not)) {
 				t.Errorf("status %d, want %d with %q and without %q:\n%s%s", code, c.code, c.want, c.not, out, errs)
 			}
 		})
@@ -262,7 +263,8 @@ func TestEarlierModeIsNotKnown(t *testing.T) {
 
 // A canary blocks connections on its nodes, while the other nodes still deliver them.
 func TestAgentsWithDifferentModes(t *testing.T) {
-	audit, canary := twoTiers+fromWeb(8080)+agentsIn("towtank-agent", "audit"), "towtank-agent-canary"
+	audit := twoTiers + fromWeb(8080) + agentsIn("towtank-agent", "audit")
+	canary := "towtank-agent-canary"
 	mixed := audit + agentsIn(canary, "enforce")
 	t.Chdir(dir(t, map[string]string{"audit.yaml": audit, "deny.txt": "deny default/job -> default/db"}))
 	checkGates(t,

@@ -81,7 +81,8 @@ func TestTrySeenAsFindings(t *testing.T) {
 	for format, want := range map[string]string{"sarif": `"ruleId": "connection-lost"`, "markdown": "LOST default/a"} {
 		code, out, errs := call(t, deployment("a")+api+closed, "try", "-", "--seen", write(t, "flows.json", flow),
 			"--format", format)
-		if contains(t, format, out+errs, want); code != 1 {
+		contains(t, format, out+errs, want)
+		if code != 1 {
 			t.Errorf("%s: status %d", format, code)
 		}
 	}

@@ -26,7 +26,8 @@ import (
 
 // towtank view scenarios/tour/first.scenario
 func newView(t *terminal) *cobra.Command {
-	port, quiet := 0, false
+	port := 0
+	quiet := false
 	var against []string
 	c := &cobra.Command{
 		Use:   "view [FILE]",
