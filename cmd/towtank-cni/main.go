@@ -39,16 +39,16 @@ type podArgs struct {
 // callTimeout is how long an answer is waited for; the agent answers an ADD within 30 s.
 const callTimeout = 60 * time.Second
 
-// statusPatience is how long a STATUS waits for an agent that listens, and does not answer or is not ready. The
+// statusTimeout is how long a STATUS waits for an agent that listens, and does not answer or is not ready. The
 // runtime's own status waits for it, and kubeadm gives that 2 s.
-const statusPatience = time.Second
+const statusTimeout = time.Second
 
-// addPatience is how long an ADD waits for an agent that does not listen: after a boot kubelet makes Pods before the
+// addRetryTimeout is how long an ADD waits for an agent that does not listen: after a boot kubelet makes Pods before the
 // agent is there, and those that failed again only 10 s later.
-const addPatience = 30 * time.Second
+const addRetryTimeout = 30 * time.Second
 
-// retryAfter is the time between two attempts.
-const retryAfter = 200 * time.Millisecond
+// retryInterval is the time between two attempts.
+const retryInterval = 200 * time.Millisecond
 
 func main() {
 	about := "towtank-cni version " + ours.String()
@@ -57,13 +57,13 @@ func main() {
 		return
 	}
 	skel.PluginMainFuncs(skel.CNIFuncs{
-		Add: add, Del: func(a *skel.CmdArgs) error { return simple(boundary.CNIDel, a) }, Check: check,
-		GC: func(a *skel.CmdArgs) error { return simple(boundary.CNIGC, a) }, Status: status,
+		Add: add, Del: func(a *skel.CmdArgs) error { return forward(boundary.CNIDel, a) }, Check: check,
+		GC: func(a *skel.CmdArgs) error { return forward(boundary.CNIGC, a) }, Status: status,
 	}, version.All, about)
 }
 
-// prepare reads configuration and arguments of a call.
-func prepare(command boundary.CNIVerb, args *skel.CmdArgs) (*netconf.Config, *cnicall.Request, error) {
+// parseRequest reads configuration and arguments of a call.
+func parseRequest(command boundary.CNIVerb, args *skel.CmdArgs) (*netconf.Config, *cnicall.Request, error) {
 	c, err := netconf.Parse(args.StdinData)
 	if err != nil {
 		return nil, nil, err
@@ -97,15 +97,15 @@ func prepare(command boundary.CNIVerb, args *skel.CmdArgs) (*netconf.Config, *cn
 
 // send makes the call to the agent, with those to the IPAM plugin that belong to it. It turns an answer with a code
 // into a CNI error. given is what the IPAM plugin answered to an ADD, nil if there is none.
-func send(c *netconf.Config, call *cnicall.Request, conf []byte) (made *boundary.CNIResult, given *current.Result,
+func send(c *netconf.Config, call *cnicall.Request, conf []byte) (result *boundary.CNIResult, ipamResult *current.Result,
 	err error) {
 	agent := func(verb boundary.CNIVerb, g *boundary.Given, done func(boundary.CNIReply)) {
-		one := *call
-		one.Command = string(verb)
-		one.Given = g
-		done(patiently(verb, func() *cnicall.Answer {
-			a := ask(c.Socket, one)
-			if verb == boundary.CNIStatus && notThere(a) && hasPods() {
+		request := *call
+		request.Command = string(verb)
+		request.Given = g
+		done(callWithRetry(verb, func() *cnicall.Answer {
+			a := callAgent(c.Socket, request)
+			if verb == boundary.CNIStatus && isUnavailable(a) && hasPods() {
 				return &cnicall.Answer{}
 			}
 			return a
@@ -118,43 +118,43 @@ func send(c *netconf.Config, call *cnicall.Request, conf []byte) (made *boundary
 			if r == nil || err != nil {
 				return nil, err
 			}
-			given = r
+			ipamResult = r
 			return netconf.GivenOf(r)
 		}
 	}
 	netconf.Call(boundary.CNIVerb(call.Command), ipam, agent, func(r boundary.CNIReply) {
-		made = r.Result
+		result = r.Result
 		if r.Err != nil {
 			err = types.NewError(uint(r.Err.Code), r.Err.Msg, "")
 		}
 	})
-	return made, given, err
+	return result, ipamResult, err
 }
 
-// patiently asks the agent again while it is away, if the verb is one that waits for it.
-func patiently(verb boundary.CNIVerb, ask func() *cnicall.Answer) *cnicall.Answer {
+// callWithRetry asks the agent again while it is away, if the verb is one that waits for it.
+func callWithRetry(verb boundary.CNIVerb, call func() *cnicall.Answer) *cnicall.Answer {
 	began := time.Now()
-	a := ask()
-	for (a.Unheard && verb == boundary.CNIAdd && time.Since(began) < addPatience) ||
-		(notThere(a) && !a.Unheard && verb == boundary.CNIStatus && time.Since(began) < statusPatience) {
-		time.Sleep(retryAfter)
-		a = ask()
+	a := call()
+	for (a.Unheard && verb == boundary.CNIAdd && time.Since(began) < addRetryTimeout) ||
+		(isUnavailable(a) && !a.Unheard && verb == boundary.CNIStatus && time.Since(began) < statusTimeout) {
+		time.Sleep(retryInterval)
+		a = call()
 	}
 	return a
 }
 
-func ask(socket string, r cnicall.Request) *cnicall.Answer {
+func callAgent(socket string, r cnicall.Request) *cnicall.Answer {
 	limit := callTimeout
 	if r.Command == string(boundary.CNIStatus) {
-		limit = statusPatience
+		limit = statusTimeout
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	return cnicall.Send(ctx, socket, r)
 }
 
-// notThere reports whether the agent could not be reached, or said that it is not ready.
-func notThere(a *cnicall.Answer) bool {
+// isUnavailable reports whether the agent could not be reached, or said that it is not ready.
+func isUnavailable(a *cnicall.Answer) bool {
 	return a.Code == boundary.CNITryAgainLater || a.Code == boundary.CNIPluginNotAvailable
 }
 
@@ -163,13 +163,13 @@ func notThere(a *cnicall.Answer) bool {
 func hasPods() bool {
 	links, _ := netlink.LinkList() // of a list that was interrupted, what there is will do
 	return slices.ContainsFunc(links, func(l netlink.Link) bool {
-		owner, ours := strings.CutPrefix(l.Attrs().Alias, linkAlias)
+		owner, ours := strings.CutPrefix(l.Attrs().Alias, linkAliasPrefix)
 		return ours && strings.Contains(owner, "/")
 	})
 }
 
-// linkAlias begins the alias of the agent's links (host.AliasPrefix); that of a Pod goes on with CONTAINER/INTERFACE.
-const linkAlias = "towtank:"
+// linkAliasPrefix begins the alias of the agent's links (host.AliasPrefix); that of a Pod goes on with CONTAINER/INTERFACE.
+const linkAliasPrefix = "towtank:"
 
 // delegate runs an IPAM plugin, as CNI says: found by CNI_PATH, with the configuration and the environment of the call.
 func delegate(verb boundary.CNIVerb, plugin string, conf []byte) (*current.Result, error) {
@@ -191,8 +191,8 @@ func delegate(verb boundary.CNIVerb, plugin string, conf []byte) (*current.Resul
 	return nil, invoke.DelegateStatus(ctx, plugin, conf, nil)
 }
 
-func simple(verb boundary.CNIVerb, args *skel.CmdArgs) error {
-	c, call, err := prepare(verb, args)
+func forward(verb boundary.CNIVerb, args *skel.CmdArgs) error {
+	c, call, err := parseRequest(verb, args)
 	if err != nil {
 		return err
 	}
@@ -205,14 +205,14 @@ func status(args *skel.CmdArgs) error {
 	if err := netconf.Check(args.StdinData, args.IfName); err != nil {
 		return err
 	}
-	return simple(boundary.CNIStatus, args)
+	return forward(boundary.CNIStatus, args)
 }
 
 func add(args *skel.CmdArgs) error {
 	if err := netconf.Check(args.StdinData, args.IfName); err != nil {
 		return err
 	}
-	c, call, err := prepare(boundary.CNIAdd, args)
+	c, call, err := parseRequest(boundary.CNIAdd, args)
 	if err != nil {
 		return err
 	}
@@ -221,18 +221,18 @@ func add(args *skel.CmdArgs) error {
 		if err := c.Behind(); err != nil {
 			return err
 		}
-		if prev, err = previous(c); err != nil {
+		if prev, err = previousResult(c); err != nil {
 			return err
 		}
-		inside, end, hops, err := pair(args)
+		podEnd, hostEnd, hops, err := inspectVeth(args)
 		if err != nil {
 			return types.NewError(types.ErrInvalidNetworkConfig, "prevResult: "+err.Error(), "")
 		}
-		complete(prev, args.IfName, inside, end)
+		completeResult(prev, args.IfName, podEnd, hostEnd)
 		if call.Prev, err = answerOf(prev, args.IfName); err != nil {
 			return err
 		}
-		call.Prev.HostInterface = end.Name // some plugins name other devices of the node, too
+		call.Prev.HostInterface = hostEnd.Name // some plugins name other devices of the node, too
 		call.Prev.Gateways = append(call.Prev.Gateways, hops...)
 	}
 	if c.DeviceID != "" {
@@ -240,19 +240,19 @@ func add(args *skel.CmdArgs) error {
 			return types.NewError(types.ErrInvalidNetworkConfig, "network configuration: deviceID: "+err.Error(), "")
 		}
 	}
-	made, given, err := send(c, call, args.StdinData)
+	result, ipamResult, err := send(c, call, args.StdinData)
 	if err != nil {
 		return err
 	}
 	if prev != nil { // the interface is as it was
 		return types.PrintResult(prev, c.CNIVersion)
 	}
-	r := resultOf(made)
+	r := resultOf(result)
 	r.Interfaces[1].PciID = c.DeviceID
-	if given != nil {
-		r.DNS = given.DNS
+	if ipamResult != nil {
+		r.DNS = ipamResult.DNS
 		for _, ip := range r.IPs {
-			for _, g := range given.IPs {
+			for _, g := range ipamResult.IPs {
 				if g.Address.IP.Equal(ip.Address.IP) {
 					ip.Gateway = g.Gateway // static compares it in a CHECK; the routes name the one that is used
 				}
@@ -264,13 +264,13 @@ func add(args *skel.CmdArgs) error {
 
 // resultOf is the agent's answer as a CNI result: the host's interface first, then the container's.
 func resultOf(a *boundary.CNIResult) *current.Result {
-	one := 1
+	containerIndex := 1
 	r := &current.Result{
 		CNIVersion: current.ImplementedSpecVersion,
 		Interfaces: []*current.Interface{{Name: a.HostInterface}, {Name: a.Ifname, Mac: a.MAC, Sandbox: a.Netns}},
 	}
 	for i, p := range a.IPs {
-		ip := &current.IPConfig{Interface: &one, Address: ipNet(p)}
+		ip := &current.IPConfig{Interface: &containerIndex, Address: ipNet(p)}
 		if i < len(a.Gateways) {
 			ip.Gateway = a.Gateways[i].AsSlice()
 			_, anywhere, _ := net.ParseCIDR(map[bool]string{false: "0.0.0.0/0", true: "::/0"}[p.Addr().Is6()])
@@ -289,14 +289,14 @@ func ipNet(p netip.Prefix) net.IPNet {
 }
 
 func check(args *skel.CmdArgs) error {
-	c, call, err := prepare(boundary.CNICheck, args)
+	c, call, err := parseRequest(boundary.CNICheck, args)
 	if err != nil {
 		return err
 	}
 	if c.PrevResult == nil {
 		return types.NewError(boundary.CNIUnsupportedField, "prevResult is missing", "")
 	}
-	prev, err := previous(c)
+	prev, err := previousResult(c)
 	if err != nil {
 		return err
 	}
@@ -307,7 +307,7 @@ func check(args *skel.CmdArgs) error {
 	return err
 }
 
-func previous(c *netconf.Config) (*current.Result, error) {
+func previousResult(c *netconf.Config) (*current.Result, error) {
 	r, err := current.NewResultFromResult(c.PrevResult)
 	if err != nil {
 		return nil, types.NewError(types.ErrDecodingFailure, "prevResult: "+err.Error(), "")
@@ -315,7 +315,7 @@ func previous(c *netconf.Config) (*current.Result, error) {
 	return r, nil
 }
 
-func isDefault(to *net.IPNet) bool {
+func isDefaultRoute(to *net.IPNet) bool {
 	if to == nil {
 		return true
 	}
@@ -323,23 +323,23 @@ func isDefault(to *net.IPNet) bool {
 	return ones == 0
 }
 
-// complete adds the MAC address and the host's end of the container's interface to what another plugin answered, if it
+// completeResult adds the MAC address and the host's end of the container's interface to what another plugin answered, if it
 // lacks them. The answer of the chain has them then, and so has a CHECK.
-func complete(r *current.Result, ifname string, inside, end *netlink.LinkAttrs) {
+func completeResult(r *current.Result, ifname string, podEnd, hostEnd *netlink.LinkAttrs) {
 	for _, x := range r.Interfaces {
 		if x.Sandbox != "" && x.Name == ifname && x.Mac == "" {
-			x.Mac = inside.HardwareAddr.String()
+			x.Mac = podEnd.HardwareAddr.String()
 		}
 	}
 	if !slices.ContainsFunc(r.Interfaces, func(x *current.Interface) bool { return x.Sandbox == "" }) {
-		r.Interfaces = append(r.Interfaces, &current.Interface{Name: end.Name, Mac: end.HardwareAddr.String()})
+		r.Interfaces = append(r.Interfaces, &current.Interface{Name: hostEnd.Name, Mac: hostEnd.HardwareAddr.String()})
 	}
 }
 
-// pair returns both ends of the container's veth, and the next hops of its default routes: some plugins name none in
+// inspectVeth returns both ends of the container's veth, and the next hops of its default routes: some plugins name none in
 // their result. It refuses other interfaces: a macvlan's other end is the uplink. As the port of a Pod that would cut
 // the node off.
-func pair(args *skel.CmdArgs) (inside, end *netlink.LinkAttrs, hops []netip.Addr, err error) {
+func inspectVeth(args *skel.CmdArgs) (podEnd, hostEnd *netlink.LinkAttrs, hops []netip.Addr, err error) {
 	ns, err := netns.GetFromPath(args.Netns)
 	if err != nil {
 		return nil, nil, nil, fmt.Errorf("%s: %w", args.Netns, err)
@@ -365,27 +365,27 @@ func pair(args *skel.CmdArgs) (inside, end *netlink.LinkAttrs, hops []netip.Addr
 			return nil, nil, nil, fmt.Errorf("routes of %s in %s: %w", args.IfName, args.Netns, err)
 		}
 		for _, r := range routes {
-			if hop, ok := netip.AddrFromSlice(r.Gw); ok && isDefault(r.Dst) {
+			if hop, ok := netip.AddrFromSlice(r.Gw); ok && isDefaultRoute(r.Dst) {
 				hops = append(hops, hop.Unmap())
 			}
 		}
 	}
-	inside = l.Attrs()
-	other, err := netlink.LinkByIndex(inside.ParentIndex)
+	podEnd = l.Attrs()
+	other, err := netlink.LinkByIndex(podEnd.ParentIndex)
 	if err != nil {
 		return nil, nil, nil, fmt.Errorf("the host's end of %s: %w", args.IfName, err)
 	}
-	end = other.Attrs()
-	if other.Type() != "veth" || end.ParentIndex != inside.Index {
+	hostEnd = other.Attrs()
+	if other.Type() != "veth" || hostEnd.ParentIndex != podEnd.Index {
 		return nil, nil, nil, fmt.Errorf("the other end of %s is not on the node", args.IfName)
 	}
-	if end.MasterIndex != 0 {
-		if m, err := netlink.LinkByIndex(end.MasterIndex); err == nil && m.Type() == "bridge" {
+	if hostEnd.MasterIndex != 0 {
+		if m, err := netlink.LinkByIndex(hostEnd.MasterIndex); err == nil && m.Type() == "bridge" {
 			return nil, nil, nil, fmt.Errorf("found %s, the host's end of %s, in bridge %s, allowed: in none",
-				end.Name, args.IfName, m.Attrs().Name)
+				hostEnd.Name, args.IfName, m.Attrs().Name)
 		}
 	}
-	return inside, end, hops, nil
+	return podEnd, hostEnd, hops, nil
 }
 
 // answerOf reads what ADD answered from a result. Interfaces that other plugins added are passed over.

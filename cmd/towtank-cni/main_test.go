@@ -170,9 +170,9 @@ func TestCallsWaitForAgent(t *testing.T) {
 		took    time.Duration
 	}{
 		{boundary.CNIDel, []cnicall.Answer{away}, 0},
-		{boundary.CNIAdd, []cnicall.Answer{away, away, refused}, 2 * retryAfter},
-		{boundary.CNIAdd, []cnicall.Answer{away}, addPatience},
-		{boundary.CNIStatus, []cnicall.Answer{starting, starting, {}}, 2 * retryAfter},
+		{boundary.CNIAdd, []cnicall.Answer{away, away, refused}, 2 * retryInterval},
+		{boundary.CNIAdd, []cnicall.Answer{away}, addRetryTimeout},
+		{boundary.CNIStatus, []cnicall.Answer{starting, starting, {}}, 2 * retryInterval},
 		{boundary.CNIStatus, []cnicall.Answer{refused}, 0},
 		{boundary.CNIStatus, []cnicall.Answer{away}, 0},
 		{boundary.CNIStatus, []cnicall.Answer{starting}, time.Second},
@@ -180,7 +180,7 @@ func TestCallsWaitForAgent(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
 			asked := 0
-			got := patiently(c.verb, func() *cnicall.Answer {
+			got := callWithRetry(c.verb, func() *cnicall.Answer {
 				asked++
 				return &c.answers[min(asked, len(c.answers))-1]
 			})
@@ -189,7 +189,7 @@ func TestCallsWaitForAgent(t *testing.T) {
 			}
 		})
 	}
-	if got := ask(filepath.Join(t.TempDir(), "cni.sock"), cnicall.Request{}); got.Code != away.Code || !got.Unheard {
+	if got := callAgent(filepath.Join(t.TempDir(), "cni.sock"), cnicall.Request{}); got.Code != away.Code || !got.Unheard {
 		t.Errorf("without an agent: %+v, want %+v", got, away)
 	}
 }

@@ -72,7 +72,7 @@ func command(inject Injector) *cobra.Command {
 	p.StringVar(&f.metrics, "metrics-address", "",
 		"TCP address of /metrics, /healthz and /readyz, such as 127.0.0.1:10352 (default: not served)")
 	p.StringVar(&f.kubeconfig, "kubeconfig", "", "kubeconfig file (default: the Pod's service account)")
-	f.places(p)
+	f.addLocationFlags(p)
 	logflag.Add(p)
 	p.StringVar(&f.socket, "cni-socket", cnicall.DefaultSocket, "socket that the CNI plugin calls")
 	p.StringVar(&f.cniConfDir, "cni-conf-dir", "",
@@ -90,22 +90,22 @@ func command(inject Injector) *cobra.Command {
 	if err := p.MarkHidden("faults"); err != nil {
 		panic(err) // never: the only error is that there is no such flag, and it was made two lines above
 	}
-	c.AddCommand(inspections()...)
+	c.AddCommand(inspectCommands()...)
 	c.AddCommand(uninstall(), preflight())
 	c.CompletionOptions.DisableDefaultCmd = true
 	return c
 }
 
-// places are the flags that say where the agent works on a node.
-func (f *flags) places(p *pflag.FlagSet) {
+// addLocationFlags are the flags that say where the agent works on a node.
+func (f *flags) addLocationFlags(p *pflag.FlagSet) {
 	p.StringVar(&f.runDir, "ovs-run-dir", "/run/openvswitch", "directory of Open vSwitch's sockets")
 	p.StringVar(&f.bridge, "bridge", "br-int", "bridge of the Pods")
 	p.StringVar(&f.stateDir, "state-dir", "/run/towtank", "directory for state that need not survive a reboot")
 	p.StringVar(&f.addressDir, "address-dir", "/var/lib/towtank/addresses", "directory of the addresses given to Pods")
 }
 
-// options are the places for the daemon.
-func (f *flags) options() daemon.Options {
+// daemonOptions are the places for the daemon.
+func (f *flags) daemonOptions() daemon.Options {
 	return daemon.Options{
 		Bridge: f.bridge, Database: filepath.Join(f.runDir, "db.sock"),
 		OpenFlow: filepath.Join(f.runDir, f.bridge+".mgmt"),
@@ -119,9 +119,9 @@ func uninstall() *cobra.Command {
 	c := &cobra.Command{
 		Use: "uninstall", Short: "Remove Towtank from this node; stop the agent first. Pods lose their network",
 		Args: cobra.NoArgs, SilenceUsage: true, SilenceErrors: true,
-		RunE: func(c *cobra.Command, _ []string) error { return daemon.Uninstall(c.Context(), f.options()) },
+		RunE: func(c *cobra.Command, _ []string) error { return daemon.Uninstall(c.Context(), f.daemonOptions()) },
 	}
-	f.places(c.Flags())
+	f.addLocationFlags(c.Flags())
 	return c
 }
 
@@ -139,12 +139,12 @@ func preflight() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			o := f.options()
+			o := f.daemonOptions()
 			o.Settings = settings
 			return daemon.Preflight(ctx, o)
 		},
 	}
-	f.places(c.Flags())
+	f.addLocationFlags(c.Flags())
 	c.Flags().StringVar(&f.settings, "settings", "", "the agent's settings file, which names the tunnel type")
 	c.Flags().DurationVar(&limit, "timeout", 2*time.Minute, "how long to wait for Open vSwitch")
 	return c
@@ -153,20 +153,20 @@ func preflight() *cobra.Command {
 // While it starts, the agent reads all that there is and keeps most of it: with Go's default a sixth of the processor
 // time would go into looking for garbage.
 const (
-	startGC   = 400 // GOGC, in percent
-	startTime = 10 * time.Second
+	startupGCPercent = 400 // GOGC, in percent
+	startupDuration  = 10 * time.Second
 )
 
-// collectLess has garbage collected less often while the agent starts, unless the environment says how often.
-func collectLess() {
+// reduceStartupGC has garbage collected less often while the agent starts, unless the environment says how often.
+func reduceStartupGC() {
 	if os.Getenv("GOGC") == "" {
-		usual := debug.SetGCPercent(startGC)
-		time.AfterFunc(startTime, func() { debug.SetGCPercent(usual) })
+		usual := debug.SetGCPercent(startupGCPercent)
+		time.AfterFunc(startupDuration, func() { debug.SetGCPercent(usual) })
 	}
 }
 
-// readKey returns the key of --gossip-key, nil without that flag.
-func readKey(file string) ([]byte, error) {
+// readGossipKey returns the key of --gossip-key, nil without that flag.
+func readGossipKey(file string) ([]byte, error) {
 	if file == "" {
 		return nil, nil
 	}
@@ -181,7 +181,7 @@ func readKey(file string) ([]byte, error) {
 }
 
 func run(ctx context.Context, f flags, inject Injector) error {
-	collectLess()
+	reduceStartupGC()
 	if f.node == "" {
 		return errors.New("--node: no name, and NODE_NAME is not set")
 	}
@@ -192,7 +192,7 @@ func run(ctx context.Context, f flags, inject Injector) error {
 	if err != nil {
 		return err
 	}
-	key, err := readKey(f.keyFile)
+	key, err := readGossipKey(f.keyFile)
 	if err != nil {
 		return err
 	}
@@ -202,7 +202,7 @@ func run(ctx context.Context, f flags, inject Injector) error {
 	}
 	defer api.Close()
 	log := klog.Background()
-	o := f.options()
+	o := f.daemonOptions()
 	if server, err := url.Parse(api.Config.Host); err == nil {
 		o.APIServer, _ = netip.ParseAddrPort(server.Host) // it stays invalid for a name
 	}

@@ -18,26 +18,26 @@ import (
 	"towtank/internal/plugin/snapshot"
 )
 
-// inspections are the commands that ask the agent of this node.
-func inspections() []*cobra.Command {
+// inspectCommands are the commands that ask the agent of this node.
+func inspectCommands() []*cobra.Command {
 	var socket string
 	var asJSON, ready bool
-	on := func(c *cobra.Command) *cobra.Command {
+	withCommonFlags := func(c *cobra.Command) *cobra.Command {
 		c.Args = cobra.NoArgs
 		c.Flags().StringVar(&socket, "status-socket", shell.DefaultStatusSocket, "socket on which the agent answers")
 		c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 		return c
 	}
-	status := on(&cobra.Command{
+	status := withCommonFlags(&cobra.Command{
 		Use: "status", Short: "Print the status of this node's agent",
 		Long: "Print the status of this node's agent. The exit status is 1 if the agent does not answer or,\n" +
 			"with --ready, if it is not ready.",
 		RunE: func(c *cobra.Command, _ []string) error {
 			var r shell.Report
-			if err := ask(c.Context(), socket, "/status", &r); err != nil {
+			if err := queryAgent(c.Context(), socket, "/status", &r); err != nil {
 				return err
 			}
-			if err := show(c.OutOrStdout(), asJSON, r, r.Print); err != nil {
+			if err := printResult(c.OutOrStdout(), asJSON, r, r.Print); err != nil {
 				return err
 			}
 			if ready && !r.Ready {
@@ -47,14 +47,14 @@ func inspections() []*cobra.Command {
 		},
 	})
 	status.Flags().BoolVar(&ready, "ready", false, "exit with 1 if the agent is not ready")
-	store := on(&cobra.Command{
+	store := withCommonFlags(&cobra.Command{
 		Use: "store", Short: "Print this node's desired state, grouped by Kubernetes object",
 		RunE: func(c *cobra.Command, _ []string) error {
 			var units []inspect.Unit
-			if err := ask(c.Context(), socket, "/store", &units); err != nil {
+			if err := queryAgent(c.Context(), socket, "/store", &units); err != nil {
 				return err
 			}
-			return show(c.OutOrStdout(), asJSON, units, func(w io.Writer) error {
+			return printResult(c.OutOrStdout(), asJSON, units, func(w io.Writer) error {
 				for i := range units {
 					units[i].Print(w, "")
 				}
@@ -63,7 +63,7 @@ func inspections() []*cobra.Command {
 		},
 	})
 	var from string
-	service := on(&cobra.Command{
+	service := withCommonFlags(&cobra.Command{
 		Use:   "service NAMESPACE/NAME|ADDRESS:PORT/PROTOCOL",
 		Short: "Print the endpoints, flows and groups that this node uses for a Service",
 		Example: "  towtank-agent service default/web\n  towtank-agent service 10.96.0.2:80/tcp\n" +
@@ -71,25 +71,25 @@ func inspections() []*cobra.Command {
 		RunE: func(c *cobra.Command, args []string) error {
 			var s inspect.Service
 			query := url.Values{"of": args, "from": {from}}.Encode()
-			if err := ask(c.Context(), socket, "/service?"+query, &s); err != nil {
+			if err := queryAgent(c.Context(), socket, "/service?"+query, &s); err != nil {
 				return err
 			}
 			if len(s.Objects) == 0 {
 				return fmt.Errorf("no Service here is %s", args[0])
 			}
-			return show(c.OutOrStdout(), asJSON, s, func(w io.Writer) error { s.Print(w); return nil })
+			return printResult(c.OutOrStdout(), asJSON, s, func(w io.Writer) error { s.Print(w); return nil })
 		},
 	})
 	service.Args = cobra.ExactArgs(1)
 	service.Flags().StringVar(&from, "from", "", "address of the client (default: a Pod of this node)")
-	drops := on(&cobra.Command{
+	drops := withCommonFlags(&cobra.Command{
 		Use: "drops", Short: "Print the latest connections that policies have dropped on this node, and why",
 		RunE: func(c *cobra.Command, _ []string) error {
 			var list []shell.Drop
-			if err := ask(c.Context(), socket, "/drops", &list); err != nil {
+			if err := queryAgent(c.Context(), socket, "/drops", &list); err != nil {
 				return err
 			}
-			return show(c.OutOrStdout(), asJSON, list, func(w io.Writer) error {
+			return printResult(c.OutOrStdout(), asJSON, list, func(w io.Writer) error {
 				if len(list) == 0 {
 					fmt.Fprintln(w, "policies have dropped nothing since the agent started")
 				}
@@ -100,29 +100,29 @@ func inspections() []*cobra.Command {
 			})
 		},
 	})
-	node := on(&cobra.Command{
+	node := withCommonFlags(&cobra.Command{
 		Use: "node", Short: "Print this node's actual state: the whole bridge, and Towtank's routes and rules",
 		RunE: func(c *cobra.Command, _ []string) error {
 			var n snapshot.Node
-			if err := ask(c.Context(), socket, "/node", &n); err != nil {
+			if err := queryAgent(c.Context(), socket, "/node", &n); err != nil {
 				return err
 			}
-			return show(c.OutOrStdout(), asJSON, &n, n.Print)
+			return printResult(c.OutOrStdout(), asJSON, &n, n.Print)
 		},
 	})
-	return []*cobra.Command{status, store, service, drops, on(observe(&socket, &asJSON)), node}
+	return []*cobra.Command{status, store, service, drops, withCommonFlags(observe(&socket, &asJSON)), node}
 }
 
-// askLimit bounds how long an answer may take.
-const askLimit = 10 * time.Second
+// requestTimeout bounds how long an answer may take.
+const requestTimeout = 10 * time.Second
 
-func ask(ctx context.Context, socket, path string, into any) error {
-	ctx, cancel := context.WithTimeout(ctx, askLimit)
+func queryAgent(ctx context.Context, socket, path string, into any) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	return shell.Ask(ctx, socket, path, into)
 }
 
-func show(w io.Writer, asJSON bool, v any, text func(io.Writer) error) error {
+func printResult(w io.Writer, asJSON bool, v any, text func(io.Writer) error) error {
 	if !asJSON {
 		return text(w)
 	}

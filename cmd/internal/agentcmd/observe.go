@@ -12,8 +12,8 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// askEvery is how often towtank-agent observe asks for new records.
-const askEvery = 250 * time.Millisecond
+// pollInterval is how often towtank-agent observe asks for new records.
+const pollInterval = 250 * time.Millisecond
 
 // towtank-agent observe --for 30s
 func observe(socket *string, asJSON *bool) *cobra.Command {
@@ -31,9 +31,9 @@ func observe(socket *string, asJSON *bool) *cobra.Command {
 			q.Watch = q.Watch || length > 0
 			var last seen.Page
 			// The route does not stream, so new records are polled.
-			for end := time.Now().Add(length); ; time.Sleep(askEvery) {
+			for end := time.Now().Add(length); ; time.Sleep(pollInterval) {
 				var p seen.Page
-				if err := ask(c.Context(), *socket, "/connections?"+q.Encode(), &p); err != nil {
+				if err := queryAgent(c.Context(), *socket, "/connections?"+q.Encode(), &p); err != nil {
 					return err
 				}
 				if *asJSON {

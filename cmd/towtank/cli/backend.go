@@ -17,8 +17,8 @@ type runFunc = func(*lang.File, scenarios.Options, scenarios.Observer) (scenario
 type backend struct {
 	// run runs one file; nil if this build does not have the backend.
 	run runFunc
-	// unable says why the backend cannot run on this machine, nil if it can.
-	unable func() error
+	// checkAvailable says why the backend cannot run on this machine, nil if it can.
+	checkAvailable func() error
 }
 
 // backends are the backends by name. backend_linux.go adds the others.
@@ -27,51 +27,51 @@ var backends = map[string]backend{"sim": {run: scenarios.Run}}
 // inRealTime reports whether a backend runs real nodes, and not the simulator with its virtual clock.
 func inRealTime(backend string) bool { return backend != "sim" && backend != "ovsdummy" }
 
-// silentAtExit keeps a backend from reporting results once a signal ends the process. Steps then fail because
+// muteOnSignal keeps a backend from reporting results once a signal ends the process. Steps then fail because
 // everything is being taken down.
-func silentAtExit(run runFunc) runFunc {
+func muteOnSignal(run runFunc) runFunc {
 	return func(f *lang.File, o scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
-		defer unlessEnding{}.wait()
-		return run(f, o, unlessEnding{obs})
+		defer signalAwareObserver{}.exitIfSignalled()
+		return run(f, o, signalAwareObserver{obs})
 	}
 }
 
-// unlessEnding passes results on until a signal ends the process.
-type unlessEnding struct{ scenarios.Observer }
+// signalAwareObserver passes results on until a signal ends the process.
+type signalAwareObserver struct{ scenarios.Observer }
 
-func (unlessEnding) wait() {
+func (signalAwareObserver) exitIfSignalled() {
 	if cleanup.Ending() != nil {
 		cleanup.Run()
 	}
 }
 
-func (u unlessEnding) Step(s scenarios.Step) {
-	u.wait()
+func (u signalAwareObserver) Step(s scenarios.Step) {
+	u.exitIfSignalled()
 	u.Observer.Step(s)
 }
 
-func (u unlessEnding) Stopped(s scenarios.Step) {
-	u.wait()
+func (u signalAwareObserver) Stopped(s scenarios.Step) {
+	u.exitIfSignalled()
 	if o, ok := u.Observer.(scenarios.Stopped); ok {
 		o.Stopped(s)
 	}
 }
 
-func (u unlessEnding) Invariant(i scenarios.Invariant) {
-	u.wait()
+func (u signalAwareObserver) Invariant(i scenarios.Invariant) {
+	u.exitIfSignalled()
 	u.Observer.Invariant(i)
 }
 
-func (u unlessEnding) End(e scenarios.End) {
-	u.wait()
+func (u signalAwareObserver) End(e scenarios.End) {
+	u.exitIfSignalled()
 	u.Observer.End(e)
 }
 
-// backendNamed returns a backend that can run here.
-func backendNamed(name string) (backend, error) { return backendOf(name, backends[name]) }
+// lookupBackend returns a backend that can run here.
+func lookupBackend(name string) (backend, error) { return checkBackend(name, backends[name]) }
 
-// backendOf returns b, which has the name, if it can run here.
-func backendOf(name string, b backend) (backend, error) {
+// checkBackend returns b, which has the name, if it can run here.
+func checkBackend(name string, b backend) (backend, error) {
 	_, ok := backends[name]
 	known := false
 	for _, n := range lang.Backends {
@@ -79,13 +79,13 @@ func backendOf(name string, b backend) (backend, error) {
 	}
 	switch {
 	case !ok && !known:
-		return b, wrongf("--backend: found %q, allowed: %s%s", name, strings.Join(lang.Backends, ", "),
+		return b, invalidf("--backend: found %q, allowed: %s%s", name, strings.Join(lang.Backends, ", "),
 			spelling.Hint(name, lang.Backends))
 	case b.run == nil:
-		return b, &status{exitCannot, fmt.Errorf("backend %s is not available in this build; sim is", name)}
-	case b.unable != nil:
-		if err := b.unable(); err != nil {
-			return b, &status{exitCannot, fmt.Errorf("backend %s cannot run here: %w", name, err)}
+		return b, &exitError{exitUnavailable, fmt.Errorf("backend %s is not available in this build; sim is", name)}
+	case b.checkAvailable != nil:
+		if err := b.checkAvailable(); err != nil {
+			return b, &exitError{exitUnavailable, fmt.Errorf("backend %s cannot run here: %w", name, err)}
 		}
 	}
 	return b, nil
@@ -95,9 +95,9 @@ func backendOf(name string, b backend) (backend, error) {
 func checkDatapath(backend, datapath string) error {
 	switch {
 	case datapath != "" && datapath != lang.Kernel && datapath != lang.Userspace:
-		return wrongf("--datapath: found %q, allowed: %s, %s", datapath, lang.Kernel, lang.Userspace)
+		return invalidf("--datapath: found %q, allowed: %s, %s", datapath, lang.Kernel, lang.Userspace)
 	case !lang.HasDatapath(backend, datapath):
-		return wrongf("--datapath %s: the backend %s does not support it; sim supports both", datapath, backend)
+		return invalidf("--datapath %s: the backend %s does not support it; sim supports both", datapath, backend)
 	}
 	return nil
 }

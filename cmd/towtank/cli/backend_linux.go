@@ -20,28 +20,28 @@ import (
 // The backends with real Open vSwitch need Linux.
 func init() {
 	maps.Copy(backends, map[string]backend{
-		"ovsdummy": {run: silentAtExit(ovsdummy.Run), unable: vswitchd.Available},
-		"netns":    inNamespaces(netns.Settings{}),
-		"cluster":  inCluster(incluster.Settings{}),
-		"kernel":   inGuests(&guest.Backend{System: guest.Default, Log: os.Stderr}),
+		"ovsdummy": {run: muteOnSignal(ovsdummy.Run), checkAvailable: vswitchd.Available},
+		"netns":    netnsBackend(netns.Settings{}),
+		"cluster":  clusterBackend(incluster.Settings{}),
+		"kernel":   kernelBackend(&guest.Backend{System: guest.Default, Log: os.Stderr}),
 	})
 }
 
-// inNamespaces is the backend whose nodes are network namespaces.
-func inNamespaces(s netns.Settings) backend {
-	return backend{run: silentAtExit(s.Run), unable: netnsUnable}
+// netnsBackend is the backend whose nodes are network namespaces.
+func netnsBackend(s netns.Settings) backend {
+	return backend{run: muteOnSignal(s.Run), checkAvailable: checkNetnsAvailable}
 }
 
-// inGuests is the backend of the kernel's datapath.
-func inGuests(b *guest.Backend) backend { return backend{run: silentAtExit(b.Run), unable: b.Prepare} }
+// kernelBackend is the backend of the kernel's datapath.
+func kernelBackend(b *guest.Backend) backend { return backend{run: muteOnSignal(b.Run), checkAvailable: b.Prepare} }
 
-// inCluster is the backend of a real cluster.
-func inCluster(s incluster.Settings) backend {
-	return backend{run: silentAtExit(s.Run), unable: s.Available}
+// clusterBackend is the backend of a real cluster.
+func clusterBackend(s incluster.Settings) backend {
+	return backend{run: muteOnSignal(s.Run), checkAvailable: s.Available}
 }
 
-// netnsUnable says why scenarios cannot run in network namespaces here: the tools or our own programs are missing.
-func netnsUnable() error {
+// checkNetnsAvailable says why scenarios cannot run in network namespaces here: the tools or our own programs are missing.
+func checkNetnsAvailable() error {
 	if err := netns.Available(); err != nil {
 		return err
 	}
@@ -73,33 +73,33 @@ func choices(all []string, usual string) string {
 }
 
 // backend returns the backend of a name as the options set it, and what ends it.
-func (o *backendOptions) backend(t *terminal, name string) (b backend, end func(), err error) {
+func (o *backendOptions) backend(t *terminal, name string) (b backend, closeBackend func(), err error) {
 	switch s := o.system; {
 	case name != "cluster" && o.cluster != (incluster.Settings{}):
-		return b, nil, wrongf("--kubeconfig, --image and --free-addresses are for --backend cluster, found %s", name)
+		return b, nil, invalidf("--kubeconfig, --image and --free-addresses are for --backend cluster, found %s", name)
 	case name != "kernel" && s != (guest.System{}):
-		return b, nil, wrongf("--linux and --openvswitch are for --backend kernel, found %s", name)
+		return b, nil, invalidf("--linux and --openvswitch are for --backend kernel, found %s", name)
 	case name != "netns" && o.netns != (netns.Settings{}):
-		return b, nil, wrongf("--max-advance is for --backend netns, found %s", name)
+		return b, nil, invalidf("--max-advance is for --backend netns, found %s", name)
 	case o.netns.MaxAdvance < 0:
-		return b, nil, wrongf("--max-advance: found %s, allowed: a positive time, such as 10m", o.netns.MaxAdvance)
+		return b, nil, invalidf("--max-advance: found %s, allowed: a positive time, such as 10m", o.netns.MaxAdvance)
 	case name == "netns":
-		return inNamespaces(o.netns), func() {}, nil
+		return netnsBackend(o.netns), func() {}, nil
 	case name == "cluster":
-		return inCluster(o.cluster), func() {}, nil
+		return clusterBackend(o.cluster), func() {}, nil
 	case name == "kernel":
 		s.Linux, s.OpenVSwitch = cmp.Or(s.Linux, guest.Default.Linux), cmp.Or(s.OpenVSwitch, guest.Default.OpenVSwitch)
 		if err := s.Check(); err != nil {
-			return b, nil, wrongf("%v", err)
+			return b, nil, invalidf("%v", err)
 		}
 		guests := &guest.Backend{System: s, Log: t.err}
-		return inGuests(guests), guests.Close, nil
+		return kernelBackend(guests), guests.Close, nil
 	}
 	return backends[name], func() {}, nil
 }
 
-// asInstalled has the model do what the version of this machine's Open vSwitch does.
-func asInstalled(w *sim.World) {
+// matchInstalledOVS has the model do what the version of this machine's Open vSwitch does.
+func matchInstalledOVS(w *sim.World) {
 	if v, err := vswitchd.Version(); err == nil && w.Options().Datapath != "system" {
 		w.KeepPorts(v.KeepsPorts())
 	}

@@ -18,6 +18,6 @@ func (*backendOptions) backend(_ *terminal, name string) (b backend, end func(),
 	return backends[name], func() {}, nil
 }
 
-func asInstalled(*sim.World) {}
+func matchInstalledOVS(*sim.World) {}
 
 func hiddenCommands(*terminal) []*cobra.Command { return nil }

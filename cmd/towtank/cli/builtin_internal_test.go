@@ -11,7 +11,7 @@ import (
 
 func TestEveryScenarioIsBuiltIn(t *testing.T) {
 	const dir = "../../../scenarios/"
-	want, err := below(dir)
+	want, err := scenariosBelow(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,13 +46,13 @@ func TestWithoutACheckout(t *testing.T) {
 		{"run builtin:tour", exitOK, "2 files: 2 passed"},
 		{"trace builtin:tour/first.scenario default/client ext", exitOK, "172.18.0.50"},
 		{"try builtin:tour/shop.yaml", exitOK, "✓"},
-		{"run builtin:tuor", exitWrong, "builtin:tuor: no such scenario or directory is built in"},
-		{"run builtin:../go.mod", exitWrong, "no such scenario"},
-		{"trace builtin:none.scenario a b", exitWrong, "builtin:none.scenario: no such file is built in"},
+		{"run builtin:tuor", exitInvalid, "builtin:tuor: no such scenario or directory is built in"},
+		{"run builtin:../go.mod", exitInvalid, "no such scenario"},
+		{"trace builtin:none.scenario a b", exitInvalid, "builtin:none.scenario: no such file is built in"},
 		{"init", exitOK, "towtank run -v first.scenario"},
 		{"run first.scenario", exitOK, "PASS"},
-		{"init", exitWrong, "first.scenario exists already"},
-		{"init no/such.scenario", exitWrong, "no such file or directory"},
+		{"init", exitInvalid, "first.scenario exists already"},
+		{"init no/such.scenario", exitInvalid, "no such file or directory"},
 	} {
 		var out bytes.Buffer
 		status := Main(strings.Fields(c.call), nil, &out, &out)

@@ -31,11 +31,11 @@ func (o *clusterOptions) flags(c *cobra.Command) {
 func (o *clusterOptions) open(ctx context.Context) (*bundle.Source, error) {
 	c, err := remote.ConnectTo(o.kubeconfig, o.context)
 	if err != nil {
-		return nil, &status{exitCannot, fmt.Errorf("no cluster: %w", err)}
+		return nil, &exitError{exitUnavailable, fmt.Errorf("no cluster: %w", err)}
 	}
 	s, err := bundle.Open(ctx, c)
 	if err != nil {
-		return nil, &status{exitCannot, err}
+		return nil, &exitError{exitUnavailable, err}
 	}
 	return s, nil
 }
@@ -62,7 +62,7 @@ cluster, no agent, or missing permissions.`,
   towtank bundle --context staging --nodes worker-1,worker-7 -o report.tar.gz`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return wrongf("%s: found %q, allowed: only options; -o names the file", cmd.CommandPath(), args[0])
+				return invalidf("%s: found %q, allowed: only options; -o names the file", cmd.CommandPath(), args[0])
 			}
 			return nil
 		},
@@ -86,7 +86,7 @@ func (t *terminal) bundle(ctx context.Context, o *clusterOptions, file string, n
 	all := s.Nodes()
 	for _, name := range nodes {
 		if !slices.Contains(all, name) {
-			return wrongf("--nodes: found %q, allowed: a node with an agent%s", name, spelling.Hint(name, all))
+			return invalidf("--nodes: found %q, allowed: a node with an agent%s", name, spelling.Hint(name, all))
 		}
 	}
 	nodes = slices.Compact(slices.Sorted(slices.Values(nodes)))
@@ -96,12 +96,12 @@ func (t *terminal) bundle(ctx context.Context, o *clusterOptions, file string, n
 	now := time.Now()
 	file = cmp.Or(file, now.UTC().Format("towtank-bundle-20060102-150405.tar.gz"))
 	if info, err := os.Lstat(file); file == stdin || (err == nil && (!info.Mode().IsRegular() || !isBundle(file))) {
-		return wrongf("--output: found %s, allowed: a new file, or a bundle to replace", plain.Word(file))
+		return invalidf("--output: found %s, allowed: a new file, or a bundle to replace", plain.Word(file))
 	}
 	// Half a bundle never has the name of one.
 	f, err := os.CreateTemp(filepath.Dir(file), ".towtank-bundle-")
 	if err != nil {
-		return wrongf("--output %s: %w", plain.Word(file), err)
+		return invalidf("--output %s: %w", plain.Word(file), err)
 	}
 	defer os.Remove(f.Name()) //nolint:errcheck // it is gone if all went well
 	problems, err := t.writeBundle(ctx, s, f, nodes, now)
@@ -109,7 +109,7 @@ func (t *terminal) bundle(ctx context.Context, o *clusterOptions, file string, n
 		err = os.Rename(f.Name(), file)
 	}
 	if err != nil {
-		return &status{exitCannot, err}
+		return &exitError{exitUnavailable, err}
 	}
 	for _, line := range problems {
 		fmt.Fprintln(t.err, line)
@@ -121,7 +121,7 @@ func (t *terminal) bundle(ctx context.Context, o *clusterOptions, file string, n
 // writeBundle writes a bundle. On a terminal it shows the progress in one line, which it erases at the end.
 func (t *terminal) writeBundle(ctx context.Context, s *bundle.Source, w io.Writer, nodes []string,
 	now time.Time) ([]string, error) {
-	if t.live {
+	if t.interactive {
 		const erase = "\r\x1b[K"
 		fmt.Fprint(t.err, "reading the Kubernetes objects")
 		defer fmt.Fprint(t.err, erase)

@@ -114,7 +114,7 @@ func realCluster(t *testing.T, scenario string) (*bundle.Source, *[]string) {
 	g.Expect(err).NotTo(HaveOccurred())
 	var w *sim.World
 	_, err = scenarios.Run(f, scenarios.Options{NoEnd: true, Live: func(l *scenarios.Live) { w = l.World() }},
-		&lastStep{})
+		&lastStepObserver{})
 	g.Expect(err).NotTo(HaveOccurred())
 	var mu sync.Mutex
 	o := clusterOptions{context: "real", kubeconfig: kubeconfigOf(t, func(answer http.ResponseWriter, r *http.Request) {
@@ -197,7 +197,7 @@ func says(t *testing.T, want int, args ...string) string {
 	if code := Main(args, strings.NewReader(""), &out, &out); code != want {
 		t.Fatalf("%s: exit status %d, want %d\n%s", args, code, want, &out)
 	}
-	if want >= exitWrong && strings.Count(out.String(), "\n") != 1 {
+	if want >= exitInvalid && strings.Count(out.String(), "\n") != 1 {
 		t.Errorf("%s: want one line, got\n%s", args, &out)
 	}
 	return strings.Join(strings.Fields(out.String()), " ")
@@ -220,7 +220,7 @@ func TestBundleNamesWhatDiffers(t *testing.T) {
 			for to, broken := range map[string]bool{"web": true, "db": false} {
 				var out bytes.Buffer
 				*read = nil
-				g.Expect((&terminal{out: &out, err: &out}).trace(t.Context(), &lookOptions{seed: 1}, s,
+				g.Expect((&terminal{out: &out, err: &out}).trace(t.Context(), &inspectOptions{seed: 1}, s,
 					traceDetail{}, []string{"the cluster", "default/client", "svc/default/" + to})).To(Succeed())
 				g.Expect(*read).To(ConsistOf("n1", "n2"), "only the nodes on the way are read")
 				reason := strings.Split(out.String(), "\n")[1]
@@ -285,7 +285,7 @@ func TestBundleSaysWhatItLacks(t *testing.T) {
 	s, _ := realShop(t, "pod-ready default/db false\nsettle\n"+
 		"host n2 : ovs-ofctl add-flow br-int priority=9,ip,actions=drop")
 	var out bytes.Buffer
-	g.Expect((&terminal{out: &out, err: &out}).trace(t.Context(), &lookOptions{seed: 1}, s, traceDetail{},
+	g.Expect((&terminal{out: &out, err: &out}).trace(t.Context(), &inspectOptions{seed: 1}, s, traceDetail{},
 		[]string{"the cluster", "default/client", "svc/default/db"})).To(Succeed())
 	g.Expect(out.String()).To(And(ContainSubstring("default/db is not ready"), ContainSubstring("n2 has a flow")))
 
@@ -296,7 +296,7 @@ func TestBundleSaysWhatItLacks(t *testing.T) {
 	g.Expect(says(t, exitOK, "trace", file, "default/client", "svc/default/web")).
 		To(MatchRegexp(`^trace \S+ -> \S+ n2: not read, .* the verdict may be wrong`))
 	for _, to := range []string{"10.96.0.1:443", "svc/default/kubernetes"} {
-		g.Expect(says(t, exitWrong, "trace", file, "default/client", to)).To(ContainSubstring("is not simulated"))
+		g.Expect(says(t, exitInvalid, "trace", file, "default/client", to)).To(ContainSubstring("is not simulated"))
 	}
 }
 
@@ -353,13 +353,13 @@ func TestBundleOfASoundCluster(t *testing.T) {
 	for _, size := range []int{0, 5, 30, len(packed) / 2, len(packed) - 1} {
 		g.Expect(os.WriteFile(file, packed[:size], 0o600)).To(Succeed())
 		for _, command := range []string{"try", "view"} {
-			g.Expect(says(t, exitWrong, command, file)).
+			g.Expect(says(t, exitInvalid, command, file)).
 				To(Equal(file + ": the bundle is cut off: copy or collect it again"))
 		}
 	}
 	packed[len(packed)-6]++
 	g.Expect(os.WriteFile(file, packed, 0o600)).To(Succeed())
-	g.Expect(says(t, exitWrong, "try", file)).To(ContainSubstring("the bundle is damaged"))
+	g.Expect(says(t, exitInvalid, "try", file)).To(ContainSubstring("the bundle is damaged"))
 }
 
 func TestClustersThatCannotBeRead(t *testing.T) {
@@ -374,7 +374,7 @@ func TestClustersThatCannotBeRead(t *testing.T) {
 	})
 	for _, command := range [][]string{{"bundle"}, {"trace", "default/a", "ext"}, {"check"}} {
 		g := NewWithT(t)
-		withoutAgent := exitCannot
+		withoutAgent := exitUnavailable
 		if command[0] == "check" {
 			withoutAgent = exitFailed
 		}
@@ -383,8 +383,8 @@ func TestClustersThatCannotBeRead(t *testing.T) {
 		}
 		g.Expect(says(t, withoutAgent, at(empty, "real")...)).
 			To(HavePrefix("no agent of Towtank runs in the cluster at "))
-		g.Expect(says(t, exitCannot, at(closed, "real")...)).To(Equal(`missing rights: User "guest" cannot list`))
-		g.Expect(says(t, exitCannot, at(empty, "other")...)).To(ContainSubstring(`context "other" does not exist`))
+		g.Expect(says(t, exitUnavailable, at(closed, "real")...)).To(Equal(`missing rights: User "guest" cannot list`))
+		g.Expect(says(t, exitUnavailable, at(empty, "other")...)).To(ContainSubstring(`context "other" does not exist`))
 		g.Expect(os.ReadDir(".")).To(BeEmpty())
 	}
 }

@@ -40,16 +40,16 @@ Exit status: 0 all connections work; 1 one failed; 2 invalid arguments; 3 no clu
 			if outside != "" {
 				at, err := net.ResolveTCPAddr("tcp", outside)
 				if err != nil || at.Port == 0 || at.IP == nil {
-					return wrongf("--outside: found %q, allowed: HOST:PORT", outside)
+					return invalidf("--outside: found %q, allowed: HOST:PORT", outside)
 				}
 				ip, _ := netip.AddrFromSlice(at.IP)
 				o.Outside = netip.AddrPortFrom(ip.Unmap(), uint16(at.Port))
 			}
 			if o.Timeout < time.Second {
-				return wrongf("--timeout: found %s, allowed: 1s or more", o.Timeout)
+				return invalidf("--timeout: found %s, allowed: 1s or more", o.Timeout)
 			}
 			if o.Nodes < 2 {
-				return wrongf("--nodes: found %d, allowed: 2 or more", o.Nodes)
+				return invalidf("--nodes: found %d, allowed: 2 or more", o.Nodes)
 			}
 			o.Kubeconfig = cluster.kubeconfig
 			o.Context = cluster.context
@@ -77,22 +77,22 @@ func (t *terminal) check(ctx context.Context, o check.Options, asJSON bool) erro
 	}
 	switch {
 	case errors.Is(err, check.ErrNoCluster):
-		return &status{exitCannot, err}
+		return &exitError{exitUnavailable, err}
 	case err != nil:
-		return &status{exitFailed, err}
+		return &exitError{exitFailed, err}
 	}
 	if asJSON {
 		e := json.NewEncoder(t.out)
 		e.SetIndent("", "  ")
 		if err := e.Encode(r); err != nil {
-			return &status{exitWrong, err}
+			return &exitError{exitInvalid, err}
 		}
 	} else {
 		r.Print(t.out)
 		fmt.Fprintf(t.out, "\n%d checks in %.0f s\n", len(r.Checks), r.Seconds)
 	}
 	if !r.OK() {
-		return &status{code: exitFailed}
+		return &exitError{code: exitFailed}
 	}
 	return nil
 }

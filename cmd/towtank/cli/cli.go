@@ -23,35 +23,35 @@ import (
 
 // Exit statuses.
 const (
-	exitOK     = 0 // all expectations and invariants held
-	exitFailed = 1 // one did not
-	exitWrong  = 2 // the file or the call is wrong
-	exitCannot = 3 // this backend cannot run here, or every file was skipped
+	exitOK          = 0 // all expectations and invariants held
+	exitFailed      = 1 // one did not
+	exitInvalid     = 2 // the file or the call is wrong
+	exitUnavailable = 3 // this backend cannot run here, or every file was skipped
 )
 
-// status is an error that carries an exit status. Its text, if any, was not yet shown.
-type status struct {
+// exitError is an error that carries an exit status. Its text, if any, was not yet shown.
+type exitError struct {
 	code int
 	err  error
 }
 
-func (s *status) Error() string {
+func (s *exitError) Error() string {
 	if s.err == nil {
 		return fmt.Sprintf("exit status %d", s.code)
 	}
 	return s.err.Error()
 }
 
-func (s *status) Unwrap() error { return s.err }
+func (s *exitError) Unwrap() error { return s.err }
 
-func wrongf(format string, args ...any) error {
-	return &status{exitWrong, fmt.Errorf(format, args...)}
+func invalidf(format string, args ...any) error {
+	return &exitError{exitInvalid, fmt.Errorf(format, args...)}
 }
 
-// wrongCall is the error of a file that cannot be run as it is written. Its text begins with file and
+// invalidScenario is the error of a file that cannot be run as it is written. Its text begins with file and
 // line.
-func wrongCall(err error) error {
-	return wrongf("%s", strings.TrimPrefix(err.Error(), scenarios.ErrCall.Error()+": "))
+func invalidScenario(err error) error {
+	return invalidf("%s", strings.TrimPrefix(err.Error(), scenarios.ErrCall.Error()+": "))
 }
 
 // terminal is where a command reads and writes.
@@ -60,24 +60,24 @@ type terminal struct {
 	out, err io.Writer
 	// color: out is a terminal that may be coloured; live: err is a terminal, where a line may be
 	// overwritten.
-	color, live bool
-	// unread has files that were looked into and are still to be read: a pipe can be read only once.
-	unread map[string][]byte
-	input  tryInput
+	color, interactive bool
+	// peekedFiles has files that were looked into and are still to be read: a pipe can be read only once.
+	peekedFiles map[string][]byte
+	input       tryInput
 }
 
-// collectAt is Go's GOGC here, in percent, unless the environment has one. A tank makes much garbage and keeps little,
+// gcPercent is Go's GOGC here, in percent, unless the environment has one. A tank makes much garbage and keeps little,
 // and lives for seconds: its memory is cheaper than the collector's time.
-const collectAt = 400
+const gcPercent = 400
 
 // Main runs the command line and returns the exit status.
 func Main(args []string, in io.Reader, out, errw io.Writer) int {
 	if os.Getenv("GOGC") == "" {
-		defer debug.SetGCPercent(debug.SetGCPercent(collectAt))
+		defer debug.SetGCPercent(debug.SetGCPercent(gcPercent))
 	}
 	t := &terminal{in: in, out: out, err: errw, color: isTerminal(out) && os.Getenv("NO_COLOR") == "",
-		live: isTerminal(errw)}
-	result := &output{w: out}
+		interactive: isTerminal(errw)}
+	result := &errorTrackingWriter{w: out}
 	t.out = result
 	root := newRoot(t)
 	root.SetArgs(withoutArrow(args))
@@ -87,14 +87,14 @@ func Main(args []string, in io.Reader, out, errw io.Writer) int {
 	err := root.Execute()
 	if result.err != nil && (err == nil || !strings.Contains(err.Error(), result.err.Error())) {
 		// What could not be told is no result, whatever it was.
-		err = &status{exitWrong, fmt.Errorf("writing results: %w", result.err)}
+		err = &exitError{exitInvalid, fmt.Errorf("writing results: %w", result.err)}
 	}
 	if err == nil {
 		return exitOK
 	}
-	var s *status
+	var s *exitError
 	if !errors.As(err, &s) {
-		s = &status{exitWrong, err} // of cobra: a flag or an argument
+		s = &exitError{exitInvalid, err} // of cobra: a flag or an argument
 	}
 	if s.err != nil {
 		fmt.Fprintln(errw, plain.Text(s.err.Error()))
@@ -102,14 +102,14 @@ func Main(args []string, in io.Reader, out, errw io.Writer) int {
 	return s.code
 }
 
-// output remembers that it could not be written to: who only looks at the exit status must not take an
+// errorTrackingWriter remembers that it could not be written to: who only looks at the exit status must not take an
 // account that nobody got for a success.
-type output struct {
+type errorTrackingWriter struct {
 	w   io.Writer
 	err error
 }
 
-func (o *output) Write(b []byte) (int, error) {
+func (o *errorTrackingWriter) Write(b []byte) (int, error) {
 	n, err := o.w.Write(b)
 	if err != nil && o.err == nil {
 		o.err = err
@@ -132,8 +132,8 @@ func withoutArrow(args []string) []string {
 	return slices.DeleteFunc(slices.Clone(args), func(a string) bool { return a == "->" })
 }
 
-// asPlugin reports whether kubectl has called this program: the packages link its name here.
-func asPlugin() bool { return filepath.Base(os.Args[0]) == "kubectl-towtank" }
+// isKubectlPlugin reports whether kubectl has called this program: the packages link its name here.
+func isKubectlPlugin() bool { return filepath.Base(os.Args[0]) == "kubectl-towtank" }
 
 func newRoot(t *terminal) *cobra.Command {
 	root := &cobra.Command{
@@ -162,15 +162,15 @@ manifests. Names that start with builtin: are files built into this program.`,
 		if len(args) == 0 {
 			return cmd.Help()
 		}
-		return wrongf("towtank: unknown command %q%s; known: %s", args[0], spelling.Hint(args[0], names(root)),
-			strings.Join(names(root), ", "))
+		return invalidf("towtank: unknown command %q%s; known: %s", args[0], spelling.Hint(args[0], commandNames(root)),
+			strings.Join(commandNames(root), ", "))
 	}
 	root.Version = version.String()
-	if asPlugin() {
+	if isKubectlPlugin() {
 		root.Annotations = map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl towtank"}
 	}
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		return wrongf("%s: %s; see %s --help", cmd.CommandPath(), flagError(cmd, err), cmd.CommandPath())
+		return invalidf("%s: %s; see %s --help", cmd.CommandPath(), flagError(cmd, err), cmd.CommandPath())
 	})
 	addGroup(root, "Write and run scenarios:", newRun(t), newInit(t), newTrace(t), newView(t), newGet(t), newDump(t),
 		newLanguage(t), newFmt(t))
@@ -181,7 +181,7 @@ manifests. Names that start with builtin: are files built into this program.`,
 	root.AddCommand(newVersion(t))
 	root.AddCommand(hiddenCommands(t)...)
 	for _, c := range root.Commands() {
-		c.ValidArgsFunction = scenarioFiles
+		c.ValidArgsFunction = completeScenarioFiles
 	}
 	return root
 }
@@ -217,7 +217,7 @@ func flagError(c *cobra.Command, err error) string {
 	return fmt.Sprintf("--%s: found %s, allowed: %s", m[2], m[1], allowed)
 }
 
-func names(root *cobra.Command) []string {
+func commandNames(root *cobra.Command) []string {
 	var out []string
 	for _, c := range root.Commands() {
 		if c.IsAvailableCommand() || c.Name() == "help" {

@@ -41,7 +41,7 @@ run here, or the file does not run on both backends.`,
   sudo towtank diff --backend netns builtin:tour/first.scenario`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {
-				return wrongf("%s: found %d arguments, allowed: one FILE; see %s --help", cmd.CommandPath(), len(args),
+				return invalidf("%s: found %d arguments, allowed: one FILE; see %s --help", cmd.CommandPath(), len(args),
 					cmd.CommandPath())
 			}
 			return nil
@@ -53,54 +53,54 @@ run here, or the file does not run on both backends.`,
 	return c
 }
 
-// side is a run of the scenario on one backend.
-type side struct {
+// backendRun is a run of the scenario on one backend.
+type backendRun struct {
 	datapath string // of the simulator
 	name     string
 	steps    []scenarios.Step
 	end      scenarios.End
 }
 
-func (s *side) Step(x scenarios.Step) { s.steps = append(s.steps, x) }
+func (s *backendRun) Step(x scenarios.Step) { s.steps = append(s.steps, x) }
 
-func (s *side) Invariant(scenarios.Invariant) {}
+func (s *backendRun) Invariant(scenarios.Invariant) {}
 
-func (s *side) End(e scenarios.End) { s.end = e }
+func (s *backendRun) End(e scenarios.End) { s.end = e }
 
 func (t *terminal) compare(path, name string, seed uint64) error {
 	if name == "sim" {
-		return wrongf("--backend sim: it is what the other one is compared with; allowed: %s",
-			strings.Join(others(), ", "))
+		return invalidf("--backend sim: it is what the other one is compared with; allowed: %s",
+			strings.Join(comparableBackends(), ", "))
 	}
 	f, err := t.parse(path)
 	if err != nil {
 		return err
 	}
-	other, err := backendNamed(name)
+	other, err := lookupBackend(name)
 	if err != nil {
 		return err
 	}
-	watched := *f
+	withDumps := *f
 	simulated := name != "netns" && name != "kernel"
 	if simulated {
-		watched.Lines = (&dumper{}).lines(f.Lines)
+		withDumps.Lines = (&dumpInserter{}).insert(f.Lines)
 	}
-	model := &side{name: "sim"}
-	real := &side{name: name}
+	model := &backendRun{name: "sim"}
+	real := &backendRun{name: name}
 	if name == "kernel" {
 		model.datapath = lang.Kernel
 	}
 	// A run that could not end is compared as far as it came: why it could not may be the difference.
-	stopped := cmp.Or(model.run(backends["sim"], &watched, seed, false), real.run(other, &watched, seed, false))
+	stopped := cmp.Or(model.run(backends["sim"], &withDumps, seed, false), real.run(other, &withDumps, seed, false))
 	for i := range min(len(model.steps), len(real.steps)) {
 		a := &model.steps[i]
 		b := &real.steps[i]
 		if a.Outcome == scenarios.Skip || b.Outcome == scenarios.Skip {
 			continue
 		}
-		if d := difference(a, b, simulated); len(d) > 0 {
-			t.tell(f, seed, other, a, b, model, real, d)
-			return &status{code: exitFailed}
+		if d := compareSteps(a, b, simulated); len(d) > 0 {
+			t.printDifference(f, seed, other, a, b, model, real, d)
+			return &exitError{code: exitFailed}
 		}
 	}
 	if stopped != nil {
@@ -108,14 +108,14 @@ func (t *terminal) compare(path, name string, seed uint64) error {
 	}
 	if a, b := len(model.steps), len(real.steps); a != b {
 		fmt.Fprintf(t.out, "%s: %d steps on sim, %d on %s\n", f.Name, a, b, name)
-		return &status{code: exitFailed}
+		return &exitError{code: exitFailed}
 	}
 	fmt.Fprintf(t.out, "%s: no difference between sim and %s in %d steps\n", f.Name, name, len(model.steps))
 	return nil
 }
 
-// others are the backends that the simulator can be compared with in this build.
-func others() []string {
+// comparableBackends are the backends that the simulator can be compared with in this build.
+func comparableBackends() []string {
 	var out []string
 	for _, n := range lang.Backends {
 		if n != "sim" && backends[n].run != nil {
@@ -126,27 +126,27 @@ func others() []string {
 }
 
 // run runs a file. A step that fails is no reason to stop: both sides should fail alike.
-func (s *side) run(b backend, f *lang.File, seed uint64, noEnd bool) error {
-	_, err := b.run(f, scenarios.Options{Seed: seed, NoEnd: noEnd, Hook: asInstalled, Datapath: s.datapath}, s)
+func (s *backendRun) run(b backend, f *lang.File, seed uint64, noEnd bool) error {
+	_, err := b.run(f, scenarios.Options{Seed: seed, NoEnd: noEnd, Hook: matchInstalledOVS, Datapath: s.datapath}, s)
 	switch {
 	case errors.Is(err, scenarios.ErrCall):
-		return wrongCall(err)
+		return invalidScenario(err)
 	case err != nil:
-		return &status{exitFailed, fmt.Errorf("%s: %w", s.name, err)}
+		return &exitError{exitFailed, fmt.Errorf("%s: %w", s.name, err)}
 	case s.end.Outcome == scenarios.Skip:
-		return &status{exitCannot, fmt.Errorf("%s is not for the backend %s", f.Name, s.name)}
+		return &exitError{exitUnavailable, fmt.Errorf("%s is not for the backend %s", f.Name, s.name)}
 	}
 	return nil
 }
 
-// dumper adds to a file dumps of all nodes after every settle.
-type dumper struct{ nodes []string }
+// dumpInserter adds to a file dumps of all nodes after every settle.
+type dumpInserter struct{ nodes []string }
 
-func (d *dumper) lines(list []lang.Line) (out []lang.Line) {
+func (d *dumpInserter) insert(list []lang.Line) (out []lang.Line) {
 	for _, l := range list {
 		if l.Loop != nil {
 			loop := *l.Loop
-			loop.Body = d.lines(loop.Body)
+			loop.Body = d.insert(loop.Body)
 			l.Loop = &loop
 		}
 		out = append(out, l)
@@ -154,10 +154,10 @@ func (d *dumper) lines(list []lang.Line) (out []lang.Line) {
 		case lang.Nodes:
 			d.nodes = append(d.nodes, s.Names...)
 		case lang.NodeDown:
-			d.without(s.Node)
+			d.dropNode(s.Node)
 		case lang.OVS:
 			if s.Op == "kill" {
-				d.without(s.Node)
+				d.dropNode(s.Node)
 			}
 		case lang.Settle:
 			for _, n := range d.nodes {
@@ -171,19 +171,19 @@ func (d *dumper) lines(list []lang.Line) (out []lang.Line) {
 	return out
 }
 
-// without leaves a node out from here on: one that is off has nothing to show.
-func (d *dumper) without(ref lang.NodeRef) {
+// dropNode leaves a node out from here on: one that is off has nothing to show.
+func (d *dumpInserter) dropNode(ref lang.NodeRef) {
 	d.nodes = slices.DeleteFunc(slices.Clone(d.nodes), func(n string) bool { return ref.Name == "" || ref.Name == n })
 }
 
-// differing is one thing that differs.
-type differing struct{ what, model, real string }
+// fieldDifference is one thing that differs.
+type fieldDifference struct{ what, model, real string }
 
-// difference compares a step on both sides; with addresses if both gave them out in the same order.
-func difference(a, b *scenarios.Step, addresses bool) (out []differing) {
+// compareSteps compares a step on both sides; with addresses if both gave them out in the same order.
+func compareSteps(a, b *scenarios.Step, compareAddresses bool) (out []fieldDifference) {
 	add := func(what, x, y string) {
 		if x != y {
-			out = append(out, differing{what, x, y})
+			out = append(out, fieldDifference{what, x, y})
 		}
 	}
 	if strings.HasPrefix(a.Text, "dump ") {
@@ -197,7 +197,7 @@ func difference(a, b *scenarios.Step, addresses bool) (out []differing) {
 	add("http", fmt.Sprint(a.Got.HTTP), fmt.Sprint(b.Got.HTTP))
 	add("sent", fmt.Sprint(a.Got.Sent > 0), fmt.Sprint(b.Got.Sent > 0))
 	// else groups picked others
-	if addresses && len(a.Got.Backends) <= 1 &&
+	if compareAddresses && len(a.Got.Backends) <= 1 &&
 		maps.EqualFunc(a.Got.Backends, b.Got.Backends, func(int, int) bool { return true }) {
 		add("source", a.Got.Source, b.Got.Source)
 		add("to", a.Got.To, b.Got.To)
@@ -207,9 +207,9 @@ func difference(a, b *scenarios.Step, addresses bool) (out []differing) {
 	return out
 }
 
-// learned are lines that follow from what packets came by, and so from what groups picked: flows for affinity, and
+// learnedLine are lines that follow from what packets came by, and so from what groups picked: flows for affinity, and
 // neighbours that nobody wrote.
-var learned = regexp.MustCompile(
+var learnedLine = regexp.MustCompile(
 	fmt.Sprintf(` table=%d, | dev \S+ (lladdr \S+ )?(router )?(REACHABLE|STALE|DELAY|PROBE|INCOMPLETE|FAILED)$`,
 		pipeline.TableAffinity))
 
@@ -221,16 +221,16 @@ func onlyIn(a, b string) (out []string) {
 	}
 	for l := range strings.Lines(a) {
 		l = strings.TrimSpace(l)
-		if !has[l] && !learned.MatchString(l) {
+		if !has[l] && !learnedLine.MatchString(l) {
 			out = append(out, l)
 		}
 	}
 	return out
 }
 
-// tell shows a difference.
-func (t *terminal) tell(f *lang.File, seed uint64, other backend, a, b *scenarios.Step, model, real *side,
-	d []differing) {
+// printDifference shows a difference.
+func (t *terminal) printDifference(f *lang.File, seed uint64, other backend, a, b *scenarios.Step, model, real *backendRun,
+	d []fieldDifference) {
 	fmt.Fprintf(t.out, "%s:%d differs: %s\n", a.File, a.Line, a.Text)
 	if strings.HasPrefix(a.Text, "dump ") {
 		for _, s := range []struct{ name, lines string }{{model.name, d[0].model}, {real.name, d[0].real}} {
@@ -251,8 +251,8 @@ func (t *terminal) tell(f *lang.File, seed uint64, other backend, a, b *scenario
 				strings.ReplaceAll(s.Detail, "\n", "\n    "))
 		}
 	}
-	t.way(f, seed, backends["sim"], model, a)
-	t.way(f, seed, other, real, a)
+	t.printProbePath(f, seed, backends["sim"], model, a)
+	t.printProbePath(f, seed, other, real, a)
 }
 
 func orNone(s string) string {
@@ -262,20 +262,20 @@ func orNone(s string) string {
 	return s
 }
 
-// notInTraces are the words of a probe that a trace does not take.
-var notInTraces = regexp.MustCompile(` (count|as)=\S+| expect .*`)
+// probeOnlyOptions are the words of a probe that a trace does not take.
+var probeOnlyOptions = regexp.MustCompile(` (count|as)=\S+| expect .*`)
 
-// way shows where the packet of a probe goes on one side, by a trace after its line.
-func (t *terminal) way(f *lang.File, seed uint64, b backend, on *side, s *scenarios.Step) {
+// printProbePath shows where the packet of a probe goes on one side, by a trace after its line.
+func (t *terminal) printProbePath(f *lang.File, seed uint64, b backend, on *backendRun, s *scenarios.Step) {
 	rest, ok := strings.CutPrefix(s.Text, "probe ")
 	if !ok {
 		return
 	}
-	traced, err := withLast(f, s.Line, "trace "+notInTraces.ReplaceAllString(rest, ""))
+	traced, err := withFinalCommand(f, s.Line, "trace "+probeOnlyOptions.ReplaceAllString(rest, ""))
 	if err != nil {
 		return // an option that only probes have; the verdicts are told
 	}
-	x := &side{name: on.name, datapath: on.datapath}
+	x := &backendRun{name: on.name, datapath: on.datapath}
 	if err := x.run(b, traced, seed, true); err != nil || len(x.steps) == 0 {
 		return
 	}

@@ -8,7 +8,7 @@ import (
 // diffContext is how many equal lines stand around a difference.
 const diffContext = 2
 
-func lines(data []byte) []string {
+func splitLines(data []byte) []string {
 	return strings.Split(strings.TrimSuffix(string(data), "\n"), "\n")
 }
 
@@ -29,14 +29,14 @@ func diff(a, b []string) []string {
 	for _, l := range a[from:head] {
 		out = append(out, " "+l)
 	}
-	out = append(out, middle(a[head:len(a)-tail], b[head:len(b)-tail])...)
+	out = append(out, diffByLCS(a[head:len(a)-tail], b[head:len(b)-tail])...)
 	for i := len(a) - tail; i < min(len(a), len(a)-tail+diffContext); i++ {
 		out = append(out, " "+a[i])
 	}
 	return out
 }
 
-func middle(a, b []string) (out []string) {
+func diffByLCS(a, b []string) (out []string) {
 	common := make([][]int32, len(a)+1) // common[i][j]: length for a[i:] and b[j:]
 	for i := range common {
 		common[i] = make([]int32, len(b)+1)

@@ -11,7 +11,7 @@ import (
 
 // towtank dump scenarios/tour/first.scenario n1 switch
 func newDump(t *terminal) *cobra.Command {
-	o := lookOptions{}
+	o := inspectOptions{}
 	c := &cobra.Command{
 		Use:   "dump FILE NODE [switch|host|store]",
 		Short: "Show the flows, routes and rules of a simulated node",
@@ -32,17 +32,17 @@ API rejected one of the file's changes.`,
   towtank dump --line 16 builtin:tour/first.scenario owner/172.18.0.50 host`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 3 {
-				return wrongf("%s: usage: towtank %s", cmd.CommandPath(), cmd.Use)
+				return invalidf("%s: usage: towtank %s", cmd.CommandPath(), cmd.Use)
 			}
-			return wantWords(cmd, args, 2)
+			return requireArgs(cmd, args, 2)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := o.checkLine(cmd); err != nil {
 				return err
 			}
-			return t.look(&o, args[0], "dump "+strings.Join(args[1:], " "), func(s scenarios.Step) error {
+			return t.inspect(&o, args[0], "dump "+strings.Join(args[1:], " "), func(s scenarios.Step) error {
 				if s.Outcome == scenarios.Fail {
-					return wrongf("%s: %s", s.Text, s.Detail)
+					return invalidf("%s: %s", s.Text, s.Detail)
 				}
 				_, err := fmt.Fprint(t.out, s.Detail)
 				return err

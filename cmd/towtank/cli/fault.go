@@ -34,7 +34,7 @@ Exit status: 0 done; 2 invalid command; 3 towtank serve does not answer.`,
   towtank fault ovs n1 restart`,
 		RunE: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return wrongf("towtank fault: found no command, allowed: one such as node-down n1")
+				return invalidf("towtank fault: found no command, allowed: one such as node-down n1")
 			}
 			return t.fault(cmp.Or(address, os.Getenv("TOWTANK_URL")), strings.Join(args, " "))
 		},
@@ -47,21 +47,21 @@ Exit status: 0 done; 2 invalid command; 3 towtank serve does not answer.`,
 func (t *terminal) fault(address, step string) error {
 	u, err := url.Parse(address)
 	if err != nil || (u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback()) {
-		return wrongf("--url or TOWTANK_URL: found %q, allowed: the URL that towtank serve printed", address)
+		return invalidf("--url or TOWTANK_URL: found %q, allowed: the URL that towtank serve printed", address)
 	}
 	client := &http.Client{Timeout: time.Minute,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
-	answer, err := client.Post("http://"+u.Host+faultPath+"?"+u.RawQuery, "text/plain", strings.NewReader(step))
+	response, err := client.Post("http://"+u.Host+faultPath+"?"+u.RawQuery, "text/plain", strings.NewReader(step))
 	if err != nil {
-		return &status{exitCannot, fmt.Errorf("does towtank serve run? %w", err)}
+		return &exitError{exitUnavailable, fmt.Errorf("does towtank serve run? %w", err)}
 	}
-	defer answer.Body.Close() //nolint:errcheck // it was read
-	text, err := io.ReadAll(answer.Body)
+	defer response.Body.Close() //nolint:errcheck // it was read
+	text, err := io.ReadAll(response.Body)
 	switch {
 	case err != nil:
-		return &status{exitCannot, err}
-	case answer.StatusCode != http.StatusOK:
-		return wrongf("%s", strings.TrimSpace(string(text)))
+		return &exitError{exitUnavailable, err}
+	case response.StatusCode != http.StatusOK:
+		return invalidf("%s", strings.TrimSpace(string(text)))
 	}
 	fmt.Fprint(t.out, plain.Text(string(text)))
 	return nil

@@ -19,7 +19,7 @@ import (
 )
 
 // Suffix is how the names of scenario files end.
-const suffix = ".scenario"
+const scenarioSuffix = ".scenario"
 
 // stdin is the argument that stands for the standard input, and stdinName its name in messages.
 const (
@@ -39,32 +39,32 @@ func findFiles(args []string) ([]string, error) {
 		if strings.HasPrefix(a, inputs.Builtin) {
 			found, err := inputs.BuiltinScenarios(a)
 			if err != nil {
-				return nil, &status{exitWrong, err}
+				return nil, &exitError{exitInvalid, err}
 			}
 			out = append(out, found...)
 			continue
 		}
 		info, err := os.Stat(a)
 		if err != nil {
-			return nil, &status{exitWrong, err}
+			return nil, &exitError{exitInvalid, err}
 		}
 		if !info.IsDir() {
 			out = append(out, a)
 			continue
 		}
-		found, err := below(a)
+		found, err := scenariosBelow(a)
 		if err != nil {
-			return nil, &status{exitWrong, err}
+			return nil, &exitError{exitInvalid, err}
 		}
 		if len(found) == 0 {
-			return nil, wrongf("%s: there is no %s file below it", a, suffix)
+			return nil, invalidf("%s: there is no %s file below it", a, scenarioSuffix)
 		}
 		out = append(out, found...)
 	}
 	return out, nil
 }
 
-func below(dir string) ([]string, error) {
+func scenariosBelow(dir string) ([]string, error) {
 	var out []string
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		switch {
@@ -72,7 +72,7 @@ func below(dir string) ([]string, error) {
 			return err
 		case d.IsDir() && path != dir && (d.Name() == "testdata" || strings.HasPrefix(d.Name(), ".")):
 			return fs.SkipDir
-		case !d.IsDir() && strings.HasSuffix(path, suffix):
+		case !d.IsDir() && strings.HasSuffix(path, scenarioSuffix):
 			out = append(out, path)
 		}
 		return nil
@@ -83,7 +83,7 @@ func below(dir string) ([]string, error) {
 
 // read returns the text of a file or of the standard input, and its name in messages.
 func (t *terminal) read(path string) (name string, data []byte, err error) {
-	if again, ok := t.unread[path]; ok {
+	if again, ok := t.peekedFiles[path]; ok {
 		data = again
 	} else if path == stdin {
 		data, err = reader.All(t.in)
@@ -112,54 +112,54 @@ func nameOf(path string) string {
 // parse reads a scenario. The error is of exit status 2, and names file and line.
 func (t *terminal) parse(path string) (*lang.File, error) {
 	if info, err := os.Stat(path); path != stdin && err == nil && info.IsDir() {
-		return nil, wrongf("%s: found a directory, allowed: one scenario file", path)
+		return nil, invalidf("%s: found a directory, allowed: one scenario file", path)
 	}
 	name, data, err := t.read(path)
 	if err != nil {
-		return nil, &status{exitWrong, err}
+		return nil, &exitError{exitInvalid, err}
 	}
 	if isManifest(data) {
 		return nil, notAScenario(name)
 	}
 	f, err := lang.ParseBeside(name, dedent.Spaces(data), lang.FilesIn(dirOf(path)))
 	if err != nil {
-		return nil, &status{exitWrong, err}
+		return nil, &exitError{exitInvalid, err}
 	}
 	// Without nodes there is nothing that could run, and nothing that could fail: most likely a file that was not
 	// written to its end, or an empty pipe.
 	if !slices.ContainsFunc(f.Lines, func(l lang.Line) bool { _, ok := l.Step.(lang.Nodes); return ok }) {
-		return nil, wrongf("%s: no nodes: found %d lines without the command nodes NAME…", name,
+		return nil, invalidf("%s: no nodes: found %d lines without the command nodes NAME…", name,
 			strings.Count(string(data), "\n"))
 	}
 	return f, nil
 }
 
 // isManifest reports whether a text begins as Kubernetes manifests do.
-func isManifest(data []byte) bool { return manifestBegins.Match(reader.Text(data)) }
+func isManifest(data []byte) bool { return manifestStart.Match(reader.Text(data)) }
 
-var manifestBegins = regexp.MustCompile(`\A(\s*(#.*)?\n|---.*\n|%.*\n)*\s*(\w+:(\s|$)|(--- +|\[\s*)?\{)`)
+var manifestStart = regexp.MustCompile(`\A(\s*(#.*)?\n|---.*\n|%.*\n)*\s*(\w+:(\s|$)|(--- +|\[\s*)?\{)`)
 
-// manifests returns the cluster of what a path names, or nil if that is a scenario.
-func (t *terminal) manifests(path string) (*plan.Plan, error) { return t.manifestsIn(path, "") }
+// planIfManifests returns the cluster of what a path names, or nil if that is a scenario.
+func (t *terminal) planIfManifests(path string) (*plan.Plan, error) { return t.planIfManifestsIn(path, "") }
 
-// manifestsIn is manifests with a namespace for the objects that have none.
-func (t *terminal) manifestsIn(path, namespace string) (*plan.Plan, error) {
+// planIfManifestsIn is manifests with a namespace for the objects that have none.
+func (t *terminal) planIfManifestsIn(path, namespace string) (*plan.Plan, error) {
 	info, err := os.Stat(path)
 	switch {
-	case strings.HasSuffix(path, suffix):
+	case strings.HasSuffix(path, scenarioSuffix):
 		return nil, nil
 	case bundle.Is(path):
 	case path != stdin && err == nil && info.IsDir():
-		if found, _ := below(path); len(found) > 0 {
+		if found, _ := scenariosBelow(path); len(found) > 0 {
 			return nil, nil
 		}
 	case inputs.IsServed(path), slices.Contains([]string{".yaml", ".yml", ".json", ".tgz"}, filepath.Ext(path)):
 	default:
 		_, data, err := t.read(path)
 		if err != nil {
-			return nil, &status{exitWrong, err}
+			return nil, &exitError{exitInvalid, err}
 		}
-		t.unread = map[string][]byte{path: data} // it may be a pipe
+		t.peekedFiles = map[string][]byte{path: data} // it may be a pipe
 		if !isManifest(data) {
 			return nil, nil
 		}
@@ -172,15 +172,15 @@ func (t *terminal) manifestsIn(path, namespace string) (*plan.Plan, error) {
 }
 
 func notAScenario(name string) error {
-	return wrongf("%s: this is a manifest, not a scenario: towtank try %s", name, name)
+	return invalidf("%s: this is a manifest, not a scenario: towtank try %s", name, name)
 }
 
-// withLast returns the file with the lines up to a number (0: all), and then one more command. The
+// withFinalCommand returns the file with the lines up to a number (0: all), and then one more command. The
 // error names the command.
-func withLast(f *lang.File, upTo int, command string) (*lang.File, error) {
+func withFinalCommand(f *lang.File, upTo int, command string) (*lang.File, error) {
 	step, err := lang.ParseStep(command)
 	if err != nil {
-		return nil, wrongf("%s", strings.ReplaceAll(err.Error(), "step:1: ", ""))
+		return nil, invalidf("%s", strings.ReplaceAll(err.Error(), "step:1: ", ""))
 	}
 	g := *f
 	g.Lines = slices.Clone(f.Lines)
@@ -193,22 +193,22 @@ func withLast(f *lang.File, upTo int, command string) (*lang.File, error) {
 		last = g.Lines[i].Number
 	}
 	if upTo > 0 && upTo > last && len(g.Lines) == len(f.Lines) {
-		return nil, wrongf("--line %d: %s has commands up to line %d only", upTo, f.Name, last)
+		return nil, invalidf("--line %d: %s has commands up to line %d only", upTo, f.Name, last)
 	}
 	// No line of the file has the number of the command, so that errors of it can be told from others.
-	g.Lines = append(g.Lines, lang.Line{Number: lastNumber(f.Lines) + 1, Step: step})
+	g.Lines = append(g.Lines, lang.Line{Number: maxLineNumber(f.Lines) + 1, Step: step})
 	if err := g.Check(); err != nil {
-		return nil, notOfTheFile(err, &g)
+		return nil, stripFinalPosition(err, &g)
 	}
 	return &g, nil
 }
 
-// lastNumber is the highest number that a line has, also in a loop.
-func lastNumber(list []lang.Line) (n int) {
+// maxLineNumber is the highest number that a line has, also in a loop.
+func maxLineNumber(list []lang.Line) (n int) {
 	for i := range list {
 		n = max(n, list[i].Number)
 		if list[i].Loop != nil {
-			n = max(n, lastNumber(list[i].Loop.Body))
+			n = max(n, maxLineNumber(list[i].Loop.Body))
 		}
 	}
 	return n
@@ -217,7 +217,7 @@ func lastNumber(list []lang.Line) (n int) {
 // writeFile writes a result.
 func writeFile(path string, data []byte) error {
 	if err := os.WriteFile(path, data, 0o644); err != nil {
-		return &status{exitWrong, err}
+		return &exitError{exitInvalid, err}
 	}
 	return nil
 }

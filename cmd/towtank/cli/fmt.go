@@ -45,21 +45,21 @@ func (t *terminal) format(o *fmtOptions, args []string) error {
 	if err != nil {
 		return err
 	}
-	wrong := false
+	anyInvalid := false
 	differ := false
 	for _, path := range paths {
 		differs, err := t.formatFile(o, path)
 		if err != nil {
-			wrong = true
+			anyInvalid = true
 			fmt.Fprintln(t.err, err)
 		}
 		differ = differ || differs
 	}
 	switch {
-	case wrong:
-		return &status{code: exitWrong}
+	case anyInvalid:
+		return &exitError{code: exitInvalid}
 	case differ && o.check:
-		return &status{code: exitFailed}
+		return &exitError{code: exitFailed}
 	}
 	return nil
 }
@@ -86,7 +86,7 @@ func (t *terminal) formatFile(o *fmtOptions, path string) (differs bool, err err
 	}
 	if o.diff && differs {
 		fmt.Fprintf(t.out, "--- %s\n+++ %s, formatted\n", name, name)
-		for _, line := range diff(lines(data), lines(text)) {
+		for _, line := range diff(splitLines(data), splitLines(text)) {
 			fmt.Fprintln(t.out, line)
 		}
 	}
@@ -94,22 +94,22 @@ func (t *terminal) formatFile(o *fmtOptions, path string) (differs bool, err err
 	case o.write && path == stdin:
 		return differs, fmt.Errorf("-w: the standard input cannot be written")
 	case o.write && differs:
-		return differs, writeBack(path, text)
+		return differs, replaceFile(path, text)
 	case !o.write && !o.check && !o.list && !o.diff:
 		_, err = t.out.Write(text)
 	}
 	return differs, err
 }
 
-// writeBack replaces a file at once, so that no half of it is ever there.
-func writeBack(path string, text []byte) error {
+// replaceFile replaces a file at once, so that no half of it is ever there.
+func replaceFile(path string, text []byte) error {
 	info, err := os.Stat(path)
 	if err != nil {
 		return err
 	}
-	beside := path + ".formatted"
-	if err := os.WriteFile(beside, text, info.Mode().Perm()); err != nil {
+	temporary := path + ".formatted"
+	if err := os.WriteFile(temporary, text, info.Mode().Perm()); err != nil {
 		return err
 	}
-	return os.Rename(beside, path)
+	return os.Rename(temporary, path)
 }

@@ -24,18 +24,18 @@ import (
 
 // fuzzOptions are the options of towtank fuzz.
 type fuzzOptions struct {
-	cfg    fuzz.Config
-	seeds  string
-	period time.Duration
-	jobs   int
-	out    string
-	json   string
-	shrink bool
-	corpus string
-	stop   bool
-	steer  bool
-	sweep  int
-	on     string
+	cfg     fuzz.Config
+	seeds   string
+	period  time.Duration
+	jobs    int
+	out     string
+	json    string
+	shrink  bool
+	corpus  string
+	stop    bool
+	steer   bool
+	sweep   int
+	backend string
 }
 
 // defaultSeeds is how many seeds run if neither a range nor a time is given.
@@ -66,7 +66,7 @@ Exit status: 0 no failures; 1 a seed failed, or a signal interrupted the run; 2 
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if cmd.Flags().Changed("for") && o.period <= 0 {
-				return wrongf("--for: found %s, allowed: more than 0", o.period)
+				return invalidf("--for: found %s, allowed: more than 0", o.period)
 			}
 			return t.fuzz(&o)
 		},
@@ -75,7 +75,7 @@ Exit status: 0 no failures; 1 a seed failed, or a signal interrupted the run; 2 
 	f.StringVar(&o.seeds, "seeds", "", "the seeds `A..B` (default 1..200, or from 1 on with --for)")
 	f.DurationVar(&o.period, "for", 0, "how long to keep running")
 	configFlags(c, &o.cfg)
-	f.StringVar(&o.on, "backend", "sim", "where to run: "+strings.Join(lang.Backends, ", "))
+	f.StringVar(&o.backend, "backend", "sim", "where to run: "+strings.Join(lang.Backends, ", "))
 	f.IntVar(&o.jobs, "jobs", runtime.GOMAXPROCS(0), "how many seeds to run at once")
 	f.StringVar(&o.out, "out", "", "write failing seeds to this `directory`")
 	f.StringVar(&o.json, "json", "", "write the results of all seeds to this `file`, as JSON lines")
@@ -109,40 +109,40 @@ func seedRange(text string) (from, to uint64, err error) {
 	from, err1 := strconv.ParseUint(a, 10, 64)
 	to, err2 := strconv.ParseUint(b, 10, 64)
 	if err1 != nil || err2 != nil || from > to || to == 0 {
-		return 0, 0, wrongf("--seeds: found %q, allowed: A..B with numbers, A not above B", text)
+		return 0, 0, invalidf("--seeds: found %q, allowed: A..B with numbers, A not above B", text)
 	}
 	return from, to, nil
 }
 
 // campaign makes the campaign that the options ask for.
 func (o *fuzzOptions) campaign() (*fuzz.Campaign, error) {
-	if err := checkDatapath(o.on, o.cfg.Datapath); err != nil {
+	if err := checkDatapath(o.backend, o.cfg.Datapath); err != nil {
 		return nil, err
 	}
 	if err := o.cfg.Check(); err != nil {
-		return nil, wrongf("towtank fuzz: --%w", err)
+		return nil, invalidf("towtank fuzz: --%w", err)
 	}
 	if o.jobs < 1 {
-		return nil, wrongf("--jobs: found %d, allowed: 1 and more", o.jobs)
+		return nil, invalidf("--jobs: found %d, allowed: 1 and more", o.jobs)
 	}
 	if o.shrink && o.out == "" {
-		return nil, wrongf("--shrink: say with --out where the scenarios are to be written")
+		return nil, invalidf("--shrink: say with --out where the scenarios are to be written")
 	}
 	if info, err := os.Stat(o.out); o.out != "" && err == nil && !info.IsDir() {
-		return nil, wrongf("--out: found the file %s, allowed: a directory, or a name that is free", o.out)
+		return nil, invalidf("--out: found the file %s, allowed: a directory, or a name that is free", o.out)
 	}
-	b, err := backendNamed(o.on)
+	b, err := lookupBackend(o.backend)
 	if err != nil {
 		return nil, err
 	}
 	c := &fuzz.Campaign{Config: o.cfg, From: 1, For: o.period, Jobs: o.jobs, Steer: o.steer, On: b.run}
 	c.Sweep = o.sweep
-	if o.sweep < 0 || (o.sweep > 0 && o.on != "sim") {
-		return nil, wrongf("--sweep: allowed: 1 and more, with --backend sim only")
+	if o.sweep < 0 || (o.sweep > 0 && o.backend != "sim") {
+		return nil, invalidf("--sweep: allowed: 1 and more, with --backend sim only")
 	}
-	c.Coverage = o.on == "sim" // it is read from the simulator
+	c.Coverage = o.backend == "sim" // it is read from the simulator
 	if !c.Coverage && (o.steer || o.corpus != "" || o.shrink) {
-		return nil, wrongf("--steer, --corpus and --shrink: allowed with --backend sim only")
+		return nil, invalidf("--steer, --corpus and --shrink: allowed with --backend sim only")
 	}
 	switch {
 	case o.seeds != "":
@@ -160,22 +160,22 @@ func (t *terminal) fuzz(o *fuzzOptions) error {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	results, err := newResults(o)
+	results, err := newResultWriter(o)
 	if err != nil {
-		return &status{exitWrong, err}
+		return &exitError{exitInvalid, err}
 	}
 	began := time.Now()
-	p := &fuzzProgress{t: t, began: began, painted: began}
+	p := &fuzzProgress{t: t, began: began, lastPrinted: began}
 	if o.seeds != "" {
 		p.total = c.To - c.From + 1
 	}
 	shrunk := map[string]bool{}
 	c.Each = func(s *fuzz.Seed) {
-		p.seed(s)
+		p.addSeed(s)
 		results.write(s)
 		if s.Failed() {
 			p.clear()
-			t.failing(o, s, shrunk)
+			t.reportFailedSeed(o, s, shrunk)
 			if o.stop {
 				stop()
 			}
@@ -184,22 +184,22 @@ func (t *terminal) fuzz(o *fuzzOptions) error {
 	sum, err := c.Run(ctx)
 	p.clear()
 	if err = errors.Join(err, results.close()); err != nil {
-		return &status{exitWrong, err}
+		return &exitError{exitInvalid, err}
 	}
 	sum.Write(t.out, time.Since(began))
 	switch {
 	case sum.Failed > 0:
-		return &status{code: exitFailed}
+		return &exitError{code: exitFailed}
 	case ctx.Err() != nil:
-		return &status{exitFailed, errors.New("ended early by a signal: not all seeds ran")}
+		return &exitError{exitFailed, errors.New("ended early by a signal: not all seeds ran")}
 	case sum.Seeds == 0:
-		return wrongf("--for: no seed began within %s", o.period)
+		return invalidf("--for: no seed began within %s", o.period)
 	}
 	return nil
 }
 
-// failing tells of a failing seed, and writes it as a scenario; the first of a sort also shrunk.
-func (t *terminal) failing(o *fuzzOptions, s *fuzz.Seed, shrunk map[string]bool) {
+// reportFailedSeed tells of a failing seed, and writes it as a scenario; the first of a sort also shrunk.
+func (t *terminal) reportFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunk map[string]bool) {
 	fmt.Fprintf(t.out, "seed %d: FAIL\n", s.Seed)
 	if s.Wrong != "" {
 		fmt.Fprintf(t.out, "  the scenario is wrong: %s\n", s.Wrong)
@@ -211,18 +211,18 @@ func (t *terminal) failing(o *fuzzOptions, s *fuzz.Seed, shrunk map[string]bool)
 		}
 		fmt.Fprintf(t.out, "  step %d: %s\n", s.Findings[i].Line, s.Findings[i].String())
 	}
-	if o.on == "sim" {
+	if o.backend == "sim" {
 		fmt.Fprintf(t.out, "  replay: towtank replay --seed %d%s\n", s.Seed, s.Args)
 	}
 	if o.out == "" || len(s.Findings) == 0 {
 		return
 	}
-	if err := t.keep(o, s, shrunk); err != nil {
+	if err := t.saveFailedSeed(o, s, shrunk); err != nil {
 		fmt.Fprintln(t.err, err)
 	}
 }
 
-func (t *terminal) keep(o *fuzzOptions, s *fuzz.Seed, shrunk map[string]bool) error {
+func (t *terminal) saveFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunk map[string]bool) error {
 	cfg := o.cfg
 	cfg.Kill = s.Kill
 	f, err := fuzz.Generate(s.Seed, cfg)
@@ -238,10 +238,10 @@ func (t *terminal) keep(o *fuzzOptions, s *fuzz.Seed, shrunk map[string]bool) er
 	if err := os.WriteFile(path, text, 0o644); err != nil {
 		return err
 	}
-	if o.on != "sim" { // the page beside it is of a run in the simulator
+	if o.backend != "sim" { // the page beside it is of a run in the simulator
 		return nil
 	}
-	if err := writeFinding(path, text, s.Seed); err != nil {
+	if err := writeFindingPage(path, text, s.Seed); err != nil {
 		return err
 	}
 	if !o.shrink || shrunk[first.Key()] {
@@ -258,11 +258,11 @@ func (t *terminal) keep(o *fuzzOptions, s *fuzz.Seed, shrunk map[string]bool) er
 	if err := os.WriteFile(path, text, 0o644); err != nil {
 		return err
 	}
-	return writeFinding(path, text, small.Seed)
+	return writeFindingPage(path, text, small.Seed)
 }
 
-// results writes the results of seeds as lines of JSON.
-type results struct {
+// resultWriter writes the results of seeds as lines of JSON.
+type resultWriter struct {
 	file   *os.File
 	w      *bufio.Writer
 	err    error
@@ -271,8 +271,8 @@ type results struct {
 	args   string
 }
 
-func newResults(o *fuzzOptions) (*results, error) {
-	r := &results{corpus: o.corpus, args: o.cfg.Args()}
+func newResultWriter(o *fuzzOptions) (*resultWriter, error) {
+	r := &resultWriter{corpus: o.corpus, args: o.cfg.Args()}
 	if o.json == "" {
 		return r, nil
 	}
@@ -284,7 +284,7 @@ func newResults(o *fuzzOptions) (*results, error) {
 	return r, nil
 }
 
-func (r *results) write(s *fuzz.Seed) {
+func (r *resultWriter) write(s *fuzz.Seed) {
 	if len(s.Reached) > 0 {
 		r.seeds = append(r.seeds, fmt.Sprintf("%d%s  # %d new, such as %s", s.Seed, r.args, len(s.Reached),
 			s.Reached[0]))
@@ -299,7 +299,7 @@ func (r *results) write(s *fuzz.Seed) {
 	r.err = err
 }
 
-func (r *results) close() error {
+func (r *resultWriter) close() error {
 	if r.corpus != "" {
 		if err := os.WriteFile(r.corpus, []byte(strings.Join(r.seeds, "\n")+"\n"), 0o644); err != nil {
 			return err
@@ -314,38 +314,38 @@ func (r *results) close() error {
 // fuzzProgress is a line that says how far a campaign is: overwritten on a terminal, now and then
 // elsewhere.
 type fuzzProgress struct {
-	t       *terminal
-	began   time.Time
-	painted time.Time
-	total   uint64 // 0: not known
-	seeds   uint64
-	failed  int
-	reached int
-	virtual time.Duration
-	shown   bool
+	t           *terminal
+	began       time.Time
+	lastPrinted time.Time
+	total       uint64 // 0: not known
+	seeds       uint64
+	failed      int
+	reached     int
+	virtual     time.Duration
+	shown       bool
 }
 
-// plainEvery is how often progress is told where a line cannot be overwritten.
-const plainEvery = 30 * time.Second
+// plainProgressInterval is how often progress is told where a line cannot be overwritten.
+const plainProgressInterval = 30 * time.Second
 
-func (p *fuzzProgress) seed(s *fuzz.Seed) {
+func (p *fuzzProgress) addSeed(s *fuzz.Seed) {
 	p.seeds++
 	p.virtual += time.Duration(s.Virtual)
 	p.reached += len(s.Reached)
 	if s.Failed() {
 		p.failed++
 	}
-	every := plainEvery
+	every := plainProgressInterval
 	end := "\n"
-	if p.t.live {
-		every = progressEvery
+	if p.t.interactive {
+		every = progressInterval
 		end = ""
 	}
 	now := time.Now()
-	if now.Sub(p.began) < progressAfter || now.Sub(p.painted) < every {
+	if now.Sub(p.began) < progressDelay || now.Sub(p.lastPrinted) < every {
 		return
 	}
-	p.painted = now
+	p.lastPrinted = now
 	of := ""
 	if p.total > 0 {
 		of = fmt.Sprintf(" of %d", p.total)
@@ -354,7 +354,7 @@ func (p *fuzzProgress) seed(s *fuzz.Seed) {
 	fmt.Fprintf(p.t.err, "%d%s seeds, %d failed, %.1f seeds/s, %.1f simulated hours, reached %d, %s%s", p.seeds, of,
 		p.failed,
 		float64(p.seeds)/now.Sub(p.began).Seconds(), p.virtual.Hours(), p.reached, report.Short(now.Sub(p.began)), end)
-	p.shown = p.t.live
+	p.shown = p.t.interactive
 }
 
 func (p *fuzzProgress) clear() {
@@ -374,20 +374,20 @@ and the total coverage. A seed that is in several files counts once.
 
 Exit status: 0 no failures; 1 a seed failed; 2 invalid file, or no seeds.`,
 		Example: "  towtank fuzz merge results/*.jsonl",
-		Args:    someFiles,
+		Args:    requireFiles,
 		RunE: func(_ *cobra.Command, args []string) error {
 			sum := fuzz.NewSummary()
 			for _, name := range args {
 				if err := mergeFile(sum, name); err != nil {
-					return &status{exitWrong, err}
+					return &exitError{exitInvalid, err}
 				}
 			}
 			if sum.Seeds == 0 {
-				return wrongf("%s: found no results of seeds", strings.Join(args, ", "))
+				return invalidf("%s: found no results of seeds", strings.Join(args, ", "))
 			}
 			sum.Write(t.out, 0)
 			if sum.Failed > 0 {
-				return &status{code: exitFailed}
+				return &exitError{code: exitFailed}
 			}
 			return nil
 		},

@@ -13,7 +13,7 @@ import (
 
 // towtank get scenarios/tour/first.scenario pods
 func newGet(t *terminal) *cobra.Command {
-	o := lookOptions{}
+	o := inspectOptions{}
 	format := ""
 	on := ""
 	from := ""
@@ -35,12 +35,12 @@ API rejected one of the file's changes.`,
   towtank get builtin:tour/first.scenario svc 10.96.0.2:80/tcp --on n1 --from 192.0.2.7`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 3 {
-				return wrongf("%s: usage: towtank %s", cmd.CommandPath(), cmd.Use)
+				return invalidf("%s: usage: towtank %s", cmd.CommandPath(), cmd.Use)
 			}
-			return wantWords(cmd, inOrder(args), 2)
+			return requireArgs(cmd, normalizeGetArgs(args), 2)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			args = inOrder(args)
+			args = normalizeGetArgs(args)
 			if err := o.checkLine(cmd); err != nil {
 				return err
 			}
@@ -50,7 +50,7 @@ API rejected one of the file's changes.`,
 			case "yaml":
 				command += " yaml"
 			default:
-				return wrongf("--output: found %q, allowed: wide, yaml", format)
+				return invalidf("--output: found %q, allowed: wide, yaml", format)
 			}
 			if on != "" {
 				command += " on=" + on
@@ -58,7 +58,7 @@ API rejected one of the file's changes.`,
 			if from != "" {
 				command += " from=" + from
 			}
-			return t.look(&o, args[0], command, func(s scenarios.Step) error {
+			return t.inspect(&o, args[0], command, func(s scenarios.Step) error {
 				_, err := fmt.Fprint(t.out, s.Detail)
 				return err
 			})
@@ -71,12 +71,12 @@ API rejected one of the file's changes.`,
 	return c
 }
 
-var fileEnds = []string{suffix, ".yaml", ".yml", ".json"}
+var inputExtensions = []string{scenarioSuffix, ".yaml", ".yml", ".json"}
 
-// inOrder puts the file first for who types the kind first, and takes KIND/NAME apart, both as kubectl has it.
-func inOrder(args []string) []string {
+// normalizeGetArgs puts the file first for who types the kind first, and takes KIND/NAME apart, both as kubectl has it.
+func normalizeGetArgs(args []string) []string {
 	out := slices.Clone(args)
-	if i := slices.IndexFunc(out, func(a string) bool { return slices.Contains(fileEnds, filepath.Ext(a)) }); i > 0 {
+	if i := slices.IndexFunc(out, func(a string) bool { return slices.Contains(inputExtensions, filepath.Ext(a)) }); i > 0 {
 		out = slices.Insert(slices.Delete(out, i, i+1), 0, args[i])
 	}
 	if len(out) == 2 {

@@ -21,10 +21,10 @@ func newInit(t *terminal) *cobra.Command {
 		Args:  cobra.MaximumNArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
 			file := append(args, "first.scenario")[0]
-			if err := writeFirst(file); errors.Is(err, fs.ErrExist) {
-				return wrongf("%s exists already; give another name", nameOf(file))
+			if err := writeExample(file); errors.Is(err, fs.ErrExist) {
+				return invalidf("%s exists already; give another name", nameOf(file))
 			} else if err != nil {
-				return &status{exitWrong, err}
+				return &exitError{exitInvalid, err}
 			}
 			fmt.Fprintf(t.out, "Wrote %s. Next:\n  towtank run -v %[1]s\n  towtank view %[1]s\n  towtank language\n",
 				nameOf(file))
@@ -33,7 +33,7 @@ func newInit(t *terminal) *cobra.Command {
 	}
 }
 
-func writeFirst(file string) error {
+func writeExample(file string) error {
 	const first = "scenarios/tour/first.scenario"
 	text, err := towtank.Scenarios.ReadFile(first)
 	if err != nil {

@@ -9,15 +9,15 @@ import (
 	"towtank/scenarios/report"
 )
 
-// both passes results on to two observers.
-type both struct{ first, second scenarios.Observer }
+// teeObserver passes results on to two observers.
+type teeObserver struct{ first, second scenarios.Observer }
 
-func (b both) Step(s scenarios.Step) {
+func (b teeObserver) Step(s scenarios.Step) {
 	b.first.Step(s)
 	b.second.Step(s)
 }
 
-func (b both) Stopped(s scenarios.Step) {
+func (b teeObserver) Stopped(s scenarios.Step) {
 	for _, o := range []scenarios.Observer{b.first, b.second} {
 		if o, ok := o.(scenarios.Stopped); ok {
 			o.Stopped(s)
@@ -25,21 +25,21 @@ func (b both) Stopped(s scenarios.Step) {
 	}
 }
 
-func (b both) Invariant(i scenarios.Invariant) {
+func (b teeObserver) Invariant(i scenarios.Invariant) {
 	b.first.Invariant(i)
 	b.second.Invariant(i)
 }
 
-func (b both) End(e scenarios.End) {
+func (b teeObserver) End(e scenarios.End) {
 	b.first.End(e)
 	b.second.End(e)
 }
 
 // writeJUnit writes the results of all files as one test suite.
-func writeJUnit(o *runOptions, paths []string, outcomes []*outcome) error {
+func writeJUnit(o *runOptions, paths []string, outcomes []*fileResult) error {
 	suite := report.JUnit{Name: fmt.Sprintf("towtank %s seed=%d", o.backend, o.seed)}
 	for i, x := range outcomes {
-		suite.Add(nameOf(paths[i]), x.end, cmp.Or(x.wrong, x.fault), x.told.String())
+		suite.Add(nameOf(paths[i]), x.end, cmp.Or(x.invalidErr, x.runErr), x.junitText.String())
 	}
 	f, err := os.Create(o.junit)
 	if err != nil {

@@ -27,14 +27,14 @@ type observeOptions struct {
 
 	last            int
 	follow, json    bool
-	length          time.Duration
+	duration        time.Duration
 	save            string
 	view, noBrowser bool
 	port            int
 }
 
 // watches reports whether the command keeps running, and has the nodes record allowed connections.
-func (o *observeOptions) watches() bool { return o.follow || o.view || o.length > 0 }
+func (o *observeOptions) watches() bool { return o.follow || o.view || o.duration > 0 }
 
 // towtank observe -n shop -f
 func newObserve(t *terminal) *cobra.Command {
@@ -78,7 +78,7 @@ permissions.`,
 	f.StringSliceVar(&o.verdicts, "verdict", nil, "only these `verdicts`: allowed, audited, dropped, rejected")
 	f.BoolVar(&o.dropped, "dropped", false, "the same as --verdict audited,dropped,rejected")
 	f.BoolVarP(&o.follow, "follow", "f", false, "print new connections until you press Ctrl-C")
-	f.DurationVar(&o.length, "for", 0, "like --follow, but stop after this `duration`")
+	f.DurationVar(&o.duration, "for", 0, "like --follow, but stop after this `duration`")
 	f.IntVar(&o.last, "last", 50, "print this many earlier connections first; -1 prints all that the nodes have")
 	f.BoolVar(&o.json, "json", false, "print JSON lines")
 	f.StringVar(&o.save, "save", "", "write the counts of connections to this `file`, for try --seen and suggest")
@@ -95,18 +95,18 @@ func (o *observeOptions) check(args []string) error {
 	all := []seen.Verdict{seen.Allowed, seen.Audited, seen.Dropped, seen.Rejected}
 	for _, v := range o.verdicts {
 		if !slices.Contains(all, seen.Verdict(v)) {
-			return wrongf("--verdict: found %q, allowed: allowed, audited, dropped, rejected", v)
+			return invalidf("--verdict: found %q, allowed: allowed, audited, dropped, rejected", v)
 		}
 		o.filter.Verdicts = append(o.filter.Verdicts, seen.Verdict(v))
 	}
 	if o.dropped {
 		o.filter.Verdicts = append(o.filter.Verdicts, all[1:]...)
 	}
-	if o.length < 0 {
-		return wrongf("--for: found %s, allowed: a positive duration", o.length)
+	if o.duration < 0 {
+		return invalidf("--for: found %s, allowed: a positive duration", o.duration)
 	}
 	if o.save == stdin {
-		return wrongf("--save: found %s, allowed: the name of a file", plain.Word(o.save))
+		return invalidf("--save: found %s, allowed: the name of a file", plain.Word(o.save))
 	}
 	if len(args) == 0 {
 		return nil
@@ -120,11 +120,11 @@ func (o *observeOptions) check(args []string) error {
 		parts = parts[1:]
 	}
 	if len(parts) > 2 || slices.Contains(parts, "") {
-		return wrongf("found %q, allowed: POD, NAMESPACE/POD, svc/SERVICE, svc/NAMESPACE/SERVICE", args[0])
+		return invalidf("found %q, allowed: POD, NAMESPACE/POD, svc/SERVICE, svc/NAMESPACE/SERVICE", args[0])
 	}
 	if len(parts) == 2 {
 		if o.filter.Namespace != "" && o.filter.Namespace != parts[0] {
-			return wrongf("%s is not in the namespace of -n, %s", plain.Word(args[0]), plain.Word(o.filter.Namespace))
+			return invalidf("%s is not in the namespace of -n, %s", plain.Word(args[0]), plain.Word(o.filter.Namespace))
 		}
 		o.filter.Namespace = parts[0]
 	}

@@ -146,7 +146,7 @@ func TestObserve(t *testing.T) {
 		want []string
 	}{
 		{observeOptions{last: 50}, nil, all},
-		{observeOptions{last: -1, length: time.Millisecond}, nil, all},
+		{observeOptions{last: -1, duration: time.Millisecond}, nil, all},
 		{observeOptions{last: 2}, nil, all[3:]},
 		{observeOptions{last: 50, dropped: true}, nil, all[2:4]},
 		{observeOptions{last: 50}, []string{"shop/web"}, []string{all[1], all[4]}},
@@ -191,11 +191,11 @@ func TestObserve(t *testing.T) {
 	}
 
 	// A watch saves only its own connections.
-	save.length = time.Millisecond
+	save.duration = time.Millisecond
 	if _, edges := saved(); len(edges) > 0 {
 		t.Errorf("a watch has saved the earlier connections %q", edges)
 	}
-	save.length = 0
+	save.duration = 0
 
 	// Without the client's node, the API must not give the job's connection to the Pod that has its address now.
 	w.down = "n1"
@@ -215,8 +215,8 @@ func TestObserve(t *testing.T) {
 		}
 	}
 	w.down = "n1 n2"
-	var s *status
-	if _, _, err := run(save); !errors.As(err, &s) || s.code != exitCannot {
+	var s *exitError
+	if _, _, err := run(save); !errors.As(err, &s) || s.code != exitUnavailable {
 		t.Errorf("without any node: %v", err)
 	}
 }

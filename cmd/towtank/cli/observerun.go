@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	// objectsLast is how long the objects of the API are used to name the Pods that no agent has named.
-	objectsLast = 10 * time.Second
-	// mostSearched is how many earlier records of all nodes together a filter is applied to.
-	mostSearched = 100_000
+	// objectRefreshInterval is how long the objects of the API are used to name the Pods that no agent has named.
+	objectRefreshInterval = 10 * time.Second
+	// maxSearchedRecords is how many earlier records of all nodes together a filter is applied to.
+	maxSearchedRecords = 100_000
 )
 
 // observation is one run of towtank observe.
@@ -32,8 +32,8 @@ type observation struct {
 	graph  observe.Graph
 
 	objects *observe.Objects
-	// read is when the objects were read, and tried when that was last attempted.
-	read, tried time.Time
+	// objectsReadAt is when the objects were read, and tried when that was last attempted.
+	objectsReadAt, objectsTriedAt time.Time
 }
 
 // observe runs the command. stop restores the default handling of signals, so that a second Ctrl-C ends it at once.
@@ -42,14 +42,14 @@ func (t *terminal) observe(ctx context.Context, stop func(), o *observeOptions, 
 	if o.save != "" { // fail now, and not after an hour of watching
 		f, err := os.CreateTemp(filepath.Dir(o.save), ".towtank-seen-")
 		if err != nil {
-			return wrongf("--save %s: %w", plain.Word(o.save), errors.Unwrap(err))
+			return invalidf("--save %s: %w", plain.Word(o.save), errors.Unwrap(err))
 		}
 		_, _ = f.Close(), os.Remove(f.Name()) // it is empty
 	}
 	if err := x.readObjects(ctx); err != nil {
 		return err
 	}
-	answers, err := x.begin(ctx)
+	answers, err := x.readInitial(ctx)
 	if err != nil {
 		return err
 	}
@@ -72,53 +72,53 @@ func (t *terminal) observe(ctx context.Context, stop func(), o *observeOptions, 
 			fmt.Fprintln(t.err, "the objects of the cluster are outdated:", plain.Line(err.Error()))
 		}
 	}
-	return x.write(answers)
+	return x.save(answers)
 }
 
 func (x *observation) readObjects(ctx context.Context) error {
-	x.tried = time.Now()
+	x.objectsTriedAt = time.Now()
 	list, err := x.reader.Cluster.Objects(ctx)
 	var objects *observe.Objects
 	if err == nil {
 		objects, err = observe.ParseObjects(list)
 	}
 	if err != nil {
-		return &status{exitCannot, err}
+		return &exitError{exitUnavailable, err}
 	}
-	x.objects, x.read = objects, x.tried
+	x.objects, x.objectsReadAt = objects, x.objectsTriedAt
 	return nil
 }
 
-// prints reports whether the connections are printed. With a file or a map they are only if that is asked for.
-func (x *observation) prints() bool { return x.o.follow || x.o.json || (x.o.save == "" && !x.o.view) }
+// shouldPrint reports whether the connections are printed. With a file or a map they are only if that is asked for.
+func (x *observation) shouldPrint() bool { return x.o.follow || x.o.json || (x.o.save == "" && !x.o.view) }
 
-// begin asks all nodes for what they have, and prints the last connections.
-func (x *observation) begin(ctx context.Context) ([]observe.Answer, error) {
+// readInitial asks all nodes for what they have, and prints the last connections.
+func (x *observation) readInitial(ctx context.Context) ([]observe.Answer, error) {
 	o := x.o
 	nodes := x.reader.Nodes()
 	filter := o.filter.String()
 	q := seen.Query{Watch: o.watches(), Counts: o.view || o.save != "", Last: max(o.last, 0)}
-	if o.last == 0 || !x.prints() {
+	if o.last == 0 || !x.shouldPrint() {
 		q.Last = -1
 	} else if o.last > 0 && filter != "" {
-		q.Last = max(o.last, mostSearched/max(len(nodes), 1))
+		q.Last = max(o.last, maxSearchedRecords/max(len(nodes), 1))
 	}
 	answers := x.reader.Ask(ctx, nodes, q)
-	if err := anyAnswer(answers); err != nil {
+	if err := requireAnswer(answers); err != nil {
 		return nil, err
 	}
 	if !x.objects.Has(o.filter) {
 		fmt.Fprintf(x.err, "warning: nothing in the cluster matches %s now\n", plain.Line(filter))
 	}
 	if filter != "" {
-		x.partial("", "it was filtered with "+filter)
+		x.reportIncomplete("", "it was filtered with "+filter)
 	}
 	if !o.watches() && o.last >= 0 {
-		x.partial("", fmt.Sprintf("it has only the last %d connections", o.last))
+		x.reportIncomplete("", fmt.Sprintf("it has only the last %d connections", o.last))
 	}
 	for _, node := range x.objects.Nodes() {
 		if !slices.Contains(nodes, node) {
-			x.partial(node, "it has no agent")
+			x.reportIncomplete(node, "it has no agent")
 		}
 	}
 	now := time.Now()
@@ -129,15 +129,15 @@ func (x *observation) begin(ctx context.Context) ([]observe.Answer, error) {
 		} else if a.Err == nil && o.last >= 0 {
 			a.Lost -= a.Page.Overwritten // only the last records are wanted
 		}
-		x.take(a, now)
+		x.addAnswer(a, now)
 		if a.Err == nil && !a.Page.Recording {
 			idle++
 			if !o.watches() {
-				x.partial(a.Node, "it does not record allowed connections")
+				x.reportIncomplete(a.Node, "it does not record allowed connections")
 			}
 		}
 	}
-	records := x.selected(ctx, now)
+	records := x.takeMatching(ctx, now)
 	if o.last >= 0 {
 		records = records[max(0, len(records)-o.last):]
 	}
@@ -154,42 +154,42 @@ func (x *observation) begin(ctx context.Context) ([]observe.Answer, error) {
 	return answers, x.print(records)
 }
 
-// anyAnswer returns an error if no node has answered.
-func anyAnswer(answers []observe.Answer) error {
+// requireAnswer returns an error if no node has answered.
+func requireAnswer(answers []observe.Answer) error {
 	switch {
 	case slices.ContainsFunc(answers, func(a observe.Answer) bool { return a.Err == nil }):
 		return nil
 	case len(answers) == 0:
-		return &status{exitCannot, errors.New("the cluster has no node")}
+		return &exitError{exitUnavailable, errors.New("the cluster has no node")}
 	case errors.Is(answers[0].Err, observe.ErrRights):
-		return &status{exitCannot, answers[0].Err}
+		return &exitError{exitUnavailable, answers[0].Err}
 	}
-	return &status{exitCannot, fmt.Errorf("no node was read; node %s: %w", answers[0].Node, answers[0].Err)}
+	return &exitError{exitUnavailable, fmt.Errorf("no node was read; node %s: %w", answers[0].Node, answers[0].Err)}
 }
 
-// partial writes a JSON line about missing records, so that try --seen does not treat the output as complete.
-func (x *observation) partial(node, why string) {
+// reportIncomplete writes a JSON line about missing records, so that try --seen does not treat the output as complete.
+func (x *observation) reportIncomplete(node, why string) {
 	if x.o.json {
 		line := seen.Loss{Time: time.Now().UTC(), Node: node, Partial: why}
 		_ = json.NewEncoder(x.out).Encode(line) // Main reports it
 	}
 }
 
-// take takes the records of a node, and reports what is missing.
-func (x *observation) take(a observe.Answer, now time.Time) {
+// addAnswer takes the records of a node, and reports what is missing.
+func (x *observation) addAnswer(a observe.Answer, now time.Time) {
 	x.graph.Note(a)
 	if a.Joined {
 		fmt.Fprintf(x.err, "node %s is new, and is read from now on\n", a.Node)
-		x.partial(a.Node, "it appeared during the watch")
+		x.reportIncomplete(a.Node, "it appeared during the watch")
 	}
 	if a.Interrupted {
 		fmt.Fprintf(x.err, "node %s has stopped recording for some time\n", a.Node)
-		x.partial(a.Node, "it has stopped recording for some time")
+		x.reportIncomplete(a.Node, "it has stopped recording for some time")
 	}
 	switch {
 	case a.Err != nil:
 		fmt.Fprintln(x.err, plain.Line(fmt.Sprintf("node %s is not read: %v", a.Node, a.Err)))
-		x.partial(a.Node, "it was not read")
+		x.reportIncomplete(a.Node, "it was not read")
 		return
 	case a.Lost > 0 && x.o.json:
 		_ = json.NewEncoder(x.out).Encode(seen.Loss{Time: a.Page.Now, Node: a.Node, Lost: a.Lost}) // Main reports it
@@ -201,15 +201,15 @@ func (x *observation) take(a observe.Answer, now time.Time) {
 	}
 }
 
-// selected returns the connections that arrived no later than a time and that the filter selects.
-func (x *observation) selected(ctx context.Context, until time.Time) []seen.Record {
+// takeMatching returns the connections that arrived no later than a time and that the filter selects.
+func (x *observation) takeMatching(ctx context.Context, until time.Time) []seen.Record {
 	records := x.merger.Take(until)
 	for i := range records {
 		needsPods := x.objects.NeedsPods(&records[i])
-		if needsPods && time.Since(x.tried) > objectsLast {
+		if needsPods && time.Since(x.objectsTriedAt) > objectRefreshInterval {
 			_ = x.readObjects(ctx) // without them the record keeps its addresses
 		}
-		if !needsPods || x.read.Equal(x.tried) {
+		if !needsPods || x.objectsReadAt.Equal(x.objectsTriedAt) {
 			x.objects.Complete(&records[i])
 		}
 	}
@@ -217,7 +217,7 @@ func (x *observation) selected(ctx context.Context, until time.Time) []seen.Reco
 }
 
 func (x *observation) print(records []seen.Record) (err error) {
-	for i := 0; i < len(records) && err == nil && x.prints(); i++ {
+	for i := 0; i < len(records) && err == nil && x.shouldPrint(); i++ {
 		if x.o.json {
 			err = json.NewEncoder(x.out).Encode(&records[i])
 		} else {
@@ -231,8 +231,8 @@ func (x *observation) print(records []seen.Record) (err error) {
 func (x *observation) watch(ctx context.Context) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if x.o.length > 0 {
-		defer time.AfterFunc(x.o.length, cancel).Stop()
+	if x.o.duration > 0 {
+		defer time.AfterFunc(x.o.duration, cancel).Stop()
 	}
 	if x.o.view {
 		address, closePage, err := listenLocally(web.Seen(x.graph.JSON), x.o.port, !x.o.noBrowser)
@@ -245,7 +245,7 @@ func (x *observation) watch(ctx context.Context) (err error) {
 		fmt.Fprintf(x.err, "recording; %s is written at the end, or when you press Ctrl-C\n", plain.Word(x.o.save))
 	}
 	show := func(until time.Time) {
-		records := x.selected(ctx, until)
+		records := x.takeMatching(ctx, until)
 		for i := range records {
 			x.graph.AddRecord(&records[i])
 		}
@@ -266,19 +266,19 @@ func (x *observation) watch(ctx context.Context) (err error) {
 				show(time.Now())
 				return err
 			}
-			x.take(a, time.Now())
+			x.addAnswer(a, time.Now())
 		}
 	}
 }
 
-// write writes the file of --save.
-func (x *observation) write(answers []observe.Answer) error {
-	if err := anyAnswer(answers); err != nil {
+// save writes the file of --save.
+func (x *observation) save(answers []observe.Answer) error {
+	if err := requireAnswer(answers); err != nil {
 		return err
 	}
 	file := observe.File(x.objects, answers, &x.o.filter)
 	if err := os.WriteFile(x.o.save, file.Encode(), 0o600); err != nil {
-		return wrongf("--save: %w", err)
+		return invalidf("--save: %w", err)
 	}
 	if file.Filter != "" {
 		fmt.Fprintln(x.err, "warning: try --seen and suggest treat a file that was saved with a filter as incomplete")

@@ -47,11 +47,11 @@ type servedCluster struct {
 func openServed(ctx context.Context, address string) (*servedCluster, error) {
 	u, err := url.Parse(address)
 	if err != nil || (u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback()) {
-		return nil, wrongf("--url or TOWTANK_URL: found %q, allowed: the URL that towtank serve printed", address)
+		return nil, invalidf("--url or TOWTANK_URL: found %q, allowed: the URL that towtank serve printed", address)
 	}
 	s := &servedCluster{url: u}
 	if err := s.readNodes(ctx); err != nil {
-		return nil, &status{exitCannot, fmt.Errorf("does towtank serve run? %w", err)}
+		return nil, &exitError{exitUnavailable, fmt.Errorf("does towtank serve run? %w", err)}
 	}
 	return s, nil
 }
@@ -64,13 +64,13 @@ func (s *servedCluster) get(ctx context.Context, path, query string) ([]byte, er
 	}
 	client := &http.Client{Timeout: time.Minute,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
-	answer, err := client.Do(request)
+	response, err := client.Do(request)
 	if err != nil {
 		return nil, errors.Unwrap(err) // without the URL, which has the key
 	}
-	defer answer.Body.Close() //nolint:errcheck // it was read
-	data, err := io.ReadAll(answer.Body)
-	if err == nil && answer.StatusCode != http.StatusOK {
+	defer response.Body.Close() //nolint:errcheck // it was read
+	data, err := io.ReadAll(response.Body)
+	if err == nil && response.StatusCode != http.StatusOK {
 		err = errors.New(strings.TrimSpace(string(data)))
 	}
 	return data, err
@@ -97,9 +97,9 @@ func (s *servedCluster) Objects(ctx context.Context) ([]byte, error) {
 
 func (s *servedCluster) Pages(ctx context.Context, node string, q seen.Query, length time.Duration,
 	each func(*seen.Page)) error {
-	const askEvery = 250 * time.Millisecond
+	const pollInterval = 250 * time.Millisecond
 	// The route does not stream, so new records are polled.
-	for end := time.Now().Add(length); ; time.Sleep(askEvery) {
+	for end := time.Now().Add(length); ; time.Sleep(pollInterval) {
 		p := &seen.Page{}
 		data, err := s.get(ctx, connectionsPath+node, q.Encode())
 		if err == nil {

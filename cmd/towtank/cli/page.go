@@ -22,7 +22,7 @@ func writePage(file, title string, runs ...*record.Run) error {
 		err = os.WriteFile(file, data, 0o644)
 	}
 	if err != nil {
-		return &status{exitWrong, fmt.Errorf("--report: %w", err)}
+		return &exitError{exitInvalid, fmt.Errorf("--report: %w", err)}
 	}
 	return nil
 }
@@ -36,11 +36,11 @@ func sourceOf(path string) string {
 	return string(data)
 }
 
-// rank puts what failed first.
-var rank = map[scenarios.Outcome]int{scenarios.Fail: 0, scenarios.Pass: 1, scenarios.Skip: 2}
+// outcomeOrder puts what failed first.
+var outcomeOrder = map[scenarios.Outcome]int{scenarios.Fail: 0, scenarios.Pass: 1, scenarios.Skip: 2}
 
 // writeReport writes what --report asks for. Of several files only those that failed are there with all that happened.
-func (o *runOptions) writeReport(paths []string, outcomes []*outcome) error {
+func (o *runOptions) writeReport(paths []string, outcomes []*fileResult) error {
 	runs := make([]*record.Run, len(outcomes))
 	for i, x := range outcomes {
 		runs[i] = x.run
@@ -48,7 +48,7 @@ func (o *runOptions) writeReport(paths []string, outcomes []*outcome) error {
 			runs[i] = &record.Run{Version: record.Version, File: nameOf(paths[i]), Source: sourceOf(paths[i]),
 				Seed: o.seed}
 		}
-		if err := cmp.Or(x.wrong, x.fault); err != nil {
+		if err := cmp.Or(x.invalidErr, x.runErr); err != nil {
 			runs[i].Result = scenarios.Fail
 			if len(runs[i].Errors) == 0 {
 				runs[i].Errors = record.Errors(nameOf(paths[i]), err)
@@ -58,7 +58,7 @@ func (o *runOptions) writeReport(paths []string, outcomes []*outcome) error {
 			runs[i].Brief()
 		}
 	}
-	slices.SortStableFunc(runs, func(a, b *record.Run) int { return cmp.Compare(rank[a.Result], rank[b.Result]) })
+	slices.SortStableFunc(runs, func(a, b *record.Run) int { return cmp.Compare(outcomeOrder[a.Result], outcomeOrder[b.Result]) })
 	title := "Towtank: " + nameOf(paths[0])
 	if len(paths) > 1 {
 		title = fmt.Sprintf("Towtank: %d scenarios", len(paths))
@@ -66,8 +66,8 @@ func (o *runOptions) writeReport(paths []string, outcomes []*outcome) error {
 	return writePage(o.report, title, runs...)
 }
 
-// writeFinding writes the page of a failing scenario of towtank fuzz beside its file.
-func writeFinding(path string, text []byte, seed uint64) error {
+// writeFindingPage writes the page of a failing scenario of towtank fuzz beside its file.
+func writeFindingPage(path string, text []byte, seed uint64) error {
 	f, err := lang.Parse(path, text)
 	if err != nil {
 		return err

@@ -43,8 +43,8 @@ func TestReport(t *testing.T) {
 	}
 	page := filepath.Join(dir, "run.html")
 	var out, errs bytes.Buffer
-	if code := Main([]string{"run", "--report", page, dir}, nil, &out, &errs); code != exitWrong {
-		t.Errorf("exit status %d, want %d: a file is wrong", code, exitWrong)
+	if code := Main([]string{"run", "--report", page, dir}, nil, &out, &errs); code != exitInvalid {
+		t.Errorf("exit status %d, want %d: a file is wrong", code, exitInvalid)
 	}
 	runs := runsOf(t, page)
 	if len(runs) != 3 || filepath.Base(runs[0].File) != "b.scenario" || filepath.Base(runs[1].File) != "c.scenario" ||
@@ -69,7 +69,7 @@ func TestPageOfAFinding(t *testing.T) {
 	if err := os.WriteFile(file, []byte(unanswered), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if err := writeFinding(file, []byte(unanswered), 7); err != nil {
+	if err := writeFindingPage(file, []byte(unanswered), 7); err != nil {
 		t.Fatal(err)
 	}
 	other := filepath.Join(t.TempDir(), "other.html")
@@ -95,7 +95,7 @@ func TestPcap(t *testing.T) {
 		len(data) < 500 {
 		t.Errorf("found %d bytes, %v", len(data), err)
 	}
-	if code := Main([]string{"run", "--pcap", file, "a.scenario", "b.scenario"}, nil, &out, &errs); code != exitWrong {
+	if code := Main([]string{"run", "--pcap", file, "a.scenario", "b.scenario"}, nil, &out, &errs); code != exitInvalid {
 		t.Errorf("two files: exit status %d", code)
 	}
 }

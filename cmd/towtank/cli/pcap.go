@@ -10,11 +10,11 @@ import (
 	"towtank/sim"
 )
 
-// capturing has a run write its frames to a file; end closes it.
-func capturing(file string, o *scenarios.Options) (end func() error, err error) {
+// startCapture has a run write its frames to a file; end closes it.
+func startCapture(file string, o *scenarios.Options) (closeFile func() error, err error) {
 	f, err := os.Create(file)
 	if err != nil {
-		return nil, wrongf("--pcap: %w", err)
+		return nil, invalidf("--pcap: %w", err)
 	}
 	c := capture.New(f)
 	next := o.Hook

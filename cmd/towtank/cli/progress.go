@@ -13,25 +13,25 @@ import (
 // progress is a line on a terminal that says how far a long run is. It is overwritten in place, and
 // cleared before anything else is printed.
 type progress struct {
-	mu      sync.Mutex
-	w       io.Writer // nil: not a terminal
-	ends    io.Writer // if set, it gets a line for each file that ends: for backends on which a run takes minutes
-	files   int
-	done    int
-	began   time.Time
-	painted time.Time
-	shown   bool
+	mu          sync.Mutex
+	w           io.Writer // nil: not a terminal
+	fileResults io.Writer // if set, it gets a line for each file that ends: for backends on which a run takes minutes
+	files       int
+	done        int
+	began       time.Time
+	lastPrinted time.Time
+	shown       bool
 }
 
 // The line appears after a while, and is painted no more often than people can read. Tests change these.
 var (
-	progressAfter = time.Second
-	progressEvery = 200 * time.Millisecond
+	progressDelay    = time.Second
+	progressInterval = 200 * time.Millisecond
 )
 
 func newProgress(t *terminal, files int) *progress {
 	p := &progress{files: files, began: time.Now()}
-	if t.live {
+	if t.interactive {
 		p.w = t.err
 	}
 	return p
@@ -44,10 +44,10 @@ func (p *progress) step(s scenarios.Step) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
-	if now.Sub(p.began) < progressAfter || now.Sub(p.painted) < progressEvery {
+	if now.Sub(p.began) < progressDelay || now.Sub(p.lastPrinted) < progressInterval {
 		return
 	}
-	p.painted = now
+	p.lastPrinted = now
 	p.shown = true
 	// The line has no file name, because a line that wraps cannot be overwritten.
 	if p.files > 1 {
@@ -58,14 +58,14 @@ func (p *progress) step(s scenarios.Step) {
 }
 
 func (p *progress) finished(e scenarios.End) {
-	if p.ends != nil {
+	if p.fileResults != nil {
 		p.clear()
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.done++
-	if p.ends != nil {
-		fmt.Fprintf(p.ends, "[%d/%d] %s %s (%s)\n", p.done, p.files, e.Outcome, e.File, report.Short(e.Wall))
+	if p.fileResults != nil {
+		fmt.Fprintf(p.fileResults, "[%d/%d] %s %s (%s)\n", p.done, p.files, e.Outcome, e.File, report.Short(e.Wall))
 	}
 }
 
@@ -78,39 +78,39 @@ func (p *progress) clear() {
 	}
 }
 
-// over returns a writer that clears the line first.
-func (p *progress) over(w io.Writer) io.Writer { return &clearing{w, p} }
+// clearBefore returns a writer that clears the line first.
+func (p *progress) clearBefore(w io.Writer) io.Writer { return &clearingWriter{w, p} }
 
-type clearing struct {
+type clearingWriter struct {
 	w io.Writer
 	p *progress
 }
 
-func (c *clearing) Write(b []byte) (int, error) {
+func (c *clearingWriter) Write(b []byte) (int, error) {
 	c.p.clear()
 	return c.w.Write(b)
 }
 
-// watched passes results on and shows progress.
-type watched struct {
+// progressObserver passes results on and shows progress.
+type progressObserver struct {
 	scenarios.Observer
 	p      *progress
 	replay string // if set, what to run again instead
 	ended  bool   // there was an end
 }
 
-func (w *watched) Step(s scenarios.Step) {
+func (w *progressObserver) Step(s scenarios.Step) {
 	w.Observer.Step(s)
 	w.p.step(s)
 }
 
-func (w *watched) Stopped(s scenarios.Step) {
+func (w *progressObserver) Stopped(s scenarios.Step) {
 	if o, ok := w.Observer.(scenarios.Stopped); ok {
 		o.Stopped(s)
 	}
 }
 
-func (w *watched) End(e scenarios.End) {
+func (w *progressObserver) End(e scenarios.End) {
 	if w.replay != "" {
 		e.Replay = w.replay
 	}

@@ -12,13 +12,13 @@ import (
 // Files that pass print nothing, so the progress line must stay on the screen until the summary replaces it.
 func TestProgressStaysWhileFilesPass(t *testing.T) {
 	defer func(after, every time.Duration) {
-		progressAfter = after
-		progressEvery = every
-	}(progressAfter, progressEvery)
-	progressAfter = 0
-	progressEvery = 0
+		progressDelay = after
+		progressInterval = every
+	}(progressDelay, progressInterval)
+	progressDelay = 0
+	progressInterval = 0
 	var screen bytes.Buffer
-	term := &terminal{out: &screen, err: &screen, live: true}
+	term := &terminal{out: &screen, err: &screen, interactive: true}
 	g := NewWithT(t)
 	const file = "builtin:tour/first.scenario"
 	g.Expect(term.run(&runOptions{backend: "sim", seed: 1, jobs: 1}, []string{file, file, file})).To(Succeed())

@@ -51,7 +51,7 @@ Exit status: 0 everything passed; 1 something failed; 2 invalid file or argument
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.seedSet = cmd.Flags().Changed("seed")
-			if err := onlyDrawn(cmd, args); err != nil {
+			if err := checkGeneratorFlags(cmd, args); err != nil {
 				return err
 			}
 			return t.replay(&o, args)
@@ -70,31 +70,31 @@ Exit status: 0 everything passed; 1 something failed; 2 invalid file or argument
 	return c
 }
 
-// onlyDrawn refuses the options of what a seed draws, if a file is given.
-func onlyDrawn(cmd *cobra.Command, args []string) error {
+// checkGeneratorFlags refuses the options of what a seed draws, if a file is given.
+func checkGeneratorFlags(cmd *cobra.Command, args []string) error {
 	for _, name := range []string{"steps", "nodes", "profile", "datapath"} {
 		if len(args) > 0 && cmd.Flags().Changed(name) {
-			return wrongf("--%s: applies only to a scenario generated from --seed, found the file %s", name, args[0])
+			return invalidf("--%s: applies only to a scenario generated from --seed, found the file %s", name, args[0])
 		}
 	}
 	return nil
 }
 
-// scenario returns the scenario that is meant, the seed to run it with, and the seed that drew it (0: it is
+// loadScenario returns the scenario that is meant, the seed to run it with, and the seed that drew it (0: it is
 // a file).
-func (t *terminal) scenario(o *replayOptions, args []string) (f *lang.File, seed, drawn uint64, err error) {
+func (t *terminal) loadScenario(o *replayOptions, args []string) (f *lang.File, seed, generatorSeed uint64, err error) {
 	if err := invariant.CheckExemptions(o.cfg.Without); err != nil {
-		return nil, 0, 0, wrongf("--without: %w", err)
+		return nil, 0, 0, invalidf("--without: %w", err)
 	}
 	if len(args) == 0 {
 		if !o.seedSet {
-			return nil, 0, 0, wrongf("give a FILE, or --seed N")
+			return nil, 0, 0, invalidf("give a FILE, or --seed N")
 		}
 		if err := o.cfg.Check(); err != nil {
-			return nil, 0, 0, wrongf("--%w", err)
+			return nil, 0, 0, invalidf("--%w", err)
 		}
 		if f, err = fuzz.Generate(o.seed, o.cfg); err != nil {
-			return nil, 0, 0, &status{exitFailed, err}
+			return nil, 0, 0, &exitError{exitFailed, err}
 		}
 		return f, o.seed, o.seed, nil
 	}
@@ -105,7 +105,7 @@ func (t *terminal) scenario(o *replayOptions, args []string) (f *lang.File, seed
 	own, ok, err := fuzz.SeedOf(f)
 	switch {
 	case err != nil && !o.seedSet:
-		return nil, 0, 0, wrongf("%w", err)
+		return nil, 0, 0, invalidf("%w", err)
 	case ok && !o.seedSet:
 		seed = own
 	}
@@ -113,25 +113,25 @@ func (t *terminal) scenario(o *replayOptions, args []string) (f *lang.File, seed
 }
 
 func (t *terminal) replay(o *replayOptions, args []string) error {
-	f, seed, drawn, err := t.scenario(o, args)
+	f, seed, generatorSeed, err := t.loadScenario(o, args)
 	if err != nil {
 		return err
 	}
 	if o.step < 0 {
-		return wrongf("--step: found %d, allowed: 1 and more", o.step)
+		return invalidf("--step: found %d, allowed: 1 and more", o.step)
 	}
 	if o.print {
-		_, err := t.out.Write(fuzz.Text(f, seed, nil, drawn, o.cfg.Args()))
+		_, err := t.out.Write(fuzz.Text(f, seed, nil, generatorSeed, o.cfg.Args()))
 		return err
 	}
 	if o.trace != "" || o.dump != "" {
-		return t.replayLook(o, f, seed)
+		return t.replayAndInspect(o, f, seed)
 	}
 	text := &report.Text{W: t.out, Verbose: o.verbose, Color: t.color}
 	if !o.verbose {
 		text.Max = maxFailures
 	}
-	var obs scenarios.Observer = &withoutEnd{text}
+	var obs scenarios.Observer = &noEndObserver{text}
 	with := fuzz.RunOptions{Seed: seed, Stop: o.step, Without: o.cfg.Without}
 	var rec *record.Recorder
 	if o.report != "" {
@@ -140,7 +140,7 @@ func (t *terminal) replay(o *replayOptions, args []string) error {
 			source = sourceOf(args[0])
 		}
 		rec = record.New(f, source)
-		obs = both{obs, rec}
+		obs = teeObserver{obs, rec}
 	}
 	with.With = func(opts scenarios.Options) scenarios.Options {
 		opts.AgentLog = agentLog(o.agentLog, t.err)
@@ -169,41 +169,41 @@ func (t *terminal) replay(o *replayOptions, args []string) error {
 		len(run.Findings), report.Short(run.Virtual), run.Hash, f.Name)
 	switch {
 	case run.Wrong != nil:
-		return wrongCall(run.Wrong)
+		return invalidScenario(run.Wrong)
 	case len(run.Findings) > 0:
-		return &status{code: exitFailed}
+		return &exitError{code: exitFailed}
 	}
 	return nil
 }
 
-// replayLook runs a scenario up to a step and looks.
-func (t *terminal) replayLook(o *replayOptions, f *lang.File, seed uint64) error {
+// replayAndInspect runs a scenario up to a step and looks.
+func (t *terminal) replayAndInspect(o *replayOptions, f *lang.File, seed uint64) error {
 	list, err := f.Expand()
 	if err != nil {
-		return wrongf("%w", err)
+		return invalidf("%w", err)
 	}
 	if o.step > 0 && o.step < len(list) {
-		if f.Lines, err = upTo(f.Lines, o.step); err != nil {
+		if f.Lines, err = truncateAtStep(f.Lines, o.step); err != nil {
 			return err
 		}
 	}
-	looks := 0
+	added := 0
 	for _, command := range []string{prefixed("trace", o.trace), prefixed("dump", o.dump)} {
 		if command == "" {
 			continue
 		}
 		step, err := lang.ParseStep(command)
 		if err != nil {
-			return wrongf("--%s", strings.TrimPrefix(err.Error(), "step:1: "))
+			return invalidf("--%s", strings.TrimPrefix(err.Error(), "step:1: "))
 		}
-		looks++
+		added++
 		f.Lines = append(f.Lines, lang.Line{Number: len(f.Lines) + 1, Step: step})
 	}
 	list, _ = f.Expand()
-	obs := &onlyLast{text: &report.Text{W: t.out, Verbose: true, Color: t.color}, from: len(list) - looks}
+	obs := &tailObserver{text: &report.Text{W: t.out, Verbose: true, Color: t.color}, from: len(list) - added}
 	_, err = scenarios.Run(f, scenarios.Options{Seed: seed, NoEnd: true, AgentLog: agentLog(o.agentLog, t.err)}, obs)
 	if errors.Is(err, scenarios.ErrCall) {
-		return wrongCall(err)
+		return invalidScenario(err)
 	}
 	return err
 }
@@ -215,11 +215,11 @@ func prefixed(command, rest string) string {
 	return command + " " + rest
 }
 
-// upTo returns the lines up to the n-th step. Steps of a loop cannot be told apart.
-func upTo(lines []lang.Line, n int) ([]lang.Line, error) {
+// truncateAtStep returns the lines up to the n-th step. Steps of a loop cannot be told apart.
+func truncateAtStep(lines []lang.Line, n int) ([]lang.Line, error) {
 	for i := range lines {
 		if lines[i].Loop != nil {
-			return nil, wrongf("--step: line %d is a loop; towtank shrink -o unrolls it", lines[i].Number)
+			return nil, invalidf("--step: line %d is a loop; towtank shrink -o unrolls it", lines[i].Number)
 		}
 		if lines[i].Step != nil {
 			n--
@@ -231,26 +231,26 @@ func upTo(lines []lang.Line, n int) ([]lang.Line, error) {
 	return lines, nil
 }
 
-// onlyLast is an observer that shows the steps from one on.
-type onlyLast struct {
+// tailObserver is an observer that shows the steps from one on.
+type tailObserver struct {
 	text *report.Text
 	from int
 }
 
-func (l *onlyLast) Step(s scenarios.Step) {
+func (l *tailObserver) Step(s scenarios.Step) {
 	if s.Index >= l.from {
 		l.text.Step(s)
 	}
 }
 
-func (l *onlyLast) Invariant(scenarios.Invariant) {}
+func (l *tailObserver) Invariant(scenarios.Invariant) {}
 
-func (l *onlyLast) End(scenarios.End) {}
+func (l *tailObserver) End(scenarios.End) {}
 
-// withoutEnd is an observer that leaves the last line to its caller.
-type withoutEnd struct{ *report.Text }
+// noEndObserver is an observer that leaves the last line to its caller.
+type noEndObserver struct{ *report.Text }
 
-func (withoutEnd) End(scenarios.End) {}
+func (noEndObserver) End(scenarios.End) {}
 
 // newShrink: towtank shrink --seed 4711 -o small.scenario
 func newShrink(t *terminal) *cobra.Command {
@@ -270,28 +270,28 @@ Exit status: 0 the scenario was shrunk; 1 it does not fail; 2 invalid file or ar
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.seedSet = cmd.Flags().Changed("seed")
-			if err := onlyDrawn(cmd, args); err != nil {
+			if err := checkGeneratorFlags(cmd, args); err != nil {
 				return err
 			}
 			if within <= 0 {
-				return wrongf("--within: found %s, allowed: more than 0", within)
+				return invalidf("--within: found %s, allowed: more than 0", within)
 			}
-			f, seed, drawn, err := t.scenario(&o, args)
+			f, seed, generatorSeed, err := t.loadScenario(&o, args)
 			if err != nil {
 				return err
 			}
 			var w io.Writer = t.out
 			small, err := fuzz.Shrink(f,
-				fuzz.ShrinkOptions{Seed: seed, Within: within, Progress: t.shrinking(), Without: o.cfg.Without})
-			if t.live {
+				fuzz.ShrinkOptions{Seed: seed, Within: within, Progress: t.shrinkProgress(), Without: o.cfg.Without})
+			if t.interactive {
 				fmt.Fprint(t.err, "\r\x1b[K")
 			}
 			if errors.Is(err, scenarios.ErrCall) {
-				return wrongCall(err)
+				return invalidScenario(err)
 			} else if err != nil {
-				return &status{exitFailed, err}
+				return &exitError{exitFailed, err}
 			}
-			text := fuzz.Text(small.File, small.Seed, &small.Finding, drawn, o.cfg.Args())
+			text := fuzz.Text(small.File, small.Seed, &small.Finding, generatorSeed, o.cfg.Args())
 			how := ""
 			if !small.Complete {
 				how = " (the time was up: --within)"
@@ -313,9 +313,9 @@ Exit status: 0 the scenario was shrunk; 1 it does not fail; 2 invalid file or ar
 	return c
 }
 
-// shrinking returns a function that shows how far shrinking is, nil where a line cannot be overwritten.
-func (t *terminal) shrinking() func(runs, steps int) {
-	if !t.live {
+// shrinkProgress returns a function that shows how far shrinking is, nil where a line cannot be overwritten.
+func (t *terminal) shrinkProgress() func(runs, steps int) {
+	if !t.interactive {
 		return nil
 	}
 	return func(runs, steps int) { fmt.Fprintf(t.err, "\r\x1b[K%d steps, %d runs", steps, runs) }

@@ -27,23 +27,23 @@ import (
 
 // runOptions are the options of towtank run.
 type runOptions struct {
-	backend  string
-	seed     uint64
-	json     bool
-	verbose  bool
-	jobs     int
-	events   string
-	agentLog bool
-	junit    string
-	dirty    bool
-	datapath string
-	report   string
-	pcap     string
-	others   backendOptions
+	backend        string
+	seed           uint64
+	json           bool
+	verbose        bool
+	jobs           int
+	events         string
+	agentLog       bool
+	junit          string
+	dirty          bool
+	datapath       string
+	report         string
+	pcap           string
+	backendOptions backendOptions
 }
 
-// defaultGuests bounds --jobs on the backend kernel if it is not given: a guest takes up to 4 GB.
-const defaultGuests = 4
+// defaultMaxGuests bounds --jobs on the backend kernel if it is not given: a guest takes up to 4 GB.
+const defaultMaxGuests = 4
 
 // towtank run --seed 7 -v scenarios/tour/first.scenario
 func newRun(t *terminal) *cobra.Command {
@@ -75,14 +75,14 @@ the backend cannot run here, or every file was skipped.`,
   towtank run --backend cluster builtin:services           use kubectl's current cluster
   generate-a-scenario | towtank run -`,
 		Args: func(c *cobra.Command, args []string) error {
-			if err := someFiles(c, args); err != nil {
-				return wrongf("%w. The shipped scenarios: towtank run %s", err, inputs.Builtin)
+			if err := requireFiles(c, args); err != nil {
+				return invalidf("%w. The shipped scenarios: towtank run %s", err, inputs.Builtin)
 			}
 			return nil
 		},
 		RunE: func(c *cobra.Command, args []string) error {
 			if o.backend == "kernel" && !c.Flags().Changed("jobs") {
-				o.jobs = min(o.jobs, defaultGuests)
+				o.jobs = min(o.jobs, defaultMaxGuests)
 			}
 			return t.run(&o, args)
 		},
@@ -99,7 +99,7 @@ the backend cannot run here, or every file was skipped.`,
 		"capture all packets in this `file`, for Wireshark (one scenario only, in the simulator)")
 	f.StringVar(&o.events, "events", "", "write the event log of the run to this `file` (one scenario only)")
 	f.BoolVar(&o.agentLog, "agent-log", false, agentLogUsage+" (one scenario only)")
-	o.others.flags(f)
+	o.backendOptions.flags(f)
 	_ = c.RegisterFlagCompletionFunc("backend", cobra.FixedCompletions(slices.Sorted(maps.Keys(backends)),
 		cobra.ShellCompDirectiveNoFileComp))
 	f.BoolVar(&o.dirty, "dirty", false, "start nodes with other software's routes, rules, devices and firewall")
@@ -108,79 +108,79 @@ the backend cannot run here, or every file was skipped.`,
 	return c
 }
 
-// scenarioFiles completes arguments in a shell.
-func scenarioFiles(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
+// completeScenarioFiles completes arguments in a shell.
+func completeScenarioFiles(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 	return []string{"scenario"}, cobra.ShellCompDirectiveFilterFileExt
 }
 
-func someFiles(cmd *cobra.Command, args []string) error {
+func requireFiles(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
-		return wrongf("%s: give files, directories or -; see %s --help", cmd.CommandPath(), cmd.CommandPath())
+		return invalidf("%s: give files, directories or -; see %s --help", cmd.CommandPath(), cmd.CommandPath())
 	}
 	return nil
 }
 
-// lineOfReason is left out where reasons of several files are counted.
-var lineOfReason = regexp.MustCompile(`^line \d+: `)
+// skipReasonPrefix is left out where reasons of several files are counted.
+var skipReasonPrefix = regexp.MustCompile(`^line \d+: `)
 
-// outcome is what became of one file.
-type outcome struct {
-	end   scenarios.End
-	wrong error        // the file cannot be read or run as it is written
-	fault error        // the tank failed
-	text  bytes.Buffer // what is to be printed, if it was not printed at once
-	told  bytes.Buffer // what failed, for --junit
-	run   *record.Run  // for --report
-	done  chan struct{}
+// fileResult is what became of one file.
+type fileResult struct {
+	end        scenarios.End
+	invalidErr error        // the file cannot be read or run as it is written
+	runErr     error        // the tank failed
+	text       bytes.Buffer // what is to be printed, if it was not printed at once
+	junitText  bytes.Buffer // what failed, for --junit
+	run        *record.Run  // for --report
+	done       chan struct{}
 }
 
 func (t *terminal) run(o *runOptions, args []string) error {
-	b, end, err := o.others.backend(t, o.backend)
+	b, closeBackend, err := o.backendOptions.backend(t, o.backend)
 	if err != nil {
 		return err
 	}
-	defer end()
+	defer closeBackend()
 	if err := checkDatapath(o.backend, o.datapath); err != nil {
 		return err
 	}
 	if o.jobs < 1 {
-		return wrongf("--jobs: found %d, allowed: 1 and more", o.jobs)
+		return invalidf("--jobs: found %d, allowed: 1 and more", o.jobs)
 	}
 	paths, err := findFiles(args)
 	if err != nil {
 		return err
 	}
 	if o.events != "" && len(paths) != 1 {
-		return wrongf("--events: want one scenario file, found %d", len(paths))
+		return invalidf("--events: want one scenario file, found %d", len(paths))
 	}
 	if o.events != "" && sameFile(o.events, paths[0]) {
-		return wrongf("--events: %s is the scenario itself, and would be overwritten", o.events)
+		return invalidf("--events: %s is the scenario itself, and would be overwritten", o.events)
 	}
 	if o.events != "" && inRealTime(o.backend) {
 		fmt.Fprintf(t.err, "--events: the backend %s has no event log, so %s will be empty\n", o.backend, o.events)
 	}
 	if o.agentLog && (len(paths) != 1 || inRealTime(o.backend)) {
-		return wrongf("--agent-log: want one scenario file and the backend sim or ovsdummy, found %d and %s",
+		return invalidf("--agent-log: want one scenario file and the backend sim or ovsdummy, found %d and %s",
 			len(paths), o.backend)
 	}
 	if o.pcap != "" && (len(paths) != 1 || o.backend != "sim") {
-		return wrongf("--pcap: want one scenario file and the backend sim, found %d and %s", len(paths), o.backend)
+		return invalidf("--pcap: want one scenario file and the backend sim, found %d and %s", len(paths), o.backend)
 	}
 	// A long run whose results cannot be written would be for nothing.
-	if err := cmp.Or(writable("--junit", o.junit), writable("--report", o.report)); err != nil {
+	if err := cmp.Or(checkWritable("--junit", o.junit), checkWritable("--report", o.report)); err != nil {
 		return err
 	}
-	if b, err = backendOf(o.backend, b); err != nil {
+	if b, err = checkBackend(o.backend, b); err != nil {
 		return err
 	}
-	outcomes := make([]*outcome, len(paths))
+	outcomes := make([]*fileResult, len(paths))
 	for i := range outcomes {
-		outcomes[i] = &outcome{done: make(chan struct{})}
+		outcomes[i] = &fileResult{done: make(chan struct{})}
 	}
 	started := time.Now()
 	p := newProgress(t, len(paths))
-	if len(paths) > 1 && (o.backend == "kernel" || (inRealTime(o.backend) && !t.live)) {
-		p.ends = t.err
+	if len(paths) > 1 && (o.backend == "kernel" || (inRealTime(o.backend) && !t.interactive)) {
+		p.fileResults = t.err
 	}
 	work := make(chan int)
 	var wg sync.WaitGroup
@@ -200,13 +200,13 @@ func (t *terminal) run(o *runOptions, args []string) error {
 	}()
 	for _, x := range outcomes {
 		<-x.done
-		if x.text.Len() > 0 || x.wrong != nil || x.fault != nil {
+		if x.text.Len() > 0 || x.invalidErr != nil || x.runErr != nil {
 			p.clear()
 		}
 		if _, err := x.text.WriteTo(t.out); err != nil {
-			return &status{exitWrong, fmt.Errorf("writing results: %w", err)}
+			return &exitError{exitInvalid, fmt.Errorf("writing results: %w", err)}
 		}
-		for _, err := range []error{x.wrong, x.fault} {
+		for _, err := range []error{x.invalidErr, x.runErr} {
 			if err != nil {
 				fmt.Fprintln(t.err, err)
 			}
@@ -216,7 +216,7 @@ func (t *terminal) run(o *runOptions, args []string) error {
 	p.clear()
 	if o.junit != "" {
 		if err := writeJUnit(o, paths, outcomes); err != nil {
-			return &status{exitWrong, err}
+			return &exitError{exitInvalid, err}
 		}
 	}
 	if o.report != "" {
@@ -227,14 +227,14 @@ func (t *terminal) run(o *runOptions, args []string) error {
 	return t.summary(o, outcomes, time.Since(started))
 }
 
-// writable makes sure that a file can be written, and leaves what is in it.
-func writable(flag, file string) error {
+// checkWritable makes sure that a file can be written, and leaves what is in it.
+func checkWritable(flag, file string) error {
 	if file == "" {
 		return nil
 	}
 	f, err := os.OpenFile(file, os.O_CREATE|os.O_WRONLY, 0o644)
 	if err != nil {
-		return wrongf("%s: %v", flag, err)
+		return invalidf("%s: %v", flag, err)
 	}
 	return f.Close()
 }
@@ -260,24 +260,24 @@ func agentLog(wanted bool, to io.Writer) func(sim.LogEntry) {
 const maxFailures = 10
 
 // runFile runs one file. If it is the only one, its results are printed as they come.
-func (t *terminal) runFile(b backend, o *runOptions, path string, x *outcome, p *progress, only bool) {
+func (t *terminal) runFile(b backend, o *runOptions, path string, x *fileResult, p *progress, only bool) {
 	var w io.Writer = &x.text
 	if only {
-		w = p.over(t.out)
+		w = p.clearBefore(t.out)
 	}
-	obs := &watched{p: p}
+	obs := &progressObserver{p: p}
 	defer func() {
 		// A panic is a bug of the tank or the agent. The other files still run, and this one can be repeated.
 		if r := recover(); r != nil {
-			x.fault = fmt.Errorf("%s: panic with seed %d: %v\n%s", path, o.seed, r, debug.Stack())
+			x.runErr = fmt.Errorf("%s: panic with seed %d: %v\n%s", path, o.seed, r, debug.Stack())
 		}
-		if err := cmp.Or(x.wrong, x.fault); o.json && err != nil && !obs.ended {
+		if err := cmp.Or(x.invalidErr, x.runErr); o.json && err != nil && !obs.ended {
 			(&report.JSON{W: w}).Broken(nameOf(path), err)
 		}
 	}()
 	f, err := t.parse(path)
 	if err != nil {
-		x.wrong = err
+		x.invalidErr = err
 		return
 	}
 	text := &report.Text{W: w, Verbose: o.verbose, Color: t.color, OneOfMany: !only}
@@ -289,36 +289,36 @@ func (t *terminal) runFile(b backend, o *runOptions, path string, x *outcome, p 
 		obs.Observer = &report.JSON{W: w}
 	}
 	if o.junit != "" {
-		obs.Observer = both{obs.Observer, &report.Text{W: &x.told, Max: maxFailures}}
+		obs.Observer = teeObserver{obs.Observer, &report.Text{W: &x.junitText, Max: maxFailures}}
 	}
 	opts := scenarios.Options{Seed: o.seed, Dirty: o.dirty, Datapath: o.datapath,
-		AgentLog: agentLog(o.agentLog, p.over(t.err))}
+		AgentLog: agentLog(o.agentLog, p.clearBefore(t.err))}
 	if o.report != "" {
 		r := record.New(f, sourceOf(path))
 		x.run, opts = r.Run, r.Watch(opts)
-		obs.Observer = both{obs.Observer, r}
+		obs.Observer = teeObserver{obs.Observer, r}
 	}
 	if o.events != "" {
 		log, err := os.Create(o.events)
 		if err != nil {
-			x.wrong = err
+			x.invalidErr = err
 			return
 		}
 		buffered := bufio.NewWriter(log)
 		opts.LogTo = buffered
 		defer func() {
 			if err := errors.Join(buffered.Flush(), log.Close()); err != nil {
-				x.wrong = fmt.Errorf("writing the event log: %w", err)
+				x.invalidErr = fmt.Errorf("writing the event log: %w", err)
 			}
 		}()
 	}
 	if o.pcap != "" {
-		end, err := capturing(o.pcap, &opts)
+		end, err := startCapture(o.pcap, &opts)
 		if err != nil {
-			x.wrong = err
+			x.invalidErr = err
 			return
 		}
-		defer func() { x.wrong = cmp.Or(x.wrong, end()) }()
+		defer func() { x.invalidErr = cmp.Or(x.invalidErr, end()) }()
 	}
 	if path == stdin {
 		obs.replay = fmt.Sprintf("towtank run --seed %d - (with the same standard input)", o.seed)
@@ -326,33 +326,33 @@ func (t *terminal) runFile(b backend, o *runOptions, path string, x *outcome, p 
 	x.end, err = b.run(f, opts, obs)
 	switch {
 	case errors.Is(err, scenarios.ErrCall):
-		x.wrong = wrongCall(err)
+		x.invalidErr = invalidScenario(err)
 	case err != nil:
-		x.fault = err
+		x.runErr = err
 	}
 }
 
 // summary prints how many files passed, if there are several, and returns the exit status.
-func (t *terminal) summary(o *runOptions, outcomes []*outcome, wall time.Duration) error {
-	var passed, failed, wrong, skipped int
+func (t *terminal) summary(o *runOptions, outcomes []*fileResult, wall time.Duration) error {
+	var passed, failed, invalid, skipped int
 	reasons := map[string]int{}
 	for _, x := range outcomes {
 		switch {
-		case x.wrong != nil:
-			wrong++
-		case x.fault != nil || x.end.Outcome == scenarios.Fail:
+		case x.invalidErr != nil:
+			invalid++
+		case x.runErr != nil || x.end.Outcome == scenarios.Fail:
 			failed++
 		case x.end.Outcome == scenarios.Skip:
 			skipped++
-			reasons[lineOfReason.ReplaceAllString(x.end.Why, "")]++
+			reasons[skipReasonPrefix.ReplaceAllString(x.end.Why, "")]++
 		default:
 			passed++
 		}
 	}
 	if len(outcomes) > 1 && !o.json {
 		fmt.Fprintf(t.out, "%d files: %d passed, %d failed, %d skipped", len(outcomes), passed, failed, skipped)
-		if wrong > 0 {
-			fmt.Fprintf(t.out, ", %d invalid", wrong)
+		if invalid > 0 {
+			fmt.Fprintf(t.out, ", %d invalid", invalid)
 		}
 		fmt.Fprintf(t.out, " (%s, seed %d, %s)\n", o.backend, o.seed, report.Short(wall))
 		for _, why := range slices.Sorted(maps.Keys(reasons)) {
@@ -360,12 +360,12 @@ func (t *terminal) summary(o *runOptions, outcomes []*outcome, wall time.Duratio
 		}
 	}
 	switch {
-	case wrong > 0:
-		return &status{code: exitWrong}
+	case invalid > 0:
+		return &exitError{code: exitInvalid}
 	case failed > 0:
-		return &status{code: exitFailed}
+		return &exitError{code: exitFailed}
 	case passed == 0:
-		return &status{code: exitCannot}
+		return &exitError{code: exitUnavailable}
 	}
 	return nil
 }

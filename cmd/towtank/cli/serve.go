@@ -29,12 +29,12 @@ import (
 )
 
 type serveOptions struct {
-	kubeconfig, context string
-	nodes, port         int
-	settings            []string
-	beside, standIn     bool
-	volumes, balancers  bool
-	strict              bool
+	kubeconfig, context                  string
+	nodes, port                          int
+	settings                             []string
+	besideRealNodes, noControllerManager bool
+	volumes, balancers                   bool
+	strict                               bool
 }
 
 // towtank serve --nodes 3
@@ -58,11 +58,11 @@ Exit status: the status of COMMAND, or 0 without one; 2 invalid arguments; 3 ser
 		RunE: func(cmd *cobra.Command, args []string) error {
 			switch {
 			case len(args) > 0 && cmd.ArgsLenAtDash() != 0:
-				return wrongf("towtank serve: found %q, allowed: a command after --", args[0])
-			case o.nodes < 1 || o.nodes > mostServed:
-				return wrongf("--nodes: found %d, allowed: 1 to %d", o.nodes, mostServed)
-			case o.kubeconfig == "" && (o.context != "" || o.beside):
-				return wrongf("--context and --beside-real-nodes need --kubeconfig")
+				return invalidf("towtank serve: found %q, allowed: a command after --", args[0])
+			case o.nodes < 1 || o.nodes > maxServedNodes:
+				return invalidf("--nodes: found %d, allowed: 1 to %d", o.nodes, maxServedNodes)
+			case o.kubeconfig == "" && (o.context != "" || o.besideRealNodes):
+				return invalidf("--context and --beside-real-nodes need --kubeconfig")
 			}
 			if o.kubeconfig != "" { // that cluster may have controllers for them
 				o.volumes = o.volumes && cmd.Flags().Changed("volumes")
@@ -82,8 +82,8 @@ Exit status: the status of COMMAND, or 0 without one; 2 invalid arguments; 3 ser
 	f.IntVar(&o.nodes, "nodes", 2, "number of nodes, named n1, n2, …")
 	f.StringArrayVar(&o.settings, "option", nil, "an option of the scenario language, as `KEY=VALUE`")
 	f.IntVar(&o.port, "port", 0, "port of the web page (default: any free port)")
-	f.BoolVar(&o.beside, "beside-real-nodes", false, "allow joining a cluster that has real nodes")
-	f.BoolVar(&o.standIn, "no-controller-manager", false, "use built-in controllers, not kube-controller-manager")
+	f.BoolVar(&o.besideRealNodes, "beside-real-nodes", false, "allow joining a cluster that has real nodes")
+	f.BoolVar(&o.noControllerManager, "no-controller-manager", false, "use built-in controllers, not kube-controller-manager")
 	f.BoolVar(&o.volumes, "volumes", true, "bind PersistentVolumeClaims; with --kubeconfig only if given")
 	f.BoolVar(&o.balancers, "load-balancers", true,
 		"give LoadBalancer Services an address; with --kubeconfig only if given")
@@ -91,21 +91,21 @@ Exit status: the status of COMMAND, or 0 without one; 2 invalid arguments; 3 ser
 	return c
 }
 
-// mostServed is how many nodes a scenario may have.
-const mostServed = 1000
+// maxServedNodes is how many nodes a scenario may have.
+const maxServedNodes = 1000
 
 // serviceCIDRs returns the Service networks that the options of a scenario come to.
 func serviceCIDRs(settings []string) (string, error) {
 	text := "nodes n1\n"
 	for _, s := range settings {
 		if _, err := lang.ParseStep("option " + s); err != nil {
-			return "", wrongf("--option: %s", strings.TrimPrefix(err.Error(), "step:1: "))
+			return "", invalidf("--option: %s", strings.TrimPrefix(err.Error(), "step:1: "))
 		}
 		text = "option " + s + "\n" + text
 	}
 	f, err := lang.Parse("--option", []byte(text))
 	if err != nil {
-		return "", &status{exitWrong, err}
+		return "", &exitError{exitInvalid, err}
 	}
 	var networks []string
 	o := f.Options("sim")
@@ -124,18 +124,18 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 	}
 	page, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", o.port))
 	if err != nil {
-		return &status{exitCannot, err}
+		return &exitError{exitUnavailable, err}
 	}
 	defer page.Close() //nolint:errcheck // nobody listens then
 	var config *rest.Config
 	own := o.kubeconfig == ""
 	if own {
-		if t.live {
+		if t.interactive {
 			fmt.Fprintln(t.err, "Starting etcd and the API server …")
 		}
-		plane, failed := controlplane.Start(ctx, networks, !o.standIn)
+		plane, failed := controlplane.Start(ctx, networks, !o.noControllerManager)
 		if failed != nil {
-			return cannot(ctx, failed)
+			return unavailableUnlessCanceled(ctx, failed)
 		}
 		defer func() { err = errors.Join(err, plane.Stop()) }()
 		config = plane.Config
@@ -143,16 +143,16 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 	} else {
 		dir, failed := os.MkdirTemp("", "towtank-serve-")
 		if failed != nil {
-			return &status{exitCannot, failed}
+			return &exitError{exitUnavailable, failed}
 		}
 		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 		file := filepath.Join(dir, "kubeconfig")
 		if config, err = copyContext(o.kubeconfig, o.context, file); err != nil {
-			return wrongf("--kubeconfig: %w", err)
+			return invalidf("--kubeconfig: %w", err)
 		}
 		o.kubeconfig = file
 	}
-	joining := join.Options{Settings: o.settings, Seed: 1, Beside: o.beside, Own: own, Endless: true,
+	joining := join.Options{Settings: o.settings, Seed: 1, Beside: o.besideRealNodes, Own: own, Endless: true,
 		Volumes: o.volumes, LoadBalancers: o.balancers, Strict: o.strict,
 		Warn: func(text string) { fmt.Fprintln(t.err, plain.Text(text)) }}
 	for i := range o.nodes {
@@ -160,9 +160,9 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 	}
 	nodes, err := join.Start(ctx, config, joining)
 	if errors.Is(err, join.ErrRealNodes) {
-		return wrongf("%w; --beside-real-nodes joins it anyway", err)
+		return invalidf("%w; --beside-real-nodes joins it anyway", err)
 	} else if err != nil {
-		return cannot(ctx, err)
+		return unavailableUnlessCanceled(ctx, err)
 	}
 	defer func() {
 		if own {
@@ -174,7 +174,7 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 	key := rand.Text()
 	cluster, err := remote.Connect(o.kubeconfig)
 	if err != nil {
-		return &status{exitCannot, err}
+		return &exitError{exitUnavailable, err}
 	}
 	handler, err := servedPage(nodes, cluster, key)
 	if err != nil {
@@ -186,10 +186,10 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 
 	address := "http://" + page.Addr().String() + "/?key=" + key
 	if len(command) > 0 {
-		return t.runWith(ctx, command, "KUBECONFIG="+o.kubeconfig, "TOWTANK_URL="+address)
+		return t.runWithEnv(ctx, command, "KUBECONFIG="+o.kubeconfig, "TOWTANK_URL="+address)
 	}
 	fmt.Fprintf(t.out, "export KUBECONFIG=%s\nexport TOWTANK_URL=%s\n# %d nodes are Ready%s. Press Ctrl-C to stop.\n",
-		plain.Word(o.kubeconfig), address, o.nodes, standsIn(nodes))
+		plain.Word(o.kubeconfig), address, o.nodes, describeBuiltinComponents(nodes))
 	<-ctx.Done()
 	return nil
 }
@@ -210,14 +210,14 @@ func copyContext(from, name, to string) (*rest.Config, error) {
 	return clientcmd.NewDefaultClientConfig(*all, nil).ClientConfig()
 }
 
-func cannot(ctx context.Context, err error) error {
+func unavailableUnlessCanceled(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return &status{exitCannot, err}
+	return &exitError{exitUnavailable, err}
 }
 
-func standsIn(nodes *join.Nodes) string {
+func describeBuiltinComponents(nodes *join.Nodes) string {
 	switch s := nodes.StandsIn; {
 	case s.Controllers && s.Scheduler:
 		return "; the tank is scheduler and controller manager"
@@ -229,24 +229,24 @@ func standsIn(nodes *join.Nodes) string {
 	return ""
 }
 
-// runWith runs a command with more variables, and ends as that does.
-func (t *terminal) runWith(ctx context.Context, command []string, variables ...string) error {
+// runWithEnv runs a command with more variables, and ends as that does.
+func (t *terminal) runWithEnv(ctx context.Context, command []string, variables ...string) error {
 	c := exec.CommandContext(ctx, command[0], command[1:]...)
 	c.Cancel = func() error { return c.Process.Signal(syscall.SIGTERM) }
 	c.Env = append(os.Environ(), variables...)
 	c.Stdin = t.in
 	c.Stdout = t.out
 	c.Stderr = t.err
-	if o, is := t.out.(*output); is {
+	if o, is := t.out.(*errorTrackingWriter); is {
 		c.Stdout = o.w // a terminal stays one
 	}
 	c.WaitDelay = 10 * time.Second // for one that ignores SIGTERM, or leaves children behind
 	var exited *exec.ExitError
 	switch err := c.Run(); {
 	case errors.As(err, &exited):
-		return &status{max(exited.ExitCode(), exitFailed), nil}
+		return &exitError{max(exited.ExitCode(), exitFailed), nil}
 	case err != nil && !errors.Is(err, exec.ErrWaitDelay):
-		return &status{exitWrong, err}
+		return &exitError{exitInvalid, err}
 	}
 	return nil
 }

@@ -21,8 +21,8 @@ import (
 
 const (
 	maxFaultBytes = 64 << 10
-	// listCallersEvery is how soon the page sees a change of routes and webhooks, which are not watched.
-	listCallersEvery = 3 * time.Second
+	// callersPollInterval is how soon the page sees a change of routes and webhooks, which are not watched.
+	callersPollInterval = 3 * time.Second
 )
 
 // withSteps adds lines to the commands of a scenario, which end where its first file begins.
@@ -82,7 +82,7 @@ func servedPage(nodes *join.Nodes, cluster *remote.Cluster, key string) (http.Ha
 				select {
 				case <-changed:
 					continue
-				case <-time.After(listCallersEvery):
+				case <-time.After(callersPollInterval):
 					continue
 				case <-r.Context().Done():
 					return
@@ -94,12 +94,12 @@ func servedPage(nodes *join.Nodes, cluster *remote.Cluster, key string) (http.Ha
 				// Faults are at the end of the scenario. The table does not include their effects.
 				Faults []string `json:"faults,omitempty"`
 			}{gallery.Example{Name: "the cluster"}, tag, faults}
-			var made *plan.Plan
+			var p *plan.Plan
 			if err == nil {
-				made, err = plan.New("", lang.Manifest{Name: "cluster.json", Data: list})
+				p, err = plan.New("", lang.Manifest{Name: "cluster.json", Data: list})
 			}
 			if err == nil {
-				answer.Source, answer.Table, err = withTable(made)
+				answer.Source, answer.Table, err = scenarioAndTable(p)
 			}
 			if err != nil {
 				http.Error(w, err.Error(), http.StatusInternalServerError)

@@ -38,11 +38,11 @@ or the recording is incomplete; 2 invalid input; 3 the cluster cannot be read.`,
   towtank suggest chart/ > policies.yaml`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if args, _, err = t.input.sides(cmd, args, nil); err != nil {
+			if args, _, err = t.input.resolveInputs(cmd, args, nil); err != nil {
 				return err
 			}
 			if cmd.Flag("expect").Changed && o.expect == "" {
-				return wrongf("--expect: found an empty value")
+				return invalidf("--expect: found an empty value")
 			}
 			return t.suggest(args, &o, sources)
 		},
@@ -64,17 +64,17 @@ func (t *terminal) suggest(args []string, o *tryOptions, sources replay.Sources)
 	if err := o.check(args); err != nil {
 		return err
 	}
-	if err := onlyManifests(args, "suggest"); err != nil {
+	if err := rejectScenarios(args, "suggest"); err != nil {
 		return err
 	}
 	if os.Getenv("GOMEMLIMIT") == "" {
-		defer debug.SetMemoryLimit(debug.SetMemoryLimit(softLimit))
+		defer debug.SetMemoryLimit(debug.SetMemoryLimit(softMemoryLimit))
 	}
 	expect, err := o.expectations()
 	if err != nil {
 		return err
 	}
-	rec, err := t.recording(o.seen, args)
+	rec, err := t.readRecording(o.seen, args)
 	if err != nil {
 		return err
 	}
@@ -87,15 +87,15 @@ func (t *terminal) suggest(args []string, o *tryOptions, sources replay.Sources)
 	sources.Expect = expect
 	sources.Manifests = sources.Manifests || (rec == nil && expect == nil)
 	s, err := suggest.Policies(input, suggest.Options{Sources: sources, Namespace: o.namespace, AllowGaps: o.allowGaps})
-	if _, hasStatus := errors.AsType[*status](err); hasStatus {
+	if _, hasStatus := errors.AsType[*exitError](err); hasStatus {
 		return err
 	} else if err != nil {
-		return &status{exitWrong, err}
+		return &exitError{exitInvalid, err}
 	}
 	_, _ = t.out.Write(s.YAML) // main reports what could not be written
 	fmt.Fprint(t.err, s.Trial)
 	if !s.OK() {
-		return &status{code: exitFailed}
+		return &exitError{code: exitFailed}
 	}
 	return nil
 }

@@ -19,11 +19,11 @@ import (
 
 // towtank trace scenarios/tour/first.scenario default/client svc/default/web:80
 func newTrace(t *terminal) *cobra.Command {
-	o := lookOptions{}
+	o := inspectOptions{}
 	cluster := clusterOptions{}
 	detail := traceDetail{}
 	// real reports whether a real cluster stands in place of the file.
-	real := func(args []string) bool { return cluster != clusterOptions{} || (asPlugin() && !beginsWithFile(args)) }
+	real := func(args []string) bool { return cluster != clusterOptions{} || (isKubectlPlugin() && !beginsWithFile(args)) }
 	words := func(args []string) []string {
 		if real(args) {
 			args = append([]string{"the cluster"}, args...)
@@ -60,8 +60,8 @@ file's changes; 3 no cluster, no agent, or missing permissions.`,
   towtank trace --context staging -n shop web-0 db:5432
   towtank trace --context staging 203.0.113.7 lb/shop/web`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			if err := wantWords(cmd, words(args), 3); err != nil {
-				return wrongf("%w; in a real cluster: towtank trace --context NAME FROM TO, or kubectl towtank trace "+
+			if err := requireArgs(cmd, words(args), 3); err != nil {
+				return invalidf("%w; in a real cluster: towtank trace --context NAME FROM TO, or kubectl towtank trace "+
 					"FROM TO", err)
 			}
 			return nil
@@ -74,7 +74,7 @@ file's changes; 3 no cluster, no agent, or missing permissions.`,
 				return t.trace(cmd.Context(), &o, nil, detail, words(args))
 			}
 			if beginsWithFile(args) || o.line > 0 {
-				return wrongf("%s: found FILE or --line beside a real cluster, allowed: FROM TO", cmd.CommandPath())
+				return invalidf("%s: found FILE or --line beside a real cluster, allowed: FROM TO", cmd.CommandPath())
 			}
 			s, err := cluster.open(cmd.Context())
 			if err != nil {
@@ -116,14 +116,14 @@ func traceWords(args []string) []string {
 	return slices.DeleteFunc(words, func(w string) bool { return w == "->" })
 }
 
-// wantWords wants n arguments at least.
-func wantWords(cmd *cobra.Command, args []string, n int) error {
+// requireArgs wants n arguments at least.
+func requireArgs(cmd *cobra.Command, args []string, n int) error {
 	if len(args) > 0 && slices.Contains(args[1:], "-") && len(args) <= n {
-		return wrongf(
+		return invalidf(
 			"%s: found - where an address should be: did the shell take the > of -> for a redirection? Leave the arrow out, or quote it", cmd.CommandPath())
 	}
 	if len(args) < n {
-		return wrongf("%s: usage: towtank %s", cmd.CommandPath(), cmd.Use)
+		return invalidf("%s: usage: towtank %s", cmd.CommandPath(), cmd.Use)
 	}
 	return nil
 }
@@ -135,10 +135,10 @@ type traceDetail struct{ all, brief bool }
 const verdictUnknown = "unknown"
 
 // trace explains a packet in a file or, if cluster is set, in a real cluster. The first of the words is the file.
-func (t *terminal) trace(ctx context.Context, o *lookOptions, cluster *bundle.Source, detail traceDetail,
+func (t *terminal) trace(ctx context.Context, o *inspectOptions, cluster *bundle.Source, detail traceDetail,
 	words []string) error {
 	r := tracing.Request{From: words[1], To: words[2], Options: words[3:], Namespace: o.namespace}
-	var x *traced
+	var x *preparedTrace
 	var err error
 	if cluster != nil {
 		x, err = t.prepareCluster(ctx, o, cluster, r)
@@ -149,14 +149,14 @@ func (t *terminal) trace(ctx context.Context, o *lookOptions, cluster *bundle.So
 		return err
 	}
 	if t.input.mode.Enforce && (cluster != nil || x.plan == nil) {
-		return wrongf("--enforce: found a scenario or a real cluster, allowed: manifests or a bundle")
+		return invalidf("--enforce: found a scenario or a real cluster, allowed: manifests or a bundle")
 	}
-	return t.lookAt(o, words[0], x.plan, x.file, x.Command(), func(s scenarios.Step, live *scenarios.Live) error {
+	return t.inspectFile(o, words[0], x.plan, x.file, x.Command(), func(s scenarios.Step, live *scenarios.Live) error {
 		if s.Outcome == scenarios.Fail && !o.json { // an address that is not there
-			return wrongf("%s: %s", x.Command(), s.Detail)
+			return invalidf("%s: %s", x.Command(), s.Detail)
 		}
 		if x.plan != nil {
-			withRealNodes(x.plan, o.seed, &s, live)
+			addRealNodeNotes(x.plan, o.seed, &s, live)
 		}
 		s.Detail = strings.TrimSpace(strings.Join(x.Notes, "\n") + "\n" + s.Detail)
 		path := report.Path{All: detail.all, Drop: s.Got.Verdict == "drop", Mark: report.Mark(t.color)}
@@ -171,7 +171,7 @@ func (t *terminal) trace(ctx context.Context, o *lookOptions, cluster *bundle.So
 			t.printTrace(s, path, detail.brief)
 		}
 		if x.Unknown != "" {
-			return &status{code: exitFailed}
+			return &exitError{code: exitFailed}
 		}
 		return nil
 	})
@@ -183,7 +183,7 @@ func (t *terminal) printTrace(s scenarios.Step, path report.Path, brief bool) {
 		fmt.Fprintf(t.out, "  %s\n", report.Sentence(s.Why))
 	}
 	if brief {
-		writeStops(t.out, s.Trace, path)
+		writeBriefPath(t.out, s.Trace, path)
 	} else {
 		path.Write(t.out, s.Trace)
 	}
@@ -193,54 +193,54 @@ func (t *terminal) printTrace(s scenarios.Step, path report.Path, brief bool) {
 	fmt.Fprintln(t.out, report.Verdict(s))
 }
 
-// traced is a connection, and the cluster in which it is traced. The plan is nil for a scenario.
-type traced struct {
+// preparedTrace is a connection, and the cluster in which it is traced. The plan is nil for a scenario.
+type preparedTrace struct {
 	tracing.Prepared
 	plan *plan.Plan
 	file *lang.File
 }
 
-func (t *terminal) prepareFile(o *lookOptions, path string, r tracing.Request) (*traced, error) {
-	made, err := t.manifestsIn(path, r.Namespace)
+func (t *terminal) prepareFile(o *inspectOptions, path string, r tracing.Request) (*preparedTrace, error) {
+	p, err := t.planIfManifestsIn(path, r.Namespace)
 	if err != nil {
 		return nil, err
 	}
-	if made != nil {
-		made = tracing.AsInstalled(made)
+	if p != nil {
+		p = tracing.AsInstalled(p)
 	}
-	f, err := t.fileOf(o, path, made)
+	f, err := t.scenarioFor(o, path, p)
 	if err != nil {
 		return nil, err
 	}
-	return prepare(o, made, f, r)
+	return prepareTrace(o, p, f, r)
 }
 
-// prepare runs a file to resolve the names of a request, and adds to a plan what the connection needs. If the file
+// prepareTrace runs a file to resolve the names of a request, and adds to a plan what the connection needs. If the file
 // cannot be run, the request stays as it is: the run of the trace reports the reason.
-func prepare(o *lookOptions, made *plan.Plan, f *lang.File, r tracing.Request) (*traced, error) {
-	x := &traced{Prepared: tracing.Prepared{Request: r}, plan: made, file: f}
-	if r.IsPlain() && made == nil {
+func prepareTrace(o *inspectOptions, clusterPlan *plan.Plan, f *lang.File, r tracing.Request) (*preparedTrace, error) {
+	x := &preparedTrace{Prepared: tracing.Prepared{Request: r}, plan: clusterPlan, file: f}
+	if r.IsPlain() && clusterPlan == nil {
 		return x, nil
 	}
-	before, err := withLast(f, o.line, "get nodes") // a step that changes nothing
+	before, err := withFinalCommand(f, o.line, "get nodes") // a step that changes nothing
 	if err != nil {
 		return x, nil
 	}
 	var live *scenarios.Live
 	_, err = scenarios.Run(before, scenarios.Options{Seed: o.seed, NoEnd: true, NoInvariants: true,
-		Live: func(l *scenarios.Live) { live = l }}, &lastStep{})
-	if live == nil || (err != nil && made != nil) {
+		Live: func(l *scenarios.Live) { live = l }}, &lastStepObserver{})
+	if live == nil || (err != nil && clusterPlan != nil) {
 		return x, nil
 	}
-	if x.Prepared, err = tracing.Prepare(live, made, r); err != nil {
-		return nil, &status{exitWrong, err}
+	if x.Prepared, err = tracing.Prepare(live, clusterPlan, r); err != nil {
+		return nil, &exitError{exitInvalid, err}
 	}
 	if len(x.Setup) > 0 {
-		p := *made
+		p := *clusterPlan
 		file := *f
 		file.Lines, file.Files = slices.Clone(f.Lines), slices.Concat(f.Files, x.Files)
 		for _, step := range x.Setup {
-			file.Lines = append(file.Lines, lang.Line{Number: lastNumber(file.Lines) + 1, Step: step})
+			file.Lines = append(file.Lines, lang.Line{Number: maxLineNumber(file.Lines) + 1, Step: step})
 		}
 		p.File = &file
 		x.plan = &p

@@ -191,7 +191,7 @@ func TestTraceResolvesNames(t *testing.T) {
 		"web.shop": "no Service or Pod has the name web.shop",
 		"db-2.db":  "no ready endpoint with the hostname db-2",
 	} {
-		NewWithT(t).Expect(says(t, exitWrong, "trace", file, "default/client", to)).To(ContainSubstring(want))
+		NewWithT(t).Expect(says(t, exitInvalid, "trace", file, "default/client", to)).To(ContainSubstring(want))
 	}
 	traces(t, "builtin:tour/first.scenario",
 		map[string]string{"client web": `^trace default/client -> svc/default/web`})

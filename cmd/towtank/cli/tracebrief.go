@@ -14,12 +14,12 @@ import (
 	"towtank/sim/packet"
 )
 
-// steering matches the owners of flows and rules that users write to steer or filter packets.
-var steering = regexp.MustCompile(`^(Service|Egress|\w*NetworkPolicy) `)
+// steeringOwner matches the owners of flows and rules that users write to steer or filter packets.
+var steeringOwner = regexp.MustCompile(`^(Service|Egress|\w*NetworkPolicy) `)
 
-// writeStops prints one line for each machine on a packet's way. The way ends where the packet arrives or, if the
+// writeBriefPath prints one line for each machine on a packet's way. The way ends where the packet arrives or, if the
 // connection is dropped, at the last drop.
-func writeStops(w io.Writer, lines []scenarios.TraceLine, path report.Path) {
+func writeBriefPath(w io.Writer, lines []scenarios.TraceLine, path report.Path) {
 	if len(lines) == 0 {
 		return
 	}
@@ -34,16 +34,16 @@ func writeStops(w io.Writer, lines []scenarios.TraceLine, path report.Path) {
 			end = i + 1
 		}
 	}
-	way := slices.DeleteFunc(slices.Clone(lines[:end]), func(l scenarios.TraceLine) bool {
+	hops := slices.DeleteFunc(slices.Clone(lines[:end]), func(l scenarios.TraceLine) bool {
 		return (isBystander(l) || l.Node == "fabric") && l != lines[end-1]
 	})
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	var words []string
-	for i, l := range way {
-		if steering.MatchString(l.Owner) {
+	for i, l := range hops {
+		if steeringOwner.MatchString(l.Owner) {
 			words = lists.Union(words, l.Owner)
 		}
-		isLast := i == len(way)-1
+		isLast := i == len(hops)-1
 		switch e := l.Event.(type) {
 		case packet.Tunnelled:
 			words = lists.Union(words, "through the tunnel "+e.String())
@@ -55,10 +55,10 @@ func writeStops(w io.Writer, lines []scenarios.TraceLine, path report.Path) {
 		if l.Drop && isLast {
 			words = append(words, path.Mark("✗ dropped in "+l.Where))
 		}
-		if !isLast && way[i+1].Node == l.Node {
+		if !isLast && hops[i+1].Node == l.Node {
 			continue
 		}
-		if words == nil && l.Node == way[0].Node {
+		if words == nil && l.Node == hops[0].Node {
 			words = []string{"sends"}
 		} else if words == nil {
 			words = []string{"passes it on"}

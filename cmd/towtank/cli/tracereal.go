@@ -20,35 +20,35 @@ import (
 
 // prepareCluster rebuilds a real cluster for a trace. It reads only the nodes on the packet's way: that is found
 // without any, and again with those that it has met, until it meets no other.
-func (t *terminal) prepareCluster(ctx context.Context, o *lookOptions, s *bundle.Source,
-	r tracing.Request) (*traced, error) {
+func (t *terminal) prepareCluster(ctx context.Context, o *inspectOptions, s *bundle.Source,
+	r tracing.Request) (*preparedTrace, error) {
 	b, err := s.Read(ctx)
 	if err != nil {
-		return nil, &status{exitCannot, err}
+		return nil, &exitError{exitUnavailable, err}
 	}
-	for asked := []string(nil); ; {
+	for alreadyRead := []string(nil); ; {
 		p, err := b.Plan("")
 		if err != nil {
-			return nil, &status{exitWrong, err}
+			return nil, &exitError{exitInvalid, err}
 		}
 		p = tracing.AsInstalled(p)
-		x, err := prepare(o, p, p.File, r)
+		x, err := prepareTrace(o, p, p.File, r)
 		if err != nil {
 			return nil, err
 		}
-		met := slices.DeleteFunc(x.Nodes, func(n string) bool { return slices.Contains(asked, n) })
-		if len(met) == 0 {
+		newNodes := slices.DeleteFunc(x.Nodes, func(n string) bool { return slices.Contains(alreadyRead, n) })
+		if len(newNodes) == 0 {
 			return x, nil
 		}
-		if err := s.ReadNodes(ctx, b, met); err != nil {
-			return nil, &status{exitCannot, err}
+		if err := s.ReadNodes(ctx, b, newNodes); err != nil {
+			return nil, &exitError{exitUnavailable, err}
 		}
-		asked = append(asked, met...)
+		alreadyRead = append(alreadyRead, newNodes...)
 	}
 }
 
-// guessedPorts says of the Pod that a packet came to that its ports are a guess, if they are.
-func guessedPorts(p *plan.Plan, s *scenarios.Step, from lang.Address) []string {
+// assumedPortsNote says of the Pod that a packet came to that its ports are a guess, if they are.
+func assumedPortsNote(p *plan.Plan, s *scenarios.Step, from lang.Address) []string {
 	for _, l := range s.Trace {
 		if l.Node != from.String() && p.Workload("Pod "+l.Node).Undeclared {
 			return []string{l.Node + " declares no ports: it is assumed to listen only on its Services' target ports"}
@@ -57,9 +57,9 @@ func guessedPorts(p *plan.Plan, s *scenarios.Step, from lang.Address) []string {
 	return nil
 }
 
-// withRealNodes adds to a trace how the real nodes on its way differ, and makes that its reason if it decides the
+// addRealNodeNotes adds to a trace how the real nodes on its way differ, and makes that its reason if it decides the
 // verdict.
-func withRealNodes(p *plan.Plan, seed uint64, s *scenarios.Step, live *scenarios.Live) {
+func addRealNodeNotes(p *plan.Plan, seed uint64, s *scenarios.Step, live *scenarios.Live) {
 	step, _ := lang.ParseStep(s.Text) // it has run
 	traced, ok := step.(lang.Trace)
 	if !ok || s.Outcome == scenarios.Fail {
@@ -68,15 +68,15 @@ func withRealNodes(p *plan.Plan, seed uint64, s *scenarios.Step, live *scenarios
 	nodes := tracing.Nodes(live, lang.Probe{From: traced.From, To: traced.To, Flow: traced.Flow}, s.Trace,
 		s.Got.Verdict == string(sim.OK))
 	s.Detail = strings.Join(
-		slices.Concat(format.Differences(p, nodes...), p.Real.Doubts, guessedPorts(p, s, traced.From)), "\n")
-	s.Why = cmp.Or(byDifference(p, seed, traced, s.Got.Verdict), s.Why)
+		slices.Concat(format.Differences(p, nodes...), p.Real.Doubts, assumedPortsNote(p, s, traced.From)), "\n")
+	s.Why = cmp.Or(decisiveDifferences(p, seed, traced, s.Got.Verdict), s.Why)
 	if unread := format.Unread(p, nodes...); unread != "" {
 		s.Why = strings.TrimPrefix(s.Why+". "+unread, ". ")
 	}
 }
 
-// byDifference names the differences of real nodes that decide the verdict of a trace, "" if none do.
-func byDifference(p *plan.Plan, seed uint64, traced lang.Trace, verdict string) string {
+// decisiveDifferences names the differences of real nodes that decide the verdict of a trace, "" if none do.
+func decisiveDifferences(p *plan.Plan, seed uint64, traced lang.Trace, verdict string) string {
 	if !slices.ContainsFunc(p.Real.Differences, func(d plan.Difference) bool { return d.Simulated }) {
 		return ""
 	}

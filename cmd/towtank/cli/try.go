@@ -71,7 +71,7 @@ annotation towtank/ignore of the object.`,
   towtank try --scenario web.yaml > web.scenario               convert manifests to a scenario`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if args, o.against, err = t.input.sides(cmd, append(args, files...), o.against); err != nil {
+			if args, o.against, err = t.input.resolveInputs(cmd, append(args, files...), o.against); err != nil {
 				return err
 			}
 			return t.try(args, &o)
@@ -106,39 +106,39 @@ annotation towtank/ignore of the object.`,
 func (o *tryOptions) check(args []string) error {
 	switch all := slices.Concat(args, o.against); {
 	case o.scenario && (o.json || len(o.against) > 0 || o.expect != ""):
-		return wrongf("--scenario: found it beside --json, --against or --expect, allowed: one of them")
+		return invalidf("--scenario: found it beside --json, --against or --expect, allowed: one of them")
 	case o.format != "" && !slices.Contains(tryFormats, o.format):
-		return wrongf("--format: found %q, allowed: %s", o.format, strings.Join(tryFormats, ", "))
+		return invalidf("--format: found %q, allowed: %s", o.format, strings.Join(tryFormats, ", "))
 	case o.format != "" && (o.scenario || (o.json && o.format != "json")):
-		return wrongf("--format: found it beside --json or --scenario, allowed: one of them")
+		return invalidf("--format: found it beside --json or --scenario, allowed: one of them")
 	case o.format == "expect" && (len(o.against) > 0 || o.expect != ""):
-		return wrongf("--format expect: found it beside --against or --expect, allowed: one of them")
+		return invalidf("--format expect: found it beside --against or --expect, allowed: one of them")
 	case o.scenario && o.checks.Strict:
-		return wrongf("--scenario: found it beside --strict, allowed: one of them")
+		return invalidf("--scenario: found it beside --strict, allowed: one of them")
 	case o.allowGaps && len(o.seen) == 0:
-		return wrongf("--allow-gaps: found it without --seen, allowed: only beside it")
+		return invalidf("--allow-gaps: found it without --seen, allowed: only beside it")
 	case o.namespace != "" && len(validation.IsDNS1123Label(o.namespace)) > 0:
-		return wrongf("--namespace: found %q, allowed: the name of a Namespace", o.namespace)
+		return invalidf("--namespace: found %q, allowed: the name of a Namespace", o.namespace)
 	case slices.Contains(all[slices.Index(all, stdin)+1:], stdin):
-		return wrongf("found - twice, allowed: once, as there is one standard input")
+		return invalidf("found - twice, allowed: once, as there is one standard input")
 	}
 	for _, id := range o.checks.Disabled {
 		if err := checks.CanTurnOff(id); err != nil {
-			return wrongf("--disable: %w", err)
+			return invalidf("--disable: %w", err)
 		}
 	}
 	return nil
 }
 
-// softLimit is the memory from which on the collector works harder, unless the environment has a GOMEMLIMIT.
-const softLimit = 2400 << 20
+// softMemoryLimit is the memory from which on the collector works harder, unless the environment has a GOMEMLIMIT.
+const softMemoryLimit = 2400 << 20
 
 // limitMemory lowers the soft limit for a folded plan, whose simulation keeps well under this much for each class.
 func (o *tryOptions) limitMemory(p *plan.Plan) {
-	const perClass, least = 800 << 10, 800 << 20
+	const perClass, minLimit = 800 << 10, 800 << 20
 	isAlone := len(o.against) == 0 && (o.expect == "" || !p.NeedsBothModes()) // no second simulation follows
 	if p.FoldedClasses > 0 && isAlone && os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(min(softLimit, max(least, perClass*int64(p.FoldedClasses))))
+		debug.SetMemoryLimit(min(softMemoryLimit, max(minLimit, perClass*int64(p.FoldedClasses))))
 	}
 }
 
@@ -146,14 +146,14 @@ func (t *terminal) try(args []string, o *tryOptions) error {
 	if err := o.check(args); err != nil {
 		return err
 	}
-	t.input.isGate = true
+	t.input.failOnBrokenRefs = true
 	if t.input.mode.Enforce {
-		if err := onlyManifests(slices.Concat(args, o.against), "--enforce"); err != nil {
+		if err := rejectScenarios(slices.Concat(args, o.against), "--enforce"); err != nil {
 			return err
 		}
 	}
 	if os.Getenv("GOMEMLIMIT") == "" {
-		defer debug.SetMemoryLimit(debug.SetMemoryLimit(softLimit))
+		defer debug.SetMemoryLimit(debug.SetMemoryLimit(softMemoryLimit))
 	}
 	if len(o.seen) > 0 {
 		return t.trySeen(args, o)
@@ -162,14 +162,14 @@ func (t *terminal) try(args []string, o *tryOptions) error {
 		return t.tryRollout(args, o)
 	}
 	// A file that is written from a part of the input would be wrong.
-	t.input.partial = !o.scenario && o.format != "expect"
+	t.input.allowPartial = !o.scenario && o.format != "expect"
 	err := t.tryConnections(args, o)
-	if s, ok := errors.AsType[*status](err); len(t.input.failures) == 0 || (ok && s.code == exitCannot) {
+	if s, ok := errors.AsType[*exitError](err); len(t.input.failures) == 0 || (ok && s.code == exitUnavailable) {
 		return err
 	} else if ok {
 		err = s.err
 	}
-	return &status{exitWrong, errors.Join(append(t.input.failures, err)...)}
+	return &exitError{exitInvalid, errors.Join(append(t.input.failures, err)...)}
 }
 
 func (t *terminal) tryConnections(args []string, o *tryOptions) error {
@@ -177,18 +177,18 @@ func (t *terminal) tryConnections(args []string, o *tryOptions) error {
 	if err != nil {
 		return err
 	}
-	now, failed := t.build(args, o)
+	now, buildErr := t.build(args, o)
 	if now.live == nil {
-		return failed
+		return buildErr
 	}
 	if now.plan != nil && len(o.against) == 0 && !o.scenario {
 		if err := now.plan.Untriable(); err != nil {
-			return &status{exitWrong, err}
+			return &exitError{exitInvalid, err}
 		}
 	}
-	r := findings{file: now.file, source: standIn(args, now.file.Name), input: t.input.last, revision: t.input.revision}
+	r := tryResult{file: now.file, source: representativeFile(args, now.file.Name), input: t.input.last, revision: t.input.revision}
 	options := reach.Options{Plan: now.plan, Namespace: o.namespace, Expect: expect, Checks: o.checks}
-	var before built
+	var before builtCluster
 	if now.plan != nil && now.plan.NeedsBothModes() {
 		options.Enforced = func() (was, is reach.Cluster, err error) { return t.buildEnforced(before, now, o) }
 		if o.format == "expect" {
@@ -204,7 +204,7 @@ func (t *terminal) tryConnections(args []string, o *tryOptions) error {
 			return err
 		}
 		if now.plan != nil && before.plan != nil && before.plan.Untriable() != nil && now.plan.Untriable() != nil {
-			return &status{exitWrong, now.plan.Untriable()}
+			return &exitError{exitInvalid, now.plan.Untriable()}
 		}
 		if now.plan != nil {
 			now.plan.Findings = append(now.plan.Findings, t.input.warnings...)
@@ -213,13 +213,13 @@ func (t *terminal) tryConnections(args []string, o *tryOptions) error {
 		options.Checks.Incomplete = len(t.input.failures) > 0
 		r.table, r.changes, err = reach.Compare(before.live, now.live, before.plan, options)
 	}
-	if s := (*status)(nil); errors.As(err, &s) {
+	if s := (*exitError)(nil); errors.As(err, &s) {
 		return err
 	} else if err != nil {
-		return &status{exitWrong, err}
+		return &exitError{exitInvalid, err}
 	}
 	if o.report != "" {
-		if err := writeTried(o, r); err != nil {
+		if err := writeTryReport(o, r); err != nil {
 			return err
 		}
 	}
@@ -228,10 +228,10 @@ func (t *terminal) tryConnections(args []string, o *tryOptions) error {
 		return err
 	}
 	r.print(t.out, o)
-	if failed == nil && !r.ok() {
-		return &status{code: exitFailed}
+	if buildErr == nil && !r.ok() {
+		return &exitError{code: exitFailed}
 	}
-	return failed
+	return buildErr
 }
 
 // expectations reads the file of --expect. To write such a file, the table is made as for an empty one.
@@ -247,10 +247,10 @@ func (o *tryOptions) expectations() (*expect.Expectations, error) {
 			data, err = io.ReadAll(io.LimitReader(file, maxExpectBytes+1))
 		}
 		if err != nil {
-			return nil, wrongf("--expect: %w", err)
+			return nil, invalidf("--expect: %w", err)
 		}
 		if len(data) > maxExpectBytes {
-			return nil, wrongf("%s: found more than %d MiB, allowed: at most that", o.expect, maxExpectBytes>>20)
+			return nil, invalidf("%s: found more than %d MiB, allowed: at most that", o.expect, maxExpectBytes>>20)
 		}
 	}
 	x, err := expect.Parse(o.expect, data)
@@ -258,15 +258,15 @@ func (o *tryOptions) expectations() (*expect.Expectations, error) {
 		err = fmt.Errorf("%s: found no expectation, allowed: lines such as allow shop/web -> shop/db:5432", o.expect)
 	}
 	if err != nil {
-		return nil, &status{exitWrong, err}
+		return nil, &exitError{exitInvalid, err}
 	}
 	return x, nil
 }
 
 const maxExpectBytes = 4 << 20
 
-// built is a simulated cluster. That of a scenario has no plan.
-type built struct {
+// builtCluster is a simulated cluster. That of a scenario has no plan.
+type builtCluster struct {
 	file *lang.File
 	plan *plan.Plan
 	live *scenarios.Live
@@ -275,11 +275,11 @@ type built struct {
 }
 
 // build builds the cluster that the arguments name. A scenario that fails has a cluster and an error.
-func (t *terminal) build(args []string, o *tryOptions) (built, error) {
-	if len(args) != 1 || !strings.HasSuffix(args[0], suffix) {
+func (t *terminal) build(args []string, o *tryOptions) (builtCluster, error) {
+	if len(args) != 1 || !strings.HasSuffix(args[0], scenarioSuffix) {
 		planner, err := t.planner(args, o.namespace, plan.FoldedOfReal)
 		if err != nil {
-			return built{}, err
+			return builtCluster{}, err
 		}
 		for {
 			if b, err := o.buildPlan(planner); !t.input.dropInvalid(err) {
@@ -289,40 +289,40 @@ func (t *terminal) build(args []string, o *tryOptions) (built, error) {
 	}
 	f, err := t.parse(args[0])
 	if err != nil {
-		return built{}, err
+		return builtCluster{}, err
 	}
-	b := built{file: f}
-	last := &lastStep{}
+	b := builtCluster{file: f}
+	last := &lastStepObserver{}
 	run := scenarios.Options{Seed: o.seed, NoEnd: true, Live: func(l *scenarios.Live) { b.live = l }}
 	_, err = scenarios.Run(f, run, last)
-	last.tell(t.err, f.Name, o.seed)
+	last.printFailures(t.err, f.Name, o.seed)
 	if b.live == nil {
 		err = cmp.Or(err, fmt.Errorf("%s: there is no cluster: nodes NAME… is missing", f.Name))
-		return built{}, &status{exitWrong, err}
+		return builtCluster{}, &exitError{exitInvalid, err}
 	}
 	return b, buildFailure(err)
 }
 
-func (o *tryOptions) buildPlan(planner plan.Planner) (built, error) {
+func (o *tryOptions) buildPlan(planner plan.Planner) (builtCluster, error) {
 	p, err := planner()
 	if err != nil {
-		return built{}, err
+		return builtCluster{}, err
 	}
 	o.limitMemory(p)
 	live, err := reach.Build(p, o.seed)
 	if errors.Is(err, scenarios.ErrCall) && plan.InvalidObjects(err) != nil {
-		return built{}, &status{exitWrong, err} // dropInvalid needs the objects
+		return builtCluster{}, &exitError{exitInvalid, err} // dropInvalid needs the objects
 	}
-	return built{file: p.File, plan: p, live: live, planner: planner}, buildFailure(err)
+	return builtCluster{file: p.File, plan: p, live: live, planner: planner}, buildFailure(err)
 }
 
 // buildFailure gives the error of a simulation its exit status.
 func buildFailure(err error) error {
 	switch {
 	case errors.Is(err, scenarios.ErrCall):
-		return wrongCall(err)
+		return invalidScenario(err)
 	case err != nil:
-		return &status{exitFailed, err}
+		return &exitError{exitFailed, err}
 	}
 	return nil
 }

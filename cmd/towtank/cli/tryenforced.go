@@ -27,7 +27,7 @@ func addModeNote(p *plan.Plan, text string) {
 }
 
 // buildAgainst builds the inputs of --against, and tolerates wrong settings in them.
-func (t *terminal) buildAgainst(o *tryOptions) (built, error) {
+func (t *terminal) buildAgainst(o *tryOptions) (builtCluster, error) {
 	t.input.mode.Earlier = true
 	defer func() { t.input.mode.Earlier = false }()
 	return t.build(o.against, o)
@@ -36,7 +36,7 @@ func (t *terminal) buildAgainst(o *tryOptions) (built, error) {
 // buildEarlier builds the version of --against. Its simulation must not block a connection that some real nodes may
 // have delivered, or the loss of that connection is missed. If the newer version may not enforce policies for the same
 // reason, the mode has not changed, and both versions enforce them. now is nil for a scenario.
-func (t *terminal) buildEarlier(now *plan.Plan, o *tryOptions) (built, error) {
+func (t *terminal) buildEarlier(now *plan.Plan, o *tryOptions) (builtCluster, error) {
 	before, err := t.buildAgainst(o)
 	if err != nil || before.plan == nil || before.plan.Enforcement.State != plan.AssumedEnforced {
 		return before, err
@@ -60,7 +60,7 @@ func (t *terminal) buildEarlier(now *plan.Plan, o *tryOptions) (built, error) {
 
 // buildEnforced builds both versions again with enforced policies, for an input that needs both modes. before is the
 // zero value without --against.
-func (t *terminal) buildEnforced(before, now built, o *tryOptions) (was, is reach.Cluster, err error) {
+func (t *terminal) buildEnforced(before, now builtCluster, o *tryOptions) (was, is reach.Cluster, err error) {
 	t.input.mode.Simulate = plan.EnforceAlways
 	if now, err = o.buildPlan(now.planner); err != nil {
 		return was, is, err

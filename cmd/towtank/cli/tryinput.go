@@ -30,14 +30,14 @@ type tryInput struct {
 	render inputs.Options
 	// newer are the files of the newer version. It is nil until they are read, which is before the earlier version.
 	newer []string
-	// partial is set if the command goes on without the parts that fail. failures are those of both versions.
-	partial  bool
-	failures []error
-	// isGate is set if a comparison fails for a reference that the newer version has broken.
-	isGate bool
+	// allowPartial is set if the command goes on without the parts that fail. failures are those of both versions.
+	allowPartial bool
+	failures     []error
+	// failOnBrokenRefs is set if a comparison fails for a reference that the newer version has broken.
+	failOnBrokenRefs bool
 
-	last   *inputs.Set // the version that was read last
-	listed *inputs.Set // the cluster, which is read once for both sides of a comparison
+	last         *inputs.Set // the version that was read last
+	clusterCache *inputs.Set // the cluster, which is read once for both sides of a comparison
 
 	// revision is the argument of --against that names one, and paths are the arguments that are read at it.
 	revision string
@@ -60,14 +60,14 @@ func (in *tryInput) chartFlags(c *cobra.Command) {
 		"let helm download the remote charts that the input names, into --charts or your cache directory")
 }
 
-// sides returns the arguments that plan needs for the input, and for the earlier version if there is one.
-func (in *tryInput) sides(cmd *cobra.Command, args, against []string) (now, earlier []string, err error) {
+// resolveInputs returns the arguments that plan needs for the input, and for the earlier version if there is one.
+func (in *tryInput) resolveInputs(cmd *cobra.Command, args, against []string) (now, earlier []string, err error) {
 	for _, flag := range []string{"kubeconfig", "context", "against", "expect", "release"} {
 		// An unset variable in a script must not select the current cluster, or skip the comparison or the
 		// expectations.
 		f := cmd.Flag(flag) // towtank view has only --against
 		if f != nil && f.Changed && (f.Value.String() == "" || (flag == "against" && slices.Contains(against, ""))) {
-			return nil, nil, wrongf("--%s: found an empty value", flag)
+			return nil, nil, invalidf("--%s: found an empty value", flag)
 		}
 	}
 	isCluster := func(arg string) bool { return arg == inputs.Cluster }
@@ -75,21 +75,21 @@ func (in *tryInput) sides(cmd *cobra.Command, args, against []string) (now, earl
 	now = slices.DeleteFunc(slices.Clone(args), isCluster)
 	earlier = slices.DeleteFunc(slices.Clone(against), isCluster)
 	if !hasCluster || (len(now) == 0 && len(against) > len(earlier)) {
-		if err := someFiles(cmd, now); err != nil {
+		if err := requireFiles(cmd, now); err != nil {
 			return nil, nil, err
 		}
 	}
 	if i := slices.IndexFunc(earlier, isRevision); i >= 0 {
 		in.revision = earlier[i]
 		if len(earlier) > 1 || len(now) == 0 || slices.ContainsFunc(now, hasNoRevisions) {
-			return nil, nil, wrongf("--against %s: no such file or directory; a git revision must be the only "+
+			return nil, nil, invalidf("--against %s: no such file or directory; a git revision must be the only "+
 				"--against, and the input must be files or directories of manifests", plain.Word(in.revision))
 		}
 		// Bundles and built-in files are the same on both sides.
 		same := func(arg string) bool { return bundle.Is(arg) || strings.HasPrefix(arg, inputs.Builtin) }
 		in.paths = slices.DeleteFunc(slices.Clone(now), same)
 		if len(in.paths) == 0 {
-			return nil, nil, wrongf("--against %s: no such file or directory", plain.Word(in.revision))
+			return nil, nil, invalidf("--against %s: no such file or directory", plain.Word(in.revision))
 		}
 		earlier = append(earlier, slices.DeleteFunc(slices.Clone(now), func(arg string) bool { return !same(arg) })...)
 	}
@@ -110,27 +110,27 @@ func isRevision(arg string) bool {
 }
 
 func hasNoRevisions(arg string) bool {
-	return arg == stdin || inputs.IsServed(arg) || strings.HasSuffix(arg, suffix)
+	return arg == stdin || inputs.IsServed(arg) || strings.HasSuffix(arg, scenarioSuffix)
 }
 
-// layout is plan.OfReal or plan.FoldedOfReal.
-type layout func(plan.Real, string, ...lang.Manifest) (*plan.Plan, error)
+// layoutFunc is plan.OfReal or plan.FoldedOfReal.
+type layoutFunc func(plan.Real, string, ...lang.Manifest) (*plan.Plan, error)
 
 // plan lays out the cluster of the manifests that the arguments name. A bundle keeps all its Pods.
-func (t *terminal) plan(args []string, namespace string, lay layout) (*plan.Plan, error) {
-	with, err := t.planner(args, namespace, lay)
+func (t *terminal) plan(args []string, namespace string, layout layoutFunc) (*plan.Plan, error) {
+	planner, err := t.planner(args, namespace, layout)
 	if err != nil {
 		return nil, err
 	}
-	return with()
+	return planner()
 }
 
 // planner reads the input once, and returns a function that plans it together with more manifests. Each call of that
 // function uses the current value of t.input.mode.Simulate.
-func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Planner, error) {
+func (t *terminal) planner(args []string, namespace string, layout layoutFunc) (plan.Planner, error) {
 	for _, a := range args {
-		if strings.HasSuffix(a, suffix) {
-			return nil, wrongf("%s: found a scenario among %d inputs, allowed: one scenario, or manifests", a,
+		if strings.HasSuffix(a, scenarioSuffix) {
+			return nil, invalidf("%s: found a scenario among %d inputs, allowed: one scenario, or manifests", a,
 				len(args))
 		}
 	}
@@ -144,22 +144,22 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 	}
 	hasCluster := slices.Contains(args, inputs.Cluster)
 	if len(bundles) > 1 {
-		return nil, wrongf("found %d bundles, allowed: one, and manifests to apply to it", len(bundles))
+		return nil, invalidf("found %d bundles, allowed: one, and manifests to apply to it", len(bundles))
 	} else if len(bundles) > 0 && hasCluster {
-		return nil, wrongf("%s: found a bundle and a cluster, allowed: one of them", bundles[0])
+		return nil, invalidf("%s: found a bundle and a cluster, allowed: one of them", bundles[0])
 	}
-	found, err := t.find(others, namespace)
+	found, err := t.readInputs(others, namespace)
 	if err != nil {
-		return nil, &status{exitWrong, err}
+		return nil, &exitError{exitInvalid, err}
 	}
 	for _, f := range found.Failed {
-		if err := t.input.without(found, f); err != nil {
+		if err := t.input.skipFailedPart(found, f); err != nil {
 			return nil, err
 		}
 	}
-	if t.input.last != nil && t.input.isGate {
+	if t.input.last != nil && t.input.failOnBrokenRefs {
 		for _, err := range t.input.last.BrokenSince(found) {
-			if err := t.input.refuse(err); err != nil {
+			if err := t.input.reportInvalid(err); err != nil {
 				return nil, err
 			}
 		}
@@ -168,7 +168,7 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 	if hasCluster {
 		cluster, err := t.input.cluster()
 		if err != nil {
-			return nil, &status{exitCannot, err}
+			return nil, &exitError{exitUnavailable, err}
 		}
 		found.Files, found.Left = slices.Concat(cluster.Files, found.Files), slices.Concat(cluster.Left, found.Left)
 		found.Unread = slices.Concat(cluster.Unread, found.Unread)
@@ -177,13 +177,13 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 	mode := t.input.mode
 	build := func(files ...lang.Manifest) (*plan.Plan, error) {
 		real := plan.Real{AllPolicies: found.AllPolicies, Mode: mode, Referred: found.Referred,
-			Incomplete: incomplete(found), NamespaceLabels: found.NamespaceLabels}
-		return lay(real, namespace, files...)
+			Incomplete: incompleteNamespaces(found), NamespaceLabels: found.NamespaceLabels}
+		return layout(real, namespace, files...)
 	}
 	if len(bundles) > 0 {
 		b, err := bundle.Read(bundles[0])
 		if err != nil {
-			return nil, &status{exitWrong, err}
+			return nil, &exitError{exitInvalid, err}
 		}
 		build = func(files ...lang.Manifest) (*plan.Plan, error) {
 			b.Mode = mode
@@ -194,18 +194,18 @@ func (t *terminal) planner(args []string, namespace string, lay layout) (plan.Pl
 		mode.Simulate = t.input.mode.Simulate
 		p, err := build(slices.Concat(found.Files, more)...)
 		if err != nil {
-			return nil, &status{exitWrong, err}
+			return nil, &exitError{exitInvalid, err}
 		}
 		p.Left = append(p.Left, found.Left...)
 		p.Findings = append(p.Findings, found.Unread...)
-		p.Left = append(p.Left, coverage(found)...)
+		p.Left = append(p.Left, unreadSummary(found)...)
 		p.Unchecked = append(p.Unchecked, found.Unchecked...)
 		return p, nil
 	}, nil
 }
 
-// find reads files, directories and a git revision.
-func (t *terminal) find(args []string, namespace string) (*inputs.Set, error) {
+// readInputs reads files, directories and a git revision.
+func (t *terminal) readInputs(args []string, namespace string) (*inputs.Set, error) {
 	in := &t.input
 	o := in.render
 	o.Release.Namespace = namespace
@@ -263,13 +263,13 @@ func (in *tryInput) warnOfNewValues(earlier string, files []string) {
 }
 
 func (in *tryInput) cluster() (*inputs.Set, error) {
-	if in.listed != nil {
-		return in.listed, nil
+	if in.clusterCache != nil {
+		return in.clusterCache, nil
 	}
 	c, err := remote.ConnectTo(in.kubeconfig, in.context)
 	if err != nil {
 		return nil, fmt.Errorf("no cluster: %w", err)
 	}
-	in.listed, err = inputs.FromCluster(context.Background(), c)
-	return in.listed, err
+	in.clusterCache, err = inputs.FromCluster(context.Background(), c)
+	return in.clusterCache, err
 }

@@ -18,8 +18,8 @@ import (
 
 var tryFormats = []string{"text", "json", "markdown", "sarif", "mermaid", "dot", "expect"}
 
-// findings are what try has found in the cluster that a file builds. Changes is nil without --against.
-type findings struct {
+// tryResult are what try has found in the cluster that a file builds. Changes is nil without --against.
+type tryResult struct {
 	file    *lang.File
 	table   *format.Table
 	changes *format.Changes
@@ -30,7 +30,7 @@ type findings struct {
 	revision string
 }
 
-func (r findings) ok() bool {
+func (r tryResult) ok() bool {
 	if r.changes != nil {
 		return r.changes.OK
 	}
@@ -38,7 +38,7 @@ func (r findings) ok() bool {
 }
 
 // print leaves it to Main to tell of what could not be written.
-func (r findings) print(out io.Writer, o *tryOptions) {
+func (r tryResult) print(out io.Writer, o *tryOptions) {
 	var result interface{ String() string } = r.table
 	placed := r.table.Findings
 	if r.changes != nil {
@@ -57,7 +57,7 @@ func (r findings) print(out io.Writer, o *tryOptions) {
 		if r.input != nil {
 			placed = r.input.Places(placed, r.revision)
 		}
-		text = format.SARIF(inFiles(placed), r.source)
+		text = format.SARIF(clearNonFilePaths(placed), r.source)
 	case o.format == "mermaid":
 		text = format.Mermaid(r.table.Map)
 	case o.format == "dot":
@@ -79,32 +79,32 @@ func printJSON(out io.Writer, result any) {
 // findingFormats are those of --seen and --rollout, which have no table.
 var findingFormats = []string{"", "text", "json", "markdown", "sarif"}
 
-// summarised is the result of --seen or of --rollout.
-type summarised interface {
+// summarisedResult is the result of --seen or of --rollout.
+type summarisedResult interface {
 	String() string
 	Summary() string
 }
 
 // printFindings prints a result that has no table, and returns its exit status as an error.
-func (t *terminal) printFindings(result summarised, ok bool, notes format.Notes, source string, o *tryOptions) error {
+func (t *terminal) printFindings(result summarisedResult, ok bool, notes format.Notes, source string, o *tryOptions) error {
 	switch {
 	case o.json, o.format == "json":
 		printJSON(t.out, result)
 	case o.format == "markdown":
 		fmt.Fprint(t.out, format.MarkdownFindings(ok, result.Summary(), notes))
 	case o.format == "sarif":
-		fmt.Fprint(t.out, format.SARIF(inFiles(notes.Findings), source))
+		fmt.Fprint(t.out, format.SARIF(clearNonFilePaths(notes.Findings), source))
 	default:
 		fmt.Fprint(t.out, result)
 	}
 	if !ok {
-		return &status{code: exitFailed}
+		return &exitError{code: exitFailed}
 	}
 	return nil
 }
 
-// inFiles takes the places from findings that are in no file, such as those in the output of Helm.
-func inFiles(all []finding.Finding) []finding.Finding {
+// clearNonFilePaths takes the places from findings that are in no file, such as those in the output of Helm.
+func clearNonFilePaths(all []finding.Finding) []finding.Finding {
 	all = slices.Clone(all)
 	for i := range all {
 		if !isFile(all[i].File) {
@@ -119,8 +119,8 @@ func isFile(path string) bool {
 	return err == nil && info.Mode().IsRegular()
 }
 
-// standIn returns a file that stands for the input: the first that is named, or a kustomization's or chart's own.
-func standIn(args []string, otherwise string) string {
+// representativeFile returns a file that stands for the input: the first that is named, or a kustomization's or chart's own.
+func representativeFile(args []string, otherwise string) string {
 	for _, arg := range args {
 		for _, name := range []string{"", "kustomization.yaml", "kustomization.yml", "Kustomization", "Chart.yaml"} {
 			if path := filepath.Join(arg, name); isFile(path) {
@@ -131,12 +131,12 @@ func standIn(args []string, otherwise string) string {
 	return otherwise
 }
 
-// writeTried writes the page of a table: its cluster, and its cells as probes that wish to be answered.
-func writeTried(o *tryOptions, found findings) error {
+// writeTryReport writes the page of a table: its cluster, and its cells as probes that wish to be answered.
+func writeTryReport(o *tryOptions, found tryResult) error {
 	text := found.table.WithProbes(found.file, true).Format()
 	written, err := lang.Parse(found.file.Name, text) // for the numbers of its lines
 	if err != nil {
-		return wrongf("--report: %w", err)
+		return invalidf("--report: %w", err)
 	}
 	r := record.New(written, string(text))
 	run := r.Watch(scenarios.Options{Seed: o.seed, NoEnd: true, NoInvariants: true})

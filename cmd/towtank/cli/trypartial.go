@@ -13,10 +13,10 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// refuse notes that the input is invalid. It returns the error unless the command reports it after its results.
-func (in *tryInput) refuse(err error) error {
-	if !in.partial {
-		return &status{exitWrong, err}
+// reportInvalid notes that the input is invalid. It returns the error unless the command reports it after its results.
+func (in *tryInput) reportInvalid(err error) error {
+	if !in.allowPartial {
+		return &exitError{exitInvalid, err}
 	}
 	if !slices.ContainsFunc(in.failures, func(known error) bool { return known.Error() == err.Error() }) {
 		in.failures = append(in.failures, err)
@@ -24,8 +24,8 @@ func (in *tryInput) refuse(err error) error {
 	return nil
 }
 
-// incomplete returns the namespaces in which the parts that failed may create objects. "" stands for all.
-func incomplete(found *inputs.Set) (namespaces []string) {
+// incompleteNamespaces returns the namespaces in which the parts that failed may create objects. "" stands for all.
+func incompleteNamespaces(found *inputs.Set) (namespaces []string) {
 	for _, f := range found.Failed {
 		namespaces = append(namespaces, f.Namespaces...)
 		if f.Namespaces == nil {
@@ -35,10 +35,10 @@ func incomplete(found *inputs.Set) (namespaces []string) {
 	return namespaces
 }
 
-// without goes on without a part of the input, if the command can.
-func (in *tryInput) without(found *inputs.Set, f inputs.Failure) error {
+// skipFailedPart goes on without a part of the input, if the command can.
+func (in *tryInput) skipFailedPart(found *inputs.Set, f inputs.Failure) error {
 	if !f.Tolerated {
-		if err := in.refuse(f.Err); err != nil {
+		if err := in.reportInvalid(f.Err); err != nil {
 			return err
 		}
 	}
@@ -55,7 +55,7 @@ func (in *tryInput) dropInvalid(err error) bool {
 	before := len(in.last.Files)
 	for _, invalid := range plan.InvalidObjects(err) {
 		i := slices.IndexFunc(found.Files, func(m lang.Manifest) bool { return m.Name == invalid.File })
-		if i < 0 || !in.partial || len(found.Files) == 1 || inputs.RenderedFrom(invalid.File) == "" {
+		if i < 0 || !in.allowPartial || len(found.Files) == 1 || inputs.RenderedFrom(invalid.File) == "" {
 			continue
 		}
 		f := inputs.Failure{Name: invalid.File, Err: invalid, Tolerated: found.Unresolved[invalid.File]}
@@ -64,13 +64,13 @@ func (in *tryInput) dropInvalid(err error) bool {
 			Content: string(found.Files[i].Data)})
 		found.Files = slices.Delete(found.Files, i, i+1)
 		found.Failed = append(found.Failed, f)
-		_ = in.without(found, f) // the command is partial
+		_ = in.skipFailedPart(found, f) // the command is partial
 	}
 	return len(found.Files) < before
 }
 
-// coverage says how much of the input was read, unless all of it was.
-func coverage(found *inputs.Set) []string {
+// unreadSummary says how much of the input was read, unless all of it was.
+func unreadSummary(found *inputs.Set) []string {
 	unfollowed := 0
 	for _, err := range found.Referred {
 		if err != nil {

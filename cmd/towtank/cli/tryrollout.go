@@ -14,28 +14,28 @@ import (
 func (t *terminal) tryRollout(args []string, o *tryOptions) error {
 	if o.scenario || o.expect != "" || o.report != "" ||
 		!slices.Contains(findingFormats, o.format) {
-		return wrongf("--rollout: found it beside --scenario, --expect, --report or a --format for " +
+		return invalidf("--rollout: found it beside --scenario, --expect, --report or a --format for " +
 			"tables, allowed: --format text, json, markdown or sarif")
 	}
-	report, name, err := t.rollOut(args, o)
+	report, name, err := t.runRollout(args, o)
 	if err != nil {
 		return err
 	}
 	if len(o.against) > 0 {
 		t.input.mode.Earlier = true
-		if earlier, _, err := t.rollOut(o.against, o); err == nil {
+		if earlier, _, err := t.runRollout(o.against, o); err == nil {
 			report.Compare(earlier, o.checks)
 		} else if !errors.Is(err, rollout.ErrNoService) { // then every finding is new
 			return err
 		}
 	}
-	return t.printFindings(report, report.OK, report.Notes(), standIn(args, name), o)
+	return t.printFindings(report, report.OK, report.Notes(), representativeFile(args, name), o)
 }
 
-// rollOut tests one version, and returns the name of its first file too.
-func (t *terminal) rollOut(args []string, o *tryOptions) (*rollout.Report, string, error) {
+// runRollout tests one version, and returns the name of its first file too.
+func (t *terminal) runRollout(args []string, o *tryOptions) (*rollout.Report, string, error) {
 	if i := slices.IndexFunc(args, bundle.Is); i >= 0 {
-		return nil, "", wrongf("%s: found a bundle, allowed with --rollout: manifests or a cluster", args[i])
+		return nil, "", invalidf("%s: found a bundle, allowed with --rollout: manifests or a cluster", args[i])
 	}
 	p, err := t.plan(args, o.namespace, plan.ForRollout)
 	if err != nil {
@@ -47,7 +47,7 @@ func (t *terminal) rollOut(args []string, o *tryOptions) (*rollout.Report, strin
 	}
 	report, err := rollout.Run(live.World(), p, o.namespace, o.checks)
 	if err != nil {
-		return nil, "", &status{exitWrong, err}
+		return nil, "", &exitError{exitInvalid, err}
 	}
 	return report, p.File.Name, nil
 }

@@ -17,17 +17,17 @@ import (
 func (t *terminal) trySeen(args []string, o *tryOptions) error {
 	if o.scenario || o.rollout || len(o.against) > 0 || o.report != "" ||
 		!slices.Contains(findingFormats, o.format) {
-		return wrongf("--seen: found it beside --scenario, --against, --rollout, --report or a --format for " +
+		return invalidf("--seen: found it beside --scenario, --against, --rollout, --report or a --format for " +
 			"tables, allowed: --expect, and --format text, json, markdown or sarif")
 	}
-	if err := onlyManifests(args, "--seen"); err != nil {
+	if err := rejectScenarios(args, "--seen"); err != nil {
 		return err
 	}
 	expect, err := o.expectations()
 	if err != nil {
 		return err
 	}
-	rec, err := t.recording(o.seen, args)
+	rec, err := t.readRecording(o.seen, args)
 	if err != nil {
 		return err
 	}
@@ -38,27 +38,27 @@ func (t *terminal) trySeen(args []string, o *tryOptions) error {
 	}
 	// Policies alone are enough, because the recording says which workloads there are.
 	if err := now.plan.Untriable(); err != nil && !now.plan.HasPolicies() {
-		return &status{exitWrong, err}
+		return &exitError{exitInvalid, err}
 	}
 	options := paths.Options{Plan: now.plan, Namespace: o.namespace, Expect: expect}
 	result, err := replay.Replay(now.live, options, rec, o.allowGaps, o.checks)
 	if err != nil {
-		return &status{exitWrong, err}
+		return &exitError{exitInvalid, err}
 	}
-	return t.printFindings(result, result.OK, result.Notes, standIn(args, now.file.Name), o)
+	return t.printFindings(result, result.OK, result.Notes, representativeFile(args, now.file.Name), o)
 }
 
-func onlyManifests(args []string, with string) error {
-	if i := slices.IndexFunc(args, func(arg string) bool { return strings.HasSuffix(arg, suffix) }); i >= 0 {
-		return wrongf("%s: found a scenario, allowed with %s: manifests, a bundle or a cluster", args[i], with)
+func rejectScenarios(args []string, with string) error {
+	if i := slices.IndexFunc(args, func(arg string) bool { return strings.HasSuffix(arg, scenarioSuffix) }); i >= 0 {
+		return invalidf("%s: found a scenario, allowed with %s: manifests, a bundle or a cluster", args[i], with)
 	}
 	return nil
 }
 
-// recording reads the files of --seen. It returns nil if there are none. args are the command's other inputs.
-func (t *terminal) recording(names, args []string) (*recording.Recording, error) {
+// readRecording reads the files of --seen. It returns nil if there are none. args are the command's other inputs.
+func (t *terminal) readRecording(names, args []string) (*recording.Recording, error) {
 	if all := slices.Concat(names, args); slices.Contains(all[slices.Index(all, stdin)+1:], stdin) {
-		return nil, wrongf("found - twice, allowed: once, as there is one standard input")
+		return nil, invalidf("found - twice, allowed: once, as there is one standard input")
 	}
 	var files []recording.File
 	for _, name := range names {
@@ -66,7 +66,7 @@ func (t *terminal) recording(names, args []string) (*recording.Recording, error)
 		var err error
 		switch {
 		case name == "":
-			return nil, wrongf("--seen: found an empty value")
+			return nil, invalidf("--seen: found an empty value")
 		case name == stdin:
 			f.Name = inputs.StdinName
 			f.Stream = t.in
@@ -82,7 +82,7 @@ func (t *terminal) recording(names, args []string) (*recording.Recording, error)
 			}
 		}
 		if err != nil {
-			return nil, wrongf("--seen: %w", err)
+			return nil, invalidf("--seen: %w", err)
 		}
 		files = append(files, f)
 	}
@@ -91,7 +91,7 @@ func (t *terminal) recording(names, args []string) (*recording.Recording, error)
 	}
 	rec, err := recording.Read(files...)
 	if err != nil {
-		return nil, &status{exitWrong, err}
+		return nil, &exitError{exitInvalid, err}
 	}
 	return rec, nil
 }

@@ -69,8 +69,8 @@ func TestSuggestAndTrySeenOnABundle(t *testing.T) {
 	partial := write("partial.json", file.Encode())
 	g.Expect(says(t, exitFailed, "try", unpacked, "--seen", partial)).To(ContainSubstring("n3 was not read"))
 	says(t, exitOK, "try", unpacked, "--seen", partial, "--allow-gaps")
-	says(t, exitWrong, "try", unpacked, "--seen", "testdata/format-1.tar.gz")
-	says(t, exitWrong, "try", unpacked, "--seen", "")
-	says(t, exitWrong, "try", unpacked, "--seen", partial, "--against", unpacked)
-	says(t, exitWrong, "suggest", unpacked, "--expect", "")
+	says(t, exitInvalid, "try", unpacked, "--seen", "testdata/format-1.tar.gz")
+	says(t, exitInvalid, "try", unpacked, "--seen", "")
+	says(t, exitInvalid, "try", unpacked, "--seen", partial, "--against", unpacked)
+	says(t, exitInvalid, "suggest", unpacked, "--expect", "")
 }

@@ -49,21 +49,21 @@ The page is served to this machine only, until you press Ctrl-C.`,
 			var start *gallery.Example
 			if len(against) > 0 {
 				var err error
-				if start, err = t.compared(cmd, args, against); err != nil {
+				if start, err = t.comparisonExample(cmd, args, against); err != nil {
 					return err
 				}
 			} else if len(args) > 0 {
-				made, err := t.manifests(args[0])
+				p, err := t.planIfManifests(args[0])
 				start = &gallery.Example{Name: filepath.Base(nameOf(args[0]))}
-				if made != nil {
-					start.Source, start.Table, err = withTable(made)
+				if p != nil {
+					start.Source, start.Table, err = scenarioAndTable(p)
 				} else if err == nil {
 					var text []byte
 					_, text, err = t.read(args[0])
 					start.Source = string(text)
 				}
 				if err != nil {
-					return &status{exitWrong, err}
+					return &exitError{exitInvalid, err}
 				}
 			}
 			return t.view(start, port, !quiet)
@@ -77,19 +77,19 @@ The page is served to this machine only, until you press Ctrl-C.`,
 	return c
 }
 
-// compared returns what the page opens with for two inputs: the newer one, with a map of what differs.
-func (t *terminal) compared(cmd *cobra.Command, args, against []string) (*gallery.Example, error) {
+// comparisonExample returns what the page opens with for two inputs: the newer one, with a map of what differs.
+func (t *terminal) comparisonExample(cmd *cobra.Command, args, against []string) (*gallery.Example, error) {
 	all := slices.Concat(args, against)
 	if len(args) == 0 {
-		return nil, wrongf("--against needs the newer manifests as an argument: towtank view NEW --against OLD")
+		return nil, invalidf("--against needs the newer manifests as an argument: towtank view NEW --against OLD")
 	}
-	if i := slices.IndexFunc(all, func(a string) bool { return strings.HasSuffix(a, suffix) }); i >= 0 {
-		return nil, wrongf("%s is a scenario, but towtank view --against compares manifests", all[i])
+	if i := slices.IndexFunc(all, func(a string) bool { return strings.HasSuffix(a, scenarioSuffix) }); i >= 0 {
+		return nil, invalidf("%s is a scenario, but towtank view --against compares manifests", all[i])
 	}
 	if err := (&tryOptions{against: against}).check(args); err != nil {
 		return nil, err
 	}
-	args, against, err := t.input.sides(cmd, args, against)
+	args, against, err := t.input.resolveInputs(cmd, args, against)
 	if err != nil {
 		return nil, err
 	}
@@ -102,20 +102,20 @@ func (t *terminal) compared(cmd *cobra.Command, args, against []string) (*galler
 		return nil, err
 	}
 	if err := after.Untriable(); err != nil && before.Untriable() != nil {
-		return nil, &status{exitWrong, err}
+		return nil, &exitError{exitInvalid, err}
 	}
 	found, _, err := reach.Diff(before, after, 1, "")
 	if err != nil {
-		return nil, &status{exitWrong, err}
+		return nil, &exitError{exitInvalid, err}
 	}
 	data, err := json.Marshal(found)
 	name := filepath.Base(nameOf(args[0]))
 	return &gallery.Example{Name: name, Source: found.Scenario(after.File), Table: string(data)}, err
 }
 
-// withTable returns a plan as a scenario, and as JSON who reaches whom in it. A cluster that does not come up has no
+// scenarioAndTable returns a plan as a scenario, and as JSON who reaches whom in it. A cluster that does not come up has no
 // table: the page shows the mistake where it stands.
-func withTable(p *plan.Plan) (scenario, table string, err error) {
+func scenarioAndTable(p *plan.Plan) (scenario, table string, err error) {
 	live, err := reach.Build(p, 1)
 	if err != nil {
 		return string(p.File.Format()), "", nil
@@ -149,7 +149,7 @@ func (t *terminal) view(start *gallery.Example, port int, browser bool) error {
 func listenLocally(page http.Handler, port int, browser bool) (address string, closePage func(), err error) {
 	l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 	if err != nil {
-		return "", nil, &status{exitCannot, err}
+		return "", nil, &exitError{exitUnavailable, err}
 	}
 	key := rand.Text()
 	address = "http://" + l.Addr().String() + "/?key=" + key
