@@ -1,7 +1,7 @@
 //go:build linux
 
-// Command towtank-agent-faults is the agent with the faults of scenarios linked in: towtank-agent --faults executes
-// it. It is for tests, and not in the image.
+// Command towtank-agent-faults is the agent with fault injection for scenarios linked in. towtank-agent --faults
+// executes it. It is only for tests, and the container image does not include it.
 package main
 
 import (

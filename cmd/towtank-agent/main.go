@@ -1,6 +1,7 @@
 //go:build linux
 
-// Command towtank-agent is the agent of a node, as a DaemonSet runs it.
+// Command towtank-agent configures the network of one node. A DaemonSet runs it. The command line is implemented in
+// cmd/internal/agentcmd.
 package main
 
 import "towtank/cmd/internal/agentcmd"

@@ -1,6 +1,6 @@
-// Command towtank-cni is the CNI plugin: it hands every call to the agent of its node, over a unix
-// socket, and prints what the agent answers. If the network configuration names an IPAM plugin, it calls that, too. It
-// keeps nothing.
+// Command towtank-cni is the CNI plugin. It forwards every call to the node's agent over a Unix socket, and prints the
+// agent's result. If the network configuration names an IPAM plugin, it calls that plugin too. It keeps no state. Start
+// reading at add.
 package main
 
 import (
@@ -28,7 +28,7 @@ import (
 	ours "towtank/internal/ground/version"
 )
 
-// podArgs is what kubelet passes in CNI_ARGS.
+// podArgs holds the Pod's identity, which the kubelet passes in CNI_ARGS.
 type podArgs struct {
 	types.CommonArgs
 	K8S_POD_NAMESPACE types.UnmarshallableString //nolint:revive // the names are the field's
@@ -36,18 +36,18 @@ type podArgs struct {
 	K8S_POD_UID       types.UnmarshallableString //nolint:revive // the names are the field's
 }
 
-// callTimeout is how long an answer is waited for; the agent answers an ADD within 30 s.
+// callTimeout limits each request to the agent, except STATUS. The agent answers an ADD within 30 s.
 const callTimeout = 60 * time.Second
 
-// statusTimeout is how long a STATUS waits for an agent that listens, and does not answer or is not ready. The
-// runtime's own status waits for it, and kubeadm gives that 2 s.
+// statusTimeout is how long a STATUS waits for an agent that accepts connections but does not answer or is not ready.
+// It is short because the container runtime's status call waits for STATUS, and kubeadm allows that call only 2 s.
 const statusTimeout = time.Second
 
-// addRetryTimeout is how long an ADD waits for an agent that does not listen: after a boot kubelet makes Pods before the
-// agent is there, and those that failed again only 10 s later.
+// addRetryTimeout is how long an ADD is retried while the plugin cannot connect to the agent. After a boot, the kubelet
+// creates Pods before the agent has started, and it would wait 10 s before retrying a Pod that failed.
 const addRetryTimeout = 30 * time.Second
 
-// retryInterval is the time between two attempts.
+// retryInterval is the pause between two attempts to call the agent.
 const retryInterval = 200 * time.Millisecond
 
 func main() {
@@ -62,7 +62,7 @@ func main() {
 	}, version.All, about)
 }
 
-// parseRequest reads configuration and arguments of a call.
+// parseRequest parses the network configuration and the arguments of a CNI call, and builds the request for the agent.
 func parseRequest(command boundary.CNIVerb, args *skel.CmdArgs) (*netconf.Config, *cnicall.Request, error) {
 	c, err := netconf.Parse(args.StdinData)
 	if err != nil {
@@ -95,8 +95,9 @@ func parseRequest(command boundary.CNIVerb, args *skel.CmdArgs) (*netconf.Config
 	return c, call, nil
 }
 
-// send makes the call to the agent, with those to the IPAM plugin that belong to it. It turns an answer with a code
-// into a CNI error. given is what the IPAM plugin answered to an ADD, nil if there is none.
+// send sends call to the agent, and runs the IPAM plugin too if c names one. conf is the raw network configuration for
+// that plugin. An error code in the reply becomes a CNI error. ipamResult is the IPAM plugin's result for an ADD, and
+// nil otherwise.
 func send(c *netconf.Config, call *cnicall.Request, conf []byte) (result *boundary.CNIResult, ipamResult *current.Result,
 	err error) {
 	agent := func(verb boundary.CNIVerb, g *boundary.Given, done func(boundary.CNIReply)) {
@@ -131,7 +132,9 @@ func send(c *netconf.Config, call *cnicall.Request, conf []byte) (result *bounda
 	return result, ipamResult, err
 }
 
-// callWithRetry asks the agent again while it is away, if the verb is one that waits for it.
+// callWithRetry invokes call, and returns its last answer. It retries an ADD while the agent cannot be reached, for up
+// to addRetryTimeout. It retries a STATUS while the agent is reachable but unavailable, for up to statusTimeout. Other
+// verbs are not retried.
 func callWithRetry(verb boundary.CNIVerb, call func() *cnicall.Answer) *cnicall.Answer {
 	began := time.Now()
 	a := call()
@@ -143,6 +146,7 @@ func callWithRetry(verb boundary.CNIVerb, call func() *cnicall.Answer) *cnicall.
 	return a
 }
 
+// callAgent sends one request to the agent's socket, with the timeout for the request's verb.
 func callAgent(socket string, r cnicall.Request) *cnicall.Answer {
 	limit := callTimeout
 	if r.Command == string(boundary.CNIStatus) {
@@ -153,27 +157,30 @@ func callAgent(socket string, r cnicall.Request) *cnicall.Answer {
 	return cnicall.Send(ctx, socket, r)
 }
 
-// isUnavailable reports whether the agent could not be reached, or said that it is not ready.
+// isUnavailable reports whether the agent could not be reached, or answered that it is not ready.
 func isUnavailable(a *cnicall.Answer) bool {
 	return a.Code == boundary.CNITryAgainLater || a.Code == boundary.CNIPluginNotAvailable
 }
 
-// hasPods reports whether an agent has wired Pods on this node. They need no agent for their traffic, and a STATUS that
-// fails would make the node NotReady: they would leave their Services at once, and be evicted.
+// hasPods reports whether this node has a Pod link that an agent has set up. If so, STATUS succeeds even while the
+// agent is unavailable. Those Pods need no agent for their traffic, and a failing STATUS would make the node NotReady,
+// which removes them from their Services at once and later evicts them.
 func hasPods() bool {
-	links, _ := netlink.LinkList() // of a list that was interrupted, what there is will do
+	links, _ := netlink.LinkList() // a partial list from an interrupted dump is good enough
 	return slices.ContainsFunc(links, func(l netlink.Link) bool {
 		owner, ours := strings.CutPrefix(l.Attrs().Alias, linkAliasPrefix)
 		return ours && strings.Contains(owner, "/")
 	})
 }
 
-// linkAliasPrefix begins the alias of the agent's links (host.AliasPrefix); that of a Pod goes on with CONTAINER/INTERFACE.
+// linkAliasPrefix starts the alias of every link that the agent owns (host.AliasPrefix). For a Pod's link,
+// CONTAINER/INTERFACE follows the prefix.
 const linkAliasPrefix = "towtank:"
 
-// delegate runs an IPAM plugin, as CNI says: found by CNI_PATH, with the configuration and the environment of the call.
+// delegate runs an IPAM plugin as the CNI specification describes: it finds the plugin in CNI_PATH, and passes it conf
+// and the environment of this call. Only an ADD returns a result.
 func delegate(verb boundary.CNIVerb, plugin string, conf []byte) (*current.Result, error) {
-	ctx := context.Background() // the runtime ends what takes too long
+	ctx := context.Background() // the container runtime kills a call that takes too long
 	switch verb {
 	case boundary.CNIAdd:
 		r, err := invoke.DelegateAdd(ctx, plugin, conf, nil)
@@ -191,6 +198,7 @@ func delegate(verb boundary.CNIVerb, plugin string, conf []byte) (*current.Resul
 	return nil, invoke.DelegateStatus(ctx, plugin, conf, nil)
 }
 
+// forward handles a CNI call that has no result, by sending it to the agent.
 func forward(verb boundary.CNIVerb, args *skel.CmdArgs) error {
 	c, call, err := parseRequest(verb, args)
 	if err != nil {
@@ -200,7 +208,7 @@ func forward(verb boundary.CNIVerb, args *skel.CmdArgs) error {
 	return err
 }
 
-// status says of a configuration that no ADD would take that the plugin is not ready.
+// status handles CNI STATUS. It fails without calling the agent if every ADD would reject the network configuration.
 func status(args *skel.CmdArgs) error {
 	if err := netconf.Check(args.StdinData, args.IfName); err != nil {
 		return err
@@ -208,6 +216,8 @@ func status(args *skel.CmdArgs) error {
 	return forward(boundary.CNIStatus, args)
 }
 
+// add handles CNI ADD. If the configuration has a prevResult, another plugin has created the interface: add passes that
+// interface to the agent, and prints the earlier result with any missing details filled in.
 func add(args *skel.CmdArgs) error {
 	if err := netconf.Check(args.StdinData, args.IfName); err != nil {
 		return err
@@ -232,7 +242,7 @@ func add(args *skel.CmdArgs) error {
 		if call.Prev, err = answerOf(prev, args.IfName); err != nil {
 			return err
 		}
-		call.Prev.HostInterface = hostEnd.Name // some plugins name other devices of the node, too
+		call.Prev.HostInterface = hostEnd.Name // some plugins also list other host devices in their result
 		call.Prev.Gateways = append(call.Prev.Gateways, hops...)
 	}
 	if c.DeviceID != "" {
@@ -244,7 +254,7 @@ func add(args *skel.CmdArgs) error {
 	if err != nil {
 		return err
 	}
-	if prev != nil { // the interface is as it was
+	if prev != nil { // the agent has not changed the interface
 		return types.PrintResult(prev, c.CNIVersion)
 	}
 	r := resultOf(result)
@@ -254,7 +264,9 @@ func add(args *skel.CmdArgs) error {
 		for _, ip := range r.IPs {
 			for _, g := range ipamResult.IPs {
 				if g.Address.IP.Equal(ip.Address.IP) {
-					ip.Gateway = g.Gateway // static compares it in a CHECK; the routes name the one that is used
+					// The static IPAM plugin compares the gateway in a CHECK. The routes name the gateway that is
+					// really used.
+					ip.Gateway = g.Gateway
 				}
 			}
 		}
@@ -262,7 +274,7 @@ func add(args *skel.CmdArgs) error {
 	return types.PrintResult(r, c.CNIVersion)
 }
 
-// resultOf is the agent's answer as a CNI result: the host's interface first, then the container's.
+// resultOf converts the agent's result to a CNI result. It lists the host's interface first, then the container's.
 func resultOf(a *boundary.CNIResult) *current.Result {
 	containerIndex := 1
 	r := &current.Result{
@@ -288,6 +300,7 @@ func ipNet(p netip.Prefix) net.IPNet {
 	return net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
+// check handles CNI CHECK. It sends prevResult to the agent for verification.
 func check(args *skel.CmdArgs) error {
 	c, call, err := parseRequest(boundary.CNICheck, args)
 	if err != nil {
@@ -307,6 +320,7 @@ func check(args *skel.CmdArgs) error {
 	return err
 }
 
+// previousResult converts the prevResult of c to the current CNI result type.
 func previousResult(c *netconf.Config) (*current.Result, error) {
 	r, err := current.NewResultFromResult(c.PrevResult)
 	if err != nil {
@@ -315,6 +329,7 @@ func previousResult(c *netconf.Config) (*current.Result, error) {
 	return r, nil
 }
 
+// isDefaultRoute reports whether to is the destination of a default route: nil, or a prefix of length 0.
 func isDefaultRoute(to *net.IPNet) bool {
 	if to == nil {
 		return true
@@ -323,8 +338,9 @@ func isDefaultRoute(to *net.IPNet) bool {
 	return ones == 0
 }
 
-// completeResult adds the MAC address and the host's end of the container's interface to what another plugin answered, if it
-// lacks them. The answer of the chain has them then, and so has a CHECK.
+// completeResult adds the MAC address of the container's interface and the host's end of its veth to r, another
+// plugin's result, if r lacks them. The result of the plugin chain then contains them, and so does the prevResult of a
+// later CHECK.
 func completeResult(r *current.Result, ifname string, podEnd, hostEnd *netlink.LinkAttrs) {
 	for _, x := range r.Interfaces {
 		if x.Sandbox != "" && x.Name == ifname && x.Mac == "" {
@@ -336,9 +352,11 @@ func completeResult(r *current.Result, ifname string, podEnd, hostEnd *netlink.L
 	}
 }
 
-// inspectVeth returns both ends of the container's veth, and the next hops of its default routes: some plugins name none in
-// their result. It refuses other interfaces: a macvlan's other end is the uplink. As the port of a Pod that would cut
-// the node off.
+// inspectVeth returns both ends of the container's veth pair, and the next hops of its default routes, which some
+// plugins omit from their result.
+//
+// It rejects an interface that is not a veth, or whose peer is not on the node or is in a Linux bridge. For example,
+// the parent of a macvlan is the node's uplink, and using the uplink as a Pod's port would disconnect the node.
 func inspectVeth(args *skel.CmdArgs) (podEnd, hostEnd *netlink.LinkAttrs, hops []netip.Addr, err error) {
 	ns, err := netns.GetFromPath(args.Netns)
 	if err != nil {
@@ -388,7 +406,8 @@ func inspectVeth(args *skel.CmdArgs) (podEnd, hostEnd *netlink.LinkAttrs, hops [
 	return podEnd, hostEnd, hops, nil
 }
 
-// answerOf reads what ADD answered from a result. Interfaces that other plugins added are passed over.
+// answerOf converts the CNI result r of an ADD to the agent's format. It uses the container interface named ifname with
+// its addresses, and the first host interface. It ignores all other interfaces.
 func answerOf(r *current.Result, ifname string) (*cnicall.Answer, error) {
 	a := &cnicall.Answer{}
 	at := -1

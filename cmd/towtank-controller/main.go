@@ -1,4 +1,5 @@
-// Command towtank-controller gives Egresses their addresses from ExternalIPPools, as a Deployment runs it.
+// Command towtank-controller allocates Egress IPs from ExternalIPPools. A Deployment runs it. This package has only the
+// command line; the logic is in agent/shell/controller.
 package main
 
 import (
@@ -21,7 +22,7 @@ import (
 	"towtank/internal/ground/version"
 )
 
-// flags are what the command line says.
+// flags holds the values of the command-line flags.
 type flags struct {
 	kubeconfig, namespace, socket string
 	elect                         bool
@@ -64,6 +65,7 @@ func command() *cobra.Command {
 	return c
 }
 
+// namespace returns the default Namespace of the leader election Lease: $POD_NAMESPACE, or kube-system.
 func namespace() string {
 	if ns := os.Getenv("POD_NAMESPACE"); ns != "" {
 		return ns

@@ -1,7 +1,7 @@
 //go:build linux
 
-// Command towtank-peer serves and dials in a network namespace as the backend netns tells it: one request a
-// line on the standard input. It ends with its input.
+// Command towtank-peer listens and connects inside a network namespace on behalf of the netns backend. It reads one
+// request per line from standard input, and exits at the end of the input. The logic is in e2e/peer.
 package main
 
 import (

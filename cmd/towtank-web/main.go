@@ -1,6 +1,7 @@
 //go:build js
 
-// Command towtank-web is the tank in a browser: a worker loads it, and asks it by towtank(request), both in JSON.
+// Command towtank-web is the simulator, compiled to WebAssembly for a browser. A web worker loads it and calls the
+// global function towtank(request). Requests and responses are JSON strings.
 package main
 
 import (
@@ -11,7 +12,7 @@ import (
 )
 
 func main() {
-	// A browser has memory, and here the collector takes its time from the run.
+	// Collect garbage less often: a browser has enough memory, and the collector shares one thread with the simulation.
 	debug.SetGCPercent(600)
 	var s session.Session
 	js.Global().Set("towtank", js.FuncOf(func(_ js.Value, args []js.Value) any {

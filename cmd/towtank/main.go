@@ -1,5 +1,6 @@
-// Command towtank runs scenarios in the tank: what happens to a cluster, and what a packet must then
-// experience.
+// Command towtank runs scenarios in the simulator or on real nodes, checks manifests, and debugs clusters. A scenario
+// lists what happens to a cluster, and what must then happen to its packets. The subcommands are implemented in
+// cmd/towtank/cli.
 //
 //	towtank run scenarios/
 package main

@@ -1,6 +1,7 @@
 //go:build linux
 
-// Package agentcmd is the command line of the agent, for towtank-agent and towtank-agent-faults.
+// Package agentcmd implements the command line that towtank-agent and towtank-agent-faults share. The root command runs
+// the agent of one node, and the subcommands inspect, check or uninstall it. Start reading at Main.
 package agentcmd
 
 import (
@@ -28,7 +29,7 @@ import (
 	"towtank/internal/ground/version"
 )
 
-// flags are what the command line says.
+// flags holds the values of the command-line flags.
 type flags struct {
 	node, settings, kubeconfig string
 	runDir, bridge, socket     string
@@ -39,7 +40,8 @@ type flags struct {
 	faults                     bool
 }
 
-// Main runs the command. A program without an injector leaves --faults to the one that has it.
+// Main runs the command line, and exits with status 1 on an error. inject may be nil; in that case --faults replaces
+// the process with towtank-agent-faults, which has an Injector.
 func Main(inject Injector) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -50,6 +52,7 @@ func Main(inject Injector) {
 	}
 }
 
+// command returns the root command, which runs the agent, with its subcommands.
 func command(inject Injector) *cobra.Command {
 	var f flags
 	c := &cobra.Command{
@@ -88,7 +91,7 @@ func command(inject Injector) *cobra.Command {
 	p.BoolVar(&f.faults, "faults", false,
 		"ask the API server of a scenario before each effect whether it is to fail; needs "+faultsProgram)
 	if err := p.MarkHidden("faults"); err != nil {
-		panic(err) // never: the only error is that there is no such flag, and it was made two lines above
+		panic(err) // unreachable: MarkHidden fails only for an unknown flag, and this flag is defined just above
 	}
 	c.AddCommand(inspectCommands()...)
 	c.AddCommand(uninstall(), preflight())
@@ -96,7 +99,7 @@ func command(inject Injector) *cobra.Command {
 	return c
 }
 
-// addLocationFlags are the flags that say where the agent works on a node.
+// addLocationFlags registers the flags that name the bridge and the directories that the agent uses on a node.
 func (f *flags) addLocationFlags(p *pflag.FlagSet) {
 	p.StringVar(&f.runDir, "ovs-run-dir", "/run/openvswitch", "directory of Open vSwitch's sockets")
 	p.StringVar(&f.bridge, "bridge", "br-int", "bridge of the Pods")
@@ -104,7 +107,7 @@ func (f *flags) addLocationFlags(p *pflag.FlagSet) {
 	p.StringVar(&f.addressDir, "address-dir", "/var/lib/towtank/addresses", "directory of the addresses given to Pods")
 }
 
-// daemonOptions are the places for the daemon.
+// daemonOptions returns daemon options with the logger, and with the bridge and paths that the location flags select.
 func (f *flags) daemonOptions() daemon.Options {
 	return daemon.Options{
 		Bridge: f.bridge, Database: filepath.Join(f.runDir, "db.sock"),
@@ -114,6 +117,7 @@ func (f *flags) daemonOptions() daemon.Options {
 	}
 }
 
+// uninstall returns the command that removes Towtank from this node.
 func uninstall() *cobra.Command {
 	var f flags
 	c := &cobra.Command{
@@ -125,6 +129,7 @@ func uninstall() *cobra.Command {
 	return c
 }
 
+// preflight returns the command that checks this node's kernel and Open vSwitch.
 func preflight() *cobra.Command {
 	var f flags
 	var limit time.Duration
@@ -150,14 +155,15 @@ func preflight() *cobra.Command {
 	return c
 }
 
-// While it starts, the agent reads all that there is and keeps most of it: with Go's default a sixth of the processor
-// time would go into looking for garbage.
+// During startup the agent loads all its state and keeps most of it, so garbage collection frees little. With Go's
+// default GOGC, the collector would use a sixth of the CPU time.
 const (
 	startupGCPercent = 400 // GOGC, in percent
 	startupDuration  = 10 * time.Second
 )
 
-// reduceStartupGC has garbage collected less often while the agent starts, unless the environment says how often.
+// reduceStartupGC makes the garbage collector run less often for the first startupDuration. It does nothing if the
+// environment sets GOGC.
 func reduceStartupGC() {
 	if os.Getenv("GOGC") == "" {
 		usual := debug.SetGCPercent(startupGCPercent)
@@ -165,7 +171,8 @@ func reduceStartupGC() {
 	}
 }
 
-// readGossipKey returns the key of --gossip-key, nil without that flag.
+// readGossipKey reads the key in file, the value of --gossip-key, and checks its length. It returns nil if file is
+// empty.
 func readGossipKey(file string) ([]byte, error) {
 	if file == "" {
 		return nil, nil
@@ -180,6 +187,7 @@ func readGossipKey(file string) ([]byte, error) {
 	return key, nil
 }
 
+// run validates the flags, connects to the API server, and runs the agent until it fails or ctx is cancelled.
 func run(ctx context.Context, f flags, inject Injector) error {
 	reduceStartupGC()
 	if f.node == "" {
@@ -204,7 +212,7 @@ func run(ctx context.Context, f flags, inject Injector) error {
 	log := klog.Background()
 	o := f.daemonOptions()
 	if server, err := url.Parse(api.Config.Host); err == nil {
-		o.APIServer, _ = netip.ParseAddrPort(server.Host) // it stays invalid for a name
+		o.APIServer, _ = netip.ParseAddrPort(server.Host) // stays invalid if the host is a DNS name
 	}
 	if f.faults {
 		if o.Thresholds, err = readThresholds(); err != nil {

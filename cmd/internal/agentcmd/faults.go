@@ -20,22 +20,24 @@ import (
 	"towtank/internal/plugin/settings"
 )
 
-// Wrap sits between the agent's loop and its node, see daemon.Options.
+// Wrap intercepts the calls and events between the agent's loop and its node. See daemon.Options.
 type Wrap = func(context.Context, *shell.Queue, agent.Seams, func(any)) (agent.Seams, func(any))
 
-// Injector returns the Wrap of --faults, which asks the API server that config leads to.
+// Injector creates the Wrap that implements --faults. Before each write by the agent, that Wrap asks the scenario's API
+// server, which config describes, whether the write should fail.
 type Injector func(config *rest.Config, log klog.Logger) (Wrap, error)
 
-// faultsProgram is the agent with an Injector.
+// faultsProgram is the name of the agent binary that has an Injector linked in.
 const faultsProgram = "towtank-agent-faults"
 
-// execFaults replaces this program with the faultsProgram beside it. The process and its arguments stay.
+// execFaults replaces this process with faultsProgram from the same directory, keeping the process ID and arguments. It
+// returns nil instead if ctx is already cancelled.
 func execFaults(ctx context.Context) error {
 	self, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("--faults: %w", err)
 	}
-	signal.Reset(os.Interrupt, syscall.SIGTERM) // the next program would not hear of one that is caught here
+	signal.Reset(os.Interrupt, syscall.SIGTERM) // a signal that is caught here would never reach the next program
 	if ctx.Err() != nil {
 		return nil
 	}
@@ -44,7 +46,8 @@ func execFaults(ctx context.Context) error {
 	return fmt.Errorf("--faults is for tests and needs %s (make build): %w", path, err)
 }
 
-// readThresholds returns the thresholds of the scenario that started this agent.
+// readThresholds parses the thresholds that a scenario passes to its agents in an environment variable. It returns the
+// zero value if the variable is not set.
 func readThresholds() (t config.Thresholds, err error) {
 	if text := os.Getenv(settings.ThresholdsVariable); text != "" {
 		if err := json.Unmarshal([]byte(text), &t); err != nil {

@@ -18,7 +18,7 @@ import (
 	"towtank/internal/plugin/snapshot"
 )
 
-// inspectCommands are the commands that ask the agent of this node.
+// inspectCommands returns the subcommands that query the running agent of this node over its status socket.
 func inspectCommands() []*cobra.Command {
 	var socket string
 	var asJSON, ready bool
@@ -113,15 +113,17 @@ func inspectCommands() []*cobra.Command {
 	return []*cobra.Command{status, store, service, drops, withCommonFlags(observe(&socket, &asJSON)), node}
 }
 
-// requestTimeout bounds how long an answer may take.
+// requestTimeout limits each request to the agent's status socket.
 const requestTimeout = 10 * time.Second
 
+// queryAgent requests path from the agent's status socket, and decodes the JSON response into the value into.
 func queryAgent(ctx context.Context, socket, path string, into any) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	return shell.Ask(ctx, socket, path, into)
 }
 
+// printResult writes v to w as indented JSON if asJSON is set. Otherwise it calls text to print it.
 func printResult(w io.Writer, asJSON bool, v any, text func(io.Writer) error) error {
 	if !asJSON {
 		return text(w)

@@ -12,10 +12,11 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// pollInterval is how often towtank-agent observe asks for new records.
+// pollInterval is how often towtank-agent observe polls the agent for new connection records.
 const pollInterval = 250 * time.Millisecond
 
-// towtank-agent observe --for 30s
+// observe returns the command that prints the connections that this node has recorded. socket and asJSON point to the
+// values of flags that the caller registers.
 func observe(socket *string, asJSON *bool) *cobra.Command {
 	var length time.Duration
 	var query string
@@ -54,6 +55,8 @@ func observe(socket *string, asJSON *bool) *cobra.Command {
 	return c
 }
 
+// printPage prints one line for each record of p. It first reports on standard error how many records were lost since
+// the page earlier.
 func printPage(c *cobra.Command, p, earlier *seen.Page) error {
 	if lost := p.LostSince(earlier); lost > 0 {
 		fmt.Fprintf(c.ErrOrStderr(), "%d records were lost\n", lost)

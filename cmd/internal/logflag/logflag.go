@@ -1,4 +1,4 @@
-// Package logflag gives the daemons their flag for the log level.
+// Package logflag defines the log level flag that the agent and the controller share.
 package logflag
 
 import (
@@ -8,7 +8,7 @@ import (
 	"k8s.io/klog/v2"
 )
 
-// Add adds --log-level, and -v as Kubernetes' programs have it.
+// Add registers klog's verbosity flag as --log-level, with the shorthand -v that Kubernetes programs use.
 func Add(to *pflag.FlagSet) {
 	var all flag.FlagSet
 	klog.InitFlags(&all)

@@ -9,14 +9,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// deathSignal is the signal that this process gets when its parent dies, or 0. Only the first thread has it, and
-// packages are initialised on that thread.
+// deathSignal is the signal that this process gets when its parent dies (PR_GET_PDEATHSIG), or 0. The setting belongs
+// to the main thread only, so it is read during package initialisation, which runs on that thread.
 var deathSignal = func() (signal int32) {
 	_, _, _ = unix.Syscall(unix.SYS_PRCTL, unix.PR_GET_PDEATHSIG, uintptr(unsafe.Pointer(&signal)), 0) // 0 on failure
 	return signal
 }()
 
-// execSelf returns only if it fails.
+// execSelf executes this program again with the same arguments, environment and parent-death signal. It returns only if
+// that fails.
 func execSelf() error {
 	self, err := os.Executable()
 	if err != nil {

@@ -1,5 +1,5 @@
-// Package reexec starts a program again in its own process. Unlike an exit, that does not make the kubelet back off,
-// and it works without a supervisor.
+// Package reexec restarts a program by executing it again in the same process. Unlike exiting, this does not trigger
+// the kubelet's restart backoff, and it works without a supervisor.
 package reexec
 
 import (
@@ -15,13 +15,14 @@ import (
 	"towtank/internal/plugin/restart"
 )
 
-// IfNeeded takes the error with which a program has stopped. If that asks for a restart, and ctx has not been cancelled
-// by a signal, it returns only if the restart fails. Other errors are returned as they are.
+// IfNeeded restarts the program if err, the error that stopped it, wraps restart.ErrNeeded. It then returns only if the
+// restart fails. If a signal has already cancelled ctx, it skips the restart and returns nil. Any other err is returned
+// unchanged.
 func IfNeeded(ctx context.Context, err error) error {
 	if !errors.Is(err, restart.ErrNeeded) {
 		return err
 	}
-	signal.Reset(os.Interrupt, syscall.SIGTERM) // the next program would not hear of one that is caught here
+	signal.Reset(os.Interrupt, syscall.SIGTERM) // a signal that is caught here would never reach the next program
 	if ctx.Err() != nil {
 		return nil
 	}

@@ -10,25 +10,27 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// runFunc runs one file and tells the observer of each step.
+// runFunc runs one scenario file, and reports each step to the observer.
 type runFunc = func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.End, error)
 
-// backend is a place where scenarios can run.
+// backend is an environment in which scenarios run, such as the simulator or network namespaces.
 type backend struct {
-	// run runs one file; nil if this build does not have the backend.
+	// run runs one file. It is nil if this build does not include the backend.
 	run runFunc
-	// checkAvailable says why the backend cannot run on this machine, nil if it can.
+	// checkAvailable returns an error if the backend cannot run on this machine. A nil function means that it always
+	// can.
 	checkAvailable func() error
 }
 
-// backends are the backends by name. backend_linux.go adds the others.
+// backends maps the values of --backend to backends. backend_linux.go adds those that need Linux.
 var backends = map[string]backend{"sim": {run: scenarios.Run}}
 
-// inRealTime reports whether a backend runs real nodes, and not the simulator with its virtual clock.
+// inRealTime reports whether the named backend runs real nodes on the wall clock, instead of using the simulator's
+// virtual clock.
 func inRealTime(backend string) bool { return backend != "sim" && backend != "ovsdummy" }
 
-// muteOnSignal keeps a backend from reporting results once a signal ends the process. Steps then fail because
-// everything is being taken down.
+// muteOnSignal wraps run so that it reports no more results once a signal is terminating the process. Steps that fail
+// at that point fail only because the backend is being torn down.
 func muteOnSignal(run runFunc) runFunc {
 	return func(f *lang.File, o scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
 		defer signalAwareObserver{}.exitIfSignalled()
@@ -36,9 +38,10 @@ func muteOnSignal(run runFunc) runFunc {
 	}
 }
 
-// signalAwareObserver passes results on until a signal ends the process.
+// signalAwareObserver forwards results to another observer until a signal starts to terminate the process.
 type signalAwareObserver struct{ scenarios.Observer }
 
+// exitIfSignalled runs the cleanup and never returns if a signal is terminating the process. Otherwise it does nothing.
 func (signalAwareObserver) exitIfSignalled() {
 	if cleanup.Ending() != nil {
 		cleanup.Run()
@@ -67,10 +70,11 @@ func (u signalAwareObserver) End(e scenarios.End) {
 	u.Observer.End(e)
 }
 
-// lookupBackend returns a backend that can run here.
+// lookupBackend returns the backend with the given name, or an error if it is unknown or cannot run on this machine.
 func lookupBackend(name string) (backend, error) { return checkBackend(name, backends[name]) }
 
-// checkBackend returns b, which has the name, if it can run here.
+// checkBackend returns b, the backend called name. It also returns an error if the name is unknown, if this build lacks
+// the backend, or if the backend cannot run on this machine.
 func checkBackend(name string, b backend) (backend, error) {
 	_, ok := backends[name]
 	known := false
@@ -91,7 +95,7 @@ func checkBackend(name string, b backend) (backend, error) {
 	return b, nil
 }
 
-// checkDatapath refuses a --datapath that is none, or that the backend cannot give.
+// checkDatapath returns an error if the value of --datapath is unknown, or if the backend does not support it.
 func checkDatapath(backend, datapath string) error {
 	switch {
 	case datapath != "" && datapath != lang.Kernel && datapath != lang.Userspace:

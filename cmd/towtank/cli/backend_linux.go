@@ -27,20 +27,23 @@ func init() {
 	})
 }
 
-// netnsBackend is the backend whose nodes are network namespaces.
+// netnsBackend returns the backend whose nodes are network namespaces.
 func netnsBackend(s netns.Settings) backend {
 	return backend{run: muteOnSignal(s.Run), checkAvailable: checkNetnsAvailable}
 }
 
-// kernelBackend is the backend of the kernel's datapath.
-func kernelBackend(b *guest.Backend) backend { return backend{run: muteOnSignal(b.Run), checkAvailable: b.Prepare} }
+// kernelBackend returns the backend that runs scenarios on the kernel datapath, inside virtual machines.
+func kernelBackend(b *guest.Backend) backend {
+	return backend{run: muteOnSignal(b.Run), checkAvailable: b.Prepare}
+}
 
-// clusterBackend is the backend of a real cluster.
+// clusterBackend returns the backend that runs scenarios in a real Kubernetes cluster.
 func clusterBackend(s incluster.Settings) backend {
 	return backend{run: muteOnSignal(s.Run), checkAvailable: s.Available}
 }
 
-// checkNetnsAvailable says why scenarios cannot run in network namespaces here: the tools or our own programs are missing.
+// checkNetnsAvailable returns an error if the netns backend cannot run here, for example because system tools or
+// Towtank's own programs are missing.
 func checkNetnsAvailable() error {
 	if err := netns.Available(); err != nil {
 		return err
@@ -48,7 +51,7 @@ func checkNetnsAvailable() error {
 	return netns.Programs()
 }
 
-// backendOptions are the options of towtank run that only some backends have.
+// backendOptions holds the flags of towtank run that apply to only one backend each.
 type backendOptions struct {
 	cluster incluster.Settings
 	system  guest.System
@@ -68,11 +71,13 @@ func (o *backendOptions) flags(f *pflag.FlagSet) {
 		choices(guest.OpenVSwitches(), guest.Default.OpenVSwitch))
 }
 
+// choices formats the allowed values of a flag and its default for the help text.
 func choices(all []string, usual string) string {
 	return strings.Join(all, ", ") + " (default " + usual + ")"
 }
 
-// backend returns the backend of a name as the options set it, and what ends it.
+// backend returns the named backend, configured with o, and a function that releases its resources. It rejects flags
+// that belong to another backend.
 func (o *backendOptions) backend(t *terminal, name string) (b backend, closeBackend func(), err error) {
 	switch s := o.system; {
 	case name != "cluster" && o.cluster != (incluster.Settings{}):
@@ -98,14 +103,16 @@ func (o *backendOptions) backend(t *terminal, name string) (b backend, closeBack
 	return backends[name], func() {}, nil
 }
 
-// matchInstalledOVS has the model do what the version of this machine's Open vSwitch does.
+// matchInstalledOVS configures the simulated userspace datapath to keep ports if the version of Open vSwitch on this
+// machine does (see datapath.Features.KeepsPorts). It does nothing for the kernel datapath.
 func matchInstalledOVS(w *sim.World) {
 	if v, err := vswitchd.Version(); err == nil && w.Options().Datapath != "system" {
 		w.KeepPorts(v.KeepsPorts())
 	}
 }
 
-// hiddenCommands has towtank guest, which the backend kernel runs inside its virtual machines.
+// hiddenCommands returns the commands that the help omits. The only one is towtank guest, which the kernel backend runs
+// inside its virtual machines.
 func hiddenCommands(t *terminal) []*cobra.Command {
 	return []*cobra.Command{{
 		Use: guest.Command, Hidden: true, Args: cobra.NoArgs,

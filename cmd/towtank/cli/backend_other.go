@@ -9,7 +9,7 @@ import (
 	"towtank/sim"
 )
 
-// backendOptions has none where the simulator is the only backend.
+// backendOptions is empty outside Linux, where the simulator is the only backend.
 type backendOptions struct{}
 
 func (*backendOptions) flags(*pflag.FlagSet) {}

@@ -20,7 +20,7 @@ import (
 	"towtank/internal/ground/spelling"
 )
 
-// clusterOptions say which real cluster a command is about.
+// clusterOptions holds the flags that select a real cluster.
 type clusterOptions struct{ kubeconfig, context string }
 
 func (o *clusterOptions) flags(c *cobra.Command) {
@@ -28,6 +28,7 @@ func (o *clusterOptions) flags(c *cobra.Command) {
 	c.Flags().StringVar(&o.context, "context", "", "kubeconfig `context` (default: the current one)")
 }
 
+// open connects to the selected cluster, and returns a source that reads its objects and nodes.
 func (o *clusterOptions) open(ctx context.Context) (*bundle.Source, error) {
 	c, err := remote.ConnectTo(o.kubeconfig, o.context)
 	if err != nil {
@@ -40,7 +41,7 @@ func (o *clusterOptions) open(ctx context.Context) (*bundle.Source, error) {
 	return s, nil
 }
 
-// towtank bundle -o report.tar.gz
+// newBundle returns the command towtank bundle, which saves a real cluster's network state in an archive.
 func newBundle(t *terminal) *cobra.Command {
 	o := clusterOptions{}
 	file := ""
@@ -78,6 +79,8 @@ cluster, no agent, or missing permissions.`,
 	return c
 }
 
+// bundle writes a bundle of the cluster to file, or to a timestamped file if file is empty. It reads the given nodes,
+// or all nodes if there are none. It overwrites an existing file only if that file is a bundle.
 func (t *terminal) bundle(ctx context.Context, o *clusterOptions, file string, nodes []string) error {
 	s, err := o.open(ctx)
 	if err != nil {
@@ -98,7 +101,7 @@ func (t *terminal) bundle(ctx context.Context, o *clusterOptions, file string, n
 	if info, err := os.Lstat(file); file == stdin || (err == nil && (!info.Mode().IsRegular() || !isBundle(file))) {
 		return invalidf("--output: found %s, allowed: a new file, or a bundle to replace", plain.Word(file))
 	}
-	// Half a bundle never has the name of one.
+	// Write to a temporary file and rename it, so that a partial bundle never has the final name.
 	f, err := os.CreateTemp(filepath.Dir(file), ".towtank-bundle-")
 	if err != nil {
 		return invalidf("--output %s: %w", plain.Word(file), err)
@@ -118,7 +121,8 @@ func (t *terminal) bundle(ctx context.Context, o *clusterOptions, file string, n
 	return nil
 }
 
-// writeBundle writes a bundle. On a terminal it shows the progress in one line, which it erases at the end.
+// writeBundle writes a bundle of the nodes to w, and returns the problems that it met while reading them. On a terminal
+// it shows a progress line, which it erases at the end.
 func (t *terminal) writeBundle(ctx context.Context, s *bundle.Source, w io.Writer, nodes []string,
 	now time.Time) ([]string, error) {
 	if t.interactive {
@@ -132,6 +136,7 @@ func (t *terminal) writeBundle(ctx context.Context, s *bundle.Source, w io.Write
 	return s.Write(ctx, w, nodes, now)
 }
 
+// isBundle reports whether file can be read as a bundle.
 func isBundle(file string) bool {
 	_, err := bundle.Read(file)
 	return err == nil

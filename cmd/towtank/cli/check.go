@@ -15,7 +15,7 @@ import (
 	"towtank/e2e/cleanup"
 )
 
-// towtank check --outside 192.0.2.10:80
+// newCheck returns the command towtank check, which tests the network of a real cluster.
 func newCheck(t *terminal) *cobra.Command {
 	o := check.Options{}
 	cluster := clusterOptions{}
@@ -65,6 +65,7 @@ Exit status: 0 all connections work; 1 one failed; 2 invalid arguments; 3 no clu
 	return c
 }
 
+// check runs the connectivity checks against a real cluster, and prints their results as text or JSON.
 func (t *terminal) check(ctx context.Context, o check.Options, asJSON bool) error {
 	o.Say = func(c check.Check) {
 		if !asJSON {
@@ -73,7 +74,7 @@ func (t *terminal) check(ctx context.Context, o check.Options, asJSON bool) erro
 	}
 	r, err := check.Run(ctx, o)
 	if cleanup.Ending() != nil {
-		cleanup.Run() // what failed is the signal's doing
+		cleanup.Run() // does not return; any failure was caused by the signal
 	}
 	switch {
 	case errors.Is(err, check.ErrNoCluster):

@@ -1,4 +1,6 @@
-// Package cli is the command line of towtank: one file for each command.
+// Package cli implements the subcommands of towtank. Start reading at Main and newRoot. Each command has a constructor,
+// such as newRun, and most do their work in a method of terminal. Larger commands span several files with a common
+// prefix, such as try*.go.
 package cli
 
 import (
@@ -23,13 +25,14 @@ import (
 
 // Exit statuses.
 const (
-	exitOK          = 0 // all expectations and invariants held
-	exitFailed      = 1 // one did not
-	exitInvalid     = 2 // the file or the call is wrong
-	exitUnavailable = 3 // this backend cannot run here, or every file was skipped
+	exitOK          = 0 // all expectations and invariants passed
+	exitFailed      = 1 // an expectation, invariant or check failed
+	exitInvalid     = 2 // a file or the command line is invalid
+	exitUnavailable = 3 // the backend or cluster is not available, or every file was skipped
 )
 
-// exitError is an error that carries an exit status. Its text, if any, was not yet shown.
+// exitError is an error that carries the exit status of the process. Main prints err, which is nil if the command has
+// already reported the failure.
 type exitError struct {
 	code int
 	err  error
@@ -44,30 +47,32 @@ func (s *exitError) Error() string {
 
 func (s *exitError) Unwrap() error { return s.err }
 
+// invalidf returns a formatted error with the exit status exitInvalid.
 func invalidf(format string, args ...any) error {
 	return &exitError{exitInvalid, fmt.Errorf(format, args...)}
 }
 
-// invalidScenario is the error of a file that cannot be run as it is written. Its text begins with file and
-// line.
+// invalidScenario converts an error that wraps scenarios.ErrCall to one with the exit status exitInvalid. It strips
+// ErrCall's text, so that the message starts with the file and line.
 func invalidScenario(err error) error {
 	return invalidf("%s", strings.TrimPrefix(err.Error(), scenarios.ErrCall.Error()+": "))
 }
 
-// terminal is where a command reads and writes.
+// terminal holds the standard streams of one invocation, and the input that the command has read so far.
 type terminal struct {
 	in       io.Reader
 	out, err io.Writer
-	// color: out is a terminal that may be coloured; live: err is a terminal, where a line may be
-	// overwritten.
+	// color is set if out is a terminal and colours are allowed. interactive is set if err is a terminal, on which a
+	// progress line can be overwritten.
 	color, interactive bool
-	// peekedFiles has files that were looked into and are still to be read: a pipe can be read only once.
+	// peekedFiles caches, by path, the contents of files that were read to detect their type. A pipe can be read only
+	// once.
 	peekedFiles map[string][]byte
 	input       tryInput
 }
 
-// gcPercent is Go's GOGC here, in percent, unless the environment has one. A tank makes much garbage and keeps little,
-// and lives for seconds: its memory is cheaper than the collector's time.
+// gcPercent is the GOGC value that towtank uses unless the environment sets one. A simulation creates much garbage,
+// keeps little and lasts only seconds, so it is worth using more memory to save collector time.
 const gcPercent = 400
 
 // Main runs the command line and returns the exit status.
@@ -86,7 +91,7 @@ func Main(args []string, in io.Reader, out, errw io.Writer) int {
 	root.SetErr(errw)
 	err := root.Execute()
 	if result.err != nil && (err == nil || !strings.Contains(err.Error(), result.err.Error())) {
-		// What could not be told is no result, whatever it was.
+		// If the output could not be written, report that error, whatever the command's result was.
 		err = &exitError{exitInvalid, fmt.Errorf("writing results: %w", result.err)}
 	}
 	if err == nil {
@@ -94,7 +99,7 @@ func Main(args []string, in io.Reader, out, errw io.Writer) int {
 	}
 	var s *exitError
 	if !errors.As(err, &s) {
-		s = &exitError{exitInvalid, err} // of cobra: a flag or an argument
+		s = &exitError{exitInvalid, err} // cobra rejected a flag or an argument
 	}
 	if s.err != nil {
 		fmt.Fprintln(errw, plain.Text(s.err.Error()))
@@ -102,8 +107,8 @@ func Main(args []string, in io.Reader, out, errw io.Writer) int {
 	return s.code
 }
 
-// errorTrackingWriter remembers that it could not be written to: who only looks at the exit status must not take an
-// account that nobody got for a success.
+// errorTrackingWriter remembers the first write error, so that Main can fail if the output was lost. Otherwise a caller
+// that checks only the exit status would see a success.
 type errorTrackingWriter struct {
 	w   io.Writer
 	err error
@@ -117,7 +122,7 @@ func (o *errorTrackingWriter) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// isTerminal reports whether w is a character device.
+// isTerminal reports whether w is a character device, and TERM is not "dumb".
 func isTerminal(w io.Writer) bool {
 	f, ok := w.(*os.File)
 	if !ok {
@@ -127,14 +132,17 @@ func isTerminal(w io.Writer) bool {
 	return err == nil && info.Mode()&os.ModeCharDevice != 0 && os.Getenv("TERM") != "dumb"
 }
 
-// withoutArrow drops the -> between two addresses, which would be read as an option.
+// withoutArrow removes every "->" argument. Users may write one between two addresses, and cobra would parse it as a
+// flag.
 func withoutArrow(args []string) []string {
 	return slices.DeleteFunc(slices.Clone(args), func(a string) bool { return a == "->" })
 }
 
-// isKubectlPlugin reports whether kubectl has called this program: the packages link its name here.
+// isKubectlPlugin reports whether this program was started as kubectl-towtank, the link that Towtank's packages install
+// for kubectl.
 func isKubectlPlugin() bool { return filepath.Base(os.Args[0]) == "kubectl-towtank" }
 
+// newRoot returns the root command with all subcommands.
 func newRoot(t *terminal) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "towtank",
@@ -198,10 +206,12 @@ func addGroup(root *cobra.Command, title string, commands ...*cobra.Command) {
 	}
 }
 
-// badValue is how cobra tells of a value that it cannot read, with what strconv says behind it.
+// badValue matches cobra's error for a flag value that cannot be parsed. It captures the quoted value and the flag's
+// name.
 var badValue = regexp.MustCompile(`^invalid argument (".*") for "(?:-\w, )?--([^"]+)" flag: `)
 
-// flagError says what is wrong with an option in the words of the other errors.
+// flagError rewrites cobra's error for an unparsable flag value in the form "--flag: found X, allowed: Y" that
+// towtank's other errors use. For other errors and flag types it returns the original text.
 func flagError(c *cobra.Command, err error) string {
 	m := badValue.FindStringSubmatch(err.Error())
 	if m == nil {
@@ -217,6 +227,7 @@ func flagError(c *cobra.Command, err error) string {
 	return fmt.Sprintf("--%s: found %s, allowed: %s", m[2], m[1], allowed)
 }
 
+// commandNames returns the sorted names of the visible subcommands, including help.
 func commandNames(root *cobra.Command) []string {
 	var out []string
 	for _, c := range root.Commands() {

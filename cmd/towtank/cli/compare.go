@@ -17,7 +17,8 @@ import (
 	"towtank/scenarios/report"
 )
 
-// towtank diff --backend ovsdummy scenarios/tour/first.scenario
+// newCompare returns the command towtank diff, which compares a scenario's run in the simulator with its run on another
+// backend.
 func newCompare(t *terminal) *cobra.Command {
 	backend := "ovsdummy"
 	seed := uint64(1)
@@ -53,9 +54,9 @@ run here, or the file does not run on both backends.`,
 	return c
 }
 
-// backendRun is a run of the scenario on one backend.
+// backendRun is an observer that records the steps and the end of a scenario's run on one backend.
 type backendRun struct {
-	datapath string // of the simulator
+	datapath string // the datapath that the simulator models; empty for the default
 	name     string
 	steps    []scenarios.Step
 	end      scenarios.End
@@ -67,6 +68,8 @@ func (s *backendRun) Invariant(scenarios.Invariant) {}
 
 func (s *backendRun) End(e scenarios.End) { s.end = e }
 
+// compare runs the scenario at path in the simulator and on the backend called name, and prints the first step that
+// differs.
 func (t *terminal) compare(path, name string, seed uint64) error {
 	if name == "sim" {
 		return invalidf("--backend sim: it is what the other one is compared with; allowed: %s",
@@ -90,7 +93,7 @@ func (t *terminal) compare(path, name string, seed uint64) error {
 	if name == "kernel" {
 		model.datapath = lang.Kernel
 	}
-	// A run that could not end is compared as far as it came: why it could not may be the difference.
+	// If a run stops early, still compare the steps that it completed: a difference may explain why it stopped.
 	stopped := cmp.Or(model.run(backends["sim"], &withDumps, seed, false), real.run(other, &withDumps, seed, false))
 	for i := range min(len(model.steps), len(real.steps)) {
 		a := &model.steps[i]
@@ -114,7 +117,7 @@ func (t *terminal) compare(path, name string, seed uint64) error {
 	return nil
 }
 
-// comparableBackends are the backends that the simulator can be compared with in this build.
+// comparableBackends returns the names of the backends in this build, other than the simulator.
 func comparableBackends() []string {
 	var out []string
 	for _, n := range lang.Backends {
@@ -125,7 +128,8 @@ func comparableBackends() []string {
 	return out
 }
 
-// run runs a file. A step that fails is no reason to stop: both sides should fail alike.
+// run runs f on b, and records the results in s. A failed step is not an error, because both backends should fail in
+// the same way.
 func (s *backendRun) run(b backend, f *lang.File, seed uint64, noEnd bool) error {
 	_, err := b.run(f, scenarios.Options{Seed: seed, NoEnd: noEnd, Hook: matchInstalledOVS, Datapath: s.datapath}, s)
 	switch {
@@ -139,9 +143,11 @@ func (s *backendRun) run(b backend, f *lang.File, seed uint64, noEnd bool) error
 	return nil
 }
 
-// dumpInserter adds to a file dumps of all nodes after every settle.
+// dumpInserter adds steps to a scenario that dump the switch and the host of each node after every settle. It tracks
+// which nodes can be dumped.
 type dumpInserter struct{ nodes []string }
 
+// insert returns a copy of list with the dump steps added, also inside loops.
 func (d *dumpInserter) insert(list []lang.Line) (out []lang.Line) {
 	for _, l := range list {
 		if l.Loop != nil {
@@ -171,15 +177,18 @@ func (d *dumpInserter) insert(list []lang.Line) (out []lang.Line) {
 	return out
 }
 
-// dropNode leaves a node out from here on: one that is off has nothing to show.
+// dropNode excludes a node from all later dumps, because it is down or its Open vSwitch was killed. If ref does not
+// give the node by name, dropNode excludes all nodes.
 func (d *dumpInserter) dropNode(ref lang.NodeRef) {
 	d.nodes = slices.DeleteFunc(slices.Clone(d.nodes), func(n string) bool { return ref.Name == "" || ref.Name == n })
 }
 
-// fieldDifference is one thing that differs.
+// fieldDifference is one part of a step's result that differs between the simulator (model) and the other backend
+// (real).
 type fieldDifference struct{ what, model, real string }
 
-// compareSteps compares a step on both sides; with addresses if both gave them out in the same order.
+// compareSteps returns the differences between a step's result in the simulator (a) and on the other backend (b). Set
+// compareAddresses only if both backends allocate addresses in the same order.
 func compareSteps(a, b *scenarios.Step, compareAddresses bool) (out []fieldDifference) {
 	add := func(what, x, y string) {
 		if x != y {
@@ -196,7 +205,7 @@ func compareSteps(a, b *scenarios.Step, compareAddresses bool) (out []fieldDiffe
 	add("verdict", a.Got.Verdict, b.Got.Verdict)
 	add("http", fmt.Sprint(a.Got.HTTP), fmt.Sprint(b.Got.HTTP))
 	add("sent", fmt.Sprint(a.Got.Sent > 0), fmt.Sprint(b.Got.Sent > 0))
-	// else groups picked others
+	// Addresses and paths are comparable only if the OpenFlow groups of both runs picked the same endpoint.
 	if compareAddresses && len(a.Got.Backends) <= 1 &&
 		maps.EqualFunc(a.Got.Backends, b.Got.Backends, func(int, int) bool { return true }) {
 		add("source", a.Got.Source, b.Got.Source)
@@ -207,13 +216,13 @@ func compareSteps(a, b *scenarios.Step, compareAddresses bool) (out []fieldDiffe
 	return out
 }
 
-// learnedLine are lines that follow from what packets came by, and so from what groups picked: flows for affinity, and
-// neighbours that nobody wrote.
+// learnedLine matches the lines of a dump that are learned from traffic: session affinity flows and dynamic neighbour
+// entries. They depend on which endpoints the OpenFlow groups picked, so the comparison ignores them.
 var learnedLine = regexp.MustCompile(
 	fmt.Sprintf(` table=%d, | dev \S+ (lladdr \S+ )?(router )?(REACHABLE|STALE|DELAY|PROBE|INCOMPLETE|FAILED)$`,
 		pipeline.TableAffinity))
 
-// onlyIn returns the lines that only the first of two dumps has.
+// onlyIn returns the lines of dump a that dump b lacks, except those that match learnedLine.
 func onlyIn(a, b string) (out []string) {
 	has := map[string]bool{}
 	for l := range strings.Lines(b) {
@@ -228,7 +237,8 @@ func onlyIn(a, b string) (out []string) {
 	return out
 }
 
-// printDifference shows a difference.
+// printDifference prints the differences d between step a in the simulator and step b on the other backend. For a
+// probe, it also traces the packet on both backends.
 func (t *terminal) printDifference(f *lang.File, seed uint64, other backend, a, b *scenarios.Step, model, real *backendRun,
 	d []fieldDifference) {
 	fmt.Fprintf(t.out, "%s:%d differs: %s\n", a.File, a.Line, a.Text)
@@ -262,10 +272,11 @@ func orNone(s string) string {
 	return s
 }
 
-// probeOnlyOptions are the words of a probe that a trace does not take.
+// probeOnlyOptions matches the parts of a probe command that the trace command does not accept.
 var probeOnlyOptions = regexp.MustCompile(` (count|as)=\S+| expect .*`)
 
-// printProbePath shows where the packet of a probe goes on one side, by a trace after its line.
+// printProbePath prints the path of a probe's packet on backend b. To get the path, it reruns f up to the line of step
+// s and adds a trace. It prints nothing if s is not a probe or cannot be traced.
 func (t *terminal) printProbePath(f *lang.File, seed uint64, b backend, on *backendRun, s *scenarios.Step) {
 	rest, ok := strings.CutPrefix(s.Text, "probe ")
 	if !ok {
@@ -273,7 +284,7 @@ func (t *terminal) printProbePath(f *lang.File, seed uint64, b backend, on *back
 	}
 	traced, err := withFinalCommand(f, s.Line, "trace "+probeOnlyOptions.ReplaceAllString(rest, ""))
 	if err != nil {
-		return // an option that only probes have; the verdicts are told
+		return // the probe has an option that trace lacks; the verdicts are already printed
 	}
 	x := &backendRun{name: on.name, datapath: on.datapath}
 	if err := x.run(b, traced, seed, true); err != nil || len(x.steps) == 0 {

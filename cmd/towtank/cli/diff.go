@@ -5,16 +5,16 @@ import (
 	"strings"
 )
 
-// diffContext is how many equal lines stand around a difference.
+// diffContext is the number of unchanged lines that diff prints before and after the changes.
 const diffContext = 2
 
 func splitLines(data []byte) []string {
 	return strings.Split(strings.TrimSuffix(string(data), "\n"), "\n")
 }
 
-// diff returns the lines that lead from a to b, as diff -u prints them, by their longest common
-// subsequence. It takes time and memory in len(a)·len(b), after equal ends are cut off: files that
-// are formatted differ in a few places.
+// diff returns the changes from a to b as a single hunk, in a format like that of diff -u. It skips the common prefix
+// and suffix first, because the rest needs time and memory proportional to len(a)·len(b). That is acceptable for
+// towtank fmt, which changes few lines.
 func diff(a, b []string) []string {
 	head := 0
 	for head < len(a) && head < len(b) && a[head] == b[head] {
@@ -36,8 +36,10 @@ func diff(a, b []string) []string {
 	return out
 }
 
+// diffByLCS returns all lines of a and b, each prefixed with " ", "-" or "+", based on their longest common
+// subsequence.
 func diffByLCS(a, b []string) (out []string) {
-	common := make([][]int32, len(a)+1) // common[i][j]: length for a[i:] and b[j:]
+	common := make([][]int32, len(a)+1) // common[i][j] is the LCS length of a[i:] and b[j:]
 	for i := range common {
 		common[i] = make([]int32, len(b)+1)
 	}

@@ -9,7 +9,7 @@ import (
 	"towtank/scenarios"
 )
 
-// towtank dump scenarios/tour/first.scenario n1 switch
+// newDump returns the command towtank dump, which prints the flows, routes and rules of a simulated node.
 func newDump(t *terminal) *cobra.Command {
 	o := inspectOptions{}
 	c := &cobra.Command{

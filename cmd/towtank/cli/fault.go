@@ -19,7 +19,7 @@ import (
 // faultPath is where towtank serve accepts steps, one in each line of the request's body.
 const faultPath = "/fault"
 
-// towtank fault node-down n1
+// newFault returns the command towtank fault, which injects or repairs a fault in the cluster of towtank serve.
 func newFault(t *terminal) *cobra.Command {
 	var address string
 	c := &cobra.Command{
@@ -40,10 +40,11 @@ Exit status: 0 done; 2 invalid command; 3 towtank serve does not answer.`,
 		},
 	}
 	c.Flags().StringVar(&address, "url", "", "the `URL` that towtank serve printed (default: $TOWTANK_URL)")
-	c.Flags().SetInterspersed(false) // the command of host has flags
+	c.Flags().SetInterspersed(false) // the arguments of the host step may contain flags
 	return c
 }
 
+// fault posts one scenario step to the towtank serve at address, which must be on loopback, and prints the response.
 func (t *terminal) fault(address, step string) error {
 	u, err := url.Parse(address)
 	if err != nil || (u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback()) {

@@ -18,7 +18,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Suffix is how the names of scenario files end.
+// scenarioSuffix is the file name extension of scenario files.
 const scenarioSuffix = ".scenario"
 
 // stdin is the argument that stands for the standard input, and stdinName its name in messages.
@@ -27,8 +27,8 @@ const (
 	stdinName = inputs.StdinName
 )
 
-// findFiles returns the scenario files that arguments name: files as they are, of directories all
-// *.scenario below, sorted, but for those in directories named testdata or beginning with a dot.
+// findFiles expands arguments to paths of scenario files. A directory becomes the scenarios below it, and a builtin:
+// name becomes the matching built-in scenarios. Files and "-" are returned unchanged.
 func findFiles(args []string) ([]string, error) {
 	var out []string
 	for _, a := range args {
@@ -64,6 +64,8 @@ func findFiles(args []string) ([]string, error) {
 	return out, nil
 }
 
+// scenariosBelow returns the sorted paths of all scenario files below dir. It skips subdirectories that are named
+// testdata or start with a dot.
 func scenariosBelow(dir string) ([]string, error) {
 	var out []string
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
@@ -81,7 +83,7 @@ func scenariosBelow(dir string) ([]string, error) {
 	return out, err
 }
 
-// read returns the text of a file or of the standard input, and its name in messages.
+// read returns the display name and the contents of the file at path, or of the standard input if path is "-".
 func (t *terminal) read(path string) (name string, data []byte, err error) {
 	if again, ok := t.peekedFiles[path]; ok {
 		data = again
@@ -93,7 +95,7 @@ func (t *terminal) read(path string) (name string, data []byte, err error) {
 	return nameOf(path), data, err
 }
 
-// dirOf is where the files are that a scenario applies and does not have in it.
+// dirOf returns the directory in which to look for the manifests that the scenario at path applies but does not embed.
 func dirOf(path string) string {
 	if path == stdin {
 		return "."
@@ -101,7 +103,7 @@ func dirOf(path string) string {
 	return filepath.Dir(path)
 }
 
-// nameOf is the name of a file in messages.
+// nameOf returns the name that messages use for the file at path.
 func nameOf(path string) string {
 	if path == stdin {
 		return stdinName
@@ -109,7 +111,7 @@ func nameOf(path string) string {
 	return plain.Line(filepath.ToSlash(path))
 }
 
-// parse reads a scenario. The error is of exit status 2, and names file and line.
+// parse reads and parses the scenario at path. All its errors have the exit status exitInvalid.
 func (t *terminal) parse(path string) (*lang.File, error) {
 	if info, err := os.Stat(path); path != stdin && err == nil && info.IsDir() {
 		return nil, invalidf("%s: found a directory, allowed: one scenario file", path)
@@ -125,8 +127,8 @@ func (t *terminal) parse(path string) (*lang.File, error) {
 	if err != nil {
 		return nil, &exitError{exitInvalid, err}
 	}
-	// Without nodes there is nothing that could run, and nothing that could fail: most likely a file that was not
-	// written to its end, or an empty pipe.
+	// A scenario without nodes would run nothing and could never fail. It is most likely a truncated file or an empty
+	// pipe.
 	if !slices.ContainsFunc(f.Lines, func(l lang.Line) bool { _, ok := l.Step.(lang.Nodes); return ok }) {
 		return nil, invalidf("%s: no nodes: found %d lines without the command nodes NAME…", name,
 			strings.Count(string(data), "\n"))
@@ -134,15 +136,18 @@ func (t *terminal) parse(path string) (*lang.File, error) {
 	return f, nil
 }
 
-// isManifest reports whether a text begins as Kubernetes manifests do.
+// isManifest reports whether data starts like a Kubernetes manifest in YAML or JSON, and so is not a scenario.
 func isManifest(data []byte) bool { return manifestStart.Match(reader.Text(data)) }
 
 var manifestStart = regexp.MustCompile(`\A(\s*(#.*)?\n|---.*\n|%.*\n)*\s*(\w+:(\s|$)|(--- +|\[\s*)?\{)`)
 
-// planIfManifests returns the cluster of what a path names, or nil if that is a scenario.
-func (t *terminal) planIfManifests(path string) (*plan.Plan, error) { return t.planIfManifestsIn(path, "") }
+// planIfManifests returns the plan of a simulated cluster for the manifests or the bundle at path. It returns nil if
+// path is a scenario, or a directory that contains scenarios.
+func (t *terminal) planIfManifests(path string) (*plan.Plan, error) {
+	return t.planIfManifestsIn(path, "")
+}
 
-// planIfManifestsIn is manifests with a namespace for the objects that have none.
+// planIfManifestsIn is like planIfManifests, but puts objects that have no namespace into the given one.
 func (t *terminal) planIfManifestsIn(path, namespace string) (*plan.Plan, error) {
 	info, err := os.Stat(path)
 	switch {
@@ -175,8 +180,8 @@ func notAScenario(name string) error {
 	return invalidf("%s: this is a manifest, not a scenario: towtank try %s", name, name)
 }
 
-// withFinalCommand returns the file with the lines up to a number (0: all), and then one more command. The
-// error names the command.
+// withFinalCommand returns a copy of f that ends after line upTo (0 keeps all lines), with command appended as the last
+// step. Errors about the command have no file position, because the command is not in the file.
 func withFinalCommand(f *lang.File, upTo int, command string) (*lang.File, error) {
 	step, err := lang.ParseStep(command)
 	if err != nil {
@@ -195,7 +200,7 @@ func withFinalCommand(f *lang.File, upTo int, command string) (*lang.File, error
 	if upTo > 0 && upTo > last && len(g.Lines) == len(f.Lines) {
 		return nil, invalidf("--line %d: %s has commands up to line %d only", upTo, f.Name, last)
 	}
-	// No line of the file has the number of the command, so that errors of it can be told from others.
+	// Give the command an unused line number, so that its errors can be distinguished from errors in the file.
 	g.Lines = append(g.Lines, lang.Line{Number: maxLineNumber(f.Lines) + 1, Step: step})
 	if err := g.Check(); err != nil {
 		return nil, stripFinalPosition(err, &g)
@@ -203,7 +208,7 @@ func withFinalCommand(f *lang.File, upTo int, command string) (*lang.File, error
 	return &g, nil
 }
 
-// maxLineNumber is the highest number that a line has, also in a loop.
+// maxLineNumber returns the highest line number in list, including the bodies of loops.
 func maxLineNumber(list []lang.Line) (n int) {
 	for i := range list {
 		n = max(n, list[i].Number)
@@ -214,7 +219,7 @@ func maxLineNumber(list []lang.Line) (n int) {
 	return n
 }
 
-// writeFile writes a result.
+// writeFile writes an output file. Its error has the exit status exitInvalid.
 func writeFile(path string, data []byte) error {
 	if err := os.WriteFile(path, data, 0o644); err != nil {
 		return &exitError{exitInvalid, err}

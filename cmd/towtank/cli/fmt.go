@@ -14,7 +14,7 @@ import (
 // fmtOptions are the options of towtank fmt.
 type fmtOptions struct{ write, list, diff, check bool }
 
-// towtank fmt -l -w scenarios/
+// newFmt returns the command towtank fmt, which formats scenario files.
 func newFmt(t *terminal) *cobra.Command {
 	o := fmtOptions{}
 	c := &cobra.Command{
@@ -64,6 +64,8 @@ func (t *terminal) format(o *fmtOptions, args []string) error {
 	return nil
 }
 
+// formatFile formats one scenario, and prints, lists, diffs or rewrites it as o selects. It reports whether formatting
+// changes the text.
 func (t *terminal) formatFile(o *fmtOptions, path string) (differs bool, err error) {
 	name, data, err := t.read(path)
 	if err != nil {
@@ -101,7 +103,8 @@ func (t *terminal) formatFile(o *fmtOptions, path string) (differs bool, err err
 	return differs, err
 }
 
-// replaceFile replaces a file at once, so that no half of it is ever there.
+// replaceFile atomically replaces the contents of the file at path, by renaming a temporary file with the same
+// permissions.
 func replaceFile(path string, text []byte) error {
 	info, err := os.Stat(path)
 	if err != nil {

@@ -38,10 +38,10 @@ type fuzzOptions struct {
 	backend string
 }
 
-// defaultSeeds is how many seeds run if neither a range nor a time is given.
+// defaultSeeds is the number of seeds to run if neither --seeds nor --for is given.
 const defaultSeeds = 200
 
-// towtank fuzz --seeds 1..1000 --out failing/
+// newFuzz returns the command towtank fuzz, which runs generated scenarios and reports failures.
 func newFuzz(t *terminal) *cobra.Command {
 	o := fuzzOptions{cfg: fuzz.DefaultConfig()}
 	c := &cobra.Command{
@@ -88,6 +88,7 @@ Exit status: 0 no failures; 1 a seed failed, or a signal interrupted the run; 2 
 	return c
 }
 
+// configFlags registers the flags of the scenario generator, which fuzz, replay and shrink share.
 func configFlags(c *cobra.Command, cfg *fuzz.Config) {
 	f := c.Flags()
 	f.IntVar(&cfg.Steps, "steps", cfg.Steps, fmt.Sprintf("approximate number of steps per scenario (%d to %d)",
@@ -100,7 +101,7 @@ func configFlags(c *cobra.Command, cfg *fuzz.Config) {
 	f.StringVar(&cfg.Without, "without", "", "switch off these `exemptions` of the invariants, separated by commas")
 }
 
-// seedRange reads A..B, or one seed.
+// seedRange parses the value of --seeds: an inclusive range A..B, or a single seed.
 func seedRange(text string) (from, to uint64, err error) {
 	a, b, two := strings.Cut(text, "..")
 	if !two {
@@ -114,7 +115,7 @@ func seedRange(text string) (from, to uint64, err error) {
 	return from, to, nil
 }
 
-// campaign makes the campaign that the options ask for.
+// campaign validates the options, and returns the fuzzing campaign that they describe.
 func (o *fuzzOptions) campaign() (*fuzz.Campaign, error) {
 	if err := checkDatapath(o.backend, o.cfg.Datapath); err != nil {
 		return nil, err
@@ -140,7 +141,7 @@ func (o *fuzzOptions) campaign() (*fuzz.Campaign, error) {
 	if o.sweep < 0 || (o.sweep > 0 && o.backend != "sim") {
 		return nil, invalidf("--sweep: allowed: 1 and more, with --backend sim only")
 	}
-	c.Coverage = o.backend == "sim" // it is read from the simulator
+	c.Coverage = o.backend == "sim" // only the simulator measures coverage
 	if !c.Coverage && (o.steer || o.corpus != "" || o.shrink) {
 		return nil, invalidf("--steer, --corpus and --shrink: allowed with --backend sim only")
 	}
@@ -198,7 +199,8 @@ func (t *terminal) fuzz(o *fuzzOptions) error {
 	return nil
 }
 
-// reportFailedSeed tells of a failing seed, and writes it as a scenario; the first of a sort also shrunk.
+// reportFailedSeed prints the findings of a failed seed, and saves its scenario if --out is set. shrunk holds the kinds
+// of failure that were already shrunk.
 func (t *terminal) reportFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunk map[string]bool) {
 	fmt.Fprintf(t.out, "seed %d: FAIL\n", s.Seed)
 	if s.Wrong != "" {
@@ -222,6 +224,9 @@ func (t *terminal) reportFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunk map[str
 	}
 }
 
+// saveFailedSeed writes the scenario of a failed seed to the directory of --out. For the simulator it also writes an
+// HTML report. With --shrink it adds a shrunk scenario, unless this kind of failure is already in shrunk, which it
+// updates.
 func (t *terminal) saveFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunk map[string]bool) error {
 	cfg := o.cfg
 	cfg.Kill = s.Kill
@@ -238,7 +243,7 @@ func (t *terminal) saveFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunk map[strin
 	if err := os.WriteFile(path, text, 0o644); err != nil {
 		return err
 	}
-	if o.backend != "sim" { // the page beside it is of a run in the simulator
+	if o.backend != "sim" { // the HTML report can only show a run in the simulator
 		return nil
 	}
 	if err := writeFindingPage(path, text, s.Seed); err != nil {
@@ -261,7 +266,8 @@ func (t *terminal) saveFailedSeed(o *fuzzOptions, s *fuzz.Seed, shrunk map[strin
 	return writeFindingPage(path, text, small.Seed)
 }
 
-// resultWriter writes the results of seeds as lines of JSON.
+// resultWriter writes the result of each seed as a JSON line to the file of --json. It also collects the seeds that
+// added coverage, and writes them to the file of --corpus when it is closed.
 type resultWriter struct {
 	file   *os.File
 	w      *bufio.Writer
@@ -311,13 +317,13 @@ func (r *resultWriter) close() error {
 	return errors.Join(r.err, r.w.Flush(), r.file.Close())
 }
 
-// fuzzProgress is a line that says how far a campaign is: overwritten on a terminal, now and then
-// elsewhere.
+// fuzzProgress prints the progress of a campaign. On a terminal it overwrites one line; elsewhere it prints a new line
+// every plainProgressInterval.
 type fuzzProgress struct {
 	t           *terminal
 	began       time.Time
 	lastPrinted time.Time
-	total       uint64 // 0: not known
+	total       uint64 // 0 if unknown
 	seeds       uint64
 	failed      int
 	reached     int
@@ -325,9 +331,10 @@ type fuzzProgress struct {
 	shown       bool
 }
 
-// plainProgressInterval is how often progress is told where a line cannot be overwritten.
+// plainProgressInterval is how often fuzz prints its progress if standard error is not a terminal.
 const plainProgressInterval = 30 * time.Second
 
+// addSeed counts a finished seed, and prints the progress if it is due.
 func (p *fuzzProgress) addSeed(s *fuzz.Seed) {
 	p.seeds++
 	p.virtual += time.Duration(s.Virtual)
@@ -364,7 +371,7 @@ func (p *fuzzProgress) clear() {
 	}
 }
 
-// towtank fuzz merge a.jsonl b.jsonl
+// newMerge returns the command towtank fuzz merge, which combines the JSON results of several fuzz runs.
 func newMerge(t *terminal) *cobra.Command {
 	return &cobra.Command{
 		Use:   "merge FILE...",

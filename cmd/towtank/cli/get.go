@@ -11,7 +11,7 @@ import (
 	"towtank/scenarios"
 )
 
-// towtank get scenarios/tour/first.scenario pods
+// newGet returns the command towtank get, which prints the Kubernetes objects of a simulated cluster.
 func newGet(t *terminal) *cobra.Command {
 	o := inspectOptions{}
 	format := ""
@@ -73,7 +73,8 @@ API rejected one of the file's changes.`,
 
 var inputExtensions = []string{scenarioSuffix, ".yaml", ".yml", ".json"}
 
-// normalizeGetArgs puts the file first for who types the kind first, and takes KIND/NAME apart, both as kubectl has it.
+// normalizeGetArgs converts kubectl-style arguments to the order FILE KIND [NAME]. It moves the first argument with a
+// known file extension to the front, and splits KIND/NAME.
 func normalizeGetArgs(args []string) []string {
 	out := slices.Clone(args)
 	if i := slices.IndexFunc(out, func(a string) bool { return slices.Contains(inputExtensions, filepath.Ext(a)) }); i > 0 {

@@ -12,7 +12,7 @@ import (
 	"towtank"
 )
 
-// towtank init
+// newInit returns the command towtank init, which writes an example scenario.
 func newInit(t *terminal) *cobra.Command {
 	return &cobra.Command{
 		Use:   "init [FILE]",
@@ -33,6 +33,7 @@ func newInit(t *terminal) *cobra.Command {
 	}
 }
 
+// writeExample writes the first scenario of the tour to file. It fails if the file exists.
 func writeExample(file string) error {
 	const first = "scenarios/tour/first.scenario"
 	text, err := towtank.Scenarios.ReadFile(first)

@@ -9,7 +9,7 @@ import (
 	"towtank/scenarios/report"
 )
 
-// teeObserver passes results on to two observers.
+// teeObserver forwards every result to two observers.
 type teeObserver struct{ first, second scenarios.Observer }
 
 func (b teeObserver) Step(s scenarios.Step) {

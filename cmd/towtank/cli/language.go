@@ -8,7 +8,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// towtank language
+// newLanguage returns the command towtank language, which lists the commands of the scenario language.
 func newLanguage(t *terminal) *cobra.Command {
 	return &cobra.Command{
 		Use:     "language",

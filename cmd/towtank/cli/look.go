@@ -18,7 +18,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// inspectOptions are the options of the commands that run a file and then look at what it led to.
+// inspectOptions holds the flags of get, dump and trace, which run a file and then inspect the resulting cluster.
 type inspectOptions struct {
 	seed uint64
 	line int
@@ -33,7 +33,7 @@ func (o *inspectOptions) flags(c *cobra.Command) {
 	c.Flags().BoolVar(&o.json, "json", false, "print a JSON object in the format of towtank run --json")
 }
 
-// checkLine refuses a line that no file has: 0 is the end only if nothing is given.
+// checkLine rejects an explicit --line below 1. Only the default of 0 means the whole file.
 func (o *inspectOptions) checkLine(c *cobra.Command) error {
 	if c.Flags().Changed("line") && o.line < 1 {
 		return invalidf("--line: found %d, allowed: 1 and more", o.line)
@@ -41,9 +41,11 @@ func (o *inspectOptions) checkLine(c *cobra.Command) error {
 	return nil
 }
 
-// inspect runs a file up to a line, then one more command, and has show print what that showed. Steps of the file that
-// fail are told on the standard error, in a line each; they are no reason not to look. Nor is a change that was
-// refused, as the run goes on after it, but then the exit status is that of towtank run.
+// inspect runs the scenario or manifests at path up to --line, and then runs command. It prints the command's step as
+// JSON with --json, and otherwise passes the step to show.
+//
+// Steps of the file that fail are listed on standard error, one per line, and do not prevent the inspection. Neither
+// does a change that the API rejected, but the exit status is then exitInvalid, as for towtank run.
 func (t *terminal) inspect(o *inspectOptions, path, command string, show func(scenarios.Step) error) error {
 	p, err := t.planIfManifests(path)
 	if err != nil {
@@ -66,7 +68,7 @@ func (t *terminal) inspect(o *inspectOptions, path, command string, show func(sc
 	})
 }
 
-// scenarioFor returns the scenario of a plan or, if there is none, that of the path.
+// scenarioFor returns the scenario that builds plan p. If p is nil, it parses the scenario at path.
 func (t *terminal) scenarioFor(o *inspectOptions, path string, p *plan.Plan) (*lang.File, error) {
 	switch {
 	case p == nil:
@@ -78,7 +80,8 @@ func (t *terminal) scenarioFor(o *inspectOptions, path string, p *plan.Plan) (*l
 	return p.File, nil
 }
 
-// inspectFile runs a file and a command, and passes the command's step to show. The plan is nil if the file is a scenario.
+// inspectFile runs f up to --line, then runs command, and passes the command's step to show. p is the plan that f came
+// from, or nil if the user gave a scenario.
 func (t *terminal) inspectFile(o *inspectOptions, path string, p *plan.Plan, f *lang.File, command string,
 	show func(scenarios.Step, *scenarios.Live) error) error {
 	f, err := withFinalCommand(f, o.line, command)
@@ -121,7 +124,8 @@ func (t *terminal) inspectFile(o *inspectOptions, path string, p *plan.Plan, f *
 	return nil
 }
 
-// addLineHint adds to the error of a file that ends at a wrong line how to look at what was there before it.
+// addLineHint extends the error reported with a hint to use --line, if err shows that the run stopped at an invalid
+// line of f. It adds no hint for the first line, or for the last one, which is the appended command.
 func addLineHint(reported, err error, f *lang.File) error {
 	var lineErr *scenarios.LineError
 	if !errors.As(err, &lineErr) || lineErr.Line <= f.Lines[0].Number || lineErr.Line == f.Lines[len(f.Lines)-1].Number {
@@ -130,8 +134,8 @@ func addLineHint(reported, err error, f *lang.File) error {
 	return invalidf("%w\nwith --line %d you see what is there before it", reported, lineErr.Line-1)
 }
 
-// stripFinalPosition returns an error of a run or a check without the place in the file where it is about the command behind
-// the last line: that stands on the command line, and nowhere in the file.
+// stripFinalPosition returns err with the exit status exitInvalid, and removes the file and line number from messages
+// about the last line of f. withFinalCommand appended that line from the command line, so it is not in the user's file.
 func stripFinalPosition(err error, f *lang.File) error {
 	last := f.Lines[len(f.Lines)-1]
 	place := fmt.Sprintf("%s:%d: ", f.Name, last.Number)
@@ -147,7 +151,8 @@ func stripFinalPosition(err error, f *lang.File) error {
 	return invalidf("%s", strings.Join(out, "\n"))
 }
 
-// lastStepObserver is an observer that keeps the last step, and in a line what failed before.
+// lastStepObserver keeps the last step of a run, and a one-line summary of each earlier failed step and of each
+// violated invariant.
 type lastStepObserver struct {
 	index  int
 	step   scenarios.Step
@@ -173,7 +178,7 @@ func (l *lastStepObserver) Invariant(i scenarios.Invariant) {
 	l.addFailure(fmt.Sprintf("%s:%d FAIL invariant %d%s: %s", l.step.File, i.After, i.ID, on, report.InvariantTitles[i.ID]))
 }
 
-// addFailure keeps a line, once.
+// addFailure records the summary of a failure, unless it is a duplicate.
 func (l *lastStepObserver) addFailure(line string) {
 	if !slices.Contains(l.failed, line) {
 		l.failed = append(l.failed, line)
@@ -182,7 +187,7 @@ func (l *lastStepObserver) addFailure(line string) {
 
 func (l *lastStepObserver) End(scenarios.End) {}
 
-// printFailures prints what failed, and how to see more of it.
+// printFailures prints up to maxFailures recorded failures, followed by the towtank run command that explains them.
 func (l *lastStepObserver) printFailures(w io.Writer, path string, seed uint64) {
 	for _, line := range l.failed[:min(len(l.failed), maxFailures)] {
 		fmt.Fprintln(w, line)

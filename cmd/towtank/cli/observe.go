@@ -18,6 +18,7 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
+// observeOptions holds the flags of towtank observe.
 type observeOptions struct {
 	clusterOptions
 	url      string
@@ -33,10 +34,11 @@ type observeOptions struct {
 	port            int
 }
 
-// watches reports whether the command keeps running, and has the nodes record allowed connections.
+// watches reports whether the command keeps running after it has read the existing records. While it does, the nodes
+// also record allowed connections.
 func (o *observeOptions) watches() bool { return o.follow || o.view || o.duration > 0 }
 
-// towtank observe -n shop -f
+// newObserve returns the command towtank observe, which shows the connections in a cluster.
 func newObserve(t *terminal) *cobra.Command {
 	var o observeOptions
 	c := &cobra.Command{
@@ -90,7 +92,7 @@ permissions.`,
 	return c
 }
 
-// check checks the options, and completes the filter.
+// check validates the options. It also fills in o.filter from --verdict, --dropped and the Pod or Service in args.
 func (o *observeOptions) check(args []string) error {
 	all := []seen.Verdict{seen.Allowed, seen.Audited, seen.Dropped, seen.Rejected}
 	for _, v := range o.verdicts {
@@ -132,7 +134,9 @@ func (o *observeOptions) check(args []string) error {
 	return nil
 }
 
-// cluster opens the cluster of kubectl. That of towtank serve has no agents' Pods, and is read at its URL instead.
+// cluster opens the cluster to observe: the towtank serve at --url if that flag is set, and otherwise the cluster of
+// the kubeconfig. If kubectl's default cluster has no agent Pods, as is the case for towtank serve, it falls back to
+// $TOWTANK_URL.
 func (o *observeOptions) cluster(ctx context.Context) (observe.Cluster, error) {
 	address := o.url
 	if address == "" {

@@ -17,9 +17,10 @@ import (
 )
 
 const (
-	// objectRefreshInterval is how long the objects of the API are used to name the Pods that no agent has named.
+	// objectRefreshInterval is the minimum time between two reads of the API objects, when they are needed to name Pods
+	// that no agent has identified.
 	objectRefreshInterval = 10 * time.Second
-	// maxSearchedRecords is how many earlier records of all nodes together a filter is applied to.
+	// maxSearchedRecords is how many earlier records, summed over all nodes, are fetched to search them with a filter.
 	maxSearchedRecords = 100_000
 )
 
@@ -32,11 +33,12 @@ type observation struct {
 	graph  observe.Graph
 
 	objects *observe.Objects
-	// objectsReadAt is when the objects were read, and tried when that was last attempted.
+	// objectsReadAt is the time of the last successful read of objects, and objectsTriedAt that of the last attempt.
 	objectsReadAt, objectsTriedAt time.Time
 }
 
-// observe runs the command. stop restores the default handling of signals, so that a second Ctrl-C ends it at once.
+// observe prints, shows or saves the connections of cluster c, as o selects. It calls stop after a watch to restore the
+// default signal handling, so that a second Ctrl-C exits at once.
 func (t *terminal) observe(ctx context.Context, stop func(), o *observeOptions, c observe.Cluster) error {
 	x := &observation{terminal: t, o: o, reader: observe.Reader{Cluster: c}}
 	if o.save != "" { // fail now, and not after an hour of watching
@@ -53,7 +55,7 @@ func (t *terminal) observe(ctx context.Context, stop func(), o *observeOptions, 
 	if err != nil {
 		return err
 	}
-	began := time.Now().Round(0) // the wall clock goes on while a laptop sleeps
+	began := time.Now().Round(0) // use the wall clock, which keeps running while a laptop sleeps
 	if o.watches() {
 		if err := x.watch(ctx); err != nil {
 			return err
@@ -75,6 +77,7 @@ func (t *terminal) observe(ctx context.Context, stop func(), o *observeOptions, 
 	return x.save(answers)
 }
 
+// readObjects refreshes x.objects from the cluster. After an error, the previous objects stay in place.
 func (x *observation) readObjects(ctx context.Context) error {
 	x.objectsTriedAt = time.Now()
 	list, err := x.reader.Cluster.Objects(ctx)
@@ -89,10 +92,14 @@ func (x *observation) readObjects(ctx context.Context) error {
 	return nil
 }
 
-// shouldPrint reports whether the connections are printed. With a file or a map they are only if that is asked for.
-func (x *observation) shouldPrint() bool { return x.o.follow || x.o.json || (x.o.save == "" && !x.o.view) }
+// shouldPrint reports whether connections are printed. With --save or --view, they are printed only if --follow or
+// --json is given too.
+func (x *observation) shouldPrint() bool {
+	return x.o.follow || x.o.json || (x.o.save == "" && !x.o.view)
+}
 
-// readInitial asks all nodes for what they have, and prints the last connections.
+// readInitial queries every node once, prints the most recent connections, and returns the nodes' answers. It also
+// reports why the output may be incomplete.
 func (x *observation) readInitial(ctx context.Context) ([]observe.Answer, error) {
 	o := x.o
 	nodes := x.reader.Nodes()
@@ -154,7 +161,7 @@ func (x *observation) readInitial(ctx context.Context) ([]observe.Answer, error)
 	return answers, x.print(records)
 }
 
-// requireAnswer returns an error if no node has answered.
+// requireAnswer returns an error unless at least one node has answered successfully.
 func requireAnswer(answers []observe.Answer) error {
 	switch {
 	case slices.ContainsFunc(answers, func(a observe.Answer) bool { return a.Err == nil }):
@@ -167,15 +174,17 @@ func requireAnswer(answers []observe.Answer) error {
 	return &exitError{exitUnavailable, fmt.Errorf("no node was read; node %s: %w", answers[0].Node, answers[0].Err)}
 }
 
-// reportIncomplete writes a JSON line about missing records, so that try --seen does not treat the output as complete.
+// reportIncomplete writes a JSON line that says why records are missing, so that try --seen does not treat the output
+// as complete. node is empty if the reason applies to all nodes. It does nothing without --json.
 func (x *observation) reportIncomplete(node, why string) {
 	if x.o.json {
 		line := seen.Loss{Time: time.Now().UTC(), Node: node, Partial: why}
-		_ = json.NewEncoder(x.out).Encode(line) // Main reports it
+		_ = json.NewEncoder(x.out).Encode(line) // Main reports write errors
 	}
 }
 
-// addAnswer takes the records of a node, and reports what is missing.
+// addAnswer passes the records in one node's answer to the merger, and reports read errors, lost records and gaps in
+// the recording.
 func (x *observation) addAnswer(a observe.Answer, now time.Time) {
 	x.graph.Note(a)
 	if a.Joined {
@@ -192,7 +201,8 @@ func (x *observation) addAnswer(a observe.Answer, now time.Time) {
 		x.reportIncomplete(a.Node, "it was not read")
 		return
 	case a.Lost > 0 && x.o.json:
-		_ = json.NewEncoder(x.out).Encode(seen.Loss{Time: a.Page.Now, Node: a.Node, Lost: a.Lost}) // Main reports it
+		// Main reports write errors
+		_ = json.NewEncoder(x.out).Encode(seen.Loss{Time: a.Page.Now, Node: a.Node, Lost: a.Lost})
 	case a.Lost > 0:
 		fmt.Fprintf(x.err, "node %s has lost %d records\n", a.Node, a.Lost)
 	}
@@ -201,13 +211,14 @@ func (x *observation) addAnswer(a observe.Answer, now time.Time) {
 	}
 }
 
-// takeMatching returns the connections that arrived no later than a time and that the filter selects.
+// takeMatching removes from the merger the connections that arrived no later than until, and returns those that match
+// the filter. It names their unidentified ends from the API objects, which it refreshes if necessary.
 func (x *observation) takeMatching(ctx context.Context, until time.Time) []seen.Record {
 	records := x.merger.Take(until)
 	for i := range records {
 		needsPods := x.objects.NeedsPods(&records[i])
 		if needsPods && time.Since(x.objectsTriedAt) > objectRefreshInterval {
-			_ = x.readObjects(ctx) // without them the record keeps its addresses
+			_ = x.readObjects(ctx) // on failure the record keeps its plain addresses
 		}
 		if !needsPods || x.objectsReadAt.Equal(x.objectsTriedAt) {
 			x.objects.Complete(&records[i])
@@ -227,7 +238,8 @@ func (x *observation) print(records []seen.Record) (err error) {
 	return err
 }
 
-// watch follows the nodes until the time is over, or the command is interrupted.
+// watch follows the nodes' new connections until the duration of --for has passed or ctx is cancelled. With --view it
+// serves the live map meanwhile.
 func (x *observation) watch(ctx context.Context) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -271,7 +283,7 @@ func (x *observation) watch(ctx context.Context) (err error) {
 	}
 }
 
-// save writes the file of --save.
+// save writes the connection counts in answers to the file of --save, and prints a summary to standard error.
 func (x *observation) save(answers []observe.Answer) error {
 	if err := requireAnswer(answers); err != nil {
 		return err

@@ -17,9 +17,11 @@ import (
 	"towtank/internal/try/inputs"
 )
 
-// connectionsPath is where towtank serve lists its nodes. Below it, each node answers as GET /connections of an agent.
+// connectionsPath is the URL path at which towtank serve lists its nodes. With a node's name appended, it responds like
+// GET /connections of that node's agent.
 const connectionsPath = "/connections/"
 
+// serveConnections registers the handlers below connectionsPath, which towtank observe reads.
 func serveConnections(mux *http.ServeMux, nodes *join.Nodes) {
 	mux.HandleFunc("GET "+connectionsPath+"{$}", func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode(nodes.Names()) // a client that went away needs no answer
@@ -38,12 +40,13 @@ func serveConnections(mux *http.ServeMux, nodes *join.Nodes) {
 	})
 }
 
-// servedCluster is the cluster of towtank serve as an observe.Cluster.
+// servedCluster implements observe.Cluster for the simulated cluster of towtank serve, over HTTP.
 type servedCluster struct {
 	url   *url.URL
 	nodes []string
 }
 
+// openServed connects to the towtank serve at address, which must be on loopback, and reads its list of nodes.
 func openServed(ctx context.Context, address string) (*servedCluster, error) {
 	u, err := url.Parse(address)
 	if err != nil || (u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback()) {
@@ -66,7 +69,7 @@ func (s *servedCluster) get(ctx context.Context, path, query string) ([]byte, er
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	response, err := client.Do(request)
 	if err != nil {
-		return nil, errors.Unwrap(err) // without the URL, which has the key
+		return nil, errors.Unwrap(err) // drop the URL from the error, because it contains the access key
 	}
 	defer response.Body.Close() //nolint:errcheck // it was read
 	data, err := io.ReadAll(response.Body)

@@ -15,7 +15,7 @@ import (
 	"towtank/web"
 )
 
-// writePage writes runs as one file for a browser.
+// writePage writes recorded runs to file as a self-contained HTML report.
 func writePage(file, title string, runs ...*record.Run) error {
 	data, err := web.Report(title, runs)
 	if err == nil {
@@ -27,7 +27,8 @@ func writePage(file, title string, runs ...*record.Run) error {
 	return nil
 }
 
-// sourceOf returns the text of a file as it stands there; "" of the standard input, which was read.
+// sourceOf returns the text of the scenario at path, exactly as written. It returns "" if the file cannot be read, and
+// for the standard input, which has already been consumed.
 func sourceOf(path string) string {
 	data, err := inputs.ReadFile(path)
 	if path == stdin || err != nil {
@@ -36,10 +37,11 @@ func sourceOf(path string) string {
 	return string(data)
 }
 
-// outcomeOrder puts what failed first.
+// outcomeOrder sorts the runs in a report: failed first, then passed, then skipped.
 var outcomeOrder = map[scenarios.Outcome]int{scenarios.Fail: 0, scenarios.Pass: 1, scenarios.Skip: 2}
 
-// writeReport writes what --report asks for. Of several files only those that failed are there with all that happened.
+// writeReport writes the HTML report of --report, with failed runs first. If there are several files, only the failed
+// runs keep their full recording; the others keep only their results.
 func (o *runOptions) writeReport(paths []string, outcomes []*fileResult) error {
 	runs := make([]*record.Run, len(outcomes))
 	for i, x := range outcomes {
@@ -66,7 +68,8 @@ func (o *runOptions) writeReport(paths []string, outcomes []*fileResult) error {
 	return writePage(o.report, title, runs...)
 }
 
-// writeFindingPage writes the page of a failing scenario of towtank fuzz beside its file.
+// writeFindingPage reruns a failing scenario of towtank fuzz, and writes its HTML report next to the scenario file at
+// path.
 func writeFindingPage(path string, text []byte, seed uint64) error {
 	f, err := lang.Parse(path, text)
 	if err != nil {

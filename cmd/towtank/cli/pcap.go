@@ -10,7 +10,8 @@ import (
 	"towtank/sim"
 )
 
-// startCapture has a run write its frames to a file; end closes it.
+// startCapture creates file, and adds a hook to o that writes every frame of the run to it. The caller must call
+// closeFile after the run.
 func startCapture(file string, o *scenarios.Options) (closeFile func() error, err error) {
 	f, err := os.Create(file)
 	if err != nil {

@@ -10,12 +10,13 @@ import (
 	"towtank/scenarios/report"
 )
 
-// progress is a line on a terminal that says how far a long run is. It is overwritten in place, and
+// progress shows how far a long towtank run has got, in one line on a terminal. The line is overwritten in place, and
 // cleared before anything else is printed.
 type progress struct {
-	mu          sync.Mutex
-	w           io.Writer // nil: not a terminal
-	fileResults io.Writer // if set, it gets a line for each file that ends: for backends on which a run takes minutes
+	mu sync.Mutex
+	w  io.Writer // nil if standard error is not a terminal
+	// If set, fileResults gets a line for each finished file. It is for backends on which a run takes minutes.
+	fileResults io.Writer
 	files       int
 	done        int
 	began       time.Time
@@ -23,7 +24,8 @@ type progress struct {
 	shown       bool
 }
 
-// The line appears after a while, and is painted no more often than people can read. Tests change these.
+// The progress line first appears after progressDelay, and is updated at most once per progressInterval. Tests change
+// these values.
 var (
 	progressDelay    = time.Second
 	progressInterval = 200 * time.Millisecond
@@ -37,6 +39,7 @@ func newProgress(t *terminal, files int) *progress {
 	return p
 }
 
+// step updates the progress line after step s, if an update is due.
 func (p *progress) step(s scenarios.Step) {
 	if p.w == nil {
 		return
@@ -57,6 +60,7 @@ func (p *progress) step(s scenarios.Step) {
 	fmt.Fprintf(p.w, "\r\x1b[Kline %d, step %d, virtual time %s", s.Line, s.Index+1, report.Short(s.Time))
 }
 
+// finished counts a finished file, and prints its result if fileResults is set.
 func (p *progress) finished(e scenarios.End) {
 	if p.fileResults != nil {
 		p.clear()
@@ -78,7 +82,7 @@ func (p *progress) clear() {
 	}
 }
 
-// clearBefore returns a writer that clears the line first.
+// clearBefore returns a writer that erases the progress line before each write to w.
 func (p *progress) clearBefore(w io.Writer) io.Writer { return &clearingWriter{w, p} }
 
 type clearingWriter struct {
@@ -91,12 +95,12 @@ func (c *clearingWriter) Write(b []byte) (int, error) {
 	return c.w.Write(b)
 }
 
-// progressObserver passes results on and shows progress.
+// progressObserver forwards results to another observer, and updates the progress line.
 type progressObserver struct {
 	scenarios.Observer
 	p      *progress
-	replay string // if set, what to run again instead
-	ended  bool   // there was an end
+	replay string // if set, replaces the replay command in the result
+	ended  bool   // End has been called
 }
 
 func (w *progressObserver) Step(s scenarios.Step) {

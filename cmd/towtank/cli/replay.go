@@ -16,7 +16,7 @@ import (
 	"towtank/scenarios/report"
 )
 
-// replayOptions say which scenario is meant: a file, or the one of a seed.
+// replayOptions holds the flags of towtank replay. towtank shrink uses the generator configuration and the seed too.
 type replayOptions struct {
 	cfg      fuzz.Config
 	seed     uint64
@@ -30,7 +30,7 @@ type replayOptions struct {
 	agentLog bool
 }
 
-// towtank replay --seed 4711 --step 120 --dump n1
+// newReplay returns the command towtank replay, which repeats a generated or saved scenario exactly.
 func newReplay(t *terminal) *cobra.Command {
 	o := replayOptions{cfg: fuzz.DefaultConfig()}
 	c := &cobra.Command{
@@ -70,7 +70,7 @@ Exit status: 0 everything passed; 1 something failed; 2 invalid file or argument
 	return c
 }
 
-// checkGeneratorFlags refuses the options of what a seed draws, if a file is given.
+// checkGeneratorFlags rejects the flags that only affect how a scenario is generated, if args names a scenario file.
 func checkGeneratorFlags(cmd *cobra.Command, args []string) error {
 	for _, name := range []string{"steps", "nodes", "profile", "datapath"} {
 		if len(args) > 0 && cmd.Flags().Changed(name) {
@@ -80,8 +80,9 @@ func checkGeneratorFlags(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// loadScenario returns the scenario that is meant, the seed to run it with, and the seed that drew it (0: it is
-// a file).
+// loadScenario parses the file in args or, if there is none, generates a scenario from --seed. seed is the seed to run
+// the scenario with; a file's own seed is used unless --seed is given. generatorSeed is the seed that generated the
+// scenario, or 0 for a file.
 func (t *terminal) loadScenario(o *replayOptions, args []string) (f *lang.File, seed, generatorSeed uint64, err error) {
 	if err := invariant.CheckExemptions(o.cfg.Without); err != nil {
 		return nil, 0, 0, invalidf("--without: %w", err)
@@ -176,7 +177,7 @@ func (t *terminal) replay(o *replayOptions, args []string) error {
 	return nil
 }
 
-// replayAndInspect runs a scenario up to a step and looks.
+// replayAndInspect runs f up to --step, and then prints the results of --trace and --dump. It modifies f.
 func (t *terminal) replayAndInspect(o *replayOptions, f *lang.File, seed uint64) error {
 	list, err := f.Expand()
 	if err != nil {
@@ -208,6 +209,7 @@ func (t *terminal) replayAndInspect(o *replayOptions, f *lang.File, seed uint64)
 	return err
 }
 
+// prefixed returns command followed by rest, or "" if rest is empty.
 func prefixed(command, rest string) string {
 	if rest == "" {
 		return ""
@@ -215,7 +217,8 @@ func prefixed(command, rest string) string {
 	return command + " " + rest
 }
 
-// truncateAtStep returns the lines up to the n-th step. Steps of a loop cannot be told apart.
+// truncateAtStep returns the lines up to and including the n-th step. It fails if it meets a loop first, because it
+// cannot cut inside one.
 func truncateAtStep(lines []lang.Line, n int) ([]lang.Line, error) {
 	for i := range lines {
 		if lines[i].Loop != nil {
@@ -231,7 +234,7 @@ func truncateAtStep(lines []lang.Line, n int) ([]lang.Line, error) {
 	return lines, nil
 }
 
-// tailObserver is an observer that shows the steps from one on.
+// tailObserver prints only the steps whose index is at least from.
 type tailObserver struct {
 	text *report.Text
 	from int
@@ -247,12 +250,12 @@ func (l *tailObserver) Invariant(scenarios.Invariant) {}
 
 func (l *tailObserver) End(scenarios.End) {}
 
-// noEndObserver is an observer that leaves the last line to its caller.
+// noEndObserver prints a run as text but omits the final result line, which the caller prints itself.
 type noEndObserver struct{ *report.Text }
 
 func (noEndObserver) End(scenarios.End) {}
 
-// newShrink: towtank shrink --seed 4711 -o small.scenario
+// newShrink returns the command towtank shrink, which reduces a failing scenario to a minimal one.
 func newShrink(t *terminal) *cobra.Command {
 	o := replayOptions{cfg: fuzz.DefaultConfig()}
 	out := ""
@@ -313,7 +316,7 @@ Exit status: 0 the scenario was shrunk; 1 it does not fail; 2 invalid file or ar
 	return c
 }
 
-// shrinkProgress returns a function that shows how far shrinking is, nil where a line cannot be overwritten.
+// shrinkProgress returns a callback that prints the progress of shrinking, or nil if standard error is not a terminal.
 func (t *terminal) shrinkProgress() func(runs, steps int) {
 	if !t.interactive {
 		return nil

@@ -42,10 +42,10 @@ type runOptions struct {
 	backendOptions backendOptions
 }
 
-// defaultMaxGuests bounds --jobs on the backend kernel if it is not given: a guest takes up to 4 GB.
+// defaultMaxGuests caps the default of --jobs for the kernel backend, because each virtual machine uses up to 4 GB.
 const defaultMaxGuests = 4
 
-// towtank run --seed 7 -v scenarios/tour/first.scenario
+// newRun returns the command towtank run, which runs scenarios and reports failures.
 func newRun(t *terminal) *cobra.Command {
 	o := runOptions{}
 	c := &cobra.Command{
@@ -108,11 +108,12 @@ the backend cannot run here, or every file was skipped.`,
 	return c
 }
 
-// completeScenarioFiles completes arguments in a shell.
+// completeScenarioFiles makes the shell complete arguments to *.scenario files.
 func completeScenarioFiles(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 	return []string{"scenario"}, cobra.ShellCompDirectiveFilterFileExt
 }
 
+// requireFiles returns a usage error if args is empty.
 func requireFiles(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return invalidf("%s: give files, directories or -; see %s --help", cmd.CommandPath(), cmd.CommandPath())
@@ -120,20 +121,22 @@ func requireFiles(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// skipReasonPrefix is left out where reasons of several files are counted.
+// skipReasonPrefix matches the line number at the start of a skip reason. The summary removes it to count equal reasons
+// across files.
 var skipReasonPrefix = regexp.MustCompile(`^line \d+: `)
 
-// fileResult is what became of one file.
+// fileResult is the result of running one scenario file. done is closed when the other fields are final.
 type fileResult struct {
 	end        scenarios.End
-	invalidErr error        // the file cannot be read or run as it is written
-	runErr     error        // the tank failed
-	text       bytes.Buffer // what is to be printed, if it was not printed at once
-	junitText  bytes.Buffer // what failed, for --junit
-	run        *record.Run  // for --report
+	invalidErr error        // the scenario is unreadable or invalid, or an output file failed
+	runErr     error        // the backend failed or panicked
+	text       bytes.Buffer // buffered output, if several files run
+	junitText  bytes.Buffer // the failures as text, for --junit
+	run        *record.Run  // the recording, for --report
 	done       chan struct{}
 }
 
+// run runs the scenarios that args names, writes the requested reports, and prints a summary.
 func (t *terminal) run(o *runOptions, args []string) error {
 	b, closeBackend, err := o.backendOptions.backend(t, o.backend)
 	if err != nil {
@@ -166,7 +169,7 @@ func (t *terminal) run(o *runOptions, args []string) error {
 	if o.pcap != "" && (len(paths) != 1 || o.backend != "sim") {
 		return invalidf("--pcap: want one scenario file and the backend sim, found %d and %s", len(paths), o.backend)
 	}
-	// A long run whose results cannot be written would be for nothing.
+	// Check the output files first, so that the results of a long run are not lost.
 	if err := cmp.Or(checkWritable("--junit", o.junit), checkWritable("--report", o.report)); err != nil {
 		return err
 	}
@@ -227,7 +230,8 @@ func (t *terminal) run(o *runOptions, args []string) error {
 	return t.summary(o, outcomes, time.Since(started))
 }
 
-// checkWritable makes sure that a file can be written, and leaves what is in it.
+// checkWritable returns an error that names flag if file cannot be opened for writing. It creates a missing file, but
+// does not truncate an existing one. An empty name is accepted.
 func checkWritable(flag, file string) error {
 	if file == "" {
 		return nil
@@ -239,7 +243,7 @@ func checkWritable(flag, file string) error {
 	return f.Close()
 }
 
-// sameFile reports whether two names are those of one file.
+// sameFile reports whether the paths a and b refer to the same existing file.
 func sameFile(a, b string) bool {
 	x, err1 := os.Stat(a)
 	y, err2 := os.Stat(b)
@@ -248,7 +252,7 @@ func sameFile(a, b string) bool {
 
 const agentLogUsage = "print the agents' log to standard error, with node and virtual time"
 
-// agentLog returns the option AgentLog of a run.
+// agentLog returns a value for scenarios.Options.AgentLog that prints each log entry, or nil if wanted is false.
 func agentLog(wanted bool, to io.Writer) func(sim.LogEntry) {
 	if !wanted {
 		return nil
@@ -259,7 +263,8 @@ func agentLog(wanted bool, to io.Writer) func(sim.LogEntry) {
 // maxFailures is how many failures of a file are shown in full without -v.
 const maxFailures = 10
 
-// runFile runs one file. If it is the only one, its results are printed as they come.
+// runFile runs the scenario at path, and stores the result in x. If only is set, no other file runs, so the output is
+// printed directly instead of being buffered in x.
 func (t *terminal) runFile(b backend, o *runOptions, path string, x *fileResult, p *progress, only bool) {
 	var w io.Writer = &x.text
 	if only {
@@ -267,7 +272,8 @@ func (t *terminal) runFile(b backend, o *runOptions, path string, x *fileResult,
 	}
 	obs := &progressObserver{p: p}
 	defer func() {
-		// A panic is a bug of the tank or the agent. The other files still run, and this one can be repeated.
+		// A panic is a bug in the simulator or the agent. Let the other files run, and report the seed that reproduces
+		// it.
 		if r := recover(); r != nil {
 			x.runErr = fmt.Errorf("%s: panic with seed %d: %v\n%s", path, o.seed, r, debug.Stack())
 		}
@@ -332,7 +338,8 @@ func (t *terminal) runFile(b backend, o *runOptions, path string, x *fileResult,
 	}
 }
 
-// summary prints how many files passed, if there are several, and returns the exit status.
+// summary returns the exit status for all results as an error, or nil for success. If there are several files and the
+// output is text, it first prints how many passed, failed and were skipped.
 func (t *terminal) summary(o *runOptions, outcomes []*fileResult, wall time.Duration) error {
 	var passed, failed, invalid, skipped int
 	reasons := map[string]int{}

@@ -28,6 +28,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
+// serveOptions holds the flags of towtank serve.
 type serveOptions struct {
 	kubeconfig, context                  string
 	nodes, port                          int
@@ -37,7 +38,7 @@ type serveOptions struct {
 	strict                               bool
 }
 
-// towtank serve --nodes 3
+// newServe returns the command towtank serve, which runs simulated nodes behind a real API server.
 func newServe(t *terminal) *cobra.Command {
 	var o serveOptions
 	c := &cobra.Command{
@@ -64,7 +65,7 @@ Exit status: the status of COMMAND, or 0 without one; 2 invalid arguments; 3 ser
 			case o.kubeconfig == "" && (o.context != "" || o.besideRealNodes):
 				return invalidf("--context and --beside-real-nodes need --kubeconfig")
 			}
-			if o.kubeconfig != "" { // that cluster may have controllers for them
+			if o.kubeconfig != "" { // an existing cluster may have its own controllers for volumes and load balancers
 				o.volumes = o.volumes && cmd.Flags().Changed("volumes")
 				o.balancers = o.balancers && cmd.Flags().Changed("load-balancers")
 			}
@@ -91,10 +92,11 @@ Exit status: the status of COMMAND, or 0 without one; 2 invalid arguments; 3 ser
 	return c
 }
 
-// maxServedNodes is how many nodes a scenario may have.
+// maxServedNodes is the upper limit of --nodes, which is the most nodes that a scenario may have.
 const maxServedNodes = 1000
 
-// serviceCIDRs returns the Service networks that the options of a scenario come to.
+// serviceCIDRs validates the values of --option, and returns the resulting Service CIDRs of the enabled IP families,
+// separated by commas.
 func serviceCIDRs(settings []string) (string, error) {
 	text := "nodes n1\n"
 	for _, s := range settings {
@@ -117,6 +119,8 @@ func serviceCIDRs(settings []string) (string, error) {
 	return strings.Join(networks, ","), nil
 }
 
+// serve starts a control plane unless --kubeconfig is set, joins the simulated nodes to it, and serves the web page. It
+// returns when command exits or, if there is no command, when ctx is cancelled.
 func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) (err error) {
 	networks, err := serviceCIDRs(o.settings)
 	if err != nil {
@@ -181,7 +185,7 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 		return err
 	}
 	server := &http.Server{Handler: handler, ReadHeaderTimeout: 10 * time.Second}
-	go func() { _ = server.Serve(page) }() // ends with Close
+	go func() { _ = server.Serve(page) }() // returns when the server is closed
 	defer server.Close()                   //nolint:errcheck // nothing is under way that anybody waits for
 
 	address := "http://" + page.Addr().String() + "/?key=" + key
@@ -194,7 +198,9 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 	return nil
 }
 
-// copyContext writes a kubeconfig with one context of another. Commands get that: their cluster is the tank's.
+// copyContext copies one context of the kubeconfig file from into the new file to, and returns its client
+// configuration. An empty name selects the current context. Commands get the copy, so that they can only use the
+// cluster that the simulated nodes have joined.
 func copyContext(from, name, to string) (*rest.Config, error) {
 	all, err := (&clientcmd.ClientConfigLoadingRules{ExplicitPath: from}).Load()
 	if err != nil {
@@ -210,6 +216,7 @@ func copyContext(from, name, to string) (*rest.Config, error) {
 	return clientcmd.NewDefaultClientConfig(*all, nil).ClientConfig()
 }
 
+// unavailableUnlessCanceled returns ctx's error if ctx is done, and otherwise err with the exit status exitUnavailable.
 func unavailableUnlessCanceled(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -217,6 +224,8 @@ func unavailableUnlessCanceled(ctx context.Context, err error) error {
 	return &exitError{exitUnavailable, err}
 }
 
+// describeBuiltinComponents returns a clause for the startup message that names the control plane components that the
+// simulator replaces, or "" if it replaces none.
 func describeBuiltinComponents(nodes *join.Nodes) string {
 	switch s := nodes.StandsIn; {
 	case s.Controllers && s.Scheduler:
@@ -229,7 +238,8 @@ func describeBuiltinComponents(nodes *join.Nodes) string {
 	return ""
 }
 
-// runWithEnv runs a command with more variables, and ends as that does.
+// runWithEnv runs command with additional environment variables, and returns its exit status as an error. Cancelling
+// ctx sends the command SIGTERM.
 func (t *terminal) runWithEnv(ctx context.Context, command []string, variables ...string) error {
 	c := exec.CommandContext(ctx, command[0], command[1:]...)
 	c.Cancel = func() error { return c.Process.Signal(syscall.SIGTERM) }
@@ -238,9 +248,9 @@ func (t *terminal) runWithEnv(ctx context.Context, command []string, variables .
 	c.Stdout = t.out
 	c.Stderr = t.err
 	if o, is := t.out.(*errorTrackingWriter); is {
-		c.Stdout = o.w // a terminal stays one
+		c.Stdout = o.w // unwrap it, so that the command can detect a terminal
 	}
-	c.WaitDelay = 10 * time.Second // for one that ignores SIGTERM, or leaves children behind
+	c.WaitDelay = 10 * time.Second // in case the command ignores SIGTERM, or leaves children behind
 	var exited *exec.ExitError
 	switch err := c.Run(); {
 	case errors.As(err, &exited):

@@ -21,11 +21,12 @@ import (
 
 const (
 	maxFaultBytes = 64 << 10
-	// callersPollInterval is how soon the page sees a change of routes and webhooks, which are not watched.
+	// callersPollInterval is how often the web page's long poll lists routes and webhooks again. They are not watched,
+	// so a change takes up to this long to appear.
 	callersPollInterval = 3 * time.Second
 )
 
-// withSteps adds lines to the commands of a scenario, which end where its first file begins.
+// withSteps inserts lines after the last command of a scenario's text, before any embedded files.
 func withSteps(scenario string, lines []string) string {
 	if len(lines) == 0 {
 		return scenario
@@ -37,9 +38,9 @@ func withSteps(scenario string, lines []string) string {
 	return commands + "\n" + strings.Join(lines, "\n") + "\n" + files
 }
 
-// servedPage is the page of towtank serve. It, try and trace get the objects of the cluster, and make a tank of their
-// own of them. Only the steps that are sent to faultPath act on the cluster. The key keeps out the machine's
-// other users.
+// servedPage returns the HTTP handler of towtank serve. The web page, try and trace download the cluster's objects from
+// it, and build their own simulation from them. Only steps that are posted to faultPath change the served cluster.
+// Every request needs key, which keeps out other users of the machine.
 func servedPage(nodes *join.Nodes, cluster *remote.Cluster, key string) (http.Handler, error) {
 	manifests := func(r *http.Request) (list []byte, changed <-chan struct{}, err error) {
 		callers, err := inputs.Callers(r.Context(), cluster, addons.AsWritten)
@@ -56,7 +57,7 @@ func servedPage(nodes *join.Nodes, cluster *remote.Cluster, key string) (http.Ha
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_, _ = w.Write(list) // who went away needs no answer
+		_, _ = w.Write(list) // a client that went away needs no answer
 	})
 	mux.HandleFunc("POST "+faultPath, func(w http.ResponseWriter, r *http.Request) {
 		steps, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxFaultBytes))
@@ -72,7 +73,7 @@ func servedPage(nodes *join.Nodes, cluster *remote.Cluster, key string) (http.Ha
 		_, _ = io.WriteString(w, output) // a client that went away needs no answer
 	})
 	serveConnections(mux, nodes)
-	// It answers when the cluster is another than the one with the tag "after".
+	// This is a long poll: it responds once the cluster's tag differs from the query parameter "after".
 	mux.HandleFunc("GET /cluster.json", func(w http.ResponseWriter, r *http.Request) {
 		for {
 			list, changed, err := manifests(r)
@@ -106,7 +107,7 @@ func servedPage(nodes *join.Nodes, cluster *remote.Cluster, key string) (http.Ha
 				return
 			}
 			answer.Source = withSteps(answer.Source, faults)
-			_ = json.NewEncoder(w).Encode(answer) // who went away needs no answer
+			_ = json.NewEncoder(w).Encode(answer) // a client that went away needs no answer
 			return
 		}
 	})

@@ -13,7 +13,7 @@ import (
 	"towtank/internal/try/suggest"
 )
 
-// towtank suggest deploy/ --seen seen.json > policies.yaml
+// newSuggest returns the command towtank suggest, which writes NetworkPolicies that allow only the needed connections.
 func newSuggest(t *terminal) *cobra.Command {
 	var o tryOptions
 	var sources replay.Sources
@@ -92,7 +92,7 @@ func (t *terminal) suggest(args []string, o *tryOptions, sources replay.Sources)
 	} else if err != nil {
 		return &exitError{exitInvalid, err}
 	}
-	_, _ = t.out.Write(s.YAML) // main reports what could not be written
+	_, _ = t.out.Write(s.YAML) // Main reports write errors
 	fmt.Fprint(t.err, s.Trial)
 	if !s.OK() {
 		return &exitError{code: exitFailed}

@@ -17,13 +17,15 @@ import (
 	"towtank/scenarios/report"
 )
 
-// towtank trace scenarios/tour/first.scenario default/client svc/default/web:80
+// newTrace returns the command towtank trace, which shows the path of one packet.
 func newTrace(t *terminal) *cobra.Command {
 	o := inspectOptions{}
 	cluster := clusterOptions{}
 	detail := traceDetail{}
-	// real reports whether a real cluster stands in place of the file.
-	real := func(args []string) bool { return cluster != clusterOptions{} || (isKubectlPlugin() && !beginsWithFile(args)) }
+	// real reports whether the trace uses a real cluster instead of a file.
+	real := func(args []string) bool {
+		return cluster != clusterOptions{} || (isKubectlPlugin() && !beginsWithFile(args))
+	}
 	words := func(args []string) []string {
 		if real(args) {
 			args = append([]string{"the cluster"}, args...)
@@ -95,7 +97,7 @@ file's changes; 3 no cluster, no agent, or missing permissions.`,
 	return c
 }
 
-// beginsWithFile reports whether the arguments are FILE FROM TO, and not FROM TO.
+// beginsWithFile reports whether args has the form FILE FROM TO, with an existing file or "-", instead of FROM TO.
 func beginsWithFile(args []string) bool {
 	if len(traceWords(args)) < 3 {
 		return false
@@ -104,7 +106,8 @@ func beginsWithFile(args []string) bool {
 	return err == nil || args[0] == stdin
 }
 
-// traceWords splits the words of arguments such as 'FROM -> TO', and drops the arrow.
+// traceWords splits every argument after the first at white space, so that 'FROM -> TO' may be one argument, and
+// removes the arrow.
 func traceWords(args []string) []string {
 	if len(args) == 0 {
 		return args
@@ -116,7 +119,8 @@ func traceWords(args []string) []string {
 	return slices.DeleteFunc(words, func(w string) bool { return w == "->" })
 }
 
-// requireArgs wants n arguments at least.
+// requireArgs returns a usage error if there are fewer than n arguments. It also detects an unquoted ->, of which the
+// shell passes on only the "-".
 func requireArgs(cmd *cobra.Command, args []string, n int) error {
 	if len(args) > 0 && slices.Contains(args[1:], "-") && len(args) <= n {
 		return invalidf(
@@ -128,13 +132,15 @@ func requireArgs(cmd *cobra.Command, args []string, n int) error {
 	return nil
 }
 
-// traceDetail says how much of a path is printed.
+// traceDetail holds the flags --all and --brief, which select how much of a packet's path is printed.
 type traceDetail struct{ all, brief bool }
 
-// verdictUnknown replaces the verdict of a trace if a real connection may get another one.
+// verdictUnknown replaces the verdict of a trace if a real connection might get a different verdict than the simulated
+// one.
 const verdictUnknown = "unknown"
 
-// trace explains a packet in a file or, if cluster is set, in a real cluster. The first of the words is the file.
+// trace simulates one packet and prints its path. words holds FILE, FROM, TO and any options. If cluster is not nil,
+// the trace uses that real cluster, and the first word is only a name for messages.
 func (t *terminal) trace(ctx context.Context, o *inspectOptions, cluster *bundle.Source, detail traceDetail,
 	words []string) error {
 	r := tracing.Request{From: words[1], To: words[2], Options: words[3:], Namespace: o.namespace}
@@ -152,7 +158,7 @@ func (t *terminal) trace(ctx context.Context, o *inspectOptions, cluster *bundle
 		return invalidf("--enforce: found a scenario or a real cluster, allowed: manifests or a bundle")
 	}
 	return t.inspectFile(o, words[0], x.plan, x.file, x.Command(), func(s scenarios.Step, live *scenarios.Live) error {
-		if s.Outcome == scenarios.Fail && !o.json { // an address that is not there
+		if s.Outcome == scenarios.Fail && !o.json { // an address does not exist
 			return invalidf("%s: %s", x.Command(), s.Detail)
 		}
 		if x.plan != nil {
@@ -193,13 +199,15 @@ func (t *terminal) printTrace(s scenarios.Step, path report.Path, brief bool) {
 	fmt.Fprintln(t.out, report.Verdict(s))
 }
 
-// preparedTrace is a connection, and the cluster in which it is traced. The plan is nil for a scenario.
+// preparedTrace is a resolved trace request, with the scenario that builds the cluster for it. plan is nil if the user
+// gave a scenario.
 type preparedTrace struct {
 	tracing.Prepared
 	plan *plan.Plan
 	file *lang.File
 }
 
+// prepareFile loads the scenario, manifests or bundle at path, and prepares the request r for tracing in it.
 func (t *terminal) prepareFile(o *inspectOptions, path string, r tracing.Request) (*preparedTrace, error) {
 	p, err := t.planIfManifestsIn(path, r.Namespace)
 	if err != nil {
@@ -215,8 +223,9 @@ func (t *terminal) prepareFile(o *inspectOptions, path string, r tracing.Request
 	return prepareTrace(o, p, f, r)
 }
 
-// prepareTrace runs a file to resolve the names of a request, and adds to a plan what the connection needs. If the file
-// cannot be run, the request stays as it is: the run of the trace reports the reason.
+// prepareTrace runs f once to resolve the names in r. If the connection needs extra setup steps, it adds them to copies
+// of f and clusterPlan. If f cannot be run, it returns the request unchanged, and the later run of the trace reports
+// the error.
 func prepareTrace(o *inspectOptions, clusterPlan *plan.Plan, f *lang.File, r tracing.Request) (*preparedTrace, error) {
 	x := &preparedTrace{Prepared: tracing.Prepared{Request: r}, plan: clusterPlan, file: f}
 	if r.IsPlain() && clusterPlan == nil {

@@ -14,11 +14,12 @@ import (
 	"towtank/sim/packet"
 )
 
-// steeringOwner matches the owners of flows and rules that users write to steer or filter packets.
+// steeringOwner matches the owner of a flow or rule if it is an object with which users steer or filter packets: a
+// Service, an Egress or a network policy.
 var steeringOwner = regexp.MustCompile(`^(Service|Egress|\w*NetworkPolicy) `)
 
-// writeBriefPath prints one line for each machine on a packet's way. The way ends where the packet arrives or, if the
-// connection is dropped, at the last drop.
+// writeBriefPath prints one line for each machine on a packet's path, for trace --brief. The path ends where the packet
+// arrives or, if the connection is dropped, at the last drop.
 func writeBriefPath(w io.Writer, lines []scenarios.TraceLine, path report.Path) {
 	if len(lines) == 0 {
 		return
@@ -66,5 +67,5 @@ func writeBriefPath(w io.Writer, lines []scenarios.TraceLine, path report.Path) 
 		fmt.Fprintf(table, "  %s\t%s\n", l.Node, strings.Join(words, "; "))
 		words = nil
 	}
-	_ = table.Flush() // the terminal keeps the errors of its output
+	_ = table.Flush() // Main reports write errors
 }

@@ -18,8 +18,9 @@ import (
 	"towtank/sim"
 )
 
-// prepareCluster rebuilds a real cluster for a trace. It reads only the nodes on the packet's way: that is found
-// without any, and again with those that it has met, until it meets no other.
+// prepareCluster rebuilds a real cluster in the simulator for a trace. It reads only the nodes on the packet's path. To
+// find them, it computes the path without any node's state, reads the nodes on that path, and repeats until the path
+// reaches no unread node.
 func (t *terminal) prepareCluster(ctx context.Context, o *inspectOptions, s *bundle.Source,
 	r tracing.Request) (*preparedTrace, error) {
 	b, err := s.Read(ctx)
@@ -47,7 +48,8 @@ func (t *terminal) prepareCluster(ctx context.Context, o *inspectOptions, s *bun
 	}
 }
 
-// assumedPortsNote says of the Pod that a packet came to that its ports are a guess, if they are.
+// assumedPortsNote returns a note for the first Pod in the trace, other than the sender, that declares no ports,
+// because the simulation has to guess where it listens. It returns nil if there is no such Pod.
 func assumedPortsNote(p *plan.Plan, s *scenarios.Step, from lang.Address) []string {
 	for _, l := range s.Trace {
 		if l.Node != from.String() && p.Workload("Pod "+l.Node).Undeclared {
@@ -57,10 +59,10 @@ func assumedPortsNote(p *plan.Plan, s *scenarios.Step, from lang.Address) []stri
 	return nil
 }
 
-// addRealNodeNotes adds to a trace how the real nodes on its way differ, and makes that its reason if it decides the
-// verdict.
+// addRealNodeNotes adds to the trace step s how the real nodes on the path differ from what their agents should have
+// written, and which of them were not read. If a difference decides the verdict, it becomes the step's reason.
 func addRealNodeNotes(p *plan.Plan, seed uint64, s *scenarios.Step, live *scenarios.Live) {
-	step, _ := lang.ParseStep(s.Text) // it has run
+	step, _ := lang.ParseStep(s.Text) // the step has run, so it parses
 	traced, ok := step.(lang.Trace)
 	if !ok || s.Outcome == scenarios.Fail {
 		return
@@ -75,12 +77,13 @@ func addRealNodeNotes(p *plan.Plan, seed uint64, s *scenarios.Step, live *scenar
 	}
 }
 
-// decisiveDifferences names the differences of real nodes that decide the verdict of a trace, "" if none do.
+// decisiveDifferences describes the differences of real nodes without which the trace would get another verdict. It
+// returns "" if there are none.
 func decisiveDifferences(p *plan.Plan, seed uint64, traced lang.Trace, verdict string) string {
 	if !slices.ContainsFunc(p.Real.Differences, func(d plan.Difference) bool { return d.Simulated }) {
 		return ""
 	}
-	// The traced connection has left entries in conntrack: it is tried again where it has not been.
+	// The trace has left conntrack entries behind, so repeat the connection in a fresh simulation.
 	fresh, err := reach.Build(p, seed)
 	if err != nil {
 		return ""

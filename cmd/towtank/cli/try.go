@@ -21,6 +21,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
+// tryOptions holds the flags of towtank try. towtank suggest uses some of them too.
 type tryOptions struct {
 	seed              uint64
 	scenario, json    bool
@@ -32,7 +33,7 @@ type tryOptions struct {
 	checks            checks.Options
 }
 
-// towtank try web.yaml
+// newTry returns the command towtank try, which shows who can reach whom in Kubernetes manifests.
 func newTry(t *terminal) *cobra.Command {
 	o := tryOptions{}
 	files := []string(nil)
@@ -103,6 +104,7 @@ annotation towtank/ignore of the object.`,
 	return c
 }
 
+// check rejects invalid flag values, and flags that cannot be combined.
 func (o *tryOptions) check(args []string) error {
 	switch all := slices.Concat(args, o.against); {
 	case o.scenario && (o.json || len(o.against) > 0 || o.expect != ""):
@@ -130,10 +132,13 @@ func (o *tryOptions) check(args []string) error {
 	return nil
 }
 
-// softMemoryLimit is the memory from which on the collector works harder, unless the environment has a GOMEMLIMIT.
+// softMemoryLimit is the Go runtime's soft memory limit for try and suggest, in bytes, unless the environment sets
+// GOMEMLIMIT.
 const softMemoryLimit = 2400 << 20
 
-// limitMemory lowers the soft limit for a folded plan, whose simulation keeps well under this much for each class.
+// limitMemory lowers the soft memory limit if p is folded, which means that it simulates only a few Pods of each class
+// of equivalent Pods. Such a simulation needs well under perClass bytes for each class. The limit stays as it is if a
+// second simulation follows, or if GOMEMLIMIT is set.
 func (o *tryOptions) limitMemory(p *plan.Plan) {
 	const perClass, minLimit = 800 << 10, 800 << 20
 	isAlone := len(o.against) == 0 && (o.expect == "" || !p.NeedsBothModes()) // no second simulation follows
@@ -142,6 +147,7 @@ func (o *tryOptions) limitMemory(p *plan.Plan) {
 	}
 }
 
+// try runs towtank try in the mode that o selects: --seen, --rollout, or the table of connections.
 func (t *terminal) try(args []string, o *tryOptions) error {
 	if err := o.check(args); err != nil {
 		return err
@@ -161,7 +167,7 @@ func (t *terminal) try(args []string, o *tryOptions) error {
 	if o.rollout {
 		return t.tryRollout(args, o)
 	}
-	// A file that is written from a part of the input would be wrong.
+	// A scenario or expectations file that is generated from only a part of the input would be wrong.
 	t.input.allowPartial = !o.scenario && o.format != "expect"
 	err := t.tryConnections(args, o)
 	if s, ok := errors.AsType[*exitError](err); len(t.input.failures) == 0 || (ok && s.code == exitUnavailable) {
@@ -172,6 +178,8 @@ func (t *terminal) try(args []string, o *tryOptions) error {
 	return &exitError{exitInvalid, errors.Join(append(t.input.failures, err)...)}
 }
 
+// tryConnections builds the cluster, computes who can reach whom, and prints the result. With --against it also builds
+// the earlier version, and compares the two.
 func (t *terminal) tryConnections(args []string, o *tryOptions) error {
 	expect, err := o.expectations()
 	if err != nil {
@@ -234,7 +242,8 @@ func (t *terminal) tryConnections(args []string, o *tryOptions) error {
 	return buildErr
 }
 
-// expectations reads the file of --expect. To write such a file, the table is made as for an empty one.
+// expectations parses the file of --expect, or returns nil if there is none. For --format expect it returns empty
+// expectations, so that the table is computed as it will be when the written file is checked.
 func (o *tryOptions) expectations() (*expect.Expectations, error) {
 	if o.expect == "" && o.format != "expect" {
 		return nil, nil
@@ -265,7 +274,8 @@ func (o *tryOptions) expectations() (*expect.Expectations, error) {
 
 const maxExpectBytes = 4 << 20
 
-// builtCluster is a simulated cluster. That of a scenario has no plan.
+// builtCluster is a running simulated cluster, with the scenario that built it. plan is nil if the user gave a scenario
+// instead of manifests.
 type builtCluster struct {
 	file *lang.File
 	plan *plan.Plan
@@ -274,7 +284,8 @@ type builtCluster struct {
 	planner plan.Planner
 }
 
-// build builds the cluster that the arguments name. A scenario that fails has a cluster and an error.
+// build simulates the cluster that args describes: one scenario, or manifests and other inputs. If a scenario fails
+// after it has created its cluster, build returns both the cluster and an error.
 func (t *terminal) build(args []string, o *tryOptions) (builtCluster, error) {
 	if len(args) != 1 || !strings.HasSuffix(args[0], scenarioSuffix) {
 		planner, err := t.planner(args, o.namespace, plan.FoldedOfReal)
@@ -303,6 +314,7 @@ func (t *terminal) build(args []string, o *tryOptions) (builtCluster, error) {
 	return b, buildFailure(err)
 }
 
+// buildPlan gets a plan from planner, and builds its cluster in the simulator.
 func (o *tryOptions) buildPlan(planner plan.Planner) (builtCluster, error) {
 	p, err := planner()
 	if err != nil {
@@ -316,7 +328,8 @@ func (o *tryOptions) buildPlan(planner plan.Planner) (builtCluster, error) {
 	return builtCluster{file: p.File, plan: p, live: live, planner: planner}, buildFailure(err)
 }
 
-// buildFailure gives the error of a simulation its exit status.
+// buildFailure attaches an exit status to a simulation's error: exitInvalid for an invalid scenario, and otherwise
+// exitFailed. It returns nil if err is nil.
 func buildFailure(err error) error {
 	switch {
 	case errors.Is(err, scenarios.ErrCall):

@@ -8,8 +8,8 @@ import (
 	"towtank/internal/try/reach"
 )
 
-// noteMode says how a comparison treats policies that are not enforced. The plan's own warning is not enough, because
-// a comparison hides the warnings that both versions have.
+// noteMode adds a finding to now that explains how a comparison treats policies that are not enforced. The plan's own
+// warning is not enough, because a comparison hides the warnings that both versions have.
 func noteMode(now *plan.Plan) {
 	switch {
 	case now.NeedsBothModes():
@@ -26,16 +26,19 @@ func addModeNote(p *plan.Plan, text string) {
 	p.Findings = append(p.Findings, finding.Finding{Check: finding.EnforcementAssumed, Key: text, Text: text})
 }
 
-// buildAgainst builds the inputs of --against, and tolerates wrong settings in them.
+// buildAgainst builds the cluster of --against. It tolerates invalid Towtank settings in that earlier version.
 func (t *terminal) buildAgainst(o *tryOptions) (builtCluster, error) {
 	t.input.mode.Earlier = true
 	defer func() { t.input.mode.Earlier = false }()
 	return t.build(o.against, o)
 }
 
-// buildEarlier builds the version of --against. Its simulation must not block a connection that some real nodes may
-// have delivered, or the loss of that connection is missed. If the newer version may not enforce policies for the same
-// reason, the mode has not changed, and both versions enforce them. now is nil for a scenario.
+// buildEarlier builds the version of --against. If that version may or may not enforce policies, it is simulated
+// without enforcement: otherwise the simulation could block a connection that real nodes delivered, and the comparison
+// would miss its loss.
+//
+// The exception is a newer version whose enforcement is uncertain for the same reason. The mode has then not changed,
+// and both versions enforce policies. now is the plan of the newer version, or nil for a scenario.
 func (t *terminal) buildEarlier(now *plan.Plan, o *tryOptions) (builtCluster, error) {
 	before, err := t.buildAgainst(o)
 	if err != nil || before.plan == nil || before.plan.Enforcement.State != plan.AssumedEnforced {
@@ -58,8 +61,8 @@ func (t *terminal) buildEarlier(now *plan.Plan, o *tryOptions) (builtCluster, er
 	return o.buildPlan(before.planner)
 }
 
-// buildEnforced builds both versions again with enforced policies, for an input that needs both modes. before is the
-// zero value without --against.
+// buildEnforced rebuilds the earlier and the newer cluster with policies enforced, for an input that must be tested
+// both with and without enforcement. Without --against, before is the zero value.
 func (t *terminal) buildEnforced(before, now builtCluster, o *tryOptions) (was, is reach.Cluster, err error) {
 	t.input.mode.Simulate = plan.EnforceAlways
 	if now, err = o.buildPlan(now.planner); err != nil {

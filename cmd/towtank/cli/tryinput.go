@@ -21,25 +21,28 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// tryInput is what try reads besides files: a cluster, and a git revision.
+// tryInput holds the flags and the state for reading the input of try and related commands: manifests, Helm charts, a
+// cluster, or a git revision. A comparison reads the newer version first, and then the earlier one.
 type tryInput struct {
-	// warnings are about the earlier version, and belong in the result.
+	// warnings describe problems with the earlier version. They are added to the result of the comparison.
 	warnings []finding.Finding
 	clusterOptions
 	mode   plan.Mode
 	render inputs.Options
-	// newer are the files of the newer version. It is nil until they are read, which is before the earlier version.
+	// newer holds the file arguments of the newer version. It is nil until that version is read.
 	newer []string
-	// allowPartial is set if the command goes on without the parts that fail. failures are those of both versions.
+	// allowPartial is set if the command continues without the parts of the input that fail. failures collects the
+	// errors of those parts, from both versions.
 	allowPartial bool
 	failures     []error
-	// failOnBrokenRefs is set if a comparison fails for a reference that the newer version has broken.
+	// failOnBrokenRefs makes a comparison fail if the newer version has broken a Flux or Argo CD reference.
 	failOnBrokenRefs bool
 
 	last         *inputs.Set // the version that was read last
 	clusterCache *inputs.Set // the cluster, which is read once for both sides of a comparison
 
-	// revision is the argument of --against that names one, and paths are the arguments that are read at it.
+	// revision is the argument of --against if that is a git revision. paths lists the files and directories to read at
+	// that revision.
 	revision string
 	paths    []string
 }
@@ -60,7 +63,9 @@ func (in *tryInput) chartFlags(c *cobra.Command) {
 		"let helm download the remote charts that the input names, into --charts or your cache directory")
 }
 
-// resolveInputs returns the arguments that plan needs for the input, and for the earlier version if there is one.
+// resolveInputs validates the positional arguments and the values of --against, and returns the inputs of the newer and
+// of the earlier version. It adds inputs.Cluster to the versions that include a real cluster. If --against is a git
+// revision, it sets in.revision and in.paths.
 func (in *tryInput) resolveInputs(cmd *cobra.Command, args, against []string) (now, earlier []string, err error) {
 	for _, flag := range []string{"kubeconfig", "context", "against", "expect", "release"} {
 		// An unset variable in a script must not select the current cluster, or skip the comparison or the
@@ -96,7 +101,7 @@ func (in *tryInput) resolveInputs(cmd *cobra.Command, args, against []string) (n
 	if !hasCluster {
 		return now, earlier, nil
 	}
-	// Without files, the cluster is compared with something else, such as yesterday's dump.
+	// If there are no files, the cluster itself is the newer version, to be compared with yesterday's dump for example.
 	if len(against) > 0 && len(now) > 0 {
 		earlier = append(earlier, inputs.Cluster)
 	}
@@ -109,14 +114,18 @@ func isRevision(arg string) bool {
 	return err != nil && !hasNoRevisions(arg) && !strings.HasPrefix(arg, inputs.Builtin)
 }
 
+// hasNoRevisions reports whether arg is an input that try cannot read at a git revision: the standard input, the URL of
+// towtank serve, or a scenario.
 func hasNoRevisions(arg string) bool {
 	return arg == stdin || inputs.IsServed(arg) || strings.HasSuffix(arg, scenarioSuffix)
 }
 
-// layoutFunc is plan.OfReal or plan.FoldedOfReal.
+// layoutFunc turns manifests into the plan of a simulated cluster. It is plan.OfReal, plan.FoldedOfReal or
+// plan.ForRollout.
 type layoutFunc func(plan.Real, string, ...lang.Manifest) (*plan.Plan, error)
 
-// plan lays out the cluster of the manifests that the arguments name. A bundle keeps all its Pods.
+// plan reads the inputs in args, and returns the plan of their simulated cluster. layout is not used for a bundle,
+// which keeps all its Pods.
 func (t *terminal) plan(args []string, namespace string, layout layoutFunc) (*plan.Plan, error) {
 	planner, err := t.planner(args, namespace, layout)
 	if err != nil {
@@ -125,8 +134,8 @@ func (t *terminal) plan(args []string, namespace string, layout layoutFunc) (*pl
 	return planner()
 }
 
-// planner reads the input once, and returns a function that plans it together with more manifests. Each call of that
-// function uses the current value of t.input.mode.Simulate.
+// planner reads the inputs in args once, and returns a function that plans their cluster together with any additional
+// manifests. Each call of that function uses the current value of t.input.mode.Simulate.
 func (t *terminal) planner(args []string, namespace string, layout layoutFunc) (plan.Planner, error) {
 	for _, a := range args {
 		if strings.HasSuffix(a, scenarioSuffix) {
@@ -204,7 +213,8 @@ func (t *terminal) planner(args []string, namespace string, layout layoutFunc) (
 	}, nil
 }
 
-// readInputs reads files, directories and a git revision.
+// readInputs reads and renders the files, directories or git revision in args. The first call reads the newer version,
+// and later calls read the earlier one.
 func (t *terminal) readInputs(args []string, namespace string) (*inputs.Set, error) {
 	in := &t.input
 	o := in.render
@@ -254,6 +264,7 @@ func (t *terminal) readInputs(args []string, namespace string) (*inputs.Set, err
 	return found, nil
 }
 
+// warnOfNewValues adds a warning for each Helm values file that the earlier version lacks.
 func (in *tryInput) warnOfNewValues(earlier string, files []string) {
 	for _, path := range files {
 		text := fmt.Sprintf("%s has no file %s, so both versions are rendered with its present values",
@@ -262,6 +273,7 @@ func (in *tryInput) warnOfNewValues(earlier string, files []string) {
 	}
 }
 
+// cluster lists the objects of the real cluster on the first call, and returns the cached result afterwards.
 func (in *tryInput) cluster() (*inputs.Set, error) {
 	if in.clusterCache != nil {
 		return in.clusterCache, nil

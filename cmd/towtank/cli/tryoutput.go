@@ -18,14 +18,14 @@ import (
 
 var tryFormats = []string{"text", "json", "markdown", "sarif", "mermaid", "dot", "expect"}
 
-// tryResult are what try has found in the cluster that a file builds. Changes is nil without --against.
+// tryResult is the result of towtank try for the cluster that file builds. changes is nil without --against.
 type tryResult struct {
 	file    *lang.File
 	table   *format.Table
 	changes *format.Changes
-	// source is a file of the input, at which findings are put that have no place of their own.
+	// source is the input file to which SARIF output attributes findings that have no location of their own.
 	source string
-	// input is nil for a scenario, and revision is "" unless it is compared with one.
+	// input is nil for a scenario. revision is the git revision of --against, or "".
 	input    *inputs.Set
 	revision string
 }
@@ -37,7 +37,7 @@ func (r tryResult) ok() bool {
 	return r.table.OK
 }
 
-// print leaves it to Main to tell of what could not be written.
+// print writes the result in the format that o selects. It ignores write errors, which Main reports.
 func (r tryResult) print(out io.Writer, o *tryOptions) {
 	var result interface{ String() string } = r.table
 	placed := r.table.Findings
@@ -76,16 +76,17 @@ func printJSON(out io.Writer, result any) {
 	_ = encoder.Encode(result)
 }
 
-// findingFormats are those of --seen and --rollout, which have no table.
+// findingFormats lists the values of --format that --seen and --rollout accept. These modes produce no table.
 var findingFormats = []string{"", "text", "json", "markdown", "sarif"}
 
-// summarisedResult is the result of --seen or of --rollout.
+// summarisedResult is the result of try --seen or try --rollout.
 type summarisedResult interface {
 	String() string
 	Summary() string
 }
 
-// printFindings prints a result that has no table, and returns its exit status as an error.
+// printFindings prints the result of --seen or --rollout in the format that o selects. If ok is false, it returns an
+// error with the exit status exitFailed.
 func (t *terminal) printFindings(result summarisedResult, ok bool, notes format.Notes, source string, o *tryOptions) error {
 	switch {
 	case o.json, o.format == "json":
@@ -103,7 +104,8 @@ func (t *terminal) printFindings(result summarisedResult, ok bool, notes format.
 	return nil
 }
 
-// clearNonFilePaths takes the places from findings that are in no file, such as those in the output of Helm.
+// clearNonFilePaths returns a copy of the findings in which File is empty unless it names a regular file. For example,
+// a finding in Helm's output has no file on disk.
 func clearNonFilePaths(all []finding.Finding) []finding.Finding {
 	all = slices.Clone(all)
 	for i := range all {
@@ -119,7 +121,8 @@ func isFile(path string) bool {
 	return err == nil && info.Mode().IsRegular()
 }
 
-// representativeFile returns a file that stands for the input: the first that is named, or a kustomization's or chart's own.
+// representativeFile returns a file to which findings about the whole input can be attributed. It uses the first
+// argument that is a file, or a directory with a kustomization or Chart.yaml. If there is none, it returns otherwise.
 func representativeFile(args []string, otherwise string) string {
 	for _, arg := range args {
 		for _, name := range []string{"", "kustomization.yaml", "kustomization.yml", "Kustomization", "Chart.yaml"} {
@@ -131,20 +134,21 @@ func representativeFile(args []string, otherwise string) string {
 	return otherwise
 }
 
-// writeTryReport writes the page of a table: its cluster, and its cells as probes that wish to be answered.
+// writeTryReport writes the HTML report of try --report. It records a run that builds the cluster and probes the
+// connections in the table. Probes of failing connections expect success, so that the report shows them as failures.
 func writeTryReport(o *tryOptions, found tryResult) error {
 	text := found.table.WithProbes(found.file, true).Format()
-	written, err := lang.Parse(found.file.Name, text) // for the numbers of its lines
+	written, err := lang.Parse(found.file.Name, text) // parse the formatted text to get its line numbers
 	if err != nil {
 		return invalidf("--report: %w", err)
 	}
 	r := record.New(written, string(text))
 	run := r.Watch(scenarios.Options{Seed: o.seed, NoEnd: true, NoInvariants: true})
-	_, _ = scenarios.Run(written, run, r) // the record has the error
+	_, _ = scenarios.Run(written, run, r) // the recording includes any error
 	r.Run.Replay = ""
 	if !found.ok() {
 		r.Run.Result = scenarios.Fail
 	}
-	r.Run.Table, _ = json.Marshal(found.table) // it is made of plain data
+	r.Run.Table, _ = json.Marshal(found.table) // plain data always marshals
 	return writePage(o.report, "Towtank: "+found.file.Name, r.Run)
 }

@@ -13,7 +13,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// reportInvalid notes that the input is invalid. It returns the error unless the command reports it after its results.
+// reportInvalid handles an error in the input. If partial input is allowed, it records err once, to be reported after
+// the results, and returns nil. Otherwise it returns err with the exit status exitInvalid.
 func (in *tryInput) reportInvalid(err error) error {
 	if !in.allowPartial {
 		return &exitError{exitInvalid, err}
@@ -24,7 +25,8 @@ func (in *tryInput) reportInvalid(err error) error {
 	return nil
 }
 
-// incompleteNamespaces returns the namespaces in which the parts that failed may create objects. "" stands for all.
+// incompleteNamespaces returns the namespaces in which the failed parts of the input might have created objects. The
+// single entry "" means all namespaces.
 func incompleteNamespaces(found *inputs.Set) (namespaces []string) {
 	for _, f := range found.Failed {
 		namespaces = append(namespaces, f.Namespaces...)
@@ -35,7 +37,8 @@ func incompleteNamespaces(found *inputs.Set) (namespaces []string) {
 	return namespaces
 }
 
-// skipFailedPart goes on without a part of the input, if the command can.
+// skipFailedPart adds a finding to found that the part f was not read. It returns an error instead if the failure is
+// not tolerated and the command does not allow partial input.
 func (in *tryInput) skipFailedPart(found *inputs.Set, f inputs.Failure) error {
 	if !f.Tolerated {
 		if err := in.reportInvalid(f.Err); err != nil {
@@ -48,8 +51,9 @@ func (in *tryInput) skipFailedPart(found *inputs.Set, f inputs.Failure) error {
 	return nil
 }
 
-// dropInvalid removes the rendered parts in which an error has found invalid objects, and reports whether it is worth
-// building the rest. A mistake in a plain file stays an error.
+// dropInvalid removes from the input each rendered part, such as the output of Helm, in which err reports an invalid
+// object. It reports whether it removed any, in which case the caller should build again. It never removes a plain file
+// or the only remaining part, and does nothing unless partial input is allowed.
 func (in *tryInput) dropInvalid(err error) bool {
 	found := in.last
 	before := len(in.last.Files)
@@ -64,12 +68,13 @@ func (in *tryInput) dropInvalid(err error) bool {
 			Content: string(found.Files[i].Data)})
 		found.Files = slices.Delete(found.Files, i, i+1)
 		found.Failed = append(found.Failed, f)
-		_ = in.skipFailedPart(found, f) // the command is partial
+		_ = in.skipFailedPart(found, f) // cannot fail, because allowPartial is set
 	}
 	return len(found.Files) < before
 }
 
-// unreadSummary says how much of the input was read, unless all of it was.
+// unreadSummary returns one line that counts the failed parts of the input and the references that were not followed.
+// It returns nil if everything was read.
 func unreadSummary(found *inputs.Set) []string {
 	unfollowed := 0
 	for _, err := range found.Referred {

@@ -10,7 +10,8 @@ import (
 	"towtank/internal/try/rollout"
 )
 
-// towtank try --rollout chart/
+// tryRollout implements try --rollout, which reports the Services that lose connections when workloads restart or nodes
+// are drained.
 func (t *terminal) tryRollout(args []string, o *tryOptions) error {
 	if o.scenario || o.expect != "" || o.report != "" ||
 		!slices.Contains(findingFormats, o.format) {
@@ -25,14 +26,15 @@ func (t *terminal) tryRollout(args []string, o *tryOptions) error {
 		t.input.mode.Earlier = true
 		if earlier, _, err := t.runRollout(o.against, o); err == nil {
 			report.Compare(earlier, o.checks)
-		} else if !errors.Is(err, rollout.ErrNoService) { // then every finding is new
+			// if the earlier version has no Service, every finding is new
+		} else if !errors.Is(err, rollout.ErrNoService) {
 			return err
 		}
 	}
 	return t.printFindings(report, report.OK, report.Notes(), representativeFile(args, name), o)
 }
 
-// runRollout tests one version, and returns the name of its first file too.
+// runRollout runs the rollout test on one version of the input. It returns the report and the name of the plan's file.
 func (t *terminal) runRollout(args []string, o *tryOptions) (*rollout.Report, string, error) {
 	if i := slices.IndexFunc(args, bundle.Is); i >= 0 {
 		return nil, "", invalidf("%s: found a bundle, allowed with --rollout: manifests or a cluster", args[i])

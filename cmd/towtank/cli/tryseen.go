@@ -13,7 +13,8 @@ import (
 	"towtank/internal/try/replay"
 )
 
-// towtank try new/ --seen seen.json
+// trySeen implements try --seen, which tests whether the recorded connections still work in the cluster that args
+// describes.
 func (t *terminal) trySeen(args []string, o *tryOptions) error {
 	if o.scenario || o.rollout || len(o.against) > 0 || o.report != "" ||
 		!slices.Contains(findingFormats, o.format) {
@@ -48,6 +49,8 @@ func (t *terminal) trySeen(args []string, o *tryOptions) error {
 	return t.printFindings(result, result.OK, result.Notes, representativeFile(args, now.file.Name), o)
 }
 
+// rejectScenarios returns an error if any argument is a scenario file. with names the flag or command that does not
+// accept one.
 func rejectScenarios(args []string, with string) error {
 	if i := slices.IndexFunc(args, func(arg string) bool { return strings.HasSuffix(arg, scenarioSuffix) }); i >= 0 {
 		return invalidf("%s: found a scenario, allowed with %s: manifests, a bundle or a cluster", args[i], with)
@@ -55,7 +58,8 @@ func rejectScenarios(args []string, with string) error {
 	return nil
 }
 
-// readRecording reads the files of --seen. It returns nil if there are none. args are the command's other inputs.
+// readRecording reads and merges the files of --seen in names. It returns nil if there are none. args holds the
+// command's other inputs, so that it can check that the standard input is used only once.
 func (t *terminal) readRecording(names, args []string) (*recording.Recording, error) {
 	if all := slices.Concat(names, args); slices.Contains(all[slices.Index(all, stdin)+1:], stdin) {
 		return nil, invalidf("found - twice, allowed: once, as there is one standard input")

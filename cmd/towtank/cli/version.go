@@ -8,7 +8,7 @@ import (
 	"towtank/internal/ground/version"
 )
 
-// towtank version
+// newVersion returns the command towtank version.
 func newVersion(t *terminal) *cobra.Command {
 	return &cobra.Command{
 		Use:     "version",

@@ -24,7 +24,7 @@ import (
 	"towtank/web"
 )
 
-// towtank view scenarios/tour/first.scenario
+// newView returns the command towtank view, which shows a simulated cluster in a browser.
 func newView(t *terminal) *cobra.Command {
 	port := 0
 	quiet := false
@@ -77,7 +77,8 @@ The page is served to this machine only, until you press Ctrl-C.`,
 	return c
 }
 
-// comparisonExample returns what the page opens with for two inputs: the newer one, with a map of what differs.
+// comparisonExample returns the initial content of the web page for view --against: the cluster of the newer manifests,
+// with a map of the connections that are lost and gained.
 func (t *terminal) comparisonExample(cmd *cobra.Command, args, against []string) (*gallery.Example, error) {
 	all := slices.Concat(args, against)
 	if len(args) == 0 {
@@ -113,8 +114,8 @@ func (t *terminal) comparisonExample(cmd *cobra.Command, args, against []string)
 	return &gallery.Example{Name: name, Source: found.Scenario(after.File), Table: string(data)}, err
 }
 
-// scenarioAndTable returns a plan as a scenario, and as JSON who reaches whom in it. A cluster that does not come up has no
-// table: the page shows the mistake where it stands.
+// scenarioAndTable returns the scenario text of p, and its table of who can reach whom as JSON. If the cluster cannot
+// be built, the table is empty and the error is nil, because the web page shows the error at its line in the scenario.
 func scenarioAndTable(p *plan.Plan) (scenario, table string, err error) {
 	live, err := reach.Build(p, 1)
 	if err != nil {
@@ -128,6 +129,7 @@ func scenarioAndTable(p *plan.Plan) (scenario, table string, err error) {
 	return found.Scenario(p.File), string(data), err
 }
 
+// view serves the web page, with start as its initial content, until the process gets SIGINT or SIGTERM.
 func (t *terminal) view(start *gallery.Example, port int, browser bool) error {
 	handler, err := web.Handler(start)
 	if err != nil {
@@ -145,7 +147,8 @@ func (t *terminal) view(start *gallery.Example, port int, browser bool) error {
 	return nil
 }
 
-// listenLocally serves a page to this machine's user until closePage is called, and returns its address.
+// listenLocally serves page on a loopback port until closePage is called. The returned address contains a random key,
+// which keeps out other users of the machine. If browser is set, it also opens the address in a browser.
 func listenLocally(page http.Handler, port int, browser bool) (address string, closePage func(), err error) {
 	l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 	if err != nil {
@@ -158,9 +161,9 @@ func listenLocally(page http.Handler, port int, browser bool) (address string, c
 		if open == "" {
 			open = "xdg-open"
 		}
-		_ = exec.Command(open, address).Start() // without a browser there is the address
+		_ = exec.Command(open, address).Start() // if no browser starts, the user can open the printed address
 	}
 	server := &http.Server{Handler: web.RequireKey(key, page), ReadHeaderTimeout: 10 * time.Second}
-	go func() { _ = server.Serve(l) }() // it ends with Close
+	go func() { _ = server.Serve(l) }() // returns when the server is closed
 	return address, func() { _ = server.Close() }, nil
 }
