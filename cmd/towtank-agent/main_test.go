@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// Under the name of the program, the test binary is the program.
+// TestMain runs the real main function if the test binary is started under the program's name.
 func TestMain(m *testing.M) {
 	if filepath.Base(os.Args[0]) == "towtank-agent" {
 		main()
@@ -20,7 +20,7 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// What runs as root on every node has no code of the test harness or the simulator.
+// The agent runs as root on every node, so it must not link the test harness or the simulator.
 func TestLinksNoHarness(t *testing.T) {
 	out, err := exec.Command("go", "list", "-deps", ".").Output()
 	if err != nil {
@@ -35,7 +35,8 @@ func TestLinksNoHarness(t *testing.T) {
 	}
 }
 
-// With --faults the process becomes the program beside it, or says in one line that there is none.
+// With --faults the agent executes towtank-agent-faults from its directory, or prints a one-line error if that program
+// is missing.
 func TestFaultsAreForwarded(t *testing.T) {
 	self, err := os.ReadFile("/proc/self/exe")
 	if err != nil {

@@ -21,9 +21,9 @@ import (
 	"towtank/internal/real/namespace"
 )
 
-// Some plugins name neither the MAC address nor the host's end of the interface that they made, nor the next hops of
-// its routes: ours finds them, tells the agent, and completes the result.
-func TestResultThatSaysLittle(t *testing.T) {
+// Some plugins omit the MAC address, the host's end of the interface and the next hops from their result. towtank-cni
+// looks them up, passes them to the agent, and completes the result.
+func TestIncompletePrevResult(t *testing.T) {
 	if os.Geteuid() != 0 {
 		if os.Getenv("TOWTANK_ROOT") == "1" {
 			t.Fatal("needs root")
@@ -98,13 +98,13 @@ func TestResultThatSaysLittle(t *testing.T) {
 	if len(r.Interfaces) != 2 || r.Interfaces[0].Mac != "0a:00:00:00:00:07" || r.Interfaces[1].Name != "cloud1" {
 		t.Errorf("the result has %v", r.Interfaces)
 	}
-	// What is in a bridge belongs to that, whatever device of the node the result names.
+	// A veth whose host end is in a Linux bridge is rejected, whichever host device the result names.
 	run("ip", "-n", node, "link", "add", "cni0", "type", "bridge")
 	run("ip", "-n", node, "link", "set", "cloud1", "master", "cni0")
 	if _, failure := call(""); !strings.Contains(failure, "found cloud1, the host's end of eth0, in bridge cni0") {
 		t.Errorf("an interface in a bridge is taken: %s", failure)
 	}
-	// One without an end of its own on the node, as a macvlan: it leads to the uplink.
+	// An interface without its own peer on the node, such as a macvlan, is rejected: its parent is the uplink.
 	run("ip", "-n", node, "link", "del", "cloud1")
 	run("ip", "-n", pod, "link", "add", "eth0", "type", "bridge")
 	if _, failure := call(""); !strings.Contains(failure, "found eth0 of type bridge, allowed: veth") {

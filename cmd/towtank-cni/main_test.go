@@ -24,7 +24,7 @@ import (
 	"towtank/agent/shell"
 )
 
-// TestMain is the plugin itself when it is called as one.
+// TestMain runs the plugin instead of the tests if the test binary is invoked as a CNI plugin.
 func TestMain(m *testing.M) {
 	if os.Getenv("CNI_COMMAND") != "" {
 		main()
@@ -33,8 +33,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// Runtimes ask in the version of the network configuration: the answer to ADD is of that version, and is understood
-// when it comes back as prevResult.
+// The result of ADD has the CNI version of the network configuration, and the plugin accepts that result when it comes
+// back as prevResult.
 func TestResultsOfEveryVersion(t *testing.T) {
 	pod := cnicall.Answer{
 		HostInterface: "pod1", Ifname: "eth0", Netns: "/run/netns/pod", MAC: "0a:00:00:00:00:02",
@@ -98,8 +98,8 @@ func TestResultsOfEveryVersion(t *testing.T) {
 	}
 }
 
-// What an IPAM plugin says beside the address is for the Pod, too: the agent is told the routes, and the runtime gets
-// them with the DNS settings.
+// An IPAM plugin may return routes and DNS settings besides the address. The agent receives the routes, and the runtime
+// receives both.
 func TestRoutesAndDNSOfIPAMPlugin(t *testing.T) {
 	dir := t.TempDir()
 	ipam := `#!/bin/sh
@@ -157,16 +157,16 @@ echo '{"cniVersion": "1.0.0", "ips": [{"address": "10.50.0.7/24", "gateway": "10
 	}
 }
 
-// While the agent is replaced, or not there yet after a boot, an ADD waits for it: kubelet tries a failed Pod again
-// only 10 s later. A STATUS holds up the runtime's own, and waits only a moment for an agent that starts. A DEL is not
-// kept waiting, and what the agent refuses for another reason is said at once.
+// An ADD waits while the agent is being replaced or has not started yet, because the kubelet retries a failed Pod only
+// after 10 s. A STATUS blocks the runtime's status call, so it waits only briefly for a starting agent. A DEL does not
+// wait, and other errors from the agent are returned at once.
 func TestCallsWaitForAgent(t *testing.T) {
 	away := cnicall.Answer{Code: boundary.CNITryAgainLater, Unheard: true}
 	starting := cnicall.Answer{Code: boundary.CNIPluginNotAvailable}
 	refused := cnicall.Answer{Code: boundary.CNIInvalidEnv}
 	for _, c := range []struct {
 		verb    boundary.CNIVerb
-		answers []cnicall.Answer // the last one is given from then on
+		answers []cnicall.Answer // the last answer repeats
 		took    time.Duration
 	}{
 		{boundary.CNIDel, []cnicall.Answer{away}, 0},
@@ -194,8 +194,8 @@ func TestCallsWaitForAgent(t *testing.T) {
 	}
 }
 
-// The plugin is started for every call, and 100 at once when a node comes back: what a Kubernetes client does at its
-// start would be most of the time that a Pod waits for.
+// The plugin starts once per call, and 100 times at once when a node comes back. Initialising a Kubernetes client would
+// take most of the time that a Pod waits.
 func TestStartsWithoutKubernetesClient(t *testing.T) {
 	out, err := exec.Command("go", "list", "-deps", ".").Output()
 	if err != nil {

@@ -30,7 +30,7 @@ metadata: {name: a}
 spec: {appliedTo: {podSelector: {}}, externalIPPool: pool}
 `
 
-// The program as a Deployment runs it, from its command line to the address of an Egress, with a Lease.
+// TestProgram runs the controller from its command line, with leader election, until an Egress has an address.
 func TestProgram(t *testing.T) {
 	s, url := apitest.Serve(t, apiserver.Config{})
 	var err error
@@ -64,7 +64,7 @@ func TestProgram(t *testing.T) {
 	}
 }
 
-// The Deployment runs the program with flags that it has.
+// The Deployment passes only flags that the controller defines.
 func TestManifestFlags(t *testing.T) {
 	c, err := kube.New(kube.Config{Now: time.Now, IPv4: true})
 	if err != nil {
@@ -86,7 +86,7 @@ func TestManifestFlags(t *testing.T) {
 	}
 }
 
-// What is wrong on the command line is named.
+// The error for an invalid command line names the mistake.
 func TestBadFlags(t *testing.T) {
 	for want, args := range map[string][]string{
 		"allowed: local, egressgroup": {"--membership", "remote"},

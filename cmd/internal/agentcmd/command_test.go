@@ -13,7 +13,7 @@ import (
 	"towtank/sim/kube"
 )
 
-// The DaemonSet runs the program with flags that it has.
+// The DaemonSet passes only flags that the agent defines.
 func TestManifestFlags(t *testing.T) {
 	c, err := kube.New(kube.Config{Now: time.Now, IPv4: true})
 	if err != nil {
@@ -35,7 +35,7 @@ func TestManifestFlags(t *testing.T) {
 	}
 }
 
-// What is wrong on the command line is named.
+// The error for an invalid command line names the mistake.
 func TestBadFlags(t *testing.T) {
 	t.Setenv("NODE_NAME", "")
 	for want, args := range map[string][]string{

@@ -23,7 +23,7 @@ func TestEveryScenarioIsBuiltIn(t *testing.T) {
 	}
 }
 
-// A failed Go test prints its scenario so.
+// A failed Go test prints its scenario indented, so the command must accept indented text.
 func TestIndentedScenario(t *testing.T) {
 	text, err := os.ReadFile("../../../scenarios/tour/first.scenario")
 	if err != nil {

@@ -40,8 +40,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// A tank stands in for the real cluster. Its Pods came in such an order that a rebuilt one would give them other
-// containers and port numbers by itself.
+// shopScenario builds a simulated cluster that stands in for a real one. It creates its Pods in such an order that a
+// naive rebuild would give them different containers and port numbers.
 const shopScenario = `option datapath=kernel tunnel=vxlan
 nodes n1 n2 n3
 pod default/web node=n2 app=web
@@ -88,7 +88,7 @@ metadata: {name: other, namespace: kube-system, labels: {app.kubernetes.io/name:
 data: {password: sesame}
 `
 
-// kubeconfigOf returns a file whose context real leads to a server.
+// kubeconfigOf returns a kubeconfig file whose context "real" points to a test server with the handler h.
 func kubeconfigOf(t *testing.T, h http.HandlerFunc) string {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
@@ -102,12 +102,13 @@ func kubeconfigOf(t *testing.T, h http.HandlerFunc) string {
 	return file
 }
 
-// realShop returns the way to the shop after some commands, and the nodes that have been read. The agent of n3 is old.
+// realShop runs shopScenario followed by commands. It returns a source for that cluster, and the list of nodes that
+// have been read from it. The agent of n3 is an old version.
 func realShop(t *testing.T, commands string) (*bundle.Source, *[]string) {
 	return realCluster(t, fmt.Sprintf(shopScenario, commands))
 }
 
-// realCluster is realShop for any scenario with the nodes, the tunnel and the agents of the shop.
+// realCluster is like realShop for any scenario with the same nodes, tunnel and agents.
 func realCluster(t *testing.T, scenario string) (*bundle.Source, *[]string) {
 	g := NewWithT(t)
 	f, err := lang.Parse("shop", []byte(scenario))
@@ -190,8 +191,9 @@ func bundleOf(t *testing.T, s *bundle.Source) string {
 	return file
 }
 
-// says runs the command line, and returns all that it prints as words.
-func says(t *testing.T, want int, args ...string) string {
+// outputOf runs the command line, checks that its exit status is want, and returns all its output with white space
+// normalised.
+func outputOf(t *testing.T, want int, args ...string) string {
 	t.Helper()
 	var out bytes.Buffer
 	if code := Main(args, strings.NewReader(""), &out, &out); code != want {
@@ -203,7 +205,7 @@ func says(t *testing.T, want int, args ...string) string {
 	return strings.Join(strings.Fields(out.String()), " ")
 }
 
-// What somebody typed on a real node is named as the reason for the connections that it breaks, and for no other.
+// A manual change on a real node is reported as the reason for the connections that it breaks, and for no others.
 func TestBundleNamesWhatDiffers(t *testing.T) {
 	slow.Test(t)
 	for name, c := range map[string]struct{ typed, says string }{
@@ -228,13 +230,13 @@ func TestBundleNamesWhatDiffers(t *testing.T) {
 				g.Expect(reason).NotTo(ContainSubstring("tp_dst=9"))
 			}
 			file := bundleOf(t, s)
-			g.Expect(says(t, exitFailed, "try", file)).To(And(
+			g.Expect(outputOf(t, exitFailed, "try", file)).To(And(
 				MatchRegexp(`(\(1\)|^Failing connections: [^:]*:80/tcp.*) n[12] `+c.says), // as a table, or as a list
 				MatchRegexp(`Service default/db:80/tcp[^S]*✓|default/db:8080 \(Service db:80\) ← every workload`),
 				ContainSubstring("Real nodes: ")))
-			g.Expect(says(t, exitOK, "trace", file, "default/client", "svc/default/web")).
+			g.Expect(outputOf(t, exitOK, "trace", file, "default/client", "svc/default/web")).
 				To(ContainSubstring("Otherwise the verdict would be ok"))
-			g.Expect(says(t, exitOK, "trace", "--json", file, "default/client", "svc/default/web")).
+			g.Expect(outputOf(t, exitOK, "trace", "--json", file, "default/client", "svc/default/web")).
 				To(And(MatchRegexp(`"why":".. `+c.says), ContainSubstring("Node n3 was not read")))
 		})
 	}
@@ -242,12 +244,12 @@ func TestBundleNamesWhatDiffers(t *testing.T) {
 
 func TestBundleNamesAFlowForOneSourcePort(t *testing.T) {
 	s, _ := realShop(t, "host n2 : ovs-ofctl add-flow br-int priority=999,tcp,tp_src=40001,actions=drop")
-	NewWithT(t).Expect(says(t, exitOK, "trace", bundleOf(t, s), "default/client", "svc/default/web", "sport=40001")).
+	NewWithT(t).Expect(outputOf(t, exitOK, "trace", bundleOf(t, s), "default/client", "svc/default/web", "sport=40001")).
 		To(ContainSubstring("tp_src=40001 actions=drop. Otherwise the verdict would be ok"))
 }
 
-// edited returns an unpacked bundle in whose files a text is replaced.
-func edited(t *testing.T, file string, edits map[string][2]string) string {
+// editedBundle unpacks a bundle, replaces text in its files as edits describes, and returns the directory.
+func editedBundle(t *testing.T, file string, edits map[string][2]string) string {
 	g := NewWithT(t)
 	dir := t.TempDir()
 	g.Expect(exec.Command("tar", "-xzf", file, "-C", dir, "--strip-components=1").Run()).To(Succeed())
@@ -265,21 +267,21 @@ func TestBundleWithWhatIsStaleOrUnreadable(t *testing.T) {
 	s, _ := realShop(t, "")
 	file := bundleOf(t, s)
 
-	// The selector was changed, and no controller has followed: connections go where they went.
-	stale := edited(t, file, map[string][2]string{
+	// The selector has changed, but no controller has reacted, so connections still reach the old endpoints.
+	stale := editedBundle(t, file, map[string][2]string{
 		"objects.json": {`"selector":{"app":"web"}`, `"selector":{"app":"db"}`}})
-	g.Expect(says(t, exitOK, "trace", stale, "default/client", "svc/default/web")).To(And(
+	g.Expect(outputOf(t, exitOK, "trace", stale, "default/client", "svc/default/web")).To(And(
 		ContainSubstring("has web in its EndpointSlices, and its selector picks db"),
 		ContainSubstring("backends=default/web:")))
 
-	// Without a node the ConfigMap has the settings.
-	broken := edited(t, file, map[string][2]string{"nodes/n1/node.json": {"{", "["},
+	// If no node can be read, the settings come from the ConfigMap.
+	broken := editedBundle(t, file, map[string][2]string{"nodes/n1/node.json": {"{", "["},
 		"nodes/n2/node.json": {"vxlan", "later"}, "settings.yaml": {"", "{tunnelType: vxlan, auditEvery: 9s}"}})
-	g.Expect(says(t, exitOK, "try", broken)).To(ContainSubstring("Node n2 was not compared"))
-	g.Expect(says(t, exitOK, "try", "--scenario", broken)).To(ContainSubstring("option tunnel=vxlan networkPolicy=off"))
+	g.Expect(outputOf(t, exitOK, "try", broken)).To(ContainSubstring("Node n2 was not compared"))
+	g.Expect(outputOf(t, exitOK, "try", "--scenario", broken)).To(ContainSubstring("option tunnel=vxlan networkPolicy=off"))
 }
 
-// What a trace cannot know it says.
+// A trace reports the information that the bundle lacks.
 func TestBundleSaysWhatItLacks(t *testing.T) {
 	g := NewWithT(t)
 	s, _ := realShop(t, "pod-ready default/db false\nsettle\n"+
@@ -291,16 +293,16 @@ func TestBundleSaysWhatItLacks(t *testing.T) {
 
 	api := `{"apiVersion":"v1","kind":"Service","metadata":{"name":"kubernetes","uid":"1"},` +
 		`"spec":{"clusterIP":"10.96.0.1"}},`
-	file := edited(t, bundleOf(t, s), map[string][2]string{"objects.json": {"[\n", "[" + api},
+	file := editedBundle(t, bundleOf(t, s), map[string][2]string{"objects.json": {"[\n", "[" + api},
 		"nodes/n2/node.json": {"{", "["}})
-	g.Expect(says(t, exitOK, "trace", file, "default/client", "svc/default/web")).
+	g.Expect(outputOf(t, exitOK, "trace", file, "default/client", "svc/default/web")).
 		To(MatchRegexp(`^trace \S+ -> \S+ n2: not read, .* the verdict may be wrong`))
 	for _, to := range []string{"10.96.0.1:443", "svc/default/kubernetes"} {
-		g.Expect(says(t, exitInvalid, "trace", file, "default/client", to)).To(ContainSubstring("is not simulated"))
+		g.Expect(outputOf(t, exitInvalid, "trace", file, "default/client", to)).To(ContainSubstring("is not simulated"))
 	}
 }
 
-// The Nodes of a real cluster have other Pod networks than those of a scenario.
+// The Nodes of a real cluster have different Pod CIDRs than the nodes of a scenario.
 func TestScenarioOfGivenNodesPasses(t *testing.T) {
 	var scenario bytes.Buffer
 	nodes := "apiVersion: v1\nkind: Node\nmetadata: {name: a}\nspec: {podCIDR: 10.244.7.0/24}\n"
@@ -319,7 +321,7 @@ func TestManifestBesideABundle(t *testing.T) {
 	fix := filepath.Join(t.TempDir(), "web.yaml")
 	g.Expect(os.WriteFile(fix, []byte("apiVersion: v1\nkind: Service\nmetadata: {name: web}\n"+
 		"spec: {selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}\n"), 0o600)).To(Succeed())
-	g.Expect(says(t, exitFailed, "try", bundleOf(t, s), fix)).
+	g.Expect(outputOf(t, exitFailed, "try", bundleOf(t, s), fix)).
 		To(MatchRegexp("✗ Service default/web:80/tcp .* n1 has a flow that Towtank.* Allowed connections"))
 }
 
@@ -330,17 +332,17 @@ func TestBundleOfASoundCluster(t *testing.T) {
 	sound := And(ContainSubstring("n1: no difference"),
 		MatchRegexp(`n2 lacks a route of Node n1: .* \(not simulated\)`),
 		ContainSubstring("Node n3 was not read: its agent is of release 0.1"))
-	g.Expect(says(t, exitOK, "try", file)).To(sound)
-	g.Expect(says(t, exitOK, "try", file, "--scenario")).To(ContainSubstring("tunnel=vxlan"))
+	g.Expect(outputOf(t, exitOK, "try", file)).To(sound)
+	g.Expect(outputOf(t, exitOK, "try", file, "--scenario")).To(ContainSubstring("tunnel=vxlan"))
 
 	dir := t.TempDir()
 	g.Expect(exec.Command("tar", "-xzf", file, "-C", dir).Run()).To(Succeed())
-	g.Expect(says(t, exitOK, "try", filepath.Join(dir, "towtank-bundle"))).To(sound)
+	g.Expect(outputOf(t, exitOK, "try", filepath.Join(dir, "towtank-bundle"))).To(sound)
 
 	policy := filepath.Join(dir, "policy.yaml")
 	g.Expect(os.WriteFile(policy, []byte("apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\n"+
 		"metadata: {name: shut}\nspec: {podSelector: {matchLabels: {app: db}}}\n"), 0o600)).To(Succeed())
-	g.Expect(says(t, exitFailed, "try", file, policy, "--against", file)).
+	g.Expect(outputOf(t, exitFailed, "try", file, policy, "--against", file)).
 		To(And(ContainSubstring("LOST"), ContainSubstring("NetworkPolicy default/shut")))
 
 	packed, _ := os.ReadFile(file)
@@ -353,13 +355,13 @@ func TestBundleOfASoundCluster(t *testing.T) {
 	for _, size := range []int{0, 5, 30, len(packed) / 2, len(packed) - 1} {
 		g.Expect(os.WriteFile(file, packed[:size], 0o600)).To(Succeed())
 		for _, command := range []string{"try", "view"} {
-			g.Expect(says(t, exitInvalid, command, file)).
+			g.Expect(outputOf(t, exitInvalid, command, file)).
 				To(Equal(file + ": the bundle is cut off: copy or collect it again"))
 		}
 	}
 	packed[len(packed)-6]++
 	g.Expect(os.WriteFile(file, packed, 0o600)).To(Succeed())
-	g.Expect(says(t, exitInvalid, "try", file)).To(ContainSubstring("the bundle is damaged"))
+	g.Expect(outputOf(t, exitInvalid, "try", file)).To(ContainSubstring("the bundle is damaged"))
 }
 
 func TestClustersThatCannotBeRead(t *testing.T) {
@@ -381,17 +383,18 @@ func TestClustersThatCannotBeRead(t *testing.T) {
 		at := func(file, context string) []string {
 			return slices.Concat(command, []string{"--kubeconfig", file, "--context", context})
 		}
-		g.Expect(says(t, withoutAgent, at(empty, "real")...)).
+		g.Expect(outputOf(t, withoutAgent, at(empty, "real")...)).
 			To(HavePrefix("no agent of Towtank runs in the cluster at "))
-		g.Expect(says(t, exitUnavailable, at(closed, "real")...)).To(Equal(`missing rights: User "guest" cannot list`))
-		g.Expect(says(t, exitUnavailable, at(empty, "other")...)).To(ContainSubstring(`context "other" does not exist`))
+		g.Expect(outputOf(t, exitUnavailable, at(closed, "real")...)).To(Equal(`missing rights: User "guest" cannot list`))
+		g.Expect(outputOf(t, exitUnavailable, at(empty, "other")...)).To(ContainSubstring(`context "other" does not exist`))
 		g.Expect(os.ReadDir(".")).To(BeEmpty())
 	}
 }
 
-// The file is of a real cluster, less what is only for people. It has to open in every later release.
+// The test file is a bundle of a real cluster, without the parts that only humans read. Every later release must open
+// it.
 func TestBundleOfFormat1(t *testing.T) {
-	NewWithT(t).Expect(says(t, exitOK, "trace", "testdata/format-1.tar.gz", "shop/o2", "svc/shop/db")).To(
+	NewWithT(t).Expect(outputOf(t, exitOK, "trace", "testdata/format-1.tar.gz", "shop/o2", "svc/shop/db")).To(
 		ContainSubstring("node1 has a flow that Towtank did not write: cookie=0x77, table=0, priority=500,ip," +
 			"nw_dst=10.10.1.48 actions=drop. Otherwise the verdict would be ok. node2: not read"))
 }
@@ -401,9 +404,9 @@ func TestBundleOfAnEarlierReleaseWithEgressSettings(t *testing.T) {
 	s, _ := realShop(t, "host n2 : ovs-ofctl del-flows br-int table=40,ip,nw_dst=10.10.2.2")
 	file := bundleOf(t, s)
 	const excuse = "(this may be normal for its release, 0.3.0)"
-	g.Expect(says(t, exitFailed, "try", file)).NotTo(ContainSubstring("may be normal"))
-	file = edited(t, file, map[string][2]string{"nodes/n2/node.json": {version.Source(), "0.3.0"},
+	g.Expect(outputOf(t, exitFailed, "try", file)).NotTo(ContainSubstring("may be normal"))
+	file = editedBundle(t, file, map[string][2]string{"nodes/n2/node.json": {version.Source(), "0.3.0"},
 		"nodes/n1/node.json": {`"NodeName"`, `"StrictEgress":true,"NoFailback":true,"NodeName"`}})
-	g.Expect(says(t, exitFailed, "try", file)).To(ContainSubstring(excuse))
-	g.Expect(says(t, exitOK, "try", "--scenario", file)).To(ContainSubstring("failback=false strictEgress=true"))
+	g.Expect(outputOf(t, exitFailed, "try", file)).To(ContainSubstring(excuse))
+	g.Expect(outputOf(t, exitOK, "try", "--scenario", file)).To(ContainSubstring("failback=false strictEgress=true"))
 }

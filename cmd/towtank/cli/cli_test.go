@@ -15,7 +15,7 @@ import (
 	"towtank/scenarios/report"
 )
 
-// good is a scenario that passes; each test changes what it is about.
+// good is a scenario that passes. Each test changes the part that it checks.
 const good = `# Two Pods and a Service.
 nodes n1 n2
 external ext
@@ -34,13 +34,13 @@ spec:
   ports: [{port: 80, targetPort: 8080}]
 `
 
-// unmet is the same, but for an expectation that does not hold, in line 8.
+// unmet is good with a failing expectation in line 8.
 var unmet = strings.Replace(good, "expect ok backend=default/web", "expect ok backend=default/client", 1)
 
 // broken has two mistakes, in lines 2 and 3.
 const broken = "nodes n1\npodd default/a node=n1\nprobe default/a -> ext exepct ok\n"
 
-// dir writes files and returns their directory.
+// dir writes files to a temporary directory, and returns that directory.
 func dir(t *testing.T, files map[string]string) string {
 	t.Helper()
 	d := t.TempDir()
@@ -61,7 +61,7 @@ func file(t *testing.T, text string) string {
 	return filepath.Join(dir(t, map[string]string{"x.scenario": text}), "x.scenario")
 }
 
-// call runs the command line with some standard input.
+// call runs the command line with the given standard input, and returns its exit status and output.
 func call(t testing.TB, stdin string, args ...string) (code int, out, errs string) {
 	var o, e bytes.Buffer
 	code = cli.Main(args, strings.NewReader(stdin), &o, &e)
@@ -286,8 +286,8 @@ func TestJSON(t *testing.T) {
 	}
 }
 
-// TestJSONWants checks that each expectation says what it wants, a stream how many it lost, and a fault that was not
-// reached what it was.
+// TestJSONWants checks that the JSON output has the expected value of each expectation, the losses of a stream, and a
+// description of each fault that never triggered.
 func TestJSONWants(t *testing.T) {
 	_, out, _ := call(t, "", "run", "--json", file(t, `nodes n1
 external ext
@@ -393,8 +393,8 @@ func TestFmt(t *testing.T) {
 	}
 }
 
-// A change that the API refuses is told with file and line, and what follows it in the scenario still runs; the
-// scenario did not run as it is written, so the exit status is 2.
+// A change that the API rejects is reported with its file and line, and the rest of the scenario still runs. The exit
+// status is 2, because the scenario did not run as written.
 func TestRefusedChangeDoesNotEndTheScenario(t *testing.T) {
 	refused := strings.Replace(good, "settle\n",
 		"delete egress nosuch\nsettle\nprobe default/client -> default/web expect drop\n", 1)
@@ -407,7 +407,7 @@ func TestRefusedChangeDoesNotEndTheScenario(t *testing.T) {
 	contains(t, "standard error", errs, `x.scenario:7: delete egress nosuch: `)
 }
 
-// needOVS fails, or on a developer's machine skips, where Open vSwitch is not installed.
+// needOVS fails the test if Open vSwitch is not installed. On a developer's machine it skips the test instead.
 func needOVS(t *testing.T) {
 	if testing.Short() {
 		t.Skip("part of make test-nodes")
@@ -420,8 +420,8 @@ func needOVS(t *testing.T) {
 	}
 }
 
-// The simulator and Open vSwitch's code do the same with the good scenario. Where a line runs on one of them only,
-// what follows differs: first what is on a node, and without a settle what a probe experiences.
+// The good scenario behaves the same in the simulator and on Open vSwitch. If a line runs on only one backend, diff
+// reports a difference: in a node's state or, without a settle, in a probe's result.
 func TestDiff(t *testing.T) {
 	needOVS(t)
 	code, out, errs := call(t, "", "diff", file(t, good))
@@ -451,7 +451,7 @@ func TestDiff(t *testing.T) {
 	}
 }
 
-// A scenario may apply manifests that lie beside it, as people have them.
+// A scenario may apply manifest files from its own directory.
 func TestManifestBesideTheScenario(t *testing.T) {
 	name, manifest, _ := strings.Cut(good, "-- web.yaml --\n")
 	scenario := strings.Replace(name, "apply web.yaml", "apply ../deploy/web.yaml", 1)
@@ -472,7 +472,7 @@ func TestManifestBesideTheScenario(t *testing.T) {
 	}
 }
 
-// A node that has no address left for a Pod says so, wherever one looks.
+// Each command that shows a Pod reports that its node has no address left for it.
 func TestPodsThatDoNotStart(t *testing.T) {
 	text := "option podCIDRSize=29\nnodes n1\nfor I in 1..8 {\n  pod default/p${I} node=n1\n}\nsettle\n"
 	path := file(t, text)

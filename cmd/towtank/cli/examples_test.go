@@ -26,12 +26,12 @@ func TestExamplesWork(t *testing.T) {
 	t.Chdir(home)
 	tryExample(t, []string{"init"}, "first.scenario")
 	ran := map[string]bool{}
-	// Some need a cluster, or guests.
+	// Some examples need a cluster or virtual machines.
 	var each func(c *cobra.Command)
 	each = func(c *cobra.Command) {
 		for line := range strings.Lines(c.Example) {
-			example, _, _ := strings.Cut(strings.TrimSpace(line), "   ") // then says what it is for
-			args, filter := words(example)
+			example, _, _ := strings.Cut(strings.TrimSpace(line), "   ") // a description follows the command
+			args, filter := splitExample(example)
 			if len(args) == 0 || ran[example] ||
 				slices.Contains([]string{"bundle", "check", "diff", "fault", "fuzz", "shrink", "view"}, args[0]) ||
 				strings.Contains(example, "failing/") || strings.Contains(example, "chart/") ||
@@ -54,9 +54,9 @@ func TestExamplesWork(t *testing.T) {
 	}
 }
 
-// words takes an example apart as a shell would: the arguments of towtank, none if that is not what it calls, and the
-// pattern of a grep behind it.
-func words(example string) (args []string, filter string) {
+// splitExample splits an example as a shell would. It returns the arguments of towtank, or none if the example runs
+// another program, and the pattern of a grep that follows.
+func splitExample(example string) (args []string, filter string) {
 	example, _, _ = strings.Cut(example, " > ")
 	for i, part := range strings.Split(example, "'") {
 		if i%2 == 1 {
@@ -82,7 +82,7 @@ func tryExample(t *testing.T, args []string, filter string) {
 	if code := Main(args, strings.NewReader(""), &out, &errs); code != exitOK || errs.Len() > 0 {
 		t.Errorf("exit status %d, standard error %q", code, errs.String())
 	}
-	// Files that ship are formatted: fmt has nothing to say of them.
+	// The shipped files are already formatted, so fmt prints nothing.
 	if out.Len() == 0 != (args[0] == "fmt") || !strings.Contains(out.String(), filter) {
 		t.Errorf("printed %d bytes; want something with %q\n%.1000s", out.Len(), filter, out.String())
 	}

@@ -12,7 +12,7 @@ import (
 
 var hashText = regexp.MustCompile(`hash=[0-9a-f]{16}`)
 
-// A few small seeds find nothing; their results are kept as lines, and join.
+// A few small seeds pass. Their results are written as JSON lines, which fuzz merge combines.
 func TestFuzz(t *testing.T) {
 	d := t.TempDir()
 	lines := filepath.Join(d, "r.jsonl")
@@ -33,7 +33,7 @@ func TestFuzz(t *testing.T) {
 	contains(t, "the merged summary", out, "3 seeds, 0 failed")
 }
 
-// A wrong call is told with what is allowed, with exit status 2.
+// An invalid command line exits with status 2, and the error says what is allowed.
 func TestFuzzMistakes(t *testing.T) {
 	none := filepath.Join(t.TempDir(), "none")
 	for _, tc := range []struct {
@@ -64,7 +64,7 @@ func TestFuzzMistakes(t *testing.T) {
 	}
 }
 
-// The same seed, and the file that it draws, run the same way: one hash.
+// A seed and the file generated from it give the same log hash.
 func TestReplay(t *testing.T) {
 	slow.Test(t)
 	small := []string{"replay", "--seed", "3", "--steps", "40"}
@@ -82,7 +82,7 @@ func TestReplay(t *testing.T) {
 	}
 }
 
-// A run can be stopped after any step, to look there.
+// A run can be stopped after any step and inspected there.
 func TestReplayStep(t *testing.T) {
 	path := file(t, good)
 	code, out, errs := call(t, "", "replay", path, "--step", "4", "--dump", "n1 store", "--trace",
@@ -98,7 +98,7 @@ func TestReplayStep(t *testing.T) {
 	contains(t, "the result", out, "steps=4")
 }
 
-// A failing file is made small; the result fails in the same way, and says how.
+// shrink reduces a failing file. The result fails in the same way, and describes the failure.
 func TestShrink(t *testing.T) {
 	slow.Test(t)
 	small := filepath.Join(t.TempDir(), "small.scenario")

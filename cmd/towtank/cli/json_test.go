@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// record is what the tests read of a line of --json.
+// record holds the fields of a --json line that the tests check.
 type record struct {
 	Kind, File, Result, Detail, Text string
 	Line, Failed                     int
@@ -30,7 +30,7 @@ func records(t *testing.T, out string) (list []record) {
 	return list
 }
 
-// A file that cannot be read has a record that says why, as a consumer of --json does not see the standard error.
+// An unreadable file gets a JSON record with the reason, because a consumer of --json does not see standard error.
 func TestJSONOfABrokenFile(t *testing.T) {
 	d := dir(t, map[string]string{"a.scenario": broken, "b.scenario": good, "c.scenario": "# nothing\n"})
 	code, out, errs := call(t, "", "run", "--json", d)
@@ -59,8 +59,8 @@ func TestJSONOfABrokenFile(t *testing.T) {
 	}
 }
 
-// A step that cannot be carried out has a record with the reason, and so has the end; text has it once, on the standard
-// error.
+// If a step cannot be executed, both its JSON record and the end record have the reason. Text output prints the reason
+// once, on standard error.
 func TestJSONOfAStepThatCannotBeDone(t *testing.T) {
 	path := file(t,
 		"nodes n1\npod default/a node=n1\ndelete egress nosuch\nsettle\nprobe default/a -> svc/default/x expect ok\nsettle\n")

@@ -11,7 +11,7 @@ import (
 	"towtank/internal/ground/slow"
 )
 
-// aliases returns fields of a map that stand for a kilobyte, doubled so many times.
+// aliases returns YAML map fields whose aliases expand to a kilobyte, doubled the given number of times.
 func aliases(doublings int) string {
 	text := "a0: &a0 " + strings.Repeat("x", 1000)
 	for i := range doublings {
@@ -20,8 +20,8 @@ func aliases(doublings int) string {
 	return text
 }
 
-// inflating returns an archive that announces a file, and then has some MiB of zeros.
-func inflating(t *testing.T, file string, announced int64, mebibytes int) string {
+// inflatingArchive returns an archive whose header announces a file, followed by the given MiB of zeros.
+func inflatingArchive(t *testing.T, file string, announced int64, mebibytes int) string {
 	pack := func(write func(*gzip.Writer) error) string {
 		var b bytes.Buffer
 		w := gzip.NewWriter(&b)
@@ -40,7 +40,7 @@ func inflating(t *testing.T, file string, announced int64, mebibytes int) string
 	return head + strings.Repeat(zeros, mebibytes)
 }
 
-// Each input is small, and stands for far more work than any cluster.
+// Each input is small, but would expand to far more work than any real cluster needs.
 func TestLimits(t *testing.T) {
 	slow.Test(t)
 	list := func(item string, n int) string { return "[" + item + strings.Repeat(","+item, n-1) + "]" }
@@ -59,7 +59,7 @@ func TestLimits(t *testing.T) {
 		"rules.json":     policy(`{"ingress": ` + list("{}", 100_000) + "}"),
 		"rules.scenario": "nodes n1\napply a.json\n-- a.json --\n" + policy(`{"egress": `+list("{}", 20_001)+"}"),
 		"peers.json":     policy(`{"ingress": ` + list(`{"from": `+list("{}", 1000)+"}", 101) + "}"),
-		// The port that is no number shows that the limit comes before other checks, which take seconds.
+		// The non-numeric port shows that the limit is checked before the other validations, which take seconds.
 		"ports.json": `{"apiVersion": "v1", "kind": "Service", "metadata": {"name": "s"}, "spec": {"ports": ` +
 			list(`{"port":""}`, 20_001) + "}}",
 
@@ -80,9 +80,9 @@ func TestLimits(t *testing.T) {
 			`{"op": "add", "path": "/a", "value": ["` + long + `"]}` +
 			strings.Repeat(`, {"op": "copy", "from": "/a", "path": "/a/-"}`, 24) + "]'}]\n",
 
-		"objects.tar.gz": inflating(t, "objects.json", 900<<20, 0),
-		"log.tar.gz":     inflating(t, "nodes/n1/agent.log", 50<<30, 0),
-		"tail.tar.gz":    inflating(t, "empty", 0, 100),
+		"objects.tar.gz": inflatingArchive(t, "objects.json", 900<<20, 0),
+		"log.tar.gz":     inflatingArchive(t, "nodes/n1/agent.log", 50<<30, 0),
+		"tail.tar.gz":    inflatingArchive(t, "empty", 0, 100),
 	}
 	for i := range 24 {
 		for _, side := range []string{"a", "b"} {

@@ -58,8 +58,8 @@ func TestTraceTellsWhatFailedBefore(t *testing.T) {
 	}
 }
 
-// After a change that the API refused the scenario goes on, and so there is something to look at; the exit status is
-// that of towtank run.
+// The scenario continues after the API has rejected a change, so the cluster can still be inspected. The exit status is
+// the same as for towtank run.
 func TestLookAfterARefusedChange(t *testing.T) {
 	path := file(t,
 		strings.Replace(unmet, "settle\n",
@@ -84,7 +84,7 @@ func TestLookAfterARefusedChange(t *testing.T) {
 	}
 }
 
-// A file that ends at a wrong line can be looked at before that.
+// A file that stops at an invalid line can be inspected up to the line before.
 func TestLookAtAFileThatEndsEarly(t *testing.T) {
 	path := file(t, "nodes n1\npod default/a node=n1\nsettle\nprobe default/b -> default/a\nsettle\n")
 	if code, _, errs := call(t, "", "get", path, "pods"); code != 2 || !strings.Contains(errs, path+":4: ") ||
@@ -96,7 +96,7 @@ func TestLookAtAFileThatEndsEarly(t *testing.T) {
 	}
 }
 
-// What is wrong with the command line is not looked for in the file.
+// An error in the command line is not attributed to a line of the file.
 func TestLookNamesTheArgument(t *testing.T) {
 	path := file(t, good)
 	for _, c := range []struct {
@@ -170,7 +170,7 @@ func TestGet(t *testing.T) {
 	}
 }
 
-// The words of get may stand as kubectl has them.
+// get accepts its arguments in kubectl's order.
 func TestGetAsKubectl(t *testing.T) {
 	path := file(t, good)
 	_, want, _ := call(t, "", "get", path, "pods", "default/web")

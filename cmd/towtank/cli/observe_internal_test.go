@@ -111,8 +111,8 @@ func (silentObserver) Step(scenarios.Step)           {}
 func (silentObserver) Invariant(scenarios.Invariant) {}
 func (silentObserver) End(scenarios.End)             {}
 
-// Real agents in the tank record the connections, and the command makes one line of each. The first client is gone by
-// then, and another Pod has its address. The stranger sends its SYN three times.
+// Real agents in the simulator record the connections, and observe prints one line for each. By then the first client
+// is gone, and another Pod has its address. The Pod named stranger sends its SYN three times.
 func TestObserve(t *testing.T) {
 	f, err := lang.Parse("shop", []byte(observedShop))
 	if err != nil {
@@ -177,7 +177,7 @@ func TestObserve(t *testing.T) {
 		return file, edges
 	}
 	file, edges := saved()
-	// Policies on n2 see the client outside as n1, so that is what a policy has to allow.
+	// Policies on n2 see the external client as n1, so a policy has to allow n1.
 	want := []string{"node/n1 shop/db dropped 1", "default/stranger shop/db dropped 1", "shop/job shop/db allowed 1",
 		"shop/web 172.18.0.101 allowed 1", "shop/web shop/db allowed 1"}
 	if diff := cmp.Diff(want, edges); diff != "" || file.Nodes[1].Seconds < 8 || len(file.Workloads) != 3 {

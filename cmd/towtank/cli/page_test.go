@@ -14,7 +14,7 @@ import (
 
 const unanswered = "nodes n1\npod default/a node=n1\nsettle\nprobe default/a -> 10.96.0.99:80 expect ok\n"
 
-// runsOf returns the records that a page has in it.
+// runsOf returns the recorded runs that an HTML report embeds.
 func runsOf(t *testing.T, file string) []record.Run {
 	t.Helper()
 	data, err := os.ReadFile(file)
@@ -30,7 +30,7 @@ func runsOf(t *testing.T, file string) []record.Run {
 	return runs
 }
 
-// The page of several files begins with what failed, and has a file that cannot be read as one of them.
+// The report of several files lists failures first, and counts an unreadable file as a failure.
 func TestReport(t *testing.T) {
 	dir := t.TempDir()
 	for name, text := range map[string]string{
@@ -63,7 +63,7 @@ func TestReport(t *testing.T) {
 	}
 }
 
-// A finding of fuzz has its page beside it, and replay writes the same.
+// fuzz writes an HTML report next to each failing scenario, and replay writes the same report.
 func TestPageOfAFinding(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "seed-7.scenario")
 	if err := os.WriteFile(file, []byte(unanswered), 0o644); err != nil {

@@ -8,7 +8,7 @@ import (
 	"towtank/internal/ground/slow"
 )
 
-// What makes no sense is refused with what was found, before anything runs.
+// Invalid arguments are rejected before anything runs, with an error that quotes them.
 func TestRefused(t *testing.T) {
 	d := dir(t, map[string]string{
 		"x.scenario": good, "comment.scenario": "# nothing yet\n", "empty.scenario": "",
@@ -54,7 +54,7 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// The last seed there is ends a campaign.
+// A campaign ends at the largest possible seed.
 func TestFuzzEndsAtTheLastSeed(t *testing.T) {
 	slow.Test(t)
 	code, out, errs := call(t, "", "fuzz", "--steps", "30", "--nodes", "1", "--seeds",

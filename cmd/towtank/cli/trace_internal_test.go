@@ -15,7 +15,7 @@ import (
 
 // web runs on n2, and only client and 203.0.113.0/24 may connect to it. Service both also leads to db, which anyone may
 // connect to.
-const exposed = `---
+const exposedManifests = `---
 apiVersion: v1
 kind: Service
 metadata: {name: cluster}
@@ -62,19 +62,20 @@ spec:
 func exposedShop(t *testing.T, options string) string {
 	scenario := strings.NewReplacer("tunnel=vxlan", "tunnel=vxlan "+options, "n2 app=web", "n2 app=web tier=back",
 		"n2 app=db", "n2 app=db tier=back").Replace(shopScenario)
-	s, _ := realCluster(t, fmt.Sprintf(scenario, "pod default/near node=n2 app=client\nsettle")+exposed)
+	s, _ := realCluster(t, fmt.Sprintf(scenario, "pod default/near node=n2 app=client\nsettle")+exposedManifests)
 	return bundleOf(t, s)
 }
 
-// traces checks what trace prints for each line of arguments, and that it exits with 1 just if it does not know.
-func traces(t *testing.T, file string, want map[string]string) {
+// expectTraces checks the output of trace for each line of arguments, and that the exit status is 1 exactly if the
+// verdict is unknown.
+func expectTraces(t *testing.T, file string, want map[string]string) {
 	for args, pattern := range want {
 		t.Run(args, func(t *testing.T) {
 			code := exitOK
 			if strings.Contains(pattern, "verdict: unknown") {
 				code = exitFailed
 			}
-			got := says(t, code, append([]string{"trace", file}, strings.Fields(args)...)...)
+			got := outputOf(t, code, append([]string{"trace", file}, strings.Fields(args)...)...)
 			if !regexp.MustCompile(pattern).MatchString(got) {
 				t.Errorf("want %s in\n%s", pattern, got)
 			}
@@ -86,7 +87,7 @@ func traces(t *testing.T, file string, want map[string]string) {
 func TestTraceBesideKubeProxy(t *testing.T) {
 	slow.Test(t)
 	file := exposedShop(t, "proxyAll=false skipServices=default/db")
-	traces(t, file, map[string]string{
+	expectTraces(t, file, map[string]string{
 		"default/client web":                         `verdict: ok source=10.10.1.2 `,
 		"default/client db":                          `KUBE-SERVICES .* verdict: ok source=10.10.1.1 `,
 		"default/near nodeport/n2/default/cluster":   `kube-proxy serves .* verdict: ok source=10.10.2.4 `,
@@ -105,15 +106,15 @@ func TestTraceBesideKubeProxy(t *testing.T) {
 		"203.0.113.7 198.51.100.1:80":         `depends on the node .* \(default/web\) at n2.* verdict: unknown$`,
 		"203.0.113.7 198.51.100.1:80 next=n2": `verdict: ok source=203.0.113.7 `,
 	})
-	NewWithT(t).Expect(says(t, exitFailed, "trace", "--json", file, "ext", "node/n2:30082")).
+	NewWithT(t).Expect(outputOf(t, exitFailed, "trace", "--json", file, "ext", "node/n2:30082")).
 		To(ContainSubstring(`"got":{"verdict":"unknown"}`))
-	ipvs := edited(t, file, map[string][2]string{"nodes/n2/node.json": {`"links":[`,
+	ipvs := editedBundle(t, file, map[string][2]string{"nodes/n2/node.json": {`"links":[`,
 		`"links":[{"Name":"kube-ipvs0"},`}})
-	traces(t, ipvs, map[string]string{"node/n2 node/n2:30081": `IPVS mode.* verdict: unknown$`})
+	expectTraces(t, ipvs, map[string]string{"node/n2 node/n2:30081": `IPVS mode.* verdict: unknown$`})
 }
 
 func TestTraceWithProxyAll(t *testing.T) {
-	traces(t, exposedShop(t, ""), map[string]string{
+	expectTraces(t, exposedShop(t, ""), map[string]string{
 		"203.0.113.7 node/n2:30080": `verdict: ok source=203.0.113.7 `,
 		// Table 31 is only consulted. OVS prints its flow without actions as if it dropped the packet.
 		"default/client both": `table 31 NodePortMark \S+ \(no actions; the packet continues\) .* verdict: ok `,
@@ -176,7 +177,7 @@ func TestTraceResolvesNames(t *testing.T) {
 	const web = `^trace shop/client -> svc/shop/web(:80)? .* verdict: ok`
 	const db = `^trace shop/client -> shop/db-1:5432/tcp .* verdict: ok`
 	file := namedManifests(t)
-	traces(t, file, map[string]string{
+	expectTraces(t, file, map[string]string{
 		"-n shop client web":                            web,
 		"-n shop pod/client svc/web:80":                 web,
 		"-n shop shop/client web.shop":                  web,
@@ -191,14 +192,14 @@ func TestTraceResolvesNames(t *testing.T) {
 		"web.shop": "no Service or Pod has the name web.shop",
 		"db-2.db":  "no ready endpoint with the hostname db-2",
 	} {
-		NewWithT(t).Expect(says(t, exitInvalid, "trace", file, "default/client", to)).To(ContainSubstring(want))
+		NewWithT(t).Expect(outputOf(t, exitInvalid, "trace", file, "default/client", to)).To(ContainSubstring(want))
 	}
-	traces(t, "builtin:tour/first.scenario",
+	expectTraces(t, "builtin:tour/first.scenario",
 		map[string]string{"client web": `^trace default/client -> svc/default/web`})
 }
 
 func TestTraceOfHostPortsAndOutsideAddresses(t *testing.T) {
-	traces(t, namedManifests(t), map[string]string{
+	expectTraces(t, namedManifests(t), map[string]string{
 		"default/client node/n1:4317":    `verdict: ok .* backends=default/web:8080`,
 		"203.0.113.7 node/n1:4317":       `verdict: ok source=203.0.113.7 .* backends=default/web:8080`,
 		"198.51.100.7 node/n1:4317":      `NetworkPolicy default/web.* verdict: drop`,

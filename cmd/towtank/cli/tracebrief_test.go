@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// The ends are named as try prints them.
+// The source and the destination may be named as try prints them.
 func TestBriefTraceBetweenWorkloads(t *testing.T) {
 	const manifests = `{apiVersion: apps/v1, kind: Deployment, metadata: {name: web, namespace: shop}, spec: {
   selector: {matchLabels: {app: web}},

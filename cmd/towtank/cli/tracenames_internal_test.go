@@ -59,14 +59,14 @@ func TestTraceByNameInManifests(t *testing.T) {
 `
 	file := filepath.Join(t.TempDir(), "shop.yaml")
 	NewWithT(t).Expect(os.WriteFile(file, []byte(text), 0o600)).To(Succeed())
-	traces(t, file, tracedNames)
-	traces(t, file, map[string]string{
+	expectTraces(t, file, tracedNames)
+	expectTraces(t, file, map[string]string{
 		"default/client pay:443":              `-> pay.default.svc.cluster.local:443 .* alias of .* verdict: drop`,
 		"default/client api.example.com:22":   `may have an address in 60.0.0.0/8.* verdict: unknown`,
 		"default/client old.cdn.example:443":  `52.2.2.2 .* hostAliases.* verdict: drop`,
 		"default/client late.example.com:443": `matches late.example.com, but it comes later .* verdict: drop`,
 	})
-	traces(t, "../../../scenarios/domains/allow.scenario",
+	expectTraces(t, "../../../scenarios/domains/allow.scenario",
 		map[string]string{"default/b a.b.cdn.example": `verdict: ok`})
 }
 
@@ -86,14 +86,14 @@ spec: {selector: {k8s-app: kube-dns}, ports: [{port: 53, protocol: UDP}]}
 	const options = "option flowLog=all minDomainTTL=2h resolvers=kube-system/kube-dns\n"
 	s, _ := realCluster(t, options+fmt.Sprintf(shopScenario, commands)+byNames+service)
 	file := bundleOf(t, s)
-	traces(t, file, tracedNames)
-	traces(t, file, map[string]string{
+	expectTraces(t, file, tracedNames)
+	expectTraces(t, file, map[string]string{
 		"default/client 52.1.1.1:443":        `52.1.1.1 for api.example.com.* n1: no difference .* verdict: ok`,
 		"default/client api.example.com:443": `has received 52.1.1.1 for api.example.com.* verdict: ok`,
 		"default/db 52.1.1.1:443":            `verdict: drop`,
 	})
-	NewWithT(t).Expect(says(t, exitOK, "try", file, "--scenario")).To(ContainSubstring("minDomainTTL=2h"))
-	out := says(t, exitOK, "try", file)
+	NewWithT(t).Expect(outputOf(t, exitOK, "try", file, "--scenario")).To(ContainSubstring("minDomainTTL=2h"))
+	out := outputOf(t, exitOK, "try", file)
 	if !strings.Contains(out, "n1, n2: no difference") || !strings.Contains(out, "api.example.com ← default/client") {
 		t.Error(out)
 	}

@@ -13,7 +13,7 @@ import (
 	"towtank/internal/ground/slow"
 )
 
-// object is one YAML document; rest is what it has besides its kind and metadata.
+// object returns one YAML document. rest holds the fields other than kind and metadata.
 func object(kind, meta, rest string) string {
 	version := map[string]string{
 		"Deployment": "apps/v1", "StatefulSet": "apps/v1", "DaemonSet": "apps/v1", "Job": "batch/v1",
@@ -36,7 +36,8 @@ func template(app, spec string) string {
 	return fmt.Sprintf("template: {metadata: {labels: {app: %s}}, spec: {%s}}", app, spec)
 }
 
-// workload has the label app with its name. more are further fields of its spec, each with a comma.
+// workload returns a workload whose label app is its name. more holds further fields of its spec, each followed by a
+// comma.
 func workload(kind, name, more, pod string) string {
 	return object(kind, name, fmt.Sprintf("spec: {%s selector: {matchLabels: {app: %s}}, %s}", more, name,
 		template(name, pod)))
@@ -44,13 +45,13 @@ func workload(kind, name, more, pod string) string {
 
 func deployment(name string) string { return workload("Deployment", name, "", at81) }
 
-// service leads from port 80 to port 81 of the Pods with its name.
+// service returns a Service that forwards port 80 to port 81 of the Pods of the same name.
 func service(name, more string) string {
 	return object("Service", name, fmt.Sprintf("spec: {%s selector: {app: %s}, ports: [{port: 80, targetPort: 81}]}",
 		more, name))
 }
 
-// dumped is a Pod as a cluster has it.
+// dumped returns a Pod as it appears in a dump of a running cluster.
 func dumped(name, meta, node, status string) string {
 	return object("Pod", fmt.Sprintf("%s, uid: %[1]s, %s labels: {app: %[1]s}", name, meta),
 		fmt.Sprintf("spec: {nodeName: %s, %s}, status: {%s phase: Running}", node, at81, status))
@@ -71,7 +72,7 @@ func apart(key, app, topology string) string {
 		"[{topologyKey: %s, labelSelector: {matchLabels: {app: %s}}}]}}, ", key, topology, app)
 }
 
-// reached matches the row of a Service that all reach, also the host outside.
+// reached matches the row of a Service that all clients reach, including the external host.
 const (
 	apiReached = `(?m)^Service default/api:80/tcp( +✓)+ +-$`
 	apiOpen    = `(?m)^Service default/api:80/tcp( +✓)+( \(1\))?$`
@@ -82,7 +83,7 @@ var (
 	long = strings.Repeat("x", 60)
 )
 
-// Each is a way in which an input can be misread, a cluster built otherwise than it is, or a failure be missed.
+// Each entry of truths covers one way in which try could misread an input, build a wrong cluster, or miss a failure.
 var truths = []struct {
 	name, input string
 	code        int
@@ -296,7 +297,7 @@ func TestTryTellsTheTruth(t *testing.T) {
 					t.Errorf("too wide: %s", line)
 				}
 			}
-			// A scenario of the same has the same cluster, in which the probes fare as the table says.
+			// The generated scenario builds the same cluster, and its probes get the results in the table.
 			if _, scenario, _ := call(t, c.input, "try", "--scenario", "-"); code != 2 {
 				if code, out, errs := call(t, scenario, "get", "-", "pods"); code != 0 || errs != "" {
 					t.Errorf("status %d of\n%s\n%s%s", code, scenario, out, errs)
@@ -461,7 +462,7 @@ func TestTryOptions(t *testing.T) {
 	}
 }
 
-// The line that repeats a run is one that a shell takes.
+// The printed replay command is quoted correctly for a shell.
 func TestReplayQuotesItsFile(t *testing.T) {
 	path := write(t, "a b;c.scenario", "nodes n1\npod default/a node=n1\nsettle\nprobe default/a -> node/n1:9 "+
 		"expect ok\n")

@@ -55,7 +55,7 @@ func TestTryTellsWhoReachesWhomAndWhyNot(t *testing.T) {
 	}
 }
 
-// Whoever has IPv6 in the manifests has a cluster with both families.
+// Manifests that use IPv6 get a dual-stack cluster.
 func TestTryIPv6(t *testing.T) {
 	for _, families := range []string{"ipFamilies: [IPv6]", "ipFamilyPolicy: RequireDualStack"} {
 		yaml := strings.Replace(manifests, "{selector: {app: web}", "{"+families+", selector: {app: shop}", 1)
@@ -65,7 +65,7 @@ func TestTryIPv6(t *testing.T) {
 	}
 }
 
-// tried returns the tables and the reasons of manifests.
+// tried runs try on manifests, and returns its tables and reasons.
 func tried(t *testing.T, yaml string) string {
 	t.Helper()
 	code, out, errs := call(t, yaml, "try", "-")
@@ -75,10 +75,11 @@ func tried(t *testing.T, yaml string) string {
 	return unwrapped(out) + errs
 }
 
-// unwrapped has each reason in one line.
+// unwrapped joins the wrapped lines of each reason.
 func unwrapped(out string) string { return strings.ReplaceAll(out, "\n    ", " ") }
 
-// The Pod that refuses is on another node than the client, and asks for the address of its gateway before it answers.
+// The Pod that refuses the connection is on another node than the client, and must resolve its gateway's address before
+// it replies.
 func TestTryNamesTheClosedPort(t *testing.T) {
 	out := tried(t, `apiVersion: v1
 kind: Pod
@@ -108,7 +109,7 @@ spec: {containers: [{name: c, image: x, ports: [{containerPort: 80}]}]}
 ---
 `
 
-// What cannot be tried, or not be reached, is told in its place, and the rest of the table is there.
+// try explains each object that it cannot test or reach, and still prints the rest of the table.
 func TestTryTellsOfOddObjects(t *testing.T) {
 	for _, c := range []struct {
 		name, yaml string
@@ -214,8 +215,9 @@ spec: {ipRanges: [{start: 172.18.0.150, end: 172.18.0.160}], nodeSelector: {matc
 ---
 `
 
-// A host outside does not reach a Service at an address that it has not got, whatever its node port does. So it is with
-// Pods that leave by an Egress. A Namespace among the manifests has them written anew: what is asked for stays.
+// An external host cannot reach a Service at an address that was never assigned, even if the node port works. The same
+// holds for Pods that leave through an Egress. A Namespace in the input makes try rewrite the manifests, which must
+// keep the requested addresses.
 func TestTryTellsOfMissingAddresses(t *testing.T) {
 	const service = `apiVersion: v1
 kind: Service
@@ -288,7 +290,7 @@ spec: {type: LoadBalancer, loadBalancerIP: 172.18.0.200, selector: {app: a}, por
 	}
 }
 
-// A mistake is named with the file and the line in which its author finds it.
+// An error names the file and line in which the author can find the mistake.
 func TestTryNamesTheLineOfAMistake(t *testing.T) {
 	first := write(t, "first.yaml", pod)
 	for _, c := range []struct{ text, want string }{
@@ -336,7 +338,7 @@ func TestTryNamesTheLineOfAMistake(t *testing.T) {
 	}
 }
 
-// write makes a file.
+// write creates a temporary file, and returns its path.
 func write(t *testing.T, name, text string) string {
 	t.Helper()
 	return filepath.Join(dir(t, map[string]string{name: text}), name)

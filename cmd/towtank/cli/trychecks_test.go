@@ -23,7 +23,7 @@ func dialling(address string) string {
 	return workload("Deployment", "web", "", "containers: [{name: c, image: x, args: ['--url="+address+"']}]")
 }
 
-// Each input has a blank. With the wrong text in it the output has a finding, and with the right text it has not.
+// Each input has a placeholder. The wrong text in it causes a finding, and the right text does not.
 func TestTryFindsCommonMistakes(t *testing.T) {
 	slow.Test(t)
 	metered := workload("Deployment", "api", "", strings.Replace(at81, "81", "81, name: m", 1)) +

@@ -27,8 +27,8 @@ import (
 const denyAPI = "---\n{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: deny-api}, " +
 	"spec: {podSelector: {matchLabels: {app: api}}}}\n"
 
-// fakeCluster is an API server that gives one object a page. As RBAC does, it refuses a request before it looks whether
-// the resource exists.
+// fakeCluster is an API server that returns one object per page. Like RBAC, it denies a request before it checks
+// whether the resource exists.
 type fakeCluster struct {
 	lists  map[string]string // YAML, by the path of the resource
 	status map[string]int    // by path
@@ -103,7 +103,7 @@ func (c *fakeCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// try runs the command with a usual kubeconfig, whose context fake leads to the cluster.
+// try runs the command with a default kubeconfig whose context "fake" points to c.
 func (c *fakeCluster) try(t *testing.T, args ...string) (code int, said string) {
 	server := httptest.NewServer(c)
 	defer server.Close()
@@ -126,7 +126,7 @@ func TestTryReadsACluster(t *testing.T) {
 		Not(HaveSuffix("/configmaps")))))
 	g.Expect(c.asked).To(ContainElement("GET /api/v1/namespaces/default/configmaps/settings"))
 
-	// Files are applied on top, and both sides of a comparison have the same reading of the cluster.
+	// Files are applied on top of the cluster, which is read only once for both sides of a comparison.
 	once := slices.Clone(c.asked)
 	files := dir(t, map[string]string{"deny.yaml": denyAPI, "harmless.yaml": deployment("new")})
 	code, said = c.try(t, filepath.Join(files, "deny.yaml"), "--against", "cluster:")
@@ -180,7 +180,7 @@ func TestTryWithFewRights(t *testing.T) {
 	g.Expect(code).To(Equal(0), said)
 	g.Expect(said).To(ContainSubstring("GlobalNetworkPolicy"))
 
-	// An API that is broken is not one that the cluster lacks.
+	// A failing API must not be treated as an absent one.
 	for _, at := range []string{"/apis", path.Dir(calico), calico} {
 		c.status = map[string]int{at: http.StatusServiceUnavailable}
 		code, said = c.try(t)

@@ -10,7 +10,7 @@ import (
 	"towtank/internal/ground/slow"
 )
 
-// edit is an input with a blank, and the texts in that blank before and after a change.
+// edit is an input with a placeholder, and the placeholder's text before and after a change.
 type edit struct {
 	name, input, before, after string
 	// code is the exit status with --strict, and want is a regular expression.
@@ -316,7 +316,7 @@ func TestTryListsManyOpenTargetsInOneLine(t *testing.T) {
 	expectOf(t, input, "", 0, "21 ports ← every workload: w0:81, ", "api:81 (Service api:80) ← w0")
 }
 
-// With the file that was written before it, each of these changes must fail, whether or not it is compared.
+// Each of these changes must fail against the expectations file that was written before it, with or without --against.
 func TestTryWritesAFileThatWeakensNothing(t *testing.T) {
 	slow.Test(t)
 	client := deployment("web") + deployment("api")

@@ -13,7 +13,7 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// The bundle is of a cluster that only audits policies. They must be tested all the same, or every change would pass.
+// The bundle comes from a cluster that only audits policies. They must still be tested, or every change would pass.
 func TestSuggestAndTrySeenOnABundle(t *testing.T) {
 	g := NewWithT(t)
 	dir := t.TempDir()
@@ -32,17 +32,17 @@ func TestSuggestAndTrySeenOnABundle(t *testing.T) {
 		return write(mode+".yaml", []byte("{apiVersion: v1, kind: ConfigMap, metadata: {name: towtank-agent, "+
 			"namespace: kube-system}, data: {settings.yaml: 'networkPolicy: "+mode+"'}}"))
 	}
-	says(t, exitOK, gate...)
-	g.Expect(says(t, exitFailed, append(gate, settings("audit"))...)).To(ContainSubstring("is ✓"))
+	outputOf(t, exitOK, gate...)
+	g.Expect(outputOf(t, exitFailed, append(gate, settings("audit"))...)).To(ContainSubstring("is ✓"))
 	for _, node := range []string{"n2", "n1"} {
 		name := filepath.Join("towtank-bundle/nodes", node, "node.json")
 		data, err := os.ReadFile(filepath.Join(dir, name))
 		g.Expect(string(data), err).To(ContainSubstring(`"enforce"`))
 		write(name, bytes.ReplaceAll(data, []byte(`"enforce"`), []byte(`"audit"`)))
-		g.Expect(says(t, exitFailed, gate...)).To(MatchRegexp(`networkPolicy is (audit|not enforce on n2)`))
-		says(t, exitOK, append(gate, "--enforce")...)
+		g.Expect(outputOf(t, exitFailed, gate...)).To(MatchRegexp(`networkPolicy is (audit|not enforce on n2)`))
+		outputOf(t, exitOK, append(gate, "--enforce")...)
 	}
-	says(t, exitOK, append(gate, settings("enforce"))...)
+	outputOf(t, exitOK, append(gate, settings("enforce"))...)
 	pod := func(name string) seen.End { return seen.End{Namespace: "default", Kind: "Pod", Workload: name} }
 	file := seen.File{
 		Nodes: []seen.Node{{Name: "n1", Seconds: 90}, {Name: "n2", Seconds: 80}, {Name: "n3", Seconds: 70}},
@@ -55,22 +55,22 @@ func TestSuggestAndTrySeenOnABundle(t *testing.T) {
 	g.Expect(code).To(Equal(exitOK), report.String())
 	g.Expect(report.String()).To(ContainSubstring("Connections from Pods that no rule names."))
 	policies := write("policies.yaml", out.Bytes())
-	g.Expect(says(t, exitOK, "try", unpacked, policies, "--seen", unpacked)).To(And(
+	g.Expect(outputOf(t, exitOK, "try", unpacked, policies, "--seen", unpacked)).To(And(
 		ContainSubstring("n2: recorded for 1m20s; no record lost"), ContainSubstring("1 kept, 0 lost")))
 	gate = []string{"try", unpacked, policies, "--seen", unpacked, "--expect",
 		write("back.txt", []byte("deny default/web -> default/client"))}
-	g.Expect(says(t, exitFailed, gate...)).To(ContainSubstring("--enforce"))
-	says(t, exitOK, append(gate, "--enforce")...)
+	g.Expect(outputOf(t, exitFailed, gate...)).To(ContainSubstring("--enforce"))
+	outputOf(t, exitOK, append(gate, "--enforce")...)
 	wrong := write("wrong.yaml", bytes.ReplaceAll(out.Bytes(), []byte("8080"), []byte("80")))
-	g.Expect(says(t, exitFailed, "try", unpacked, wrong, "--seen", unpacked, "--json")).To(
+	g.Expect(outputOf(t, exitFailed, "try", unpacked, wrong, "--seen", unpacked, "--json")).To(
 		HavePrefix(`{"ok":false,"connections":[{"what":"lost","from":"default/client"`))
 
 	file.Nodes[2].Unread = "timeout"
 	partial := write("partial.json", file.Encode())
-	g.Expect(says(t, exitFailed, "try", unpacked, "--seen", partial)).To(ContainSubstring("n3 was not read"))
-	says(t, exitOK, "try", unpacked, "--seen", partial, "--allow-gaps")
-	says(t, exitInvalid, "try", unpacked, "--seen", "testdata/format-1.tar.gz")
-	says(t, exitInvalid, "try", unpacked, "--seen", "")
-	says(t, exitInvalid, "try", unpacked, "--seen", partial, "--against", unpacked)
-	says(t, exitInvalid, "suggest", unpacked, "--expect", "")
+	g.Expect(outputOf(t, exitFailed, "try", unpacked, "--seen", partial)).To(ContainSubstring("n3 was not read"))
+	outputOf(t, exitOK, "try", unpacked, "--seen", partial, "--allow-gaps")
+	outputOf(t, exitInvalid, "try", unpacked, "--seen", "testdata/format-1.tar.gz")
+	outputOf(t, exitInvalid, "try", unpacked, "--seen", "")
+	outputOf(t, exitInvalid, "try", unpacked, "--seen", partial, "--against", unpacked)
+	outputOf(t, exitInvalid, "suggest", unpacked, "--expect", "")
 }

@@ -56,20 +56,20 @@ func TestModesOfABundle(t *testing.T) {
 	const marker = "if policies were enforced"
 
 	// A ConfigMap that ends enforcement does not hide what a policy would lose.
-	g.Expect(says(t, exitFailed, "try", b, "closed.yaml", "audit.yaml", "--against", b)).To(ContainSubstring(marker))
+	g.Expect(outputOf(t, exitFailed, "try", b, "closed.yaml", "audit.yaml", "--against", b)).To(ContainSubstring(marker))
 
 	// If only some nodes enforce policies, all simulated nodes do.
 	setMode(t, b, "n1", "enforce", "audit")
-	g.Expect(says(t, exitFailed, "try", b, "closed.yaml", "--expect", "allow.txt")).To(And(
+	g.Expect(outputOf(t, exitFailed, "try", b, "closed.yaml", "--expect", "allow.txt")).To(And(
 		ContainSubstring("is blocked"), ContainSubstring("networkPolicy is not enforce on n1")))
 
 	// If none does, the bundle is tested only in that mode. An agent without the setting enforces nothing.
 	setMode(t, b, "n2", "enforce", "audit")
-	g.Expect(says(t, exitOK, "try", b, "closed.yaml", "--against", b, "--expect", "allow.txt")).To(
+	g.Expect(outputOf(t, exitOK, "try", b, "closed.yaml", "--against", b, "--expect", "allow.txt")).To(
 		ContainSubstring("they cannot make this comparison fail"))
-	g.Expect(says(t, exitFailed, "try", b, "closed.yaml", "--against", b, "--enforce")).To(ContainSubstring("LOST"))
+	g.Expect(outputOf(t, exitFailed, "try", b, "closed.yaml", "--against", b, "--enforce")).To(ContainSubstring("LOST"))
 	setMode(t, b, "n1", "audit", "")
-	g.Expect(says(t, exitFailed, "try", b, "closed.yaml", "--expect", "deny.txt")).To(And(
+	g.Expect(outputOf(t, exitFailed, "try", b, "closed.yaml", "--expect", "deny.txt")).To(And(
 		ContainSubstring("networkPolicy is off"), ContainSubstring("is ✓")))
 }
 
@@ -80,14 +80,14 @@ func TestTraceFollowsTheModeOfABundle(t *testing.T) {
 	s, _ := realCluster(t, readableShop("")+closed)
 	b := unpackBundle(t, s)
 	trace := []string{"trace", b, "default/client", "svc/default/web"}
-	g.Expect(says(t, exitOK, trace...)).To(ContainSubstring("verdict: drop"))
+	g.Expect(outputOf(t, exitOK, trace...)).To(ContainSubstring("verdict: drop"))
 
 	s, _ = realCluster(t, strings.Replace(readableShop(""), "option ", "option networkPolicy=audit ", 1)+closed)
 	b = unpackBundle(t, s)
 	setMode(t, b, "n1", "enforce", "audit")
 	setMode(t, b, "n2", "enforce", "audit")
-	g.Expect(says(t, exitOK, trace...)).To(ContainSubstring("verdict: ok"))
-	g.Expect(says(t, exitOK, append(trace, "--enforce")...)).To(ContainSubstring("verdict: drop"))
+	g.Expect(outputOf(t, exitOK, trace...)).To(ContainSubstring("verdict: ok"))
+	g.Expect(outputOf(t, exitOK, append(trace, "--enforce")...)).To(ContainSubstring("verdict: drop"))
 }
 
 // The agent of a node that was not read may not enforce policies, as one of version 0.1 does not.
@@ -96,21 +96,21 @@ func TestUnreadNodesFailDenyLines(t *testing.T) {
 	s, _ := realShop(t, "")
 	b := unpackBundle(t, s)
 	gate := []string{"try", b, "closed.yaml", "--expect", "deny.txt"}
-	g.Expect(says(t, exitFailed, gate...)).To(ContainSubstring("default/web: the settings of n3 were not read"))
-	says(t, exitOK, append(gate, "--enforce")...)
-	g.Expect(says(t, exitFailed, append(gate, "enforce.yaml")...)).To(ContainSubstring("the settings of n3 were not"))
-	says(t, exitOK, "try", b, "closed.yaml")
+	g.Expect(outputOf(t, exitFailed, gate...)).To(ContainSubstring("default/web: the settings of n3 were not read"))
+	outputOf(t, exitOK, append(gate, "--enforce")...)
+	g.Expect(outputOf(t, exitFailed, append(gate, "enforce.yaml")...)).To(ContainSubstring("the settings of n3 were not"))
+	outputOf(t, exitOK, "try", b, "closed.yaml")
 
 	// The ConfigMap may be what makes n3 enforce the policy.
 	unchanged := []string{"try", b, "closed.yaml", "--against", b, "--against", "closed.yaml"}
-	says(t, exitOK, unchanged...)
-	g.Expect(says(t, exitFailed, append(unchanged, "enforce.yaml")...)).To(ContainSubstring("LOST"))
+	outputOf(t, exitOK, unchanged...)
+	g.Expect(outputOf(t, exitFailed, append(unchanged, "enforce.yaml")...)).To(ContainSubstring("LOST"))
 
 	g.Expect(os.RemoveAll(filepath.Join(b, "nodes"))).To(Succeed())
-	g.Expect(says(t, exitFailed, gate...)).To(ContainSubstring("the settings of n1 and 2 more were not read"))
+	g.Expect(outputOf(t, exitFailed, gate...)).To(ContainSubstring("the settings of n1 and 2 more were not read"))
 }
 
-// Agents restart when a ConfigMap changes their mode, which replaces the flows that somebody has changed.
+// Agents restart when a ConfigMap changes their mode, which overwrites flows that were changed by hand.
 func TestANewModeDropsTheDifferencesOfABundle(t *testing.T) {
 	g := NewWithT(t)
 	s, _ := realCluster(t, readableShop("host n2 : ovs-ofctl del-flows br-int table=40,ip,nw_dst=10.10.2.2"))
@@ -118,8 +118,8 @@ func TestANewModeDropsTheDifferencesOfABundle(t *testing.T) {
 	const open = "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: open}, " +
 		"spec: {podSelector: {}, ingress: [{}]}}"
 	g.Expect(os.WriteFile("open.yaml", []byte(open), 0o600)).To(Succeed())
-	g.Expect(says(t, exitFailed, "try", b, "open.yaml", "enforce.yaml")).To(ContainSubstring("lacks a flow"))
-	g.Expect(says(t, exitOK, "try", b, "open.yaml", "audit.yaml")).NotTo(ContainSubstring("lacks a flow"))
+	g.Expect(outputOf(t, exitFailed, "try", b, "open.yaml", "enforce.yaml")).To(ContainSubstring("lacks a flow"))
+	g.Expect(outputOf(t, exitOK, "try", b, "open.yaml", "audit.yaml")).NotTo(ContainSubstring("lacks a flow"))
 }
 
 // A bundle does not say what its agents mount. The agents in the files replace those of the same DaemonSet only.
@@ -142,7 +142,7 @@ func TestAgentsInFilesWithABundle(t *testing.T) {
 		g.Expect(os.WriteFile(name, []byte(text), 0o600)).To(Succeed())
 	}
 	deny := func(code int, files ...string) string {
-		out := says(t, code, append([]string{"try", b, "closed.yaml", "--expect", "deny.txt"}, files...)...)
+		out := outputOf(t, code, append([]string{"try", b, "closed.yaml", "--expect", "deny.txt"}, files...)...)
 		return strings.Join(strings.Fields(out), " ")
 	}
 	const missing = "default/web: the input lacks ConfigMap kube-system/towtank-agent,"
@@ -160,7 +160,7 @@ func TestAgentsInFilesWithABundle(t *testing.T) {
 	g.Expect(deny(exitFailed, "canary.yaml")).To(ContainSubstring("networkPolicy is audit in the bundle"))
 	deny(exitOK, "canary.yaml", "enforce.yaml")
 	deny(exitOK, "hashed.yaml")
-	says(t, exitFailed, "try", b, "closed.yaml", "agents.yaml", "--against", b, "--against", "closed.yaml")
+	outputOf(t, exitFailed, "try", b, "closed.yaml", "agents.yaml", "--against", b, "--against", "closed.yaml")
 }
 
 // A node that was not read may enforce policies although the others do not.
@@ -171,8 +171,8 @@ func TestUnreadNodesMayEnforce(t *testing.T) {
 	setMode(t, b, "n1", "enforce", "audit")
 	setMode(t, b, "n2", "enforce", "audit")
 	const marker = "if policies were enforced"
-	g.Expect(says(t, exitFailed, "try", b, "closed.yaml", "--expect", "allow.txt")).To(ContainSubstring(marker))
-	g.Expect(says(t, exitFailed, "try", b, "closed.yaml", "--against", b)).To(ContainSubstring(marker))
-	g.Expect(says(t, exitFailed, "try", b, "closed.yaml", "--expect", "deny.txt")).To(ContainSubstring("is ✓"))
-	says(t, exitOK, "try", b, "closed.yaml", "--against", b, "--against", "closed.yaml")
+	g.Expect(outputOf(t, exitFailed, "try", b, "closed.yaml", "--expect", "allow.txt")).To(ContainSubstring(marker))
+	g.Expect(outputOf(t, exitFailed, "try", b, "closed.yaml", "--against", b)).To(ContainSubstring(marker))
+	g.Expect(outputOf(t, exitFailed, "try", b, "closed.yaml", "--expect", "deny.txt")).To(ContainSubstring("is ✓"))
+	outputOf(t, exitOK, "try", b, "closed.yaml", "--against", b, "--against", "closed.yaml")
 }

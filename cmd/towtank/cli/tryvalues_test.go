@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// needHelm leaves a test to make test-chart, which has Helm and runs the tests with Helm in their names.
+// needHelm skips the test unless make test-chart runs it. That target has Helm, and selects the tests with Helm in
+// their names.
 func needHelm(t *testing.T) {
 	t.Helper()
 	if name, _, _ := strings.Cut(t.Name(), "/"); !strings.Contains(name, "Helm") {

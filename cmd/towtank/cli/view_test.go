@@ -14,15 +14,15 @@ import (
 	"towtank/cmd/towtank/cli"
 )
 
-// The address is printed and opened, and the page there has what the file says: a scenario, or manifests.
+// view prints and opens an address, and the page there shows the file's scenario or manifests.
 func TestView(t *testing.T) {
-	// Ctrl-C is for a process of its own: this test's, started once more.
+	// Ctrl-C needs a separate process, so the test binary starts itself again.
 	if os.Getenv("TOWTANK_TEST_VIEW") != "" {
 		os.Exit(cli.Main([]string{"view", "-"}, os.Stdin, os.Stdout, os.Stderr))
 	}
 	bin := t.TempDir()
 	opened := filepath.Join(bin, "opened")
-	// A browser that only notes what it is to open, in one go.
+	// A fake browser that atomically writes the address to a file.
 	script := "#!/bin/sh\necho \"$1\" > " + opened + ".part && mv " + opened + ".part " + opened + "\n"
 	if err := os.WriteFile(filepath.Join(bin, "xdg-open"), []byte(script), 0o755); err != nil {
 		t.Fatal(err)
