@@ -48,8 +48,8 @@ func TestIncompletePrevResult(t *testing.T) {
 			}
 		})
 	}
-	run("ip", "-n", node, "link", "add", "cloud1", "type", "veth", "peer", "name", "eth0", "address", "0a:00:00:00:00:07",
-		"netns", pod)
+	run("ip", "-n", node, "link", "add", "cloud1", "type", "veth", "peer", "name", "eth0",
+		"address", "0a:00:00:00:00:07", "netns", pod)
 	run("ip", "-n", pod, "link", "set", "eth0", "up")
 	run("ip", "-n", pod, "address", "add", "192.168.50.2/32", "dev", "eth0")
 	run("ip", "-n", pod, "route", "add", "default", "via", "169.254.1.1", "dev", "eth0", "onlink")
@@ -72,11 +72,12 @@ func TestIncompletePrevResult(t *testing.T) {
 
 	call := func(ipam string) (*current.Result, string) {
 		c := exec.Command("ip", "netns", "exec", node, os.Args[0])
-		c.Env = append(os.Environ(), "CNI_COMMAND=ADD", "CNI_CONTAINERID=c1", "CNI_NETNS=/run/netns/"+pod, "CNI_IFNAME=eth0",
-			"CNI_PATH=/opt/cni/bin")
-		c.Stdin = strings.NewReader(fmt.Sprintf(`{"cniVersion": "1.0.0", "name": "x", "type": "towtank-cni", "socket": %q%s,
+		c.Env = append(os.Environ(), "CNI_COMMAND=ADD", "CNI_CONTAINERID=c1", "CNI_NETNS=/run/netns/"+pod,
+			"CNI_IFNAME=eth0", "CNI_PATH=/opt/cni/bin")
+		conf := fmt.Sprintf(`{"cniVersion": "1.0.0", "name": "x", "type": "towtank-cni", "socket": %q%s,
 			"prevResult": {"cniVersion": "1.0.0", "interfaces": [{"name": "eth0", "sandbox": "/run/netns/%s"}],
-			"ips": [{"interface": 0, "address": "192.168.50.2/32"}]}}`, socket, ipam, pod))
+			"ips": [{"interface": 0, "address": "192.168.50.2/32"}]}}`, socket, ipam, pod)
+		c.Stdin = strings.NewReader(conf)
 		out, err := c.Output()
 		if err != nil {
 			return nil, string(out)

@@ -98,8 +98,9 @@ func parseRequest(command boundary.CNIVerb, args *skel.CmdArgs) (*netconf.Config
 // send sends call to the agent, and runs the IPAM plugin too if c names one. conf is the raw network configuration for
 // that plugin. An error code in the reply becomes a CNI error. ipamResult is the IPAM plugin's result for an ADD, and
 // nil otherwise.
-func send(c *netconf.Config, call *cnicall.Request, conf []byte) (result *boundary.CNIResult, ipamResult *current.Result,
-	err error) {
+func send(
+	c *netconf.Config, call *cnicall.Request, conf []byte,
+) (result *boundary.CNIResult, ipamResult *current.Result, err error) {
 	agent := func(verb boundary.CNIVerb, g *boundary.Given, done func(boundary.CNIReply)) {
 		request := *call
 		request.Command = string(verb)
@@ -137,9 +138,17 @@ func send(c *netconf.Config, call *cnicall.Request, conf []byte) (result *bounda
 // verbs are not retried.
 func callWithRetry(verb boundary.CNIVerb, call func() *cnicall.Answer) *cnicall.Answer {
 	began := time.Now()
+	shouldRetry := func(a *cnicall.Answer) bool {
+		switch verb {
+		case boundary.CNIAdd:
+			return a.Unheard && time.Since(began) < addRetryTimeout
+		case boundary.CNIStatus:
+			return isUnavailable(a) && !a.Unheard && time.Since(began) < statusTimeout
+		}
+		return false
+	}
 	a := call()
-	for (a.Unheard && verb == boundary.CNIAdd && time.Since(began) < addRetryTimeout) ||
-		(isUnavailable(a) && !a.Unheard && verb == boundary.CNIStatus && time.Since(began) < statusTimeout) {
+	for shouldRetry(a) {
 		time.Sleep(retryInterval)
 		a = call()
 	}
@@ -423,9 +432,8 @@ func answerOf(r *current.Result, ifname string) (*cnicall.Answer, error) {
 		}
 	}
 	if at < 0 {
-		return nil,
-			types.NewError(types.ErrInvalidNetworkConfig, fmt.Sprintf("prevResult has no interface %s in the container",
-				ifname), "")
+		message := fmt.Sprintf("prevResult has no interface %s in the container", ifname)
+		return nil, types.NewError(types.ErrInvalidNetworkConfig, message, "")
 	}
 	for _, ip := range r.IPs {
 		if ip.Interface == nil || *ip.Interface != at {

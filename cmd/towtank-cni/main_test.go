@@ -62,10 +62,11 @@ func TestResultsOfEveryVersion(t *testing.T) {
 			t.Helper()
 			c := exec.Command(os.Args[0])
 			c.Env = []string{
-				"CNI_COMMAND=" + verb, "CNI_CONTAINERID=c1", "CNI_NETNS=" + pod.Netns, "CNI_NETNS_OVERRIDE=1", "CNI_IFNAME=eth0",
-				"CNI_PATH=/opt/cni/bin", "CNI_ARGS=K8S_POD_NAMESPACE=default;K8S_POD_NAME=a",
+				"CNI_COMMAND=" + verb, "CNI_CONTAINERID=c1", "CNI_NETNS=" + pod.Netns, "CNI_NETNS_OVERRIDE=1",
+				"CNI_IFNAME=eth0", "CNI_PATH=/opt/cni/bin", "CNI_ARGS=K8S_POD_NAMESPACE=default;K8S_POD_NAME=a",
 			}
-			c.Stdin = strings.NewReader(fmt.Sprintf(`{"cniVersion": %q, "name": "towtank", "type": "towtank-cni", "socket": %q%s}`, v, socket, prev))
+			const conf = `{"cniVersion": %q, "name": "towtank", "type": "towtank-cni", "socket": %q%s}`
+			c.Stdin = strings.NewReader(fmt.Sprintf(conf, v, socket, prev))
 			out, err := c.Output()
 			if err != nil {
 				t.Fatalf("%s %s: %v: %s", v, verb, err, out)
@@ -92,7 +93,8 @@ func TestResultsOfEveryVersion(t *testing.T) {
 			continue // CHECK came with 0.4.0
 		}
 		call("CHECK", prev)
-		if got.Prev == nil || !slices.Equal(got.Prev.IPs, pod.IPs) || got.Prev.MAC != pod.MAC || got.Prev.Netns != pod.Netns {
+		if got.Prev == nil || !slices.Equal(got.Prev.IPs, pod.IPs) || got.Prev.MAC != pod.MAC ||
+			got.Prev.Netns != pod.Netns {
 			t.Errorf("%s: CHECK with %s: the agent was told %+v", v, out, got.Prev)
 		}
 	}
@@ -189,7 +191,8 @@ func TestCallsWaitForAgent(t *testing.T) {
 			}
 		})
 	}
-	if got := callAgent(filepath.Join(t.TempDir(), "cni.sock"), cnicall.Request{}); got.Code != away.Code || !got.Unheard {
+	missingSocket := filepath.Join(t.TempDir(), "cni.sock")
+	if got := callAgent(missingSocket, cnicall.Request{}); got.Code != away.Code || !got.Unheard {
 		t.Errorf("without an agent: %+v, want %+v", got, away)
 	}
 }

@@ -98,7 +98,7 @@ func (t *terminal) bundle(ctx context.Context, o *clusterOptions, file string, n
 	}
 	now := time.Now()
 	file = cmp.Or(file, now.UTC().Format("towtank-bundle-20060102-150405.tar.gz"))
-	if info, err := os.Lstat(file); file == stdin || (err == nil && (!info.Mode().IsRegular() || !isBundle(file))) {
+	if file == stdin || existsAsNonBundle(file) {
 		return invalidf("--output: found %s, allowed: a new file, or a bundle to replace", plain.Word(file))
 	}
 	// Write to a temporary file and rename it, so that a partial bundle never has the final name.
@@ -134,6 +134,12 @@ func (t *terminal) writeBundle(ctx context.Context, s *bundle.Source, w io.Write
 		}
 	}
 	return s.Write(ctx, w, nodes, now)
+}
+
+// existsAsNonBundle reports whether file exists, and is anything other than a regular file that contains a bundle.
+func existsAsNonBundle(file string) bool {
+	info, err := os.Lstat(file)
+	return err == nil && (!info.Mode().IsRegular() || !isBundle(file))
 }
 
 // isBundle reports whether file can be read as a bundle.

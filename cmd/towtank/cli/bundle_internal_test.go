@@ -278,7 +278,8 @@ func TestBundleWithWhatIsStaleOrUnreadable(t *testing.T) {
 	broken := editedBundle(t, file, map[string][2]string{"nodes/n1/node.json": {"{", "["},
 		"nodes/n2/node.json": {"vxlan", "later"}, "settings.yaml": {"", "{tunnelType: vxlan, auditEvery: 9s}"}})
 	g.Expect(outputOf(t, exitOK, "try", broken)).To(ContainSubstring("Node n2 was not compared"))
-	g.Expect(outputOf(t, exitOK, "try", "--scenario", broken)).To(ContainSubstring("option tunnel=vxlan networkPolicy=off"))
+	g.Expect(outputOf(t, exitOK, "try", "--scenario", broken)).
+		To(ContainSubstring("option tunnel=vxlan networkPolicy=off"))
 }
 
 // A trace reports the information that the bundle lacks.
@@ -385,8 +386,10 @@ func TestClustersThatCannotBeRead(t *testing.T) {
 		}
 		g.Expect(outputOf(t, withoutAgent, at(empty, "real")...)).
 			To(HavePrefix("no agent of Towtank runs in the cluster at "))
-		g.Expect(outputOf(t, exitUnavailable, at(closed, "real")...)).To(Equal(`missing rights: User "guest" cannot list`))
-		g.Expect(outputOf(t, exitUnavailable, at(empty, "other")...)).To(ContainSubstring(`context "other" does not exist`))
+		g.Expect(outputOf(t, exitUnavailable, at(closed, "real")...)).
+			To(Equal(`missing rights: User "guest" cannot list`))
+		g.Expect(outputOf(t, exitUnavailable, at(empty, "other")...)).
+			To(ContainSubstring(`context "other" does not exist`))
 		g.Expect(os.ReadDir(".")).To(BeEmpty())
 	}
 }

@@ -472,7 +472,7 @@ func TestManifestBesideTheScenario(t *testing.T) {
 	}
 }
 
-// Each command that shows a Pod reports that its node has no address left for it.
+// run, get events and try all report that a node has no address left for a Pod.
 func TestPodsThatDoNotStart(t *testing.T) {
 	text := "option podCIDRSize=29\nnodes n1\nfor I in 1..8 {\n  pod default/p${I} node=n1\n}\nsettle\n"
 	path := file(t, text)

@@ -42,8 +42,8 @@ run here, or the file does not run on both backends.`,
   sudo towtank diff --backend netns builtin:tour/first.scenario`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {
-				return invalidf("%s: found %d arguments, allowed: one FILE; see %s --help", cmd.CommandPath(), len(args),
-					cmd.CommandPath())
+				return invalidf("%s: found %d arguments, allowed: one FILE; see %s --help",
+					cmd.CommandPath(), len(args), cmd.CommandPath())
 			}
 			return nil
 		},
@@ -239,8 +239,9 @@ func onlyIn(a, b string) (out []string) {
 
 // printDifference prints the differences d between step a in the simulator and step b on the other backend. For a
 // probe, it also traces the packet on both backends.
-func (t *terminal) printDifference(f *lang.File, seed uint64, other backend, a, b *scenarios.Step, model, real *backendRun,
-	d []fieldDifference) {
+func (t *terminal) printDifference(
+	f *lang.File, seed uint64, other backend, a, b *scenarios.Step, model, real *backendRun, d []fieldDifference,
+) {
 	fmt.Fprintf(t.out, "%s:%d differs: %s\n", a.File, a.Line, a.Text)
 	if strings.HasPrefix(a.Text, "dump ") {
 		for _, s := range []struct{ name, lines string }{{model.name, d[0].model}, {real.name, d[0].real}} {

@@ -58,8 +58,8 @@ func diffByLCS(a, b []string) (out []string) {
 		switch {
 		case i < len(a) && j < len(b) && a[i] == b[j]:
 			out = append(out, " "+a[i])
-			i = i + 1
-			j = j + 1
+			i++
+			j++
 		case i < len(a) && (j == len(b) || common[i+1][j] >= common[i][j+1]):
 			out = append(out, "-"+a[i])
 			i++

@@ -142,7 +142,8 @@ func (o *fuzzOptions) campaign() (*fuzz.Campaign, error) {
 		return nil, invalidf("--sweep: allowed: 1 and more, with --backend sim only")
 	}
 	c.Coverage = o.backend == "sim" // only the simulator measures coverage
-	if !c.Coverage && (o.steer || o.corpus != "" || o.shrink) {
+	needsSimulator := o.steer || o.corpus != "" || o.shrink
+	if !c.Coverage && needsSimulator {
 		return nil, invalidf("--steer, --corpus and --shrink: allowed with --backend sim only")
 	}
 	switch {

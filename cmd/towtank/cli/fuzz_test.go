@@ -17,8 +17,8 @@ func TestFuzz(t *testing.T) {
 	d := t.TempDir()
 	lines := filepath.Join(d, "r.jsonl")
 	corpus := filepath.Join(d, "corpus.txt")
-	code, out, errs := call(t, "", "fuzz", "--seeds", "1..3", "--steps", "40", "--jobs", "1", "--json", lines, "--corpus",
-		corpus)
+	code, out, errs := call(t, "", "fuzz", "--seeds", "1..3", "--steps", "40", "--jobs", "1", "--json", lines,
+		"--corpus", corpus)
 	if code != 0 {
 		t.Fatalf("exit status %d\n%s%s", code, out, errs)
 	}

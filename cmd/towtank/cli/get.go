@@ -77,7 +77,8 @@ var inputExtensions = []string{scenarioSuffix, ".yaml", ".yml", ".json"}
 // known file extension to the front, and splits KIND/NAME.
 func normalizeGetArgs(args []string) []string {
 	out := slices.Clone(args)
-	if i := slices.IndexFunc(out, func(a string) bool { return slices.Contains(inputExtensions, filepath.Ext(a)) }); i > 0 {
+	isInputFile := func(a string) bool { return slices.Contains(inputExtensions, filepath.Ext(a)) }
+	if i := slices.IndexFunc(out, isInputFile); i > 0 {
 		out = slices.Insert(slices.Delete(out, i, i+1), 0, args[i])
 	}
 	if len(out) == 2 {

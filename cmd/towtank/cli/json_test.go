@@ -62,8 +62,8 @@ func TestJSONOfABrokenFile(t *testing.T) {
 // If a step cannot be executed, both its JSON record and the end record have the reason. Text output prints the reason
 // once, on standard error.
 func TestJSONOfAStepThatCannotBeDone(t *testing.T) {
-	path := file(t,
-		"nodes n1\npod default/a node=n1\ndelete egress nosuch\nsettle\nprobe default/a -> svc/default/x expect ok\nsettle\n")
+	path := file(t, "nodes n1\npod default/a node=n1\ndelete egress nosuch\nsettle\n"+
+		"probe default/a -> svc/default/x expect ok\nsettle\n")
 	code, out, errs := call(t, "", "run", "--json", path)
 	if code != 2 || !strings.Contains(errs, `x.scenario:5: probe `) {
 		t.Errorf("status %d, stderr %q", code, errs)

@@ -128,7 +128,11 @@ func (t *terminal) inspectFile(o *inspectOptions, path string, p *plan.Plan, f *
 // line of f. It adds no hint for the first line, or for the last one, which is the appended command.
 func addLineHint(reported, err error, f *lang.File) error {
 	var lineErr *scenarios.LineError
-	if !errors.As(err, &lineErr) || lineErr.Line <= f.Lines[0].Number || lineErr.Line == f.Lines[len(f.Lines)-1].Number {
+	if !errors.As(err, &lineErr) {
+		return reported
+	}
+	first, last := f.Lines[0].Number, f.Lines[len(f.Lines)-1].Number
+	if lineErr.Line <= first || lineErr.Line == last {
 		return reported
 	}
 	return invalidf("%w\nwith --line %d you see what is there before it", reported, lineErr.Line-1)
@@ -175,7 +179,8 @@ func (l *lastStepObserver) Invariant(i scenarios.Invariant) {
 	if i.Node != "" {
 		on = " on " + i.Node
 	}
-	l.addFailure(fmt.Sprintf("%s:%d FAIL invariant %d%s: %s", l.step.File, i.After, i.ID, on, report.InvariantTitles[i.ID]))
+	title := report.InvariantTitles[i.ID]
+	l.addFailure(fmt.Sprintf("%s:%d FAIL invariant %d%s: %s", l.step.File, i.After, i.ID, on, title))
 }
 
 // addFailure records the summary of a failure, unless it is a duplicate.

@@ -111,9 +111,9 @@ func (silentObserver) Step(scenarios.Step)           {}
 func (silentObserver) Invariant(scenarios.Invariant) {}
 func (silentObserver) End(scenarios.End)             {}
 
-// Real agents in the simulator record the connections, and observe prints one line for each. By then the first client
-// is gone, and another Pod has its address. The Pod named stranger sends its SYN three times.
-func TestObserve(t *testing.T) {
+// runObservedShop runs the scenario observedShop, and returns its cluster.
+func runObservedShop(t *testing.T) *observedWorld {
+	t.Helper()
 	f, err := lang.Parse("shop", []byte(observedShop))
 	if err != nil {
 		t.Fatal(err)
@@ -123,6 +123,13 @@ func TestObserve(t *testing.T) {
 	if end, err := scenarios.Run(f, options, silentObserver{}); err != nil || end.Outcome != scenarios.Pass {
 		t.Fatal(end.Outcome, err)
 	}
+	return w
+}
+
+// Real agents in the simulator record the connections, and observe prints one line for each. By then the first client
+// is gone, and another Pod has its address. The Pod named stranger sends its SYN three times.
+func TestObserve(t *testing.T) {
+	w := runObservedShop(t)
 	run := func(o observeOptions, args ...string) (lines []string, said string, err error) {
 		var out, errw bytes.Buffer
 		if err = o.check(args); err == nil {

@@ -95,7 +95,8 @@ func (x *observation) readObjects(ctx context.Context) error {
 // shouldPrint reports whether connections are printed. With --save or --view, they are printed only if --follow or
 // --json is given too.
 func (x *observation) shouldPrint() bool {
-	return x.o.follow || x.o.json || (x.o.save == "" && !x.o.view)
+	hasOtherOutput := x.o.save != "" || x.o.view
+	return x.o.follow || x.o.json || !hasOtherOutput
 }
 
 // readInitial queries every node once, prints the most recent connections, and returns the nodes' answers. It also
@@ -311,8 +312,8 @@ func (x *observation) save(answers []observe.Answer) error {
 		if d := n.Paused(); d > 0 {
 			fmt.Fprintf(x.err, "node %s has paused its recording for %s\n", n.Name, d.Truncate(time.Second))
 		}
-		read = read + 1
-		lost = lost + n.Lost
+		read++
+		lost += n.Lost
 	}
 	fmt.Fprintf(x.err, "wrote %s: %d connections of %d kinds, %d lost; %d of %d nodes recorded for at least %s\n",
 		plain.Word(x.o.save), connections, len(file.Connections), lost, read, len(file.Nodes),

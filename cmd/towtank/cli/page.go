@@ -60,7 +60,9 @@ func (o *runOptions) writeReport(paths []string, outcomes []*fileResult) error {
 			runs[i].Brief()
 		}
 	}
-	slices.SortStableFunc(runs, func(a, b *record.Run) int { return cmp.Compare(outcomeOrder[a.Result], outcomeOrder[b.Result]) })
+	slices.SortStableFunc(runs, func(a, b *record.Run) int {
+		return cmp.Compare(outcomeOrder[a.Result], outcomeOrder[b.Result])
+	})
 	title := "Towtank: " + nameOf(paths[0])
 	if len(paths) > 1 {
 		title = fmt.Sprintf("Towtank: %d scenarios", len(paths))

@@ -95,7 +95,8 @@ func TestPcap(t *testing.T) {
 		len(data) < 500 {
 		t.Errorf("found %d bytes, %v", len(data), err)
 	}
-	if code := Main([]string{"run", "--pcap", file, "a.scenario", "b.scenario"}, nil, &out, &errs); code != exitInvalid {
+	twoFiles := []string{"run", "--pcap", file, "a.scenario", "b.scenario"}
+	if code := Main(twoFiles, nil, &out, &errs); code != exitInvalid {
 		t.Errorf("two files: exit status %d", code)
 	}
 }

@@ -27,7 +27,8 @@ func TestRefused(t *testing.T) {
 		{[]string{"run", "--events", at("x.scenario"), at("x.scenario")}, "would be overwritten"},
 		{[]string{"trace", "--line", "-1", at("x.scenario"), "default/client", "ext"}, "--line: found -1"},
 		{[]string{"run", "--seed", "-1", at("x.scenario")},
-			"towtank run: --seed: found \"-1\", allowed: a number, 0 to 18446744073709551615; see towtank run --help\n"},
+			"towtank run: --seed: found \"-1\", allowed: a number, 0 to 18446744073709551615; " +
+				"see towtank run --help\n"},
 		{[]string{"run", "-v=often", at("x.scenario")}, `--verbose: found "often", allowed: true, false`},
 		{[]string{"fuzz", "--for", "soon"}, `--for: found "soon", allowed: a duration`},
 		{[]string{"diff", d}, "found a directory, allowed: one scenario file"},

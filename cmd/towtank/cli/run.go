@@ -153,21 +153,8 @@ func (t *terminal) run(o *runOptions, args []string) error {
 	if err != nil {
 		return err
 	}
-	if o.events != "" && len(paths) != 1 {
-		return invalidf("--events: want one scenario file, found %d", len(paths))
-	}
-	if o.events != "" && sameFile(o.events, paths[0]) {
-		return invalidf("--events: %s is the scenario itself, and would be overwritten", o.events)
-	}
-	if o.events != "" && inRealTime(o.backend) {
-		fmt.Fprintf(t.err, "--events: the backend %s has no event log, so %s will be empty\n", o.backend, o.events)
-	}
-	if o.agentLog && (len(paths) != 1 || inRealTime(o.backend)) {
-		return invalidf("--agent-log: want one scenario file and the backend sim or ovsdummy, found %d and %s",
-			len(paths), o.backend)
-	}
-	if o.pcap != "" && (len(paths) != 1 || o.backend != "sim") {
-		return invalidf("--pcap: want one scenario file and the backend sim, found %d and %s", len(paths), o.backend)
+	if err := t.checkSingleFileFlags(o, paths); err != nil {
+		return err
 	}
 	// Check the output files first, so that the results of a long run are not lost.
 	if err := cmp.Or(checkWritable("--junit", o.junit), checkWritable("--report", o.report)); err != nil {
@@ -182,7 +169,8 @@ func (t *terminal) run(o *runOptions, args []string) error {
 	}
 	started := time.Now()
 	p := newProgress(t, len(paths))
-	if len(paths) > 1 && (o.backend == "kernel" || (inRealTime(o.backend) && !t.interactive)) {
+	reportEachFile := o.backend == "kernel" || (inRealTime(o.backend) && !t.interactive)
+	if len(paths) > 1 && reportEachFile {
 		p.fileResults = t.err
 	}
 	work := make(chan int)
@@ -228,6 +216,28 @@ func (t *terminal) run(o *runOptions, args []string) error {
 		}
 	}
 	return t.summary(o, outcomes, time.Since(started))
+}
+
+// checkSingleFileFlags validates --events, --agent-log and --pcap, which work only for a single scenario and on some
+// backends. It warns if the event log will be empty.
+func (t *terminal) checkSingleFileFlags(o *runOptions, paths []string) error {
+	if o.events != "" && len(paths) != 1 {
+		return invalidf("--events: want one scenario file, found %d", len(paths))
+	}
+	if o.events != "" && sameFile(o.events, paths[0]) {
+		return invalidf("--events: %s is the scenario itself, and would be overwritten", o.events)
+	}
+	if o.events != "" && inRealTime(o.backend) {
+		fmt.Fprintf(t.err, "--events: the backend %s has no event log, so %s will be empty\n", o.backend, o.events)
+	}
+	if o.agentLog && (len(paths) != 1 || inRealTime(o.backend)) {
+		return invalidf("--agent-log: want one scenario file and the backend sim or ovsdummy, found %d and %s",
+			len(paths), o.backend)
+	}
+	if o.pcap != "" && (len(paths) != 1 || o.backend != "sim") {
+		return invalidf("--pcap: want one scenario file and the backend sim, found %d and %s", len(paths), o.backend)
+	}
+	return nil
 }
 
 // checkWritable returns an error that names flag if file cannot be opened for writing. It creates a missing file, but

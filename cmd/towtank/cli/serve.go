@@ -84,7 +84,8 @@ Exit status: the status of COMMAND, or 0 without one; 2 invalid arguments; 3 ser
 	f.StringArrayVar(&o.settings, "option", nil, "an option of the scenario language, as `KEY=VALUE`")
 	f.IntVar(&o.port, "port", 0, "port of the web page (default: any free port)")
 	f.BoolVar(&o.besideRealNodes, "beside-real-nodes", false, "allow joining a cluster that has real nodes")
-	f.BoolVar(&o.noControllerManager, "no-controller-manager", false, "use built-in controllers, not kube-controller-manager")
+	f.BoolVar(&o.noControllerManager, "no-controller-manager", false,
+		"use built-in controllers, not kube-controller-manager")
 	f.BoolVar(&o.volumes, "volumes", true, "bind PersistentVolumeClaims; with --kubeconfig only if given")
 	f.BoolVar(&o.balancers, "load-balancers", true,
 		"give LoadBalancer Services an address; with --kubeconfig only if given")

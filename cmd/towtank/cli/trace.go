@@ -63,8 +63,8 @@ file's changes; 3 no cluster, no agent, or missing permissions.`,
   towtank trace --context staging 203.0.113.7 lb/shop/web`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if err := requireArgs(cmd, words(args), 3); err != nil {
-				return invalidf("%w; in a real cluster: towtank trace --context NAME FROM TO, or kubectl towtank trace "+
-					"FROM TO", err)
+				return invalidf("%w; in a real cluster: towtank trace --context NAME FROM TO, "+
+					"or kubectl towtank trace FROM TO", err)
 			}
 			return nil
 		},
@@ -123,8 +123,8 @@ func traceWords(args []string) []string {
 // shell passes on only the "-".
 func requireArgs(cmd *cobra.Command, args []string, n int) error {
 	if len(args) > 0 && slices.Contains(args[1:], "-") && len(args) <= n {
-		return invalidf(
-			"%s: found - where an address should be: did the shell take the > of -> for a redirection? Leave the arrow out, or quote it", cmd.CommandPath())
+		return invalidf("%s: found - where an address should be: did the shell take the > of -> for a redirection? "+
+			"Leave the arrow out, or quote it", cmd.CommandPath())
 	}
 	if len(args) < n {
 		return invalidf("%s: usage: towtank %s", cmd.CommandPath(), cmd.Use)

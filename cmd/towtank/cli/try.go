@@ -194,7 +194,8 @@ func (t *terminal) tryConnections(args []string, o *tryOptions) error {
 			return &exitError{exitInvalid, err}
 		}
 	}
-	r := tryResult{file: now.file, source: representativeFile(args, now.file.Name), input: t.input.last, revision: t.input.revision}
+	source := representativeFile(args, now.file.Name)
+	r := tryResult{file: now.file, source: source, input: t.input.last, revision: t.input.revision}
 	options := reach.Options{Plan: now.plan, Namespace: o.namespace, Expect: expect, Checks: o.checks}
 	var before builtCluster
 	if now.plan != nil && now.plan.NeedsBothModes() {

@@ -172,7 +172,8 @@ func TestTraceDoubtsWhatTryDoubts(t *testing.T) {
 func TestTryRefusesWhatHasNothingToTry(t *testing.T) {
 	const release = "{apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: site}, spec: {}}"
 	for _, args := range [][]string{{"try", "-"}, {"try", "-", "--against", write(t, "old.yaml", release)}} {
-		if code, out, errs := call(t, release, args...); code != 2 || out != "" || !strings.Contains(errs, "HelmRelease") {
+		code, out, errs := call(t, release, args...)
+		if code != 2 || out != "" || !strings.Contains(errs, "HelmRelease") {
 			t.Errorf("%v: status %d: %s%s", args, code, out, errs)
 		}
 	}

@@ -34,7 +34,8 @@ func TestTryTellsWhoReachesWhomAndWhyNot(t *testing.T) {
 	contains(t, "stdout", out, "TO \\ FROM                     default/shop-0     ext\n",
 		"Service default/shop:80/tcp   ✓                  ✓\n", "Service default/web:80/tcp    ✗ (1)              -\n",
 		"outside the cluster           ✓ as 172.18.0.11   -\n",
-		"(1) Service default/web has no ready endpoint: selector app=web matches no Pod; default/shop-0 has app=shop.\n")
+		"(1) Service default/web has no ready endpoint: selector app=web matches no Pod; "+
+			"default/shop-0 has app=shop.\n")
 
 	whole := strings.Replace(manifests, "{app: web}", "{app: shop}", 1)
 	if code, out, errs := call(t, whole, "try", "-"); code != 0 || strings.Contains(out, "✗") {
@@ -323,7 +324,8 @@ func TestTryNamesTheLineOfAMistake(t *testing.T) {
 			t.Errorf("%s\nstatus %d, %s%s\nwant %s", c.text, code, out, errs, c.want)
 		}
 		for _, args := range [][]string{{"run", first}, {"fmt", first}} {
-			if code, _, errs := call(t, "", args...); code != 2 || !strings.Contains(errs, first+": this is a manifest") ||
+			code, _, errs := call(t, "", args...)
+			if code != 2 || !strings.Contains(errs, first+": this is a manifest") ||
 				!strings.Contains(errs, "towtank try ") {
 				t.Errorf("%s: status %d, %s", args, code, errs)
 			}

@@ -59,7 +59,8 @@ func TestTryWarnsOfAnEgressThatNeverApplies(t *testing.T) {
 	for to, code := range map[string]int{
 		"cidr: 198.51.100.0/24": 0, "cidr: 198.51.100.0/24, except: [198.51.100.0/24]": 1, `cidr: "2001:db8::/32"`: 1,
 	} {
-		egress := strings.Replace(egressOf("podSelector: {}", "172.18.0.60"), "appliedTo", "to: [{"+to+"}], appliedTo", 1)
+		egress := egressOf("podSelector: {}", "172.18.0.60")
+		egress = strings.Replace(egress, "appliedTo", "to: [{"+to+"}], appliedTo", 1)
 		expectOf(t, api+egress, "--strict", code)
 		expectOf(t, api+egress, "--strict --disable egress-never-applies", 0)
 	}

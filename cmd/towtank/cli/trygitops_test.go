@@ -131,8 +131,9 @@ func TestTryHidesNoChangeBehindAReference(t *testing.T) {
 		const resources = "resources: [a.yaml, 'https://example.com/more.yaml']\n"
 		repository(t, map[string]string{"apps.yaml": web + app("a", "path: a") + app("b", "path: b"),
 			"a/kustomization.yaml": resources, "a/a.yaml": deployment("job"),
-			"b/kustomization.yaml": "resources: [b.yaml]", "b/b.yaml": resource("v1", "Service", "b", "clusterIP: None"),
-			"b/secrets.yaml": "{apiVersion: example.com/v1, kind: Secrets, metadata: {name: s}}"})
+			"b/kustomization.yaml": "resources: [b.yaml]",
+			"b/b.yaml":             resource("v1", "Service", "b", "clusterIP: None"),
+			"b/secrets.yaml":       "{apiVersion: example.com/v1, kind: Secrets, metadata: {name: s}}"})
 		rewrite(t, "b/kustomization.yaml", "resources: [b.yaml]\ngenerators: [secrets.yaml]")
 		expectTry(t, "apps.yaml --against main", 0, "plugins disabled")
 		rewrite(t, "a/kustomization.yaml", resources+"patches: [{path: gone.yaml}]")
@@ -150,8 +151,9 @@ func TestTryHidesNoChangeBehindAReference(t *testing.T) {
 	t.Run("a part with an unknown variable", func(t *testing.T) {
 		unknown := strings.Replace(api, "targetPort: 81", "targetPort: '${PORT}'", 1)
 		repository(t, map[string]string{"apps/all.yaml": unknown + deployment("db"),
-			"prod/apps.yaml": web + resource("kustomize.toolkit.fluxcd.io/v1", "Kustomization", "apps", "path: ./apps, "+
-				"sourceRef: {kind: GitRepository, name: s}, postBuild: {substituteFrom: [{kind: Secret, name: s}]}")})
+			"prod/apps.yaml": web + resource("kustomize.toolkit.fluxcd.io/v1", "Kustomization", "apps",
+				"path: ./apps, sourceRef: {kind: GitRepository, name: s}, "+
+					"postBuild: {substituteFrom: [{kind: Secret, name: s}]}")})
 		expectTry(t, "prod --strict --against main", 0)
 		rewrite(t, "apps/all.yaml", unknown)
 		expectTry(t, "prod --strict --against main", 1, "not read completely")

@@ -71,7 +71,10 @@ func (in *tryInput) resolveInputs(cmd *cobra.Command, args, against []string) (n
 		// An unset variable in a script must not select the current cluster, or skip the comparison or the
 		// expectations.
 		f := cmd.Flag(flag) // towtank view has only --against
-		if f != nil && f.Changed && (f.Value.String() == "" || (flag == "against" && slices.Contains(against, ""))) {
+		if f == nil || !f.Changed {
+			continue
+		}
+		if f.Value.String() == "" || (flag == "against" && slices.Contains(against, "")) {
 			return nil, nil, invalidf("--%s: found an empty value", flag)
 		}
 	}

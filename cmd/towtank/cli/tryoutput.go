@@ -87,7 +87,9 @@ type summarisedResult interface {
 
 // printFindings prints the result of --seen or --rollout in the format that o selects. If ok is false, it returns an
 // error with the exit status exitFailed.
-func (t *terminal) printFindings(result summarisedResult, ok bool, notes format.Notes, source string, o *tryOptions) error {
+func (t *terminal) printFindings(
+	result summarisedResult, ok bool, notes format.Notes, source string, o *tryOptions,
+) error {
 	switch {
 	case o.json, o.format == "json":
 		printJSON(t.out, result)

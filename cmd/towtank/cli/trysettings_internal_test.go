@@ -56,7 +56,8 @@ func TestModesOfABundle(t *testing.T) {
 	const marker = "if policies were enforced"
 
 	// A ConfigMap that ends enforcement does not hide what a policy would lose.
-	g.Expect(outputOf(t, exitFailed, "try", b, "closed.yaml", "audit.yaml", "--against", b)).To(ContainSubstring(marker))
+	g.Expect(outputOf(t, exitFailed, "try", b, "closed.yaml", "audit.yaml", "--against", b)).
+		To(ContainSubstring(marker))
 
 	// If only some nodes enforce policies, all simulated nodes do.
 	setMode(t, b, "n1", "enforce", "audit")
@@ -67,7 +68,8 @@ func TestModesOfABundle(t *testing.T) {
 	setMode(t, b, "n2", "enforce", "audit")
 	g.Expect(outputOf(t, exitOK, "try", b, "closed.yaml", "--against", b, "--expect", "allow.txt")).To(
 		ContainSubstring("they cannot make this comparison fail"))
-	g.Expect(outputOf(t, exitFailed, "try", b, "closed.yaml", "--against", b, "--enforce")).To(ContainSubstring("LOST"))
+	g.Expect(outputOf(t, exitFailed, "try", b, "closed.yaml", "--against", b, "--enforce")).
+		To(ContainSubstring("LOST"))
 	setMode(t, b, "n1", "audit", "")
 	g.Expect(outputOf(t, exitFailed, "try", b, "closed.yaml", "--expect", "deny.txt")).To(And(
 		ContainSubstring("networkPolicy is off"), ContainSubstring("is ✓")))
@@ -98,7 +100,8 @@ func TestUnreadNodesFailDenyLines(t *testing.T) {
 	gate := []string{"try", b, "closed.yaml", "--expect", "deny.txt"}
 	g.Expect(outputOf(t, exitFailed, gate...)).To(ContainSubstring("default/web: the settings of n3 were not read"))
 	outputOf(t, exitOK, append(gate, "--enforce")...)
-	g.Expect(outputOf(t, exitFailed, append(gate, "enforce.yaml")...)).To(ContainSubstring("the settings of n3 were not"))
+	g.Expect(outputOf(t, exitFailed, append(gate, "enforce.yaml")...)).
+		To(ContainSubstring("the settings of n3 were not"))
 	outputOf(t, exitOK, "try", b, "closed.yaml")
 
 	// The ConfigMap may be what makes n3 enforce the policy.

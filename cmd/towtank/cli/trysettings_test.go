@@ -125,7 +125,8 @@ func TestGateAcceptsTheRepairOfSettings(t *testing.T) {
 		"networkPolicy: enfroce":                 1,
 	} {
 		before := filepath.Join(dir(t, map[string]string{"old.yaml": version(earlier)}), "old.yaml")
-		if code, out, errs := call(t, version("networkPolicy: enforce"), "try", "-", "--against", before); code != want {
+		code, out, errs := call(t, version("networkPolicy: enforce"), "try", "-", "--against", before)
+		if code != want {
 			t.Errorf("%s: status %d, want %d: %s%s", earlier, code, want, out, errs)
 		}
 	}
