@@ -244,7 +244,8 @@ func TestBundleNamesWhatDiffers(t *testing.T) {
 
 func TestBundleNamesAFlowForOneSourcePort(t *testing.T) {
 	s, _ := realShop(t, "host n2 : ovs-ofctl add-flow br-int priority=999,tcp,tp_src=40001,actions=drop")
-	NewWithT(t).Expect(outputOf(t, exitOK, "trace", bundleOf(t, s), "default/client", "svc/default/web", "sport=40001")).
+	out := outputOf(t, exitOK, "trace", bundleOf(t, s), "default/client", "svc/default/web", "sport=40001")
+	NewWithT(t).Expect(out).
 		To(ContainSubstring("tp_src=40001 actions=drop. Otherwise the verdict would be ok"))
 }
 
