@@ -21,16 +21,17 @@ import (
 	"towtank/internal/real/namespace"
 )
 
-// Some plugins name neither the MAC address nor the host's end of the interface that they made, nor the next hops of
-// its routes: ours finds them, tells the agent, and completes the result.
-func TestResultThatSaysLittle(t *testing.T) {
+// Some plugins omit the MAC address, the host's end of the interface and the next hops from their result. towtank-cni
+// looks them up, passes them to the agent, and completes the result.
+func TestIncompletePrevResult(t *testing.T) {
 	if os.Geteuid() != 0 {
 		if os.Getenv("TOWTANK_ROOT") == "1" {
 			t.Fatal("needs root")
 		}
 		t.Skip("needs root") // a developer's machine; CI fails above
 	}
-	node, pod := fmt.Sprintf("towtank-cni-%d-node", os.Getpid()), fmt.Sprintf("towtank-cni-%d-pod", os.Getpid())
+	node := fmt.Sprintf("towtank-cni-%d-node", os.Getpid())
+	pod := fmt.Sprintf("towtank-cni-%d-pod", os.Getpid())
 	run := func(args ...string) {
 		t.Helper()
 		if out, err := exec.Command(args[0], args[1:]...).CombinedOutput(); err != nil {
@@ -47,8 +48,8 @@ func TestResultThatSaysLittle(t *testing.T) {
 			}
 		})
 	}
-	run("ip", "-n", node, "link", "add", "cloud1", "type", "veth", "peer", "name", "eth0", "address", "0a:00:00:00:00:07",
-		"netns", pod)
+	run("ip", "-n", node, "link", "add", "cloud1", "type", "veth", "peer", "name", "eth0",
+		"address", "0a:00:00:00:00:07", "netns", pod)
 	run("ip", "-n", pod, "link", "set", "eth0", "up")
 	run("ip", "-n", pod, "address", "add", "192.168.50.2/32", "dev", "eth0")
 	run("ip", "-n", pod, "route", "add", "default", "via", "169.254.1.1", "dev", "eth0", "onlink")
@@ -71,11 +72,12 @@ func TestResultThatSaysLittle(t *testing.T) {
 
 	call := func(ipam string) (*current.Result, string) {
 		c := exec.Command("ip", "netns", "exec", node, os.Args[0])
-		c.Env = append(os.Environ(), "CNI_COMMAND=ADD", "CNI_CONTAINERID=c1", "CNI_NETNS=/run/netns/"+pod, "CNI_IFNAME=eth0",
-			"CNI_PATH=/opt/cni/bin")
-		c.Stdin = strings.NewReader(fmt.Sprintf(`{"cniVersion": "1.0.0", "name": "x", "type": "towtank-cni", "socket": %q%s,
+		c.Env = append(os.Environ(), "CNI_COMMAND=ADD", "CNI_CONTAINERID=c1", "CNI_NETNS=/run/netns/"+pod,
+			"CNI_IFNAME=eth0", "CNI_PATH=/opt/cni/bin")
+		conf := fmt.Sprintf(`{"cniVersion": "1.0.0", "name": "x", "type": "towtank-cni", "socket": %q%s,
 			"prevResult": {"cniVersion": "1.0.0", "interfaces": [{"name": "eth0", "sandbox": "/run/netns/%s"}],
-			"ips": [{"interface": 0, "address": "192.168.50.2/32"}]}}`, socket, ipam, pod))
+			"ips": [{"interface": 0, "address": "192.168.50.2/32"}]}}`, socket, ipam, pod)
+		c.Stdin = strings.NewReader(conf)
 		out, err := c.Output()
 		if err != nil {
 			return nil, string(out)
@@ -97,13 +99,13 @@ func TestResultThatSaysLittle(t *testing.T) {
 	if len(r.Interfaces) != 2 || r.Interfaces[0].Mac != "0a:00:00:00:00:07" || r.Interfaces[1].Name != "cloud1" {
 		t.Errorf("the result has %v", r.Interfaces)
 	}
-	// What is in a bridge belongs to that, whatever device of the node the result names.
+	// A veth whose host end is in a Linux bridge is rejected, whichever host device the result names.
 	run("ip", "-n", node, "link", "add", "cni0", "type", "bridge")
 	run("ip", "-n", node, "link", "set", "cloud1", "master", "cni0")
 	if _, failure := call(""); !strings.Contains(failure, "found cloud1, the host's end of eth0, in bridge cni0") {
 		t.Errorf("an interface in a bridge is taken: %s", failure)
 	}
-	// One without an end of its own on the node, as a macvlan: it leads to the uplink.
+	// An interface without its own peer on the node, such as a macvlan, is rejected: its parent is the uplink.
 	run("ip", "-n", node, "link", "del", "cloud1")
 	run("ip", "-n", pod, "link", "add", "eth0", "type", "bridge")
 	if _, failure := call(""); !strings.Contains(failure, "found eth0 of type bridge, allowed: veth") {

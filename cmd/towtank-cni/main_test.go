@@ -24,7 +24,7 @@ import (
 	"towtank/agent/shell"
 )
 
-// TestMain is the plugin itself when it is called as one.
+// TestMain runs the plugin instead of the tests if the test binary is invoked as a CNI plugin.
 func TestMain(m *testing.M) {
 	if os.Getenv("CNI_COMMAND") != "" {
 		main()
@@ -33,8 +33,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// Runtimes ask in the version of the network configuration: the answer to ADD is of that version, and is understood
-// when it comes back as prevResult.
+// The result of ADD has the CNI version of the network configuration, and the plugin accepts that result when it comes
+// back as prevResult.
 func TestResultsOfEveryVersion(t *testing.T) {
 	pod := cnicall.Answer{
 		HostInterface: "pod1", Ifname: "eth0", Netns: "/run/netns/pod", MAC: "0a:00:00:00:00:02",
@@ -62,10 +62,11 @@ func TestResultsOfEveryVersion(t *testing.T) {
 			t.Helper()
 			c := exec.Command(os.Args[0])
 			c.Env = []string{
-				"CNI_COMMAND=" + verb, "CNI_CONTAINERID=c1", "CNI_NETNS=" + pod.Netns, "CNI_NETNS_OVERRIDE=1", "CNI_IFNAME=eth0",
-				"CNI_PATH=/opt/cni/bin", "CNI_ARGS=K8S_POD_NAMESPACE=default;K8S_POD_NAME=a",
+				"CNI_COMMAND=" + verb, "CNI_CONTAINERID=c1", "CNI_NETNS=" + pod.Netns, "CNI_NETNS_OVERRIDE=1",
+				"CNI_IFNAME=eth0", "CNI_PATH=/opt/cni/bin", "CNI_ARGS=K8S_POD_NAMESPACE=default;K8S_POD_NAME=a",
 			}
-			c.Stdin = strings.NewReader(fmt.Sprintf(`{"cniVersion": %q, "name": "towtank", "type": "towtank-cni", "socket": %q%s}`, v, socket, prev))
+			const conf = `{"cniVersion": %q, "name": "towtank", "type": "towtank-cni", "socket": %q%s}`
+			c.Stdin = strings.NewReader(fmt.Sprintf(conf, v, socket, prev))
 			out, err := c.Output()
 			if err != nil {
 				t.Fatalf("%s %s: %v: %s", v, verb, err, out)
@@ -92,14 +93,15 @@ func TestResultsOfEveryVersion(t *testing.T) {
 			continue // CHECK came with 0.4.0
 		}
 		call("CHECK", prev)
-		if got.Prev == nil || !slices.Equal(got.Prev.IPs, pod.IPs) || got.Prev.MAC != pod.MAC || got.Prev.Netns != pod.Netns {
+		if got.Prev == nil || !slices.Equal(got.Prev.IPs, pod.IPs) || got.Prev.MAC != pod.MAC ||
+			got.Prev.Netns != pod.Netns {
 			t.Errorf("%s: CHECK with %s: the agent was told %+v", v, out, got.Prev)
 		}
 	}
 }
 
-// What an IPAM plugin says beside the address is for the Pod, too: the agent is told the routes, and the runtime gets
-// them with the DNS settings.
+// An IPAM plugin may return routes and DNS settings besides the address. The agent receives the routes, and the runtime
+// receives both.
 func TestRoutesAndDNSOfIPAMPlugin(t *testing.T) {
 	dir := t.TempDir()
 	ipam := `#!/bin/sh
@@ -157,29 +159,30 @@ echo '{"cniVersion": "1.0.0", "ips": [{"address": "10.50.0.7/24", "gateway": "10
 	}
 }
 
-// While the agent is replaced, or not there yet after a boot, an ADD waits for it: kubelet tries a failed Pod again
-// only 10 s later. A STATUS holds up the runtime's own, and waits only a moment for an agent that starts. A DEL is not
-// kept waiting, and what the agent refuses for another reason is said at once.
+// An ADD waits while the agent is being replaced or has not started yet, because the kubelet retries a failed Pod only
+// after 10 s. A STATUS blocks the runtime's status call, so it waits only briefly for a starting agent. A DEL does not
+// wait, and other errors from the agent are returned at once.
 func TestCallsWaitForAgent(t *testing.T) {
 	away := cnicall.Answer{Code: boundary.CNITryAgainLater, Unheard: true}
 	starting := cnicall.Answer{Code: boundary.CNIPluginNotAvailable}
 	refused := cnicall.Answer{Code: boundary.CNIInvalidEnv}
 	for _, c := range []struct {
 		verb    boundary.CNIVerb
-		answers []cnicall.Answer // the last one is given from then on
+		answers []cnicall.Answer // the last answer repeats
 		took    time.Duration
 	}{
 		{boundary.CNIDel, []cnicall.Answer{away}, 0},
-		{boundary.CNIAdd, []cnicall.Answer{away, away, refused}, 2 * retryAfter},
-		{boundary.CNIAdd, []cnicall.Answer{away}, addPatience},
-		{boundary.CNIStatus, []cnicall.Answer{starting, starting, {}}, 2 * retryAfter},
+		{boundary.CNIAdd, []cnicall.Answer{away, away, refused}, 2 * retryInterval},
+		{boundary.CNIAdd, []cnicall.Answer{away}, addRetryTimeout},
+		{boundary.CNIStatus, []cnicall.Answer{starting, starting, {}}, 2 * retryInterval},
 		{boundary.CNIStatus, []cnicall.Answer{refused}, 0},
 		{boundary.CNIStatus, []cnicall.Answer{away}, 0},
 		{boundary.CNIStatus, []cnicall.Answer{starting}, time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			began, asked := time.Now(), 0
-			got := patiently(c.verb, func() *cnicall.Answer {
+			began := time.Now()
+			asked := 0
+			got := callWithRetry(c.verb, func() *cnicall.Answer {
 				asked++
 				return &c.answers[min(asked, len(c.answers))-1]
 			})
@@ -188,13 +191,14 @@ func TestCallsWaitForAgent(t *testing.T) {
 			}
 		})
 	}
-	if got := ask(filepath.Join(t.TempDir(), "cni.sock"), cnicall.Request{}); got.Code != away.Code || !got.Unheard {
+	missingSocket := filepath.Join(t.TempDir(), "cni.sock")
+	if got := callAgent(missingSocket, cnicall.Request{}); got.Code != away.Code || !got.Unheard {
 		t.Errorf("without an agent: %+v, want %+v", got, away)
 	}
 }
 
-// The plugin is started for every call, and 100 at once when a node comes back: what a Kubernetes client does at its
-// start would be most of the time that a Pod waits for.
+// The plugin starts once per call, and 100 times at once when a node comes back. Initialising a Kubernetes client would
+// take most of the time that a Pod waits.
 func TestStartsWithoutKubernetesClient(t *testing.T) {
 	out, err := exec.Command("go", "list", "-deps", ".").Output()
 	if err != nil {

@@ -1,6 +1,7 @@
 //go:build linux
 
-// Package agentcmd is the command line of the agent, for towtank-agent and towtank-agent-faults.
+// Package agentcmd implements the command line that towtank-agent and towtank-agent-faults share. The root command runs
+// the agent of one node, and the subcommands inspect, check or uninstall it. Start reading at Main.
 package agentcmd
 
 import (
@@ -28,7 +29,7 @@ import (
 	"towtank/internal/ground/version"
 )
 
-// flags are what the command line says.
+// flags holds the values of the command-line flags.
 type flags struct {
 	node, settings, kubeconfig string
 	runDir, bridge, socket     string
@@ -39,7 +40,8 @@ type flags struct {
 	faults                     bool
 }
 
-// Main runs the command. A program without an injector leaves --faults to the one that has it.
+// Main runs the command line, and exits with status 1 on an error. inject may be nil; in that case --faults replaces
+// the process with towtank-agent-faults, which has an Injector.
 func Main(inject Injector) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -50,6 +52,7 @@ func Main(inject Injector) {
 	}
 }
 
+// command returns the root command, which runs the agent, with its subcommands.
 func command(inject Injector) *cobra.Command {
 	var f flags
 	c := &cobra.Command{
@@ -72,7 +75,7 @@ func command(inject Injector) *cobra.Command {
 	p.StringVar(&f.metrics, "metrics-address", "",
 		"TCP address of /metrics, /healthz and /readyz, such as 127.0.0.1:10352 (default: not served)")
 	p.StringVar(&f.kubeconfig, "kubeconfig", "", "kubeconfig file (default: the Pod's service account)")
-	f.places(p)
+	f.addLocationFlags(p)
 	logflag.Add(p)
 	p.StringVar(&f.socket, "cni-socket", cnicall.DefaultSocket, "socket that the CNI plugin calls")
 	p.StringVar(&f.cniConfDir, "cni-conf-dir", "",
@@ -88,24 +91,24 @@ func command(inject Injector) *cobra.Command {
 	p.BoolVar(&f.faults, "faults", false,
 		"ask the API server of a scenario before each effect whether it is to fail; needs "+faultsProgram)
 	if err := p.MarkHidden("faults"); err != nil {
-		panic(err) // never: the only error is that there is no such flag, and it was made two lines above
+		panic(err) // unreachable: MarkHidden fails only for an unknown flag, and this flag is defined just above
 	}
-	c.AddCommand(inspections()...)
+	c.AddCommand(inspectCommands()...)
 	c.AddCommand(uninstall(), preflight())
 	c.CompletionOptions.DisableDefaultCmd = true
 	return c
 }
 
-// places are the flags that say where the agent works on a node.
-func (f *flags) places(p *pflag.FlagSet) {
+// addLocationFlags registers the flags that name the bridge and the directories that the agent uses on a node.
+func (f *flags) addLocationFlags(p *pflag.FlagSet) {
 	p.StringVar(&f.runDir, "ovs-run-dir", "/run/openvswitch", "directory of Open vSwitch's sockets")
 	p.StringVar(&f.bridge, "bridge", "br-int", "bridge of the Pods")
 	p.StringVar(&f.stateDir, "state-dir", "/run/towtank", "directory for state that need not survive a reboot")
 	p.StringVar(&f.addressDir, "address-dir", "/var/lib/towtank/addresses", "directory of the addresses given to Pods")
 }
 
-// options are the places for the daemon.
-func (f *flags) options() daemon.Options {
+// daemonOptions returns daemon options with the logger, and with the bridge and paths that the location flags select.
+func (f *flags) daemonOptions() daemon.Options {
 	return daemon.Options{
 		Bridge: f.bridge, Database: filepath.Join(f.runDir, "db.sock"),
 		OpenFlow: filepath.Join(f.runDir, f.bridge+".mgmt"),
@@ -114,17 +117,19 @@ func (f *flags) options() daemon.Options {
 	}
 }
 
+// uninstall returns the command that removes Towtank from this node.
 func uninstall() *cobra.Command {
 	var f flags
 	c := &cobra.Command{
 		Use: "uninstall", Short: "Remove Towtank from this node; stop the agent first. Pods lose their network",
 		Args: cobra.NoArgs, SilenceUsage: true, SilenceErrors: true,
-		RunE: func(c *cobra.Command, _ []string) error { return daemon.Uninstall(c.Context(), f.options()) },
+		RunE: func(c *cobra.Command, _ []string) error { return daemon.Uninstall(c.Context(), f.daemonOptions()) },
 	}
-	f.places(c.Flags())
+	f.addLocationFlags(c.Flags())
 	return c
 }
 
+// preflight returns the command that checks this node's kernel and Open vSwitch.
 func preflight() *cobra.Command {
 	var f flags
 	var limit time.Duration
@@ -139,34 +144,36 @@ func preflight() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			o := f.options()
+			o := f.daemonOptions()
 			o.Settings = settings
 			return daemon.Preflight(ctx, o)
 		},
 	}
-	f.places(c.Flags())
+	f.addLocationFlags(c.Flags())
 	c.Flags().StringVar(&f.settings, "settings", "", "the agent's settings file, which names the tunnel type")
 	c.Flags().DurationVar(&limit, "timeout", 2*time.Minute, "how long to wait for Open vSwitch")
 	return c
 }
 
-// While it starts, the agent reads all that there is and keeps most of it: with Go's default a sixth of the processor
-// time would go into looking for garbage.
+// During startup the agent loads all its state and keeps most of it, so garbage collection frees little. With Go's
+// default GOGC, the collector would use a sixth of the CPU time.
 const (
-	startGC   = 400 // GOGC, in percent
-	startTime = 10 * time.Second
+	startupGCPercent = 400 // GOGC, in percent
+	startupDuration  = 10 * time.Second
 )
 
-// collectLess has garbage collected less often while the agent starts, unless the environment says how often.
-func collectLess() {
+// reduceStartupGC makes the garbage collector run less often for the first startupDuration. It does nothing if the
+// environment sets GOGC.
+func reduceStartupGC() {
 	if os.Getenv("GOGC") == "" {
-		usual := debug.SetGCPercent(startGC)
-		time.AfterFunc(startTime, func() { debug.SetGCPercent(usual) })
+		usual := debug.SetGCPercent(startupGCPercent)
+		time.AfterFunc(startupDuration, func() { debug.SetGCPercent(usual) })
 	}
 }
 
-// readKey returns the key of --gossip-key, nil without that flag.
-func readKey(file string) ([]byte, error) {
+// readGossipKey reads the key in file, the value of --gossip-key, and checks its length. It returns nil if file is
+// empty.
+func readGossipKey(file string) ([]byte, error) {
 	if file == "" {
 		return nil, nil
 	}
@@ -180,8 +187,9 @@ func readKey(file string) ([]byte, error) {
 	return key, nil
 }
 
+// run validates the flags, connects to the API server, and runs the agent until it fails or ctx is cancelled.
 func run(ctx context.Context, f flags, inject Injector) error {
-	collectLess()
+	reduceStartupGC()
 	if f.node == "" {
 		return errors.New("--node: no name, and NODE_NAME is not set")
 	}
@@ -192,7 +200,7 @@ func run(ctx context.Context, f flags, inject Injector) error {
 	if err != nil {
 		return err
 	}
-	key, err := readKey(f.keyFile)
+	key, err := readGossipKey(f.keyFile)
 	if err != nil {
 		return err
 	}
@@ -202,9 +210,9 @@ func run(ctx context.Context, f flags, inject Injector) error {
 	}
 	defer api.Close()
 	log := klog.Background()
-	o := f.options()
+	o := f.daemonOptions()
 	if server, err := url.Parse(api.Config.Host); err == nil {
-		o.APIServer, _ = netip.ParseAddrPort(server.Host) // it stays invalid for a name
+		o.APIServer, _ = netip.ParseAddrPort(server.Host) // stays invalid if the host is a DNS name
 	}
 	if f.faults {
 		if o.Thresholds, err = readThresholds(); err != nil {
@@ -214,10 +222,19 @@ func run(ctx context.Context, f flags, inject Injector) error {
 			return err
 		}
 	}
-	o.Node, o.Settings, o.Socket, o.StatusSocket, o.MetricsAddress = f.node, settings, f.socket, f.statusSocket,
-		f.metrics
-	o.GossipPort, o.GossipKeys, o.CNIConfDir = f.gossipPort, f.keys, f.cniConfDir
-	o.GossipKey, o.Kube, o.CRD, o.Dynamic, o.Recorder = key, api.Kube, api.CRD, api.Dynamic, api.Recorder
+	o.Node = f.node
+	o.Settings = settings
+	o.Socket = f.socket
+	o.StatusSocket = f.statusSocket
+	o.MetricsAddress = f.metrics
+	o.GossipPort = f.gossipPort
+	o.GossipKeys = f.keys
+	o.CNIConfDir = f.cniConfDir
+	o.GossipKey = key
+	o.Kube = api.Kube
+	o.CRD = api.CRD
+	o.Dynamic = api.Dynamic
+	o.Recorder = api.Recorder
 	o.Ready = func() { log.Info("Ready for calls", "node", f.node, "socket", f.socket) }
 	return daemon.Run(ctx, o)
 }

@@ -10,68 +10,72 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// runFunc runs one file and tells the observer of each step.
+// runFunc runs one scenario file, and reports each step to the observer.
 type runFunc = func(*lang.File, scenarios.Options, scenarios.Observer) (scenarios.End, error)
 
-// backend is a place where scenarios can run.
+// backend is an environment in which scenarios run, such as the simulator or network namespaces.
 type backend struct {
-	// run runs one file; nil if this build does not have the backend.
+	// run runs one file. It is nil if this build does not include the backend.
 	run runFunc
-	// unable says why the backend cannot run on this machine, nil if it can.
-	unable func() error
+	// checkAvailable returns an error if the backend cannot run on this machine. A nil function means that it always
+	// can.
+	checkAvailable func() error
 }
 
-// backends are the backends by name. backend_linux.go adds the others.
+// backends maps the values of --backend to backends. backend_linux.go adds those that need Linux.
 var backends = map[string]backend{"sim": {run: scenarios.Run}}
 
-// inRealTime reports whether a backend runs real nodes, and not the simulator with its virtual clock.
+// inRealTime reports whether the named backend runs real nodes on the wall clock, instead of using the simulator's
+// virtual clock.
 func inRealTime(backend string) bool { return backend != "sim" && backend != "ovsdummy" }
 
-// silentAtExit keeps a backend from reporting results once a signal ends the process. Steps then fail because
-// everything is being taken down.
-func silentAtExit(run runFunc) runFunc {
+// muteOnSignal wraps run so that it reports no more results once a signal is terminating the process. Steps that fail
+// at that point fail only because the backend is being torn down.
+func muteOnSignal(run runFunc) runFunc {
 	return func(f *lang.File, o scenarios.Options, obs scenarios.Observer) (scenarios.End, error) {
-		defer unlessEnding{}.wait()
-		return run(f, o, unlessEnding{obs})
+		defer signalAwareObserver{}.exitIfSignalled()
+		return run(f, o, signalAwareObserver{obs})
 	}
 }
 
-// unlessEnding passes results on until a signal ends the process.
-type unlessEnding struct{ scenarios.Observer }
+// signalAwareObserver forwards results to another observer until a signal starts to terminate the process.
+type signalAwareObserver struct{ scenarios.Observer }
 
-func (unlessEnding) wait() {
+// exitIfSignalled runs the cleanup and never returns if a signal is terminating the process. Otherwise it does nothing.
+func (signalAwareObserver) exitIfSignalled() {
 	if cleanup.Ending() != nil {
 		cleanup.Run()
 	}
 }
 
-func (u unlessEnding) Step(s scenarios.Step) {
-	u.wait()
+func (u signalAwareObserver) Step(s scenarios.Step) {
+	u.exitIfSignalled()
 	u.Observer.Step(s)
 }
 
-func (u unlessEnding) Stopped(s scenarios.Step) {
-	u.wait()
+func (u signalAwareObserver) Stopped(s scenarios.Step) {
+	u.exitIfSignalled()
 	if o, ok := u.Observer.(scenarios.Stopped); ok {
 		o.Stopped(s)
 	}
 }
 
-func (u unlessEnding) Invariant(i scenarios.Invariant) {
-	u.wait()
+func (u signalAwareObserver) Invariant(i scenarios.Invariant) {
+	u.exitIfSignalled()
 	u.Observer.Invariant(i)
 }
 
-func (u unlessEnding) End(e scenarios.End) {
-	u.wait()
+func (u signalAwareObserver) End(e scenarios.End) {
+	u.exitIfSignalled()
 	u.Observer.End(e)
 }
 
-// backendNamed returns a backend that can run here.
-func backendNamed(name string) (backend, error) { return backendOf(name, backends[name]) }
+// lookupBackend returns the backend with the given name, or an error if it is unknown or cannot run on this machine.
+func lookupBackend(name string) (backend, error) { return checkBackend(name, backends[name]) }
 
-// backendOf returns b, which has the name, if it can run here.
-func backendOf(name string, b backend) (backend, error) {
+// checkBackend returns b, the backend called name. It also returns an error if the name is unknown, if this build lacks
+// the backend, or if the backend cannot run on this machine.
+func checkBackend(name string, b backend) (backend, error) {
 	_, ok := backends[name]
 	known := false
 	for _, n := range lang.Backends {
@@ -79,25 +83,25 @@ func backendOf(name string, b backend) (backend, error) {
 	}
 	switch {
 	case !ok && !known:
-		return b, wrongf("--backend: found %q, allowed: %s%s", name, strings.Join(lang.Backends, ", "),
+		return b, invalidf("--backend: found %q, allowed: %s%s", name, strings.Join(lang.Backends, ", "),
 			spelling.Hint(name, lang.Backends))
 	case b.run == nil:
-		return b, &status{exitCannot, fmt.Errorf("backend %s is not available in this build; sim is", name)}
-	case b.unable != nil:
-		if err := b.unable(); err != nil {
-			return b, &status{exitCannot, fmt.Errorf("backend %s cannot run here: %w", name, err)}
+		return b, &exitError{exitUnavailable, fmt.Errorf("backend %s is not available in this build; sim is", name)}
+	case b.checkAvailable != nil:
+		if err := b.checkAvailable(); err != nil {
+			return b, &exitError{exitUnavailable, fmt.Errorf("backend %s cannot run here: %w", name, err)}
 		}
 	}
 	return b, nil
 }
 
-// checkDatapath refuses a --datapath that is none, or that the backend cannot give.
+// checkDatapath returns an error if the value of --datapath is unknown, or if the backend does not support it.
 func checkDatapath(backend, datapath string) error {
 	switch {
 	case datapath != "" && datapath != lang.Kernel && datapath != lang.Userspace:
-		return wrongf("--datapath: found %q, allowed: %s, %s", datapath, lang.Kernel, lang.Userspace)
+		return invalidf("--datapath: found %q, allowed: %s, %s", datapath, lang.Kernel, lang.Userspace)
 	case !lang.HasDatapath(backend, datapath):
-		return wrongf("--datapath %s: the backend %s does not support it; sim supports both", datapath, backend)
+		return invalidf("--datapath %s: the backend %s does not support it; sim supports both", datapath, backend)
 	}
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 	"towtank/sim"
 )
 
-// backendOptions has none where the simulator is the only backend.
+// backendOptions is empty outside Linux, where the simulator is the only backend.
 type backendOptions struct{}
 
 func (*backendOptions) flags(*pflag.FlagSet) {}
@@ -18,6 +18,6 @@ func (*backendOptions) backend(_ *terminal, name string) (b backend, end func(),
 	return backends[name], func() {}, nil
 }
 
-func asInstalled(*sim.World) {}
+func matchInstalledOVS(*sim.World) {}
 
 func hiddenCommands(*terminal) []*cobra.Command { return nil }

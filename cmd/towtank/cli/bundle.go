@@ -20,7 +20,7 @@ import (
 	"towtank/internal/ground/spelling"
 )
 
-// clusterOptions say which real cluster a command is about.
+// clusterOptions holds the flags that select a real cluster.
 type clusterOptions struct{ kubeconfig, context string }
 
 func (o *clusterOptions) flags(c *cobra.Command) {
@@ -28,21 +28,24 @@ func (o *clusterOptions) flags(c *cobra.Command) {
 	c.Flags().StringVar(&o.context, "context", "", "kubeconfig `context` (default: the current one)")
 }
 
+// open connects to the selected cluster, and returns a source that reads its objects and nodes.
 func (o *clusterOptions) open(ctx context.Context) (*bundle.Source, error) {
 	c, err := remote.ConnectTo(o.kubeconfig, o.context)
 	if err != nil {
-		return nil, &status{exitCannot, fmt.Errorf("no cluster: %w", err)}
+		return nil, &exitError{exitUnavailable, fmt.Errorf("no cluster: %w", err)}
 	}
 	s, err := bundle.Open(ctx, c)
 	if err != nil {
-		return nil, &status{exitCannot, err}
+		return nil, &exitError{exitUnavailable, err}
 	}
 	return s, nil
 }
 
-// towtank bundle -o report.tar.gz
+// newBundle returns the command towtank bundle, which saves a real cluster's network state in an archive.
 func newBundle(t *terminal) *cobra.Command {
-	o, file, nodes := clusterOptions{}, "", []string(nil)
+	o := clusterOptions{}
+	file := ""
+	nodes := []string(nil)
 	c := &cobra.Command{
 		Use:   "bundle",
 		Short: "Collect a real cluster's network state for a bug report",
@@ -60,7 +63,7 @@ cluster, no agent, or missing permissions.`,
   towtank bundle --context staging --nodes worker-1,worker-7 -o report.tar.gz`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return wrongf("%s: found %q, allowed: only options; -o names the file", cmd.CommandPath(), args[0])
+				return invalidf("%s: found %q, allowed: only options; -o names the file", cmd.CommandPath(), args[0])
 			}
 			return nil
 		},
@@ -76,6 +79,8 @@ cluster, no agent, or missing permissions.`,
 	return c
 }
 
+// bundle writes a bundle of the cluster to file, or to a timestamped file if file is empty. It reads the given nodes,
+// or all nodes if there are none. It overwrites an existing file only if that file is a bundle.
 func (t *terminal) bundle(ctx context.Context, o *clusterOptions, file string, nodes []string) error {
 	s, err := o.open(ctx)
 	if err != nil {
@@ -84,21 +89,22 @@ func (t *terminal) bundle(ctx context.Context, o *clusterOptions, file string, n
 	all := s.Nodes()
 	for _, name := range nodes {
 		if !slices.Contains(all, name) {
-			return wrongf("--nodes: found %q, allowed: a node with an agent%s", name, spelling.Hint(name, all))
+			return invalidf("--nodes: found %q, allowed: a node with an agent%s", name, spelling.Hint(name, all))
 		}
 	}
-	if nodes = slices.Compact(slices.Sorted(slices.Values(nodes))); nodes == nil {
+	nodes = slices.Compact(slices.Sorted(slices.Values(nodes)))
+	if nodes == nil {
 		nodes = all
 	}
 	now := time.Now()
 	file = cmp.Or(file, now.UTC().Format("towtank-bundle-20060102-150405.tar.gz"))
-	if info, err := os.Lstat(file); file == stdin || err == nil && (!info.Mode().IsRegular() || !isBundle(file)) {
-		return wrongf("--output: found %s, allowed: a new file, or a bundle to replace", plain.Word(file))
+	if file == stdin || existsAsNonBundle(file) {
+		return invalidf("--output: found %s, allowed: a new file, or a bundle to replace", plain.Word(file))
 	}
-	// Half a bundle never has the name of one.
+	// Write to a temporary file and rename it, so that a partial bundle never has the final name.
 	f, err := os.CreateTemp(filepath.Dir(file), ".towtank-bundle-")
 	if err != nil {
-		return wrongf("--output %s: %w", plain.Word(file), err)
+		return invalidf("--output %s: %w", plain.Word(file), err)
 	}
 	defer os.Remove(f.Name()) //nolint:errcheck // it is gone if all went well
 	problems, err := t.writeBundle(ctx, s, f, nodes, now)
@@ -106,7 +112,7 @@ func (t *terminal) bundle(ctx context.Context, o *clusterOptions, file string, n
 		err = os.Rename(f.Name(), file)
 	}
 	if err != nil {
-		return &status{exitCannot, err}
+		return &exitError{exitUnavailable, err}
 	}
 	for _, line := range problems {
 		fmt.Fprintln(t.err, line)
@@ -115,10 +121,11 @@ func (t *terminal) bundle(ctx context.Context, o *clusterOptions, file string, n
 	return nil
 }
 
-// writeBundle writes a bundle. On a terminal it shows the progress in one line, which it erases at the end.
+// writeBundle writes a bundle of the nodes to w, and returns the problems that it met while reading them. On a terminal
+// it shows a progress line, which it erases at the end.
 func (t *terminal) writeBundle(ctx context.Context, s *bundle.Source, w io.Writer, nodes []string,
 	now time.Time) ([]string, error) {
-	if t.live {
+	if t.interactive {
 		const erase = "\r\x1b[K"
 		fmt.Fprint(t.err, "reading the Kubernetes objects")
 		defer fmt.Fprint(t.err, erase)
@@ -129,6 +136,13 @@ func (t *terminal) writeBundle(ctx context.Context, s *bundle.Source, w io.Write
 	return s.Write(ctx, w, nodes, now)
 }
 
+// existsAsNonBundle reports whether file exists, and is anything other than a regular file that contains a bundle.
+func existsAsNonBundle(file string) bool {
+	info, err := os.Lstat(file)
+	return err == nil && (!info.Mode().IsRegular() || !isBundle(file))
+}
+
+// isBundle reports whether file can be read as a bundle.
 func isBundle(file string) bool {
 	_, err := bundle.Read(file)
 	return err == nil

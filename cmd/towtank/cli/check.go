@@ -15,9 +15,12 @@ import (
 	"towtank/e2e/cleanup"
 )
 
-// towtank check --outside 192.0.2.10:80
+// newCheck returns the command towtank check, which tests the network of a real cluster.
 func newCheck(t *terminal) *cobra.Command {
-	o, cluster, outside, asJSON := check.Options{}, clusterOptions{}, "", false
+	o := check.Options{}
+	cluster := clusterOptions{}
+	outside := ""
+	asJSON := false
 	c := &cobra.Command{
 		Use:   "check",
 		Short: "Test the network of a real cluster",
@@ -37,18 +40,19 @@ Exit status: 0 all connections work; 1 one failed; 2 invalid arguments; 3 no clu
 			if outside != "" {
 				at, err := net.ResolveTCPAddr("tcp", outside)
 				if err != nil || at.Port == 0 || at.IP == nil {
-					return wrongf("--outside: found %q, allowed: HOST:PORT", outside)
+					return invalidf("--outside: found %q, allowed: HOST:PORT", outside)
 				}
 				ip, _ := netip.AddrFromSlice(at.IP)
 				o.Outside = netip.AddrPortFrom(ip.Unmap(), uint16(at.Port))
 			}
 			if o.Timeout < time.Second {
-				return wrongf("--timeout: found %s, allowed: 1s or more", o.Timeout)
+				return invalidf("--timeout: found %s, allowed: 1s or more", o.Timeout)
 			}
 			if o.Nodes < 2 {
-				return wrongf("--nodes: found %d, allowed: 2 or more", o.Nodes)
+				return invalidf("--nodes: found %d, allowed: 2 or more", o.Nodes)
 			}
-			o.Kubeconfig, o.Context = cluster.kubeconfig, cluster.context
+			o.Kubeconfig = cluster.kubeconfig
+			o.Context = cluster.context
 			return t.check(cmd.Context(), o, asJSON)
 		},
 	}
@@ -61,6 +65,7 @@ Exit status: 0 all connections work; 1 one failed; 2 invalid arguments; 3 no clu
 	return c
 }
 
+// check runs the connectivity checks against a real cluster, and prints their results as text or JSON.
 func (t *terminal) check(ctx context.Context, o check.Options, asJSON bool) error {
 	o.Say = func(c check.Check) {
 		if !asJSON {
@@ -69,26 +74,26 @@ func (t *terminal) check(ctx context.Context, o check.Options, asJSON bool) erro
 	}
 	r, err := check.Run(ctx, o)
 	if cleanup.Ending() != nil {
-		cleanup.Run() // what failed is the signal's doing
+		cleanup.Run() // does not return; any failure was caused by the signal
 	}
 	switch {
 	case errors.Is(err, check.ErrNoCluster):
-		return &status{exitCannot, err}
+		return &exitError{exitUnavailable, err}
 	case err != nil:
-		return &status{exitFailed, err}
+		return &exitError{exitFailed, err}
 	}
 	if asJSON {
 		e := json.NewEncoder(t.out)
 		e.SetIndent("", "  ")
 		if err := e.Encode(r); err != nil {
-			return &status{exitWrong, err}
+			return &exitError{exitInvalid, err}
 		}
 	} else {
 		r.Print(t.out)
 		fmt.Fprintf(t.out, "\n%d checks in %.0f s\n", len(r.Checks), r.Seconds)
 	}
 	if !r.OK() {
-		return &status{code: exitFailed}
+		return &exitError{code: exitFailed}
 	}
 	return nil
 }

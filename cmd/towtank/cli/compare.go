@@ -17,9 +17,11 @@ import (
 	"towtank/scenarios/report"
 )
 
-// towtank diff --backend ovsdummy scenarios/tour/first.scenario
+// newCompare returns the command towtank diff, which compares a scenario's run in the simulator with its run on another
+// backend.
 func newCompare(t *terminal) *cobra.Command {
-	backend, seed := "ovsdummy", uint64(1)
+	backend := "ovsdummy"
+	seed := uint64(1)
 	c := &cobra.Command{
 		Use:   "diff FILE",
 		Short: "Compare a scenario in the simulator with a real backend",
@@ -40,8 +42,8 @@ run here, or the file does not run on both backends.`,
   sudo towtank diff --backend netns builtin:tour/first.scenario`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {
-				return wrongf("%s: found %d arguments, allowed: one FILE; see %s --help", cmd.CommandPath(), len(args),
-					cmd.CommandPath())
+				return invalidf("%s: found %d arguments, allowed: one FILE; see %s --help",
+					cmd.CommandPath(), len(args), cmd.CommandPath())
 			}
 			return nil
 		},
@@ -52,52 +54,56 @@ run here, or the file does not run on both backends.`,
 	return c
 }
 
-// side is a run of the scenario on one backend.
-type side struct {
-	datapath string // of the simulator
+// backendRun is an observer that records the steps and the end of a scenario's run on one backend.
+type backendRun struct {
+	datapath string // the datapath that the simulator models; empty for the default
 	name     string
 	steps    []scenarios.Step
 	end      scenarios.End
 }
 
-func (s *side) Step(x scenarios.Step) { s.steps = append(s.steps, x) }
+func (s *backendRun) Step(x scenarios.Step) { s.steps = append(s.steps, x) }
 
-func (s *side) Invariant(scenarios.Invariant) {}
+func (s *backendRun) Invariant(scenarios.Invariant) {}
 
-func (s *side) End(e scenarios.End) { s.end = e }
+func (s *backendRun) End(e scenarios.End) { s.end = e }
 
+// compare runs the scenario at path in the simulator and on the backend called name, and prints the first step that
+// differs.
 func (t *terminal) compare(path, name string, seed uint64) error {
 	if name == "sim" {
-		return wrongf("--backend sim: it is what the other one is compared with; allowed: %s",
-			strings.Join(others(), ", "))
+		return invalidf("--backend sim: it is what the other one is compared with; allowed: %s",
+			strings.Join(comparableBackends(), ", "))
 	}
 	f, err := t.parse(path)
 	if err != nil {
 		return err
 	}
-	other, err := backendNamed(name)
+	other, err := lookupBackend(name)
 	if err != nil {
 		return err
 	}
-	watched := *f
+	withDumps := *f
 	simulated := name != "netns" && name != "kernel"
 	if simulated {
-		watched.Lines = (&dumper{}).lines(f.Lines)
+		withDumps.Lines = (&dumpInserter{}).insert(f.Lines)
 	}
-	model, real := &side{name: "sim"}, &side{name: name}
+	model := &backendRun{name: "sim"}
+	real := &backendRun{name: name}
 	if name == "kernel" {
 		model.datapath = lang.Kernel
 	}
-	// A run that could not end is compared as far as it came: why it could not may be the difference.
-	stopped := cmp.Or(model.run(backends["sim"], &watched, seed, false), real.run(other, &watched, seed, false))
+	// If a run stops early, still compare the steps that it completed: a difference may explain why it stopped.
+	stopped := cmp.Or(model.run(backends["sim"], &withDumps, seed, false), real.run(other, &withDumps, seed, false))
 	for i := range min(len(model.steps), len(real.steps)) {
-		a, b := &model.steps[i], &real.steps[i]
+		a := &model.steps[i]
+		b := &real.steps[i]
 		if a.Outcome == scenarios.Skip || b.Outcome == scenarios.Skip {
 			continue
 		}
-		if d := difference(a, b, simulated); len(d) > 0 {
-			t.tell(f, seed, other, a, b, model, real, d)
-			return &status{code: exitFailed}
+		if d := compareSteps(a, b, simulated); len(d) > 0 {
+			t.printDifference(f, seed, other, a, b, model, real, d)
+			return &exitError{code: exitFailed}
 		}
 	}
 	if stopped != nil {
@@ -105,14 +111,14 @@ func (t *terminal) compare(path, name string, seed uint64) error {
 	}
 	if a, b := len(model.steps), len(real.steps); a != b {
 		fmt.Fprintf(t.out, "%s: %d steps on sim, %d on %s\n", f.Name, a, b, name)
-		return &status{code: exitFailed}
+		return &exitError{code: exitFailed}
 	}
 	fmt.Fprintf(t.out, "%s: no difference between sim and %s in %d steps\n", f.Name, name, len(model.steps))
 	return nil
 }
 
-// others are the backends that the simulator can be compared with in this build.
-func others() []string {
+// comparableBackends returns the names of the backends in this build, other than the simulator.
+func comparableBackends() []string {
 	var out []string
 	for _, n := range lang.Backends {
 		if n != "sim" && backends[n].run != nil {
@@ -122,28 +128,31 @@ func others() []string {
 	return out
 }
 
-// run runs a file. A step that fails is no reason to stop: both sides should fail alike.
-func (s *side) run(b backend, f *lang.File, seed uint64, noEnd bool) error {
-	_, err := b.run(f, scenarios.Options{Seed: seed, NoEnd: noEnd, Hook: asInstalled, Datapath: s.datapath}, s)
+// run runs f on b, and records the results in s. A failed step is not an error, because both backends should fail in
+// the same way.
+func (s *backendRun) run(b backend, f *lang.File, seed uint64, noEnd bool) error {
+	_, err := b.run(f, scenarios.Options{Seed: seed, NoEnd: noEnd, Hook: matchInstalledOVS, Datapath: s.datapath}, s)
 	switch {
 	case errors.Is(err, scenarios.ErrCall):
-		return wrongCall(err)
+		return invalidScenario(err)
 	case err != nil:
-		return &status{exitFailed, fmt.Errorf("%s: %w", s.name, err)}
+		return &exitError{exitFailed, fmt.Errorf("%s: %w", s.name, err)}
 	case s.end.Outcome == scenarios.Skip:
-		return &status{exitCannot, fmt.Errorf("%s is not for the backend %s", f.Name, s.name)}
+		return &exitError{exitUnavailable, fmt.Errorf("%s is not for the backend %s", f.Name, s.name)}
 	}
 	return nil
 }
 
-// dumper adds to a file dumps of all nodes after every settle.
-type dumper struct{ nodes []string }
+// dumpInserter adds steps to a scenario that dump the switch and the host of each node after every settle. It tracks
+// which nodes can be dumped.
+type dumpInserter struct{ nodes []string }
 
-func (d *dumper) lines(list []lang.Line) (out []lang.Line) {
+// insert returns a copy of list with the dump steps added, also inside loops.
+func (d *dumpInserter) insert(list []lang.Line) (out []lang.Line) {
 	for _, l := range list {
 		if l.Loop != nil {
 			loop := *l.Loop
-			loop.Body = d.lines(loop.Body)
+			loop.Body = d.insert(loop.Body)
 			l.Loop = &loop
 		}
 		out = append(out, l)
@@ -151,10 +160,10 @@ func (d *dumper) lines(list []lang.Line) (out []lang.Line) {
 		case lang.Nodes:
 			d.nodes = append(d.nodes, s.Names...)
 		case lang.NodeDown:
-			d.without(s.Node)
+			d.dropNode(s.Node)
 		case lang.OVS:
 			if s.Op == "kill" {
-				d.without(s.Node)
+				d.dropNode(s.Node)
 			}
 		case lang.Settle:
 			for _, n := range d.nodes {
@@ -168,23 +177,27 @@ func (d *dumper) lines(list []lang.Line) (out []lang.Line) {
 	return out
 }
 
-// without leaves a node out from here on: one that is off has nothing to show.
-func (d *dumper) without(ref lang.NodeRef) {
+// dropNode excludes a node from all later dumps, because it is down or its Open vSwitch was killed. If ref does not
+// give the node by name, dropNode excludes all nodes.
+func (d *dumpInserter) dropNode(ref lang.NodeRef) {
 	d.nodes = slices.DeleteFunc(slices.Clone(d.nodes), func(n string) bool { return ref.Name == "" || ref.Name == n })
 }
 
-// differing is one thing that differs.
-type differing struct{ what, model, real string }
+// fieldDifference is one part of a step's result that differs between the simulator (model) and the other backend
+// (real).
+type fieldDifference struct{ what, model, real string }
 
-// difference compares a step on both sides; with addresses if both gave them out in the same order.
-func difference(a, b *scenarios.Step, addresses bool) (out []differing) {
+// compareSteps returns the differences between a step's result in the simulator (a) and on the other backend (b). Set
+// compareAddresses only if both backends allocate addresses in the same order.
+func compareSteps(a, b *scenarios.Step, compareAddresses bool) (out []fieldDifference) {
 	add := func(what, x, y string) {
 		if x != y {
-			out = append(out, differing{what, x, y})
+			out = append(out, fieldDifference{what, x, y})
 		}
 	}
 	if strings.HasPrefix(a.Text, "dump ") {
-		x, y := onlyIn(a.Detail, b.Detail), onlyIn(b.Detail, a.Detail)
+		x := onlyIn(a.Detail, b.Detail)
+		y := onlyIn(b.Detail, a.Detail)
 		add("lines", strings.Join(x, "\n"), strings.Join(y, "\n"))
 		return out
 	}
@@ -192,8 +205,8 @@ func difference(a, b *scenarios.Step, addresses bool) (out []differing) {
 	add("verdict", a.Got.Verdict, b.Got.Verdict)
 	add("http", fmt.Sprint(a.Got.HTTP), fmt.Sprint(b.Got.HTTP))
 	add("sent", fmt.Sprint(a.Got.Sent > 0), fmt.Sprint(b.Got.Sent > 0))
-	// else groups picked others
-	if addresses && len(a.Got.Backends) <= 1 &&
+	// Addresses and paths are comparable only if the OpenFlow groups of both runs picked the same endpoint.
+	if compareAddresses && len(a.Got.Backends) <= 1 &&
 		maps.EqualFunc(a.Got.Backends, b.Got.Backends, func(int, int) bool { return true }) {
 		add("source", a.Got.Source, b.Got.Source)
 		add("to", a.Got.To, b.Got.To)
@@ -203,29 +216,32 @@ func difference(a, b *scenarios.Step, addresses bool) (out []differing) {
 	return out
 }
 
-// learned are lines that follow from what packets came by, and so from what groups picked: flows for affinity, and
-// neighbours that nobody wrote.
-var learned = regexp.MustCompile(
+// learnedLine matches the lines of a dump that are learned from traffic: session affinity flows and dynamic neighbour
+// entries. They depend on which endpoints the OpenFlow groups picked, so the comparison ignores them.
+var learnedLine = regexp.MustCompile(
 	fmt.Sprintf(` table=%d, | dev \S+ (lladdr \S+ )?(router )?(REACHABLE|STALE|DELAY|PROBE|INCOMPLETE|FAILED)$`,
 		pipeline.TableAffinity))
 
-// onlyIn returns the lines that only the first of two dumps has.
+// onlyIn returns the lines of dump a that dump b lacks, except those that match learnedLine.
 func onlyIn(a, b string) (out []string) {
 	has := map[string]bool{}
 	for l := range strings.Lines(b) {
 		has[strings.TrimSpace(l)] = true
 	}
 	for l := range strings.Lines(a) {
-		if l = strings.TrimSpace(l); !has[l] && !learned.MatchString(l) {
+		l = strings.TrimSpace(l)
+		if !has[l] && !learnedLine.MatchString(l) {
 			out = append(out, l)
 		}
 	}
 	return out
 }
 
-// tell shows a difference.
-func (t *terminal) tell(f *lang.File, seed uint64, other backend, a, b *scenarios.Step, model, real *side,
-	d []differing) {
+// printDifference prints the differences d between step a in the simulator and step b on the other backend. For a
+// probe, it also traces the packet on both backends.
+func (t *terminal) printDifference(
+	f *lang.File, seed uint64, other backend, a, b *scenarios.Step, model, real *backendRun, d []fieldDifference,
+) {
 	fmt.Fprintf(t.out, "%s:%d differs: %s\n", a.File, a.Line, a.Text)
 	if strings.HasPrefix(a.Text, "dump ") {
 		for _, s := range []struct{ name, lines string }{{model.name, d[0].model}, {real.name, d[0].real}} {
@@ -246,8 +262,8 @@ func (t *terminal) tell(f *lang.File, seed uint64, other backend, a, b *scenario
 				strings.ReplaceAll(s.Detail, "\n", "\n    "))
 		}
 	}
-	t.way(f, seed, backends["sim"], model, a)
-	t.way(f, seed, other, real, a)
+	t.printProbePath(f, seed, backends["sim"], model, a)
+	t.printProbePath(f, seed, other, real, a)
 }
 
 func orNone(s string) string {
@@ -257,20 +273,21 @@ func orNone(s string) string {
 	return s
 }
 
-// notInTraces are the words of a probe that a trace does not take.
-var notInTraces = regexp.MustCompile(` (count|as)=\S+| expect .*`)
+// probeOnlyOptions matches the parts of a probe command that the trace command does not accept.
+var probeOnlyOptions = regexp.MustCompile(` (count|as)=\S+| expect .*`)
 
-// way shows where the packet of a probe goes on one side, by a trace after its line.
-func (t *terminal) way(f *lang.File, seed uint64, b backend, on *side, s *scenarios.Step) {
+// printProbePath prints the path of a probe's packet on backend b. To get the path, it reruns f up to the line of step
+// s and adds a trace. It prints nothing if s is not a probe or cannot be traced.
+func (t *terminal) printProbePath(f *lang.File, seed uint64, b backend, on *backendRun, s *scenarios.Step) {
 	rest, ok := strings.CutPrefix(s.Text, "probe ")
 	if !ok {
 		return
 	}
-	traced, err := withLast(f, s.Line, "trace "+notInTraces.ReplaceAllString(rest, ""))
+	traced, err := withFinalCommand(f, s.Line, "trace "+probeOnlyOptions.ReplaceAllString(rest, ""))
 	if err != nil {
-		return // an option that only probes have; the verdicts are told
+		return // the probe has an option that trace lacks; the verdicts are already printed
 	}
-	x := &side{name: on.name, datapath: on.datapath}
+	x := &backendRun{name: on.name, datapath: on.datapath}
 	if err := x.run(b, traced, seed, true); err != nil || len(x.steps) == 0 {
 		return
 	}

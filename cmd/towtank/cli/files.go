@@ -18,8 +18,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Suffix is how the names of scenario files end.
-const suffix = ".scenario"
+// scenarioSuffix is the file name extension of scenario files.
+const scenarioSuffix = ".scenario"
 
 // stdin is the argument that stands for the standard input, and stdinName its name in messages.
 const (
@@ -27,8 +27,8 @@ const (
 	stdinName = inputs.StdinName
 )
 
-// findFiles returns the scenario files that arguments name: files as they are, of directories all
-// *.scenario below, sorted, but for those in directories named testdata or beginning with a dot.
+// findFiles expands arguments to paths of scenario files. A directory becomes the scenarios below it, and a builtin:
+// name becomes the matching built-in scenarios. Files and "-" are returned unchanged.
 func findFiles(args []string) ([]string, error) {
 	var out []string
 	for _, a := range args {
@@ -39,32 +39,34 @@ func findFiles(args []string) ([]string, error) {
 		if strings.HasPrefix(a, inputs.Builtin) {
 			found, err := inputs.BuiltinScenarios(a)
 			if err != nil {
-				return nil, &status{exitWrong, err}
+				return nil, &exitError{exitInvalid, err}
 			}
 			out = append(out, found...)
 			continue
 		}
 		info, err := os.Stat(a)
 		if err != nil {
-			return nil, &status{exitWrong, err}
+			return nil, &exitError{exitInvalid, err}
 		}
 		if !info.IsDir() {
 			out = append(out, a)
 			continue
 		}
-		found, err := below(a)
+		found, err := scenariosBelow(a)
 		if err != nil {
-			return nil, &status{exitWrong, err}
+			return nil, &exitError{exitInvalid, err}
 		}
 		if len(found) == 0 {
-			return nil, wrongf("%s: there is no %s file below it", a, suffix)
+			return nil, invalidf("%s: there is no %s file below it", a, scenarioSuffix)
 		}
 		out = append(out, found...)
 	}
 	return out, nil
 }
 
-func below(dir string) ([]string, error) {
+// scenariosBelow returns the sorted paths of all scenario files below dir. It skips subdirectories that are named
+// testdata or start with a dot.
+func scenariosBelow(dir string) ([]string, error) {
 	var out []string
 	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		switch {
@@ -72,7 +74,7 @@ func below(dir string) ([]string, error) {
 			return err
 		case d.IsDir() && path != dir && (d.Name() == "testdata" || strings.HasPrefix(d.Name(), ".")):
 			return fs.SkipDir
-		case !d.IsDir() && strings.HasSuffix(path, suffix):
+		case !d.IsDir() && strings.HasSuffix(path, scenarioSuffix):
 			out = append(out, path)
 		}
 		return nil
@@ -81,9 +83,9 @@ func below(dir string) ([]string, error) {
 	return out, err
 }
 
-// read returns the text of a file or of the standard input, and its name in messages.
+// read returns the display name and the contents of the file at path, or of the standard input if path is "-".
 func (t *terminal) read(path string) (name string, data []byte, err error) {
-	if again, ok := t.unread[path]; ok {
+	if again, ok := t.peekedFiles[path]; ok {
 		data = again
 	} else if path == stdin {
 		data, err = reader.All(t.in)
@@ -93,7 +95,7 @@ func (t *terminal) read(path string) (name string, data []byte, err error) {
 	return nameOf(path), data, err
 }
 
-// dirOf is where the files are that a scenario applies and does not have in it.
+// dirOf returns the directory in which to look for the manifests that the scenario at path applies but does not embed.
 func dirOf(path string) string {
 	if path == stdin {
 		return "."
@@ -101,7 +103,7 @@ func dirOf(path string) string {
 	return filepath.Dir(path)
 }
 
-// nameOf is the name of a file in messages.
+// nameOf returns the name that messages use for the file at path.
 func nameOf(path string) string {
 	if path == stdin {
 		return stdinName
@@ -109,77 +111,81 @@ func nameOf(path string) string {
 	return plain.Line(filepath.ToSlash(path))
 }
 
-// parse reads a scenario. The error is of exit status 2, and names file and line.
+// parse reads and parses the scenario at path. All its errors have the exit status exitInvalid.
 func (t *terminal) parse(path string) (*lang.File, error) {
 	if info, err := os.Stat(path); path != stdin && err == nil && info.IsDir() {
-		return nil, wrongf("%s: found a directory, allowed: one scenario file", path)
+		return nil, invalidf("%s: found a directory, allowed: one scenario file", path)
 	}
 	name, data, err := t.read(path)
 	if err != nil {
-		return nil, &status{exitWrong, err}
+		return nil, &exitError{exitInvalid, err}
 	}
 	if isManifest(data) {
 		return nil, notAScenario(name)
 	}
 	f, err := lang.ParseBeside(name, dedent.Spaces(data), lang.FilesIn(dirOf(path)))
 	if err != nil {
-		return nil, &status{exitWrong, err}
+		return nil, &exitError{exitInvalid, err}
 	}
-	// Without nodes there is nothing that could run, and nothing that could fail: most likely a file that was not
-	// written to its end, or an empty pipe.
+	// A scenario without nodes would run nothing and could never fail. It is most likely a truncated file or an empty
+	// pipe.
 	if !slices.ContainsFunc(f.Lines, func(l lang.Line) bool { _, ok := l.Step.(lang.Nodes); return ok }) {
-		return nil, wrongf("%s: no nodes: found %d lines without the command nodes NAME…", name,
+		return nil, invalidf("%s: no nodes: found %d lines without the command nodes NAME…", name,
 			strings.Count(string(data), "\n"))
 	}
 	return f, nil
 }
 
-// isManifest reports whether a text begins as Kubernetes manifests do.
-func isManifest(data []byte) bool { return manifestBegins.Match(reader.Text(data)) }
+// isManifest reports whether data starts like a Kubernetes manifest in YAML or JSON, and so is not a scenario.
+func isManifest(data []byte) bool { return manifestStart.Match(reader.Text(data)) }
 
-var manifestBegins = regexp.MustCompile(`\A(\s*(#.*)?\n|---.*\n|%.*\n)*\s*(\w+:(\s|$)|(--- +|\[\s*)?\{)`)
+var manifestStart = regexp.MustCompile(`\A(\s*(#.*)?\n|---.*\n|%.*\n)*\s*(\w+:(\s|$)|(--- +|\[\s*)?\{)`)
 
-// manifests returns the cluster of what a path names, or nil if that is a scenario.
-func (t *terminal) manifests(path string) (*plan.Plan, error) { return t.manifestsIn(path, "") }
+// planIfManifests returns the plan of a simulated cluster for the manifests or the bundle at path. It returns nil if
+// path is a scenario, or a directory that contains scenarios.
+func (t *terminal) planIfManifests(path string) (*plan.Plan, error) {
+	return t.planIfManifestsIn(path, "")
+}
 
-// manifestsIn is manifests with a namespace for the objects that have none.
-func (t *terminal) manifestsIn(path, namespace string) (*plan.Plan, error) {
+// planIfManifestsIn is like planIfManifests, but puts objects that have no namespace into the given one.
+func (t *terminal) planIfManifestsIn(path, namespace string) (*plan.Plan, error) {
 	info, err := os.Stat(path)
 	switch {
-	case strings.HasSuffix(path, suffix):
+	case strings.HasSuffix(path, scenarioSuffix):
 		return nil, nil
 	case bundle.Is(path):
 	case path != stdin && err == nil && info.IsDir():
-		if found, _ := below(path); len(found) > 0 {
+		if found, _ := scenariosBelow(path); len(found) > 0 {
 			return nil, nil
 		}
 	case inputs.IsServed(path), slices.Contains([]string{".yaml", ".yml", ".json", ".tgz"}, filepath.Ext(path)):
 	default:
 		_, data, err := t.read(path)
 		if err != nil {
-			return nil, &status{exitWrong, err}
+			return nil, &exitError{exitInvalid, err}
 		}
-		t.unread = map[string][]byte{path: data} // it may be a pipe
+		t.peekedFiles = map[string][]byte{path: data} // it may be a pipe
 		if !isManifest(data) {
 			return nil, nil
 		}
 		if info == nil || !info.Mode().IsRegular() {
-			t.in, path = bytes.NewReader(data), stdin
+			t.in = bytes.NewReader(data)
+			path = stdin
 		}
 	}
 	return t.plan([]string{path}, namespace, plan.OfReal)
 }
 
 func notAScenario(name string) error {
-	return wrongf("%s: this is a manifest, not a scenario: towtank try %s", name, name)
+	return invalidf("%s: this is a manifest, not a scenario: towtank try %s", name, name)
 }
 
-// withLast returns the file with the lines up to a number (0: all), and then one more command. The
-// error names the command.
-func withLast(f *lang.File, upTo int, command string) (*lang.File, error) {
+// withFinalCommand returns a copy of f that ends after line upTo (0 keeps all lines), with command appended as the last
+// step. Errors about the command have no file position, because the command is not in the file.
+func withFinalCommand(f *lang.File, upTo int, command string) (*lang.File, error) {
 	step, err := lang.ParseStep(command)
 	if err != nil {
-		return nil, wrongf("%s", strings.ReplaceAll(err.Error(), "step:1: ", ""))
+		return nil, invalidf("%s", strings.ReplaceAll(err.Error(), "step:1: ", ""))
 	}
 	g := *f
 	g.Lines = slices.Clone(f.Lines)
@@ -192,31 +198,31 @@ func withLast(f *lang.File, upTo int, command string) (*lang.File, error) {
 		last = g.Lines[i].Number
 	}
 	if upTo > 0 && upTo > last && len(g.Lines) == len(f.Lines) {
-		return nil, wrongf("--line %d: %s has commands up to line %d only", upTo, f.Name, last)
+		return nil, invalidf("--line %d: %s has commands up to line %d only", upTo, f.Name, last)
 	}
-	// No line of the file has the number of the command, so that errors of it can be told from others.
-	g.Lines = append(g.Lines, lang.Line{Number: lastNumber(f.Lines) + 1, Step: step})
+	// Give the command an unused line number, so that its errors can be distinguished from errors in the file.
+	g.Lines = append(g.Lines, lang.Line{Number: maxLineNumber(f.Lines) + 1, Step: step})
 	if err := g.Check(); err != nil {
-		return nil, notOfTheFile(err, &g)
+		return nil, stripFinalPosition(err, &g)
 	}
 	return &g, nil
 }
 
-// lastNumber is the highest number that a line has, also in a loop.
-func lastNumber(list []lang.Line) (n int) {
+// maxLineNumber returns the highest line number in list, including the bodies of loops.
+func maxLineNumber(list []lang.Line) (n int) {
 	for i := range list {
 		n = max(n, list[i].Number)
 		if list[i].Loop != nil {
-			n = max(n, lastNumber(list[i].Loop.Body))
+			n = max(n, maxLineNumber(list[i].Loop.Body))
 		}
 	}
 	return n
 }
 
-// writeFile writes a result.
+// writeFile writes an output file. Its error has the exit status exitInvalid.
 func writeFile(path string, data []byte) error {
 	if err := os.WriteFile(path, data, 0o644); err != nil {
-		return &status{exitWrong, err}
+		return &exitError{exitInvalid, err}
 	}
 	return nil
 }

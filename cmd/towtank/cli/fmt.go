@@ -14,7 +14,7 @@ import (
 // fmtOptions are the options of towtank fmt.
 type fmtOptions struct{ write, list, diff, check bool }
 
-// towtank fmt -l -w scenarios/
+// newFmt returns the command towtank fmt, which formats scenario files.
 func newFmt(t *terminal) *cobra.Command {
 	o := fmtOptions{}
 	c := &cobra.Command{
@@ -45,24 +45,27 @@ func (t *terminal) format(o *fmtOptions, args []string) error {
 	if err != nil {
 		return err
 	}
-	wrong, differ := false, false
+	anyInvalid := false
+	differ := false
 	for _, path := range paths {
 		differs, err := t.formatFile(o, path)
 		if err != nil {
-			wrong = true
+			anyInvalid = true
 			fmt.Fprintln(t.err, err)
 		}
 		differ = differ || differs
 	}
 	switch {
-	case wrong:
-		return &status{code: exitWrong}
+	case anyInvalid:
+		return &exitError{code: exitInvalid}
 	case differ && o.check:
-		return &status{code: exitFailed}
+		return &exitError{code: exitFailed}
 	}
 	return nil
 }
 
+// formatFile formats one scenario, and prints, lists, diffs or rewrites it as o selects. It reports whether formatting
+// changes the text.
 func (t *terminal) formatFile(o *fmtOptions, path string) (differs bool, err error) {
 	name, data, err := t.read(path)
 	if err != nil {
@@ -85,7 +88,7 @@ func (t *terminal) formatFile(o *fmtOptions, path string) (differs bool, err err
 	}
 	if o.diff && differs {
 		fmt.Fprintf(t.out, "--- %s\n+++ %s, formatted\n", name, name)
-		for _, line := range diff(lines(data), lines(text)) {
+		for _, line := range diff(splitLines(data), splitLines(text)) {
 			fmt.Fprintln(t.out, line)
 		}
 	}
@@ -93,22 +96,23 @@ func (t *terminal) formatFile(o *fmtOptions, path string) (differs bool, err err
 	case o.write && path == stdin:
 		return differs, fmt.Errorf("-w: the standard input cannot be written")
 	case o.write && differs:
-		return differs, writeBack(path, text)
+		return differs, replaceFile(path, text)
 	case !o.write && !o.check && !o.list && !o.diff:
 		_, err = t.out.Write(text)
 	}
 	return differs, err
 }
 
-// writeBack replaces a file at once, so that no half of it is ever there.
-func writeBack(path string, text []byte) error {
+// replaceFile atomically replaces the contents of the file at path, by renaming a temporary file with the same
+// permissions.
+func replaceFile(path string, text []byte) error {
 	info, err := os.Stat(path)
 	if err != nil {
 		return err
 	}
-	beside := path + ".formatted"
-	if err := os.WriteFile(beside, text, info.Mode().Perm()); err != nil {
+	temporary := path + ".formatted"
+	if err := os.WriteFile(temporary, text, info.Mode().Perm()); err != nil {
 		return err
 	}
-	return os.Rename(beside, path)
+	return os.Rename(temporary, path)
 }

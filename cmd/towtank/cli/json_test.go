@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// record is what the tests read of a line of --json.
+// record holds the fields of a --json line that the tests check.
 type record struct {
 	Kind, File, Result, Detail, Text string
 	Line, Failed                     int
@@ -30,7 +30,7 @@ func records(t *testing.T, out string) (list []record) {
 	return list
 }
 
-// A file that cannot be read has a record that says why, as a consumer of --json does not see the standard error.
+// An unreadable file gets a JSON record with the reason, because a consumer of --json does not see standard error.
 func TestJSONOfABrokenFile(t *testing.T) {
 	d := dir(t, map[string]string{"a.scenario": broken, "b.scenario": good, "c.scenario": "# nothing\n"})
 	code, out, errs := call(t, "", "run", "--json", d)
@@ -38,7 +38,8 @@ func TestJSONOfABrokenFile(t *testing.T) {
 		t.Errorf("status %d, stderr %q", code, errs)
 	}
 	list := records(t, out)
-	first, last := list[0], list[len(list)-1]
+	first := list[0]
+	last := list[len(list)-1]
 	if first.Kind != "broken" || first.Result != "broken" || !strings.HasSuffix(first.File, "a.scenario") ||
 		len(first.Errors) != 2 ||
 		first.Errors[0].Line != 2 || !strings.Contains(first.Errors[0].Text, `"podd"`) || first.Errors[1].Line != 3 {
@@ -52,22 +53,24 @@ func TestJSONOfABrokenFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, out, _ = call(t, "", "run", "--json", d)
-	if list = records(t, out); list[len(list)-1].Kind != "broken" || list[len(list)-1].Errors[0].Line != 0 {
+	list = records(t, out)
+	if list[len(list)-1].Kind != "broken" || list[len(list)-1].Errors[0].Line != 0 {
 		t.Errorf("of a link to nowhere: %+v", list[len(list)-1])
 	}
 }
 
-// A step that cannot be carried out has a record with the reason, and so has the end; text has it once, on the standard
-// error.
+// If a step cannot be executed, both its JSON record and the end record have the reason. Text output prints the reason
+// once, on standard error.
 func TestJSONOfAStepThatCannotBeDone(t *testing.T) {
-	path := file(t,
-		"nodes n1\npod default/a node=n1\ndelete egress nosuch\nsettle\nprobe default/a -> svc/default/x expect ok\nsettle\n")
+	path := file(t, "nodes n1\npod default/a node=n1\ndelete egress nosuch\nsettle\n"+
+		"probe default/a -> svc/default/x expect ok\nsettle\n")
 	code, out, errs := call(t, "", "run", "--json", path)
 	if code != 2 || !strings.Contains(errs, `x.scenario:5: probe `) {
 		t.Errorf("status %d, stderr %q", code, errs)
 	}
 	list := records(t, out)
-	end, step := list[len(list)-1], list[len(list)-2]
+	end := list[len(list)-1]
+	step := list[len(list)-2]
 	if step.Kind != "step" || step.Line != 5 || step.Result != "fail" ||
 		!strings.Contains(step.Detail, `"x" not found`) {
 		t.Errorf("the step is %+v", step)
@@ -76,7 +79,8 @@ func TestJSONOfAStepThatCannotBeDone(t *testing.T) {
 		end.Errors[0].Line != 3 || end.Errors[1].Line != 5 || !strings.Contains(end.Errors[1].Text, `"x" not found`) {
 		t.Errorf("the end is %+v", end)
 	}
-	if _, out, _ = call(t, "", "run", path); strings.Contains(out, ":5 ") {
+	_, out, _ = call(t, "", "run", path)
+	if strings.Contains(out, ":5 ") {
 		t.Errorf("as text:\n%s", out)
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
+// observeOptions holds the flags of towtank observe.
 type observeOptions struct {
 	clusterOptions
 	url      string
@@ -27,16 +28,17 @@ type observeOptions struct {
 
 	last            int
 	follow, json    bool
-	length          time.Duration
+	duration        time.Duration
 	save            string
 	view, noBrowser bool
 	port            int
 }
 
-// watches reports whether the command keeps running, and has the nodes record allowed connections.
-func (o *observeOptions) watches() bool { return o.follow || o.view || o.length > 0 }
+// watches reports whether the command keeps running after it has read the existing records. While it does, the nodes
+// also record allowed connections.
+func (o *observeOptions) watches() bool { return o.follow || o.view || o.duration > 0 }
 
-// towtank observe -n shop -f
+// newObserve returns the command towtank observe, which shows the connections in a cluster.
 func newObserve(t *terminal) *cobra.Command {
 	var o observeOptions
 	c := &cobra.Command{
@@ -78,7 +80,7 @@ permissions.`,
 	f.StringSliceVar(&o.verdicts, "verdict", nil, "only these `verdicts`: allowed, audited, dropped, rejected")
 	f.BoolVar(&o.dropped, "dropped", false, "the same as --verdict audited,dropped,rejected")
 	f.BoolVarP(&o.follow, "follow", "f", false, "print new connections until you press Ctrl-C")
-	f.DurationVar(&o.length, "for", 0, "like --follow, but stop after this `duration`")
+	f.DurationVar(&o.duration, "for", 0, "like --follow, but stop after this `duration`")
 	f.IntVar(&o.last, "last", 50, "print this many earlier connections first; -1 prints all that the nodes have")
 	f.BoolVar(&o.json, "json", false, "print JSON lines")
 	f.StringVar(&o.save, "save", "", "write the counts of connections to this `file`, for try --seen and suggest")
@@ -90,39 +92,41 @@ permissions.`,
 	return c
 }
 
-// check checks the options, and completes the filter.
+// check validates the options. It also fills in o.filter from --verdict, --dropped and the Pod or Service in args.
 func (o *observeOptions) check(args []string) error {
 	all := []seen.Verdict{seen.Allowed, seen.Audited, seen.Dropped, seen.Rejected}
 	for _, v := range o.verdicts {
 		if !slices.Contains(all, seen.Verdict(v)) {
-			return wrongf("--verdict: found %q, allowed: allowed, audited, dropped, rejected", v)
+			return invalidf("--verdict: found %q, allowed: allowed, audited, dropped, rejected", v)
 		}
 		o.filter.Verdicts = append(o.filter.Verdicts, seen.Verdict(v))
 	}
 	if o.dropped {
 		o.filter.Verdicts = append(o.filter.Verdicts, all[1:]...)
 	}
-	if o.length < 0 {
-		return wrongf("--for: found %s, allowed: a positive duration", o.length)
+	if o.duration < 0 {
+		return invalidf("--for: found %s, allowed: a positive duration", o.duration)
 	}
 	if o.save == stdin {
-		return wrongf("--save: found %s, allowed: the name of a file", plain.Word(o.save))
+		return invalidf("--save: found %s, allowed: the name of a file", plain.Word(o.save))
 	}
 	if len(args) == 0 {
 		return nil
 	}
-	parts, name := strings.Split(args[0], "/"), &o.filter.Pod
+	parts := strings.Split(args[0], "/")
+	name := &o.filter.Pod
 	if len(parts) > 1 && (parts[0] == "svc" || parts[0] == "service") {
-		parts, name = parts[1:], &o.filter.Service
+		parts = parts[1:]
+		name = &o.filter.Service
 	} else if len(parts) > 1 && parts[0] == "pod" {
 		parts = parts[1:]
 	}
 	if len(parts) > 2 || slices.Contains(parts, "") {
-		return wrongf("found %q, allowed: POD, NAMESPACE/POD, svc/SERVICE, svc/NAMESPACE/SERVICE", args[0])
+		return invalidf("found %q, allowed: POD, NAMESPACE/POD, svc/SERVICE, svc/NAMESPACE/SERVICE", args[0])
 	}
 	if len(parts) == 2 {
 		if o.filter.Namespace != "" && o.filter.Namespace != parts[0] {
-			return wrongf("%s is not in the namespace of -n, %s", plain.Word(args[0]), plain.Word(o.filter.Namespace))
+			return invalidf("%s is not in the namespace of -n, %s", plain.Word(args[0]), plain.Word(o.filter.Namespace))
 		}
 		o.filter.Namespace = parts[0]
 	}
@@ -130,7 +134,9 @@ func (o *observeOptions) check(args []string) error {
 	return nil
 }
 
-// cluster opens the cluster of kubectl. That of towtank serve has no agents' Pods, and is read at its URL instead.
+// cluster opens the cluster to observe: the towtank serve at --url if that flag is set, and otherwise the cluster of
+// the kubeconfig. If kubectl's default cluster has no agent Pods, as is the case for towtank serve, it falls back to
+// $TOWTANK_URL.
 func (o *observeOptions) cluster(ctx context.Context) (observe.Cluster, error) {
 	address := o.url
 	if address == "" {
@@ -138,7 +144,8 @@ func (o *observeOptions) cluster(ctx context.Context) (observe.Cluster, error) {
 		if err == nil {
 			return s.Observed(), nil
 		}
-		if address = os.Getenv("TOWTANK_URL"); address == "" || !errors.Is(err, remote.ErrNoAgent) ||
+		address = os.Getenv("TOWTANK_URL")
+		if address == "" || !errors.Is(err, remote.ErrNoAgent) ||
 			o.clusterOptions != (clusterOptions{}) {
 			return nil, err
 		}

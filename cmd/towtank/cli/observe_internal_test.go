@@ -55,7 +55,8 @@ func (w *observedWorld) Pages(ctx context.Context, node string, q seen.Query, le
 	w.Lock()
 	p, err := w.Node(node).Connections(q)
 	w.Unlock()
-	if each(&p); length > 0 {
+	each(&p)
+	if length > 0 {
 		<-ctx.Done()
 	}
 	return err
@@ -110,9 +111,9 @@ func (silentObserver) Step(scenarios.Step)           {}
 func (silentObserver) Invariant(scenarios.Invariant) {}
 func (silentObserver) End(scenarios.End)             {}
 
-// Real agents in the tank record the connections, and the command makes one line of each. The first client is gone by
-// then, and another Pod has its address. The stranger sends its SYN three times.
-func TestObserve(t *testing.T) {
+// runObservedShop runs the scenario observedShop, and returns its cluster.
+func runObservedShop(t *testing.T) *observedWorld {
+	t.Helper()
 	f, err := lang.Parse("shop", []byte(observedShop))
 	if err != nil {
 		t.Fatal(err)
@@ -122,6 +123,13 @@ func TestObserve(t *testing.T) {
 	if end, err := scenarios.Run(f, options, silentObserver{}); err != nil || end.Outcome != scenarios.Pass {
 		t.Fatal(end.Outcome, err)
 	}
+	return w
+}
+
+// Real agents in the simulator record the connections, and observe prints one line for each. By then the first client
+// is gone, and another Pod has its address. The Pod named stranger sends its SYN three times.
+func TestObserve(t *testing.T) {
+	w := runObservedShop(t)
 	run := func(o observeOptions, args ...string) (lines []string, said string, err error) {
 		var out, errw bytes.Buffer
 		if err = o.check(args); err == nil {
@@ -145,7 +153,7 @@ func TestObserve(t *testing.T) {
 		want []string
 	}{
 		{observeOptions{last: 50}, nil, all},
-		{observeOptions{last: -1, length: time.Millisecond}, nil, all},
+		{observeOptions{last: -1, duration: time.Millisecond}, nil, all},
 		{observeOptions{last: 2}, nil, all[3:]},
 		{observeOptions{last: 50, dropped: true}, nil, all[2:4]},
 		{observeOptions{last: 50}, []string{"shop/web"}, []string{all[1], all[4]}},
@@ -176,7 +184,7 @@ func TestObserve(t *testing.T) {
 		return file, edges
 	}
 	file, edges := saved()
-	// Policies on n2 see the client outside as n1, so that is what a policy has to allow.
+	// Policies on n2 see the external client as n1, so a policy has to allow n1.
 	want := []string{"node/n1 shop/db dropped 1", "default/stranger shop/db dropped 1", "shop/job shop/db allowed 1",
 		"shop/web 172.18.0.101 allowed 1", "shop/web shop/db allowed 1"}
 	if diff := cmp.Diff(want, edges); diff != "" || file.Nodes[1].Seconds < 8 || len(file.Workloads) != 3 {
@@ -190,11 +198,11 @@ func TestObserve(t *testing.T) {
 	}
 
 	// A watch saves only its own connections.
-	save.length = time.Millisecond
+	save.duration = time.Millisecond
 	if _, edges := saved(); len(edges) > 0 {
 		t.Errorf("a watch has saved the earlier connections %q", edges)
 	}
-	save.length = 0
+	save.duration = 0
 
 	// Without the client's node, the API must not give the job's connection to the Pod that has its address now.
 	w.down = "n1"
@@ -214,8 +222,8 @@ func TestObserve(t *testing.T) {
 		}
 	}
 	w.down = "n1 n2"
-	var s *status
-	if _, _, err := run(save); !errors.As(err, &s) || s.code != exitCannot {
+	var s *exitError
+	if _, _, err := run(save); !errors.As(err, &s) || s.code != exitUnavailable {
 		t.Errorf("without any node: %v", err)
 	}
 }

@@ -17,9 +17,11 @@ import (
 	"towtank/internal/try/inputs"
 )
 
-// connectionsPath is where towtank serve lists its nodes. Below it, each node answers as GET /connections of an agent.
+// connectionsPath is the URL path at which towtank serve lists its nodes. With a node's name appended, it responds like
+// GET /connections of that node's agent.
 const connectionsPath = "/connections/"
 
+// serveConnections registers the handlers below connectionsPath, which towtank observe reads.
 func serveConnections(mux *http.ServeMux, nodes *join.Nodes) {
 	mux.HandleFunc("GET "+connectionsPath+"{$}", func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode(nodes.Names()) // a client that went away needs no answer
@@ -38,20 +40,21 @@ func serveConnections(mux *http.ServeMux, nodes *join.Nodes) {
 	})
 }
 
-// servedCluster is the cluster of towtank serve as an observe.Cluster.
+// servedCluster implements observe.Cluster for the simulated cluster of towtank serve, over HTTP.
 type servedCluster struct {
 	url   *url.URL
 	nodes []string
 }
 
+// openServed connects to the towtank serve at address, which must be on loopback, and reads its list of nodes.
 func openServed(ctx context.Context, address string) (*servedCluster, error) {
 	u, err := url.Parse(address)
-	if err != nil || u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback() {
-		return nil, wrongf("--url or TOWTANK_URL: found %q, allowed: the URL that towtank serve printed", address)
+	if err != nil || (u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback()) {
+		return nil, invalidf("--url or TOWTANK_URL: found %q, allowed: the URL that towtank serve printed", address)
 	}
 	s := &servedCluster{url: u}
 	if err := s.readNodes(ctx); err != nil {
-		return nil, &status{exitCannot, fmt.Errorf("does towtank serve run? %w", err)}
+		return nil, &exitError{exitUnavailable, fmt.Errorf("does towtank serve run? %w", err)}
 	}
 	return s, nil
 }
@@ -64,13 +67,13 @@ func (s *servedCluster) get(ctx context.Context, path, query string) ([]byte, er
 	}
 	client := &http.Client{Timeout: time.Minute,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
-	answer, err := client.Do(request)
+	response, err := client.Do(request)
 	if err != nil {
-		return nil, errors.Unwrap(err) // without the URL, which has the key
+		return nil, errors.Unwrap(err) // drop the URL from the error, because it contains the access key
 	}
-	defer answer.Body.Close() //nolint:errcheck // it was read
-	data, err := io.ReadAll(answer.Body)
-	if err == nil && answer.StatusCode != http.StatusOK {
+	defer response.Body.Close() //nolint:errcheck // it was read
+	data, err := io.ReadAll(response.Body)
+	if err == nil && response.StatusCode != http.StatusOK {
 		err = errors.New(strings.TrimSpace(string(data)))
 	}
 	return data, err
@@ -97,9 +100,9 @@ func (s *servedCluster) Objects(ctx context.Context) ([]byte, error) {
 
 func (s *servedCluster) Pages(ctx context.Context, node string, q seen.Query, length time.Duration,
 	each func(*seen.Page)) error {
-	const askEvery = 250 * time.Millisecond
+	const pollInterval = 250 * time.Millisecond
 	// The route does not stream, so new records are polled.
-	for end := time.Now().Add(length); ; time.Sleep(askEvery) {
+	for end := time.Now().Add(length); ; time.Sleep(pollInterval) {
 		p := &seen.Page{}
 		data, err := s.get(ctx, connectionsPath+node, q.Encode())
 		if err == nil {
@@ -109,7 +112,8 @@ func (s *servedCluster) Pages(ctx context.Context, node string, q seen.Query, le
 			return err
 		}
 		each(p)
-		if q = q.Following(p); !time.Now().Before(end) {
+		q = q.Following(p)
+		if !time.Now().Before(end) {
 			return nil
 		}
 	}

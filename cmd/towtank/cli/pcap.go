@@ -10,11 +10,12 @@ import (
 	"towtank/sim"
 )
 
-// capturing has a run write its frames to a file; end closes it.
-func capturing(file string, o *scenarios.Options) (end func() error, err error) {
+// startCapture creates file, and adds a hook to o that writes every frame of the run to it. The caller must call
+// closeFile after the run.
+func startCapture(file string, o *scenarios.Options) (closeFile func() error, err error) {
 	f, err := os.Create(file)
 	if err != nil {
-		return nil, wrongf("--pcap: %w", err)
+		return nil, invalidf("--pcap: %w", err)
 	}
 	c := capture.New(f)
 	next := o.Hook

@@ -10,33 +10,36 @@ import (
 	"towtank/scenarios/report"
 )
 
-// progress is a line on a terminal that says how far a long run is. It is overwritten in place, and
+// progress shows how far a long towtank run has got, in one line on a terminal. The line is overwritten in place, and
 // cleared before anything else is printed.
 type progress struct {
-	mu      sync.Mutex
-	w       io.Writer // nil: not a terminal
-	ends    io.Writer // if set, it gets a line for each file that ends: for backends on which a run takes minutes
-	files   int
-	done    int
-	began   time.Time
-	painted time.Time
-	shown   bool
+	mu sync.Mutex
+	w  io.Writer // nil if standard error is not a terminal
+	// If set, fileResults gets a line for each finished file. It is for backends on which a run takes minutes.
+	fileResults io.Writer
+	files       int
+	done        int
+	began       time.Time
+	lastPrinted time.Time
+	shown       bool
 }
 
-// The line appears after a while, and is painted no more often than people can read. Tests change these.
+// The progress line first appears after progressDelay, and is updated at most once per progressInterval. Tests change
+// these values.
 var (
-	progressAfter = time.Second
-	progressEvery = 200 * time.Millisecond
+	progressDelay    = time.Second
+	progressInterval = 200 * time.Millisecond
 )
 
 func newProgress(t *terminal, files int) *progress {
 	p := &progress{files: files, began: time.Now()}
-	if t.live {
+	if t.interactive {
 		p.w = t.err
 	}
 	return p
 }
 
+// step updates the progress line after step s, if an update is due.
 func (p *progress) step(s scenarios.Step) {
 	if p.w == nil {
 		return
@@ -44,10 +47,11 @@ func (p *progress) step(s scenarios.Step) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
-	if now.Sub(p.began) < progressAfter || now.Sub(p.painted) < progressEvery {
+	if now.Sub(p.began) < progressDelay || now.Sub(p.lastPrinted) < progressInterval {
 		return
 	}
-	p.painted, p.shown = now, true
+	p.lastPrinted = now
+	p.shown = true
 	// The line has no file name, because a line that wraps cannot be overwritten.
 	if p.files > 1 {
 		fmt.Fprintf(p.w, "\r\x1b[K%d of %d files done (%s)", p.done, p.files, now.Sub(p.began).Round(time.Second))
@@ -56,15 +60,16 @@ func (p *progress) step(s scenarios.Step) {
 	fmt.Fprintf(p.w, "\r\x1b[Kline %d, step %d, virtual time %s", s.Line, s.Index+1, report.Short(s.Time))
 }
 
+// finished counts a finished file, and prints its result if fileResults is set.
 func (p *progress) finished(e scenarios.End) {
-	if p.ends != nil {
+	if p.fileResults != nil {
 		p.clear()
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.done++
-	if p.ends != nil {
-		fmt.Fprintf(p.ends, "[%d/%d] %s %s (%s)\n", p.done, p.files, e.Outcome, e.File, report.Short(e.Wall))
+	if p.fileResults != nil {
+		fmt.Fprintf(p.fileResults, "[%d/%d] %s %s (%s)\n", p.done, p.files, e.Outcome, e.File, report.Short(e.Wall))
 	}
 }
 
@@ -77,39 +82,39 @@ func (p *progress) clear() {
 	}
 }
 
-// over returns a writer that clears the line first.
-func (p *progress) over(w io.Writer) io.Writer { return &clearing{w, p} }
+// clearBefore returns a writer that erases the progress line before each write to w.
+func (p *progress) clearBefore(w io.Writer) io.Writer { return &clearingWriter{w, p} }
 
-type clearing struct {
+type clearingWriter struct {
 	w io.Writer
 	p *progress
 }
 
-func (c *clearing) Write(b []byte) (int, error) {
+func (c *clearingWriter) Write(b []byte) (int, error) {
 	c.p.clear()
 	return c.w.Write(b)
 }
 
-// watched passes results on and shows progress.
-type watched struct {
+// progressObserver forwards results to another observer, and updates the progress line.
+type progressObserver struct {
 	scenarios.Observer
 	p      *progress
-	replay string // if set, what to run again instead
-	ended  bool   // there was an end
+	replay string // if set, replaces the replay command in the result
+	ended  bool   // End has been called
 }
 
-func (w *watched) Step(s scenarios.Step) {
+func (w *progressObserver) Step(s scenarios.Step) {
 	w.Observer.Step(s)
 	w.p.step(s)
 }
 
-func (w *watched) Stopped(s scenarios.Step) {
+func (w *progressObserver) Stopped(s scenarios.Step) {
 	if o, ok := w.Observer.(scenarios.Stopped); ok {
 		o.Stopped(s)
 	}
 }
 
-func (w *watched) End(e scenarios.End) {
+func (w *progressObserver) End(e scenarios.End) {
 	if w.replay != "" {
 		e.Replay = w.replay
 	}

@@ -8,7 +8,7 @@ import (
 	"towtank/internal/ground/slow"
 )
 
-// What makes no sense is refused with what was found, before anything runs.
+// Invalid arguments are rejected before anything runs, with an error that quotes them.
 func TestRefused(t *testing.T) {
 	d := dir(t, map[string]string{
 		"x.scenario": good, "comment.scenario": "# nothing yet\n", "empty.scenario": "",
@@ -27,7 +27,8 @@ func TestRefused(t *testing.T) {
 		{[]string{"run", "--events", at("x.scenario"), at("x.scenario")}, "would be overwritten"},
 		{[]string{"trace", "--line", "-1", at("x.scenario"), "default/client", "ext"}, "--line: found -1"},
 		{[]string{"run", "--seed", "-1", at("x.scenario")},
-			"towtank run: --seed: found \"-1\", allowed: a number, 0 to 18446744073709551615; see towtank run --help\n"},
+			"towtank run: --seed: found \"-1\", allowed: a number, 0 to 18446744073709551615; " +
+				"see towtank run --help\n"},
 		{[]string{"run", "-v=often", at("x.scenario")}, `--verbose: found "often", allowed: true, false`},
 		{[]string{"fuzz", "--for", "soon"}, `--for: found "soon", allowed: a duration`},
 		{[]string{"diff", d}, "found a directory, allowed: one scenario file"},
@@ -54,7 +55,7 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// The last seed there is ends a campaign.
+// A campaign ends at the largest possible seed.
 func TestFuzzEndsAtTheLastSeed(t *testing.T) {
 	slow.Test(t)
 	code, out, errs := call(t, "", "fuzz", "--steps", "30", "--nodes", "1", "--seeds",

@@ -28,16 +28,17 @@ import (
 	"towtank/scenarios/lang"
 )
 
+// serveOptions holds the flags of towtank serve.
 type serveOptions struct {
-	kubeconfig, context string
-	nodes, port         int
-	settings            []string
-	beside, standIn     bool
-	volumes, balancers  bool
-	strict              bool
+	kubeconfig, context                  string
+	nodes, port                          int
+	settings                             []string
+	besideRealNodes, noControllerManager bool
+	volumes, balancers                   bool
+	strict                               bool
 }
 
-// towtank serve --nodes 3
+// newServe returns the command towtank serve, which runs simulated nodes behind a real API server.
 func newServe(t *terminal) *cobra.Command {
 	var o serveOptions
 	c := &cobra.Command{
@@ -58,13 +59,13 @@ Exit status: the status of COMMAND, or 0 without one; 2 invalid arguments; 3 ser
 		RunE: func(cmd *cobra.Command, args []string) error {
 			switch {
 			case len(args) > 0 && cmd.ArgsLenAtDash() != 0:
-				return wrongf("towtank serve: found %q, allowed: a command after --", args[0])
-			case o.nodes < 1 || o.nodes > mostServed:
-				return wrongf("--nodes: found %d, allowed: 1 to %d", o.nodes, mostServed)
-			case o.kubeconfig == "" && (o.context != "" || o.beside):
-				return wrongf("--context and --beside-real-nodes need --kubeconfig")
+				return invalidf("towtank serve: found %q, allowed: a command after --", args[0])
+			case o.nodes < 1 || o.nodes > maxServedNodes:
+				return invalidf("--nodes: found %d, allowed: 1 to %d", o.nodes, maxServedNodes)
+			case o.kubeconfig == "" && (o.context != "" || o.besideRealNodes):
+				return invalidf("--context and --beside-real-nodes need --kubeconfig")
 			}
-			if o.kubeconfig != "" { // that cluster may have controllers for them
+			if o.kubeconfig != "" { // an existing cluster may have its own controllers for volumes and load balancers
 				o.volumes = o.volumes && cmd.Flags().Changed("volumes")
 				o.balancers = o.balancers && cmd.Flags().Changed("load-balancers")
 			}
@@ -82,8 +83,9 @@ Exit status: the status of COMMAND, or 0 without one; 2 invalid arguments; 3 ser
 	f.IntVar(&o.nodes, "nodes", 2, "number of nodes, named n1, n2, …")
 	f.StringArrayVar(&o.settings, "option", nil, "an option of the scenario language, as `KEY=VALUE`")
 	f.IntVar(&o.port, "port", 0, "port of the web page (default: any free port)")
-	f.BoolVar(&o.beside, "beside-real-nodes", false, "allow joining a cluster that has real nodes")
-	f.BoolVar(&o.standIn, "no-controller-manager", false, "use built-in controllers, not kube-controller-manager")
+	f.BoolVar(&o.besideRealNodes, "beside-real-nodes", false, "allow joining a cluster that has real nodes")
+	f.BoolVar(&o.noControllerManager, "no-controller-manager", false,
+		"use built-in controllers, not kube-controller-manager")
 	f.BoolVar(&o.volumes, "volumes", true, "bind PersistentVolumeClaims; with --kubeconfig only if given")
 	f.BoolVar(&o.balancers, "load-balancers", true,
 		"give LoadBalancer Services an address; with --kubeconfig only if given")
@@ -91,32 +93,35 @@ Exit status: the status of COMMAND, or 0 without one; 2 invalid arguments; 3 ser
 	return c
 }
 
-// mostServed is how many nodes a scenario may have.
-const mostServed = 1000
+// maxServedNodes is the upper limit of --nodes, which is the most nodes that a scenario may have.
+const maxServedNodes = 1000
 
-// serviceCIDRs returns the Service networks that the options of a scenario come to.
+// serviceCIDRs validates the values of --option, and returns the resulting Service CIDRs of the enabled IP families,
+// separated by commas.
 func serviceCIDRs(settings []string) (string, error) {
 	text := "nodes n1\n"
 	for _, s := range settings {
 		if _, err := lang.ParseStep("option " + s); err != nil {
-			return "", wrongf("--option: %s", strings.TrimPrefix(err.Error(), "step:1: "))
+			return "", invalidf("--option: %s", strings.TrimPrefix(err.Error(), "step:1: "))
 		}
 		text = "option " + s + "\n" + text
 	}
 	f, err := lang.Parse("--option", []byte(text))
 	if err != nil {
-		return "", &status{exitWrong, err}
+		return "", &exitError{exitInvalid, err}
 	}
 	var networks []string
 	o := f.Options("sim")
 	for _, p := range o.ServiceCIDRs {
-		if p.Addr().Is4() && o.IPv4() || p.Addr().Is6() && o.IPv6() {
+		if (p.Addr().Is4() && o.IPv4()) || (p.Addr().Is6() && o.IPv6()) {
 			networks = append(networks, p.String())
 		}
 	}
 	return strings.Join(networks, ","), nil
 }
 
+// serve starts a control plane unless --kubeconfig is set, joins the simulated nodes to it, and serves the web page. It
+// returns when command exits or, if there is no command, when ctx is cancelled.
 func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) (err error) {
 	networks, err := serviceCIDRs(o.settings)
 	if err != nil {
@@ -124,34 +129,35 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 	}
 	page, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", o.port))
 	if err != nil {
-		return &status{exitCannot, err}
+		return &exitError{exitUnavailable, err}
 	}
 	defer page.Close() //nolint:errcheck // nobody listens then
 	var config *rest.Config
 	own := o.kubeconfig == ""
 	if own {
-		if t.live {
+		if t.interactive {
 			fmt.Fprintln(t.err, "Starting etcd and the API server …")
 		}
-		plane, failed := controlplane.Start(ctx, networks, !o.standIn)
+		plane, failed := controlplane.Start(ctx, networks, !o.noControllerManager)
 		if failed != nil {
-			return cannot(ctx, failed)
+			return unavailableUnlessCanceled(ctx, failed)
 		}
 		defer func() { err = errors.Join(err, plane.Stop()) }()
-		config, o.kubeconfig = plane.Config, plane.Kubeconfig
+		config = plane.Config
+		o.kubeconfig = plane.Kubeconfig
 	} else {
 		dir, failed := os.MkdirTemp("", "towtank-serve-")
 		if failed != nil {
-			return &status{exitCannot, failed}
+			return &exitError{exitUnavailable, failed}
 		}
 		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 		file := filepath.Join(dir, "kubeconfig")
 		if config, err = copyContext(o.kubeconfig, o.context, file); err != nil {
-			return wrongf("--kubeconfig: %w", err)
+			return invalidf("--kubeconfig: %w", err)
 		}
 		o.kubeconfig = file
 	}
-	joining := join.Options{Settings: o.settings, Seed: 1, Beside: o.beside, Own: own, Endless: true,
+	joining := join.Options{Settings: o.settings, Seed: 1, Beside: o.besideRealNodes, Own: own, Endless: true,
 		Volumes: o.volumes, LoadBalancers: o.balancers, Strict: o.strict,
 		Warn: func(text string) { fmt.Fprintln(t.err, plain.Text(text)) }}
 	for i := range o.nodes {
@@ -159,9 +165,9 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 	}
 	nodes, err := join.Start(ctx, config, joining)
 	if errors.Is(err, join.ErrRealNodes) {
-		return wrongf("%w; --beside-real-nodes joins it anyway", err)
+		return invalidf("%w; --beside-real-nodes joins it anyway", err)
 	} else if err != nil {
-		return cannot(ctx, err)
+		return unavailableUnlessCanceled(ctx, err)
 	}
 	defer func() {
 		if own {
@@ -173,27 +179,29 @@ func (t *terminal) serve(ctx context.Context, o serveOptions, command []string) 
 	key := rand.Text()
 	cluster, err := remote.Connect(o.kubeconfig)
 	if err != nil {
-		return &status{exitCannot, err}
+		return &exitError{exitUnavailable, err}
 	}
 	handler, err := servedPage(nodes, cluster, key)
 	if err != nil {
 		return err
 	}
 	server := &http.Server{Handler: handler, ReadHeaderTimeout: 10 * time.Second}
-	go func() { _ = server.Serve(page) }() // ends with Close
+	go func() { _ = server.Serve(page) }() // returns when the server is closed
 	defer server.Close()                   //nolint:errcheck // nothing is under way that anybody waits for
 
 	address := "http://" + page.Addr().String() + "/?key=" + key
 	if len(command) > 0 {
-		return t.runWith(ctx, command, "KUBECONFIG="+o.kubeconfig, "TOWTANK_URL="+address)
+		return t.runWithEnv(ctx, command, "KUBECONFIG="+o.kubeconfig, "TOWTANK_URL="+address)
 	}
 	fmt.Fprintf(t.out, "export KUBECONFIG=%s\nexport TOWTANK_URL=%s\n# %d nodes are Ready%s. Press Ctrl-C to stop.\n",
-		plain.Word(o.kubeconfig), address, o.nodes, standsIn(nodes))
+		plain.Word(o.kubeconfig), address, o.nodes, describeBuiltinComponents(nodes))
 	<-ctx.Done()
 	return nil
 }
 
-// copyContext writes a kubeconfig with one context of another. Commands get that: their cluster is the tank's.
+// copyContext copies one context of the kubeconfig file from into the new file to, and returns its client
+// configuration. An empty name selects the current context. Commands get the copy, so that they can only use the
+// cluster that the simulated nodes have joined.
 func copyContext(from, name, to string) (*rest.Config, error) {
 	all, err := (&clientcmd.ClientConfigLoadingRules{ExplicitPath: from}).Load()
 	if err != nil {
@@ -209,14 +217,17 @@ func copyContext(from, name, to string) (*rest.Config, error) {
 	return clientcmd.NewDefaultClientConfig(*all, nil).ClientConfig()
 }
 
-func cannot(ctx context.Context, err error) error {
+// unavailableUnlessCanceled returns ctx's error if ctx is done, and otherwise err with the exit status exitUnavailable.
+func unavailableUnlessCanceled(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return &status{exitCannot, err}
+	return &exitError{exitUnavailable, err}
 }
 
-func standsIn(nodes *join.Nodes) string {
+// describeBuiltinComponents returns a clause for the startup message that names the control plane components that the
+// simulator replaces, or "" if it replaces none.
+func describeBuiltinComponents(nodes *join.Nodes) string {
 	switch s := nodes.StandsIn; {
 	case s.Controllers && s.Scheduler:
 		return "; the tank is scheduler and controller manager"
@@ -228,21 +239,25 @@ func standsIn(nodes *join.Nodes) string {
 	return ""
 }
 
-// runWith runs a command with more variables, and ends as that does.
-func (t *terminal) runWith(ctx context.Context, command []string, variables ...string) error {
+// runWithEnv runs command with additional environment variables, and returns its exit status as an error. Cancelling
+// ctx sends the command SIGTERM.
+func (t *terminal) runWithEnv(ctx context.Context, command []string, variables ...string) error {
 	c := exec.CommandContext(ctx, command[0], command[1:]...)
 	c.Cancel = func() error { return c.Process.Signal(syscall.SIGTERM) }
-	c.Env, c.Stdin, c.Stdout, c.Stderr = append(os.Environ(), variables...), t.in, t.out, t.err
-	if o, is := t.out.(*output); is {
-		c.Stdout = o.w // a terminal stays one
+	c.Env = append(os.Environ(), variables...)
+	c.Stdin = t.in
+	c.Stdout = t.out
+	c.Stderr = t.err
+	if o, is := t.out.(*errorTrackingWriter); is {
+		c.Stdout = o.w // unwrap it, so that the command can detect a terminal
 	}
-	c.WaitDelay = 10 * time.Second // for one that ignores SIGTERM, or leaves children behind
+	c.WaitDelay = 10 * time.Second // in case the command ignores SIGTERM, or leaves children behind
 	var exited *exec.ExitError
 	switch err := c.Run(); {
 	case errors.As(err, &exited):
-		return &status{max(exited.ExitCode(), exitFailed), nil}
+		return &exitError{max(exited.ExitCode(), exitFailed), nil}
 	case err != nil && !errors.Is(err, exec.ErrWaitDelay):
-		return &status{exitWrong, err}
+		return &exitError{exitInvalid, err}
 	}
 	return nil
 }

@@ -17,11 +17,15 @@ import (
 	"towtank/scenarios/report"
 )
 
-// towtank trace scenarios/tour/first.scenario default/client svc/default/web:80
+// newTrace returns the command towtank trace, which shows the path of one packet.
 func newTrace(t *terminal) *cobra.Command {
-	o, cluster, detail := lookOptions{}, clusterOptions{}, traceDetail{}
-	// real reports whether a real cluster stands in place of the file.
-	real := func(args []string) bool { return cluster != clusterOptions{} || asPlugin() && !beginsWithFile(args) }
+	o := inspectOptions{}
+	cluster := clusterOptions{}
+	detail := traceDetail{}
+	// real reports whether the trace uses a real cluster instead of a file.
+	real := func(args []string) bool {
+		return cluster != clusterOptions{} || (isKubectlPlugin() && !beginsWithFile(args))
+	}
 	words := func(args []string) []string {
 		if real(args) {
 			args = append([]string{"the cluster"}, args...)
@@ -58,9 +62,9 @@ file's changes; 3 no cluster, no agent, or missing permissions.`,
   towtank trace --context staging -n shop web-0 db:5432
   towtank trace --context staging 203.0.113.7 lb/shop/web`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			if err := wantWords(cmd, words(args), 3); err != nil {
-				return wrongf("%w; in a real cluster: towtank trace --context NAME FROM TO, or kubectl towtank trace "+
-					"FROM TO", err)
+			if err := requireArgs(cmd, words(args), 3); err != nil {
+				return invalidf("%w; in a real cluster: towtank trace --context NAME FROM TO, "+
+					"or kubectl towtank trace FROM TO", err)
 			}
 			return nil
 		},
@@ -72,7 +76,7 @@ file's changes; 3 no cluster, no agent, or missing permissions.`,
 				return t.trace(cmd.Context(), &o, nil, detail, words(args))
 			}
 			if beginsWithFile(args) || o.line > 0 {
-				return wrongf("%s: found FILE or --line beside a real cluster, allowed: FROM TO", cmd.CommandPath())
+				return invalidf("%s: found FILE or --line beside a real cluster, allowed: FROM TO", cmd.CommandPath())
 			}
 			s, err := cluster.open(cmd.Context())
 			if err != nil {
@@ -93,7 +97,7 @@ file's changes; 3 no cluster, no agent, or missing permissions.`,
 	return c
 }
 
-// beginsWithFile reports whether the arguments are FILE FROM TO, and not FROM TO.
+// beginsWithFile reports whether args has the form FILE FROM TO, with an existing file or "-", instead of FROM TO.
 func beginsWithFile(args []string) bool {
 	if len(traceWords(args)) < 3 {
 		return false
@@ -102,7 +106,8 @@ func beginsWithFile(args []string) bool {
 	return err == nil || args[0] == stdin
 }
 
-// traceWords splits the words of arguments such as 'FROM -> TO', and drops the arrow.
+// traceWords splits every argument after the first at white space, so that 'FROM -> TO' may be one argument, and
+// removes the arrow.
 func traceWords(args []string) []string {
 	if len(args) == 0 {
 		return args
@@ -114,29 +119,32 @@ func traceWords(args []string) []string {
 	return slices.DeleteFunc(words, func(w string) bool { return w == "->" })
 }
 
-// wantWords wants n arguments at least.
-func wantWords(cmd *cobra.Command, args []string, n int) error {
+// requireArgs returns a usage error if there are fewer than n arguments. It also detects an unquoted ->, of which the
+// shell passes on only the "-".
+func requireArgs(cmd *cobra.Command, args []string, n int) error {
 	if len(args) > 0 && slices.Contains(args[1:], "-") && len(args) <= n {
-		return wrongf(
-			"%s: found - where an address should be: did the shell take the > of -> for a redirection? Leave the arrow out, or quote it", cmd.CommandPath())
+		return invalidf("%s: found - where an address should be: did the shell take the > of -> for a redirection? "+
+			"Leave the arrow out, or quote it", cmd.CommandPath())
 	}
 	if len(args) < n {
-		return wrongf("%s: usage: towtank %s", cmd.CommandPath(), cmd.Use)
+		return invalidf("%s: usage: towtank %s", cmd.CommandPath(), cmd.Use)
 	}
 	return nil
 }
 
-// traceDetail says how much of a path is printed.
+// traceDetail holds the flags --all and --brief, which select how much of a packet's path is printed.
 type traceDetail struct{ all, brief bool }
 
-// verdictUnknown replaces the verdict of a trace if a real connection may get another one.
+// verdictUnknown replaces the verdict of a trace if a real connection might get a different verdict than the simulated
+// one.
 const verdictUnknown = "unknown"
 
-// trace explains a packet in a file or, if cluster is set, in a real cluster. The first of the words is the file.
-func (t *terminal) trace(ctx context.Context, o *lookOptions, cluster *bundle.Source, detail traceDetail,
+// trace simulates one packet and prints its path. words holds FILE, FROM, TO and any options. If cluster is not nil,
+// the trace uses that real cluster, and the first word is only a name for messages.
+func (t *terminal) trace(ctx context.Context, o *inspectOptions, cluster *bundle.Source, detail traceDetail,
 	words []string) error {
 	r := tracing.Request{From: words[1], To: words[2], Options: words[3:], Namespace: o.namespace}
-	var x *traced
+	var x *preparedTrace
 	var err error
 	if cluster != nil {
 		x, err = t.prepareCluster(ctx, o, cluster, r)
@@ -147,19 +155,20 @@ func (t *terminal) trace(ctx context.Context, o *lookOptions, cluster *bundle.So
 		return err
 	}
 	if t.input.mode.Enforce && (cluster != nil || x.plan == nil) {
-		return wrongf("--enforce: found a scenario or a real cluster, allowed: manifests or a bundle")
+		return invalidf("--enforce: found a scenario or a real cluster, allowed: manifests or a bundle")
 	}
-	return t.lookAt(o, words[0], x.plan, x.file, x.Command(), func(s scenarios.Step, live *scenarios.Live) error {
-		if s.Outcome == scenarios.Fail && !o.json { // an address that is not there
-			return wrongf("%s: %s", x.Command(), s.Detail)
+	return t.inspectFile(o, words[0], x.plan, x.file, x.Command(), func(s scenarios.Step, live *scenarios.Live) error {
+		if s.Outcome == scenarios.Fail && !o.json { // an address does not exist
+			return invalidf("%s: %s", x.Command(), s.Detail)
 		}
 		if x.plan != nil {
-			withRealNodes(x.plan, o.seed, &s, live)
+			addRealNodeNotes(x.plan, o.seed, &s, live)
 		}
 		s.Detail = strings.TrimSpace(strings.Join(x.Notes, "\n") + "\n" + s.Detail)
 		path := report.Path{All: detail.all, Drop: s.Got.Verdict == "drop", Mark: report.Mark(t.color)}
 		if x.Unknown != "" {
-			s.Got, s.Why = scenarios.Got{Verdict: verdictUnknown}, x.Unknown
+			s.Got = scenarios.Got{Verdict: verdictUnknown}
+			s.Why = x.Unknown
 			s.Detail = strings.TrimSpace("A real packet may not take the path above.\n" + s.Detail)
 		}
 		if o.json {
@@ -168,7 +177,7 @@ func (t *terminal) trace(ctx context.Context, o *lookOptions, cluster *bundle.So
 			t.printTrace(s, path, detail.brief)
 		}
 		if x.Unknown != "" {
-			return &status{code: exitFailed}
+			return &exitError{code: exitFailed}
 		}
 		return nil
 	})
@@ -180,7 +189,7 @@ func (t *terminal) printTrace(s scenarios.Step, path report.Path, brief bool) {
 		fmt.Fprintf(t.out, "  %s\n", report.Sentence(s.Why))
 	}
 	if brief {
-		writeStops(t.out, s.Trace, path)
+		writeBriefPath(t.out, s.Trace, path)
 	} else {
 		path.Write(t.out, s.Trace)
 	}
@@ -190,55 +199,61 @@ func (t *terminal) printTrace(s scenarios.Step, path report.Path, brief bool) {
 	fmt.Fprintln(t.out, report.Verdict(s))
 }
 
-// traced is a connection, and the cluster in which it is traced. The plan is nil for a scenario.
-type traced struct {
+// preparedTrace is a resolved trace request, with the scenario that builds the cluster for it. plan is nil if the user
+// gave a scenario.
+type preparedTrace struct {
 	tracing.Prepared
 	plan *plan.Plan
 	file *lang.File
 }
 
-func (t *terminal) prepareFile(o *lookOptions, path string, r tracing.Request) (*traced, error) {
-	made, err := t.manifestsIn(path, r.Namespace)
+// prepareFile loads the scenario, manifests or bundle at path, and prepares the request r for tracing in it.
+func (t *terminal) prepareFile(o *inspectOptions, path string, r tracing.Request) (*preparedTrace, error) {
+	p, err := t.planIfManifestsIn(path, r.Namespace)
 	if err != nil {
 		return nil, err
 	}
-	if made != nil {
-		made = tracing.AsInstalled(made)
+	if p != nil {
+		p = tracing.AsInstalled(p)
 	}
-	f, err := t.fileOf(o, path, made)
+	f, err := t.scenarioFor(o, path, p)
 	if err != nil {
 		return nil, err
 	}
-	return prepare(o, made, f, r)
+	return prepareTrace(o, p, f, r)
 }
 
-// prepare runs a file to resolve the names of a request, and adds to a plan what the connection needs. If the file
-// cannot be run, the request stays as it is: the run of the trace reports the reason.
-func prepare(o *lookOptions, made *plan.Plan, f *lang.File, r tracing.Request) (*traced, error) {
-	x := &traced{Prepared: tracing.Prepared{Request: r}, plan: made, file: f}
-	if r.IsPlain() && made == nil {
+// prepareTrace runs f once to resolve the names in r. If the connection needs extra setup steps, it adds them to copies
+// of f and clusterPlan. If f cannot be run, it returns the request unchanged, and the later run of the trace reports
+// the error.
+func prepareTrace(o *inspectOptions, clusterPlan *plan.Plan, f *lang.File, r tracing.Request) (*preparedTrace, error) {
+	x := &preparedTrace{Prepared: tracing.Prepared{Request: r}, plan: clusterPlan, file: f}
+	if r.IsPlain() && clusterPlan == nil {
 		return x, nil
 	}
-	before, err := withLast(f, o.line, "get nodes") // a step that changes nothing
+	before, err := withFinalCommand(f, o.line, "get nodes") // a step that changes nothing
 	if err != nil {
 		return x, nil
 	}
 	var live *scenarios.Live
 	_, err = scenarios.Run(before, scenarios.Options{Seed: o.seed, NoEnd: true, NoInvariants: true,
-		Live: func(l *scenarios.Live) { live = l }}, &lastStep{})
-	if live == nil || err != nil && made != nil {
+		Live: func(l *scenarios.Live) { live = l }}, &lastStepObserver{})
+	if live == nil || (err != nil && clusterPlan != nil) {
 		return x, nil
 	}
-	if x.Prepared, err = tracing.Prepare(live, made, r); err != nil {
-		return nil, &status{exitWrong, err}
+	if x.Prepared, err = tracing.Prepare(live, clusterPlan, r); err != nil {
+		return nil, &exitError{exitInvalid, err}
 	}
 	if len(x.Setup) > 0 {
-		p, file := *made, *f
+		p := *clusterPlan
+		file := *f
 		file.Lines, file.Files = slices.Clone(f.Lines), slices.Concat(f.Files, x.Files)
 		for _, step := range x.Setup {
-			file.Lines = append(file.Lines, lang.Line{Number: lastNumber(file.Lines) + 1, Step: step})
+			file.Lines = append(file.Lines, lang.Line{Number: maxLineNumber(file.Lines) + 1, Step: step})
 		}
-		p.File, x.plan, x.file = &file, &p, &file
+		p.File = &file
+		x.plan = &p
+		x.file = &file
 	}
 	return x, nil
 }

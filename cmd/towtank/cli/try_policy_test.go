@@ -162,7 +162,8 @@ func TestTraceDoubtsWhatTryDoubts(t *testing.T) {
 		policyOf("db", "ingress: [{from: [{ipBlock: {cidr: 10.0.0.0/8}}]}]"):                "made up the addresses",
 	} {
 		code, out, errs := call(t, twoTiers+policy, "trace", "-", "default/web-0", "svc/default/db")
-		if contains(t, "stdout", strings.Join(strings.Fields(out), " "), "verdict: unknown", why); code != 1 {
+		contains(t, "stdout", strings.Join(strings.Fields(out), " "), "verdict: unknown", why)
+		if code != 1 {
 			t.Errorf("status %d: %s%s", code, out, errs)
 		}
 	}
@@ -171,7 +172,8 @@ func TestTraceDoubtsWhatTryDoubts(t *testing.T) {
 func TestTryRefusesWhatHasNothingToTry(t *testing.T) {
 	const release = "{apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: site}, spec: {}}"
 	for _, args := range [][]string{{"try", "-"}, {"try", "-", "--against", write(t, "old.yaml", release)}} {
-		if code, out, errs := call(t, release, args...); code != 2 || out != "" || !strings.Contains(errs, "HelmRelease") {
+		code, out, errs := call(t, release, args...)
+		if code != 2 || out != "" || !strings.Contains(errs, "HelmRelease") {
 			t.Errorf("%v: status %d: %s%s", args, code, out, errs)
 		}
 	}
@@ -180,7 +182,8 @@ func TestTryRefusesWhatHasNothingToTry(t *testing.T) {
 func TestTryWritesAndChecksExpectations(t *testing.T) {
 	code, text, errs := call(t, twoTiers+fromWeb(8080), "try", "-", "--format", "expect")
 	contains(t, "the file", text+errs, "\nallow  default/web -> default/db:8080\n", "\ndeny   * -> *\n")
-	file, open := write(t, "needs.txt", text), write(t, "open.yaml", twoTiers)
+	file := write(t, "needs.txt", text)
+	open := write(t, "open.yaml", twoTiers)
 	for _, c := range []struct {
 		input string
 		args  []string

@@ -27,8 +27,8 @@ import (
 const denyAPI = "---\n{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: deny-api}, " +
 	"spec: {podSelector: {matchLabels: {app: api}}}}\n"
 
-// fakeCluster is an API server that gives one object a page. As RBAC does, it refuses a request before it looks whether
-// the resource exists.
+// fakeCluster is an API server that returns one object per page. Like RBAC, it denies a request before it checks
+// whether the resource exists.
 type fakeCluster struct {
 	lists  map[string]string // YAML, by the path of the resource
 	status map[string]int    // by path
@@ -103,7 +103,7 @@ func (c *fakeCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// try runs the command with a usual kubeconfig, whose context fake leads to the cluster.
+// try runs the command with a default kubeconfig whose context "fake" points to c.
 func (c *fakeCluster) try(t *testing.T, args ...string) (code int, said string) {
 	server := httptest.NewServer(c)
 	defer server.Close()
@@ -116,7 +116,8 @@ func (c *fakeCluster) try(t *testing.T, args ...string) (code int, said string) 
 }
 
 func TestTryReadsACluster(t *testing.T) {
-	g, c := NewWithT(t), newFakeCluster()
+	g := NewWithT(t)
+	c := newFakeCluster()
 	code, said := c.try(t)
 	g.Expect(code).To(Equal(0), said)
 	g.Expect(said).To(And(ContainSubstring("default/api:80"), ContainSubstring("default/client")))
@@ -125,7 +126,7 @@ func TestTryReadsACluster(t *testing.T) {
 		Not(HaveSuffix("/configmaps")))))
 	g.Expect(c.asked).To(ContainElement("GET /api/v1/namespaces/default/configmaps/settings"))
 
-	// Files are applied on top, and both sides of a comparison have the same reading of the cluster.
+	// Files are applied on top of the cluster, which is read only once for both sides of a comparison.
 	once := slices.Clone(c.asked)
 	files := dir(t, map[string]string{"deny.yaml": denyAPI, "harmless.yaml": deployment("new")})
 	code, said = c.try(t, filepath.Join(files, "deny.yaml"), "--against", "cluster:")
@@ -157,8 +158,10 @@ func TestTryWithFewRights(t *testing.T) {
 		"/api/v1/nodes": 0, "/apis/apps/v1/replicasets": 0, "/apis/gateway.networking.k8s.io/v1/httproutes": 0,
 		"/apis/crd.antrea.io/v1beta1/egresses": 0, "/api/v1/namespaces/default/configmaps/settings": 0,
 	} {
-		g, c := NewWithT(t), newFakeCluster()
-		c.lists[at], c.status[at] = "", http.StatusForbidden
+		g := NewWithT(t)
+		c := newFakeCluster()
+		c.lists[at] = ""
+		c.status[at] = http.StatusForbidden
 		code, said := c.try(t)
 		g.Expect(code).To(Equal(want), "%s: %s", at, said)
 		pattern := map[int]string{0: `Left out(?s:.*)%s\S* \(you may not`,
@@ -167,15 +170,17 @@ func TestTryWithFewRights(t *testing.T) {
 	}
 
 	// Calico has two APIs for the same policies, and one is enough.
-	g, c := NewWithT(t), newFakeCluster()
-	c.lists[calico], c.status[calico] = "", http.StatusForbidden
+	g := NewWithT(t)
+	c := newFakeCluster()
+	c.lists[calico] = ""
+	c.status[calico] = http.StatusForbidden
 	c.lists["/apis/projectcalico.org/v3/globalnetworkpolicies"] = "{apiVersion: projectcalico.org/v3, " +
 		"kind: GlobalNetworkPolicy, metadata: {name: all}, spec: {selector: all()}}"
 	code, said := c.try(t)
 	g.Expect(code).To(Equal(0), said)
 	g.Expect(said).To(ContainSubstring("GlobalNetworkPolicy"))
 
-	// An API that is broken is not one that the cluster lacks.
+	// A failing API must not be treated as an absent one.
 	for _, at := range []string{"/apis", path.Dir(calico), calico} {
 		c.status = map[string]int{at: http.StatusServiceUnavailable}
 		code, said = c.try(t)
@@ -199,7 +204,8 @@ func TestEveryDumpCommandIsComplete(t *testing.T) {
 	g.Expect(strings.Split(strings.Fields(plan.DumpCommand)[2], ",")).To(
 		ContainElements("ns", "pods", "svc", "endpointslices", "netpol"))
 	dump := regexp.MustCompile(`kubectl get [a-z][\w,.]*( +(-A|--all-namespaces|-n \S+))? +-o ?(yaml|json)\b`)
-	root, found := os.DirFS("../../.."), 0
+	root := os.DirFS("../../..")
+	found := 0
 	for _, top := range []string{"README.md", "docs", "cmd", "internal", "scenarios", "web/page"} {
 		g.Expect(fs.WalkDir(root, top, func(name string, e fs.DirEntry, err error) error {
 			if err != nil || e.IsDir() || strings.HasSuffix(name, "_test.go") || strings.Contains(name, "testdata") {

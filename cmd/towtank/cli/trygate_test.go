@@ -10,7 +10,7 @@ import (
 	"towtank/internal/ground/slow"
 )
 
-// edit is an input with a blank, and the texts in that blank before and after a change.
+// edit is an input with a placeholder, and the placeholder's text before and after a change.
 type edit struct {
 	name, input, before, after string
 	// code is the exit status with --strict, and want is a regular expression.
@@ -28,7 +28,7 @@ func expectEdits(t *testing.T, edits []edit) {
 				old)
 			text := strings.Join(strings.Fields(out+errs), " ")
 			if code != e.code || !regexp.MustCompile(e.want).MatchString(text) ||
-				!strings.Contains(e.want, "Nobody") && strings.Contains(text, "Nobody loses") {
+				(!strings.Contains(e.want, "Nobody") && strings.Contains(text, "Nobody loses")) {
 				t.Errorf("status %d, want %d and %s:\n%s%s", code, e.code, e.want, out, errs)
 			}
 		})
@@ -316,7 +316,7 @@ func TestTryListsManyOpenTargetsInOneLine(t *testing.T) {
 	expectOf(t, input, "", 0, "21 ports ← every workload: w0:81, ", "api:81 (Service api:80) ← w0")
 }
 
-// With the file that was written before it, each of these changes must fail, whether or not it is compared.
+// Each of these changes must fail against the expectations file that was written before it, with or without --against.
 func TestTryWritesAFileThatWeakensNothing(t *testing.T) {
 	slow.Test(t)
 	client := deployment("web") + deployment("api")
@@ -340,9 +340,11 @@ func TestTryWritesAFileThatWeakensNothing(t *testing.T) {
 		{"an Egress", pool + "___", egress(""), "", 1, "outside as egress/e"},
 	} {
 		t.Run(e.name, func(t *testing.T) {
-			before, after := strings.ReplaceAll(e.input, "___", e.before), strings.ReplaceAll(e.input, "___", e.after)
+			before := strings.ReplaceAll(e.input, "___", e.before)
+			after := strings.ReplaceAll(e.input, "___", e.after)
 			_, text, errs := call(t, before, "try", "-", "--format=expect")
-			if contains(t, "the file", text+errs, e.want); strings.Contains(text, "\nignore") {
+			contains(t, "the file", text+errs, e.want)
+			if strings.Contains(text, "\nignore") {
 				t.Errorf("the file accepts losses:\n%s", text)
 			}
 			file := "--expect " + write(t, "e.txt", text)

@@ -13,10 +13,11 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// refuse notes that the input is invalid. It returns the error unless the command reports it after its results.
-func (in *tryInput) refuse(err error) error {
-	if !in.partial {
-		return &status{exitWrong, err}
+// reportInvalid handles an error in the input. If partial input is allowed, it records err once, to be reported after
+// the results, and returns nil. Otherwise it returns err with the exit status exitInvalid.
+func (in *tryInput) reportInvalid(err error) error {
+	if !in.allowPartial {
+		return &exitError{exitInvalid, err}
 	}
 	if !slices.ContainsFunc(in.failures, func(known error) bool { return known.Error() == err.Error() }) {
 		in.failures = append(in.failures, err)
@@ -24,20 +25,23 @@ func (in *tryInput) refuse(err error) error {
 	return nil
 }
 
-// incomplete returns the namespaces in which the parts that failed may create objects. "" stands for all.
-func incomplete(found *inputs.Set) (namespaces []string) {
+// incompleteNamespaces returns the namespaces in which the failed parts of the input might have created objects. The
+// single entry "" means all namespaces.
+func incompleteNamespaces(found *inputs.Set) (namespaces []string) {
 	for _, f := range found.Failed {
-		if namespaces = append(namespaces, f.Namespaces...); f.Namespaces == nil {
+		namespaces = append(namespaces, f.Namespaces...)
+		if f.Namespaces == nil {
 			return []string{""}
 		}
 	}
 	return namespaces
 }
 
-// without goes on without a part of the input, if the command can.
-func (in *tryInput) without(found *inputs.Set, f inputs.Failure) error {
+// skipFailedPart adds a finding to found that the part f was not read. It returns an error instead if the failure is
+// not tolerated and the command does not allow partial input.
+func (in *tryInput) skipFailedPart(found *inputs.Set, f inputs.Failure) error {
 	if !f.Tolerated {
-		if err := in.refuse(f.Err); err != nil {
+		if err := in.reportInvalid(f.Err); err != nil {
 			return err
 		}
 	}
@@ -47,27 +51,31 @@ func (in *tryInput) without(found *inputs.Set, f inputs.Failure) error {
 	return nil
 }
 
-// dropInvalid removes the rendered parts in which an error has found invalid objects, and reports whether it is worth
-// building the rest. A mistake in a plain file stays an error.
+// dropInvalid removes from the input each rendered part, such as the output of Helm, in which err reports an invalid
+// object. It reports whether it removed any, in which case the caller should build again. It never removes a plain file
+// or the only remaining part, and does nothing unless partial input is allowed.
 func (in *tryInput) dropInvalid(err error) bool {
-	found, before := in.last, len(in.last.Files)
+	found := in.last
+	before := len(in.last.Files)
 	for _, invalid := range plan.InvalidObjects(err) {
 		i := slices.IndexFunc(found.Files, func(m lang.Manifest) bool { return m.Name == invalid.File })
-		if i < 0 || !in.partial || len(found.Files) == 1 || inputs.RenderedFrom(invalid.File) == "" {
+		if i < 0 || !in.allowPartial || len(found.Files) == 1 || inputs.RenderedFrom(invalid.File) == "" {
 			continue
 		}
 		f := inputs.Failure{Name: invalid.File, Err: invalid, Tolerated: found.Unresolved[invalid.File]}
 		found.Unchecked = append(found.Unchecked, plan.Unchecked{Key: filepath.Base(f.Name),
 			Check: finding.InputNotRead, Why: f.Name + " was not read completely",
 			Content: string(found.Files[i].Data)})
-		found.Files, found.Failed = slices.Delete(found.Files, i, i+1), append(found.Failed, f)
-		_ = in.without(found, f) // the command is partial
+		found.Files = slices.Delete(found.Files, i, i+1)
+		found.Failed = append(found.Failed, f)
+		_ = in.skipFailedPart(found, f) // cannot fail, because allowPartial is set
 	}
 	return len(found.Files) < before
 }
 
-// coverage says how much of the input was read, unless all of it was.
-func coverage(found *inputs.Set) []string {
+// unreadSummary returns one line that counts the failed parts of the input and the references that were not followed.
+// It returns nil if everything was read.
+func unreadSummary(found *inputs.Set) []string {
 	unfollowed := 0
 	for _, err := range found.Referred {
 		if err != nil {

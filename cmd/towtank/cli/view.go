@@ -24,9 +24,10 @@ import (
 	"towtank/web"
 )
 
-// towtank view scenarios/tour/first.scenario
+// newView returns the command towtank view, which shows a simulated cluster in a browser.
 func newView(t *terminal) *cobra.Command {
-	port, quiet := 0, false
+	port := 0
+	quiet := false
 	var against []string
 	c := &cobra.Command{
 		Use:   "view [FILE]",
@@ -48,21 +49,21 @@ The page is served to this machine only, until you press Ctrl-C.`,
 			var start *gallery.Example
 			if len(against) > 0 {
 				var err error
-				if start, err = t.compared(cmd, args, against); err != nil {
+				if start, err = t.comparisonExample(cmd, args, against); err != nil {
 					return err
 				}
 			} else if len(args) > 0 {
-				made, err := t.manifests(args[0])
+				p, err := t.planIfManifests(args[0])
 				start = &gallery.Example{Name: filepath.Base(nameOf(args[0]))}
-				if made != nil {
-					start.Source, start.Table, err = withTable(made)
+				if p != nil {
+					start.Source, start.Table, err = scenarioAndTable(p)
 				} else if err == nil {
 					var text []byte
 					_, text, err = t.read(args[0])
 					start.Source = string(text)
 				}
 				if err != nil {
-					return &status{exitWrong, err}
+					return &exitError{exitInvalid, err}
 				}
 			}
 			return t.view(start, port, !quiet)
@@ -76,19 +77,20 @@ The page is served to this machine only, until you press Ctrl-C.`,
 	return c
 }
 
-// compared returns what the page opens with for two inputs: the newer one, with a map of what differs.
-func (t *terminal) compared(cmd *cobra.Command, args, against []string) (*gallery.Example, error) {
+// comparisonExample returns the initial content of the web page for view --against: the cluster of the newer manifests,
+// with a map of the connections that are lost and gained.
+func (t *terminal) comparisonExample(cmd *cobra.Command, args, against []string) (*gallery.Example, error) {
 	all := slices.Concat(args, against)
 	if len(args) == 0 {
-		return nil, wrongf("--against needs the newer manifests as an argument: towtank view NEW --against OLD")
+		return nil, invalidf("--against needs the newer manifests as an argument: towtank view NEW --against OLD")
 	}
-	if i := slices.IndexFunc(all, func(a string) bool { return strings.HasSuffix(a, suffix) }); i >= 0 {
-		return nil, wrongf("%s is a scenario, but towtank view --against compares manifests", all[i])
+	if i := slices.IndexFunc(all, func(a string) bool { return strings.HasSuffix(a, scenarioSuffix) }); i >= 0 {
+		return nil, invalidf("%s is a scenario, but towtank view --against compares manifests", all[i])
 	}
 	if err := (&tryOptions{against: against}).check(args); err != nil {
 		return nil, err
 	}
-	args, against, err := t.input.sides(cmd, args, against)
+	args, against, err := t.input.resolveInputs(cmd, args, against)
 	if err != nil {
 		return nil, err
 	}
@@ -101,20 +103,20 @@ func (t *terminal) compared(cmd *cobra.Command, args, against []string) (*galler
 		return nil, err
 	}
 	if err := after.Untriable(); err != nil && before.Untriable() != nil {
-		return nil, &status{exitWrong, err}
+		return nil, &exitError{exitInvalid, err}
 	}
 	found, _, err := reach.Diff(before, after, 1, "")
 	if err != nil {
-		return nil, &status{exitWrong, err}
+		return nil, &exitError{exitInvalid, err}
 	}
 	data, err := json.Marshal(found)
 	name := filepath.Base(nameOf(args[0]))
 	return &gallery.Example{Name: name, Source: found.Scenario(after.File), Table: string(data)}, err
 }
 
-// withTable returns a plan as a scenario, and as JSON who reaches whom in it. A cluster that does not come up has no
-// table: the page shows the mistake where it stands.
-func withTable(p *plan.Plan) (scenario, table string, err error) {
+// scenarioAndTable returns the scenario text of p, and its table of who can reach whom as JSON. If the cluster cannot
+// be built, the table is empty and the error is nil, because the web page shows the error at its line in the scenario.
+func scenarioAndTable(p *plan.Plan) (scenario, table string, err error) {
 	live, err := reach.Build(p, 1)
 	if err != nil {
 		return string(p.File.Format()), "", nil
@@ -127,6 +129,7 @@ func withTable(p *plan.Plan) (scenario, table string, err error) {
 	return found.Scenario(p.File), string(data), err
 }
 
+// view serves the web page, with start as its initial content, until the process gets SIGINT or SIGTERM.
 func (t *terminal) view(start *gallery.Example, port int, browser bool) error {
 	handler, err := web.Handler(start)
 	if err != nil {
@@ -144,11 +147,12 @@ func (t *terminal) view(start *gallery.Example, port int, browser bool) error {
 	return nil
 }
 
-// listenLocally serves a page to this machine's user until closePage is called, and returns its address.
+// listenLocally serves page on a loopback port until closePage is called. The returned address contains a random key,
+// which keeps out other users of the machine. If browser is set, it also opens the address in a browser.
 func listenLocally(page http.Handler, port int, browser bool) (address string, closePage func(), err error) {
 	l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 	if err != nil {
-		return "", nil, &status{exitCannot, err}
+		return "", nil, &exitError{exitUnavailable, err}
 	}
 	key := rand.Text()
 	address = "http://" + l.Addr().String() + "/?key=" + key
@@ -157,9 +161,9 @@ func listenLocally(page http.Handler, port int, browser bool) (address string, c
 		if open == "" {
 			open = "xdg-open"
 		}
-		_ = exec.Command(open, address).Start() // without a browser there is the address
+		_ = exec.Command(open, address).Start() // if no browser starts, the user can open the printed address
 	}
 	server := &http.Server{Handler: web.RequireKey(key, page), ReadHeaderTimeout: 10 * time.Second}
-	go func() { _ = server.Serve(l) }() // it ends with Close
+	go func() { _ = server.Serve(l) }() // returns when the server is closed
 	return address, func() { _ = server.Close() }, nil
 }

@@ -14,7 +14,7 @@ import (
 
 const unanswered = "nodes n1\npod default/a node=n1\nsettle\nprobe default/a -> 10.96.0.99:80 expect ok\n"
 
-// runsOf returns the records that a page has in it.
+// runsOf returns the recorded runs that an HTML report embeds.
 func runsOf(t *testing.T, file string) []record.Run {
 	t.Helper()
 	data, err := os.ReadFile(file)
@@ -30,7 +30,7 @@ func runsOf(t *testing.T, file string) []record.Run {
 	return runs
 }
 
-// The page of several files begins with what failed, and has a file that cannot be read as one of them.
+// The report of several files lists failures first, and counts an unreadable file as a failure.
 func TestReport(t *testing.T) {
 	dir := t.TempDir()
 	for name, text := range map[string]string{
@@ -43,8 +43,8 @@ func TestReport(t *testing.T) {
 	}
 	page := filepath.Join(dir, "run.html")
 	var out, errs bytes.Buffer
-	if code := Main([]string{"run", "--report", page, dir}, nil, &out, &errs); code != exitWrong {
-		t.Errorf("exit status %d, want %d: a file is wrong", code, exitWrong)
+	if code := Main([]string{"run", "--report", page, dir}, nil, &out, &errs); code != exitInvalid {
+		t.Errorf("exit status %d, want %d: a file is wrong", code, exitInvalid)
 	}
 	runs := runsOf(t, page)
 	if len(runs) != 3 || filepath.Base(runs[0].File) != "b.scenario" || filepath.Base(runs[1].File) != "c.scenario" ||
@@ -63,13 +63,13 @@ func TestReport(t *testing.T) {
 	}
 }
 
-// A finding of fuzz has its page beside it, and replay writes the same.
+// fuzz writes an HTML report next to each failing scenario, and replay writes the same report.
 func TestPageOfAFinding(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "seed-7.scenario")
 	if err := os.WriteFile(file, []byte(unanswered), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if err := writeFinding(file, []byte(unanswered), 7); err != nil {
+	if err := writeFindingPage(file, []byte(unanswered), 7); err != nil {
 		t.Fatal(err)
 	}
 	other := filepath.Join(t.TempDir(), "other.html")
@@ -77,7 +77,8 @@ func TestPageOfAFinding(t *testing.T) {
 	if code := Main([]string{"replay", "--seed", "7", "--report", other, file}, nil, &out, &errs); code != exitFailed {
 		t.Errorf("exit status %d, want %d\n%s%s", code, exitFailed, &out, &errs)
 	}
-	a, b := runsOf(t, strings.TrimSuffix(file, ".scenario")+".html"), runsOf(t, other)
+	a := runsOf(t, strings.TrimSuffix(file, ".scenario")+".html")
+	b := runsOf(t, other)
 	if len(a) != 1 || a[0].Result != scenarios.Fail || a[0].LogHash != b[0].LogHash || a[0].Seed != 7 {
 		t.Errorf("found %s with hash %s, replay has %s", a[0].Result, a[0].LogHash, b[0].LogHash)
 	}
@@ -94,7 +95,8 @@ func TestPcap(t *testing.T) {
 		len(data) < 500 {
 		t.Errorf("found %d bytes, %v", len(data), err)
 	}
-	if code := Main([]string{"run", "--pcap", file, "a.scenario", "b.scenario"}, nil, &out, &errs); code != exitWrong {
+	twoFiles := []string{"run", "--pcap", file, "a.scenario", "b.scenario"}
+	if code := Main(twoFiles, nil, &out, &errs); code != exitInvalid {
 		t.Errorf("two files: exit status %d", code)
 	}
 }

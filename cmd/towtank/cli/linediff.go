@@ -5,16 +5,16 @@ import (
 	"strings"
 )
 
-// diffContext is how many equal lines stand around a difference.
+// diffContext is the number of unchanged lines that diff prints before and after the changes.
 const diffContext = 2
 
-func lines(data []byte) []string {
+func splitLines(data []byte) []string {
 	return strings.Split(strings.TrimSuffix(string(data), "\n"), "\n")
 }
 
-// diff returns the lines that lead from a to b, as diff -u prints them, by their longest common
-// subsequence. It takes time and memory in len(a)·len(b), after equal ends are cut off: files that
-// are formatted differ in a few places.
+// diff returns the changes from a to b as a single hunk, in a format like that of diff -u. It skips the common prefix
+// and suffix first, because the rest needs time and memory proportional to len(a)·len(b). That is acceptable for
+// towtank fmt, which changes few lines.
 func diff(a, b []string) []string {
 	head := 0
 	for head < len(a) && head < len(b) && a[head] == b[head] {
@@ -29,15 +29,17 @@ func diff(a, b []string) []string {
 	for _, l := range a[from:head] {
 		out = append(out, " "+l)
 	}
-	out = append(out, middle(a[head:len(a)-tail], b[head:len(b)-tail])...)
+	out = append(out, diffByLCS(a[head:len(a)-tail], b[head:len(b)-tail])...)
 	for i := len(a) - tail; i < min(len(a), len(a)-tail+diffContext); i++ {
 		out = append(out, " "+a[i])
 	}
 	return out
 }
 
-func middle(a, b []string) (out []string) {
-	common := make([][]int32, len(a)+1) // common[i][j]: length for a[i:] and b[j:]
+// diffByLCS returns all lines of a and b, each prefixed with " ", "-" or "+", based on their longest common
+// subsequence.
+func diffByLCS(a, b []string) (out []string) {
+	common := make([][]int32, len(a)+1) // common[i][j] is the LCS length of a[i:] and b[j:]
 	for i := range common {
 		common[i] = make([]int32, len(b)+1)
 	}
@@ -50,12 +52,14 @@ func middle(a, b []string) (out []string) {
 			}
 		}
 	}
-	i, j := 0, 0
+	i := 0
+	j := 0
 	for i < len(a) || j < len(b) {
 		switch {
 		case i < len(a) && j < len(b) && a[i] == b[j]:
 			out = append(out, " "+a[i])
-			i, j = i+1, j+1
+			i++
+			j++
 		case i < len(a) && (j == len(b) || common[i+1][j] >= common[i][j+1]):
 			out = append(out, "-"+a[i])
 			i++

@@ -15,19 +15,20 @@ import (
 	"towtank/web"
 )
 
-// writePage writes runs as one file for a browser.
+// writePage writes recorded runs to file as a self-contained HTML report.
 func writePage(file, title string, runs ...*record.Run) error {
 	data, err := web.Report(title, runs)
 	if err == nil {
 		err = os.WriteFile(file, data, 0o644)
 	}
 	if err != nil {
-		return &status{exitWrong, fmt.Errorf("--report: %w", err)}
+		return &exitError{exitInvalid, fmt.Errorf("--report: %w", err)}
 	}
 	return nil
 }
 
-// sourceOf returns the text of a file as it stands there; "" of the standard input, which was read.
+// sourceOf returns the text of the scenario at path, exactly as written. It returns "" if the file cannot be read, and
+// for the standard input, which has already been consumed.
 func sourceOf(path string) string {
 	data, err := inputs.ReadFile(path)
 	if path == stdin || err != nil {
@@ -36,18 +37,20 @@ func sourceOf(path string) string {
 	return string(data)
 }
 
-// rank puts what failed first.
-var rank = map[scenarios.Outcome]int{scenarios.Fail: 0, scenarios.Pass: 1, scenarios.Skip: 2}
+// outcomeOrder sorts the runs in a report: failed first, then passed, then skipped.
+var outcomeOrder = map[scenarios.Outcome]int{scenarios.Fail: 0, scenarios.Pass: 1, scenarios.Skip: 2}
 
-// writeReport writes what --report asks for. Of several files only those that failed are there with all that happened.
-func (o *runOptions) writeReport(paths []string, outcomes []*outcome) error {
+// writeReport writes the HTML report of --report, with failed runs first. If there are several files, only the failed
+// runs keep their full recording; the others keep only their results.
+func (o *runOptions) writeReport(paths []string, outcomes []*fileResult) error {
 	runs := make([]*record.Run, len(outcomes))
 	for i, x := range outcomes {
-		if runs[i] = x.run; x.run == nil {
+		runs[i] = x.run
+		if x.run == nil {
 			runs[i] = &record.Run{Version: record.Version, File: nameOf(paths[i]), Source: sourceOf(paths[i]),
 				Seed: o.seed}
 		}
-		if err := cmp.Or(x.wrong, x.fault); err != nil {
+		if err := cmp.Or(x.invalidErr, x.runErr); err != nil {
 			runs[i].Result = scenarios.Fail
 			if len(runs[i].Errors) == 0 {
 				runs[i].Errors = record.Errors(nameOf(paths[i]), err)
@@ -57,7 +60,9 @@ func (o *runOptions) writeReport(paths []string, outcomes []*outcome) error {
 			runs[i].Brief()
 		}
 	}
-	slices.SortStableFunc(runs, func(a, b *record.Run) int { return cmp.Compare(rank[a.Result], rank[b.Result]) })
+	slices.SortStableFunc(runs, func(a, b *record.Run) int {
+		return cmp.Compare(outcomeOrder[a.Result], outcomeOrder[b.Result])
+	})
 	title := "Towtank: " + nameOf(paths[0])
 	if len(paths) > 1 {
 		title = fmt.Sprintf("Towtank: %d scenarios", len(paths))
@@ -65,8 +70,9 @@ func (o *runOptions) writeReport(paths []string, outcomes []*outcome) error {
 	return writePage(o.report, title, runs...)
 }
 
-// writeFinding writes the page of a failing scenario of towtank fuzz beside its file.
-func writeFinding(path string, text []byte, seed uint64) error {
+// writeFindingPage reruns a failing scenario of towtank fuzz, and writes its HTML report next to the scenario file at
+// path.
+func writeFindingPage(path string, text []byte, seed uint64) error {
 	f, err := lang.Parse(path, text)
 	if err != nil {
 		return err

@@ -1,0 +1,211 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"towtank/internal/ground/plain"
+	"towtank/internal/try/plan"
+	"towtank/scenarios"
+	"towtank/scenarios/lang"
+	"towtank/scenarios/report"
+	"towtank/scenarios/table"
+	"towtank/sim/kube"
+)
+
+// inspectOptions holds the flags of get, dump and trace, which run a file and then inspect the resulting cluster.
+type inspectOptions struct {
+	seed uint64
+	line int
+	json bool
+	// namespace is set only by trace.
+	namespace string
+}
+
+func (o *inspectOptions) flags(c *cobra.Command) {
+	c.Flags().Uint64Var(&o.seed, "seed", 1, "random seed; the same seed repeats the same run")
+	c.Flags().IntVar(&o.line, "line", 0, "run the file only up to and including this `line`")
+	c.Flags().BoolVar(&o.json, "json", false, "print a JSON object in the format of towtank run --json")
+}
+
+// checkLine rejects an explicit --line below 1. Only the default of 0 means the whole file.
+func (o *inspectOptions) checkLine(c *cobra.Command) error {
+	if c.Flags().Changed("line") && o.line < 1 {
+		return invalidf("--line: found %d, allowed: 1 and more", o.line)
+	}
+	return nil
+}
+
+// inspect runs the scenario or manifests at path up to --line, and then runs command. It prints the command's step as
+// JSON with --json, and otherwise passes the step to show.
+//
+// Steps of the file that fail are listed on standard error, one per line, and do not prevent the inspection. Neither
+// does a change that the API rejected, but the exit status is then exitInvalid, as for towtank run.
+func (t *terminal) inspect(o *inspectOptions, path, command string, show func(scenarios.Step) error) error {
+	p, err := t.planIfManifests(path)
+	if err != nil {
+		return err
+	}
+	f, err := t.scenarioFor(o, path, p)
+	if err != nil {
+		return err
+	}
+	return t.inspectFile(o, path, p, f, command, func(s scenarios.Step, _ *scenarios.Live) error {
+		if o.json {
+			(&report.JSON{W: t.out}).Step(s)
+		} else if err := show(s); err != nil {
+			return err
+		}
+		if p != nil && s.Detail == table.Empty && len(p.Left) > 0 {
+			fmt.Fprintln(t.err, plain.Text("Left out of the cluster: "+strings.Join(p.Left, "; ")))
+		}
+		return nil
+	})
+}
+
+// scenarioFor returns the scenario that builds plan p. If p is nil, it parses the scenario at path.
+func (t *terminal) scenarioFor(o *inspectOptions, path string, p *plan.Plan) (*lang.File, error) {
+	switch {
+	case p == nil:
+		return t.parse(path)
+	case o.line > 0:
+		return nil, invalidf("--line: found manifests, allowed: a scenario; towtank try --scenario %s makes one",
+			plain.Word(path))
+	}
+	return p.File, nil
+}
+
+// inspectFile runs f up to --line, then runs command, and passes the command's step to show. p is the plan that f came
+// from, or nil if the user gave a scenario.
+func (t *terminal) inspectFile(o *inspectOptions, path string, p *plan.Plan, f *lang.File, command string,
+	show func(scenarios.Step, *scenarios.Live) error) error {
+	f, err := withFinalCommand(f, o.line, command)
+	if err != nil {
+		return err
+	}
+	if s, ok := f.Lines[len(f.Lines)-1].Step.(lang.Trace); ok && p != nil && p.IsAPIServer(s.To.Address) {
+		return invalidf("%s: the Service of the API server is not simulated; towtank check tries it", command)
+	}
+	list, err := f.Expand()
+	if err != nil {
+		return &exitError{exitInvalid, err}
+	}
+	last := &lastStepObserver{index: -1}
+	var live *scenarios.Live
+	_, err = scenarios.Run(f, scenarios.Options{Seed: o.seed, NoEnd: true, NoInvariants: p != nil,
+		Live: func(l *scenarios.Live) { live = l }}, last)
+	var invalid *kube.InvalidError
+	if p != nil && errors.As(err, &invalid) {
+		return &exitError{exitInvalid, p.Locate(err)}
+	}
+	last.printFailures(t.err, path, o.seed)
+	answered := last.index == len(list)-1
+	switch {
+	case errors.Is(err, scenarios.ErrCall) && !answered && p != nil:
+		return stripFinalPosition(err, f)
+	case errors.Is(err, scenarios.ErrCall) && !answered:
+		return addLineHint(stripFinalPosition(err, f), err, f)
+	case err != nil && !errors.Is(err, scenarios.ErrCall):
+		return &exitError{exitFailed, err}
+	case last.index < 0:
+		return &exitError{exitUnavailable, fmt.Errorf("%s is not for the backend sim: nothing ran", f.Name)}
+	}
+	if showErr := show(last.step, live); showErr != nil {
+		return showErr
+	}
+	if err != nil {
+		return &exitError{code: exitInvalid}
+	}
+	return nil
+}
+
+// addLineHint extends the error reported with a hint to use --line, if err shows that the run stopped at an invalid
+// line of f. It adds no hint for the first line, or for the last one, which is the appended command.
+func addLineHint(reported, err error, f *lang.File) error {
+	var lineErr *scenarios.LineError
+	if !errors.As(err, &lineErr) {
+		return reported
+	}
+	first, last := f.Lines[0].Number, f.Lines[len(f.Lines)-1].Number
+	if lineErr.Line <= first || lineErr.Line == last {
+		return reported
+	}
+	return invalidf("%w\nwith --line %d you see what is there before it", reported, lineErr.Line-1)
+}
+
+// stripFinalPosition returns err with the exit status exitInvalid, and removes the file and line number from messages
+// about the last line of f. withFinalCommand appended that line from the command line, so it is not in the user's file.
+func stripFinalPosition(err error, f *lang.File) error {
+	last := f.Lines[len(f.Lines)-1]
+	place := fmt.Sprintf("%s:%d: ", f.Name, last.Number)
+	command := last.Step.String()
+	var out []string
+	for line := range strings.SplitSeq(invalidScenario(err).Error(), "\n") {
+		text, ours := strings.CutPrefix(line, place)
+		if rest, brief := strings.CutPrefix(text, lang.Command(last.Step)+": "); ours && brief {
+			text = command + ": " + rest
+		}
+		out = append(out, text)
+	}
+	return invalidf("%s", strings.Join(out, "\n"))
+}
+
+// lastStepObserver keeps the last step of a run, and a one-line summary of each earlier failed step and of each
+// violated invariant.
+type lastStepObserver struct {
+	index  int
+	step   scenarios.Step
+	failed []string
+}
+
+func (l *lastStepObserver) Step(s scenarios.Step) {
+	if l.index >= 0 && l.step.Outcome == scenarios.Fail {
+		l.addFailure(fmt.Sprintf("%s:%d FAIL %s", l.step.File, l.step.Line, l.step.Text))
+	}
+	l.index = s.Index
+	l.step = s
+}
+
+func (l *lastStepObserver) Invariant(i scenarios.Invariant) {
+	if i.OK {
+		return
+	}
+	on := ""
+	if i.Node != "" {
+		on = " on " + i.Node
+	}
+	title := report.InvariantTitles[i.ID]
+	l.addFailure(fmt.Sprintf("%s:%d FAIL invariant %d%s: %s", l.step.File, i.After, i.ID, on, title))
+}
+
+// addFailure records the summary of a failure, unless it is a duplicate.
+func (l *lastStepObserver) addFailure(line string) {
+	if !slices.Contains(l.failed, line) {
+		l.failed = append(l.failed, line)
+	}
+}
+
+func (l *lastStepObserver) End(scenarios.End) {}
+
+// printFailures prints up to maxFailures recorded failures, followed by the towtank run command that explains them.
+func (l *lastStepObserver) printFailures(w io.Writer, path string, seed uint64) {
+	for _, line := range l.failed[:min(len(l.failed), maxFailures)] {
+		fmt.Fprintln(w, line)
+	}
+	if n := len(l.failed) - maxFailures; n > 0 {
+		fmt.Fprintf(w, "and %d more\n", n)
+	}
+	if len(l.failed) == 0 {
+		return
+	}
+	with := ""
+	if seed != 1 {
+		with = fmt.Sprintf("--seed %d ", seed)
+	}
+	fmt.Fprintf(w, "towtank run %s%s says why\n", with, plain.Word(path))
+}
