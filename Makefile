@@ -118,6 +118,7 @@ test-datapath: ## Run all scenarios on the model of the kernel datapath
 # SEEDS=20 includes what make seeds runs.
 SEEDS ?= 2
 test-long: ## Run scenarios under all their options, and kill agents at every write
+	$(QUICK_GO) test -timeout 2h ./scenarios/fuzz -long
 	$(QUICK_GO) test -count=1 -timeout 6h ./scenarios -run 'TestFiles|TestKillSweep' -all-options -seeds $(SEEDS)
 
 seeds: ## Run every scenario twice with each of 20 seeds, and compare the event logs
@@ -158,7 +159,7 @@ cyclonus-core: ## Run the 112 default cases of Cyclonus
 # The gossip tests on virtual time are skipped: with their many goroutines (testing/synctest), Go 1.26's runtime
 # sometimes crashes under the race detector.
 race: ## Run the race detector on packages that use goroutines
-	CGO_ENABLED=1 $(GO) test -race ./scenarios/fuzz -run SameHash
+	CGO_ENABLED=1 $(GO) test -race ./scenarios/fuzz -run SameHash -long
 	CGO_ENABLED=1 $(GO) test -race -tags towtank_real -skip ^TestGossip ./cmd/... ./agent/shell/... ./deploy \
 		./e2e/apiserver ./e2e/faults ./internal/serve/join ./sim/kube/clients ./sim/fabric ./scenarios/spec ./datapath/...
 

@@ -6,14 +6,15 @@ import (
 	"strings"
 	"testing"
 
-	"towtank/internal/ground/slow"
 	"towtank/scenarios/fuzz"
 )
 
 // The seeds of the corpus find no failure, and together they reach high coverage. A change to the generator can turn a
 // seed into another scenario. If the coverage then drops too low, choose new seeds.
 func TestCorpus(t *testing.T) {
-	slow.Test(t)
+	if !*long {
+		t.Skip("part of make test-long") // its seeds have their full length
+	}
 	data, err := os.ReadFile("testdata/corpus.txt")
 	if err != nil {
 		t.Fatal(err)

@@ -1,6 +1,7 @@
 package fuzz_test
 
 import (
+	"flag"
 	"os"
 	"os/exec"
 	"runtime"
@@ -13,6 +14,9 @@ import (
 	"towtank/scenarios/lang"
 	"towtank/sim"
 )
+
+// Without this flag, the package stays well within the ten minutes that go test allows by default.
+var long = flag.Bool("long", false, "run more seeds, and the corpus; it takes minutes")
 
 // smallConfig returns a configuration whose seeds run quickly.
 func smallConfig(profile string) fuzz.Config {
@@ -41,9 +45,9 @@ func TestGeneratedFilesReadBack(t *testing.T) {
 
 // In every profile, the first seeds find no failure.
 func TestSeeds(t *testing.T) {
-	seeds := uint64(4)
-	if testing.Short() {
-		seeds = 1
+	seeds := uint64(1)
+	if *long {
+		seeds = 4
 	}
 	for _, profile := range fuzz.Profiles() {
 		for seed := uint64(1); seed <= seeds; seed++ {
@@ -144,10 +148,15 @@ probe default/a -> node/n1 expect ok
 	}
 }
 
-// An agent of a generated scenario with policies dies at every seventh of its writes.
+// An agent of a generated scenario with policies dies at some of its writes.
 func TestSweep(t *testing.T) {
 	slow.Test(t)
-	const seeds, every = 3, 7
+	seeds := uint64(1)
+	every := 41
+	if *long {
+		seeds = 3
+		every = 7
+	}
 	for seed := uint64(1); seed <= seeds; seed++ {
 		r, runs := fuzz.Sweep(seed, smallConfig(fuzz.SweepProfile), every)
 		if r.Failed() {
@@ -199,7 +208,7 @@ func sampleHashes(t *testing.T) []string {
 
 const childEnvVar = "TOWTANK_FUZZ_CHILD"
 
-// The same seed gives the same hash in 20 runs, whatever GOMAXPROCS is, in other processes, and under the race detector
+// The same seed gives the same hash in every run, whatever GOMAXPROCS is, in other processes, and under the race detector
 // if the test runs under it.
 func TestSameHash(t *testing.T) {
 	slow.Test(t)
@@ -212,7 +221,10 @@ func TestSameHash(t *testing.T) {
 	}
 	before := runtime.GOMAXPROCS(0)
 	defer runtime.GOMAXPROCS(before)
-	const runs = 20
+	runs := 4
+	if *long {
+		runs = 20
+	}
 	for i := range runs {
 		runtime.GOMAXPROCS(1 + i%2)
 		if got := sampleHashes(t); !slices.Equal(got, want) {
