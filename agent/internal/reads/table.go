@@ -21,6 +21,8 @@ type Table[K comparable, V any] struct {
 	Has func(K) bool
 	// Len returns the number of rows. The reader depends on which keys there are, not on their rows.
 	Len func() int
+	// Keys calls the function Keys. Programs that were written against 0.3 and 0.4 use it.
+	Keys func(order func(a, b K) int) []K
 	// All returns the rows. The reader depends on every one.
 	All func() map[K]V
 	// Peek is Get for who follows the table: it is not recorded.
@@ -133,6 +135,7 @@ func reading[K comparable, V any](s *store[K, V]) *Table[K, V] {
 		s.watch.Read(k)
 		return t.Holds(k)
 	}
+	t.Keys = func(order func(a, b K) int) []K { return Keys(t.Keyed, order) }
 	t.Len = func() int {
 		g.read(&s.keys)
 		return len(s.rows)
