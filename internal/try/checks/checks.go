@@ -60,7 +60,7 @@ func Of(f finding.Finding) *Check { return byID()[f.Check] }
 
 // IsListed reports whether a finding is listed among the warnings or the notes, and not among the connections.
 func IsListed(f finding.Finding) bool {
-	return Of(f).Rule == "" || Of(f).Acceptable && f.Level == finding.Note
+	return Of(f).Rule == "" || (Of(f).Acceptable && f.Level == finding.Note)
 }
 
 // CanTurnOff returns an error unless a check exists and may be turned off.
@@ -89,7 +89,7 @@ type Options struct {
 // Passes reports whether no finding fails.
 func (o Options) Passes(findings []finding.Finding) bool {
 	return !slices.ContainsFunc(findings, func(f finding.Finding) bool {
-		return f.Level == finding.Error || f.Level == finding.Warning && o.Strict && !f.Old
+		return f.Level == finding.Error || (f.Level == finding.Warning && o.Strict && !f.Old)
 	})
 }
 
@@ -113,7 +113,8 @@ func Run(now, earlier Input, o Options) []finding.Finding {
 		out = append(out, finding.Finding{Check: finding.InputInvalid, Level: finding.Error,
 			Text: "a part of the input cannot be rendered, so the result is incomplete"})
 	}
-	merged, seen := map[string]int{}, map[string]bool{}
+	merged := map[string]int{}
+	seen := map[string]bool{}
 	for _, f := range now.findings(o, earlier.Plan) {
 		// The same problem may be found in several Pods of a workload.
 		id := f.ID() + f.Text
@@ -149,7 +150,8 @@ func (in Input) findings(o Options, earlier *plan.Plan) (out []finding.Finding) 
 	p := &Pass{Facts: in.Facts, earlier: earlier}
 	var ignored map[string][]string
 	if in.Plan != nil {
-		p.found, ignored = slices.Clone(in.Plan.Findings), in.Plan.Ignored
+		p.found = slices.Clone(in.Plan.Findings)
+		ignored = in.Plan.Ignored
 	}
 	p.found = append(p.found, in.Found...)
 	for _, p.check = range All() {
@@ -168,7 +170,8 @@ func (in Input) findings(o Options, earlier *plan.Plan) (out []finding.Finding) 
 		case isOff && f.NotChecked: // the summary must still count it
 			f.Level = finding.Note
 		case isOff && f.Level == finding.Error && Of(f).Acceptable && f.Check != finding.ConnectionLost:
-			f.Level, f.Text = finding.Note, "accepted: "+f.Text
+			f.Level = finding.Note
+			f.Text = "accepted: " + f.Text
 		case isOff && f.Level != finding.Error:
 			continue
 		}

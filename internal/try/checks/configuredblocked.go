@@ -29,13 +29,14 @@ var configuredBlocked = &Check{
 				if o := l.Of(n.From.Client); o.Verdict() == facts.Blocked {
 					blocking = lists.Union(blocking, facts.Blockers(o.Why(n.From.Client))...)
 				} else if n.To != nil {
-					open = open || o != nil && n.Port == 0 // any of its ports will do
+					open = open || (o != nil && n.Port == 0) // any of its ports will do
 				} else {
 					open = open || l.DomainHeading() != ""
 				}
 			}
 			if n.To != nil && len(n.Lines) > 0 && n.Lines[0].Of(n.From.Client).IsEmpty() {
-				blocking, open = blockingUnseen(p, n.From.Clients[0], n.To), false
+				blocking = blockingUnseen(p, n.From.Clients[0], n.To)
+				open = false
 			}
 			if open || len(blocking) == 0 {
 				continue

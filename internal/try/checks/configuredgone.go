@@ -18,7 +18,8 @@ var configuredServiceMissing = &Check{
 		}
 		has := func(list []plan.Need, n plan.Need) bool {
 			return slices.ContainsFunc(list, func(other plan.Need) bool {
-				other.Field, other.Port = n.Field, n.Port
+				other.Field = n.Field
+				other.Port = n.Port
 				return other == n
 			})
 		}

@@ -50,7 +50,8 @@ func withoutServers(p *Pass, from *model.Pod, servers []netip.Addr) (block *netp
 		}
 		query := netpol.Connection{From: netpol.End{Addr: from.Addresses[0], Pod: from.Key},
 			To: p.Policies.EndAt(server), Proto: corev1.ProtocolUDP, Port: 53}
-		if block = p.Policies.Block(netpol.Egress, query); block == nil {
+		block = p.Policies.Block(netpol.Egress, query)
+		if block == nil {
 			return nil
 		}
 	}

@@ -27,7 +27,7 @@ var headlessPort = &Check{
 			for i, port := range svc.Spec.Ports {
 				isTarget := func(has kube.PodPort) bool {
 					return has.Protocol == port.Protocol && (int32(has.Port) == port.TargetPort.IntVal ||
-						has.Name != "" && has.Name == port.TargetPort.StrVal)
+						(has.Name != "" && has.Name == port.TargetPort.StrVal))
 				}
 				declares := func(b facts.Backend) bool {
 					return slices.ContainsFunc(b.Of.Pods, func(pod *model.Pod) bool {

@@ -43,7 +43,7 @@ var nothingReached = &Check{
 				isSelf := g.Clients.Len() == 1 && p.Clients[g.Clients.First()] == l.Self()
 				if l.IsTested() && l.IsShown() && !isSelf {
 					verdicts[g.Verdict()] = true
-					verdicts[facts.Reached] = verdicts[facts.Reached] || g.Passed && g.Verdict() == facts.Blocked
+					verdicts[facts.Reached] = verdicts[facts.Reached] || (g.Passed && g.Verdict() == facts.Blocked)
 				}
 			}
 		}

@@ -80,7 +80,8 @@ func (p *Pass) reportMistakes(kind netpol.MistakeKind) {
 func dialled(n facts.Need) string {
 	name := n.Host
 	if n.To != nil {
-		if name = n.Service; n.Namespace != n.From.Pods[0].Namespace {
+		name = n.Service
+		if n.Namespace != n.From.Pods[0].Namespace {
 			name += "." + n.Namespace
 		}
 	}

@@ -23,7 +23,8 @@ var portClosed = &Check{
 				if !p.Tried(sp.Namespace) || len(to) == 0 || slices.ContainsFunc(to, isOpen) {
 					continue
 				}
-				by, port := closedBy(to[0]), fmt.Sprint(sp.Port.Port, "/", sp.Port.Protocol)
+				by := closedBy(to[0])
+				port := fmt.Sprint(sp.Port.Port, "/", sp.Port.Protocol)
 				explains := func(f finding.Finding) bool {
 					return f.Check == servicePortInPolicy.ID && slices.Contains(by, f.Object)
 				}

@@ -69,8 +69,9 @@ func TestReferenceIsCurrent(t *testing.T) {
 func TestEveryIDHasOneCheck(t *testing.T) {
 	count := map[string]int{}
 	for _, c := range checks.All() {
-		if count[c.ID]++; count[c.ID] > 1 || c.Doc == "" || c.Remedy == "" ||
-			c.Level == finding.Error && c.Rule != c.ID {
+		count[c.ID]++
+		if count[c.ID] > 1 || c.Doc == "" || c.Remedy == "" ||
+			(c.Level == finding.Error && c.Rule != c.ID) {
 			t.Errorf("%s is there twice, or lacks a text or a rule", c.ID)
 		}
 	}

@@ -29,7 +29,8 @@ func (p *Pass) isOfOtherNamespace(m netpol.Mistake) bool {
 	if m.Namespaces == nil || p.Plan == nil {
 		return false
 	}
-	peer, names := policy.PodsOf(m.Namespaces, m.Pods), p.Plan.Namespaces()
+	peer := policy.PodsOf(m.Namespaces, m.Pods)
+	names := p.Plan.Namespaces()
 	for _, name := range names {
 		if peer.InNamespace(name, p.Namespaces[name]) {
 			return false

@@ -41,9 +41,11 @@ func (c *Changes) Grouped() (out [][]*gate.Change) {
 		return fmt.Sprint(change.Label(), change.Who, change.Before, change.Result(), change.Reasons,
 			change.Causes[:min(len(change.Causes), gate.MostExplained)])
 	}
-	keys, alike := make([]string, len(c.Changes)), map[string][]*gate.Change{}
+	keys := make([]string, len(c.Changes))
+	alike := map[string][]*gate.Change{}
 	for i := range c.Changes {
-		if keys[i] = key(&c.Changes[i]); !c.Changes[i].Echo {
+		keys[i] = key(&c.Changes[i])
+		if !c.Changes[i].Echo {
 			alike[keys[i]] = append(alike[keys[i]], &c.Changes[i])
 		}
 	}
@@ -78,7 +80,8 @@ func (c *Changes) Summary() string {
 	if len(c.Changes)+len(c.NotChecked) == 0 {
 		return conclusion + "Nobody loses or gains a connection, or is seen with another address."
 	}
-	count, lostIfEnforced := map[string]int{}, 0
+	count := map[string]int{}
+	lostIfEnforced := 0
 	for i := range c.Changes {
 		switch change := &c.Changes[i]; {
 		case change.Echo:
@@ -125,7 +128,8 @@ func (c *Changes) String() string {
 	var out Text
 	const indent = "          "
 	for _, group := range c.Grouped() {
-		change, target := group[0], group[0].Target
+		change := group[0]
+		target := group[0].Target
 		if len(group) > 1 {
 			target = fmt.Sprint(len(group), " targets")
 		}

@@ -138,10 +138,11 @@ func (a *arrow) empty() bool {
 func (c *view) arrows() (out []arrow) {
 	var pods, everybody bitset.Set
 	for _, from := range c.Clients {
-		if from.Kind == model.FromAbsent && !from.IsElsewhere() || from.Kind == model.FromRouted {
+		if (from.Kind == model.FromAbsent && !from.IsElsewhere()) || from.Kind == model.FromRouted {
 			continue
 		}
-		if everybody.Add(from.Index); from.Workload != nil {
+		everybody.Add(from.Index)
+		if from.Workload != nil {
 			pods.Add(from.Index)
 		}
 	}
@@ -171,7 +172,7 @@ func (c *view) arrows() (out []arrow) {
 		default:
 			a.keep(everybody.Without(pods).Or(c.Given))
 		}
-		if l.Kind == facts.ToPods && l.IsTested() || l.Kind == facts.ToAPIServer || !a.empty() {
+		if (l.Kind == facts.ToPods && l.IsTested()) || l.Kind == facts.ToAPIServer || !a.empty() {
 			out = append(out, a)
 		}
 	}
@@ -185,12 +186,14 @@ func (c *view) arrowsOut(lines []*facts.Line) (out []arrow) {
 		return nil
 	}
 	left := make([]arrow, len(lines))
-	byRegion, byPort := map[*model.Region][]int{}, map[policy.PortRange][]int{}
+	byRegion := map[*model.Region][]int{}
+	byPort := map[policy.PortRange][]int{}
 	var all []int
 	for i, l := range lines {
 		left[i] = arrowOf(l, "")
 		left[i].keep(c.Given)
-		all, byRegion[l.Region] = append(all, i), append(byRegion[l.Region], i)
+		all = append(all, i)
+		byRegion[l.Region] = append(byRegion[l.Region], i)
 		byPort[l.Port] = append(byPort[l.Port], i)
 	}
 	whole := slices.Clone(left)
@@ -246,7 +249,8 @@ func (c *view) rest(r *model.Region) string {
 	var last netip.Prefix
 	for _, other := range c.Regions {
 		if other != r && other.Addr.Is6() == r.Addr.Is6() && !last.Contains(other.Addr) {
-			named, last = append(named, other.String()), other.Network
+			named = append(named, other.String())
+			last = other.Network
 		}
 	}
 	family := map[bool]string{false: "IPv4", true: "IPv6"}[r.Addr.Is6()]
@@ -302,7 +306,8 @@ func (c *view) connections(arrows []arrow) []Connection {
 // sourceAddresses lists the addresses of Egresses with which workloads leave. If an Egress names destinations, it lists
 // the source for each region, also where that is the node's address.
 func (c *view) sourceAddresses() (out []Connection) {
-	leaving, byRegion := map[string]bitset.Set{}, c.ExitNetworks() != nil
+	leaving := map[string]bitset.Set{}
+	byRegion := c.ExitNetworks() != nil
 	for _, l := range c.Lines {
 		for _, g := range l.Groups {
 			if l.Kind != facts.ToOutside || len(g.Seen) == 0 || g.Verdict() == facts.Unknown {

@@ -29,7 +29,8 @@ type link struct {
 }
 
 func draw(m *Map) *diagram {
-	d, ids := &diagram{groups: map[string][]box{}}, map[string]string{}
+	d := &diagram{groups: map[string][]box{}}
+	ids := map[string]string{}
 	add := func(name, namespace, label string, dashed bool) {
 		if d.groups[namespace] == nil {
 			d.namespaces = append(d.namespaces, namespace)
@@ -89,7 +90,8 @@ func Mermaid(m *Map) string {
 		if l.label != "" {
 			arrow += "|" + quote(l.label) + "|"
 		}
-		if fmt.Fprintf(&out, "  %s %s %s\n", l.from, arrow, l.to); l.colour != "" {
+		fmt.Fprintf(&out, "  %s %s %s\n", l.from, arrow, l.to)
+		if l.colour != "" {
 			fmt.Fprintf(&out, "  linkStyle %d stroke:%s\n", i, l.colour)
 		}
 	}

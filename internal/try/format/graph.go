@@ -97,7 +97,8 @@ func (c *view) graph(arrows []arrow, changes []gate.Change) *Map {
 			fresh = fresh.Or(change.Clients)
 		}
 		m.add(a, what, func(key bundleKey, a *arrow) {
-			if key.change = ""; changed[key] == nil {
+			key.change = ""
+			if changed[key] == nil {
 				changed[key] = map[string]bitset.Set{}
 			}
 			changed[key][a.label] = changed[key][a.label].Or(change.Clients)
@@ -167,7 +168,8 @@ func (m *mapping) apiNode() string {
 func (m *mapping) add(a arrow, change string, adjust func(bundleKey, *arrow)) {
 	l := a.line
 	file := func(to, label string) {
-		key, b := bundleKey{to, change, l.Kind == facts.ToRoute}, a
+		key := bundleKey{to, change, l.Kind == facts.ToRoute}
+		b := a
 		b.label = label
 		adjust(key, &b)
 		if m.bundles[key] == nil {
@@ -217,7 +219,8 @@ func (m *mapping) edges(key bundleKey) {
 			var l *facts.Line
 			for _, a := range arrows {
 				if a.clients[w].Has(class.First()) {
-					if l = cmp.Or(l, m.counterpart(a.line)); a.label != "" {
+					l = cmp.Or(l, m.counterpart(a.line))
+					if a.label != "" {
 						e.Ports = lists.Union(e.Ports, a.label)
 					}
 				}
@@ -242,7 +245,8 @@ func (m *mapping) fan(e Edge, clients bitset.Set, l *facts.Line, routed bool) {
 	}
 	add := func(from string, example *model.Client) {
 		e, o := e, l.Of(example)
-		if e.From, e.Probe = from, probeOf(o); e.Probe != nil && o.Anyone && example.Workload != nil {
+		e.From, e.Probe = from, probeOf(o)
+		if e.Probe != nil && o.Anyone && example.Workload != nil {
 			e.Probe.From = example.Workload.Clients[0].Address.String()
 		}
 		if e.Change != "" {
@@ -294,7 +298,8 @@ func (m *Map) markNodes(before, after *facts.Facts) {
 		}
 		return ids
 	}
-	was, is := idsOf(before), idsOf(after)
+	was := idsOf(before)
+	is := idsOf(after)
 	for i := range m.Nodes {
 		switch n := &m.Nodes[i]; {
 		case n.Kind != workloadNode || was[n.ID] == is[n.ID]:

@@ -64,7 +64,8 @@ func (c *comment) end() string {
 }
 
 func begin(ok bool, summary string, n Notes) *comment {
-	c, verdict := &comment{}, "passed"
+	c := &comment{}
+	verdict := "passed"
 	if !ok {
 		verdict = "failed"
 	} else if len(n.NotChecked) > 0 || n.confirmsNothing() {
@@ -113,7 +114,8 @@ func MarkdownChanges(changes *Changes) string {
 		for _, sentence := range whyOf(change) {
 			why = append(why, escape(sentence))
 		}
-		before, after := escape(change.Before), escape(change.Result())
+		before := escape(change.Before)
+		after := escape(change.Result())
 		c.entry(fmt.Sprintf("| **%s** | %s | %s | %s | %s | %s |\n", change.Label(), escape(change.Who),
 			strings.Join(targets, "<br>"), before, after, strings.Join(why, "<br>")))
 	}

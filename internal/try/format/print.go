@@ -126,14 +126,16 @@ func (t *Table) Problems() (out []Problem) {
 			at[key], out = len(out), append(out, p)
 		}
 		cell.As = nil
-		if cell.write(nil); to != "" {
+		cell.write(nil)
+		if to != "" {
 			out[at[key]].Connections = append(out[at[key]].Connections,
 				cell.Text+" "+to+" ← "+strings.Join(from, ", "))
 		}
 	}
 	for _, r := range t.Rows {
 		var order []string
-		cells, clients := map[string]Cell{}, map[string]bitset.Set{}
+		cells := map[string]Cell{}
+		clients := map[string]bitset.Set{}
 		for _, g := range r.cells {
 			if g.Verdict == facts.Unreached || g.Verdict == facts.Unknown {
 				order, cells[g.Text], clients[g.Text] = lists.Union(order, g.Text), g.Cell,
@@ -211,7 +213,8 @@ func (c Cell) short() string {
 
 // Summary counts the targets by their worst verdict.
 func (t *Table) Summary() string {
-	count, pods := map[facts.Verdict]int{}, 0
+	count := map[facts.Verdict]int{}
+	pods := 0
 	for i := range t.Rows {
 		count[t.worst(&t.Rows[i])]++
 	}

@@ -68,9 +68,10 @@ func (m *Map) probes(lines []lang.Line) (out []lang.Line) {
 func (t *Table) probes(wish bool) (out []lang.Line) {
 	large := t.matrix() == nil
 	for i := range t.Rows {
-		r, told := &t.Rows[i], map[string]bool{}
+		r := &t.Rows[i]
+		told := map[string]bool{}
 		add := func(from string, c Cell) {
-			if c.Probe == nil || large && told[c.short()] || len(out) >= maxProbes {
+			if c.Probe == nil || (large && told[c.short()]) || len(out) >= maxProbes {
 				return
 			}
 			told[c.short()] = true
@@ -78,8 +79,10 @@ func (t *Table) probes(wish bool) (out []lang.Line) {
 			if err != nil {
 				return // a Pod whose namespace is a word of the language
 			}
-			probe, line := step.(lang.Probe), lang.Line{}
-			if probe.Expect = (&lang.Expect{Verdict: lang.Verdict(c.Probe.Verdict)}); wish &&
+			probe := step.(lang.Probe)
+			line := lang.Line{}
+			probe.Expect = (&lang.Expect{Verdict: lang.Verdict(c.Probe.Verdict)})
+			if wish &&
 				c.Verdict == facts.Unreached {
 				probe.Expect.Verdict = lang.OK
 			}

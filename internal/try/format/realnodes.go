@@ -13,7 +13,8 @@ import (
 func Differences(p *plan.Plan, nodes ...string) (out []string) {
 	compared := slices.DeleteFunc(slices.Clone(p.Real.Compared),
 		func(n string) bool { return nodes != nil && !slices.Contains(nodes, n) })
-	same, more := slices.Clone(compared), 0
+	same := slices.Clone(compared)
+	more := 0
 	for i := range p.Real.Differences {
 		d := &p.Real.Differences[i]
 		same = slices.DeleteFunc(same, func(n string) bool { return n == d.Node })

@@ -35,7 +35,8 @@ func NewTable(f *facts.Facts, findings []finding.Finding, ok, gated bool) *Table
 	c := &view{Facts: f, t: t}
 	t.view, t.Notes = c, NotesOf(f, findings)
 	for i := range c.Given.All() {
-		w, pods := c.Clients[i].Workload, 0
+		w := c.Clients[i].Workload
+		pods := 0
 		for _, p := range w.Clients {
 			pods += p.Weight
 		}
@@ -45,7 +46,7 @@ func NewTable(f *facts.Facts, findings []finding.Finding, ok, gated bool) *Table
 	targets := c.targets()
 	for _, lines := range targets {
 		// A route or a webhook has a row only if it does not work, or policies could make it fail.
-		if l := lines[0]; l.Kind != facts.ToRoute && l.Kind != facts.ToWebhook || c.HasPolicies ||
+		if l := lines[0]; (l.Kind != facts.ToRoute && l.Kind != facts.ToWebhook) || c.HasPolicies ||
 			l.Groups[0].Verdict() != facts.Reached {
 			t.Rows = append(t.Rows, c.row(lines))
 		}
@@ -133,13 +134,14 @@ func (c *view) row(lines []*facts.Line) Row {
 	same := map[string]int{}
 	for _, class := range classes {
 		from := c.Clients[class.First()]
-		o, named := sumOf(lines, from), from
+		o := sumOf(lines, from)
+		named := from
 		if class.Len() > 1 {
 			named = nil
 		}
 		cell := c.cell(o, named, nil)
 		first := from.Workload.Clients[0].Address.String()
-		if cell.Probe != nil && (o.Anyone || named != nil && cell.Probe.From == first) {
+		if cell.Probe != nil && (o.Anyone || (named != nil && cell.Probe.From == first)) {
 			cell.Probe.From = ""
 		}
 		if from == lines[0].Self() && cell.Verdict == facts.Reached {
@@ -156,7 +158,8 @@ func (c *view) row(lines []*facts.Line) Row {
 		// The cell of a workload's own Pods, and one whose probe only some Pod can send, are not the usual one.
 		if n := g.clients.Len(); n > most && (g.Probe == nil || g.Probe.From == "") &&
 			(g.Verdict != facts.None || lines[0].Self() == nil) {
-			most, r.Inside = n, g.Cell
+			most = n
+			r.Inside = g.Cell
 		}
 	}
 	var outside []*facts.Outcome
@@ -166,7 +169,8 @@ func (c *view) row(lines []*facts.Line) Row {
 			outside = append(outside, sumOf(lines, from))
 		}
 	}
-	if r.Outside = c.cell(facts.Merge(outside), nil, r.Inside.Reasons); r.Outside.Probe != nil &&
+	r.Outside = c.cell(facts.Merge(outside), nil, r.Inside.Reasons)
+	if r.Outside.Probe != nil &&
 		r.Outside.Probe.From == c.OutsideName {
 		r.Outside.Probe.From = ""
 	}
@@ -181,7 +185,8 @@ func (c *view) cell(o *facts.Outcome, of *model.Client, beside []int) Cell {
 	}
 	cell := Cell{Verdict: o.Verdict(), As: o.As, seen: o.SeenAs()}
 	if o.Failed > 0 && o.Failed < o.Tried && cell.Verdict != facts.Unknown {
-		cell.Failed, cell.Of = o.Failed, o.Tried
+		cell.Failed = o.Failed
+		cell.Of = o.Tried
 	}
 	if cell.Verdict == facts.Unknown && o.Doubtful() {
 		cell.As = nil
@@ -224,7 +229,8 @@ func (c *view) tellOfNeighbours(targets [][]*facts.Line) {
 			if w == nil || w.Assumed != nil {
 				continue
 			}
-			o, name := sumOf(lines, from), w.Name
+			o := sumOf(lines, from)
+			name := w.Name
 			verdict := o.Verdict()
 			if verdict == facts.Blocked && o.Passed {
 				verdict, name = facts.Reached, name+openPorts(lines, from)

@@ -41,7 +41,8 @@ func SARIF(findings []finding.Finding, file string) string {
 			continue
 		}
 		if f.File == "" {
-			f.File, f.Line = file, 1
+			f.File = file
+			f.Line = 1
 		}
 		place := url.URL{Path: filepath.ToSlash(filepath.Clean(f.File))}
 		if filepath.IsAbs(f.File) {

@@ -92,7 +92,8 @@ func (r *Row) at(index int) Cell {
 
 // exceptions returns the cells that are not the usual one of a row, by the name of the client.
 func (r *Row) exceptions() map[string]Cell {
-	out, usual := map[string]Cell{}, r.Inside.key()
+	out := map[string]Cell{}
+	usual := r.Inside.key()
 	for _, g := range r.cells {
 		if g.key() != usual {
 			for i := range g.clients.All() {

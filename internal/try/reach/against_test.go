@@ -154,7 +154,8 @@ var (
 
 // judge asks the reference model about every pair of Pods, and about the samples outside.
 func judge(k *kube.Cluster) map[connection]bool {
-	api, out := withStranger{k}, map[connection]bool{}
+	api := withStranger{k}
+	out := map[connection]bool{}
 	state := netpol.Read(api)
 	end := func(p *corev1.Pod) (string, netpol.End) {
 		e := netpol.End{Addr: netpol.Addresses(p)[0], Pod: p.Namespace + "/" + p.Name}
@@ -208,9 +209,9 @@ func tells(change gate.Change, from string, c connection) bool {
 	if n, _ := fmt.Sscanf(numbers, "%d-%d", &first, &last); n == 1 {
 		last = first
 	}
-	return change.To == c.to && (from == c.from || c.from == "" && within(from)) &&
+	return change.To == c.to && (from == c.from || (c.from == "" && within(from))) &&
 		(change.Network == "" || within(change.Network)) &&
-		(change.Port == "" || first <= c.port && c.port <= last && strings.EqualFold(protocol, string(c.protocol)))
+		(change.Port == "" || (first <= c.port && c.port <= last && strings.EqualFold(protocol, string(c.protocol))))
 }
 
 // What --against reports is what the reference model says: no loss or gain is missed, and none is made up.
@@ -220,19 +221,24 @@ func TestAgainstAgreesWithTheReferenceModel(t *testing.T) {
 		before, after := drawPair(seed)
 		earlier, old := build(t, before, seed)
 		p, now := build(t, after, seed)
-		was, is := judge(old.World().Kube), judge(now.World().Kube)
+		was := judge(old.World().Kube)
+		is := judge(now.World().Kube)
 		_, changes, err := reach.Compare(old, now, earlier, reach.Options{Plan: p})
 		if err != nil {
 			t.Fatal(err)
 		}
-		clients, targets, stays := map[string]bool{}, map[string]bool{}, map[string]bool{"": true}
+		clients := map[string]bool{}
+		targets := map[string]bool{}
+		stays := map[string]bool{"": true}
 		want := map[string][]connection{}
 		for c := range is {
 			stays[c.from] = true
 		}
 		for _, side := range []map[connection]bool{was, is} {
 			for c := range maps.Keys(side) {
-				if clients[c.from], targets[c.to] = true, true; was[c] != is[c] && stays[c.from] {
+				clients[c.from] = true
+				targets[c.to] = true
+				if was[c] != is[c] && stays[c.from] {
 					what := map[bool]string{true: gate.Lost, false: gate.Gained}[was[c]]
 					want[what] = append(want[what], c)
 				}
@@ -257,8 +263,8 @@ func TestAgainstAgreesWithTheReferenceModel(t *testing.T) {
 		for _, change := range changes.Changes {
 			for _, from := range change.From {
 				_, err := netip.ParsePrefix(from)
-				if !targets[change.To] || !clients[from] && err != nil || change.What == gate.Unsure &&
-					undeclared(change) {
+				if !targets[change.To] || (!clients[from] && err != nil) || (change.What == gate.Unsure &&
+					undeclared(change)) {
 					continue
 				}
 				if !slices.ContainsFunc(want[change.What], func(c connection) bool { return tells(change, from, c) }) {
@@ -312,7 +318,8 @@ func TestWrittenExpectationsHold(t *testing.T) {
 			return c.What == gate.Lost && strings.HasPrefix(c.From[0], "Deployment ") &&
 				!strings.Contains(c.To, "assumed")
 		}) {
-			if caught++; expecting(t, after, file).OK {
+			caught++
+			if expecting(t, after, file).OK {
 				t.Errorf("seed %d: the file is met after\n%s\n%s", seed, changes, file)
 			}
 		}

@@ -40,7 +40,8 @@ func TestLinesCoverAllThatTheyMatch(t *testing.T) {
 	db := client("web") + served("db", "")
 	admits := func(peers string) string { return db + policy("db", from(peers)) }
 	onPorts := func(ports string) string { return policy("db", "ingress: [{ports: ["+ports+"]}]") }
-	idle, closed := deployment("batch", 0, "", "{containerPort: 81}"), policy("db", "policyTypes: [Ingress]")
+	idle := deployment("batch", 0, "", "{containerPort: 81}")
+	closed := policy("db", "policyTypes: [Ingress]")
 	suspended := object("batch/v1", "CronJob", "batch", "spec: {suspend: true, schedule: '@daily', jobTemplate: "+
 		"{spec: {template: {metadata: {labels: {app: batch}}, spec: {containers: [{name: c, image: x}]}}}}}")
 	site := served("site", "") + ingress
@@ -178,7 +179,8 @@ func eachPortOf(target string) string {
 func TestFilesWrittenFromSamples(t *testing.T) {
 	const header = "# Connections that must work (allow) and that must not (deny). " +
 		"The first line that matches decides.\n"
-	db, idle := client("web")+served("db", ""), deployment("batch", 0, "", "")
+	db := client("web") + served("db", "")
+	idle := deployment("batch", 0, "", "")
 	onPort22 := func(peer string) string { return policy("db", "ingress: [{from: ["+peer+"], ports: [{port: 22}]}]") }
 	for _, c := range []struct {
 		input, file string

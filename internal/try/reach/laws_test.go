@@ -230,10 +230,13 @@ func TestLawWideningNeverPasses(t *testing.T) {
 	failing := map[string]int{}
 	for seed := range 6 * seeds() {
 		g := newGenerator(seed, slices.Concat(publicBlocks, privateBlocks))
-		input, order := g.input(), g.Perm(len(lawWorkloads))
-		from, to := lawWorkloads[order[0]], lawWorkloads[order[1]]
+		input := g.input()
+		order := g.Perm(len(lawWorkloads))
+		from := lawWorkloads[order[0]]
+		to := lawWorkloads[order[1]]
 		ofNamespace := func(name string) string { return name[:strings.Index(name, "/")] + "/*" }
-		verb, above := g.one("deny", "deny", "allow"), ""
+		verb := g.one("deny", "deny", "allow")
+		above := ""
 		ports := []string{":80", ":70-90", ":1-65535"}
 		if verb == "deny" {
 			ports = []string{g.one(":22", ":80", ":85", ":443"), ":22-443", ":1-65535", ""}
@@ -295,7 +298,8 @@ func sameAfter(t *testing.T, networks []string, replacements ...string) {
 		return slices.Compact(slices.Sorted(slices.Values(strings.Split(text, "\n"))))
 	}
 	for seed := range 3 * seeds() {
-		before, after := newGenerator(seed, networks).input(), newGenerator(seed+1000, networks).input()
+		before := newGenerator(seed, networks).input()
+		after := newGenerator(seed+1000, networks).input()
 		want := sorted(r.Replace(outcomeOf(t, before, after)))
 		got := sorted(outcomeOf(t, r.Replace(before), r.Replace(after)))
 		for _, line := range slices.Concat(want, got) {
@@ -354,7 +358,8 @@ func TestLawDenyCoversPodsOfNewNamespaces(t *testing.T) {
 			})
 			place := fmt.Sprintf("needs.txt:%d:", i+2)
 			passes := !strings.Contains(unmet, place)
-			if seen[passes]++; passes && (open || strings.Contains(later, place)) {
+			seen[passes]++
+			if passes && (open || strings.Contains(later, place)) {
 				t.Fatalf("seed %d: the deny for %s passes, but a new Pod gets through\n%s\n%s", seed, w, later, input)
 			}
 		}
@@ -368,7 +373,8 @@ func TestLawDenyCoversPodsOfNewNamespaces(t *testing.T) {
 func TestLawWrittenFilesAreExact(t *testing.T) {
 	t.Parallel()
 	for seed := range 3 * seeds() {
-		before, after := newGenerator(seed, privateBlocks).input(), newGenerator(seed, publicBlocks).input()
+		before := newGenerator(seed, privateBlocks).input()
+		after := newGenerator(seed, publicBlocks).input()
 		for _, input := range []string{before, after} {
 			file := gated(t, input, "#").Expectations()
 			if table := gated(t, input, file); !table.OK {
@@ -396,7 +402,8 @@ func TestLawWrittenFilesAreExact(t *testing.T) {
 func TestLawLargeClustersGetTheSameVerdicts(t *testing.T) {
 	t.Parallel()
 	// These policies select no Pod. With the replicas, they only make the input large.
-	crowd, idle := deployment("crowd", 110, "", ""), ""
+	crowd := deployment("crowd", 110, "", "")
+	idle := ""
 	for i := range 101 {
 		idle += object("networking.k8s.io/v1", "NetworkPolicy", fmt.Sprint("idle", i), "spec: {podSelector: "+
 			"{matchExpressions: [{key: a, operator: Exists}, {key: a, operator: DoesNotExist}]}}")
@@ -409,7 +416,8 @@ func TestLawLargeClustersGetTheSameVerdicts(t *testing.T) {
 		if small.SetsAlone || !large.SetsAlone {
 			t.Fatalf("seed %d: the inputs are built alike", seed)
 		}
-		want, got := try(t, input, 1), try(t, input+idle, 1)
+		want := try(t, input, 1)
+		got := try(t, input+idle, 1)
 		if verdicts(got, got) != verdicts(want, want) {
 			t.Fatalf("seed %d: found%s\nwant%s\n%s", seed, verdicts(got, got), verdicts(want, want), input)
 		}

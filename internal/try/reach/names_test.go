@@ -126,10 +126,13 @@ func TestDrawnNames(t *testing.T) {
 	for seed := range max(seeds()/2, 2) {
 		r := rand.New(rand.NewPCG(seed, 46))
 		one := func(of ...string) string { return of[r.IntN(len(of))] }
-		input, all, networks := twoNodes, "0.0.0.0/0", []string{"52.0.0.0/8", "52.1.0.0/16", "60.0.0.0/8"}
+		input := twoNodes
+		all := "0.0.0.0/0"
+		networks := []string{"52.0.0.0/8", "52.1.0.0/16", "60.0.0.0/8"}
 		addresses := []string{"52.9.9.9", "52.1.9.9", "60.9.9.9", "70.9.9.9"}
 		if seed%2 == 1 {
-			input, all = node("one", "'fd00:7::1'", "'fd00:200:1::/64'"), "::/0"
+			input = node("one", "'fd00:7::1'", "'fd00:200:1::/64'")
+			all = "::/0"
 			networks = []string{"2600::/16", "2600:1::/32", "2a00::/16"}
 			addresses = []string{"2600:9::9", "2600:1::9", "2a00::9", "2c00::9"}
 		}

@@ -48,8 +48,10 @@ func draw(seed uint64) string {
 {apiVersion: crd.antrea.io/v1beta1, kind: IPPool, metadata: {name: own}, spec: {ipRanges: [{cidr: 10.50.0.0/24}]}}
 `)
 	for i := range 2 + r.IntN(3) {
-		kind, host := one("Deployment", "Deployment", "StatefulSet", "DaemonSet"), r.IntN(6) == 0
-		replicas, ports := fmt.Sprintf("replicas: %d, ", 1+r.IntN(2)), one("{name: web, containerPort: 81}",
+		kind := one("Deployment", "Deployment", "StatefulSet", "DaemonSet")
+		host := r.IntN(6) == 0
+		replicas := fmt.Sprintf("replicas: %d, ", 1+r.IntN(2))
+		ports := one("{name: web, containerPort: 81}",
 			"{name: web, containerPort: 81}", "{name: web, containerPort: 81}, {containerPort: 53, protocol: UDP}",
 			"{containerPort: 82}")
 		if kind == "DaemonSet" {
@@ -95,8 +97,8 @@ func TestDrawnManifests(t *testing.T) {
 		for _, r := range table.Rows {
 			seen[string(r.Inside.Verdict)], seen["some"] = true, seen["some"] || r.Inside.Of > 0
 			for _, c := range table.Clients {
-				seen["except"] = seen["except"] || r.From(c.Name).Text != r.Inside.Text &&
-					strings.HasPrefix(r.To, "Service ")
+				seen["except"] = seen["except"] || (r.From(c.Name).Text != r.Inside.Text &&
+					strings.HasPrefix(r.To, "Service "))
 			}
 		}
 		var objects []string
@@ -228,7 +230,8 @@ func contradictions(t *testing.T, table *format.Table, w *sim.World) (out []stri
 			compare(client.Name, r, r.From(client.Name), all)
 		}
 		if svc != nil && svc.Spec.Type == corev1.ServiceTypeNodePort {
-			all, port := true, svc.Spec.Ports[0]
+			all := true
+			port := svc.Spec.Ports[0]
 			for _, n := range w.Nodes() {
 				all = all && answered(w.ExternalSource(w.Externals()[0]), n.Transport(false), port.NodePort,
 					port.Protocol, times)

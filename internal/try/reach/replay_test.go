@@ -33,17 +33,24 @@ func used(from, to seen.End, port uint16, service string) seen.Count {
 
 func TestReplay(t *testing.T) {
 	const port, forward = "{containerPort: 8080}", "{port: 80, targetPort: 8080}"
-	web, job := deployment("web", 2, "", port), deployment("job", 1, "", "")
-	db, dbService := deployment("db", 2, "", port), service("db", "db", "", forward)
+	web := deployment("web", 2, "", port)
+	job := deployment("job", 1, "", "")
+	db := deployment("db", 2, "", port)
+	dbService := service("db", "db", "", forward)
 	db = strings.Replace(db, "image: x,", "image: x, readinessProbe: {tcpSocket: {port: 8080}},", 1)
 	shop := web + job + db + dbService
 	only := func(peer string) string { return policy("db", "ingress: [{from: ["+peer+"]}]") }
 	exit := func(rules string) string { return policy("web", "policyTypes: [Egress], egress: ["+rules+"]") }
 	webToDB := used(seenPod("web"), seenPod("db"), 8080, "default/db")
-	dropped, probe := used(seenPod("job"), seenPod("db"), 8080, ""), used(seenAt("10.99.0.1"), seenPod("db"), 8080, "")
-	dropped.Verdict, probe.Client.Node, probe.Local = seen.Dropped, "n1", true
-	audited, remote := dropped, probe
-	audited.Verdict, remote.Local = seen.Audited, false
+	dropped := used(seenPod("job"), seenPod("db"), 8080, "")
+	probe := used(seenAt("10.99.0.1"), seenPod("db"), 8080, "")
+	dropped.Verdict = seen.Dropped
+	probe.Client.Node = "n1"
+	probe.Local = true
+	audited := dropped
+	remote := probe
+	audited.Verdict = seen.Audited
+	remote.Local = false
 	metrics := used(seenPod("watch/metrics"), seenPod("db"), 8080, "")
 	// An autoscaler decides how many Pods this one has.
 	scaled := strings.Replace(db, "replicas: 2", "", 1)
@@ -153,11 +160,13 @@ func TestReplay(t *testing.T) {
 			p, live := build(t, c.manifests, 1)
 			result, err := replay.Replay(live, paths.Options{Plan: p, Expect: expectations(t, c.expect)}, rec, false,
 				checks.Options{})
-			text, ok := "", false
+			text := ""
+			ok := false
 			if err != nil {
 				text = err.Error()
 			} else {
-				text, ok = result.String(), result.OK
+				text = result.String()
+				ok = result.OK
 			}
 			if ok != c.ok || !strings.Contains(strings.Join(strings.Fields(text), " "), c.want) {
 				t.Errorf("found ok=%t, want %t and %q:\n%s", ok, c.ok, c.want, text)

@@ -93,7 +93,8 @@ func Imitate(p *plan.Plan) error {
 		// The model may refuse it, such as a flow that names a meter of somebody else.
 		if _, err := live.World().Exec(n, d.Command()); err == nil {
 			add(lang.Line{Step: lang.Host{Node: paths.Ref(n), Text: d.Command()}})
-			d.Simulated, made = true, made+1
+			d.Simulated = true
+			made = made + 1
 		}
 	}
 	return nil

@@ -198,7 +198,8 @@ func TestTheWorldComesFromTheInput(t *testing.T) {
 }
 
 func TestChangesAreTheDifferenceOfFacts(t *testing.T) {
-	closed, vault := "policyTypes: [Ingress]", client("app")+served("vault", "")
+	closed := "policyTypes: [Ingress]"
+	vault := client("app") + served("vault", "")
 	peers := strings.Replace(deployment("raft", 3, "", "{containerPort: 7000}, {containerPort: 7001}"), "Deployment",
 		"StatefulSet", 1)
 	const system = "{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: kube-system}}}"
@@ -355,7 +356,8 @@ func TestChangesAreTheDifferenceOfFacts(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			_, changes := against(t, c.before, c.after, "")
-			if matches(t, changes.String(), c.want); changes.OK != c.ok {
+			matches(t, changes.String(), c.want)
+			if changes.OK != c.ok {
 				t.Errorf("ok is %t:\n%s", changes.OK, changes)
 			}
 		})

@@ -78,8 +78,8 @@ func (e *endpoint) rank() int {
 func (h *hubble) describe(e endpoint) error {
 	key := [2]string{e.namespace(), e.Pod}
 	old, known := h.pods[key]
-	if key[0] == "" || known && e.Pod != "" && (old.hasLabels() || !e.hasLabels()) &&
-		len(old.Workloads) >= len(e.Workloads) {
+	if key[0] == "" || (known && e.Pod != "" && (old.hasLabels() || !e.hasLabels()) &&
+		len(old.Workloads) >= len(e.Workloads)) {
 		return nil
 	}
 	if !e.hasLabels() {

@@ -171,8 +171,10 @@ var verdicts = []string{"FORWARDED", "DROPPED", "ERROR", "AUDIT", "REDIRECTED", 
 func (r *reading) flow(f *flow) error {
 	h := &r.hubble
 	if h.conversations == nil {
-		h.conversations, h.pods = map[[2]socket]*conversation{}, map[[2]string]endpoint{}
-		h.pending, h.translations = map[[2]string]dialled{}, map[translation]dialled{}
+		h.conversations = map[[2]socket]*conversation{}
+		h.pods = map[[2]string]endpoint{}
+		h.pending = map[[2]string]dialled{}
+		h.translations = map[translation]dialled{}
 	}
 	switch {
 	case !slices.Contains(verdicts, f.Verdict):
@@ -182,7 +184,7 @@ func (r *reading) flow(f *flow) error {
 	}
 	r.heard(nodeName(f.Node), f.Time)
 	protocol, ports, known := f.transport()
-	if !known || f.IP.Source == "" && f.Type == "SOCK" {
+	if !known || (f.IP.Source == "" && f.Type == "SOCK") {
 		h.skipped++
 		return nil
 	}
@@ -213,7 +215,8 @@ func (r *reading) flow(f *flow) error {
 // transport returns the protocol and the ports of a flow. Of ICMP, only echo requests and replies are connections.
 func (f *flow) transport() (protocol string, ports transport, known bool) {
 	echo := func(protocol string, kind, request, reply int) (string, transport, bool) {
-		ports.Flags.SYN, ports.Flags.ACK = true, kind == reply
+		ports.Flags.SYN = true
+		ports.Flags.ACK = kind == reply
 		return protocol, ports, kind == request || kind == reply
 	}
 	switch l4 := f.L4; {
@@ -245,9 +248,11 @@ func (h *hubble) translate(f *flow, source, destination socket) {
 }
 
 func (h *hubble) packet(f *flow, ports transport, source, destination socket) {
-	key, from := [2]socket{source, destination}, 0
+	key := [2]socket{source, destination}
+	from := 0
 	if source.at.Compare(destination.at) > 0 {
-		key, from = [2]socket{destination, source}, 1
+		key = [2]socket{destination, source}
+		from = 1
 	}
 	c := h.conversations[key]
 	if c == nil {
@@ -259,7 +264,8 @@ func (h *hubble) packet(f *flow, ports transport, source, destination socket) {
 	} else if f.Time.After(c.last) {
 		c.last = f.Time
 	}
-	sender, receiver := &c.sides[from], &c.sides[1-from]
+	sender := &c.sides[from]
+	receiver := &c.sides[1-from]
 	sender.learn(source.at, f.Source, f.SourceService, f.SourceNames)
 	sender.translated = sender.translated || f.IP.Translated != ""
 	receiver.learn(destination.at, f.Destination, f.DestinationService, f.DestinationNames)
@@ -268,7 +274,7 @@ func (h *hubble) packet(f *flow, ports transport, source, destination socket) {
 		receiver.asClient = byHandshake
 	case ports.Flags.SYN:
 		sender.asClient = byHandshake
-	case f.Reply || f.IsReply != nil && *f.IsReply:
+	case f.Reply || (f.IsReply != nil && *f.IsReply):
 		receiver.asClient = max(receiver.asClient, byConntrack)
 	case f.Event.Type == policyVerdict && f.Verdict != "DROPPED":
 		sender.asClient = max(sender.asClient, byConntrack)
@@ -299,7 +305,8 @@ func (s *side) learn(at netip.AddrPort, e endpoint, svc service, names []string)
 
 // ends returns the client and the server. If nothing tells them apart, the server is the end with the lower port.
 func (c *conversation) ends() (client, server *side) {
-	a, b := &c.sides[0], &c.sides[1]
+	a := &c.sides[0]
+	b := &c.sides[1]
 	if cmp.Or(cmp.Compare(a.asClient, b.asClient), cmp.Compare(a.at.Port(), b.at.Port())) < 0 {
 		return b, a
 	}
@@ -328,7 +335,7 @@ func (r *reading) joinFlows() {
 	for _, c := range h.order {
 		client, server := c.ends()
 		isService := c.isToService()
-		if isService && through[c] != c || client.has("health") || server.has("health") {
+		if (isService && through[c] != c) || client.has("health") || server.has("health") {
 			continue
 		}
 		count := seen.Count{Count: 1, First: c.first, Last: c.last, Edge: seen.Edge{Client: r.end(client),
@@ -338,9 +345,11 @@ func (r *reading) joinFlows() {
 			_, service := through[c].ends()
 			d = dialled{service.service, service.at.Port()}
 		}
-		count.Service, count.ServicePort = d.service, d.port
+		count.Service = d.service
+		count.ServicePort = d.port
 		if isService {
-			count.Server, count.Port = seen.End{}, 0
+			count.Server = seen.End{}
+			count.Port = 0
 		} else if port := server.at.Port(); server.has("kube-apiserver") && (port == 443 || port == 6443) {
 			count.Service = seen.APIService
 		}
@@ -392,7 +401,8 @@ func (c *conversation) isToService() bool {
 // load balancing at the socket, a client's packets appear with both addresses at the same time. A conversation with a
 // Service belongs to itself if its endpoint was not seen.
 func (h *hubble) pairWithServices() map[*conversation]*conversation {
-	through, open := map[*conversation]*conversation{}, map[socket][]*conversation{}
+	through := map[*conversation]*conversation{}
+	open := map[socket][]*conversation{}
 	for _, c := range h.order {
 		if client, _ := c.ends(); c.isToService() {
 			from := socket{client.at, c.protocol}
@@ -403,7 +413,8 @@ func (h *hubble) pairWithServices() map[*conversation]*conversation {
 		client, _ := c.ends()
 		for _, s := range open[socket{client.at, c.protocol}] {
 			if through[c] == nil && through[s] == s && c.first.Sub(s.first).Abs() <= time.Second {
-				through[c], through[s] = s, nil
+				through[c] = s
+				through[s] = nil
 			}
 		}
 	}
@@ -412,7 +423,8 @@ func (h *hubble) pairWithServices() map[*conversation]*conversation {
 
 // findSilentNodes reports a gap if only other nodes have seen a Pod's packets. A Pod has an ID only on its node.
 func (r *reading) findSilentNodes() {
-	atHome, hasIDs := map[string]bool{}, false
+	atHome := map[string]bool{}
+	hasIDs := false
 	for _, c := range r.hubble.order {
 		for _, s := range c.sides {
 			hasIDs = hasIDs || s.ID != 0

@@ -108,7 +108,8 @@ type partError struct {
 func located(name string, line int, object []byte, err error) error {
 	offset := 0
 	if part, ok := errors.AsType[partError](err); ok {
-		offset, err = part.offset, part.error
+		offset = part.offset
+		err = part.error
 	}
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		offset += int(wrong.Offset)
@@ -180,7 +181,8 @@ func (r *reading) heard(name string, at time.Time) {
 func (r *reading) finish() {
 	for _, name := range slices.Sorted(maps.Keys(r.nodes)) {
 		n := r.nodes[name]
-		r.Nodes, r.PodNetworks = append(r.Nodes, *n), append(r.PodNetworks, n.PodCIDRs...)
+		r.Nodes = append(r.Nodes, *n)
+		r.PodNetworks = append(r.PodNetworks, n.PodCIDRs...)
 		if n.Unread != "" {
 			r.Gaps = append(r.Gaps, fmt.Sprintf("node %s was not read: %s", name, n.Unread))
 		} else if r.AllNodes && n.Seconds == 0 {

@@ -154,7 +154,8 @@ func flow(verdict string, from, to end, flags, more string) string {
 
 func TestHubbleWithNames(t *testing.T) {
 	g := NewWithT(t)
-	web, host := ciliumPod("10.0.0.1", "web", "web", 40000), end{"52.1.1.1", `{"labels":["reserved:world"]}`, 443}
+	web := ciliumPod("10.0.0.1", "web", "web", 40000)
+	host := end{"52.1.1.1", `{"labels":["reserved:world"]}`, 443}
 	r, err := read(flow("FORWARDED", web, host, `"SYN":true`, `"destination_names":["A.example.","b.example"],`))
 	g.Expect(err).NotTo(HaveOccurred())
 	g.Expect(r.Connections).To(ConsistOf(HaveField("Server.Name", "a.example")))
@@ -165,7 +166,8 @@ func TestHubbleWithNames(t *testing.T) {
 func TestHubble(t *testing.T) {
 	const syn, synAck, ack = `"SYN":true`, `"SYN":true,"ACK":true`, `"ACK":true`
 	const toDB = `"destination_service":{"namespace":"shop","name":"db"},`
-	web, db := ciliumPod("10.0.0.1", "web-7848d6c4d5-th9v2", "web", 40000), ciliumPod("10.0.0.2", "db", "db", 8080)
+	web := ciliumPod("10.0.0.1", "web-7848d6c4d5-th9v2", "web", 40000)
+	db := ciliumPod("10.0.0.2", "db", "db", 8080)
 	high := ciliumPod("10.0.0.2", "db", "db", 50051)
 	service := end{"10.96.0.9", `{"identity":2,"labels":["reserved:world"]}`, 80}
 	host := end{"10.0.0.254", `{"identity":1,"labels":["reserved:host"]}`, 40001}
@@ -210,7 +212,8 @@ func TestHubble(t *testing.T) {
 	}
 
 	// A Pod that Cilium does not manage has labels, although Hubble shows none. Other flows may show them.
-	g, unmanaged := NewWithT(t), db
+	g := NewWithT(t)
+	unmanaged := db
 	unmanaged.json = `{"ID":7,"identity":3,"namespace":"shop","pod_name":"db","labels":["reserved:unmanaged"]}`
 	r, err := read(flow("FORWARDED", web, unmanaged, syn, ""))
 	g.Expect(err).NotTo(HaveOccurred())

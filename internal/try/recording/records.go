@@ -92,7 +92,7 @@ func (r *reading) joinRecords() {
 	}
 	r.Connections = append(r.Connections, seen.Join(counts, func(a netip.Addr, at time.Time) seen.End {
 		for _, h := range holders[a] {
-			if h.IsNode() || !at.Before(h.first) && !at.After(h.last) {
+			if h.IsNode() || (!at.Before(h.first) && !at.After(h.last)) {
 				return h.End
 			}
 		}

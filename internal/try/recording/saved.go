@@ -41,7 +41,8 @@ func (r *reading) saved(data []byte) error {
 	if f.Filter != "" {
 		r.Gaps = append(r.Gaps, "it was saved with a filter: "+f.Filter)
 	}
-	r.AllNodes, r.APIServer = true, append(r.APIServer, f.APIServer...)
+	r.AllNodes = true
+	r.APIServer = append(r.APIServer, f.APIServer...)
 	if err := each(data, "nodes", f.Nodes, r.savedNode); err != nil {
 		return err
 	}

@@ -56,7 +56,8 @@ func (r *reading) file(f File) error {
 		} else if err != nil && !errors.Is(err, io.EOF) {
 			return fmt.Errorf("%s: %w", f.Name, err)
 		}
-		text, isLast = buffer.Bytes(), err != nil
+		text = buffer.Bytes()
+		isLast = err != nil
 		end := len(text)
 		if !isLast {
 			end = bytes.LastIndexByte(text, '\n') + 1
@@ -82,7 +83,8 @@ func (r *reading) file(f File) error {
 func (r *reading) chunk(p *progress, text []byte, isLast bool) (rest []byte, err error) {
 	for len(text) > 0 {
 		first, _, _ := bytes.Cut(text, []byte("\n"))
-		start, size := bytes.IndexByte(first, '{'), min(len(first)+1, len(text))
+		start := bytes.IndexByte(first, '{')
+		size := min(len(first)+1, len(text))
 		var object json.RawMessage
 		var err error
 		if start >= 0 {

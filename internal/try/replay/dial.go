@@ -104,7 +104,8 @@ func (r *replayer) throughService(u *use, from *model.Client, svc *facts.Service
 		stays := u.Local && ptr.Deref(sp.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
 		each := []*facts.Outcome{facts.Only(nil)}
 		for _, b := range sp.Backends() {
-			if each = append(each, r.notListening(b.Of, b.Port)); !stays {
+			each = append(each, r.notListening(b.Of, b.Port))
+			if !stays {
 				each = append(each, r.fromAddress(u.Client, b.Of, b.Port))
 			}
 		}
@@ -138,7 +139,7 @@ func (r *replayer) closedEntry(u *use, sp *facts.ServicePort) *facts.Outcome {
 	switch number := int32(u.Entry.Port()); {
 	case !u.Entry.IsValid(), slices.Contains(model.Addresses(sp.Spec.ClusterIPs), u.Entry.Addr()):
 	case number != sp.Port.Port:
-		if sp.Port.NodePort == 0 || r.GivesNodePort(sp) && sp.Port.NodePort != number {
+		if sp.Port.NodePort == 0 || (r.GivesNodePort(sp) && sp.Port.NodePort != number) {
 			return lost("%s has no node port %d", sp.ID, number)
 		}
 	case sp.Port.NodePort == number, slices.Contains(model.Addresses(sp.Spec.ExternalIPs), u.Entry.Addr()):
@@ -223,7 +224,8 @@ func (r *replayer) hiddenService(u *use, from *model.Client) *facts.Outcome {
 
 // toWorkload returns what becomes of the connections of a workload to a port of another one.
 func (r *replayer) toWorkload(from *model.Client, w *model.Workload, port policy.PortRange) *facts.Outcome {
-	pods, o := r.running(w), &facts.Outcome{}
+	pods := r.running(w)
+	o := &facts.Outcome{}
 	lacks := func(p *model.Pod) bool { return !model.Serves(p, port.First, port.Protocol) }
 	for _, l := range r.Facts.LinesOf[w] {
 		if l.Port == port && len(pods) == len(w.Pods) && !slices.ContainsFunc(pods, lacks) {

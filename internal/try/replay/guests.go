@@ -90,7 +90,7 @@ func newReplay(live *scenarios.Live, o paths.Options, rec *recording.Recording, 
 		if u.name() != "" {
 			r.SeenNames = append(r.SeenNames, names.SeenName{Name: u.name(), Addr: u.Server.Address})
 		}
-		r.SeenOtherDNS = r.SeenOtherDNS || u.isOtherDNS() && u.Service != model.DNSService
+		r.SeenOtherDNS = r.SeenOtherDNS || (u.isOtherDNS() && u.Service != model.DNSService)
 	}
 	if err := paths.Survey(r.Dialler); err != nil {
 		return nil, err
@@ -165,7 +165,8 @@ func (r *replayer) matchAll() {
 			m.real = &r.rec.Workloads[i]
 		}
 	}
-	named, inNamespace := map[string]*model.Workload{}, map[string][]*model.Workload{}
+	named := map[string]*model.Workload{}
+	inNamespace := map[string][]*model.Workload{}
 	for _, w := range r.Cluster.Workloads {
 		namespace := w.Pods[0].Namespace
 		kind, name, _ := strings.Cut(w.ID, " ")
@@ -181,7 +182,8 @@ func (r *replayer) matchAll() {
 	taken := map[string]bool{}
 	for _, m := range r.order {
 		if w := cmp.Or(named[m.end.Kind+" "+m.end.String()], named[m.end.String()]); w != nil {
-			m.name, taken[w.Name] = w.Name, true
+			m.name = w.Name
+			taken[w.Name] = true
 		}
 	}
 	for _, m := range r.order {
@@ -189,7 +191,8 @@ func (r *replayer) matchAll() {
 			continue
 		}
 		if w := r.successor(m, inNamespace[m.end.Namespace], taken); w != nil {
-			m.name, taken[w.Name] = w.Name, true
+			m.name = w.Name
+			taken[w.Name] = true
 			if m.end.Kind != "Pod" {
 				r.renamed = append(r.renamed, fmt.Sprintf("%s of the recording is %s of the input", m.end, w.ID))
 			}
@@ -238,7 +241,7 @@ func (r *replayer) successor(m *match, candidates []*model.Workload, taken map[s
 		switch alike := len(had) > 0 && len(has) > 0; {
 		case alike && maps.Equal(had, has):
 			return w
-		case taken[w.Name] || r.isRunning(w) && m.end.Kind != "Pod" || r.asIs && m.real != nil && behind:
+		case taken[w.Name] || (r.isRunning(w) && m.end.Kind != "Pod") || (r.asIs && m.real != nil && behind):
 		case behind, alike && (had.AsSelector().Matches(has) || has.AsSelector().Matches(had)):
 			likely = append(likely, w)
 		}
@@ -304,7 +307,9 @@ func (r *replayer) invite() {
 		if slices.ContainsFunc(pods, func(other *model.Neighbour) bool { return other.StandsFor == n.StandsFor }) {
 			n.StandsFor += "." + strings.ToLower(m.end.Kind)
 		}
-		m.name, m.guest, pods = n.ID(), true, append(pods, n)
+		m.name = n.ID()
+		m.guest = true
+		pods = append(pods, n)
 	}
 	if len(pods) > 0 {
 		r.MoveIn(pods...)
@@ -328,7 +333,7 @@ func (r *replayer) addReplicas() {
 		p := w.Pods[0]
 		isFixed := strings.HasPrefix(w.ID, "Pod ") || r.isRunning(w) ||
 			r.Plan.Objects[p.Object()].Map("spec")["replicas"] != nil
-		if len(w.Pods) > 1 || p.Weight > 1 || p.Network.HostNetwork || u.Service != "" && isFixed {
+		if len(w.Pods) > 1 || p.Weight > 1 || p.Network.HostNetwork || (u.Service != "" && isFixed) {
 			continue
 		}
 		m.replica = &model.Neighbour{Namespace: p.Namespace, Name: fmt.Sprint("seen-replica-", len(pods)),
@@ -363,7 +368,8 @@ func (r *replayer) findListeners() {
 // probe. Then the client may be a Pod on the node's network, which shares the node only by chance.
 func (r *replayer) findProbes() {
 	for _, u := range r.uses {
-		if u.isProbe = u.Local && u.Service == ""; !u.isProbe || u.to == nil || u.to.guest {
+		u.isProbe = u.Local && u.Service == ""
+		if !u.isProbe || u.to == nil || u.to.guest {
 			continue
 		}
 		if w := r.byName[u.to.name]; w != nil {

@@ -160,7 +160,7 @@ func (n *Needs) findWorkloads() error {
 	var all, written []string
 	for _, w := range r.Cluster.Workloads {
 		p := w.Pods[0]
-		if p.Network.HostNetwork || w.Assumed != nil && w.Assumed.StandsFor == "" {
+		if p.Network.HostNetwork || (w.Assumed != nil && w.Assumed.StandsFor == "") {
 			continue
 		}
 		out := &Workload{Namespace: p.Namespace, Name: strings.TrimPrefix(w.Name, p.Namespace+"/"),
@@ -175,13 +175,15 @@ func (n *Needs) findWorkloads() error {
 			}
 		}
 		kind, name, _ := strings.Cut(w.ID, " ")
-		if kind, _ = seen.Owner(kind, name, ""); len(out.Labels) == 0 && kind == "Job" {
+		kind, _ = seen.Owner(kind, name, "")
+		if len(out.Labels) == 0 && kind == "Job" {
 			out.Labels["job-name"], out.Fixed["job-name"] = p.Labels["job-name"], p.Labels["job-name"]
 		}
 		for _, p := range w.Pods {
 			out.Pods = append(out.Pods, p.Labels)
 		}
-		n.Workloads, n.byName[w.Name] = append(n.Workloads, out), out
+		n.Workloads = append(n.Workloads, out)
+		n.byName[w.Name] = out
 		switch {
 		case w.Assumed != nil, r.only != "" && p.Namespace != r.only:
 		case r.only != "" || !r.isRunning(w):
@@ -190,7 +192,8 @@ func (n *Needs) findWorkloads() error {
 			all = lists.Union(all, p.Namespace)
 		}
 	}
-	if n.Namespaces = written; written == nil {
+	n.Namespaces = written
+	if written == nil {
 		n.Namespaces = all
 	}
 	slices.Sort(n.Namespaces)
@@ -203,9 +206,11 @@ func (n *Needs) findWorkloads() error {
 
 // add notes a need, unless no policy of the covered namespaces has a say in it.
 func (n *Needs) add(from, to Peer, port policy.PortRange, why string) {
-	covered := func(p Peer) bool { return n.covers(p.Namespace) || p.Workload != nil && n.covers(p.Workload.Namespace) }
+	covered := func(p Peer) bool {
+		return n.covers(p.Namespace) || (p.Workload != nil && n.covers(p.Workload.Namespace))
+	}
 	key := fmt.Sprintf("%p %s %p %s %v %s %s", from.Workload, from, to.Workload, to, to.Except, port, port.Name)
-	if n.listed[key] || !covered(from) && !covered(to) {
+	if n.listed[key] || (!covered(from) && !covered(to)) {
 		return
 	}
 	n.listed[key] = true
@@ -247,8 +252,8 @@ func (n *Needs) addDNS() {
 // isOtherDNS reports whether a use goes to a DNS server for the whole cluster that is not the usual one: a cache on the
 // node, or the DNS of OpenShift.
 func (u *use) isOtherDNS() bool {
-	return u.Port == 53 && u.Server.Address.IsLinkLocalUnicast() ||
-		u.ServicePort == 53 && (u.Service == model.DNSService || u.Service == model.OpenShiftDNS)
+	return (u.Port == 53 && u.Server.Address.IsLinkLocalUnicast()) ||
+		(u.ServicePort == 53 && (u.Service == model.DNSService || u.Service == model.OpenShiftDNS))
 }
 
 // usingAPIServer returns the covered workloads that the expectations do not keep from the API server, and reports
@@ -326,8 +331,8 @@ func (n *Needs) asClient(w *model.Workload) (Peer, string) {
 		return Peer{Workload: n.byName[w.Name]}, ""
 	case w.Assumed == nil:
 		return Peer{}, whyNoPod
-	case len(w.Assumed.Labels) == 0 || w.Assumed.NamespaceLabels != nil &&
-		w.Assumed.NamespaceLabels[corev1.LabelMetadataName] == "":
+	case len(w.Assumed.Labels) == 0 || (w.Assumed.NamespaceLabels != nil &&
+		w.Assumed.NamespaceLabels[corev1.LabelMetadataName] == ""):
 		return Peer{}, "an expectation allows Pods of any namespace"
 	}
 	return n.bySelector(w.Assumed.Namespace, w.Assumed.Name, w.Assumed.Labels), ""
@@ -407,9 +412,10 @@ func (n *Needs) addUse(u *use) {
 		n.addUse(&again)
 	}
 	r := n.before
-	from, why := Peer{}, whyNoPod
+	from := Peer{}
+	why := whyNoPod
 	isNameless := func(e seen.End, m *match) bool {
-		return m != nil && r.byName[m.name] == nil || m == nil && !e.IsNode() && r.isPodAddress(e.Address)
+		return (m != nil && r.byName[m.name] == nil) || (m == nil && !e.IsNode() && r.isPodAddress(e.Address))
 	}
 	switch {
 	case u.Service == seen.APIService, u.isProbe:
@@ -427,10 +433,12 @@ func (n *Needs) addUse(u *use) {
 	}
 	port := u.port()
 	if !recording.HasPorts(u.Protocol) {
-		port, why = policy.PortRange{}, "it uses "+u.Protocol+", which only a rule without ports allows"
+		port = policy.PortRange{}
+		why = "it uses " + u.Protocol + ", which only a rule without ports allows"
 	}
 	if u.isOtherDNS() && n.covers(u.Client.Namespace) {
-		from, why = Peer{Namespace: u.Client.Namespace}, "this is the cluster's DNS"
+		from = Peer{Namespace: u.Client.Namespace}
+		why = "this is the cluster's DNS"
 	}
 	var sp *facts.ServicePort
 	if svc := r.Facts.ServiceAt[u.Service]; svc != nil {

@@ -67,7 +67,7 @@ func (p promise) isRejected(x *expect.Expectations) bool {
 // touches reports whether a line leads to a namespace that gets policies.
 func (n *Needs) touches(l *facts.Line) bool {
 	namespace, _, _ := strings.Cut(l.Name, "/")
-	return n.isCovered(l.Workload) || l.Kind == facts.ToService && n.covers(namespace) ||
+	return n.isCovered(l.Workload) || (l.Kind == facts.ToService && n.covers(namespace)) ||
 		slices.ContainsFunc(l.Backends, func(b facts.Backend) bool { return n.isCovered(b.Of) })
 }
 
@@ -81,7 +81,8 @@ func (n *Needs) configured(r *replayer) (out []promise) {
 		}
 	}
 	for _, need := range r.Facts.Needs {
-		w, svc := need.From, need.To
+		w := need.From
+		svc := need.To
 		if svc == nil {
 			continue
 		}
@@ -117,7 +118,7 @@ func (n *Needs) configured(r *replayer) (out []promise) {
 func (r *replayer) served(svc *facts.Service, lines []*facts.Line) []*facts.Line {
 	out := slices.DeleteFunc(slices.Clone(lines), func(l *facts.Line) bool {
 		i := slices.Index(svc.Lines, l)
-		return l.Undeclared || i >= 0 && r.LeadsNowhere(svc.Ports[i]) != nil
+		return l.Undeclared || (i >= 0 && r.LeadsNowhere(svc.Ports[i]) != nil)
 	})
 	if len(out) == 0 {
 		return lines

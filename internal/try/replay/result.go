@@ -121,11 +121,12 @@ func (r *replayer) hasUses() error {
 
 // judge dials some uses. The result has those that fail first.
 func (r *replayer) judge(uses []*use) []Used {
-	out, at := []Used{}, map[[3]string]int{}
+	out := []Used{}
+	at := map[[3]string]int{}
 	for _, u := range uses {
 		o, from := r.dialUse(u)
 		result := r.used(u.Client.String(), u.target(), o, from)
-		if v := r.verbFor(u); v == expect.Ignore && result.fails() || v == expect.Deny && result.blocked {
+		if v := r.verbFor(u); (v == expect.Ignore && result.fails()) || (v == expect.Deny && result.blocked) {
 			result.What = Expected
 		}
 		key := [3]string{result.What, result.From, result.To}
@@ -154,8 +155,8 @@ func (r *replayer) used(from, to string, o *facts.Outcome, c *model.Client) Used
 	result := Used{What: Kept, From: from, To: to}
 	switch {
 	case o == nil || o.Tried == 0:
-		result.What, result.Reasons = gate.Unsure,
-			[]string{"The simulation has no way from this client to this target."}
+		result.What = gate.Unsure
+		result.Reasons = []string{"The simulation has no way from this client to this target."}
 	case o.IsOpen():
 	case o.Stopped && o.Verdict() != facts.Unknown:
 		result.What, result.Reasons = gate.Lost, facts.Explain(o.Why(c))
@@ -191,7 +192,8 @@ func (r *replayer) gaps(namespaces []string) []string {
 	heard := map[string]bool{}
 	for _, u := range r.uses {
 		if !u.isProbe {
-			heard[u.Client.Namespace], heard[u.Server.Namespace] = true, true
+			heard[u.Client.Namespace] = true
+			heard[u.Server.Namespace] = true
 		}
 	}
 	silent = slices.DeleteFunc(slices.Clone(namespaces), func(name string) bool { return heard[name] })
@@ -346,7 +348,8 @@ func describeNodes(nodes []seen.Node) (out []string) {
 	}
 	if len(rest) > 0 {
 		byTime := func(a, b seen.Node) int { return int(duration(a).Seconds() - duration(b).Seconds()) }
-		least, most := slices.MinFunc(rest, byTime), slices.MaxFunc(rest, byTime)
+		least := slices.MinFunc(rest, byTime)
+		most := slices.MaxFunc(rest, byTime)
 		out = append(out, fmt.Sprintf("%d nodes: recorded for %s (%s) to %s; no record lost", len(rest),
 			duration(least), least.Name, duration(most)))
 	}

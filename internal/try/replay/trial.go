@@ -90,8 +90,10 @@ func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial,
 	found := checks.Run(in, checks.Input{}, checks.Options{OnlyWarnings: true, Disabled: []string{finding.PortClosed}})
 	t.Notes = r.notes(slices.DeleteFunc(found, func(f finding.Finding) bool { return f.File == SuggestedFile }))
 	ofChecks := t.Warnings
-	t.Closed, t.Warnings = n.closed(r), nil
-	if t.bypassed = n.bypassed(); t.bypassed != nil {
+	t.Closed = n.closed(r)
+	t.Warnings = nil
+	t.bypassed = n.bypassed()
+	if t.bypassed != nil {
 		t.Warnings = []string{fmt.Sprintf("The rules with domainNames do not restrict %s on ports 443 and 6443. These "+
 			"ports are open to any address, because the address of the API server is not known. Add the output of "+
 			"kubectl -n default get endpointslices kubernetes -o yaml to the input, or add an expectation such as: "+
@@ -112,7 +114,7 @@ func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial,
 		t.Refusal = "a needed connection is blocked"
 	case slices.ContainsFunc(unmet, func(v gate.Violation) bool { return v.Verb == expect.Allow }):
 		t.Refusal = "an allow line of the expectations is not met"
-	case onlyManifests && (len(promises) == 0 || closedServices != nil && len(n.configured(r)) == 0):
+	case onlyManifests && (len(promises) == 0 || (closedServices != nil && len(n.configured(r)) == 0)):
 		t.Refusal = "the manifests name no connection between workloads; use --seen or --expect"
 	case len(t.Gaps) > 0 && !allowGaps:
 		t.Refusal = "the recording is incomplete; --allow-gaps accepts that"
@@ -251,7 +253,8 @@ func (n *Needs) closed(after *replayer) (out []string) {
 			case was.Kind == facts.ToOutside:
 				if was.Region != nil && was.Region == n.before.Facts.Regions[0] && was.Port.Protocol == "" &&
 					n.isCovered(w) {
-					if exits++; !isShut {
+					exits++
+					if !isShut {
 						leaving = append(leaving, w.Name)
 					}
 				}
@@ -261,12 +264,14 @@ func (n *Needs) closed(after *replayer) (out []string) {
 				}
 			case was.Kind != facts.ToPods:
 			case w.IsStranger() && n.isCovered(was.Workload):
-				if toStrangers++; !isShut {
+				toStrangers++
+				if !isShut {
 					forStrangers = append(forStrangers, shortName(was))
 				}
 			case n.byName[w.Name] != nil && n.byName[was.Workload.Name] != nil &&
 				(n.isCovered(w) || n.isCovered(was.Workload)):
-				if open++; isShut {
+				open++
+				if isShut {
 					shut++
 				}
 			}

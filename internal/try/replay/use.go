@@ -107,7 +107,7 @@ func (r *replayer) expectationFor(u *use) *expect.Expectation {
 			return e.Name != "" && policy.DomainMatches(p.Domain, e.Name)
 		case m != nil:
 			w := r.byName[m.name]
-			return p.Names(e.String()) || w != nil && p.IsWorkload(w)
+			return p.Names(e.String()) || (w != nil && p.IsWorkload(w))
 		case p.Network.IsValid():
 			return p.Network.Contains(e.Address)
 		case e.IsNode() && strings.HasPrefix(p.Name, "node/"):
@@ -148,7 +148,7 @@ func (u *use) portOf(svc *facts.Service) *facts.ServicePort {
 	for _, sp := range svc.Ports {
 		leads := slices.ContainsFunc(sp.Backends(), func(b facts.Backend) bool { return b.Port == u.port() })
 		if string(sp.Port.Protocol) == u.Protocol &&
-			(uint16(sp.Port.Port) == u.ServicePort || u.ServicePort == 0 && (leads || len(svc.Ports) == 1)) {
+			(uint16(sp.Port.Port) == u.ServicePort || (u.ServicePort == 0 && (leads || len(svc.Ports) == 1))) {
 			return sp
 		}
 	}

@@ -69,7 +69,9 @@ func (r *run) budgetsOf(pod *corev1.Pod) []budget {
 
 // allows reports whether a budget lets one more ready Pod be evicted.
 func (r *run) allows(b budget) bool {
-	healthy, expected, counted := 0, 0, map[string]bool{}
+	healthy := 0
+	expected := 0
+	counted := map[string]bool{}
 	for _, o := range r.world.Kube.List(kube.KindPod) {
 		pod := o.(*corev1.Pod)
 		if !b.covers(pod) {
@@ -217,7 +219,7 @@ func (r *run) waitsForNode(w *workload) bool {
 // evict deletes a Pod if its budget allows that.
 func (r *run) evict(pod *corev1.Pod) bool {
 	budgets := r.budgetsOf(pod)
-	if len(budgets) > 1 || len(budgets) == 1 && !r.allows(budgets[0]) {
+	if len(budgets) > 1 || (len(budgets) == 1 && !r.allows(budgets[0])) {
 		return false
 	}
 	return r.world.Kube.Delete(kube.KindPod, pod.Namespace, pod.Name) == nil
@@ -248,7 +250,8 @@ func (r *run) blocked(pod *corev1.Pod, group []*workload) {
 
 // drainAdvice says why a drain left a Service without endpoints.
 func (r *run) drainAdvice(svc *service, evicted []*corev1.Pod) Finding {
-	w, replicas := svc.workloads[0], 0
+	w := svc.workloads[0]
+	replicas := 0
 	for _, other := range svc.workloads {
 		replicas += r.replicas(other)
 	}

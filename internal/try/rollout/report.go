@@ -86,7 +86,7 @@ func (r *Report) add(f Finding) {
 }
 
 func (f Finding) hasSameCause(o Finding) bool {
-	samePlace := o.Object == f.Object && o.Field == f.Field || f.tooFew != "" && o.tooFew == f.tooFew
+	samePlace := (o.Object == f.Object && o.Field == f.Field) || (f.tooFew != "" && o.tooFew == f.tooFew)
 	return o.Service == f.Service && o.Kind == f.Kind && samePlace
 }
 
@@ -101,9 +101,11 @@ func causesOf(findings []Finding) (out []*cause) {
 		isSame := func(c *cause) bool { return c.Kind == f.Kind && c.Object == f.Object && c.Field == f.Field }
 		i := slices.IndexFunc(out, isSame)
 		if i < 0 {
-			i, out = len(out), append(out, &cause{Finding: f})
+			i = len(out)
+			out = append(out, &cause{Finding: f})
 		}
-		out[i].services, out[i].Old = append(out[i].services, "Service "+f.Service), out[i].Old && f.Old
+		out[i].services = append(out[i].services, "Service "+f.Service)
+		out[i].Old = out[i].Old && f.Old
 	}
 	return out
 }
@@ -122,7 +124,8 @@ var checkOf = map[Kind]string{LosesConnections: finding.RolloutLoses, LosesEndpo
 	Stuck: finding.RolloutStuck, NotTested: finding.RolloutNotTested}
 
 func (r *Report) finish(in checks.Input, with checks.Options) {
-	r.Findings, r.Restarted = append([]Finding{}, r.Findings...), append([]string{}, r.Restarted...)
+	r.Findings = append([]Finding{}, r.Findings...)
+	r.Restarted = append([]string{}, r.Restarted...)
 	slices.SortStableFunc(r.Findings, func(a, b Finding) int { return strings.Compare(a.Service, b.Service) })
 	r.input = in
 	r.judge(checks.Input{}, with)
@@ -140,13 +143,16 @@ func (r *Report) judge(earlier checks.Input, with checks.Options) {
 	}
 	r.Checks = checks.Run(in, earlier, with)
 	notes := r.Notes()
-	r.OK, r.Warnings, r.Remarks = with.Passes(r.Checks), notes.Warnings, notes.Remarks
+	r.OK = with.Passes(r.Checks)
+	r.Warnings = notes.Warnings
+	r.Remarks = notes.Remarks
 }
 
 // Notes returns the findings of all checks, with what is assumed and left out.
 func (r *Report) Notes() format.Notes {
 	n := format.NewNotes(r.Checks)
-	n.Assumed, n.Left = r.Assumed, r.Left
+	n.Assumed = r.Assumed
+	n.Left = r.Left
 	return n
 }
 

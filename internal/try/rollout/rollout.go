@@ -88,14 +88,15 @@ func Run(w *sim.World, p *plan.Plan, namespace string, with checks.Options) (*Re
 
 // findWorkloads finds the workloads whose Pods are behind a Service.
 func (r *run) findWorkloads(namespace string) {
-	byID, byNamespace := map[string]*workload{}, map[string][]*corev1.Pod{}
+	byID := map[string]*workload{}
+	byNamespace := map[string][]*corev1.Pod{}
 	for _, o := range r.world.Kube.List(kube.KindPod) {
 		pod := o.(*corev1.Pod)
 		byNamespace[pod.Namespace] = append(byNamespace[pod.Namespace], pod)
 	}
 	for _, o := range r.world.Kube.List(kube.KindService) {
 		svc := &service{Service: o.(*corev1.Service)}
-		if namespace != "" && svc.Namespace != namespace || svc.Spec.Type == corev1.ServiceTypeExternalName {
+		if (namespace != "" && svc.Namespace != namespace) || svc.Spec.Type == corev1.ServiceTypeExternalName {
 			continue
 		}
 		if svc.Spec.Selector[appsv1.StatefulSetPodNameLabel] != "" {
@@ -113,8 +114,10 @@ func (r *run) findWorkloads(namespace string) {
 				byID[w.id()] = w
 				r.workloads = append(r.workloads, w)
 			}
-			if w = byID[w.id()]; !slices.Contains(w.services, svc) {
-				w.services, svc.workloads = append(w.services, svc), append(svc.workloads, w)
+			w = byID[w.id()]
+			if !slices.Contains(w.services, svc) {
+				w.services = append(w.services, svc)
+				svc.workloads = append(svc.workloads, w)
 			}
 		}
 		if len(svc.workloads) == 0 {
@@ -258,12 +261,14 @@ func (r *run) restartAdvice(w *workload) Finding {
 	d, isDeployment := r.object(w).(*appsv1.Deployment)
 	switch {
 	case isDeployment && d.Spec.Strategy.Type == appsv1.RecreateDeploymentStrategyType:
-		f.Field, f.Reason = "spec.strategy.type", "Recreate stops all Pods first. Use RollingUpdate"
+		f.Field = "spec.strategy.type"
+		f.Reason = "Recreate stops all Pods first. Use RollingUpdate"
 	case isDeployment:
 		f.Field = "spec.strategy.rollingUpdate.maxUnavailable"
 		f.Reason = "it lets all Pods of the Service be replaced at once. Set it to 0"
 	case len(r.podsOf(w)) == 1 && w.kind == kube.KindStatefulSet:
-		f.Field, f.Reason = "spec.replicas", "the only Pod stops before its successor starts. Run at least 2"
+		f.Field = "spec.replicas"
+		f.Reason = "the only Pod stops before its successor starts. Run at least 2"
 	default:
 		f.Field = "spec.updateStrategy.rollingUpdate"
 		f.Reason = "each Pod stops before its successor starts, and the Service has no other Pod at that time"
@@ -297,7 +302,8 @@ func (r *run) found(f Finding) {
 	} else if f.Field == "spec.replicas" {
 		f.tooFew = given
 		if minimum := r.plan.Workload(given).Autoscaler; minimum.Object != "" {
-			f.Object, f.Field = minimum.Object, minimum.Field
+			f.Object = minimum.Object
+			f.Field = minimum.Field
 		}
 	}
 	f.File, f.Line = r.plan.Place(f.Object, f.Field)

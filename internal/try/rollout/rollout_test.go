@@ -109,7 +109,8 @@ func TestFindings(t *testing.T) {
 				}
 				var got []string
 				for _, f := range report.Findings {
-					if got = append(got, fmt.Sprint(f.Kind, " ", f.Field)); f.Line == 0 {
+					got = append(got, fmt.Sprint(f.Kind, " ", f.Field))
+					if f.Line == 0 {
 						t.Errorf("%+v has no line", f)
 					}
 				}
@@ -154,7 +155,8 @@ func TestRemovingAnAutoscalerIsNoNewFinding(t *testing.T) {
 		"spec: {minReplicas: 1, maxReplicas: 5, scaleTargetRef: {kind: Deployment, name: web}}}"
 	report := reportOf(t, onePod+serviceFor("a"))
 	failed := !report.OK
-	if report.Compare(reportOf(t, onePod+serviceFor("a")+autoscaler), checks.Options{}); !failed || !report.OK {
+	report.Compare(reportOf(t, onePod+serviceFor("a")+autoscaler), checks.Options{})
+	if !failed || !report.OK {
 		t.Errorf("failed alone: %t; compared:\n%s", failed, report)
 	}
 }

@@ -80,7 +80,8 @@ func (t *traffic) dial(svc *service, drained string) {
 	}
 	for i, port := range svc.Spec.Ports {
 		for _, n := range nodes {
-			from, proto := w.NodeSource(n), kube.ProtocolNumber(port.Protocol)
+			from := w.NodeSource(n)
+			proto := kube.ProtocolNumber(port.Protocol)
 			flow := sim.Flow{From: from, To: ip, Port: uint16(port.Port), Proto: proto, EveryEndpoint: true}
 			branches, err := w.Branches(flow)
 			if err != nil || slices.ContainsFunc(branches, func(b sim.Branch) bool { return b.Verdict != sim.OK }) {
@@ -143,18 +144,21 @@ func (t *traffic) stop(advice func(*service) Finding) {
 			s.Stop()
 			t.r.report.Connections += len(s.Beats)
 			for _, b := range s.Beats {
-				if lost = lost || b.Verdict != sim.OK; b.Gap != nil {
+				lost = lost || b.Verdict != sim.OK
+				if b.Gap != nil {
 					gaps = append(gaps, b.Gap)
 				}
 			}
 		}
 		add := func(f Finding, kind Kind) {
-			f.Service, f.Kind, f.During = svc.key(), kind, t.during
+			f.Service = svc.key()
+			f.Kind = kind
+			f.During = t.during
 			t.r.found(f)
 		}
 		for _, gap := range gaps {
 			// Without a ready endpoint, nodes use a terminating one to its end, however long its hook sleeps.
-			if gap.Kind != kubelet.Stopped || gap.After == 0 || !t.emptied[svc] && !svc.local() {
+			if gap.Kind != kubelet.Stopped || gap.After == 0 || (!t.emptied[svc] && !svc.local()) {
 				add(t.explain(gap, svc), LosesConnections)
 			}
 		}
@@ -181,7 +185,8 @@ func (t *traffic) explain(gap *kubelet.Gap, svc *service) Finding {
 	f := Finding{Object: w.id(), Reason: gap.Advice()}
 	switch {
 	case svc.Spec.PublishNotReadyAddresses:
-		f.Object, f.Field = "Service "+svc.key(), "spec.publishNotReadyAddresses"
+		f.Object = "Service " + svc.key()
+		f.Field = "spec.publishNotReadyAddresses"
 		f.Reason = "it sends connections to Pods that are starting or terminating"
 	case gap.Field() != "":
 		f.Field = w.field(gap.Field())

@@ -35,7 +35,8 @@ func TestDomainNames(t *testing.T) {
 		t.Errorf("without the option:\n%s\n%s", text, s.Trial)
 	}
 
-	if s = run(t, shop+api, nil, expect); s.YAML != nil || !strings.Contains(s.Trial.String(), "--domain-names") {
+	s = run(t, shop+api, nil, expect)
+	if s.YAML != nil || !strings.Contains(s.Trial.String(), "--domain-names") {
 		t.Errorf("an expected name without the option:\n%s\n%s", s.YAML, s.Trial)
 	}
 
@@ -43,7 +44,8 @@ func TestDomainNames(t *testing.T) {
 	forbidden := object("policy.networking.k8s.io/v1beta1", "ClusterNetworkPolicy", "name: forbidden",
 		"spec: {tier: Admin, priority: 999, subject: {namespaces: {}}, "+
 			"egress: [{action: Deny, to: [{networks: [52.0.0.0/8]}]}]}")
-	if s = runWith(t, byName, shop+api+forbidden, saved(60, edges[0]), ""); s.YAML != nil {
+	s = runWith(t, byName, shop+api+forbidden, saved(60, edges[0]), "")
+	if s.YAML != nil {
 		t.Errorf("a denied name:\n%s\n%s", s.YAML, s.Trial)
 	}
 }

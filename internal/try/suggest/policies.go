@@ -84,12 +84,14 @@ func (s *selectors) policies(base policy, subjects []*replay.Workload, rules map
 		key := fmt.Sprint(rules[w])
 		alike[key] = append(alike[key], w)
 	}
-	names, written := map[string]bool{base.name: true}, map[string]bool{}
+	names := map[string]bool{base.name: true}
+	written := map[string]bool{}
 	for _, w := range subjects {
 		key := fmt.Sprint(rules[w])
 		p := policy{rules: rules[w]}
 		p.subject, _ = s.of(w, alike[key])
-		if key += p.subject.String(); written[key] || len(p.rules[ingress])+len(p.rules[egress]) == 0 {
+		key += p.subject.String()
+		if written[key] || len(p.rules[ingress])+len(p.rules[egress]) == 0 {
 			continue
 		}
 		const longest = 200 // of 253 characters in a name
@@ -105,14 +107,16 @@ func (s *selectors) policies(base policy, subjects []*replay.Workload, rules map
 
 // covers reports whether an entry allows all that another one does.
 func (e entry) covers(other entry) bool {
-	a, b := e.peer, other.peer
-	peer := a.IsAnyone() || a.Workload != nil && a.Workload == b.Workload ||
-		a.Namespace != "" && a.Namespace == b.Namespace ||
-		a.Network.IsValid() && b.Network.IsValid() && a.Network.Bits() <= b.Network.Bits() &&
-			a.Network.Contains(b.Network.Addr()) && !slices.ContainsFunc(a.Except, b.Network.Overlaps)
-	p, q := e.port, other.port
-	return peer && (p.Protocol == "" || p.Protocol == q.Protocol && p.Name == q.Name && p.First <= q.First &&
-		q.Last <= p.Last)
+	a := e.peer
+	b := other.peer
+	peer := a.IsAnyone() || (a.Workload != nil && a.Workload == b.Workload) ||
+		(a.Namespace != "" && a.Namespace == b.Namespace) ||
+		(a.Network.IsValid() && b.Network.IsValid() && a.Network.Bits() <= b.Network.Bits() &&
+			a.Network.Contains(b.Network.Addr()) && !slices.ContainsFunc(a.Except, b.Network.Overlaps))
+	p := e.port
+	q := other.port
+	return peer && (p.Protocol == "" || (p.Protocol == q.Protocol && p.Name == q.Name && p.First <= q.First &&
+		q.Last <= p.Last))
 }
 
 // rules returns few rules that allow exactly some entries, as far as the given ones do not allow them already. Peers
@@ -149,7 +153,8 @@ func (s *selectors) rules(entries, given []entry) (out []rule) {
 				rest = append(rest, p)
 			}
 		}
-		out, peers = append(out, s.rule(together, ports)), rest
+		out = append(out, s.rule(together, ports))
+		peers = rest
 	}
 	return out
 }

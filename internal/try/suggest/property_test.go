@@ -101,7 +101,8 @@ func generate(seed uint64) *world {
 	for _, a := range []string{"198.51.100.1", "198.51.100.2"} {
 		add("", "", nil, false).address = netip.MustParseAddr(a)
 	}
-	w.file.Nodes, w.file.APIServer = []seen.Node{{Name: "n1", Seconds: 60}}, []netip.AddrPort{apiAt}
+	w.file.Nodes = []seen.Node{{Name: "n1", Seconds: 60}}
+	w.file.APIServer = []netip.AddrPort{apiAt}
 	ends := slices.Clone(w.parties)
 	for i := range 2 + r.IntN(12) {
 		c := connection{ends[r.IntN(len(ends))], ends[r.IntN(len(ends))], served[r.IntN(len(served))]}
@@ -149,7 +150,8 @@ func (w *world) need(c connection, expected, byService bool) {
 		count := seen.Count{Count: 1, Edge: seen.Edge{Client: c.from.end(), Server: c.to.end(),
 			Protocol: string(c.protocol), Port: c.number, Verdict: seen.Allowed}}
 		if byService {
-			count.Service, count.ServicePort = c.to.String(), 80
+			count.Service = c.to.String()
+			count.ServicePort = 80
 		}
 		w.file.Connections = append(w.file.Connections, count)
 	}
@@ -216,8 +218,8 @@ func covered(p *party) bool { return p.namespace == "a" || p.namespace == "b" }
 
 // mustWork reports whether a connection is needed, or goes to DNS or the API server, or has no end under the policies.
 func (w *world) mustWork(c connection) bool {
-	return w.needed[c] || !covered(c.from) && !covered(c.to) ||
-		c.to.name == "kube-dns" && c.number == 53 || c.to.address == apiAt.Addr() && c.port == port{"TCP", 6443}
+	return w.needed[c] || (!covered(c.from) && !covered(c.to)) ||
+		(c.to.name == "kube-dns" && c.number == 53) || (c.to.address == apiAt.Addr() && c.port == port{"TCP", 6443})
 }
 
 // stated returns what a suggestion admits to allow besides: a port that a machine outside uses is open to anyone, and
@@ -231,7 +233,8 @@ func (w *world) stated(t *testing.T, s *suggest.Suggestion) func(connection) boo
 	for _, o := range s.Overlaps {
 		for _, other := range o.With {
 			a, b := named[o.Workload.String()], named[other.String()]
-			if shares[[2]*party{a, b}] = true; !maps.Equal(a.labels, b.labels) {
+			shares[[2]*party{a, b}] = true
+			if !maps.Equal(a.labels, b.labels) {
 				t.Errorf("%s, although they have the labels %v and %v", o, a.labels, b.labels)
 			}
 		}
@@ -246,7 +249,7 @@ func (w *world) stated(t *testing.T, s *suggest.Suggestion) func(connection) boo
 	return func(c connection) bool {
 		for n := range w.needed {
 			if n.port == c.port && is(n.to, c.to) &&
-				(is(n.from, c.from) || n.from.namespace == "" && !covered(c.from) && toAnyone(n)) {
+				(is(n.from, c.from) || (n.from.namespace == "" && !covered(c.from) && toAnyone(n))) {
 				return true
 			}
 		}
@@ -264,7 +267,8 @@ func TestPoliciesAllowExactlyWhatIsNeeded(t *testing.T) {
 		if !s.OK() {
 			t.Fatalf("seed %d:\n%s\n%s%s", seed, s.Trial, w.manifests, w.expect)
 		}
-		allowed, stated := w.judge(t, s.YAML), w.stated(t, s)
+		allowed := w.judge(t, s.YAML)
+		stated := w.stated(t, s)
 		for _, from := range w.parties {
 			for _, to := range w.parties {
 				for _, port := range allPorts {

@@ -84,7 +84,8 @@ func (s selector) exclude(other, w *replay.Workload) bool {
 	}
 	// Labels that no release can change come first.
 	for _, pair := range [][2]labels.Set{{w.Fixed, other.Fixed}, {w.Labels, other.Labels}} {
-		own, others := pair[0], pair[1]
+		own := pair[0]
+		others := pair[1]
 		for _, key := range slices.Sorted(maps.Keys(own)) {
 			if !someHave(other, key, own[key]) {
 				s.has[key] = own[key]
@@ -125,7 +126,8 @@ func (o Overlap) String() string {
 func (s *selectors) review(needs *replay.Needs) (overlaps []Overlap, warnings []string) {
 	named := map[*replay.Workload]bool{}
 	for _, need := range needs.List {
-		named[need.From.Workload], named[need.To.Workload] = true, true
+		named[need.From.Workload] = true
+		named[need.To.Workload] = true
 	}
 	for _, w := range needs.Workloads {
 		if !named[w] {

@@ -63,7 +63,8 @@ func Policies(input plan.Planner, o Options) (*Suggestion, error) {
 		return nil, err
 	}
 	overlaps, warnings := selectors.review(needs)
-	s.Overlaps, s.Warnings = overlaps, append(warnings, s.Warnings...)
+	s.Overlaps = overlaps
+	s.Warnings = append(warnings, s.Warnings...)
 	for _, overlap := range s.Overlaps {
 		s.Also = append(s.Also, overlap.String())
 	}

@@ -235,7 +235,8 @@ func TestSuggestions(t *testing.T) {
 			want: []string{"{cidr: 169.254.20.10/32} ports: [{port: 53}, {port: 53, protocol: UDP}]"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s, result := run(t, c.manifests, c.file, c.expect), printed
+			s := run(t, c.manifests, c.file, c.expect)
+			result := printed
 			if s.OK() {
 				result = passes
 			} else if s.YAML == nil {
