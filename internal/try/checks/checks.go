@@ -38,16 +38,16 @@ func All() []*Check {
 	all := append([]*Check{
 		apiServerBlocked, apiClusterIP, configuredBlocked, configuredPortMissing, connectionFails, dnsBlocked,
 		egressNeverApplies,
-		dnsOnlyUDP, dnsUntrusted, domainsInDeny, domainNeverMatches, domainPinned, enginesDisagree, headlessPort,
+		dnsOnlyUDP, dnsUntrusted, domainsInDeny, domainNeverMatches, domainInHostAliases, enginesDisagree, headlessPort,
 		ignoreUnused, podsNotAssumed, selectorMatchesNothing, servicePortInPolicy, webhookBlocked,
 		configuredServiceMissing, monitorBlocked, monitorFindsNothing, portClosed, routeBlocked, changeNotChecked,
 		nothingReached,
-	}, ofOtherStages...)
+	}, otherStageChecks...)
 	slices.SortFunc(all, func(a, b *Check) int { return strings.Compare(a.ID, b.ID) })
 	return all
 }
 
-var byID = sync.OnceValue(func() map[string]*Check {
+var checksByID = sync.OnceValue(func() map[string]*Check {
 	out := map[string]*Check{}
 	for _, c := range All() {
 		out[c.ID] = c
@@ -56,7 +56,7 @@ var byID = sync.OnceValue(func() map[string]*Check {
 })
 
 // Of returns the check that a finding belongs to.
-func Of(f finding.Finding) *Check { return byID()[f.Check] }
+func Of(f finding.Finding) *Check { return checksByID()[f.Check] }
 
 // IsListed reports whether a finding is listed among the warnings or the notes, and not among the connections.
 func IsListed(f finding.Finding) bool {
@@ -65,9 +65,9 @@ func IsListed(f finding.Finding) bool {
 
 // CanTurnOff returns an error unless a check exists and may be turned off.
 func CanTurnOff(id string) error {
-	switch c := byID()[id]; {
+	switch c := checksByID()[id]; {
 	case c == nil:
-		return fmt.Errorf("found %.60q, allowed: the ID of a check%s", id, spelling.Hint(id, lists.Sorted(byID())))
+		return fmt.Errorf("found %.60q, allowed: the ID of a check%s", id, spelling.Hint(id, lists.Sorted(checksByID())))
 	case c.Level == finding.Error:
 		return fmt.Errorf("found %s, which is an error, allowed: the ID of a warning or a note", id)
 	}
@@ -113,7 +113,7 @@ func Run(now, earlier Input, o Options) []finding.Finding {
 		out = append(out, finding.Finding{Check: finding.InputInvalid, Level: finding.Error,
 			Text: "a part of the input cannot be rendered, so the result is incomplete"})
 	}
-	merged := map[string]int{}
+	mergedIndex := map[string]int{}
 	seen := map[string]bool{}
 	for _, f := range now.findings(o, earlier.Plan) {
 		// The same problem may be found in several Pods of a workload.
@@ -131,10 +131,10 @@ func Run(now, earlier Input, o Options) []finding.Finding {
 			continue
 		}
 		key := fmt.Sprint(f.Check, f.Object, f.Old, f.Wording(""))
-		if i, known := merged[key]; known {
+		if i, known := mergedIndex[key]; known {
 			out[i].Others = append(out[i].Others, f.Others...)
 		} else {
-			merged[key], out = len(out), append(out, f)
+			mergedIndex[key], out = len(out), append(out, f)
 		}
 	}
 	for i := range out {
@@ -150,10 +150,10 @@ func (in Input) findings(o Options, earlier *plan.Plan) (out []finding.Finding) 
 	p := &Pass{Facts: in.Facts, earlier: earlier}
 	var ignored map[string][]string
 	if in.Plan != nil {
-		p.found = slices.Clone(in.Plan.Findings)
+		p.findings = slices.Clone(in.Plan.Findings)
 		ignored = in.Plan.Ignored
 	}
-	p.found = append(p.found, in.Found...)
+	p.findings = append(p.findings, in.Found...)
 	for _, p.check = range All() {
 		if p.check.Run != nil && in.Facts != nil && !(o.OnlyWarnings && p.check.Level == finding.Error) {
 			p.check.Run(p)
@@ -162,7 +162,7 @@ func (in Input) findings(o Options, earlier *plan.Plan) (out []finding.Finding) 
 	if in.Facts != nil {
 		p.reportUnusedIgnores(ignored, o.OnlyWarnings)
 	}
-	for _, f := range p.found {
+	for _, f := range p.findings {
 		ignores := func(object string) bool { return slices.Contains(ignored[object], f.Check) }
 		f.Level = cmp.Or(f.Level, Of(f).Level)
 		isOff := slices.Contains(o.Disabled, f.Check) || ignores(f.Object) || slices.ContainsFunc(f.Others, ignores)

@@ -35,7 +35,7 @@ var configuredBlocked = &Check{
 				}
 			}
 			if n.To != nil && len(n.Lines) > 0 && n.Lines[0].Of(n.From.Client).IsEmpty() {
-				blocking = blockingUnseen(p, n.From.Clients[0], n.To)
+				blocking = policiesBlockingAbsentPods(p, n.From.Clients[0], n.To)
 				open = false
 			}
 			if open || len(blocking) == 0 {
@@ -45,7 +45,7 @@ var configuredBlocked = &Check{
 			if n.To != nil && len(blocking) == 1 {
 				by = "which " + blocking[0] + " blocks"
 			}
-			p.Report(n.Of, n.Field, dialled(n), "%s is configured to dial %s (%s), %s", n.From.ID, dialled(n), n.Source,
+			p.Report(n.Of, n.Field, configuredTarget(n), "%s is configured to dial %s (%s), %s", n.From.ID, configuredTarget(n), n.Source,
 				by)
 		}
 	},
@@ -84,22 +84,22 @@ func reportBlockedHosts(p *Pass) {
 	}
 }
 
-// blockingUnseen returns the policies that keep a client from the Pods of a Service that the input lacks. These Pods
+// policiesBlockingAbsentPods returns the policies that keep a client from the Pods of a Service that the input lacks. These Pods
 // have the labels of the Service's selector, and may have any others. It returns nil if the client may be admitted.
-func blockingUnseen(p *Pass, from *model.Pod, svc *facts.Service) (ids []string) {
+func policiesBlockingAbsentPods(p *Pass, from *model.Pod, svc *facts.Service) (ids []string) {
 	if from.View == nil || len(p.Plan.Foreign) > 0 || len(svc.Spec.Selector) == 0 {
 		return nil
 	}
 	known, client := labels.Set(svc.Spec.Selector), p.Real(model.End{Addr: from.Addresses[0], Pod: from})
-	isOpen := func(r labels.Requirement) bool { return !known.Has(r.Key()) }
-	excludes := func(r labels.Requirement) bool { return !isOpen(r) && !r.Matches(known) }
+	isUnknownLabel := func(r labels.Requirement) bool { return !known.Has(r.Key()) }
+	excludes := func(r labels.Requirement) bool { return !isUnknownLabel(r) && !r.Matches(known) }
 	admits := func(r *policy.Rule) bool { return r.Action == policy.Allow && r.Matches(client) != policy.No }
 	for _, q := range p.Enforced {
-		switch needs, _ := q.Subject.Pods.Requirements(); {
-		case !q.Subject.InNamespace(svc.Namespace, p.Namespaces[svc.Namespace]), slices.ContainsFunc(needs, excludes):
+		switch requirements, _ := q.Subject.Pods.Requirements(); {
+		case !q.Subject.InNamespace(svc.Namespace, p.Namespaces[svc.Namespace]), slices.ContainsFunc(requirements, excludes):
 		case slices.ContainsFunc(q.Rules[policy.Ingress], admits):
 			return nil
-		case q.Tier == policy.Namespaced && q.Restricts[policy.Ingress] && !slices.ContainsFunc(needs, isOpen):
+		case q.Tier == policy.Namespaced && q.Restricts[policy.Ingress] && !slices.ContainsFunc(requirements, isUnknownLabel):
 			ids = append(ids, q.ID)
 		}
 	}

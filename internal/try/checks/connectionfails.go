@@ -38,7 +38,7 @@ func reportFailures(p *Pass, lines []*facts.Line, general []*facts.Cause) {
 	}
 	for _, l := range lines {
 		for _, g := range l.Groups {
-			if l.IsShown() && g.Broken && hasColumn(p, l, g) {
+			if l.IsShown() && g.Broken && hasRequiredClient(p, l, g) {
 				for _, why := range g.Causes {
 					note(l.Object, why)
 				}
@@ -53,9 +53,9 @@ func reportFailures(p *Pass, lines []*facts.Line, general []*facts.Cause) {
 	}
 }
 
-// hasColumn reports whether a group has a client whose connections must work: a workload of the input, or a client
+// hasRequiredClient reports whether a group has a client whose connections must work: a workload of the input, or a client
 // outside the cluster that does not need a route to the Pods.
-func hasColumn(p *Pass, l *facts.Line, g facts.Group) bool {
+func hasRequiredClient(p *Pass, l *facts.Line, g facts.Group) bool {
 	for i := range g.Clients.All() {
 		if from := p.Clients[i]; from.Kind == model.FromWorkload || l.IsEntryFor(from) {
 			return true

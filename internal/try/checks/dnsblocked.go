@@ -29,7 +29,7 @@ var dnsBlocked = &Check{
 				continue
 			}
 			if servers, own := p.OwnResolver(w); own {
-				if block := withoutServers(p, w.Clients[0], servers); block != nil {
+				if block := nameServerBlock(p, w.Clients[0], servers); block != nil {
 					p.Report(w.ID, "", "", "DNS is cut off for %s, which uses the name server %s: %s", w.ID, servers[0],
 						block.Text)
 				}
@@ -42,8 +42,8 @@ var dnsBlocked = &Check{
 	},
 }
 
-// withoutServers returns why a Pod reaches none of some name servers, or nil if it may.
-func withoutServers(p *Pass, from *model.Pod, servers []netip.Addr) (block *netpol.Block) {
+// nameServerBlock returns why a Pod reaches none of some name servers, or nil if it may.
+func nameServerBlock(p *Pass, from *model.Pod, servers []netip.Addr) (block *netpol.Block) {
 	for _, server := range servers {
 		if from.View == nil || server.IsLoopback() || p.IsServiceAddress(server) {
 			return nil

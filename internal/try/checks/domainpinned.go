@@ -5,7 +5,7 @@ import (
 	"towtank/internal/try/lists"
 )
 
-var domainPinned = &Check{
+var domainInHostAliases = &Check{
 	ID:     "domain-name-in-host-aliases",
 	Level:  finding.Warning,
 	Doc:    "A rule has a domain name that the Pod never looks up, because it is in its hostAliases.",

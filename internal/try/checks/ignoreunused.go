@@ -18,7 +18,7 @@ var ignoreUnused = &Check{
 // miss those.
 func (p *Pass) reportUnusedIgnores(ignored map[string][]string, withoutErrors bool) {
 	used := map[[2]string]bool{}
-	for _, f := range p.found {
+	for _, f := range p.findings {
 		for _, object := range append([]string{f.Object}, f.Others...) {
 			used[[2]string{object, f.Check}] = true
 		}
@@ -27,13 +27,13 @@ func (p *Pass) reportUnusedIgnores(ignored map[string][]string, withoutErrors bo
 	for _, object := range lists.Sorted(ignored) {
 		for _, id := range ignored[object] {
 			const field = "metadata.annotations"
-			isError := byID()[id] != nil && byID()[id].Acceptable
-			if isError && withoutErrors {
+			isAcceptableError := checksByID()[id] != nil && checksByID()[id].Acceptable
+			if isAcceptableError && withoutErrors {
 				continue
 			}
-			if err := CanTurnOff(id); err != nil && !isError {
+			if err := CanTurnOff(id); err != nil && !isAcceptableError {
 				p.Report(object, field, id, "%s: %s: %v", object, plan.IgnoreAnnotation, err)
-			} else if !used[[2]string{object, id}] && byID()[id].Run != nil && p.Namespace == "" {
+			} else if !used[[2]string{object, id}] && checksByID()[id].Run != nil && p.Namespace == "" {
 				p.Report(object, field, id, "%s: %s: %s has no finding about this object", object,
 					plan.IgnoreAnnotation, id)
 			}

@@ -20,7 +20,7 @@ var monitorFindsNothing = &Check{
 	Remedy: "Correct the selector or the name of the port. A ServiceMonitor selects the labels of Services.",
 	Run: func(p *Pass) {
 		for _, m := range p.monitors() {
-			targets, ports := p.monitored(m)
+			targets, ports := p.monitorTargets(m)
 			if targets == nil && !m.MayFindMore {
 				p.Report(m.ID, "spec.selector", "", "%s selects no %s of the input with %s", m.ID, m.Kind, m.Selector)
 			}
@@ -44,14 +44,14 @@ var monitorBlocked = &Check{
 		})
 		sets := judge.New(p.Zones)
 		for _, m := range p.monitors() {
-			_, ports := p.monitored(m)
+			_, ports := p.monitorTargets(m)
 			for _, d := range slices.Concat(ports...) {
 				mayScrape := func(from *model.Pod) bool {
 					decision := sets.Decide(sets.LinkOf(from, d), p.Real)
 					return decision.Blocked == nil || decision.Doubt != nil
 				}
 				isBlocked := len(scrapers) > 0 && !slices.ContainsFunc(scrapers, mayScrape)
-				if closedBy(d) != nil {
+				if policiesClosing(d) != nil {
 					isBlocked = m.Kind == kube.KindPod // portClosed reports a Service
 				}
 				if isBlocked && d.Pod != nil {
@@ -70,8 +70,8 @@ func (p *Pass) monitors() []plan.Monitor {
 	return slices.DeleteFunc(slices.Clone(p.Plan.Monitors), func(m plan.Monitor) bool { return !p.Tried(m.Namespace) })
 }
 
-// monitored returns the objects that a monitor selects, and the endpoints of each of their ports that it names.
-func (p *Pass) monitored(m plan.Monitor) (targets []string, ports [][]model.Destination) {
+// monitorTargets returns the objects that a monitor selects, and the endpoints of each of their ports that it names.
+func (p *Pass) monitorTargets(m plan.Monitor) (targets []string, ports [][]model.Destination) {
 	for _, name := range lists.Sorted(p.ServiceAt) {
 		if svc := p.ServiceAt[name]; m.Selects(kube.KindService, svc.Namespace, svc.Labels) {
 			targets = append(targets, svc.ID)

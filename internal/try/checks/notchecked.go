@@ -19,14 +19,14 @@ var changeNotChecked = &Check{
 		}
 		for _, f := range p.Plan.NotCheckedSince(p.earlier) {
 			// It repeats the text of the warning about the object itself.
-			p.found = slices.DeleteFunc(p.found, func(g finding.Finding) bool {
+			p.findings = slices.DeleteFunc(p.findings, func(g finding.Finding) bool {
 				return g.Check == f.Check && g.Key == "" && g.Object == f.Object && g.Check == finding.InputNotRead
 			})
 			if f.Line == 0 && f.File != "" {
 				_, line := p.Plan.Place(f.Object, f.Field)
 				f.Line = max(line, 1)
 			}
-			p.found = append(p.found, f)
+			p.findings = append(p.findings, f)
 		}
 	},
 }
@@ -52,8 +52,8 @@ var nothingReached = &Check{
 		case verdicts[facts.Reached], verdicts[facts.Unreached]:
 		case verdicts[facts.Blocked] && !verdicts[facts.Unknown]:
 			p.Report("", "", "", "no target is reached, because policies block them all")
-			p.found[len(p.found)-1].Level = finding.Note
-		case verdicts[facts.Unknown], slices.ContainsFunc(p.found, isUnread):
+			p.findings[len(p.findings)-1].Level = finding.Note
+		case verdicts[facts.Unknown], slices.ContainsFunc(p.findings, isUnread):
 			p.Report("", "", "", "no target is known to be reached, so this run confirms nothing")
 		}
 	},

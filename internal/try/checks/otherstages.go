@@ -2,8 +2,8 @@ package checks
 
 import "towtank/internal/try/finding"
 
-// ofOtherStages are the checks whose findings arise while the input is read, or while connections are compared.
-var ofOtherStages = []*Check{
+// otherStageChecks are the checks whose findings arise while the input is read, or while connections are compared.
+var otherStageChecks = []*Check{
 	{ID: finding.ConnectionLost, Level: finding.Error, Rule: "connection-lost", Acceptable: true,
 		Doc: "With --against or --seen: a connection that worked is lost.",
 		Remedy: "Undo the cause that the message names. If you intend the loss, add a deny or ignore line to your " +

@@ -16,23 +16,23 @@ import (
 type Pass struct {
 	*facts.Facts
 	// earlier is nil unless two versions are compared.
-	earlier *plan.Plan
-	check   *Check
-	found   []finding.Finding
+	earlier  *plan.Plan
+	check    *Check
+	findings []finding.Finding
 	// policyMistakes is nil until a check asks for them.
 	policyMistakes *[]netpol.Mistake
 }
 
 // Report adds a finding about a field of an object. key is as in finding.Finding.
 func (p *Pass) Report(object, field, key, format string, a ...any) {
-	p.found = append(p.found, finding.Finding{Check: p.check.ID, Object: p.GivenAs(object), Field: field, Key: key,
+	p.findings = append(p.findings, finding.Finding{Check: p.check.ID, Object: p.GivenAs(object), Field: field, Key: key,
 		Text: plain.Line(fmt.Sprintf(format, a...))})
 }
 
 // ReportFor adds a finding about a workload that suffers from an object, which may be "". Findings that differ only in
 // the workload are printed as one, with all workloads between the two texts.
 func (p *Pass) ReportFor(w *model.Workload, object, before, after string) {
-	p.found = append(p.found, finding.Finding{Check: p.check.ID, Object: p.GivenAs(object), Others: []string{w.ID},
+	p.findings = append(p.findings, finding.Finding{Check: p.check.ID, Object: p.GivenAs(object), Others: []string{w.ID},
 		Wording: func(workloads string) string { return before + workloads + after }})
 }
 
@@ -69,15 +69,15 @@ func (p *Pass) reportMistakes(kind netpol.MistakeKind) {
 		isOperated := kind == netpol.MatchesNothing && p.Plan != nil && p.Plan.SelectsOperated[m.Policy+" "+m.Field]
 		if m.Kind == kind && !isOperated {
 			p.Report(m.Policy, m.Field, m.Value, "%s: %s: %s", m.Policy, m.Field, m.Text)
-			if kind == netpol.MatchesNothing && p.isOfOtherNamespace(m) {
-				p.found[len(p.found)-1].Level = finding.Note
+			if kind == netpol.MatchesNothing && p.selectsAbsentNamespace(m) {
+				p.findings[len(p.findings)-1].Level = finding.Note
 			}
 		}
 	}
 }
 
-// dialled names the target of a need as the configuration does.
-func dialled(n facts.Need) string {
+// configuredTarget names the target of a need as the configuration does.
+func configuredTarget(n facts.Need) string {
 	name := n.Host
 	if n.To != nil {
 		name = n.Service

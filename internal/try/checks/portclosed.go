@@ -19,18 +19,18 @@ var portClosed = &Check{
 		for _, name := range lists.Sorted(p.ServiceAt) {
 			for _, sp := range p.ServiceAt[name].Ports {
 				to := sp.Destinations()
-				isOpen := func(d model.Destination) bool { return closedBy(d) == nil }
+				isOpen := func(d model.Destination) bool { return policiesClosing(d) == nil }
 				if !p.Tried(sp.Namespace) || len(to) == 0 || slices.ContainsFunc(to, isOpen) {
 					continue
 				}
-				by := closedBy(to[0])
+				by := policiesClosing(to[0])
 				port := fmt.Sprint(sp.Port.Port, "/", sp.Port.Protocol)
 				explains := func(f finding.Finding) bool {
 					return f.Check == servicePortInPolicy.ID && slices.Contains(by, f.Object)
 				}
 				asDialled := to[0]
 				asDialled.Port = uint16(sp.Port.Port)
-				if isOpen(asDialled) && slices.ContainsFunc(p.found, explains) {
+				if isOpen(asDialled) && slices.ContainsFunc(p.findings, explains) {
 					continue
 				}
 				p.Report(sp.ID, fmt.Sprintf("spec.ports[%d]", sp.Index), port, "no client can use port %s of %s: "+
@@ -41,8 +41,8 @@ var portClosed = &Check{
 	},
 }
 
-// closedBy returns the policies that isolate a destination, or nil if any client may be admitted.
-func closedBy(d model.Destination) (ids []string) {
+// policiesClosing returns the policies that isolate a destination, or nil if any client may be admitted.
+func policiesClosing(d model.Destination) (ids []string) {
 	admits := func(r *policy.Rule) bool {
 		return r.Action == policy.Allow && r.HasPort(d.Port, d.Protocol, d.Pod.View)
 	}

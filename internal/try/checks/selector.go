@@ -23,9 +23,9 @@ var selectorMatchesNothing = &Check{
 	Run: func(p *Pass) { p.reportMistakes(netpol.MatchesNothing) },
 }
 
-// isOfOtherNamespace reports whether a peer is a neighbour that is deployed separately: nothing suggests that its
+// selectsAbsentNamespace reports whether a peer is a neighbour that is deployed separately: nothing suggests that its
 // selectors mean a namespace or a Pod of the input.
-func (p *Pass) isOfOtherNamespace(m netpol.Mistake) bool {
+func (p *Pass) selectsAbsentNamespace(m netpol.Mistake) bool {
 	if m.Namespaces == nil || p.Plan == nil {
 		return false
 	}

@@ -32,8 +32,8 @@ func NewChanges(t *Table, earlier *facts.Facts, changes []gate.Change, found []f
 	return &Changes{OK: ok, Changes: append([]gate.Change{}, changes...), Notes: notes, table: t, earlier: earlier}
 }
 
-// mostRepeated is up to how many changes that differ only in their targets are printed one by one.
-const mostRepeated = 5
+// maxUngrouped is up to how many changes that differ only in their targets are printed one by one.
+const maxUngrouped = 5
 
 // Grouped returns the changes, with those that differ only in their targets together if they are many.
 func (c *Changes) Grouped() (out [][]*gate.Change) {
@@ -52,7 +52,7 @@ func (c *Changes) Grouped() (out [][]*gate.Change) {
 	for i := range c.Changes {
 		switch group := alike[keys[i]]; {
 		case c.Changes[i].Echo:
-		case len(group) <= mostRepeated:
+		case len(group) <= maxUngrouped:
 			out = append(out, []*gate.Change{&c.Changes[i]})
 		case group[0] == &c.Changes[i]:
 			out = append(out, group)
@@ -61,8 +61,8 @@ func (c *Changes) Grouped() (out [][]*gate.Change) {
 	return out
 }
 
-// whyOf returns the first reasons and causes of a change, as sentences.
-func whyOf(c *gate.Change) []string {
+// explainChange returns the first reasons and causes of a change, as sentences.
+func explainChange(c *gate.Change) []string {
 	out := slices.Clone(c.Reasons[:min(len(c.Reasons), MaxCited)])
 	if len(c.Causes) > 0 {
 		shown := c.Causes[:min(len(c.Causes), MaxCited)]
@@ -76,7 +76,7 @@ func whyOf(c *gate.Change) []string {
 
 // Summary counts the changes.
 func (c *Changes) Summary() string {
-	conclusion := c.Conclusion(c.OK, c.table.gated)
+	conclusion := c.Conclusion(c.OK, c.table.hasExpectations)
 	if len(c.Changes)+len(c.NotChecked) == 0 {
 		return conclusion + "Nobody loses or gains a connection, or is seen with another address."
 	}
@@ -109,9 +109,9 @@ func (c *Changes) Summary() string {
 	return conclusion + text + "."
 }
 
-// news returns the notes that a reviewer needs: what is left out, and the assumptions and warnings that the earlier
+// newNotes returns the notes that a reviewer needs: what is left out, and the assumptions and warnings that the earlier
 // input does not have.
-func (c *Changes) news() Notes {
+func (c *Changes) newNotes() Notes {
 	n := NewNotes(slices.DeleteFunc(slices.Clone(c.Findings), func(f finding.Finding) bool { return f.Old }))
 	old := NotesOf(c.earlier, nil).Assumed
 	n.Left = c.Left
@@ -140,7 +140,7 @@ func (c *Changes) String() string {
 				out.Paragraph(indent+"  ", indent+"- "+each.Target)
 			}
 		}
-		for _, why := range whyOf(change) {
+		for _, why := range explainChange(change) {
 			out.Paragraph(indent, indent+why)
 		}
 	}
@@ -148,7 +148,7 @@ func (c *Changes) String() string {
 	if isQuiet {
 		out.Paragraph("", c.Summary())
 	}
-	c.news().Write(&out, nil)
+	c.newNotes().Write(&out, nil)
 	if !isQuiet {
 		out.WriteString("\n")
 		out.Paragraph("", c.Summary())

@@ -48,8 +48,8 @@ func (c Connection) String() string {
 	return text + " ← " + cmp.Or(strings.TrimPrefix(strings.Join(parts, "; "), "; "), "nobody")
 }
 
-// manyOpen is up to how many targets that are open to every workload get a line each.
-const manyOpen = 20
+// maxOpenLines is up to how many targets that are open to every workload get a line each.
+const maxOpenLines = 20
 
 // allowedLines describes some connections. Many open targets would hide the others, so they share a line.
 func allowedLines(all []Connection) (lines []string) {
@@ -60,11 +60,11 @@ func allowedLines(all []Connection) (lines []string) {
 		}
 	}
 	for _, c := range all {
-		if !c.open || len(open) <= manyOpen {
+		if !c.open || len(open) <= maxOpenLines {
 			lines = append(lines, c.String())
 		}
 	}
-	if len(open) > manyOpen {
+	if len(open) > maxOpenLines {
 		lines = append(lines, fmt.Sprintf("%d ports ← every workload: %s; --json lists them", len(open),
 			lists.Some(open)))
 	}
@@ -76,32 +76,32 @@ func (c *view) isOpen(a arrow) bool {
 	if self := a.line.Self(); self != nil {
 		others = others.Without(bitset.Of(self.Index))
 	}
-	return a.clients[wholly].Contains(others) && a.clients[partly].Empty() && a.clients[perhaps].Empty() &&
+	return a.clients[fullyReached].Contains(others) && a.clients[partlyReached].Empty() && a.clients[maybeReached].Empty() &&
 		a.line.Of(c.Anybody) == nil && !a.line.Workload.IsGuarded()
 }
 
-// way says how a client gets to a target.
-type way int
+// reachability says how a client gets to a target.
+type reachability int
 
 const (
-	wholly way = iota
-	partly
-	perhaps
-	failing
-	ways
+	fullyReached reachability = iota
+	partlyReached
+	maybeReached
+	notReached
+	numReachabilities
 )
 
-// wayOf returns how the connections of an outcome get through, and reports whether that is worth an arrow.
-func wayOf(o *facts.Outcome) (way, bool) {
+// reachabilityOf returns how the connections of an outcome get through, and reports whether that is worth an arrow.
+func reachabilityOf(o *facts.Outcome) (reachability, bool) {
 	switch verdict := o.Verdict(); verdict {
 	case facts.Unreached:
-		return failing, true
+		return notReached, true
 	case facts.Unknown:
-		return perhaps, true
+		return maybeReached, true
 	case facts.Blocked:
-		return partly, o.Passed
+		return partlyReached, o.Passed
 	default:
-		return wholly, verdict == facts.Reached
+		return fullyReached, verdict == facts.Reached
 	}
 }
 
@@ -110,20 +110,20 @@ type arrow struct {
 	line *facts.Line
 	// label names the port, and the network if the target is outside.
 	label   string
-	clients [ways]bitset.Set
+	clients [numReachabilities]bitset.Set
 }
 
 func arrowOf(l *facts.Line, label string) arrow {
 	a := arrow{line: l, label: label}
 	for _, g := range l.Groups {
-		if w, ok := wayOf(g.Outcome); ok {
+		if w, ok := reachabilityOf(g.Outcome); ok {
 			a.clients[w] = a.clients[w].Or(g.Clients)
 		}
 	}
 	return a
 }
 
-func (a *arrow) keep(clients bitset.Set) {
+func (a *arrow) keepClients(clients bitset.Set) {
 	for w := range a.clients {
 		a.clients[w] = a.clients[w].And(clients)
 	}
@@ -149,7 +149,7 @@ func (c *view) arrows() (out []arrow) {
 	var outside []*facts.Line
 	for _, l := range c.Lines {
 		a := arrowOf(l, l.Port.Short())
-		a.keep(everybody)
+		a.keepClients(everybody)
 		switch {
 		case l.Undeclared, l.Domain != nil:
 			continue
@@ -157,31 +157,31 @@ func (c *view) arrows() (out []arrow) {
 			outside = append(outside, l)
 			continue
 		case l.IsElsewhere():
-			a.clients[failing] = nil
+			a.clients[notReached] = nil
 		case l.Kind == facts.ToPods && l.Workload.Assumed == nil:
 			if l.IsRest {
 				a.label = "other ports"
 			}
 		case l.Kind == facts.ToPods && l.Workload.IsGuarded():
 		case l.Kind == facts.ToPods, l.Kind == facts.ToAPIServer:
-			a.keep(c.Given)
+			a.keepClients(c.Given)
 		case len(l.Backends) > 0:
-			broken := a.clients[failing].And(c.Given)
-			a.keep(everybody.Without(pods))
-			a.clients[failing] = a.clients[failing].Or(broken)
+			broken := a.clients[notReached].And(c.Given)
+			a.keepClients(everybody.Without(pods))
+			a.clients[notReached] = a.clients[notReached].Or(broken)
 		default:
-			a.keep(everybody.Without(pods).Or(c.Given))
+			a.keepClients(everybody.Without(pods).Or(c.Given))
 		}
 		if (l.Kind == facts.ToPods && l.IsTested()) || l.Kind == facts.ToAPIServer || !a.empty() {
 			out = append(out, a)
 		}
 	}
-	return slices.Concat(out, c.arrowsToDomains(), c.arrowsOut(outside))
+	return slices.Concat(out, c.arrowsToDomains(), c.outsideArrows(outside))
 }
 
-// arrowsOut sums up the lines of the world outside. A client is listed as generally as is true: under all of the
+// outsideArrows sums up the lines of the world outside. A client is listed as generally as is true: under all of the
 // outside, under a port of every address, under all ports of a network, or under one port of a network.
-func (c *view) arrowsOut(lines []*facts.Line) (out []arrow) {
+func (c *view) outsideArrows(lines []*facts.Line) (out []arrow) {
 	if len(lines) == 0 {
 		return nil
 	}
@@ -191,7 +191,7 @@ func (c *view) arrowsOut(lines []*facts.Line) (out []arrow) {
 	var all []int
 	for i, l := range lines {
 		left[i] = arrowOf(l, "")
-		left[i].keep(c.Given)
+		left[i].keepClients(c.Given)
 		all = append(all, i)
 		byRegion[l.Region] = append(byRegion[l.Region], i)
 		byPort[l.Port] = append(byPort[l.Port], i)
@@ -223,7 +223,7 @@ func (c *view) arrowsOut(lines []*facts.Line) (out []arrow) {
 		case len(byRegion) == 1:
 			return ""
 		}
-		return c.rest(r)
+		return c.remainderName(r)
 	}
 	for i, l := range lines {
 		if same := byPort[l.Port]; l.Port.Protocol != "" && len(same) == len(byRegion) && same[0] == i {
@@ -243,8 +243,8 @@ func (c *view) arrowsOut(lines []*facts.Line) (out []arrow) {
 	return out
 }
 
-// rest names the region of the addresses of one family that no rule names.
-func (c *view) rest(r *model.Region) string {
+// remainderName names the region of the addresses of one family that no rule names.
+func (c *view) remainderName(r *model.Region) string {
 	var named []string
 	var last netip.Prefix
 	for _, other := range c.Regions {
@@ -257,7 +257,7 @@ func (c *view) rest(r *model.Region) string {
 	switch {
 	case len(named) == 0:
 		return "all " + family + " addresses"
-	case len(named) > mostRepeated:
+	case len(named) > maxUngrouped:
 		return family + " addresses that no rule names"
 	}
 	return "other than " + strings.Join(named, " and ")
@@ -268,12 +268,12 @@ func (c *view) connections(arrows []arrow) []Connection {
 	out := []Connection{}
 	for _, a := range arrows {
 		l := a.line
-		if a.clients[wholly].Empty() && a.clients[partly].Empty() && a.clients[perhaps].Empty() &&
-			(l.Kind == facts.ToService || l.Kind == facts.ToRoute || !a.clients[failing].Empty()) {
+		if a.clients[fullyReached].Empty() && a.clients[partlyReached].Empty() && a.clients[maybeReached].Empty() &&
+			(l.Kind == facts.ToService || l.Kind == facts.ToRoute || !a.clients[notReached].Empty()) {
 			continue
 		}
-		conn := Connection{To: l.Target, From: append([]string{}, c.Names(a.clients[wholly], l)...),
-			Partly: c.Names(a.clients[partly], l), Unknown: c.Names(a.clients[perhaps], l),
+		conn := Connection{To: l.Target, From: append([]string{}, c.Names(a.clients[fullyReached], l)...),
+			Partly: c.Names(a.clients[partlyReached], l), Unknown: c.Names(a.clients[maybeReached], l),
 			outside: l.Kind == facts.ToOutside}
 		switch w := l.Workload; {
 		case l.Domain != nil && strings.Contains(a.label, " "):
@@ -321,7 +321,7 @@ func (c *view) sourceAddresses() (out []Connection) {
 			case byRegion && l.Region != nil && l.Region.Network.Bits() > 0:
 				as = l.Region.String() + ", " + as
 			case byRegion && l.Region != nil:
-				as = c.rest(l.Region) + ", " + as
+				as = c.remainderName(l.Region) + ", " + as
 			case g.SeenAs() == facts.NodesAddress:
 				continue
 			}
@@ -343,7 +343,7 @@ func (c *view) arrowsToDomains() (out []arrow) {
 		of[l.Domain] = append(of[l.Domain], l)
 	}
 	for _, d := range c.Domains {
-		arrows := c.arrowsOut(of[d])
+		arrows := c.outsideArrows(of[d])
 		if len(arrows) > 1 && arrows[0].empty() {
 			arrows = arrows[1:]
 		}

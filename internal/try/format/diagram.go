@@ -28,7 +28,7 @@ type link struct {
 	dashed                  bool
 }
 
-func draw(m *Map) *diagram {
+func newDiagram(m *Map) *diagram {
 	d := &diagram{groups: map[string][]box{}}
 	ids := map[string]string{}
 	add := func(name, namespace, label string, dashed bool) {
@@ -69,7 +69,7 @@ func Mermaid(m *Map) string {
 	entities := strings.NewReplacer("#", "#35;", `"`, "#34;", "<", "#60;", ">", "#62;", "&", "#38;", "`", "#96;")
 	quote := func(text string) string { return `"` + entities.Replace(plain.Line(text)) + `"` }
 	var out strings.Builder
-	d := draw(m)
+	d := newDiagram(m)
 	out.WriteString("flowchart LR\n")
 	for i, namespace := range d.namespaces {
 		indent := "  "
@@ -110,7 +110,7 @@ func DOT(m *Map) string {
 		return text + map[bool]string{true: " style=dashed"}[dashed]
 	}
 	var out strings.Builder
-	d := draw(m)
+	d := newDiagram(m)
 	out.WriteString("digraph connections {\n  rankdir=LR\n  node [shape=box]\n")
 	for i, namespace := range d.namespaces {
 		indent := "  "

@@ -11,15 +11,15 @@ import (
 	"towtank/scenarios/lang"
 )
 
-const open = `{apiVersion: v1, kind: Pod, metadata: {name: web, labels: {app: web}},
+const withoutPolicy = `{apiVersion: v1, kind: Pod, metadata: {name: web, labels: {app: web}},
   spec: {containers: [{name: c, image: x}]}}
 ---
 {apiVersion: v1, kind: Pod, metadata: {name: db, labels: {app: db}},
   spec: {containers: [{name: c, image: x, ports: [{containerPort: 5432}]}]}}
 `
 
-// shut has its policy in line 7, and an object whose kind would act as Markdown.
-const shut = open + `---
+// withPolicy has its policy in line 7, and an object whose kind would act as Markdown.
+const withPolicy = withoutPolicy + `---
 {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: shut},
   spec: {podSelector: {matchLabels: {app: db}}}}
 ---
@@ -29,7 +29,7 @@ const shut = open + `---
 func diff(t *testing.T) (*format.Table, *format.Changes) {
 	t.Helper()
 	var plans []*plan.Plan
-	for _, text := range []string{open, shut} {
+	for _, text := range []string{withoutPolicy, withPolicy} {
 		p, err := plan.New("", lang.Manifest{Name: "my app/all.yaml", Data: []byte(text)})
 		if err != nil {
 			t.Fatal(err)

@@ -60,17 +60,17 @@ const (
 	ingressID    = "ingress"
 )
 
-// mapping is a map while it is drawn.
-type mapping struct {
+// mapBuilder is a map while it is drawn.
+type mapBuilder struct {
 	*view
 	Map
-	has map[string]bool
-	// bundles has the arrows of each pair of a target and a change, in the order of keys.
-	bundles map[bundleKey][]arrow
-	keys    []bundleKey
+	hasNode map[string]bool
+	// arrowsByKey has the arrows of each pair of a target and a change, in the order of keys.
+	arrowsByKey map[arrowKey][]arrow
+	keys        []arrowKey
 }
 
-type bundleKey struct {
+type arrowKey struct {
 	to, change string
 	// routed is set for the arrows of routes, whose client is the controller.
 	routed bool
@@ -78,25 +78,25 @@ type bundleKey struct {
 
 // graph draws some arrows, and the changes that led to them.
 func (c *view) graph(arrows []arrow, changes []gate.Change) *Map {
-	m := &mapping{view: c, Map: Map{Nodes: []Node{}, Edges: []Edge{}}, has: map[string]bool{},
-		bundles: map[bundleKey][]arrow{}}
+	m := &mapBuilder{view: c, Map: Map{Nodes: []Node{}, Edges: []Edge{}}, hasNode: map[string]bool{},
+		arrowsByKey: map[arrowKey][]arrow{}}
 	for _, w := range c.Workloads {
 		if w.Rank() == 0 {
-			m.workload(w)
+			m.addWorkload(w)
 		}
 	}
-	changed := map[bundleKey]map[string]bitset.Set{}
-	var fresh bitset.Set
+	changed := map[arrowKey]map[string]bitset.Set{}
+	var newClients bitset.Set
 	for _, change := range changes {
 		what, a := change.What, arrow{line: change.Line, label: labelOf(change.Line)}
 		if what == gate.Broken || what == gate.Address || what == gate.Rerouted {
 			continue
 		}
-		a.clients[wholly] = change.Clients
+		a.clients[fullyReached] = change.Clients
 		if what == gate.Gained && change.NewClients {
-			fresh = fresh.Or(change.Clients)
+			newClients = newClients.Or(change.Clients)
 		}
-		m.add(a, what, func(key bundleKey, a *arrow) {
+		m.addArrow(a, what, func(key arrowKey, a *arrow) {
 			key.change = ""
 			if changed[key] == nil {
 				changed[key] = map[string]bitset.Set{}
@@ -105,14 +105,14 @@ func (c *view) graph(arrows []arrow, changes []gate.Change) *Map {
 		})
 	}
 	for _, a := range arrows {
-		m.add(a, "", func(key bundleKey, a *arrow) {
+		m.addArrow(a, "", func(key arrowKey, a *arrow) {
 			for w := range a.clients {
-				a.clients[w] = a.clients[w].Without(changed[key][a.label]).Without(fresh)
+				a.clients[w] = a.clients[w].Without(changed[key][a.label]).Without(newClients)
 			}
 		})
 	}
 	for _, key := range m.keys {
-		m.edges(key)
+		m.addEdges(key)
 	}
 	return &m.Map
 }
@@ -125,16 +125,16 @@ func labelOf(l *facts.Line) string {
 	return l.Port.Short()
 }
 
-func (m *mapping) node(n Node) string {
-	if !m.has[n.ID] {
-		m.has[n.ID], m.Nodes = true, append(m.Nodes, n)
+func (m *mapBuilder) addNode(n Node) string {
+	if !m.hasNode[n.ID] {
+		m.hasNode[n.ID], m.Nodes = true, append(m.Nodes, n)
 	}
 	return n.ID
 }
 
-// workload adds the node of a workload, which may be one that only the earlier input has.
-func (m *mapping) workload(w *model.Workload) string {
-	if m.has[w.Name] {
+// addWorkload adds the node of a workload, which may be one that only the earlier input has.
+func (m *mapBuilder) addWorkload(w *model.Workload) string {
+	if m.hasNode[w.Name] {
 		return w.Name
 	}
 	n := Node{ID: w.Name, Name: w.Name[strings.LastIndexByte(w.Name, '/')+1:], Kind: workloadNode,
@@ -152,30 +152,30 @@ func (m *mapping) workload(w *model.Workload) string {
 			n.Ports = append(n.Ports, l.Dialled.String())
 		}
 	}
-	return m.node(n)
+	return m.addNode(n)
 }
 
-func (m *mapping) outsideNode() string {
-	return m.node(Node{ID: model.OutsideID, Name: "outside", Kind: model.OutsideID, Address: m.OutsideName,
+func (m *mapBuilder) outsideNode() string {
+	return m.addNode(Node{ID: model.OutsideID, Name: "outside", Kind: model.OutsideID, Address: m.OutsideName,
 		Ports: []string{"8080/tcp"}})
 }
 
-func (m *mapping) apiNode() string {
-	return m.node(Node{ID: model.APIServerID, Name: facts.APITarget, Kind: model.APIServerID})
+func (m *mapBuilder) apiNode() string {
+	return m.addNode(Node{ID: model.APIServerID, Name: facts.APITarget, Kind: model.APIServerID})
 }
 
-// add files an arrow under the nodes that it ends at. The arrow of a Service or a route ends at its workloads.
-func (m *mapping) add(a arrow, change string, adjust func(bundleKey, *arrow)) {
+// addArrow files an arrow under the nodes that it ends at. The arrow of a Service or a route ends at its workloads.
+func (m *mapBuilder) addArrow(a arrow, change string, adjust func(arrowKey, *arrow)) {
 	l := a.line
 	file := func(to, label string) {
-		key := bundleKey{to, change, l.Kind == facts.ToRoute}
+		key := arrowKey{to, change, l.Kind == facts.ToRoute}
 		b := a
 		b.label = label
 		adjust(key, &b)
-		if m.bundles[key] == nil {
+		if m.arrowsByKey[key] == nil {
 			m.keys = append(m.keys, key)
 		}
-		m.bundles[key] = append(m.bundles[key], b)
+		m.arrowsByKey[key] = append(m.arrowsByKey[key], b)
 	}
 	switch {
 	case a.empty():
@@ -186,23 +186,23 @@ func (m *mapping) add(a arrow, change string, adjust func(bundleKey, *arrow)) {
 	case l.Kind == facts.ToAPIServer:
 		file(m.apiNode(), "")
 	case l.Kind == facts.ToPods:
-		file(m.workload(l.Workload), a.label)
+		file(m.addWorkload(l.Workload), a.label)
 	case len(l.Backends) == 0:
 		kind, _, _ := strings.Cut(l.Object, " ")
 		namespace, name, _ := strings.Cut(l.Name, "/")
-		file(m.node(Node{ID: l.Object, Name: kind + " " + name, Namespace: namespace, Kind: workloadNode}), a.label)
+		file(m.addNode(Node{ID: l.Object, Name: kind + " " + name, Namespace: namespace, Kind: workloadNode}), a.label)
 	default:
 		for _, b := range l.Backends {
-			file(m.workload(b.Of), b.Port.Short())
+			file(m.addWorkload(b.Of), b.Port.Short())
 		}
 	}
 }
 
-// edges draws the arrows to one node. Clients that get to the same ports in the same way share an edge.
-func (m *mapping) edges(key bundleKey) {
-	arrows := m.bundles[key]
-	for w, verdict := range [ways]facts.Verdict{wholly: facts.Reached, partly: facts.Reached, perhaps: facts.Unknown,
-		failing: facts.Unreached} {
+// addEdges draws the arrows to one node. Clients that get to the same ports in the same way share an edge.
+func (m *mapBuilder) addEdges(key arrowKey) {
+	arrows := m.arrowsByKey[key]
+	for w, verdict := range [numReachabilities]facts.Verdict{fullyReached: facts.Reached, partlyReached: facts.Reached, maybeReached: facts.Unknown,
+		notReached: facts.Unreached} {
 		var all bitset.Set
 		for _, a := range arrows {
 			all = all.Or(a.clients[w])
@@ -219,22 +219,22 @@ func (m *mapping) edges(key bundleKey) {
 			var l *facts.Line
 			for _, a := range arrows {
 				if a.clients[w].Has(class.First()) {
-					l = cmp.Or(l, m.counterpart(a.line))
+					l = cmp.Or(l, m.currentLine(a.line))
 					if a.label != "" {
 						e.Ports = lists.Union(e.Ports, a.label)
 					}
 				}
 			}
-			m.fan(e, class, l, key.routed)
+			m.addClientEdges(e, class, l, key.routed)
 		}
 	}
 }
 
-// counterpart returns the line of this cluster that has the ID of a line, or nil.
-func (m *mapping) counterpart(l *facts.Line) *facts.Line { return m.ByID[l.ID] }
+// currentLine returns the line of this cluster that has the ID of a line, or nil.
+func (m *mapBuilder) currentLine(l *facts.Line) *facts.Line { return m.ByID[l.ID] }
 
-// fan adds an edge from each client, or from all of a namespace or of the cluster at once.
-func (m *mapping) fan(e Edge, clients bitset.Set, l *facts.Line, routed bool) {
+// addClientEdges adds an edge from each client, or from all of a namespace or of the cluster at once.
+func (m *mapBuilder) addClientEdges(e Edge, clients bitset.Set, l *facts.Line, routed bool) {
 	self := m.ClientByID[e.To]
 	if self != nil && self.Workload != nil {
 		if clients.Has(self.Index) && e.Change == "" && e.Verdict == facts.Reached {
@@ -257,25 +257,25 @@ func (m *mapping) fan(e Edge, clients bitset.Set, l *facts.Line, routed bool) {
 		}
 		m.Edges = append(m.Edges, e)
 	}
-	crowd := m.GroupOf(clients, self)
-	if crowd.All {
+	group := m.GroupOf(clients, self)
+	if group.All {
 		add("*", m.Clients[clients.And(m.Given).First()])
 	}
-	for _, namespace := range crowd.Namespaces {
+	for _, namespace := range group.Namespaces {
 		add(namespace+"/*", m.Clients[clients.And(m.InNamespace[namespace]).First()])
 	}
 	drawn := map[string]bool{}
-	for _, from := range crowd.Others {
+	for _, from := range group.Others {
 		var id string
 		switch {
-		case from.Kind == model.FromAssumed && crowd.All && !from.Workload.IsStranger() && e.Change == "":
+		case from.Kind == model.FromAssumed && group.All && !from.Workload.IsStranger() && e.Change == "":
 			continue
 		case from.Workload != nil:
-			id = m.workload(from.Workload)
+			id = m.addWorkload(from.Workload)
 		case from.Kind == model.FromAPIServer:
 			id = m.apiNode()
 		case routed:
-			id = m.node(Node{ID: ingressID, Name: "ingress", Kind: ingressID})
+			id = m.addNode(Node{ID: ingressID, Name: "ingress", Kind: ingressID})
 		default:
 			id = m.outsideNode()
 		}

@@ -11,9 +11,9 @@ import (
 	"towtank/internal/try/finding"
 )
 
-// maxComment is how many bytes the lists of a comment may have. GitHub refuses a comment of more than 65,536
+// maxCommentBytes is how many bytes the lists of a comment may have. GitHub refuses a comment of more than 65,536
 // characters.
-const maxComment = 60_000
+const maxCommentBytes = 60_000
 
 // comment collects Markdown, and counts the entries that it has no room for.
 type comment struct {
@@ -21,14 +21,14 @@ type comment struct {
 	omitted int
 }
 
-// markup are the characters that could make a name act as Markdown or HTML, or mention somebody.
-var markup = strings.NewReplacer(`\`, `\\`, "`", "\\`", "*", `\*`, "_", `\_`, "[", `\[`, "]", `\]`, "|", `\|`,
+// markupEscaper are the characters that could make a name act as Markdown or HTML, or mention somebody.
+var markupEscaper = strings.NewReplacer(`\`, `\\`, "`", "\\`", "*", `\*`, "_", `\_`, "[", `\[`, "]", `\]`, "|", `\|`,
 	"~", `\~`, "#", `\#`, "$", `\$`, "<", "&lt;", ">", "&gt;", "&", "&amp;", "@", "@&#8203;", "://", ":&#8203;//")
 
-func escape(text string) string { return markup.Replace(plain.Line(text)) }
+func escape(text string) string { return markupEscaper.Replace(plain.Line(text)) }
 
 func (c *comment) entry(text string) {
-	if c.Len()+len(text) > maxComment {
+	if c.Len()+len(text) > maxCommentBytes {
 		c.omitted++
 		return
 	}
@@ -63,7 +63,7 @@ func (c *comment) end() string {
 	return c.String()
 }
 
-func begin(ok bool, summary string, n Notes) *comment {
+func newComment(ok bool, summary string, n Notes) *comment {
 	c := &comment{}
 	verdict := "passed"
 	if !ok {
@@ -77,7 +77,7 @@ func begin(ok bool, summary string, n Notes) *comment {
 
 // Markdown returns a table as a comment: what fails first, then who reaches whom.
 func Markdown(t *Table) string {
-	c := begin(t.OK, t.Summary(), t.Notes)
+	c := newComment(t.OK, t.Summary(), t.Notes)
 	c.list("Expectations that are not met", t.Unmet)
 	problems := map[facts.Verdict][]string{}
 	for _, p := range t.Problems() {
@@ -100,7 +100,7 @@ func Markdown(t *Table) string {
 
 // MarkdownChanges returns changes as a comment.
 func MarkdownChanges(changes *Changes) string {
-	c := begin(changes.OK, changes.Summary(), changes.Notes)
+	c := newComment(changes.OK, changes.Summary(), changes.Notes)
 	c.list("Expectations that are not met", changes.Unmet)
 	if len(changes.Changes) > 0 {
 		c.WriteString("\n| Change | Client | Target | Before | After | Why |\n|---|---|---|---|---|---|\n")
@@ -111,7 +111,7 @@ func MarkdownChanges(changes *Changes) string {
 			targets = append(targets, escape(change.Target))
 		}
 		change := group[0]
-		for _, sentence := range whyOf(change) {
+		for _, sentence := range explainChange(change) {
 			why = append(why, escape(sentence))
 		}
 		before := escape(change.Before)
@@ -119,7 +119,7 @@ func MarkdownChanges(changes *Changes) string {
 		c.entry(fmt.Sprintf("| **%s** | %s | %s | %s | %s | %s |\n", change.Label(), escape(change.Who),
 			strings.Join(targets, "<br>"), before, after, strings.Join(why, "<br>")))
 	}
-	notes := changes.news()
+	notes := changes.newNotes()
 	c.list("Not checked", notes.NotChecked)
 	c.list("Warnings", notes.Warnings)
 	c.list("Notes", notes.Remarks)
@@ -130,7 +130,7 @@ func MarkdownChanges(changes *Changes) string {
 
 // MarkdownFindings returns a result that consists of findings as a comment.
 func MarkdownFindings(ok bool, summary string, n Notes) string {
-	c := begin(ok, summary, n)
+	c := newComment(ok, summary, n)
 	var errors []string
 	for _, f := range n.Findings {
 		if f.Level == finding.Error {

@@ -77,7 +77,7 @@ func (n Notes) Write(out *Text, realNodes []string) {
 
 // Conclusion says why a result that is not ok fails, if its connections do not show that. With gated, it also says that
 // the expectations are met. Unless it is "", it ends with a space.
-func (n Notes) Conclusion(ok, gated bool) string {
+func (n Notes) Conclusion(ok, hasExpectations bool) string {
 	switch {
 	case slices.ContainsFunc(n.Findings, func(f finding.Finding) bool { return f.Check == finding.InputInvalid }):
 		return "The result is incomplete, because a part of the input cannot be rendered. "
@@ -91,11 +91,11 @@ func (n Notes) Conclusion(ok, gated bool) string {
 			}
 		}
 		return "The check fails because --strict accepts no warning: " + lists.Some(ids) + ". "
-	case gated && !ok:
+	case hasExpectations && !ok:
 		return "The check fails, but not because of an expectation. "
 	case n.confirmsNothing():
 		return "No target is known to be reached. "
-	case gated:
+	case hasExpectations:
 		return "All expectations are met. "
 	}
 	return ""

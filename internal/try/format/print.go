@@ -10,25 +10,25 @@ import (
 	"towtank/internal/try/lists"
 )
 
-// manyRows is how many rows a table has at most. Beyond that, connections are listed.
-const manyRows = 60
+// maxMatrixRows is how many rows a table has at most. Beyond that, connections are listed.
+const maxMatrixRows = 60
 
 // String returns the table for people, in lines of at most 120 columns.
 func (t *Table) String() string {
 	var out Text
 	if rows := t.matrix(); rows != nil {
-		t.small(&out, rows)
+		t.writeMatrix(&out, rows)
 	} else {
-		t.large(&out)
+		t.writeLists(&out)
 	}
 	return out.String()
 }
 
-// small writes the table, and what it has no room for.
-func (t *Table) small(out *Text, rows [][]string) {
+// writeMatrix writes the table, and what it has no room for.
+func (t *Table) writeMatrix(out *Text, rows [][]string) {
 	for line := range strings.Lines(t.view.objects()) {
-		if r := []rune(strings.TrimSuffix(line, "\n")); len(r) > width {
-			line = string(r[:width-1]) + "…\n"
+		if r := []rune(strings.TrimSuffix(line, "\n")); len(r) > maxColumns {
+			line = string(r[:maxColumns-1]) + "…\n"
 		}
 		out.WriteString(line)
 	}
@@ -62,30 +62,30 @@ func (t *Table) small(out *Text, rows [][]string) {
 		out.Section("Source addresses by destination", sources)
 	}
 	out.Section("Clients that are not in the input", t.neighbours)
-	t.notes(out)
-	if text := t.Conclusion(t.OK, t.gated); text != "" {
+	t.writeNotes(out)
+	if text := t.Conclusion(t.OK, t.hasExpectations); text != "" {
 		out.WriteString("\n")
 		out.Paragraph("", strings.TrimSpace(text))
 	}
 }
 
-// large writes what fails, what is not known, and then who reaches each target.
-func (t *Table) large(out *Text) {
+// writeLists writes what fails, what is not known, and then who reaches each target.
+func (t *Table) writeLists(out *Text) {
 	var start Text
 	problems := t.Problems()
 	for _, part := range []struct {
 		title   string
 		verdict facts.Verdict
 	}{{"Failing connections", facts.Unreached}, {"Not known", facts.Unknown}, {"Notes", facts.None}} {
-		told := false
+		titleWritten := false
 		for _, p := range problems {
 			if p.Verdict != part.verdict {
 				continue
 			}
-			if !told {
+			if !titleWritten {
 				start.WriteString("\n" + part.title + ":\n")
 			}
-			told = true
+			titleWritten = true
 			indent := "  "
 			for _, connection := range p.Connections {
 				start.Paragraph("      ", "  "+connection)
@@ -96,11 +96,11 @@ func (t *Table) large(out *Text) {
 			}
 		}
 	}
-	isToldAbove := func(c Connection) bool { return len(c.From)+len(c.Partly) == 0 && len(c.Unknown) > 0 }
+	isListedAbove := func(c Connection) bool { return len(c.From)+len(c.Partly) == 0 && len(c.Unknown) > 0 }
 	start.Section("Allowed connections (target ← clients)",
-		allowedLines(slices.DeleteFunc(slices.Clone(t.Connections), isToldAbove)))
+		allowedLines(slices.DeleteFunc(slices.Clone(t.Connections), isListedAbove)))
 	out.WriteString(strings.TrimPrefix(start.String(), "\n"))
-	t.notes(out)
+	t.writeNotes(out)
 	out.WriteString("\n")
 	out.Paragraph("", t.Summary())
 }
@@ -115,20 +115,20 @@ type Problem struct {
 
 // Problems returns the cells that fail or are not known, and the reasons that belong to no cell.
 func (t *Table) Problems() (out []Problem) {
-	at := map[string]int{}
+	indexByReasons := map[string]int{}
 	note := func(cell Cell, to string, from []string) {
 		key := fmt.Sprint(cell.Reasons)
-		if _, known := at[key]; !known {
+		if _, known := indexByReasons[key]; !known {
 			p := Problem{Verdict: cell.Verdict}
 			for _, n := range cell.Reasons {
 				p.Reasons = append(p.Reasons, t.Reasons[n-1])
 			}
-			at[key], out = len(out), append(out, p)
+			indexByReasons[key], out = len(out), append(out, p)
 		}
 		cell.As = nil
-		cell.write(nil)
+		cell.setText(nil)
 		if to != "" {
-			out[at[key]].Connections = append(out[at[key]].Connections,
+			out[indexByReasons[key]].Connections = append(out[indexByReasons[key]].Connections,
 				cell.Text+" "+to+" ← "+strings.Join(from, ", "))
 		}
 	}
@@ -149,16 +149,16 @@ func (t *Table) Problems() (out []Problem) {
 			note(r.Outside, r.title, []string{"outside"})
 		}
 	}
-	for _, n := range t.general {
+	for _, n := range t.generalReasons {
 		note(Cell{Verdict: t.view.reasons.Verdicts[n-1], Reasons: []int{n}}, "", nil)
 	}
 	slices.SortStableFunc(out, func(a, b Problem) int {
-		return slices.Index(gravity, b.Verdict) - slices.Index(gravity, a.Verdict)
+		return slices.Index(verdictSeverity, b.Verdict) - slices.Index(verdictSeverity, a.Verdict)
 	})
 	return out
 }
 
-func (t *Table) notes(out *Text) { t.Notes.Write(out, t.RealNodes) }
+func (t *Table) writeNotes(out *Text) { t.Notes.Write(out, t.RealNodes) }
 
 func (t *Table) withOutside(row []string, cell string) []string {
 	if t.Outside == "" {
@@ -169,7 +169,7 @@ func (t *Table) withOutside(row []string, cell string) []string {
 
 // matrix has a column for each client; it is nil if that is too much.
 func (t *Table) matrix() [][]string {
-	if len(t.Rows) > manyRows || len(t.Clients) > width/gap {
+	if len(t.Rows) > maxMatrixRows || len(t.Clients) > maxColumns/columnGap {
 		return nil
 	}
 	heading := []string{`TO \ FROM`}
@@ -185,27 +185,27 @@ func (t *Table) matrix() [][]string {
 		}
 		rows = append(rows, t.withOutside(row, r.Outside.Text))
 	}
-	if _, all := widths(rows); all > width {
+	if _, all := columnWidths(rows); all > maxColumns {
 		return nil
 	}
 	return rows
 }
 
-// gravity orders verdicts, the worst last.
-var gravity = []facts.Verdict{facts.None, facts.Reached, facts.Blocked, facts.Unknown, facts.Unreached}
+// verdictSeverity orders verdicts, the worst last.
+var verdictSeverity = []facts.Verdict{facts.None, facts.Reached, facts.Blocked, facts.Unknown, facts.Unreached}
 
-// worst returns the gravest verdict of a row.
-func (t *Table) worst(r *Row) facts.Verdict {
-	worst := slices.Index(gravity, r.Outside.Verdict)
+// worstVerdict returns the gravest verdict of a row.
+func (t *Table) worstVerdict(r *Row) facts.Verdict {
+	worst := slices.Index(verdictSeverity, r.Outside.Verdict)
 	for _, g := range r.cells {
-		worst = max(worst, slices.Index(gravity, g.Verdict))
+		worst = max(worst, slices.Index(verdictSeverity, g.Verdict))
 	}
-	return gravity[worst]
+	return verdictSeverity[worst]
 }
 
-// short is the text of a cell without what differs from node to node.
-func (c Cell) short() string {
-	if c.seen == facts.NodesAddress && c.Verdict == facts.Reached {
+// shortText is the text of a cell without what differs from node to node.
+func (c Cell) shortText() string {
+	if c.seenAs == facts.NodesAddress && c.Verdict == facts.Reached {
 		return facts.Signs[facts.Reached] + " as its node"
 	}
 	return c.Text
@@ -216,7 +216,7 @@ func (t *Table) Summary() string {
 	count := map[facts.Verdict]int{}
 	pods := 0
 	for i := range t.Rows {
-		count[t.worst(&t.Rows[i])]++
+		count[t.worstVerdict(&t.Rows[i])]++
 	}
 	for _, c := range t.Clients {
 		pods += c.Pods
@@ -227,5 +227,5 @@ func (t *Table) Summary() string {
 	if n := count[facts.Blocked]; n > 0 {
 		text = fmt.Sprintf("%s, %d blocked for some clients or all.", strings.TrimSuffix(text, "."), n)
 	}
-	return t.Conclusion(t.OK, t.gated) + text
+	return t.Conclusion(t.OK, t.hasExpectations) + text
 }

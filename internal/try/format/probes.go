@@ -12,9 +12,9 @@ import (
 const maxProbes = 10_000
 
 // Scenario returns the text of the file that built the cluster, and after it what the probes of the cells need.
-func (t *Table) Scenario(f *lang.File) string { return string(t.prepared(f).Format()) }
+func (t *Table) Scenario(f *lang.File) string { return string(t.withSetup(f).Format()) }
 
-func (t *Table) prepared(f *lang.File) *lang.File {
+func (t *Table) withSetup(f *lang.File) *lang.File {
 	g := *f
 	g.Lines, g.Files = slices.Clone(f.Lines), slices.Concat(f.Files, t.view.Files)
 	for _, s := range t.view.Setup {
@@ -26,10 +26,10 @@ func (t *Table) prepared(f *lang.File) *lang.File {
 // WithProbes returns the file that built the cluster, followed by a probe for each cell, or in a large table for each
 // that differs in its row. The probes expect what was found. With wish, those that fail expect an answer,
 // and the arrows of the map get probes too: that is the scenario of a report.
-func (t *Table) WithProbes(f *lang.File, wish bool) *lang.File {
-	g := t.prepared(f)
-	g.Lines = append(g.Lines, t.probes(wish)...)
-	if wish && t.Map != nil {
+func (t *Table) WithProbes(f *lang.File, forReport bool) *lang.File {
+	g := t.withSetup(f)
+	g.Lines = append(g.Lines, t.probes(forReport)...)
+	if forReport && t.Map != nil {
 		g.Lines = append(g.Lines, t.Map.probes(g.Lines)...)
 	}
 	return g
@@ -65,16 +65,16 @@ func (m *Map) probes(lines []lang.Line) (out []lang.Line) {
 	return out
 }
 
-func (t *Table) probes(wish bool) (out []lang.Line) {
+func (t *Table) probes(forReport bool) (out []lang.Line) {
 	large := t.matrix() == nil
 	for i := range t.Rows {
 		r := &t.Rows[i]
-		told := map[string]bool{}
+		probed := map[string]bool{}
 		add := func(from string, c Cell) {
-			if c.Probe == nil || (large && told[c.short()]) || len(out) >= maxProbes {
+			if c.Probe == nil || (large && probed[c.shortText()]) || len(out) >= maxProbes {
 				return
 			}
-			told[c.short()] = true
+			probed[c.shortText()] = true
 			step, err := lang.ParseStep("probe " + cmp.Or(c.Probe.From, from) + " -> " + c.Probe.To)
 			if err != nil {
 				return // a Pod whose namespace is a word of the language
@@ -82,7 +82,7 @@ func (t *Table) probes(wish bool) (out []lang.Line) {
 			probe := step.(lang.Probe)
 			line := lang.Line{}
 			probe.Expect = (&lang.Expect{Verdict: lang.Verdict(c.Probe.Verdict)})
-			if wish &&
+			if forReport &&
 				c.Verdict == facts.Unreached {
 				probe.Expect.Verdict = lang.OK
 			}
@@ -101,7 +101,7 @@ func (t *Table) probes(wish bool) (out []lang.Line) {
 				add(client.address.String(), r.at(k))
 			}
 		}
-		clear(told)
+		clear(probed)
 		add(t.Outside, r.Outside)
 	}
 	return out

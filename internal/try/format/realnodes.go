@@ -20,7 +20,7 @@ func Differences(p *plan.Plan, nodes ...string) (out []string) {
 		same = slices.DeleteFunc(same, func(n string) bool { return n == d.Node })
 		switch {
 		case !slices.Contains(compared, d.Node):
-		case len(out) == maxListed:
+		case len(out) == maxListedDifferences:
 			more++
 		case d.Simulated:
 			out = append(out, d.String())
@@ -51,5 +51,5 @@ func Unread(p *plan.Plan, nodes ...string) string {
 		"the verdict may be wrong"
 }
 
-// maxListed is how many differences of real nodes are printed.
-const maxListed = 50
+// maxListedDifferences is how many differences of real nodes are printed.
+const maxListedDifferences = 50

@@ -18,21 +18,21 @@ import (
 	"towtank/sim/kube"
 )
 
-// fewClients is up to how many clients each cell names the client's own policies. In a larger table that would give
+// maxDetailedClients is up to how many clients each cell names the client's own policies. In a larger table that would give
 // every client a cell of its own in every row.
-const fewClients = 40
+const maxDetailedClients = 40
 
 // view lays out facts.
 type view struct {
 	*facts.Facts
-	t       *Table
+	table   *Table
 	reasons facts.Reasons
 }
 
 // NewTable returns the views of some facts, with the findings about them. gated is set if expectations were checked.
-func NewTable(f *facts.Facts, findings []finding.Finding, ok, gated bool) *Table {
-	t := &Table{OK: ok, Clients: []Client{}, Rows: []Row{}, Outside: f.OutsideName, gated: gated}
-	c := &view{Facts: f, t: t}
+func NewTable(f *facts.Facts, findings []finding.Finding, ok, hasExpectations bool) *Table {
+	t := &Table{OK: ok, Clients: []Client{}, Rows: []Row{}, Outside: f.OutsideName, hasExpectations: hasExpectations}
+	c := &view{Facts: f, table: t}
 	t.view, t.Notes = c, NotesOf(f, findings)
 	for i := range c.Given.All() {
 		w := c.Clients[i].Workload
@@ -52,10 +52,10 @@ func NewTable(f *facts.Facts, findings []finding.Finding, ok, gated bool) *Table
 		}
 	}
 	for _, why := range c.General {
-		t.general = append(t.general, c.reasons.Number(why))
+		t.generalReasons = append(t.generalReasons, c.reasons.Number(why))
 	}
-	if len(t.Clients) <= fewClients {
-		c.tellOfNeighbours(targets)
+	if len(t.Clients) <= maxDetailedClients {
+		c.describeNeighbours(targets)
 	}
 	for _, step := range f.Setup {
 		t.Setup = append(t.Setup, step.String())
@@ -68,15 +68,15 @@ func NewTable(f *facts.Facts, findings []finding.Finding, ok, gated bool) *Table
 	return t
 }
 
-// smallCluster is up to how many Pods and Services are listed.
-const smallCluster = 60
+// maxListedObjects is up to how many Pods and Services are listed.
+const maxListedObjects = 60
 
 // objects returns the Pods, Services and Egresses of a small cluster, as kubectl prints them.
 func (c *view) objects() (text string) {
 	for _, kind := range []kube.Kind{kube.KindPod, kube.KindService, kube.KindEgress} {
 		objects := slices.DeleteFunc(slices.Clone(c.List(kind)),
 			func(o runtime.Object) bool { return kind.Namespaced() && !c.Tried(o.(metav1.Object).GetNamespace()) })
-		if len(objects) > smallCluster {
+		if len(objects) > maxListedObjects {
 			return ""
 		}
 		if len(objects) > 0 {
@@ -111,13 +111,13 @@ func sumOf(lines []*facts.Line, c *model.Client) *facts.Outcome {
 }
 
 func (c *view) row(lines []*facts.Line) Row {
-	r := Row{To: lines[0].Heading(), Object: lines[0].Object, Inside: none, table: c.t, line: lines[0],
+	r := Row{To: lines[0].Heading(), Object: lines[0].Object, Inside: emptyCell, table: c.table, line: lines[0],
 		title: lines[0].Target}
 	if lines[0].Domain != nil {
 		r.title = r.To
 	}
 	var classes []bitset.Set
-	few := len(c.t.Clients) <= fewClients
+	few := len(c.table.Clients) <= maxDetailedClients
 	if few {
 		for i := range c.Given.All() {
 			classes = append(classes, bitset.Of(i))
@@ -135,17 +135,17 @@ func (c *view) row(lines []*facts.Line) Row {
 	for _, class := range classes {
 		from := c.Clients[class.First()]
 		o := sumOf(lines, from)
-		named := from
+		soleClient := from
 		if class.Len() > 1 {
-			named = nil
+			soleClient = nil
 		}
-		cell := c.cell(o, named, nil)
+		cell := c.cell(o, soleClient, nil)
 		first := from.Workload.Clients[0].Address.String()
-		if cell.Probe != nil && (o.Anyone || (named != nil && cell.Probe.From == first)) {
+		if cell.Probe != nil && (o.Anyone || (soleClient != nil && cell.Probe.From == first)) {
 			cell.Probe.From = ""
 		}
 		if from == lines[0].Self() && cell.Verdict == facts.Reached {
-			cell = none
+			cell = emptyCell
 		}
 		if i, known := same[cell.key()]; known {
 			r.cells[i].clients = r.cells[i].clients.Or(class)
@@ -179,11 +179,11 @@ func (c *view) row(lines []*facts.Line) Row {
 
 // cell turns an outcome into a cell, of one client if that is not nil. Reasons that are told beside it are not named
 // again, if it has others.
-func (c *view) cell(o *facts.Outcome, of *model.Client, beside []int) Cell {
+func (c *view) cell(o *facts.Outcome, client *model.Client, alreadyCited []int) Cell {
 	if o.Tried == 0 {
-		return none
+		return emptyCell
 	}
-	cell := Cell{Verdict: o.Verdict(), As: o.As, seen: o.SeenAs()}
+	cell := Cell{Verdict: o.Verdict(), As: o.As, seenAs: o.SeenAs()}
 	if o.Failed > 0 && o.Failed < o.Tried && cell.Verdict != facts.Unknown {
 		cell.Failed = o.Failed
 		cell.Of = o.Tried
@@ -192,7 +192,7 @@ func (c *view) cell(o *facts.Outcome, of *model.Client, beside []int) Cell {
 		cell.As = nil
 	}
 	numbered := map[int]bool{}
-	for _, why := range o.Why(of) {
+	for _, why := range o.Why(client) {
 		if n := c.reasons.Number(why); !numbered[n] {
 			numbered[n], cell.Reasons = true, append(cell.Reasons, n)
 		}
@@ -200,11 +200,11 @@ func (c *view) cell(o *facts.Outcome, of *model.Client, beside []int) Cell {
 	if cell.Verdict != facts.Unknown {
 		cell.Probe = probeOf(o)
 	}
-	cited := slices.DeleteFunc(slices.Clone(cell.Reasons), func(n int) bool { return slices.Contains(beside, n) })
+	cited := slices.DeleteFunc(slices.Clone(cell.Reasons), func(n int) bool { return slices.Contains(alreadyCited, n) })
 	if len(cited) == 0 {
 		cited = cell.Reasons
 	}
-	cell.write(cited)
+	cell.setText(cited)
 	return cell
 }
 
@@ -217,8 +217,8 @@ func probeOf(o *facts.Outcome) *Probe {
 	return &Probe{From: from, To: strings.TrimPrefix(o.Probe.String(), "probe "+from+" -> "), Verdict: string(o.Got)}
 }
 
-// tellOfNeighbours says for each client that has no column what it reaches of the input's workloads.
-func (c *view) tellOfNeighbours(targets [][]*facts.Line) {
+// describeNeighbours says for each client that has no column what it reaches of the input's workloads.
+func (c *view) describeNeighbours(targets [][]*facts.Line) {
 	for _, from := range c.Clients {
 		if from.Kind != model.FromAssumed && from.Kind != model.FromNetwork && !from.IsElsewhere() {
 			continue
@@ -255,7 +255,7 @@ func (c *view) tellOfNeighbours(targets [][]*facts.Line) {
 			}
 		}
 		if len(parts) > 0 {
-			c.t.neighbours = append(c.t.neighbours,
+			c.table.neighbours = append(c.table.neighbours,
 				strings.TrimSuffix(from.Title, " (assumed)")+" "+strings.Join(parts, "; "))
 		}
 	}

@@ -35,11 +35,11 @@ type Table struct {
 	Connections []Connection `json:"connections"`
 	Map         *Map         `json:"map,omitempty"`
 
-	// general are the reasons that no cell names, and neighbours says what assumed clients reach.
-	general    []int
-	neighbours []string
-	view       *view
-	gated      bool
+	// generalReasons are the reasons that no cell names, and neighbours says what assumed clients reach.
+	generalReasons  []int
+	neighbours      []string
+	view            *view
+	hasExpectations bool
 }
 
 // Client is the Pods of a workload, or a node if there are no Pods.
@@ -133,7 +133,7 @@ type Cell struct {
 	// Probe is a connection that fares so, nil if none was made.
 	Probe *Probe `json:"probe,omitempty"`
 
-	seen string // how the target sees the client, in words that stay when addresses are given anew
+	seenAs string // how the target sees the client, in words that stay when addresses are given anew
 }
 
 // key is the same of cells that say the same.
@@ -153,12 +153,12 @@ type Probe struct {
 	Verdict string `json:"verdict"`
 }
 
-var none = Cell{Verdict: facts.None, Text: facts.Signs[facts.None]}
+var emptyCell = Cell{Verdict: facts.None, Text: facts.Signs[facts.None]}
 
 // MaxCited is how many reasons the text of a cell names.
 const MaxCited = 3
 
-func (c *Cell) write(cited []int) {
+func (c *Cell) setText(cited []int) {
 	c.Text = facts.Signs[c.Verdict]
 	if c.Of > 0 {
 		c.Text += fmt.Sprintf(" %d of %d", c.Failed, c.Of)

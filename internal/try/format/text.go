@@ -10,8 +10,8 @@ import (
 	"towtank/internal/try/lists"
 )
 
-// width is how many columns the text has at most.
-const width = 120
+// maxColumns is how many columns the text has at most.
+const maxColumns = 120
 
 // Text collects lines that fit.
 type Text struct{ strings.Builder }
@@ -19,15 +19,15 @@ type Text struct{ strings.Builder }
 // Paragraph writes words; lines after the first are indented.
 func (t *Text) Paragraph(indent, words string) {
 	line := []rune(plain.Line(words))
-	for len(line) > width {
-		end := width
+	for len(line) > maxColumns {
+		end := maxColumns
 		for end > len(indent) && line[end] != ' ' {
 			end--
 		}
 		rest := end + 1
 		if end == len(indent) {
-			end = width
-			for i := width - 1; i > len(indent) && end == width; i-- { // as in a long list of labels
+			end = maxColumns
+			for i := maxColumns - 1; i > len(indent) && end == maxColumns; i-- { // as in a long list of labels
 				if line[i] == ',' {
 					end = i + 1
 				}
@@ -42,9 +42,9 @@ func (t *Text) Paragraph(indent, words string) {
 	t.WriteString(string(line) + "\n")
 }
 
-const gap = 3
+const columnGap = 3
 
-func widths(rows [][]string) (out []int, all int) {
+func columnWidths(rows [][]string) (out []int, all int) {
 	for _, row := range rows {
 		for i, cell := range row {
 			if i == len(out) {
@@ -54,15 +54,15 @@ func widths(rows [][]string) (out []int, all int) {
 		}
 	}
 	for _, w := range out {
-		all += w + gap
+		all += w + columnGap
 	}
-	return out, all - gap
+	return out, all - columnGap
 }
 
 // columns writes a table. A first cell that is too long for it gets a line of its own.
 func (t *Text) columns(rows [][]string) {
-	w, all := widths(rows)
-	w[0] = max(0, w[0]-max(0, all-width))
+	w, all := columnWidths(rows)
+	w[0] = max(0, w[0]-max(0, all-maxColumns))
 	for _, row := range rows {
 		line := ""
 		for i, cell := range row {
@@ -70,7 +70,7 @@ func (t *Text) columns(rows [][]string) {
 				t.Paragraph("    ", cell)
 				cell = ""
 			}
-			line += cell + strings.Repeat(" ", w[i]+gap-utf8.RuneCountInString(cell))
+			line += cell + strings.Repeat(" ", w[i]+columnGap-utf8.RuneCountInString(cell))
 		}
 		t.Paragraph("    ", strings.TrimRight(line, " "))
 	}

@@ -118,8 +118,8 @@ func mutations(path string, value any, set func(any)) (out []mutation) {
 	}}}
 }
 
-// notices reports whether the gate refuses a version, or says anything about it that it does not say about the earlier.
-func notices(t *testing.T, before, after string) bool {
+// gateNoticesChange reports whether the gate refuses a version, or says anything about it that it does not say about the earlier.
+func gateNoticesChange(t *testing.T, before, after string) bool {
 	p, err := plan.FoldedOfReal(plan.Real{}, "", lang.Manifest{Name: "in.yaml", Data: []byte(after)})
 	if err != nil {
 		return true
@@ -161,13 +161,13 @@ func TestLawEveryChangeIsAccountedFor(t *testing.T) {
 		return string(data)
 	}
 	before := text()
-	if len(objects) != 19 || notices(t, before, before) {
+	if len(objects) != 19 || gateNoticesChange(t, before, before) {
 		t.Fatalf("the %d objects are invalid, or differ from themselves", len(objects))
 	}
 	order := rand.New(rand.NewPCG(seeds(), 76)).Perm(len(all))
 	for _, i := range order[:min(len(all), 4*int(seeds()))] {
 		undo := all[i].apply()
-		if !notices(t, before, text()) && !withoutEffect.MatchString(all[i].path) &&
+		if !gateNoticesChange(t, before, text()) && !withoutEffect.MatchString(all[i].path) &&
 			!onlyWidens.MatchString(all[i].path) {
 			t.Errorf("a change of %s passes in silence", all[i].path)
 		}

@@ -21,12 +21,12 @@ import (
 	"towtank/sim/kube"
 )
 
-// drawing makes the objects of an input. Each is drawn anew by its index, so that two inputs can differ in a few.
-type drawing struct{ *rand.Rand }
+// objectGenerator makes the objects of an input. Each is drawn anew by its index, so that two inputs can differ in a few.
+type objectGenerator struct{ *rand.Rand }
 
-func (d drawing) one(of ...string) string { return of[d.IntN(len(of))] }
+func (d objectGenerator) pick(of ...string) string { return of[d.IntN(len(of))] }
 
-func (d drawing) some(most int, each func() string) string {
+func (d objectGenerator) repeat(most int, each func() string) string {
 	var list []string
 	for range d.IntN(most + 1) {
 		list = append(list, each())
@@ -34,28 +34,28 @@ func (d drawing) some(most int, each func() string) string {
 	return "[" + strings.Join(list, ", ") + "]"
 }
 
-func (d drawing) pods() string {
-	return d.one("{}", "{matchLabels: {app: w0}}", "{matchLabels: {app: w1}}", "{matchLabels: {app: w2}}",
+func (d objectGenerator) pods() string {
+	return d.pick("{}", "{matchLabels: {app: w0}}", "{matchLabels: {app: w1}}", "{matchLabels: {app: w2}}",
 		"{matchLabels: {tier: front}}", "{matchLabels: {tier: back}}", "{matchLabels: {app: absent}}",
 		"{matchExpressions: [{key: tier, operator: NotIn, values: [front]}]}",
 		"{matchExpressions: [{key: app, operator: In, values: [w1, w3]}]}")
 }
 
-func (d drawing) namespaces() string {
-	return d.one("{}", "{matchLabels: {team: red}}", "{matchLabels: {kubernetes.io/metadata.name: b}}",
+func (d objectGenerator) namespaces() string {
+	return d.pick("{}", "{matchLabels: {team: red}}", "{matchLabels: {kubernetes.io/metadata.name: b}}",
 		"{matchExpressions: [{key: team, operator: DoesNotExist}]}")
 }
 
-func (d drawing) rule(peers string) func() string {
+func (d objectGenerator) rule(peers string) func() string {
 	return func() string {
-		return fmt.Sprintf("{%s: %s, ports: %s}", peers, d.some(2, func() string {
-			return d.one("{podSelector: "+d.pods()+"}", "{namespaceSelector: "+d.namespaces()+"}",
+		return fmt.Sprintf("{%s: %s, ports: %s}", peers, d.repeat(2, func() string {
+			return d.pick("{podSelector: "+d.pods()+"}", "{namespaceSelector: "+d.namespaces()+"}",
 				"{namespaceSelector: "+d.namespaces()+", podSelector: "+d.pods()+"}",
-				"{ipBlock: "+d.one("{cidr: 0.0.0.0/0}", "{cidr: 0.0.0.0/0, except: [198.51.100.0/24]}",
+				"{ipBlock: "+d.pick("{cidr: 0.0.0.0/0}", "{cidr: 0.0.0.0/0, except: [198.51.100.0/24]}",
 					"{cidr: 198.51.100.0/24}", "{cidr: 198.51.100.0/24, except: [198.51.100.0/26]}",
 					"{cidr: 198.51.100.7/32}", "{cidr: 198.51.0.0/16}")+"}")
-		}), d.some(2, func() string {
-			return d.one("{port: 80}", "{port: 443}", "{port: web}", "{port: 53, protocol: UDP}", "{protocol: UDP}",
+		}), d.repeat(2, func() string {
+			return d.pick("{port: 80}", "{port: 443}", "{port: web}", "{port: 53, protocol: UDP}", "{protocol: UDP}",
 				"{port: 400, endPort: 500}", "{port: 8080}")
 		}))
 	}
@@ -66,11 +66,11 @@ const (
 	drawnObjects   = 2 + drawnWorkloads + 4 + 1
 )
 
-func (d drawing) object(i int) string {
+func (d objectGenerator) object(i int) string {
 	switch namespace := []string{"a", "a", "b"}[i%3]; {
 	case i < 2:
 		return fmt.Sprintf("---\n{apiVersion: v1, kind: Namespace, metadata: {name: %c, labels: {%s}}}\n", 'a'+i,
-			d.one("", "team: red", "team: blue"))
+			d.pick("", "team: red", "team: blue"))
 	case i < 2+drawnWorkloads:
 		if i-2 == drawnWorkloads-1 && d.IntN(2) == 0 {
 			return ""
@@ -82,7 +82,7 @@ func (d drawing) object(i int) string {
 ---
 {apiVersion: v1, kind: Service, metadata: {name: w%[1]d, namespace: %[2]s},
   spec: {selector: {app: w%[1]d}, ports: [{port: 1, targetPort: web}]}}
-`, i-2, namespace, 1+i%2, d.one("front", "back"), []string{"{name: web, containerPort: 80}",
+`, i-2, namespace, 1+i%2, d.pick("front", "back"), []string{"{name: web, containerPort: 80}",
 			"{name: web, containerPort: 443}, {containerPort: 53, protocol: UDP}",
 			"{name: web, containerPort: 8080}"}[i%3])
 	case d.IntN(4) == 0:
@@ -91,26 +91,26 @@ func (d drawing) object(i int) string {
 		return fmt.Sprintf(`---
 {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: p%d, namespace: %s},
   spec: {podSelector: %s, policyTypes: [%s], ingress: %s, egress: %s}}
-`, i, namespace, d.pods(), d.one("Ingress", "Ingress", "Egress", "Ingress, Egress"), d.some(2, d.rule("from")),
-			d.some(2, d.rule("to")))
+`, i, namespace, d.pods(), d.pick("Ingress", "Ingress", "Egress", "Ingress, Egress"), d.repeat(2, d.rule("from")),
+			d.repeat(2, d.rule("to")))
 	}
 	rule := func(peers string, more ...string) func() string {
 		return func() string {
-			return fmt.Sprintf("{action: %s, %s: [%s]%s}", d.one("Accept", "Deny", "Pass"), peers,
-				d.one(append(more, "{namespaces: "+d.namespaces()+"}",
+			return fmt.Sprintf("{action: %s, %s: [%s]%s}", d.pick("Accept", "Deny", "Pass"), peers,
+				d.pick(append(more, "{namespaces: "+d.namespaces()+"}",
 					"{pods: {namespaceSelector: "+d.namespaces()+", podSelector: "+d.pods()+"}}")...),
-				d.one("", ", protocols: [{tcp: {destinationPort: {number: 443}}}]"))
+				d.pick("", ", protocols: [{tcp: {destinationPort: {number: 443}}}]"))
 		}
 	}
 	return fmt.Sprintf(`---
 {apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: {name: all},
   spec: {tier: %s, priority: 1, subject: {namespaces: %s}, ingress: %s, egress: %s}}
-`, d.one("Admin", "Baseline"), d.namespaces(), d.some(2, rule("from")),
-		d.some(2, rule("to", "{networks: [198.51.100.0/25]}")))
+`, d.pick("Admin", "Baseline"), d.namespaces(), d.repeat(2, rule("from")),
+		d.repeat(2, rule("to", "{networks: [198.51.100.0/25]}")))
 }
 
-func drawPair(seed uint64) (before, after string) {
-	d := drawing{rand.New(rand.NewPCG(seed, 42))}
+func generatePair(seed uint64) (before, after string) {
+	d := objectGenerator{rand.New(rand.NewPCG(seed, 42))}
 	objects := make([]string, drawnObjects)
 	for i := range objects {
 		objects[i] = d.object(i)
@@ -123,12 +123,12 @@ func drawPair(seed uint64) (before, after string) {
 	return before, strings.Join(objects, "")
 }
 
-// withStranger is the objects of a cluster, and a Pod in a namespace that the input does not have.
-type withStranger struct{ *kube.Cluster }
+// withUnrelatedPod is the objects of a cluster, and a Pod in a namespace that the input does not have.
+type withUnrelatedPod struct{ *kube.Cluster }
 
 const stranger = "a Pod in another namespace (assumed)"
 
-func (w withStranger) List(kind kube.Kind) []runtime.Object {
+func (w withUnrelatedPod) List(kind kube.Kind) []runtime.Object {
 	more := map[kube.Kind][]runtime.Object{
 		kube.KindNamespace: {&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "far",
 			Labels: map[string]string{corev1.LabelMetadataName: "far"}}}},
@@ -154,7 +154,7 @@ var (
 
 // judge asks the reference model about every pair of Pods, and about the samples outside.
 func judge(k *kube.Cluster) map[connection]bool {
-	api := withStranger{k}
+	api := withUnrelatedPod{k}
 	out := map[connection]bool{}
 	state := netpol.Read(api)
 	end := func(p *corev1.Pod) (string, netpol.End) {
@@ -198,8 +198,8 @@ func judge(k *kube.Cluster) map[connection]bool {
 	return out
 }
 
-// tells reports whether a change, for one of its clients, is about a connection.
-func tells(change gate.Change, from string, c connection) bool {
+// changeCovers reports whether a change, for one of its clients, is about a connection.
+func changeCovers(change gate.Change, from string, c connection) bool {
 	within := func(network string) bool {
 		p, err := netip.ParsePrefix(network)
 		return err == nil && p.Contains(c.outside)
@@ -218,7 +218,7 @@ func tells(change gate.Change, from string, c connection) bool {
 func TestAgainstAgreesWithTheReferenceModel(t *testing.T) {
 	seen := map[string]int{}
 	for seed := range 3 * seeds() {
-		before, after := drawPair(seed)
+		before, after := generatePair(seed)
 		earlier, old := build(t, before, seed)
 		p, now := build(t, after, seed)
 		was := judge(old.World().Kube)
@@ -249,12 +249,12 @@ func TestAgainstAgreesWithTheReferenceModel(t *testing.T) {
 			for _, c := range list {
 				seen[what+" "+c.to[:3]]++
 				// An address that no rule names is no client of a Pod: it has no route there.
-				if c.from == "" && !namedFor(c, was, is) {
+				if c.from == "" && !isSingledOut(c, was, is) {
 					continue
 				}
 				if !slices.ContainsFunc(changes.Changes, func(change gate.Change) bool {
 					return change.What == what &&
-						slices.ContainsFunc(change.From, func(from string) bool { return tells(change, from, c) })
+						slices.ContainsFunc(change.From, func(from string) bool { return changeCovers(change, from, c) })
 				}) {
 					wrong = append(wrong, fmt.Sprint("not told as ", what, ": ", c))
 				}
@@ -267,7 +267,7 @@ func TestAgainstAgreesWithTheReferenceModel(t *testing.T) {
 					undeclared(change)) {
 					continue
 				}
-				if !slices.ContainsFunc(want[change.What], func(c connection) bool { return tells(change, from, c) }) {
+				if !slices.ContainsFunc(want[change.What], func(c connection) bool { return changeCovers(change, from, c) }) {
 					wrong = append(wrong, "made up: "+from+" in "+change.String())
 				}
 			}
@@ -290,8 +290,8 @@ func TestAgainstAgreesWithTheReferenceModel(t *testing.T) {
 	}
 }
 
-// namedFor reports whether the rules of a Pod single out a client outside: it fares otherwise than 8.8.8.8 does.
-func namedFor(c connection, was, is map[connection]bool) bool {
+// isSingledOut reports whether the rules of a Pod single out a client outside: it fares otherwise than 8.8.8.8 does.
+func isSingledOut(c connection, was, is map[connection]bool) bool {
 	other := c
 	other.outside = netip.MustParseAddr(sampleAddresses[0])
 	return was[c] != was[other] || is[c] != is[other]
@@ -302,11 +302,11 @@ func undeclared(change gate.Change) bool {
 }
 
 // A file that try writes is met by its input, and by no input that has lost one of the connections.
-func TestWrittenExpectationsHold(t *testing.T) {
+func TestWrittenExpectationsAreMet(t *testing.T) {
 	slow.Test(t) // its coverage check needs several seeds
 	caught := 0
 	for seed := range seeds() {
-		before, after := drawPair(seed)
+		before, after := generatePair(seed)
 		file := expecting(t, before, "# nothing").Expectations()
 		// Of these inputs, only the address of the API server is not known.
 		ignored := regexp.MustCompile(`(?m)^ignore .*[^r]$`).MatchString(file)

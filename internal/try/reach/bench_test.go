@@ -32,16 +32,16 @@ func apps(nodes, workloads, replicas, ports int) string {
 	return b.String()
 }
 
-// guarded is so many workloads of five Pods, each with a Service, and a policy that admits the next one and lets it
+// workloadsWithPolicies is so many workloads of five Pods, each with a Service, and a policy that admits the next one and lets it
 // dial the one before and the DNS.
-func guarded(workloads int) string { return guardedBy(workloads, app) }
+func workloadsWithPolicies(workloads int) string { return workloadsWithPeers(workloads, app) }
 
 // appAnywhere is a peer in every namespace.
 func appAnywhere(name string) string {
 	return "{namespaceSelector: {}, podSelector: {matchLabels: {app: " + name + "}}}"
 }
 
-func guardedBy(workloads int, app func(name string) string) string {
+func workloadsWithPeers(workloads int, app func(name string) string) string {
 	var b strings.Builder
 	for i := range workloads {
 		name := fmt.Sprint("app", i)
@@ -88,10 +88,10 @@ func BenchmarkTenTimes(b *testing.B) {
 		of   func(times int) string
 	}{
 		{"Pods", func(n int) string { return apps(20, 40*n, 5, 1) }},
-		{"policies", func(n int) string { return guarded(100 * n) }},
-		{"policies for labels in all namespaces", func(n int) string { return guardedBy(101*n, appAnywhere) }},
+		{"policies", func(n int) string { return workloadsWithPolicies(100 * n) }},
+		{"policies for labels in all namespaces", func(n int) string { return workloadsWithPeers(101*n, appAnywhere) }},
 		{"policies for all namespaces", func(n int) string {
-			return inNamespaces(21*n, guardedBy(5, func(string) string { return "{namespaceSelector: {}}" }))
+			return inNamespaces(21*n, workloadsWithPeers(5, func(string) string { return "{namespaceSelector: {}}" }))
 		}},
 		{"replicas", func(n int) string { return apps(20, 1, 200*n, 1) }},
 		{"ports", func(n int) string { return apps(3, 1, 3, 100*n) }},
@@ -124,8 +124,8 @@ func BenchmarkLarge(b *testing.B) {
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	for _, c := range []struct{ name, manifests string }{
 		{"5000 Pods on 50 nodes", apps(50, 1000, 5, 1)},
-		{"1000 Pods with 200 policies", guarded(200)},
-		{"5000 Pods with 1000 policies", guarded(1000)},
+		{"1000 Pods with 200 policies", workloadsWithPolicies(200)},
+		{"5000 Pods with 1000 policies", workloadsWithPolicies(1000)},
 	} {
 		b.Run(c.name, func(b *testing.B) {
 			for b.Loop() {

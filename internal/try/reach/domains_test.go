@@ -15,8 +15,8 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// exits is a ClusterNetworkPolicy for the Pods with its name as their label app. It ends with a Deny.
-func exits(name string, rules ...string) string {
+// egressPolicy is a ClusterNetworkPolicy for the Pods with its name as their label app. It ends with a Deny.
+func egressPolicy(name string, rules ...string) string {
 	return fmt.Sprintf("---\n{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy,\n"+
 		"  metadata: {name: %s}, spec: {tier: Admin, priority: 5,\n"+
 		"  subject: {pods: {namespaceSelector: {}, podSelector: {matchLabels: {app: %[1]s}}}},\n"+
@@ -39,10 +39,10 @@ var named = strings.Replace(deployment("web", 2, "", ""), "image: x,", "image: x
 	"{name: A, value: 'https://api.example.com/v1'}, {name: B, value: 'https://pay.example.org'}],", 1) +
 	deployment("mute", 1, "", "") + deployment("other", 1, "", "") + deployment("deaf", 1, "", "") +
 	deployment("own", 1, "dnsPolicy: Default,", "") + deployment("free", 1, "", "") +
-	exits("web", acceptDNS, acceptNames(`API.example.com., "*.cdn.example"`)) +
-	exits("mute", acceptNames("api.example.com")) + exits("own", acceptDNS, acceptNames("api.example.com")) +
-	exits("other", acceptDNS, acceptNames("x.cdn.example")) +
-	exits("deaf", "{action: Accept, to: [{networks: [0.0.0.0/0]}], "+
+	egressPolicy("web", acceptDNS, acceptNames(`API.example.com., "*.cdn.example"`)) +
+	egressPolicy("mute", acceptNames("api.example.com")) + egressPolicy("own", acceptDNS, acceptNames("api.example.com")) +
+	egressPolicy("other", acceptDNS, acceptNames("x.cdn.example")) +
+	egressPolicy("deaf", "{action: Accept, to: [{networks: [0.0.0.0/0]}], "+
 		"protocols: [{tcp: {destinationPort: {number: 443}}}]},")
 
 func TestDomainNames(t *testing.T) {
@@ -105,7 +105,7 @@ func (mustPass) End(scenarios.End) {}
 
 func TestExpectationsWithDomainNames(t *testing.T) {
 	input := named + deployment("old", 1, "", "") + service("db", "old", "", "{port: 80}") +
-		exits("old", acceptDNS, "{action: Accept, to: [{networks: [52.0.0.0/8]}]},")
+		egressPolicy("old", acceptDNS, "{action: Accept, to: [{networks: [52.0.0.0/8]}]},")
 	lines := []struct {
 		text string
 		met  bool
@@ -142,8 +142,8 @@ func TestExpectationsWithDomainNames(t *testing.T) {
 
 func TestLostDomainName(t *testing.T) {
 	web := deployment("web", 1, "", "")
-	_, changes := against(t, web+exits("web", acceptDNS, acceptNames("a.example.com, b.example.com")),
-		web+exits("web", acceptDNS, acceptNames("b.example.com")), "")
+	_, changes := against(t, web+egressPolicy("web", acceptDNS, acceptNames("a.example.com, b.example.com")),
+		web+egressPolicy("web", acceptDNS, acceptNames("b.example.com")), "")
 	const want = "LOST Deployment default/web -> a.example.com on 443/tcp: was ✓, is blocked"
 	if changes.OK || len(changes.Changes) != 1 || changes.Changes[0].String() != want {
 		t.Errorf("want only %s in\n%s", want, changes)
@@ -166,7 +166,7 @@ func TestReplayByName(t *testing.T) {
 		uses = append(uses, usedByName(c[0], c[1], c[2], 443))
 		want[fmt.Sprintf("default/%s %s:443", c[0], cmp.Or(c[1], c[2]))] = c[3]
 	}
-	result := replayed(t, named+limited("picky", "", onNetwork("Deny", "60.0.0.0/8", 0),
+	result := replayed(t, named+restrictedWorkload("picky", "", onNetwork("Deny", "60.0.0.0/8", 0),
 		acceptNames(`api.example.com, "*.cdn.example"`)), "", uses...)
 	got := map[string]string{}
 	for _, u := range result.Connections {

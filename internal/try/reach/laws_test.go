@@ -22,7 +22,7 @@ import (
 
 // generator writes an input with four workloads in two namespaces, and policies that open little.
 type generator struct {
-	drawing
+	objectGenerator
 	// networks are the ipBlocks to choose from.
 	networks []string
 }
@@ -39,33 +39,33 @@ var (
 )
 
 func newGenerator(seed uint64, networks []string) generator {
-	return generator{drawing{rand.New(rand.NewPCG(seed, 59))}, networks}
+	return generator{objectGenerator{rand.New(rand.NewPCG(seed, 59))}, networks}
 }
 
 func (g generator) podSelector() string {
-	return g.one("{}", "{matchLabels: {app: w0}}", "{matchLabels: {app: w1}}", "{matchLabels: {app: w3}}",
+	return g.pick("{}", "{matchLabels: {app: w0}}", "{matchLabels: {app: w1}}", "{matchLabels: {app: w3}}",
 		"{matchLabels: {tier: front}}", "{matchExpressions: [{key: tier, operator: NotIn, values: [front]}]}")
 }
 
 func (g generator) namespaceSelector() string {
-	return g.one("{}", "{}", "{matchLabels: {team: red}}", "{matchLabels: {kubernetes.io/metadata.name: omega}}",
+	return g.pick("{}", "{}", "{matchLabels: {team: red}}", "{matchLabels: {kubernetes.io/metadata.name: omega}}",
 		"{matchExpressions: [{key: team, operator: DoesNotExist}]}")
 }
 
 func (g generator) rules(peers string) string {
-	return g.some(2, func() string {
-		peer := g.one("{podSelector: "+g.podSelector()+"}", "{ipBlock: "+g.one(g.networks...)+"}",
+	return g.repeat(2, func() string {
+		peer := g.pick("{podSelector: "+g.podSelector()+"}", "{ipBlock: "+g.pick(g.networks...)+"}",
 			"{namespaceSelector: "+g.namespaceSelector()+", podSelector: "+g.podSelector()+"}")
-		return fmt.Sprintf("{%s: [%s], ports: [%s]}", peers, g.one(peer, peer, peer, peer, peer, ""),
-			g.one("", "{port: 80}", "{port: web}", "{port: 22}", "{port: 70, endPort: 90}", "{port: 443}"))
+		return fmt.Sprintf("{%s: [%s], ports: [%s]}", peers, g.pick(peer, peer, peer, peer, peer, ""),
+			g.pick("", "{port: 80}", "{port: web}", "{port: 22}", "{port: 70, endPort: 90}", "{port: 443}"))
 	})
 }
 
 func (g generator) clusterRules(peers string) string {
-	return g.some(2, func() string {
+	return g.repeat(2, func() string {
 		return fmt.Sprintf("{action: %s, %s: [{pods: {namespaceSelector: %s, podSelector: %s}}]%s}",
-			g.one("Accept", "Deny", "Deny", "Pass"), peers, g.namespaceSelector(), g.podSelector(),
-			g.one("", ", protocols: [{tcp: {destinationPort: {number: 22}}}]"))
+			g.pick("Accept", "Deny", "Deny", "Pass"), peers, g.namespaceSelector(), g.podSelector(),
+			g.pick("", ", protocols: [{tcp: {destinationPort: {number: 22}}}]"))
 	})
 }
 
@@ -76,27 +76,27 @@ func (g generator) input() string {
 		meta := name + ", namespace: " + namespace
 		text += object("apps/v1", "Deployment", meta, fmt.Sprintf("spec: {selector: {matchLabels: {app: %s}}, "+
 			"template: {metadata: {labels: {app: %[1]s, tier: %s}}, spec: {containers: [{name: c, image: x, "+
-			"ports: [{name: web, containerPort: 80}]}]}}}", name, g.one("front", "back")))
+			"ports: [{name: web, containerPort: 80}]}]}}}", name, g.pick("front", "back")))
 		text += object("v1", "Service", meta, "spec: {selector: {app: "+name+"}, ports: [{port: 80}]}")
 		if g.IntN(5) > 0 {
 			text += object("networking.k8s.io/v1", "NetworkPolicy", meta, fmt.Sprintf("spec: {podSelector: "+
 				"{matchLabels: {app: %s}}, policyTypes: [%s], ingress: %s, egress: %s}", name,
-				g.one("Ingress", "Ingress", "Ingress, Egress"), g.rules("from"), g.rules("to")))
+				g.pick("Ingress", "Ingress", "Ingress, Egress"), g.rules("from"), g.rules("to")))
 		}
 	}
 	for i := range g.IntN(3) {
 		text += object("policy.networking.k8s.io/v1beta1", "ClusterNetworkPolicy", fmt.Sprint("c", i), fmt.Sprintf(
 			"spec: {tier: %s, priority: %d, subject: {pods: {namespaceSelector: {}, podSelector: %s}}, ingress: %s, "+
-				"egress: %s}", g.one("Admin", "Admin", "Baseline"), i, g.podSelector(), g.clusterRules("from"),
+				"egress: %s}", g.pick("Admin", "Admin", "Baseline"), i, g.podSelector(), g.clusterRules("from"),
 			g.clusterRules("to")))
 	}
 	return text + object("networking.k8s.io/v1", "Ingress", "site, namespace: alpha",
 		"spec: {defaultBackend: {service: {name: w0, port: {number: 80}}}}")
 }
 
-// gated checks an input against a file as --strict does, but only with the checks of expectations. It fails the test if
+// checkStrictly checks an input against a file as --strict does, but only with the checks of expectations. It fails the test if
 // the packets contradict the sets.
-func gated(t *testing.T, input, file string) *format.Table {
+func checkStrictly(t *testing.T, input, file string) *format.Table {
 	t.Helper()
 	p, live := build(t, input, 1)
 	o := reach.Options{Plan: p, Expect: expectations(t, file), Checks: checks.Options{Strict: true}}
@@ -143,7 +143,7 @@ func TestLawSetsPacketsAndModelAgree(t *testing.T) {
 		var want []bool
 		for _, from := range pods {
 			for _, to := range pods {
-				verb, first, last := g.one("allow", "deny"), lawPorts[g.IntN(8)], lawPorts[7+g.IntN(7)]
+				verb, first, last := g.pick("allow", "deny"), lawPorts[g.IntN(8)], lawPorts[7+g.IntN(7)]
 				if verb == "deny" && g.IntN(2) == 0 {
 					last = first
 				}
@@ -157,7 +157,7 @@ func TestLawSetsPacketsAndModelAgree(t *testing.T) {
 				}
 			}
 		}
-		unmet := strings.Join(gated(t, input, strings.Join(lines, "\n")).Unmet, "\n")
+		unmet := strings.Join(checkStrictly(t, input, strings.Join(lines, "\n")).Unmet, "\n")
 		for i, line := range lines {
 			if strings.Contains(unmet, fmt.Sprintf("needs.txt:%d:", i+1)) == want[i] {
 				t.Fatalf("seed %d: %s: want met=%t\n%s\n%s", seed, line, want[i], unmet, input)
@@ -189,7 +189,7 @@ func TestLawEachPortAgrees(t *testing.T) {
 				}
 			}
 		}
-		unmet := strings.Join(gated(t, input, strings.Join(lines, "\n")).Unmet, "\n")
+		unmet := strings.Join(checkStrictly(t, input, strings.Join(lines, "\n")).Unmet, "\n")
 		for i, line := range lines {
 			if strings.Contains(unmet, fmt.Sprintf("needs.txt:%d:", i+1)) != open[i] {
 				t.Fatalf("seed %d: %s: want open=%t\n%s", seed, line, open[i], input)
@@ -211,11 +211,11 @@ func TestLawScalingToZeroChangesNoLine(t *testing.T) {
 		g := newGenerator(seed, publicBlocks)
 		// Its Service would fail without endpoints, so that leads to another workload.
 		input := strings.Replace(g.input(), "{selector: {app: w2}", "{selector: {app: w1}", 1)
-		line := g.one("allow ", "deny ") + g.one("alpha/w2 -> omega/w3:80", "alpha/w* -> omega/w3:80",
+		line := g.pick("allow ", "deny ") + g.pick("alpha/w2 -> omega/w3:80", "alpha/w* -> omega/w3:80",
 			"omega/w3 -> alpha/w2:80", "alpha/w2 -> outside:443")
-		want := gated(t, input, line).OK
+		want := checkStrictly(t, input, line).OK
 		seen[want]++
-		if got := gated(t, strings.Replace(input, running, idle, 1), line); got.OK != want {
+		if got := checkStrictly(t, strings.Replace(input, running, idle, 1), line); got.OK != want {
 			t.Fatalf("seed %d: %s: want met=%t: %s\n%s", seed, line, want, got.Unmet, input)
 		}
 	}
@@ -235,23 +235,23 @@ func TestLawWideningNeverPasses(t *testing.T) {
 		from := lawWorkloads[order[0]]
 		to := lawWorkloads[order[1]]
 		ofNamespace := func(name string) string { return name[:strings.Index(name, "/")] + "/*" }
-		verb := g.one("deny", "deny", "allow")
+		verb := g.pick("deny", "deny", "allow")
 		above := ""
 		ports := []string{":80", ":70-90", ":1-65535"}
 		if verb == "deny" {
-			ports = []string{g.one(":22", ":80", ":85", ":443"), ":22-443", ":1-65535", ""}
-			above = g.one("", "ignore */* -> "+to+":80\n")
+			ports = []string{g.pick(":22", ":80", ":85", ":443"), ":22-443", ":1-65535", ""}
+			above = g.pick("", "ignore */* -> "+to+":80\n")
 		}
 		steps := [3][]string{{from, ofNamespace(from), "*/*", "*"}, {to, ofNamespace(to), "*/*", "*"}, ports}
 		if verb == "deny" && seed%2 == 1 {
-			steps[0] = []string{g.one("198.51.100.7", "203.0.113.0/24"), "192.0.0.0/3", "0.0.0.0/0", "outside", "*"}
+			steps[0] = []string{g.pick("198.51.100.7", "203.0.113.0/24"), "192.0.0.0/3", "0.0.0.0/0", "outside", "*"}
 		} else if seed%4 == 2 {
-			steps[1] = []string{g.one("198.51.100.7", "203.0.113.0/24"), "192.0.0.0/3", "outside", "*"}
+			steps[1] = []string{g.pick("198.51.100.7", "203.0.113.0/24"), "192.0.0.0/3", "outside", "*"}
 		}
 		failed := ""
 		for {
 			line := fmt.Sprintf("%s %s -> %s%s", verb, steps[0][0], steps[1][0], steps[2][0])
-			if ok := gated(t, input, above+line).OK; ok && failed != "" {
+			if ok := checkStrictly(t, input, above+line).OK; ok && failed != "" {
 				t.Fatalf("seed %d: after %q, %q fails and %q passes\n%s", seed, above, failed, line, input)
 			} else if !ok {
 				failed = line
@@ -291,8 +291,8 @@ func outcomeOf(t *testing.T, before, after string) string {
 	return strings.Join(out, "\n")
 }
 
-// sameAfter checks that replacing some texts in the inputs replaces them in the verdicts, and changes nothing else.
-func sameAfter(t *testing.T, networks []string, replacements ...string) {
+// checkRenaming checks that replacing some texts in the inputs replaces them in the verdicts, and changes nothing else.
+func checkRenaming(t *testing.T, networks []string, replacements ...string) {
 	r := strings.NewReplacer(replacements...)
 	sorted := func(text string) []string {
 		return slices.Compact(slices.Sorted(slices.Values(strings.Split(text, "\n"))))
@@ -313,17 +313,17 @@ func sameAfter(t *testing.T, networks []string, replacements ...string) {
 
 func TestLawNamesOfNamespacesDoNotMatter(t *testing.T) {
 	t.Parallel()
-	sameAfter(t, publicBlocks, "alpha", "hongkong-ingress", "omega", "traefik")
+	checkRenaming(t, publicBlocks, "alpha", "hongkong-ingress", "omega", "traefik")
 }
 
 // Moving the networks of the rules is the same as moving those of the simulator.
 func TestLawSimulatedNetworksDoNotMatter(t *testing.T) {
 	t.Parallel()
-	sameAfter(t, privateBlocks, "10.10.", "10.50.", "10.96.", "10.60.", "172.18.", "172.20.")
+	checkRenaming(t, privateBlocks, "10.10.", "10.50.", "10.96.", "10.60.", "172.18.", "172.20.")
 }
 
-// newcomers are Pods with every combination of the labels that selectors use, in namespaces with every combination.
-func newcomers() (text string) {
+// newNamespacePods are Pods with every combination of the labels that selectors use, in namespaces with every combination.
+func newNamespacePods() (text string) {
 	for i, team := range []string{"", "team: red", "team: blue"} {
 		text += object("v1", "Namespace", fmt.Sprintf("new%d, labels: {%s}", i, team), "")
 		for k, app := range []string{"", "app: w0,", "app: w1,", "app: w3,"} {
@@ -347,9 +347,9 @@ func TestLawDenyCoversPodsOfNewNamespaces(t *testing.T) {
 		for _, w := range lawWorkloads {
 			file += "deny * -> " + w + ":1-65535\n"
 		}
-		unmet := strings.Join(gated(t, input, file).Unmet, "\n")
-		later := strings.Join(gated(t, input+newcomers(), file).Unmet, "\n")
-		pods, allows := oracle(t, input+newcomers())
+		unmet := strings.Join(checkStrictly(t, input, file).Unmet, "\n")
+		later := strings.Join(checkStrictly(t, input+newNamespacePods(), file).Unmet, "\n")
+		pods, allows := oracle(t, input+newNamespacePods())
 		for i, w := range lawWorkloads {
 			to := pods[slices.IndexFunc(pods, func(p *corev1.Pod) bool { return nameOf(p) == w })]
 			open := slices.ContainsFunc(pods, func(from *corev1.Pod) bool {
@@ -376,8 +376,8 @@ func TestLawWrittenFilesAreExact(t *testing.T) {
 		before := newGenerator(seed, privateBlocks).input()
 		after := newGenerator(seed, publicBlocks).input()
 		for _, input := range []string{before, after} {
-			file := gated(t, input, "#").Expectations()
-			if table := gated(t, input, file); !table.OK {
+			file := checkStrictly(t, input, "#").Expectations()
+			if table := checkStrictly(t, input, file); !table.OK {
 				t.Fatalf("seed %d: %s %s\n%s\n%s", seed, table.Unmet, table.Warnings, file, input)
 			}
 		}
@@ -389,7 +389,7 @@ func TestLawWrittenFilesAreExact(t *testing.T) {
 				if was(from, to, 22) || !is(from, to, 22) {
 					continue
 				}
-				if file := gated(t, after, "#").Expectations(); gated(t, wider, file).OK {
+				if file := checkStrictly(t, after, "#").Expectations(); checkStrictly(t, wider, file).OK {
 					t.Fatalf("seed %d: %s -> %s:22 was opened, and this passes:\n%s", seed, nameOf(from), nameOf(to),
 						file)
 				}

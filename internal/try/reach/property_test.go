@@ -34,8 +34,8 @@ func seeds() uint64 {
 	return *seedsFlag
 }
 
-// draw makes the manifests of a small cluster in which about half is wrong.
-func draw(seed uint64) string {
+// generateManifests makes the manifests of a small cluster in which about half is wrong.
+func generateManifests(seed uint64) string {
 	r := rand.New(rand.NewPCG(seed, 28))
 	one := func(of ...string) string { return of[r.IntN(len(of))] }
 	var b strings.Builder
@@ -80,11 +80,11 @@ func draw(seed uint64) string {
 }
 
 // Each verdict is that of dialling every pair often, whatever the seed; and the form of the input changes nothing.
-func TestDrawnManifests(t *testing.T) {
+func TestGeneratedManifests(t *testing.T) {
 	slow.Test(t) // its coverage check needs several seeds
 	seen := map[string]bool{}
 	for seed := range seeds() {
-		manifests := draw(seed)
+		manifests := generateManifests(seed)
 		_, live := build(t, manifests, seed+1000)
 		// A dump says where each Pod runs, so each of its verdicts is certain.
 		table := try(t, dump(t, live.World().Kube), seed)

@@ -46,22 +46,22 @@ func Find(live *scenarios.Live, o Options) (*format.Table, error) {
 // Compare tries two simulations with the same neighbours, at the same addresses and ports, and says who loses or gains
 // a connection. The table is that of the newer one, and its map shows the changes.
 func Compare(before, after *scenarios.Live, earlier *plan.Plan, o Options) (*format.Table, *format.Changes, error) {
-	r, err := test(Cluster{before, earlier}, Cluster{after, o.Plan}, o)
+	r, err := survey(Cluster{before, earlier}, Cluster{after, o.Plan}, o)
 	if err != nil {
 		return nil, nil, err
 	}
 	unmet, warnings := gate.Check(o.Expect, r.after, r.before, gate.Recorded{})
 	if o.Enforced != nil && (r.before != nil || o.Expect.HasAllow()) {
-		enforced, err := testEnforced(o)
+		enforced, err := surveyEnforced(o)
 		if err != nil {
 			return nil, nil, err
 		}
 		more, _ := gate.Check(o.Expect, enforced.after, enforced.before, gate.Recorded{})
 		unmet, r.changes = gate.WithEnforced(unmet, more), gate.WithEnforcedLosses(r.changes, enforced.changes)
 	}
-	r.found = append(gate.ViolationFindings(o.Expect, unmet), warnings...)
+	r.findings = append(gate.ViolationFindings(o.Expect, unmet), warnings...)
 	if r.before != nil {
-		_, r.foundBefore = gate.Check(o.Expect, r.before, nil, gate.Recorded{})
+		_, r.findingsBefore = gate.Check(o.Expect, r.before, nil, gate.Recorded{})
 	}
 	table, changes := r.format(o)
 	return table, changes, nil
@@ -69,7 +69,7 @@ func Compare(before, after *scenarios.Live, earlier *plan.Plan, o Options) (*for
 
 // Show is Find without expectations. The web page uses it and Diff, so that it need not download the gate.
 func Show(live *scenarios.Live, p *plan.Plan) (*format.Table, error) {
-	r, err := test(Cluster{}, Cluster{live, p}, Options{})
+	r, err := survey(Cluster{}, Cluster{live, p}, Options{})
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +87,7 @@ func Diff(before, after *plan.Plan, seed uint64, namespace string) (*format.Tabl
 	if err != nil {
 		return nil, nil, err
 	}
-	r, err := test(Cluster{was, before}, Cluster{is, after}, Options{Namespace: namespace})
+	r, err := survey(Cluster{was, before}, Cluster{is, after}, Options{Namespace: namespace})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -96,11 +96,11 @@ func Diff(before, after *plan.Plan, seed uint64, namespace string) (*format.Tabl
 }
 
 // format runs the checks, and lays out the result. There are no changes unless two clusters are compared.
-func (r *result) format(o Options) (*format.Table, *format.Changes) {
-	now := checks.Input{Plan: r.after.Plan, Facts: r.after, Found: append(gate.ChangeFindings(r.changes), r.found...)}
+func (r *surveyResult) format(o Options) (*format.Table, *format.Changes) {
+	now := checks.Input{Plan: r.after.Plan, Facts: r.after, Found: append(gate.ChangeFindings(r.changes), r.findings...)}
 	var earlier checks.Input
 	if r.before != nil {
-		earlier = checks.Input{Plan: r.before.Plan, Facts: r.before, Found: r.foundBefore}
+		earlier = checks.Input{Plan: r.before.Plan, Facts: r.before, Found: r.findingsBefore}
 	}
 	found := checks.Run(now, earlier, o.Checks)
 	without := func(ids ...string) []finding.Finding {
@@ -108,25 +108,25 @@ func (r *result) format(o Options) (*format.Table, *format.Changes) {
 			return slices.Contains(ids, f.Check)
 		})
 	}
-	ofTable := without(finding.ConnectionLost, finding.ConnectionBroken, finding.ConnectionRerouted,
+	tableFindings := without(finding.ConnectionLost, finding.ConnectionBroken, finding.ConnectionRerouted,
 		finding.ConnectionChanged)
-	table := format.NewTable(r.after, ofTable, o.Checks.Passes(ofTable), o.Expect != nil)
+	table := format.NewTable(r.after, tableFindings, o.Checks.Passes(tableFindings), o.Expect != nil)
 	if r.before == nil {
 		return table, nil
 	}
-	ofChanges := without(finding.ConnectionFails) // a failure counts only if it is a change
-	return table, format.NewChanges(table, r.before, r.changes, ofChanges, o.Checks.Passes(ofChanges))
+	changeFindings := without(finding.ConnectionFails) // a failure counts only if it is a change
+	return table, format.NewChanges(table, r.before, r.changes, changeFindings, o.Checks.Passes(changeFindings))
 }
 
-// result is what the stages before the checks have found. before is nil unless two clusters are compared.
-type result struct {
+// surveyResult is what the stages before the checks have found. before is nil unless two clusters are compared.
+type surveyResult struct {
 	before, after *facts.Facts
 	changes       []gate.Change
-	// found and foundBefore are what the expectations say of the two clusters.
-	found, foundBefore []finding.Finding
+	// findings and findingsBefore are what the expectations say of the two clusters.
+	findings, findingsBefore []finding.Finding
 }
 
-func test(before, after Cluster, o Options) (*result, error) {
+func survey(before, after Cluster, o Options) (*surveyResult, error) {
 	var diallers []*paths.Dialler
 	for _, c := range []Cluster{after, before} {
 		if c.Live != nil {
@@ -137,7 +137,7 @@ func test(before, after Cluster, o Options) (*result, error) {
 	if err := paths.Survey(diallers...); err != nil {
 		return nil, err
 	}
-	r := &result{after: diallers[0].Facts}
+	r := &surveyResult{after: diallers[0].Facts}
 	if before.Live != nil {
 		r.before = diallers[1].Facts
 		r.changes = gate.Compare(r.before, r.after, o.Expect)
@@ -145,10 +145,10 @@ func test(before, after Cluster, o Options) (*result, error) {
 	return r, nil
 }
 
-func testEnforced(o Options) (*result, error) {
+func surveyEnforced(o Options) (*surveyResult, error) {
 	before, after, err := o.Enforced()
 	if err != nil {
 		return nil, err
 	}
-	return test(before, after, o)
+	return survey(before, after, o)
 }

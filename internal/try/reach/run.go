@@ -33,7 +33,7 @@ func BuildLogged(p *plan.Plan, seed uint64, log io.Writer) (*scenarios.Live, err
 
 func build(p *plan.Plan, f *lang.File, seed uint64, log io.Writer) (*scenarios.Live, error) {
 	var live *scenarios.Live
-	var failed failures
+	var failed failureCollector
 	// Nothing happens to this cluster that the invariants are there to watch.
 	_, err := scenarios.Run(f, scenarios.Options{
 		Seed: seed, LogTo: log, NoEnd: true, NoInvariants: true, Live: func(l *scenarios.Live) { live = l },
@@ -41,32 +41,32 @@ func build(p *plan.Plan, f *lang.File, seed uint64, log io.Writer) (*scenarios.L
 	}, &failed)
 	switch {
 	case errors.Is(err, scenarios.ErrCall):
-		return nil, mistake{p.Locate(err)}
+		return nil, manifestError{p.Locate(err)}
 	case err == nil && len(failed) > 0:
 		err = fmt.Errorf("%s: the simulated cluster did not come up: %s", p.File.Name, strings.Join(failed, "\n"))
 	}
 	return live, err
 }
 
-// mistake is an error in the manifests.
-type mistake struct{ error }
+// manifestError is an error in the manifests.
+type manifestError struct{ error }
 
-func (m mistake) Unwrap() error { return m.error }
+func (m manifestError) Unwrap() error { return m.error }
 
-func (mistake) Is(target error) bool { return target == scenarios.ErrCall }
+func (manifestError) Is(target error) bool { return target == scenarios.ErrCall }
 
-// failures keeps what went wrong in a run.
-type failures []string
+// failureCollector keeps what went wrong in a run.
+type failureCollector []string
 
-func (f *failures) Step(s scenarios.Step) {
+func (f *failureCollector) Step(s scenarios.Step) {
 	if s.Outcome == scenarios.Fail {
 		*f = append(*f, s.Detail)
 	}
 }
 
-func (*failures) Invariant(scenarios.Invariant) {}
+func (*failureCollector) Invariant(scenarios.Invariant) {}
 
-func (*failures) End(scenarios.End) {}
+func (*failureCollector) End(scenarios.End) {}
 
 // Imitate ends the scenario of a plan with the commands that make the simulated switches differ as the real ones do.
 // No time passes after them, so no agent repairs anything.
@@ -83,22 +83,22 @@ func Imitate(p *plan.Plan) error {
 		p.File.Lines = append(p.File.Lines, l)
 	}
 	add(lang.Line{Comment: "# Where the real switches differ from what their agents should have written."})
-	made := 0
+	simulated := 0
 	for i := range p.Real.Differences {
 		d := &p.Real.Differences[i]
 		n := live.World().Node(d.Node)
-		if made == maxSimulated || n == nil || d.Command() == "" {
+		if simulated == maxSimulatedDifferences || n == nil || d.Command() == "" {
 			continue
 		}
 		// The model may refuse it, such as a flow that names a meter of somebody else.
 		if _, err := live.World().Exec(n, d.Command()); err == nil {
 			add(lang.Line{Step: lang.Host{Node: paths.Ref(n), Text: d.Command()}})
 			d.Simulated = true
-			made = made + 1
+			simulated = simulated + 1
 		}
 	}
 	return nil
 }
 
-// maxSimulated is how many differences of real nodes are made in the tank.
-const maxSimulated = 200
+// maxSimulatedDifferences is how many differences of real nodes are made in the tank.
+const maxSimulatedDifferences = 200

@@ -21,8 +21,8 @@ type endpoint struct {
 	Workloads []struct{ Name, Kind string }
 }
 
-// has reports whether the endpoint has one of Cilium's reserved identities.
-func (e *endpoint) has(reserved string) bool { return slices.Contains(e.Labels, "reserved:"+reserved) }
+// hasReservedLabel reports whether the endpoint has one of Cilium's reserved identities.
+func (e *endpoint) hasReservedLabel(reserved string) bool { return slices.Contains(e.Labels, "reserved:"+reserved) }
 
 // hasLabels reports whether the labels of a Pod are known. They are not if Cilium does not manage the Pod, or does not
 // have its identity yet.
@@ -32,7 +32,7 @@ func (e *endpoint) hasLabels() bool {
 
 const (
 	namespaceLabel  = "k8s:io.kubernetes.pod.namespace="
-	namespaceLabels = "io.cilium.k8s.namespace.labels."
+	namespaceLabelsPrefix = "io.cilium.k8s.namespace.labels."
 )
 
 func (e *endpoint) namespace() string {
@@ -64,9 +64,9 @@ func (e *endpoint) rank() int {
 		return rankPod
 	case e.namespace() != "":
 		return rankLabels
-	case e.has("remote-node"):
+	case e.hasReservedLabel("remote-node"):
 		return rankRemoteNode
-	case e.has("host"):
+	case e.hasReservedLabel("host"):
 		return rankOwnHost
 	case len(e.Labels) > 0:
 		return rankWorld
@@ -74,8 +74,8 @@ func (e *endpoint) rank() int {
 	return rankNothing
 }
 
-// describe keeps the fullest description of each Pod.
-func (h *hubble) describe(e endpoint) error {
+// rememberPod keeps the fullest description of each Pod.
+func (h *hubbleState) rememberPod(e endpoint) error {
 	key := [2]string{e.namespace(), e.Pod}
 	old, known := h.pods[key]
 	if key[0] == "" || (known && e.Pod != "" && (old.hasLabels() || !e.hasLabels()) &&
@@ -101,7 +101,7 @@ func (e *endpoint) workload() seen.Workload {
 	for _, label := range e.Labels {
 		label, ofKubernetes := strings.CutPrefix(label, "k8s:")
 		key, value, _ := strings.Cut(label, "=")
-		switch short, ofNamespace := strings.CutPrefix(key, namespaceLabels); {
+		switch short, ofNamespace := strings.CutPrefix(key, namespaceLabelsPrefix); {
 		case !ofKubernetes || !isLabel(short, value):
 		case ofNamespace:
 			w.NamespaceLabels[short] = value
@@ -142,7 +142,7 @@ func ownerByName(pod string) (kind, name string) {
 }
 
 // end names one side of a conversation. Hubble does not say which node has an address, so the address is its name.
-func (r *reading) end(s *side) seen.End {
+func (r *parser) end(s *side) seen.End {
 	e, address := s.endpoint, s.at.Addr()
 	switch {
 	case e.namespace() != "":
@@ -151,10 +151,10 @@ func (r *reading) end(s *side) seen.End {
 		}
 		w := e.workload()
 		if e.hasLabels() {
-			r.describe(w)
+			r.addWorkload(w)
 		}
 		return seen.End{Namespace: w.Namespace, Kind: w.Kind, Workload: w.Name}
-	case e.has("host") || e.has("remote-node"):
+	case e.hasReservedLabel("host") || e.hasReservedLabel("remote-node"):
 		return seen.End{Address: address, Node: address.String()}
 	}
 	return seen.End{Address: address}

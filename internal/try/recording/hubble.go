@@ -74,8 +74,8 @@ type side struct {
 	service string
 	// names are those for which the other end has received the address from DNS.
 	names []string
-	// asClient is how certain it is that this end has opened the connection.
-	asClient certainty
+	// clientCertainty is how certain it is that this end has opened the connection.
+	clientCertainty certainty
 	// sent is set if one of its packets was forwarded, arrived if one was delivered, and dropped if one was dropped.
 	sent, arrived, dropped bool
 	// translated is set if the source of one of its packets was rewritten.
@@ -85,7 +85,7 @@ type side struct {
 type certainty int
 
 const (
-	notAReply certainty = iota + 1 // Cilium also says so at points where it does not know
+	byNotReplyFlag certainty = iota + 1 // Cilium also says so at points where it does not know
 	byConntrack
 	byHandshake
 )
@@ -98,8 +98,8 @@ type conversation struct {
 	first, last time.Time
 }
 
-// dialled is the port of a Service.
-type dialled struct {
+// servicePort is the port of a Service.
+type servicePort struct {
 	service string
 	port    uint16
 }
@@ -110,18 +110,18 @@ type translation struct {
 	endpoint socket
 }
 
-type hubble struct {
+type hubbleState struct {
 	conversations map[[2]socket]*conversation
 	order         []*conversation
 	// With load balancing at the socket, two events of one socket name the Service and then the endpoint.
-	pending      map[[2]string]dialled
-	translations map[translation]dialled
+	pending      map[[2]string]servicePort
+	translations map[translation]servicePort
 	pods         map[[2]string]endpoint // the fullest description, by namespace and name
 	skipped      int
 }
 
-// response reads a line of hubble observe -o jsonpb, or of Cilium's export file.
-func (r *reading) response(data []byte) error {
+// readHubbleResponse reads a line of hubble observe -o jsonpb, or of Cilium's export file.
+func (r *parser) readHubbleResponse(data []byte) error {
 	var line struct {
 		Flow *flow
 		Node string `json:"node_name"`
@@ -148,16 +148,16 @@ func (r *reading) response(data []byte) error {
 		return nil
 	}
 	line.Flow.Node = cmp.Or(line.Flow.Node, line.Node)
-	return r.flow(line.Flow)
+	return r.addFlow(line.Flow)
 }
 
-// bareFlow reads a line of older versions of hubble observe -o json.
-func (r *reading) bareFlow(data []byte) error {
+// readBareFlow reads a line of older versions of hubble observe -o json.
+func (r *parser) readBareFlow(data []byte) error {
 	var f flow
 	if err := json.Unmarshal(data, &f); err != nil {
 		return err
 	}
-	return r.flow(&f)
+	return r.addFlow(&f)
 }
 
 // nodeName removes the name of the cluster, which Cilium puts before that of a node.
@@ -165,24 +165,24 @@ func nodeName(name string) string {
 	return cmp.Or(name[strings.LastIndexByte(name, '/')+1:], "unknown")
 }
 
-var verdicts = []string{"FORWARDED", "DROPPED", "ERROR", "AUDIT", "REDIRECTED", "TRACED", "TRANSLATED",
+var hubbleVerdicts = []string{"FORWARDED", "DROPPED", "ERROR", "AUDIT", "REDIRECTED", "TRACED", "TRANSLATED",
 	"VERDICT_UNKNOWN", ""}
 
-func (r *reading) flow(f *flow) error {
+func (r *parser) addFlow(f *flow) error {
 	h := &r.hubble
 	if h.conversations == nil {
 		h.conversations = map[[2]socket]*conversation{}
 		h.pods = map[[2]string]endpoint{}
-		h.pending = map[[2]string]dialled{}
-		h.translations = map[translation]dialled{}
+		h.pending = map[[2]string]servicePort{}
+		h.translations = map[translation]servicePort{}
 	}
 	switch {
-	case !slices.Contains(verdicts, f.Verdict):
+	case !slices.Contains(hubbleVerdicts, f.Verdict):
 		return fmt.Errorf("verdict: found %.40q, allowed: a verdict of Hubble, such as FORWARDED", f.Verdict)
 	case f.Time.IsZero():
 		return errors.New("time: is required")
 	}
-	r.heard(nodeName(f.Node), f.Time)
+	r.markRecording(nodeName(f.Node), f.Time)
 	protocol, ports, known := f.transport()
 	if !known || (f.IP.Source == "" && f.Type == "SOCK") {
 		h.skipped++
@@ -197,14 +197,14 @@ func (r *reading) flow(f *flow) error {
 	source := socket{netip.AddrPortFrom(from.Unmap().WithZone(""), ports.Source), protocol}
 	destination := socket{netip.AddrPortFrom(to.Unmap().WithZone(""), ports.Destination), protocol}
 	for _, e := range []endpoint{f.Source, f.Destination} {
-		if err := h.describe(e); err != nil {
+		if err := h.rememberPod(e); err != nil {
 			return err
 		}
 	}
 	if f.Type == "SOCK" {
-		h.translate(f, source, destination)
+		h.addTranslation(f, source, destination)
 	} else {
-		h.packet(f, ports, source, destination)
+		h.addPacket(f, ports, source, destination)
 	}
 	if len(h.order) > maxConversations {
 		return fmt.Errorf("found more than %d connections, allowed: %[1]d; test a shorter recording", maxConversations)
@@ -234,11 +234,11 @@ func (f *flow) transport() (protocol string, ports transport, known bool) {
 	return "", ports, false
 }
 
-func (h *hubble) translate(f *flow, source, destination socket) {
+func (h *hubbleState) addTranslation(f *flow, source, destination socket) {
 	key := [2]string{f.Node, string(f.Socket)}
 	switch f.Translation {
 	case "SOCK_XLATE_POINT_PRE_DIRECTION_FWD":
-		h.pending[key] = dialled{f.DestinationService.String(), destination.at.Port()}
+		h.pending[key] = servicePort{f.DestinationService.String(), destination.at.Port()}
 	case "SOCK_XLATE_POINT_POST_DIRECTION_FWD":
 		if d := h.pending[key]; d.service != "" {
 			h.translations[translation{source.at.Addr(), destination}] = d
@@ -247,7 +247,7 @@ func (h *hubble) translate(f *flow, source, destination socket) {
 	}
 }
 
-func (h *hubble) packet(f *flow, ports transport, source, destination socket) {
+func (h *hubbleState) addPacket(f *flow, ports transport, source, destination socket) {
 	key := [2]socket{source, destination}
 	from := 0
 	if source.at.Compare(destination.at) > 0 {
@@ -266,20 +266,20 @@ func (h *hubble) packet(f *flow, ports transport, source, destination socket) {
 	}
 	sender := &c.sides[from]
 	receiver := &c.sides[1-from]
-	sender.learn(source.at, f.Source, f.SourceService, f.SourceNames)
+	sender.update(source.at, f.Source, f.SourceService, f.SourceNames)
 	sender.translated = sender.translated || f.IP.Translated != ""
-	receiver.learn(destination.at, f.Destination, f.DestinationService, f.DestinationNames)
+	receiver.update(destination.at, f.Destination, f.DestinationService, f.DestinationNames)
 	switch {
 	case ports.Flags.SYN && ports.Flags.ACK:
-		receiver.asClient = byHandshake
+		receiver.clientCertainty = byHandshake
 	case ports.Flags.SYN:
-		sender.asClient = byHandshake
+		sender.clientCertainty = byHandshake
 	case f.Reply || (f.IsReply != nil && *f.IsReply):
-		receiver.asClient = max(receiver.asClient, byConntrack)
+		receiver.clientCertainty = max(receiver.clientCertainty, byConntrack)
 	case f.Event.Type == policyVerdict && f.Verdict != "DROPPED":
-		sender.asClient = max(sender.asClient, byConntrack)
+		sender.clientCertainty = max(sender.clientCertainty, byConntrack)
 	case f.IsReply != nil && f.Verdict != "DROPPED":
-		sender.asClient = max(sender.asClient, notAReply)
+		sender.clientCertainty = max(sender.clientCertainty, byNotReplyFlag)
 	}
 	switch {
 	case f.Verdict == "DROPPED" && f.Type != "L7": // a proxy that refuses a request has accepted the connection
@@ -293,7 +293,7 @@ func (h *hubble) packet(f *flow, ports transport, source, destination socket) {
 	}
 }
 
-func (s *side) learn(at netip.AddrPort, e endpoint, svc service, names []string) {
+func (s *side) update(at netip.AddrPort, e endpoint, svc service, names []string) {
 	s.at, s.service = at, cmp.Or(s.service, svc.String())
 	if len(names) > len(s.names) {
 		s.names = names
@@ -307,7 +307,7 @@ func (s *side) learn(at netip.AddrPort, e endpoint, svc service, names []string)
 func (c *conversation) ends() (client, server *side) {
 	a := &c.sides[0]
 	b := &c.sides[1]
-	if cmp.Or(cmp.Compare(a.asClient, b.asClient), cmp.Compare(a.at.Port(), b.at.Port())) < 0 {
+	if cmp.Or(cmp.Compare(a.clientCertainty, b.clientCertainty), cmp.Compare(a.at.Port(), b.at.Port())) < 0 {
 		return b, a
 	}
 	return a, b
@@ -324,39 +324,39 @@ func (c *conversation) verdict() seen.Verdict {
 }
 
 // joinFlows turns the conversations into counts.
-func (r *reading) joinFlows() {
+func (r *parser) joinFlows() {
 	h := &r.hubble
 	if h.skipped > 0 {
 		r.Notes = append(r.Notes, fmt.Sprintf("Hubble's flows that belong to no connection: %d", h.skipped))
 	}
-	r.findSilentNodes()
-	h.joinReplies()
-	through := h.pairWithServices()
+	r.reportMissingNodes()
+	h.dropReplyOnly()
+	serviceConversation := h.pairWithServices()
 	for _, c := range h.order {
 		client, server := c.ends()
 		isService := c.isToService()
-		if (isService && through[c] != c) || client.has("health") || server.has("health") {
+		if (isService && serviceConversation[c] != c) || client.hasReservedLabel("health") || server.hasReservedLabel("health") {
 			continue
 		}
 		count := seen.Count{Count: 1, First: c.first, Last: c.last, Edge: seen.Edge{Client: r.end(client),
 			Server: r.end(server), Protocol: c.protocol, Port: server.at.Port(), Verdict: c.verdict()}}
 		d := h.translations[translation{client.at.Addr(), socket{server.at, c.protocol}}]
-		if through[c] != nil {
-			_, service := through[c].ends()
-			d = dialled{service.service, service.at.Port()}
+		if serviceConversation[c] != nil {
+			_, service := serviceConversation[c].ends()
+			d = servicePort{service.service, service.at.Port()}
 		}
 		count.Service = d.service
 		count.ServicePort = d.port
 		if isService {
 			count.Server = seen.End{}
 			count.Port = 0
-		} else if port := server.at.Port(); server.has("kube-apiserver") && (port == 443 || port == 6443) {
+		} else if port := server.at.Port(); server.hasReservedLabel("kube-apiserver") && (port == 443 || port == 6443) {
 			count.Service = seen.APIService
 		}
 		if count.Service == seen.APIService && !isService {
 			r.APIServer = append(r.APIServer, server.at)
 		}
-		count.Local = client.has("host") && server.ID != 0 && client.rank() == rankOwnHost
+		count.Local = client.hasReservedLabel("host") && server.ID != 0 && client.rank() == rankOwnHost
 		r.HidesServices = true
 		if len(server.names) == 0 || count.Service != "" || count.Server.IsPod() || count.Server.IsNode() {
 			r.Connections = append(r.Connections, count)
@@ -371,24 +371,24 @@ func (r *reading) joinFlows() {
 	}
 }
 
-// joinReplies removes the conversations that are only the replies of another one. Hubble shows a reply through a
+// dropReplyOnly removes the conversations that are only the replies of another one. Hubble shows a reply through a
 // Service with the address of the backend and the port of the Service.
-func (h *hubble) joinReplies() {
+func (h *hubbleState) dropReplyOnly() {
 	type request struct {
 		client socket
 		server netip.Addr
 	}
-	asked := map[request]bool{}
+	requested := map[request]bool{}
 	for _, c := range h.order {
 		if client, server := c.ends(); c.verdict() != seen.Dropped && client.sent {
-			asked[request{socket{client.at, c.protocol}, server.at.Addr()}] = true
+			requested[request{socket{client.at, c.protocol}, server.at.Addr()}] = true
 		}
 	}
 	h.order = slices.DeleteFunc(h.order, func(c *conversation) bool {
 		client, server := c.ends()
 		// One UDP socket may well talk to two ports of a server.
 		return !client.sent && !client.dropped && (server.translated || c.protocol == "TCP") &&
-			asked[request{socket{client.at, c.protocol}, server.at.Addr()}]
+			requested[request{socket{client.at, c.protocol}, server.at.Addr()}]
 	})
 }
 
@@ -400,41 +400,41 @@ func (c *conversation) isToService() bool {
 // pairWithServices returns the conversation with a Service that belongs to a conversation with an endpoint. Without
 // load balancing at the socket, a client's packets appear with both addresses at the same time. A conversation with a
 // Service belongs to itself if its endpoint was not seen.
-func (h *hubble) pairWithServices() map[*conversation]*conversation {
-	through := map[*conversation]*conversation{}
+func (h *hubbleState) pairWithServices() map[*conversation]*conversation {
+	serviceConversation := map[*conversation]*conversation{}
 	open := map[socket][]*conversation{}
 	for _, c := range h.order {
 		if client, _ := c.ends(); c.isToService() {
 			from := socket{client.at, c.protocol}
-			through[c], open[from] = c, append(open[from], c)
+			serviceConversation[c], open[from] = c, append(open[from], c)
 		}
 	}
 	for _, c := range h.order {
 		client, _ := c.ends()
 		for _, s := range open[socket{client.at, c.protocol}] {
-			if through[c] == nil && through[s] == s && c.first.Sub(s.first).Abs() <= time.Second {
-				through[c] = s
-				through[s] = nil
+			if serviceConversation[c] == nil && serviceConversation[s] == s && c.first.Sub(s.first).Abs() <= time.Second {
+				serviceConversation[c] = s
+				serviceConversation[s] = nil
 			}
 		}
 	}
-	return through
+	return serviceConversation
 }
 
-// findSilentNodes reports a gap if only other nodes have seen a Pod's packets. A Pod has an ID only on its node.
-func (r *reading) findSilentNodes() {
-	atHome := map[string]bool{}
+// reportMissingNodes reports a gap if only other nodes have seen a Pod's packets. A Pod has an ID only on its node.
+func (r *parser) reportMissingNodes() {
+	seenOnOwnNode := map[string]bool{}
 	hasIDs := false
 	for _, c := range r.hubble.order {
 		for _, s := range c.sides {
 			hasIDs = hasIDs || s.ID != 0
 			if name := s.namespace() + "/" + s.Pod; s.Pod != "" && s.hasLabels() && s.sent {
-				atHome[name] = atHome[name] || s.ID != 0
+				seenOnOwnNode[name] = seenOnOwnNode[name] || s.ID != 0
 			}
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(atHome)) {
-		if hasIDs && !atHome[name] {
+	for _, name := range slices.Sorted(maps.Keys(seenOnOwnNode)) {
+		if hasIDs && !seenOnOwnNode[name] {
 			r.Gaps = append(r.Gaps, "it has no flow from the node of "+name+"; record through Hubble Relay")
 			return
 		}

@@ -50,24 +50,24 @@ type File struct {
 	Stream io.Reader
 }
 
-// reading is a Recording while its files are read.
-type reading struct {
+// parser is a Recording while its files are read.
+type parser struct {
 	Recording
-	nodes     map[string]*seen.Node
-	workloads map[[3]string]seen.Workload
-	records   map[recordKey]*seen.Count
-	order     []*seen.Count
-	hubble    hubble
+	nodes       map[string]*seen.Node
+	workloads   map[[3]string]seen.Workload
+	records     map[recordKey]*seen.Count
+	recordOrder []*seen.Count
+	hubble      hubbleState
 }
 
 // Read reads files. It returns an error if a file has no connection that was delivered, because every change would
 // pass a test against such a file.
 func Read(files ...File) (*Recording, error) {
-	r := &reading{nodes: map[string]*seen.Node{}, workloads: map[[3]string]seen.Workload{},
+	r := &parser{nodes: map[string]*seen.Node{}, workloads: map[[3]string]seen.Workload{},
 		records: map[recordKey]*seen.Count{}}
 	var names []string
 	for _, f := range files {
-		if err := r.file(f); err != nil {
+		if err := r.readFile(f); err != nil {
 			return nil, err
 		}
 		names = append(names, f.Name)
@@ -75,7 +75,7 @@ func Read(files ...File) (*Recording, error) {
 	r.joinRecords()
 	r.joinFlows()
 	r.Connections, r.OtherNames = seen.Join(r.Connections, nil), seen.Join(r.OtherNames, nil)
-	r.adoptOrphans()
+	r.resolvePodOwners()
 	if !slices.ContainsFunc(r.Connections, func(c seen.Count) bool { return c.Verdict.Delivered() }) {
 		return nil, fmt.Errorf("%s: found no connection that was allowed, so there is nothing to test; agents record "+
 			"them with the setting flowLog: all, or while towtank observe runs", strings.Join(names, ", "))
@@ -98,16 +98,16 @@ func syntaxError(name string, line int, text []byte, err error) error {
 	return fmt.Errorf("%s:%d: the JSON that starts here is cut off", name, line)
 }
 
-// partError is a mistake at some offset in an object.
-type partError struct {
+// offsetError is a mistake at some offset in an object.
+type offsetError struct {
 	offset int
 	error
 }
 
-// located puts the file and the line before an error in an object.
-func located(name string, line int, object []byte, err error) error {
+// withPosition puts the file and the line before an error in an object.
+func withPosition(name string, line int, object []byte, err error) error {
 	offset := 0
-	if part, ok := errors.AsType[partError](err); ok {
+	if part, ok := errors.AsType[offsetError](err); ok {
 		offset = part.offset
 		err = part.error
 	}
@@ -135,8 +135,8 @@ func jsonType(wrong *json.UnmarshalTypeError) string {
 	return "an object, or a string for an address or a time"
 }
 
-// object reads one JSON object, and reports whether it is of a known kind.
-func (r *reading) object(data []byte) (known bool, err error) {
+// readObject reads one JSON object, and reports whether it is of a known kind.
+func (r *parser) readObject(data []byte) (known bool, err error) {
 	var keys map[string]json.RawMessage
 	if err := json.Unmarshal(data, &keys); err != nil {
 		return false, err
@@ -146,28 +146,28 @@ func (r *reading) object(data []byte) (known bool, err error) {
 	}
 	switch {
 	case string(keys["kind"]) == `"`+seen.FileKind+`"`:
-		return true, r.saved(data)
+		return true, r.readSaved(data)
 	case has("flow", "lost_events", "node_status"):
-		return true, r.response(data)
+		return true, r.readHubbleResponse(data)
 	case has("verdict") && has("IP", "l4", "Type", "event_type"):
-		return true, r.bareFlow(data)
+		return true, r.readBareFlow(data)
 	case has("verdict") && has("client", "server"), has("client") && has("server"):
-		return true, r.record(data)
+		return true, r.readRecord(data)
 	case has("lost") && has("node"):
-		return true, r.loss(data)
+		return true, r.readLoss(data)
 	}
 	return false, nil
 }
 
-func (r *reading) node(name string) *seen.Node {
+func (r *parser) node(name string) *seen.Node {
 	if r.nodes[name] == nil {
 		r.nodes[name] = &seen.Node{Name: name}
 	}
 	return r.nodes[name]
 }
 
-// heard notes that a node was recording at some time.
-func (r *reading) heard(name string, at time.Time) {
+// markRecording notes that a node was recording at some time.
+func (r *parser) markRecording(name string, at time.Time) {
 	n := r.node(cmp.Or(name, "unknown"))
 	if n.Since.IsZero() || at.Before(n.Since) {
 		n.Since = at
@@ -178,7 +178,7 @@ func (r *reading) heard(name string, at time.Time) {
 	n.Seconds = n.Until.Sub(n.Since).Seconds()
 }
 
-func (r *reading) finish() {
+func (r *parser) finish() {
 	for _, name := range slices.Sorted(maps.Keys(r.nodes)) {
 		n := r.nodes[name]
 		r.Nodes = append(r.Nodes, *n)
@@ -209,9 +209,9 @@ func (r *reading) finish() {
 	r.APIServer = slices.Compact(r.APIServer)
 }
 
-// adoptOrphans puts Pods back into their workloads, by their names. An agent no longer knows the owner of a Pod that
+// resolvePodOwners puts Pods back into their workloads, by their names. An agent no longer knows the owner of a Pod that
 // was deleted while its container still runs.
-func (r *reading) adoptOrphans() {
+func (r *parser) resolvePodOwners() {
 	owners := map[[2]string]seen.End{}
 	for _, c := range r.Connections {
 		for _, e := range []seen.End{c.Client, c.Server} {
@@ -235,8 +235,8 @@ func (r *reading) adoptOrphans() {
 	r.Connections, r.OtherNames = adopt(r.Connections), adopt(r.OtherNames)
 }
 
-// describe adds a workload. Of the labels in several descriptions, it keeps those that all of them have.
-func (r *reading) describe(w seen.Workload) {
+// addWorkload adds a workload. Of the labels in several descriptions, it keeps those that all of them have.
+func (r *parser) addWorkload(w seen.Workload) {
 	key := [3]string{w.Namespace, w.Name, w.Kind}
 	if old, known := r.workloads[key]; known {
 		maps.DeleteFunc(w.Labels, func(k, v string) bool { return old.Labels[k] != v })

@@ -18,8 +18,8 @@ type recordKey struct {
 	node string
 }
 
-// record reads a line of flowLog or of towtank observe --json.
-func (r *reading) record(data []byte) error {
+// readRecord reads a line of flowLog or of towtank observe --json.
+func (r *parser) readRecord(data []byte) error {
 	var line seen.Record
 	if err := json.Unmarshal(data, &line); err != nil {
 		return err
@@ -27,7 +27,7 @@ func (r *reading) record(data []byte) error {
 	if line.Time.IsZero() {
 		return errors.New("time: is required")
 	}
-	r.heard(line.Node, line.Time)
+	r.markRecording(line.Node, line.Time)
 	if line.EgressIP.IsValid() && !line.Client.IsPod() {
 		return nil // the connection only leaves through this node, and the client's node has its own record
 	}
@@ -37,18 +37,18 @@ func (r *reading) record(data []byte) error {
 			return err
 		}
 		r.records[key] = &seen.Count{Edge: key.Edge, Node: line.Node}
-		r.order = append(r.order, r.records[key])
+		r.recordOrder = append(r.recordOrder, r.records[key])
 	}
 	r.records[key].Add(1, line.Time, line.Time)
 	for _, e := range []seen.End{line.Client, line.Server} {
 		if e.IsPod() && e.Node != "" { // towtank observe prints one line for both nodes
-			r.heard(e.Node, line.Time)
+			r.markRecording(e.Node, line.Time)
 		}
 	}
 	return nil
 }
 
-func (r *reading) loss(data []byte) error {
+func (r *parser) readLoss(data []byte) error {
 	var line seen.Loss
 	if err := json.Unmarshal(data, &line); err != nil {
 		return err
@@ -69,14 +69,14 @@ func (r *reading) loss(data []byte) error {
 
 // joinRecords merges the records of all nodes. Records do not say which networks belong to Pods, so it assumes that
 // the addresses near those of named Pods do. Otherwise a Pod on a node without records would pass for an outside host.
-func (r *reading) joinRecords() {
+func (r *parser) joinRecords() {
 	type holder struct {
 		seen.End
 		first, last time.Time
 	}
 	holders := map[netip.Addr][]holder{}
 	var counts []seen.Count
-	for _, c := range r.order {
+	for _, c := range r.recordOrder {
 		counts = append(counts, *c)
 		if c.Service == seen.APIService && c.Server.Address.IsValid() {
 			r.APIServer = append(r.APIServer, netip.AddrPortFrom(c.Server.Address, c.Port))
@@ -85,7 +85,7 @@ func (r *reading) joinRecords() {
 			if e.IsPod() || e.IsNode() {
 				holders[e.Address] = append(holders[e.Address], holder{e, c.First, c.Last})
 			}
-			if near := surrounding(e.Address); e.IsPod() && near.IsValid() && !slices.Contains(r.PodNetworks, near) {
+			if near := assumedPodNetwork(e.Address); e.IsPod() && near.IsValid() && !slices.Contains(r.PodNetworks, near) {
 				r.PodNetworks = append(r.PodNetworks, near)
 			}
 		}
@@ -100,8 +100,8 @@ func (r *reading) joinRecords() {
 	})...)
 }
 
-// surrounding returns the network of the usual size for all Pods of a cluster that has an address.
-func surrounding(a netip.Addr) netip.Prefix {
+// assumedPodNetwork returns the network of the usual size for all Pods of a cluster that has an address.
+func assumedPodNetwork(a netip.Addr) netip.Prefix {
 	if a.Is6() {
 		return netip.PrefixFrom(a, 48).Masked()
 	}

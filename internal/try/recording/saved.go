@@ -16,8 +16,8 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// saved reads what towtank observe --save has written.
-func (r *reading) saved(data []byte) error {
+// readSaved reads what towtank observe --save has written.
+func (r *parser) readSaved(data []byte) error {
 	var head struct{ Format int }
 	if err := json.Unmarshal(data, &head); err != nil {
 		return err
@@ -43,36 +43,36 @@ func (r *reading) saved(data []byte) error {
 	}
 	r.AllNodes = true
 	r.APIServer = append(r.APIServer, f.APIServer...)
-	if err := each(data, "nodes", f.Nodes, r.savedNode); err != nil {
+	if err := decodeEach(data, "nodes", f.Nodes, r.addSavedNode); err != nil {
 		return err
 	}
-	if err := each(data, "workloads", f.Workloads, r.savedWorkload); err != nil {
+	if err := decodeEach(data, "workloads", f.Workloads, r.addSavedWorkload); err != nil {
 		return err
 	}
-	return each(data, "connections", f.Connections, func(c seen.Count) error {
+	return decodeEach(data, "connections", f.Connections, func(c seen.Count) error {
 		r.Connections = append(r.Connections, c)
 		return checkEdge(c.Edge)
 	})
 }
 
-// each decodes and takes the entries of a list. An error has the offset of its entry in the whole object.
-func each[T any](whole []byte, field string, entries []json.RawMessage, take func(T) error) error {
+// decodeEach decodes and takes the entries of a list. An error has the offset of its entry in the whole object.
+func decodeEach[T any](whole []byte, field string, entries []json.RawMessage, take func(T) error) error {
 	offset := 0
 	for i, entry := range entries {
 		offset += max(0, bytes.Index(whole[offset:], entry))
 		var value T
 		if err := json.Unmarshal(entry, &value); err != nil {
-			return partError{offset, fmt.Errorf("%s[%d]: %w", field, i, err)}
+			return offsetError{offset, fmt.Errorf("%s[%d]: %w", field, i, err)}
 		}
 		if err := take(value); err != nil {
-			return partError{offset, fmt.Errorf("%s[%d].%w", field, i, err)}
+			return offsetError{offset, fmt.Errorf("%s[%d].%w", field, i, err)}
 		}
 	}
 	return nil
 }
 
-// savedNode adds a node to what other files say of it. It counts as unread only if no file has read it.
-func (r *reading) savedNode(n seen.Node) error {
+// addSavedNode adds a node to what other files say of it. It counts as unread only if no file has read it.
+func (r *parser) addSavedNode(n seen.Node) error {
 	if n.Name == "" {
 		return errors.New("name: is required")
 	}
@@ -93,11 +93,11 @@ func (r *reading) savedNode(n seen.Node) error {
 	return nil
 }
 
-func (r *reading) savedWorkload(w seen.Workload) error {
+func (r *parser) addSavedWorkload(w seen.Workload) error {
 	if err := checkWorkload(w); err != nil {
 		return err
 	}
-	r.describe(w)
+	r.addWorkload(w)
 	return nil
 }
 

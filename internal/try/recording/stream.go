@@ -18,8 +18,8 @@ import (
 // chunkBytes is how much of a file is read at once, unless one object is larger.
 const chunkBytes = 1 << 20
 
-// progress says how far a file is read.
-type progress struct {
+// fileProgress says how far a file is read.
+type fileProgress struct {
 	name               string
 	line, known, other int
 }
@@ -37,13 +37,13 @@ func (f File) open() (io.Reader, error) {
 	return in, nil
 }
 
-// file reads a file in chunks of whole lines.
-func (r *reading) file(f File) error {
+// readFile reads a file in chunks of whole lines.
+func (r *parser) readFile(f File) error {
 	in, err := f.open()
 	if err != nil {
 		return fmt.Errorf("%s: %w", f.Name, err)
 	}
-	p := &progress{name: f.Name, line: 1}
+	p := &fileProgress{name: f.Name, line: 1}
 	var text []byte
 	for isLast := false; !isLast; {
 		if len(text) >= reader.MaxBytes {
@@ -62,7 +62,7 @@ func (r *reading) file(f File) error {
 		if !isLast {
 			end = bytes.LastIndexByte(text, '\n') + 1
 		}
-		rest, err := r.chunk(p, reader.Text(text[:end]), isLast)
+		rest, err := r.readChunk(p, reader.Text(text[:end]), isLast)
 		if err != nil {
 			return err
 		}
@@ -78,9 +78,9 @@ func (r *reading) file(f File) error {
 	return nil
 }
 
-// chunk reads each JSON object that starts on a line, even after a prefix such as the one of kubectl logs --prefix. It
+// readChunk reads each JSON object that starts on a line, even after a prefix such as the one of kubectl logs --prefix. It
 // returns the start of an object that continues in the next chunk.
-func (r *reading) chunk(p *progress, text []byte, isLast bool) (rest []byte, err error) {
+func (r *parser) readChunk(p *fileProgress, text []byte, isLast bool) (rest []byte, err error) {
 	for len(text) > 0 {
 		first, _, _ := bytes.Cut(text, []byte("\n"))
 		start := bytes.IndexByte(first, '{')
@@ -103,9 +103,9 @@ func (r *reading) chunk(p *progress, text []byte, isLast bool) (rest []byte, err
 			return nil, syntaxError(p.name, p.line, text[start:], err)
 		default:
 			size = start + len(object)
-			isKnown, err := r.object(object)
+			isKnown, err := r.readObject(object)
 			if err != nil {
-				return nil, located(p.name, p.line, object, err)
+				return nil, withPosition(p.name, p.line, object, err)
 			}
 			if isKnown {
 				p.known++

@@ -21,35 +21,35 @@ import (
 	"towtank/internal/try/recording"
 )
 
-// lost and unsure are the outcomes of a use that cannot be dialled.
-func lost(format string, a ...any) *facts.Outcome {
+// lostOutcome and unsure are the outcomes of a use that cannot be dialled.
+func lostOutcome(format string, a ...any) *facts.Outcome {
 	return facts.Only(facts.Because(facts.Unreached, format, a...))
 }
 
-func unsure(format string, a ...any) *facts.Outcome {
+func unknownOutcome(format string, a ...any) *facts.Outcome {
 	return facts.Only(facts.Because(facts.Unknown, format, a...))
 }
 
-// dialUse returns what becomes of a use in the simulation, and its client if that is a workload.
-func (r *replayer) dialUse(u *use) (*facts.Outcome, *model.Client) {
+// dialRecorded returns what becomes of a use in the simulation, and its client if that is a workload.
+func (r *replayer) dialRecorded(u *recordedConnection) (*facts.Outcome, *model.Client) {
 	var from *model.Client
 	if u.from != nil {
-		w := r.byName[u.from.name]
+		w := r.workloadsByName[u.from.name]
 		if u.from == u.to && u.from.replica != nil {
-			w = r.byName[u.from.replica.ID()]
+			w = r.workloadsByName[u.from.replica.ID()]
 		}
 		switch {
-		case len(u.from.suspects) > 0:
-			return unsure("%s is not in the input, and may have been renamed to %s", u.Client,
-				strings.Join(u.from.suspects[:min(len(u.from.suspects), format.MaxCited)], " or ")), nil
+		case len(u.from.renameCandidates) > 0:
+			return unknownOutcome("%s is not in the input, and may have been renamed to %s", u.Client,
+				strings.Join(u.from.renameCandidates[:min(len(u.from.renameCandidates), format.MaxCited)], " or ")), nil
 		case w == nil:
-			return r.absent(u.Client), nil
+			return r.absentWorkloadOutcome(u.Client), nil
 		case w.Client == nil:
-			return unsure("No Pod of %s runs in the simulation", w.ID), nil
+			return unknownOutcome("No Pod of %s runs in the simulation", w.ID), nil
 		}
 		from = w.Client
 	} else if !u.Client.IsNode() && r.isPodAddress(u.Client.Address) {
-		return r.nameless(u.Client), nil
+		return r.unknownPodOutcome(u.Client), nil
 	}
 	svc := r.Facts.ServiceAt[u.Service]
 	namespace, _, _ := strings.Cut(u.Service, "/")
@@ -59,39 +59,39 @@ func (r *replayer) dialUse(u *use) (*facts.Outcome, *model.Client) {
 	case u.Service == seen.APIService:
 		return facts.Only(nil), nil // no policy applies to either end
 	case svc != nil:
-		return r.throughService(u, from, svc), from
-	case u.Service != "" && !r.asIs && r.inhabited[namespace] && (u.to == nil || !u.to.guest):
-		return lost("Service %s is not in the input", u.Service), from
+		return r.dialService(u, from, svc), from
+	case u.Service != "" && !r.inputIsCurrent && r.namespaceHasWorkloads[namespace] && (u.to == nil || !u.to.isStandIn):
+		return lostOutcome("Service %s is not in the input", u.Service), from
 	case u.Server == seen.End{}:
-		return unsure("Service %s is not in the input, and the recording does not name its endpoint", u.Service), from
+		return unknownOutcome("Service %s is not in the input, and the recording does not name its endpoint", u.Service), from
 	}
-	return r.direct(u, from), from
+	return r.dialDirect(u, from), from
 }
 
-func (r *replayer) absent(e seen.End) *facts.Outcome {
-	return unsure("%s is not in the input, and the recording does not have its labels. Add its manifest, or the "+
+func (r *replayer) absentWorkloadOutcome(e seen.End) *facts.Outcome {
+	return unknownOutcome("%s is not in the input, and the recording does not have its labels. Add its manifest, or the "+
 		"cluster with --context", e)
 }
 
-func (r *replayer) nameless(e seen.End) *facts.Outcome {
-	return unsure("%s is in the network of the Pods, and the recording does not say which Pod had it", e)
+func (r *replayer) unknownPodOutcome(e seen.End) *facts.Outcome {
+	return unknownOutcome("%s is in the network of the Pods, and the recording does not say which Pod had it", e)
 }
 
-// throughService dials every endpoint of a Service, because the next connection may be led to any of them.
-func (r *replayer) throughService(u *use, from *model.Client, svc *facts.Service) *facts.Outcome {
+// dialService dials every endpoint of a Service, because the next connection may be led to any of them.
+func (r *replayer) dialService(u *recordedConnection, from *model.Client, svc *facts.Service) *facts.Outcome {
 	sp := u.portOf(svc)
 	switch {
 	case sp == nil:
-		return lost("%s has no port %s", svc.ID, policy.Port(u.ServicePort, corev1.Protocol(u.Protocol)))
+		return lostOutcome("%s has no port %s", svc.ID, policy.Port(u.ServicePort, corev1.Protocol(u.Protocol)))
 	case svc.IsNameOnly() && u.Port == u.ServicePort && len(svc.Lines[0].Backends) > 0:
-		return r.direct(u, from)
+		return r.dialDirect(u, from)
 	case svc.IsNameOnly():
-		return unsure("%s has no ClusterIP that Towtank serves, so its name leads to other addresses", svc.ID)
+		return unknownOutcome("%s has no ClusterIP that Towtank serves, so its name leads to other addresses", svc.ID)
 	}
-	if doubt := r.redirected(u, sp); doubt != nil {
+	if doubt := r.checkBackendChanged(u, sp); doubt != nil {
 		return doubt
 	}
-	if closed := r.closedEntry(u, sp); closed != nil {
+	if closed := r.checkEntryPoint(u, sp); closed != nil {
 		return closed
 	}
 	switch {
@@ -104,7 +104,7 @@ func (r *replayer) throughService(u *use, from *model.Client, svc *facts.Service
 		stays := u.Local && ptr.Deref(sp.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
 		each := []*facts.Outcome{facts.Only(nil)}
 		for _, b := range sp.Backends() {
-			each = append(each, r.notListening(b.Of, b.Port))
+			each = append(each, r.checkListening(b.Of, b.Port))
 			if !stays {
 				each = append(each, r.fromAddress(u.Client, b.Of, b.Port))
 			}
@@ -114,95 +114,95 @@ func (r *replayer) throughService(u *use, from *model.Client, svc *facts.Service
 	if o := r.Enter(sp, u.Client.Address); o.Tried > 0 {
 		return o
 	}
-	return lost("%s has no node port, load balancer or external IP for clients outside the cluster", svc.ID)
+	return lostOutcome("%s has no node port, load balancer or external IP for clients outside the cluster", svc.ID)
 }
 
-// redirected returns a doubt if a Service port may no longer lead to the process that answered a use, or else nil.
-func (r *replayer) redirected(u *use, sp *facts.ServicePort) *facts.Outcome {
+// checkBackendChanged returns a doubt if a Service port may no longer lead to the process that answered a use, or else nil.
+func (r *replayer) checkBackendChanged(u *recordedConnection, sp *facts.ServicePort) *facts.Outcome {
 	backends := sp.Backends()
-	if r.asIs || u.to == nil || u.to.name == "" || len(backends) == 0 {
+	if r.inputIsCurrent || u.to == nil || u.to.name == "" || len(backends) == 0 {
 		return nil
 	}
 	i := slices.IndexFunc(backends, func(b facts.Backend) bool { return b.Of.Name == u.to.name })
 	switch {
 	case i < 0:
-		return unsure("%s no longer leads to %s. It leads to %s", sp.ID, u.Server, backends[0].Of.ID)
+		return unknownOutcome("%s no longer leads to %s. It leads to %s", sp.ID, u.Server, backends[0].Of.ID)
 	case backends[i].Port != u.port() && backends[i].Of.Pods[0].Input.Undeclared:
-		return unsure("%s answered on port %d, and declares no port. If it now listens on %d, declare that port",
+		return unknownOutcome("%s answered on port %d, and declares no port. If it now listens on %d, declare that port",
 			u.Server, u.Port, backends[i].Port.First)
 	}
 	return nil
 }
 
-// closedEntry returns the loss of the way by which an outside client entered a Service, or nil if it is still there.
-func (r *replayer) closedEntry(u *use, sp *facts.ServicePort) *facts.Outcome {
+// checkEntryPoint returns the loss of the way by which an outside client entered a Service, or nil if it is still there.
+func (r *replayer) checkEntryPoint(u *recordedConnection, sp *facts.ServicePort) *facts.Outcome {
 	switch number := int32(u.Entry.Port()); {
 	case !u.Entry.IsValid(), slices.Contains(model.Addresses(sp.Spec.ClusterIPs), u.Entry.Addr()):
 	case number != sp.Port.Port:
 		if sp.Port.NodePort == 0 || (r.GivesNodePort(sp) && sp.Port.NodePort != number) {
-			return lost("%s has no node port %d", sp.ID, number)
+			return lostOutcome("%s has no node port %d", sp.ID, number)
 		}
 	case sp.Port.NodePort == number, slices.Contains(model.Addresses(sp.Spec.ExternalIPs), u.Entry.Addr()):
 	case sp.Spec.Type != corev1.ServiceTypeLoadBalancer:
-		return lost("%s has no load balancer, and no external IP %s", sp.ID, u.Entry.Addr())
+		return lostOutcome("%s has no load balancer, and no external IP %s", sp.ID, u.Entry.Addr())
 	}
 	return nil
 }
 
-// direct dials the server of a use without a Service.
-func (r *replayer) direct(u *use, from *model.Client) *facts.Outcome {
+// dialDirect dials the server of a use without a Service.
+func (r *replayer) dialDirect(u *recordedConnection, from *model.Client) *facts.Outcome {
 	if u.to == nil {
 		switch {
 		case !u.Server.IsNode() && r.isPodAddress(u.Server.Address):
-			return r.nameless(u.Server)
+			return r.unknownPodOutcome(u.Server)
 		case from == nil:
 			return facts.Only(nil) // no policy applies to either end
 		}
-		return r.toHost(from, u)
+		return r.dialHost(from, u)
 	}
-	w := r.byName[u.to.name]
+	w := r.workloadsByName[u.to.name]
 	switch {
-	case !r.asIs && r.inhabited[u.Server.Namespace] && (w == nil || u.to.guest):
-		return lost("%s is not in the input. If it is deployed separately, add its manifest, or the cluster with "+
+	case !r.inputIsCurrent && r.namespaceHasWorkloads[u.Server.Namespace] && (w == nil || u.to.isStandIn):
+		return lostOutcome("%s is not in the input. If it is deployed separately, add its manifest, or the cluster with "+
 			"--context", u.Server)
-	case w == nil && u.isProbe:
+	case w == nil && u.isKubeletProbe:
 		return facts.Only(nil)
 	case w == nil:
-		return r.absent(u.Server)
-	case len(r.running(w)) == 0:
-		return lost("No Pod of %s runs", w.ID)
+		return r.absentWorkloadOutcome(u.Server)
+	case len(r.runningPods(w)) == 0:
+		return lostOutcome("No Pod of %s runs", w.ID)
 	}
-	each := []*facts.Outcome{r.notListening(w, u.port())}
+	each := []*facts.Outcome{r.checkListening(w, u.port())}
 	switch {
-	case u.isProbe:
+	case u.isKubeletProbe:
 		each = append(each, facts.Only(nil))
 	case from == nil:
 		each = append(each, r.fromAddress(u.Client, w, u.port()))
 	default:
-		each = append(each, r.toWorkload(from, w, u.port()), r.hiddenService(u, from))
+		each = append(each, r.dialWorkload(from, w, u.port()), r.checkHiddenService(u, from))
 	}
 	return facts.Sum(each)
 }
 
-func (r *replayer) running(w *model.Workload) []*model.Pod {
+func (r *replayer) runningPods(w *model.Workload) []*model.Pod {
 	return slices.DeleteFunc(slices.Clone(w.Pods),
 		func(p *model.Pod) bool { return len(p.Addresses) == 0 || r.Cluster.Unknown[p.Node] != "" })
 }
 
-// notListening is the doubt about a port that a workload does not declare although it declares others, or nil.
-func (r *replayer) notListening(w *model.Workload, port policy.PortRange) *facts.Outcome {
+// checkListening is the doubt about a port that a workload does not declare although it declares others, or nil.
+func (r *replayer) checkListening(w *model.Workload, port policy.PortRange) *facts.Outcome {
 	p := w.Pods[0]
-	if r.asIs || !recording.HasPorts(string(port.Protocol)) || len(p.Ports) == 0 || p.Input.Undeclared ||
+	if r.inputIsCurrent || !recording.HasPorts(string(port.Protocol)) || len(p.Ports) == 0 || p.Input.Undeclared ||
 		model.Serves(p, port.First, port.Protocol) || r.Listening[paths.Listener{Workload: w.Name, Port: port}] {
 		return nil
 	}
-	return unsure("%s declares other ports than %s. If it still listens there, declare that port too", w.ID, port)
+	return unknownOutcome("%s declares other ports than %s. If it still listens there, declare that port too", w.ID, port)
 }
 
-// hiddenService returns the failure of a Service that the client has probably dialled, if the recording would not say
+// checkHiddenService returns the failure of a Service that the client has probably dialled, if the recording would not say
 // so. Otherwise it returns nil.
-func (r *replayer) hiddenService(u *use, from *model.Client) *facts.Outcome {
-	if !r.rec.HidesServices || u.Service != "" || r.asIs {
+func (r *replayer) checkHiddenService(u *recordedConnection, from *model.Client) *facts.Outcome {
+	if !r.rec.HidesServices || u.Service != "" || r.inputIsCurrent {
 		return nil
 	}
 	for _, name := range lists.Sorted(r.Facts.ServiceAt) {
@@ -215,16 +215,16 @@ func (r *replayer) hiddenService(u *use, from *model.Client) *facts.Outcome {
 				slices.ContainsFunc(sp.Pods, func(p *model.Pod) bool { return p.Of.Name == u.to.name })
 			if o := svc.Lines[i].Of(from); likely && o != nil && o.Broken {
 				why := o.Why(from)[0].Text()
-				return unsure("The client may have used %s, which fails: %s", svc.Lines[i].Target, why)
+				return unknownOutcome("The client may have used %s, which fails: %s", svc.Lines[i].Target, why)
 			}
 		}
 	}
 	return nil
 }
 
-// toWorkload returns what becomes of the connections of a workload to a port of another one.
-func (r *replayer) toWorkload(from *model.Client, w *model.Workload, port policy.PortRange) *facts.Outcome {
-	pods := r.running(w)
+// dialWorkload returns what becomes of the connections of a workload to a port of another one.
+func (r *replayer) dialWorkload(from *model.Client, w *model.Workload, port policy.PortRange) *facts.Outcome {
+	pods := r.runningPods(w)
 	o := &facts.Outcome{}
 	lacks := func(p *model.Pod) bool { return !model.Serves(p, port.First, port.Protocol) }
 	for _, l := range r.Facts.LinesOf[w] {
@@ -244,7 +244,7 @@ func (r *replayer) toWorkload(from *model.Client, w *model.Workload, port policy
 // fromAddress returns what policies make of the connections from a node or an outside host to a workload.
 func (r *replayer) fromAddress(client seen.End, w *model.Workload, port policy.PortRange) *facts.Outcome {
 	o := &facts.Outcome{}
-	for _, p := range r.running(w) {
+	for _, p := range r.runningPods(w) {
 		to := p.At(cmp.Or(model.OfFamily(p.Addresses, policy.Family(client.Address)), p.Addresses[0]), port)
 		r.Compute(o, judge.Link{From: model.End{StandsFor: client.Address}, To: to, Local: client.Node == p.Node &&
 			len(r.Nodes) == 1})
@@ -252,25 +252,25 @@ func (r *replayer) fromAddress(client seen.End, w *model.Workload, port policy.P
 	return o
 }
 
-// toHost returns what becomes of the connections from a workload to a node or an outside host. It goes by the recorded
+// dialHost returns what becomes of the connections from a workload to a node or an outside host. It goes by the recorded
 // name if the workload has a rule for that name. Otherwise the answer of DNS would change nothing, and withoutDNS
 // tests the lookup.
-func (r *replayer) toHost(from *model.Client, u *use) *facts.Outcome {
+func (r *replayer) dialHost(from *model.Client, u *recordedConnection) *facts.Outcome {
 	to := model.Destination{End: r.StandIn(u.Server.Address), Port: u.Port, Protocol: corev1.Protocol(u.Protocol)}
 	if r.isGateway(u.Server.Address) && r.Cluster.GatewayOf[u.Server.Address] != "" {
 		to.End = model.End{Addr: u.Server.Address}
 	}
 	namesNodes := func(x *model.ExitRule) bool { return len(x.Nodes) > 0 }
 	if u.Server.IsNode() && to.StandsFor.IsValid() && slices.ContainsFunc(r.Cluster.ToAddresses, namesNodes) {
-		return unsure("A rule names %s, and the simulation has no machine with such an address. %s", u.Server.Address,
+		return unknownOutcome("A rule names %s, and the simulation has no machine with such an address. %s", u.Server.Address,
 			judge.AddNodes)
 	}
 	var each []*facts.Outcome
 	for _, p := range from.Workload.Clients {
 		o := &facts.Outcome{}
 		switch {
-		case u.name() != "" && r.Zones.AllowedName(u.name()).Has(p.Index):
-			d := &names.Domain{Entry: u.name(), Host: u.name(), Addrs: []netip.Addr{u.Server.Address}}
+		case u.domainName() != "" && r.Zones.AllowedName(u.domainName()).Has(p.Index):
+			d := &names.Domain{Entry: u.domainName(), Host: u.domainName(), Addrs: []netip.Addr{u.Server.Address}}
 			o = r.WithLookup(p, d, u.port(), func(o *facts.Outcome, answered bool) {
 				k := r.Sets.LinkOf(p, to)
 				if answered {

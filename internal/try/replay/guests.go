@@ -26,15 +26,15 @@ import (
 // other names. This file finds each of them in the input, or starts a Pod with its labels in its place: a guest.
 // dial.go then dials the connections, and needs.go lists them for towtank suggest.
 
-// match is what the simulation has for a workload of the recording.
-type match struct {
-	end  seen.End
-	real *seen.Workload // nil if the recording does not describe it
+// workloadMatch is what the simulation has for a workload of the recording.
+type workloadMatch struct {
+	end      seen.End
+	recorded *seen.Workload // nil if the recording does not describe it
 	// name is that of a workload of the simulation. It is "" if there is none.
-	name  string
-	guest bool
-	// suspects are workloads of its namespace that were never seen, so that one of them may be it under a new name.
-	suspects []string
+	name      string
+	isStandIn bool
+	// renameCandidates are workloads of its namespace that were never seen, so that one of them may be it under a new name.
+	renameCandidates []string
 	// replica is a second Pod, if the workload has used its own replicas and has only one in the simulation.
 	replica *model.Neighbour
 }
@@ -46,29 +46,29 @@ type replayer struct {
 	suggestsNames bool
 	recorded      gate.Recorded
 	rec           *recording.Recording
-	// only is the namespace of the option -n. The cluster has none, because every workload may be an end of a use.
-	only string
-	// asIs is set if the input is not a change, so that what it lacks still exists.
-	asIs bool
+	// onlyNamespace is the namespace of the option -n. The cluster has none, because every workload may be an end of a use.
+	onlyNamespace string
+	// inputIsCurrent is set if the input is not a change, so that what it lacks still exists.
+	inputIsCurrent bool
 
-	uses    []*use
-	matches map[seen.End]*match
-	order   []*match
+	connections []*recordedConnection
+	matches     map[seen.End]*workloadMatch
+	matchOrder  []*workloadMatch
 	// skipped counts the connections that the input has nothing to do with, by namespace.
 	skipped map[string]int
-	// inhabited are the namespaces in which the input has workloads.
-	inhabited map[string]bool
-	byName    map[string]*model.Workload
-	renamed   []string
-	// addresses has the servers that are no Pods, by client and port.
-	addresses map[seen.Edge]map[netip.Addr]bool
+	// namespaceHasWorkloads are the namespaces in which the input has workloads.
+	namespaceHasWorkloads map[string]bool
+	workloadsByName       map[string]*model.Workload
+	renamed               []string
+	// serverAddresses has the servers that are no Pods, by client and port.
+	serverAddresses map[seen.Edge]map[netip.Addr]bool
 }
 
-// newReplay finds the facts of a cluster, with guests for a recording, which may be nil.
-func newReplay(live *scenarios.Live, o paths.Options, rec *recording.Recording, asIs, byName bool) (*replayer, error) {
-	r := &replayer{rec: cmp.Or(rec, &recording.Recording{}), only: o.Namespace, asIs: asIs, suggestsNames: byName,
+// newReplayer finds the facts of a cluster, with guests for a recording, which may be nil.
+func newReplayer(live *scenarios.Live, o paths.Options, rec *recording.Recording, inputIsCurrent, suggestsNames bool) (*replayer, error) {
+	r := &replayer{rec: cmp.Or(rec, &recording.Recording{}), onlyNamespace: o.Namespace, inputIsCurrent: inputIsCurrent, suggestsNames: suggestsNames,
 		recorded: gate.Recorded{Matched: map[*expect.Expectation]bool{}, StillUsed: map[*expect.Expectation][]string{}},
-		matches:  map[seen.End]*match{}, skipped: map[string]int{}, inhabited: map[string]bool{}}
+		matches:  map[seen.End]*workloadMatch{}, skipped: map[string]int{}, namespaceHasWorkloads: map[string]bool{}}
 	if len(o.Plan.APIServer) == 0 {
 		o.Plan.APIServer = r.rec.APIServer
 	}
@@ -78,34 +78,34 @@ func newReplay(live *scenarios.Live, o paths.Options, rec *recording.Recording, 
 		return nil, fmt.Errorf("%s: the input has no node that is ready", o.Plan.File.Name)
 	}
 	for _, w := range r.Cluster.Workloads {
-		r.inhabited[w.Pods[0].Namespace] = true
+		r.namespaceHasWorkloads[w.Pods[0].Namespace] = true
 	}
-	r.choose()
+	r.selectConnections()
 	r.matchAll()
 	r.labelNamespaces()
-	r.invite()
+	r.startStandIns()
 	r.addReplicas()
 	r.findListeners()
-	for _, u := range r.uses {
-		if u.name() != "" {
-			r.SeenNames = append(r.SeenNames, names.SeenName{Name: u.name(), Addr: u.Server.Address})
+	for _, u := range r.connections {
+		if u.domainName() != "" {
+			r.SeenNames = append(r.SeenNames, names.SeenName{Name: u.domainName(), Addr: u.Server.Address})
 		}
-		r.SeenOtherDNS = r.SeenOtherDNS || (u.isOtherDNS() && u.Service != model.DNSService)
+		r.SeenOtherDNS = r.SeenOtherDNS || (u.isClusterDNSLookup() && u.Service != model.DNSService)
 	}
 	if err := paths.Survey(r.Dialler); err != nil {
 		return nil, err
 	}
-	r.byName = map[string]*model.Workload{}
+	r.workloadsByName = map[string]*model.Workload{}
 	for _, w := range r.Cluster.Workloads {
-		r.byName[w.Name] = w
+		r.workloadsByName[w.Name] = w
 	}
 	r.findProbes()
 	return r, nil
 }
 
-// choose takes the connections that were delivered, and that the input may affect.
-func (r *replayer) choose() {
-	governed := maps.Clone(r.inhabited)
+// selectConnections takes the connections that were delivered, and that the input may affect.
+func (r *replayer) selectConnections() {
+	governed := maps.Clone(r.namespaceHasWorkloads)
 	for _, svc := range model.List[*corev1.Service](r.Cluster, kube.KindService) {
 		governed[svc.Namespace] = true
 	}
@@ -114,8 +114,8 @@ func (r *replayer) choose() {
 		governed[p.Subject.Namespace], everywhere = true, everywhere || !p.IsNetworkPolicy()
 	}
 	concerns := func(namespace string) bool {
-		if r.only != "" {
-			return namespace == r.only
+		if r.onlyNamespace != "" {
+			return namespace == r.onlyNamespace
 		}
 		return namespace != "" && (everywhere || governed[namespace])
 	}
@@ -131,7 +131,7 @@ func (r *replayer) choose() {
 		switch {
 		case !c.Verdict.Delivered():
 		case slices.ContainsFunc([]string{c.Client.Namespace, c.Server.Namespace, namespace}, concerns):
-			r.uses = append(r.uses, &use{Count: c, from: r.matchOf(c.Client), to: r.matchOf(c.Server), byName: byName})
+			r.connections = append(r.connections, &recordedConnection{Count: c, from: r.matchOf(c.Client), to: r.matchOf(c.Server), reportByName: byName})
 		default:
 			r.skipped[cmp.Or(c.Client.Namespace, c.Server.Namespace, namespace, "no namespace")]++
 		}
@@ -147,13 +147,13 @@ func (r *replayer) usesNames() bool {
 	return r.suggestsNames || len(r.Cluster.ToDomains) > 0 || slices.ContainsFunc(r.Expect.Lines, hasName)
 }
 
-func (r *replayer) matchOf(e seen.End) *match {
+func (r *replayer) matchOf(e seen.End) *workloadMatch {
 	if !e.IsPod() {
 		return nil
 	}
 	if r.matches[e] == nil {
-		r.matches[e] = &match{end: e}
-		r.order = append(r.order, r.matches[e])
+		r.matches[e] = &workloadMatch{end: e}
+		r.matchOrder = append(r.matchOrder, r.matches[e])
 	}
 	return r.matches[e]
 }
@@ -162,7 +162,7 @@ func (r *replayer) matchOf(e seen.End) *match {
 func (r *replayer) matchAll() {
 	for i, w := range r.rec.Workloads {
 		if m := r.matches[seen.End{Namespace: w.Namespace, Kind: w.Kind, Workload: w.Name}]; m != nil {
-			m.real = &r.rec.Workloads[i]
+			m.recorded = &r.rec.Workloads[i]
 		}
 	}
 	named := map[string]*model.Workload{}
@@ -180,13 +180,13 @@ func (r *replayer) matchAll() {
 		inNamespace[namespace] = append(inNamespace[namespace], w)
 	}
 	taken := map[string]bool{}
-	for _, m := range r.order {
+	for _, m := range r.matchOrder {
 		if w := cmp.Or(named[m.end.Kind+" "+m.end.String()], named[m.end.String()]); w != nil {
 			m.name = w.Name
 			taken[w.Name] = true
 		}
 	}
-	for _, m := range r.order {
+	for _, m := range r.matchOrder {
 		if m.name != "" {
 			continue
 		}
@@ -198,33 +198,33 @@ func (r *replayer) matchAll() {
 			}
 		}
 	}
-	suspects := map[string][]string{}
+	candidates := map[string][]string{}
 	for _, w := range r.Cluster.Workloads {
 		p := w.Pods[0]
-		if !taken[w.Name] && !p.Network.HostNetwork && !r.isRunning(w) {
-			suspects[p.Namespace] = append(suspects[p.Namespace], w.Name)
+		if !taken[w.Name] && !p.Network.HostNetwork && !r.isFromCluster(w) {
+			candidates[p.Namespace] = append(candidates[p.Namespace], w.Name)
 		}
 	}
-	for _, m := range r.order {
-		if m.name == "" && !r.asIs {
-			m.suspects = suspects[m.end.Namespace]
+	for _, m := range r.matchOrder {
+		if m.name == "" && !r.inputIsCurrent {
+			m.renameCandidates = candidates[m.end.Namespace]
 		}
 	}
 }
 
-// isRunning reports whether the Pods of a workload come from a real cluster, and not from a manifest.
-func (r *replayer) isRunning(w *model.Workload) bool {
+// isFromCluster reports whether the Pods of a workload come from a real cluster, and not from a manifest.
+func (r *replayer) isFromCluster(w *model.Workload) bool {
 	return len(w.Pods[0].Given) > 0 || r.Plan.IsFromCluster(w.ID) || r.Plan.IsFromCluster("Pod "+w.Pods[0].Key)
 }
 
 // successor returns the workload of the input that a workload of the recording has become, or nil.
-func (r *replayer) successor(m *match, candidates []*model.Workload, taken map[string]bool) *model.Workload {
+func (r *replayer) successor(m *workloadMatch, candidates []*model.Workload, taken map[string]bool) *model.Workload {
 	var had labels.Set
-	if m.real != nil {
-		had = stableLabels(m.real.Labels)
+	if m.recorded != nil {
+		had = stableLabels(m.recorded.Labels)
 	}
 	var selectors []labels.Selector
-	for _, u := range r.uses {
+	for _, u := range r.connections {
 		namespace, name, _ := strings.Cut(u.Service, "/")
 		if u.to != m || namespace != m.end.Namespace {
 			continue
@@ -237,12 +237,12 @@ func (r *replayer) successor(m *match, candidates []*model.Workload, taken map[s
 	var likely []*model.Workload
 	for _, w := range candidates {
 		has := stableLabels(w.Labels())
-		behind := slices.ContainsFunc(selectors, func(s labels.Selector) bool { return s.Matches(w.Labels()) })
-		switch alike := len(had) > 0 && len(has) > 0; {
-		case alike && maps.Equal(had, has):
+		isBehindService := slices.ContainsFunc(selectors, func(s labels.Selector) bool { return s.Matches(w.Labels()) })
+		switch bothLabelled := len(had) > 0 && len(has) > 0; {
+		case bothLabelled && maps.Equal(had, has):
 			return w
-		case taken[w.Name] || (r.isRunning(w) && m.end.Kind != "Pod") || (r.asIs && m.real != nil && behind):
-		case behind, alike && (had.AsSelector().Matches(has) || has.AsSelector().Matches(had)):
+		case taken[w.Name] || (r.isFromCluster(w) && m.end.Kind != "Pod") || (r.inputIsCurrent && m.recorded != nil && isBehindService):
+		case isBehindService, bothLabelled && (had.AsSelector().Matches(has) || has.AsSelector().Matches(had)):
 			likely = append(likely, w)
 		}
 	}
@@ -273,14 +273,14 @@ func stableLabels(all map[string]string) labels.Set {
 func (r *replayer) labelNamespaces() {
 	var objects []any
 	done := map[string]bool{}
-	for _, m := range r.order {
+	for _, m := range r.matchOrder {
 		name := m.end.Namespace
-		if m.real == nil || len(m.real.NamespaceLabels) == 0 || done[name] || r.Plan.Objects["Namespace "+name] != nil {
+		if m.recorded == nil || len(m.recorded.NamespaceLabels) == 0 || done[name] || r.Plan.Objects["Namespace "+name] != nil {
 			continue
 		}
 		done[name] = true
 		objects = append(objects, map[string]any{"apiVersion": "v1", "kind": "Namespace",
-			"metadata": map[string]any{"name": name, "labels": m.real.NamespaceLabels}})
+			"metadata": map[string]any{"name": name, "labels": m.recorded.NamespaceLabels}})
 	}
 	if objects != nil {
 		r.Apply("namespaces.yaml", objects...)
@@ -288,17 +288,17 @@ func (r *replayer) labelNamespaces() {
 	}
 }
 
-// invite starts a guest for each workload that the input lacks, and whose labels are known.
-func (r *replayer) invite() {
+// startStandIns starts a guest for each workload that the input lacks, and whose labels are known.
+func (r *replayer) startStandIns() {
 	var pods []*model.Neighbour
-	for i, m := range r.order {
+	for i, m := range r.matchOrder {
 		n := &model.Neighbour{Namespace: m.end.Namespace, Name: fmt.Sprint("seen-", i), Title: m.end.String(),
 			StandsFor: m.end.String(), Server: true}
 		switch {
 		case m.name != "":
 			continue
-		case m.real != nil:
-			n.Labels = m.real.Labels
+		case m.recorded != nil:
+			n.Labels = m.recorded.Labels
 		case m.end.Namespace == model.DNSNamespace && (m.end.Workload == "coredns" || m.end.Workload == "kube-dns"):
 			n.Labels = model.DNSLabels
 		default:
@@ -308,7 +308,7 @@ func (r *replayer) invite() {
 			n.StandsFor += "." + strings.ToLower(m.end.Kind)
 		}
 		m.name = n.ID()
-		m.guest = true
+		m.isStandIn = true
 		pods = append(pods, n)
 	}
 	if len(pods) > 0 {
@@ -320,7 +320,7 @@ func (r *replayer) invite() {
 // Pod from itself. A workload that uses its own Service gets none if it is known to have just one Pod.
 func (r *replayer) addReplicas() {
 	var pods []*model.Neighbour
-	for _, u := range r.uses {
+	for _, u := range r.connections {
 		m := u.from
 		if m == nil || m != u.to || m.replica != nil {
 			continue
@@ -331,7 +331,7 @@ func (r *replayer) addReplicas() {
 		}
 		w := r.Cluster.Workloads[i]
 		p := w.Pods[0]
-		isFixed := strings.HasPrefix(w.ID, "Pod ") || r.isRunning(w) ||
+		isFixed := strings.HasPrefix(w.ID, "Pod ") || r.isFromCluster(w) ||
 			r.Plan.Objects[p.Object()].Map("spec")["replicas"] != nil
 		if len(w.Pods) > 1 || p.Weight > 1 || p.Network.HostNetwork || (u.Service != "" && isFixed) {
 			continue
@@ -351,15 +351,15 @@ func (r *replayer) addReplicas() {
 func (r *replayer) findListeners() {
 	running := map[string]bool{}
 	for _, w := range r.Cluster.Workloads {
-		running[w.Name] = r.isRunning(w)
+		running[w.Name] = r.isFromCluster(w)
 	}
 	r.Listening = map[paths.Listener]bool{}
-	for _, u := range r.uses {
+	for _, u := range r.connections {
 		if m := u.to; m != nil && m.name != "" {
-			undeclared := m.real != nil && m.real.Ports != nil &&
-				!slices.Contains(m.real.Ports, seen.Port{Protocol: u.Protocol, Port: u.Port})
-			r.Listening[paths.Listener{Workload: m.name, Port: u.port()}] = undeclared || m.guest || running[m.name] ||
-				r.asIs
+			undeclared := m.recorded != nil && m.recorded.Ports != nil &&
+				!slices.Contains(m.recorded.Ports, seen.Port{Protocol: u.Protocol, Port: u.Port})
+			r.Listening[paths.Listener{Workload: m.name, Port: u.port()}] = undeclared || m.isStandIn || running[m.name] ||
+				r.inputIsCurrent
 		}
 	}
 }
@@ -367,15 +367,15 @@ func (r *replayer) findListeners() {
 // findProbes marks the connections from the node of a Pod, unless they go to a port that the Pod declares and does not
 // probe. Then the client may be a Pod on the node's network, which shares the node only by chance.
 func (r *replayer) findProbes() {
-	for _, u := range r.uses {
-		u.isProbe = u.Local && u.Service == ""
-		if !u.isProbe || u.to == nil || u.to.guest {
+	for _, u := range r.connections {
+		u.isKubeletProbe = u.Local && u.Service == ""
+		if !u.isKubeletProbe || u.to == nil || u.to.isStandIn {
 			continue
 		}
-		if w := r.byName[u.to.name]; w != nil {
+		if w := r.workloadsByName[u.to.name]; w != nil {
 			p := w.Pods[0]
 			probed := p.Input.Probed
-			u.isProbe = slices.Contains(probed, int(u.Port)) || !model.Serves(p, u.Port, corev1.Protocol(u.Protocol))
+			u.isKubeletProbe = slices.Contains(probed, int(u.Port)) || !model.Serves(p, u.Port, corev1.Protocol(u.Protocol))
 		}
 	}
 }

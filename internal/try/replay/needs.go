@@ -44,10 +44,10 @@ type Needs struct {
 
 	before  *replayer
 	sources Sources
-	byName  map[string]*Workload
+	workloadsByName  map[string]*Workload
 	listed  map[string]bool
 	// unnamed are the used connections with an end that no policy can name.
-	unnamed []*use
+	unnamed []*recordedConnection
 	notes   []string
 }
 
@@ -107,28 +107,28 @@ type Need struct {
 // the input's manifests do or, if it has only a cluster, all that do not belong to Kubernetes itself.
 func FindNeeds(live *scenarios.Live, o paths.Options, sources Sources) (*Needs, error) {
 	o.Expect = sources.Expect
-	r, err := newReplay(live, o, sources.Seen, true, sources.DomainNames)
+	r, err := newReplayer(live, o, sources.Seen, true, sources.DomainNames)
 	if err != nil {
 		return nil, err
 	}
-	n := &Needs{before: r, sources: sources, byName: map[string]*Workload{}, listed: map[string]bool{}}
+	n := &Needs{before: r, sources: sources, workloadsByName: map[string]*Workload{}, listed: map[string]bool{}}
 	if err := n.findWorkloads(); err != nil {
 		return nil, err
 	}
 	if sources.Seen != nil {
-		if err := r.hasUses(); err != nil {
+		if err := r.checkOverlap(); err != nil {
 			return nil, err
 		}
 	}
 	n.addDNS()
 	n.addAPIServer()
-	for _, u := range n.wanted(r) {
-		n.addUse(u)
+	for _, u := range n.wantedConnections(r) {
+		n.addRecorded(u)
 	}
-	for _, p := range n.promises(r) {
-		n.addPromise(p)
+	for _, p := range n.requiredConnections(r) {
+		n.addRequired(p)
 	}
-	n.addExpectedExits()
+	n.addExpectedEgress()
 	return n, r.Err
 }
 
@@ -136,7 +136,7 @@ func (n *Needs) covers(namespace string) bool { return slices.Contains(n.Namespa
 
 // isCovered reports whether a workload gets policies.
 func (n *Needs) isCovered(w *model.Workload) bool {
-	return w != nil && n.byName[w.Name] != nil && n.covers(w.Pods[0].Namespace)
+	return w != nil && n.workloadsByName[w.Name] != nil && n.covers(w.Pods[0].Namespace)
 }
 
 // dropReleaseLabels removes the labels that have Helm's placeholder for the name of a release. A selector with such a
@@ -157,7 +157,7 @@ func (n *Needs) dropReleaseLabels(w *Workload) error {
 
 func (n *Needs) findWorkloads() error {
 	r := n.before
-	var all, written []string
+	var clusterNamespaces, manifestNamespaces []string
 	for _, w := range r.Cluster.Workloads {
 		p := w.Pods[0]
 		if p.Network.HostNetwork || (w.Assumed != nil && w.Assumed.StandsFor == "") {
@@ -183,23 +183,23 @@ func (n *Needs) findWorkloads() error {
 			out.Pods = append(out.Pods, p.Labels)
 		}
 		n.Workloads = append(n.Workloads, out)
-		n.byName[w.Name] = out
+		n.workloadsByName[w.Name] = out
 		switch {
-		case w.Assumed != nil, r.only != "" && p.Namespace != r.only:
-		case r.only != "" || !r.isRunning(w):
-			written = lists.Union(written, p.Namespace)
+		case w.Assumed != nil, r.onlyNamespace != "" && p.Namespace != r.onlyNamespace:
+		case r.onlyNamespace != "" || !r.isFromCluster(w):
+			manifestNamespaces = lists.Union(manifestNamespaces, p.Namespace)
 		case !strings.HasPrefix(p.Namespace, "kube-"):
-			all = lists.Union(all, p.Namespace)
+			clusterNamespaces = lists.Union(clusterNamespaces, p.Namespace)
 		}
 	}
-	n.Namespaces = written
-	if written == nil {
-		n.Namespaces = all
+	n.Namespaces = manifestNamespaces
+	if manifestNamespaces == nil {
+		n.Namespaces = clusterNamespaces
 	}
 	slices.Sort(n.Namespaces)
 	if n.Namespaces == nil {
 		return fmt.Errorf("%s: found no workload for which to write policies in %s", r.Plan.File.Name,
-			cmp.Or(r.only, "any namespace other than those of Kubernetes"))
+			cmp.Or(r.onlyNamespace, "any namespace other than those of Kubernetes"))
 	}
 	return nil
 }
@@ -237,7 +237,7 @@ func (n *Needs) addDNS() {
 			if !own || !n.isCovered(w) {
 				continue
 			}
-			from := Peer{Workload: n.byName[w.Name]}
+			from := Peer{Workload: n.workloadsByName[w.Name]}
 			if len(servers) == 0 || slices.ContainsFunc(servers,
 				func(a netip.Addr) bool { return r.Cluster.IsServiceAddress(a) }) {
 				n.add(from, Peer{}, port, "it has its own dnsPolicy, and its name servers are not known")
@@ -249,9 +249,9 @@ func (n *Needs) addDNS() {
 	}
 }
 
-// isOtherDNS reports whether a use goes to a DNS server for the whole cluster that is not the usual one: a cache on the
+// isClusterDNSLookup reports whether a use goes to a DNS server for the whole cluster that is not the usual one: a cache on the
 // node, or the DNS of OpenShift.
-func (u *use) isOtherDNS() bool {
+func (u *recordedConnection) isClusterDNSLookup() bool {
 	return (u.Port == 53 && u.Server.Address.IsLinkLocalUnicast()) ||
 		(u.ServicePort == 53 && (u.Service == model.DNSService || u.Service == model.OpenShiftDNS))
 }
@@ -279,7 +279,7 @@ func (n *Needs) addAPIServer() {
 	var clients []Peer
 	workloads, all := n.usingAPIServer(n.before)
 	for _, w := range workloads {
-		clients = append(clients, Peer{Workload: n.byName[w.Name]})
+		clients = append(clients, Peer{Workload: n.workloadsByName[w.Name]})
 	}
 	if all {
 		clients = nil
@@ -307,14 +307,14 @@ func (n *Needs) addAPIServer() {
 	}
 }
 
-// wanted returns the used connections that the expectations do not deny or ignore.
-func (n *Needs) wanted(r *replayer) []*use {
-	return slices.DeleteFunc(slices.Clone(r.uses), func(u *use) bool {
-		return !n.concerns(u) || r.verbFor(u) != expect.Allow
+// wantedConnections returns the used connections that the expectations do not deny or ignore.
+func (n *Needs) wantedConnections(r *replayer) []*recordedConnection {
+	return slices.DeleteFunc(slices.Clone(r.connections), func(u *recordedConnection) bool {
+		return !n.involvesCovered(u) || r.verbFor(u) != expect.Allow
 	})
 }
 
-func (n *Needs) concerns(u *use) bool {
+func (n *Needs) involvesCovered(u *recordedConnection) bool {
 	namespace, _, _ := strings.Cut(u.Service, "/")
 	return n.covers(u.Client.Namespace) || n.covers(u.Server.Namespace) || n.covers(namespace)
 }
@@ -324,33 +324,33 @@ const (
 	whyHost  = "its target uses the network of a node, and the addresses of the nodes are many or not known"
 )
 
-// asClient returns the peer for a workload that connects, and the reason if that is wider than the workload.
-func (n *Needs) asClient(w *model.Workload) (Peer, string) {
+// peerFor returns the peer for a workload that connects, and the reason if that is wider than the workload.
+func (n *Needs) peerFor(w *model.Workload) (Peer, string) {
 	switch {
-	case n.byName[w.Name] != nil:
-		return Peer{Workload: n.byName[w.Name]}, ""
+	case n.workloadsByName[w.Name] != nil:
+		return Peer{Workload: n.workloadsByName[w.Name]}, ""
 	case w.Assumed == nil:
 		return Peer{}, whyNoPod
 	case len(w.Assumed.Labels) == 0 || (w.Assumed.NamespaceLabels != nil &&
 		w.Assumed.NamespaceLabels[corev1.LabelMetadataName] == ""):
 		return Peer{}, "an expectation allows Pods of any namespace"
 	}
-	return n.bySelector(w.Assumed.Namespace, w.Assumed.Name, w.Assumed.Labels), ""
+	return n.selectorPeer(w.Assumed.Namespace, w.Assumed.Name, w.Assumed.Labels), ""
 }
 
-// bySelector returns the peer for Pods that the input lacks.
-func (n *Needs) bySelector(namespace, name string, selector labels.Set) Peer {
+// selectorPeer returns the peer for Pods that the input lacks.
+func (n *Needs) selectorPeer(namespace, name string, selector labels.Set) Peer {
 	key := namespace + " " + selector.String()
-	if n.byName[key] == nil {
-		n.byName[key] = &Workload{Namespace: namespace, Name: name, Labels: selector}
+	if n.workloadsByName[key] == nil {
+		n.workloadsByName[key] = &Workload{Namespace: namespace, Name: name, Labels: selector}
 	}
-	return Peer{Workload: n.byName[key]}
+	return Peer{Workload: n.workloadsByName[key]}
 }
 
-// manyAddresses is up to how many single addresses a workload's rule for one port lists.
-const manyAddresses = 16
+// maxAddressesPerRule is up to how many single addresses a workload's rule for one port lists.
+const maxAddressesPerRule = 16
 
-func (n *Needs) toWorkload(from Peer, w *model.Workload, port policy.PortRange, why string) {
+func (n *Needs) addToWorkload(from Peer, w *model.Workload, port policy.PortRange, why string) {
 	switch {
 	case w.IsDNS() && slices.Contains(model.DNSPorts, port):
 		return // addDNS has allowed it
@@ -358,15 +358,15 @@ func (n *Needs) toWorkload(from Peer, w *model.Workload, port policy.PortRange, 
 		why = "no port is known for this connection"
 	}
 	if !w.Pods[0].Network.HostNetwork {
-		to, wider := n.asClient(w)
+		to, wider := n.peerFor(w)
 		n.add(from, to, port, cmp.Or(wider, why))
 		return
 	}
-	n.toNodes(from, port)
+	n.addToNodes(from, port)
 }
 
-// toNodes needs a port on all nodes, because a client or a server on the network of a node may move to any of them.
-func (n *Needs) toNodes(from Peer, port policy.PortRange, used ...netip.Addr) {
+// addToNodes needs a port on all nodes, because a client or a server on the network of a node may move to any of them.
+func (n *Needs) addToNodes(from Peer, port policy.PortRange, used ...netip.Addr) {
 	var nodes []netip.Addr
 	for _, node := range n.before.rec.Nodes {
 		nodes = lists.Union(nodes, node.Addresses...)
@@ -374,7 +374,7 @@ func (n *Needs) toNodes(from Peer, port policy.PortRange, used ...netip.Addr) {
 	for _, name := range lists.Sorted(n.before.Plan.NodeAddresses) {
 		nodes = lists.Union(nodes, n.before.Plan.NodeAddresses[name]...)
 	}
-	if len(nodes) == 0 || len(nodes) > manyAddresses {
+	if len(nodes) == 0 || len(nodes) > maxAddressesPerRule {
 		n.add(from, Peer{}, port, whyHost)
 		return
 	}
@@ -384,10 +384,10 @@ func (n *Needs) toNodes(from Peer, port policy.PortRange, used ...netip.Addr) {
 	}
 }
 
-// toService needs every endpoint of a Service port, because the next connection may be led to any of them.
-func (n *Needs) toService(from Peer, sp *facts.ServicePort, why string) {
+// addToService needs every endpoint of a Service port, because the next connection may be led to any of them.
+func (n *Needs) addToService(from Peer, sp *facts.ServicePort, why string) {
 	for _, b := range sp.Backends() {
-		n.toWorkload(from, b.Of, b.Port, why)
+		n.addToWorkload(from, b.Of, b.Port, why)
 	}
 	for _, d := range sp.Destinations() {
 		if d.Pod == nil {
@@ -401,32 +401,32 @@ func (n *Needs) toService(from Peer, sp *facts.ServicePort, why string) {
 	if port.Name == "" {
 		port = policy.Port(uint16(cmp.Or(sp.Port.TargetPort.IntVal, sp.Port.Port)), port.Protocol)
 	}
-	n.add(from, n.bySelector(sp.Namespace, sp.Name, sp.Spec.Selector), port,
+	n.add(from, n.selectorPeer(sp.Namespace, sp.Name, sp.Spec.Selector), port,
 		cmp.Or(why, sp.ID+" has no ready Pod in the input, so the rule uses its selector"))
 }
 
-func (n *Needs) addUse(u *use) {
-	if u.isOtherDNS() && u.Protocol == "UDP" { // a reply that is too long is repeated over TCP
+func (n *Needs) addRecorded(u *recordedConnection) {
+	if u.isClusterDNSLookup() && u.Protocol == "UDP" { // a reply that is too long is repeated over TCP
 		again := *u
 		again.Protocol = "TCP"
-		n.addUse(&again)
+		n.addRecorded(&again)
 	}
 	r := n.before
 	from := Peer{}
 	why := whyNoPod
-	isNameless := func(e seen.End, m *match) bool {
-		return (m != nil && r.byName[m.name] == nil) || (m == nil && !e.IsNode() && r.isPodAddress(e.Address))
+	isUnidentified := func(e seen.End, m *workloadMatch) bool {
+		return (m != nil && r.workloadsByName[m.name] == nil) || (m == nil && !e.IsNode() && r.isPodAddress(e.Address))
 	}
 	switch {
-	case u.Service == seen.APIService, u.isProbe:
+	case u.Service == seen.APIService, u.isKubeletProbe:
 		return
-	case isNameless(u.Client, u.from):
+	case isUnidentified(u.Client, u.from):
 		n.unnamed = append(n.unnamed, u)
 		return
 	case u.from != nil:
-		from, why = n.asClient(r.byName[u.from.name])
+		from, why = n.peerFor(r.workloadsByName[u.from.name])
 	}
-	if u.name() != "" && !n.sources.DomainNames && n.covers(u.Client.Namespace) {
+	if u.domainName() != "" && !n.sources.DomainNames && n.covers(u.Client.Namespace) {
 		n.notes = lists.Union(n.notes,
 			"The recording has the domain names of outside hosts. --domain-names allows these "+
 				"names instead of their addresses.")
@@ -436,7 +436,7 @@ func (n *Needs) addUse(u *use) {
 		port = policy.PortRange{}
 		why = "it uses " + u.Protocol + ", which only a rule without ports allows"
 	}
-	if u.isOtherDNS() && n.covers(u.Client.Namespace) {
+	if u.isClusterDNSLookup() && n.covers(u.Client.Namespace) {
 		from = Peer{Namespace: u.Client.Namespace}
 		why = "this is the cluster's DNS"
 	}
@@ -445,21 +445,21 @@ func (n *Needs) addUse(u *use) {
 		sp = u.portOf(svc)
 	}
 	if sp != nil {
-		n.toService(from, sp, why)
+		n.addToService(from, sp, why)
 	}
 	switch {
-	case u.Server == seen.End{} || isNameless(u.Server, u.to):
+	case u.Server == seen.End{} || isUnidentified(u.Server, u.to):
 		if sp == nil {
 			n.unnamed = append(n.unnamed, u)
 		}
 	case u.to != nil:
-		n.toWorkload(from, r.byName[u.to.name], port, why)
-	case u.Server.IsNode() && !u.isOtherDNS():
-		n.toNodes(from, port, u.Server.Address)
-	case n.goesByName(u) && from.Workload != nil:
-		n.addDomain(from, u.name(), port, why)
-	case n.addressesUsed(u) > manyAddresses:
-		n.add(from, Peer{}, port, fmt.Sprintf("it has used more than %d addresses on this port", manyAddresses))
+		n.addToWorkload(from, r.workloadsByName[u.to.name], port, why)
+	case u.Server.IsNode() && !u.isClusterDNSLookup():
+		n.addToNodes(from, port, u.Server.Address)
+	case n.usesDomainRule(u) && from.Workload != nil:
+		n.addDomain(from, u.domainName(), port, why)
+	case n.addressesUsed(u) > maxAddressesPerRule:
+		n.add(from, Peer{}, port, fmt.Sprintf("it has used more than %d addresses on this port", maxAddressesPerRule))
 	default:
 		n.add(from, Peer{Network: policy.Host(u.Server.Address)}, port, why)
 		if u.Server.Address.IsGlobalUnicast() && !u.Server.Address.IsPrivate() && n.covers(u.Client.Namespace) {
@@ -470,9 +470,9 @@ func (n *Needs) addUse(u *use) {
 	}
 }
 
-// goesByName reports whether the rule for a use has the name of its server, and not the address.
-func (n *Needs) goesByName(u *use) bool {
-	return n.sources.DomainNames && u.name() != "" && u.Service == "" && !n.before.Zones.IsClusterName(u.name())
+// usesDomainRule reports whether the rule for a use has the name of its server, and not the address.
+func (n *Needs) usesDomainRule(u *recordedConnection) bool {
+	return n.sources.DomainNames && u.domainName() != "" && u.Service == "" && !n.before.Zones.IsClusterName(u.domainName())
 }
 
 func (n *Needs) addDomain(from Peer, name string, port policy.PortRange, why string) {
@@ -512,7 +512,7 @@ func (n *Needs) bypassed() (out []string) {
 	}
 	workloads, _ := n.usingAPIServer(n.before)
 	for _, w := range workloads {
-		hasName := func(need Need) bool { return need.To.Domain != "" && need.From.Workload == n.byName[w.Name] }
+		hasName := func(need Need) bool { return need.To.Domain != "" && need.From.Workload == n.workloadsByName[w.Name] }
 		if slices.ContainsFunc(n.List, hasName) {
 			out = append(out, w.Name)
 		}
@@ -521,19 +521,19 @@ func (n *Needs) bypassed() (out []string) {
 }
 
 // addressesUsed returns how many addresses that are no Pods the client of a use needs on the same port.
-func (n *Needs) addressesUsed(u *use) int {
+func (n *Needs) addressesUsed(u *recordedConnection) int {
 	r := n.before
-	key := func(u *use) seen.Edge { return seen.Edge{Client: u.Client, Protocol: u.Protocol, Port: u.Port} }
-	if r.addresses == nil {
-		r.addresses = map[seen.Edge]map[netip.Addr]bool{}
-		for _, other := range r.uses {
-			if r.addresses[key(other)] == nil {
-				r.addresses[key(other)] = map[netip.Addr]bool{}
+	key := func(u *recordedConnection) seen.Edge { return seen.Edge{Client: u.Client, Protocol: u.Protocol, Port: u.Port} }
+	if r.serverAddresses == nil {
+		r.serverAddresses = map[seen.Edge]map[netip.Addr]bool{}
+		for _, other := range r.connections {
+			if r.serverAddresses[key(other)] == nil {
+				r.serverAddresses[key(other)] = map[netip.Addr]bool{}
 			}
-			if other.to == nil && other.Service != seen.APIService && !n.goesByName(other) {
-				r.addresses[key(other)][other.Server.Address] = true
+			if other.to == nil && other.Service != seen.APIService && !n.usesDomainRule(other) {
+				r.serverAddresses[key(other)][other.Server.Address] = true
 			}
 		}
 	}
-	return len(r.addresses[key(u)])
+	return len(r.serverAddresses[key(u)])
 }

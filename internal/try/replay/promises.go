@@ -15,19 +15,19 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// promise is a connection that must work because the expectations or the manifests say so. The promises are listed
+// requiredConnection is a connection that must work because the expectations or the manifests say so. The promises are listed
 // twice: in the cluster without the suggested policies to write them, and in the cluster with them to test them.
-type promise struct {
+type requiredConnection struct {
 	from *model.Client
 	facts.Part
-	// expected is set if an expectation asks for it. The check of the expectations reports whether it is kept.
-	expected bool
+	// fromExpectation is set if an expectation asks for it. The check of the expectations reports whether it is kept.
+	fromExpectation bool
 	// why is as in Need.
 	why string
 }
 
-func (n *Needs) promises(r *replayer) []promise {
-	var out []promise
+func (n *Needs) requiredConnections(r *replayer) []requiredConnection {
+	var out []requiredConnection
 	clientsOf := expect.ClientsOf(r.Facts)
 	for _, l := range r.Facts.Lines {
 		for _, p := range l.Parts() {
@@ -39,7 +39,7 @@ func (n *Needs) promises(r *replayer) []promise {
 					from := r.Facts.Clients[i]
 					if e.Verb == expect.Allow && e.Judges(r.Facts, l) && !from.Workload.IsReplica() &&
 						from.Kind != model.FromAbsent && e.Demands(r.Facts, from, l) {
-						out = append(out, promise{from: from, Part: p, expected: true})
+						out = append(out, requiredConnection{from: from, Part: p, fromExpectation: true})
 					}
 				}
 			}
@@ -56,7 +56,7 @@ func (n *Needs) promises(r *replayer) []promise {
 }
 
 // isRejected reports whether the first expectation about some part of a promise is a deny or an ignore.
-func (p promise) isRejected(x *expect.Expectations) bool {
+func (p requiredConnection) isRejected(x *expect.Expectations) bool {
 	return slices.ContainsFunc(p.Parts(), func(part facts.Part) bool {
 		rules := expect.About(x.Lines, part)
 		i := slices.IndexFunc(rules, func(e *expect.Expectation) bool { return e.From.IsClient(p.from) })
@@ -64,19 +64,19 @@ func (p promise) isRejected(x *expect.Expectations) bool {
 	})
 }
 
-// touches reports whether a line leads to a namespace that gets policies.
-func (n *Needs) touches(l *facts.Line) bool {
+// leadsToCovered reports whether a line leads to a namespace that gets policies.
+func (n *Needs) leadsToCovered(l *facts.Line) bool {
 	namespace, _, _ := strings.Cut(l.Name, "/")
 	return n.isCovered(l.Workload) || (l.Kind == facts.ToService && n.covers(namespace)) ||
 		slices.ContainsFunc(l.Backends, func(b facts.Backend) bool { return n.isCovered(b.Of) })
 }
 
 // configured returns the Services that containers name, and the connections among replicas behind a headless Service.
-func (n *Needs) configured(r *replayer) (out []promise) {
+func (n *Needs) configured(r *replayer) (out []requiredConnection) {
 	add := func(w *model.Workload, lines []*facts.Line, why string) {
 		for _, l := range lines {
-			if n.isCovered(w) || n.touches(l) {
-				out = append(out, promise{from: w.Client, Part: facts.Part{Line: l}, why: why})
+			if n.isCovered(w) || n.leadsToCovered(l) {
+				out = append(out, requiredConnection{from: w.Client, Part: facts.Part{Line: l}, why: why})
 			}
 		}
 	}
@@ -88,7 +88,7 @@ func (n *Needs) configured(r *replayer) (out []promise) {
 		}
 		switch lines := need.Lines; {
 		case len(lines) > 1 && need.Port == 0:
-			add(w, r.served(svc, lines), "its configuration names "+svc.ID+" without a port")
+			add(w, r.servedLines(svc, lines), "its configuration names "+svc.ID+" without a port")
 		case len(lines) > 0:
 			add(w, lines, "")
 		case svc.IsNameOnly():
@@ -105,7 +105,7 @@ func (n *Needs) configured(r *replayer) (out []promise) {
 			for _, b := range svc.Lines[0].Backends {
 				if b.Of.Client != nil && strings.HasPrefix(b.Of.ID, "StatefulSet ") &&
 					(len(b.Of.Pods) > 1 || b.Of.Pods[0].Weight > 1) {
-					add(b.Of, r.served(svc, r.Facts.LinesOf[b.Of]),
+					add(b.Of, r.servedLines(svc, r.Facts.LinesOf[b.Of]),
 						"these are the replicas behind the headless "+svc.ID)
 				}
 			}
@@ -114,8 +114,8 @@ func (n *Needs) configured(r *replayer) (out []promise) {
 	return out
 }
 
-// served returns those lines of a Service or its Pods at which something listens, or all of them if there is none.
-func (r *replayer) served(svc *facts.Service, lines []*facts.Line) []*facts.Line {
+// servedLines returns those lines of a Service or its Pods at which something listens, or all of them if there is none.
+func (r *replayer) servedLines(svc *facts.Service, lines []*facts.Line) []*facts.Line {
 	out := slices.DeleteFunc(slices.Clone(lines), func(l *facts.Line) bool {
 		i := slices.Index(svc.Lines, l)
 		return l.Undeclared || (i >= 0 && r.LeadsNowhere(svc.Ports[i]) != nil)
@@ -127,55 +127,55 @@ func (r *replayer) served(svc *facts.Service, lines []*facts.Line) []*facts.Line
 }
 
 // exposed returns the ways in from outside: load balancers, node ports, host ports, routes and webhooks.
-func (n *Needs) exposed(r *replayer) (out []promise) {
+func (n *Needs) exposed(r *replayer) (out []requiredConnection) {
 	for _, l := range r.Facts.Lines {
 		for _, from := range []*model.Client{r.Facts.Anybody, r.Facts.ClientByID[model.APIServerID]} {
-			if l.Of(from) != nil && n.touches(l) {
-				out = append(out, promise{from: from, Part: facts.Part{Line: l}})
+			if l.Of(from) != nil && n.leadsToCovered(l) {
+				out = append(out, requiredConnection{from: from, Part: facts.Part{Line: l}})
 			}
 		}
 	}
 	return out
 }
 
-// addPromise adds the needs of a promise. Those to the outside and to the API server are added elsewhere.
-func (n *Needs) addPromise(p promise) {
+// addRequired adds the needs of a promise. Those to the outside and to the API server are added elsewhere.
+func (n *Needs) addRequired(p requiredConnection) {
 	r := n.before
 	switch from := p.from; {
 	case p.Kind == facts.ToRoute:
 		given := r.Controllers(r.Plan.Routes[p.Object])
 		for _, controller := range given {
-			peer, why := n.asClient(controller.Of)
-			n.toPart(peer, p.Part, why)
+			peer, why := n.peerFor(controller.Of)
+			n.addToPart(peer, p.Part, why)
 		}
 		if len(given) == 0 {
-			n.toPart(Peer{}, p.Part, p.Object+" leads there, and its controller is not in the input")
+			n.addToPart(Peer{}, p.Part, p.Object+" leads there, and its controller is not in the input")
 		}
 	case from.Workload != nil:
-		peer, why := n.asClient(from.Workload)
-		n.toPart(peer, p.Part, cmp.Or(why, p.why))
+		peer, why := n.peerFor(from.Workload)
+		n.addToPart(peer, p.Part, cmp.Or(why, p.why))
 	case from.Kind == model.FromNetwork:
-		n.toPart(Peer{Network: from.Region.Network}, p.Part, "")
+		n.addToPart(Peer{Network: from.Region.Network}, p.Part, "")
 	case from.Kind == model.FromAPIServer:
-		n.toPart(Peer{}, p.Part, "the API server calls it for "+p.Object+", from an address that a node may replace")
+		n.addToPart(Peer{}, p.Part, "the API server calls it for "+p.Object+", from an address that a node may replace")
 	default:
-		n.toPart(Peer{}, p.Part, "it is open to clients outside the cluster, whose addresses a node may replace")
+		n.addToPart(Peer{}, p.Part, "it is open to clients outside the cluster, whose addresses a node may replace")
 	}
 }
 
-func (n *Needs) toPart(from Peer, p facts.Part, why string) {
+func (n *Needs) addToPart(from Peer, p facts.Part, why string) {
 	svc := n.before.Facts.ServiceAt[p.Name]
 	switch {
 	case p.Kind == facts.ToPods:
-		n.toWorkload(from, p.Workload, p.Port, why)
+		n.addToWorkload(from, p.Workload, p.Port, why)
 	case p.Backend != nil:
-		n.toWorkload(from, p.Backend.Of, p.Backend.Port, why)
+		n.addToWorkload(from, p.Backend.Of, p.Backend.Port, why)
 	case p.Kind != facts.ToService:
 		for _, b := range p.Backends {
-			n.toWorkload(from, b.Of, b.Port, why)
+			n.addToWorkload(from, b.Of, b.Port, why)
 		}
 	case !svc.IsNameOnly():
-		n.toService(from, svc.Ports[slices.Index(svc.Lines, p.Line)], why)
+		n.addToService(from, svc.Ports[slices.Index(svc.Lines, p.Line)], why)
 	case n.sources.DomainNames && from.Workload != nil && n.before.Zones.IsAlias(svc.Service):
 		n.addAlias(from, svc.Service, policy.PortRange{})
 	case svc.Spec.Type == corev1.ServiceTypeExternalName:
@@ -185,13 +185,13 @@ func (n *Needs) toPart(from Peer, p facts.Part, why string) {
 		}
 	default:
 		for _, sp := range svc.Ports {
-			n.toService(from, sp, why)
+			n.addToService(from, sp, why)
 		}
 	}
 }
 
-// addExpectedExits adds the names and networks that expectations allow, without those that an earlier line denies.
-func (n *Needs) addExpectedExits() {
+// addExpectedEgress adds the names and networks that expectations allow, without those that an earlier line denies.
+func (n *Needs) addExpectedEgress() {
 	r := n.before
 	aliases := r.Zones.Aliases()
 	for _, w := range r.Cluster.Dialling {
@@ -209,12 +209,12 @@ func (n *Needs) addExpectedExits() {
 			}
 			if e.To.Domain != "" && r.Zones.IsOutsideName(e.To.Domain+e.To.Dot) &&
 				!slices.ContainsFunc(denied, e.To.IsWithin) {
-				n.addDomain(Peer{Workload: n.byName[w.Name]}, e.To.Domain, e.To.Port, "")
+				n.addDomain(Peer{Workload: n.workloadsByName[w.Name]}, e.To.Domain, e.To.Port, "")
 			}
 			for _, svc := range aliases {
 				isDenied := func(p expect.Pattern) bool { return p.IsService(svc) && p.HasPort(e.To.Port) }
 				if e.To.IsService(svc) && !slices.ContainsFunc(denied, isDenied) {
-					n.addAlias(Peer{Workload: n.byName[w.Name]}, svc, e.To.Port)
+					n.addAlias(Peer{Workload: n.workloadsByName[w.Name]}, svc, e.To.Port)
 				}
 			}
 			for _, network := range e.To.Exits() {
@@ -222,17 +222,17 @@ func (n *Needs) addExpectedExits() {
 				if network.Bits() == 0 {
 					why = "an expectation allows the outside, and an ipBlock may match Pods of other namespaces too"
 				}
-				if to, ok := without(network, e.To.Port, denied); ok {
-					n.add(Peer{Workload: n.byName[w.Name]}, to, e.To.Port, why)
+				if to, ok := networkExcept(network, e.To.Port, denied); ok {
+					n.add(Peer{Workload: n.workloadsByName[w.Name]}, to, e.To.Port, why)
 				}
 			}
 		}
 	}
 }
 
-// without returns a network without the parts in which some targets cover all of a range of ports, and reports whether
+// networkExcept returns a network without the parts in which some targets cover all of a range of ports, and reports whether
 // anything is left.
-func without(network netip.Prefix, port policy.PortRange, targets []expect.Pattern) (Peer, bool) {
+func networkExcept(network netip.Prefix, port policy.PortRange, targets []expect.Pattern) (Peer, bool) {
 	out := Peer{Network: network}
 	for _, t := range targets {
 		if !t.HasPort(port) || !t.HasPort(policy.Port(port.Last, port.Protocol)) {

@@ -65,21 +65,21 @@ func (u Used) fails() bool { return u.What == gate.Lost || u.What == gate.Unsure
 
 // Replay dials each connection that a recording shows as delivered. With allowGaps, an incomplete recording can pass.
 func Replay(live *scenarios.Live, o paths.Options, rec *recording.Recording, allowGaps bool,
-	with checks.Options) (*Replayed, error) {
-	r, err := newReplay(live, o, rec, false, false)
+	checkOptions checks.Options) (*Replayed, error) {
+	r, err := newReplayer(live, o, rec, false, false)
 	if err != nil {
 		return nil, err
 	}
-	if err := r.hasUses(); err != nil {
+	if err := r.checkOverlap(); err != nil {
 		return nil, err
 	}
-	out := &Replayed{Connections: append(r.judge(r.uses), r.withoutDNS()...), Nodes: rec.Nodes, Unseen: r.unseen()}
-	out.Gaps = r.gaps(r.changed())
+	out := &Replayed{Connections: append(r.dialAll(r.connections), r.blockedDNSClients()...), Nodes: rec.Nodes, Unseen: r.unseen()}
+	out.Gaps = r.gaps(r.changedNamespaces())
 	sortUsed(out.Connections)
 	if !slices.ContainsFunc(out.Connections, func(u Used) bool { return u.What != Expected }) {
 		out.Gaps = append(out.Gaps, "the expectations accept the loss of every connection in it")
 	}
-	unmet, found := r.checkUses()
+	unmet, found := r.checkExpectations()
 	found = slices.Concat(gate.ViolationFindings(r.Expect, unmet), r.olderPods(), found)
 	for _, u := range out.Connections {
 		if check := map[string]string{gate.Lost: finding.ConnectionLost,
@@ -94,38 +94,38 @@ func Replay(live *scenarios.Live, o paths.Options, rec *recording.Recording, all
 				Text: "The recording is incomplete: " + gap})
 		}
 	}
-	with.OnlyWarnings = true
-	found = checks.Run(checks.Input{Plan: r.Plan, Facts: r.Facts, Found: found}, checks.Input{}, with)
-	out.OK, out.Notes = with.Passes(found), r.notes(found)
+	checkOptions.OnlyWarnings = true
+	found = checks.Run(checks.Input{Plan: r.Plan, Facts: r.Facts, Found: found}, checks.Input{}, checkOptions)
+	out.OK, out.Notes = checkOptions.Passes(found), r.notes(found)
 	return out, r.Err
 }
 
 // notes returns some findings with what is assumed and left out.
 func (r *replayer) notes(found []finding.Finding) format.Notes {
 	n := format.NotesOf(r.Facts, found)
-	n.Assumed, n.Left = slices.Concat(r.assumedOfRecording(), n.Assumed), slices.Concat(r.leftOut(), n.Left)
+	n.Assumed, n.Left = slices.Concat(r.recordingAssumptions(), n.Assumed), slices.Concat(r.leftOut(), n.Left)
 	return n
 }
 
-// hasUses returns an error if the recording and the input are about different things, so that nothing could fail.
-func (r *replayer) hasUses() error {
-	if slices.ContainsFunc(r.uses, func(u *use) bool { return !u.isProbe }) {
+// checkOverlap returns an error if the recording and the input are about different things, so that nothing could fail.
+func (r *replayer) checkOverlap() error {
+	if slices.ContainsFunc(r.connections, func(u *recordedConnection) bool { return !u.isKubeletProbe }) {
 		return nil
 	}
-	if len(r.uses) > 0 {
+	if len(r.connections) > 0 {
 		return errors.New("--seen: no connection of the recording concerns the input, other than probes of the kubelet")
 	}
 	return fmt.Errorf("--seen: no connection of the recording concerns the input; the recording has connections in "+
 		"%s. If your manifests name no namespace, give it with -n", lists.First(lists.Sorted(r.skipped), 8))
 }
 
-// judge dials some uses. The result has those that fail first.
-func (r *replayer) judge(uses []*use) []Used {
+// dialAll dials some uses. The result has those that fail first.
+func (r *replayer) dialAll(uses []*recordedConnection) []Used {
 	out := []Used{}
 	at := map[[3]string]int{}
 	for _, u := range uses {
-		o, from := r.dialUse(u)
-		result := r.used(u.Client.String(), u.target(), o, from)
+		o, from := r.dialRecorded(u)
+		result := r.newResult(u.Client.String(), u.targetName(), o, from)
 		if v := r.verbFor(u); (v == expect.Ignore && result.fails()) || (v == expect.Deny && result.blocked) {
 			result.What = Expected
 		}
@@ -150,8 +150,8 @@ func sortUsed(list []Used) {
 	})
 }
 
-// used words the outcome of a connection that must work.
-func (r *replayer) used(from, to string, o *facts.Outcome, c *model.Client) Used {
+// newResult words the outcome of a connection that must work.
+func (r *replayer) newResult(from, to string, o *facts.Outcome, c *model.Client) Used {
 	result := Used{What: Kept, From: from, To: to}
 	switch {
 	case o == nil || o.Tried == 0:
@@ -179,26 +179,26 @@ func (r *replayer) gaps(namespaces []string) []string {
 		return nil
 	}
 	out := slices.Clone(r.rec.Gaps)
-	var silent []string
+	var missing []string
 	for _, p := range r.Cluster.EveryPod {
-		if len(p.Given) > 0 && !p.Network.HostNetwork && (r.only == "" || p.Namespace == r.only) &&
+		if len(p.Given) > 0 && !p.Network.HostNetwork && (r.onlyNamespace == "" || p.Namespace == r.onlyNamespace) &&
 			!slices.ContainsFunc(r.rec.Nodes, func(n seen.Node) bool { return n.Name == p.Node }) {
-			silent = lists.Union(silent, p.Node)
+			missing = lists.Union(missing, p.Node)
 		}
 	}
-	if silent != nil {
-		out = append(out, "it has no record from "+lists.Some(silent)+", where Pods of the input run")
+	if missing != nil {
+		out = append(out, "it has no record from "+lists.Some(missing)+", where Pods of the input run")
 	}
-	heard := map[string]bool{}
-	for _, u := range r.uses {
-		if !u.isProbe {
-			heard[u.Client.Namespace] = true
-			heard[u.Server.Namespace] = true
+	hasConnection := map[string]bool{}
+	for _, u := range r.connections {
+		if !u.isKubeletProbe {
+			hasConnection[u.Client.Namespace] = true
+			hasConnection[u.Server.Namespace] = true
 		}
 	}
-	silent = slices.DeleteFunc(slices.Clone(namespaces), func(name string) bool { return heard[name] })
-	if len(silent) > 0 {
-		out = append(out, "it has no connection in the namespace "+lists.First(silent, 8)+"; -n selects one namespace")
+	missing = slices.DeleteFunc(slices.Clone(namespaces), func(name string) bool { return hasConnection[name] })
+	if len(missing) > 0 {
+		out = append(out, "it has no connection in the namespace "+lists.First(missing, 8)+"; -n selects one namespace")
 	}
 	return out
 }
@@ -206,17 +206,17 @@ func (r *replayer) gaps(namespaces []string) []string {
 // unseen returns the workloads that have no connection in the recording, other than probes and name lookups.
 func (r *replayer) unseen() (out []string) {
 	active := map[string]bool{}
-	for _, u := range r.uses {
+	for _, u := range r.connections {
 		if u.from != nil && !u.isDNS() {
 			active[u.from.name] = true
 		}
-		if u.to != nil && !u.isProbe {
+		if u.to != nil && !u.isKubeletProbe {
 			active[u.to.name] = true
 		}
 	}
 	for _, w := range r.Cluster.Workloads {
-		if p := w.Pods[0]; len(r.uses) > 0 && !active[w.Name] && w.Assumed == nil && !p.Network.HostNetwork &&
-			(r.only == "" || p.Namespace == r.only) {
+		if p := w.Pods[0]; len(r.connections) > 0 && !active[w.Name] && w.Assumed == nil && !p.Network.HostNetwork &&
+			(r.onlyNamespace == "" || p.Namespace == r.onlyNamespace) {
 			out = append(out, w.Name)
 		}
 	}
@@ -232,7 +232,7 @@ func (r *replayer) olderPods() []finding.Finding {
 	var old []string
 	for _, p := range r.Cluster.EveryPod {
 		isOlder := !p.Input.Started.IsZero() && p.Input.Started.Before(since[p.Node])
-		if isOlder && !p.Network.HostNetwork && (r.only == "" || p.Namespace == r.only) {
+		if isOlder && !p.Network.HostNetwork && (r.onlyNamespace == "" || p.Namespace == r.onlyNamespace) {
 			old = lists.Union(old, p.Of.Name)
 		}
 	}
@@ -244,38 +244,38 @@ func (r *replayer) olderPods() []finding.Finding {
 	return []finding.Finding{{Check: finding.RecordingIsLate, Text: text}}
 }
 
-// withoutDNS returns the clients of Services and of domain names that cannot reach DNS. They need it even if the
+// blockedDNSClients returns the clients of Services and of domain names that cannot reach DNS. They need it even if the
 // recording has no lookup.
-func (r *replayer) withoutDNS() (out []Used) {
-	done := map[*match]bool{nil: true}
-	for _, u := range r.uses {
-		if u.isOtherDNS() && u.Service != model.DNSService {
+func (r *replayer) blockedDNSClients() (out []Used) {
+	done := map[*workloadMatch]bool{nil: true}
+	for _, u := range r.connections {
+		if u.isClusterDNSLookup() && u.Service != model.DNSService {
 			return nil
 		}
 		done[u.from] = done[u.from] || u.isDNS()
 	}
-	for _, u := range r.uses {
-		byName := u.Service != "" || u.name() != "" || r.rec.HidesServices
+	for _, u := range r.connections {
+		byName := u.Service != "" || u.domainName() != "" || r.rec.HidesServices
 		if done[u.from] || u.Service == seen.APIService || !byName ||
-			r.verbFor(u) != expect.Allow || r.byName[u.from.name] == nil {
+			r.verbFor(u) != expect.Allow || r.workloadsByName[u.from.name] == nil {
 			continue
 		}
 		done[u.from] = true
-		from := r.byName[u.from.name].Client
+		from := r.workloadsByName[u.from.name].Client
 		if o := gate.BlockedDNS(r.Expect, r.Facts, from, expect.Ignore); o != nil {
-			out = append(out, r.used(u.Client.String(), model.DNSID, o, from))
+			out = append(out, r.newResult(u.Client.String(), model.DNSID, o, from))
 		}
 	}
 	return out
 }
 
-// changed returns the namespaces in which manifests, as opposed to objects from a cluster, have workloads or policies.
-func (r *replayer) changed() (out []string) {
-	if r.only != "" {
-		return []string{r.only}
+// changedNamespaces returns the namespaces in which manifests, as opposed to objects from a cluster, have workloads or policies.
+func (r *replayer) changedNamespaces() (out []string) {
+	if r.onlyNamespace != "" {
+		return []string{r.onlyNamespace}
 	}
 	for _, w := range r.Cluster.Workloads {
-		if w.Assumed == nil && !w.Pods[0].Network.HostNetwork && !r.isRunning(w) {
+		if w.Assumed == nil && !w.Pods[0].Network.HostNetwork && !r.isFromCluster(w) {
 			out = lists.Union(out, w.Pods[0].Namespace)
 		}
 	}
@@ -288,11 +288,11 @@ func (r *replayer) changed() (out []string) {
 	return out
 }
 
-func (r *replayer) assumedOfRecording() []string {
+func (r *replayer) recordingAssumptions() []string {
 	out := slices.Clone(r.renamed)
 	var guests []string
-	for _, m := range r.order {
-		if m.guest {
+	for _, m := range r.matchOrder {
+		if m.isStandIn {
 			guests = append(guests, m.name)
 		}
 	}
@@ -300,12 +300,12 @@ func (r *replayer) assumedOfRecording() []string {
 		out = append(out,
 			"these workloads are not in the input, and keep the labels that they had: "+lists.First(guests, 8))
 	}
-	if slices.ContainsFunc(r.uses, func(u *use) bool { return u.isProbe }) {
+	if slices.ContainsFunc(r.connections, func(u *recordedConnection) bool { return u.isKubeletProbe }) {
 		out = append(out, "a connection from a Pod's own node is a probe, unless it goes to a declared port that no "+
 			"probe uses")
 	}
-	isDirect := func(u *use) bool { return u.to != nil && u.Service == "" && !u.isProbe }
-	if !r.asIs && slices.ContainsFunc(r.uses, isDirect) {
+	isDirect := func(u *recordedConnection) bool { return u.to != nil && u.Service == "" && !u.isKubeletProbe }
+	if !r.inputIsCurrent && slices.ContainsFunc(r.connections, isDirect) {
 		out = append(out, "a client that connected straight to a Pod still finds it; the headless Service or route "+
 			"that it may have used is not tested")
 	}
@@ -323,8 +323,8 @@ func (r *replayer) leftOut() []string {
 	return out
 }
 
-// manyNodes is up to how many nodes are listed one by one.
-const manyNodes = 10
+// maxListedNodes is up to how many nodes are listed one by one.
+const maxListedNodes = 10
 
 func duration(n seen.Node) time.Duration {
 	return time.Duration(min(n.Seconds, 1e9) * float64(time.Second)).Round(time.Second)
@@ -340,7 +340,7 @@ func describeNodes(nodes []seen.Node) (out []string) {
 			out = append(out, n.Name+": not read")
 		case n.Lost > 0:
 			out = append(out, fmt.Sprintf("%s: recorded for %s; records lost: %d", n.Name, duration(n), n.Lost))
-		case len(nodes) <= manyNodes:
+		case len(nodes) <= maxListedNodes:
 			out = append(out, fmt.Sprintf("%s: recorded for %s; no record lost", n.Name, duration(n)))
 		default:
 			rest = append(rest, n)

@@ -51,46 +51,46 @@ func (t *Trial) OK() bool {
 // also finds a need that was missed. With allowGaps, an incomplete recording is accepted.
 func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial, error) {
 	before := n.before
-	o := paths.Options{Plan: p, Namespace: before.only, Expect: n.sources.Expect}
-	r, err := newReplay(live, o, n.sources.Seen, true, n.sources.DomainNames)
+	o := paths.Options{Plan: p, Namespace: before.onlyNamespace, Expect: n.sources.Expect}
+	r, err := newReplayer(live, o, n.sources.Seen, true, n.sources.DomainNames)
 	if err != nil {
 		return nil, err
 	}
-	t := &Trial{Connections: r.judge(n.wanted(r)), Gaps: r.gaps(n.Namespaces), nodes: r.rec.Nodes, Also: n.also()}
-	told := map[[2]string]bool{}
-	promises := n.promises(r)
-	for _, p := range n.basics(r, t) {
-		if u := r.used(p.from.ID, p.Target+p.Detail(), p.outcome(), p.from); u.fails() {
+	t := &Trial{Connections: r.dialAll(n.wantedConnections(r)), Gaps: r.gaps(n.Namespaces), nodes: r.rec.Nodes, Also: n.describeWidened()}
+	listed := map[[2]string]bool{}
+	required := n.requiredConnections(r)
+	for _, p := range n.infrastructureConnections(r, t) {
+		if u := r.newResult(p.from.ID, p.Target+p.Detail(), p.outcome(), p.from); u.fails() {
 			t.Connections = append(t.Connections, u)
 		}
 	}
 	onlyManifests := n.sources.Seen == nil && n.sources.Expect == nil
 	var closedServices []Used
 	if onlyManifests {
-		closedServices = n.withoutClient()
+		closedServices = n.servicesWithoutClient()
 	}
-	for _, p := range promises {
-		u := r.used(p.from.ID, p.Target+p.Detail(), p.outcome(), p.from)
-		if key := [2]string{u.From, u.To}; !told[key] && !(p.expected && u.fails()) {
-			told[key], t.Connections = true, append(t.Connections, u)
+	for _, p := range required {
+		u := r.newResult(p.from.ID, p.Target+p.Detail(), p.outcome(), p.from)
+		if key := [2]string{u.From, u.To}; !listed[key] && !(p.fromExpectation && u.fails()) {
+			listed[key], t.Connections = true, append(t.Connections, u)
 		}
 	}
 	t.Connections = append(t.Connections, closedServices...)
 	sortUsed(t.Connections)
-	for _, u := range r.uses {
-		if n.concerns(u) && !u.isProbe && r.verbFor(u) != expect.Allow {
-			t.rejected = lists.Union(t.rejected, u.Client.String()+" -> "+u.target())
+	for _, u := range r.connections {
+		if n.involvesCovered(u) && !u.isKubeletProbe && r.verbFor(u) != expect.Allow {
+			t.rejected = lists.Union(t.rejected, u.Client.String()+" -> "+u.targetName())
 		}
 	}
-	t.unseen = slices.DeleteFunc(r.unseen(), func(name string) bool { return !n.isCovered(r.byName[name]) })
-	unmet, _ := r.checkUses()
+	t.unseen = slices.DeleteFunc(r.unseen(), func(name string) bool { return !n.isCovered(r.workloadsByName[name]) })
+	unmet, _ := r.checkExpectations()
 	in := checks.Input{Plan: p, Facts: r.Facts,
 		Found: append(gate.ViolationFindings(r.Expect, unmet), r.olderPods()...)}
 	// The trial has its own list of what is closed.
 	found := checks.Run(in, checks.Input{}, checks.Options{OnlyWarnings: true, Disabled: []string{finding.PortClosed}})
 	t.Notes = r.notes(slices.DeleteFunc(found, func(f finding.Finding) bool { return f.File == SuggestedFile }))
-	ofChecks := t.Warnings
-	t.Closed = n.closed(r)
+	checkWarnings := t.Warnings
+	t.Closed = n.describeClosed(r)
 	t.Warnings = nil
 	t.bypassed = n.bypassed()
 	if t.bypassed != nil {
@@ -99,22 +99,22 @@ func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial,
 			"kubectl -n default get endpointslices kubernetes -o yaml to the input, or add an expectation such as: "+
 			"deny %s -> %s", lists.Some(t.bypassed), t.bypassed[0], model.APIServerID)}
 	}
-	t.Warnings = slices.Concat(t.Warnings, n.notes, n.existing())
+	t.Warnings = slices.Concat(t.Warnings, n.notes, n.existingPolicyWarnings())
 	if onlyManifests {
 		t.Warnings = append(t.Warnings, "Manifests do not show the hosts that are named in a Secret or a program, or "+
 			"that are outside the cluster. Add those with --from-manifests --expect, or use --seen.")
 	}
-	t.Warnings = append(t.Warnings, ofChecks...)
+	t.Warnings = append(t.Warnings, checkWarnings...)
 	switch {
 	case len(n.unnamed) > 0:
 		u := n.unnamed[0]
 		t.Refusal = fmt.Sprintf("no policy can name both ends of %s -> %s. Add the missing manifest, or drop the "+
-			"connection with an ignore line in --expect", u.Client, u.target())
+			"connection with an ignore line in --expect", u.Client, u.targetName())
 	case slices.ContainsFunc(t.Connections, func(u Used) bool { return u.blocked }):
 		t.Refusal = "a needed connection is blocked"
 	case slices.ContainsFunc(unmet, func(v gate.Violation) bool { return v.Verb == expect.Allow }):
 		t.Refusal = "an allow line of the expectations is not met"
-	case onlyManifests && (len(promises) == 0 || (closedServices != nil && len(n.configured(r)) == 0)):
+	case onlyManifests && (len(required) == 0 || (closedServices != nil && len(n.configured(r)) == 0)):
 		t.Refusal = "the manifests name no connection between workloads; use --seen or --expect"
 	case len(t.Gaps) > 0 && !allowGaps:
 		t.Refusal = "the recording is incomplete; --allow-gaps accepts that"
@@ -123,7 +123,7 @@ func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial,
 }
 
 // outcome is what becomes of a promise. Clients that a load balancer does not admit are not promised anything.
-func (p promise) outcome() *facts.Outcome {
+func (p requiredConnection) outcome() *facts.Outcome {
 	o := p.Of(p.from).At(p.Backend)
 	if o == nil || p.from.Kind != model.FromOutside || p.Kind != facts.ToService || o.Doubtful() {
 		return o
@@ -137,8 +137,8 @@ func (p promise) outcome() *facts.Outcome {
 	return o
 }
 
-// basics returns the promises about DNS and the API server. If one of them cannot be tested, it notes that in a trial.
-func (n *Needs) basics(r *replayer, t *Trial) (out []promise) {
+// infrastructureConnections returns the promises about DNS and the API server. If one of them cannot be tested, it notes that in a trial.
+func (n *Needs) infrastructureConnections(r *replayer, t *Trial) (out []requiredConnection) {
 	var dns []*facts.Line
 	for _, l := range r.Facts.Lines {
 		if l.Workload.IsDNS() && slices.Contains(model.DNSPorts, l.Port) {
@@ -146,30 +146,30 @@ func (n *Needs) basics(r *replayer, t *Trial) (out []promise) {
 		}
 	}
 	if dns == nil {
-		t.Connections = append(t.Connections, r.used("every Pod", model.DNSID, nil, nil))
+		t.Connections = append(t.Connections, r.newResult("every Pod", model.DNSID, nil, nil))
 	}
 	for _, w := range r.Cluster.Dialling {
 		if _, own := r.Cluster.OwnResolver(w); own || !n.isCovered(w) {
 			continue
 		}
 		for _, l := range dns {
-			out = append(out, promise{from: w.Client, Part: facts.Part{Line: l}})
+			out = append(out, requiredConnection{from: w.Client, Part: facts.Part{Line: l}})
 		}
 	}
 	api := r.Facts.ByID[facts.APITarget]
 	if api == nil {
-		t.Connections = append(t.Connections, r.used("every Pod", model.APIServerID, nil, nil))
+		t.Connections = append(t.Connections, r.newResult("every Pod", model.APIServerID, nil, nil))
 		return out
 	}
 	workloads, _ := n.usingAPIServer(r)
 	for _, w := range workloads {
-		out = append(out, promise{from: w.Client, Part: facts.Part{Line: api}})
+		out = append(out, requiredConnection{from: w.Client, Part: facts.Part{Line: api}})
 	}
 	return out
 }
 
-// also describes the needs that are wider than what was asked for.
-func (n *Needs) also() (out []string) {
+// describeWidened describes the needs that are wider than what was asked for.
+func (n *Needs) describeWidened() (out []string) {
 	type statement struct{ from, to, ports, why string }
 	var list []statement
 	for _, need := range n.List {
@@ -202,14 +202,14 @@ func (n *Needs) also() (out []string) {
 	return out
 }
 
-// withoutClient returns the Services to which nothing is allowed although they have Pods. Somebody probably uses them.
-func (n *Needs) withoutClient() (out []Used) {
+// servicesWithoutClient returns the Services to which nothing is allowed although they have Pods. Somebody probably uses them.
+func (n *Needs) servicesWithoutClient() (out []Used) {
 	reached := map[*Workload]bool{}
 	for _, need := range n.List {
 		reached[need.To.Workload] = reached[need.To.Workload] || need.From.Workload != need.To.Workload
 	}
 	for _, l := range n.before.Facts.Lines {
-		isOpen := func(b facts.Backend) bool { return !n.isCovered(b.Of) || reached[n.byName[b.Of.Name]] }
+		isOpen := func(b facts.Backend) bool { return !n.isCovered(b.Of) || reached[n.workloadsByName[b.Of.Name]] }
 		if l.Kind == facts.ToService && len(l.Backends) > 0 && !slices.ContainsFunc(l.Backends, isOpen) &&
 			(out == nil || out[len(out)-1].To != l.Object) {
 			out = append(out, Used{What: gate.Unsure, From: "no client", To: l.Object,
@@ -219,8 +219,8 @@ func (n *Needs) withoutClient() (out []Used) {
 	return out
 }
 
-// existing warns of NetworkPolicies that the input already has.
-func (n *Needs) existing() []string {
+// existingPolicyWarnings warns of NetworkPolicies that the input already has.
+func (n *Needs) existingPolicyWarnings() []string {
 	var ids []string
 	for _, p := range n.before.Cluster.Enforced {
 		if p.Tier == policy.Namespaced && n.covers(p.Subject.Namespace) {
@@ -233,8 +233,8 @@ func (n *Needs) existing() []string {
 	return []string{"The input already has " + lists.Some(ids) + ". What these allow stays open until you delete them."}
 }
 
-// closed sums up which connections of the covered namespaces worked without the policies, and no longer do.
-func (n *Needs) closed(after *replayer) (out []string) {
+// describeClosed sums up which connections of the covered namespaces worked without the policies, and no longer do.
+func (n *Needs) describeClosed(after *replayer) (out []string) {
 	var open, shut, exits, toStrangers int
 	var unused, ways, forStrangers, leaving []string
 	for _, was := range n.before.Facts.Lines {
@@ -259,7 +259,7 @@ func (n *Needs) closed(after *replayer) (out []string) {
 					}
 				}
 			case w == nil:
-				if isShut && n.touches(was) {
+				if isShut && n.leadsToCovered(was) {
 					ways = lists.Union(ways, was.Target+was.Detail())
 				}
 			case was.Kind != facts.ToPods:
@@ -268,7 +268,7 @@ func (n *Needs) closed(after *replayer) (out []string) {
 				if !isShut {
 					forStrangers = append(forStrangers, shortName(was))
 				}
-			case n.byName[w.Name] != nil && n.byName[was.Workload.Name] != nil &&
+			case n.workloadsByName[w.Name] != nil && n.workloadsByName[was.Workload.Name] != nil &&
 				(n.isCovered(w) || n.isCovered(was.Workload)):
 				open++
 				if isShut {

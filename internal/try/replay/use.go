@@ -21,31 +21,31 @@ import (
 	"towtank/sim/dns"
 )
 
-// use is a connection that was used.
-type use struct {
+// recordedConnection is a connection that was used.
+type recordedConnection struct {
 	seen.Count
-	from, to *match // nil for an end that is no Pod
-	// isProbe is set if it is taken to come from the kubelet, which no policy can block wherever the Pod runs.
-	isProbe bool
-	// byName is set if an outside host is reported by its domain name, and not by its address.
-	byName bool
+	from, to *workloadMatch // nil for an end that is no Pod
+	// isKubeletProbe is set if it is taken to come from the kubelet, which no policy can block wherever the Pod runs.
+	isKubeletProbe bool
+	// reportByName is set if an outside host is reported by its domain name, and not by its address.
+	reportByName bool
 }
 
 // shownName returns the domain name under which a use is reported, or "".
-func (u *use) shownName() string {
-	if !u.byName {
+func (u *recordedConnection) shownName() string {
+	if !u.reportByName {
 		return ""
 	}
-	return u.name()
+	return u.domainName()
 }
 
 // isDNS reports whether a use is a name lookup.
-func (u *use) isDNS() bool { return u.Port == 53 || u.ServicePort == 53 }
+func (u *recordedConnection) isDNS() bool { return u.Port == 53 || u.ServicePort == 53 }
 
-func (u *use) port() policy.PortRange { return policy.Port(u.Port, corev1.Protocol(u.Protocol)) }
+func (u *recordedConnection) port() policy.PortRange { return policy.Port(u.Port, corev1.Protocol(u.Protocol)) }
 
-// target names the server of a use for people.
-func (u *use) target() string {
+// targetName names the server of a use for people.
+func (u *recordedConnection) targetName() string {
 	port := u.port().Short()
 	if !recording.HasPorts(u.Protocol) {
 		return cmp.Or(u.shownName(), u.Server.String()) + " (" + u.Protocol + ")"
@@ -73,40 +73,40 @@ func (u *use) target() string {
 }
 
 // verbFor returns the verb of the first expectation that is about a use, if that is deny or ignore, and else allow.
-func (r *replayer) verbFor(u *use) expect.Verb {
+func (r *replayer) verbFor(u *recordedConnection) expect.Verb {
 	if e := r.expectationFor(u); e != nil && e.Verb.AcceptsLoss() {
 		return e.Verb
 	}
 	return expect.Allow
 }
 
-// checkUses checks the expectations. The lines of a network are dialled without a name, so it also replays the
+// checkExpectations checks the expectations. The lines of a network are dialled without a name, so it also replays the
 // connections by name that a deny line covers.
-func (r *replayer) checkUses() ([]gate.Violation, []finding.Finding) {
-	for _, u := range r.uses {
-		if u.name() == "" || r.verbFor(u) != expect.Deny {
+func (r *replayer) checkExpectations() ([]gate.Violation, []finding.Finding) {
+	for _, u := range r.connections {
+		if u.domainName() == "" || r.verbFor(u) != expect.Deny {
 			continue
 		}
 		e := r.expectationFor(u)
-		if o, from := r.dialUse(u); from != nil && o.Level() != facts.Absent && !o.IsClosed() {
+		if o, from := r.dialRecorded(u); from != nil && o.Level() != facts.Absent && !o.IsClosed() {
 			r.recorded.StillUsed[e] = lists.Union(r.recorded.StillUsed[e],
 				fmt.Sprintf("the recorded connection %s -> %s at %s is %s.",
-					u.Client, u.target(), u.Server.Address, o.Sign()))
+					u.Client, u.targetName(), u.Server.Address, o.Sign()))
 		}
 	}
 	return gate.Check(r.Expect, r.Facts, nil, r.recorded)
 }
 
 // expectationFor returns the first expectation that is about a use, or nil.
-func (r *replayer) expectationFor(u *use) *expect.Expectation {
-	isEnd := func(p expect.Pattern, e seen.End, m *match) bool {
+func (r *replayer) expectationFor(u *recordedConnection) *expect.Expectation {
+	isEnd := func(p expect.Pattern, e seen.End, m *workloadMatch) bool {
 		switch {
 		case p.Name == model.Anything:
 			return true
 		case p.Domain != "":
 			return e.Name != "" && policy.DomainMatches(p.Domain, e.Name)
 		case m != nil:
-			w := r.byName[m.name]
+			w := r.workloadsByName[m.name]
 			return p.Names(e.String()) || (w != nil && p.IsWorkload(w))
 		case p.Network.IsValid():
 			return p.Network.Contains(e.Address)
@@ -122,7 +122,7 @@ func (r *replayer) expectationFor(u *use) *expect.Expectation {
 		} else if strings.HasPrefix(e.To.Name, model.ServicePrefix) {
 			isTarget = u.Service != "" && e.To.Names(model.ServicePrefix+u.Service) &&
 				e.To.HasPort(policy.Port(u.ServicePort, corev1.Protocol(u.Protocol)))
-			if alias := r.Zones.AliasNamed(u.name()); alias != nil {
+			if alias := r.Zones.AliasNamed(u.domainName()); alias != nil {
 				isTarget = e.To.IsService(alias) && e.To.HasPort(u.port())
 			}
 		}
@@ -134,8 +134,8 @@ func (r *replayer) expectationFor(u *use) *expect.Expectation {
 	return nil
 }
 
-// name returns the name by which a use has dialled an outside host, or "".
-func (u *use) name() string {
+// domainName returns the name by which a use has dialled an outside host, or "".
+func (u *recordedConnection) domainName() string {
 	name := dns.Key(u.Server.Name)
 	if u.to != nil || u.Server.IsNode() || !names.IsDomain(name) || name[0] == '*' {
 		return ""
@@ -144,7 +144,7 @@ func (u *use) name() string {
 }
 
 // portOf returns the port of a Service that a use has dialled, or nil.
-func (u *use) portOf(svc *facts.Service) *facts.ServicePort {
+func (u *recordedConnection) portOf(svc *facts.Service) *facts.ServicePort {
 	for _, sp := range svc.Ports {
 		leads := slices.ContainsFunc(sp.Backends(), func(b facts.Backend) bool { return b.Port == u.port() })
 		if string(sp.Port.Protocol) == u.Protocol &&

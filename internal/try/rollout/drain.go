@@ -35,7 +35,7 @@ func (b budget) covers(pod *corev1.Pod) bool {
 	return pod.Namespace == b.Namespace && b.selector.Matches(labels.Set(pod.Labels))
 }
 
-func (r *run) readBudgets() error {
+func (r *runner) readBudgets() error {
 	for _, fields := range r.plan.Budgets {
 		b := budget{PodDisruptionBudget: &policyv1.PodDisruptionBudget{}}
 		id := "PodDisruptionBudget " + fields.Text("metadata", "namespace") + "/" + fields.Text("metadata", "name")
@@ -63,12 +63,12 @@ func (r *run) readBudgets() error {
 	return nil
 }
 
-func (r *run) budgetsOf(pod *corev1.Pod) []budget {
+func (r *runner) budgetsOf(pod *corev1.Pod) []budget {
 	return slices.DeleteFunc(slices.Clone(r.budgets), func(b budget) bool { return !b.covers(pod) })
 }
 
-// allows reports whether a budget lets one more ready Pod be evicted.
-func (r *run) allows(b budget) bool {
+// allowsEviction reports whether a budget lets one more ready Pod be evicted.
+func (r *runner) allowsEviction(b budget) bool {
 	healthy := 0
 	expected := 0
 	counted := map[string]bool{}
@@ -94,7 +94,7 @@ func (r *run) allows(b budget) bool {
 	return false // Kubernetes expects no Pods for such a budget, and then allows no disruption
 }
 
-func (r *run) replicas(w *workload) int {
+func (r *runner) replicas(w *workload) int {
 	switch o := r.object(w).(type) {
 	case *appsv1.Deployment:
 		return int(*o.Spec.Replicas)
@@ -108,7 +108,7 @@ func (r *run) replicas(w *workload) int {
 
 // groups returns the workloads that a drain evicts, in groups that share no Service. Groups do not affect each other,
 // so they are evicted one after the other, and only one group's Services need traffic at a time.
-func (r *run) groups() (groups [][]*workload) {
+func (r *runner) groups() (groups [][]*workload) {
 	seen := map[*workload]bool{}
 	for _, first := range r.workloads {
 		var group []*workload
@@ -134,7 +134,7 @@ func (r *run) groups() (groups [][]*workload) {
 
 // drainAll drains one node after the other. A real scheduler may put all replicas on one node, so an evicted Pod is
 // sent to the first of the nodes still to be drained on which it fits.
-func (r *run) drainAll() error {
+func (r *runner) drainAll() error {
 	var nodes []string
 	for _, n := range r.world.Nodes() {
 		nodes = append(nodes, n.Name())
@@ -152,10 +152,10 @@ func (r *run) drainAll() error {
 }
 
 // cordon cordons the nodes for which a function is true, and uncordons the others unless the input has cordoned them.
-func (r *run) cordon(closed func(node string) bool) error {
+func (r *runner) cordon(shouldCordon func(node string) bool) error {
 	for _, n := range r.world.Nodes() {
-		given := r.plan.Objects["Node "+n.Name()].Map("spec")["unschedulable"] == true
-		patch := fmt.Appendf(nil, `{"spec":{"unschedulable":%t}}`, given || closed(n.Name()))
+		cordonedInInput := r.plan.Objects["Node "+n.Name()].Map("spec")["unschedulable"] == true
+		patch := fmt.Appendf(nil, `{"spec":{"unschedulable":%t}}`, cordonedInInput || shouldCordon(n.Name()))
 		if _, err := r.world.Kube.Patch(kube.KindNode, "", n.Name(), patch); err != nil {
 			return err
 		}
@@ -164,7 +164,7 @@ func (r *run) cordon(closed func(node string) bool) error {
 }
 
 // drain evicts the Pods of a group from a node, as kubectl drain does: all at once, as far as their budgets allow.
-func (r *run) drain(group []*workload, node string, others []string) error {
+func (r *runner) drain(group []*workload, node string, others []string) error {
 	var pods []*corev1.Pod
 	var services []*service
 	for _, w := range group {
@@ -204,7 +204,7 @@ func (r *run) drain(group []*workload, node string, others []string) error {
 	}
 	t.stop(func(svc *service) Finding { return r.drainAdvice(svc, evicted) })
 	for _, pod := range pods {
-		r.blocked(pod, group)
+		r.reportEvictionBlocked(pod, group)
 	}
 	if err := r.cordon(func(string) bool { return false }); err != nil {
 		return err
@@ -212,28 +212,28 @@ func (r *run) drain(group []*workload, node string, others []string) error {
 	return r.settle()
 }
 
-func (r *run) waitsForNode(w *workload) bool {
+func (r *runner) waitsForNode(w *workload) bool {
 	return slices.ContainsFunc(r.podsOf(w), func(pod *corev1.Pod) bool { return pod.Spec.NodeName == "" })
 }
 
 // evict deletes a Pod if its budget allows that.
-func (r *run) evict(pod *corev1.Pod) bool {
+func (r *runner) evict(pod *corev1.Pod) bool {
 	budgets := r.budgetsOf(pod)
-	if len(budgets) > 1 || (len(budgets) == 1 && !r.allows(budgets[0])) {
+	if len(budgets) > 1 || (len(budgets) == 1 && !r.allowsEviction(budgets[0])) {
 		return false
 	}
 	return r.world.Kube.Delete(kube.KindPod, pod.Namespace, pod.Name) == nil
 }
 
-// blocked reports a Pod that cannot be evicted.
-func (r *run) blocked(pod *corev1.Pod, group []*workload) {
+// reportEvictionBlocked reports a Pod that cannot be evicted.
+func (r *runner) reportEvictionBlocked(pod *corev1.Pod, group []*workload) {
 	budgets := r.budgetsOf(pod)
 	i := slices.IndexFunc(group, func(w *workload) bool { return w.id() == ownerOf(pod).id() })
 	if len(budgets) == 0 || i < 0 {
 		return
 	}
 	f := Finding{Kind: Stuck, During: Drain, Object: budgets[0].id(), Field: budgets[0].field()}
-	switch why := r.unready(group[i]); {
+	switch why := r.unreadyReason(group[i]); {
 	case len(budgets) > 1:
 		f.Field = "spec.selector"
 		f.Reason = budgets[1].id() + " selects the same Pods, and Kubernetes evicts no Pod that has two budgets"
@@ -245,11 +245,11 @@ func (r *run) blocked(pod *corev1.Pod, group []*workload) {
 			f.Reason = "it allows no eviction at all. Set it to 1"
 		}
 	}
-	r.foundForAll(group[i], f)
+	r.addFindingPerService(group[i], f)
 }
 
 // drainAdvice says why a drain left a Service without endpoints.
-func (r *run) drainAdvice(svc *service, evicted []*corev1.Pod) Finding {
+func (r *runner) drainAdvice(svc *service, evicted []*corev1.Pod) Finding {
 	w := svc.workloads[0]
 	replicas := 0
 	for _, other := range svc.workloads {

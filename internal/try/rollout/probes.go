@@ -14,14 +14,14 @@ import (
 
 // checkProbes reports a serving container whose start no probe waits for. Traffic cannot show this if another container
 // has a probe, because all simulated containers of a Pod start equally fast, and real ones do not.
-func (r *run) checkProbes(w *workload, template *corev1.PodTemplateSpec) {
+func (r *runner) checkProbes(w *workload, template *corev1.PodTemplateSpec) {
 	if d, err := time.ParseDuration(template.Annotations[kube.StartAfterAnnotation]); err == nil && d == 0 {
 		return
 	}
 	pod := &corev1.Pod{Spec: template.Spec}
 	containers := kube.StopsOf(pod)
 	for _, svc := range w.services {
-		if !svc.dialled() {
+		if !svc.hasClusterIP() {
 			continue
 		}
 		for _, port := range targetsOf(svc, pod) {
@@ -32,8 +32,8 @@ func (r *run) checkProbes(w *workload, template *corev1.PodTemplateSpec) {
 			i := slices.IndexFunc(serving, func(s kube.Stop) bool {
 				return s.Container.ReadinessProbe == nil && s.Container.StartupProbe == nil
 			})
-			if i >= 0 && !slices.ContainsFunc(containers, func(s kube.Stop) bool { return probes(s.Container, port) }) {
-				r.found(Finding{
+			if i >= 0 && !slices.ContainsFunc(containers, func(s kube.Stop) bool { return probesPort(s.Container, port) }) {
+				r.addFinding(Finding{
 					Service: svc.key(), Kind: LosesConnections, During: Restart, Object: w.id(),
 					Field: w.field(serving[i].Field + ".readinessProbe"),
 					Reason: "container " + serving[i].Container.Name + " can count as ready before it listens. " +
@@ -44,17 +44,17 @@ func (r *run) checkProbes(w *workload, template *corev1.PodTemplateSpec) {
 	}
 }
 
-// safeStop is how long a deleted Pod should keep serving in a real cluster.
-const safeStop = 5 * time.Second
+// minStopDelay is how long a deleted Pod should keep serving in a real cluster.
+const minStopDelay = 5 * time.Second
 
 // warnOfShortStops warns about containers that serve just long enough for simulated nodes.
-func (r *run) warnOfShortStops(w *workload, template *corev1.PodTemplateSpec) {
+func (r *runner) warnOfShortStops(w *workload, template *corev1.PodTemplateSpec) {
 	for _, s := range kube.StopsOf(&corev1.Pod{ObjectMeta: template.ObjectMeta, Spec: template.Spec}) {
-		if s.After > 0 && s.After < safeStop {
+		if s.After > 0 && s.After < minStopDelay {
 			text := fmt.Sprintf("%s: container %s stops %s after its Pod is deleted. A real cluster can need %s "+
-				"to stop using the Pod.", r.given(w), s.Container.Name, s.After, safeStop)
+				"to stop using the Pod.", r.inputName(w), s.Container.Name, s.After, minStopDelay)
 			r.warnings = append(r.warnings,
-				finding.Finding{Check: finding.ShortStop, Object: r.given(w), Key: s.Container.Name, Text: text})
+				finding.Finding{Check: finding.ShortStop, Object: r.inputName(w), Key: s.Container.Name, Text: text})
 		}
 	}
 }
@@ -72,8 +72,8 @@ func targetsOf(svc *service, pod *corev1.Pod) []kube.PodPort {
 	return ports
 }
 
-// probes reports whether the readiness of a container depends on a port.
-func probes(c *corev1.Container, port kube.PodPort) bool {
+// probesPort reports whether the readiness of a container depends on a port.
+func probesPort(c *corev1.Container, port kube.PodPort) bool {
 	only := corev1.Container{ReadinessProbe: c.ReadinessProbe, StartupProbe: c.StartupProbe}
 	return slices.Contains(kube.ContainerPorts(&only), port)
 }

@@ -48,8 +48,8 @@ type Finding struct {
 	// Old is set if the earlier version of a comparison has the same finding. It does not fail then.
 	Old bool `json:"old,omitempty"`
 
-	// tooFew is the workload, if the cause is its number of replicas, whichever object sets that.
-	tooFew string
+	// underReplicated is the workload, if the cause is its number of replicas, whichever object sets that.
+	underReplicated string
 }
 
 // Report is the result of Run.
@@ -74,8 +74,8 @@ type Report struct {
 	Checks []finding.Finding `json:"checks,omitempty"`
 
 	input checks.Input // without the Findings
-	// workloadOf has the first workload behind each of Services.
-	workloadOf map[string]string
+	// workloadByService has the first workload behind each of Services.
+	workloadByService map[string]string
 }
 
 // add keeps one finding for each cause.
@@ -86,7 +86,7 @@ func (r *Report) add(f Finding) {
 }
 
 func (f Finding) hasSameCause(o Finding) bool {
-	samePlace := (o.Object == f.Object && o.Field == f.Field) || (f.tooFew != "" && o.tooFew == f.tooFew)
+	samePlace := (o.Object == f.Object && o.Field == f.Field) || (f.underReplicated != "" && o.underReplicated == f.underReplicated)
 	return o.Service == f.Service && o.Kind == f.Kind && samePlace
 }
 
@@ -111,39 +111,39 @@ func causesOf(findings []Finding) (out []*cause) {
 }
 
 // Compare lets only the findings fail that an earlier version does not have.
-func (r *Report) Compare(earlier *Report, with checks.Options) {
+func (r *Report) Compare(earlier *Report, checkOptions checks.Options) {
 	for i, f := range r.Findings {
 		r.Findings[i].Old = slices.ContainsFunc(earlier.Findings,
 			func(o Finding) bool { return f.hasSameCause(o) && f.During == o.During })
 	}
-	r.judge(earlier.input, with)
+	r.runChecks(earlier.input, checkOptions)
 }
 
-// checkOf has the check of each kind.
-var checkOf = map[Kind]string{LosesConnections: finding.RolloutLoses, LosesEndpoints: finding.RolloutEmpties,
+// checkIDByKind has the check of each kind.
+var checkIDByKind = map[Kind]string{LosesConnections: finding.RolloutLoses, LosesEndpoints: finding.RolloutEmpties,
 	Stuck: finding.RolloutStuck, NotTested: finding.RolloutNotTested}
 
-func (r *Report) finish(in checks.Input, with checks.Options) {
+func (r *Report) finish(in checks.Input, checkOptions checks.Options) {
 	r.Findings = append([]Finding{}, r.Findings...)
 	r.Restarted = append([]string{}, r.Restarted...)
 	slices.SortStableFunc(r.Findings, func(a, b Finding) int { return strings.Compare(a.Service, b.Service) })
 	r.input = in
-	r.judge(checks.Input{}, with)
+	r.runChecks(checks.Input{}, checkOptions)
 }
 
-func (r *Report) judge(earlier checks.Input, with checks.Options) {
+func (r *Report) runChecks(earlier checks.Input, checkOptions checks.Options) {
 	in := r.input
 	for _, c := range causesOf(r.Findings) {
 		if c.Old {
 			continue
 		}
 		text := fmt.Sprintf("%s: %s: %s: %s.", strings.Join(c.services, ", "), c.headline(), c.Object, c.Reason)
-		in.Found = append(in.Found, finding.Finding{Check: checkOf[c.Kind], Object: c.Object, Field: c.Field,
+		in.Found = append(in.Found, finding.Finding{Check: checkIDByKind[c.Kind], Object: c.Object, Field: c.Field,
 			Others: c.services, File: c.File, Line: c.Line, Text: plain.Line(text)})
 	}
-	r.Checks = checks.Run(in, earlier, with)
+	r.Checks = checks.Run(in, earlier, checkOptions)
 	notes := r.Notes()
-	r.OK = with.Passes(r.Checks)
+	r.OK = checkOptions.Passes(r.Checks)
 	r.Warnings = notes.Warnings
 	r.Remarks = notes.Remarks
 }
@@ -191,7 +191,7 @@ func (r *Report) String() string {
 	line := func(format string, a ...any) { b.WriteString(plain.Line(fmt.Sprintf(format, a...)) + "\n") }
 	printed := map[string]bool{}
 	for _, svc := range r.Services {
-		workload := r.workloadOf[svc]
+		workload := r.workloadByService[svc]
 		if !slices.ContainsFunc(r.Findings, func(f Finding) bool { return f.Service == svc }) {
 			line("✓ Service %s", svc)
 			continue
@@ -199,7 +199,7 @@ func (r *Report) String() string {
 			continue
 		}
 		printed[workload] = true
-		isOfAnother := func(f Finding) bool { return r.workloadOf[f.Service] != workload }
+		isOfAnother := func(f Finding) bool { return r.workloadByService[f.Service] != workload }
 		findings := slices.DeleteFunc(slices.Clone(r.Findings), isOfAnother)
 		var services []string
 		for _, f := range findings {
@@ -218,9 +218,9 @@ func (r *Report) String() string {
 				place = fmt.Sprintf("%s:%d: %s", f.File, f.Line, place)
 			}
 			if len(f.services) < len(services) {
-				line("    %s: %s [%s]", strings.Join(f.services, ", "), f.headline(), checkOf[f.Kind])
+				line("    %s: %s [%s]", strings.Join(f.services, ", "), f.headline(), checkIDByKind[f.Kind])
 			} else {
-				line("    %s [%s]", f.headline(), checkOf[f.Kind])
+				line("    %s [%s]", f.headline(), checkIDByKind[f.Kind])
 			}
 			line("      %s", strings.TrimSuffix(place+": "+f.Field, ": "))
 			line("      %s.", strings.ToUpper(f.Reason[:1])+f.Reason[1:])

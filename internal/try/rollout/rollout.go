@@ -27,9 +27,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// assumedStart is how long a new Pod needs before it listens, unless its annotation says otherwise. No real server
+// assumedStartDelay is how long a new Pod needs before it listens, unless its annotation says otherwise. No real server
 // listens in the instant in which it starts, so a Pod without a readiness probe must not pass.
-const assumedStart = 2 * time.Second
+const assumedStartDelay = 2 * time.Second
 
 // workload is a Deployment, StatefulSet, DaemonSet or ReplicaSet, or a Pod without a controller.
 type workload struct {
@@ -48,7 +48,7 @@ func (w *workload) field(inPod string) string {
 	return "spec.template.spec." + inPod
 }
 
-type run struct {
+type runner struct {
 	world     *sim.World
 	plan      *plan.Plan
 	workloads []*workload
@@ -59,10 +59,10 @@ type run struct {
 
 // Run tries the rollouts in the cluster of a plan from plan.ForRollout. If namespace is set, it tests only the Services
 // there. The cluster is of no use afterwards.
-func Run(w *sim.World, p *plan.Plan, namespace string, with checks.Options) (*Report, error) {
-	r := &run{world: w, plan: p, report: &Report{Left: p.Left, workloadOf: map[string]string{}}}
+func Run(w *sim.World, p *plan.Plan, namespace string, checkOptions checks.Options) (*Report, error) {
+	r := &runner{world: w, plan: p, report: &Report{Left: p.Left, workloadByService: map[string]string{}}}
 	r.report.Assumed = append(slices.Clone(p.Assumed),
-		fmt.Sprintf("a new Pod needs %s before it listens, unless it has the annotation %s", assumedStart,
+		fmt.Sprintf("a new Pod needs %s before it listens, unless it has the annotation %s", assumedStartDelay,
 			kube.StartAfterAnnotation),
 		"an evicted Pod moves to a node that is still to be drained, if it fits there")
 	w.Kube.RespectSpread()
@@ -73,7 +73,7 @@ func Run(w *sim.World, p *plan.Plan, namespace string, with checks.Options) (*Re
 	if len(r.workloads) == 0 {
 		return nil, fmt.Errorf("%s: %w", p.File.Name, ErrNoService)
 	}
-	r.workloads = slices.DeleteFunc(r.workloads, func(w *workload) bool { return !r.isUp(w) })
+	r.workloads = slices.DeleteFunc(r.workloads, func(w *workload) bool { return !r.checkReady(w) })
 	for _, w := range r.workloads {
 		if err := r.restart(w); err != nil {
 			return nil, err
@@ -82,12 +82,12 @@ func Run(w *sim.World, p *plan.Plan, namespace string, with checks.Options) (*Re
 	if err := r.drainAll(); err != nil {
 		return nil, err
 	}
-	r.report.finish(checks.Input{Plan: p, Found: r.warnings}, with)
+	r.report.finish(checks.Input{Plan: p, Found: r.warnings}, checkOptions)
 	return r.report, nil
 }
 
 // findWorkloads finds the workloads whose Pods are behind a Service.
-func (r *run) findWorkloads(namespace string) {
+func (r *runner) findWorkloads(namespace string) {
 	byID := map[string]*workload{}
 	byNamespace := map[string][]*corev1.Pod{}
 	for _, o := range r.world.Kube.List(kube.KindPod) {
@@ -124,8 +124,8 @@ func (r *run) findWorkloads(namespace string) {
 			r.report.WithoutPods = append(r.report.WithoutPods, svc.key())
 		} else {
 			r.report.Services = append(r.report.Services, svc.key())
-			r.report.workloadOf[svc.key()] = svc.workloads[0].id()
-			if !svc.dialled() {
+			r.report.workloadByService[svc.key()] = svc.workloads[0].id()
+			if !svc.hasClusterIP() {
 				r.report.Headless = append(r.report.Headless, svc.key())
 			}
 		}
@@ -139,7 +139,7 @@ func ownerOf(pod *corev1.Pod) *workload {
 	return &workload{kind: kube.KindPod, namespace: pod.Namespace, name: pod.Name}
 }
 
-func (r *run) podsOf(w *workload) []*corev1.Pod {
+func (r *runner) podsOf(w *workload) []*corev1.Pod {
 	if w.kind != kube.KindPod {
 		return r.world.Kube.PodsOf(w.kind, w.namespace, w.name)
 	}
@@ -149,13 +149,13 @@ func (r *run) podsOf(w *workload) []*corev1.Pod {
 	return nil
 }
 
-func (r *run) object(w *workload) any {
+func (r *runner) object(w *workload) any {
 	o, _ := r.world.Kube.Get(w.kind, w.namespace, w.name) // only a Pod can be gone
 	return o
 }
 
-// unready says why one of a workload's Pods is not ready, "" if all are.
-func (r *run) unready(w *workload) string {
+// unreadyReason says why one of a workload's Pods is not ready, "" if all are.
+func (r *runner) unreadyReason(w *workload) string {
 	for _, pod := range r.podsOf(w) {
 		if !model.IsReady(pod) {
 			why := (&reason.Cluster{Objects: r.world.Kube}).Unready(pod)
@@ -165,27 +165,27 @@ func (r *run) unready(w *workload) string {
 	return ""
 }
 
-// isUp reports a workload that does not work even before its rollout.
-func (r *run) isUp(w *workload) bool {
-	why := cmp.Or(r.plan.Workload(w.id()).NeverReady, r.unready(w))
+// checkReady reports a workload that does not work even before its rollout.
+func (r *runner) checkReady(w *workload) bool {
+	why := cmp.Or(r.plan.Workload(w.id()).NeverReady, r.unreadyReason(w))
 	if why != "" {
-		r.foundForAll(w, Finding{Kind: NotTested, During: Start, Reason: why})
+		r.addFindingPerService(w, Finding{Kind: NotTested, During: Start, Reason: why})
 	}
 	return why == ""
 }
 
 // restart replaces the Pods of a workload, as kubectl rollout restart does.
-func (r *run) restart(w *workload) error {
+func (r *runner) restart(w *workload) error {
 	if w.kind == kube.KindPod {
 		return nil // a drain shows what becomes of it
 	}
-	template, skipped := r.restartable(w)
+	template, skipped := r.restartTemplate(w)
 	annotations := map[string]string{"kubectl.kubernetes.io/restartedAt": "now"}
 	if template.Annotations[kube.StartAfterAnnotation] == "" {
-		annotations[kube.StartAfterAnnotation] = assumedStart.String()
+		annotations[kube.StartAfterAnnotation] = assumedStartDelay.String()
 	}
 	if skipped != nil {
-		r.foundForAll(w, *skipped)
+		r.addFindingPerService(w, *skipped)
 		return nil
 	}
 	patch, err := json.Marshal(map[string]any{
@@ -205,27 +205,27 @@ func (r *run) restart(w *workload) error {
 	r.checkProbes(w, template)
 	r.checkClaim(w)
 	r.warnOfShortStops(w, template)
-	if why := r.unready(w); why != "" {
-		r.foundForAll(w, Finding{Kind: Stuck, During: Restart, Reason: why})
+	if why := r.unreadyReason(w); why != "" {
+		r.addFindingPerService(w, Finding{Kind: Stuck, During: Restart, Reason: why})
 	}
-	r.report.Restarted = append(r.report.Restarted, r.given(w))
+	r.report.Restarted = append(r.report.Restarted, r.inputName(w))
 	return nil
 }
 
 // checkClaim reports a workload that runs two Pods at once with a claim that only one node can mount.
-func (r *run) checkClaim(w *workload) {
+func (r *runner) checkClaim(w *workload) {
 	d, isDeployment := r.object(w).(*appsv1.Deployment)
 	surges := isDeployment && d.Spec.Strategy.RollingUpdate != nil &&
 		scaled(d.Spec.Strategy.RollingUpdate.MaxSurge, 100, true) > 0
 	if claim := r.plan.Workload(w.id()).Exclusive; claim != "" && (surges || r.replicas(w) > 1) {
-		r.foundForAll(w, Finding{Kind: Stuck, During: Restart, Field: w.field("volumes"),
+		r.addFindingPerService(w, Finding{Kind: Stuck, During: Restart, Field: w.field("volumes"),
 			Reason: "two of its Pods run at once, but only one node or Pod can mount " + claim + ", so the second may " +
 				"never start. Give each Pod its own claim in a StatefulSet, or use one replica and Recreate"})
 	}
 }
 
-// restartable returns the template of a workload, and a finding if a new template would not replace all its Pods.
-func (r *run) restartable(w *workload) (*corev1.PodTemplateSpec, *Finding) {
+// restartTemplate returns the template of a workload, and a finding if a new template would not replace all its Pods.
+func (r *runner) restartTemplate(w *workload) (*corev1.PodTemplateSpec, *Finding) {
 	skip := func(field, why string) *Finding {
 		return &Finding{Kind: NotTested, During: Restart, Field: field, Reason: why}
 	}
@@ -256,7 +256,7 @@ func (r *run) restartable(w *workload) (*corev1.PodTemplateSpec, *Finding) {
 }
 
 // restartAdvice says why a restart left a Service without endpoints.
-func (r *run) restartAdvice(w *workload) Finding {
+func (r *runner) restartAdvice(w *workload) Finding {
 	f := Finding{Object: w.id()}
 	d, isDeployment := r.object(w).(*appsv1.Deployment)
 	switch {
@@ -282,25 +282,25 @@ func scaled(v *intstr.IntOrString, total int, roundUp bool) int {
 	return n
 }
 
-// given returns the name that the input has for a workload.
-func (r *run) given(w *workload) string { return cmp.Or(r.plan.GivenAs[w.id()], w.id()) }
+// inputName returns the name that the input has for a workload.
+func (r *runner) inputName(w *workload) string { return cmp.Or(r.plan.GivenAs[w.id()], w.id()) }
 
-func (r *run) foundForAll(w *workload, f Finding) {
+func (r *runner) addFindingPerService(w *workload, f Finding) {
 	for _, svc := range w.services {
 		f.Service, f.Object = svc.key(), cmp.Or(f.Object, w.id())
-		r.found(f)
+		r.addFinding(f)
 	}
 }
 
-// found adds a finding, with the place of its field in the input.
-func (r *run) found(f Finding) {
+// addFinding adds a finding, with the place of its field in the input.
+func (r *runner) addFinding(f Finding) {
 	given := cmp.Or(r.plan.GivenAs[f.Object], f.Object)
 	if claim := r.plan.Workload(given).Exclusive; claim != "" && f.Kind == LosesEndpoints {
 		f.Field = "spec.template.spec.volumes"
 		f.Reason = "only one node can mount " + claim + ", so a Pod must stop before its successor starts. " +
 			"To avoid the outage, give each of several Pods its own claim in a StatefulSet"
 	} else if f.Field == "spec.replicas" {
-		f.tooFew = given
+		f.underReplicated = given
 		if minimum := r.plan.Workload(given).Autoscaler; minimum.Object != "" {
 			f.Object = minimum.Object
 			f.Field = minimum.Field
@@ -312,7 +312,7 @@ func (r *run) found(f Finding) {
 	r.report.add(f)
 }
 
-func (r *run) settle() error { return r.world.Settle(lang.DefaultSettle) }
+func (r *runner) settle() error { return r.world.Settle(lang.DefaultSettle) }
 
 // ErrNoService is the error of Run for an input with nothing to test.
 var ErrNoService = errors.New("found no Service that selects a Pod, so there is no rollout to try")

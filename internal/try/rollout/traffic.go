@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	// every is the interval between two connections of a client. Clients also connect after every change.
-	every = time.Second
-	// clients is how many nodes dial each Service.
-	clients = 3
+	// dialInterval is the interval between two connections of a client. Clients also connect after every change.
+	dialInterval = time.Second
+	// maxClientNodes is how many nodes dial each Service.
+	maxClientNodes = 3
 )
 
 type service struct {
@@ -30,29 +30,29 @@ type service struct {
 
 func (s *service) key() string { return s.Namespace + "/" + s.Name }
 
-// dialled is false for a headless Service.
-func (s *service) dialled() bool { return s.Spec.ClusterIP != corev1.ClusterIPNone }
+// hasClusterIP is false for a headless Service.
+func (s *service) hasClusterIP() bool { return s.Spec.ClusterIP != corev1.ClusterIPNone }
 
-func (s *service) local() bool {
+func (s *service) hasLocalPolicy() bool {
 	return ptr.Deref(s.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
 }
 
 // traffic watches some Services during one restart, or while their Pods leave one node.
 type traffic struct {
-	r        *run
+	r        *runner
 	during   Phase
 	services []*service
 	streams  map[*service][]*sim.Stream
-	// emptied has the Services that were without a ready endpoint at some moment.
-	emptied map[*service]bool
+	// lostEndpoints has the Services that were without a ready endpoint at some moment.
+	lostEndpoints map[*service]bool
 	// owners has the workload of each Pod that was seen, because a finding may be about a Pod that is gone.
 	owners map[string]*workload
 }
 
 // startTraffic lets nodes dial every port of some Services. The node that is drained is no client.
-func (r *run) startTraffic(services []*service, during Phase, drained string) *traffic {
+func (r *runner) startTraffic(services []*service, during Phase, drained string) *traffic {
 	t := &traffic{
-		r: r, during: during, streams: map[*service][]*sim.Stream{}, emptied: map[*service]bool{},
+		r: r, during: during, streams: map[*service][]*sim.Stream{}, lostEndpoints: map[*service]bool{},
 		owners: map[string]*workload{},
 	}
 	for _, svc := range services {
@@ -62,7 +62,7 @@ func (r *run) startTraffic(services []*service, during Phase, drained string) *t
 			t.dial(svc, drained)
 		}
 	}
-	r.world.AfterEffect = t.look
+	r.world.AfterEffect = t.checkEndpoints
 	return t
 }
 
@@ -74,7 +74,7 @@ func (t *traffic) dial(svc *service, drained string) {
 	w := t.r.world
 	var nodes []*sim.Node
 	for _, n := range w.Nodes() {
-		if n.Name() != drained && len(nodes) < clients && (!svc.local() || t.runsOn(svc, n.Name())) {
+		if n.Name() != drained && len(nodes) < maxClientNodes && (!svc.hasLocalPolicy() || t.runsOn(svc, n.Name())) {
 			nodes = append(nodes, n)
 		}
 	}
@@ -85,14 +85,14 @@ func (t *traffic) dial(svc *service, drained string) {
 			flow := sim.Flow{From: from, To: ip, Port: uint16(port.Port), Proto: proto, EveryEndpoint: true}
 			branches, err := w.Branches(flow)
 			if err != nil || slices.ContainsFunc(branches, func(b sim.Branch) bool { return b.Verdict != sim.OK }) {
-				t.r.found(Finding{
+				t.r.addFinding(Finding{
 					Service: svc.key(), Kind: NotTested, During: Start, Object: "Service " + svc.key(),
 					Field:  fmt.Sprintf("spec.ports[%d]", i),
 					Reason: fmt.Sprintf("port %d fails without a rollout. Run towtank try to see why", port.Port),
 				})
 				break
 			}
-			s := w.StartStream(svc.key(), flow, func() (*sim.Source, error) { return from, nil }, every, false)
+			s := w.StartStream(svc.key(), flow, func() (*sim.Source, error) { return from, nil }, dialInterval, false)
 			t.streams[svc] = append(t.streams[svc], s)
 		}
 	}
@@ -118,19 +118,19 @@ func (t *traffic) runsOn(svc *service, node string) bool {
 	return slices.ContainsFunc(t.endpoints(svc), func(pod *corev1.Pod) bool { return pod.Spec.NodeName == node })
 }
 
-// look is called after each write of an agent. A Pod cannot become ready without one, so no empty moment is missed.
-func (t *traffic) look() {
+// checkEndpoints is called after each write of an agent. A Pod cannot become ready without one, so no empty moment is missed.
+func (t *traffic) checkEndpoints() {
 	for _, svc := range t.services {
 		if !t.hasEndpoint(svc) {
-			t.emptied[svc] = true
+			t.lostEndpoints[svc] = true
 		}
 	}
 }
 
 func (t *traffic) settle() error {
-	t.look()
+	t.checkEndpoints()
 	err := t.r.settle()
-	t.look()
+	t.checkEndpoints()
 	return err
 }
 
@@ -154,18 +154,18 @@ func (t *traffic) stop(advice func(*service) Finding) {
 			f.Service = svc.key()
 			f.Kind = kind
 			f.During = t.during
-			t.r.found(f)
+			t.r.addFinding(f)
 		}
 		for _, gap := range gaps {
 			// Without a ready endpoint, nodes use a terminating one to its end, however long its hook sleeps.
-			if gap.Kind != kubelet.Stopped || gap.After == 0 || (!t.emptied[svc] && !svc.local()) {
+			if gap.Kind != kubelet.Stopped || gap.After == 0 || (!t.lostEndpoints[svc] && !svc.hasLocalPolicy()) {
 				add(t.explain(gap, svc), LosesConnections)
 			}
 		}
 		switch {
-		case t.emptied[svc]:
+		case t.lostEndpoints[svc]:
 			add(advice(svc), LosesEndpoints)
-		case lost && svc.local():
+		case lost && svc.hasLocalPolicy():
 			add(Finding{
 				Object: "Service " + svc.key(), Field: "spec.internalTrafficPolicy",
 				Reason: "with Local, a node's clients have no endpoint while that node has no ready Pod",

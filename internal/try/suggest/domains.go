@@ -12,34 +12,34 @@ import (
 )
 
 const (
-	// mostItems is how many names a peer of a ClusterNetworkPolicy may have, and how many rules the policy.
-	mostItems = 25
+	// maxClusterPolicyItems is how many names a peer of a ClusterNetworkPolicy may have, and how many rules the policy.
+	maxClusterPolicyItems = 25
 	// lastPriority lets the other policies of the Admin tier decide first.
 	lastPriority = 1000
 )
 
 // formatDomains writes a ClusterNetworkPolicy for each workload that needs domain names. A NetworkPolicy has no such
 // peer, and only an Accept of the Admin tier wins over the namespace's default deny.
-func formatDomains(needs *replay.Needs, s *selectors) (out []byte) {
+func formatDomains(needs *replay.Needs, s *selectorChooser) (out []byte) {
 	var subjects []*replay.Workload
-	of := map[*replay.Workload][]replay.Need{}
+	needsByWorkload := map[*replay.Workload][]replay.Need{}
 	for _, need := range needs.List {
 		if w := need.From.Workload; need.To.Domain != "" {
-			if of[w] == nil {
+			if needsByWorkload[w] == nil {
 				subjects = append(subjects, w)
 			}
-			of[w] = append(of[w], need)
+			needsByWorkload[w] = append(needsByWorkload[w], need)
 		}
 	}
 	slices.SortStableFunc(subjects, func(a, b *replay.Workload) int { return cmp.Compare(a.String(), b.String()) })
 	line := func(format string, a ...any) { out = append(fmt.Appendf(out, format, a...), '\n') }
 	taken := map[string]bool{}
 	for _, w := range subjects {
-		pods, _ := s.of(w, nil)
-		namespace := selector{has: map[string]string{corev1.LabelMetadataName: w.Namespace}}
-		const longest = 150 // of 253 characters in a name
-		base := namePrefix + w.Namespace + "." + strings.TrimRight(w.Name[:min(len(w.Name), longest)], "-.")
-		for rules := range slices.Chunk(domainRules(of[w]), mostItems) {
+		pods, _ := s.selectorFor(w, nil)
+		namespace := selector{matchLabels: map[string]string{corev1.LabelMetadataName: w.Namespace}}
+		const maxNameLength = 150 // of 253 characters in a name
+		base := namePrefix + w.Namespace + "." + strings.TrimRight(w.Name[:min(len(w.Name), maxNameLength)], "-.")
+		for rules := range slices.Chunk(domainRules(needsByWorkload[w]), maxClusterPolicyItems) {
 			name := base
 			for i := 2; taken[name]; i++ {
 				name = fmt.Sprint(base, "-", i)
@@ -70,7 +70,7 @@ func domainRules(needs []replay.Need) (out []string) {
 	})
 	for _, p := range ports {
 		slices.Sort(names[p])
-		for some := range slices.Chunk(names[p], mostItems) {
+		for some := range slices.Chunk(names[p], maxClusterPolicyItems) {
 			text := "  - action: Accept\n    to:\n    - domainNames:"
 			for _, name := range some {
 				text += "\n      - " + scalar(name)

@@ -40,7 +40,7 @@ const (
 const namePrefix = "towtank-"
 
 // policiesFor returns for each namespace a policy that selects all its Pods, and one for each workload that needs more.
-func policiesFor(needs *replay.Needs, s *selectors) (out []policy) {
+func policiesFor(needs *replay.Needs, s *selectorChooser) (out []policy) {
 	for _, namespace := range needs.Namespaces {
 		var common []entry
 		var subjects []*replay.Workload
@@ -77,7 +77,7 @@ func policiesFor(needs *replay.Needs, s *selectors) (out []policy) {
 }
 
 // policies returns those of a namespace. Workloads with the same rules and the same identifying labels share one.
-func (s *selectors) policies(base policy, subjects []*replay.Workload, rules map[*replay.Workload][2][]rule) []policy {
+func (s *selectorChooser) policies(base policy, subjects []*replay.Workload, rules map[*replay.Workload][2][]rule) []policy {
 	out := []policy{base}
 	alike := map[string][]*replay.Workload{}
 	for _, w := range subjects {
@@ -89,13 +89,13 @@ func (s *selectors) policies(base policy, subjects []*replay.Workload, rules map
 	for _, w := range subjects {
 		key := fmt.Sprint(rules[w])
 		p := policy{rules: rules[w]}
-		p.subject, _ = s.of(w, alike[key])
+		p.subject, _ = s.selectorFor(w, alike[key])
 		key += p.subject.String()
 		if written[key] || len(p.rules[ingress])+len(p.rules[egress]) == 0 {
 			continue
 		}
-		const longest = 200 // of 253 characters in a name
-		name := namePrefix + strings.TrimRight(w.Name[:min(len(w.Name), longest)], "-.")
+		const maxNameLength = 200 // of 253 characters in a name
+		name := namePrefix + strings.TrimRight(w.Name[:min(len(w.Name), maxNameLength)], "-.")
 		p.name = name
 		for i := 2; names[p.name]; i++ {
 			p.name = fmt.Sprint(name, "-", i)
@@ -121,11 +121,11 @@ func (e entry) covers(other entry) bool {
 
 // rules returns few rules that allow exactly some entries, as far as the given ones do not allow them already. Peers
 // share a rule only if they have the same ports.
-func (s *selectors) rules(entries, given []entry) (out []rule) {
+func (s *selectorChooser) rules(entries, alreadyAllowed []entry) (out []rule) {
 	var kept []entry
 	for _, e := range entries {
 		covers := func(other entry) bool { return other.covers(e) }
-		if !slices.ContainsFunc(given, covers) && !slices.ContainsFunc(kept, covers) {
+		if !slices.ContainsFunc(alreadyAllowed, covers) && !slices.ContainsFunc(kept, covers) {
 			kept = append(slices.DeleteFunc(kept, e.covers), e)
 		}
 	}
@@ -160,7 +160,7 @@ func (s *selectors) rules(entries, given []entry) (out []rule) {
 }
 
 // rule returns the rule for some peers. Anyone is never among others, because it would cover them.
-func (s *selectors) rule(peers []replay.Peer, ports []replay.Port) (out rule) {
+func (s *selectorChooser) rule(peers []replay.Peer, ports []replay.Port) (out rule) {
 	if ports[0].Protocol != "" {
 		out.ports = ports
 	}
@@ -171,7 +171,7 @@ func (s *selectors) rule(peers []replay.Peer, ports []replay.Port) (out rule) {
 	for _, p := range peers {
 		pods := selector{namespace: p.Namespace}
 		if p.Workload != nil {
-			pods, _ = s.of(p.Workload, group)
+			pods, _ = s.selectorFor(p.Workload, group)
 		}
 		switch {
 		case p.Network.IsValid():

@@ -27,23 +27,23 @@ import (
 
 var seeds = flag.Uint64("seeds", 12, "how many sets of connections TestPoliciesAllowExactlyWhatIsNeeded generates")
 
-// party is a Pod, or a machine outside the cluster if it has no namespace.
-type party struct {
+// endpoint is a Pod, or a machine outside the cluster if it has no namespace.
+type endpoint struct {
 	namespace, name string
 	labels          map[string]string
 	address         netip.Addr
-	// given is set if the manifests have its workload.
-	given bool
+	// inManifests is set if the manifests have its workload.
+	inManifests bool
 }
 
-func (p *party) String() string {
+func (p *endpoint) String() string {
 	if p.namespace == "" {
 		return p.address.String()
 	}
 	return p.namespace + "/" + p.name
 }
 
-func (p *party) end() seen.End {
+func (p *endpoint) end() seen.End {
 	if p.namespace == "" {
 		return seen.End{Address: p.address}
 	}
@@ -56,7 +56,7 @@ type port struct {
 }
 
 type connection struct {
-	from, to *party
+	from, to *endpoint
 	port
 }
 
@@ -68,7 +68,7 @@ var (
 
 // world is a random cluster with the connections that it needs. The namespaces a and b get policies, and c does not.
 type world struct {
-	parties           []*party
+	parties           []*endpoint
 	needed            map[connection]bool
 	manifests, expect string
 	file              seen.File
@@ -77,8 +77,8 @@ type world struct {
 func generate(seed uint64) *world {
 	r := rand.New(rand.NewPCG(seed, 45))
 	w := &world{needed: map[connection]bool{}}
-	add := func(namespace, name string, labels map[string]string, given bool) *party {
-		p := &party{namespace, name, labels, netip.AddrFrom4([4]byte{10, 10, 0, byte(10 + len(w.parties))}), given}
+	add := func(namespace, name string, labels map[string]string, given bool) *endpoint {
+		p := &endpoint{namespace, name, labels, netip.AddrFrom4([4]byte{10, 10, 0, byte(10 + len(w.parties))}), given}
 		w.parties = append(w.parties, p)
 		return p
 	}
@@ -94,7 +94,7 @@ func generate(seed uint64) *world {
 		p := add(namespace, fmt.Sprint("w", i), labels, namespace != "c")
 		w.file.Workloads = append(w.file.Workloads,
 			seen.Workload{Namespace: namespace, Kind: "Deployment", Name: p.name, Labels: labels})
-		if p.given {
+		if p.inManifests {
 			w.manifests += p.manifests()
 		}
 	}
@@ -109,7 +109,7 @@ func generate(seed uint64) *world {
 		if i < 2 {
 			c.to = ends[i] // a namespace without any connection would be a gap in the recording
 		}
-		if c.from.given || c.to.given {
+		if c.from.inManifests || c.to.inManifests {
 			w.need(c, i > 1 && r.IntN(3) == 0, r.IntN(2) == 0)
 		}
 	}
@@ -121,7 +121,7 @@ func generate(seed uint64) *world {
 }
 
 // manifests are a Deployment, and a Service with other ports than those of the Pods.
-func (p *party) manifests() string {
+func (p *endpoint) manifests() string {
 	labels := "{"
 	for _, key := range slices.Sorted(maps.Keys(p.labels)) {
 		labels += fmt.Sprintf("%s: %q, ", key, p.labels[key])
@@ -140,11 +140,11 @@ func (p *party) manifests() string {
 // need adds a connection to the expectations or to the recording.
 func (w *world) need(c connection, expected, byService bool) {
 	w.needed[c] = true
-	byService = byService && c.from.namespace != "" && c.to.given && c.port == served[0]
+	byService = byService && c.from.namespace != "" && c.to.inManifests && c.port == served[0]
 	switch {
-	case expected && c.from.given && byService:
+	case expected && c.from.inManifests && byService:
 		w.expect += fmt.Sprintf("allow %s -> svc/%s:80\n", c.from, c.to)
-	case expected && c.from.given && c.to.namespace != "c":
+	case expected && c.from.inManifests && c.to.namespace != "c":
 		w.expect += fmt.Sprintf("allow %s -> %s:%d/%s\n", c.from, c.to, c.number, c.protocol)
 	default:
 		count := seen.Count{Count: 1, Edge: seen.Edge{Client: c.from.end(), Server: c.to.end(),
@@ -207,14 +207,14 @@ func (w *world) judge(t *testing.T, text []byte) func(connection) bool {
 	}
 }
 
-func (p *party) target() netip.Addr {
+func (p *endpoint) target() netip.Addr {
 	if p.namespace == "" {
 		return p.address
 	}
 	return netip.AddrFrom4([4]byte{10, 10, 1, p.address.As4()[3]})
 }
 
-func covered(p *party) bool { return p.namespace == "a" || p.namespace == "b" }
+func covered(p *endpoint) bool { return p.namespace == "a" || p.namespace == "b" }
 
 // mustWork reports whether a connection is needed, or goes to DNS or the API server, or has no end under the policies.
 func (w *world) mustWork(c connection) bool {
@@ -222,24 +222,24 @@ func (w *world) mustWork(c connection) bool {
 		(c.to.name == "kube-dns" && c.number == 53) || (c.to.address == apiAt.Addr() && c.port == port{"TCP", 6443})
 }
 
-// stated returns what a suggestion admits to allow besides: a port that a machine outside uses is open to anyone, and
+// documentedExtras returns what a suggestion admits to allow besides: a port that a machine outside uses is open to anyone, and
 // workloads that no label tells apart share their rules. It checks that these statements are true.
-func (w *world) stated(t *testing.T, s *suggest.Suggestion) func(connection) bool {
-	named := map[string]*party{}
+func (w *world) documentedExtras(t *testing.T, s *suggest.Suggestion) func(connection) bool {
+	named := map[string]*endpoint{}
 	for _, p := range w.parties {
 		named[p.String()] = p
 	}
-	shares := map[[2]*party]bool{}
+	shares := map[[2]*endpoint]bool{}
 	for _, o := range s.Overlaps {
 		for _, other := range o.With {
 			a, b := named[o.Workload.String()], named[other.String()]
-			shares[[2]*party{a, b}] = true
+			shares[[2]*endpoint{a, b}] = true
 			if !maps.Equal(a.labels, b.labels) {
 				t.Errorf("%s, although they have the labels %v and %v", o, a.labels, b.labels)
 			}
 		}
 	}
-	is := func(a, b *party) bool { return a == b || shares[[2]*party{a, b}] }
+	is := func(a, b *endpoint) bool { return a == b || shares[[2]*endpoint{a, b}] }
 	toAnyone := func(c connection) bool {
 		return slices.ContainsFunc(s.Needs, func(n replay.Need) bool {
 			return n.From.IsAnyone() && n.Why != "" && n.To.String() == c.to.String() &&
@@ -268,7 +268,7 @@ func TestPoliciesAllowExactlyWhatIsNeeded(t *testing.T) {
 			t.Fatalf("seed %d:\n%s\n%s%s", seed, s.Trial, w.manifests, w.expect)
 		}
 		allowed := w.judge(t, s.YAML)
-		stated := w.stated(t, s)
+		stated := w.documentedExtras(t, s)
 		for _, from := range w.parties {
 			for _, to := range w.parties {
 				for _, port := range allPorts {

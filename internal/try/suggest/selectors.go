@@ -11,28 +11,28 @@ import (
 	"towtank/internal/try/replay"
 )
 
-// identifying are the keys of the labels that usually say what a workload is.
-var identifying = []string{"app.kubernetes.io/name", "app.kubernetes.io/instance", "app.kubernetes.io/component", "app",
+// identifyingKeys are the keys of the labels that usually say what a workload is.
+var identifyingKeys = []string{"app.kubernetes.io/name", "app.kubernetes.io/instance", "app.kubernetes.io/component", "app",
 	"k8s-app", "name", "component"}
 
 // selector takes the Pods of a namespace that have some labels, and none of some others.
 type selector struct {
-	namespace string
-	has       labels.Set
-	not       map[string][]string
+	namespace   string
+	matchLabels labels.Set
+	notIn       map[string][]string
 }
 
-func (s selector) String() string { return fmt.Sprint(s.namespace, " ", s.has, " ", s.not) }
+func (s selector) String() string { return fmt.Sprint(s.namespace, " ", s.matchLabels, " ", s.notIn) }
 
-// takes reports whether the selector matches any Pod of a workload.
-func (s selector) takes(w *replay.Workload) bool {
+// matches reports whether the selector matches any Pod of a workload.
+func (s selector) matches(w *replay.Workload) bool {
 	return w.Namespace == s.namespace && slices.ContainsFunc(w.Pods, func(pod labels.Set) bool {
-		for key, values := range s.not {
+		for key, values := range s.notIn {
 			if pod.Has(key) && slices.Contains(values, pod[key]) {
 				return false
 			}
 		}
-		for key, value := range s.has {
+		for key, value := range s.matchLabels {
 			if !pod.Has(key) || pod[key] != value {
 				return false
 			}
@@ -41,40 +41,40 @@ func (s selector) takes(w *replay.Workload) bool {
 	})
 }
 
-// selectors chooses the labels by which policies name workloads.
-type selectors struct {
+// selectorChooser chooses the labels by which policies name workloads.
+type selectorChooser struct {
 	inNamespace map[string][]*replay.Workload
 }
 
-func newSelectors(needs *replay.Needs) *selectors {
-	s := &selectors{inNamespace: map[string][]*replay.Workload{}}
+func newSelectorChooser(needs *replay.Needs) *selectorChooser {
+	s := &selectorChooser{inNamespace: map[string][]*replay.Workload{}}
 	for _, w := range needs.Workloads {
 		s.inNamespace[w.Namespace] = append(s.inNamespace[w.Namespace], w)
 	}
 	return s
 }
 
-// of returns a short selector for a workload. It may also take the other workloads of a group, such as the other
+// selectorFor returns a short selector for a workload. It may also take the other workloads of a group, such as the other
 // versions of one application. It also returns the workloads outside the group that no label tells from this one.
-func (s *selectors) of(w *replay.Workload, group []*replay.Workload) (out selector, others []*replay.Workload) {
-	out = selector{namespace: w.Namespace, has: labels.Set{}, not: map[string][]string{}}
-	for _, key := range identifying {
+func (s *selectorChooser) selectorFor(w *replay.Workload, group []*replay.Workload) (out selector, others []*replay.Workload) {
+	out = selector{namespace: w.Namespace, matchLabels: labels.Set{}, notIn: map[string][]string{}}
+	for _, key := range identifyingKeys {
 		if w.Labels.Has(key) {
-			out.has[key] = w.Labels[key]
+			out.matchLabels[key] = w.Labels[key]
 		}
 	}
-	if len(out.has) == 0 {
-		maps.Copy(out.has, w.Fixed)
+	if len(out.matchLabels) == 0 {
+		maps.Copy(out.matchLabels, w.Fixed)
 	}
-	if len(out.has) == 0 || w.Pods == nil {
-		maps.Copy(out.has, w.Labels)
+	if len(out.matchLabels) == 0 || w.Pods == nil {
+		maps.Copy(out.matchLabels, w.Labels)
 	}
 	for _, other := range s.inNamespace[w.Namespace] {
-		if w.Pods != nil && other != w && !slices.Contains(group, other) && out.takes(other) && !out.exclude(other, w) {
+		if w.Pods != nil && other != w && !slices.Contains(group, other) && out.matches(other) && !out.exclude(other, w) {
 			others = append(others, other)
 		}
 	}
-	return out, slices.DeleteFunc(others, func(other *replay.Workload) bool { return !out.takes(other) })
+	return out, slices.DeleteFunc(others, func(other *replay.Workload) bool { return !out.matches(other) })
 }
 
 // exclude narrows the selector of a workload so that it no longer takes another one, and reports whether it could.
@@ -88,13 +88,13 @@ func (s selector) exclude(other, w *replay.Workload) bool {
 		others := pair[1]
 		for _, key := range slices.Sorted(maps.Keys(own)) {
 			if !someHave(other, key, own[key]) {
-				s.has[key] = own[key]
+				s.matchLabels[key] = own[key]
 				return true
 			}
 		}
 		for _, key := range slices.Sorted(maps.Keys(others)) {
 			if !someHave(w, key, others[key]) {
-				s.not[key] = append(s.not[key], others[key])
+				s.notIn[key] = append(s.notIn[key], others[key])
 				return true
 			}
 		}
@@ -123,7 +123,7 @@ func (o Overlap) String() string {
 }
 
 // review returns the overlaps of the workloads that the policies name, and warns of labels that a release may change.
-func (s *selectors) review(needs *replay.Needs) (overlaps []Overlap, warnings []string) {
+func (s *selectorChooser) review(needs *replay.Needs) (overlaps []Overlap, warnings []string) {
 	named := map[*replay.Workload]bool{}
 	for _, need := range needs.List {
 		named[need.From.Workload] = true
@@ -133,12 +133,12 @@ func (s *selectors) review(needs *replay.Needs) (overlaps []Overlap, warnings []
 		if !named[w] {
 			continue
 		}
-		chosen, others := s.of(w, nil)
+		chosen, others := s.selectorFor(w, nil)
 		if len(others) > 0 || len(w.Labels) == 0 {
 			overlaps = append(overlaps, Overlap{w, others, len(w.Labels) == 0})
 		}
-		for _, key := range slices.Sorted(maps.Keys(chosen.has)) {
-			if !w.Fixed.Has(key) && !slices.Contains(identifying, key) {
+		for _, key := range slices.Sorted(maps.Keys(chosen.matchLabels)) {
+			if !w.Fixed.Has(key) && !slices.Contains(identifyingKeys, key) {
 				warnings = append(warnings, fmt.Sprintf("The selector for %s uses the label %s. Make sure that its "+
 					"value stays the same in each release.", w, key))
 			}

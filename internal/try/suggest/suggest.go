@@ -50,7 +50,7 @@ func Policies(input plan.Planner, o Options) (*Suggestion, error) {
 	if err != nil {
 		return nil, err
 	}
-	selectors := newSelectors(needs)
+	selectors := newSelectorChooser(needs)
 	s := &Suggestion{YAML: format(policiesFor(needs, selectors)), Needs: needs.List}
 	s.YAML = append(s.YAML, formatDomains(needs, selectors)...)
 	if p, err = input(lang.Manifest{Name: replay.SuggestedFile, Data: s.YAML}); err != nil {

@@ -48,7 +48,7 @@ func (r rule) yaml(namespace, peersKey string) (lines []string) {
 			lines = append(lines, "- podSelector: "+s.yaml())
 			continue
 		}
-		named := selector{has: map[string]string{corev1.LabelMetadataName: s.namespace}}
+		named := selector{matchLabels: map[string]string{corev1.LabelMetadataName: s.namespace}}
 		lines = append(lines, "- namespaceSelector: "+named.yaml(), "  podSelector: "+s.yaml())
 	}
 	for _, p := range r.networks {
@@ -85,15 +85,15 @@ func port(p replay.Port) string {
 
 func (s selector) yaml() string {
 	var fields, has []string
-	for _, key := range slices.Sorted(maps.Keys(s.has)) {
-		has = append(has, scalar(key)+": "+scalar(s.has[key]))
+	for _, key := range slices.Sorted(maps.Keys(s.matchLabels)) {
+		has = append(has, scalar(key)+": "+scalar(s.matchLabels[key]))
 	}
 	if has != nil {
 		fields = append(fields, "matchLabels: "+object(has))
 	}
-	if len(s.not) > 0 {
-		fields = append(fields, "matchExpressions: "+list(slices.Sorted(maps.Keys(s.not)), func(key string) string {
-			return object([]string{"key: " + scalar(key), "operator: NotIn", "values: " + list(s.not[key], scalar)})
+	if len(s.notIn) > 0 {
+		fields = append(fields, "matchExpressions: "+list(slices.Sorted(maps.Keys(s.notIn)), func(key string) string {
+			return object([]string{"key: " + scalar(key), "operator: NotIn", "values: " + list(s.notIn[key], scalar)})
 		}))
 	}
 	return object(fields)
@@ -110,13 +110,13 @@ func list[T any](items []T, write func(T) string) string {
 }
 
 var (
-	word     = regexp.MustCompile(`^([a-zA-Z][-./_a-zA-Z0-9]*|[0-9.]+/[0-9]+)$`)
-	keywords = []string{"y", "n", "yes", "no", "on", "off", "true", "false", "null"}
+	plainScalar = regexp.MustCompile(`^([a-zA-Z][-./_a-zA-Z0-9]*|[0-9.]+/[0-9]+)$`)
+	keywords    = []string{"y", "n", "yes", "no", "on", "off", "true", "false", "null"}
 )
 
 // scalar quotes a string unless every version of YAML reads it as one.
 func scalar(text string) string {
-	if word.MatchString(text) && !slices.Contains(keywords, strings.ToLower(text)) {
+	if plainScalar.MatchString(text) && !slices.Contains(keywords, strings.ToLower(text)) {
 		return text
 	}
 	return strconv.Quote(text)
