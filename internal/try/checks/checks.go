@@ -1,5 +1,6 @@
-// Package checks has the named checks of towtank try. A check reads the facts and reports findings; Run decides which
-// of them count. To add a check, write a file like webhookblocked.go, add its variable to All, and run
+// Package checks implements the named checks of towtank try. A check reads the facts and reports findings. Start with
+// Run, which runs all checks and drops the findings that are turned off. To add a check, write a file like
+// webhookblocked.go, add its variable to All, and run
 //
 //	go test ./internal/try/checks -update
 package checks
@@ -23,13 +24,13 @@ import (
 type Check struct {
 	ID    string
 	Level finding.Level
-	// Doc says in one sentence what is found, and Remedy what to do about it.
+	// Doc describes the problem in one sentence, and Remedy describes how to fix it.
 	Doc, Remedy string
-	// Rule is the ID of its rule in SARIF. It is "" for the rule that all warnings share.
+	// Rule is the check's rule ID in SARIF output. It is "" if the check uses the shared rule "warning".
 	Rule string
-	// Acceptable is set for an error that the annotation of an object can turn off.
+	// Acceptable is set for an error that an object can accept with its towtank/ignore annotation.
 	Acceptable bool
-	// Run is nil if another stage reports the findings.
+	// Run performs the check. It is nil if the findings are reported elsewhere, such as by another stage.
 	Run func(*Pass)
 }
 
@@ -58,12 +59,13 @@ var checksByID = sync.OnceValue(func() map[string]*Check {
 // Of returns the check that a finding belongs to.
 func Of(f finding.Finding) *Check { return checksByID()[f.Check] }
 
-// IsListed reports whether a finding is listed among the warnings or the notes, and not among the connections.
+// IsListed reports whether f belongs in the Warnings or Notes section of a result. That is the case if its check has no
+// SARIF rule of its own, or if f is an accepted error. Other findings have their own place in the output.
 func IsListed(f finding.Finding) bool {
 	return Of(f).Rule == "" || (Of(f).Acceptable && f.Level == finding.Note)
 }
 
-// CanTurnOff returns an error unless a check exists and may be turned off.
+// CanTurnOff returns an error if id is not the ID of a check, or if that check has the level Error.
 func CanTurnOff(id string) error {
 	switch c := checksByID()[id]; {
 	case c == nil:
@@ -74,35 +76,37 @@ func CanTurnOff(id string) error {
 	return nil
 }
 
-// Options say which findings count.
+// Options selects which findings are reported, and which of them fail the run.
 type Options struct {
 	// Disabled are the IDs of the checks that are turned off. CanTurnOff must accept them.
 	Disabled []string
-	// Strict makes warnings fail, except those that an earlier version has too.
+	// Strict makes warnings fail the run, except warnings that the earlier version of the input also has.
 	Strict bool
-	// OnlyWarnings is set if the connections of the table are not the subject, so that their failures do not count.
+	// OnlyWarnings skips this package's error-level checks. It is for modes, such as --seen, that test other
+	// connections than those in the table.
 	OnlyWarnings bool
-	// Incomplete is set if a part of the input is invalid, so that the result cannot pass.
+	// Incomplete is set if a part of the input cannot be rendered. Run then adds an error finding.
 	Incomplete bool
 }
 
-// Passes reports whether no finding fails.
+// Passes reports whether findings contains no error and, with Strict, no new warning.
 func (o Options) Passes(findings []finding.Finding) bool {
 	return !slices.ContainsFunc(findings, func(f finding.Finding) bool {
 		return f.Level == finding.Error || (f.Level == finding.Warning && o.Strict && !f.Old)
 	})
 }
 
-// Input is one version of what is checked. Plan and Facts may be nil.
+// Input is one version of the manifests to check. Plan and Facts may be nil.
 type Input struct {
 	Plan  *plan.Plan
 	Facts *facts.Facts
-	// Found are the findings of other stages, besides those of the Plan.
+	// Found holds the findings of other stages, in addition to Plan.Findings.
 	Found []finding.Finding
 }
 
-// Run runs the checks, and returns the findings of all stages that are not turned off. It marks the warnings that the
-// earlier version has too. That may be the zero value.
+// Run checks the input now, and returns the findings of all stages that are not turned off. It removes duplicates, and
+// merges findings that differ only in their workloads. It sets Old on the warnings and notes that the input earlier
+// also has. If no versions are compared, earlier is the zero value.
 func Run(now, earlier Input, o Options) []finding.Finding {
 	old := map[string]bool{}
 	for _, f := range earlier.findings(Options{Disabled: o.Disabled, OnlyWarnings: true}, nil) {
@@ -122,7 +126,8 @@ func Run(now, earlier Input, o Options) []finding.Finding {
 			continue
 		}
 		seen[id], f.Old = true, old[f.ID()] && !f.NotChecked
-		// A probe that has lost its port is probably left behind by a change of the port.
+		// If the workload's probes used known ports in the earlier version, the author probably changed a port and forgot
+		// the probe, so the note becomes a warning.
 		if f.Check == finding.UndeclaredProbe && !f.Old && earlier.Plan.Workload(f.Object).Probed != nil {
 			f.Level = finding.Warning
 		}
@@ -145,7 +150,8 @@ func Run(now, earlier Input, o Options) []finding.Finding {
 	return out
 }
 
-// findings returns those that are not turned off, each with its level and its place.
+// findings runs the checks on in, and returns the findings of all stages with their level, file and line filled in. A
+// finding that is turned off is dropped, or becomes a note if it must stay visible.
 func (in Input) findings(o Options, earlier *plan.Plan) (out []finding.Finding) {
 	p := &Pass{Facts: in.Facts, earlier: earlier}
 	var ignored map[string][]string

@@ -51,8 +51,9 @@ var configuredBlocked = &Check{
 	},
 }
 
-// reportBlockedHosts reports the hosts whose port is closed to every address outside the cluster. The workloads that
-// have rules with domain names dial their hosts, and so have facts about them.
+// reportBlockedHosts reports each outside host that a workload is configured to dial, if policies block the port for
+// every outside address. It skips the hosts in p.Needs, which were dialled because their workloads have rules with
+// domain names; the caller checks those.
 func reportBlockedHosts(p *Pass) {
 	if p.Plan == nil || len(p.Plan.Hosts) == 0 || len(p.Regions) == 0 {
 		return
@@ -84,8 +85,9 @@ func reportBlockedHosts(p *Pass) {
 	}
 }
 
-// policiesBlockingAbsentPods returns the policies that keep a client from the Pods of a Service that the input lacks. These Pods
-// have the labels of the Service's selector, and may have any others. It returns nil if the client may be admitted.
+// policiesBlockingAbsentPods returns the IDs of the policies that would block from at the Pods of svc, which are not in
+// the input. It assumes that these Pods have the labels of the Service's selector, and possibly any others. It returns
+// nil if some policy may admit the client.
 func policiesBlockingAbsentPods(p *Pass, from *model.Pod, svc *facts.Service) (ids []string) {
 	if from.View == nil || len(p.Plan.Foreign) > 0 || len(svc.Spec.Selector) == 0 {
 		return nil

@@ -27,7 +27,8 @@ var connectionFails = &Check{
 	},
 }
 
-// reportFailures reports each cause once, for the first target that has it.
+// reportFailures reports the connections in lines that fail for a reason other than a policy, and the failures in
+// general, which belong to no line. Each cause is reported once, for the first target that has it.
 func reportFailures(p *Pass, lines []*facts.Line, general []*facts.Cause) {
 	var reasons facts.Reasons
 	var objects []string
@@ -53,8 +54,8 @@ func reportFailures(p *Pass, lines []*facts.Line, general []*facts.Cause) {
 	}
 }
 
-// hasRequiredClient reports whether a group has a client whose connections must work: a workload of the input, or a client
-// outside the cluster that does not need a route to the Pods.
+// hasRequiredClient reports whether g contains a client whose connections to l must work: a workload of the input, or a
+// client outside the cluster that does not need a route to the Pods.
 func hasRequiredClient(p *Pass, l *facts.Line, g facts.Group) bool {
 	for i := range g.Clients.All() {
 		if from := p.Clients[i]; from.Kind == model.FromWorkload || l.IsEntryFor(from) {

@@ -42,7 +42,8 @@ var dnsBlocked = &Check{
 	},
 }
 
-// nameServerBlock returns why a Pod reaches none of some name servers, or nil if it may.
+// nameServerBlock returns the reason why egress policies block the DNS queries of from to all of servers. It returns
+// nil if any server may be reachable.
 func nameServerBlock(p *Pass, from *model.Pod, servers []netip.Addr) (block *netpol.Block) {
 	for _, server := range servers {
 		if from.View == nil || server.IsLoopback() || p.IsServiceAddress(server) {
@@ -58,7 +59,8 @@ func nameServerBlock(p *Pass, from *model.Pod, servers []netip.Addr) (block *net
 	return block
 }
 
-// reportComputedDNS checks the workloads under policies of Cilium or Calico, which the reference model does not know.
+// reportComputedDNS reports blocked DNS for the workloads under egress policies of Cilium or Calico. It reads the
+// facts, because the reference model does not support those policies.
 func reportComputedDNS(p *Pass) {
 	for _, l := range p.Lines {
 		if !l.Workload.IsDNS() || l.Port != model.DNSPorts[0] {

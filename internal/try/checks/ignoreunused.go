@@ -14,8 +14,9 @@ var ignoreUnused = &Check{
 	Remedy: "Correct the ID, or remove it from the annotation.",
 }
 
-// reportUnusedIgnores must run after all checks. The findings of other stages depend on the options, so it does not
-// miss those.
+// reportUnusedIgnores reports the entries of towtank/ignore annotations that are invalid or match no finding. It must
+// run after all checks. It never reports a check of another stage as unused, because those findings depend on the
+// options. ignored maps objects to check IDs. withoutErrors is set if the error-level checks did not run.
 func (p *Pass) reportUnusedIgnores(ignored map[string][]string, withoutErrors bool) {
 	used := map[[2]string]bool{}
 	for _, f := range p.findings {

@@ -63,6 +63,7 @@ var monitorBlocked = &Check{
 	},
 }
 
+// monitors returns the ServiceMonitors and PodMonitors in the tested namespaces.
 func (p *Pass) monitors() []plan.Monitor {
 	if p.Plan == nil {
 		return nil
@@ -70,7 +71,8 @@ func (p *Pass) monitors() []plan.Monitor {
 	return slices.DeleteFunc(slices.Clone(p.Plan.Monitors), func(m plan.Monitor) bool { return !p.Tried(m.Namespace) })
 }
 
-// monitorTargets returns the objects that a monitor selects, and the endpoints of each of their ports that it names.
+// monitorTargets returns the IDs of the Services or workloads that m selects. For each of their ports that m names, it
+// also returns the endpoints of that port.
 func (p *Pass) monitorTargets(m plan.Monitor) (targets []string, ports [][]model.Destination) {
 	for _, name := range lists.Sorted(p.ServiceAt) {
 		if svc := p.ServiceAt[name]; m.Selects(kube.KindService, svc.Namespace, svc.Labels) {

@@ -18,7 +18,7 @@ var changeNotChecked = &Check{
 			return
 		}
 		for _, f := range p.Plan.NotCheckedSince(p.earlier) {
-			// It repeats the text of the warning about the object itself.
+			// f repeats the text of the input-not-read warning about the same object, so remove that warning.
 			p.findings = slices.DeleteFunc(p.findings, func(g finding.Finding) bool {
 				return g.Check == f.Check && g.Key == "" && g.Object == f.Object && g.Check == finding.InputNotRead
 			})

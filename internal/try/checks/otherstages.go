@@ -2,7 +2,8 @@ package checks
 
 import "towtank/internal/try/finding"
 
-// otherStageChecks are the checks whose findings arise while the input is read, or while connections are compared.
+// otherStageChecks describes the checks whose findings come from other packages, for example while the input is read or
+// while connections are compared.
 var otherStageChecks = []*Check{
 	{ID: finding.ConnectionLost, Level: finding.Error, Rule: "connection-lost", Acceptable: true,
 		Doc: "With --against or --seen: a connection that worked is lost.",

@@ -15,28 +15,30 @@ import (
 // Pass gives a check the facts of one cluster, and collects its findings.
 type Pass struct {
 	*facts.Facts
-	// earlier is nil unless two versions are compared.
+	// earlier is the plan of the earlier version. It is nil unless two versions are compared.
 	earlier  *plan.Plan
 	check    *Check
 	findings []finding.Finding
-	// policyMistakes is nil until a check asks for them.
+	// policyMistakes caches the mistakes that the reference model finds. It is nil until a check needs them.
 	policyMistakes *[]netpol.Mistake
 }
 
-// Report adds a finding about a field of an object. key is as in finding.Finding.
+// Report adds a finding of the current check about a field of an object. key becomes finding.Finding.Key, which
+// distinguishes findings about the same field.
 func (p *Pass) Report(object, field, key, format string, a ...any) {
 	p.findings = append(p.findings, finding.Finding{Check: p.check.ID, Object: p.GivenAs(object), Field: field, Key: key,
 		Text: plain.Line(fmt.Sprintf(format, a...))})
 }
 
-// ReportFor adds a finding about a workload that suffers from an object, which may be "". Findings that differ only in
-// the workload are printed as one, with all workloads between the two texts.
+// ReportFor adds a finding about a problem that affects the workload w. object is the cause, and may be "". Findings
+// that differ only in w are merged into one, whose text is before, the list of workloads, and after.
 func (p *Pass) ReportFor(w *model.Workload, object, before, after string) {
 	p.findings = append(p.findings, finding.Finding{Check: p.check.ID, Object: p.GivenAs(object), Others: []string{w.ID},
 		Wording: func(workloads string) string { return before + workloads + after }})
 }
 
-// Tested returns the workloads of the input that can dial, and that are tested for their own sake.
+// Tested returns the workloads under test that have a Pod that can open connections. It omits workloads that are
+// present only as neighbours, such as assumed ones.
 func (p *Pass) Tested() (out []*model.Workload) {
 	for _, w := range p.Dialling {
 		if w.Rank() == 0 && w.Clients[0].Pod != nil {
@@ -46,7 +48,7 @@ func (p *Pass) Tested() (out []*model.Workload) {
 	return out
 }
 
-// reportMistakes reports the fields of policies that have one kind of mistake.
+// reportMistakes adds a finding for each mistake of the given kind that the reference model finds in the policies.
 func (p *Pass) reportMistakes(kind netpol.MistakeKind) {
 	if p.Policies == nil {
 		return
@@ -76,7 +78,8 @@ func (p *Pass) reportMistakes(kind netpol.MistakeKind) {
 	}
 }
 
-// configuredTarget names the target of a need as the configuration does.
+// configuredTarget formats the host or Service that n names, as in "db.shop:5432". It omits the namespace if the client
+// is in the same one, and the port if n has none.
 func configuredTarget(n facts.Need) string {
 	name := n.Host
 	if n.To != nil {

@@ -41,7 +41,8 @@ var portClosed = &Check{
 	},
 }
 
-// policiesClosing returns the policies that isolate a destination, or nil if any client may be admitted.
+// policiesClosing returns the IDs of the policies that isolate the Pod of d for ingress. It returns nil if any rule
+// allows the port of d, or if a policy of another network plugin applies.
 func policiesClosing(d model.Destination) (ids []string) {
 	admits := func(r *policy.Rule) bool {
 		return r.Action == policy.Allow && r.HasPort(d.Port, d.Protocol, d.Pod.View)

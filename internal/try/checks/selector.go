@@ -23,8 +23,9 @@ var selectorMatchesNothing = &Check{
 	Run: func(p *Pass) { p.reportMistakes(netpol.MatchesNothing) },
 }
 
-// selectsAbsentNamespace reports whether a peer is a neighbour that is deployed separately: nothing suggests that its
-// selectors mean a namespace or a Pod of the input.
+// selectsAbsentNamespace reports whether the peer in m, which matches nothing, probably refers to Pods that are
+// deployed separately. It returns false if the selectors suggest a namespace or a Pod of the input, for example through
+// a misspelled name.
 func (p *Pass) selectsAbsentNamespace(m netpol.Mistake) bool {
 	if m.Namespaces == nil || p.Plan == nil {
 		return false

@@ -10,19 +10,21 @@ import (
 	"towtank/internal/try/gate"
 )
 
-// Changes is what differs between two clusters. Its JSON is what towtank try --against --json prints.
+// Changes lists the differences in connectivity between two clusters. Its JSON is the output of towtank try --against
+// --json.
 type Changes struct {
-	// OK is set if nothing is lost, other than what the expectations ask for, and they are all met.
+	// OK is set if all expectations are met, and no connection is lost unless an expectation accepts the loss.
 	OK      bool          `json:"ok"`
 	Changes []gate.Change `json:"changes"`
 	Notes
 
-	// table is that of the newer cluster.
+	// table is the table of the newer cluster, and earlier holds the facts of the older cluster.
 	table   *Table
 	earlier *facts.Facts
 }
 
-// NewChanges returns the changes that have led to a table, and draws them into its map.
+// NewChanges returns the result of comparing earlier with the cluster of t. It also replaces t.Map with a map that
+// marks the changes.
 func NewChanges(t *Table, earlier *facts.Facts, changes []gate.Change, found []finding.Finding, ok bool) *Changes {
 	asTested := slices.DeleteFunc(slices.Clone(changes), func(c gate.Change) bool { return c.IfEnforced })
 	t.Map = t.view.graph(t.view.arrows(), asTested)
@@ -32,10 +34,13 @@ func NewChanges(t *Table, earlier *facts.Facts, changes []gate.Change, found []f
 	return &Changes{OK: ok, Changes: append([]gate.Change{}, changes...), Notes: notes, table: t, earlier: earlier}
 }
 
-// maxUngrouped is up to how many changes that differ only in their targets are printed one by one.
+// maxUngrouped is the most similar items that are listed individually: changes that differ only in their targets, or
+// networks in a label.
 const maxUngrouped = 5
 
-// Grouped returns the changes, with those that differ only in their targets together if they are many.
+// Grouped returns the changes in groups for printing. Changes that differ only in their targets form one group if there
+// are more than maxUngrouped of them; every other change is a group of one. It omits changes marked as Echo, which
+// repeat the change of a Service.
 func (c *Changes) Grouped() (out [][]*gate.Change) {
 	key := func(change *gate.Change) string {
 		return fmt.Sprint(change.Label(), change.Who, change.Before, change.Result(), change.Reasons,
@@ -61,7 +66,7 @@ func (c *Changes) Grouped() (out [][]*gate.Change) {
 	return out
 }
 
-// explainChange returns the first reasons and causes of a change, as sentences.
+// explainChange returns sentences with at most MaxCited reasons and MaxCited causes of c.
 func explainChange(c *gate.Change) []string {
 	out := slices.Clone(c.Reasons[:min(len(c.Reasons), MaxCited)])
 	if len(c.Causes) > 0 {
@@ -74,7 +79,7 @@ func explainChange(c *gate.Change) []string {
 	return out
 }
 
-// Summary counts the changes.
+// Summary returns the overall conclusion, followed by the number of changes of each kind.
 func (c *Changes) Summary() string {
 	conclusion := c.Conclusion(c.OK, c.table.hasExpectations)
 	if len(c.Changes)+len(c.NotChecked) == 0 {
@@ -109,8 +114,8 @@ func (c *Changes) Summary() string {
 	return conclusion + text + "."
 }
 
-// newNotes returns the notes that a reviewer needs: what is left out, and the assumptions and warnings that the earlier
-// input does not have.
+// newNotes returns the notes for a reviewer of the change: everything that was left out, and only those assumptions and
+// findings that the earlier input does not have. Old warnings are reduced to a count.
 func (c *Changes) newNotes() Notes {
 	n := NewNotes(slices.DeleteFunc(slices.Clone(c.Findings), func(f finding.Finding) bool { return f.Old }))
 	old := NotesOf(c.earlier, nil).Assumed
@@ -123,7 +128,7 @@ func (c *Changes) newNotes() Notes {
 	return n
 }
 
-// String returns the changes for people, in lines of at most 120 columns.
+// String formats the changes as text, in lines of at most 120 columns.
 func (c *Changes) String() string {
 	var out Text
 	const indent = "          "

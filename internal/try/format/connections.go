@@ -15,20 +15,20 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// Connection is the clients that no policy keeps from one port of a target.
+// Connection lists the clients that policies allow to reach one port of a target.
 type Connection struct {
-	// To is as in "shop/cart:7070", "Service shop/web:80" or "outside:443".
+	// To names the target, as in "shop/cart:7070", "Service shop/web:80" or "outside:443".
 	To string `json:"to"`
-	// Services are those that lead there under another name or port.
+	// Services lists the Services that lead to the target under another name or port.
 	Services []string `json:"services,omitempty"`
-	// From are the clients whose every connection gets through. Of those in Partly some do, and of those in Unknown
-	// it is not known.
+	// From lists the clients whose connections all succeed. For the clients in Partly only some succeed, and for those
+	// in Unknown the result is not known.
 	From    []string `json:"from"`
 	Partly  []string `json:"partly,omitempty"`
 	Unknown []string `json:"unknown,omitempty"`
 
 	outside bool
-	// open is set for a target in the cluster that every workload reaches, and no client outside.
+	// open is set for a target in the cluster that every workload can reach, and that no outside client reaches.
 	open bool
 }
 
@@ -48,10 +48,11 @@ func (c Connection) String() string {
 	return text + " ← " + cmp.Or(strings.TrimPrefix(strings.Join(parts, "; "), "; "), "nobody")
 }
 
-// maxOpenLines is up to how many targets that are open to every workload get a line each.
+// maxOpenLines is the most targets open to every workload that allowedLines prints on separate lines.
 const maxOpenLines = 20
 
-// allowedLines describes some connections. Many open targets would hide the others, so they share a line.
+// allowedLines returns a line of text for each connection. If more than maxOpenLines targets are open to every
+// workload, they share one line, so that they do not hide the others.
 func allowedLines(all []Connection) (lines []string) {
 	var open []string
 	for _, c := range all {
@@ -71,6 +72,8 @@ func allowedLines(all []Connection) (lines []string) {
 	return lines
 }
 
+// isOpen reports whether the target of a has no ingress policy, is fully reached by all other workloads of the input,
+// and is not exposed to outside clients.
 func (c *view) isOpen(a arrow) bool {
 	others := c.Given
 	if self := a.line.Self(); self != nil {
@@ -80,7 +83,7 @@ func (c *view) isOpen(a arrow) bool {
 		a.line.Of(c.Anybody) == nil && !a.line.Workload.IsGuarded()
 }
 
-// reachability says how a client gets to a target.
+// reachability classifies how many of a client's connections reach a target.
 type reachability int
 
 const (
@@ -91,7 +94,8 @@ const (
 	numReachabilities
 )
 
-// reachabilityOf returns how the connections of an outcome get through, and reports whether that is worth an arrow.
+// reachabilityOf classifies o. The second result is false if there is no arrow to draw, because policies block all
+// connections or none was tested.
 func reachabilityOf(o *facts.Outcome) (reachability, bool) {
 	switch verdict := o.Verdict(); verdict {
 	case facts.Unreached:
@@ -105,7 +109,8 @@ func reachabilityOf(o *facts.Outcome) (reachability, bool) {
 	}
 }
 
-// arrow is the clients of one port of a target, or of a part of the world outside.
+// arrow holds the clients of one target, grouped by reachability. The target is a port in the cluster, or a set of
+// outside addresses and ports. The list of connections and the map are both built from arrows.
 type arrow struct {
 	line *facts.Line
 	// label names the port, and the network if the target is outside.
@@ -133,8 +138,9 @@ func (a *arrow) empty() bool {
 	return !slices.ContainsFunc(a.clients[:], func(s bitset.Set) bool { return !s.Empty() })
 }
 
-// arrows sums up the facts. What Pods get at a Service is left to the lines of its workloads, unless it fails there.
-// What assumed Pods get is told only of the input's workloads.
+// arrows summarises the facts as arrows. Connections from Pods to a Service with backends appear at the backend
+// workloads, and at the Service only if they fail there. Assumed Pods appear as clients only of the input's workloads,
+// and of assumed workloads that have an ingress policy.
 func (c *view) arrows() (out []arrow) {
 	var pods, everybody bitset.Set
 	for _, from := range c.Clients {
@@ -179,8 +185,8 @@ func (c *view) arrows() (out []arrow) {
 	return slices.Concat(out, c.arrowsToDomains(), c.outsideArrows(outside))
 }
 
-// outsideArrows sums up the lines of the world outside. A client is listed as generally as is true: under all of the
-// outside, under a port of every address, under all ports of a network, or under one port of a network.
+// outsideArrows summarises lines whose targets are outside the cluster. Each client is listed under the most general
+// target that applies: the whole outside, one port of every address, all ports of a network, or one port of a network.
 func (c *view) outsideArrows(lines []*facts.Line) (out []arrow) {
 	if len(lines) == 0 {
 		return nil
@@ -197,7 +203,8 @@ func (c *view) outsideArrows(lines []*facts.Line) (out []arrow) {
 		byPort[l.Port] = append(byPort[l.Port], i)
 	}
 	whole := slices.Clone(left)
-	// take makes an arrow of the clients that all of some lines have, and that are not listed for each of them yet.
+	// take adds an arrow for the clients that have the same reachability in all lines at indexes. It skips clients that
+	// earlier arrows already list for all of these lines.
 	take := func(indexes []int, label string) {
 		a := whole[indexes[len(indexes)-1]]
 		a.label = label
@@ -243,7 +250,8 @@ func (c *view) outsideArrows(lines []*facts.Line) (out []arrow) {
 	return out
 }
 
-// remainderName names the region of the addresses of one family that no rule names.
+// remainderName returns a label for r, the region that holds the addresses of one IP family that no rule names, as in
+// "other than 10.0.0.0/8".
 func (c *view) remainderName(r *model.Region) string {
 	var named []string
 	var last netip.Prefix
@@ -263,7 +271,8 @@ func (c *view) remainderName(r *model.Region) string {
 	return "other than " + strings.Join(named, " and ")
 }
 
-// connections lists the arrows by which connections get through, and then the addresses with which Pods leave.
+// connections converts arrows to Connections, and appends the entries of sourceAddresses. An arrow without a possible
+// client is omitted if its target is a Service or a route, or if its connections fail.
 func (c *view) connections(arrows []arrow) []Connection {
 	out := []Connection{}
 	for _, a := range arrows {
@@ -303,8 +312,8 @@ func (c *view) connections(arrows []arrow) []Connection {
 	return append(out, c.sourceAddresses()...)
 }
 
-// sourceAddresses lists the addresses of Egresses with which workloads leave. If an Egress names destinations, it lists
-// the source for each region, also where that is the node's address.
+// sourceAddresses lists the Egress IPs that workloads use as their source address outside the cluster. If an Egress
+// names destinations, it lists the source address for each region, even where that is the node's address.
 func (c *view) sourceAddresses() (out []Connection) {
 	leaving := map[string]bitset.Set{}
 	byRegion := c.ExitNetworks() != nil
@@ -336,7 +345,7 @@ func (c *view) sourceAddresses() (out []Connection) {
 	return out
 }
 
-// arrowsToDomains sums up the lines of each name, as arrowsOut does for the rest of the outside.
+// arrowsToDomains summarises the lines of each domain name with outsideArrows.
 func (c *view) arrowsToDomains() (out []arrow) {
 	of := map[*names.Domain][]*facts.Line{}
 	for _, l := range c.Lines {

@@ -10,9 +10,11 @@ import (
 	"towtank/internal/try/gate"
 )
 
-// diagram is a map with plain identifiers, so that no name of a user's is part of the syntax.
+// diagram is a Map prepared for Mermaid or DOT. Its nodes have generated identifiers, so that names from the input
+// appear only in quoted labels.
 type diagram struct {
-	// groups has the nodes of each namespace, and of "" those that have none.
+	// namespaces lists the keys of groups in order. groups holds the nodes by namespace; the key "" is for nodes
+	// without one.
 	namespaces []string
 	groups     map[string][]box
 	edges      []link
@@ -64,7 +66,7 @@ func newDiagram(m *Map) *diagram {
 	return d
 }
 
-// Mermaid returns a map as a flowchart.
+// Mermaid returns m as a Mermaid flowchart.
 func Mermaid(m *Map) string {
 	entities := strings.NewReplacer("#", "#35;", `"`, "#34;", "<", "#60;", ">", "#62;", "&", "#38;", "`", "#96;")
 	quote := func(text string) string { return `"` + entities.Replace(plain.Line(text)) + `"` }
@@ -99,7 +101,7 @@ func Mermaid(m *Map) string {
 	return out.String()
 }
 
-// DOT returns a map in the language of Graphviz.
+// DOT returns m in the DOT language of Graphviz.
 func DOT(m *Map) string {
 	escaped := strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 	attributes := func(label, colour string, dashed bool) string {

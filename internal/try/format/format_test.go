@@ -18,7 +18,7 @@ const withoutPolicy = `{apiVersion: v1, kind: Pod, metadata: {name: web, labels:
   spec: {containers: [{name: c, image: x, ports: [{containerPort: 5432}]}]}}
 `
 
-// withPolicy has its policy in line 7, and an object whose kind would act as Markdown.
+// withPolicy adds a policy on line 7, and an object whose kind contains Markdown syntax.
 const withPolicy = withoutPolicy + `---
 {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: shut},
   spec: {podSelector: {matchLabels: {app: db}}}}

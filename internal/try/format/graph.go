@@ -11,15 +11,15 @@ import (
 	"towtank/internal/try/model"
 )
 
-// Map is the connections as a graph, for the page and for diagrams.
+// Map shows the connections as a graph, for the web page and for diagrams.
 type Map struct {
 	Nodes []Node `json:"nodes"`
 	Edges []Edge `json:"edges"`
-	// Compared is set if the map shows what differs from an earlier input, even if nothing does.
+	// Compared is set if the map comes from a comparison with an earlier input, even if nothing differs.
 	Compared bool `json:"compared,omitempty"`
 }
 
-// Node is a workload, or a neighbour of the cluster's workloads.
+// Node is a vertex of a Map: a workload, the outside, the API server or an ingress controller.
 type Node struct {
 	// ID is "NAMESPACE/NAME" for a workload.
 	ID        string `json:"id"`
@@ -31,15 +31,16 @@ type Node struct {
 	Assumed bool `json:"assumed,omitempty"`
 	// Anyone is set for the assumed Pod that has no labels, and is in a namespace without labels.
 	Anyone bool `json:"anyone,omitempty"`
-	// Address names it in a probe, as the client or as the target; "" if no packet can be sent from it or to it.
+	// Address is the node's address in a probe step, as client or target. It is "" if no packet can be sent from or to
+	// the node.
 	Address string `json:"address,omitempty"`
-	// Ports are those at which it is dialled, as a probe writes them: "8080/tcp".
+	// Ports lists the ports that were dialled, in the syntax of a probe step: "8080/tcp".
 	Ports []string `json:"ports,omitempty"`
-	// Change is Lost or Gained if only one of two inputs has it.
+	// Change is Lost or Gained if only one of two compared inputs has this node.
 	Change string `json:"change,omitempty"`
 }
 
-// Edge is the connections from one node to another that no policy blocks, or that a change has lost.
+// Edge represents the connections from one node to another that no policy blocks, or that a change has lost.
 type Edge struct {
 	// From is the ID of a node. It is "*" for every workload of the input, and "NAMESPACE/*" for those of a namespace.
 	From  string   `json:"from"`
@@ -50,22 +51,23 @@ type Edge struct {
 	// Change is Lost, Gained or Unsure if two inputs are compared and differ here.
 	Change  string   `json:"change,omitempty"`
 	Reasons []string `json:"reasons,omitempty"`
-	// Probe is one of the connections, in the newer cluster. Its From is always set.
+	// Probe is an example of these connections, in the newer cluster. Its From is always set.
 	Probe *Probe `json:"probe,omitempty"`
 }
 
-// The kinds of nodes, and the IDs of those that are no workloads.
+// workloadNode is the Kind of a workload's node. ingressID is both the ID and the Kind of the ingress controller's
+// node.
 const (
 	workloadNode = "workload"
 	ingressID    = "ingress"
 )
 
-// mapBuilder is a map while it is drawn.
+// mapBuilder holds the state for building a Map.
 type mapBuilder struct {
 	*view
 	Map
 	hasNode map[string]bool
-	// arrowsByKey has the arrows of each pair of a target and a change, in the order of keys.
+	// arrowsByKey groups the arrows by target node and kind of change. keys lists its keys in insertion order.
 	arrowsByKey map[arrowKey][]arrow
 	keys        []arrowKey
 }
@@ -76,7 +78,7 @@ type arrowKey struct {
 	routed bool
 }
 
-// graph draws some arrows, and the changes that led to them.
+// graph builds a Map from arrows. The connections that changes marks as lost, gained or unknown get separate edges.
 func (c *view) graph(arrows []arrow, changes []gate.Change) *Map {
 	m := &mapBuilder{view: c, Map: Map{Nodes: []Node{}, Edges: []Edge{}}, hasNode: map[string]bool{},
 		arrowsByKey: map[arrowKey][]arrow{}}
@@ -117,7 +119,7 @@ func (c *view) graph(arrows []arrow, changes []gate.Change) *Map {
 	return &m.Map
 }
 
-// labelOf names the port of a line, and its network, on an edge.
+// labelOf returns the edge label for l: its port, preceded by its network if the target is an outside network.
 func labelOf(l *facts.Line) string {
 	if l.Region != nil && l.Region.Network.Bits() > 0 {
 		return strings.TrimSuffix(l.Region.String()+" on "+l.Port.Short(), " on ")
@@ -132,7 +134,7 @@ func (m *mapBuilder) addNode(n Node) string {
 	return n.ID
 }
 
-// addWorkload adds the node of a workload, which may be one that only the earlier input has.
+// addWorkload adds the node of w unless it exists, and returns its ID. w may belong to the earlier input.
 func (m *mapBuilder) addWorkload(w *model.Workload) string {
 	if m.hasNode[w.Name] {
 		return w.Name
@@ -164,7 +166,8 @@ func (m *mapBuilder) apiNode() string {
 	return m.addNode(Node{ID: model.APIServerID, Name: facts.APITarget, Kind: model.APIServerID})
 }
 
-// addArrow files an arrow under the nodes that it ends at. The arrow of a Service or a route ends at its workloads.
+// addArrow adds the target nodes of a, and stores a copy of a for each in arrowsByKey. The targets of a Service or a
+// route are its backend workloads, if it has any. adjust may modify each copy before it is stored.
 func (m *mapBuilder) addArrow(a arrow, change string, adjust func(arrowKey, *arrow)) {
 	l := a.line
 	file := func(to, label string) {
@@ -198,7 +201,8 @@ func (m *mapBuilder) addArrow(a arrow, change string, adjust func(arrowKey, *arr
 	}
 }
 
-// addEdges draws the arrows to one node. Clients that get to the same ports in the same way share an edge.
+// addEdges adds the edges for the arrows stored under key. Clients with the same reachability on the same ports are
+// handled as one group.
 func (m *mapBuilder) addEdges(key arrowKey) {
 	arrows := m.arrowsByKey[key]
 	for w, verdict := range [numReachabilities]facts.Verdict{fullyReached: facts.Reached, partlyReached: facts.Reached, maybeReached: facts.Unknown,
@@ -230,15 +234,16 @@ func (m *mapBuilder) addEdges(key arrowKey) {
 	}
 }
 
-// currentLine returns the line of this cluster that has the ID of a line, or nil.
+// currentLine returns the line of the newer cluster that has the same ID as l, or nil.
 func (m *mapBuilder) currentLine(l *facts.Line) *facts.Line { return m.ByID[l.ID] }
 
-// addClientEdges adds an edge from each client, or from all of a namespace or of the cluster at once.
+// addClientEdges adds a copy of e for each of clients. If clients covers all workloads of a namespace or of the
+// cluster, a single edge stands for them.
 func (m *mapBuilder) addClientEdges(e Edge, clients bitset.Set, l *facts.Line, routed bool) {
 	self := m.ClientByID[e.To]
 	if self != nil && self.Workload != nil {
 		if clients.Has(self.Index) && e.Change == "" && e.Verdict == facts.Reached {
-			clients = clients.Without(bitset.Of(self.Index)) // that replicas reach each other goes without saying
+			clients = clients.Without(bitset.Of(self.Index)) // omit the edge between a workload's own replicas
 		}
 	} else {
 		self = nil
@@ -286,7 +291,7 @@ func (m *mapBuilder) addClientEdges(e Edge, clients bitset.Set, l *facts.Line, r
 	}
 }
 
-// markNodes marks the nodes that only one of two clusters has.
+// markNodes sets Change on the workload nodes that exist in only one of before and after.
 func (m *Map) markNodes(before, after *facts.Facts) {
 	idsOf := func(f *facts.Facts) map[string]bool {
 		ids := map[string]bool{}

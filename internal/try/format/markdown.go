@@ -1,5 +1,6 @@
-// Package format lays out what towtank try found: as text, as JSON, as a comment on a pull request, as SARIF, and as a
-// diagram. Names come from users, so each format escapes them in its own way.
+// Package format presents the results of towtank try as text, JSON, a Markdown comment for a pull request, SARIF, or a
+// diagram. Names come from users, so each format escapes them in its own way. Start with Table and NewTable; Changes is
+// the result of a comparison.
 package format
 
 import (
@@ -11,17 +12,17 @@ import (
 	"towtank/internal/try/finding"
 )
 
-// maxCommentBytes is how many bytes the lists of a comment may have. GitHub refuses a comment of more than 65,536
+// maxCommentBytes is the size at which a comment accepts no more entries. GitHub rejects a comment of more than 65,536
 // characters.
 const maxCommentBytes = 60_000
 
-// comment collects Markdown, and counts the entries that it has no room for.
+// comment builds a pull request comment in Markdown, and counts the entries that do not fit.
 type comment struct {
 	strings.Builder
 	omitted int
 }
 
-// markupEscaper are the characters that could make a name act as Markdown or HTML, or mention somebody.
+// markupEscaper escapes the characters that could make a name act as Markdown, HTML, a link or an @-mention.
 var markupEscaper = strings.NewReplacer(`\`, `\\`, "`", "\\`", "*", `\*`, "_", `\_`, "[", `\[`, "]", `\]`, "|", `\|`,
 	"~", `\~`, "#", `\#`, "$", `\$`, "<", "&lt;", ">", "&gt;", "&", "&amp;", "@", "@&#8203;", "://", ":&#8203;//")
 
@@ -44,7 +45,7 @@ func (c *comment) list(title string, items []string) {
 	}
 }
 
-// folded writes a list that the reader has to open.
+// folded writes items as a collapsed <details> list. It writes nothing if items is empty.
 func (c *comment) folded(title string, items []string) {
 	if len(items) == 0 {
 		return
@@ -75,7 +76,7 @@ func newComment(ok bool, summary string, n Notes) *comment {
 	return c
 }
 
-// Markdown returns a table as a comment: what fails first, then who reaches whom.
+// Markdown formats t as a pull request comment: first the failures and warnings, then the allowed connections.
 func Markdown(t *Table) string {
 	c := newComment(t.OK, t.Summary(), t.Notes)
 	c.list("Expectations that are not met", t.Unmet)
@@ -98,7 +99,7 @@ func Markdown(t *Table) string {
 	return c.end()
 }
 
-// MarkdownChanges returns changes as a comment.
+// MarkdownChanges formats changes as a pull request comment, with a table of the changed connections.
 func MarkdownChanges(changes *Changes) string {
 	c := newComment(changes.OK, changes.Summary(), changes.Notes)
 	c.list("Expectations that are not met", changes.Unmet)
@@ -128,7 +129,7 @@ func MarkdownChanges(changes *Changes) string {
 	return c.end()
 }
 
-// MarkdownFindings returns a result that consists of findings as a comment.
+// MarkdownFindings formats a result that has only findings, and no connections, as a pull request comment.
 func MarkdownFindings(ok bool, summary string, n Notes) string {
 	c := newComment(ok, summary, n)
 	var errors []string

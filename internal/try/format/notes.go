@@ -13,7 +13,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// Notes are what every result has besides its connections.
+// Notes holds the sections that all results of towtank try share: findings, assumptions, and the parts of the input
+// that were left out.
 type Notes struct {
 	// Unmet are the expectations that are not met.
 	Unmet []string `json:"unmet,omitempty"`
@@ -23,11 +24,11 @@ type Notes struct {
 	Remarks    []string `json:"notes,omitempty"`
 	Assumed    []string `json:"assumed,omitempty"`
 	Left       []string `json:"leftOut,omitempty"`
-	// Findings are those of all checks, with their places in the input.
+	// Findings holds the findings of all checks, with their locations in the input.
 	Findings []finding.Finding `json:"checks,omitempty"`
 }
 
-// NewNotes sorts some findings into the sections of a result.
+// NewNotes distributes findings over the sections of a Notes.
 func NewNotes(findings []finding.Finding) Notes {
 	n := Notes{Findings: findings}
 	for _, f := range findings {
@@ -45,7 +46,7 @@ func NewNotes(findings []finding.Finding) Notes {
 	return n
 }
 
-// NotesOf is newNotes with what a cluster assumes and leaves out.
+// NotesOf is like NewNotes, but also fills in Assumed and Left from f.
 func NotesOf(f *facts.Facts, findings []finding.Finding) Notes {
 	n := NewNotes(findings)
 	if f.Plan != nil {
@@ -64,7 +65,7 @@ func NotesOf(f *facts.Facts, findings []finding.Finding) Notes {
 	return n
 }
 
-// Write writes the sections, and one about the nodes of a bundle.
+// Write writes the non-empty sections to out. realNodes holds the lines of the section about the nodes of a bundle.
 func (n Notes) Write(out *Text, realNodes []string) {
 	out.Section("Expectations that are not met", n.Unmet)
 	out.Section("Real nodes", realNodes)
@@ -75,8 +76,9 @@ func (n Notes) Write(out *Text, realNodes []string) {
 	out.Section("Left out", n.Left)
 }
 
-// Conclusion says why a result that is not ok fails, if its connections do not show that. With gated, it also says that
-// the expectations are met. Unless it is "", it ends with a space.
+// Conclusion returns a sentence to put before the summary of a result, or "". The sentence explains a failure that the
+// connections do not show, or warns that no target was reached. Otherwise, with hasExpectations, it states that all
+// expectations are met. It ends with a space.
 func (n Notes) Conclusion(ok, hasExpectations bool) string {
 	switch {
 	case slices.ContainsFunc(n.Findings, func(f finding.Finding) bool { return f.Check == finding.InputInvalid }):

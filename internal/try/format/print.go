@@ -10,10 +10,10 @@ import (
 	"towtank/internal/try/lists"
 )
 
-// maxMatrixRows is how many rows a table has at most. Beyond that, connections are listed.
+// maxMatrixRows is the most rows that are printed as a matrix. A larger table is printed as lists.
 const maxMatrixRows = 60
 
-// String returns the table for people, in lines of at most 120 columns.
+// String formats the table as text, in lines of at most 120 columns: as a matrix if that fits, and otherwise as lists.
 func (t *Table) String() string {
 	var out Text
 	if rows := t.matrix(); rows != nil {
@@ -24,7 +24,8 @@ func (t *Table) String() string {
 	return out.String()
 }
 
-// writeMatrix writes the table, and what it has no room for.
+// writeMatrix writes the output for a small cluster: its objects, the matrix in rows, the numbered reasons, and the
+// remaining sections.
 func (t *Table) writeMatrix(out *Text, rows [][]string) {
 	for line := range strings.Lines(t.view.objects()) {
 		if r := []rune(strings.TrimSuffix(line, "\n")); len(r) > maxColumns {
@@ -69,7 +70,8 @@ func (t *Table) writeMatrix(out *Text, rows [][]string) {
 	}
 }
 
-// writeLists writes what fails, what is not known, and then who reaches each target.
+// writeLists writes the output for a table that does not fit a matrix: the failing connections, the unknown ones, the
+// allowed clients of each target, the notes and a summary.
 func (t *Table) writeLists(out *Text) {
 	var start Text
 	problems := t.Problems()
@@ -105,15 +107,16 @@ func (t *Table) writeLists(out *Text) {
 	out.Paragraph("", t.Summary())
 }
 
-// Problem is connections that fail for the same reasons, or of which the same is not known. Its verdict is Unreached or
-// Unknown, or None for a mere note.
+// Problem is a group of connections that fail, or whose result is unknown, for the same reasons. Verdict is Unreached
+// or Unknown, or None for a note.
 type Problem struct {
 	Verdict facts.Verdict
-	// Connections are as in "✗ Service shop/db:5432/tcp ← web, worker".
+	// Connections has entries such as "✗ Service shop/db:5432/tcp ← web, worker".
 	Connections, Reasons []string
 }
 
-// Problems returns the cells that fail or are not known, and the reasons that belong to no cell.
+// Problems groups the failing and unknown cells by their reasons, and adds the reasons that belong to no cell. The most
+// severe problems come first.
 func (t *Table) Problems() (out []Problem) {
 	indexByReasons := map[string]int{}
 	note := func(cell Cell, to string, from []string) {
@@ -167,7 +170,8 @@ func (t *Table) withOutside(row []string, cell string) []string {
 	return append(row, cell)
 }
 
-// matrix has a column for each client; it is nil if that is too much.
+// matrix returns the texts of the table's heading and rows, with a column for each client. It returns nil if the table
+// has too many rows or is too wide.
 func (t *Table) matrix() [][]string {
 	if len(t.Rows) > maxMatrixRows || len(t.Clients) > maxColumns/columnGap {
 		return nil
@@ -191,10 +195,10 @@ func (t *Table) matrix() [][]string {
 	return rows
 }
 
-// verdictSeverity orders verdicts, the worst last.
+// verdictSeverity lists the verdicts from least to most severe.
 var verdictSeverity = []facts.Verdict{facts.None, facts.Reached, facts.Blocked, facts.Unknown, facts.Unreached}
 
-// worstVerdict returns the gravest verdict of a row.
+// worstVerdict returns the most severe verdict among the cells of r.
 func (t *Table) worstVerdict(r *Row) facts.Verdict {
 	worst := slices.Index(verdictSeverity, r.Outside.Verdict)
 	for _, g := range r.cells {
@@ -203,7 +207,8 @@ func (t *Table) worstVerdict(r *Row) facts.Verdict {
 	return verdictSeverity[worst]
 }
 
-// shortText is the text of a cell without what differs from node to node.
+// shortText returns the text of c, but writes "as its node" for a node's source address, so that the text is the same
+// for all nodes.
 func (c Cell) shortText() string {
 	if c.seenAs == facts.NodesAddress && c.Verdict == facts.Reached {
 		return facts.Signs[facts.Reached] + " as its node"
@@ -211,7 +216,8 @@ func (c Cell) shortText() string {
 	return c.Text
 }
 
-// Summary counts the targets by their worst verdict.
+// Summary returns the overall conclusion, followed by the number of targets with each verdict. A target counts under
+// its worst verdict.
 func (t *Table) Summary() string {
 	count := map[facts.Verdict]int{}
 	pods := 0

@@ -8,10 +8,11 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// maxProbes is how many cells become probes at most.
+// maxProbes is the most probe steps that are generated from the cells of a table.
 const maxProbes = 10_000
 
-// Scenario returns the text of the file that built the cluster, and after it what the probes of the cells need.
+// Scenario returns the text of f, the scenario that built the cluster, followed by the setup steps that the probes of
+// the cells need.
 func (t *Table) Scenario(f *lang.File) string { return string(t.withSetup(f).Format()) }
 
 func (t *Table) withSetup(f *lang.File) *lang.File {
@@ -23,9 +24,11 @@ func (t *Table) withSetup(f *lang.File) *lang.File {
 	return &g
 }
 
-// WithProbes returns the file that built the cluster, followed by a probe for each cell, or in a large table for each
-// that differs in its row. The probes expect what was found. With wish, those that fail expect an answer,
-// and the arrows of the map get probes too: that is the scenario of a report.
+// WithProbes returns a copy of f, the scenario that built the cluster, followed by the setup steps and a probe step for
+// each cell. In a large table, only cells that differ within their row get a probe. Each probe expects the verdict that
+// was found.
+//
+// With forReport, the probes of failing connections expect success instead, and the edges of the map get probes too.
 func (t *Table) WithProbes(f *lang.File, forReport bool) *lang.File {
 	g := t.withSetup(f)
 	g.Lines = append(g.Lines, t.probes(forReport)...)
@@ -35,10 +38,11 @@ func (t *Table) WithProbes(f *lang.File, forReport bool) *lang.File {
 	return g
 }
 
-// maxArrowProbes is for how many arrows of the map a report has a packet at most, besides those of the table.
+// maxArrowProbes is the most probe steps that a report gets for the edges of the map, in addition to those for cells.
 const maxArrowProbes = 200
 
-// probes returns the probes of the edges that some lines do not have yet. Those of changes come first.
+// probes returns a probe step for each edge whose probe is not yet in lines, up to maxArrowProbes. Changed edges come
+// first.
 func (m *Map) probes(lines []lang.Line) (out []lang.Line) {
 	has := map[string]bool{}
 	for _, line := range lines {
@@ -77,7 +81,7 @@ func (t *Table) probes(forReport bool) (out []lang.Line) {
 			probed[c.shortText()] = true
 			step, err := lang.ParseStep("probe " + cmp.Or(c.Probe.From, from) + " -> " + c.Probe.To)
 			if err != nil {
-				return // a Pod whose namespace is a word of the language
+				return // the Pod's namespace is a keyword of the scenario language
 			}
 			probe := step.(lang.Probe)
 			line := lang.Line{}

@@ -8,8 +8,8 @@ import (
 	"towtank/internal/try/plan"
 )
 
-// Differences says how real nodes compare with what their agents should have written: these nodes, or else all that
-// were read.
+// Differences returns lines of text that describe how the real nodes of a bundle differ from the state that their
+// agents should have written. It covers the given nodes, or all nodes if none is given.
 func Differences(p *plan.Plan, nodes ...string) (out []string) {
 	compared := slices.DeleteFunc(slices.Clone(p.Real.Compared),
 		func(n string) bool { return nodes != nil && !slices.Contains(nodes, n) })
@@ -40,7 +40,8 @@ func Differences(p *plan.Plan, nodes ...string) (out []string) {
 	return out
 }
 
-// Unread says which of these real nodes, or else of all, are not known; "" if all are.
+// Unread returns a warning that lists the real nodes whose state could not be read, or "" if there are none. It covers
+// the given nodes, or all nodes if none is given.
 func Unread(p *plan.Plan, nodes ...string) string {
 	unread := slices.DeleteFunc(slices.Clone(p.Real.Unread),
 		func(n string) bool { return nodes != nil && !slices.Contains(nodes, n) })
@@ -51,5 +52,5 @@ func Unread(p *plan.Plan, nodes ...string) string {
 		"the verdict may be wrong"
 }
 
-// maxListedDifferences is how many differences of real nodes are printed.
+// maxListedDifferences is the most differences of real nodes that are printed.
 const maxListedDifferences = 50

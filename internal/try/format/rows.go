@@ -18,18 +18,19 @@ import (
 	"towtank/sim/kube"
 )
 
-// maxDetailedClients is up to how many clients each cell names the client's own policies. In a larger table that would give
-// every client a cell of its own in every row.
+// maxDetailedClients is the most clients for which each cell cites the client's own policies. In a larger table, that
+// would give every client a separate cell in every row.
 const maxDetailedClients = 40
 
-// view lays out facts.
+// view holds the facts that a Table is built from, and numbers the reasons that its cells cite.
 type view struct {
 	*facts.Facts
 	table   *Table
 	reasons facts.Reasons
 }
 
-// NewTable returns the views of some facts, with the findings about them. gated is set if expectations were checked.
+// NewTable builds the rows, the list of connections and the map from f, and attaches findings. ok becomes Table.OK.
+// hasExpectations is set if expectations were checked.
 func NewTable(f *facts.Facts, findings []finding.Finding, ok, hasExpectations bool) *Table {
 	t := &Table{OK: ok, Clients: []Client{}, Rows: []Row{}, Outside: f.OutsideName, hasExpectations: hasExpectations}
 	c := &view{Facts: f, table: t}
@@ -68,10 +69,11 @@ func NewTable(f *facts.Facts, findings []finding.Finding, ok, hasExpectations bo
 	return t
 }
 
-// maxListedObjects is up to how many Pods and Services are listed.
+// maxListedObjects is the most objects of one kind for which the text output lists the cluster's objects.
 const maxListedObjects = 60
 
-// objects returns the Pods, Services and Egresses of a small cluster, as kubectl prints them.
+// objects returns the Pods, Services and Egresses as kubectl prints them. It returns "" if any kind has more than
+// maxListedObjects objects.
 func (c *view) objects() (text string) {
 	for _, kind := range []kube.Kind{kube.KindPod, kube.KindService, kube.KindEgress} {
 		objects := slices.DeleteFunc(slices.Clone(c.List(kind)),
@@ -86,7 +88,7 @@ func (c *view) objects() (text string) {
 	return text
 }
 
-// targets returns the lines that each row sums up.
+// targets groups the lines that the table shows by target. Each group is the input for one row.
 func (c *view) targets() (out [][]*facts.Line) {
 	for _, l := range c.Lines {
 		switch last := len(out) - 1; {
@@ -101,7 +103,7 @@ func (c *view) targets() (out [][]*facts.Line) {
 	return out
 }
 
-// sumOf adds up the facts about a client in some lines.
+// sumOf combines the outcomes of client c in all of lines.
 func sumOf(lines []*facts.Line, c *model.Client) *facts.Outcome {
 	each := make([]*facts.Outcome, len(lines))
 	for i, l := range lines {
@@ -110,6 +112,7 @@ func sumOf(lines []*facts.Line, c *model.Client) *facts.Outcome {
 	return facts.Sum(each)
 }
 
+// row builds the row for one target from its lines. Clients with equal cells share a cellGroup.
 func (c *view) row(lines []*facts.Line) Row {
 	r := Row{To: lines[0].Heading(), Object: lines[0].Object, Inside: emptyCell, table: c.table, line: lines[0],
 		title: lines[0].Target}
@@ -155,7 +158,8 @@ func (c *view) row(lines []*facts.Line) Row {
 	}
 	most := 0
 	for _, g := range r.cells {
-		// The cell of a workload's own Pods, and one whose probe only some Pod can send, are not the usual one.
+		// Inside is the most common cell. The cell of the target's own Pods does not qualify, nor does a cell whose
+		// probe needs a specific Pod as its source.
 		if n := g.clients.Len(); n > most && (g.Probe == nil || g.Probe.From == "") &&
 			(g.Verdict != facts.None || lines[0].Self() == nil) {
 			most = n
@@ -164,7 +168,7 @@ func (c *view) row(lines []*facts.Line) Row {
 	}
 	var outside []*facts.Outcome
 	for _, from := range c.Clients[len(c.Dialling):] {
-		// What networks and absent Pods get at Pods is told below the table.
+		// The results of networks and absent Pods at a workload are listed below the table instead.
 		if lines[0].IsEntryFor(from) {
 			outside = append(outside, sumOf(lines, from))
 		}
@@ -177,8 +181,8 @@ func (c *view) row(lines []*facts.Line) Row {
 	return r
 }
 
-// cell turns an outcome into a cell, of one client if that is not nil. Reasons that are told beside it are not named
-// again, if it has others.
+// cell converts o to a Cell. If client is not nil, the reasons are specific to that client. The text omits the reason
+// numbers in alreadyCited, unless the cell has no others.
 func (c *view) cell(o *facts.Outcome, client *model.Client, alreadyCited []int) Cell {
 	if o.Tried == 0 {
 		return emptyCell
@@ -208,7 +212,7 @@ func (c *view) cell(o *facts.Outcome, client *model.Client, alreadyCited []int) 
 	return cell
 }
 
-// probeOf returns a connection that has this outcome, or nil if none was made.
+// probeOf returns an example connection with the outcome o, or nil if no packet was sent.
 func probeOf(o *facts.Outcome) *Probe {
 	if o == nil || o.Got == "" {
 		return nil
@@ -217,7 +221,8 @@ func probeOf(o *facts.Outcome) *Probe {
 	return &Probe{From: from, To: strings.TrimPrefix(o.Probe.String(), "probe "+from+" -> "), Verdict: string(o.Got)}
 }
 
-// describeNeighbours says for each client that has no column what it reaches of the input's workloads.
+// describeNeighbours adds a sentence to the table for each client that has no column, such as an assumed Pod or an
+// outside network. The sentence lists the input's workloads that the client reaches or is blocked from.
 func (c *view) describeNeighbours(targets [][]*facts.Line) {
 	for _, from := range c.Clients {
 		if from.Kind != model.FromAssumed && from.Kind != model.FromNetwork && !from.IsElsewhere() {
@@ -261,7 +266,8 @@ func (c *view) describeNeighbours(targets [][]*facts.Line) {
 	}
 }
 
-// openPorts says at which of the ports of some lines a client gets through.
+// openPorts returns a phrase that lists the ports in lines that from fully reaches, as in " only on 80/tcp". It returns
+// " in part" if there is no such port.
 func openPorts(lines []*facts.Line, from *model.Client) string {
 	var open []string
 	for _, l := range lines {

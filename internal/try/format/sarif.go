@@ -12,10 +12,10 @@ import (
 	"towtank/internal/try/finding"
 )
 
-// warningRule is the rule of all checks that have none of their own. Each result names its check.
+// warningRule is the SARIF rule ID of all checks that have no rule of their own. Each result also names its check.
 const warningRule = "warning"
 
-// rules returns the rules of all checks, in the terms of SARIF.
+// rules returns the SARIF rule definitions: warningRule, and the rule of each check whose Rule is its own ID.
 func rules() []object {
 	out := []object{{"id": warningRule, "defaultConfiguration": object{"level": finding.Warning},
 		"shortDescription": object{"text": "The manifests probably do not mean what they say"}}}
@@ -30,10 +30,10 @@ func rules() []object {
 
 type object = map[string]any
 
-// SARIF returns findings in version 2.1.0 of that format. Code scanning needs a place for each, so those that have
-// none are put on the first line of a file. It leaves out those that the earlier version has too.
+// SARIF formats findings as SARIF 2.1.0, and omits those that the earlier version also has. GitHub code scanning needs
+// a location for each result, so a finding without one is put on line 1 of file.
 func SARIF(findings []finding.Finding, file string) string {
-	// In a message of SARIF, brackets make a link and braces a placeholder.
+	// In a SARIF message, brackets start a link and braces start a placeholder.
 	literal := strings.NewReplacer(`\`, `\\`, "[", `\[`, "]", `\]`, "{", "{{", "}", "}}")
 	results := []object{}
 	for _, f := range findings {

@@ -15,36 +15,37 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Table says who reaches whom. Its JSON is what towtank try --json prints.
+// Table shows which clients reach which targets. Its JSON is the output of towtank try --json.
 type Table struct {
 	// OK is set if nothing fails.
 	OK      bool     `json:"ok"`
 	Clients []Client `json:"clients"`
-	// Outside is the host that stands for everybody outside the cluster; "" if there is none.
+	// Outside is the host that represents all clients outside the cluster, or "" if there is none.
 	Outside string `json:"outside,omitempty"`
 	Rows    []Row  `json:"rows"`
-	// Reasons are sentences. Cells name them by their numbers, from 1.
+	// Reasons holds the explanations of the verdicts. Cells cite them by number, starting at 1.
 	Reasons []string `json:"reasons"`
 	Notes
-	// RealNodes says of the nodes of a bundle where they differ from what their agents should have written.
+	// RealNodes describes how the nodes of a bundle differ from the state that their agents should have written.
 	RealNodes []string `json:"realNodes,omitempty"`
 	// Setup are the commands that a scenario needs before it can send the probes of the cells: assumed neighbours, and
 	// the rules of host ports.
 	Setup []string `json:"setup,omitempty"`
-	// Connections are those that no policy blocks, by target, and Map is the same as a graph.
+	// Connections lists by target the connections that no policy blocks. Map shows them as a graph.
 	Connections []Connection `json:"connections"`
 	Map         *Map         `json:"map,omitempty"`
 
-	// generalReasons are the reasons that no cell names, and neighbours says what assumed clients reach.
+	// generalReasons holds the numbers of the reasons that belong to no cell. neighbours has a sentence for each client
+	// without a column.
 	generalReasons  []int
 	neighbours      []string
 	view            *view
 	hasExpectations bool
 }
 
-// Client is the Pods of a workload, or a node if there are no Pods.
+// Client is a column of a Table: the Pods of one workload, or a node if the cluster has no Pods.
 type Client struct {
-	// Name is that of its first Pod.
+	// Name is the name of the client's first Pod.
 	Name     string `json:"name"`
 	Workload string `json:"workload"`
 	Pods     int    `json:"pods"`
@@ -52,31 +53,32 @@ type Client struct {
 	address lang.Address
 }
 
-// Row is a target: a port of a Service, the Pods of a workload, the world outside, or a route that leads nowhere.
+// Row holds the results for one target: a Service port, the Pods of a workload, the API server, the outside, a route or
+// a webhook.
 type Row struct {
 	To     string `json:"to"`
 	Object string `json:"object,omitempty"`
-	// Inside is the cell of each client that is not in Except, which has the others by their names. Except is filled in
-	// only while the table is written as JSON, because it can be as large as the square of the cluster.
+	// Inside is the cell of every client that is not in Except. Except holds the other cells by client name. It is
+	// filled in only while the table is written as JSON, because its size can be quadratic in the size of the cluster.
 	Inside  Cell            `json:"inside"`
 	Except  map[string]Cell `json:"except,omitempty"`
 	Outside Cell            `json:"outside"`
 
-	// cells are disjoint, and have every client.
+	// cells partitions the clients by their cell: each client is in exactly one group.
 	cells []cellGroup
 	table *Table
-	// line is the first that the row sums up, and title names its target in full.
+	// line is the first of the lines that the row summarises, and title is the full name of the target.
 	line  *facts.Line
 	title string
 }
 
-// cellGroup is the clients that have one cell in a row, by their index in the table.
+// cellGroup is a cell and the clients that share it in a row. The clients are indexes into Table.Clients.
 type cellGroup struct {
 	clients bitset.Set
 	Cell
 }
 
-// From returns the cell of a client.
+// From returns the cell of the client with the given name, or Inside if there is no such client.
 func (r *Row) From(client string) Cell {
 	return r.at(slices.IndexFunc(r.table.Clients, func(c Client) bool { return c.Name == client }))
 }
@@ -90,7 +92,7 @@ func (r *Row) at(index int) Cell {
 	return r.Inside
 }
 
-// exceptions returns the cells that are not the usual one of a row, by the name of the client.
+// exceptions returns the cells that differ from r.Inside, by client name.
 func (r *Row) exceptions() map[string]Cell {
 	out := map[string]Cell{}
 	usual := r.Inside.key()
@@ -104,7 +106,7 @@ func (r *Row) exceptions() map[string]Cell {
 	return out
 }
 
-// MarshalJSON writes a table with the exceptions of its rows.
+// MarshalJSON encodes the table with Except filled in for each row.
 func (t *Table) MarshalJSON() ([]byte, error) {
 	type plainTable Table
 	whole := plainTable(*t)
@@ -119,24 +121,26 @@ func (t *Table) MarshalJSON() ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// Cell is what becomes of the connections of a client to a target.
+// Cell is the result of one client's connections to one target.
 type Cell struct {
 	Verdict facts.Verdict `json:"verdict"`
 	// Text is the cell as it is printed.
 	Text string `json:"text"`
-	// Failed and Of are set if only some fail: of the endpoints, or else of the client's Pods or the nodes dialled.
+	// Failed and Of are set if only some connections fail. They count endpoints, or otherwise the client's Pods or the
+	// nodes that were dialled.
 	Failed int `json:"failed,omitempty"`
 	Of     int `json:"of,omitempty"`
-	// As are the addresses that the host outside sees. Of nodes' addresses there is only the first.
+	// As lists the source addresses that the outside host sees. It has only the first of the nodes' addresses.
 	As      []string `json:"as,omitempty"`
 	Reasons []int    `json:"reasons,omitempty"`
-	// Probe is a connection that fares so, nil if none was made.
+	// Probe is an example connection with this result, or nil if no packet was sent.
 	Probe *Probe `json:"probe,omitempty"`
 
-	seenAs string // how the target sees the client, in words that stay when addresses are given anew
+	// seenAs describes the client's source address in words that do not depend on the addresses allocated in this run.
+	seenAs string
 }
 
-// key is the same of cells that say the same.
+// key returns a string that is equal for cells with the same text and the same probe.
 func (c Cell) key() string {
 	if c.Probe == nil {
 		return c.Text
@@ -144,9 +148,9 @@ func (c Cell) key() string {
 	return c.Text + " " + c.Probe.From + " " + c.Probe.To + " " + c.Probe.Verdict
 }
 
-// Probe is a connection in the words of a scenario.
+// Probe describes a connection in the syntax of a scenario's probe step.
 type Probe struct {
-	// From is set if it is not the client's first Pod.
+	// From is the source. In a cell, it is "" if the source is the client's first Pod.
 	From string `json:"from,omitempty"`
 	// To is the target, with options such as next=n2.
 	To      string `json:"to"`
@@ -155,7 +159,7 @@ type Probe struct {
 
 var emptyCell = Cell{Verdict: facts.None, Text: facts.Signs[facts.None]}
 
-// MaxCited is how many reasons the text of a cell names.
+// MaxCited is the most reasons that are cited for one cell, change or connection.
 const MaxCited = 3
 
 func (c *Cell) setText(cited []int) {
@@ -178,6 +182,6 @@ func (c *Cell) setText(cited []int) {
 	}
 }
 
-// Expectations returns a file that expects what the table shows. The table must have been found with expectations, if
-// only empty ones.
+// Expectations returns the text of an expectations file that matches the table's results. The table must have been
+// built with expectations, which may be empty.
 func (t *Table) Expectations() string { return gate.Write(t.view.Facts) }

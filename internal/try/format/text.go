@@ -10,13 +10,13 @@ import (
 	"towtank/internal/try/lists"
 )
 
-// maxColumns is how many columns the text has at most.
+// maxColumns is the maximum width of a line of text output.
 const maxColumns = 120
 
-// Text collects lines that fit.
+// Text builds text output whose lines are wrapped at maxColumns.
 type Text struct{ strings.Builder }
 
-// Paragraph writes words; lines after the first are indented.
+// Paragraph writes words, wrapped at maxColumns. Each line after the first starts with indent.
 func (t *Text) Paragraph(indent, words string) {
 	line := []rune(plain.Line(words))
 	for len(line) > maxColumns {
@@ -59,7 +59,7 @@ func columnWidths(rows [][]string) (out []int, all int) {
 	return out, all - columnGap
 }
 
-// columns writes a table. A first cell that is too long for it gets a line of its own.
+// columns writes rows as aligned columns. If a first cell would make the table too wide, it gets a line of its own.
 func (t *Text) columns(rows [][]string) {
 	w, all := columnWidths(rows)
 	w[0] = max(0, w[0]-max(0, all-maxColumns))
@@ -76,6 +76,7 @@ func (t *Text) columns(rows [][]string) {
 	}
 }
 
+// Section writes a title followed by the indented lines. It writes nothing if lines is empty.
 func (t *Text) Section(title string, lines []string) {
 	if len(lines) > 0 {
 		t.WriteString("\n" + title + ":\n")
@@ -87,7 +88,7 @@ func (t *Text) Section(title string, lines []string) {
 
 func (t *Text) reason(n int, why string) { t.Paragraph("    ", fmt.Sprintf("(%d) %s", n, why)) }
 
-// List writes a section that has the first of some names.
+// List writes a section that lists at most gate.MostExplained of names. It writes nothing if names is empty.
 func (t *Text) List(title string, names []string) {
 	if len(names) > 0 {
 		t.Section(title, []string{lists.First(names, gate.MostExplained)})

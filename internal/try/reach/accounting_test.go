@@ -62,14 +62,14 @@ var everyKind = object("v1", "Namespace", "shop, labels: {team: red, istio-injec
 	"policy/v1 PodDisruptionBudget web", "spec: {maxUnavailable: 1}",
 )
 
-// withoutEffect matches the kinds and fields of everyKind that may change in silence. No container runs, so the gate
-// knows nothing about a program but its ports and the hosts in its settings.
+// withoutEffect matches the kinds and fields of everyKind whose changes the gate need not report. No container runs, so
+// the gate knows nothing about a program but its ports and the hosts in its settings.
 var withoutEffect = regexp.MustCompile(
 	`^PodDisruptionBudget |^(Deployment|StatefulSet|NetworkPolicy) \.metadata\.name$|` +
 		`\.(image|image\.tag|replicas|schedule|interval|weight|containers\.name|httpGet\.path|env\.name)( removed)?$`)
 
-// onlyWidens matches the fields of everyKind without which the same connections work: they declare a port that a
-// Service names too, are a need or a probe, or restrict the routes of a listener.
+// onlyWidens matches the fields of everyKind that can be removed without breaking a connection: they declare a port
+// that a Service also names, configure a dependency or a probe, or restrict the routes of a listener.
 var onlyWidens = regexp.MustCompile(
 	`\.(containers\.(env|readinessProbe|ports)|listeners\.(allowedRoutes|hostname)|parentRefs\.sectionName).* removed$`)
 
@@ -82,13 +82,14 @@ func inShop(pairs ...string) (text string) {
 	return text
 }
 
-// mutation changes one value of an object, and returns a function that undoes that.
+// mutation changes one value of an object, and can undo the change.
 type mutation struct {
 	path  string
 	apply func() (undo func())
 }
 
-// mutations returns one for each value below a map or a list, which set replaces, and one that removes each field.
+// mutations returns a mutation for each value nested in value, and one that removes each field. set replaces value in
+// its parent.
 func mutations(path string, value any, set func(any)) (out []mutation) {
 	var other any
 	switch v := value.(type) {
@@ -118,7 +119,8 @@ func mutations(path string, value any, set func(any)) (out []mutation) {
 	}}}
 }
 
-// gateNoticesChange reports whether the gate refuses a version, or says anything about it that it does not say about the earlier.
+// gateNoticesChange reports whether the gate rejects after, or reports anything for it that it does not report for
+// before.
 func gateNoticesChange(t *testing.T, before, after string) bool {
 	p, err := plan.FoldedOfReal(plan.Real{}, "", lang.Manifest{Name: "in.yaml", Data: []byte(after)})
 	if err != nil {
@@ -138,7 +140,7 @@ func gateNoticesChange(t *testing.T, before, after string) bool {
 	return slices.ContainsFunc(changes.Findings, func(f finding.Finding) bool { return !f.Old })
 }
 
-// A change of any value is refused, changes a fact, or is listed as not checked, unless it is in withoutEffect. The
+// A change of any value is rejected, changes a fact, or is listed as not checked, unless withoutEffect matches it. The
 // seeds choose the values; with -seeds 150 or more, all are changed.
 func TestLawEveryChangeIsAccountedFor(t *testing.T) {
 	t.Parallel()

@@ -21,7 +21,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// objectGenerator makes the objects of an input. Each is drawn anew by its index, so that two inputs can differ in a few.
+// objectGenerator generates the objects of an input at random. Each object is generated separately by its index, so
+// that two inputs can differ in a few objects.
 type objectGenerator struct{ *rand.Rand }
 
 func (d objectGenerator) pick(of ...string) string { return of[d.IntN(len(of))] }
@@ -123,7 +124,7 @@ func generatePair(seed uint64) (before, after string) {
 	return before, strings.Join(objects, "")
 }
 
-// withUnrelatedPod is the objects of a cluster, and a Pod in a namespace that the input does not have.
+// withUnrelatedPod lists the objects of a cluster, plus a Pod in a namespace that the input does not have.
 type withUnrelatedPod struct{ *kube.Cluster }
 
 const stranger = "a Pod in another namespace (assumed)"
@@ -138,7 +139,7 @@ func (w withUnrelatedPod) List(kind kube.Kind) []runtime.Object {
 	return slices.Concat(w.Cluster.List(kind), more[kind])
 }
 
-// connection is one that the reference model judges. An address is set if that end is outside the cluster.
+// connection is a connection for the reference model to evaluate. An address is set if that end is outside the cluster.
 type connection struct {
 	from, to string
 	outside  netip.Addr
@@ -146,13 +147,13 @@ type connection struct {
 	protocol corev1.Protocol
 }
 
-// The samples have an address on each side of every border that the rules can draw, and so do the ports.
+// The sample addresses and ports lie on both sides of every boundary that the generated rules can have.
 var (
 	sampleAddresses = strings.Fields("8.8.8.8 198.51.3.3 198.51.100.3 198.51.100.7 198.51.100.70 198.51.100.200")
 	samplePorts     = []uint16{1, 53, 80, 399, 400, 443, 444, 500, 501, 8080, 65535}
 )
 
-// judge asks the reference model about every pair of Pods, and about the samples outside.
+// judge evaluates every pair of Pods, and the sample outside addresses, with the reference model.
 func judge(k *kube.Cluster) map[connection]bool {
 	api := withUnrelatedPod{k}
 	out := map[connection]bool{}
@@ -198,7 +199,7 @@ func judge(k *kube.Cluster) map[connection]bool {
 	return out
 }
 
-// changeCovers reports whether a change, for one of its clients, is about a connection.
+// changeCovers reports whether change, for its client from, describes the connection c.
 func changeCovers(change gate.Change, from string, c connection) bool {
 	within := func(network string) bool {
 		p, err := netip.ParsePrefix(network)
@@ -214,7 +215,7 @@ func changeCovers(change gate.Change, from string, c connection) bool {
 		(change.Port == "" || (first <= c.port && c.port <= last && strings.EqualFold(protocol, string(c.protocol))))
 }
 
-// What --against reports is what the reference model says: no loss or gain is missed, and none is made up.
+// The changes that --against reports match the reference model: no loss or gain is missed, and none is invented.
 func TestAgainstAgreesWithTheReferenceModel(t *testing.T) {
 	seen := map[string]int{}
 	for seed := range 3 * seeds() {
@@ -290,7 +291,7 @@ func TestAgainstAgreesWithTheReferenceModel(t *testing.T) {
 	}
 }
 
-// isSingledOut reports whether the rules of a Pod single out a client outside: it fares otherwise than 8.8.8.8 does.
+// isSingledOut reports whether the rules of a Pod treat the outside client of c differently from 8.8.8.8.
 func isSingledOut(c connection, was, is map[connection]bool) bool {
 	other := c
 	other.outside = netip.MustParseAddr(sampleAddresses[0])
@@ -301,7 +302,7 @@ func undeclared(change gate.Change) bool {
 	return slices.ContainsFunc(change.Reasons, func(why string) bool { return strings.Contains(why, "do not declare") })
 }
 
-// A file that try writes is met by its input, and by no input that has lost one of the connections.
+// An expectations file that try writes is met by its input, and by no input that has lost one of the connections.
 func TestWrittenExpectationsAreMet(t *testing.T) {
 	slow.Test(t) // its coverage check needs several seeds
 	caught := 0

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// apps is so many Deployments with a Service each, on so many nodes.
+// apps returns manifests with the given numbers of nodes and Deployments. Each Deployment has a Service.
 func apps(nodes, workloads, replicas, ports int) string {
 	var b strings.Builder
 	for i := range nodes {
@@ -32,11 +32,11 @@ func apps(nodes, workloads, replicas, ports int) string {
 	return b.String()
 }
 
-// workloadsWithPolicies is so many workloads of five Pods, each with a Service, and a policy that admits the next one and lets it
-// dial the one before and the DNS.
+// workloadsWithPolicies returns the given number of workloads of five Pods. Each has a Service, and a policy that
+// allows ingress from the next workload, and egress to the previous one and to DNS.
 func workloadsWithPolicies(workloads int) string { return workloadsWithPeers(workloads, app) }
 
-// appAnywhere is a peer in every namespace.
+// appAnywhere returns a peer that selects the app name in every namespace.
 func appAnywhere(name string) string {
 	return "{namespaceSelector: {}, podSelector: {matchLabels: {app: " + name + "}}}"
 }
@@ -54,7 +54,7 @@ func workloadsWithPeers(workloads int, app func(name string) string) string {
 	return b.String()
 }
 
-// inNamespaces repeats some manifests in so many namespaces.
+// inNamespaces repeats manifests in n namespaces.
 func inNamespaces(n int, manifests string) string {
 	var b strings.Builder
 	for i := range n {

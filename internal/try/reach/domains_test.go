@@ -15,7 +15,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// egressPolicy is a ClusterNetworkPolicy for the Pods with its name as their label app. It ends with a Deny.
+// egressPolicy returns a ClusterNetworkPolicy for the Pods with the label app=name. Its last rule is a Deny.
 func egressPolicy(name string, rules ...string) string {
 	return fmt.Sprintf("---\n{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy,\n"+
 		"  metadata: {name: %s}, spec: {tier: Admin, priority: 5,\n"+
@@ -33,8 +33,8 @@ func acceptNames(names string) string {
 
 func words(text string) string { return strings.Join(strings.Fields(text), " ") }
 
-// web may look up names and reach two. mute has the same rule without DNS, own asks another server, other has a rule
-// for another name, and deaf may reach any address but not DNS.
+// The workload web may use DNS and reach two names. mute has the same rule without DNS, own uses another name server,
+// other has a rule for another name, and deaf may reach any address but not DNS.
 var named = strings.Replace(deployment("web", 2, "", ""), "image: x,", "image: x, env: ["+
 	"{name: A, value: 'https://api.example.com/v1'}, {name: B, value: 'https://pay.example.org'}],", 1) +
 	deployment("mute", 1, "", "") + deployment("other", 1, "", "") + deployment("deaf", 1, "", "") +

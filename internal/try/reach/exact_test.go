@@ -109,7 +109,7 @@ func TestWrittenWildcardsFollowThePolicies(t *testing.T) {
 	}
 }
 
-// Expectations have a Pod assumed for the workload, which must not hide the loss.
+// With expectations, a workload without Pods gets an assumed Pod, which must not hide the loss.
 func TestScalingToZeroIsALoss(t *testing.T) {
 	with := func(replicas int) string {
 		return client("web") + deployment("db", replicas, "", "{containerPort: 81}")
@@ -175,7 +175,7 @@ func eachPortOf(target string) string {
 	return strings.Join(out, ", ")
 }
 
-// A file of version 0.3.0 fails only for what it has hidden.
+// An expectations file written by version 0.3.0 fails only for the connections that it did not show.
 func TestFilesWrittenFromSamples(t *testing.T) {
 	const header = "# Connections that must work (allow) and that must not (deny). " +
 		"The first line that matches decides.\n"

@@ -12,7 +12,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// deployment has the label app with its name, and one container. more are further fields of its Pods.
+// deployment returns a Deployment with the label app=name and one container. more holds further fields of its Pod spec.
 func deployment(name string, replicas int, more, ports string) string {
 	return fmt.Sprintf(`---
 apiVersion: apps/v1
@@ -33,13 +33,13 @@ func service(name, app, more, ports string) string {
 		name, more, app, ports)
 }
 
-// policy selects the Pods with its name as their label app. rest are the other fields of its spec.
+// policy returns a NetworkPolicy for the Pods with the label app=name. rest holds the other fields of its spec.
 func policy(name, rest string) string {
 	return fmt.Sprintf("---\n{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: %s},\n"+
 		"  spec: {podSelector: {matchLabels: {app: %[1]s}}, %s}}\n", name, rest)
 }
 
-// app is the peer of a rule.
+// app returns a policy peer that selects the label app=name.
 func app(name string) string { return "{podSelector: {matchLabels: {app: " + name + "}}}" }
 
 const toDNS = "{to: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: kube-system}}}], " +

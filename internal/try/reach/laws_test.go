@@ -34,7 +34,7 @@ var (
 		"{cidr: 172.18.0.0/24}", "{cidr: 0.0.0.0/0, except: [10.10.1.0/24, 10.10.2.0/24, 10.10.3.0/24]}"}
 
 	lawWorkloads = []string{"alpha/w0", "alpha/w1", "alpha/w2", "omega/w3"}
-	// lawPorts has a port of each range that the generated rules tell apart. Every workload declares 80.
+	// lawPorts has a port from each range that the generated rules distinguish. Every workload declares 80.
 	lawPorts = []uint16{1, 21, 22, 23, 69, 70, 79, 80, 81, 90, 91, 443, 444, 65535}
 )
 
@@ -112,7 +112,8 @@ func checkStrictly(t *testing.T, input, file string) *format.Table {
 	return table
 }
 
-// oracle says, by the reference model, whether one Pod reaches another on a TCP port.
+// oracle returns the Pods of input, and a function that reports whether the reference model lets one Pod reach another
+// on a TCP port.
 func oracle(t *testing.T, input string) (pods []*corev1.Pod, allows func(from, to *corev1.Pod, port uint16) bool) {
 	_, live := build(t, input, 1)
 	state := netpol.Read(live.World().Kube)
@@ -272,7 +273,7 @@ func TestLawWideningNeverPasses(t *testing.T) {
 	}
 }
 
-// outcomeOf returns all verdicts about two versions of an input, without the words that name things.
+// outcomeOf returns all verdicts of a comparison of before and after, without the descriptive text.
 func outcomeOf(t *testing.T, before, after string) string {
 	table, changes := against(t, before, after, "")
 	var out []string
@@ -291,7 +292,7 @@ func outcomeOf(t *testing.T, before, after string) string {
 	return strings.Join(out, "\n")
 }
 
-// checkRenaming checks that replacing some texts in the inputs replaces them in the verdicts, and changes nothing else.
+// checkRenaming checks that applying replacements to the inputs applies them to the verdicts, and changes nothing else.
 func checkRenaming(t *testing.T, networks []string, replacements ...string) {
 	r := strings.NewReplacer(replacements...)
 	sorted := func(text string) []string {
@@ -322,7 +323,8 @@ func TestLawSimulatedNetworksDoNotMatter(t *testing.T) {
 	checkRenaming(t, privateBlocks, "10.10.", "10.50.", "10.96.", "10.60.", "172.18.", "172.20.")
 }
 
-// newNamespacePods are Pods with every combination of the labels that selectors use, in namespaces with every combination.
+// newNamespacePods returns Pods with every combination of the labels that selectors use, in namespaces with every
+// combination.
 func newNamespacePods() (text string) {
 	for i, team := range []string{"", "team: red", "team: blue"} {
 		text += object("v1", "Namespace", fmt.Sprintf("new%d, labels: {%s}", i, team), "")

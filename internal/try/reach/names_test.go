@@ -30,12 +30,13 @@ func onNetwork(action, network string, port int) string {
 	return fmt.Sprintf("{action: %s, to: [{networks: ['%s']}]%s},", action, network, protocols)
 }
 
-// restrictedWorkload is a workload that may reach DNS and what some rules allow. more are further fields of its Pods.
+// restrictedWorkload returns a workload that may reach only DNS and the targets of rules. more holds further fields of
+// its Pod spec.
 func restrictedWorkload(name, more string, rules ...string) string {
 	return deployment(name, 1, more, "") + egressPolicy(name, append([]string{acceptDNS}, rules...)...)
 }
 
-// lineCase is a line of expectations, and a pattern for why it is not met. That is "" if it is met.
+// lineCase is a line of expectations, and a pattern for the reason why it is not met. The pattern is "" if it is met.
 type lineCase struct{ line, unmet string }
 
 func checkLines(t *testing.T, input string, lines ...lineCase) *format.Table {
@@ -77,7 +78,7 @@ func TestTheAddressOfANameIsNotKnown(t *testing.T) {
 		lineCase{"deny default/wide -> evil.example.net", "in 192.0.0.0/3"},
 		lineCase{"deny default/passing -> evil.example.net", ""})
 
-	// Everything is open to this client except a network, and there the name is.
+	// This client may reach everything except one network, and the name resolves into that network.
 	input += restrictedWorkload("open", "", api, onNetwork("Deny", "60.0.0.0/8", 0), onNetwork("Accept", "0.0.0.0/0", 0))
 	written := expecting(t, input, "#").Expectations()
 	if unmet := expecting(t, input, written).Unmet; unmet != nil {
@@ -119,8 +120,8 @@ func TestRecordedAddressesOfNames(t *testing.T) {
 		[]string{`!^needs.txt:1:`, `^needs.txt:2: .* recorded connection .* a.cdn.example:443 at 100.64.1.1 is ✓`})
 }
 
-// A verdict about a name that is not in doubt is also that of the switches at any public address of the name. One that
-// is in doubt differs between addresses. Odd seeds have only IPv6.
+// A certain verdict about a domain name matches the switches at any public address of the name. An unknown verdict
+// differs between addresses. Odd seeds have only IPv6.
 func TestGeneratedNames(t *testing.T) {
 	found := map[facts.Verdict]bool{}
 	for seed := range max(seeds()/2, 2) {

@@ -34,7 +34,7 @@ func seeds() uint64 {
 	return *seedsFlag
 }
 
-// generateManifests makes the manifests of a small cluster in which about half is wrong.
+// generateManifests returns the random manifests of a small cluster, about half of which have mistakes.
 func generateManifests(seed uint64) string {
 	r := rand.New(rand.NewPCG(seed, 28))
 	one := func(of ...string) string { return of[r.IntN(len(of))] }
@@ -79,14 +79,14 @@ func generateManifests(seed uint64) string {
 	return b.String()
 }
 
-// Each verdict is that of dialling every pair often, whatever the seed; and the form of the input changes nothing.
+// Each verdict matches the result of dialling every pair many times, for any seed and any form of the input.
 func TestGeneratedManifests(t *testing.T) {
 	slow.Test(t) // its coverage check needs several seeds
 	seen := map[string]bool{}
 	for seed := range seeds() {
 		manifests := generateManifests(seed)
 		_, live := build(t, manifests, seed+1000)
-		// A dump says where each Pod runs, so each of its verdicts is certain.
+		// A dump includes the node of each Pod, so each of its verdicts is certain.
 		table := try(t, dump(t, live.World().Kube), seed)
 		// With affinity, a client's address decides its endpoint. The table must cover every address that the client
 		// could have, so the connections are made without affinity, which lets them reach each endpoint.
@@ -123,8 +123,8 @@ func TestGeneratedManifests(t *testing.T) {
 	}
 }
 
-// verdicts has all cells of a table, without the numbers of reasons. It leaves out those that rest on the placement of
-// Pods in the table of the manifests.
+// verdicts returns all cells of table, without the numbers of reasons. It omits the cells that depend on Pod placement
+// in the table ofManifests.
 func verdicts(table, ofManifests *format.Table) string {
 	var b strings.Builder
 	for i, r := range table.Rows {
@@ -168,8 +168,8 @@ func dump(t *testing.T, k *kube.Cluster) string {
 	return string(data)
 }
 
-// contradictions dials every target from every Pod, and every node port from outside, as clients do: the switches
-// choose the endpoints by their hashes, so each is dialled until all must have had their turn.
+// contradictions dials every target from every Pod, and every node port from outside, and returns the results that
+// contradict table. The switches choose endpoints by hash, so it dials each target often enough to hit every endpoint.
 func contradictions(t *testing.T, table *format.Table, w *sim.World) (out []string) {
 	var pods []*corev1.Pod
 	for _, o := range w.Kube.List(kube.KindPod) {

@@ -1,4 +1,5 @@
-// Package reach finds out who reaches whom in a simulated cluster, and why not. It only puts the stages together:
+// Package reach determines which clients can reach which targets in a simulated cluster, and why the others cannot. It
+// only connects the stages of towtank try. Start with Build and Compare.
 //
 //	plan ─▶ model ─▶ paths (packets) and judge (sets) ─▶ facts ─▶ gate, checks ─▶ format
 package reach
@@ -17,17 +18,18 @@ import (
 	"towtank/scenarios"
 )
 
-// Options says what a result is of.
+// Options configures Find and Compare.
 type Options struct {
-	// Plan is what the cluster was built by. It is nil for the cluster of a scenario.
+	// Plan is the plan that the cluster was built from. It is nil if the cluster comes from a scenario.
 	Plan *plan.Plan
-	// Namespace, if set, is the only one whose Pods and Services are tried.
+	// Namespace, if set, limits the test to the Pods and Services of that namespace.
 	Namespace string
-	// Expect, if set, says which connections must work and which must not.
+	// Expect, if set, lists the connections that must work and those that must be blocked.
 	Expect *expect.Expectations
 	Checks checks.Options
-	// Enforced is set if the cluster does not enforce its policies, and a gate must check them too. It builds the
-	// clusters again with enforced policies. before is used only in a comparison.
+	// Enforced, if set, rebuilds the clusters with their policies enforced. Set it if the cluster does not enforce its
+	// policies, so that expectations and lost connections are also checked with enforcement. The result before is used
+	// only in a comparison.
 	Enforced func() (before, after Cluster, err error)
 }
 
@@ -37,14 +39,16 @@ type Cluster struct {
 	Plan *plan.Plan
 }
 
-// Find tries who reaches whom in a simulation. It adds the rules of host ports to its nodes, and some neighbours.
+// Find tests which clients reach which targets in live, and returns the table of results. It modifies the simulation:
+// it adds host port rules to the nodes, and Pods that stand in for clients and servers outside the input.
 func Find(live *scenarios.Live, o Options) (*format.Table, error) {
 	table, _, err := Compare(nil, live, nil, o)
 	return table, err
 }
 
-// Compare tries two simulations with the same neighbours, at the same addresses and ports, and says who loses or gains
-// a connection. The table is that of the newer one, and its map shows the changes.
+// Compare tests two simulations with the same assumed neighbours, addresses and ports. It returns the table of after,
+// whose map shows the changes, and the connections that were lost or gained. earlier is the plan of before. If before
+// is nil, Compare tests only after, and returns nil changes.
 func Compare(before, after *scenarios.Live, earlier *plan.Plan, o Options) (*format.Table, *format.Changes, error) {
 	r, err := survey(Cluster{before, earlier}, Cluster{after, o.Plan}, o)
 	if err != nil {
@@ -67,7 +71,8 @@ func Compare(before, after *scenarios.Live, earlier *plan.Plan, o Options) (*for
 	return table, changes, nil
 }
 
-// Show is Find without expectations. The web page uses it and Diff, so that it need not download the gate.
+// Show is like Find, but does not check expectations. The web page uses Show and Diff, so that its WebAssembly binary
+// does not include the code for expectations.
 func Show(live *scenarios.Live, p *plan.Plan) (*format.Table, error) {
 	r, err := survey(Cluster{}, Cluster{live, p}, Options{})
 	if err != nil {
@@ -95,7 +100,7 @@ func Diff(before, after *plan.Plan, seed uint64, namespace string) (*format.Tabl
 	return table, changes, nil
 }
 
-// format runs the checks, and lays out the result. There are no changes unless two clusters are compared.
+// format runs the checks, and builds the table and the changes. The changes are nil unless two clusters are compared.
 func (r *surveyResult) format(o Options) (*format.Table, *format.Changes) {
 	now := checks.Input{Plan: r.after.Plan, Facts: r.after, Found: append(gate.ChangeFindings(r.changes), r.findings...)}
 	var earlier checks.Input
@@ -118,14 +123,17 @@ func (r *surveyResult) format(o Options) (*format.Table, *format.Changes) {
 	return table, format.NewChanges(table, r.before, r.changes, changeFindings, o.Checks.Passes(changeFindings))
 }
 
-// surveyResult is what the stages before the checks have found. before is nil unless two clusters are compared.
+// surveyResult holds the results of the stages that run before the checks. before is nil unless two clusters are
+// compared.
 type surveyResult struct {
 	before, after *facts.Facts
 	changes       []gate.Change
-	// findings and findingsBefore are what the expectations say of the two clusters.
+	// findings and findingsBefore come from checking the expectations against after and before.
 	findings, findingsBefore []finding.Finding
 }
 
+// survey collects the facts of after. If before has a simulation, it also collects the facts of before, and the changes
+// between the two.
 func survey(before, after Cluster, o Options) (*surveyResult, error) {
 	var diallers []*paths.Dialler
 	for _, c := range []Cluster{after, before} {

@@ -14,8 +14,8 @@ import (
 	"towtank/sim"
 )
 
-// Build builds the cluster of a plan. An error that wraps scenarios.ErrCall is a mistake in the manifests, with its
-// place there; any other is the simulator's.
+// Build starts the simulated cluster that p describes. An error that wraps scenarios.ErrCall is a mistake in the
+// manifests, and includes its location. Any other error is a failure of the simulator.
 func Build(p *plan.Plan, seed uint64) (*scenarios.Live, error) { return BuildLogged(p, seed, nil) }
 
 // BuildLogged is Build with a writer for the event log.
@@ -34,7 +34,7 @@ func BuildLogged(p *plan.Plan, seed uint64, log io.Writer) (*scenarios.Live, err
 func build(p *plan.Plan, f *lang.File, seed uint64, log io.Writer) (*scenarios.Live, error) {
 	var live *scenarios.Live
 	var failed failureCollector
-	// Nothing happens to this cluster that the invariants are there to watch.
+	// The invariants are off, because no faults or changes are applied to this cluster.
 	_, err := scenarios.Run(f, scenarios.Options{
 		Seed: seed, LogTo: log, NoEnd: true, NoInvariants: true, Live: func(l *scenarios.Live) { live = l },
 		Hook: func(w *sim.World) { w.OwnPodsOnly = true },
@@ -48,14 +48,14 @@ func build(p *plan.Plan, f *lang.File, seed uint64, log io.Writer) (*scenarios.L
 	return live, err
 }
 
-// manifestError is an error in the manifests.
+// manifestError is an error in the user's manifests. It matches scenarios.ErrCall in errors.Is.
 type manifestError struct{ error }
 
 func (m manifestError) Unwrap() error { return m.error }
 
 func (manifestError) Is(target error) bool { return target == scenarios.ErrCall }
 
-// failureCollector keeps what went wrong in a run.
+// failureCollector collects the details of the steps that fail in a scenario run.
 type failureCollector []string
 
 func (f *failureCollector) Step(s scenarios.Step) {
@@ -68,8 +68,9 @@ func (*failureCollector) Invariant(scenarios.Invariant) {}
 
 func (*failureCollector) End(scenarios.End) {}
 
-// Imitate ends the scenario of a plan with the commands that make the simulated switches differ as the real ones do.
-// No time passes after them, so no agent repairs anything.
+// Imitate reproduces in the simulation the differences that were found on the real switches (p.Real.Differences). It
+// appends one command for each to the scenario of p, and marks the difference as Simulated. No time passes after these
+// commands, so no agent repairs anything.
 func Imitate(p *plan.Plan) error {
 	if !slices.ContainsFunc(p.Real.Differences, func(d plan.Difference) bool { return d.Command() != "" }) {
 		return nil
@@ -90,7 +91,7 @@ func Imitate(p *plan.Plan) error {
 		if simulated == maxSimulatedDifferences || n == nil || d.Command() == "" {
 			continue
 		}
-		// The model may refuse it, such as a flow that names a meter of somebody else.
+		// The simulated switch may reject the command, for example a flow that uses another program's meter.
 		if _, err := live.World().Exec(n, d.Command()); err == nil {
 			add(lang.Line{Step: lang.Host{Node: paths.Ref(n), Text: d.Command()}})
 			d.Simulated = true
@@ -100,5 +101,5 @@ func Imitate(p *plan.Plan) error {
 	return nil
 }
 
-// maxSimulatedDifferences is how many differences of real nodes are made in the tank.
+// maxSimulatedDifferences is the most differences of real nodes that Imitate reproduces.
 const maxSimulatedDifferences = 200

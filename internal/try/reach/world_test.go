@@ -413,7 +413,7 @@ func TestExpectations(t *testing.T) {
 	}
 }
 
-// A file that try has written notices every later change.
+// An expectations file that try has written detects every later change.
 func TestWrittenExpectationsAreTight(t *testing.T) {
 	var networks []string
 	for i := range 25 {

@@ -21,8 +21,10 @@ type endpoint struct {
 	Workloads []struct{ Name, Kind string }
 }
 
-// hasReservedLabel reports whether the endpoint has one of Cilium's reserved identities.
-func (e *endpoint) hasReservedLabel(reserved string) bool { return slices.Contains(e.Labels, "reserved:"+reserved) }
+// hasReservedLabel reports whether the endpoint has the given reserved identity of Cilium, such as "host".
+func (e *endpoint) hasReservedLabel(reserved string) bool {
+	return slices.Contains(e.Labels, "reserved:"+reserved)
+}
 
 // hasLabels reports whether the labels of a Pod are known. They are not if Cilium does not manage the Pod, or does not
 // have its identity yet.
@@ -31,7 +33,7 @@ func (e *endpoint) hasLabels() bool {
 }
 
 const (
-	namespaceLabel  = "k8s:io.kubernetes.pod.namespace="
+	namespaceLabel        = "k8s:io.kubernetes.pod.namespace="
 	namespaceLabelsPrefix = "io.cilium.k8s.namespace.labels."
 )
 
@@ -44,7 +46,8 @@ func (e *endpoint) namespace() string {
 	return e.Namespace
 }
 
-// The ranks of descriptions. A node is the host in its own flows, and a remote node in those of other nodes.
+// These ranks order the descriptions of an endpoint from least to most informative. A node appears as "host" in its own
+// flows, and as "remote-node" in the flows of other nodes.
 const (
 	rankNothing = iota
 	rankWorld
@@ -55,7 +58,7 @@ const (
 	rankLocalPod
 )
 
-// rank says how much a description is worth, if flows describe the same end in different ways.
+// rank returns how informative e is. If flows describe the same endpoint differently, the highest rank wins.
 func (e *endpoint) rank() int {
 	switch {
 	case e.Pod != "" && e.ID != 0:
@@ -74,7 +77,8 @@ func (e *endpoint) rank() int {
 	return rankNothing
 }
 
-// rememberPod keeps the fullest description of each Pod.
+// rememberPod merges e into h.pods, which keeps the most complete description of each Pod. It returns an error if the
+// Pod's names or labels are invalid.
 func (h *hubbleState) rememberPod(e endpoint) error {
 	key := [2]string{e.namespace(), e.Pod}
 	old, known := h.pods[key]
@@ -120,8 +124,8 @@ func (e *endpoint) workload() seen.Workload {
 	return w
 }
 
-// ownerByName guesses the workload of a Pod from the suffixes that Kubernetes adds to its name. The kind is empty if
-// the name does not tell it.
+// ownerByName guesses the workload of a Pod from the suffixes that Kubernetes adds to Pod names. kind is empty if the
+// suffix fits several kinds. A name without such a suffix gives the kind "Pod".
 func ownerByName(pod string) (kind, name string) {
 	parts := strings.Split(pod, "-")
 	is := func(fromEnd int, alphabet string, least, most int) bool {
@@ -141,7 +145,8 @@ func ownerByName(pod string) (kind, name string) {
 	return "Pod", pod
 }
 
-// end names one side of a conversation. Hubble does not say which node has an address, so the address is its name.
+// end converts one side of a conversation to a seen.End, and records the workload of a Pod whose labels are known.
+// Hubble does not report which node has an address, so a node's address is also used as its name.
 func (r *parser) end(s *side) seen.End {
 	e, address := s.endpoint, s.at.Addr()
 	switch {

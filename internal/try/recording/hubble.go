@@ -67,14 +67,14 @@ type socket struct {
 	protocol string
 }
 
-// side is what the flows of a connection say about one of its ends.
+// side accumulates the information that the flows of a connection give about one of its ends.
 type side struct {
 	endpoint
 	at      netip.AddrPort
 	service string
-	// names are those for which the other end has received the address from DNS.
+	// names lists the domain names that the other end resolved to this address.
 	names []string
-	// clientCertainty is how certain it is that this end has opened the connection.
+	// clientCertainty is the strongest evidence that this end opened the connection.
 	clientCertainty certainty
 	// sent is set if one of its packets was forwarded, arrived if one was delivered, and dropped if one was dropped.
 	sent, arrived, dropped bool
@@ -82,15 +82,16 @@ type side struct {
 	translated bool
 }
 
+// certainty ranks the evidence that an end is the client, from weakest to strongest.
 type certainty int
 
 const (
-	byNotReplyFlag certainty = iota + 1 // Cilium also says so at points where it does not know
+	byNotReplyFlag certainty = iota + 1 // Cilium also sets is_reply to false where it does not know
 	byConntrack
 	byHandshake
 )
 
-// conversation is all flows between two sockets, the lower one first.
+// conversation aggregates all flows between two sockets. sides[0] is the socket with the lower address and port.
 type conversation struct {
 	sides       [2]side
 	protocol    string
@@ -98,22 +99,24 @@ type conversation struct {
 	first, last time.Time
 }
 
-// servicePort is the port of a Service.
+// servicePort is the Service and the port that a client dialled.
 type servicePort struct {
 	service string
 	port    uint16
 }
 
-// translation is a client's address, and the endpoint to which one of its sockets was led.
+// translation identifies a client's address and the endpoint that socket-level load balancing chose for it.
 type translation struct {
 	client   netip.Addr
 	endpoint socket
 }
 
+// hubbleState accumulates Hubble's flows until joinFlows turns them into connections.
 type hubbleState struct {
 	conversations map[[2]socket]*conversation
 	order         []*conversation
-	// With load balancing at the socket, two events of one socket name the Service and then the endpoint.
+	// With socket-level load balancing, one event of a socket names the Service, and the next one names the endpoint.
+	// pending holds the first event, by node and socket cookie.
 	pending      map[[2]string]servicePort
 	translations map[translation]servicePort
 	pods         map[[2]string]endpoint // the fullest description, by namespace and name
@@ -160,7 +163,7 @@ func (r *parser) readBareFlow(data []byte) error {
 	return r.addFlow(&f)
 }
 
-// nodeName removes the name of the cluster, which Cilium puts before that of a node.
+// nodeName removes the "cluster/" prefix that Cilium adds to node names. It returns "unknown" for an empty name.
 func nodeName(name string) string {
 	return cmp.Or(name[strings.LastIndexByte(name, '/')+1:], "unknown")
 }
@@ -212,7 +215,8 @@ func (r *parser) addFlow(f *flow) error {
 	return nil
 }
 
-// transport returns the protocol and the ports of a flow. Of ICMP, only echo requests and replies are connections.
+// transport returns the protocol and the ports of f. known is false if the flow belongs to no connection. For ICMP,
+// only echo requests and replies count, and they are given the flags of a TCP handshake.
 func (f *flow) transport() (protocol string, ports transport, known bool) {
 	echo := func(protocol string, kind, request, reply int) (string, transport, bool) {
 		ports.Flags.SYN = true
@@ -303,7 +307,8 @@ func (s *side) update(at netip.AddrPort, e endpoint, svc service, names []string
 	}
 }
 
-// ends returns the client and the server. If nothing tells them apart, the server is the end with the lower port.
+// ends returns the client and the server. If the flows do not show which is which, the server is the end with the lower
+// port.
 func (c *conversation) ends() (client, server *side) {
 	a := &c.sides[0]
 	b := &c.sides[1]
@@ -323,7 +328,7 @@ func (c *conversation) verdict() seen.Verdict {
 	return seen.Allowed
 }
 
-// joinFlows turns the conversations into counts.
+// joinFlows converts Hubble's conversations to entries of r.Connections and r.OtherNames.
 func (r *parser) joinFlows() {
 	h := &r.hubble
 	if h.skipped > 0 {
@@ -371,8 +376,8 @@ func (r *parser) joinFlows() {
 	}
 }
 
-// dropReplyOnly removes the conversations that are only the replies of another one. Hubble shows a reply through a
-// Service with the address of the backend and the port of the Service.
+// dropReplyOnly removes the conversations that consist only of the replies of another conversation. They arise because
+// Hubble shows a reply through a Service with the address of the backend and the port of the Service.
 func (h *hubbleState) dropReplyOnly() {
 	type request struct {
 		client socket
@@ -397,9 +402,9 @@ func (c *conversation) isToService() bool {
 	return server.service != "" && server.namespace() == ""
 }
 
-// pairWithServices returns the conversation with a Service that belongs to a conversation with an endpoint. Without
-// load balancing at the socket, a client's packets appear with both addresses at the same time. A conversation with a
-// Service belongs to itself if its endpoint was not seen.
+// pairWithServices maps each conversation with an endpoint to the conversation with the Service that led to it. Without
+// socket-level load balancing, a client's packets appear with both destination addresses at the same time. A
+// conversation with a Service maps to itself if its endpoint was not seen, and otherwise to nil.
 func (h *hubbleState) pairWithServices() map[*conversation]*conversation {
 	serviceConversation := map[*conversation]*conversation{}
 	open := map[socket][]*conversation{}
@@ -421,7 +426,8 @@ func (h *hubbleState) pairWithServices() map[*conversation]*conversation {
 	return serviceConversation
 }
 
-// reportMissingNodes reports a gap if only other nodes have seen a Pod's packets. A Pod has an ID only on its node.
+// reportMissingNodes adds a gap if some Pod's packets were seen only by other nodes, which means that the Pod's own
+// node did not record. Hubble sets an endpoint's ID only on the Pod's own node.
 func (r *parser) reportMissingNodes() {
 	seenOnOwnNode := map[string]bool{}
 	hasIDs := false

@@ -1,8 +1,9 @@
-// Package recording reads the connections that were seen in a cluster, for towtank try --seen and towtank suggest.
+// Package recording reads the connections that were observed in a real cluster, for towtank try --seen and towtank
+// suggest. Start with Read.
 //
 //	a saved file (saved.go), JSON lines of flowLog (records.go), or Hubble's JSON (hubble.go) ─▶ Recording
 //
-// A file may mix these, with other log lines between them.
+// A file may mix these formats, with other log lines between them.
 package recording
 
 import (
@@ -21,7 +22,7 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// Recording is the connections of one or more files, by workload.
+// Recording holds the connections of one or more files, aggregated by workload.
 type Recording struct {
 	Nodes       []seen.Node
 	APIServer   []netip.AddrPort
@@ -32,13 +33,13 @@ type Recording struct {
 	OtherNames []seen.Count
 	// PodNetworks are the networks in which a bare address belongs to a Pod.
 	PodNetworks []netip.Prefix
-	// Gaps say why connections may be missing.
+	// Gaps lists the reasons why connections may be missing.
 	Gaps []string
-	// Notes say what was skipped while reading.
+	// Notes describes the parts of the files that were skipped.
 	Notes []string
 	// AllNodes is set if Nodes also has the nodes that recorded nothing.
 	AllNodes bool
-	// HidesServices is set if a connection without a Service may still have used one.
+	// HidesServices is set if a connection without a recorded Service may still have used one, as with Hubble.
 	HidesServices bool
 }
 
@@ -50,7 +51,7 @@ type File struct {
 	Stream io.Reader
 }
 
-// parser is a Recording while its files are read.
+// parser accumulates a Recording while the files are read.
 type parser struct {
 	Recording
 	nodes       map[string]*seen.Node
@@ -60,8 +61,8 @@ type parser struct {
 	hubble      hubbleState
 }
 
-// Read reads files. It returns an error if a file has no connection that was delivered, because every change would
-// pass a test against such a file.
+// Read parses files and merges them into one Recording. It returns an error if a file is invalid or has no records. It
+// also returns an error if no connection was delivered, because every change would pass against such a recording.
 func Read(files ...File) (*Recording, error) {
 	r := &parser{nodes: map[string]*seen.Node{}, workloads: map[[3]string]seen.Workload{},
 		records: map[recordKey]*seen.Count{}}
@@ -84,7 +85,8 @@ func Read(files ...File) (*Recording, error) {
 	return &r.Recording, nil
 }
 
-// looksLikeJSON tells a damaged record from a log line that has a brace in it.
+// looksLikeJSON reports whether the brace at line[start] probably begins a record. It distinguishes a damaged record
+// from an ordinary log line that contains a brace.
 func looksLikeJSON(line []byte, start int) bool {
 	return len(bytes.Trim(line[:start], " \t[,")) == 0 || bytes.HasPrefix(line[start:], []byte(`{"time"`)) ||
 		bytes.HasPrefix(line[start:], []byte(`{"flow"`))
@@ -98,13 +100,14 @@ func syntaxError(name string, line int, text []byte, err error) error {
 	return fmt.Errorf("%s:%d: the JSON that starts here is cut off", name, line)
 }
 
-// offsetError is a mistake at some offset in an object.
+// offsetError is an error at a byte offset within a JSON object.
 type offsetError struct {
 	offset int
 	error
 }
 
-// withPosition puts the file and the line before an error in an object.
+// withPosition prefixes err with the file name and the line of the error. err comes from parsing object, which starts
+// on the given line.
 func withPosition(name string, line int, object []byte, err error) error {
 	offset := 0
 	if part, ok := errors.AsType[offsetError](err); ok {
@@ -135,7 +138,7 @@ func jsonType(wrong *json.UnmarshalTypeError) string {
 	return "an object, or a string for an address or a time"
 }
 
-// readObject reads one JSON object, and reports whether it is of a known kind.
+// readObject detects the format of one JSON object and parses it. known is false if the format is not recognised.
 func (r *parser) readObject(data []byte) (known bool, err error) {
 	var keys map[string]json.RawMessage
 	if err := json.Unmarshal(data, &keys); err != nil {
@@ -166,7 +169,7 @@ func (r *parser) node(name string) *seen.Node {
 	return r.nodes[name]
 }
 
-// markRecording notes that a node was recording at some time.
+// markRecording extends the recording period of the named node to include the time at.
 func (r *parser) markRecording(name string, at time.Time) {
 	n := r.node(cmp.Or(name, "unknown"))
 	if n.Since.IsZero() || at.Before(n.Since) {
@@ -178,6 +181,7 @@ func (r *parser) markRecording(name string, at time.Time) {
 	n.Seconds = n.Until.Sub(n.Since).Seconds()
 }
 
+// finish copies the nodes and workloads into the Recording in sorted order, and adds the gaps that they reveal.
 func (r *parser) finish() {
 	for _, name := range slices.Sorted(maps.Keys(r.nodes)) {
 		n := r.nodes[name]
@@ -209,8 +213,9 @@ func (r *parser) finish() {
 	r.APIServer = slices.Compact(r.APIServer)
 }
 
-// resolvePodOwners puts Pods back into their workloads, by their names. An agent no longer knows the owner of a Pod that
-// was deleted while its container still runs.
+// resolvePodOwners attributes the connections of a bare Pod to the workload that the Pod's name suggests, if the
+// recording has that workload. An agent no longer knows the owner of a Pod that was deleted while its container still
+// runs.
 func (r *parser) resolvePodOwners() {
 	owners := map[[2]string]seen.End{}
 	for _, c := range r.Connections {
@@ -235,7 +240,7 @@ func (r *parser) resolvePodOwners() {
 	r.Connections, r.OtherNames = adopt(r.Connections), adopt(r.OtherNames)
 }
 
-// addWorkload adds a workload. Of the labels in several descriptions, it keeps those that all of them have.
+// addWorkload records w. If the workload is already known, only the labels common to both descriptions are kept.
 func (r *parser) addWorkload(w seen.Workload) {
 	key := [3]string{w.Namespace, w.Name, w.Kind}
 	if old, known := r.workloads[key]; known {

@@ -61,7 +61,7 @@ func TestFlowLog(t *testing.T) {
 	}
 }
 
-// These records do not have the client as policies see it.
+// In these records, the recorded client differs from the client that policies see.
 func TestRecordsOfOtherClients(t *testing.T) {
 	const start = `{"time":"2026-01-01T10:00:01Z","node":"n1","protocol":"TCP","port":80,"verdict":"allowed",`
 	const toHost, leaving = `"server":{"address":"198.51.100.1"}`, `,"egressIP":"172.18.0.60"`

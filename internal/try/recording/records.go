@@ -12,7 +12,7 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// recordKey is what the records of one count have in common.
+// recordKey identifies the flowLog records that are added up in one seen.Count.
 type recordKey struct {
 	seen.Edge
 	node string
@@ -48,6 +48,7 @@ func (r *parser) readRecord(data []byte) error {
 	return nil
 }
 
+// readLoss reads a line that reports lost records, or that the recording is partial.
 func (r *parser) readLoss(data []byte) error {
 	var line seen.Loss
 	if err := json.Unmarshal(data, &line); err != nil {
@@ -67,8 +68,9 @@ func (r *parser) readLoss(data []byte) error {
 	return nil
 }
 
-// joinRecords merges the records of all nodes. Records do not say which networks belong to Pods, so it assumes that
-// the addresses near those of named Pods do. Otherwise a Pod on a node without records would pass for an outside host.
+// joinRecords merges the flowLog records of all nodes into r.Connections. Records do not include the Pod CIDRs, so it
+// assumes that the addresses near those of known Pods also belong to Pods. Otherwise a Pod on a node without records
+// would look like an outside host.
 func (r *parser) joinRecords() {
 	type holder struct {
 		seen.End
@@ -100,7 +102,8 @@ func (r *parser) joinRecords() {
 	})...)
 }
 
-// assumedPodNetwork returns the network of the usual size for all Pods of a cluster that has an address.
+// assumedPodNetwork returns the /16 or, for IPv6, the /48 that contains a. These are the usual sizes of a cluster's Pod
+// network.
 func assumedPodNetwork(a netip.Addr) netip.Prefix {
 	if a.Is6() {
 		return netip.PrefixFrom(a, 48).Masked()

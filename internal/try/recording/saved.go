@@ -16,7 +16,7 @@ import (
 	"towtank/internal/plugin/seen"
 )
 
-// readSaved reads what towtank observe --save has written.
+// readSaved reads a file that towtank observe --save has written.
 func (r *parser) readSaved(data []byte) error {
 	var head struct{ Format int }
 	if err := json.Unmarshal(data, &head); err != nil {
@@ -55,7 +55,8 @@ func (r *parser) readSaved(data []byte) error {
 	})
 }
 
-// decodeEach decodes and takes the entries of a list. An error has the offset of its entry in the whole object.
+// decodeEach decodes each of entries, the elements of the named list field, and passes it to take. An error carries the
+// offset of its entry in whole, the enclosing object.
 func decodeEach[T any](whole []byte, field string, entries []json.RawMessage, take func(T) error) error {
 	offset := 0
 	for i, entry := range entries {
@@ -71,7 +72,8 @@ func decodeEach[T any](whole []byte, field string, entries []json.RawMessage, ta
 	return nil
 }
 
-// addSavedNode adds a node to what other files say of it. It counts as unread only if no file has read it.
+// addSavedNode merges n with the same node from other files. The node counts as unread only if it is unread in every
+// file.
 func (r *parser) addSavedNode(n seen.Node) error {
 	if n.Name == "" {
 		return errors.New("name: is required")
@@ -101,7 +103,7 @@ func (r *parser) addSavedWorkload(w seen.Workload) error {
 	return nil
 }
 
-// checkWorkload checks what goes into manifests and policies.
+// checkWorkload validates the names and labels of w, which are later written into manifests and policies.
 func checkWorkload(w seen.Workload) error {
 	if err := checkEnd(seen.End{Namespace: w.Namespace, Workload: w.Name}); err != nil || w.Namespace == "" {
 		return fmt.Errorf("name: found %.80q in the namespace %.80q, allowed: Kubernetes names", w.Name, w.Namespace)
@@ -120,7 +122,7 @@ func isLabel(key, value string) bool {
 	return len(validation.IsQualifiedName(key))+len(validation.IsValidLabelValue(value)) == 0
 }
 
-// HasPorts reports whether a protocol is one whose ports a policy can name.
+// HasPorts reports whether protocol is TCP, UDP or SCTP, the protocols whose ports a policy can name.
 func HasPorts(protocol string) bool {
 	return protocol == "TCP" || protocol == "UDP" || protocol == "SCTP"
 }

@@ -18,13 +18,13 @@ import (
 // chunkBytes is how much of a file is read at once, unless one object is larger.
 const chunkBytes = 1 << 20
 
-// fileProgress says how far a file is read.
+// fileProgress holds the current line number of a file, and counts the records (known) and the skipped lines (other).
 type fileProgress struct {
 	name               string
 	line, known, other int
 }
 
-// open returns the text of a file, which may be gzipped or in UTF-16.
+// open returns a reader for the text of f. It decompresses gzip and converts UTF-16.
 func (f File) open() (io.Reader, error) {
 	in := bufio.NewReader(cmp.Or[io.Reader](f.Stream, bytes.NewReader(f.Data)))
 	switch start, _ := in.Peek(4); { // the next read reports an error
@@ -78,8 +78,8 @@ func (r *parser) readFile(f File) error {
 	return nil
 }
 
-// readChunk reads each JSON object that starts on a line, even after a prefix such as the one of kubectl logs --prefix. It
-// returns the start of an object that continues in the next chunk.
+// readChunk parses the JSON objects in text. An object may follow a prefix on its line, such as that of kubectl logs
+// --prefix. If the last object continues in the next chunk, readChunk returns the unparsed text as rest.
 func (r *parser) readChunk(p *fileProgress, text []byte, isLast bool) (rest []byte, err error) {
 	for len(text) > 0 {
 		first, _, _ := bytes.Cut(text, []byte("\n"))

@@ -21,16 +21,18 @@ import (
 	"towtank/internal/try/recording"
 )
 
-// lostOutcome and unsure are the outcomes of a use that cannot be dialled.
+// lostOutcome returns the outcome of a connection that fails for the given reason, without dialling it.
 func lostOutcome(format string, a ...any) *facts.Outcome {
 	return facts.Only(facts.Because(facts.Unreached, format, a...))
 }
 
+// unknownOutcome returns the outcome of a connection whose result is unknown for the given reason.
 func unknownOutcome(format string, a ...any) *facts.Outcome {
 	return facts.Only(facts.Because(facts.Unknown, format, a...))
 }
 
-// dialRecorded returns what becomes of a use in the simulation, and its client if that is a workload.
+// dialRecorded replays u in the simulation and returns its outcome. It also returns the client, if that is a simulated
+// workload.
 func (r *replayer) dialRecorded(u *recordedConnection) (*facts.Outcome, *model.Client) {
 	var from *model.Client
 	if u.from != nil {
@@ -77,7 +79,8 @@ func (r *replayer) unknownPodOutcome(e seen.End) *facts.Outcome {
 	return unknownOutcome("%s is in the network of the Pods, and the recording does not say which Pod had it", e)
 }
 
-// dialService dials every endpoint of a Service, because the next connection may be led to any of them.
+// dialService replays u through svc. It tests every endpoint of the Service port, because the next connection may go to
+// any of them. from is nil if the client is not a Pod.
 func (r *replayer) dialService(u *recordedConnection, from *model.Client, svc *facts.Service) *facts.Outcome {
 	sp := u.portOf(svc)
 	switch {
@@ -117,7 +120,8 @@ func (r *replayer) dialService(u *recordedConnection, from *model.Client, svc *f
 	return lostOutcome("%s has no node port, load balancer or external IP for clients outside the cluster", svc.ID)
 }
 
-// checkBackendChanged returns a doubt if a Service port may no longer lead to the process that answered a use, or else nil.
+// checkBackendChanged returns an unknown outcome if sp may no longer lead to the workload and port that served u.
+// Otherwise it returns nil.
 func (r *replayer) checkBackendChanged(u *recordedConnection, sp *facts.ServicePort) *facts.Outcome {
 	backends := sp.Backends()
 	if r.inputIsCurrent || u.to == nil || u.to.name == "" || len(backends) == 0 {
@@ -134,7 +138,8 @@ func (r *replayer) checkBackendChanged(u *recordedConnection, sp *facts.ServiceP
 	return nil
 }
 
-// checkEntryPoint returns the loss of the way by which an outside client entered a Service, or nil if it is still there.
+// checkEntryPoint returns a failure if sp no longer has the node port, load balancer or external IP through which the
+// client of u connected. Otherwise it returns nil.
 func (r *replayer) checkEntryPoint(u *recordedConnection, sp *facts.ServicePort) *facts.Outcome {
 	switch number := int32(u.Entry.Port()); {
 	case !u.Entry.IsValid(), slices.Contains(model.Addresses(sp.Spec.ClusterIPs), u.Entry.Addr()):
@@ -149,7 +154,7 @@ func (r *replayer) checkEntryPoint(u *recordedConnection, sp *facts.ServicePort)
 	return nil
 }
 
-// dialDirect dials the server of a use without a Service.
+// dialDirect replays u straight to its recorded server, without a Service. from is nil if the client is not a Pod.
 func (r *replayer) dialDirect(u *recordedConnection, from *model.Client) *facts.Outcome {
 	if u.to == nil {
 		switch {
@@ -189,7 +194,8 @@ func (r *replayer) runningPods(w *model.Workload) []*model.Pod {
 		func(p *model.Pod) bool { return len(p.Addresses) == 0 || r.Cluster.Unknown[p.Node] != "" })
 }
 
-// checkListening is the doubt about a port that a workload does not declare although it declares others, or nil.
+// checkListening returns an unknown outcome if w declares ports, port is not among them, and nothing else shows that w
+// listens on it. Otherwise it returns nil.
 func (r *replayer) checkListening(w *model.Workload, port policy.PortRange) *facts.Outcome {
 	p := w.Pods[0]
 	if r.inputIsCurrent || !recording.HasPorts(string(port.Protocol)) || len(p.Ports) == 0 || p.Input.Undeclared ||
@@ -199,8 +205,8 @@ func (r *replayer) checkListening(w *model.Workload, port policy.PortRange) *fac
 	return unknownOutcome("%s declares other ports than %s. If it still listens there, declare that port too", w.ID, port)
 }
 
-// checkHiddenService returns the failure of a Service that the client has probably dialled, if the recording would not say
-// so. Otherwise it returns nil.
+// checkHiddenService handles recordings that may omit the Service of a connection. It returns an unknown outcome if the
+// client of u probably used a Service that fails in the simulation. Otherwise it returns nil.
 func (r *replayer) checkHiddenService(u *recordedConnection, from *model.Client) *facts.Outcome {
 	if !r.rec.HidesServices || u.Service != "" || r.inputIsCurrent {
 		return nil
@@ -222,7 +228,8 @@ func (r *replayer) checkHiddenService(u *recordedConnection, from *model.Client)
 	return nil
 }
 
-// dialWorkload returns what becomes of the connections of a workload to a port of another one.
+// dialWorkload returns the outcome of the connections from the client from to a port of w. It reuses the facts if they
+// already cover that port.
 func (r *replayer) dialWorkload(from *model.Client, w *model.Workload, port policy.PortRange) *facts.Outcome {
 	pods := r.runningPods(w)
 	o := &facts.Outcome{}
@@ -241,7 +248,8 @@ func (r *replayer) dialWorkload(from *model.Client, w *model.Workload, port poli
 	return o
 }
 
-// fromAddress returns what policies make of the connections from a node or an outside host to a workload.
+// fromAddress evaluates the policies for connections from client, a node or an outside host, to a port of each running
+// Pod of w.
 func (r *replayer) fromAddress(client seen.End, w *model.Workload, port policy.PortRange) *facts.Outcome {
 	o := &facts.Outcome{}
 	for _, p := range r.runningPods(w) {
@@ -252,9 +260,9 @@ func (r *replayer) fromAddress(client seen.End, w *model.Workload, port policy.P
 	return o
 }
 
-// dialHost returns what becomes of the connections from a workload to a node or an outside host. It goes by the recorded
-// name if the workload has a rule for that name. Otherwise the answer of DNS would change nothing, and withoutDNS
-// tests the lookup.
+// dialHost returns the outcome of u, whose server is a node or an outside host. It simulates the DNS lookup of the
+// recorded domain name only if the client has a rule for that name. Otherwise the DNS response would not affect the
+// verdict, and blockedDNSClients tests the lookup.
 func (r *replayer) dialHost(from *model.Client, u *recordedConnection) *facts.Outcome {
 	to := model.Destination{End: r.StandIn(u.Server.Address), Port: u.Port, Protocol: corev1.Protocol(u.Protocol)}
 	if r.isGateway(u.Server.Address) && r.Cluster.GatewayOf[u.Server.Address] != "" {

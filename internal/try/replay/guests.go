@@ -22,49 +22,53 @@ import (
 	"towtank/sim/kube"
 )
 
-// A recording names the workloads of a real cluster, and the input may have only some of them, or have them under
-// other names. This file finds each of them in the input, or starts a Pod with its labels in its place: a guest.
-// dial.go then dials the connections, and needs.go lists them for towtank suggest.
+// A recording names the workloads of a real cluster. The input may have only some of them, or have them under other
+// names. This file finds each recorded workload in the input, or starts a stand-in: a Pod with the workload's recorded
+// labels. dial.go then replays the connections, and needs.go lists them for towtank suggest.
 
-// workloadMatch is what the simulation has for a workload of the recording.
+// workloadMatch links a workload of the recording to its counterpart in the simulation.
 type workloadMatch struct {
 	end      seen.End
-	recorded *seen.Workload // nil if the recording does not describe it
-	// name is that of a workload of the simulation. It is "" if there is none.
+	recorded *seen.Workload // nil if the recording does not have the workload's labels
+	// name is the name of the simulated workload, or "" if there is none.
 	name      string
 	isStandIn bool
-	// renameCandidates are workloads of its namespace that were never seen, so that one of them may be it under a new name.
+	// renameCandidates is set if the input lacks the workload. It lists the input's workloads in the same namespace
+	// that match nothing in the recording; one of them may be this workload under a new name.
 	renameCandidates []string
-	// replica is a second Pod, if the workload has used its own replicas and has only one in the simulation.
+	// replica is an extra Pod, started if the workload connects to itself and has only one Pod in the simulation.
 	replica *model.Neighbour
 }
 
-// replayer is a cluster with a recording.
+// replayer replays the connections of a recording in one simulated cluster.
 type replayer struct {
 	*paths.Dialler
 	// suggestsNames is set if policies with domain names are being suggested.
 	suggestsNames bool
 	recorded      gate.Recorded
 	rec           *recording.Recording
-	// onlyNamespace is the namespace of the option -n. The cluster has none, because every workload may be an end of a use.
+	// onlyNamespace is the value of the -n flag. The Dialler is not limited to it, because a workload of any namespace
+	// may be an end of a recorded connection.
 	onlyNamespace string
-	// inputIsCurrent is set if the input is not a change, so that what it lacks still exists.
+	// inputIsCurrent is set if the input describes the cluster as it is, and not a proposed change. A workload or
+	// Service that the input lacks then still exists.
 	inputIsCurrent bool
 
 	connections []*recordedConnection
 	matches     map[seen.End]*workloadMatch
 	matchOrder  []*workloadMatch
-	// skipped counts the connections that the input has nothing to do with, by namespace.
+	// skipped counts, by namespace, the recorded connections that the input cannot affect.
 	skipped map[string]int
-	// namespaceHasWorkloads are the namespaces in which the input has workloads.
+	// namespaceHasWorkloads holds the namespaces in which the input has workloads.
 	namespaceHasWorkloads map[string]bool
 	workloadsByName       map[string]*model.Workload
 	renamed               []string
-	// serverAddresses has the servers that are no Pods, by client and port.
+	// serverAddresses caches, by client and port, the addresses of the servers that are not Pods.
 	serverAddresses map[seen.Edge]map[netip.Addr]bool
 }
 
-// newReplayer finds the facts of a cluster, with guests for a recording, which may be nil.
+// newReplayer matches the workloads of rec to the cluster in live, starts the stand-ins, and collects the cluster's
+// facts. rec may be nil.
 func newReplayer(live *scenarios.Live, o paths.Options, rec *recording.Recording, inputIsCurrent, suggestsNames bool) (*replayer, error) {
 	r := &replayer{rec: cmp.Or(rec, &recording.Recording{}), onlyNamespace: o.Namespace, inputIsCurrent: inputIsCurrent, suggestsNames: suggestsNames,
 		recorded: gate.Recorded{Matched: map[*expect.Expectation]bool{}, StillUsed: map[*expect.Expectation][]string{}},
@@ -103,7 +107,8 @@ func newReplayer(live *scenarios.Live, o paths.Options, rec *recording.Recording
 	return r, nil
 }
 
-// selectConnections takes the connections that were delivered, and that the input may affect.
+// selectConnections fills r.connections with the recorded connections that were delivered and that the input may
+// affect.
 func (r *replayer) selectConnections() {
 	governed := maps.Clone(r.namespaceHasWorkloads)
 	for _, svc := range model.List[*corev1.Service](r.Cluster, kube.KindService) {
@@ -138,7 +143,8 @@ func (r *replayer) selectConnections() {
 	}
 }
 
-// usesNames reports whether the domain names of a recording matter to a rule, an expectation or a suggestion.
+// usesNames reports whether the recorded domain names matter: a rule or an expectation refers to a domain name, or
+// policies with domain names are being suggested.
 func (r *replayer) usesNames() bool {
 	aliases := r.Zones.Aliases()
 	hasName := func(e *expect.Expectation) bool {
@@ -158,7 +164,8 @@ func (r *replayer) matchOf(e seen.End) *workloadMatch {
 	return r.matches[e]
 }
 
-// matchAll finds the workloads of the recording in the input: by name, by labels, or behind the same Service.
+// matchAll finds the counterpart of each recorded workload in the input: by name, by labels, or as the backend of the
+// same Service.
 func (r *replayer) matchAll() {
 	for i, w := range r.rec.Workloads {
 		if m := r.matches[seen.End{Namespace: w.Namespace, Kind: w.Kind, Workload: w.Name}]; m != nil {
@@ -212,12 +219,14 @@ func (r *replayer) matchAll() {
 	}
 }
 
-// isFromCluster reports whether the Pods of a workload come from a real cluster, and not from a manifest.
+// isFromCluster reports whether the Pods of w were read from a real cluster, and not from a manifest.
 func (r *replayer) isFromCluster(w *model.Workload) bool {
 	return len(w.Pods[0].Given) > 0 || r.Plan.IsFromCluster(w.ID) || r.Plan.IsFromCluster("Pod "+w.Pods[0].Key)
 }
 
-// successor returns the workload of the input that a workload of the recording has become, or nil.
+// successor returns the candidate that is probably the recorded workload m under a new name, judging by labels and
+// Services. It returns nil if none fits, or if the choice is ambiguous. taken holds the names of the workloads that are
+// already matched.
 func (r *replayer) successor(m *workloadMatch, candidates []*model.Workload, taken map[string]bool) *model.Workload {
 	var had labels.Set
 	if m.recorded != nil {
@@ -252,7 +261,7 @@ func (r *replayer) successor(m *workloadMatch, candidates []*model.Workload, tak
 	return likely[0]
 }
 
-// stableLabels returns the labels that do not change from Pod to Pod, or with each release.
+// stableLabels returns a copy of all without the labels that differ between Pods or change with each release.
 func stableLabels(all map[string]string) labels.Set {
 	out := labels.Merge(all, nil)
 	maps.DeleteFunc(out, func(key, _ string) bool {
@@ -269,7 +278,7 @@ func stableLabels(all map[string]string) labels.Set {
 	return out
 }
 
-// labelNamespaces creates the namespaces of the recording that the input does not describe, with their real labels.
+// labelNamespaces applies the recorded labels of each namespace for which the input has no Namespace object.
 func (r *replayer) labelNamespaces() {
 	var objects []any
 	done := map[string]bool{}
@@ -288,7 +297,7 @@ func (r *replayer) labelNamespaces() {
 	}
 }
 
-// startStandIns starts a guest for each workload that the input lacks, and whose labels are known.
+// startStandIns starts a stand-in Pod for each recorded workload that the input lacks and whose labels are known.
 func (r *replayer) startStandIns() {
 	var pods []*model.Neighbour
 	for i, m := range r.matchOrder {
@@ -347,7 +356,8 @@ func (r *replayer) addReplicas() {
 	}
 }
 
-// findListeners notes the ports on which the recording shows that Pods listen, whatever their manifests declare.
+// findListeners fills r.Listening with the recorded server ports that still count as listening, even if the manifests
+// do not declare them.
 func (r *replayer) findListeners() {
 	running := map[string]bool{}
 	for _, w := range r.Cluster.Workloads {
@@ -364,8 +374,8 @@ func (r *replayer) findListeners() {
 	}
 }
 
-// findProbes marks the connections from the node of a Pod, unless they go to a port that the Pod declares and does not
-// probe. Then the client may be a Pod on the node's network, which shares the node only by chance.
+// findProbes marks the connections from a Pod's own node as kubelet probes. The exception is a connection to a port
+// that the Pod declares and does not probe: its client may be a hostNetwork Pod that shares the node only by chance.
 func (r *replayer) findProbes() {
 	for _, u := range r.connections {
 		u.isKubeletProbe = u.Local && u.Service == ""
@@ -380,13 +390,14 @@ func (r *replayer) findProbes() {
 	}
 }
 
-// isPodAddress reports whether a bare address belongs to a Pod. The first address of a node's network is the node's.
+// isPodAddress reports whether a is in a Pod network, and is not a node's gateway address.
 func (r *replayer) isPodAddress(a netip.Addr) bool {
 	has := func(p netip.Prefix) bool { return p.Contains(a) }
 	return !r.isGateway(a) &&
 		(slices.ContainsFunc(r.rec.PodNetworks, has) || slices.ContainsFunc(r.Plan.PodNetworks, has))
 }
 
+// isGateway reports whether a is the first address of a Pod network, which belongs to the node.
 func (r *replayer) isGateway(a netip.Addr) bool {
 	is := func(p netip.Prefix) bool { return p.Addr().Next() == a }
 	return slices.ContainsFunc(r.Plan.PodNetworks, is) ||

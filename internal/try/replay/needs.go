@@ -23,40 +23,41 @@ import (
 	"towtank/scenarios"
 )
 
-// Sources say which connections are needed.
+// Sources selects where the needed connections come from.
 type Sources struct {
 	// Seen may be nil. Connections that Expect denies or ignores are not needed, even if they were seen.
 	Seen   *recording.Recording
 	Expect *expect.Expectations
-	// Manifests adds the Services that containers are configured to use, and the ways in from outside.
+	// Manifests adds the Services that containers are configured to use, and the entry points for outside clients.
 	Manifests bool
-	// DomainNames says that policies may name outside hosts by their domain names.
+	// DomainNames allows the policies to name outside hosts by their domain names.
 	DomainNames bool
 }
 
-// Needs are the connections that policies must allow, as policies see them: between Pods, on the ports of Pods.
+// Needs holds the connections that suggested policies must allow, as policies see them: with Pods and their ports,
+// instead of Services.
 type Needs struct {
-	// Namespaces are those that get policies.
+	// Namespaces lists the namespaces that get policies. These and their workloads are called covered.
 	Namespaces []string
-	// Workloads are those of all namespaces that are known, other than the ones on the network of their nodes.
+	// Workloads lists the known workloads of all namespaces, except hostNetwork ones.
 	Workloads []*Workload
 	List      []Need
 
-	before  *replayer
-	sources Sources
-	workloadsByName  map[string]*Workload
-	listed  map[string]bool
-	// unnamed are the used connections with an end that no policy can name.
+	before          *replayer
+	sources         Sources
+	workloadsByName map[string]*Workload
+	listed          map[string]bool
+	// unnamed holds the recorded connections with an end that no policy can select.
 	unnamed []*recordedConnection
 	notes   []string
 }
 
-// Workload is Pods that policies treat alike.
+// Workload is a group of Pods that policies treat alike.
 type Workload struct {
 	Namespace, Name string
-	// Labels are those that all its Pods have, and keep from one release to the next.
+	// Labels holds the labels that all its Pods share, and that stay the same between releases.
 	Labels labels.Set
-	// Fixed are the labels in the selector of its controller, if that is known.
+	// Fixed holds the labels in the selector of its controller, if that is known.
 	Fixed labels.Set
 	// Pods has all labels of each Pod. It is nil if the input lacks the Pods, and Labels is a selector for them.
 	Pods []labels.Set
@@ -64,10 +65,10 @@ type Workload struct {
 
 func (w *Workload) String() string { return w.Namespace + "/" + w.Name }
 
-// Peer is an end of a connection. The zero value is anyone.
+// Peer is the client or the server of a needed connection. The zero value matches every Pod and every address.
 type Peer struct {
 	Workload *Workload
-	// Namespace stands for every Pod in it.
+	// Namespace, if set, stands for every Pod in that namespace.
 	Namespace string
 	Network   netip.Prefix
 	Except    []netip.Prefix
@@ -99,12 +100,13 @@ type Port = policy.PortRange
 type Need struct {
 	From, To Peer
 	Port     Port
-	// Why is set if the need is wider than what was asked for, and gives the reason.
+	// Why explains why the need is broader than the recorded or expected connections. It is "" if the need is exact.
 	Why string
 }
 
-// FindNeeds finds what is needed in a cluster. With o.Namespace only that namespace gets policies. Otherwise those of
-// the input's manifests do or, if it has only a cluster, all that do not belong to Kubernetes itself.
+// FindNeeds lists the connections that policies must allow in the cluster live. If o.Namespace is set, only that
+// namespace gets policies. Otherwise, the namespaces of the workloads in the manifests get them. If all workloads were
+// read from a real cluster, every namespace except kube-* gets them.
 func FindNeeds(live *scenarios.Live, o paths.Options, sources Sources) (*Needs, error) {
 	o.Expect = sources.Expect
 	r, err := newReplayer(live, o, sources.Seen, true, sources.DomainNames)
@@ -132,6 +134,7 @@ func FindNeeds(live *scenarios.Live, o paths.Options, sources Sources) (*Needs, 
 	return n, r.Err
 }
 
+// covers reports whether namespace gets policies.
 func (n *Needs) covers(namespace string) bool { return slices.Contains(n.Namespaces, namespace) }
 
 // isCovered reports whether a workload gets policies.
@@ -155,6 +158,7 @@ func (n *Needs) dropReleaseLabels(w *Workload) error {
 	return nil
 }
 
+// findWorkloads fills n.Workloads, and chooses the namespaces that get policies.
 func (n *Needs) findWorkloads() error {
 	r := n.before
 	var clusterNamespaces, manifestNamespaces []string
@@ -204,7 +208,7 @@ func (n *Needs) findWorkloads() error {
 	return nil
 }
 
-// add notes a need, unless no policy of the covered namespaces has a say in it.
+// add appends a need to n.List, unless it is a duplicate or neither end is in a covered namespace.
 func (n *Needs) add(from, to Peer, port policy.PortRange, why string) {
 	covered := func(p Peer) bool {
 		return n.covers(p.Namespace) || (p.Workload != nil && n.covers(p.Workload.Namespace))
@@ -249,15 +253,15 @@ func (n *Needs) addDNS() {
 	}
 }
 
-// isClusterDNSLookup reports whether a use goes to a DNS server for the whole cluster that is not the usual one: a cache on the
-// node, or the DNS of OpenShift.
+// isClusterDNSLookup reports whether u goes to the cluster's DNS Service, to OpenShift's DNS Service, or to a DNS cache
+// on a link-local address.
 func (u *recordedConnection) isClusterDNSLookup() bool {
 	return (u.Port == 53 && u.Server.Address.IsLinkLocalUnicast()) ||
 		(u.ServicePort == 53 && (u.Service == model.DNSService || u.Service == model.OpenShiftDNS))
 }
 
-// usingAPIServer returns the covered workloads that the expectations do not keep from the API server, and reports
-// whether these are all.
+// usingAPIServer returns the covered workloads that no expectation denies the API server. all is false if any workload
+// is denied.
 func (n *Needs) usingAPIServer(r *replayer) (out []*model.Workload, all bool) {
 	all = true
 	rules := expect.About(r.Expect.Lines, facts.Part{Line: &facts.Line{Kind: facts.ToAPIServer}})
@@ -307,7 +311,8 @@ func (n *Needs) addAPIServer() {
 	}
 }
 
-// wantedConnections returns the used connections that the expectations do not deny or ignore.
+// wantedConnections returns the recorded connections that involve a covered namespace, and that the expectations do not
+// deny or ignore.
 func (n *Needs) wantedConnections(r *replayer) []*recordedConnection {
 	return slices.DeleteFunc(slices.Clone(r.connections), func(u *recordedConnection) bool {
 		return !n.involvesCovered(u) || r.verbFor(u) != expect.Allow
@@ -324,7 +329,8 @@ const (
 	whyHost  = "its target uses the network of a node, and the addresses of the nodes are many or not known"
 )
 
-// peerFor returns the peer for a workload that connects, and the reason if that is wider than the workload.
+// peerFor returns the policy peer that matches w. If no selector can describe w, it returns the peer "anyone" and the
+// reason.
 func (n *Needs) peerFor(w *model.Workload) (Peer, string) {
 	switch {
 	case n.workloadsByName[w.Name] != nil:
@@ -338,7 +344,8 @@ func (n *Needs) peerFor(w *model.Workload) (Peer, string) {
 	return n.selectorPeer(w.Assumed.Namespace, w.Assumed.Name, w.Assumed.Labels), ""
 }
 
-// selectorPeer returns the peer for Pods that the input lacks.
+// selectorPeer returns the peer for Pods that the input lacks, and that are known only by a namespace and a selector.
+// Equal selectors share one Workload.
 func (n *Needs) selectorPeer(namespace, name string, selector labels.Set) Peer {
 	key := namespace + " " + selector.String()
 	if n.workloadsByName[key] == nil {
@@ -347,7 +354,8 @@ func (n *Needs) selectorPeer(namespace, name string, selector labels.Set) Peer {
 	return Peer{Workload: n.workloadsByName[key]}
 }
 
-// maxAddressesPerRule is up to how many single addresses a workload's rule for one port lists.
+// maxAddressesPerRule is the most individual addresses that a workload's rule for one port lists. With more, the rule
+// allows any address.
 const maxAddressesPerRule = 16
 
 func (n *Needs) addToWorkload(from Peer, w *model.Workload, port policy.PortRange, why string) {
@@ -365,7 +373,8 @@ func (n *Needs) addToWorkload(from Peer, w *model.Workload, port policy.PortRang
 	n.addToNodes(from, port)
 }
 
-// addToNodes needs a port on all nodes, because a client or a server on the network of a node may move to any of them.
+// addToNodes adds needs for port on the addresses of all nodes and on the addresses in used, because a hostNetwork
+// server may move to any node. If the node addresses are unknown or too many, it allows any address.
 func (n *Needs) addToNodes(from Peer, port policy.PortRange, used ...netip.Addr) {
 	var nodes []netip.Addr
 	for _, node := range n.before.rec.Nodes {
@@ -384,7 +393,8 @@ func (n *Needs) addToNodes(from Peer, port policy.PortRange, used ...netip.Addr)
 	}
 }
 
-// addToService needs every endpoint of a Service port, because the next connection may be led to any of them.
+// addToService adds a need for every endpoint of sp, because the next connection may go to any of them. If the Service
+// has no ready Pod, the need uses its selector.
 func (n *Needs) addToService(from Peer, sp *facts.ServicePort, why string) {
 	for _, b := range sp.Backends() {
 		n.addToWorkload(from, b.Of, b.Port, why)
@@ -405,8 +415,9 @@ func (n *Needs) addToService(from Peer, sp *facts.ServicePort, why string) {
 		cmp.Or(why, sp.ID+" has no ready Pod in the input, so the rule uses its selector"))
 }
 
+// addRecorded adds the needs for the recorded connection u. It appends u to n.unnamed if no policy can select an end.
 func (n *Needs) addRecorded(u *recordedConnection) {
-	if u.isClusterDNSLookup() && u.Protocol == "UDP" { // a reply that is too long is repeated over TCP
+	if u.isClusterDNSLookup() && u.Protocol == "UDP" { // a client retries a truncated DNS response over TCP
 		again := *u
 		again.Protocol = "TCP"
 		n.addRecorded(&again)
@@ -470,7 +481,7 @@ func (n *Needs) addRecorded(u *recordedConnection) {
 	}
 }
 
-// usesDomainRule reports whether the rule for a use has the name of its server, and not the address.
+// usesDomainRule reports whether the suggested rule for u names the server by its domain name instead of its address.
 func (n *Needs) usesDomainRule(u *recordedConnection) bool {
 	return n.sources.DomainNames && u.domainName() != "" && u.Service == "" && !n.before.Zones.IsClusterName(u.domainName())
 }
@@ -489,7 +500,8 @@ func (n *Needs) addDomain(from Peer, name string, port policy.PortRange, why str
 	}
 }
 
-// addAlias needs the full name of an ExternalName Service, on a port or else on those of the Service.
+// addAlias adds a need for the full DNS name of the ExternalName Service svc. If port is the zero value, it uses the
+// Service's ports, or all ports if the Service has none.
 func (n *Needs) addAlias(from Peer, svc *corev1.Service, port policy.PortRange) {
 	name := n.before.Zones.FullName(svc)
 	switch {
@@ -504,8 +516,8 @@ func (n *Needs) addAlias(from Peer, svc *corev1.Service, port policy.PortRange) 
 	}
 }
 
-// bypassed returns the workloads whose rules with domain names are pointless, because the rule for an API server at an
-// unknown address lets them reach any address.
+// bypassed returns the workloads whose domain name rules can be bypassed. This happens if the policies cannot name the
+// API server's address, so that its rule allows any address on the API server's ports.
 func (n *Needs) bypassed() (out []string) {
 	if len(n.before.Plan.APIServer) > 0 && !n.before.Plan.RunsCilium {
 		return nil
@@ -520,10 +532,13 @@ func (n *Needs) bypassed() (out []string) {
 	return out
 }
 
-// addressesUsed returns how many addresses that are no Pods the client of a use needs on the same port.
+// addressesUsed returns how many distinct non-Pod addresses the client of u has connected to on the same port. It does
+// not count the API server, or hosts that get a domain name rule.
 func (n *Needs) addressesUsed(u *recordedConnection) int {
 	r := n.before
-	key := func(u *recordedConnection) seen.Edge { return seen.Edge{Client: u.Client, Protocol: u.Protocol, Port: u.Port} }
+	key := func(u *recordedConnection) seen.Edge {
+		return seen.Edge{Client: u.Client, Protocol: u.Protocol, Port: u.Port}
+	}
 	if r.serverAddresses == nil {
 		r.serverAddresses = map[seen.Edge]map[netip.Addr]bool{}
 		for _, other := range r.connections {

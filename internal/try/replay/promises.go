@@ -15,14 +15,16 @@ import (
 	"towtank/internal/try/policy"
 )
 
-// requiredConnection is a connection that must work because the expectations or the manifests say so. The promises are listed
-// twice: in the cluster without the suggested policies to write them, and in the cluster with them to test them.
+// requiredConnection is a connection that must work according to the expectations or the manifests. These connections
+// are listed twice: in the cluster without the suggested policies, to generate them, and in the cluster with the
+// policies, to test them.
 type requiredConnection struct {
 	from *model.Client
 	facts.Part
-	// fromExpectation is set if an expectation asks for it. The check of the expectations reports whether it is kept.
+	// fromExpectation is set if an allow line requires the connection. The check of the expectations then reports a
+	// failure.
 	fromExpectation bool
-	// why is as in Need.
+	// why becomes Need.Why.
 	why string
 }
 
@@ -55,7 +57,7 @@ func (n *Needs) requiredConnections(r *replayer) []requiredConnection {
 	return out
 }
 
-// isRejected reports whether the first expectation about some part of a promise is a deny or an ignore.
+// isRejected reports whether, for any backend of p, the first matching expectation is a deny or ignore line.
 func (p requiredConnection) isRejected(x *expect.Expectations) bool {
 	return slices.ContainsFunc(p.Parts(), func(part facts.Part) bool {
 		rules := expect.About(x.Lines, part)
@@ -64,14 +66,15 @@ func (p requiredConnection) isRejected(x *expect.Expectations) bool {
 	})
 }
 
-// leadsToCovered reports whether a line leads to a namespace that gets policies.
+// leadsToCovered reports whether the target of l, or one of its backends, is in a namespace that gets policies.
 func (n *Needs) leadsToCovered(l *facts.Line) bool {
 	namespace, _, _ := strings.Cut(l.Name, "/")
 	return n.isCovered(l.Workload) || (l.Kind == facts.ToService && n.covers(namespace)) ||
 		slices.ContainsFunc(l.Backends, func(b facts.Backend) bool { return n.isCovered(b.Of) })
 }
 
-// configured returns the Services that containers name, and the connections among replicas behind a headless Service.
+// configured returns the connections to the Services that containers are configured to use, and those among the
+// replicas of a StatefulSet behind a headless Service.
 func (n *Needs) configured(r *replayer) (out []requiredConnection) {
 	add := func(w *model.Workload, lines []*facts.Line, why string) {
 		for _, l := range lines {
@@ -114,7 +117,8 @@ func (n *Needs) configured(r *replayer) (out []requiredConnection) {
 	return out
 }
 
-// servedLines returns those lines of a Service or its Pods at which something listens, or all of them if there is none.
+// servedLines filters lines, which belong to svc or its Pods, down to the ports on which a process is known to listen.
+// If there is no such port, it returns lines unchanged.
 func (r *replayer) servedLines(svc *facts.Service, lines []*facts.Line) []*facts.Line {
 	out := slices.DeleteFunc(slices.Clone(lines), func(l *facts.Line) bool {
 		i := slices.Index(svc.Lines, l)
@@ -126,7 +130,8 @@ func (r *replayer) servedLines(svc *facts.Service, lines []*facts.Line) []*facts
 	return out
 }
 
-// exposed returns the ways in from outside: load balancers, node ports, host ports, routes and webhooks.
+// exposed returns the connections from outside clients and from the API server to the covered namespaces: through load
+// balancers, node ports, host ports, routes and webhooks.
 func (n *Needs) exposed(r *replayer) (out []requiredConnection) {
 	for _, l := range r.Facts.Lines {
 		for _, from := range []*model.Client{r.Facts.Anybody, r.Facts.ClientByID[model.APIServerID]} {
@@ -138,7 +143,8 @@ func (n *Needs) exposed(r *replayer) (out []requiredConnection) {
 	return out
 }
 
-// addRequired adds the needs of a promise. Those to the outside and to the API server are added elsewhere.
+// addRequired adds the needs for p. Connections to the outside and to the API server are left to addExpectedEgress and
+// addAPIServer.
 func (n *Needs) addRequired(p requiredConnection) {
 	r := n.before
 	switch from := p.from; {
@@ -190,7 +196,8 @@ func (n *Needs) addToPart(from Peer, p facts.Part, why string) {
 	}
 }
 
-// addExpectedEgress adds the names and networks that expectations allow, without those that an earlier line denies.
+// addExpectedEgress adds needs for the domain names and outside networks that allow lines name. It omits the parts that
+// an earlier line denies or ignores.
 func (n *Needs) addExpectedEgress() {
 	r := n.before
 	aliases := r.Zones.Aliases()
@@ -230,8 +237,8 @@ func (n *Needs) addExpectedEgress() {
 	}
 }
 
-// networkExcept returns a network without the parts in which some targets cover all of a range of ports, and reports whether
-// anything is left.
+// networkExcept returns a peer for network, with an exception for each network in targets that covers the whole range
+// port. It returns false if such a target covers all of network.
 func networkExcept(network netip.Prefix, port policy.PortRange, targets []expect.Pattern) (Peer, bool) {
 	out := Peer{Network: network}
 	for _, t := range targets {

@@ -1,4 +1,5 @@
-// Package replay tests the connections of a recording, and lists the connections that suggested policies must allow.
+// Package replay tests the connections of a recording in a simulated cluster, and lists the connections that suggested
+// policies must allow. Start with Replay for towtank try --seen, and with FindNeeds and Needs.Try for towtank suggest.
 package replay
 
 import (
@@ -23,37 +24,37 @@ import (
 	"towtank/scenarios"
 )
 
-// Replayed says what becomes of the connections of a recording. Its JSON is what towtank try --seen --json prints.
+// Replayed is the result of replaying a recording. Its JSON is the output of towtank try --seen --json.
 type Replayed struct {
 	// OK is set if no connection is lost or unknown, the expectations are met, and the recording has no gaps.
 	OK          bool        `json:"ok"`
 	Connections []Used      `json:"connections"`
 	Nodes       []seen.Node `json:"nodes"`
-	// Gaps say why the recording may lack connections.
+	// Gaps lists the reasons why the recording may lack connections.
 	Gaps []string `json:"gaps,omitempty"`
-	// Unseen are the workloads of the input that the recording has no connection of.
+	// Unseen lists the input's workloads that have no connection in the recording.
 	Unseen []string `json:"unseen,omitempty"`
 	format.Notes
 }
 
-// What else becomes of a used connection, besides Lost and Unsure.
+// These are the values of Used.What, in addition to gate.Lost and gate.Unsure.
 const (
 	Kept     = "kept"
 	Expected = "expected" // it is lost or unknown, and an expectation accepts that
 )
 
-// Used is the connections of one client to one port of a target.
+// Used is the result for the connections from one client to one port of a target.
 type Used struct {
 	What    string   `json:"what"`
 	From    string   `json:"from"`
 	To      string   `json:"to"`
 	Count   uint64   `json:"count"`
 	Reasons []string `json:"reasons,omitempty"`
-	// Addresses are the recorded ones, if To is a domain name.
+	// Addresses lists the recorded addresses of the target, if To is a domain name.
 	Addresses []string `json:"addresses,omitempty"`
 
 	blocked bool // a policy drops it in the simulation
-	// object is the policy that blocks it, or else its client.
+	// object is the ID of the policy that blocks the connection, or otherwise of the client's workload.
 	object string
 }
 
@@ -63,7 +64,8 @@ func (u Used) String() string {
 
 func (u Used) fails() bool { return u.What == gate.Lost || u.What == gate.Unsure }
 
-// Replay dials each connection that a recording shows as delivered. With allowGaps, an incomplete recording can pass.
+// Replay tests, in the cluster live, each delivered connection of rec that the input may affect. With allowGaps, an
+// incomplete recording does not fail the run.
 func Replay(live *scenarios.Live, o paths.Options, rec *recording.Recording, allowGaps bool,
 	checkOptions checks.Options) (*Replayed, error) {
 	r, err := newReplayer(live, o, rec, false, false)
@@ -100,14 +102,15 @@ func Replay(live *scenarios.Live, o paths.Options, rec *recording.Recording, all
 	return out, r.Err
 }
 
-// notes returns some findings with what is assumed and left out.
+// notes returns the Notes for found, with the assumptions and omissions of both the recording and the cluster.
 func (r *replayer) notes(found []finding.Finding) format.Notes {
 	n := format.NotesOf(r.Facts, found)
 	n.Assumed, n.Left = slices.Concat(r.recordingAssumptions(), n.Assumed), slices.Concat(r.leftOut(), n.Left)
 	return n
 }
 
-// checkOverlap returns an error if the recording and the input are about different things, so that nothing could fail.
+// checkOverlap returns an error if the input affects no recorded connection other than kubelet probes. Any input would
+// pass such a test.
 func (r *replayer) checkOverlap() error {
 	if slices.ContainsFunc(r.connections, func(u *recordedConnection) bool { return !u.isKubeletProbe }) {
 		return nil
@@ -119,7 +122,7 @@ func (r *replayer) checkOverlap() error {
 		"%s. If your manifests name no namespace, give it with -n", lists.First(lists.Sorted(r.skipped), 8))
 }
 
-// dialAll dials some uses. The result has those that fail first.
+// dialAll replays uses, and merges the results that have the same verdict, client and target. Failures come first.
 func (r *replayer) dialAll(uses []*recordedConnection) []Used {
 	out := []Used{}
 	at := map[[3]string]int{}
@@ -150,7 +153,8 @@ func sortUsed(list []Used) {
 	})
 }
 
-// newResult words the outcome of a connection that must work.
+// newResult converts o, the outcome of a connection that must work, to a Used. from and to are the names to print. c is
+// the client, and may be nil.
 func (r *replayer) newResult(from, to string, o *facts.Outcome, c *model.Client) Used {
 	result := Used{What: Kept, From: from, To: to}
 	switch {
@@ -173,7 +177,8 @@ func (r *replayer) newResult(from, to string, o *facts.Outcome, c *model.Client)
 	return result
 }
 
-// gaps adds to those of the recording the nodes and namespaces of the input that it does not mention.
+// gaps returns the reasons why the recording may be incomplete. It extends the recording's own gaps with the nodes that
+// run Pods of the input but have no records, and with those of namespaces that have no connection.
 func (r *replayer) gaps(namespaces []string) []string {
 	if len(r.rec.Connections) == 0 {
 		return nil
@@ -203,7 +208,7 @@ func (r *replayer) gaps(namespaces []string) []string {
 	return out
 }
 
-// unseen returns the workloads that have no connection in the recording, other than probes and name lookups.
+// unseen returns the workloads that have no connection in the recording, other than kubelet probes and DNS lookups.
 func (r *replayer) unseen() (out []string) {
 	active := map[string]bool{}
 	for _, u := range r.connections {
@@ -223,7 +228,8 @@ func (r *replayer) unseen() (out []string) {
 	return out
 }
 
-// olderPods warns of workloads that may have opened a connection before the recording began.
+// olderPods returns a warning that lists the workloads with Pods that started before the recording. The recording may
+// lack their long-lived connections.
 func (r *replayer) olderPods() []finding.Finding {
 	since := map[string]time.Time{}
 	for _, n := range r.rec.Nodes {
@@ -244,8 +250,9 @@ func (r *replayer) olderPods() []finding.Finding {
 	return []finding.Finding{{Check: finding.RecordingIsLate, Text: text}}
 }
 
-// blockedDNSClients returns the clients of Services and of domain names that cannot reach DNS. They need it even if the
-// recording has no lookup.
+// blockedDNSClients returns a failure for each client of a Service or a domain name whose DNS lookups policies block.
+// Such a client needs DNS even if no lookup was recorded. It returns nil if the cluster uses a node-local cache or
+// OpenShift's DNS.
 func (r *replayer) blockedDNSClients() (out []Used) {
 	done := map[*workloadMatch]bool{nil: true}
 	for _, u := range r.connections {
@@ -269,7 +276,8 @@ func (r *replayer) blockedDNSClients() (out []Used) {
 	return out
 }
 
-// changedNamespaces returns the namespaces in which manifests, as opposed to objects from a cluster, have workloads or policies.
+// changedNamespaces returns the namespaces that have workloads or policies from manifests, as opposed to a real
+// cluster. With the -n flag, it returns only that namespace.
 func (r *replayer) changedNamespaces() (out []string) {
 	if r.onlyNamespace != "" {
 		return []string{r.onlyNamespace}
@@ -323,15 +331,15 @@ func (r *replayer) leftOut() []string {
 	return out
 }
 
-// maxListedNodes is up to how many nodes are listed one by one.
+// maxListedNodes is the most nodes that describeNodes lists individually.
 const maxListedNodes = 10
 
 func duration(n seen.Node) time.Duration {
 	return time.Duration(min(n.Seconds, 1e9) * float64(time.Second)).Round(time.Second)
 }
 
-// describeNodes says how long each node has recorded, and what it has lost. Of many nodes, it lists only those that
-// have lost something or were not read, and the one with the shortest time.
+// describeNodes returns lines that state how long each node has recorded, and how many records it has lost. If there
+// are more than maxListedNodes nodes, those without problems share one line.
 func describeNodes(nodes []seen.Node) (out []string) {
 	var rest []seen.Node
 	for _, n := range nodes {
@@ -356,7 +364,7 @@ func describeNodes(nodes []seen.Node) (out []string) {
 	return out
 }
 
-// Summary counts the connections.
+// Summary returns the number of connections with each result, followed by the overall conclusion.
 func (r *Replayed) Summary() string {
 	count := map[string]int{}
 	for _, u := range r.Connections {
@@ -374,7 +382,7 @@ func (r *Replayed) Summary() string {
 	return text
 }
 
-// writeUsed writes the connections that are not kept, which come first in the list.
+// writeUsed writes the connections that are not Kept, with their reasons. list must be sorted by sortUsed.
 func writeUsed(t *format.Text, list []Used) {
 	const indent = "          "
 	for i, u := range list {
@@ -400,7 +408,7 @@ func writeUsed(t *format.Text, list []Used) {
 	}
 }
 
-// String returns the result for people, in lines of at most 120 columns.
+// String formats the result as text, in lines of at most 120 columns.
 func (r *Replayed) String() string {
 	var out format.Text
 	writeUsed(&out, r.Connections)

@@ -24,21 +24,22 @@ import (
 // SuggestedFile is the name under which suggested policies are added to the input.
 const SuggestedFile = "suggested"
 
-// Trial says what suggested policies do in the simulation.
+// Trial is the result of testing suggested policies in the simulation.
 type Trial struct {
-	// Connections are the needed ones, with those that fail first. Those to DNS and the API server are listed only if
-	// they fail.
+	// Connections lists the needed connections, failures first. Connections to DNS and the API server are listed only
+	// if they fail.
 	Connections []Used
-	// Refusal says why the policies must not be used. It is "" if they block nothing that is needed.
+	// Refusal is the reason why the policies must not be used, or "" if they may be used.
 	Refusal string
-	// Also lists what the policies allow although nothing asked for exactly that, and Closed what they no longer allow.
+	// Also describes the rules that allow more than was recorded or expected. Closed describes the connections that the
+	// policies now block.
 	Also, Closed []string
 	Gaps         []string
 	format.Notes
 
 	nodes            []seen.Node
 	unseen, rejected []string
-	// bypassed is as in Needs.
+	// bypassed is the result of Needs.bypassed.
 	bypassed []string
 }
 
@@ -47,8 +48,9 @@ func (t *Trial) OK() bool {
 	return t.Refusal == "" && len(t.Unmet) == 0 && !slices.ContainsFunc(t.Connections, Used.fails)
 }
 
-// Try dials all that is needed in the same cluster with policies. It goes back to the sources and not to n.List, so it
-// also finds a need that was missed. With allowGaps, an incomplete recording is accepted.
+// Try tests the needed connections in live, the cluster that includes the suggested policies and was built from p. It
+// derives the connections from the sources again, and not from n.List, so it also detects a need that FindNeeds missed.
+// With allowGaps, an incomplete recording is accepted.
 func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial, error) {
 	before := n.before
 	o := paths.Options{Plan: p, Namespace: before.onlyNamespace, Expect: n.sources.Expect}
@@ -86,7 +88,7 @@ func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial,
 	unmet, _ := r.checkExpectations()
 	in := checks.Input{Plan: p, Facts: r.Facts,
 		Found: append(gate.ViolationFindings(r.Expect, unmet), r.olderPods()...)}
-	// The trial has its own list of what is closed.
+	// Trial.Closed already lists the closed ports.
 	found := checks.Run(in, checks.Input{}, checks.Options{OnlyWarnings: true, Disabled: []string{finding.PortClosed}})
 	t.Notes = r.notes(slices.DeleteFunc(found, func(f finding.Finding) bool { return f.File == SuggestedFile }))
 	checkWarnings := t.Warnings
@@ -122,7 +124,8 @@ func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial,
 	return t, r.Err
 }
 
-// outcome is what becomes of a promise. Clients that a load balancer does not admit are not promised anything.
+// outcome returns the outcome of p in the simulation. An outside client that only the Service itself rejects, as with
+// loadBalancerSourceRanges, counts as a success, because the Service does not require that connection.
 func (p requiredConnection) outcome() *facts.Outcome {
 	o := p.Of(p.from).At(p.Backend)
 	if o == nil || p.from.Kind != model.FromOutside || p.Kind != facts.ToService || o.Doubtful() {
@@ -137,7 +140,8 @@ func (p requiredConnection) outcome() *facts.Outcome {
 	return o
 }
 
-// infrastructureConnections returns the promises about DNS and the API server. If one of them cannot be tested, it notes that in a trial.
+// infrastructureConnections returns the required connections from the covered workloads to DNS and the API server. If
+// the simulation lacks one of the two, it adds an unknown result to t.Connections.
 func (n *Needs) infrastructureConnections(r *replayer, t *Trial) (out []requiredConnection) {
 	var dns []*facts.Line
 	for _, l := range r.Facts.Lines {
@@ -168,7 +172,8 @@ func (n *Needs) infrastructureConnections(r *replayer, t *Trial) (out []required
 	return out
 }
 
-// describeWidened describes the needs that are wider than what was asked for.
+// describeWidened returns sentences about the needs that are broader than the recorded or expected connections, with
+// their reasons.
 func (n *Needs) describeWidened() (out []string) {
 	type statement struct{ from, to, ports, why string }
 	var list []statement
@@ -202,7 +207,8 @@ func (n *Needs) describeWidened() (out []string) {
 	return out
 }
 
-// servicesWithoutClient returns the Services to which nothing is allowed although they have Pods. Somebody probably uses them.
+// servicesWithoutClient returns an unknown result for each Service with backends that no other workload may reach under
+// the policies. Such a Service probably has a client that the manifests do not show.
 func (n *Needs) servicesWithoutClient() (out []Used) {
 	reached := map[*Workload]bool{}
 	for _, need := range n.List {
@@ -219,7 +225,7 @@ func (n *Needs) servicesWithoutClient() (out []Used) {
 	return out
 }
 
-// existingPolicyWarnings warns of NetworkPolicies that the input already has.
+// existingPolicyWarnings returns a warning if the covered namespaces already have NetworkPolicies.
 func (n *Needs) existingPolicyWarnings() []string {
 	var ids []string
 	for _, p := range n.before.Cluster.Enforced {
@@ -233,7 +239,8 @@ func (n *Needs) existingPolicyWarnings() []string {
 	return []string{"The input already has " + lists.Some(ids) + ". What these allow stays open until you delete them."}
 }
 
-// describeClosed sums up which connections of the covered namespaces worked without the policies, and no longer do.
+// describeClosed returns sentences that summarise the connections of the covered namespaces that worked without the
+// suggested policies, and are blocked in after.
 func (n *Needs) describeClosed(after *replayer) (out []string) {
 	var open, shut, exits, toStrangers int
 	var unused, ways, forStrangers, leaving []string
@@ -310,7 +317,8 @@ func (n *Needs) describeClosed(after *replayer) (out []string) {
 	return out
 }
 
-// openToAnyAddress returns the ports on which some covered workload may reach any address. It skips some workloads.
+// openToAnyAddress returns the ports on which some covered workload may reach any outside address. It ignores the
+// workloads named in skipped.
 func (n *Needs) openToAnyAddress(after *replayer, skipped []string) (out []string) {
 	for _, l := range after.Facts.Lines {
 		if l.Region == nil || l.Domain != nil || l.Region.Network.Bits() > 0 || l.Port.Protocol == "" {
@@ -329,7 +337,7 @@ func shortName(l *facts.Line) string {
 	return strings.TrimSuffix(l.Workload.Name+":"+l.Port.Short(), ":")
 }
 
-// String returns the trial for people, in lines of at most 120 columns.
+// String formats the trial as text, in lines of at most 120 columns.
 func (t *Trial) String() string {
 	var out format.Text
 	writeUsed(&out, t.Connections)

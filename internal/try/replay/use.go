@@ -21,17 +21,18 @@ import (
 	"towtank/sim/dns"
 )
 
-// recordedConnection is a connection that was used.
+// recordedConnection is a connection from the recording, with its ends matched to simulated workloads.
 type recordedConnection struct {
 	seen.Count
-	from, to *workloadMatch // nil for an end that is no Pod
-	// isKubeletProbe is set if it is taken to come from the kubelet, which no policy can block wherever the Pod runs.
+	from, to *workloadMatch // nil for an end that is not a Pod
+	// isKubeletProbe is set if the client is assumed to be the kubelet, which no policy can block wherever the Pod
+	// runs.
 	isKubeletProbe bool
 	// reportByName is set if an outside host is reported by its domain name, and not by its address.
 	reportByName bool
 }
 
-// shownName returns the domain name under which a use is reported, or "".
+// shownName returns the domain name to print for the server of u, or "" if its address is printed.
 func (u *recordedConnection) shownName() string {
 	if !u.reportByName {
 		return ""
@@ -39,12 +40,14 @@ func (u *recordedConnection) shownName() string {
 	return u.domainName()
 }
 
-// isDNS reports whether a use is a name lookup.
+// isDNS reports whether u goes to port 53.
 func (u *recordedConnection) isDNS() bool { return u.Port == 53 || u.ServicePort == 53 }
 
-func (u *recordedConnection) port() policy.PortRange { return policy.Port(u.Port, corev1.Protocol(u.Protocol)) }
+func (u *recordedConnection) port() policy.PortRange {
+	return policy.Port(u.Port, corev1.Protocol(u.Protocol))
+}
 
-// targetName names the server of a use for people.
+// targetName formats the server of u for output, as in "svc/shop/db:80 (shop/db:8080)".
 func (u *recordedConnection) targetName() string {
 	port := u.port().Short()
 	if !recording.HasPorts(u.Protocol) {
@@ -72,7 +75,8 @@ func (u *recordedConnection) targetName() string {
 	return service + " (" + server + ")"
 }
 
-// verbFor returns the verb of the first expectation that is about a use, if that is deny or ignore, and else allow.
+// verbFor returns the verb of the first expectation that matches u, if that is deny or ignore. Otherwise it returns
+// allow.
 func (r *replayer) verbFor(u *recordedConnection) expect.Verb {
 	if e := r.expectationFor(u); e != nil && e.Verb.AcceptsLoss() {
 		return e.Verb
@@ -80,8 +84,8 @@ func (r *replayer) verbFor(u *recordedConnection) expect.Verb {
 	return expect.Allow
 }
 
-// checkExpectations checks the expectations. The lines of a network are dialled without a name, so it also replays the
-// connections by name that a deny line covers.
+// checkExpectations checks the expectations against the facts. The facts test outside networks without a domain name,
+// so it also replays each recorded connection to a domain name that a deny line covers.
 func (r *replayer) checkExpectations() ([]gate.Violation, []finding.Finding) {
 	for _, u := range r.connections {
 		if u.domainName() == "" || r.verbFor(u) != expect.Deny {
@@ -97,7 +101,7 @@ func (r *replayer) checkExpectations() ([]gate.Violation, []finding.Finding) {
 	return gate.Check(r.Expect, r.Facts, nil, r.recorded)
 }
 
-// expectationFor returns the first expectation that is about a use, or nil.
+// expectationFor returns the first expectation that matches u, or nil. It records the match in r.recorded.
 func (r *replayer) expectationFor(u *recordedConnection) *expect.Expectation {
 	isEnd := func(p expect.Pattern, e seen.End, m *workloadMatch) bool {
 		switch {
@@ -134,7 +138,7 @@ func (r *replayer) expectationFor(u *recordedConnection) *expect.Expectation {
 	return nil
 }
 
-// domainName returns the name by which a use has dialled an outside host, or "".
+// domainName returns the domain name by which the client of u dialled an outside host, or "" if there is none.
 func (u *recordedConnection) domainName() string {
 	name := dns.Key(u.Server.Name)
 	if u.to != nil || u.Server.IsNode() || !names.IsDomain(name) || name[0] == '*' {
@@ -143,7 +147,8 @@ func (u *recordedConnection) domainName() string {
 	return name
 }
 
-// portOf returns the port of a Service that a use has dialled, or nil.
+// portOf returns the port of svc that u has dialled, or nil. If the Service port was not recorded, it returns the port
+// that leads to the recorded server port, or the Service's only port.
 func (u *recordedConnection) portOf(svc *facts.Service) *facts.ServicePort {
 	for _, sp := range svc.Ports {
 		leads := slices.ContainsFunc(sp.Backends(), func(b facts.Backend) bool { return b.Port == u.port() })

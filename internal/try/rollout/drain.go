@@ -67,7 +67,7 @@ func (r *runner) budgetsOf(pod *corev1.Pod) []budget {
 	return slices.DeleteFunc(slices.Clone(r.budgets), func(b budget) bool { return !b.covers(pod) })
 }
 
-// allowsEviction reports whether a budget lets one more ready Pod be evicted.
+// allowsEviction reports whether b allows the eviction of one more ready Pod.
 func (r *runner) allowsEviction(b budget) bool {
 	healthy := 0
 	expected := 0
@@ -151,7 +151,8 @@ func (r *runner) drainAll() error {
 	return nil
 }
 
-// cordon cordons the nodes for which a function is true, and uncordons the others unless the input has cordoned them.
+// cordon cordons the nodes for which shouldCordon returns true, and uncordons the others. Nodes that the input marks as
+// unschedulable stay cordoned.
 func (r *runner) cordon(shouldCordon func(node string) bool) error {
 	for _, n := range r.world.Nodes() {
 		cordonedInInput := r.plan.Objects["Node "+n.Name()].Map("spec")["unschedulable"] == true
@@ -163,7 +164,9 @@ func (r *runner) cordon(shouldCordon func(node string) bool) error {
 	return nil
 }
 
-// drain evicts the Pods of a group from a node, as kubectl drain does: all at once, as far as their budgets allow.
+// drain evicts the Pods of group from node, as kubectl drain does: all at once, as far as their budgets allow. others
+// lists the nodes that may take the replacements, in order of preference. It adds findings for lost connections and
+// blocked evictions.
 func (r *runner) drain(group []*workload, node string, others []string) error {
 	var pods []*corev1.Pod
 	var services []*service
@@ -186,7 +189,7 @@ func (r *runner) drain(group []*workload, node string, others []string) error {
 	t := r.startTraffic(services, Drain, node)
 	for before := 0; before != len(pods) && len(pods) > 0; {
 		before = len(pods)
-		// The other nodes are opened one by one, for as long as a Pod waits.
+		// Uncordon the other nodes one at a time, until no Pod is unscheduled.
 		for open := min(1, len(others)); open <= len(others); open++ {
 			if err := r.cordon(func(n string) bool { return !slices.Contains(others[:open], n) }); err != nil {
 				return err
@@ -216,7 +219,8 @@ func (r *runner) waitsForNode(w *workload) bool {
 	return slices.ContainsFunc(r.podsOf(w), func(pod *corev1.Pod) bool { return pod.Spec.NodeName == "" })
 }
 
-// evict deletes a Pod if its budget allows that.
+// evict deletes pod if its PodDisruptionBudget allows that, and reports whether it did. As in Kubernetes, a Pod with
+// several budgets is never evicted.
 func (r *runner) evict(pod *corev1.Pod) bool {
 	budgets := r.budgetsOf(pod)
 	if len(budgets) > 1 || (len(budgets) == 1 && !r.allowsEviction(budgets[0])) {
@@ -225,7 +229,7 @@ func (r *runner) evict(pod *corev1.Pod) bool {
 	return r.world.Kube.Delete(kube.KindPod, pod.Namespace, pod.Name) == nil
 }
 
-// reportEvictionBlocked reports a Pod that cannot be evicted.
+// reportEvictionBlocked adds a finding that explains why the budgets of pod prevent its eviction.
 func (r *runner) reportEvictionBlocked(pod *corev1.Pod, group []*workload) {
 	budgets := r.budgetsOf(pod)
 	i := slices.IndexFunc(group, func(w *workload) bool { return w.id() == ownerOf(pod).id() })
@@ -248,7 +252,7 @@ func (r *runner) reportEvictionBlocked(pod *corev1.Pod, group []*workload) {
 	r.addFindingPerService(group[i], f)
 }
 
-// drainAdvice says why a drain left a Service without endpoints.
+// drainAdvice returns the object, field and reason that explain why a drain left svc without endpoints.
 func (r *runner) drainAdvice(svc *service, evicted []*corev1.Pod) Finding {
 	w := svc.workloads[0]
 	replicas := 0

@@ -12,8 +12,9 @@ import (
 	"towtank/sim/kube"
 )
 
-// checkProbes reports a serving container whose start no probe waits for. Traffic cannot show this if another container
-// has a probe, because all simulated containers of a Pod start equally fast, and real ones do not.
+// checkProbes adds a finding for a container that serves a Service's port and has no readiness or startup probe, so
+// that the Pod can be ready before the container listens. Traffic cannot reveal this if another container has a probe,
+// because all simulated containers of a Pod start equally fast, and real ones do not.
 func (r *runner) checkProbes(w *workload, template *corev1.PodTemplateSpec) {
 	if d, err := time.ParseDuration(template.Annotations[kube.StartAfterAnnotation]); err == nil && d == 0 {
 		return
@@ -47,7 +48,8 @@ func (r *runner) checkProbes(w *workload, template *corev1.PodTemplateSpec) {
 // minStopDelay is how long a deleted Pod should keep serving in a real cluster.
 const minStopDelay = 5 * time.Second
 
-// warnOfShortStops warns about containers that serve just long enough for simulated nodes.
+// warnOfShortStops warns about containers that delay their stop, but by less than minStopDelay. Such a delay may be
+// enough for simulated nodes, and too short for real ones.
 func (r *runner) warnOfShortStops(w *workload, template *corev1.PodTemplateSpec) {
 	for _, s := range kube.StopsOf(&corev1.Pod{ObjectMeta: template.ObjectMeta, Spec: template.Spec}) {
 		if s.After > 0 && s.After < minStopDelay {
@@ -72,7 +74,7 @@ func targetsOf(svc *service, pod *corev1.Pod) []kube.PodPort {
 	return ports
 }
 
-// probesPort reports whether the readiness of a container depends on a port.
+// probesPort reports whether the readiness or startup probe of c uses port.
 func probesPort(c *corev1.Container, port kube.PodPort) bool {
 	only := corev1.Container{ReadinessProbe: c.ReadinessProbe, StartupProbe: c.StartupProbe}
 	return slices.Contains(kube.ContainerPorts(&only), port)

@@ -12,7 +12,7 @@ import (
 	"towtank/internal/try/lists"
 )
 
-// Kind is what goes wrong.
+// Kind is the kind of problem that a Finding reports.
 type Kind string
 
 // The kinds of findings.
@@ -23,7 +23,7 @@ const (
 	NotTested        Kind = "not-tested"
 )
 
-// Phase is when it goes wrong.
+// Phase is the step of the test during which a problem occurs.
 type Phase string
 
 // The phases.
@@ -33,34 +33,36 @@ const (
 	Drain   Phase = "drain"
 )
 
-// Finding is one cause of trouble for one Service.
+// Finding describes one problem of one Service, and its cause.
 type Finding struct {
 	Service string `json:"service"`
 	Kind    Kind   `json:"kind"`
-	// During is the first phase in which it was seen.
+	// During is the first phase in which the problem occurred.
 	During Phase `json:"during"`
-	// Object and Field are what to change, and File and Line are their place in the input.
+	// Object and Field name the setting to change. File and Line are its location in the input.
 	Object string `json:"object"`
 	Field  string `json:"field,omitempty"`
 	File   string `json:"file,omitempty"`
 	Line   int    `json:"line,omitempty"`
 	Reason string `json:"reason"`
-	// Old is set if the earlier version of a comparison has the same finding. It does not fail then.
+	// Old is set if the earlier version of a comparison has the same finding. An old finding does not fail the run.
 	Old bool `json:"old,omitempty"`
 
-	// underReplicated is the workload, if the cause is its number of replicas, whichever object sets that.
+	// underReplicated names the workload if the cause is that it has too few replicas. It identifies that cause whether
+	// the workload or an autoscaler sets the number.
 	underReplicated string
 }
 
 // Report is the result of Run.
 type Report struct {
 	OK bool `json:"ok"`
-	// Services are those that select Pods, and WithoutPods the others, which are not tested.
+	// Services lists the Services that select Pods. WithoutPods lists those that select none, which are not tested.
 	Services    []string `json:"services"`
 	WithoutPods []string `json:"withoutPods,omitempty"`
-	// Headless are those of Services that are checked only for ready endpoints.
+	// Headless lists the headless ones among Services. They are checked only for ready endpoints.
 	Headless []string `json:"headless,omitempty"`
-	// OfOnePod are the Services for one Pod of a StatefulSet. They are empty whenever that Pod is replaced.
+	// OfOnePod lists the Services that select a single Pod of a StatefulSet. They are not tested, because they have no
+	// endpoint whenever that Pod is replaced.
 	OfOnePod    []string  `json:"ofOnePod,omitempty"`
 	Restarted   []string  `json:"restarted"`
 	Drained     []string  `json:"drained"`
@@ -70,15 +72,15 @@ type Report struct {
 	Remarks     []string  `json:"notes,omitempty"`
 	Assumed     []string  `json:"assumed,omitempty"`
 	Left        []string  `json:"left,omitempty"`
-	// Checks has the Findings and the Warnings as all modes of towtank try report them.
+	// Checks holds the Findings and the Warnings in the format that all modes of towtank try share.
 	Checks []finding.Finding `json:"checks,omitempty"`
 
 	input checks.Input // without the Findings
-	// workloadByService has the first workload behind each of Services.
+	// workloadByService maps each of Services to the first workload behind it.
 	workloadByService map[string]string
 }
 
-// add keeps one finding for each cause.
+// add appends f, unless the report already has a finding with the same Service, kind and cause.
 func (r *Report) add(f Finding) {
 	if !slices.ContainsFunc(r.Findings, f.hasSameCause) {
 		r.Findings = append(r.Findings, f)
@@ -90,7 +92,8 @@ func (f Finding) hasSameCause(o Finding) bool {
 	return o.Service == f.Service && o.Kind == f.Kind && samePlace
 }
 
-// cause stands for the findings that differ only in their Service. It is old if all of them are.
+// cause merges the findings that have the same kind, object and field, but different Services. Old is set only if all
+// of them are old.
 type cause struct {
 	Finding
 	services []string // as in "Service shop/web"
@@ -110,7 +113,7 @@ func causesOf(findings []Finding) (out []*cause) {
 	return out
 }
 
-// Compare lets only the findings fail that an earlier version does not have.
+// Compare marks the findings that earlier also has as Old, and recomputes the result, so that only new findings fail.
 func (r *Report) Compare(earlier *Report, checkOptions checks.Options) {
 	for i, f := range r.Findings {
 		r.Findings[i].Old = slices.ContainsFunc(earlier.Findings,
@@ -119,7 +122,7 @@ func (r *Report) Compare(earlier *Report, checkOptions checks.Options) {
 	r.runChecks(earlier.input, checkOptions)
 }
 
-// checkIDByKind has the check of each kind.
+// checkIDByKind maps each kind of finding to the ID of its named check.
 var checkIDByKind = map[Kind]string{LosesConnections: finding.RolloutLoses, LosesEndpoints: finding.RolloutEmpties,
 	Stuck: finding.RolloutStuck, NotTested: finding.RolloutNotTested}
 
@@ -131,6 +134,7 @@ func (r *Report) finish(in checks.Input, checkOptions checks.Options) {
 	r.runChecks(checks.Input{}, checkOptions)
 }
 
+// runChecks passes the new findings through checks.Run, and sets Checks, OK, Warnings and Remarks from the result.
 func (r *Report) runChecks(earlier checks.Input, checkOptions checks.Options) {
 	in := r.input
 	for _, c := range causesOf(r.Findings) {
@@ -148,7 +152,7 @@ func (r *Report) runChecks(earlier checks.Input, checkOptions checks.Options) {
 	r.Remarks = notes.Remarks
 }
 
-// Notes returns the findings of all checks, with what is assumed and left out.
+// Notes returns the findings of all checks, the assumptions, and the parts of the input that were left out.
 func (r *Report) Notes() format.Notes {
 	n := format.NewNotes(r.Checks)
 	n.Assumed = r.Assumed
@@ -156,7 +160,8 @@ func (r *Report) Notes() format.Notes {
 	return n
 }
 
-// Summary counts the Services that pass.
+// Summary returns the overall conclusion, followed by the numbers of passing Services, restarts, drains and
+// connections.
 func (r *Report) Summary() string {
 	failed := map[string]bool{}
 	for _, f := range r.Findings {
@@ -170,7 +175,7 @@ func (r *Report) Summary() string {
 	return r.Notes().Conclusion(r.OK, false) + text
 }
 
-// headline says what happens, without the Service.
+// headline describes the problem in a phrase that omits the Service, as in "loses connections during a drain".
 func (f Finding) headline() string {
 	switch {
 	case f.Kind == LosesConnections:

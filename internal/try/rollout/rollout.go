@@ -1,5 +1,5 @@
-// Package rollout is towtank try --rollout. It restarts each workload under traffic, then drains each node, and reports
-// the Services that lose connections or all their ready endpoints.
+// Package rollout implements towtank try --rollout. It restarts each workload under traffic, then drains each node, and
+// reports the Services that lose connections or all their ready endpoints. Start with Run.
 package rollout
 
 import (
@@ -27,8 +27,8 @@ import (
 	"towtank/sim/kube"
 )
 
-// assumedStartDelay is how long a new Pod needs before it listens, unless its annotation says otherwise. No real server
-// listens in the instant in which it starts, so a Pod without a readiness probe must not pass.
+// assumedStartDelay is how long a new Pod needs before it listens, unless an annotation sets another delay. No real
+// server listens immediately, so a Pod without a readiness probe must not pass.
 const assumedStartDelay = 2 * time.Second
 
 // workload is a Deployment, StatefulSet, DaemonSet or ReplicaSet, or a Pod without a controller.
@@ -40,7 +40,7 @@ type workload struct {
 
 func (w *workload) id() string { return fmt.Sprintf("%s %s/%s", w.kind, w.namespace, w.name) }
 
-// field returns the path of a field of the Pod's spec in the workload.
+// field returns the path, within the workload's manifest, of the PodSpec field inPod.
 func (w *workload) field(inPod string) string {
 	if w.kind == kube.KindPod {
 		return "spec." + inPod
@@ -48,6 +48,7 @@ func (w *workload) field(inPod string) string {
 	return "spec.template.spec." + inPod
 }
 
+// runner holds the state of one call of Run.
 type runner struct {
 	world     *sim.World
 	plan      *plan.Plan
@@ -57,8 +58,8 @@ type runner struct {
 	warnings  []finding.Finding
 }
 
-// Run tries the rollouts in the cluster of a plan from plan.ForRollout. If namespace is set, it tests only the Services
-// there. The cluster is of no use afterwards.
+// Run restarts the workloads and drains the nodes of w, and reports the problems. p must come from plan.ForRollout, and
+// w must be built from p. If namespace is set, only its Services are tested. Run modifies w, so do not reuse it.
 func Run(w *sim.World, p *plan.Plan, namespace string, checkOptions checks.Options) (*Report, error) {
 	r := &runner{world: w, plan: p, report: &Report{Left: p.Left, workloadByService: map[string]string{}}}
 	r.report.Assumed = append(slices.Clone(p.Assumed),
@@ -154,7 +155,7 @@ func (r *runner) object(w *workload) any {
 	return o
 }
 
-// unreadyReason says why one of a workload's Pods is not ready, "" if all are.
+// unreadyReason explains why the first unready Pod of w is not ready. It returns "" if all Pods are ready.
 func (r *runner) unreadyReason(w *workload) string {
 	for _, pod := range r.podsOf(w) {
 		if !model.IsReady(pod) {
@@ -165,7 +166,7 @@ func (r *runner) unreadyReason(w *workload) string {
 	return ""
 }
 
-// checkReady reports a workload that does not work even before its rollout.
+// checkReady reports whether all Pods of w are ready before the rollout. If not, it adds a NotTested finding.
 func (r *runner) checkReady(w *workload) bool {
 	why := cmp.Or(r.plan.Workload(w.id()).NeverReady, r.unreadyReason(w))
 	if why != "" {
@@ -177,7 +178,7 @@ func (r *runner) checkReady(w *workload) bool {
 // restart replaces the Pods of a workload, as kubectl rollout restart does.
 func (r *runner) restart(w *workload) error {
 	if w.kind == kube.KindPod {
-		return nil // a drain shows what becomes of it
+		return nil // a bare Pod cannot be restarted; the drain tests it
 	}
 	template, skipped := r.restartTemplate(w)
 	annotations := map[string]string{"kubectl.kubernetes.io/restartedAt": "now"}
@@ -212,7 +213,7 @@ func (r *runner) restart(w *workload) error {
 	return nil
 }
 
-// checkClaim reports a workload that runs two Pods at once with a claim that only one node can mount.
+// checkClaim adds a finding if w runs two Pods at once and uses a volume claim that only one node or Pod can mount.
 func (r *runner) checkClaim(w *workload) {
 	d, isDeployment := r.object(w).(*appsv1.Deployment)
 	surges := isDeployment && d.Spec.Strategy.RollingUpdate != nil &&
@@ -224,7 +225,8 @@ func (r *runner) checkClaim(w *workload) {
 	}
 }
 
-// restartTemplate returns the template of a workload, and a finding if a new template would not replace all its Pods.
+// restartTemplate returns the Pod template of w. It also returns a NotTested finding if a change of the template would
+// not replace all Pods, or if the simulator cannot model the replacement.
 func (r *runner) restartTemplate(w *workload) (*corev1.PodTemplateSpec, *Finding) {
 	skip := func(field, why string) *Finding {
 		return &Finding{Kind: NotTested, During: Restart, Field: field, Reason: why}
@@ -255,7 +257,7 @@ func (r *runner) restartTemplate(w *workload) (*corev1.PodTemplateSpec, *Finding
 	return &corev1.PodTemplateSpec{}, skip("", "the simulator has no model of how this kind replaces its Pods")
 }
 
-// restartAdvice says why a restart left a Service without endpoints.
+// restartAdvice returns the object, field and reason that explain why a restart of w left a Service without endpoints.
 func (r *runner) restartAdvice(w *workload) Finding {
 	f := Finding{Object: w.id()}
 	d, isDeployment := r.object(w).(*appsv1.Deployment)
@@ -276,15 +278,16 @@ func (r *runner) restartAdvice(w *workload) Finding {
 	return f
 }
 
-// scaled returns a number of Pods that may be given as a percentage. Its value has been validated.
+// scaled resolves v, a number of Pods or a percentage of total. v must already be validated.
 func scaled(v *intstr.IntOrString, total int, roundUp bool) int {
 	n, _ := intstr.GetScaledValueFromIntOrPercent(v, total, roundUp)
 	return n
 }
 
-// inputName returns the name that the input has for a workload.
+// inputName returns the ID of the object in the input that w was created for.
 func (r *runner) inputName(w *workload) string { return cmp.Or(r.plan.GivenAs[w.id()], w.id()) }
 
+// addFindingPerService adds a copy of f for each Service of w. f.Object defaults to w.
 func (r *runner) addFindingPerService(w *workload, f Finding) {
 	for _, svc := range w.services {
 		f.Service, f.Object = svc.key(), cmp.Or(f.Object, w.id())
@@ -292,7 +295,8 @@ func (r *runner) addFindingPerService(w *workload, f Finding) {
 	}
 }
 
-// addFinding adds a finding, with the place of its field in the input.
+// addFinding adds f to the report, with the file and line of its field. It blames an exclusive volume claim or an
+// autoscaler instead, if that is the underlying cause.
 func (r *runner) addFinding(f Finding) {
 	given := cmp.Or(r.plan.GivenAs[f.Object], f.Object)
 	if claim := r.plan.Workload(given).Exclusive; claim != "" && f.Kind == LosesEndpoints {
@@ -314,5 +318,5 @@ func (r *runner) addFinding(f Finding) {
 
 func (r *runner) settle() error { return r.world.Settle(lang.DefaultSettle) }
 
-// ErrNoService is the error of Run for an input with nothing to test.
+// ErrNoService is returned by Run if no Service of the input selects a Pod.
 var ErrNoService = errors.New("found no Service that selects a Pod, so there is no rollout to try")

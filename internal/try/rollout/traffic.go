@@ -19,7 +19,7 @@ import (
 const (
 	// dialInterval is the interval between two connections of a client. Clients also connect after every change.
 	dialInterval = time.Second
-	// maxClientNodes is how many nodes dial each Service.
+	// maxClientNodes is the most nodes that dial each Service.
 	maxClientNodes = 3
 )
 
@@ -37,26 +37,27 @@ func (s *service) hasLocalPolicy() bool {
 	return ptr.Deref(s.Spec.InternalTrafficPolicy, "") == corev1.ServiceInternalTrafficPolicyLocal
 }
 
-// traffic watches some Services during one restart, or while their Pods leave one node.
+// traffic sends connections to a set of Services and watches their endpoints, during one restart or one drain.
 type traffic struct {
 	r        *runner
 	during   Phase
 	services []*service
 	streams  map[*service][]*sim.Stream
-	// lostEndpoints has the Services that were without a ready endpoint at some moment.
+	// lostEndpoints holds the Services that had no ready endpoint at some moment.
 	lostEndpoints map[*service]bool
-	// owners has the workload of each Pod that was seen, because a finding may be about a Pod that is gone.
+	// owners maps each Pod seen so far to its workload, because a finding may concern a Pod that is already deleted.
 	owners map[string]*workload
 }
 
-// startTraffic lets nodes dial every port of some Services. The node that is drained is no client.
+// startTraffic starts streams of connections from the nodes to every port of services. The node named drained is not
+// used as a client.
 func (r *runner) startTraffic(services []*service, during Phase, drained string) *traffic {
 	t := &traffic{
 		r: r, during: during, streams: map[*service][]*sim.Stream{}, lostEndpoints: map[*service]bool{},
 		owners: map[string]*workload{},
 	}
 	for _, svc := range services {
-		// One that a drain has already left without Pods was reported then.
+		// Skip a Service that an earlier drain left without endpoints. It was reported then.
 		if t.hasEndpoint(svc) {
 			t.services = append(t.services, svc)
 			t.dial(svc, drained)
@@ -69,7 +70,7 @@ func (r *runner) startTraffic(services []*service, during Phase, drained string)
 func (t *traffic) dial(svc *service, drained string) {
 	ip, err := netip.ParseAddr(svc.Spec.ClusterIP)
 	if err != nil {
-		return // a headless Service has only its endpoints
+		return // a headless Service is checked only for ready endpoints
 	}
 	w := t.r.world
 	var nodes []*sim.Node
@@ -118,7 +119,8 @@ func (t *traffic) runsOn(svc *service, node string) bool {
 	return slices.ContainsFunc(t.endpoints(svc), func(pod *corev1.Pod) bool { return pod.Spec.NodeName == node })
 }
 
-// checkEndpoints is called after each write of an agent. A Pod cannot become ready without one, so no empty moment is missed.
+// checkEndpoints records the Services that have no ready endpoint now. It is called after each write by an agent. A new
+// Pod cannot become ready without such a write, so no period without endpoints is missed.
 func (t *traffic) checkEndpoints() {
 	for _, svc := range t.services {
 		if !t.hasEndpoint(svc) {
@@ -134,7 +136,8 @@ func (t *traffic) settle() error {
 	return err
 }
 
-// stop ends the traffic and reports what it has found. advice explains why a Service had no endpoint.
+// stop ends the traffic, and adds findings for lost connections and endpoints. advice explains why a Service had no
+// endpoint.
 func (t *traffic) stop(advice func(*service) Finding) {
 	t.r.world.AfterEffect = nil
 	for _, svc := range t.services {
@@ -157,7 +160,8 @@ func (t *traffic) stop(advice func(*service) Finding) {
 			t.r.addFinding(f)
 		}
 		for _, gap := range gaps {
-			// Without a ready endpoint, nodes use a terminating one to its end, however long its hook sleeps.
+			// If a Service has no ready endpoint, nodes use a terminating one until it stops. No preStop delay would
+			// help then, so a container that already has a delay is not blamed.
 			if gap.Kind != kubelet.Stopped || gap.After == 0 || (!t.lostEndpoints[svc] && !svc.hasLocalPolicy()) {
 				add(t.explain(gap, svc), LosesConnections)
 			}
@@ -176,7 +180,7 @@ func (t *traffic) stop(advice func(*service) Finding) {
 	}
 }
 
-// explain turns a closed port into advice about a workload.
+// explain returns the object, field and reason for gap, a connection that reached a Pod whose port was closed.
 func (t *traffic) explain(gap *kubelet.Gap, svc *service) Finding {
 	w := t.owners[gap.Pod]
 	if w == nil {

@@ -12,14 +12,15 @@ import (
 )
 
 const (
-	// maxClusterPolicyItems is how many names a peer of a ClusterNetworkPolicy may have, and how many rules the policy.
+	// maxClusterPolicyItems is the API's limit on the domain names in one peer of a ClusterNetworkPolicy, and on the
+	// egress rules in one policy.
 	maxClusterPolicyItems = 25
 	// lastPriority lets the other policies of the Admin tier decide first.
 	lastPriority = 1000
 )
 
-// formatDomains writes a ClusterNetworkPolicy for each workload that needs domain names. A NetworkPolicy has no such
-// peer, and only an Accept of the Admin tier wins over the namespace's default deny.
+// formatDomains returns the YAML of ClusterNetworkPolicies for the workloads that need domain names. A NetworkPolicy
+// cannot name a domain, and only an Accept rule of the Admin tier overrides the namespace's default deny.
 func formatDomains(needs *replay.Needs, s *selectorChooser) (out []byte) {
 	var subjects []*replay.Workload
 	needsByWorkload := map[*replay.Workload][]replay.Need{}
@@ -37,7 +38,7 @@ func formatDomains(needs *replay.Needs, s *selectorChooser) (out []byte) {
 	for _, w := range subjects {
 		pods, _ := s.selectorFor(w, nil)
 		namespace := selector{matchLabels: map[string]string{corev1.LabelMetadataName: w.Namespace}}
-		const maxNameLength = 150 // of 253 characters in a name
+		const maxNameLength = 150 // a Kubernetes name may have 253 characters in all
 		base := namePrefix + w.Namespace + "." + strings.TrimRight(w.Name[:min(len(w.Name), maxNameLength)], "-.")
 		for rules := range slices.Chunk(domainRules(needsByWorkload[w]), maxClusterPolicyItems) {
 			name := base
@@ -55,7 +56,8 @@ func formatDomains(needs *replay.Needs, s *selectorChooser) (out []byte) {
 	return out
 }
 
-// domainRules returns a rule for each port, with the names that are needed on it.
+// domainRules returns the YAML of an Accept rule for each port in needs, with the domain names for that port. A port
+// with too many names gets several rules.
 func domainRules(needs []replay.Need) (out []string) {
 	var ports []replay.Port
 	names := map[replay.Port][]string{}

@@ -11,7 +11,7 @@ import (
 
 func TestDomainNames(t *testing.T) {
 	var edges []seen.Edge
-	for i := range 26 { // more than one peer may have, and more addresses than rules list
+	for i := range 26 { // more names than one peer may have, and more addresses than a rule lists
 		server := address(fmt.Sprint("52.0.0.", i+1))
 		server.Name = fmt.Sprintf("h%d.example.com", i)
 		edges = append(edges, seen.Edge{Client: pod("web"), Server: server, Protocol: "TCP", Port: 443})

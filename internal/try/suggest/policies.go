@@ -23,7 +23,7 @@ type rule struct {
 	ports    []replay.Port
 }
 
-// String is the same for rules that allow the same connections.
+// String returns the rule's YAML on one line. It is used as a key to find equal rules.
 func (r rule) String() string { return strings.Join(r.yaml("", "peers"), " ") }
 
 // entry is one peer on one port.
@@ -39,7 +39,8 @@ const (
 
 const namePrefix = "towtank-"
 
-// policiesFor returns for each namespace a policy that selects all its Pods, and one for each workload that needs more.
+// policiesFor returns the NetworkPolicies that allow needs. Each namespace gets a default-deny policy with the egress
+// rules that all its Pods need, and a policy for each workload that needs more.
 func policiesFor(needs *replay.Needs, s *selectorChooser) (out []policy) {
 	for _, namespace := range needs.Namespaces {
 		var common []entry
@@ -76,7 +77,8 @@ func policiesFor(needs *replay.Needs, s *selectorChooser) (out []policy) {
 	return out
 }
 
-// policies returns those of a namespace. Workloads with the same rules and the same identifying labels share one.
+// policies returns base followed by the policies for subjects, the workloads of one namespace. Workloads with the same
+// rules and the same selector share a policy, and a workload without rules gets none.
 func (s *selectorChooser) policies(base policy, subjects []*replay.Workload, rules map[*replay.Workload][2][]rule) []policy {
 	out := []policy{base}
 	alike := map[string][]*replay.Workload{}
@@ -94,7 +96,7 @@ func (s *selectorChooser) policies(base policy, subjects []*replay.Workload, rul
 		if written[key] || len(p.rules[ingress])+len(p.rules[egress]) == 0 {
 			continue
 		}
-		const maxNameLength = 200 // of 253 characters in a name
+		const maxNameLength = 200 // a Kubernetes name may have 253 characters in all
 		name := namePrefix + strings.TrimRight(w.Name[:min(len(w.Name), maxNameLength)], "-.")
 		p.name = name
 		for i := 2; names[p.name]; i++ {
@@ -105,7 +107,7 @@ func (s *selectorChooser) policies(base policy, subjects []*replay.Workload, rul
 	return out
 }
 
-// covers reports whether an entry allows all that another one does.
+// covers reports whether e allows every connection that other allows.
 func (e entry) covers(other entry) bool {
 	a := e.peer
 	b := other.peer
@@ -119,8 +121,8 @@ func (e entry) covers(other entry) bool {
 		q.Last <= p.Last))
 }
 
-// rules returns few rules that allow exactly some entries, as far as the given ones do not allow them already. Peers
-// share a rule only if they have the same ports.
+// rules returns a short list of rules that allows exactly entries. It skips an entry that another entry or
+// alreadyAllowed covers. Peers share a rule only if they have the same ports.
 func (s *selectorChooser) rules(entries, alreadyAllowed []entry) (out []rule) {
 	var kept []entry
 	for _, e := range entries {
@@ -159,7 +161,8 @@ func (s *selectorChooser) rules(entries, alreadyAllowed []entry) (out []rule) {
 	return out
 }
 
-// rule returns the rule for some peers. Anyone is never among others, because it would cover them.
+// rule returns the rule that allows peers on ports. If the peer "anyone" occurs, it is the only peer, because rules has
+// removed the entries that it covers.
 func (s *selectorChooser) rule(peers []replay.Peer, ports []replay.Port) (out rule) {
 	if ports[0].Protocol != "" {
 		out.ports = ports

@@ -222,8 +222,9 @@ func (w *world) mustWork(c connection) bool {
 		(c.to.name == "kube-dns" && c.number == 53) || (c.to.address == apiAt.Addr() && c.port == port{"TCP", 6443})
 }
 
-// documentedExtras returns what a suggestion admits to allow besides: a port that a machine outside uses is open to anyone, and
-// workloads that no label tells apart share their rules. It checks that these statements are true.
+// documentedExtras returns a predicate for the extra connections that s declares: a port that an outside machine uses
+// is open to anyone, and workloads that no label distinguishes share their rules. It also checks that these
+// declarations are true.
 func (w *world) documentedExtras(t *testing.T, s *suggest.Suggestion) func(connection) bool {
 	named := map[string]*endpoint{}
 	for _, p := range w.parties {

@@ -11,11 +11,12 @@ import (
 	"towtank/internal/try/replay"
 )
 
-// identifyingKeys are the keys of the labels that usually say what a workload is.
+// identifyingKeys lists the label keys that conventionally identify a workload.
 var identifyingKeys = []string{"app.kubernetes.io/name", "app.kubernetes.io/instance", "app.kubernetes.io/component", "app",
 	"k8s-app", "name", "component"}
 
-// selector takes the Pods of a namespace that have some labels, and none of some others.
+// selector is a label selector for the Pods of one namespace. A Pod must have all of matchLabels, and none of the
+// values in notIn.
 type selector struct {
 	namespace   string
 	matchLabels labels.Set
@@ -41,7 +42,7 @@ func (s selector) matches(w *replay.Workload) bool {
 	})
 }
 
-// selectorChooser chooses the labels by which policies name workloads.
+// selectorChooser chooses the labels by which policies select workloads.
 type selectorChooser struct {
 	inNamespace map[string][]*replay.Workload
 }
@@ -54,8 +55,9 @@ func newSelectorChooser(needs *replay.Needs) *selectorChooser {
 	return s
 }
 
-// selectorFor returns a short selector for a workload. It may also take the other workloads of a group, such as the other
-// versions of one application. It also returns the workloads outside the group that no label tells from this one.
+// selectorFor returns a short selector for w. The selector may also match the workloads in group, such as other
+// versions of the same application. others lists the workloads outside group that it still matches, because no label
+// distinguishes them from w.
 func (s *selectorChooser) selectorFor(w *replay.Workload, group []*replay.Workload) (out selector, others []*replay.Workload) {
 	out = selector{namespace: w.Namespace, matchLabels: labels.Set{}, notIn: map[string][]string{}}
 	for _, key := range identifyingKeys {
@@ -77,7 +79,8 @@ func (s *selectorChooser) selectorFor(w *replay.Workload, group []*replay.Worklo
 	return out, slices.DeleteFunc(others, func(other *replay.Workload) bool { return !out.matches(other) })
 }
 
-// exclude narrows the selector of a workload so that it no longer takes another one, and reports whether it could.
+// exclude adds a requirement to s, the selector of w, so that it no longer matches other. It returns false if no label
+// distinguishes the two workloads.
 func (s selector) exclude(other, w *replay.Workload) bool {
 	someHave := func(of *replay.Workload, key, value string) bool {
 		return slices.ContainsFunc(of.Pods, func(pod labels.Set) bool { return pod.Has(key) && pod[key] == value })
@@ -102,11 +105,12 @@ func (s selector) exclude(other, w *replay.Workload) bool {
 	return false
 }
 
-// Overlap says that the rules for a workload also apply to other Pods, because no label tells them apart.
+// Overlap records that the rules for a workload also apply to other Pods, because no label distinguishes them.
 type Overlap struct {
 	Workload *replay.Workload
 	With     []*replay.Workload
-	// Unlabelled is set if the workload has no label of its own, so that its rules also apply to any new Pod.
+	// Unlabelled is set if the workload has no stable label, so that its rules also apply to any new Pod in its
+	// namespace.
 	Unlabelled bool
 }
 
@@ -122,7 +126,8 @@ func (o Overlap) String() string {
 		strings.Join(names, ", "))
 }
 
-// review returns the overlaps of the workloads that the policies name, and warns of labels that a release may change.
+// review checks the selector of each workload in needs.List. It returns the overlaps with other workloads, and warnings
+// about selector labels that a new release may change.
 func (s *selectorChooser) review(needs *replay.Needs) (overlaps []Overlap, warnings []string) {
 	named := map[*replay.Workload]bool{}
 	for _, need := range needs.List {

@@ -1,4 +1,5 @@
-// Package suggest writes least-privilege NetworkPolicies for the connections that are needed, and tests them.
+// Package suggest generates least-privilege NetworkPolicies for the needed connections, and tests them in a simulated
+// cluster. Start with Policies.
 //
 //	replay.FindNeeds ─▶ policies.go, selectors.go ─▶ yaml.go ─▶ Needs.Try, on the input with that YAML
 package suggest
@@ -11,7 +12,7 @@ import (
 	"towtank/scenarios/lang"
 )
 
-// Options say what the policies are for.
+// Options configures Policies.
 type Options struct {
 	replay.Sources
 	// Namespace, if set, is the only one that gets policies.
@@ -20,11 +21,11 @@ type Options struct {
 	AllowGaps bool
 }
 
-// Suggestion is policies, and what they did in the simulation.
+// Suggestion holds the generated policies, and the result of testing them in the simulation.
 type Suggestion struct {
 	// YAML is nil if the trial has a Refusal.
 	YAML []byte
-	// Needs are the connections that the policies allow. Overlaps are the only reason why they may allow more.
+	// Needs lists the connections that the policies allow. Overlaps lists the only cases in which they allow more.
 	Needs    []replay.Need
 	Overlaps []Overlap
 	*replay.Trial
@@ -33,7 +34,8 @@ type Suggestion struct {
 // The seed does not affect any verdict.
 const seed = 1
 
-// Policies suggests policies for an input.
+// Policies generates policies for input. It builds the cluster twice: without the policies to find the needed
+// connections, and with them to test that these connections work.
 func Policies(input plan.Planner, o Options) (*Suggestion, error) {
 	p, err := input()
 	if err != nil {

@@ -14,7 +14,8 @@ import (
 	"towtank/internal/try/replay"
 )
 
-// format writes policies with one line for each peer. A YAML library would need three to six.
+// format returns policies as compact YAML, with one line for each selector or ipBlock. A YAML library would need three
+// to six.
 func format(policies []policy) []byte {
 	var out []byte
 	line := func(format string, a ...any) { out = append(fmt.Appendf(out, format, a...), '\n') }
@@ -114,7 +115,7 @@ var (
 	keywords    = []string{"y", "n", "yes", "no", "on", "off", "true", "false", "null"}
 )
 
-// scalar quotes a string unless every version of YAML reads it as one.
+// scalar returns text as a YAML scalar. It adds quotes unless every YAML version reads the bare text as a string.
 func scalar(text string) string {
 	if plainScalar.MatchString(text) && !slices.Contains(keywords, strings.ToLower(text)) {
 		return text
