@@ -69,7 +69,8 @@ func IsListed(f finding.Finding) bool {
 func CanTurnOff(id string) error {
 	switch c := checksByID()[id]; {
 	case c == nil:
-		return fmt.Errorf("found %.60q, allowed: the ID of a check%s", id, spelling.Hint(id, lists.Sorted(checksByID())))
+		hint := spelling.Hint(id, lists.Sorted(checksByID()))
+		return fmt.Errorf("found %.60q, allowed: the ID of a check%s", id, hint)
 	case c.Level == finding.Error:
 		return fmt.Errorf("found %s, which is an error, allowed: the ID of a warning or a note", id)
 	}
@@ -126,8 +127,8 @@ func Run(now, earlier Input, o Options) []finding.Finding {
 			continue
 		}
 		seen[id], f.Old = true, old[f.ID()] && !f.NotChecked
-		// If the workload's probes used known ports in the earlier version, the author probably changed a port and forgot
-		// the probe, so the note becomes a warning.
+		// If the workload's probes used known ports in the earlier version, the author probably changed a port and
+		// forgot the probe, so the note becomes a warning.
 		if f.Check == finding.UndeclaredProbe && !f.Old && earlier.Plan.Workload(f.Object).Probed != nil {
 			f.Level = finding.Warning
 		}

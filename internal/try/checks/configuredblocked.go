@@ -45,8 +45,8 @@ var configuredBlocked = &Check{
 			if n.To != nil && len(blocking) == 1 {
 				by = "which " + blocking[0] + " blocks"
 			}
-			p.Report(n.Of, n.Field, configuredTarget(n), "%s is configured to dial %s (%s), %s", n.From.ID, configuredTarget(n), n.Source,
-				by)
+			target := configuredTarget(n)
+			p.Report(n.Of, n.Field, target, "%s is configured to dial %s (%s), %s", n.From.ID, target, n.Source, by)
 		}
 	},
 }
@@ -97,11 +97,14 @@ func policiesBlockingAbsentPods(p *Pass, from *model.Pod, svc *facts.Service) (i
 	excludes := func(r labels.Requirement) bool { return !isUnknownLabel(r) && !r.Matches(known) }
 	admits := func(r *policy.Rule) bool { return r.Action == policy.Allow && r.Matches(client) != policy.No }
 	for _, q := range p.Enforced {
-		switch requirements, _ := q.Subject.Pods.Requirements(); {
-		case !q.Subject.InNamespace(svc.Namespace, p.Namespaces[svc.Namespace]), slices.ContainsFunc(requirements, excludes):
+		requirements, _ := q.Subject.Pods.Requirements()
+		inNamespace := q.Subject.InNamespace(svc.Namespace, p.Namespaces[svc.Namespace])
+		isolates := q.Tier == policy.Namespaced && q.Restricts[policy.Ingress]
+		switch {
+		case !inNamespace, slices.ContainsFunc(requirements, excludes):
 		case slices.ContainsFunc(q.Rules[policy.Ingress], admits):
 			return nil
-		case q.Tier == policy.Namespaced && q.Restricts[policy.Ingress] && !slices.ContainsFunc(requirements, isUnknownLabel):
+		case isolates && !slices.ContainsFunc(requirements, isUnknownLabel):
 			ids = append(ids, q.ID)
 		}
 	}

@@ -10,8 +10,9 @@ var configuredPortMissing = &Check{
 	Run: func(p *Pass) {
 		for _, n := range p.Needs {
 			if n.To != nil && n.Port != 0 && len(n.Lines) == 0 && len(n.To.Lines) > 0 && !n.To.IsNameOnly() {
-				p.Report(n.Of, n.Field, configuredTarget(n), "%s is configured to dial %s (%s), but %s has no such port",
-					n.From.ID, configuredTarget(n), n.Source, n.To.ID)
+				target := configuredTarget(n)
+				p.Report(n.Of, n.Field, target, "%s is configured to dial %s (%s), but %s has no such port",
+					n.From.ID, target, n.Source, n.To.ID)
 			}
 		}
 	},

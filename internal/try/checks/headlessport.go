@@ -26,8 +26,9 @@ var headlessPort = &Check{
 			}
 			for i, port := range svc.Spec.Ports {
 				isTarget := func(has kube.PodPort) bool {
-					return has.Protocol == port.Protocol && (int32(has.Port) == port.TargetPort.IntVal ||
-						(has.Name != "" && has.Name == port.TargetPort.StrVal))
+					sameNumber := int32(has.Port) == port.TargetPort.IntVal
+					sameName := has.Name != "" && has.Name == port.TargetPort.StrVal
+					return has.Protocol == port.Protocol && (sameNumber || sameName)
 				}
 				declares := func(b facts.Backend) bool {
 					return slices.ContainsFunc(b.Of.Pods, func(pod *model.Pod) bool {

@@ -26,15 +26,24 @@ type Pass struct {
 // Report adds a finding of the current check about a field of an object. key becomes finding.Finding.Key, which
 // distinguishes findings about the same field.
 func (p *Pass) Report(object, field, key, format string, a ...any) {
-	p.findings = append(p.findings, finding.Finding{Check: p.check.ID, Object: p.GivenAs(object), Field: field, Key: key,
-		Text: plain.Line(fmt.Sprintf(format, a...))})
+	p.findings = append(p.findings, finding.Finding{
+		Check:  p.check.ID,
+		Object: p.GivenAs(object),
+		Field:  field,
+		Key:    key,
+		Text:   plain.Line(fmt.Sprintf(format, a...)),
+	})
 }
 
 // ReportFor adds a finding about a problem that affects the workload w. object is the cause, and may be "". Findings
 // that differ only in w are merged into one, whose text is before, the list of workloads, and after.
 func (p *Pass) ReportFor(w *model.Workload, object, before, after string) {
-	p.findings = append(p.findings, finding.Finding{Check: p.check.ID, Object: p.GivenAs(object), Others: []string{w.ID},
-		Wording: func(workloads string) string { return before + workloads + after }})
+	p.findings = append(p.findings, finding.Finding{
+		Check:   p.check.ID,
+		Object:  p.GivenAs(object),
+		Others:  []string{w.ID},
+		Wording: func(workloads string) string { return before + workloads + after },
+	})
 }
 
 // Tested returns the workloads under test that have a Pod that can open connections. It omits workloads that are

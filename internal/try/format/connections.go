@@ -79,8 +79,9 @@ func (c *view) isOpen(a arrow) bool {
 	if self := a.line.Self(); self != nil {
 		others = others.Without(bitset.Of(self.Index))
 	}
-	return a.clients[fullyReached].Contains(others) && a.clients[partlyReached].Empty() && a.clients[maybeReached].Empty() &&
-		a.line.Of(c.Anybody) == nil && !a.line.Workload.IsGuarded()
+	reachedByAll := a.clients[fullyReached].Contains(others) &&
+		a.clients[partlyReached].Empty() && a.clients[maybeReached].Empty()
+	return reachedByAll && a.line.Of(c.Anybody) == nil && !a.line.Workload.IsGuarded()
 }
 
 // reachability classifies how many of a client's connections reach a target.
@@ -277,8 +278,9 @@ func (c *view) connections(arrows []arrow) []Connection {
 	out := []Connection{}
 	for _, a := range arrows {
 		l := a.line
-		if a.clients[fullyReached].Empty() && a.clients[partlyReached].Empty() && a.clients[maybeReached].Empty() &&
-			(l.Kind == facts.ToService || l.Kind == facts.ToRoute || !a.clients[notReached].Empty()) {
+		noClient := a.clients[fullyReached].Empty() && a.clients[partlyReached].Empty() &&
+			a.clients[maybeReached].Empty()
+		if noClient && (l.Kind == facts.ToService || l.Kind == facts.ToRoute || !a.clients[notReached].Empty()) {
 			continue
 		}
 		conn := Connection{To: l.Target, From: append([]string{}, c.Names(a.clients[fullyReached], l)...),

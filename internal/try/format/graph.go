@@ -205,8 +205,13 @@ func (m *mapBuilder) addArrow(a arrow, change string, adjust func(arrowKey, *arr
 // handled as one group.
 func (m *mapBuilder) addEdges(key arrowKey) {
 	arrows := m.arrowsByKey[key]
-	for w, verdict := range [numReachabilities]facts.Verdict{fullyReached: facts.Reached, partlyReached: facts.Reached, maybeReached: facts.Unknown,
-		notReached: facts.Unreached} {
+	verdicts := [numReachabilities]facts.Verdict{
+		fullyReached:  facts.Reached,
+		partlyReached: facts.Reached,
+		maybeReached:  facts.Unknown,
+		notReached:    facts.Unreached,
+	}
+	for w, verdict := range verdicts {
 		var all bitset.Set
 		for _, a := range arrows {
 			all = all.Or(a.clients[w])

@@ -141,8 +141,9 @@ func (t *Table) Problems() (out []Problem) {
 		clients := map[string]bitset.Set{}
 		for _, g := range r.cells {
 			if g.Verdict == facts.Unreached || g.Verdict == facts.Unknown {
-				order, cells[g.Text], clients[g.Text] = lists.Union(order, g.Text), g.Cell,
-					clients[g.Text].Or(g.clients)
+				order = lists.Union(order, g.Text)
+				cells[g.Text] = g.Cell
+				clients[g.Text] = clients[g.Text].Or(g.clients)
 			}
 		}
 		for _, text := range order {

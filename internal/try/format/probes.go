@@ -85,9 +85,8 @@ func (t *Table) probes(forReport bool) (out []lang.Line) {
 			}
 			probe := step.(lang.Probe)
 			line := lang.Line{}
-			probe.Expect = (&lang.Expect{Verdict: lang.Verdict(c.Probe.Verdict)})
-			if forReport &&
-				c.Verdict == facts.Unreached {
+			probe.Expect = &lang.Expect{Verdict: lang.Verdict(c.Probe.Verdict)}
+			if forReport && c.Verdict == facts.Unreached {
 				probe.Expect.Verdict = lang.OK
 			}
 			if c.Verdict == facts.Unreached || c.Verdict == facts.Blocked {

@@ -47,8 +47,9 @@ func NewTable(f *facts.Facts, findings []finding.Finding, ok, hasExpectations bo
 	targets := c.targets()
 	for _, lines := range targets {
 		// A route or a webhook has a row only if it does not work, or policies could make it fail.
-		if l := lines[0]; (l.Kind != facts.ToRoute && l.Kind != facts.ToWebhook) || c.HasPolicies ||
-			l.Groups[0].Verdict() != facts.Reached {
+		l := lines[0]
+		isRouteOrWebhook := l.Kind == facts.ToRoute || l.Kind == facts.ToWebhook
+		if !isRouteOrWebhook || c.HasPolicies || l.Groups[0].Verdict() != facts.Reached {
 			t.Rows = append(t.Rows, c.row(lines))
 		}
 	}
@@ -65,7 +66,9 @@ func NewTable(f *facts.Facts, findings []finding.Finding, ok, hasExpectations bo
 		t.RealNodes = Differences(f.Plan)
 	}
 	arrows := c.arrows()
-	t.Reasons, t.Connections, t.Map = c.reasons.Sentences(), c.connections(arrows), c.graph(arrows, nil)
+	t.Reasons = c.reasons.Sentences()
+	t.Connections = c.connections(arrows)
+	t.Map = c.graph(arrows, nil)
 	return t
 }
 
@@ -160,8 +163,9 @@ func (c *view) row(lines []*facts.Line) Row {
 	for _, g := range r.cells {
 		// Inside is the most common cell. The cell of the target's own Pods does not qualify, nor does a cell whose
 		// probe needs a specific Pod as its source.
-		if n := g.clients.Len(); n > most && (g.Probe == nil || g.Probe.From == "") &&
-			(g.Verdict != facts.None || lines[0].Self() == nil) {
+		needsSpecificPod := g.Probe != nil && g.Probe.From != ""
+		isOwnCell := g.Verdict == facts.None && lines[0].Self() != nil
+		if n := g.clients.Len(); n > most && !needsSpecificPod && !isOwnCell {
 			most = n
 			r.Inside = g.Cell
 		}
@@ -174,8 +178,7 @@ func (c *view) row(lines []*facts.Line) Row {
 		}
 	}
 	r.Outside = c.cell(facts.Merge(outside), nil, r.Inside.Reasons)
-	if r.Outside.Probe != nil &&
-		r.Outside.Probe.From == c.OutsideName {
+	if r.Outside.Probe != nil && r.Outside.Probe.From == c.OutsideName {
 		r.Outside.Probe.From = ""
 	}
 	return r

@@ -255,7 +255,9 @@ func TestAgainstAgreesWithTheReferenceModel(t *testing.T) {
 				}
 				if !slices.ContainsFunc(changes.Changes, func(change gate.Change) bool {
 					return change.What == what &&
-						slices.ContainsFunc(change.From, func(from string) bool { return changeCovers(change, from, c) })
+						slices.ContainsFunc(change.From, func(from string) bool {
+							return changeCovers(change, from, c)
+						})
 				}) {
 					wrong = append(wrong, fmt.Sprint("not told as ", what, ": ", c))
 				}
@@ -268,7 +270,8 @@ func TestAgainstAgreesWithTheReferenceModel(t *testing.T) {
 					undeclared(change)) {
 					continue
 				}
-				if !slices.ContainsFunc(want[change.What], func(c connection) bool { return changeCovers(change, from, c) }) {
+				isCovered := func(c connection) bool { return changeCovers(change, from, c) }
+				if !slices.ContainsFunc(want[change.What], isCovered) {
 					wrong = append(wrong, "made up: "+from+" in "+change.String())
 				}
 			}

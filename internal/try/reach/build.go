@@ -95,7 +95,7 @@ func Imitate(p *plan.Plan) error {
 		if _, err := live.World().Exec(n, d.Command()); err == nil {
 			add(lang.Line{Step: lang.Host{Node: paths.Ref(n), Text: d.Command()}})
 			d.Simulated = true
-			simulated = simulated + 1
+			simulated++
 		}
 	}
 	return nil

@@ -40,7 +40,8 @@ var named = strings.Replace(deployment("web", 2, "", ""), "image: x,", "image: x
 	deployment("mute", 1, "", "") + deployment("other", 1, "", "") + deployment("deaf", 1, "", "") +
 	deployment("own", 1, "dnsPolicy: Default,", "") + deployment("free", 1, "", "") +
 	egressPolicy("web", acceptDNS, acceptNames(`API.example.com., "*.cdn.example"`)) +
-	egressPolicy("mute", acceptNames("api.example.com")) + egressPolicy("own", acceptDNS, acceptNames("api.example.com")) +
+	egressPolicy("mute", acceptNames("api.example.com")) +
+	egressPolicy("own", acceptDNS, acceptNames("api.example.com")) +
 	egressPolicy("other", acceptDNS, acceptNames("x.cdn.example")) +
 	egressPolicy("deaf", "{action: Accept, to: [{networks: [0.0.0.0/0]}], "+
 		"protocols: [{tcp: {destinationPort: {number: 443}}}]},")
@@ -166,7 +167,7 @@ func TestReplayByName(t *testing.T) {
 		uses = append(uses, usedByName(c[0], c[1], c[2], 443))
 		want[fmt.Sprintf("default/%s %s:443", c[0], cmp.Or(c[1], c[2]))] = c[3]
 	}
-	result := replayed(t, named+restrictedWorkload("picky", "", onNetwork("Deny", "60.0.0.0/8", 0),
+	result := replayed(t, named+limited("picky", "", onNetwork("Deny", "60.0.0.0/8", 0),
 		acceptNames(`api.example.com, "*.cdn.example"`)), "", uses...)
 	got := map[string]string{}
 	for _, u := range result.Connections {

@@ -37,14 +37,14 @@ func TestNetworksAreExactClientsOfAService(t *testing.T) {
 
 func TestLinesCoverAllThatTheyMatch(t *testing.T) {
 	slow.Test(t)
-	db := client("web") + workloadWithService("db", "")
+	db := client("web") + served("db", "")
 	admits := func(peers string) string { return db + policy("db", from(peers)) }
 	onPorts := func(ports string) string { return policy("db", "ingress: [{ports: ["+ports+"]}]") }
 	idle := deployment("batch", 0, "", "{containerPort: 81}")
 	closed := policy("db", "policyTypes: [Ingress]")
 	suspended := object("batch/v1", "CronJob", "batch", "spec: {suspend: true, schedule: '@daily', jobTemplate: "+
 		"{spec: {template: {metadata: {labels: {app: batch}}, spec: {containers: [{name: c, image: x}]}}}}}")
-	site := workloadWithService("site", "") + ingress
+	site := served("site", "") + ingress
 	const office, route = "{ipBlock: {cidr: 198.51.100.0/24}}", "allow outside -> ingress/default/site"
 	for _, c := range []struct{ name, input, file, unmet string }{
 		{"any address", admits("{ipBlock: {cidr: 0.0.0.0/0}}"), "deny outside -> default/db", "route to Pods"},
@@ -179,7 +179,7 @@ func eachPortOf(target string) string {
 func TestFilesWrittenFromSamples(t *testing.T) {
 	const header = "# Connections that must work (allow) and that must not (deny). " +
 		"The first line that matches decides.\n"
-	db := client("web") + workloadWithService("db", "")
+	db := client("web") + served("db", "")
 	idle := deployment("batch", 0, "", "")
 	onPort22 := func(peer string) string { return policy("db", "ingress: [{from: ["+peer+"], ports: [{port: 22}]}]") }
 	for _, c := range []struct {
@@ -212,7 +212,7 @@ func TestOverBudgetIsOneReason(t *testing.T) {
 		rules = append(rules, fmt.Sprintf("{from: [{ipBlock: {cidr: 0.0.0.0/0, except: [127.0.%d.%d/32]}}]}",
 			i/256, i%256))
 	}
-	table := try(t, client("web")+workloadWithService("db", "")+policy("db", "ingress: ["+strings.Join(rules, ", ")+"]"), 1)
+	table := try(t, client("web")+served("db", "")+policy("db", "ingress: ["+strings.Join(rules, ", ")+"]"), 1)
 	if n := strings.Count(fmt.Sprint(table.Reasons), "namespace default may be over their budget"); table.OK || n != 1 {
 		t.Errorf("ok is %t, with the reasons %.1000q", table.OK, table.Reasons)
 	}

@@ -94,8 +94,8 @@ func (g generator) input() string {
 		"spec: {defaultBackend: {service: {name: w0, port: {number: 80}}}}")
 }
 
-// checkStrictly checks an input against a file as --strict does, but only with the checks of expectations. It fails the test if
-// the packets contradict the sets.
+// checkStrictly checks an input against a file as --strict does, but only with the checks of expectations. It fails the
+// test if the packets contradict the sets.
 func checkStrictly(t *testing.T, input, file string) *format.Table {
 	t.Helper()
 	p, live := build(t, input, 1)
@@ -144,7 +144,9 @@ func TestLawSetsPacketsAndModelAgree(t *testing.T) {
 		var want []bool
 		for _, from := range pods {
 			for _, to := range pods {
-				verb, first, last := g.pick("allow", "deny"), lawPorts[g.IntN(8)], lawPorts[7+g.IntN(7)]
+				verb := g.pick("allow", "deny")
+				first := lawPorts[g.IntN(8)]
+				last := lawPorts[7+g.IntN(7)]
 				if verb == "deny" && g.IntN(2) == 0 {
 					last = first
 				}

@@ -30,9 +30,9 @@ func onNetwork(action, network string, port int) string {
 	return fmt.Sprintf("{action: %s, to: [{networks: ['%s']}]%s},", action, network, protocols)
 }
 
-// restrictedWorkload returns a workload that may reach only DNS and the targets of rules. more holds further fields of
+// limited returns a workload that may reach only DNS and the targets of rules. more holds further fields of
 // its Pod spec.
-func restrictedWorkload(name, more string, rules ...string) string {
+func limited(name, more string, rules ...string) string {
 	return deployment(name, 1, more, "") + egressPolicy(name, append([]string{acceptDNS}, rules...)...)
 }
 
@@ -58,12 +58,12 @@ func checkLines(t *testing.T, input string, lines ...lineCase) *format.Table {
 
 func TestTheAddressOfANameIsNotKnown(t *testing.T) {
 	api := acceptNames("api.example.com")
-	input := twoNodes + restrictedWorkload("picky", "", onNetwork("Deny", "60.0.0.0/8", 0), api) +
-		restrictedWorkload("guarded", "", onNetwork("Deny", "10.0.0.0/8", 0), onNetwork("Deny", "169.254.169.254/32", 0), api,
+	input := twoNodes + limited("picky", "", onNetwork("Deny", "60.0.0.0/8", 0), api) +
+		limited("guarded", "", onNetwork("Deny", "10.0.0.0/8", 0), onNetwork("Deny", "169.254.169.254/32", 0), api,
 			acceptNames("db.internal")) +
-		restrictedWorkload("sql", "", onNetwork("Accept", "52.0.0.0/8", 5432)) + restrictedWorkload("plain", "", api) +
-		restrictedWorkload("wide", "", onNetwork("Deny", "192.0.0.0/3", 0), onNetwork("Accept", "0.0.0.0/0", 0)) +
-		restrictedWorkload("passing", "", onNetwork("Pass", "52.0.0.0/8", 0)) + egressOnly("passing", "")
+		limited("sql", "", onNetwork("Accept", "52.0.0.0/8", 5432)) + limited("plain", "", api) +
+		limited("wide", "", onNetwork("Deny", "192.0.0.0/3", 0), onNetwork("Accept", "0.0.0.0/0", 0)) +
+		limited("passing", "", onNetwork("Pass", "52.0.0.0/8", 0)) + egressOnly("passing", "")
 	checkLines(t, input,
 		lineCase{"deny default/picky -> 60.0.0.0/8", ""},
 		lineCase{"allow default/picky -> api.example.com:443", `in 60.0.0.0/8.* picky .*egress\[1\] is a Deny`},
@@ -79,14 +79,14 @@ func TestTheAddressOfANameIsNotKnown(t *testing.T) {
 		lineCase{"deny default/passing -> evil.example.net", ""})
 
 	// This client may reach everything except one network, and the name resolves into that network.
-	input += restrictedWorkload("open", "", api, onNetwork("Deny", "60.0.0.0/8", 0), onNetwork("Accept", "0.0.0.0/0", 0))
+	input += limited("open", "", api, onNetwork("Deny", "60.0.0.0/8", 0), onNetwork("Accept", "0.0.0.0/0", 0))
 	written := expecting(t, input, "#").Expectations()
 	if unmet := expecting(t, input, written).Unmet; unmet != nil {
 		t.Errorf("%s\n%s", written, strings.Join(unmet, "\n"))
 	}
 
 	other := onNetwork("Accept", "52.0.0.0/8", 443)
-	_, changes := against(t, restrictedWorkload("web", "", other, api), restrictedWorkload("web", "", other), "")
+	_, changes := against(t, limited("web", "", other, api), limited("web", "", other), "")
 	matches(t, changes.String(), []string{`^LOST .* api.example.com on 443/tcp`})
 }
 
@@ -113,7 +113,7 @@ func replayed(t *testing.T, input, expect string, uses ...seen.Count) *replay.Re
 }
 
 func TestRecordedAddressesOfNames(t *testing.T) {
-	input := restrictedWorkload("web", "", onNetwork("Deny", "60.0.0.0/8", 0), acceptNames(`api.example.com, "*.cdn.example"`))
+	input := limited("web", "", onNetwork("Deny", "60.0.0.0/8", 0), acceptNames(`api.example.com, "*.cdn.example"`))
 	result := replayed(t, input, "allow default/web -> api.example.com:443\ndeny default/web -> 100.64.0.0/10",
 		usedByName("web", "api.example.com", "52.1.1.1", 443), usedByName("web", "a.cdn.example", "100.64.1.1", 443))
 	matches(t, strings.Join(result.Unmet, "\n"),
@@ -144,7 +144,7 @@ func TestGeneratedNames(t *testing.T) {
 				rules = append(rules, one(acceptNames(one(name, `"*.example.com"`, "b.example.org")),
 					onNetwork(one("Accept", "Deny", "Pass"), one(networks...), []int{0, 443, 80}[r.IntN(3)])))
 			}
-			input += restrictedWorkload(fmt.Sprint("app", i), "", append(rules, onNetwork("Deny", all, 0))...)
+			input += limited(fmt.Sprint("app", i), "", append(rules, onNetwork("Deny", all, 0))...)
 		}
 		table := expecting(t, input, "ignore * -> "+name+":443")
 		var uses []seen.Count
@@ -181,9 +181,9 @@ func TestGeneratedNames(t *testing.T) {
 
 func TestWhichNamesAreOutside(t *testing.T) {
 	const noTarget = "the input has no target"
-	input := restrictedWorkload("web", "", acceptNames("idx.svc.pinecone.io, a.b.1x, get.pkg.dev, '*.git.example'")) +
+	input := limited("web", "", acceptNames("idx.svc.pinecone.io, a.b.1x, get.pkg.dev, '*.git.example'")) +
 		object("v1", "Service", "postgres, namespace: eu", "spec: {ports: [{port: 5432}]}") +
-		restrictedWorkload("odd", "", acceptNames("140.82.112.3, postgres.eu"))
+		limited("odd", "", acceptNames("140.82.112.3, postgres.eu"))
 	table := checkLines(t, input,
 		lineCase{"allow default/web -> get.pkg.dev:443", ""},
 		lineCase{"deny default/web -> pkg.dev", noTarget},
@@ -215,10 +215,10 @@ func TestNamesWithoutARule(t *testing.T) {
 }
 
 func TestDeniedNameMayBePrivate(t *testing.T) {
-	input := twoNodes + restrictedWorkload("sql", "", onNetwork("Accept", "172.20.0.0/16", 5432),
+	input := twoNodes + limited("sql", "", onNetwork("Accept", "172.20.0.0/16", 5432),
 		onNetwork("Accept", "169.254.0.0/16", 80), onNetwork("Accept", "10.96.0.10/32", 80)) +
-		restrictedWorkload("guarded", "", onNetwork("Deny", "172.16.0.0/12", 0), acceptNames("db.example.com")) +
-		restrictedWorkload("plain", "", acceptNames("db.example.com"))
+		limited("guarded", "", onNetwork("Deny", "172.16.0.0/12", 0), acceptNames("db.example.com")) +
+		limited("plain", "", acceptNames("db.example.com"))
 	checkLines(t, input,
 		lineCase{"deny default/sql -> db.example.com:5432", "may have an address in 172.20.0.0/16"},
 		lineCase{"deny default/sql -> db.example.com:80", ""},
@@ -228,7 +228,7 @@ func TestDeniedNameMayBePrivate(t *testing.T) {
 
 // Networks that the rules of a port treat alike are judged once, and the result applies to each of them.
 func TestEquivalentNetworks(t *testing.T) {
-	input := twoNodes + restrictedWorkload("web", "", onNetwork("Deny", "52.3.0.0/16", 80), onNetwork("Deny", "52.4.0.0/16", 443),
+	input := twoNodes + limited("web", "", onNetwork("Deny", "52.3.0.0/16", 80), onNetwork("Deny", "52.4.0.0/16", 443),
 		acceptNames("api.example.com"))
 	checkLines(t, input,
 		lineCase{"deny default/web -> 52.1.0.0/16", "api.example.com, which may have an address in 52.1.0.0/16"},
@@ -239,7 +239,7 @@ func TestEquivalentNetworks(t *testing.T) {
 
 func TestDeniedHostOfAnAlias(t *testing.T) {
 	const alias = "{action: Accept, to: [{domainNames: [git.default.svc.cluster.local]}]},"
-	input := restrictedWorkload("web", "", alias) + restrictedWorkload("job", "", alias) + restrictedWorkload("closed", "") + client("free") +
+	input := limited("web", "", alias) + limited("job", "", alias) + limited("closed", "") + client("free") +
 		object("v1", "Service", "git", "spec: {type: ExternalName, externalName: git.example.com}")
 	checkLines(t, input,
 		lineCase{"deny default/web -> git.example.com:22", "Service default/git is an alias"},
@@ -255,8 +255,8 @@ func aliasFor(name, target string) string {
 }
 
 func TestAliasWithoutRulesForNames(t *testing.T) {
-	input := twoNodes + client("free") + client("other") + restrictedWorkload("closed", "") + aliasFor("git", "git.example.com") +
-		restrictedWorkload("sql", "", onNetwork("Accept", "172.20.0.0/16", 22)) +
+	input := twoNodes + client("free") + client("other") + limited("closed", "") + aliasFor("git", "git.example.com") +
+		limited("sql", "", onNetwork("Accept", "172.20.0.0/16", 22)) +
 		aliasFor("inner", "db.prod.svc.cluster.local") + aliasFor("loop", "loop.default.svc.cluster.local")
 	checkLines(t, input,
 		lineCase{"deny default/free -> svc/default/git", "is ✓"},
@@ -269,9 +269,9 @@ func TestAliasWithoutRulesForNames(t *testing.T) {
 
 func TestAliasOfAnAlias(t *testing.T) {
 	input := aliasFor("git", "git.example.com") + aliasFor("code", "git.default.svc.cluster.local") +
-		restrictedWorkload("shut", "")
+		limited("shut", "")
 	for _, name := range []string{"a", "b", "c", "d"} {
-		input += restrictedWorkload(name, "", acceptNames("code.default.svc.cluster.local"))
+		input += limited(name, "", acceptNames("code.default.svc.cluster.local"))
 	}
 	checkLines(t, input,
 		lineCase{"deny default/a -> git.example.com", "Service default/code is an alias"},
@@ -286,9 +286,9 @@ func TestWildcardRuleForAliases(t *testing.T) {
 	for _, entry := range []string{"*.default.svc.cluster.local", "*.cluster.local", "*.default.svc.k8s.corp",
 		"*.svc.k8s.corp", "*.svc.k8s.example.net", "*.svc.prod.internal"} {
 		t.Run(entry, func(t *testing.T) {
-			input := aliasFor("git", "git.example.com") + restrictedWorkload("shut", "")
+			input := aliasFor("git", "git.example.com") + limited("shut", "")
 			for _, name := range []string{"a", "b", "c", "d", "e"} {
-				input += restrictedWorkload(name, "", acceptNames("'"+entry+"'"))
+				input += limited(name, "", acceptNames("'"+entry+"'"))
 			}
 			checkLines(t, input,
 				lineCase{"deny default/a -> git.example.com", "Service default/git is an alias"},
@@ -303,10 +303,10 @@ func TestWildcardRuleForAliases(t *testing.T) {
 
 // One rule shows the cluster's zone, and the wildcard of another rule covers it.
 func TestWildcardAboveTheZone(t *testing.T) {
-	input := aliasFor("git", "git.example.com") + workloadWithService("db", "") + restrictedWorkload("shut", "") +
-		restrictedWorkload("wide", "", acceptNames("'*.k8s.corp'")) + restrictedWorkload("other", "", acceptNames("'*.hr.corp'"))
+	input := aliasFor("git", "git.example.com") + served("db", "") + limited("shut", "") +
+		limited("wide", "", acceptNames("'*.k8s.corp'")) + limited("other", "", acceptNames("'*.hr.corp'"))
 	rule := acceptNames("mail.infra.svc.k8s.corp")
-	for _, shown := range []string{restrictedWorkload("mailer", "", rule), egressPolicy("absent", rule)} {
+	for _, shown := range []string{limited("mailer", "", rule), egressPolicy("absent", rule)} {
 		checkLines(t, input+shown,
 			lineCase{"deny default/wide -> git.example.com", "Service default/git is an alias"},
 			lineCase{"deny default/wide -> default/db", "a name of the cluster itself"},
@@ -318,22 +318,22 @@ func TestWildcardAboveTheZone(t *testing.T) {
 
 // *.svc.ZONE may be the cluster's zone or a public one, so no expectation may pass by relying on either.
 func TestWildcardThatMayBePublic(t *testing.T) {
-	input := aliasFor("git", "git.example.com") + workloadWithService("db", "")
+	input := aliasFor("git", "git.example.com") + served("db", "")
 	for _, name := range []string{"a", "b"} {
-		input += restrictedWorkload(name, "", acceptNames("'*.svc.pinecone.io'"))
+		input += limited(name, "", acceptNames("'*.svc.pinecone.io'"))
 	}
 	checkLines(t, input,
 		lineCase{"deny default/a -> svc/default/git", "on 443/tcp is ✓"},
 		lineCase{"deny default/a -> default/db", "a name of the cluster itself"},
 		lineCase{"allow default/b -> svc/default/git:443", "is blocked"},
 		lineCase{"allow default/b -> idx.svc.pinecone.io:443", ""})
-	checkLines(t, input+restrictedWorkload("c", "", acceptNames("'*.default.svc.pinecone.io'")),
+	checkLines(t, input+limited("c", "", acceptNames("'*.default.svc.pinecone.io'")),
 		lineCase{"allow default/b -> svc/default/git:443", ""})
 }
 
 func TestWildcardRuleForAnotherNamespace(t *testing.T) {
 	p, live := build(t, aliasFor("git, namespace: infra", "git.example.com")+
-		restrictedWorkload("web", "", acceptNames("'*.infra.svc.cluster.local'")), 1)
+		limited("web", "", acceptNames("'*.infra.svc.cluster.local'")), 1)
 	expect := expectations(t, "deny default/web -> outside")
 	table, err := reach.Find(live, reach.Options{Plan: p, Namespace: "default", Expect: expect})
 	if err != nil {
@@ -346,9 +346,9 @@ func TestWildcardRuleForAnotherNamespace(t *testing.T) {
 func TestWildcardTargetsAndAliases(t *testing.T) {
 	input := aliasFor("git", "git.example.com") + aliasFor("code", "git.default.svc.cluster.local, ports: [{port: 22}]")
 	for _, name := range []string{"a", "b", "d"} {
-		input += restrictedWorkload(name, "", acceptNames("code.default.svc.cluster.local"))
+		input += limited(name, "", acceptNames("code.default.svc.cluster.local"))
 	}
-	input += restrictedWorkload("c", "", acceptNames("'*.default.svc.cluster.local'"))
+	input += limited("c", "", acceptNames("'*.default.svc.cluster.local'"))
 	checkLines(t, input,
 		lineCase{"deny default/a -> svc/default/*", "Service default/code is an alias"},
 		lineCase{"deny default/b -> git.default.svc.cluster.local", "Service default/code is an alias"},
@@ -360,8 +360,8 @@ func TestWildcardTargetsAndAliases(t *testing.T) {
 
 // A wildcard that matches a tested Service must not pass over an alias that leads to another Service of the cluster.
 func TestWildcardTargetWithAnUntestedAlias(t *testing.T) {
-	input := aliasFor("inner, namespace: shop", "db.default.svc.cluster.local") + workloadWithService("db", "") +
-		aliasFor("git, namespace: shop", "git.example.com") + restrictedWorkload("a", "") + restrictedWorkload("b", "") + restrictedWorkload("c", "")
+	input := aliasFor("inner, namespace: shop", "db.default.svc.cluster.local") + served("db", "") +
+		aliasFor("git, namespace: shop", "git.example.com") + limited("a", "") + limited("b", "") + limited("c", "")
 	checkLines(t, input,
 		lineCase{"deny default/a -> svc/shop/*", "shop/inner is an alias of db.default.svc.cluster.local"},
 		lineCase{"ignore default/b -> svc/shop/inner", ""},
@@ -371,7 +371,7 @@ func TestWildcardTargetWithAnUntestedAlias(t *testing.T) {
 }
 
 func TestNetworkHidesADeniedName(t *testing.T) {
-	checkLines(t, client("free")+restrictedWorkload("web", "", onNetwork("Accept", "52.0.0.0/8", 80)),
+	checkLines(t, client("free")+limited("web", "", onNetwork("Accept", "52.0.0.0/8", 80)),
 		lineCase{"allow default/free -> 0.0.0.0/0", ""},
 		lineCase{"deny default/free -> evil.example.com", "line 1 allows"},
 		lineCase{"allow default/web -> 52.0.0.0/8:80", ""},
@@ -391,7 +391,7 @@ func TestRecordedNamesMatterOnlyIfUsed(t *testing.T) {
 		"":                           {`-> 52.1.1.1:443, used`, `1 kept, 1 lost`},
 		acceptNames("a.example.com"): {`-> b.example.com:443 at 52.1.1.1, used`, `1 kept, 1 lost`},
 	} {
-		p, live := build(t, restrictedWorkload("web", "", onNetwork("Accept", "52.1.1.2/32", 0), rule), 1)
+		p, live := build(t, limited("web", "", onNetwork("Accept", "52.1.1.2/32", 0), rule), 1)
 		result, err := replay.Replay(live, paths.Options{Plan: p}, rec, false, checks.Options{})
 		if err != nil {
 			t.Fatal(err)
@@ -403,7 +403,7 @@ func TestRecordedNamesMatterOnlyIfUsed(t *testing.T) {
 func TestAnswersThatMayNotCount(t *testing.T) {
 	const allow, advice = "allow default/web -> api.example.com:443", "not in the agents' setting resolvers"
 	api := acceptNames("api.example.com")
-	web := restrictedWorkload("web", "", api)
+	web := limited("web", "", api)
 	settings := func(text string) string {
 		return object("v1", "ConfigMap", "towtank-agent, namespace: kube-system",
 			"data: {settings.yaml: '{networkPolicy: enforce, "+text+"}'}")
@@ -417,7 +417,7 @@ func TestAnswersThatMayNotCount(t *testing.T) {
 			"spec: {selector: {k8s-app: kube-dns}, ports: [{port: 53, protocol: UDP}]}")
 	}
 	cache := system("cache", "node-local-dns", "args: [-localip, '169.254.25.10,10.96.0.10'],")
-	toCache := twoNodes + restrictedWorkload("web", "", api, onNetwork("Accept", "169.254.25.10/32", 0)) + cache
+	toCache := twoNodes + limited("web", "", api, onNetwork("Accept", "169.254.25.10/32", 0)) + cache
 	trusted := web + dns("coredns") + settings("resolvers: [kube-system/coredns]")
 	both := settings("resolvers: [169.254.25.10, kube-system/kube-dns]")
 	for _, c := range []struct{ name, input, unmet, warning string }{
@@ -429,9 +429,9 @@ func TestAnswersThatMayNotCount(t *testing.T) {
 		{"a cache that is blocked", web + cache + both, "169.254.25.10, which policies block", "may allow nothing"},
 		{"a cache that is not trusted", toCache, "169.254.25.10, which is " + advice, "may allow nothing"},
 		{"a cache that works", toCache + both, "", "!may allow nothing"},
-		{"hostAliases", restrictedWorkload("web", "hostAliases: [{ip: 52.1.1.1, hostnames: [API.example.com]}],", api),
+		{"hostAliases", limited("web", "hostAliases: [{ip: 52.1.1.1, hostnames: [API.example.com]}],", api),
 			"is blocked", "in its hostAliases"},
-		{"the node's resolver", restrictedWorkload("web", "dnsPolicy: Default,", api), "dnsPolicy", "may allow nothing"},
+		{"the node's resolver", limited("web", "dnsPolicy: Default,", api), "dnsPolicy", "may allow nothing"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			table := checkLines(t, c.input, lineCase{allow, c.unmet},
@@ -443,7 +443,7 @@ func TestAnswersThatMayNotCount(t *testing.T) {
 
 func TestResolverWithoutUpstream(t *testing.T) {
 	const allow, cutOff = "allow default/%s -> api.example.com:443", "keep its Pods from every server outside"
-	clients := restrictedWorkload("web", "", acceptNames("api.example.com")) + client("free")
+	clients := limited("web", "", acceptNames("api.example.com")) + client("free")
 	system := func(rules string) string {
 		return object("networking.k8s.io/v1", "NetworkPolicy", "out, namespace: kube-system",
 			"spec: {podSelector: {}, policyTypes: [Egress], egress: ["+rules+"]}")
@@ -483,7 +483,7 @@ func TestDNSOnlyOverUDP(t *testing.T) {
 	api := acceptNames("api.example.com")
 	overUDP := strings.Replace(acceptDNS, "]},", "], protocols: [{udp: {destinationPort: {number: 53}}}]},", 1)
 	input := deployment("web", 1, "", "") + egressPolicy("web", overUDP, api) + deployment("vc", 1, useVC, "") +
-		egressPolicy("vc", overUDP, api) + restrictedWorkload("both", useVC, api)
+		egressPolicy("vc", overUDP, api) + limited("both", useVC, api)
 	table := checkLines(t, input, lineCase{"allow default/web -> api.example.com:443", ""},
 		lineCase{"allow default/vc -> api.example.com:443", "use-vc"},
 		lineCase{"allow default/both -> api.example.com:443", ""})
@@ -506,21 +506,21 @@ func TestDNSAdmitsOnlyUDP(t *testing.T) {
 }
 
 func TestNameOfTheClustersOwnIngress(t *testing.T) {
-	input := restrictedWorkload("web", "", acceptNames("shop.example.com")) + client("free") +
+	input := limited("web", "", acceptNames("shop.example.com")) + client("free") +
 		object("networking.k8s.io/v1", "Ingress", "site", "spec: {rules: [{host: '*.example.com'}]}")
 	checkLines(t, input, lineCase{"allow default/web -> shop.example.com:443", "Ingress default/site has this name"},
 		lineCase{"allow default/free -> shop.example.com:443", ""})
 }
 
 func TestExternalNames(t *testing.T) {
-	input := strings.Replace(restrictedWorkload("web", "", acceptNames("api.example.com")), "image: x,",
+	input := strings.Replace(limited("web", "", acceptNames("api.example.com")), "image: x,",
 		"image: x, env: [{name: PAY, value: 'https://pay'}],", 1) +
 		object("v1", "Service", "pay",
 			"spec: {type: ExternalName, externalName: api.example.com, ports: [{port: 443}]}")
 	table := checkLines(t, input, lineCase{"allow default/web -> svc/default/pay", "local on 443/tcp is blocked"})
 	matches(t, table.String(), []string{`dial pay.default.svc.cluster.local \(env PAY\)`, `but not its alias`})
 
-	input += restrictedWorkload("job", "", acceptNames("pay.default.svc.cluster.local"))
+	input += limited("job", "", acceptNames("pay.default.svc.cluster.local"))
 	checkLines(t, input, lineCase{"allow default/job -> svc/default/pay", ""})
 	checkLines(t, input, lineCase{"deny default/job -> svc/default/pay", "is ✓"})
 }
@@ -532,8 +532,8 @@ func TestWarningsOfNeededHosts(t *testing.T) {
 		"{name: B, value: 'oci://quay.io/a@sha256:ab'}, " +
 		"{name: C, value: 'git+ssh://git@git.example.com:22/org/repo.git@v1.2'}, " +
 		"{name: SSH_KNOWN_HOSTS, value: 'gitlab.com ssh-rsa AAAA'}],"
-	input := strings.Replace(restrictedWorkload("web", "serviceAccountName: robot,", acceptNames("a.example.com")), "image: x,",
-		env, 1) + restrictedWorkload("job", "") + object("rbac.authorization.k8s.io/v1", "RoleBinding", "read",
+	input := strings.Replace(limited("web", "serviceAccountName: robot,", acceptNames("a.example.com")), "image: x,",
+		env, 1) + limited("job", "") + object("rbac.authorization.k8s.io/v1", "RoleBinding", "read",
 		"subjects: [{kind: ServiceAccount, name: robot}]")
 	matches(t, strings.Join(try(t, input, 1).Warnings, "\n"), []string{`dial db.example.com \(env DB_URL\)`,
 		`dial db1.example.com:5432 `, `dial quay.io `, `dial git.example.com:22 `,
@@ -542,8 +542,8 @@ func TestWarningsOfNeededHosts(t *testing.T) {
 
 // A policy that names an IPv6 network gives the simulation IPv6, which is no change by itself.
 func TestIPv6OfOneSimulation(t *testing.T) {
-	without := client("free") + restrictedWorkload("web", "")
-	with := client("free") + restrictedWorkload("web", "", onNetwork("Deny", "::/0", 0))
+	without := client("free") + limited("web", "")
+	with := client("free") + limited("web", "", onNetwork("Deny", "::/0", 0))
 	for _, inputs := range [][2]string{{without, with}, {with, without}} {
 		_, changes := against(t, inputs[0], inputs[1], "")
 		matches(t, changes.String(), []string{`!by IPv6`})

@@ -102,7 +102,8 @@ func Diff(before, after *plan.Plan, seed uint64, namespace string) (*format.Tabl
 
 // format runs the checks, and builds the table and the changes. The changes are nil unless two clusters are compared.
 func (r *surveyResult) format(o Options) (*format.Table, *format.Changes) {
-	now := checks.Input{Plan: r.after.Plan, Facts: r.after, Found: append(gate.ChangeFindings(r.changes), r.findings...)}
+	stageFindings := append(gate.ChangeFindings(r.changes), r.findings...)
+	now := checks.Input{Plan: r.after.Plan, Facts: r.after, Found: stageFindings}
 	var earlier checks.Input
 	if r.before != nil {
 		earlier = checks.Input{Plan: r.before.Plan, Facts: r.before, Found: r.findingsBefore}

@@ -13,8 +13,8 @@ func object(version, kind, name, rest string) string {
 	return fmt.Sprintf("---\n{apiVersion: %s, kind: %s, metadata: {name: %s}, %s}\n", version, kind, name, rest)
 }
 
-// workloadWithService is a workload with a Service that leads from port 80 to its port 81.
-func workloadWithService(name, more string) string {
+// served is a workload with a Service that leads from port 80 to its port 81.
+func served(name, more string) string {
 	return deployment(name, 1, "", "{containerPort: 81}") + service(name, name, more, "{port: 80, targetPort: 81}")
 }
 
@@ -78,7 +78,7 @@ func matches(t *testing.T, text string, patterns []string) {
 
 // Each input has a policy whose effect shows only with something that the input does not have.
 func TestTheWorldComesFromTheInput(t *testing.T) {
-	manyClients := workloadWithService("ledger", "") + client("portal")
+	manyClients := served("ledger", "") + client("portal")
 	for i := range 7 {
 		manyClients += client(fmt.Sprint("background-worker-", i)) +
 			egressOnly(fmt.Sprint("background-worker-", i), toDNS)
@@ -98,19 +98,19 @@ func TestTheWorldComesFromTheInput(t *testing.T) {
 			[]string{`^API server +\? \(`}},
 		{"an API server at an unknown port", client("sync") + egressOnly("sync", "{ports: [{port: 443}]}"),
 			[]string{`^API server +\? \(`}},
-		{"a block of made-up Pod addresses", client("app") + workloadWithService("vault", "") +
+		{"a block of made-up Pod addresses", client("app") + served("vault", "") +
 			policy("vault", from("{ipBlock: {cidr: 0.0.0.0/0, except: [10.200.0.0/16]}}")),
 			[]string{`^Service default/vault:80/tcp +\? \(1\)`, `made up the addresses of Pods`}},
-		{"a block of real Pod addresses", twoNodes + client("app") + workloadWithService("vault", "") +
+		{"a block of real Pod addresses", twoNodes + client("app") + served("vault", "") +
 			policy("vault", from("{ipBlock: {cidr: 0.0.0.0/0, except: [10.200.0.0/16]}}")),
 			[]string{`^Service default/vault:80/tcp +blocked \(1\)`}},
-		{"a block that may have the real Pod addresses", client("app") + workloadWithService("vault", "") +
+		{"a block that may have the real Pod addresses", client("app") + served("vault", "") +
 			egressOnly("app", "{to: [{ipBlock: {cidr: 192.168.0.0/16}}]}"),
 			[]string{`^Service default/vault:80/tcp +\? \(`}},
-		{"a block of one machine", client("app") + workloadWithService("vault", "") +
+		{"a block of one machine", client("app") + served("vault", "") +
 			egressOnly("app", "{to: [{ipBlock: {cidr: 10.9.9.9/32}}]}"),
 			[]string{`^Service default/vault:80/tcp +blocked \(`, `outside, 10.9.9.9/32 ← app`}},
-		{"a block of all Pod addresses", client("app") + workloadWithService("vault", "") +
+		{"a block of all Pod addresses", client("app") + served("vault", "") +
 			policy("vault", from("{ipBlock: {cidr: 0.0.0.0/0}}")),
 			[]string{`^Service default/vault:80/tcp +✓`, `Cilium does not match Pods that way`}},
 		{"an endpoint outside that is blocked", client("app") + elsewhere + egressOnly("app", toDNS),
@@ -123,11 +123,11 @@ func TestTheWorldComesFromTheInput(t *testing.T) {
 				"192.168.0.0/16]}}]}"),
 			[]string{`^outside the cluster +blocked 3 of 4 `,
 				`outside, other than 10.0.0.0/8 and 172.16.0.0/12 and 192.168.0.0/16 ← app`}},
-		{"an office", workloadWithService("panel", "type: LoadBalancer, externalTrafficPolicy: Local,") +
+		{"an office", served("panel", "type: LoadBalancer, externalTrafficPolicy: Local,") +
 			policy("panel", from("{ipBlock: {cidr: 198.51.100.0/24}}")),
 			[]string{`^Service default/panel:80/tcp .* blocked 1 of 2 \(1\)$`,
 				`198.51.100.0/24 reaches default/panel`}},
-		{"an office behind a proxy", node("one", "192.168.7.1", "10.200.1.0/24") + workloadWithService("panel", "type: NodePort,") +
+		{"an office behind a proxy", node("one", "192.168.7.1", "10.200.1.0/24") + served("panel", "type: NodePort,") +
 			policy("panel", from("{ipBlock: {cidr: 198.51.100.0/24}}")),
 			[]string{`^Service default/panel:80/tcp .* \? \(\d\)$`, `kube-proxy hides the address`}},
 		{"a resolver of its own", deployment("app", 1, "dnsPolicy: None, dnsConfig: {nameservers: [198.51.100.53]},",
@@ -137,10 +137,10 @@ func TestTheWorldComesFromTheInput(t *testing.T) {
 			deployment("app", 1, "dnsPolicy: None, dnsConfig: {nameservers: [198.51.100.53]},", "") +
 				egressOnly("app", toDNS),
 			[]string{`DNS is cut off for Deployment default/app, which uses the name server 198.51.100.53`}},
-		{"other namespaces", workloadWithService("vault", "") + policy("vault", from("{podSelector: {}}")),
+		{"other namespaces", served("vault", "") + policy("vault", from("{podSelector: {}}")),
 			[]string{`a Pod in another namespace is blocked from default/vault \(1\)`,
 				`\(1\) NetworkPolicy default/vault`}},
-		{"an assumed Pod is no endpoint", workloadWithService("vault", "") + service("ghost", "ghost", "", "{port: 8080}") +
+		{"an assumed Pod is no endpoint", served("vault", "") + service("ghost", "ghost", "", "{port: 8080}") +
 			policy("vault", from(app("ghost"))),
 			[]string{`^Service default/ghost:8080/tcp +✗`,
 				`a Pod with app=ghost in namespace default reaches default/vault`,
@@ -150,35 +150,35 @@ func TestTheWorldComesFromTheInput(t *testing.T) {
 			object("argoproj.io/v1alpha1", "Rollout", "site",
 				"spec: {replicas: 2, workloadRef: {kind: Deployment, name: site}}"),
 			[]string{`^Service default/site:81/tcp +✓`}},
-		{"a webhook", workloadWithService("hook", "") + webhook + policy("hook", from("{namespaceSelector: {}}")),
+		{"a webhook", served("hook", "") + webhook + policy("hook", from("{namespaceSelector: {}}")),
 			[]string{`^MutatingWebhookConfiguration inject +- +blocked`, `the API server cannot call`}},
-		{"an open webhook", workloadWithService("hook", "") + webhook + policy("hook", "ingress: [{ports: [{port: 81}]}]"),
+		{"an open webhook", served("hook", "") + webhook + policy("hook", "ingress: [{ports: [{port: 81}]}]"),
 			[]string{`^MutatingWebhookConfiguration inject +- +✓`, `!cannot call`}},
-		{"an Ingress without its controller", workloadWithService("site", "") + ingress + policy("site", from(app("other"))),
+		{"an Ingress without its controller", served("site", "") + ingress + policy("site", from(app("other"))),
 			[]string{`^Ingress default/site +- +blocked`, `no ingress or gateway controller`}},
-		{"an Ingress whose controller is admitted", workloadWithService("site", "") + ingress +
+		{"an Ingress whose controller is admitted", served("site", "") + ingress +
 			policy("site", from("{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: traefik}}}")),
 			[]string{`^Ingress default/site +- +✓`}},
-		{"an Ingress whose controller is in the input", workloadWithService("site", "") + client("traefik") + ingress +
+		{"an Ingress whose controller is in the input", served("site", "") + client("traefik") + ingress +
 			policy("site", from("{namespaceSelector: {matchExpressions: [{key: kubernetes.io/metadata.name, "+
 				"operator: NotIn, values: [default]}]}}")), []string{`^Ingress default/site( +-)+ +blocked`}},
-		{"a controller in the input that is blocked", workloadWithService("site", "") + client("traefik") + ingress +
+		{"a controller in the input that is blocked", served("site", "") + client("traefik") + ingress +
 			policy("site", from(app("api-gateway"))), []string{`^Ingress default/site( +-)+ +blocked`}},
-		{"a policy of Cilium", client("app") + workloadWithService("vault", "") + cilium,
+		{"a policy of Cilium", client("app") + served("vault", "") + cilium,
 			[]string{`^Service default/vault:80/tcp +\? \(1\)`,
 				`\(1\) CiliumNetworkPolicy default/guard may allow or deny`,
 				`^default/app-0 +- +✓`}},
-		{"an AdminNetworkPolicy", client("app") + workloadWithService("vault", "") + object("policy.networking.k8s.io/v1alpha1",
+		{"an AdminNetworkPolicy", client("app") + served("vault", "") + object("policy.networking.k8s.io/v1alpha1",
 			"AdminNetworkPolicy", "shut", "spec: {priority: 1, subject: {namespaces: {}}, ingress: [{action: Deny, "+
 				"from: [{namespaces: {}}]}]}"),
 			[]string{`^Service default/vault:80/tcp +blocked`}},
 		{"a Pod that declares no port", client("app") + client("cache") +
 			policy("cache", "ingress: [{from: ["+app("app")+"], ports: [{port: 11211}]}]"),
 			[]string{`^default/cache-0 +blocked 1 of 2 `}},
-		{"a client on its node's network", onNode + client("b") + client("c") + workloadWithService("vault", "") +
+		{"a client on its node's network", onNode + client("b") + client("c") + served("vault", "") +
 			policy("vault", from(app("b"))),
 			[]string{`^Service default/vault:80/tcp +blocked \(1\) +✓`}},
-		{"the policy Local", client("app") + workloadWithService("near", "internalTrafficPolicy: Local,"),
+		{"the policy Local", client("app") + served("near", "internalTrafficPolicy: Local,"),
 			[]string{`^Service default/near:80/tcp +\? \(1\) +✓`}},
 		{"most clients are blocked", manyClients,
 			[]string{`^  ledger:81 \(Service ledger:80\) ← portal, Pods of other namespaces$`,
@@ -186,7 +186,7 @@ func TestTheWorldComesFromTheInput(t *testing.T) {
 		{"what fails comes first", manyClients + service("lost", "nobody", "", "{port: 80}"),
 			[]string{`(?s)^Failing connections:\n  ✗ Service default/lost:80/tcp ← every workload .*` +
 				`matches no Pod.*^Allowed`}},
-		{"a Service that a container needs", workloadWithService("cart", "") + policy("cart", from(app("other"))) +
+		{"a Service that a container needs", served("cart", "") + policy("cart", from(app("other"))) +
 			strings.Replace(client("checkout"), "image: x,",
 				"image: x, env: [{name: CART_ADDR, value: 'u:secret@cart:80'}],", 1),
 			[]string{`in.yaml:\d+: Deployment default/checkout is configured to dial cart:80 ` +
@@ -199,7 +199,7 @@ func TestTheWorldComesFromTheInput(t *testing.T) {
 
 func TestChangesAreTheDifferenceOfFacts(t *testing.T) {
 	closed := "policyTypes: [Ingress]"
-	vault := client("app") + workloadWithService("vault", "")
+	vault := client("app") + served("vault", "")
 	peers := strings.Replace(deployment("raft", 3, "", "{containerPort: 7000}, {containerPort: 7001}"), "Deployment",
 		"StatefulSet", 1)
 	const system = "{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: kube-system}}}"
@@ -214,7 +214,7 @@ func TestChangesAreTheDifferenceOfFacts(t *testing.T) {
 		return object("networking.k8s.io/v1", "NetworkPolicy", "some", "spec: {podSelector: "+named(pods)+"}")
 	}
 	balanced := func(ranges string) string {
-		return workloadWithService("site", "type: LoadBalancer, loadBalancerSourceRanges: ["+ranges+"],")
+		return served("site", "type: LoadBalancer, loadBalancerSourceRanges: ["+ranges+"],")
 	}
 	dual := client("app") + deployment("vault", 1, "", "{containerPort: 81}") +
 		service("six", "app", "ipFamilyPolicy: RequireDualStack,", "{port: 80}")
@@ -234,7 +234,7 @@ func TestChangesAreTheDifferenceOfFacts(t *testing.T) {
 		ok                  bool
 		want                []string
 	}{
-		{"an Ingress is cut off", workloadWithService("site", "") + ingress, workloadWithService("site", "") + ingress + policy("site", closed),
+		{"an Ingress is cut off", served("site", "") + ingress, served("site", "") + ingress + policy("site", closed),
 			false,
 			[]string{`^LOST +ext -> Ingress default/site: was ✓, is blocked`}},
 		{"egress is taken away", client("app") + egressOnly("app", "{ports: [{port: 443}]}, "+toDNS),
@@ -255,7 +255,7 @@ func TestChangesAreTheDifferenceOfFacts(t *testing.T) {
 		{"a port moves behind its Service", vault, strings.ReplaceAll(vault, "Port: 81", "Port: 82"), true,
 			[]string{`^Nobody loses`}},
 		{"a second replica", vault + policy("vault", from(app("app"))),
-			client("app") + strings.Replace(workloadWithService("vault", ""), "replicas: 1", "replicas: 2", 1) +
+			client("app") + strings.Replace(served("vault", ""), "replicas: 1", "replicas: 2", 1) +
 				policy("vault", from(app("app"))),
 			true, []string{`^Nobody loses`}},
 		{"a port of a Pod that declares none", client("app") + client("cache") + policy("cache", closed),
@@ -273,8 +273,8 @@ func TestChangesAreTheDifferenceOfFacts(t *testing.T) {
 			false, []string{`^LOST .* was \?, is ✗`}},
 		{"made-up addresses", vault, vault + policy("vault", from("{ipBlock: {cidr: 10.0.0.0/8}}")), true,
 			[]string{`^UNKNOWN +Deployment default/app.* -> Service default/vault`, `!^LOST`}},
-		{"another placement", onNode + client("b") + workloadWithService("vault", "") + policy("vault", from(app("b"))),
-			onNode + client("b") + client("c") + workloadWithService("vault", "") + policy("vault", from(app("b"))), true,
+		{"another placement", onNode + client("b") + served("vault", "") + policy("vault", from(app("b"))),
+			onNode + client("b") + client("c") + served("vault", "") + policy("vault", from(app("b"))), true,
 			[]string{`!agent -> `}},
 		{"replicas are cut off from each other",
 			peers + policy("raft", "ingress: [{ports: [{port: 7000}]}, {from: ["+app("raft")+"]}]"),
@@ -299,14 +299,14 @@ func TestChangesAreTheDifferenceOfFacts(t *testing.T) {
 			vault + peers + policy("vault", from("{podSelector: "+named("raft-0")+"}")), false,
 			[]string{`^LOST +StatefulSet default/raft -> Service default/vault`}},
 		{"a second backend of an Ingress breaks",
-			workloadWithService("site", "") + workloadWithService("shop", "") + routeTo("gone", "site", "shop"),
-			workloadWithService("site", "") + workloadWithService("shop", "") + routeTo("gone", "site", "shpo"), false,
+			served("site", "") + served("shop", "") + routeTo("gone", "site", "shop"),
+			served("site", "") + served("shop", "") + routeTo("gone", "site", "shpo"), false,
 			[]string{`^LOST +ext -> Ingress`}},
-		{"an Ingress moves to a Service without Pods", workloadWithService("site", "") + routeTo("site"),
-			workloadWithService("site", "") + service("next", "nobody", "", "{port: 80}") + routeTo("next"), false,
+		{"an Ingress moves to a Service without Pods", served("site", "") + routeTo("site"),
+			served("site", "") + service("next", "nobody", "", "{port: 80}") + routeTo("next"), false,
 			[]string{`^LOST +ext -> Ingress default/paths: was ✓, is ✗`}},
-		{"a webhook gets a wrong port", workloadWithService("hook", "") + webhook,
-			workloadWithService("hook", "") + strings.Replace(webhook, "80", "443", 1),
+		{"a webhook gets a wrong port", served("hook", "") + webhook,
+			served("hook", "") + strings.Replace(webhook, "80", "443", 1),
 			false, []string{`^LOST +the API server -> MutatingWebhookConfiguration inject`}},
 		{"a source range is removed", balanced("192.0.2.0/24, 198.51.100.0/24"), balanced("192.0.2.0/24"), false,
 			[]string{`^LOST +198.51.100.0/24 -> Service default/site`, `!192.0.2.0/24 ->`}},
@@ -317,10 +317,10 @@ func TestChangesAreTheDifferenceOfFacts(t *testing.T) {
 			strings.ReplaceAll(vault, "Port: 81", "Port: 82") + office,
 			false, []string{`^LOST +198.51.100.0/24 -> Pods of Deployment default/vault on 81/tcp`}},
 		{"a client is renamed, and a policy is not",
-			workloadWithService("front", "") + workloadWithService("vault", "") + policy("vault", from(app("front"))),
+			served("front", "") + served("vault", "") + policy("vault", from(app("front"))),
 			deployment("next", 1, "", "{containerPort: 81}") +
 				service("front", "next", "", "{port: 80, targetPort: 81}") +
-				workloadWithService("vault", "") + policy("vault", from(app("front"))), false,
+				served("vault", "") + policy("vault", from(app("front"))), false,
 			[]string{`^LOST +Deployment default/next -> Service default/vault`}},
 		{"a Pod without ports cannot run", client("app") + policy("app", from("{ipBlock: {cidr: 198.51.100.0/24}}")) +
 			client("b"),
@@ -330,8 +330,8 @@ func TestChangesAreTheDifferenceOfFacts(t *testing.T) {
 		{"a Service becomes headless", vault, strings.Replace(vault, "spec: { selector",
 			"spec: {clusterIP: None, selector", 1), true,
 			[]string{`^UNKNOWN .* -> Service default/vault:80/tcp`}},
-		{"a Pod without an owner gets other labels", bare("a", "ok") + bare("c", "ok") + workloadWithService("vault", "") + byRole,
-			bare("a", "ok") + bare("c", "other") + workloadWithService("vault", "") + byRole, false,
+		{"a Pod without an owner gets other labels", bare("a", "ok") + bare("c", "ok") + served("vault", "") + byRole,
+			bare("a", "ok") + bare("c", "other") + served("vault", "") + byRole, false,
 			[]string{`^LOST +Pod default/c -> Service default/vault`}},
 		{"a new client is blocked from what it needs", vault + policy("vault", from(app("app"))),
 			vault + policy("vault", from(app("app"))) + needing("ads", "vault:80"), true,
@@ -350,7 +350,7 @@ func TestChangesAreTheDifferenceOfFacts(t *testing.T) {
 			[]string{`!\(assumed\)`}},
 		{"an old warning", vault + policy("ghost", closed), vault + policy("ghost", closed) + client("b"), true,
 			[]string{`1 that the earlier version has too`, `!matches nothing`}},
-		{"an office loses a Service that is removed", workloadWithService("panel", "type: NodePort,") + client("app") +
+		{"an office loses a Service that is removed", served("panel", "type: NodePort,") + client("app") +
 			policy("panel", from("{ipBlock: {cidr: 198.51.100.0/24}}")), client("app"), false,
 			[]string{`^LOST +198.51.100.0/24 -> Service default/panel`}},
 	} {
@@ -365,7 +365,7 @@ func TestChangesAreTheDifferenceOfFacts(t *testing.T) {
 }
 
 func TestExpectations(t *testing.T) {
-	open := client("app") + client("batch") + workloadWithService("vault", "")
+	open := client("app") + client("batch") + served("vault", "")
 	shut := open + policy("vault", from(app("app")))
 	const file = "allow default/app -> svc/default/vault:80 # the only client\r\ndeny * -> default/vault\n"
 	for _, c := range []struct{ name, input, file, unmet string }{
@@ -382,13 +382,13 @@ func TestExpectations(t *testing.T) {
 		{"a port that only the file names", open, "deny * -> default/vault:22", `on 22/tcp is ✓`},
 		{"an address that only the file names", open + egressOnly("app", "{ports: [{port: 80}]}"),
 			"deny default/app -> 169.254.169.254:80", `at 169.254.169.254/32 on 80/tcp is ✓`},
-		{"a network as a client", workloadWithService("vault", "type: NodePort,"), "deny 198.51.100.0/24 -> svc/default/vault",
+		{"a network as a client", served("vault", "type: NodePort,"), "deny 198.51.100.0/24 -> svc/default/vault",
 			`is ✓`},
 		{"one of two backends is exposed", canary("type: NodePort,"), "deny outside -> default/next",
 			`outside -> Service default/api`},
 		{"one of two backends is closed", canary("") + policy("next", "policyTypes: [Ingress]"),
 			"allow default/app -> default/api\ndeny default/app -> default/next", ""},
-		{"an Ingress exposes a workload", workloadWithService("site", "") + ingress, "deny outside -> default/*",
+		{"an Ingress exposes a workload", served("site", "") + ingress, "deny outside -> default/*",
 			`Ingress default/site is ✓`},
 		{"a port that nobody declares", open, "allow default/app -> default/vault:5432", `does not declare that port`},
 		{"the neighbours of every Pod", open, "allow */* -> dns, api-server, outside:443", ""},
@@ -419,15 +419,15 @@ func TestWrittenExpectationsAreTight(t *testing.T) {
 	for i := range 25 {
 		networks = append(networks, fmt.Sprintf("{ipBlock: {cidr: 198.51.%d.0/24}}", i))
 	}
-	many := workloadWithService("site", "") + policy("site",
+	many := served("site", "") + policy("site",
 		from(strings.Join(networks, ", "))+", egress: [{to: ["+strings.Join(networks, ", ")+"]}]")
 	for _, c := range []struct{ name, before, after string }{
 		{"an outage of two backends", canary(""),
 			canary("") + object("networking.k8s.io/v1", "NetworkPolicy", "shut",
 				"spec: {podSelector: {matchLabels: {tier: api}}}")},
 		{"an exception is opened",
-			workloadWithService("site", "") + policy("site", from("{ipBlock: {cidr: 198.51.100.0/24, except: [198.51.100.0/26]}}")),
-			workloadWithService("site", "") + policy("site", from("{ipBlock: {cidr: 198.51.100.0/24}}"))},
+			served("site", "") + policy("site", from("{ipBlock: {cidr: 198.51.100.0/24, except: [198.51.100.0/26]}}")),
+			served("site", "") + policy("site", from("{ipBlock: {cidr: 198.51.100.0/24}}"))},
 		{"a new load balancer", canary(""), canary("type: LoadBalancer,")},
 		{"one of many networks", many, strings.Replace(many, "198.51.24.0", "198.51.25.0", 1)},
 	} {
@@ -445,8 +445,8 @@ func TestOneNamespaceIncludesItsBorders(t *testing.T) {
 	other := strings.NewReplacer("metadata: {name: probe}", "metadata: {name: probe, namespace: mon}").
 		Replace(deployment("probe", 1, "", "{containerPort: 9}"))
 	const mon = "{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: mon}}}"
-	earlier, was := build(t, workloadWithService("site", "")+other+policy("site", from(mon)+", egress: [{to: ["+mon+"]}]"), 1)
-	p, is := build(t, workloadWithService("site", "")+other+policy("site", "policyTypes: [Ingress, Egress]"), 1)
+	earlier, was := build(t, served("site", "")+other+policy("site", from(mon)+", egress: [{to: ["+mon+"]}]"), 1)
+	p, is := build(t, served("site", "")+other+policy("site", "policyTypes: [Ingress, Egress]"), 1)
 	table, changes, err := reach.Compare(was, is, earlier, reach.Options{Plan: p, Namespace: "default"})
 	if err != nil {
 		t.Fatal(err)

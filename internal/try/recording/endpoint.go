@@ -82,8 +82,10 @@ func (e *endpoint) rank() int {
 func (h *hubbleState) rememberPod(e endpoint) error {
 	key := [2]string{e.namespace(), e.Pod}
 	old, known := h.pods[key]
-	if key[0] == "" || (known && e.Pod != "" && (old.hasLabels() || !e.hasLabels()) &&
-		len(old.Workloads) >= len(e.Workloads)) {
+	addsLabels := !old.hasLabels() && e.hasLabels()
+	addsWorkloads := len(e.Workloads) > len(old.Workloads)
+	isRedundant := known && e.Pod != "" && !addsLabels && !addsWorkloads
+	if key[0] == "" || isRedundant {
 		return nil
 	}
 	if !e.hasLabels() {

@@ -340,7 +340,9 @@ func (r *parser) joinFlows() {
 	for _, c := range h.order {
 		client, server := c.ends()
 		isService := c.isToService()
-		if (isService && serviceConversation[c] != c) || client.hasReservedLabel("health") || server.hasReservedLabel("health") {
+		countedAtEndpoint := isService && serviceConversation[c] != c
+		isHealthCheck := client.hasReservedLabel("health") || server.hasReservedLabel("health")
+		if countedAtEndpoint || isHealthCheck {
 			continue
 		}
 		count := seen.Count{Count: 1, First: c.first, Last: c.last, Edge: seen.Edge{Client: r.end(client),
@@ -417,7 +419,8 @@ func (h *hubbleState) pairWithServices() map[*conversation]*conversation {
 	for _, c := range h.order {
 		client, _ := c.ends()
 		for _, s := range open[socket{client.at, c.protocol}] {
-			if serviceConversation[c] == nil && serviceConversation[s] == s && c.first.Sub(s.first).Abs() <= time.Second {
+			bothUnpaired := serviceConversation[c] == nil && serviceConversation[s] == s
+			if bothUnpaired && c.first.Sub(s.first).Abs() <= time.Second {
 				serviceConversation[c] = s
 				serviceConversation[s] = nil
 			}

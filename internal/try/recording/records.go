@@ -87,7 +87,8 @@ func (r *parser) joinRecords() {
 			if e.IsPod() || e.IsNode() {
 				holders[e.Address] = append(holders[e.Address], holder{e, c.First, c.Last})
 			}
-			if near := assumedPodNetwork(e.Address); e.IsPod() && near.IsValid() && !slices.Contains(r.PodNetworks, near) {
+			near := assumedPodNetwork(e.Address)
+			if e.IsPod() && near.IsValid() && !slices.Contains(r.PodNetworks, near) {
 				r.PodNetworks = append(r.PodNetworks, near)
 			}
 		}

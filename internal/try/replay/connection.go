@@ -152,8 +152,8 @@ func (u *recordedConnection) domainName() string {
 func (u *recordedConnection) portOf(svc *facts.Service) *facts.ServicePort {
 	for _, sp := range svc.Ports {
 		leads := slices.ContainsFunc(sp.Backends(), func(b facts.Backend) bool { return b.Port == u.port() })
-		if string(sp.Port.Protocol) == u.Protocol &&
-			(uint16(sp.Port.Port) == u.ServicePort || (u.ServicePort == 0 && (leads || len(svc.Ports) == 1))) {
+		isInferred := u.ServicePort == 0 && (leads || len(svc.Ports) == 1)
+		if string(sp.Port.Protocol) == u.Protocol && (uint16(sp.Port.Port) == u.ServicePort || isInferred) {
 			return sp
 		}
 	}

@@ -65,14 +65,15 @@ func (r *replayer) dialRecorded(u *recordedConnection) (*facts.Outcome, *model.C
 	case u.Service != "" && !r.inputIsCurrent && r.namespaceHasWorkloads[namespace] && (u.to == nil || !u.to.isStandIn):
 		return lostOutcome("Service %s is not in the input", u.Service), from
 	case u.Server == seen.End{}:
-		return unknownOutcome("Service %s is not in the input, and the recording does not name its endpoint", u.Service), from
+		const reason = "Service %s is not in the input, and the recording does not name its endpoint"
+		return unknownOutcome(reason, u.Service), from
 	}
 	return r.dialDirect(u, from), from
 }
 
 func (r *replayer) absentWorkloadOutcome(e seen.End) *facts.Outcome {
-	return unknownOutcome("%s is not in the input, and the recording does not have its labels. Add its manifest, or the "+
-		"cluster with --context", e)
+	return unknownOutcome("%s is not in the input, and the recording does not have its labels. "+
+		"Add its manifest, or the cluster with --context", e)
 }
 
 func (r *replayer) unknownPodOutcome(e seen.End) *facts.Outcome {
@@ -132,8 +133,8 @@ func (r *replayer) checkBackendChanged(u *recordedConnection, sp *facts.ServiceP
 	case i < 0:
 		return unknownOutcome("%s no longer leads to %s. It leads to %s", sp.ID, u.Server, backends[0].Of.ID)
 	case backends[i].Port != u.port() && backends[i].Of.Pods[0].Input.Undeclared:
-		return unknownOutcome("%s answered on port %d, and declares no port. If it now listens on %d, declare that port",
-			u.Server, u.Port, backends[i].Port.First)
+		return unknownOutcome("%s answered on port %d, and declares no port. "+
+			"If it now listens on %d, declare that port", u.Server, u.Port, backends[i].Port.First)
 	}
 	return nil
 }
@@ -168,8 +169,8 @@ func (r *replayer) dialDirect(u *recordedConnection, from *model.Client) *facts.
 	w := r.workloadsByName[u.to.name]
 	switch {
 	case !r.inputIsCurrent && r.namespaceHasWorkloads[u.Server.Namespace] && (w == nil || u.to.isStandIn):
-		return lostOutcome("%s is not in the input. If it is deployed separately, add its manifest, or the cluster with "+
-			"--context", u.Server)
+		return lostOutcome("%s is not in the input. If it is deployed separately, add its manifest, "+
+			"or the cluster with --context", u.Server)
 	case w == nil && u.isKubeletProbe:
 		return facts.Only(nil)
 	case w == nil:
@@ -202,7 +203,8 @@ func (r *replayer) checkListening(w *model.Workload, port policy.PortRange) *fac
 		model.Serves(p, port.First, port.Protocol) || r.Listening[paths.Listener{Workload: w.Name, Port: port}] {
 		return nil
 	}
-	return unknownOutcome("%s declares other ports than %s. If it still listens there, declare that port too", w.ID, port)
+	return unknownOutcome("%s declares other ports than %s. If it still listens there, declare that port too",
+		w.ID, port)
 }
 
 // checkHiddenService handles recordings that may omit the Service of a connection. It returns an unknown outcome if the
@@ -270,8 +272,8 @@ func (r *replayer) dialHost(from *model.Client, u *recordedConnection) *facts.Ou
 	}
 	namesNodes := func(x *model.ExitRule) bool { return len(x.Nodes) > 0 }
 	if u.Server.IsNode() && to.StandsFor.IsValid() && slices.ContainsFunc(r.Cluster.ToAddresses, namesNodes) {
-		return unknownOutcome("A rule names %s, and the simulation has no machine with such an address. %s", u.Server.Address,
-			judge.AddNodes)
+		return unknownOutcome("A rule names %s, and the simulation has no machine with such an address. %s",
+			u.Server.Address, judge.AddNodes)
 	}
 	var each []*facts.Outcome
 	for _, p := range from.Workload.Clients {

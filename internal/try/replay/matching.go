@@ -69,10 +69,22 @@ type replayer struct {
 
 // newReplayer matches the workloads of rec to the cluster in live, starts the stand-ins, and collects the cluster's
 // facts. rec may be nil.
-func newReplayer(live *scenarios.Live, o paths.Options, rec *recording.Recording, inputIsCurrent, suggestsNames bool) (*replayer, error) {
-	r := &replayer{rec: cmp.Or(rec, &recording.Recording{}), onlyNamespace: o.Namespace, inputIsCurrent: inputIsCurrent, suggestsNames: suggestsNames,
-		recorded: gate.Recorded{Matched: map[*expect.Expectation]bool{}, StillUsed: map[*expect.Expectation][]string{}},
-		matches:  map[seen.End]*workloadMatch{}, skipped: map[string]int{}, namespaceHasWorkloads: map[string]bool{}}
+func newReplayer(
+	live *scenarios.Live, o paths.Options, rec *recording.Recording, inputIsCurrent, suggestsNames bool,
+) (*replayer, error) {
+	r := &replayer{
+		rec:            cmp.Or(rec, &recording.Recording{}),
+		onlyNamespace:  o.Namespace,
+		inputIsCurrent: inputIsCurrent,
+		suggestsNames:  suggestsNames,
+		recorded: gate.Recorded{
+			Matched:   map[*expect.Expectation]bool{},
+			StillUsed: map[*expect.Expectation][]string{},
+		},
+		matches:               map[seen.End]*workloadMatch{},
+		skipped:               map[string]int{},
+		namespaceHasWorkloads: map[string]bool{},
+	}
 	if len(o.Plan.APIServer) == 0 {
 		o.Plan.APIServer = r.rec.APIServer
 	}
@@ -107,6 +119,11 @@ func newReplayer(live *scenarios.Live, o paths.Options, rec *recording.Recording
 	return r, nil
 }
 
+// isSelectedNamespace reports whether the -n flag is unset or names namespace.
+func (r *replayer) isSelectedNamespace(namespace string) bool {
+	return r.onlyNamespace == "" || namespace == r.onlyNamespace
+}
+
 // selectConnections fills r.connections with the recorded connections that were delivered and that the input may
 // affect.
 func (r *replayer) selectConnections() {
@@ -136,7 +153,12 @@ func (r *replayer) selectConnections() {
 		switch {
 		case !c.Verdict.Delivered():
 		case slices.ContainsFunc([]string{c.Client.Namespace, c.Server.Namespace, namespace}, concerns):
-			r.connections = append(r.connections, &recordedConnection{Count: c, from: r.matchOf(c.Client), to: r.matchOf(c.Server), reportByName: byName})
+			r.connections = append(r.connections, &recordedConnection{
+				Count:        c,
+				from:         r.matchOf(c.Client),
+				to:           r.matchOf(c.Server),
+				reportByName: byName,
+			})
 		default:
 			r.skipped[cmp.Or(c.Client.Namespace, c.Server.Namespace, namespace, "no namespace")]++
 		}
@@ -250,7 +272,9 @@ func (r *replayer) successor(m *workloadMatch, candidates []*model.Workload, tak
 		switch bothLabelled := len(had) > 0 && len(has) > 0; {
 		case bothLabelled && maps.Equal(had, has):
 			return w
-		case taken[w.Name] || (r.isFromCluster(w) && m.end.Kind != "Pod") || (r.inputIsCurrent && m.recorded != nil && isBehindService):
+		case taken[w.Name]:
+		case r.isFromCluster(w) && m.end.Kind != "Pod":
+		case r.inputIsCurrent && m.recorded != nil && isBehindService:
 		case isBehindService, bothLabelled && (had.AsSelector().Matches(has) || has.AsSelector().Matches(had)):
 			likely = append(likely, w)
 		}
@@ -284,7 +308,8 @@ func (r *replayer) labelNamespaces() {
 	done := map[string]bool{}
 	for _, m := range r.matchOrder {
 		name := m.end.Namespace
-		if m.recorded == nil || len(m.recorded.NamespaceLabels) == 0 || done[name] || r.Plan.Objects["Namespace "+name] != nil {
+		hasLabels := m.recorded != nil && len(m.recorded.NamespaceLabels) > 0
+		if !hasLabels || done[name] || r.Plan.Objects["Namespace "+name] != nil {
 			continue
 		}
 		done[name] = true
@@ -368,8 +393,8 @@ func (r *replayer) findListeners() {
 		if m := u.to; m != nil && m.name != "" {
 			undeclared := m.recorded != nil && m.recorded.Ports != nil &&
 				!slices.Contains(m.recorded.Ports, seen.Port{Protocol: u.Protocol, Port: u.Port})
-			r.Listening[paths.Listener{Workload: m.name, Port: u.port()}] = undeclared || m.isStandIn || running[m.name] ||
-				r.inputIsCurrent
+			listener := paths.Listener{Workload: m.name, Port: u.port()}
+			r.Listening[listener] = undeclared || m.isStandIn || running[m.name] || r.inputIsCurrent
 		}
 	}
 }
@@ -384,8 +409,8 @@ func (r *replayer) findProbes() {
 		}
 		if w := r.workloadsByName[u.to.name]; w != nil {
 			p := w.Pods[0]
-			probed := p.Input.Probed
-			u.isKubeletProbe = slices.Contains(probed, int(u.Port)) || !model.Serves(p, u.Port, corev1.Protocol(u.Protocol))
+			isProbed := slices.Contains(p.Input.Probed, int(u.Port))
+			u.isKubeletProbe = isProbed || !model.Serves(p, u.Port, corev1.Protocol(u.Protocol))
 		}
 	}
 }

@@ -256,8 +256,9 @@ func (n *Needs) addDNS() {
 // isClusterDNSLookup reports whether u goes to the cluster's DNS Service, to OpenShift's DNS Service, or to a DNS cache
 // on a link-local address.
 func (u *recordedConnection) isClusterDNSLookup() bool {
-	return (u.Port == 53 && u.Server.Address.IsLinkLocalUnicast()) ||
-		(u.ServicePort == 53 && (u.Service == model.DNSService || u.Service == model.OpenShiftDNS))
+	isNodeCache := u.Port == 53 && u.Server.Address.IsLinkLocalUnicast()
+	isDNSService := u.ServicePort == 53 && (u.Service == model.DNSService || u.Service == model.OpenShiftDNS)
+	return isNodeCache || isDNSService
 }
 
 // usingAPIServer returns the covered workloads that no expectation denies the API server. all is false if any workload
@@ -426,7 +427,10 @@ func (n *Needs) addRecorded(u *recordedConnection) {
 	from := Peer{}
 	why := whyNoPod
 	isUnidentified := func(e seen.End, m *workloadMatch) bool {
-		return (m != nil && r.workloadsByName[m.name] == nil) || (m == nil && !e.IsNode() && r.isPodAddress(e.Address))
+		if m != nil {
+			return r.workloadsByName[m.name] == nil
+		}
+		return !e.IsNode() && r.isPodAddress(e.Address)
 	}
 	switch {
 	case u.Service == seen.APIService, u.isKubeletProbe:
@@ -483,7 +487,8 @@ func (n *Needs) addRecorded(u *recordedConnection) {
 
 // usesDomainRule reports whether the suggested rule for u names the server by its domain name instead of its address.
 func (n *Needs) usesDomainRule(u *recordedConnection) bool {
-	return n.sources.DomainNames && u.domainName() != "" && u.Service == "" && !n.before.Zones.IsClusterName(u.domainName())
+	name := u.domainName()
+	return n.sources.DomainNames && name != "" && u.Service == "" && !n.before.Zones.IsClusterName(name)
 }
 
 func (n *Needs) addDomain(from Peer, name string, port policy.PortRange, why string) {
@@ -524,7 +529,8 @@ func (n *Needs) bypassed() (out []string) {
 	}
 	workloads, _ := n.usingAPIServer(n.before)
 	for _, w := range workloads {
-		hasName := func(need Need) bool { return need.To.Domain != "" && need.From.Workload == n.workloadsByName[w.Name] }
+		client := n.workloadsByName[w.Name]
+		hasName := func(need Need) bool { return need.To.Domain != "" && need.From.Workload == client }
 		if slices.ContainsFunc(n.List, hasName) {
 			out = append(out, w.Name)
 		}

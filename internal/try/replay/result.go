@@ -75,7 +75,8 @@ func Replay(live *scenarios.Live, o paths.Options, rec *recording.Recording, all
 	if err := r.checkOverlap(); err != nil {
 		return nil, err
 	}
-	out := &Replayed{Connections: append(r.dialAll(r.connections), r.blockedDNSClients()...), Nodes: rec.Nodes, Unseen: r.unseen()}
+	results := append(r.dialAll(r.connections), r.blockedDNSClients()...)
+	out := &Replayed{Connections: results, Nodes: rec.Nodes, Unseen: r.unseen()}
 	out.Gaps = r.gaps(r.changedNamespaces())
 	sortUsed(out.Connections)
 	if !slices.ContainsFunc(out.Connections, func(u Used) bool { return u.What != Expected }) {
@@ -186,7 +187,7 @@ func (r *replayer) gaps(namespaces []string) []string {
 	out := slices.Clone(r.rec.Gaps)
 	var missing []string
 	for _, p := range r.Cluster.EveryPod {
-		if len(p.Given) > 0 && !p.Network.HostNetwork && (r.onlyNamespace == "" || p.Namespace == r.onlyNamespace) &&
+		if len(p.Given) > 0 && !p.Network.HostNetwork && r.isSelectedNamespace(p.Namespace) &&
 			!slices.ContainsFunc(r.rec.Nodes, func(n seen.Node) bool { return n.Name == p.Node }) {
 			missing = lists.Union(missing, p.Node)
 		}
@@ -220,8 +221,9 @@ func (r *replayer) unseen() (out []string) {
 		}
 	}
 	for _, w := range r.Cluster.Workloads {
-		if p := w.Pods[0]; len(r.connections) > 0 && !active[w.Name] && w.Assumed == nil && !p.Network.HostNetwork &&
-			(r.onlyNamespace == "" || p.Namespace == r.onlyNamespace) {
+		p := w.Pods[0]
+		isTested := w.Assumed == nil && !p.Network.HostNetwork && r.isSelectedNamespace(p.Namespace)
+		if len(r.connections) > 0 && !active[w.Name] && isTested {
 			out = append(out, w.Name)
 		}
 	}
@@ -238,7 +240,7 @@ func (r *replayer) olderPods() []finding.Finding {
 	var old []string
 	for _, p := range r.Cluster.EveryPod {
 		isOlder := !p.Input.Started.IsZero() && p.Input.Started.Before(since[p.Node])
-		if isOlder && !p.Network.HostNetwork && (r.onlyNamespace == "" || p.Namespace == r.onlyNamespace) {
+		if isOlder && !p.Network.HostNetwork && r.isSelectedNamespace(p.Namespace) {
 			old = lists.Union(old, p.Of.Name)
 		}
 	}
@@ -298,15 +300,15 @@ func (r *replayer) changedNamespaces() (out []string) {
 
 func (r *replayer) recordingAssumptions() []string {
 	out := slices.Clone(r.renamed)
-	var guests []string
+	var standIns []string
 	for _, m := range r.matchOrder {
 		if m.isStandIn {
-			guests = append(guests, m.name)
+			standIns = append(standIns, m.name)
 		}
 	}
-	if guests != nil {
+	if standIns != nil {
 		out = append(out,
-			"these workloads are not in the input, and keep the labels that they had: "+lists.First(guests, 8))
+			"these workloads are not in the input, and keep the labels that they had: "+lists.First(standIns, 8))
 	}
 	if slices.ContainsFunc(r.connections, func(u *recordedConnection) bool { return u.isKubeletProbe }) {
 		out = append(out, "a connection from a Pod's own node is a probe, unless it goes to a declared port that no "+

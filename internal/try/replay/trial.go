@@ -58,7 +58,12 @@ func (n *Needs) Try(live *scenarios.Live, p *plan.Plan, allowGaps bool) (*Trial,
 	if err != nil {
 		return nil, err
 	}
-	t := &Trial{Connections: r.dialAll(n.wantedConnections(r)), Gaps: r.gaps(n.Namespaces), nodes: r.rec.Nodes, Also: n.describeWidened()}
+	t := &Trial{
+		Connections: r.dialAll(n.wantedConnections(r)),
+		Gaps:        r.gaps(n.Namespaces),
+		nodes:       r.rec.Nodes,
+		Also:        n.describeWidened(),
+	}
 	listed := map[[2]string]bool{}
 	required := n.requiredConnections(r)
 	for _, p := range n.infrastructureConnections(r, t) {
@@ -239,54 +244,82 @@ func (n *Needs) existingPolicyWarnings() []string {
 	return []string{"The input already has " + lists.Some(ids) + ". What these allow stays open until you delete them."}
 }
 
+// closedCounts compares the connections that worked without the suggested policies with those that work with them.
+type closedCounts struct {
+	// between counts the connections between workloads that worked, and betweenBlocked those that are now blocked.
+	between, betweenBlocked int
+	// leaving counts the workloads that could reach outside addresses that no rule names, and stillLeaving lists
+	// those that still can.
+	leaving      int
+	stillLeaving []string
+	// openToAnyPod counts the ports that an unrelated Pod could reach, and stillOpenToAnyPod lists those that it
+	// still can.
+	openToAnyPod      int
+	stillOpenToAnyPod []string
+	// closedEntries lists the targets that are now blocked for a client outside the cluster.
+	closedEntries []string
+	// closedPorts lists the ports of covered workloads that no client reaches with the policies.
+	closedPorts []string
+}
+
+// countClosed adds the connections of was, a line of the cluster without the policies, to c.
+func (n *Needs) countClosed(c *closedCounts, was *facts.Line, after *replayer) {
+	is := after.Facts.ByID[was.ID]
+	stillUsed := false
+	for _, from := range n.before.Facts.Clients {
+		o := was.Of(from)
+		worked := o.Level() >= facts.SomeWays && o.Judged() && !o.OnlyItself()
+		if !worked || was.Undeclared || from.Kind == model.FromAbsent || from.Kind == model.FromRouted {
+			continue
+		}
+		now := is.Of(after.Facts.ClientByID[from.ID])
+		isBlocked := now.Level() == facts.NoWay
+		stillUsed = stillUsed || !isBlocked
+		n.countConnection(c, was, from.Workload, isBlocked)
+	}
+	isDeclaredPort := was.Kind == facts.ToPods && was.Port.Protocol != "" && !was.Undeclared
+	if isDeclaredPort && !stillUsed && n.isCovered(was.Workload) {
+		c.closedPorts = append(c.closedPorts, shortName(was))
+	}
+}
+
+// countConnection adds to c one connection from w to the target of was that worked without the policies. w is nil if
+// the client is not a workload.
+func (n *Needs) countConnection(c *closedCounts, was *facts.Line, w *model.Workload, isBlocked bool) {
+	switch {
+	case was.Kind == facts.ToOutside:
+		isUnnamed := was.Region != nil && was.Region == n.before.Facts.Regions[0] && was.Port.Protocol == ""
+		if isUnnamed && n.isCovered(w) {
+			c.leaving++
+			if !isBlocked {
+				c.stillLeaving = append(c.stillLeaving, w.Name)
+			}
+		}
+	case w == nil:
+		if isBlocked && n.leadsToCovered(was) {
+			c.closedEntries = lists.Union(c.closedEntries, was.Target+was.Detail())
+		}
+	case was.Kind != facts.ToPods:
+	case w.IsStranger() && n.isCovered(was.Workload):
+		c.openToAnyPod++
+		if !isBlocked {
+			c.stillOpenToAnyPod = append(c.stillOpenToAnyPod, shortName(was))
+		}
+	case n.workloadsByName[w.Name] != nil && n.workloadsByName[was.Workload.Name] != nil &&
+		(n.isCovered(w) || n.isCovered(was.Workload)):
+		c.between++
+		if isBlocked {
+			c.betweenBlocked++
+		}
+	}
+}
+
 // describeClosed returns sentences that summarise the connections of the covered namespaces that worked without the
 // suggested policies, and are blocked in after.
 func (n *Needs) describeClosed(after *replayer) (out []string) {
-	var open, shut, exits, toStrangers int
-	var unused, ways, forStrangers, leaving []string
+	var c closedCounts
 	for _, was := range n.before.Facts.Lines {
-		is := after.Facts.ByID[was.ID]
-		used := false
-		for _, from := range n.before.Facts.Clients {
-			o := was.Of(from)
-			if o.Level() < facts.SomeWays || !o.Judged() || o.OnlyItself() || was.Undeclared ||
-				from.Kind == model.FromAbsent || from.Kind == model.FromRouted {
-				continue
-			}
-			now := is.Of(after.Facts.ClientByID[from.ID])
-			isShut := now.Level() == facts.NoWay
-			used = used || !isShut
-			switch w := from.Workload; {
-			case was.Kind == facts.ToOutside:
-				if was.Region != nil && was.Region == n.before.Facts.Regions[0] && was.Port.Protocol == "" &&
-					n.isCovered(w) {
-					exits++
-					if !isShut {
-						leaving = append(leaving, w.Name)
-					}
-				}
-			case w == nil:
-				if isShut && n.leadsToCovered(was) {
-					ways = lists.Union(ways, was.Target+was.Detail())
-				}
-			case was.Kind != facts.ToPods:
-			case w.IsStranger() && n.isCovered(was.Workload):
-				toStrangers++
-				if !isShut {
-					forStrangers = append(forStrangers, shortName(was))
-				}
-			case n.workloadsByName[w.Name] != nil && n.workloadsByName[was.Workload.Name] != nil &&
-				(n.isCovered(w) || n.isCovered(was.Workload)):
-				open++
-				if isShut {
-					shut++
-				}
-			}
-		}
-		if was.Kind == facts.ToPods && was.Port.Protocol != "" && !was.Undeclared && !used &&
-			n.isCovered(was.Workload) {
-			unused = append(unused, shortName(was))
-		}
+		n.countClosed(&c, was, after)
 	}
 	except := func(word string, names []string) string {
 		if len(names) == 0 {
@@ -294,25 +327,27 @@ func (n *Needs) describeClosed(after *replayer) (out []string) {
 		}
 		return ", except " + word + " " + lists.First(names, gate.MostExplained) + "."
 	}
-	if open > 0 {
-		out = append(out, fmt.Sprintf("%d of the %d connections from a workload to a port of a workload.", shut, open))
+	if c.between > 0 {
+		out = append(out, fmt.Sprintf("%d of the %d connections from a workload to a port of a workload.",
+			c.betweenBlocked, c.between))
 	}
-	if toStrangers > len(forStrangers) {
-		out = append(out, "Connections from Pods that no rule names"+except("to", forStrangers))
+	if c.openToAnyPod > len(c.stillOpenToAnyPod) {
+		out = append(out, "Connections from Pods that no rule names"+except("to", c.stillOpenToAnyPod))
 	}
-	if exits > len(leaving) {
+	if c.leaving > len(c.stillLeaving) {
 		text := "Connections out of the cluster that no rule names"
-		if open := n.openToAnyAddress(after, leaving); open != nil {
+		if open := n.openToAnyAddress(after, c.stillLeaving); open != nil {
 			text += ", on ports other than " + lists.First(open, gate.MostExplained)
 		}
-		out = append(out, text+except("from", leaving))
+		out = append(out, text+except("from", c.stillLeaving))
 	}
-	if ways != nil {
-		out = append(out, "Connections from outside the cluster to "+lists.First(ways, gate.MostExplained)+".")
+	if c.closedEntries != nil {
+		entries := lists.First(c.closedEntries, gate.MostExplained)
+		out = append(out, "Connections from outside the cluster to "+entries+".")
 	}
-	if unused != nil {
-		out = append(out, "All connections to "+lists.First(unused,
-			gate.MostExplained)+", other than from their own nodes.")
+	if c.closedPorts != nil {
+		ports := lists.First(c.closedPorts, gate.MostExplained)
+		out = append(out, "All connections to "+ports+", other than from their own nodes.")
 	}
 	return out
 }

@@ -33,7 +33,8 @@ func (r *runner) checkProbes(w *workload, template *corev1.PodTemplateSpec) {
 			i := slices.IndexFunc(serving, func(s kube.Stop) bool {
 				return s.Container.ReadinessProbe == nil && s.Container.StartupProbe == nil
 			})
-			if i >= 0 && !slices.ContainsFunc(containers, func(s kube.Stop) bool { return probesPort(s.Container, port) }) {
+			probesThisPort := func(s kube.Stop) bool { return probesPort(s.Container, port) }
+			if i >= 0 && !slices.ContainsFunc(containers, probesThisPort) {
 				r.addFinding(Finding{
 					Service: svc.key(), Kind: LosesConnections, During: Restart, Object: w.id(),
 					Field: w.field(serving[i].Field + ".readinessProbe"),

@@ -88,8 +88,9 @@ func (r *Report) add(f Finding) {
 }
 
 func (f Finding) hasSameCause(o Finding) bool {
-	samePlace := (o.Object == f.Object && o.Field == f.Field) || (f.underReplicated != "" && o.underReplicated == f.underReplicated)
-	return o.Service == f.Service && o.Kind == f.Kind && samePlace
+	sameField := o.Object == f.Object && o.Field == f.Field
+	sameReplicas := f.underReplicated != "" && o.underReplicated == f.underReplicated
+	return o.Service == f.Service && o.Kind == f.Kind && (sameField || sameReplicas)
 }
 
 // cause merges the findings that have the same kind, object and field, but different Services. Old is set only if all

@@ -220,8 +220,9 @@ func (r *runner) checkClaim(w *workload) {
 		scaled(d.Spec.Strategy.RollingUpdate.MaxSurge, 100, true) > 0
 	if claim := r.plan.Workload(w.id()).Exclusive; claim != "" && (surges || r.replicas(w) > 1) {
 		r.addFindingPerService(w, Finding{Kind: Stuck, During: Restart, Field: w.field("volumes"),
-			Reason: "two of its Pods run at once, but only one node or Pod can mount " + claim + ", so the second may " +
-				"never start. Give each Pod its own claim in a StatefulSet, or use one replica and Recreate"})
+			Reason: "two of its Pods run at once, but only one node or Pod can mount " + claim +
+				", so the second may never start. " +
+				"Give each Pod its own claim in a StatefulSet, or use one replica and Recreate"})
 	}
 }
 

@@ -162,7 +162,9 @@ func (t *traffic) stop(advice func(*service) Finding) {
 		for _, gap := range gaps {
 			// If a Service has no ready endpoint, nodes use a terminating one until it stops. No preStop delay would
 			// help then, so a container that already has a delay is not blamed.
-			if gap.Kind != kubelet.Stopped || gap.After == 0 || (!t.lostEndpoints[svc] && !svc.hasLocalPolicy()) {
+			stoppedAfterDelay := gap.Kind == kubelet.Stopped && gap.After != 0
+			mayLackEndpoints := t.lostEndpoints[svc] || svc.hasLocalPolicy()
+			if !stoppedAfterDelay || !mayLackEndpoints {
 				add(t.explain(gap, svc), LosesConnections)
 			}
 		}

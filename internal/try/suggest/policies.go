@@ -79,7 +79,9 @@ func policiesFor(needs *replay.Needs, s *selectorChooser) (out []policy) {
 
 // policies returns base followed by the policies for subjects, the workloads of one namespace. Workloads with the same
 // rules and the same selector share a policy, and a workload without rules gets none.
-func (s *selectorChooser) policies(base policy, subjects []*replay.Workload, rules map[*replay.Workload][2][]rule) []policy {
+func (s *selectorChooser) policies(
+	base policy, subjects []*replay.Workload, rules map[*replay.Workload][2][]rule,
+) []policy {
 	out := []policy{base}
 	alike := map[string][]*replay.Workload{}
 	for _, w := range subjects {
@@ -102,7 +104,9 @@ func (s *selectorChooser) policies(base policy, subjects []*replay.Workload, rul
 		for i := 2; names[p.name]; i++ {
 			p.name = fmt.Sprint(name, "-", i)
 		}
-		names[p.name], written[key], out = true, true, append(out, p)
+		names[p.name] = true
+		written[key] = true
+		out = append(out, p)
 	}
 	return out
 }
@@ -111,14 +115,15 @@ func (s *selectorChooser) policies(base policy, subjects []*replay.Workload, rul
 func (e entry) covers(other entry) bool {
 	a := e.peer
 	b := other.peer
-	peer := a.IsAnyone() || (a.Workload != nil && a.Workload == b.Workload) ||
-		(a.Namespace != "" && a.Namespace == b.Namespace) ||
-		(a.Network.IsValid() && b.Network.IsValid() && a.Network.Bits() <= b.Network.Bits() &&
-			a.Network.Contains(b.Network.Addr()) && !slices.ContainsFunc(a.Except, b.Network.Overlaps))
+	sameWorkload := a.Workload != nil && a.Workload == b.Workload
+	sameNamespace := a.Namespace != "" && a.Namespace == b.Namespace
+	coversNetwork := a.Network.IsValid() && b.Network.IsValid() && a.Network.Bits() <= b.Network.Bits() &&
+		a.Network.Contains(b.Network.Addr()) && !slices.ContainsFunc(a.Except, b.Network.Overlaps)
+	coversPeer := a.IsAnyone() || sameWorkload || sameNamespace || coversNetwork
 	p := e.port
 	q := other.port
-	return peer && (p.Protocol == "" || (p.Protocol == q.Protocol && p.Name == q.Name && p.First <= q.First &&
-		q.Last <= p.Last))
+	coversRange := p.Protocol == q.Protocol && p.Name == q.Name && p.First <= q.First && q.Last <= p.Last
+	return coversPeer && (p.Protocol == "" || coversRange)
 }
 
 // rules returns a short list of rules that allows exactly entries. It skips an entry that another entry or

@@ -12,8 +12,10 @@ import (
 )
 
 // identifyingKeys lists the label keys that conventionally identify a workload.
-var identifyingKeys = []string{"app.kubernetes.io/name", "app.kubernetes.io/instance", "app.kubernetes.io/component", "app",
-	"k8s-app", "name", "component"}
+var identifyingKeys = []string{
+	"app.kubernetes.io/name", "app.kubernetes.io/instance", "app.kubernetes.io/component",
+	"app", "k8s-app", "name", "component",
+}
 
 // selector is a label selector for the Pods of one namespace. A Pod must have all of matchLabels, and none of the
 // values in notIn.
@@ -58,7 +60,9 @@ func newSelectorChooser(needs *replay.Needs) *selectorChooser {
 // selectorFor returns a short selector for w. The selector may also match the workloads in group, such as other
 // versions of the same application. others lists the workloads outside group that it still matches, because no label
 // distinguishes them from w.
-func (s *selectorChooser) selectorFor(w *replay.Workload, group []*replay.Workload) (out selector, others []*replay.Workload) {
+func (s *selectorChooser) selectorFor(
+	w *replay.Workload, group []*replay.Workload,
+) (out selector, others []*replay.Workload) {
 	out = selector{namespace: w.Namespace, matchLabels: labels.Set{}, notIn: map[string][]string{}}
 	for _, key := range identifyingKeys {
 		if w.Labels.Has(key) {
@@ -72,7 +76,8 @@ func (s *selectorChooser) selectorFor(w *replay.Workload, group []*replay.Worklo
 		maps.Copy(out.matchLabels, w.Labels)
 	}
 	for _, other := range s.inNamespace[w.Namespace] {
-		if w.Pods != nil && other != w && !slices.Contains(group, other) && out.matches(other) && !out.exclude(other, w) {
+		isUnrelated := other != w && !slices.Contains(group, other)
+		if w.Pods != nil && isUnrelated && out.matches(other) && !out.exclude(other, w) {
 			others = append(others, other)
 		}
 	}
