@@ -46,7 +46,7 @@ func NewNotes(findings []finding.Finding) Notes {
 	return n
 }
 
-// NotesOf is like NewNotes, but also fills in Assumed and Left from f.
+// NotesOf is like NewNotes, but also adds the assumptions of f and the parts that it leaves out.
 func NotesOf(f *facts.Facts, findings []finding.Finding) Notes {
 	n := NewNotes(findings)
 	if f.Plan != nil {

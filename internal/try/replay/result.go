@@ -37,7 +37,7 @@ type Replayed struct {
 	format.Notes
 }
 
-// These are the values of Used.What, in addition to gate.Lost and gate.Unsure.
+// These are the verdicts of a replayed connection, in addition to gate.Lost and gate.Unsure.
 const (
 	Kept     = "kept"
 	Expected = "expected" // it is lost or unknown, and an expectation accepts that
@@ -154,8 +154,8 @@ func sortUsed(list []Used) {
 	})
 }
 
-// newResult converts o, the outcome of a connection that must work, to a Used. from and to are the names to print. c is
-// the client, and may be nil.
+// newResult converts o, the outcome of a connection that must work, to a result. from and to are the names to print. c
+// is the client, and may be nil.
 func (r *replayer) newResult(from, to string, o *facts.Outcome, c *model.Client) Used {
 	result := Used{What: Kept, From: from, To: to}
 	switch {
